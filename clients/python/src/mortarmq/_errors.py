@@ -1,0 +1,82 @@
+"""The errors of calls. Each keeps what the broker said."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any
+
+if TYPE_CHECKING:
+    from ._info import JobInfo
+
+
+class MortarMQError(Exception):
+    """The base of all errors of a call."""
+
+    def __init__(self, message: str, code: str = "", status: int = 0) -> None:
+        super().__init__(message)
+        self.message = message
+        #: The broker's name for it, such as UNKNOWN_JOB. Empty without an answer.
+        self.code = code
+        #: The HTTP status. 0 without an answer, and for one item of a batch.
+        self.status = status
+
+    def __str__(self) -> str:
+        return f"{self.code}: {self.message}" if self.code else self.message
+
+
+class InvalidError(MortarMQError):
+    """The request is malformed or too large."""
+
+
+class AuthError(MortarMQError):
+    """The token or a certificate is refused, or the user lacks the right."""
+
+
+class NotFoundError(MortarMQError):
+    """There is no such queue, job or schedule."""
+
+
+class ConflictError(MortarMQError):
+    """The request does not fit the queue, or a quota is used up."""
+
+
+class UnavailableError(MortarMQError):
+    """No broker has served the call within the client's timeout."""
+
+    #: The call may have had its effect.
+    outcome_unknown = False
+
+
+class JobFailedError(MortarMQError):
+    """A job whose result was asked for is dead, cancelled or forgotten."""
+
+    info: JobInfo
+
+
+_BY_STATUS = {401: AuthError, 403: AuthError, 404: NotFoundError, 409: ConflictError}
+
+# An item of a batch has no status of its own.
+_BY_CODE = {
+    code: kind
+    for kind, codes in {
+        InvalidError: "MALFORMED_PAYLOAD INVALID_TOPIC MUTATION_NOT_PACKABLE MESSAGE_TOO_LARGE",
+        AuthError: "AUTH_FAILED NOT_PERMITTED",
+        NotFoundError: "UNKNOWN_TOPIC UNKNOWN_GROUP UNKNOWN_JOB",
+        ConflictError: "QUOTA_EXCEEDED STALE_OWNER UNKNOWN_DELIVERY JOB_CANCELLED",
+    }.items()
+    for code in codes.split()
+}
+
+
+def error_of(body: dict[str, Any], status: int = 0) -> MortarMQError:
+    """Return the error for an answer, or with status 0 for an item of one."""
+    code, message = body.get("name", ""), body["message"]
+    # A broker that is pinned to an older format says 503, but waiting is futile.
+    if "needs format version" in message:
+        return ConflictError(message, code, status)
+    if status == 0 and code in _BY_CODE:
+        return _BY_CODE[code](message, code)
+    if 300 <= status < 500 and status not in (408, 429):
+        return _BY_STATUS.get(status, InvalidError)(message, code, status)
+    error = UnavailableError(message, code, status)
+    error.outcome_unknown = not code or code == "INTERNAL" or "outcome is unknown" in message
+    return error

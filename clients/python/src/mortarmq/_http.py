@@ -1,0 +1,258 @@
+"""Requests to a cluster: its addresses, credentials, failover and retries."""
+
+from __future__ import annotations
+
+import asyncio
+import io
+import json
+import logging
+import os
+import random
+import ssl
+import time
+import weakref
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+from typing import TypedDict
+from urllib.parse import quote, urlencode
+
+import aiohttp
+from yarl import URL
+
+from ._errors import AuthError, MortarMQError, UnavailableError, error_of
+from ._loop import io_loop, is_current, kept, on_io_loop, spawn
+from ._values import JSON, check_options, to_json
+
+log = logging.getLogger("mortarmq")
+
+# Each open wait for a job is a connection. Further ones take turns.
+_WAITS_MAX = 256
+# A larger body is written in pieces.
+_WRITE_BYTES_MAX = 1 << 20
+
+
+class ClientOptions(TypedDict, total=False):
+    """What is left out, or None, is read from the variable that is named here."""
+
+    token: str | None  # MORTARMQ_TOKEN
+    token_file: str | os.PathLike[str] | None  # MORTARMQ_TOKEN_FILE
+    ca_file: str | os.PathLike[str] | None  # MORTARMQ_TLS_CA_FILE
+    cert_file: str | os.PathLike[str] | None  # MORTARMQ_TLS_CERT_FILE
+    key_file: str | os.PathLike[str] | None  # MORTARMQ_TLS_KEY_FILE
+    server_name: str | None  # MORTARMQ_TLS_SERVER_NAME
+    #: Seconds for which a call is retried. The default is 60.
+    timeout: float
+
+
+def segment(name: str) -> str:
+    """Escape a name for a path."""
+    if not name:
+        raise ValueError("a name or id must not be empty")
+    return "/" + quote(name, safe="")
+
+
+async def back_off(failures: int) -> None:
+    """Pause before a retry. It stays far below the 10 s that a new leader waits for workers."""
+    await asyncio.sleep(min(0.05 * 2 ** min(failures, 5), 1) * random.uniform(0.5, 1))
+
+
+def _parse_url(text: str, scheme: str) -> str:
+    url = URL(text if "://" in text else f"{scheme}://{text}")
+    if url.scheme not in ("http", "https") or not url.host or url.user or url.query_string:
+        shown = url.with_user(None) if url.host else text
+        raise ValueError(f"{shown}: expected http://HOST:PORT or https://HOST:PORT, and no more")
+    return str(url).rstrip("/")
+
+
+class _Pool:
+    """The connections of a client in one process."""
+
+    def __init__(self, tls: ssl.SSLContext | bool) -> None:
+        self.loop = io_loop()
+        # With a limit on connections, long polls could starve renewals.
+        self.session = aiohttp.ClientSession(connector=aiohttp.TCPConnector(limit=0, ssl=tls))
+        self.waits = asyncio.Semaphore(_WAITS_MAX)
+        kept.add(self)
+
+    async def close(self) -> None:
+        await self.session.close()
+        kept.discard(self)
+
+    def close_soon(self) -> None:
+        if is_current(self.loop):
+            self.loop.call_soon_threadsafe(lambda: spawn(self.close()))
+
+
+class Http:
+    """Sends each request to the address that last worked, and tries the others in turn."""
+
+    def __init__(self, url: str | Sequence[str] | None, options: ClientOptions) -> None:
+        check_options(options, ClientOptions.__optional_keys__)
+
+        def option(name: str, prefix: str = "MORTARMQ_TLS_") -> str | None:
+            return str(options.get(name) or os.environ.get(prefix + name.upper(), "")) or None
+
+        self.timeout = options.get("timeout", 60.0)
+        if not self.timeout > 0:
+            raise ValueError("timeout must be a positive number of seconds")
+
+        self._token, self._token_file = options.get("token"), None
+        if not self._token and not options.get("token_file"):
+            self._token = option("token", "MORTARMQ_")
+        if not self._token:
+            self._token_file = option("token_file", "MORTARMQ_")
+        self._read_token()
+
+        ca_file, cert_file = option("ca_file"), option("cert_file")
+        self._server_name = option("server_name")
+        scheme = "https" if ca_file or cert_file or self._server_name else "http"
+        url = url or os.environ.get("MORTARMQ_URL") or "127.0.0.1:7180"
+        urls = url.split(",") if isinstance(url, str) else url
+        self._urls = [_parse_url(text.strip(), scheme) for text in urls]
+        self._current = 0
+        self._tls: ssl.SSLContext | bool = True
+        if ca_file or cert_file:
+            try:
+                self._tls = ssl.create_default_context(cafile=ca_file)
+                if cert_file:
+                    self._tls.load_cert_chain(cert_file, option("key_file"))
+            except OSError as error:  # it does not name the file
+                files = ", ".join(filter(None, (ca_file, cert_file, option("key_file"))))
+                raise ValueError(f"cannot load {files}: {error}") from error
+
+        self._pool: _Pool | None = None
+        self._down = False
+
+    def _read_token(self) -> bool:
+        """Read the token's file, if there is one. Report whether the token has changed."""
+        before = self._token
+        if self._token_file:
+            self._token = Path(self._token_file).read_text("utf-8-sig")
+        self._token = (self._token or "").strip()
+        if not self._token.isprintable():
+            raise ValueError("a token must be one line of text")
+        return self._token != before
+
+    def _open(self) -> _Pool:
+        if self._pool is None or not is_current(self._pool.loop):
+            self._pool = _Pool(self._tls)
+            weakref.finalize(self, self._pool.close_soon).atexit = False
+        return self._pool
+
+    async def close(self) -> None:
+        """Close the connections. A later request opens new ones."""
+        pool, self._pool = self._pool, None
+        if pool and is_current(pool.loop):
+            await on_io_loop(pool.close())
+
+    async def request(
+        self,
+        method: str,
+        path: str,
+        query: Mapping[str, object] | None = None,
+        body: JSON | bytes | None = None,
+        *,
+        key: str = "",
+        wait: float = 0,
+        patience: float = 5,
+        timeout: float | None = None,
+        repeatable: bool = True,
+    ) -> JSON:
+        """Send a request until a broker serves or refuses it.
+
+        `key` is its Idempotency-Key, and `wait` the time for which the broker may hold it.
+        After `patience` more seconds of silence the next address is tried.
+        """
+        if given := {name: v for name, v in (query or {}).items() if v is not None}:
+            path += "?" + urlencode(given, errors="surrogateescape")
+        data = to_json(body).encode() if isinstance(body, dict) else body
+        timeout = (self.timeout if timeout is None else timeout) + wait
+
+        async def send() -> JSON:
+            deadline = time.monotonic() + timeout
+            unknown, failures = False, 0
+            while True:
+                index = self._current
+                left = max(deadline - time.monotonic(), 0.1)
+                # A broker that is only slow gets more time in each round.
+                silence = patience * 2 ** min(failures // len(self._urls), 2)
+                limits = aiohttp.ClientTimeout(
+                    total=left,
+                    sock_connect=silence,
+                    sock_read=wait + silence if repeatable else None,
+                )
+                try:
+                    return await self._try(method, self._urls[index], path, data, key, limits)
+                except AuthError as error:
+                    if error.status != 401 or not self._read_token():
+                        raise
+                except UnavailableError as error:
+                    unknown = error.outcome_unknown = unknown or error.outcome_unknown
+                    failures += 1
+                    self._current = (index + 1) % len(self._urls)
+                    if unknown and not repeatable:
+                        raise
+                    if failures % len(self._urls) == 0:
+                        self._note_outage(error, failures // len(self._urls))
+                        await back_off(failures // len(self._urls))
+                    if time.monotonic() >= deadline:
+                        raise
+
+        async def take_turn() -> JSON:
+            async with self._open().waits:
+                return await send()
+
+        return await on_io_loop(take_turn() if wait and method == "GET" else send())
+
+    def _note_outage(self, error: MortarMQError, rounds: int) -> None:
+        if rounds > 1 and not self._down:
+            self._down = True
+            log.warning("no broker serves, still trying: %s", error)
+
+    async def _try(
+        self,
+        method: str,
+        url: str,
+        path: str,
+        data: bytes | None,
+        key: str,
+        limits: aiohttp.ClientTimeout,
+    ) -> JSON:
+        headers = {"Content-Type": "application/json"}
+        if self._token:
+            headers["Authorization"] = "Bearer " + self._token
+        if key:
+            headers["Idempotency-Key"] = key
+        try:
+            async with self._open().session.request(
+                method,
+                URL(f"{url}/v1/topics{path}", encoded=True),
+                data=io.BytesIO(data) if data and len(data) > _WRITE_BYTES_MAX else data,
+                headers=headers,
+                timeout=limits,
+                allow_redirects=False,
+                server_hostname=self._server_name if url.startswith("https") else None,
+            ) as response:
+                status, text = response.status, await response.read()
+        except aiohttp.ClientConnectorCertificateError as error:
+            advice = "see ca_file and server_name"
+            raise AuthError(f"{url}: {error.certificate_error}: {advice}") from error
+        except (aiohttp.ClientError, OSError, asyncio.TimeoutError) as error:
+            failure = UnavailableError(f"{url}: {str(error) or 'no answer in time'}")
+            unsent = (aiohttp.ClientConnectorError, aiohttp.ConnectionTimeoutError)
+            failure.outcome_unknown = not isinstance(error, unsent)
+            raise failure from error
+
+        try:
+            answer = json.loads(text)
+        except ValueError:
+            answer = None
+        if not isinstance(answer, dict) or (status >= 300 and "message" not in answer):
+            # A proxy has answered, or this is another port.
+            raise error_of({"message": f"{url} answers {status}: {text[:200]!r}"}, max(status, 300))
+        if status >= 300:
+            raise error_of(answer, status)
+        if self._down:
+            self._down = False
+            log.warning("%s serves again", url)
+        return answer

@@ -1,0 +1,91 @@
+"""A job as its handler sees it, and the exceptions by which a handler ends it."""
+
+from __future__ import annotations
+
+import threading
+from datetime import datetime, timedelta
+from functools import cached_property
+from typing import Literal, TypeAlias
+
+from ._values import JSON, Priority, Value, duration, read_bytes, read_headers, read_text, read_time
+
+CancelReason: TypeAlias = Literal["cancelled", "lease lost", "shutdown"]
+
+
+class Reject(Exception):
+    """Raise it in a handler to make the job a dead letter at once."""
+
+
+class RetryLater(Exception):
+    """Raise it in a handler to run the job again after `delay`, up to 24 hours.
+
+    `delay` is seconds or a timedelta. This counts as a failed attempt, unless
+    `count_attempt` is false.
+    """
+
+    def __init__(
+        self, delay: float | timedelta, reason: str = "", *, count_attempt: bool = True
+    ) -> None:
+        super().__init__(delay, reason)
+        seconds = delay.total_seconds() if isinstance(delay, timedelta) else delay
+        if not 0 <= seconds <= 24 * 3600:
+            raise ValueError(f"the delay of a retry must be from 0 to 24 hours, not {delay!r}")
+        self.delay = duration(seconds)
+        self.reason = reason
+        self.count_attempt = count_attempt
+
+
+class JobCancelled(BaseException):
+    """Ends a synchronous handler, as asyncio.CancelledError ends an asynchronous one."""
+
+
+class Job(Value):
+    """A job that a worker runs. Its value is in `bytes`, `text` and `json()`."""
+
+    def __init__(self, item: JSON) -> None:
+        super().__init__(read_bytes(item, "value"))
+        self._item = item
+        self._woken: threading.Event | None = None
+        self.id: str = item["job"]
+        self.key = read_text(item, "key")
+        self.headers = read_headers(item)
+        self.priority: Priority = item.get("priority", "normal")
+        #: Counts the starts of the job from 1, also those that did not fail.
+        self.attempt: int = item["attempt"]
+        #: The failures that make a dead letter. 0 means attempts without end.
+        self.max_attempts: int = item["max_attempts"]
+        #: Why the handler should stop, or None.
+        self.cancel_reason: CancelReason | None = None
+
+    @cached_property
+    def published(self) -> datetime:
+        return read_time(self._item["time"])
+
+    @property
+    def traceparent(self) -> str | None:
+        return self.headers.get("traceparent")
+
+    @property
+    def cancelled(self) -> bool:
+        """Whether the handler should stop. It stops by raising: a return means done."""
+        return self.cancel_reason is not None
+
+    def raise_if_cancelled(self) -> None:
+        if self.cancel_reason:
+            raise JobCancelled(self.cancel_reason)
+
+    def sleep(self, seconds: float) -> None:
+        """Like time.sleep, but raise JobCancelled as soon as the handler should stop."""
+        # The event is made late, because most handlers never need it.
+        woken = self._woken = self._woken or threading.Event()
+        self.raise_if_cancelled()
+        woken.wait(seconds)
+        self.raise_if_cancelled()
+
+    def _cancel(self, reason: CancelReason) -> None:
+        self.cancel_reason = reason
+        if self._woken:
+            self._woken.set()
+
+    def __repr__(self) -> str:
+        return f"<Job {self.id}, attempt {self.attempt}>"

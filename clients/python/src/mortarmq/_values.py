@@ -1,0 +1,153 @@
+"""How values, headers and times travel in the JSON of the HTTP API."""
+
+from __future__ import annotations
+
+import builtins
+import json
+import math
+from base64 import b64decode, b64encode
+from collections.abc import Mapping
+from contextvars import ContextVar
+from datetime import datetime, timedelta
+from typing import Any, Literal, TypeAlias, TypedDict
+
+#: Seconds, a timedelta, or text as on the command line, such as "90s".
+Duration: TypeAlias = float | timedelta | str
+Priority: TypeAlias = Literal["lowest", "low", "normal", "high", "highest"]
+JSON: TypeAlias = dict[str, Any]
+
+#: The trace headers of the job whose handler is running.
+current_trace: ContextVar[Mapping[str, str] | None] = ContextVar("mortarmq_trace", default=None)
+
+# NaN is refused, because it is no JSON and other languages could not read it.
+to_json = json.JSONEncoder(separators=(",", ":"), ensure_ascii=False, allow_nan=False).encode
+
+
+class MessageOptions(TypedDict, total=False):
+    """What a job has besides its value. None is the same as leaving it out."""
+
+    key: str | bytes | None
+    priority: Priority | None
+    headers: Mapping[str, str] | None
+
+
+class PublishOptions(MessageOptions, total=False):
+    """The options of a publish."""
+
+    delay: Duration | None
+    at: datetime | None
+    name: str | None
+    replace: bool
+    id: str | None
+    traceparent: str | None
+
+
+class Value:
+    """The bytes of a job or of a result, to be read as bytes, text or JSON."""
+
+    def __init__(self, data: builtins.bytes) -> None:
+        self.bytes = data
+
+    @property
+    def text(self) -> str:
+        return self.bytes.decode()
+
+    def json(self) -> Any:
+        """Parse the value. Integers of any size stay exact."""
+        return json.loads(self.bytes)
+
+    def __eq__(self, other: object) -> bool:
+        return self is other or (type(self) is type(other) is Value and vars(self) == vars(other))
+
+    def __hash__(self) -> int:
+        return hash(self.bytes)
+
+    def __repr__(self) -> str:
+        return f"Value({self.bytes!r})"
+
+
+def to_bytes(value: object) -> bytes:
+    """Return bytes as they are, text as UTF-8, and anything else as JSON."""
+    if isinstance(value, (bytes, bytearray, memoryview)):
+        return bytes(value)
+    return (value if isinstance(value, str) else to_json(value)).encode()
+
+
+def read_bytes(item: JSON, field: str) -> bytes:
+    text: str = item.get(field, "")
+    return b64decode(text) if field + "_encoding" in item else text.encode()
+
+
+def read_text(item: JSON, field: str) -> str:
+    """Read a key or a header. Bytes that are no UTF-8 become surrogates, as in file names."""
+    return read_bytes(item, field).decode(errors="surrogateescape")
+
+
+def read_headers(item: JSON) -> dict[str, str]:
+    return {header["name"]: read_text(header, "value") for header in item.get("headers", ())}
+
+
+def read_time(text: str) -> datetime:
+    return datetime.fromisoformat(text.replace("Z", "+00:00"))
+
+
+def _field(name: str, value: object) -> JSON:
+    if isinstance(value, str):
+        if value.isascii():
+            return {name: value}
+        value = value.encode(errors="surrogateescape")
+    if not isinstance(value, (bytes, bytearray, memoryview)):
+        raise TypeError(f"a {name} must be str or bytes, not {type(value).__name__}")
+    return {name: b64encode(value).decode(), name + "_encoding": "base64"}
+
+
+def duration(value: Duration) -> str:
+    if isinstance(value, str):
+        return value
+    seconds = value.total_seconds() if isinstance(value, timedelta) else value
+    if not 0 <= seconds < math.inf:
+        raise ValueError(f"a duration must be finite and not negative: {value!r}")
+    return f"{math.ceil(round(seconds * 1000, 3))}ms"
+
+
+def check_options(options: Mapping[str, object], known: frozenset[str]) -> None:
+    if not options.keys() <= known:
+        unknown = min(options.keys() - known)
+        raise TypeError(f"unknown option {unknown!r}: there are {', '.join(sorted(known))}")
+
+
+def message(value: object, options: MessageOptions, trace: Mapping[str, str] | None = None) -> JSON:
+    """Describe a job, for a batch or a schedule."""
+    headers = dict(trace or ())
+    if isinstance(value, (str, bytes, bytearray, memoryview)):
+        line = _field("value", value)
+    else:
+        line = {"value": to_json(value)}
+        headers["content-type"] = "application/json"
+    if (key := options.get("key")) is not None:
+        line |= _field("key", key)
+    if priority := options.get("priority"):
+        line["priority"] = priority
+    headers.update(options.get("headers") or ())
+    if headers:
+        line["headers"] = [{"name": name, **_field("value", v)} for name, v in headers.items()]
+    return line
+
+
+def publish_line(value: object, options: PublishOptions) -> JSON:
+    check_options(options, PublishOptions.__optional_keys__)
+    parent = options.get("traceparent")
+    line = message(value, options, {"traceparent": parent} if parent else current_trace.get())
+    if (delay := options.get("delay")) is not None:
+        line["delay_ms"] = duration(delay)
+    if (at := options.get("at")) is not None:
+        if at.utcoffset() is None:
+            raise ValueError("at needs a time zone, as in datetime.now(timezone.utc)")
+        line["at"] = at.isoformat()
+    if (name := options.get("name")) is not None:
+        line["name"] = name
+    if options.get("replace"):
+        line["replace"] = True
+    if id := options.get("id"):
+        line["id"] = id
+    return line

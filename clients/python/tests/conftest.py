@@ -1,0 +1,49 @@
+import os
+import subprocess
+import sys
+import time
+from collections.abc import Callable, Iterator
+
+import pytest
+
+import mortarmq
+
+Spawn = Callable[[str], subprocess.Popen[str]]
+
+
+def until(holds: Callable[[], object]) -> None:
+    """Wait for a state. The timeout of the test ends a wait that hangs."""
+    while not holds():
+        time.sleep(0.02)
+
+
+@pytest.fixture(autouse=True)
+def no_variables(monkeypatch: pytest.MonkeyPatch) -> None:
+    for name in list(os.environ):
+        if name.startswith("MORTARMQ_") and name != "MORTARMQ_BIN":
+            monkeypatch.delenv(name)
+
+
+@pytest.fixture
+def queue(mortarmq_client: mortarmq.Client) -> mortarmq.Queue:
+    queue = mortarmq_client.queue("jobs")
+    queue.create(retry_backoff_base_ms=0, delivery_max_attempts=2)
+    return queue
+
+
+@pytest.fixture
+def spawn() -> Iterator[Spawn]:
+    """Run a program that has `queue`, with pipes for all its streams."""
+    processes = []
+
+    def start(program: str) -> subprocess.Popen[str]:
+        head = "import asyncio, os, sys, time, mortarmq\nqueue = mortarmq.Client().queue('jobs')\n"
+        pipe = subprocess.PIPE
+        command = [sys.executable, "-u", "-c", head + program]
+        processes.append(subprocess.Popen(command, stdin=pipe, stdout=pipe, stderr=pipe, text=True))
+        return processes[-1]
+
+    yield start
+    for process in processes:
+        with process:
+            process.kill()

@@ -1,0 +1,61 @@
+"""A proxy before a test's broker, which counts requests and loses answers."""
+
+import contextlib
+import http.client
+import threading
+from collections.abc import Iterator
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+
+
+class Proxy(ThreadingHTTPServer):
+    def __init__(self, target: str) -> None:
+        super().__init__(("127.0.0.1", 0), Relay)
+        self.target = target.removeprefix("http://")
+        self.url = f"http://127.0.0.1:{self.server_port}"
+        self.seen: list[str] = []  # the last segment of each path
+        self.lose: set[str] = set()  # the next answer to each of these is lost
+        self.hold: set[str] = set()  # the next answer to each of these never comes
+        self.closing = threading.Event()
+
+    def handle_error(self, *_: object) -> None:
+        """A client that hangs up is no error."""
+
+
+class Relay(BaseHTTPRequestHandler):
+    server: Proxy
+
+    def do_POST(self) -> None:
+        action = self.path.partition("?")[0].rpartition("/")[2]
+        self.server.seen.append(action)
+        body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
+        headers = {name: value for name, value in self.headers.items() if name != "Host"}
+        with contextlib.closing(http.client.HTTPConnection(self.server.target)) as broker:
+            broker.request(self.command, self.path, body, headers)
+            response = broker.getresponse()
+            answer = response.read()
+        if action in self.server.hold:
+            self.server.hold.remove(action)
+            self.server.closing.wait()
+        elif action in self.server.lose:
+            self.server.lose.remove(action)
+        else:
+            self.send_response(response.status)
+            self.send_header("Content-Length", str(len(answer)))
+            self.end_headers()
+            self.wfile.write(answer)
+
+    do_GET = do_PUT = do_POST
+
+    def log_message(self, *_: object) -> None:
+        pass
+
+
+@contextlib.contextmanager
+def proxy_to(target: str) -> Iterator[Proxy]:
+    with Proxy(target) as proxy:
+        threading.Thread(target=proxy.serve_forever, args=(0.02,), daemon=True).start()
+        try:
+            yield proxy
+        finally:
+            proxy.closing.set()
+            proxy.shutdown()

@@ -1,0 +1,124 @@
+import hashlib
+import socket
+from pathlib import Path
+
+import pytest
+import trustme
+from conftest import until
+from proxy import proxy_to
+
+import mortarmq
+from mortarmq import Client, Queue
+from mortarmq.testing import Broker
+
+TOKEN = "a-token-of-this-test-0123456789"
+
+
+def test_lost_answers(queue: Queue, mortarmq_broker: Broker) -> None:
+    """Goal: if answers are lost, a job is still stored once and run once, in its first attempt."""
+    attempts = []
+    with proxy_to(mortarmq_broker.url) as proxy, Client(proxy.url) as client:
+        proxy.lose = {"batch", "receive", "ack"}
+        job = client.queue("jobs").publish("x")
+        assert queue.info().ready == 1
+        with client.queue("jobs").worker(lambda job: attempts.append(job.attempt), lease="1h"):
+            job.result()
+    assert (attempts, proxy.lose) == ([1], set())
+
+
+def test_unrepeatable(queue: Queue, mortarmq_broker: Broker) -> None:
+    """Goal: a call that is not safe to repeat reports its unknown outcome."""
+    queue.set_schedule("s", every="1d", overlap="allow")
+    with proxy_to(mortarmq_broker.url) as proxy, Client(proxy.url) as client:
+        proxy.lose = {"run"}
+        with pytest.raises(mortarmq.UnavailableError) as caught:
+            client.queue("jobs").run_schedule("s")
+    assert caught.value.outcome_unknown
+    assert queue.info().ready == 1
+
+
+def test_failover(queue: Queue, mortarmq_broker: Broker) -> None:
+    """Goal: a worker passes over an address that refuses and one that is silent."""
+    job = queue.publish("x")
+    with socket.socket() as closed, proxy_to(mortarmq_broker.url) as silent:
+        closed.bind(("127.0.0.1", 0))
+        silent.hold = {"extend"}
+        urls = f"127.0.0.1:{closed.getsockname()[1]}, {silent.url}, {mortarmq_broker.url}"
+        with Client(urls) as client:
+            with client.queue("jobs").worker(lambda job: job.sleep(5) or job.attempt, lease=4):
+                assert job.result().json() == 1
+        assert not silent.hold
+
+
+def test_broker_killed(
+    queue: Queue, mortarmq_broker: Broker, caplog: pytest.LogCaptureFixture
+) -> None:
+    """Goal: calls fail with the address while the broker is down. A running job outlasts it."""
+    restarted = []
+
+    def handler(job: mortarmq.Job) -> int:
+        until(lambda: restarted)
+        job.raise_if_cancelled()
+        return job.attempt
+
+    job = queue.publish("x")
+    with queue.worker(handler, lease=3, concurrency=2):
+        until(lambda: job.info().state == "running")
+        mortarmq_broker.kill()
+        with Client(timeout=0.3) as client, pytest.raises(mortarmq.UnavailableError) as caught:
+            client.queue("jobs").publish("never")
+        assert mortarmq_broker.url in str(caught.value)
+        assert not caught.value.outcome_unknown
+        later = queue.submit("y")
+        mortarmq_broker.start()
+        restarted.append(True)
+        assert [job.result().json(), later.result().result().json()] == [1, 1]
+    assert "no broker serves" in caplog.text
+
+
+def test_tokens(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Goal: a token comes from an option, a variable or a file. A wrong one ends a worker."""
+    tokens, own = tmp_path / "tokens", tmp_path / "own"
+    tokens.write_text(hashlib.sha256(TOKEN.encode()).hexdigest() + "\n")
+    tokens.chmod(0o600)
+    with Broker("--token-digest-file", str(tokens)) as broker:
+        monkeypatch.setenv("MORTARMQ_TOKEN", TOKEN)
+        Client(broker.url).queue("jobs").publish("x")
+        wrong = Client(broker.url, token="wrong").queue("jobs")
+        with pytest.raises(mortarmq.AuthError, match="AUTH_FAILED"):
+            wrong.publish("x")
+        with pytest.raises(mortarmq.AuthError):
+            wrong.work(print)
+
+        own.write_text("old")
+        rotated = Client(broker.url, token_file=own).queue("jobs")
+        with pytest.raises(mortarmq.AuthError):
+            rotated.info()
+        own.write_text(TOKEN + "\r\n")
+        assert rotated.info().ready == 1
+
+
+def test_tls(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Goal: a private authority, a server name and a client certificate are used and checked."""
+    authority = trustme.CA()
+    ca, both = str(tmp_path / "ca"), tmp_path / "both"
+    authority.cert_pem.write_to_path(ca)
+    authority.issue_cert("broker.test").private_key_and_cert_chain_pem.write_to_path(both)
+    both.chmod(0o600)
+    flags = ["--tls-cert-file", str(both), "--tls-key-file", str(both), "--tls-client-ca-file", ca]
+    with Broker(*flags) as broker:
+        with pytest.raises(mortarmq.AuthError, match="ca_file"):
+            Client(broker.url).queue("jobs").publish("x")
+        monkeypatch.setenv("MORTARMQ_TLS_CA_FILE", ca)
+        with pytest.raises(mortarmq.AuthError, match="mismatch"):
+            Client(broker.url).queue("jobs").publish("x")
+        with Client(broker.url, server_name="broker.test", cert_file=both) as client:
+            assert client.queue("jobs").publish("x").info().state == "ready"
+
+
+@pytest.mark.parametrize("url", ["ftp://127.0.0.1", "http://", "http://anna:secret@127.0.0.1"])
+def test_bad_url(url: str) -> None:
+    """Goal: a malformed address is refused at once, without showing a password."""
+    with pytest.raises(ValueError, match="expected http://HOST:PORT") as caught:
+        Client(url)
+    assert "secret" not in str(caught.value)

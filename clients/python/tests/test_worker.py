@@ -1,0 +1,218 @@
+import asyncio
+import signal
+import sys
+import threading
+import time
+from contextlib import nullcontext
+
+import pytest
+from conftest import Spawn, until
+from proxy import proxy_to
+
+import mortarmq
+from mortarmq import Client, Job, Queue
+from mortarmq.testing import Broker
+
+
+def test_failures(queue: Queue) -> None:
+    """Goal: each way to end a handler has its effect on the job."""
+    attempts = []
+
+    def handler(job: Job) -> object:
+        attempts.append((job.text, job.attempt))
+        match job.text:
+            case "raise":
+                raise KeyError("photo\udcff" + "x" * 1_000_000)
+            case "exit":
+                sys.exit(3)
+            case "reject":
+                raise mortarmq.Reject("no such photo")
+            case "later":
+                raise mortarmq.RetryLater(3600, "busy")
+            case "snooze" if job.attempt < 4:
+                raise mortarmq.RetryLater(0, count_attempt=False)
+            case "large":
+                return "x" * 70_000
+        return object()
+
+    names = ["raise", "exit", "reject", "later", "snooze", "large"]
+    jobs = {name: queue.publish(name) for name in names}
+    with queue.worker(handler, concurrency=3):
+        with pytest.raises(mortarmq.JobFailedError) as caught:
+            jobs["raise"].result()
+        error = caught.value.info.error
+        assert error.startswith("Traceback") and "in handler" in error and "KeyError" in error
+        assert "SystemExit: 3" in jobs["exit"].wait().error
+        assert jobs["reject"].wait().error == "no such photo"
+        for name in ("snooze", "large"):
+            assert (jobs[name].wait().state, jobs[name].info().result) == ("done", None)
+        until(lambda: jobs["later"].info().state == "retrying")
+    assert jobs["later"].info().error == "busy"
+    assert ("raise", 2) in attempts and ("reject", 2) not in attempts
+    assert jobs["reject"].retry().successor
+
+
+def test_concurrency(queue: Queue, mortarmq_broker: Broker) -> None:
+    """Goal: as many handlers run as are allowed, no job is fetched ahead, and acks are batched."""
+    go = threading.Event()
+    started = []
+    for n in range(200):
+        queue.submit(n)
+    until(lambda: queue.info().ready == 200)
+    with proxy_to(mortarmq_broker.url) as proxy, Client(proxy.url) as client:
+        with client.queue("jobs").worker(lambda j: started.append(j) or go.wait(), concurrency=50):
+            until(lambda: len(started) == 50)
+            assert queue.info().in_flight == 50
+            go.set()
+            until(lambda: len(started) == 200)
+        assert proxy.seen.count("ack") < 100
+    assert (queue.info().ready, queue.info().in_flight) == (0, 0)
+
+
+def test_blocking_handlers(queue: Queue) -> None:
+    """Goal: leases are renewed while a handler blocks its thread, or even its event loop."""
+
+    def blocks(job: Job) -> int:
+        time.sleep(4.5)
+        return job.attempt
+
+    async def blocks_loop(job: Job) -> int:
+        return blocks(job)
+
+    queue.configure(delivery_lease_ms=2000)
+    jobs = [queue.publish(n) for n in range(2)]
+    with queue.worker(blocks), queue.worker(blocks_loop):
+        until(lambda: queue.info().in_flight == 2)
+        with queue.worker(lambda job: job.attempt):  # it would get a job that expires
+            assert [job.result().json() for job in jobs] == [1, 1]
+
+
+@pytest.mark.parametrize("kind", ["thread", "task", "lambda"])
+@pytest.mark.parametrize("reason", ["cancelled", "lease lost"])
+def test_cancel(queue: Queue, kind: str, reason: str) -> None:
+    """Goal: a cancel and a lost lease reach each kind of handler."""
+    started, reasons = [], []
+
+    def thread(job: Job) -> None:
+        try:
+            started.append(job)
+            job.sleep(3600)
+        finally:
+            reasons.append(job.cancel_reason)
+
+    async def task(job: Job) -> None:
+        try:
+            started.append(job)
+            await asyncio.sleep(3600)
+        finally:
+            reasons.append(job.cancel_reason)
+
+    job = queue.publish("x")
+    handler = {"thread": thread, "task": task, "lambda": lambda job: task(job)}[kind]
+    # A deleted queue ends the lease, and the worker.
+    ends = pytest.raises(mortarmq.NotFoundError) if reason == "lease lost" else nullcontext()
+    with ends, queue.worker(handler, lease=2, concurrency=2):
+        until(lambda: started)
+        if reason == "cancelled":
+            job.cancel()
+            assert job.wait().state == "cancelled"
+        else:
+            queue.delete()
+        until(lambda: reasons)
+    assert reasons == [reason]
+
+
+def test_trace(queue: Queue) -> None:
+    """Goal: a traceparent reaches the handler, and the jobs that it publishes."""
+    parent = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"
+
+    def handler(job: Job) -> str:
+        return queue.publish("child").id if job.text == "parent" else str(job.traceparent)
+
+    with queue.worker(handler):
+        child = queue.publish("parent", traceparent=parent).result().text
+        assert queue.job(child).result().text == parent
+        assert queue.publish("alone").result().text == "None"
+
+
+@pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
+def test_signal(queue: Queue, spawn: Spawn, number: int) -> None:
+    """Goal: a signal lets the running job finish, and starts no other."""
+    running, waiting = queue.publish("a"), queue.publish("b")
+    worker = spawn("queue.work(lambda job: input('started\\n'))")
+    assert worker.stdout.readline() == "started\n"
+    worker.send_signal(number)
+    assert "stopping" in worker.stderr.readline()
+    assert worker.communicate("finished\n") == ("", "")
+    assert worker.returncode == 0
+    assert running.info().result.text == "finished"
+    assert (waiting.info().state, waiting.info().attempts) == ("ready", 0)
+
+
+@pytest.mark.parametrize(
+    ("program", "signals"),
+    [
+        ("queue.work(lambda job: print() or time.sleep(3600), grace=3600)", 2),
+        ("queue.work(lambda job: print() or asyncio.sleep(3600), grace=0.1)", 1),
+    ],
+)
+def test_give_back(queue: Queue, spawn: Spawn, program: str, signals: int) -> None:
+    """Goal: after the grace or a second signal, a job goes back without a failed attempt."""
+    queue.configure(delivery_max_attempts=1)
+    job = queue.publish("a")
+    worker = spawn(program)
+    worker.stdout.readline()
+    for _ in range(signals):
+        worker.terminate()
+        worker.stderr.readline()
+    assert worker.wait() == 0
+    assert job.info().state != "running"
+    with queue.worker(lambda job: "again"):
+        assert job.result().text == "again"
+
+
+def test_stop_during_receive(queue: Queue, mortarmq_broker: Broker) -> None:
+    """Goal: a job that is on its way to a worker that stops is given back."""
+    job = queue.publish("a")
+    with proxy_to(mortarmq_broker.url) as proxy, Client(proxy.url) as client:
+        proxy.hold = {"receive"}
+        with client.queue("jobs").worker(lambda job: "ran", lease="1h"):
+            until(lambda: not proxy.hold)
+    assert job.info().state in ("ready", "retrying")
+
+
+def test_cancelled_task(queue: Queue) -> None:
+    """Goal: cancelling the task of a worker is a stop that lets its job finish."""
+
+    async def main() -> None:
+        async def handler(job: Job) -> str:
+            task.cancel()
+            await asyncio.sleep(0.1)
+            return "finished"
+
+        task = asyncio.create_task(mortarmq.AsyncClient().queue("jobs").work(handler))
+        with pytest.raises(asyncio.CancelledError):
+            await task
+
+    job = queue.publish("a")
+    asyncio.run(main())
+    assert job.info().result.text == "finished"
+
+
+def test_poison(queue: Queue, spawn: Spawn) -> None:
+    """Goal: a job that kills its workers becomes a dead letter, and takes no other job along."""
+    queue.configure(delivery_max_attempts=4, delivery_lease_ms=1000)
+    poison, innocent = queue.publish("poison"), queue.publish("innocent")
+    program = """
+def handler(job):
+    time.sleep(0.2 if job.text == "poison" else 0.6)
+    if job.text == "poison":
+        os._exit(1)
+queue.work(handler, concurrency=2)
+"""
+    worker = spawn(program)
+    while not (poison.info().has_ended and innocent.info().has_ended):
+        if worker.poll() is not None:
+            worker = spawn(program)
+        time.sleep(0.05)
+    assert (poison.info().state, innocent.info().state) == ("dead", "done")
