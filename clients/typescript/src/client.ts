@@ -1,0 +1,25 @@
+import { Queue } from "./queue.js";
+import { Transport, type ClientOptions } from "./transport.js";
+
+/** A broker or a cluster. It connects on demand, and one serves a whole process. */
+export class Client {
+  readonly #transport: Transport;
+  // Publishes share a batch only if they share their Queue.
+  readonly #queues = new Map<string, Queue>();
+
+  constructor(options: ClientOptions = {}) {
+    this.#transport = new Transport(options);
+  }
+
+  /** Names a queue, without a request. `T` is the type of its values and `R` that of its results. */
+  queue<T = unknown, R = unknown>(name: string): Queue<T, R> {
+    const queue = this.#queues.get(name) ?? new Queue(this.#transport, name);
+    this.#queues.set(name, queue);
+    return queue as Queue<T, R>;
+  }
+
+  /** Closes the connections, but no workers. A process exits without it, too. */
+  close(): void {
+    this.#transport.close();
+  }
+}

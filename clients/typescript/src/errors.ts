@@ -1,0 +1,85 @@
+import type { JobInfo } from "./handle.js";
+
+/** The base of all errors. The message is the broker's, if it has answered. */
+export class MortarMQError extends Error {
+  override name = "MortarMQError";
+  /** The broker's name for the error, such as `UNKNOWN_JOB`. */
+  readonly code: string;
+  /** Of HTTP. It is 0 if there was no answer for this call alone. */
+  readonly status: number;
+
+  constructor(code: string, message: string, status = 0) {
+    super(message);
+    this.code = code;
+    this.status = status;
+  }
+}
+
+/** The request is malformed or too large. */
+export class InvalidError extends MortarMQError {
+  override name = "InvalidError";
+}
+
+/** The token is wrong or lacks a right, or TLS has failed. */
+export class AuthError extends MortarMQError {
+  override name = "AuthError";
+}
+
+/** There is no such queue, group, job or schedule. */
+export class NotFoundError extends MortarMQError {
+  override name = "NotFoundError";
+}
+
+/** The request does not fit the queue, the job or the broker's format. */
+export class ConflictError extends MortarMQError {
+  override name = "ConflictError";
+}
+
+/** No broker has served the request within the client's timeout. */
+export class UnavailableError extends MortarMQError {
+  override name = "UnavailableError";
+  /** The request may have had its effect. */
+  outcomeUnknown = this.message.includes("outcome is unknown");
+}
+
+/** A job whose result was awaited has ended, and is not `done`. */
+export class JobFailedError extends MortarMQError {
+  override name = "JobFailedError";
+  readonly job: JobInfo;
+
+  constructor(job: JobInfo) {
+    super("JOB_FAILED", `job ${job.id} is ${job.state}${job.error ? `: ${job.error}` : ""}`);
+    this.job = job;
+  }
+}
+
+/** An error as the broker writes it. */
+export interface WireError {
+  name: string;
+  message: string;
+}
+
+// An item of a batch has no status, so the name decides.
+const classes: [RegExp, typeof MortarMQError][] = [
+  [/^(MALFORMED_PAYLOAD|INVALID_TOPIC|MUTATION_NOT_PACKABLE|MESSAGE_TOO_LARGE)$/, InvalidError],
+  [/^(AUTH_FAILED|NOT_AUTHENTICATED|NOT_PERMITTED|TLS)$/, AuthError],
+  [/^UNKNOWN_(TOPIC|PARTITION|GROUP|JOB|SCHEDULE)$/, NotFoundError],
+  [/_MISMATCH$|^(STALE_OWNER|UNKNOWN_DELIVERY|JOB_CANCELLED|DLQ_PATH_OVERFLOW)$/, ConflictError],
+];
+
+/** Gives an error its class. Only an UnavailableError is worth a retry. */
+export function fromWire({ name, message }: WireError, status = 0): MortarMQError {
+  const transient = status === 0 || status === 408 || status === 429 || status >= 500 || name === "QUOTA_EXCEEDED";
+  let type = classes.find(([names]) => names.test(name))?.[1] ?? (transient ? UnavailableError : MortarMQError);
+  if (status === 408) {
+    type = UnavailableError;
+  } else if (name === "METADATA_READ_ONLY" && message.includes("format version")) {
+    type = ConflictError; // it shares its code with a failover, but lasts
+  }
+  return new type(name, message, status);
+}
+
+/** Returns the error for an argument that is refused before it is sent. */
+export function invalid(message: string): InvalidError {
+  return new InvalidError("MALFORMED_PAYLOAD", message);
+}

@@ -1,0 +1,114 @@
+import { isUtf8 } from "node:buffer";
+import { randomUUID } from "node:crypto";
+import { isAnyArrayBuffer } from "node:util/types";
+import { invalid } from "./errors.js";
+
+export type Priority = "lowest" | "low" | "normal" | "high" | "highest";
+
+/** What a job carries beside its value. */
+export interface MessageOptions {
+  /** The unit of `fair`, of limits per key, and of `order: "key"`. */
+  key?: string | Uint8Array;
+  priority?: Priority;
+  headers?: Record<string, string>;
+}
+
+/** Bytes as the broker writes them: text, or base64 if they are not UTF-8. */
+export interface Encoded {
+  value: string;
+  value_encoding?: "base64";
+}
+
+/** The fields that deliveries, jobs and schedules have in common. */
+export interface WireContent extends Encoded {
+  key: string;
+  key_encoding?: "base64";
+  priority?: Priority;
+  headers?: (Encoded & { name: string })[];
+}
+
+/** A value or a result. The broker stores bytes: the reader picks the form. */
+export class Payload<T = unknown> {
+  readonly #content: string;
+  readonly #encoding: "base64" | undefined;
+
+  constructor(content: string, encoding?: "base64") {
+    this.#content = content;
+    this.#encoding = encoding;
+  }
+
+  bytes(): Buffer {
+    return Buffer.from(this.#content, this.#encoding);
+  }
+
+  /** Throws if the bytes are not UTF-8. */
+  text(): string {
+    return this.#encoding ? new TextDecoder("utf-8", { fatal: true }).decode(this.bytes()) : this.#content;
+  }
+
+  /** An integer beyond `Number.MAX_SAFE_INTEGER` becomes a `bigint`. */
+  json(): T {
+    return parseJSON(this.text()) as T;
+  }
+}
+
+// Node 20 can neither write nor read the digits of a JSON number. So a large
+// integer passes JSON as a string that begins with this mark.
+const mark = randomUUID();
+const marked = new RegExp(`"${mark}(-?\\d+)"`, "g");
+const stringOrNumber = /"[^"\\]*(?:\\.[^"\\]*)*"|-?\d[\d.eE+-]*/g;
+
+function parseJSON(text: string): unknown {
+  const value: unknown = JSON.parse(text);
+  if (!/\d{16}/.test(text)) return value;
+  const exact = text.replace(stringOrNumber, (token) => (/^-?\d+$/.test(token) && !Number.isSafeInteger(Number(token)) ? `"${mark}${token}"` : token));
+  return JSON.parse(exact, (_, v: unknown) => (typeof v === "string" && v.startsWith(mark) ? BigInt(v.slice(mark.length)) : v));
+}
+
+function toJSON(value: unknown): string {
+  let text: string | undefined;
+  try {
+    text = JSON.stringify(value, (_, v: unknown) => (typeof v === "bigint" ? mark + v : v));
+  } catch (error) {
+    throw invalid(`the value cannot be written as JSON: ${String(error)}`);
+  }
+  if (text === undefined) throw invalid(`a value must be bytes, text or JSON, not ${typeof value}`);
+  return text.replace(marked, "$1");
+}
+
+function isBytes(value: unknown): value is ArrayBufferView | ArrayBufferLike {
+  return ArrayBuffer.isView(value) || isAnyArrayBuffer(value);
+}
+
+/** Bytes and text stay as they are. Anything else becomes JSON. */
+export function encode(value: unknown): Encoded {
+  if (typeof value === "string") return { value: value.toWellFormed() };
+  if (!isBytes(value)) return { value: toJSON(value) };
+  const bytes = ArrayBuffer.isView(value) ? Buffer.from(value.buffer, value.byteOffset, value.byteLength) : Buffer.from(value);
+  return isUtf8(bytes) ? { value: bytes.toString() } : { value: bytes.toString("base64"), value_encoding: "base64" };
+}
+
+/** Returns the fields that a publish and a schedule have in common. */
+export function encodeMessage(value: unknown, { key, priority, headers }: MessageOptions): Record<string, unknown> {
+  const content = encode(value);
+  const encodedKey = key === undefined ? undefined : encode(key);
+  const isJSON = typeof value !== "string" && !isBytes(value);
+  return {
+    value: content.value,
+    value_encoding: content.value_encoding,
+    key: encodedKey?.value,
+    key_encoding: encodedKey?.value_encoding,
+    priority,
+    headers: isJSON ? { "content-type": "application/json", ...headers } : headers,
+  };
+}
+
+/** Returns text, or bytes if the key is not UTF-8. */
+export function decodeKey({ key = "", key_encoding }: Partial<WireContent>): string | Buffer {
+  return key_encoding ? Buffer.from(key, key_encoding) : key;
+}
+
+/** Of several headers with one name the last wins. */
+export function decodeHeaders({ headers = [] }: Partial<WireContent>): Record<string, string> {
+  return Object.fromEntries(headers.map((h) => [h.name, h.value_encoding ? Buffer.from(h.value, h.value_encoding).toString() : h.value]));
+}

@@ -1,0 +1,145 @@
+import { randomUUID } from "node:crypto";
+import { setImmediate as nextTurn, setTimeout as sleep } from "node:timers/promises";
+import { millis, type Duration } from "./duration.js";
+import { fromWire, invalid, InvalidError, UnavailableError } from "./errors.js";
+import { encodeMessage, type MessageOptions } from "./payload.js";
+import type { Outcomes, Transport } from "./transport.js";
+
+export interface PublishOptions extends MessageOptions {
+  /** The job starts no sooner than this, up to 400 days. */
+  delay?: Duration;
+  /** The same as a time, by the broker's clock. */
+  at?: Date;
+  /** If a job with this name has not started, the publish returns that one. */
+  name?: string;
+  /** Cancels that job instead, and stores this one. */
+  replace?: boolean;
+  /** A second publish with this id is not stored within the queue's `dedup_window_ms`. */
+  id?: string;
+  /** The W3C trace context, which the handler gets as `job.traceparent`. */
+  traceparent?: string;
+}
+
+interface Stored {
+  job?: string;
+  deduplicated: boolean;
+}
+
+interface Entry {
+  line: string;
+  since: number;
+  outcomeUnknown: boolean;
+  resolve(stored: Stored): void;
+  reject(error: unknown): void;
+}
+
+const batchMessagesMax = 1000;
+const batchCharsMax = 1 << 20;
+
+/**
+ * Sends the publishes of one queue. One batch is under way at a time, so jobs
+ * are stored in the order of the calls, and later calls gather meanwhile.
+ */
+export class Publisher {
+  readonly #transport: Transport;
+  readonly #path: string;
+  readonly #idPrefix = randomUUID();
+  #count = 0;
+  #waiting: Entry[] = [];
+  #sending = false;
+  // A publish does not time out behind others that the broker is storing.
+  #lastProgress = 0;
+
+  constructor(transport: Transport, path: string) {
+    this.#transport = transport;
+    this.#path = path;
+  }
+
+  publish(value: unknown, options: PublishOptions): Promise<Stored> {
+    const { delay, at, name, replace, id, traceparent } = options;
+    if (at !== undefined && !Number.isFinite(at.getTime?.())) throw invalid("at must be a valid Date");
+    const message = encodeMessage(value, traceparent ? { ...options, headers: { ...options.headers, traceparent } } : options);
+    message.delay_ms = delay === undefined ? undefined : millis("delay", delay, 0, "400d");
+    message.at = at;
+    message.name = name;
+    message.replace = replace;
+    // Either makes a retry safe. A retry_id counts against no quota.
+    if (id) message.id = id;
+    else message.retry_id = `${this.#idPrefix}.${this.#count++}`;
+    const line = JSON.stringify(message);
+
+    return new Promise((resolve, reject) => {
+      this.#waiting.push({ line, since: performance.now(), outcomeUnknown: false, resolve, reject });
+      if (!this.#sending) void this.#sendAll();
+    });
+  }
+
+  async #sendAll(): Promise<void> {
+    this.#sending = true;
+    // Callers that were just answered get a turn to publish again.
+    for (await nextTurn(); this.#waiting.length > 0; await nextTurn()) {
+      let count = 1;
+      let chars = this.#waiting[0]!.line.length;
+      for (; count < Math.min(this.#waiting.length, batchMessagesMax); count++) {
+        chars += this.#waiting[count]!.line.length;
+        if (chars > batchCharsMax) break;
+      }
+      await this.#send(this.#waiting.splice(0, count));
+    }
+    this.#sending = false;
+  }
+
+  #timeLeft(entry: Entry): number {
+    return Math.max(entry.since, this.#lastProgress) + this.#transport.timeoutMillis - performance.now();
+  }
+
+  /** Settles every entry of the batch. */
+  async #send(batch: Entry[]): Promise<void> {
+    while (batch.length > 0) {
+      const body = batch.map((entry) => entry.line).join("\n");
+      const timeoutMillis = Math.max(this.#timeLeft(batch[0]!), 1000);
+      let answer: Outcomes<Stored>;
+      try {
+        answer = await this.#transport.withQueue(this.#path, () => this.#transport.call("POST", `${this.#path}/batch`, { body, timeoutMillis }));
+        if (answer.items?.length !== batch.length) throw invalid("the answer to a publish is not a broker's: check the url");
+      } catch (error) {
+        if (error instanceof InvalidError && batch.length > 1) {
+          // One malformed message refuses all. Only its own caller is to fail.
+          await this.#send(batch.slice(0, batch.length >> 1));
+          return this.#send(batch.slice(batch.length >> 1));
+        }
+        batch = batch.filter((entry) => this.#retries(entry, error));
+        this.#expireWaiting(error);
+        continue;
+      }
+
+      batch = batch.filter((entry, i) => {
+        const item = answer.items[i]!;
+        if (item.error) return this.#retries(entry, fromWire(item.error));
+        this.#lastProgress = performance.now();
+        entry.resolve(item);
+        return false;
+      });
+      if (batch.length > 0) await sleep(200);
+    }
+  }
+
+  /** Reports whether a failed entry is sent again. Otherwise it rejects it. */
+  #retries(entry: Entry, error: unknown): boolean {
+    if (!(error instanceof UnavailableError)) {
+      entry.reject(error);
+      return false;
+    }
+    entry.outcomeUnknown ||= error.outcomeUnknown;
+    if (this.#timeLeft(entry) > 0) return true;
+    entry.reject(Object.assign(new UnavailableError(error.code, error.message, error.status), { outcomeUnknown: entry.outcomeUnknown }));
+    return false;
+  }
+
+  /** Fails the unsent entries whose time is up, so that an outage piles up none. */
+  #expireWaiting(error: unknown): void {
+    if (!(error instanceof UnavailableError)) return;
+    const unsent = Object.assign(new UnavailableError(error.code, error.message, error.status), { outcomeUnknown: false });
+    this.#waiting = this.#waiting.filter((entry) => this.#retries(entry, unsent));
+  }
+}

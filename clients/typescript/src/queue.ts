@@ -1,0 +1,143 @@
+import { NotFoundError } from "./errors.js";
+import { decodeJob, JobHandle, type JobInfo, type JobState, type WireJob } from "./handle.js";
+import { Publisher, type PublishOptions } from "./publisher.js";
+import { Schedules } from "./schedules.js";
+import { segment, type Transport } from "./transport.js";
+import { Worker, type Handler, type WorkerOptions } from "./worker.js";
+
+/** By the broker's names, such as `{ delivery_max_attempts: 3, max_rate: "10/s", fair: true }`. `"default"` removes one. */
+export type Settings = Record<string, string | number | boolean>;
+
+export interface QueueOptions {
+  /** Jobs of one key run one at a time, in order. It cannot be changed later. */
+  order?: "key";
+  settings?: Settings;
+  deadLetterTopic?: string;
+}
+
+export interface QueueInfo {
+  ready: number;
+  inFlight: number;
+  /** Includes `retrying`. */
+  delayed: number;
+  retrying: number;
+  blocked: number;
+  /** Those that wait in the queue's own dead-letter topic. */
+  deadLetters: number;
+  paused: boolean;
+  /** Times are in milliseconds, rates per hour, and true is 1. */
+  settings: Record<string, number>;
+}
+
+export interface JobFilter {
+  state?: JobState;
+  key?: string;
+  /** A shared group other than the queue's default one. */
+  group?: string;
+}
+
+interface WireQueue extends Pick<QueueInfo, "ready" | "delayed" | "retrying" | "blocked" | "paused"> {
+  in_flight: number;
+  dead_letters?: number;
+  settings: { name: string; value: number }[];
+  ignored?: string[];
+}
+
+function decode(q: WireQueue): QueueInfo {
+  const { ready, in_flight: inFlight, delayed, retrying, blocked, dead_letters: deadLetters = 0, paused } = q;
+  return { ready, inFlight, delayed, retrying, blocked, deadLetters, paused, settings: Object.fromEntries(q.settings.map((s) => [s.name, s.value])) };
+}
+
+/** A queue. Publishing, working and setting a schedule create it if it is missing. */
+export class Queue<T = unknown, R = unknown> {
+  readonly name: string;
+  readonly schedules: Schedules<T, R>;
+  readonly #transport: Transport;
+  readonly #path: string;
+  readonly #publisher: Publisher;
+
+  constructor(transport: Transport, name: string) {
+    this.name = name;
+    this.#transport = transport;
+    this.#path = `/v1/topics/${segment("the name of a queue", name)}`;
+    this.#publisher = new Publisher(transport, this.#path);
+    this.schedules = new Schedules(transport, this.#path);
+  }
+
+  /** Publishes bytes or a string as they are, and anything else as JSON. Resolves when the job is on disk. */
+  async publish(value: T, options: PublishOptions = {}): Promise<JobHandle<T, R>> {
+    const stored = await this.#publisher.publish(value, options);
+    return new JobHandle(this.#transport, this.#path, stored.job ?? "", stored.deduplicated);
+  }
+
+  /** Starts a worker, which runs until it is closed or the process gets SIGTERM or SIGINT. */
+  work(handler: Handler<T, R>, options: WorkerOptions = {}): Worker {
+    return new Worker(this.#transport.options, this.name, this.#path, handler as Handler, options);
+  }
+
+  /** Refers to a job by its id, without a request. */
+  job(id: string, { group }: { group?: string } = {}): JobHandle<T, R> {
+    return new JobHandle(this.#transport, this.#path, id, false, group);
+  }
+
+  /** Finds the newest job that has a name. A job gives up its name when it ends. */
+  async find(name: string): Promise<JobHandle<T, R> | undefined> {
+    try {
+      return this.job((await this.#transport.call<WireJob>("GET", `${this.#path}/jobs`, { query: { name } })).job);
+    } catch (error) {
+      if (error instanceof NotFoundError && error.code === "UNKNOWN_JOB") return undefined;
+      throw error;
+    }
+  }
+
+  /** Lists the jobs that have not ended, or those of one state, without their values. */
+  async *jobs(filter: JobFilter = {}): AsyncGenerator<JobInfo<T, R>> {
+    let after: string | undefined;
+    do {
+      const page = await this.#transport.call<{ items: WireJob[]; next?: string }>("GET", `${this.#path}/jobs`, { query: { ...filter, after } });
+      yield* page.items.map(decodeJob<T, R>);
+      after = page.next;
+    } while (after);
+  }
+
+  /** Cancels the jobs of a state, a key or both, and counts them. */
+  async cancelJobs(filter: JobFilter): Promise<number> {
+    return (await this.#transport.call<{ changed: number }>("DELETE", `${this.#path}/jobs`, { query: { ...filter } })).changed;
+  }
+
+  /** Retries the jobs of a state, a key or both, and counts them. */
+  async retryJobs(filter: JobFilter): Promise<number> {
+    return (await this.#transport.call<{ changed: number }>("POST", `${this.#path}/jobs/retry`, { query: { ...filter } })).changed;
+  }
+
+  /** Creates the queue. One that exists stays as it is, and `ignored` names what differs. */
+  async create({ order, settings, deadLetterTopic }: QueueOptions = {}): Promise<QueueInfo & { ignored: string[] }> {
+    const body = { queue: true, order, settings, dead_letter_topic: deadLetterTopic };
+    const queue = await this.#transport.call<WireQueue>("PUT", this.#path, { body });
+    return { ...decode(queue), ignored: queue.ignored ?? [] };
+  }
+
+  /** Changes settings, also for running workers. It creates a missing queue. */
+  async configure(settings: Settings): Promise<QueueInfo> {
+    return decode(await this.#transport.withQueue(this.#path, () => this.#transport.call("PATCH", this.#path, { body: { settings } })));
+  }
+
+  /** Returns the exact counts and the settings. */
+  async info(): Promise<QueueInfo> {
+    return decode(await this.#transport.call("GET", this.#path));
+  }
+
+  /** No further job starts, on any worker. Running jobs finish, and publishes go on. */
+  async pause({ group }: { group?: string } = {}): Promise<void> {
+    await this.#transport.call("POST", `${this.#path}/pause`, { query: { group } });
+  }
+
+  async resume({ group }: { group?: string } = {}): Promise<void> {
+    await this.#transport.call("POST", `${this.#path}/resume`, { query: { group } });
+  }
+
+  /** Deletes the queue with its jobs. Resolves to whether it existed. */
+  async delete(): Promise<boolean> {
+    return (await this.#transport.call<{ deleted: boolean }>("DELETE", this.#path)).deleted;
+  }
+}

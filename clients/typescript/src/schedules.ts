@@ -1,0 +1,109 @@
+import { millis, type Duration } from "./duration.js";
+import { JobHandle } from "./handle.js";
+import { decodeHeaders, decodeKey, encodeMessage, Payload, type MessageOptions, type Priority, type WireContent } from "./payload.js";
+import { segment, type Transport } from "./transport.js";
+
+/** A schedule has `cron` or `every`. */
+export interface ScheduleOptions<T = unknown> extends MessageOptions {
+  /** Five fields, or `@daily` and the like. */
+  cron?: string;
+  /** The zone of `cron`, such as `Europe/Berlin`. Default UTC. */
+  tz?: string;
+  every?: Duration;
+  /** The value of its jobs. Default: empty. */
+  value?: T;
+  /** Whether one job stands for the occurrences that an outage has missed (the default), or none. */
+  missed?: "once" | "skip";
+  /** By default an occurrence is skipped until the last job has ended. */
+  overlap?: "skip" | "allow";
+}
+
+export interface Schedule<T = unknown> {
+  name: string;
+  cron?: string;
+  tz?: string;
+  every?: string;
+  missed: "once" | "skip";
+  overlap: "skip" | "allow";
+  value: Payload<T>;
+  key: string | Buffer;
+  priority: Priority;
+  headers: Record<string, string>;
+  paused: boolean;
+  /** The next five times. */
+  next: Date[];
+  lastJob?: { id: string; time: Date };
+  counts: { jobs: number; skipped: number; missed: number };
+}
+
+interface WireSchedule extends WireContent, Pick<Schedule, "name" | "cron" | "tz" | "every" | "missed" | "overlap" | "paused" | "counts"> {
+  next: string[];
+  last_job?: { job: string; time: string };
+}
+
+function decode<T>(s: WireSchedule): Schedule<T> {
+  const { name, cron, tz, every, missed, overlap, paused, counts, priority = "normal" } = s;
+  return {
+    name, cron, tz, every, missed, overlap, paused, counts, priority,
+    value: new Payload(s.value, s.value_encoding),
+    key: decodeKey(s),
+    headers: decodeHeaders(s),
+    next: s.next.map((time) => new Date(time)),
+    lastJob: s.last_job && { id: s.last_job.job, time: new Date(s.last_job.time) },
+  };
+}
+
+/** The schedules of one queue. The broker keeps and fires them. */
+export class Schedules<T = unknown, R = unknown> {
+  readonly #transport: Transport;
+  readonly #queuePath: string;
+
+  constructor(transport: Transport, queuePath: string) {
+    this.#transport = transport;
+    this.#queuePath = queuePath;
+  }
+
+  /** Makes or changes a schedule. An unchanged one keeps its next time, so call it at each start. */
+  async set(name: string, options: ScheduleOptions<T>): Promise<Schedule<T>> {
+    const { cron, tz, missed, overlap, value = "" } = options;
+    const every = options.every === undefined ? undefined : `${millis("every", options.every, "1s", "400d")}ms`;
+    const body = { ...encodeMessage(value, options), cron, tz, every, missed, overlap };
+    return decode(await this.#transport.withQueue(this.#queuePath, () => this.#transport.call("PUT", this.#path(name), { body })));
+  }
+
+  async get(name: string): Promise<Schedule<T>> {
+    return decode(await this.#transport.call("GET", this.#path(name)));
+  }
+
+  async *list(): AsyncGenerator<Schedule<T>> {
+    let after: string | undefined;
+    do {
+      const page = await this.#transport.call<{ items: WireSchedule[]; next?: string }>("GET", `${this.#queuePath}/schedules`, { query: { after } });
+      yield* page.items.map(decode<T>);
+      after = page.next;
+    } while (after);
+  }
+
+  async pause(name: string): Promise<Schedule<T>> {
+    return decode(await this.#transport.call("POST", `${this.#path(name)}/pause`));
+  }
+
+  async resume(name: string): Promise<Schedule<T>> {
+    return decode(await this.#transport.call("POST", `${this.#path(name)}/resume`));
+  }
+
+  /** Publishes its job now. Resolves to undefined if `overlap` skips the run. */
+  async run(name: string): Promise<JobHandle<T, R> | undefined> {
+    const run = await this.#transport.call<{ job: string; skipped: boolean }>("POST", `${this.#path(name)}/run`, { unsafe: true });
+    return run.skipped ? undefined : new JobHandle(this.#transport, this.#queuePath, run.job);
+  }
+
+  /** Resolves to whether it existed. */
+  async delete(name: string): Promise<boolean> {
+    return (await this.#transport.call<{ deleted: boolean }>("DELETE", this.#path(name))).deleted;
+  }
+
+  #path(name: string): string {
+    return `${this.#queuePath}/schedules/${segment("the name of a schedule", name)}`;
+  }
+}

@@ -1,0 +1,67 @@
+import { spawn } from "node:child_process";
+import { rmSync } from "node:fs";
+import { mkdtemp } from "node:fs/promises";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { createInterface } from "node:readline";
+import { Client } from "./client.js";
+import type { ClientOptions } from "./transport.js";
+
+export interface BrokerOptions {
+  /** Default: `mortarmqd` in the directory `MORTARMQ_BIN`, or else on the PATH. */
+  program?: string;
+  /** Further flags. They win over the fixture's own. */
+  args?: string[];
+}
+
+export interface TestBroker {
+  readonly url: string;
+  readonly pid: number;
+  /** Returns a client of this broker, whatever the `MORTARMQ_*` variables say. */
+  client(options?: ClientOptions): Client;
+  /** Kills the broker and removes its data. Close your workers first. */
+  stop(): Promise<void>;
+}
+
+/** Starts an empty broker for a test, on free ports of 127.0.0.1. */
+export async function startBroker({ program = join(process.env.MORTARMQ_BIN ?? "", "mortarmqd"), args = [] }: BrokerOptions = {}): Promise<TestBroker> {
+  const dir = await mkdtemp(join(tmpdir(), "mortarmq-"));
+  const ports = ["client", "admin", "http"].flatMap((port) => [`--listen-${port}`, "127.0.0.1:0"]);
+  const env = Object.fromEntries(Object.entries(process.env).filter(([name]) => !name.startsWith("MORTARMQ")));
+  const child = spawn(program, ["--data-dir", dir, "--storage-reserve", "0%", ...ports, ...args], { env, stdio: ["ignore", "ignore", "pipe"] });
+  const closed = new Promise((resolve) => child.on("close", resolve));
+  const cleanUp = () => {
+    child.kill("SIGKILL");
+    rmSync(dir, { recursive: true, force: true, maxRetries: 5 });
+  };
+  process.once("exit", cleanUp);
+  const stop = async () => {
+    child.kill("SIGKILL");
+    await closed;
+    process.off("exit", cleanUp);
+    cleanUp();
+  };
+
+  let log = "";
+  const lines = createInterface(child.stderr);
+  try {
+    await new Promise<void>((resolve, reject) => {
+      child.on("error", (cause) => reject(new Error(`cannot start ${program}: put it on the PATH, or set MORTARMQ_BIN to its directory`, { cause })));
+      child.on("close", () => reject(new Error(`${program} has ended:\n${log}`)));
+      setTimeout(() => reject(new Error(`${program} has not logged that it is ready:\n${log}`)), 60_000).unref();
+      lines.on("line", (line) => {
+        log += `${line}\n`;
+        if (line.includes(" msg=ready")) resolve();
+      });
+    });
+  } catch (error) {
+    await stop();
+    throw error;
+  }
+  lines.removeAllListeners("line");
+
+  const scheme = args.some((arg) => arg.startsWith("--tls-cert-file")) ? "https" : "http";
+  const url = `${scheme}://${/ http=(\S+)/.exec(log)?.[1]}`;
+  const client = (options?: ClientOptions) => new Client({ url, token: "", caFile: "", certFile: "", keyFile: "", serverName: "", ...options });
+  return { url, pid: child.pid!, client, stop };
+}

@@ -1,0 +1,69 @@
+import { spawn } from "node:child_process";
+import { once } from "node:events";
+import http from "node:http";
+import type { AddressInfo } from "node:net";
+import { buffer } from "node:stream/consumers";
+import { after, type TestContext } from "node:test";
+import { setTimeout as sleep } from "node:timers/promises";
+import type { Handler, Queue, WorkerOptions } from "mortarmq";
+import { startBroker } from "mortarmq/testing";
+
+export const broker = await startBroker();
+after(() => broker.stop());
+
+let queues = 0;
+export const newQueue = (client = broker.client()) => client.queue(`q${++queues}`);
+
+export async function until(condition: () => unknown): Promise<void> {
+  for (let i = 0; !(await condition()); i++) {
+    if (i === 3000) throw new Error(`never true: ${condition}`);
+    await sleep(20);
+  }
+}
+
+/** Starts a worker that ends with the test, and collects its warnings. */
+export function work(t: TestContext, queue: Queue, handler: Handler, options: WorkerOptions = {}) {
+  const warnings: string[] = [];
+  const worker = queue.work(handler, { signals: false, logger: { warn: (text) => warnings.push(text) }, ...options });
+  t.after(() => worker.close({ grace: 0 }).catch(() => {}));
+  return { worker, warnings };
+}
+
+/** Runs a program in which `queue` is the given one. */
+export function script(t: TestContext, queue: Queue, code: string, url = broker.url) {
+  const program = `import { Client } from "mortarmq"; const queue = new Client().queue("${queue.name}"); ${code}`;
+  const child = spawn(process.execPath, ["--input-type=module", "-e", program], { env: { MORTARMQ_URL: url } });
+  const run = { child, output: "", exit: once(child, "close").then(([code, signal]) => code ?? signal) };
+  for (const stream of [child.stdout, child.stderr]) stream.on("data", (text) => (run.output += text));
+  t.after(() => child.kill("SIGKILL"));
+  return run;
+}
+
+/** Stands before the broker. `lose` picks the requests whose answer is lost. */
+export async function proxy(t: TestContext, lose: (action: string, nth: number) => boolean = () => false) {
+  const counts: Record<string, number> = {};
+  const server = http.createServer((request, response) => {
+    const action = request.url!.split("?")[0]!.split("/").at(-1)!;
+    const nth = (counts[action] = (counts[action] ?? 0) + 1);
+    const forward = http.request(broker.url + request.url, { method: request.method, headers: request.headers, agent: false }, async (answer) => {
+      const body = await buffer(answer).catch(() => undefined);
+      if (!body || lose(action, nth)) response.destroy();
+      else response.writeHead(answer.statusCode!).end(body);
+    });
+    forward.on("error", () => response.destroy());
+    response.on("close", () => forward.destroy());
+    request.pipe(forward);
+  });
+  await once(server.listen(0, "127.0.0.1"), "listening");
+  t.after(() => server.close().unref());
+  return { url: `http://127.0.0.1:${(server.address() as AddressInfo).port}`, counts };
+}
+
+/** Returns an address where nothing listens. */
+export async function freeAddress(): Promise<string> {
+  const server = http.createServer();
+  await once(server.listen(0, "127.0.0.1"), "listening");
+  const { port } = server.address() as AddressInfo;
+  await once(server.close(), "close");
+  return `127.0.0.1:${port}`;
+}
