@@ -46,6 +46,11 @@ type entrant struct {
 	server
 }
 
+// takesPart reports whether --only admits a contestant.
+func (r *run) takesPart(name string) bool {
+	return r.only == nil || slices.ContainsFunc(r.only, func(s string) bool { return strings.HasPrefix(name, s) })
+}
+
 // startAll starts the contestants that can take part. stop ends them.
 func (r *run) startAll(ctx context.Context, nodes int, all []contestant) (started []entrant, stop func(), err error) {
 	stop = func() {
@@ -54,7 +59,7 @@ func (r *run) startAll(ctx context.Context, nodes int, all []contestant) (starte
 		}
 	}
 	for _, c := range all {
-		if r.only != nil && !slices.ContainsFunc(r.only, func(s string) bool { return strings.HasPrefix(c.name, s) }) {
+		if !r.takesPart(c.name) {
 			continue
 		}
 		p, err := r.newProcesses()

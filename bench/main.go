@@ -45,6 +45,7 @@ var measurements = []struct {
 	{"compare", (*run).compare}, {"http", (*run).http}, {"waiting", (*run).waiting},
 	{"keys", (*run).keys}, {"dispatch", (*run).dispatch}, {"tenants", (*run).tenants},
 	{"backlog", (*run).backlog}, {"flood", (*run).flood}, {"sizing", (*run).sizing},
+	{"clients", (*run).clients},
 }
 
 func main() {

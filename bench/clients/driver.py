@@ -1,0 +1,32 @@
+"""What the Python drivers for clients.go have in common."""
+
+import itertools
+import os
+import threading
+from collections.abc import Callable
+
+ADDR = os.environ["BENCH_ADDR"]
+VALUE = "x" * 256
+UNDER_WAY = 64
+
+_marks = os.open(os.environ["BENCH_MARKS"], os.O_WRONLY | os.O_CREAT | os.O_APPEND)
+_jobs = itertools.count(1)
+
+
+def count(_: object) -> None:
+    if next(_jobs) % 16 == 0:
+        os.write(_marks, b".")
+
+
+def publish_for_ever(publish: Callable[[str], object]) -> None:
+    """Publishes from threads, which are greenlets under gevent."""
+
+    def loop() -> None:
+        while True:
+            count(publish(VALUE))
+
+    threads = [threading.Thread(target=loop) for _ in range(UNDER_WAY)]
+    for thread in threads:
+        thread.start()
+    for thread in threads:
+        thread.join()

@@ -1,0 +1,16 @@
+"""The module for Dramatiq's worker. As a program it publishes."""
+
+import dramatiq
+from dramatiq.brokers.redis import RedisBroker
+from driver import ADDR, count, publish_for_ever
+
+dramatiq.set_broker(RedisBroker(url=f"redis://{ADDR}"))
+
+
+@dramatiq.actor
+def job(value: str) -> None:
+    count(value)
+
+
+if __name__ == "__main__":
+    publish_for_ever(job.send)

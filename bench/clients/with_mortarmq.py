@@ -1,0 +1,38 @@
+"""The driver of our client. Its argument names one of these functions."""
+
+import asyncio
+import sys
+
+import mortarmq
+from driver import ADDR, UNDER_WAY, VALUE, count, publish_for_ever
+
+URL = f"http://{ADDR}"
+
+
+def publish() -> None:
+    publish_for_ever(mortarmq.Client(URL).queue("jobs").publish)
+
+
+def work() -> None:
+    mortarmq.Client(URL).queue("jobs").work(lambda job: count(job.text), concurrency=100)
+
+
+async def publish_async() -> None:
+    queue = mortarmq.AsyncClient(URL).queue("jobs")
+
+    async def loop() -> None:
+        while True:
+            count(await queue.publish(VALUE))
+
+    await asyncio.gather(*(loop() for _ in range(UNDER_WAY)))
+
+
+async def work_async() -> None:
+    async def handle(job: mortarmq.Job) -> None:
+        count(job.text)
+
+    await mortarmq.AsyncClient(URL).queue("jobs").work(handle, concurrency=100)
+
+
+if coroutine := globals()[sys.argv[1]]():
+    asyncio.run(coroutine)
