@@ -71,7 +71,7 @@ func injectTwin(n *simNode, e *plan.Event) {
 		return
 	}
 	t := newSimNode(w, n.id, "twin")
-	t.slot = twinSlot
+	t.slot, t.upgraded = twinSlot, n.upgraded
 	w.fastest.rates = append(w.fastest.rates, 0)
 	t.setClockRate(simclock.RateNormal)
 	if e.On("copy") {
