@@ -78,7 +78,7 @@ func jobDelays(x *jobIndex) (found []Finding) {
 	for _, life := range x.lives {
 		l := life.grants[0].leases[0]
 		e := x.first[topicPayload{life.Topic, l.Payload}]
-		if e != nil && e.Delay > 0 && l.At < e.Call+x.atLeast(e.Delay-x.h.ClockSteps) {
+		if e != nil && e.Delay > 0 && l.At < e.Call+x.atLeast(e.Delay-x.h.ClockSteps) && !x.h.IsUndelayed(life.Job) {
 			found = append(found, finding(PropertyEarly, l.At, "%v has a delay of %d ms, and came after %d ms", life.Job, e.Delay/1_000_000, (l.At-e.Call)/1_000_000))
 		}
 	}

@@ -42,6 +42,9 @@ type JobHistory struct {
 	// Retried are the jobs whose backoff or delay an operator has ended. They
 	// may come again at any time.
 	Retried []Job
+	// Undelayed are the jobs whose delay has ended because they were cancelled
+	// and no other group waited for them. Their Group is empty.
+	Undelayed []Job
 	// Poisons are the payloads that kill the worker that runs them.
 	Poisons []uint64
 	// Drained is set if faults ended and then every group was served until it
@@ -74,6 +77,12 @@ type JobGroup struct {
 	// WasReset is set if an operator has reset it. Its jobs may then come
 	// again, so only their contents are checked.
 	WasReset bool
+}
+
+// IsUndelayed reports whether Undelayed has a job, in whatever group.
+func (h *JobHistory) IsUndelayed(j Job) bool {
+	j.Group = ""
+	return slices.Contains(h.Undelayed, j)
 }
 
 // Job is a message as a shared group sees it.

@@ -32,6 +32,7 @@ func (q *queueWatch) changeJobs(v machine.View, m *jobModel, o *op.Op, res *mach
 		default:
 			q.w.Coverage.Reach("sim.job_cancelled")
 			q.endCancelled(m, i)
+			q.freeDelay(v, m, i)
 		}
 		changed++
 	}
@@ -43,6 +44,24 @@ func (q *queueWatch) changeJobs(v machine.View, m *jobModel, o *op.Op, res *mach
 func (q *queueWatch) endCancelled(m *jobModel, i int) {
 	q.drop(m.group, m.partition, op.Sequence(i+1), op.Sequence(i+1))
 	m.jobs[i].end = wire.JobCancelled
+}
+
+// freeDelay ends the delay of a cancelled job that no other group waits for. A
+// group that comes later may get it at once.
+func (q *queueWatch) freeDelay(v machine.View, m *jobModel, i int) {
+	_, _, now := v.Applied()
+	group, _ := v.Group(m.group.id)
+	seq, message := op.Sequence(i+1), &m.group.topic.messages[m.partition][i]
+	waits := func(id op.GroupID) bool { return !v.Settled(id, m.partition, seq) }
+	if message.due <= now+v.Downtime() || slices.ContainsFunc(v.Readers(group.Topic), waits) {
+		return
+	}
+	q.w.Coverage.Reach("sim.delay_freed")
+	message.due = now + v.Downtime()
+	q.w.Rec.Jobs.Undelayed = append(q.w.Rec.Jobs.Undelayed, checker.Job{Topic: m.group.topic.Name, Partition: uint16(m.partition), Sequence: uint64(seq)})
+	if r := q.w.retained; r != nil {
+		r.log(group.Topic, m.partition).due[seq] = 0
+	}
 }
 
 // endsCancelled follows an op that gives back a cancelled job, and reports

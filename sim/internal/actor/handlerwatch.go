@@ -143,7 +143,7 @@ func (h *handlerWatch) checkContent(x *run) {
 		return
 	}
 	history := &h.w.Rec.Jobs
-	if c := h.w.publishes.callOf(x.payload); c != nil && c.delay > 0 {
+	if c := h.w.publishes.callOf(x.payload); c != nil && c.delay > 0 && !history.IsUndelayed(x.job) {
 		least := (c.delay - stage.Rounding - clock.Duration(history.ClockSteps)) / clock.Duration(history.ClockPermille) * 1000
 		if took := x.start.Sub(c.at); took < least {
 			h.w.Note(checker.PropertyEarly, "client %d ran %v after %d ms, and its delay is %d ms", x.life.client, x.job, took.Millis(), c.delay.Millis())
