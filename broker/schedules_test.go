@@ -14,7 +14,8 @@ import (
 )
 
 // Goal: a program sets a schedule over its one connection, and its worker gets
-// the jobs. Occurrences are skipped while a job runs, and go on after it.
+// the jobs. While a job runs one more waits for it, and further occurrences are
+// skipped.
 func TestScheduleFromGo(t *testing.T) {
 	t.Parallel()
 	check := func(err error) {
@@ -51,14 +52,18 @@ func TestScheduleFromGo(t *testing.T) {
 		check(err)
 	}
 	run, err := c.RunSchedule(ctx, "q", "s")
-	if check(err); !run.Skipped || run.Job != first || set.Counts.Jobs != 1 {
+	if check(err); !run.Skipped || run.Job == first || set.Counts.Jobs != 2 {
 		t.Errorf("while %s runs: %+v, %+v", first, run, set.Counts)
 	}
-	release <- struct{}{}
-	second := <-jobs
+	waiting, err := c.Job(ctx, "q", run.Job, client.JobOptions{})
+	if check(err); waiting.State != "blocked" || waiting.Name != "" {
+		t.Errorf("the next job is %+v", waiting)
+	}
 
 	paused, err := c.PauseSchedule(ctx, "q", "s")
-	if check(err); !paused.Paused || paused.LastJob.Job != second {
+	check(err)
+	release <- struct{}{}
+	if second := <-jobs; !paused.Paused || paused.LastJob.Job != second || second != run.Job {
 		t.Errorf("%+v", paused)
 	}
 	_, err = c.ResumeSchedule(ctx, "q", "s")

@@ -15,6 +15,11 @@ import (
 type JobOptions struct {
 	// Group is a shared group. Default "": the default group of the queue.
 	Group string
+	// Name stands for the id, which must then be "". It means the jobs that
+	// have this Message.Name and have not ended: without one the call fails
+	// with ErrNotFound. If there are two, the answer is the newer one, and a
+	// cancel or a retry acts on both.
+	Name string
 }
 
 // JobSelection selects the jobs that match all fields that are set.
@@ -51,7 +56,7 @@ func (c *Client) Job(ctx context.Context, queue, id string, opt JobOptions) (api
 // handler ends with ErrCancelled. It is done if the handler succeeds all the
 // same, and otherwise cancelled. A job that has ended stays as it is.
 func (c *Client) CancelJob(ctx context.Context, queue, id string, opt JobOptions) (api.Job, error) {
-	return c.callJob(ctx, adminRequest{method: http.MethodDelete, idempotent: true}, queue, id, opt)
+	return c.callJob(ctx, adminRequest{method: http.MethodDelete, idempotent: opt.Name == ""}, queue, id, opt)
 }
 
 // RetryJob makes a delayed or retrying job due now, and returns its state. A
@@ -63,13 +68,21 @@ func (c *Client) RetryJob(ctx context.Context, queue, id string, opt JobOptions)
 
 // callJob sends r, whose path is below that of a job.
 func (c *Client) callJob(ctx context.Context, r adminRequest, queue, id string, opt JobOptions) (api.Job, error) {
+	query := JobSelection{Group: opt.Group}.query("")
+	maps.Copy(query, r.query)
+	r.query = query
+	if id == "" && opt.Name != "" {
+		r.path = queuePath(queue) + "/jobs" + r.path
+		r.query.Set("name", opt.Name)
+		return call[api.Job](ctx, c, r)
+	}
+	if opt.Name != "" {
+		return api.Job{}, &Error{Code: wire.CodeMalformedPayload, Message: "a job is meant by its id or by its name, not by both"}
+	}
 	if _, err := wire.ParseJobID(id); err != nil {
 		return api.Job{}, &Error{Code: wire.CodeMalformedPayload, Message: "bad job id", cause: err}
 	}
 	r.path = queuePath(queue) + "/jobs/" + id + r.path
-	query := JobSelection{Group: opt.Group}.query("")
-	maps.Copy(query, r.query)
-	r.query = query
 	return call[api.Job](ctx, c, r)
 }
 

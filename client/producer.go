@@ -47,21 +47,31 @@ type Message struct {
 	// Priority orders the jobs of a queue. Any but PriorityNormal is refused by
 	// a broker that is too old for it, or is pinned to format version 4.
 	Priority Priority
+	// Name is that of the job, in a queue: 1 to 255 bytes of UTF-8 without
+	// control characters. A name has at most one job that has not started, and
+	// one that has. If it has an unstarted one, this message is not stored, and
+	// its Result is that job. If it has a started one, the new job waits until
+	// that has ended. A broker that is too old for names refuses it, and so
+	// does one that is pinned to format version 4.
+	Name string
+	// Replace cancels the unstarted job that has the Name, and stores this one
+	// in the same step. It needs the right operate.
+	Replace bool
 }
 
 // MaxDelay is the longest Delay of a Message: 400 days.
 const MaxDelay = time.Duration(wire.MaxLongDelayMillis) * time.Millisecond
 
 // Result is where a message was stored. Rarely its Sequence is 0, and the place
-// is unknown: another partition had a message with the same ID, the answer was
-// lost, and the broker forgot the ID before the Client could ask again.
+// is unknown: another partition had a message with the same ID or Name, the
+// answer was lost, and the broker forgot it before the Client could ask again.
 type Result struct {
 	Partition    uint16
 	Sequence     uint64 // of the message in its partition, from 1
 	CommitSeq    uint64 // the last stored sequence of the partition at that time
 	LeaderEpoch  uint64 // rises with each new leader
 	Durability   wire.Durability
-	Deduplicated bool // an earlier attempt had stored the message, or one with its ID
+	Deduplicated bool // an earlier attempt had stored the message, or one with its ID; or its Name has an unstarted job
 
 	jobTag wire.JobTag
 }

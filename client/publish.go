@@ -103,6 +103,12 @@ func (p *Producer) accept(ctx context.Context, m *Message, e publish) (ref uint6
 	if len(in.ID) > wire.MaxMessageIDLen {
 		return 0, &Error{Code: wire.CodeMalformedPayload, Op: wire.OpPub, Message: "a message's id has at most 256 bytes"}
 	}
+	if m.Name != "" || m.Replace {
+		if err := m.checkName(); err != nil {
+			return 0, err
+		}
+		in.Name, in.Replace = []byte(m.Name), m.Replace
+	}
 	if propagator := p.c.opt.Propagator; propagator != nil {
 		m.Headers = m.Headers.withTrace(ctx, propagator)
 	}
@@ -128,6 +134,16 @@ func (p *Producer) accept(ctx context.Context, m *Message, e publish) (ref uint6
 		return 0, &Error{Op: wire.OpPub, cause: ErrClosed}
 	}
 	return in.Ref, nil
+}
+
+func (m *Message) checkName() error {
+	if m.Name == "" {
+		return &Error{Code: wire.CodeMalformedPayload, Op: wire.OpPub, Message: "only a message with a name can replace a job"}
+	}
+	if err := wire.CheckJobName(m.Name); err != nil {
+		return &Error{Code: wire.CodeMalformedPayload, Op: wire.OpPub, Message: "bad name", cause: err}
+	}
+	return nil
 }
 
 // lockWithRoom locks the producer's mutex when there is room for n bytes. It

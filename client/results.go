@@ -74,8 +74,18 @@ const (
 
 // WaitJob is Job, but returns only when the job has ended. That it is dead or
 // cancelled is no error: see its State. The wait goes on over failovers. If ctx
-// ends first, WaitJob fails with its error, and the job is not affected.
+// ends first, WaitJob fails with its error, and the job is not affected. A name
+// is looked up once, so the wait does not follow a job that replaces this one.
 func (c *Client) WaitJob(ctx context.Context, queue, id string, opt JobOptions) (api.Job, error) {
+	if opt.Name != "" {
+		named, err := c.Job(ctx, queue, id, opt)
+		if err != nil {
+			return named, err
+		}
+		j, err := c.WaitJob(ctx, queue, named.ID, JobOptions{})
+		j.Name = opt.Name
+		return j, err
+	}
 	for {
 		r, pause := adminRequest{method: http.MethodGet}, pollPause
 		if c.waits.Add(1) <= MaxWaits {

@@ -26,7 +26,8 @@ type Schedule struct {
 	// default one job stands for all of them.
 	SkipMissed bool
 	// AllowOverlap gives each occurrence a job. By default one is skipped while
-	// the schedule's last job has not ended.
+	// the schedule's last job has not started, and a job waits for the one
+	// before it.
 	AllowOverlap bool
 
 	// Of each job. Key, Value and Headers have at most 32 KiB together.

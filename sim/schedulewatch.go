@@ -19,6 +19,7 @@ type scheduleWatch struct {
 	w      *world
 	log    firstApplied
 	byName map[string]*modelSchedule
+	named  map[string]machine.JobPlace // by schedule, also a deleted one: the last job that got its name
 }
 
 type modelSchedule struct {
@@ -84,19 +85,24 @@ func (sw *scheduleWatch) follow(c *op.ScheduleChange, o *op.Op, res *machine.Res
 }
 
 // checkOverlap checks that a job is left out exactly if the last one has not
-// ended, and the schedule allows no overlap.
+// started, and the schedule allows no overlap.
 func (sw *scheduleWatch) checkOverlap(v machine.View, c *op.ScheduleChange, a *machine.Append) {
 	s := sw.byName[c.Name]
 	if s == nil {
 		return // follow reports that
 	}
 	g, _ := v.DefaultGroup(actor.ScheduledQueue)
-	held := !s.spec.AllowOverlap && s.last.Sequence != 0 && !v.Settled(g.ID, s.last.Partition, s.last.Sequence)
+	last := sw.named[c.Name]
+	_, started := v.Delivery(g.ID, last.Partition, last.Sequence)
+	held := !s.spec.AllowOverlap && last.Sequence != 0 && !started && !v.Settled(g.ID, last.Partition, last.Sequence)
 	if held == a.Present {
 		sw.fail(c, "its last job holds it up: %t; it makes a job: %t", held, a.Present)
 	}
 	if a.Present {
 		s.last = machine.ScheduledJob{Partition: a.Partition, Sequence: a.Sequence, Time: c.Time}
+	}
+	if a.Present && !s.spec.AllowOverlap {
+		sw.named[c.Name] = machine.JobPlace{Partition: a.Partition, Sequence: a.Sequence}
 	}
 }
 

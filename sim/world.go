@@ -88,7 +88,7 @@ func newWorld(p *plan.Plan, o Options) *world {
 	w.retained = newRetentionWatch(w)
 	w.delays = newDelays(p)
 	w.queues = newQueueWatch(w)
-	w.schedules = scheduleWatch{w: w, byName: map[string]*modelSchedule{}}
+	w.schedules = scheduleWatch{w: w, byName: map[string]*modelSchedule{}, named: map[string]machine.JobPlace{}}
 	w.audit = audit{w: w, on: p.Knob("audit") != 0, open: map[uint64]question{}}
 
 	w.actors = actor.New(w.Stage, actorWorld{w}, &w.leases, &w.delays, &w.model)

@@ -24,6 +24,7 @@ const (
 
 	FeatureWorkerNames uint32 = 1 << 12 // a worker's name in Receive
 
+	FeatureNames   uint32 = 1 << 14 // a job's name in PUB
 	FeatureResults uint32 = 1 << 15 // RESULT in ACK
 )
 

@@ -22,7 +22,7 @@ const FlagPubRetryID uint16 = 1 << 4
 const FlagPubPriority uint16 = 1 << 5
 
 const pubFlags = FlagPubWantPartition | FlagPubHeaders | FlagPubDelay | FlagPubID | FlagPubRetryID | FlagPubPriority |
-	FlagPubLongDelay | FlagPubAt
+	FlagPubLongDelay | FlagPubAt | FlagPubName | FlagPubReplace
 
 const (
 	pubDelaySize = 4
@@ -72,7 +72,7 @@ var (
 //	4       8     producer_id, 0 for a plain publish
 //	12      8     producer_seq
 //	20      2     flags: bit0 WANT_PARTITION, bit1 HEADERS, bit2 DELAY, bit3 ID, bit4 RETRY_ID, bit5 PRIORITY,
-//	              bit6 LONG_DELAY, bit7 AT
+//	              bit6 LONG_DELAY, bit7 AT, bit8 NAME, bit9 REPLACE
 //	22      2     key_len
 //	24      K     key
 //	24+K    4     value_len
@@ -83,6 +83,7 @@ var (
 //	        1     with PRIORITY: priority
 //	        8     with LONG_DELAY: long_delay_ms
 //	        8     with AT: at_ms
+//	        1+N   with NAME: name_len, name
 type Pub struct {
 	TopicID     uint16
 	Partition   uint16
@@ -98,6 +99,7 @@ type Pub struct {
 
 	LongDelayMillis uint64 // with FlagPubLongDelay only
 	At              uint64 // Unix ms; with FlagPubAt only
+	Name            []byte // with FlagPubName only; borrowed from the payload
 }
 
 // Decode reads a payload. After an error m is undefined.
@@ -132,7 +134,7 @@ func (m *Pub) Decode(p []byte) error {
 
 // decodeTail reads what follows the value.
 func (m *Pub) decodeTail(rest []byte) (err error) {
-	m.Headers, m.DelayMillis, m.ID = nil, 0, nil
+	m.Headers, m.DelayMillis, m.ID, m.Name = nil, 0, nil, nil
 	if m.Flags&FlagPubHeaders != 0 {
 		if rest, err = m.Headers.decodeTail(rest); err != nil {
 			return err
@@ -168,6 +170,11 @@ func (m *Pub) decodeTail(rest []byte) (err error) {
 	}
 	if rest, err = m.decodeTime(rest); err != nil {
 		return err
+	}
+	if m.Flags&(FlagPubName|FlagPubReplace) != 0 {
+		if rest, err = m.decodeName(rest); err != nil {
+			return err
+		}
 	}
 	if len(rest) > 0 && m.Flags&^pubFlags == 0 {
 		return errPubTail
@@ -215,6 +222,9 @@ func (m *Pub) TailSize() (n int) {
 	if m.Flags&pubTimeFlags != 0 {
 		n += pubTimeSize
 	}
+	if m.Flags&FlagPubName != 0 {
+		n += 1 + len(m.Name)
+	}
 	return n
 }
 
@@ -233,6 +243,10 @@ func (m *Pub) AppendTail(b []byte) []byte {
 		b = append(b, byte(m.Priority))
 	}
 	b = m.appendTime(b)
+	if m.Flags&FlagPubName != 0 {
+		assert(len(m.Name) <= MaxJobNameLen, "PUB name is longer than MaxJobNameLen")
+		b = append(append(b, byte(len(m.Name))), m.Name...)
+	}
 	return b
 }
 

@@ -12,7 +12,13 @@ import (
 
 // jobPath returns the path of a job. It refuses a malformed id, because an
 // empty one would name all jobs.
-func jobPath(queue, id string) (string, error) {
+func jobPath(queue, id, name string) (string, error) {
+	if name != "" && id != "" {
+		return "", &client.Error{Code: wire.CodeMalformedPayload, Message: "a job is meant by its id or by its name, not by both"}
+	}
+	if name != "" {
+		return queuePath(queue) + "/jobs", nil
+	}
 	if _, err := wire.ParseJobID(id); err != nil {
 		return "", &client.Error{Code: wire.CodeMalformedPayload, Message: err.Error()}
 	}
@@ -21,29 +27,29 @@ func jobPath(queue, id string) (string, error) {
 
 // Job is [client.Client.Job].
 func (c *Client) Job(ctx context.Context, queue, id string, o client.JobOptions) (api.Job, error) {
-	path, err := jobPath(queue, id)
+	path, err := jobPath(queue, id, o.Name)
 	if err != nil {
 		return api.Job{}, err
 	}
-	return get[api.Job](ctx, c, path, params("group", o.Group))
+	return get[api.Job](ctx, c, path, params("group", o.Group, "name", o.Name))
 }
 
 // CancelJob is [client.Client.CancelJob].
 func (c *Client) CancelJob(ctx context.Context, queue, id string, o client.JobOptions) (api.Job, error) {
-	path, err := jobPath(queue, id)
+	path, err := jobPath(queue, id, o.Name)
 	if err != nil {
 		return api.Job{}, err
 	}
-	return change[api.Job](ctx, c, http.MethodDelete, path, params("group", o.Group))
+	return change[api.Job](ctx, c, http.MethodDelete, path, params("group", o.Group, "name", o.Name))
 }
 
 // RetryJob is [client.Client.RetryJob].
 func (c *Client) RetryJob(ctx context.Context, queue, id string, o client.JobOptions) (api.Job, error) {
-	path, err := jobPath(queue, id)
+	path, err := jobPath(queue, id, o.Name)
 	if err != nil {
 		return api.Job{}, err
 	}
-	return change[api.Job](ctx, c, http.MethodPost, path+"/retry", params("group", o.Group))
+	return change[api.Job](ctx, c, http.MethodPost, path+"/retry", params("group", o.Group, "name", o.Name))
 }
 
 func jobParams(s client.JobSelection, after string, most int) url.Values {

@@ -94,7 +94,7 @@ func (c *Core) onOK(r *request, result []byte) error {
 		return nil
 	case wire.OpPub:
 		var res wire.PubResult
-		if err := res.Decode(result, len(c.publisher.messages.at(r.index).id) > 0); err != nil {
+		if err := res.Decode(result, c.publisher.messages.at(r.index).wantsPartition()); err != nil {
 			c.answerLost(r)
 			return err
 		}

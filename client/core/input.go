@@ -145,6 +145,7 @@ type Input struct {
 	Queue          bool
 	ByKey          bool
 	RetryID        bool // ID only guards against retries
+	Replace        bool // the job cancels the unstarted one that has its Name
 	Priority       wire.Priority
 	Partition      uint16
 	Count          uint16 // partitions of a topic
@@ -157,6 +158,7 @@ type Input struct {
 	Value          []byte
 	Headers        []byte // as wire.Headers; borrowed like Value
 	ID             []byte // of a message; borrowed like Value
+	Name           []byte // of a job; borrowed like Value
 	Topic          string
 	Group          string
 	Producer       *ProducerOptions // nil for the defaults; read during the turn only

@@ -13,6 +13,7 @@ type message struct {
 	value       []byte // borrowed until the outcome
 	headers     []byte // borrowed until the outcome
 	id          []byte // borrowed until the outcome
+	name        []byte // borrowed until the outcome
 	producerID  uint64
 	producerSeq uint64
 	partition   *producerPartition
@@ -23,6 +24,7 @@ type message struct {
 	lastCode    wire.Code // of the last refusal
 	flags       messageFlags
 	retryID     bool
+	replace     bool
 	priority    wire.Priority
 }
 
@@ -80,8 +82,7 @@ func (m *message) frame() wire.Pub {
 		f.Flags, f.DelayMillis = f.Flags|wire.FlagPubDelay, uint32(m.delayMillis)
 	}
 	if len(m.id) > 0 {
-		// The first message with the id may be in another partition.
-		f.Flags |= wire.FlagPubID | wire.FlagPubWantPartition
+		f.Flags |= wire.FlagPubID
 		f.ID = m.id
 		if m.retryID {
 			f.Flags |= wire.FlagPubRetryID
@@ -90,8 +91,22 @@ func (m *message) frame() wire.Pub {
 	if m.priority != wire.PriorityNormal {
 		f.Flags, f.Priority = f.Flags|wire.FlagPubPriority, m.priority
 	}
+	if len(m.name) > 0 {
+		f.Flags |= wire.FlagPubName
+		f.Name = m.name
+		if m.replace {
+			f.Flags |= wire.FlagPubReplace
+		}
+	}
+	if m.wantsPartition() {
+		f.Flags |= wire.FlagPubWantPartition
+	}
 	return f
 }
+
+// wantsPartition reports whether the answer may be a record of another
+// partition: the first with the message's id, or the job that has its name.
+func (m *message) wantsPartition() bool { return len(m.id) > 0 || len(m.name) > 0 }
 
 func (m *message) hasLongDelay() bool { return m.delayMillis > uint64(wire.MaxPubDelayMillis) }
 
@@ -112,6 +127,9 @@ func (m *message) unsupported(features uint32) string {
 	}
 	if m.priority != wire.PriorityNormal && features&wire.FeaturePriority == 0 {
 		return "the broker does not know priorities: upgrade it"
+	}
+	if len(m.name) > 0 && features&wire.FeatureNames == 0 {
+		return "the broker does not know names of jobs: upgrade it"
 	}
 	return ""
 }

@@ -92,8 +92,11 @@ func (p *producer) publish(in *Input) {
 	case !in.Priority.Valid():
 		pub.refuse(in, Err{Reason: ReasonRefused, Op: wire.OpPub, Code: wire.CodeMalformedPayload, Message: "a priority is lowest, low, normal, high or highest"})
 		return
+	case (len(in.Name) > 0 || in.Replace) && wire.CheckJobName(string(in.Name)) != nil:
+		pub.refuse(in, Err{Reason: ReasonRefused, Op: wire.OpPub, Code: wire.CodeMalformedPayload, Message: wire.ErrJobName.Error()})
+		return
 	case partition == AnyPartition:
-		partition = p.choosePartition(in.Key)
+		partition = p.choosePartition(in.Key, in.Name)
 	case int(partition) >= len(p.partitions):
 		pub.refuse(in, Err{Reason: ReasonRefused, Op: wire.OpPub, Code: wire.CodeUnknownPartition,
 			Message: "the topic does not have that many partitions"})
@@ -103,6 +106,7 @@ func (p *producer) publish(in *Input) {
 	m := pub.messages.at(i)
 	m.ref, m.key, m.value, m.headers = in.Ref, in.Key, in.Value, in.Headers
 	m.id, m.retryID = in.ID, in.RetryID
+	m.name, m.replace = in.Name, in.Replace
 	m.priority = in.Priority
 	m.at = uint64(in.At)
 	if in.Delay > 0 {
@@ -115,8 +119,11 @@ func (p *producer) publish(in *Input) {
 }
 
 // choosePartition returns the partition for a message whose partition is not
-// given.
-func (p *producer) choosePartition(key []byte) uint16 {
+// given. Without a key the name decides, so that its publishes stay in order.
+func (p *producer) choosePartition(key, name []byte) uint16 {
+	if len(key) == 0 {
+		key = name
+	}
 	if len(key) > 0 {
 		return wire.Partition(key, uint16(len(p.partitions)))
 	}
@@ -178,7 +185,7 @@ func (p *producer) cancel(ref uint64) {
 				m.flags |= abandoned
 				m.key, m.value = append([]byte(nil), m.key...), append([]byte(nil), m.value...) // no longer borrowed
 				m.headers = append([]byte(nil), m.headers...)
-				m.id = append([]byte(nil), m.id...)
+				m.id, m.name = append([]byte(nil), m.id...), append([]byte(nil), m.name...)
 				return
 			}
 			pp.reportFailure(m, err)

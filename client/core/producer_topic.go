@@ -104,7 +104,7 @@ func (p *producer) startOver(outcome func(*message) (Err, bool)) {
 				m.flags &^= topicRefused
 				partition := pp.number
 				if !m.has(partitionGiven) {
-					partition = p.choosePartition(m.key)
+					partition = p.choosePartition(m.key, m.name)
 				}
 				p.partition(partition).enqueue(i)
 			}

@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"cmp"
 	"fmt"
 	"net/http"
 	"slices"
@@ -41,6 +42,7 @@ func (h *handler) job(w http.ResponseWriter, r *http.Request) {
 	p := readParams(r)
 	q := jobQuery(r, p, inspect.QueryJob)
 	wait := jobWait(p)
+	h.resolveName(r, p, &q)
 	if p.failure != nil {
 		p.failure.reply(w)
 		return
@@ -52,6 +54,7 @@ func (h *handler) job(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	j := &a.Jobs[0]
+	j.Name = cmp.Or(j.Name, p.Get("name"))
 	body := jobBody(j, mayRead)
 	var large largeValues
 	if j.HasRecord {
@@ -86,7 +89,7 @@ func jobBody(j *inspect.JobInfo, mayRead bool) api.Job {
 	if !mayRead {
 		return b
 	}
-	b.Worker, b.Error = j.Worker, string(j.Error)
+	b.Name, b.Worker, b.Error = j.Name, j.Worker, string(j.Error)
 	if j.LetterLive {
 		b.DeadLetter = &api.Place{Topic: j.LetterTopic, Partition: uint16(j.Letter.Partition), Sequence: Uint64(j.Letter.Sequence)}
 	}
@@ -156,6 +159,7 @@ func (h *handler) changeJob(kind inspect.QueryKind) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		p := readParams(r)
 		q := jobQuery(r, p, kind)
+		h.resolveName(r, p, &q)
 		if p.failure != nil {
 			p.failure.reply(w)
 			return
@@ -165,6 +169,7 @@ func (h *handler) changeJob(kind inspect.QueryKind) http.HandlerFunc {
 			f.reply(w)
 			return
 		}
+		a.Jobs[0].Name = cmp.Or(a.Jobs[0].Name, p.Get("name"))
 		reply(w, http.StatusOK, jobBody(&a.Jobs[0], true))
 	}
 }

@@ -85,6 +85,9 @@ var (
 	messageIDs      = gauge("message_ids_used", "Message ids that are kept for deduplication.")
 	attributeBytes  = gauge("attributes_used_bytes", "How much of the 64 MiB for the attributes of all topics is used.")
 	jobEnds         = gauge("job_ends_used", "Remembered ends of cancelled and dead jobs, in ranges. From 2,097,152 on the oldest are forgotten early.")
+	namesUsed       = gauge("job_names_used", "Jobs that have a name. From 4,000,000 on a publish with a new name is refused.")
+	namesBytes      = gauge("job_names_used_bytes", "Bytes of those names. From 128 MiB on a publish with a new name is refused.")
+	topicNamed      = gauge("topic_named_jobs", "Jobs of a queue that have a name and have not ended. Absent while there are none.", "topic")
 	cancelledAhead  = gauge("cancelled_ahead_used", "Ranges of cancelled jobs that their groups have not come to. From 2,097,152 on a cancel may be refused.")
 
 	producersRefused = counter("producers_refused_total", "Publishes that were refused for the memory of the deduplication windows, or for a user's share of it.")
@@ -256,6 +259,8 @@ func (c scrape) journal(e emitter) {
 	e.put(blockedUsed, float64(c.s.Blocked))
 	e.put(messageIDs, float64(c.s.MessageIDs))
 	e.put(attributeBytes, float64(c.s.AttributeBytes))
+	e.put(namesUsed, float64(c.s.Names))
+	e.put(namesBytes, float64(c.s.NameBytes))
 	e.put(jobEnds, float64(c.s.JobEnds))
 	e.put(cancelledAhead, float64(c.s.CancelledAhead))
 	e.put(producers, float64(j.Producers))
@@ -272,6 +277,9 @@ func topicMetrics(e emitter, t *topicSeries) {
 	e.put(produced, float64(t.Produced), t.Name)
 	e.put(bytes, float64(t.Bytes), t.Name)
 	scheduleMetrics(e, t.Name, t.Schedules)
+	if t.Named > 0 {
+		e.put(topicNamed, float64(t.Named), t.Name)
+	}
 	if t.Delayed > 0 {
 		e.put(topicDelayed, float64(t.Delayed), t.Name)
 	}

@@ -60,6 +60,8 @@ func (i *Inspector) answerStats(q *Query, w *Wait, a *Answer) bool {
 	s.MessageIDs, _ = i.view.MessageIDs(0)
 	s.AttributeBytes = i.view.AttributeBytes()
 	s.JobEnds, s.CancelledAhead = i.view.Ends()
+	names := i.view.Names()
+	s.Names, s.NameBytes = names.Jobs, names.Bytes
 	i.source.Measure(s)
 	return true
 }
@@ -169,6 +171,9 @@ func (i *Inspector) collectTopics(f statsFilter, w *Wait, a *Answer) bool {
 			}
 		}
 		ts.Schedules = i.scheduleStats(t.ID)
+		if queue, ok := i.view.DefaultGroup(t.Name); ok {
+			ts.Named = i.view.NamesOf(queue.ID).Jobs
+		}
 		a.Stats.Topics = append(a.Stats.Topics, ts)
 	}
 	return true

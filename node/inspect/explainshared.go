@@ -15,7 +15,7 @@ import (
 const (
 	HoldNoWorker    Hold = "no_worker"    // messages are ready, and nobody receives
 	HoldWorkersBusy Hold = "workers_busy" // messages are ready, and the workers ask for no more
-	HoldBlocked     Hold = "blocked"      // messages wait behind their key
+	HoldBlocked     Hold = "blocked"      // messages wait behind their key or their name
 	HoldBlockedFull Hold = "blocked_full" // max_blocked keeps the group from going on to other keys
 	HoldGroupsFull  Hold = "groups_full"  // groups_max_bytes is used up
 	HoldProbation   Hold = "probation"    // messages are ready, and only workers on probation ask for them
@@ -45,7 +45,7 @@ func (i *Inspector) reasonShared(t machine.TopicView, g machine.GroupView, x *Ex
 		x.NextDue = min(due, cmp.Or(x.NextDue, due))
 	}
 
-	if blocked := s.counts.OldestBlocked; blocked != 0 && i.view.Settings().Version >= op.VersionFifth {
+	if blocked := s.counts.OldestBlocked; blocked != 0 && i.view.Settings().Version >= op.VersionFifth && !s.queue.IsSuccessor(blocked) {
 		x.BlockedBy = uint64(s.queue.FirstOfKey(blocked))
 	}
 	hold, why := s.reason(t)
@@ -69,6 +69,8 @@ func (s *sharedStall) reason(t machine.TopicView) (Hold, string) {
 		return s.reasonIdle(HoldNothing, "everything is settled")
 	case n.Ready > 0:
 		return s.ready()
+	case s.queue.IsSuccessor(n.OldestBlocked):
+		return s.behindName(n.OldestBlocked)
 	case n.OldestBlocked != 0:
 		s.findKey(n.OldestBlocked)
 		return HoldBlocked, counted(n.Blocked, "message") + " cannot start before an earlier one of the same key is settled; " +
@@ -118,6 +120,8 @@ func (s *sharedStall) ready() (Hold, string) {
 		s.findKey(n.OldestReady)
 		s.x.BlockedBy = uint64(s.queue.FirstOfKey(n.OldestReady))
 		return HoldBlocked, message + " cannot start before an earlier one of the same key is settled: it is due" + s.blocker()
+	case s.queue.IsSuccessor(n.OldestReady) && n.Ready == 1:
+		return s.behindName(n.OldestReady)
 	case leader.Barred != "" && leader.Waiting == 0:
 		return HoldProbation, message + " is ready, and only workers on probation ask for it, such as " + strconv.Quote(leader.Barred) +
 			", whose last 5 jobs have failed: mend or stop that worker"
@@ -148,8 +152,17 @@ func (s *sharedStall) blocker() string {
 	if s.x.BlockedBy == 0 {
 		return ""
 	}
-	text := ", behind message " + utoa(s.x.BlockedBy) + ", which "
-	switch d, delivered := s.queue.Delivery(op.Sequence(s.x.BlockedBy)); {
+	return s.behind(s.part, op.Sequence(s.x.BlockedBy))
+}
+
+// behind names a job that holds up another, and says what that one does.
+func (s *sharedStall) behind(part op.PartitionID, seq op.Sequence) string {
+	text := ", behind message " + utoa(uint64(seq))
+	if part != s.part {
+		text += " of partition " + utoa(uint64(part))
+	}
+	text += ", which "
+	switch d, delivered := s.view.Delivery(s.group.ID, part, seq); {
 	case !delivered:
 		return text + "has not started"
 	case d.State == machine.DeliveryOut:

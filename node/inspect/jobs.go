@@ -27,6 +27,9 @@ const (
 type JobQuery struct {
 	// IDs are one job for QueryJob, and up to JobsMax for a change.
 	IDs []wire.JobID
+	// Name takes the place of IDs in a QueryJob. The answer has the jobs of the
+	// name, the newer one first, and is Brief.
+	Name string
 	// State selects the jobs of a page. A change affects only the jobs that are
 	// in it when the change is applied.
 	State wire.JobState
@@ -54,6 +57,7 @@ type JobInfo struct {
 	DueAt, EndedAt clock.WallMillis // 0 for none
 	Error          []byte           // of its last failed attempt
 	Worker         string           // that has it or had it last, if the leader knows
+	Name           string           // until it has ended
 	LetterTopic    string           // the name of Letter.Topic
 	HasResult      bool
 	Result         []byte
@@ -124,6 +128,9 @@ func (i *Inspector) Job(g *JobGroup, id wire.JobID) JobInfo {
 	part, seq := op.PartitionID(id.Partition), op.Sequence(id.Sequence)
 	view, _ := i.view.Job(g.ID, part, seq, i.source.LogTime())
 	j := JobInfo{ID: id, JobView: view}
+	if name := i.view.JobName(g.ID, part, seq); !wire.IsScheduleJobName(name) {
+		j.Name = name
+	}
 	if view.Attempts > 0 {
 		j.Error = copyOf(i.view.NackText(g.ID, part, seq))
 	}
@@ -190,7 +197,7 @@ func (i *Inspector) addJob(q *Query, j *JobInfo, a *Answer) bool {
 	if q.Kind != QueryJob {
 		rec.Value, rec.Headers = nil, nil
 	}
-	size := len(j.Error) + len(j.Result) + contentSize(rec)
+	size := len(j.Error) + len(j.Name) + len(j.Result) + contentSize(rec)
 	// The largest record leaves an answer no room for the longest error.
 	if !a.reserve(q, min(jobSize+size, AnswerBytesMax)) {
 		return false
@@ -207,6 +214,10 @@ func (i *Inspector) addJob(q *Query, j *JobInfo, a *Answer) bool {
 func (i *Inspector) answerJob(q *Query, w *Wait, a *Answer) bool {
 	g, ok := i.FindJobs(q, a.Refuse)
 	if !ok {
+		return true
+	}
+	if q.Jobs.Name != "" {
+		i.answerNamed(q, &g, a)
 		return true
 	}
 	// Only a done job stays as it is while its records are read.

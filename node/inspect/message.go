@@ -69,7 +69,7 @@ func (i *Inspector) messageState(g *machine.GroupView, part op.PartitionID, seq 
 	switch {
 	case i.view.Settled(g.ID, part, seq), i.view.Gaps(g.Topic, part).Has(seq):
 		m.State = "settled"
-	case g.ByKey && i.view.Blocked(g.ID, part, seq):
+	case g.Shared && i.view.Blocked(g.ID, part, seq):
 		m.State = "blocked"
 	case !delivered:
 		if n, due := i.view.NotDue(g.Topic, part, seq, now, 1); n > 0 {

@@ -29,7 +29,7 @@ type ScheduleAnswer struct {
 	Items   []*machine.Schedule // by name; none after a delete
 	More    bool                // further ones follow
 	Created bool                // a set has made it
-	Skipped bool                // a run has made no job, because the last one has not ended
+	Skipped bool                // a run has made no job, because the last one has not started
 }
 
 // DescribeSchedule returns the answer with one schedule, or with nil none.

@@ -36,6 +36,7 @@ type Stats struct {
 	// What is used of the budgets of queues.
 	Blocked, MessageIDs, AttributeBytes int
 	JobEnds, CancelledAhead             int
+	Names, NameBytes                    int
 
 	TurnEntriesMax int // the most that one turn has visited, recovery aside
 }
@@ -72,6 +73,7 @@ type TopicStats struct {
 	Bytes      uint64 // of their keys and values
 	Plain      uint64 // publishes without a producer id
 	Delayed    uint64 // messages that are not due yet
+	Named      int    // jobs that have a name
 	Groups     int
 	Partitions []PartitionStats
 	floors     []uint64 // while it is built: the lowest of its groups, by partition

@@ -59,7 +59,9 @@ func (at *position) pass(c *candidate) { at[c.section] = keyValue{c.pairKey, uin
 func (q queue) candidates(s *subqueue, at *position, now op.LogMillis) (best [jobKinds]candidate, wake op.LogMillis) {
 	if s.ordered {
 		first, wake := q.firstInOrder(s, at, now)
-		best[first.kind()] = first
+		if !q.isSuccessor(first.seq) {
+			best[first.kind()] = first
+		}
 		return best, wake
 	}
 	retry, retryWake := q.nextRetry(s, at, now)

@@ -62,6 +62,9 @@ func (m *Machine) Check() error {
 	if err := m.checkEnds(); err != nil {
 		return err
 	}
+	if err := m.checkNames(); err != nil {
+		return err
+	}
 	if err := m.checkTimetables(); err != nil {
 		return err
 	}

@@ -56,6 +56,9 @@ func (q queue) step(s *op.Step, id op.DeliveryID) bool {
 	case op.ActionIndex:
 		return q.m.settings.Version >= op.VersionFifth && q.indexStep(s)
 	case op.ActionDefer:
+		if q.isSuccessor(seq) && q.m.delayOf(q.g, q.part, c, seq) <= q.m.delayTime() {
+			return q.setAside(seq)
+		}
 		if seq != c.next {
 			return false
 		}
@@ -124,7 +127,7 @@ func (q queue) leaseFirst(s *op.Step, id op.DeliveryID) bool {
 			return false
 		}
 	}
-	if c.count == q.m.entriesMax(q.g) || !q.keyAllows(job.tag.key) || !q.mayStartFirst(&job, s.Receive) {
+	if c.count == q.m.entriesMax(q.g) || q.isSuccessor(seq) || !q.keyAllows(job.tag.key) || !q.mayStartFirst(&job, s.Receive) {
 		return false
 	}
 

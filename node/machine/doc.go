@@ -70,7 +70,8 @@
 //
 // From version 5 on, a shared group remembers how its jobs have ended
 // (ends.go) and with which results (jobresults.go), and single jobs can be
-// cancelled (cancel.go). docs/design/jobs.md says how.
+// cancelled (cancel.go). docs/design/jobs.md says how. Jobs of a default group
+// may have names (names.go).
 //
 // # Memory
 //
@@ -129,6 +130,8 @@
 //	    settled. One that has no end and lies above the watermark is done.
 //	M30 The occurrences of a schedule that made a job or were counted have
 //	    rising times, and its next time is above them.
+//	M31 A name has at most one job that has started and one that has not, and
+//	    none that has ended.
 //	M32 Each chain of results begins at a stored record, and belongs to one
 //	    block of jobs.
 //

@@ -92,6 +92,7 @@ func (m *Machine) changeEnds(g *group, p op.PartitionID, change func(*ends)) {
 
 // recordEnd remembers that the jobs from first to last have ended now.
 func (m *Machine) recordEnd(g *group, p op.PartitionID, kind endSet, first, last op.Sequence) {
+	m.freeNames(g, p, first, last)
 	for ; m.keepsEnds(g) && first <= last; first += runLengthMax {
 		m.makeRoomForEnd()
 		m.changeEnds(g, p, func(e *ends) { e.add(kind, endRun{first, min(last, first+runLengthMax-1), m.delayTime()}) })
@@ -101,6 +102,9 @@ func (m *Machine) recordEnd(g *group, p op.PartitionID, kind endSet, first, last
 // recordDone is recordEnd for a job that is done. That is an exception only
 // below the watermark, or where that will be. The cursor was changed before.
 func (m *Machine) recordDone(g *group, p op.PartitionID, seq op.Sequence) {
+	if m.names.Jobs > 0 {
+		m.freeNames(g, p, seq, seq)
+	}
 	if e := g.ends(p); e != nil && seq <= max(e.watermark, e.rising) {
 		m.recordEnd(g, p, endDone, seq, seq)
 	}

@@ -152,6 +152,9 @@ func (m *Machine) removeGroup(g *group) {
 		m.shared.tally.add(g.shared.tally, -1)
 		m.topics.countShared(g, -1)
 		m.removeEnds(g)
+		for _, n := range g.shared.names {
+			m.names.add(n, -1)
+		}
 	}
 }
 
@@ -196,6 +199,7 @@ func (m *Machine) resetGroup(o *op.Op, res *Result) {
 	c.next = m.View().ResetSequence(g.topic, o.Partition, o.Sequence)
 	c.start = int64(c.next) - 1 - int64(c.delivered) - int64(c.dropped)
 	m.resetEnds(g, o.Partition, c)
+	m.resetNames(g, o.Partition)
 	res.Group, res.Sequence = o.Group, c.next
 }
 

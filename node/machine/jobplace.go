@@ -24,10 +24,10 @@ func (m *Machine) unsettledJob(g *group, p op.PartitionID, seq op.Sequence, now 
 		case d.Due > now:
 			j.State, j.Due = wire.JobRetrying, d.Due
 		}
-	} else if due := m.delayOf(g, p, &c, seq); due > now+v.Downtime() {
+	} else if due := m.delayOf(g, p, &c, seq); due > now+v.Downtime() && due != dueBlocked {
 		j.State, j.Due = wire.JobDelayed, v.logTimeOf(due)
 	}
-	if j.State == wire.JobReady && g.shared.byKey && v.Blocked(g.id, p, seq) {
+	if j.State == wire.JobReady && (g.shared.byKey || g.names(p) != nil) && v.Blocked(g.id, p, seq) {
 		j.State = wire.JobBlocked
 	}
 	return j
@@ -93,8 +93,10 @@ func (m *Machine) nextUnsettled(g *group, p op.PartitionID, state wire.JobState,
 		}
 		return lowest(deferred, orNone(delays.atOrAbove(max(from, c.next))))
 	case wire.JobBlocked:
+		// A successor may also lie ahead of the cursor.
+		ahead, _ = g.names(p).nextSuccessor(from)
 		if !g.shared.byKey {
-			return 0
+			return ahead
 		}
 	default:
 		ahead = m.nextAhead(g, p, max(from, c.next), state == wire.JobReady && delays != nil && !hasDue(&delays.byDue, delayNow))

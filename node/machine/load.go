@@ -117,6 +117,10 @@ func (m *Machine) LoadCursorPiece(data []byte) error {
 				l.got[PieceCursor][1]++
 				return l.ends(tag, r)
 			}
+			if tagNameSets <= tag && tag < tagNamesEnd {
+				l.got[PieceCursor][1]++
+				return l.names(tag, r)
+			}
 			return damaged("record %d in a ledger checkpoint", tag)
 		}
 		return nil

@@ -33,6 +33,7 @@ type Machine struct {
 	delays     delayTable
 	shared     sharedTable
 	ends       endTable
+	names      NameCounts // of all groups
 	ids        idTable
 	timetables timetables
 	checkpoint checkpoint
@@ -140,6 +141,9 @@ func (m *Machine) Apply(h *op.Header, o *op.Op, res *Result) {
 	}
 	if res.Append.Present && res.Append.Partition != op.ResultsPartition {
 		m.indexAppended(o, &res.Append)
+		if len(o.Name) > 0 && o.Kind == op.KindPublish {
+			m.setAsideAppended(o, &res.Append)
+		}
 	}
 	if res.Code == wire.CodeOK {
 		m.sweepEnds()

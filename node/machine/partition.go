@@ -47,7 +47,10 @@ func (m *Machine) publish(o *op.Op, res *Result) {
 		return
 	}
 	if !isNew {
-		res.CommitSeq = m.topics.lastSeq(o.Topic, o.Partition)
+		m.answerRepeat(t, o, res)
+		return
+	}
+	if len(o.Name) > 0 && !m.claimName(t, o, w, res) {
 		return
 	}
 	p := m.partitionForAppend(t, 0, partitionKey{o.Topic, o.Partition})
@@ -63,7 +66,19 @@ func (m *Machine) publish(o *op.Op, res *Result) {
 	} else {
 		m.dedup.accept(p, w, o, run{res.Sequence, m.epoch, 1}, m.logTime)
 	}
+	res.Partition = o.Partition
 	res.LeaderEpoch, res.CommitSeq = m.epoch, res.Sequence
+}
+
+// answerRepeat completes the answer that a dedup window has given.
+func (m *Machine) answerRepeat(t *topic, o *op.Op, res *Result) {
+	first := StoredView{o.Partition, res.Sequence, res.LeaderEpoch}
+	if first.Sequence == 0 && len(o.Name) > 0 {
+		if kept, ok := m.View().KeptJob(o, m.logTime); ok {
+			first = kept
+		}
+	}
+	m.answerWith(t, o, 0, false, first, res)
 }
 
 // repeatsID reports whether the op is a duplicate by its message id. If so, res
@@ -72,10 +87,15 @@ func (m *Machine) publish(o *op.Op, res *Result) {
 func (m *Machine) repeatsID(t *topic, o *op.Op, w uint32, isNew bool, res *Result) bool {
 	window := StoredView{o.Partition, res.Sequence, res.LeaderEpoch} // Sequence is 0 if isNew
 	first, byID := m.View().FirstPublish(window, o.ID, m.logTime)
-	if !byID {
-		res.Partition = o.Partition
-		return false
+	if byID {
+		m.answerWith(t, o, w, isNew, first, res)
 	}
+	return byID
+}
+
+// answerWith answers a Publish with an earlier record. If its producer sequence
+// is new, the dedup window w consumes it.
+func (m *Machine) answerWith(t *topic, o *op.Op, w uint32, isNew bool, first StoredView, res *Result) {
 	if isNew && o.ProducerID != 0 {
 		r := run{first.Sequence, first.Epoch, 1}
 		if first.Partition != o.Partition { // a window can only name records of its own partition
@@ -86,8 +106,10 @@ func (m *Machine) repeatsID(t *topic, o *op.Op, w uint32, isNew bool, res *Resul
 	res.Partition, res.Sequence, res.LeaderEpoch = first.Partition, first.Sequence, first.Epoch
 	res.CommitSeq = m.topics.lastSeq(o.Topic, first.Partition)
 	res.Deduplicated = true
-	return true
 }
+
+// TextProducersMax is the message of a QUOTA_EXCEEDED for a dedup window.
+const TextProducersMax = "too many producers are active: the memory for their deduplication windows is used up"
 
 // checkProducerSeq looks the op's producer sequence up. isNew means that the
 // record is to be appended, and remembered in the dedup window w, or in a new
@@ -98,7 +120,7 @@ func (m *Machine) checkProducerSeq(o *op.Op, res *Result) (w uint32, isNew bool)
 	case VerdictNew:
 		next := run{m.topics.lastSeq(o.Topic, o.Partition) + 1, m.epoch, 1}
 		if !m.dedup.fits(w, next, &m.settings) {
-			res.refuse(wire.CodeQuotaExceeded, "too many producers are active: the memory for their deduplication windows is used up")
+			res.refuse(wire.CodeQuotaExceeded, TextProducersMax)
 			return 0, false
 		}
 		return w, true

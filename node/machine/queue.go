@@ -53,7 +53,9 @@ func (q queue) close(s *subqueue) {
 func (q queue) countOrder(s *subqueue, change func(*pairSet, keyValue), times int) {
 	blocked := int(s.retries) + s.queued
 	if p, ok := s.next(sectionDelivered, keyValue{}); !ok {
-		blocked = max(0, blocked-1)
+		if !q.firstAwaitsName(s) {
+			blocked = max(0, blocked-1)
+		}
 	} else if first := q.entry(op.Sequence(p.value)); first.state == DeliveryWaiting {
 		blocked--
 		change(&q.waiting, first.byTime())
@@ -102,6 +104,9 @@ func (q queue) listFailed(e *ledgerEntry, at listing) {
 		q.endRun(e, at.parkedKey)
 	}
 	q.list(e, at)
+	if e.state == DeliveryDead { // its successor need not wait for the dead letter
+		q.m.freeNames(q.g, q.part, e.seq, e.seq)
+	}
 }
 
 // index applies change, which is add or remove, to the sets that the entry's

@@ -8,8 +8,8 @@ import (
 // Result is the outcome of applying one op. Apply overwrites all of it. Nothing
 // in it is borrowed. Which fields are set depends on the kind:
 //
-//	Publish       Sequence LeaderEpoch CommitSeq Deduplicated Append Due;
-//	              with an id Partition, which is the first one's if that is known
+//	Publish       Partition Sequence LeaderEpoch CommitSeq Deduplicated Append
+//	              Due; if Deduplicated, the place is the earlier record's
 //	TopicCreate   TopicID Partitions Created (0 created, 1 it existed)
 //	TopicDelete   Created (2 deleted, 3 not found); TopicID of what was deleted:
 //	              it, its .dlq topic and the groups of both are gone

@@ -13,6 +13,7 @@ type sharedGroup struct {
 	tally    tally
 	limiters [limiterCount]*limiter // nil where there is no rate
 	ends     sparse[ends]           // only for partitions whose cursors have changed
+	names    sparse[names]          // only for partitions that have had a job with a name
 
 	// The rest differs from node to node, and Apply decides nothing by it.
 

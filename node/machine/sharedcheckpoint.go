@@ -22,6 +22,7 @@ func appendShared(b []byte, g *group, p op.PartitionID, c *cursor, set func(tag 
 			add(tagPlainTo, p, keyValue{key: uint64(l.plainTo)})
 		}
 	}
+	g.names(p).eachSet(p, set)
 	for which, l := range g.shared.limiters {
 		if l != nil && p == 0 {
 			add(tagRate, op.PartitionID(which), keyValue{l.rate.interval, l.rate.burst})

@@ -53,12 +53,19 @@ func (m *Machine) findSkipping(o *op.Op, res *Result) *group {
 	switch g := m.groups.find(o.Group); {
 	case g == nil || uint16(o.Partition) >= g.partitions:
 		res.refuse(wire.CodeUnknownGroup, "no such group")
-	case len(g.members()) > 0 || o.Sequence > g.cursor(o.Partition).next:
+	case len(g.members()) > 0 || o.Sequence > g.cursor(o.Partition).next || g.skipsName(o):
 		res.refuse(wire.CodeGroupMemberLimit, textResetCutShort)
 	default:
 		return g
 	}
 	return nil
+}
+
+// skipsName reports whether a Skip would pass a job that has a name. Its reset
+// would have taken that.
+func (g *group) skipsName(o *op.Op) bool {
+	named := g.names(o.Partition).next(g.cursor(o.Partition).next)
+	return named != 0 && named <= o.Cut
 }
 
 // DeferredBelow returns how many messages below a sequence a group has

@@ -42,7 +42,7 @@ const (
 	sectionDelivered section = iota
 	sectionDelayed           // by due time in delay time
 	sectionQueued            // the runs (see runPair)
-	sectionHolding           // of an ordered subqueue: the delayed jobs again, without a time
+	sectionHolding           // without a time: the jobs that are set aside; in an ordered subqueue the delayed ones again
 	sectionCount
 )
 

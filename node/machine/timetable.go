@@ -25,7 +25,7 @@ type Schedule struct {
 // ScheduleCounts say what became of occurrences. Each is in one of them.
 type ScheduleCounts struct {
 	Jobs    uint64
-	Skipped uint64 // the last job had not ended
+	Skipped uint64 // the last job had not started
 	Missed  uint64
 }
 
@@ -199,7 +199,7 @@ func (m *Machine) changeSchedule(o *op.Op, res *Result) {
 	}
 
 	s, counts := *old, ScheduleCounts{Missed: c.Missed}
-	if o.Kind == op.KindPublish && !m.holdsBack(o.Topic, old) {
+	if o.Kind == op.KindPublish {
 		if m.publish(o, res); res.Code != wire.CodeOK {
 			return
 		}
@@ -227,14 +227,6 @@ func (m *Machine) changeSchedule(o *op.Op, res *Result) {
 	default:
 	}
 	ts.revise(o.Topic, s, counts)
-}
-
-// holdsBack reports whether a schedule must make no job, because its last one
-// has not ended.
-func (m *Machine) holdsBack(topic op.TopicID, s *Schedule) bool {
-	t, _ := m.topics.find(topic)
-	g, ok := m.View().DefaultGroup(t.name)
-	return ok && !s.AllowOverlap && s.LastJob.Sequence != 0 && !m.View().Settled(g.ID, s.LastJob.Partition, s.LastJob.Sequence)
 }
 
 // set makes a schedule, or changes old. That stays paused if it is, and keeps

@@ -8,7 +8,8 @@ import (
 )
 
 // DropMax bounds the messages that one Drop settles one by one. Those that the
-// group has not reached cost nothing, and a run of an index counts as one.
+// group has not reached cost nothing, and a run of an index counts as one,
+// unless they have names.
 const DropMax = 1024
 
 // versionIdle is the format version from which on groups note when they became
@@ -125,17 +126,17 @@ func (m *Machine) drop(o *op.Op, res *Result) {
 	c, to := m.changeCursor(g, o.Partition), min(o.Sequence, m.topics.lastSeq(g.topic, o.Partition))
 	m.dropped = m.dropped[:0]
 	for floor, steps := m.ledger.floor(c), 0; floor < to && steps < DropMax; floor, steps = m.ledger.floor(c), steps+1 {
-		last := floor + 1
+		last, most := floor+1, lowest(to, g.names(o.Partition).next(floor+1))
 		switch m.work.Visit(1); {
 		case floor+1 == c.next:
-			last = to
+			last = most
 			if m.keepsEnds(g) {
-				last = m.unsettledUntil(g, o.Partition, c.next, to)
+				last = m.unsettledUntil(g, o.Partition, c.next, most)
 			}
 			res.Count += uint64(last-floor) - m.topics.gapsOf(partitionKey{g.topic, o.Partition}).Count(c.next, last)
 			m.moveTo(g, o.Partition, c, last+1)
 		case c.deferred.has(floor + 1):
-			last = floor + op.Sequence(m.removeDeferred(g, o.Partition, floor+1, to))
+			last = floor + op.Sequence(m.removeDeferred(g, o.Partition, floor+1, most))
 			res.Count += uint64(last - floor)
 		default:
 			m.dropped = append(m.dropped, floor+1)

@@ -93,8 +93,10 @@ func (q queue) removeDelayed(s *subqueue, seq op.Sequence) {
 
 // indexDelayed is indexRun for a delayed job.
 func (q queue) indexDelayed(s *subqueue, job Delayed, tag jobTag, change func(*pairSet, keyValue), times int) {
-	change(&s.jobs, s.pair(sectionDelayed, tag.priority, job.Due, job.Sequence))
-	if s.ordered {
+	if job.Due != dueBlocked {
+		change(&s.jobs, s.pair(sectionDelayed, tag.priority, job.Due, job.Sequence))
+	}
+	if s.ordered || job.Due == dueBlocked {
 		change(&s.jobs, s.pair(sectionHolding, 0, 0, job.Sequence))
 	}
 	s.delayed += int32(times)

@@ -101,7 +101,12 @@ func (v View) Backlog(id op.GroupID, p op.PartitionID, now op.LogMillis) (b Back
 	if d := c.deferred; d != nil {
 		v.m.work.Visit(len(d.byDue.blocks) / blockMax)
 		b.Delayed += uint64(d.byDue.countFrom(uint64(now) + 1))
-		if next, ok := v.NextDeferred(id, p, Delayed{Due: now + 1}); ok && (b.Next.Due == 0 || next.Due <= b.Next.Due) {
+		next, ok := v.NextDeferred(id, p, Delayed{Due: now + 1})
+		if g.names(p) != nil { // the successors that are set aside wait for no time
+			b.Delayed -= uint64(d.byDue.countFrom(uint64(dueBlocked)))
+			ok = ok && next.Due != dueBlocked
+		}
+		if ok && (b.Next.Due == 0 || next.Due <= b.Next.Due) {
 			b.Next = next
 		}
 		if r, ok := d.runs.from(0); ok {

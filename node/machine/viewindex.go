@@ -166,8 +166,12 @@ func (q *QueueView) IsQueued(seq op.Sequence) bool {
 	return job.inRun
 }
 
-// isBlocked reports whether a job waits behind another one of its key.
+// isBlocked reports whether a job waits behind another one of its key or its
+// name.
 func (q *QueueView) isBlocked(seq op.Sequence) bool {
+	if q.IsSuccessor(seq) {
+		return true
+	}
 	if q.g.shared == nil || !q.g.shared.byKey {
 		return false
 	}

@@ -105,7 +105,7 @@ func (v View) Leases() int { return v.m.shared.tally.leases }
 func (v View) Parked() int { return v.m.shared.tally.parked + v.m.shared.tally.blocked }
 
 // Blocked reports whether a message of a shared group is known to wait behind
-// another one of its key.
+// another one of its key or its name.
 func (v View) Blocked(id op.GroupID, p op.PartitionID, seq op.Sequence) bool {
 	q := v.Queue(id, p)
 	return q.isBlocked(seq)

@@ -33,6 +33,9 @@ const (
 
 	fieldDealTime byte = 16 // Deal: Timestamp, 8
 
+	fieldJobName byte = 20 // Publish: Name
+	fieldReplace byte = 21 // Publish with a name: the byte 1
+
 	fieldResult byte = 24 // Ack: Timestamp 8, Value
 )
 
@@ -54,7 +57,7 @@ func (o *Op) fieldsSize() (n int) {
 	if o.hasDealTime() {
 		n += fieldFixed + 8
 	}
-	return n + o.resultSize()
+	return n + o.nameFieldsSize() + o.resultSize()
 }
 
 func (o *Op) hasDealTime() bool { return o.Kind == KindDeal && o.Timestamp != 0 }
@@ -73,7 +76,7 @@ func (o *Op) appendFields(b []byte) []byte {
 	if o.hasDealTime() {
 		b = binary.BigEndian.AppendUint64(beginField(b, fieldDealTime, 8), o.Timestamp)
 	}
-	return o.appendResult(b)
+	return o.appendResult(o.appendNameFields(b))
 }
 
 // decodeField reads one field, and reports whether appendFields could have
@@ -90,6 +93,8 @@ func (o *Op) decodeField(tag byte, value []byte) bool {
 		return len(value) == 1 && value[0] == 1 && o.Kind == KindPublish
 	case fieldLongDelay, fieldAt, fieldSchedule:
 		return o.decodeTimeField(tag, value)
+	case fieldJobName, fieldReplace:
+		return o.decodeNameField(tag, value)
 	case fieldDealTime:
 		if len(value) != 8 {
 			return false

@@ -77,7 +77,7 @@ type Op struct {
 	ProducerID      uint64
 	ProducerSeq     uint64
 	Timestamp       uint64 // Unix ms; raised by Apply to its predecessor's
-	Name            []byte // of a topic or group; other kinds keep a list here, behind a view (views.go)
+	Name            []byte // of a topic, a group or the job of a Publish; other kinds keep a list here, behind a view (views.go)
 	Key             []byte
 	Value           []byte
 	Envelope        []byte    // DeadLetter
@@ -91,6 +91,7 @@ type Op struct {
 	Priority  wire.Priority // Publish, DeadLetter, Redrive, Move: of the record
 	Unindexed bool          // Publish: memory is short, so no shared group indexes the record now
 	HasResult bool          // Ack: Value is the job's result, and Timestamp its time
+	Replace   bool          // Publish: it cancels the unstarted job that has its Name
 	Origin    Origin        // Redrive, Move
 
 	LongDelayMillis uint64 // Publish: a delay that DelayMillis has no room for

@@ -12,7 +12,7 @@ type ScheduleSpec struct {
 	Cron, Zone   string
 	EveryMillis  uint64 // if there is no Cron
 	SkipMissed   bool   // no job stands for the missed occurrences
-	AllowOverlap bool   // an occurrence gets a job though the last one has not ended
+	AllowOverlap bool   // an occurrence gets a job though the last one has not started, and it does not wait for that
 
 	// Of each job.
 	Priority            wire.Priority

@@ -109,7 +109,7 @@ func (s *Sessions) onPublished(o *op.Op, res *machine.Result, ref Ref) {
 		s.delays.onOutcome(1, res)
 	}
 	if r, ok := s.conns.waiting(ref); ok {
-		if o.Flags&op.FlagID != 0 {
+		if res.Deduplicated {
 			r.answer().ID = uint16(res.Partition)
 		}
 		r.answerPublished(res)

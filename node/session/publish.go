@@ -90,10 +90,14 @@ func (ts *topics) destination(r request, m *wire.Pub) (op.PartitionID, bool) {
 }
 
 // choosePartition chooses the partition of a PUB that leaves the choice to the
-// broker: by its key, or else the next partition that is not damaged.
+// broker: by its key, by its name, or else the next partition that is not
+// damaged.
 func (ts *topics) choosePartition(m *wire.Pub, partitions uint16) uint16 {
 	if len(m.Key) > 0 {
 		return wire.Partition(m.Key, partitions)
+	}
+	if len(m.Name) > 0 {
+		return wire.Partition(m.Name, partitions)
 	}
 	id := op.TopicID(m.TopicID)
 	t := ts.at(id)
@@ -116,6 +120,12 @@ func (ts *topics) answerRepeat(r request, m *wire.Pub, part op.PartitionID) bool
 			window := machine.StoredView{Partition: part, Sequence: d.Sequence, Epoch: d.Epoch}
 			if first, byID := ts.view.FirstPublish(window, ts.messageID(m), ts.broker.LogTime()); byID {
 				part, d.Sequence, d.Epoch = first.Partition, first.Sequence, first.Epoch
+				r.answer().ID = uint16(part)
+			}
+		}
+		if d.Sequence == 0 && len(m.Name) > 0 {
+			if kept, ok := ts.keptJob(m, part); ok {
+				part, d.Sequence, d.Epoch = kept.Partition, kept.Sequence, kept.Epoch
 				r.answer().ID = uint16(part)
 			}
 		}
@@ -143,6 +153,9 @@ func (ts *topics) admit(r request, m *wire.Pub) bool {
 		}
 	}
 	if m.Priority != wire.PriorityNormal && !r.hasVersion("a priority", op.VersionFifth) {
+		return false
+	}
+	if len(m.Name) > 0 && !r.admitsName(m) {
 		return false
 	}
 	if delay := ts.delayOf(m); delay > 0 && !ts.admitsDelay(r, delay) {
@@ -255,6 +268,7 @@ func (ts *topics) proposePublish(r request, m *wire.Pub, part op.PartitionID) {
 	*o = op.Op{
 		Kind: op.KindPublish, Topic: op.TopicID(m.TopicID), Partition: part, Priority: m.Priority,
 		ProducerID: m.ProducerID, ProducerSeq: m.ProducerSeq, Timestamp: uint64(ts.wall), Key: m.Key, Value: m.Value, Headers: m.Headers,
+		Name: m.Name, Replace: m.Flags&wire.FlagPubReplace != 0,
 	}
 	if len(m.Key) > 0 {
 		o.Flags |= op.FlagKey

@@ -9,7 +9,7 @@ const JobWaitMax = time.Minute
 const (
 	JobDelayed   = "delayed"   // it has not started, and its delay has not ended
 	JobReady     = "ready"     // it waits for a worker, or for a limit
-	JobBlocked   = "blocked"   // it waits for an earlier job of its key
+	JobBlocked   = "blocked"   // it waits for an earlier job of its key or its name
 	JobRunning   = "running"   // a worker has its lease
 	JobRetrying  = "retrying"  // it was given back, and is not due again yet
 	JobDone      = "done"      // it was acknowledged
@@ -28,6 +28,10 @@ type Job struct {
 	// Attempts counts its deliveries. It is 0 again once the job is done or
 	// cancelled.
 	Attempts uint16 `json:"attempts"`
+
+	// Name is shown until the job has ended, and in the answer to a request by
+	// that name.
+	Name string `json:"name,omitempty"`
 
 	Published string `json:"published,omitempty"`
 	Due       string `json:"due,omitempty"`        // of a delayed or retrying job

@@ -55,7 +55,7 @@ type ScheduleSet struct {
 // ScheduleRun is the answer to running a schedule.
 type ScheduleRun struct {
 	Job string `json:"job"`
-	// Skipped means that Job is an earlier one, which has not ended.
+	// Skipped means that Job is an earlier one, which has not started.
 	Skipped bool `json:"skipped"`
 }
 

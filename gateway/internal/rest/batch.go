@@ -45,6 +45,8 @@ type line struct {
 	Delay         text   `json:"delay_ms"`
 	Priority      text   `json:"priority"`
 	At            text   `json:"at"`
+	Name          text   `json:"name"`
+	Replace       text   `json:"replace"`
 
 	Headers json.RawMessage `json:"headers"`
 	RetryID text            `json:"retry_id"`
@@ -178,6 +180,9 @@ func parseMessage(data []byte) (m client.Message, err error) {
 		}
 	}
 	if m.At, err = dueTime(l.At.content); err != nil {
+		return m, err
+	}
+	if err := nameMessage(&m, l.Name, l.Replace); err != nil {
 		return m, err
 	}
 	if m.Headers, err = parseHeaders(l.Headers); err != nil {

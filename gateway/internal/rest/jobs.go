@@ -18,7 +18,7 @@ func (r request) answer(body any, err error) error {
 }
 
 func (r request) jobOptions() client.JobOptions {
-	return client.JobOptions{Group: r.query.Get("group")}
+	return client.JobOptions{Group: r.query.Get("group"), Name: r.query.Get("name")}
 }
 
 func (r request) showJob() error {

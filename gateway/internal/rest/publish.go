@@ -43,6 +43,9 @@ func (r request) publish() (err error) {
 	if m.At, err = dueTime(r.query.Get("at")); err != nil {
 		return err
 	}
+	if err := nameMessage(&m, r.queryText("name"), r.queryText("replace")); err != nil {
+		return err
+	}
 	if m.Value, err = r.ReadBody(wire.MaxValueLen); err != nil {
 		return err
 	}

@@ -71,7 +71,7 @@ func (rt *route) match(tail string) (item string, ok bool) {
 }
 
 var routes = []route{
-	{"POST", "/messages", "publish", []string{"key", "priority", "delay", "at"}, access.Publish, request.publish},
+	{"POST", "/messages", "publish", []string{"key", "priority", "delay", "at", "name", "replace"}, access.Publish, request.publish},
 	{"POST", "/batch", "batch", nil, access.Publish, request.batch},
 	{"POST", "/receive", "receive", []string{"group", "max", "wait", "lease", "worker"}, access.Consume, request.receive},
 	{"POST", "/ack", "ack", nil, access.Consume, request.ack},
@@ -81,9 +81,9 @@ var routes = []route{
 	{"GET", "/keys", "keys", []string{"group", "max"}, 0, request.keys},
 	{"POST", "/pause", "pause", []string{"group"}, access.Operate, request.pause},
 	{"POST", "/resume", "resume", []string{"group"}, access.Operate, request.resume},
-	{"GET", "/jobs", "list_jobs", []string{"group", "state", "key", "after", "max"}, 0, request.listJobs},
-	{"DELETE", "/jobs", "cancel_jobs", []string{"group", "state", "key"}, access.Operate, request.cancelJobs},
-	{"POST", "/jobs/retry", "retry_jobs", []string{"group", "state", "key"}, access.Operate, request.retryJobs},
+	{"GET", "/jobs", "list_jobs", []string{"group", "state", "key", "after", "max", "name", "wait"}, 0, orNamed(request.listJobs, request.showJob)},
+	{"DELETE", "/jobs", "cancel_jobs", []string{"group", "state", "key", "name"}, access.Operate, orNamed(request.cancelJobs, request.cancelJob)},
+	{"POST", "/jobs/retry", "retry_jobs", []string{"group", "state", "key", "name"}, access.Operate, orNamed(request.retryJobs, request.retryJob)},
 	{"GET", "/jobs/{job}", "show_job", []string{"wait", "group"}, 0, request.showJob},
 	{"DELETE", "/jobs/{job}", "cancel_job", []string{"group"}, access.Operate, request.cancelJob},
 	{"POST", "/jobs/{job}/retry", "retry_job", []string{"group"}, access.Operate, request.retryJob},

@@ -91,7 +91,7 @@ func FuzzBatch(f *testing.F) {
 			}
 			written, _ := json.Marshal(api.List[delivery]{Items: []delivery{{Content: content}}})
 			again, err := parseBatch(written, free)
-			m.ID, m.Delay, m.At = "", 0, time.Time{}
+			m.ID, m.Delay, m.At, m.Name, m.Replace = "", 0, time.Time{}, "", false
 			if err != nil || !reflect.DeepEqual(again[0], m) {
 				t.Errorf("%+v is written as %s, and read as %+v (%v)", m, written, again, err)
 			}

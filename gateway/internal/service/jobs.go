@@ -16,9 +16,13 @@ func (c Caller) Job(ctx context.Context, topic, id string, o client.JobOptions) 
 	})
 }
 
-// CancelJob cancels a job.
+// CancelJob cancels a job. A repeat by name could cancel a later one.
 func (c Caller) CancelJob(ctx context.Context, topic, id string, o client.JobOptions) (api.Job, error) {
-	return ask(ctx, c, repeatable, func(ctx context.Context, a *admin.Client) (api.Job, error) {
+	repeat := repeatable
+	if o.Name != "" {
+		repeat = onlyOnce
+	}
+	return ask(ctx, c, repeat, func(ctx context.Context, a *admin.Client) (api.Job, error) {
 		return a.CancelJob(ctx, topic, id, o)
 	})
 }

@@ -60,13 +60,13 @@ func (s *Service) closeProducer(p producer) {
 }
 
 // quotaSuffix ends the cache key of a topic's second producer. That one sends
-// the messages that count towards max_delayed or max_message_ids. A producer
-// keeps the order, so a message that waits for such a quota would block all
-// others. No topic's name has this character.
+// the messages that count towards max_delayed, max_message_ids or the limit of
+// names. A producer keeps the order, so a message that waits for such a quota
+// would block all others. No topic's name has this character.
 const quotaSuffix = "\x00"
 
 func usesQuota(m client.Message) bool {
-	return m.Delay > 0 || !m.At.IsZero() || m.ID != "" && !m.RetryID
+	return m.Delay > 0 || !m.At.IsZero() || m.Name != "" || m.ID != "" && !m.RetryID
 }
 
 // withProducer calls use with one of the caller's producers for a topic.

@@ -22,6 +22,13 @@ func (c Caller) AckResults(ctx context.Context, topic string, jobs []client.Comp
 // It waits on a client, not in the admin handler: a follower has few relays for
 // that, and a client carries many waits over one.
 func (c Caller) WaitJob(ctx context.Context, topic, id string, o client.JobOptions, wait time.Duration) (j api.Job, err error) {
+	if o.Name != "" { // the name is gone when the job has ended
+		if j, err = c.Job(ctx, topic, id, o); err == nil {
+			j, err = c.WaitJob(ctx, topic, j.ID, client.JobOptions{}, wait)
+		}
+		j.Name = o.Name
+		return j, err
+	}
 	waiting, cancel := context.WithTimeout(ctx, wait)
 	defer cancel()
 	defer context.AfterFunc(c.draining, cancel)()

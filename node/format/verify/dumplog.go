@@ -115,6 +115,9 @@ func (d *dumper) op(o *op.Op) string {
 	}
 	s += queueFields(o) + priorityText(o.Priority)
 	s += d.timeFields(o)
+	if o.Replace {
+		s += " replace=true"
+	}
 	switch o.Kind {
 	case op.KindDeal:
 		if o.Timestamp != 0 {

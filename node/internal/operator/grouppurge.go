@@ -65,7 +65,7 @@ func (c *change) continueGroupPurge(q *waitingQuery) {
 			}
 			continue
 		}
-		drops := 1 + (int(cursor.Handed)+int(cursor.Deferred))/machine.DropMax
+		drops := 1 + (int(cursor.Handed)+int(cursor.Deferred)+c.view.NamesOf(c.group).Jobs/len(x.until))/machine.DropMax
 		for range min(drops, dropsPerBatch-c.inFlight) {
 			if !c.proposeOrEnd(&op.Op{Kind: op.KindDrop, Topic: x.topic, Group: c.group, Partition: op.PartitionID(p), Sequence: x.until[p]}) {
 				return

@@ -169,10 +169,11 @@ func (c *change) onJobsApplied(res *machine.Result) {
 	}
 }
 
-// reportJobs adds the outcome of a QueryCancel or QueryRetry to its answer.
+// reportJobs adds the outcome of a QueryCancel or QueryRetry to its answer,
+// with the first of its jobs.
 func (c *change) reportJobs(q *inspect.Query, a *inspect.Answer) {
 	a.Changed = c.jobs.changed
-	if a.Code != wire.CodeOK || q.Jobs == nil || len(q.Jobs.IDs) != 1 {
+	if a.Code != wire.CodeOK || q.Jobs == nil || len(q.Jobs.IDs) == 0 {
 		return
 	}
 	if g, ok := c.node.Inspector().FindJobs(q, a.Refuse); ok {

@@ -61,4 +61,7 @@ func (c *change) onScheduleChanged(o *op.Op, res *machine.Result) {
 	c.schedule = c.node.Inspector().DescribeSchedule(o.Topic, c.view.Schedule(o.Topic, change.Name))
 	c.schedule.Created = change.Action == op.ScheduleSet && res.Created == machine.CreatedNew
 	c.schedule.Skipped = change.Action == op.ScheduleRun && !res.Append.Present
+	if c.schedule.Skipped { // the job that waits may be older than the schedule's last
+		c.schedule.Items[0].LastJob = machine.ScheduledJob{Partition: res.Partition, Sequence: res.Sequence}
+	}
 }

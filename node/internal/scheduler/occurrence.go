@@ -82,6 +82,9 @@ func (s *Scheduler) Op(topic machine.TopicView, of *machine.Schedule, c *op.Sche
 		o.Flags |= op.FlagKey
 		o.Partition = op.PartitionID(wire.Partition(o.Key, topic.Partitions))
 	}
+	if !of.AllowOverlap {
+		o.Name = []byte(wire.ScheduleJobName(of.Name))
+	}
 	o.Unindexed = s.node.Sessions().IndexIsFull()
 	if s.node.NeedsQuorum() {
 		o.Flags |= op.FlagQuorum

@@ -15,6 +15,7 @@ import (
 // jobsOptions are the flags of the jobs commands.
 type jobsOptions struct {
 	client.JobSelection
+	name  string
 	limit uint64
 }
 
@@ -41,7 +42,11 @@ func jobsListFlags(f *pflag.FlagSet, c *call) {
 
 // jobsShow prints a line for each fact that is known of a job.
 func jobsShow(ctx context.Context, c *call, a *admin.Client) error {
-	j, err := a.Job(ctx, c.args[0], c.args[1], client.JobOptions{Group: c.values.(*jobsOptions).Group})
+	id, opt, err := c.oneJob()
+	if err != nil {
+		return err
+	}
+	j, err := a.Job(ctx, c.args[0], id, opt)
 	if err != nil {
 		return err
 	}
@@ -70,6 +75,7 @@ func (c *call) printJob(j *api.Job) error {
 	if j.Attempts > 0 {
 		t.row("attempts", j.Attempts)
 	}
+	add("name", j.Name)
 	add("priority", j.Priority)
 	add("key", string(key))
 	add("published", j.Published)
@@ -149,36 +155,32 @@ func addJobRows(t *table, jobs []api.Job) error {
 			return fmt.Errorf("job %s: %w", j.ID, err)
 		}
 		t.row(j.ID, j.State, j.Attempts, textCell(j.Priority), textCell(string(key)), textCell(j.Published), textCell(j.Due),
-			textCell(j.Worker), textCell(lastErrorLine(j.Error)))
+			textCell(j.Worker), textCell(lastErrorLine(j.Error)), textCell(j.Name))
 	}
 	return t.stream()
 }
 
-// jobID returns the job that the command names, or "" if its flags select many.
-func (c *call) jobID() (string, error) {
+// selectsMany reports whether a command has only flags that select many jobs.
+func (c *call) selectsMany() bool {
 	o := c.values.(*jobsOptions)
-	switch selects := o.State != "" || o.Key != ""; {
-	case len(c.args) == 1 && selects:
-		return "", nil
-	case len(c.args) == 1 || selects || c.args[1] == "":
-		return "", usagef("name one job, or select many with --state, --key or both")
-	}
-	return c.args[1], nil
+	return len(c.args) == 1 && o.name == "" && (o.State != "" || o.Key != "")
 }
+
+var errOneOrMany = usagef("name one job, by its id or with --name, or select many with --state, --key or both")
 
 func jobsCancel(ctx context.Context, c *call, a *admin.Client) error {
 	o := c.values.(*jobsOptions)
-	id, err := c.jobID()
-	if err != nil {
-		return err
-	}
-	if id == "" {
+	if c.selectsMany() {
 		if err := c.confirm(ctx, "Cancel %s of queue %q at %s?", o.describe(), c.args[0], c.admin); err != nil {
 			return err
 		}
 		return c.changeJobs(ctx, a.CancelJobs)
 	}
-	j, err := a.CancelJob(ctx, c.args[0], id, client.JobOptions{Group: o.Group})
+	id, opt, err := c.oneJob()
+	if err != nil {
+		return errOneOrMany
+	}
+	j, err := a.CancelJob(ctx, c.args[0], id, opt)
 	if err != nil {
 		return err
 	}
@@ -191,14 +193,14 @@ func jobsCancel(ctx context.Context, c *call, a *admin.Client) error {
 }
 
 func jobsRetry(ctx context.Context, c *call, a *admin.Client) error {
-	id, err := c.jobID()
-	if err != nil {
-		return err
-	}
-	if id == "" {
+	if c.selectsMany() {
 		return c.changeJobs(ctx, a.RetryJobs)
 	}
-	j, err := a.RetryJob(ctx, c.args[0], id, client.JobOptions{Group: c.values.(*jobsOptions).Group})
+	id, opt, err := c.oneJob()
+	if err != nil {
+		return errOneOrMany
+	}
+	j, err := a.RetryJob(ctx, c.args[0], id, opt)
 	if err != nil {
 		return err
 	}

@@ -28,6 +28,8 @@ type pubOptions struct {
 	queue      bool
 	printIDs   bool
 	id         string
+	name       string
+	replace    bool
 	producerID string
 	priority   client.Priority
 	delay      time.Duration
@@ -52,6 +54,8 @@ func pubFlags(f *pflag.FlagSet, c *call) {
 	f.Float64Var(&o.rate, "rate", 0, "messages per second; 0 means no limit")
 	f.Func("producer-id", "a `name` or number for this input; the same command then stores only the messages that are missing", setName(&o.producerID))
 	f.Func("id", "the `id` of the one message; it is not stored if the topic has got that id within dedup_window_ms", setName(&o.id))
+	f.Func("name", "the `name` of every job; one is not stored if the queue has an unstarted job with its name. Implies --queue", setJobName(&o.name))
+	f.BoolVar(&o.replace, "replace", false, "cancel the unstarted job that has the name, and store this one")
 	o.json.flags(f)
 }
 
@@ -89,6 +93,8 @@ func (o *pubOptions) validate() error {
 		return usagef("--id and --id-field cannot be combined")
 	case len(o.id) > wire.MaxMessageIDLen:
 		return usagef("--id must have at most %d bytes", wire.MaxMessageIDLen)
+	case o.replace && o.name == "" && !o.json.describes:
+		return usagef("--replace needs --name, or --ndjson with names")
 	case o.rate < 0:
 		return usagef("--rate must not be negative")
 	case len(o.key) > wire.MaxKeyLen:
@@ -168,6 +174,8 @@ func (c *call) pubInput(ctx context.Context, o *pubOptions, in io.Reader, counts
 	if !input.scan() { // without a message no topic is created
 		return input.err()
 	}
+	// Only a queue has names.
+	o.queue = o.queue || o.name != "" || o.json.describes && hasJobName(input.line)
 	declare := c.declareTopic
 	if o.queue {
 		declare = c.declareQueue

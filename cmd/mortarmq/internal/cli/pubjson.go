@@ -35,11 +35,11 @@ type jsonInput struct {
 
 // messageFields are the fields of a line that describes a message. Those from
 // partition on are ignored, so that pub reads what sub and tail print.
-var messageFields = strings.Fields("key key_encoding value value_encoding headers priority delay_ms at id " +
+var messageFields = strings.Fields("key key_encoding value value_encoding headers priority delay_ms at id name replace " +
 	"partition sequence attempt time producer_id producer_seq job")
 
 func (j *jsonInput) flags(f *pflag.FlagSet) {
-	f.BoolVar(&j.describes, "ndjson", false, "each line is a JSON object with value, and optionally key, headers, priority, delay_ms, at and id")
+	f.BoolVar(&j.describes, "ndjson", false, "each line is a JSON object with value, and optionally key, headers, priority, delay_ms, at, id, name and replace")
 	f.StringVar(&j.key, "key-field", "", "each line is a JSON object that is published whole; this field is its key")
 	f.StringVar(&j.headers, "headers-field", "", "likewise: this field has its headers")
 	f.StringVar(&j.delay, "delay-field", "", "likewise: this field is its delay, in milliseconds or as a time such as 90s")
@@ -136,7 +136,8 @@ func (j *jsonInput) warnOfAbsentFields(stderr io.Writer) {
 	}
 }
 
-// content sets key, value and priority from a line that describes a message.
+// content sets key, value, priority and name from a line that describes a
+// message.
 func (l jsonLine) content(m *client.Message) error {
 	for name := range l {
 		if !slices.Contains(messageFields, name) {
@@ -151,6 +152,9 @@ func (l jsonLine) content(m *client.Message) error {
 		if m.Priority, err = client.ParsePriority(l.text("priority")); err != nil {
 			return err
 		}
+	}
+	if err := l.name(m); err != nil {
+		return err
 	}
 	c := api.Content{Key: l.text("key"), KeyEncoding: l.text("key_encoding"), Value: l.text("value"), ValueEncoding: l.text("value_encoding")}
 	key, value, err := c.Bytes()

@@ -102,6 +102,7 @@ func (l *pubLines) warnOfQuirk() {
 func (l *pubLines) message() (client.Message, error) {
 	o := l.o
 	m := client.Message{Key: []byte(o.key), Value: l.line, Delay: o.delay, At: o.at, Headers: o.headers, ID: o.id, Priority: o.priority}
+	m.Name, m.Replace = o.name, o.replace
 	if l.idUsed { // it would be dropped as a duplicate of the first
 		return m, usagef("line %d: --id is for one message; --id-field gives each line its own", l.number)
 	}
@@ -126,6 +127,8 @@ func (l *pubLines) message() (client.Message, error) {
 		return m, usagef("line %d: its key has %d bytes, at most %d are allowed", l.number, len(m.Key), wire.MaxKeyLen)
 	case len(m.ID) > wire.MaxMessageIDLen:
 		return m, usagef("line %d: its id has %d bytes, at most %d are allowed", l.number, len(m.ID), wire.MaxMessageIDLen)
+	case m.Replace && m.Name == "":
+		return m, usagef("line %d: it has no name, so it can replace no job", l.number)
 	case len(m.Value) > wire.MaxValueLen:
 		return m, tooLongError(l.number)
 	}

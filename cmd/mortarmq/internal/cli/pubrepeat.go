@@ -47,7 +47,9 @@ func newRepeatableLoad(p *client.Producer, id uint64, n *pubCounts) *repeatableL
 
 func (l *repeatableLoad) publish(ctx context.Context, m client.Message) error {
 	part := wire.Partition(m.Key, uint16(len(l.inDoubt)))
-	if len(m.Key) == 0 {
+	if len(m.Key) == 0 && m.Name != "" {
+		part = wire.Partition([]byte(m.Name), uint16(len(l.inDoubt)))
+	} else if len(m.Key) == 0 {
 		part = uint16(l.keyless / keylessRun % uint64(len(l.inDoubt)))
 		l.keyless++
 	}

@@ -105,6 +105,11 @@ func (d *dispatch) start(job machine.PlannedJob) bool {
 	if job.Unreached && d.deferDelayed(job) {
 		return true
 	}
+	if s.view.IsSuccessor(job.Sequence) {
+		d.batch.AppendStep(op.Step{Action: op.ActionDefer, Partition: s.part, Sequence: job.Sequence})
+		d.plan.Pass()
+		return true
+	}
 	s.reading = false
 	rec, ok := d.read(s, job.Sequence)
 	switch {

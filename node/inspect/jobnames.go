@@ -1,0 +1,37 @@
+package inspect
+
+import (
+	"github.com/mortarmq/mortarmq/node/machine"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// answerNamed answers a QueryJob that has a name.
+func (i *Inspector) answerNamed(q *Query, g *JobGroup, a *Answer) {
+	jobs := i.view.JobsNamed(g.ID, q.Jobs.Name)
+	for _, at := range [...]machine.JobPlace{jobs.Unstarted, jobs.Started} {
+		if at.Sequence != 0 {
+			a.Jobs = append(a.Jobs, i.Job(g, wire.JobID{Tag: g.Tag, Partition: uint16(at.Partition), Sequence: uint64(at.Sequence)}))
+		}
+	}
+	if len(a.Jobs) == 0 {
+		a.Refuse(wire.CodeUnknownJob, "no job of the queue has this name now: a job gives up its name when it ends, and is then found by its id")
+	}
+}
+
+// behindName explains a job that waits for the started one of its name.
+func (s *sharedStall) behindName(seq op.Sequence) (Hold, string) {
+	name := s.view.JobName(s.group.ID, s.part, seq)
+	before := s.view.JobsNamed(s.group.ID, name).Started
+	s.x.BlockedBy = 0
+	if before.Partition == s.part {
+		s.x.BlockedBy = uint64(before.Sequence)
+	}
+	// The name stays out of the text: whoever may ask for an explanation need
+	// not have the right to read what publishers have written.
+	same := "with the same name"
+	if wire.IsScheduleJobName(name) {
+		same = "of the same schedule"
+	}
+	return HoldBlocked, s.message(seq) + " cannot start before the job " + same + " has ended: it is due" + s.behind(before.Partition, before.Sequence)
+}

@@ -1,0 +1,257 @@
+package machine
+
+import (
+	"bytes"
+	"crypto/sha256"
+	"encoding/binary"
+
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// names has the names of the jobs in one partition of a default group (jobs.md,
+// "Names"). It is a part of its cursor in a checkpoint: saveCursor comes before
+// a change. Since version 5.
+//
+// Invariants (M31):
+//
+//  1. A job that has a name has not ended. It is in setTexts and setHashes.
+//  2. In all partitions together, at most two jobs have one name. If two do,
+//     one has an entry in the ledger. The other has none, and is in
+//     setSuccessors. That has no further jobs.
+type names struct {
+	sets  [nameSets]pairSet
+	bytes int // of all names
+}
+
+// nameSet is a set of names. Its number is in the tags of checkpoints.
+type nameSet uint8
+
+const (
+	setTexts      nameSet = iota // textKey; eight bytes of the name, filled up with zeros
+	setHashes                    // hashName; sequence
+	setSuccessors                // sequence; the partition of the job that it waits for
+	nameSets
+)
+
+// A name is stored in pieces, so that a million of them have no pointers, and
+// a checkpoint can freeze them.
+const (
+	pieceSize = 8
+	pieceBits = 5 // for the pieces of the longest name
+)
+
+func textKey(seq op.Sequence, piece int) uint64 { return uint64(seq)<<pieceBits | uint64(piece) }
+
+// hashName finds the jobs that may have a name. It is cryptographic, so that no
+// publisher can make many names collide.
+func hashName(name []byte) uint64 {
+	sum := sha256.Sum256(name)
+	return binary.BigEndian.Uint64(sum[:])
+}
+
+// nameBuffer has room for any name.
+type nameBuffer [wire.MaxJobNameLen + 1]byte
+
+// nameOf returns the name of a job in buf, or nothing. n may be nil.
+func (n *names) nameOf(seq op.Sequence, buf *nameBuffer) []byte {
+	if n == nil {
+		return nil
+	}
+	name := buf[:0]
+	for x := range n.sets[setTexts].from(textKey(seq, 0)) {
+		if x.key>>pieceBits != uint64(seq) {
+			break
+		}
+		name = putU64(name, x.value)
+	}
+	return bytes.TrimRight(name, "\x00")
+}
+
+// next returns the first job from a sequence on that has a name, or 0. n may be
+// nil.
+func (n *names) next(from op.Sequence) op.Sequence {
+	if n == nil {
+		return 0
+	}
+	x, _ := n.sets[setTexts].ceiling(keyValue{key: textKey(from, 0)})
+	return op.Sequence(x.key >> pieceBits)
+}
+
+// nextSuccessor is next for the jobs that wait for another one of their name.
+// It also returns the partition of that one.
+func (n *names) nextSuccessor(from op.Sequence) (op.Sequence, op.PartitionID) {
+	if n == nil {
+		return 0, 0
+	}
+	x, _ := n.sets[setSuccessors].ceiling(keyValue{key: uint64(from)})
+	return op.Sequence(x.key), op.PartitionID(x.value)
+}
+
+// isSuccessor reports whether a job waits for another one of its name. n may be
+// nil.
+func (n *names) isSuccessor(seq op.Sequence) bool {
+	next, _ := n.nextSuccessor(seq)
+	return next != 0 && next == seq
+}
+
+// index applies change, which is add or remove, to the name of a job. times is
+// 1 or -1 accordingly.
+func (n *names) index(seq op.Sequence, name []byte, change func(*pairSet, keyValue), times int) {
+	for at := 0; at < len(name); at += pieceSize {
+		var piece [pieceSize]byte
+		copy(piece[:], name[at:])
+		change(&n.sets[setTexts], keyValue{textKey(seq, at/pieceSize), binary.BigEndian.Uint64(piece[:])})
+	}
+	change(&n.sets[setHashes], keyValue{hashName(name), uint64(seq)})
+	n.bytes += len(name) * times
+}
+
+// NameCounts say how many jobs have a name, and how long those are together.
+type NameCounts struct{ Jobs, Bytes int }
+
+// add adds the names of a partition, or with times -1 subtracts them. n may be
+// nil.
+func (c *NameCounts) add(n *names, times int) {
+	if n != nil {
+		c.Jobs += n.sets[setHashes].count * times
+		c.Bytes += n.bytes * times
+	}
+}
+
+// names returns the names of a partition, or nil.
+func (g *group) names(p op.PartitionID) *names {
+	if g.shared == nil {
+		return nil
+	}
+	return g.shared.names.get(p)
+}
+
+// changeNames calls change with the names of a partition, and keeps the counts
+// up to date.
+func (m *Machine) changeNames(g *group, p op.PartitionID, change func(*names)) {
+	m.changeCursor(g, p)
+	n := g.names(p)
+	if n == nil {
+		n = &names{}
+		g.shared.names.set(p, n)
+	}
+	m.names.add(n, -1)
+	change(n)
+	m.names.add(n, 1)
+}
+
+// JobPlace is where a job is in its topic. Its Sequence is 0 for none.
+type JobPlace struct {
+	Partition op.PartitionID
+	Sequence  op.Sequence
+}
+
+// NamedJobs are the jobs that have one name.
+type NamedJobs struct{ Started, Unstarted JobPlace }
+
+// jobsNamed returns the jobs of a default group that have a name.
+func (m *Machine) jobsNamed(g *group, name []byte) (jobs NamedJobs) {
+	var buf nameBuffer
+	hash := hashName(name)
+	m.work.Visit(1 + len(g.shared.names)/pairsPerVisit)
+	for p, n := range g.shared.names {
+		if n == nil {
+			continue
+		}
+		for x := range n.sets[setHashes].from(hash) {
+			if x.key != hash {
+				break
+			}
+			job := JobPlace{op.PartitionID(p), op.Sequence(x.value)}
+			switch {
+			case !bytes.Equal(n.nameOf(job.Sequence, &buf), name):
+			case n.isSuccessor(job.Sequence):
+				jobs.Unstarted = job
+			default:
+				jobs.Started = job
+			}
+		}
+	}
+	// A job that was given back unseen has not started after all, unless it has
+	// got a successor meanwhile.
+	if first := jobs.Started; jobs.Unstarted.Sequence == 0 && first.Sequence != 0 {
+		if n := m.ledger.find(g.cursors.find(first.Partition), first.Sequence); n == 0 || m.ledger.at(n).attempts == 0 {
+			return NamedJobs{Unstarted: first}
+		}
+	}
+	return jobs
+}
+
+// freeNames takes their names from the jobs from first to last, which have
+// ended. Their successors may start then. No subqueue is open.
+func (m *Machine) freeNames(g *group, p op.PartitionID, first, last op.Sequence) {
+	n := g.names(p)
+	for seq := n.next(first); seq != 0 && seq <= last; seq = n.next(seq + 1) {
+		var buf nameBuffer
+		name := n.nameOf(seq, &buf)
+		wasSuccessor := n.isSuccessor(seq)
+		m.changeNames(g, p, func(n *names) {
+			n.index(seq, name, (*pairSet).remove, -1)
+			n.removeSuccessor(seq)
+		})
+		if wasSuccessor {
+			continue
+		}
+		if next := m.jobsNamed(g, name).Unstarted; next.Sequence != 0 {
+			m.changeQueue(g, next.Partition).release(next.Sequence)
+		}
+	}
+}
+
+func (n *names) removeSuccessor(seq op.Sequence) {
+	_, behind := n.nextSuccessor(seq)
+	n.sets[setSuccessors].remove(keyValue{uint64(seq), uint64(behind)})
+}
+
+// resetNames forgets the names of a partition whose cursor was reset. Any of
+// its jobs may start again, so two of one name could both be unstarted.
+func (m *Machine) resetNames(g *group, p op.PartitionID) {
+	if g.names(p) == nil {
+		return
+	}
+	m.names.add(g.names(p), -1)
+	g.shared.names.set(p, nil)
+	for other, n := range g.shared.names {
+		for seq, behind := n.nextSuccessor(0); seq != 0; seq, behind = n.nextSuccessor(seq + 1) {
+			m.work.Visit(1)
+			if behind == p {
+				m.changeQueue(g, op.PartitionID(other)).release(seq)
+			}
+		}
+	}
+}
+
+// countNames returns the names of all partitions of a group.
+func (g *group) countNames() (c NameCounts) {
+	if g != nil && g.shared != nil {
+		for _, n := range g.shared.names {
+			c.add(n, 1)
+		}
+	}
+	return c
+}
+
+// Names returns how much of wire.MaxNamedJobs and wire.MaxJobNamesBytes is
+// used.
+func (v View) Names() NameCounts { return v.m.names }
+
+// NamesOf returns a group's part of Names.
+func (v View) NamesOf(id op.GroupID) NameCounts { return v.m.groups.find(id).countNames() }
+
+// JobName returns the name of a job that has not ended, or "". The group
+// exists.
+func (v View) JobName(id op.GroupID, p op.PartitionID, seq op.Sequence) string {
+	var buf nameBuffer
+	return string(v.m.groups.find(id).names(p).nameOf(seq, &buf))
+}
+
+// JobsNamed returns the jobs that have a name, in a shared group that exists.
+func (v View) JobsNamed(id op.GroupID, name string) NamedJobs {
+	return v.m.jobsNamed(v.m.groups.find(id), []byte(name))
+}

@@ -1,0 +1,124 @@
+package machine
+
+import (
+	"fmt"
+	"math/bits"
+
+	"github.com/mortarmq/mortarmq/node/op"
+)
+
+// Records of the cursor file for names, since version 5. The cursor end counts
+// each as an entry.
+//
+//	a set   group 2, partition 2, then key 8, value 8 for each pair; its tag is
+//	        tagNameSets plus its nameSet
+const (
+	tagNameSets byte = 80
+	tagNamesEnd      = tagNameSets + byte(nameSets)
+)
+
+// eachSet calls set for each set of the names of a partition. n may be nil.
+func (n *names) eachSet(p op.PartitionID, set func(tag byte, p op.PartitionID, s *pairSet)) {
+	if n != nil {
+		for i := range nameSets {
+			set(tagNameSets+byte(i), p, &n.sets[i])
+		}
+	}
+}
+
+// names reads a record with a tag from tagNameSets to below tagNamesEnd.
+func (l *loader) names(tag byte, r *reader) (err error) {
+	id, p := r.ids()
+	g, set := l.m.groups.find(op.GroupID(id)), nameSet(tag-tagNameSets)
+	if g == nil || !l.m.keepsEnds(g) || uint16(p) >= g.partitions {
+		return damaged("names in partition %d of group %d, which has none", p, id)
+	}
+	l.m.changeNames(g, p, func(n *names) {
+		for len(r.b) > 0 && !r.bad {
+			x := keyValue{r.u64(), r.u64()}
+			if n.sets[set].has(x) {
+				err = damaged("a name is twice in partition %d of group %d", p, id)
+				return
+			}
+			n.sets[set].add(x)
+			if set == setTexts {
+				n.bytes += pieceSize - bits.TrailingZeros64(x.value)/8
+			}
+		}
+	})
+	return err
+}
+
+// checkNames verifies M31.
+func (m *Machine) checkNames() error {
+	var want NameCounts
+	for _, g := range m.groups.byID {
+		if g == nil || g.shared == nil {
+			continue
+		}
+		for p, n := range g.shared.names {
+			if n == nil {
+				continue
+			}
+			if what := m.checkNamesOf(g, op.PartitionID(p), n); what != "" {
+				return fmt.Errorf("machine: M31: group %d partition %d: %s", g.id, p, what)
+			}
+			want.add(n, 1)
+		}
+		if what := m.checkAside(g); what != "" {
+			return fmt.Errorf("machine: M31: group %d: %s", g.id, what)
+		}
+	}
+	if want != m.names {
+		return fmt.Errorf("machine: M31: there are the names %+v, %+v counted", want, m.names)
+	}
+	return nil
+}
+
+// checkNamesOf returns what is wrong with the names of a partition, or "".
+func (m *Machine) checkNamesOf(g *group, p op.PartitionID, n *names) string {
+	var buf nameBuffer
+	var found NameCounts
+	successors := 0
+	for seq := n.next(1); seq != 0; seq = n.next(seq + 1) {
+		name, job := n.nameOf(seq, &buf), JobPlace{p, seq}
+		found.Jobs++
+		found.Bytes += len(name)
+		if j, exists := m.View().Job(g.id, p, seq, m.logTime); !exists || j.State.Ended() {
+			return fmt.Sprintf("job %d has a name, and has ended or does not exist", seq)
+		}
+		jobs := m.jobsNamed(g, name)
+		if job != jobs.Started && job != jobs.Unstarted {
+			return fmt.Sprintf("job %d is not found by its name, which has %+v", seq, jobs)
+		}
+		if !n.isSuccessor(seq) {
+			continue
+		}
+		successors++
+		_, behind := n.nextSuccessor(seq)
+		_, started := m.View().Delivery(g.id, p, seq)
+		if _, waits := m.View().Delivery(g.id, behind, jobs.Started.Sequence); started || !waits || behind != jobs.Started.Partition {
+			return fmt.Sprintf("successor %d has started, or waits for no job", seq)
+		}
+	}
+	if found != (NameCounts{n.sets[setHashes].count, n.bytes}) || successors != n.sets[setSuccessors].count {
+		return "the sets of names do not fit together"
+	}
+	return ""
+}
+
+// checkAside finds a job that is set aside, and that nothing would release.
+func (m *Machine) checkAside(g *group) string {
+	for p := g.cursors.next(0); p != noPartition && !g.shared.parks; p = g.cursors.next(p + 1) {
+		d := g.cursors.find(p).deferred
+		if d == nil {
+			continue
+		}
+		for x := range d.byDue.from(uint64(dueBlocked)) {
+			if !g.names(p).isSuccessor(op.Sequence(x.value)) {
+				return fmt.Sprintf("job %d of partition %d is set aside, and is no successor", x.value, p)
+			}
+		}
+	}
+	return ""
+}
