@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -33,6 +34,8 @@ type testCluster struct {
 	hidden string
 	// moved has the client_addr of each node that only its own entry leads to.
 	moved [3]*proxy
+	// httpAddrs has the HTTP port of each node that runs.
+	httpAddrs [3]atomic.Pointer[string]
 }
 
 // newTestCluster returns a cluster whose nodes are not started.
@@ -89,6 +92,7 @@ func (c *testCluster) start(i int, flags ...string) {
 	p.node = i
 	c.nodes[i], c.lives = p, append(c.lives, p)
 	c.route(i, &p.client, &p.peer)
+	c.httpAddrs[i].Store(&p.http)
 }
 
 // route says where the proxies of a node lead.
@@ -125,6 +129,7 @@ func (c *testCluster) end(s syscall.Signal, nodes ...int) {
 		c.nodes[i].endedAt = time.Now()
 		c.nodes[i] = nil
 		c.route(i, nil, nil)
+		c.httpAddrs[i].Store(nil)
 	}
 }
 

@@ -70,6 +70,7 @@ type process struct {
 	admin    string
 	startLog string // what it logged before it listened
 	peer     string
+	http     string
 	laterLog testkit.Buffer
 	ended    chan error
 	// Of a process of a cluster.
@@ -105,9 +106,9 @@ func startAs(t *testing.T, cmd *exec.Cmd) *process {
 		if err != nil {
 			t.Fatalf("the broker ended before it listened: %q %v", line, p.cmd.Wait())
 		}
-		var l struct{ Msg, Client, Admin, Peer string }
+		var l struct{ Msg, Client, Admin, Peer, HTTP string }
 		if json.Unmarshal([]byte(line), &l) == nil && l.Msg == "listening" {
-			p.client, p.admin, p.peer = l.Client, l.Admin, l.Peer
+			p.client, p.admin, p.peer, p.http = l.Client, l.Admin, l.Peer, l.HTTP
 			break
 		}
 		p.startLog += line

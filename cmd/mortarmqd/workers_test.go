@@ -89,11 +89,23 @@ type plant struct {
 
 	producer  *client.Producer
 	published int
+	// onPublish, if set, returns the function for the outcome of a publish.
+	onPublish func(job int) func(client.Result, error)
 }
 
 func newPlant(t *testing.T, keys int) *plant {
 	t.Parallel()
+	p := newEmptyPlant(t, keys)
+	for range *workersCount {
+		p.workers = append(p.workers, p.startWorker())
+	}
+	return p
+}
+
+// newEmptyPlant returns a plant without workers. Its nodes get the flags.
+func newEmptyPlant(t *testing.T, keys int, flags ...string) *plant {
 	p := &plant{testCluster: newTestCluster(t, nil), rng: rand.New(rand.NewPCG(1, 2)), keys: keys}
+	p.flags = flags
 	p.diary = filepath.Join(p.dir, "diary")
 	p.write("diary", nil)
 	p.heal()
@@ -108,9 +120,6 @@ func newPlant(t *testing.T, keys int) *plant {
 		t.Fatal(err)
 	}
 	p.begin = time.Now()
-	for range *workersCount {
-		p.workers = append(p.workers, p.startWorker())
-	}
 	return p
 }
 
@@ -121,7 +130,11 @@ func (p *plant) publishUpTo(n int) {
 		if p.keys > 0 {
 			m.Key = fmt.Append(nil, job%p.keys)
 		}
-		if err := p.producer.PublishAsync(p.t.Context(), m, nil); err != nil {
+		var done func(client.Result, error)
+		if p.onPublish != nil {
+			done = p.onPublish(job)
+		}
+		if err := p.producer.PublishAsync(p.t.Context(), m, done); err != nil {
 			p.t.Fatal(err)
 		}
 	}
@@ -263,7 +276,7 @@ func (p *plant) judge() {
 		t.Errorf("a worker has failed: %s", text)
 	}
 	t.Logf("%d jobs on %d workers in %.0f s; %d workers were killed, and %d jobs started again",
-		*workersJobs, *workersCount, time.Since(p.begin).Seconds(), len(killed), again)
+		*workersJobs, len(p.workers), time.Since(p.begin).Seconds(), len(killed), again)
 }
 
 // Goal: over a rolling restart, transfers and a kill of the leader no job is
