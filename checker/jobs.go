@@ -16,6 +16,7 @@ const (
 	PropertyOneRecord    = "one-record-per-id"
 	PropertyJobEnds      = "job-ends"
 	PropertyInnocent     = "innocent-job-lives"
+	PropertyLookup       = "lookup"
 	PropertyMovedOnce    = "moved-once"
 )
 
@@ -33,6 +34,8 @@ type JobHistory struct {
 	Leases   []Lease // in the order of their arrival
 	Calls    []ReceiptCall
 	Purges   []JobPurge
+	Lookups  []JobLookup // in the order of their answers
+	Cancels  []JobCancel
 	// Dead are the jobs that became dead letters. It is complete if Drained is
 	// set.
 	Dead []Job
@@ -182,11 +185,15 @@ func CheckJobs(h *JobHistory, o Options) Verdict {
 	} {
 		add(check(x))
 	}
-	found, undecided := receiptOrders(x, cmp.Or(o.Steps, defaultSteps))
-	add(found)
-	for _, j := range undecided {
-		v.Inconclusive = append(v.Inconclusive, fmt.Sprintf("%s of %v: the steps were not enough", PropertyReceipts, j))
+	search := func(property string, orders func(*jobIndex, int) ([]Finding, []Job)) {
+		found, undecided := orders(x, cmp.Or(o.Steps, defaultSteps))
+		add(found)
+		for _, j := range undecided {
+			v.Inconclusive = append(v.Inconclusive, fmt.Sprintf("%s of %v: the steps were not enough", property, j))
+		}
 	}
+	search(PropertyReceipts, receiptOrders)
+	search(PropertyLookup, lookupOrders)
 	slices.SortStableFunc(v.Findings, func(a, b Finding) int { return cmp.Compare(a.At, b.At) })
 	return v
 }

@@ -32,6 +32,12 @@ func (h *JobHistory) call(kind ReceiptKind, sequence, delivery uint64, at Time, 
 	return &h.Calls[len(h.Calls)-1]
 }
 
+// lookUp adds a lookup of the second job.
+func (h *JobHistory) lookUp(state wire.JobState, at Time) *JobLookup {
+	h.Lookups = append(h.Lookups, JobLookup{Job: Job{Topic: "q", Sequence: 2}, State: state, Call: at, Return: at + ms})
+	return &h.Lookups[len(h.Lookups)-1]
+}
+
 // validJobs returns a drained history of two jobs with one key. The lease of
 // the first is extended and expires, and its old receipt is then refused.
 func validJobs() *JobHistory {
@@ -109,6 +115,22 @@ func TestJobs(t *testing.T) {
 		{"a job is purged", func(h *JobHistory) {
 			h.Calls, h.Purges = h.Calls[:4], []JobPurge{{Topic: "q", Call: 2950 * ms, Return: 2960 * ms}}
 		}, ""},
+		{"lookups beside an ack", func(h *JobHistory) { h.lookUp(wire.JobDone, 3000*ms); h.lookUp(wire.JobRunning, 3000*ms) }, ""},
+		{"a stale lookup", func(h *JobHistory) { h.lookUp(wire.JobRunning, 3100*ms) }, PropertyLookup},
+		{"done before its ack", func(h *JobHistory) { h.lookUp(wire.JobDone, 2950*ms) }, PropertyLookup},
+		{"done in spite of a cancel", func(h *JobHistory) {
+			h.Cancels = []JobCancel{{second, 2910 * ms, 2920 * ms}}
+			h.lookUp(wire.JobRunning, 2950*ms).Cancelling = true
+			h.lookUp(wire.JobDone, 3100*ms)
+		}, ""},
+		{"a cancel without effect", func(h *JobHistory) {
+			h.Cancels = []JobCancel{{second, 2910 * ms, 2920 * ms}}
+			h.lookUp(wire.JobRunning, 2950*ms)
+		}, PropertyLookup},
+		{"acknowledged after it has ended", func(h *JobHistory) {
+			h.Cancels = []JobCancel{{second, 2910 * ms, Forever}}
+			h.lookUp(wire.JobCancelled, 2950*ms)
+		}, PropertyLookup},
 		{"an innocent job dies", func(h *JobHistory) { h.Calls, h.Dead = h.Calls[:4], []Job{second} }, PropertyInnocent},
 		{"poison dies", func(h *JobHistory) { h.Calls, h.Dead, h.Poisons = h.Calls[:4], []Job{second}, []uint64{2} }, ""},
 		{"acknowledged and dead", func(h *JobHistory) { h.Dead, h.Poisons = []Job{second}, []uint64{2} }, PropertyJobEnds},

@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"github.com/mortarmq/mortarmq/checker"
 	"github.com/mortarmq/mortarmq/sim/internal/actor"
 	"github.com/mortarmq/mortarmq/sim/internal/stage"
 )
@@ -50,7 +51,7 @@ const (
 	PropertyReceiverWaits = "receiver-waits"         // a receive waited, or ended empty, while a job was ready
 	PropertyProbation     = "probation"              // a worker was slowed down without cause, or a broken one was not
 	PropertyJobCounts     = "job-counts"             // the counts of a shared group differ from the model
-	PropertyLookup        = "lookup"                 // the state of a single job differs from the model
+	PropertyLookup        = checker.PropertyLookup   // the state of a single job differs from the model
 	PropertyJobKept       = actor.PropertyJobKept    // a job ran again though its worker lived and could reach the broker
 	PropertyRetryID       = "retry-id"               // a publish was refused for want of room for its retry id
 	PropertyWorkerIdle    = actor.PropertyWorkerIdle // a worker was told that it is idle beside a job, or twice

@@ -35,6 +35,7 @@ type Actors struct {
 	// The plan's queues.
 	keeper      keeper
 	timekeeper  timekeeper
+	lookups     jobLookups
 	readers     []*groupReaders
 	lives       []*life // of all applications
 	publishes   publishWatch
@@ -65,6 +66,7 @@ func New(s *stage.Stage, outside World, leases Leases, delays Delays, faults Fau
 	w.queries.w = w
 	w.keeper.w = w
 	w.timekeeper.w = w
+	w.lookups.w = w
 	w.publishes = publishWatch{w: w, index: map[uint64]int{}}
 	w.handlers = handlerWatch{w: w, byJob: map[checker.Job][]*run{}}
 	w.headers = newHeaderWatch(w)
@@ -143,6 +145,7 @@ func (w *Actors) TakeAnswer(a *inspect.Answer) {
 	w.operator.takeAnswer(a)
 	w.queries.takeAnswer(a)
 	w.keeper.takeAnswer(a)
+	w.lookups.takeAnswer(a)
 	w.timekeeper.takeAnswer(a)
 }
 

@@ -1,6 +1,7 @@
 package actor
 
 import (
+	"github.com/mortarmq/mortarmq/checker"
 	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/sim/internal/stage"
 	"github.com/mortarmq/mortarmq/sim/plan"
@@ -29,4 +30,24 @@ func (c *queueChange) onListed(a *inspect.Answer) bool {
 		c.Jobs.IDs = append(c.Jobs.IDs, a.Jobs[i].ID)
 	}
 	return len(c.Jobs.IDs) > 0
+}
+
+// recordCancels adds a cancel that was just sent to the history.
+func (k *keeper) recordCancels(c *queueChange) {
+	h := &k.w.Rec.Jobs
+	c.cancels = len(h.Cancels)
+	for _, id := range c.Jobs.IDs {
+		h.Cancels = append(h.Cancels, checker.JobCancel{Job: jobOf(&c.Query, id), Call: checker.Time(k.w.Now), Return: checker.Forever})
+	}
+}
+
+// confirmCancels follows an answer. That only counts the jobs, so nothing is
+// known of any unless all have changed.
+func (k *keeper) confirmCancels(c *queueChange, a *inspect.Answer) {
+	if c.Kind != inspect.QueryCancel || a.Code != wire.CodeOK || int(a.Changed) != len(c.Jobs.IDs) {
+		return
+	}
+	for i := range c.Jobs.IDs {
+		k.w.Rec.Jobs.Cancels[c.cancels+i].Return = checker.Time(k.w.Now)
+	}
 }

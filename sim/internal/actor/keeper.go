@@ -36,8 +36,9 @@ type queueChange struct {
 	last    []int        // the records of each partition when it was asked
 	skipped int          // of a redrive, since it was last asked from the start
 
-	then  inspect.QueryKind // what is done to the jobs of a list
-	every int               // only to every so many of them
+	then    inspect.QueryKind // what is done to the jobs of a list
+	every   int               // only to every so many of them
+	cancels int               // where those of its last query begin in the history
 }
 
 const keeperPause = 50 * clock.Millisecond
@@ -127,6 +128,9 @@ func (k *keeper) pursue(c *queueChange) {
 		}
 	}
 	c.query, c.term = n.Query(c.Query), n.Term()
+	if c.Kind == inspect.QueryCancel {
+		k.recordCancels(c)
+	}
 }
 
 func (k *keeper) takeAnswer(a *inspect.Answer) {
@@ -138,7 +142,10 @@ func (k *keeper) takeAnswer(a *inspect.Answer) {
 	k.w.Trace("keeper: %v %s", a.Code, a.Message)
 	c.query = 0
 	if c.Jobs != nil { // it is not repeated after a refusal
-		if c.Kind != inspect.QueryJobs || a.Code != wire.CodeOK || !c.onListed(a) {
+		k.confirmCancels(c, a)
+		if c.Kind == inspect.QueryJobs && a.Code == wire.CodeOK && c.onListed(a) {
+			k.w.lookups.follow(&c.Query)
+		} else {
 			k.changes = slices.Delete(k.changes, i, i+1)
 		}
 		return

@@ -1,0 +1,129 @@
+package checker
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// JobLookup is the answer to a lookup of one job.
+type JobLookup struct {
+	Job
+	State        wire.JobState
+	Cancelling   bool // it runs, and is cancelled
+	Call, Return Time
+}
+
+// JobCancel is a cancel of one job. One that has changed nothing is left out.
+type JobCancel struct {
+	Job
+	Call   Time
+	Return Time // Forever if it is not known whether it has changed the job
+}
+
+// lookupPhase is the state of the model: what a lookup may still answer.
+type lookupPhase uint8
+
+const (
+	lookupOpen       lookupPhase = iota // it waits, runs or is dead
+	lookupCancelling                    // only an ack can keep it from being cancelled
+	lookupCancelled
+	lookupDone
+)
+
+// lookupOp is a lookup, a cancel or an ack.
+type lookupOp struct {
+	lookup    *JobLookup
+	isAck     bool
+	from, to  Time
+	mayVanish bool // a purge or another cancel may have taken the job by the end of this
+}
+
+func (o *lookupOp) span() (call, ret int64) { return searchInterval(o.from, o.to, 0) }
+
+// lookupOrders lets porcupine search, for each job that was looked up, an order
+// of its lookups, cancels and acks that explains all answers.
+func lookupOrders(x *jobIndex, steps int) (found []Finding, undecided []Job) {
+	var jobs []Job
+	for _, l := range x.h.Lookups {
+		wasReset := slices.ContainsFunc(x.h.Groups, func(g JobGroup) bool { return g.Topic == l.Topic && g.Name == l.Group && g.WasReset })
+		if !wasReset && !x.moved[l.Job] && !slices.Contains(jobs, l.Job) {
+			jobs = append(jobs, l.Job)
+		}
+	}
+	for _, job := range jobs {
+		ops := x.lookupOps(job)
+		switch ok, conclusive := findOrder(ops, lookupOpen, steps, func(s lookupPhase, o *lookupOp) (bool, lookupPhase) { return o.step(s) }); {
+		case !conclusive:
+			undecided = append(undecided, job)
+		case !ok:
+			found = append(found, finding(PropertyLookup, ops[len(ops)-1].from, "%v: no order explains these answers: %s", job, describeLookupOps(ops)))
+		}
+	}
+	return found, undecided
+}
+
+func (x *jobIndex) lookupOps(job Job) (ops []lookupOp) {
+	for i := range x.h.Lookups {
+		if l := &x.h.Lookups[i]; l.Job == job {
+			ops = append(ops, lookupOp{lookup: l, from: l.Call, to: l.Return, mayVanish: x.purgedBy(job, l.Return)})
+		}
+	}
+	for _, c := range x.h.Cancels {
+		if c.Job == job {
+			ops = append(ops, lookupOp{from: c.Call, to: c.Return})
+		}
+	}
+	for _, g := range x.grantsOf(job) {
+		for _, c := range g.calls {
+			if c.Kind == ReceiptAck && c.Outcome == OK {
+				ops = append(ops, lookupOp{isAck: true, from: c.Call, to: c.Return})
+			} else if c.Kind == ReceiptAck && c.Outcome == Unknown {
+				ops = append(ops, lookupOp{isAck: true, from: c.Call, to: Forever})
+			}
+		}
+	}
+	slices.SortStableFunc(ops, func(a, b lookupOp) int { return cmp.Compare(a.from, b.from) })
+	return ops
+}
+
+func (o *lookupOp) step(s lookupPhase) (bool, lookupPhase) {
+	switch l := o.lookup; {
+	case l == nil && s >= lookupCancelled: // only one without an answer may have had no effect
+		return o.to == Forever, s
+	case l == nil && o.isAck:
+		return true, lookupDone
+	case l == nil:
+		return true, lookupCancelling
+	case l.State == wire.JobForgotten:
+		return true, s
+	case l.State == wire.JobDone:
+		return s == lookupDone, s
+	case l.State == wire.JobCancelled:
+		return s == lookupCancelling || s == lookupCancelled || s == lookupOpen && o.mayVanish, lookupCancelled
+	case l.Cancelling:
+		return s == lookupCancelling || s == lookupOpen && o.mayVanish, lookupCancelling
+	}
+	return s == lookupOpen, s
+}
+
+func describeLookupOps(ops []lookupOp) string {
+	var lines []string
+	for _, o := range ops {
+		what := "cancel"
+		if o.isAck {
+			what = "ack"
+		} else if l := o.lookup; l != nil {
+			what = fmt.Sprintf("lookup (%v, cancelling %t)", l.State, l.Cancelling)
+		}
+		until := "without an answer"
+		if o.to != Forever {
+			until = fmt.Sprintf("to %d us", o.to/1000)
+		}
+		lines = append(lines, fmt.Sprintf("%s from %d us %s", what, o.from/1000, until))
+	}
+	return strings.Join(lines, "; ")
+}
