@@ -233,6 +233,11 @@ func (d *deferred) atOrAbove(seq op.Sequence) Delayed {
 // lowest returns the message with the lowest sequence.
 func (d *deferred) lowest() Delayed { return d.atOrAbove(0) }
 
+// hasEntriesFrom reports whether entries has all from a sequence on.
+func (d *deferred) hasEntriesFrom(seq op.Sequence) bool {
+	return seq >= d.lowest().Sequence || d.entries.count > 0 && uint64(seq) >= d.entries.first().key
+}
+
 // deferRun moves a cursor past messages that were not due when the leader
 // reached them. One that has become due since is deferred as due now.
 func (m *Machine) deferRun(o *op.Op, res *Result) {

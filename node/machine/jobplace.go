@@ -89,7 +89,7 @@ func (m *Machine) nextUnsettled(g *group, p op.PartitionID, state wire.JobState,
 		return m.nextEntry(g, p, c, from)
 	case wire.JobDelayed:
 		if c.deferred != nil {
-			deferred = orNone(c.deferred.atOrAbove(from))
+			deferred = orNone(c.deferred.schedule.atOrAbove(from))
 		}
 		return lowest(deferred, orNone(delays.atOrAbove(max(from, c.next))))
 	case wire.JobBlocked:
@@ -105,7 +105,7 @@ func (m *Machine) nextUnsettled(g *group, p op.PartitionID, state wire.JobState,
 		entries = m.nextEntry(g, p, c, from)
 	}
 	if c.deferred != nil && (state == wire.JobAny || state == wire.JobBlocked || hasDue(&c.deferred.byDue, delayNow)) {
-		deferred = orNone(c.deferred.atOrAbove(from))
+		deferred = orNone(c.deferred.schedule.atOrAbove(from))
 	}
 	return lowest(lowest(entries, deferred), lowest(q.nextInRun(state, from), ahead))
 }
@@ -139,7 +139,7 @@ func (m *Machine) nextEntry(g *group, p op.PartitionID, c *cursor, from op.Seque
 	switch {
 	case c.tail == 0 || m.ledger.at(c.tail).seq < from:
 		return 0
-	case c.deferred != nil && from > m.ledger.floor(c) && c.deferred.entries.count > 0 && uint64(from) >= c.deferred.entries.first().key:
+	case c.deferred != nil && c.deferred.hasEntriesFrom(from):
 		x, _ := c.deferred.entries.ceiling(keyValue{key: uint64(from)})
 		return op.Sequence(x.key)
 	}
