@@ -196,6 +196,22 @@ func TestSQSAttributeNames(t *testing.T) {
 	c.sqs("SendMessage", "q", object{"MessageBody": "x", "MessageAttributes": object{"§": text("L")}}).fault("InvalidParameterValue", "name")
 }
 
+// Goal: a name beyond ASCII is not stored in format 4, whose release would take
+// the packed attributes for a part of the body.
+func TestSQSAttributeNamesOfFormat4(t *testing.T) {
+	t.Parallel()
+	n := startNode(t, server.Options{}, map[string]string{"format_version": "4"})
+	n.createQueue("q", nil)
+	message := func(name string) object {
+		return object{"MessageBody": "x", "MessageAttributes": object{name: text("L")}}
+	}
+	n.sqs("SendMessage", "q", message("größe")).fault("ServiceUnavailable", "format_version")
+	entries := []object{message("größe"), message("sqs-size")}
+	entries[0]["Id"], entries[1]["Id"] = "a", "b"
+	n.sqs("SendMessageBatch", "q", object{"Entries": entries}).has("Failed.0.Id", "a", "Successful.0.Id", "b")
+	n.counts("q", "1", "0", "0")
+}
+
 // Goal: these refusals have the codes and words that were recorded from AWS.
 func TestSQSErrorsOfAWS(t *testing.T) {
 	c := start(t)

@@ -22,6 +22,7 @@ func queueBody(t *inspect.TopicInfo) api.Queue {
 func describedQueue(a *inspect.Answer) api.Queue {
 	body := queueBody(&a.Topics[0])
 	body.Settings = settingBodies(a.Settings)
+	body.FormatVersion = a.Topics[0].FormatVersion
 	body.Priorities = priorityBodies(a.Priorities)
 	return body
 }

@@ -35,6 +35,7 @@ func (i *Inspector) DescribeQueue(name string, a *Answer) {
 	}
 	info := i.queueInfo(t)
 	info.Attributes = t.Attributes
+	info.FormatVersion = i.view.Settings().Version
 	a.Topics = append(a.Topics, info)
 	if t.IsTwin {
 		return

@@ -22,6 +22,7 @@ type TopicInfo struct {
 	DeadLetterTopic string
 	DeadLetters     uint64        // that are live in its .dlq topic
 	Attributes      op.Attributes // in an answer about one topic
+	FormatVersion   uint8         // of the log, in an answer about one queue
 	// Queue says that it has a default group. The rest is of that group.
 	Queue    bool
 	ByKey    bool

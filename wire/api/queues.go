@@ -102,6 +102,8 @@ type Queue struct {
 	// those of the default group in their place.
 	Settings   []Setting         `json:"settings,omitempty"`
 	Attributes map[string]string `json:"attributes,omitempty"`
+	// FormatVersion is that of the broker's log. 0.3.0 leaves it 0.
+	FormatVersion uint8 `json:"format_version,omitempty"`
 }
 
 // Declared is the body of the answer to PUT /v1/topics/{name}. Unless Created

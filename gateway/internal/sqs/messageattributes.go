@@ -17,6 +17,7 @@ import (
 const (
 	messageAttributesMax = 10
 	attributeNameMax     = 256 // also of a type
+	anyNameVersion       = 5   // the first format with names beyond ASCII
 
 	typeString = "String"
 	typeNumber = "Number"
@@ -133,6 +134,22 @@ func (a attributes) check() error {
 		}
 		if err := a[name].check(name); err != nil {
 			return err
+		}
+	}
+	return nil
+}
+
+// checkFormat refuses names beyond ASCII while the log has an older format. A
+// release of that format cannot unpack them, and would deliver the packed
+// attributes as a part of the body.
+func (a attributes) checkFormat(version uint8) error {
+	if version >= anyNameVersion {
+		return nil
+	}
+	for _, name := range a.names() {
+		if utf8.RuneCountInString(name) != len(name) {
+			return unavailable.with("The message attribute name '%s' is not ASCII, which needs format version %d: "+
+				"upgrade and start all nodes, and remove the key format_version where it is lower", name, anyNameVersion)
 		}
 	}
 	return nil
