@@ -34,6 +34,9 @@ const (
 	idleTimeout = 2 * time.Minute
 	// drainTimeout is how long requests under way may delay a stop.
 	drainTimeout = 2 * time.Second
+	// strangerBodyTimeout is how long the body of a request that was not
+	// admitted may still arrive. A close before its end may lose the answer.
+	strangerBodyTimeout = 500 * time.Millisecond
 )
 
 // Options configure a Server. Network, Admin, MaxConnections and Log must be
@@ -80,10 +83,11 @@ type Server struct {
 	listener *listener
 	metrics  *metrics
 
-	requests atomic.Int64 // under way
-	handlers sync.RWMutex // each request holds it for reading
-	closing  sync.Once
-	serving  sync.WaitGroup
+	requests   atomic.Int64 // under way
+	unverified atomic.Int64 // those of them that are in verify
+	handlers   sync.RWMutex // each request holds it for reading
+	closing    sync.Once
+	serving    sync.WaitGroup
 
 	wrongTokens, wrongSignatures rarelog.Warning
 }
@@ -170,15 +174,11 @@ func (s *Server) serve(w http.ResponseWriter, in *http.Request) {
 		a.Refuse(r, service.Busy("%d requests are under way: raise http_max_connections", s.options.MaxConnections))
 		return
 	}
-	if f := s.checkBrowser(r); f != nil {
-		a.Refuse(r, f)
-		return
-	}
-	if answerPreflight(r) {
-		return
-	}
-	token, ok := s.authenticate(r, a)
+	token, ok := s.admit(r, a)
 	if !ok {
+		// net/http waits for the rest of the body, and the connection is busy
+		// meanwhile. If it is closed already, there is nothing to bound.
+		_ = http.NewResponseController(w).SetReadDeadline(time.Now().Add(strangerBodyTimeout))
 		return
 	}
 	r.Caller = service.Caller{Service: s.service, Token: token, User: s.userOf(token), Addr: in.RemoteAddr}

@@ -20,6 +20,18 @@ const authFailPause = wire.AuthFailDelayMillis * time.Millisecond
 
 var sameOrigin = http.NewCrossOriginProtection()
 
+// admit returns the token with which a request is served, or else answers it.
+func (s *Server) admit(r *httpio.Request, a api) (token string, ok bool) {
+	if f := s.checkBrowser(r); f != nil {
+		a.Refuse(r, f)
+		return "", false
+	}
+	if answerPreflight(r) {
+		return "", false
+	}
+	return s.authenticate(r, a)
+}
+
 // checkBrowser refuses what a browser sends for a foreign page. It sets the
 // headers of CORS for a page that may use the port.
 func (s *Server) checkBrowser(r *httpio.Request) *service.Failure {
@@ -81,11 +93,7 @@ func (s *Server) authenticate(r *httpio.Request, a api) (token string, ok bool) 
 		return "", true
 	}
 	if key, claimed := s.accessKeyOf(r, a); claimed {
-		err := sqs.Verify(r, key, time.Now())
-		if err != nil {
-			s.wrongSignatures.Log(s.options.Log, "a signed request was refused", "port", "http", "remote", r.RemoteAddr, "error", err)
-			holdOff(r)
-			sqs.Fail(r, err)
+		if !s.verify(r, key) {
 			return "", false
 		}
 		return key.Token(), true
@@ -102,6 +110,26 @@ func (s *Server) authenticate(r *httpio.Request, a api) (token string, ok bool) 
 	}
 	a.Refuse(r, f)
 	return "", false
+}
+
+// verify checks the signature of a request, or refuses it. That waits for the
+// body, and the id of a key is no secret. So only half of the port's requests
+// may be here, and the others are left to callers who are known.
+func (s *Server) verify(r *httpio.Request, key access.Key) bool {
+	most := max(s.options.MaxConnections/2, 1)
+	defer s.unverified.Add(-1)
+	if s.unverified.Add(1) > int64(most) {
+		r.W.Header().Set("Connection", "close") // as in holdOff
+		sqs.Fail(r, service.Busy("%d signed requests are not verified yet: try again, or raise http_max_connections", most))
+		return false
+	}
+	err := sqs.Verify(r, key, time.Now())
+	if err != nil {
+		s.wrongSignatures.Log(s.options.Log, "a signed request was refused", "port", "http", "remote", r.RemoteAddr, "error", err)
+		holdOff(r)
+		sqs.Fail(r, err)
+	}
+	return err == nil
 }
 
 // accessKeyOf returns the access key that a request of SQS names, if a user has

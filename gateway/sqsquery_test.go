@@ -92,5 +92,8 @@ func TestOtherServices(t *testing.T) {
 	c.form("/", "Action=AddPermission", scopedTo("sns")...).contains("service &#34;sns&#34;")
 	c.do("PUT", "/bucket/key", "x", scopedTo("s3")...).contains("service &#34;s3&#34;")
 	c.do("GET", "/2015-03-31/functions", "", scopedTo("lambda")...).fault("InvalidAction", `service "lambda"`)
+	c.do("POST", "/v1/describejobs", "{}", scopedTo("batch")...).fault("InvalidAction", `service "batch"`)
+	c.do("PUT", "/v1/topics/q", "", scopedTo("execute-api")...).ok() // a proxy may sign a request of our own API
+	c.do("GET", "/v1/describejobs", "").refused(404, "MALFORMED_PAYLOAD", "")
 	c.do("POST", "/", "{}", "X-Amz-Target", "DynamoDB_20120810.ListTables").fault("InvalidAction", "DynamoDB")
 }

@@ -40,7 +40,7 @@ type Limits struct {
 
 	used       atomic.Int64
 	streams    atomic.Int64 // reserved by ReserveEvents
-	unverified atomic.Int64 // the part of used that ReadUnverified is reading
+	unverified atomic.Int64 // the part of used that requests hold until they are Verified
 }
 
 // Used returns how much of BytesMax is in use.
@@ -61,10 +61,11 @@ type Request struct {
 	Action string
 	Status int
 
-	body     []byte // if ReadUnverified has read it
-	reserved int64
-	decoded  int              // bytes that ReserveDecoded was told of
-	buffers  [2]*bytes.Buffer // of the body and of the answer
+	body       []byte // if ReadUnverified has read it
+	unverified bool   // reserved also counts in Limits.unverified
+	reserved   int64
+	decoded    int              // bytes that ReserveDecoded was told of
+	buffers    [2]*bytes.Buffer // of the body and of the answer
 }
 
 var buffers = sync.Pool{New: func() any { return new(bytes.Buffer) }}
@@ -92,18 +93,24 @@ var errNoMemory = service.Busy("large requests and answers take up the memory of
 // reserve takes n bytes of the budget until End. It returns false if they do
 // not fit.
 func (r *Request) reserve(n int) bool {
-	if r.Limits.used.Add(int64(n)) > r.Limits.BytesMax {
-		r.Limits.used.Add(-int64(n))
+	if !r.add(int64(n)) {
+		r.add(-int64(n))
 		return false
 	}
-	r.reserved += int64(n)
 	return true
+}
+
+// add changes what is reserved, and reports whether that is within the limits.
+func (r *Request) add(n int64) bool {
+	l := r.Limits
+	r.reserved += n
+	inShare := !r.unverified || l.unverified.Add(n) <= l.BytesMax/2
+	return l.used.Add(n) <= l.BytesMax && inShare
 }
 
 func (r *Request) release() {
 	if r.reserved > 0 {
-		r.Limits.used.Add(-r.reserved)
-		r.reserved = 0
+		r.add(-r.reserved)
 	}
 }
 
@@ -162,7 +169,7 @@ func (r *Request) ReserveDeliveries(ds []*client.Delivery) error {
 func (r *Request) ReadBody(limit int) ([]byte, error) {
 	switch {
 	case r.body == nil:
-		return r.readBody(limit, r.reserve)
+		return r.readBody(limit)
 	case len(r.body) > limit:
 		return nil, TooLarge(limit)
 	}
@@ -170,24 +177,22 @@ func (r *Request) ReadBody(limit int) ([]byte, error) {
 }
 
 // ReadUnverified reads a body that must be hashed before its sender is known. A
-// later ReadBody returns it again. Such bodies get half of the budget, so that
-// strangers cannot starve the callers who have a token.
+// later ReadBody returns it again. Until Verified or End, such bodies get half
+// of the budget, so that strangers cannot starve the callers who have a token.
 func (r *Request) ReadUnverified(limit int) (_ []byte, err error) {
-	var taken int64
-	defer func() { r.Limits.unverified.Add(-taken) }()
-	r.body, err = r.readBody(limit, func(n int) bool {
-		if r.Limits.unverified.Add(int64(n)) <= r.Limits.BytesMax/2 && r.reserve(n) {
-			taken += int64(n)
-			return true
-		}
-		r.Limits.unverified.Add(-int64(n) - taken)
-		taken = 0
-		return false
-	})
+	r.unverified = true
+	r.Limits.unverified.Add(r.reserved)
+	r.body, err = r.readBody(limit)
 	return r.body, err
 }
 
-func (r *Request) readBody(limit int, reserve func(int) bool) ([]byte, error) {
+// Verified follows ReadUnverified when the sender is known.
+func (r *Request) Verified() {
+	r.unverified = false
+	r.Limits.unverified.Add(-r.reserved)
+}
+
+func (r *Request) readBody(limit int) ([]byte, error) {
 	if r.ContentLength > int64(limit) {
 		r.SkipBody()
 		return nil, TooLarge(limit)
@@ -221,7 +226,7 @@ func (r *Request) readBody(limit int, reserve func(int) bool) ([]byte, error) {
 		// Memory and time grow with what has arrived, not with what was
 		// announced.
 		more := min(3*len(body), max(expected+1-len(body), 1))
-		if !reserve(more) {
+		if !r.reserve(more) {
 			r.discardBody()
 			return nil, errNoMemory
 		}

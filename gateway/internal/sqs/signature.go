@@ -36,10 +36,20 @@ type scope struct{ keyID, day, region, service string }
 // scopeOf returns the scope in the header Authorization, or else that of a
 // presigned URL. It is empty for a request that is not signed.
 func scopeOf(r *http.Request) scope {
-	_, text, inHeader := strings.Cut(r.Header.Get("Authorization"), "Credential=")
+	text, inHeader := credentialOf(r)
 	if !inHeader && r.URL.RawQuery != "" {
 		text = r.URL.Query().Get("X-Amz-Credential")
 	}
+	return parseScope(text)
+}
+
+// credentialOf returns what follows Credential= in the header Authorization.
+func credentialOf(r *http.Request) (text string, found bool) {
+	_, text, found = strings.Cut(r.Header.Get("Authorization"), "Credential=")
+	return text, found
+}
+
+func parseScope(text string) scope {
 	text, _, whole := strings.Cut(text, "/"+terminator)
 	parts := strings.Split(text, "/")
 	n := len(parts) - 3 // a token in the place of the key may have slashes
@@ -201,6 +211,7 @@ func Verify(r *httpio.Request, key access.Key, now time.Time) error {
 	digest := sha256.Sum256(body)
 	for _, host := range hosts {
 		if hmac.Equal([]byte(s.value), []byte(s.sign(key.Secret, s.canonicalRequest(r.Request, host, digest)))) {
+			r.Verified()
 			return nil
 		}
 	}

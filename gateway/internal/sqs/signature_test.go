@@ -1,6 +1,7 @@
 package sqs
 
 import (
+	"crypto/sha256"
 	"io"
 	"net/http"
 	"net/http/httptest"
@@ -108,6 +109,35 @@ func TestUnverifiedBodies(t *testing.T) {
 		if r.End(); faultOf(err).kind != c.want || limits.Used() != 0 {
 			t.Errorf("%d bytes: %v, and %d are in use", c.size, err, limits.Used())
 		}
+	}
+}
+
+// Goal: a body counts as unverified until its signature holds, or else until
+// its request ends.
+func TestUnverifiedUntilEnd(t *testing.T) {
+	limits := &httpio.Limits{BytesMax: 1 << 20}
+	body := strings.Repeat("x", 300<<10)
+	send := func(secret string) (*httpio.Request, error) {
+		r := &httpio.Request{Request: signedRequest(), W: httptest.NewRecorder(), Limits: limits}
+		r.Body, r.ContentLength = io.NopCloser(strings.NewReader(body)), int64(len(body))
+		s, _ := parseSignature(r.Request) // TestSignature shows that it can
+		right := s.sign(secret, s.canonicalRequest(r.Request, r.Host, sha256.Sum256([]byte(body))))
+		r.Header.Set("Authorization", strings.Replace(authorization, s.value, right, 1))
+		return r, Verify(r, testKey, signedAt)
+	}
+	if _, err := send(testKey.Secret); err != nil {
+		t.Fatal(err)
+	}
+	refused, err := send("another")
+	if faultOf(err).kind != wrongSignature {
+		t.Errorf("beside a verified body: %v", err)
+	}
+	if _, err := send("another"); faultOf(err).kind != unavailable {
+		t.Errorf("beside a refused body: %v", err)
+	}
+	refused.End()
+	if _, err := send(testKey.Secret); err != nil {
+		t.Errorf("after its end: %v", err)
 	}
 }
 

@@ -185,8 +185,10 @@ func Matches(r *http.Request) bool {
 	switch path := r.URL.Path; {
 	case r.Header[targetHeader] != nil:
 		return true
-	case strings.HasPrefix(path, "/v1/"):
+	case strings.HasPrefix(path, "/v1/topics/"): // our own API, even if a proxy has signed the request
 		return false
+	case strings.HasPrefix(path, "/v1/"): // AWS Batch and others have such paths
+		return checkService(r) != nil
 	default:
 		return path == "/" && r.Method == http.MethodPost || queuePath.MatchString(path) || r.URL.Query().Has("Action") || scopeOf(r) != scope{}
 	}
@@ -195,12 +197,15 @@ func Matches(r *http.Request) bool {
 // Name returns the API's name in the metrics.
 func (*API) Name() string { return "sqs" }
 
-// Token returns the session token of a request, or else its access key id.
+// Token returns the session token of a request, or else the access key id in
+// its header. That of a presigned URL is no token: the URL is meant to be
+// handed on, and would be valid for any action and for ever.
 func (*API) Token(r *http.Request) string {
 	if token := r.Header.Get("X-Amz-Security-Token"); token != "" {
 		return token
 	}
-	return cmp.Or(KeyID(r), httpio.Bearer(r))
+	credential, _ := credentialOf(r)
+	return cmp.Or(parseScope(credential).keyID, httpio.Bearer(r))
 }
 
 // Serve answers a request whose caller is known.
