@@ -1,10 +1,11 @@
 import hashlib
+import signal
 import socket
 from pathlib import Path
 
 import pytest
 import trustme
-from conftest import until
+from conftest import Spawn, until
 from proxy import proxy_to
 
 import mortarmq
@@ -45,7 +46,7 @@ def test_failover(queue: Queue, mortarmq_broker: Broker) -> None:
         silent.hold = {"extend"}
         urls = f"127.0.0.1:{closed.getsockname()[1]}, {silent.url}, {mortarmq_broker.url}"
         with Client(urls) as client:
-            with client.queue("jobs").worker(lambda job: job.sleep(5) or job.attempt, lease=4):
+            with client.queue("jobs").worker(lambda job: job.sleep(6) or job.attempt, lease=5):
                 assert job.result().json() == 1
         assert not silent.hold
 
@@ -122,3 +123,14 @@ def test_bad_url(url: str) -> None:
     with pytest.raises(ValueError, match="expected http://HOST:PORT") as caught:
         Client(url)
     assert "secret" not in str(caught.value)
+
+
+def test_interrupt(mortarmq_broker: Broker, spawn: Spawn) -> None:
+    """Goal: Ctrl-C ends a publish and a worker that wait for a broker."""
+    mortarmq_broker.kill()
+    patient = "with mortarmq.Client(timeout=3600) as client: client.queue('jobs')"
+    for call, status in ((".publish('x')", -signal.SIGINT), (".work(print)", 0)):
+        process = spawn(patient + call)
+        assert "no broker serves" in process.stderr.readline()
+        process.send_signal(signal.SIGINT)
+        assert process.wait() == status

@@ -110,6 +110,8 @@ def test_bad_arguments(queue: Queue) -> None:
         queue.publish("x", delay=-1)
     with pytest.raises(mortarmq.InvalidError, match="larger than"):
         queue.publish("x" * (17 << 20))
+    with pytest.raises(mortarmq.InvalidError, match="cannot be a name"):
+        queue.job("..").cancel()
     assert queue.info().ready == 0
 
 

@@ -216,3 +216,37 @@ queue.work(handler, concurrency=2)
             worker = spawn(program)
         time.sleep(0.05)
     assert (poison.info().state, innocent.info().state) == ("dead", "done")
+
+
+def test_forking_handler(queue: Queue, spawn: Spawn) -> None:
+    """Goal: a process that a handler forks does not inherit the worker's answer to SIGTERM."""
+    spawn("""
+import multiprocessing
+context = multiprocessing.get_context("fork")
+def handler(job):
+    ready = context.Event()
+    child = context.Process(target=lambda: ready.set() or time.sleep(3600))
+    child.start()
+    ready.wait()
+    child.terminate()
+    child.join()
+    return child.exitcode
+queue.work(handler)
+""")
+    assert queue.publish("x").result().json() == -signal.SIGTERM
+
+
+def test_suspended(queue: Queue, spawn: Spawn) -> None:
+    """Goal: a worker that wakes up does not start a job that has gone to another one."""
+    queue.configure(delivery_lease_ms=500)
+    worker = spawn("queue.work(lambda job: print(job.text))")
+    until(lambda: queue.info().raw["receives"])
+    time.sleep(0.2)  # past its first receive, which does not wait
+    until(lambda: queue.info().raw["receives"])
+    worker.send_signal(signal.SIGSTOP)
+    stale = queue.publish("stale")
+    with queue.worker(lambda job: None):
+        stale.result()
+    worker.send_signal(signal.SIGCONT)
+    queue.publish("fresh")
+    assert worker.stdout.readline() == "fresh\n"

@@ -19,7 +19,7 @@ from urllib.parse import quote, urlencode
 import aiohttp
 from yarl import URL
 
-from ._errors import AuthError, MortarMQError, UnavailableError, error_of
+from ._errors import AuthError, InvalidError, MortarMQError, UnavailableError, error_of
 from ._loop import io_loop, is_current, kept, on_io_loop, spawn
 from ._values import JSON, check_options, to_json
 
@@ -27,6 +27,9 @@ log = logging.getLogger("mortarmq")
 
 # Each open wait for a job is a connection. Further ones take turns.
 _WAITS_MAX = 256
+# A node holds a request for up to 15 s, and then says why it cannot serve.
+_PATIENCE_SECONDS = 17
+_CONNECT_SECONDS = 5
 # A larger body is written in pieces.
 _WRITE_BYTES_MAX = 1 << 20
 
@@ -46,8 +49,9 @@ class ClientOptions(TypedDict, total=False):
 
 def segment(name: str) -> str:
     """Escape a name for a path."""
-    if not name:
-        raise ValueError("a name or id must not be empty")
+    # A proxy would resolve the dots, and a cancel could become the delete of a queue.
+    if name in ("", ".", ".."):
+        raise InvalidError(f"{name!r} cannot be a name or an id")
     return "/" + quote(name, safe="")
 
 
@@ -154,14 +158,16 @@ class Http:
         *,
         key: str = "",
         wait: float = 0,
-        patience: float = 5,
+        patience: float = _PATIENCE_SECONDS,
         timeout: float | None = None,
         repeatable: bool = True,
+        move_on: bool = False,
     ) -> JSON:
         """Send a request until a broker serves or refuses it.
 
         `key` is its Idempotency-Key, and `wait` the time for which the broker may hold it.
-        After `patience` more seconds of silence the next address is tried.
+        After `patience` more seconds of silence the next address is tried, and with
+        `move_on` at once.
         """
         if given := {name: v for name, v in (query or {}).items() if v is not None}:
             path += "?" + urlencode(given, errors="surrogateescape")
@@ -170,7 +176,9 @@ class Http:
 
         async def send() -> JSON:
             deadline = time.monotonic() + timeout
+            self._current = (self._current + move_on) % len(self._urls)
             unknown, failures = False, 0
+            reason: UnavailableError | None = None
             while True:
                 index = self._current
                 left = max(deadline - time.monotonic(), 0.1)
@@ -178,7 +186,7 @@ class Http:
                 silence = patience * 2 ** min(failures // len(self._urls), 2)
                 limits = aiohttp.ClientTimeout(
                     total=left,
-                    sock_connect=silence,
+                    sock_connect=min(silence, _CONNECT_SECONDS),
                     sock_read=wait + silence if repeatable else None,
                 )
                 try:
@@ -187,16 +195,20 @@ class Http:
                     if error.status != 401 or not self._read_token():
                         raise
                 except UnavailableError as error:
-                    unknown = error.outcome_unknown = unknown or error.outcome_unknown
+                    unknown |= error.outcome_unknown
                     failures += 1
-                    self._current = (index + 1) % len(self._urls)
+                    if self._current == index:  # or another request has moved on already
+                        self._current = (index + 1) % len(self._urls)
+                    # The last try is cut short, so an earlier answer says more.
+                    reason = error if error.code or not (reason and reason.code) else reason
+                    reason.outcome_unknown = unknown
                     if unknown and not repeatable:
                         raise
                     if failures % len(self._urls) == 0:
                         self._note_outage(error, failures // len(self._urls))
                         await back_off(failures // len(self._urls))
                     if time.monotonic() >= deadline:
-                        raise
+                        raise reason from None
 
         async def take_turn() -> JSON:
             async with self._open().waits:

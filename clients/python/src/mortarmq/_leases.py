@@ -24,8 +24,7 @@ _RECEIPTS_MAX = 1024
 _RESULTS_BYTES_MAX = 4 << 20
 # A cancel comes with the answer to a renewal, so even long leases are renewed this often.
 _RENEWAL_SECONDS_MAX = 2
-# Leases stand still while no broker serves. So silence proves no loss, until it is this long.
-_SILENCE_SECONDS_MAX = 60
+_RENEWAL_TIMEOUT_SECONDS = 8
 # Nobody waits for a handler to end, on behalf of a suspect, for longer than so many leases.
 _STUCK_LEASES = 10
 # At a stop: the time for cancelled handlers to end, and then for the last answers.
@@ -36,9 +35,7 @@ _SETTLE_SECONDS = 5
 @dataclass(slots=True, eq=False)
 class _Lease:
     receipt: str
-    seconds: float
-    renewed: float  # the broker has confirmed it then
-    renewing: bool = False
+    began: float
     lost: bool = False
     ended: bool = False  # its ack or nack is on its way
 
@@ -53,7 +50,8 @@ class Leases:
     """The jobs that one worker holds.
 
     A job is in `_held`, and is renewed, from its receive until the broker has
-    answered its ack or nack. It is in `_running` while its handler runs.
+    answered its ack or nack. It is in `_running` while its handler runs. Only
+    the broker says that a lease is lost, because leases stand still in an outage.
     """
 
     def __init__(
@@ -144,7 +142,7 @@ class Leases:
 
     def _patience(self) -> float:
         """How long a node may be silent, so that another one can still save the lease."""
-        return min(max(self._lease_seconds / 4, 1), 5)
+        return min(max(self._lease_seconds / 2, 1), 10)
 
     def _free_slots(self) -> int:
         # A slot is free before its ack is answered, but acks must not pile up.
@@ -157,10 +155,14 @@ class Leases:
                 continue
             # With the same key, a repeat gets the jobs whose answer was lost.
             self._receive_key = self._receive_key or os.urandom(16).hex()
+            asked = time.monotonic()
             try:
                 jobs = await self._lease(self._free_slots(), wait)
             except UnavailableError:
                 continue
+            if jobs and time.monotonic() - asked > self._lease_seconds:
+                # This process may have been suspended, and the jobs be with another worker.
+                await self._extend(jobs)
             # A short poll ends before a lease that a frozen node has granted does.
             wait = min(self._lease_seconds / 3, 20)
 
@@ -190,7 +192,7 @@ class Leases:
         jobs = [Job(item) for item in answer["items"]]
         for job, item in zip(jobs, answer["items"], strict=True):
             self._lease_seconds = item["lease_ms"] / 1000
-            self._held[job] = _Lease(item["receipt"], self._lease_seconds, now)
+            self._held[job] = _Lease(item["receipt"], now)
         if jobs:
             self._changed()
         return jobs
@@ -221,41 +223,47 @@ class Leases:
             self._runner.cancel(job)
 
     async def _renew(self) -> None:
+        """Renew all leases in each period.
+
+        A renewal that is late is not given up, because the broker may only be
+        slow. But the next one goes to another address.
+        """
+        last: list[asyncio.Task[None]] = []
         while True:
             await self._until(lambda: self._held)
-            period = min(self._lease_seconds / 3, _RENEWAL_SECONDS_MAX)
-            await asyncio.sleep(period / 4)
-            now = time.monotonic()
-            due = []
-            for job, lease in self._held.items():
-                if now - lease.renewed > lease.seconds + _SILENCE_SECONDS_MAX:
-                    self._lose(job, lease, "no broker has answered")
-                if now - lease.renewed > period * 3 / 4 and not (lease.renewing or lease.lost):
-                    lease.renewing = True
-                    due.append((job, lease))
-            for first in range(0, len(due), _RECEIPTS_MAX):
-                self._spawn(self._extend(due[first : first + _RECEIPTS_MAX]))
+            period = min(self._lease_seconds / 4, _RENEWAL_SECONDS_MAX)
+            await asyncio.sleep(period)
+            old = time.monotonic() - period / 4
+            due = [job for job, lease in self._held.items() if lease.began < old and not lease.lost]
+            move_on = not all(task.done() for task in last)
+            last = [
+                self._spawn(self._extend(due[i : i + _RECEIPTS_MAX], move_on and i == 0))
+                for i in range(0, len(due), _RECEIPTS_MAX)
+            ]
 
-    async def _extend(self, due: list[tuple[Job, _Lease]]) -> None:
+    async def _extend(self, jobs: list[Job], move_on: bool = False) -> None:
+        leases = {job: self._held[job] for job in jobs if job in self._held}
         body = {
-            "receipts": [lease.receipt for _, lease in due],
-            "lease": duration(due[0][1].seconds),
+            "receipts": [lease.receipt for lease in leases.values()],
+            "lease": duration(self._lease_seconds),
         }
-        errors = await self._post_receipts("/extend", body)
-        now = time.monotonic()
-        for (job, lease), error in zip(due, errors, strict=True):
-            lease.renewing = False
-            if error is None or error.code == "JOB_CANCELLED":
-                lease.renewed = now
-                if error:
-                    self._cancel(job, "cancelled")
-            elif not isinstance(error, UnavailableError):
+        errors = await self._post_receipts(
+            "/extend", body, timeout=_RENEWAL_TIMEOUT_SECONDS, move_on=move_on
+        )
+        for (job, lease), error in zip(leases.items(), errors, strict=True):
+            if error is None or isinstance(error, UnavailableError):
+                continue
+            if error.code == "JOB_CANCELLED":
+                self._cancel(job, "cancelled")
+            else:
                 self._lose(job, lease, error)
 
-    async def _post_receipts(self, path: str, body: JSON) -> list[MortarMQError | None]:
+    async def _post_receipts(
+        self, path: str, body: JSON, **options: object
+    ) -> list[MortarMQError | None]:
         """Return the error of each receipt."""
         try:
-            answer = await self._post(path, body=body, patience=self._patience())
+            answer = await self._post(path, body=body, **options)
         except MortarMQError as error:
             return [error] * len(body["receipts"])
         return [error_of(item["error"]) if "error" in item else None for item in answer["items"]]
@@ -312,7 +320,9 @@ class Leases:
         }
         if results:
             body |= {"results": results, "results_encoding": "base64"}
-        errors = await self._post_receipts("/nack" if nack else "/ack", body)
+        errors = await self._post_receipts(
+            "/nack" if nack else "/ack", body, patience=self._patience()
+        )
 
         again: list[tuple[Job, Outcome]] = []
         for (job, outcome), failure in zip(batch, errors, strict=True):

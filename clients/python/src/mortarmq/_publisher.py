@@ -43,12 +43,13 @@ class _Publish:
 
 def _complete(outcomes: list[tuple[_Publish, JSON | Exception]]) -> None:
     for publish, outcome in outcomes:
-        if publish.future.done():
+        try:
+            if isinstance(outcome, Exception):
+                publish.future.set_exception(outcome)
+            else:
+                publish.future.set_result(publish.handle(outcome))
+        except (asyncio.InvalidStateError, concurrent.futures.InvalidStateError):
             continue  # its caller has stopped waiting
-        if isinstance(outcome, Exception):
-            publish.future.set_exception(outcome)
-        else:
-            publish.future.set_result(publish.handle(outcome))
 
 
 class Publisher:
@@ -63,6 +64,7 @@ class Publisher:
         self._numbers = itertools.count()
         self._mailbox = Mailbox(self.loop, self._take)
         self._waiting: deque[_Publish] = deque()
+        self._batch: list[_Publish] = []  # under way
         self._task: asyncio.Task[None] | None = None
         self._served = 0.0  # when the broker last stored a job
 
@@ -72,8 +74,11 @@ class Publisher:
         self._mailbox.put(_Publish(to_json(line).encode(), future, handle, time.monotonic()))
 
     async def flush(self) -> None:
-        if self._task:
-            await asyncio.wait([self._task])
+        """Wait for all publishes but those that were cancelled, as by Ctrl-C."""
+        while self._task and not all(
+            publish.future.cancelled() for publish in itertools.chain(self._batch, self._waiting)
+        ):
+            await asyncio.wait([self._task], timeout=0.1)
 
     def _take(self, publish: _Publish) -> None:
         self._waiting.append(publish)
@@ -89,12 +94,13 @@ class Publisher:
     async def _run(self) -> None:
         failures = 0
         while self._waiting:
-            again = await self._send(self._next_batch())
+            self._batch = self._next_batch()
+            again = await self._send(self._batch)
             self._waiting.extendleft(reversed(again))
             failures = failures + 1 if again else 0
             if again:
                 await back_off(failures)
-        self._task = None
+        self._task, self._batch = None, []
         _busy.discard(self)
 
     def _next_batch(self) -> list[_Publish]:

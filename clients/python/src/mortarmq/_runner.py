@@ -63,7 +63,10 @@ def _succeeded(job: Job, value: object) -> Outcome:
 def _failed(job: Job, error: BaseException) -> Outcome:
     if isinstance(error, RetryLater):
         return Nack(_error_text(str(error.reason)), error.delay, release=not error.count_attempt)
-    if job.cancelled and isinstance(error, (JobCancelled, asyncio.CancelledError)):
+    # Libraries turn a cancel into errors of their own, which are not the job's fault.
+    if job.cancelled and not isinstance(error, Reject):
+        if not isinstance(error, (JobCancelled, asyncio.CancelledError)):
+            log.warning("job %s failed after it was told to stop", job.id, exc_info=error)
         return RELEASE
     # The first frame is the runner's own.
     frames = error.__traceback__ and error.__traceback__.tb_next

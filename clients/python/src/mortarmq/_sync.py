@@ -70,15 +70,18 @@ class Queue:
         self._async = client._async.queue(name)
         self._submits = client._submits
 
-    def _add(self, line: JSON) -> Future[JobHandle]:
-        future: Future[JobHandle] = Future()
-        future.set_running_or_notify_cancel()
-        self._async._add(line, future, lambda item: JobHandle(self._async._published(item)))
-        return future
+    def _published(self, item: JSON) -> JobHandle:
+        return JobHandle(self._async._published(item))
 
     def publish(self, value: object, **options: Unpack[PublishOptions]) -> JobHandle:
         """Publish bytes, text, or anything else as JSON. It returns once the job is durable."""
-        return self._add(publish_line(value, options)).result()
+        future: Future[JobHandle] = Future()
+        self._async._add(publish_line(value, options), future, self._published)
+        try:
+            return future.result()
+        except BaseException:
+            future.cancel()  # so that an exit after Ctrl-C does not wait for it
+            raise
 
     def submit(self, value: object, **options: Unpack[PublishOptions]) -> Future[JobHandle]:
         """Publish without waiting, so that one thread fills batches.
@@ -87,9 +90,11 @@ class Queue:
         thread that renews leases, so they must not block.
         """
         line = publish_line(value, options)
+        future: Future[JobHandle] = Future()
+        future.set_running_or_notify_cancel()
         self._submits.acquire()
         try:
-            future = self._add(line)
+            self._async._add(line, future, self._published)
         except BaseException:
             self._submits.release()
             raise

@@ -147,7 +147,14 @@ class Worker:
             yield
             return
 
+        pid = os.getpid()
+
         def on_signal(number: int, _: object) -> None:
+            if os.getpid() != pid:  # a handler has forked, as multiprocessing does
+                if number == signal.SIGTERM:
+                    signal.signal(number, signal.SIG_DFL)
+                    signal.raise_signal(number)
+                return  # Ctrl-C reaches the whole group, and is meant to let jobs finish
             again = self._stopped
             self.stop(now=again)
             if again:
