@@ -59,10 +59,10 @@ export interface WireError {
   message: string;
 }
 
-// An item of a batch has no status, so the name decides.
+// An item of a batch has no status, so the name decides. HTTP_* is from a proxy.
 const classes: [RegExp, typeof MortarMQError][] = [
-  [/^(MALFORMED_PAYLOAD|INVALID_TOPIC|MUTATION_NOT_PACKABLE|MESSAGE_TOO_LARGE)$/, InvalidError],
-  [/^(AUTH_FAILED|NOT_AUTHENTICATED|NOT_PERMITTED|TLS)$/, AuthError],
+  [/^(MALFORMED_PAYLOAD|INVALID_TOPIC|MUTATION_NOT_PACKABLE|MESSAGE_TOO_LARGE|HTTP_400|HTTP_413)$/, InvalidError],
+  [/^(AUTH_FAILED|NOT_AUTHENTICATED|NOT_PERMITTED|TLS|HTTP_401|HTTP_403)$/, AuthError],
   [/^UNKNOWN_(TOPIC|PARTITION|GROUP|JOB|SCHEDULE)$/, NotFoundError],
   [/_MISMATCH$|^(STALE_OWNER|UNKNOWN_DELIVERY|JOB_CANCELLED|DLQ_PATH_OVERFLOW)$/, ConflictError],
 ];

@@ -15,9 +15,9 @@ export interface Delivery extends WireContent {
 /** What a handler gets. `json()`, `text()` and `bytes()` read its value. */
 export class Job<T = unknown> extends Payload<T> {
   readonly id: string;
-  /** Counts from 1. */
+  /** Counts the deliveries from 1, also those that were given back. */
   readonly attempt: number;
-  /** After this attempt a failed job is dead. 0 means never. */
+  /** The failed attempts that make a dead letter, or 0 for no limit. */
   readonly maxAttempts: number;
   /** A Buffer only if it is not UTF-8. */
   readonly key: string | Buffer;

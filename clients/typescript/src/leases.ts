@@ -100,7 +100,7 @@ export class Leases {
       try {
         // At the start and after an outage, a poll that returns at once shows that the broker serves.
         const receive = () => this.#receive(id, room(), served && !this.#lastTrouble ? pollMillis : 0, signal);
-        const deliveries = await (served ? receive() : this.#transport.withQueue(path, receive));
+        const deliveries = await (served ? receive() : this.#transport.withQueue(path, receive, signal));
         id = randomUUID();
         served = true;
         this.#trouble("");

@@ -88,9 +88,18 @@ export function encode(value: unknown): Encoded {
   return isUtf8(bytes) ? { value: bytes.toString() } : { value: bytes.toString("base64"), value_encoding: "base64" };
 }
 
+const valueBytesMax = 16 * 1024 * 1024 - 1024;
+
 /** Returns the fields that a publish and a schedule have in common. */
 export function encodeMessage(value: unknown, { key, priority, headers }: MessageOptions): Record<string, unknown> {
-  const content = encode(value);
+  let content = encode(value);
+  if (content.value.length > 1 << 20) {
+    const bytes = Buffer.from(content.value, content.value_encoding);
+    // The broker would hang up on a far larger one, which looks like an outage.
+    if (bytes.length > valueBytesMax) throw invalid(`the value has ${bytes.length} bytes, and at most ${valueBytesMax} are allowed`);
+    // As a JSON string it could grow sixfold, beyond the size of a batch.
+    content = { value: bytes.toString("base64"), value_encoding: "base64" };
+  }
   const encodedKey = key === undefined ? undefined : encode(key);
   const isJSON = typeof value !== "string" && !isBytes(value);
   return {

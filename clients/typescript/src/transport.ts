@@ -132,12 +132,12 @@ export class Transport {
   }
 
   /** Runs `use`, and if the queue is missing creates it and runs `use` again. */
-  async withQueue<T>(path: string, use: () => Promise<T>): Promise<T> {
+  async withQueue<T>(path: string, use: () => Promise<T>, signal?: AbortSignal): Promise<T> {
     try {
       return await use();
     } catch (error) {
       if (!(error instanceof NotFoundError && error.code === "UNKNOWN_TOPIC")) throw error;
-      await this.call("PUT", path, { body: { queue: true } }).catch((refusal: unknown) => {
+      await this.call("PUT", path, { body: { queue: true }, signal }).catch((refusal: unknown) => {
         throw refusal instanceof AuthError ? error : refusal;
       });
       return use();

@@ -97,6 +97,7 @@ export class Worker {
     if (this.#state === "working") {
       this.#state = "stopping";
       this.#send({ kind: "stop" });
+      if (this.#tasks.size > 0 && graceMillis > 0) this.#warn(`closing: ${this.#tasks.size} jobs get up to ${graceMillis / 1000} s to finish`);
     }
     setTimeout(() => {
       for (const task of this.#tasks.values()) this.#abort(task, "SHUTDOWN", "the worker is closing");

@@ -11,6 +11,7 @@ test("bytes, text and JSON arrive unchanged, with 64-bit numbers", async () => {
   assert.deepEqual((await stored(new Uint8Array(bytes).subarray(200, 202))).bytes(), bytes.subarray(200, 202));
   await assert.rejects(async () => (await stored(bytes)).text(), TypeError);
   for (const text of ["", "\uFEFFgrüße 🧱\n\0", '"quoted"']) assert.equal((await stored(text)).text(), text);
+  assert.equal((await stored("\0".repeat(6 << 20))).bytes().length, 6 << 20);
   assert.equal((await stored(null)).json(), null);
 
   const numbers = { max: 2n ** 64n - 1n, min: -(2n ** 63n), safe: 2 ** 53 - 1, text: '\\" 12345678901234567890', real: 0.1234567890123456 };
@@ -71,6 +72,7 @@ test("a bad publish fails alone", async () => {
     queue.publish("x", { priority: "urgent" as "high" }),
     queue.publish("x", { delay: "soon" }),
     queue.publish("x", { at: new Date(NaN) }),
+    queue.publish(Buffer.alloc(40 << 20)),
     queue.publish(undefined),
     queue.publish(circle),
   ];

@@ -118,14 +118,14 @@ for (const signal of ["SIGTERM", "SIGINT"] as const) {
 
 test("a second signal ends the grace, and a handler that hangs does not keep the process", async (t) => {
   const queue = newQueue();
+  await queue.create({ settings: { delivery_max_attempts: 1 } });
   const job = await queue.publish("a");
   const run = script(t, queue, `queue.work(() => new Promise(() => { console.log("started"); setInterval(() => {}, 1000); }), { grace: "1h" })`);
   await until(() => run.output.includes("started"));
   const again = setInterval(() => run.output.includes("given back") || run.child.kill("SIGINT"), 600);
   assert.ok([130, "SIGINT"].includes(await run.exit));
   clearInterval(again);
-  const { state, attempts } = await job.info();
-  assert.deepEqual([state, attempts], ["ready", 0]);
+  assert.equal((await job.info()).state, "ready");
 });
 
 test("closing strands no job, whenever it happens", async (t) => {
