@@ -79,6 +79,12 @@ export function fromWire({ name, message }: WireError, status = 0): MortarMQErro
   return new type(name, message, status);
 }
 
+/** Copies an error that arose in a callback, so that its stack shows the caller who awaits it. */
+export function withCallersStack(error: unknown): unknown {
+  if (!(error instanceof MortarMQError)) return error;
+  return Object.assign(new (error.constructor as typeof MortarMQError)(error.code, error.message), error);
+}
+
 /** Returns the error for an argument that is refused before it is sent. */
 export function invalid(message: string): InvalidError {
   return new InvalidError("MALFORMED_PAYLOAD", message);

@@ -1,4 +1,4 @@
-import { NotFoundError } from "./errors.js";
+import { NotFoundError, withCallersStack } from "./errors.js";
 import { decodeJob, JobHandle, type JobInfo, type JobState, type WireJob } from "./handle.js";
 import { Publisher, type PublishOptions } from "./publisher.js";
 import { Schedules } from "./schedules.js";
@@ -66,8 +66,12 @@ export class Queue<T = unknown, R = unknown> {
 
   /** Publishes bytes or a string as they are, and anything else as JSON. Resolves when the job is on disk. */
   async publish(value: T, options: PublishOptions = {}): Promise<JobHandle<T, R>> {
-    const stored = await this.#publisher.publish(value, options);
-    return new JobHandle(this.#transport, this.#path, stored.job ?? "", stored.deduplicated);
+    try {
+      const stored = await this.#publisher.publish(value, options);
+      return new JobHandle(this.#transport, this.#path, stored.job ?? "", stored.deduplicated);
+    } catch (error) {
+      throw withCallersStack(error);
+    }
   }
 
   /** Starts a worker, which runs until it is closed or the process gets SIGTERM or SIGINT. */

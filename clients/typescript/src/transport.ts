@@ -4,7 +4,7 @@ import https from "node:https";
 import { setTimeout as sleep } from "node:timers/promises";
 import { urlToHttpOptions } from "node:url";
 import { millis, type Duration } from "./duration.js";
-import { AuthError, fromWire, invalid, MortarMQError, NotFoundError, UnavailableError, type WireError } from "./errors.js";
+import { AuthError, fromWire, invalid, MortarMQError, NotFoundError, UnavailableError, withCallersStack, type WireError } from "./errors.js";
 
 export interface ClientOptions {
   /** The HTTP ports of the nodes. Default: `MORTARMQ_URL`, with commas between addresses, or `http://127.0.0.1:7180`. */
@@ -117,7 +117,7 @@ export class Transport {
           outcomeUnknown ||= error.outcomeUnknown;
           error.outcomeUnknown = outcomeUnknown;
         } else if (!oneBadNode) {
-          throw error;
+          throw withCallersStack(error);
         }
         if (this.#current === node) this.#current = (node + 1) % this.#nodes.length;
 
@@ -125,7 +125,7 @@ export class Transport {
         if (attempt === 1) deadline -= Math.max(0, wait - (performance.now() - began));
         const rounds = attempt / this.#nodes.length;
         const pause = Number.isInteger(rounds) ? Math.min(25 * 2 ** rounds, 1000) * (0.5 + Math.random() / 2) : 0;
-        if ((call.unsafe && outcomeUnknown) || performance.now() + pause + 50 >= deadline) throw error;
+        if ((call.unsafe && outcomeUnknown) || performance.now() + pause + 50 >= deadline) throw withCallersStack(error);
         await sleep(pause, undefined, { signal: call.signal }).catch(() => call.signal?.throwIfAborted());
       }
     }

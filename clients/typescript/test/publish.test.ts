@@ -79,6 +79,8 @@ test("a bad publish fails alone", async () => {
   good.push(queue.publish("last"));
   await Promise.all([...good, ...bad.map((publish) => assert.rejects(publish, InvalidError))]);
   assert.equal((await queue.info()).ready, 2);
+  const caller = async () => void (await queue.publish("x".repeat(101)));
+  await assert.rejects(caller, { stack: /at async caller/ });
 });
 
 test("a script that publishes once exits by itself", async (t) => {
