@@ -19,9 +19,17 @@ import (
 // Goal: each line of Go in the guide is a line of this file, in the same order.
 // So the tests below compile and run what the guide shows.
 func TestGoSnippetsAreHere(t *testing.T) {
-	pages := read(t, filepath.Join(root, "docs/guide/go.md")) + read(t, filepath.Join(root, "docs/guide/priorities.md"))
-	pages += read(t, filepath.Join(root, "docs/guide/jobs.md"))
-	blocks := regexp.MustCompile("(?s)```go\n(.*?)```").FindAllStringSubmatch(pages, -1)
+	lines := goLines(t, "docs/guide/go.md", "docs/guide/priorities.md", "docs/guide/jobs.md")
+	printsInOrder(t, read(t, "gosnippets_test.go"), lines)
+}
+
+// goLines returns the lines of Go in some pages.
+func goLines(t *testing.T, pages ...string) []string {
+	var text string
+	for _, page := range pages {
+		text += read(t, filepath.Join(root, page))
+	}
+	blocks := regexp.MustCompile("(?s)```go\n(.*?)```").FindAllStringSubmatch(text, -1)
 	if len(blocks) == 0 {
 		t.Fatal("the guide has no Go")
 	}
@@ -31,7 +39,7 @@ func TestGoSnippetsAreHere(t *testing.T) {
 			lines = append(lines, strings.TrimSpace(line))
 		}
 	}
-	printsInOrder(t, read(t, "gosnippets_test.go"), lines)
+	return lines
 }
 
 // Goal: the guide's worker gets the job of the guide's producer.
