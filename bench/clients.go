@@ -60,7 +60,8 @@ func (r *run) clients(ctx context.Context) error {
 		return err
 	}
 	env := []string{
-		"BENCH_PEERS=" + peers, "BENCH_BUILD=" + r.dir, "PYTHONPYCACHEPREFIX=" + filepath.Join(peers, "pycache"),
+		"BENCH_PEERS=" + peers, "BENCH_BUILD=" + r.dir,
+		"PYTHONPYCACHEPREFIX=" + filepath.Join(peers, "pycache"), "PYTHONDONTWRITEBYTECODE=", // for quick starts
 		"PYTHONPATH=" + filepath.Join(here, "clients") + ":" + filepath.Join(here, "../clients/python/src"),
 	}
 	all := slices.DeleteFunc(libraries(peers, filepath.Join(here, "clients")), func(l library) bool {

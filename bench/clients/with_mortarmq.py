@@ -14,7 +14,8 @@ def publish() -> None:
 
 
 def work() -> None:
-    mortarmq.Client(URL).queue("jobs").work(lambda job: count(job.text), concurrency=100)
+    queue = mortarmq.Client(URL).queue("jobs")
+    queue.work(lambda job: count(job.text), concurrency=100)
 
 
 async def publish_async() -> None:
