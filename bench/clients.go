@@ -180,7 +180,7 @@ func (r *run) drive(ctx context.Context, broker *processes, env, command []strin
 		}
 		return float64(info.Size() * jobsPerMark)
 	}
-	// until waits for a number of jobs, or else for the first mark after a time.
+	// until waits for so many jobs, or for the first mark after a time.
 	until := func(jobs float64, after time.Duration) (progress, error) {
 		end, atEnd := time.Now().Add(after), done()
 		err := p.await(ctx, func() error {
