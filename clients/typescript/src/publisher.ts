@@ -63,9 +63,9 @@ export class Publisher {
     message.at = at;
     message.name = name;
     message.replace = replace;
-    // Either makes a retry safe. A retry_id counts against no quota.
-    if (id) message.id = id;
-    else message.retry_id = `${this.#idPrefix}.${this.#count++}`;
+    // Either makes a retry safe. A retry_id needs no quota, but is kept for only 2 minutes.
+    const field = id || this.#transport.timeoutMillis > 90_000 ? "id" : "retry_id";
+    message[field] = id || `${this.#idPrefix}.${this.#count++}`;
     const line = JSON.stringify(message);
 
     return new Promise((resolve, reject) => {
@@ -90,7 +90,9 @@ export class Publisher {
   }
 
   #timeLeft(entry: Entry): number {
-    return Math.max(entry.since, this.#lastProgress) + this.#transport.timeoutMillis - performance.now();
+    // The retries of a publish that may be stored must not outlast its id.
+    if (!entry.outcomeUnknown) entry.since = Math.max(entry.since, this.#lastProgress);
+    return entry.since + this.#transport.timeoutMillis - performance.now();
   }
 
   /** Settles every entry of the batch. */
@@ -130,8 +132,9 @@ export class Publisher {
       entry.reject(error);
       return false;
     }
+    const timeLeft = this.#timeLeft(entry);
     entry.outcomeUnknown ||= error.outcomeUnknown;
-    if (this.#timeLeft(entry) > 0) return true;
+    if (timeLeft > 0) return true;
     entry.reject(Object.assign(new UnavailableError(error.code, error.message, error.status), { outcomeUnknown: entry.outcomeUnknown }));
     return false;
   }
