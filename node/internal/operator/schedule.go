@@ -61,7 +61,11 @@ func (c *change) onScheduleChanged(o *op.Op, res *machine.Result) {
 	c.schedule = c.node.Inspector().DescribeSchedule(o.Topic, c.view.Schedule(o.Topic, change.Name))
 	c.schedule.Created = change.Action == op.ScheduleSet && res.Created == machine.CreatedNew
 	c.schedule.Skipped = change.Action == op.ScheduleRun && !res.Append.Present
-	if c.schedule.Skipped { // the job that waits may be older than the schedule's last
-		c.schedule.Items[0].LastJob = machine.ScheduledJob{Partition: res.Partition, Sequence: res.Sequence}
+	if c.schedule.Skipped {
+		// The job that waits may be older than the schedule's last. The item is
+		// the machine's own, so the answer gets a copy.
+		shown := *c.schedule.Items[0]
+		shown.LastJob = machine.ScheduledJob{Partition: res.Partition, Sequence: res.Sequence}
+		c.schedule.Items[0] = &shown
 	}
 }
