@@ -67,7 +67,7 @@ var (
 	quarantined  = counter("group_quarantined_total", "Dead letters that failed again and were settled as quarantined.", "topic", "group")
 
 	ready         = gauge("group_ready", "The part of a group's lag that waits only for a consumer.", "topic", "group")
-	blocked       = gauge("group_blocked", "Messages that are known to wait behind their key. Only for groups with order=key.", "topic", "group")
+	blocked       = gauge("group_blocked", "Messages that are known to wait behind their key or name. Absent at 0, unless order=key.", "topic", "group")
 	groupReceives = gauge("group_waiting_receives", "Receives that wait for a message. Only for shared groups.", "topic", "group")
 	oldestReady   = gauge("group_oldest_ready_seconds", "Age of the oldest ready message of a shared group. Absent if there is none.", "topic", "group")
 
@@ -323,7 +323,7 @@ func groupMetrics(e emitter, g *inspect.GroupStats) {
 			e.put(oldestWaiting, float64(n.OldestMillis)/1000, g.Topic, shownGroup(g.Name), priority.String())
 		}
 	}
-	if g.ByKey {
+	if g.ByKey || g.Blocked > 0 {
 		put(blocked, float64(g.Blocked))
 	}
 	if g.HasOldestReady {

@@ -43,6 +43,7 @@ func limitTopicSeries(all []inspect.TopicStats) []topicSeries {
 		other.Produced += t.Produced
 		other.Bytes += t.Bytes
 		other.Delayed += t.Delayed
+		other.Named += t.Named
 		other.Schedules = sumScheduleStats(other.Schedules, t.Schedules)
 		p := sumPartitions(t.Partitions)
 		other.Partitions[0].Depth += p.Depth
