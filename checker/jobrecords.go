@@ -5,13 +5,14 @@ import "slices"
 // jobContents finds positions of a topic at which two answers show different
 // messages, and jobs that nobody has published.
 func jobContents(x *jobIndex) (found []Finding) {
+	found = repeatsOfNamed(x)
 	for i := range x.h.Enqueues {
 		e := &x.h.Enqueues[i]
 		if !e.hasPosition() {
 			continue
 		}
 		origin := x.byPosition[e.position()].origin
-		if origin != nil && origin.Payload != e.Payload && !(e.Deduplicated && e.ID != "" && e.ID == origin.ID) {
+		if origin != nil && origin.Payload != e.Payload && !(e.Deduplicated && x.mayMeet(e, origin)) {
 			found = append(found, finding(PropertyInconsistent, e.Return,
 				"%s: message %x with the id %q got sequence %d of partition %d, which has message %x with the id %q",
 				e.Topic, e.Payload, e.ID, e.Sequence, e.Partition, origin.Payload, origin.ID))
@@ -26,6 +27,34 @@ func jobContents(x *jobIndex) (found []Finding) {
 		case origin.Payload != l.Payload:
 			found = append(found, finding(PropertyInconsistent, l.At, "%v is message %x, and was published as %x", job, l.Payload, origin.Payload))
 		}
+	}
+	return found
+}
+
+// mayMeet reports whether the answer to e may be the record of another enqueue:
+// by its id, by its name, or by the name of an enqueue with its id.
+func (x *jobIndex) mayMeet(e, origin *Enqueue) bool {
+	if e.ID != "" && e.ID == origin.ID {
+		return true
+	}
+	return origin.Name != "" && slices.ContainsFunc(x.h.Enqueues, func(o Enqueue) bool {
+		return o.Topic == e.Topic && o.Name == origin.Name && (o.Payload == e.Payload || o.ID != "" && o.ID == e.ID)
+	})
+}
+
+// repeatsOfNamed finds a publish with a name whose repeat has another answer.
+func repeatsOfNamed(x *jobIndex) (found []Finding) {
+	answers := map[topicPayload]Job{}
+	for i := range x.h.Enqueues {
+		e := &x.h.Enqueues[i]
+		if e.Name == "" || e.ID != "" || !e.hasPosition() { // an id may expire
+			continue
+		}
+		content := topicPayload{e.Topic, e.Payload}
+		if first, ok := answers[content]; ok && first != e.position() {
+			found = append(found, finding(PropertyInconsistent, e.Return, "message %x with the name %q got %v, and then %v", e.Payload, e.Name, first, e.position()))
+		}
+		answers[content] = e.position()
 	}
 	return found
 }

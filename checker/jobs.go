@@ -118,6 +118,8 @@ type Enqueue struct {
 	// redrive. It is no repeat of an earlier one with its payload, and has
 	// Partition and Sequence even if its outcome is unknown.
 	Copy bool
+	// Name is that of the job, or "". The answer may be an earlier job with it.
+	Name string
 }
 
 // Receive is a request for jobs. A receive that returned no job may be left out

@@ -95,6 +95,7 @@ func (m *jobModel) compareLookups(v machine.View, after *op.Op) {
 	for i := range m.jobs {
 		j := &m.jobs[i]
 		got, _ := v.Job(m.group.id, m.partition, op.Sequence(i+1), now)
+		m.compareName(v, i, &got)
 		agrees := slices.Contains(lookupStates[j.state], got.State)
 		switch {
 		case j.end != 0:

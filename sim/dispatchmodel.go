@@ -32,6 +32,7 @@ func (k jobKind) String() string { return [...]string{"new or due", "new", "due"
 
 func (m *jobModel) start(i int) jobStart {
 	switch j := &m.jobs[i]; {
+	case j.state == jobFresh && j.followed: // it may have been set aside
 	case j.state != jobFresh || j.deferred:
 		return jobStart{m, i, kindDue}
 	case m.message(i).due == 0:
@@ -170,7 +171,7 @@ func (m *jobModel) startable(now, downtime op.LogMillis) []jobStart {
 }
 
 // available returns the jobs that only a pause or a limit can hold back: they
-// are due, and order=key and max_unsettled let them start.
+// are due, and order=key, their names and max_unsettled let them start.
 func (m *jobModel) available(now, downtime op.LogMillis) (jobs []jobStart) {
 	var keys []string
 	ofKey := map[string][]int{}
@@ -192,7 +193,7 @@ func (m *jobModel) available(now, downtime op.LogMillis) (jobs []jobStart) {
 		}
 	}
 	takesNew := m.takesNew()
-	return slices.DeleteFunc(jobs, func(s jobStart) bool { return m.jobs[s.i].state == jobFresh && !takesNew })
+	return slices.DeleteFunc(jobs, func(s jobStart) bool { return m.jobs[s.i].state == jobFresh && !takesNew || m.awaitsName(s.i) })
 }
 
 // firstOfKey returns which of the unsettled jobs of a key may start. If that is
@@ -207,6 +208,9 @@ func (m *jobModel) firstOfKey(jobs []int, now, downtime op.LogMillis) (first job
 	for _, i := range jobs {
 		if !m.isDue(i, now, downtime) {
 			continue
+		}
+		if m.awaitsName(i) { // it may hold up the key
+			return first, false
 		}
 		if s := m.start(i); !ok {
 			first, ok = s, true

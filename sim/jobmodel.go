@@ -38,6 +38,10 @@ type modelJob struct {
 
 	cancelled bool          // while it was in flight
 	end       wire.JobState // of one that was acknowledged, given up or cancelled
+
+	name     string // in a default group
+	followed bool   // another job had that name at its publish
+	attempts int64  // deliveries, without those that were given back unseen
 }
 
 type jobState uint8
@@ -122,6 +126,9 @@ func (m *jobModel) apply(v machine.View, o *op.Op, res *machine.Result) {
 		} else if held {
 			j.uncountAttempt()
 			m.giveBack(i, o, res, now)
+			if o.Reason >= op.NackUnseen && j.attempts > j.failures {
+				j.attempts--
+			}
 		}
 	default:
 		m.extend(i, held, now+op.LogMillis(o.DelayMillis))
@@ -254,7 +261,7 @@ func (m *jobModel) step(v machine.View, s *op.Step, id op.DeliveryID) (started b
 		m.checkOrder(i, s.Receive)
 		m.group.checkLimits(jobStart{model: m, i: i}, now)
 		m.group.noteStart(m.message(i).key, now)
-		*j = modelJob{state: jobInFlight, delivery: id, receive: s.Receive, until: until, failures: j.failures}
+		*j = modelJob{state: jobInFlight, delivery: id, receive: s.Receive, until: until, failures: j.failures, name: j.name, attempts: j.attempts + 1}
 		return true
 	case s.Action == op.ActionRenew && j.state == jobInFlight && j.receive == s.Receive:
 		m.w.Coverage.Reach("sim.receive_repeated")
@@ -271,6 +278,8 @@ func (m *jobModel) checkLease(i int, now, delayTime op.LogMillis) {
 		m.fail(checker.PropertyLeaseOverlap, i, "it is leased at %d, and in flight under %x until %d", now, j.delivery, j.until)
 	case j.state > jobWaiting:
 		m.fail(checker.PropertyJobEnds, i, "it is leased while it is %v", j.state)
+	case m.awaitsName(i):
+		m.fail(PropertyNames, i, "it starts before the other job with the name %q has ended", j.name)
 	case j.state == jobWaiting && now < j.until:
 		m.fail(PropertyBackoff, i, "it is leased %d ms before it is due", j.until-now)
 	case delayTime < m.message(i).due:
@@ -394,10 +403,11 @@ func (m *jobModel) blocked() func(i int) bool {
 
 // mayBeBlocked returns how many more jobs may count as blocked. The machine
 // counts a job whose delay is over as blocked only if it was over when the job
-// was indexed.
+// was indexed, and a successor only once the group has come to it.
 func (m *jobModel) mayBeBlocked(now, downtime op.LogMillis) (n uint64) {
 	for i, j := range m.jobs {
-		if j.state == jobFresh && m.key(i) != "" && m.message(i).due != 0 && !j.deferred && !j.passed && m.isDue(i, now, downtime) {
+		lateInKey := j.state == jobFresh && m.key(i) != "" && m.message(i).due != 0 && !j.deferred && !j.passed
+		if (lateInKey || m.awaitsName(i)) && m.isDue(i, now, downtime) {
 			n++
 		}
 	}

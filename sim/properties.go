@@ -65,6 +65,7 @@ const (
 	PropertyPaused     = "paused"     // a job started in a paused group
 	PropertyLeaseKept  = "lease-kept" // a lease ended otherwise than by its receipt, its deadline or an operator
 
+	PropertyNames       = "names"           // a name had two unstarted or two started jobs, or a job lost or kept its name wrongly
 	PropertyOccurrences = "occurrence-once" // an occurrence of a schedule did not make exactly one job or count, or came at the wrong time
 
 	PropertyRetention = "retention" // something was removed that had to stay

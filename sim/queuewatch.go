@@ -23,6 +23,8 @@ type queueWatch struct {
 	models []*jobModel // of all shared groups
 
 	pausedTo op.LogMillis // the start of the epoch plus all its pauses
+
+	namedPublishes map[namedPublish]bool
 }
 
 // queueTopic is the topic of a queue.
@@ -58,7 +60,7 @@ type queueGroup struct {
 }
 
 func newQueueWatch(w *world) queueWatch {
-	return queueWatch{w: w, topics: map[op.TopicID]*queueTopic{}, groups: map[op.GroupID]*queueGroup{}}
+	return queueWatch{w: w, topics: map[op.TopicID]*queueTopic{}, groups: map[op.GroupID]*queueGroup{}, namedPublishes: map[namedPublish]bool{}}
 }
 
 func (q *queueWatch) started(n *simNode) { q.log.restarted(n) }
@@ -87,6 +89,9 @@ func (q *queueWatch) opApplied(n *simNode, h *op.Header, o *op.Op, res *machine.
 		return
 	}
 	meter := *v.Work()
+	if o.Kind == op.KindPublish && len(o.Name) > 0 {
+		q.publishNamed(v, o, res)
+	}
 	if a := &res.Append; a.Present && q.topics[a.Topic] != nil {
 		q.addRecord(v, o, res)
 	}
@@ -301,6 +306,7 @@ func (q *queueWatch) addRecord(v machine.View, o *op.Op, res *machine.Result) {
 	for _, l := range q.models {
 		if l.group.topic == t && l.partition == p {
 			l.jobs = append(l.jobs, modelJob{})
+			l.addNamed(v, o)
 			l.mayLag = l.mayLag || o.Unindexed || l.isOverBudget()
 			l.group.changes++
 			l.observe(v, o)

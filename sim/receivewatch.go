@@ -175,7 +175,7 @@ func (r *receiveWatch) onPub(m *wire.Pub) int {
 	}
 	h.Enqueues = append(h.Enqueues, checker.Enqueue{
 		Topic: q.Name, Payload: stage.Identity(m.Key, m.Value), Key: string(m.Key), Delay: millis(m.DelayMillis), Partition: m.Partition,
-		ID: id, Window: checker.Time(window), Call: checker.Time(r.w.Now), Return: checker.Forever,
+		Name: string(m.Name), ID: id, Window: checker.Time(window), Call: checker.Time(r.w.Now), Return: checker.Forever,
 	})
 	return len(h.Enqueues)
 }

@@ -78,6 +78,9 @@ func addQueues(p *Plan) *Plan {
 		g.brokenWorker(r)
 	}
 	g.addDispatch(r.Fork("dispatch"))
+	if r := r.Fork("names"); r.Bool(namesPermille) {
+		g.addNames(r)
+	}
 	p.sort()
 	return p
 }

@@ -1,5 +1,7 @@
 package plan
 
+import "slices"
+
 // Arguments that several kinds about queues have.
 var (
 	queue       = Param{Name: "queue", Unit: Index, Max: 99, What: "the number of the queue; nothing happens until it is made"}
@@ -48,7 +50,7 @@ var queueKinds = []*Kind{
 			{Name: "gap", Unit: Time, Max: hour, What: "pause between two messages"},
 			{Name: "forged_origin", Unit: Index, Min: -1, Max: 99, Default: -1,
 				What: "the queue that their header dlq-topic names, which must not send its dead letters here; -1: no header"},
-			flag("plain", 0, "1: without a producer id")}, priorityArgs...)},
+			flag("plain", 0, "1: without a producer id")}, slices.Concat(priorityArgs, nameArgs)...)},
 	{Name: "work", About: Load,
 		What: "An application runs the library's worker on a shared group.",
 		Args: handlerArgs(client, queue, sharedGroup, ownLease,

@@ -69,6 +69,10 @@ func (p *jobProducer) publish() {
 	if r.Bool(int(e.Int("poison"))) {
 		a.w.Rec.Jobs.Poisons = append(a.w.Rec.Jobs.Poisons, stage.Identity(in.Key, in.Value))
 	}
+	// An older log refuses names, so it gets few.
+	if names := int(e.Int("names")); names > 0 && (p.queue.Version >= op.VersionFifth || r.Bool(100)) {
+		in.Name, in.Replace = fmt.Appendf(nil, "name of job %d", r.Intn(names)), r.Bool(int(e.Int("replace")))
+	}
 	in.Priority = p.drawPriority()
 	a.w.Priorities[stage.Identity(in.Key, in.Value)] = in.Priority
 	p.left--

@@ -22,7 +22,7 @@ type publishCall struct {
 	handle   core.Handle
 	payload  uint64
 	key      string
-	hasID    bool
+	mayMeet  bool // it has an id or a name, so an earlier message may be its answer
 	delay    clock.Duration
 	at       clock.Instant
 	outcome  *core.Published // nil without one
@@ -35,7 +35,7 @@ func (p *publishWatch) onCall(producer *jobProducer, in *core.Input) uint64 {
 	payload := stage.Identity(in.Key, in.Value)
 	p.index[payload] = len(p.calls)
 	p.calls = append(p.calls, publishCall{producer: producer, handle: in.Handle, payload: payload,
-		key: string(in.Key), hasID: in.ID != nil, delay: in.Delay, at: p.w.Now,
+		key: string(in.Key), mayMeet: in.ID != nil || in.Name != nil, delay: in.Delay, at: p.w.Now,
 		refusals: producer.app.refusals.count})
 	return uint64(len(p.calls) - 1)
 }
@@ -56,7 +56,7 @@ func (p *publishWatch) onOutcome(o *core.Published) {
 	outcome := *o
 	c.outcome, c.refused = &outcome, c.producer.app.refusals.count > c.refusals
 	c.producer.unanswered--
-	if !o.Err.Failed() && !(o.Deduplicated && c.hasID) {
+	if !o.Err.Failed() && !(o.Deduplicated && c.mayMeet) {
 		p.w.CheckAcknowledged(&checker.Publish{Partition: stage.Partition(c.producer.queue.TopicID, o.Partition), Payload: c.payload})
 	}
 }
@@ -140,7 +140,7 @@ func (p *publishWatch) checkOutcome(c *publishCall, at position) {
 	case o.Err.Failed() && at.queue != nil:
 		p.w.Note(PropertyPublishes, "the publish of message %x has failed for certain (%v %s), and %s has it", c.payload, o.Err.Code, o.Err.Message, at.queue.Name)
 	case o.Err.Failed():
-	case o.Deduplicated && c.hasID && at.queue == nil: // package checker checks that
+	case o.Deduplicated && c.mayMeet && at.queue == nil: // package checker checks that
 	case at != position{c.producer.queue, o.Partition, o.Sequence}:
 		p.w.Note(PropertyPublishes, "message %x was published as sequence %d of partition %d of %s, and is not there",
 			c.payload, o.Sequence, o.Partition, c.producer.queue.Name)

@@ -1,0 +1,126 @@
+package sim
+
+import (
+	"slices"
+
+	"github.com/mortarmq/mortarmq/node/machine"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// This file adds names to jobModel (jobs.md). It has no table of names: it
+// walks the jobs, and a name follows from their states.
+
+// heldName returns the name of a job that has not ended, or "".
+func (j *modelJob) heldName() string {
+	if j.state >= jobDying {
+		return ""
+	}
+	return j.name
+}
+
+// jobsNamed returns the jobs that have a name, in all partitions.
+func (g *queueGroup) jobsNamed(name string) (jobs []jobStart) {
+	for _, m := range g.models {
+		for i := range m.jobs {
+			if name != "" && m.jobs[i].heldName() == name {
+				jobs = append(jobs, jobStart{model: m, i: i})
+			}
+		}
+	}
+	return jobs
+}
+
+// unstarted returns the job that a publish with a name must keep or replace.
+// One that was given back unseen counts only if it has no successor.
+func (g *queueGroup) unstarted(name string) (jobStart, bool) {
+	jobs := g.jobsNamed(name)
+	for _, s := range jobs {
+		if j := &s.model.jobs[s.i]; j.state == jobFresh || j.attempts == 0 && len(jobs) == 1 {
+			return s, true
+		}
+	}
+	return jobStart{}, false
+}
+
+// awaitsName reports whether another job of its name keeps a job from starting.
+func (m *jobModel) awaitsName(i int) bool {
+	j := &m.jobs[i]
+	return j.state == jobFresh && j.name != "" && len(m.group.jobsNamed(j.name)) > 1
+}
+
+// publishNamed follows a Publish with a name, before its record is added.
+func (q *queueWatch) publishNamed(v machine.View, o *op.Op, res *machine.Result) {
+	k := slices.IndexFunc(q.models, func(m *jobModel) bool { return m.group.topic == q.topics[o.Topic] && m.group.name == "" })
+	if k < 0 {
+		return
+	}
+	g := q.models[k].group
+	for _, m := range g.models {
+		m.looksUp = true
+	}
+	old, met := g.unstarted(string(o.Name))
+	switch isOld := met && old.model.partition == res.Partition && op.Sequence(old.i+1) == res.Sequence; {
+	case !res.Append.Present && isOld && !o.Replace:
+		q.w.Coverage.Reach("sim.named_job_kept")
+		if res.Partition != o.Partition {
+			q.w.Coverage.Reach("sim.named_job_kept_elsewhere")
+		}
+	case !res.Append.Present:
+		// Package checker compares the answers to repeats.
+		if q.isFirstPublish(o) && !q.w.Waived(PropertyNames, "a publish is stored or meets a job", q.w.model.IfLoss()) {
+			q.w.Fail(PropertyNames, "%s: a publish with the name %q gets job %d, which is not the name's unstarted one", g.topic.Name, o.Name, res.Sequence)
+		}
+	case met && o.Replace:
+		q.w.Coverage.Reach("sim.named_job_replaced")
+		q.endCancelled(old.model, old.i)
+		q.freeDelay(v, old.model, old.i)
+	case met:
+		old.model.fail(PropertyNames, old.i, "it has not started, and a second job gets its name %q", o.Name)
+	}
+	q.namedPublishes[publishOf(o)] = true
+}
+
+// namedPublish tells the repeats of a publish by an idempotent producer.
+type namedPublish struct {
+	topic                   op.TopicID
+	partition               op.PartitionID
+	producerID, producerSeq uint64
+}
+
+func publishOf(o *op.Op) namedPublish {
+	return namedPublish{o.Topic, o.Partition, o.ProducerID, o.ProducerSeq}
+}
+
+// isFirstPublish reports whether an op is certainly no repeat.
+func (q *queueWatch) isFirstPublish(o *op.Op) bool {
+	return o.Flags&op.FlagID == 0 && (o.ProducerID == 0 || !q.namedPublishes[publishOf(o)])
+}
+
+// addNamed gives the job that was added last its name, if the group has names.
+func (m *jobModel) addNamed(v machine.View, o *op.Op) {
+	if o.Kind != op.KindPublish || len(o.Name) == 0 || m.group.name != "" {
+		return
+	}
+	i := len(m.jobs) - 1
+	m.jobs[i].name = string(o.Name)
+	if m.jobs[i].followed = m.awaitsName(i); m.jobs[i].followed {
+		m.w.Coverage.Reach("sim.successor_blocked")
+	}
+	for _, other := range m.group.models { // it may have replaced a job there
+		if other != m {
+			other.observe(v, o)
+		}
+	}
+}
+
+// compareName compares the name of a job with the machine's.
+func (m *jobModel) compareName(v machine.View, i int, got *machine.JobView) {
+	name := v.JobName(m.group.id, m.partition, op.Sequence(i+1))
+	switch waits := m.awaitsName(i); {
+	case name != m.jobs[i].heldName():
+		m.fail(PropertyNames, i, "it is %v, and has the name %q in place of %q", got.State, name, m.jobs[i].heldName())
+	case waits && got.State == wire.JobReady, !waits && got.State == wire.JobBlocked && m.key(i) == "":
+		m.fail(PropertyNames, i, "it is %v, and its name %q has %d jobs", got.State, name, len(m.group.jobsNamed(name)))
+	}
+}
