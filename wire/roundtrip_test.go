@@ -4,6 +4,7 @@ package wire
 
 import (
 	"bytes"
+	"fmt"
 	"reflect"
 	"testing"
 
@@ -66,6 +67,10 @@ func within(t *rapid.T, m any) {
 		m.ID = append(m.ID, 'x')
 		if m.Flags&FlagPubID == 0 {
 			m.ID = nil
+		}
+		m.Name = fmt.Appendf(nil, "n%.100x", m.Name)
+		if m.Flags&FlagPubName == 0 {
+			m.Flags, m.Name = m.Flags&^FlagPubReplace, nil
 		}
 	case *SubResult:
 		if !m.HasSettings {

@@ -88,6 +88,9 @@ func drawOp(t *rapid.T) Op {
 		if rapid.Bool().Draw(t, "timed") {
 			o.LongDelayMillis, o.At, o.Schedule = u64.Draw(t, "long"), u64.Draw(t, "at"), drawSchedule(t, ScheduleFire, ScheduleRun)
 		}
+		if rapid.Bool().Draw(t, "named") {
+			o.Name, o.Replace = []byte(rapid.StringMatching(`[ -~]{1,255}`).Draw(t, "name")), rapid.Bool().Draw(t, "replace")
+		}
 		o.Priority = drawPriority(t)
 		o.Topic, o.Partition, _ = id()
 		o.ProducerID, o.ProducerSeq, o.Timestamp = u64.Draw(t, "pid"), u64.Draw(t, "pseq"), u64.Draw(t, "ts")

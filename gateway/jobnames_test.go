@@ -1,0 +1,71 @@
+//go:build linux || darwin
+
+package gateway_test
+
+import (
+	"strings"
+	"testing"
+)
+
+// Goal: publishes with one name make one job, and one more while that runs. The
+// name stands for the id.
+func TestJobNames(t *testing.T) {
+	c := start(t)
+	c.makeQueue("q")
+	const named = "/v1/topics/q/jobs?name=a%20b"
+	first := c.post("q/messages?name=a%20b", "1").has("deduplicated", "false").get("job")
+	c.post("q/messages?name=a%20b", "2").has("deduplicated", "true", "job", first)
+	receipt := c.take("")
+	second := c.post("q/messages?name=a%20b", "3").has("deduplicated", "false").get("job")
+	c.do("GET", named+"&wait=10ms", "").has("job", second, "state", "blocked", "name", "a b", "value", "3")
+	c.do("GET", "/v1/topics/q", "").has("ready", "0", "blocked", "1", "delayed", "0")
+	c.post("q/receive", "").has("items.#", "0")
+
+	const batch = `[{"value": 4, "name": "a b", "replace": true, "id": "x"}, {"value": 5, "name": "a b"}]`
+	third := c.post("q/batch", batch).has("items.0.deduplicated", "false", "items.1.deduplicated", "true").get("items.0.job")
+	c.post("q/batch", batch).has("items.0.job", third, "items.1.job", third)
+	c.job(second).has("state", "cancelled", "name", "")
+
+	// A dead job frees its name, and does not get it back by a retry.
+	c.post("q/nack", strings.Replace(receipt, "]", `], "reject": true`, 1)).has("failed", "0")
+	c.take("")
+	c.job(third).has("state", "running", "value", "4")
+	c.job(c.post("q/jobs/"+first+"/retry", "").get("successor")).has("state", "ready", "name", "")
+
+	fourth := c.post("q/messages?name=a%20b&delay=1h", "6").get("job")
+	c.post("q/jobs/retry?name=a%20b", "").has("job", fourth, "state", "blocked")
+	c.do("DELETE", named, "").has("job", fourth, "state", "cancelled", "name", "a b")
+	c.job(third).has("cancelling", "true")
+	c.do("GET", "/v1/topics/q/jobs?name=other", "").refused(404, "UNKNOWN_JOB", "name")
+}
+
+// Goal: what would not give a publisher the uniqueness that it counts on is
+// refused, and says why.
+func TestJobNamesRefused(t *testing.T) {
+	c := start(t, "users_file="+usersFile(t, user("root", allRights...), user("pub", "publish")))
+	root, pub := c.as("root"), c.as("pub")
+	root.makeQueue("q")
+	root.do("PUT", "/v1/topics/log", "").ok()
+	for _, query := range []string{"name=", "name=%01nightly", "name=%FF", "name=" + strings.Repeat("x", 256), "replace=true"} {
+		root.do("POST", "/v1/topics/q/messages?"+query, "x").refused(400, "MALFORMED_PAYLOAD", "name")
+	}
+	root.do("POST", "/v1/topics/q/batch", `{"value": 1, "name": "n", "replace": 1}`).refused(400, "MALFORMED_PAYLOAD", "true or false")
+	root.do("POST", "/v1/topics/log/messages?name=n", "x").refused(404, "UNKNOWN_GROUP", "no queue")
+	for _, query := range []string{"name=", "name=n&state=ready", "name=n&group=g"} {
+		root.do("DELETE", "/v1/topics/q/jobs?"+query, "").refused(400, "MALFORMED_PAYLOAD", "name")
+	}
+
+	id := pub.post("q/messages?name=n", "x").get("job")
+	pub.do("POST", "/v1/topics/q/messages?name=n&replace=true", "x").refused(403, "NOT_PERMITTED", "operate")
+	pub.do("GET", "/v1/topics/q/jobs?name=n", "").refused(403, "NOT_PERMITTED", "")
+	pub.post("q/messages?name=n", "x").has("job", id)
+	pub.job(id).has("state", "ready", "name", "")
+}
+
+// Goal: a log of format 4 gets no name.
+func TestPinnedRefusesNames(t *testing.T) {
+	c := start(t, "format_version=4")
+	c.makeQueue("q")
+	c.do("POST", "/v1/topics/q/messages?name=n", "x").refused(503, "METADATA_READ_ONLY", "format version 5")
+	c.post("q/messages", "x").has("sequence", "1")
+}
