@@ -55,6 +55,13 @@ var guideSessions = []session{
 		{Retry a job now 1}
 		{Over HTTP 1}`,
 		prints: []string{"state\tdelayed\n", "\tcancelled\t", "\n1000\n", "\tno such user\n", "\tdead\tj", `"state":"ready"`, `"state":"cancelled"`}},
+	{name: "names", page: "docs/guide/names.md", needs: []string{"curl"}, script: `
+		mortarmqd & serving
+		{Rebuild an index once, however many changes arrive 1}
+		{Wait until the changes stop 1}
+		{Move or cancel a reminder 1}
+		{Over HTTP 1}`,
+		prints: []string{"rebuilt products\n", "draft 3", "name\ttrial-anna\n", "\tcancelled\t", `"state":"delayed"`, `"state":"cancelled"`}},
 	{name: "before production", page: "docs/guide/production.md", script: `
 		mortarmqd & serving
 		{Retry for an hour or a day 1}
