@@ -4,7 +4,7 @@ import type { MessagePort } from "node:worker_threads";
 import { fromWire, MortarMQError, NotFoundError, UnavailableError, type WireError } from "./errors.js";
 import type { Delivery } from "./job.js";
 import type { Encoded } from "./payload.js";
-import { Transport, type ClientOptions, type Outcomes } from "./transport.js";
+import { Transport, type Call, type ClientOptions, type Outcomes } from "./transport.js";
 
 export interface LeaseOptions {
   client: ClientOptions;
@@ -36,7 +36,7 @@ export type Notice =
 interface Lease {
   job: string;
   since: number;
-  state: "running" | "cancelled" | "lost" | "acking" | "nacking";
+  state: "running" | "cancelled" | "lost" | "settling";
 }
 
 const receiptsMax = 1024;
@@ -63,7 +63,7 @@ export class Leases {
   /** That of the latest delivery. It follows the queue's setting. */
   #leaseMillis = 0;
   #renewAt = Infinity;
-  #renewal: Promise<unknown> | undefined;
+  #lastRenewal = { pending: false };
   /** Jobs for which the Worker has not sent an outcome. */
   #running = 0;
   #outcomes: Outcome[] = [];
@@ -125,7 +125,8 @@ export class Leases {
   async #receive(id: string, max: number, waitMillis: number, signal: AbortSignal): Promise<Delivery[]> {
     const { path, group, worker, leaseMillis } = this.#options;
     const query = { group, worker, max, wait: `${waitMillis}ms`, lease: leaseMillis && `${leaseMillis}ms` };
-    const call = { query, idempotencyKey: id, waitMillis, timeoutMillis: 5000, signal };
+    // The short timeout only brings an outage into the log soon.
+    const call = { query, idempotencyKey: id, waitMillis, timeoutMillis: 3000, answerMillis: waitMillis + 20_000, signal };
     const { items } = await this.#transport.call<{ items: Delivery[] }>("POST", `${path}/receive`, call);
     if (items.length === 0) return items;
     const since = performance.now();
@@ -162,18 +163,21 @@ export class Leases {
 
   #tick(): void {
     this.#wake();
-    if (this.#renewal || this.#held.size === 0 || performance.now() < this.#renewAt) return;
+    if (this.#held.size === 0 || performance.now() < this.#renewAt) return;
     this.#renewAt = performance.now() + this.#renewMillis();
-    const receipts = [...this.#held].filter(([, lease]) => lease.state !== "lost" && lease.state !== "nacking").map(([receipt]) => receipt);
+    const receipts = [...this.#held].filter(([, lease]) => lease.state !== "lost").map(([receipt]) => receipt);
+    // The node may hang, so this renewal goes to the next one. Or it may be
+    // slow, so the last one stays open: a broker drops what its caller gives up.
+    if (this.#lastRenewal.pending) this.#transport.moveOn();
+    const renewal = { pending: true };
+    this.#lastRenewal = renewal;
     const requests = [];
     while (receipts.length > 0) requests.push(this.#renew(receipts.splice(0, receiptsMax)));
-    this.#renewal = Promise.all(requests).finally(() => (this.#renewal = undefined));
+    void Promise.all(requests).then(() => (renewal.pending = false));
   }
 
   async #renew(receipts: string[]): Promise<void> {
-    // A node that hangs must leave time to renew at another one.
-    const timeoutMillis = Math.min(Math.max(this.#leaseMillis / 4, 500), 5000);
-    const errors = await this.#post("extend", receipts, { lease: `${this.#leaseMillis}ms` }, timeoutMillis);
+    const errors = await this.#post("extend", receipts, { lease: `${this.#leaseMillis}ms` }, { timeoutMillis: this.#renewMillis(), answerMillis: 8000 });
     for (const [i, receipt] of receipts.entries()) {
       const lease = this.#held.get(receipt);
       const error = errors[i];
@@ -198,7 +202,7 @@ export class Leases {
       if (lease.state === "lost") {
         this.#held.delete(outcome.receipt);
       } else {
-        lease.state = outcome.nack ? "nacking" : "acking";
+        lease.state = "settling";
         this.#outcomes.push(outcome);
       }
     }
@@ -218,11 +222,9 @@ export class Leases {
 
   async #settle(batch: Outcome[]): Promise<void> {
     const { nack, result } = batch[0]!;
-    // A renewal that arrived after the nack would lease the job again.
-    if (nack && this.#renewal) await this.#renewal;
     const results = result && Object.fromEntries(batch.map((o) => [o.receipt, o.result!.value]));
     const fields = nack ?? { results, results_encoding: result?.value_encoding };
-    const errors = await this.#post(nack ? "nack" : "ack", batch.map((o) => o.receipt), fields, 20_000);
+    const errors = await this.#post(nack ? "nack" : "ack", batch.map((o) => o.receipt), fields, { timeoutMillis: 20_000 });
 
     const again: Outcome[] = [];
     for (const [i, outcome] of batch.entries()) {
@@ -250,8 +252,8 @@ export class Leases {
   }
 
   /** Returns the error of each receipt. */
-  async #post(action: string, receipts: string[], fields: object, timeoutMillis: number): Promise<(MortarMQError | undefined)[]> {
-    const call = { body: { receipts, ...fields }, timeoutMillis, signal: this.#ending.signal };
+  async #post(action: string, receipts: string[], fields: object, patience: Call): Promise<(MortarMQError | undefined)[]> {
+    const call = { body: { receipts, ...fields }, ...patience, signal: this.#ending.signal };
     try {
       const { items } = await this.#transport.call<Outcomes>("POST", `${this.#options.path}/${action}`, call);
       return items.map((item) => item.error && fromWire(item.error));

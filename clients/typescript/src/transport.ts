@@ -34,6 +34,8 @@ export interface Call {
   waitMillis?: number;
   /** Replaces the client's timeout. */
   timeoutMillis?: number;
+  /** How long a try stays open, even beyond the timeout. */
+  answerMillis?: number;
   /** A repeat could have a second effect. */
   unsafe?: boolean;
   signal?: AbortSignal;
@@ -103,8 +105,9 @@ export class Transport {
       const node = this.#current;
       const token = this.#token;
       const began = performance.now();
+      const limit = call.answerMillis ?? Math.min(deadline - began, wait + answerMillis);
       try {
-        return (await this.#send(node, method, target, body, call, Math.min(deadline - began, wait + answerMillis))) as T;
+        return (await this.#send(node, method, target, body, call, limit)) as T;
       } catch (error) {
         call.signal?.throwIfAborted();
         if (error instanceof AuthError && error.status === 401) {
@@ -119,7 +122,7 @@ export class Transport {
         } else if (!oneBadNode) {
           throw withCallersStack(error);
         }
-        if (this.#current === node) this.#current = (node + 1) % this.#nodes.length;
+        if (this.#current === node) this.moveOn();
 
         // The time for a poll does not prolong retries that fail at once.
         if (attempt === 1) deadline -= Math.max(0, wait - (performance.now() - began));
@@ -129,6 +132,11 @@ export class Transport {
         await sleep(pause, undefined, { signal: call.signal }).catch(() => call.signal?.throwIfAborted());
       }
     }
+  }
+
+  /** Sends further requests to the next node. */
+  moveOn(): void {
+    this.#current = (this.#current + 1) % this.#nodes.length;
   }
 
   /** Runs `use`, and if the queue is missing creates it and runs `use` again. */

@@ -37,6 +37,17 @@ test("a node that hangs costs no lease", async (t) => {
   assert.equal((await job.result()).json(), 1);
 });
 
+test("a broker that answers slower than the worker renews costs no lease", async (t) => {
+  const { url, counts } = await proxy(t, undefined, 1200);
+  const queue = newQueue();
+  const job = await queue.publish("a");
+  const handler = ({ attempt }: { attempt: number }) => until(() => counts.extend! >= 8).then(() => attempt);
+  work(t, broker.client({ url }).queue(queue.name), handler, { lease: "4s" });
+  await until(async () => (await job.info()).state === "running");
+  work(t, queue, () => 2);
+  assert.equal((await job.result()).json(), 1);
+});
+
 test("without a broker a call fails, and says whether it may have had an effect", async (t) => {
   const address = await freeAddress();
   const queue = newQueue(broker.client({ url: address, timeout: 300 }));

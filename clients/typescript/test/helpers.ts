@@ -39,12 +39,14 @@ export function script(t: TestContext, queue: Queue, code: string, url = broker.
   return run;
 }
 
-/** Stands before the broker. `lose` picks the requests whose answer is lost. */
-export async function proxy(t: TestContext, lose: (action: string, nth: number) => boolean = () => false) {
+/** Stands before the broker. `lose` picks the requests whose answer is lost. One that is given up during `delay` has no effect. */
+export async function proxy(t: TestContext, lose: (action: string, nth: number) => boolean = () => false, delay = 0) {
   const counts: Record<string, number> = {};
-  const server = http.createServer((request, response) => {
+  const server = http.createServer(async (request, response) => {
     const action = request.url!.split("?")[0]!.split("/").at(-1)!;
     const nth = (counts[action] = (counts[action] ?? 0) + 1);
+    if (delay > 0) await sleep(delay);
+    if (request.socket.destroyed) return;
     const forward = http.request(broker.url + request.url, { method: request.method, headers: request.headers, agent: false }, async (answer) => {
       const body = await buffer(answer).catch(() => undefined);
       if (!body || lose(action, nth)) response.destroy();
