@@ -1,4 +1,5 @@
 import hashlib
+import re
 import signal
 import socket
 from pathlib import Path
@@ -134,3 +135,10 @@ def test_interrupt(mortarmq_broker: Broker, spawn: Spawn) -> None:
         assert "no broker serves" in process.stderr.readline()
         process.send_signal(signal.SIGINT)
         assert process.wait() == status
+
+
+def test_wrong_port(mortarmq_broker: Broker) -> None:
+    """Goal: the address of the broker's binary protocol is refused with the right port."""
+    address = re.findall(r'"client":"(.*?)"', mortarmq_broker.log_file.read_text())[0]
+    with pytest.raises(mortarmq.InvalidError, match="listen_http"):
+        Client(address).queue("jobs").publish("x")

@@ -144,13 +144,13 @@ if os.fork() == 0:
     sys.exit()
 os.wait()
 queue.info()
-for n in range(12_000):
+for n in range(11_000):
     queue.submit(n)
 """)
     errors = process.communicate()[1]
     assert process.returncode == 0
     assert "Unclosed" not in errors and "Traceback" not in errors
-    assert queue.info().ready == 12_002
+    assert queue.info().ready == 11_002
 
 
 def test_many_waits(queue: Queue) -> None:

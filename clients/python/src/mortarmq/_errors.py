@@ -18,6 +18,8 @@ class MortarMQError(Exception):
         self.code = code
         #: The HTTP status. 0 without an answer, and for one item of a batch.
         self.status = status
+        #: The call may have had its effect.
+        self.outcome_unknown = "outcome is unknown" in message
 
     def __str__(self) -> str:
         return f"{self.code}: {self.message}" if self.code else self.message
@@ -41,9 +43,6 @@ class ConflictError(MortarMQError):
 
 class UnavailableError(MortarMQError):
     """No broker has served the call within the client's timeout."""
-
-    #: The call may have had its effect.
-    outcome_unknown = False
 
 
 class JobFailedError(MortarMQError):
@@ -78,5 +77,5 @@ def error_of(body: dict[str, Any], status: int = 0) -> MortarMQError:
     if 300 <= status < 500 and status not in (408, 429):
         return _BY_STATUS.get(status, InvalidError)(message, code, status)
     error = UnavailableError(message, code, status)
-    error.outcome_unknown = not code or code == "INTERNAL" or "outcome is unknown" in message
+    error.outcome_unknown |= code in ("", "INTERNAL")
     return error

@@ -249,6 +249,9 @@ class Http:
         except aiohttp.ClientConnectorCertificateError as error:
             advice = "see ca_file and server_name"
             raise AuthError(f"{url}: {error.certificate_error}: {advice}") from error
+        except aiohttp.ClientResponseError as error:
+            advice = "use the broker's listen_http, by default port 7180"
+            raise InvalidError(f"{url} does not speak HTTP: {advice}") from error
         except (aiohttp.ClientError, OSError, asyncio.TimeoutError) as error:
             failure = UnavailableError(f"{url}: {str(error) or 'no answer in time'}")
             unsent = (aiohttp.ClientConnectorError, aiohttp.ConnectionTimeoutError)
