@@ -58,6 +58,9 @@ func (n *Node) Pending() int { return n.refs.Len() }
 // Accepts reports whether the node serves and accepts changes, for checkers.
 func (n *Node) Accepts() bool { return n.Serving() && broker{n}.Refusing() == wire.CodeOK }
 
+// Stopping reports whether the drain has begun, for checkers.
+func (n *Node) Stopping() bool { return n.drain.active }
+
 // Votes reports whether the node has recovered and is no learner, for checkers.
 func (n *Node) Votes() bool { return n.Ready() && n.replica.Votes() }
 

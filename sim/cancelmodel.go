@@ -31,7 +31,7 @@ func (q *queueWatch) changeJobs(v machine.View, m *jobModel, o *op.Op, res *mach
 			j.cancelled = true
 		default:
 			q.w.Coverage.Reach("sim.job_cancelled")
-			q.endCancelled(m, i)
+			q.endCancelled(v, m, i)
 			q.freeDelay(v, m, i)
 		}
 		changed++
@@ -41,9 +41,10 @@ func (q *queueWatch) changeJobs(v machine.View, m *jobModel, o *op.Op, res *mach
 	}
 }
 
-func (q *queueWatch) endCancelled(m *jobModel, i int) {
+func (q *queueWatch) endCancelled(v machine.View, m *jobModel, i int) {
+	_, _, now := v.Applied()
 	q.drop(m.group, m.partition, op.Sequence(i+1), op.Sequence(i+1))
-	m.jobs[i].end = wire.JobCancelled
+	m.jobs[i].end, m.jobs[i].endedAt = wire.JobCancelled, now+v.Downtime()
 }
 
 // freeDelay ends the delay of a cancelled job that no other group waits for. A
@@ -66,7 +67,7 @@ func (q *queueWatch) freeDelay(v machine.View, m *jobModel, i int) {
 
 // endsCancelled follows an op that gives back a cancelled job, and reports
 // whether the op is such a one.
-func (q *queueWatch) endsCancelled(g *queueGroup, o *op.Op) bool {
+func (q *queueWatch) endsCancelled(v machine.View, g *queueGroup, o *op.Op) bool {
 	if g.models == nil || o.Kind != op.KindNack && o.Kind != op.KindExpire && o.Kind != op.KindDeadLetter {
 		return false
 	}
@@ -75,7 +76,7 @@ func (q *queueWatch) endsCancelled(g *queueGroup, o *op.Op) bool {
 		return false
 	}
 	q.w.Coverage.Reach("sim.running_job_cancelled")
-	q.endCancelled(m, i)
+	q.endCancelled(v, m, i)
 	return true
 }
 
@@ -88,8 +89,9 @@ var lookupStates = [...][]wire.JobState{
 	jobSettled:  {wire.JobDone, wire.JobDead, wire.JobCancelled, wire.JobForgotten},
 }
 
-// compareLookups looks up each job. No plan lasts for keep_finished_ms, but an
-// upgrade or a gap may make a job forgotten that was not cancelled.
+// compareLookups looks up each job. An upgrade or a gap may make a job
+// forgotten that was not cancelled. A cancel is forgotten only after
+// keep_finished_ms.
 func (m *jobModel) compareLookups(v machine.View, after *op.Op) {
 	_, _, now := v.Applied()
 	for i := range m.jobs {
@@ -99,7 +101,7 @@ func (m *jobModel) compareLookups(v machine.View, after *op.Op) {
 		agrees := slices.Contains(lookupStates[j.state], got.State)
 		switch {
 		case j.end != 0:
-			agrees = got.State == j.end || got.State == wire.JobForgotten && j.end != wire.JobCancelled
+			agrees = got.State == j.end || got.State == wire.JobForgotten && (j.end != wire.JobCancelled || now+v.Downtime() >= j.endedAt+v.KeepFinished(m.group.id))
 		case j.state == jobInFlight:
 			agrees = agrees && got.Cancelling == j.cancelled
 		case j.state < jobDying:

@@ -23,6 +23,7 @@ type jobModel struct {
 	lacksIndex bool        // as the machine says
 	mayLag     bool        // something has happened that lets the index be behind
 	looksUp    bool        // it has had a Cancel or a Retry, so lookups are compared
+	resets     int
 }
 
 type modelJob struct {
@@ -38,6 +39,8 @@ type modelJob struct {
 
 	cancelled bool          // while it was in flight
 	end       wire.JobState // of one that was acknowledged, given up or cancelled
+	endedAt   op.LogMillis  // of a cancelled one, plus downtime
+	result    *modelResult  // of its ack, or nil
 
 	name     string // in a default group
 	followed bool   // another job had that name at its publish
@@ -112,6 +115,7 @@ func (m *jobModel) apply(v machine.View, o *op.Op, res *machine.Result) {
 		j.state, j.end = jobSettled, wire.JobDead
 	case op.KindAck:
 		j.state, j.end = jobSettled, wire.JobDone
+		m.noteResult(o, res)
 	case op.KindExpire:
 		if j.state != jobInFlight || now < j.until {
 			m.fail(PropertyDeadline, i, "its lease expires at %d; it is %v until %d", now, j.state, j.until)

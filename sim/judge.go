@@ -90,6 +90,7 @@ func (j *judge) afterTurn(n *simNode) {
 		j.sample()
 		n.late.sample()
 		w.audit.ask(n)
+		w.results.ask(n)
 		n.shadow.checkDirs()
 	}
 }

@@ -92,7 +92,7 @@ func (q *queueWatch) opApplied(n *simNode, h *op.Header, o *op.Op, res *machine.
 	if o.Kind == op.KindPublish && len(o.Name) > 0 {
 		q.publishNamed(v, o, res)
 	}
-	if a := &res.Append; a.Present && q.topics[a.Topic] != nil {
+	if a := &res.Append; a.Present && q.topics[a.Topic] != nil && !o.HasResult {
 		q.addRecord(v, o, res)
 	}
 	switch o.Kind {
@@ -183,7 +183,7 @@ func (q *queueWatch) pause(now, span op.LogMillis) {
 // model has stopped. Its outcome is unknown, because the log may be rolled
 // back.
 func (q *queueWatch) allowMoved(o *op.Op, res *machine.Result) {
-	if t := q.topics[res.Append.Topic]; res.Append.Present && t != nil && o.Kind != op.KindPublish {
+	if t := q.topics[res.Append.Topic]; res.Append.Present && t != nil && o.Kind != op.KindPublish && !o.HasResult {
 		q.w.Rec.Jobs.Enqueues = append(q.w.Rec.Jobs.Enqueues, checker.Enqueue{
 			Topic: t.Name, Payload: stage.Identity(o.Key, o.Value), Key: string(o.Key), Return: checker.Forever, Outcome: checker.Unknown,
 			Partition: uint16(res.Append.Partition), Sequence: uint64(res.Append.Sequence), Copy: true,
@@ -256,6 +256,7 @@ func (q *queueWatch) reset(v machine.View, m *jobModel, next op.Sequence) {
 	g := m.group
 	g.topic.WasReset[g.name], g.choices = true, newDispatchWatch()
 	clear(m.jobs)
+	m.resets++
 	m.mayLag = true
 	q.drop(g, m.partition, 1, next-1)
 	q.dropRemoved(v, g, m.partition)
@@ -354,7 +355,7 @@ func (q *queueWatch) follow(v machine.View, g *queueGroup, o *op.Op, res *machin
 	default:
 	}
 	for _, l := range g.models {
-		if l.partition == o.Partition && !q.endsCancelled(g, o) {
+		if l.partition == o.Partition && !q.endsCancelled(v, g, o) {
 			l.apply(v, o, res)
 		}
 	}

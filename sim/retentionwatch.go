@@ -92,7 +92,13 @@ func (r *retentionWatch) onApplied(v machine.View, o *op.Op, res *machine.Result
 	if id, ok := reusedID(v, o, res); ok {
 		r.forgetTopic(id)
 	}
-	if a := &res.Append; a.Present {
+	if o.Kind == op.KindTrim && o.Partition == op.ResultsPartition { // resultWatch sees what a lookup lacks
+		if res.Sequence > 0 {
+			r.w.Coverage.Reach("sim.results_trimmed")
+		}
+		return
+	}
+	if a := &res.Append; a.Present && !o.HasResult {
 		r.log(a.Topic, a.Partition).add(o, a, r.w.Now)
 		r.log(a.Topic, a.Partition).generation = v.Generation(a.Topic)
 		due := res.Due

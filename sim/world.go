@@ -65,6 +65,7 @@ type world struct {
 	schedules scheduleWatch
 	backups   backups
 	audit     audit
+	results   resultWatch
 
 	largeMessages bool              // a node has read a PUB above smallFrameMax
 	beforeEnding  map[string]uint64 // the coverage before the last stop of the nodes
@@ -90,6 +91,7 @@ func newWorld(p *plan.Plan, o Options) *world {
 	w.delays = newDelays(p)
 	w.queues = newQueueWatch(w)
 	w.schedules = scheduleWatch{w: w, byName: map[string]*modelSchedule{}, named: map[string]machine.JobPlace{}}
+	w.results = resultWatch{w: w, open: map[uint64]jobQuestion{}}
 	w.audit = audit{w: w, on: p.Knob("audit") != 0, open: map[uint64]question{}}
 
 	w.actors = actor.New(w.Stage, actorWorld{w}, &w.leases, &w.delays, &w.model)

@@ -29,6 +29,7 @@ var dispatchKinds = []*Kind{
 			{Name: "max_blocked", Unit: Count, Max: 1_000_000, What: "max_blocked"},
 			{Name: "unsettled", Unit: Count, Max: 1 << 16, What: "max_unsettled, of a group"},
 			flag("dead_on_receive", 0, "dead_letter_on_receive"),
+			{Name: "keep_finished", Unit: Time, Max: 24 * hour, What: "keep_finished_ms, from 1s"},
 			flag("off", 0, "1: where 0 is a value, it is set, so a group does not inherit from its topic")}},
 	{Name: "reset_jobs", About: Operator,
 		What: "A shared group goes on at another place of its topic, as soon as it has no worker and no lease in the fault phase.",

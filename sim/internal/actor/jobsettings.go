@@ -18,7 +18,7 @@ var jobSettingArgs = map[string]op.Setting{
 	"paused": op.SettingPaused, "fair": op.SettingFair, "running": op.SettingMaxRunning, "running_per_key": op.SettingMaxRunningPerKey,
 	"rate": op.SettingMaxRate, "rate_per_key": op.SettingMaxRatePerKey, "burst": op.SettingMaxBurst, "jitter": op.SettingRetryJitter,
 	"delay_holds_key": op.SettingDelayHoldsKey, "max_blocked": op.SettingMaxBlocked, "unsettled": op.SettingMaxUnsettled,
-	"dead_on_receive": op.SettingDeadLetterOnReceive,
+	"dead_on_receive": op.SettingDeadLetterOnReceive, "keep_finished": op.SettingKeepFinished,
 }
 
 // groupInBroker returns the name that an event's shared group has inside the
@@ -42,6 +42,8 @@ func (k *keeper) set(q *stage.Queue, e *plan.Event) {
 		value := uint64(a.Value)
 		if s.Info().Unit == op.UnitRate {
 			value *= 60
+		} else if s == op.SettingKeepFinished {
+			value = uint64(e.Span(a.Name).Millis())
 		}
 		if !e.On("off") || !s.Info().Allows(0) {
 			value = cmp.Or(value, op.Unset)

@@ -38,9 +38,9 @@ func (c *caller) drawLease() uint32 {
 func (c *caller) onJob(m *wire.Msg) {
 	c.soon(20 * clock.Millisecond)
 	receipt := m.Receipt(wire.ClusterTag(c.w.ClusterID))
-	ack, at := receipt.Ack(), c.w.Now
+	at := c.w.Now
 	if !c.isOdd() {
-		c.later.Push(at.Add(c.within(5*clock.Millisecond)), ack.Append(nil))
+		c.later.Push(at.Add(c.within(5*clock.Millisecond)), c.w.ackFrame(receipt))
 		return
 	}
 
@@ -64,8 +64,7 @@ func (c *caller) onJob(m *wire.Msg) {
 func (c *caller) drawCall(r wire.Receipt) []byte {
 	switch c.rand.Weighted(4, 4, 3) {
 	case 0:
-		m := r.Ack()
-		return m.Append(nil)
+		return c.w.ackFrame(r)
 	case 1:
 		m := r.Extend(c.drawLease())
 		return m.Append(nil)

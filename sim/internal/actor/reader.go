@@ -125,7 +125,11 @@ func (r *reader) run(d core.Delivery) {
 	a.after(think, func() {
 		x.end, x.result, r.busyAt = w.Now, result, w.Now
 		r.running = slices.DeleteFunc(r.running, func(o *run) bool { return o == x })
-		a.queueInput(core.Input{Kind: core.InputSettle, Handle: d.Consumer, Partition: d.Partition, Delivery: d.DeliveryID, Settle: result})
+		in := core.Input{Kind: core.InputSettle, Handle: d.Consumer, Partition: d.Partition, Delivery: d.DeliveryID, Settle: result}
+		if r.shared {
+			addResult(&in, r.queue, d.Partition, d.Sequence)
+		}
+		a.queueInput(in)
 	})
 }
 

@@ -96,6 +96,9 @@ func (r *receiver) onReceived(o *core.Received) bool {
 func (r *receiver) call(receipt wire.Receipt, in core.Input) {
 	a := r.app
 	in.Receipt, in.Ref = &receipt, uint64(a.newHandle())
+	if in.Kind == core.InputReceipt {
+		addResult(&in, r.queue, receipt.Partition, receipt.Sequence)
+	}
 	r.calls[in.Ref] = receiptCall{
 		job:     checker.Job{Topic: r.queue.Name, Group: stage.SharedGroupOf(r.spec), Partition: receipt.Partition, Sequence: receipt.Sequence},
 		settles: in.Kind == core.InputReceipt && in.Settle == core.SettleAck,

@@ -27,6 +27,8 @@ type Queue struct {
 	// ReadySince has the first ready job of each partition of a shared group,
 	// and since when it has been first.
 	ReadySince map[checker.Job]clock.Instant
+
+	results uint64 // that Result has made
 }
 
 // QueueBackoffMaxMillis is the longest backoff of every queue.

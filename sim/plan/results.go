@@ -1,0 +1,21 @@
+package plan
+
+import "github.com/mortarmq/mortarmq/sim/prng"
+
+// resultsPermille of the plans with queues have results.
+const resultsPermille = 400
+
+// addResults gives some queues results, and a few of those a short time for
+// them.
+func (g *queueGenerator) addResults(r *prng.Rand) {
+	for i := range len(g.plan.Events) {
+		e := &g.plan.Events[i]
+		if e.Kind.Name != "queue" || r.Bool(200) {
+			continue
+		}
+		e.Args = append(e.Args, num("results", pick(r, 100, 700, 1000)), num("result_size", pick(r, 0, 300, 300, 5000, 64<<10)))
+		if r.Bool(400) {
+			g.add(r, early(r), "set_jobs", num("queue", e.Int("queue")), num("group", -1), num("keep_finished", pick(r, 1, 4)*second))
+		}
+	}
+}
