@@ -92,7 +92,7 @@ var rooms = []room{
 	}},
 	{path: "node/internal/scheduler", det: true, may: []string{"node/internal/host", "node/machine", "node/op", "node/session", "node/work", "clock", "wire"}},
 	{path: "node/internal/operator", det: true, may: []string{
-		"node/internal/cluster", "node/internal/host", "node/catchup", "node/format", "node/inspect", "node/machine", "node/op",
+		"internal/container", "node/internal/cluster", "node/internal/host", "node/catchup", "node/format", "node/inspect", "node/machine", "node/op",
 		"node/session", "node/store", "node/work", "clock", "disk", "fault", "wire", "node/internal/scheduler",
 	}},
 	{path: "node", det: true, may: []string{

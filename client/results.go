@@ -15,8 +15,9 @@ import (
 // MaxJobResult bounds the result of a job, in bytes.
 const MaxJobResult = wire.MaxJobResult
 
-// MaxWaits is how many calls of WaitJob a Client has open at the broker. Further
-// ones look their jobs up once a second. So waits never hold up other calls.
+// MaxWaits is how many calls of WaitJob a Client has open at the broker.
+// Further ones look their jobs up once a second. So waits never hold up other
+// calls.
 const MaxWaits = wire.MaxCallsPerConn * 3 / 4
 
 // SetResult gives the job of a Worker's handler a result, which is stored with
@@ -52,8 +53,8 @@ type Completion struct {
 }
 
 // AckResult is Ack, and stores the job's result in the same commit. Job and
-// WaitJob return it for keep_finished_ms. A nil result is none. If the result is
-// refused, the job is not settled and the receipt stays valid.
+// WaitJob return it for keep_finished_ms. A nil result is none. If the result
+// is refused, the job is not settled and the receipt stays valid.
 func (c *Client) AckResult(ctx context.Context, r Receipt, result []byte) error {
 	return c.AckResults(ctx, []Completion{{r, result}})[0]
 }

@@ -73,7 +73,7 @@ func (q *queueWatch) publishNamed(v machine.View, o *op.Op, res *machine.Result)
 		}
 	case met && o.Replace:
 		q.w.Coverage.Reach("sim.named_job_replaced")
-		q.endCancelled(old.model, old.i)
+		q.endCancelled(v, old.model, old.i)
 		q.freeDelay(v, old.model, old.i)
 	case met:
 		old.model.fail(PropertyNames, old.i, "it has not started, and a second job gets its name %q", o.Name)

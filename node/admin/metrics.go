@@ -88,6 +88,10 @@ var (
 	namesUsed       = gauge("job_names_used", "Jobs that have a name. From 4,000,000 on a publish with a new name is refused.")
 	namesBytes      = gauge("job_names_used_bytes", "Bytes of those names. From 128 MiB on a publish with a new name is refused.")
 	topicNamed      = gauge("topic_named_jobs", "Jobs of a queue that have a name and have not ended. Absent while there are none.", "topic")
+	results         = counter("topic_results_total", "Results of jobs that were stored.", "topic")
+	resultBytes     = gauge("topic_result_bytes", "Bytes of results on disk.", "topic")
+	resultChains    = gauge("result_chains_used", "Blocks of 64 jobs that have results. From 2,097,152 on the oldest results are forgotten early.")
+	jobWaits        = gauge("job_waits", "Requests that wait for the end of a job. From 10,000 on more are refused.")
 	cancelledAhead  = gauge("cancelled_ahead_used", "Ranges of cancelled jobs that their groups have not come to. From 2,097,152 on a cancel may be refused.")
 
 	producersRefused = counter("producers_refused_total", "Publishes that were refused for the memory of the deduplication windows, or for a user's share of it.")
@@ -262,6 +266,8 @@ func (c scrape) journal(e emitter) {
 	e.put(namesUsed, float64(c.s.Names))
 	e.put(namesBytes, float64(c.s.NameBytes))
 	e.put(jobEnds, float64(c.s.JobEnds))
+	e.put(resultChains, float64(c.s.ResultChains))
+	e.put(jobWaits, float64(c.s.JobWaits))
 	e.put(cancelledAhead, float64(c.s.CancelledAhead))
 	e.put(producers, float64(j.Producers))
 	e.put(producersRefused, float64(c.s.Sessions.ProducersRefused))
@@ -279,6 +285,10 @@ func topicMetrics(e emitter, t *topicSeries) {
 	scheduleMetrics(e, t.Name, t.Schedules)
 	if t.Named > 0 {
 		e.put(topicNamed, float64(t.Named), t.Name)
+	}
+	if t.Results > 0 {
+		e.put(results, float64(t.Results), t.Name)
+		e.put(resultBytes, float64(t.ResultBytes), t.Name)
 	}
 	if t.Delayed > 0 {
 		e.put(topicDelayed, float64(t.Delayed), t.Name)

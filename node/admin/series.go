@@ -44,6 +44,8 @@ func limitTopicSeries(all []inspect.TopicStats) []topicSeries {
 		other.Bytes += t.Bytes
 		other.Delayed += t.Delayed
 		other.Named += t.Named
+		other.Results += t.Results
+		other.ResultBytes += t.ResultBytes
 		other.Schedules = sumScheduleStats(other.Schedules, t.Schedules)
 		p := sumPartitions(t.Partitions)
 		other.Partitions[0].Depth += p.Depth

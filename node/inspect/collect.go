@@ -62,6 +62,7 @@ func (i *Inspector) answerStats(q *Query, w *Wait, a *Answer) bool {
 	s.JobEnds, s.CancelledAhead = i.view.Ends()
 	names := i.view.Names()
 	s.Names, s.NameBytes = names.Jobs, names.Bytes
+	s.ResultChains = i.view.ResultChains()
 	i.source.Measure(s)
 	return true
 }
@@ -170,6 +171,8 @@ func (i *Inspector) collectTopics(f statsFilter, w *Wait, a *Answer) bool {
 				Purged: v.Purged, Redriven: v.Redriven, Damaged: damageOf(damage, p) != nil,
 			}
 		}
+		ts.Results = uint64(i.view.LastSeq(t.ID, op.ResultsPartition))
+		ts.ResultBytes = uint64(i.source.StoredBytes(t.ID, op.ResultsPartition))
 		ts.Schedules = i.scheduleStats(t.ID)
 		if queue, ok := i.view.DefaultGroup(t.Name); ok {
 			ts.Named = i.view.NamesOf(queue.ID).Jobs

@@ -37,6 +37,7 @@ type Stats struct {
 	Blocked, MessageIDs, AttributeBytes int
 	JobEnds, CancelledAhead             int
 	Names, NameBytes                    int
+	ResultChains, JobWaits              int
 
 	TurnEntriesMax int // the most that one turn has visited, recovery aside
 }
@@ -77,6 +78,9 @@ type TopicStats struct {
 	Groups     int
 	Partitions []PartitionStats
 	floors     []uint64 // while it is built: the lowest of its groups, by partition
+
+	Results     uint64 // of its jobs, ever
+	ResultBytes uint64 // on disk now
 
 	Schedules *ScheduleStats // nil if it has never had any
 }

@@ -3,6 +3,7 @@
 package manual
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"path/filepath"
@@ -19,7 +20,7 @@ import (
 // Goal: each line of Go in the guide is a line of this file, in the same order.
 // So the tests below compile and run what the guide shows.
 func TestGoSnippetsAreHere(t *testing.T) {
-	lines := goLines(t, "docs/guide/go.md", "docs/guide/priorities.md", "docs/guide/jobs.md")
+	lines := goLines(t, "docs/guide/go.md", "docs/guide/priorities.md", "docs/guide/jobs.md", "docs/guide/results.md")
 	printsInOrder(t, read(t, "gosnippets_test.go"), lines)
 }
 
@@ -132,4 +133,31 @@ func TestGoSingleJob(t *testing.T) {
 	if check(t, err); job.State != "cancelled" {
 		t.Error(job)
 	}
+}
+
+// Goal: the guide's publisher gets the result of the guide's handler.
+func TestGoResult(t *testing.T) {
+	ctx, stop := context.WithCancel(t.Context())
+	defer stop()
+	c := brokertest.Start(t).Client()
+	p, err := c.Producer(ctx, "shout", client.ProducerOptions{Queue: true})
+	check(t, err)
+	w, err := c.Worker(ctx, "shout", client.WorkerOptions{})
+	check(t, err)
+
+	handle := func(ctx context.Context, d *client.Delivery) error {
+		return d.SetResult(bytes.ToUpper(d.Value))
+	}
+	stopped := make(chan error)
+	go func() { stopped <- w.Run(ctx, handle) }()
+	r, err := p.Publish(ctx, client.Message{Value: []byte("hello")})
+	check(t, err)
+	job, err := c.WaitJob(ctx, "shout", r.JobID(), client.JobOptions{})
+	check(t, err)
+	result, err := job.ResultBytes() // nil unless job.State is api.JobDone
+	if err != nil || string(result) != "HELLO" {
+		t.Errorf("%+v: %v", job, err)
+	}
+	stop()
+	<-stopped
 }

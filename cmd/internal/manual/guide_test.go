@@ -62,6 +62,12 @@ var guideSessions = []session{
 		{Move or cancel a reminder 1}
 		{Over HTTP 1}`,
 		prints: []string{"rebuilt products\n", "draft 3", "name\ttrial-anna\n", "\tcancelled\t", `"state":"delayed"`, `"state":"cancelled"`}},
+	{name: "results", page: "docs/guide/results.md", needs: []string{"curl", "jq"}, script: `
+		mortarmqd & serving
+		{From the command line 1}
+		{From the command line 2}
+		{Over HTTP 1}`,
+		prints: []string{"HELLO\nWORLD\n", "LATER", `"pages": 3`}},
 	{name: "before production", page: "docs/guide/production.md", script: `
 		mortarmqd & serving
 		{Retry for an hour or a day 1}

@@ -7,6 +7,7 @@ import (
 	"strconv"
 
 	"github.com/mortarmq/mortarmq/node/format"
+	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
@@ -149,7 +150,12 @@ func (d *dumper) segment() {
 			d.undecoded(at, err)
 			return
 		}
-		d.record(at, size, &rec)
+		if key, ok := format.ResultKeyOf(&rec); ok && h.Partition == op.ResultsPartition {
+			d.line("%d: result sequence=%d length=%d epoch=%d time=%d group=%d job=%d/%d previous=%d value=%s", at,
+				rec.Sequence, size, rec.LeaderEpoch, rec.Timestamp, key.Group, key.Partition, key.Sequence, key.Previous, d.text(rec.Value))
+		} else {
+			d.record(at, size, &rec)
+		}
 		at += int64(size)
 	}
 }

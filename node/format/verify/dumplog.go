@@ -170,6 +170,9 @@ func (d *dumper) op(o *op.Op) string {
 	if o.Kind == op.KindPublish || o.Kind == op.KindDeadLetter || o.Kind == op.KindRedrive || o.Kind == op.KindMove {
 		s += d.headers(o.Headers) + " value=" + d.text(o.Value)
 	}
+	if o.HasResult {
+		s += " result=" + d.text(o.Value)
+	}
 	if len(o.Text) > 0 {
 		s += " text=" + d.text(o.Text)
 	}

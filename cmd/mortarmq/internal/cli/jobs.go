@@ -94,6 +94,11 @@ func (c *call) printJob(j *api.Job) error {
 	if j.Value != nil {
 		t.row("value", bytesCell(value))
 	}
+	if result, err := j.ResultBytes(); err != nil {
+		return fmt.Errorf("job %s: %w", j.ID, err)
+	} else if result != nil {
+		t.row("result", bytesCell(result))
+	}
 	// A row for each line keeps a traceback readable.
 	for line := range strings.Lines(j.Error) {
 		t.row("error", strings.TrimRight(line, "\r\n"))

@@ -27,6 +27,7 @@ type pubOptions struct {
 
 	queue      bool
 	printIDs   bool
+	wait       bool
 	id         string
 	name       string
 	replace    bool
@@ -43,6 +44,7 @@ func pubFlags(f *pflag.FlagSet, c *call) {
 	f.StringVar(&o.file, "file", "", "read this file instead of standard input")
 	f.BoolVar(&o.queue, "queue", false, "make the topic a queue, for mortarmq work")
 	f.BoolVar(&o.printIDs, "print-ids", false, "print the job id of each message, in the order of the input, instead of the summary")
+	f.BoolVar(&o.wait, "wait", false, "wait until the jobs have ended, and print the result of each, in the order of the input, instead of the summary")
 	f.StringVar(&o.key, "key", "", "key of every message")
 	f.StringVar(&o.separator, "key-separator", "", "split each line at the first occurrence of this text into key and value")
 	f.BoolVar(&o.text, "text", false, "read the input as text: drop a byte order mark, decode UTF-16, and end lines at CRLF too")
@@ -77,6 +79,8 @@ func (o *pubOptions) validate() error {
 	switch {
 	case o.key != "" && o.separator != "":
 		return usagef("--key and --key-separator cannot be combined")
+	case o.wait && o.printIDs:
+		return usagef("--wait and --print-ids cannot be combined: --wait --json prints ids too")
 	case o.size != 0 && o.separator != "":
 		return usagef("--size and --key-separator cannot be combined")
 	case o.size != 0 && o.text:
@@ -129,8 +133,11 @@ func pub(ctx context.Context, c *call) error {
 		in = f
 	}
 	counts := &pubCounts{ctx: ctx}
-	if o.printIDs {
+	if o.printIDs || o.wait {
 		counts.ids = &idPrinter{c: c, early: map[uint64]string{}}
+	}
+	if o.wait {
+		counts.ids.results = &resultPrinter{c: c, added: make(chan struct{}, 1)}
 	}
 	begin := time.Now()
 	err := c.pubInput(ctx, o, in, counts)
@@ -145,7 +152,7 @@ func pub(ctx context.Context, c *call) error {
 	case err != nil && !counts.begun:
 		return err
 	}
-	if o.printIDs {
+	if counts.ids != nil {
 		return errors.Join(err, counts.ids.failure())
 	}
 	t := c.table()
@@ -163,14 +170,25 @@ func unacknowledged(n uint64) string {
 
 // pubInput publishes the messages of in until its end, the first failure or an
 // interrupt.
-func (c *call) pubInput(ctx context.Context, o *pubOptions, in io.Reader, counts *pubCounts) error {
+func (c *call) pubInput(ctx context.Context, o *pubOptions, in io.Reader, counts *pubCounts) (err error) {
 	cl, err := c.dial(ctx)
 	if err != nil {
 		return err
 	}
 	defer cl.Close()
 	counts.begun = true
-	input := newPubLines(o, newInterruptibleReader(ctx, in), c.Stderr)
+	reading, stopReading := context.WithCancel(ctx)
+	defer stopReading()
+	if o.wait {
+		finish := counts.ids.results.start(ctx, cl, stopReading)
+		defer func() {
+			if reading.Err() != nil && ctx.Err() == nil { // the printer has stopped the input, and says why
+				err = counts.failure()
+			}
+			err = errors.Join(err, finish())
+		}()
+	}
+	input := newPubLines(o, newInterruptibleReader(reading, in), c.Stderr)
 	if !input.scan() { // without a message no topic is created
 		return input.err()
 	}

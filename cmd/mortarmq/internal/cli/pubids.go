@@ -12,7 +12,8 @@ import (
 // idPrinter prints the job ids of pub --print-ids in the order of the input.
 // Answers come in another order if the topic has several partitions.
 type idPrinter struct {
-	c *call
+	c       *call
+	results *resultPrinter // with --wait; it gets the ids in place of the output
 
 	mu      sync.Mutex
 	sent    uint64
@@ -21,7 +22,7 @@ type idPrinter struct {
 	err     error
 }
 
-var errNoJobID = errors.New("--print-ids: a message is stored, but has no job id: make the topic a queue with --queue, and use a broker that has job ids")
+var errNoJobID = errors.New("a message is stored, but has no job id: make the topic a queue with --queue, and use a broker that has job ids")
 
 // expect returns the callback for the next message. It calls next too. p may be
 // nil.
@@ -49,6 +50,8 @@ func (p *idPrinter) print(number uint64, r client.Result, err error) {
 		p.err = cmp.Or(p.err, errNoJobID)
 	}
 	switch {
+	case p.results != nil:
+		p.early[number] = id
 	case !p.c.json:
 		p.early[number] = cmp.Or(id, "-")
 	case id == "":
@@ -59,6 +62,10 @@ func (p *idPrinter) print(number uint64, r client.Result, err error) {
 	for line, ok := p.early[p.printed]; ok; line, ok = p.early[p.printed] {
 		delete(p.early, p.printed)
 		p.printed++
+		if p.results != nil {
+			p.results.add(line)
+			continue
+		}
 		_, err := fmt.Fprintln(&p.c.output, line)
 		p.err = cmp.Or(p.err, err)
 	}

@@ -41,6 +41,8 @@ type runner struct {
 	reason func(*process.ExitError) string
 	// longTexts says that the group keeps more than wire.MaxNackText of it.
 	longTexts bool
+	// results makes the standard output of a command the result of its job.
+	results bool
 	// fail stops the worker, which then exits with the error.
 	fail func(error)
 }
@@ -62,7 +64,18 @@ func (r *runner) run(ctx context.Context, d *client.Delivery, cmd *exec.Cmd) err
 	cmd.Env = append(cmd.Environ(), deliveryEnv(d)...)
 	command := process.Command{Cmd: cmd, Input: d.Value, Stdout: r.c.Stdout, Stderr: r.c.Stderr}
 	command.Notify = func(text string) { r.c.notef("%s: %s", r.name(d), text) }
+	var output resultBuffer
+	if r.results {
+		command.Stdout = &output
+	}
 	err := command.Run(ctx)
+	if err == nil && r.results {
+		result, size := output.take()
+		if size > client.MaxJobResult {
+			return r.retry(d, errors.New(wire.ResultTooLarge(size)), wire.ResultTooLarge(size))
+		}
+		return d.SetResult(result)
+	}
 	if err == nil {
 		return nil
 	}
@@ -80,7 +93,7 @@ func (r *runner) run(ctx context.Context, d *client.Delivery, cmd *exec.Cmd) err
 	} else if cause != nil { // the job is lost, or a stop has waited long enough
 		return r.release(d, cause)
 	}
-	if err := process.CheckOutput(r.c.Stdout); err != nil {
+	if err := process.CheckOutput(command.Stdout); err != nil {
 		// Every later command would fail too.
 		r.fail(fmt.Errorf("cannot write to standard output: %w", err))
 		return r.release(d, exit)

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"math"
 	"os/exec"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -26,6 +27,7 @@ type workOptions struct {
 	timeout  time.Duration
 	lease    time.Duration
 	untilEnd bool
+	result   bool
 
 	url        string
 	secretFile *string // nil without the flag; an empty name must not switch signing off
@@ -41,6 +43,7 @@ func workFlags(f *pflag.FlagSet, c *call) {
 		"end a request, or a command and its process group, after this long, such as 10m, and retry its job; 0 means no limit")
 	f.Var((*units.DurationFlag)(&o.lease), "lease", "how long jobs stay with this worker if it dies; it does not limit a command; 0 means delivery_lease_ms")
 	f.BoolVar(&o.untilEnd, "until-end", false, "exit when the queue has no job left")
+	f.BoolVar(&o.result, "result", false, "store the standard output, or the body of the answer to --url, as the job's result; more than 64 KiB fails the job")
 	f.StringVar(&o.url, "url", "", "POST each job to this URL, in place of a command")
 	f.Func("secret-file", "sign the requests of --url as Standard Webhooks does, with the secret in this `file`", func(path string) error {
 		o.secretFile = &path
@@ -103,7 +106,7 @@ func work(ctx context.Context, c *call) error {
 	}
 	defer cl.Close()
 	surviveClosedPipes()
-	r := &jobRunner{runner: runner{c: c, interrupted: ctx, timeout: o.timeout, name: jobName, reason: jobFailure, longTexts: true}, o: o}
+	r := &jobRunner{runner: runner{c: c, interrupted: ctx, timeout: o.timeout, name: jobName, reason: jobFailure, longTexts: true, results: o.result}, o: o}
 	w, err := r.join(ctx, cl)
 	if err != nil {
 		return err
@@ -156,11 +159,23 @@ func (r *jobRunner) join(ctx context.Context, cl *client.Client) (*client.Worker
 		return nil, err
 	}
 	opt := client.WorkerOptions{Group: r.o.group, Name: r.o.name, Slots: r.o.parallel, Lease: r.o.lease, StopGrace: math.MaxInt64,
-		OnTrouble: func(err error) { c.notef("%s", errorText(err)) }}
+		OnTrouble: r.onTrouble}
 	if r.o.untilEnd {
 		opt.OnIdle = func() { r.idle.Store(true) }
 	}
 	return cl.Worker(ctx, topic, opt)
+}
+
+// onTrouble reports a fault. A broker that takes no results ends the worker,
+// because every job would run in vain.
+func (r *jobRunner) onTrouble(err error) {
+	code, _ := client.CodeOf(err)
+	lasts := code == wire.CodeUnsupportedVersion || code == wire.CodeMetadataReadOnly
+	if r.o.result && lasts && strings.Contains(err.Error(), "result") {
+		r.fail(err)
+		return
+	}
+	r.c.notef("%s", errorText(err))
 }
 
 // declareQueue makes the command's topic a queue. Like declareTopic, it reports

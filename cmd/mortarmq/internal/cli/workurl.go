@@ -40,6 +40,7 @@ func (o *workOptions) openEndpoint(ctx context.Context, c *call) (*webhook.Endpo
 	if err != nil {
 		return nil, usagef("--url: %v", err)
 	}
+	e.Results = o.result
 	if o.secretFile == nil {
 		return e, nil
 	}

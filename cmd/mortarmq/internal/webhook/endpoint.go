@@ -37,6 +37,8 @@ const (
 type Endpoint struct {
 	// Signer signs the requests, if it is set.
 	Signer *standardwebhooks.Webhook
+	// Results makes the body of a 2xx the result of its job.
+	Results bool
 
 	url    *url.URL
 	client http.Client
@@ -108,6 +110,9 @@ func (e *Endpoint) Post(ctx context.Context, queue string, d *client.Delivery) e
 		return fmt.Errorf("no answer: %w", err)
 	}
 	defer answer.Body.Close()
+	if e.Results && answer.StatusCode/100 == 2 {
+		return setResult(d, answer.Body)
+	}
 
 	// The status decides, even if the body is cut off or never ends. That of a
 	// 2xx is read so that the connection can be used again.
@@ -122,6 +127,18 @@ func (e *Endpoint) Post(ctx context.Context, queue string, d *client.Delivery) e
 	failure := &StatusError{Status: answer.StatusCode, Text: strings.TrimSpace(strings.ToValidUTF8(string(body), "?"))}
 	failure.RetryAfter, failure.HasRetryAfter = retryAfter(answer.Header, time.Now())
 	return failure
+}
+
+// setResult fails unless the body is whole, and fits a result.
+func setResult(d *client.Delivery, body io.Reader) error {
+	result, err := io.ReadAll(io.LimitReader(body, client.MaxJobResult+1))
+	switch {
+	case err != nil:
+		return fmt.Errorf("the body of the answer is cut off: %w", err)
+	case len(result) > client.MaxJobResult:
+		return fmt.Errorf("the body of the answer has more than the %d bytes that a result may have", client.MaxJobResult)
+	}
+	return d.SetResult(result)
 }
 
 // retryAfter reads Retry-After, which has seconds or a date.

@@ -1,0 +1,195 @@
+package cli
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/spf13/pflag"
+
+	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/cmd/internal/terminal"
+	"github.com/mortarmq/mortarmq/internal/units"
+	"github.com/mortarmq/mortarmq/wire"
+	"github.com/mortarmq/mortarmq/wire/api"
+)
+
+// jobWaitOptions are the flags of jobs wait.
+type jobWaitOptions struct {
+	client.JobOptions
+	timeout time.Duration
+	result  bool
+}
+
+func jobsWaitFlags(f *pflag.FlagSet, c *call) {
+	o := &jobWaitOptions{}
+	c.values = o
+	f.Func("group", "a shared `group` in place of the queue's own", setName(&o.Group))
+	f.Func("name", "the job with this `name`, in place of its id", setJobName(&o.Name))
+	f.Var((*units.DurationFlag)(&o.timeout), "timeout", "give up after this long, such as 10m, and leave the job as it is; 0 means no limit")
+	f.BoolVar(&o.result, "result", false, "print only the job's result, byte for byte")
+}
+
+// jobsWait waits on the client port, so that it outlasts a restart and takes
+// none of the admin port's few connections.
+func jobsWait(ctx context.Context, c *call) error {
+	o := c.values.(*jobWaitOptions)
+	queue, id := c.args[0], strings.Join(c.args[1:], "")
+	switch _, err := wire.ParseJobID(id); {
+	case (len(c.args) == 1) == (o.Name == ""):
+		return usagef("name one job, by its id or with --name")
+	case err != nil && o.Name == "":
+		return usagef("%.60q: %v", id, err)
+	case o.timeout < 0:
+		return usagef("--timeout must not be negative")
+	case o.result && c.json:
+		return usagef("--result and --json cannot be combined")
+	}
+	cl, err := c.dial(ctx)
+	if err != nil {
+		return err
+	}
+	defer cl.Close()
+
+	waiting := ctx
+	if o.timeout > 0 {
+		var cancel context.CancelFunc
+		waiting, cancel = context.WithTimeout(ctx, o.timeout)
+		defer cancel()
+	}
+	j, err := cl.WaitJob(waiting, queue, id, o.JobOptions)
+	if err != nil && ctx.Err() == nil && waiting.Err() != nil {
+		last, cancel := context.WithTimeout(ctx, startingTimeout)
+		defer cancel()
+		j, err = cl.Job(last, queue, id, o.JobOptions)
+	}
+	if err != nil {
+		return err
+	}
+	if !o.result {
+		return errors.Join(c.printJob(&j), unlessDone(&j))
+	}
+	result, err := j.ResultBytes()
+	if err == nil {
+		err = c.printResult(result)
+	}
+	if j.State == api.JobDone && j.Result == nil {
+		c.notef("the job is done, and has no result, or none any more")
+	}
+	return errors.Join(err, unlessDone(&j))
+}
+
+// printResult prints a result as it is, unless a terminal would act on it.
+func (c *call) printResult(result []byte) error {
+	if terminal.Is(c.Stdout) {
+		result = []byte(terminal.Escape(string(result)))
+	}
+	_, err := c.output.Write(result)
+	return err
+}
+
+// unlessDone returns an error that says what has become of a job instead.
+func unlessDone(j *api.Job) error {
+	switch {
+	case j.State == api.JobDone:
+		return nil
+	case !j.HasEnded():
+		return fmt.Errorf("timeout: job %s is still %s", j.ID, j.State)
+	case j.Error != "":
+		return fmt.Errorf("job %s is %s: %q", j.ID, j.State, lastErrorLine(j.Error))
+	}
+	return fmt.Errorf("job %s is %s", j.ID, j.State)
+}
+
+// resultPrinter waits for the jobs of pub --wait, and prints their results in
+// the order of the input. It waits for one at a time.
+type resultPrinter struct {
+	c *call
+
+	mu    sync.Mutex
+	ids   []string // "" for a message that has none
+	added chan struct{}
+}
+
+// add must not block: the client's callbacks wait for it.
+func (p *resultPrinter) add(id string) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.ids = append(p.ids, id)
+	select {
+	case p.added <- struct{}{}:
+	default:
+	}
+}
+
+func (p *resultPrinter) take() (ids []string) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	ids, p.ids = p.ids, nil
+	return ids
+}
+
+// start begins to print. It calls stop if it cannot go on. finish is called
+// after the last add, and waits for all jobs.
+func (p *resultPrinter) start(ctx context.Context, cl *client.Client, stop func()) (finish func() error) {
+	published, ended := make(chan struct{}), make(chan error, 1)
+	go func() {
+		ended <- p.run(ctx, cl, published)
+		stop()
+	}()
+	return func() error {
+		close(published)
+		return <-ended
+	}
+}
+
+func (p *resultPrinter) run(ctx context.Context, cl *client.Client, published <-chan struct{}) error {
+	failed := uint64(0)
+	for last := false; !last; {
+		select {
+		case <-p.added:
+		case <-published:
+			last = true
+		}
+		for _, id := range p.take() {
+			if id == "" { // pub says why
+				continue
+			}
+			j, err := cl.WaitJob(ctx, p.c.args[0], id, client.JobOptions{})
+			if ctx.Err() != nil {
+				p.c.notef("job %s and those after it are not cancelled", id)
+				return errInterrupted
+			} else if err != nil {
+				return fmt.Errorf("job %s is stored, but cannot be waited for: %w", id, err)
+			}
+			if err := unlessDone(&j); err != nil {
+				failed++
+				p.c.notef("%v", err)
+			}
+			if err := p.print(&j); err != nil {
+				return err
+			}
+		}
+	}
+	if failed > 0 {
+		return fmt.Errorf("not done: %s", plural(failed, "job"))
+	}
+	return nil
+}
+
+// print prints at least one line for each job, so that results of one line stay
+// beside their input.
+func (p *resultPrinter) print(j *api.Job) error {
+	if p.c.json {
+		return p.c.jsonEncoder(&p.c.output).Encode(j)
+	}
+	result, err := j.ResultBytes()
+	if err != nil {
+		return err
+	}
+	return p.c.printResult(append(bytes.TrimSuffix(result, []byte("\n")), '\n'))
+}

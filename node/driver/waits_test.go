@@ -1,0 +1,55 @@
+//go:build linux || darwin
+
+package driver_test
+
+import (
+	"context"
+	"testing"
+
+	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/testbroker"
+	"github.com/mortarmq/mortarmq/node/inspect"
+	"github.com/mortarmq/mortarmq/node/internal/operator"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// Goal: the node keeps as many waits as its limit says and refuses one more.
+// They take no other query's place, and the end of their job answers them all.
+func TestWaitsAreBounded(t *testing.T) {
+	d, _ := testbroker.Start(t, testbroker.Options(t))
+	<-d.Ready()
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	p, err := testbroker.Dial(t, d.ClientAddr(), "").Producer(ctx, "q", client.ProducerOptions{Queue: true})
+	if err != nil {
+		t.Fatal(err)
+	}
+	stored, _ := p.Publish(ctx, client.Message{})
+	id, err := wire.ParseJobID(stored.JobID())
+	if err != nil {
+		t.Fatal(err)
+	}
+	ask := func(kind inspect.QueryKind) inspect.Answer {
+		a, err := d.Query(ctx, inspect.Query{Kind: kind, Topic: "q", Jobs: &inspect.JobQuery{IDs: []wire.JobID{id}}})
+		if err != nil {
+			a.Code = wire.CodeInternal
+		}
+		return a
+	}
+
+	codes := make(chan wire.Code, operator.WaitsMax+1)
+	for range cap(codes) {
+		go func() { codes <- ask(inspect.QueryJobEnd).Code }()
+	}
+	if code := <-codes; code != wire.CodeBackpressure {
+		t.Fatalf("the first answer is %v", code)
+	}
+	if a := ask(inspect.QueryCancel); a.Changed != 1 {
+		t.Fatal(a.Code)
+	}
+	for range operator.WaitsMax {
+		if code := <-codes; code != wire.CodeOK {
+			t.Fatal(code)
+		}
+	}
+}
