@@ -97,7 +97,7 @@ func (w *world) publish(o op.Op) {
 	}
 	p := w.md.part(o.Topic, o.Partition)
 	last := op.Sequence(len(p.stamps))
-	want := Result{Sequence: last, LeaderEpoch: w.h.Epoch, CommitSeq: last}
+	want := Result{Partition: o.Partition, Sequence: last, LeaderEpoch: w.h.Epoch, CommitSeq: last}
 	if dup != nil {
 		want.Sequence, want.LeaderEpoch, want.Deduplicated = dup.seq, dup.epoch, true
 	} else {
