@@ -127,6 +127,10 @@ func (r *retentionWatch) onApplied(v machine.View, o *op.Op, res *machine.Result
 		for p := range op.PartitionID(g.Partitions) {
 			r.noteSettled(v, g.Topic, p)
 		}
+	} else if t, _ := v.Topic(o.Topic); o.Replace { // it may cancel a job of any partition
+		for p := range op.PartitionID(t.Partitions) {
+			r.noteSettled(v, t.ID, p)
+		}
 	} else if g, ok := v.Group(o.Group); ok {
 		r.noteSettled(v, g.Topic, o.Partition)
 	}
