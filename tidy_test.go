@@ -41,6 +41,7 @@ var rooms = []room{
 	{path: "internal/container", det: true, may: []string{"clock"}},
 	{path: "internal/calendar", may: []string{"clock", "github.com/netresearch/go-cron"}},
 	{path: "internal/console"},
+	{path: "internal/sqsid", may: []string{"wire"}},
 	{path: "internal/planted", det: true},
 	{path: "internal/planted/overlay", may: []string{"internal/planted"}},
 	{path: "internal/planted/mkoverlay", may: []string{"internal/planted/..."}},

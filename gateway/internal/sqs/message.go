@@ -2,28 +2,19 @@ package sqs
 
 import (
 	"cmp"
-	"crypto/sha256"
 	"encoding/base64"
-	"encoding/binary"
-	"encoding/hex"
-	"fmt"
 	"slices"
 	"strconv"
 	"strings"
 	"unicode/utf8"
 
 	"github.com/mortarmq/mortarmq/client"
-	"github.com/mortarmq/mortarmq/wire"
 )
 
 // A message of SQS is stored with its body as the value, its group as the key,
 // a header for each attribute, and these (sqs.md, "Messages").
 const (
 	ownPrefix = "sqs-"
-	// headerSeed makes the MessageId, together with the first position of the
-	// message. So a repeated send gets the same id, and a later message with
-	// the same deduplication id another.
-	headerSeed = "sqs-seed"
 	// headerSent is the time of the send. Unlike the record's time, it survives
 	// the move to a dead-letter queue.
 	headerSent    = "sqs-sent"
@@ -104,47 +95,6 @@ func textOf(body []byte) (text string, encoded bool) {
 		return string(body), false
 	}
 	return base64.StdEncoding.EncodeToString(body), true
-}
-
-// messageID returns the MessageId of the message that was first stored at a
-// position.
-func messageID(seed string, partition uint16, sequence uint64) string {
-	b := append(make([]byte, 0, 64), seed...)
-	b = binary.BigEndian.AppendUint16(b, partition)
-	sum := sha256.Sum256(binary.BigEndian.AppendUint64(b, sequence))
-	return uuid(binary.BigEndian.Uint64(sum[:]), binary.BigEndian.Uint64(sum[8:]))
-}
-
-// deliveryID returns the MessageId of a delivery.
-func deliveryID(topic string, d *client.Delivery, headers client.Headers) string {
-	partition, sequence := d.Partition, d.Sequence
-	if origin := headers.Get(wire.HeaderSequence); origin != "" {
-		// If another producer has set these to nonsense, any number will do.
-		p, _ := strconv.ParseUint(headers.Get(wire.HeaderPartition), 10, 16)
-		partition = uint16(p)
-		sequence, _ = strconv.ParseUint(origin, 10, 64)
-		topic = headers.Get(wire.HeaderTopic)
-	}
-	seed := headers.Get(headerSeed)
-	if seed == "" {
-		seed = fmt.Sprint(d.ProducerID, " ", topic)
-	}
-	return messageID(seed, partition, sequence)
-}
-
-// uuid returns 122 of the bits as a UUID of version 4.
-func uuid(high, low uint64) string {
-	var raw [16]byte
-	binary.BigEndian.PutUint64(raw[:], high&^0xF000|0x4000)
-	binary.BigEndian.PutUint64(raw[8:], low>>2|1<<63)
-	text := make([]byte, 0, 36)
-	for i := range raw {
-		if i == 4 || i == 6 || i == 8 || i == 10 {
-			text = append(text, '-')
-		}
-		text = hex.AppendEncode(text, raw[i:i+1])
-	}
-	return string(text)
 }
 
 // sequenceNumber has 20 digits, as on AWS, so it also sorts as text.

@@ -13,6 +13,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/client/admin"
 	"github.com/mortarmq/mortarmq/gateway/internal/service"
+	"github.com/mortarmq/mortarmq/internal/sqsid"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
 
@@ -186,7 +187,7 @@ func (r request) newMover(in *startInput) (*mover, queue, error) {
 		return nil, q, err
 	}
 	t := task{
-		id: uuid(rand.Uint64(), rand.Uint64()), Status: statusRunning, Rate: valueOr(in.MaxNumberOfMessagesPerSecond, 0),
+		id: sqsid.UUID(rand.Uint64(), rand.Uint64()), Status: statusRunning, Rate: valueOr(in.MaxNumberOfMessagesPerSecond, 0),
 		ToMove: q.Ready + q.Blocked + q.Delayed, Started: time.Now().UnixMilli(),
 	}
 	if in.DestinationArn != "" {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/gateway/internal/service"
+	"github.com/mortarmq/mortarmq/internal/sqsid"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
@@ -81,7 +82,7 @@ func (r request) receiveMessage(in *receiveInput) (any, error) {
 	asked := slices.Concat(in.AttributeNames, in.MessageSystemAttributeNames)
 	for _, d := range ds {
 		headers := d.Headers()
-		m := incoming{MessageID: deliveryID(q.Name, d, headers), ReceiptHandle: d.Receipt}
+		m := incoming{MessageID: sqsid.Of(q.Name, d.Partition, d.Sequence, d.ProducerID, headers.Get), ReceiptHandle: d.Receipt}
 		m.setContent(d.Value, headers, in.MessageAttributeNames)
 		if isQuery(r.Request) {
 			m.fitXML()

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/sqsid"
 )
 
 const (
@@ -148,7 +149,7 @@ func (o *outgoing) message(q queue, h http.Header, entryID string) (client.Messa
 			m.Headers = append(m.Headers, client.Header{Name: name, Value: value})
 		}
 	}
-	add(headerSeed, seed)
+	add(sqsid.HeaderSeed, seed)
 	add(headerSent, strconv.FormatInt(time.Now().UnixMilli(), 10))
 	add(headerDedupID, dedupID)
 	add(headerTrace, o.trace(h))
@@ -168,7 +169,7 @@ func digest(texts ...string) string {
 
 // storedAt completes the result for m.
 func (s *sent) storedAt(q queue, m *client.Message, at client.Result) {
-	s.MessageID = messageID(m.Headers.Get(headerSeed), at.Partition, at.Sequence)
+	s.MessageID = sqsid.New(m.Headers.Get(sqsid.HeaderSeed), at.Partition, at.Sequence)
 	if q.fifo() {
 		s.SequenceNumber = sequenceNumber(at.Sequence)
 	}

@@ -22,6 +22,7 @@ import (
 	"github.com/mortarmq/mortarmq/gateway/internal/httpio"
 	"github.com/mortarmq/mortarmq/gateway/internal/service"
 	"github.com/mortarmq/mortarmq/internal/boundedjson"
+	"github.com/mortarmq/mortarmq/internal/sqsid"
 	"github.com/mortarmq/mortarmq/node/access"
 )
 
@@ -254,7 +255,7 @@ func Fail(r *httpio.Request, err error) {
 const requestIDHeader = "X-Amzn-Requestid"
 
 func setRequestID(r *httpio.Request) {
-	r.W.Header()[requestIDHeader] = []string{uuid(rand.Uint64(), rand.Uint64())}
+	r.W.Header()[requestIDHeader] = []string{sqsid.UUID(rand.Uint64(), rand.Uint64())}
 }
 
 func requestID(r *httpio.Request) string { return r.W.Header().Get(requestIDHeader) }
