@@ -5,9 +5,7 @@ import (
 	"context"
 	"math"
 	"net/http"
-	"regexp"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/mortarmq/mortarmq/node/inspect"
@@ -18,28 +16,23 @@ import (
 // errorsMax bounds the items of /v1/dlq/errors.
 const errorsMax = 100
 
-// identifiers are what makes the texts of one error differ. Short numbers stay:
-// 404 and 503 are two errors.
-var identifiers = regexp.MustCompile(`[[:xdigit:]]{8}(-[[:xdigit:]]{4}){3}-[[:xdigit:]]{12}|[0-9]{4,}`)
-
-// errorOf returns the error that a dead letter is grouped by.
-func errorOf(d *inspect.DeadLetter) string {
-	return identifiers.ReplaceAllLiteralString(strings.ToValidUTF8(string(d.Envelope.Text), "\uFFFD"), "#")
-}
-
 // deadLetterScan is one request's search through the live dead letters of a
 // topic, with the bounds of a search for messages.
 type deadLetterScan struct {
 	filter
-	error *string // as errorOf returns it, or nil for all
-	page  inspect.Query
+	error  *string // as errorOf returns it, or nil for all
+	source string  // the topic that they claim to be from, or "" for all
+	only   inspect.Partitions
+	page   inspect.Query
 }
 
 func readDeadLetterScan(p *params) *deadLetterScan {
 	s := &deadLetterScan{filter: readFilter(p)}
 	s.page = inspect.Query{Kind: inspect.QueryDeadLetters, States: inspect.DeadLettersLive, Max: scanPage, Values: true}
 	s.page.Topic, s.page.From = p.required("topic"), p.sequences("from")
+	s.page.Named, s.source = p.Get("named") == "true", p.Get("source")
 	only, f := partitionList(p.Values)
+	s.only = only
 	p.failure = cmp.Or(p.failure, f)
 	if len(only) > 0 { // the others begin behind their ends
 		from := slices.Repeat([]uint64{math.MaxUint64}, wire.MaxPartitions)
@@ -54,6 +47,13 @@ func readDeadLetterScan(p *params) *deadLetterScan {
 		s.error = &p.Values["error"][0]
 	}
 	return s
+}
+
+func (s *deadLetterScan) selects(d *inspect.DeadLetter) bool {
+	if s.source != "" && s.source != d.SourceTopic {
+		return false
+	}
+	return s.matches(&d.Record, d.Envelope.Text) && (s.error == nil || *s.error == errorOf(d.Envelope.Text))
 }
 
 // run calls take with each match, until that returns false or the effort is
@@ -74,7 +74,7 @@ func (s *deadLetterScan) run(ctx context.Context, h *handler, take func(*inspect
 				continue
 			}
 			passed++
-			if s.matches(&d.Record, d.Envelope.Text) && (s.error == nil || *s.error == errorOf(d)) {
+			if s.selects(d) {
 				more = take(d)
 			}
 		}
@@ -98,22 +98,86 @@ func (h *handler) deadLetterSearch(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 
+	found := foundLetters{most: most, cut: cut}
 	body := api.DeadLetterSearch{Items: []api.DeadLetterMatch{}}
-	var large largeValues
 	var f *failure
-	held := 0
-	body.Progress, f = s.run(r.Context(), h, func(d *inspect.DeadLetter) bool {
-		size := len(d.Record.Value)
-		d.Record.Value = cutValue(d.Record.Value, cut)
-		body.Items = append(body.Items, api.DeadLetterMatch{DeadLetter: deadLetterBody(d, true, &large), Bytes: size})
-		held += d.Record.ContentSize() + len(d.Envelope.Text)
-		return len(body.Items) < most && held < foundBytesMax
-	})
+	if p.Get("newest") == "true" {
+		body.Progress, f = s.runBackward(r.Context(), h, &found)
+	} else {
+		body.Progress, f = s.run(r.Context(), h, func(d *inspect.DeadLetter) bool {
+			found.add(d)
+			return len(found.list) < most && !found.isLarge()
+		})
+	}
 	if f != nil {
 		f.reply(w)
 		return
 	}
+
+	c, _ := h.snapshots.get(r.Context(), 3) // without one, no job is named
+	var large largeValues
+	for i := range found.list {
+		d := &found.list[i]
+		item := api.DeadLetterMatch{DeadLetter: deadLetterBody(&d.DeadLetter, true, &large), Bytes: d.bytes}
+		if c != nil {
+			c.nameJobs(r.Context(), &s.page, &item)
+		}
+		body.Items = append(body.Items, item)
+	}
 	large.reply(w, body)
+}
+
+// nameJobs adds the ids of jobs to a dead letter that q has found.
+func (c *snapshot) nameJobs(ctx context.Context, q *inspect.Query, d *api.DeadLetterMatch) {
+	source := q.Topic
+	if q.Named {
+		source = d.SourceTopic
+		d.LetterJob = wire.JobID{Tag: c.jobTags[q.Topic], Partition: d.Partition, Sequence: uint64(d.Sequence)}.String()
+	}
+	t, scope := c.topic(source), scopeOf(ctx)
+	// Whoever may publish to a named topic can write any origin.
+	if t == nil || q.Named && t.DeadLetterTopic != q.Topic || scope != nil && !scope.Has(source) {
+		return
+	}
+	if slices.ContainsFunc(t.Items, func(g api.GroupOverview) bool { return g.Group == d.Group && g.Kind != api.KindPartitioned }) {
+		d.Job = wire.JobID{Tag: c.jobTags[source], Partition: d.SourcePartition, Sequence: uint64(d.SourceSequence)}.String()
+	}
+}
+
+// foundLetters are the matches of a search, with their values cut.
+type foundLetters struct {
+	most, cut int
+	list      []foundLetter
+	held      int // bytes
+}
+
+type foundLetter struct {
+	inspect.DeadLetter
+	bytes int // of the value before the cut
+}
+
+func (l *foundLetter) size() int { return l.Record.ContentSize() + len(l.Envelope.Text) }
+
+func (f *foundLetters) add(d *inspect.DeadLetter) {
+	l := foundLetter{*d, len(d.Record.Value)}
+	l.Record.Value = cutValue(d.Record.Value, f.cut)
+	f.list = append(f.list, l)
+	f.held += l.size()
+}
+
+func (f *foundLetters) isLarge() bool { return f.held >= foundBytesMax }
+
+// dropOldest removes and returns the last one, if they are more than an answer
+// takes.
+func (f *foundLetters) dropOldest() (l foundLetter, ok bool) {
+	n := len(f.list)
+	if n <= 1 || n <= f.most && !f.isLarge() {
+		return l, false
+	}
+	l = f.list[n-1]
+	f.list = slices.Delete(f.list, n-1, n)
+	f.held -= l.size()
+	return l, true
 }
 
 func (h *handler) deadLetterErrors(w http.ResponseWriter, r *http.Request) {
@@ -128,7 +192,7 @@ func (h *handler) deadLetterErrors(w http.ResponseWriter, r *http.Request) {
 	indexOf := map[string]int{}
 	var f *failure
 	body.Progress, f = s.run(r.Context(), h, func(d *inspect.DeadLetter) bool {
-		text := errorOf(d)
+		text := errorOf(d.Envelope.Text)
 		at, known := indexOf[text]
 		if !known && len(indexOf) == errorsMax {
 			body.Others++

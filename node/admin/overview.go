@@ -41,6 +41,26 @@ var sortKeys = map[string]func(*api.TopicOverview) float64{
 	"oldest":    func(t *api.TopicOverview) float64 { return float64(t.OldestMs) },
 	"groups":    func(t *api.TopicOverview) float64 { return float64(t.Groups) },
 	"still":     func(t *api.TopicOverview) float64 { return float64(t.Still) },
+	"retrying":  func(t *api.TopicOverview) float64 { return float64(t.Retrying) },
+	"letters":   func(t *api.TopicOverview) float64 { return float64(letters(t)) },
+	"done":      func(t *api.TopicOverview) float64 { return float64(t.DonePerSecond) },
+	"failed":    func(t *api.TopicOverview) float64 { return float64(t.FailedPerSecond) },
+	"workers":   func(t *api.TopicOverview) float64 { return float64(t.Workers) },
+	"attention": attention,
+}
+
+// letters counts the dead letters that a topic holds: its own, and those of
+// other topics.
+func letters(t *api.TopicOverview) uint64 { return t.Dead + t.ReadyLetters + t.BlockedLetters }
+
+// attention ranks a topic by its worst trouble, and then by how much work it
+// has.
+func attention(t *api.TopicOverview) float64 {
+	paused := slices.ContainsFunc(t.Items, func(g api.GroupOverview) bool { return g.Held == string(inspect.HoldPaused) })
+	troubles := [...]bool{t.Damaged, t.Failing > 0, t.Still > 0, t.OnProbation > 0, paused, letters(t) > 0, true}
+	const workMax = 1e12
+	work := float64(t.Ready+t.Blocked+t.InFlight+t.Retrying+t.Dead) + float64(t.OutPerSecond)
+	return workMax*float64(len(troubles)-slices.Index(troubles[:], true)) + min(work, workMax-1)
 }
 
 func (h *handler) overview(w http.ResponseWriter, r *http.Request) {
@@ -49,6 +69,10 @@ func (h *handler) overview(w http.ResponseWriter, r *http.Request) {
 	key := sortKeys[p.Get("sort")]
 	if key == nil && cmp.Or(p.Get("sort"), "name") != "name" {
 		p.fail("sort must be name, %s, not %q", strings.Join(slices.Sorted(maps.Keys(sortKeys)), ", "), p.Get("sort"))
+	}
+	kind := p.Get("kind")
+	if kind != "" && kind != api.KindQueue && kind != api.KindLog {
+		p.fail("kind must be queue or log, not %q", kind)
 	}
 	if p.failure != nil {
 		p.failure.reply(w)
@@ -60,9 +84,9 @@ func (h *handler) overview(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 
-	body, found := c.search(r.Context(), p.Get("topic"), strings.ToLower(p.Get("search")))
+	body, found := c.search(r.Context(), p.Get("topic"), kind, strings.ToLower(p.Get("search")))
 	if key != nil {
-		slices.SortStableFunc(found, func(a, b *api.TopicOverview) int { return cmp.Compare(key(b), key(a)) })
+		sortTopics(found, key)
 	}
 	if p.Get("reverse") == "true" {
 		slices.Reverse(found)
@@ -80,6 +104,24 @@ func (h *handler) overview(w http.ResponseWriter, r *http.Request) {
 		body.Items = append(body.Items, item)
 	}
 	reply(w, http.StatusOK, body)
+}
+
+// sortTopics puts the largest key first, and keeps the order among equals. It
+// takes each key once, because there may be tens of thousands.
+func sortTopics(topics []*api.TopicOverview, key func(*api.TopicOverview) float64) {
+	type ranked struct {
+		key   float64
+		place int
+		topic *api.TopicOverview
+	}
+	all := make([]ranked, len(topics))
+	for i, t := range topics {
+		all[i] = ranked{key(t), i, t}
+	}
+	slices.SortFunc(all, func(a, b ranked) int { return cmp.Or(cmp.Compare(b.key, a.key), a.place-b.place) })
+	for i := range all {
+		topics[i] = all[i].topic
+	}
 }
 
 // snapshotFor returns the leader's snapshot. It has the topic, unless that is
@@ -105,6 +147,20 @@ func (h *handler) snapshotFor(ctx context.Context, topic string) (*snapshot, *fa
 	return h.leaderSnapshot(ctx, 0)
 }
 
+// selectTopics returns the topics that the parameters topic and search select,
+// by name. It fails if any parameter that was read is wrong.
+func (h *handler) selectTopics(ctx context.Context, p *params) (*snapshot, []*api.TopicOverview, *failure) {
+	if p.failure != nil {
+		return nil, nil, p.failure
+	}
+	c, f := h.snapshotFor(ctx, p.Get("topic"))
+	if f != nil {
+		return nil, nil, f
+	}
+	_, found := c.search(ctx, p.Get("topic"), "", strings.ToLower(p.Get("search")))
+	return c, found, nil
+}
+
 func (h *handler) leaderSnapshot(ctx context.Context, ageFactor time.Duration) (*snapshot, *failure) {
 	c, f := h.snapshots.get(ctx, ageFactor)
 	if f == nil && !c.leads {
@@ -115,8 +171,8 @@ func (h *handler) leaderSnapshot(ctx context.Context, ageFactor time.Duration) (
 
 // search returns the sums of all topics that a request may see. Of those it
 // returns the one that is named, or else all with a text in their own name or
-// in that of a group.
-func (c *snapshot) search(ctx context.Context, name, lowerText string) (body api.Overview, found []*api.TopicOverview) {
+// in that of a group. An empty kind stands for both.
+func (c *snapshot) search(ctx context.Context, name, kind, lowerText string) (body api.Overview, found []*api.TopicOverview) {
 	scope := scopeOf(ctx)
 	has := func(s string) bool { return strings.Contains(strings.ToLower(s), lowerText) }
 	groupHas := func(g api.GroupOverview) bool { return has(g.Group) }
@@ -129,7 +185,9 @@ func (c *snapshot) search(ctx context.Context, name, lowerText string) (body api
 		body.Topics++
 		body.Groups += t.Groups
 		body.Still += t.Still
-		if name != "" && name != t.Topic {
+		body.Queues += count(t.Kind == api.KindQueue)
+		addWorkforce(&body.Workforce, t.Workforce)
+		if name != "" && name != t.Topic || kind != "" && kind != t.Kind {
 			continue
 		}
 		if has(t.Topic) || slices.ContainsFunc(t.Items, groupHas) {
@@ -153,6 +211,7 @@ type reason struct {
 	partition uint16
 	holds     inspect.Hold
 	why       string
+	blocking  string // a job
 }
 
 func (rs *reasons) get(group string) (reason, bool) {
@@ -181,7 +240,7 @@ func (h *handler) addReason(ctx context.Context, topic string, g *api.GroupOverv
 			h.reasons.put(group, r)
 		}
 	}
-	g.Partition, g.Holds, g.Why = r.partition, string(r.holds), r.why
+	g.Partition, g.Holds, g.Why, g.BlockingJob = r.partition, string(r.holds), r.why, r.blocking
 }
 
 // findReason explains the partition of a group that is stuck worst.
@@ -208,7 +267,7 @@ func (h *handler) findReason(ctx context.Context, topic, group string) (r reason
 		}
 		// The backlog of this one may consist of delayed messages.
 		if x := &a.Explained[0]; x.Holds != inspect.HoldDelayed && x.Holds != inspect.HoldNothing {
-			return reason{p.Partition, x.Holds, x.Why}, true
+			return reason{p.Partition, x.Holds, x.Why, x.BlockingJob}, true
 		}
 	}
 	return r, true

@@ -44,6 +44,11 @@ func badRequest(format string, args ...any) *failure {
 	return newFailure(wire.CodeMalformedPayload, fmt.Sprintf(format, args...))
 }
 
+// isGone reports whether what a snapshot had may have been deleted since.
+func (f *failure) isGone() bool {
+	return f.status == http.StatusNotFound || f.status == http.StatusForbidden
+}
+
 func (f *failure) reply(w http.ResponseWriter) { reply(w, f.status, f.Error) }
 
 func reply(w http.ResponseWriter, status int, body any) {

@@ -88,6 +88,9 @@ var rightsCases = []struct{ request, who string }{
 	{"POST /v1/topics/a.b/pause", "operate mover"}, {"POST /v1/topics/a/resume", ""}, {"POST /v1/topics/a.b/pause?group=theirs", ""},
 	{"POST /v1/groups/ours/resume", "operate mover"}, {"POST /v1/groups/theirs/pause", ""}, {"POST /v1/queues/a/group/pause", ""},
 	{"GET /v1/groups/ours/keys", "consume operate mover"}, {"GET /v1/groups/theirs/keys", ""}, {"GET /v1/queues/a/group/keys", ""},
+	{"GET /v1/workers", everybody}, {"GET /v1/workers?topic=a", "monitor"}, {"GET /v1/schedules?topic=a", ""}, {"GET /v1/jobs?find=x&topic=a", ""},
+	{"GET /v1/schedules?topic=a.b", "consume operate mover"}, {"GET /v1/jobs?find=x&topic=a.b", "consume operate mover"},
+	{"GET /v1/dlq/search?topic=a&named=true&newest=true", ""}, {"GET /v1/dlq/errors?topic=a&named=true&source=a.b", ""},
 	{"GET /v1/backups/1", ""}, {"DELETE /v1/backups/1", ""}, {"POST /v1/backups/completed", ""},
 	{"POST /v1/leader/transfer", ""}, {"DELETE /v1/groups/theirs", ""},
 	{"DELETE /v1/groups/ours", "operate"}, // then it is gone

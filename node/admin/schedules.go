@@ -2,6 +2,7 @@ package admin
 
 import (
 	"net/http"
+	"strings"
 	"time"
 
 	"github.com/mortarmq/mortarmq/internal/calendar"
@@ -63,6 +64,66 @@ func (h *handler) schedules(w http.ResponseWriter, r *http.Request) {
 		}
 	}
 	reply(w, http.StatusOK, body)
+}
+
+// allSchedules lists the schedules of many queues. A page begins after the
+// queue and the name in the parameter after, which a line feed separates.
+func (h *handler) allSchedules(w http.ResponseWriter, r *http.Request) {
+	p := readParams(r)
+	most := int(p.number("max", 100, 1, listedMax))
+	afterQueue, afterName, _ := strings.Cut(p.Get("after"), "\n")
+	_, topics, f := h.selectTopics(r.Context(), p)
+	if f != nil {
+		f.reply(w)
+		return
+	}
+	body, asked := api.AllSchedules{Items: []api.QueueSchedule{}}, 0
+	for _, t := range topics {
+		body.Total += t.Schedules
+		// The snapshot may not know the first schedule of the queue yet.
+		hasSome := t.Schedules > 0 || t.Topic == p.Get("topic")
+		if !hasSome || t.Topic < afterQueue || body.Next != "" {
+			continue
+		}
+		if asked++; asked > listedGroupsMax || len(body.Items) == most {
+			body.Next = t.Topic
+			continue
+		}
+		q := inspect.Query{Kind: inspect.QuerySchedules, Topic: t.Topic, Schedule: &inspect.ScheduleQuery{}, Max: most - len(body.Items)}
+		if t.Topic == afterQueue {
+			q.Schedule.Name = afterName
+		}
+		a, f := h.query(r.Context(), q, queryTimeout)
+		if f != nil && f.isGone() {
+			continue
+		} else if f != nil {
+			f.reply(w)
+			return
+		}
+		for _, s := range a.Schedules.Items {
+			item := api.QueueSchedule{Topic: t.Topic, Schedule: scheduleBody(a.Schedules.JobTag, s)}
+			item.Content, item.LastState = api.Content{}, h.stateOf(r, t.Topic, item.LastJob)
+			body.Items = append(body.Items, item)
+			if a.Schedules.More {
+				body.Next = t.Topic + "\n" + s.Name
+			}
+		}
+	}
+	reply(w, http.StatusOK, body)
+}
+
+// stateOf returns the state of a schedule's job, or "" if that is not known.
+func (h *handler) stateOf(r *http.Request, queue string, job *api.ScheduledJob) string {
+	if job == nil {
+		return ""
+	}
+	id, _ := wire.ParseJobID(job.Job) // the node refuses the zero value
+	q := inspect.Query{Kind: inspect.QueryJob, Topic: queue, Jobs: &inspect.JobQuery{IDs: []wire.JobID{id}, Brief: true}}
+	a, f := h.query(r.Context(), q, queryTimeout)
+	if f != nil {
+		return ""
+	}
+	return a.Jobs[0].State.String()
 }
 
 func (h *handler) schedule(w http.ResponseWriter, r *http.Request) {

@@ -108,7 +108,7 @@ func TestDeadLetterErrors(t *testing.T) {
 		if n++; n%2 == 0 {
 			return client.Reject(fmt.Errorf("503 for order %d", 10000+n))
 		}
-		return client.Reject(fmt.Errorf("fault %d", n))
+		return client.Reject(fmt.Errorf("fault %c", '一'+n))
 	})
 	var counted api.DeadLetterErrors
 	for counted.Scanned < total {

@@ -37,10 +37,14 @@ type snapshot struct {
 	since  time.Time // of the first snapshot in a row that leads
 	syncs  syncCount
 	topics []api.TopicOverview // by name
+	// jobTags has the topics with shared groups.
+	jobTags  map[string]wire.JobTag
+	hasNames map[string]bool // the queues in which a job has a name
 
 	// What the next snapshot compares its counters with.
-	published map[uint16]meter // by the id of the topic
-	settled   map[string]meter // by group
+	published map[uint16]meter    // by the id of the topic
+	settled   map[string]meter    // by group
+	outcomes  map[string]outcomes // by shared group, if it has had any
 }
 
 // syncCount counts the journal's syncs since the start.
@@ -112,6 +116,8 @@ func (c *snapshot) next(s *inspect.Stats, now time.Time) *snapshot {
 	n := &snapshot{
 		at: now, leads: s.Broker.Serving && whole, syncs: syncCount{micros: s.FlushMicros.Sum},
 		published: make(map[uint16]meter, len(s.Topics)), settled: make(map[string]meter, len(s.Groups)),
+		jobTags: make(map[string]wire.JobTag, len(s.Groups)), outcomes: make(map[string]outcomes, len(c.outcomes)),
+		hasNames: map[string]bool{},
 	}
 	n.since = now
 	if c.leads {
@@ -132,6 +138,10 @@ func (c *snapshot) next(s *inspect.Stats, now time.Time) *snapshot {
 	n.maxAge = min(snapshotAgeMin*time.Duration(1+size/snapshotPartitions), snapshotAgeMax)
 
 	for i := range n.topics {
+		if there := n.topic(n.topics[i].DeadLetterTopic); there != nil {
+			n.topics[i].LettersThere = there.ReadyLetters + there.BlockedLetters
+			n.topics[i].LettersShared = there.DeadLetterTopicOf > 1
+		}
 		slices.SortFunc(n.topics[i].Items, func(a, b api.GroupOverview) int {
 			return cmp.Or(cmp.Compare(count(b.Still), count(a.Still)), cmp.Compare(b.Ready+b.Blocked, a.Ready+a.Blocked), strings.Compare(a.Group, b.Group))
 		})
@@ -142,8 +152,10 @@ func (c *snapshot) next(s *inspect.Stats, now time.Time) *snapshot {
 // addTopics adds the topics, and the .dlq topics that a group reads.
 func (c *snapshot) addTopics(last *snapshot, topics []inspect.TopicStats) {
 	dead := map[uint16]uint64{} // by the id of the source, which is 1 below that of its .dlq topic
+	sources := map[string]int{}
 	for _, t := range topics {
 		if !t.Twin {
+			sources[t.DeadLetterTopic]++
 			continue
 		}
 		for _, p := range t.Partitions {
@@ -160,6 +172,17 @@ func (c *snapshot) addTopics(last *snapshot, topics []inspect.TopicStats) {
 			Topic: t.Name, Kind: topicKind(t.Queue), Partitions: len(t.Partitions), Published: t.Produced, Items: []api.GroupOverview{},
 			Damaged: slices.ContainsFunc(t.Partitions, func(p inspect.PartitionStats) bool { return p.Damaged }),
 			Counts:  api.Counts{Dead: dead[t.ID], InPerSecond: in.rate},
+
+			DeadLetterTopic: t.DeadLetterTopic, DeadLetterTopicOf: sources[t.Name],
+		}
+		if t.Schedules != nil {
+			item.Schedules = t.Schedules.Count
+		}
+		if t.Named > 0 {
+			c.hasNames[t.Name] = true
+		}
+		if t.JobTag != 0 {
+			c.jobTags[t.Name] = t.JobTag
 		}
 		if t.Groups == 0 { // otherwise its groups count them
 			item.Delayed = t.Delayed
@@ -195,13 +218,36 @@ func (c *snapshot) addGroup(last *snapshot, t *api.TopicOverview, g *inspect.Gro
 		// It has no members, and a job may run for hours. It is stalled only
 		// if it has work and no worker has any of it.
 		item.Still = stalled && g.InFlight == 0 && work > 0
+		c.addOutcomes(last, &item, g)
+	}
+	if t.DeadLetterTopicOf > 0 && item.Kind == api.KindQueue {
+		// Dead letters wait for an operator, unless a worker asks for them.
+		item.ReadyLetters, item.BlockedLetters = item.Ready, item.Blocked
+		item.Still = item.Still && g.Receives > 0
 	}
 
 	addCounts(&t.Counts, &item.Counts)
+	addWorkforce(&t.Workforce, item.Workforce)
 	t.OldestMs = max(t.OldestMs, item.OldestMs)
 	t.Groups++
 	t.Still += count(item.Still)
 	t.Items = append(t.Items, item)
+}
+
+// addOutcomes adds how the jobs and the workers of a shared group fare.
+func (c *snapshot) addOutcomes(last *snapshot, item *api.GroupOverview, g *inspect.GroupStats) {
+	o := last.outcomes[g.Name]
+	if !last.leads { // it is not known when they happened
+		o = outcomes{done: g.Delivered, failed: g.Failures}
+	} else {
+		o = o.read(g.Delivered, g.Failures, c.at.Sub(last.at))
+	}
+	if o.done > 0 || o.failed > 0 {
+		c.outcomes[g.Name] = o
+	}
+	item.Retrying, item.Limited = g.Retrying, g.Limited
+	item.DonePerSecond, item.FailedPerSecond = o.rates()
+	item.Workforce = api.Workforce{Workers: g.Workers, OnProbation: g.OnProbation, Failing: count(o.isFailing(g.Retrying))}
 }
 
 // topic returns a topic by its name, or nil.
@@ -221,6 +267,17 @@ func addCounts(sum, c *api.Counts) {
 	sum.Dead += c.Dead
 	sum.InPerSecond += c.InPerSecond
 	sum.OutPerSecond += c.OutPerSecond
+	sum.Retrying += c.Retrying
+	sum.ReadyLetters += c.ReadyLetters
+	sum.BlockedLetters += c.BlockedLetters
+	sum.DonePerSecond += c.DonePerSecond
+	sum.FailedPerSecond += c.FailedPerSecond
+}
+
+func addWorkforce(sum *api.Workforce, w api.Workforce) {
+	sum.Workers += w.Workers
+	sum.OnProbation += w.OnProbation
+	sum.Failing += w.Failing
 }
 
 func count(b bool) int {

@@ -107,7 +107,15 @@ func (i *Inspector) oldest(g *machine.GroupView, p op.PartitionID, c *machine.Cu
 	unsettled = agedMessage{i.keyOf(g, p, c), i.backlog(g, p, c).Oldest}
 	if g.Shared && c.Unsettled > 0 {
 		key := ageKey{generation: i.view.Generation(g.Topic), topic: g.Topic, group: g.ID, partition: uint16(p), ready: 1}
-		ready = agedMessage{key, i.view.Counts(g.ID, p, i.source.LogTime()).OldestReady}
+		counts := i.view.Counts(g.ID, p, i.source.LogTime())
+		ready = agedMessage{key, counts.OldestReady}
+		// With priorities or fairness, the jobs in flight may have overtaken
+		// older ones.
+		for _, seq := range [...]op.Sequence{counts.OldestReady, counts.OldestBlocked} {
+			if seq != 0 && seq < unsettled.seq {
+				unsettled.seq = seq
+			}
+		}
 	}
 	return unsettled, ready
 }

@@ -177,6 +177,10 @@ func (i *Inspector) collectTopics(f statsFilter, w *Wait, a *Answer) bool {
 		if queue, ok := i.view.DefaultGroup(t.Name); ok {
 			ts.Named = i.view.NamesOf(queue.ID).Jobs
 		}
+		ts.DeadLetterTopic = t.DeadLetterTopic
+		if jobs, ok := i.sessions.(jobSessions); ok {
+			ts.JobTag = jobs.JobTag(t.ID)
+		}
 		a.Stats.Topics = append(a.Stats.Topics, ts)
 	}
 	return true
@@ -216,6 +220,7 @@ func (i *Inspector) collectGroups(q *Query, f statsFilter, w *Wait, a *Answer) b
 		gs := GroupStats{Name: g.Name, Topic: t.Name, State: i.stateName(g), Members: len(g.Members), Shared: g.Shared, ByKey: g.ByKey}
 		leader := i.explainShared(&g)
 		gs.Receives, gs.Workers, gs.OnProbation = leader.Receives, leader.Workers, leader.OnProbation
+		gs.Failures = leader.Failures
 		if f != (statsFilter{}) {
 			gs.Lags = make([]uint64, g.Partitions)
 		}
@@ -228,7 +233,7 @@ func (i *Inspector) collectGroups(q *Query, f statsFilter, w *Wait, a *Answer) b
 			}
 		}
 		if f.hasGroup(g) {
-			gs.Held = i.heldBy(&g, gs.Ready)
+			gs.Held, gs.Limited = i.heldBy(&g, gs.Ready), i.isLimited(&g)
 			s.Groups = append(s.Groups, gs)
 		}
 	}

@@ -4,6 +4,7 @@ package inspect
 // is then not stalled, and more workers would not help.
 
 import (
+	"slices"
 	"strings"
 
 	"github.com/mortarmq/mortarmq/node/machine"
@@ -48,6 +49,12 @@ func (i *Inspector) heldBy(g *machine.GroupView, ready uint64) Hold {
 		return ""
 	}
 	return hold
+}
+
+// isLimited reports whether a group has a limit, reached or not.
+func (i *Inspector) isLimited(g *machine.GroupView) bool {
+	limits := [...]op.Setting{op.SettingMaxRunning, op.SettingMaxRate, op.SettingMaxRunningPerKey, op.SettingMaxRatePerKey}
+	return g.Shared && slices.ContainsFunc(limits[:], func(s op.Setting) bool { return i.valueFor(g, s) > 0 })
 }
 
 // hasStartable reports whether the dispatcher would find a job for a receive,

@@ -83,6 +83,9 @@ type TopicStats struct {
 	ResultBytes uint64 // on disk now
 
 	Schedules *ScheduleStats // nil if it has never had any
+
+	DeadLetterTopic string      // "": the built-in one
+	JobTag          wire.JobTag // 0 without a shared group
 }
 
 // PartitionStats is one partition. Depth is LastSeq minus the lowest floor of
@@ -136,4 +139,6 @@ type GroupStats struct {
 	Retrying   uint64     // of Delayed
 	Held       Hold       // as in GroupInfo
 	Priorities Priorities // of a shared group
+	Limited    bool       // it has a limit on its running jobs or their rate
+	Failures   uint64     // as in session.SharedExplain
 }

@@ -70,6 +70,9 @@ type SharedExplain struct {
 	Workers, OnProbation int
 	// Barred names a worker whose receive pauses on probation, or is "".
 	Barred string
+	// Failures counts the failed attempts that this leader has seen. It falls
+	// to 0 when the last worker is forgotten.
+	Failures uint64
 }
 
 // ExplainShared explains a shared group.
@@ -78,6 +81,6 @@ func (s *Sessions) ExplainShared(id op.GroupID) SharedExplain {
 	return SharedExplain{
 		Receives: status.Receives, Waiting: status.Waiting, Dealing: status.Dispatching, LeasesHeld: status.LeasesHeld,
 		LacksMemory: s.groupBytes() >= s.cfg.GroupsMaxBytes, CannotDefer: s.deferRoom() <= 0,
-		Workers: status.Workers, OnProbation: status.OnProbation, Barred: status.Barred,
+		Workers: status.Workers, OnProbation: status.OnProbation, Barred: status.Barred, Failures: status.Failures,
 	}
 }

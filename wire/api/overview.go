@@ -14,6 +14,26 @@ type Counts struct {
 	// The rates are of published and of settled messages, over some seconds.
 	InPerSecond  float32 `json:"in_per_second"`
 	OutPerSecond float32 `json:"out_per_second"`
+
+	// Retrying is the part of Delayed that waits for a backoff.
+	Retrying uint64 `json:"retrying"`
+	// These are the parts of Ready and Blocked that wait in a queue which is
+	// the dead-letter topic of another one.
+	ReadyLetters   uint64 `json:"ready_letters"`
+	BlockedLetters uint64 `json:"blocked_letters"`
+	// These rates are of the attempts in shared groups, over about half a
+	// minute.
+	DonePerSecond   float32 `json:"done_per_second"`
+	FailedPerSecond float32 `json:"failed_per_second"`
+}
+
+// Workforce sums up the workers of shared groups, and how they fare.
+type Workforce struct {
+	Workers     int `json:"workers"`
+	OnProbation int `json:"on_probation"`
+	// Failing counts the groups in which a fifth of the recent attempts have
+	// failed, or jobs wait for a retry and none has succeeded lately.
+	Failing int `json:"failing"`
 }
 
 // Overview is the body of /v1/overview. Its sums are of all topics that the
@@ -25,6 +45,8 @@ type Overview struct {
 	Still   int             `json:"still"` // groups that stand still
 	Matched int             `json:"matched"`
 	Items   []TopicOverview `json:"items"`
+	Queues  int             `json:"queues"` // of Topics
+	Workforce
 }
 
 // TopicOverview is a topic in /v1/overview.
@@ -40,6 +62,15 @@ type TopicOverview struct {
 	Still    int    `json:"still"`
 	// Items are its groups: first those that stand still, then by backlog.
 	Items []GroupOverview `json:"items"`
+	Workforce
+	Schedules int `json:"schedules"`
+	// DeadLetterTopic is set if it has a named one. LettersThere counts the
+	// messages that wait in it. With LettersShared some may be of other topics.
+	DeadLetterTopic string `json:"dead_letter_topic,omitempty"`
+	LettersThere    uint64 `json:"letters_there,omitempty"`
+	LettersShared   bool   `json:"letters_shared,omitempty"`
+	// DeadLetterTopicOf counts the topics whose dead letters it gets.
+	DeadLetterTopicOf int `json:"dead_letter_topic_of,omitempty"`
 }
 
 // GroupOverview is a group in /v1/overview.
@@ -58,6 +89,11 @@ type GroupOverview struct {
 	Partition uint16 `json:"partition,omitempty"`
 	Holds     string `json:"holds,omitempty"`
 	Why       string `json:"why,omitempty"`
+	// Limited is set if it has a limit on its running jobs or their rate.
+	Limited bool `json:"limited,omitempty"`
+	// BlockingJob is as in Explanation, if the group is stalled.
+	BlockingJob string `json:"blocking_job,omitempty"`
+	Workforce
 }
 
 // History is the body of /v1/history: what one node has seen in the last hour.

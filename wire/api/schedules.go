@@ -70,3 +70,19 @@ type Schedules struct {
 	// Next is the parameter after of the next page, if there is one.
 	Next string `json:"next,omitempty"`
 }
+
+// AllSchedules is the body of /v1/schedules, by queue and name. Unless Next is
+// empty, it goes into the next request's after.
+type AllSchedules struct {
+	Items []QueueSchedule `json:"items"`
+	Total int             `json:"total"`
+	Next  string          `json:"next,omitempty"`
+}
+
+// QueueSchedule is a schedule with its queue, and without key, value and
+// headers.
+type QueueSchedule struct {
+	Topic string `json:"topic"`
+	Schedule
+	LastState string `json:"last_state,omitempty"` // of LastJob
+}

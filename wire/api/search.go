@@ -32,6 +32,10 @@ type DeadLetterSearch struct {
 type DeadLetterMatch struct {
 	DeadLetter
 	Bytes int `json:"bytes"` // as in Match
+	// Job is the job that has died, unless its group is partitioned. LetterJob
+	// is the dead letter's own id in a named dead-letter queue.
+	Job       string `json:"job,omitempty"`
+	LetterJob string `json:"letter_job,omitempty"`
 }
 
 // DeadLetterErrors is the body of /v1/dlq/errors. It counts the dead letters
@@ -45,8 +49,25 @@ type DeadLetterErrors struct {
 
 // DeadLetterError is an error that dead letters have in common.
 type DeadLetterError struct {
-	// Error is their text, with # for each UUID and each long number.
+	// Error is the line of their text that names the error, with # for ids and
+	// numbers.
 	Error string `json:"error"`
 	Count uint64 `json:"count"`
 	Last  string `json:"last"` // the time of the newest
+}
+
+// FoundJobs is the body of /v1/jobs. Unless Next is empty, it goes into the
+// next request's after.
+type FoundJobs struct {
+	Items []FoundJob `json:"items"`
+	Next  string     `json:"next,omitempty"`
+	// Unfinished are the queues of which only the first messages were read.
+	Unfinished []string `json:"unfinished,omitempty"`
+}
+
+// FoundJob is a job with the place to look it up. Group is "" in a queue.
+type FoundJob struct {
+	Topic string `json:"topic"`
+	Group string `json:"group"`
+	Job   string `json:"job"`
 }

@@ -25,3 +25,17 @@ type Worker struct {
 	Successes     uint64 `json:"successes"`
 	Failures      uint64 `json:"failures"`
 }
+
+// AllWorkers is the body of /v1/workers. Groups with a worker on probation come
+// first, and then those that are failing.
+type AllWorkers struct {
+	Items []GroupWorker `json:"items"`
+	Total int           `json:"total"`
+}
+
+// GroupWorker is a worker with its group, which is "" in a queue.
+type GroupWorker struct {
+	Topic string `json:"topic"`
+	Group string `json:"group"`
+	Worker
+}

@@ -139,23 +139,26 @@ type Status struct {
 	LeasesHeld  bool // overdue leases are spared because of an outage
 
 	Workers, OnProbation int
+	// Failures counts the failed attempts that this leader has seen. It falls
+	// to 0 when the last worker is forgotten.
+	Failures uint64
 	// Barred names a worker whose receive pauses on probation, or is "".
 	Barred string
 }
 
 // Status returns the status of a group.
 func (gs *Groups) Status(id op.GroupID) Status {
-	workers, onProbation := gs.countWorkers(id)
+	workers, onProbation, failures := gs.countWorkers(id)
 	g := gs.find(id)
 	if g == nil {
-		return Status{LeasesHeld: gs.pauses.holds(), Workers: workers, OnProbation: onProbation}
+		return Status{LeasesHeld: gs.pauses.holds(), Workers: workers, OnProbation: onProbation, Failures: failures}
 	}
 	var barred string
 	if r := g.barred.Front(); r != nil {
 		barred = r.worker.name
 	}
 	return Status{
-		Workers: workers, OnProbation: onProbation, Barred: barred,
+		Workers: workers, OnProbation: onProbation, Barred: barred, Failures: failures,
 		Receives:    g.receives,
 		Waiting:     g.arrived.Len() + g.waiting.Len(),
 		Dispatching: g.pending > 0 || g.runnable,

@@ -92,6 +92,7 @@ func (gs *Groups) onSuccess(w *worker) {
 func (gs *Groups) onFailure(j *heldJob) {
 	w, now := j.worker, gs.host.Now()
 	w.failures++
+	w.roster.failures++
 	w.failedAt = now
 	wasFailing := w.isFailing()
 	w.failed = slices.DeleteFunc(w.failed, func(f failure) bool { return f.job == j.key })

@@ -41,6 +41,8 @@ type roster struct {
 	busy                container.List[worker] // those with running jobs
 	failing             int                    // those for which isFailing holds
 
+	failures uint64 // of all its workers, also the forgotten ones
+
 	succeeded   *worker // the last one whose job did, or nil
 	succeededAt clock.Instant
 }
@@ -202,17 +204,17 @@ func (gs *Groups) Workers(id op.GroupID, most int) (list []Worker) {
 	return list
 }
 
-// countWorkers returns how many workers a group has, and how many of them are
-// on probation.
-func (gs *Groups) countWorkers(id op.GroupID) (all, onProbation int) {
+// countWorkers returns how many workers a group has, how many of them are on
+// probation, and how many jobs have failed since it last had none.
+func (gs *Groups) countWorkers(id op.GroupID) (all, onProbation int, failures uint64) {
 	ro := gs.workers.rosters[gs.rosterKeyOf(id)]
 	if ro == nil {
-		return 0, 0
+		return 0, 0, 0
 	}
 	if gs.hasProbation(id) {
 		onProbation = ro.onProbation.Len()
 	}
-	return len(ro.byName), onProbation
+	return len(ro.byName), onProbation, ro.failures
 }
 
 // tendMax bounds the jobs, and the receives, that tendWorkers handles at once.

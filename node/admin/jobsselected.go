@@ -1,0 +1,44 @@
+package admin
+
+import (
+	"net/http"
+	"strings"
+
+	"github.com/mortarmq/mortarmq/node/inspect"
+	"github.com/mortarmq/mortarmq/wire"
+	"github.com/mortarmq/mortarmq/wire/api"
+)
+
+// selectedMax bounds the parameter jobs. So many ids fit into headerBytesMax.
+const selectedMax = 250
+
+// changeSelected returns the handler that cancels or retries the jobs that a
+// request lists. With the parameter state it spares those that have left it.
+func (h *handler) changeSelected(kind inspect.QueryKind, states []wire.JobState) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		p := readParams(r)
+		q := selectJobs(r, p, states)
+		q.Kind = kind
+		for text := range strings.SplitSeq(p.required("jobs"), ",") {
+			id, err := wire.ParseJobID(text)
+			if err != nil {
+				p.fail("%.60q: %v", text, err)
+			}
+			q.Jobs.IDs = append(q.Jobs.IDs, id)
+		}
+		if len(q.Jobs.IDs) > selectedMax {
+			p.fail("jobs may have %d ids", selectedMax)
+		}
+		if p.failure != nil {
+			p.failure.reply(w)
+			return
+		}
+		a, f := h.query(r.Context(), q, changeTimeout)
+		if f != nil {
+			f.Partial = a.Changed > 0
+			f.reply(w)
+			return
+		}
+		reply(w, http.StatusOK, api.JobsChanged{Changed: a.Changed})
+	}
+}
