@@ -14,6 +14,7 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -51,13 +52,17 @@ func (n *node) dial(token string) *node {
 	return n
 }
 
+// portsTried keeps the clusters of parallel tests apart.
+var portsTried atomic.Int32
+
 // openCluster starts three nodes.
 func openCluster(t *testing.T) (nodes []*node) {
 	secret := writeFile(t, "a secret of some length")
 	// The ports are below those that the system hands out, so none is taken
 	// between the look and its use.
 	var addrs, peers []string
-	for port := 15000 + os.Getpid()%300*6; len(addrs) < 6; port++ {
+	for len(addrs) < 6 {
+		port := 15000 + os.Getpid()%300*24 + int(portsTried.Add(1))
 		if l, err := stdnet.Listen("tcp", fmt.Sprint("127.0.0.1:", port)); err == nil {
 			addrs = append(addrs, l.Addr().String())
 			l.Close()

@@ -22,10 +22,11 @@ const refreshEvery = 2 * time.Second
 
 // The requests of one refresh of a page.
 const (
-	overviewPage = "v1/broker v1/history v1/overview?sort=still&max=5 v1/overview?sort=ready&max=5 v1/overview?sort=oldest&max=5"
-	listPage     = "v1/overview?sort=ready&max=50"
-	topicPage    = "v1/broker v1/history?topic=load v1/overview?topic=load v1/topics/load"
-	livePage     = "v1/search?topic=load&back=50&max=1000&cut=240"
+	overviewPage = "v1/broker v1/history v1/overview?sort=attention&max=8 v1/overview?sort=attention&kind=queue&max=8 " +
+		"v1/overview?sort=waiting&max=8 v1/overview?sort=oldest&max=8"
+	listPage  = "v1/overview?sort=ready&max=50"
+	topicPage = "v1/broker v1/history?topic=load v1/overview?topic=load v1/topics/load"
+	livePage  = "v1/search?topic=load&back=50&max=1000&cut=240"
 )
 
 var tenConsoles = []string{overviewPage, livePage, overviewPage, topicPage, listPage, overviewPage, livePage, topicPage, overviewPage, listPage}

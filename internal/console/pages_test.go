@@ -4,11 +4,13 @@ package console_test
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/wire/api"
 )
 
 // Goal: a new user is led from "/" to the console, learns how to publish, and
@@ -17,12 +19,12 @@ func TestFirstDay(t *testing.T) {
 	t.Parallel()
 	p, n := newTab(t), openNode(t, "", nil).dial("")
 	p.visit(n.url)
-	p.see("The broker is healthy", "Publish your first message", "single node")
+	p.see("The broker is healthy", "Run your first job", "single node")
 
 	n.consume("orders", "billing", acknowledge)()
 	n.publish("orders", 12, order)
 	n.publish("orders", 1, func(int) client.Message { return client.Message{Delay: time.Hour} })
-	p.see("1 group stands still", "The group has no members: start a consumer.", "Ready 12", "Delayed 1", "Largest backlog orders 12", "Oldest backlog orders")
+	p.see("but work stands still", "The group has no members: start a consumer.", "Ready 12", "Delayed 1", "Largest backlog orders 12", "Oldest backlog orders")
 
 	p.click(".ranking a", "orders")
 	p.see("billing", "stands still", "The group has no members", "Partitions")
@@ -48,18 +50,18 @@ func TestTopicList(t *testing.T) {
 	n.consume("t41", "Billing", acknowledge)()
 	n.publish("t41", 3, order)
 	p.visit(n.url)
-	p.click("nav a", "Topics")
-	p.see("1–50 of 60 topics", "Billing stands still.")
+	p.click("nav a", "Logs")
+	p.see("1–50 of 60 logs", "Billing stands still.")
 	p.click("button", "Next")
-	p.see("51–60 of 60 topics", "t59")
-	p.click("th button", "Ready")
+	p.see("51–60 of 60 logs", "t59")
+	p.click("th button", "Waiting")
 	p.wait(`document.querySelector("td a").textContent === "t41"`)
 
 	p.press("/", 191)
 	p.call("Input.insertText", object{"text": "bill"}, nil)
-	p.see("1 topic")
+	p.see("1 log")
 	p.open(strings.TrimPrefix(p.eval("location.hash"), "#/"))
-	p.see("1 topic", "t41")
+	p.see("1 log", "t41")
 	p.press("/", 191)
 	for p.eval("document.activeElement.textContent") != "t41" {
 		p.press("Tab", 9)
@@ -86,8 +88,8 @@ func TestMessages(t *testing.T) {
 		return client.Message{Value: []byte("\xff\x00binary"), Headers: client.Headers{{Name: "trace", Value: "t-1"}}}
 	})
 	p.see("ff 00 62 69")
-	p.click("button", "Pause")
-	p.see("paused")
+	p.click("button", "Freeze this list")
+	p.see("frozen")
 
 	search := func(field, text string, want ...string) {
 		t.Helper()
@@ -108,7 +110,7 @@ func TestMessages(t *testing.T) {
 	p.see("000000 ff 00 62 69 6e 61 72 79 ..binary", "trace: t-1")
 	search("text", `"ORDER":70000`, `{"order":70000}`, "Searched to the end")
 	p.click("td a", "")
-	p.see("Message 1 of partition 0", "slow in flight 1 lease ends at")
+	p.see("Message 1", "slow in flight 1 lease ends at")
 }
 
 // Goal: a message is published and settings are changed. A slip is explained.
@@ -135,13 +137,20 @@ func TestChanges(t *testing.T) {
 		p.see(want...)
 	}
 	p.click("a", "Settings")
+	p.see("revoke_max_ms")
+	if bare := p.eval(`[...document.querySelectorAll(".settings label")].filter((l) => !l.querySelector("small").textContent)
+		.map((l) => l.innerText)`); bare != "" {
+		t.Error("without a description:", bare)
+	}
 	set("delivery_lease_ms", "1ms", "is out of range")
 	set("delivery_lease_ms", "2m", "set on the topic")
 	p.open("group?topic=orders&group=billing")
 	set("delivery_max_attempts", "9", "set on the group")
-	settings := fmt.Sprint(must(n.admin.Group(t.Context(), "billing")).Settings)
-	if !strings.Contains(settings, "{delivery_lease_ms 120000 topic} {delivery_max_attempts 9 group}") {
-		t.Error(settings)
+	settings := must(n.admin.Group(t.Context(), "billing")).Settings
+	for _, want := range []api.Setting{{Name: "delivery_lease_ms", Value: 120000, Source: "topic"}, {Name: "delivery_max_attempts", Value: 9, Source: "group"}} {
+		if !slices.Contains(settings, want) {
+			t.Error(settings)
+		}
 	}
 	set("delivery_max_attempts", "", "in force")
 	p.wait(`!document.body.innerText.includes("set on the group")`)

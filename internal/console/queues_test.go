@@ -3,6 +3,10 @@
 package console_test
 
 import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
 	"testing"
 	"time"
 
@@ -11,43 +15,278 @@ import (
 	"github.com/mortarmq/mortarmq/wire/api"
 )
 
-// Goal: a queue is shown with its default group and what its jobs wait for. It
-// does not stand still for its lack of members, and it can be purged.
+// Goal: a plain queue is shown without its group and partition. It is limited,
+// paused, resumed and purged on its page.
 func TestQueue(t *testing.T) {
 	t.Parallel()
 	p, n := newTab(t), openNode(t, "", nil).dial("")
-	spec := api.TopicSpec{Queue: true, Order: api.OrderKey, DeadLetterTopic: "failed", Attributes: map[string]string{"team": "<b>a"}}
-	must(n.admin.CreateTopic(t.Context(), "jobs", spec))
+	n.queue("jobs", api.TopicSpec{Order: api.OrderKey, DeadLetterTopic: "failed", Attributes: map[string]string{"team": "<b>a"}})
 	n.publish("jobs", 9, order)
 	must(n.client.Receive(t.Context(), "jobs", client.ReceiveOptions{Max: 9, Lease: time.Hour}))
 	p.visit(n.url)
 	p.see("Blocked 2", "Largest backlog jobs 2")
 	p.open("topics")
-	p.see("jobs", "queue", "Blocked")
-	p.click("a", "jobs")
-	p.see("Blocked 2", "In flight 7", "running", "Dead letters go to the topic failed", "<b>a")
-	p.lacks("stands still", "no members")
+	p.see("There is no log yet.")
+	p.open("topic?topic=jobs")
+	p.see("Blocked 2", "Running 7", "running", "Dead letters go to failed", "customer-0 1")
+	p.lacks("stands still", "default group", "artition")
 
-	p.click("a", "default group")
-	p.see("Default group", "Blocked", `the key is "customer-0"`, "max_blocked")
-	p.click("button", "Purge…")
-	p.see("It has 9 unsettled messages now.")
+	p.fill("max_rate", "600/m")
+	p.press("Enter", 13)
+	p.click("dialog button", "Change")
+	p.wait(`document.getElementsByName("max_rate")[0].value === "10/s"`)
+	p.see("limited")
+	// A pause of the group's own ends too.
+	must(0, n.client.Call(t.Context(), "POST", "/v1/queues/jobs/group/pause", nil, &api.Pause{}))
+	must(0, n.client.Pause(t.Context(), "jobs"))
+	p.click("button", "Resume")
+	p.see("Resumed.")
+	if must(n.client.Queue(t.Context(), "jobs")).Paused {
+		t.Error("it is paused")
+	}
+
+	p.click("button", "Purge queue…")
+	p.see("It has 9 unfinished jobs now.")
 	p.click("dialog button", "Purge")
-	p.see("Purged: 9 messages.", "Nothing: all is settled.")
+	p.see("Purged: 9 jobs.", "No job is running.")
+	p.click("a", "Settings")
+	p.see("<b>a", "set on the topic")
 }
 
-// Goal: a named dead-letter topic shows where a redrive would move each
-// message, and that one with a forged origin stays.
-func TestNamedDeadLetterTopic(t *testing.T) {
+// Goal: some jobs, those of a key, and all of a state are changed after a
+// question with their number, also by keyboard.
+func TestManyJobs(t *testing.T) {
+	t.Parallel()
+	p, n := newTab(t), openNode(t, "", nil).dial("")
+	n.queue("jobs", api.TopicSpec{})
+	n.publish("jobs", 2100, func(i int) client.Message {
+		m := order(i)
+		m.Delay = time.Hour
+		return m
+	})
+	p.visit(n.url)
+	p.open("queue?topic=jobs")
+	p.see("Delayed 2,100", "Delayed jobs", "in 59 min")
+	p.click("button", "Next")
+	p.see("Page 2: 25 jobs")
+	p.click("th input", "")
+	p.click("tbody input", "")
+	p.click("button", "Retry 24 selected")
+	p.click("dialog button", "Retry 24 delayed jobs")
+	p.see("Retried: 24 jobs.")
+	p.see("Ready 24", "Among the first 1,000 unfinished jobs")
+
+	p.fill("key", "customer-0")
+	p.click("button", "Cancel all that match")
+	p.see("Cancel 296 delayed jobs of jobs?")
+	p.press("Tab", 9)
+	p.press("Enter", 13)
+	p.see("Cancelled: 296 jobs.", "No such job is delayed.")
+	p.fill("key", "")
+	p.see("Delayed 1,780")
+	p.click("button", "Cancel all…")
+	p.click("dialog button", "Cancel 1,780 delayed jobs")
+	p.see("Cancelled: 1,780 jobs.", "Delayed 0", "Ready 24")
+	p.click(".states a", "Cancelled")
+	p.see("Cancelled jobs")
+	p.click(".rows td a", "")
+	p.see("A cancel, a purge or forced retention has ended it.")
+}
+
+// Goal: a queue counts and lists the dead letters that it has in a dead-letter
+// queue, the newest first. That queue does not stand still. A letter with a
+// forged origin stays in it.
+func TestDeadLetterQueue(t *testing.T) {
 	t.Parallel()
 	p, n := newTab(t), openNode(t, "", nil).dial("")
 	for name, deadLetterTopic := range map[string]string{"failed": "", "mail": "failed", "payments": ""} {
-		must(n.admin.CreateTopic(t.Context(), name, api.TopicSpec{Queue: true, DeadLetterTopic: deadLetterTopic}))
+		n.queue(name, api.TopicSpec{DeadLetterTopic: deadLetterTopic})
 	}
-	n.publish("failed", 2, func(i int) client.Message {
-		return client.Message{Headers: []client.Header{{Name: wire.HeaderTopic, Value: []string{"mail", "payments"}[i]}}}
-	})
+	n.publish("mail", 5, order)
+	for i, d := range must(n.client.Receive(t.Context(), "mail", client.ReceiveOptions{Max: 5})) {
+		must(0, n.client.Nack(t.Context(), d.Receipt, client.NackOptions{Reject: true, Text: fmt.Sprint("order ", i, "\n", traceback)}))
+	}
 	p.visit(n.url)
+	p.see("Ready 0", "Dead 5", "failed dead letters")
+	p.clickIn("mail", "5")
+	p.see("Dead 5", "All errors 5 KeyError: 'country' last at")
+	p.wait(`document.querySelector("button.letter").textContent.includes("70004")`)
+	p.click("td button", "Redrive")
+	p.click("dialog button", "Redrive 1")
+	p.see("Redriven: 1 dead letter.", "Ready 1")
+	p.click("button.letter", "70003")
+	p.click(".detail a", "j")
+	p.see("Last error order 3", "dead")
+	p.click("button", "Retry")
+	p.see("Retried as")
+
+	n.publish("failed", 1, func(int) client.Message {
+		return client.Message{Headers: []client.Header{{Name: wire.HeaderTopic, Value: "payments"}}}
+	})
 	p.open("dead?topic=failed")
-	p.see("Dead letters of other topics", "mail mail", "payments nowhere: it stays")
+	p.see("Dead-letter queue of 1 topic", "payments")
+	p.click("button", "Redrive all 4")
+	p.click("dialog button", "Redrive 4")
+	p.see("Redriven: 3 dead letters. The others stay")
+	p.click("button", "Purge all 1")
+	p.click("dialog button", "Purge 1")
+	p.see("Purged: 1 dead letter.", "There are no dead letters.")
+	if ready := must(n.client.Queue(t.Context(), "mail")).Ready; ready != 5 {
+		t.Errorf("%d are back", ready)
+	}
+}
+
+// Goal: a schedule is made, said in words, edited without a loss, paused and
+// deleted.
+func TestSchedules(t *testing.T) {
+	t.Parallel()
+	p, n := newTab(t), openNode(t, "", nil).dial("")
+	n.queue("reports", api.TopicSpec{})
+	spec := api.ScheduleSpec{Every: "90m", Priority: "high", Overlap: api.OverlapAllow, Content: api.MakeContent([]byte("\xff"), []byte("a\r\nb"))}
+	must(n.admin.SetSchedule(t.Context(), "reports", "old", spec))
+	p.visit(n.url)
+	p.open("schedules?topic=reports")
+	p.see("Every 1 h 30 min")
+	p.clickIn("old", "Pause")
+	p.see("paused")
+	p.clickIn("old", "Edit")
+	p.fill("when", "61 * * * *")
+	p.press("Enter", 13)
+	p.see(`Cron "61 * * * *"`)
+	p.fill("when", "30 6 * * 1-5")
+	p.fill("tz", "Asia/Tokyo")
+	p.press("Enter", 13)
+	p.see("At 06:30 on Monday to Friday", "Asia/Tokyo", "paused")
+	s := must(n.client.Schedule(t.Context(), "reports", "old"))
+	if s.Key != spec.Key || s.KeyEncoding != spec.KeyEncoding || s.Value != spec.Value || s.Priority != "high" || s.Overlap != spec.Overlap {
+		t.Errorf("%+v", s)
+	}
+
+	p.click("a", "New schedule")
+	p.fill("name", "old")
+	p.fill("when", "@daily")
+	p.press("Enter", 13)
+	p.see("has a schedule with this name")
+	p.fill("name", "new")
+	p.press("Enter", 13)
+	p.see("Every day at 00:00")
+	p.clickIn("new", "Edit")
+	p.click("button", "Delete…")
+	p.click("dialog button", "Delete")
+	p.wait(`document.querySelectorAll("tbody").length === 1`)
+
+	for line, want := range map[string]string{
+		"* * * * *":         "Every minute",
+		"@hourly":           "At minute 0 of every hour",
+		"*/7 * * * *":       "At every 7th minute of every hour",
+		"*/15 9-17 * * fri": "Every 15 minutes from 09:00 to 17:59 on Friday",
+		"0 8,20 L jan,7 *":  "At 08:00 and 20:00 on the last day of the month in January and July",
+		"5 */2 1 * 7":       "At minute 5 of every 2nd hour on day 1 of the month and on Sunday",
+	} {
+		if got := p.eval(`import("./cron.js").then((m) => m.inWords({cron: %s}))`, line); got != want {
+			t.Errorf("%s: %s", line, got)
+		}
+	}
+}
+
+// Goal: what publishers and workers write stays text on the pages of jobs. The
+// search box finds a job.
+func TestUntrustedJobs(t *testing.T) {
+	t.Parallel()
+	queue, long := strings.NewReplacer(">", "", "#", "").Replace("q"+markup), markup+strings.Repeat("W", 80)
+	p, n := newTab(t), openNode(t, "", nil).dial("")
+	n.queue(queue, api.TopicSpec{Settings: api.SettingValues{"retry_backoff_base_ms": "1h", "retry_backoff_max_ms": "1h", "max_running": "1"}})
+	n.publish(queue, 3, func(i int) client.Message {
+		return client.Message{Name: fmt.Sprint("n", long, i), Key: []byte("k" + long + control), Value: []byte("v" + long + control)}
+	})
+	n.work(queue, "w"+long, 1, func(ctx context.Context, d *client.Delivery) error {
+		if d.Sequence > 1 {
+			return hang(ctx, d)
+		}
+		return errors.New("e" + long + control)
+	})
+	must(n.admin.SetSchedule(t.Context(), queue, "s"+long, api.ScheduleSpec{Cron: "@yearly"}))
+	p.visit(n.url)
+	p.seeAsText(queue, "e"+long+shown)
+	p.click("nav a", "Workers")
+	p.seeAsText("w" + long)
+	p.click("td a", "1 job")
+	p.seeAsText("Running jobs of w"+long, "k"+long+shown)
+	p.click(".tabs a", "Schedules")
+	p.seeAsText("s" + long)
+	p.click("a", "Edit")
+	p.seeAsText("Schedule s" + long)
+
+	failed := must(n.client.Jobs(t.Context(), queue, client.JobSelection{State: api.JobRetrying}, "", 1)).Items[0]
+	p.fill("find", failed.ID)
+	p.press("Enter", 13)
+	p.seeAsText("Last error e"+long+shown, "k"+long+shown, "v"+long+shown, "w"+long)
+	p.fill("find", "n"+long+"1")
+	p.press("Enter", 13)
+	p.seeAsText("A worker has it.", "Name n"+long+"1")
+	p.fill("find", markup+"x")
+	p.press("Enter", 13)
+	p.seeAsText("Search for "+markup, "No job has this id")
+}
+
+// Goal: the page of a job follows it to its end, and shows its result.
+func TestResult(t *testing.T) {
+	t.Parallel()
+	p, n := newTab(t), openNode(t, "", nil).dial("")
+	n.queue("jobs", api.TopicSpec{})
+	n.publish("jobs", 1, func(int) client.Message { return client.Message{Value: []byte(strings.Repeat("é", 1000))} })
+	p.visit(n.url)
+	p.open("queue?topic=jobs")
+	p.click(".rows td a", "")
+	p.see("It waits for a worker", "Size 2.0 KiB")
+	n.work("jobs", "w", 1, func(_ context.Context, d *client.Delivery) error {
+		return d.SetResult([]byte(`{"pages":3}`))
+	})
+	p.see("It has succeeded.", `Result { "pages": 3 }`, "Ended")
+}
+
+// Goal: the pages of jobs offer each user only what its rights allow, also in a
+// list of several queues.
+func TestRightsOnJobs(t *testing.T) {
+	t.Parallel()
+	users := fmt.Sprintf(`{"users": [
+		{"name": "root", "digests": [%q], "publish": [">"], "consume": [">"], "create": [">"], "operate": [">"]},
+		{"name": "grafana", "digests": [%q], "monitor": true},
+		{"name": "team", "digests": [%q], "consume": ["seen"], "operate": ["own"], "publish": ["own"]}]}`, digest("r"), digest("m"), digest("t"))
+	p, n := newTab(t), openNode(t, "", map[string]string{"users_file": writeFile(t, users)}).dial("r")
+	for _, queue := range []string{"own", "seen", "secret"} {
+		n.queue(queue, api.TopicSpec{})
+		n.publish(queue, 1, order)
+		must(n.admin.SetSchedule(t.Context(), queue, "of-"+queue, api.ScheduleSpec{Cron: "@yearly"}))
+	}
+	p.visit(n.url)
+	p.open("queue?topic=own")
+	p.signIn("m")
+	p.see("Ready 1", "Listing jobs needs the right")
+	p.lacks("customer-0", "Pause", "Purge", "Save")
+
+	p.click("button", "Sign out")
+	p.signIn("t")
+	p.see("customer-0", "Pause", "Cancel all")
+	p.open("queue?topic=seen")
+	p.see("customer-0")
+	p.lacks("Pause", "Cancel all", "Save")
+	p.open("schedules")
+	p.see("of-own", "of-seen")
+	p.lacks("secret")
+	p.wait(`document.body.innerText.match(/Run now/g).length === 1`)
+	p.open("find?text=" + must(n.client.Jobs(t.Context(), "secret", client.JobSelection{}, "", 1)).Items[0].ID)
+	p.see("No job has this id")
+}
+
+// Goal: a broker in format version 4 shows a queue, and says why not its jobs.
+func TestQueueInOlderFormat(t *testing.T) {
+	t.Parallel()
+	p, n := newTab(t), openNode(t, "", map[string]string{"format_version": "4"}).dial("")
+	n.queue("jobs", api.TopicSpec{})
+	n.publish("jobs", 2, order)
+	p.visit(n.url)
+	p.open("queue?topic=jobs")
+	p.see("Ready 2", "format version 5")
+	p.lacks("out of date")
 }

@@ -16,15 +16,29 @@ import (
 	"github.com/mortarmq/mortarmq/client"
 )
 
+const (
+	markup  = `<img/src=x/onerror=alert(1)>"'&amp;#?%2F/`
+	control = "\x1b[31m\x00\u202e"
+	shown   = "␛[31m␀‹U+202E›"
+)
+
+// seeAsText waits for texts, and checks that none has become an element, or
+// makes the page wider than a telephone.
+func (p *tab) seeAsText(texts ...string) {
+	p.t.Helper()
+	p.see(texts...)
+	p.lacks("\x1b", "\x00", "\u202e")
+	p.resize(360, 800)
+	if got := p.eval(`[document.images.length, document.documentElement.scrollWidth]`); got != "1,360" {
+		p.t.Errorf("%s: images and width are %s", p.eval("location.hash"), got)
+	}
+	p.resize(1280, 800)
+}
+
 // Goal: markup and control characters stay text in every field that a client
 // can write, on every page, and make none wider than a telephone.
 func TestUntrustedText(t *testing.T) {
 	t.Parallel()
-	const (
-		markup  = `<img/src=x/onerror=alert(1)>"'&amp;#?%2F/`
-		control = "\x1b[31m\x00\u202e"
-		shown   = "␛[31m␀‹U+202E›"
-	)
 	topic := strings.NewReplacer(">", "", "#", "").Replace("t" + markup) // no name has these
 	group := "g " + markup + "\u202e" + strings.Repeat("W", 150)
 	p, n := newTab(t), openNode(t, "", nil).dial("")
@@ -38,23 +52,14 @@ func TestUntrustedText(t *testing.T) {
 	n.publish(topic, 1, untrusted)
 
 	p.visit(n.url)
-	check := func(texts ...string) {
-		t.Helper()
-		p.see(texts...)
-		p.lacks("\x1b", "\x00", "\u202e")
-		p.resize(360, 800)
-		if got := p.eval(`[document.images.length, document.documentElement.scrollWidth]`); got != "1,360" {
-			t.Errorf("%s: images and width are %s", p.eval("location.hash"), got)
-		}
-		p.resize(1280, 800)
-	}
+	check := p.seeAsText
 	shownGroup := "g " + markup + "‹U+202E›"
 	content := []string{"k" + markup + shown, "v" + markup + shown, "n" + markup, "h" + markup + shown, shownGroup}
 	check(topic, shownGroup)
-	p.click("nav a", "Topics")
+	p.click("nav a", "Logs")
 	check("Groups", topic, shownGroup)
 	p.click("td a", topic)
-	check("Partitions", topic, shownGroup)
+	check("Storage", topic, shownGroup)
 	p.click("td a", "g ")
 	check("Members", shownGroup)
 	p.click(".tabs a", "Messages")
@@ -64,7 +69,7 @@ func TestUntrustedText(t *testing.T) {
 	p.click(".tabs a", "Settings")
 	check("retention_ms")
 	p.click(".tabs a", "Dead letters")
-	p.click(".errors button", "e"+markup)
+	p.click(".errors button", "e<img")
 	p.see("Redrive all 1")
 	p.wait(`document.querySelector(".errors button:last-child").ariaPressed === "true"`)
 	p.click("button.letter", "")
@@ -72,7 +77,7 @@ func TestUntrustedText(t *testing.T) {
 	p.click("button", "Purge all 1")
 	check("Purge 1 dead letter of " + topic + "?")
 	p.click("dialog button", "Purge 1")
-	p.see("This topic has no dead letters of its own.")
+	p.see("There are no dead letters.")
 }
 
 // Goal: the console asks for a token, offers what the user may do, and says so
@@ -97,7 +102,7 @@ func TestUsers(t *testing.T) {
 	p.lacks("Save", "Publish\n")
 	p.wait(`document.querySelector(".tabs").innerText.split(/\s+/).join() === "Summary,Settings" && !document.querySelector("main input")`)
 	p.open("")
-	p.see("2 topics", "Nodes")
+	p.see("2 logs", "Nodes")
 	p.open("messages?topic=orders")
 	p.see("Your user lacks the right for this.")
 
@@ -108,10 +113,10 @@ func TestUsers(t *testing.T) {
 	p.see("declined")
 	p.lacks("Redrive", "Purge")
 	p.open("topics")
-	p.see("orders", "1 topic")
+	p.see("orders", "1 log")
 	p.lacks("salaries")
 	p.open("")
-	p.see("1 topic", "Largest backlog")
+	p.see("1 log", "Largest backlog")
 	p.open("topic?topic=salaries")
 	p.see("Your user lacks the right for this.")
 }
@@ -142,7 +147,7 @@ func TestTokensFromAnotherMachine(t *testing.T) {
 	p.call("Network.enable", object{}, nil)
 	p.call("Network.setExtraHTTPHeaders", object{"headers": object{"X-Forwarded-For": "198.51.100.7"}}, nil)
 	p.visit(n.url)
-	p.see("1 topic", "Sign in to read messages")
+	p.see("1 log", "Sign in to read messages")
 	p.open("messages?topic=orders")
 	p.signIn("secret")
 	p.see("customer-0")
@@ -197,13 +202,13 @@ func TestFailover(t *testing.T) {
 	nodes[0].client.Close()
 	follower := nodes[leader%3]
 	p.visit(follower.url)
-	p.see("1 topic", "leader", "follower")
+	p.see("1 log", "leader", "follower")
 	p.wait(`document.body.innerText.match(/ free/g)?.length === 3`)
 
 	must(0, nodes[leader-1].Close())
 	p.see("one node needs attention", "unreachable", "leader")
 	follower.dial("").publish("later", 1, order)
-	p.see("2 topics")
+	p.see("2 logs")
 	p.open("publish?topic=orders")
 	// A busy machine may cause another election, and that refuses a publish.
 	p.wait(`document.querySelector(".foot a") || document.querySelector("form button").click()`)

@@ -4,8 +4,7 @@ package console_test
 
 import (
 	"bytes"
-	"context"
-	"errors"
+	"cmp"
 	"flag"
 	"fmt"
 	"image"
@@ -13,11 +12,11 @@ import (
 	"image/draw"
 	"image/png"
 	"maps"
-	"math"
 	"math/rand/v2"
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"testing"
 	"time"
 
@@ -26,22 +25,36 @@ import (
 
 var (
 	screenshots = flag.String("screenshots", "", "write the screenshots of the manual into this directory")
+	everyPage   = flag.Bool("every-page", false, "also take every page in both themes and widths")
 	warmUp      = flag.Duration("warm-up", 5*time.Minute, "how long the cluster of the screenshots works before")
 )
 
 // shot is a screenshot of a page, after a click on an element if one is named.
+// Without a height it has the whole page.
 type shot struct {
 	name, page, click, theme string
 	width, height            int
 }
 
 var shots = []shot{
-	{"readme", "", "", "light", 1280, 644},
-	{"overview", "", "", "dark", 1280, 1060},
+	{"readme", "", "", "light", 1280, 860},
+	{"queue", "queue?topic=invoices", "", "light", 1280, 720},
+	{"job", "queue?topic=invoices", ".rows td a", "dark", 1280, 620},
+	{"workers", "workers", "", "light", 1280, 0},
+	{"schedules", "schedules", "", "light", 1280, 360},
 	{"topic", "topic?topic=orders", "", "light", 1280, 676},
 	{"messages", "messages?topic=orders&text=lisbon&start=-1m", "", "light", 1280, 520},
-	{"dead-letters", "dead?topic=payments", "button.letter", "light", 1280, 760},
+	{"dead-letters", "queue?topic=payments&state=dead", "button.letter", "light", 1280, 800},
 	{"narrow", "", "", "dark", 390, 760},
+}
+
+var pages = []shot{
+	{}, {page: "queues"}, {page: "queue?topic=invoices"}, {page: "queue?topic=invoices", click: ".rows td a"},
+	{page: "queue?topic=emails"}, {page: "queue?topic=exports&state=running", click: "td .risky"},
+	{page: "queue?topic=payments&state=dead", click: "button.letter"}, {page: "queue?topic=payments-failed"}, {page: "queue?topic=accounts"},
+	{page: "workers"}, {page: "schedules"}, {page: "schedule?topic=reports&name=monthly-sales"}, {page: "find?text=pay"},
+	{page: "topics"}, {page: "topic?topic=orders"}, {page: "group?topic=orders&group=billing"}, {page: "dead"},
+	{page: "messages?topic=emails"}, {page: "messages?topic=emails", click: "td a"}, {page: "settings?topic=payments"}, {page: "publish?topic=emails"},
 }
 
 // Goal: the screenshots of the manual come from a real cluster (console.md,
@@ -51,25 +64,45 @@ func TestScreenshots(t *testing.T) {
 		t.Skip("needs -screenshots DIR")
 	}
 	p, n := newTab(t), openShop(t)
+	n.openLogs()
 	time.Sleep(*warmUp)
 	p.visit(n.url)
 	for _, s := range shots {
-		p.shoot(s, *screenshots)
+		p.arrange(s)
+		p.shoot(s.theme, s.name)
+	}
+	if !*everyPage {
+		return
+	}
+	for i, s := range pages {
+		for _, s.width = range []int{1280, 390} {
+			p.arrange(s)
+			for _, theme := range []string{"light", "dark"} {
+				p.shoot(theme, fmt.Sprintf("%02d-%d-%s", i, s.width, theme))
+			}
+		}
 	}
 }
 
-func (p *tab) shoot(s shot, dir string) {
-	p.resize(s.width, s.height)
-	p.call("Emulation.setEmulatedMedia", object{"features": []object{{"name": "prefers-color-scheme", "value": s.theme}}}, nil)
+func (p *tab) arrange(s shot) {
+	p.resize(s.width, cmp.Or(s.height, 500))
 	p.open(s.page)
 	p.wait(`!document.querySelector("[aria-busy]") && !document.body.innerText.includes("The chart begins")`)
 	if s.click != "" {
 		p.click(s.click, "")
+		p.wait(`!document.querySelector("[aria-busy]")`)
 	}
-	time.Sleep(time.Second) // for the parts that come later
+	time.Sleep(500 * time.Millisecond) // for the parts that come later
+	if s.height == 0 {
+		p.resize(s.width, min(must(strconv.Atoi(p.eval("document.documentElement.scrollHeight"))), 1100))
+	}
+}
+
+func (p *tab) shoot(theme, name string) {
+	p.call("Emulation.setEmulatedMedia", object{"features": []object{{"name": "prefers-color-scheme", "value": theme}}}, nil)
 	var picture struct{ Data []byte }
 	p.call("Page.captureScreenshot", object{}, &picture)
-	must(0, os.WriteFile(filepath.Join(dir, s.name+".png"), withPalette(picture.Data), 0o644))
+	must(0, os.WriteFile(filepath.Join(*screenshots, name+".png"), withPalette(picture.Data), 0o644))
 }
 
 // withPalette makes a PNG smaller. It keeps the colours of areas exactly, and
@@ -98,47 +131,15 @@ func withPalette(data []byte) []byte {
 	return out.Bytes()
 }
 
-// openShop starts a cluster that a shop uses on a day with some trouble.
-func openShop(t *testing.T) *node {
-	n := openCluster(t)[0].dial("")
-	working := func(d time.Duration, failures ...string) client.Handler {
-		return func(_ context.Context, m *client.Delivery) error {
-			time.Sleep(d)
-			if len(failures) == 0 || rand.N(25) > 0 {
-				return nil
-			}
-			text := failures[int(math.Pow(rand.Float64(), 2)*float64(len(failures)))]
-			return client.Reject(errors.New(os.Expand(text, func(string) string { return fmt.Sprint(880000 + m.Sequence) })))
-		}
-	}
-	n.consume("orders", "billing", working(0))
-	n.consume("orders", "warehouse", working(70*time.Millisecond))
-	n.consume("payments", "ledger", working(20*time.Millisecond,
-		"card declined: insufficient funds (charge $id)", "gateway answered 503 Service Unavailable", "unknown currency \"XBT\"", "customer $id not found"))
-	n.consume("emails.outbound", "mailer", working(300*time.Millisecond))
-	n.consume("invoices.pdf", "renderer", hang)
-	n.consume("search.index", "indexer", acknowledge)()
-	n.consume("reminders", "notifier", working(0))
-
-	for topic, perSecond := range map[string]float64{
-		"orders": 48, "payments": 30, "emails.outbound": 13, "invoices.pdf": 0.5, "search.index": 2, "reminders": 1, "audit.log": 6,
-	} {
-		p := must(n.client.Producer(t.Context(), topic, client.ProducerOptions{}))
-		go func() {
-			due := 0.0
-			for i, began := 0, time.Now(); t.Context().Err() == nil; time.Sleep(250 * time.Millisecond) {
-				s := time.Since(began).Seconds()
-				for due += perSecond / 4 * (1 + 0.45*math.Sin(s/28) + 0.2*math.Sin(s/7)); due >= 1; due-- {
-					i++
-					_ = p.PublishAsync(t.Context(), purchase(topic, i), nil) // it fails only at the end
-				}
-			}
-		}()
-	}
-	return n
+// openLogs adds the logs of the shop.
+func (n *node) openLogs() {
+	n.consume("orders", "billing", acknowledge)
+	n.consume("orders", "warehouse", takes(70*time.Millisecond))
+	n.flow("orders", 12, purchase)
+	n.flow("audit.log", 2, purchase)
 }
 
-func purchase(topic string, i int) client.Message {
+func purchase(i int) client.Message {
 	name := []string{"anna", "bert", "chen", "dara", "emil", "fatima", "goran", "hana", "ines", "jun", "kofi"}[rand.N(11)]
 	city := []string{"Lisbon", "Oslo", "Kyoto", "Accra", "Lima", "Graz"}[rand.N(6)]
 	m := client.Message{
@@ -146,9 +147,6 @@ func purchase(topic string, i int) client.Message {
 		Value: fmt.Appendf(nil, `{"order":%d,"customer":%q,"total":%.2f,"currency":"EUR","ship_to":{"city":%q,"express":%t}}`,
 			48000+i, name, 5+200*rand.Float64(), city, rand.N(3) == 0),
 		Headers: client.Headers{{Name: "content-type", Value: "application/json"}, {Name: "trace-id", Value: fmt.Sprintf("%016x", rand.Uint64())}},
-	}
-	if topic == "reminders" {
-		m.Delay = time.Hour
 	}
 	return m
 }

@@ -66,6 +66,9 @@ func (p *tab) visit(address string) {
 	p.t.Helper()
 	p.call("Page.navigate", object{"url": address}, nil)
 	p.wait(`location.href.startsWith(%s) && document.querySelector("#theme")`, address)
+	// On a slow machine a toast may go before a test has seen it.
+	p.eval(`new MutationObserver(() => window.lastToast = document.querySelector("#toast").innerText || window.lastToast)
+		.observe(document.querySelector("#toast"), {subtree: true, childList: true, characterData: true})`)
 	p.base = p.eval(`location.origin + location.pathname`)
 }
 
@@ -123,7 +126,7 @@ func (p *tab) wait(script string, args ...any) {
 // see waits until the page shows all texts. White space is one blank.
 func (p *tab) see(texts ...string) {
 	p.t.Helper()
-	p.wait(`%s.every((text) => document.body.innerText.replace(/\s+/g, " ").includes(text))`, texts)
+	p.wait(`%s.every((text) => (document.body.innerText + (window.lastToast ?? "")).replace(/\s+/g, " ").includes(text))`, texts)
 }
 
 // lacks fails if the page shows one of the texts.
@@ -139,6 +142,14 @@ func (p *tab) click(selector, text string) {
 	p.t.Helper()
 	p.wait(`[...document.querySelectorAll(%s)].some((e) =>
 		e.checkVisibility() && !e.disabled && e.textContent.includes(%s) && !e.click())`, selector, text)
+	p.clicks++
+}
+
+// clickIn clicks a link or button in the first row that has a text.
+func (p *tab) clickIn(row, text string) {
+	p.t.Helper()
+	p.wait(`[...document.querySelectorAll("tbody")].filter((row) => row.innerText.includes(%s)).some((row) =>
+		[...row.querySelectorAll("a, button")].some((e) => e.checkVisibility() && e.textContent.includes(%s) && !e.click()))`, row, text)
 	p.clicks++
 }
 

@@ -10,6 +10,7 @@ interface View {
   params: URLSearchParams;
   topic: string; // "" on pages of the whole broker
   me: Identity; // with the rights on topic
+  summary?: TopicOverview; // of topic when the page opened; none for a .dlq topic that no group reads
 }
 
 /** A page fills view.root, and returns what refreshes it. */
@@ -25,16 +26,21 @@ interface Column<T> {
 interface Identity { login: string; user?: string; may: string[] }
 interface Peer { node_id: number; client_addr: string; role: string; connected: boolean; lag: number | null; lagging: boolean }
 interface Broker { node_id: number; version: string; uptime_s: number; connections: number; level: string; reason?: string; role?: string; peers?: Peer[] }
-interface Counts { ready: number; in_flight: number; delayed: number; blocked: number; dead: number; in_per_second: number; out_per_second: number }
-interface GroupOverview extends Counts {
+interface Counts {
+  ready: number; in_flight: number; delayed: number; blocked: number; dead: number; in_per_second: number; out_per_second: number;
+  retrying: number; ready_letters: number; blocked_letters: number; done_per_second: number; failed_per_second: number
+}
+interface Workforce { workers: number; on_probation: number; failing: number }
+interface GroupOverview extends Counts, Workforce {
   group: string; kind: string; receives: number; state: string; members: number; oldest_ms: number; still: boolean;
-  partition?: number; why?: string; held?: string
+  partition?: number; why?: string; held?: string; holds?: string; blocking_job?: string; limited?: boolean
 }
-interface TopicOverview extends Counts {
+interface TopicOverview extends Counts, Workforce {
   topic: string; kind: string; partitions: number; published: number; damaged: boolean; oldest_ms: number; groups: number;
-  still: number; items: GroupOverview[]
+  still: number; items: GroupOverview[];
+  dead_letter_topic?: string; letters_there?: number; letters_shared?: boolean; dead_letter_topic_of?: number
 }
-interface Overview extends Counts { topics: number; groups: number; still: number; matched: number; items: TopicOverview[] }
+interface Overview extends Counts, Workforce { topics: number; queues: number; groups: number; still: number; matched: number; items: TopicOverview[] }
 interface Sample extends Counts { unix_ms: number }
 interface NodeHistory { free_bytes: number; total_bytes: number; sync_us: number; step_ms: number; items: Sample[] }
 interface Setting { name: string; value: number; source: string; text?: string }
@@ -42,10 +48,10 @@ interface Topic {
   partitions: number; kind: string; order?: string; dead_letter_topic?: string; attributes?: Record<string, string>;
   settings?: Setting[]; items: { partition: number; first_seq: string; last_seq: string; messages: string; bytes: number }[]
 }
-interface Backlog { ready: number; in_flight: number; delayed: number; blocked: number }
+interface Backlog { ready: number; in_flight: number; delayed: number; blocked: number; retrying: number }
 interface GroupPartition extends Backlog { partition: number; member: string; lag: number; floor: string; oldest_delivery_ms: number }
 interface Group extends Backlog {
-  topic: string; kind: string; order?: string; lag: number; receives: number; state: string; members: number;
+  topic: string; kind: string; order?: string; lag: number; receives: number; state: string; members: number; held?: string;
   items: GroupPartition[]; settings: Setting[]
 }
 interface Header { name: string; value: string; value_encoding?: string }
@@ -55,8 +61,33 @@ interface Message {
 }
 interface DeadLetter extends Message {
   source_partition: number; source_sequence: string; group: string; attempts: number; reason: string; text?: string;
-  source_topic?: string; redrive_to?: string
+  source_topic?: string; job?: string; letter_job?: string
 }
 interface Found<T> { items: T[]; next: string[]; scanned: number; left: number; done: boolean }
 interface LetterError { error: string; count: number; last: string }
 interface MessageState { group: string; state: string; attempts: number; member?: string; deadline?: string }
+interface Job {
+  job: string; state: string; attempts: number; name?: string; priority?: string; key?: string; key_encoding?: string;
+  published?: string; due?: string; lease_ends?: string; ended?: string; worker?: string; cancelling?: boolean; error?: string;
+  dead_letter?: { topic: string }; successor?: string; value?: string; value_encoding?: string; headers?: Header[];
+  result?: string; result_encoding?: string
+}
+interface QueueWorker {
+  topic: string; group: string; name: string; probation: boolean; next_job_ms: number; running: number; oldest_running_ms: number;
+  receives: number; last_receive_ms: number; successes: number; failures: number
+}
+interface Schedule {
+  name: string; cron?: string; tz?: string; every?: string; missed: string; overlap: string; priority?: string; paused: boolean; next: string[];
+  key?: string; key_encoding?: string; value: string; value_encoding?: string; headers?: Header[];
+  last_job?: { job: string; time: string }; counts: { jobs: number; skipped: number; missed: number }
+}
+interface QueueSchedule extends Schedule { topic: string; last_state?: string }
+
+/** A key with its jobs. sampled is how many jobs were read, if not all were counted. */
+interface Key { key: string; key_encoding?: string; waiting: number; running: number; sampled?: number; state?: string }
+
+/** Some jobs of a shared group. The group of a queue is "". */
+interface JobSelection { topic: string; group: string; state: string; key?: string; worker?: string }
+
+/** Where dead letters are: in the .dlq topic of topic, or with named in topic itself. */
+interface Store { topic: string; named?: string; source?: string }

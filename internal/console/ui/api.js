@@ -17,6 +17,11 @@ export class ApiError extends Error {
   get passing() {
     return this.status === 0 || this.status >= 500;
   }
+
+  /** Whether the log's format version is too old for the request. */
+  get needsVersion() {
+    return this.code === "METADATA_READ_ONLY" && this.message.includes("format version");
+  }
 }
 
 // The token lasts as long as the tab. It is no cookie, so no other origin can
@@ -52,6 +57,15 @@ export function segment(name) {
   }
   return encodeURIComponent(name);
 }
+
+/** @param {string} topic */
+export const queuePath = (topic) => `v1/queues/${segment(topic)}`;
+
+/**
+ * @param {string} topic
+ * @param {string} group "" for the default group of a queue
+ */
+export const groupPath = (topic, group) => (group ? `v1/groups/${segment(group)}` : `${queuePath(topic)}/group`);
 
 /**
  * @param {string} method
@@ -97,3 +111,9 @@ export function get(path, params = {}, node = undefined) {
 export function post(path, params, body) {
   return request("POST", path + query(params), { body, seconds: 600 });
 }
+
+/** @type {(path: string, body: unknown) => Promise<any>} */
+export const put = (path, body) => request("PUT", path, { body, seconds: 600 });
+
+/** @type {(path: string, params: Params) => Promise<any>} */
+export const remove = (path, params) => request("DELETE", path + query(params), { seconds: 600 });

@@ -1,6 +1,7 @@
 // Charts of the last hour.
 
 import { get } from "./api.js";
+import { apart } from "./counts.js";
 import { h, svg, update } from "./dom.js";
 import { number, rate, short, time } from "./format.js";
 
@@ -97,14 +98,6 @@ function roundUp(n) {
 
 /** The charts of a topic or of the broker, and their samples. */
 export class Charts {
-  charts = [
-    new Chart("Throughput", [{ key: "in_per_second", title: "In" }, { key: "out_per_second", title: "Out" }], rate),
-    new Chart("Backlog", [
-      { key: "ready", title: "Ready" }, { key: "blocked", title: "Blocked" }, { key: "in_flight", title: "In flight" },
-      { key: "delayed", title: "Delayed" }, { key: "dead", title: "Dead" },
-    ], number),
-  ];
-  element = h("div", { class: "pair" }, this.charts.map((c) => c.element));
   /** @type {Map<number, Sample>} by time */
   samples = new Map();
   /** @type {Map<number | undefined, NodeHistory>} the last answer of each node */
@@ -112,9 +105,23 @@ export class Charts {
   /** @type {Map<number | undefined, {after: number, nextAt: number}>} */
   asked = new Map();
 
-  /** @param {string} [topic] */
-  constructor(topic) {
+  /**
+   * @param {string} [topic]
+   * @param {boolean} [ofJobs]
+   */
+  constructor(topic, ofJobs) {
     this.topic = topic;
+    this.charts = [
+      new Chart("Throughput", [
+        { key: "in_per_second", title: "In" }, ofJobs ? { key: "done_per_second", title: "Done" } : { key: "out_per_second", title: "Out" },
+        { key: "failed_per_second", title: "Failed" },
+      ], rate),
+      new Chart("Backlog", [
+        { key: "ready", title: "Ready" }, { key: "blocked", title: "Blocked" }, { key: "in_flight", title: ofJobs ? "Running" : "In flight" },
+        { key: "retrying", title: "Retrying" }, { key: "delayed", title: "Delayed" }, { key: "dead", title: "Dead" },
+      ], number),
+    ];
+    this.element = h("div", { class: "pair" }, this.charts.map((c) => c.element));
     for (const chart of this.charts) chart.draw();
   }
 
@@ -150,7 +157,7 @@ export class Charts {
 
   /** @param {NodeHistory} answer */
   add(answer) {
-    for (const s of answer.items) this.samples.set(s.unix_ms, s);
+    for (const s of answer.items) this.samples.set(s.unix_ms, apart(s));
     const newest = Math.max(...this.samples.keys());
     for (const at of this.samples.keys()) {
       if (at < newest - hour) this.samples.delete(at);

@@ -1,57 +1,69 @@
-// The dead letters of a topic, by their error. The list does not refresh by
-// itself: no row moves under a pointer that is about to purge it.
+// The dead letters of a topic, the newest first and by their error. The list
+// does not refresh by itself: no row moves under a pointer that is about to
+// purge it.
 
 import { pick, remember } from "./address.js";
-import { get, segment } from "./api.js";
+import { get } from "./api.js";
 import { h, update } from "./dom.js";
-import { counted, number, time } from "./format.js";
+import { counted, errorLine, number, time } from "./format.js";
 import { facts, inline, previewBytes, shownBytes, value } from "./payload.js";
-import { change, matching, purge, ranges, redrive } from "./redrive.js";
+import { change, choose, matching, purge, redrive, upTo } from "./redrive.js";
 import { only, Search } from "./search.js";
-import { action, card, filterInput, groupName, link, note, table } from "./widgets.js";
+import { action, card, figure, filterInput, groupName, jobLink, link, note, table } from "./widgets.js";
 
 const pageSize = 50;
 
 /** @param {DeadLetter} d */
 const idOf = (d) => `${d.partition}/${d.sequence}`;
 
+/**
+ * Resolves to whether the user may read the topic that has the dead letters of t.
+ * @param {TopicOverview | undefined} t
+ * @returns {Promise<boolean>}
+ */
+export const mayListLetters = async (t) => !t?.dead_letter_topic || (await get("v1/whoami", { topic: t.dead_letter_topic })).may.includes("read");
+
 /** @type {Page} */
-export function deadLettersPage(view) {
+export const deadLettersPage = (view) => deadLetters(view, view.root);
+
+/**
+ * Returns where dead letters of a topic are, the likeliest place first.
+ * @param {View} view
+ * @returns {[string, Store][]}
+ */
+function storesOf({ topic, summary: t }) {
+  /** @type {[string, Store][]} */
+  const stores = [];
+  if (t?.dead_letter_topic_of) stores.push(["Those of other topics", { topic, named: "true" }]);
+  if (t?.dead_letter_topic) stores.push([`Those in ${t.dead_letter_topic}`, { topic: t.dead_letter_topic, named: "true", source: topic }]);
+  const own = (t?.dead ?? 0) - (t?.ready_letters ?? 0) - (t?.blocked_letters ?? 0);
+  if (stores.length === 0 || own > 0) stores.push([`Those in ${topic}.dlq`, { topic }]);
+  return stores;
+}
+
+/**
+ * Adds the list to parent, and returns what refreshes it.
+ * @param {View} view
+ * @param {HTMLElement} parent
+ */
+export function deadLetters(view, parent) {
   const place = h("div", { class: "letters" });
-  const others = h("div");
+  const stores = storesOf(view);
+  const where = h("select", { "aria-label": "Which dead letters", hidden: stores.length === 1 }, stores.map(([title]) => h("option", {}, title)));
   /** @type {DeadLetterList | undefined} */
   let letters;
   const reload = async () => {
     letters?.cancel();
-    letters = new DeadLetterList(view, place, reload);
+    letters = new DeadLetterList(view, stores[where.selectedIndex][1], place, reload);
     await letters.load();
-    update(others, await fromOtherTopics(view.topic));
   };
+  where.addEventListener("change", action(reload));
   const search = filterInput(view, "text", "Search in key, headers, value and error", () => action(reload)());
-  view.root.append(h("div", { class: "filters" }, search, h("button", { onclick: action(reload) }, "Refresh")), place, others);
+  parent.append(h("div", { class: "filters" }, where, search, h("button", { onclick: action(reload) }, "Refresh")), place);
   return async () => {
     if (!letters || letters.failed) await reload();
     else await get("v1/leader"); // to notice a broker that is away
   };
-}
-
-/**
- * Lists the first messages of a named dead-letter topic, and where a redrive would move each. It returns nothing for other topics.
- * @param {string} topic
- */
-async function fromOtherTopics(topic) {
-  /** @type {Found<DeadLetter>} */
-  const { items, done } = await get(`v1/queues/${segment(topic)}/letters`, { max: pageSize });
-  if (!items.some((d) => d.source_topic)) return undefined;
-  return card("Dead letters of other topics",
-    table([
-      { title: "Message", cell: (d) => link("message", { topic, partition: d.partition, sequence: d.sequence }, `${d.partition} · ${d.sequence}`) },
-      { title: "Claims to be from", kind: "clip", cell: (d) => inline(d.source_topic ?? "") },
-      { title: "A redrive moves it to", kind: "clip",
-        cell: (d) => (d.redrive_to ? link("topic", { topic: d.redrive_to }, d.redrive_to) : "nowhere: it stays") },
-      { title: "Error", kind: "prose wide", cell: (d) => d.text },
-    ], items),
-    note(done ? "" : `These are the first ${number(items.length)}. `, "To move them, run ", h("code", {}, "mortarmq dlq redrive TOPIC --named"), "."));
 }
 
 /** What one search has found, and what the user has chosen of it. */
@@ -69,21 +81,23 @@ class DeadLetterList {
 
   /**
    * @param {View} view
+   * @param {Store} store
    * @param {HTMLElement} place
    * @param {() => Promise<void>} reload
    */
-  constructor(view, place, reload) {
+  constructor(view, store, place, reload) {
+    this.store = store;
     this.view = view;
     this.place = place;
     this.reload = reload;
     this.mayOperate = view.me.may.includes("operate");
     this.error = view.params.get("error") ?? undefined; // "" is that of dead letters without a text
-    const filter = { topic: view.topic, ...pick(view, ["text"]) };
+    const filter = { ...store, ...pick(view, ["text"]) };
     this.filter = /** @type {Params} */ ({ ...filter, error: this.error });
     /** @type {Search<LetterError>} */
     this.counting = new Search("v1/dlq/errors", filter);
     /** @type {Search<DeadLetter>} */
-    this.listing = new Search("v1/dlq/search", { ...this.filter, max: pageSize, cut: previewBytes });
+    this.listing = new Search("v1/dlq/search", { ...this.filter, newest: "true", max: pageSize, cut: previewBytes });
   }
 
   cancel() {
@@ -132,7 +146,7 @@ class DeadLetterList {
     if (this.listing.cancelled || !this.listing.next || !this.counting.next) return;
     if (this.counting.done && this.total === 0) {
       update(this.place, h("div", { class: "all" },
-        card("", note(this.filter.text ? "No dead letter matches." : "This topic has no dead letters of its own."))));
+        card("", note(this.filter.text ? "No dead letter matches." : "There are no dead letters."))));
       return;
     }
     update(this.place, this.errorList(), card("", this.toolbar(), this.table(),
@@ -161,7 +175,8 @@ class DeadLetterList {
     const matches = this.error === undefined ? this.total : (this.errors.get(this.error)?.count ?? 0);
     const some = this.selected.size;
     const which = some > 0 ? `${number(some)} selected` : `all ${number(matches)}`;
-    const chosen = async () => (some > 0 ? ranges([...this.selected]) : this.everything());
+    /** @param {import("./redrive.js").Change} what */
+    const chosen = async (what) => (some > 0 ? choose([...this.selected]) : this.everything(what));
     return h("div", { class: "head" },
       h("h2", {}, (this.counting.done ? "" : "At least ") + counted(matches, "dead letter")),
       this.mayOperate && matches > 0 && h("div", { class: "buttons" },
@@ -169,21 +184,24 @@ class DeadLetterList {
         h("button", { class: "risky", onclick: this.act(purge, chosen) }, `Purge ${which}`)));
   }
 
-  /** Returns all that match and were counted: none that has come since. */
-  async everything() {
+  /**
+   * Returns all that match and were counted: none that has come since.
+   * @param {import("./redrive.js").Change} what
+   */
+  async everything(what) {
     const ends = this.counting.next ?? [];
-    if (this.filter.text !== undefined || this.error !== undefined) return ranges(await matching(this.filter, ends));
-    const list = ends.map((end, partition) => ({ partition, first: 1n, last: BigInt(end) - 1n }));
-    return { count: this.total, list: list.filter((r) => r.last > 0n) };
+    const filtered = this.filter.text !== undefined || this.error !== undefined || this.store.source !== undefined;
+    // In a dead-letter queue, a purge needs the id of each.
+    return filtered || (this.store.named && what === purge) ? choose(await matching(this.filter, ends)) : upTo(ends, this.total);
   }
 
   /**
    * @param {import("./redrive.js").Change} what
-   * @param {() => Promise<import("./redrive.js").Chosen>} choose
+   * @param {(what: import("./redrive.js").Change) => Promise<import("./redrive.js").Chosen>} chosen
    */
-  act(what, choose) {
+  act(what, chosen) {
     return action(async () => {
-      if (await change(what, this.view.topic, await choose())) await this.reload();
+      if (await change(what, this.store, await chosen(what))) await this.reload();
     });
   }
 
@@ -202,13 +220,17 @@ class DeadLetterList {
       { title: "Message and error", kind: "grow",
         cell: (d) => h("button", { class: "letter", "aria-expanded": String(this.opened.has(idOf(d))), onclick: action(() => this.toggle(d)) },
         d.bytes > 0 ? inline(d.value, d.value_encoding, String(this.filter.text ?? "")) : inline("(empty)"),
-          h("small", { class: "alarm" }, d.text || (d.reason === "rejected" ? "rejected" : "no attempt was acknowledged"))) },
-      { title: "Group", kind: "clip wide", cell: (d) => groupName(d.group) },
-      { title: "Failed", kind: "wide faint", cell: (d) => d.time && time(d.time) },
+          h("small", { class: "alarm" }, errorLine(d.text ?? "") || (d.reason === "rejected" ? "rejected" : "no attempt was acknowledged"))) },
+      { title: "Key", kind: "clip wide",
+        cell: (d) => [d.key ? inline(d.key, d.key_encoding) : figure(0), d.priority && h("small", { class: "line" }, d.priority)] },
+      { title: "Attempts", kind: "number wide", cell: (d) => figure(d.attempts) },
+      { title: "Died", kind: "wide faint", cell: (d) => d.time && time(d.time) },
     ];
+    if (this.store.named && !this.store.source) columns.splice(1, 0, { title: "From", kind: "clip wide", cell: (d) => d.source_topic || figure(0) });
+    else if (this.rows.some((d) => d.group)) columns.splice(1, 0, { title: "Group", kind: "clip wide", cell: (d) => groupName(d.group) });
     if (this.mayOperate) {
       columns.unshift({ title: checkbox("Select all that are shown", this.rows), kind: "check", cell: (d) => checkbox(`Select dead letter ${idOf(d)}`, [d]) });
-      columns.push({ title: "", kind: "number", cell: (d) => h("button", { class: "small", onclick: this.act(redrive, async () => ranges([d])) }, "Redrive") });
+      columns.push({ title: "", kind: "number", cell: (d) => h("button", { class: "small", onclick: this.act(redrive, async () => choose([d])) }, "Redrive") });
     }
     return table(columns, this.rows, (d) => this.detail(this.opened.get(idOf(d))));
   }
@@ -217,7 +239,7 @@ class DeadLetterList {
   async toggle(d) {
     if (!this.opened.delete(idOf(d))) {
       /** @type {Found<DeadLetter>} */
-      const { items } = await get("v1/dlq/search", { topic: this.view.topic, ...only(d.partition, d.sequence), cut: shownBytes });
+      const { items } = await get("v1/dlq/search", { ...this.store, ...only(d.partition, d.sequence), cut: shownBytes });
       if (!items[0] || idOf(items[0]) !== idOf(d)) throw new Error("this dead letter was redriven or purged meanwhile");
       this.opened.set(idOf(d), items[0]);
     }
@@ -227,14 +249,16 @@ class DeadLetterList {
   /** @param {DeadLetter | undefined} d */
   detail(d) {
     if (!d) return undefined;
-    const origin = { topic: this.view.topic, partition: d.source_partition, sequence: d.source_sequence };
+    const topic = this.store.named ? d.source_topic : this.view.topic;
+    const origin = { topic, partition: d.source_partition, sequence: d.source_sequence };
+    const message = topic ? link("message", origin, `message ${d.source_sequence} of partition ${d.source_partition}`) : "published here";
     return h("div", { class: "detail" },
+      d.text && h("pre", { class: "error all", tabindex: 0 }, d.text),
       h("div", {}, facts(d, [
-        ["Error", d.text || "(no text)"],
-        ["Group", groupName(d.group)],
+        ...(d.group ? [/** @type {[string, Child]} */ (["Group", d.group])] : []),
         ["Given up", `${d.time ? time(d.time) : ""}, ${d.reason === "rejected" ? "rejected at attempt" : "after attempt"} ${d.attempts}`],
-        ["Was", link("message", origin, `message ${d.source_sequence} of partition ${d.source_partition}`)],
-      ]), this.mayOperate && h("button", { class: "small risky", onclick: this.act(purge, async () => ranges([d])) }, "Purge")),
+        ["Was", d.job && topic ? ["job ", jobLink(topic, d.group, d.job)] : message],
+      ]), this.mayOperate && h("button", { class: "small risky", onclick: this.act(purge, async () => choose([d])) }, "Purge")),
       h("div", {}, value(d)));
   }
 }

@@ -10,7 +10,7 @@ export const number = (n) => whole.format(n);
 export const short = (n) => compact.format(n);
 
 /** @param {number} n per second */
-export const rate = (n) => `${n > 0 && n < 10 ? n.toFixed(1) : number(n)}/s`;
+export const rate = (n) => (n > 0 && n < 0.1 ? `${Math.ceil(n * 60)}/min` : `${n > 0 && n < 10 ? n.toFixed(1) : number(n)}/s`);
 
 /**
  * @param {number} n
@@ -48,3 +48,14 @@ export function time(when) {
 
 /** @param {string} text */
 export const sentence = (text) => `${text.charAt(0).toUpperCase()}${text.slice(1)}.`;
+
+/**
+ * Returns the line of a text that names the error: the last one, apart from the
+ * frames of a stack. The broker groups dead letters by the same rule.
+ * @param {string} text
+ */
+export function errorLine(text) {
+  // What follows these is a stack of Go, or is about an earlier attempt.
+  const lines = text.split(/\n(?:goroutine |an earlier attempt: )/)[0].split("\n").filter((line) => line.trim());
+  return (lines.findLast((line) => /^(?![ \t]|Node\.js v).*\p{L}/su.test(line)) ?? lines[0] ?? "").trim();
+}

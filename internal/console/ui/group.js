@@ -1,10 +1,10 @@
 // One group: its members, what each partition waits for, and its settings.
 
-import { get, post, segment } from "./api.js";
+import { get, groupPath, post } from "./api.js";
 import { h, update } from "./dom.js";
-import { counted, duration, number } from "./format.js";
+import { counted, duration } from "./format.js";
 import { settingsCard } from "./settings.js";
-import { action, ask, card, explanation, figure, note, table, toast } from "./widgets.js";
+import { action, ask, card, explanation, figure, link, note, table, toast } from "./widgets.js";
 
 // So many partitions are explained, those with the largest lag.
 const explainedMax = 8;
@@ -12,13 +12,12 @@ const explainedMax = 8;
 /** @type {Page} */
 export function groupPage({ root, topic, params, me }) {
   const group = params.get("group") ?? "";
-  // The default group of a queue has no name.
-  const path = group ? `v1/groups/${segment(group)}` : `v1/queues/${segment(topic)}/group`;
+  const path = groupPath(topic, group);
   const which = group ? { group } : { queue: topic };
   const content = h("div", { class: "stack" });
   const settings = settingsCard(path, "group", me.may.includes("operate"));
   const subject = h("h2", { class: "subject" }, group ? ["Group ", h("b", {}, group)] : "Default group");
-  const button = me.may.includes("operate") && h("button", { class: "danger", onclick: action(() => purge(path, group || topic)) }, "Purge…");
+  const button = me.may.includes("operate") && h("button", { class: "danger", onclick: action(() => purge(path, group || topic, "message")) }, "Purge…");
   root.append(h("div", { class: "title" }, subject, button), content, settings.element);
 
   return async () => {
@@ -34,8 +33,9 @@ export function groupPage({ root, topic, params, me }) {
       const why = reasons.get(p.partition);
       return why ? explanation(why) : p.lag === 0 && h("span", { class: "faint" }, "Nothing: all is settled.");
     };
-    update(content, g.kind === "partitioned" ? members(g) : jobs(g), card("Partitions", table([
-      { title: "Partition", cell: (p) => String(p.partition) },
+    const first = g.kind === "partitioned" ? members(g) : note(link("queue", { topic, group: group || undefined }, "See its jobs"), ".");
+    update(content, first, card(g.items.length > 1 ? "Partitions" : "Progress", table([
+      ...(g.items.length > 1 ? [{ title: "Partition", cell: (/** @type {GroupPartition} */ p) => String(p.partition) }] : []),
       { title: "Lag", kind: "number", cell: (p) => figure(p.lag) },
       { title: "Settled up to", kind: "number wide", cell: (p) => p.floor },
       { title: "Waits for", kind: "prose", cell: reason },
@@ -48,26 +48,16 @@ export function groupPage({ root, topic, params, me }) {
  * Asks, and then drops all that a group has not settled.
  * @param {string} path of the group
  * @param {string} name
+ * @param {string} thing what it has
  */
-async function purge(path, name) {
+export async function purge(path, name, thing) {
   /** @type {Group} */
   const { lag } = await get(path);
-  const consequence = `It has ${counted(lag, "unsettled message")} now. ` +
+  const consequence = `It has ${counted(lag, `unfinished ${thing}`)} now. ` +
     `They are dropped, also those in flight and delayed, and those that arrive until you confirm.`;
   if (!await ask(`Purge ${name}?`, consequence, "Purge", "danger")) return;
   const { purged } = await post(`${path}/purge`, {});
-  toast(`Purged: ${counted(purged, "message")}.`);
-}
-
-/** @param {Group} g a shared group */
-function jobs(g) {
-  return card("Jobs", table([
-    { title: "Ready", kind: "number", cell: () => number(g.ready) },
-    { title: "In flight", kind: "number", cell: () => number(g.in_flight) },
-    { title: "Delayed", kind: "number", cell: () => number(g.delayed) },
-    { title: "Blocked", kind: "number", cell: () => number(g.blocked) },
-    { title: "Waiting receives", kind: "number wide", cell: () => number(g.receives) },
-  ], [g]), note(g.order ? "Each job goes to any free worker. Jobs of one key run one after the other." : "Each job goes to any free worker."));
+  toast(`Purged: ${counted(purged, thing)}.`);
 }
 
 /** @param {Group} g */

@@ -2,39 +2,65 @@
 
 import { address, currentAddress } from "./address.js";
 import { ApiError, get, hasToken, setToken } from "./api.js";
+import { getOverview, isPlainQueue } from "./counts.js";
 import { deadLettersPage } from "./deadletters.js";
 import { fixed, h, update, visible } from "./dom.js";
+import { findPage } from "./find.js";
 import { time } from "./format.js";
 import { groupPage } from "./group.js";
+import { jobPage } from "./job.js";
 import { loginForm } from "./login.js";
 import { messagePage, messagesPage } from "./messages.js";
 import { overviewPage } from "./overview.js";
 import { publishPage } from "./publish.js";
+import { queuePage } from "./queue.js";
+import { schedulePage, schedulesPage } from "./schedules.js";
 import { settingsPage } from "./settings.js";
 import { topicPage } from "./topic.js";
-import { deadTopicsPage, topicsPage } from "./topics.js";
+import { deadTopicsPage, logsPage, queuesPage } from "./topics.js";
 import { card, describe, link, note } from "./widgets.js";
+import { workersPage } from "./workers.js";
 
 const refreshMs = 2000;
 
-/** @typedef {{title: string, build: Page, right?: string, tab?: string}} Entry */
+/**
+ * A page with a tab is part of another one. Otherwise it has a tab of its own,
+ * on the topics for which shown holds.
+ * @typedef {{title: string, build: Page, right?: string, tab?: string, shown?: (t: TopicOverview | undefined) => boolean}} Entry
+ */
 
 /** @type {Map<string, Entry>} */
 const brokerPages = new Map([
   ["", { title: "Overview", build: overviewPage }],
-  ["topics", { title: "Topics", build: topicsPage }],
+  ["queues", { title: "Queues", build: queuesPage }],
+  ["topics", { title: "Logs", build: logsPage }],
+  ["workers", { title: "Workers", build: workersPage }],
+  ["schedules", { title: "Schedules", build: schedulesPage }],
   ["dead", { title: "Dead letters", build: deadTopicsPage }],
+  ["find", { title: "Search", build: findPage, tab: "none" }],
 ]);
 
-/** @type {Map<string, Entry>} Those with a tab are part of another page. */
+/** @typedef {TopicOverview | undefined} Summary undefined for a .dlq topic that no group reads */
+
+const isQueue = (/** @type {Summary} */ t) => t?.kind === "queue";
+const hasWorkers = (/** @type {Summary} */ t) => Boolean(t?.items.some((g) => g.kind !== "partitioned"));
+// A .dlq topic has only messages and groups.
+const isSource = (/** @type {Summary} */ t) => t?.topic.endsWith(".dlq") === false;
+
+/** @type {Map<string, Entry>} */
 const topicPages = new Map([
-  ["topic", { title: "Summary", build: topicPage, right: "watch" }],
+  ["queue", { title: "Jobs", build: queuePage, right: "watch", shown: isQueue }],
+  ["job", { title: "Job", build: jobPage, right: "read", tab: "queue" }],
+  ["topic", { title: "Summary", build: topicPage, right: "watch", shown: (t) => !isPlainQueue(t) }],
   ["group", { title: "Group", build: groupPage, right: "watch", tab: "topic" }],
+  ["workers", { title: "Workers", build: workersPage, right: "watch", shown: hasWorkers }],
+  ["schedules", { title: "Schedules", build: schedulesPage, right: "read", shown: isQueue }],
+  ["schedule", { title: "Schedule", build: schedulePage, right: "read", tab: "schedules" }],
   ["messages", { title: "Messages", build: messagesPage, right: "read" }],
   ["message", { title: "Message", build: messagePage, right: "read", tab: "messages" }],
-  ["dead", { title: "Dead letters", build: deadLettersPage, right: "read" }],
-  ["settings", { title: "Settings", build: settingsPage, right: "watch" }],
-  ["publish", { title: "Publish", build: publishPage, right: "publish" }],
+  ["dead", { title: "Dead letters", build: deadLettersPage, right: "read", shown: (t) => isSource(t) && !isQueue(t) }],
+  ["settings", { title: "Settings", build: settingsPage, right: "watch", shown: isSource }],
+  ["publish", { title: "Publish", build: publishPage, right: "publish", shown: isSource }],
 ]);
 
 /** @type {Identity | undefined} */
@@ -50,12 +76,14 @@ function open() {
   const root = h("div", { class: "page", "aria-busy": page !== "login" && "true" });
   fixed("main").replaceChildren(root);
   document.title = visible([topic, entry?.title, "MortarMQ"].filter(Boolean).join(" · "));
-  drawNavigation(topic ? "topics" : page);
+  if (!topic) drawNavigation(page);
   clearTimeout(timer);
 
   /** @type {(() => Promise<void>) | undefined} */
   let refresh;
   const build = async () => {
+    const asked = topic ? getOverview({ topic }) : undefined;
+    asked?.catch(() => {}); // its error counts only once the rights are known
     /** @type {Identity} */
     const identity = await get("v1/whoami", { topic: topic || undefined });
     me = identity;
@@ -65,8 +93,18 @@ function open() {
       // Without users, any token has every right. So signing in helps.
       throw identity.login === "tokens" ? new ApiError(401, "AUTH_FAILED", "") : new ApiError(403, "NOT_PERMITTED", "");
     }
-    const view = { root, params, topic, me: identity };
-    if (topic) root.append(topicHead(view, entry.tab ?? page));
+    const summary = (await asked)?.items[0];
+    const view = { root, params, topic, me: identity, summary };
+    if (!root.isConnected) return async () => {};
+    // Its jobs are the summary of a plain queue, and have its dead letters.
+    if ((page === "topic" && isPlainQueue(summary)) || (page === "dead" && isQueue(summary))) {
+      location.replace(address("queue", { ...Object.fromEntries(params), state: page === "dead" ? "dead" : undefined }));
+      return async () => {};
+    }
+    if (topic) {
+      drawNavigation(isQueue(summary) ? "queues" : "topics");
+      root.append(topicHead(view, entry.tab ?? page));
+    }
     return entry.build(view);
   };
   const tick = async () => {
@@ -120,17 +158,16 @@ function showAway(error) {
 
 /** @param {string} page */
 function drawNavigation(page) {
-  update(fixed("#nav"), [...brokerPages].map(([name, { title }]) => h("a", { href: address(name), "aria-current": name === page && "page" }, title)));
+  update(fixed("#nav"), [...brokerPages].filter(([, e]) => !e.tab)
+    .map(([name, { title }]) => h("a", { href: address(name), "aria-current": name === page && "page" }, title)));
 }
 
 /**
  * @param {View} view
  * @param {string} tab
  */
-function topicHead({ topic, me: { may } }, tab) {
-  // A dead-letter topic has only messages and groups.
-  const has = (/** @type {string} */ name) => !topic.endsWith(".dlq") || name === "topic" || name === "messages";
-  const tabs = [...topicPages].filter(([name, e]) => !e.tab && may.includes(e.right ?? "") && has(name));
+function topicHead({ topic, summary, me: { may } }, tab) {
+  const tabs = [...topicPages].filter(([, e]) => !e.tab && may.includes(e.right ?? "") && (e.shown?.(summary) ?? true));
   return h("div", { class: "topic-head" }, h("h1", {}, topic), h("nav", { class: "tabs", "aria-label": "Pages of the topic" },
     tabs.map(([name, { title }]) => h("a", { href: address(name, { topic }), "aria-current": name === tab && "page" }, title))));
 }
@@ -163,12 +200,19 @@ addEventListener("hashchange", () => {
 });
 addEventListener("keydown", (event) => {
   const typing = event.target instanceof HTMLInputElement || event.target instanceof HTMLTextAreaElement;
-  const search = document.querySelector("input[type=search]");
+  const search = document.querySelector("main input[type=search]") ?? fixed("#find input");
   if (event.key === "/" && !typing && search instanceof HTMLElement) {
     event.preventDefault();
     search.focus();
   }
 });
+fixed("#find").addEventListener("submit", (event) => {
+  event.preventDefault();
+  const input = /** @type {HTMLInputElement} */ (fixed("#find input"));
+  if (input.value.trim()) location.hash = address("find", { text: input.value.trim() });
+  input.value = "";
+});
 document.documentElement.dataset.theme = localStorage.getItem("mortarmq theme") ?? "";
+drawNavigation("none");
 drawAccount();
 open();

@@ -42,7 +42,7 @@ export function messagesPage(view) {
     field("Key", input("key", "the whole key")),
     field("Header", input("header", "name=value")),
     field("From", input("start", "-15m, 09:30, sequence")),
-    field("Partition", input("partition", "all"), "small"),
+    view.summary?.partitions !== 1 && field("Partition", input("partition", "all"), "small"),
     h("button", { class: "primary" }, "Search"));
   root.append(bar, list);
   return () => (refresh ?? begin)();
@@ -59,18 +59,19 @@ function liveList(place, topic, partitions) {
   const search = new Search("v1/search", { topic, back: Math.min(pageSize, Math.ceil(400 / partitions)), max: 1000, cut: previewBytes });
   /** @type {Message[]} */
   let rows = [];
-  let paused = false;
+  let frozen = false;
   const toggle = () => {
-    paused = !paused;
+    frozen = !frozen;
     draw();
   };
   const draw = () => update(place,
     h("div", { class: "head" },
-      h("h2", {}, "Newest messages", paused ? badge("plain", "paused") : badge("good", "live")), h("button", { onclick: toggle }, paused ? "Resume" : "Pause")),
-    rows.length > 0 ? messageTable(topic, rows) : note("The topic holds no message. New ones appear here."));
+      h("h2", {}, "Newest messages", frozen ? badge("plain", "frozen") : badge("good", "live")),
+      h("button", { onclick: toggle }, frozen ? "Follow again" : "Freeze this list")),
+    rows.length > 0 ? messageTable(topic, partitions, rows) : note("The topic holds no message. New ones appear here."));
 
   return async () => {
-    if (paused) return;
+    if (frozen) return;
     await search.run((page) => {
       rows = [...page.items.toReversed(), ...rows].toSorted((a, b) => Date.parse(b.time) - Date.parse(a.time)).slice(0, pageSize);
       return place.isConnected;
@@ -112,7 +113,8 @@ function searchList(place, topic, { start, ...params }, partitions) {
   const draw = () => update(place,
     h("div", { class: "head" }, h("h2", {}, "Matches, oldest first"), link("messages", { topic }, "Back to the newest")),
     refusal ? h("p", { class: "problem" }, refusal) : [
-      rows.length > 0 ? messageTable(topic, rows, String(params.text ?? "")) : search.next && note(search.done ? "No message matches." : "No match so far."),
+      rows.length > 0 ? messageTable(topic, partitions, rows, String(params.text ?? ""))
+        : search.next && note(search.done ? "No message matches." : "No match so far."),
       h("div", { class: "foot" }, search.progress("message", action(goOn))),
     ]);
   const run = async () => {
@@ -142,14 +144,16 @@ function searchList(place, topic, { start, ...params }, partitions) {
 
 /**
  * @param {string} topic
+ * @param {number} partitions
  * @param {Message[]} rows
  * @param {string} [sought]
  */
-function messageTable(topic, rows, sought) {
+function messageTable(topic, partitions, rows, sought) {
   const href = (/** @type {Message} */ m) => address("message", { topic, partition: m.partition, sequence: m.sequence });
   return table([
     { title: "Time", cell: (m) => h("a", { href: href(m), title: m.time }, time(m.time)) },
-    { title: "Partition · sequence", kind: "wide faint", cell: (m) => `${m.partition} · ${m.sequence}` },
+    partitions > 1 ? { title: "Partition · sequence", kind: "wide faint", cell: (m) => `${m.partition} · ${m.sequence}` }
+      : { title: "Sequence", kind: "wide faint", cell: (m) => m.sequence },
     { title: "Key", kind: "clip wide", cell: (m) => inline(m.key, m.key_encoding) },
     { title: "Value", kind: "grow", cell: (m) => h("a", { class: "plain", href: href(m), tabindex: -1 }, inline(m.value, m.value_encoding, sought)) },
     { title: "Size", kind: "number wide faint", cell: (m) => bytes(m.bytes) },
@@ -168,11 +172,11 @@ const states = {
 };
 
 /** @type {Page} */
-export function messagePage({ root, topic, params }) {
+export function messagePage({ root, topic, params, summary }) {
   const partition = params.get("partition") ?? "";
   const sequence = params.get("sequence") ?? "";
   const [content, groups] = [h("div"), h("div")];
-  root.append(h("h2", { class: "subject" }, "Message ", h("b", {}, sequence), ` of partition ${partition}`), content, groups);
+  root.append(h("h2", { class: "subject" }, "Message ", h("b", {}, sequence), summary?.partitions !== 1 && ` of partition ${partition}`), content, groups);
 
   return async () => {
     /** @type {{items: MessageState[]}} */
@@ -184,8 +188,9 @@ export function messagePage({ root, topic, params }) {
       update(content, card("", m ? h("div", { class: "detail" }, facts(m, [["Published", time(m.time)]]), h("div", {}, value(m)))
         : note("Retention has removed this message.")));
     }
-    update(groups, card("In each group", items.length === 0 ? note("No group reads this topic.") : table([
-      { title: "Group", kind: "name", cell: (s) => groupLink(topic, s.group) },
+    const alone = items.length === 1 && !items[0].group;
+    update(groups, card(alone ? "" : "In each group", items.length === 0 ? note("No group reads this topic.") : table([
+      ...(alone ? [] : [{ title: "Group", kind: "name", cell: (/** @type {MessageState} */ s) => groupLink(topic, s) }]),
       { title: "State", cell: (s) => badge(states[s.state]?.[0] ?? "plain", states[s.state]?.[1] ?? s.state) },
       { title: "Attempts", kind: "number", cell: (s) => figure(s.attempts) },
       { title: "Deadline", kind: "prose", cell: (s) => (s.deadline ? `${states[s.state]?.[2] ?? ""} ${time(s.deadline)}` : figure(0)) },

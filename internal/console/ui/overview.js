@@ -1,11 +1,14 @@
-// The first page: health, rates, the worst backlogs, and the nodes.
+// The first page: health, what needs attention, the queues, rates and the nodes.
 
 import { address } from "./address.js";
 import { get } from "./api.js";
 import { Charts } from "./chart.js";
+import { getOverview } from "./counts.js";
 import { h, update } from "./dom.js";
 import { bytes, counted, duration, number, sentence } from "./format.js";
-import { badge, card, figure, groupLink, link, note, table, tiles, whyStill } from "./widgets.js";
+import { queueColumns } from "./topics.js";
+import { isTroubled, troubles } from "./trouble.js";
+import { badge, card, figure, groupLink, link, note, table, tiles, topicLink } from "./widgets.js";
 
 /** @type {Record<string, string[]>} tone and words, by the broker's level */
 const levels = {
@@ -27,6 +30,7 @@ const levels = {
 /** @type {Page} */
 export function overviewPage({ root, me }) {
   const seesAll = me.may.includes("watch");
+  const mayRead = !seesAll || me.may.includes("read"); // others than monitors see only what they may read
   const [health, numbers, backlogs, nodes] = [h("div"), h("div", { class: "stack" }), h("div", { class: "pair" }), h("div")];
   const charts = new Charts();
   charts.element.hidden = true;
@@ -38,6 +42,10 @@ export function overviewPage({ root, me }) {
   let broker;
   const drawNodes = () => update(nodes, nodeTable(broker, charts.nodes));
   return async () => {
+    const lists = Promise.all([
+      { sort: "attention" }, { sort: "attention", kind: "queue" }, { sort: "waiting" }, { sort: "oldest" },
+    ].map((params) => getOverview({ ...params, max: 8 })));
+    lists.catch(() => {}); // it is reported below
     // A node answers this without a leader, too. So it is drawn first.
     broker = await get("v1/broker");
     update(health, healthLine(broker, sums));
@@ -46,9 +54,8 @@ export function overviewPage({ root, me }) {
       drawNodes();
     }
 
-    /** @type {Overview[]} */
-    const [still, largest, oldest] = await Promise.all(["still", "waiting", "oldest"].map((sort) => get("v1/overview", { sort, max: 5 })));
-    sums = still;
+    const [worst, queues, largest, oldest] = await lists;
+    sums = worst;
     update(health, healthLine(broker, sums));
     charts.element.hidden = !seesAll || sums.topics === 0;
     if (sums.topics === 0) {
@@ -56,10 +63,10 @@ export function overviewPage({ root, me }) {
       update(backlogs);
       return;
     }
-    update(numbers, tiles(sums, address("dead")), sums.still > 0 && standstills(still));
+    update(numbers, tiles(sums, address("dead"), sums.queues > 0), await attention(worst, mayRead), queues.matched > 0 && queueTable(queues));
     update(backlogs,
       ranking("Largest backlog", largest.items, (t) => t.ready + t.blocked, number),
-      ranking("Oldest backlog", oldest.items, (t) => t.oldest_ms, duration));
+      ranking("Oldest backlog", oldest.items, (t) => (t.dead_letter_topic_of ? 0 : t.oldest_ms), duration));
   };
 }
 
@@ -69,10 +76,11 @@ export function overviewPage({ root, me }) {
  */
 function healthLine(broker, sums) {
   const [tone, words] = levels[broker.level] ?? ["warn", `The broker is ${broker.level}`];
-  const but = tone === "good" && sums?.still ? `, but ${counted(sums.still, "group")} ${sums.still === 1 ? "stands" : "stand"} still` : "";
+  const wrong = [sums?.failing && "jobs are failing", sums?.still && "work stands still", sums?.on_probation && "a worker is on probation"].filter(Boolean);
+  const but = tone === "good" && wrong.length > 0 ? `, but ${wrong.slice(0, 2).join(" and ")}` : "";
   const facts = [
-    sums && counted(sums.topics, "topic"),
-    sums && counted(sums.groups, "group"),
+    sums?.queues && `${counted(sums.queues, "queue")} · ${counted(sums.workers, "worker")}`,
+    sums && sums.topics > sums.queues && counted(sums.topics - sums.queues, "log"),
     broker.version && `${counted(broker.connections, "connection")} · up ${duration(broker.uptime_s * 1000)} · ${broker.version}`,
   ];
   return h("div", { class: `health ${but ? "warn" : tone}` },
@@ -82,21 +90,30 @@ function healthLine(broker, sums) {
 }
 
 function firstSteps() {
-  return card("Publish your first message",
+  return card("Run your first job",
     note("This broker has no topics yet. Run this in a terminal, and watch the page:"),
-    h("pre", {}, "mortarmq topics create orders\necho 'hello' | mortarmq pub orders\nmortarmq sub orders --group billing --from earliest"),
+    h("pre", {}, "echo 'hello' | mortarmq pub jobs --queue\nmortarmq work jobs -- cat"),
     note("In a clone of the source, write go run ./cmd/mortarmq for mortarmq. For a broker on other ports, see mortarmq --help."));
 }
 
-/** @param {Overview} overview whose topics are sorted by the groups that stand still */
-function standstills(overview) {
-  const rows = overview.items.flatMap((t) => t.items.filter((g) => g.still).map((g) => ({ topic: t.topic, g }))).slice(0, 5);
-  return card("Why nothing moves",
-    h("ul", { class: "standstills" }, rows.map(({ topic, g }) => h("li", {},
-      h("div", {}, groupLink(topic, g.group),
-        h("small", {}, "on ", link("topic", { topic }, topic), ` · ${number(g.ready + g.blocked + g.in_flight)} waiting`)),
-      whyStill(g)))),
-    overview.still > rows.length && note(link("topics", { sort: "still" }, `All ${number(overview.still)} groups that stand still`)));
+/**
+ * @param {Overview} overview whose topics are sorted by attention
+ * @param {boolean} mayRead
+ */
+async function attention(overview, mayRead) {
+  const all = overview.items.flatMap((t) => t.items.filter(isTroubled).map((g) => ({ t, g })));
+  const rows = await Promise.all(all.slice(0, 5).map(async ({ t, g }) => h("li", {},
+    h("div", {}, g.group ? groupLink(t.topic, g) : topicLink(t), h("small", {}, g.group && ["on ", topicLink(t), " · "],
+      `${number(g.ready + g.blocked + g.retrying + g.in_flight)} unfinished`)),
+    h("div", {}, await troubles(t, g, mayRead)))));
+  return rows.length > 0 && card("Needs attention", h("ul", { class: "standstills" }, rows),
+    all.length > rows.length && note("These are the worst. The lists of ", link("queues", {}, "queues"), " and of ", link("topics", {}, "logs"), " have all."));
+}
+
+/** @param {Overview} queues */
+function queueTable(queues) {
+  return card("", table(queueColumns(queues), queues.items),
+    queues.matched > queues.items.length && h("div", { class: "foot" }, link("queues", {}, `All ${counted(queues.matched, "queue")}`)));
 }
 
 /**
@@ -106,10 +123,10 @@ function standstills(overview) {
  * @param {(n: number) => string} format
  */
 function ranking(title, topics, measure, format) {
-  const rows = topics.filter((t) => measure(t) > 0);
+  const rows = topics.filter((t) => measure(t) > 0).slice(0, 5);
   if (rows.length === 0) return card(title, note("No message is waiting."));
   return card(title, h("ol", { class: "ranking" }, rows.map((t) => h("li", {},
-    link("topic", { topic: t.topic }, t.topic),
+    topicLink(t),
     h("progress", { value: measure(t), max: measure(rows[0]), "aria-hidden": "true" }),
     h("span", {}, format(measure(t)))))));
 }

@@ -74,7 +74,18 @@ function indent(text) {
   });
 }
 
-/** @param {Message} m */
+/**
+ * Returns a whole value as a search would have cut it.
+ * @param {string} text
+ * @param {string} [encoding]
+ */
+export function shortened(text, encoding) {
+  const size = encoding ? atob(text).length : new Blob([text]).size;
+  // Four letters of base64 are three bytes.
+  return { value: text.slice(0, encoding ? Math.ceil(shownBytes / 3) * 4 : shownBytes), value_encoding: encoding, bytes: size };
+}
+
+/** @param {Pick<Message, "value" | "value_encoding" | "bytes">} m */
 export function value(m) {
   if (m.bytes === 0) return note("The value is empty.");
   const content = m.value_encoding ? hexDump(decode(m.value)) : (indent(m.value) ?? m.value);
@@ -86,13 +97,13 @@ export function value(m) {
 
 /**
  * Returns some facts about a message, and then its key, priority and headers.
- * @param {Message} m
+ * @param {Partial<Message>} m
  * @param {[string, Child][]} first
  */
 export function facts(m, first) {
   return h("dl", {},
     first.map(([name, fact]) => [h("dt", {}, name), h("dd", {}, fact)]),
-    h("dt", {}, "Size"), h("dd", {}, bytes(m.bytes)),
+    m.bytes !== undefined && [h("dt", {}, "Size"), h("dd", {}, bytes(m.bytes))],
     m.key && [h("dt", {}, "Key"), h("dd", {}, inline(m.key, m.key_encoding))],
     m.priority && [h("dt", {}, "Priority"), h("dd", {}, m.priority)],
     m.headers && [h("dt", {}, "Headers"), h("dd", {},

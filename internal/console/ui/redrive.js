@@ -1,23 +1,23 @@
-// Redrives and purges. Both name their dead letters by sequence, so they take
+// Redrives and purges. Both name their dead letters, so they take
 // those that the question has counted, and none that has come since.
 
-import { ApiError, get, post, segment } from "./api.js";
+import { ApiError, get, post, queuePath, segment } from "./api.js";
 import { counted, number } from "./format.js";
+import { byIds, cancel, retry } from "./jobchanges.js";
 import { ask, describe, toast } from "./widgets.js";
 
 /** @typedef {{partition: number, first: bigint, last: bigint}} Run */
-/** @typedef {{count: number, list: Run[]}} Chosen */
-/** @typedef {{partition: number, sequence: string}} Place */
+/** @typedef {{count: number, list: Run[], letters?: DeadLetter[]}} Chosen without letters, list has a run for each partition */
 
 // So many dead letters that match a filter are changed at once.
 const matchingMax = 10_000;
 
 /**
  * Joins neighbours, so that they take one request.
- * @param {Place[]} letters
+ * @param {DeadLetter[]} letters
  * @returns {Chosen}
  */
-export function ranges(letters) {
+export function choose(letters) {
   /** @type {Run[]} */
   const list = [];
   const sorted = letters.toSorted((a, b) => a.partition - b.partition || Number(BigInt(a.sequence) - BigInt(b.sequence)));
@@ -27,8 +27,16 @@ export function ranges(letters) {
     if (run?.partition === partition && run.last + 1n === n) run.last = n;
     else list.push({ partition, first: n, last: n });
   }
-  return { count: letters.length, list };
+  return { count: letters.length, list, letters };
 }
+
+/**
+ * Chooses all dead letters below some sequences.
+ * @param {string[]} ends by partition
+ * @param {number} count
+ * @returns {Chosen}
+ */
+export const upTo = (ends, count) => ({ count, list: ends.map((end, partition) => ({ partition, first: 1n, last: BigInt(end) - 1n })) });
 
 /**
  * Returns the dead letters that match a filter.
@@ -36,7 +44,7 @@ export function ranges(letters) {
  * @param {string[]} ends by partition, the first sequence that is left out
  */
 export async function matching(filter, ends) {
-  /** @type {Place[]} */
+  /** @type {DeadLetter[]} */
   const letters = [];
   const before = (/** @type {string} */ sequence, /** @type {number} */ partition) => BigInt(sequence) < BigInt(ends[partition]);
   for (let from; letters.length < matchingMax;) {
@@ -54,7 +62,7 @@ export async function matching(filter, ends) {
 /** @type {Change} */
 export const redrive = {
   path: "redrive", params: { only_failed_group: "true" }, verb: "Redrive", past: "Redriven", kind: "primary",
-  consequence: "Each goes back to the group that gave it up, with fresh attempts. Other groups do not get it again.",
+  consequence: "Each goes back to where it failed, with fresh attempts.",
 };
 
 /** @type {Change} */
@@ -70,28 +78,55 @@ export const purge = {
 };
 
 /**
+ * Yields how many dead letters each request has changed.
+ * @param {Change} what
+ * @param {Store} store
+ * @param {Chosen} chosen
+ * @returns {AsyncIterable<number>}
+ */
+async function* steps(what, { topic, named }, { list, letters }) {
+  if (!named) {
+    for (const { partition, first, last } of list.filter((run) => run.last > 0n)) {
+      const answer = await post(`v1/dlq/${segment(topic)}/${what.path}/selected`, { partition, first: String(first), last: String(last), ...what.params });
+      yield answer.redriven ?? answer.purged;
+    }
+  } else if (!letters) {
+    yield (await post(`${queuePath(topic)}/redrive`, { until: list.map((run) => run.last).join() })).moved;
+  } else if (what === purge) {
+    // In a dead-letter queue they are jobs.
+    yield* byIds(cancel, { topic, group: "", state: "" }, letters.flatMap((d) => d.letter_job ?? []));
+  } else {
+    for (const some of Map.groupBy(letters.filter((d) => d.job), (d) => `${d.source_topic}\n${d.group}`).values()) {
+      yield* byIds(retry, { topic: some[0].source_topic ?? "", group: some[0].group, state: "dead" }, some.flatMap((d) => d.job ?? []));
+    }
+  }
+}
+
+/**
  * Asks, and then redrives or purges. Resolves to whether the user has agreed.
  * @param {Change} what
- * @param {string} topic
+ * @param {Store} store
  * @param {Chosen} chosen
  * @returns {Promise<boolean>}
  */
-export async function change(what, topic, { count, list }) {
+export async function change(what, store, chosen) {
   const { verb, past } = what;
+  const { count } = chosen;
+  const topic = store.source ?? store.topic;
   if (!await ask(`${verb} ${counted(count, "dead letter")} of ${topic}?`, what.consequence, `${verb} ${number(count)}`, what.kind)) return false;
 
   let done = 0;
   try {
-    for (const { partition, first, last } of list) {
-      const answer = await post(`v1/dlq/${segment(topic)}/${what.path}/selected`, { partition, first: String(first), last: String(last), ...what.params });
-      done += answer.redriven ?? answer.purged;
+    for await (const changed of steps(what, store, chosen)) {
+      done += changed;
       toast(`${past}: ${number(done)} of ${number(count)}…`, "info");
     }
   } catch (error) {
-    if (what === redrive && error instanceof ApiError && error.code === "UNSUPPORTED_VERSION") return change(redriveToAll, topic, { count, list });
+    if (what === redrive && error instanceof ApiError && error.code === "UNSUPPORTED_VERSION") return change(redriveToAll, store, chosen);
     toast(`${describe(error)}${done > 0 ? ` ${past} before that: ${number(done)}.` : ""}`, "bad");
     return true;
   }
-  toast(`${past}: ${counted(done, "dead letter")}.${done < count ? " The others were gone already." : ""}`);
+  const others = store.named && what !== purge ? " The others stay: their origin is not known, or is closed to you." : " The others were gone already.";
+  toast(`${past}: ${counted(done, "dead letter")}.${done < count ? others : ""}`);
   return true;
 }

@@ -1,9 +1,9 @@
 // The settings of a topic or group.
 
-import { get, post, segment } from "./api.js";
-import { h } from "./dom.js";
+import { get, post, queuePath, segment } from "./api.js";
+import { h, update } from "./dom.js";
 import { counted } from "./format.js";
-import { ask, badge, card, form, note, toast } from "./widgets.js";
+import { ask, badge, card, form, link, note, table, toast } from "./widgets.js";
 
 /** @type {Record<string, string>} */
 const meanings = {
@@ -21,7 +21,8 @@ const meanings = {
   retention_force: "Age and size also remove messages that a group has not settled.",
   dlq_retention_ms: "Age at which dead letters are removed. 0 is never.",
   group_idle_ms: "Time without members after which a group is deleted. 0 is never.",
-  max_blocked: "Messages of a partition that may wait behind their keys, before other keys wait too.",
+  max_blocked: "Runs of waiting jobs that are indexed by key and priority. Later jobs wait in the order of the log.",
+  revoke_max_ms: "Longest time that a partition waits for running handlers before it moves to another consumer.",
   dedup_window_ms: "Time in which a second publish with the same id is not stored.",
   fair: "Keys share the workers: the one with the fewest running jobs is next.",
   max_running: "Jobs that may be in flight at once. 0 is no limit.",
@@ -33,9 +34,12 @@ const meanings = {
   probation: "Give few jobs to a worker that fails all of them while others succeed.",
   paused: "Start no job. A group is paused if it or its topic is.",
   delay_holds_key: "With order=key, later jobs of a key wait for a delayed one.",
+  dead_letter_on_receive: "A job without attempts left becomes a dead letter only when a receive would get it, as in SQS.",
+  dedup_generation: "Raise it to forget the ids of all earlier publishes.",
+  keep_finished_ms: "Time for which the end and the result of a job are remembered.",
 };
 
-const switches = ["retention_settled", "retention_force", "fair", "probation", "paused", "delay_holds_key"];
+const switches = ["retention_settled", "retention_force", "fair", "probation", "paused", "delay_holds_key", "dead_letter_on_receive"];
 
 /** @type {Record<string, [number, string][]>} by the last word of a name */
 const units = {
@@ -58,18 +62,21 @@ function spell({ name, value, text }) {
  * @param {string} path of the topic or group
  * @param {string} owner "topic" or "group"
  * @param {boolean} mayChange
+ * @param {string[]} [limits] the settings of a small card, instead of all
  */
-export function settingsCard(path, owner, mayChange) {
-  const rows = h("div", { class: "settings" });
+export function settingsCard(path, owner, mayChange, limits) {
+  const rows = h("div", { class: limits ? "settings limits" : "settings" });
   let drawn = "";
   const edited = () => [...rows.querySelectorAll("input")].filter((input) => input.value !== input.defaultValue);
 
   /** @param {Setting[]} settings */
   const draw = (settings) => {
     drawn = JSON.stringify(settings);
-    rows.replaceChildren(...settings.map((s) => h("label", {},
-      h("span", {}, h("code", {}, s.name), s.source !== "default" && badge(s.source === owner ? "info" : "plain", `set on the ${s.source}`),
-        h("small", {}, meanings[s.name])),
+    const shown = limits?.flatMap((name) => settings.filter((s) => s.name === name)) ?? settings;
+    rows.replaceChildren(...shown.map((s) => h("label", { title: limits && meanings[s.name] },
+      h("span", {}, h("code", {}, s.name), !limits && [
+        s.source !== "default" && badge(s.source === owner ? "info" : "plain", `set on the ${s.source}`), h("small", {}, meanings[s.name]),
+      ]),
       mayChange ? h("input", { name: s.name, value: spell(s), placeholder: "default", autocomplete: "off" }) : h("code", {}, spell(s)))));
   };
 
@@ -86,8 +93,9 @@ export function settingsCard(path, owner, mayChange) {
   };
 
   return {
-    element: card("Settings", form("", save, rows, mayChange && h("div", { class: "foot" },
-      h("span", {}, "Times and sizes take units: 30s, 7d, 64KiB. An empty field returns to the default."), h("button", { class: "primary" }, "Save")))),
+    element: card(limits ? "Limits" : "Settings", form("", save, rows, mayChange && h("div", { class: "foot" },
+      h("span", {}, limits ? "0 is no limit. A rate: 10/s." : "Times and sizes take units: 30s, 7d, 64KiB. An empty field returns to the default."),
+      h("button", { class: "primary" }, "Save")))),
     /** @param {Setting[]} settings */
     show(settings) {
       if (drawn !== JSON.stringify(settings) && edited().length === 0) draw(settings);
@@ -96,13 +104,35 @@ export function settingsCard(path, owner, mayChange) {
 }
 
 /** @type {Page} */
-export function settingsPage({ root, topic, me }) {
+export function settingsPage({ root, topic, me, summary }) {
   const path = `v1/topics/${segment(topic)}`;
   const settings = settingsCard(path, "topic", me.may.includes("operate"));
-  root.append(settings.element, note("A group can have values of its own. They are on its page."));
+  const more = h("div", { class: "stack narrower" });
+  root.append(more, settings.element);
   return async () => {
     /** @type {Topic} */
     const t = await get(path);
     settings.show(t.settings ?? []);
+    /** @type {Setting[]} */
+    const inForce = summary?.kind === "queue" ? (await get(queuePath(topic))).settings : [];
+    const own = inForce.filter((s) => s.source === "group").map((s) => s.name);
+    update(more, configuration(t),
+      own.length > 0 && note(`The queue's group has its own ${own.join(", ")}. `, link("group", { topic }, "See its settings"), "."),
+      summary?.items.some((g) => g.group) && note("A group can have values of its own. They are on its page."));
   };
+}
+
+/**
+ * Returns what a topic has beside its settings, if anything.
+ * @param {Topic} t
+ */
+function configuration(t) {
+  const attributes = Object.entries(t.attributes ?? {});
+  if (!t.dead_letter_topic && attributes.length === 0) return undefined;
+  return card("Configuration",
+    t.dead_letter_topic && note("Dead letters go to the topic ", link("topic", { topic: t.dead_letter_topic }, t.dead_letter_topic), "."),
+    attributes.length > 0 && table([
+      { title: "Attribute", kind: "name", cell: ([name]) => name },
+      { title: "Value", kind: "prose", cell: ([, value]) => value },
+    ], attributes));
 }

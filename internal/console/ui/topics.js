@@ -1,11 +1,13 @@
-// The lists of topics. The broker searches and sorts them, so a page costs the
-// same for ten topics and for ten thousand.
+// The lists of queues, of logs, and of topics with dead letters. The broker
+// searches and sorts them, so a page costs the same for ten topics and for ten
+// thousand.
 
 import { pick, remember } from "./address.js";
-import { get } from "./api.js";
+import { getOverview, ownGroup } from "./counts.js";
 import { h, update } from "./dom.js";
 import { counted, duration, number, rate } from "./format.js";
-import { action, badge, card, figure, filterInput, groupLink, link, note, table, whyStill } from "./widgets.js";
+import { status, whyStill } from "./trouble.js";
+import { action, badge, card, figure, filterInput, groupLink, link, note, table, topicLink } from "./widgets.js";
 
 const pageSize = 50;
 
@@ -17,16 +19,58 @@ const deadPage = (me) => (me.may.includes("watch") && !me.may.includes("read") ?
 
 /** @typedef {Column<TopicOverview> & {sort: string}} SortColumn */
 
-/** @type {(me: Identity) => SortColumn[]} */
-const columns = (me) => [
-  { sort: "name", title: "Topic", kind: "name",
-    cell: (t) => [link("topic", { topic: t.topic }, t.topic), t.kind === "queue" && badge("info", "queue"), t.damaged && badge("bad", "damaged")] },
-  { sort: "ready", title: "Ready", kind: "number", cell: (t) => figure(t.ready) },
-  { sort: "blocked", title: "Blocked", kind: "number", cell: (t) => figure(t.blocked) },
+/**
+ * Returns how many dead letters a topic has, wherever they are.
+ * @param {TopicOverview} t
+ */
+export const deadCount = (t) => (t.letters_shared && t.letters_there ? "≤ " : "") + number(t.dead + (t.letters_there ?? 0));
+
+/**
+ * @param {TopicOverview} t
+ * @param {string} page
+ */
+const deadCell = (t, page) => (t.dead || t.letters_there
+  ? link(page, { topic: t.topic, state: page === "queue" ? "dead" : undefined }, h("span", { class: "alarm" }, deadCount(t)))
+  : figure(0));
+
+/**
+ * @param {Overview} sums
+ * @returns {SortColumn[]}
+ */
+export function queueColumns(sums) {
+  /** @type {(sort: "ready" | "in_flight" | "retrying" | "delayed" | "blocked", title: string, kind: string) => SortColumn} */
+  const state = (sort, title, kind) => ({
+    sort, title, kind: `number ${kind}`,
+    cell: (t) => figure(t[sort], (n) => link("queue", { topic: t.topic, state: title.toLowerCase() }, number(n))),
+  });
+  /** @param {TopicOverview} t */
+  const badges = (t) => {
+    const g = t.items.find((x) => x.failing > 0 || x.still) ?? ownGroup(t);
+    return [t.damaged && badge("bad", "damaged"), g && status(g)];
+  };
+  return [
+    { sort: "name", title: "Queue", kind: "name", cell: (t) => [topicLink(t), h("span", { class: "narrow" }, badges(t))] },
+    { sort: "attention", title: "State", kind: "wide", cell: badges },
+    state("ready", "Ready", ""), ...(sums.blocked > 0 ? [state("blocked", "Blocked", "wide")] : []),
+    state("in_flight", "Running", ""), state("retrying", "Retrying", ""), state("delayed", "Delayed", "wide"),
+    { sort: "letters", title: "Dead", kind: "number", cell: (t) => deadCell(t, "queue") },
+    { sort: "oldest", title: "Oldest", kind: "number wide", cell: (t) => figure(t.oldest_ms, duration) },
+    { sort: "done", title: "Done", kind: "number wide", cell: (t) => figure(t.done_per_second, rate) },
+    { sort: "failed", title: "Failed", kind: "number wide", cell: (t) => figure(t.failed_per_second, (n) => h("span", { class: "alarm" }, rate(n))) },
+    { sort: "workers", title: "Workers", kind: "number wide", cell: (t) => figure(t.workers, (n) => link("workers", { topic: t.topic }, number(n))) },
+  ];
+}
+
+/**
+ * @param {Identity} me
+ * @returns {SortColumn[]}
+ */
+const logColumns = (me) => [
+  { sort: "name", title: "Log", kind: "name", cell: (t) => [topicLink(t), t.damaged && badge("bad", "damaged"), t.failing > 0 && badge("bad", "failing")] },
+  { sort: "waiting", title: "Waiting", kind: "number", cell: (t) => figure(t.ready + t.blocked) },
   { sort: "in_flight", title: "In flight", kind: "number wide", cell: (t) => figure(t.in_flight) },
-  { sort: "delayed", title: "Delayed", kind: "number wide", cell: (t) => figure(t.delayed) },
-  { sort: "dead", title: "Dead", kind: "number",
-    cell: (t) => (t.dead ? link(deadPage(me), { topic: t.topic }, h("span", { class: "alarm" }, number(t.dead))) : figure(0)) },
+  { sort: "delayed", title: "Delayed", kind: "number wide", cell: (t) => figure(t.delayed + t.retrying) },
+  { sort: "dead", title: "Dead", kind: "number", cell: (t) => deadCell(t, deadPage(me)) },
   { sort: "oldest", title: "Oldest", kind: "number", cell: (t) => figure(t.oldest_ms, duration) },
   { sort: "in", title: "In", kind: "number wide", cell: (t) => figure(t.in_per_second, rate) },
   { sort: "out", title: "Out", kind: "number wide", cell: (t) => figure(t.out_per_second, rate) },
@@ -35,20 +79,32 @@ const columns = (me) => [
 
 /** @param {TopicOverview} t */
 function standstills(t) {
-  return t.still > 0 && t.items.filter((g) => g.still).slice(0, 3).map((g) => whyStill(g, groupLink(t.topic, g.group)));
+  return t.still > 0 && t.items.filter((g) => g.still).slice(0, 3).map((g) => whyStill(t, g, t.groups > 1 || g.group ? groupLink(t.topic, g) : undefined));
 }
 
 /** @type {Page} */
-export function topicsPage(view) {
+export const queuesPage = (view) => listPage(view, "queue", "Queues", queueColumns, "mortarmq topics create NAME --queue");
+
+/** @type {Page} */
+export const logsPage = (view) => listPage(view, "log", "Logs", () => logColumns(view.me), "mortarmq topics create NAME");
+
+/**
+ * @param {View} view
+ * @param {string} kind
+ * @param {string} title
+ * @param {(sums: Overview) => SortColumn[]} columns
+ * @param {string} command that makes one
+ */
+function listPage(view, kind, title, columns, command) {
   const list = card("");
+  const sort = () => view.params.get("sort") ?? "attention";
   let asked = 0;
   const refresh = async () => {
     const mine = ++asked;
-    /** @type {Overview} */
-    const overview = await get("v1/overview", { ...pick(view, ["search", "sort", "reverse", "skip"]), max: pageSize });
+    const overview = await getOverview({ ...pick(view, ["search", "reverse", "skip"]), sort: sort(), kind, max: pageSize });
     if (mine !== asked) return; // the user has typed on
-    const shown = columns(view.me).filter((c) => c.sort !== "blocked" || overview.blocked > 0);
-    update(list, overview.items.length > 0 ? table(shown.map(sortable), overview.items, standstills) : note("No topic matches."), pager(overview));
+    if (overview.matched > 0) update(list, table(columns(overview).map(sortable), overview.items, standstills), pager(overview));
+    else update(list, view.params.has("search") ? note(`No ${kind} matches.`) : note(`There is no ${kind} yet. Make one: `, h("code", {}, command)));
   };
 
   /** @param {Params} changes */
@@ -62,7 +118,7 @@ export function topicsPage(view) {
    * @returns {Column<TopicOverview>}
    */
   const sortable = (c) => {
-    const active = c.sort === (view.params.get("sort") ?? "name");
+    const active = c.sort === sort();
     const reversed = view.params.has("reverse");
     const onclick = show({ sort: c.sort, reverse: active && !reversed ? "true" : undefined, skip: undefined });
     const order = (c.sort === "name") === reversed ? "descending" : "ascending";
@@ -72,15 +128,15 @@ export function topicsPage(view) {
   /** @param {Overview} overview */
   const pager = ({ matched, items }) => {
     const skip = Number(view.params.get("skip"));
-    if (matched <= pageSize && skip === 0) return h("div", { class: "foot" }, counted(matched, "topic"));
+    if (matched <= pageSize && skip === 0) return h("div", { class: "foot" }, counted(matched, kind));
     return h("div", { class: "foot" },
-      h("span", {}, `${number(skip + 1)}–${number(skip + items.length)} of ${counted(matched, "topic")}`),
+      h("span", {}, `${number(skip + 1)}–${number(skip + items.length)} of ${counted(matched, kind)}`),
       h("button", { disabled: skip === 0, onclick: show({ skip: Math.max(0, skip - pageSize) || undefined }) }, "Previous"),
       h("button", { disabled: skip + pageSize >= matched, onclick: show({ skip: skip + pageSize }) }, "Next"));
   };
 
-  const search = filterInput(view, "search", "Search topics and groups", () => show({ skip: undefined })());
-  view.root.append(h("div", { class: "title" }, h("h1", {}, "Topics"), search), list);
+  const search = filterInput(view, "search", `Filter by ${kind} or group`, () => show({ skip: undefined })());
+  view.root.append(h("div", { class: "title" }, h("h1", {}, title), search), list);
   return refresh;
 }
 
@@ -89,12 +145,12 @@ export function deadTopicsPage({ root, me }) {
   const list = card("");
   root.append(h("div", { class: "title" }, h("h1", {}, "Dead letters")), list);
   return async () => {
-    /** @type {Overview} */
-    const overview = await get("v1/overview", { sort: "dead", max: 100 });
+    const overview = await getOverview({ sort: "letters", max: 100 });
     const rows = overview.items.filter((t) => t.dead > 0);
-    update(list, rows.length === 0 ? note("There are none. A message becomes a dead letter when a group rejects it, or has used up its attempts.") : [
+    update(list, rows.length === 0 ? note("There are none. A job or message becomes a dead letter when it is rejected, or has used up its attempts.") : [
       table([
-        { title: "Topic", kind: "name", cell: (t) => link(deadPage(me), { topic: t.topic }, t.topic) },
+        { title: "Topic", kind: "name",
+          cell: (t) => [link(deadPage(me), { topic: t.topic }, t.topic), badge("plain", t.dead_letter_topic_of ? "dead-letter queue" : t.kind)] },
         { title: "Dead letters", kind: "number", cell: (t) => number(t.dead) },
       ], rows),
       h("div", { class: "foot" }, `${counted(overview.dead, "dead letter")} in all`),

@@ -3,7 +3,7 @@
 import { address, remember } from "./address.js";
 import { ApiError } from "./api.js";
 import { fixed, h, update } from "./dom.js";
-import { number, sentence } from "./format.js";
+import { duration, number, sentence, time } from "./format.js";
 
 /**
  * @param {Child} title
@@ -35,14 +35,44 @@ export const groupName = (group) => group || h("i", {}, "default group");
 
 /**
  * @param {string} topic
- * @param {string} group
+ * @param {{group: string, kind?: string}} g
  */
-export const groupLink = (topic, group) => link("group", { topic, group }, groupName(group));
+export const groupLink = (topic, { group, kind }) =>
+  link(kind === "queue" || kind === "shared" ? "queue" : "group", { topic, group: group || undefined }, groupName(group));
+
+/** @param {TopicOverview} t */
+export const topicLink = (t) => link(t.kind === "queue" ? "queue" : "topic", { topic: t.topic }, t.topic);
+
+/**
+ * A narrow screen has only the end of the id, in which those of a queue differ.
+ * @param {string} topic
+ * @param {string} group
+ * @param {string} job
+ */
+export const jobLink = (topic, group, job) =>
+  link("job", { topic, group: group || undefined, job }, h("code", { class: "job" }, h("span", { class: "wide" }, job.slice(0, -8)), job.slice(-8)));
+
+/** @type {Record<string, string>} */
+const tones = { ready: "info", delayed: "info", blocked: "warn", running: "good", retrying: "warn", done: "good", dead: "bad" };
+
+/** @param {string} state of a job */
+export const stateBadge = (state) => badge(tones[state] ?? "plain", state);
+
+/**
+ * Returns a time as its distance from now.
+ * @param {string | undefined} when
+ */
+export function moment(when) {
+  if (!when) return figure(0);
+  const ms = Date.parse(when) - Date.now();
+  const distance = ms > 0 ? `in ${duration(ms)}` : `${duration(-ms)} ago`;
+  return h("time", { datetime: when, title: time(when) }, Math.abs(ms) < 1000 ? "now" : distance);
+}
 
 /**
  * Returns a number of a table, in which zeros recede.
  * @param {number} n
- * @param {(n: number) => string} format
+ * @param {(n: number) => Child} format
  */
 export const figure = (n, format = number) => (n > 0 ? format(n) : h("span", { class: "zero" }, "–"));
 
@@ -66,18 +96,20 @@ export function table(columns, rows, below) {
 /**
  * Returns the numbers of a backlog. Only a queue with order=key has blocked jobs.
  * @param {Counts} counts
- * @param {string} [deadAddress] where the dead letters are
+ * @param {string | undefined} deadAddress where the dead letters are
+ * @param {boolean} [ofJobs] whether most are jobs
  */
-export function tiles(counts, deadAddress) {
+export function tiles(counts, deadAddress, ofJobs) {
   /** @type {(kind: string, title: string, n: number, about: string, href?: string) => Child} */
   const tile = (kind, title, n, about, href) => h(href ? "a" : "div", { class: `tile ${kind}`, href },
     h("span", { class: "key" }, title), h("strong", {}, number(n)), h("small", {}, about));
   return h("div", { class: "tiles" },
-    tile("ready", "Ready", counts.ready, "waiting for a consumer"),
-    counts.blocked > 0 && tile("blocked", "Blocked", counts.blocked, "waiting behind their key"),
-    tile("in_flight", "In flight", counts.in_flight, "delivered, not settled"),
+    tile("ready", "Ready", counts.ready, `waiting for a ${ofJobs ? "worker" : "consumer"}`),
+    counts.blocked > 0 && tile("blocked", "Blocked", counts.blocked, "behind their key"),
+    tile("in_flight", ofJobs ? "Running" : "In flight", counts.in_flight, "delivered, not settled"),
+    (ofJobs || counts.retrying > 0) && tile("retrying", "Retrying", counts.retrying, "failed, and due again"),
     tile("delayed", "Delayed", counts.delayed, "not due yet"),
-    tile("dead", "Dead", counts.dead, deadAddress && counts.dead ? "see why they failed →" : "given up by a group", deadAddress));
+    tile("dead", "Dead", counts.dead, deadAddress && counts.dead ? "see why they failed →" : "given up", deadAddress));
 }
 
 /**
@@ -86,17 +118,6 @@ export function tiles(counts, deadAddress) {
  * @param {string} text
  */
 export const explanation = (text) => sentence(text).split(/(?<=member )(\d+)/i).map((part, i) => (i % 2 ? h("code", { class: "id" }, part) : part));
-
-/**
- * Says why a group stands still.
- * @param {GroupOverview} g
- * @param {Child} [subject]
- */
-export function whyStill(g, subject) {
-  const where = g.members > 0 ? `in partition ${g.partition ?? 0}, ` : "";
-  const why = explanation(g.why ? where + g.why : "it has work, and settles nothing");
-  return h("p", { class: "why" }, subject, subject && " stands still. ", why);
-}
 
 /**
  * Returns a labelled field.
@@ -183,7 +204,7 @@ export function toast(text, tone = "good") {
 }
 
 /**
- * Asks a question, and resolves to whether the user agrees. Cancel has the focus.
+ * Asks a question, and resolves to whether the user agrees. The refusal has the focus.
  * @param {string} question
  * @param {Child} consequence
  * @param {string} verb
@@ -193,7 +214,7 @@ export function toast(text, tone = "good") {
 export function ask(question, consequence, verb, kind) {
   const dialog = h("dialog", { "aria-labelledby": "question" });
   dialog.append(h("h2", { id: "question" }, question), h("div", { class: "consequence" }, consequence), h("div", { class: "buttons" },
-    h("button", { autofocus: true, onclick: () => dialog.close() }, "Cancel"),
+    h("button", { autofocus: true, onclick: () => dialog.close() }, "Go back"),
     h("button", { class: kind, onclick: () => dialog.close("yes") }, verb)));
   fixed("main").append(dialog);
   dialog.showModal();

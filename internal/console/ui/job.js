@@ -1,0 +1,88 @@
+// One job: its times, its worker, its error, its result and its value.
+
+import { ApiError, get, queuePath, segment } from "./api.js";
+import { h, update } from "./dom.js";
+import { number, sentence, time } from "./format.js";
+import { cancel, changeJobs, retry } from "./jobchanges.js";
+import { facts, shortened, shownBytes, value } from "./payload.js";
+import { action, badge, card, groupName, jobLink, link, moment, note, stateBadge } from "./widgets.js";
+
+// A job with a large value is read again only after so long.
+const largeRefreshMs = 30_000;
+
+/** @type {Record<string, string>} */
+const meanings = {
+  ready: "It waits for a worker, a limit or the end of a pause.",
+  blocked: "It waits for an earlier job of its key or of its name.",
+  delayed: "It has not started, and is not due yet.",
+  running: "A worker has it.",
+  retrying: "An attempt has failed, and the next one is not due yet.",
+  done: "It has succeeded.",
+  dead: "It was rejected, or has used up its attempts.",
+  cancelled: "A cancel, a purge or forced retention has ended it.",
+  forgotten: "It has ended, and it is no longer known how.",
+};
+
+/** @type {Page} */
+export function jobPage({ root, topic, params, me }) {
+  const group = params.get("group") ?? "";
+  const id = params.get("job") ?? "";
+  const content = h("div", { class: "stack" });
+  root.append(content);
+  let nextAt = 0;
+
+  const load = async () => {
+    /** @type {Job} */
+    let j;
+    try {
+      j = await get(`${queuePath(topic)}/jobs/${segment(id || "-")}`, { group: group || undefined });
+    } catch (error) {
+      throw error instanceof ApiError && error.needsVersion ? new ApiError(400, "", error.message) : error;
+    }
+    nextAt = (j.value?.length ?? 0) > shownBytes ? Date.now() + largeRefreshMs : 0;
+    const changes = [retry, cancel]
+      .filter((c) => me.may.includes("operate") && c.states.includes(j.state) && !j.cancelling && (j.state !== "dead" || j.dead_letter));
+    const buttons = changes.map((c) => h("button", {
+      class: c.kind, onclick: action(async () => await changeJobs(c, { topic, group, state: j.state }, [j.job]) && load()),
+    }, c.verb));
+    const body = j.value === undefined ? undefined : shortened(j.value, j.value_encoding);
+    update(content,
+      h("div", { class: "bar" },
+        h("div", {}, h("h2", { class: "subject" }, "Job ", h("b", {}, j.job), stateBadge(j.state), j.cancelling && badge("warn", "cancelling")),
+          note(j.cancelling ? "It is cancelled, and its worker has not stopped yet." : meanings[j.state] ?? sentence(j.state))),
+        h("div", { class: "buttons" }, buttons)),
+      h("div", { class: "beside facts-right" },
+        h("div", { class: "stack" },
+          j.error && card("Last error", h("pre", { class: "error", tabindex: 0 }, j.error)),
+          j.result !== undefined && card("Result", value(shortened(j.result, j.result_encoding))),
+          card("Value", body ? value(body) : note("It is no longer stored."))),
+        card("", facts({ ...j, bytes: body?.bytes }, history(topic, group, j)))));
+  };
+  return async () => {
+    if (Date.now() >= nextAt) await load();
+  };
+}
+
+/**
+ * @param {string} topic
+ * @param {string} group
+ * @param {Job} j
+ * @returns {[string, Child][]}
+ */
+function history(topic, group, j) {
+  const at = (/** @type {string | undefined} */ when) => when && [time(when), " ", h("small", {}, moment(when))];
+  /** @type {[string, Child][]} */
+  const all = [
+    ["Name", j.name],
+    ["Group", group && groupName(group)],
+    ["Published", at(j.published)],
+    [j.state === "retrying" ? "Next attempt" : "Due", at(j.due)],
+    ["Lease ends", at(j.lease_ends)],
+    ["Ended", at(j.ended)],
+    ["Attempts", j.attempts > 0 && number(j.attempts)],
+    [j.state === "running" ? "Worker" : "Last worker", j.worker && link("workers", { topic }, j.worker)],
+    ["Retried as", j.successor && jobLink(topic, group, j.successor)],
+    ["Dead letter in", j.dead_letter && link("dead", { topic }, j.dead_letter.topic)],
+  ];
+  return all.filter(([, fact]) => fact);
+}

@@ -1,0 +1,127 @@
+// Cancels and retries. Each asks first and names the number, except for the
+// retry of one job.
+
+import { get, post, queuePath, remove } from "./api.js";
+import { h } from "./dom.js";
+import { counted, number } from "./format.js";
+import { ask, describe, toast } from "./widgets.js";
+
+// So many ids go into one request, and so many pages are read to count the
+// jobs that match a filter.
+const idsMax = 250;
+const countedPagesMax = 10;
+
+/** @typedef {{verb: string, past: string, kind: string, states: string[], consequence: (state: string) => string}} JobChange */
+
+/** @type {JobChange} */
+export const cancel = {
+  verb: "Cancel", past: "Cancelled", kind: "risky", states: ["ready", "blocked", "running", "retrying", "delayed"],
+  consequence: (state) => (state === "running"
+    ? "The worker is told to stop. A job that succeeds all the same is done. Otherwise it never starts again."
+    : "A cancelled job never starts again. This cannot be undone."),
+};
+
+/** @type {JobChange} */
+export const retry = {
+  verb: "Retry", past: "Retried", kind: "", states: ["retrying", "delayed", "dead"],
+  consequence: (state) => (state === "dead" ? "Each comes back as a new job with fresh attempts." : "Each is due now, and keeps its attempts."),
+};
+
+/**
+ * @param {JobChange} what
+ * @param {JobSelection} s
+ * @param {string} howMany
+ * @param {Child} [more]
+ */
+function confirm(what, { topic, group, state }, howMany, more) {
+  const jobs = `${howMany} ${state} job${howMany === "1" ? "" : "s"}`;
+  const consequence = [h("p", {}, what.consequence(state)), more && h("p", {}, more)];
+  return ask(`${what.verb} ${jobs} of ${group || topic}?`, consequence, `${what.verb} ${jobs}`, what === cancel ? "danger" : "primary");
+}
+
+/**
+ * Runs the steps of a change, and reports its progress and its end.
+ * @param {JobChange} what
+ * @param {AsyncIterable<number>} steps how many jobs each has changed
+ * @param {number} [expected]
+ */
+async function report(what, steps, expected = 0) {
+  let done = 0;
+  try {
+    for await (const changed of steps) {
+      done += changed;
+      toast(`${what.past}: ${number(done)}… Keep this tab open.`, "info");
+    }
+    toast(`${what.past}: ${counted(done, "job")}.${done < expected ? ` ${done > 0 ? "The others have" : "The state has"} changed meanwhile.` : ""}`);
+  } catch (error) {
+    toast(`${describe(error)}${done > 0 ? ` ${what.past} before that: ${number(done)}.` : ""}`, "bad");
+  }
+  return true;
+}
+
+/**
+ * Changes jobs by their ids, unless they have left the state of the selection.
+ * @param {JobChange} what
+ * @param {JobSelection} s
+ * @param {string[]} ids
+ * @returns {AsyncIterable<number>}
+ */
+export async function* byIds(what, { topic, group, state }, ids) {
+  for (let at = 0; at < ids.length; at += idsMax) {
+    const params = { group: group || undefined, state: state || undefined, jobs: ids.slice(at, at + idsMax).join() };
+    yield (await post(`${queuePath(topic)}/jobs/${what.verb.toLowerCase()}/selected`, params)).changed;
+  }
+}
+
+/**
+ * Resolves to whether the user has agreed.
+ * @param {JobChange} what
+ * @param {JobSelection} s
+ * @param {string[]} ids
+ */
+export async function changeJobs(what, s, ids) {
+  const one = ids.length === 1 && h("code", {}, ids[0]);
+  if (!(one && what === retry) && !await confirm(what, s, number(ids.length), one)) return false;
+  return report(what, byIds(what, s, ids), ids.length);
+}
+
+/**
+ * Changes all jobs of a selection. Resolves to whether the user has agreed.
+ * @param {JobChange} what
+ * @param {JobSelection} s
+ * @param {number} most how many the broker has counted: with a filter, an upper bound
+ */
+export async function changeAll(what, s, most) {
+  const path = `${queuePath(s.topic)}/jobs`;
+  const params = { group: s.group || undefined, state: s.state, key: s.key };
+  /** @type {string[]} */
+  const ids = [];
+  /** @type {string | undefined} */
+  let after;
+  // If they are few they are named, so the change takes those of the question and no other.
+  if (s.key || s.worker || most <= 1000) {
+    for (let pages = 1; pages === 1 || (after && (s.worker || pages <= countedPagesMax)); pages++) {
+      /** @type {{items: Job[], next?: string}} */
+      const page = await get(path, { ...params, after, max: 1000 });
+      ids.push(...page.items.filter((j) => !s.worker || j.worker === s.worker).map((j) => j.job));
+      after = page.next;
+    }
+    if (!after) return await confirm(what, s, number(ids.length)) && report(what, byIds(what, s, ids), ids.length);
+  }
+
+  const more = [
+    s.key && ["These are all with the key ", h("code", {}, s.key), `, at least ${number(ids.length)}. `],
+    "Jobs that enter this state meanwhile may be hit too.",
+  ];
+  if (!await confirm(what, s, (s.key ? "up to " : "") + number(most), more)) return false;
+  async function* steps() {
+    let next;
+    do {
+      /** @type {{changed: number, next?: string}} */
+      const step = await (what === cancel ? remove(path, { ...params, after: next }) : post(`${path}/retry`, { ...params, after: next }));
+      yield step.changed;
+      next = step.next;
+    } while (next);
+  }
+  return report(what, steps());
+}

@@ -1,0 +1,154 @@
+// The jobs of one state, page by page.
+
+import { pick, remember } from "./address.js";
+import { ApiError, get, queuePath } from "./api.js";
+import { h, update } from "./dom.js";
+import { counted, errorLine, number, sentence } from "./format.js";
+import { cancel, changeAll, changeJobs, retry } from "./jobchanges.js";
+import { inline } from "./payload.js";
+import { action, badge, card, figure, filterInput, jobLink, link, moment, note, table } from "./widgets.js";
+
+const pageSize = 25;
+// A page that a filter leaves short is filled for so long.
+const fillMs = 250;
+
+/** @type {Record<string, [string, "published" | "due" | "lease_ends" | "ended"]>} the time that matters in a state */
+const times = {
+  running: ["Lease ends", "lease_ends"], retrying: ["Next attempt", "due"], delayed: ["Due", "due"], dead: ["Died", "ended"], cancelled: ["Cancelled", "ended"],
+};
+
+/**
+ * Fills place with the list that the address asks for, and returns what refreshes it.
+ * @param {View} view
+ * @param {HTMLElement} place
+ * @param {(key: string | undefined) => number} most how many jobs the state has, or at most has with a key
+ * @param {() => Promise<void>} refreshPage
+ */
+export function jobList(view, place, most, refreshPage) {
+  const { topic } = view;
+  const group = view.params.get("group") ?? "";
+  const state = view.params.get("state") ?? "";
+  const changes = view.me.may.includes("operate") ? [retry, cancel].filter((c) => c.states.includes(state)) : [];
+  /** @returns {JobSelection} */
+  const selection = () => ({ topic, group, state, ...pick(view, ["key", "worker"]) });
+
+  /** @type {(string | undefined)[]} where this page and those before it begin */
+  let starts = [undefined];
+  /** @type {{rows: Job[], next?: string, refusal?: string} | undefined} */
+  let page;
+  /** @type {Set<string>} */
+  const selected = new Set();
+  let asked = 0;
+  const [head, buttons, content] = [h("h2"), h("div", { class: "buttons" }), h("div", { class: "rows" })];
+
+  const load = async () => {
+    const mine = ++asked;
+    const found = await readPage(selection(), starts.at(-1));
+    if (mine !== asked) return;
+    page = found;
+    for (const id of selected) {
+      if (!found.rows.some((j) => j.job === id)) selected.delete(id);
+    }
+    draw();
+  };
+  /** @param {(string | undefined)[]} wanted */
+  const turn = (wanted) => action(() => {
+    starts = wanted;
+    return load();
+  });
+
+  /** @param {() => Promise<boolean>} change */
+  const act = (change) => action(async () => {
+    if (!await change()) return;
+    selected.clear();
+    await Promise.all([load(), refreshPage()]);
+  });
+
+  /** @type {(label: string, jobs: Job[]) => Child} */
+  const checkbox = (label, jobs) => {
+    const checked = jobs.length > 0 && jobs.every((j) => selected.has(j.job));
+    const onchange = () => {
+      for (const j of jobs) selected[checked ? "delete" : "add"](j.job);
+      draw();
+    };
+    return h("input", { type: "checkbox", "aria-label": label, checked, onchange });
+  };
+
+  /** @param {Job[]} rows */
+  const columns = (rows) => {
+    const [when, field] = times[state] ?? ["Published", "published"];
+    /** @type {(Column<Job> | false)[]} */
+    const all = [
+      changes.length > 0 && { title: checkbox("Select all on this page", rows), kind: "check", cell: (j) => checkbox(`Select job ${j.job}`, [j]) },
+      { title: "Job",
+        cell: (j) => [jobLink(topic, group, j.job), j.cancelling && badge("warn", "cancelling"), j.name && h("small", { class: "line" }, j.name)] },
+      { title: "Key", kind: "clip", cell: (j) => (j.key ? inline(j.key, j.key_encoding) : figure(0)) },
+      { title: "Priority", kind: "wide", cell: (j) => h("span", { class: j.priority === "normal" && "faint" }, j.priority) },
+      { title: "Attempts", kind: "number wide", cell: (j) => figure(j.attempts) },
+      state === "running" && { title: "Worker", kind: "clip wide", cell: (j) => j.worker || figure(0) },
+      { title: when, kind: changes.length > 0 ? "wide faint" : "faint", cell: (j) => moment(j[field]) },
+      changes.length > 0 && { title: "", kind: "number", cell: (j) => changes.map((c) => h("button", {
+        class: `small ${c.kind}`, "aria-label": `${c.verb} job ${j.job}`, onclick: act(() => changeJobs(c, selection(), [j.job])),
+      }, c.verb)) },
+    ];
+    return all.filter((c) => c !== false);
+  };
+
+  const draw = () => {
+    if (!page) return;
+    const { rows, next, refusal } = page;
+    const { key, worker } = selection();
+    const ids = [...selected];
+    const all = key || worker ? "all that match" : "all";
+    update(head, `${sentence(state).slice(0, -1)} jobs`, worker && [" of ", h("code", {}, worker)]);
+    update(buttons, rows.length > 0 && changes.map((c) => h("button", {
+      class: c.kind, onclick: act(() => (ids.length > 0 ? changeJobs(c, selection(), ids) : changeAll(c, selection(), most(key)))),
+    }, ids.length > 0 ? `${c.verb} ${number(ids.length)} selected` : `${c.verb} ${all}…`)));
+    /** @param {Job} j */
+    const error = (j) => j.error && link("job", { topic, group: group || undefined, job: j.job }, h("code", { class: "alarm line" }, errorLine(j.error)));
+    update(content,
+      rows.length > 0 ? table(columns(rows), rows, error) : note(refusal ?? (next ? "None so far." : `No ${key || worker ? "such " : ""}job is ${state}.`)),
+      (next || starts.length > 1) && h("div", { class: "foot" },
+        h("span", {}, `Page ${starts.length}: ${counted(rows.length, "job")}`),
+        h("button", { disabled: starts.length === 1, onclick: turn(starts.slice(0, -1)) }, "Previous"),
+        h("button", { disabled: !next, onclick: turn([...starts, next]) }, rows.length < pageSize && next ? "Search on" : "Next")));
+  };
+
+  const filter = filterInput(view, "key", "Filter by key", () => {
+    remember(view, { worker: undefined });
+    turn([undefined])();
+  });
+  place.replaceChildren(card("", h("div", { class: "head" }, head, filter, buttons), content));
+
+  return async () => {
+    // No row moves under a pointer, a selection or the keyboard's focus.
+    const pointing = matchMedia("(hover: hover)").matches && content.querySelector("tbody:hover");
+    if (!page || !(pointing || selected.size > 0 || content.querySelector("tbody :focus-visible") || document.querySelector("dialog"))) await load();
+  };
+}
+
+/**
+ * @param {JobSelection} selection
+ * @param {string | undefined} after
+ */
+async function readPage({ topic, group, state, key, worker }, after) {
+  /** @type {Job[]} */
+  const rows = [];
+  let next = after;
+  const began = Date.now();
+  try {
+    do {
+      // The broker does not select by worker.
+      const max = worker ? 1000 : pageSize - rows.length;
+      /** @type {{items: Job[], next?: string}} */
+      const page = await get(`${queuePath(topic)}/jobs`, { group: group || undefined, state, key, after: next, max });
+      rows.push(...page.items.filter((j) => !worker || j.worker === worker));
+      next = page.next;
+    } while (next && rows.length < pageSize && Date.now() - began < fillMs);
+  } catch (error) {
+    // A slip in the filter must not take the page away.
+    if (!(error instanceof ApiError && (error.status === 400 || error.needsVersion))) throw error;
+    return { rows, refusal: sentence(error.message) };
+  }
+  return { rows, next };
+}

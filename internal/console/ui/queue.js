@@ -1,0 +1,248 @@
+// A queue, or another shared group: its jobs by state, its keys and its limits.
+
+import { address, remember } from "./address.js";
+import { ApiError, get, groupPath, post, queuePath, segment } from "./api.js";
+import { Charts } from "./chart.js";
+import { getOverview } from "./counts.js";
+import { deadLetters, mayListLetters } from "./deadletters.js";
+import { h, update } from "./dom.js";
+import { counted, duration, errorLine, number, rate } from "./format.js";
+import { purge } from "./group.js";
+import { jobList } from "./joblist.js";
+import { inline } from "./payload.js";
+import { settingsCard } from "./settings.js";
+import { deadCount } from "./topics.js";
+import { blocker, status, troubles } from "./trouble.js";
+import { action, ask, card, groupName, link, note, toast } from "./widgets.js";
+
+const limitNames = ["max_running", "max_rate", "max_burst", "fair", "max_running_per_key", "max_rate_per_key"];
+const keysShown = 8;
+// So many jobs are read for their keys, if the queue does not count by key.
+const keySample = 1000;
+
+/** @typedef {{state: string, title: string, tone: string, count?: number, text?: string}} Tab */
+
+/** @type {Page} */
+export function queuePage(view) {
+  const { root, topic, me } = view;
+  const group = view.params.get("group") ?? "";
+  const path = groupPath(topic, group);
+  const mayRead = me.may.includes("read");
+  const [bar, reasons, tabs] = [h("div", { class: "bar" }), h("div"), h("nav", { class: "tiles states", "aria-label": "States" })];
+  const [list, keys, side] = [h("div", { class: "stack" }), h("div"), h("div", { class: "stack" })];
+  const charts = new Charts(topic, true);
+  root.append(bar, reasons, tabs, h("div", { class: "beside" }, list, side), charts.element);
+
+  /** @type {Group} */
+  let g;
+  /** @type {Key[]} */
+  let largest = [];
+  /** @type {{limits: ReturnType<typeof settingsCard>, refreshList: () => Promise<void>} | undefined} */
+  let parts;
+  const keyCounts = keyCounter(topic, group);
+
+  /** @param {TopicOverview} t */
+  const build = async (t) => {
+    // A value on the topic would reach its other groups, or lose against the group's own.
+    const ofGroup = t.groups > 1 || group !== "" || g.settings.some((s) => limitNames.includes(s.name) && s.source === "group");
+    const limits = settingsCard(ofGroup ? path : `v1/topics/${segment(topic)}`, ofGroup ? "group" : "topic", me.may.includes("operate"), limitNames);
+    const state = view.params.get("state") ?? "";
+    if (state === "dead" && mayRead && await mayListLetters(t)) {
+      side.remove();
+      return { limits, refreshList: deadLetters({ ...view, summary: t }, list) };
+    }
+    side.replaceChildren(keys, limits.element);
+    /** @param {string | undefined} key */
+    const most = (key) => {
+      const k = largest.find((x) => x.key === key && !x.sampled);
+      return Math.min(statesOf(t, g).find((s) => s.state === state)?.count ?? Infinity, k ? k.waiting + k.running : Infinity);
+    };
+    if (mayRead && state !== "done") return { limits, refreshList: jobList(view, list, most, refresh) };
+    list.append(card("", note(state === "done"
+      ? "The broker keeps no list of done jobs. To see one with its result, paste its id into the search box."
+      : "Listing jobs needs the right to read this queue.")));
+    return { limits, refreshList: async () => {} };
+  };
+
+  const refresh = async () => {
+    const [overview, fresh, broker] = await Promise.all([getOverview({ topic }), get(path), get("v1/broker")]);
+    g = fresh;
+    const t = overview.items[0];
+    const known = t?.items.find((x) => x.group === group);
+    // The overview may be seconds old, and a pause must show at once.
+    const mine = known && { ...known, held: g.held, retrying: g.retrying, still: known.still && !g.held };
+    if (!t) return;
+    charts.refresh(broker);
+    const states = statesOf(t, g);
+    if (!view.params.has("state")) remember(view, { state: firstState(states, mine) });
+    update(bar, facts(t, g, mine, group), me.may.includes("operate") && h("div", { class: "buttons" },
+      h("button", { onclick: action(() => switchPause(t, g, group).then(refresh)) }, g.held === "paused" ? "Resume" : "Pause"),
+      h("button", { class: "risky", onclick: action(() => purge(path, group || topic, "job").then(refresh)) }, group ? "Purge group…" : "Purge queue…")));
+    update(tabs, states.map((s) => h("a", {
+      class: `tile ${s.tone}`, href: address("queue", { topic, group: group || undefined, state: s.state }),
+      "aria-current": s.state === view.params.get("state") && "page",
+    }, h("span", { class: "key" }, s.title),
+    s.count === undefined ? h("span", { class: "faint" }, "no count") : h("strong", {}, s.text ?? number(s.count)))));
+
+    parts ??= await build(t);
+    parts.limits.show(g.settings);
+    const drawKeys = async () => {
+      largest = await keyCounts(g);
+      update(keys, keysCard(topic, group, largest, g.blocked > g.ready ? "blocked" : "ready"));
+    };
+    const drawReasons = async () => {
+      const blocking = await blockingJob(topic, group, g, mayRead && !t.dead_letter_topic_of);
+      // That job is the whole reason if no other one waits for a retry.
+      const rest = mine && blocking ? { ...mine, still: mine.still && mine.holds !== "blocked", failing: g.retrying > 1 ? mine.failing : 0 } : mine;
+      update(reasons, rest && await troubles(t, rest, mayRead), blocking);
+    };
+    await Promise.all([parts.refreshList(), drawReasons(), mayRead && side.isConnected && drawKeys()]);
+  };
+  return refresh;
+}
+
+/**
+ * @param {TopicOverview} t
+ * @param {Group} g
+ * @returns {Tab[]}
+ */
+function statesOf(t, g) {
+  const holdsLetters = t.dead_letter_topic_of && g.kind === "queue";
+  const tabs = [
+    !holdsLetters && { state: "ready", title: "Ready", tone: "ready", count: g.ready },
+    !holdsLetters && (Boolean(g.order) || g.blocked > 0) && { state: "blocked", title: "Blocked", tone: "blocked", count: g.blocked },
+    { state: "running", title: "Running", tone: "in_flight", count: g.in_flight },
+    { state: "retrying", title: "Retrying", tone: "retrying", count: g.retrying },
+    { state: "delayed", title: "Delayed", tone: "delayed", count: g.delayed - g.retrying },
+    { state: "dead", title: "Dead", tone: "dead", count: t.dead + (t.letters_there ?? 0), text: deadCount(t) },
+    { state: "cancelled", title: "Cancelled", tone: "plain" },
+    { state: "done", title: "Done", tone: "good" },
+  ];
+  return tabs.filter((s) => s !== false);
+}
+
+/**
+ * Returns the state that a user most likely looks for.
+ * @param {Tab[]} states
+ * @param {GroupOverview | undefined} g
+ */
+function firstState(states, g) {
+  const order = [...(g?.failing ? ["retrying", "dead"] : []), "ready", "running", "retrying", "blocked", "delayed", "dead"];
+  return order.find((state) => states.some((s) => s.state === state && s.count)) ?? (states[0].state === "ready" ? "ready" : "dead");
+}
+
+/**
+ * @param {TopicOverview} t
+ * @param {Group} g
+ * @param {GroupOverview | undefined} sums
+ * @param {string} group
+ */
+function facts(t, g, sums, group) {
+  /** @type {(title: string, value: Child) => Child} */
+  const fact = (title, value) => h("span", {}, `${title} `, h("b", {}, value));
+  const { topic, dead_letter_topic: letters, dead_letter_topic_of: sources } = t;
+  return h("div", { class: "facts" },
+    sums && h("span", {}, status(sums)),
+    (group !== "" || t.groups > 1) && fact("Group", link("group", { topic, group }, groupName(group))),
+    sums && [
+      fact("Oldest", sums.oldest_ms > 0 ? duration(sums.oldest_ms) : "–"),
+      fact("Done", rate(sums.done_per_second)), fact("Failed", rate(sums.failed_per_second)),
+      fact("Workers", link("workers", { topic }, number(sums.workers))),
+    ],
+    g.order && fact("Order", "by key"),
+    letters && fact("Dead letters go to", link("dead", { topic: letters }, letters)),
+    sources !== undefined && fact("Dead-letter queue of", counted(sources, "topic")));
+}
+
+/**
+ * Pauses or resumes. A pause is set on the topic, unless that has other groups.
+ * @param {TopicOverview} t
+ * @param {Group} g
+ * @param {string} group
+ */
+async function switchPause(t, g, group) {
+  const [ofTopic, ofGroup] = [`v1/topics/${segment(t.topic)}`, groupPath(t.topic, group)];
+  if (g.held !== "paused") {
+    await post(`${t.groups > 1 || group ? ofGroup : ofTopic}/pause`, {});
+    toast("Paused: no job starts. Running jobs finish, and publishing goes on.");
+    return;
+  }
+  if ((await post(`${ofGroup}/resume`, {})).paused) {
+    if (t.groups > 1 && !await ask(`Resume all groups of ${t.topic}?`, "The pause is set on the topic.", "Resume", "primary")) return;
+    await post(`${ofTopic}/resume`, {});
+  }
+  toast("Resumed.");
+}
+
+/**
+ * Names the job that holds up the oldest blocked one, and what is wrong with it.
+ * @param {string} topic
+ * @param {string} group
+ * @param {Group} g
+ * @param {boolean} wanted
+ */
+async function blockingJob(topic, group, g, wanted) {
+  const [worst] = g.items.toSorted((a, b) => b.blocked - a.blocked);
+  if (!wanted || !worst?.blocked) return undefined;
+  const { items } = await get("v1/explain", { topic, partition: worst.partition, ...(group ? { group } : { queue: topic }) });
+  if (!items[0].blocking_job) return undefined;
+  /** @type {Job} */
+  const job = await get(`${queuePath(topic)}/jobs/${items[0].blocking_job}`, { group: group || undefined });
+  // That a key's jobs wait for each other is no trouble by itself.
+  if (!job.error && job.state !== "delayed") return undefined;
+  return h("p", { class: "why" }, blocker(topic, group, job.job), job.key && [" The key is ", inline(job.key, job.key_encoding), "."],
+    job.error
+      ? [` Its attempt ${job.attempts - Number(job.state === "running")} has failed: `, h("code", { class: "alarm" }, errorLine(job.error))]
+      : " It is delayed.");
+}
+
+/**
+ * Returns a function that finds the keys with the most waiting jobs.
+ * @param {string} topic
+ * @param {string} group
+ * @returns {(g: Group) => Promise<Key[]>}
+ */
+function keyCounter(topic, group) {
+  let sample = { at: 0, keys: /** @type {Key[]} */ ([]) };
+  const sampled = async () => {
+    /** @type {{items: Job[]}} */
+    const { items } = await get(`${queuePath(topic)}/jobs`, { group: group || undefined, max: keySample });
+    const keys = [...Map.groupBy(items.filter((j) => j.state !== "running"), (j) => `${j.key_encoding} ${j.key}`).values()].map((jobs) => ({
+      key: jobs[0].key ?? "", key_encoding: jobs[0].key_encoding, waiting: jobs.length, running: 0, sampled: items.length, state: jobs[0].state,
+    }));
+    return keys.toSorted((a, b) => b.waiting - a.waiting).slice(0, keysShown);
+  };
+  return async (g) => {
+    const counts = g.order || g.settings.some((s) => ["fair", "max_running_per_key", "max_rate_per_key"].includes(s.name) && s.value > 0);
+    try {
+      if (counts) return (await get(`${groupPath(topic, group)}/keys`, { max: keysShown })).items;
+      if (g.lag === g.in_flight) return [];
+      if (Date.now() - sample.at > 10_000) sample = { at: Date.now(), keys: await sampled() };
+      return sample.keys;
+    } catch (error) {
+      if (error instanceof ApiError && error.status !== 0) return []; // such as in an older format version
+      throw error;
+    }
+  };
+}
+
+/**
+ * @param {string} topic
+ * @param {string} group
+ * @param {Key[]} keys
+ * @param {string} state that most waiting jobs have
+ */
+function keysCard(topic, group, keys, state) {
+  const rows = keys.filter((k) => k.waiting > 0);
+  const title = "Keys by waiting jobs";
+  if (!rows.some((k) => k.key)) return card(title, note("No job with a key is waiting."));
+  /** @param {Key} k */
+  const name = (k) => {
+    if (!k.key || k.key_encoding) return h("span", {}, k.key ? inline(k.key, k.key_encoding) : h("i", {}, "no key"));
+    return link("queue", { topic, group: group || undefined, state: k.state ?? state, key: k.key }, k.key);
+  };
+  return card(title,
+    h("ol", { class: "ranking keys" }, rows.map((k) => h("li", {},
+      name(k), h("progress", { value: k.waiting, max: rows[0].waiting, "aria-hidden": "true" }), h("span", {}, number(k.waiting))))),
+    rows[0].sampled === keySample && h("small", { class: "line" }, `Among the first ${number(keySample)} unfinished jobs. With fair, all are counted.`));
+}

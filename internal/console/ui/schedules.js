@@ -1,0 +1,167 @@
+// The schedules of one queue or of all, and the form for one.
+
+import { address, pick } from "./address.js";
+import { ApiError, get, post, put, queuePath, remove, segment } from "./api.js";
+import { inWords } from "./cron.js";
+import { h, update } from "./dom.js";
+import { counted, number, time } from "./format.js";
+import { parseHeader } from "./publish.js";
+import { action, ask, badge, card, field, figure, filterInput, form, link, moment, note, stateBadge, table, toast } from "./widgets.js";
+
+/** @type {(topic: string, name: string) => string} */
+const pathOf = (topic, name) => `${queuePath(topic)}/schedules/${segment(name)}`;
+
+/** @type {Page} */
+export function schedulesPage(view) {
+  const { root, topic, me } = view;
+  const list = card("");
+  /** @type {(string | undefined)[]} where this page and those before it begin */
+  let starts = [undefined];
+  /** @type {Map<string, boolean>} by queue, for a user whose rights differ between them */
+  const rights = new Map();
+  const mayChange = (/** @type {QueueSchedule} */ s) => me.may.includes("publish") || rights.get(s.topic);
+  let asked = 0;
+
+  const refresh = async () => {
+    const mine = ++asked;
+    /** @type {{items: QueueSchedule[], total: number, next?: string}} */
+    const { items, total, next } = await get("v1/schedules", { ...pick(view, ["topic", "search"]), after: starts.at(-1), max: 25 });
+    const unknown = new Set(items.filter((s) => me.login === "users" && mayChange(s) === undefined).map((s) => s.topic));
+    await Promise.all([...unknown].map(async (name) => rights.set(name, (await get("v1/whoami", { topic: name })).may.includes("publish"))));
+    if (mine !== asked) return;
+    update(list,
+      items.length > 0 ? table(columns(), items) : note("There is no schedule. ", !topic && "A queue gets one on its page Schedules."),
+      (next || starts.length > 1) && h("div", { class: "foot" }, h("span", {}, `Page ${starts.length} of ${counted(total, "schedule")}`),
+        h("button", { disabled: starts.length === 1, onclick: turn(starts.slice(0, -1)) }, "Previous"),
+        h("button", { disabled: !next, onclick: turn([...starts, next]) }, "Next")));
+  };
+  /** @param {(string | undefined)[]} wanted */
+  const turn = (wanted) => action(() => {
+    starts = wanted;
+    return refresh();
+  });
+
+  /** @type {(s: QueueSchedule, title: string, verb: string) => Child} */
+  const button = (s, title, verb) => {
+    const onclick = action(async () => {
+      const { skipped } = await post(`${pathOf(s.topic, s.name)}/${verb}`, {});
+      if (skipped) toast(`No job was made: the last job of ${s.name} has not ended.`, "warn");
+      else toast(verb === "run" ? `${s.name} has made a job.` : `${s.name} is ${verb}d.`);
+      await refresh();
+    });
+    return h("button", { class: "small", "aria-label": `${title}: ${s.name}`, onclick }, title);
+  };
+
+  /** @param {QueueSchedule} s */
+  const lastRun = (s) => (s.last_job
+    ? [link("job", { topic: s.topic, job: s.last_job.job }, moment(s.last_job.time)), s.last_state && s.last_state !== "forgotten" && stateBadge(s.last_state)]
+    : figure(0));
+
+  /** @returns {Column<QueueSchedule>[]} */
+  const columns = () => [
+    { title: "Schedule", kind: "name", cell: (s) => [
+      link("schedule", { topic: s.topic, name: s.name }, s.name), s.paused && badge("info", "paused"),
+      !topic && h("small", { class: "line" }, "in ", link("queue", { topic: s.topic }, s.topic)),
+      h("small", { class: "narrow" }, inWords(s), s.next[0] && ["; next ", moment(s.next[0])], s.last_job && ["; last ", lastRun(s)]),
+    ] },
+    { title: "When", kind: "words wide", cell: (s) => [inWords(s), s.cron && h("small", { class: "line" }, h("code", {}, s.cron), ` · ${s.tz}`)] },
+    { title: "Next run", kind: "wide", cell: (s) => (s.next[0] ? [moment(s.next[0]), h("small", { class: "line" }, time(s.next[0]))] : figure(0)) },
+    { title: "Last run", kind: "wide", cell: lastRun },
+    { title: "", kind: "number actions", cell: (s) => mayChange(s) && [
+      button(s, "Run now", "run"), s.paused ? button(s, "Resume", "resume") : button(s, "Pause", "pause"),
+      h("a", { class: "button small", href: address("schedule", { topic: s.topic, name: s.name }), "aria-label": `Edit: ${s.name}` }, "Edit"),
+    ] },
+  ];
+
+  if (!topic) root.append(h("div", { class: "title" }, h("h1", {}, "Schedules"), filterInput(view, "search", "Filter by queue", () => turn([undefined])())));
+  if (topic && me.may.includes("publish")) {
+    root.append(h("div", { class: "buttons" }, h("a", { class: "button", href: address("schedule", { topic }) }, "New schedule")));
+  }
+  root.append(list);
+  return refresh;
+}
+
+/** @type {Page} */
+export function schedulePage({ root, topic, params, me }) {
+  const name = params.get("name");
+  const [editor, runs] = [h("div"), h("div")];
+  root.append(h("h2", { class: "subject" }, name ? ["Schedule ", h("b", {}, name)] : "New schedule"), h("div", { class: "beside" }, editor, runs));
+  return async () => {
+    /** @type {Schedule | undefined} */
+    const s = name ? await get(pathOf(topic, name)) : undefined;
+    if (!editor.hasChildNodes()) editor.append(scheduleForm(topic, s, me.may.includes("publish")));
+    update(runs, s && card(inWords(s) + (s.cron ? `, ${s.tz}` : ""), h("dl", {},
+      h("dt", {}, "Next runs"), h("dd", {}, s.paused ? "none: it is paused" : s.next.map((t) => h("div", {}, time(t)))),
+      h("dt", {}, "Last run"), h("dd", {}, s.last_job ? link("job", { topic, job: s.last_job.job }, time(s.last_job.time)) : "none"),
+      h("dt", {}, "Jobs"), h("dd", {}, number(s.counts.jobs)),
+      h("dt", {}, "Skipped"), h("dd", {}, number(s.counts.skipped)),
+      h("dt", {}, "Missed"), h("dd", {}, number(s.counts.missed))), h("small", { class: "line" }, "These times are in your browser's zone.")));
+  };
+}
+
+/**
+ * @param {string} topic
+ * @param {Schedule | undefined} s
+ * @param {boolean} mayChange
+ */
+function scheduleForm(topic, s, mayChange) {
+  /** @type {(name: string, value: string | undefined, placeholder: string) => HTMLInputElement} */
+  const input = (name, value, placeholder) => h("input", { name, value, placeholder, autocomplete: "off", spellcheck: "false" });
+  /** @type {(name: string, chosen: string, options: string[][]) => HTMLSelectElement} */
+  const select = (name, chosen, options) =>
+    h("select", { name }, options.map(([value, text]) => h("option", { value, selected: value === chosen }, text ?? value)));
+  /** @type {(name: string, rows: number, text: string) => HTMLTextAreaElement} */
+  const area = (name, rows, text) => Object.assign(h("textarea", { name, rows, spellcheck: "false" }), { value: text });
+
+  const name = input("name", s?.name, "nightly");
+  const when = input("when", s?.cron ?? s?.every, "0 2 * * *, @daily or 90s");
+  const tz = input("tz", s?.tz, "UTC");
+  const priority = select("priority", s?.priority || "normal", ["highest", "high", "normal", "low", "lowest"].map((p) => [p]));
+  const overlap = select("overlap", s?.overlap ?? "", [["skip", "skip this run"], ["allow", "run all the same"]]);
+  const missed = select("missed", s?.missed ?? "", [["once", "make up for one"], ["skip", "make up for none"]]);
+  const key = input("key", s?.key, "optional");
+  const headers = area("headers", 2, (s?.headers ?? []).map((x) => `${x.name}=${x.value}`).join("\n"));
+  const value = area("value", 6, s?.value ?? "");
+  // A field cannot hold all bytes and line ends. So one that was not edited is sent as it came.
+  const before = { key: key.value, headers: headers.value, value: value.value };
+  name.required = when.required = true;
+  headers.disabled = Boolean(s?.headers?.some((x) => x.value_encoding || /[\r\n]/.test(x.value)));
+
+  const save = async () => {
+    const path = pathOf(topic, s?.name ?? name.value.trim());
+    if (!s && await exists(path)) throw new Error("the queue has a schedule with this name: edit that one");
+    const isCron = /^@|\s/.test(when.value.trim());
+    await put(path, {
+      ...(isCron ? { cron: when.value.trim(), tz: tz.value.trim() } : { every: when.value.trim() }),
+      priority: priority.value, overlap: overlap.value, missed: missed.value,
+      key: key.value === before.key ? s?.key : key.value, key_encoding: s?.key_encoding,
+      value: value.value === before.value ? s?.value : value.value, value_encoding: s?.value_encoding,
+      headers: headers.value === before.headers ? s?.headers : headers.value.split("\n").filter((line) => line.trim()).map(parseHeader),
+    });
+    toast("The schedule is saved.");
+    location.hash = address("schedules", { topic });
+  };
+  const drop = action(async () => {
+    if (!s || !await ask(`Delete the schedule ${s.name}?`, "It makes no further job. Those that it has made stay.", "Delete", "danger")) return;
+    await remove(pathOf(topic, s.name), {});
+    location.hash = address("schedules", { topic });
+  });
+  return card("", form("", save, h("fieldset", { class: "stack", disabled: !mayChange },
+    !s && field("Name", name),
+    h("div", { class: "filters" }, field("When: a line of cron, or an interval", when, "grow"), field("Time zone, for cron", tz)),
+    h("div", { class: "filters" }, field("Priority", priority), field("If the last job has not ended", overlap), field("If runs were missed", missed)),
+    field(s?.key_encoding ? "Key, in base64" : "Key", key), field("Headers: one NAME=VALUE on each line", headers),
+    field(s?.value_encoding ? "Value, in base64" : "Value", value),
+    mayChange && h("div", { class: "buttons" },
+      s && h("button", { type: "button", class: "risky", onclick: drop }, "Delete…"), h("button", { class: "primary" }, "Save")))));
+}
+
+/** @param {string} path */
+async function exists(path) {
+  try {
+    return Boolean(await get(path));
+  } catch (error) {
+    if (error instanceof ApiError && error.status === 404) return false;
+    throw error;
+  }
+}

@@ -1,0 +1,91 @@
+// What is wrong with a group, in badges and in sentences.
+
+import { get, queuePath } from "./api.js";
+import { h } from "./dom.js";
+import { counted, errorLine, number, rate } from "./format.js";
+import { badge, explanation, jobLink, link } from "./widgets.js";
+
+/**
+ * Returns the state of a group, the worst first.
+ * @param {GroupOverview} g
+ * @returns {Child}
+ */
+export function status(g) {
+  const troubles = [
+    g.failing > 0 && badge("bad", "failing"),
+    g.still && badge("warn", "stands still"),
+    g.on_probation > 0 && badge("warn", "probation"),
+    g.held === "paused" ? badge("info", "paused") : g.limited && badge("info", "limited"),
+  ].filter(Boolean);
+  if (troubles.length > 0) return troubles;
+  if (g.ready_letters + g.blocked_letters > 0) return badge("plain", "dead letters");
+  if (g.kind !== "partitioned") return g.in_flight + g.done_per_second > 0 ? badge("good", "running") : badge("plain", g.ready > 0 ? "waiting" : "idle");
+  if (g.members === 0) return badge("plain", "no members");
+  return g.state === "stable" ? badge("good", "running") : badge("info", g.state);
+}
+
+/** @param {GroupOverview} g */
+export const isTroubled = (g) => g.failing > 0 || g.still || g.on_probation > 0;
+
+/**
+ * Says why a group stands still.
+ * @param {TopicOverview} t
+ * @param {GroupOverview} g
+ * @param {Child} [subject]
+ */
+export function whyStill(t, g, subject) {
+  const where = t.partitions > 1 && (g.members > 0 || g.kind !== "partitioned") ? `in partition ${g.partition ?? 0}, ` : "";
+  const why = g.blocking_job && g.holds === "blocked"
+    ? blocker(t.topic, g.group, g.blocking_job)
+    : explanation(g.why ? where + g.why : "it has work, and settles nothing");
+  return h("p", { class: "why" }, subject, subject && " stands still. ", why);
+}
+
+/**
+ * @param {string} topic
+ * @param {string} group
+ * @param {string} job
+ */
+export const blocker = (topic, group, job) => ["Job ", jobLink(topic, group, job), " holds up later jobs of its key."];
+
+/**
+ * Returns a job that tells why a group is failing, if there is one.
+ * @param {string} topic
+ * @param {GroupOverview} g
+ * @returns {Promise<Job | undefined>}
+ */
+async function failedJob(topic, g) {
+  const group = g.group || undefined;
+  try {
+    if (g.blocking_job) return await get(`${queuePath(topic)}/jobs/${g.blocking_job}`, { group });
+    if (g.retrying > 0) return (await get(`${queuePath(topic)}/jobs`, { group, state: "retrying", max: 1 })).items[0];
+  } catch {
+    // The sentence does without it, and the page reports a broker that is away.
+  }
+  return undefined;
+}
+
+/**
+ * Returns a sentence for each trouble of a group.
+ * @param {TopicOverview} t
+ * @param {GroupOverview} g
+ * @param {boolean} mayRead
+ * @returns {Promise<Child>}
+ */
+export async function troubles(t, g, mayRead) {
+  const { topic } = t;
+  const group = g.group || undefined;
+  const isBlocked = g.still && g.holds === "blocked" && Boolean(g.blocking_job);
+  const job = mayRead && (g.failing > 0 || isBlocked) ? await failedJob(topic, g) : undefined;
+  const error = job?.error && h("span", { class: "line" }, link("job", { topic, group, job: job.job }, h("code", { class: "alarm" }, errorLine(job.error))));
+  const rates = g.done_per_second > 0 ? `Attempts fail at ${rate(g.failed_per_second)}, and succeed at ${rate(g.done_per_second)}.` : "No job succeeds.";
+  const waiting = g.retrying > 0 ? `${counted(g.retrying, "job")} ${g.retrying === 1 ? "waits" : "wait"} for a retry.` : "See the dead jobs.";
+  return [
+    g.failing > 0 && !isBlocked &&
+      h("p", { class: "why bad" }, `${rates} `, link("queue", { topic, group, state: g.retrying > 0 ? "retrying" : "dead" }, waiting), error),
+    isBlocked ? h("p", { class: "why bad" }, blocker(topic, g.group, g.blocking_job ?? ""), error) : g.still && whyStill(t, g),
+    g.on_probation > 0 && h("p", { class: "why" },
+      link("workers", { topic }, `${number(g.on_probation)} of ${counted(g.workers, "worker")} ${g.on_probation === 1 ? "is" : "are"} on probation`),
+      ": the last jobs failed there, while other workers succeed."),
+  ];
+}

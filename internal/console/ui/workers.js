@@ -1,0 +1,64 @@
+// The workers of one queue or of all, those on probation first.
+
+import { pick } from "./address.js";
+import { get } from "./api.js";
+import { h, update } from "./dom.js";
+import { counted, duration, number } from "./format.js";
+import { action, badge, card, figure, filterInput, link, note, table } from "./widgets.js";
+
+/** @type {Page} */
+export function workersPage(view) {
+  const { root, topic } = view;
+  const list = card("");
+  let asked = 0;
+  const refresh = async () => {
+    const mine = ++asked;
+    /** @type {{items: QueueWorker[], total: number}} */
+    const { items, total } = await get("v1/workers", { ...pick(view, ["topic", "search"]), max: topic ? 500 : 100 });
+    if (mine !== asked) return;
+    if (items.length === 0) {
+      update(list, note("No worker has asked for a job in the last two minutes. Start one: ", h("code", {}, "mortarmq work QUEUE -- COMMAND")));
+      return;
+    }
+    const shown = total > items.length ? `${number(items.length)} of ${counted(total, "worker")}, those in trouble first` : counted(items.length, "worker");
+    update(list, table(columns(!topic || items.some((w) => w.group)), items, probation),
+      h("div", { class: "foot" }, `${shown}. A new leader counts from zero.`));
+  };
+  if (!topic) root.append(h("div", { class: "title" }, h("h1", {}, "Workers"), filterInput(view, "search", "Filter by queue", () => action(refresh)())));
+  root.append(list);
+  return refresh;
+}
+
+/** @param {QueueWorker} w */
+function state(w) {
+  if (w.probation) return badge("bad", "on probation");
+  if (w.running > 0) return badge("good", "working");
+  return badge("plain", w.receives > 0 ? "idle" : "away");
+}
+
+/** @param {QueueWorker} w */
+const probation = (w) => w.probation && h("p", { class: "why bad" },
+  `Its last jobs have failed while other workers succeed, so it gets few: ` +
+  `the next ${w.next_job_ms > 0 ? `in ${duration(w.next_job_ms)}` : "now"}. Mend or stop it.`);
+
+/** @param {QueueWorker} w */
+const queue = (w) => ({ topic: w.topic, group: w.group || undefined });
+
+/**
+ * @param {boolean} withQueue
+ * @returns {Column<QueueWorker>[]}
+ */
+function columns(withQueue) {
+  /** @type {(Column<QueueWorker> | false)[]} */
+  const all = [
+    { title: "Worker", kind: "name", cell: (w) => [h("span", {}, w.name || h("i", {}, "callers without a name")), state(w)] },
+    withQueue && { title: "Queue", kind: "clip", cell: (w) => link("queue", queue(w), w.group ? `${w.topic} · ${w.group}` : w.topic) },
+    { title: "Running", kind: "number",
+      cell: (w) => figure(w.running, (n) => link("queue", { ...queue(w), state: "running", worker: w.name || undefined }, counted(n, "job"))) },
+    { title: "Longest", kind: "number wide", cell: (w) => figure(w.oldest_running_ms, duration) },
+    { title: "Done", kind: "number wide", cell: (w) => figure(w.successes) },
+    { title: "Failed", kind: "number wide", cell: (w) => figure(w.failures, (n) => h("span", { class: "alarm" }, number(n))) },
+    { title: "Last asked", kind: "number wide faint", cell: (w) => (w.receives > 0 ? "now" : `${duration(w.last_receive_ms)} ago`) },
+  ];
+  return all.filter((c) => c !== false);
+}
