@@ -3,6 +3,7 @@ package admin
 import (
 	stdbytes "bytes"
 	"context"
+	"errors"
 	"fmt"
 	"net/http"
 	"strings"
@@ -93,9 +94,16 @@ func (b boundedQuerier) Query(ctx context.Context, q inspect.Query) (inspect.Ans
 	if q.Kind == inspect.QueryJobEnd { // the node has a limit for these
 		return b.node.Query(ctx, q)
 	}
+	busy := inspect.Answer{Code: wire.CodeBackpressure, Message: "too many calls wait for the broker: try again"}
 	if !b.slots.acquire(ctx, 1) {
-		return inspect.Answer{Code: wire.CodeBackpressure, Message: "too many calls wait for the broker: try again"}, nil
+		return busy, nil
 	}
 	defer b.slots.release(1)
-	return b.node.Query(ctx, q)
+	a, err := b.node.Query(ctx, q)
+	// Its time may have gone into the wait for the slot, as when thousands of
+	// awaited jobs end at once. Clients repeat BACKPRESSURE, and not a timeout.
+	if errors.Is(err, context.DeadlineExceeded) && !q.Kind.IsChange() {
+		return busy, nil
+	}
+	return a, err
 }
