@@ -3,12 +3,14 @@
 package admin
 
 import (
+	"context"
 	"fmt"
 	"net/http"
 	"net/url"
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
@@ -206,4 +208,31 @@ func TestOldestOvertaken(t *testing.T) {
 	if g := a.Stats.Groups[0]; g.InFlight != 1 || g.OldestMillis < g.OldestReadyMillis {
 		t.Errorf("%+v", g)
 	}
+}
+
+// largeNode is a leader that needs a second to count its partitions.
+type largeNode struct{}
+
+func (largeNode) Query(context.Context, inspect.Query) (inspect.Answer, error) {
+	time.Sleep(time.Second)
+	s := &inspect.Stats{Broker: inspect.BrokerInfo{Serving: true}, Topics: []inspect.TopicStats{{Name: "t"}}}
+	s.Journal.Partitions = snapshotPartitions
+	return inspect.Answer{Stats: s}, nil
+}
+
+// Goal: on a large broker only the first request waits for the count, and the
+// numbers are renewed all the same. The time is virtual.
+func TestLargeSnapshot(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h := newHandler(largeNode{}, Options{})
+		for i := range 30 {
+			began := time.Now()
+			c, _ := h.snapshotFor(t.Context(), "")
+			if i > 0 && time.Since(began) > 0 || time.Since(c.at) > c.maxAge+2*time.Second {
+				t.Errorf("request %d took %v, and its numbers are %v old", i, time.Since(began), time.Since(c.at))
+			}
+			time.Sleep(700 * time.Millisecond)
+		}
+		time.Sleep(time.Second) // for the last count
+	})
 }

@@ -114,7 +114,7 @@ func (h *handler) deadLetterSearch(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 
-	c, _ := h.snapshots.get(r.Context(), 3) // without one, no job is named
+	c, _ := h.snapshots.getPromptly(r.Context()) // without one, no job is named
 	var large largeValues
 	for i := range found.list {
 		d := &found.list[i]

@@ -128,12 +128,12 @@ func sortTopics(topics []*api.TopicOverview, key func(*api.TopicOverview) float6
 // "".
 func (h *handler) snapshotFor(ctx context.Context, topic string) (*snapshot, *failure) {
 	if topic == "" {
-		return h.leaderSnapshot(ctx, 1)
+		return h.leaderSnapshot(ctx, false)
 	}
 	if s := scopeOf(ctx); s != nil && !s.Has(topic) {
 		return nil, newFailure(wire.CodeNotPermitted, "")
 	}
-	c, f := h.leaderSnapshot(ctx, 1)
+	c, f := h.leaderSnapshot(ctx, false)
 	if f != nil || c.topic(topic) != nil {
 		return c, f
 	}
@@ -144,7 +144,7 @@ func (h *handler) snapshotFor(ctx context.Context, topic string) (*snapshot, *fa
 	if _, isDLQ := wire.DLQSource([]byte(topic)); isDLQ {
 		return c, nil // no group reads it
 	}
-	return h.leaderSnapshot(ctx, 0)
+	return h.leaderSnapshot(ctx, true)
 }
 
 // selectTopics returns the topics that the parameters topic and search select,
@@ -161,8 +161,12 @@ func (h *handler) selectTopics(ctx context.Context, p *params) (*snapshot, []*ap
 	return c, found, nil
 }
 
-func (h *handler) leaderSnapshot(ctx context.Context, ageFactor time.Duration) (*snapshot, *failure) {
-	c, f := h.snapshots.get(ctx, ageFactor)
+func (h *handler) leaderSnapshot(ctx context.Context, fresh bool) (c *snapshot, f *failure) {
+	if fresh {
+		c, f = h.snapshots.get(ctx, 0)
+	} else {
+		c, f = h.snapshots.getPromptly(ctx)
+	}
 	if f == nil && !c.leads {
 		f = newFailure(wire.CodeStaleLeaderEpoch, h.notLeading(ctx, "this node does not lead at the moment: try again"))
 	}

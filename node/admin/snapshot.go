@@ -5,6 +5,7 @@ import (
 	"context"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/mortarmq/mortarmq/node/inspect"
@@ -19,6 +20,9 @@ const (
 	snapshotAgeMin     = time.Second
 	snapshotAgeMax     = 20 * time.Second
 	snapshotPartitions = 20_000
+	// Counting so many partitions takes long. A request does not wait for it
+	// while the last snapshot is overdue by less than snapshotGrace.
+	snapshotGrace = 10 * time.Second
 	// rateSpan is the shortest time that a rate is measured over.
 	rateSpan = 4 * time.Second
 	// A group with work is stalled ("still" in JSON) if it has settled nothing
@@ -82,6 +86,25 @@ type snapshotCache struct {
 	node   Querier
 	lock   budget // a lock on latest whose wait has a timeout
 	latest *snapshot
+
+	large    atomic.Pointer[snapshot] // latest, if it leads and has many partitions
+	renewing atomic.Bool              // for a request that has not waited
+}
+
+// getPromptly is get with the ageFactor 1, but on a large broker it returns an
+// overdue snapshot, and has the next one made meanwhile.
+func (t *snapshotCache) getPromptly(ctx context.Context) (*snapshot, *failure) {
+	c := t.large.Load()
+	if c == nil || time.Since(c.at) >= c.maxAge+snapshotGrace {
+		return t.get(ctx, 1)
+	}
+	if time.Since(c.at) >= c.maxAge && t.renewing.CompareAndSwap(false, true) {
+		go func() {
+			defer t.renewing.Store(false)
+			_, _ = t.get(context.WithoutCancel(ctx), 1) // a request reports the failure once the grace has ended
+		}()
+	}
+	return c, nil
 }
 
 // get returns a snapshot whose age is at most ageFactor times its maxAge.
@@ -106,6 +129,11 @@ func (t *snapshotCache) get(ctx context.Context, ageFactor time.Duration) (*snap
 		return nil, newFailure(a.Code, a.Message)
 	}
 	t.latest = last.next(a.Stats, time.Now())
+	if t.latest.leads && t.latest.maxAge > snapshotAgeMin {
+		t.large.Store(t.latest)
+	} else {
+		t.large.Store(nil)
+	}
 	return t.latest, nil
 }
 
