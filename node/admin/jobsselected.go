@@ -9,8 +9,9 @@ import (
 	"github.com/mortarmq/mortarmq/wire/api"
 )
 
-// selectedMax bounds the parameter jobs. So many ids fit into headerBytesMax.
-const selectedMax = 250
+// selectedMax bounds the parameter jobs. So many ids fit into the URI of a
+// change, also beside the longest names.
+const selectedMax = 50
 
 // changeSelected returns the handler that cancels or retries the jobs that a
 // request lists. With the parameter state it spares those that have left it.

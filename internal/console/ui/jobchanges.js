@@ -8,7 +8,7 @@ import { ask, describe, toast } from "./widgets.js";
 
 // So many ids go into one request, and so many pages are read to count the
 // jobs that match a filter.
-const idsMax = 250;
+const idsMax = 50;
 const countedPagesMax = 10;
 
 /** @typedef {{verb: string, past: string, kind: string, states: string[], consequence: (state: string) => string}} JobChange */
