@@ -99,7 +99,8 @@ func (c *Client) WaitJob(ctx context.Context, queue, id string, opt JobOptions) 
 		if r.query != nil {
 			c.waits.Add(-1)
 		}
-		if err != nil || j.HasEnded() {
+		// Until its dead letter is written, an ack may still make a job done.
+		if err != nil || j.HasEnded() && (j.State != api.JobDead || j.Ended != "") {
 			return j, err
 		}
 		select {

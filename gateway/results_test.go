@@ -157,3 +157,16 @@ func TestWaitsOverFailover(t *testing.T) {
 	}
 	c.job(early).has("result", "early")
 }
+
+// Goal: a wait outlasts a job's last attempt while its dead letter is not
+// written, and gets the result of a late ack.
+func TestWaitForLateAck(t *testing.T) {
+	c := start(t)
+	c.do("PUT", "/v1/topics/q", `{"queue": true, "dead_letter_topic": "missing", "settings": {"delivery_max_attempts": 1}}`).ok()
+	id, receipt := c.started()
+	take := c.waitFor(t, id)
+	c.post("q/nack", `{"receipts": ["`+receipt+`"]}`).has("failed", "0")
+	c.job(id+"?wait=300ms").has("state", "dead")
+	c.post("q/ack", resultAck(receipt, "42", "")).has("failed", "0")
+	take().has("state", "done", "result", "42")
+}

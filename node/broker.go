@@ -22,8 +22,15 @@ func (b broker) Propose(o *op.Op, ref session.Ref) wire.Code {
 	if code := b.Refusing(); code != wire.CodeOK {
 		return code
 	}
+	if o.HasResult && !b.hasRoom(o) {
+		// Only acks drain a queue. If this one were refused, its job would run
+		// again, and become a dead letter in the end.
+		n.config.Coverage.Reach("node.result_dropped")
+		n.meters.resultsDropped++
+		o.HasResult, o.Value, o.Timestamp = false, nil, 0
+	}
 	if needsRoom(o) {
-		if bytes := int64(n.replica.Pending() + o.ContentSize()); !n.store.HasRoom(bytes) || !n.cluster.HasRoom(bytes) {
+		if !b.hasRoom(o) {
 			return wire.CodeStorageHighWatermark
 		}
 		if code := b.checkDamage(o); code != wire.CodeOK {
@@ -60,6 +67,12 @@ func (b broker) Propose(o *op.Op, ref session.Ref) wire.Code {
 	default:
 	}
 	return wire.CodeOK
+}
+
+// hasRoom reports whether the disks take the content of o above their reserves.
+func (b broker) hasRoom(o *op.Op) bool {
+	bytes := int64(b.n.replica.Pending() + o.ContentSize())
+	return b.n.store.HasRoom(bytes) && b.n.cluster.HasRoom(bytes)
 }
 
 // needsRoom reports whether o is refused while the disk or the log's queue is

@@ -12,6 +12,8 @@ import (
 // meters are what the node measures of itself since it started, for operators.
 // The machine counts what must survive a restart.
 type meters struct {
+	resultsDropped uint64 // for want of disk space
+
 	flush        inspect.Histogram // microseconds from a batch's submission to the end of its sync
 	batchBytes   inspect.Histogram
 	entryOps     inspect.Histogram // ops of one entry

@@ -23,7 +23,8 @@ type modelResult struct {
 // its client has given.
 func (m *jobModel) noteResult(o *op.Op, res *machine.Result) {
 	t, i, p, seq := m.group.topic, int(o.Sequence)-1, uint16(o.Partition), uint64(o.Sequence)
-	if o.HasResult != t.HasResult(p, seq) || o.HasResult && !t.IsResult(p, seq, o.Value) {
+	isDropped := !o.HasResult && m.w.Coverage.Count("node.result_dropped") > 0 // a disk was full
+	if o.HasResult != t.HasResult(p, seq) && !isDropped || o.HasResult && !t.IsResult(p, seq, o.Value) {
 		m.fail(PropertyResult, i, "its ack is stored with another result than its client gave: %t, %d bytes", o.HasResult, len(o.Value))
 	}
 	if o.HasResult {
@@ -62,7 +63,7 @@ func (rw *resultWatch) ask(n *simNode) {
 			i := r.Intn(len(m.jobs))
 			id := wire.JobID{Tag: v.JobTag(g.Topic, wire.ClusterTag(w.ClusterID)), Partition: uint16(m.partition), Sequence: uint64(i + 1)}
 			q := inspect.Query{Kind: inspect.QueryJob, Topic: t.Name, Group: m.group.name, Jobs: &inspect.JobQuery{IDs: []wire.JobID{id}, Result: true}}
-			if m.jobs[i].state < jobDying {
+			if m.jobs[i].state != jobSettled {
 				q.Kind = inspect.QueryJobEnd
 			}
 			rw.open[n.query(q)] = jobQuestion{m, i, m.resets, q.Kind == inspect.QueryJobEnd}
@@ -79,7 +80,7 @@ func (rw *resultWatch) answered(n *simNode, a *inspect.Answer) {
 	}
 	m, j := q.model, &q.model.jobs[q.index]
 	switch {
-	case q.waits && j.state >= jobDying:
+	case q.waits && j.state == jobSettled:
 		rw.w.Coverage.Reach("sim.job_awaited")
 	case q.waits && n.process.Accepts() && !n.process.Stopping():
 		m.fail(PropertyResult, q.index, "the wait for it ends while it is %v", j.state)

@@ -39,6 +39,8 @@ type Stats struct {
 	Names, NameBytes                    int
 	ResultChains, JobWaits              int
 
+	ResultsDropped uint64 // by this node, for want of disk space
+
 	TurnEntriesMax int // the most that one turn has visited, recovery aside
 }
 

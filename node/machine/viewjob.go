@@ -44,6 +44,12 @@ type JobView struct {
 	Successor  op.Sequence // in the job's partition, or 0
 }
 
+// IsSettled reports whether the job has an end that no ack can change. One that
+// is dead has none while it waits for its dead letter.
+func (j JobView) IsSettled() bool {
+	return j.State.Ended() && (j.State != wire.JobDead || j.HasEndTime)
+}
+
 // Job returns a job of a shared group at now, which is not below the applied
 // log time. It returns false if the partition has no such record. The group and
 // its partition exist.

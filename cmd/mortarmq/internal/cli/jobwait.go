@@ -2,6 +2,7 @@ package cli
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -55,6 +56,14 @@ func jobsWait(ctx context.Context, c *call) error {
 	}
 	defer cl.Close()
 
+	name := o.Name
+	if name != "" { // it may belong to another job by the timeout
+		named, err := cl.Job(ctx, queue, id, o.JobOptions)
+		if err != nil {
+			return err
+		}
+		id, o.Name = named.ID, ""
+	}
 	waiting := ctx
 	if o.timeout > 0 {
 		var cancel context.CancelFunc
@@ -70,6 +79,7 @@ func jobsWait(ctx context.Context, c *call) error {
 	if err != nil {
 		return err
 	}
+	j.Name = cmp.Or(j.Name, name)
 	if !o.result {
 		return errors.Join(c.printJob(&j), unlessDone(&j))
 	}
