@@ -2,6 +2,7 @@
 
 import contextlib
 import http.client
+import select
 import threading
 from collections.abc import Iterator
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
@@ -15,6 +16,8 @@ class Proxy(ThreadingHTTPServer):
         self.seen: list[str] = []  # the last segment of each path
         self.lose: set[str] = set()  # the next answer to each of these is lost
         self.hold: set[str] = set()  # the next answer to each of these never comes
+        self.delay: dict[str, float] = {}  # seconds until each of these reaches the broker
+        self.abandoned: list[str] = []  # given up during their delay
         self.closing = threading.Event()
 
     def handle_error(self, *_: object) -> None:
@@ -28,6 +31,10 @@ class Relay(BaseHTTPRequestHandler):
         action = self.path.partition("?")[0].rpartition("/")[2]
         self.server.seen.append(action)
         body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
+        delay = self.server.delay.get(action)
+        if delay and select.select([self.connection], [], [], delay)[0]:
+            self.server.abandoned.append(action)
+            return
         headers = {name: value for name, value in self.headers.items() if name != "Host"}
         with contextlib.closing(http.client.HTTPConnection(self.server.target)) as broker:
             broker.request(self.command, self.path, body, headers)

@@ -1,3 +1,4 @@
+import asyncio
 import hashlib
 import re
 import signal
@@ -99,8 +100,17 @@ def test_tokens(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
         own.write_text(TOKEN + "\r\n")
         assert rotated.info().ready == 1
 
+        async def rotate_under_way() -> list[int]:
+            own.write_text("old")
+            async with mortarmq.AsyncClient(broker.url, token_file=own) as client:
+                own.write_text(TOKEN)
+                infos = await asyncio.gather(*(client.queue("jobs").info() for _ in range(8)))
+                return [info.ready for info in infos]
 
-def test_tls(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+        assert asyncio.run(rotate_under_way()) == [1] * 8
+
+
+def test_tls(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, mortarmq_broker: Broker) -> None:
     """Goal: a private authority, a server name and a client certificate are used and checked."""
     authority = trustme.CA()
     ca, both = str(tmp_path / "ca"), tmp_path / "both"
@@ -111,6 +121,10 @@ def test_tls(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     with Broker(*flags) as broker:
         with pytest.raises(mortarmq.AuthError, match="ca_file"):
             Client(broker.url).queue("jobs").publish("x")
+        with pytest.raises(mortarmq.AuthError, match="ca_file"):
+            Client([broker.url, broker.url]).queue("jobs").publish("x")
+        with Client([broker.url, mortarmq_broker.url]) as client:
+            assert client.queue("jobs").publish("passes the bad node").info().state == "ready"
         monkeypatch.setenv("MORTARMQ_TLS_CA_FILE", ca)
         with pytest.raises(mortarmq.AuthError, match="mismatch"):
             Client(broker.url).queue("jobs").publish("x")
@@ -142,3 +156,29 @@ def test_wrong_port(mortarmq_broker: Broker) -> None:
     address = re.findall(r'"client":"(.*?)"', mortarmq_broker.log_file.read_text())[0]
     with pytest.raises(mortarmq.InvalidError, match="listen_http"):
         Client(address).queue("jobs").publish("x")
+
+
+@pytest.mark.parametrize(("value", "scheme"), [("true", "https"), ("on", "https"), ("0", "http")])
+def test_tls_variable(monkeypatch: pytest.MonkeyPatch, value: str, scheme: str) -> None:
+    """Goal: MORTARMQ_TLS selects the scheme of an address that has none."""
+    monkeypatch.setenv("MORTARMQ_TLS", value)
+    with socket.socket() as closed:
+        closed.bind(("127.0.0.1", 0))
+        client = Client(f"127.0.0.1:{closed.getsockname()[1]}", timeout=0.1)
+        with client, pytest.raises(mortarmq.UnavailableError, match=f"^{scheme}://"):
+            client.queue("jobs").info()
+
+
+def test_slow_renewals(queue: Queue, mortarmq_broker: Broker) -> None:
+    """Goal: a renewal stays open for a broker that needs more than a quarter of the lease."""
+    job = queue.publish("x")
+    with proxy_to(mortarmq_broker.url) as proxy, Client(proxy.url) as client:
+        proxy.delay = {"extend": 2.2}
+
+        def handler(job: mortarmq.Job) -> int:
+            until(lambda: proxy.seen.count("extend") >= 6)
+            return job.attempt
+
+        with client.queue("jobs").worker(handler, lease=6):
+            assert job.result().json() == 1
+            assert not proxy.abandoned

@@ -168,3 +168,23 @@ def test_many_waits(queue: Queue) -> None:
                 return [result.json() for result in await results]
 
     assert asyncio.run(main()) == list(range(0, 800, 2))
+
+
+def test_exit_with_host_name(
+    queue: Queue, mortarmq_broker: Broker, spawn: Spawn, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Goal: a host name is still resolved after the main thread has ended."""
+    monkeypatch.setenv("MORTARMQ_URL", mortarmq_broker.url.replace("127.0.0.1", "localhost"))
+    process = spawn("import atexit; atexit.register(queue.submit, 'x')")
+    assert process.communicate() == ("", "")
+    assert queue.info().ready == 1
+
+
+def test_quota() -> None:
+    """Goal: a job that a quota refuses does not fail the plain jobs beside it."""
+    with Broker("--max-delayed", "1") as broker, Client(broker.url) as client:
+        queue = client.queue("jobs")
+        queue.publish("fills", delay="1h")
+        first, refused, last = [queue.submit("x", delay=delay) for delay in (None, "1h", None)]
+        assert isinstance(refused.exception(), mortarmq.ConflictError)
+        assert (first.exception(), last.exception(), queue.info().ready) == (None, None, 2)

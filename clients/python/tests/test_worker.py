@@ -250,3 +250,32 @@ def test_suspended(queue: Queue, spawn: Spawn) -> None:
     worker.send_signal(signal.SIGCONT)
     queue.publish("fresh")
     assert worker.stdout.readline() == "fresh\n"
+
+
+def test_signal_to_several(queue: Queue, spawn: Spawn) -> None:
+    """Goal: a signal stops all workers of a process, also after the first one has ended."""
+    process = spawn("""
+import signal
+async def main():
+    first, *others = [queue.worker(print) for _ in range(3)]
+    tasks = [asyncio.create_task(worker.run_async()) for worker in (first, *others)]
+    await asyncio.sleep(0)
+    first.stop()
+    await tasks[0]
+    signal.raise_signal(signal.SIGTERM)
+    await asyncio.gather(*tasks)
+asyncio.run(main())
+print(signal.getsignal(signal.SIGTERM) == signal.SIG_DFL)
+""")
+    assert (process.communicate()[0], process.returncode) == ("True\n", 0)
+
+
+def test_changed_value(queue: Queue) -> None:
+    """Goal: a job whose handler replaces its bytes is acknowledged."""
+
+    def handler(job: Job) -> str:
+        job.bytes = job.bytes.upper()
+        return job.text
+
+    with queue.worker(handler, grace=0):
+        assert queue.publish("x").result().text == "X"

@@ -109,7 +109,9 @@ class Http:
 
         ca_file, cert_file = option("ca_file"), option("cert_file")
         self._server_name = option("server_name")
-        scheme = "https" if ca_file or cert_file or self._server_name else "http"
+        # A value that is not understood must not send the token in clear.
+        tls = os.environ.get("MORTARMQ_TLS", "").lower() not in ("", "0", "f", "false")
+        scheme = "https" if tls or ca_file or cert_file or self._server_name else "http"
         url = url or os.environ.get("MORTARMQ_URL") or "127.0.0.1:7180"
         urls = url.split(",") if isinstance(url, str) else url
         self._urls = [_parse_url(text.strip(), scheme) for text in urls]
@@ -127,15 +129,13 @@ class Http:
         self._pool: _Pool | None = None
         self._down = False
 
-    def _read_token(self) -> bool:
-        """Read the token's file, if there is one. Report whether the token has changed."""
-        before = self._token
+    def _read_token(self) -> None:
+        """Read the token's file, if there is one."""
         if self._token_file:
             self._token = Path(self._token_file).read_text("utf-8-sig")
         self._token = (self._token or "").strip()
         if not self._token.isprintable():
             raise ValueError("a token must be one line of text")
-        return self._token != before
 
     def _open(self) -> _Pool:
         if self._pool is None or not is_current(self._pool.loop):
@@ -179,8 +179,9 @@ class Http:
             self._current = (self._current + move_on) % len(self._urls)
             unknown, failures = False, 0
             reason: UnavailableError | None = None
+            untrusted: set[int] = set()
             while True:
-                index = self._current
+                index, token = self._current, self._token
                 left = max(deadline - time.monotonic(), 0.1)
                 # A broker that is only slow gets more time in each round.
                 silence = patience * 2 ** min(failures // len(self._urls), 2)
@@ -192,9 +193,16 @@ class Http:
                 try:
                     return await self._try(method, self._urls[index], path, data, key, limits)
                 except AuthError as error:
-                    if error.status != 401 or not self._read_token():
+                    if error.status != 401:
+                        raise
+                    self._read_token()
+                    if self._token == token:  # another request may have read the new one
                         raise
                 except UnavailableError as error:
+                    if isinstance(error.__cause__, aiohttp.ClientConnectorCertificateError):
+                        untrusted.add(index)
+                        if len(untrusted) == len(self._urls):
+                            raise AuthError(error.message) from error.__cause__
                     unknown |= error.outcome_unknown
                     failures += 1
                     if self._current == index:  # or another request has moved on already
@@ -248,7 +256,7 @@ class Http:
                 status, text = response.status, await response.read()
         except aiohttp.ClientConnectorCertificateError as error:
             advice = "see ca_file and server_name"
-            raise AuthError(f"{url}: {error.certificate_error}: {advice}") from error
+            raise UnavailableError(f"{url}: {error.certificate_error}: {advice}") from error
         except aiohttp.ClientResponseError as error:
             advice = "use the broker's listen_http, by default port 7180"
             raise InvalidError(f"{url} does not speak HTTP: {advice}") from error

@@ -87,5 +87,9 @@ class Job(Value):
         if self._woken:
             self._woken.set()
 
+    def __hash__(self) -> int:
+        # Jobs may have equal values, and a handler may change `bytes`.
+        return object.__hash__(self)
+
     def __repr__(self) -> str:
         return f"<Job {self.id}, attempt {self.attempt}>"

@@ -11,6 +11,7 @@ import os
 import threading
 from collections import deque
 from collections.abc import Callable, Coroutine
+from concurrent.futures import Future, ThreadPoolExecutor
 from typing import Any, Generic, TypeVar
 
 T = TypeVar("T")
@@ -22,12 +23,33 @@ _loop: asyncio.AbstractEventLoop | None = None
 kept: set[object] = set()
 
 
+class _Executor(ThreadPoolExecutor):
+    """Resolves host names also after the main thread has ended, when Python shuts pools down."""
+
+    def submit(self, call: Callable[..., T], /, *args: Any, **kwargs: Any) -> Future[T]:
+        future: Future[T] = Future()
+        future.set_running_or_notify_cancel()
+
+        def run() -> None:
+            try:
+                future.set_result(call(*args, **kwargs))
+            except Exception as error:
+                future.set_exception(error)
+
+        try:
+            threading.Thread(target=run, name="mortarmq-resolver", daemon=True).start()
+        except RuntimeError:  # Python 3.12 starts no thread at exit
+            run()
+        return future
+
+
 def io_loop() -> asyncio.AbstractEventLoop:
     """Return the loop, and start it if need be. After a fork it is a new one."""
     global _loop
     with _lock:
         if _loop is None:
             _loop = asyncio.new_event_loop()
+            _loop.set_default_executor(_Executor())
             threading.Thread(
                 target=_serve, args=(_loop, kept), name="mortarmq", daemon=True
             ).start()

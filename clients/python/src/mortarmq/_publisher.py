@@ -26,6 +26,8 @@ _BATCH_JOBS_MAX = 1000
 _BATCH_BYTES_MAX = 1 << 20
 # The broker keeps a retry_id for 2 minutes. Longer retries need a real id.
 _RETRY_ID_SECONDS = 90
+# A job that a quota refuses fails the rest of its batch, so plain jobs travel apart.
+_QUOTA_FIELDS = frozenset(("delay_ms", "at", "name", "id"))
 
 _Future: TypeAlias = "asyncio.Future[Any] | concurrent.futures.Future[Any]"
 
@@ -38,6 +40,7 @@ class _Publish:
     future: _Future
     handle: Callable[[JSON], object]  # makes the future's result of the answer
     began: float
+    uses_quota: bool
     unknown: bool = False  # an earlier try may have stored it
 
 
@@ -71,7 +74,8 @@ class Publisher:
     def add(self, line: JSON, future: _Future, handle: Callable[[JSON], object]) -> None:
         if "id" not in line:
             line[self._id_field] = f"{self._id_prefix}{next(self._numbers):x}"
-        self._mailbox.put(_Publish(to_json(line).encode(), future, handle, time.monotonic()))
+        data, uses_quota = to_json(line).encode(), not _QUOTA_FIELDS.isdisjoint(line)
+        self._mailbox.put(_Publish(data, future, handle, time.monotonic(), uses_quota))
 
     async def flush(self) -> None:
         """Wait for all publishes but those that were cancelled, as by Ctrl-C."""
@@ -107,8 +111,9 @@ class Publisher:
         batch: list[_Publish] = []
         size = 0
         while self._waiting and len(batch) < _BATCH_JOBS_MAX:
-            size += len(self._waiting[0].line)
-            if batch and size > _BATCH_BYTES_MAX:
+            first = self._waiting[0]
+            size += len(first.line)
+            if batch and (size > _BATCH_BYTES_MAX or first.uses_quota != batch[0].uses_quota):
                 break
             if not (publish := self._waiting.popleft()).future.cancelled():
                 batch.append(publish)

@@ -66,12 +66,12 @@ class Worker:
 
     def run(self) -> None:
         """Work until SIGTERM, Ctrl-C or `stop`. Raise if the broker refuses the worker."""
-        with self._signals():
+        with _signals.stopping(self):
             asyncio.run(self._run())
 
     async def run_async(self) -> None:
         """Like `run`, with asynchronous handlers on this loop. Cancelling it is a `stop`."""
-        with self._signals():
+        with _signals.stopping(self):
             await self._run()
 
     def stop(self, *, now: bool = False) -> None:
@@ -140,30 +140,48 @@ class Worker:
                 self.stop(now=True)
             raise
 
+
+class _Signals:
+    """Stops all workers of the main thread, which may begin and end in any order.
+
+    The first signal stops, the second ends the grace, and the third kills.
+    """
+
+    def __init__(self) -> None:
+        self._pid = 0
+        self._workers: list[Worker] = []
+
     @contextlib.contextmanager
-    def _signals(self) -> Iterator[None]:
-        """The first signal stops, the second ends the grace, and the third kills."""
+    def stopping(self, worker: Worker) -> Iterator[None]:
         if threading.current_thread() is not threading.main_thread():
             yield
             return
 
-        pid = os.getpid()
-
-        def on_signal(number: int, _: object) -> None:
-            if os.getpid() != pid:  # a handler has forked, as multiprocessing does
-                if number == signal.SIGTERM:
-                    signal.signal(number, signal.SIG_DFL)
-                    signal.raise_signal(number)
-                return  # Ctrl-C reaches the whole group, and is meant to let jobs finish
-            again = self._stopped
-            self.stop(now=again)
-            if again:
-                signal.signal(number, signal.SIG_DFL)
-
-        numbers = (signal.SIGINT, signal.SIGTERM)
-        before = {number: signal.signal(number, on_signal) for number in numbers}
+        if self._pid != os.getpid():
+            self._pid, self._workers = os.getpid(), []
+        workers = self._workers
+        workers.append(worker)
+        if len(workers) == 1:
+            self._before = {n: signal.signal(n, self._on) for n in (signal.SIGINT, signal.SIGTERM)}
         try:
             yield
         finally:
-            for number, handler in before.items():
-                signal.signal(number, signal.SIG_DFL if handler is None else handler)
+            workers.remove(worker)
+            if not workers:
+                for number, handler in self._before.items():
+                    signal.signal(number, signal.SIG_DFL if handler is None else handler)
+
+    def _on(self, number: int, _: object) -> None:
+        if os.getpid() != self._pid:  # a handler has forked, as multiprocessing does
+            if number == signal.SIGTERM:
+                signal.signal(number, signal.SIG_DFL)
+                signal.raise_signal(number)
+            return  # Ctrl-C reaches the whole group, and is meant to let jobs finish
+        again = all(worker._stopped for worker in self._workers)
+        for worker in self._workers:
+            worker.stop(now=again)
+        if again:
+            signal.signal(number, signal.SIG_DFL)
+
+
+_signals = _Signals()
