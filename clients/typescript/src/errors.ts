@@ -30,7 +30,7 @@ export class NotFoundError extends MortarMQError {
   override name = "NotFoundError";
 }
 
-/** The request does not fit the queue, the job or the broker's format. */
+/** The request does not fit the queue, the job or the broker's format, or a quota is used up. */
 export class ConflictError extends MortarMQError {
   override name = "ConflictError";
 }
@@ -64,12 +64,12 @@ const classes: [RegExp, typeof MortarMQError][] = [
   [/^(MALFORMED_PAYLOAD|INVALID_TOPIC|MUTATION_NOT_PACKABLE|MESSAGE_TOO_LARGE|HTTP_400|HTTP_413)$/, InvalidError],
   [/^(AUTH_FAILED|NOT_AUTHENTICATED|NOT_PERMITTED|TLS|HTTP_401|HTTP_403)$/, AuthError],
   [/^UNKNOWN_(TOPIC|PARTITION|GROUP|JOB|SCHEDULE)$/, NotFoundError],
-  [/_MISMATCH$|^(STALE_OWNER|UNKNOWN_DELIVERY|JOB_CANCELLED|DLQ_PATH_OVERFLOW)$/, ConflictError],
+  [/_MISMATCH$|^(STALE_OWNER|UNKNOWN_DELIVERY|JOB_CANCELLED|DLQ_PATH_OVERFLOW|QUOTA_EXCEEDED)$/, ConflictError],
 ];
 
 /** Gives an error its class. Only an UnavailableError is worth a retry. */
 export function fromWire({ name, message }: WireError, status = 0): MortarMQError {
-  const transient = status === 0 || status === 408 || status === 429 || status >= 500 || name === "QUOTA_EXCEEDED";
+  const transient = status === 0 || status === 408 || status === 429 || status >= 500;
   let type = classes.find(([names]) => names.test(name))?.[1] ?? (transient ? UnavailableError : MortarMQError);
   if (status === 408) {
     type = UnavailableError;

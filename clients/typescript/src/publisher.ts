@@ -27,6 +27,7 @@ interface Stored {
 
 interface Entry {
   line: string;
+  usesQuota: boolean;
   since: number;
   outcomeUnknown: boolean;
   resolve(stored: Stored): void;
@@ -67,9 +68,10 @@ export class Publisher {
     const field = id || this.#transport.timeoutMillis > 90_000 ? "id" : "retry_id";
     message[field] = id || `${this.#idPrefix}.${this.#count++}`;
     const line = JSON.stringify(message);
+    const usesQuota = field === "id" || delay !== undefined || at !== undefined || name !== undefined;
 
     return new Promise((resolve, reject) => {
-      this.#waiting.push({ line, since: performance.now(), outcomeUnknown: false, resolve, reject });
+      this.#waiting.push({ line, usesQuota, since: performance.now(), outcomeUnknown: false, resolve, reject });
       if (!this.#sending) void this.#sendAll();
     });
   }
@@ -82,7 +84,8 @@ export class Publisher {
       let chars = this.#waiting[0]!.line.length;
       for (; count < Math.min(this.#waiting.length, batchMessagesMax); count++) {
         chars += this.#waiting[count]!.line.length;
-        if (chars > batchCharsMax) break;
+        // A job that a quota refuses fails the rest of its batch, so plain jobs travel apart.
+        if (chars > batchCharsMax || this.#waiting[count]!.usesQuota !== this.#waiting[0]!.usesQuota) break;
       }
       await this.#send(this.#waiting.splice(0, count));
     }

@@ -70,7 +70,9 @@ export class Transport {
     this.#token = this.#readToken();
 
     const tls = { ca: read("caFile", caFile), cert: read("certFile", certFile), key: read("keyFile", keyFile), ...(serverName && { servername: serverName }) };
-    const scheme = caFile || certFile || serverName ? "https" : "http";
+    // A value that is not understood must not send the token in clear.
+    const wantsTLS = !/^(|0|f|false)$/i.test(env.MORTARMQ_TLS ?? "");
+    const scheme = wantsTLS || caFile || certFile || serverName ? "https" : "http";
     // An idle socket does not keep the process alive.
     const pool = { keepAlive: true, timeout: 60_000 };
     this.#nodes = String(url).split(",").map((text) => {
@@ -99,7 +101,7 @@ export class Transport {
     const wait = call.waitMillis ?? 0;
     let deadline = performance.now() + wait + (call.timeoutMillis ?? this.timeoutMillis);
     let outcomeUnknown = false;
-    let tlsFailures = 0;
+    const untrusted = new Set<number>();
 
     for (let attempt = 1; ; attempt++) {
       const node = this.#current;
@@ -115,7 +117,7 @@ export class Transport {
           if (this.#token !== token) continue;
         }
         // One node's bad certificate is no reason to give up the others.
-        const oneBadNode = error instanceof AuthError && error.code === "TLS" && ++tlsFailures < this.#nodes.length;
+        const oneBadNode = error instanceof AuthError && error.code === "TLS" && untrusted.add(node).size < this.#nodes.length;
         if (error instanceof UnavailableError) {
           outcomeUnknown ||= error.outcomeUnknown;
           error.outcomeUnknown = outcomeUnknown;
@@ -201,7 +203,9 @@ export class Transport {
 /** Escapes a name for a path. An empty one would address its collection. */
 export function segment(what: string, name: string): string {
   if (typeof name !== "string" || name === "") throw invalid(`${what} must be a string that is not empty`);
-  return encodeURIComponent(name).replace(/^\.\.?$/, (dots) => "%2E".repeat(dots.length));
+  // A proxy would resolve the dots, even escaped, and a cancel could become the delete of a queue.
+  if (name === "." || name === "..") throw invalid(`${what} cannot be "${name}"`);
+  return encodeURIComponent(name);
 }
 
 function read(option: string, file: string | undefined): string | undefined {

@@ -94,6 +94,8 @@ test("tokens, and TLS with a private authority", async (t) => {
   await assert.rejects(newQueue(own.client({ token })).publish("a"), { name: "AuthError", message: /MORTARMQ_TLS_CA_FILE/ });
   await assert.rejects(newQueue(own.client({ ...tls, token, serverName: "" })).publish("a"), { code: "TLS" });
   await assert.rejects(newQueue(own.client({ url: own.url.replace("https", "http") })).publish("a"), /HTTPS/);
+  const flaky = await proxy(t, (_, nth) => nth === 1);
+  await newQueue(own.client({ url: [own.url, flaky.url] })).publish("passes the bad node twice");
   const refused = newQueue(own.client({ ...tls, token: "wrong" }));
   await assert.rejects(refused.publish("a"), { name: "AuthError", code: "AUTH_FAILED", status: 401 });
   await assert.rejects(work(t, refused, () => {}).worker.closed, AuthError);
@@ -113,4 +115,13 @@ test("bad options are refused with their name", async () => {
   assert.throws(() => newQueue().work(() => {}, { lease: 30 }), /lease must be from 500ms/);
   await assert.rejects(startBroker({ program: join(dir, "missing") }), /MORTARMQ_BIN/);
   await assert.rejects(startBroker({ args: ["--no-such-flag"] }), /no-such-flag/);
+});
+
+test("MORTARMQ_TLS selects the scheme of an address that has none", async (t) => {
+  t.after(() => delete process.env.MORTARMQ_TLS);
+  const url = await freeAddress();
+  for (const [value, scheme] of Object.entries({ true: /https:/, on: /https:/, 0: /http:/ })) {
+    process.env.MORTARMQ_TLS = value;
+    await assert.rejects(newQueue(new Client({ url, timeout: 100 })).info(), scheme);
+  }
 });

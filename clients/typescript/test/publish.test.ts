@@ -1,6 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { ConflictError, InvalidError, JobFailedError, NotFoundError } from "mortarmq";
+import { startBroker } from "mortarmq/testing";
 import { broker, newQueue, proxy, script } from "./helpers.js";
 
 test("bytes, text and JSON arrive unchanged, with 64-bit numbers", async () => {
@@ -123,4 +124,21 @@ test("schedules", async () => {
   const names = [];
   for await (const schedule of schedules.list()) names.push(schedule.name);
   assert.deepEqual(names, ["nightly"]);
+});
+
+test("a job that a quota refuses fails alone, and is not retried", async (t) => {
+  const own = await startBroker({ args: ["--max-delayed", "1"] });
+  t.after(() => own.stop());
+  const queue = newQueue(own.client());
+  const delayed = () => queue.publish("x", { delay: "1h" });
+  await delayed();
+  await Promise.all([queue.publish("first"), assert.rejects(delayed(), { name: "ConflictError", code: "QUOTA_EXCEEDED" }), queue.publish("last")]);
+  assert.equal((await queue.info()).ready, 2);
+});
+
+test("dots are no name and no id", async () => {
+  for (const dots of [".", ".."]) {
+    assert.throws(() => broker.client().queue(dots), /cannot be/);
+    await assert.rejects(newQueue().job(dots).cancel(), /cannot be/);
+  }
 });
