@@ -1,4 +1,5 @@
 import os
+import signal
 import subprocess
 import sys
 import time
@@ -35,6 +36,9 @@ def queue(mortarmq_client: mortarmq.Client) -> mortarmq.Queue:
 def spawn() -> Iterator[Spawn]:
     """Run a program that has `queue`, with pipes for all its streams."""
     processes = []
+
+    # Children inherit an ignored SIGINT, as tests have it that run in the background.
+    signal.signal(signal.SIGINT, signal.default_int_handler)
 
     def start(program: str) -> subprocess.Popen[str]:
         head = "import asyncio, os, sys, time, mortarmq\nqueue = mortarmq.Client().queue('jobs')\n"

@@ -84,8 +84,7 @@ export class Publisher {
       let chars = this.#waiting[0]!.line.length;
       for (; count < Math.min(this.#waiting.length, batchMessagesMax); count++) {
         chars += this.#waiting[count]!.line.length;
-        // A job that a quota refuses fails the rest of its batch, so plain jobs travel apart.
-        if (chars > batchCharsMax || this.#waiting[count]!.usesQuota !== this.#waiting[0]!.usesQuota) break;
+        if (chars > batchCharsMax) break;
       }
       await this.#send(this.#waiting.splice(0, count));
     }
@@ -118,8 +117,14 @@ export class Publisher {
         continue;
       }
 
+      let behindQuota = false;
       batch = batch.filter((entry, i) => {
         const item = answer.items[i]!;
+        // A job that a quota refuses fails those behind it, also if they need none.
+        if (item.error?.code === "QUOTA_EXCEEDED") {
+          behindQuota ||= entry.usesQuota;
+          if (behindQuota && !entry.usesQuota) return true;
+        }
         if (item.error) return this.#retries(entry, fromWire(item.error));
         this.#lastProgress = performance.now();
         entry.resolve(item);

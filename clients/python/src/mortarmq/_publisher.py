@@ -17,7 +17,7 @@ from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from typing import Any, TypeAlias
 
-from ._errors import InvalidError, UnavailableError, error_of
+from ._errors import ConflictError, InvalidError, UnavailableError, error_of
 from ._http import back_off
 from ._loop import Mailbox, block_on, io_loop, is_current, is_running, spawn
 from ._values import JSON, to_json
@@ -111,9 +111,8 @@ class Publisher:
         batch: list[_Publish] = []
         size = 0
         while self._waiting and len(batch) < _BATCH_JOBS_MAX:
-            first = self._waiting[0]
-            size += len(first.line)
-            if batch and (size > _BATCH_BYTES_MAX or first.uses_quota != batch[0].uses_quota):
+            size += len(self._waiting[0].line)
+            if batch and size > _BATCH_BYTES_MAX:
                 break
             if not (publish := self._waiting.popleft()).future.cancelled():
                 batch.append(publish)
@@ -141,7 +140,14 @@ class Publisher:
 
         again = []
         ended = []
+        behind_quota = False
         for publish, outcome in zip(batch, outcomes, strict=True):
+            # A job that a quota refuses fails those behind it, also if they need none.
+            if isinstance(outcome, ConflictError) and outcome.code == "QUOTA_EXCEEDED":
+                behind_quota |= publish.uses_quota
+                if behind_quota and not publish.uses_quota:
+                    again.append(publish)
+                    continue
             if isinstance(outcome, UnavailableError):
                 if outcome.outcome_unknown and not publish.unknown:
                     publish.unknown, publish.began = True, max(publish.began, self._served)
