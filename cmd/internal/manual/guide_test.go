@@ -54,7 +54,7 @@ var guideSessions = []session{
 		{Cancel a job 2}
 		{Retry a job now 1}
 		{Over HTTP 1}`,
-		prints: []string{"state\tdelayed\n", "\tcancelled\t", "\n1000\n", "\tno such user\n", "\tdead\tj", `"state":"ready"`, `"state":"cancelled"`}},
+		prints: []string{"state\tdelayed\n", "\tcancelled\t", "\n1000\n", "\tno such user\t", "\tdead\tj", `"state":"ready"`, `"state":"cancelled"`}},
 	{name: "names", page: "docs/guide/names.md", needs: []string{"curl"}, script: `
 		mortarmqd & serving
 		{Rebuild an index once, however many changes arrive 1}

@@ -34,7 +34,7 @@ var operateSessions = []session{
 	{name: "console", page: "docs/operate/console.md", script: `
 		mortarmqd & serving
 		printf 'anna paid twice\nbert paid\n' | mortarmq pub orders --key-separator ' '
-		{Search 1}`,
+		{Logs and messages 1}`,
 		prints: []string{"paid twice\n"}},
 	{name: "operating queues", page: "docs/operate/operating-queues.md", needs: []string{"curl"}, script: `
 		mortarmqd & serving
