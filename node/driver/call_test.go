@@ -30,7 +30,7 @@ func startWaitingCalls(t *testing.T) waitingCalls {
 	if err != nil {
 		t.Fatal(err)
 	}
-	w := waitingCalls{d, make(chan struct{}, 8192), make(chan struct{}, 8192)}
+	w := waitingCalls{d, make(chan struct{}, 1<<15), make(chan struct{}, 1<<15)}
 	d.ServeCalls(func(ctx context.Context, call *session.Call) session.CallResult {
 		if call.Target == "/wait" {
 			w.begun <- struct{}{}
@@ -109,7 +109,7 @@ func (w waitingCalls) flood(t *testing.T, n int) (refused int, conn stdnet.Conn)
 func TestCallLimits(t *testing.T) {
 	w := startWaitingCalls(t)
 	var last stdnet.Conn
-	for range 4 {
+	for range 16 {
 		var refused int
 		if refused, last = w.flood(t, wire.MaxCallsPerConn+1); refused != 1 {
 			t.Fatalf("%d calls of a connection are refused", refused)
