@@ -121,7 +121,7 @@ export class Publisher {
       batch = batch.filter((entry, i) => {
         const item = answer.items[i]!;
         // A job that a quota refuses fails those behind it, also if they need none.
-        if (item.error?.code === "QUOTA_EXCEEDED") {
+        if (item.error?.name === "QUOTA_EXCEEDED") {
           behindQuota ||= entry.usesQuota;
           if (behindQuota && !entry.usesQuota) return true;
         }
