@@ -36,16 +36,7 @@ func (b broker) Propose(o *op.Op, ref session.Ref) wire.Code {
 		if code := b.checkDamage(o); code != wire.CodeOK {
 			return code
 		}
-		if n.replica.Pending() > n.config.PendingBytesMax {
-			n.config.Coverage.Reach("node.pending_full")
-			return wire.CodeBackpressure
-		}
-		if n.store.JournalFull() {
-			n.config.Coverage.Reach("node.journal_full")
-			return wire.CodeBackpressure
-		}
-		if o.Kind != op.KindTick && n.store.Behind() { // a Tick has no record
-			n.config.Coverage.Reach("node.segments_behind")
+		if b.isBackedUp(o) && !b.admitsResult(o) {
 			return wire.CodeBackpressure
 		}
 	}
@@ -67,6 +58,38 @@ func (b broker) Propose(o *op.Op, ref session.Ref) wire.Code {
 	default:
 	}
 	return wire.CodeOK
+}
+
+// isBackedUp reports whether the log's queue, the journal or the segments must
+// catch up before they get o.
+func (b broker) isBackedUp(o *op.Op) bool {
+	switch n := b.n; {
+	case n.replica.Pending() > n.config.PendingBytesMax:
+		n.config.Coverage.Reach("node.pending_full")
+	case n.store.JournalFull():
+		n.config.Coverage.Reach("node.journal_full")
+	case o.Kind != op.KindTick && n.store.Behind(): // a Tick has no record
+		n.config.Coverage.Reach("node.segments_behind")
+	default:
+		n.resultBytesAhead = 0
+		return false
+	}
+	return true
+}
+
+// resultBytesAheadMax bounds the results that are taken in one spell of
+// backpressure.
+const resultBytesAheadMax = 8 << 20
+
+// admitsResult reports whether o is an ack whose result goes before the
+// publishes that wait. In a race with those it could lose until its lease has
+// ended, and the job would run again.
+func (b broker) admitsResult(o *op.Op) bool {
+	if !o.HasResult || b.n.resultBytesAhead >= resultBytesAheadMax {
+		return false
+	}
+	b.n.resultBytesAhead += format.RecordHeaderSize + o.ContentSize()
+	return true
 }
 
 // hasRoom reports whether the disks take the content of o above their reserves.

@@ -44,8 +44,11 @@ type Node struct {
 	out *Effects
 
 	// Of the epoch in which this node serves.
-	epoch    op.Epoch                    // 0 if there is none
-	refs     container.FIFO[session.Ref] // of the ops that are proposed and not applied (invariant 3)
+	epoch op.Epoch                    // 0 if there is none
+	refs  container.FIFO[session.Ref] // of the ops that are proposed and not applied (invariant 3)
+
+	resultBytesAhead int // see admitsResult
+
 	sealing  sealing
 	downtime downtime
 
