@@ -60,6 +60,8 @@ func (q *writeQueue) schedule(p *partition) {
 		// Most appends change nothing.
 	case p.tail.dirtyBytes >= writeFactor*q.set.options.CarryBytes:
 		q.enqueue(p)
+	case p.checkpoint.flushing: // its tail was shared as the flush began, and is back
+		q.enqueue(p)
 	default:
 		q.remove(p)
 		p.write.list = list
