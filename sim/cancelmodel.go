@@ -60,9 +60,6 @@ func (q *queueWatch) freeDelay(v machine.View, m *jobModel, i int) {
 	q.w.Coverage.Reach("sim.delay_freed")
 	message.due = now + v.Downtime()
 	q.w.Rec.Jobs.Undelayed = append(q.w.Rec.Jobs.Undelayed, checker.Job{Topic: m.group.topic.Name, Partition: uint16(m.partition), Sequence: uint64(seq)})
-	if r := q.w.retained; r != nil {
-		r.log(group.Topic, m.partition).due[seq] = 0
-	}
 }
 
 // endsCancelled follows an op that gives back a cancelled job, and reports

@@ -109,6 +109,8 @@ func (r *retentionWatch) onApplied(v machine.View, o *op.Op, res *machine.Result
 	}
 	switch {
 	case res.Code != wire.CodeOK:
+	case o.Kind == op.KindCancel || o.Replace:
+		r.freeDelays(v, o.Topic)
 	case res.Gap.Last > 0:
 		r.checkGap(v, o, res.Gap)
 	case o.Kind == op.KindTrim:
@@ -259,6 +261,22 @@ func (r *retentionWatch) mayBeKnownLongEnough(l *copiedLog, seq op.Sequence) boo
 // removed.
 func (r *retentionWatch) goesAsSettled(l *copiedLog, seq op.Sequence) bool {
 	return r.rules.takesSettled(l.topic) && int(seq) <= len(l.settledAt) && r.w.uptime().Sub(l.settledAt[seq-1]) >= r.rules.grace(l.topic)-stage.Rounding
+}
+
+// freeDelays follows a cancel: a job that all groups have settled need not stay
+// until it is due.
+func (r *retentionWatch) freeDelays(v machine.View, id op.TopicID) {
+	t, _ := v.Topic(id)
+	_, _, now := v.Applied()
+	for p := range op.PartitionID(t.Partitions) {
+		l := r.log(id, p)
+		for seq := l.trimmed + 1; seq <= v.LastSeq(id, p); seq++ {
+			waits := func(g op.GroupID) bool { return !v.Settled(g, p, seq) }
+			if l.due[seq] > now+v.Downtime() && !slices.ContainsFunc(v.Readers(id), waits) {
+				l.due[seq] = 0
+			}
+		}
+	}
 }
 
 // isYoungByDelay reports whether a delayed record is too young to be removed by
