@@ -197,7 +197,9 @@ func (ps *pulls) redeliver(gp *groupPartition) verdict {
 		case LookupPending:
 			gp.reading = true
 			v.reading = true
-			return proceed
+			// If the partition has moved, its last owner may not have started
+			// what is due again. New messages must not overtake that.
+			return skipPartition
 		default: // it may be repaired
 			ds.postpone(i, v.logNow+unreadablePause)
 			gp.unreadable = msg.seq
