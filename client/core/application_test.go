@@ -199,7 +199,7 @@ func (w *world) checkCredit() {
 				}
 			}
 		}
-		if sum != s.credit.limit || s.credit.balance.count < 0 || s.credit.balance.bytes < 0 {
+		if left := s.credit.available(); sum != s.credit.limit || left.count < 0 || left.bytes < 0 {
 			w.t.Fatalf("C9: the credit adds up to %+v: %+v", sum, s.credit)
 		}
 	}

@@ -48,8 +48,9 @@ func (cr *credit) reset(limit amount) {
 // spend pays for a MSG.
 func (cr *credit) spend(bytes int) {
 	cr.balance.sub(amount{1, int64(bytes)})
-	// The balance stays at zero if the broker sends more than it was granted.
-	cr.balance.count, cr.balance.bytes = max(cr.balance.count, 0), max(cr.balance.bytes, 0)
+	// A MSG may come before the answer to the CREDIT that pays for it. Beyond
+	// that the broker has sent more than it was granted.
+	cr.balance.count, cr.balance.bytes = max(cr.balance.count, -cr.inFlight.count), max(cr.balance.bytes, -cr.inFlight.bytes)
 	if cr.raise.raised && int64(bytes) >= min(cr.raise.need, cr.normalBytes()+1) {
 		cr.raise.done = true
 	}
