@@ -11,7 +11,6 @@ import (
 	"fmt"
 	"log"
 	"os"
-	"os/exec"
 	"os/signal"
 	"path/filepath"
 	"slices"
@@ -33,6 +32,10 @@ type run struct {
 	rounds   int
 	duration time.Duration
 	scales   []int
+	loads    []string
+	warmUp   time.Duration
+	noGrace  bool
+	profiles string // a directory, or ""
 
 	charted []*table
 }
@@ -45,7 +48,7 @@ var measurements = []struct {
 	{"compare", (*run).compare}, {"http", (*run).http}, {"waiting", (*run).waiting},
 	{"keys", (*run).keys}, {"dispatch", (*run).dispatch}, {"tenants", (*run).tenants},
 	{"backlog", (*run).backlog}, {"flood", (*run).flood}, {"sizing", (*run).sizing},
-	{"clients", (*run).clients},
+	{"clients", (*run).clients}, {"queues", (*run).queues},
 }
 
 func main() {
@@ -76,6 +79,11 @@ func measure() error {
 	pflag.IntVar(&r.rounds, "rounds", 3, "turns of each contestant")
 	pflag.DurationVar(&r.duration, "duration", 1500*time.Millisecond, "of one turn")
 	pflag.IntSliceVar(&r.scales, "scales", []int{1, 10}, "multiples for backlog and sizing")
+	pflag.StringVar(&r.broker, "broker", "", "mortarmqd to measure, instead of one built from the checkout")
+	pflag.StringSliceVar(&r.loads, "loads", []string{loadOne, "1000", "10000", loadNoWait}, "for queues: numbers of queues, or "+loadNoWait)
+	pflag.DurationVar(&r.warmUp, "warm-up", 2*time.Second, "for queues: time under load before a turn")
+	pflag.BoolVar(&r.noGrace, "no-grace", false, "for queues: set retention_grace_ms to 0")
+	pflag.StringVar(&r.profiles, "profile", "", "for queues: directory for a CPU profile of each node in each turn")
 	pflag.Usage = func() {
 		fmt.Fprintf(os.Stderr, "usage: go run . [FLAG...] [%s]...\n%s", strings.Join(names, "|"), pflag.CommandLine.FlagUsages())
 	}
@@ -88,6 +96,9 @@ func measure() error {
 	if r.rounds < 1 || slices.ContainsFunc(r.nodes, func(n int) bool { return n != 1 && n != 3 }) {
 		return fmt.Errorf("--rounds is at least 1, and --nodes 1 or 3")
 	}
+	if slices.ContainsFunc(r.loads, func(load string) bool { return queuesOf(load) == 0 }) {
+		return fmt.Errorf("each of --loads is a number of queues, or %s", loadNoWait)
+	}
 
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
@@ -96,9 +107,11 @@ func measure() error {
 		return err
 	}
 	defer os.RemoveAll(r.dir)
-	r.broker = filepath.Join(r.dir, "mortarmqd")
-	if out, err := exec.CommandContext(ctx, "go", "build", "-C", "..", "-o", r.broker, "./cmd/mortarmqd").CombinedOutput(); err != nil {
-		return fmt.Errorf("building mortarmqd (run this in the directory bench): %w\n%s", err, out)
+	if r.dir, err = filepath.Abs(r.dir); err != nil {
+		return err
+	}
+	if err := r.findBroker(ctx); err != nil {
+		return err
 	}
 	for _, m := range measurements {
 		if pflag.NArg() > 0 && !slices.Contains(pflag.Args(), m.name) {

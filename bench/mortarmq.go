@@ -28,7 +28,10 @@ type mortar struct {
 	args    [][]string // of each node
 	addrs   []string
 	http    []string
+	admins  []string
 	admin   *client.Client
+
+	profilers []string // addresses, with --profile
 }
 
 func mortarWith(u use) func(*run, context.Context, *processes, int) (server, error) {
@@ -38,19 +41,22 @@ func mortarWith(u use) func(*run, context.Context, *processes, int) (server, err
 }
 
 func (r *run) startMortar(ctx context.Context, p *processes, nodes int, u use, flags ...string) (*mortar, error) {
-	m := &mortar{processes: p, use: u, program: r.broker, addrs: freeAddrs(nodes), http: freeAddrs(nodes)}
+	m := &mortar{processes: p, use: u, program: r.broker, addrs: freeAddrs(nodes), http: freeAddrs(nodes), admins: freeAddrs(nodes)}
+	if r.profiles != "" {
+		m.profilers = freeAddrs(nodes)
+	}
 	if u == asBefore {
 		if m.program = r.before; r.before == "" {
 			return nil, fmt.Errorf("%w: there is no --before", errLeftOut)
 		}
 	}
-	peers, admins := freeAddrs(nodes), freeAddrs(nodes)
+	peers := freeAddrs(nodes)
 	var list []string
 	for i, addr := range peers {
 		list = append(list, fmt.Sprintf(`{"id": %d, "addr": %q, "client_addr": %q}`, i+1, addr, m.addrs[i]))
 	}
 	for i := range nodes {
-		args := append([]string{"--data-dir", p.path(i, "data"), "--listen-client", m.addrs[i], "--listen-admin", admins[i]}, flags...)
+		args := append([]string{"--data-dir", p.path(i, "data"), "--listen-client", m.addrs[i], "--listen-admin", m.admins[i]}, flags...)
 		if u != asBefore {
 			args = append(args, "--listen-http", m.http[i])
 		}
@@ -71,8 +77,12 @@ func (r *run) startMortar(ctx context.Context, p *processes, nodes int, u use, f
 
 // launch starts all nodes, and waits until they accept a write.
 func (m *mortar) launch(ctx context.Context) error {
-	for _, args := range m.args {
-		if err := m.start(nil, m.program, args...); err != nil {
+	for i, args := range m.args {
+		var env []string
+		if m.profilers != nil {
+			env = []string{"BENCH_PROFILER=" + m.profilers[i]}
+		}
+		if err := m.start(env, m.program, args...); err != nil {
 			return err
 		}
 	}

@@ -98,6 +98,16 @@ func (p *processes) residentBytes() int64 {
 	return resident * int64(os.Getpagesize())
 }
 
+// usage returns the sum of all servers.
+func (p *processes) usage() (sum usage) {
+	for _, cmd := range p.cmds {
+		u := usageOf(cmd.Process.Pid)
+		sum.cpu += u.cpu
+		sum.written += u.written
+	}
+	return sum
+}
+
 // diskBytes returns the disk space that all servers use.
 func (p *processes) diskBytes() (sum int64) {
 	_ = filepath.Walk(p.dir, func(_ string, info fs.FileInfo, err error) error {
@@ -110,8 +120,9 @@ func (p *processes) diskBytes() (sum int64) {
 }
 
 // nextPort is below the range that outgoing connections use, so none of them
-// takes a port between its choice and the start of its server.
-var nextPort = 21000
+// takes a port between its choice and the start of its server. Runs at the
+// same time begin at different ports.
+var nextPort = 11000 + os.Getpid()%100*200
 
 // freeAddrs returns addresses on loopback where nothing listens.
 func freeAddrs(n int) (addrs []string) {

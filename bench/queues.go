@@ -1,0 +1,244 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"strconv"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/mortarmq/mortarmq/client"
+)
+
+// The shape of all loads of queues.
+const (
+	jobBytes   = 1024
+	jobsMax    = 20_000 // published or being published, and not yet handled
+	sideConns  = 20     // connections that publish, and as many that work
+	loadOne    = "1"
+	loadNoWait = "nowait" // one queue, whose publishers ignore jobsMax
+)
+
+// queuesOf returns the number of queues of a value of --loads, or 0 if it is
+// none.
+func queuesOf(load string) int {
+	if load == loadNoWait {
+		return 1
+	}
+	n, _ := strconv.Atoi(load)
+	return max(n, 0)
+}
+
+// queues measures jobs that are published and handled at the same time, in few
+// or many queues. Each turn has new servers.
+func (r *run) queues(ctx context.Context) error {
+	for _, nodes := range r.nodes {
+		t := &table{title: nodesText(nodes) + ", queues"}
+		for round := range r.rounds {
+			done := map[string]float64{}
+			for _, load := range r.loads {
+				var err error
+				if done[load], err = r.queuesTurn(ctx, t, nodes, load, round); err != nil {
+					return fmt.Errorf("load %s on %s: %w", load, nodesText(nodes), err)
+				}
+			}
+			for _, load := range r.loads {
+				if done[loadOne] > 0 {
+					t.add(loadText(load), "of one queue", done[load]/done[loadOne])
+				}
+			}
+		}
+		t.print()
+	}
+	return nil
+}
+
+func loadText(load string) string {
+	switch load {
+	case loadOne:
+		return "one queue"
+	case loadNoWait:
+		return "one queue, publishers that never wait"
+	}
+	return load + " queues"
+}
+
+// queuesTurn adds one result to each cell of a load's row, and returns the jobs
+// done a second.
+func (r *run) queuesTurn(ctx context.Context, t *table, nodes int, load string, round int) (float64, error) {
+	p, err := r.newProcesses()
+	if err != nil {
+		return 0, err
+	}
+	defer p.Close()
+	var flags []string
+	if r.noGrace {
+		flags = []string{"--retention-grace-ms", "0"}
+	}
+	m, err := r.startMortar(ctx, p, nodes, asQueue, flags...)
+	if err != nil {
+		return 0, err
+	}
+	defer m.Close()
+	f, err := startFlow(ctx, m, queuesOf(load), load != loadNoWait)
+	defer f.stop()
+	if err != nil {
+		return 0, err
+	}
+	time.Sleep(r.warmUp)
+
+	var wg sync.WaitGroup
+	var metrics, ready time.Duration
+	wg.Go(func() { metrics = slowestAnswer(ctx, m.admins, "/metrics", r.duration, &f.failed) })
+	wg.Go(func() { ready = slowestAnswer(ctx, m.admins, "/readyz", r.duration, &f.failed) })
+	for i, addr := range m.profilers {
+		name := fmt.Sprintf("%s-round%d-node%dof%d.pprof", load, round+1, i+1, nodes)
+		wg.Go(func() { f.failed.note(r.saveProfile(ctx, addr, name)) })
+	}
+	began, done, published := time.Now(), -f.done.Load(), -f.published.Load()
+	brokers, own := p.usage(), usageOf(os.Getpid())
+	time.Sleep(r.duration)
+	seconds, done, published := time.Since(began).Seconds(), done+f.done.Load(), published+f.published.Load()
+	brokers, own = p.usage().since(brokers), usageOf(os.Getpid()).since(own)
+	wg.Wait()
+
+	row := loadText(load)
+	t.add(row, "thousand jobs done a second", float64(done)/seconds/1000)
+	t.add(row, "thousand published", float64(published)/seconds/1000)
+	t.add(row, "bytes written for each", float64(brokers.written)/float64(nodes)/float64(published*jobBytes))
+	t.add(row, "broker µs a job", float64(brokers.cpu.Microseconds())/float64(done))
+	t.add(row, "load µs a job", float64(own.cpu.Microseconds())/float64(done))
+	t.add(row, "/metrics ms", metrics.Seconds()*1000)
+	t.add(row, "/readyz ms", ready.Seconds()*1000)
+	return float64(done) / seconds, errors.Join(f.failed.err(), ctx.Err())
+}
+
+// flow is running publishers and workers.
+type flow struct {
+	published, done atomic.Int64
+	failed          failure
+	room            chan struct{} // holds one value for each job under way; nil: no limit
+
+	clients []*client.Client
+	cancel  context.CancelFunc
+	running sync.WaitGroup
+}
+
+// startFlow gives each queue a producer and a worker, or several if there are
+// fewer queues than connections. Call stop after an error too.
+func startFlow(ctx context.Context, m *mortar, queues int, limited bool) (*flow, error) {
+	f := &flow{}
+	ctx, f.cancel = context.WithCancel(ctx)
+	if limited {
+		f.room = make(chan struct{}, jobsMax)
+	}
+	for range 2 * sideConns {
+		c, err := m.connect(ctx)
+		if err != nil {
+			return f, err
+		}
+		f.clients = append(f.clients, c)
+	}
+
+	var producers [sideConns][]*client.Producer
+	var setUp sync.WaitGroup
+	for conn := range sideConns {
+		setUp.Go(func() {
+			for i := conn; i < max(queues, sideConns) && f.failed.err() == nil; i += sideConns {
+				queue := "q" + strconv.Itoa(i%queues)
+				p, err := f.clients[conn].Producer(ctx, queue, client.ProducerOptions{Queue: true})
+				f.failed.note(err)
+				producers[conn] = append(producers[conn], p)
+				f.failed.note(f.startWorker(ctx, f.clients[sideConns+conn], queue))
+			}
+		})
+	}
+	setUp.Wait()
+	if err := f.failed.err(); err != nil {
+		return f, err
+	}
+	for _, own := range producers {
+		f.running.Go(func() { f.publish(ctx, own) })
+	}
+	return f, nil
+}
+
+func (f *flow) startWorker(ctx context.Context, c *client.Client, queue string) error {
+	w, err := c.Worker(ctx, queue, client.WorkerOptions{Slots: 256})
+	if err != nil {
+		return err
+	}
+	f.running.Go(func() {
+		f.failed.note(w.Run(ctx, func(context.Context, *client.Delivery) error {
+			f.done.Add(1)
+			select {
+			case <-f.room:
+			default: // there is no limit, or the job ran twice
+			}
+			return nil
+		}))
+	})
+	return nil
+}
+
+// publish sends one job to each producer in turn, until ctx ends.
+func (f *flow) publish(ctx context.Context, producers []*client.Producer) {
+	job := client.Message{Value: make([]byte, jobBytes)}
+	stored := func(_ client.Result, err error) {
+		f.failed.note(err)
+		f.published.Add(1)
+	}
+	for i := 0; ctx.Err() == nil && f.failed.err() == nil; i++ {
+		if f.room != nil {
+			select {
+			case f.room <- struct{}{}:
+			case <-ctx.Done():
+				return
+			}
+		}
+		f.failed.note(producers[i%len(producers)].PublishAsync(ctx, job, stored))
+	}
+}
+
+// stop ends the flow. What fails from then on says nothing about the broker.
+func (f *flow) stop() {
+	f.cancel()
+	for _, c := range f.clients {
+		f.running.Go(func() { c.Close() })
+	}
+	f.running.Wait()
+}
+
+// slowestAnswer asks each admin port for a path once a second, for the time d.
+// An answer of any status counts.
+func slowestAnswer(ctx context.Context, addrs []string, path string, d time.Duration, failed *failure) (slowest time.Duration) {
+	for end := time.Now().Add(d); time.Now().Before(end) && ctx.Err() == nil; time.Sleep(min(time.Second, time.Until(end))) {
+		for _, addr := range addrs {
+			began := time.Now()
+			_, err := download(ctx, "http://"+addr+path, io.Discard)
+			failed.note(err)
+			slowest = max(slowest, time.Since(began))
+		}
+	}
+	return slowest
+}
+
+// download copies the body of a page to w, and returns its status.
+func download(ctx context.Context, url string, w io.Writer) (int, error) {
+	request, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
+	if err != nil {
+		return 0, err
+	}
+	answer, err := http.DefaultClient.Do(request)
+	if err != nil {
+		return 0, err
+	}
+	defer answer.Body.Close()
+	_, err = io.Copy(w, answer.Body)
+	return answer.StatusCode, err
+}
