@@ -28,7 +28,8 @@ func (x *index) delays() map[position]Time {
 func neverEarly(x *index) (found []Finding) {
 	for i := range x.h.Deliveries {
 		d := &x.h.Deliveries[i]
-		if delay, call := x.delayOf(message{d.Partition, d.Payload}); delay > 0 && d.At < call+delay-x.falseDowntime(call, d.At) {
+		if delay, call := x.delayOf(message{d.Partition, d.Payload}); delay > 0 && d.Sequence > x.h.UndelayedTo[d.Partition] &&
+			d.At < call+delay-x.falseDowntime(call, d.At) {
 			found = append(found, finding(PropertyEarly, d.At, "group %s, %v: sequence %d has a delay of %d ns, and was delivered after %d",
 				d.Group, d.Partition, d.Sequence, delay, d.At-call))
 		}

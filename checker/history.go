@@ -245,6 +245,10 @@ type History struct {
 
 	FalseDowntimes []FalseDowntime
 	Shrinks        []Shrink
+	// UndelayedTo has the sequence up to which a group has given up the
+	// messages of a partition, while no other one waited for them. They have no
+	// delay any more.
+	UndelayedTo map[Partition]uint64
 	// Poisons are the payloads that kill every consumer that handles them. In
 	// the groups of PoisonGroups every consumer marks its work as our client
 	// does, and nothing but poison costs attempts.

@@ -45,8 +45,8 @@ type JobHistory struct {
 	// Retried are the jobs whose backoff or delay an operator has ended. They
 	// may come again at any time.
 	Retried []Job
-	// Undelayed are the jobs whose delay has ended because they were cancelled
-	// and no other group waited for them. Their Group is empty.
+	// Undelayed are the jobs whose delay has ended because a group gave them
+	// up and no other one waited for them. Their Group is empty.
 	Undelayed []Job
 	// Poisons are the payloads that kill the worker that runs them.
 	Poisons []uint64

@@ -32,7 +32,7 @@ func (q *queueWatch) changeJobs(v machine.View, m *jobModel, o *op.Op, res *mach
 		default:
 			q.w.Coverage.Reach("sim.job_cancelled")
 			q.endCancelled(v, m, i)
-			q.freeDelay(v, m, i)
+			q.freeDelay(v, m.group, m.partition, i)
 		}
 		changed++
 	}
@@ -47,19 +47,19 @@ func (q *queueWatch) endCancelled(v machine.View, m *jobModel, i int) {
 	m.jobs[i].end, m.jobs[i].endedAt = wire.JobCancelled, now+v.Downtime()
 }
 
-// freeDelay ends the delay of a cancelled job that no other group waits for. A
-// group that comes later may get it at once.
-func (q *queueWatch) freeDelay(v machine.View, m *jobModel, i int) {
+// freeDelay ends the delay of a job that a group has given up, and that no other
+// one waits for. A group that comes later may get it at once.
+func (q *queueWatch) freeDelay(v machine.View, g *queueGroup, p op.PartitionID, i int) {
 	_, _, now := v.Applied()
-	group, _ := v.Group(m.group.id)
-	seq, message := op.Sequence(i+1), &m.group.topic.messages[m.partition][i]
-	waits := func(id op.GroupID) bool { return !v.Settled(id, m.partition, seq) }
+	group, _ := v.Group(g.id)
+	seq, message := op.Sequence(i+1), &g.topic.messages[p][i]
+	waits := func(id op.GroupID) bool { return !v.Settled(id, p, seq) }
 	if message.due <= now+v.Downtime() || slices.ContainsFunc(v.Readers(group.Topic), waits) {
 		return
 	}
 	q.w.Coverage.Reach("sim.delay_freed")
 	message.due = now + v.Downtime()
-	q.w.Rec.Jobs.Undelayed = append(q.w.Rec.Jobs.Undelayed, checker.Job{Topic: m.group.topic.Name, Partition: uint16(m.partition), Sequence: uint64(seq)})
+	q.w.Rec.Jobs.Undelayed = append(q.w.Rec.Jobs.Undelayed, checker.Job{Topic: g.topic.Name, Partition: uint16(p), Sequence: uint64(seq)})
 }
 
 // endsCancelled follows an op that gives back a cancelled job, and reports

@@ -10,6 +10,7 @@ import (
 	"github.com/mortarmq/mortarmq/sim/plan"
 	"github.com/mortarmq/mortarmq/sim/prng"
 	"github.com/mortarmq/mortarmq/sim/simclock"
+	"github.com/mortarmq/mortarmq/wire"
 )
 
 // delays assigns delays to messages, and tracks by when each message is due
@@ -76,8 +77,30 @@ func (d *delays) Choose(h *checker.Publish, delay clock.Duration) clock.Duration
 	return delay
 }
 
-// opApplied notes a message that is stored with a delay.
-func (d *delays) opApplied(_ *simNode, _ *op.Header, _ *op.Op, res *machine.Result) {
+// givenUpTo returns the partition of a purge, an expiry or a reset, and the
+// sequence up to which no group waits for a delayed message any more. It is 0
+// for other ops.
+func givenUpTo(v machine.View, o *op.Op, res *machine.Result) (op.TopicID, op.Sequence) {
+	if o.Kind != op.KindDrop && o.Kind != op.KindGroupReset || res.Code != wire.CodeOK || v.Settings().Version < op.VersionFifth {
+		return 0, 0
+	}
+	meter := *v.Work()
+	defer func() { *v.Work() = meter }() // this is not the node's work
+	g, _ := v.Group(o.Group)
+	return g.Topic, lowestFloor(v, g.Topic, o.Partition)
+}
+
+// opApplied notes a message that is stored with a delay, and those that are
+// given up.
+func (d *delays) opApplied(n *simNode, _ *op.Header, o *op.Op, res *machine.Result) {
+	if topic, to := givenUpTo(n.process.Machine().View(), o, res); to > 0 && d.used {
+		p := stage.Partition(uint16(topic), uint16(o.Partition))
+		h := &n.w.Rec.History
+		if h.UndelayedTo == nil {
+			h.UndelayedTo = map[checker.Partition]uint64{}
+		}
+		h.UndelayedTo[p] = max(h.UndelayedTo[p], uint64(to))
+	}
 	if a := &res.Append; a.Present && res.Due != 0 {
 		p := stage.Partition(uint16(a.Topic), uint16(a.Partition))
 		d.lastDelayed[p] = max(d.lastDelayed[p], a.Sequence)
@@ -115,7 +138,7 @@ func checkKept(w *world, group op.GroupID, breaks []checker.Break, alone bool) {
 	for _, b := range breaks {
 		for _, m := range w.delays.notBefore[b.Partition] {
 			skipped := v.Settled(group, op.PartitionID(b.Partition.Partition), m.Sequence)
-			if skipped && m.Due > w.delays.logTime && v.Settings().Version >= op.VersionFourth {
+			if skipped && uint64(m.Sequence) > w.Rec.History.UndelayedTo[b.Partition] && m.Due > w.delays.logTime && v.Settings().Version >= op.VersionFourth {
 				w.Note(checker.PropertyResetToTime, "group %s, %v: the reset has skipped sequence %d, which is not due", b.Group, b.Partition, m.Sequence)
 			}
 		}

@@ -74,7 +74,7 @@ func (q *queueWatch) publishNamed(v machine.View, o *op.Op, res *machine.Result)
 	case met && o.Replace:
 		q.w.Coverage.Reach("sim.named_job_replaced")
 		q.endCancelled(v, old.model, old.i)
-		q.freeDelay(v, old.model, old.i)
+		q.freeDelay(v, old.model.group, old.model.partition, old.i)
 	case met:
 		old.model.fail(PropertyNames, old.i, "it has not started, and a second job gets its name %q", o.Name)
 	}

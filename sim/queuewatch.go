@@ -354,6 +354,10 @@ func (q *queueWatch) follow(v machine.View, g *queueGroup, o *op.Op, res *machin
 		q.w.Rec.Jobs.Moved = append(q.w.Rec.Jobs.Moved, job)
 	default:
 	}
+	_, givenUp := givenUpTo(v, o, res)
+	for i := range int(givenUp) {
+		q.freeDelay(v, g, o.Partition, i)
+	}
 	for _, l := range g.models {
 		if l.partition == o.Partition && !q.endsCancelled(v, g, o) {
 			l.apply(v, o, res)

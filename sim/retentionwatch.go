@@ -122,6 +122,9 @@ func (r *retentionWatch) onApplied(v machine.View, o *op.Op, res *machine.Result
 	default:
 		r.rules.onApplied(v, o, res)
 	}
+	if topic, to := givenUpTo(v, o, res); to > 0 {
+		r.freeDelaysTo(v, r.log(topic, o.Partition), to)
+	}
 	if o.Kind.Metadata() {
 		r.noteGroups(v)
 	} else if o.Kind == op.KindDeal { // it may skip messages of any partition
@@ -275,6 +278,17 @@ func (r *retentionWatch) freeDelays(v machine.View, id op.TopicID) {
 			if l.due[seq] > now+v.Downtime() && !slices.ContainsFunc(v.Readers(id), waits) {
 				l.due[seq] = 0
 			}
+		}
+	}
+}
+
+// freeDelaysTo follows a purge, an expiry or a reset in the same way.
+func (r *retentionWatch) freeDelaysTo(v machine.View, l *copiedLog, to op.Sequence) {
+	_, _, now := v.Applied()
+	for seq := l.trimmed + 1; seq <= to; seq++ {
+		if l.due[seq] > now+v.Downtime() {
+			r.w.Coverage.Reach("sim.delays_given_up")
+			l.due[seq] = 0
 		}
 	}
 }

@@ -107,44 +107,6 @@ func (m *Machine) endIfCancelled(g *group, o *op.Op, res *Result) {
 	}
 }
 
-// delayReadersMax bounds the groups that freeDelay asks.
-const delayReadersMax = 8
-
-// freeDelay drops the delay of a cancelled job from its partition, unless
-// another group waits for it. So it no longer counts towards max_delayed, and
-// no longer keeps retention from removing the record.
-func (m *Machine) freeDelay(g *group, p op.PartitionID, seq op.Sequence) {
-	readers := m.topics.readers(g.topic)
-	if len(readers) > delayReadersMax {
-		return
-	}
-	for _, id := range readers {
-		if !m.View().Settled(id, p, seq) {
-			return
-		}
-	}
-	m.removeDelay(partitionKey{g.topic, p}, seq)
-}
-
-// removeDelay makes a message due for all groups that have not come to it.
-func (m *Machine) removeDelay(key partitionKey, seq op.Sequence) {
-	t := &m.delays
-	s := t.schedules[key]
-	due := s.dueTime(seq)
-	if due <= m.delayTime() { // Sweep moves those, at a time of its own
-		return
-	}
-	m.checkpoint.savePartition(&m.topics, key, m.topics.partition(key))
-	t.fronts.remove(s.front(key))
-	s.remove(Delayed{seq, due})
-	t.count--
-	if s.bySeq.count == 0 {
-		delete(t.schedules, key)
-	} else {
-		t.fronts.add(s.front(key))
-	}
-}
-
 // cancelPair returns the element of ledger.cancelled for an entry.
 func (e *ledgerEntry) cancelPair() keyValue { return keyValue{uint64(e.group), uint64(e.delivery)} }
 

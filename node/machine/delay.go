@@ -19,7 +19,7 @@ type Delayed struct {
 // schedule is delayed messages of one partition, in two orders.
 type schedule struct {
 	bySeq pairSet // sequence, due time
-	byDue pairSet // due time, sequence
+	byDue pairSet // due time, sequence; with freed ones that Sweep has not removed yet
 	times pairSet // sequence, Unix ms; of those that were published with a time
 }
 
@@ -54,6 +54,10 @@ func (s *schedule) dueTime(seq op.Sequence) op.LogMillis {
 	}
 	return 0
 }
+
+// isFreed reports whether a message of byDue was freed. Those are the lowest.
+// s is not empty.
+func (s *schedule) isFreed(seq op.Sequence) bool { return seq < s.lowest().Sequence }
 
 // earliest returns the message that is due first. s is not empty.
 func (s *schedule) earliest() Delayed {
@@ -98,6 +102,7 @@ type delayTable struct {
 	count     int // messages in schedules
 	deferred  int // messages that groups have deferred
 	history   dueHistory
+	freed     []freedDelays
 	downtime  op.LogMillis // the sum of all Downtime ops
 }
 
@@ -145,7 +150,7 @@ func (t *delayTable) removeAll(key partitionKey) {
 func (t *delayTable) sweep(topics *topicTable, now op.LogMillis, left *int) (more bool) {
 	// The history is swept first, so it exceeds its limit by at most what one
 	// turn adds.
-	if t.history.sweep(topics, now, left) {
+	if t.history.sweep(topics, now, left) || t.sweepFreed(left) {
 		return true
 	}
 	for t.count > 0 && t.fronts.first().key <= uint64(now) {
@@ -155,23 +160,36 @@ func (t *delayTable) sweep(topics *topicTable, now op.LogMillis, left *int) (mor
 		key := partitionOf(t.fronts.first())
 		s := t.schedules[key]
 		t.fronts.remove(s.front(key))
-		past, trimmed := t.history.take(key), topics.front(key).trimmed
-		for ; *left > 0 && s.bySeq.count > 0 && s.earliest().Due <= now; *left -= 2 {
-			d := s.earliest()
-			s.remove(d)
+		t.moveToHistory(topics, key, now, left)
+		t.putBack(key, s)
+	}
+	return t.history.count > t.history.limit
+}
+
+// moveToHistory moves the due messages of a schedule, as far as visits are
+// left. The schedule is not in fronts.
+func (t *delayTable) moveToHistory(topics *topicTable, key partitionKey, now op.LogMillis, left *int) {
+	s, past, trimmed := t.schedules[key], t.history.take(key), topics.front(key).trimmed
+	for ; *left > 0 && s.bySeq.count > 0 && s.earliest().Due <= now; *left -= 2 {
+		d := s.earliest()
+		if !s.isFreed(d.Sequence) {
 			t.count--
 			if d.Sequence > trimmed {
 				past.add(d)
 			}
 		}
-		t.history.put(key, past)
-		if s.bySeq.count == 0 {
-			delete(t.schedules, key)
-		} else {
-			t.fronts.add(s.front(key))
-		}
+		s.remove(d)
 	}
-	return t.history.count > t.history.limit
+	t.history.put(key, past)
+}
+
+// putBack puts a changed schedule into fronts again, or drops an empty one.
+func (t *delayTable) putBack(key partitionKey, s *schedule) {
+	if s.bySeq.count == 0 {
+		delete(t.schedules, key)
+	} else {
+		t.fronts.add(s.front(key))
+	}
 }
 
 // delay notes when the record that a Publish has appended is due. Log time is

@@ -66,7 +66,9 @@ func (s *schedule) digest(b []byte, after op.LogMillis) []byte {
 		return b
 	}
 	for x := range s.byDue.from(uint64(after) + 1) {
-		b = putU64(putU64(b, x.key), x.value)
+		if !s.isFreed(op.Sequence(x.value)) {
+			b = putU64(putU64(b, x.key), x.value)
+		}
 	}
 	return b
 }
@@ -119,7 +121,15 @@ func (s *schedule) isValid(last op.Sequence) bool {
 		}
 		n, before = n+1, x.key
 	}
-	return n > 0 && n == s.bySeq.count && n == s.byDue.count
+	if n == 0 || n != s.bySeq.count {
+		return false
+	}
+	for x := range s.byDue.from(0) {
+		if !s.isFreed(op.Sequence(x.value)) {
+			n--
+		}
+	}
+	return n == 0
 }
 
 // checkDelays verifies M12 and the invariants of delayTable.

@@ -200,6 +200,7 @@ func (m *Machine) resetGroup(o *op.Op, res *Result) {
 	c.start = int64(c.next) - 1 - int64(c.delivered) - int64(c.dropped)
 	m.resetEnds(g, o.Partition, c)
 	m.resetNames(g, o.Partition)
+	m.freeSettledDelays(partitionKey{g.topic, o.Partition})
 	res.Group, res.Sequence = o.Group, c.next
 }
 

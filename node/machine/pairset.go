@@ -201,6 +201,23 @@ func (s *pairSet) remove(p keyValue) {
 	}
 }
 
+// cutTo removes the pairs up to a key, and returns them. It visits their blocks,
+// and no pairs.
+func (s *pairSet) cutTo(key uint64) []pairBlock {
+	block, at := s.search(keyValue{key: key + 1})
+	cut := slices.Clone(s.blocks[:block])
+	clear(s.blocks[:block])
+	s.blocks = s.blocks[block:]
+	if at > 0 {
+		b := &s.blocks[0]
+		cut, b.pairs = append(cut, pairBlock{pairs: b.pairs[:at]}), b.pairs[at:]
+	}
+	for _, b := range cut {
+		s.count -= len(b.pairs)
+	}
+	return cut
+}
+
 // replace replaces a pair of the set by one that has the same place in it.
 func (s *pairSet) replace(old, p keyValue) {
 	block, at := s.search(old)

@@ -256,6 +256,9 @@ func (d *dispatcher) changes() map[string]func(*rapid.T) {
 			for _, j := range d.jobs {
 				if j.part == 1 {
 					j.settled, j.running, j.delivery, j.retryAt = j.seq < to, false, 0, 0
+					if j.settled {
+						j.delayEnd = 0 // as after a cancel
+					}
 				}
 			}
 		},

@@ -103,6 +103,7 @@ func (m *Machine) trim(o *op.Op, res *Result) {
 	gapsEnd := m.topics.passGaps(key, &f)
 	f.sealed = f.sealed || f.trimmed == p.last || o.Cause == op.CauseSeal
 	m.topics.setFront(key, f)
+	m.freeDelaysTo(key, f.trimmed)
 	m.delays.history.onTrim(key)
 	if _, dlq := m.topics.find(o.Topic); dlq != 0 && o.Partition != op.ResultsPartition {
 		m.raisePurged(key, p, max(p.purged, f.trimmed))
@@ -147,6 +148,7 @@ func (m *Machine) drop(o *op.Op, res *Result) {
 	}
 	c.dropped += res.Count
 	res.Sequence = min(to, m.ledger.floor(c))
+	m.freeSettledDelays(partitionKey{g.topic, o.Partition})
 }
 
 // noteIdle notes whether a group has members, in a log of a format version. A

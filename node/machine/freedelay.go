@@ -1,0 +1,122 @@
+package machine
+
+// This file frees the due times of messages that were given up. They no longer
+// count towards max_delayed, and no longer keep retention from removing their
+// records. A group that is made or reset later gets such a message at once.
+
+import "github.com/mortarmq/mortarmq/node/op"
+
+// delayReadersMax bounds the groups that are asked whether they still wait.
+const delayReadersMax = 8
+
+// freeDelay frees the due time of a cancelled job, unless another group waits
+// for it.
+func (m *Machine) freeDelay(g *group, p op.PartitionID, seq op.Sequence) {
+	readers := m.topics.readers(g.topic)
+	if len(readers) > delayReadersMax {
+		return
+	}
+	for _, id := range readers {
+		if !m.View().Settled(id, p, seq) {
+			return
+		}
+	}
+	m.removeDelay(partitionKey{g.topic, p}, seq)
+}
+
+// removeDelay makes a message due for all groups that have not come to it.
+func (m *Machine) removeDelay(key partitionKey, seq op.Sequence) {
+	t := &m.delays
+	s := t.schedules[key]
+	due := s.dueTime(seq)
+	if due <= m.delayTime() { // Sweep moves those, at a time of its own
+		return
+	}
+	m.checkpoint.savePartition(&m.topics, key, m.topics.partition(key))
+	t.fronts.remove(s.front(key))
+	s.remove(Delayed{seq, due})
+	t.count--
+	t.putBack(key, s)
+}
+
+// freeSettledDelays follows a purge, an expiry or a reset. It frees the due
+// times below the floors of all groups. Without such an op they stay: a group
+// that has merely begun behind a message has not given it up.
+func (m *Machine) freeSettledDelays(key partitionKey) {
+	readers := m.topics.readers(key.topic)
+	if m.delays.schedules[key] == nil || len(readers) > delayReadersMax {
+		return
+	}
+	floor := m.topics.lastSeq(key.topic, key.partition)
+	for _, id := range readers {
+		g := m.groups.find(id)
+		if uint16(key.partition) >= g.partitions {
+			return
+		}
+		c := g.cursor(key.partition)
+		floor = min(floor, m.ledger.floor(&c))
+	}
+	m.freeDelaysTo(key, floor)
+}
+
+// freeDelaysTo frees the due times of a partition up to a sequence. They may be
+// millions, so only the sets that are ordered by sequence lose them now.
+func (m *Machine) freeDelaysTo(key partitionKey, to op.Sequence) {
+	t := &m.delays
+	s := t.schedules[key]
+	if s == nil || s.lowest().Sequence > to || m.settings.Version < op.VersionFifth {
+		return
+	}
+	m.checkpoint.savePartition(&m.topics, key, m.topics.partition(key))
+	t.fronts.remove(s.front(key))
+
+	// Those that have just become due were not given up, and belong in the
+	// history.
+	left := DeferMax
+	t.moveToHistory(&m.topics, key, m.delayTime(), &left)
+
+	t.count -= s.bySeq.count
+	blocks := s.bySeq.cutTo(uint64(to))
+	t.count += s.bySeq.count
+	s.times.cutTo(uint64(to))
+	if s.bySeq.count > 0 && len(blocks) > 0 {
+		t.freed = append(t.freed, freedDelays{key, s, blocks})
+	}
+	t.putBack(key, s)
+	m.work.Visit(DeferMax - left + len(blocks)/blockMax)
+}
+
+// freedDelays are pairs that a schedule has lost from bySeq, and still has in
+// byDue.
+type freedDelays struct {
+	key      partitionKey
+	schedule *schedule
+	blocks   []pairBlock
+}
+
+// sweepFreed removes freed due times from byDue. It subtracts its visits from
+// *left, and reports whether more work remains.
+func (t *delayTable) sweepFreed(left *int) (more bool) {
+	for len(t.freed) > 0 {
+		if *left <= 0 {
+			return true
+		}
+		f := &t.freed[0]
+		s := f.schedule
+		if len(f.blocks) == 0 || t.schedules[f.key] != s {
+			*f, t.freed = freedDelays{}, t.freed[1:]
+			*left--
+			continue
+		}
+		t.fronts.remove(s.front(f.key))
+		b := &f.blocks[0]
+		for ; len(b.pairs) > 0 && *left > 0; b.pairs, *left = b.pairs[1:], *left-1 {
+			s.byDue.remove(keyValue{b.pairs[0].value, b.pairs[0].key})
+		}
+		if len(b.pairs) == 0 {
+			*b, f.blocks = pairBlock{}, f.blocks[1:]
+		}
+		t.putBack(f.key, s)
+	}
+	return false
+}
