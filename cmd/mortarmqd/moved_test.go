@@ -5,6 +5,7 @@ package main
 import (
 	"fmt"
 	"net/http"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -94,8 +95,10 @@ func TestFollowerWithoutPeerTLS(t *testing.T) {
 	c.flags = append(c.flags, "--listen-http", "127.0.0.1:0")
 	c.heal()
 	c.until("a follower that says no_relay", func() bool {
-		status, body := c.get(2, "/readyz")
-		return status == http.StatusOK && strings.Contains(body, "no_relay") && strings.Contains(body, "tls_peer_cert_file")
+		return slices.ContainsFunc([]int{1, 2}, func(i int) bool { // one of them may lead
+			status, body := c.get(i, "/readyz")
+			return status == http.StatusOK && strings.Contains(body, "no_relay") && strings.Contains(body, "tls_peer_cert_file")
+		})
 	})
 	c.end(syscall.SIGKILL, 0, 1, 2)
 }
