@@ -31,6 +31,7 @@ type room struct {
 // A package belongs to the room with the longest matching path.
 var rooms = []room{
 	{path: "internal/units"},
+	{path: "internal/errorline"},
 	{path: "internal/rarelog"},
 	{path: "internal/boundedjson"},
 	{path: "internal/rebinding"},

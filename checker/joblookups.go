@@ -17,7 +17,7 @@ type JobLookup struct {
 	Call, Return Time
 }
 
-// JobCancel is a cancel of one job. One that has changed nothing is left out.
+// JobCancel is a cancel of one job that has changed it, or may have.
 type JobCancel struct {
 	Job
 	Call   Time

@@ -47,8 +47,8 @@ func (q *queueWatch) endCancelled(v machine.View, m *jobModel, i int) {
 	m.jobs[i].end, m.jobs[i].endedAt = wire.JobCancelled, now+v.Downtime()
 }
 
-// freeDelay ends the delay of a job that a group has given up, and that no other
-// one waits for. A group that comes later may get it at once.
+// freeDelay ends the delay of a job that a group has given up, and that no
+// other one waits for. A group that comes later may get it at once.
 func (q *queueWatch) freeDelay(v machine.View, g *queueGroup, p op.PartitionID, i int) {
 	_, _, now := v.Applied()
 	group, _ := v.Group(g.id)

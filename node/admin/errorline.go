@@ -3,7 +3,8 @@ package admin
 import (
 	"regexp"
 	"strings"
-	"unicode"
+
+	"github.com/mortarmq/mortarmq/internal/errorline"
 )
 
 // errorBytesMax bounds the error that dead letters are grouped by.
@@ -18,7 +19,7 @@ var variable = regexp.MustCompile(`((?:^|(?i:status|code|errno|error|http|answer
 
 // errorOf returns the error that a dead letter with a text is grouped by.
 func errorOf(text []byte) string {
-	line := string(cutValue([]byte(errorLine(strings.ToValidUTF8(string(text), "\uFFFD"))), errorBytesMax))
+	line := string(cutValue([]byte(errorline.Find(strings.ToValidUTF8(string(text), "\uFFFD"))), errorBytesMax))
 	var b strings.Builder
 	at := 0
 	for _, m := range variable.FindAllStringSubmatchIndex(line, -1) {
@@ -28,21 +29,4 @@ func errorOf(text []byte) string {
 		}
 	}
 	return b.String() + line[at:]
-}
-
-// errorLine returns the line of a text that names the error. That is the last
-// one, apart from the frames of a stack, which are indented. The console has
-// the same rule for the errors of jobs.
-func errorLine(text string) string {
-	found := ""
-	for line := range strings.Lines(text) {
-		if strings.HasPrefix(line, "goroutine ") && found != "" { // Go does not indent its frames
-			break
-		}
-		isFrame := line[0] == ' ' || line[0] == '\t'
-		if found == "" || !isFrame && strings.ContainsFunc(line, unicode.IsLetter) && !strings.HasPrefix(line, "Node.js v") {
-			found = strings.TrimSpace(line)
-		}
-	}
-	return found
 }

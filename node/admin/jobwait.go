@@ -42,7 +42,7 @@ func (h *handler) awaitJob(w http.ResponseWriter, r *http.Request, q inspect.Que
 	}
 
 	q.Jobs = &inspect.JobQuery{IDs: []wire.JobID{a.Jobs[0].ID}, Brief: q.Jobs.Brief, Result: true}
-	if !a.Jobs[0].IsSettled() {
+	if !a.Jobs[0].HasFinalEnd() {
 		if f := h.awaitEnd(r.Context(), q, wait); f != nil {
 			f.reply(w)
 			return a, false

@@ -7,8 +7,8 @@ import (
 )
 
 // Goal: a purge, a reset and a trim free the delays that no group waits for, at
-// once and in any number. The state is the same before and after Sweep, and in a
-// checkpoint. A log of format 4 frees nothing.
+// once and in any number. The state is the same before and after Sweep, and in
+// a checkpoint. A log of format 4 frees nothing.
 func TestGivenUpDelaysAreFreed(t *testing.T) {
 	const total = 3*blockMax + 10
 	for _, version := range []uint8{op.VersionFourth, op.VersionFifth} {

@@ -34,14 +34,14 @@ const (
 	nameSets
 )
 
-// A name is stored in pieces, so that a million of them have no pointers, and
+// A name is stored in words, so that a million of them have no pointers, and
 // a checkpoint can freeze them.
 const (
-	pieceSize = 8
-	pieceBits = 5 // for the pieces of the longest name
+	wordSize = 8
+	wordBits = 5 // for the words of the longest name
 )
 
-func textKey(seq op.Sequence, piece int) uint64 { return uint64(seq)<<pieceBits | uint64(piece) }
+func textKey(seq op.Sequence, word int) uint64 { return uint64(seq)<<wordBits | uint64(word) }
 
 // hashName finds the jobs that may have a name. It is cryptographic, so that no
 // publisher can make many names collide.
@@ -60,7 +60,7 @@ func (n *names) nameOf(seq op.Sequence, buf *nameBuffer) []byte {
 	}
 	name := buf[:0]
 	for x := range n.sets[setTexts].from(textKey(seq, 0)) {
-		if x.key>>pieceBits != uint64(seq) {
+		if x.key>>wordBits != uint64(seq) {
 			break
 		}
 		name = putU64(name, x.value)
@@ -75,7 +75,7 @@ func (n *names) next(from op.Sequence) op.Sequence {
 		return 0
 	}
 	x, _ := n.sets[setTexts].ceiling(keyValue{key: textKey(from, 0)})
-	return op.Sequence(x.key >> pieceBits)
+	return op.Sequence(x.key >> wordBits)
 }
 
 // nextSuccessor is next for the jobs that wait for another one of their name.
@@ -98,10 +98,10 @@ func (n *names) isSuccessor(seq op.Sequence) bool {
 // index applies change, which is add or remove, to the name of a job. times is
 // 1 or -1 accordingly.
 func (n *names) index(seq op.Sequence, name []byte, change func(*pairSet, keyValue), times int) {
-	for at := 0; at < len(name); at += pieceSize {
-		var piece [pieceSize]byte
-		copy(piece[:], name[at:])
-		change(&n.sets[setTexts], keyValue{textKey(seq, at/pieceSize), binary.BigEndian.Uint64(piece[:])})
+	for at := 0; at < len(name); at += wordSize {
+		var word [wordSize]byte
+		copy(word[:], name[at:])
+		change(&n.sets[setTexts], keyValue{textKey(seq, at/wordSize), binary.BigEndian.Uint64(word[:])})
 	}
 	change(&n.sets[setHashes], keyValue{hashName(name), uint64(seq)})
 	n.bytes += len(name) * times

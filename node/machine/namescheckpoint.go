@@ -42,7 +42,7 @@ func (l *loader) names(tag byte, r *reader) (err error) {
 			}
 			n.sets[set].add(x)
 			if set == setTexts {
-				n.bytes += pieceSize - bits.TrailingZeros64(x.value)/8
+				n.bytes += wordSize - bits.TrailingZeros64(x.value)/8
 			}
 		}
 	})

@@ -201,8 +201,8 @@ func (s *pairSet) remove(p keyValue) {
 	}
 }
 
-// cutTo removes the pairs up to a key, and returns them. It visits their blocks,
-// and no pairs.
+// cutTo removes the pairs up to a key, and returns them. It visits their
+// blocks, and no pairs.
 func (s *pairSet) cutTo(key uint64) []pairBlock {
 	block, at := s.search(keyValue{key: key + 1})
 	cut := slices.Clone(s.blocks[:block])

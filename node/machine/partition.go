@@ -108,8 +108,7 @@ func (m *Machine) answerWith(t *topic, o *op.Op, w uint32, isNew bool, first Sto
 	res.Deduplicated = true
 }
 
-// TextProducersMax is the message of a QUOTA_EXCEEDED for a dedup window.
-const TextProducersMax = "too many producers are active: the memory for their deduplication windows is used up"
+const textProducersMax = "too many producers are active: the memory for their deduplication windows is used up"
 
 // checkProducerSeq looks the op's producer sequence up. isNew means that the
 // record is to be appended, and remembered in the dedup window w, or in a new
@@ -120,7 +119,8 @@ func (m *Machine) checkProducerSeq(o *op.Op, res *Result) (w uint32, isNew bool)
 	case VerdictNew:
 		next := run{m.topics.lastSeq(o.Topic, o.Partition) + 1, m.epoch, 1}
 		if !m.dedup.fits(w, next, &m.settings) {
-			res.refuse(wire.CodeQuotaExceeded, TextProducersMax)
+			res.refuse(wire.CodeQuotaExceeded, textProducersMax)
+			res.LacksWindow = true
 			return 0, false
 		}
 		return w, true

@@ -46,6 +46,7 @@ type Result struct {
 	LeaderEpoch  op.Epoch
 	CommitSeq    op.Sequence
 	Deduplicated bool
+	LacksWindow  bool // the refusal is for want of memory for a dedup window
 
 	TopicID    op.TopicID
 	Partitions uint16

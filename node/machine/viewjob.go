@@ -44,9 +44,9 @@ type JobView struct {
 	Successor  op.Sequence // in the job's partition, or 0
 }
 
-// IsSettled reports whether the job has an end that no ack can change. One that
-// is dead has none while it waits for its dead letter.
-func (j JobView) IsSettled() bool {
+// HasFinalEnd reports whether the job has an end that no ack can change. One
+// that is dead has none while it waits for its dead letter.
+func (j JobView) HasFinalEnd() bool {
 	return j.State.Ended() && (j.State != wire.JobDead || j.HasEndTime)
 }
 

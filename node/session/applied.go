@@ -99,7 +99,7 @@ func (s *Sessions) OnApplied(now clock.Reading, h *op.Header, o *op.Op, res *mac
 // onPublished is called with the outcome of a Publish.
 func (s *Sessions) onPublished(o *op.Op, res *machine.Result, ref Ref) {
 	s.conns.pool.OnOutcome(len(o.Value))
-	if o.User != 0 || res.Code == wire.CodeQuotaExceeded {
+	if o.User != 0 || res.LacksWindow {
 		s.topics.onWindowOutcome(o, res)
 	}
 	if o.WindowMillis > 0 && res.Code != wire.CodeQuorumLost { // after QUORUM_LOST another outcome follows

@@ -38,7 +38,7 @@ func (ts *topics) onWindowOutcome(o *op.Op, res *machine.Result) {
 	if o.User != 0 && res.Code != wire.CodeQuorumLost { // another outcome follows that one
 		ts.shares.proposed = max(0, ts.shares.proposed-1)
 	}
-	if res.Code == wire.CodeQuotaExceeded && res.Message == machine.TextProducersMax {
+	if res.LacksWindow {
 		ts.onNoWindow("")
 	}
 }

@@ -32,10 +32,10 @@ func (c Caller) WaitJob(ctx context.Context, topic, id string, o client.JobOptio
 	waiting, cancel := context.WithTimeout(ctx, wait)
 	defer cancel()
 	defer context.AfterFunc(c.draining, cancel)()
-	lane := c.waits.enter()
-	defer c.waits.leave(lane)
+	slot := c.waits.enter()
+	defer c.waits.leave(slot)
 
-	err = c.withClient(waiting, key{c.Token, "wait " + strconv.Itoa(lane)}, func(cl *client.Client) (err error) {
+	err = c.withClient(waiting, key{c.Token, "wait " + strconv.Itoa(slot)}, func(cl *client.Client) (err error) {
 		j, err = cl.WaitJob(waiting, topic, id, o)
 		return err
 	})
@@ -45,25 +45,25 @@ func (c Caller) WaitJob(ctx context.Context, topic, id string, o client.JobOptio
 	return j, err
 }
 
-// lanes spreads waits over as few clients as can have them all open.
-type lanes struct {
+// waitCounts spreads waits over as few clients as can have them all open.
+type waitCounts struct {
 	mu    sync.Mutex
-	waits []int // of all tokens, for each lane
+	waits []int // of all tokens, for each client
 }
 
-func (l *lanes) enter() (lane int) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	lane = slices.IndexFunc(l.waits, func(n int) bool { return n < client.MaxWaits })
-	if lane < 0 {
-		lane, l.waits = len(l.waits), append(l.waits, 0)
+func (w *waitCounts) enter() (slot int) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	slot = slices.IndexFunc(w.waits, func(n int) bool { return n < client.MaxWaits })
+	if slot < 0 {
+		slot, w.waits = len(w.waits), append(w.waits, 0)
 	}
-	l.waits[lane]++
-	return lane
+	w.waits[slot]++
+	return slot
 }
 
-func (l *lanes) leave(lane int) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.waits[lane]--
+func (w *waitCounts) leave(slot int) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.waits[slot]--
 }

@@ -65,7 +65,7 @@ type Service struct {
 
 	requestSlots, streamSlots slots
 	publishes                 progress
-	waits                     lanes
+	waits                     waitCounts
 
 	draining, closing context.Context
 	drain, close      context.CancelFunc

@@ -102,7 +102,7 @@ func (ws *waits) isOver(key jobKey, tag wire.JobTag) bool {
 		return true
 	}
 	j, ok := view.Job(key.group, key.partition, key.sequence, ws.node.Replica().LogTime(ws.node.Now()))
-	return !ok || j.IsSettled()
+	return !ok || j.HasFinalEnd()
 }
 
 // cancel answers a query early. It reports whether the query was waiting here.

@@ -9,6 +9,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/client/admin"
+	"github.com/mortarmq/mortarmq/internal/errorline"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
 
@@ -114,10 +115,9 @@ var (
 // errorLineMax is how many characters of its error a job has in a table.
 const errorLineMax = 120
 
-// lastErrorLine returns the line of an error that most likely names its cause.
-func lastErrorLine(text string) string {
-	text = strings.TrimSpace(text)
-	line := []rune(strings.TrimSpace(text[strings.LastIndexByte(text, '\n')+1:]))
+// shortError returns the line of an error that most likely names its cause.
+func shortError(text string) string {
+	line := []rune(errorline.Find(text))
 	if len(line) > errorLineMax {
 		return string(line[:errorLineMax]) + "..."
 	}
@@ -160,7 +160,7 @@ func addJobRows(t *table, jobs []api.Job) error {
 			return fmt.Errorf("job %s: %w", j.ID, err)
 		}
 		t.row(j.ID, j.State, j.Attempts, textCell(j.Priority), textCell(string(key)), textCell(j.Published), textCell(j.Due),
-			textCell(j.Worker), textCell(lastErrorLine(j.Error)), textCell(j.Name))
+			textCell(j.Worker), textCell(shortError(j.Error)), textCell(j.Name))
 	}
 	return t.stream()
 }

@@ -110,7 +110,7 @@ func unlessDone(j *api.Job) error {
 	case !j.HasEnded():
 		return fmt.Errorf("timeout: job %s is still %s", j.ID, j.State)
 	case j.Error != "":
-		return fmt.Errorf("job %s is %s: %q", j.ID, j.State, lastErrorLine(j.Error))
+		return fmt.Errorf("job %s is %s: %q", j.ID, j.State, shortError(j.Error))
 	}
 	return fmt.Errorf("job %s is %s", j.ID, j.State)
 }

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"math"
 	"os/exec"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -166,12 +165,11 @@ func (r *jobRunner) join(ctx context.Context, cl *client.Client) (*client.Worker
 	return cl.Worker(ctx, topic, opt)
 }
 
-// onTrouble reports a fault. A broker that takes no results ends the worker,
-// because every job would run in vain.
+// onTrouble reports a fault. A broker that is too old for results ends the
+// worker, because every job would run in vain.
 func (r *jobRunner) onTrouble(err error) {
 	code, _ := client.CodeOf(err)
-	lasts := code == wire.CodeUnsupportedVersion || code == wire.CodeMetadataReadOnly
-	if r.o.result && lasts && strings.Contains(err.Error(), "result") {
+	if r.o.result && (code == wire.CodeUnsupportedVersion || code == wire.CodeMetadataReadOnly) {
 		r.fail(err)
 		return
 	}
