@@ -27,7 +27,7 @@ type deferrals struct {
 	earliest op.LogMillis // the earliest due time among their messages
 }
 
-const textDelayedMax = "max_delayed is reached: wait until delayed messages are delivered, delete groups that nobody needs, or raise max_delayed"
+const textDelayedMax = "max_delayed is reached: wait until delayed messages are delivered, cancel or purge some, delete unused groups, or raise max_delayed"
 
 // delayOf returns the delay of a PUB in ms, however that has said it.
 func (e *env) delayOf(m *wire.Pub) uint64 {
