@@ -47,20 +47,57 @@ type check interface {
 	ending(n *simNode, exit *node.Exit)
 }
 
-// blindCheck implements every hook of check as a no-op.
+// blindCheck implements every hook of check as a no-op. The hooks that run in
+// every turn say so to the node, which then leaves them out (hookList).
 type blindCheck struct{}
 
-func (blindCheck) started(*simNode)                                        {}
-func (blindCheck) beforeTurn(*simNode, clock.Reading)                      {}
-func (blindCheck) opApplied(*simNode, *op.Header, *op.Op, *machine.Result) {}
-func (blindCheck) opProposed(*simNode, *op.Op, op.LogMillis)               {}
-func (blindCheck) entryWritten(*op.Entry, op.Hash)                         {}
-func (blindCheck) beforeEffects(*simNode, []net.Request, []disk.Request)   {}
-func (blindCheck) frameSent(*simNode, net.ConnID, wire.Frame)              {}
-func (blindCheck) afterEffects(*simNode, []net.Request, []disk.Request)    {}
-func (blindCheck) answered(*simNode, *inspect.Answer)                      {}
-func (blindCheck) afterTurn(*simNode)                                      {}
-func (blindCheck) ending(*simNode, *node.Exit)                             {}
+func (blindCheck) started(*simNode)                                            {}
+func (blindCheck) beforeTurn(n *simNode, _ clock.Reading)                      { n.sawBlind = true }
+func (blindCheck) opApplied(*simNode, *op.Header, *op.Op, *machine.Result)     {}
+func (blindCheck) opProposed(n *simNode, _ *op.Op, _ op.LogMillis)             { n.sawBlind = true }
+func (blindCheck) entryWritten(*op.Entry, op.Hash)                             {}
+func (blindCheck) beforeEffects(n *simNode, _ []net.Request, _ []disk.Request) { n.sawBlind = true }
+func (blindCheck) frameSent(n *simNode, _ net.ConnID, _ wire.Frame)            { n.sawBlind = true }
+func (blindCheck) afterEffects(n *simNode, _ []net.Request, _ []disk.Request)  { n.sawBlind = true }
+func (blindCheck) answered(*simNode, *inspect.Answer)                          {}
+func (blindCheck) afterTurn(n *simNode)                                        { n.sawBlind = true }
+func (blindCheck) ending(*simNode, *node.Exit)                                 {}
+
+// hookList holds the checks of a node that override one hook. Most checks do
+// not, and the empty calls would take 4 % of a run.
+type hookList struct {
+	checks []check
+	known  bool
+}
+
+// hookLists has the lists of the hooks that run in every turn.
+type hookLists struct {
+	beforeTurn, opProposed, beforeEffects, frameSent, afterEffects, afterTurn hookList
+}
+
+// run calls a hook on each check of the list. The first run calls it on all
+// checks of the node, and so learns the list.
+func (l *hookList) run(n *simNode, hook func(check)) {
+	if !l.known {
+		l.learn(n, hook)
+		return
+	}
+	for _, c := range l.checks {
+		hook(c)
+	}
+}
+
+func (l *hookList) learn(n *simNode, hook func(check)) {
+	var checks []check
+	for _, c := range n.checks {
+		hook(c)
+		if !n.sawBlind {
+			checks = append(checks, c)
+		}
+		n.sawBlind = false
+	}
+	*l = hookList{checks: checks, known: true}
+}
 
 // checksOf returns the checks of a node: its own, and those that all nodes
 // share. They run in this order, so a check must come after the checks whose

@@ -105,7 +105,7 @@ func (g *queueGroup) rateOf(s op.Setting) rate {
 
 // needsKeys reports whether the dispatcher must know the key of each job.
 func (g *queueGroup) needsKeys() bool {
-	return g.topic.On("by_key") || g.setting(op.SettingFair)+g.setting(op.SettingMaxRunningPerKey)+g.setting(op.SettingMaxRatePerKey) > 0
+	return g.topic.ByKey || g.setting(op.SettingFair)+g.setting(op.SettingMaxRunningPerKey)+g.setting(op.SettingMaxRatePerKey) > 0
 }
 
 // runningJobs counts the jobs of a group that are in flight.

@@ -67,12 +67,12 @@ func (m *jobModel) fail(property string, i int, format string, args ...any) {
 	}
 }
 
-func (m *jobModel) message(i int) queueMessage { return m.group.topic.messages[m.partition][i] }
+func (m *jobModel) message(i int) *queueMessage { return &m.group.topic.messages[m.partition][i] }
 
 // key returns the key that orders a job, "" if none does.
 func (m *jobModel) key(i int) string {
-	if key := m.message(i).key; key != "" && m.group.topic.On("by_key") {
-		return key
+	if m.group.topic.ByKey {
+		return m.message(i).key
 	}
 	return ""
 }
@@ -351,8 +351,8 @@ func (m *jobModel) compareCounts(v machine.View, after *op.Op) {
 	_, _, now := v.Applied()
 	var want machine.Counts
 	isBlocked := m.blocked()
-	for i, j := range m.jobs {
-		switch {
+	for i := range m.jobs {
+		switch j := &m.jobs[i]; {
 		case j.state == jobSettled:
 		case j.state == jobInFlight:
 			want.InFlight++

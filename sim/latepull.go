@@ -193,12 +193,12 @@ func (l *lateWatch) waitingPartition(s *lateSub, except *latePartition) *latePar
 	for i := range s.owned {
 		p := &s.owned[i]
 		c, ok := l.cursor(v, p)
-		if !ok || p == except || !l.owns(v, s, p) {
+		next := max(c.NextFirst, p.sent+1)
+		if !ok || p == except || next > c.LastSeq || !l.owns(v, s, p) {
 			continue
 		}
-		next := max(c.NextFirst, p.sent+1)
 		unacked := uint64(c.Handed) + uint64(next-c.NextFirst)
-		if next > c.LastSeq || unacked >= l.maxUnsettled(v, p.group) {
+		if unacked >= l.maxUnsettled(v, p.group) {
 			continue
 		}
 		if unacked == 0 || !l.w.Waived(PropertyLate, "a message does not wait for unsettled ones", waiver.When(s.shares, "SHARE_CREDIT"), l.ifLacksMemory()) {

@@ -1,6 +1,8 @@
 package sim
 
 import (
+	"slices"
+
 	"github.com/mortarmq/mortarmq/checker"
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/node/op"
@@ -24,10 +26,18 @@ func (r *receiveWatch) afterTurn(n *simNode) {
 	r.checked, r.checkAt = n.process.Applied(), r.w.Now.Add(searchEvery)
 	r.checkDeadlines()
 	r.checkIndexes()
+	var idle []*checker.Receive // one for each group that has no job ready
 	for _, c := range r.conns {
 		for _, x := range c.receives {
-			if x.accepted && !x.ending {
-				r.checkWait(c, x)
+			asked := &r.w.Rec.Jobs.Receives[x.index]
+			sameGroup := func(o *checker.Receive) bool { return o.Topic == asked.Topic && o.Group == asked.Group }
+			if !x.accepted || x.ending || x.max == 0 || slices.ContainsFunc(idle, sameGroup) {
+				continue
+			}
+			if job, _ := r.readyFor(x); job.Sequence != 0 {
+				r.checkWait(c, x, job)
+			} else {
+				idle = append(idle, asked)
 			}
 		}
 	}
@@ -65,11 +75,8 @@ func (r *receiveWatch) ifHeldBack() []waiver.Reason {
 	}
 }
 
-func (r *receiveWatch) checkWait(c *jobConn, x *openReceive) {
-	job, _ := r.readyFor(x)
-	if job.Sequence == 0 {
-		return
-	}
+// checkWait checks a receive that waits although a job is ready.
+func (r *receiveWatch) checkWait(c *jobConn, x *openReceive, job checker.Job) {
 	l := &r.n.late
 	conn := l.conn(c.id)
 	full := waiver.When(conn == nil || l.patient.Sub(conn.fullAt) <= resumeMax, "the client had much to read")

@@ -305,7 +305,7 @@ func (r *receiveWatch) onMsg(c *jobConn, m *wire.Msg) {
 	earlier := h.Leases[len(h.Leases)-min(x.brought, len(h.Leases)):]
 	asked := &h.Receives[x.index]
 	sameRun := func(o checker.Lease) bool { return o.Receive == x.index && o.Key == l.Key }
-	inRun := l.Key != "" && r.w.Queue(asked.Topic).On("by_key") && slices.ContainsFunc(earlier, sameRun)
+	inRun := l.Key != "" && r.w.Queue(asked.Topic).ByKey && slices.ContainsFunc(earlier, sameRun)
 	if x.brought++; x.brought > x.max && x.max > 0 || inRun && x.flags&wire.FlagReceiveKeyRuns == 0 {
 		r.w.Note(PropertyPullLimits, "the receive %x for %d jobs gets %d; in a run of a key: %t", x.id, x.max, x.brought, inRun)
 	}

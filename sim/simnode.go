@@ -47,6 +47,8 @@ type simNode struct {
 
 	// Its checks. Faults and other checks look at some of them.
 	checks    []check
+	hooks     hookLists
+	sawBlind  bool // the hook that was just called is that of blindCheck
 	late      lateWatch
 	shadow    shadow
 	drop      dropWatch
@@ -224,9 +226,7 @@ func (n *simNode) turn() {
 	now := n.clock.Read()
 	n.w.wallMax = max(n.w.wallMax, now.Wall)
 	n.wasLeading = n.process.Epoch() != 0
-	for _, c := range n.checks {
-		c.beforeTurn(n, now)
-	}
+	n.hooks.beforeTurn.run(n, func(c check) { c.beforeTurn(n, now) })
 	if !n.w.Guard("the node", func() { n.process.Turn(now, n.inputs, &n.out) }) {
 		return
 	}
@@ -253,9 +253,7 @@ func (n *simNode) turn() {
 	}
 
 	n.served = n.served || n.serving()
-	for _, c := range n.checks {
-		c.afterTurn(n)
-	}
+	n.hooks.afterTurn.run(n, func(c check) { c.afterTurn(n) })
 }
 
 // onApplied is called by the process for each op.
@@ -268,9 +266,7 @@ func (n *simNode) onApplied(h *op.Header, o *op.Op, res *machine.Result) {
 
 // onProposed is called by the process for each op that it proposes.
 func (n *simNode) onProposed(o *op.Op, now op.LogMillis) {
-	for _, c := range n.checks {
-		c.opProposed(n, o, now)
-	}
+	n.hooks.opProposed.run(n, func(c check) { c.opProposed(n, o, now) })
 }
 
 // gatherInputs collects what has happened for the next turn. Some turns get
@@ -319,16 +315,12 @@ func (n *simNode) gatherInputs() {
 func (n *simNode) submit(reqs []net.Request, disks []disk.Request) {
 	n.journal.observe(disks)
 	n.show()
-	for _, c := range n.checks {
-		c.beforeEffects(n, reqs, disks)
-	}
+	n.hooks.beforeEffects.run(n, func(c check) { c.beforeEffects(n, reqs, disks) })
 	n.readFrames(reqs)
 
 	n.net.Submit(reqs)
 	n.disk.Submit(disks)
-	for _, c := range n.checks {
-		c.afterEffects(n, reqs, disks)
-	}
+	n.hooks.afterEffects.run(n, func(c check) { c.afterEffects(n, reqs, disks) })
 }
 
 // readFrames shows the checks what a turn sends to clients.
@@ -349,9 +341,7 @@ func (n *simNode) readFrames(reqs []net.Request) {
 			if !ok {
 				break
 			}
-			for _, c := range n.checks {
-				c.frameSent(n, r.Conn, f)
-			}
+			n.hooks.frameSent.run(n, func(c check) { c.frameSent(n, r.Conn, f) })
 		}
 	}
 }

@@ -25,6 +25,7 @@ func main() {
 		debug.SetGCPercent(600) // a run is small, and all of it is garbage soon
 		debug.SetMemoryLimit(4 << 30)
 	}
+	useHugePages()
 	os.Exit(run(os.Args[1:], os.Stdout, os.Stderr))
 }
 

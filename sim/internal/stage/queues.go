@@ -13,6 +13,7 @@ type Queue struct {
 	*plan.Event // that makes it
 	Name        string
 	Lease       clock.Duration
+	ByKey       bool   // the jobs of a key run one after the other
 	Ready       bool   // it is made and has its settings
 	TopicID     uint16 // from then on
 
@@ -60,7 +61,7 @@ func queuesOf(p *plan.Plan) (queues []*Queue) {
 		if e := &p.Events[i]; e.Kind.Name == "queue" && !made[e.Int("queue")] {
 			made[e.Int("queue")] = true
 			queues = append(queues, &Queue{
-				Event: e, Name: QueueName(e.Int("queue")), Lease: e.Span("lease"),
+				Event: e, Name: QueueName(e.Int("queue")), Lease: e.Span("lease"), ByKey: e.On("by_key"),
 				Records: make([][]QueueRecord, e.Int("partitions")), Acked: map[checker.Job]bool{}, GivenUp: map[checker.Job]bool{},
 				ReadySince: map[checker.Job]clock.Instant{}, WasReset: map[string]bool{},
 			})

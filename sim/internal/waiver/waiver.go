@@ -36,11 +36,24 @@ type ReasonCount struct {
 
 // Ledger has the counts of one run. Its zero value is empty.
 type Ledger struct {
-	counts map[checkName]*Count
+	// counts is indexed by the length of Count.Check. Checks ask several times
+	// in each turn, and a map would hash their names each time.
+	counts [64][]*Count
 }
 
-// checkName names a check by its property and by what it demands.
-type checkName struct{ property, check string }
+// countOf returns the count of a check, which is named by its property and by
+// what it demands.
+func (l *Ledger) countOf(property, check string) *Count {
+	bucket := &l.counts[len(check)%len(l.counts)]
+	for _, c := range *bucket {
+		if c.Check == check && c.Property == property {
+			return c
+		}
+	}
+	c := &Count{Property: property, Check: check}
+	*bucket = append(*bucket, c)
+	return c
+}
 
 // Waived reports whether any of the waivers silences a check, and counts all
 // that apply. Every waiver must go through it: an uncounted one could widen
@@ -50,15 +63,7 @@ type checkName struct{ property, check string }
 // the counts show how much of a run it has covered. The counts are not part of
 // the hash.
 func (l *Ledger) Waived(property, check string, waivers ...Reason) bool {
-	name := checkName{property, check}
-	count := l.counts[name]
-	if count == nil {
-		count = &Count{Property: property, Check: check}
-		if l.counts == nil {
-			l.counts = map[checkName]*Count{}
-		}
-		l.counts[name] = count
-	}
+	count := l.countOf(property, check)
 	count.Occasions++
 
 	silenced := false
@@ -87,7 +92,7 @@ func (c *Count) add(reason string) {
 // Counts returns the counts of all checks that have consulted waivers, by
 // property and check.
 func (l *Ledger) Counts() (counts []Count) {
-	for _, c := range l.counts { // order-free: sorted below
+	for _, c := range slices.Concat(l.counts[:]...) {
 		counts = append(counts, *c)
 	}
 	slices.SortFunc(counts, func(a, b Count) int {
