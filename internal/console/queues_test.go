@@ -136,6 +136,57 @@ func TestDeadLetterQueue(t *testing.T) {
 	}
 }
 
+// Goal: the page of one of several groups purges only its own dead letters, and
+// a resume that is not confirmed changes nothing.
+func TestOneOfSeveralGroups(t *testing.T) {
+	t.Parallel()
+	p, n := newTab(t), openNode(t, "", nil).dial("")
+	n.queue("orders", api.TopicSpec{})
+	n.publish("orders", 3, order)
+	must(0, must(n.client.Worker(t.Context(), "orders", client.WorkerOptions{Group: "billing"})).Stop(t.Context()))
+	for group, count := range map[string]int{"": 3, "billing": 2} {
+		for _, d := range must(n.client.Receive(t.Context(), "orders", client.ReceiveOptions{Group: group, Max: count})) {
+			must(0, n.client.Nack(t.Context(), d.Receipt, client.NackOptions{Reject: true}))
+		}
+	}
+	p.visit(n.url)
+	p.open("queue?topic=orders&group=billing&state=dead")
+	p.click("button", "Purge all 2")
+	p.click("dialog button", "Purge 2")
+	p.see("Purged: 2 dead letters.", "There are no dead letters.")
+
+	p.click("button", "Pause")
+	p.see("Paused:")
+	must(0, n.client.Pause(t.Context(), "orders"))
+	p.click("button", "Resume")
+	p.click("dialog button", "Go back")
+	must(n.client.Resume(t.Context(), "orders"))
+	if got := must(n.client.Receive(t.Context(), "orders", client.ReceiveOptions{Group: "billing"})); len(got) > 0 {
+		t.Error("the group's own pause has ended")
+	}
+	p.open("queue?topic=orders&state=dead")
+	p.see("Purge all 3")
+}
+
+// Goal: a double click retries one job, and a queue whose dead-letter topic is
+// missing has its page.
+func TestSlips(t *testing.T) {
+	t.Parallel()
+	p, n := newTab(t), openNode(t, "", nil).dial("")
+	n.queue("jobs", api.TopicSpec{DeadLetterTopic: "missing"})
+	n.publish("jobs", 3, func(int) client.Message { return client.Message{Delay: time.Hour} })
+	p.visit(n.url)
+	p.open("queue?topic=jobs")
+	p.click("td button", "Retry")
+	p.see("Delayed 2", "Ready 1")
+	p.wait(`document.querySelector("td button").dispatchEvent(new MouseEvent("click", {detail: 2}))`)
+	p.click(".states a", "Dead")
+	p.see("The dead-letter topic missing does not exist.", "Delayed 2")
+	if ready := must(n.client.Queue(t.Context(), "jobs")).Ready; ready != 1 {
+		t.Errorf("%d are ready", ready)
+	}
+}
+
 // Goal: a schedule is made, said in words, edited without a loss, paused and
 // deleted.
 func TestSchedules(t *testing.T) {

@@ -90,4 +90,4 @@ interface Key { key: string; key_encoding?: string; waiting: number; running: nu
 interface JobSelection { topic: string; group: string; state: string; key?: string; worker?: string }
 
 /** Where dead letters are: in the .dlq topic of topic, or with named in topic itself. */
-interface Store { topic: string; named?: string; source?: string }
+interface Store { topic: string; named?: string; source?: string; group?: string }

@@ -22,6 +22,7 @@ type deadLetterScan struct {
 	filter
 	error  *string // as errorOf returns it, or nil for all
 	source string  // the topic that they claim to be from, or "" for all
+	group  *string // that gave them up, "" for the default group, or nil for all
 	only   inspect.Partitions
 	page   inspect.Query
 }
@@ -46,11 +47,14 @@ func readDeadLetterScan(p *params) *deadLetterScan {
 	if p.Has("error") { // an empty one selects those without a text
 		s.error = &p.Values["error"][0]
 	}
+	if p.Has("group") {
+		s.group = &p.Values["group"][0]
+	}
 	return s
 }
 
 func (s *deadLetterScan) selects(d *inspect.DeadLetter) bool {
-	if s.source != "" && s.source != d.SourceTopic {
+	if s.source != "" && s.source != d.SourceTopic || s.group != nil && *s.group != shownGroup(string(d.Envelope.GroupName)) {
 		return false
 	}
 	return s.matches(&d.Record, d.Envelope.Text) && (s.error == nil || *s.error == errorOf(d.Envelope.Text))

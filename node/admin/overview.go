@@ -34,7 +34,9 @@ var sortKeys = map[string]func(*api.TopicOverview) float64{
 	"in_flight": func(t *api.TopicOverview) float64 { return float64(t.InFlight) },
 	"delayed":   func(t *api.TopicOverview) float64 { return float64(t.Delayed) },
 	"blocked":   func(t *api.TopicOverview) float64 { return float64(t.Blocked) },
-	"waiting":   func(t *api.TopicOverview) float64 { return float64(t.Ready + t.Blocked) },
+	"waiting": func(t *api.TopicOverview) float64 {
+		return float64(t.Ready - t.ReadyLetters + t.Blocked - t.BlockedLetters)
+	},
 	"dead":      func(t *api.TopicOverview) float64 { return float64(t.Dead) },
 	"in":        func(t *api.TopicOverview) float64 { return float64(t.InPerSecond) },
 	"out":       func(t *api.TopicOverview) float64 { return float64(t.OutPerSecond) },
@@ -47,11 +49,21 @@ var sortKeys = map[string]func(*api.TopicOverview) float64{
 	"failed":    func(t *api.TopicOverview) float64 { return float64(t.FailedPerSecond) },
 	"workers":   func(t *api.TopicOverview) float64 { return float64(t.Workers) },
 	"attention": attention,
+
+	"oldest_waiting": backlogAge,
 }
 
 // letters counts the dead letters that a topic holds: its own, and those of
 // other topics.
 func letters(t *api.TopicOverview) uint64 { return t.Dead + t.ReadyLetters + t.BlockedLetters }
+
+// backlogAge is the age of a topic's backlog. Dead letters are no backlog.
+func backlogAge(t *api.TopicOverview) float64 {
+	if t.DeadLetterTopicOf > 0 {
+		return 0
+	}
+	return float64(t.OldestMs)
+}
 
 // attention ranks a topic by its worst trouble, and then by how much work it
 // has.

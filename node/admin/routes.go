@@ -123,9 +123,9 @@ func (h *handler) routes() []route {
 		{"POST /v1/queues/{name}/schedules/{schedule}/run", h.scheduleRun, forOperators, "", "make a job of it now"},
 
 		{"GET /v1/dlq", h.deadLetters, forReaders, "topic state from max values", "?topic=T&state=live: dead letters"},
-		{"GET /v1/dlq/search", h.deadLetterSearch, forReaders, "topic named source newest partition from key header text error max cut",
+		{"GET /v1/dlq/search", h.deadLetterSearch, forReaders, "topic named source group newest partition from key header text error max cut",
 			"?topic=T&error=E&key=K&header=NAME=VALUE&text=TEXT&from=1,1: find dead letters"},
-		{"GET /v1/dlq/errors", h.deadLetterErrors, forReaders, "topic named source from key header text",
+		{"GET /v1/dlq/errors", h.deadLetterErrors, forReaders, "topic named source group from key header text",
 			"?topic=T&from=1,1: count dead letters by their error"},
 		{"POST /v1/dlq/{name}/redrive", h.redrive, forOperators.except(redriveParams), redriveParams,
 			"publish each dead letter back to its topic, once"},

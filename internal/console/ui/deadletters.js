@@ -3,7 +3,7 @@
 // purge it.
 
 import { pick, remember } from "./address.js";
-import { get } from "./api.js";
+import { ApiError, get } from "./api.js";
 import { h, update } from "./dom.js";
 import { counted, errorLine, number, time } from "./format.js";
 import { facts, inline, previewBytes, shownBytes, value } from "./payload.js";
@@ -29,15 +29,16 @@ export const deadLettersPage = (view) => deadLetters(view, view.root);
 /**
  * Returns where dead letters of a topic are, the likeliest place first.
  * @param {View} view
+ * @param {string | undefined} group
  * @returns {[string, Store][]}
  */
-function storesOf({ topic, summary: t }) {
+function storesOf({ topic, summary: t }, group) {
   /** @type {[string, Store][]} */
   const stores = [];
   if (t?.dead_letter_topic_of) stores.push(["Those of other topics", { topic, named: "true" }]);
-  if (t?.dead_letter_topic) stores.push([`Those in ${t.dead_letter_topic}`, { topic: t.dead_letter_topic, named: "true", source: topic }]);
+  if (t?.dead_letter_topic) stores.push([`Those in ${t.dead_letter_topic}`, { topic: t.dead_letter_topic, named: "true", source: topic, group }]);
   const own = (t?.dead ?? 0) - (t?.ready_letters ?? 0) - (t?.blocked_letters ?? 0);
-  if (stores.length === 0 || own > 0) stores.push([`Those in ${topic}.dlq`, { topic }]);
+  if (stores.length === 0 || own > 0) stores.push([`Those in ${topic}.dlq`, { topic, group }]);
   return stores;
 }
 
@@ -45,10 +46,11 @@ function storesOf({ topic, summary: t }) {
  * Adds the list to parent, and returns what refreshes it.
  * @param {View} view
  * @param {HTMLElement} parent
+ * @param {string} [group] whose dead letters it has; without one, those of all
  */
-export function deadLetters(view, parent) {
+export function deadLetters(view, parent, group) {
   const place = h("div", { class: "letters" });
-  const stores = storesOf(view);
+  const stores = storesOf(view, group);
   const where = h("select", { "aria-label": "Which dead letters", hidden: stores.length === 1 }, stores.map(([title]) => h("option", {}, title)));
   /** @type {DeadLetterList | undefined} */
   let letters;
@@ -110,7 +112,9 @@ class DeadLetterList {
       await Promise.all([this.count(), this.list()]);
     } catch (error) {
       this.failed = true;
-      throw error;
+      // A dead-letter topic that is missing must not take the page of its queue away.
+      if (!(error instanceof ApiError && error.status === 404 && this.store.source)) throw error;
+      update(this.place, h("div", { class: "all" }, card("", note(`The dead-letter topic ${this.store.topic} does not exist.`))));
     }
   }
 
@@ -178,7 +182,8 @@ class DeadLetterList {
     /** @param {import("./redrive.js").Change} what */
     const chosen = async (what) => (some > 0 ? choose([...this.selected]) : this.everything(what));
     return h("div", { class: "head" },
-      h("h2", {}, (this.counting.done ? "" : "At least ") + counted(matches, "dead letter")),
+      h("h2", {}, (this.counting.done ? "" : "At least ") + counted(matches, "dead letter"),
+        this.store.group !== undefined && [" of ", groupName(this.store.group)]),
       this.mayOperate && matches > 0 && h("div", { class: "buttons" },
         h("button", { onclick: this.act(redrive, chosen) }, `Redrive ${which}`),
         h("button", { class: "risky", onclick: this.act(purge, chosen) }, `Purge ${which}`)));
@@ -190,7 +195,7 @@ class DeadLetterList {
    */
   async everything(what) {
     const ends = this.counting.next ?? [];
-    const filtered = this.filter.text !== undefined || this.error !== undefined || this.store.source !== undefined;
+    const filtered = [this.filter.text, this.error, this.store.source, this.store.group].some((x) => x !== undefined);
     // In a dead-letter queue, a purge needs the id of each.
     return filtered || (this.store.named && what === purge) ? choose(await matching(this.filter, ends)) : upTo(ends, this.total);
   }

@@ -41,10 +41,16 @@ export function jobList(view, place, most, refreshPage) {
   let asked = 0;
   const [head, buttons, content] = [h("h2"), h("div", { class: "buttons" }), h("div", { class: "rows" })];
 
+  /** @returns {Promise<void>} */
   const load = async () => {
     const mine = ++asked;
     const found = await readPage(selection(), starts.at(-1));
     if (mine !== asked) return;
+    if (found.rows.length === 0 && !found.next && starts.length > 1) { // these jobs are gone, and others may have come
+      starts = [undefined];
+      await load();
+      return;
+    }
     page = found;
     for (const id of selected) {
       if (!found.rows.some((j) => j.job === id)) selected.delete(id);
@@ -52,10 +58,10 @@ export function jobList(view, place, most, refreshPage) {
     draw();
   };
   /** @param {(string | undefined)[]} wanted */
-  const turn = (wanted) => action(() => {
+  const turn = (wanted) => () => { // each of several quick clicks turns a page
     starts = wanted;
-    return load();
-  });
+    return action(load)();
+  };
 
   /** @param {() => Promise<boolean>} change */
   const act = (change) => action(async () => {

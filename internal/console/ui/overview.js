@@ -43,7 +43,7 @@ export function overviewPage({ root, me }) {
   const drawNodes = () => update(nodes, nodeTable(broker, charts.nodes));
   return async () => {
     const lists = Promise.all([
-      { sort: "attention" }, { sort: "attention", kind: "queue" }, { sort: "waiting" }, { sort: "oldest" },
+      { sort: "attention" }, { sort: "attention", kind: "queue" }, { sort: "waiting" }, { sort: "oldest_waiting" },
     ].map((params) => getOverview({ ...params, max: 8 })));
     lists.catch(() => {}); // it is reported below
     // A node answers this without a leader, too. So it is drawn first.

@@ -6,7 +6,7 @@ import { Charts } from "./chart.js";
 import { getOverview } from "./counts.js";
 import { deadLetters, mayListLetters } from "./deadletters.js";
 import { h, update } from "./dom.js";
-import { counted, duration, errorLine, number, rate } from "./format.js";
+import { counted, duration, errorLine, number, rate, sentence } from "./format.js";
 import { purge } from "./group.js";
 import { jobList } from "./joblist.js";
 import { inline } from "./payload.js";
@@ -21,6 +21,7 @@ const keysShown = 8;
 const keySample = 1000;
 
 /** @typedef {{state: string, title: string, tone: string, count?: number, text?: string}} Tab */
+/** @typedef {{items: Key[], partial?: boolean, refusal?: string}} KeyCounts with partial, a key may have more jobs than it counts */
 
 /** @type {Page} */
 export function queuePage(view) {
@@ -35,26 +36,29 @@ export function queuePage(view) {
 
   /** @type {Group} */
   let g;
-  /** @type {Key[]} */
-  let largest = [];
+  /** @type {KeyCounts} */
+  let largest = { items: [] };
   /** @type {{limits: ReturnType<typeof settingsCard>, refreshList: () => Promise<void>} | undefined} */
   let parts;
+  let hadOthers = false;
   const keyCounts = keyCounter(topic, group);
 
   /** @param {TopicOverview} t */
   const build = async (t) => {
+    hadOthers = t.groups > 1;
+    list.replaceChildren();
     // A value on the topic would reach its other groups, or lose against the group's own.
-    const ofGroup = t.groups > 1 || group !== "" || g.settings.some((s) => limitNames.includes(s.name) && s.source === "group");
+    const ofGroup = hadOthers || group !== "" || g.settings.some((s) => limitNames.includes(s.name) && s.source === "group");
     const limits = settingsCard(ofGroup ? path : `v1/topics/${segment(topic)}`, ofGroup ? "group" : "topic", me.may.includes("operate"), limitNames);
     const state = view.params.get("state") ?? "";
     if (state === "dead" && mayRead && await mayListLetters(t)) {
       side.remove();
-      return { limits, refreshList: deadLetters({ ...view, summary: t }, list) };
+      return { limits, refreshList: deadLetters({ ...view, summary: t }, list, hadOthers || group ? group : undefined) };
     }
     side.replaceChildren(keys, limits.element);
     /** @param {string | undefined} key */
     const most = (key) => {
-      const k = largest.find((x) => x.key === key && !x.sampled);
+      const k = largest.items.find((x) => x.key === key && !x.sampled && !largest.partial);
       return Math.min(statesOf(t, g).find((s) => s.state === state)?.count ?? Infinity, k ? k.waiting + k.running : Infinity);
     };
     if (mayRead && state !== "done") return { limits, refreshList: jobList(view, list, most, refresh) };
@@ -84,7 +88,7 @@ export function queuePage(view) {
     }, h("span", { class: "key" }, s.title),
     s.count === undefined ? h("span", { class: "faint" }, "no count") : h("strong", {}, s.text ?? number(s.count)))));
 
-    parts ??= await build(t);
+    if (!parts || (t.groups > 1 && !hadOthers)) parts = await build(t);
     parts.limits.show(g.settings);
     const drawKeys = async () => {
       largest = await keyCounts(g);
@@ -167,10 +171,11 @@ async function switchPause(t, g, group) {
     toast("Paused: no job starts. Running jobs finish, and publishing goes on.");
     return;
   }
-  if ((await post(`${ofGroup}/resume`, {})).paused) {
-    if (t.groups > 1 && !await ask(`Resume all groups of ${t.topic}?`, "The pause is set on the topic.", "Resume", "primary")) return;
-    await post(`${ofTopic}/resume`, {});
-  }
+  /** @type {{settings: Setting[]}} */
+  const { settings } = await get(ofTopic);
+  const concernsOthers = t.groups > 1 && settings.some((s) => s.name === "paused" && s.value > 0);
+  if (concernsOthers && !await ask(`Resume all groups of ${t.topic}?`, "The pause is set on the topic.", "Resume", "primary")) return;
+  if ((await post(`${ofGroup}/resume`, {})).paused) await post(`${ofTopic}/resume`, {});
   toast("Resumed.");
 }
 
@@ -200,7 +205,7 @@ async function blockingJob(topic, group, g, wanted) {
  * Returns a function that finds the keys with the most waiting jobs.
  * @param {string} topic
  * @param {string} group
- * @returns {(g: Group) => Promise<Key[]>}
+ * @returns {(g: Group) => Promise<KeyCounts>}
  */
 function keyCounter(topic, group) {
   let sample = { at: 0, keys: /** @type {Key[]} */ ([]) };
@@ -215,12 +220,12 @@ function keyCounter(topic, group) {
   return async (g) => {
     const counts = g.order || g.settings.some((s) => ["fair", "max_running_per_key", "max_rate_per_key"].includes(s.name) && s.value > 0);
     try {
-      if (counts) return (await get(`${groupPath(topic, group)}/keys`, { max: keysShown })).items;
-      if (g.lag === g.in_flight) return [];
+      if (counts) return await get(`${groupPath(topic, group)}/keys`, { max: keysShown });
+      if (g.lag === g.in_flight) return { items: [] };
       if (Date.now() - sample.at > 10_000) sample = { at: Date.now(), keys: await sampled() };
-      return sample.keys;
+      return { items: sample.keys };
     } catch (error) {
-      if (error instanceof ApiError && error.status !== 0) return []; // such as in an older format version
+      if (error instanceof ApiError && error.status !== 0) return { items: [], refusal: sentence(error.message) }; // such as in an older format version
       throw error;
     }
   };
@@ -229,13 +234,13 @@ function keyCounter(topic, group) {
 /**
  * @param {string} topic
  * @param {string} group
- * @param {Key[]} keys
+ * @param {KeyCounts} keys
  * @param {string} state that most waiting jobs have
  */
 function keysCard(topic, group, keys, state) {
-  const rows = keys.filter((k) => k.waiting > 0);
+  const rows = keys.items.filter((k) => k.waiting > 0);
   const title = "Keys by waiting jobs";
-  if (!rows.some((k) => k.key)) return card(title, note("No job with a key is waiting."));
+  if (!rows.some((k) => k.key)) return card(title, note(keys.refusal ?? "No job with a key is waiting."));
   /** @param {Key} k */
   const name = (k) => {
     if (!k.key || k.key_encoding) return h("span", {}, k.key ? inline(k.key, k.key_encoding) : h("i", {}, "no key"));

@@ -166,13 +166,15 @@ export function form(kind, submit, ...content) {
 
 /**
  * Returns a handler that reports the error of work, and that ignores a second
- * click while work runs.
+ * click while work runs. So it does the second half of a double click, which
+ * may find another row's button in this place.
  * @param {() => Promise<unknown>} work
+ * @returns {(event?: unknown) => Promise<void>}
  */
 export function action(work) {
   let running = false;
-  return async () => {
-    if (running) return;
+  return async (event) => {
+    if (running || (event instanceof MouseEvent && event.detail > 1)) return;
     running = true;
     try {
       await work();

@@ -54,7 +54,9 @@ function columns(withQueue) {
     { title: "Worker", kind: "name", cell: (w) => [h("span", {}, w.name || h("i", {}, "callers without a name")), state(w)] },
     withQueue && { title: "Queue", kind: "clip", cell: (w) => link("queue", queue(w), w.group ? `${w.topic} · ${w.group}` : w.topic) },
     { title: "Running", kind: "number",
-      cell: (w) => figure(w.running, (n) => link("queue", { ...queue(w), state: "running", worker: w.name || undefined }, counted(n, "job"))) },
+      cell: (w) => figure(w.running, (n) => (w.name // jobs cannot be selected by an empty name
+        ? link("queue", { ...queue(w), state: "running", worker: w.name }, counted(n, "job"))
+        : counted(n, "job"))) },
     { title: "Longest", kind: "number wide", cell: (w) => figure(w.oldest_running_ms, duration) },
     { title: "Done", kind: "number wide", cell: (w) => figure(w.successes) },
     { title: "Failed", kind: "number wide", cell: (w) => figure(w.failures, (n) => h("span", { class: "alarm" }, number(n))) },
