@@ -22,7 +22,10 @@ func (b broker) Propose(o *op.Op, ref session.Ref) wire.Code {
 	if code := b.Refusing(); code != wire.CodeOK {
 		return code
 	}
-	if o.HasResult && !b.hasRoom(o) {
+	if needsRoom(o) && !b.hasRoom(o) {
+		if !o.HasResult {
+			return wire.CodeStorageHighWatermark
+		}
 		// Only acks drain a queue. If this one were refused, its job would run
 		// again, and become a dead letter in the end.
 		n.config.Coverage.Reach("node.result_dropped")
@@ -30,9 +33,6 @@ func (b broker) Propose(o *op.Op, ref session.Ref) wire.Code {
 		o.HasResult, o.Value, o.Timestamp = false, nil, 0
 	}
 	if needsRoom(o) {
-		if !b.hasRoom(o) {
-			return wire.CodeStorageHighWatermark
-		}
 		if code := b.checkDamage(o); code != wire.CodeOK {
 			return code
 		}
