@@ -19,6 +19,7 @@ import (
 type chunk struct {
 	buf         []byte // the capacity is the size of its class
 	class       uint8
+	reachedEnd  bool           // its last record was read for a delivery (readahead.go)
 	sharedIn    op.PartitionID // the shared segment that it was read from, if base is 0
 	p           *partition
 	base        op.Sequence // of its segment

@@ -44,6 +44,8 @@ type unfinishedRead struct {
 type readState struct {
 	cached     container.List[chunk] // that were read from disk, the last used one first
 	unfinished []unfinishedRead
+
+	aheadFrom, aheadTo op.Sequence // what is left to be read ahead (readahead.go)
 }
 
 // cachedBefore returns a cached chunk of the segment base that ends right
@@ -90,6 +92,9 @@ func (s *Set) ReadFor(purpose Purpose, topic op.TopicID, part op.PartitionID, se
 		return c.record(seq), Hit
 	}
 	if c := s.cache.chunkOf(p, seq); c != nil {
+		if purpose == ForDelivery && seq == c.last && !c.reachedEnd {
+			s.readAhead(c)
+		}
 		return c.record(seq), Hit
 	}
 	if rec, ok := s.shared.read(p, seq); ok {

@@ -232,6 +232,9 @@ func (r *reader) verifyChunk(s *Set, err disk.Errno) {
 		if used > s.options.ReadChunkBytes {
 			s.options.Coverage.Reach("read.record_above_chunk")
 		}
+		if c.has(r.p.reads.aheadFrom) {
+			s.continueAhead(r.p, c.last+1)
+		}
 		r.finish(s)
 		return
 	}

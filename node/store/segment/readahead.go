@@ -1,0 +1,36 @@
+package segment
+
+import "github.com/mortarmq/mortarmq/node/op"
+
+// readAheadBytes bounds how far a partition is read ahead of a consumer. It
+// holds two full dispatches of jobs of 1 KiB.
+const readAheadBytes = 2 << 20
+
+// readAhead is called when the first consumer has come to the end of the cached
+// chunk c. It lets the chunks behind c be read, one after the other. Otherwise
+// each dispatch of a backlog would end with its chunk, and wait for the next.
+func (s *Set) readAhead(c *chunk) {
+	c.reachedEnd = true
+
+	// A partition that holds little of the cache has just begun, or competes
+	// with many others. Its chunks might be evicted before their use.
+	p := c.p
+	chunks := min(readAheadBytes/len(c.buf), p.reads.cached.Len()/2)
+	p.reads.aheadTo = c.last + (c.last-c.first+1)*op.Sequence(chunks)
+	s.continueAhead(p, c.last+1)
+}
+
+// continueAhead begins to read the first record from seq on that is not cached,
+// unless that is too far ahead.
+func (s *Set) continueAhead(p *partition, seq op.Sequence) {
+	for seq <= p.reads.aheadTo {
+		c := s.cache.chunkOf(p, seq)
+		if c == nil {
+			s.options.Coverage.Reach("read.ahead")
+			s.ReadFor(ForDelivery, p.topic, p.part, seq)
+			break
+		}
+		seq = c.last + 1
+	}
+	p.reads.aheadFrom = seq
+}
