@@ -15,7 +15,9 @@ func (s *Sessions) OnApplied(now clock.Reading, h *op.Header, o *op.Op, res *mac
 	s.begin(now)
 	s.leaseClock.recordOutcome()
 	if s.leader.leading && res.Code == wire.CodeOK {
-		s.leaseClock.recordCommit(s.sinceWritten())
+		took := s.sinceWritten()
+		s.leaseClock.recordCommit(took)
+		s.conns.pool.OnCommitted(took, o.Kind == op.KindDeal || o.Kind == op.KindAck)
 	}
 	if res.Append.Present {
 		s.topics.onAppended(o, res)

@@ -52,6 +52,9 @@ func (c *clientConn) member(subID uint16) *member {
 	return nil
 }
 
+// consumes reports whether the connection has subscribed or received.
+func (c *clientConn) consumes() bool { return len(c.subs) > 0 || c.receiver != nil }
+
 // asksFor reports whether the client announced a flag in its CONNECT.
 func (c *clientConn) asksFor(flag uint16) bool { return c.flags&flag != 0 }
 

@@ -300,6 +300,9 @@ func (ts *topics) proposePublish(r request, m *wire.Pub, part op.PartitionID) {
 	// The op counts against the limits from now on. The applied state would
 	// show it too late for the PUBs behind it.
 	r.c.conns.pool.OnProposed(len(o.Value))
+	if !r.c.consumes() { // else its acks and renewals would wait too
+		r.c.HoldIfWindowFull()
+	}
 	if u := r.c.user; u != nil {
 		u.account.spend(ts.now, r.answer().Size)
 	}

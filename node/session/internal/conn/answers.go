@@ -134,5 +134,8 @@ func (c *Conn) EndAnswers() {
 	if c.hold&holdLimit != 0 && c.ring.len() < wire.MaxUnansweredRequests/2 && c.unansweredBytes < wire.MaxUnansweredBytes/2 {
 		c.endHold(holdLimit)
 	}
+	if c.hold&holdWindow != 0 && !c.exceedsWindow(2) {
+		c.endHold(holdWindow)
+	}
 	c.closeIfDrained()
 }

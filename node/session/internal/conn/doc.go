@@ -9,6 +9,7 @@
 //	Conn       one connection
 //	admission  limits on connections, and on their memory before CONNECT
 //	input      the memory of input that is not executed yet
+//	window     the PUBs in the log's queue, while consumers work
 //	output     the memory of output that is not written yet
 //	unread     the part of the output that is answers and NOTICEs
 //

@@ -15,6 +15,7 @@ const (
 	holdStop                            // the node stops
 	holdTurn                            // it is in Pool.toResume
 	holdRoom                            // its large frame waits for room (input.go)
+	holdWindow                          // it has used up its part of the window (window.go)
 )
 
 // pausePendingBytes is the pending input at which reading pauses.
@@ -32,7 +33,7 @@ func (c *Conn) Receive(data []byte) bool {
 
 	// New bytes must not overtake those that wait.
 	if c.hold != 0 || len(c.pendingInput) > 0 {
-		c.pendingInput = append(c.pendingInput, data...)
+		c.addPending(data)
 		if len(c.pendingInput) > pausePendingBytes && !c.paused {
 			c.flushLater()
 		}
@@ -88,7 +89,7 @@ func (c *Conn) NextFrame(stage work.Stage) (wire.Frame, bool) {
 // EndReceive keeps the bytes that were not executed, within the limits.
 func (c *Conn) EndReceive() {
 	if rest := c.reader.Unread(); len(rest) > 0 && c.state == Ready {
-		c.pendingInput = append(c.pendingInput, rest...)
+		c.addPending(rest)
 	}
 	if !c.Authenticated() {
 		c.pool.admission.limit(c)
@@ -165,7 +166,7 @@ func (c *Conn) shouldPause() bool {
 	if c.state != Ready || c.hold == 0 {
 		return false
 	}
-	if c.hold&(holdLimit|holdOutput|holdStop|holdRoom) != 0 {
+	if c.hold&(holdLimit|holdOutput|holdStop|holdRoom|holdWindow) != 0 {
 		return true
 	}
 	// A barrier or a full turn is soon over, and not worth a pause by itself.

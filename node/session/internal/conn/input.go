@@ -45,19 +45,22 @@ type input struct {
 	loose    int
 	waiting  container.List[Conn] // oldest first
 	largest  container.Deadlines  // connections with loose input, by its negative size
+	spare    []*pendingBlock
 }
 
 // connInput is one connection's part of input.
 type connInput struct {
 	reserved   int
 	loose      int
-	pendingCap int           // the largest capacity of Conn.pendingInput: its array stays whole
-	paced      int           // bytes of the large frame when it last kept its pace
+	block      *pendingBlock // that holds Conn.pendingInput, or nil
+	pendingCap int32         // the largest capacity of Conn.pendingInput: its array stays whole
+	paced      int32         // bytes of the large frame when it last kept its pace
 	paceAt     clock.Instant // when its next share of PaceBytes is due
 }
 
 // OnProposed is called when a PUB whose value has that many bytes is proposed.
 func (p *Pool) OnProposed(valueBytes int) {
+	p.window.used += valueBytes + requestWeight
 	if valueBytes > largeFrameBytes {
 		p.input.proposed += valueBytes
 	}
@@ -65,14 +68,15 @@ func (p *Pool) OnProposed(valueBytes int) {
 
 // OnOutcome is called with the outcome of such a PUB.
 func (p *Pool) OnOutcome(valueBytes int) {
+	// After QUORUM_LOST an op is reported again.
+	p.window.used = max(0, p.window.used-valueBytes-requestWeight)
 	if valueBytes > largeFrameBytes {
-		// After QUORUM_LOST an op is reported again.
 		p.input.proposed = max(0, p.input.proposed-valueBytes)
 	}
 }
 
 // ForgetProposed is called when no proposed PUB will have an outcome any more.
-func (p *Pool) ForgetProposed() { p.input.proposed = 0 }
+func (p *Pool) ForgetProposed() { p.input.proposed, p.window = 0, window{} }
 
 // GrantRoom lets waiting connections go on, in their order, while there is
 // room.
@@ -97,8 +101,8 @@ func (in *input) limit(c *Conn) {
 	switch {
 	case c.input.reserved > 0:
 		arrived := c.reader.Partial() + len(c.pendingInput)
-		if arrived >= c.input.paced+PaceBytes/in.frames {
-			c.input.paced = arrived
+		if arrived >= int(c.input.paced)+PaceBytes/in.frames {
+			c.input.paced = int32(arrived)
 			c.input.paceAt = p.now.Add(PaceTimeout)
 		}
 	case c.hold&holdRoom == 0 && c.reader.Announced() > largeFrameBytes:
@@ -122,10 +126,11 @@ func (in *input) count(c *Conn) {
 	own := &c.input
 	if c.pendingInput == nil {
 		own.pendingCap = 0
+		in.releaseBlock(c)
 	} else {
-		own.pendingCap = max(own.pendingCap, cap(c.pendingInput))
+		own.pendingCap = max(own.pendingCap, int32(cap(c.pendingInput)))
 	}
-	loose := own.pendingCap
+	loose := int(own.pendingCap)
 	if own.reserved == 0 {
 		loose += c.reader.Held()
 	}
@@ -153,7 +158,7 @@ func (in *input) takeRoom(c *Conn) bool {
 	in.reserved += size
 	in.frames++
 	c.input.reserved = size
-	c.input.paced = c.reader.Partial()
+	c.input.paced = int32(c.reader.Partial())
 	c.input.paceAt = c.pool.now.Add(PaceTimeout)
 	c.CheckBy(c.input.paceAt)
 	return true

@@ -44,6 +44,7 @@ type Pool struct {
 
 	admission admission
 	input     input
+	window    window
 	output    output
 	unread    unread
 	buffers   buffers
