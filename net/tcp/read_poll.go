@@ -32,7 +32,7 @@ func (r *reader) ready(fd uintptr) bool {
 			return true
 		}
 		b := n.blocks.get()
-		k, err := unix.Read(int(fd), b.data[:])
+		k, err := readSocket(fd, b.data[:])
 		diverted := k > 0 && !discard && r.diverts(b.data[:k])
 		if k > 0 && !discard && !diverted {
 			r.unreported = n.inbox.postBytes(c, b, k) || r.unreported

@@ -26,7 +26,7 @@ func (s *sendBatch) tryWrite(fd uintptr) bool {
 		var n int
 		var err error
 		if len(s.bufs) == 1 {
-			n, err = unix.Write(int(fd), s.bufs[0])
+			n, err = writeSocket(fd, s.bufs[0])
 		} else {
 			n, err = unix.Writev(int(fd), s.bufs[:min(len(s.bufs), iovecsMax)])
 		}
