@@ -133,24 +133,40 @@ func (w *walker) skip() []byte {
 // enclosedLen returns the length of the string, list or object with which data
 // begins. If that never ends, it returns the length of data.
 func enclosedLen(data []byte) int {
-	depth, inString := 0, false
+	depth := 0
 	for i := 0; i < len(data); i++ {
-		switch c := data[i]; {
-		case c == '"':
-			inString = !inString
-		case inString && c == '\\':
-			i++
-		case inString:
-		case c == '{' || c == '[':
+		switch data[i] {
+		case '"':
+			i += stringLen(data[i:]) - 1
+		case '{', '[':
 			depth++
-		case c == '}' || c == ']':
+		case '}', ']':
 			depth--
 		}
-		if depth == 0 && !inString {
+		if depth == 0 {
 			return i + 1
 		}
 	}
 	return len(data)
+}
+
+// stringLen is enclosedLen for a string. Most bytes of a request are in
+// strings, so it jumps from quote to quote.
+func stringLen(data []byte) int {
+	for end := 1; ; {
+		i := bytes.IndexByte(data[end:], '"')
+		if i < 0 {
+			return len(data)
+		}
+		end += i + 1
+		backslashes := 0
+		for data[end-2-backslashes] == '\\' {
+			backslashes++
+		}
+		if backslashes%2 == 0 {
+			return end
+		}
+	}
 }
 
 // unquote returns the content of a key.
