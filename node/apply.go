@@ -218,11 +218,8 @@ func (n *Node) storeResult(h *op.Header, encoded []byte) {
 			Value:       n.op.Value,
 		})
 	}
-	if n.result.Cut > 0 {
-		n.store.Cut(n.op.Topic, n.op.Partition, n.result.Cut)
-	}
-	if n.result.Gap.Last > 0 {
-		n.store.AddGap(n.op.Topic, n.op.Partition, n.result.Gap)
+	if n.op.Kind == op.KindTrim && n.result.Code == wire.CodeOK {
+		n.storeTrim()
 	}
 	if n.op.Kind == op.KindEpochStart {
 		n.store.SetLogVersion(n.view.Settings().Version)
@@ -231,6 +228,24 @@ func (n *Node) storeResult(h *op.Header, encoded []byte) {
 		n.store.AppendMetadata(*h, encoded)
 		n.dropStoredTopic()
 		n.onTopicMade(&n.result)
+	}
+}
+
+// storeTrim tells the store what a Trim has removed.
+func (n *Node) storeTrim() {
+	o, res := &n.op, &n.result
+	if res.Gap.Last > 0 {
+		n.store.AddGap(o.Topic, o.Partition, res.Gap)
+	}
+	if o.HasHoles() {
+		n.store.AddHoles(o.Topic, o.Partition, format.SparseSegment{Gap: o.Gap(), Holes: o.Holes()})
+	}
+	// The end of a gap that the front has passed is a cut too. The store has
+	// only the gaps that are whole segments.
+	gaps := n.store.Gaps(o.Topic, o.Partition)
+	passed := gaps[:len(gaps)-len(gaps.Above(res.Sequence))]
+	if cut := max(res.Cut, passed.End()); cut > 0 {
+		n.store.Cut(o.Topic, o.Partition, cut)
 	}
 }
 

@@ -16,9 +16,10 @@ import (
 var takesSettled = op.Overrides("").With(op.SettingRetentionSettled, 1).With(op.SettingRetentionGrace, 0)
 
 // newHeldBack returns a topic with 40 records, 8 in a segment. The group g has
-// settled all but 3 and 20.
+// settled all but 3 and 20. The log has version 4, so these segments get no
+// holes.
 func newHeldBack(t *testing.T, defaults op.Overrides) *retained {
-	r := newRetained(t, defaults)
+	r := newRetainedAt(t, format.VersionFourth, defaults)
 	r.fill(40)
 	r.p.join(r.id, "g", 1, 100)
 	for _, m := range r.p.consume(40) {
@@ -168,7 +169,10 @@ func TestGapIsGuarded(t *testing.T) {
 // Goal: a follower that was down takes a copy with gaps, and keeps its own
 // segment before them.
 func TestCopyWithGaps(t *testing.T) {
-	c := newLagging(t, func(c *Config) { c.Retention = op.Overrides("").With(op.SettingRetentionBytes, 100_000) })
+	c := newLagging(t, func(c *Config) {
+		c.Settings.Version = format.VersionFourth // or that one is compacted
+		c.Retention = op.Overrides("").With(op.SettingRetentionBytes, 100_000)
+	})
 	a, _ := c.serving().view.TopicByName([]byte("a"))
 	delayed := op.Op{Kind: op.KindPublish, Flags: op.FlagDelay, DelayMillis: 3_600_000, Topic: a.ID, Value: []byte("later")}
 	c.commit(delayed)

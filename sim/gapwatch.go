@@ -19,6 +19,8 @@ import (
 // copiedGaps is what a copiedLog knows of gaps.
 type copiedGaps struct {
 	taken     map[op.Sequence]bool
+	whole     op.Gaps                       // those of them that are whole segments
+	sparse    map[op.Sequence]bool          // the first sequences of the segments with holes
 	settledAt map[op.Sequence]clock.Instant // by uptime: when all groups had first settled each
 	open      []op.Sequence                 // up to seen, those that are not in settledAt
 	seen      op.Sequence
@@ -66,6 +68,32 @@ func (r *retentionWatch) noteSettledAlone(v machine.View, t op.TopicID, p op.Par
 	})
 }
 
+// checkSegment checks a segment that has become a gap.
+func (r *retentionWatch) checkSegment(v machine.View, o *op.Op, gap op.Gap) {
+	r.w.Coverage.Reach("sim.gap")
+	r.checkGap(v, o, gap)
+	x := &r.log(o.Topic, o.Partition).gaps
+	x.whole = x.whole.With(gap)
+}
+
+// checkHoles checks the new holes of a segment. They may move the front to.
+func (r *retentionWatch) checkHoles(v machine.View, o *op.Op, to op.Sequence) {
+	r.w.Coverage.Reach("sim.holes")
+	for i := range o.Holes().Len() {
+		r.checkGap(v, o, o.Holes().At(i))
+	}
+	l := r.log(o.Topic, o.Partition)
+	if l.gaps.sparse == nil {
+		l.gaps.sparse = map[op.Sequence]bool{}
+	}
+	l.gaps.sparse[o.Gap().First] = true
+	for ; l.trimmed < to; l.trimmed++ {
+		if !l.gaps.taken[l.trimmed+1] {
+			r.fail("topic %d partition %d loses sequence %d, which is in no hole", o.Topic, o.Partition, l.trimmed+1)
+		}
+	}
+}
+
 // checkGap checks that each record of a new gap is settled and due, and that a
 // retention rule removes it.
 func (r *retentionWatch) checkGap(v machine.View, o *op.Op, gap op.Gap) {
@@ -76,7 +104,6 @@ func (r *retentionWatch) checkGap(v machine.View, o *op.Op, gap op.Gap) {
 	_, _, now := v.Applied()
 	now += v.Downtime()
 	isOld := r.mayTake(l, gap.Last)
-	r.w.Coverage.Reach("sim.gap")
 
 	for seq := gap.First; seq <= gap.Last; seq++ {
 		at, seen := l.gaps.settledAt[seq]
@@ -116,8 +143,8 @@ func (r *retentionWatch) noteStart(v machine.View, g *machine.GroupView) {
 	}
 }
 
-// fileInGap describes a segment in dir that is in a gap. A node's last one may
-// stay: its checkpoint ends there.
+// fileInGap describes a segment in dir that is in a gap, or that still has the
+// records of its holes. A node's last one may stay: its checkpoint ends there.
 func (r *retentionWatch) fileInGap(dir string, l *copiedLog) string {
 	for _, n := range r.w.nodes {
 		var bases []op.Sequence
@@ -126,11 +153,32 @@ func (r *retentionWatch) fileInGap(dir string, l *copiedLog) string {
 			bases = append(bases, base)
 		}
 		for _, base := range bases {
-			stays := l.gaps.taken[base] && base < slices.Max(bases)
-			if stays && !r.w.Waived(PropertySpace, "no trimmed segment stays", r.w.model.ifSpoiled(n)) {
-				return fmt.Sprintf("%s keeps segment %s%d, which is in a gap", n.net.Name(), dir, base)
+			stays := l.gaps.whole.Has(base) || l.gaps.sparse[base] && l.hasHoles(n.disk.ReadFile(dir+format.SegmentName(base, format.SegmentSuffix)))
+			if stays && base < slices.Max(bases) && !r.w.Waived(PropertySpace, "no trimmed segment stays", r.w.model.ifSpoiled(n)) {
+				return fmt.Sprintf("%s keeps segment %s%d, which is in a gap or has holes", n.net.Name(), dir, base)
 			}
 		}
 	}
 	return ""
+}
+
+// hasHoles reports whether the file of a segment has a record that is in a
+// hole.
+func (l *copiedLog) hasHoles(file []byte) bool {
+	for b := file[min(len(file), format.SegmentHeaderSize):]; len(b) > 0; {
+		rec, n, err := format.DecodeRecord(b)
+		if err != nil || l.gaps.taken[rec.Sequence] {
+			return err == nil
+		}
+		b = b[n:]
+	}
+	return false
+}
+
+// lackAlike reports whether two files of a segment were compacted equally far.
+// Only then are their bytes the same.
+func lackAlike(a, b []byte) bool {
+	x, _ := format.DecodeSegmentHeader(a)
+	y, _ := format.DecodeSegmentHeader(b)
+	return x.Lacks == y.Lacks
 }

@@ -91,7 +91,7 @@ func compareSegments(w *world) {
 			sealed := i+1 < len(paths) && disk.Parent(paths[i+1]) == disk.Parent(path) && !w.retained.isTrimmedBefore(paths[i+1])
 			own := n.disk.ReadFile(path)
 			for _, other := range w.nodes {
-				if other == n || other.disk.Size(path) < int64(len(own)) {
+				if other == n || other.disk.Size(path) < int64(len(own)) || !lackAlike(own, other.disk.ReadFile(path)) {
 					continue
 				}
 				if w.Waived(PropertySameFiles, "segments are equal", cmp.Or(w.model.ifSpoiled(n), w.model.ifSpoiled(other))) {

@@ -112,7 +112,9 @@ func (r *retentionWatch) onApplied(v machine.View, o *op.Op, res *machine.Result
 	case o.Kind == op.KindCancel || o.Replace:
 		r.freeDelays(v, o.Topic)
 	case res.Gap.Last > 0:
-		r.checkGap(v, o, res.Gap)
+		r.checkSegment(v, o, res.Gap)
+	case o.HasHoles():
+		r.checkHoles(v, o, res.Sequence)
 	case o.Kind == op.KindTrim:
 		r.checkTrim(v, o, res.Sequence)
 	case o.Kind == op.KindDrop && res.Count > 0:
@@ -478,8 +480,9 @@ func (r *retentionWatch) kept(wall clock.WallMillis, logTime op.LogMillis) strin
 func (r *retentionWatch) keptFile(dir string, first, last op.Sequence) string {
 	bases := func(n *simNode) (list []op.Sequence) {
 		for _, path := range n.files(dir) {
-			base, _, _ := format.ParseSegmentName(strings.TrimPrefix(path, dir))
-			list = append(list, base)
+			if base, _, ok := format.ParseSegmentName(strings.TrimPrefix(path, dir)); ok {
+				list = append(list, base)
+			}
 		}
 		return list
 	}
@@ -507,7 +510,7 @@ func (r *retentionWatch) isTrimmedBefore(path string) bool {
 	}
 	for p, log := range r.logs { // order-free: any of them
 		if name, ok := strings.CutPrefix(path, format.PartitionDirOf(log.topic, log.generation, op.PartitionID(p.Partition))+"/"); ok {
-			if base, _, _ := format.ParseSegmentName(name); base <= log.trimmed+1 || log.gaps.taken[base-1] {
+			if base, _, _ := format.ParseSegmentName(name); base <= log.trimmed+1 || log.gaps.whole.Has(base-1) {
 				return true
 			}
 		}

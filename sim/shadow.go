@@ -179,7 +179,11 @@ func (s *shadow) apply(v machine.View, o *op.Op, res *machine.Result) {
 		l := s.log(o.Topic, o.Partition)
 		l.gaps = l.gaps.With(res.Gap)
 	case o.Kind == op.KindTrim && s.log(o.Topic, o.Partition) != nil:
-		s.log(o.Topic, o.Partition).trimmed = uint64(res.Sequence)
+		l := s.log(o.Topic, o.Partition)
+		l.trimmed = uint64(res.Sequence)
+		if o.HasHoles() {
+			l.gaps = l.gaps.Union(o.Holes())
+		}
 	case o.Kind == op.KindJoin && s.groups[res.Group] == nil:
 		s.copyGroup(v, res.Group)
 	case o.Kind == op.KindJoin:
@@ -381,7 +385,7 @@ func (l *shadowLog) copyDeadLetters(v machine.View, dlq op.TopicID, p op.Partiti
 
 // deadLetter returns the state of a record of a dead-letter topic.
 func (l *shadowLog) deadLetter(seq op.Sequence) machine.DeadLetterState {
-	if uint64(seq) <= l.trimmed || uint64(seq) > l.last {
+	if uint64(seq) <= l.trimmed || uint64(seq) > l.last || l.gaps.Has(seq) {
 		return machine.DeadLetterNone
 	}
 	return cmp.Or(l.gone[seq], machine.DeadLetterLive)

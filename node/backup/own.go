@@ -28,7 +28,7 @@ func (t *taker) findOwn(f *catchup.File) (ownFile, error) {
 			break
 		}
 		switch own, err := t.checkOwn(f, filepath.Join(root, filepath.FromSlash(f.Path()))); {
-		case err == errDiffers && root == t.earlier:
+		case err == errDiffers && root == t.earlier && !f.Sparse():
 			return own, t.diverged("has other records in %s than the broker", f.Path())
 		case err != nil && err != errDiffers, own.path != "":
 			return own, err

@@ -32,7 +32,8 @@
 //  2. The node abandons its store, the Switch renames the new files over the
 //     old ones, and the node recovers. Its log and its vote stay.
 //
-// Damaged shared tails go back into the store's memory instead.
+// A sparse segment is written without its holes. Damaged shared tails go back
+// into the store's memory instead.
 //
 // # Backups
 //

@@ -1,6 +1,8 @@
 package catchup
 
 import (
+	"cmp"
+
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/disk"
 	"github.com/mortarmq/mortarmq/node/format"
@@ -31,6 +33,7 @@ type repair struct {
 
 	// Of the present segment:
 	header  format.SegmentHeader
+	sparse  format.SparseSegment
 	sized   bool
 	written int64
 	index   []byte // nil before its first record
@@ -64,11 +67,22 @@ func (m *Mender) advance() {
 			g.next, g.given = gap.Last+1, nil // no node may have these
 			continue
 		}
+		// The sizes of its records do not tell where a sparse segment ends.
+		sparse := g.Sparse.Find(g.next)
+		if g.index != nil && sparse.First != g.sparse.First {
+			m.write(true)
+			return
+		}
+		g.sparse = sparse
+		if hole, ok := sparse.Holes.Find(g.next); ok {
+			g.next, g.given = hole.Last+1, nil
+			continue
+		}
 		rec, ok := m.record()
 		if !ok {
 			return
 		}
-		if g.index != nil && g.BeginsSegment(&rec, &g.header, g.written+int64(len(g.buf)), g.sized) {
+		if g.index != nil && sparse.Holes == "" && g.BeginsSegment(&rec, &g.header, g.written+int64(len(g.buf)), g.sized) {
 			m.write(true)
 			return
 		}
@@ -125,6 +139,7 @@ func (m *Mender) add(rec *format.Record) {
 		id, _, _ := m.store.Known()
 		g.header, g.sized = rec.SegmentHeader(id.ClusterID, g.Topic, g.Partition), rec.SegmentMax > 0
 		g.header.Generation = g.Generation
+		g.header.Base, g.header.Lacks = cmp.Or(g.sparse.First, rec.Sequence), uint32(g.sparse.Lacks())
 		g.buf, g.index = make([]byte, format.SegmentHeaderSize), make([]byte, format.SegmentHeaderSize)
 		g.header.PutSegment(g.buf)
 		g.header.PutIndex(g.index)

@@ -46,9 +46,10 @@ type Mender struct {
 	chunk int    // bytes
 	asked uint64 // the id of the last request for records
 
-	stage  repairStage
-	pause  clock.Duration
-	nextAt clock.Instant
+	stage    repairStage
+	pause    clock.Duration
+	nextAt   clock.Instant
+	hopeless struct{ now, last bool } // of this round and of the last one: see Hopeless
 
 	// Of the round:
 	store    *store.Store
@@ -81,6 +82,10 @@ func (m *Mender) Idle() bool { return m.stage == repairIdle }
 // Frozen reports whether no checkpoint may begin (invariant 9).
 func (m *Mender) Frozen() bool { return m.frozen }
 
+// Hopeless reports whether the last round has met a partition that only a copy
+// can make whole.
+func (m *Mender) Hopeless() bool { return m.hopeless.last }
+
 // Ready reports whether new segments wait for Switch.Mend.
 func (m *Mender) Ready() bool { return m.stage == repairReady }
 
@@ -92,7 +97,7 @@ func (m *Mender) Begin(s *store.Store) {
 		return
 	}
 	if now >= m.nextAt.Add(repairPauseMax) {
-		m.pause = 0
+		m.pause, m.hopeless.last = 0, false
 	}
 	m.stage, m.store, m.position = repairSealed, s, segment.RepairWalk{}
 	m.reload, m.fetched = false, 0
@@ -157,6 +162,7 @@ func (m *Mender) discard() {
 func (m *Mender) Finish() (fetched int64) {
 	m.pause = min(max(2*m.pause, repairPauseMin), repairPauseMax)
 	m.stage, m.store, m.frozen = repairIdle, nil, false
+	m.hopeless.last, m.hopeless.now = m.hopeless.now, false
 	m.nextAt = m.Host.Now().Add(m.pause)
 	return m.fetched
 }

@@ -1,6 +1,7 @@
 package catchup
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 
@@ -19,7 +20,7 @@ func (m *Mender) salvage(bytes int) {
 		m.notFound()
 		return
 	}
-	f, at := g.segment(g.next), int64(format.SegmentHeaderSize)
+	f, at := g.segment(cmp.Or(g.sparse.First, g.next)), int64(format.SegmentHeaderSize)
 	if g.index != nil {
 		f.first, at = uint64(g.header.Base), g.written+int64(len(g.buf))
 	}
@@ -69,5 +70,7 @@ func (m *Mender) takeSalvaged(b []byte, bytes int) {
 
 // notFound gives the repair up: no node has its next record.
 func (m *Mender) notFound() {
-	m.skip(fmt.Sprintf("no other node has given record %d", m.repair.next))
+	g := &m.repair
+	m.hopeless.now = m.hopeless.now || m.store.CannotMend(g.Topic, g.Partition, g.next)
+	m.skip(fmt.Sprintf("no other node has given record %d", g.next))
 }

@@ -46,8 +46,9 @@ type scan struct {
 
 	sum      uint32 // the seed of blocks, or the checksum of a snapshot so far
 	snapshot format.SnapshotHeader
-	version  uint8  // of a segment
-	index    []byte // its index file
+	sparse   format.SparseSegment // a segment may lack its holes
+	version  uint8                // of a segment
+	index    []byte               // its index file
 	indexed  uint32
 
 	lastRecord   [format.RecordHeaderSize]byte // its header
@@ -60,7 +61,9 @@ func (s *scan) isActive() bool {
 }
 
 // following returns what the next file begins with, when this one is done.
-func (s *scan) following() uint64 { return uint64(s.end.NextSegment(op.Sequence(s.next))) }
+func (s *scan) following() uint64 {
+	return uint64(s.end.NextSegment(s.sparse.Holes.Skip(op.Sequence(s.next))))
+}
 
 // feed takes the next bytes of a file of size bytes. It reports whether the
 // file is done: then it ends at offset.
@@ -165,6 +168,7 @@ func (s *scan) header(b []byte) error {
 		h, err := format.DecodeSegmentHeader(b)
 		s.version, s.index = h.FormatVersion, make([]byte, format.SegmentHeaderSize)
 		h.PutIndex(s.index)
+		s.sparse = s.end.MayLack(op.Sequence(f.first))
 		return errUnless(err, h.ClusterID == sb.ClusterID && f.hasHeader(&h))
 	default:
 		h, err := format.DecodeCheckpointHeader(b, [...]string{fileLog: format.LogCheckpointMagic, fileCursor: format.CursorCheckpointMagic}[f.kind])
@@ -175,6 +179,9 @@ func (s *scan) header(b []byte) error {
 
 func (s *scan) record(b []byte, sequence op.Sequence) error {
 	r, _, err := format.DecodeRecord(b)
+	if s.sparse.Follows(sequence, r.Sequence) {
+		sequence, s.next = r.Sequence, uint64(r.Sequence)+1
+	}
 	if at := uint32(s.offset); format.IndexDue(s.indexed, at) {
 		e := format.IndexEntry{Sequence: sequence, Timestamp: r.Timestamp, Offset: at, Length: uint32(len(b))}
 		s.index, s.indexed = e.Append(s.index), at

@@ -5,6 +5,7 @@ import (
 	"math"
 
 	"github.com/mortarmq/mortarmq/node/format"
+	"github.com/mortarmq/mortarmq/node/op"
 )
 
 // ErrNeedsJournal is the error of Walk for a checkpoint that is not whole
@@ -56,10 +57,14 @@ const SizeUnknown = math.MaxInt64
 func (f *File) Path() string { return f.scan.file.path(f.scan.sb) }
 
 // AppendOnly reports whether the file begins with the same bytes on every node
-// and at every time (own.go).
+// and at every time (own.go), unless it is Sparse.
 func (f *File) AppendOnly() bool {
 	return f.scan.file.kind == fileSegment && f.scan.file.topic != format.SharedTopic
 }
+
+// Sparse reports whether the file is a segment that compaction may have written
+// anew. Then it need not begin as it did at another time.
+func (f *File) Sparse() bool { return f.scan.end.MayLack(op.Sequence(f.scan.file.first)).Holes != "" }
 
 // Feed takes the next bytes of a file of size bytes. It reports whether the
 // checkpoint needs no more of them. After an error only Reset helps.

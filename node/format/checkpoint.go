@@ -225,6 +225,9 @@ type Position struct {
 	// in them do not count, but for the one that begins with Base. They may lie
 	// above Last. Since version 4.
 	Gaps op.Gaps
+	// Sparse are the segments above Removed that have holes. Only the files of
+	// those that end before Base may lack records. Since version 5.
+	Sparse Sparse
 
 	Generation op.Generation // of the topic
 }
@@ -233,6 +236,15 @@ type Position struct {
 // before it ends before next.
 func (p *Position) NextSegment(next op.Sequence) op.Sequence {
 	return max(next, min(p.Gaps.Skip(next), p.Base))
+}
+
+// MayLack returns the segment that begins with base, with the holes that its
+// file may have. It is the zero value if there are none.
+func (p *Position) MayLack(base op.Sequence) SparseSegment {
+	if x := p.Sparse.Find(base); x.First == base && x.Last < p.Base {
+		return x
+	}
+	return SparseSegment{}
 }
 
 // Append appends the encoding of p to b.

@@ -34,7 +34,8 @@ const segmentHeaderVersion = 1
 //	    20   16 cluster id
 //	    36    8 created, Unix ms: the timestamp of the first record
 //	    44    8 generation of the topic
-//	    52    8 zero
+//	    52    4 records that a compacted segment lacks (since version 5)
+//	    56    4 zero
 //	    60    4 CRC-32C of everything before
 const SegmentHeaderSize = 64
 
@@ -49,6 +50,9 @@ type SegmentHeader struct {
 	ClusterID     [16]byte
 	Created       uint64 // Unix ms
 	Generation    op.Generation
+	// Lacks counts the records that compaction has left out. Base and the
+	// file's name stay, and Created is of the first record that is left.
+	Lacks uint32
 }
 
 // ErrSegmentHeader is the error of the header decoders for bytes that are no
@@ -64,7 +68,15 @@ func (h *SegmentHeader) PutIndex(b []byte) { h.put(b, IndexMagic) }
 func (h *SegmentHeader) put(b []byte, magic string) {
 	be := binary.BigEndian
 	b = b[:SegmentHeaderSize]
-	beginHeader(b, magic, cmp.Or(h.FormatVersion, NewestSegment))
+	switch {
+	case h.Lacks == 0:
+		beginHeader(b, magic, cmp.Or(h.FormatVersion, NewestSegment))
+	case magic == IndexMagic: // it is like any other
+		beginHeader(b, magic, NewestSegment)
+	default:
+		beginHeader(b, magic, max(NewestSegment, VersionFifth))
+		be.PutUint32(b[52:], h.Lacks)
+	}
 	b[5] = segmentHeaderVersion
 	be.PutUint16(b[6:], uint16(h.Topic))
 	be.PutUint16(b[8:], uint16(h.Partition))
@@ -92,12 +104,13 @@ func decodeHeader(b []byte, magic string) (h SegmentHeader, err error) {
 	copy(h.ClusterID[:], b[20:36])
 	h.Created = be.Uint64(b[36:])
 	h.Generation = op.Generation(be.Uint64(b[44:]))
+	h.Lacks = be.Uint32(b[52:])
 	switch {
 	case b[5] != segmentHeaderVersion:
 		return h, failed(ErrSegmentHeader, "its layout is unknown")
 	case h.Base == 0:
 		return h, failed(ErrSegmentHeader, "its first sequence is 0")
-	case !isZero(b[10:12]), !isZero(b[52:60]):
+	case !isZero(b[10:12]), !isZero(b[56:60]), h.Lacks != 0 && h.FormatVersion < VersionFifth:
 		return h, failed(ErrSegmentHeader, checkReserved)
 	}
 	return h, nil

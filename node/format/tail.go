@@ -17,7 +17,7 @@ const TailHeaderSize = PositionSize + 12
 //
 // If a partition has several tails, their records follow each other, and a
 // record may go on in the next tail. But if the position of one is Gone, the
-// others do not count. Only the first one has shared tails.
+// others do not count. Only the first one has shared tails and sparse segments.
 //
 //	offset size field
 //	     0   32 position, with the length of the records at offset 4
@@ -26,10 +26,12 @@ const TailHeaderSize = PositionSize + 12
 //	    40    1 1 if the segment has an older format version
 //	    41    1 number of shared tails
 //	    42    1 1 if Removed is not 0 (since version 3)
-//	    43    1 bit 0: there are gaps; bit 1: a generation (since version 4)
+//	    43    1 bit 0: there are gaps; bit 1: a generation (since version 4);
+//	            bit 2: long lists, in place of bit 0 (since version 5)
 //	    44    8 Removed, unless it is 0
 //	          8 Generation, unless it is 0
 //	          2 number of gaps, unless it is 0; op.GapSize bytes for each
+//	            or long lists: bytes of gaps 4, bytes of Sparse 4, and both
 //	            shared tails, SharedTailSize bytes each
 //	            records
 type Tail struct {
@@ -45,13 +47,16 @@ const removedSize = 8
 const (
 	tailGaps = 1 << iota
 	tailGeneration
+	tailLongLists
 )
 
 const generationSize = 8
 
 // bits returns the byte at offset 43.
 func (t *Tail) bits() (bits byte) {
-	if t.Gaps != "" {
+	if t.hasLongLists() {
+		bits |= tailLongLists
+	} else if t.Gaps != "" {
 		bits |= tailGaps
 	}
 	if t.Generation != 0 {
@@ -141,7 +146,9 @@ func (t *Tail) Append(b []byte) []byte {
 	if t.Generation != 0 {
 		b = binary.BigEndian.AppendUint64(b, uint64(t.Generation))
 	}
-	if t.Gaps != "" {
+	if t.hasLongLists() {
+		b = t.appendLongLists(b)
+	} else if t.Gaps != "" {
 		b = append(binary.BigEndian.AppendUint16(b, uint16(t.Gaps.Len())), t.Gaps...)
 	}
 	for i := range t.Shared {
@@ -160,6 +167,9 @@ func PutTailLength(b []byte) {
 	}
 	if b[43]&tailGaps != 0 {
 		at += 2 + int(binary.BigEndian.Uint16(b[at:]))*op.GapSize
+	}
+	if b[43]&tailLongLists != 0 {
+		at += int(longListsSize(b[at:]))
 	}
 	binary.BigEndian.PutUint32(b[4:], uint32(len(b)-at-int(b[41])*SharedTailSize))
 }
@@ -202,6 +212,9 @@ func DecodeTail(b []byte) (t Tail, size int, err error) {
 	if b[43]&tailGaps != 0 {
 		sharedAt += t.decodeGaps(b[sharedAt:])
 	}
+	if b[43]&tailLongLists != 0 {
+		sharedAt += t.decodeLongLists(b[sharedAt:])
+	}
 	at := sharedAt + shared*SharedTailSize
 	switch {
 	case shared > SharedTailsMax:
@@ -239,13 +252,19 @@ func JoinTails(tails []Tail) ([]Tail, error) {
 		case t.Gone():
 			joined[n] = t
 		case joined[n].Gone():
-		case joined[n].Position == t.Position && len(t.Shared) == 0:
+		case t.continues(joined[n].Position):
 			joined[n].Records = append(joined[n].Records, t.Records...)
 		default:
 			return nil, failed(ErrCheckpoint, "two tails of a partition do not continue each other")
 		}
 	}
 	return joined, nil
+}
+
+// continues reports whether t is a later tail of the partition of first.
+func (t *Tail) continues(first Position) bool {
+	first.Sparse = ""
+	return t.Position == first && len(t.Shared) == 0
 }
 
 // Kept names the partitions whose tails are not in this checkpoint, but in the

@@ -92,8 +92,8 @@ func (i *Inspector) answerDeadLetters(q *Query, w *Wait, a *Answer) bool {
 	for p := range t.Partitions {
 		part := op.PartitionID(p)
 		last := i.view.LastSeq(t.ID, part)
-		next := max(i.firstDeadLetter(q, t.ID, queue.ID, p), i.view.FirstSeq(t.ID, part))
-		for ; next <= last && len(a.DeadLetters) < limit && valueBytes < pageBytesMax && visited < deadLettersVisitedMax && !full; next++ {
+		next, gaps := i.view.NextKept(t.ID, part, i.firstDeadLetter(q, t.ID, queue.ID, p)), i.view.Gaps(t.ID, part)
+		for ; next <= last && len(a.DeadLetters) < limit && valueBytes < pageBytesMax && visited < deadLettersVisitedMax && !full; next = gaps.Skip(next + 1) {
 			visited++
 			state := i.deadLetterState(t.ID, queue.ID, part, next)
 			if !q.States.has(state) {

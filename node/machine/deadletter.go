@@ -79,7 +79,7 @@ func (m *Machine) redrive(o *op.Op, res *Result) {
 		return
 	}
 	key := partitionKey{o.Topic, o.Partition}
-	if o.Sequence > 0 && o.Sequence <= m.topics.front(key).trimmed {
+	if o.Sequence > 0 && m.View().NextKept(o.Topic, o.Partition, o.Sequence) != o.Sequence {
 		res.Deduplicated = true // a Trim came first: the redrive goes on without it
 		return
 	}
@@ -149,7 +149,7 @@ func (t *topicTable) findDLQ(o *op.Op, res *Result) *topic {
 func (t *topicTable) deadLetterState(key partitionKey, s op.Sequence) DeadLetterState {
 	p := t.partition(key)
 	switch {
-	case p == nil || s <= t.front(key).trimmed || s > p.last:
+	case p == nil || s <= t.front(key).trimmed || s > p.last || t.gapsOf(key).Has(s):
 		return DeadLetterNone
 	case t.redriven[key].has(s):
 		return DeadLetterRedriven

@@ -1,6 +1,7 @@
 package machine
 
 import (
+	"cmp"
 	"slices"
 
 	"github.com/mortarmq/mortarmq/node/op"
@@ -18,6 +19,21 @@ type deadLetterRanges struct {
 
 // seqRange is a range of sequences, with both ends.
 type seqRange struct{ from, to op.Sequence }
+
+// joinRanges returns the set of all sequences in ranges, which it changes.
+func joinRanges(ranges []seqRange) *deadLetterRanges {
+	slices.SortFunc(ranges, func(a, b seqRange) int { return cmp.Compare(a.from, b.from) })
+	r := &deadLetterRanges{ranges: ranges[:1]}
+	for _, x := range ranges[1:] {
+		if last := &r.ranges[len(r.ranges)-1]; x.from <= last.to+1 {
+			last.to = max(last.to, x.to)
+		} else {
+			r.ranges = append(r.ranges, x)
+		}
+	}
+	r.count = r.countTo(r.ranges[len(r.ranges)-1].to)
+	return r
+}
 
 // find returns the index of the first range that ends at or behind s.
 func (r *deadLetterRanges) find(s op.Sequence) int {

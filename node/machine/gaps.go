@@ -16,12 +16,29 @@ import (
 // entriesPerVisit is how many consecutive entries count as one visit.
 const entriesPerVisit = 32
 
+// gapList is the gaps of a partition.
+type gapList struct {
+	gaps op.Gaps
+	from []uint64 // for each gap, the sequences in it and in all later ones
+}
+
 // gapsOf returns the gaps of a partition.
 func (t *topicTable) gapsOf(key partitionKey) op.Gaps {
 	if len(t.gaps) == 0 { // the path of nearly every message
 		return ""
 	}
-	return t.gaps[key]
+	return t.gaps[key].gaps
+}
+
+// countGapsFrom returns how many sequences from seq on are in gaps. seq is in
+// none.
+func (t *topicTable) countGapsFrom(key partitionKey, seq op.Sequence) uint64 {
+	n := t.gapsOf(key).Above(seq).Len()
+	if n == 0 {
+		return 0
+	}
+	from := t.gaps[key].from
+	return from[len(from)-n]
 }
 
 func (t *topicTable) setGaps(key partitionKey, gaps op.Gaps) {
@@ -29,7 +46,12 @@ func (t *topicTable) setGaps(key partitionKey, gaps op.Gaps) {
 		delete(t.gaps, key)
 		return
 	}
-	t.gaps[key] = gaps
+	from, sum := make([]uint64, gaps.Len()), uint64(0)
+	for i := len(from) - 1; i >= 0; i-- {
+		sum += gaps.At(i).Len()
+		from[i] = sum
+	}
+	t.gaps[key] = gapList{gaps, from}
 	t.trimmed = true
 }
 
@@ -51,8 +73,7 @@ func (m *Machine) moveTo(g *group, p op.PartitionID, c *cursor, next op.Sequence
 
 // gapsAhead returns how many sequences in gaps a cursor has yet to skip.
 func (m *Machine) gapsAhead(g *group, p op.PartitionID, c *cursor) uint64 {
-	gaps := m.topics.gapsOf(partitionKey{g.topic, p})
-	return gaps.Count(c.next, gaps.End())
+	return m.topics.countGapsFrom(partitionKey{g.topic, p}, c.next)
 }
 
 // unsettledIn returns a message of x that a cursor has not settled, or 0.
@@ -129,17 +150,19 @@ func (m *Machine) firstDelayed(key partitionKey, x op.Gap) (first Delayed, found
 func (m *Machine) addGap(o *op.Op, held bool, res *Result) {
 	key, x := partitionKey{o.Topic, o.Partition}, o.Gap()
 	p, trimmed, gaps := m.topics.partition(key), m.topics.front(key).trimmed, m.topics.gapsOf(key)
-	isInterior := !o.Topic.IsTwin() && trimmed+1 < x.First && x.First <= x.Last && p != nil && x.Last < p.last
+	mayHaveGaps := !o.Topic.IsTwin() || m.settings.Version >= op.VersionFifth
+	isInterior := mayHaveGaps && trimmed+1 < x.First && x.First <= x.Last && p != nil && x.Last < p.last
 	switch {
 	case p == nil || p.last == 0:
 		res.refuse(wire.CodeUnknownTopic, "the topic was deleted")
-	case !isInterior || !gaps.Takes(x):
+	case !isInterior || !m.View().TakesGap(o.Topic, o.Partition, x):
 		res.refuse(wire.CodeMutationFenced, "these records cannot be a gap")
 	case held || m.hasDelayed(key, x):
 		res.refuse(wire.CodeMutationFenced, "a message is not settled, or not due")
 	default:
 		m.checkpoint.savePartition(&m.topics, key, p)
 		m.topics.setGaps(key, gaps.With(x))
+		m.purgeRemoved(key, p, op.Gaps("").With(x))
 		m.work.Copy(len(gaps))
 		res.Sequence = trimmed
 		res.Gap = x
@@ -147,13 +170,14 @@ func (m *Machine) addGap(o *op.Op, held bool, res *Result) {
 }
 
 // passGaps moves a front past the gap that it has reached, and forgets the gaps
-// below it. It returns the end of the last of these, or 0.
-func (t *topicTable) passGaps(key partitionKey, f *front) (end op.Sequence) {
-	gaps := t.gapsOf(key)
+// below it.
+func (m *Machine) passGaps(key partitionKey, f *front) {
+	gaps := m.topics.gapsOf(key)
 	f.trimmed = gaps.Skip(f.trimmed+1) - 1
-	above := gaps.Above(f.trimmed)
-	t.setGaps(key, above)
-	return gaps[:len(gaps)-len(above)].End()
+	if above := gaps.Above(f.trimmed); len(above) < len(gaps) {
+		m.work.Copy(len(above))
+		m.topics.setGaps(key, above)
+	}
 }
 
 // loadGaps sets the gaps of a partition, and reports whether they lie strictly
@@ -205,7 +229,7 @@ func (v View) NextKept(t op.TopicID, p op.PartitionID, seq op.Sequence) op.Seque
 // Kept returns how many records a partition has.
 func (v View) Kept(t op.TopicID, p op.PartitionID) uint64 {
 	first, last := v.FirstSeq(t, p), v.LastSeq(t, p)
-	return uint64(last+1-first) - v.Gaps(t, p).Count(first, last)
+	return uint64(last+1-first) - v.m.topics.countGapsFrom(partitionKey{t, p}, first)
 }
 
 // HasDelayed reports whether a message of x is not due.

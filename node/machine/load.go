@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 
 	"github.com/mortarmq/mortarmq/node/op"
@@ -59,7 +60,7 @@ func (m *Machine) LoadLogPiece(data []byte) error {
 				m.shared.paused = op.LogMillis(r.u64())
 			}
 			l.hasHeader = true
-		case tagPartition, tagTrimmed, tagGaps, tagPrioritized:
+		case tagPartition, tagTrimmed, tagGaps, tagManyGaps, tagPrioritized:
 			l.got[PieceLog][0]++
 			return l.partition(tag, r)
 		case tagDedupWindow, tagDedupWindowUser:
@@ -158,6 +159,10 @@ func (l *loader) partition(tag byte, r *reader) error {
 		var ok bool
 		gaps, ok = op.DecodeGaps(r.take(int(r.u16()) * op.GapSize))
 		r.bad = r.bad || !ok
+	}
+	if tag == tagManyGaps {
+		gaps = op.Gaps(r.take(int(min(r.u32(), op.ManyGapsMax+1)) * op.GapSize))
+		r.bad = r.bad || !gaps.Within(op.Gap{Last: math.MaxUint64})
 	}
 	if tag != tagPartition {
 		f = front{op.Sequence(r.u64()), r.u8() == 1}

@@ -59,7 +59,7 @@ func (m *Machine) Reset() {
 	*m = Machine{work: m.work}
 	m.topics.byName = make(map[string]uint16)
 	m.topics.redriven = make(map[partitionKey]*deadLetterRanges)
-	m.topics.gaps = make(map[partitionKey]op.Gaps)
+	m.topics.gaps = make(map[partitionKey]gapList)
 	m.topics.purgedAhead = make(map[partitionKey]*deadLetterRanges)
 	m.groups.byID = make([]*group, 1)
 	m.groups.byName = make(map[string]op.GroupID)

@@ -18,6 +18,7 @@ import (
 //	              (purged ones follow them, see purgedAheadBit)
 //	trimmed       trimmed 8, sealed 1, and then as a partition
 //	with gaps     gaps 2, then first 8, last 8 for each, and then as trimmed
+//	many gaps     likewise, with a number of 4
 //	dedup window  producer 8, topic 2, partition 2, last 8, order 8, active 8,
 //	              runs 2, then first 8, epoch 4, count 4 for each, oldest first
 //	with user     user 4, and then as a dedup window
@@ -76,6 +77,9 @@ const (
 
 const tagLedgerEntryTime byte = 40
 
+// tagManyGaps is of version 5.
+const tagManyGaps byte = 90
+
 // tagLedgerEntryLongText is of version 5, as are the tags of ends
 // (endscheckpoint.go).
 const tagLedgerEntryLongText byte = 69
@@ -129,7 +133,10 @@ func (t *topicTable) appendPartition(b []byte, key partitionKey, p *partition) [
 	}
 	if f, gaps := t.front(key), t.gapsOf(key); f != (front{}) || gaps != "" {
 		b[tagAt] = tagTrimmed
-		if gaps != "" {
+		if gaps.Len() > op.GapsMax {
+			b[tagAt] = tagManyGaps
+			b = append(putU32(b, uint32(gaps.Len())), gaps...)
+		} else if gaps != "" {
 			b[tagAt] = tagGaps
 			b = append(putU16(b, uint16(gaps.Len())), gaps...)
 		}

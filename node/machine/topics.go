@@ -44,7 +44,7 @@ type topicTable struct {
 	redriven       map[partitionKey]*deadLetterRanges // of dead-letter topics' partitions
 
 	free freeIDs
-	gaps map[partitionKey]op.Gaps // of the partitions that have any
+	gaps map[partitionKey]gapList // of the partitions that have any
 
 	// purgedAhead are the purged dead letters above partition.purged.
 	purgedAhead map[partitionKey]*deadLetterRanges

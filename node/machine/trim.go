@@ -79,6 +79,10 @@ func (m *Machine) holdTrim(o *op.Op, place int) {
 			m.holdGap(o, &c)
 			return
 		}
+		if o.HasHoles() {
+			m.holdHoles(o, &c)
+			return
+		}
 		m.trimHeld = max(m.trimHeld, o.Sequence-min(o.Sequence, m.ledger.floor(&c)))
 	}
 }
@@ -92,7 +96,13 @@ func (m *Machine) trim(o *op.Op, res *Result) {
 		m.addGap(o, held != 0, res)
 		return
 	}
-	key, to := partitionKey{o.Topic, o.Partition}, o.Sequence-held
+	key, to, cut := partitionKey{o.Topic, o.Partition}, o.Sequence-held, o.Cut
+	if o.HasHoles() {
+		if !m.addHoles(o, held != 0, res) {
+			return
+		}
+		to, cut = 0, 0 // the front moves only if a hole has reached it
+	}
 	p, f := m.topics.partition(key), m.topics.front(key)
 	if p == nil || p.last == 0 {
 		res.refuse(wire.CodeUnknownTopic, "the topic was deleted")
@@ -100,7 +110,7 @@ func (m *Machine) trim(o *op.Op, res *Result) {
 	}
 	m.checkpoint.savePartition(&m.topics, key, p)
 	f.trimmed = max(f.trimmed, min(to, p.last))
-	gapsEnd := m.topics.passGaps(key, &f)
+	m.passGaps(key, &f)
 	f.sealed = f.sealed || f.trimmed == p.last || o.Cause == op.CauseSeal
 	m.topics.setFront(key, f)
 	m.freeDelaysTo(key, f.trimmed)
@@ -111,10 +121,9 @@ func (m *Machine) trim(o *op.Op, res *Result) {
 	switch res.Sequence = f.trimmed; {
 	case f.trimmed == p.last:
 		res.Cut = p.last
-	case o.Cut <= f.trimmed:
-		res.Cut = o.Cut
+	case cut <= f.trimmed:
+		res.Cut = cut
 	}
-	res.Cut = max(res.Cut, gapsEnd)
 }
 
 // drop settles the lowest messages of a cursor as expired.

@@ -6,7 +6,7 @@ import (
 )
 
 // Gap is records that retention has removed above one that it keeps. They are
-// whole segments. Both ends are included.
+// whole segments, or holes (holes.go). Both ends are included.
 type Gap struct{ First, Last Sequence }
 
 // Gaps are the gaps of a partition in rising order. A record that is kept lies
@@ -17,7 +17,7 @@ type Gaps string
 const (
 	// GapSize is the size of a gap in bytes.
 	GapSize = 16
-	// GapsMax bounds the gaps of a partition.
+	// GapsMax bounds the gaps of a partition in version 4.
 	GapsMax = 4096
 )
 
@@ -103,17 +103,7 @@ func (g Gaps) Count(first, last Sequence) (n uint64) {
 func (g Gaps) Above(seq Sequence) Gaps { return g[g.search(seq+1)*GapSize:] }
 
 // With returns g with another gap. It joins those that it touches.
-func (g Gaps) With(x Gap) Gaps {
-	from := g.search(x.First - 1)
-	to := from
-	for ; to < g.Len() && g.At(to).First <= x.Last+1; to++ {
-		x.First = min(x.First, g.At(to).First)
-		x.Last = max(x.Last, g.At(to).Last)
-	}
-	b := binary.BigEndian.AppendUint64(nil, uint64(x.First))
-	b = binary.BigEndian.AppendUint64(b, uint64(x.Last))
-	return g[:from*GapSize] + Gaps(b) + g[to*GapSize:]
-}
+func (g Gaps) With(x Gap) Gaps { return g.Union(Gaps(x.Append(nil))) }
 
 // Takes reports whether g stays within GapsMax with another gap.
 func (g Gaps) Takes(x Gap) bool { return g.Len() < GapsMax || g.Has(x.First-1) || g.Has(x.Last+1) }

@@ -84,7 +84,8 @@ const (
 	// KindTrim gives up the records of Partition of Topic up to Sequence, as
 	// far as every group has settled them. If that reaches Cut, the segments up
 	// to Cut go. With CauseSeal the next record begins a segment. With CauseGap
-	// it gives up all segments of a Gap instead, or none of them.
+	// it gives up all segments of a Gap instead, or none of them. With
+	// CauseHoles it does so with some records of one segment (NewHoles).
 	KindTrim
 	// KindDrop settles the messages of Group's Partition up to Sequence as
 	// expired, or the first ones of them. Group reads Topic.

@@ -30,6 +30,7 @@ const (
 	CauseFailedGroup              // Redrive: selected, and only for the group that its Envelope names; since version 4
 	CauseResumable                // Join: EpochStart leaves the member its partitions; since version 4
 	CauseGap                      // Trim: the records from Sequence to Cut become a gap; since version 4
+	CauseHoles                    // Trim: some records of the segment from Sequence to Cut go (NewHoles); since version 5
 )
 
 // Reasons of Nack, as on the wire.

@@ -15,7 +15,8 @@
 //  3. A Trim is proposed, if there are records to remove at the front.
 //  4. A walk goes over the segments above the first message that stays, as far
 //     as all groups have read. A segment that is settled, and that a rule
-//     removes as a whole, becomes a gap (gap.go).
+//     removes as a whole, becomes a gap (gap.go). One that keeps a few
+//     messages gets holes between them (holes.go).
 //
 // The results of a topic's jobs get parts 1 and 3 (results.go).
 //

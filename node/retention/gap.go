@@ -2,6 +2,7 @@ package retention
 
 import (
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/store/segment"
 )
@@ -11,12 +12,14 @@ import (
 type gapStore interface {
 	SegmentAbove(op.TopicID, op.PartitionID, op.Sequence) (op.Gap, bool)
 	BytesAbove(op.TopicID, op.PartitionID, op.Sequence) int64
+	Candidate(op.TopicID, op.PartitionID, op.Sequence) (x format.SparseSegment, recordBytes int64, ok bool)
 }
 
 // gapMemory is what earlier rounds have found out about the segments above a
 // partition's first unsettled message.
 type gapMemory struct {
 	segments  map[op.Sequence]segmentMemory // by their first sequence
+	sparse    map[op.Sequence]holeMemory    // likewise; of those that keep a message
 	oldTo     op.Sequence                   // up to here the timestamps are old
 	youngTime uint64                        // of a later record; Unix ms
 }
@@ -40,6 +43,7 @@ type gapWalk struct {
 	group   op.GroupID  // the last one that has settled the segment
 	aged    op.Sequence // its due times up to here are old enough
 	before  map[op.Sequence]segmentMemory
+	holes   holeWalk
 }
 
 // gapStep is what a gapWalk does next, in order for each segment.
@@ -51,21 +55,29 @@ const (
 	gapGroups                  // ask one group whether it has settled that
 	gapRules                   // try the grace, the size and the timestamps
 	gapDueTimes                // pass some of its due times
+
+	// If a message stays, instead (holes.go):
+	holeRules   // try the grace, the size and the timestamps
+	holeScan    // look at some of its records
+	holePropose // propose some of its holes
 )
 
 // beginGaps begins the walk, if the partition can have gaps.
 func (p *Planner) beginGaps() {
 	r, v := &p.round, &p.round.visit
 	store, ok := p.host.Store().(gapStore)
-	// The states of dead letters are kept by ranges, so a dead-letter topic has
-	// no gaps.
-	if !ok || r.topic.IsTwin() || p.view.Settings().Version < op.VersionFourth {
+	version := p.view.Settings().Version
+	if !ok || version < op.VersionFourth || r.topic.IsTwin() && version < op.VersionFifth {
 		return
 	}
 	// A Trim takes the segments up to the first message that stays.
 	stays := max(v.floor+1, p.view.FirstSeq(r.topic, v.part))
 	v.walk = gapWalk{store: store, step: gapNext, segment: op.Gap{Last: stays}, before: v.gaps.segments}
-	v.gaps.segments = nil
+	v.walk.holes.before = v.gaps.sparse
+	v.gaps.segments, v.gaps.sparse = nil, nil
+	if stays < v.reached {
+		p.beginHoles(stays)
+	}
 }
 
 // continueGaps takes one step of the walk.
@@ -79,6 +91,12 @@ func (p *Planner) continueGaps(t *topic) {
 		p.tryRules(t)
 	case gapDueTimes:
 		p.passDueTimesOfSegment(t)
+	case holeRules:
+		p.tryHoleRules(t)
+	case holeScan:
+		p.scanForHoles()
+	case holePropose:
+		p.proposeHoles()
 	case gapNone:
 	}
 }
@@ -95,11 +113,14 @@ func (p *Planner) nextSegment() {
 	w.group = 0
 	if was := w.before[next.First]; was.unsettled != 0 && p.isUnsettled(was.group, was.unsettled) {
 		p.remember(was)
+		p.beginHoles(next.First)
 		return
 	}
-	if !p.view.HasDelayed(r.topic, v.part, next) {
-		w.step = gapGroups
+	if p.view.HasDelayed(r.topic, v.part, next) {
+		p.beginHoles(next.First)
+		return
 	}
+	w.step = gapGroups
 }
 
 // isUnsettled reports whether a group of the round's topic has yet to settle a
@@ -127,7 +148,7 @@ func (p *Planner) askNextGroup() {
 	w.group = group
 	if seq := p.view.UnsettledIn(group, v.part, w.segment); seq != 0 {
 		p.remember(segmentMemory{group: group, unsettled: seq})
-		w.step = gapNext
+		p.beginHoles(w.segment.First)
 	}
 }
 
@@ -172,7 +193,8 @@ func (p *Planner) readTimeOfSegment(t *topic) segment.Status {
 	if t.millis == 0 || last <= v.gaps.oldTo || v.gaps.youngTime+t.millis > wall {
 		return segment.Hit
 	}
-	rec, status := p.host.Store().ReadFor(segment.ForChange, r.topic, v.part, last)
+	// If that is in a hole, the next record stands for it.
+	rec, status := p.host.Store().ReadFor(segment.ForChange, r.topic, v.part, p.view.NextKept(r.topic, v.part, last))
 	switch {
 	case status != segment.Hit:
 	case timeOf(&rec)+t.millis <= wall:
@@ -192,7 +214,7 @@ func (p *Planner) passDueTimesOfSegment(t *topic) {
 	w.aged = next - 1
 	switch {
 	case found:
-		w.step = gapNext
+		p.beginHoles(w.segment.First)
 	case w.aged >= w.segment.Last:
 		p.proposeGap()
 	}
@@ -201,7 +223,7 @@ func (p *Planner) passDueTimesOfSegment(t *topic) {
 func (p *Planner) proposeGap() {
 	r, v, w := &p.round, &p.round.visit, &p.round.visit.walk
 	w.step = gapNext
-	if p.view.Gaps(r.topic, v.part).Takes(w.segment) {
+	if p.view.TakesGap(r.topic, v.part, w.segment) {
 		p.propose(op.NewGap(r.topic, v.part, op.Gap{First: w.segment.First, Last: w.segment.Last}))
 	}
 }

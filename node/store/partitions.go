@@ -48,7 +48,24 @@ func (s *Store) AddGap(topic op.TopicID, partition op.PartitionID, gap op.Gap) {
 	s.WipeJournal()
 }
 
-// Gaps returns the gaps of a partition.
+// AddHoles gives up some records of a segment. Its file is written without them
+// after the next checkpoint, when no Pin keeps an earlier one.
+func (s *Store) AddHoles(topic op.TopicID, partition op.PartitionID, x format.SparseSegment) {
+	s.segments.AddHoles(topic, partition, x)
+	s.WipeJournal()
+}
+
+// Candidate finds what could get holes, see segment.Set.Candidate.
+func (s *Store) Candidate(topic op.TopicID, partition op.PartitionID, seq op.Sequence) (format.SparseSegment, int64, bool) {
+	return s.segments.Candidate(topic, partition, seq)
+}
+
+// CannotMend says whether a repair is hopeless, see segment.Set.CannotMend.
+func (s *Store) CannotMend(topic op.TopicID, partition op.PartitionID, seq op.Sequence) bool {
+	return s.segments.CannotMend(topic, partition, seq)
+}
+
+// Gaps returns the gaps of a partition that are whole segments.
 func (s *Store) Gaps(topic op.TopicID, partition op.PartitionID) op.Gaps {
 	return s.segments.Gaps(topic, partition)
 }

@@ -42,6 +42,7 @@ func draw(seed uint64, stretch int64, kinds []*Kind) *Plan {
 	g.corners(g.rand.Fork("corners"))
 	g.longJobs(g.rand.Fork("long jobs"))
 	g.stuckJob()
+	g.scatteredJobs()
 	g.plan.End += g.longer
 	g.plan.sort()
 	return g.plan

@@ -1,6 +1,9 @@
 package plan
 
-import "github.com/mortarmq/mortarmq/clock"
+import (
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/sim/prng"
+)
 
 // stuckJobPermille of the plans have messages that stay unsettled for long.
 const stuckJobPermille = 80
@@ -14,6 +17,40 @@ func (g *generator) stuckJob() {
 		return
 	}
 	p := g.plan
+	producer := g.beginStuck(r)
+	for i := range 3 {
+		at := latestEarly + p.End*clock.Duration(i)/8
+		g.add(r, at, "publish", producer, num("n", 4), num("delay", p.End))
+		g.add(r, at+50*clock.Millisecond, "publish", producer, num("n", r.Range(30, 80)), num("size", 1500))
+	}
+	g.passStuck(r)
+}
+
+// scatteredJobsPermille of the plans have such messages in every segment.
+const scatteredJobsPermille = 80
+
+// scatteredJobs delays single messages among small ones, some for good and some
+// for a while. So segments get holes, and later more of them.
+func (g *generator) scatteredJobs() {
+	r := g.rand.Fork("scattered jobs")
+	if !r.Bool(scatteredJobsPermille) {
+		return
+	}
+	p := g.plan
+	producer := g.beginStuck(r)
+	p.setKnob("checkpoint_every", pick(r, 200*millisecond, second))
+	for i := range 20 {
+		at := latestEarly + p.End*clock.Duration(i)/40
+		g.add(r, at, "publish", producer, num("n", r.Range(1, 2)), num("delay", p.End/clock.Duration(r.Range(1, 3))))
+		g.add(r, at+20*clock.Millisecond, "publish", producer, num("n", r.Range(5, 25)), num("size", 100))
+	}
+	g.passStuck(r)
+}
+
+// beginStuck sets small segments and a rule of retention, and starts a consumer
+// and a producer. It returns the latter.
+func (g *generator) beginStuck(r *prng.Rand) (producer Arg) {
+	p := g.plan
 	p.setKnob("segment_bytes", 4<<10)
 	switch r.Intn(4) {
 	case 0:
@@ -26,13 +63,14 @@ func (g *generator) stuckJob() {
 	}
 
 	topic, group := num("topic", 0), num("group", groups+4)
-	producer := num("client", g.addClient(r, 0, "producer", topic))
+	producer = num("client", g.addClient(r, 0, "producer", topic))
 	g.addClient(r, 0, "consumer", topic, group)
-	for i := range 3 {
-		at := latestEarly + p.End*clock.Duration(i)/8
-		g.add(r, at, "publish", producer, num("n", 4), num("delay", p.End))
-		g.add(r, at+50*clock.Millisecond, "publish", producer, num("n", r.Range(30, 80)), num("size", 1500))
-	}
+	return producer
+}
+
+// passStuck starts a new group late, and perhaps resets the first one.
+func (g *generator) passStuck(r *prng.Rand) {
+	p, topic, group := g.plan, num("topic", 0), num("group", groups+4)
 	late := func() clock.Duration { return p.End/2 + g.anytime(r)/2 }
 	g.addClient(r, late(), "consumer", topic, num("group", groups+5))
 	if r.Bool(500) {

@@ -290,6 +290,9 @@ func (d *dumper) block(at int64, k *format.Block) {
 			for i := range t.Gaps.Len() {
 				d.line("    gap first=%d last=%d", t.Gaps.At(i).First, t.Gaps.At(i).Last)
 			}
+			for x := range t.Sparse.All() {
+				d.line("    sparse first=%d last=%d holes=%d lacks=%d", x.First, x.Last, x.Holes.Len(), x.Lacks())
+			}
 			for _, h := range t.Shared {
 				d.line("    segment=%d sequence=%d offset=%d length=%d last=%d", h.Segment, h.Sequence, h.Offset, h.Length, h.Last)
 			}

@@ -154,13 +154,15 @@ func (d *dumper) op(o *op.Op) string {
 		if o.Cause == op.CauseSelected {
 			s += " cause=" + causeText(o.Cause)
 		}
-		if o.Cause == op.CauseGap {
+		if o.Cause == op.CauseGap || o.HasHoles() {
 			s += fmt.Sprintf(" cause=%s last=%d", causeText(o.Cause), o.Cut)
 		}
 	}
 	switch n := o.Suspects(); {
 	case n > 0:
 		s += " suspects=" + suspectsText(o, n)
+	case o.HasHoles():
+		s += " holes=" + strconv.Itoa(o.Holes().Len())
 	case len(o.Name) > 0:
 		s += " name=" + d.text(o.Name)
 	}
@@ -194,7 +196,7 @@ func changesText(changes op.Overrides) (text string) {
 // causeText returns the name of a cause of node/op.
 func causeText(c uint8) string {
 	names := [...]string{"leave", "vanished", "stop", "confirmed", "timeout", "attempts", "reject",
-		"suspects", "selected", "elsewhere", "seal", "failed_group", "gap"}
+		"suspects", "selected", "elsewhere", "seal", "failed_group", "resumable", "gap", "holes"}
 	if int(c) < len(names) {
 		return names[c]
 	}

@@ -17,6 +17,8 @@ type segmentWalk struct {
 	in    *input
 	limit int64 // everything before this offset must be whole; 0: nothing must be
 
+	sparse format.SparseSegment // the file may lack its holes
+
 	at        int64       // offset of the next record
 	next      op.Sequence // its sequence
 	timestamp uint64      // of the record before it
@@ -57,7 +59,7 @@ func (v *verifier) walkSegment(pos format.Position, f *segmentFiles, limit int64
 		return last + 1
 	}
 	defer v.close(in, f.name)
-	k := &segmentWalk{v: v, f: f, in: in, limit: limit, next: f.base, at: format.SegmentHeaderSize}
+	k := &segmentWalk{v: v, f: f, in: in, limit: limit, next: f.base, at: format.SegmentHeaderSize, sparse: pos.MayLack(f.base)}
 	h, err := format.DecodeSegmentHeader(in.read(0, format.SegmentHeaderSize))
 	level := Damage
 	if limit == 0 {
@@ -86,7 +88,7 @@ func (v *verifier) walkSegment(pos format.Position, f *segmentFiles, limit int64
 	if k.damaged || in.err != nil {
 		return last + 1
 	}
-	next, covered := k.next, len(k.newIndex)
+	next, covered := k.sparse.Holes.Skip(k.next), len(k.newIndex)
 	k.checkTail()
 	if index != nil {
 		k.compareIndex(index, covered)
@@ -113,7 +115,7 @@ func (k *segmentWalk) checkRecord() bool {
 		if errors.Is(err, format.ErrRecordShort) {
 			what = "the segment ends early"
 		}
-	case rec.Sequence != k.next:
+	case !k.sparse.Follows(k.next, rec.Sequence):
 		what = "the sequence does not follow the one before it: " + strconv.FormatUint(uint64(rec.Sequence), 10)
 	case rec.Timestamp < k.timestamp:
 		what = "the timestamp is below its predecessor's"

@@ -77,6 +77,10 @@ func (v *verifier) listSegments(dir string) []segmentFiles {
 	var all []segmentFiles
 	for _, e := range v.list(dir) {
 		base, index, ok := format.ParseSegmentName(e.Name)
+		if e.Name == format.CompactedTemp && !e.Dir {
+			v.addNote(dir+"/"+e.Name, 0, 0, "is left from a compaction: the next start removes it")
+			continue
+		}
 		if !ok || e.Dir {
 			v.addNote(dir+"/"+e.Name, 0, 0, "is not a file of the broker")
 			continue

@@ -19,6 +19,7 @@ const (
 	RefChange   uint8 = 128 + iota // Arg is the id of an operator's change
 	RefRound                       // Arg is a round of the read index
 	RefSchedule                    // an occurrence of a schedule
+	refNone                        // nobody waits for the result
 )
 
 // Barrier returns an op that changes nothing, in every version. Its commit
@@ -26,6 +27,9 @@ const (
 //
 // In the log it is a ForgetProducer that names no topic.
 func Barrier() *op.Op { return &op.Op{Kind: op.KindForgetProducer} }
+
+// ExtendLog proposes a Barrier, only so that the log has one more entry.
+func ExtendLog(p Proposer) { p.Propose(Barrier(), session.Ref{Kind: refNone}) }
 
 // BarrierCommitted reports whether res is the result of applying a Barrier.
 func BarrierCommitted(o *op.Op, res *machine.Result) bool {

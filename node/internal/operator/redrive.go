@@ -41,7 +41,7 @@ func (c *change) continueRedrive(q *waitingQuery) {
 		c.end(wire.CodeUnknownTopic, "the topic was deleted")
 		return
 	}
-	seek := func(part op.PartitionID, seq op.Sequence) op.Sequence { return max(seq, c.view.FirstSeq(t.ID, part)) }
+	seek := func(part op.PartitionID, seq op.Sequence) op.Sequence { return c.view.NextKept(t.ID, part, seq) }
 	c.continueWalk(q, seek, func(part op.PartitionID, seq op.Sequence) bool {
 		handled := c.redriveOne(q, part, seq)
 		if handled {

@@ -15,6 +15,10 @@ type intake struct {
 	throttled   *op.Builder // nil: nothing waits for room
 	throttledAt clock.Instant
 
+	// closed holds back every batch, so that the node gets a permit to drop its
+	// data. It has damage that only a copy can repair.
+	closed bool
+
 	written []writtenBatch // that are not applied: their records will take room
 
 	// needed says that the leader commits nothing without this node.
@@ -39,7 +43,7 @@ const (
 
 // append writes b, or leaves it to tick.
 func (i *intake) append(n Host, b *op.Builder) {
-	if i.admits(n, b) || !hasRecords(b) {
+	if i.admits(n, b) || !hasRecords(b) && !i.closed {
 		i.write(n, b)
 		return
 	}
@@ -62,7 +66,7 @@ func (i *intake) admits(n Host, b *op.Builder) bool {
 		bytes += w.bytes
 	}
 	// A leader has counted the room before it accepted the publishes.
-	if n.Replica().Leads() || n.Store().LeavesCheckpointRoom(bytes) {
+	if n.Replica().Leads() || !i.closed && n.Store().LeavesCheckpointRoom(bytes) {
 		i.needed = false
 		return true
 	}
@@ -102,6 +106,8 @@ func (i *intake) tick(n Host) {
 	case n.Store().CanAppend() && i.admits(n, b):
 		i.throttled = nil
 		i.write(n, b)
+	case i.closed:
+		n.StallJournal("a damaged partition cannot be repaired: this node takes no entries until it may drop its data and take a copy (runbook RB-1)")
 	case n.Now().Sub(i.throttledAt) >= throttledQuietly:
 		n.StallJournal("the disk is full: this node takes no entries until it has room, and the other two go on (runbook RB-1)")
 	}

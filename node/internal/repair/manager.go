@@ -17,6 +17,7 @@ import (
 // Host is the node as repairs need it.
 type Host interface {
 	host.Node
+	host.Proposer
 	// StartedAt returns when the node ran its first turn.
 	StartedAt() clock.WallMillis
 	// Identify reports whether the node knows whose files it has.

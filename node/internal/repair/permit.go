@@ -105,8 +105,9 @@ func (p *permits) note(m *replica.Message) {
 // forget drops what a peer has said.
 func (p *permits) forget(peerIndex int) { p.flushes[peerIndex] = countedFlush{} }
 
-// stuck reports whether this node cannot take the next entry for lack of space.
-// It also returns the last entry that it may have acknowledged.
+// stuck reports whether this node cannot take the next entry for lack of space,
+// or will not for its damage. It also returns the last entry that it may have
+// acknowledged.
 func (p *permits) stuck() (end op.Number, stuck bool) {
 	m, n := p.m, p.m.node
 	if n.Phase() < host.Following {
@@ -117,7 +118,7 @@ func (p *permits) stuck() (end op.Number, stuck bool) {
 	m.startWaits = false
 	// The store's own flag is off during each retry, which would begin the wait
 	// anew every second.
-	noWrite := m.Throttled() || (n.LowSpace() && n.JournalStalled())
+	noWrite := m.Throttled() || m.intake.closed || (n.LowSpace() && n.JournalStalled())
 	noCopy := m.copy.lacksRoom()
 	return n.Store().Flushed(), !n.Replica().Leads() && (noWrite || noCopy)
 }
@@ -182,7 +183,12 @@ func (p *permits) redundantTo(peerIndex int) op.Number {
 func (p *permits) consider(peerIndex int, end op.Number, room uint64) {
 	n := p.m.node
 	id := p.m.peers.ID(peerIndex)
-	if p.redundantTo(peerIndex) <= end {
+	if redundant := p.redundantTo(peerIndex); redundant <= end {
+		if redundant > 0 && n.Replica().Last() == end {
+			// A permit needs an entry that the peer lacks, and the log is idle.
+			host.ExtendLog(n)
+			return
+		}
 		if n.Phase() == host.Serving && n.Replica().Last() > end && p.log.Due(n.Now()) {
 			n.Logf(host.Warn, "the disk of node %d is full, and it keeps its data until both other nodes are whole and ahead of it", id)
 		}
@@ -218,8 +224,13 @@ func (p *permits) use(leader int, entry op.Number, epoch uint64) {
 	}
 
 	n.Coverage().Reach("node.dropped")
-	n.Logf(host.Warn, "the disk is full, and both other nodes have more than this one: "+
-		"with the permission of node %d it drops its data, and takes a copy", p.m.peers.ID(leader))
+	why := "the disk is full"
+	if m.intake.closed {
+		n.Coverage().Reach("repair.dropped_for_holes")
+		why = "a damaged partition cannot be repaired"
+	}
+	n.Logf(host.Warn, "%s, and both other nodes have more than this one: "+
+		"with the permission of node %d it drops its data, and takes a copy", why, p.m.peers.ID(leader))
 	m.rebuild.first = leader
 	m.copy.fetcher.Forget()
 	m.abandon(m.swap.Start)

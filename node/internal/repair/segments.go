@@ -51,6 +51,7 @@ func (s *segments) tick() {
 		}
 	}
 	s.repairer.Tick()
+	m.intake.closed = m.HasDamage() && s.repairer.Hopeless()
 	s.switchIfReady()
 }
 

@@ -168,6 +168,8 @@ func (k *checkpoint) save(p *partition) {
 	if !p.endsBeforeGap() {
 		p.gap.passedBy(k.generation)
 	}
+	inlines := p.isFrozen() || p.canInline(k.set.options.CarryBytes)
+	k.set.compactor.onSave(p, inlines)
 	if p.isFrozen() && k.keep {
 		k.kept = append(k.kept, p.key())
 		return
@@ -180,7 +182,7 @@ func (k *checkpoint) save(p *partition) {
 		k.frozen = append(k.frozen, h)
 		return
 	}
-	if p.canInline(k.set.options.CarryBytes) {
+	if inlines {
 		k.set.work.Copy(int(p.tail.dirtyBytes))
 		k.saved.add(p.appendInlined)
 		return
@@ -206,7 +208,7 @@ func (p *partition) canInline(inlineBytes int64) bool {
 	if p.check.pending || p.hasShared() {
 		return true
 	}
-	if p.write.writer != nil || p.endsBeforeGap() {
+	if p.write.writer != nil || p.endsBeforeGap() || p.endsBeforeHoles() {
 		return false
 	}
 	synced := !p.files.unsynced
@@ -219,15 +221,17 @@ func (p *partition) appendInlined(b []byte) []byte {
 	t := format.Tail{Position: p.position(), Shared: p.shared.tails}
 	start := len(b)
 	b = t.Append(b)
-	t.Shared = nil
+	t.Shared, t.Sparse = nil, ""
+	end := len(b) + inlinedPiece
 	for c := p.tail.dirty; c != nil; c = c.link.Next() {
 		for rest := c.buf[max(c.head, c.written):]; len(rest) > 0; {
-			if len(b)-start >= inlinedPiece {
+			if len(b) == end {
 				format.PutTailLength(b[start:])
 				start = len(b)
 				b = t.Append(b)
+				end = len(b) + inlinedPiece
 			}
-			n := min(len(rest), start+inlinedPiece-len(b))
+			n := min(len(rest), end-len(b))
 			b, rest = append(b, rest[:n]...), rest[n:]
 		}
 	}
@@ -240,7 +244,7 @@ func (k *checkpoint) takeFrozen(b []byte, limit int) []byte {
 	for len(k.frozen) > 0 && len(b) < limit && k.set.work.begin(work.Tails, stepTail) {
 		h := &k.frozen[0]
 		t := format.Tail{Position: h.end, Shared: h.shared}
-		h.shared = nil
+		h.shared, h.end.Sparse = nil, ""
 		if h.left > 0 {
 			if h.at == len(h.c.buf) {
 				h.c = h.c.link.Next()

@@ -1,6 +1,8 @@
 package segment
 
 import (
+	"sort"
+
 	"github.com/mortarmq/mortarmq/internal/container"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/op"
@@ -12,7 +14,7 @@ import (
 // Invariants:
 //
 //  1. buf never moves. From head on it holds whole records, of the sequences
-//     first to last, all of one segment.
+//     first to last, all of one segment. Only a sparse chunk may lack some.
 //  2. buf[:written] is on disk as it is here.
 //  3. entries are in order, and their records lie in buf. In a tail chunk,
 //     entries[0] has the number entryFirst in the index.
@@ -20,6 +22,7 @@ type chunk struct {
 	buf         []byte // the capacity is the size of its class
 	class       uint8
 	reachedEnd  bool           // its last record was read for a delivery (readahead.go)
+	sparse      bool           // it was read from a segment with holes
 	sharedIn    op.PartitionID // the shared segment that it was read from, if base is 0
 	p           *partition
 	base        op.Sequence // of its segment
@@ -55,6 +58,9 @@ func (c *chunk) record(seq op.Sequence) format.Record {
 
 // startOf returns where the record seq begins in buf.
 func (c *chunk) startOf(seq op.Sequence) int {
+	if c.sparse {
+		return c.searchStart(seq)
+	}
 	if len(c.starts) == 0 {
 		c.starts = append(c.starts, uint32(c.head))
 	}
@@ -65,6 +71,21 @@ func (c *chunk) startOf(seq op.Sequence) int {
 		c.starts = append(c.starts, at)
 	}
 	return int(c.starts[seq-c.first])
+}
+
+// searchStart is startOf for a sparse chunk.
+func (c *chunk) searchStart(seq op.Sequence) int {
+	if len(c.starts) == 0 {
+		for at := c.head; at < len(c.buf); {
+			c.starts = append(c.starts, uint32(at))
+			n, _ := format.RecordSize(c.buf[at:])
+			at += n
+		}
+	}
+	return int(c.starts[sort.Search(len(c.starts), func(i int) bool {
+		rec, _ := format.ViewRecord(c.buf[c.starts[i]:])
+		return rec.Sequence >= seq
+	})])
 }
 
 // lastWritten returns the last sequence in c.buf[:c.written]. The records

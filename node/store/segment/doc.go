@@ -57,6 +57,8 @@
 //	scrub.go              verifies segments, past the page cache
 //	trim.go               removes the segments that retention has given up
 //	gap.go                gives up segments above one that stays
+//	compactor.go          writes a segment anew without its holes; sparse.go
+//	                      has these
 //	removal.go            removes the files of dropped topics, and what
 //	                      recovery has moved out of the way
 //
@@ -64,12 +66,13 @@
 //
 //  1. The sequences of a partition are appended from 1 without a gap, and its
 //     segments have the records in that order. Retention removes whole
-//     segments: the first ones, or those in a gap.
+//     segments: the first ones, or those in a gap. A segment may also lack
+//     the records in its holes.
 //  2. A segment's file is named after its first record. A record begins a new
 //     segment if it would end beyond its SegmentMax and is not the first one,
 //     or if the active one has an older format version than the record, or if
 //     the record says so. So bytes and names are a function of the records
-//     alone.
+//     alone, and once a segment is compacted, of its holes.
 //  3. The tail chunks of a partition are contiguous, and have every byte that
 //     is neither known to be written nor in a shared segment.
 //  4. A partition has one writer at a time. It writes in order, and syncs only

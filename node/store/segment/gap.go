@@ -79,6 +79,7 @@ func (s *Set) AddGap(topic op.TopicID, part op.PartitionID, gap op.Gap) {
 	}
 	p.gap.all = p.gap.all.With(gap)
 	p.gap.passedIn = 0
+	p.forgetHoles(gap)
 	s.work.Copy(len(p.gap.all))
 	s.trims.newest = s.checkpoint.generation + 1
 	s.tails.frozenChanged = s.tails.frozenChanged || p.isFrozen()

@@ -4,6 +4,7 @@ import (
 	"flag"
 	"math/rand/v2"
 	"path"
+	"slices"
 	"strings"
 	"testing"
 
@@ -19,7 +20,12 @@ var gapSeeds = flag.Uint64("gap.seeds", 30, "how many cases TestGaps runs")
 // gapModel is the log of one partition with gaps.
 type gapModel struct {
 	cutModel
-	gaps op.Gaps
+	gaps  op.Gaps
+	holes []format.SparseSegment // as they were added
+}
+
+func (m *gapModel) isHole(seq op.Sequence) bool {
+	return slices.ContainsFunc(m.holes, func(x format.SparseSegment) bool { return x.Holes.Has(seq) })
 }
 
 // segment returns a sealed segment. The model's first end is 0.
@@ -36,7 +42,18 @@ func (w *world) addGap(part op.PartitionID, m *gapModel, gap op.Gap) {
 	w.s.AddGap(1, part, gap)
 }
 
-// Goal: gaps come at any moment of writes, shared tails, cuts, reads,
+// addHole makes a hole of some records of a segment. It spares the one in the
+// middle.
+func (w *world) addHole(r *rand.Rand, part op.PartitionID, m *gapModel, segment op.Gap) {
+	first := segment.First + op.Sequence(r.Uint64N(segment.Len()))
+	hole := op.Gap{First: first, Last: min(first+op.Sequence(r.IntN(8)), segment.Last)}
+	if middle := (segment.First + segment.Last) / 2; hole.First > middle || hole.Last < middle {
+		m.holes = append(m.holes, format.SparseSegment{Gap: segment, Holes: op.Gaps("").With(hole)})
+		w.s.AddHoles(1, part, m.holes[len(m.holes)-1])
+	}
+}
+
+// Goal: gaps and holes come at any moment of writes, shared tails, cuts, reads,
 // checkpoints and recoveries. What the last checkpoint names stays whole, all
 // that is kept can be read, and in the end no other file is left.
 func TestGaps(t *testing.T) {
@@ -54,6 +71,8 @@ func TestGaps(t *testing.T) {
 			case n < 57 && len(m.ends) > 0:
 				m.cutTo(m.ends[r.IntN(len(m.ends))])
 				w.s.Cut(1, part, m.cut)
+			case n < 64 && len(m.ends) > 1 && seed%3 > 0:
+				w.addHole(r, part, m, m.segment(max(0, len(m.ends)-2-r.IntN(4))))
 			case n < 68 && len(m.ends) > 1:
 				if gap := m.segment(max(0, len(m.ends)-2-r.IntN(4))); gap.First > m.cut+1 {
 					w.addGap(part, m, gap)
@@ -91,6 +110,9 @@ func (w *world) replayGaps(logs []gapModel) {
 		for k := range m.gaps.Len() {
 			w.s.AddGap(1, part, m.gaps.At(k))
 		}
+		for _, x := range m.holes {
+			w.s.AddHoles(1, part, x)
+		}
 	}
 }
 
@@ -119,16 +141,25 @@ func (w *world) checkGaps(seed uint64, logs []gapModel) (durable []Position) {
 		w.s.AllowRemoval(w.s.checkpoint.generation)
 		w.passRetries()
 	}
+	for len(w.s.compactor.failed) > 0 { // it has found the disk full
+		w.passRetries()
+	}
 	for i, m := range logs {
 		part := op.PartitionID(i)
 		for seq := op.Sequence(len(m.records)); seq > m.cut; seq-- {
 			rec, status := w.read(1, part, seq)
-			if gone := m.gaps.Has(seq); gone != (status == Missing) || !gone && !same(&rec, &m.records[seq-1]) {
+			if gone := m.gaps.Has(seq) || m.isHole(seq); gone != (status == Missing) || !gone && !same(&rec, &m.records[seq-1]) {
 				w.t.Fatalf("seed %d: record %d of %d: status %d, %v", seed, seq, i, status, w.s.Damage(1, part))
 			}
 		}
 		if damage := w.s.Damage(1, part); len(damage) > 0 {
 			w.t.Fatalf("seed %d: %v", seed, damage)
+		}
+		for _, x := range m.holes {
+			h, err := format.DecodeSegmentHeader(w.d.ReadFile(format.PartitionDir(1, part) + "/" + format.SegmentName(x.First, format.SegmentSuffix)))
+			if lacks := w.s.topics.find(1, part).mayLack(x.First).Lacks(); err == nil && (lacks == 0 || uint64(h.Lacks) != lacks) {
+				w.t.Fatalf("seed %d: segment %d lacks %d of %d records", seed, x.First, h.Lacks, lacks)
+			}
 		}
 		for _, file := range w.d.Files() {
 			base, _, _ := format.ParseSegmentName(path.Base(file))

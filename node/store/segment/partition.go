@@ -15,6 +15,7 @@ type segment struct {
 	size     int64
 	entries  uint32 // of the index; 0: it must be rebuilt before it is used
 	indexed  uint32 // offset of the last record with an entry, if it is not sealed
+	lacks    uint32 // records that compaction has left out; 0 also if that is not known
 	outdated bool   // it has an older format version, if it is not sealed
 	gap      bool   // it has no files, and stands for a gap (gap.go)
 }
@@ -53,6 +54,7 @@ type partition struct {
 	check      checkState      // recovery.go
 	damage     damageState     // damage.go
 	gap        *gapState       // gap.go; nil unless it has had one
+	sparse     *sparseState    // sparse.go; nil unless it has had a hole
 	frozen     *frozenState    // tail.go; nil unless it is frozen
 }
 
@@ -124,6 +126,7 @@ func (p *partition) position() Position {
 func (p *partition) withRemovals(at Position) Position {
 	at = at.Without(p.trim.cut)
 	at.Gaps = p.gaps().Above(p.trim.cut)
+	at.Sparse = p.sparseSegments()
 	return at
 }
 

@@ -80,6 +80,8 @@ func (r *partitionRecovery) sortNames(s *Set) {
 	for _, e := range r.names {
 		base, index, ok := format.ParseSegmentName(e.Name)
 		switch {
+		case e.Name == format.CompactedTemp && !e.Dir:
+			r.later = append(r.later, p.dir()+"/"+e.Name)
 		case !ok || e.Dir:
 		case base <= p.trim.removed, r.wasInGap(base):
 			s.trims.garbage.Push(garbage{p: p, segments: []segment{{base: base}}})

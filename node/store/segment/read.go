@@ -85,7 +85,7 @@ func (s *Set) Read(topic op.TopicID, part op.PartitionID, seq op.Sequence) (form
 // ReadFor is Read, but begins a read only if the purpose allows it.
 func (s *Set) ReadFor(purpose Purpose, topic op.TopicID, part op.PartitionID, seq op.Sequence) (format.Record, Status) {
 	p := s.topics.find(topic, part)
-	if p == nil || p.isRemoved(seq) || seq > p.last {
+	if p == nil || p.isRemoved(seq) || seq > p.last || p.mayLack(seq).Holes.Has(seq) {
 		return format.Record{}, Missing
 	}
 	if c := p.tail.chunkOf(seq); c != nil {

@@ -48,6 +48,17 @@ func (h *readCache) drop(p *partition) {
 	}
 }
 
+// dropSegment frees the cached chunks of one segment of p.
+func (h *readCache) dropSegment(p *partition, base op.Sequence) {
+	for c := p.reads.cached.Front(); c != nil; {
+		next := c.link.Next()
+		if c.base == base {
+			h.remove(c)
+		}
+		c = next
+	}
+}
+
 // evict keeps the cache within ReadCacheBytes.
 func (h *readCache) evict() {
 	o := &h.set.options

@@ -63,7 +63,7 @@ func (r *reader) onCompletion(_ *Set, c *disk.Completion) {
 func (r *reader) advance(s *Set) {
 	for r.waiting == 0 && r.p != nil {
 		err := r.takeErr()
-		if r.p.dropped || r.p.isRemoved(r.seq) || r.moved() {
+		if r.p.dropped || r.p.isRemoved(r.seq) || r.moved() || r.p.mayLack(r.seq).Holes.Has(r.seq) {
 			r.finish(s)
 			return
 		}
@@ -116,6 +116,10 @@ func (r *reader) locate(s *Set) {
 	i := r.p.segmentOf(r.seq)
 	r.segment, r.segmentEnd = r.p.segments[i], r.p.segmentEnd(i)
 	base := r.segment.base
+	if s.compactor.replaces(r.p, base) {
+		s.compactor.addWaiter(r)
+		return
+	}
 	if c := r.p.reads.cachedBefore(base, r.seq); c != nil {
 		r.startAt(c.end(), r.seq)
 		return
@@ -214,12 +218,14 @@ func (r *reader) verifyChunk(s *Set, err disk.Errno) {
 	start, first := r.walk.offset, r.walk.next
 	b := r.c.buf[:r.n]
 	short := r.n < len(r.c.buf)
+	r.walk.sparse = r.from.mayLack(r.segment.base)
 	used, bad := r.walk.verify(b)
 	if r.walk.next > r.seq {
 		c := r.c
 		r.c = nil
 		c.buf = c.buf[:used]
 		c.base, c.offset, c.first, c.last, c.written = r.segment.base, start, first, r.walk.next-1, used
+		c.sparse = r.walk.sparse.Holes != ""
 		if r.from != r.p {
 			c.base, c.sharedIn = 0, r.from.part // no record of the partition's segments follows it
 		}

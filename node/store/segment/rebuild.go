@@ -45,6 +45,7 @@ type rebuild struct {
 	scanDone     bool
 
 	persist bool // write the index
+	quiet   bool // the segment is new, so its index was not lost
 	handle  disk.Handle
 	image   []byte // the index file
 	written bool
@@ -252,6 +253,8 @@ func (b *rebuild) end(s *Set) {
 		if i := b.p.segmentOf(b.segment.base); i >= 0 && b.p.segments[i].base == b.segment.base {
 			b.p.segments[i].entries = uint32(len(b.scan.walk.entries))
 		}
+	}
+	if b.written && !b.quiet {
 		s.events.Push(Event{Kind: EventIndexRebuilt, Topic: b.p.topic, Partition: b.p.part, Path: b.p.path(b.segment.base, format.IndexSuffix)})
 	}
 	s.rebuilds.remove(b)

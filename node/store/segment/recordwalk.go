@@ -14,6 +14,7 @@ type recordWalk struct {
 	next    op.Sequence // its sequence
 	indexed uint32      // offset of the last record with an index entry, 0 for none
 	entries []format.IndexEntry
+	sparse  format.SparseSegment // the file may lack its holes
 }
 
 // verify verifies the records at the front of b, which lies at r.offset. used
@@ -22,7 +23,7 @@ type recordWalk struct {
 func (r *recordWalk) verify(b []byte) (used int, err error) {
 	for used < len(b) {
 		rec, n, err := format.DecodeRecord(b[used:])
-		if err == nil && rec.Sequence != r.next {
+		if err == nil && !r.sparse.Follows(r.next, rec.Sequence) {
 			err = errSequence
 		}
 		if err != nil {
@@ -35,7 +36,7 @@ func (r *recordWalk) verify(b []byte) (used int, err error) {
 		}
 		used += n
 		r.offset += int64(n)
-		r.next++
+		r.next = rec.Sequence + 1
 	}
 	return used, nil
 }

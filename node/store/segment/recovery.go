@@ -60,7 +60,7 @@ func (s *Set) Recover(positions []Position) {
 		if pos.Generation != 0 {
 			s.SetGeneration(pos.Topic, pos.Generation)
 		}
-		if pos.Last == 0 && pos.Removed == 0 && pos.Gaps == "" {
+		if pos.Last == 0 && pos.Removed == 0 && pos.Gaps == "" && pos.Sparse == "" {
 			continue // it has no segment
 		}
 		p := s.topics.add(pos.Topic, pos.Partition)
@@ -72,6 +72,7 @@ func (s *Set) Recover(positions []Position) {
 		}
 		p.trim.cut, p.trim.removed = pos.Removed, min(pos.Removed, pos.Last)
 		s.gaps.restore(p, pos.Gaps)
+		s.compactor.restore(p, &pos)
 		if pos.Base == 0 {
 			s.trims.enqueue(p)
 			continue

@@ -23,6 +23,8 @@ type Repair struct {
 	Shared bool
 	// Growing says that the segment is still written to.
 	Growing bool
+	// Sparse are the segments that are written without their holes.
+	Sparse format.Sparse
 
 	size     int64         // of the segment that begins with First, if it is there
 	named    []op.Sequence // the segments that damage names
@@ -67,7 +69,7 @@ func (s *Set) NextRepair(w *RepairWalk) Repair {
 		case p.check.pending:
 		case p.trim.queued: // the other nodes may no longer have the records
 			w.Stuck = w.Stuck || p.waitsForStart()
-		case p.waitsForStart() && p.gaps().Has(p.written): // likewise
+		case p.waitsForStart() && (p.gaps().Has(p.written) || p.endsBeforeHoles()): // likewise
 			w.Stuck = true
 		case p.topic != format.SharedTopic:
 			if r := p.nextRepair(s, w.after); r.Last > w.after {
@@ -88,6 +90,9 @@ func (s *Set) NextRepair(w *RepairWalk) Repair {
 // nextRepair returns the first repair of p after a sequence.
 func (p *partition) nextRepair(s *Set, after op.Sequence) Repair {
 	r := Repair{Topic: p.topic, Generation: p.parent.generation, Partition: p.part, named: p.damagedSegments(), fallback: s.options.SegmentMaxBytes}
+	if p.sparse != nil {
+		r.Sparse = p.sparse.durable
+	}
 	for _, base := range r.named {
 		if base <= after || len(p.segments) == 0 {
 			continue

@@ -24,6 +24,7 @@ type segmentScan struct {
 
 func (c *segmentScan) start(p *partition, seg segment, limit int64) {
 	*c = segmentScan{p: p, segment: seg, limit: limit, buf: c.buf, walk: recordWalk{next: seg.base, entries: c.walk.entries[:0]}}
+	c.walk.sparse = p.mayLack(seg.base)
 }
 
 // obsolete reports whether nobody needs the segment any more.

@@ -107,12 +107,17 @@ func (r *scrubber) nextSegment(s *Set) (*partition, segment) {
 		for j := range p.segments {
 			seg := p.segments[j]
 			isLater := p.key() != r.lastKey || r.lastBase == 0 || seg.base > r.lastBase && seg.base <= r.partitionEnd
-			if isLater && seg.size > 0 && !p.damage.isUnreadable(seg.base) {
+			if isLater && seg.size > 0 && !p.damage.isUnreadable(seg.base) && !s.compactor.replaces(p, seg.base) {
 				return p, seg
 			}
 		}
 	}
 	return nil, segment{}
+}
+
+// obsolete reports whether the file goes, or is about to be replaced.
+func (r *scrubber) obsolete(s *Set) bool {
+	return r.scan.obsolete() || s.compactor.replaces(r.scan.p, r.scan.segment.base)
 }
 
 func (r *scrubber) onCompletion(_ *Set, c *disk.Completion) {
@@ -123,7 +128,7 @@ func (r *scrubber) advance(s *Set) {
 	err := r.takeErr()
 	p := r.scan.p
 	switch {
-	case r.scan.obsolete():
+	case r.obsolete(s):
 		r.endSegment(s, 0)
 	case err == disk.ErrTooManyFiles:
 		r.endSegment(s, clock.Second)
@@ -141,7 +146,7 @@ func (r *scrubber) advance(s *Set) {
 
 // readNext reads the next piece of the segment, or ends the segment.
 func (r *scrubber) readNext(s *Set) {
-	if r.scan.obsolete() {
+	if r.obsolete(s) {
 		r.endSegment(s, 0)
 		return
 	}
@@ -150,7 +155,7 @@ func (r *scrubber) readNext(s *Set) {
 		r.read(s, at, part)
 		return
 	}
-	if p, next := r.scan.p, r.scan.walk.next; next <= r.last {
+	if p, next := r.scan.p, r.scan.walk.sparse.Holes.Skip(r.scan.walk.next); next <= r.last {
 		p.addDamage(s, Damage{Path: p.path(next, format.SegmentSuffix), Sequence: next, What: "the segment is missing"}, next, r.last)
 	}
 	r.endSegment(s, 0)

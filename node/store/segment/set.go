@@ -1,6 +1,7 @@
 package segment
 
 import (
+	"math"
 	"strconv"
 
 	"github.com/mortarmq/mortarmq/clock"
@@ -58,6 +59,7 @@ type Set struct {
 	removals   removals
 	trims      trims
 	gaps       gapQueue
+	compactor  compactor
 	scrub      scrubber
 }
 
@@ -86,6 +88,7 @@ func New(o Options) *Set {
 	s.removals.set = s
 	s.trims.set = s
 	s.gaps.set = s
+	s.compactor = compactor{set: s, room: math.MaxInt64}
 
 	s.scrub.schedule(s)
 	return s
@@ -101,6 +104,7 @@ func (s *Set) SetMeter(m *work.Meter) {
 // SetRoom says how much disk space the compaction of sparse shared segments may
 // use. Compacted tails exist twice until the next checkpoint.
 func (s *Set) SetRoom(bytes int64) {
+	s.compactor.room = bytes
 	s.shared.roomKnown = true
 	s.shared.room = bytes
 }
@@ -171,6 +175,8 @@ func (s *Set) Take(out []disk.Request) []disk.Request {
 	s.writes.startWriters()
 	s.shared.again = s.shared.compacted != before
 
+	s.compactor.proceed()
+
 	s.work.Step(work.Inputs, "memory of the store")
 	s.reads.startReaders()
 	s.tails.evict()
@@ -221,7 +227,7 @@ func (s *Set) retry() {
 
 // NextDeadline returns when Tick has something to do, or Never.
 func (s *Set) NextDeadline() clock.Instant {
-	at := s.retryAt
+	at := min(s.retryAt, s.compactor.deadline())
 	again := s.shared.again || s.trims.again || s.large.again || s.work.again
 	if again || !s.workers.reads.Empty() || !s.events.Empty() {
 		at = s.now

@@ -121,7 +121,7 @@ func (h *sharedSegments) hasNumber() bool { return h.count+len(h.unremoved) < sh
 // isLong reports whether p has enough records outside its own segments to
 // justify a write to them.
 func (h *sharedSegments) isLong(p *partition) bool {
-	return p.tail.dirtyBytes+p.shared.bytes() >= writeFactor*h.set.options.CarryBytes || p.endsBeforeGap()
+	return p.tail.dirtyBytes+p.shared.bytes() >= writeFactor*h.set.options.CarryBytes || p.endsBeforeGap() || p.endsBeforeHoles()
 }
 
 // isFull reports whether shared segments have enough to write.

@@ -189,7 +189,7 @@ func (t *trims) mayRemove() bool {
 
 	// A worker that still has it open will end at its next step.
 	base := g.segments[0].base
-	return !s.files.inUse(g.p, base) && s.rebuilds.find(g.p, base) == nil
+	return !s.files.inUse(g.p, base) && s.rebuilds.find(g.p, base) == nil && !s.compactor.has(g.p, base)
 }
 
 // removeNext removes the next segment and its index.

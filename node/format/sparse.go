@@ -1,0 +1,153 @@
+package format
+
+import (
+	"encoding/binary"
+	"iter"
+	"math"
+
+	"github.com/mortarmq/mortarmq/node/op"
+)
+
+// SparseSegment is a segment from which retention has removed some records. Its
+// file may lack them, or still have them. It keeps one record at least.
+type SparseSegment struct {
+	op.Gap // the sequences of the segment
+	Holes  op.Gaps
+}
+
+// Lacks returns the number of records in the holes.
+func (x SparseSegment) Lacks() uint64 { return x.Holes.Count(x.First, x.Last) }
+
+// Follows reports whether the record seq may come next in the file, after the
+// one before next.
+func (x SparseSegment) Follows(next, seq op.Sequence) bool {
+	return seq == next || next < seq && seq <= min(x.Holes.Skip(next), x.Last)
+}
+
+// Sparse is the sparse segments of a partition, in rising order. It is a string
+// for the same reason as op.Gaps. Since version 5.
+//
+//	offset size field
+//	     0   16 first and last sequence of a segment
+//	    16    4 number of holes
+//	    20      first and last sequence of each hole
+//	            the next segment
+type Sparse string
+
+const sparseFixed = op.GapSize + 4
+
+// cut splits off the first segment of s, which is not empty.
+func (s Sparse) cut() (x SparseSegment, rest Sparse) {
+	end := sparseFixed + s.holes()*op.GapSize
+	return SparseSegment{op.Gaps(s).At(0), op.Gaps(s[sparseFixed:end])}, s[end:]
+}
+
+// holes returns the number of holes of the first segment.
+func (s Sparse) holes() int64 {
+	return int64(binary.BigEndian.Uint32([]byte(s[op.GapSize:sparseFixed])))
+}
+
+// valid reports whether s is well formed, and lies above a sequence.
+func (s Sparse) valid(above op.Sequence) bool {
+	for s != "" {
+		if len(s) < sparseFixed || s.holes()*op.GapSize > int64(len(s)-sparseFixed) {
+			return false
+		}
+		var x SparseSegment
+		x, s = s.cut()
+		if x.First <= above || x.Last == math.MaxUint64 || x.Holes == "" || !x.Holes.Within(x.Gap) || x.Lacks() == x.Len() {
+			return false
+		}
+		above = x.Last
+	}
+	return true
+}
+
+// All returns the segments.
+func (s Sparse) All() iter.Seq[SparseSegment] {
+	return func(yield func(SparseSegment) bool) {
+		for rest := s; rest != ""; {
+			var x SparseSegment
+			if x, rest = rest.cut(); !yield(x) {
+				return
+			}
+		}
+	}
+}
+
+// Above returns the segments that end above seq.
+func (s Sparse) Above(seq op.Sequence) Sparse {
+	for s != "" {
+		x, rest := s.cut()
+		if x.Last > seq {
+			break
+		}
+		s = rest
+	}
+	return s
+}
+
+// Below returns the segments that end below seq.
+func (s Sparse) Below(seq op.Sequence) Sparse { return s[:len(s)-len(s.Above(max(seq, 1)-1))] }
+
+// From returns the first segment that ends with seq or later. It is the zero
+// value if there is none.
+func (s Sparse) From(seq op.Sequence) (x SparseSegment) {
+	if rest := s.Above(max(seq, 1) - 1); rest != "" {
+		x, _ = rest.cut()
+	}
+	return x
+}
+
+// Find returns the segment that has seq. It is the zero value, and so has no
+// holes, if that is not sparse.
+func (s Sparse) Find(seq op.Sequence) SparseSegment {
+	if x := s.From(seq); x.First <= seq {
+		return x
+	}
+	return SparseSegment{}
+}
+
+// With returns s with x in place of the segments that end within x. If x has no
+// holes, nothing takes their place.
+func (s Sparse) With(x SparseSegment) Sparse {
+	var b []byte
+	if x.Holes != "" {
+		b = binary.BigEndian.AppendUint32(x.Append(b), uint32(x.Holes.Len()))
+	}
+	return s.Below(x.First) + Sparse(b) + Sparse(x.Holes) + s.Above(x.Last)
+}
+
+// CompactedTemp is the name, in a partition's directory, of a segment while it
+// is written without its holes.
+const CompactedTemp = "compacted.tmp"
+
+// hasLongLists reports whether a tail needs the layout of version 5.
+func (t *Tail) hasLongLists() bool { return t.Sparse != "" || t.Gaps.Len() > op.GapsMax }
+
+func (t *Tail) appendLongLists(b []byte) []byte {
+	b = binary.BigEndian.AppendUint32(b, uint32(len(t.Gaps)))
+	b = binary.BigEndian.AppendUint32(b, uint32(len(t.Sparse)))
+	return append(append(b, t.Gaps...), t.Sparse...)
+}
+
+// longListsSize returns the size of what appendLongLists has put at the front
+// of b.
+func longListsSize(b []byte) int64 {
+	return 8 + int64(binary.BigEndian.Uint32(b)) + int64(binary.BigEndian.Uint32(b[4:]))
+}
+
+// decodeLongLists returns the size of the lists at the front of b, or 0 if they
+// are not valid.
+func (t *Tail) decodeLongLists(b []byte) int {
+	if len(b) < 8 || longListsSize(b) > int64(len(b)) || t.Gone() {
+		return 0
+	}
+	middle, end := 8+binary.BigEndian.Uint32(b), longListsSize(b)
+	gaps, sparse := op.Gaps(b[8:middle]), Sparse(b[middle:end])
+	if !gaps.Within(op.Gap{First: t.Removed + 2, Last: math.MaxUint64}) || !sparse.valid(t.Removed) {
+		return 0
+	}
+	t.Gaps, t.Sparse = gaps, sparse
+	return int(end)
+}
