@@ -20,7 +20,7 @@ func drawChart(tables []*table) []byte {
 			medians := map[string]float64{}
 			for _, row := range t.rows {
 				if all := t.sorted(row, column); len(all) > 0 && row != nameBefore {
-					medians[row] = all[len(all)/2]
+					medians[row] = median(all)
 					most = max(most, medians[row])
 				}
 			}

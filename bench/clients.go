@@ -10,8 +10,6 @@ import (
 	"os/exec"
 	"path/filepath"
 	"slices"
-	"strconv"
-	"strings"
 	"time"
 )
 
@@ -80,7 +78,7 @@ func (r *run) clients(ctx context.Context) error {
 		}
 	}
 
-	rates := &table{title: "one node, thousands of jobs of 256 bytes a second"}
+	rates := &table{title: "thousand jobs a second"}
 	costs := &table{title: "microseconds of CPU for a job"}
 	for range r.rounds {
 		for _, l := range all {
@@ -92,17 +90,12 @@ func (r *run) clients(ctx context.Context) error {
 	ratios := &table{title: "times as fast, round by round"}
 	for _, l := range all {
 		for _, rival := range l.rivals {
-			for _, column := range rates.columns {
-				for round, theirs := range rates.cells[[2]string{rival, column}] {
-					ratios.add(l.name+" to "+rival, column, rates.cells[[2]string{l.name, column}][round]/theirs)
-				}
-			}
+			ratios.addRatios(l.name+" to "+rival, rates, l.name, rival)
 		}
 	}
-	rates.print()
 	ratios.print()
 	costs.print()
-	return nil
+	return r.report(rates)
 }
 
 // buildTypeScript compiles the client of this checkout into the run's
@@ -192,7 +185,7 @@ func (r *run) drive(ctx context.Context, broker *processes, env, command []strin
 			}
 			return nil
 		})
-		return progress{time.Now(), done(), p.cpuTime(), broker.cpuTime()}, err
+		return progress{time.Now(), done(), p.usage().cpu, broker.usage().cpu}, err
 	}
 	if _, err = until(1, 0); err != nil {
 		return from, to, err
@@ -202,21 +195,4 @@ func (r *run) drive(ctx context.Context, broker *processes, env, command []strin
 	}
 	to, err = until(backlog*0.9, r.duration)
 	return from, to, err
-}
-
-// cpuTime returns what the process group of the first program has used.
-func (p *processes) cpuTime() (sum time.Duration) {
-	names, _ := filepath.Glob("/proc/[0-9]*/stat")
-	for _, name := range names {
-		text, _ := os.ReadFile(name) // empty if the process has ended
-		fields := strings.Fields(string(text[strings.LastIndexByte(string(text), ')')+1:]))
-		if len(fields) < 13 || fields[2] != strconv.Itoa(p.cmds[0].Process.Pid) {
-			continue
-		}
-		for _, field := range fields[11:13] { // utime and stime, in ticks
-			ticks, _ := strconv.Atoi(field)
-			sum += time.Duration(ticks) * 10 * time.Millisecond
-		}
-	}
-	return sum
 }

@@ -4,11 +4,14 @@ import (
 	"context"
 	"fmt"
 	"math"
+	"os"
+	"strings"
 	"time"
 )
 
 // Names of rows and columns that the chart needs.
 const (
+	nameCeiling   = "bare log, fdatasync"
 	nameBefore    = "MortarMQ before"
 	columnCharted = "publish 64x16"
 	columnWork    = "receive and ack"
@@ -19,13 +22,14 @@ const (
 const backlogMin = 20_000
 
 var brokers = []contestant{
-	{"bare log, fdatasync", startCeiling},
+	{nameCeiling, startCeiling},
 	{"MortarMQ queue", mortarWith(asQueue)},
 	{"MortarMQ partitioned group", mortarWith(asLog)},
 	{nameBefore, mortarWith(asBefore)},
 	{"JetStream, sync always", startJetStream},
 	{"Redis streams, appendfsync always", startRedis},
 	{"RabbitMQ quorum queue", startRabbit},
+	{"River, synchronous commit", startRiver},
 }
 
 // compare measures publishing, consuming and latency of all brokers.
@@ -52,27 +56,43 @@ func (r *run) compareOn(ctx context.Context, nodes int) error {
 			}
 		}
 	}
-	rates.print()
-	times.print()
+	ratios := &table{title: nodesText(nodes) + ", of the bare log"}
+	for _, row := range rates.rows {
+		if strings.HasPrefix(row, "MortarMQ") {
+			ratios.addRatios(row, rates, row, nameCeiling)
+		}
+	}
 	r.charted = append(r.charted, rates)
-	return nil
+	if r.chart != "" {
+		if err := os.WriteFile(r.chart, drawChart(r.charted), 0o644); err != nil {
+			return err
+		}
+	}
+	return r.report(rates, ratios, times)
+}
+
+// parseShape reads a value of --shapes. A part that is no number is 0.
+func parseShape(shape string) (connections, window int) {
+	left, right, _ := strings.Cut(shape, "x")
+	return number(left), number(right)
 }
 
 // turn is one round of one contestant. Rates are in thousands a second.
 func (r *run) turn(ctx context.Context, e entrant, rates, times *table) error {
 	consumes := false
-	for _, shape := range [][2]int{{1, 1}, {64, 1}, {64, 16}} {
-		err := withQueue(ctx, e, shape[0], func(all []connection) error {
+	for _, shape := range r.shapes {
+		connections, window := parseShape(shape)
+		err := withQueue(ctx, e, connections, func(all []connection) error {
 			_, consumes = all[0].(worker)
-			_, rate, err := publish(ctx, all, shape[1], 1024, r.duration, math.MaxInt64)
-			rates.add(e.name, fmt.Sprintf("publish %dx%d", shape[0], shape[1]), rate/1000)
+			_, rate, err := publish(ctx, all, window, 1024, r.duration, math.MaxInt64)
+			rates.add(e.name, "publish "+shape, rate/1000)
 			return err
 		})
 		if err != nil {
 			return err
 		}
 	}
-	if !consumes {
+	if !consumes || r.publishOnly {
 		return nil
 	}
 

@@ -12,6 +12,7 @@ import (
 	"os"
 	"path/filepath"
 	"strconv"
+	"time"
 )
 
 var httpServers = []contestant{
@@ -42,15 +43,20 @@ func (r *run) http(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		t.print()
+		if err := r.report(t); err != nil {
+			return err
+		}
 	}
 	return nil
 }
 
 func (r *run) httpTurn(ctx context.Context, e entrant, t *table, warming bool) error {
 	d := r.duration
-	if warming && e.server.(*httpServer).isJVM {
-		d *= 5
+	if warming {
+		d = min(d, time.Second/2)
+		if e.server.(*httpServer).isJVM {
+			d *= 10
+		}
 	}
 	err := withQueue(ctx, e, 64, func(all []connection) error {
 		_, rate, err := publish(ctx, all, 1, 1024, d, math.MaxInt64)

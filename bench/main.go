@@ -23,19 +23,23 @@ import (
 
 // run is the options of a run, and what it has measured for the chart.
 type run struct {
-	dir      string // for programs and data; removed at the end
-	broker   string // mortarmqd
-	before   string // another mortarmqd to compare with, or ""
-	peers    string // what install-peers has filled
-	only     []string
-	nodes    []int
-	rounds   int
-	duration time.Duration
-	scales   []int
-	loads    []string
-	warmUp   time.Duration
-	noGrace  bool
-	profiles string // a directory, or ""
+	dir         string // for programs and data; removed at the end
+	broker      string // mortarmqd
+	before      string // another mortarmqd to compare with, or ""
+	peers       string // what install-peers has filled
+	only        []string
+	nodes       []int
+	rounds      int
+	duration    time.Duration
+	scales      []int
+	loads       []string
+	warmUp      time.Duration
+	noGrace     bool
+	profiles    string // a directory, or ""
+	chart       string // a file, or ""
+	page        string // a file, or ""
+	shapes      []string
+	publishOnly bool
 
 	charted []*table
 }
@@ -71,7 +75,10 @@ func measure() error {
 		names = append(names, m.name)
 	}
 	parent := pflag.String("dir", os.TempDir(), "where the data goes; it must be on a real disk")
-	chart := pflag.String("chart", "", "file for an SVG chart of compare")
+	pflag.StringVar(&r.chart, "chart", "", "file for an SVG chart of compare")
+	pflag.StringVar(&r.page, "page", "", "Markdown file in which to renew the tables of compare, http, clients and queues")
+	pflag.StringSliceVar(&r.shapes, "shapes", []string{"1x1", "16x1", "64x1", "64x16"}, "for compare: connections, and publishes under way on each")
+	pflag.BoolVar(&r.publishOnly, "publish-only", false, "for compare: leave out consuming and latency")
 	pflag.StringVar(&r.peers, "peers", "peers", "directory that install-peers has filled")
 	pflag.StringVar(&r.before, "before", "", "mortarmqd of another version, to compare with")
 	pflag.StringSliceVar(&r.only, "only", nil, "contestants whose names begin so")
@@ -99,6 +106,11 @@ func measure() error {
 	if slices.ContainsFunc(r.loads, func(load string) bool { return queuesOf(load) == 0 }) {
 		return fmt.Errorf("each of --loads is a number of queues, or %s", loadNoWait)
 	}
+	for _, shape := range r.shapes {
+		if connections, window := parseShape(shape); connections < 1 || window < 1 || window > pipelineMax {
+			return fmt.Errorf("%q is no shape: use CONNECTIONSxPUBLISHES, such as 64x16, with up to %d publishes", shape, pipelineMax)
+		}
+	}
 
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
@@ -121,8 +133,5 @@ func measure() error {
 			return fmt.Errorf("%s: %w", m.name, err)
 		}
 	}
-	if *chart == "" {
-		return nil
-	}
-	return os.WriteFile(*chart, drawChart(r.charted), 0o644)
+	return nil
 }

@@ -2,12 +2,15 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io/fs"
 	"net"
 	"os"
 	"os/exec"
+	"os/user"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
@@ -18,6 +21,7 @@ import (
 type processes struct {
 	dir  string
 	cmds []*exec.Cmd
+	user *syscall.Credential // nil: our own
 }
 
 func (r *run) newProcesses() (*processes, error) {
@@ -30,6 +34,28 @@ func (p *processes) path(i int, name string) string {
 	return filepath.Join(p.dir, strconv.Itoa(i)+"-"+name)
 }
 
+// runAs makes the servers run as another user, and gives that user some files.
+func (p *processes) runAs(name string, files ...string) error {
+	u, err := user.Lookup(name)
+	if err != nil {
+		return fmt.Errorf("%w: %w", errLeftOut, err)
+	}
+	p.user = &syscall.Credential{Uid: uint32(number(u.Uid)), Gid: uint32(number(u.Gid))}
+	err = errors.Join(os.Chmod(filepath.Dir(p.dir), 0o711), os.Chmod(p.dir, 0o711))
+	for _, file := range files {
+		err = errors.Join(err, os.Chown(file, number(u.Uid), number(u.Gid)))
+	}
+	return err
+}
+
+func (p *processes) command(env []string, program string, args ...string) *exec.Cmd {
+	cmd := exec.Command(program, args...)
+	cmd.Dir = p.dir
+	cmd.Env = append(os.Environ(), env...)
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL, Credential: p.user}
+	return cmd
+}
+
 // start starts a server in a process group of its own, with its output in a
 // file.
 func (p *processes) start(env []string, program string, args ...string) error {
@@ -38,11 +64,8 @@ func (p *processes) start(env []string, program string, args ...string) error {
 		return err
 	}
 	defer out.Close()
-	cmd := exec.Command(program, args...)
-	cmd.Dir = p.dir
-	cmd.Env = append(os.Environ(), env...)
+	cmd := p.command(env, program, args...)
 	cmd.Stdout, cmd.Stderr = out, out
-	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL}
 	if err := cmd.Start(); err != nil {
 		return err
 	}
@@ -98,14 +121,11 @@ func (p *processes) residentBytes() int64 {
 	return resident * int64(os.Getpagesize())
 }
 
-// usage returns the sum of all servers.
-func (p *processes) usage() (sum usage) {
-	for _, cmd := range p.cmds {
-		u := usageOf(cmd.Process.Pid)
-		sum.cpu += u.cpu
-		sum.written += u.written
-	}
-	return sum
+// usage returns the sum of all servers, with their process groups.
+func (p *processes) usage() usage {
+	return usageOf(func(_, group int) bool {
+		return slices.ContainsFunc(p.cmds, func(cmd *exec.Cmd) bool { return cmd.Process.Pid == group })
+	})
 }
 
 // diskBytes returns the disk space that all servers use.

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"os"
 	"strconv"
 	"sync"
 	"sync/atomic"
@@ -30,8 +29,7 @@ func queuesOf(load string) int {
 	if load == loadNoWait {
 		return 1
 	}
-	n, _ := strconv.Atoi(load)
-	return max(n, 0)
+	return max(number(load), 0)
 }
 
 // queues measures jobs that are published and handled at the same time, in few
@@ -39,6 +37,9 @@ func queuesOf(load string) int {
 func (r *run) queues(ctx context.Context) error {
 	for _, nodes := range r.nodes {
 		t := &table{title: nodesText(nodes) + ", queues"}
+		if r.noGrace {
+			t.title += " without grace"
+		}
 		for round := range r.rounds {
 			done := map[string]float64{}
 			for _, load := range r.loads {
@@ -53,7 +54,9 @@ func (r *run) queues(ctx context.Context) error {
 				}
 			}
 		}
-		t.print()
+		if err := r.report(t); err != nil {
+			return err
+		}
 	}
 	return nil
 }
@@ -101,10 +104,10 @@ func (r *run) queuesTurn(ctx context.Context, t *table, nodes int, load string, 
 		wg.Go(func() { f.failed.note(r.saveProfile(ctx, addr, name)) })
 	}
 	began, done, published := time.Now(), -f.done.Load(), -f.published.Load()
-	brokers, own := p.usage(), usageOf(os.Getpid())
+	brokers, own := p.usage(), ownUsage()
 	time.Sleep(r.duration)
 	seconds, done, published := time.Since(began).Seconds(), done+f.done.Load(), published+f.published.Load()
-	brokers, own = p.usage().since(brokers), usageOf(os.Getpid()).since(own)
+	brokers, own = p.usage().since(brokers), ownUsage().since(own)
 	wg.Wait()
 
 	row := loadText(load)

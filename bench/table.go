@@ -32,23 +32,47 @@ func (t *table) sorted(row, column string) []float64 {
 	return slices.Sorted(slices.Values(t.cells[[2]string{row, column}]))
 }
 
-// print prints each cell's median, with its lowest and highest result.
+// addRatios adds the results of one row of another table divided by those of a
+// second row, round by round.
+func (t *table) addRatios(name string, of *table, row, divisor string) {
+	for _, column := range of.columns {
+		results := of.cells[[2]string{row, column}]
+		for round, theirs := range of.cells[[2]string{divisor, column}] {
+			if round < len(results) {
+				t.add(name, column, results[round]/theirs)
+			}
+		}
+	}
+}
+
 func (t *table) print() {
-	fmt.Printf("\n%s\n\n| | %s |\n|---|%s\n", t.title, strings.Join(t.columns, " | "), strings.Repeat("---|", len(t.columns)))
+	if len(t.rows) > 0 {
+		fmt.Printf("\n%s", t.markdown())
+	}
+}
+
+// markdown has each cell's median, with its lowest and highest result.
+func (t *table) markdown() []byte {
+	text := fmt.Appendf(nil, "| %s | %s |\n|---|%s\n", t.title, strings.Join(t.columns, " | "), strings.Repeat("---|", len(t.columns)))
 	for _, row := range t.rows {
-		fmt.Printf("| %s |", row)
+		text = fmt.Appendf(text, "| %s |", row)
 		for _, column := range t.columns {
 			switch all := t.sorted(row, column); len(all) {
 			case 0:
-				fmt.Print(" |")
+				text = append(text, " |"...)
 			case 1:
-				fmt.Printf(" %s |", figure(all[0]))
+				text = fmt.Appendf(text, " %s |", figure(all[0]))
 			default:
-				fmt.Printf(" %s (%s-%s) |", figure(all[len(all)/2]), figure(all[0]), figure(all[len(all)-1]))
+				text = fmt.Appendf(text, " %s (%s-%s) |", figure(median(all)), figure(all[0]), figure(all[len(all)-1]))
 			}
 		}
-		fmt.Println()
+		text = append(text, '\n')
 	}
+	return text
+}
+
+func median(sorted []float64) float64 {
+	return (sorted[(len(sorted)-1)/2] + sorted[len(sorted)/2]) / 2
 }
 
 // figure formats a number with only the digits that a run can measure.

@@ -1,8 +1,9 @@
 package main
 
 import (
-	"fmt"
+	"bytes"
 	"os"
+	"path/filepath"
 	"strconv"
 	"strings"
 	"time"
@@ -14,18 +15,30 @@ type usage struct {
 	written int64 // bytes sent to the disk, in whole pages
 }
 
-// usageOf returns zero for a process that has ended.
-func usageOf(pid int) (u usage) {
-	stat, _ := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
-	if fields := strings.Fields(string(stat[strings.LastIndexByte(string(stat), ')')+1:])); len(fields) > 12 {
-		user, _ := strconv.Atoi(fields[11])
-		system, _ := strconv.Atoi(fields[12])
-		u.cpu = time.Duration(user+system) * 10 * time.Millisecond
+// usageOf returns the sum of the running processes that are wanted.
+func usageOf(wanted func(pid, group int) bool) (sum usage) {
+	dirs, _ := filepath.Glob("/proc/[0-9]*")
+	for _, dir := range dirs {
+		stat, _ := os.ReadFile(dir + "/stat") // empty if the process has ended
+		fields := strings.Fields(string(stat[bytes.LastIndexByte(stat, ')')+1:]))
+		if len(fields) < 13 || !wanted(number(filepath.Base(dir)), number(fields[2])) {
+			continue
+		}
+		sum.cpu += time.Duration(number(fields[11])+number(fields[12])) * 10 * time.Millisecond // utime and stime, in ticks
+		counts, _ := os.ReadFile(dir + "/io")
+		_, rest, _ := strings.Cut(string(counts), "\nwrite_bytes: ")
+		written, _, _ := strings.Cut(rest, "\n")
+		sum.written += int64(number(written))
 	}
-	counts, _ := os.ReadFile(fmt.Sprintf("/proc/%d/io", pid))
-	_, rest, _ := strings.Cut(string(counts), "\nwrite_bytes:")
-	_, _ = fmt.Sscan(rest, &u.written)
-	return u
+	return sum
+}
+
+func ownUsage() usage { return usageOf(func(pid, _ int) bool { return pid == os.Getpid() }) }
+
+// number returns 0 for a text that is none.
+func number(text string) int {
+	n, _ := strconv.Atoi(text)
+	return n
 }
 
 func (u usage) since(before usage) usage {
