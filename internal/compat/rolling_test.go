@@ -127,7 +127,8 @@ func (tr *traffic) checkLog(o operator) {
 
 // Goal: the steps of upgrading.md for three nodes, under load. A cluster of the
 // release is upgraded with the format pinned, taken back, and upgraded for
-// good. No publish fails, and no message is lost or stored twice.
+// good. No publish fails, and no message is lost or stored twice. Jobs run
+// meanwhile, some through all restarts, and none is lost or starts twice.
 func TestRollingUpgrade(t *testing.T) { againstReleases(t, testRollingUpgrade) }
 
 func testRollingUpgrade(t *testing.T, r release, old, now programs) {
@@ -138,13 +139,25 @@ func testRollingUpgrade(t *testing.T, r release, old, now programs) {
 	c.lead(0)
 	tr := c.startTraffic()
 	tr.flows()
+	var jobs *runningJobs // nil if the release has no queues
+	endLongest := func() {}
+	if r.format >= format.VersionFourth {
+		jobs = c.startJobs()
+		endLongest = jobs.hold()
+	}
 
 	roll := func(version uint8, p programs, args ...string) {
+		if jobs != nil {
+			defer jobs.hold()()
+		}
 		for i := range c.nodes {
 			c.nodes[i].stop()
 			c.start(i, p, args...)
 			c.nodes[i].ready()
 			tr.flows()
+			if jobs != nil {
+				jobs.flows()
+			}
 			if got := versionOf(t, c.dataDir(i)); got != version {
 				t.Fatalf("node %d has version %d with %s %v", i+1, got, p, args)
 			}
@@ -161,6 +174,11 @@ func testRollingUpgrade(t *testing.T, r release, old, now programs) {
 		return strings.Contains(now.run(t, nil, "", "mortarmq verify "+backup).said, fmt.Sprint("format version ", format.Newest))
 	})
 	tr.flows()
+	if jobs != nil {
+		jobs.flows()
+		endLongest()
+		jobs.judge(now.against(c.nodes[:]...))
+	}
 
 	tr.stopProducers()
 	eventually(t, "the consumer had all", func() bool {
