@@ -36,3 +36,4 @@ ci: ## everything that must hold before a change lands
 
 nightly: ## the same, with fresh seeds, fuzzing and long property tests
 	bash .ci/run nightly
+	bash .ci/seeds

@@ -18,8 +18,28 @@ jobs:
       - uses: mamba-org/setup-micromamba@v2 # for OpenTofu and its AWS provider
       - run: bash .ci/run nightly
       - uses: actions/upload-artifact@v4
-        if: failure()
+        if: failure() || cancelled()
         with:
-          name: sim-failures
+          name: failures-${{ github.sha }}-tests-${{ github.run_attempt }}
+          path: |
+            sim-failures/
+            **/testdata/rapid/
+            **/testdata/fuzz/
+          if-no-files-found: ignore
+          retention-days: 90
+  seeds:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 120
+    steps:
+      - uses: actions/checkout@v4
+      - uses: actions/setup-go@v5
+        with:
+          go-version-file: go.mod
+      - run: bash .ci/seeds
+      - uses: actions/upload-artifact@v4
+        if: failure() || cancelled()
+        with:
+          name: failures-${{ github.sha }}-seeds-${{ github.run_attempt }}
           path: sim-failures/
           if-no-files-found: ignore
+          retention-days: 90

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"hash/crc32"
 	"os"
 	"os/signal"
 	"path/filepath"
@@ -25,6 +26,7 @@ const farmUsage = `Run a campaign of many seeds. The same command resumes it.
 
 DIR/index.html shows the progress, the failures and the states that were reached.
 Exit codes: 0 no failure is left, 1 one is, 2 bad usage, 3 stopped by a signal.
+With --clean: 0 all seeds have held, 1 one has ever failed, 3 seeds are left.
 
 `
 
@@ -59,7 +61,23 @@ func (c *config) runFarm(args []string) int {
 			code = int(sim.Broke)
 		}
 	}
+	if o.OneBuild && err == nil {
+		status, why := state.Clean(o.Last)
+		fmt.Fprintln(c.stdout, why)
+		code = int(status)
+	}
 	return code
+}
+
+// exactBuild tells programs apart that have the same version, as all from
+// `go run` do.
+func exactBuild() (string, error) {
+	path, err := os.Executable()
+	if err != nil {
+		return "", err
+	}
+	program, err := os.ReadFile(path)
+	return fmt.Sprintf("%s-%08x", version.String(), crc32.ChecksumIEEE(program)), err
 }
 
 func (c *config) parseFarm(args []string) (farm.Options, error) {
@@ -73,11 +91,14 @@ func (c *config) parseFarm(args []string) (farm.Options, error) {
 	f.IntVar(&o.GuidedPercent, "guided", 20, "percent of the runs that mutate a plan which reached a rare state")
 	f.IntVar(&o.ShrinkRuns, "shrink-runs", sim.ShrinkRuns, "the most runs that shrinking one failure may take")
 	f.StringVar(&o.Planted, "planted", "", "enable this planted bug (build tag faults)")
+	f.BoolVar(&o.OneBuild, "clean", false, "demand that all of --seeds hold at the first try, in one build")
 	err := c.parseFlags(f, farmUsage, args)
 	switch {
 	case err != nil:
 	case o.Dir == "" || c.minutes <= 0 && c.seeds == "":
 		err = errors.New("farm needs --dir DIR, and --minutes M or --seeds A..B")
+	case o.OneBuild && c.seeds == "":
+		err = errors.New("--clean needs --seeds A..B")
 	case o.Nodes != 0 && o.Nodes != 1 && o.Nodes != 3:
 		err = errors.New("--nodes must be 1 or 3")
 	case o.GuidedPercent < 0 || o.GuidedPercent > 99:
@@ -86,6 +107,9 @@ func (c *config) parseFarm(args []string) (farm.Options, error) {
 		err = errors.New("--workers must be at least 1")
 	case c.seeds != "":
 		o.First, o.Last, err = parseSeeds(c.seeds)
+	}
+	if o.OneBuild && err == nil {
+		o.Build, err = exactBuild()
 	}
 	return o, err
 }

@@ -30,6 +30,7 @@ type Options struct {
 	ShrinkRuns    int    // the budget of runs for shrinking one failure
 	Planted       string // the bug that the caller has planted, if any
 	Build         string // the version of the program
+	OneBuild      bool   // refuse a campaign in which another build has run seeds
 	Log           io.Writer
 }
 

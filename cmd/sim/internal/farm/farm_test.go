@@ -89,6 +89,31 @@ func TestFailures(t *testing.T) {
 	}
 }
 
+// Goal: a campaign is clean only if one build has run all its seeds, and none
+// has ever failed or been inconclusive.
+func TestClean(t *testing.T) {
+	verdict := func(dir string, upTo uint64, run func(*plan.Plan) *sim.Result, want sim.Status) {
+		t.Helper()
+		f := newFarm(dir, upTo, run)
+		f.OneBuild = true
+		if got, why := finish(t, f).Clean(6); got != want {
+			t.Errorf("%v, want %v: %s", got, want, why)
+		}
+	}
+	held, mended := t.TempDir(), t.TempDir()
+	verdict(held, 5, breaking(nil), sim.Inconclusive)
+	verdict(held, 6, breaking(nil), sim.Held)
+	verdict(mended, 3, breaking(map[uint64]string{2: "late"}), sim.Broke)
+	verdict(mended, 6, breaking(nil), sim.Broke)
+	verdict(t.TempDir(), 6, func(*plan.Plan) *sim.Result { return &sim.Result{Status: sim.Inconclusive} }, sim.Broke)
+
+	other := newFarm(held, 7, nil)
+	other.OneBuild, other.Build = true, "other"
+	if _, err := other.campaign(context.Background()); err == nil || !strings.Contains(err.Error(), "fresh seeds") {
+		t.Errorf("another build has resumed: %v", err)
+	}
+}
+
 // Goal: a campaign in which everything fails ends at its bound.
 func TestBound(t *testing.T) {
 	f := newFarm(t.TempDir(), 1<<40, func(*plan.Plan) *sim.Result { return &sim.Result{Status: sim.Inconclusive} })

@@ -30,6 +30,18 @@ type State struct {
 	Corpus         map[string]string // for each state a plan that reached it
 }
 
+// Clean returns Held if all seeds up to last have run and no run has ever
+// failed. A failure counts even if it is mended, or its run was inconclusive.
+func (s *State) Clean(last uint64) (_ sim.Status, why string) {
+	if failed := s.Seeds.Failed + s.Mutants.Failed; failed > 0 {
+		return sim.Broke, fmt.Sprintf("not clean: %d failed; mend the cause, and begin again with fresh seeds", failed)
+	}
+	if s.Next <= last || len(s.Open) > 0 {
+		return sim.Inconclusive, fmt.Sprintf("not finished: %d of %d seeds have held; the same command goes on", s.Seeds.Runs, last-s.First+1)
+	}
+	return sim.Held, fmt.Sprintf("clean: the %d seeds from %d on have held", s.Seeds.Runs, s.First)
+}
+
 // Until says how many runs, seeds and mutants together, it took until one of
 // them had reached a state, and until ten had. 0: that is still to come.
 type Until struct{ First, Tenth uint64 }
@@ -96,6 +108,11 @@ func load(o *Options) (*State, error) {
 	if s.First != o.First || s.Nodes != o.Nodes || s.Planted != o.Planted {
 		return nil, fmt.Errorf("%s has a campaign with first seed %d, nodes %d and planted bug %q: give the same, or another directory",
 			o.Dir, s.First, s.Nodes, s.Planted)
+	}
+	for build := range s.Builds {
+		if o.OneBuild && build != o.Build {
+			return nil, fmt.Errorf("%s has seeds of the build %s, and this is %s: begin again with fresh seeds, in another directory", o.Dir, build, o.Build)
+		}
 	}
 	return s, nil
 }
