@@ -17,22 +17,28 @@ func unpack(t *testing.T, path, dir string) {
 	}
 }
 
-// recordStored has a release write a backup, and a data directory as a kill
-// leaves it: half in a checkpoint, half in the journal alone.
+// store makes a backup, and a data directory as a kill leaves it: half in a
+// checkpoint, half in the journal alone. It returns the state of each.
+func (p programs) store(t *testing.T, version uint8, dir, backup string) (backedUp, killed []string) {
+	b := p.start(t, dir).ready()
+	defer b.kill()
+	o := p.against(b)
+	o.fill("1", version)
+	backedUp = o.state()
+	o.do("", "backup %s", backup)
+	o.fill("2", version)
+	return backedUp, o.state()
+}
+
+// recordStored freezes what a release stores.
 func recordStored(t *testing.T, r release, p programs) {
 	if _, err := os.Stat(r.stored("")); err == nil {
 		return // it is frozen
 	}
 	dir, backup := t.TempDir(), t.TempDir()
-	b := p.start(t, dir).ready()
-	o := p.against(b)
-	o.fill("1", r.format)
-	backedUp := o.state()
-	o.do("", "backup %s", backup)
-	o.fill("2", r.format)
-	writeLines(t, r.stored("data.txt"), o.state())
+	backedUp, killed := p.store(t, r.format, dir, backup)
+	writeLines(t, r.stored("data.txt"), killed)
 	writeLines(t, r.stored("backup.txt"), backedUp)
-	b.kill()
 	if err := errors.Join(Pack(dir, r.stored("data.tar.gz")), Pack(backup, r.stored("backup.tar.gz"))); err != nil {
 		t.Fatal(err)
 	}
@@ -48,30 +54,31 @@ func TestStored(t *testing.T) {
 		t.Parallel()
 		dir, backup, same, other := r.dataDir(t), t.TempDir(), t.TempDir(), t.TempDir()
 		now.must(t, "mortarmq verify "+dir)
-		goOn(t, now, dir, r.stored("data.txt"), r.format)
+		goOn(t, now, dir, "the directory", readLines(t, r.stored("data.txt")), r.format)
 
 		unpack(t, r.stored("backup.tar.gz"), backup)
 		now.must(t, "mortarmq verify "+backup)
 		now.must(t, "mortarmq restore --same-cluster "+backup+" "+same)
-		goOn(t, now, same, r.stored("backup.txt"), r.format)
+		backedUp := readLines(t, r.stored("backup.txt"))
+		goOn(t, now, same, "the backup", backedUp, r.format)
 		// A new cluster refuses the old receipts, so its queues are only read.
 		now.must(t, "mortarmq restore "+backup+" "+other)
-		goOn(t, now, other, r.stored("backup.txt"), format.VersionOperable)
+		goOn(t, now, other, "the backup as a new cluster", backedUp, format.VersionOperable)
 	})
 }
 
 // goOn checks that dir has the recorded state, uses the features of a format
 // version on it, and checks that a kill loses nothing.
-func goOn(t *testing.T, now programs, dir, record string, version uint8) {
+func goOn(t *testing.T, now programs, dir, what string, recorded []string, version uint8) {
 	b := now.start(t, dir).ready()
 	o := now.against(b)
-	sameState(t, record, o.state(), readLines(t, record))
+	sameState(t, what, o.state(), recorded)
 
 	o.finish(version)
 	want := o.state()
 	b.kill()
 	now.must(t, "mortarmq verify "+dir)
 	b = now.start(t, dir).ready()
-	sameState(t, record+" after a kill", now.against(b).state(), want)
+	sameState(t, what+" after a kill", now.against(b).state(), want)
 	b.kill()
 }

@@ -69,6 +69,9 @@ func (o operator) fill(tag string, version uint8) {
 	if version >= format.VersionFourth {
 		o.fillQueues(tag)
 	}
+	if version >= format.VersionFifth {
+		o.fillJobs(tag)
+	}
 }
 
 // finish publishes to and consumes from all that fill has left.
@@ -81,6 +84,9 @@ func (o operator) finish(version uint8) {
 	}
 	for _, m := range regexp.MustCompile(`(?m)^receipts(\d)\t`).FindAllStringSubmatch(o.do("", "topics list"), -1) {
 		o.finishQueues(m[1])
+		if version >= format.VersionFifth {
+			o.finishJobs(m[1])
+		}
 	}
 }
 
@@ -115,6 +121,12 @@ func (o operator) state() (lines []string) {
 		}
 		if strings.HasPrefix(topic[0], "mails") { // all are repeats too
 			add(mails, "pub "+topic[0]+" --ndjson", 4)
+		}
+		if strings.HasPrefix(topic[0], "reports") {
+			add("", "jobs list "+topic[0], 10)
+		}
+		if strings.HasPrefix(topic[0], "timers") {
+			add("", "schedules list "+topic[0], 5)
 		}
 	}
 	for _, group := range add("", "groups list", 3) {
