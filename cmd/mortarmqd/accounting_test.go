@@ -20,6 +20,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/internal/testkit"
+	"github.com/mortarmq/mortarmq/internal/testtime"
 )
 
 var (
@@ -31,6 +32,7 @@ var (
 // group's counters add up, and no durable total ever falls. In the end every
 // message is settled once, the rejected ones as dead letters.
 func TestAccountingScrapes(t *testing.T) {
+	testtime.Slow(t, "it scrapes for seconds")
 	dir := t.TempDir()
 	args := []string{
 		"--data-dir", dir, "--listen-client", testkit.FreeAddr(t), "--listen-admin", testkit.FreeAddr(t),

@@ -8,12 +8,14 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/testtime"
 )
 
 // Goal: with a follower's client address alone, over TLS and a relay, a client
 // pauses a queue as its user. Its calls go on when the leader dies, and the
 // pause holds.
 func TestCallsOverFailover(t *testing.T) {
+	testtime.Slow(t, "it waits for elections")
 	t.Parallel()
 	c, ctx := newHiddenCluster(t), t.Context()
 	c.useTLS(nil)

@@ -15,15 +15,14 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/internal/testkit"
+	"github.com/mortarmq/mortarmq/internal/testtime"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
 // Goal: with real brokers and real `sub --exec`, a job runs once although
 // members join and leaders change, and a group takes more than 10 members.
 func TestRunningJobsAreKept(t *testing.T) {
-	if testing.Short() {
-		t.Skip("builds a program, and outlasts a revoke")
-	}
+	testtime.Slow(t, "it builds a program, and outlasts a revoke")
 	t.Parallel()
 	tool := filepath.Join(t.TempDir(), "mortarmq")
 	if out, err := exec.Command("go", "build", "-ldflags=-s", "-o", tool, "../mortarmq").CombinedOutput(); err != nil {

@@ -89,6 +89,7 @@ func TestFollowerCannotRelay(t *testing.T) {
 // Goal: a follower whose HTTP port serves nothing for want of TLS between the
 // nodes says so, and stays ready.
 func TestFollowerWithoutPeerTLS(t *testing.T) {
+	testtime.Slow(t, "it starts a cluster")
 	t.Parallel()
 	c := newHiddenCluster(t)
 	c.useClientTLS()

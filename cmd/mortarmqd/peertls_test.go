@@ -89,6 +89,7 @@ func TestPeerTLS(t *testing.T) {
 // Goal: a node that runs takes a new certificate and a new authority, for
 // connections that it dials and those that it accepts.
 func TestPeerTLSReload(t *testing.T) {
+	testtime.Slow(t, "it starts a cluster")
 	t.Parallel()
 	c := newTestCluster(t, nil)
 	c.useTLS(nil)

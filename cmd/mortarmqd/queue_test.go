@@ -166,6 +166,7 @@ func TestQueueKeepsRunningJobs(t *testing.T) {
 
 // Goal: a job runs on while the lead changes hands three times.
 func TestQueueJobOutlastsTransfers(t *testing.T) {
+	testtime.Slow(t, "its job runs for seconds")
 	t.Parallel()
 	c := newTestCluster(t, nil)
 	c.heal()

@@ -16,6 +16,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/client/admin"
+	"github.com/mortarmq/mortarmq/internal/testtime"
 	"github.com/mortarmq/mortarmq/node/backup"
 	"github.com/mortarmq/mortarmq/wire"
 	"github.com/mortarmq/mortarmq/wire/api"
@@ -103,6 +104,7 @@ func (c *hiddenCluster) roles() (leader, follower, other int) {
 // Goal: with the address of one follower a client and an operator do what their
 // own rights allow, in clear and over TLS, and go on when the leader changes.
 func TestRelay(t *testing.T) {
+	testtime.Slow(t, "it starts a cluster")
 	t.Parallel()
 	t.Run("clear", func(t *testing.T) { testRelay(t, false) })
 	t.Run("TLS", func(t *testing.T) { testRelay(t, true) })

@@ -25,6 +25,7 @@ var freePorts = []string{"--listen-client", "127.0.0.1:0", "--listen-admin", "12
 // Goal: the health check tells a broker that serves from one that waits for its
 // cluster and from none, also behind TLS.
 func TestHealthCheck(t *testing.T) {
+	testtime.Slow(t, "it starts several brokers")
 	t.Parallel()
 	check := func(p *process, wantCode int, want string, args ...string) {
 		t.Helper()

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/testtime"
 	"github.com/mortarmq/mortarmq/node/admin"
 )
 
@@ -22,6 +23,7 @@ var unsettledMessages = flag.Int("unsettled.messages", 64_000, "how many message
 // survives a SIGKILL, no message is delivered early, and new messages are
 // delivered meanwhile.
 func TestUnsettled(t *testing.T) {
+	testtime.Slow(t, "it moves many messages")
 	const partitions = 16
 	args := []string{"--data-dir", t.TempDir(), "--listen-client", "127.0.0.1:0", "--listen-admin", "127.0.0.1:0"}
 	p := start(t, args...)

@@ -303,6 +303,7 @@ func TestWorkersKilled(t *testing.T) {
 // Goal: the jobs of a key run one after the other, while workers are killed.
 // The long form kills the leader, too.
 func TestWorkersKeepKeysInOrder(t *testing.T) {
+	testtime.Slow(t, "it waits for the leases of killed workers")
 	p := newPlant(t, *workersKeys)
 	faults := []func(){p.killWorkers}
 	if testtime.IsLong() {
