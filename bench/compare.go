@@ -62,6 +62,10 @@ func (r *run) compareOn(ctx context.Context, nodes int) error {
 			ratios.addRatios(row, rates, row, nameCeiling)
 		}
 	}
+	if r.publishOnly { // its rates would replace a whole table by a part
+		rates.print()
+		return r.report(ratios)
+	}
 	r.charted = append(r.charted, rates)
 	if r.chart != "" {
 		if err := os.WriteFile(r.chart, drawChart(r.charted), 0o644); err != nil {

@@ -78,7 +78,7 @@ func measure() error {
 	pflag.StringVar(&r.chart, "chart", "", "file for an SVG chart of compare")
 	pflag.StringVar(&r.page, "page", "", "Markdown file in which to renew the tables of compare, http, clients and queues")
 	pflag.StringSliceVar(&r.shapes, "shapes", []string{"1x1", "16x1", "64x1", "64x16"}, "for compare: connections, and publishes under way on each")
-	pflag.BoolVar(&r.publishOnly, "publish-only", false, "for compare: leave out consuming and latency")
+	pflag.BoolVar(&r.publishOnly, "publish-only", false, "for compare: leave out consuming and latency, and renew only the share of the bare log")
 	pflag.StringVar(&r.peers, "peers", "peers", "directory that install-peers has filled")
 	pflag.StringVar(&r.before, "before", "", "mortarmqd of another version, to compare with")
 	pflag.StringSliceVar(&r.only, "only", nil, "contestants whose names begin so")
