@@ -50,7 +50,8 @@ func startRiver(r *run, ctx context.Context, p *processes, nodes int) (server, e
 			return nil, err
 		}
 	}
-	initdb := p.command(nil, filepath.Join(filepath.Dir(program), "initdb"), "-D", data, "-U", "bench", "--pwfile", secret, "-A", "scram-sha-256", "--no-locale", "-E", "UTF8")
+	initdb := p.command(nil, filepath.Join(filepath.Dir(program), "initdb"),
+		"-D", data, "-U", "bench", "--pwfile", secret, "-A", "scram-sha-256", "--no-locale", "-E", "UTF8")
 	if out, err := initdb.CombinedOutput(); err != nil {
 		return nil, fmt.Errorf("initdb: %w\n%s", err, out)
 	}
