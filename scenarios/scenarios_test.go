@@ -19,8 +19,9 @@ func TestScenarios(t *testing.T) {
 	if err != nil || len(files) == 0 {
 		t.Fatal("no scenarios: ", err)
 	}
-	for _, f := range files {
-		t.Run(strings.TrimSuffix(f, ".txt"), func(t *testing.T) {
+	openings, _ := filepath.Glob("../sim/plan/openings/*.txt")
+	for _, f := range append(files, openings...) {
+		t.Run(strings.TrimSuffix(filepath.Base(f), ".txt"), func(t *testing.T) {
 			text, err := os.ReadFile(f)
 			if err != nil {
 				t.Fatal(err)

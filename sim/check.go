@@ -113,7 +113,7 @@ func checksOf(n *simNode) []check {
 		checks = append(checks, &w.queues, &receiveWatch{}, &probationWatch{}, &w.results)
 	}
 	if w.Plan.Knob("nodes") > 1 {
-		checks = append(checks, &w.replicas, &w.promises, &n.drop, &n.handover)
+		checks = append(checks, &w.replicas, &w.promises, &n.drop, &n.handover, &deposedWatch{})
 	}
-	return append(checks, &w.schedules, &w.judge, &w.settings, &w.audit, &w.backups, actorChecks{w: w})
+	return append(checks, &w.requests, &w.schedules, &w.judge, &w.settings, &w.audit, &w.backups, actorChecks{w: w})
 }

@@ -266,6 +266,10 @@ func (m *jobModel) step(v machine.View, s *op.Step, id op.DeliveryID) (started b
 		m.group.checkLimits(jobStart{model: m, i: i}, now)
 		m.group.noteStart(m.message(i).key, now)
 		*j = modelJob{state: jobInFlight, delivery: id, receive: s.Receive, until: until, failures: j.failures, name: j.name, attempts: j.attempts + 1}
+		if m.group.topic.FirstVersion >= op.VersionFifth && (int64(d.Attempts) != j.attempts || int64(d.Charges) != j.failures) {
+			m.w.Note(PropertyAttempts, "%v starts attempt %d after %d failed ones, and %d after %d in the model",
+				m.group.job(m.partition, s.Sequence), d.Attempts, d.Charges, j.attempts, j.failures)
+		}
 		return true
 	case s.Action == op.ActionRenew && j.state == jobInFlight && j.receive == s.Receive:
 		m.w.Coverage.Reach("sim.receive_repeated")

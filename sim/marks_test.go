@@ -94,7 +94,8 @@ func TestMarks(t *testing.T) {
 func demandedMarks(t *testing.T) []string {
 	marks := slices.Concat(statesWanted, clusterStatesWanted, queueStatesWanted)
 	files, _ := filepath.Glob("../scenarios/*.txt")
-	for _, file := range files {
+	openings, _ := filepath.Glob("plan/openings/*.txt")
+	for _, file := range append(files, openings...) {
 		p, err := plan.Parse(sourceOf(t, file))
 		if err != nil {
 			t.Fatal(file, err)

@@ -59,6 +59,9 @@ const (
 	PropertyPublishes     = actor.PropertyPublishes  // the client library broke a guarantee for publishing
 	PropertyHandlers      = actor.PropertyHandlers   // the client library broke a guarantee for handlers
 
+	PropertyAsAsked  = "as-asked"             // an op differs from what its client or operator has asked for
+	PropertyAttempts = actor.PropertyAttempts // a job was charged an attempt that no handler has made
+
 	PropertyPriority   = "priority"   // a job started while one of a higher priority could
 	PropertyLimits     = "limits"     // a job started or ran on beyond a limit of its group, or an extend was refused below it
 	PropertyFairShare  = "fair-share" // a key got more of the workers than fair allows
@@ -73,15 +76,16 @@ const (
 	PropertySpace     = "space"     // data that retention may remove was kept
 	PropertyBackup    = "backup"    // a backup is not whole or lacks something, or its pin stays
 
-	PropertyAgreement  = "agreement"   // two nodes applied different entries, or derived different states from the same ones
-	PropertyPromise    = "promise"     // a node voted, led or committed against a rule of replication
-	PropertySameFiles  = "same-files"  // the segments of two nodes differ
-	PropertyRepair     = "repair"      // a node keeps damage that another one could repair
-	PropertyOneLeader  = "one-leader"  // an epoch was served twice
-	PropertyLeaderHint = "leader-hint" // a node that does not lead told a client that it does
-	PropertyPreVote    = "pre-vote"    // a follower that hears its leader would vote for another node
-	PropertyHandover   = "handover"    // a handover was given up before its time
-	PropertyFailover   = "failover"    // a majority was healthy for long, and none of its nodes served
+	PropertyAgreement  = "agreement"      // two nodes applied different entries, or derived different states from the same ones
+	PropertyPromise    = "promise"        // a node voted, led or committed against a rule of replication
+	PropertySameFiles  = "same-files"     // the segments of two nodes differ
+	PropertyRepair     = "repair"         // a node keeps damage that another one could repair
+	PropertyOneLeader  = "one-leader"     // an epoch was served twice
+	PropertyLeaderHint = "leader-hint"    // a node that does not lead told a client that it does
+	PropertyPreVote    = "pre-vote"       // a follower that hears its leader would vote for another node
+	PropertyHandover   = "handover"       // a handover was given up before its time
+	PropertyDeposed    = "deposed-leader" // a leader answered an operator from its own state, though its successor served
+	PropertyFailover   = "failover"       // a majority was healthy for long, and none of its nodes served
 
 	PropertySlowLeader   = "slow-leader"   // a leader stayed though its disk was much slower than those of both followers
 	PropertyStableLeader = "stable-leader" // a node campaigned against a leader while all nodes were healthy

@@ -89,6 +89,9 @@ func (q *queueWatch) opApplied(n *simNode, h *op.Header, o *op.Op, res *machine.
 		return
 	}
 	meter := *v.Work()
+	if t := q.topics[o.Topic]; t != nil && o.Kind == op.KindPublish {
+		q.w.requests.checkPublish(t, o)
+	}
 	if o.Kind == op.KindPublish && len(o.Name) > 0 {
 		q.publishNamed(v, o, res)
 	}
@@ -103,6 +106,8 @@ func (q *queueWatch) opApplied(n *simNode, h *op.Header, o *op.Op, res *machine.
 		q.startEpoch(v, o, upgraded)
 	case op.KindSet:
 		q.set(v, o)
+	case op.KindRetime:
+		q.retime(v, o)
 	case op.KindPause:
 		q.pause(h.LogTime, op.LogMillis(o.DelayMillis))
 	default:
@@ -151,6 +156,7 @@ func (q *queueWatch) set(v machine.View, o *op.Op) {
 	default:
 		return
 	}
+	q.w.requests.checkSet(v, o)
 	changed := func(m *jobModel) bool { return m.group == g || g == nil && m.group.topic == t }
 	for _, m := range q.models {
 		if changed(m) {
@@ -162,6 +168,24 @@ func (q *queueWatch) set(v machine.View, o *op.Op) {
 		if changed(m) {
 			m.group.keyed, m.group.choices = m.group.needsKeys(), newDispatchWatch()
 			m.group.changes++
+		}
+	}
+}
+
+// retime follows a Retime: jobs that are not due yet become so at the times
+// that their producers gave.
+func (q *queueWatch) retime(v machine.View, o *op.Op) {
+	t := q.topics[o.Topic]
+	if t == nil {
+		return
+	}
+	_, _, now := v.Applied()
+	now += v.Downtime()
+	for i := o.Sequence - 1; i < o.Cut; i++ {
+		message, at := &t.messages[o.Partition][i], q.w.Jobs[t.Records[o.Partition][i].Payload].At
+		if at != 0 && message.due > now {
+			q.w.Coverage.Reach("sim.job_retimed")
+			message.due = now + op.LogMillis(at-min(at, o.At)) + 1
 		}
 	}
 }
@@ -292,7 +316,7 @@ func (g *queueGroup) deal(v machine.View, o *op.Op) {
 func (q *queueWatch) addRecord(v machine.View, o *op.Op, res *machine.Result) {
 	t, p := q.topics[res.Append.Topic], res.Append.Partition
 	record, message := stage.QueueRecord{Payload: stage.Identity(o.Key, o.Value), Moved: o.Kind != op.KindPublish}, queueMessage{key: string(o.Key)}
-	message.priority = q.w.Priorities[record.Payload]
+	message.priority = q.w.Jobs[record.Payload].Priority
 	if o.Priority != message.priority {
 		q.w.Note(PropertyPriority, "the op %v stores a job in %s with the priority %v, and its producer gave it %v", o.Kind, t.Name, o.Priority, message.priority)
 	}
@@ -325,6 +349,9 @@ func (q *queueWatch) addRecord(v machine.View, o *op.Op, res *machine.Result) {
 // follow follows an op about a group.
 func (q *queueWatch) follow(v machine.View, g *queueGroup, o *op.Op, res *machine.Result) {
 	g.changes++
+	if g.models != nil {
+		q.w.requests.checkGroupOp(g, o)
+	}
 	switch o.Kind {
 	case op.KindAck:
 		g.topic.Acked[g.job(o.Partition, o.Sequence)] = true

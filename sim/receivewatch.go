@@ -131,14 +131,17 @@ func (r *receiveWatch) onRequest(c *jobConn, f wire.Frame) jobRequest {
 		return jobRequest{receive: r.onReceive(c, &receive)}
 	case f.Op == wire.OpAck && ack.Decode(f.Payload) == nil && ack.Flags&(wire.FlagAckReceipt|wire.FlagAckPoll) == wire.FlagAckReceipt:
 		if ack.Flags&wire.FlagAckProgress == 0 {
+			r.w.requests.onAck(ack.Receipt())
 			return r.addCall(checker.ReceiptAck, ack.Receipt(), 0)
 		}
 		var lease checker.Time
 		if t := r.w.queues.topics[op.TopicID(ack.TopicID)]; t != nil {
 			lease = leaseOf(t.Queue, ack.LeaseMillis)
 		}
+		r.w.requests.onExtend(ack.Receipt(), clock.Duration(lease))
 		return r.addCall(checker.ReceiptExtend, ack.Receipt(), lease)
 	case f.Op == wire.OpNack && nack.Decode(f.Payload) == nil && nack.Flags&wire.FlagNackReceipt != 0:
+		r.w.requests.onNack(&nack)
 		if nack.Reason == wire.NackReject {
 			return r.addCall(checker.ReceiptReject, nack.Receipt(), 0)
 		}
@@ -173,8 +176,12 @@ func (r *receiveWatch) onPub(m *wire.Pub) int {
 	if m.Flags&wire.FlagPubRetryID != 0 {
 		id, window = retryIDPrefix+id, retryIDWindow
 	}
+	delay := millis(m.DelayMillis)
+	if m.At != 0 { // a node's wall clock may be behind, so even a past time may delay it
+		delay = max(checker.Time(int64(m.At)-int64(r.w.TrueWall())-1)*millis(1), 1)
+	}
 	h.Enqueues = append(h.Enqueues, checker.Enqueue{
-		Topic: q.Name, Payload: stage.Identity(m.Key, m.Value), Key: string(m.Key), Delay: millis(m.DelayMillis), Partition: m.Partition,
+		Topic: q.Name, Payload: stage.Identity(m.Key, m.Value), Key: string(m.Key), Delay: delay, Partition: m.Partition,
 		Name: string(m.Name), ID: id, Window: checker.Time(window), Call: checker.Time(r.w.Now), Return: checker.Forever,
 	})
 	return len(h.Enqueues)

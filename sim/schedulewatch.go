@@ -45,6 +45,7 @@ func (sw *scheduleWatch) opApplied(n *simNode, h *op.Header, o *op.Op, res *mach
 		sw.checkOverlap(v, &c, &res.Append)
 	}
 	if res.Code == wire.CodeOK {
+		sw.w.requests.checkSchedule(&c)
 		sw.follow(&c, o, res)
 	}
 	want, got := sw.byName[c.Name], v.Schedule(o.Topic, c.Name)

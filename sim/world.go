@@ -61,6 +61,7 @@ type world struct {
 	slow      slowWatch
 	retained  *retentionWatch // nil without retention
 	delays    delays
+	requests  requestWatch
 	queues    queueWatch
 	schedules scheduleWatch
 	backups   backups
@@ -89,6 +90,7 @@ func newWorld(p *plan.Plan, o Options) *world {
 	w.slow = newSlowWatch(w)
 	w.retained = newRetentionWatch(w)
 	w.delays = newDelays(p)
+	w.requests = requestWatch{w: w, calls: map[receiptCall]bool{}}
 	w.queues = newQueueWatch(w)
 	w.schedules = scheduleWatch{w: w, byName: map[string]*modelSchedule{}, named: map[string]machine.JobPlace{}}
 	w.results = resultWatch{w: w, open: map[uint64]jobQuestion{}}

@@ -62,7 +62,11 @@ const clusterStretch = 3
 // DrawCluster makes the random plan of a seed for three nodes. It has the
 // events of Draw, each aimed at some of the nodes, and the faults that only a
 // cluster can have. Or it is about elections alone, or about slow machines.
+// Or it begins with a scenario.
 func DrawCluster(seed uint64) *Plan {
+	if hasOpening(seed) {
+		return drawOpening(seed, 3)
+	}
 	r := prng.New(seed)
 	draw, timeout := drawMixed, pick(r.Fork("election timeout"), 700, 3000)
 	switch {

@@ -15,6 +15,9 @@ const poisonPermille = 160
 
 // Draw makes the random plan of a seed for a single node.
 func Draw(seed uint64) *Plan {
+	if hasOpening(seed) {
+		return drawOpening(seed, 1)
+	}
 	stretch := pick(prng.New(seed).Fork("stretch"), 1, 2, 3)
 	return addSchedules(addQueues(draw(seed, stretch, slices.DeleteFunc(slices.Clone(kinds), func(k *Kind) bool { return k.About == Cluster }))))
 }

@@ -25,6 +25,7 @@ var (
 	unconfirmed = Param{Name: "unconfirmed", Unit: Permille, Max: 1000, What: "REVOKEs that the client does not confirm"}
 	marksWork   = Param{Name: "marks_work", Unit: Flag, Max: 1, What: "1: it announces MARKS_WORK, and says which deliveries it works on"}
 	lookups     = Param{Name: "lookups", Unit: Count, Max: 1000, What: "how many of its first connections only look up a topic of topic_churn"}
+	wrongEpoch  = permille("wrong_epoch", "deliveries that it first tries to settle under another ownership epoch")
 )
 
 // messages declares a number of messages.
@@ -67,7 +68,7 @@ var loadKinds = []*Kind{
 			flag("mortal", 0, "1: a poison message kills the client"),
 			flag("hang", 0, "1: handlers of the topic's first partition end only when all other work is done"),
 			restart}},
-	{Name: "raw_client", About: Load, Args: []Param{id, topic, group, ofDLQ, unconfirmed, marksWork, lookups}, draw: (*generator).startRawClients,
+	{Name: "raw_client", About: Load, Args: []Param{id, topic, group, ofDLQ, unconfirmed, marksWork, lookups, wrongEpoch}, draw: (*generator).startRawClients,
 		What: "A client starts that speaks the protocol without a library, consumes, and does what raw_requests asks of it."},
 	{Name: "worker", About: Load, draw: (*generator).startPoisoned,
 		What: "A consumer starts that speaks the protocol without a library and dies of poison messages.",
@@ -150,8 +151,10 @@ var operatorKinds = []*Kind{
 		What: "A group is deleted."},
 	setKind,
 	backupKind,
-	{Name: "admin_queries", About: Operator, Args: []Param{times("how many questions")}, draw: (*generator).adminQueries,
-		What: "The admin side is asked for more than an answer may hold."},
+	{Name: "admin_queries", About: Operator, draw: (*generator).adminQueries,
+		What: "The admin side is asked for more than an answer may hold.",
+		Args: []Param{times("how many questions"),
+			flag("everywhere", 0, "1: each node that believes it leads is asked instead, also for changes that need no op")}},
 }
 
 var scenarioKinds = []*Kind{

@@ -49,6 +49,7 @@ var queueKinds = []*Kind{
 			permille("poison", "messages that kill a worker that is mortal"),
 			permille("delayed", "messages that have a delay"),
 			{Name: "delay", Unit: Time, Max: 9600 * hour, Default: second, What: "the longest such delay"},
+			flag("timed", 0, "1: a delay is given as a time; no wall clock may be ahead then"),
 			{Name: "gap", Unit: Time, Max: hour, What: "pause between two messages"},
 			{Name: "forged_origin", Unit: Index, Min: -1, Max: 99, Default: -1,
 				What: "the queue that their header dlq-topic names, which must not send its dead letters here; -1: no header"},

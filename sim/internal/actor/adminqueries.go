@@ -5,6 +5,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/node/inspect"
+	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/sim/plan"
 	"github.com/mortarmq/mortarmq/sim/prng"
 )
@@ -30,8 +31,12 @@ var queryKinds = [...]inspect.QueryKind{
 // before.
 func (q *adminQueries) begin(e *plan.Event) {
 	r := prng.New(e.Seed)
+	ask := q.ask
+	if e.On("everywhere") {
+		ask = q.askEverywhere
+	}
 	for i := range e.Int("n") {
-		q.w.After(clock.Duration(i)*clock.Duration(r.Range(1, int64(20*clock.Millisecond))), func() { q.ask(r) })
+		q.w.After(clock.Duration(i)*clock.Duration(r.Range(1, int64(20*clock.Millisecond))), func() { ask(r) })
 	}
 }
 
@@ -50,6 +55,30 @@ func (q *adminQueries) ask(r *prng.Rand) {
 	}
 	q.w.Record("admin query", uint64(query.Kind), uint64(query.Bytes))
 	q.open = append(q.open, openQuery{n.Query(query), query.Bytes})
+}
+
+// askEverywhere asks each node that believes it leads. Its changes need no op,
+// so a node could answer them from its own state. Package sim checks that a
+// deposed leader does not.
+func (q *adminQueries) askEverywhere(r *prng.Rand) {
+	topic, group := q.w.Plan.Topics[0].Name, groupName(0, 0)
+	queries := [...]inspect.Query{
+		{Kind: queryKinds[r.Intn(len(queryKinds))], Topic: topic, Group: group, Max: 1},
+		{Kind: inspect.QueryTopic, Topic: "nobody"},
+		{Kind: inspect.QueryQueues, Queues: &inspect.QueueFilter{}, Max: 10},
+		{Kind: inspect.QueryConfigure, Topic: topic, Configuration: &op.Configuration{Topic: topic, Create: true, Partitions: 1}},
+		{Kind: inspect.QueryGroupDelete, Group: "nobody"},
+		{Kind: inspect.QueryGroupPurge, Group: "nobody"},
+		{Kind: inspect.QueryRedrive, Topic: "nobody", Max: 1},
+		{Kind: inspect.QuerySet, Topic: "nobody", Changes: op.Overrides("").With(op.SettingAttempts, 1)},
+	}
+	query := queries[r.Intn(len(queries))]
+	for _, n := range q.w.nodes {
+		if n.Serving() && q.w.Ready && !q.w.Quiesced {
+			n.Query(query)
+			n.WantTurn()
+		}
+	}
 }
 
 // takeAnswer checks an answer, if it is for one of these queries.

@@ -17,7 +17,7 @@ import (
 // application is a process with any number of producers, consumers and workers
 // on one core of the client library. It uses the plan's queues. Its checks see
 // only what a program sees: calls, their outcomes, and handlers
-// (publishwatch.go, handlerwatch.go).
+// (publishwatch.go, handlerwatch.go). Only attemptWatch reads its frames.
 type application struct {
 	steadyClient
 	id   int
@@ -30,6 +30,7 @@ type application struct {
 	stalledUntil clock.Instant
 	gone         bool // for good
 	refusals     refusalCounter
+	attempts     attemptWatch // of this life
 
 	producers []*jobProducer
 	readers   []*reader
@@ -58,6 +59,7 @@ func (a *application) start() {
 	a.lives++
 	a.life = &life{client: a.id, diedAt: clock.Never}
 	a.w.lives = append(a.w.lives, a.life)
+	a.attempts = newAttemptWatch(a.w, a.id)
 	p := a.w.Plan
 	a.core = core.New(core.Options{
 		Addrs: a.w.addrs(), LookoutAfter: core.UsualLookoutAfter, Seed: prng.Mix(a.spec.Seed, a.lives),
@@ -111,6 +113,7 @@ func (a *application) due() clock.Instant {
 func (a *application) turn() {
 	a.runCore()
 	a.refusals.observe(a.events)
+	a.attempts.observe(a.events, &a.out)
 	if slices.ContainsFunc(a.events, func(e net.Event) bool { return e.Kind == net.EventBytes }) {
 		a.life.heardAt = a.w.Now
 	}
@@ -124,10 +127,10 @@ func (a *application) turn() {
 		return
 	}
 	for i := range a.out.Deliveries {
-		a.handle(&a.out.Deliveries[i])
+		a.handle(&core.Job{Delivery: a.out.Deliveries[i]})
 	}
 	for i := range a.out.Jobs {
-		a.handle(&a.out.Jobs[i].Delivery)
+		a.handle(&a.out.Jobs[i])
 	}
 	a.onOutcomes()
 	a.producers = slices.DeleteFunc(a.producers, (*jobProducer).act)
@@ -160,9 +163,9 @@ func (a *application) reader(h core.Handle) *reader {
 	return nil
 }
 
-func (a *application) handle(d *core.Delivery) {
+func (a *application) handle(d *core.Job) {
 	if r := a.reader(d.Consumer); r != nil {
-		r.run(*d)
+		r.run(d.Delivery, d.Receipt)
 		return
 	}
 	a.w.Fail(PropertyHandlers, "client %d is handed a message for %d, which is no consumer or worker that runs", a.id, d.Consumer)
@@ -233,7 +236,7 @@ func (a *application) quiesce() {
 }
 
 func (a *application) unfinished() string {
-	var what string
+	what := a.attempts.unfinished()
 	for _, p := range a.producers {
 		what = fmt.Sprintf("has %d jobs to publish to %s, and waits for the outcome of %d", p.left, p.queue.Name, p.unanswered)
 	}

@@ -49,7 +49,7 @@ func (h *handlerWatch) onStart(r *reader, d *core.Delivery) *run {
 		delivery: d.DeliveryID, payload: stage.Identity(d.Key, d.Value), suspect: d.Suspect, start: h.w.Now, end: clock.Never,
 		silence: h.w.Now.Sub(r.app.life.heardAt),
 	}
-	if given := h.w.Priorities[x.payload]; r.shared && d.Priority != given {
+	if given := h.w.Jobs[x.payload].Priority; r.shared && d.Priority != given {
 		h.w.Note(PropertyHandlers, "client %d runs %v with the priority %v, and its producer gave it %v", r.app.id, x.job, d.Priority, given)
 	}
 	beside, most := 0, "handlers"

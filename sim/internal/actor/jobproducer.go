@@ -65,6 +65,9 @@ func (p *jobProducer) publish() {
 	}
 	if r.Bool(int(e.Int("delayed"))) {
 		in.Delay = clock.Duration(r.Range(1, max(e.Span("delay").Millis(), 1))) * clock.Millisecond
+		if e.On("timed") {
+			in.At = a.w.TrueWall() + clock.WallMillis(in.Delay.Millis()+1)
+		}
 	}
 	if r.Bool(int(e.Int("poison"))) {
 		a.w.Rec.Jobs.Poisons = append(a.w.Rec.Jobs.Poisons, stage.Identity(in.Key, in.Value))
@@ -74,7 +77,7 @@ func (p *jobProducer) publish() {
 		in.Name, in.Replace = fmt.Appendf(nil, "name of job %d", r.Intn(names)), r.Bool(int(e.Int("replace")))
 	}
 	in.Priority = p.drawPriority()
-	a.w.Priorities[stage.Identity(in.Key, in.Value)] = in.Priority
+	a.w.Jobs[stage.Identity(in.Key, in.Value)] = p.jobOf(&in)
 	p.left--
 	p.unanswered++
 	in.Ref = a.w.publishes.onCall(p, &in)
@@ -84,6 +87,16 @@ func (p *jobProducer) publish() {
 		cancel := core.Input{Kind: core.InputCancel, Handle: p.handle, Ref: in.Ref}
 		a.after([...]clock.Duration{0, clock.Millisecond, clock.Second}[r.Intn(3)], func() { a.queueInput(cancel) })
 	}
+}
+
+// jobOf returns what a publish asks for.
+func (p *jobProducer) jobOf(in *core.Input) stage.Job {
+	j := stage.Job{Priority: in.Priority, Name: string(in.Name), Replace: in.Replace, HasID: in.ID != nil,
+		DelayMillis: uint64(in.Delay.Millis()), At: uint64(in.At)}
+	if j.HasID && !in.RetryID {
+		j.WindowMillis = uint32(p.queue.Span("dedup_window").Millis())
+	}
+	return j
 }
 
 // drawPriority returns the priority of the next job. An older log refuses all

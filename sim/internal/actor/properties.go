@@ -22,6 +22,7 @@ const (
 	PropertyTopicReplaced  = "topic-replaced"
 	PropertyPublishes      = "library-publishes"
 	PropertyHandlers       = "library-handlers"
+	PropertyAttempts       = "attempts"
 	PropertyJobKept        = "job-kept"
 	PropertyWorkerIdle     = "worker-idle"
 	PropertyStaleTopicID   = "stale-topic-id"

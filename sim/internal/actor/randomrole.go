@@ -165,6 +165,9 @@ func (m *randomRole) settle(r *rawClient, d *rawDelivery) {
 	if kind == checker.Retry && r.rand.Bool(300) {
 		delay = clock.Duration(r.rand.Range(1, 3000)) * clock.Millisecond
 	}
+	if share := int(r.spec.Int("wrong_epoch")); share > 0 && !r.w.Quiesced && r.rand.Bool(share) {
+		r.settle(d, kind, d.OwnershipEpoch+1, delay, rawRequest{wantCode: wire.CodeStaleOwner, alsoCode: wire.CodeUnknownDelivery})
+	}
 	r.settle(d, kind, d.OwnershipEpoch, delay, rawRequest{})
 	r.member.credit.owe(len(d.Value))
 }

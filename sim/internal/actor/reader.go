@@ -9,6 +9,7 @@ import (
 	"github.com/mortarmq/mortarmq/sim/internal/stage"
 	"github.com/mortarmq/mortarmq/sim/plan"
 	"github.com/mortarmq/mortarmq/sim/prng"
+	"github.com/mortarmq/mortarmq/wire"
 )
 
 // reader is a consumer or a worker of an application, with its handlers.
@@ -96,8 +97,8 @@ func (r *reader) onEvent(e *core.Event) {
 	}
 }
 
-// run runs the handler of a delivery.
-func (r *reader) run(d core.Delivery) {
+// run runs the handler of a delivery. Only that of a worker has a receipt.
+func (r *reader) run(d core.Delivery, receipt wire.Receipt) {
 	a, w, e := r.app, r.app.w, r.spec
 	w.Record("handler", uint64(a.id), uint64(d.Partition), d.Sequence, d.DeliveryID)
 	x := w.handlers.onStart(r, &d)
@@ -127,6 +128,7 @@ func (r *reader) run(d core.Delivery) {
 		r.running = slices.DeleteFunc(r.running, func(o *run) bool { return o == x })
 		in := core.Input{Kind: core.InputSettle, Handle: d.Consumer, Partition: d.Partition, Delivery: d.DeliveryID, Settle: result}
 		if r.shared {
+			a.attempts.onSettle(receipt, result)
 			addResult(&in, r.queue, d.Partition, d.Sequence)
 		}
 		a.queueInput(in)

@@ -97,6 +97,7 @@ func (r *receiver) call(receipt wire.Receipt, in core.Input) {
 	a := r.app
 	in.Receipt, in.Ref = &receipt, uint64(a.newHandle())
 	if in.Kind == core.InputReceipt {
+		a.attempts.onSettle(receipt, in.Settle)
 		addResult(&in, r.queue, receipt.Partition, receipt.Sequence)
 	}
 	r.calls[in.Ref] = receiptCall{

@@ -21,21 +21,14 @@ func (r *refusalCounter) observe(events []net.Event) {
 		case e.Kind == net.EventOpened && e.Conn&core.LookoutConn == 0:
 			r.conn, r.reader = e.Conn, wire.FrameReader{}
 		case e.Kind == net.EventBytes && e.Conn == r.conn:
-			r.read(e.Data)
+			eachFrame(&r.reader, e.Data, r.onFrame)
 		}
 	}
 }
 
-func (r *refusalCounter) read(data []byte) {
-	r.reader.Feed(data)
-	for {
-		f, ok, err := r.reader.Next()
-		if err != nil || !ok {
-			return
-		}
-		var e wire.Err
-		if f.Op == wire.OpErr && e.DecodeTailed(f.Payload) == nil && e.RequestOp == wire.OpPub {
-			r.count++
-		}
+func (r *refusalCounter) onFrame(f wire.Frame) {
+	var e wire.Err
+	if f.Op == wire.OpErr && e.DecodeTailed(f.Payload) == nil && e.RequestOp == wire.OpPub {
+		r.count++
 	}
 }

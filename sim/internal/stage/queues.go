@@ -6,6 +6,7 @@ import (
 	"github.com/mortarmq/mortarmq/checker"
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/sim/plan"
+	"github.com/mortarmq/mortarmq/wire"
 )
 
 // Queue is a queue of a plan. Its topic is not in Plan.Topics.
@@ -39,6 +40,17 @@ const QueueBackoffMaxMillis = 1000
 type QueueRecord struct {
 	Payload uint64
 	Moved   bool // it comes from another queue, as a dead letter or by a redrive
+}
+
+// Job is what a producer has asked for with a message for a queue.
+type Job struct {
+	Priority     wire.Priority
+	Name         string
+	Replace      bool
+	HasID        bool
+	WindowMillis uint32 // of the id; 0 for a retry id
+	DelayMillis  uint64
+	At           uint64 // Unix ms, or 0
 }
 
 // QueueName returns the topic of the queue with a number.

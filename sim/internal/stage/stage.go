@@ -14,7 +14,6 @@ import (
 	"github.com/mortarmq/mortarmq/sim/prng"
 	"github.com/mortarmq/mortarmq/sim/queue"
 	"github.com/mortarmq/mortarmq/sim/simnet"
-	"github.com/mortarmq/mortarmq/wire"
 )
 
 // Options say who watches a run. They do not change what happens in it.
@@ -36,11 +35,11 @@ type Stage struct {
 	Rec      recorder
 
 	// What clients and nodes agree on.
-	ClusterID  [16]byte
-	TopicIDs   []uint16                 // of the plan's topics, 0 until they are declared
-	Queues     []*Queue                 // of the plan
-	Priorities map[uint64]wire.Priority // that producers have given to jobs, by payload
-	Users      *access.Users            // the current users file, nil in plans without guests
+	ClusterID [16]byte
+	TopicIDs  []uint16       // of the plan's topics, 0 until they are declared
+	Queues    []*Queue       // of the plan
+	Jobs      map[uint64]Job // that producers have published, by payload
+	Users     *access.Users  // the current users file, nil in plans without guests
 
 	// How far the run is.
 	Ready    bool // the plan's topics are declared
@@ -63,7 +62,7 @@ type Stage struct {
 func New(p *plan.Plan, o Options) *Stage {
 	s := &Stage{Plan: p, Now: 1, Coverage: fault.NewCoverage(), TopicIDs: make([]uint16, len(p.Topics)), Queues: queuesOf(p), options: o}
 	s.hash.keep = o.KeepHashes
-	s.Priorities = map[uint64]wire.Priority{}
+	s.Jobs = map[uint64]Job{}
 	s.Rec.Poisons = map[uint64]bool{}
 	s.Rec.exposed = map[string]bool{}
 	prng.New(p.Seed).Fill(s.ClusterID[:])
@@ -73,6 +72,11 @@ func New(p *plan.Plan, o Options) *Stage {
 // Rounding is the most that a span can lose because log time counts it in
 // milliseconds.
 const Rounding = 2 * clock.Millisecond
+
+// TrueWall reads a wall clock that no fault has touched.
+func (s *Stage) TrueWall() clock.WallMillis {
+	return clock.WallMillis(s.Plan.Knob("wall_start") + clock.Duration(s.Now).Millis())
+}
 
 // At calls f at an instant.
 func (s *Stage) At(at clock.Instant, f func()) { s.timers.Push(at, f) }
@@ -136,9 +140,9 @@ func (s *Stage) Fail(property, format string, args ...any) {
 
 // Note records a broken property without ending the run. It is reported last,
 // after all other findings, so the run shows which other checks see the same
-// mistake.
+// mistake. Only the first finding of each property is kept.
 func (s *Stage) Note(property, format string, args ...any) {
-	if len(s.Noted) == 0 {
+	if !slices.ContainsFunc(s.Noted, func(f checker.Finding) bool { return f.Property == property }) {
 		what := fmt.Sprintf(format, args...)
 		s.Trace("FINDING %s: %s", property, what)
 		s.Noted = append(s.Noted, checker.Finding{Property: property, At: checker.Time(s.Now), What: what})

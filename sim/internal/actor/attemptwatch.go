@@ -1,0 +1,215 @@
+package actor
+
+import (
+	"fmt"
+
+	"github.com/mortarmq/mortarmq/client/core"
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/net"
+	"github.com/mortarmq/mortarmq/sim/internal/waiver"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// attemptWatch checks that the library costs no job an attempt when a worker
+// stops or a receive is cancelled. It reads the frames of one life of an
+// application, and compares them with what that has seen and asked for:
+//
+//   - A NACK that counts is sent only if a handler or a call has said so.
+//   - A job that the application never sees is not left to expire.
+//   - A receive that a lost connection has cut off is repeated, because the
+//     broker may hold jobs for it.
+type attemptWatch struct {
+	w      *Actors
+	client int
+
+	conn     net.ConnID
+	in, out  wire.FrameReader
+	receives map[uint64]*sentReceive         // that have not ended, by id
+	unseen   map[wire.Receipt]unseenDelivery // by job: a delivery that only the library has, and has not named
+	asked    map[wire.Receipt]askedNacks     // by job
+}
+
+// sentReceive is the last sending of a receive.
+type sentReceive struct {
+	conn net.ConnID
+	jobs []unseenDelivery
+}
+
+type unseenDelivery struct {
+	wire.Receipt
+	lease clock.Duration
+	at    clock.Instant // when its receive ended
+}
+
+// askedNacks says which NACKs an application has asked for, by their reasons.
+type askedNacks [wire.NackRelease + 1]bool
+
+func newAttemptWatch(w *Actors, client int) attemptWatch {
+	return attemptWatch{w: w, client: client,
+		receives: map[uint64]*sentReceive{}, unseen: map[wire.Receipt]unseenDelivery{}, asked: map[wire.Receipt]askedNacks{}}
+}
+
+// jobOfReceipt names a job. A worker may settle it under a later delivery than
+// the one that its handler got.
+func jobOfReceipt(r wire.Receipt) wire.Receipt {
+	r.DeliveryID = 0
+	return r
+}
+
+// onSettle notes how a handler or a call ends a delivery.
+func (t *attemptWatch) onSettle(r wire.Receipt, settle core.Settle) {
+	asked := t.asked[jobOfReceipt(r)]
+	switch settle {
+	case core.SettleRetry:
+		asked[wire.NackRetry] = true
+	case core.SettleReject:
+		asked[wire.NackReject] = true
+	case core.SettleRelease:
+		asked[wire.NackRelease] = true
+	default:
+		return
+	}
+	t.asked[jobOfReceipt(r)] = asked
+}
+
+// observe follows a turn of the library.
+func (t *attemptWatch) observe(events []net.Event, out *core.Effects) {
+	for i := range events {
+		switch e := &events[i]; {
+		case e.Kind == net.EventOpened && e.Conn&core.LookoutConn == 0:
+			t.conn, t.in, t.out = e.Conn, wire.FrameReader{}, wire.FrameReader{FromClient: true}
+		case e.Kind == net.EventBytes && e.Conn == t.conn:
+			eachFrame(&t.in, e.Data, t.onAnswer)
+		}
+	}
+	for i := range out.Requests {
+		if r := &out.Requests[i]; r.Kind == net.RequestSend && r.Conn == t.conn {
+			eachFrame(&t.out, r.Data, t.onRequest)
+		}
+	}
+
+	for i := range out.Jobs {
+		t.onNamed(out.Jobs[i].Receipt)
+	}
+	for i := range out.Received {
+		for _, j := range out.Received[i].Jobs {
+			t.onNamed(j.Receipt)
+		}
+	}
+	for i := range out.Events {
+		switch out.Events[i].Kind {
+		case core.EventDisconnected: // the library may have left the last frames unread
+			t.conn = 0
+			for job, d := range t.unseen { // order-free: each on its own
+				if d.at == t.w.Now {
+					delete(t.unseen, job)
+				}
+			}
+		case core.EventConsumerFailed: // a stop has given up, and says so
+			clear(t.unseen)
+			clear(t.receives)
+		default:
+		}
+	}
+}
+
+func eachFrame(r *wire.FrameReader, data []byte, visit func(wire.Frame)) {
+	r.Feed(data)
+	for f, ok, err := r.Next(); ok && err == nil; f, ok, err = r.Next() {
+		visit(f)
+	}
+}
+
+func (t *attemptWatch) onAnswer(f wire.Frame) {
+	var (
+		msg     wire.Msg
+		end     wire.ReceiveEnd
+		refusal wire.Err
+	)
+	switch {
+	case f.Op == wire.OpMsg && wire.IsSharedMsg(f.Payload) && msg.Decode(f.Payload) == nil:
+		if r := t.receives[msg.OwnershipEpoch]; r != nil {
+			receipt := msg.Receipt(wire.ClusterTag(t.w.ClusterID))
+			r.jobs = append(r.jobs, unseenDelivery{Receipt: receipt, lease: clock.Duration(msg.LeaseMillis) * clock.Millisecond})
+		}
+	case f.Op == wire.OpNotice && end.Decode(f.Payload) == nil:
+		if r := t.receives[end.ID]; r != nil && end.Code == wire.CodeOK {
+			for _, j := range r.jobs {
+				t.onArrived(j)
+			}
+		}
+		delete(t.receives, end.ID)
+	case f.Op == wire.OpErr && refusal.DecodeTailed(f.Payload) == nil && refusal.RequestOp == wire.OpSub:
+		for id, r := range t.receives { // order-free: an ERR does not say which receive it ends
+			if r.conn == t.conn {
+				delete(t.receives, id)
+			}
+		}
+	}
+}
+
+// onArrived notes a delivery. If the last one of its job is still unseen, the
+// library has not even renewed that, as it does after a third of a lease.
+func (t *attemptWatch) onArrived(d unseenDelivery) {
+	job := jobOfReceipt(d.Receipt)
+	if old, ok := t.unseen[job]; ok && t.w.Now.Sub(old.at) > old.lease*2/3 && !t.w.Waived(PropertyAttempts, "an unseen job does not expire",
+		waiver.When(t.w.mayBeCutOff(t.client, old.at, t.w.Now), "the client was cut off"),
+		waiver.When(t.w.Plan.Knob("client_requests") != 0, "the client may have had no request left"),
+	) {
+		t.w.Note(PropertyAttempts, "client %d has neither handed out nor given back delivery %x of sequence %d, and gets the job again",
+			t.client, old.DeliveryID, old.Sequence)
+	}
+	d.at = t.w.Now
+	t.unseen[job] = d
+}
+
+func (t *attemptWatch) onRequest(f wire.Frame) {
+	var (
+		receive wire.Receive
+		ack     wire.Ack
+		nack    wire.Nack
+	)
+	switch {
+	case f.Op == wire.OpSub && receive.Decode(f.Payload) == nil && receive.Flags&wire.FlagReceiveCancel == 0:
+		t.receives[receive.ID] = &sentReceive{conn: t.conn}
+	case f.Op == wire.OpAck && ack.Decode(f.Payload) == nil && ack.Flags&wire.FlagAckReceipt != 0:
+		t.onNamed(ack.Receipt())
+	case f.Op == wire.OpNack && nack.Decode(f.Payload) == nil && nack.Flags&wire.FlagNackReceipt != 0:
+		t.onNamed(nack.Receipt())
+		t.checkNack(&nack)
+	}
+}
+
+// onNamed notes that the application has got a delivery, or that the library
+// renews or settles it.
+func (t *attemptWatch) onNamed(r wire.Receipt) {
+	if job := jobOfReceipt(r); t.unseen[job].DeliveryID == r.DeliveryID {
+		delete(t.unseen, job)
+	}
+}
+
+func (t *attemptWatch) checkNack(m *wire.Nack) {
+	r := m.Receipt()
+	switch {
+	case m.Reason == wire.NackRelease && m.Flags&wire.FlagNackUnseen != 0:
+		t.w.Coverage.Reach("sim.job_given_back_unseen")
+	case m.Reason == wire.NackRetry && len(m.Text) > 0: // the broker has refused a result; no handler gives a text
+	case !t.asked[jobOfReceipt(r)][m.Reason]:
+		t.w.Note(PropertyAttempts, "client %d sends a NACK with the reason %v for delivery %x of sequence %d, and no handler or call has asked for that",
+			t.client, m.Reason, r.DeliveryID, r.Sequence)
+	}
+}
+
+// unfinished describes what the library still owes, "" for nothing.
+func (t *attemptWatch) unfinished() string {
+	cutOff := 0
+	for _, r := range t.receives { // order-free: a count
+		if r.conn != t.conn {
+			cutOff++
+		}
+	}
+	if cutOff == 0 && len(t.unseen) == 0 {
+		return ""
+	}
+	return fmt.Sprintf("has not given back %d jobs that it never handed out, and not repeated %d receives of a lost connection", len(t.unseen), cutOff)
+}

@@ -1,0 +1,173 @@
+package sim
+
+import (
+	"slices"
+
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/node"
+	"github.com/mortarmq/mortarmq/node/inspect"
+	"github.com/mortarmq/mortarmq/node/machine"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/sim/internal/stage"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// requestWatch checks that an op says what a client or an operator has asked
+// for. The models of queues and schedules follow ops, so without it they would
+// agree with a request that is translated wrongly.
+//
+// It forgets no request: an op may be applied long after its connection has
+// ended, and on another node.
+type requestWatch struct {
+	blindCheck
+	w       *world
+	calls   map[receiptCall]bool
+	changes []inspect.Query
+}
+
+// receiptCall is an ack, nack or extend, in the terms of its op.
+type receiptCall struct {
+	kind      op.Kind
+	group     op.GroupID
+	partition op.PartitionID
+	sequence  op.Sequence
+	delivery  op.DeliveryID
+	reason    uint8
+	delayed   bool
+	millis    uint32 // the delay of a nack, or the lease of an extend
+}
+
+func callOf(kind op.Kind, r wire.Receipt) receiptCall {
+	return receiptCall{kind: kind, group: op.GroupID(r.GroupID), partition: op.PartitionID(r.Partition),
+		sequence: op.Sequence(r.Sequence), delivery: op.DeliveryID(r.DeliveryID)}
+}
+
+// onExtend notes an extend. One by 0 is a nack without backoff.
+func (rw *requestWatch) onExtend(r wire.Receipt, lease clock.Duration) {
+	c := callOf(op.KindExtend, r)
+	c.millis = uint32(lease.Millis())
+	if lease == 0 {
+		c.kind, c.delayed = op.KindNack, true
+	}
+	rw.calls[c] = true
+}
+
+func (rw *requestWatch) onAck(r wire.Receipt) { rw.calls[callOf(op.KindAck, r)] = true }
+
+func (rw *requestWatch) onNack(m *wire.Nack) {
+	c := callOf(op.KindNack, m.Receipt())
+	switch {
+	case m.Reason == wire.NackRetry:
+		c.reason = op.NackRetry
+	case m.Reason == wire.NackReject:
+		c.reason = op.NackReject
+	case m.Flags&wire.FlagNackUnseen == 0:
+		c.reason = op.NackRelease
+	case m.Flags&wire.FlagNackUnlessRepeated == 0:
+		c.reason = op.NackUnseen
+	default:
+		c.reason = op.NackUnseenUnlessRepeated
+	}
+	if m.Flags&wire.FlagNackDelay != 0 && m.Reason != wire.NackReject {
+		c.delayed, c.millis = true, m.DelayMs
+	}
+	rw.calls[c] = true
+}
+
+// beforeTurn notes the changes that operators ask for.
+func (rw *requestWatch) beforeTurn(n *simNode, _ clock.Reading) {
+	for i := range n.inputs {
+		if in := &n.inputs[i]; in.Kind == node.InputQuery && in.Query.Kind.IsChange() {
+			rw.changes = append(rw.changes, in.Query)
+		}
+	}
+}
+
+// checkGroupOp checks an op that a shared group has accepted.
+func (rw *requestWatch) checkGroupOp(g *queueGroup, o *op.Op) {
+	c := receiptCall{kind: o.Kind, group: o.Group, partition: o.Partition, sequence: o.Sequence, delivery: o.Delivery}
+	switch {
+	case o.Kind == op.KindCancel:
+		rw.checkJobs(g, o, inspect.QueryCancel)
+		return
+	case o.Kind == op.KindRetry:
+		rw.checkJobs(g, o, inspect.QueryRetry)
+		return
+	case o.Kind == op.KindDeadLetter && o.Cause == op.CauseReject:
+		c.kind, c.reason = op.KindNack, op.NackReject
+	case o.Kind == op.KindNack:
+		c.reason, c.delayed, c.millis = o.Reason, o.Flags&op.FlagDelay != 0, o.DelayMillis
+	case o.Kind == op.KindExtend:
+		c.millis = o.DelayMillis
+	case o.Kind != op.KindAck:
+		return
+	}
+	if !rw.calls[c] {
+		rw.w.Note(PropertyAsAsked, "%v: no client has asked for the op %v of delivery %x, with the reason %d and %d ms",
+			g.job(o.Partition, o.Sequence), o.Kind, o.Delivery, c.reason, c.millis)
+	}
+}
+
+// checkJobs checks that an operator has named each job of a Cancel or a Retry.
+func (rw *requestWatch) checkJobs(g *queueGroup, o *op.Op, kind inspect.QueryKind) {
+	for i := range o.Jobs() {
+		job := g.job(o.Partition, o.JobAt(i))
+		isJob := func(id wire.JobID) bool { return id.Partition == job.Partition && id.Sequence == job.Sequence }
+		if !rw.wasAsked(kind, func(q *inspect.Query) bool {
+			return q.Topic == job.Topic && q.Group == job.Group && slices.ContainsFunc(q.Jobs.IDs, isJob)
+		}) {
+			rw.w.Note(PropertyAsAsked, "%v: no operator has asked for the op %v", job, o.Kind)
+		}
+	}
+}
+
+// checkSet checks a Set of a queue's topic or group.
+func (rw *requestWatch) checkSet(v machine.View, o *op.Op) {
+	t, _ := v.Topic(o.Topic)
+	g, _ := v.Group(o.Group)
+	if !rw.wasAsked(inspect.QuerySet, func(q *inspect.Query) bool {
+		return q.Changes == o.Changes() && q.Group == g.Name && (q.Group != "" || q.Topic == t.Name)
+	}) {
+		rw.w.Note(PropertyAsAsked, "%s, group %q: no operator has asked for the settings %x", t.Name, g.Name, o.Name)
+	}
+}
+
+// checkSchedule checks a change of a schedule.
+func (rw *requestWatch) checkSchedule(c *op.ScheduleChange) {
+	if c.Action == op.ScheduleFire || c.Action == op.ScheduleMiss {
+		return
+	}
+	if !rw.wasAsked(inspect.QueryScheduleChange, func(q *inspect.Query) bool {
+		s := q.Schedule
+		return s.Name == c.Name && s.Action == c.Action && (c.Action != op.ScheduleSet || s.Spec == c.Spec)
+	}) {
+		rw.w.Note(PropertyAsAsked, "no operator has asked for this change of a schedule: %+v", *c)
+	}
+}
+
+func (rw *requestWatch) wasAsked(kind inspect.QueryKind, matches func(*inspect.Query) bool) bool {
+	for i := len(rw.changes) - 1; i >= 0; i-- {
+		if q := &rw.changes[i]; q.Kind == kind && matches(q) {
+			return true
+		}
+	}
+	return false
+}
+
+// checkPublish compares a Publish to a queue with the call of its application.
+// So it covers the client library, too.
+func (rw *requestWatch) checkPublish(t *queueTopic, o *op.Op) {
+	payload := stage.Identity(o.Key, o.Value)
+	want := rw.w.Jobs[payload]
+	if want.At != 0 { // the leader's wall clock decides
+		want.DelayMillis = want.At - min(want.At, o.Timestamp)
+	}
+	if want.DelayMillis == 0 || t.Version < op.VersionFifth {
+		want.At = 0
+	}
+	got := stage.Job{Priority: o.Priority, Name: string(o.Name), Replace: o.Replace, HasID: o.Flags&op.FlagID != 0,
+		WindowMillis: o.WindowMillis, DelayMillis: uint64(o.DelayMillis) + o.LongDelayMillis, At: o.At}
+	if got != want {
+		rw.w.Note(PropertyAsAsked, "%s gets message %x with %+v, and its producer has asked for %+v", t.Name, payload, got, want)
+	}
+}
