@@ -37,10 +37,11 @@ func sharedKey(b []byte) (k partitionKey, ok bool) {
 	return k, true
 }
 
-// run is a series of consecutive records of one partition in one file.
+// run is a series of records of one partition in one file.
 type run struct {
 	path   string
 	first  op.Sequence
+	until  op.Sequence // the first of the next run, or 0
 	offset int    // in the file; of a tail, that of its block
 	data   []byte // nil for a segment, which is read when it is its turn
 }
@@ -66,7 +67,10 @@ func (s *salvager) reportRecords() error {
 		}
 		slices.SortFunc(all[key], func(a, b run) int { return cmp.Compare(a.first, b.first) })
 		var last op.Sequence
-		for _, r := range all[key] {
+		for i, r := range all[key] {
+			if i+1 < len(all[key]) {
+				r.until = all[key][i+1].first
+			}
 			for _, rec := range s.records(r) {
 				if rec.Sequence <= last {
 					continue
@@ -201,9 +205,10 @@ func tailsOf(block format.Block) iter.Seq2[partitionKey, []byte] {
 // records yields the whole records of a run, with their offsets in the file.
 func (s *salvager) records(r run) iter.Seq2[int, format.Record] {
 	return func(yield func(int, format.Record) bool) {
-		b := r.data
+		b, lacks := r.data, op.Sequence(0)
 		if b == nil {
 			b = s.read(r.path, wholeFile)
+			lacks = r.lacks(b)
 			b = b[min(r.offset, len(b)):]
 		}
 		next := r.first
@@ -211,7 +216,7 @@ func (s *salvager) records(r run) iter.Seq2[int, format.Record] {
 			rec, size, err := format.DecodeRecord(b[at:])
 			if err != nil {
 				s.lose(r.path, r.offset+at, err)
-				at += skipDamage(b[at:], next)
+				at += skipDamage(b[at:], next, lacks)
 				continue
 			}
 			if !yield(r.offset+at, rec) {
@@ -223,14 +228,24 @@ func (s *salvager) records(r run) iter.Seq2[int, format.Record] {
 	}
 }
 
+// lacks returns how many records compaction may have left out of a segment.
+func (r run) lacks(file []byte) op.Sequence {
+	h, err := format.DecodeSegmentHeader(file[:min(len(file), format.SegmentHeaderSize)])
+	if err != nil {
+		return max(r.until, r.first) - r.first
+	}
+	return op.Sequence(h.Lacks)
+}
+
 // skipDamage returns the offset of the first whole record in b after a damaged
-// one with the sequence lost, or the length of b.
-func skipDamage(b []byte, lost op.Sequence) int {
+// one with the sequence lost, or the length of b. Up to lacks sequences between
+// them may have no record.
+func skipDamage(b []byte, lost, lacks op.Sequence) int {
 	const sequenceAt = 16 // in a record
 	for at := format.RecordHeaderSize; at+format.RecordHeaderSize <= len(b); at++ {
 		// Most offsets fail this test, which is much cheaper than a checksum.
 		sequence := op.Sequence(binary.BigEndian.Uint64(b[at+sequenceAt:]))
-		if sequence <= lost || sequence > lost+op.Sequence(at/format.RecordHeaderSize) {
+		if sequence <= lost || sequence > lost+lacks+op.Sequence(at/format.RecordHeaderSize) {
 			continue
 		}
 		if _, _, err := format.DecodeRecord(b[at:]); err == nil {

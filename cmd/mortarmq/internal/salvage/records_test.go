@@ -65,3 +65,25 @@ func TestSharedTails(t *testing.T) {
 		t.Errorf("got %q, %v", got, err)
 	}
 }
+
+// Goal: damage in a compacted segment costs one record, also if its header is
+// lost, though the sequences behind it are far apart.
+func TestDamageInCompactedSegment(t *testing.T) {
+	for _, hasHeader := range []bool{true, false} {
+		b := make([]byte, format.SegmentHeaderSize)
+		if hasHeader {
+			(&format.SegmentHeader{Base: 1, Topic: 1, Lacks: 2997}).PutSegment(b)
+		}
+		b = records(records(records(b, 1000, nil, "a"), 2000, nil, "b"), 3000, nil, "c")
+		b[format.SegmentHeaderSize+format.RecordHeaderSize] ^= 1
+		dir := files{"topics/1/0/1.mqs": b, "topics/1/0/3001.mqs": records(make([]byte, format.SegmentHeaderSize), 3001, nil, "d")}
+		got, places := "", 0
+		err := Messages(dir, func(m *Message) error {
+			got += string(m.Value)
+			return nil
+		}, func(string, int, error) { places++ })
+		if err != nil || got != "bcd" || places != 1 {
+			t.Errorf("with a header %t: got %q and %d damaged places, %v", hasHeader, got, places, err)
+		}
+	}
+}
