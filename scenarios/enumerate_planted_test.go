@@ -25,6 +25,7 @@ func TestScenariosSeeEnumerated(t *testing.T) {
 		{"short_shared", "tail_carried_over_unsynced", 2},
 		{"short_shared", "shared_segment_removed_early", 2},
 		{"short_retention", "segment_removed_before_checkpoint", 2},
+		{"short_compaction", "compacted_without_sync", 2},
 	} {
 		t.Run(c.bug, func(t *testing.T) {
 			if err := fault.Plant(c.bug); err != nil {

@@ -13,7 +13,7 @@ const (
 	keptShare = 3
 	// The pause between two scans of a segment doubles, between these two.
 	scanPauseMin = clock.Second
-	scanPauseMax = 16 * clock.Second
+	scanPauseMax = clock.Minute
 	// A step of a scan has so many looks at a record, for a group or for its
 	// due time. looksPerVisit of them count as one visit.
 	looksPerStep  = 256

@@ -45,6 +45,9 @@ func (g *generator) scatteredJobs() {
 		g.add(r, at+20*clock.Millisecond, "publish", producer, num("n", r.Range(5, 25)), num("size", 100))
 	}
 	g.passStuck(r)
+	if r.Bool(300) { // longer than the pause between two rounds of retention
+		p.setKnob("retention_grace", 3*second)
+	}
 }
 
 // beginStuck sets small segments and a rule of retention, and starts a consumer
