@@ -17,7 +17,7 @@ const (
 	connWindowBytes = windowBytes / 128
 	// windowCommit is the time of a commit for which windowBytes is enough. A
 	// slower disk or a distant follower needs more in flight. It is far above a
-	// usual commit, because an epoch that begins under a flood sees no fast one.
+	// usual commit: an epoch that begins under a flood sees no fast one.
 	windowCommit = 20 * clock.Millisecond
 	// windowLinger is how long the window applies after a consumer's last op.
 	windowLinger = clock.Second
