@@ -36,6 +36,7 @@ type Client struct {
 	turnAt atomic.Int64
 	waits  atomic.Int32 // calls of WaitJob that are open at the broker
 
+	jobs                jobQueue
 	publishCallbacks    publishCallbacks
 	connectionCallbacks callbackQueue // Options.OnConnection
 	closeOnce           sync.Once

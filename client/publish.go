@@ -168,8 +168,9 @@ func (p *Producer) lockWithRoom(ctx context.Context, n int) error {
 	return nil
 }
 
+// hasRoom reports whether a message of n bytes fits. One message always does.
 func (p *Producer) hasRoom(n int) bool {
-	return p.unfinished < p.opt.MaxBufferedMessages && p.buffer.hasRoom(n, p.opt.MaxBufferedBytes)
+	return p.unfinished == 0 || p.unfinished < p.opt.MaxBufferedMessages && p.buffer.hasRoom(n, p.opt.MaxBufferedBytes)
 }
 
 // signalRoom lets one goroutine that waits for room try again.

@@ -3,7 +3,8 @@ package client
 import "github.com/mortarmq/mortarmq/wire"
 
 const (
-	// chunkSize is the size in bytes of an allocation that messages share.
+	// chunkSize is the size in bytes of an allocation that messages share. A
+	// producer's first ones are smaller, because there may be thousands.
 	chunkSize = 64 << 10
 	// sharedMax is the size of the largest message that shares an allocation.
 	sharedMax = chunkSize / 2
@@ -25,19 +26,25 @@ type chunk struct {
 	messages int
 }
 
-// hasRoom reports whether a message of n bytes fits into max bytes. One message
-// always does.
+// hasRoom reports whether a message of n bytes fits into max bytes.
 func (b *publishBuffer) hasRoom(n, max int) bool {
-	if b.bytes == 0 {
-		return true
-	}
 	if n > sharedMax {
 		return b.bytes+n <= max
 	}
-	if b.current != nil && len(b.current.buf)+n <= chunkSize {
-		return true
+	return b.fits(n) || b.bytes+b.nextSize(n) <= max
+}
+
+// fits reports whether the current chunk has room for n bytes.
+func (b *publishBuffer) fits(n int) bool {
+	return b.current != nil && len(b.current.buf)+n <= cap(b.current.buf)
+}
+
+// nextSize returns the size of the next chunk, whose first message has n bytes.
+func (b *publishBuffer) nextSize(n int) int {
+	if b.current != nil {
+		n = max(n, cap(b.current.buf))
 	}
-	return b.bytes+chunkSize <= max
+	return min(2*n, chunkSize)
 }
 
 // add copies a message. It returns the copies and the chunk to release.
@@ -47,8 +54,8 @@ func (b *publishBuffer) add(key, value []byte, headers Headers) (c *chunk, k, v,
 		c = &chunk{buf: make([]byte, 0, n)}
 		b.bytes += n
 	} else {
-		if b.current == nil || len(b.current.buf)+n > chunkSize {
-			b.nextChunk()
+		if !b.fits(n) {
+			b.nextChunk(b.nextSize(n))
 		}
 		c = b.current
 	}
@@ -62,14 +69,17 @@ func (b *publishBuffer) add(key, value []byte, headers Headers) (c *chunk, k, v,
 	return c, c.buf[at : at+len(key) : at+len(key)], c.buf[at+len(key) : end : end], c.buf[end : at+n : at+n]
 }
 
-func (b *publishBuffer) nextChunk() {
+func (b *publishBuffer) nextChunk(size int) {
+	if b.current != nil && b.current.messages == 0 {
+		b.bytes -= cap(b.current.buf) // it is too small
+	}
 	if n := len(b.free); n > 0 {
 		b.current = b.free[n-1]
 		b.free = b.free[:n-1]
 	} else {
-		b.current = &chunk{buf: make([]byte, 0, chunkSize)}
+		b.current = &chunk{buf: make([]byte, 0, size)}
 	}
-	b.bytes += chunkSize
+	b.bytes += cap(b.current.buf)
 }
 
 // release ends the use of a chunk by one message.
@@ -77,10 +87,10 @@ func (b *publishBuffer) release(c *chunk) {
 	c.messages--
 	switch {
 	case c.messages > 0:
-	case cap(c.buf) != chunkSize: // of one large message
-		b.bytes -= cap(c.buf)
 	case c == b.current:
 		c.buf = c.buf[:0]
+	case cap(c.buf) != chunkSize: // of one large message, or a small one
+		b.bytes -= cap(c.buf)
 	default:
 		b.bytes -= chunkSize
 		c.buf = c.buf[:0]

@@ -21,10 +21,8 @@ type Worker struct {
 	callbacks callbackQueue // OnTrouble and OnIdle
 
 	// Guarded by mu.
-	running  []*job
-	stats    WorkerStats // only its counters
-	queue    []*job      // the jobs of running that no goroutine has taken yet
-	spawning bool        // a goroutine was started for queue, and has not taken a job yet
+	running []*job
+	stats   WorkerStats // only its counters
 }
 
 // Worker returns a worker for a queue. The queue is created if the topic does
@@ -149,6 +147,7 @@ func (c *Client) deliverShared(out *core.Effects) {
 		c.runner(all[0].Consumer).(*Worker).start(all[:n])
 		all = all[n:]
 	}
+	c.jobs.start()
 }
 
 // start queues jobs for their handlers.
@@ -166,41 +165,8 @@ func (w *Worker) start(in []core.Job) {
 		j.ctx, j.cancel = context.WithCancelCause(context.Background())
 		j.index = len(w.running)
 		w.running = append(w.running, j)
-		w.queue = append(w.queue, j)
+		w.c.jobs.add(j)
 	}
-	w.spawn()
-}
-
-// spawn starts a goroutine if the queue has a job and none is about to take it.
-// So no job waits for another one's handler. Quick jobs still share a
-// goroutine, which lets their results leave in one write.
-func (w *Worker) spawn() {
-	if len(w.queue) > 0 && !w.spawning {
-		w.spawning = true
-		go func() {
-			for j := w.next(true); j != nil; j = w.next(false) {
-				w.callHandler(&j.Delivery, j.finish)
-			}
-		}()
-	}
-}
-
-// next takes a job from the queue, or returns nil. first is set in a new
-// goroutine's first call.
-func (w *Worker) next(first bool) *job {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	if first {
-		w.spawning = false
-	}
-	if len(w.queue) == 0 {
-		return nil
-	}
-	j := w.queue[0]
-	w.queue[0] = nil
-	w.queue = w.queue[1:]
-	w.spawn()
-	return j
 }
 
 // settle frees the slot of a job whose handler has ended.

@@ -33,7 +33,7 @@ func New(opt Options) *Core {
 	c.conn = connection{env: &c.env, core: c, nextID: c.options.FirstConn}
 	c.discovery = leaderDiscovery{env: &c.env, conn: &c.conn}
 	c.directory = directory{env: &c.env, conn: &c.conn, publisher: &c.publisher, subscriber: &c.subscriber}
-	c.publisher = publisher{env: &c.env, conn: &c.conn, directory: &c.directory}
+	c.publisher = publisher{env: &c.env, conn: &c.conn, directory: &c.directory, byHandle: map[Handle]*producer{}}
 	c.subscriber = subscriber{env: &c.env, conn: &c.conn, directory: &c.directory}
 	c.shared.init(c)
 	c.caller = caller{env: &c.env, conn: &c.conn}
@@ -107,7 +107,7 @@ func (c *Core) execute(in *Input) {
 	case InputClose:
 		c.close()
 	default:
-		if w := c.shared.worker(in.Handle); w != nil {
+		if w := c.shared.workers[in.Handle]; w != nil {
 			w.execute(in)
 		} else {
 			c.subscriber.execute(in)

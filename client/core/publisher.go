@@ -16,6 +16,7 @@ type publisher struct {
 	directory *directory
 
 	producers     []*producer // in order of creation
+	byHandle      map[Handle]*producer
 	messages      slab[message]
 	sendable      ring[*producerPartition] // queues that may have something to send
 	backingOff    []*producerPartition     // queues that wait for the end of a backoff
@@ -34,8 +35,9 @@ func (pub *publisher) newProducer(in *Input) {
 	if p.id == 0 {
 		p.id = pub.rng.producerID()
 	}
-	assert(pub.producer(in.Handle) == nil, "a producer handle is used twice")
+	assert(pub.byHandle[in.Handle] == nil, "a producer handle is used twice")
 	pub.producers = append(pub.producers, p)
+	pub.byHandle[p.handle] = p
 	if wire.IsDLQName([]byte(in.Topic)) {
 		p.resolved(nil, declareRefused(wire.CodeInvalidTopic, "a dead-letter topic takes no publishes: publish to the topic itself"))
 		return
@@ -43,17 +45,8 @@ func (pub *publisher) newProducer(in *Input) {
 	pub.directory.start(&declareCall{producer: p, name: in.Topic, mustExist: opt.MustExist, queue: opt.Queue})
 }
 
-// producer returns a producer by its handle, or nil.
-func (pub *publisher) producer(h Handle) *producer {
-	for _, p := range pub.producers {
-		if p.handle == h {
-			return p
-		}
-	}
-	return nil
-}
-
 func (pub *publisher) remove(p *producer) {
+	delete(pub.byHandle, p.handle)
 	for i, other := range pub.producers {
 		if other == p {
 			pub.producers = append(pub.producers[:i], pub.producers[i+1:]...)
@@ -65,7 +58,7 @@ func (pub *publisher) remove(p *producer) {
 // publish executes InputPublish. It accepts the message, or refuses one that
 // the broker would refuse as malformed (C1).
 func (pub *publisher) publish(in *Input) {
-	p := pub.producer(in.Handle)
+	p := pub.byHandle[in.Handle]
 	switch {
 	case p == nil && pub.fatal.Failed():
 		pub.refuse(in, pub.fatal)
@@ -83,14 +76,14 @@ func (pub *publisher) refuse(in *Input, err Err) {
 
 // cancel executes InputCancel.
 func (pub *publisher) cancel(in *Input) {
-	if p := pub.producer(in.Handle); p != nil {
+	if p := pub.byHandle[in.Handle]; p != nil {
 		p.cancel(in.Ref)
 	}
 }
 
 // closeProducer executes InputCloseProducer.
 func (pub *publisher) closeProducer(in *Input) {
-	if p := pub.producer(in.Handle); p != nil {
+	if p := pub.byHandle[in.Handle]; p != nil {
 		pub.remove(p)
 		p.end(Err{Reason: ReasonClosed, Op: wire.OpPub})
 	}
@@ -172,6 +165,7 @@ func (pub *publisher) end(err Err) {
 		p.end(err)
 	}
 	pub.producers = pub.producers[:0]
+	clear(pub.byHandle)
 	pub.sendable, pub.backingOff = ring[*producerPartition]{}, nil
 	pub.inFlight, pub.inFlightBytes = 0, 0
 }

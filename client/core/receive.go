@@ -125,6 +125,14 @@ func newFrame(topic, group string, opt *ReceiveOptions) (wire.Receive, Err) {
 	return m, Err{}
 }
 
+// expected guesses how many jobs the receive will bring.
+func (r *receive) expected() int {
+	if r.worker != nil {
+		return min(int(r.frame.MaxMsgs), r.worker.lastJobs)
+	}
+	return min(int(r.frame.MaxMsgs), 16)
+}
+
 // makeDue queues the receive for its next sending.
 func (r *receive) makeDue() {
 	r.receiver.alarms.unset(r)
@@ -296,6 +304,9 @@ func (r *receive) done() {
 	r.state = receiveDone
 	rc.alarms.unset(r)
 	delete(rc.byID, r.frame.ID)
+	if r.worker != nil {
+		r.worker.wake()
+	}
 	if next := r.successor; next != nil {
 		next.uncertain = r.uncertain
 		rc.byID[r.frame.ID] = next

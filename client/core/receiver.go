@@ -128,7 +128,7 @@ func (rc *receiver) onMsg(f wire.Frame) error {
 		}
 	}
 	if r.jobs == nil {
-		r.jobs = make([]Job, 0, min(r.frame.MaxMsgs, 16))
+		r.jobs = make([]Job, 0, r.expected())
 	}
 	r.jobs = append(r.jobs, Job{Delivery: d, Receipt: m.Receipt(wire.ClusterTag(rc.directory.identity.cluster)),
 		Lease: clock.Duration(m.LeaseMillis) * clock.Millisecond, MaxAttempts: m.MaxAttempts, FirstTime: m.FirstTime, JobTag: m.JobTag})

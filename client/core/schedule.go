@@ -14,6 +14,8 @@ type alarm struct {
 
 func (a *alarm) ownAlarm() *alarm { return a }
 
+func (a *alarm) isSet() bool { return a.index != 0 }
+
 type alarmed interface{ ownAlarm() *alarm }
 
 // schedule orders values by when they are due, so that a turn costs nothing for

@@ -215,6 +215,9 @@ func (st *settler) refused(s *settlement, err Err) {
 	s.uncertain = s.uncertain || mayHaveWorked(err.Code)
 	if isTransient(err.Code) && !formatStaysOld(&err, s.failures) && !s.withdrawn {
 		s.failures++
+		if s.job != nil {
+			s.job.worker.wake() // a suspect does not wait for a job that is blocked
+		}
 		st.repeat(s, st.now.Add(st.backoff(s.failures)))
 		return
 	}

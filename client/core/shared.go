@@ -1,6 +1,8 @@
 package core
 
 import (
+	"maps"
+	"slices"
 	"strings"
 
 	"github.com/mortarmq/mortarmq/clock"
@@ -47,24 +49,20 @@ type shared struct {
 	conn     *connection
 	receiver receiver
 	settler  settler
-	workers  []*worker // in order of creation
+
+	// A turn costs nothing for a worker to which nothing has happened.
+	workers map[Handle]*worker
+	awake   ring[*worker]         // they take a step in this turn, or the next
+	alarms  schedule[*worker]     // when the others do
+	polls   schedule[*cancelPoll] // when workers ask for cancelled jobs
 }
 
 func (sh *shared) init(c *Core) {
 	sh.env, sh.conn = &c.env, &c.conn
+	sh.workers = map[Handle]*worker{}
 	sh.settler = settler{env: sh.env, conn: sh.conn, last: map[uint64]*settlement{}, byRef: map[uint64]*settlement{}}
 	sh.receiver = receiver{env: sh.env, conn: sh.conn, directory: &c.directory, subscriber: &c.subscriber, settler: &sh.settler,
 		byID: map[uint64]*receive{}, byRef: map[uint64]*receive{}}
-}
-
-// worker returns a worker by its handle, or nil.
-func (sh *shared) worker(h Handle) *worker {
-	for _, w := range sh.workers {
-		if w.handle == h {
-			return w
-		}
-	}
-	return nil
 }
 
 // timers does what is due, and lets the workers act on all that the turn has
@@ -72,15 +70,14 @@ func (sh *shared) worker(h Handle) *worker {
 func (sh *shared) timers() {
 	sh.settler.timers()
 	sh.receiver.timers()
-	kept := sh.workers[:0]
-	for _, w := range sh.workers {
-		w.step()
-		if !w.ended {
-			kept = append(kept, w)
-		}
+	for sh.alarms.deadline() <= sh.now {
+		sh.alarms.pop().wake()
 	}
-	clear(sh.workers[len(kept):])
-	sh.workers = kept
+	for sh.awake.len() > 0 {
+		w := sh.awake.pop()
+		w.step()
+		w.sleep()
+	}
 }
 
 // send sends settlements before receives. So after a reconnect a finished job
@@ -88,8 +85,8 @@ func (sh *shared) timers() {
 func (sh *shared) send() {
 	sh.settler.send()
 	sh.receiver.send()
-	for _, w := range sh.workers {
-		w.sendPoll()
+	for sh.pollDeadline() <= sh.now {
+		sh.polls.pop().worker.sendPoll()
 	}
 }
 
@@ -106,12 +103,16 @@ func (sh *shared) probeAt() (clock.Instant, []byte) {
 	if len(sh.receiver.byID) > 0 {
 		return due, sh.receiver.lastTopic
 	}
-	for _, w := range sh.workers {
-		if len(w.jobs) > 0 {
-			return due, w.topic
+	var first *worker
+	for _, w := range sh.workers { // order-free: a minimum
+		if len(w.jobs) > 0 && (first == nil || w.handle < first.handle) {
+			first = w
 		}
 	}
-	return clock.Never, nil
+	if first == nil {
+		return clock.Never, nil
+	}
+	return due, first.topic
 }
 
 // sendProbe cancels a receive that does not exist. That has no effect. Unlike a
@@ -125,12 +126,11 @@ func (sh *shared) sendProbe() {
 }
 
 func (sh *shared) deadline() clock.Instant {
-	d, _ := sh.probeAt()
-	d = min(d, sh.receiver.alarms.deadline(), sh.settler.deadline())
-	for _, w := range sh.workers {
-		d = min(d, w.deadline())
+	if sh.awake.len() > 0 {
+		return sh.now
 	}
-	return d
+	d, _ := sh.probeAt()
+	return min(d, sh.receiver.alarms.deadline(), sh.settler.deadline(), sh.alarms.deadline(), sh.pollDeadline())
 }
 
 // onOK handles the OK of a request. The OK of a receive is ignored: the NOTICE
@@ -165,7 +165,7 @@ func (sh *shared) answerLost(r *request) {
 		sh.settler.lost(r.settlement)
 	}
 	if r.poller != nil {
-		r.poller.poll = cancelPoll{due: sh.now}
+		r.poller.pollAt(sh.now, 0)
 	}
 }
 
@@ -176,10 +176,10 @@ func (sh *shared) connectionLost() {
 
 // end reports an outcome for everything, because the Core ends.
 func (sh *shared) end(err Err) {
-	for _, w := range sh.workers {
-		w.end(err)
+	for _, h := range slices.Sorted(maps.Keys(sh.workers)) {
+		sh.workers[h].end(err)
 	}
-	sh.workers = nil
+	sh.awake = ring[*worker]{}
 	sh.receiver.end(err)
 	sh.settler.end(err)
 }

@@ -47,11 +47,13 @@ const (
 )
 
 // worker keeps the slots of an application filled with jobs of a shared group,
-// and renews their leases. It acts once a turn, in its method step.
+// and renews their leases. It acts in its method step: in a turn in which
+// something has woken it, or when its alarm is due.
 //
 // Invariant C16: running jobs are at most Slots. Together with those that wait
 // and those that its receives ask for, they are at most Slots + Prefetch.
 type worker struct {
+	alarm
 	lifecycle
 	shared    *shared
 	directory *directory
@@ -67,6 +69,7 @@ type worker struct {
 	resumeAt  clock.Instant // the end of the backoff after them
 
 	receives  []*receive
+	lastJobs  int                      // that the last receive has brought
 	jobs      map[messageName]*heldJob // from their arrival to the last answer
 	waiting   ring[*heldJob]
 	running   map[uint64]*heldJob // by the delivery id that the application has
@@ -80,11 +83,12 @@ type worker struct {
 	idleAt  clock.Instant // when a stop found no handler running; 0 before
 	failure Err           // why it stops; zero if the application asked for the stop
 	ended   bool
+	awake   bool // it is in shared.awake, or takes its step
 }
 
 // newWorker executes InputWorker.
 func (sh *shared) newWorker(in *Input, d *directory) {
-	assert(sh.worker(in.Handle) == nil, "a worker handle is used twice")
+	assert(sh.workers[in.Handle] == nil, "a worker handle is used twice")
 	w := &worker{
 		lifecycle: lifecycle{env: sh.env, handle: in.Handle}, shared: sh, directory: d,
 		jobs: map[messageName]*heldJob{}, running: map[uint64]*heldJob{},
@@ -106,10 +110,31 @@ func (sh *shared) newWorker(in *Input, d *directory) {
 		return
 	}
 	w.frame, w.topic, w.paused = frame, frame.Topic, w.opt.Paused
-	sh.workers = append(sh.workers, w)
+	w.poll.worker = w
+	sh.workers[w.handle] = w
+	w.wake()
+}
+
+// wake is called for all that a step may have to act on, except time.
+func (w *worker) wake() {
+	if !w.awake && !w.ended {
+		w.awake = true
+		w.shared.awake.push(w)
+	}
+}
+
+// sleep ends a step, and sets the alarm for the next one.
+func (w *worker) sleep() {
+	w.awake = false
+	// An alarm that is too early costs one step. That is cheaper than to move
+	// it for each job.
+	if due := w.deadline(); !w.ended && due != clock.Never && (!w.isSet() || due < w.due) {
+		w.shared.alarms.set(w, due)
+	}
 }
 
 func (w *worker) execute(in *Input) {
+	w.wake()
 	switch in.Kind {
 	case InputSettle:
 		if j := w.running[in.Delivery]; j != nil {
@@ -273,6 +298,7 @@ func (w *worker) received(r *receive, jobs []Job, err Err) {
 	}
 
 	w.idleTold, w.trouble = false, ""
+	w.lastJobs = len(jobs)
 	w.schedulePoll()
 	held := make([]heldJob, len(jobs))
 	for i := range jobs {
@@ -318,6 +344,7 @@ func (w *worker) receiveFailed(err Err) {
 
 // declared handles the answer to the DECLARE of the worker's topic.
 func (w *worker) declared(err Err) {
+	w.wake()
 	w.state = workerChecking
 	if err.Failed() {
 		w.fail(err)
@@ -376,10 +403,7 @@ func (w *worker) owesResult() bool {
 }
 
 func (w *worker) deadline() clock.Instant {
-	if w.stopping && len(w.running) == 0 && w.idleAt == 0 {
-		return w.now // it has failed after its step
-	}
-	d := min(w.renewals.deadline(), w.pollDeadline())
+	d := w.renewals.deadline()
 	if w.resumeAt != 0 {
 		d = min(d, w.resumeAt)
 	}
@@ -398,5 +422,8 @@ func (w *worker) deadline() clock.Instant {
 // end ends the worker. Settlements that are unanswered are still repeated.
 func (w *worker) end(err Err) {
 	w.ended = true
+	delete(w.shared.workers, w.handle)
+	w.shared.alarms.unset(w)
+	w.shared.polls.unset(&w.poll)
 	w.reportEnd(err)
 }

@@ -12,35 +12,41 @@ import (
 // cancelPollInterval is the time between two polls of a worker.
 const cancelPollInterval = 500 * clock.Millisecond
 
-// cancelPoll is the state of a worker's polls.
+// cancelPoll is the state of a worker's polls. Its alarm is not set while the
+// worker holds no job, or a poll is unanswered.
 type cancelPoll struct {
-	due  clock.Instant // 0 while the worker holds no job, or a poll is unanswered
-	sent bool          // a poll is unanswered
-	from uint64        // the lowest delivery id of the next poll
+	alarm
+	worker *worker
+	sent   bool   // a poll is unanswered
+	from   uint64 // the lowest delivery id of the next poll
 }
 
 // schedulePoll makes sure that a poll follows. It is called for each new job.
 func (w *worker) schedulePoll() {
-	if w.poll.due == 0 && !w.poll.sent {
-		w.poll.due = w.now.Add(cancelPollInterval)
+	if !w.poll.isSet() && !w.poll.sent {
+		w.pollAt(w.now.Add(cancelPollInterval), 0)
 	}
 }
 
-// pollDeadline returns when sendPoll has something to do. Without a connection
+// pollAt plans the next poll, for the deliveries from an id on.
+func (w *worker) pollAt(due clock.Instant, from uint64) {
+	w.poll.sent, w.poll.from = false, from
+	if !w.ended {
+		w.shared.polls.set(&w.poll, due)
+	}
+}
+
+// pollDeadline returns when the next poll can be sent. Without a connection
 // that has room, the event that brings one causes a turn.
-func (w *worker) pollDeadline() clock.Instant {
-	conn := w.shared.conn
-	if w.poll.due == 0 || conn.phase != phaseOpen || !conn.hasRoom() || !conn.server.hasJobs() {
+func (sh *shared) pollDeadline() clock.Instant {
+	if conn := sh.conn; conn.phase != phaseOpen || !conn.hasRoom() || !conn.server.hasJobs() {
 		return clock.Never
 	}
-	return w.poll.due
+	return sh.polls.deadline()
 }
 
-// sendPoll sends a poll, if one is due.
+// sendPoll sends the poll that is due, if the worker has a job to ask about.
 func (w *worker) sendPoll() {
-	if w.now < w.pollDeadline() {
-		return
-	}
 	var newest wire.Receipt
 	lowest := ^uint64(0)
 	for _, j := range w.jobs { // order-free: a minimum and a maximum
@@ -51,10 +57,8 @@ func (w *worker) sendPoll() {
 			}
 		}
 	}
-	continues := w.poll.from > 0
-	w.poll = cancelPoll{}
 	if newest.DeliveryID == 0 {
-		if continues {
+		if w.poll.from > 0 {
 			w.schedulePoll()
 		}
 		return
@@ -69,13 +73,14 @@ func (w *worker) sendPoll() {
 
 // pollEnded handles the end of a poll. cancelled is empty if it has failed.
 func (w *worker) pollEnded(cancelled wire.PollResult) {
-	w.poll = cancelPoll{due: w.now.Add(cancelPollInterval)}
+	w.pollAt(w.now.Add(cancelPollInterval), 0)
 	if len(cancelled) == 0 || w.ended {
 		return
 	}
 	if len(cancelled) == wire.MaxPollResult {
-		w.poll = cancelPoll{due: w.now, from: cancelled[len(cancelled)-1] + 1}
+		w.pollAt(w.now, cancelled[len(cancelled)-1]+1)
 	}
+	w.wake()
 	byDelivery := make(map[uint64]*heldJob, len(w.jobs))
 	for _, j := range w.jobs { // order-free: into a map
 		byDelivery[j.Receipt.DeliveryID] = j

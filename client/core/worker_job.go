@@ -162,6 +162,7 @@ func (j *heldJob) settle(s *settlement) {
 // answered handles the last answer to a renewal or a result.
 func (j *heldJob) answered(s *settlement, err Err) {
 	w := j.worker
+	w.wake()
 	switch {
 	case w.ended:
 	case s == j.renewal:

@@ -162,7 +162,7 @@ func TestWorkerMakesItsQueue(t *testing.T) {
 	s.ok()
 	s.expect("receive a 0; declare flags=4; receive b 0; wait c 1; joined")
 	s.end('c', wire.CodeUnknownTopic)
-	for s.pass(clock.Second); s.core.shared.worker(1) != nil; s.pass(2 * clock.Second) {
+	for s.pass(clock.Second); s.core.shared.workers[1] != nil; s.pass(2 * clock.Second) {
 		if s.unanswered[0] != wire.OpSub {
 			t.Fatal(s.log)
 		}

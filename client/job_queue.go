@@ -1,0 +1,59 @@
+package client
+
+import "sync"
+
+// jobQueue has the jobs of all workers of a Client that no goroutine has taken
+// yet. No job waits for another one's handler. Quick jobs still share a
+// goroutine, which lets their results leave in one write.
+type jobQueue struct {
+	added []*job // in this turn; used by the loop only
+
+	mu       sync.Mutex
+	jobs     []*job
+	spawning bool // a goroutine was started, and has not taken a job yet
+}
+
+func (q *jobQueue) add(j *job) { q.added = append(q.added, j) }
+
+// start runs the handlers of the jobs that were added.
+func (q *jobQueue) start() {
+	if len(q.added) == 0 {
+		return
+	}
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.jobs = append(q.jobs, q.added...)
+	clear(q.added)
+	q.added = q.added[:0]
+	q.spawn()
+}
+
+// spawn starts a goroutine if there is a job and none is about to take it.
+func (q *jobQueue) spawn() {
+	if len(q.jobs) > 0 && !q.spawning {
+		q.spawning = true
+		go func() {
+			for j := q.next(true); j != nil; j = q.next(false) {
+				j.worker.callHandler(&j.Delivery, j.finish)
+			}
+		}()
+	}
+}
+
+// next takes a job, or returns nil. first is set in a new goroutine's first
+// call.
+func (q *jobQueue) next(first bool) *job {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if first {
+		q.spawning = false
+	}
+	if len(q.jobs) == 0 {
+		return nil
+	}
+	j := q.jobs[0]
+	q.jobs[0] = nil
+	q.jobs = q.jobs[1:]
+	q.spawn()
+	return j
+}
