@@ -7,7 +7,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/collectors"
-	"github.com/prometheus/client_golang/prometheus/promhttp"
+	"github.com/prometheus/common/expfmt"
 
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/internal/relay"
@@ -16,16 +16,23 @@ import (
 
 // family is a metric with its description.
 type family struct {
-	desc *prometheus.Desc
-	kind prometheus.ValueType
+	name, help string
+	labels     []string
+	kind       prometheus.ValueType
+	desc       *prometheus.Desc
 }
 
-func gauge(name, help string, labels ...string) family {
-	return family{prometheus.NewDesc("mortarmq_"+name, help, labels, nil), prometheus.GaugeValue}
+func newFamily(name, help string, labels []string, kind prometheus.ValueType) *family {
+	name = "mortarmq_" + name
+	return &family{name, help, labels, kind, prometheus.NewDesc(name, help, labels, nil)}
 }
 
-func counter(name, help string, labels ...string) family {
-	return family{prometheus.NewDesc("mortarmq_"+name, help, labels, nil), prometheus.CounterValue}
+func gauge(name, help string, labels ...string) *family {
+	return newFamily(name, help, labels, prometheus.GaugeValue)
+}
+
+func counter(name, help string, labels ...string) *family {
+	return newFamily(name, help, labels, prometheus.CounterValue)
 }
 
 // The metrics of metrics.md, "Metrics". Totals of topics and groups are part
@@ -146,17 +153,24 @@ func (h *handler) metrics(w http.ResponseWriter, r *http.Request) {
 	if !ok {
 		return
 	}
+	// Topics and groups may have a hundred thousand series. The library takes a
+	// second for those, so their text is written without it.
+	stats, text := *a.Stats, textSeries{}
+	format := expfmt.Negotiate(r.Header)
+	if format.FormatType() == expfmt.TypeTextPlain {
+		namedMetrics(text, &stats)
+		stats.Topics, stats.Groups = nil, nil
+	}
 	one := prometheus.NewRegistry()
-	one.MustRegister(scrape{a.Stats, h.options.Relay}, h.lastBackup)
+	one.MustRegister(scrape{&stats, h.options.Relay}, h.lastBackup)
 	if h.options.Expiries != nil {
 		one.MustRegister(expiries(h.options.Expiries()))
 	}
-	o := promhttp.HandlerOpts{ErrorHandling: promhttp.HTTPErrorOnError}
 	all := prometheus.Gatherers{one, h.process}
 	if h.options.HTTPMetrics != nil {
 		all = append(all, h.options.HTTPMetrics)
 	}
-	promhttp.HandlerFor(all, o).ServeHTTP(w, r)
+	writeMetrics(w, r, format, all, text)
 }
 
 // scrape is a prometheus.Collector over one answer of the node.
@@ -175,21 +189,31 @@ func (c scrape) Collect(ch chan<- prometheus.Metric) {
 	c.node(e)
 	c.journal(e)
 	c.cluster(e)
-	for _, t := range limitTopicSeries(c.s.Topics) {
+	namedMetrics(e, c.s)
+}
+
+// seriesSink takes the values of series.
+type seriesSink interface {
+	put(f *family, v float64, labels ...string)
+}
+
+// namedMetrics puts the metrics of topics and groups.
+func namedMetrics(e seriesSink, s *inspect.Stats) {
+	for _, t := range limitTopicSeries(s.Topics) {
 		topicMetrics(e, &t)
 	}
-	for _, g := range limitGroupSeries(c.s.Groups) {
+	for _, g := range limitGroupSeries(s.Groups) {
 		groupMetrics(e, &g)
 	}
 }
 
 type emitter chan<- prometheus.Metric
 
-func (e emitter) put(f family, v float64, labels ...string) {
+func (e emitter) put(f *family, v float64, labels ...string) {
 	e <- prometheus.MustNewConstMetric(f.desc, f.kind, v, labels...)
 }
 
-func (e emitter) flag(f family, on bool, labels ...string) {
+func (e emitter) flag(f *family, on bool, labels ...string) {
 	v := 0.0
 	if on {
 		v = 1
@@ -281,7 +305,7 @@ func (c scrape) journal(e emitter) {
 	e.histogram(e2eSeconds, &c.s.E2EMillis, 1e3)
 }
 
-func topicMetrics(e emitter, t *topicSeries) {
+func topicMetrics(e seriesSink, t *topicSeries) {
 	e.put(produced, float64(t.Produced), t.Name)
 	e.put(bytes, float64(t.Bytes), t.Name)
 	scheduleMetrics(e, t.Name, t.Schedules)
@@ -305,8 +329,9 @@ func topicMetrics(e emitter, t *topicSeries) {
 	}
 }
 
-func groupMetrics(e emitter, g *inspect.GroupStats) {
-	put := func(f family, v float64) { e.put(f, v, g.Topic, shownGroup(g.Name)) }
+func groupMetrics(e seriesSink, g *inspect.GroupStats) {
+	labels := []string{g.Topic, shownGroup(g.Name)}
+	put := func(f *family, v float64) { e.put(f, v, labels...) }
 	put(delivered, float64(g.Delivered))
 	put(dropped, float64(g.Dropped))
 	put(dead, float64(g.DLQ))

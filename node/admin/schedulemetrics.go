@@ -9,7 +9,7 @@ var (
 	scheduleOverdue = gauge("topic_schedule_overdue_seconds", "Age of the oldest occurrence that has neither made a job nor been counted.", "topic")
 )
 
-func scheduleMetrics(e emitter, topic string, s *inspect.ScheduleStats) {
+func scheduleMetrics(e seriesSink, topic string, s *inspect.ScheduleStats) {
 	if s == nil {
 		return
 	}

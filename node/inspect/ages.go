@@ -21,11 +21,16 @@ type ages struct {
 }
 
 const (
-	// ageReadsMax bounds the reads that one query begins at once.
+	// ageReadsMax bounds the reads that one query begins in a turn.
 	ageReadsMax = 64
+	// awaitedMax bounds the ages that it waits for.
+	awaitedMax = 1 << 13
 	// agesPause is how long a query that waits for reads is left alone, because
 	// each look at it walks over all groups.
 	agesPause = 20 * clock.Millisecond
+	// walksMax is how long a query begins further walks that take several
+	// turns. A later query has the ages that it leaves out.
+	walksMax = 250 * clock.Millisecond
 )
 
 // ageKey names a partition of a group. Groups that have not moved from where
@@ -60,47 +65,6 @@ func (i *Inspector) keyOf(g *machine.GroupView, p op.PartitionID, c *machine.Cur
 	return ageKey{generation: generation, topic: g.Topic, group: g.ID, partition: uint16(p)}
 }
 
-func (a *ages) find(key ageKey) (m oldestMessage, ok bool) {
-	if m, ok = a.known[key]; !ok {
-		m, ok = a.before[key]
-	}
-	return m, ok
-}
-
-// updateAges brings the ages of the groups asked for up to date, as far as this
-// turn may. It returns true at the end. Then w.ages says whether no age is
-// missing whose message is being read.
-func (i *Inspector) updateAges(f statsFilter, w *Wait, a *Answer) bool {
-	if w.after == 0 {
-		w.ages, w.reads, w.walks = true, 0, i.ages.walks
-	}
-	for g, ok := i.view.NextGroup(op.GroupID(w.after)); ok; g, ok = i.view.NextGroup(g.ID) {
-		if i.yield(w, a) {
-			return false
-		}
-		w.after = uint16(g.ID)
-		if !f.hasGroup(g) {
-			continue
-		}
-		i.view.Work().Visit(int(g.Partitions))
-		for p := range op.PartitionID(g.Partitions) {
-			c, _ := i.view.Cursor(g.ID, p)
-			unsettled, ready := i.oldest(&g, p, &c)
-			w.ages = i.updateAge(unsettled, w) && w.ages
-			w.ages = i.updateAge(ready, w) && w.ages
-			if g.Shared && c.Unsettled > 0 {
-				for _, jobs := range i.byPriority(&g, p) {
-					w.ages = i.updateAge(jobs.oldest, w) && w.ages
-				}
-			}
-		}
-	}
-	if f == (statsFilter{}) && w.walks == i.ages.walks {
-		i.ages = ages{known: map[ageKey]oldestMessage{}, before: i.ages.known, walks: w.walks + 1}
-	}
-	return true
-}
-
 // oldest returns the oldest unsettled message of a partition that is not
 // delayed, and in a shared group the oldest ready one.
 func (i *Inspector) oldest(g *machine.GroupView, p op.PartitionID, c *machine.CursorView) (unsettled, ready agedMessage) {
@@ -120,36 +84,6 @@ func (i *Inspector) oldest(g *machine.GroupView, p op.PartitionID, c *machine.Cu
 	return unsettled, ready
 }
 
-// updateAge brings one age up to date. It returns false when there is none yet
-// because the message is being read.
-func (i *Inspector) updateAge(m agedMessage, w *Wait) bool {
-	key, seq := m.key, m.seq
-	if seq == 0 {
-		return true
-	}
-	known, ok := i.ages.known[key]
-	if !ok {
-		if known, ok = i.ages.before[key]; ok {
-			i.ages.known[key] = known
-		}
-	}
-	if ok && known.seq == seq || w.reads >= ageReadsMax {
-		return true
-	}
-	rec, found := i.source.Record(key.topic, op.PartitionID(key.partition), seq)
-	switch found {
-	case session.LookupHit:
-		i.ages.known[key] = oldestMessage{seq, rec.Timestamp}
-	case session.LookupPending:
-		w.reads++
-		return ok
-	default: // it cannot be read: the answer has no age for it
-		delete(i.ages.known, key)
-		delete(i.ages.before, key)
-	}
-	return true
-}
-
 // backlog returns which of a cursor's unsettled messages wait for their delay.
 func (i *Inspector) backlog(g *machine.GroupView, p op.PartitionID, c *machine.CursorView) machine.Backlog {
 	if c.Unsettled == 0 {
@@ -158,14 +92,46 @@ func (i *Inspector) backlog(g *machine.GroupView, p op.PartitionID, c *machine.C
 	return i.view.Backlog(g.ID, p, i.source.LogTime())
 }
 
+// await notes that the age of a message is missing. A query waits only for
+// those that its first walk has missed: busy groups always have another one.
+func (w *Wait) await(m agedMessage) {
+	if w.statsPause == 0 && len(w.awaited) < awaitedMax {
+		if w.awaited == nil {
+			w.awaited = map[agedMessage]bool{}
+		}
+		w.awaited[m] = true
+	}
+	w.ages = w.ages && !w.awaited[m]
+}
+
 // age returns how old a message is, in ms, if that is known.
-func (i *Inspector) age(wanted agedMessage) (ageMillis uint64, known bool) {
-	if wanted.seq == 0 {
+func (i *Inspector) age(wanted agedMessage, w *Wait) (ageMillis uint64, known bool) {
+	key, seq := wanted.key, wanted.seq
+	if seq == 0 {
 		return 0, false
 	}
-	m, ok := i.ages.find(wanted.key)
-	if now := uint64(i.source.Now().Wall); ok && now > m.timestamp {
-		return now - m.timestamp, true
+	m, known := i.ages.known[key]
+	if !known {
+		m, known = i.ages.before[key]
 	}
-	return 0, ok
+	// Later walks keep their reads for the ages that are missing.
+	if m.seq != seq && w.reads < ageReadsMax && (!known || len(w.awaited) < ageReadsMax || w.statsPause == 0) {
+		switch rec, found := i.source.Record(key.topic, op.PartitionID(key.partition), seq); found {
+		case session.LookupHit:
+			m, known = oldestMessage{seq, rec.Timestamp}, true
+		case session.LookupPending:
+			w.reads++
+		default: // it cannot be read: the answer has no age for it
+			delete(i.ages.known, key)
+			delete(i.ages.before, key)
+			return 0, false
+		}
+	}
+	if !known {
+		w.await(wanted)
+		return 0, false
+	}
+	i.ages.known[key] = m
+	now := uint64(i.source.Now().Wall)
+	return now - min(now, m.timestamp), true
 }

@@ -27,13 +27,13 @@ func (f statsFilter) hasGroup(g machine.GroupView) bool {
 type statsStage uint8
 
 const (
-	statsAges   statsStage = iota // the ages of messages are looked up, perhaps several times
+	statsBegin  statsStage = iota // again, if an age was missing
 	statsTopics                   // topics are added
 	statsGroups                   // groups are added, and each topic gets to know the floors of its groups
 )
 
-// answerStats waits until the ages of messages are known, and then collects all
-// numbers: in one turn if the state is small, else in several.
+// answerStats collects all numbers: in one turn if the state is small, else in
+// several. It does so again while messages are read for their ages.
 func (i *Inspector) answerStats(q *Query, w *Wait, a *Answer) bool {
 	f, ok := i.findStatsFilter(q, a)
 	if !ok {
@@ -71,21 +71,13 @@ func (i *Inspector) answerStats(q *Query, w *Wait, a *Answer) bool {
 // has to go on in a later turn.
 func (i *Inspector) collect(q *Query, f statsFilter, w *Wait, a *Answer) bool {
 	w.begin(a)
-	if w.stage == statsAges {
-		now := i.source.Now().Mono
+	now := i.source.Now().Mono
+	if w.stage == statsBegin {
 		if now < w.statsPause {
 			w.Next = w.statsPause
 			return false
 		}
-		if !i.updateAges(f, w, a) {
-			return false
-		}
-		w.after = 0
-		if !w.ages && !w.expired(now) {
-			w.statsPause = now.Add(agesPause)
-			w.Next = w.statsPause
-			return false
-		}
+		w.after, w.ages, w.walks = 0, true, i.ages.walks
 		if t, ok := i.view.Topic(f.topic); ok && !a.reserve(q, topicSize+partitionSize*int(t.Partitions)) {
 			a.refuseTooLarge()
 			return true
@@ -101,12 +93,17 @@ func (i *Inspector) collect(q *Query, f statsFilter, w *Wait, a *Answer) bool {
 	if !i.collectGroups(q, f, w, a) {
 		return a.TooLarge
 	}
+	if f == (statsFilter{}) && w.walks == i.ages.walks {
+		i.ages = ages{known: map[ageKey]oldestMessage{}, before: i.ages.known, walks: w.walks + 1}
+	}
+	if !w.ages && !w.expired(now) && (w.whole || now.Sub(w.Since) < walksMax) {
+		w.part, w.stage, w.statsPause = nil, statsBegin, now.Add(agesPause)
+		w.Next = w.statsPause
+		return false
+	}
 	for at := range a.Stats.Topics {
 		a.Stats.Topics[at].subtractFloors()
 	}
-	a.Stats.Topics = slices.DeleteFunc(a.Stats.Topics, func(t TopicStats) bool {
-		return t.Twin && t.Produced == 0 && t.Groups == 0 && uint16(f.topic) != t.ID
-	})
 	return true
 }
 
@@ -156,10 +153,13 @@ func (i *Inspector) collectTopics(f statsFilter, w *Wait, a *Answer) bool {
 		if !f.hasTopic(t.ID) {
 			continue
 		}
-		_, isQueue := i.view.DefaultGroup(t.Name)
+		i.view.Work().Visit(int(t.Partitions) - 1) // NextTopic has counted one
+		if t.IsTwin && t.ID != f.topic && i.isUnused(&t) {
+			continue
+		}
+		queue, isQueue := i.view.DefaultGroup(t.Name)
 		ts := TopicStats{ID: uint16(t.ID), Name: t.Name, Twin: t.IsTwin, Queue: isQueue, Partitions: make([]PartitionStats, t.Partitions)}
 		damage := i.source.Damage(t.ID)
-		i.view.Work().Visit(int(t.Partitions))
 		for p := range t.Partitions {
 			v, _ := i.view.Partition(t.ID, op.PartitionID(p))
 			ts.Produced += uint64(v.LastSeq)
@@ -174,7 +174,7 @@ func (i *Inspector) collectTopics(f statsFilter, w *Wait, a *Answer) bool {
 		ts.Results = uint64(i.view.LastSeq(t.ID, op.ResultsPartition))
 		ts.ResultBytes = uint64(i.source.StoredBytes(t.ID, op.ResultsPartition))
 		ts.Schedules = i.scheduleStats(t.ID)
-		if queue, ok := i.view.DefaultGroup(t.Name); ok {
+		if isQueue {
 			ts.Named = i.view.NamesOf(queue.ID).Jobs
 		}
 		ts.DeadLetterTopic = t.DeadLetterTopic
@@ -184,6 +184,16 @@ func (i *Inspector) collectTopics(f statsFilter, w *Wait, a *Answer) bool {
 		a.Stats.Topics = append(a.Stats.Topics, ts)
 	}
 	return true
+}
+
+// isUnused reports whether a topic has no group, and never had a record.
+func (i *Inspector) isUnused(t *machine.TopicView) bool {
+	for p := range op.PartitionID(t.Partitions) {
+		if i.view.LastSeq(t.ID, p) > 0 {
+			return false
+		}
+	}
+	return len(i.view.Readers(t.ID)) == 0
 }
 
 // subtractFloors subtracts from each partition's Depth the lowest floor of the
@@ -199,6 +209,7 @@ func (t *TopicStats) subtractFloors() {
 
 func (i *Inspector) collectGroups(q *Query, f statsFilter, w *Wait, a *Answer) bool {
 	s := a.Stats
+	w.reads = 0
 	for g, ok := i.view.NextGroup(op.GroupID(w.after)); ok; g, ok = i.view.NextGroup(g.ID) {
 		if i.yield(w, a) {
 			return false
@@ -224,12 +235,12 @@ func (i *Inspector) collectGroups(q *Query, f statsFilter, w *Wait, a *Answer) b
 		if f != (statsFilter{}) {
 			gs.Lags = make([]uint64, g.Partitions)
 		}
-		i.view.Work().Visit(int(g.Partitions))
+		i.view.Work().Visit(int(g.Partitions) - 1) // NextGroup has counted one
 		for p := range g.Partitions {
 			c, _ := i.view.Cursor(g.ID, op.PartitionID(p))
 			t.floors[p] = min(t.floors[p], uint64(c.Floor))
 			if f.hasGroup(g) {
-				i.addPartition(&gs, &g, op.PartitionID(p), &c)
+				i.addPartition(&gs, &g, op.PartitionID(p), &c, w)
 			}
 		}
 		if f.hasGroup(g) {
@@ -241,7 +252,7 @@ func (i *Inspector) collectGroups(q *Query, f statsFilter, w *Wait, a *Answer) b
 }
 
 // addPartition adds the numbers of one partition to those of its group.
-func (i *Inspector) addPartition(gs *GroupStats, g *machine.GroupView, p op.PartitionID, c *machine.CursorView) {
+func (i *Inspector) addPartition(gs *GroupStats, g *machine.GroupView, p op.PartitionID, c *machine.CursorView, w *Wait) {
 	gs.Start += c.Start
 	gs.Lag += c.Unsettled
 	if gs.Lags != nil {
@@ -268,16 +279,16 @@ func (i *Inspector) addPartition(gs *GroupStats, g *machine.GroupView, p op.Part
 	if g.Shared {
 		for level, jobs := range i.byPriority(g, p) {
 			gs.Priorities[level].Waiting += jobs.count
-			gs.Priorities[level].noteAge(i.age(jobs.oldest))
+			gs.Priorities[level].noteAge(i.age(jobs.oldest, w))
 		}
 	}
 	gs.OldestDelivery = max(gs.OldestDelivery, i.sessions.Explain(g.ID, p).OldestDelivery)
 	unsettled, ready := i.oldest(g, p, c)
-	if age, ok := i.age(unsettled); ok {
+	if age, ok := i.age(unsettled, w); ok {
 		gs.OldestMillis = max(gs.OldestMillis, age)
 		gs.HasOldest = true
 	}
-	if age, ok := i.age(ready); ok {
+	if age, ok := i.age(ready, w); ok {
 		gs.OldestReadyMillis = max(gs.OldestReadyMillis, age)
 		gs.HasOldestReady = true
 	}

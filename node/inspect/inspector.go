@@ -97,15 +97,16 @@ type Wait struct {
 	Next clock.Instant
 	// statsPause is when QueryStats may look at the ages of messages again.
 	statsPause clock.Instant
+	awaited    map[agedMessage]bool
 
 	// An answer that takes more than a turn may do is built in pieces.
 	part  *Answer // what is built, nil at the beginning
 	after uint16  // the topic or group that was looked at last
 	stage statsStage
 	whole bool   // it must finish in this turn, whatever the budget says
-	ages  bool   // updateAges has found all ages
-	reads int    // that updateAges has begun
-	walks uint64 // of ages, when updateAges began
+	ages  bool   // this walk has found all ages
+	reads int    // for ages, in this turn
+	walks uint64 // of ages, when this walk began
 
 	queues *queueList // of a QueryQueues
 	keys   *keyList   // of a QueryKeys
