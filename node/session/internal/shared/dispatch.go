@@ -1,6 +1,7 @@
 package shared
 
 import (
+	"math"
 	"slices"
 
 	"github.com/mortarmq/mortarmq/clock"
@@ -20,8 +21,9 @@ type dispatch struct {
 	state *machine.GroupView // the group's replicated state
 	now   op.LogMillis
 
-	lease       uint32 // the group's, in ms
-	lacksMemory bool
+	lease         uint32 // the group's, in ms
+	shortestLease uint32 // of those that the batch grants
+	lacksMemory   bool
 
 	scans    []scan                   // one for each partition
 	withRoom container.FIFO[*receive] // have a job from this dispatch, and may take more
@@ -31,6 +33,7 @@ type dispatch struct {
 	stepsMax   int
 	looks      int  // at jobs and receives
 	defers     int  // Defer steps
+	leases     int  // Lease steps
 	unfinished bool // it has stopped at looksMax or stepsMax
 	reading    bool // a record that it needs is being read
 	retryAt    clock.Instant
@@ -83,11 +86,12 @@ func (d *dispatch) begin(gs *Groups, g *group, state *machine.GroupView) {
 	d.withRoom.Keep(0)
 	*d = dispatch{
 		gs: gs, group: g, state: state, now: gs.host.LogTime(), retryAt: clock.Never,
-		lease:       gs.LeaseOf(g.id, wire.LeaseOfGroup),
-		lacksMemory: gs.host.LacksMemory(),
-		stepsMax:    int(min(op.DealMax, idsLeft)),
-		batch:       op.NewDeal(g.id, &d.batch),
-		scans:       d.scans[:0], withRoom: d.withRoom, plan: &gs.plan, format4Dispatch: d.format4Dispatch,
+		lease:         gs.LeaseOf(g.id, wire.LeaseOfGroup),
+		shortestLease: math.MaxUint32,
+		lacksMemory:   gs.host.LacksMemory(),
+		stepsMax:      int(min(op.DealMax, idsLeft)),
+		batch:         op.NewDeal(g.id, &d.batch),
+		scans:         d.scans[:0], withRoom: d.withRoom, plan: &gs.plan, format4Dispatch: d.format4Dispatch,
 	}
 	gs.work.Visit(int(state.Partitions))
 	for k := range op.PartitionID(state.Partitions) {
@@ -261,6 +265,8 @@ func (d *dispatch) assign(r *receive, s *scan, seq op.Sequence, key op.KeyHash, 
 	last, _ := d.gs.host.DeliveryIDs()
 	r.jobs = append(r.jobs, assignedJob{s.part, seq, last + 1 + op.DeliveryID(d.batch.Steps())})
 	r.bytes += size
+	d.leases++
+	d.shortestLease = min(d.shortestLease, d.leaseFor(r))
 	d.batch.AppendStep(op.Step{Action: op.ActionLease, Partition: s.part, Sequence: seq, Receive: r.ID, LeaseMillis: d.leaseFor(r), Key: key})
 	d.group.nextPart = s.part + 1
 }
@@ -281,8 +287,14 @@ func (d *dispatch) propose() wire.Code {
 	gs.host.ReserveDefers(d.defers)
 	gs.pauses.dispatches++
 	d.group.pending++
+	if d.leases > 0 {
+		d.retryAtLogTime(d.now + op.LogMillis(d.shortestLease))
+	}
 	return wire.CodeOK
 }
+
+// onlyLeases reports whether the batch has Lease steps, and no others.
+func (d *dispatch) onlyLeases() bool { return d.leases > 0 && d.leases == d.batch.Steps() }
 
 // endNonBlocking ends the receives that have got nothing and may not wait. If
 // leases are expiring, each waits for one more dispatch, because those jobs may

@@ -84,6 +84,7 @@ type group struct {
 	sleepsIn    *topicWaiters // nil unless an event of its topic wakes it
 	inTopic     container.Link[group]
 	runnable    bool
+	runsAgain   bool           // when the ops of its last dispatch have their outcomes
 	pending     int            // ops of its last dispatch that have no outcome
 	inGrace     int            // overdue leases that its last dispatch spared
 	nextPart    op.PartitionID // where the next dispatch begins
@@ -195,6 +196,7 @@ func (gs *Groups) wake(g *group) {
 			delete(gs.byTopic, w.topic)
 		}
 	}
+	g.runsAgain = g.runsAgain || g.pending > 0
 	if !g.runnable && g.pending == 0 {
 		g.runnable = true
 		gs.runnable.Push(g)
@@ -298,10 +300,14 @@ func (gs *Groups) OnOutcome(o *op.Op, res *machine.Result) {
 	}
 	// Any op may have made a job ready for a receive. A group without receives
 	// and leases runs once more, to be removed.
-	if state, _ := gs.view.Group(g.id); ofDispatch || g.receives > 0 || state.Leases == 0 {
+	failed := ofDispatch && res.Code != wire.CodeOK
+	if state, _ := gs.view.Group(g.id); failed || g.runsAgain || g.hasDemand() || state.Leases == 0 {
 		gs.wake(g)
 	}
 }
+
+// hasDemand reports whether a receive waits for a job.
+func (g *group) hasDemand() bool { return g.waiting.Len()+g.arrived.Len()+g.barred.Len() > 0 }
 
 // CoverOutage proposes a Pause for an outage that has ended. A leader calls it
 // in every turn, before WakeDue.
@@ -375,9 +381,7 @@ func (gs *Groups) Serve() {
 		gs.run(g)
 	}
 	for !gs.toSend.Empty() && !gs.work.Full(work.Pulls) {
-		gs.work.Step(work.Pulls, "messages of a receive")
-		gs.work.Visit(1)
-		continueOutbox(gs.toSend.Pop())
+		gs.continueOutbox(gs.toSend.Pop())
 	}
 }
 
@@ -393,12 +397,14 @@ func (gs *Groups) run(g *group) {
 	} else {
 		again = gs.endOrphans(g)
 	}
-	g.runnable = false
+	g.runnable, g.runsAgain = false, false
 	switch {
-	case g.pending > 0: // the last outcome wakes it
+	case g.pending > 0:
+		// A batch of leases alone leaves nothing to do but for their timer.
+		g.runsAgain = again || untended || reading || g.pending > 1 || !gs.dispatch.onlyLeases()
 	case again || untended:
 		gs.wake(g)
-	case g.waiting.Len()+g.arrived.Len()+g.barred.Len() > 0 || reading:
+	case g.hasDemand() || reading:
 		gs.sleep(g, state.Topic)
 	case g.receives == 0 && state.Leases == 0:
 		gs.timers.Remove(uint32(g.id))
@@ -452,7 +458,7 @@ func (gs *Groups) forget(r *receive) {
 	}
 	g.receives--
 	gs.receives--
-	if g.receives == 0 {
+	if g.receives == 0 && g.running.Len() == 0 {
 		gs.wake(g) // to be removed
 	}
 }

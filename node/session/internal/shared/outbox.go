@@ -7,6 +7,7 @@ import (
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/session/internal/conn"
+	"github.com/mortarmq/mortarmq/node/work"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
@@ -78,9 +79,13 @@ func (rr *Receiver) sendLater() {
 	}
 }
 
-// continueOutbox handles the first receive in the outbox of a connection. The
-// connections take turns.
-func continueOutbox(c Client) {
+// outboxQuantum is how many receives a connection ends before the next one has
+// its turn. With one, each write to a socket would carry a job or two.
+const outboxQuantum = 32
+
+// continueOutbox handles the first receives in the outbox of a connection.
+func (gs *Groups) continueOutbox(c Client) {
+	gs.beginSending()
 	if c.Receiver() == nil { // it has closed since
 		return
 	}
@@ -91,6 +96,23 @@ func continueOutbox(c Client) {
 	}
 	rr.listed = false
 	rr.retryAt = clock.Never
+	for n := 1; rr.handleFirst(); n++ {
+		if n == outboxQuantum || gs.work.Full(work.Pulls) {
+			rr.sendLater()
+			return
+		}
+		gs.beginSending()
+	}
+}
+
+func (gs *Groups) beginSending() {
+	gs.work.Step(work.Pulls, "messages of a receive")
+	gs.work.Visit(1)
+}
+
+// handleFirst handles the first receive in the outbox, and reports whether the
+// next one may follow.
+func (rr *Receiver) handleFirst() bool {
 	switch r := rr.outbox.Front(); {
 	case r == nil:
 	case rr.conn.State() != conn.Ready:
@@ -100,10 +122,11 @@ func continueOutbox(c Client) {
 	case r.state == receiveHeld:
 		r.moveTo(receiveWaiting)
 		rr.groups.wake(r.group)
-		rr.sendLater()
+		return rr.outbox.Len() > 0
 	default:
-		rr.send(r)
+		return rr.send(r) && rr.outbox.Len() > 0
 	}
+	return false
 }
 
 // stall lets the outbox wait for room in the output. The output may drain
@@ -119,8 +142,9 @@ func (rr *Receiver) stall() {
 	rr.conn.CheckBy(rr.retryAt)
 }
 
-// send sends a MSG for each job of a receive, and then ends it.
-func (rr *Receiver) send(r *receive) {
+// send sends a MSG for each job of a receive, and then ends it. It returns
+// false if it has to wait.
+func (rr *Receiver) send(r *receive) bool {
 	gs, id := rr.groups, r.group.id
 	attempts := uint16(gs.view.GroupSetting(id, op.SettingAttempts, uint64(gs.view.Settings().DeliveryMaxAttempts)))
 	for sent := 0; len(r.jobs) > 0; r.jobs = r.jobs[1:] {
@@ -136,7 +160,7 @@ func (rr *Receiver) send(r *receive) {
 		if pending {
 			rr.listed = true
 			gs.reading.Push(rr.client)
-			return
+			return false
 		}
 		if !ok { // it comes again when its lease expires
 			gs.Stats.Unreadable++
@@ -144,7 +168,7 @@ func (rr *Receiver) send(r *receive) {
 		}
 		if !rr.conn.MaySend(rec.ContentSize()) || sent+rec.ContentSize() > conn.PullBytesMax {
 			rr.stall()
-			return
+			return false
 		}
 		m := &gs.message
 		*m = gs.messageOf(r, j.part, &d, attempts)
@@ -157,7 +181,7 @@ func (rr *Receiver) send(r *receive) {
 		rr.stalled = false
 	}
 	gs.end(r, wire.CodeOK, "")
-	rr.sendLater()
+	return true
 }
 
 // messageOf returns the MSG of a delivery, without its content.
