@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"encoding/binary"
 	"fmt"
 
@@ -19,6 +20,7 @@ import (
 	"github.com/mortarmq/mortarmq/node/retention"
 	"github.com/mortarmq/mortarmq/node/session"
 	"github.com/mortarmq/mortarmq/node/store"
+	"github.com/mortarmq/mortarmq/node/store/segment"
 	"github.com/mortarmq/mortarmq/node/work"
 )
 
@@ -97,6 +99,7 @@ func New(c Config) (*Node, error) {
 	n.sessions = session.New(c.Session, n.machine, broker{n})
 	n.inspector = inspect.New(n.view, n.sessions, source{n})
 	n.retention = retention.New(n.view, retentionHost{n}, c.Retention)
+	n.retention.SetMemory(cmp.Or(c.Store.TailBytesMax, segment.DefaultTailBytesMax))
 	n.scheduler = scheduler.New(operatorHost{nodeHost{n}}, c.Calendar)
 	return n, nil
 }

@@ -70,8 +70,12 @@ func (t *Tail) bits() (bits byte) {
 // value of each record.
 const SharedTopic op.TopicID = 0
 
-// SharedTailsMax bounds the shared tails of a partition.
-const SharedTailsMax = 16
+// SharedTailsMax bounds the shared tails of a partition. Below version 5 it has
+// at most SharedTailsFew.
+const (
+	SharedTailsMax = 128
+	SharedTailsFew = 16
+)
 
 // SharedTailSize is the size of a shared tail in bytes.
 const SharedTailSize = 24

@@ -18,7 +18,8 @@
 //     removes as a whole, becomes a gap (gap.go). One that keeps a few
 //     messages gets holes between them (holes.go).
 //
-// The results of a topic's jobs get parts 1 and 3 (results.go).
+// The results of a topic's jobs get parts 1 and 3 (results.go). Partitions
+// without a grace are also trimmed between rounds (prompt.go).
 //
 // # Invariants
 //

@@ -50,11 +50,13 @@ type Planner struct {
 	defaults op.Overrides
 	now      clock.Reading
 	proposal op.Op
+	memory   int64 // see SetMemory
 
 	topics  map[op.TopicID]*topic // those with a rule
 	results map[op.TopicID]*topic // those that have had results
 	nextAt  clock.Instant         // of the next round
 	round   round
+	prompt  prompt
 	pending int // Trims, Drops and GroupDeletes in the log's queue
 	changes int // Sets, likewise
 
@@ -83,7 +85,8 @@ func New(view machine.View, host Host, defaults op.Overrides) *Planner {
 
 // BeginEpoch is called when the node begins to serve.
 func (p *Planner) BeginEpoch() {
-	*p = Planner{view: p.view, host: p.host, defaults: p.defaults, topics: map[op.TopicID]*topic{}, results: map[op.TopicID]*topic{}}
+	*p = Planner{view: p.view, host: p.host, defaults: p.defaults, memory: p.memory, topics: map[op.TopicID]*topic{}, results: map[op.TopicID]*topic{}}
+	p.prompt.listed = map[partitionKey]bool{}
 }
 
 // OnProposed is called for each op that the node proposes.
@@ -102,6 +105,7 @@ func (p *Planner) count(k op.Kind, n int) {
 // OnApplied is called when an op that the node proposed is applied.
 func (p *Planner) OnApplied(o *op.Op, res *machine.Result) {
 	p.count(o.Kind, -1)
+	p.notePrompt(o)
 	switch o.Kind {
 	case op.KindSet, op.KindTopicCreate, op.KindConfigure:
 		if id := max(o.Topic, res.TopicID); o.Kind == op.KindSet || p.view.TopicOverrides(id) != "" {
@@ -128,6 +132,13 @@ func (p *Planner) OnApplied(o *op.Op, res *machine.Result) {
 
 // Deadline returns when Tick has something to do though nothing happened.
 func (p *Planner) Deadline() clock.Instant {
+	if p.mayTrimPromptly() {
+		return p.now.Mono
+	}
+	return p.roundDeadline()
+}
+
+func (p *Planner) roundDeadline() clock.Instant {
 	switch r := &p.round; {
 	case !r.active && (p.nextAt == clock.Never || p.pending > 0):
 		return clock.Never // no round is planned, or the last one's ops are not applied
@@ -151,7 +162,7 @@ func (p *Planner) Tick(now clock.Reading) {
 
 	r, meter := &p.round, p.view.Work()
 	p.now, r.reading = now, false
-	for ; p.Deadline() <= now.Mono && !meter.Full(work.Queries); r.steps++ {
+	for ; p.roundDeadline() <= now.Mono && !meter.Full(work.Queries); r.steps++ {
 		meter.Step(work.Queries, "retention")
 		meter.Visit(1)
 		switch {
@@ -167,6 +178,7 @@ func (p *Planner) Tick(now clock.Reading) {
 			p.continueTopic()
 		}
 	}
+	p.trimPromptly()
 }
 
 // setting returns a setting of a topic. A dead-letter topic has the settings of

@@ -98,6 +98,7 @@ func (p *Planner) continueTopic() {
 		known[r.topic] = t
 	}
 	r.ruled = true
+	p.prompt.wanted = p.prompt.wanted || !r.inResults && t.isPrompt()
 	switch {
 	case !v.begun:
 		p.beginVisit(t)
@@ -280,14 +281,27 @@ func (p *Planner) trim(t *topic) {
 			v.settled, v.settledAt = v.floor, p.now.Mono
 		}
 	}
-	cut, seal := p.host.Store().PlanCut(r.topic, v.part, to)
-	o := op.Op{Kind: op.KindTrim, Topic: r.topic, Partition: v.part, Sequence: to, Cut: cut}
+	if o := p.newTrim(r.topic, v.part, to); to > trimmed || o.Cut > 0 {
+		p.propose(o)
+	} else if o.Cause == op.CauseSeal && !t.warned && p.isWorthWarning() {
+		t.warned = p.host.WarnKept(r.topic)
+	}
+}
+
+// warnShare is the part of a whole segment from which a partition is worth a
+// warning.
+const warnShare = 64
+
+func (p *Planner) isWorthWarning() bool {
+	return p.host.Store().Bytes(p.round.topic, p.round.visit.part) >= int64(p.view.Settings().SegmentMaxBytes)/warnShare
+}
+
+// newTrim returns the op that removes the records up to a sequence.
+func (p *Planner) newTrim(id op.TopicID, part op.PartitionID, to op.Sequence) op.Op {
+	cut, seal := p.host.Store().PlanCut(id, part, to)
+	o := op.Op{Kind: op.KindTrim, Topic: id, Partition: part, Sequence: to, Cut: cut}
 	if seal {
 		o.Cause = op.CauseSeal
 	}
-	if to > trimmed || cut > 0 {
-		p.propose(o)
-	} else if seal && !t.warned {
-		t.warned = p.host.WarnKept(r.topic)
-	}
+	return o
 }

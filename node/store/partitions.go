@@ -19,6 +19,9 @@ func (s *Store) newSegments() {
 		ScrubBytesPerSecond: s.options.ScrubBytesPerSecond, Owner: ownerSegments, ClusterID: s.identity.ClusterID,
 		Coverage: s.options.Coverage,
 	})
+	if s.logVersion >= op.VersionFifth {
+		s.segments.AllowManySharedTails()
+	}
 	s.segments.Tick(s.now)
 }
 

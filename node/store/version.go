@@ -4,6 +4,7 @@ import (
 	"cmp"
 
 	"github.com/mortarmq/mortarmq/node/format"
+	"github.com/mortarmq/mortarmq/node/op"
 )
 
 // The superblock and the journal never leave the node, and have the version of
@@ -19,6 +20,9 @@ func (s *Store) SetLogVersion(version uint8) {
 	if s.copiedVersion() > before {
 		// Nothing of a newer format goes into an older file.
 		s.metadataLog.rotate()
+	}
+	if s.segments != nil && s.logVersion >= op.VersionFifth {
+		s.segments.AllowManySharedTails()
 	}
 }
 

@@ -29,6 +29,10 @@ func (s *Set) Append(topic op.TopicID, part op.PartitionID, rec *format.Record) 
 		p.beginSegment(rec.Sequence, rec.Older)
 	}
 
+	if rec.First {
+		p.noteSeal(rec.Sequence)
+	}
+
 	c := s.tails.chunkFor(p, n, rec)
 	at := uint32(active.size)
 	if format.IndexDue(active.indexed, at) {

@@ -92,7 +92,7 @@ func (s *Set) BeginCheckpoint() {
 	k := &s.checkpoint
 	assert(!k.active && !s.recovery.isBlocking(), "a checkpoint begins before the last one has ended, or during recovery")
 	s.shared.dropUnused()
-	s.shared.collecting = s.shared.leaving.Empty()
+	s.shared.beginCollecting()
 	k.active = true
 	k.generation++
 	k.next, k.visited = 0, false
@@ -165,10 +165,11 @@ func (k *checkpoint) saveBeforeChange(p *partition) {
 // piece.
 func (k *checkpoint) save(p *partition) {
 	p.checkpoint.savedIn = k.generation
+	p.life.savedLast = p.last
 	if !p.endsBeforeGap() {
 		p.gap.passedBy(k.generation)
 	}
-	inlines := p.isFrozen() || p.canInline(k.set.options.CarryBytes)
+	inlines := p.isFrozen() || p.canInline(p.inlineBytes(k.set))
 	k.set.compactor.onSave(p, inlines)
 	if p.isFrozen() && k.keep {
 		k.kept = append(k.kept, p.key())
@@ -183,7 +184,7 @@ func (k *checkpoint) save(p *partition) {
 		return
 	}
 	if inlines {
-		k.set.work.Copy(int(p.tail.dirtyBytes))
+		k.set.work.Copy(int(p.tail.dirtyBytes) + len(p.shared.tails)*format.SharedTailSize)
 		k.saved.add(p.appendInlined)
 		return
 	}

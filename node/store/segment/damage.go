@@ -102,11 +102,12 @@ func (p *partition) forgetDamage(s *Set) {
 
 	wasDamaged := p.isDamaged()
 	p.forgetGapDamage()
-	// If shared tails come first, the damage may be theirs, and has to stay.
-	if hasSegments || !p.hasShared() {
+	p.damage.unreadable = slices.DeleteFunc(p.damage.unreadable, func(u span) bool { return u.to <= removed })
+	// One place stands for all shared tails in a file that is missing. It stays
+	// while one of them does.
+	if hasSegments || !p.hasShared() || len(p.damage.unreadable) == 0 {
 		p.damage.places = slices.DeleteFunc(p.damage.places, func(d Damage) bool { return d.Sequence <= removed })
 	}
-	p.damage.unreadable = slices.DeleteFunc(p.damage.unreadable, func(u span) bool { return u.to <= removed })
 
 	switch {
 	case hasSegments && p.segments[0].base > removed+1:

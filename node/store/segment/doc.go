@@ -39,6 +39,7 @@
 //	readcache.go          the chunks that were read from disk
 //	pool.go               chunks for reuse
 //	shared.go             the shared segments
+//	shortlived.go         records that are cut before they are written
 //	savedtails.go         tails that a checkpoint has yet to return
 //
 // A procedure that waits for the disk is a worker (worker.go). Each kind has
@@ -46,7 +47,7 @@
 //
 //	file.go               opens and closes a file
 //	writer.go             writes a partition; writequeue.go decides which one
-//	compact.go            reads a partition's shared tails back
+//	sharedload.go         reads a partition's shared tails back
 //	checkpoint.go         returns the tails for a checkpoint, and syncs names
 //	reader.go             reads a record; read.go has the queue,
 //	                      indexsearch.go finds the record in the index,

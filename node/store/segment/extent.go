@@ -10,21 +10,27 @@ const sealShare = 64
 
 // PlanCut plans the removal of a partition's records up to last. cut is the
 // argument for Cut, or 0 if no further segment can go. seal says that the
-// active segment should end, because half of its records are to be removed.
+// active segment should end: half of its records are to be removed, or they may
+// end before they are written (shortlived.go).
 func (s *Set) PlanCut(topic op.TopicID, part op.PartitionID, last op.Sequence) (cut op.Sequence, seal bool) {
 	p := s.topics.find(topic, part)
 	if p == nil {
 		return 0, false
 	}
 	if p.isFrozen() || p.hasShared() { // where later segments begin is not known
+		if last >= p.written {
+			cut, seal = p.planShared(last)
+		}
 		last = min(last, max(p.written, 1)-1)
+	} else if p.isShortLived(s) {
+		seal = p.isWorthSeal(p.active.base, last)
 	} else {
 		seal = last >= p.active.base && last < p.last && last-p.active.base >= p.last-last && p.active.size >= s.options.SegmentMaxBytes/sealShare
 	}
 	// Records of version 1 name no size of segments, so a replay may lay them
 	// out in another way.
 	if i := p.segmentOf(last + 1); i >= 0 && !p.segments[i].outdated && p.segments[i].base-1 > p.trim.cut {
-		cut = p.segments[i].base - 1
+		cut = max(cut, p.segments[i].base-1)
 	}
 	return cut, seal
 }

@@ -36,6 +36,7 @@ type world struct {
 	checkpointing bool
 	saved         []byte
 	inlined       map[*Position][]format.Tail
+	manyTails     bool // as in format version 5
 }
 
 func newWorld(t failer, seed uint64, o Options) *world {
@@ -47,6 +48,7 @@ func newWorld(t failer, seed uint64, o Options) *world {
 func (w *world) boot() {
 	w.s = New(w.o)
 	w.s.pool.poison = true
+	w.s.shared.many = w.manyTails
 	w.events, w.checkpointing = nil, false
 }
 
@@ -299,6 +301,11 @@ func (s *Set) check() {
 			}
 		}
 		assert(seen && (last == 0 || last == p.last), "check: the tail does not end with the last record")
+		size := p.shared.size
+		for _, t := range p.shared.tails {
+			size -= int64(t.Length)
+		}
+		assert(size == 0, "check: the size of the shared tails is wrong")
 		end := p.written
 		if n := len(p.shared.tails); n > 0 {
 			end = p.shared.tails[n-1].Last

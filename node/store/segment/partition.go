@@ -46,6 +46,7 @@ type partition struct {
 	// Each of these is declared beside the part of the set that looks after it.
 	tail       tail            // tail.go
 	shared     sharedTails     // shared.go
+	life       lifeState       // shortlived.go
 	trim       trimState       // trim.go
 	files      fileState       // file.go
 	write      writeState      // writequeue.go

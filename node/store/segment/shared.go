@@ -3,6 +3,7 @@ package segment
 import (
 	"encoding/binary"
 	"slices"
+	"sort"
 
 	"github.com/mortarmq/mortarmq/internal/container"
 	"github.com/mortarmq/mortarmq/node/format"
@@ -16,6 +17,9 @@ const (
 	idleShare = 64
 	// sharedCost is what a shared tail takes at least beside its records.
 	sharedCost = format.RecordHeaderSize + 4
+	// A partition may have many shared tails while all together have fewer than
+	// TailBytesMax/manyShare. Each takes memory, and room in each checkpoint.
+	manyShare = 32
 	// sharedMax is how many numbers there are for shared segments.
 	sharedMax = 1 << 16
 )
@@ -36,10 +40,10 @@ const (
 //     then in memory. As long as there are shared tails, nothing after them is
 //     written to its own segments.
 //  3. A shared segment is removed after a checkpoint in which it has no tail.
-//  4. If less than half a segment is in use, the segment is sparse, and a
-//     checkpoint makes its partitions compact their tails. So unused bytes
-//     never exceed the used ones plus the newest segment. Compaction waits
-//     while the disk is full.
+//  4. A segment is sparse if less than half of it is in use, and less than half
+//     of all together. A checkpoint makes its partitions compact their tails.
+//     So unused bytes never exceed the used ones plus the newest segment.
+//     Compaction waits while the disk is full.
 //  5. A number is not used again before the files that had it are removed.
 type sharedSegments struct {
 	set        *Set
@@ -49,6 +53,9 @@ type sharedSegments struct {
 	unremoved  map[op.PartitionID]bool    // dropped, but with files; never ranged over
 	count      int                        // of shared segments that are not dropped
 	leaving    container.FIFO[*partition] // partitions that must compact, to leave a sparse segment
+	tails      int                        // of all partitions
+	many       bool                       // see AllowManySharedTails
+	wasteful   bool                       // invariant 4, as the last checkpoint has found it
 	collecting bool                       // the current checkpoint adds to leaving: it was empty when that began
 	roomKnown  bool                       // see SetRoom
 	room       int64
@@ -61,6 +68,7 @@ type sharedSegments struct {
 // follow those that are written to its own.
 type sharedTails struct {
 	tails []format.SharedTail
+	size  int64 // of all of them
 	// Where in its shared tail the last record was found: consumers continue
 	// from there.
 	hintSequence op.Sequence
@@ -68,27 +76,26 @@ type sharedTails struct {
 }
 
 // bytes returns how many bytes the tails have.
-func (t *sharedTails) bytes() (n int64) {
-	for i := range t.tails {
-		n += int64(t.tails[i].Length)
-	}
-	return n
-}
+func (t *sharedTails) bytes() int64 { return t.size }
 
 // last returns their last sequence. There must be a tail.
 func (t *sharedTails) last() op.Sequence { return t.tails[len(t.tails)-1].Last }
 
 // sharedTailOf returns the shared tail that has seq, or nil.
 func (p *partition) sharedTailOf(seq op.Sequence) *format.SharedTail {
-	if seq <= p.written {
+	tails := p.shared.tails
+	if seq <= p.written || len(tails) == 0 || seq > p.shared.last() {
 		return nil
 	}
-	for i := range p.shared.tails {
-		if t := &p.shared.tails[i]; seq <= t.Last {
-			return t
-		}
-	}
-	return nil
+	return &tails[sort.Search(len(tails), func(i int) bool { return tails[i].Last >= seq })]
+}
+
+// AllowManySharedTails says that checkpoints have format version 5 or later.
+func (s *Set) AllowManySharedTails() { s.shared.many = true }
+
+// hasMany reports whether partitions may have format.SharedTailsMax tails now.
+func (h *sharedSegments) hasMany() bool {
+	return h.many && int64(h.tails) < h.set.options.TailBytesMax/manyShare
 }
 
 // segment returns the partition of a shared segment, or nil.
@@ -105,7 +112,7 @@ func (h *sharedSegments) canShare(p *partition) bool {
 	if p.isFrozen() || p.check.pending || p.files.unsynced || p.checkpoint.flushing {
 		return false
 	}
-	if len(p.shared.tails) >= format.SharedTailsMax || !h.hasNumber() {
+	if n := len(p.shared.tails); n >= format.SharedTailsMax || n >= format.SharedTailsFew && !h.hasMany() || !h.hasNumber() {
 		return false
 	}
 
@@ -121,7 +128,14 @@ func (h *sharedSegments) hasNumber() bool { return h.count+len(h.unremoved) < sh
 // isLong reports whether p has enough records outside its own segments to
 // justify a write to them.
 func (h *sharedSegments) isLong(p *partition) bool {
-	return p.tail.dirtyBytes+p.shared.bytes() >= writeFactor*h.set.options.CarryBytes || p.endsBeforeGap() || p.endsBeforeHoles()
+	carry := h.set.options.CarryBytes
+	long := writeFactor * carry
+	// After that write, tails as short as this one would be shared again. So it
+	// is put off, and the records may be cut first.
+	if p.tail.dirtyBytes <= carry && h.hasMany() && len(p.shared.tails) < format.SharedTailsMax {
+		long *= sharedFactor
+	}
+	return p.tail.dirtyBytes+p.shared.bytes() >= long || p.endsBeforeGap() || p.endsBeforeHoles()
 }
 
 // isFull reports whether shared segments have enough to write.
@@ -155,7 +169,7 @@ func (h *sharedSegments) share(p *partition) {
 	p.shared.tails = append(p.shared.tails, format.SharedTail{
 		Segment: h.newest, Sequence: uint32(rec.Sequence), Offset: end - length, Length: length, Last: p.last,
 	})
-	h.use(h.newest, int64(length)+sharedCost)
+	h.use(p, &p.shared.tails[len(p.shared.tails)-1], 1)
 
 	s.writes.remove(p)
 	s.tails.drop(p)
@@ -196,12 +210,14 @@ func (h *sharedSegments) chooseSegment(n int) {
 	}
 }
 
-// use adds n bytes to those in use of a shared segment.
-func (h *sharedSegments) use(segment op.PartitionID, n int64) {
-	if more := int(segment) + 1 - len(h.used); more > 0 {
+// use counts a shared tail that p gets, if n is 1, or gives up, if n is -1.
+func (h *sharedSegments) use(p *partition, t *format.SharedTail, n int64) {
+	if more := int(t.Segment) + 1 - len(h.used); more > 0 {
 		h.used = append(h.used, make([]int64, more)...)
 	}
-	h.used[segment] += n
+	h.used[t.Segment] += n * (int64(t.Length) + sharedCost)
+	h.tails += int(n)
+	p.shared.size += n * int64(t.Length)
 }
 
 // inUse reports whether a partition has a tail in a shared segment.
@@ -214,13 +230,28 @@ func (h *sharedSegments) inUse(segment op.PartitionID) bool {
 func (h *sharedSegments) forget(p *partition, from int) {
 	p.shared.hintSequence = 0
 	for _, t := range p.shared.tails[from:] {
-		h.use(t.Segment, -int64(t.Length)-sharedCost)
+		h.use(p, &t, -1)
 	}
 
 	p.shared.tails = p.shared.tails[:from]
 	if from == 0 {
 		p.shared.tails = nil // frees their memory
 	}
+}
+
+// forgetTo gives up the shared tails of p that end with cut or before. It
+// returns their last sequence, or 0. A later tail must exist.
+func (h *sharedSegments) forgetTo(p *partition, cut op.Sequence) (last op.Sequence) {
+	n := 0
+	for ; p.shared.tails[n].Last <= cut; n++ {
+		h.use(p, &p.shared.tails[n], -1)
+		last = p.shared.tails[n].Last
+	}
+	if n > 0 {
+		p.shared.tails = slices.Delete(p.shared.tails, 0, n)
+		p.shared.hintSequence = 0
+	}
+	return last
 }
 
 // restore gives p the shared tails that a checkpoint has of it. It reports
@@ -232,7 +263,7 @@ func (h *sharedSegments) restore(p *partition, tails []format.SharedTail) bool {
 		if p.topic == format.SharedTopic || owner == nil || owner.last < op.Sequence(t.Sequence) {
 			return false
 		}
-		h.use(t.Segment, int64(t.Length)+sharedCost)
+		h.use(p, t, 1)
 		h.newest = max(h.newest, t.Segment)
 		p.last = t.Last
 	}
@@ -380,14 +411,31 @@ func (h *sharedSegments) leaveSparse(p *partition) {
 // isSparse reports whether little of a shared segment is in use, and nothing
 // will be added to it.
 func (h *sharedSegments) isSparse(segment op.PartitionID) bool {
-	growing := h.begun && segment == h.newest
-	return !growing && h.used[segment] < h.set.options.SegmentMaxBytes/2
+	return h.wasteful && !h.isGrowing(segment) && h.used[segment] < h.set.options.SegmentMaxBytes/2
+}
+
+func (h *sharedSegments) isGrowing(segment op.PartitionID) bool {
+	return h.begun && segment == h.newest
+}
+
+// beginCollecting decides whether the checkpoint that begins looks for tails in
+// sparse segments. Retention empties the oldest segments bit by bit, and to
+// move what is about to end would only write it once more.
+func (h *sharedSegments) beginCollecting() {
+	var excess int64
+	for _, p := range h.set.topics.sharedSegments() {
+		if p != nil && !h.isGrowing(p.part) {
+			excess += h.set.options.SegmentMaxBytes/2 - h.used[p.part]
+		}
+	}
+	h.wasteful = excess > 0
+	h.collecting = h.wasteful && h.leaving.Empty()
 }
 
 // hasRoomToLeave reports whether the disk has room for the shared tails of p,
 // in addition to those that other partitions may be compacting.
 func (h *sharedSegments) hasRoomToLeave(p *partition) bool {
-	others := int64(h.set.writes.load()) * writeFactor * h.set.options.CarryBytes
+	others := int64(h.set.writes.load()) * max(p.shared.bytes(), writeFactor*h.set.options.CarryBytes)
 	return !h.roomKnown || others+p.shared.bytes() <= h.room
 }
 

@@ -39,6 +39,7 @@ type trimState struct {
 	removed op.Sequence // the set has forgotten them up to here
 	cutIn   uint32      // the first checkpoint of this process that includes the cut
 	queued  bool        // invariant 3
+	awaits  bool        // the end of its writer, which queues it again
 }
 
 // garbage is segments that a partition has forgotten.
@@ -128,14 +129,15 @@ func (t *trims) followCut(p *partition) bool {
 		// These segments are finished.
 		t.forget(p, cut)
 	case p.write.writer != nil || p.checkpoint.flushing || p.waitsForStart():
-		// The cut reaches into the tail, and a write still needs that.
-		return false
+		// The cut reaches into the tail, and a write still needs that. If the
+		// partition is short-lived, a pause would fill the memory.
+		p.trim.awaits = p.isShortLived(s) && !p.isDamaged() && !p.write.stalled
+		return p.trim.awaits
 	case p.isFrozen() && s.checkpoint.active:
 		// The checkpoint may still be copying from its chunks.
 		return false
 	case p.hasShared() && p.shared.last() > cut:
-		// The rest goes when its shared tails are compacted.
-		t.forget(p, p.written)
+		t.cutShared(p)
 	case p.hasShared() || p.isFrozen():
 		// Its tail is not laid out in segments yet.
 		s.shared.compactKept(p, nil)
@@ -147,6 +149,7 @@ func (t *trims) followCut(p *partition) bool {
 			s.writes.schedule(p)
 		}
 	}
+	p.noteLifetime(s)
 	return true
 }
 

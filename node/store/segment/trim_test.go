@@ -4,6 +4,7 @@ import (
 	"flag"
 	"math/rand/v2"
 	"path"
+	"slices"
 	"strings"
 	"testing"
 
@@ -41,13 +42,24 @@ func TestCuts(t *testing.T) {
 		r, o := rand.New(rand.NewPCG(seed, 1)), smallOptions()
 		o.RecoverWait = clock.Duration(seed % 2)
 		w, logs := newWorld(t, seed, o), make([]cutModel, 1+seed%7)
+		if w.manyTails = seed%3 == 0; w.manyTails { // and many seals, and little memory
+			w.o.TailBytesMax = 8 << 10
+			w.boot()
+		}
 		w.recover(nil)
 		var durable []Position
 		for range 300 {
 			part := op.PartitionID(r.IntN(len(logs)))
 			switch m, n := &logs[part], r.IntN(100); {
 			case n < 55:
-				w.s.Append(1, part, m.add(part, r.IntN(50<<r.IntN(10)), n == 0))
+				w.s.Append(1, part, m.add(part, r.IntN(50<<r.IntN(10)), n == 0 || w.manyTails && n < 15))
+			case n < 60 && w.manyTails:
+				cut, _ := w.s.PlanCut(1, part, m.cut+op.Sequence(r.IntN(len(m.records)+1-int(m.cut))))
+				if cut > 0 && !slices.Contains(m.ends, cut) {
+					t.Fatalf("seed %d: no segment ends with the cut %d", seed, cut)
+				}
+				m.cut = max(m.cut, cut)
+				w.s.Cut(1, part, m.cut)
 			case n < 65:
 				ends := append([]op.Sequence{op.Sequence(len(m.records))}, m.ends[max(0, len(m.ends)-3):]...)
 				m.cut = max(m.cut, ends[r.IntN(len(ends))])

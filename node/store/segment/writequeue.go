@@ -58,7 +58,7 @@ func (q *writeQueue) schedule(p *partition) {
 	switch {
 	case p.write.isBusy() || p.write.list == list:
 		// Most appends change nothing.
-	case p.tail.dirtyBytes >= writeFactor*q.set.options.CarryBytes:
+	case p.isDue(q.set):
 		q.enqueue(p)
 	case p.checkpoint.flushing: // its tail was shared as the flush began, and is back
 		q.enqueue(p)
@@ -88,6 +88,8 @@ func (q *writeQueue) relieveMemory() {
 		switch {
 		case p == nil:
 			at--
+		case p.mayOutwait(s):
+			return
 		case s.shared.canShare(p):
 			if s.shared.isFull() || !s.work.begin(work.Writes, "tail for a shared segment") {
 				return

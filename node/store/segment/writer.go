@@ -22,7 +22,7 @@ type writeStep uint8
 
 const (
 	writeBegin      writeStep = iota // choose a segment, and make the directory
-	writeReadShared                  // or read the shared tails (compact.go)
+	writeReadShared                  // or read the shared tails (sharedload.go)
 	writeCompact                     // and compact them
 	writeOpen                        // open the segment and its index
 	writeEmpty                       // empty new files that an earlier process left behind
@@ -251,7 +251,7 @@ func (w *writer) roundDone(s *Set) {
 func (w *writer) hasMore(s *Set) bool {
 	p := w.p
 	flushWaits := p.checkpoint.flushing && p.written < p.checkpoint.flushTo
-	return p.tail.dirty != nil && (p.tail.dirtyBytes >= writeFactor*s.options.CarryBytes || flushWaits)
+	return p.tail.dirty != nil && (p.isDue(s) || flushWaits)
 }
 
 // sync makes durable what is written of the segment, and the names of its
@@ -316,6 +316,11 @@ func (w *writer) release(s *Set) {
 	s.writes.writers--
 	s.workers.remove(w)
 	s.writes.idle = append(s.writes.idle, w)
+	if p.trim.awaits {
+		p.trim.awaits = false
+		s.trims.enqueue(p)
+		s.work.again = true
+	}
 	s.removals.workerLeft(p)
 }
 
