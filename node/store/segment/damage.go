@@ -81,6 +81,10 @@ func (p *partition) addDamage(s *Set, d Damage, from, to op.Sequence) {
 	}
 	if len(p.damage.places) < damagesMax {
 		p.damage.places = append(p.damage.places, d)
+		if p.hasShared() && !p.shared.isHit {
+			p.shared.isHit = true
+			s.shared.hit.Push(p)
+		}
 		s.events.Push(Event{Kind: EventDamage, Topic: p.topic, Partition: p.part, Sequence: d.Sequence, Offset: d.Offset, Path: d.Path, Damage: d})
 	}
 }

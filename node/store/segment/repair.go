@@ -58,6 +58,18 @@ type RepairWalk struct {
 // may return no repair before the walk is done.
 func (s *Set) NextRepair(w *RepairWalk) Repair {
 	for s.work.begin(work.Tails, "search for damage") {
+		// Thousands of partitions have to leave a damaged shared segment. Those
+		// that take no publishes meanwhile do not wait for the others.
+		if !s.shared.hit.Empty() {
+			p := s.shared.hit.Pop()
+			p.shared.isHit = false
+			if !p.dropped && !p.check.pending && !p.trim.queued && p.isDamaged() && p.hasShared() {
+				if r := p.nextRepair(s, 0); r.Shared && r.Last >= r.First {
+					return r
+				}
+			}
+			continue
+		}
 		p := s.topics.from(w.key)
 		if w.Done = p == nil; w.Done {
 			break

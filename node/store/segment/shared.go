@@ -53,6 +53,7 @@ type sharedSegments struct {
 	unremoved  map[op.PartitionID]bool    // dropped, but with files; never ranged over
 	count      int                        // of shared segments that are not dropped
 	leaving    container.FIFO[*partition] // partitions that must compact, to leave a sparse segment
+	hit        container.FIFO[*partition] // with new damage, until NextRepair has seen them
 	tails      int                        // of all partitions
 	many       bool                       // see AllowManySharedTails
 	wasteful   bool                       // invariant 4, as the last checkpoint has found it
@@ -69,6 +70,7 @@ type sharedSegments struct {
 type sharedTails struct {
 	tails []format.SharedTail
 	size  int64 // of all of them
+	isHit bool  // the partition is in sharedSegments.hit
 	// Where in its shared tail the last record was found: consumers continue
 	// from there.
 	hintSequence op.Sequence

@@ -145,3 +145,28 @@ func TestDamageEndsWithItsSharedTail(t *testing.T) {
 	}
 	w.checkKept(0, 3, 2)
 }
+
+// Goal: a partition with damaged records is repaired before the many that only
+// have to leave the same shared segment.
+func TestHitPartitionIsRepairedFirst(t *testing.T) {
+	w := newSharingTrimmer(t)
+	const hit = 99
+	for part := range op.PartitionID(hit + 1) {
+		w.append(part)
+		w.s.shared.share(w.s.topics.find(1, part))
+	}
+	w.crash(simdisk.PowerLoss, w.flush())
+	tail := w.s.topics.find(1, hit).shared.tails[0]
+	w.d.Rot(format.PartitionDir(format.SharedTopic, tail.Segment)+"/"+format.SegmentName(1, format.SegmentSuffix), int64(tail.Offset)+20, []byte{1})
+	w.s.Suspect(format.SharedTopic, tail.Segment, 1, int64(tail.Offset))
+	var walk RepairWalk
+	if r := w.s.NextRepair(&walk); !r.Shared || r.Partition != 0 {
+		t.Fatalf("the walk begins with %+v", r)
+	}
+	w.read(1, hit, 1)
+	for _, want := range []op.PartitionID{hit, 1} {
+		if r := w.s.NextRepair(&walk); !r.Shared || r.Partition != want {
+			t.Fatalf("got %+v, want partition %d", r, want)
+		}
+	}
+}
