@@ -78,7 +78,9 @@ var rooms = []room{
 	}},
 	{path: "node/peer", det: true, may: []string{"wire/msgtrans", "clock", "net", "fault"}},
 	{path: "node/catchup", det: true, may: []string{"node/op", "node/format", "node/store/...", "disk", "clock", "fault"}},
-	{path: "node/retention", det: true, may: []string{"node/op", "node/work", "node/format", "node/machine", "node/store/segment", "wire", "clock", "fault"}},
+	{path: "node/retention", det: true, may: []string{
+		"internal/container", "node/op", "node/work", "node/format", "node/machine", "node/store/segment", "wire", "clock", "fault",
+	}},
 	{path: "node/inspect", det: true, may: []string{
 		"node/access", "node/op", "node/work", "node/format", "node/machine", "node/session", "wire", "clock", "fault",
 	}},
@@ -102,7 +104,10 @@ var rooms = []room{
 		"wire", "clock", "disk", "net", "fault",
 	}},
 	{path: "node/config", may: []string{"internal/...", "wire", "node/...", "github.com/spf13/pflag"}},
-	{path: "node/admin", may: []string{"internal/...", "wire", "wire/api", "clock", "net/tcp", "node/...", "github.com/prometheus/client_golang/..."}},
+	{path: "node/admin", may: []string{
+		"internal/...", "wire", "wire/api", "clock", "net/tcp", "node/...", "github.com/prometheus/client_golang/...", "github.com/prometheus/common/expfmt",
+		"github.com/klauspost/compress/gzip",
+	}},
 	{path: "node/driver", may: []string{"internal/...", "wire", "clock/...", "disk/...", "net/...", "node/..."}},
 	{path: "client/admin", may: []string{"client", "wire", "wire/api"}},
 	{path: "node/backup", may: []string{"wire/api", "node/op", "node/format", "node/machine", "node/catchup"}},

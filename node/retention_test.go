@@ -183,3 +183,33 @@ func TestIdleGroupOutlivesRestart(t *testing.T) {
 		t.Fatal("the group stays")
 	}
 }
+
+// Goal: without a grace, a busy topic is trimmed between two rounds, so its
+// records reach no segment. A grace that is set meanwhile ends that at once.
+func TestRetentionIsPromptWithoutGrace(t *testing.T) {
+	h := newHarness(t, func(c *Config) {
+		c.Retention = op.Overrides("").With(op.SettingRetentionSettled, 1).With(op.SettingRetentionGrace, 0)
+		c.Store.TailBytesMax = 64 << 10
+	})
+	p := h.connect()
+	r := &retained{h, p, p.declare("t", 1)}
+	p.join(r.id, "g", 1, 1000)
+	r.pass(2 * clock.Second)
+	work := func() {
+		for range 20 {
+			r.fill(5)
+			for _, m := range p.consume(5) {
+				p.ack(&m)
+			}
+		}
+	}
+	work()
+	first := r.node.view.FirstSeq(op.TopicID(r.id), 0)
+	if files := strings.Join(r.disk.Files(), " "); first < 90 || strings.Contains(files, ".mqs") {
+		t.Fatalf("the topic begins with %d, and there are the files %s", first, files)
+	}
+	r.set(op.SettingRetentionGrace, 60_000)
+	first = r.node.view.FirstSeq(op.TopicID(r.id), 0)
+	work()
+	r.want(0, "t", first)
+}

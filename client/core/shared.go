@@ -1,7 +1,6 @@
 package core
 
 import (
-	"maps"
 	"slices"
 	"strings"
 
@@ -176,7 +175,12 @@ func (sh *shared) connectionLost() {
 
 // end reports an outcome for everything, because the Core ends.
 func (sh *shared) end(err Err) {
-	for _, h := range slices.Sorted(maps.Keys(sh.workers)) {
+	var handles []Handle
+	for h := range sh.workers { // order-free: sorted below
+		handles = append(handles, h)
+	}
+	slices.Sort(handles)
+	for _, h := range handles {
 		sh.workers[h].end(err)
 	}
 	sh.awake = ring[*worker]{}
