@@ -162,6 +162,7 @@ func (p *Planner) Tick(now clock.Reading) {
 
 	r, meter := &p.round, p.view.Work()
 	p.now, r.reading = now, false
+	p.trimPromptly()
 	for ; p.roundDeadline() <= now.Mono && !meter.Full(work.Queries); r.steps++ {
 		meter.Step(work.Queries, "retention")
 		meter.Visit(1)
@@ -178,7 +179,6 @@ func (p *Planner) Tick(now clock.Reading) {
 			p.continueTopic()
 		}
 	}
-	p.trimPromptly()
 }
 
 // setting returns a setting of a topic. A dead-letter topic has the settings of

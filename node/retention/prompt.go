@@ -58,22 +58,24 @@ func (p *Planner) notePrompt(o *op.Op) {
 	}
 }
 
-// mayTrimPromptly reports whether trimPromptly has something to do. It lets the
-// log's queue drain for the next round.
+// mayTrimPromptly reports whether trimPromptly has something to do. It leaves
+// room in the log's queue for a round, and lets it drain for the next one.
 func (p *Planner) mayTrimPromptly() bool {
 	roundWaits := !p.round.active && p.nextAt <= p.now.Mono
-	return p.prompt.due > 0 && p.pending < pendingMax && p.changes == 0 && !roundWaits && p.host.Accepts()
+	return p.prompt.due > 0 && p.pending < pendingMax*3/4 && p.changes == 0 && !roundWaits && p.host.Accepts()
 }
 
-// trimPromptly proposes the Trims that are due, as many as this turn may.
+// trimPromptly proposes Trims that are due. It leaves half of the turn's budget
+// to the round.
 func (p *Planner) trimPromptly() {
 	x, meter := &p.prompt, p.view.Work()
-	for p.mayTrimPromptly() && !meter.Full(work.Background) {
+	end := meter.Turn().Entries + meter.Budget(work.Queries)/2
+	for p.mayTrimPromptly() && !meter.Full(work.Queries) && meter.Turn().Entries < end {
 		key := x.acked.Pop()
 		x.due--
 		delete(x.listed, key)
 		readers := p.view.Readers(key.topic)
-		meter.Step(work.Background, "prompt trim")
+		meter.Step(work.Queries, "prompt trim")
 		meter.Visit(1 + min(len(readers), promptReadersMax))
 		// The topic may be gone, or have another rule by now.
 		if len(readers) == 0 || len(readers) > promptReadersMax || !p.ruleOf(key.topic).isPrompt() {
