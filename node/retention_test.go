@@ -189,7 +189,7 @@ func TestIdleGroupOutlivesRestart(t *testing.T) {
 func TestRetentionIsPromptWithoutGrace(t *testing.T) {
 	h := newHarness(t, func(c *Config) {
 		c.Retention = op.Overrides("").With(op.SettingRetentionSettled, 1).With(op.SettingRetentionGrace, 0)
-		c.Store.TailBytesMax, c.Store.SegmentMaxBytes = 64<<10, 256<<10
+		c.Store.TailBytesMax, c.Store.SegmentMaxBytes, c.Store.CarryBytes = 64<<10, 256<<10, 2<<10
 	})
 	p := h.connect()
 	r := &retained{h, p, p.declare("t", 1)}
