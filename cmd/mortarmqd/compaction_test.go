@@ -64,12 +64,10 @@ func TestCompaction(t *testing.T) {
 	if full {
 		time.Sleep(65 * time.Second) // two checkpoints
 	} else {
-		// Checkpoints come every 30 s, but one follows a start at once.
 		r.until("retention", func() bool { return r.kept() < len(r.delayed) + 2*segment / *compactionValue })
 		for i := range r.nodes {
-			r.end(syscall.SIGKILL, i)
-			r.start(i)
-			r.until("a compaction", func() bool { return r.killIfCompacting(i, time.Second) || r.stored(i) < limit })
+			r.checkpoint(i)
+			r.until("a compaction", func() bool { return r.killIfCompacting(i, 200*time.Millisecond) || r.stored(i) < limit })
 			r.healthy()
 		}
 		r.until("the compaction", func() bool { return max(r.stored(0), r.stored(1), r.stored(2)) < limit })
@@ -158,11 +156,29 @@ func (r *compactionRun) killIfCompacting(i int, d time.Duration) bool {
 	}
 }
 
-// kept returns how many jobs retention has not removed.
-func (r *compactionRun) kept() (n int) {
+func (r *compactionRun) admin() *admin.Client {
 	a, err := admin.New(admin.Options{Addrs: []string{r.nodes[r.healthy()].admin}, RetryTimeout: time.Minute})
 	r.check(err)
-	topic, err := a.Topic(r.t.Context(), "jobs")
+	return a
+}
+
+// checkpoint makes a node write one now, and not within 30 s. A leader does so
+// for a backup.
+func (r *compactionRun) checkpoint(i int) {
+	r.until("the handover", func() bool {
+		if r.healthy() == i {
+			return true
+		}
+		r.admin().TransferLeader(r.t.Context(), uint16(i+1)) // it is repeated if it fails
+		return false
+	})
+	_, err := r.admin().Backup().Begin(r.t.Context())
+	r.check(err)
+}
+
+// kept returns how many jobs retention has not removed.
+func (r *compactionRun) kept() (n int) {
+	topic, err := r.admin().Topic(r.t.Context(), "jobs")
 	r.check(err)
 	for _, p := range topic.Items {
 		n += int(p.Messages)
