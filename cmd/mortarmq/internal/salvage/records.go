@@ -42,8 +42,8 @@ type run struct {
 	path   string
 	first  op.Sequence
 	until  op.Sequence // the first of the next run, or 0
-	offset int    // in the file; of a tail, that of its block
-	data   []byte // nil for a segment, which is read when it is its turn
+	offset int         // in the file; of a tail, that of its block
+	data   []byte      // nil for a segment, which is read when it is its turn
 }
 
 // runs are all places that have records, by partition.
