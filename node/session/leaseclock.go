@@ -38,7 +38,9 @@ type leaseClock struct {
 	outcomeAt clock.Instant // of the last outcome, or when the first op began to wait
 	unableAt  clock.Instant // when the node was last seen unable to answer
 	wasUnable bool          // unableAt is set
-	slowUntil clock.Instant // gapMax after the last commit that took at least slowFrom
+
+	slowUntil clock.Instant  // gapMax after the last commit that took at least slowFrom
+	slowest   clock.Duration // of the commits since slowUntil was last in the past
 
 	outage outage // since takeOutage
 }
@@ -96,9 +98,13 @@ func (l *leaseClock) recordOutcome() { l.outcomeAt = l.last }
 
 // recordCommit is called with the time from an entry's write to its outcome.
 func (l *leaseClock) recordCommit(took clock.Duration) {
-	if took >= slowFrom {
-		l.slowUntil = l.last.Add(gapMax)
+	if took < slowFrom {
+		return
 	}
+	if l.last >= l.slowUntil {
+		l.slowest = 0
+	}
+	l.slowUntil, l.slowest = l.last.Add(gapMax), max(l.slowest, took)
 }
 
 // slowFrom is the commit latency from which a lease as short as gapMax is at
@@ -107,11 +113,11 @@ const slowFrom = gapMax / 2
 
 // slack returns how long after its deadline a job's lease expires. The first
 // gapMax of a stall does not count as an outage, so a short lease may be used
-// up when its worker learns of it. The slack lets that worker renew it. It is
+// up when its worker learns of it. The slack gives that time back. It is
 // bounded, so leases also end on a disk that is always slow.
 func (l *leaseClock) slack() clock.Duration {
 	if l.last < l.slowUntil {
-		return gapMax * 3 / 4
+		return min(max(l.slowest, gapMax*3/4), 2*gapMax)
 	}
 	return 0
 }
