@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/node/backup"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/inspect"
@@ -91,13 +92,15 @@ func TestHolesWait(t *testing.T) {
 // compacted as soon as it has a little.
 func TestCompactionWaitsForRoom(t *testing.T) {
 	r, _ := newScattered(t, "")
+	r.config.Coverage = fault.NewCoverage()
+	r.kill()
 	r.pass(2 * clock.Second)
 	pin := r.node.store.Pin()
 	r.mustAsk(inspect.Query{Kind: inspect.QuerySet, Topic: "t", Changes: takesSettled})
 	r.pass(6 * clock.Second)
 	r.disk.SetCapacity(1)
 	pin.Release()
-	if r.pass(3 * clock.Second); slices.Contains(r.stored(), 1) {
+	if r.pass(3 * clock.Second); slices.Contains(r.stored(), 1) || r.config.Coverage.Count("store.compaction_lacks_room") == 0 {
 		t.Fatal(r.stored())
 	}
 	r.disk.SetCapacity(r.disk.Used() + r.config.Store.JournalFileBytes/4 + 1<<20)

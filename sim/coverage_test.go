@@ -24,7 +24,7 @@ var statesWanted = []string{
 	"sim.core_credit_too_small", "sim.trimmed", "sim.emptied", "sim.expired", "sim.dead_letters_trimmed", "sim.gap", "sim.group_before_gap",
 	"sim.holes", "store.compacted",
 	"sim.set_max_unsettled", "sim.repeat_above_size", "sim.kept_publish_max_rate",
-	"read.cold", "read.evicted", "read.record_crosses_chunk", "read.record_above_chunk",
+	"read.ahead", "read.cold", "read.evicted", "read.record_crosses_chunk", "read.record_above_chunk",
 	"sim.deleted_with_members", "sim.deleted_with_dead_letters", "sim.deleted_dirs_checked",
 	"node.pending_full", "node.journal_full", "node.segments_behind", "node.ids_used_up", "sim.windows_full", "sim.two_subscriptions", "sim.sub_behind_requests",
 	"sim.canceled", "sim.canceled_after_loss", "sim.paused", "sim.settled_at_lease_end",

@@ -26,6 +26,7 @@ var byUnitTest = []struct{ mark, file, test string }{
 	{"node.version_raised", "node/versions_test.go", "TestVersionIsRaised"},
 	{"repair.failed", "node/repair_test.go", "TestRepairBesideLoss"},
 	{"repair.shared_tails", "node/repair_test.go", "TestRepairSharedTails"},
+	{"store.compaction_lacks_room", "node/holes_test.go", "TestCompactionWaitsForRoom"},
 }
 
 // composedMarks returns the marks of each call of Reach whose argument is no
