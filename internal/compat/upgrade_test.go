@@ -79,7 +79,11 @@ func testUpgradeOneNode(t *testing.T, r release, old, now programs) {
 	} {
 		b := step.p.startWith(t, step.env, dir).ready()
 		o := step.p.against(b)
-		sameState(t, step.name, o.state(), want)
+		same := sameState
+		if step.version < format.VersionFifth {
+			same = sameLines
+		}
+		same(t, step.name, o.state(), want)
 		o.do(step.name+"\n", "pub blobs1")
 		want = o.state()
 		if i == 0 {

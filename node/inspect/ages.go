@@ -52,6 +52,17 @@ type agedMessage struct {
 	seq op.Sequence
 }
 
+// awaitedAges are the messages whose ages a query waits for.
+type awaitedAges map[agedMessage]bool
+
+// len may be called on nil.
+func (a *awaitedAges) len() int {
+	if a == nil {
+		return 0
+	}
+	return len(*a)
+}
+
 type oldestMessage struct {
 	seq       op.Sequence
 	timestamp uint64
@@ -95,13 +106,13 @@ func (i *Inspector) backlog(g *machine.GroupView, p op.PartitionID, c *machine.C
 // await notes that the age of a message is missing. A query waits only for
 // those that its first walk has missed: busy groups always have another one.
 func (w *Wait) await(m agedMessage) {
-	if w.statsPause == 0 && len(w.awaited) < awaitedMax {
-		if w.awaited == nil {
-			w.awaited = map[agedMessage]bool{}
-		}
-		w.awaited[m] = true
+	if w.awaited == nil {
+		w.awaited = &awaitedAges{}
 	}
-	w.ages = w.ages && !w.awaited[m]
+	if w.statsPause == 0 && w.awaited.len() < awaitedMax {
+		(*w.awaited)[m] = true
+	}
+	w.ages = w.ages && !(*w.awaited)[m]
 }
 
 // age returns how old a message is, in ms, if that is known.
@@ -115,7 +126,7 @@ func (i *Inspector) age(wanted agedMessage, w *Wait) (ageMillis uint64, known bo
 		m, known = i.ages.before[key]
 	}
 	// Later walks keep their reads for the ages that are missing.
-	if m.seq != seq && w.reads < ageReadsMax && (!known || len(w.awaited) < ageReadsMax || w.statsPause == 0) {
+	if m.seq != seq && w.reads < ageReadsMax && (!known || w.awaited.len() < ageReadsMax || w.statsPause == 0) {
 		switch rec, found := i.source.Record(key.topic, op.PartitionID(key.partition), seq); found {
 		case session.LookupHit:
 			m, known = oldestMessage{seq, rec.Timestamp}, true

@@ -97,7 +97,7 @@ type Wait struct {
 	Next clock.Instant
 	// statsPause is when QueryStats may look at the ages of messages again.
 	statsPause clock.Instant
-	awaited    map[agedMessage]bool
+	awaited    *awaitedAges // a pointer, so that a Wait is comparable
 
 	// An answer that takes more than a turn may do is built in pieces.
 	part  *Answer // what is built, nil at the beginning
