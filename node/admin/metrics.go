@@ -156,7 +156,7 @@ func (h *handler) metrics(w http.ResponseWriter, r *http.Request) {
 	// Topics and groups may have a hundred thousand series. The library takes a
 	// second for those, so their text is written without it.
 	stats, text := *a.Stats, textSeries{}
-	format := expfmt.Negotiate(r.Header)
+	format := expfmt.NegotiateAccept(r.Header, expfmt.DefaultAcceptedFormats()...)
 	if format.FormatType() == expfmt.TypeTextPlain {
 		namedMetrics(text, &stats)
 		stats.Topics, stats.Groups = nil, nil
