@@ -29,7 +29,7 @@ const (
 	// each look at it walks over all groups.
 	agesPause = 20 * clock.Millisecond
 	// walksMax is how long a query begins further walks that take several
-	// turns. A later query has the ages that it leaves out.
+	// turns, or lack many ages. A later query has the ages that it leaves out.
 	walksMax = 250 * clock.Millisecond
 )
 

@@ -96,7 +96,8 @@ func (i *Inspector) collect(q *Query, f statsFilter, w *Wait, a *Answer) bool {
 	if f == (statsFilter{}) && w.walks == i.ages.walks {
 		i.ages = ages{known: map[ageKey]oldestMessage{}, before: i.ages.known, walks: w.walks + 1}
 	}
-	if !w.ages && !w.expired(now) && (w.whole || now.Sub(w.Since) < walksMax) {
+	isCheap := w.whole && w.awaited.len() <= ageReadsMax
+	if !w.ages && !w.expired(now) && (isCheap || now.Sub(w.Since) < walksMax) {
 		w.part, w.stage, w.statsPause = nil, statsBegin, now.Add(agesPause)
 		w.Next = w.statsPause
 		return false
