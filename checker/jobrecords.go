@@ -123,9 +123,23 @@ func (x *jobIndex) hasCall(job Job, is func(*ReceiptCall) bool) bool {
 func innocentJobsLive(x *jobIndex) (found []Finding) {
 	for _, life := range x.lives {
 		l := life.grants[len(life.grants)-1].leases[0]
-		if life.group.OnlyPoisonDies && x.dead[life.Job] && !slices.Contains(x.h.Poisons, l.Payload) {
+		if life.group.OnlyPoisonDies && x.dead[life.Job] && !slices.Contains(x.h.Poisons, l.Payload) && !x.joinsPoison(l) {
 			found = append(found, finding(PropertyInnocent, l.At, "%v is no poison, and is a dead letter after attempt %d", life.Job, l.Attempt))
 		}
 	}
 	return found
+}
+
+// joinsPoison reports whether a lease went to a worker that already had a
+// poison job from an earlier receive. That worker may die before it can give
+// the new job back, or run it alone.
+func (x *jobIndex) joinsPoison(l *Lease) bool {
+	to := &x.h.Receives[l.Receive]
+	isHeld := func(g *grant) bool {
+		p := g.leases[0]
+		by := &x.h.Receives[p.Receive]
+		givenBack := slices.ContainsFunc(g.calls, func(c *ReceiptCall) bool { return c.Kind != ReceiptExtend })
+		return slices.Contains(x.h.Poisons, p.Payload) && by.Worker == to.Worker && p.At < l.At && l.At < p.At+by.Lease && !givenBack
+	}
+	return to.Worker != "" && slices.ContainsFunc(x.lives, func(life *jobLife) bool { return slices.ContainsFunc(life.grants, isHeld) })
 }

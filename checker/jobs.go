@@ -126,6 +126,7 @@ type Enqueue struct {
 // of the history, unless another one has the same ID.
 type Receive struct {
 	Topic, Group string
+	Worker       string // that has sent it; "" if that is not known
 	ID           uint64 // the same for a receive and its repeats; 0: it has none
 	Lease        Time   // that it asks for, or else the group's
 	Call         Time

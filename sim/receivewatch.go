@@ -208,7 +208,8 @@ func (r *receiveWatch) onReceive(c *jobConn, m *wire.Receive) *openReceive {
 	}
 	x := &openReceive{index: len(h.Receives), id: m.ID, max: int(m.MaxMsgs), flags: m.Flags, worker: c.workerOf(m)}
 	h.Receives = append(h.Receives, checker.Receive{
-		Topic: q.Name, Group: string(m.Group), ID: m.ID, Lease: leaseOf(q, m.LeaseMillis), Call: checker.Time(r.w.Now), Return: checker.Forever,
+		Topic: q.Name, Group: string(m.Group), Worker: x.worker, ID: m.ID, Lease: leaseOf(q, m.LeaseMillis),
+		Call: checker.Time(r.w.Now), Return: checker.Forever,
 	})
 	if x.flags&wire.FlagReceiveWait == 0 {
 		x.ready, x.changes = r.readyFor(x)
