@@ -101,6 +101,9 @@ func (l *leaseClock) recordCommit(took clock.Duration) {
 	if took < slowFrom {
 		return
 	}
+	if l.wasUnable && l.last.Sub(l.unableAt) < took {
+		took = slowFrom // an outage gives the rest back
+	}
 	if l.last >= l.slowUntil {
 		l.slowest = 0
 	}

@@ -400,8 +400,9 @@ func (gs *Groups) run(g *group) {
 	g.runnable, g.runsAgain = false, false
 	switch {
 	case g.pending > 0:
-		// A batch of leases alone leaves nothing to do but for their timer.
-		g.runsAgain = again || untended || reading || g.pending > 1 || !gs.dispatch.onlyLeases()
+		// A batch of leases alone leaves nothing to do but for their timer,
+		// unless it makes room in the index.
+		g.runsAgain = again || untended || reading || g.pending > 1 || !gs.dispatch.onlyLeases() || gs.view.LacksIndex(g.id)
 	case again || untended:
 		gs.wake(g)
 	case g.hasDemand() || reading:
