@@ -107,6 +107,10 @@ func (r *receiveWatch) onHeldBack(x *openReceive) {
 	}
 }
 
+// slowSlackMax is how late a lease may expire while commits are slow
+// (queues.md, "The clock of leases"), with an allowance.
+const slowSlackMax op.LogMillis = 2250
+
 // checkDeadlines looks for leases that should have expired.
 func (r *receiveWatch) checkDeadlines() {
 	l, q := &r.n.late, &r.w.queues
@@ -118,6 +122,7 @@ func (r *receiveWatch) checkDeadlines() {
 		for i, j := range model.jobs {
 			overdue := j.state == jobInFlight && max(j.until, j.grace)+op.LogMillis(lateMax.Millis()) < now
 			if overdue && !r.w.Waived(PropertyLate, "a lease of a shared group expires in time",
+				waiver.When(now < max(j.until, j.grace)+slowSlackMax && r.w.slow.wasSlowLately(), "commits are slow"),
 				l.ifScarce(), waiver.When(l.patient.Sub(l.refusedAt) <= resumeMax, "the node refused changes"),
 			) {
 				model.fail(PropertyLate, i, "its lease ended %d ms ago, and it is still in flight", now-j.until)

@@ -1,6 +1,8 @@
 package sim
 
 import (
+	"slices"
+
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/node/replica"
 	"github.com/mortarmq/mortarmq/sim/internal/stage"
@@ -72,6 +74,15 @@ func injectNarrowPeers(n *simNode, e *plan.Event) {
 // isSlowness reports whether an event only slows a node down.
 func isSlowness(e *plan.Event) bool {
 	return e.Kind.Name == "slow_sync" || e.Kind.Name == "narrow_peers"
+}
+
+// wasSlowLately reports whether a commit that has just ended may have met a
+// slow disk or a narrow link.
+func (s *slowWatch) wasSlowLately() bool {
+	return slices.ContainsFunc(s.w.Plan.Events, func(e plan.Event) bool {
+		since := s.w.Now.Sub(clock.Instant(e.At))
+		return isSlowness(&e) && since >= 0 && since < e.Lasts()+4*clock.Second
+	})
 }
 
 // allowance returns how much longer than failoverMax the cluster may take to
