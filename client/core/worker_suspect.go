@@ -22,8 +22,9 @@ func (w *worker) serveSuspect() bool {
 	j := w.suspect
 	w.stuckAt = 0
 	if j.state == jobDone || j.isBlocked() || j.state == jobRunning && w.now >= j.stuckAt() {
-		w.suspect = nil
-		return false
+		// Another one may have come in this turn, or the same one again.
+		w.suspect = w.waitingSuspect()
+		return w.suspect != nil && w.serveSuspect()
 	}
 	w.giveBack(j)
 	switch {
@@ -35,6 +36,16 @@ func (w *worker) serveSuspect() bool {
 		w.stuckAt = j.stuckAt()
 	}
 	return true
+}
+
+// waitingSuspect returns the first suspect that waits for a slot, or nil.
+func (w *worker) waitingSuspect() *heldJob {
+	for i := range w.waiting.len() {
+		if j := *w.waiting.at(i); j.Suspect && j.state == jobWaiting {
+			return j
+		}
+	}
+	return nil
 }
 
 // isAlone reports whether the worker has a free slot, and holds nothing else

@@ -53,7 +53,10 @@ func (s *strictWatch) onDelivered(c *coreClient, d *core.Delivery) {
 		c.w.Note(PropertyStrictOrder, "client %d is handed sequence %d of partition %d while sequence %d is not settled", c.id, d.Sequence, d.Partition, l.sequence)
 	}
 	delete(s.arrived[p], d.Sequence)
-	if c.w.leases.WasReleased(s.arrived[p][d.Sequence-1]) {
+	expired := func(e checker.Expiry) bool { return e.Partition.Partition == d.Partition && e.To >= d.Sequence-1 }
+	if c.w.leases.WasReleased(s.arrived[p][d.Sequence-1]) && !c.w.Waived(PropertyStrictOrder, "nothing overtakes a released message",
+		waiver.When(slices.ContainsFunc(c.w.Rec.History.Expiries, expired), "forced retention has removed it"),
+	) {
 		c.w.Note(PropertyStrictOrder, "client %d is handed sequence %d of partition %d, and its library has released the one before", c.id, d.Sequence, d.Partition)
 	}
 	s.last[p] = strictStep{sequence: d.Sequence, delivery: d.DeliveryID, working: true}
