@@ -148,8 +148,8 @@ var referenceSessions = []session{
 	{name: "relay", page: "docs/reference/health.md", needs: []string{"curl"}, script: threeAddresses + `
 		docs/cluster/cluster.sh start
 		mortarmq topics create orders
-		for port in 7191 7192 7193; do # a follower relays once it has applied the first entry
-			until curl -sf -H 'Mortarmq-Relay: leader' 127.0.0.1:$port/v1/broker > /dev/null; do sleep 0.1; done
+		for node in 127.0.0.1:7191 127.0.0.1:7192 127.0.0.1:7193; do # a follower relays once it has applied the first entry
+			until curl -sf -H 'Mortarmq-Relay: leader' $node/v1/broker > /dev/null; do sleep 0.1; done
 		done
 		{Which node answers 1}`,
 		prints: []string{`"name": "orders"`}},
