@@ -55,11 +55,13 @@ func (s *Sessions) OnApplied(now clock.Reading, h *op.Header, o *op.Op, res *mac
 		}
 	case op.KindDrop:
 		s.deliveries.onDropped(o, res)
-	case op.KindTopicCreate:
+	case op.KindTopicCreate, op.KindConfigure:
 		s.conns.audits.onOutcome(ref, "create", o, res)
-	case op.KindConfigure:
-		s.conns.audits.onOutcome(ref, "create", o, res)
-		if res.Code == wire.CodeOK && o.Changes().Len() > 0 {
+		if res.Code != wire.CodeOK {
+			break
+		}
+		s.deadLetters.resume() // their topic may have been missing
+		if o.Kind == op.KindConfigure && o.Changes().Len() > 0 {
 			s.groups.onSet(res.TopicID, 0)
 		}
 	case op.KindShare:
