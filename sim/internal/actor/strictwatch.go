@@ -6,6 +6,7 @@ import (
 	"github.com/mortarmq/mortarmq/checker"
 	"github.com/mortarmq/mortarmq/client/core"
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/sim/internal/stage"
 	"github.com/mortarmq/mortarmq/sim/internal/waiver"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -53,7 +54,9 @@ func (s *strictWatch) onDelivered(c *coreClient, d *core.Delivery) {
 		c.w.Note(PropertyStrictOrder, "client %d is handed sequence %d of partition %d while sequence %d is not settled", c.id, d.Sequence, d.Partition, l.sequence)
 	}
 	delete(s.arrived[p], d.Sequence)
-	expired := func(e checker.Expiry) bool { return e.Partition.Partition == d.Partition && e.To >= d.Sequence-1 }
+	expired := func(e checker.Expiry) bool {
+		return e.Group == c.group() && e.Partition == stage.Partition(c.topicID(), d.Partition) && e.To >= d.Sequence-1
+	}
 	if c.w.leases.WasReleased(s.arrived[p][d.Sequence-1]) && !c.w.Waived(PropertyStrictOrder, "nothing overtakes a released message",
 		waiver.When(slices.ContainsFunc(c.w.Rec.History.Expiries, expired), "forced retention has removed it"),
 	) {
