@@ -17,6 +17,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/testkit"
 )
 
 // Goal, invariant 2: no goroutine is left.
@@ -100,14 +101,9 @@ func TestRefused(t *testing.T) {
 func TestCluster(t *testing.T) {
 	secret := filepath.Join(t.TempDir(), "secret")
 	must(0, os.WriteFile(secret, []byte("a secret of some length"), 0o600))
-	// The ports are below those that the system hands out, so none is taken
-	// between the look and its use.
 	var addrs, peers []string
-	for port := 12000 + os.Getpid()%300*6; len(addrs) < 6; port++ {
-		if l, err := stdnet.Listen("tcp", fmt.Sprint("127.0.0.1:", port)); err == nil {
-			addrs = append(addrs, l.Addr().String())
-			l.Close()
-		}
+	for range 6 {
+		addrs = append(addrs, testkit.FreeAddr(t))
 	}
 	for i := range 3 {
 		peers = append(peers, fmt.Sprintf(`{"id":%d,"addr":%q,"client_addr":%q}`, i+1, addrs[i], addrs[3+i]))

@@ -46,7 +46,7 @@ func TestScheduleFromGo(t *testing.T) {
 		})
 	}()
 	first := <-jobs
-	for set.Counts.Skipped == 0 {
+	for set.Counts.Skipped == 0 || set.Counts.Jobs < 2 { // one may be skipped before the first job starts
 		time.Sleep(50 * time.Millisecond)
 		set.Schedule, err = c.Schedule(ctx, "q", "s")
 		check(err)

@@ -14,6 +14,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/client/internal/testnode"
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/internal/testkit"
 	"github.com/mortarmq/mortarmq/wire"
 	"go.uber.org/goleak"
 )
@@ -255,11 +256,6 @@ func TestDialFails(t *testing.T) {
 	s.Lock()
 	s.Broker.Token = "right"
 	s.Unlock()
-	gone, err := testnode.Serve(testnode.New(), "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	gone.Close()
 	web := httptest.NewServer(http.NotFoundHandler())
 	defer web.Close()
 	for _, c := range []struct {
@@ -269,7 +265,7 @@ func TestDialFails(t *testing.T) {
 	}{
 		{Options{Addrs: []string{s.Addr}, Token: "wrong"}, ErrUnauthorized, "mortarmq: CONNECT: AUTH_FAILED: "},
 		{Options{Addrs: []string{s.Addr}}, ErrUnauthorized, "no token was given"},
-		{Options{Addrs: []string{gone.Addr}}, ErrNoBroker, ": no answer"},
+		{Options{Addrs: []string{testkit.FreeAddr(t)}}, ErrNoBroker, ": no answer"},
 		{Options{Addrs: []string{web.Listener.Addr().String()}}, ErrNoBroker, "an HTTP server answers there"},
 		{Options{Addrs: []string{""}}, nil, "not HOST:PORT"},
 		{Options{Addrs: []string{"localhost"}}, nil, `"localhost" is not HOST:PORT`},
@@ -292,7 +288,7 @@ func TestDialFails(t *testing.T) {
 		}
 	}
 	c := dial(t, s, Options{Token: "right"})
-	_, err = c.Declare(t.Context(), "no good*", 0)
+	_, err := c.Declare(t.Context(), "no good*", 0)
 	if !errors.Is(err, &Error{Code: wire.CodeInvalidTopic}) || strings.Count(err.Error(), "INVALID_TOPIC") != 1 {
 		t.Fatal(err)
 	}

@@ -33,8 +33,19 @@ func TestOnAssignedTwice(t *testing.T) {
 	}, func(context.Context, *Delivery) error { return nil })
 	<-assigned
 	await(t, "messages", func() bool { return cons.Stats().Waiting > 0 })
+	// The next ownership waits until the test has seen the loss.
+	var lossSeen atomic.Bool
+	s.Lock()
+	s.Broker.Refuse = func(op wire.Op) (wire.Code, string) {
+		if op == wire.OpSub && !lossSeen.Load() {
+			return wire.CodeBackpressure, ""
+		}
+		return wire.CodeOK, ""
+	}
+	s.Unlock()
 	s.Cut()
 	await(t, "the loss", func() bool { return cons.Stats().Waiting == 0 })
+	lossSeen.Store(true)
 	await(t, "messages of the next ownership", func() bool { return cons.Stats().Waiting > 0 })
 	release <- true
 	<-lost

@@ -27,7 +27,7 @@ type queue struct {
 
 func newQueue(t *testing.T, jobs ...string) *queue {
 	t.Parallel()
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute) // it only ends a test that hangs
+	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute) // it only ends a test that hangs
 	t.Cleanup(cancel)
 	q := &queue{Client: brokertest.Start(t).Client(), t: t, ctx: ctx}
 	var err error

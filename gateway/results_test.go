@@ -5,7 +5,9 @@ package gateway_test
 import (
 	"fmt"
 	"strings"
+	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/node/server"
@@ -74,17 +76,27 @@ func TestPinnedRefusesResults(t *testing.T) {
 }
 
 // waitFor begins a wait for a job, and returns the function that takes its
-// answer.
+// answer. Until that is called, a wait that has used up its time is repeated.
 func (c caller) waitFor(t *testing.T, id string) func() answer {
 	answered := make(chan answer, 1)
+	var wanted atomic.Bool
 	go func() {
-		a, err := c.try(t.Context(), "GET", "/v1/topics/q/jobs/"+id+"?wait=1m", "")
-		if err != nil {
-			t.Error(err)
+		for {
+			began := time.Now()
+			a, err := c.try(t.Context(), "GET", "/v1/topics/q/jobs/"+id+"?wait=1m", "")
+			if err != nil {
+				t.Error(err)
+			}
+			if err != nil || wanted.Load() || time.Since(began) < time.Minute {
+				answered <- a
+				return
+			}
 		}
-		answered <- a
 	}()
-	return func() answer { return <-answered }
+	return func() answer {
+		wanted.Store(true)
+		return <-answered
+	}
 }
 
 // Goal: a wait ends with each end of its job, with its time, and with its

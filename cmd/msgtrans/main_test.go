@@ -16,6 +16,7 @@ import (
 
 	"go.uber.org/goleak"
 
+	"github.com/mortarmq/mortarmq/internal/testkit"
 	"github.com/mortarmq/mortarmq/net/msgtrans"
 )
 
@@ -106,12 +107,7 @@ func TestRetryAndSavedCertificate(t *testing.T) {
 	os.Setenv("QUIC_GO_DISABLE_RECEIVE_BUFFER_WARNING", "true")
 	ignore := goleak.IgnoreCurrent()
 	t.Cleanup(func() { goleak.VerifyNone(t, ignore) })
-	sock, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	early := sock.Addr().String()
-	_ = sock.Close()
+	early := testkit.FreeAddr(t)
 	called := make(chan error, 1)
 	go func() { called <- run(t.Context(), []string{"call", "tcp://" + early, "--retry", "1m"}, io.Discard) }()
 
@@ -145,18 +141,7 @@ func TestDrainBoundsTheEnd(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer sock.Close()
-	over := make(chan struct{})
-	defer close(over)
-	go func() {
-		c, err := sock.Accept()
-		if err != nil {
-			t.Error(err)
-			return
-		}
-		<-over
-		_ = c.Close()
-	}()
+	defer sock.Close() // the system takes the connection without an Accept
 	err = run(t.Context(), []string{"send", "tcp://" + sock.Addr().String(), "--drain", "1ms"}, io.Discard)
 	if !errors.Is(err, msgtrans.ErrTimeout) || !strings.Contains(explain(err), "may be lost") {
 		t.Fatal(err)
@@ -165,7 +150,14 @@ func TestDrainBoundsTheEnd(t *testing.T) {
 
 // Goal: the benchmark measures every subject on every transport.
 func TestBench(t *testing.T) {
-	got := runOK(t, "bench", "--each", "20ms", "--rounds", "1", "--in-flight", "1,8", "--size", "100")
+	var got string
+	// On a busy machine a short measurement may end before its first request.
+	for _, each := range []string{"20ms", "200ms", "2s"} {
+		got = runOK(t, "bench", "--each", each, "--rounds", "1", "--in-flight", "1,8", "--size", "100")
+		if !strings.Contains(got, " 0-0 ") {
+			break
+		}
+	}
 	for re, want := range map[string]int{
 		`(?m)^ +(tcp|ws|quic) +(1|8) +100 +msgtrans +[1-9]`:        6,
 		`(?m)^ +(tcp|ws|quic) +(1|8) +100 +bare +[1-9]`:            6,

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io"
 	stdnet "net"
+	"os"
 	"runtime"
 	"syscall"
 	"testing"
@@ -28,6 +29,19 @@ func pair(t *testing.T) (own, peer *stdnet.TCPConn) {
 	}
 	t.Cleanup(func() { _ = c.Close(); _ = p.Close() })
 	return c.(*stdnet.TCPConn), p.(*stdnet.TCPConn)
+}
+
+// fill writes more than both systems buffer.
+func fill(t *testing.T, c *stdnet.TCPConn) {
+	t.Helper()
+	data := make([]byte, 64<<20)
+	for n := 0; n == 0; { // the deadline may pass before the write begins
+		_ = c.SetWriteDeadline(time.Now().Add(50 * time.Millisecond))
+		var err error
+		if n, err = c.Write(data); !errors.Is(err, os.ErrDeadlineExceeded) {
+			t.Fatalf("%d bytes were written: %v", n, err)
+		}
+	}
 }
 
 // Goal: Wait returns true for what the peer's system has received, even after
@@ -76,12 +90,7 @@ func TestWait(t *testing.T) {
 	}
 
 	own, _ = pair(t)
-	_ = own.SetWriteDeadline(time.Now().Add(50 * time.Millisecond))
-	for {
-		if _, err := own.Write(make([]byte, 1<<20)); err != nil {
-			break // more than both systems buffer
-		}
-	}
+	fill(t, own)
 	short, stop := context.WithCancel(t.Context())
 	stop()
 	if Wait(short, own) {
@@ -121,12 +130,7 @@ func TestWaitLeavesTheReset(t *testing.T) {
 
 	own, peer = pair(t)
 	_ = peer.CloseWrite()
-	_ = own.SetWriteDeadline(time.Now().Add(50 * time.Millisecond))
-	for {
-		if _, err := own.Write(make([]byte, 1<<20)); err != nil {
-			break // more than both systems buffer
-		}
-	}
+	fill(t, own)
 	_ = peer.SetLinger(0)
 	_ = peer.Close()
 	_ = own.SetWriteDeadline(time.Time{})

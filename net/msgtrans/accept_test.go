@@ -83,12 +83,12 @@ func TestAcceptHook(t *testing.T) {
 // other clients are served meanwhile.
 func TestHandshakeTimeout(t *testing.T) {
 	for _, tr := range []Transport{TCP, TCPS, WS, WSS} {
-		t.Run(string(tr), func(t *testing.T) {
+		runWithShortTimeout(t, string(tr), func(t *testing.T, timeout time.Duration) bool {
 			noLeaks(t)
 			refused := make(chan error, 100)
 			s, addr := serve(t, tr, ServerOptions{
 				Accept: func(context.Context, *Peer) error { return nil },
-				Options: Options{HandshakeTimeout: 200 * time.Millisecond, OnRequest: echo, OnEvent: func(e Event) {
+				Options: Options{HandshakeTimeout: timeout, OnRequest: echo, OnEvent: func(e Event) {
 					if e.Kind == EventRefused {
 						refused <- e.Err
 					}
@@ -107,9 +107,15 @@ func TestHandshakeTimeout(t *testing.T) {
 				defer c.Close()
 				silent = append(silent, c)
 			}
-			c := dial(t, addr, ClientOptions{})
-			if _, err := c.Request(t.Context(), Message{}); err != nil {
-				t.Fatal(err)
+			_, conf := certificates()
+			c, err := Dial(t.Context(), addr, ClientOptions{Options: Options{TLS: conf}, Reconnect: Backoff{Disabled: true}})
+			if err == nil {
+				defer c.Close()
+				_, err = c.Request(t.Context(), Message{})
+			}
+			if err != nil {
+				t.Log(err)
+				return false
 			}
 			for range silent {
 				if err := wait(t, refused, "the end of a handshake"); !errors.Is(err, ErrTimeout) && !errors.Is(err, ErrRemote) {
@@ -124,6 +130,7 @@ func TestHandshakeTimeout(t *testing.T) {
 			if st := s.Stats(); st.Refused != 20 || st.Open != 1 {
 				t.Fatalf("%+v", st)
 			}
+			return true
 		})
 	}
 }

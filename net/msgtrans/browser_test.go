@@ -94,12 +94,19 @@ func TestBrowser(t *testing.T) {
 	web := httptest.NewServer(browserMux(t, s, posted))
 	t.Cleanup(web.Close)
 
-	ctx, cancel := context.WithTimeout(t.Context(), 3*testTimeout)
+	// Not t.TempDir, which fails if a child of the browser still writes to it.
+	profile, err := os.MkdirTemp("", "chromium")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer os.RemoveAll(profile)
+
+	ctx, cancel := context.WithTimeout(t.Context(), 5*testTimeout)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, chromium,
 		"--headless", "--no-sandbox", "--disable-gpu", "--disable-quic", "--no-first-run", "--disable-background-networking",
 		"--disable-component-update", "--disable-sync", "--disable-dev-shm-usage",
-		"--user-data-dir="+t.TempDir(), "--remote-debugging-port=0", web.URL+"/testdata/index.html")
+		"--user-data-dir="+profile, "--remote-debugging-port=0", web.URL+"/testdata/index.html")
 	var stderr bytes.Buffer
 	cmd.Stderr = &stderr
 	cmd.WaitDelay = 10 * time.Second

@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/mortarmq/mortarmq/internal/testkit"
 	"github.com/mortarmq/mortarmq/net/quic"
 )
 
@@ -21,12 +22,7 @@ import (
 // connections and sends nothing, and one that sends a line of another protocol.
 func dialTargets(t *testing.T) (unused, silent, other string) {
 	t.Helper()
-	free, err := stdnet.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	unused = free.Addr().String()
-	_ = free.Close()
+	unused = testkit.FreeAddr(t)
 	quiet, err := stdnet.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)

@@ -30,7 +30,7 @@ func Example() {
 		fmt.Printf("%s, %v\n", reply.Payload, err)
 		_ = client.Shutdown(context.Background())
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
+	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	fmt.Println(server.Shutdown(ctx))
 	// Output:

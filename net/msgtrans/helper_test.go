@@ -118,6 +118,20 @@ func waitUntil(t *testing.T, what string, reached func() bool) {
 	}
 }
 
+// runWithShortTimeout runs a subtest with a timeout that it waits out, and that
+// one of its steps has to keep. If that step has failed, try returns false and
+// runs again with a longer timeout, because the machine may be slow.
+func runWithShortTimeout(t *testing.T, name string, try func(t *testing.T, timeout time.Duration) bool) {
+	t.Run(name, func(t *testing.T) {
+		for _, timeout := range []time.Duration{200 * time.Millisecond, time.Second, 5 * time.Second} {
+			if try(t, timeout) {
+				return
+			}
+		}
+		t.Error("no timeout was long enough")
+	})
+}
+
 func wantKind(t *testing.T, err, kind error) {
 	t.Helper()
 	if !errors.Is(err, kind) {

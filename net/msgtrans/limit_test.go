@@ -95,18 +95,19 @@ func TestInboundBackpressure(t *testing.T) {
 	}}})
 	c := dial(t, addr, ClientOptions{Options: Options{SendPackets: 10}})
 	var sent int64
-	for {
+	waitUntil(t, "a send waits behind 10 accepted messages", func() bool {
 		ctx, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
+		defer cancel()
 		err := c.Send(ctx, Message{Payload: make([]byte, 64<<10)})
-		cancel()
-		if err != nil {
-			wantKind(t, err, ErrTimeout)
-			break
+		if err == nil {
+			sent++
+			return false
 		}
-		sent++
-	}
-	in := &s.Conns()[0].in
-	if open := in.open.Load(); open < 10 || open > 10+readBatch {
+		wantKind(t, err, ErrTimeout)
+		conns := s.Conns()
+		return len(conns) > 0 && conns[0].in.open.Load() >= 10
+	})
+	if open := s.Conns()[0].in.open.Load(); open > 10+readBatch {
 		t.Fatalf("%d messages are accepted", open)
 	}
 	close(release)

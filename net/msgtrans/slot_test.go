@@ -102,13 +102,14 @@ func TestHTTPClientsAreBounded(t *testing.T) {
 // connection, and its connection occupies the slot until the hook returns.
 func TestAcceptHookIsBounded(t *testing.T) {
 	for _, tr := range allTransports {
-		t.Run(string(tr), func(t *testing.T) {
+		runWithShortTimeout(t, string(tr), func(t *testing.T, timeout time.Duration) bool {
 			noLeaks(t)
+			var asked atomic.Bool
 			release := make(chan struct{})
 			refused := make(chan error, 10)
 			s, addr := serve(t, tr, ServerOptions{
-				Accept: func(context.Context, *Peer) error { <-release; return nil },
-				Options: Options{HandshakeTimeout: 200 * time.Millisecond, OnRequest: echo, OnEvent: func(e Event) {
+				Accept: func(context.Context, *Peer) error { asked.Store(true); <-release; return nil },
+				Options: Options{HandshakeTimeout: timeout, OnRequest: echo, OnEvent: func(e Event) {
 					if e.Kind == EventRefused {
 						refused <- e.Err
 					}
@@ -127,6 +128,10 @@ func TestAcceptHookIsBounded(t *testing.T) {
 			if err := wait(t, failed, "the client's end"); err == nil {
 				t.Fatal("a hook that has not agreed let a client in")
 			}
+			if !asked.Load() {
+				close(release)
+				return false
+			}
 			if n := s.Stats().Open; n != 1 {
 				t.Errorf("%d slots are in use while the hook runs", n)
 			}
@@ -136,6 +141,7 @@ func TestAcceptHookIsBounded(t *testing.T) {
 			if st := s.Stats(); st.Accepted != 0 || st.Refused != 1 {
 				t.Errorf("%+v", st)
 			}
+			return true
 		})
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/mortarmq/mortarmq/internal/testkit"
 	"github.com/mortarmq/mortarmq/net"
 )
 
@@ -37,16 +38,8 @@ func opened(t testing.TB, options Options) (*Network, string, chan struct{}) {
 	return n, addr, woken
 }
 
-// nowhere returns an address without a listener: a port that was bound and
-// closed.
-func nowhere(t testing.TB) string {
-	l, err := stdnet.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer l.Close()
-	return l.Addr().String()
-}
+// nowhere returns an address without a listener.
+func nowhere(t testing.TB) string { return testkit.FreeAddr(t) }
 
 // dialled opens k plain sockets to addr and waits until the network has polled
 // them.

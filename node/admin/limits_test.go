@@ -309,7 +309,8 @@ func TestSlowScraper(t *testing.T) {
 	}
 	s, addr := port(t, stub{inspect.Answer{Stats: stats}}, Options{}, 0)
 	deaf := ask(t, addr, "/metrics")
-	until(func() bool { return s.limits.scrapes.left() < answersBytesMax })
+	until(func() bool { return s.limits.scrapes.left() < answersBytesMax && s.limits.scraping.left() == 1 })
+	besideDeaf := s.limits.scrapes.left()
 	resp, err := http.Get("http://" + addr + "/metrics")
 	if err != nil {
 		t.Fatal(err)
@@ -319,6 +320,7 @@ func TestSlowScraper(t *testing.T) {
 	if err != nil || resp.StatusCode != http.StatusOK {
 		t.Fatal(resp.StatusCode, err)
 	}
+	until(func() bool { return s.limits.scrapes.left() >= besideDeaf }) // the release follows the last byte
 	if held := answersBytesMax - s.limits.scrapes.left(); int64(held) < n {
 		t.Errorf("%d bytes are held for one of %d", held, n)
 	}

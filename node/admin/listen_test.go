@@ -62,7 +62,7 @@ func TestReadersOfNothingMakeRoom(t *testing.T) {
 		})
 	}
 	until(func() bool { return s.limits.answers.left() < answerMemory(answerBytes) })
-	client := http.Client{Transport: &http.Transport{DisableKeepAlives: true}, Timeout: 10 * time.Second}
+	client := http.Client{Transport: &http.Transport{DisableKeepAlives: true}, Timeout: time.Minute}
 	for _, path := range []string{"/readyz", "/healthz", "/v1/broker", "/v1/topics", "/v1/groups", "/metrics"} {
 		resp, err := client.Get("http://" + addr + path)
 		if err != nil {

@@ -456,6 +456,7 @@ func TestQueueRights(t *testing.T) {
 	}
 	b.send("a.q", jobs("anna", "anna")...)
 	b.receive("a.q", 2)
+	b.await("a.q", func(q api.Queue) bool { return q.Blocked == 1 })
 	for user, sees := range map[string]bool{"consume": true, "monitor": false} {
 		_, body := askAs(h, user, "GET /v1/explain?topic=a.q&partition=0")
 		if strings.Contains(body, "anna") != sees || !strings.Contains(body, `"holds": "blocked"`) {

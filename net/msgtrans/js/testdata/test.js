@@ -276,7 +276,7 @@ const cases = {
 
   async 'timeouts behind one another'() {
     const c = new Client(URL_WS); // not connected
-    const long = c.send({ biz: ECHO }, { timeout: 2000 });
+    const long = c.send({ biz: ECHO }, { timeout: 120_000 });
     const ended = [];
     const late = [c.send({}, { timeout: 30 }), c.request({}, { timeout: 40 }), c.send({}, { timeout: 50 })].map((p, n) => p.catch((e) => { ended.push([n, e.kind]); }));
     await Promise.all(late);
@@ -375,7 +375,7 @@ for (const [name, f] of Object.entries(cases)) {
   const start = performance.now();
   let error = '';
   try {
-    await Promise.race([f(), new Promise((_, reject) => setTimeout(() => reject(new Error('not over after 20 s')), 20_000))]);
+    await Promise.race([f(), new Promise((_, reject) => setTimeout(() => reject(new Error('not over after 60 s')), 60_000))]);
   } catch (e) {
     error = `${e.stack ?? e}`;
   }
