@@ -137,7 +137,7 @@ func TestCloseJoins(t *testing.T) {
 		{Kind: net.RequestPauseRead, Conn: ids[1]},
 		{Kind: net.RequestSend, Conn: ids[2], Data: make([]byte, 16<<20)},
 		{Kind: net.RequestClose, Conn: ids[2]},
-		{Kind: net.RequestDial, Conn: 1, Addr: "192.0.2.1:1"},
+		{Kind: net.RequestDial, Conn: 1, Addr: nowhere(t)},
 	})
 	n.Close()
 	n.Submit([]net.Request{{Kind: net.RequestDial, Conn: 2, Addr: addr}, {Kind: net.RequestSend, Conn: ids[0], Data: []byte("x")}})
