@@ -39,7 +39,7 @@ func TestAccountingScrapes(t *testing.T) {
 		"--storage-reserve", "0%", "--retry-backoff-base-ms", "100",
 	}
 	p := start(t, args...)
-	ctx, cancel := context.WithTimeout(context.Background(), 50*time.Second)
+	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Minute)
 	defer cancel()
 	s := &scraper{t: t, url: "http://" + p.admin + "/metrics"}
 	publish, consume := s.dial(ctx, p), s.dial(ctx, p)
@@ -133,7 +133,7 @@ type scraper struct {
 
 func (s *scraper) dial(ctx context.Context, p *process) *client.Client {
 	s.t.Helper()
-	c, err := client.Dial(ctx, client.Options{Addrs: []string{p.client}})
+	c, err := client.Dial(ctx, client.Options{Addrs: []string{p.client}, DialTimeout: time.Minute})
 	if err != nil {
 		s.t.Fatal(err)
 	}

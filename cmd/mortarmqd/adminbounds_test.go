@@ -42,22 +42,24 @@ func TestAdminReadersThatTakeNothing(t *testing.T) {
 		exchange(t, c, (&wire.Pub{TopicID: 1, Value: make([]byte, 10<<20)}).Append(nil), (&wire.PubResult{}).AppendOK(nil))
 	}
 	before := p.mib()
-	refused := 0
-	for range 300 {
-		a, err := stdnet.Dial("tcp", p.admin)
-		if err != nil {
-			t.Fatal(err)
-		}
-		t.Cleanup(func() { a.Close() })
-		if err := a.(*stdnet.TCPConn).SetReadBuffer(4 << 10); err != nil {
-			t.Fatal(err)
-		}
-		if _, err := fmt.Fprint(a, "GET /v1/tail?topic=t&back=6&max=1000 HTTP/1.1\r\nHost: localhost\r\n\r\n"); err != nil {
-			refused++
+	addReaders := func() {
+		for range 300 {
+			a, err := stdnet.Dial("tcp", p.admin)
+			if err != nil {
+				t.Fatal(err)
+			}
+			t.Cleanup(func() { a.Close() })
+			if err := a.(*stdnet.TCPConn).SetReadBuffer(4 << 10); err != nil {
+				t.Fatal(err)
+			}
+			fmt.Fprint(a, "GET /v1/tail?topic=t&back=6&max=1000 HTTP/1.1\r\nHost: localhost\r\n\r\n") // it may have lost its place
 		}
 	}
 	peak, full := 0, 0
 	for i := 0; i < 5 || full == 0 && i < 20; i++ { // refused, or served when others have lost their connections
+		if full == 0 {
+			addReaders() // earlier ones wait no longer
+		}
 		resp, err := p.get("/v1/tail?topic=t&back=6&max=1")
 		peak = max(peak, p.mib())
 		if err != nil {
@@ -76,6 +78,7 @@ func TestAdminReadersThatTakeNothing(t *testing.T) {
 	if full == 0 {
 		t.Error("no request was refused")
 	}
+	c = connected(t, p, 1)[0] // the first one may have been silent for too long
 	exchange(t, c, (&wire.Pub{TopicID: 1, Value: []byte("m")}).Append(nil), (&wire.PubResult{}).AppendOK(nil))
 	for range 5 { // whatever the others hold
 		resp, err := p.get("/healthz")

@@ -10,6 +10,7 @@ import (
 	"math/rand/v2"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/internal/testkit"
@@ -32,7 +33,7 @@ func TestKill(t *testing.T) {
 	args := []string{"--data-dir", dir, "--listen-client", testkit.FreeAddr(t), "--listen-admin", testkit.FreeAddr(t)}
 	p := start(t, args...)
 	ctx := context.Background()
-	cl, err := client.Dial(ctx, client.Options{Addrs: []string{p.client}})
+	cl, err := client.Dial(ctx, client.Options{Addrs: []string{p.client}, DialTimeout: time.Minute})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -90,7 +90,7 @@ func TestGroupKilled(t *testing.T) {
 	p := start(t, "--data-dir", t.TempDir(), "--listen-client", "127.0.0.1:0", "--listen-admin", "127.0.0.1:0",
 		"--retry-backoff-base-ms", "100", "--retry-backoff-max-ms", "200")
 	ctx := context.Background()
-	cl, err := client.Dial(ctx, client.Options{Addrs: []string{p.client}})
+	cl, err := client.Dial(ctx, client.Options{Addrs: []string{p.client}, DialTimeout: time.Minute})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -209,10 +209,10 @@ func readNotes(t *testing.T, crew []*member) (map[place]int, time.Duration) {
 	moments := map[uint16][]int64{}
 	for _, m := range crew {
 		data, err := os.ReadFile(m.file)
-		if err != nil {
+		if err != nil && !os.IsNotExist(err) { // a member may never get its turn
 			t.Fatal(err)
 		}
-		for _, line := range strings.Split(strings.TrimSpace(string(data)), "\n") {
+		for line := range strings.Lines(string(data)) {
 			var at place
 			var nanos int64
 			if _, err := fmt.Sscan(line, &at.partition, &at.sequence, &nanos); err != nil {

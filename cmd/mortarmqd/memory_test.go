@@ -8,6 +8,7 @@ import (
 	"io"
 	stdnet "net"
 	"os"
+	"slices"
 	"strings"
 	"testing"
 
@@ -53,6 +54,17 @@ func exchange(t *testing.T, c stdnet.Conn, request, answer []byte) {
 	}
 }
 
+// exchangeAll is exchange on several connections at once.
+func exchangeAll(t *testing.T, conns []stdnet.Conn, request, answer []byte) {
+	t.Helper()
+	for _, c := range conns {
+		exchange(t, c, request, nil)
+	}
+	for _, c := range conns {
+		exchange(t, c, nil, answer)
+	}
+}
+
 // connected opens n connections and authenticates them.
 func connected(t *testing.T, p *process, n int) []stdnet.Conn {
 	t.Helper()
@@ -80,8 +92,9 @@ func TestIdleConnections(t *testing.T) {
 	t.Logf("%d idle connections: %d KiB resident", *idleConns, p.residentKiB())
 	ask := (&wire.Pub{TopicID: 1, Value: []byte("m")}).Append((&wire.Declare{Topic: []byte("t"), PartitionCount: 1}).Append(nil))
 	answer := (&wire.PubResult{}).AppendOK((&wire.DeclareResult{}).AppendOK(nil))
-	for _, c := range conns {
-		exchange(t, c, ask, answer)
+	// With a sync for each, the last ones would be closed for their silence.
+	for some := range slices.Chunk(conns, 50) {
+		exchangeAll(t, some, ask, answer)
 	}
 	got := p.residentKiB()
 	limit := 50<<10 + *idleConns*20

@@ -24,11 +24,14 @@ func (c *testCluster) replace(i int, flags ...string) {
 
 // lead moves the lead to a node.
 func (c *hiddenCluster) lead(i int) {
-	leader, _, _ := c.roles()
-	if leader != i {
+	c.until("the handover", func() bool {
+		leader, _, _ := c.roles()
+		if leader == i {
+			return true
+		}
 		_, err := c.adminAt(leader, "").TransferLeader(c.t.Context(), uint16(i+1))
-		c.check(err)
-	}
+		return err == nil // a stalled disk may outlast one
+	})
 }
 
 // Goal: a node that comes back at another address joins, though only it is
@@ -73,6 +76,7 @@ func TestFollowerCannotRelay(t *testing.T) {
 	testtime.Slow(t, "it waits for probes")
 	t.Parallel()
 	c := &hiddenCluster{testCluster: newTestCluster(t, nil)}
+	c.keepLeader()
 	c.lead(0)
 	c.links[2][0].target.Store(nil) // node 1 has dialed the link, which stays
 	for _, path := range []string{"/readyz", "/healthz"} {

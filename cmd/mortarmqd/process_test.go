@@ -12,6 +12,7 @@ import (
 	"os/exec"
 	"os/signal"
 	"strings"
+	"sync"
 	"syscall"
 	"testing"
 	"time"
@@ -113,10 +114,14 @@ func startAs(t *testing.T, cmd *exec.Cmd) *process {
 		}
 		p.startLog += line
 	}
-	go func() {
+	var running sync.WaitGroup
+	running.Go(func() {
 		io.Copy(&p.laterLog, lines)
 		p.ended <- p.cmd.Wait()
-	}()
+	})
+	// A killed process finishes its disk calls, which may still make a file in
+	// a directory that the test removes.
+	t.Cleanup(func() { p.cmd.Process.Kill(); running.Wait() })
 	return p
 }
 

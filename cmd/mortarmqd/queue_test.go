@@ -53,7 +53,7 @@ func (s *workshop) check(err error) {
 }
 
 func (s *workshop) dial() *client.Client {
-	c, err := client.Dial(s.ctx, client.Options{Addrs: s.addrs})
+	c, err := client.Dial(s.ctx, client.Options{Addrs: s.addrs, DialTimeout: time.Minute})
 	s.check(err)
 	s.t.Cleanup(func() { c.Close() })
 	return c

@@ -29,10 +29,20 @@ func lastLine(s string) string {
 	return lines[len(lines)-1]
 }
 
+// leavesNoGoroutine fails the test if a goroutine does not end. One may be in a
+// disk call for longer than goleak waits.
+func leavesNoGoroutine(t *testing.T) {
+	t.Helper()
+	for end := time.Now().Add(time.Minute); goleak.Find() != nil && time.Now().Before(end); {
+		time.Sleep(100 * time.Millisecond)
+	}
+	goleak.VerifyNone(t)
+}
+
 // Goal: whatever keeps the broker from starting ends it with exit code 1 and
 // one line that says what is in the way and what to do.
 func TestRefusesToStart(t *testing.T) {
-	defer goleak.VerifyNone(t)
+	defer leavesNoGoroutine(t)
 	dir := t.TempDir()
 	p := start(t, "--data-dir", dir, "--listen-client", "127.0.0.1:0", "--listen-admin", "127.0.0.1:0")
 	file := filepath.Join(t.TempDir(), "file")
@@ -115,7 +125,7 @@ func newer(slot []byte) {
 // Goal: SIGTERM drains, exits with 0 and leaves no goroutine. The configuration
 // can be printed without a start.
 func TestStopsClean(t *testing.T) {
-	defer goleak.VerifyNone(t)
+	defer leavesNoGoroutine(t)
 	signals := make(chan os.Signal, 2)
 	ready := make(chan string, 1)
 	ended := make(chan int)
@@ -136,8 +146,10 @@ func TestStopsClean(t *testing.T) {
 		if code != 0 {
 			t.Fatalf("exit %d: %s", code, stderr.String())
 		}
-		if !strings.Contains(lastLine(stderr.String()), "msg=stopped") {
-			t.Errorf("the last line is %q", lastLine(stderr.String()))
+		// A stalled disk adds a warning.
+		log, _, _ := strings.Cut(stderr.String(), "a disk request has not finished")
+		if log = log[:strings.LastIndex(log, "\n")+1]; !strings.Contains(lastLine(log), "msg=stopped") {
+			t.Errorf("the last line is %q", lastLine(log))
 		}
 	case <-time.After(time.Minute):
 		t.Fatal("does not stop")

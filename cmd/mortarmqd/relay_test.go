@@ -41,6 +41,11 @@ func (c *hiddenCluster) check(err error) {
 	}
 }
 
+// keepLeader keeps a busy machine from causing an election.
+func (c *hiddenCluster) keepLeader() {
+	c.flags = append(c.flags, "--election-timeout-ms", "4000")
+}
+
 func (c *hiddenCluster) useUsers() {
 	c.flags = append(c.flags, "--users-file", (&guarded{files: c.testCluster}).writeUsers("app"))
 }
@@ -118,6 +123,7 @@ func testRelay(t *testing.T, secure bool) {
 		c.useClientTLS()
 	}
 	c.useUsers()
+	c.keepLeader()
 	c.start(0)
 	live, _ := c.get(0, "/livez")
 	if ready, _ := c.get(0, "/readyz"); live != http.StatusOK || ready == http.StatusOK {
@@ -185,8 +191,10 @@ func (c *hiddenCluster) relayOperator(leader, follower, other int) {
 
 	// The backup stays with the node that began it.
 	source := &movingBackup{root.Backup(), func() {
-		_, err := root.TransferLeader(ctx, uint16(other+1))
-		c.check(err)
+		c.until("the handover", func() bool {
+			_, err := root.TransferLeader(ctx, uint16(other+1))
+			return err == nil // a stalled disk may outlast one
+		})
 	}}
 	_, err = backup.Take(ctx, source, t.TempDir(), 0)
 	c.check(err)
@@ -220,6 +228,7 @@ func TestRelayRefused(t *testing.T) {
 		t.Run(why, func(t *testing.T) {
 			t.Parallel()
 			c := newHiddenCluster(t)
+			c.keepLeader()
 			prepare(c)
 			leader, follower, other := c.roles()
 			if _, err := c.adminAt(follower, "").Topics(t.Context()); !hasCode(err, wire.CodeStaleLeaderEpoch) || !strings.Contains(err.Error(), why) {

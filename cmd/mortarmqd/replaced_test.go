@@ -16,7 +16,7 @@ import (
 // declared makes topics on a broker, in this order.
 func declared(ctx context.Context, t *testing.T, p *process, topics ...string) {
 	t.Helper()
-	cl, err := client.Dial(ctx, client.Options{Addrs: []string{p.client}})
+	cl, err := client.Dial(ctx, client.Options{Addrs: []string{p.client}, DialTimeout: time.Minute})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -32,7 +32,7 @@ func declared(ctx context.Context, t *testing.T, p *process, topics ...string) {
 // the test closes it.
 func producing(ctx context.Context, t *testing.T, p *process) (*client.Client, *client.Producer) {
 	t.Helper()
-	cl, err := client.Dial(ctx, client.Options{Addrs: []string{p.client}})
+	cl, err := client.Dial(ctx, client.Options{Addrs: []string{p.client}, DialTimeout: time.Minute})
 	if err != nil {
 		t.Fatal(err)
 	}

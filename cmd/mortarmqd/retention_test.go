@@ -106,7 +106,7 @@ func TestRetention(t *testing.T) {
 	t.Parallel()
 	r, ctx := &retentionRun{T: t, dir: t.TempDir()}, t.Context()
 	r.start(testkit.FreeAddr(t), testkit.FreeAddr(t))
-	cl, err := client.Dial(ctx, client.Options{Addrs: []string{r.p.client}})
+	cl, err := client.Dial(ctx, client.Options{Addrs: []string{r.p.client}, DialTimeout: time.Minute})
 	r.must(err)
 	defer cl.Close()
 	producer, err := cl.Producer(ctx, "kept", client.ProducerOptions{})

@@ -38,7 +38,7 @@ func TestSettingsSurvive(t *testing.T) {
 	defer running.Wait()
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
 	defer cancel()
-	cl, err := client.Dial(ctx, client.Options{Addrs: c.addrs()})
+	cl, err := client.Dial(ctx, client.Options{Addrs: c.addrs(), DialTimeout: time.Minute})
 	check(nil, err)
 	defer cl.Close()
 	check(cl.Declare(ctx, "t", 1))

@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/mortarmq/mortarmq/client"
 )
@@ -20,7 +21,7 @@ func TestRefusesShortJournal(t *testing.T) {
 	args := []string{"--data-dir", dir, "--listen-client", "127.0.0.1:0", "--listen-admin", "127.0.0.1:0"}
 	p := start(t, args...)
 	ctx := context.Background()
-	cl, err := client.Dial(ctx, client.Options{Addrs: []string{p.client}})
+	cl, err := client.Dial(ctx, client.Options{Addrs: []string{p.client}, DialTimeout: time.Minute})
 	if err != nil {
 		t.Fatal(err)
 	}

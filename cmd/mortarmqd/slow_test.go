@@ -47,7 +47,7 @@ func drainBeside(ctx context.Context, t *testing.T, p *process, slow int) float6
 	t.Helper()
 	const working, credit = 7, 256
 	c := &slowCrew{credit: credit, want: int64(2 * working * *slowMessages), full: make(chan struct{}), drained: make(chan struct{})}
-	admin, err := client.Dial(ctx, client.Options{Addrs: []string{p.client}})
+	admin, err := client.Dial(ctx, client.Options{Addrs: []string{p.client}, DialTimeout: time.Minute})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -99,7 +99,7 @@ type slowCrew struct {
 
 func (c *slowCrew) join(ctx context.Context, t *testing.T, p *process, slow bool) {
 	t.Helper()
-	cl, err := client.Dial(ctx, client.Options{Addrs: []string{p.client}})
+	cl, err := client.Dial(ctx, client.Options{Addrs: []string{p.client}, DialTimeout: time.Minute})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -34,7 +34,7 @@ func TestUnsettled(t *testing.T) {
 	publishEvenly(ctx, t, p, partitions, int(total))
 	published := time.Since(begin)
 
-	cl, err := client.Dial(ctx, client.Options{Addrs: []string{p.client}})
+	cl, err := client.Dial(ctx, client.Options{Addrs: []string{p.client}, DialTimeout: time.Minute})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -92,7 +92,7 @@ func publishEvenly(ctx context.Context, t *testing.T, p *process, partitions int
 // publishDelayed is publishEvenly with a delay.
 func publishDelayed(ctx context.Context, t *testing.T, p *process, partitions int, total int, delay time.Duration) {
 	t.Helper()
-	cl, err := client.Dial(ctx, client.Options{Addrs: []string{p.client}})
+	cl, err := client.Dial(ctx, client.Options{Addrs: []string{p.client}, DialTimeout: time.Minute})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -120,7 +120,7 @@ func publishDelayed(ctx context.Context, t *testing.T, p *process, partitions in
 // and nothing else, are delivered.
 func flowPast(ctx context.Context, t *testing.T, p *process, partitions int, old uint64) {
 	t.Helper()
-	cl, err := client.Dial(ctx, client.Options{Addrs: []string{p.client}})
+	cl, err := client.Dial(ctx, client.Options{Addrs: []string{p.client}, DialTimeout: time.Minute})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -44,12 +44,12 @@ func testBlockedKeysInCluster(t *testing.T, r release, old, now programs) {
 	o := leading(released)
 	o.fillQueues("1")
 	o.fillQueues("2")
-	refuses(o, urgent, "the broker does not know priorities")
+	refuses(leading(released), urgent, "the broker does not know priorities")
 
 	o = leading(pinned)
 	o.finishQueues("1")
 	o.fillQueues("3")
-	refuses(o, urgent, "a priority needs format version 5")
+	refuses(leading(pinned), urgent, "a priority needs format version 5")
 	refuses(o, "mortarmq topics set urgent fair=true", "format version 5")
 	o.do("", "backup %s", t.TempDir()) // a checkpoint for the release to read
 
