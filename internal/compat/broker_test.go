@@ -46,8 +46,8 @@ func (p programs) startWith(t *testing.T, env []string, dir string, args ...stri
 		"--data-dir", dir, "--listen-client", "127.0.0.1:0", "--listen-admin", "127.0.0.1:0", "--log-format", "json",
 		"--metadata-snapshot-records", "16", "--segment-max-bytes", "1MiB", "--storage-reserve", "0%",
 	}, args...)...)
-	// Other tests use the disk too, and an idle node stays slow once it was. A
-	// release without that key ignores the variable.
+	// Other tests use the disk too, and an idle release stays slow once it was.
+	// One without that key ignores the variable.
 	b.cmd.Env = append(append(os.Environ(), "MORTARMQD_DISK_TIMEOUT_MS=60000"), env...)
 	b.cmd.Stderr = log
 	if err := b.cmd.Start(); err != nil {

@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/node/internal/diskwatch"
 	"github.com/mortarmq/mortarmq/node/internal/host"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/replica"
@@ -38,8 +39,8 @@ type peerWatch struct {
 	goalBytes uint64
 	lagging   bool
 
-	took    clock.Duration // until it reached its last goal
-	slowRun int            // goals in a row for which it was slow
+	took    clock.Duration    // until it reached its last goal
+	slowRun diskwatch.SlowRun // of its goals
 }
 
 // setRefusal notes why an attempt to connect has failed, or "" when one has
@@ -90,7 +91,7 @@ func (w *peerWatch) watchLag(c *replicated, peerIndex int) {
 	// A goal of another epoch, or one that it had already, says nothing about
 	// the node's disk.
 	if w.goalEpoch != epoch {
-		w.slowRun = 0
+		w.slowRun = diskwatch.SlowRun{}
 	} else if known && w.goalOpen {
 		w.timeGoal(c)
 	}
@@ -105,10 +106,7 @@ func (w *peerWatch) watchLag(c *replicated, peerIndex int) {
 // timeGoal notes how long the node took for the goal that it has reached.
 func (w *peerWatch) timeGoal(c *replicated) {
 	w.took = c.node.Now().Sub(w.goalAt)
-	w.slowRun++
-	if !c.disk.IsSlow(w.took) {
-		w.slowRun = 0
-	}
+	w.slowRun.Add(c.node.Now(), c.disk.IsSlow(w.took))
 }
 
 // leaderIndex returns the leader's peer index, if this node leads or has heard

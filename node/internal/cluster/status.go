@@ -5,7 +5,6 @@ import (
 
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/inspect"
-	"github.com/mortarmq/mortarmq/node/internal/diskwatch"
 	"github.com/mortarmq/mortarmq/node/internal/host"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -99,7 +98,7 @@ func (c *replicated) weakness(peerIndex int, p *inspect.PeerInfo) string {
 		return wire.CodeCatchupRequired.String() + ": " + textBehind(p.ID)
 	case p.Lagging:
 		return fmt.Sprintf("%s: node %d is %d entries behind", wire.CodeFollowerLag, p.ID, p.Lag)
-	case other && w.slowRun >= diskwatch.SlowSyncs:
+	case other && w.slowRun.IsSlow(c.node.Now()):
 		return fmt.Sprintf("node %d is slow: it takes %d ms to sync an entry", p.ID, w.took.Millis())
 	}
 	return ""

@@ -11,12 +11,8 @@ import (
 	"github.com/mortarmq/mortarmq/node/replica"
 )
 
-const (
-	// SlowSyncs is how many slow syncs in a row make a disk slow.
-	SlowSyncs = 3
-	// hungTimeouts is how many disk timeouts without progress make a disk hung.
-	hungTimeouts = 10
-)
+// hungTimeouts is how many disk timeouts without progress make a disk hung.
+const hungTimeouts = 10
 
 // Watch times every request of the node to its disk, and names a disk that
 // is slow or hangs (cluster.md, "Slow disks").
@@ -26,7 +22,7 @@ type Watch struct {
 
 	syncFrom clock.Instant  // when the writes for the journal's next sync began
 	syncTook clock.Duration // the last one, with the writes before it
-	slowRun  int            // slow syncs in a row
+	slowRun  SlowRun
 
 	logged inspect.DiskState // as the log has it
 	log    host.Throttle
@@ -65,10 +61,7 @@ func (w *Watch) Complete(now clock.Instant, c *disk.Completion) {
 	}
 	w.syncTook = now.Sub(w.syncFrom)
 	w.syncFrom = now
-	w.slowRun++
-	if !w.IsSlow(w.syncTook) {
-		w.slowRun = 0
-	}
+	w.slowRun.Add(now, w.IsSlow(w.syncTook))
 }
 
 // IsSlow reports whether a sync that took so long is slow.
@@ -92,7 +85,7 @@ func (w *Watch) Info(now clock.Instant) inspect.DiskInfo {
 	switch {
 	case info.Waited >= hungTimeouts*w.timeout:
 		info.State = inspect.DiskHung
-	case info.Waited >= w.timeout, w.slowRun >= SlowSyncs:
+	case info.Waited >= w.timeout, w.slowRun.IsSlow(now):
 		info.State = inspect.DiskSlow
 	}
 	return info

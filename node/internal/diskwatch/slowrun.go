@@ -1,0 +1,31 @@
+package diskwatch
+
+import "github.com/mortarmq/mortarmq/clock"
+
+const (
+	// slowSyncs is how many slow syncs in a row make a disk slow.
+	slowSyncs = 3
+	// slowFor is how long it stays so without another sync. An idle node has
+	// none that could show that its disk is well again.
+	slowFor = 60 * clock.Second
+)
+
+// SlowRun counts the slow syncs that a disk has had in a row.
+type SlowRun struct {
+	count  int
+	lastAt clock.Instant
+}
+
+// Add counts a sync that has ended.
+func (r *SlowRun) Add(now clock.Instant, slow bool) {
+	r.count++
+	r.lastAt = now
+	if !slow {
+		r.count = 0
+	}
+}
+
+// IsSlow reports whether the syncs make the disk slow.
+func (r *SlowRun) IsSlow(now clock.Instant) bool {
+	return r.count >= slowSyncs && now.Sub(r.lastAt) < slowFor
+}
