@@ -70,11 +70,12 @@ func TestCompaction(t *testing.T) {
 			r.until("a compaction", func() bool { return r.killIfCompacting(i, 200*time.Millisecond) || r.stored(i) < limit })
 			r.healthy()
 		}
-		r.until("the compaction", func() bool { return max(r.stored(0), r.stored(1), r.stored(2)) < limit })
 	}
 	for i := range r.nodes {
-		t.Logf("node %d has %d bytes of segments and indexes for %d live bytes, after %d kills during compactions", i+1, r.stored(i), live, r.kills)
-		if r.stored(i) >= limit {
+		var stored int64 // measured once: another compaction may begin
+		r.until("the compaction", func() bool { stored = r.stored(i); return stored < limit || full })
+		t.Logf("node %d has %d bytes of segments and indexes for %d live bytes, after %d kills during compactions", i+1, stored, live, r.kills)
+		if stored >= limit {
 			t.Errorf("that is more than %d", limit)
 		}
 	}
@@ -165,15 +166,14 @@ func (r *compactionRun) admin() *admin.Client {
 // checkpoint makes a node write one now, and not within 30 s. A leader does so
 // for a backup.
 func (r *compactionRun) checkpoint(i int) {
-	r.until("the handover", func() bool {
+	r.until("a checkpoint of the leader", func() bool {
 		if r.healthy() == i {
-			return true
+			_, err := r.admin().Backup().Begin(r.t.Context())
+			return err == nil
 		}
 		r.admin().TransferLeader(r.t.Context(), uint16(i+1)) // it is repeated if it fails
 		return false
 	})
-	_, err := r.admin().Backup().Begin(r.t.Context())
-	r.check(err)
 }
 
 // kept returns how many jobs retention has not removed.
