@@ -125,6 +125,11 @@ func TestTermToAll(t *testing.T) {
 				p.awaitSleepers(1)
 				all := p.processes()
 				_ = p.cmd.Process.Signal(syscall.SIGTERM) // the main process first, as systemd does it
+				if name == "handled" {
+					// After an ordinary exit the worker waits only 20 ms for
+					// its own signal, and a loaded machine may need more.
+					p.awaitOutput("waiting for 1 running")
+				}
 				for _, q := range all {
 					if q.pid != p.cmd.Process.Pid {
 						_ = syscall.Kill(q.pid, syscall.SIGTERM)

@@ -17,8 +17,8 @@ import (
 func TestBenchRemovesItsTopic(t *testing.T) {
 	testtime.Slow(t, "it runs benchmarks")
 	t.Parallel()
-	b := newBroker(t, nil)
-	if out, code := b.run("topics create mine"); code != exitOK {
+	b := newMemoryBroker(t)
+	if out, code := b.run("topics create mine --partitions 2"); code != exitOK {
 		t.Fatal(out)
 	}
 	const small = " --runs 1 --seconds 0.05 --size 16 --loads 1x1,2x2"

@@ -21,7 +21,7 @@ import (
 // it was lost.
 func TestBenchRemovesItsTopicAfterALostAnswer(t *testing.T) {
 	t.Parallel()
-	b := newBroker(t, nil)
+	b := newMemoryBroker(t)
 	l := newLossyProxy(t, b.addr)
 	var errs testkit.Buffer
 	e := Env{

@@ -6,7 +6,9 @@ import (
 	"errors"
 	"sync"
 	"testing"
+	"time"
 
+	"github.com/mortarmq/mortarmq/broker/brokertest"
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/internal/testbroker"
@@ -23,12 +25,22 @@ func newBroker(t *testing.T, digests [][32]byte) *broker {
 	return startBroker(t, session.Config{TokenDigests: digests}, op.Settings{DeliveryMaxAttempts: 2, RetryBackoffBaseMs: 100, PartitionDefaultCount: 2})
 }
 
-// newShortLeaseBroker starts a broker with leases of half a second. The first
-// failed delivery of a message makes it a dead letter.
-func newShortLeaseBroker(t *testing.T) *broker {
+// newLeaseBroker starts a broker with leases of that length. The first failed
+// delivery of a message makes it a dead letter.
+func newLeaseBroker(t *testing.T, lease time.Duration) *broker {
 	t.Helper()
 	settings := op.Settings{DeliveryMaxAttempts: 1, RetryBackoffBaseMs: 10, PartitionDefaultCount: 2}
-	return startBroker(t, session.Config{DeliveryLease: 500 * clock.Millisecond}, settings)
+	return startBroker(t, session.Config{DeliveryLease: clock.Duration(lease.Milliseconds()) * clock.Millisecond}, settings)
+}
+
+// newMemoryBroker starts a broker that waits for no disk. It is for commands
+// that give the broker only a second or two.
+func newMemoryBroker(t *testing.T) *broker {
+	t.Helper()
+	m := brokertest.Start(t, "listen_client=127.0.0.1:0", "listen_admin=127.0.0.1:0")
+	b := &broker{t: t, addr: m.ClientAddr(), admin: m.AdminAddr()}
+	b.env = map[string]string{"MORTARMQ_ADDR": b.addr, "MORTARMQ_ADMIN": b.admin}
+	return b
 }
 
 // startBroker starts a broker in this process and waits until it serves.

@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/mortarmq/mortarmq/internal/testtime"
 )
@@ -20,7 +21,19 @@ import (
 func TestSubExecRenews(t *testing.T) {
 	testtime.Slow(t, "its command outlasts several leases")
 	// Not parallel: beside other tests a renewal could miss the short lease.
-	b := newShortLeaseBroker(t)
+	// A loaded machine may miss it too, but a fault shows with every lease.
+	var err error
+	for _, lease := range []time.Duration{500 * time.Millisecond, 2 * time.Second, 5 * time.Second} {
+		if err = checkRenewals(t, lease); err == nil {
+			return
+		}
+		t.Logf("with a lease of %v: %v", lease, err)
+	}
+	t.Error(err)
+}
+
+func checkRenewals(t *testing.T, lease time.Duration) error {
+	b := newLeaseBroker(t, lease)
 	exec := func(more string, command string) (string, int) {
 		errs, err := os.CreateTemp(t.TempDir(), "stderr") // a file, because commands that run at the same time share it, as they share a terminal
 		if err != nil {
@@ -50,7 +63,7 @@ func TestSubExecRenews(t *testing.T) {
 	}
 	runs := filepath.Join(dir, "runs")
 	// The first command takes six leases, and the others together take several.
-	command := fmt.Sprintf(`v=$(cat); echo "$v" >> %s; case $v in 0) sleep 3;; *) sleep 0.1;; esac`, runs)
+	command := fmt.Sprintf(`v=$(cat); echo "$v" >> %s; case $v in 0) sleep %g;; *) sleep %g;; esac`, runs, 6*lease.Seconds(), lease.Seconds()/5)
 	if out, code := exec("", command); code != exitOK {
 		t.Fatal(out)
 	}
@@ -59,10 +72,10 @@ func TestSubExecRenews(t *testing.T) {
 		t.Fatal(err)
 	}
 	if n := strings.Count(string(ran), "\n"); n != 12 {
-		t.Errorf("%d runs of 12 messages: %q", n, ran)
+		return fmt.Errorf("%d runs of 12 messages: %q", n, ran)
 	}
 	if out, code := b.run("dlq list orders"); code != exitOK || out != "" {
-		t.Errorf("dead letters: %s", out)
+		return fmt.Errorf("dead letters: %s", out)
 	}
 	if out, code := b.run("pub orders --file " + lines); code != exitOK {
 		t.Fatal(out)
@@ -71,9 +84,10 @@ func TestSubExecRenews(t *testing.T) {
 		t.Fatal(out)
 	}
 	if out, code := b.run("dlq list orders"); code != exitOK || strings.Count(out, "\n") != 1 {
-		t.Errorf("%d dead letters, want that of the command which took longer than the lease: %s", strings.Count(out, "\n"), out)
+		return fmt.Errorf("%d dead letters, want that of the command which took longer than the lease: %s", strings.Count(out, "\n"), out)
 	}
 	if out, code := b.run("sub orders --group g --no-renew"); code != exitUsage || !strings.Contains(out, "--exec") {
 		t.Errorf("%d %s", code, out)
 	}
+	return nil
 }

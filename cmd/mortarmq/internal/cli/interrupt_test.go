@@ -147,7 +147,7 @@ func TestPipesInterrupted(t *testing.T) {
 // broker does not answer the ACKs. Without a count the exit code is 0.
 func TestCountCutShort(t *testing.T) {
 	t.Parallel()
-	b := newBroker(t, nil)
+	b := newMemoryBroker(t)
 	b.makeDeadLetters("orders", "g", "one")
 	for _, c := range []struct {
 		line, text string

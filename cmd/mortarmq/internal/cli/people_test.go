@@ -77,7 +77,7 @@ func TestTokenForms(t *testing.T) {
 
 // Goal: a running command connects with the token that its file has by then.
 func TestTokenIsReadAgain(t *testing.T) {
-	first, _ := openWithDigests(t, "127.0.0.1:0", "one")
+	first, _ := openWithDigests(t, testkit.FreeAddr(t), "one")
 	addr, path := first.ClientAddr(), filepath.Join(t.TempDir(), "token")
 	writeText(t, path, "one")
 	c := &call{Env: &Env{Stderr: &testkit.Buffer{}}, addrs: addr, tokenFile: path}
@@ -103,7 +103,7 @@ func TestTokenIsReadAgain(t *testing.T) {
 // Goal: a dead letter has the last line of its command's errors, and one origin
 // however often it was published again. Its files are not for others.
 func TestDeadLetterRounds(t *testing.T) {
-	b := newShortLeaseBroker(t)
+	b := newLeaseBroker(t, time.Minute)
 	line := `{"key": "k", "value": "v", "headers": {"own": "1"}}`
 	for round := range 3 {
 		b.feed(line, "pub", "t", "--ndjson")

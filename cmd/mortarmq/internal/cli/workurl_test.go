@@ -160,7 +160,7 @@ func TestWorkURLUnreachable(t *testing.T) {
 	b.exec("job\n", "pub jobs --queue")
 	var attempt atomic.Value
 	s := httptest.NewUnstartedServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { attempt.Store(r.Header.Get("Mortarmq-Attempt")) }))
-	addr := s.Listener.Addr().String()
+	addr := testkit.FreeAddr(t)
 	s.Listener.Close()
 	done := make(chan outcome)
 	go func() { done <- b.exec("", "work jobs --until-end --name poster --url http://"+addr) }()
@@ -172,7 +172,7 @@ func TestWorkURLUnreachable(t *testing.T) {
 	time.Sleep(8 * reachPauseMin)
 	var err error
 	if s.Listener, err = stdnet.Listen("tcp", addr); err != nil {
-		t.Skip("the port was taken meanwhile: ", err)
+		t.Fatal(err)
 	}
 	s.Start()
 	defer s.Close()
