@@ -15,7 +15,7 @@ var guideSessions = []session{
 		{Run and test 1} &
 		serving
 		{A first queue 1}`,
-		prints: []string{"2\t2\t0\t0\t", `"deduplicated":false`, "resized photo 1\nresized photo 2\nresized photo 3\n"}},
+		prints: []string{"2\t2\t0\t0\t", `"deduplicated":false`, "resized photo 1\n", "resized photo 2\n", "resized photo 3\n"}},
 	{name: "kill it", page: "README.md", script: `
 		fails 'wait $BROKER'
 		{Kill it 1}`,
@@ -67,7 +67,7 @@ var guideSessions = []session{
 		{From the command line 1}
 		{From the command line 2}
 		{Over HTTP 1}`,
-		prints: []string{"HELLO\nWORLD\n", "LATER", `"pages": 3`}},
+		prints: []string{"HELLO\n", "WORLD\n", "LATER", `"pages": 3`}},
 	{name: "before production", page: "docs/guide/production.md", script: `
 		mortarmqd & serving
 		{Retry for an hour or a day 1}

@@ -42,10 +42,10 @@ var build = sync.OnceValues(func() ([]byte, error) {
 
 // wrappers come first on the PATH of a script.
 var wrappers = map[string]string{
-	// Load must not cause elections that the manual does not expect.
+	// Load must cause no election, and no report of a slow disk.
 	"mortarmqd": `case "$*" in
 *--config*) exec "$PROGRAMS/mortarmqd" --election-timeout-ms 3000 --disk-timeout-ms 60000 "$@" ;;
-*) exec "$PROGRAMS/mortarmqd" --listen-client 127.0.0.1:7188 --listen-admin 127.0.0.1:7190 --listen-http 127.0.0.1:7180 "$@" ;;
+*) exec "$PROGRAMS/mortarmqd" --disk-timeout-ms 60000 --listen-client 127.0.0.1:7188 --listen-admin 127.0.0.1:7190 --listen-http 127.0.0.1:7180 "$@" ;;
 esac`,
 	"go": `case "$*" in
 "build -o bin/ ./cmd/...") ln -s "$WRAPPERS" bin ;;
