@@ -9,18 +9,17 @@ import (
 	"fmt"
 	"log/slog"
 	"maps"
-	stdnet "net"
 	"os"
 	"path/filepath"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/mortarmq/mortarmq/broker"
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/client/admin"
+	"github.com/mortarmq/mortarmq/internal/testkit"
 )
 
 // node is a real broker with an admin port.
@@ -52,21 +51,12 @@ func (n *node) dial(token string) *node {
 	return n
 }
 
-// portsTried keeps the clusters of parallel tests apart.
-var portsTried atomic.Int32
-
 // openCluster starts three nodes.
 func openCluster(t *testing.T) (nodes []*node) {
 	secret := writeFile(t, "a secret of some length")
-	// The ports are below those that the system hands out, so none is taken
-	// between the look and its use.
 	var addrs, peers []string
-	for len(addrs) < 6 {
-		port := 15000 + os.Getpid()%300*24 + int(portsTried.Add(1))
-		if l, err := stdnet.Listen("tcp", fmt.Sprint("127.0.0.1:", port)); err == nil {
-			addrs = append(addrs, l.Addr().String())
-			l.Close()
-		}
+	for range 6 {
+		addrs = append(addrs, testkit.FreeAddr(t))
 	}
 	for i := range 3 {
 		peers = append(peers, fmt.Sprintf(`{"id":%d,"addr":%q,"client_addr":%q}`, i+1, addrs[i], addrs[3+i]))
@@ -75,7 +65,8 @@ func openCluster(t *testing.T) (nodes []*node) {
 		nodes = append(nodes, openNode(t, t.TempDir(), map[string]string{
 			"node_id": fmt.Sprint(i + 1), "listen_peer": addrs[i], "listen_client": addrs[3+i],
 			"peers": "[" + strings.Join(peers, ",") + "]", "cluster_secret_file": secret,
-			"disk_timeout_ms": "120000", // a busy machine is not to be reported as a slow disk
+			"disk_timeout_ms":     "120000", // a busy machine is not to be reported as a slow disk
+			"election_timeout_ms": "3000",   // nor to cause an election, which refuses a click
 		}))
 	}
 	return nodes

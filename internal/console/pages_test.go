@@ -94,6 +94,7 @@ func TestMessages(t *testing.T) {
 	search := func(field, text string, want ...string) {
 		t.Helper()
 		p.open("messages?topic=orders")
+		p.see("Newest messages") // or the page's first load may begin the search again
 		p.fill(field, text)
 		p.press("Enter", 13)
 		p.see(append(want, "Matches")...)

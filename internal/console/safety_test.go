@@ -29,9 +29,7 @@ func (p *tab) seeAsText(texts ...string) {
 	p.see(texts...)
 	p.lacks("\x1b", "\x00", "\u202e")
 	p.resize(360, 800)
-	if got := p.eval(`[document.images.length, document.documentElement.scrollWidth]`); got != "1,360" {
-		p.t.Errorf("%s: images and width are %s", p.eval("location.hash"), got)
-	}
+	p.wait(`document.images.length === 1 && document.documentElement.scrollWidth === 360`)
 	p.resize(1280, 800)
 }
 

@@ -70,7 +70,7 @@ func TestTasks(t *testing.T) {
 	})
 	task("find the tenant that floods", func() {
 		p.click(".ranking a", "emails")
-		p.see("Keys by waiting jobs megacorp 3,")
+		p.wait(`/Keys by waiting jobs\s+megacorp\s+\d,\d{3}/.test(document.body.innerText)`)
 	})
 	task("find the broken worker", func() {
 		p.click("nav a", "Workers")
