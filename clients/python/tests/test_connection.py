@@ -68,8 +68,11 @@ def test_broker_killed(
     with queue.worker(handler, lease=3, concurrency=2):
         until(lambda: job.info().state == "running")
         mortarmq_broker.kill()
-        with Client(timeout=0.3) as client, pytest.raises(mortarmq.UnavailableError) as caught:
-            client.queue("jobs").publish("never")
+        with socket.socket() as held:  # or the broker of another test may get the port
+            held.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+            held.bind(("127.0.0.1", int(mortarmq_broker.url.rpartition(":")[2])))
+            with Client(timeout=0.3) as client, pytest.raises(mortarmq.UnavailableError) as caught:
+                client.queue("jobs").publish("never")
         assert mortarmq_broker.url in str(caught.value)
         assert not caught.value.outcome_unknown
         later = queue.submit("y")
@@ -140,15 +143,17 @@ def test_bad_url(url: str) -> None:
     assert "secret" not in str(caught.value)
 
 
-def test_interrupt(mortarmq_broker: Broker, spawn: Spawn) -> None:
+def test_interrupt(spawn: Spawn, monkeypatch: pytest.MonkeyPatch) -> None:
     """Goal: Ctrl-C ends a publish and a worker that wait for a broker."""
-    mortarmq_broker.kill()
     patient = "with mortarmq.Client(timeout=3600) as client: client.queue('jobs')"
-    for call, status in ((".publish('x')", -signal.SIGINT), (".work(print)", 0)):
-        process = spawn(patient + call)
-        assert "no broker serves" in process.stderr.readline()
-        process.send_signal(signal.SIGINT)
-        assert process.wait() == status
+    with socket.socket() as closed:
+        closed.bind(("127.0.0.1", 0))
+        monkeypatch.setenv("MORTARMQ_URL", f"127.0.0.1:{closed.getsockname()[1]}")
+        for call, status in ((".publish('x')", -signal.SIGINT), (".work(print)", 0)):
+            process = spawn(patient + call)
+            assert "no broker serves" in process.stderr.readline()
+            process.send_signal(signal.SIGINT)
+            assert process.wait() == status
 
 
 def test_wrong_port(mortarmq_broker: Broker) -> None:

@@ -61,11 +61,16 @@ export async function proxy(t: TestContext, lose: (action: string, nth: number) 
   return { url: `http://127.0.0.1:${(server.address() as AddressInfo).port}`, counts };
 }
 
-/** Returns an address where nothing listens. */
+/** Returns an address where nothing listens. Its port is below those that the system hands out, so no other test's broker gets it. */
 export async function freeAddress(): Promise<string> {
   const server = http.createServer();
-  await once(server.listen(0, "127.0.0.1"), "listening");
-  const { port } = server.address() as AddressInfo;
+  const port = 10_000 + Math.floor(Math.random() * 20_000);
+  try {
+    await once(server.listen(port, "127.0.0.1"), "listening");
+  } catch (error) {
+    if ((error as NodeJS.ErrnoException).code === "EADDRINUSE") return freeAddress();
+    throw error;
+  }
   await once(server.close(), "close");
   return `127.0.0.1:${port}`;
 }
