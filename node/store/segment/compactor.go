@@ -121,7 +121,10 @@ func (c *compactor) onSave(p *partition, inlined bool) {
 // begin makes the compactor go through the segments of p from the first one.
 func (c *compactor) begin(p *partition, durable format.Sparse) {
 	x := p.sparse
-	x.durable, x.checkedTo = durable, 0
+	// No checkpoint has the holes of segments that are cut. But until p forgets
+	// these, their files may be read.
+	cut := x.durable.Above(p.trim.removed).Below(p.trim.cut + 1)
+	x.durable, x.checkedTo = cut+durable.Above(p.trim.cut), 0
 	if !x.queued {
 		x.queued = true
 		c.queue.Push(p)

@@ -267,3 +267,32 @@ func TestGapInDamagedSharedTails(t *testing.T) {
 	w.crash(simdisk.PowerLoss, w.checkGaps(0, logs))
 	w.checkGaps(1, logs)
 }
+
+// Goal: a compacted segment that is cut is no damage while the partition cannot
+// forget it yet, though no checkpoint has its holes any more.
+func TestCutOfCompactedSegmentWaits(t *testing.T) {
+	o := smallOptions()
+	o.ScrubBytesPerSecond = 1 << 20
+	w, m := newWorld(t, 1, o), &gapModel{}
+	w.recover(nil)
+	w.s.SetRoom(1 << 20)
+	checkpoint := func() {
+		w.flush()
+		w.s.AllowRemoval(w.s.checkpoint.generation)
+		w.settle()
+	}
+	w.addSegments(m, 3, 5000)
+	w.s.AddHoles(1, 0, format.SparseSegment{Gap: op.Gap{First: 1, Last: 3}, Holes: op.Gaps("").With(op.Gap{First: 1, Last: 2})})
+	checkpoint()
+	p := w.s.topics.find(1, 0)
+	if w.scrubbedAfter(clock.Second); p.segments[0].lacks != 2 {
+		t.Fatalf("it is not compacted: %+v", p.segments[0])
+	}
+
+	p.trim.queued = true // as if it waited for a writer
+	w.s.Cut(1, 0, 3)
+	checkpoint()
+	if w.scrubbedAfter(3 * clock.Second); len(w.damages()) > 0 {
+		t.Fatalf("%+v", w.damages())
+	}
+}
