@@ -252,7 +252,7 @@ const deadLetterWait = clock.Second
 func (gs *Groups) OnOutcome(o *op.Op, res *machine.Result) {
 	gs.onReceipt(o, res)
 	switch o.Kind {
-	case op.KindSet, op.KindConfigure, op.KindShare, op.KindGroupReset, op.KindSkip:
+	case op.KindSet, op.KindConfigure, op.KindShare, op.KindGroupReset, op.KindSkip, op.KindMove, op.KindCancel, op.KindDrop:
 		gs.onChange(o, res)
 	case op.KindTopicDelete, op.KindGroupDelete:
 		gs.dispatch, gs.plan = dispatch{}, machine.Plan{} // they may hold on to a large index

@@ -154,7 +154,8 @@ func (gs *Groups) wakeToIndex(id op.GroupID) {
 }
 
 // onChange is called after an op that may have left a group without an index
-// that it needs: it is new, was reset, or has other settings.
+// that it needs: it is new, was reset, or has other settings. Or jobs have left
+// it without a start, which makes room for others.
 func (gs *Groups) onChange(o *op.Op, res *machine.Result) {
 	switch {
 	case res.Code != wire.CodeOK:
