@@ -4,16 +4,18 @@ import (
 	"slices"
 
 	"github.com/mortarmq/mortarmq/checker"
+	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/sim/internal/stage"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
 // This file adds single jobs to jobModel (jobs.md). A cancelled job is settled
 // there, so checkLease reports it if it starts again.
 
-// changeJobs follows a Cancel or a Retry. The keeper's cancels name no state,
-// and its retries only jobs that have been delivered.
+// changeJobs follows a Cancel or a Retry. The keeper's cancels name no state but
+// running. It retries delayed jobs only in a queue with one group.
 func (q *queueWatch) changeJobs(v machine.View, m *jobModel, o *op.Op, res *machine.Result) {
 	_, _, now := v.Applied()
 	m.looksUp = true
@@ -21,7 +23,12 @@ func (q *queueWatch) changeJobs(v machine.View, m *jobModel, o *op.Op, res *mach
 	for n := range o.Jobs() {
 		i := int(o.JobAt(n)) - 1
 		switch j := &m.jobs[i]; {
-		case o.Kind == op.KindRetry && j.state == jobWaiting && j.until > now:
+		case o.OnlyState() == wire.JobRunning && j.state != jobInFlight:
+			continue
+		case o.OnlyState() == wire.JobDelayed && j.state == jobFresh && !m.isDue(i, now, v.Downtime()):
+			q.w.Coverage.Reach("sim.delayed_job_retried")
+			q.endDelay(v, m.group.topic, m.partition, i)
+		case o.OnlyState() == wire.JobRetrying && j.state == jobWaiting && j.until > now:
 			q.w.Coverage.Reach("sim.job_retried")
 			j.until = now
 			q.w.Rec.Jobs.Retried = append(q.w.Rec.Jobs.Retried, m.group.job(m.partition, o.JobAt(n)))
@@ -29,6 +36,7 @@ func (q *queueWatch) changeJobs(v machine.View, m *jobModel, o *op.Op, res *mach
 			continue
 		case j.state == jobInFlight:
 			j.cancelled = true
+			m.group.topic.CancelledAt[uint64(j.delivery)] = q.w.Now
 		default:
 			q.w.Coverage.Reach("sim.job_cancelled")
 			q.endCancelled(v, m, i)
@@ -58,8 +66,63 @@ func (q *queueWatch) freeDelay(v machine.View, g *queueGroup, p op.PartitionID, 
 		return
 	}
 	q.w.Coverage.Reach("sim.delay_freed")
-	message.due = now + v.Downtime()
-	q.w.Rec.Jobs.Undelayed = append(q.w.Rec.Jobs.Undelayed, checker.Job{Topic: g.topic.Name, Partition: uint16(p), Sequence: uint64(seq)})
+	q.endDelay(v, g.topic, p, i)
+}
+
+func (q *queueWatch) endDelay(v machine.View, t *queueTopic, p op.PartitionID, i int) {
+	_, _, now := v.Applied()
+	t.messages[p][i].due = now + v.Downtime()
+	q.w.Rec.Jobs.Undelayed = append(q.w.Rec.Jobs.Undelayed, checker.Job{Topic: t.Name, Partition: uint16(p), Sequence: uint64(i + 1)})
+}
+
+// checkRetryScope checks that the retry of a dead job is for its group alone.
+// Nothing else takes a job out of the built-in dead-letter topic of a queue.
+func (q *queueWatch) checkRetryScope(o *op.Op) {
+	g := q.groups[o.Origin.Group]
+	if g == nil || o.Kind != op.KindRedrive || o.Cause == op.CauseFailedGroup || q.w.QueuesLost {
+		return
+	}
+	if slices.ContainsFunc(q.models, func(m *jobModel) bool { return m.group.topic == g.topic && m.group != g }) {
+		g.models[o.Origin.Partition].fail(checker.PropertyJobEnds, int(o.Origin.Sequence)-1, "it is retried for all groups")
+	}
+}
+
+// retryDead follows an op that makes a new job of a dead one. It returns the
+// group for which that is meant, or 0 for all.
+func (q *queueWatch) retryDead(v machine.View, o *op.Op, res *machine.Result) op.GroupID {
+	g := q.groups[o.Origin.Group]
+	if g == nil || g.models == nil {
+		return 0
+	}
+	m, i := g.models[o.Origin.Partition], int(o.Origin.Sequence)-1
+	g.changes++
+	if j := &m.jobs[i]; o.Kind == op.KindRedrive && m.resets == 0 {
+		q.w.Coverage.Reach("sim.dead_job_retried")
+		q.w.requests.checkJob(g.job(m.partition, o.Origin.Sequence), inspect.QueryRetry, wire.JobDead)
+		if j.end != wire.JobDead || j.successor != 0 || stage.Identity(o.Key, o.Value) != g.topic.Records[m.partition][i].Payload {
+			m.fail(checker.PropertyJobEnds, i, "it is retried twice, with another content, or while it is %v %v", j.state, j.end)
+		}
+		j.successor, m.looksUp = res.Append.Sequence, true
+	}
+	if o.Cause != op.CauseFailedGroup {
+		return 0
+	}
+	return g.id
+}
+
+func (m *jobModel) isForOthers(i int) bool {
+	only := m.message(i).onlyFor
+	return only != 0 && only != m.group.id
+}
+
+// skipRetried follows a step that passes a job which another group has retried.
+func (q *queueWatch) skipRetried(v machine.View, m *jobModel, seq op.Sequence) {
+	if !m.isForOthers(int(seq) - 1) {
+		m.fail(checker.PropertyJobEnds, int(seq)-1, "it is skipped, and is meant for this group")
+	}
+	if v.Settled(m.group.id, m.partition, seq) {
+		q.drop(m.group, m.partition, seq, seq)
+	}
 }
 
 // endsCancelled follows an op that gives back a cancelled job, and reports
@@ -86,27 +149,39 @@ var lookupStates = [...][]wire.JobState{
 	jobSettled:  {wire.JobDone, wire.JobDead, wire.JobCancelled, wire.JobForgotten},
 }
 
-// compareLookups looks up each job. An upgrade or a gap may make a job
-// forgotten that was not cancelled. A cancel is forgotten only after
-// keep_finished_ms.
+// compareLookups looks up each job.
 func (m *jobModel) compareLookups(v machine.View, after *op.Op) {
 	_, _, now := v.Applied()
 	for i := range m.jobs {
 		j := &m.jobs[i]
 		got, _ := v.Job(m.group.id, m.partition, op.Sequence(i+1), now)
 		m.compareName(v, i, &got)
-		agrees := slices.Contains(lookupStates[j.state], got.State)
-		switch {
-		case j.end != 0:
-			agrees = got.State == j.end || got.State == wire.JobForgotten && (j.end != wire.JobCancelled || now+v.Downtime() >= j.endedAt+v.KeepFinished(m.group.id))
-		case j.state == jobInFlight:
-			agrees = agrees && got.Cancelling == j.cancelled
-		case j.state < jobDying:
-			agrees = agrees && m.isDue(i, now, v.Downtime()) == (got.Due == 0)
-		}
-		if !agrees {
-			m.fail(PropertyLookup, i, "after the op %v a lookup says %+v; it is %v %v", after.Kind, got, j.state, j.end)
+		waits := j.state == jobFresh || j.state == jobWaiting
+		if !m.agrees(v, i, &got) || waits && m.isDue(i, now, v.Downtime()) != (got.Due == 0) {
+			m.fail(PropertyLookup, i, "after the op %v a lookup says %+v; it is %v %v until %d", after.Kind, got, j.state, j.end, j.until)
 			return
 		}
 	}
+}
+
+// agrees reports whether a lookup may say this of a job, at the applied log time
+// or later. An upgrade or a gap may make a job forgotten that was not
+// cancelled. A cancel is forgotten only after keep_finished_ms.
+func (m *jobModel) agrees(v machine.View, i int, got *machine.JobView) bool {
+	j := &m.jobs[i]
+	switch {
+	case !slices.Contains(lookupStates[j.state], got.State):
+		return false
+	case got.State == wire.JobForgotten:
+		return j.end != wire.JobCancelled || m.w.leader.late.logTime(v)+v.Downtime()+1 >= j.endedAt+v.KeepFinished(m.group.id)
+	case j.end != 0:
+		return got.State == j.end && (j.successor == 0 || got.Successor == j.successor && !got.LetterLive)
+	case j.state >= jobDying:
+		return !j.dropped || got.State != wire.JobDone
+	case j.state == jobFresh:
+		return got.Due == 0 || got.Due+v.Downtime() == m.message(i).due
+	}
+	counted := m.group.topic.FirstVersion >= op.VersionFifth
+	isTimely := got.Due == j.until || j.state == jobInFlight && got.Due == j.until+1 || j.state == jobWaiting && got.Due == 0 // a deadline is rounded up
+	return isTimely && got.Cancelling == j.cancelled && (!counted || int64(got.Attempts) == j.attempts)
 }

@@ -110,7 +110,7 @@ func checksOf(n *simNode) []check {
 	}
 	checks = append(checks, &n.shadow, &w.delays, &w.leases, &n.late)
 	if len(w.Queues) > 0 {
-		checks = append(checks, &w.queues, &receiveWatch{}, &probationWatch{}, &w.results)
+		checks = append(checks, &w.queues, &receiveWatch{}, &probationWatch{}, &w.results, &w.lookups)
 	}
 	if w.Plan.Knob("nodes") > 1 {
 		checks = append(checks, &w.replicas, &w.promises, &n.drop, &n.handover, &deposedWatch{})

@@ -48,6 +48,7 @@ func newDispatchWatch() dispatchWatch {
 // opProposed judges a dispatch batch of a log of format 5, step by step, on a
 // copy of the model.
 func (q *queueWatch) opProposed(n *simNode, o *op.Op, now op.LogMillis) {
+	q.checkRetryScope(o)
 	g := q.groups[o.Group]
 	if o.Kind != op.KindDeal || g == nil || g.topic.Version < op.VersionFifth {
 		return
@@ -67,6 +68,9 @@ func (q *queueWatch) opProposed(n *simNode, o *op.Op, now op.LogMillis) {
 			g.choices.judge(chosen, trial.rivals(v, chosen, now), trial.running())
 			chosen.model.jobs[chosen.i].state = jobInFlight
 			trial.noteStart(chosen.key(), now)
+		} else if s.Action == op.ActionSkip {
+			trial.models[s.Partition].jobs[s.Sequence-1].state = jobSettled
+			g.choices = newDispatchWatch()
 		}
 	}
 	*v.Work() = meter // this is not the node's work

@@ -1,6 +1,8 @@
 package sim
 
 import (
+	"bytes"
+
 	"github.com/mortarmq/mortarmq/checker"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
@@ -22,7 +24,7 @@ type jobModel struct {
 	next       op.Sequence // the first job that the group has not moved past
 	lacksIndex bool        // as the machine says
 	mayLag     bool        // something has happened that lets the index be behind
-	looksUp    bool        // it has had a Cancel or a Retry, so lookups are compared
+	looksUp    bool        // it has had a cancel, a retry, a name or a reset, so lookups are compared
 	resets     int
 }
 
@@ -41,6 +43,9 @@ type modelJob struct {
 	end       wire.JobState // of one that was acknowledged, given up or cancelled
 	endedAt   op.LogMillis  // of a cancelled one, plus downtime
 	result    *modelResult  // of its ack, or nil
+	dropped   bool          // it was settled without an ack
+	successor op.Sequence   // that a retry has made of a dead one
+	errorText []byte        // of its last nack that had one
 
 	name     string // in a default group
 	followed bool   // another job had that name at its publish
@@ -112,7 +117,9 @@ func (m *jobModel) apply(v machine.View, o *op.Op, res *machine.Result) {
 		if j.state != jobDying && o.Cause != op.CauseReject {
 			m.fail(checker.PropertyJobEnds, i, "it becomes a dead letter while it is %v, with %d charges", j.state, j.failures)
 		}
-		j.state, j.end = jobSettled, wire.JobDead
+		if j.state, j.end = jobSettled, wire.JobDead; o.Cause == op.CauseReject {
+			j.errorText = nil // its nack has no op
+		}
 	case op.KindAck:
 		j.state, j.end = jobSettled, wire.JobDone
 		m.noteResult(o, res)
@@ -124,6 +131,9 @@ func (m *jobModel) apply(v machine.View, o *op.Op, res *machine.Result) {
 		m.giveBack(i, o, res, now)
 		j.expired = true
 	case op.KindNack:
+		if len(o.Text) > 0 && (held || o.Reason == op.NackReject) {
+			j.errorText = bytes.Clone(o.Text)
+		}
 		if o.Reason == op.NackReject {
 			j.state = jobDying
 			m.endRun(i, now)
@@ -265,7 +275,8 @@ func (m *jobModel) step(v machine.View, s *op.Step, id op.DeliveryID) (started b
 		m.checkOrder(i, s.Receive)
 		m.group.checkLimits(jobStart{model: m, i: i}, now)
 		m.group.noteStart(m.message(i).key, now)
-		*j = modelJob{state: jobInFlight, delivery: id, receive: s.Receive, until: until, failures: j.failures, name: j.name, attempts: j.attempts + 1}
+		*j = modelJob{state: jobInFlight, delivery: id, receive: s.Receive, until: until, failures: j.failures,
+			name: j.name, attempts: j.attempts + 1, errorText: j.errorText}
 		if m.group.topic.FirstVersion >= op.VersionFifth && (int64(d.Attempts) != j.attempts || int64(d.Charges) != j.failures) {
 			m.w.Note(PropertyAttempts, "%v starts attempt %d after %d failed ones, and %d after %d in the model",
 				m.group.job(m.partition, s.Sequence), d.Attempts, d.Charges, j.attempts, j.failures)
@@ -286,6 +297,8 @@ func (m *jobModel) checkLease(i int, now, delayTime op.LogMillis) {
 		m.fail(checker.PropertyLeaseOverlap, i, "it is leased at %d, and in flight under %x until %d", now, j.delivery, j.until)
 	case j.state > jobWaiting:
 		m.fail(checker.PropertyJobEnds, i, "it is leased while it is %v", j.state)
+	case m.isForOthers(i):
+		m.fail(checker.PropertyJobEnds, i, "it is leased, and was retried for another group")
 	case m.awaitsName(i):
 		m.fail(PropertyNames, i, "it starts before the other job with the name %q has ended", j.name)
 	case j.state == jobWaiting && now < j.until:

@@ -91,6 +91,7 @@ func (j *judge) afterTurn(n *simNode) {
 		n.late.sample()
 		w.audit.ask(n)
 		w.results.ask(n)
+		w.lookups.ask(n)
 		n.shadow.checkDirs()
 	}
 }

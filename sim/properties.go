@@ -52,7 +52,7 @@ const (
 	PropertyProbation     = "probation"              // a worker was slowed down without cause, or a broken one was not
 	PropertyJobCounts     = "job-counts"             // the counts of a shared group differ from the model
 	PropertyLookup        = checker.PropertyLookup   // the state of a single job differs from the model
-	PropertyResult        = "result"                 // a job's result is not that of the ack that counted, or a wait ended early
+	PropertyResult        = "result"                 // a job's result is not that of the ack that counted, or a wait ended early or late
 	PropertyJobKept       = actor.PropertyJobKept    // a job ran again though its worker lived and could reach the broker
 	PropertyRetryID       = "retry-id"               // a publish was refused for want of room for its retry id
 	PropertyWorkerIdle    = actor.PropertyWorkerIdle // a worker was told that it is idle beside a job, or twice

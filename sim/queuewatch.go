@@ -25,6 +25,7 @@ type queueWatch struct {
 	pausedTo op.LogMillis // the start of the epoch plus all its pauses
 
 	namedPublishes map[namedPublish]bool
+	ids            idModel
 }
 
 // queueTopic is the topic of a queue.
@@ -43,6 +44,7 @@ type queueMessage struct {
 
 	source          *queueTopic // of a dead letter, or nil
 	sourcePartition op.PartitionID
+	onlyFor         op.GroupID // that has retried it beside other groups, or 0
 }
 
 // queueGroup is a group of either kind that reads a queue's topic.
@@ -60,7 +62,8 @@ type queueGroup struct {
 }
 
 func newQueueWatch(w *world) queueWatch {
-	return queueWatch{w: w, topics: map[op.TopicID]*queueTopic{}, groups: map[op.GroupID]*queueGroup{}, namedPublishes: map[namedPublish]bool{}}
+	return queueWatch{w: w, topics: map[op.TopicID]*queueTopic{}, groups: map[op.GroupID]*queueGroup{},
+		namedPublishes: map[namedPublish]bool{}, ids: idModel{}}
 }
 
 func (q *queueWatch) started(n *simNode) { q.log.restarted(n) }
@@ -91,6 +94,9 @@ func (q *queueWatch) opApplied(n *simNode, h *op.Header, o *op.Op, res *machine.
 	meter := *v.Work()
 	if t := q.topics[o.Topic]; t != nil && o.Kind == op.KindPublish {
 		q.w.requests.checkPublish(t, o)
+		if o.Flags&op.FlagID != 0 {
+			q.ids.publish(q.w, h.LogTime, o, res, o.ProducerID != 0 && q.namedPublishes[publishOf(o)])
+		}
 	}
 	if o.Kind == op.KindPublish && len(o.Name) > 0 {
 		q.publishNamed(v, o, res)
@@ -281,7 +287,7 @@ func (q *queueWatch) reset(v machine.View, m *jobModel, next op.Sequence) {
 	g.topic.WasReset[g.name], g.choices = true, newDispatchWatch()
 	clear(m.jobs)
 	m.resets++
-	m.mayLag = true
+	m.mayLag, m.looksUp = true, m.looksUp || !m.inFourth()
 	q.drop(g, m.partition, 1, next-1)
 	q.dropRemoved(v, g, m.partition)
 }
@@ -304,10 +310,12 @@ func (q *queueWatch) skip(m *jobModel, o *op.Op) {
 }
 
 // deal follows a dispatch batch.
-func (g *queueGroup) deal(v machine.View, o *op.Op) {
+func (q *queueWatch) deal(v machine.View, g *queueGroup, o *op.Op) {
 	for n := range o.Steps() {
 		s := o.Step(n)
-		if started := g.models[s.Partition].step(v, &s, o.Delivery+op.DeliveryID(n)); !started && s.Action == op.ActionLease {
+		if s.Action == op.ActionSkip {
+			q.skipRetried(v, g.models[s.Partition], s.Sequence)
+		} else if started := g.models[s.Partition].step(v, &s, o.Delivery+op.DeliveryID(n)); !started && s.Action == op.ActionLease {
 			g.choices = newDispatchWatch()
 		}
 	}
@@ -326,6 +334,9 @@ func (q *queueWatch) addRecord(v machine.View, o *op.Op, res *machine.Result) {
 	if g := q.groups[o.Group]; g != nil && o.Kind == op.KindDeadLetter {
 		q.w.Coverage.Reach("sim.dead_letter_in_queue")
 		message.source, message.sourcePartition = g.topic, o.Partition
+	}
+	if o.Origin.Group != 0 {
+		message.onlyFor = q.retryDead(v, o, res)
 	}
 	t.Records[p], t.messages[p] = append(t.Records[p], record), append(t.messages[p], message)
 	for _, l := range q.models {
@@ -354,9 +365,9 @@ func (q *queueWatch) follow(v machine.View, g *queueGroup, o *op.Op, res *machin
 	}
 	switch o.Kind {
 	case op.KindAck:
-		g.topic.Acked[g.job(o.Partition, o.Sequence)] = true
+		g.topic.Acked[g.job(o.Partition, o.Sequence)] = uint64(o.Delivery)
 	case op.KindDeal:
-		g.deal(v, o)
+		q.deal(v, g, o)
 	case op.KindCancel, op.KindRetry:
 		q.changeJobs(v, g.models[o.Partition], o, res)
 	case op.KindGroupReset:
@@ -426,7 +437,7 @@ func (q *queueWatch) drop(g *queueGroup, p op.PartitionID, from, to op.Sequence)
 		}
 		g.topic.GivenUp[g.job(p, i+1)] = true
 		if g.models != nil {
-			g.models[p].jobs[i].state = jobSettled
+			g.models[p].jobs[i].state, g.models[p].jobs[i].dropped = jobSettled, true
 		}
 	}
 	if now := checker.Time(q.w.Now); to > 0 {

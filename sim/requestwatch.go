@@ -3,6 +3,7 @@ package sim
 import (
 	"slices"
 
+	"github.com/mortarmq/mortarmq/checker"
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/node"
 	"github.com/mortarmq/mortarmq/node/inspect"
@@ -111,13 +112,16 @@ func (rw *requestWatch) checkGroupOp(g *queueGroup, o *op.Op) {
 // checkJobs checks that an operator has named each job of a Cancel or a Retry.
 func (rw *requestWatch) checkJobs(g *queueGroup, o *op.Op, kind inspect.QueryKind) {
 	for i := range o.Jobs() {
-		job := g.job(o.Partition, o.JobAt(i))
-		isJob := func(id wire.JobID) bool { return id.Partition == job.Partition && id.Sequence == job.Sequence }
-		if !rw.wasAsked(kind, func(q *inspect.Query) bool {
-			return q.Topic == job.Topic && q.Group == job.Group && slices.ContainsFunc(q.Jobs.IDs, isJob)
-		}) {
-			rw.w.Note(PropertyAsAsked, "%v: no operator has asked for the op %v", job, o.Kind)
-		}
+		rw.checkJob(g.job(o.Partition, o.JobAt(i)), kind, o.OnlyState())
+	}
+}
+
+func (rw *requestWatch) checkJob(job checker.Job, kind inspect.QueryKind, state wire.JobState) {
+	isJob := func(id wire.JobID) bool { return id.Partition == job.Partition && id.Sequence == job.Sequence }
+	if !rw.wasAsked(kind, func(q *inspect.Query) bool {
+		return q.Topic == job.Topic && q.Group == job.Group && q.Jobs.State == state && slices.ContainsFunc(q.Jobs.IDs, isJob)
+	}) {
+		rw.w.Note(PropertyAsAsked, "%v: no operator has asked to cancel or retry it while it is %v", job, state)
 	}
 }
 

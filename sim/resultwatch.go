@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"slices"
 
+	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
@@ -37,7 +38,7 @@ func (m *jobModel) noteResult(o *op.Op, res *machine.Result) {
 type resultWatch struct {
 	blindCheck
 	w    *world
-	open map[uint64]jobQuestion // by the id of the query
+	open map[uint64]*jobQuestion // by the id of the query
 }
 
 type jobQuestion struct {
@@ -45,30 +46,56 @@ type jobQuestion struct {
 	index  int
 	resets int // of the model, when it was asked
 	waits  bool
+
+	node        *simNode
+	incarnation int
+	endedAt     clock.Instant // on the patient clock: when its job was first seen settled, or 0
 }
+
+// waitLateMax is how long a wait may last beyond its job. It may first have had
+// to wait 3 s for the read barrier.
+const waitLateMax = 3*clock.Second + lateMax
 
 // jobQuestions is how many jobs of each partition a sample asks about.
 const jobQuestions = 3
 
 func (rw *resultWatch) ask(n *simNode) {
 	w, v := rw.w, n.process.Machine().View()
+	rw.checkWaits(n)
 	r := prng.New(uint64(w.Now))
 	for _, m := range w.queues.models {
 		t := m.group.topic
 		if t.Int("results") == 0 || t.FirstVersion < op.VersionFifth || len(m.jobs) == 0 || w.QueuesLost {
 			continue
 		}
-		g, _ := v.Group(m.group.id)
 		for range jobQuestions {
 			i := r.Intn(len(m.jobs))
-			id := wire.JobID{Tag: v.JobTag(g.Topic, wire.ClusterTag(w.ClusterID)), Partition: uint16(m.partition), Sequence: uint64(i + 1)}
-			q := inspect.Query{Kind: inspect.QueryJob, Topic: t.Name, Group: m.group.name, Jobs: &inspect.JobQuery{IDs: []wire.JobID{id}, Result: true}}
+			q := inspect.Query{Kind: inspect.QueryJob, Topic: t.Name, Group: m.group.name, Jobs: &inspect.JobQuery{IDs: []wire.JobID{m.idOf(v, i)}, Result: true}}
 			if m.jobs[i].state != jobSettled {
 				q.Kind = inspect.QueryJobEnd
 			}
-			rw.open[n.query(q)] = jobQuestion{m, i, m.resets, q.Kind == inspect.QueryJobEnd}
+			rw.open[n.query(q)] = &jobQuestion{model: m, index: i, resets: m.resets, waits: q.Kind == inspect.QueryJobEnd, node: n, incarnation: n.incarnation}
 		}
 		n.wantTurn()
+	}
+}
+
+// checkWaits finds a wait that outlasts its job.
+func (rw *resultWatch) checkWaits(n *simNode) {
+	late := uint64(0)
+	for id, q := range rw.open { // order-free: a maximum, and each on its own
+		switch {
+		case q.incarnation != q.node.incarnation || q.resets != q.model.resets || rw.w.QueuesLost:
+			delete(rw.open, id)
+		case q.node != n || !q.waits || q.model.jobs[q.index].state != jobSettled:
+		case q.endedAt == 0:
+			q.endedAt = n.late.patient
+		case n.late.patient.Sub(q.endedAt) > waitLateMax:
+			late = max(late, id)
+		}
+	}
+	if q := rw.open[late]; q != nil {
+		q.model.fail(PropertyResult, q.index, "it has ended long ago, and the wait for it goes on")
 	}
 }
 

@@ -111,6 +111,12 @@ func (r *retentionWatch) onApplied(v machine.View, o *op.Op, res *machine.Result
 	case res.Code != wire.CodeOK:
 	case o.Kind == op.KindCancel || o.Replace:
 		r.freeDelays(v, o.Topic)
+	case o.Kind == op.KindRetry && o.OnlyState() == wire.JobDelayed:
+		_, _, now := v.Applied()
+		for i := range o.Jobs() {
+			due := r.log(o.Topic, o.Partition).due
+			due[o.JobAt(i)] = min(due[o.JobAt(i)], now+v.Downtime())
+		}
 	case res.Gap.Last > 0:
 		r.checkSegment(v, o, res.Gap)
 	case o.HasHoles():

@@ -67,6 +67,7 @@ type world struct {
 	backups   backups
 	audit     audit
 	results   resultWatch
+	lookups   lookupWatch
 
 	largeMessages bool              // a node has read a PUB above smallFrameMax
 	beforeEnding  map[string]uint64 // the coverage before the last stop of the nodes
@@ -93,7 +94,8 @@ func newWorld(p *plan.Plan, o Options) *world {
 	w.requests = requestWatch{w: w, calls: map[receiptCall]bool{}}
 	w.queues = newQueueWatch(w)
 	w.schedules = scheduleWatch{w: w, byName: map[string]*modelSchedule{}, named: map[string]machine.JobPlace{}}
-	w.results = resultWatch{w: w, open: map[uint64]jobQuestion{}}
+	w.results = resultWatch{w: w, open: map[uint64]*jobQuestion{}}
+	w.lookups = lookupWatch{w: w, open: map[uint64]*lookup{}}
 	w.audit = audit{w: w, on: p.Knob("audit") != 0, open: map[uint64]question{}}
 
 	w.actors = actor.New(w.Stage, actorWorld{w}, &w.leases, &w.delays, &w.model)

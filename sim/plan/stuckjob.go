@@ -39,6 +39,9 @@ func (g *generator) scatteredJobs() {
 	p := g.plan
 	producer := g.beginStuck(r)
 	p.setKnob("checkpoint_every", pick(r, 200*millisecond, second))
+	if p.Knob("max_delayed") < 10 { // one after the other, the delays would outlast the run
+		p.setKnob("max_delayed", 10)
+	}
 	for i := range 20 {
 		at := latestEarly + p.End*clock.Duration(i)/40
 		g.add(r, at, "publish", producer, num("n", r.Range(1, 2)), num("delay", p.End/clock.Duration(r.Range(1, 3))))

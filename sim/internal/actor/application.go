@@ -6,12 +6,15 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/mortarmq/mortarmq/checker"
 	"github.com/mortarmq/mortarmq/client/core"
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/net"
+	"github.com/mortarmq/mortarmq/sim/internal/stage"
 	"github.com/mortarmq/mortarmq/sim/plan"
 	"github.com/mortarmq/mortarmq/sim/prng"
 	"github.com/mortarmq/mortarmq/sim/simnet"
+	"github.com/mortarmq/mortarmq/wire"
 )
 
 // application is a process with any number of producers, consumers and workers
@@ -144,6 +147,12 @@ func (a *application) turn() {
 
 // onOutcomes passes those of receives and receipts to their callers.
 func (a *application) onOutcomes() {
+	for _, s := range a.out.Settled {
+		if r := a.reader(s.Consumer); r != nil && r.shared && s.Settle == core.SettleAck {
+			job := checker.Job{Topic: r.queue.Name, Group: r.group, Partition: s.Partition, Sequence: s.Sequence}
+			a.checkAck(r.queue, job, s.DeliveryID, s.Code != wire.CodeOK, s.Lost)
+		}
+	}
 	for i := range a.out.Received {
 		if !slices.ContainsFunc(a.receivers, func(r *receiver) bool { return r.onReceived(&a.out.Received[i]) }) {
 			a.w.Fail(PropertyHandlers, "client %d gets a second outcome of a receive", a.id)
@@ -153,6 +162,17 @@ func (a *application) onOutcomes() {
 		if !slices.ContainsFunc(a.receivers, func(r *receiver) bool { return r.onAnswer(&a.out.Answers[i]) }) {
 			a.w.Fail(PropertyHandlers, "client %d gets a second outcome of a call with a receipt", a.id)
 		}
+	}
+}
+
+// checkAck checks that the outcome of an ack is true, unless it is unknown.
+func (a *application) checkAck(q *stage.Queue, job checker.Job, delivery uint64, failed, unknown bool) {
+	switch by := q.Acked[job]; {
+	case unknown || a.w.QueuesLost:
+	case failed && by == delivery:
+		a.w.Note(PropertyHandlers, "client %d is told that its ack of %v has failed for certain, and it has settled the job", a.id, job)
+	case !failed && by == 0 && !q.GivenUp[job]:
+		a.w.Note(PropertyHandlers, "client %d is told that %v is settled, and it is not", a.id, job)
 	}
 }
 

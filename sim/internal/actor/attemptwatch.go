@@ -1,6 +1,7 @@
 package actor
 
 import (
+	"bytes"
 	"fmt"
 
 	"github.com/mortarmq/mortarmq/client/core"
@@ -193,7 +194,7 @@ func (t *attemptWatch) checkNack(m *wire.Nack) {
 	switch {
 	case m.Reason == wire.NackRelease && m.Flags&wire.FlagNackUnseen != 0:
 		t.w.Coverage.Reach("sim.job_given_back_unseen")
-	case m.Reason == wire.NackRetry && len(m.Text) > 0: // the broker has refused a result; no handler gives a text
+	case m.Reason == wire.NackRetry && len(m.Text) > 0 && !bytes.HasPrefix(m.Text, []byte(errorPrefix)): // the broker has refused a result
 	case !t.asked[jobOfReceipt(r)][m.Reason]:
 		t.w.Note(PropertyAttempts, "client %d sends a NACK with the reason %v for delivery %x of sequence %d, and no handler or call has asked for that",
 			t.client, m.Reason, r.DeliveryID, r.Sequence)

@@ -32,6 +32,7 @@ type run struct {
 	silence    clock.Duration // for which its process had heard nothing at the start
 	start, end clock.Instant  // end is Never unless it has returned
 	result     core.Settle
+	toldAt     clock.Instant // that its job is cancelled or lost; Never unless it was
 }
 
 // until returns when the handler returned or its process died.
@@ -47,6 +48,7 @@ func (h *handlerWatch) onStart(r *reader, d *core.Delivery) *run {
 	x := &run{
 		reader: r, life: r.app.life, job: checker.Job{Topic: r.queue.Name, Group: r.group, Partition: d.Partition, Sequence: d.Sequence},
 		delivery: d.DeliveryID, payload: stage.Identity(d.Key, d.Value), suspect: d.Suspect, start: h.w.Now, end: clock.Never,
+		toldAt:  clock.Never,
 		silence: h.w.Now.Sub(r.app.life.heardAt),
 	}
 	if given := h.w.Jobs[x.payload].Priority; r.shared && d.Priority != given {
@@ -105,8 +107,13 @@ func (h *handlerWatch) onIdle(r *reader) {
 	}
 }
 
-// onJobLost checks that a worker loses a job only for a reason.
-func (h *handlerWatch) onJobLost(x *run) {
+// onTold checks that a worker loses a job only for a reason.
+func (h *handlerWatch) onTold(x *run, what core.EventKind) {
+	x.toldAt = min(x.toldAt, h.w.Now)
+	if what == core.EventJobCancelled {
+		h.w.Coverage.Reach("sim.cancel_told")
+		return
+	}
 	purged := x.reader.queue.GivenUp[x.job] && !slices.Contains(h.w.Rec.Jobs.Dead, x.job) && !slices.Contains(h.w.Rec.Jobs.Moved, x.job)
 	if !h.w.Waived(PropertyJobKept, "a worker that lives keeps its lease", h.ifCutOff(x.life, x.start, h.w.Now), h.ifLeaseTooShort(x, h.w.Now),
 		waiver.When(purged, "the job was dropped"), waiver.When(h.w.QueuesLost, "the log may have gone back"),
@@ -119,6 +126,7 @@ func (h *handlerWatch) onJobLost(x *run) {
 func (h *handlerWatch) check() {
 	for i, x := range h.runs {
 		h.checkContent(x)
+		h.checkCancel(x)
 		runs := h.byJob[x.job]
 		if k := slices.Index(runs, x); k > 0 {
 			h.checkRepeat(runs[k-1], x)
@@ -148,6 +156,24 @@ func (h *handlerWatch) checkContent(x *run) {
 		if took := x.start.Sub(c.at); took < least {
 			h.w.Note(checker.PropertyEarly, "client %d ran %v after %d ms, and its delay is %d ms", x.life.client, x.job, took.Millis(), c.delay.Millis())
 		}
+	}
+}
+
+// cancelLateMax is how soon a handler must learn that its job is cancelled.
+const cancelLateMax = 2 * clock.Second
+
+// checkCancel checks that a handler is told of a cancel in time.
+func (h *handlerWatch) checkCancel(x *run) {
+	at, cancelled := x.reader.queue.CancelledAt[x.delivery]
+	due := max(at, x.start).Add(cancelLateMax)
+	if !cancelled || min(x.toldAt, x.until()) <= due {
+		return
+	}
+	disturbs := func(e plan.Event) bool {
+		return (e.Kind.Fault() || e.Kind.Name == "hostile") && clock.Instant(e.At) <= due
+	}
+	if !h.w.Waived(PropertyHandlers, "a handler learns of a cancel", waiver.When(slices.ContainsFunc(h.w.Plan.Events, disturbs), "there was a fault")) {
+		h.w.Note(PropertyHandlers, "client %d runs %v, which was cancelled at %s, and is not told in time", x.life.client, x.job, stage.FormatInstant(at))
 	}
 }
 

@@ -8,13 +8,19 @@ import (
 	"github.com/mortarmq/mortarmq/wire"
 )
 
+// retriedStates are the words of the event retry_jobs.
+var retriedStates = [...]wire.JobState{wire.JobRetrying, wire.JobDelayed, wire.JobDead}
+
 // changeJobs begins a cancel or a retry, by listing the jobs for it.
 func (k *keeper) changeJobs(q *stage.Queue, e *plan.Event) {
 	c := &queueChange{queue: q, then: inspect.QueryRetry, every: int(e.Int("every"))}
-	state := wire.JobRetrying
+	state := wire.JobState(e.Int("state"))
 	if e.Kind.Name == "cancel_jobs" {
-		c.then, state = inspect.QueryCancel, wire.JobState(e.Int("state"))
+		c.then = inspect.QueryCancel
+	} else {
+		state = retriedStates[state]
 	}
+	k.inDoubt = k.inDoubt || state == wire.JobDead // its answer counts no moves
 	c.Query = inspect.Query{Kind: inspect.QueryJobs, Topic: q.Name, Group: stage.SharedGroupOf(e), Max: int(e.Int("max")),
 		Jobs: &inspect.JobQuery{State: state, Brief: true}}
 	k.add(c)
@@ -22,9 +28,10 @@ func (k *keeper) changeJobs(q *stage.Queue, e *plan.Event) {
 
 // onListed turns a list into its change, and reports whether that names a job.
 func (c *queueChange) onListed(a *inspect.Answer) bool {
+	listed := c.Jobs.State
 	c.Kind, c.Jobs = c.then, &inspect.JobQuery{}
-	if c.Kind == inspect.QueryRetry {
-		c.Jobs.State = wire.JobRetrying
+	if c.Kind == inspect.QueryRetry || listed == wire.JobRunning && c.every > 1 {
+		c.Jobs.State = listed
 	}
 	for i := c.every - 1; i < len(a.Jobs); i += c.every {
 		c.Jobs.IDs = append(c.Jobs.IDs, a.Jobs[i].ID)

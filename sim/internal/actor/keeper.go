@@ -217,7 +217,7 @@ func (k *keeper) checkRedriven(c *queueChange) {
 	left := 0
 	for p, last := range c.last {
 		for i := range last {
-			if job := (checker.Job{Topic: c.Topic, Partition: uint16(p), Sequence: uint64(i + 1)}); !c.queue.Acked[job] && !c.queue.GivenUp[job] {
+			if job := (checker.Job{Topic: c.Topic, Partition: uint16(p), Sequence: uint64(i + 1)}); c.queue.Acked[job] == 0 && !c.queue.GivenUp[job] {
 				left++
 			}
 		}

@@ -81,10 +81,10 @@ func (r *reader) onEvent(e *core.Event) {
 		}
 		r.resumeAt = r.app.w.Now.Add(clock.Second)
 		r.forget()
-	case core.EventJobLost:
+	case core.EventJobLost, core.EventJobCancelled:
 		for _, x := range r.running {
 			if x.delivery == e.Ref {
-				r.app.w.handlers.onJobLost(x)
+				r.app.w.handlers.onTold(x, e.Kind)
 			}
 		}
 	case core.EventIdle:

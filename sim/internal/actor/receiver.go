@@ -29,8 +29,9 @@ type receiver struct {
 
 // receiptCall is an ack, nack or extend without an outcome.
 type receiptCall struct {
-	job     checker.Job
-	settles bool
+	job      checker.Job
+	delivery uint64
+	settles  bool
 }
 
 func newReceiver(a *application, e *plan.Event, q *stage.Queue) *receiver {
@@ -101,8 +102,9 @@ func (r *receiver) call(receipt wire.Receipt, in core.Input) {
 		addResult(&in, r.queue, receipt.Partition, receipt.Sequence)
 	}
 	r.calls[in.Ref] = receiptCall{
-		job:     checker.Job{Topic: r.queue.Name, Group: stage.SharedGroupOf(r.spec), Partition: receipt.Partition, Sequence: receipt.Sequence},
-		settles: in.Kind == core.InputReceipt && in.Settle == core.SettleAck,
+		job:      checker.Job{Topic: r.queue.Name, Group: stage.SharedGroupOf(r.spec), Partition: receipt.Partition, Sequence: receipt.Sequence},
+		delivery: receipt.DeliveryID,
+		settles:  in.Kind == core.InputReceipt && in.Settle == core.SettleAck,
 	}
 	a.queueInput(in)
 	if odd := r.isOdd(); odd && r.isOdd() { // rarer than the other oddities
@@ -114,9 +116,8 @@ func (r *receiver) call(receipt wire.Receipt, in core.Input) {
 func (r *receiver) onAnswer(o *core.Answer) bool {
 	c, ok := r.calls[o.Ref]
 	delete(r.calls, o.Ref)
-	w := r.app.w
-	if ok && c.settles && !o.Err.Failed() && !r.queue.Acked[c.job] && !r.queue.GivenUp[c.job] && !w.QueuesLost {
-		w.Note(PropertyHandlers, "client %d is told that %v is settled, and it is not", r.app.id, c.job)
+	if ok && c.settles {
+		r.app.checkAck(r.queue, c.job, c.delivery, o.Err.Failed(), o.Err.Unknown)
 	}
 	return ok
 }

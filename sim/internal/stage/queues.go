@@ -19,10 +19,11 @@ type Queue struct {
 	TopicID     uint16 // from then on
 
 	// What the ops in the log have done.
-	FirstVersion, Version uint8           // of the log's format, when it was made and now
-	WasReset              map[string]bool // by the name of the group
-	Records               [][]QueueRecord // by partition; Records[p][i] has sequence i+1
-	Acked                 map[checker.Job]bool
+	FirstVersion, Version uint8                    // of the log's format, when it was made and now
+	WasReset              map[string]bool          // by the name of the group
+	Records               [][]QueueRecord          // by partition; Records[p][i] has sequence i+1
+	Acked                 map[checker.Job]uint64   // by which delivery, the last time
+	CancelledAt           map[uint64]clock.Instant // by the delivery that was in flight
 	// GivenUp has the messages that a group settled without an ACK,
 	// or that were gone before it began.
 	GivenUp map[checker.Job]bool
@@ -74,8 +75,8 @@ func queuesOf(p *plan.Plan) (queues []*Queue) {
 			made[e.Int("queue")] = true
 			queues = append(queues, &Queue{
 				Event: e, Name: QueueName(e.Int("queue")), Lease: e.Span("lease"), ByKey: e.On("by_key"),
-				Records: make([][]QueueRecord, e.Int("partitions")), Acked: map[checker.Job]bool{}, GivenUp: map[checker.Job]bool{},
-				ReadySince: map[checker.Job]clock.Instant{}, WasReset: map[string]bool{},
+				Records: make([][]QueueRecord, e.Int("partitions")), Acked: map[checker.Job]uint64{}, GivenUp: map[checker.Job]bool{},
+				ReadySince: map[checker.Job]clock.Instant{}, WasReset: map[string]bool{}, CancelledAt: map[uint64]clock.Instant{},
 			})
 		}
 	}

@@ -1,0 +1,193 @@
+package sim
+
+import (
+	"bytes"
+	"slices"
+
+	"github.com/mortarmq/mortarmq/node/inspect"
+	"github.com/mortarmq/mortarmq/node/machine"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/sim/internal/stage"
+	"github.com/mortarmq/mortarmq/sim/prng"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// lookupWatch asks what an operator asks about jobs: for one by its id or its
+// name, and for lists. It judges an answer only if no op was about the group
+// since the question, because only then is there a single right one.
+type lookupWatch struct {
+	blindCheck
+	w    *world
+	open map[uint64]*lookup // by the id of the query
+}
+
+// lookup is a question about the jobs of a group.
+type lookup struct {
+	inspect.Query
+	group   *queueGroup
+	changes int // of the group, when it was asked
+
+	// Of a list:
+	selected map[wire.JobID]bool // what it would have had when it was asked
+	listed   map[wire.JobID]bool // on its pages so far
+}
+
+// lookupPermille of the samples ask.
+const lookupPermille = 400
+
+func (lw *lookupWatch) ask(n *simNode) {
+	w, r := lw.w, prng.New(uint64(lw.w.Now))
+	if len(w.queues.models) == 0 || w.Quiesced || !r.Bool(lookupPermille) {
+		return
+	}
+	m := w.queues.models[r.Intn(len(w.queues.models))]
+	g := m.group
+	if len(m.jobs) == 0 || m.inFourth() || !m.looksUp && !w.audit.on || !lw.isCurrent(n, g) {
+		return
+	}
+
+	v, i := n.process.Machine().View(), r.Intn(len(m.jobs))
+	l := &lookup{Query: inspect.Query{Kind: inspect.QueryJob, Topic: g.topic.Name, Group: g.name, Jobs: &inspect.JobQuery{}}, group: g, changes: g.changes}
+	switch {
+	case r.Bool(400):
+		l.Kind, l.Max = inspect.QueryJobs, []int{2, 1000}[r.Intn(2)]
+		l.Jobs.State, l.Jobs.Brief = listedStates[r.Intn(len(listedStates))], r.Bool(700)
+		if r.Bool(200) {
+			l.Jobs.Key = []byte(m.message(i).key)
+		}
+		_, _, now := v.Applied()
+		l.selected, l.listed = l.selection(v, now), map[wire.JobID]bool{}
+	case m.jobs[i].name != "" && r.Bool(500):
+		l.Jobs.Name = m.jobs[i].name
+	default:
+		l.Jobs.IDs = []wire.JobID{m.idOf(v, i)}
+	}
+	lw.send(n, l)
+}
+
+var listedStates = []wire.JobState{
+	wire.JobAny, wire.JobDelayed, wire.JobReady, wire.JobBlocked, wire.JobRunning, wire.JobRetrying, wire.JobDead, wire.JobCancelled,
+}
+
+func (lw *lookupWatch) send(n *simNode, l *lookup) {
+	lw.open[n.query(l.Query)] = l
+	n.wantTurn()
+}
+
+// isCurrent reports whether the model of a group has a node's state.
+func (lw *lookupWatch) isCurrent(n *simNode, g *queueGroup) bool {
+	return n == lw.w.leader && lw.w.queues.sharedGroup(n, g.topic.Name, g.name) == g
+}
+
+func (lw *lookupWatch) answered(n *simNode, a *inspect.Answer) {
+	l := lw.open[a.ID]
+	delete(lw.open, a.ID)
+	if l == nil || l.changes != l.group.changes || !lw.isCurrent(n, l.group) {
+		return
+	}
+	v := n.process.Machine().View()
+	meter := *v.Work()
+	switch {
+	case l.Jobs.Name != "" && (a.Code == wire.CodeOK || a.Code == wire.CodeUnknownJob):
+		lw.checkNamed(l, a.Jobs)
+	case a.Code != wire.CodeOK:
+	case l.Kind == inspect.QueryJobs:
+		lw.checkPage(n, l, a)
+	default:
+		l.group.models[a.Jobs[0].ID.Partition].checkJob(v, &a.Jobs[0])
+	}
+	*v.Work() = meter // this is not the node's work
+}
+
+// checkNamed checks the jobs of a name, of which the newer one comes first.
+func (lw *lookupWatch) checkNamed(l *lookup, got []inspect.JobInfo) {
+	want := l.group.jobsNamed(l.Jobs.Name)
+	agrees := len(got) == len(want)
+	for k := 0; agrees && k < len(got); k++ {
+		agrees = slices.ContainsFunc(want, func(s jobStart) bool {
+			isJob := uint16(s.model.partition) == got[k].ID.Partition && uint64(s.i+1) == got[k].ID.Sequence
+			return isJob && (len(got) == 1 || s.model.jobs[s.i].followed || k == 1)
+		})
+	}
+	if !agrees {
+		lw.w.Note(PropertyLookup, "%s: a lookup of the name %q has %+v, and the model has %v", l.Topic, l.Jobs.Name, got, want)
+	}
+}
+
+// selection returns the jobs that a list must have at a log time, by the lookup
+// of each.
+func (l *lookup) selection(v machine.View, now op.LogMillis) map[wire.JobID]bool {
+	meter := *v.Work()
+	selected := map[wire.JobID]bool{}
+	for _, m := range l.group.models {
+		for i := range m.jobs {
+			j, _ := v.Job(l.group.id, m.partition, op.Sequence(i+1), now)
+			isPast := j.State == wire.JobDead && j.HasEndTime && !j.LetterLive
+			if l.Jobs.State.Selects(j.State) && !isPast && (len(l.Jobs.Key) == 0 || string(l.Jobs.Key) == m.message(i).key) {
+				selected[m.idOf(v, i)] = true
+			}
+		}
+	}
+	*v.Work() = meter // this is not the node's work
+	return selected
+}
+
+// checkPage checks a page of a list, and asks for the next. A job whose state
+// time has changed meanwhile may be listed or not.
+func (lw *lookupWatch) checkPage(n *simNode, l *lookup, a *inspect.Answer) {
+	for _, j := range a.Jobs {
+		m, i := l.group.models[j.ID.Partition], int(j.ID.Sequence)-1
+		if l.listed[j.ID] || !l.Jobs.State.Selects(j.State) || len(l.Jobs.Key) > 0 && string(l.Jobs.Key) != m.message(i).key {
+			m.fail(PropertyLookup, i, "it is %v, and listed twice or wrongly among the %v jobs with the key %q", j.State, l.Jobs.State, l.Jobs.Key)
+		}
+		l.listed[j.ID] = true
+	}
+	if !a.Done {
+		next := *l.Jobs
+		next.From, l.Jobs = a.NextJobs, &next
+		lw.send(n, l)
+		return
+	}
+
+	lw.w.Coverage.Reach("sim.jobs_listed")
+	v := n.process.Machine().View()
+	still := l.selection(v, n.late.logTime(v)+op.LogMillis(lateMax.Millis()))
+	for _, m := range l.group.models {
+		for i := range m.jobs {
+			// A cancelled job may have lost its record, and so its key.
+			hasKey := len(l.Jobs.Key) == 0 || m.jobs[i].state != jobSettled
+			if id := m.idOf(v, i); l.selected[id] && still[id] && hasKey && !l.listed[id] {
+				m.fail(PropertyLookup, i, "it is missing among the %v jobs with the key %q", l.Jobs.State, l.Jobs.Key)
+			}
+		}
+	}
+}
+
+// idOf returns the id of a job.
+func (m *jobModel) idOf(v machine.View, i int) wire.JobID {
+	g, _ := v.Group(m.group.id)
+	return wire.JobID{Tag: v.JobTag(g.Topic, wire.ClusterTag(m.w.ClusterID)), Partition: uint16(m.partition), Sequence: uint64(i + 1)}
+}
+
+// checkJob compares the fields of a lookup with the model.
+func (m *jobModel) checkJob(v machine.View, got *inspect.JobInfo) {
+	i := int(got.ID.Sequence) - 1
+	j, message := &m.jobs[i], m.message(i)
+	hasError := j.state < jobSettled || got.Letter.Sequence != 0 && got.HasRecord
+	var wrong string
+	switch {
+	case !m.agrees(v, i, &got.JobView):
+		wrong = "state, attempts or time"
+	case got.Name != j.heldName():
+		wrong = "name"
+	case hasError && m.group.topic.FirstVersion >= op.VersionFifth && !bytes.HasSuffix(got.Error, j.errorText):
+		wrong = "error"
+	case !got.HasRecord && j.state < jobSettled && !m.w.Waived(PropertyLookup, "a lookup has the record", m.w.model.IfDamage(), m.w.leader.late.ifScarce()),
+		got.HasRecord && stage.Identity(got.Record.Key, got.Record.Value) != m.group.topic.Records[m.partition][i].Payload,
+		got.HasRecord && got.Record.Priority != message.priority:
+		wrong = "record"
+	default:
+		return
+	}
+	m.fail(PropertyLookup, i, "a lookup has the wrong %s: %+v, %q, %.40q; it is %v %v", wrong, got.JobView, got.Name, got.Error, j.state, j.end)
+}
