@@ -14,8 +14,8 @@ import (
 // This file adds single jobs to jobModel (jobs.md). A cancelled job is settled
 // there, so checkLease reports it if it starts again.
 
-// changeJobs follows a Cancel or a Retry. The keeper's cancels name no state but
-// running. It retries delayed jobs only in a queue with one group.
+// changeJobs follows a Cancel or a Retry. The keeper retries delayed jobs only
+// in a queue with one group.
 func (q *queueWatch) changeJobs(v machine.View, m *jobModel, o *op.Op, res *machine.Result) {
 	_, _, now := v.Applied()
 	m.looksUp = true
@@ -23,16 +23,16 @@ func (q *queueWatch) changeJobs(v machine.View, m *jobModel, o *op.Op, res *mach
 	for n := range o.Jobs() {
 		i := int(o.JobAt(n)) - 1
 		switch j := &m.jobs[i]; {
-		case o.OnlyState() == wire.JobRunning && j.state != jobInFlight:
+		case !m.isSelected(v, i, o.OnlyState()):
 			continue
-		case o.OnlyState() == wire.JobDelayed && j.state == jobFresh && !m.isDue(i, now, v.Downtime()):
+		case o.Kind == op.KindRetry && j.state == jobFresh:
 			q.w.Coverage.Reach("sim.delayed_job_retried")
 			q.endDelay(v, m.group.topic, m.partition, i)
-		case o.OnlyState() == wire.JobRetrying && j.state == jobWaiting && j.until > now:
+		case o.Kind == op.KindRetry && j.state == jobWaiting:
 			q.w.Coverage.Reach("sim.job_retried")
 			j.until = now
 			q.w.Rec.Jobs.Retried = append(q.w.Rec.Jobs.Retried, m.group.job(m.partition, o.JobAt(n)))
-		case o.Kind == op.KindRetry || j.state >= jobDying || j.cancelled:
+		case j.cancelled:
 			continue
 		case j.state == jobInFlight:
 			j.cancelled = true
@@ -49,10 +49,26 @@ func (q *queueWatch) changeJobs(v machine.View, m *jobModel, o *op.Op, res *mach
 	}
 }
 
-func (q *queueWatch) endCancelled(v machine.View, m *jobModel, i int) {
+// isSelected reports whether a job had a state when a change came for it. The
+// model does not always know whether a job is ready or blocked, so there it goes
+// by whether the machine has cancelled it.
+func (m *jobModel) isSelected(v machine.View, i int, state wire.JobState) bool {
 	_, _, now := v.Applied()
+	j := &m.jobs[i]
+	switch {
+	case j.state >= jobDying || state == wire.JobAny:
+		return j.state < jobDying
+	case !slices.Contains(lookupStates[j.state], state):
+		return false
+	case state == wire.JobReady || state == wire.JobBlocked:
+		return m.isDue(i, now, v.Downtime()) && v.Settled(m.group.id, m.partition, op.Sequence(i+1))
+	}
+	return state == wire.JobRunning || !m.isDue(i, now, v.Downtime())
+}
+
+func (q *queueWatch) endCancelled(v machine.View, m *jobModel, i int) {
 	q.drop(m.group, m.partition, op.Sequence(i+1), op.Sequence(i+1))
-	m.jobs[i].end, m.jobs[i].endedAt = wire.JobCancelled, now+v.Downtime()
+	m.noteEnd(v, i, wire.JobCancelled)
 }
 
 // freeDelay ends the delay of a job that a group has given up, and that no
@@ -136,6 +152,9 @@ func (q *queueWatch) endsCancelled(v machine.View, g *queueGroup, o *op.Op) bool
 		return false
 	}
 	q.w.Coverage.Reach("sim.running_job_cancelled")
+	if o.Kind == op.KindExpire {
+		g.topic.ExpiredAt[uint64(o.Delivery)] = q.w.Now
+	}
 	q.endCancelled(v, m, i)
 	return true
 }
@@ -165,15 +184,15 @@ func (m *jobModel) compareLookups(v machine.View, after *op.Op) {
 }
 
 // agrees reports whether a lookup may say this of a job, at the applied log time
-// or later. An upgrade or a gap may make a job forgotten that was not
-// cancelled. A cancel is forgotten only after keep_finished_ms.
+// or later. An end is forgotten only after keep_finished_ms, unless the group
+// passes a gap.
 func (m *jobModel) agrees(v machine.View, i int, got *machine.JobView) bool {
 	j := &m.jobs[i]
 	switch {
 	case !slices.Contains(lookupStates[j.state], got.State):
 		return false
 	case got.State == wire.JobForgotten:
-		return j.end != wire.JobCancelled || m.w.leader.late.logTime(v)+v.Downtime()+1 >= j.endedAt+v.KeepFinished(m.group.id)
+		return j.endedAt == 0 || m.hasGaps && j.end != wire.JobCancelled || m.w.leader.late.logTime(v)+v.Downtime()+1 >= j.endedAt+v.KeepFinished(m.group.id)
 	case j.end != 0:
 		return got.State == j.end && (j.successor == 0 || got.Successor == j.successor && !got.LetterLive)
 	case j.state >= jobDying:

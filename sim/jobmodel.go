@@ -25,6 +25,7 @@ type jobModel struct {
 	lacksIndex bool        // as the machine says
 	mayLag     bool        // something has happened that lets the index be behind
 	looksUp    bool        // it has had a cancel, a retry, a name or a reset, so lookups are compared
+	hasGaps    bool        // ahead of the group, when that began or was reset
 	resets     int
 }
 
@@ -41,7 +42,7 @@ type modelJob struct {
 
 	cancelled bool          // while it was in flight
 	end       wire.JobState // of one that was acknowledged, given up or cancelled
-	endedAt   op.LogMillis  // of a cancelled one, plus downtime
+	endedAt   op.LogMillis  // plus downtime; 0 if the log keeps no ends
 	result    *modelResult  // of its ack, or nil
 	dropped   bool          // it was settled without an ack
 	successor op.Sequence   // that a retry has made of a dead one
@@ -117,11 +118,11 @@ func (m *jobModel) apply(v machine.View, o *op.Op, res *machine.Result) {
 		if j.state != jobDying && o.Cause != op.CauseReject {
 			m.fail(checker.PropertyJobEnds, i, "it becomes a dead letter while it is %v, with %d charges", j.state, j.failures)
 		}
-		if j.state, j.end = jobSettled, wire.JobDead; o.Cause == op.CauseReject {
+		if m.noteEnd(v, i, wire.JobDead); o.Cause == op.CauseReject {
 			j.errorText = nil // its nack has no op
 		}
 	case op.KindAck:
-		j.state, j.end = jobSettled, wire.JobDone
+		m.noteEnd(v, i, wire.JobDone)
 		m.noteResult(o, res)
 	case op.KindExpire:
 		if j.state != jobInFlight || now < j.until {
@@ -146,6 +147,14 @@ func (m *jobModel) apply(v machine.View, o *op.Op, res *machine.Result) {
 		}
 	default:
 		m.extend(i, held, now+op.LogMillis(o.DelayMillis))
+	}
+}
+
+func (m *jobModel) noteEnd(v machine.View, i int, end wire.JobState) {
+	j := &m.jobs[i]
+	j.state, j.end = jobSettled, end
+	if _, _, now := v.Applied(); !m.inFourth() {
+		j.endedAt = now + v.Downtime()
 	}
 }
 

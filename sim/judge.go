@@ -161,6 +161,7 @@ func (j *judge) ending(n *simNode, _ *node.Exit) {
 		return
 	}
 	n.died = stateAtCrash{known: true, applied: applied, digest: n.process.Machine().Digest(), vouched: n.journal.vouched(), recovered: math.MaxUint64}
+	n.died.visible = visibleStateOf(n.process.Machine().View())
 }
 
 // compareRecovered compares the state of a restarted node with its state at the
@@ -184,9 +185,14 @@ func (j *judge) compareRecovered(n *simNode) {
 		}
 		j.w.Coverage.Reach("sim.replay_compared")
 		digest := n.process.Machine().Digest()
-		if !j.w.Waived(PropertyReplay, "a restart has the state that died", j.w.model.IfLoss()) && digest != d.digest {
+		visible := visibleStateOf(n.process.Machine().View())
+		switch difference := d.visible.difference(visible); {
+		case j.w.Waived(PropertyReplay, "a restart has the state that died", j.w.model.IfLoss()):
+		case digest != d.digest:
 			j.w.Fail(PropertyReplay, "at op %d the state was %x before the crash and is %x after it", applied, d.digest, digest)
+		case difference != "":
+			j.w.Fail(PropertyReplay, "at op %d a restart has changed the state: %s", applied, difference)
 		}
-		d.digest = digest
+		d.digest, d.visible = digest, visible
 	}
 }

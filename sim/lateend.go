@@ -194,3 +194,15 @@ func (l *lateWatch) subOf(member op.MemberID) (*lateConn, *lateSub) {
 	}
 	return nil, nil
 }
+
+// opProposed checks that a member costs no attempt if it is lost just as the
+// node goes on after a pause. It may only have given up waiting.
+func (l *lateWatch) opProposed(_ *simNode, o *op.Op, _ op.LogMillis) {
+	if o.Kind != op.KindLeave || o.Cause != op.CauseSuspects || o.Suspects() == 0 || l.mono >= l.blamesFrom {
+		return
+	}
+	earlier := waiver.When(l.patient.Sub(l.refusedAt) <= resumeMax, "it may have been lost earlier, when the node refused changes")
+	if !l.w.Waived(PropertyLeaseCharge, "a pause of the node costs no attempt", earlier) {
+		l.w.Fail(PropertyLeaseCharge, "member %x is lost just after a pause of the node, and is blamed for %d messages", o.Member, o.Suspects())
+	}
+}

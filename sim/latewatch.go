@@ -70,6 +70,7 @@ type lateWatch struct {
 	idle        bool           // the disk had nothing to do at the end of the last turn
 	scarceAt    clock.Instant  // when space or file descriptors were last scarce, or the disk failed, by mono
 	resumedAt   clock.Instant  // when the last pause ended, by mono
+	blamesFrom  clock.Instant  // just after the last long pause, by mono
 	appliedAt   clock.Instant  // when the last op was applied, by mono
 
 	dials   map[string]lastDial      // by address
@@ -127,6 +128,9 @@ func (l *lateWatch) beforeTurn(n *simNode, now clock.Reading) {
 	}
 	if l.paused && l.lacksResources() {
 		l.scarceAt = l.scarceAt.Add(gap) // it could not try again meanwhile
+	}
+	if l.paused && now.Mono.Sub(l.mono) > 2*stallFrom {
+		l.blamesFrom = now.Mono.Add(stallFrom / 2)
 	}
 	if l.paused {
 		l.resumedAt = now.Mono

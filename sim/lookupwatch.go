@@ -50,23 +50,23 @@ func (lw *lookupWatch) ask(n *simNode) {
 	l := &lookup{Query: inspect.Query{Kind: inspect.QueryJob, Topic: g.topic.Name, Group: g.name, Jobs: &inspect.JobQuery{}}, group: g, changes: g.changes}
 	switch {
 	case r.Bool(400):
-		l.Kind, l.Max = inspect.QueryJobs, []int{2, 1000}[r.Intn(2)]
-		l.Jobs.State, l.Jobs.Brief = listedStates[r.Intn(len(listedStates))], r.Bool(700)
+		l.Kind, l.Max, l.Jobs.Brief = inspect.QueryJobs, []int{2, 1000}[r.Intn(2)], r.Bool(700)
+		_, _, now := v.Applied()
+		meter := *v.Work()
+		if j, _ := v.Job(g.id, m.partition, op.Sequence(i+1), now); j.State != wire.JobDone && j.State != wire.JobForgotten && r.Bool(800) {
+			l.Jobs.State = j.State
+		}
 		if r.Bool(200) {
 			l.Jobs.Key = []byte(m.message(i).key)
 		}
-		_, _, now := v.Applied()
 		l.selected, l.listed = l.selection(v, now), map[wire.JobID]bool{}
+		*v.Work() = meter // this is not the node's work
 	case m.jobs[i].name != "" && r.Bool(500):
 		l.Jobs.Name = m.jobs[i].name
 	default:
 		l.Jobs.IDs = []wire.JobID{m.idOf(v, i)}
 	}
 	lw.send(n, l)
-}
-
-var listedStates = []wire.JobState{
-	wire.JobAny, wire.JobDelayed, wire.JobReady, wire.JobBlocked, wire.JobRunning, wire.JobRetrying, wire.JobDead, wire.JobCancelled,
 }
 
 func (lw *lookupWatch) send(n *simNode, l *lookup) {
@@ -117,7 +117,6 @@ func (lw *lookupWatch) checkNamed(l *lookup, got []inspect.JobInfo) {
 // selection returns the jobs that a list must have at a log time, by the lookup
 // of each.
 func (l *lookup) selection(v machine.View, now op.LogMillis) map[wire.JobID]bool {
-	meter := *v.Work()
 	selected := map[wire.JobID]bool{}
 	for _, m := range l.group.models {
 		for i := range m.jobs {
@@ -128,7 +127,6 @@ func (l *lookup) selection(v machine.View, now op.LogMillis) map[wire.JobID]bool
 			}
 		}
 	}
-	*v.Work() = meter // this is not the node's work
 	return selected
 }
 

@@ -79,6 +79,7 @@ type stateAtCrash struct {
 	known     bool
 	applied   op.Number
 	digest    [16]byte
+	visible   visibleState
 	vouched   op.Number // up to here the journal cannot be mistaken for torn
 	recovered op.Number // the fewest ops that later incarnations recovered, until one serves
 }

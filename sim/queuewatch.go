@@ -274,6 +274,9 @@ func (q *queueWatch) dropRemoved(v machine.View, g *queueGroup, p op.PartitionID
 	view, _ := v.Group(g.id)
 	q.drop(g, p, 1, v.FirstSeq(view.Topic, p)-1)
 	gaps := v.Gaps(view.Topic, p)
+	if g.models != nil {
+		g.models[p].hasGaps = gaps != ""
+	}
 	for i := range gaps.Len() {
 		gap := gaps.At(i)
 		q.drop(g, p, gap.First, gap.Last)

@@ -150,11 +150,12 @@ func (t *attemptWatch) onAnswer(f wire.Frame) {
 }
 
 // onArrived notes a delivery. If the last one of its job is still unseen, the
-// library has not even renewed that, as it does after a third of a lease.
+// library has not even renewed that, as it does after a third of a lease. A
+// fault that was over when that delivery came is no excuse.
 func (t *attemptWatch) onArrived(d unseenDelivery) {
 	job := jobOfReceipt(d.Receipt)
 	if old, ok := t.unseen[job]; ok && t.w.Now.Sub(old.at) > old.lease*2/3 && !t.w.Waived(PropertyAttempts, "an unseen job does not expire",
-		waiver.When(t.w.mayBeCutOff(t.client, old.at, t.w.Now), "the client was cut off"),
+		waiver.When(t.w.mayBeCutOff(t.client, old.at.Add(noticeMax), t.w.Now), "the client was cut off"),
 		waiver.When(t.w.Plan.Knob("client_requests") != 0, "the client may have had no request left"),
 	) {
 		t.w.Note(PropertyAttempts, "client %d has neither handed out nor given back delivery %x of sequence %d, and gets the job again",

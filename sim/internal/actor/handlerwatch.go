@@ -162,19 +162,26 @@ func (h *handlerWatch) checkContent(x *run) {
 // cancelLateMax is how soon a handler must learn that its job is cancelled.
 const cancelLateMax = 2 * clock.Second
 
-// checkCancel checks that a handler is told of a cancel in time.
+// checkCancel checks that a handler is told of a cancel in time, and keeps its
+// lease until it returns.
 func (h *handlerWatch) checkCancel(x *run) {
-	at, cancelled := x.reader.queue.CancelledAt[x.delivery]
+	q := x.reader.queue
+	at, cancelled := q.CancelledAt[x.delivery]
 	due := max(at, x.start).Add(cancelLateMax)
-	if !cancelled || min(x.toldAt, x.until()) <= due {
-		return
-	}
-	disturbs := func(e plan.Event) bool {
-		return (e.Kind.Fault() || e.Kind.Name == "hostile") && clock.Instant(e.At) <= due
-	}
-	if !h.w.Waived(PropertyHandlers, "a handler learns of a cancel", waiver.When(slices.ContainsFunc(h.w.Plan.Events, disturbs), "there was a fault")) {
+	if cancelled && min(x.toldAt, x.until()) > due && !h.w.Waived(PropertyHandlers, "a handler learns of a cancel", h.ifFaultBy(due)) {
 		h.w.Note(PropertyHandlers, "client %d runs %v, which was cancelled at %s, and is not told in time", x.life.client, x.job, stage.FormatInstant(at))
 	}
+	if at, expired := q.ExpiredAt[x.delivery]; expired && at < x.until() && !h.w.Waived(PropertyJobKept, "a cancelled job keeps its lease", h.ifFaultBy(at)) {
+		h.w.Note(PropertyJobKept, "client %d runs the cancelled %v, and its lease expires at %s", x.life.client, x.job, stage.FormatInstant(at))
+	}
+}
+
+// ifFaultBy waives a check from the first fault on.
+func (h *handlerWatch) ifFaultBy(at clock.Instant) waiver.Reason {
+	disturbs := func(e plan.Event) bool {
+		return (e.Kind.Fault() || e.Kind.Name == "hostile") && clock.Instant(e.At) <= at
+	}
+	return waiver.When(slices.ContainsFunc(h.w.Plan.Events, disturbs), "there was a fault")
 }
 
 // checkRepeat checks that a message runs again only for a reason that the

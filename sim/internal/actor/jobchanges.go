@@ -30,7 +30,7 @@ func (k *keeper) changeJobs(q *stage.Queue, e *plan.Event) {
 func (c *queueChange) onListed(a *inspect.Answer) bool {
 	listed := c.Jobs.State
 	c.Kind, c.Jobs = c.then, &inspect.JobQuery{}
-	if c.Kind == inspect.QueryRetry || listed == wire.JobRunning && c.every > 1 {
+	if c.Kind == inspect.QueryRetry || c.Max > 2 { // other cancels take their jobs in any state
 		c.Jobs.State = listed
 	}
 	for i := c.every - 1; i < len(a.Jobs); i += c.every {

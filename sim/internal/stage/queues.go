@@ -24,6 +24,7 @@ type Queue struct {
 	Records               [][]QueueRecord          // by partition; Records[p][i] has sequence i+1
 	Acked                 map[checker.Job]uint64   // by which delivery, the last time
 	CancelledAt           map[uint64]clock.Instant // by the delivery that was in flight
+	ExpiredAt             map[uint64]clock.Instant // of those, the ones whose leases have expired
 	// GivenUp has the messages that a group settled without an ACK,
 	// or that were gone before it began.
 	GivenUp map[checker.Job]bool
@@ -76,7 +77,8 @@ func queuesOf(p *plan.Plan) (queues []*Queue) {
 			queues = append(queues, &Queue{
 				Event: e, Name: QueueName(e.Int("queue")), Lease: e.Span("lease"), ByKey: e.On("by_key"),
 				Records: make([][]QueueRecord, e.Int("partitions")), Acked: map[checker.Job]uint64{}, GivenUp: map[checker.Job]bool{},
-				ReadySince: map[checker.Job]clock.Instant{}, WasReset: map[string]bool{}, CancelledAt: map[uint64]clock.Instant{},
+				ReadySince: map[checker.Job]clock.Instant{}, WasReset: map[string]bool{},
+				CancelledAt: map[uint64]clock.Instant{}, ExpiredAt: map[uint64]clock.Instant{},
 			})
 		}
 	}
