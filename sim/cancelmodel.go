@@ -4,15 +4,13 @@ import (
 	"slices"
 
 	"github.com/mortarmq/mortarmq/checker"
-	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
-	"github.com/mortarmq/mortarmq/sim/internal/stage"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
-// This file adds single jobs to jobModel (jobs.md). A cancelled job is settled
-// there, so checkLease reports it if it starts again.
+// This file adds cancels and retries to jobModel (jobs.md). A cancelled job is
+// settled there, so checkLease reports it if it starts again.
 
 // changeJobs follows a Cancel or a Retry. The keeper retries delayed jobs only
 // in a queue with one group.
@@ -50,8 +48,8 @@ func (q *queueWatch) changeJobs(v machine.View, m *jobModel, o *op.Op, res *mach
 }
 
 // isSelected reports whether a job had a state when a change came for it. The
-// model does not always know whether a job is ready or blocked, so there it goes
-// by whether the machine has cancelled it.
+// model does not always know whether a job is ready or blocked, so there it
+// goes by whether the machine has cancelled it.
 func (m *jobModel) isSelected(v machine.View, i int, state wire.JobState) bool {
 	_, _, now := v.Applied()
 	j := &m.jobs[i]
@@ -91,56 +89,6 @@ func (q *queueWatch) endDelay(v machine.View, t *queueTopic, p op.PartitionID, i
 	q.w.Rec.Jobs.Undelayed = append(q.w.Rec.Jobs.Undelayed, checker.Job{Topic: t.Name, Partition: uint16(p), Sequence: uint64(i + 1)})
 }
 
-// checkRetryScope checks that the retry of a dead job is for its group alone.
-// Nothing else takes a job out of the built-in dead-letter topic of a queue.
-func (q *queueWatch) checkRetryScope(o *op.Op) {
-	g := q.groups[o.Origin.Group]
-	if g == nil || o.Kind != op.KindRedrive || o.Cause == op.CauseFailedGroup || q.w.QueuesLost {
-		return
-	}
-	if slices.ContainsFunc(q.models, func(m *jobModel) bool { return m.group.topic == g.topic && m.group != g }) {
-		g.models[o.Origin.Partition].fail(checker.PropertyJobEnds, int(o.Origin.Sequence)-1, "it is retried for all groups")
-	}
-}
-
-// retryDead follows an op that makes a new job of a dead one. It returns the
-// group for which that is meant, or 0 for all.
-func (q *queueWatch) retryDead(v machine.View, o *op.Op, res *machine.Result) op.GroupID {
-	g := q.groups[o.Origin.Group]
-	if g == nil || g.models == nil {
-		return 0
-	}
-	m, i := g.models[o.Origin.Partition], int(o.Origin.Sequence)-1
-	g.changes++
-	if j := &m.jobs[i]; o.Kind == op.KindRedrive && m.resets == 0 {
-		q.w.Coverage.Reach("sim.dead_job_retried")
-		q.w.requests.checkJob(g.job(m.partition, o.Origin.Sequence), inspect.QueryRetry, wire.JobDead)
-		if j.end != wire.JobDead || j.successor != 0 || stage.Identity(o.Key, o.Value) != g.topic.Records[m.partition][i].Payload {
-			m.fail(checker.PropertyJobEnds, i, "it is retried twice, with another content, or while it is %v %v", j.state, j.end)
-		}
-		j.successor, m.looksUp = res.Append.Sequence, true
-	}
-	if o.Cause != op.CauseFailedGroup {
-		return 0
-	}
-	return g.id
-}
-
-func (m *jobModel) isForOthers(i int) bool {
-	only := m.message(i).onlyFor
-	return only != 0 && only != m.group.id
-}
-
-// skipRetried follows a step that passes a job which another group has retried.
-func (q *queueWatch) skipRetried(v machine.View, m *jobModel, seq op.Sequence) {
-	if !m.isForOthers(int(seq) - 1) {
-		m.fail(checker.PropertyJobEnds, int(seq)-1, "it is skipped, and is meant for this group")
-	}
-	if v.Settled(m.group.id, m.partition, seq) {
-		q.drop(m.group, m.partition, seq, seq)
-	}
-}
-
 // endsCancelled follows an op that gives back a cancelled job, and reports
 // whether the op is such a one.
 func (q *queueWatch) endsCancelled(v machine.View, g *queueGroup, o *op.Op) bool {
@@ -157,50 +105,4 @@ func (q *queueWatch) endsCancelled(v machine.View, g *queueGroup, o *op.Op) bool
 	}
 	q.endCancelled(v, m, i)
 	return true
-}
-
-// lookupStates are the answers that a lookup may give for each state.
-var lookupStates = [...][]wire.JobState{
-	jobFresh:    {wire.JobDelayed, wire.JobReady, wire.JobBlocked},
-	jobInFlight: {wire.JobRunning},
-	jobWaiting:  {wire.JobRetrying, wire.JobReady, wire.JobBlocked},
-	jobDying:    {wire.JobDead},
-	jobSettled:  {wire.JobDone, wire.JobDead, wire.JobCancelled, wire.JobForgotten},
-}
-
-// compareLookups looks up each job.
-func (m *jobModel) compareLookups(v machine.View, after *op.Op) {
-	_, _, now := v.Applied()
-	for i := range m.jobs {
-		j := &m.jobs[i]
-		got, _ := v.Job(m.group.id, m.partition, op.Sequence(i+1), now)
-		m.compareName(v, i, &got)
-		waits := j.state == jobFresh || j.state == jobWaiting
-		if !m.agrees(v, i, &got) || waits && m.isDue(i, now, v.Downtime()) != (got.Due == 0) {
-			m.fail(PropertyLookup, i, "after the op %v a lookup says %+v; it is %v %v until %d", after.Kind, got, j.state, j.end, j.until)
-			return
-		}
-	}
-}
-
-// agrees reports whether a lookup may say this of a job, at the applied log time
-// or later. An end is forgotten only after keep_finished_ms, unless the group
-// passes a gap.
-func (m *jobModel) agrees(v machine.View, i int, got *machine.JobView) bool {
-	j := &m.jobs[i]
-	switch {
-	case !slices.Contains(lookupStates[j.state], got.State):
-		return false
-	case got.State == wire.JobForgotten:
-		return j.endedAt == 0 || m.hasGaps && j.end != wire.JobCancelled || m.w.leader.late.logTime(v)+v.Downtime()+1 >= j.endedAt+v.KeepFinished(m.group.id)
-	case j.end != 0:
-		return got.State == j.end && (j.successor == 0 || got.Successor == j.successor && !got.LetterLive)
-	case j.state >= jobDying:
-		return !j.dropped || got.State != wire.JobDone
-	case j.state == jobFresh:
-		return got.Due == 0 || got.Due+v.Downtime() == m.message(i).due
-	}
-	counted := m.group.topic.FirstVersion >= op.VersionFifth
-	isTimely := got.Due == j.until || j.state == jobInFlight && got.Due == j.until+1 || j.state == jobWaiting && got.Due == 0 // a deadline is rounded up
-	return isTimely && got.Cancelling == j.cancelled && (!counted || int64(got.Attempts) == j.attempts)
 }

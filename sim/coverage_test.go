@@ -52,7 +52,7 @@ var clusterStatesWanted = []string{
 var queueStatesWanted = []string{
 	"sim.priority_overtook", "sim.kinds_took_turns", "sim.jobs_reset",
 	"sim.job_moved", "sim.retry_id_deduplicated", "sim.worker_idle", "sim.job_on_probation",
-	"sim.result_read", "sim.result_expired", "sim.job_awaited",
+	"sim.result_read", "sim.result_expired", "sim.job_awaited", "sim.jobs_listed",
 }
 
 // coverageSeeds are so many that each state is reached.

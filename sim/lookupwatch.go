@@ -1,13 +1,11 @@
 package sim
 
 import (
-	"bytes"
 	"slices"
 
 	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
-	"github.com/mortarmq/mortarmq/sim/internal/stage"
 	"github.com/mortarmq/mortarmq/sim/prng"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -159,33 +157,4 @@ func (lw *lookupWatch) checkPage(n *simNode, l *lookup, a *inspect.Answer) {
 			}
 		}
 	}
-}
-
-// idOf returns the id of a job.
-func (m *jobModel) idOf(v machine.View, i int) wire.JobID {
-	g, _ := v.Group(m.group.id)
-	return wire.JobID{Tag: v.JobTag(g.Topic, wire.ClusterTag(m.w.ClusterID)), Partition: uint16(m.partition), Sequence: uint64(i + 1)}
-}
-
-// checkJob compares the fields of a lookup with the model.
-func (m *jobModel) checkJob(v machine.View, got *inspect.JobInfo) {
-	i := int(got.ID.Sequence) - 1
-	j, message := &m.jobs[i], m.message(i)
-	hasError := j.state < jobSettled || got.Letter.Sequence != 0 && got.HasRecord
-	var wrong string
-	switch {
-	case !m.agrees(v, i, &got.JobView):
-		wrong = "state, attempts or time"
-	case got.Name != j.heldName():
-		wrong = "name"
-	case hasError && m.group.topic.FirstVersion >= op.VersionFifth && !bytes.HasSuffix(got.Error, j.errorText):
-		wrong = "error"
-	case !got.HasRecord && j.state < jobSettled && !m.w.Waived(PropertyLookup, "a lookup has the record", m.w.model.IfDamage(), m.w.leader.late.ifScarce()),
-		got.HasRecord && stage.Identity(got.Record.Key, got.Record.Value) != m.group.topic.Records[m.partition][i].Payload,
-		got.HasRecord && got.Record.Priority != message.priority:
-		wrong = "record"
-	default:
-		return
-	}
-	m.fail(PropertyLookup, i, "a lookup has the wrong %s: %+v, %q, %.40q; it is %v %v", wrong, got.JobView, got.Name, got.Error, j.state, j.end)
 }

@@ -7,9 +7,9 @@ import (
 	"github.com/mortarmq/mortarmq/node/op"
 )
 
-// visibleState is what a machine tells of its dead letters, deliveries and jobs.
-// Its digest is made by the code that writes checkpoints, so that would not
-// miss what a checkpoint leaves out.
+// visibleState is what a machine tells of its dead letters, deliveries and
+// jobs. Its digest is made by the code that writes checkpoints, so that would
+// not miss what a checkpoint leaves out.
 type visibleState []visibleRecord
 
 // visibleRecord is a dead letter, or else a message of a group.
