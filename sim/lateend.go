@@ -195,9 +195,9 @@ func (l *lateWatch) subOf(member op.MemberID) (*lateConn, *lateSub) {
 	return nil, nil
 }
 
-// opProposed checks that a member costs no attempt if it is lost just as the
+// checkBlame checks that a member costs no attempt if it is lost just as the
 // node goes on after a pause. It may only have given up waiting.
-func (l *lateWatch) opProposed(_ *simNode, o *op.Op, _ op.LogMillis) {
+func (l *lateWatch) checkBlame(o *op.Op) {
 	if o.Kind != op.KindLeave || o.Cause != op.CauseSuspects || o.Suspects() == 0 || l.mono >= l.blamesFrom {
 		return
 	}

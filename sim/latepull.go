@@ -340,6 +340,15 @@ func (l *lateWatch) logTime(v machine.View) op.LogMillis {
 	return at + op.LogMillis(l.mono.Sub(l.appliedAt).Millis())
 }
 
+// leaderTime returns the log time that a leader would give to an op now. That
+// is ahead of logTime by as long as a commit takes.
+func (l *lateWatch) leaderTime(v machine.View) op.LogMillis {
+	if l.proposedTime == 0 {
+		return l.logTime(v)
+	}
+	return max(l.logTime(v), l.proposedTime+op.LogMillis(l.mono.Sub(l.proposedAt).Millis())+1)
+}
+
 // Limits of checkRoundRobin.
 const (
 	passedOverMax = 2       // PULLs in a row

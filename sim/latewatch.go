@@ -57,21 +57,23 @@ type lateWatch struct {
 	applying  bool // the last turn may have left ops to apply
 	applyTurn int  // in which that began, or this one
 
-	reads       int            // requests of the node that read a file
-	diskReadAt  clock.Instant  // on the patient clock: when one was last under way
-	readsBefore bool           // a read was under way at the end of the last turn
-	readsFrom   clock.Instant  // on the patient clock: since when reads are under way without a break
-	slowReadAt  clock.Instant  // likewise: when they had last lasted longer than slowReads
-	outputAt    clock.Instant  // likewise: when output may last have used up its memory
-	refusedAt   clock.Instant  // likewise: when the node last served and refused changes
-	waited      clock.Duration // time in which the start has waited while the disk was idle
-	full        bool           // it had more frames to execute than a turn may
-	unfinished  bool           // the node asks for another turn at once: it has not done all that is due
-	idle        bool           // the disk had nothing to do at the end of the last turn
-	scarceAt    clock.Instant  // when space or file descriptors were last scarce, or the disk failed, by mono
-	resumedAt   clock.Instant  // when the last pause ended, by mono
-	blamesFrom  clock.Instant  // just after the last long pause, by mono
-	appliedAt   clock.Instant  // when the last op was applied, by mono
+	reads        int            // requests of the node that read a file
+	diskReadAt   clock.Instant  // on the patient clock: when one was last under way
+	readsBefore  bool           // a read was under way at the end of the last turn
+	readsFrom    clock.Instant  // on the patient clock: since when reads are under way without a break
+	slowReadAt   clock.Instant  // likewise: when they had last lasted longer than slowReads
+	outputAt     clock.Instant  // likewise: when output may last have used up its memory
+	refusedAt    clock.Instant  // likewise: when the node last served and refused changes
+	waited       clock.Duration // time in which the start has waited while the disk was idle
+	full         bool           // it had more frames to execute than a turn may
+	unfinished   bool           // the node asks for another turn at once: it has not done all that is due
+	idle         bool           // the disk had nothing to do at the end of the last turn
+	scarceAt     clock.Instant  // when space or file descriptors were last scarce, or the disk failed, by mono
+	resumedAt    clock.Instant  // when the last pause ended, by mono
+	blamesFrom   clock.Instant  // just after the last long pause, by mono
+	proposedAt   clock.Instant  // when the last op was proposed, by mono
+	proposedTime op.LogMillis   // the log time then
+	appliedAt    clock.Instant  // when the last op was applied, by mono
 
 	dials   map[string]lastDial      // by address
 	renewed map[uint64]clock.Instant // by delivery: when a client last asked for that, on the lease clock
@@ -109,6 +111,11 @@ func (l *lateWatch) started(*simNode) {
 
 func (l *lateWatch) fail(format string, args ...any) {
 	l.w.Fail(PropertyLate, format, args...)
+}
+
+func (l *lateWatch) opProposed(_ *simNode, o *op.Op, now op.LogMillis) {
+	l.proposedAt, l.proposedTime = l.mono, now
+	l.checkBlame(o)
 }
 
 // beforeTurn reads what a turn is given.

@@ -46,7 +46,7 @@ func (m *jobModel) agrees(v machine.View, i int, got *machine.JobView) bool {
 	case !slices.Contains(lookupStates[j.state], got.State):
 		return false
 	case got.State == wire.JobForgotten:
-		return j.endedAt == 0 || m.hasGaps && j.end != wire.JobCancelled || m.w.leader.late.logTime(v)+v.Downtime()+1 >= j.endedAt+v.KeepFinished(m.group.id)
+		return j.endedAt == 0 || m.hasGaps && j.end != wire.JobCancelled || m.w.leader.late.leaderTime(v)+v.Downtime()+1 >= j.endedAt+v.KeepFinished(m.group.id)
 	case j.end != 0:
 		return got.State == j.end && (j.successor == 0 || got.Successor == j.successor && !got.LetterLive)
 	case j.state >= jobDying:

@@ -147,7 +147,7 @@ func (lw *lookupWatch) checkPage(n *simNode, l *lookup, a *inspect.Answer) {
 
 	lw.w.Coverage.Reach("sim.jobs_listed")
 	v := n.process.Machine().View()
-	still := l.selection(v, n.late.logTime(v)+op.LogMillis(lateMax.Millis()))
+	still := l.selection(v, n.late.leaderTime(v)+op.LogMillis(lateMax.Millis()))
 	for _, m := range l.group.models {
 		for i := range m.jobs {
 			// A cancelled job may have lost its record, and so its key.
