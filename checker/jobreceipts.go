@@ -78,7 +78,10 @@ func (x *jobIndex) jobOps(life *jobLife) (ops []jobOp) {
 		for _, c := range g.calls {
 			o := jobOp{delivery: g.id(), call: c, from: c.Call, to: c.Return}
 			o.mayVanish = x.mayHaveLeft(life.Job) || x.purgedBy(life.Job, c.Return)
-			o.mayEnd = o.mayVanish || lastAttempt
+			// To a client that does not know cancels, a cancelled job looks
+			// settled.
+			cancelled := slices.ContainsFunc(x.h.Cancels, func(k JobCancel) bool { return k.Job == life.Job && k.Call <= c.Return })
+			o.mayEnd = o.mayVanish || lastAttempt || cancelled
 			o.mayWait = life.group.LimitsRunning || g.behind
 
 			// Each call that never returns doubles the search. The first one of
