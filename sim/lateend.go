@@ -198,11 +198,7 @@ func (l *lateWatch) subOf(member op.MemberID) (*lateConn, *lateSub) {
 // checkBlame checks that a member costs no attempt if it is lost just as the
 // node goes on after a pause. It may only have given up waiting.
 func (l *lateWatch) checkBlame(o *op.Op) {
-	if o.Kind != op.KindLeave || o.Cause != op.CauseSuspects || o.Suspects() == 0 || l.mono >= l.blamesFrom {
-		return
-	}
-	earlier := waiver.When(l.patient.Sub(l.refusedAt) <= resumeMax, "it may have been lost earlier, when the node refused changes")
-	if !l.w.Waived(PropertyLeaseCharge, "a pause of the node costs no attempt", earlier) {
+	if o.Kind == op.KindLeave && o.Cause == op.CauseSuspects && o.Suspects() > 0 && l.mono < l.blamesFrom {
 		l.w.Fail(PropertyLeaseCharge, "member %x is lost just after a pause of the node, and is blamed for %d messages", o.Member, o.Suspects())
 	}
 }

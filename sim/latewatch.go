@@ -212,11 +212,12 @@ const enoughSpace = 32 << 20
 // afterTurn looks for what is late.
 func (l *lateWatch) afterTurn(n *simNode) {
 	l.idle = n.disk.Idle() && len(n.completions) == 0
-	l.served, l.unfinished = n.process.Accepts(), n.out.Deadline <= l.mono
-	if !l.pending {
+	// Ops that wait are answered when a refusal begins, and go on waiting.
+	if !l.pending || l.served && !n.process.Accepts() {
 		l.pendingAt = l.mono
 	}
-	l.pending = l.served && n.process.Pending() > 0
+	l.served, l.unfinished = n.process.Accepts(), n.out.Deadline <= l.mono
+	l.pending = n.serving() && n.process.Pending() > 0
 	if !l.w.clustered() {
 		l.applied.endTurn(l.turn, l.idle && !l.w.Waived(PropertyLate, "no op waits for an idle disk", l.ifScarce()))
 	} else if l.served && !l.pending {
