@@ -110,8 +110,7 @@ func (p *consumerPartition) revoke(m *wire.Notice) {
 	if p.revoked {
 		return // a stop is returning it already
 	}
-	p.releaseQueue()
-	p.awaited = awaitedRedelivery{}
+	p.releaseQueue() // what it awaits stays: a new leader may leave the partition here
 	p.consumer.event(Event{Kind: EventRevoking, Handle: p.consumer.handle, Partition: p.number, Epoch: p.epoch})
 	p.checkRevoke()
 }
