@@ -95,6 +95,9 @@
 //     because the process stood still for longer than a lease (30 s by
 //     default), because the partition moved and did not wait long enough, or
 //     because of [ConsumerOptions].HandlerMax or NoRenew.
+//   - A consumer's connection fell silent. Until the Client notices that, it
+//     goes on with the messages that it has fetched, and another member may get
+//     them too.
 //   - A consumer's handler returned [Reject], and the dead letter was not stored
 //     for a whole lease: its topic was missing, or the disk was full or slow.
 //   - An operator reset the group, or put a dead letter back into its topic.

@@ -203,7 +203,7 @@ func (h *handlerWatch) checkRepeat(before, x *run) {
 	}
 	remembered := before.life == x.life && returned && before.result == core.SettleAck
 	mayLackPlace := x.reader.queue.Int("dead_letters") >= 0 || h.w.Coverage.Count("node.low_space") > 0
-	reasons := append(h.ifLostPartition(before, x.start), waiver.When(before.result == core.SettleReject && mayLackPlace, "its dead letter may have had no place"))
+	reasons := append(h.ifLostPartition(before, x.start), h.ifFetchedBefore(x, before), waiver.When(before.result == core.SettleReject && mayLackPlace, "its dead letter may have had no place"))
 	if returned && before.result == core.SettleReject {
 		reasons = append(reasons, h.ifNoRequestLeft(before, x.start))
 	}
@@ -219,6 +219,14 @@ func (h *handlerWatch) checkRepeat(before, x *run) {
 func (h *handlerWatch) ifCameLate(before, x *run) waiver.Reason {
 	late := x.delivery < before.delivery && x.silence <= x.lease() && h.w.mayBeCutOff(x.life.client, x.start, x.start)
 	return waiver.When(late, "an earlier delivery came late")
+}
+
+// ifFetchedBefore waives a check if a consumer that is cut off starts a
+// delivery that is older than that of another member's run. It has not noticed
+// yet that it has lost the partition.
+func (h *handlerWatch) ifFetchedBefore(x, other *run) waiver.Reason {
+	unaware := x.life != other.life && x.delivery < other.delivery && h.w.mayBeCutOff(x.life.client, x.start, x.start)
+	return waiver.When(unaware, "it goes on with what it fetched before it was cut off")
 }
 
 // ifAckLost waives a check if a single node lost its power between the return
@@ -266,7 +274,9 @@ func (h *handlerWatch) slowestSync(from, to clock.Instant) (most clock.Duration)
 func (h *handlerWatch) checkOwner(earlier []*run, x *run) {
 	for _, o := range earlier {
 		same := o.job.Topic == x.job.Topic && o.job.Group == x.job.Group && o.job.Partition == x.job.Partition
-		if same && o.reader != x.reader && o.until() > x.start && !h.w.Waived(PropertyHandlers, "a partition has one member", h.ifLostPartition(o, x.start)...) {
+		if same && o.reader != x.reader && o.until() > x.start && !h.w.Waived(PropertyHandlers, "a partition has one member",
+			append(h.ifLostPartition(o, x.start), h.ifFetchedBefore(x, o))...,
+		) {
 			h.w.Note(PropertyHandlers, "client %d starts %v at %s, while client %d runs sequence %d",
 				x.life.client, x.job, stage.FormatInstant(x.start), o.life.client, o.job.Sequence)
 		}
