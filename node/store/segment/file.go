@@ -49,11 +49,12 @@ type file struct {
 
 // fileState is which files of a partition exist, and which are not synced.
 type fileState struct {
-	createdTo    op.Sequence // segments up to this base have files
-	openedTo     op.Sequence // this one may have some, though no write has succeeded
-	unsyncedBase op.Sequence // the newest segment that was written to
-	unsyncedFile *file       // keeps it open until it is synced
-	unsynced     bool        // it is not synced yet
+	createdTo    op.Sequence   // segments up to this base have files
+	openedTo     op.Sequence   // this one may have some, though no write has succeeded
+	strays       []op.Sequence // and these, which a recovery that found damage has not removed
+	unsyncedBase op.Sequence   // the newest segment that was written to
+	unsyncedFile *file         // keeps it open until it is synced
+	unsynced     bool          // it is not synced yet
 
 	dirCreated    bool
 	namesUnsynced bool // files were created, and the directory is not synced

@@ -279,20 +279,46 @@ func TestCutOfCompactedSegmentWaits(t *testing.T) {
 	checkpoint := func() {
 		w.flush()
 		w.s.AllowRemoval(w.s.checkpoint.generation)
-		w.settle()
+		for range 3 {
+			w.until(EventScrubbed, nil)
+		}
 	}
 	w.addSegments(m, 3, 5000)
 	w.s.AddHoles(1, 0, format.SparseSegment{Gap: op.Gap{First: 1, Last: 3}, Holes: op.Gaps("").With(op.Gap{First: 1, Last: 2})})
 	checkpoint()
 	p := w.s.topics.find(1, 0)
-	if w.scrubbedAfter(clock.Second); p.segments[0].lacks != 2 {
+	if p.segments[0].lacks != 2 {
 		t.Fatalf("it is not compacted: %+v", p.segments[0])
 	}
 
 	p.trim.queued = true // as if it waited for a writer
 	w.s.Cut(1, 0, 3)
 	checkpoint()
-	if w.scrubbedAfter(3 * clock.Second); len(w.damages()) > 0 {
+	if len(w.damages()) > 0 {
 		t.Fatalf("%+v", w.damages())
+	}
+}
+
+// Goal: a partition is frozen with a segment that is later than its position. A
+// cut thaws it, and takes that file too, though its records are never written
+// again.
+func TestCutTakesFilesBehindFreeze(t *testing.T) {
+	w, logs := newWorld(t, 1, smallOptions()), make([]gapModel, 1)
+	m := &logs[0]
+	w.recover(nil)
+	w.addSegments(m, 2, 5000)
+	durable := w.flush()
+	w.addSegments(m, 2, 5000)
+	w.flush()
+	w.removeSegment(4)
+	w.crash(simdisk.PowerLoss, durable)
+	w.replayGaps(logs)
+
+	w.s.Cut(1, 0, 12)
+	w.until(EventMended, nil)
+	w.flush()
+	w.s.AllowRemoval(w.s.checkpoint.generation)
+	if w.settle(); len(bases(w)) > 0 {
+		t.Fatalf("the segments %v are left", bases(w))
 	}
 }

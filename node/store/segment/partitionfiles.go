@@ -86,6 +86,7 @@ func (r *partitionRecovery) sortNames(s *Set) {
 		case base <= p.trim.removed, r.wasInGap(base):
 			s.trims.garbage.Push(garbage{p: p, segments: []segment{{base: base}}})
 		case base > r.pos.Base:
+			p.files.strays = append(p.files.strays, base)
 			r.later = append(r.later, p.dir()+"/"+e.Name)
 		case e.Irregular && index:
 			r.later = append(r.later, p.dir()+"/"+e.Name) // it is rebuilt

@@ -318,6 +318,7 @@ func (r *partitionRecovery) cut(s *Set) {
 	if r.index != nil && r.indexSize >= 0 {
 		r.truncate(s, r.index, r.indexSize, format.SegmentHeaderSize+int64(r.count)*format.IndexEntrySize, format.IndexSuffix)
 	}
+	p.files.strays = nil
 	for _, path := range r.later {
 		s.events.Push(Event{Kind: EventCut, Topic: p.topic, Partition: p.part, Path: path})
 		s.workers.submit(r, disk.Request{Kind: disk.KindRemove, Lane: disk.LaneBackground, Path: path})

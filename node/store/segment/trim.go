@@ -1,6 +1,8 @@
 package segment
 
 import (
+	"slices"
+
 	"github.com/mortarmq/mortarmq/disk"
 	"github.com/mortarmq/mortarmq/internal/container"
 	"github.com/mortarmq/mortarmq/node/format"
@@ -163,6 +165,12 @@ func (t *trims) forget(p *partition, last op.Sequence) {
 	if files.openedTo > max(files.createdTo, p.trim.removed) && files.openedTo <= last {
 		t.garbage.Push(garbage{p, []segment{{base: files.openedTo}}, p.trim.cutIn})
 	}
+	files.strays = slices.DeleteFunc(files.strays, func(base op.Sequence) bool {
+		if base <= last {
+			t.garbage.Push(garbage{p, []segment{{base: base}}, p.trim.cutIn})
+		}
+		return base <= last
+	})
 
 	p.segments = p.segments[p.segmentOf(last)+1:]
 	p.trim.removed = last
