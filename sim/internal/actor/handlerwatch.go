@@ -243,10 +243,15 @@ func (h *handlerWatch) ifAckLost(x *run, by clock.Instant) waiver.Reason {
 
 // ifLeaseTooShort waives a check if a commit, which waits for up to two syncs,
 // took far longer than a run's lease. Only a second of each sync counts against
-// a lease, so one of two seconds is never too short (queues.md).
+// a lease, so one of two seconds is never too short (queues.md). A read of the
+// job's record counts whole.
 func (h *handlerWatch) ifLeaseTooShort(x *run, to clock.Instant) waiver.Reason {
 	slow := 2*min(h.slowestSync(x.start, to), clock.Second) > x.lease()*4/3
-	return waiver.When(slow, "a commit took longer than the lease")
+	readLate := slices.ContainsFunc(h.w.Plan.Events, func(e plan.Event) bool {
+		ended := x.start.Sub(clock.Instant(e.At)) - e.Lasts()
+		return e.Kind.Name == "disk_stall" && e.Word("lane") == "read" && e.Lasts() > x.lease()/2 && ended >= 0 && ended < x.lease()
+	})
+	return cmp.Or(waiver.When(slow, "a commit took longer than the lease"), waiver.When(readLate, "the read of its record took most of the lease"))
 }
 
 // ifNoRequestLeft waives a check if a client with few requests could send no
