@@ -247,11 +247,18 @@ func (h *handlerWatch) ifAckLost(x *run, by clock.Instant) waiver.Reason {
 // job's record counts whole.
 func (h *handlerWatch) ifLeaseTooShort(x *run, to clock.Instant) waiver.Reason {
 	slow := 2*min(h.slowestSync(x.start, to), clock.Second) > x.lease()*4/3
-	readLate := slices.ContainsFunc(h.w.Plan.Events, func(e plan.Event) bool {
-		ended := x.start.Sub(clock.Instant(e.At)) - e.Lasts()
-		return e.Kind.Name == "disk_stall" && e.Word("lane") == "read" && e.Lasts() > x.lease()/2 && ended >= 0 && ended < x.lease()
+	// A client with few requests has none left for renewals while a reject
+	// waits for a read, because answers come in order.
+	readUntil := x.start
+	if h.w.Plan.Knob("client_requests") != 0 {
+		readUntil = to
+	}
+	readHung := slices.ContainsFunc(h.w.Plan.Events, func(e plan.Event) bool {
+		begins := clock.Instant(e.At)
+		overlaps := begins <= readUntil && x.start < begins.Add(e.Lasts()+x.lease())
+		return e.Kind.Name == "disk_stall" && e.Word("lane") == "read" && e.Lasts() > x.lease()/2 && overlaps
 	})
-	return cmp.Or(waiver.When(slow, "a commit took longer than the lease"), waiver.When(readLate, "the read of its record took most of the lease"))
+	return cmp.Or(waiver.When(slow, "a commit took longer than the lease"), waiver.When(readHung, "a read hung for most of the lease"))
 }
 
 // ifNoRequestLeft waives a check if a client with few requests could send no
