@@ -203,7 +203,8 @@ func (h *handlerWatch) checkRepeat(before, x *run) {
 	}
 	remembered := before.life == x.life && returned && before.result == core.SettleAck
 	mayLackPlace := x.reader.queue.Int("dead_letters") >= 0 || h.w.Coverage.Count("node.low_space") > 0
-	reasons := append(h.ifLostPartition(before, x.start), h.ifFetchedBefore(x, before), waiver.When(before.result == core.SettleReject && mayLackPlace, "its dead letter may have had no place"))
+	reasons := append(h.ifLostPartition(before, x.start), h.ifFetchedBefore(x, before),
+		waiver.When(before.result == core.SettleReject && mayLackPlace, "its dead letter may have had no place"))
 	if returned && before.result == core.SettleReject {
 		reasons = append(reasons, h.ifNoRequestLeft(before, x.start))
 	}
