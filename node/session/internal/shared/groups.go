@@ -301,7 +301,10 @@ func (gs *Groups) OnOutcome(o *op.Op, res *machine.Result) {
 	// Any op may have made a job ready for a receive. A group without receives
 	// and leases runs once more, to be removed.
 	failed := ofDispatch && res.Code != wire.CodeOK
-	if state, _ := gs.view.Group(g.id); failed || g.runsAgain || g.hasDemand() || state.Leases == 0 {
+	// Leases make room in the index, also for jobs that came after their batch
+	// was planned.
+	mayIndex := o.Kind == op.KindDeal && gs.view.LacksIndex(g.id)
+	if state, _ := gs.view.Group(g.id); failed || mayIndex || g.runsAgain || g.hasDemand() || state.Leases == 0 {
 		gs.wake(g)
 	}
 }
@@ -400,9 +403,8 @@ func (gs *Groups) run(g *group) {
 	g.runnable, g.runsAgain = false, false
 	switch {
 	case g.pending > 0:
-		// A batch of leases alone leaves nothing to do but for their timer,
-		// unless it makes room in the index.
-		g.runsAgain = again || untended || reading || g.pending > 1 || !gs.dispatch.onlyLeases() || gs.view.LacksIndex(g.id)
+		// A batch of leases alone leaves nothing to do but for their timer.
+		g.runsAgain = again || untended || reading || g.pending > 1 || !gs.dispatch.onlyLeases()
 	case again || untended:
 		gs.wake(g)
 	case g.hasDemand() || reading:
