@@ -41,7 +41,7 @@ func (d *dispatch) indexPartition(s *scan) (complete bool) {
 	if isFull {
 		room = min(room, max(0, indexSizeMin-s.view.IndexSize()))
 	}
-	if step, ok := s.view.PlainStep(); ok && room > 0 && d.mayIndex() {
+	if step, ok := s.view.PlainStep(); ok && room > 0 && d.mayIndex(false) {
 		d.addIndexStep(&step)
 		d.looks += indexLooksMax // it may be as much work for Apply
 		return false
@@ -50,7 +50,7 @@ func (d *dispatch) indexPartition(s *scan) (complete bool) {
 	var step op.Step // it may still grow
 	defer d.addIndexStep(&step)
 	for seq, takesRoom := range s.view.Unindexed(isFull, d.now) {
-		if takesRoom && room == 0 && step.Count == 0 || !d.mayIndex() {
+		if takesRoom && room == 0 && step.Count == 0 || !d.mayIndex(step.Count > 0) {
 			return false
 		}
 		rec, ok := d.read(s, seq)
@@ -79,10 +79,14 @@ func (d *dispatch) indexPartition(s *scan) (complete bool) {
 }
 
 // mayIndex counts one more job that indexing looks at, if its part of the
-// dispatch has room for that and for the step that is still open.
-func (d *dispatch) mayIndex() bool {
-	if d.looks >= indexLooksMax || d.batch.Steps()+1 >= min(indexStepsMax, d.stepsMax) {
-		d.unfinished = d.stepsMax > 1
+// dispatch has room for that, and for a step that is still open.
+func (d *dispatch) mayIndex(stepIsOpen bool) bool {
+	steps := d.batch.Steps()
+	if stepIsOpen {
+		steps++
+	}
+	if d.looks >= indexLooksMax || steps >= min(indexStepsMax, d.stepsMax) {
+		d.unfinished = d.stepsMax > 0
 		return false
 	}
 	return d.look()
