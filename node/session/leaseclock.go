@@ -114,13 +114,20 @@ func (l *leaseClock) recordCommit(took clock.Duration) {
 // risk.
 const slowFrom = gapMax / 2
 
+// slackMin is the slack of any slow commit.
+const slackMin = gapMax * 3 / 4
+
 // slack returns how long after its deadline a job's lease expires. The first
 // gapMax of a stall does not count as an outage, so a short lease may be used
 // up when its worker learns of it. The slack gives that time back. It is
 // bounded, so leases also end on a disk that is always slow.
 func (l *leaseClock) slack() clock.Duration {
 	if l.last < l.slowUntil {
-		return min(max(l.slowest, gapMax*3/4), 2*gapMax)
+		return min(max(l.slowest, slackMin), 2*gapMax)
+	}
+	// A slow commit that has not ended holds up renewals as much.
+	if l.pending && l.last.Sub(l.outcomeAt) >= slowFrom {
+		return slackMin
 	}
 	return 0
 }
