@@ -6,6 +6,7 @@ import (
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/node/session/internal/shared"
 	"github.com/mortarmq/mortarmq/node/work"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -33,6 +34,7 @@ type deadLetters struct {
 	conns      *connections
 	groups     *groups
 	deliveries *deliveries
+	shared     *shared.Groups
 
 	tasks      map[deadLetterKey]*deadLetterTask
 	lists      [taskIdle]container.FIFO[*deadLetterTask] // by state
@@ -95,7 +97,7 @@ func (dl *deadLetters) reset() {
 			r.refuseEpochOver()
 		}
 	}
-	*dl = deadLetters{env: dl.env, conns: dl.conns, groups: dl.groups, deliveries: dl.deliveries}
+	*dl = deadLetters{env: dl.env, conns: dl.conns, groups: dl.groups, deliveries: dl.deliveries, shared: dl.shared}
 }
 
 // check begins the task of a partition of a group, or continues it, if there
@@ -242,6 +244,7 @@ func (dl *deadLetters) runTask(j *deadLetterTask) {
 		case code != wire.CodeOK:
 			next = taskPaused
 			dl.retryWithin(deadLetterPause)
+			dl.shared.OnDeadLetterRefused(j.group)
 		default:
 			j.after = d.Sequence
 			j.inFlight++

@@ -244,9 +244,16 @@ func (gs *Groups) OnRecords(topic op.TopicID) {
 // the op may still be committed, and another outcome follows.
 func isFinal(res *machine.Result) bool { return res.Code != wire.CodeQuorumLost }
 
-// deadLetterWait bounds how long a group waits for dead letters that cannot be
-// written.
+// deadLetterWait bounds how long a group waits for dead letters that are slow.
 const deadLetterWait = clock.Second
+
+// OnDeadLetterRefused is called when a dead letter of a group cannot be
+// proposed now. The group's other jobs do not wait for the next try.
+func (gs *Groups) OnDeadLetterRefused(id op.GroupID) {
+	if g := gs.find(id); g != nil && g.hasDemand() {
+		gs.wake(g)
+	}
+}
 
 // OnOutcome is called with the outcome of every op but a Publish.
 func (gs *Groups) OnOutcome(o *op.Op, res *machine.Result) {
