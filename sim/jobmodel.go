@@ -227,7 +227,8 @@ func (m *jobModel) giveBack(i int, o *op.Op, res *machine.Result, now op.LogMill
 	j, spec := &m.jobs[i], m.group.topic
 	least := op.LogMillis(o.DelayMillis)
 	most := least
-	if o.Kind == op.KindExpire || o.Reason == op.NackRetry {
+	failed := o.Kind == op.KindExpire || o.Reason == op.NackRetry
+	if failed {
 		j.failures++
 		if o.Flags&op.FlagDelay == 0 {
 			backoff := op.LogMillis(doubled(spec.Span("backoff").Millis(), stage.QueueBackoffMaxMillis, int(j.failures)))
@@ -236,7 +237,7 @@ func (m *jobModel) giveBack(i int, o *op.Op, res *machine.Result, now op.LogMill
 		}
 	}
 	j.state, j.until = jobWaiting, res.Due
-	if m.isSpent(i) && m.group.setting(op.SettingDeadLetterOnReceive) == 0 {
+	if failed && m.isSpent(i) && m.group.setting(op.SettingDeadLetterOnReceive) == 0 {
 		j.state = jobDying
 	} else if res.Due+1 < now+least || res.Due > now+most+1 {
 		m.fail(PropertyDueTime, i, "after the op %v it has %d charges, and is due in %d ms, not in %d to %d", o.Kind, j.failures, int64(res.Due-now), least, most)

@@ -196,9 +196,16 @@ func (l *lateWatch) subOf(member op.MemberID) (*lateConn, *lateSub) {
 }
 
 // checkBlame checks that a member costs no attempt if it is lost just as the
-// node goes on after a pause. It may only have given up waiting.
+// node goes on after a pause. It may only have given up waiting, unless it has
+// joined since.
 func (l *lateWatch) checkBlame(o *op.Op) {
-	if o.Kind == op.KindLeave && o.Cause == op.CauseSuspects && o.Suspects() > 0 && l.mono < l.blamesFrom {
+	if l.mono >= l.blamesFrom {
+		return
+	}
+	if o.Kind == op.KindJoin {
+		l.joinedSince = append(l.joinedSince, o.Member)
+	}
+	if o.Kind == op.KindLeave && o.Cause == op.CauseSuspects && o.Suspects() > 0 && !slices.Contains(l.joinedSince, o.Member) {
 		l.w.Fail(PropertyLeaseCharge, "member %x is lost just after a pause of the node, and is blamed for %d messages", o.Member, o.Suspects())
 	}
 }

@@ -71,6 +71,7 @@ type lateWatch struct {
 	scarceAt     clock.Instant  // when space or file descriptors were last scarce, or the disk failed, by mono
 	resumedAt    clock.Instant  // when the last pause ended, by mono
 	blamesFrom   clock.Instant  // just after the last long pause, by mono
+	joinedSince  []op.MemberID  // that pause, until blamesFrom
 	proposedAt   clock.Instant  // when the last op was proposed, by mono
 	proposedTime op.LogMillis   // the log time then
 	appliedAt    clock.Instant  // when the last op was applied, by mono
@@ -137,7 +138,7 @@ func (l *lateWatch) beforeTurn(n *simNode, now clock.Reading) {
 		l.scarceAt = l.scarceAt.Add(gap) // it could not try again meanwhile
 	}
 	if l.paused && now.Mono.Sub(l.mono) > 2*stallFrom {
-		l.blamesFrom = now.Mono.Add(stallFrom / 2)
+		l.blamesFrom, l.joinedSince = now.Mono.Add(stallFrom/2), nil
 	}
 	if l.paused {
 		l.resumedAt = now.Mono
@@ -177,9 +178,11 @@ func (l *lateWatch) beforeStall(gap clock.Duration) clock.Duration {
 }
 
 // readWaitsFor reports whether the read of a record may wait for a request. A
-// reader shares the file that a writer is opening.
+// reader shares the file that a writer is opening, and waits for a segment that
+// is being replaced.
 func readWaitsFor(lane disk.Lane, kind disk.Kind) bool {
-	return lane == disk.LaneRead || lane == disk.LaneBackground && kind == disk.KindOpen
+	changesName := kind == disk.KindRename || kind == disk.KindSyncDir
+	return lane == disk.LaneRead || lane == disk.LaneBackground && (kind == disk.KindOpen || changesName)
 }
 
 // holdsUp reports whether the node may have to wait after an error of its disk.

@@ -75,6 +75,7 @@ func (q *queueWatch) publishNamed(v machine.View, o *op.Op, res *machine.Result)
 		q.w.Coverage.Reach("sim.named_job_replaced")
 		q.endCancelled(v, old.model, old.i)
 		q.freeDelay(v, old.model.group, old.model.partition, old.i)
+		g.choices.forgetIdleKeys(g) // its key may have no job until the new one is added
 	case met:
 		old.model.fail(PropertyNames, old.i, "it has not started, and a second job gets its name %q", o.Name)
 	}

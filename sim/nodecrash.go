@@ -147,7 +147,7 @@ func (n *simNode) crash(c crash) {
 	}
 	n.w.Record("crash "+c.why, uint64(c.kind))
 	if c.kind == simdisk.PowerLoss {
-		n.w.PowerLosses = append(n.w.PowerLosses, n.w.Now)
+		n.powerLosses = append(n.powerLosses, n.w.Now)
 	}
 	n.beforeEnd(nil)
 	n.endIncarnation(c)

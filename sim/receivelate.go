@@ -95,13 +95,14 @@ func (r *receiveWatch) checkEmptyEnd(x *openReceive) {
 	}
 }
 
-// onHeldBack runs when checkEmptyEnd has allowed a receive to end empty
-// although a job was ready. A worker cannot know better than the broker, so the
-// checks of workers treat that group's jobs as ready only from now on.
+// onHeldBack runs when a receive was allowed to end empty although a job may
+// have been ready. A worker cannot know better than the broker, so the checks
+// of workers treat that group's jobs as ready only from now on.
 func (r *receiveWatch) onHeldBack(x *openReceive) {
-	since := r.w.Queue(x.ready.Topic).ReadySince
+	asked := &r.w.Rec.Jobs.Receives[x.index]
+	since := r.w.Queue(asked.Topic).ReadySince
 	for job := range since { // order-free: each on its own
-		if job.Group == x.ready.Group {
+		if job.Group == asked.Group {
 			since[job] = r.w.Now
 		}
 	}

@@ -334,8 +334,12 @@ func (r *receiveWatch) onEnd(c *jobConn, m *wire.ReceiveEnd) {
 		return // its dispatch batch may still be committed
 	}
 	r.w.Rec.Jobs.Receives[x.index].Return = checker.Time(r.w.Now)
-	if x.brought == 0 && !x.ending && x.ready.Sequence != 0 {
+	switch {
+	case x.brought > 0 || x.ending:
+	case x.ready.Sequence != 0:
 		r.checkEmptyEnd(x)
+		r.onHeldBack(x)
+	case r.n != r.w.leader: // it does not know yet that it is deposed
 		r.onHeldBack(x)
 	}
 }

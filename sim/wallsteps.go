@@ -20,6 +20,7 @@ type wallSteps struct {
 	// recordedBy is an entry that is appended after the last step; 0: not
 	// known.
 	recordedBy op.Number
+	wasReady   bool // after its last turn
 }
 
 func (s *wallSteps) add(by clock.Duration) {
@@ -31,11 +32,16 @@ func (s *wallSteps) add(by clock.Duration) {
 // beforeEffects forgets the steps when the node has recorded its clock after
 // them.
 func (s *wallSteps) beforeEffects(n *simNode, _ []net.Request, _ []disk.Request) {
-	if s.ahead == 0 || !n.process.Ready() {
+	ready := n.process.Ready()
+	if s.wasReady && !ready {
+		s.started(n) // after a repair it reads its journal again, as a start does
+	}
+	s.wasReady = ready
+	if s.ahead == 0 || !ready {
 		return
 	}
 	if s.recordedBy != 0 && n.process.Applied() >= s.recordedBy {
-		*s = wallSteps{}
+		s.ahead, s.recordedBy = 0, 0
 		return
 	}
 	for i := range n.out.Disk {
@@ -55,7 +61,7 @@ func (s *wallSteps) beforeEffects(n *simNode, _ []net.Request, _ []disk.Request)
 // started tells the checker by how much delays may end early from now on.
 func (s *wallSteps) started(n *simNode) {
 	w := n.w
-	s.recordedBy = 0
+	s.recordedBy, s.wasReady = 0, false
 	if s.ahead > 0 {
 		w.Rec.History.FalseDowntimes = append(w.Rec.History.FalseDowntimes, checker.FalseDowntime{At: checker.Time(w.Now), Length: checker.Time(s.ahead)})
 	}

@@ -62,7 +62,8 @@ func (r *discardReaders) turn(d *topicDiscarder) {
 		if r.count == 1 {
 			r.add(d) // its SUB follows a PULL or an ACK
 		}
-		if r.delay(d, stage.Number(m.Value)) > 0 {
+		stepped := waiver.When(len(w.Rec.History.FalseDowntimes) > 0, "a step of the wall clock may count as downtime")
+		if r.delay(d, stage.Number(m.Value)) > 0 && !w.Waived(checker.PropertyEarly, "a publish for hours later waits", stepped) {
 			w.Note(checker.PropertyEarly, "sequence %d of %s comes hours before its time", m.Sequence, d.topic)
 		}
 		id := r.putOff[readMessage{m.Consumer, m.Partition, m.Sequence}]

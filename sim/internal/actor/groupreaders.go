@@ -58,8 +58,10 @@ func (w *Actors) Reads(topic, group string) bool {
 func (w *Actors) SharedGroups() (groups []checker.JobGroup) {
 	for _, g := range w.readers {
 		if q := g.queue; g.shared {
+			// With one attempt, a job dies of the first death of its worker.
+			onlyPoisonDies := g.onlyPoisonFails && q.Int("attempts") != 1 && !w.handlers.missedPowerLoss(g)
 			groups = append(groups, checker.JobGroup{Topic: q.Name, Name: g.name, ByKey: q.On("by_key"),
-				Attempts: uint16(q.Int("attempts")), OnlyPoisonDies: g.onlyPoisonFails,
+				Attempts: uint16(q.Int("attempts")), OnlyPoisonDies: onlyPoisonDies,
 				KeepsRuns: q.FirstVersion >= op.VersionFifth, LimitsRunning: w.limitsRunning(q), WasReset: q.WasReset[g.name]})
 		}
 	}

@@ -43,6 +43,13 @@ func (x *run) lease() clock.Duration {
 	return cmp.Or(x.reader.spec.Span("lease"), x.reader.queue.Lease)
 }
 
+// misses reports whether the client did not notice a power loss within a lease.
+// With nothing more to send, only its response timeout tells it.
+func (x *run) misses(powerLoss clock.Instant) bool {
+	inTime := func(loss clock.Instant) bool { return powerLoss <= loss && loss <= powerLoss.Add(x.lease()) }
+	return !slices.ContainsFunc(x.life.losses, inTime)
+}
+
 // onStart checks a handler that starts against those that its reader runs.
 func (h *handlerWatch) onStart(r *reader, d *core.Delivery) *run {
 	x := &run{
@@ -206,7 +213,7 @@ func (h *handlerWatch) checkRepeat(before, x *run) {
 	reasons := append(h.ifLostPartition(before, x.start), h.ifFetchedBefore(x, before),
 		waiver.When(before.result == core.SettleReject && mayLackPlace, "its dead letter may have had no place"))
 	if returned && before.result == core.SettleReject {
-		reasons = append(reasons, h.ifNoRequestLeft(before, x.start))
+		reasons = append(reasons, h.ifNoRequestLeft(x.reader.queue, before.start, x.start))
 	}
 	if remembered || !h.w.Waived(PropertyHandledOnce, "a handler runs twice only for a reason", reasons...) {
 		h.w.Note(PropertyHandledOnce, "client %d ran %v at %s, with the outcome %v; client %d ran it again at %s",
@@ -230,16 +237,20 @@ func (h *handlerWatch) ifFetchedBefore(x, other *run) waiver.Reason {
 	return waiver.When(unaware, "it goes on with what it fetched before it was cut off")
 }
 
-// ifAckLost waives a check if a single node lost its power between the return
-// of a handler and some instant, and the client did not notice that within a
-// lease. It may have nothing more to send, and then only its response timeout
-// tells it.
+// ifAckLost waives a check if the leader lost its power between the return of a
+// handler and some instant, and the client did not notice.
 func (h *handlerWatch) ifAckLost(x *run, by clock.Instant) waiver.Reason {
-	unnoticed := func(at clock.Instant) bool {
-		inTime := func(loss clock.Instant) bool { return at <= loss && loss <= at.Add(x.lease()) }
-		return x.end <= at && at <= by && !slices.ContainsFunc(x.life.losses, inTime)
-	}
-	return waiver.When(!h.w.clustered() && slices.ContainsFunc(h.w.PowerLosses, unnoticed), "its ack was lost in a power loss that it has not noticed")
+	unnoticed := func(at clock.Instant) bool { return x.end <= at && at <= by && x.misses(at) }
+	return waiver.When(slices.ContainsFunc(h.w.PowerLosses, unnoticed), "its ack was lost in a power loss that it has not noticed")
+}
+
+// missedPowerLoss reports whether a worker of a group did not notice a power
+// loss while it may have had a job.
+func (h *handlerWatch) missedPowerLoss(g *groupReaders) bool {
+	return slices.ContainsFunc(h.runs, func(x *run) bool {
+		unnoticed := func(at clock.Instant) bool { return x.start <= at && at < x.life.diedAt && x.misses(at) }
+		return x.reader.queue == g.queue && x.job.Group == g.name && slices.ContainsFunc(h.w.PowerLosses, unnoticed)
+	})
 }
 
 // ifLeaseTooShort waives a check if a commit, which waits for up to two syncs,
@@ -263,9 +274,9 @@ func (h *handlerWatch) ifLeaseTooShort(x *run, to clock.Instant) waiver.Reason {
 }
 
 // ifNoRequestLeft waives a check if a client with few requests could send no
-// NACK within a lease, because all of them waited for slow commits.
-func (h *handlerWatch) ifNoRequestLeft(x *run, to clock.Instant) waiver.Reason {
-	slow := 4*h.slowestSync(x.start, to) > x.reader.queue.Lease // the commit under way, and the next
+// NACK or renewal within a lease, because all of them waited for slow commits.
+func (h *handlerWatch) ifNoRequestLeft(q *stage.Queue, from, to clock.Instant) waiver.Reason {
+	slow := 4*h.slowestSync(from, to) > q.Lease // the commit under way, and the next
 	return waiver.When(slow && h.w.Plan.Knob("client_requests") != 0, "all requests of the client waited for slow commits")
 }
 
@@ -329,7 +340,9 @@ func (h *handlerWatch) checkOvertaken(x, by *run) {
 		died := l.diedAt >= published-clock.Instant(noticeMax) && l.diedAt <= x.start
 		lost = lost || ifLost(l, published, x.start) != "" || died || h.ifCutOff(l, published, x.start) != ""
 	}
-	if !h.w.Waived(PropertyHandlers, "a partition is handled in order", waiver.When(lost, "a member may have lost it")) {
+	if !h.w.Waived(PropertyHandlers, "a partition is handled in order", waiver.When(lost, "a member may have lost it"),
+		h.ifNoRequestLeft(x.reader.queue, published, x.start),
+	) {
 		h.w.Note(PropertyHandlers, "%v runs for the first time at %s, after sequence %d", x.job, stage.FormatInstant(x.start), by.job.Sequence)
 	}
 }

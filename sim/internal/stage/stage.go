@@ -47,8 +47,10 @@ type Stage struct {
 	Stopped  bool // the run has ended
 	// QueuesLost is set once the disk of a single node is spoiled. Its log may
 	// be rolled back then, so Queues no longer follow it.
-	QueuesLost  bool
-	PowerLosses []clock.Instant // of any node
+	QueuesLost bool
+	// PowerLosses are those of a single node, and of a node of a cluster that
+	// leads soon after. No other node then tells a client to connect again.
+	PowerLosses []clock.Instant
 
 	Findings []checker.Finding
 	Noted    []checker.Finding // see Note
