@@ -213,7 +213,7 @@ func (h *handlerWatch) checkRepeat(before, x *run) {
 	reasons := append(h.ifLostPartition(before, x.start), h.ifFetchedBefore(x, before),
 		waiver.When(before.result == core.SettleReject && mayLackPlace, "its dead letter may have had no place"))
 	if returned && before.result == core.SettleReject {
-		reasons = append(reasons, h.ifNoRequestLeft(x.reader.queue, before.start, x.start))
+		reasons = append(reasons, h.ifNoRequestLeft(x.reader.queue.Lease, before.start, x.start))
 	}
 	if remembered || !h.w.Waived(PropertyHandledOnce, "a handler runs twice only for a reason", reasons...) {
 		h.w.Note(PropertyHandledOnce, "client %d ran %v at %s, with the outcome %v; client %d ran it again at %s",
@@ -270,13 +270,14 @@ func (h *handlerWatch) ifLeaseTooShort(x *run, to clock.Instant) waiver.Reason {
 		overlaps := begins <= readUntil && x.start < begins.Add(e.Lasts()+x.lease())
 		return e.Kind.Name == "disk_stall" && e.Word("lane") == "read" && e.Lasts() > x.lease()/2 && overlaps
 	})
-	return cmp.Or(waiver.When(slow, "a commit took longer than the lease"), waiver.When(readHung, "a read hung for most of the lease"))
+	return cmp.Or(waiver.When(slow, "a commit took longer than the lease"), waiver.When(readHung, "a read hung for most of the lease"),
+		h.ifNoRequestLeft(x.lease(), x.start, to))
 }
 
 // ifNoRequestLeft waives a check if a client with few requests could send no
 // NACK or renewal within a lease, because all of them waited for slow commits.
-func (h *handlerWatch) ifNoRequestLeft(q *stage.Queue, from, to clock.Instant) waiver.Reason {
-	slow := 4*h.slowestSync(from, to) > q.Lease // the commit under way, and the next
+func (h *handlerWatch) ifNoRequestLeft(lease clock.Duration, from, to clock.Instant) waiver.Reason {
+	slow := 4*h.slowestSync(from, to) > lease // the commit under way, and the next
 	return waiver.When(slow && h.w.Plan.Knob("client_requests") != 0, "all requests of the client waited for slow commits")
 }
 
@@ -341,7 +342,7 @@ func (h *handlerWatch) checkOvertaken(x, by *run) {
 		lost = lost || ifLost(l, published, x.start) != "" || died || h.ifCutOff(l, published, x.start) != ""
 	}
 	if !h.w.Waived(PropertyHandlers, "a partition is handled in order", waiver.When(lost, "a member may have lost it"),
-		h.ifNoRequestLeft(x.reader.queue, published, x.start),
+		h.ifNoRequestLeft(x.reader.queue.Lease, published, x.start),
 	) {
 		h.w.Note(PropertyHandlers, "%v runs for the first time at %s, after sequence %d", x.job, stage.FormatInstant(x.start), by.job.Sequence)
 	}
