@@ -116,8 +116,12 @@ func (dl *deadLetters) check(group op.GroupID, part op.PartitionID) {
 		j = &deadLetterTask{deadLetterKey: key, state: taskIdle}
 		dl.tasks[key] = j
 	}
-	if j.state == taskIdle {
+	switch j.state {
+	case taskIdle:
 		dl.put(j, taskReady)
+	case taskPaused: // the new ones wait behind one that was refused
+		dl.shared.OnDeadLetterRefused(group)
+	default:
 	}
 }
 

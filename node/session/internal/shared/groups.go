@@ -250,8 +250,10 @@ const deadLetterWait = clock.Second
 // OnDeadLetterRefused is called when a dead letter of a group cannot be
 // proposed now. The group's other jobs do not wait for the next try.
 func (gs *Groups) OnDeadLetterRefused(id op.GroupID) {
-	if g := gs.find(id); g != nil && g.hasDemand() {
-		gs.wake(g)
+	// A timer, because OnOutcome may not have seen the Deal yet. Until then the
+	// group seems to have no demand, and cannot be woken.
+	if gs.find(id) != nil {
+		gs.timers.Lower(uint32(id), gs.host.Now())
 	}
 }
 
