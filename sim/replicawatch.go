@@ -270,7 +270,9 @@ func (r *replicaWatch) checkHint(n *simNode, result []byte) {
 	if !r.w.clustered() || m.Decode(result, wire.FlagConnectServerInfo) != nil || !m.HasHint {
 		return
 	}
-	if m.Hint.LeaderID == n.id && !n.wasLeading && n.process.Epoch() == 0 {
+	// After a pause, one turn may both begin an epoch and end it.
+	hasLed := n.wasLeading || n.process.Epoch() != 0 || n.epochStarted != 0 && uint64(n.epochStarted) == m.Hint.LeaderEpoch
+	if m.Hint.LeaderID == n.id && !hasLed {
 		r.w.Note(PropertyLeaderHint, "%s tells a client that it leads epoch %d, but it leads no more", n.net.Name(), m.Hint.LeaderEpoch)
 	}
 }

@@ -64,6 +64,7 @@ type simNode struct {
 	served          bool          // it has served clients
 	epoch           op.Epoch      // the last that it has led
 	wasLeading      bool          // before this turn
+	epochStarted    op.Epoch      // whose first op it has applied in this turn, or 0
 	uptimeBefore    clock.Instant // of the incarnations before, by their own clocks
 	applied         op.Number     // the last op that was checked to be durable
 	restarting      bool          // the next start is scheduled
@@ -238,7 +239,7 @@ func (n *simNode) turn() {
 	n.out.Reset()
 	now := n.clock.Read()
 	n.w.wallMax = max(n.w.wallMax, now.Wall)
-	n.wasLeading = n.process.Epoch() != 0
+	n.wasLeading, n.epochStarted = n.process.Epoch() != 0, 0
 	n.hooks.beforeTurn.run(n, func(c check) { c.beforeTurn(n, now) })
 	if !n.w.Guard("the node", func() { n.process.Turn(now, n.inputs, &n.out) }) {
 		return
@@ -272,6 +273,9 @@ func (n *simNode) turn() {
 // onApplied is called by the process for each op.
 func (n *simNode) onApplied(h *op.Header, o *op.Op, res *machine.Result) {
 	n.traceApplied(h, o, res)
+	if o.Kind == op.KindEpochStart {
+		n.epochStarted = h.Epoch
+	}
 	for _, c := range n.checks {
 		c.opApplied(n, h, o, res)
 	}
