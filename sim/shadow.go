@@ -161,6 +161,10 @@ func (s *shadow) apply(v machine.View, o *op.Op, res *machine.Result) {
 	} else if o.Kind == op.KindPublish && res.Append.Topic != 0 {
 		s.n.w.actors.OnStored(v, o)
 	}
+	if o.Kind == op.KindTopicCreate && res.Created == machine.CreatedNew {
+		t, _ := v.Topic(res.TopicID)
+		s.n.w.actors.OnTopicCreated(t)
+	}
 	if o.Kind == op.KindPublish && res.Code == wire.CodeQuotaExceeded {
 		s.n.w.Coverage.Reach("sim.windows_full")
 	}

@@ -27,6 +27,10 @@ type topicReplacer struct {
 	deletedAt clock.Instant // when the DELETE was sent
 	replaced  bool
 	ended     bool
+
+	first     machine.TopicView // the topic before it is deleted
+	idMoved   bool              // a topic of another name has got its id
+	lookAlike bool              // and then the new topic, with as many partitions
 }
 
 // topicAwayMax is how long a topic may be missing before its producers and
@@ -90,6 +94,29 @@ func (r *topicReplacer) onReplaced() {
 	if !r.ended {
 		r.w.Coverage.Reach("sim.topic_replaced")
 	}
+}
+
+// OnTopicCreated tells the replacers of a topic that a node has created.
+func (w *Actors) OnTopicCreated(t machine.TopicView) {
+	for _, a := range w.others {
+		r, ok := a.(*topicReplacer)
+		switch {
+		case !ok:
+		case r.first.ID == 0 && t.Name == r.topic:
+			r.first = t
+		case t.ID != r.first.ID || t.Generation <= r.first.Generation:
+		case t.Name != r.topic:
+			r.idMoved = true
+		default:
+			r.lookAlike = r.idMoved && t.Partitions == r.first.Partitions
+		}
+	}
+}
+
+// ifLookAlike waives a check if a client cannot tell the new topic from the
+// first one (storage.md, "Topic ids").
+func (r *topicReplacer) ifLookAlike() waiver.Reason {
+	return waiver.When(r.lookAlike, "the name has got its id back")
 }
 
 // mayEndUsers reports whether the topic is, or was, missing for so long that
@@ -190,7 +217,10 @@ func (u *topicUser) onPublished(o *core.Published) {
 	damage := waiver.When(o.Err.Code == wire.CodeInternal || gap && u.metDamage, u.w.faults.IfDamage())
 	u.metDamage = u.metDamage || damage != ""
 
-	if o.Err.Reason != core.ReasonReplaced && !u.w.Waived(PropertyTopicReplaced, "no publish fails", noRoom, loss, damage, u.replacer.ifLongAway()) {
+	// The producer takes the new topic for the old one, which knew it.
+	mistaken := waiver.When(gap || o.Err.Code == wire.CodeSeqExpired || o.Err.Code == wire.CodeUnknownTopic, u.replacer.ifLookAlike())
+
+	if o.Err.Reason != core.ReasonReplaced && !u.w.Waived(PropertyTopicReplaced, "no publish fails", noRoom, loss, damage, mistaken, u.replacer.ifLongAway()) {
 		u.w.Fail(PropertyTopicReplaced, "message %d to %s, which was replaced, failed: %s %s", o.Ref, u.replacer.topic, o.Err.Code, o.Err.Message)
 	}
 }
