@@ -200,7 +200,7 @@ func (h *handlerWatch) checkRepeat(before, x *run) {
 	}
 	if x.reader.shared {
 		if !h.w.Waived(PropertyJobKept, "a worker that lives keeps its job", ifDied(before.life, x.start), h.ifCutOff(before.life, before.start, x.start),
-			h.ifCameLate(before, x), h.ifLeaseTooShort(before, x.start), h.ifAckLost(before, x.start),
+			h.ifCameLate(before, x), h.ifLeaseTooShort(before, x.start), h.ifPowerLossMissed(before, x.start),
 			waiver.When(x.reader.queue.WasReset[x.job.Group], "the group was reset"),
 		) {
 			h.w.Note(PropertyJobKept, "client %d ran %v at %s, and could reach the broker; client %d ran it again at %s",
@@ -237,11 +237,16 @@ func (h *handlerWatch) ifFetchedBefore(x, other *run) waiver.Reason {
 	return waiver.When(unaware, "it goes on with what it fetched before it was cut off")
 }
 
-// ifAckLost waives a check if the leader lost its power between the return of a
-// handler and some instant, and the client did not notice.
-func (h *handlerWatch) ifAckLost(x *run, by clock.Instant) waiver.Reason {
-	unnoticed := func(at clock.Instant) bool { return x.end <= at && at <= by && x.misses(at) }
-	return waiver.When(slices.ContainsFunc(h.w.PowerLosses, unnoticed), "its ack was lost in a power loss that it has not noticed")
+// ifPowerLossMissed waives a check if the leader lost its power by some
+// instant, and the client did not notice because it sent nothing. That is so
+// once the handler has returned, or earlier if all its few requests wait.
+func (h *handlerWatch) ifPowerLossMissed(x *run, by clock.Instant) waiver.Reason {
+	silent := x.end
+	if h.w.Plan.Knob("client_requests") != 0 {
+		silent = x.start
+	}
+	unnoticed := func(at clock.Instant) bool { return silent <= at && at <= by && x.misses(at) }
+	return waiver.When(slices.ContainsFunc(h.w.PowerLosses, unnoticed), "it has not noticed a power loss")
 }
 
 // missedPowerLoss reports whether a worker of a group did not notice a power
