@@ -24,19 +24,31 @@ func (m *Machine) freeDelay(g *group, p op.PartitionID, seq op.Sequence) {
 	m.removeDelay(partitionKey{g.topic, p}, seq)
 }
 
-// removeDelay makes a message due for all groups that have not come to it.
-func (m *Machine) removeDelay(key partitionKey, seq op.Sequence) {
+// endDelay makes a message due now. Retention counts its age from here, so a
+// job that has waited long does not expire before a worker can take it.
+func (m *Machine) endDelay(key partitionKey, seq op.Sequence) {
+	if now := m.delayTime(); m.removeDelay(key, seq) && now > 0 {
+		past := m.delays.history.take(key)
+		past.add(Delayed{seq, now})
+		m.delays.history.put(key, past)
+	}
+}
+
+// removeDelay makes a message due for all groups that have not come to it. It
+// reports whether the message was still delayed.
+func (m *Machine) removeDelay(key partitionKey, seq op.Sequence) bool {
 	t := &m.delays
 	s := t.schedules[key]
 	due := s.dueTime(seq)
 	if due <= m.delayTime() { // Sweep moves those, at a time of its own
-		return
+		return false
 	}
 	m.checkpoint.savePartition(&m.topics, key, m.topics.partition(key))
 	t.fronts.remove(s.front(key))
 	s.remove(Delayed{seq, due})
 	t.count--
 	t.putBack(key, s)
+	return true
 }
 
 // freeSettledDelays follows a purge, an expiry or a reset. It frees the due

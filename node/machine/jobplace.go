@@ -60,7 +60,7 @@ func (m *Machine) makeDue(g *group, p op.PartitionID, seq op.Sequence) {
 	}
 	// Ahead of the cursor a job has only the due time that all groups share.
 	if seq >= q.c.next || len(m.topics.readers(g.topic)) == 1 {
-		m.removeDelay(partitionKey{g.topic, p}, seq)
+		m.endDelay(partitionKey{g.topic, p}, seq)
 	}
 }
 
