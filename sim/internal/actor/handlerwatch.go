@@ -263,7 +263,7 @@ func (h *handlerWatch) missedPowerLoss(g *groupReaders) bool {
 // a lease, so one of two seconds is never too short (queues.md). A read of the
 // job's record counts whole.
 func (h *handlerWatch) ifLeaseTooShort(x *run, to clock.Instant) waiver.Reason {
-	slow := 2*min(h.slowestSync(x.start, to), clock.Second) > x.lease()*4/3
+	slow := 2*min(longestDelay(h.w.Plan, syncDelay, x.start, to), clock.Second) > x.lease()*4/3
 	// A client with few requests has none left for renewals while a reject
 	// waits for a read, because answers come in order.
 	readUntil := x.start
@@ -282,22 +282,8 @@ func (h *handlerWatch) ifLeaseTooShort(x *run, to clock.Instant) waiver.Reason {
 // ifNoRequestLeft waives a check if a client with few requests could send no
 // NACK or renewal within a lease, because all of them waited for slow commits.
 func (h *handlerWatch) ifNoRequestLeft(lease clock.Duration, from, to clock.Instant) waiver.Reason {
-	slow := 4*h.slowestSync(from, to) > lease // the commit under way, and the next
+	slow := 4*longestDelay(h.w.Plan, commitDelay, from, to) > lease // the commit under way, and the next
 	return waiver.When(slow && h.w.Plan.Knob("client_requests") != 0, "all requests of the client waited for slow commits")
-}
-
-// slowestSync returns by how much a fault slowed a sync down between two
-// instants.
-func (h *handlerWatch) slowestSync(from, to clock.Instant) (most clock.Duration) {
-	for _, e := range h.w.Plan.Events {
-		if e.Kind.Name != "slow_sync" {
-			continue
-		}
-		if begins, takes := clock.Instant(e.At), e.Span("takes"); begins <= to && from <= begins.Add(e.Lasts()+2*takes) {
-			most = max(most, takes)
-		}
-	}
-	return most
 }
 
 // checkOwner checks that no other member still handles the partition.
