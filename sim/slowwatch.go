@@ -77,11 +77,12 @@ func isSlowness(e *plan.Event) bool {
 }
 
 // wasSlowLately reports whether a commit that has just ended may have met a
-// slow disk, or a slow or narrow link.
+// slow or stalled disk, or a slow or narrow link.
 func (s *slowWatch) wasSlowLately() bool {
 	return slices.ContainsFunc(s.w.Plan.Events, func(e plan.Event) bool {
 		since := s.w.Now.Sub(clock.Instant(e.At))
-		return (isSlowness(&e) || e.Kind.Name == "slow_peers") && since >= 0 && since < e.Lasts()+4*clock.Second
+		stall := e.Kind.Name == "disk_stall" && e.Word("lane") == "journal"
+		return (isSlowness(&e) || e.Kind.Name == "slow_peers" || stall) && since >= 0 && since < e.Lasts()+4*clock.Second
 	})
 }
 
