@@ -27,9 +27,11 @@ const (
 	VersionFourth = op.VersionFourth
 	// VersionFifth has the layouts that formats.md lists under "Version 5".
 	VersionFifth = op.VersionFifth
+	// VersionSixth has the layouts that formats.md lists under "Version 6".
+	VersionSixth = op.VersionSixth
 
 	// versionLast is the latest version of this list.
-	versionLast = VersionFifth
+	versionLast = VersionSixth
 )
 
 const (

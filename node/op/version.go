@@ -10,3 +10,6 @@ const VersionFourth uint8 = 4
 
 // VersionFifth is format.VersionFifth, likewise.
 const VersionFifth uint8 = 5
+
+// VersionSixth is format.VersionSixth, likewise.
+const VersionSixth uint8 = 6
