@@ -56,6 +56,8 @@ const hourMillis = 3_600_000
 type rateModel struct {
 	rate   rate
 	starts map[string][]op.LogMillis // by key; those of max_rate are under ""
+
+	downtime op.LogMillis // by which the times of starts are ahead of log time
 }
 
 // allows reports whether, with one more start at a log time, no window has more
@@ -64,6 +66,7 @@ func (m *rateModel) allows(r rate, key string, at op.LogMillis) bool {
 	if r != m.rate {
 		return true
 	}
+	at += m.downtime
 	starts := m.starts[key]
 	for i, from := range starts {
 		if inWindow := int64(len(starts) - i + 1); (inWindow-r.burst)*hourMillis > max(int64(at)-int64(from), 0)*r.perHour {
@@ -75,15 +78,15 @@ func (m *rateModel) allows(r rate, key string, at op.LogMillis) bool {
 
 func (m *rateModel) add(r rate, key string, at op.LogMillis) {
 	if r != m.rate {
-		*m = rateModel{r, map[string][]op.LogMillis{}}
+		*m = rateModel{rate: r, starts: map[string][]op.LogMillis{}}
 	}
 	if r.perHour > 0 {
-		m.starts[key] = append(slices.Clip(m.starts[key]), at) // a clone has the same array
+		m.starts[key] = append(slices.Clip(m.starts[key]), at+m.downtime) // a clone has the same array
 	}
 }
 
 func (m *rateModel) clone() rateModel {
-	c := rateModel{m.rate, map[string][]op.LogMillis{}}
+	c := rateModel{m.rate, map[string][]op.LogMillis{}, m.downtime}
 	for key, starts := range m.starts { // order-free: a copy
 		c.starts[key] = starts
 	}

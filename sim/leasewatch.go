@@ -11,6 +11,7 @@ import (
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/sim/internal/stage"
+	"github.com/mortarmq/mortarmq/sim/simclock"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
@@ -21,7 +22,7 @@ import (
 //
 // Its instants are of the nodes' uptime (world.uptime). Log time, on which the
 // broker's due times are based, advances with it and pauses while the node is
-// down.
+// down. For a backoff, the downtime counts too.
 type leaseWatch struct {
 	blindCheck
 	w *world
@@ -77,6 +78,7 @@ type deliveryPair struct {
 // with which delay.
 type giveBack struct {
 	uptime clock.Instant
+	at     clock.Instant // of the world
 	term   int
 	delay  clock.Duration
 }
@@ -119,7 +121,7 @@ func (l *leaseWatch) observeMsg(n *simNode, conn net.ConnID, payload []byte) {
 // OnGivenBack runs when a client gives a delivery back, to have the message
 // again.
 func (l *leaseWatch) OnGivenBack(delivery uint64, delay clock.Duration) {
-	l.givenBack[delivery] = giveBack{l.w.uptime(), l.w.leader.term, delay}
+	l.givenBack[delivery] = giveBack{l.w.uptime(), l.w.Now, l.w.leader.term, delay}
 }
 
 // OnRenewed runs when a PROGRESS was answered with OK. The lease runs from when
@@ -339,13 +341,28 @@ func (l *leaseWatch) checkBackoff(b *backoffState, d *checker.Delivery) {
 	sent, ok := l.sent[d.DeliveryID]
 	switch {
 	case !ok:
-	case sent.uptime < b.due:
+	case sent.uptime < b.due && l.withDowntime(l.givenBack[b.delivery], sent) < b.wait-stage.Rounding:
 		l.fail(PropertyBackoff, clock.Instant(d.At),
 			"group %s, %v: delivery %x of sequence %d was given back for %d ms at least and went out again %d ms too early, as %x",
 			d.Group, d.Partition, b.delivery, d.Sequence, b.wait.Millis(), b.due.Sub(sent.uptime).Millis(), d.DeliveryID)
 	case b.term < sent.term && b.wait > 0:
 		l.w.Coverage.Reach("sim.backoff_over_restart")
 	}
+}
+
+// withDowntime returns the most time that a later leader can have measured from
+// a retry or release to a delivery. It is 0 if there was no such leader.
+func (l *leaseWatch) withDowntime(from giveBack, to sending) clock.Duration {
+	if from.term == to.term {
+		return 0
+	}
+	passed := to.at.Sub(from.at) / simclock.RateNormal * clock.Duration(l.w.delays.fastest)
+	for _, f := range l.w.Rec.History.FalseDowntimes {
+		if checker.Time(from.at) <= f.At && f.At <= checker.Time(to.at) {
+			passed += clock.Duration(f.Length)
+		}
+	}
+	return passed
 }
 
 // ownership names a partition under one ownership epoch of a group.

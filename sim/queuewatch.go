@@ -114,6 +114,10 @@ func (q *queueWatch) opApplied(n *simNode, h *op.Header, o *op.Op, res *machine.
 		q.set(v, o)
 	case op.KindRetime:
 		q.retime(v, o)
+	case op.KindDowntime:
+		if v.Settings().Version >= op.VersionSixth {
+			q.creditDowntime(op.LogMillis(o.DelayMillis))
+		}
 	case op.KindPause:
 		q.pause(h.LogTime, op.LogMillis(o.DelayMillis))
 	default:
@@ -206,6 +210,21 @@ func (q *queueWatch) pause(now, span op.LogMillis) {
 	}
 	for _, l := range q.models {
 		l.pause(now, span)
+	}
+}
+
+// creditDowntime follows a Downtime op: backoffs and rates have run meanwhile.
+func (q *queueWatch) creditDowntime(span op.LogMillis) {
+	for _, g := range q.groups { // order-free: each on its own
+		g.starts.downtime += span
+		g.keyStarts.downtime += span
+	}
+	for _, m := range q.models {
+		for i := range m.jobs {
+			if j := &m.jobs[i]; j.state == jobWaiting {
+				j.until -= min(j.until, span)
+			}
+		}
 	}
 }
 

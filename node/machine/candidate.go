@@ -82,10 +82,10 @@ func (q queue) firstInOrder(s *subqueue, at *position, now op.LogMillis) (first 
 		switch e := q.entry(op.Sequence(p.value)); {
 		case e.state != DeliveryWaiting:
 			return first, never
-		case e.due > now:
-			return first, e.due
+		case e.due > q.m.retryTimeAt(now):
+			return first, q.m.logTimeOfRetry(e.due)
 		default:
-			return q.dueCandidate(sectionDelivered, p, e.due+q.m.delays.downtime), never
+			return q.dueCandidate(sectionDelivered, p, q.m.delayTimeOfRetry(e.due)), never
 		}
 	}
 
@@ -114,11 +114,11 @@ func (q queue) nextRetry(s *subqueue, at *position, now op.LogMillis) (c candida
 	if s.retries == 0 {
 		return c, never
 	}
-	p, ok, wake := s.nextDue(sectionDelivered, at[sectionDelivered], now)
+	p, ok, wake := s.nextDue(sectionDelivered, at[sectionDelivered], q.m.retryTimeAt(now))
 	if ok {
-		c = q.dueCandidate(sectionDelivered, p, dueOf(p)+q.m.delays.downtime)
+		c = q.dueCandidate(sectionDelivered, p, q.m.delayTimeOfRetry(dueOf(p)))
 	}
-	return c, wake
+	return c, q.m.logTimeOfRetry(wake)
 }
 
 func (q queue) nextDelayed(s *subqueue, at *position, now op.LogMillis) (c candidate, wake op.LogMillis) {

@@ -61,7 +61,7 @@ func (q *QueueView) countDelivered(n *Counts, now op.LogMillis) {
 	q.m.work.Visit(1 + len(l.waiting.blocks)/blockMax)
 	n.InFlight = uint64(l.inFlight.count)
 	n.Dead = uint64(q.c.dead.count)
-	n.Retrying = uint64(l.waiting.countFrom(uint64(now) + 1))
+	n.Retrying = uint64(l.waiting.countFrom(uint64(q.m.retryTimeAt(now)) + 1))
 	n.Delayed = n.Retrying
 	n.Blocked = uint64(l.blocked)
 	if q.g.shared.parks {

@@ -104,10 +104,41 @@ type delayTable struct {
 	history   dueHistory
 	freed     []freedDelays
 	downtime  op.LogMillis // the sum of all Downtime ops
+	credited  op.LogMillis // of those in a log of format 6 or later
 }
 
 // delayTime returns the delay time of the entry that was applied last.
 func (m *Machine) delayTime() op.LogMillis { return m.logTime + m.delays.downtime }
+
+// retryTime returns the retry time of the entry that was applied last. Backoffs
+// and rates run in it. It advances with delay time, but lacks the downtime from
+// before format 6: until then their times were stored in log time.
+func (m *Machine) retryTime() op.LogMillis { return m.retryTimeAt(m.logTime) }
+
+// retryTimeAt returns the retry time at a log time.
+func (m *Machine) retryTimeAt(now op.LogMillis) op.LogMillis { return now + m.delays.credited }
+
+// logTimeOfRetry returns the log time at a retry time, or 0 if that lies before
+// the log.
+func (m *Machine) logTimeOfRetry(due op.LogMillis) op.LogMillis {
+	if due == never {
+		return never
+	}
+	return due - min(due, m.delays.credited)
+}
+
+// delayTimeOfRetry returns the delay time at a retry time.
+func (m *Machine) delayTimeOfRetry(due op.LogMillis) op.LogMillis {
+	return due + m.delays.downtime - m.delays.credited
+}
+
+// addDowntime applies a Downtime op.
+func (m *Machine) addDowntime(span op.LogMillis) {
+	m.delays.downtime += span
+	if m.settings.Version >= op.VersionSixth {
+		m.delays.credited += span
+	}
+}
 
 // front returns the element of fronts for this schedule.
 func (s *schedule) front(key partitionKey) keyValue {

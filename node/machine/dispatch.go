@@ -105,7 +105,7 @@ func (m *Machine) groupRoom(g *group, now op.LogMillis) (n int, next op.LogMilli
 	if p.paused {
 		return 0, 0
 	}
-	n, next = g.shared.limiters[limiterOfGroup].room(p.rate, 0, now)
+	n, next = m.rateRoom(g, limiterOfGroup, p.rate, 0, now)
 	return min(n, roomUnder(p.maxRunning, g.shared.tally.leases)), next
 }
 
@@ -151,7 +151,7 @@ func (q queue) leaseFirst(s *op.Step, id op.DeliveryID) bool {
 // leaseAgain leases a job that waits for its next attempt.
 func (q queue) leaseAgain(e *ledgerEntry, s *op.Step, id op.DeliveryID) bool {
 	tag, _ := q.tagOf(e.seq)
-	isDue := e.state == DeliveryWaiting && e.due <= q.m.logTime
+	isDue := e.state == DeliveryWaiting && e.due <= q.m.retryTime()
 	if !isDue || !q.keyAllows(tag.key) || !q.followsOwn(tag.key, e.seq, s.Receive) {
 		return false
 	}

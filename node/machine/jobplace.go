@@ -51,7 +51,7 @@ func (m *Machine) makeDue(g *group, p op.PartitionID, seq op.Sequence) {
 	if n := m.ledger.find(q.c, seq); n != 0 {
 		e := m.ledger.at(n)
 		at := q.unlist(e)
-		e.due = m.logTime
+		e.due = m.retryTime()
 		q.list(e, at)
 		return
 	}
@@ -101,7 +101,7 @@ func (m *Machine) nextUnsettled(g *group, p op.PartitionID, state wire.JobState,
 	default:
 		ahead = m.nextAhead(g, p, max(from, c.next), state == wire.JobReady && delays != nil && !hasDue(&delays.byDue, delayNow))
 	}
-	if state != wire.JobReady || hasDue(&q.l.waiting, now) {
+	if state != wire.JobReady || hasDue(&q.l.waiting, m.retryTimeAt(now)) {
 		entries = m.nextEntry(g, p, c, from)
 	}
 	if c.deferred != nil && (state == wire.JobAny || state == wire.JobBlocked || hasDue(&c.deferred.byDue, delayNow)) {

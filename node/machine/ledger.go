@@ -11,7 +11,7 @@ type ledgerEntry struct {
 	seq        op.Sequence
 	delivery   op.DeliveryID
 	holder     uint64       // of the last delivery: see ownership and receive
-	due        op.LogMillis // when the state ends: the backoff, or in a shared group the lease, in lease time
+	due        op.LogMillis // when the state ends: the backoff in retry time, or in a shared group the lease in lease time
 	first      uint64       // Unix ms of the first delivery in a shared group; 0 before format 5
 	prev, next uint32       // neighbours in the cursor, by sequence
 	prevDead   uint32       // neighbours among the cursor's dead entries

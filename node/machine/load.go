@@ -50,14 +50,17 @@ func (m *Machine) LoadLogPiece(data []byte) error {
 	l := m.startLoading()
 	return eachRecord(data, func(tag byte, r *reader) error {
 		switch tag {
-		case tagLogHeader, tagLogHeaderDowntime, tagLogHeaderPaused:
+		case tagLogHeader, tagLogHeaderDowntime, tagLogHeaderPaused, tagLogHeaderCredited:
 			m.number, m.epoch = op.Number(r.u64()), op.Epoch(r.u32())
 			m.logTime, m.dedup.accepts = op.LogMillis(r.u64()), r.u64()
 			if tag != tagLogHeader {
 				m.delays.downtime = op.LogMillis(r.u64())
 			}
-			if tag == tagLogHeaderPaused {
+			if tag == tagLogHeaderPaused || tag == tagLogHeaderCredited {
 				m.shared.paused = op.LogMillis(r.u64())
+			}
+			if tag == tagLogHeaderCredited {
+				m.delays.credited = op.LogMillis(r.u64())
 			}
 			l.hasHeader = true
 		case tagPartition, tagTrimmed, tagGaps, tagManyGaps, tagPrioritized:

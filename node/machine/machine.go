@@ -104,7 +104,7 @@ func (m *Machine) Apply(h *op.Header, o *op.Op, res *Result) {
 		m.skip(o, res)
 	case op.KindTick:
 	case op.KindDowntime:
-		m.delays.downtime += op.LogMillis(o.DelayMillis)
+		m.addDowntime(op.LogMillis(o.DelayMillis))
 	case op.KindAck:
 		m.ack(o, res)
 	case op.KindNack:

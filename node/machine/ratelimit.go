@@ -24,14 +24,14 @@ func (r rate) limits() bool { return r.interval != 0 }
 
 // limiter holds keys to a rate, by the generic cell rate algorithm. Each start
 // moves the key's theoretical arrival time (TAT) on by one interval, and that
-// may be ahead of log time by burst intervals at most. So any window has at
+// may be ahead of retry time by burst intervals at most. So any window has at
 // most rate x window + burst starts.
 //
 // A TAT that has passed says nothing, and later starts remove it. The TATs of
 // another rate say nothing either: a new setting begins with a whole burst.
 type limiter struct {
 	rate  rate
-	byKey pairSet // key, TAT in ns of log time
+	byKey pairSet // key, TAT in ns of retry time
 	byTAT pairSet // TAT, key
 }
 
@@ -99,6 +99,12 @@ func (l *limiter) len() int {
 	return l.byKey.count
 }
 
+// rateRoom is limiter.room for one of a group's limiters, in log time.
+func (m *Machine) rateRoom(g *group, which int, r rate, key keyID, now op.LogMillis) (n int, next op.LogMillis) {
+	n, next = g.shared.limiters[which].room(r, key, m.retryTimeAt(now))
+	return n, m.logTimeOfRetry(next)
+}
+
 // countStart counts a start in one of a group's limiters.
 func (m *Machine) countStart(g *group, which int, r rate, key keyID) {
 	l := g.shared.limiters[which]
@@ -113,7 +119,7 @@ func (m *Machine) countStart(g *group, which int, r rate, key keyID) {
 		if l == nil || l.rate != r {
 			l = &limiter{rate: r}
 		}
-		l.charge(key, m.logTime)
+		l.charge(key, m.retryTime())
 	}
 	g.shared.limiters[which] = l
 	m.shared.count(g, tally{tats: l.len() - before}, 1)

@@ -65,14 +65,14 @@ func (m *Machine) nackShared(g *group, o *op.Op, res *Result) {
 		e.marks &^= markSuspect // the worker survived this message
 	} else {
 		e.state = DeliveryWaiting
-		e.due = m.logTime + delay
+		e.due = m.retryTime() + delay
 	}
 	if o.Reason >= op.NackUnseen && e.attempts > e.failures {
 		e.attempts--
 	}
 	m.ledger.texts.offer(g, e, o.Text)
 	q.listFailed(e, at)
-	res.Due, res.Dead = e.due, e.state == DeliveryDead
+	res.Due, res.Dead = m.logTimeOfRetry(e.due), e.state == DeliveryDead
 }
 
 // reject makes an entry wait for its dead letter, even if attempts are left.
@@ -108,7 +108,7 @@ func (m *Machine) expireShared(g *group, o *op.Op, res *Result) {
 	m.countFailure(g, n, m.backoff(g, e))
 	e.marks |= markExpired | markSuspect
 	q.listFailed(e, at)
-	res.Due, res.Dead = e.due, e.state == DeliveryDead
+	res.Due, res.Dead = m.logTimeOfRetry(e.due), e.state == DeliveryDead
 }
 
 // extend sets the deadline of a delivery. Result.Due is the new one.

@@ -13,6 +13,7 @@ import (
 //	log header    number 8, epoch 4, log time 8, accepts 8
 //	with downtime as a log header, then downtime 8
 //	with pauses   as with downtime, then the sum of all Pause ops 8
+//	with credit   as with pauses, then the downtime since format 6, 8
 //	partition     topic 2, partition 2, last 8, timestamp 8, bytes 8, plain 8,
 //	              purged 8, redriven ranges 4, then from 8, to 8 for each
 //	              (purged ones follow them, see purgedAheadBit)
@@ -77,6 +78,9 @@ const (
 
 const tagLedgerEntryTime byte = 40
 
+// tagLogHeaderCredited is of version 6.
+const tagLogHeaderCredited byte = 200
+
 // tagManyGaps is of version 5.
 const tagManyGaps byte = 90
 
@@ -116,9 +120,13 @@ func (m *Machine) appendHeader(b []byte) []byte {
 		b[at] = tagLogHeaderDowntime
 		b = putU64(b, uint64(m.delays.downtime))
 	}
-	if m.shared.paused > 0 {
+	if m.shared.paused > 0 || m.delays.credited > 0 {
 		b[at] = tagLogHeaderPaused
 		b = putU64(b, uint64(m.shared.paused))
+	}
+	if m.delays.credited > 0 {
+		b[at] = tagLogHeaderCredited
+		b = putU64(b, uint64(m.delays.credited))
 	}
 	return endRecord(b, at)
 }

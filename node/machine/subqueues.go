@@ -118,7 +118,7 @@ func (q queue) subqueue(key keyID) *subqueue {
 // keyRoom returns how many jobs of a subqueue the limits per key allow to start
 // at now. If the rate allows none, next is when it does.
 func (q queue) keyRoom(s *subqueue, now op.LogMillis) (n int, next op.LogMillis) {
-	n, next = q.g.shared.limiters[limiterOfKeys].room(q.policy.ratePerKey, s.key, now)
+	n, next = q.m.rateRoom(q.g, limiterOfKeys, q.policy.ratePerKey, s.key, now)
 	return min(n, roomUnder(q.policy.maxRunningPerKey, q.runningOf(s))), next
 }
 

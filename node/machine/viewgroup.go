@@ -199,13 +199,13 @@ func (m *Machine) viewEntry(g *group, n uint32) DeliveryView {
 	if g.shared != nil {
 		return m.viewShared(e)
 	}
-	return e.view(g.owners.at(e.partition).epoch)
+	return e.view(m, g.owners.at(e.partition).epoch)
 }
 
-func (e *ledgerEntry) view(current op.OwnershipEpoch) DeliveryView {
+func (e *ledgerEntry) view(m *Machine, current op.OwnershipEpoch) DeliveryView {
 	state, due := e.stateUnder(current)
 	return DeliveryView{
 		Sequence: e.seq, Delivery: e.delivery, Ownership: e.ownership(),
-		Attempts: e.attempts, Charges: e.failures, State: state, Due: due, First: e.first,
+		Attempts: e.attempts, Charges: e.failures, State: state, Due: m.logTimeOfRetry(due), First: e.first,
 	}
 }

@@ -236,7 +236,7 @@ func (q *QueueView) ByPriority(now op.LogMillis) (counts [priorityCount]Priority
 		q.m.work.Visit(seen / pairsPerVisit)
 	}
 
-	amongDue(&q.l.waiting, now)
+	amongDue(&q.l.waiting, q.m.retryTimeAt(now))
 	if d := q.c.deferred; d != nil {
 		amongDue(&d.byDue, now+q.m.delays.downtime)
 		for p := wire.PriorityLowest; p <= wire.PriorityHighest; p++ {
@@ -333,6 +333,6 @@ func (v View) Limits(id op.GroupID, now op.LogMillis) GroupLimits {
 		return GroupLimits{}
 	}
 	p := v.m.policyOf(g)
-	_, until := g.shared.limiters[limiterOfGroup].room(p.rate, 0, now)
+	_, until := v.m.rateRoom(g, limiterOfGroup, p.rate, 0, now)
 	return GroupLimits{p.paused, roomUnder(p.maxRunning, g.shared.tally.leases) == 0, until}
 }

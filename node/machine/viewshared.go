@@ -49,7 +49,14 @@ func following(s *pairSet, d Delayed) (Delayed, bool) {
 
 // NextRetry returns the message that follows after among those that wait for
 // their next attempt and for nothing else, by due time.
-func (q *QueueView) NextRetry(after Delayed) (Delayed, bool) { return following(&q.l.waiting, after) }
+func (q *QueueView) NextRetry(after Delayed) (Delayed, bool) {
+	if after.Due != 0 {
+		after.Due = q.m.retryTimeAt(after.Due)
+	}
+	d, ok := following(&q.l.waiting, after)
+	d.Due = q.m.logTimeOfRetry(d.Due)
+	return d, ok
+}
 
 // NextDeferred is View.NextDeferred without the blocked messages. The times are
 // delay times.
@@ -88,7 +95,7 @@ func (q *QueueView) NextOfReceive(id op.ReceiveID, after op.Sequence) (op.Sequen
 }
 
 func (m *Machine) viewShared(e *ledgerEntry) DeliveryView {
-	d := e.view(e.ownership())
+	d := e.view(m, e.ownership())
 	d.Ownership = 0
 	d.Receive = e.receive()
 	d.Suspect = e.marks&markSuspect != 0
