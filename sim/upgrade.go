@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"encoding/binary"
 	"slices"
 
 	"github.com/mortarmq/mortarmq/node/format"
@@ -38,6 +39,9 @@ func checkVersion(w *world, e *op.Entry) {
 		if needsFifth(&o) {
 			version = max(version, format.VersionFifth)
 		}
+		if needsSixth(&o) {
+			version = max(version, format.VersionSixth)
+		}
 		if s, ok := settingsOf(&o).NewerThan(lowest); ok {
 			version = max(version, s.Info().Since)
 		}
@@ -62,6 +66,40 @@ func needsFifth(o *op.Op) bool {
 		}
 	}
 	return o.Kind > lastKindOfFourth || o.HasExtension()
+}
+
+// fieldsOfFifth are the tags that an op's extension may have in version 5.
+var fieldsOfFifth = []byte{1, 2, 3, 10, 11, 12, 16, 20, 21, 24}
+
+// needsSixth reports whether an op has a kind, cause, field or step that
+// version 5 lacks.
+func needsSixth(o *op.Op) bool {
+	for i := 0; o.Kind == op.KindDeal && i < o.Steps(); i++ {
+		if o.Step(i).Action > op.ActionIndex {
+			return true
+		}
+	}
+	for _, tag := range extensionTags(o) {
+		if !slices.Contains(fieldsOfFifth, tag) {
+			return true
+		}
+	}
+	return o.Kind > op.KindRetime || o.Cause > op.CauseHoles
+}
+
+// extensionTags returns the tags of the fields in an op's extension. It reads
+// the bytes, so it also sees a field that nobody told the simulator about.
+func extensionTags(o *op.Op) (tags []byte) {
+	if !o.HasExtension() {
+		return nil
+	}
+	const fixed = 5 // a tag and a length, before the extension and each field
+	end := func(b []byte) int { return fixed + int(binary.BigEndian.Uint32(b[1:])) }
+	encoded := o.Append(nil)
+	for fields := encoded[fixed:end(encoded)]; len(fields) > 0; fields = fields[end(fields):] {
+		tags = append(tags, fields[0])
+	}
+	return tags
 }
 
 // settingsOf returns the settings that an op changes.

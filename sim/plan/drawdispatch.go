@@ -10,6 +10,7 @@ import (
 // Shares of the plans with queues.
 const (
 	fourthPermille   = 250 // begin with format version 4
+	fifthPermille    = 200 // of the others: begin with format version 5
 	busyPermille     = 500 // have a queue with a backlog
 	settingsPermille = 500 // have priorities and settings in their other queues
 	lateDeadPermille = 150 // have dead_letter_on_receive
@@ -21,7 +22,8 @@ const busyQueueNumber = 6
 // addDispatch adds what decides which job starts next: priorities, settings and
 // the format version of the log.
 func (g *queueGenerator) addDispatch(r *prng.Rand) {
-	fourth := g.pinToFourth(r.Fork("format"))
+	fourth := g.pin(r.Fork("format"), 4, fourthPermille)
+	g.pin(r.Fork("format 5"), 5, fifthPermille)
 	if r := r.Fork("settings"); r.Bool(settingsPermille) {
 		g.varyQueues(r)
 	}
@@ -49,13 +51,13 @@ func (g *queueGenerator) dieOnReceive(r *prng.Rand) {
 	}
 }
 
-// pinToFourth lets some plans begin with format version 4, unless they have an
+// pin lets some plans begin with a released format version, unless they have an
 // older one. Most of them upgrade.
-func (g *queueGenerator) pinToFourth(r *prng.Rand) bool {
-	if !r.Bool(fourthPermille) || g.plan.Knob("format_version") != 0 {
+func (g *queueGenerator) pin(r *prng.Rand, version int64, permille int) bool {
+	if !r.Bool(permille) || g.plan.Knob("format_version") != 0 {
 		return false
 	}
-	g.plan.setKnob("format_version", 4)
+	g.plan.setKnob("format_version", version)
 	if slices.Contains(g.plan.Shape(), "upgrade") || r.Bool(400) {
 		return true
 	}
