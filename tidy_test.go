@@ -74,7 +74,7 @@ var rooms = []room{
 	{path: "node/machine", det: true, may: []string{"internal/container", "node/op", "node/work", "wire", "fault"}},
 	{path: "node/access", det: true, may: []string{"wire", "fault"}},
 	{path: "node/session", det: true, may: []string{
-		"internal/container", "node/access", "node/op", "node/work", "node/machine", "node/format", "wire", "clock", "net", "fault",
+		"internal/container", "node/access", "node/internal/quorum", "node/op", "node/work", "node/machine", "node/format", "wire", "clock", "net", "fault",
 	}},
 	{path: "node/peer", det: true, may: []string{"wire/msgtrans", "clock", "net", "fault"}},
 	{path: "node/catchup", det: true, may: []string{"node/op", "node/format", "node/store/...", "disk", "clock", "fault"}},

@@ -75,6 +75,9 @@ type Delivery struct {
 	// As in the MSG (History.Detailed).
 	ProducerID, ProducerSeq uint64
 	Flags                   uint16
+	// PulledAt is when the oldest PULL without an answer was sent, or 0 if that
+	// is not known. The MSG answers that PULL or a later one.
+	PulledAt Time
 }
 
 // Subscribe is a SUB.

@@ -65,6 +65,11 @@ var settlementFaults = []plantedFault{
 		d.Attempt = 2
 		h.Deliveries = append(h.Deliveries, d)
 	}, []string{PropertySettledStays}},
+	{"delivered by a deposed leader, to a PULL after its ACK", func(h *History) {
+		d := msg(2, 99, 1, 5, 80)
+		d.Attempt, d.PulledAt = 2, 75
+		h.Deliveries = append(h.Deliveries, d)
+	}, []string{PropertySettledStays}},
 	{"delivered between its release and its ACK", func(h *History) {
 		d := msg(2, 104, 1, 5, 70)
 		d.Attempt = 2

@@ -36,6 +36,9 @@ func (x *index) settlements() map[groupMessage]*settlement {
 // settlement was answered. One case is allowed: a client returned a delivery
 // and then acknowledged it. Between the two the message was due again, so
 // another delivery may be on its way.
+//
+// The ids of a deposed leader are lower than those of its successor, so the
+// clients' times judge too.
 func settledStays(x *index) (found []Finding) {
 	first := map[groupMessage]int{}
 	returned := map[uint64]bool{}
@@ -59,9 +62,13 @@ func settledStays(x *index) (found []Finding) {
 	for i := range x.h.Deliveries {
 		d := &x.h.Deliveries[i]
 		j, ok := first[x.messageOf(d.Group, d.Partition, d.Sequence, d.Ownership)]
-		if ok && d.DeliveryID > x.h.Settles[j].DeliveryID && !returned[x.h.Settles[j].DeliveryID] {
+		if !ok {
+			continue
+		}
+		s := &x.h.Settles[j]
+		if d.PulledAt > s.Return || d.DeliveryID > s.DeliveryID && !returned[s.DeliveryID] {
 			found = append(found, finding(PropertySettledStays, d.At, "group %s, %v: sequence %d was settled by delivery %x and delivered again as %x",
-				d.Group, d.Partition, d.Sequence, x.h.Settles[j].DeliveryID, d.DeliveryID))
+				d.Group, d.Partition, d.Sequence, s.DeliveryID, d.DeliveryID))
 		}
 	}
 	return found

@@ -2,6 +2,7 @@ package node
 
 import (
 	"github.com/mortarmq/mortarmq/node/format"
+	"github.com/mortarmq/mortarmq/node/internal/quorum"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/session"
 	"github.com/mortarmq/mortarmq/node/store/segment"
@@ -135,6 +136,11 @@ func (b broker) Refusing() wire.Code {
 	}
 	return b.n.cluster.Refusing()
 }
+
+// Mark, LedAt and Rounds are those of cluster.Cluster.
+func (b broker) Mark() quorum.Mark                  { return b.n.cluster.Mark() }
+func (b broker) LedAt(m quorum.Mark) bool           { return b.n.cluster.LedAt(m) }
+func (b broker) Rounds() (needed, confirmed uint64) { return b.n.cluster.Rounds() }
 
 // Pending returns how many proposed ops are not applied yet.
 func (b broker) Pending() int { return b.n.refs.Len() }

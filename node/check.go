@@ -55,6 +55,10 @@ func (n *Node) Epoch() op.Epoch { return n.epoch }
 // checkers.
 func (n *Node) Pending() int { return n.refs.Len() }
 
+// Rounds returns the last round of the read index that a request waits for, and
+// the last one that a majority has answered, for checkers.
+func (n *Node) Rounds() (needed, confirmed uint64) { return n.cluster.Rounds() }
+
 // Accepts reports whether the node serves and accepts changes, for checkers.
 func (n *Node) Accepts() bool { return n.Serving() && broker{n}.Refusing() == wire.CodeOK }
 

@@ -240,6 +240,8 @@ func (n *Node) endTurn() {
 		n.replica.EndEpoch()
 	}
 
+	// The round goes first, so that no follower syncs before it answers.
+	n.cluster.BeginRound()
 	n.replica.Flush(n.now.Mono)
 	n.cluster.SendMessages()
 	if n.phase != host.Ended && n.replica.Ended() {

@@ -24,8 +24,7 @@ type deposedQuery struct {
 func (d *deposedWatch) started(*simNode) { d.open = map[uint64]deposedQuery{} }
 
 func (d *deposedWatch) beforeTurn(n *simNode, _ clock.Reading) {
-	successor := n.w.leader
-	if n == successor || !n.serving() || !successor.serving() || n.process.Epoch() >= successor.process.Epoch() {
+	if !n.isDeposed() {
 		return
 	}
 	for i := range n.inputs {
@@ -34,6 +33,12 @@ func (d *deposedWatch) beforeTurn(n *simNode, _ clock.Reading) {
 			d.open[in.Query.ID] = deposedQuery{in.Query.Kind, n.process.Epoch()}
 		}
 	}
+}
+
+// isDeposed reports whether the node serves, and so does one of a later epoch.
+func (n *simNode) isDeposed() bool {
+	successor := n.w.leader
+	return n != successor && n.serving() && successor.serving() && n.process.Epoch() < successor.process.Epoch()
 }
 
 // isAboutLog reports whether an answer says something of the replicated state.

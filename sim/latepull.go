@@ -145,6 +145,7 @@ func (l *lateWatch) checkPullServed(c *lateConn, q *lateRequest) {
 	if s == nil || l.w.Waived(PropertyLate, "no PULL waits beside a message",
 		l.w.model.ifBeyond(), l.w.model.IfDamage(), l.ifScarce(), // records may be unreadable
 		q.pull.ifMinBytes(), l.ifReading(), l.ifLacksOutput(),
+		waiver.When(l.round.waits, "a round is under way"),
 		waiver.When(l.unfinished, "the node wants another turn"),
 		waiver.When(l.patient.Sub(c.fullAt) <= resumeMax, "the client had much to read"),
 		waiver.When(l.patient.Sub(l.refusedAt) <= resumeMax, "the node refused changes"),
@@ -165,7 +166,7 @@ func (l *lateWatch) checkPullEnds(c *lateConn, q *lateRequest) {
 	if l.w.Waived(PropertyLate, "a PULL ends with its wait",
 		l.w.model.ifBeyond(), l.w.model.IfDamage(), l.ifScarce(),
 		waiver.When(l.patient.Sub(c.fullAt) <= lateMax, "the client had much to read"),
-		waiver.When(l.patient.Sub(l.slowReadAt) <= lateMax, "reads were slow"),
+		waiver.When(l.patient.Sub(l.slowReadAt) <= lateMax, "reads were slow"), l.ifSlowRound(),
 	) {
 		return
 	}
@@ -306,7 +307,7 @@ func (l *lateWatch) checkRetries(v machine.View) {
 func (l *lateWatch) waivesRetry(c *lateConn, q *lateRequest) bool {
 	return l.w.Waived(PropertyLate, "no PULL misses a retry or a delayed message",
 		l.w.model.ifBeyond(), l.w.model.IfDamage(), l.ifScarce(),
-		q.pull.ifMinBytes(), l.ifReading(), l.ifLacksOutput(),
+		q.pull.ifMinBytes(), l.ifReading(), l.ifLacksOutput(), l.ifSlowRound(),
 		waiver.When(l.applied.turn < q.turn, "ops before it are not applied"),
 		waiver.When(l.patient == c.fullAt, "the client had much to read"),
 	)

@@ -76,6 +76,8 @@ type lateWatch struct {
 	proposedTime op.LogMillis   // the log time then
 	appliedAt    clock.Instant  // when the last op was applied, by mono
 
+	round roundWait
+
 	dials   map[string]lastDial      // by address
 	renewed map[uint64]clock.Instant // by delivery: when a client last asked for that, on the lease clock
 	queued  map[net.ConnID]bool      // connections of clients with unwritten output, also closing ones
@@ -107,6 +109,7 @@ func (l *lateWatch) started(*simNode) {
 		w: l.w, node: l.node, stop: stopWatch{uptime: l.stop.uptime, out: l.stop.out},
 		dials: map[string]lastDial{}, renewed: map[uint64]clock.Instant{}, queued: map[net.ConnID]bool{},
 		diskReadAt: longAgo, slowReadAt: longAgo, outputAt: longAgo, refusedAt: longAgo, scarceAt: longAgo,
+		round: roundWait{slowAt: longAgo},
 	}
 }
 
@@ -235,6 +238,7 @@ func (l *lateWatch) afterTurn(n *simNode) {
 	if l.readsBefore = l.reads > 0; l.readsBefore {
 		l.diskReadAt = l.patient
 	}
+	l.round.update(n.process, l.patient)
 	if !l.served {
 		if n.serving() {
 			l.refusedAt = l.patient
@@ -264,6 +268,34 @@ func (l *lateWatch) sample() {
 	l.checkHeld(v)
 	l.checkGrace(v)
 	l.checkIdle()
+}
+
+// roundWait follows the rounds in which a leader has its followers confirm it.
+// Its instants are of the patient clock.
+type roundWait struct {
+	waits     bool // for an answer, at the end of the last turn
+	confirmed uint64
+	since     clock.Instant // no answer has come since
+	slowAt    clock.Instant // when that had last lasted longer than slowRound
+}
+
+// slowRound is how long a round must take before it waives a late PULL.
+const slowRound = lateMax / 4
+
+func (r *roundWait) update(n *node.Node, now clock.Instant) {
+	if r.waits && now.Sub(r.since) > slowRound {
+		r.slowAt = now
+	}
+	needed, confirmed := n.Rounds()
+	if !r.waits || confirmed > r.confirmed {
+		r.since = now
+	}
+	r.waits, r.confirmed = needed > confirmed, confirmed
+}
+
+// ifSlowRound waives a check if followers have just been slow to answer.
+func (l *lateWatch) ifSlowRound() waiver.Reason {
+	return waiver.When(l.patient.Sub(l.round.slowAt) <= lateMax, "a round was slow")
 }
 
 // appliedTurns tracks the last turn whose proposed ops are all applied. It

@@ -57,6 +57,7 @@ type openReceive struct {
 	worker   string
 	accepted bool // it has its OK
 	ending   bool // a cancel or a repeat was read
+	deposed  bool // its node had a successor when it was read
 	brought  int  // MSGs
 
 	// If a job was ready when it was read: the job, and the count of its
@@ -213,6 +214,7 @@ func (r *receiveWatch) onReceive(c *jobConn, m *wire.Receive) *openReceive {
 	})
 	if x.flags&wire.FlagReceiveWait == 0 {
 		x.ready, x.changes = r.readyFor(x)
+		x.deposed = r.n.isDeposed()
 	}
 	c.receives = append(c.receives, x)
 	return x
@@ -336,10 +338,12 @@ func (r *receiveWatch) onEnd(c *jobConn, m *wire.ReceiveEnd) {
 	r.w.Rec.Jobs.Receives[x.index].Return = checker.Time(r.w.Now)
 	switch {
 	case x.brought > 0 || x.ending:
+	case x.deposed && x.max > 0 && !r.w.Waived(PropertyDeposed, "a deposed leader ends no receive empty", r.w.model.IfLoss(), r.ifOnProbation(x)):
+		r.w.Note(PropertyDeposed, "%s was deposed when it read the receive %x, and ends it empty", r.n.net.Name(), x.id)
 	case x.ready.Sequence != 0:
 		r.checkEmptyEnd(x)
 		r.onHeldBack(x)
-	case r.n != r.w.leader: // it does not know yet that it is deposed
+	case r.n != r.w.leader: // it was deposed after the receive had come
 		r.onHeldBack(x)
 	}
 }

@@ -27,7 +27,8 @@ type wiretap struct {
 	*recorder
 	group   string
 	member  uint64
-	settles []int // of each unanswered ACK and NACK: its index in Settles, or -1
+	settles []int          // of each unanswered ACK and NACK: its index in Settles, or -1
+	pulls   []checker.Time // when each unanswered PULL was sent
 }
 
 // observe is proxy.observe.
@@ -65,6 +66,8 @@ func (w *wiretap) request(f wire.Frame) {
 		w.group = string(sub.Group)
 	case f.Op == wire.OpAck && ack.Decode(f.Payload) == nil && ack.Flags == 0:
 		settle(checker.Ack, ack.TopicID, ack.Partition, ack.Seq, ack.DeliveryID, ack.OwnershipEpoch)
+	case f.Op == wire.OpPull:
+		w.pulls = append(w.pulls, w.now())
 	case f.Op == wire.OpAck: // PROGRESS or WORKING
 		w.settles = append(w.settles, -1)
 	case f.Op == wire.OpNack && nack.Decode(f.Payload) == nil:
@@ -94,11 +97,15 @@ func (w *wiretap) answer(f wire.Frame) {
 		w.Deliveries = append(w.Deliveries, checker.Delivery{
 			Group: w.group, Member: w.member, Partition: checker.Partition{Topic: m.TopicID, Partition: m.Partition}, Sequence: m.Sequence,
 			DeliveryID: m.DeliveryID, Ownership: m.OwnershipEpoch, Attempt: m.Attempt, Payload: binary.BigEndian.Uint64(m.Value), At: w.now(),
+			PulledAt: w.pulls[0],
 		})
 	}
 }
 
 func (w *wiretap) answered(op wire.Op, outcome checker.Outcome, code wire.Code) {
+	if op == wire.OpPull {
+		w.pulls = w.pulls[1:]
+	}
 	if op != wire.OpAck && op != wire.OpNack {
 		return
 	}

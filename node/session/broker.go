@@ -2,6 +2,7 @@ package session
 
 import (
 	"github.com/mortarmq/mortarmq/node/format"
+	"github.com/mortarmq/mortarmq/node/internal/quorum"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -64,4 +65,31 @@ type Broker interface {
 	// LogTime returns the log time that an op would have if it were proposed
 	// now.
 	LogTime() op.LogMillis
+}
+
+// readIndex is the part of a Broker that tells whether this leader has been
+// deposed without knowing it (cluster.md, "Current reads").
+type readIndex interface {
+	// Mark returns the present moment.
+	Mark() quorum.Mark
+	// LedAt reports whether this node is known to have had no successor at a
+	// moment. If not, it asks its followers in a round.
+	LedAt(m quorum.Mark) bool
+	// Rounds returns the last round that is waited for, and the last one that a
+	// majority has answered.
+	Rounds() (needed, confirmed uint64)
+}
+
+// soleLeader is the readIndex for a Broker that has none.
+type soleLeader struct{}
+
+func (soleLeader) Mark() quorum.Mark                  { return quorum.Mark{} }
+func (soleLeader) LedAt(quorum.Mark) bool             { return true }
+func (soleLeader) Rounds() (needed, confirmed uint64) { return 0, 0 }
+
+func readIndexOf(b Broker) readIndex {
+	if x, ok := b.(readIndex); ok {
+		return x
+	}
+	return soleLeader{}
 }

@@ -40,6 +40,7 @@ type clientConn struct {
 	lastSubID  uint16 // subscription ids count from 1
 	calls      uint16 // that have no result yet
 	inPull     bool   // it is in connections.toPull
+	inRound    bool   // it is in pulls.unconfirmed
 }
 
 // member returns the subscription with an id, or nil.

@@ -20,6 +20,7 @@ type env struct {
 	cfg    Config
 	view   machine.View
 	broker Broker
+	reads  readIndex
 
 	now        clock.Instant
 	wall       clock.WallMillis

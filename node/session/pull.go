@@ -2,6 +2,7 @@ package session
 
 import (
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/internal/container"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/session/internal/conn"
 	"github.com/mortarmq/mortarmq/node/work"
@@ -16,6 +17,8 @@ type pulls struct {
 	deliveries *deliveries
 	serving    serving // the PULL that is being served
 	skipped    int     // consecutive turns in which PULLs have yielded
+
+	unconfirmed container.FIFO[*clientConn] // their first PULLs wait for a round
 }
 
 // pull executes PULL: it joins the queue of its connection.
@@ -50,7 +53,7 @@ func (ps *pulls) pull(r request, payload []byte) {
 	}
 	q.list[q.n] = pull{
 		n: r.n, subID: p.SubscriptionID, retryAt: clock.Never, minBytes: p.MinBytes, maxBytes: p.MaxBytes,
-		waitMs: p.WaitMs, maxMsgs: p.MaxMsgs,
+		waitMs: p.WaitMs, maxMsgs: p.MaxMsgs, arrived: ps.reads.Mark(),
 	}
 	q.n++
 	ps.stats.WaitingPulls++
@@ -84,6 +87,34 @@ func (ps *pulls) endWait(c *clientConn) {
 		c.pulls.list[k].mustAnswer = true
 	}
 	ps.serveAll(c)
+}
+
+// awaitsRound reports whether the PULL that is being served has to wait until a
+// majority has confirmed this leader. A MSG does not wait for its op, so a
+// deposed leader would otherwise send what its successor has settled.
+func (ps *pulls) awaitsRound() bool {
+	v := &ps.serving
+	// While ops are refused no MSG leaves, and no round may be answered.
+	if v.sent.messages > 0 || ps.broker.Refusing() != wire.CodeOK || ps.reads.LedAt(v.pull.arrived) {
+		return false
+	}
+	v.unconfirmed = true
+	v.retryAt = min(v.retryAt, ps.now.Add(retryPause))
+	if c := v.m.conn; !c.inRound {
+		c.inRound = true
+		ps.unconfirmed.Push(c)
+	}
+	return true
+}
+
+// wakeUnconfirmed wakes the PULLs that wait for a round.
+func (ps *pulls) wakeUnconfirmed() {
+	for !ps.unconfirmed.Empty() {
+		if c := ps.unconfirmed.Pop(); c.inRound {
+			c.inRound = false
+			c.wakePull()
+		}
+	}
 }
 
 // pullVisits is the fixed cost of serving a PULL, in visits of the work meter.

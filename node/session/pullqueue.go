@@ -2,6 +2,7 @@ package session
 
 import (
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/node/internal/quorum"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
@@ -13,6 +14,7 @@ type pull struct {
 	maxBytes uint32
 	minBytes uint32
 	waitMs   uint16
+	arrived  quorum.Mark
 
 	waiting    bool          // deadline is set: it is the first of the queue
 	mustAnswer bool          // it may not wait for more messages

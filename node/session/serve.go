@@ -24,6 +24,8 @@ type serving struct {
 	refused   wire.Code // of a Deliver
 	deferring int       // units of the reassignment budget that it has used for Defers
 
+	unconfirmed bool // a message waits for a round
+
 	logNow  op.LogMillis
 	retryAt clock.Instant // when something else may become due
 
@@ -89,6 +91,8 @@ func (ps *pulls) conclude(mustAnswer bool) (waits bool) {
 	switch {
 	case v.sent.messages > 0:
 		v.m.shortSince = 0
+	case v.unconfirmed:
+		return true
 	case v.short:
 		v.code = wire.CodeNoCredit
 		if v.m.isShortFor(shortDelay) {
@@ -349,6 +353,8 @@ func (ps *pulls) fits(gp *groupPartition, rec *format.Record) verdict {
 	case !m.conn.MaySend(size):
 		v.retryAt = min(v.retryAt, ps.now.Add(retryPause))
 		return skipPartition
+	case ps.awaitsRound():
+		return endPull
 	}
 	gp.oversizedSince = 0
 	return proceed

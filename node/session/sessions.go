@@ -31,7 +31,8 @@ type Sessions struct {
 	receives    receives // SUB with RECEIVE
 	receipts    receipts // ACK and NACK with RECEIPT
 
-	sharedFirst bool // see serve
+	sharedFirst bool   // see serve
+	round       uint64 // the last confirmed one that wakeConfirmed has seen
 }
 
 // New returns sessions over m that lead no epoch yet. It panics on a
@@ -40,7 +41,7 @@ func New(cfg Config, m *machine.Machine, b Broker) *Sessions {
 	if err := cfg.Validate(); err != nil {
 		panic(err)
 	}
-	s := &Sessions{env: env{cfg: cfg.withDefaults(), view: m.View(), broker: b, work: m.Work()}}
+	s := &Sessions{env: env{cfg: cfg.withDefaults(), view: m.View(), broker: b, reads: readIndexOf(b), work: m.Work()}}
 	e := &s.env
 	s.conns = connections{env: e, pool: conn.NewPool(s.cfg.connLimits(), s.work), byID: map[net.ConnID]*clientConn{}}
 	s.conns.users = users{current: cfg.Users, accounts: map[string]*account{}, members: &s.members}
@@ -133,6 +134,7 @@ func (s *Sessions) beginEpoch(epoch op.Epoch) {
 	s.quota.declaring = reserved{}
 	s.quota.joining = reserved{}
 	s.conns.endEpoch()
+	s.pulls.wakeUnconfirmed()
 	s.topics.forgetting = 0
 	s.topics.shares.proposed = 0
 	s.topics.idsProposed = 0

@@ -3,6 +3,7 @@ package session
 import (
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/node/format"
+	"github.com/mortarmq/mortarmq/node/internal/quorum"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -34,6 +35,7 @@ func (h sharedHost) Record(t op.TopicID, p op.PartitionID, seq op.Sequence) (rec
 }
 
 func (h sharedHost) Now() clock.Instant                     { return h.now }
+func (h sharedHost) LedAt(m quorum.Mark) bool               { return h.reads.LedAt(m) }
 func (h sharedHost) LogTime() op.LogMillis                  { return h.broker.LogTime() }
 func (h sharedHost) InstantOf(t op.LogMillis) clock.Instant { return h.instantOf(t) }
 func (h sharedHost) SinceWritten() clock.Duration           { return h.sinceWritten() }

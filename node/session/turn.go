@@ -78,6 +78,7 @@ func (s *Sessions) EndTurn(now clock.Reading, out []net.Request) []net.Request {
 	if s.leader.leading {
 		s.proposeAgain()
 		s.shared.CoverOutage()
+		s.wakeConfirmed()
 		s.shared.WakeDue()
 		s.topics.continueWakes()
 		s.topics.forgetProducers()
@@ -101,6 +102,16 @@ func (s *Sessions) EndTurn(now clock.Reading, out []net.Request) []net.Request {
 	s.leaseClock.endTurn(frozen, s.broker.Pending() > 0, s.nextLeaseDeadline() != clock.Never)
 	s.deliveries.reassignment.left = s.work.Budget(work.Changeover)
 	return s.conns.pool.Flush(out)
+}
+
+// wakeConfirmed wakes the PULLs and receives that wait for a round, if one has
+// been answered.
+func (s *Sessions) wakeConfirmed() {
+	if _, confirmed := s.reads.Rounds(); confirmed > s.round {
+		s.round = confirmed
+		s.pulls.wakeUnconfirmed()
+		s.shared.OnConfirmed()
+	}
 }
 
 // serve serves PULLs and receives. They have one budget, so they alternate in

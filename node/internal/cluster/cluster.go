@@ -7,6 +7,7 @@ import (
 	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/node/internal/diskwatch"
 	"github.com/mortarmq/mortarmq/node/internal/host"
+	"github.com/mortarmq/mortarmq/node/internal/quorum"
 	"github.com/mortarmq/mortarmq/node/internal/repair"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/replica"
@@ -64,8 +65,16 @@ type Cluster interface {
 	// Admit reports whether q may run now. If not, q waits, or a holds its
 	// refusal.
 	Admit(q *Request, a *inspect.Answer) bool
-	// BeginRound asks the followers to confirm this leader, for the queries of
-	// this turn (ReadIndex).
+	// Mark returns the present moment, for LedAt.
+	Mark() quorum.Mark
+	// LedAt reports whether this node is known to have had no successor at a
+	// moment of the epoch in which it serves. If not, a round follows.
+	LedAt(m quorum.Mark) bool
+	// Rounds returns the last round that is waited for, and the last one that a
+	// majority has answered.
+	Rounds() (needed, confirmed uint64)
+	// BeginRound asks the followers to confirm this leader, if Admit or LedAt
+	// need that (ReadIndex).
 	BeginRound()
 	// ConfirmRound is called when the barrier of a round is committed.
 	ConfirmRound(round uint64)

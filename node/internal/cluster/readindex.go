@@ -15,7 +15,7 @@ import (
 )
 
 // readIndex keeps a leader that was replaced, and does not know it, from
-// answering operators out of its old state (cluster.md, "Current reads").
+// answering out of its old state (cluster.md, "Current reads").
 //
 // A leader applies an op before it acknowledges it. So its state is current if
 // no later epoch had a leader when the query came. It asks its followers in
@@ -26,7 +26,7 @@ import (
 type readIndex struct {
 	asked     uint64 // the last round that has begun
 	confirmed uint64 // the last round that a majority has answered
-	wanted    bool   // a query waits for a round that has not begun
+	needed    uint64 // the last round that a query or a client waits for
 	repeatAt  clock.Instant
 
 	answered [replica.NodesMax]uint64 // the last round, for each node
@@ -81,11 +81,8 @@ func (x *readIndex) admit(c *replicated, q *Request, a *inspect.Answer) bool {
 		if q.round == 0 {
 			q.round = x.asked + 1
 		}
-		x.wanted = x.wanted || q.round > x.asked || c.node.Now() >= x.repeatAt
-		q.Wait.Next = x.repeatAt
-		if x.wanted {
-			q.Wait.Next = c.node.Now().Add(roundRepeat)
-		}
+		x.needed = max(x.needed, q.round)
+		q.Wait.Next = c.node.Now().Add(roundRepeat)
 		return false
 	}
 
@@ -115,12 +112,40 @@ func (x *readIndex) refusal(c *replicated, q *Request) (wire.Code, string) {
 	return wire.CodeOK, ""
 }
 
-// ask begins one round for all queries that want one in this turn.
+// mark returns the present moment.
+func (x *readIndex) mark(c *replicated) quorum.Mark {
+	return quorum.Mark{Round: x.asked + 1, Entry: uint64(c.node.Replica().Last()) + 1}
+}
+
+// ledAt reports whether a majority has confirmed this leader since a moment of
+// its epoch. If not, it asks for that. A commit counts too, so a PULL that has
+// waited for a publish needs no round.
+func (x *readIndex) ledAt(c *replicated, m quorum.Mark) bool {
+	if m.Round <= x.confirmed || m.Entry <= uint64(c.node.Replica().Commit()) {
+		return true
+	}
+	x.needed = max(x.needed, m.Round)
+	return false
+}
+
+// deadline returns when a round without an answer is repeated.
+func (x *readIndex) deadline() clock.Instant {
+	if x.needed <= x.confirmed {
+		return clock.Never
+	}
+	return x.repeatAt
+}
+
+// ask begins one round for all who need one. One round is under way at a time,
+// so under load many requests share the next.
 func (x *readIndex) ask(c *replicated) {
-	if !x.wanted {
+	if c.node.Phase() != host.Serving {
+		x.needed, x.repeatAt = 0, 0
+	}
+	underWay := x.asked > x.confirmed && c.node.Now() < x.repeatAt
+	if x.needed <= x.confirmed || underWay {
 		return
 	}
-	x.wanted = false
 	x.asked++
 	x.answered[c.self] = x.asked
 	x.repeatAt = c.node.Now().Add(roundRepeat)

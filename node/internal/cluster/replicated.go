@@ -300,7 +300,7 @@ func (c *replicated) EndTurn(out []net.Request) []net.Request {
 }
 
 func (c *replicated) Deadline() clock.Instant {
-	at := c.majority.deadline(c)
+	at := min(c.majority.deadline(c), c.readIndex.deadline())
 	if !c.open {
 		return at
 	}
@@ -339,6 +339,11 @@ func (c *replicated) HandOver()                          { c.handover.begin(c, 0
 func (c *replicated) Handover() (active, begun bool)     { return c.handover.active, c.handover.epoch != 0 }
 func (c *replicated) BeginRound()                        { c.readIndex.ask(c) }
 func (c *replicated) ConfirmRound(round uint64)          { c.readIndex.confirm(round) }
+func (c *replicated) Mark() quorum.Mark                  { return c.readIndex.mark(c) }
+func (c *replicated) LedAt(m quorum.Mark) bool           { return c.readIndex.ledAt(c, m) }
+func (c *replicated) Rounds() (needed, confirmed uint64) {
+	return c.readIndex.needed, c.readIndex.confirmed
+}
 
 func (c *replicated) Admit(q *Request, a *inspect.Answer) bool { return c.readIndex.admit(c, q, a) }
 

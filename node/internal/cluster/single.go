@@ -7,6 +7,7 @@ import (
 	"github.com/mortarmq/mortarmq/net"
 	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/node/internal/host"
+	"github.com/mortarmq/mortarmq/node/internal/quorum"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/store"
 	"github.com/mortarmq/mortarmq/wire"
@@ -61,5 +62,8 @@ func (*single) HandOver()                            {}
 func (*single) Handover() (active, begun bool)       { return false, false }
 func (*single) ShowLeader()                          {}
 func (*single) Admit(*Request, *inspect.Answer) bool { return true }
+func (*single) Mark() quorum.Mark                    { return quorum.Mark{} }
+func (*single) LedAt(quorum.Mark) bool               { return true }
+func (*single) Rounds() (needed, confirmed uint64)   { return 0, 0 }
 func (*single) BeginRound()                          {}
 func (*single) ConfirmRound(uint64)                  {}

@@ -220,7 +220,6 @@ func (qs *Queue) Tick(now clock.Instant, inputs bool) {
 	clear(others)
 	qs.others = others
 
-	qs.cluster.BeginRound()
 	if qs.work.Full(work.Queries) && now < qs.busyUntil && !qs.isOverdue(now) {
 		qs.restUntil = now.Add(restPerEntry * clock.Duration(qs.work.Turn().Entries-workBefore))
 	}

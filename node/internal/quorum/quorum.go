@@ -75,3 +75,10 @@ func ReachedByMajority[T cmp.Ordered](nodes Set, reached []T) T {
 	}
 	return highest
 }
+
+// Mark is a moment in a leader's epoch. If a majority answers Round or commits
+// Entry, no later epoch had a leader at that moment.
+type Mark struct {
+	Round uint64 // the first round of the read index that begins after it
+	Entry uint64 // the number of the first entry that is sealed after it
+}

@@ -57,6 +57,8 @@ func (a *coreCredit) observeRequests(c *coreClient, r *net.Request) {
 				delete(a.held, m.DeliveryID)
 			}
 			c.tap.duties.onAck(c.w.Now, m.DeliveryID)
+		case wire.OpPull:
+			c.tap.pulls.Push(c.w.Now)
 		case wire.OpControlAck:
 			var m wire.ControlAck
 			if m.Decode(f.Payload) == nil {

@@ -22,6 +22,7 @@ type rawRequest struct {
 	working   uint64        // the delivery that a WORKING, or a worker's ACK, is about
 	renews    uint64        // the delivery that a PROGRESS is about
 	askedAt   clock.Instant // of a PROGRESS, in the node's uptime
+	pulledAt  clock.Instant // when a PULL was sent
 	step      *step         // that asked for it; the step knows what is right
 }
 

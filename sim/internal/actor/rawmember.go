@@ -77,7 +77,7 @@ func (r *rawClient) pull(m *wire.Pull, q rawRequest) {
 	s.pulls, s.idlePulls, s.pulledAt = s.pulls+1, s.idlePulls+1, r.w.Now
 	r.w.Rec.Polls++
 	r.sendBuf = m.Append(r.sendBuf)
-	q.op, q.index = wire.OpPull, -1
+	q.op, q.index, q.pulledAt = wire.OpPull, -1, r.w.Now
 	r.expectAnswer(q)
 }
 
@@ -198,6 +198,16 @@ func (r *rawClient) onNotice(m *wire.Notice) {
 	r.expectAnswer(rawRequest{op: wire.OpControlAck, index: -1, alsoCode: wire.CodeStaleGeneration})
 }
 
+// oldestPull returns when the first PULL without an answer was sent, or 0.
+func (r *rawClient) oldestPull() clock.Instant {
+	for _, q := range r.unanswered.All() {
+		if q.op == wire.OpPull {
+			return q.pulledAt
+		}
+	}
+	return 0
+}
+
 // onMsg checks a delivery, adds it to the history, and gives it to the role.
 func (r *rawClient) onMsg(m *wire.Msg) {
 	r.member.idlePulls = 0
@@ -208,7 +218,7 @@ func (r *rawClient) onMsg(m *wire.Msg) {
 		r.w.leases.OnDeliveredToMarking(m.DeliveryID)
 	}
 	payload := stage.Identity(m.Key, m.Value)
-	r.w.Rec.AddDelivery(r.id, r.group(), r.member.MemberID, m, payload, r.w.Now)
+	r.w.Rec.AddDelivery(r.id, r.group(), r.member.MemberID, m, payload, r.oldestPull(), r.w.Now)
 	if hasTime := m.Flags&wire.FlagMsgTime != 0; hasTime != r.announced(wire.FlagConnectMsgTime) {
 		r.w.Fail(PropertyProtocol, "raw client %d announced flags %x, and a MSG has flags %x", r.id, r.flags, m.Flags)
 	}

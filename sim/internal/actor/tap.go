@@ -5,6 +5,7 @@ import (
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/net"
 	"github.com/mortarmq/mortarmq/sim/internal/stage"
+	"github.com/mortarmq/mortarmq/sim/queue"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
@@ -17,6 +18,7 @@ type tap struct {
 	member   uint64 // of the library's one subscription
 	joinedAt clock.Instant
 	credit   coreCredit
+	pulls    pullTimes
 	duties   libraryWatch
 }
 
@@ -53,6 +55,7 @@ func (t *tap) observeFrame(c *coreClient, f wire.Frame) {
 		var e wire.Err
 		if e.DecodeTailed(f.Payload) == nil && e.RequestOp != wire.OpNone {
 			t.credit.observeAnswer(true)
+			t.pulls.onAnswer(e.RequestOp)
 			if e.Code == wire.CodeMessageExceedsCredit {
 				c.w.Coverage.Reach("sim.core_credit_too_small")
 			}
@@ -61,7 +64,11 @@ func (t *tap) observeFrame(c *coreClient, f wire.Frame) {
 		t.credit.observeAnswer(false)
 		var ok wire.OK
 		var sub wire.SubResult
-		if ok.Decode(f.Payload) == nil && ok.RequestOp == wire.OpSub && sub.DecodeTailed(ok.Result) == nil {
+		if ok.Decode(f.Payload) != nil {
+			return
+		}
+		t.pulls.onAnswer(ok.RequestOp)
+		if ok.RequestOp == wire.OpSub && sub.DecodeTailed(ok.Result) == nil {
 			t.member = sub.MemberID
 			t.joinedAt = c.w.Now
 			c.w.Rec.OnSubscribed(t.credit.sub, c.w.Now)
@@ -94,5 +101,23 @@ func (t *tap) observeMsg(c *coreClient, m *wire.Msg) {
 	c.consumer.deliveries.strict.onMsg(m)
 	t.duties.onMsg(c, m)
 	t.checkResumed(c, m)
-	c.w.Rec.AddDelivery(c.id, c.group(), t.member, m, stage.Identity(m.Key, m.Value), c.w.Now)
+	c.w.Rec.AddDelivery(c.id, c.group(), t.member, m, stage.Identity(m.Key, m.Value), t.pulls.oldest(), c.w.Now)
+}
+
+// pullTimes has the instants at which the unanswered PULLs of a connection were
+// sent.
+type pullTimes struct{ queue.FIFO[clock.Instant] }
+
+func (p *pullTimes) onAnswer(to wire.Op) {
+	if to == wire.OpPull && p.Len() > 0 {
+		p.Pop()
+	}
+}
+
+// oldest returns the first instant, or 0.
+func (p *pullTimes) oldest() clock.Instant {
+	if p.Len() == 0 {
+		return 0
+	}
+	return *p.First()
 }

@@ -96,10 +96,10 @@ func (r *recorder) Arrival(delivery uint64) checker.Time {
 }
 
 // AddDelivery records a MSG as it arrived at a client.
-func (r *recorder) AddDelivery(client int, group string, member uint64, m *wire.Msg, payload uint64, now clock.Instant) {
+func (r *recorder) AddDelivery(client int, group string, member uint64, m *wire.Msg, payload uint64, pulledAt, now clock.Instant) {
 	r.History.Deliveries = append(r.History.Deliveries, checker.Delivery{
 		Client: client, Group: group, Member: member, Partition: Partition(m.TopicID, m.Partition), Sequence: m.Sequence, DeliveryID: m.DeliveryID,
 		Ownership: m.OwnershipEpoch, Attempt: m.Attempt, Payload: payload, At: checker.Time(now), Timestamp: m.Timestamp,
-		ProducerID: m.ProducerID, ProducerSeq: m.ProducerSeq, Flags: m.Flags,
+		ProducerID: m.ProducerID, ProducerSeq: m.ProducerSeq, Flags: m.Flags, PulledAt: checker.Time(pulledAt),
 	})
 }

@@ -14,7 +14,7 @@ import (
 func TestArrival(t *testing.T) {
 	r := recorder{}
 	for i, at := range []clock.Instant{30, 10, 20} {
-		r.AddDelivery(1, "g", 1, &wire.Msg{DeliveryID: uint64(i + 1)}, 0, at)
+		r.AddDelivery(1, "g", 1, &wire.Msg{DeliveryID: uint64(i + 1)}, 0, 0, at)
 	}
 	for delivery, want := range []checker.Time{0, 30, 10, 20, 0} {
 		if got := r.Arrival(uint64(delivery)); got != want {

@@ -314,6 +314,11 @@ func (d *dispatch) endNonBlocking(code wire.Code, expiring bool) {
 		d.gs.work.Visit(1)
 		if expiring && !r.awaitedExpiry {
 			r.awaitedExpiry = true
+		} else if code == wire.CodeOK && !r.canceled && !d.gs.host.LedAt(r.Arrived) {
+			// A successor may have a job that this leader knows nothing of.
+			d.gs.awaitRound(d.group)
+			d.retryIn(retryPause)
+			return
 		} else {
 			d.gs.end(r, code, text)
 		}

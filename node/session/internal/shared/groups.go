@@ -38,6 +38,8 @@ type Groups struct {
 	toSend  container.FIFO[Client] // their outboxes can send
 	reading container.FIFO[Client] // their outboxes wait for a record
 
+	unconfirmed container.FIFO[op.GroupID] // have a receive that ends after a round
+
 	scanning bool       // a new leader is looking for the groups that have leases, or jobs to index
 	scanned  op.GroupID // the last one that it has looked at
 
@@ -84,6 +86,7 @@ type group struct {
 	sleepsIn    *topicWaiters // nil unless an event of its topic wakes it
 	inTopic     container.Link[group]
 	runnable    bool
+	inRound     bool           // it is in Groups.unconfirmed
 	runsAgain   bool           // when the ops of its last dispatch have their outcomes
 	pending     int            // ops of its last dispatch that have no outcome
 	inGrace     int            // overdue leases that its last dispatch spared
@@ -237,6 +240,24 @@ func (gs *Groups) OnRecords(topic op.TopicID) {
 	}
 	for !gs.reading.Empty() {
 		gs.toSend.Push(gs.reading.Pop())
+	}
+}
+
+// awaitRound lets the next OnConfirmed wake a group.
+func (gs *Groups) awaitRound(g *group) {
+	if !g.inRound {
+		g.inRound = true
+		gs.unconfirmed.Push(g.id)
+	}
+}
+
+// OnConfirmed is called when a majority has answered a round.
+func (gs *Groups) OnConfirmed() {
+	for !gs.unconfirmed.Empty() {
+		if g := gs.find(gs.unconfirmed.Pop()); g != nil {
+			g.inRound = false
+			gs.wake(g)
+		}
 	}
 }
 

@@ -3,6 +3,7 @@ package shared
 import (
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/node/format"
+	"github.com/mortarmq/mortarmq/node/internal/quorum"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -33,6 +34,9 @@ type Log interface {
 	Propose(o *op.Op) wire.Code
 	// Refusing returns why ops are refused at present, or CodeOK.
 	Refusing() wire.Code
+	// LedAt reports whether this node is known to have had no successor at a
+	// moment. If not, Groups.OnConfirmed follows, unless it has no majority.
+	LedAt(m quorum.Mark) bool
 	// Record returns a record if it is in memory. If pending is set, it is
 	// being read and Groups.OnRecords follows. If neither is, it is damaged or
 	// gone.

@@ -2,6 +2,7 @@ package shared
 
 import (
 	"github.com/mortarmq/mortarmq/internal/container"
+	"github.com/mortarmq/mortarmq/node/internal/quorum"
 	"github.com/mortarmq/mortarmq/node/op"
 )
 
@@ -18,6 +19,7 @@ type Request struct {
 
 	Worker    string // "" if its caller has no name
 	FirstTime bool   // its MSGs say when each job was first delivered
+	Arrived   quorum.Mark
 }
 
 // receive is a Request from its acceptance to the NOTICE that ends it:
