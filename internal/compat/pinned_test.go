@@ -40,7 +40,7 @@ func testWayBack(t *testing.T, r release, old, now programs) {
 // Goal: the release, a pinned node and one without a pin make one cluster,
 // whoever leads. The release and the pinned node take the checkpoint of the
 // third, and the pinned one can still go back.
-func TestMixedCluster(t *testing.T) { againstReleases(t, testMixedCluster) }
+func TestMixedCluster(t *testing.T) { againstLastRelease(t, testMixedCluster) }
 
 func testMixedCluster(t *testing.T, r release, old, now programs) {
 	const free, released, pinned = 0, 1, 2

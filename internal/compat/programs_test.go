@@ -83,6 +83,18 @@ func againstReleases(t *testing.T, test func(t *testing.T, r release, old, now p
 	forReleases(t, func(t *testing.T, r release) { test(t, r, r.programs(t), now) })
 }
 
+// againstLastRelease is againstReleases for the tests with three nodes. A
+// cluster is upgraded by one release at a time, so earlier releases run only
+// with the long tests.
+func againstLastRelease(t *testing.T, test func(t *testing.T, r release, old, now programs)) {
+	againstReleases(t, func(t *testing.T, r release, old, now programs) {
+		if all := releases(t); r != all[len(all)-1] {
+			testtime.Long(t, "it runs a cluster of an earlier release")
+		}
+		test(t, r, old, now)
+	})
+}
+
 // building lets one test at a time build a release.
 var building sync.Mutex
 

@@ -14,13 +14,15 @@ import (
 // videoJobs is the number of jobs of 100 KiB that fill three segments.
 const videoJobs = 25
 
+// keep lets a queue keep its finished jobs, so that its state stays the same.
+const keep = " --set retention_settled=false"
+
 // fillQueues is the part of fill that needs format version 4. It leaves three
 // jobs in flight for finishQueues, and their receipts in a topic.
 func (o operator) fillQueues(tag string) {
 	o.t.Helper()
 	do, w := o.tagged(tag), o.worker(tag)
 	defer w.Close()
-	const keep = " --set retention_settled=false"
 
 	// Key order. anna:1 is in flight and blocks two jobs, bert:2 has failed
 	// once and blocks one, and the key cat is finished.

@@ -129,7 +129,7 @@ func (tr *traffic) checkLog(o operator) {
 // release is upgraded with the format pinned, taken back, and upgraded for
 // good. No publish fails, and no message is lost or stored twice. Jobs run
 // meanwhile, some through all restarts, and none is lost or starts twice.
-func TestRollingUpgrade(t *testing.T) { againstReleases(t, testRollingUpgrade) }
+func TestRollingUpgrade(t *testing.T) { againstLastRelease(t, testRollingUpgrade) }
 
 func testRollingUpgrade(t *testing.T, r release, old, now programs) {
 	c := newCluster(t)

@@ -77,6 +77,29 @@ work jobs --until-end -- false
 work jobs -- no-such-command
 `
 
+// jobSession follows queueSession on a broker that knows single jobs.
+const jobSession = `
+*pub reports --name first --priority high --delay 90d
+*jobs show reports --name first
+*jobs list reports
+*jobs retry reports --name first
+jobs cancel reports --name first
+pub reports --name second --replace
+jobs cancel reports --name second --json
+*jobs cancel reports --state ready --yes
+jobs show reports --name missing
+*topics pause reports
+*topics resume reports
+*schedules set reports yearly --cron @yearly --tz Europe/Berlin --value tick
+*schedules run reports yearly
+*schedules list reports
+*schedules show reports yearly
+*schedules pause reports yearly
+*schedules resume reports yearly
+schedules set reports wrong --cron never
+schedules show reports missing
+`
+
 // offline is commands that use files. They work in the directory DIR.
 const offline = `
 *backup DIR/backup
@@ -115,6 +138,9 @@ POST /v1/groups/audit/reset/selected?to=latest&dry_run=true
 POST /v1/topics/orders/settings?max_unsettled=100
 GET /v1/queues
 GET /v1/queues/jobs
+GET /v1/queues/reports/jobs
+GET /v1/queues/reports/schedules
+GET /v1/schedules
 GET /no-such-path
 `
 
@@ -123,6 +149,9 @@ func (f facts) addSessions(o operator, version uint8) {
 	f.addSession(o, sessionPrefix, session)
 	if version >= format.VersionFourth {
 		f.addSession(o, sessionPrefix, queueSession)
+	}
+	if version >= format.VersionFifth {
+		f.addSession(o, sessionPrefix, jobSession)
 	}
 }
 
@@ -189,6 +218,15 @@ POST /v1/topics/web/nack {"receipts": ["none"], "delay": "1s", "text": "why"}
 POST /v1/topics/web/extend {"receipts": ["none"], "lease": "1m"}
 GET /v1/topics/web
 GET /v1/topics/missing
+POST /v1/topics/web/messages?name=first&priority=high&delay=90d text
+GET /v1/topics/web/jobs?name=first
+GET /v1/topics/web/jobs?state=running
+POST /v1/topics/web/jobs/retry?name=first
+DELETE /v1/topics/web/jobs?name=first
+PUT /v1/topics/web/schedules/yearly {"cron": "@yearly", "value": "tick"}
+POST /v1/topics/web/schedules/yearly/run
+GET /v1/topics/web/schedules
+DELETE /v1/topics/web/schedules/yearly
 DELETE /v1/topics/web
 `
 

@@ -5,6 +5,8 @@ package compat
 import (
 	"errors"
 	"os"
+	"path/filepath"
+	"slices"
 	"testing"
 
 	"github.com/mortarmq/mortarmq/node/format"
@@ -25,9 +27,21 @@ func (p programs) store(t *testing.T, version uint8, dir, backup string) (backed
 	o := p.against(b)
 	o.fill("1", version)
 	backedUp = o.state()
-	o.do("", "backup %s", backup)
+	eventually(t, "a backup with a compacted segment", func() bool {
+		o.do("", "backup %s", backup) // its checkpoint lets the node compact
+		return version < format.VersionFifth || hasCompacted(t, backup)
+	})
 	o.fill("2", version)
 	return backedUp, o.state()
+}
+
+// hasCompacted reports whether a segment of a backup lacks records.
+func hasCompacted(t *testing.T, backup string) bool {
+	paths, _ := filepath.Glob(backup + "/*/topics/*/*/*" + format.SegmentSuffix) // the pattern is valid
+	return slices.ContainsFunc(paths, func(path string) bool {
+		h, err := format.DecodeSegmentHeader(read(t, path))
+		return err == nil && h.Lacks > 0
+	})
 }
 
 // recordStored freezes what a release stores.

@@ -125,6 +125,10 @@ func (o operator) state() (lines []string) {
 		if strings.HasPrefix(topic[0], "reports") {
 			add("", "jobs list "+topic[0], 10)
 		}
+		if strings.HasPrefix(topic[0], "exports") || strings.HasPrefix(topic[0], "tenants") {
+			add("", "jobs list "+topic[0], 6)
+			add("", "jobs list "+topic[0]+" --state dead", 5)
+		}
 		if strings.HasPrefix(topic[0], "timers") {
 			add("", "schedules list "+topic[0], 5)
 		}
