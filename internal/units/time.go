@@ -1,7 +1,9 @@
 package units
 
 import (
+	"cmp"
 	"fmt"
+	"regexp"
 	"strconv"
 	"strings"
 	"time"
@@ -10,9 +12,14 @@ import (
 // layouts are the forms of ISO 8601 that Time takes. A fraction may follow the
 // seconds.
 var layouts = []string{
-	time.RFC3339, "2006-01-02T15:04:05Z0700", "2006-01-02T15:04Z07:00",
+	time.RFC3339, "2006-01-02T15:04:05Z0700", "2006-01-02T15:04:05Z07",
+	"2006-01-02T15:04Z07:00", "2006-01-02T15:04Z0700", "2006-01-02T15:04Z07",
 	"2006-01-02T15:04:05", "2006-01-02T15:04", time.DateOnly,
 }
+
+// spacedOffset matches an offset after a space, as Ruby and git print it. In a
+// URL's query its + has become a space too, unless it was escaped.
+var spacedOffset = regexp.MustCompile(`(:[\d.,]+) +([+-]?)(\d\d(?::?\d\d)?)$`)
 
 // unixSecondsMax is the end of the year 9999. A larger number is probably in
 // milliseconds.
@@ -21,6 +28,7 @@ const unixSecondsMax = 253402300799
 // Time parses a point in time:
 //
 //	2026-12-26T08:00:00Z          RFC 3339
+//	2026-12-26 09:00:00 +0100     also with +01 or UTC
 //	2026-12-26 08:00, 2026-12-26  in the zone of now
 //	@1798272000                   seconds since 1970, as for date(1)
 //	-15m, +1d12h                  a Duration before or after now
@@ -37,7 +45,11 @@ func Time(text string, now time.Time) (time.Time, error) {
 		}
 		return time.Unix(int64(seconds), 0).In(now.Location()), nil
 	}
-	s = strings.Replace(strings.ToUpper(s), " ", "T", 1)
+	s = strings.Replace(strings.ToUpper(s), " UTC", "Z", 1)
+	if m := spacedOffset.FindStringSubmatch(s); m != nil {
+		s = strings.TrimSuffix(s, m[0]) + m[1] + cmp.Or(m[2], "+") + m[3]
+	}
+	s = strings.Replace(s, " ", "T", 1)
 	for _, layout := range layouts {
 		if t, err := time.ParseInLocation(layout, s, now.Location()); err == nil {
 			return t, nil

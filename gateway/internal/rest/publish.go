@@ -9,6 +9,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/gateway/internal/service"
+	"github.com/mortarmq/mortarmq/internal/units"
 	"github.com/mortarmq/mortarmq/wire"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
@@ -64,10 +65,12 @@ func dueTime(text string) (time.Time, error) {
 	if text == "" {
 		return time.Time{}, nil
 	}
-	// In a query, the + of an offset is a space unless it is escaped.
-	at, err := time.Parse(time.RFC3339, strings.Replace(text, " ", "+", 1))
+	at, err := units.Time(text, time.Now().UTC())
+	if err != nil && text[0] == ' ' { // in a query, +1h arrives so unless it is escaped
+		at, err = units.Time("+"+text[1:], time.Now())
+	}
 	if err != nil {
-		return at, service.Invalid("at: %.40q is not a time in RFC 3339, such as 2027-01-31T12:00:00Z or 2027-01-31T13:00:00+01:00", text)
+		return at, service.Invalid("at: %.40q is not a time such as 2027-01-31T12:00:00Z (RFC 3339), 2027-01-31 13:00+01:00 or +1h", text)
 	}
 	if time.Until(at) > client.MaxDelay {
 		return at, service.Invalid("at: %.40s is more than 400 days ahead", text)
