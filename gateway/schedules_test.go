@@ -42,6 +42,26 @@ func TestSchedules(t *testing.T) {
 	c.do("GET", nightly, "").refused(404, "UNKNOWN_SCHEDULE", "no such schedule")
 }
 
+// Goal: set and run warn while a job waits with an earlier content, and the
+// advice works.
+func TestMendedSchedule(t *testing.T) {
+	c := start(t)
+	c.makeQueue("q")
+	const typo = `{"cron": "0 2 29 february * Asia/Tokyo", "value": "typo", "priority": "high", "headers": {"a": "b"}}`
+	c.do("PUT", nightly, typo).ok().has("cron", "0 2 29 feb *", "tz", "Asia/Tokyo")
+	job := c.do("POST", nightly+"/run", "").ok().has("warning", "").get("job")
+	c.do("PUT", nightly, typo).ok().has("warnings", "")
+	for from, to := range map[string]string{"typo": "mended", "high": "low", `"a": "b"`: ""} {
+		set := c.do("PUT", nightly, strings.Replace(typo, from, to, 1)).ok().get("warnings.0")
+		if !strings.Contains(set, "cancel job "+job) {
+			t.Errorf("without %s the warning is %q", from, set)
+		}
+		c.do("POST", nightly+"/run", "").ok().has("skipped", "true", "warning", set)
+	}
+	c.do("POST", "/v1/topics/q/jobs/"+job+"/cancel", "").ok()
+	c.do("POST", nightly+"/run", "").ok().has("skipped", "false", "warning", "")
+}
+
 // Goal: a bad schedule is refused with its cause, and the one before it stays.
 func TestBadSchedules(t *testing.T) {
 	c := start(t)
@@ -96,6 +116,9 @@ func TestAt(t *testing.T) {
 		return time.Now().AddDate(0, 0, days).In(time.FixedZone("", 3600)).Format(time.RFC3339)
 	}
 	c.do("POST", messages+"?at="+in(399), "later").ok()
+	for _, at := range []string{strings.Replace(in(1), "T", "%20", 1), in(2)[:10], "+1h"} {
+		c.do("POST", messages+"?at="+at, "later").ok()
+	}
 	c.do("POST", messages+"?delay=400d", "later").ok()
 	c.do("POST", "/v1/topics/q/batch", `{"value": "later", "at": "`+in(90)+`"}`+"\n"+`{"value": "now", "at": "1900-01-01T00:00:00Z"}`).ok().has("failed", "0")
 	c.do("POST", messages+"?at="+in(401), "").refused(400, "MALFORMED_PAYLOAD", "400 days")

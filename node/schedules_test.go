@@ -8,6 +8,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/internal/calendar"
+	"github.com/mortarmq/mortarmq/node/access"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/node/machine"
@@ -90,6 +91,64 @@ func TestScheduleMissed(t *testing.T) {
 	h.expectJobs("1", machine.ScheduleCounts{Jobs: 1, Missed: 1439}, "2027-01-02T00:00:00Z")
 	h.expectJobs("2", machine.ScheduleCounts{Jobs: 2, Missed: 22}, "2027-01-01T23:00:30Z 2027-01-02T00:00:30Z")
 	h.expectJobs("3", machine.ScheduleCounts{}, "")
+}
+
+// Goal: without overlap, the one job after a downtime has the newest time.
+func TestScheduleNewestAfterDowntime(t *testing.T) {
+	h := newTimedHarness(t, "2027-01-01T00:00:00Z", 0)
+	for i, spec := range []op.ScheduleSpec{{EveryMillis: 5000}, {EveryMillis: 5000, SkipMissed: true}, {Cron: "* * * * *"}} {
+		h.mustAsk(scheduleQuery(fmt.Sprint(i), op.ScheduleSet, spec))
+	}
+	h.down(137 * clock.Second)
+	h.expectJobs("0", machine.ScheduleCounts{Jobs: 1, Skipped: 11, Missed: 15}, "2027-01-01T00:02:15Z")
+	h.expectJobs("1", machine.ScheduleCounts{Jobs: 1, Skipped: 11, Missed: 15}, "2027-01-01T00:02:15Z")
+	h.expectJobs("2", machine.ScheduleCounts{Jobs: 1, Missed: 1}, "2027-01-01T00:02:00Z")
+}
+
+// Goal: a run and an operator's message use the quota of their user.
+// Occurrences and other changes do not.
+func TestScheduleRunUsesQuota(t *testing.T) {
+	users, err := access.New([]access.User{{Name: "u", Digests: []access.Digest{{1}}, Quota: access.Quota{PublishesPerSecond: 1}}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	h := newHarness(t, func(c *Config) { c.Calendar, c.Session.Users = new(calendar.Calendar), users })
+	h.mustAsk(inspect.Query{Kind: inspect.QueryConfigure, Topic: "q", Configuration: &op.Configuration{Topic: "q", Create: true, Queue: true}})
+	accepted := func(q inspect.Query) (n int) {
+		q.Login = users.Find(access.Digest{1})
+		for range 10 {
+			if code := h.ask(q).Code; code == wire.CodeOK {
+				n++
+			} else if code != wire.CodeRateLimited {
+				t.Fatal(code)
+			}
+		}
+		return n
+	}
+	spec := op.ScheduleSpec{EveryMillis: 1000, AllowOverlap: true}
+	if n := accepted(scheduleQuery("s", op.ScheduleSet, spec)); n != 10 {
+		t.Errorf("%d of 10 sets are accepted", n)
+	}
+	for _, q := range []inspect.Query{scheduleQuery("s", op.ScheduleRun, spec), {Kind: inspect.QueryPublish, Topic: "q", Publish: &inspect.Publish{}}} {
+		if n := accepted(q); n < 1 || n > 2 {
+			t.Errorf("%d of 10 queries of kind %v are accepted at once", n, q.Kind)
+		}
+		h.pass(3 * clock.Second)
+	}
+	if n := h.node.view.Schedule(1, "s").Counts.Jobs; n < 5 {
+		t.Errorf("%d occurrences have made a job in 6 s", n)
+	}
+}
+
+// Goal: a log of version 5 gets no line or op that its release cannot read.
+func TestScheduleInVersion5(t *testing.T) {
+	h := newTimedHarness(t, "2027-01-01T00:00:00Z", format.VersionFifth)
+	if a := h.ask(scheduleQuery("s", op.ScheduleSet, op.ScheduleSpec{Cron: "0 0 * * 5#L"})); !strings.Contains(a.Message, "format_version") {
+		t.Errorf("%v: %s", a.Code, a.Message)
+	}
+	h.mustAsk(scheduleQuery("s", op.ScheduleSet, op.ScheduleSpec{EveryMillis: 5000}))
+	h.down(12 * clock.Second)
+	h.expectJobs("s", machine.ScheduleCounts{Jobs: 1, Skipped: 1}, "2027-01-01T00:00:05Z")
 }
 
 // Goal: a log of version 4 takes a time as a delay, and refuses what it cannot

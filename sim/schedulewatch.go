@@ -16,10 +16,11 @@ import (
 // makes one job or is counted once.
 type scheduleWatch struct {
 	blindCheck
-	w      *world
-	log    firstApplied
-	byName map[string]*modelSchedule
-	named  map[string]machine.JobPlace // by schedule, also a deleted one: the last job that got its name
+	w       *world
+	log     firstApplied
+	version uint8 // of the log
+	byName  map[string]*modelSchedule
+	named   map[string]machine.JobPlace // by schedule, also a deleted one: the last job that got its name
 }
 
 type modelSchedule struct {
@@ -41,6 +42,10 @@ func (sw *scheduleWatch) opApplied(n *simNode, h *op.Header, o *op.Op, res *mach
 	}
 	c := o.ScheduleChange()
 	v := n.process.Machine().View()
+	sw.version = v.Settings().Version
+	if sw.version < op.VersionSixth && (c.User != 0 || c.Skipped != 0) {
+		sw.fail(&c, "a log of version %d has the op %+v", sw.version, c)
+	}
 	if res.Code == wire.CodeOK && o.Kind == op.KindPublish {
 		sw.checkOverlap(v, &c, &res.Append)
 	}
@@ -117,8 +122,10 @@ func (sw *scheduleWatch) pass(s *modelSchedule, c *op.ScheduleChange, o *op.Op, 
 	// An op without a job does not say when it was proposed.
 	now, lastMissed := uint64(sw.w.wallMax), c.Time
 	if c.Action == op.ScheduleFire {
-		missed--
-		now, lastMissed = o.Timestamp, c.Time-s.period()
+		skipped := sw.overtaken(s, c, o)
+		s.counts.Skipped += skipped
+		missed -= skipped + 1
+		now, lastMissed = o.Timestamp, c.Time-(skipped+1)*s.period()
 		sw.checkJob(s, c, o, res)
 	}
 	if missed > 0 {
@@ -129,6 +136,22 @@ func (sw *scheduleWatch) pass(s *modelSchedule, c *op.ScheduleChange, o *op.Op, 
 	}
 	s.counts.Missed += missed
 	s.passed, s.next = c.Time, c.Time+s.period()
+}
+
+// overtaken counts the occurrences that are not missed, and leave their job to
+// the one at c.Time. Where that happens, it must be the newest that is due.
+func (sw *scheduleWatch) overtaken(s *modelSchedule, c *op.ScheduleChange, o *op.Op) (n uint64) {
+	if s.spec.AllowOverlap || sw.version < op.VersionSixth {
+		return 0
+	}
+	if c.Time+s.period() <= o.Timestamp {
+		sw.fail(c, "the occurrence at %d gets the job at %d, when a newer one is due", c.Time, o.Timestamp)
+	}
+	for t := c.Time - s.period(); t >= s.next && t+wire.MissedAfterMillis >= o.Timestamp; t -= s.period() {
+		sw.w.Coverage.Reach("sim.occurrence_overtaken")
+		n++
+	}
+	return n
 }
 
 // checkJob follows the occurrence that an op tries to give a job.

@@ -15,6 +15,7 @@ import (
 	"errors"
 	"fmt"
 	"regexp"
+	"strconv"
 	"strings"
 	"sync"
 	"time"
@@ -25,9 +26,10 @@ import (
 	"github.com/mortarmq/mortarmq/clock"
 )
 
-// parser searches for nine years, because 29 February can be eight years away.
-var parser = cron.MustNewParser(cron.Minute | cron.Hour | cron.Dom | cron.Month | cron.Dow | cron.Descriptor | cron.DowOrDom | cron.LenientSteps | cron.DomL).
-	WithMaxSearchYears(9)
+// parser searches for 41 years, because the fifth Monday of a February can be
+// 40 years away.
+var parser = cron.MustNewParser(cron.Minute | cron.Hour | cron.Dom | cron.Month | cron.Dow | cron.Descriptor | cron.DowOrDom | cron.LenientSteps |
+	cron.DomL | cron.DowNth | cron.DowLast).WithMaxSearchYears(41)
 
 const (
 	allHours = 1<<24 - 1
@@ -40,19 +42,22 @@ type Rule struct {
 	zone *time.Location
 }
 
-// Parse reads a line and the name of its zone, "" for UTC. It refuses a line
-// that never fires.
+// Parse reads a stored line and the name of its zone, "" for UTC. It refuses a
+// line that never fires.
 func Parse(line, zone string) (Rule, error) {
 	location, err := Zone(zone)
 	if err != nil {
 		return Rule{}, err
 	}
 	if strings.Contains(line, "=") {
-		return Rule{}, fmt.Errorf("cron %q: the zone is no part of the line, give it as tz", line)
+		return Rule{}, fmt.Errorf("cron %q: give the zone once, as tz or at the end of the line", line)
 	}
 	parsed, err := parser.Parse(strings.TrimSpace(line))
 	if err != nil && strings.Contains(err.Error(), " option") { // the user cannot set the library's options
-		return Rule{}, fmt.Errorf("cron %q: # and W are not supported; %s", line, forms)
+		return Rule{}, fmt.Errorf("cron %q: H and W are not supported; %s", line, forms)
+	}
+	if bad, ok := errors.AsType[*strconv.NumError](err); ok {
+		return Rule{}, fmt.Errorf("cron %q: %q is no number or name that its field takes; %s", line, bad.Num, forms)
 	}
 	if err != nil {
 		return Rule{}, fmt.Errorf("cron %q: %w; %s", line, err, forms)

@@ -78,6 +78,45 @@ func TestOnceADay(t *testing.T) {
 	}
 }
 
+// Goal: the spellings of other schedulers are stored in the form that Parse
+// takes, and fire when their authors expect.
+func TestSpellings(t *testing.T) {
+	for text, want := range map[string]string{
+		"0  2 * * MON-fri":             "0 2 * * MON-fri UTC 2027-01-01T02",
+		"0 2 * * * America/New_York":   "0 2 * * * America/New_York 2027-01-01T07",
+		"@daily\tJapan\r\n":            "@daily Japan 2027-01-01T15",
+		"CRON_TZ=Etc/GMT+1 0 2 * * *":  "0 2 * * * Etc/GMT+1 2027-01-01T03",
+		"0 2 * April monday-Thurs UTC": "0 2 * Apr mon-Thu UTC 2027-04-01T02",
+		"0 2 last * *":                 "0 2 L * * UTC 2027-01-31T02",
+		"0 2 * * monday#1":             "0 2 * * mon#1 UTC 2027-01-04T02",
+		"0 2 ? * 5L":                   "0 2 ? * 5#L UTC 2027-01-29T02",
+		"0 2 * * 7L,satL,thursday#-1":  "0 2 * * 7#L,sat#L,thu#L UTC 2027-01-28T02",
+		"0 2 * feb mon#5":              "0 2 * feb mon#5 UTC 2044-02-29T02",
+	} {
+		line, zone, err := Normalize(text, "")
+		if err != nil {
+			t.Fatal(err)
+		}
+		next := mustParse(t, line, zone).Next(time.Date(2027, 1, 1, 0, 0, 0, 0, time.UTC))
+		if got := line + " " + zone + next.Format(" 2006-01-02T15"); got != want {
+			t.Errorf("%q: got %s, want %s", text, got, want)
+		}
+	}
+}
+
+// Goal: a misleading line gets a warning, and a plain one gets none.
+func TestWarnings(t *testing.T) {
+	for line, want := range map[string]string{
+		"0 3 1-7 * */7": "sun#1", "0 3 */2 * mon": "cron(5)", "*-5 * * * *": "*/5", "*/90 * * * *": "as every",
+		"@daily": "", "0 3 */2 * *": "", "0 3 ? * */2": "", "0 3 */1 * mon": "", "0 0 1 * sun": "", "*/60 */24 * * *": "",
+	} {
+		mustParse(t, line, "")
+		if got := strings.Join(Warnings(line), " "); !strings.Contains(got, want) || want == "" && got != "" {
+			t.Errorf("%q: got %q, want %q", line, got, want)
+		}
+	}
+}
+
 // Goal: a refusal names its cause.
 func TestRefusals(t *testing.T) {
 	for _, c := range []struct{ line, zone, want string }{
@@ -88,17 +127,23 @@ func TestRefusals(t *testing.T) {
 		{"0 0 2 * * *", "", "write minute, hour"},
 		{"60 * * * *", "", "60"},
 		{"*/0 * * * *", "", "step"},
-		{"0 0 * * 1#2", "", "not supported"},
+		{"0 0 * * 1#6", "", "1-5"},
+		{"0 0 * * mondey", "", `"mondey" is no number or name`},
+		{"0 0 * * mon#x", "", `"x" is no number or name`},
+		{"0 0 * * jul", "", `"jul" is no number or name`},
+		{"0 0 2 * * MON", "", "found 6"},
+		{"0 2 * * * Europe/Bonn", "", "unknown time zone"},
 		{"0 0 15W * *", "", "not supported"},
 		{"@reboot", "", "@daily"},
 		{"@every 1m", "", "as every"},
-		{"CRON_TZ=Europe/Berlin 0 2 * * *", "", "as tz"},
+		{"0 2 * * * Europe/Berlin", "UTC", "give only one"},
+		{"TZ=UTC TZ=UTC 0 2 * * *", "", "the zone once"},
 		{"@daily", "Europe/Bonn", "unknown time zone"},
 		{"@daily", "Local", "unknown time zone"},
 		{"@daily", "localtime", "unknown time zone"},
 		{"@daily", "Europe", "unknown time zone"},
 	} {
-		if _, err := Parse(c.line, c.zone); err == nil || !strings.Contains(err.Error(), c.want) {
+		if _, _, err := Normalize(c.line, c.zone); err == nil || !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%q in %q: got %v, want %q", c.line, c.zone, err, c.want)
 		}
 	}

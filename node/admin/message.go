@@ -36,8 +36,8 @@ func (h *handler) message(w http.ResponseWriter, r *http.Request) {
 
 // publish takes one message, as a Content in the request's body.
 func (h *handler) publish(w http.ResponseWriter, r *http.Request) {
-	// This message bypasses the quotas, so it needs the right to operate as
-	// well as the right to publish. The same holds for a redrive to a topic.
+	// This message bypasses publish_max_rate, so it needs the right to operate
+	// as well as that to publish. The same holds for a redrive to a topic.
 	if s := scopeOf(r.Context()); s != nil && !(s.Has(pathName(r)) && s.User.May(access.Publish, pathName(r))) {
 		newFailure(wire.CodeNotPermitted, "").reply(w)
 		return
@@ -47,7 +47,7 @@ func (h *handler) publish(w http.ResponseWriter, r *http.Request) {
 		f.reply(w)
 		return
 	}
-	a, f := h.query(r.Context(), inspect.Query{Kind: inspect.QueryPublish, Topic: pathName(r), Publish: m}, changeTimeout)
+	a, f := h.query(r.Context(), inspect.Query{Kind: inspect.QueryPublish, Topic: pathName(r), Publish: m, Login: h.login(r)}, changeTimeout)
 	if f != nil {
 		f.reply(w)
 		return

@@ -31,6 +31,8 @@ func newFailure(code wire.Code, text string) *failure {
 		status = http.StatusConflict
 	case wire.CodeMalformedPayload:
 		status = http.StatusBadRequest
+	case wire.CodeRateLimited:
+		status = http.StatusTooManyRequests
 	case wire.CodeNotPermitted:
 		status = http.StatusForbidden
 	case wire.CodeAuthFailed:

@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"fmt"
 	"net/http"
 	"strings"
 	"time"
@@ -19,6 +20,7 @@ const nextTimesShown = 5
 
 func scheduleBody(tag wire.JobTag, s *machine.Schedule) api.Schedule {
 	body := api.Schedule{Name: s.Name, ScheduleSpec: specBody(s.ScheduleSpec), Paused: s.Next == 0, Next: nextTimes(s), Counts: api.ScheduleCounts(s.Counts)}
+	body.Warnings = calendar.Warnings(s.Cron)
 	if last := s.LastJob; last.Sequence != 0 {
 		body.LastJob = &api.ScheduledJob{Job: scheduledJobID(tag, last), Time: timeOf(last.Time)}
 	}
@@ -135,12 +137,12 @@ func (h *handler) schedule(w http.ResponseWriter, r *http.Request) {
 
 // changeSchedule changes the schedule that the path names.
 func (h *handler) changeSchedule(r *http.Request, action op.ScheduleAction, spec op.ScheduleSpec) (*inspect.ScheduleAnswer, *failure) {
-	// Its jobs bypass the quotas, as a message that an operator publishes does.
+	// Its occurrences bypass the quotas, so the right to publish is not enough.
 	if s := scopeOf(r.Context()); s != nil && !s.User.May(access.Publish, pathName(r)) {
 		return nil, newFailure(wire.CodeNotPermitted, "changing a schedule needs the rights operate and publish on its queue: ask the operator")
 	}
 	change := &inspect.ScheduleQuery{Name: pathSegment(r, "schedule"), Action: action, Spec: spec}
-	a, f := h.query(r.Context(), inspect.Query{Kind: inspect.QueryScheduleChange, Topic: pathName(r), Schedule: change}, changeTimeout)
+	a, f := h.query(r.Context(), inspect.Query{Kind: inspect.QueryScheduleChange, Topic: pathName(r), Schedule: change, Login: h.login(r)}, changeTimeout)
 	return a.Schedules, f
 }
 
@@ -155,7 +157,43 @@ func (h *handler) scheduleSet(w http.ResponseWriter, r *http.Request) {
 		f.reply(w)
 		return
 	}
-	reply(w, http.StatusOK, api.ScheduleSet{Schedule: scheduleBody(a.JobTag, a.Items[0]), Created: a.Created})
+	body := api.ScheduleSet{Schedule: scheduleBody(a.JobTag, a.Items[0]), Created: a.Created}
+	if warning := h.outdatedJobs(r, a); warning != "" {
+		body.Warnings = append(body.Warnings, warning)
+	}
+	reply(w, http.StatusOK, body)
+}
+
+// outdatedJobs returns a warning if jobs of a changed schedule wait with
+// another content than it has now, or "".
+func (h *handler) outdatedJobs(r *http.Request, changed *inspect.ScheduleAnswer) string {
+	var ids []string
+	for _, at := range changed.Open {
+		if at.Sequence == 0 {
+			continue
+		}
+		id := wire.JobID{Tag: changed.JobTag, Partition: uint16(at.Partition), Sequence: uint64(at.Sequence)}
+		q := inspect.Query{Kind: inspect.QueryJob, Topic: pathName(r), Jobs: &inspect.JobQuery{IDs: []wire.JobID{id}}}
+		// The change is made, so a failure here only costs the warning.
+		if a, f := h.query(r.Context(), q, queryTimeout); f == nil && isOutdated(&a.Jobs[0], changed.Items[0]) {
+			ids = append(ids, id.String())
+		}
+	}
+	if len(ids) == 0 {
+		return ""
+	}
+	return fmt.Sprintf("a waiting job still has the schedule's earlier content, and will run with it: "+
+		"to replace it, cancel job %s (mortarmq jobs cancel), and then run the schedule", strings.Join(ids, " and job "))
+}
+
+// isOutdated reports whether a job waits, and differs from those that its
+// schedule makes now.
+func isOutdated(j *inspect.JobInfo, s *machine.Schedule) bool {
+	if !j.HasRecord || j.State == wire.JobRunning || j.State.Ended() {
+		return false
+	}
+	rec, headers := &j.Record, wire.AppendHeader([]byte(s.Headers), wire.HeaderScheduleName, s.Name)
+	return string(rec.Key) != s.Key || string(rec.Value) != s.Value || rec.Priority != s.Priority || !strings.HasPrefix(string(rec.Headers), string(headers))
 }
 
 func (h *handler) scheduleDelete(w http.ResponseWriter, r *http.Request) {
@@ -185,7 +223,7 @@ func (h *handler) scheduleRun(w http.ResponseWriter, r *http.Request) {
 		f.reply(w)
 		return
 	}
-	reply(w, http.StatusOK, api.ScheduleRun{Job: scheduledJobID(a.JobTag, a.Items[0].LastJob), Skipped: a.Skipped})
+	reply(w, http.StatusOK, api.ScheduleRun{Job: scheduledJobID(a.JobTag, a.Items[0].LastJob), Skipped: a.Skipped, Warning: h.outdatedJobs(r, a)})
 }
 
 func scheduledJobID(tag wire.JobTag, job machine.ScheduledJob) string {

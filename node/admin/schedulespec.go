@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
-	"strings"
 	"time"
 
 	"github.com/mortarmq/mortarmq/internal/calendar"
@@ -34,15 +33,14 @@ func readSchedule(w http.ResponseWriter, r *http.Request) (spec op.ScheduleSpec,
 
 // parseTimes gives equal rules one spelling where that is easy, so that a set
 // sees that they are unchanged.
-func parseTimes(body *api.ScheduleSpec, spec *op.ScheduleSpec) error {
+func parseTimes(body *api.ScheduleSpec, spec *op.ScheduleSpec) (err error) {
 	switch {
 	case (body.Cron == "") == (body.Every == ""):
 		return errors.New(`a schedule has either cron, such as "0 2 * * *", or every, such as "90s"`)
 	case len(body.Cron) > wire.MaxCronLen:
 		return fmt.Errorf("cron may have %d bytes", wire.MaxCronLen)
 	case body.Cron != "":
-		spec.Cron, spec.Zone = strings.Join(strings.Fields(body.Cron), " "), cmp.Or(body.TZ, "UTC")
-		_, err := calendar.Parse(spec.Cron, spec.Zone)
+		spec.Cron, spec.Zone, err = calendar.Normalize(body.Cron, body.TZ)
 		return err
 	case body.TZ != "":
 		return errors.New("every is an interval, and has no tz: use cron for a time of the day")

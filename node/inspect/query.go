@@ -129,6 +129,9 @@ type Query struct {
 	Configuration *op.Configuration
 	Jobs          *JobQuery
 	Schedule      *ScheduleQuery
+	// Login, if set, is the user whose quotas a QueryPublish or a
+	// QueryScheduleChange uses.
+	Login *access.Login
 }
 
 // Publish is the message of a QueryPublish. It is within the limits of a PUB.

@@ -30,6 +30,9 @@ type ScheduleAnswer struct {
 	More    bool                // further ones follow
 	Created bool                // a set has made it
 	Skipped bool                // a run has made no job, because the last one has not started
+	// Open has, after a change, the jobs that hold up further ones. A Sequence
+	// of 0 stands for none.
+	Open []machine.JobPlace
 }
 
 // DescribeSchedule returns the answer with one schedule, or with nil none.

@@ -20,12 +20,14 @@ type Schedule struct {
 	Passed   uint64 // its latest occurrence that made a job or was counted, or 0
 	Counts   ScheduleCounts
 	LastJob  ScheduledJob
+
+	user uint32 // in whose share it counts, or 0
 }
 
 // ScheduleCounts say what became of occurrences. Each is in one of them.
 type ScheduleCounts struct {
 	Jobs    uint64
-	Skipped uint64 // the last job had not started
+	Skipped uint64 // the last job had not started, or a later one was due too
 	Missed  uint64
 }
 
@@ -87,12 +89,46 @@ func (t *timetable) search(name string) (at int, found bool) {
 // timetables has the schedules of all topics.
 //
 // Invariant: fronts has the earliest next time of each timetable, and count and
-// bytes are the sums of all.
+// bytes are the sums of all. shares has those sums for each user but 0.
 type timetables struct {
 	byTopic      map[op.TopicID]*timetable
 	fronts       pairSet
 	count, bytes int
+	shares       map[uint32]scheduleShare
 }
+
+// scheduleShare is the room that the schedules of one user take.
+type scheduleShare struct{ count, bytes int }
+
+// addToShare counts a schedule in the share of its user, or with -1 no longer.
+func (ts *timetables) addToShare(s *Schedule, times int) {
+	if s.user == 0 {
+		return
+	}
+	share := ts.shares[s.user]
+	share.count += times
+	share.bytes += times * s.bytes()
+	ts.shares[s.user] = share
+	if share.count == 0 {
+		delete(ts.shares, s.user)
+	}
+}
+
+// overShare reports whether a user must leave the remaining room to others. The
+// rule is that of the dedup windows: room is scarce, and the user has more than
+// is left. So a broker with one user can still use nearly all of it.
+func (ts *timetables) overShare(user uint32, isNew bool) bool {
+	over := func(own, all, limit int) bool {
+		left := limit - all
+		return left <= limit/scheduleReserve && own > left
+	}
+	own := ts.shares[user]
+	return isNew && over(own.count, ts.count, wire.MaxSchedules) || over(own.bytes, ts.bytes, wire.MaxSchedulesBytes)
+}
+
+// Room for schedules is scarce when 1/scheduleReserve is left. Apply depends on
+// it, so only a new format version can change it.
+const scheduleReserve = 16
 
 // find returns a schedule, or nil.
 func (ts *timetables) find(topic op.TopicID, name string) *Schedule {
@@ -110,6 +146,7 @@ func (ts *timetables) ensure(topic op.TopicID) *timetable {
 	if t == nil {
 		if ts.byTopic == nil {
 			ts.byTopic = map[op.TopicID]*timetable{}
+			ts.shares = map[uint32]scheduleShare{}
 		}
 		t = &timetable{topic: topic, byRevision: map[uint64]*Schedule{}}
 		ts.byTopic[topic] = t
@@ -133,6 +170,7 @@ func (ts *timetables) replace(t *timetable, name string, s *Schedule) {
 		t.byNext.remove(old.turn())
 		delete(t.byRevision, old.Revision)
 		t.bytes -= old.bytes()
+		ts.addToShare(old, -1)
 	} else {
 		t.byName = slices.Insert(t.byName, at, nil)
 	}
@@ -143,6 +181,7 @@ func (ts *timetables) replace(t *timetable, name string, s *Schedule) {
 		t.byNext.add(s.turn())
 		t.byRevision[s.Revision] = s
 		t.bytes += s.bytes()
+		ts.addToShare(s, 1)
 	}
 
 	ts.count += len(t.byName)
@@ -167,6 +206,9 @@ func (ts *timetables) removeTopic(topic op.TopicID) {
 		ts.fronts.remove(t.front())
 		ts.count -= len(t.byName)
 		ts.bytes -= t.bytes
+		for _, s := range t.byName {
+			ts.addToShare(s, -1)
+		}
 		delete(ts.byTopic, topic)
 	}
 }
@@ -198,7 +240,7 @@ func (m *Machine) changeSchedule(o *op.Op, res *Result) {
 		return
 	}
 
-	s, counts := *old, ScheduleCounts{Missed: c.Missed}
+	s, counts := *old, ScheduleCounts{Missed: c.Missed, Skipped: uint64(c.Skipped)}
 	if o.Kind == op.KindPublish {
 		if m.publish(o, res); res.Code != wire.CodeOK {
 			return
@@ -240,12 +282,20 @@ func (ts *timetables) set(topic op.TopicID, old *Schedule, c *op.ScheduleChange,
 		}
 	}
 	s.ScheduleSpec = new(c.Spec)
+	// Whoever asks for more room answers for the schedule. A set that needs no
+	// more always passes, because programs repeat theirs at each start.
+	grows := s.bytes() > old.bytes()
+	if grows || s.user == 0 {
+		s.user = c.User
+	}
 
 	switch {
 	case old == nil && ts.count >= wire.MaxSchedules:
 		res.refuse(wire.CodeQuotaExceeded, "all queues together have 100000 schedules, which is the limit: delete some")
 	case ts.bytes+s.bytes()-old.bytes() > wire.MaxSchedulesBytes:
 		res.refuse(wire.CodeQuotaExceeded, "all schedules together take 64 MiB, which is the limit: delete some, or make their values smaller")
+	case grows && ts.overShare(c.User, old == nil):
+		res.refuse(wire.CodeQuotaExceeded, "room for schedules is scarce, and this user has reached its share: delete some, or make their values smaller")
 	case s.Next != 0 && s.Next <= s.Passed: // it has fired since the leader computed Next
 		res.refuse(wire.CodeMutationFenced, textScheduleFenced)
 	default:

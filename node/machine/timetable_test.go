@@ -55,6 +55,31 @@ func TestScheduleLimits(t *testing.T) {
 	}
 }
 
+// Goal: one user leaves room to others, also after a checkpoint. It may repeat
+// a set, and gets its share back with a deleted topic.
+func TestScheduleShares(t *testing.T) {
+	for value, fit := range map[string]int{"": 93_750, strings.Repeat("v", 32<<10-6): 1920} {
+		l := newLog(t, op.Settings{Version: op.VersionSixth})
+		id, other := l.topic("q", 1), l.topic("other", 1)
+		set := func(topic op.TopicID, user uint32, number int) op.Op {
+			spec := op.ScheduleSpec{EveryMillis: 1000, Value: value}
+			return (&op.ScheduleChange{Action: op.ScheduleSet, Name: fmt.Sprintf("%06d", number), Next: 1000, Spec: spec, User: user}).Op(topic)
+		}
+		for i := range fit + 10 {
+			l.m.Apply(&l.h, new(set(id, 1, i)), &Result{})
+		}
+		l.m.BeginCheckpoint()
+		if got := l.checkpoint(l.m.EncodeMetadata(nil), func() {}).timetables.shares[1].count; got != fit {
+			t.Fatalf("the user has %d schedules, want %d", got, fit)
+		}
+		l.refused(wire.CodeQuotaExceeded, set(other, 1, 0))
+		l.must(set(id, 1, 0))
+		l.must(set(other, 2, 1))
+		l.must(op.Op{Kind: op.KindTopicDelete, Name: []byte("q")})
+		l.must(set(other, 1, 0))
+	}
+}
+
 // Goal: a checkpoint has the schedules of its beginning, while they fire,
 // change and go with their topic.
 func TestSchedulesInCheckpoint(t *testing.T) {

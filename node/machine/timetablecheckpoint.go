@@ -2,6 +2,7 @@ package machine
 
 import (
 	"fmt"
+	"maps"
 
 	"github.com/mortarmq/mortarmq/node/op"
 )
@@ -11,7 +12,7 @@ import (
 //	timetable     topic 2, revision 8, jobs 8, skipped 8, missed 8
 //	schedule      topic 2, jobs 8, skipped 8, of the last job: partition 2,
 //	              sequence 8, time 8; then an op.ScheduleChange that sets it,
-//	              with its revision, next time, passed time and missed count
+//	              with its revision, next time, passed time, missed count, user
 const (
 	tagTimetable byte = 70
 	tagSchedule  byte = 71
@@ -45,7 +46,7 @@ func appendScheduleRecord(b []byte, topic op.TopicID, s *Schedule) []byte {
 	b = putU64(putU64(putU16(b, uint16(topic)), s.Counts.Jobs), s.Counts.Skipped)
 	b = putU64(putU64(putU16(b, uint16(s.LastJob.Partition)), uint64(s.LastJob.Sequence)), s.LastJob.Time)
 	c := op.ScheduleChange{
-		Action: op.ScheduleSet, Name: s.Name, Spec: *s.ScheduleSpec, Revision: s.Revision, Next: s.Next, Time: s.Passed, Missed: s.Counts.Missed,
+		Action: op.ScheduleSet, Name: s.Name, Spec: *s.ScheduleSpec, Revision: s.Revision, Next: s.Next, Time: s.Passed, Missed: s.Counts.Missed, User: s.user,
 	}
 	return endRecord(c.Append(b), at)
 }
@@ -99,7 +100,7 @@ func (l *loader) timetable(tag byte, r *reader) error {
 		return damaged("schedule %q of topic %d", c.Name, id)
 	}
 	counts.Missed = c.Missed
-	s := &Schedule{Name: c.Name, ScheduleSpec: new(c.Spec), Revision: c.Revision, Next: c.Next, Passed: c.Time, Counts: counts, LastJob: last}
+	s := &Schedule{Name: c.Name, ScheduleSpec: new(c.Spec), Revision: c.Revision, Next: c.Next, Passed: c.Time, Counts: counts, LastJob: last, user: c.User}
 	ts.replace(t, s.Name, s)
 	return nil
 }
@@ -108,6 +109,7 @@ func (l *loader) timetable(tag byte, r *reader) error {
 func (m *Machine) checkTimetables() error {
 	ts := &m.timetables
 	count, bytes := 0, 0
+	recounted := timetables{shares: map[uint32]scheduleShare{}}
 	for front := range ts.fronts.from(0) {
 		t := ts.byTopic[op.TopicID(front.value)]
 		if topic, _ := m.topics.find(op.TopicID(front.value)); topic == nil || t == nil || t.front() != front || t.byNext.count != len(t.byName) {
@@ -119,9 +121,13 @@ func (m *Machine) checkTimetables() error {
 			if !listed || !advances || s.LastJob.Sequence > m.topics.lastSeq(t.topic, s.LastJob.Partition) {
 				return fmt.Errorf("machine: M30: schedule %q of topic %d", s.Name, t.topic)
 			}
+			recounted.addToShare(s, 1)
 			count++
 			bytes += s.bytes()
 		}
+	}
+	if !maps.Equal(recounted.shares, ts.shares) {
+		return fmt.Errorf("machine: the shares of schedules are %v, and %v counted", recounted.shares, ts.shares)
 	}
 	if count != ts.count || bytes != ts.bytes || ts.fronts.count != len(ts.byTopic) {
 		return fmt.Errorf("machine: %d schedules of %d bytes, %d of %d counted", count, bytes, ts.count, ts.bytes)

@@ -49,9 +49,10 @@ const (
 //	    17    8 missed
 //	    25    8 next
 //	    33    8 every, ms
-//	    41    1 bits: 1 skip missed, 2 allow overlap
+//	    41    1 bits: 1 skip missed, 2 allow overlap, 4 has a tail
 //	    42    1 priority
 //	    43      name, cron, zone, key, headers, value: each with a length of 2
+//	        8 the tail, unless it is zero: user 4, skipped 4
 type ScheduleChange struct {
 	Action   ScheduleAction
 	Name     string
@@ -60,14 +61,20 @@ type ScheduleChange struct {
 	Missed   uint64
 	Next     uint64
 	Spec     ScheduleSpec
+
+	// These are 0 before version 6.
+	User    uint32 // of a set: the share of the user who asks
+	Skipped uint32 // of a fire: the occurrences between the missed ones and Time
 }
 
 const (
 	scheduleFixed = 43
 	scheduleTexts = 6
+	scheduleTail  = 8
 
 	bitSkipMissed   = 1
 	bitAllowOverlap = 2
+	bitScheduleTail = 4
 )
 
 func (c *ScheduleChange) texts() [scheduleTexts]*string {
@@ -87,9 +94,15 @@ func (c *ScheduleChange) Append(b []byte) []byte {
 	if c.Spec.AllowOverlap {
 		bits |= bitAllowOverlap
 	}
+	if c.User != 0 || c.Skipped != 0 {
+		bits |= bitScheduleTail
+	}
 	b = append(b, bits, byte(c.Spec.Priority))
 	for _, text := range c.texts() {
 		b = append(binary.BigEndian.AppendUint16(b, uint16(len(*text))), *text...)
+	}
+	if bits&bitScheduleTail != 0 {
+		b = binary.BigEndian.AppendUint32(binary.BigEndian.AppendUint32(b, c.User), c.Skipped)
 	}
 	return b
 }
@@ -111,6 +124,10 @@ func DecodeScheduleChange(b []byte) (c ScheduleChange, ok bool) {
 	for i, text := range c.texts() {
 		*text = string(texts[i])
 	}
+	if b[41]&bitScheduleTail != 0 {
+		tail := b[len(b)-scheduleTail:]
+		c.User, c.Skipped = binary.BigEndian.Uint32(tail), binary.BigEndian.Uint32(tail[4:])
+	}
 	return c, true
 }
 
@@ -119,9 +136,10 @@ func splitSchedule(b []byte) (texts [scheduleTexts][]byte, ok bool) {
 	if len(b) < scheduleFixed || b[0] == 0 || ScheduleAction(b[0]) > ScheduleRun {
 		return texts, false
 	}
-	if b[41] > bitSkipMissed|bitAllowOverlap || !wire.Priority(b[42]).Valid() {
+	if b[41] > bitSkipMissed|bitAllowOverlap|bitScheduleTail || !wire.Priority(b[42]).Valid() {
 		return texts, false
 	}
+	hasTail := b[41]&bitScheduleTail != 0
 	b = b[scheduleFixed:]
 	for i := range texts {
 		if len(b) < 2 || len(b)-2 < int(binary.BigEndian.Uint16(b)) {
@@ -129,6 +147,9 @@ func splitSchedule(b []byte) (texts [scheduleTexts][]byte, ok bool) {
 		}
 		end := 2 + int(binary.BigEndian.Uint16(b))
 		texts[i], b = b[2:end], b[end:]
+	}
+	if hasTail {
+		return texts, len(b) == scheduleTail && binary.BigEndian.Uint64(b) != 0
 	}
 	return texts, len(b) == 0
 }

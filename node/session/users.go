@@ -90,6 +90,28 @@ func (us *users) accountOf(u *access.User) *account {
 	return a
 }
 
+// ChargePublish counts a message from the admin port against the quotas of its
+// user, or says why it is refused. l may be nil.
+func (s *Sessions) ChargePublish(now clock.Instant, l *access.Login, bytes int) (wire.Code, string) {
+	us := &s.conns.users
+	if l == nil || us.current == nil {
+		return wire.CodeOK, ""
+	}
+	// The admin port may have seen other users than these (invariant 2).
+	if l = us.current.Find(l.Digest); l == nil {
+		return wire.CodeOK, ""
+	}
+	a := us.accountOf(l.User)
+	if !a.hasRoom(now) {
+		return wire.CodeRateLimited, textUserRate
+	}
+	a.spend(now, uint32(bytes))
+	return wire.CodeOK, ""
+}
+
+// ShareID returns the number under which the log counts what a user holds.
+func (*Sessions) ShareID(u *access.User) uint32 { return shareID(u.Name) }
+
 // mayConnect reports whether a login, which may be nil, may connect once more.
 func (us *users) mayConnect(l *access.Login) bool {
 	return l == nil || l.Quota.Connections == 0 || us.accountOf(l.User).connections < l.Quota.Connections

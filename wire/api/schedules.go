@@ -30,6 +30,9 @@ type Schedule struct {
 	Next    []string       `json:"next"` // the next five times; none while it is paused
 	LastJob *ScheduledJob  `json:"last_job,omitempty"`
 	Counts  ScheduleCounts `json:"counts"`
+	// Warnings are for people: Cron is misleading, or after a set a job still
+	// waits with the earlier content.
+	Warnings []string `json:"warnings,omitempty"`
 }
 
 // ScheduledJob is a job that a schedule has made.
@@ -57,6 +60,8 @@ type ScheduleRun struct {
 	Job string `json:"job"`
 	// Skipped means that Job is an earlier one, which has not started.
 	Skipped bool `json:"skipped"`
+	// Warning is for people: a job still waits with an earlier content.
+	Warning string `json:"warning,omitempty"`
 }
 
 // ScheduleDeleted is the answer to deleting a schedule.

@@ -38,6 +38,8 @@ func (d *dumper) timeFields(o *op.Op) (s string) {
 	number("revision", c.Revision)
 	number("occurrence", c.Time)
 	number("missed", c.Missed)
+	number("skipped", uint64(c.Skipped))
+	number("user", uint64(c.User))
 	number("next", c.Next)
 	text("cron", c.Spec.Cron)
 	text("tz", c.Spec.Zone)

@@ -39,6 +39,18 @@ func (c *change) proposePublish(q *inspect.Query) {
 	if c.node.NeedsQuorum() {
 		o.Flags |= op.FlagQuorum
 	}
-	c.proposeOrEnd(&o)
+	c.proposeWithinQuota(q, &o)
+}
+
+// proposeWithinQuota proposes the only op of a change. If that stores a
+// message, it counts against the caller's quotas as a PUB does.
+func (c *change) proposeWithinQuota(q *inspect.Query, o *op.Op) {
+	if o.Kind == op.KindPublish {
+		if code, why := c.node.Sessions().ChargePublish(c.node.Now(), q.Login, o.ContentSize()); code != wire.CodeOK {
+			c.end(code, why)
+			return
+		}
+	}
+	c.proposeOrEnd(o)
 	c.ended = true
 }

@@ -1,6 +1,8 @@
 package operator
 
 import (
+	"strings"
+
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/node/machine"
@@ -22,6 +24,9 @@ func (c *change) proposeSchedule(q *inspect.Query) {
 		c.end(wire.CodeMetadataReadOnly, format.NeedsVersion("a schedule", format.VersionFifth))
 	case change.Action == op.ScheduleSet:
 		change.Spec = q.Schedule.Spec
+		if q.Login != nil && c.view.Settings().Version >= format.VersionSixth {
+			change.User = c.node.Sessions().ShareID(q.Login.User)
+		}
 		change.Next = scheduler.First(&change.Spec, old)
 		c.checkSchedule(topic, &change)
 	case old == nil:
@@ -40,14 +45,16 @@ func (c *change) proposeSchedule(q *inspect.Query) {
 		return
 	}
 	o := scheduler.Op(topic, old, &change)
-	c.proposeOrEnd(&o)
-	c.ended = true
+	c.proposeWithinQuota(q, &o)
 }
 
 // checkSchedule ends the change if the schedule could make no job.
 func (c *change) checkSchedule(topic machine.TopicView, change *op.ScheduleChange) {
 	bytesMax := c.view.TopicOverrides(topic.ID).Get(op.SettingMessageBytes, c.node.Inspector().Default(op.SettingMessageBytes))
 	switch {
+	case strings.Contains(change.Spec.Cron, "#") && c.view.Settings().Version < format.VersionSixth:
+		// A leader of an earlier release could not read the line.
+		c.end(wire.CodeUnsupportedVersion, format.NeedsVersion("a weekday such as mon#1 or 5L", format.VersionSixth))
 	case change.Next == 0:
 		c.end(wire.CodeMalformedPayload, "the leader does not know the schedule's line of cron, or its zone")
 	case uint64(len(change.Spec.Value)+len(change.Spec.Headers)) > bytesMax:
@@ -61,6 +68,11 @@ func (c *change) onScheduleChanged(o *op.Op, res *machine.Result) {
 	c.schedule = c.node.Inspector().DescribeSchedule(o.Topic, c.view.Schedule(o.Topic, change.Name))
 	c.schedule.Created = change.Action == op.ScheduleSet && res.Created == machine.CreatedNew
 	c.schedule.Skipped = change.Action == op.ScheduleRun && !res.Append.Present
+	topic, _ := c.view.Topic(o.Topic)
+	if g, ok := c.view.DefaultGroup(topic.Name); ok {
+		jobs := c.view.JobsNamed(g.ID, wire.ScheduleJobName(change.Name))
+		c.schedule.Open = []machine.JobPlace{jobs.Unstarted, jobs.Started}
+	}
 	if c.schedule.Skipped {
 		// The job that waits may be older than the schedule's last. The item is
 		// the machine's own, so the answer gets a copy.

@@ -43,7 +43,7 @@ func (s *Scheduler) First(spec *op.ScheduleSpec, old *machine.Schedule) uint64 {
 }
 
 // plan decides what becomes of the due occurrence of a schedule, and of the
-// missed ones that follow it. Next is 0 if the calendar does not know the rule.
+// late ones that follow it. Next is 0 if the calendar does not know the rule.
 func (s *Scheduler) plan(due *machine.Schedule) op.ScheduleChange {
 	c := op.ScheduleChange{Action: op.ScheduleFire, Name: due.Name, Revision: due.Revision, Time: due.Next}
 	now := uint64(s.node.Wall())
@@ -56,6 +56,18 @@ func (s *Scheduler) plan(due *machine.Schedule) op.ScheduleChange {
 	c.Next = s.following(due.ScheduleSpec, c.Time)
 	for missed(c.Next) && c.Missed < missedMax {
 		c.Missed++
+		c.Time, c.Next = c.Next, s.following(due.ScheduleSpec, c.Next)
+	}
+
+	// Without overlap only one of the due occurrences can get a job, and the
+	// newest has the time that a handler wants. These are a minute's at most.
+	newestOnly := !due.AllowOverlap && s.view.Settings().Version >= op.VersionSixth
+	for newestOnly && c.Next != 0 && c.Next <= now && !missed(c.Next) {
+		if missed(c.Time) {
+			c.Missed++
+		} else {
+			c.Skipped++
+		}
 		c.Time, c.Next = c.Next, s.following(due.ScheduleSpec, c.Next)
 	}
 

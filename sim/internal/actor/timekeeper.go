@@ -3,6 +3,7 @@ package actor
 import (
 	"fmt"
 
+	"github.com/mortarmq/mortarmq/node/access"
 	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
@@ -52,7 +53,9 @@ func (k *timekeeper) begin(e *plan.Event) {
 }
 
 func (k *timekeeper) add(change inspect.ScheduleQuery) {
-	k.changes = append(k.changes, inspect.Query{Kind: inspect.QueryScheduleChange, Topic: ScheduledQueue, Schedule: &change})
+	// Two users take turns, so that checkpoints and replicas have shares.
+	login := &access.Login{User: &access.User{Name: fmt.Sprint("timekeeper", len(k.changes)%2)}}
+	k.changes = append(k.changes, inspect.Query{Kind: inspect.QueryScheduleChange, Topic: ScheduledQueue, Schedule: &change, Login: login})
 }
 
 // pursue sends the next change when a node serves, and again after a failover.

@@ -78,9 +78,16 @@ func schedulesResume(ctx context.Context, c *call, a *admin.Client) error {
 }
 
 func (c *call) printSchedule(result string, s *api.Schedule) error {
+	c.warnOfSchedule(s)
 	t := c.table()
 	t.row(result, c.nextCell(s))
 	return t.print()
+}
+
+func (c *call) warnOfSchedule(s *api.Schedule) {
+	for _, warning := range s.Warnings {
+		c.notef("warning: schedule %q: %s", s.Name, warning)
+	}
 }
 
 // nextCell returns the next time of a schedule.
@@ -117,6 +124,7 @@ func schedulesList(ctx context.Context, c *call, a *admin.Client) error {
 			return err
 		}
 		for _, s := range page.Items {
+			c.warnOfSchedule(&s)
 			t.row(s.Name, textCell(s.Cron), textCell(s.TZ), textCell(s.Every), scheduleState(&s), c.nextCell(&s), s.Counts.Jobs, s.Counts.Skipped, s.Counts.Missed)
 		}
 		if after = page.Next; after == "" {
@@ -136,6 +144,7 @@ func schedulesShow(ctx context.Context, c *call, a *admin.Client) error {
 	if c.json {
 		return c.printJSON(s)
 	}
+	c.warnOfSchedule(&s)
 	key, value, err := s.Bytes()
 	if err != nil {
 		return err
@@ -166,6 +175,11 @@ func schedulesRun(ctx context.Context, c *call, a *admin.Client) error {
 	run, err := a.RunSchedule(ctx, c.args[0], c.args[1])
 	if err != nil {
 		return err
+	}
+	if run.Warning != "" {
+		c.notef("warning: %s", run.Warning)
+	} else if run.Skipped {
+		c.notef("the schedule's last job has not started, so no other is made: mortarmq explain says why it waits")
 	}
 	t := c.table()
 	if run.Skipped {
