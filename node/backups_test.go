@@ -1,7 +1,9 @@
 package node
 
 import (
+	"crypto/subtle"
 	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
@@ -11,6 +13,7 @@ import (
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/disk"
 	"github.com/mortarmq/mortarmq/node/backup"
+	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/sim/simdisk"
@@ -236,6 +239,65 @@ func TestBackupAndDamage(t *testing.T) {
 	h.disk.Rot(segment, 20_000, []byte{1})
 	_, err = backup.Take(t.Context(), l, t.TempDir(), 0)
 	wantError(t, err, "broker's file "+segment+" is damaged")
+}
+
+// withWrongCount returns a checkpoint file whose last count is off by one, with
+// correct checksums.
+func withWrongCount(t *testing.T, file []byte, magic string) []byte {
+	h, err := format.DecodeCheckpointHeader(file, magic)
+	file = slices.Clone(file)
+	var last format.Block
+	var lastAt int
+	for at, size := format.CheckpointHeaderSize, 0; at < len(file) && err == nil; at += size {
+		var k format.Block
+		if k, size, err = format.DecodeBlock(file[at:], h.Seed()); k.Kind == format.BlockPiece {
+			last, lastAt = k, at
+		}
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	last.Payload[len(last.Payload)-1] ^= 1
+	copy(file[lastAt:], last.Append(nil, h.Seed()))
+	return file
+}
+
+// Goal: a checkpoint on which no broker starts is damage, though its checksums
+// are correct. It replaces no backup, and is not restored.
+func TestBackupOfWrongCount(t *testing.T) {
+	for prefix, magic := range map[string]string{"checkpoints/log-": format.LogCheckpointMagic, "checkpoints/cursor-": format.CursorCheckpointMagic} {
+		h, dir, data := newHarness(t, smallFiles), t.TempDir(), t.TempDir()
+		h.fillFirst(6, "x")
+		l := &backupSource{ask: h.ask}
+		good, digest := l.take(t, dir), h.node.machine.Digest()
+
+		l.onRead = func(path string) error {
+			if strings.HasPrefix(path, prefix) {
+				flips := h.disk.ReadFile(path)
+				subtle.XORBytes(flips, flips, withWrongCount(t, flips, magic))
+				h.disk.Rot(path, 0, flips)
+				l.onRead = nil
+			}
+			return nil
+		}
+		_, err := backup.Take(t.Context(), l, dir, 0)
+		wantError(t, err, "broker's checkpoint does not load")
+		restored(t, dir, asNewCluster, digest)
+		if found := damageOn(h.disk); !strings.Contains(found, "does not load") {
+			t.Errorf("verify finds %q", found)
+		}
+
+		path := fmt.Sprintf("%s/op-%d/%s%[2]d.mqc", dir, good.Op, prefix)
+		file, err := os.ReadFile(path)
+		if err != nil || os.WriteFile(path, withWrongCount(t, file, magic), 0o600) != nil {
+			t.Fatal(path, err)
+		}
+		_, err = backup.Restore(t.Context(), dir, data, asNewCluster)
+		wantError(t, err, "backup's checkpoint does not load")
+		if left, _ := os.ReadDir(data); len(left) > 0 {
+			t.Error(left)
+		}
+	}
 }
 
 // Goal: a full disk ends a backup, and gets the space back that it kept.

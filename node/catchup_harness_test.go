@@ -12,6 +12,7 @@ import (
 	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/format/verify"
+	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/session"
 	"github.com/mortarmq/mortarmq/sim/simdisk"
@@ -202,7 +203,7 @@ func (c *lagging) value(i int, topic op.TopicID, p op.PartitionID, seq op.Sequen
 
 // damageOn returns the first damage that verify finds, or "".
 func damageOn(d *simdisk.Disk) string {
-	for _, f := range verify.Verify(diskFS{d}, verify.Options{JournalFileBytes: 64 << 10}).Findings {
+	for _, f := range verify.Verify(diskFS{d}, verify.Options{Loader: machine.New(), JournalFileBytes: 64 << 10}).Findings {
 		if f.Level == verify.Damage {
 			return f.String()
 		}

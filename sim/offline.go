@@ -8,6 +8,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/disk"
 	"github.com/mortarmq/mortarmq/node/format/verify"
+	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/sim/simdisk"
 )
 
@@ -15,7 +16,7 @@ import (
 // does.
 func verifyOffline(n *simNode) {
 	w := n.w
-	report := verify.Verify(offlineFS{n.disk}, verify.Options{JournalFileBytes: w.Plan.Knob("journal_file_bytes")})
+	report := verify.Verify(offlineFS{n.disk}, verify.Options{JournalFileBytes: w.Plan.Knob("journal_file_bytes"), Loader: machine.New()})
 	for i := range report.Findings {
 		f := &report.Findings[i]
 		switch {

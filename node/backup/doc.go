@@ -15,7 +15,8 @@
 //     link into the earlier backup. That backup therefore stays intact until
 //     the new one is complete.
 //  2. Every byte of a backup or a restored directory was checked against the
-//     checksums of its format in the run that made it, fetched or not.
+//     checksums of its format in the run that made it, fetched or not. That
+//     run has also loaded its checkpoint, as a broker would.
 //  3. A segment of DIR is used only if the broker has the same last record at
 //     the same place.
 //  4. A restored directory gets its superblock last. Before that no broker

@@ -33,7 +33,11 @@ type Expiry struct {
 // Expires returns what a broker would remove at now from dataDir, which Restore
 // has made.
 func Expires(ctx context.Context, dataDir string, now time.Time) (e Expiry, err error) {
-	s, err := loadState(dataDir)
+	sb, err := readSuperblock(dataDir)
+	if err != nil {
+		return e, err
+	}
+	s, err := loadState(dataDir, &sb)
 	if err != nil {
 		return e, err
 	}

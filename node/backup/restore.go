@@ -66,6 +66,9 @@ func restore(ctx context.Context, dir, dataDir string, o RestoreOptions) (none R
 	r := restorer{ctx: ctx, from: newTree(from), to: newTree(dataDir), result: resultOf(&sb), buf: make([]byte, readBytesMax)}
 	r.to.owner = owner
 	err = catchup.Walk(&was, metadataFirst(from, &was), r.copyFile)
+	if err == nil {
+		err = checkState(dataDir, &sb, "backup")
+	}
 	if err == nil && o.PauseRetention {
 		err = r.to.pauseRetention() // before the superblock lets a broker start
 	}

@@ -2,6 +2,7 @@ package backup
 
 import (
 	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
 
@@ -10,7 +11,7 @@ import (
 	"github.com/mortarmq/mortarmq/node/op"
 )
 
-// state is the checkpoint of a restored directory, in memory.
+// state is the checkpoint of a backup or a restored directory, in memory.
 type state struct {
 	root  string
 	view  machine.View
@@ -22,15 +23,20 @@ type partitionOf struct {
 	part  op.PartitionID
 }
 
-// loadState reads a directory whose files Restore has checked.
-func loadState(root string) (*state, error) {
-	sb, err := readSuperblock(root)
-	if err != nil {
-		return nil, err
+// checkState returns an error if no broker would start on the checkpoint that
+// was copied to root. owner names its source.
+func checkState(root string, sb *format.Superblock, owner string) error {
+	if _, err := loadState(root, sb); err != nil {
+		return fmt.Errorf("the %s's checkpoint does not load, though its checksums are correct: %w", owner, err)
 	}
+	return nil
+}
+
+// loadState reads a directory whose checksums are checked.
+func loadState(root string, sb *format.Superblock) (*state, error) {
 	m := machine.New()
 	s := &state{root: root, view: m.View(), tails: map[partitionOf]format.Tail{}}
-	if err := s.loadMetadata(m, &sb); err != nil {
+	if err := s.loadMetadata(m, sb); err != nil {
 		return nil, err
 	}
 	if err := s.loadBlocks(format.LogCheckpointName(sb.CheckpointOp), format.LogCheckpointMagic, m.LoadLogPiece); err != nil {

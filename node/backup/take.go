@@ -59,6 +59,9 @@ func Take(ctx context.Context, from Broker, dir string, bytesPerSecond int64) (r
 	if err != nil {
 		return r, err
 	}
+	if err := checkState(t.tree.root, &t.offer, "broker"); err != nil {
+		return r, fmt.Errorf("%w; no backup was replaced", err)
+	}
 	if err := t.tree.finish(t.offer); err != nil {
 		return r, err
 	}

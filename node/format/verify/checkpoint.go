@@ -60,6 +60,9 @@ func (v *verifier) checkNamed(hasLog, hasCursor bool) {
 			v.addDamage(c.path, 0, 0, "the file is missing")
 		}
 	}
+	if v.loads() { // only both files together show a wrong count
+		v.checkLoaded(format.CheckpointsDir, 0, v.options.Loader.FinishLoad())
+	}
 }
 
 // useNewestCheckpoint takes the positions of the newest log checkpoint that is
@@ -148,6 +151,14 @@ func (v *verifier) readCheckpoint(path, magic string, ends *partitionEnds, fits 
 		if what != "" {
 			v.addDamage(path, at, uint64(h.Number), what)
 			return false
+		}
+		// Of an earlier checkpoint only the tails count.
+		if k.Kind == format.BlockPiece && v.loads() && h.Number == v.super.CheckpointOp {
+			load := v.options.Loader.LoadLogPiece
+			if magic == format.CursorCheckpointMagic {
+				load = v.options.Loader.LoadCursorPiece
+			}
+			v.checkLoaded(path, at, load(k.Payload))
 		}
 		at += int64(size)
 		if k.Kind == format.BlockEnd {

@@ -19,8 +19,8 @@
 //  2. Every finding names the file, the offset and, where there is one, the
 //     sequence or number of the affected record.
 //  3. Memory is bounded by the largest record, block and index, whatever the
-//     files hold.
+//     files hold. A [Loader] adds that of the state.
 //
-// The package does not know what an op or a checkpoint's piece means, and
-// repairs nothing.
+// The package does not know what an op or a checkpoint's piece means: the first
+// invariant needs a Loader for that. It repairs nothing.
 package verify

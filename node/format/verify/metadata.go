@@ -114,6 +114,9 @@ func (v *verifier) checkSnapshot(path string) {
 	if sum != h.CRC {
 		v.addDamage(path, format.MetadataHeaderSize, h.Offset, "the data's checksum does not match")
 	}
+	if v.loads() {
+		v.checkLoaded(path, format.MetadataHeaderSize, v.options.Loader.LoadMetadata(in.read(format.MetadataHeaderSize, int(h.Length))))
+	}
 }
 
 // checkMetadataFile checks one file of the log. It returns the number of the
@@ -146,7 +149,7 @@ func (v *verifier) checkMetadataFile(offset uint64) (next uint64, whole bool) {
 		return next, false
 	}
 	for at := int64(format.MetadataHeaderSize); at < in.f.Size(); next++ {
-		size, what := checkMetadataRecord(in, at, next)
+		size, what := v.checkMetadataRecord(in, at, next)
 		if what != "" {
 			if level() == Note {
 				what = "torn tail after the checkpoint: " + what
@@ -161,7 +164,7 @@ func (v *verifier) checkMetadataFile(offset uint64) (next uint64, whole bool) {
 
 // checkMetadataRecord checks the record at offset at, which must have this
 // number. It returns its size, and what is wrong with it or "".
-func checkMetadataRecord(in *input, at int64, number uint64) (size int, what string) {
+func (v *verifier) checkMetadataRecord(in *input, at int64, number uint64) (size int, what string) {
 	size, err := format.MetadataRecordSize(in.read(at, 4))
 	var r format.MetadataRecord
 	if err == nil {
@@ -176,6 +179,9 @@ func checkMetadataRecord(in *input, at int64, number uint64) (size int, what str
 	var o op.Op
 	if rest, err := o.Decode(r.Op); err != nil || len(rest) > 0 || !o.Kind.Metadata() {
 		return 0, "a record's op does not decode, though its checksum is correct"
+	}
+	if number >= v.super.SnapshotRecords && number < v.super.MetadataRecords && v.loads() {
+		v.options.Loader.ApplyMetadata(&op.Header{Number: r.Number, Epoch: r.Epoch, LogTime: r.LogTime}, &o)
 	}
 	return size, ""
 }

@@ -15,6 +15,18 @@ type Options struct {
 	// JournalFileBytes is the size of journal files in bytes. Default
 	// format.JournalFileBytes.
 	JournalFileBytes int64
+	// Loader gets the state that a start would load, and what it refuses is
+	// Damage. Without one, only the checksums of that state are checked.
+	Loader Loader
+}
+
+// Loader is a new state machine: see package machine for its methods.
+type Loader interface {
+	LoadMetadata(snapshot []byte) error
+	ApplyMetadata(*op.Header, *op.Op)
+	LoadLogPiece([]byte) error
+	LoadCursorPiece([]byte) error
+	FinishLoad() error
 }
 
 // verifier is one check under way.
@@ -84,6 +96,19 @@ func Segments(fs FS, clusterID [16]byte, positions []format.Position) *Report {
 	v := &verifier{fs: fs, clusterID: clusterID, clusterFrom: superblockPath, positions: positions}
 	v.checkTopics()
 	return &v.report
+}
+
+// loads reports whether the Loader gets the next part of the state. After any
+// damage it may lack an earlier part, and would blame a file that is whole.
+func (v *verifier) loads() bool {
+	return v.options.Loader != nil && v.super != nil && !v.report.Damaged()
+}
+
+// checkLoaded adds Damage if the Loader has refused a part of the state.
+func (v *verifier) checkLoaded(path string, offset int64, err error) {
+	if err != nil {
+		v.addDamage(path, offset, 0, "does not load, though its checksums are correct: "+err.Error())
+	}
 }
 
 func (v *verifier) addDamage(path string, offset int64, sequence uint64, what string) {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/node/backup"
 	"github.com/mortarmq/mortarmq/node/format/verify"
+	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
 
@@ -34,7 +35,7 @@ func verifyDir(_ context.Context, c *call) error {
 			return usagef("%s contains no files of a broker: is it the right data_dir?", c.args[0])
 		}
 	}
-	r := verify.Verify(dataDir{dir}, verify.Options{})
+	r := verify.Verify(dataDir{dir}, verify.Options{Loader: machine.New()})
 	t := c.table()
 	for _, f := range r.Findings {
 		t.row(f.Level.String(), bytesCell(f.Path), f.Offset, api.Uint64(f.Sequence), f.What)
