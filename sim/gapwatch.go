@@ -49,8 +49,9 @@ func settledByAll(v machine.View, t op.TopicID, p op.PartitionID, seq op.Sequenc
 func (r *retentionWatch) noteSettledAlone(v machine.View, t op.TopicID, p op.PartitionID) {
 	x, reached := &r.log(t, p).gaps, v.LastSeq(t, p)
 	for _, g := range v.Readers(t) {
-		c, _ := v.Cursor(g, p)
-		reached = min(reached, c.NextFirst-1)
+		if c, _ := v.Cursor(g, p); !v.SettledAheadIn(g, p, op.Gap{First: c.NextFirst, Last: c.LastSeq}) {
+			reached = min(reached, c.NextFirst-1)
+		}
 	}
 	for x.seen < reached {
 		x.seen++
@@ -104,6 +105,9 @@ func (r *retentionWatch) checkGap(v machine.View, o *op.Op, gap op.Gap) {
 	_, _, now := v.Applied()
 	now += v.Downtime()
 	isOld := r.mayTake(l, gap.Last)
+	if slices.ContainsFunc(v.Readers(o.Topic), func(g op.GroupID) bool { return v.SettledAheadIn(g, o.Partition, gap) }) {
+		r.w.Coverage.Reach("sim.gap_ahead")
+	}
 
 	for seq := gap.First; seq <= gap.Last; seq++ {
 		at, seen := l.gaps.settledAt[seq]
@@ -173,6 +177,28 @@ func (l *copiedLog) hasHoles(file []byte) bool {
 		b = b[n:]
 	}
 	return false
+}
+
+// keptBehindHole returns the offsets of the records that stay in the file of a
+// segment, from its first record in a hole on.
+func (r *retentionWatch) keptBehindHole(file []byte) (offsets []int64) {
+	h, err := format.DecodeSegmentHeader(file)
+	if err != nil {
+		return nil
+	}
+	l, behindHole := r.log(h.Topic, h.Partition), false
+	for at := format.SegmentHeaderSize; l.gaps.sparse[h.Base]; {
+		rec, n, err := format.DecodeRecord(file[at:])
+		if err != nil {
+			break
+		}
+		if behindHole && !l.isGone(rec.Sequence) {
+			offsets = append(offsets, int64(at))
+		}
+		behindHole = behindHole || l.gaps.taken[rec.Sequence]
+		at += n
+	}
+	return offsets
 }
 
 // lackAlike reports whether two files of a segment were compacted equally far.

@@ -90,7 +90,10 @@ func (m *Machine) settleAnywhere(g *group, p op.PartitionID, seq op.Sequence) *c
 	case seq == c.next:
 		m.moveTo(g, p, c, seq+1)
 	default:
-		m.changeEnds(g, p, func(e *ends) { e.addAhead(seq) })
+		m.changeEnds(g, p, func(e *ends) {
+			e.toSkip = m.gapsAhead(g, p, c)
+			e.addAhead(seq)
+		})
 	}
 	return c
 }

@@ -23,6 +23,11 @@ type ends struct {
 	aheadCount uint64
 	cancelled  uint64 // jobs that a Cancel has ended, ever
 
+	// toSkip counts the sequences above the cursor that are in a gap and in no
+	// range of ahead. A Trim does not change that. It is valid while there is
+	// such a range, and is not stored.
+	toSkip uint64
+
 	// rising is where the watermark will go, or 0. Acks up to it are exceptions
 	// already, so that it passes no job that has just ended. It may grow until
 	// risingFrom, and takes effect keep_finished_ms after that.

@@ -227,18 +227,21 @@ func (g *group) noteSkipped(p op.PartitionID, last op.Sequence) {
 }
 
 // passAhead returns where a cursor lands that moves to next: behind the jobs
-// that are settled already.
-func (m *Machine) passAhead(g *group, p op.PartitionID, c *cursor, next op.Sequence, gaps op.Gaps) op.Sequence {
+// that are settled already. It also returns how many of these are in gaps.
+func (m *Machine) passAhead(g *group, p op.PartitionID, c *cursor, next op.Sequence, gaps op.Gaps) (_ op.Sequence, inGaps uint64) {
 	e := g.ends(p)
 	for x, ok := e.aheadFrom(0); ok && x.First <= next; x, ok = e.aheadFrom(0) {
-		// The caller has counted all below next, and these were counted before.
-		c.start -= int64(min(x.Last+1, next) - x.First)
+		// The caller has counted the records below next, and these were counted
+		// before.
+		end := min(x.Last+1, next)
+		c.start -= int64(end-x.First) - int64(gaps.Count(x.First, end-1))
+		inGaps += gaps.Count(x.First, x.Last)
 		m.work.Visit(1)
 		e.removeAhead(x)
 		m.ends.ahead--
 		next = gaps.Skip(max(next, x.Last+1))
 	}
-	return next
+	return next, inGaps
 }
 
 // skipSettled returns the first record from seq on that is not settled. seq is

@@ -10,8 +10,9 @@ import (
 // the gap when it reaches it. That needs no op: all code that raises a cursor's
 // next calls moveTo (M16).
 //
-// A gap ahead of a cursor never changes, because that group has not settled the
-// records around it. So the leader can plan deliveries past it.
+// Ahead of a cursor, a gap takes only jobs that its group has settled there
+// (since version 6). The cursor passes those anyway, so the leader can plan
+// deliveries past a gap.
 
 // entriesPerVisit is how many consecutive entries count as one visit.
 const entriesPerVisit = 32
@@ -61,25 +62,58 @@ func (t *topicTable) setGaps(key partitionKey, gaps op.Gaps) {
 func (m *Machine) moveTo(g *group, p op.PartitionID, c *cursor, next op.Sequence) {
 	gaps := m.topics.gapsOf(partitionKey{g.topic, p})
 	next = gaps.Skip(next)
+	var settled uint64
 	if m.ends.ahead > 0 {
-		next = m.passAhead(g, p, c, next, gaps)
+		next, settled = m.passAhead(g, p, c, next, gaps)
 	}
-	if skipped := gaps.Count(c.next, next-1); skipped > 0 {
+	if skipped := gaps.Count(c.next, next-1) - settled; skipped > 0 {
+		if e := g.ends(p); e.countAhead() > 0 {
+			e.toSkip -= skipped
+		}
 		c.start += int64(skipped)
 		g.noteSkipped(p, next-1)
 	}
 	c.next = next
 }
 
-// gapsAhead returns how many sequences in gaps a cursor has yet to skip.
+// gapsAhead returns how many sequences in gaps a cursor has yet to skip. Those
+// that its group has settled do not count.
 func (m *Machine) gapsAhead(g *group, p op.PartitionID, c *cursor) uint64 {
+	if e := g.ends(p); e.countAhead() > 0 {
+		return e.toSkip
+	}
 	return m.topics.countGapsFrom(partitionKey{g.topic, p}, c.next)
 }
 
+// countToSkip computes what gapsAhead returns.
+func (m *Machine) countToSkip(g *group, p op.PartitionID) uint64 {
+	key, e := partitionKey{g.topic, p}, g.ends(p)
+	n := m.topics.countGapsFrom(key, g.cursor(p).next)
+	if n == 0 || e == nil {
+		return n
+	}
+	for x := range e.sets[setAhead].from(0) {
+		n -= m.topics.gapsOf(key).Count(op.Sequence(x.value), op.Sequence(x.key))
+	}
+	return n
+}
+
+// unreachedIn returns a message of x that a cursor has yet to come to, or 0.
+func (m *Machine) unreachedIn(g *group, p op.PartitionID, c *cursor, x op.Gap) op.Sequence {
+	seq := max(c.next, x.First)
+	if seq <= x.Last && m.settings.Version >= op.VersionSixth {
+		seq = m.skipSettled(g, p, seq)
+	}
+	if seq > x.Last {
+		return 0
+	}
+	return seq
+}
+
 // unsettledIn returns a message of x that a cursor has not settled, or 0.
-func (m *Machine) unsettledIn(c *cursor, x op.Gap) op.Sequence {
-	if c.next <= x.Last {
-		return max(c.next, x.First)
+func (m *Machine) unsettledIn(g *group, p op.PartitionID, c *cursor, x op.Gap) op.Sequence {
+	if seq := m.unreachedIn(g, p, c, x); seq != 0 {
+		return seq
 	}
 	if c.deferred != nil {
 		if d := c.deferred.atOrAbove(x.First); d.Sequence <= x.Last {
@@ -112,8 +146,8 @@ func (m *Machine) entryIn(c *cursor, x op.Gap) (seq op.Sequence) {
 // holdGap blocks a Trim with CauseGap if the cursor has not settled all records
 // that it names. The group may have been created or reset since the leader
 // planned the op.
-func (m *Machine) holdGap(o *op.Op, c *cursor) {
-	if m.unsettledIn(c, o.Gap()) != 0 {
+func (m *Machine) holdGap(o *op.Op, g *group, c *cursor) {
+	if m.unsettledIn(g, o.Partition, c, o.Gap()) != 0 {
 		m.trimHeld = 1
 	}
 }
@@ -200,20 +234,22 @@ func (m *Machine) settledGaps(g *group, p op.PartitionID, c *cursor) bool {
 			return false
 		}
 	}
-	return !gaps.Has(c.next)
+	return !gaps.Has(c.next) && m.gapsAhead(g, p, c) == m.countToSkip(g, p)
 }
 
 // firstUndelayed returns the first record from seq on that has no due time, in
-// a partition that has a schedule.
+// a partition that has a schedule. If very many delayed records and gaps
+// alternate, it stops at one of these records, so that no turn is long.
 func (v View) firstUndelayed(key partitionKey, seq op.Sequence) op.Sequence {
 	s, gaps := v.m.delays.schedules[key], v.m.topics.gapsOf(key)
-	for {
+	for range op.GapsMax {
 		seq = op.Sequence(s.bySeq.gap(uint64(seq)))
 		if !gaps.Has(seq) {
 			return seq
 		}
 		seq = gaps.Skip(seq)
 	}
+	return seq
 }
 
 // Gaps returns what retention has removed of a partition above FirstSeq.
@@ -240,6 +276,18 @@ func (v View) HasDelayed(t op.TopicID, p op.PartitionID, x op.Gap) bool {
 // UnsettledIn returns a message of x that a group has not settled, or 0. The
 // group and its partition exist.
 func (v View) UnsettledIn(id op.GroupID, p op.PartitionID, x op.Gap) op.Sequence {
-	c := v.m.groups.find(id).cursor(p)
-	return v.m.unsettledIn(&c, x)
+	g := v.m.groups.find(id)
+	c := g.cursor(p)
+	return v.m.unsettledIn(g, p, &c, x)
+}
+
+// SettledAheadIn reports whether a group has settled a job of x ahead of its
+// cursor, in a log that lets retention take such jobs.
+func (v View) SettledAheadIn(id op.GroupID, p op.PartitionID, x op.Gap) bool {
+	g := v.m.groups.find(id)
+	if g == nil || v.m.settings.Version < op.VersionSixth {
+		return false
+	}
+	ahead, ok := g.ends(p).aheadFrom(x.First)
+	return ok && ahead.First <= x.Last
 }

@@ -46,13 +46,19 @@ func hasValidHoles(o *op.Op, holes op.Gaps) bool {
 }
 
 // holdHoles is holdGap for a Trim with CauseHoles.
-func (m *Machine) holdHoles(o *op.Op, c *cursor) {
+func (m *Machine) holdHoles(o *op.Op, g *group, c *cursor) {
 	holes := o.Holes()
-	if !hasValidHoles(o, holes) || c.next <= holes.End() {
+	if !hasValidHoles(o, holes) {
 		m.trimHeld = 1
 		return
 	}
 	m.work.Visit(holes.Len() / holesPerVisit)
+	for i := 0; i < holes.Len() && c.next <= holes.End(); i++ {
+		if m.unreachedIn(g, o.Partition, c, holes.At(i)) != 0 {
+			m.trimHeld = 1
+			return
+		}
+	}
 	for i := 0; i < holes.Len() && c.deferred != nil; i++ {
 		if x := holes.At(i); c.deferred.atOrAbove(x.First).Sequence <= x.Last {
 			m.trimHeld = 1

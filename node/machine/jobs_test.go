@@ -335,3 +335,57 @@ func TestEndsAreSwept(t *testing.T) {
 		t.Errorf("%d runs, and the cancelled job is %v", runs, q.state(2))
 	}
 }
+
+// free lets retention take ended jobs that follow each other. Ahead of the
+// cursor that needs format 6.
+func (q *trackedQueue) free(t *rapid.T) {
+	last := op.Sequence(len(q.jobs))
+	first, _ := q.draw(t, func(j *trackedJob) bool { return j.state.Ended() })
+	x := op.Gap{First: first, Last: first + op.Sequence(rapid.IntRange(0, 2).Draw(t, "more"))}
+	if x.First <= q.v.FirstSeq(1, 0) || x.Last >= last || q.v.HasDelayed(1, 0, x) {
+		t.Skip("no gap can be there")
+	}
+	o := op.NewGap(1, 0, x)
+	if rapid.Bool().Draw(t, "as a hole") {
+		o = op.NewHoles(1, 0, op.Gap{First: 1, Last: last - 1}, op.Gaps("").With(x))
+	}
+	c, _ := q.v.Cursor(q.group, 0)
+	ended := !slices.ContainsFunc(q.jobs[x.First-1:x.Last], func(j *trackedJob) bool { return !j.state.Ended() })
+	want := ended && (x.Last < c.NextFirst || q.v.Settings().Version >= op.VersionSixth)
+	if got := q.apply(o).Code == wire.CodeOK; got != want {
+		t.Fatalf("%v is freed: %t, want %t", x, got, want)
+	}
+}
+
+// Goal: retention takes cancelled jobs ahead of the cursor and no others, and
+// that changes no state, list or count.
+func TestFreedJobsAgainstModel(t *testing.T) {
+	rapid.Check(t, func(rt *rapid.T) {
+		q := newTrackedQueue(t, false)
+		q.must(op.Op{Kind: op.KindEpochStart, Settings: op.Settings{Version: rapid.Uint8Range(op.VersionFifth, op.VersionSixth).Draw(rt, "version")}})
+		actions := q.actions()
+		actions["free"], actions["free2"], actions["cancel2"] = q.free, q.free, q.cancel
+		rt.Repeat(actions)
+	})
+}
+
+// Goal: the counts stay right when a gap ahead of the cursor has both jobs that
+// the group has cancelled, and jobs that a reset has made it forget.
+func TestFreedJobsBesideOlderGaps(t *testing.T) {
+	q := newTrackedQueue(t, false)
+	q.must(op.Op{Kind: op.KindEpochStart, Settings: op.Settings{Version: op.VersionSixth}})
+	q.publish(1, 0, 10)
+	q.change(op.KindCancel, 3, 7)
+	q.must(op.NewGap(1, 0, op.Gap{First: 3, Last: 3}))
+	q.must(op.NewGap(1, 0, op.Gap{First: 7, Last: 7}))
+	q.must(op.Op{Kind: op.KindGroupReset, Group: q.group, Sequence: 1})
+	q.change(op.KindCancel, 2, 4, 8)
+	q.must(op.NewGap(1, 0, op.Gap{First: 2, Last: 4}))
+	left := []op.Sequence{1, 5, 6, 9, 10}
+	for i, seq := range left {
+		if c, _ := q.v.Cursor(q.group, 0); c.NextFirst != seq || int(c.Unsettled) != len(left)-i || q.m.Check() != nil {
+			t.Fatalf("before job %d: %+v, %v", seq, c, q.m.Check())
+		}
+		q.change(op.KindCancel, seq)
+	}
+}

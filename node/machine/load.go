@@ -350,6 +350,9 @@ func (l *loader) finish() error {
 				return err
 			}
 			l.finishQueueIndex(g, p)
+			if e := g.ends(p); e != nil {
+				e.toSkip = l.m.countToSkip(g, p)
+			}
 		}
 	}
 	return nil

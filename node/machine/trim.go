@@ -76,11 +76,11 @@ func (m *Machine) holdTrim(o *op.Op, place int) {
 	if uint16(o.Partition) < g.partitions {
 		c := g.cursor(o.Partition)
 		if o.Cause == op.CauseGap {
-			m.holdGap(o, &c)
+			m.holdGap(o, g, &c)
 			return
 		}
 		if o.HasHoles() {
-			m.holdHoles(o, &c)
+			m.holdHoles(o, g, &c)
 			return
 		}
 		m.trimHeld = max(m.trimHeld, o.Sequence-min(o.Sequence, m.ledger.floor(&c)))

@@ -14,7 +14,7 @@
 //     retention_force it proposes a Drop for each group that is in the way.
 //  3. A Trim is proposed, if there are records to remove at the front.
 //  4. A walk goes over the segments above the first message that stays, as far
-//     as all groups have read. A segment that is settled, and that a rule
+//     as all groups have read or cancelled. A settled segment that a rule
 //     removes as a whole, becomes a gap (gap.go). One that keeps a few
 //     messages gets holes between them (holes.go).
 //

@@ -1,6 +1,8 @@
 package retention
 
 import (
+	"math"
+
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/op"
@@ -12,6 +14,7 @@ import (
 type gapStore interface {
 	SegmentAbove(op.TopicID, op.PartitionID, op.Sequence) (op.Gap, bool)
 	BytesAbove(op.TopicID, op.PartitionID, op.Sequence) int64
+	ActiveBytes(op.TopicID, op.PartitionID) int64
 	Candidate(op.TopicID, op.PartitionID, op.Sequence) (x format.SparseSegment, recordBytes int64, ok bool)
 }
 
@@ -22,6 +25,7 @@ type gapMemory struct {
 	sparse    map[op.Sequence]holeMemory    // likewise; of those that keep a message
 	oldTo     op.Sequence                   // up to here the timestamps are old
 	youngTime uint64                        // of a later record; Unix ms
+	sealed    op.Sequence                   // the last record when sealCancelled last ended a segment
 }
 
 // segmentMemory says why a segment was not taken.
@@ -35,7 +39,7 @@ type segmentMemory struct {
 }
 
 // gapWalk is the part of a visit that goes over these segments, as far as all
-// groups have read.
+// groups have read or cancelled.
 type gapWalk struct {
 	store   gapStore
 	step    gapStep
@@ -75,8 +79,41 @@ func (p *Planner) beginGaps() {
 	v.walk = gapWalk{store: store, step: gapNext, segment: op.Gap{Last: stays}, before: v.gaps.segments}
 	v.walk.holes.before = v.gaps.sparse
 	v.gaps.segments, v.gaps.sparse = nil, nil
-	if stays < v.reached {
+	if stays < v.reached || p.isSettledAheadFrom(stays) {
 		p.beginHoles(stays)
+	}
+}
+
+// isSettledAheadFrom reports whether the group that has read least has settled
+// a job from seq on without coming to it.
+func (p *Planner) isSettledAheadFrom(seq op.Sequence) bool {
+	v := &p.round.visit
+	return p.view.SettledAheadIn(v.behind, v.part, op.Gap{First: seq, Last: math.MaxUint64})
+}
+
+// mayBeSettled reports whether a segment is worth a scan. A backlog without
+// cancelled jobs is not.
+func (p *Planner) mayBeSettled(x op.Gap) bool {
+	v := &p.round.visit
+	return x.Last < v.reached || p.view.SettledAheadIn(v.behind, v.part, x)
+}
+
+// cancelledSealShare is the part of a whole segment from which sealCancelled
+// ends one.
+const cancelledSealShare = 16
+
+// sealCancelled ends the last segment early if most of a backlog is cancelled,
+// because only a segment that has ended can be compacted.
+func (p *Planner) sealCancelled() {
+	r, v, w := &p.round, &p.round.visit, &p.round.visit.walk
+	c, _ := p.view.Cursor(v.behind, v.part)
+	mostlyCancelled := p.isSettledAheadFrom(w.segment.Last+1) && keptShare*c.Unsettled <= uint64(c.LastSeq+1-c.NextFirst)
+	isLarge := w.store.ActiveBytes(r.topic, v.part) >= int64(p.view.Settings().SegmentMaxBytes)/cancelledSealShare
+	if !mostlyCancelled || !isLarge || v.gaps.sealed == c.LastSeq {
+		return
+	}
+	if p.propose(op.Op{Kind: op.KindTrim, Cause: op.CauseSeal, Topic: r.topic, Partition: v.part}) {
+		v.gaps.sealed = c.LastSeq
 	}
 }
 
@@ -84,7 +121,7 @@ func (p *Planner) beginGaps() {
 func (p *Planner) continueGaps(t *topic) {
 	switch p.round.visit.walk.step {
 	case gapNext:
-		p.nextSegment()
+		p.nextSegment(t)
 	case gapGroups:
 		p.askNextGroup()
 	case gapRules:
@@ -101,10 +138,13 @@ func (p *Planner) continueGaps(t *topic) {
 	}
 }
 
-func (p *Planner) nextSegment() {
+func (p *Planner) nextSegment(t *topic) {
 	r, v, w := &p.round, &p.round.visit, &p.round.visit.walk
 	next, ok := w.store.SegmentAbove(r.topic, v.part, w.segment.Last)
-	if !ok || next.Last >= v.reached {
+	if !ok && t.settled {
+		p.sealCancelled()
+	}
+	if !ok || next.Last >= v.reached && !p.isSettledAheadFrom(next.First) {
 		w.step = gapNone
 		return
 	}

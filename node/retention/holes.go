@@ -57,7 +57,7 @@ func (p *Planner) beginHoles(seq op.Sequence) {
 		return
 	}
 	x, recordBytes, ok := w.store.Candidate(r.topic, v.part, seq)
-	if !ok || x.Last >= v.reached {
+	if !ok || !p.mayBeSettled(x.Gap) {
 		return
 	}
 	w.segment, w.step = x.Gap, holeRules

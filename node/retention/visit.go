@@ -62,6 +62,7 @@ type visit struct {
 	floor op.Sequence // the lowest so far
 
 	reached op.Sequence // the lowest that a group has not read, so far
+	behind  op.GroupID  // that group
 	trimmed bool        // the Trim was proposed, if there is one
 	walk    gapWalk
 
@@ -253,7 +254,10 @@ func (p *Planner) nextReader(t *topic) bool {
 		v.floor = c.Floor
 		v.slowest = group
 	}
-	v.reached = min(v.reached, c.NextFirst)
+	if c.NextFirst < v.reached {
+		v.reached = c.NextFirst
+		v.behind = group
+	}
 	return true
 }
 

@@ -81,6 +81,9 @@ func addQueues(p *Plan) *Plan {
 	if r := r.Fork("names"); r.Bool(namesPermille) {
 		g.addNames(r)
 	}
+	if r := r.Fork("replaced"); r.Bool(replacedPermille) {
+		g.replacedBacklog(r)
+	}
 	if r := r.Fork("results"); r.Bool(resultsPermille) {
 		g.addResults(r)
 	}

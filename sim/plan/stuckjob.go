@@ -83,3 +83,20 @@ func (g *generator) passStuck(r *prng.Rand) {
 		g.add(r, late(), "reset_group", topic, group, word("to", resetWords, "earliest"), num("crash_clients", 1), forMillis(r, 200, 500))
 	}
 }
+
+// replacedPermille of the plans with queues have replacedBacklog.
+const replacedPermille = 80
+
+// replacedQueueNumber is that of no other queue.
+const replacedQueueNumber = 15
+
+// replacedBacklog replaces many jobs among a few others, long before a worker
+// comes. So retention makes gaps ahead of the cursor.
+func (g *queueGenerator) replacedBacklog(r *prng.Rand) {
+	queue, client := num("queue", replacedQueueNumber), g.application(r)
+	g.plan.setKnob("segment_bytes", 4<<10)
+	g.add(r, 0, "queue", queue)
+	g.add(r, 0, "jobs", client, queue, num("n", 5), num("gap", 400*millisecond))
+	g.add(r, early(r), "jobs", client, queue, num("n", 100), num("names", 3), num("replace", 1000), num("gap", 10*millisecond))
+	g.add(r, g.plan.End*3/4, "work", client, queue)
+}
