@@ -29,6 +29,7 @@ type lateConn struct {
 
 	readAt     clock.Instant // of the last frame, by mono
 	heardAt    clock.Instant // on the lease clock: the last frame or answer, or when a PULL last waited
+	heldAt     clock.Instant // on the lease clock: the last answer that may have held back a renewal
 	silentTurn int           // the first turn in which its members had been silent for too long, or 0
 
 	unwritten int           // bytes of output
@@ -56,6 +57,9 @@ type lateRequest struct {
 	overdueAt   clock.Instant // since when a PULL has been owed a redelivery, or 0
 	overdueTurn int           // the first turn more than lateMax after that, or 0
 }
+
+// mayHoldBack reports whether later requests may wait for this one's commit.
+func (q lateRequest) mayHoldBack() bool { return q.holds || q.op == wire.OpPub }
 
 // manyBytes is an amount of unread output below which the node never waits for
 // the client to read.
@@ -245,6 +249,9 @@ func (l *lateWatch) onAnswer(c *lateConn, to wire.Op, result []byte) {
 	}
 	q := c.requests.Pop()
 	c.heardAt, c.silentTurn = l.leaseNow, 0
+	if q.mayHoldBack() {
+		c.heldAt = l.leaseNow
+	}
 	if q.rejects != 0 { // its lease could not end meanwhile, and may go on now
 		l.renewed[q.rejects] = l.leaseNow
 	}

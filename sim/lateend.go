@@ -15,6 +15,7 @@ const (
 	authMax      = clock.Duration(wire.AuthTimeoutMillis) * clock.Millisecond      // until CONNECT succeeds
 	keepaliveMax = clock.Duration(wire.KeepaliveTimeoutMillis) * clock.Millisecond // without a frame
 	silentMax    = 10 * clock.Second                                               // without a sign of life of a member
+	heldMax      = 5 * clock.Second                                                // that an expiry waits for frames that are held back
 	revokeMax    = 10 * clock.Second                                               // until a REVOKE is confirmed
 )
 
@@ -28,6 +29,7 @@ type ending struct {
 	sequence  op.Sequence    // of a lease
 	delivery  op.DeliveryID  // likewise
 	lease     clock.Duration // likewise
+	heldUntil clock.Instant  // the deadline that heldLimit last gave the lease
 }
 
 // isOver reports whether a deadline has passed so long ago that the applied
@@ -62,13 +64,17 @@ func (l *lateWatch) checkEndings() {
 	v := l.node.process.Machine().View()
 	for l.leases.Len() > 0 && l.isOver(l.leaseNow.Sub(l.leases.Due()), &l.leases.First().turn) {
 		limit, e := l.leases.Due(), l.leases.Pop()
-		if at := l.renewed[uint64(e.delivery)].Add(e.lease); at > limit {
+		o, _ := v.Owner(e.partition.group, e.partition.partition)
+		at := l.renewed[uint64(e.delivery)].Add(e.lease)
+		if at <= limit {
+			at = l.heldLimit(o.Member, &e, limit)
+		}
+		if at > limit {
 			e.turn = 0
 			l.leases.Push(at, e)
 			continue
 		}
 		delete(l.renewed, uint64(e.delivery))
-		o, _ := v.Owner(e.partition.group, e.partition.partition)
 		d, ok := v.Delivery(e.partition.group, e.partition.partition, e.sequence)
 		isOut := ok && d.Delivery == e.delivery && d.State == machine.DeliveryOut && o.Epoch == e.partition.epoch
 		if isOut && e.epoch == l.leaderEpoch() && !l.w.Waived(PropertyLate, "a lease ends in time",
@@ -94,6 +100,19 @@ func (l *lateWatch) checkEndings() {
 			l.checkSilence(v, c)
 		}
 	}
+}
+
+// heldLimit returns the deadline of a lease if the node may have held back its
+// owner's frames, or else limit. A renewal among them begins a lease that late.
+// Only another renewal earns the lease this time again.
+func (l *lateWatch) heldLimit(owner op.MemberID, e *ending, limit clock.Instant) clock.Instant {
+	c, _ := l.subOf(owner)
+	held := c == nil || c.heldAt.Add(e.lease) > limit || slices.ContainsFunc(c.requests.All(), lateRequest.mayHoldBack)
+	if !held || limit == e.heldUntil {
+		return limit
+	}
+	e.heldUntil = limit.Add(heldMax + e.lease)
+	return e.heldUntil
 }
 
 // isRejected reports whether a NACK that rejects the delivery has no answer

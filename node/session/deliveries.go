@@ -233,6 +233,11 @@ func (ds *deliveries) expireLeases() {
 		if gp.revoking {
 			continue
 		}
+		if ds.mayHoldRenewal(gp) {
+			ds.leases.Lower(p, ds.leaseClock.now.Add(retryPause))
+			left--
+			continue
+		}
 		refused := !ds.expirePartition(gp, &left)
 		if i := gp.leased.first(&ds.messages); i != none {
 			ds.leases.Lower(p, clock.Instant(ds.messages.at(i).at))
@@ -242,6 +247,23 @@ func (ds *deliveries) expireLeases() {
 			return
 		}
 	}
+}
+
+// heldRenewalMax is how long an expiry waits for frames that are held back.
+// Without it, a client that publishes all the time would never lose a lease.
+const heldRenewalMax = 5 * clock.Second
+
+// mayHoldRenewal reports whether a partition's first lease is over while its
+// renewal may wait in this node, behind a DECLARE, a SUB or many PUBs. The
+// lease clock does not cover that: it runs for gapMax of each slow commit, and
+// one request may wait for several.
+func (ds *deliveries) mayHoldRenewal(gp *groupPartition) bool {
+	i := gp.leased.first(&ds.messages)
+	if i == none || gp.owner.conn == nil || !gp.owner.conn.WaitsForCommit() {
+		return false
+	}
+	overdue := ds.leaseClock.now.Sub(clock.Instant(ds.messages.at(i).at))
+	return overdue >= 0 && overdue < heldRenewalMax
 }
 
 // expirePartition proposes Expire for the deliveries of one partition, at most

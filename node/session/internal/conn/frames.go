@@ -139,6 +139,12 @@ func (c *Conn) EndResume() {
 	c.flushLater()
 }
 
+// WaitsForCommit reports whether the client may have sent frames that are held
+// back until an earlier request of it is committed.
+func (c *Conn) WaitsForCommit() bool {
+	return c.hold&holdWindow != 0 || c.hold&holdBarrier != 0 && len(c.pendingInput) > 0
+}
+
 // holdBack keeps the frames behind the current one for later.
 func (c *Conn) holdBack(reason holdReasons) {
 	c.hold |= reason
