@@ -13,6 +13,8 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/spf13/pflag"
+
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/process"
 	"github.com/mortarmq/mortarmq/wire"
@@ -43,8 +45,16 @@ type runner struct {
 	longTexts bool
 	// results makes the standard output of a command the result of its job.
 	results bool
+	// rejectExit has the exit codes that make a dead letter at once.
+	rejectExit *codeList
 	// fail stops the worker, which then exits with the error.
 	fail func(error)
+}
+
+func rejectExitFlag(f *pflag.FlagSet) *codeList {
+	l := &codeList{lowest: 1, highest: 255, example: "2,64-78"}
+	f.Var(l, "reject-exit", "exit codes of the command that make a dead letter at once, such as "+l.example)
+	return l
 }
 
 var errTimeout = errors.New("timeout")
@@ -72,7 +82,7 @@ func (r *runner) run(ctx context.Context, d *client.Delivery, cmd *exec.Cmd) err
 	if err == nil && r.results {
 		result, size := output.take()
 		if size > client.MaxJobResult {
-			return r.retry(d, errors.New(wire.ResultTooLarge(size)), wire.ResultTooLarge(size))
+			return r.failure(d, errors.New(wire.ResultTooLarge(size)), wire.ResultTooLarge(size))
 		}
 		return d.SetResult(result)
 	}
@@ -86,7 +96,7 @@ func (r *runner) run(ctx context.Context, d *client.Delivery, cmd *exec.Cmd) err
 		return r.release(d, err)
 	}
 	if cause := context.Cause(ctx); errors.Is(cause, errTimeout) {
-		return r.retry(d, cause, cause.Error())
+		return r.failure(d, cause, cause.Error())
 	} else if errors.Is(cause, client.ErrCancelled) {
 		r.c.notef("%s is cancelled", r.name(d))
 		return cause
@@ -105,7 +115,10 @@ func (r *runner) run(ctx context.Context, d *client.Delivery, cmd *exec.Cmd) err
 	if sleepUntil(r.interrupted, time.Now().Add(wait)) != nil {
 		return r.release(d, fmt.Errorf("%w while stopping", exit))
 	}
-	return r.retry(d, exit, r.reason(exit))
+	if r.rejectExit.has(exit.Code) {
+		return client.Reject(r.failure(d, fmt.Errorf("rejected: %w", exit), r.reason(exit)))
+	}
+	return r.failure(d, exit, r.reason(exit))
 }
 
 // release gives a delivery back without a failed attempt.
@@ -114,8 +127,9 @@ func (r *runner) release(d *client.Delivery, why error) error {
 	return client.Release(why)
 }
 
-// retry counts a failed attempt. text is for the dead letter.
-func (r *runner) retry(d *client.Delivery, why error, text string) error {
+// failure reports a failed attempt, and returns its error. text is for the dead
+// letter.
+func (r *runner) failure(d *client.Delivery, why error, text string) error {
 	r.c.notef("%s, attempt %d: %s", r.name(d), d.Attempt, errorText(why))
 	if len(text) > wire.MaxNackText && !r.longTexts {
 		// The cause may be at either end.

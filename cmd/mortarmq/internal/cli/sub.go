@@ -25,6 +25,8 @@ type subOptions struct {
 	noRenew bool
 	format  string
 
+	rejectExit *codeList
+
 	parallel int
 	untilEnd bool
 	maxWait  time.Duration
@@ -40,6 +42,7 @@ func subFlags(f *pflag.FlagSet, c *call) {
 		"exit status 0 acknowledges the message, any other status has it delivered again")
 	f.BoolVar(&o.noRenew, "no-renew", false, "with --exec: do not renew a message's lease while its command runs; "+
 		"if the command takes longer than delivery_lease_ms, that is a failed attempt and the message is delivered again")
+	o.rejectExit = rejectExitFlag(f)
 	f.StringVar(&o.format, "format", "plain", "plain, tsv or json")
 	f.IntVar(&o.parallel, "parallel", 0, "with --exec: run up to this many commands at once, also for one partition, which gives up the order; "+
 		"0 means one for each partition")
@@ -68,6 +71,8 @@ func (o *subOptions) validate() error {
 		return usagef("--parallel requires --exec")
 	case o.parallel > 0 && o.noRenew: // leases would end while messages wait for their turn
 		return usagef("--parallel and --no-renew cannot be combined")
+	case o.rejectExit.isSet() && o.exec == "":
+		return usagef("--reject-exit requires --exec")
 	case o.maxWait < 0:
 		return usagef("--max-wait must not be negative")
 	}
@@ -110,7 +115,7 @@ func sub(ctx context.Context, c *call) error {
 	defer stop()
 	surviveClosedPipes()
 	s := &subscriber{o: o, stop: stop, out: out}
-	s.runner = runner{c: c, interrupted: ctx, name: messageName, reason: messageFailure, fail: s.abort}
+	s.runner = runner{c: c, interrupted: ctx, name: messageName, reason: messageFailure, rejectExit: o.rejectExit, fail: s.abort}
 	if err := c.declareTopic(run, cl); err != nil {
 		return err
 	}

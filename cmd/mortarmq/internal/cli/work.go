@@ -28,6 +28,8 @@ type workOptions struct {
 	untilEnd bool
 	result   bool
 
+	rejectExit, rejectStatus *codeList
+
 	url        string
 	secretFile *string // nil without the flag; an empty name must not switch signing off
 }
@@ -44,6 +46,9 @@ func workFlags(f *pflag.FlagSet, c *call) {
 	f.BoolVar(&o.untilEnd, "until-end", false, "exit when the queue has no job left")
 	f.BoolVar(&o.result, "result", false, "store the standard output, or the body of the answer to --url, as the job's result; more than 64 KiB fails the job")
 	f.StringVar(&o.url, "url", "", "POST each job to this URL, in place of a command")
+	o.rejectExit = rejectExitFlag(f)
+	o.rejectStatus = &codeList{lowest: 300, highest: 599, example: "400,410-422"}
+	f.Var(o.rejectStatus, "reject-status", "answers to --url that make a dead letter at once, such as 400,410-422 or 4xx, unless they have Retry-After")
 	f.Func("secret-file", "sign the requests of --url as Standard Webhooks does, with the secret in this `file`", func(path string) error {
 		o.secretFile = &path
 		return nil
@@ -61,6 +66,10 @@ func (o *workOptions) validate(command []string) error {
 		return usagef("--url and a command cannot be combined")
 	case o.secretFile != nil && o.url == "":
 		return usagef("--secret-file needs --url")
+	case o.rejectStatus.isSet() && o.url == "":
+		return usagef("--reject-status needs --url; for a command, use --reject-exit")
+	case o.rejectExit.isSet() && o.url != "":
+		return usagef("--reject-exit needs a command; with --url, use --reject-status")
 	case o.parallel < 1 || o.parallel > workParallelMax:
 		return usagef("--parallel must be 1 to %d", workParallelMax)
 	case o.timeout < 0:
@@ -105,7 +114,9 @@ func work(ctx context.Context, c *call) error {
 	}
 	defer cl.Close()
 	surviveClosedPipes()
-	r := &jobRunner{runner: runner{c: c, interrupted: ctx, timeout: o.timeout, name: jobName, reason: jobFailure, longTexts: true, results: o.result}, o: o}
+	r := &jobRunner{runner: runner{
+		c: c, interrupted: ctx, timeout: o.timeout, name: jobName, reason: jobFailure, longTexts: true, results: o.result, rejectExit: o.rejectExit,
+	}, o: o}
 	w, err := r.join(ctx, cl)
 	if err != nil {
 		return err
@@ -114,7 +125,7 @@ func work(ctx context.Context, c *call) error {
 	handle := r.handle
 	if endpoint != nil {
 		defer endpoint.Close()
-		handle = (&poster{jobRunner: r, endpoint: endpoint, worker: w}).handle
+		handle = (&poster{jobRunner: r, endpoint: endpoint, worker: w, backoff: newBackoff(r, cl)}).handle
 	}
 
 	run, stopWith := context.WithCancelCause(ctx)

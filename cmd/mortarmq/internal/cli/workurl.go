@@ -25,6 +25,7 @@ type poster struct {
 	*jobRunner
 	endpoint *webhook.Endpoint
 	worker   *client.Worker
+	backoff  *backoff
 
 	mu       sync.Mutex
 	pause    time.Duration // the last one; 0 while the endpoint is reached
@@ -89,11 +90,19 @@ func (p *poster) handle(ctx context.Context, d *client.Delivery) error {
 	case sleepUntil(p.interrupted, time.Now().Add(signalWaitShort)) != nil: // the endpoint may stop with the worker
 		return p.release(d, fmt.Errorf("%w while stopping", err))
 	}
-	p.c.notef("%s, attempt %d: %.200s", p.name(d), d.Attempt, strings.Join(strings.Fields(err.Error()), " "))
-	if answered && status.HasRetryAfter {
-		return client.RetryAfter(status.RetryAfter, err)
+
+	result, prefix := err, ""
+	switch {
+	case !answered:
+	case status.HasRetryAfter && p.backoff.isAhead(d, status.RetryAfter):
+		result, prefix = client.ReleaseAfter(max(status.RetryAfter, uncountedDelayMin), err), "not counted: "
+	case status.HasRetryAfter:
+		result = client.RetryAfter(status.RetryAfter, err)
+	case p.o.rejectStatus.has(status.Status):
+		result, prefix = client.Reject(err), "rejected: "
 	}
-	return err
+	p.c.notef("%s, attempt %d: %s%.200s", p.name(d), d.Attempt, prefix, strings.Join(strings.Fields(err.Error()), " "))
+	return result
 }
 
 // onUnreachable takes no jobs for a while, so that other workers get them.

@@ -152,6 +152,75 @@ func TestWorkURLRetryAfter(t *testing.T) {
 	}
 }
 
+// Goal: a Retry-After below the group's backoff uses up no attempt early, and
+// the job still ends.
+func TestWorkURLShortRetryAfter(t *testing.T) {
+	t.Parallel()
+	b := newBroker(t, nil) // two attempts
+	b.exec("job\n", "pub jobs --queue")
+	b.exec("", "topics set jobs retry_backoff_base_ms=400 retry_backoff_max_ms=400")
+	endpoint := serveJobs(t, func(w http.ResponseWriter, _ *http.Request, _ string) {
+		w.Header().Set("Retry-After", "0")
+		w.WriteHeader(http.StatusTooManyRequests)
+	})
+	o := b.exec("", "work jobs --until-end --reject-status 4xx --url "+endpoint)
+	if strings.Count(o.errs, "not counted: HTTP 429") != 3 || strings.Count(o.errs, "HTTP 429") != 5 {
+		t.Errorf("%+v", o)
+	}
+}
+
+// Goal: a listed exit code or status makes a dead letter at the first attempt,
+// with its reason. Others are retried.
+func TestWorkRejects(t *testing.T) {
+	t.Parallel()
+	b := newBroker(t, nil) // two attempts
+	endpoint := serveJobs(t, func(w http.ResponseWriter, _ *http.Request, job string) {
+		http.Error(w, "bad "+job, map[string]int{"65": 422, "3": 404}[job])
+	})
+	script := filepath.Join(t.TempDir(), "script")
+	if err := os.WriteFile(script, []byte("#!/bin/sh\nn=$(cat); echo bad $n >&2; exit $n\n"), 0o700); err != nil {
+		t.Fatal(err)
+	}
+	for pub, command := range map[string]string{
+		"a --queue": "work a --until-end --reject-exit 2,64-78 -- " + script,
+		"b --queue": "work b --until-end --reject-status 422 --reject-status 5xx --url " + endpoint,
+		"c":         "sub c --until-end --group g --reject-exit 65 --exec " + script,
+	} {
+		b.exec("65\n3\n", "pub "+pub)
+		o := b.exec("", command)
+		dead := b.exec("", "dlq list "+pub[:1]).out
+		if strings.Count(o.errs, "attempt 1: rejected") != 1 || strings.Count(o.errs, "attempt 2") != 1 || !strings.Contains(dead, "bad 65") {
+			t.Errorf("%s: %+v\n%s", command, o, dead)
+		}
+	}
+}
+
+// Goal: the encoding and the trace of a job reach the server as headers, unless
+// their values would make the request fail.
+func TestWorkURLPassesHeadersOn(t *testing.T) {
+	t.Parallel()
+	b := newBroker(t, nil)
+	b.exec("", "topics create jobs --queue")
+	jobs := map[string]client.Headers{
+		"valid": {{Name: "content-encoding", Value: "gzip, br"}, {Name: "traceparent", Value: "00-4f-2a-01"},
+			{Name: "tracestate", Value: "a=1"}, {Name: "baggage", Value: "b=2"}},
+		"invalid": {{Name: "content-encoding", Value: "utf-8"}, {Name: "traceparent", Value: "a\r\nHost: x"}, {Name: "baggage", Value: "b\n"}},
+	}
+	for job, headers := range jobs {
+		b.publishJobs("jobs", client.Message{Value: []byte(job), Headers: headers})
+	}
+	endpoint := serveJobs(t, func(_ http.ResponseWriter, r *http.Request, job string) {
+		for _, h := range jobs[job] {
+			if got := r.Header.Get(h.Name); job == "valid" && got != h.Value || job == "invalid" && got != "" {
+				t.Errorf("the %s job has %s: %q", job, h.Name, got)
+			}
+		}
+	})
+	if o := b.exec("", "work jobs --until-end --url "+endpoint); o.code != exitOK || strings.Contains(o.errs, "attempt") {
+		t.Errorf("%+v", o)
+	}
+}
+
 // Goal: while no connection can be made, a job loses no attempt and its number
 // stays 1. The worker says so once, and goes on when the endpoint is back.
 func TestWorkURLUnreachable(t *testing.T) {
@@ -189,6 +258,11 @@ func TestWorkURLUsage(t *testing.T) {
 		"--url 127.0.0.1:1/jobs":                           "expected http://",
 		"--url http://127.0.0.1:99999":                     "expected http://",
 		"--url http://127.0.0.1:1 -- cat":                  "cannot be combined",
+		"--reject-status 400 -- cat":                       "needs --url",
+		"--reject-exit 0 -- cat":                           "from 1 to 255",
+		"--reject-exit 9-3 -- cat":                         "from 1 to 255",
+		"--url http://127.0.0.1:1 --reject-exit 2":         "needs a command",
+		"--url http://127.0.0.1:1 --reject-status 2xx":     "from 300 to 599",
 		"--secret-file s -- cat":                           "needs --url",
 		"--url http://127.0.0.1:1 --secret-file=":          "no such file",
 		"--url http://127.0.0.1:1 --secret-file /dev/null": "must have one secret",

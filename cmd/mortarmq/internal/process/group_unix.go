@@ -119,6 +119,7 @@ func endingSignal(status syscall.WaitStatus) syscall.Signal {
 func exitError(status syscall.WaitStatus) *ExitError {
 	interrupts := []syscall.Signal{syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP}
 	e := &ExitError{Status: fmt.Sprint("exit status ", status.ExitStatus()), Interrupted: slices.Contains(interrupts, endingSignal(status))}
+	e.Code = status.ExitStatus()
 	if status.Signaled() {
 		e.Status = "signal: " + status.Signal().String()
 	}

@@ -32,7 +32,7 @@ func (c *Command) runInGroup(ctx context.Context) error {
 	cancel := context.AfterFunc(ctx, func() { _ = c.Cmd.Process.Kill() }) // closing the job kills the rest
 	defer cancel()
 	if err := c.Cmd.Wait(); err != nil {
-		return &ExitError{Status: err.Error()}
+		return &ExitError{Status: err.Error(), Code: c.Cmd.ProcessState.ExitCode()}
 	}
 	setLimits(job, 0) // what the command has left in the background may stay
 	return nil

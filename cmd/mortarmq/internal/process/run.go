@@ -24,6 +24,7 @@ type StartError struct{ error }
 // ExitError means that a command ran and failed.
 type ExitError struct {
 	Status string // such as "exit status 3" or "signal: killed"
+	Code   int    // the exit status; -1 if a signal ended the command
 	// LastLine is the last line of the command's standard error that has text,
 	// without escape sequences.
 	LastLine string

@@ -8,6 +8,7 @@ import (
 	"mime"
 	"net/http"
 	"net/url"
+	"regexp"
 	"strconv"
 	"strings"
 	"time"
@@ -18,9 +19,21 @@ import (
 	"github.com/mortarmq/mortarmq/client"
 )
 
+// passedOn has the headers of a job that a server's middleware looks for, each
+// with the values that are sent.
+var passedOn = map[string]*regexp.Regexp{
+	// Publishers that come from AMQP put "utf-8" here, which servers refuse.
+	"content-encoding": regexp.MustCompile(`^(?i: *((x-)?gzip|deflate|br|zstd|compress) *(,|$))+$`),
+	"traceparent":      printable,
+	"tracestate":       printable,
+	"baggage":          printable,
+}
+
+var printable = regexp.MustCompile(`^[ -~]+$`)
+
 // setHeaders describes a job. What its publisher has chosen is percent-encoded,
-// and never becomes the name of a header. Otherwise a publisher could set
-// Authorization or Host.
+// and becomes a header of its own only if passedOn allows it. Otherwise a
+// publisher could set Authorization or Host.
 func (e *Endpoint) setHeaders(h http.Header, queue string, d *client.Delivery) error {
 	h.Set("User-Agent", "mortarmq")
 	h.Set("Content-Type", contentType(d))
@@ -32,6 +45,9 @@ func (e *Endpoint) setHeaders(h http.Header, queue string, d *client.Delivery) e
 	var pairs []string
 	for _, header := range d.Headers() {
 		pairs = append(pairs, escape(header.Name)+"="+escape(header.Value))
+		if valid := passedOn[strings.ToLower(header.Name)]; valid != nil && valid.MatchString(header.Value) {
+			h.Add(header.Name, header.Value)
+		}
 	}
 	if pairs != nil {
 		h.Set("Mortarmq-Headers", strings.Join(pairs, "&"))
