@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/client/core"
+	"github.com/mortarmq/mortarmq/client/internal/isolation"
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -15,6 +16,9 @@ import (
 // Worker runs a handler for the jobs of a queue, or of another shared group. It
 // takes a job only when it has a free slot. Its methods may be called from any
 // goroutine.
+//
+// A job that may be what crashes its workers (Delivery.Suspect) runs alone. The
+// other Workers of the process pause for it, for at most 30 s at a time.
 type Worker struct {
 	lifecycle
 	opt       WorkerOptions
@@ -25,6 +29,12 @@ type Worker struct {
 	stats   WorkerStats // only its counters
 }
 
+// thisProcess has the workers of all Clients, because they die together.
+var (
+	thisProcess  = isolation.New(func() clock.Instant { return clock.Instant(time.Since(processStart)) })
+	processStart = time.Now()
+)
+
 // Worker returns a worker for a queue. The queue is created if the topic does
 // not exist, unless opt says otherwise. The worker takes no job before Run.
 func (c *Client) Worker(ctx context.Context, topic string, opt WorkerOptions) (*Worker, error) {
@@ -34,6 +44,8 @@ func (c *Client) Worker(ctx context.Context, topic string, opt WorkerOptions) (*
 	w := &Worker{opt: opt.withDefaults(), callbacks: callbackQueue{limit: connectionCallbacksMax}}
 	w.lifecycle = lifecycle{c: c, stopGrace: w.opt.StopGrace, errGrace: errWorkerStopped}
 	in := core.Input{Kind: core.InputWorker, Topic: topic, Group: opt.Group, Worker: w.opt.core()}
+	// The progress of no job only makes the worker take a step.
+	in.Worker.Process = thisProcess.Member(func() { w.post(core.InputProgress) })
 	if err := w.open(ctx, w, &in, "looking for queue "+topic); err != nil {
 		return nil, err
 	}

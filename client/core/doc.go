@@ -166,7 +166,8 @@
 //	C17 A worker hands out no message that its handler works on, or whose ack
 //	    or reject is unanswered.
 //	C18 A suspect is handed out while its worker holds nothing else and has no
-//	    receive, except handlers that are stuck.
+//	    receive, except handlers that are stuck, and has the turn of its
+//	    process.
 //
 // # What it does not do
 //

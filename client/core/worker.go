@@ -35,6 +35,9 @@ type WorkerOptions struct {
 	ReportIdle bool
 	// Name is the worker's at the broker. Default: that of the connection.
 	Name string
+	// Process links the worker to the others of its process. It is machinery of
+	// package client. Default: there are none.
+	Process process
 }
 
 // workerState says whether a worker's topic and group are known to exist.
@@ -76,6 +79,8 @@ type worker struct {
 	renewals  schedule[*heldJob]
 	suspect   *heldJob      // the job that runs alone, or is about to
 	stuckAt   clock.Instant // when the handlers that the suspect waits for count as stuck; 0 if it does not wait
+	turn      *heldJob      // the suspect for which it has the turn of its process
+	processAt clock.Instant // when it looks at its process again; 0 if it does not wait for that
 	idleTold  bool          // EventIdle was reported, and no job has come since
 	heldUntil clock.Instant // when it asks again whether a pause or a limit still holds jobs back; 0 if none did
 	poll      cancelPoll
@@ -96,6 +101,10 @@ func (sh *shared) newWorker(in *Input, d *directory) {
 	if in.Worker != nil {
 		w.opt = *in.Worker
 	}
+	if w.opt.Process == nil {
+		w.opt.Process = onlyWorker{}
+	}
+	w.opt.Process.Join()
 	w.opt.Slots = max(w.opt.Slots, 1)
 	w.opt.Prefetch = max(w.opt.Prefetch, 0)
 	frame, err := newFrame(in.Topic, in.Group, &ReceiveOptions{Lease: w.opt.Lease, OrderByKey: w.opt.OrderByKey, Latest: w.opt.Latest, Worker: w.opt.Name})
@@ -160,10 +169,15 @@ func (w *worker) step() {
 	for w.renewals.deadline() <= w.now {
 		w.renewals.pop().renewalDue()
 	}
-	if w.stopping || w.paused {
+	yields := w.yieldToOthers()
+	if w.stopping || w.paused || yields {
 		w.giveBack(nil)
 	} else {
 		w.startJobs()
+	}
+	w.checkTurn()
+	if yields {
+		w.reportQuiet()
 	}
 	w.receives = slices.DeleteFunc(w.receives, func(r *receive) bool { return r.state == receiveDone })
 	if w.now >= w.resumeAt {
@@ -181,7 +195,7 @@ func (w *worker) step() {
 		if len(w.receives) == 0 {
 			w.ask(0, 0)
 		}
-	case !w.paused && w.suspect == nil:
+	case !w.paused && !yields && w.suspect == nil:
 		w.demand()
 	}
 }
@@ -413,6 +427,9 @@ func (w *worker) deadline() clock.Instant {
 	if w.stuckAt != 0 {
 		d = min(d, w.stuckAt)
 	}
+	if w.processAt != 0 {
+		d = min(d, w.processAt)
+	}
 	if w.idleAt != 0 {
 		d = min(d, w.stopDeadline())
 	}
@@ -422,6 +439,7 @@ func (w *worker) deadline() clock.Instant {
 // end ends the worker. Settlements that are unanswered are still repeated.
 func (w *worker) end(err Err) {
 	w.ended = true
+	w.opt.Process.Leave()
 	delete(w.shared.workers, w.handle)
 	w.shared.alarms.unset(w)
 	w.shared.polls.unset(&w.poll)

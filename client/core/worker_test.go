@@ -1,8 +1,11 @@
 package core
 
 import (
+	"slices"
+	"strings"
 	"testing"
 
+	"github.com/mortarmq/mortarmq/client/internal/isolation"
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -124,6 +127,89 @@ func TestWorkerRunsASuspectAlone(t *testing.T) {
 			t.Fatalf("after %d leases: %v, want %s", stuckLeases, s.log, want)
 		}
 	}
+}
+
+// newNeighbours returns two workers of one process, each in a Core of its own.
+// The second runs job 1. pass lets time pass for both, and answers them.
+func newNeighbours(t *testing.T) (a, b *script, pass func(clock.Duration)) {
+	var woken []**script
+	var now clock.Instant
+	p := isolation.New(func() clock.Instant { return now })
+	for _, s := range []**script{&a, &b} {
+		*s = newWorkerScript(t, WorkerOptions{Slots: 2, Process: p.Member(func() { woken = append(woken, s) })})
+	}
+	b.serve('b', 1)
+	a.log, b.log = nil, nil
+	return a, b, func(d clock.Duration) {
+		for end := now.Add(d); now < end; {
+			for ; len(woken) > 0; woken = woken[1:] {
+				(*woken[0]).turn(Input{Kind: InputProgress, Handle: 1})
+			}
+			now = now.Add(clock.Second)
+			for _, s := range []*script{a, b} {
+				s.ok()
+				s.pass(clock.Second)
+				s.log = slices.DeleteFunc(s.log, func(line string) bool { return strings.HasPrefix(line, "extend") })
+			}
+		}
+	}
+}
+
+// Goal: a suspect waits for the jobs of the other workers of its process, and
+// they pause until it is settled. Then they work for as long as they paused.
+func TestSuspectPausesTheProcess(t *testing.T) {
+	a, b, pass := newNeighbours(t)
+	a.serve('b', 902)
+	pass(clock.Second)
+	b.serve('c', 3)
+	pass(7 * clock.Second)
+	a.expect("")
+	b.finish(1, SettleAck)
+	pass(2 * clock.Second)
+	b.expect("cancel c; unseen 3; ack 1")
+	a.expect("run 902")
+
+	a.finish(902, SettleAck)
+	a.ok()
+	a.serve('c', 904)
+	pass(9 * clock.Second)
+	a.expect("ack 902; wait c 2")
+	b.expect("wait d 2")
+	pass(2 * clock.Second)
+	b.expect("cancel d")
+
+	// A worker that ends leaves nobody paused.
+	b.serve('d')
+	a.turn(Input{Kind: InputClose})
+	pass(clock.Second)
+	b.expect("wait e 2")
+}
+
+// Goal: neither a long job of another worker nor a long suspect holds up the
+// process without a bound. But no second suspect starts, or is kept.
+func TestSuspectPausesTheProcessBriefly(t *testing.T) {
+	a, b, pass := newNeighbours(t)
+	a.serve('b', 902)
+	pass(14 * clock.Second)
+	a.expect("")
+	pass(2 * clock.Second)
+	a.expect("run 902")
+	b.serve('c')
+	pass(13 * clock.Second)
+	b.expect("cancel c")
+	pass(2 * clock.Second)
+	b.expect("wait d 1")
+	b.serve('d', 903)
+	b.expect("unseen 903; wait e 1")
+
+	b.finish(1, SettleAck)
+	pass(stuckLeases * scriptLease)
+	b.serve('e', 903)
+	b.serve('f')
+	pass(clock.Second)
+	a.serve('c')
+	pass(clock.Second)
+	b.expect("ack 1; wait f 1; cancel f; run 903")
 }
 
 // Goal: a stop gives back what has not begun, and ends when the handlers'
