@@ -35,6 +35,7 @@ type consumerPartition struct {
 	queue       deliveryQueue // deliveries that wait for a handler
 	unsettled   []unsettled   // deliveries that are with the application, oldest first
 	unanswered  int
+	renewals    int // how many of unanswered are PROGRESS
 	awaited     awaitedRedelivery
 	serviceTime serviceTime
 
@@ -84,13 +85,18 @@ func (p *consumerPartition) endOwnership() {
 	p.suspended = false
 	p.resumedTo = 0
 	p.dropKept()
-	p.unanswered = 0
+	p.unanswered, p.renewals = 0, 0
 	p.queue = deliveryQueue{}
 	p.awaited = awaitedRedelivery{}
 	for i := range p.unsettled {
 		p.unsettled[i].lost = true
 	}
 }
+
+// awaitedReplies counts the unanswered replies that a handler may have to wait
+// for. Renewals are not among them: if answers are slow, the next renewal is
+// always sent before the last one is answered.
+func (p *consumerPartition) awaitedReplies() int { return p.unanswered - p.renewals }
 
 // reportLost reports an ownership that ends without a revoke.
 func (p *consumerPartition) reportLost() {

@@ -161,7 +161,7 @@ func (p *consumerPartition) mayHandOut(d *queuedDelivery) bool {
 	if len(p.unsettled) >= p.handOutMax() {
 		return false
 	}
-	if p.consumer.opt.StrictOrder && (p.unanswered > 0 && d.working == workingUnsent || p.awaited.seq != 0 && d.Sequence != p.awaited.seq) {
+	if p.consumer.opt.StrictOrder && (p.awaitedReplies() > 0 && d.working == workingUnsent || p.awaited.seq != 0 && d.Sequence != p.awaited.seq) {
 		return false
 	}
 	return !p.hasLostHandler(d.Sequence) && p.mayStart(d)

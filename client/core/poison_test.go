@@ -157,3 +157,36 @@ func (w *world) restart(seed uint64, after clock.Duration) {
 	w.core = New(Options{Addrs: []string{"a:1"}, Seed: seed, FirstConn: net.ConnID(seed << 32)})
 	w.turn()
 }
+
+// Goal: a suspect starts, and a strict order goes on, although some renewal is
+// always unanswered.
+func TestRenewalsHoldUpNoHandler(t *testing.T) {
+	for _, strict := range []bool{false, true} {
+		w := newWorld(t, Options{})
+		w.broker.Config.Session.DeliveryLease = clock.Second
+		l := newTimedApplication(w, 1, always(clock.Millisecond))
+		l.consume(1, ConsumerOptions{StrictOrder: strict})
+		w.feed("orders", 0, 20)
+		l.until("a start", clock.Minute, func() bool { return w.broker.Group("g") != nil && w.allSettled() })
+		if !strict {
+			w.broker.Group("g").FailAttempts(0, 22, 2)
+		}
+		w.feed("orders", 0, 3)
+
+		// Requests arrive at once, and answers after most of a lease.
+		link, sizes := w.current(), make([]int, 8)
+		for range 200 {
+			w.now = w.now.Add(100 * clock.Millisecond)
+			w.turn()
+			l.work()
+			before := len(link.toCore)
+			w.toBroker(link, 1<<30)
+			sizes = append(sizes, len(link.toCore)-before)
+			w.toCore(link, sizes[0])
+			sizes = sizes[1:]
+		}
+		if n := w.broker.Group("g").Unsettled(); n > 0 {
+			t.Errorf("StrictOrder %v: %d messages still wait", strict, n)
+		}
+	}
+}

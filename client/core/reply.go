@@ -151,6 +151,9 @@ func (q *replyQueue) take(i int32) (r reply, current bool) {
 		if r.partition != nil {
 			r.partition.unanswered--
 		}
+		if r.kind == replyProgress {
+			r.partition.renewals--
+		}
 	}
 	return r, true
 }

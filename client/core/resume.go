@@ -45,7 +45,7 @@ func (s *consumer) suspend() {
 		p.owned = false
 		p.revoking = false
 		p.suspended = true
-		p.unanswered = 0
+		p.unanswered, p.renewals = 0, 0
 		p.queue = deliveryQueue{}
 		if s.resume.until == 0 {
 			s.resume.until = s.now.Add(s.opt.ResumeWithin)

@@ -89,6 +89,9 @@ func (p *consumerPartition) queueReply(kind replyKind, seq, deliveryID uint64) *
 	r := p.consumer.replies.add(kind)
 	r.partition, r.epoch, r.seq, r.deliveryID = p, p.epoch, seq, deliveryID
 	p.unanswered++
+	if kind == replyProgress {
+		p.renewals++
+	}
 	return r
 }
 

@@ -86,11 +86,11 @@ func (p *consumerPartition) workingOK(r *reply) {
 }
 
 // isBusy reports whether the application has a delivery, or a reply is
-// unanswered. Stuck handlers do not count, and neither do replies that are
-// being repeated.
+// unanswered. Stuck handlers do not count, and neither do renewals and replies
+// that are being repeated.
 func (s *consumer) isBusy() bool {
 	for _, p := range s.partitions {
-		if p.isWorking() || p.unanswered > s.replies.repeated(p) {
+		if p.isWorking() || p.awaitedReplies() > s.replies.repeated(p) {
 			return true
 		}
 	}
