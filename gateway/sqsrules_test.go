@@ -243,7 +243,7 @@ func (c caller) ownSettings(queue string) string {
 	c.t.Helper()
 	var on []string
 	body := c.do("GET", "/v1/topics/"+queue, "").ok().body
-	for _, name := range []string{"fair", "delay_holds_key", "dead_letter_on_receive"} {
+	for _, name := range []string{"fair", "delay_holds_key", "dead_letter_on_receive", "key_run_fails_together"} {
 		if strings.Contains(body, `{"name":"`+name+`","value":1,`) {
 			on = append(on, name)
 		}
@@ -252,7 +252,7 @@ func (c caller) ownSettings(queue string) string {
 }
 
 // Goal: a broker that is pinned to format 4 makes and purges queues of SQS.
-// They get their settings with format 5, as new ones do.
+// They get their settings with each later format, as new ones do.
 func TestSQSQueuesOfFormat4(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
@@ -276,7 +276,8 @@ func TestSQSQueuesOfFormat4(t *testing.T) {
 		c.sqs("PurgeQueue", "old.fifo", nil).ok()
 		check(c, map[string]string{"old": "", "old.fifo": ""})
 	})
-	const standard, fifo = "fair dead_letter_on_receive", "delay_holds_key dead_letter_on_receive"
+	run("5", func(c caller) { check(c, map[string]string{"old.fifo": "delay_holds_key dead_letter_on_receive"}) })
+	const standard, fifo = "fair dead_letter_on_receive", "delay_holds_key dead_letter_on_receive key_run_fails_together"
 	run("0", func(c caller) {
 		c.createQueue("new", nil)
 		c.createFIFO("new.fifo", nil)

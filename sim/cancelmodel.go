@@ -103,6 +103,12 @@ func (q *queueWatch) endsCancelled(v machine.View, g *queueGroup, o *op.Op) bool
 	if o.Kind == op.KindExpire {
 		g.topic.ExpiredAt[uint64(o.Delivery)] = q.w.Now
 	}
+	if o.Kind != op.KindDeadLetter {
+		m.spareBehind(i)
+	}
+	if o.Kind == op.KindNack && o.Reason >= op.NackUnseen {
+		m.refundStart(i)
+	}
 	q.endCancelled(v, m, i)
 	return true
 }

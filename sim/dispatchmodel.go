@@ -47,52 +47,6 @@ func (s jobStart) String() string {
 	return s.model.group.job(s.model.partition, op.Sequence(s.i+1)).String()
 }
 
-// rate is a setting of max_rate or max_rate_per_key, with max_burst.
-type rate struct{ perHour, burst int64 }
-
-const hourMillis = 3_600_000
-
-// rateModel has all starts under one rate. A start under another begins anew.
-type rateModel struct {
-	rate   rate
-	starts map[string][]op.LogMillis // by key; those of max_rate are under ""
-
-	downtime op.LogMillis // by which the times of starts are ahead of log time
-}
-
-// allows reports whether, with one more start at a log time, no window has more
-// than rate × window + burst starts.
-func (m *rateModel) allows(r rate, key string, at op.LogMillis) bool {
-	if r != m.rate {
-		return true
-	}
-	at += m.downtime
-	starts := m.starts[key]
-	for i, from := range starts {
-		if inWindow := int64(len(starts) - i + 1); (inWindow-r.burst)*hourMillis > max(int64(at)-int64(from), 0)*r.perHour {
-			return false
-		}
-	}
-	return true
-}
-
-func (m *rateModel) add(r rate, key string, at op.LogMillis) {
-	if r != m.rate {
-		*m = rateModel{rate: r, starts: map[string][]op.LogMillis{}}
-	}
-	if r.perHour > 0 {
-		m.starts[key] = append(slices.Clip(m.starts[key]), at+m.downtime) // a clone has the same array
-	}
-}
-
-func (m *rateModel) clone() rateModel {
-	c := rateModel{m.rate, map[string][]op.LogMillis{}, m.downtime}
-	for key, starts := range m.starts { // order-free: a copy
-		c.starts[key] = starts
-	}
-	return c
-}
-
 // setting returns the group's value, or else its topic's, or else the default.
 func (g *queueGroup) setting(s op.Setting) int64 {
 	return int64(g.own.Get(s, g.topic.own.Get(s, s.Info().Default)))
@@ -103,7 +57,7 @@ func (g *queueGroup) isPaused() bool {
 }
 
 func (g *queueGroup) rateOf(s op.Setting) rate {
-	return rate{g.setting(s), g.setting(op.SettingMaxBurst)}
+	return rate{op.RateOf(uint64(g.setting(s))), g.setting(op.SettingMaxBurst)}
 }
 
 // needsKeys reports whether the dispatcher must know the key of each job.
@@ -143,12 +97,12 @@ func (g *queueGroup) runningLimit(r runningJobs, key string) op.Setting {
 }
 
 // rateLimit returns the setting that forbids a start of a key at a log time, or
-// 0.
-func (g *queueGroup) rateLimit(key string, at op.LogMillis) op.Setting {
+// 0. allows is mayAllow or mustAllow.
+func (g *queueGroup) rateLimit(key string, at op.LogMillis, allows func(*rateModel, rate, string, op.LogMillis) bool) op.Setting {
 	switch {
-	case !g.starts.allows(g.rateOf(op.SettingMaxRate), "", at):
+	case !allows(&g.starts, g.rateOf(op.SettingMaxRate), "", at):
 		return op.SettingMaxRate
-	case !g.keyStarts.allows(g.rateOf(op.SettingMaxRatePerKey), key, at):
+	case !allows(&g.keyStarts, g.rateOf(op.SettingMaxRatePerKey), key, at):
 		return op.SettingMaxRatePerKey
 	}
 	return 0
@@ -167,7 +121,7 @@ func (m *jobModel) startable(now, downtime op.LogMillis) []jobStart {
 	running, limited := g.running(), map[string]bool{}
 	return slices.DeleteFunc(m.available(now, downtime), func(s jobStart) bool {
 		if _, known := limited[s.key()]; !known {
-			limited[s.key()] = g.runningLimit(running, s.key()) != 0 || g.rateLimit(s.key(), now-min(now, rateRounding)) != 0
+			limited[s.key()] = g.runningLimit(running, s.key()) != 0 || g.rateLimit(s.key(), now-min(now, rateRounding), (*rateModel).mustAllow) != 0
 		}
 		return limited[s.key()]
 	})
@@ -235,15 +189,29 @@ func (g *queueGroup) checkLimits(s jobStart, now op.LogMillis) {
 	if g.isPaused() {
 		s.model.fail(PropertyPaused, s.i, "it starts while its group is paused")
 	}
-	if limit := cmp.Or(g.runningLimit(g.running(), s.key()), g.rateLimit(s.key(), now)); limit != 0 {
-		s.model.fail(PropertyLimits, s.i, "it starts at %d with the key %q, beyond %v=%d", now, s.key(), limit, g.setting(limit))
+	if limit := cmp.Or(g.runningLimit(g.running(), s.key()), g.rateLimit(s.key(), now, (*rateModel).mayAllow)); limit != 0 {
+		s.model.fail(PropertyLimits, s.i, "it starts at %d with the key %q, beyond %v=%s", now, s.key(), limit, limit.Format(uint64(g.setting(limit))))
+	}
+}
+
+func (g *queueGroup) beginDeal(o *op.Op) {
+	if g.topic.Version >= op.VersionSixth {
+		g.deal = o.Delivery
 	}
 }
 
 // noteStart counts a start against the rates.
 func (g *queueGroup) noteStart(key string, now op.LogMillis) {
-	g.starts.add(g.rateOf(op.SettingMaxRate), "", now)
-	g.keyStarts.add(g.rateOf(op.SettingMaxRatePerKey), key, now)
+	g.starts.add(g.rateOf(op.SettingMaxRate), "", now, g.deal)
+	g.keyStarts.add(g.rateOf(op.SettingMaxRatePerKey), key, now, g.deal)
+}
+
+// refundStart follows a job that has come back unseen.
+func (m *jobModel) refundStart(i int) {
+	ofGroup := m.group.starts.refund("", m.jobs[i].delivery)
+	if ofKey := m.group.keyStarts.refund(m.message(i).key, m.jobs[i].delivery); ofKey || ofGroup {
+		m.w.Coverage.Reach("sim.start_refunded")
+	}
 }
 
 // clone returns a copy of a group on which starts can be tried out.

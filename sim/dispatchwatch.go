@@ -62,6 +62,7 @@ func (q *queueWatch) opProposed(n *simNode, o *op.Op, now op.LogMillis) {
 	v := n.process.Machine().View()
 	meter := *v.Work()
 	trial := g.clone()
+	trial.beginDeal(o)
 	for k := range o.Steps() {
 		if s := o.Step(k); s.Action == op.ActionLease {
 			chosen := trial.models[s.Partition].start(int(s.Sequence) - 1)

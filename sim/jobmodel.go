@@ -37,6 +37,7 @@ type modelJob struct {
 	grace    op.LogMillis // until when it may stay in flight after a Pause
 	failures int64
 	expired  bool // its last lease has expired, and that attempt may still be uncounted
+	spared   bool // its last delivery was behind a failed one of its key
 	passed   bool // format 4: it is fresh, and the group knows that it waits for its key
 	deferred bool // the group has moved past it before its delay was over, or a redrive has
 
@@ -136,13 +137,18 @@ func (m *jobModel) apply(v machine.View, o *op.Op, res *machine.Result) {
 			j.errorText = bytes.Clone(o.Text)
 		}
 		if o.Reason == op.NackReject {
+			if j.state != jobDying {
+				m.endRun(i, now)
+			}
 			j.state = jobDying
-			m.endRun(i, now)
 		} else if held {
 			j.uncountAttempt()
 			m.giveBack(i, o, res, now)
 			if o.Reason >= op.NackUnseen && j.attempts > j.failures {
 				j.attempts--
+			}
+			if o.Reason >= op.NackUnseen {
+				m.refundStart(i)
 			}
 		}
 	default:
@@ -187,12 +193,36 @@ func (m *jobModel) checkResumed(i int) {
 // followsOwn reports whether a job that was delivered is the first such one of
 // its key, or its receive holds the one before it.
 func (m *jobModel) followsOwn(i int) bool {
+	o := m.deliveredBefore(i)
+	return o == nil || o.state == jobInFlight && o.receive == m.jobs[i].receive
+}
+
+// deliveredBefore returns the last job of a key before i that was delivered and
+// is unsettled, or nil.
+func (m *jobModel) deliveredBefore(i int) *modelJob {
 	for k := i - 1; k >= 0 && m.key(i) != ""; k-- {
 		if o := &m.jobs[k]; m.key(k) == m.key(i) && o.state != jobSettled && o.state != jobFresh {
-			return o.state == jobInFlight && o.receive == m.jobs[i].receive
+			return o
 		}
 	}
-	return true
+	return nil
+}
+
+func (m *jobModel) sparesRun(i int) bool {
+	return m.key(i) != "" && m.group.topic.Version >= op.VersionSixth && m.group.setting(op.SettingKeyRunFailsTogether) == 0
+}
+
+// spareBehind lets the rest of a failed job's key run keep their attempts.
+func (m *jobModel) spareBehind(i int) {
+	for k := i + 1; k < len(m.jobs) && m.sparesRun(i); k++ {
+		switch o := &m.jobs[k]; {
+		case m.key(k) != m.key(i) || o.state == jobSettled || o.state == jobFresh:
+		case o.state != jobInFlight || o.spared:
+			return
+		default:
+			o.spared = true
+		}
+	}
 }
 
 // extendRefused checks that an Extend was refused for a reason.
@@ -215,10 +245,10 @@ func (m *jobModel) extendRefused(o *op.Op) {
 // uncountAttempt takes back the failed attempt that an expired lease has
 // counted.
 func (j *modelJob) uncountAttempt() {
-	if j.expired {
+	if j.expired && !j.spared {
 		j.failures--
-		j.expired = false
 	}
+	j.expired = false
 }
 
 // giveBack ends a lease, by a nack or at its deadline. The machine chooses the
@@ -228,6 +258,11 @@ func (m *jobModel) giveBack(i int, o *op.Op, res *machine.Result, now op.LogMill
 	least := op.LogMillis(o.DelayMillis)
 	most := least
 	failed := o.Kind == op.KindExpire || o.Reason == op.NackRetry
+	j.spared = j.spared || o.Kind == op.KindExpire && m.sparesRun(i) && m.deliveredBefore(i) != nil
+	if failed && j.spared {
+		m.w.Coverage.Reach("sim.attempt_spared")
+		failed = false
+	}
 	if failed {
 		j.failures++
 		if o.Flags&op.FlagDelay == 0 {
@@ -279,6 +314,7 @@ func (m *jobModel) step(v machine.View, s *op.Step, id op.DeliveryID) (started b
 		if d.State != machine.DeliveryDead {
 			m.fail(checker.PropertyJobEnds, i, "it has used up its attempts, and does not die at its next lease")
 		}
+		m.spareBehind(i)
 		j.state = jobDying
 	case s.Action == op.ActionLease && d.Delivery == id:
 		m.checkLease(i, now, now+v.Downtime())

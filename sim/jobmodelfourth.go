@@ -10,6 +10,7 @@ func (m *jobModel) inFourth() bool { return m.group.topic.Version < op.VersionFi
 // endRun follows the failure of a job with later ones of its key in flight. In
 // a log of format 4 these return to the queue. Later logs keep their leases.
 func (m *jobModel) endRun(i int, now op.LogMillis) {
+	m.spareBehind(i)
 	for k := i + 1; k < len(m.jobs) && m.key(i) != ""; k++ {
 		if behind := &m.jobs[k]; behind.state == jobInFlight && m.key(k) == m.key(i) {
 			m.w.Coverage.Reach("sim.key_run_ended")

@@ -58,6 +58,7 @@ type queueGroup struct {
 	own               op.Overrides // its settings
 	keyed             bool         // what needsKeys said after the last change
 	starts, keyStarts rateModel
+	deal              op.DeliveryID // the first id of its last dispatch batch, from format 6 on
 	choices           dispatchWatch
 }
 
@@ -333,6 +334,7 @@ func (q *queueWatch) skip(m *jobModel, o *op.Op) {
 
 // deal follows a dispatch batch.
 func (q *queueWatch) deal(v machine.View, g *queueGroup, o *op.Op) {
+	g.beginDeal(o)
 	for n := range o.Steps() {
 		s := o.Step(n)
 		if s.Action == op.ActionSkip {

@@ -4,15 +4,20 @@ import (
 	"fmt"
 	"strconv"
 	"strings"
+	"unicode"
 )
 
-// PerHour reads a rate such as 10/s, 600/m or 5000/h.
-func PerHour(text string) (int64, error) {
+// Rate reads a whole number per period, such as 10/s, 300/15m or 1000/d.
+func Rate(text string) (count, periodMillis uint64, err error) {
 	number, period, _ := strings.Cut(text, "/")
-	n, err := strconv.ParseUint(strings.TrimSpace(number), 10, 48)
-	periods, ok := map[string]int64{"s": 3600, "m": 60, "h": 1}[strings.TrimSpace(period)]
-	if err != nil || !ok {
-		return 0, fmt.Errorf("%.40q is not a rate: write a whole number per second, minute or hour, such as 10/s, 600/m or 5000/h", text)
+	count, countErr := strconv.ParseUint(strings.TrimSpace(number), 10, 48)
+	period = strings.TrimSpace(period)
+	if strings.IndexFunc(period, unicode.IsLetter) == 0 {
+		period = "1" + period
 	}
-	return int64(n) * periods, nil
+	millis, err := Millis(period)
+	if countErr != nil || err != nil || millis <= 0 {
+		return 0, 0, fmt.Errorf("%.40q is not a rate: write a whole number per period, such as 10/s, 300/15m or 1000/d", text)
+	}
+	return count, uint64(millis), nil
 }

@@ -58,6 +58,11 @@ func settingIs(s api.Setting, text string) bool {
 	if value == op.Unset {
 		return s.Source == "default"
 	}
+	if s.Text != "" { // a rate, whose Value may be rounded
+		_, exact, _ := config.ParseSetting(s.Name, s.Text, false)
+		has, asked := op.RateOf(exact), op.RateOf(value)
+		return has.Starts*asked.PeriodMillis == asked.Starts*has.PeriodMillis
+	}
 	return s.Value == value
 }
 

@@ -14,8 +14,9 @@ import (
 
 func settingBodies(list []inspect.SettingValue) (bodies []api.Setting) {
 	for _, s := range list {
-		b := api.Setting{Name: s.Setting.String(), Value: s.Value, Source: s.Source}
+		b := api.Setting{Name: s.Setting.String(), Value: s.Value, Source: s.Source, Advice: s.Advice}
 		if s.Setting.Info().Unit == op.UnitRate {
+			b.Value = op.RateOf(s.Value).PerHour()
 			b.Text = s.Setting.Format(s.Value)
 		}
 		bodies = append(bodies, b)

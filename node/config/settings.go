@@ -62,17 +62,18 @@ func parseRate(info op.SettingInfo, text string) (uint64, error) {
 	if text == "0" {
 		return 0, nil
 	}
-	n, err := units.PerHour(text)
+	n, period, err := units.Rate(text)
+	value, fits := op.Rate{Starts: n, PeriodMillis: period}.Value()
 	switch {
 	case err != nil:
 		return 0, fmt.Errorf("%s: %w, or 0 for no limit", info.Name, err)
 	case n == 0:
 		// It reads as "nothing starts", but would be stored as "no limit".
 		return 0, fmt.Errorf("%s: %s is out of range: write 0 for no limit, or pause the queue to start nothing", info.Name, text)
-	case !info.Allows(uint64(n)):
-		return 0, fmt.Errorf("%s: %s is out of range (1/h to %d/s, or 0 for no limit)", info.Name, text, info.Max/3600)
+	case !fits || !info.Allows(value):
+		return 0, fmt.Errorf("%s: %s is out of range (up to %d/s, and a billion in a period of up to 31d; or 0 for no limit)", info.Name, text, info.Max/3600)
 	}
-	return uint64(n), nil
+	return value, nil
 }
 
 // ParseMillis reads a time of whole milliseconds, such as "30s" or "1d12h".

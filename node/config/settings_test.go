@@ -23,13 +23,33 @@ func TestParseSetting(t *testing.T) {
 		{"publish_max_rate", "", "neither a whole number"},
 		{"publish_max_rate", "default", fmt.Sprint(op.Unset)},
 		{"max_rate", "10/s", "=36000 "}, {"max_rate", "600/m", "=36000 "}, {"max_rate_per_key", "5000/h", "=5000 "}, {"max_rate", "0", "=0 <nil>"},
-		{"max_rate", "10", "such as 10/s"}, {"max_rate", "0.5/s", "such as 10/s"}, {"max_rate", "-1/s", "such as 10/s"}, {"max_rate", "1/d", "such as 10/s"},
-		{"max_rate", "9223372036854775807/s", "such as 10/s"}, {"max_rate", "1000001/s", "1/h to 1000000/s"}, {"max_rate", "0/s", "pause"},
+		{"max_rate", "10", "such as 10/s"}, {"max_rate", "0.5/s", "such as 10/s"}, {"max_rate", "-1/s", "such as 10/s"}, {"max_rate", "1/0s", "such as 10/s"},
+		{"max_rate", "9223372036854775807/s", "such as 10/s"}, {"max_rate", "1000001/s", "up to 1000000/s"}, {"max_rate", "0/s", "pause"},
+		{"max_rate", "1/M", "such as 10/s"}, {"max_rate", "1/-1s", "such as 10/s"}, {"max_rate", "1/32d", "31d"}, {"max_rate", "2000000000/d", "billion"},
 		{"lease", "1", "use one of delivery_lease_ms"},
 	} {
 		s, value, err := ParseSetting(c.name, c.text, false)
 		if got := fmt.Sprintf("%v=%d %v", s, value, err); !strings.Contains(got, c.want) {
 			t.Errorf("%v: %s", c, got)
+		}
+	}
+}
+
+// Goal: a rate is stored exactly, and needs format 6 only if it is no whole
+// number per hour.
+func TestRatesOfAnyPeriod(t *testing.T) {
+	for _, c := range []struct {
+		text, shown string
+		perHour     uint64
+		since       uint8
+	}{
+		{"300/15m", "20/m", 1200, 5}, {"48/d", "2/h", 2, 5}, {"1/100ms", "10/s", 36000, 5}, {"3600000000/h", "1000000/s", 3600000000, 5},
+		{"1000/d", "1000/d", 41, 6}, {"10 / 7 minutes", "10/7m", 85, 6}, {"1/week", "1/7d", 1, 6}, {"1000000000/31d", "1000000000/31d", 1344086, 6},
+	} {
+		s, value, err := ParseSetting("max_rate", c.text, false)
+		perHour, since := op.RateOf(value).PerHour(), op.Overrides("").With(s, value).Since(s)
+		if err != nil || s.Format(value) != c.shown || perHour != c.perHour || since != c.since {
+			t.Errorf("%v: %s, %d an hour, since format %d, %v", c, s.Format(value), perHour, since, err)
 		}
 	}
 }

@@ -52,7 +52,7 @@ func (i *Inspector) reasonShared(t machine.TopicView, g machine.GroupView, x *Ex
 	if jobs, ok := i.sessions.(jobSessions); ok && x.BlockedBy != 0 {
 		x.BlockingJob = wire.JobID{Tag: jobs.JobTag(t.ID), Partition: x.Partition, Sequence: x.BlockedBy}.String()
 	}
-	return hold, why + s.indexNote()
+	return hold, why + s.burstNote() + s.indexNote()
 }
 
 func (s *sharedStall) reason(t machine.TopicView) (Hold, string) {

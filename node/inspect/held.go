@@ -105,6 +105,17 @@ func (s *sharedStall) limits(settings ...op.Setting) string {
 	return strings.Join(texts, " or ")
 }
 
+// burstNote names the burst that the group's rates need, or returns "". It does
+// not depend on the hold: a fast rate allows a start at many moments.
+func (s *sharedStall) burstNote() (note string) {
+	for _, rate := range [...]op.Setting{op.SettingMaxRate, op.SettingMaxRatePerKey} {
+		if advice := s.burstAdvice(rate, s.group.Topic, s.group.ID); advice != "" && s.counts.Ready > 0 {
+			note += "; " + advice
+		}
+	}
+	return note
+}
+
 // indexNote says that the group does not know the priority and key of some jobs
 // yet, or returns "".
 func (s *sharedStall) indexNote() string {

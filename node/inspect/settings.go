@@ -10,6 +10,7 @@ type SettingValue struct {
 	Setting op.Setting
 	Value   uint64
 	Source  string // "group", "topic" or "default"
+	Advice  string // for a rate that needs a larger max_burst
 }
 
 // Default returns the value of a setting for topics and groups that do not
@@ -34,7 +35,9 @@ func (i *Inspector) Settings(topic op.TopicID, group op.GroupID) (list []Setting
 		if group != 0 && !s.Info().OfGroups {
 			continue
 		}
-		list = append(list, i.setting(s, topic, group))
+		v := i.setting(s, topic, group)
+		v.Advice = i.burstAdvice(s, topic, group)
+		list = append(list, v)
 	}
 	return list
 }
@@ -45,12 +48,40 @@ func (i *Inspector) setting(s op.Setting, topic op.TopicID, group op.GroupID) Se
 	// A group cannot undo the pause of its topic.
 	topicWins := s == op.SettingPaused && i.view.TopicOverrides(topic).Value(s) != 0
 	if v := i.view.GroupOverrides(group).Get(s, op.Unset); v != op.Unset && !topicWins {
-		return SettingValue{s, v, "group"}
+		return SettingValue{Setting: s, Value: v, Source: "group"}
 	}
 	if v := i.view.TopicOverrides(topic).Get(s, op.Unset); v != op.Unset {
-		return SettingValue{s, v, "topic"}
+		return SettingValue{Setting: s, Value: v, Source: "topic"}
 	}
-	return SettingValue{s, i.Default(s), "default"}
+	return SettingValue{Setting: s, Value: i.Default(s), Source: "default"}
+}
+
+// burstNeeded returns the max_burst with which a rate is reached. Each start is
+// late by a timer and a commit, and only a burst lets later ones catch up. Up
+// to 10/s that loses little. Above, the starts of 50 ms cover a slow commit.
+func burstNeeded(r op.Rate) uint64 {
+	if r.Starts*100 <= r.PeriodMillis {
+		return 1
+	}
+	return max(2, (r.Starts*50+r.PeriodMillis-1)/r.PeriodMillis)
+}
+
+// burstAdvice names the max_burst that a setting needs, if that is a rate and
+// the burst is too small. Otherwise it returns "".
+func (i *Inspector) burstAdvice(s op.Setting, topic op.TopicID, group op.GroupID) string {
+	if s.Info().Unit != op.UnitRate {
+		return ""
+	}
+	value := func(s op.Setting) uint64 { return i.setting(s, topic, group).Value }
+	rate, burst := op.RateOf(value(s)), value(op.SettingMaxBurst)
+	if burst >= burstNeeded(rate) {
+		return ""
+	}
+	advice := s.String() + "=" + rate.String() + " may not be reached with max_burst=" + utoa(burst) + ": set max_burst=" + utoa(burstNeeded(rate))
+	if value(op.SettingMaxRate) != 0 && value(op.SettingMaxRatePerKey) != 0 {
+		advice += ", which applies to both rates"
+	}
+	return advice
 }
 
 // isPaused reports whether a group starts no job because of a pause.

@@ -54,8 +54,8 @@ func (m *Machine) configure(o *op.Op, res *Result) {
 			t.deadLetterTopic = c.DeadLetterTopic
 		}
 	}
-	if c.Queue && !exists && m.settings.Version >= op.VersionFifth {
-		m.adoptSQS(res.TopicID, c.ByKey)
+	if c.Queue && !exists {
+		m.adoptSQS(res.TopicID, c.ByKey, 0, m.settings.Version)
 	}
 	if c.Queue {
 		res.Group = m.ensureShared(res.TopicID, wire.DefaultGroupName(c.Topic), startEarliest, c.ByKey).id

@@ -81,3 +81,88 @@ func TestFirstDeliveryTime(t *testing.T) {
 		}
 	}
 }
+
+// oneKey is a queue without a backoff whose jobs all have one key.
+type oneKey struct {
+	*log
+	group    op.GroupID
+	delivery op.DeliveryID
+}
+
+func newOneKey(t *testing.T, version uint8, ordered bool, jobs int) *oneKey {
+	l := newLog(t, op.Settings{Version: version})
+	l.h.LogTime = 1
+	settings := op.Overrides("").With(op.SettingBackoffBase, 0).With(op.SettingFair, 1)
+	c := op.Configuration{Topic: "q", Create: true, Queue: true, ByKey: ordered, Settings: settings}
+	q := &oneKey{log: l, group: l.must(c.Op()).Group}
+	for range jobs {
+		l.must(op.Op{Kind: op.KindPublish, Topic: 1, Key: []byte("k")})
+	}
+	return q
+}
+
+func (q *oneKey) set(s op.Setting, value uint64) {
+	q.must(op.NewSet(1, 0, op.Overrides("").With(s, value)))
+}
+
+// wantStarts offers all jobs to one receive, after a restart and some time.
+func (q *oneKey) wantStarts(after op.LogMillis, want uint64) {
+	q.t.Helper()
+	q.m.BeginCheckpoint()
+	q.m = q.checkpoint(q.m.EncodeMetadata(nil), func() {})
+	q.v = q.m.View()
+	q.h.LogTime += after
+	o := op.Op{Kind: op.KindDeal, Group: q.group, Delivery: q.delivery + 1}
+	for i := range q.v.LastSeq(1, 0) {
+		q.delivery++
+		o.AppendStep(op.Step{Action: op.ActionLease, Sequence: i + 1, Receive: op.ReceiveID(o.Delivery)})
+	}
+	if got := q.must(o).Count; got != want {
+		q.t.Fatalf("%d jobs start, want %d", got, want)
+	}
+}
+
+func (q *oneKey) answer(kind op.Kind, reason uint8, jobs ...op.Sequence) {
+	for _, seq := range jobs {
+		d, _ := q.v.Delivery(q.group, 0, seq)
+		q.must(op.Op{Kind: kind, Reason: reason, Group: q.group, Sequence: seq, Delivery: d.Delivery})
+	}
+}
+
+// Goal: jobs behind a failed one of their key keep their attempts, however
+// their deliveries end. Format 5 and key_run_fails_together count them.
+func TestKeyRunKeepsAttempts(t *testing.T) {
+	for name, fail := range map[string]func(*oneKey){
+		"all expire":         func(q *oneKey) { q.answer(op.KindExpire, 0, 1, 2, 3) },
+		"the first one last": func(q *oneKey) { q.answer(op.KindExpire, 0, 2, 3, 1) },
+		"all are nacked":     func(q *oneKey) { q.answer(op.KindNack, op.NackRetry, 1, 2, 3) },
+		"late nacks": func(q *oneKey) {
+			q.answer(op.KindExpire, 0, 1, 2, 3)
+			q.answer(op.KindNack, op.NackRetry, 1, 2, 3)
+		},
+		"the first one is settled meanwhile": func(q *oneKey) {
+			q.answer(op.KindExpire, 0, 1)
+			q.answer(op.KindAck, 0, 1)
+			q.wantStarts(0, 0)
+			q.answer(op.KindExpire, 0, 2, 3)
+		},
+	} {
+		for _, c := range []struct {
+			version  uint8
+			together bool
+			behind   uint16
+		}{{6, false, 0}, {6, true, 1}, {5, false, 1}} {
+			q := newOneKey(t, c.version, true, 3)
+			if c.together {
+				q.set(op.SettingKeyRunFailsTogether, 1)
+			}
+			q.wantStarts(0, 3)
+			fail(q)
+			for i, want := range []uint16{1, c.behind, c.behind} {
+				if d, ok := q.v.Delivery(q.group, 0, op.Sequence(i+1)); ok && d.Charges != want {
+					t.Errorf("%s, %+v: job %d has failed %d times", name, c, i+1, d.Charges)
+				}
+			}
+		}
+	}
+}

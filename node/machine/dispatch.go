@@ -20,6 +20,7 @@ func (m *Machine) dispatch(o *op.Op, res *Result) {
 	}
 	m.work.Visit(o.Steps())
 	m.shared.dealTime = o.Timestamp
+	m.shared.dealFirst = o.Delivery
 	var q queue
 	for i := range o.Steps() {
 		s := o.Step(i)
@@ -246,6 +247,22 @@ func (q queue) countStart(at listing, kind jobKind) {
 	}
 }
 
+// uncountStart gives the rates back the start of a job that no handler has
+// seen.
+func (q queue) uncountStart(key keyID, id op.DeliveryID) {
+	q.m.refundStart(q.g, limiterOfGroup, 0, id)
+	if !q.m.refundStart(q.g, limiterOfKeys, key, id) {
+		return
+	}
+	// The key waits for a timer in each partition that it was published to.
+	q.m.work.Visit(int(q.g.partitions) / 8)
+	for p := range op.PartitionID(q.g.partitions) {
+		if l := q.g.shared.queueIndex(p); l != nil && l.subqueues.byKey[key] != nil {
+			q.m.changeQueue(q.g, p).rerank(l.subqueues.byKey[key], q.m.logTime)
+		}
+	}
+}
+
 func (q queue) beginLease(e *ledgerEntry, s *op.Step, id op.DeliveryID) {
 	if e.attempts < math.MaxUint16 {
 		e.attempts++
@@ -257,7 +274,7 @@ func (q queue) beginLease(e *ledgerEntry, s *op.Step, id op.DeliveryID) {
 	e.holder = uint64(s.Receive)
 	e.state = DeliveryOut
 	e.due = q.m.deadline(s.LeaseMillis)
-	e.marks &^= markExpired | markRepeated
+	e.marks &^= markExpired | markRepeated | markSpared
 }
 
 // deadline returns the end of a lease that begins now. Log time is rounded

@@ -56,8 +56,8 @@ func (m *Machine) applyToGroup(o *op.Op) (removed op.GroupID) {
 		return g.id
 	default:
 		if g := m.groups.byID[m.groupAt]; g != nil {
-			if m.settings.Version < op.VersionFifth && o.Settings.Version >= op.VersionFifth && wire.IsDefaultGroup(g.name) {
-				m.adoptSQS(g.topic, g.shared.byKey)
+			if m.settings.Version < o.Settings.Version && wire.IsDefaultGroup(g.name) {
+				m.adoptSQS(g.topic, g.shared.byKey, m.settings.Version, o.Settings.Version)
 			}
 			m.dropMembers(g)
 			m.noteIdle(g, max(m.settings.Version, o.Settings.Version))

@@ -28,10 +28,11 @@ type ledgerEntry struct {
 // Marks of an entry. A checkpoint has them beside its state.
 const (
 	markCancelled uint8 = 1 << 3 // it is in flight, and is not delivered again
-	markExpired   uint8 = 1 << 4 // the last delivery counted as failed because its deadline passed
+	markExpired   uint8 = 1 << 4 // the last delivery ended because its deadline passed
 	markSuspect   uint8 = 1 << 5 // the last failure was such an expiry
 	markRepeated  uint8 = 1 << 6 // the last delivery was also sent to a retry of its receive
-	marksAll            = markCancelled | markExpired | markSuspect | markRepeated
+	markSpared    uint8 = 1 << 7 // the last delivery was behind a failed one of its key, so it cannot fail
+	marksAll            = markCancelled | markExpired | markSuspect | markRepeated | markSpared
 )
 
 // ownership returns the holder in a partitioned group, and receive that in a
@@ -56,10 +57,11 @@ func (e *ledgerEntry) hasExpired() bool {
 // uncountFailure undoes the failure that an expired deadline counted: the
 // worker has answered after all.
 func (e *ledgerEntry) uncountFailure() {
-	if e.marks&markExpired != 0 {
+	if e.marks&(markExpired|markSpared) == markExpired {
 		e.failures--
-		e.marks &^= markExpired | markSuspect
+		e.marks &^= markSuspect
 	}
+	e.marks &^= markExpired
 }
 
 // stateUnder returns the entry's state and due time if the partition's

@@ -111,7 +111,7 @@ func (m *Machine) LoadCursorPiece(data []byte) error {
 		case tagKeys:
 			l.got[PieceCursor][1]++
 			return l.keys(r)
-		case tagRuns, tagJobTags, tagPlainTo, tagRate, tagTATs:
+		case tagRuns, tagJobTags, tagPlainTo, tagRate, tagTATs, tagMeters:
 			l.got[PieceCursor][1]++
 			return l.shared(tag, r)
 		case tagCursorEnd:

@@ -13,6 +13,8 @@ type policy struct {
 	rate         rate
 	maxUnsettled int
 	maxBlocked   int
+
+	runFailsTogether bool
 }
 
 // ranking is the part of a policy that the ranks of subqueues depend on.
@@ -48,6 +50,7 @@ func (m *Machine) readPolicy(g *group) (p policy) {
 	p.rate = newRate(value(op.SettingMaxRate), value(op.SettingMaxBurst))
 	p.maxUnsettled = int(m.ownSetting(g, op.SettingMaxUnsettled))
 	p.maxBlocked = int(value(op.SettingMaxBlocked))
+	p.runFailsTogether = value(op.SettingKeyRunFailsTogether) != 0
 	return p
 }
 

@@ -102,10 +102,36 @@ func (q queue) list(e *ledgerEntry, at listing) {
 func (q queue) listFailed(e *ledgerEntry, at listing) {
 	if q.g.shared.parks {
 		q.endRun(e, at.parkedKey)
+	} else if q.sparesRun(at) {
+		q.spareBehind(e, at.subqueue)
 	}
 	q.list(e, at)
 	if e.state == DeliveryDead { // its successor need not wait for the dead letter
 		q.m.freeNames(q.g, q.part, e.seq, e.seq)
+	}
+}
+
+// sparesRun reports whether the jobs of a key run keep their attempts when one
+// before them fails.
+func (q queue) sparesRun(at listing) bool {
+	return q.m.settings.Version >= op.VersionSixth && at.subqueue.ordered && !q.policy.runFailsTogether
+}
+
+// spareBehind marks the rest of an entry's key run. They keep their leases, and
+// the failed job may be settled by the time that those end.
+func (q queue) spareBehind(e *ledgerEntry, s *subqueue) {
+	for {
+		p, ok := s.next(sectionDelivered, s.pair(sectionDelivered, 0, 0, e.seq+1))
+		if !ok {
+			return
+		}
+		e = q.entry(op.Sequence(p.value))
+		if e.state != DeliveryOut || e.marks&markSpared != 0 {
+			return // an earlier call has marked the rest
+		}
+		q.m.work.Visit(1)
+		q.m.checkpoint.saveEntry(e)
+		e.marks |= markSpared
 	}
 }
 

@@ -1,11 +1,16 @@
 package machine
 
-import "github.com/mortarmq/mortarmq/node/op"
+import (
+	"math/bits"
 
-const (
-	nanosPerMilli = 1_000_000
-	nanosPerHour  = 3_600_000 * nanosPerMilli
+	"github.com/mortarmq/mortarmq/node/op"
 )
+
+const nanosPerMilli = 1_000_000
+
+// burstNanosMax, 146 years, keeps a TAT from overflowing. No rate of format 5
+// reaches it.
+const burstNanosMax = 1 << 62
 
 // rate limits how often jobs start. The zero value is no limit.
 type rate struct {
@@ -13,11 +18,13 @@ type rate struct {
 	burst    uint64
 }
 
-func newRate(perHour, burst uint64) rate {
-	if perHour == 0 {
+func newRate(value, burst uint64) rate {
+	r := op.RateOf(value)
+	if r.Starts == 0 {
 		return rate{}
 	}
-	return rate{(nanosPerHour + perHour - 1) / perHour, max(burst, 1)}
+	interval := (r.PeriodMillis*nanosPerMilli + r.Starts - 1) / r.Starts
+	return rate{interval, min(max(burst, 1), burstNanosMax/interval)}
 }
 
 func (r rate) limits() bool { return r.interval != 0 }
@@ -27,13 +34,25 @@ func (r rate) limits() bool { return r.interval != 0 }
 // may be ahead of retry time by burst intervals at most. So any window has at
 // most rate x window + burst starts.
 //
-// A TAT that has passed says nothing, and later starts remove it. The TATs of
-// another rate say nothing either: a new setting begins with a whole burst.
+// A TAT that has passed says nothing, and later starts remove it.
 type limiter struct {
-	rate  rate
-	byKey pairSet // key, TAT in ns of retry time
-	byTAT pairSet // TAT, key
+	rate    rate    // under which the TATs of format 5 are valid
+	byKey   pairSet // key, TAT in ns of retry time
+	byTAT   pairSet // TAT, key
+	details pairSet // key x 4 + i, meter.details()[i]
 }
+
+// meter is what a limiter knows of one key. Format 5 has only the TAT.
+type meter struct {
+	tat      uint64
+	started  uint64 // when its last job did, in ns of retry time
+	interval uint64 // of the rate that tat was computed with
+	deal     uint64 // the first delivery id of the Deal with that job
+}
+
+func (x *meter) details() [3]*uint64 { return [...]*uint64{&x.started, &x.interval, &x.deal} }
+
+func detailKey(key keyID, i int) uint64 { return uint64(key)*4 + uint64(i) }
 
 // The limiters of a group. Their numbers are in checkpoints.
 const (
@@ -42,15 +61,42 @@ const (
 	limiterCount
 )
 
-// tat returns the TAT of a key under a rate, or 0. l may be nil.
-func (l *limiter) tat(r rate, key keyID) uint64 {
-	if l == nil || l.rate != r {
+// find returns the meter of a key, or the zero value. l may be nil.
+func (l *limiter) find(key keyID) (x meter) {
+	if l == nil {
+		return x
+	}
+	get := func(s *pairSet, key uint64) uint64 {
+		if p, ok := s.ceiling(keyValue{key: key}); ok && p.key == key {
+			return p.value
+		}
 		return 0
 	}
-	if p, ok := l.byKey.ceiling(keyValue{key: uint64(key)}); ok && p.key == uint64(key) {
-		return p.value
+	x.tat = get(&l.byKey, uint64(key))
+	for i, field := range x.details() {
+		*field = get(&l.details, detailKey(key, i))
 	}
-	return 0
+	return x
+}
+
+// tat returns the TAT of a meter under a rate. A key keeps the part of the
+// burst that it had used at its last start, and regains that at the rate now in
+// force. So a change of settings grants no burst, and need not visit any key.
+// In format 5 it does grant one.
+func (l *limiter) tat(r rate, x meter) uint64 {
+	if x.interval == 0 {
+		if l == nil || l.rate != r {
+			return 0
+		}
+		return x.tat
+	}
+	ahead := x.tat - x.started
+	if ahead/x.interval >= r.burst {
+		return x.started + r.burst*r.interval
+	}
+	hi, lo := bits.Mul64(ahead, r.interval)
+	ahead, _ = bits.Div64(hi, lo, x.interval)
+	return x.started + ahead
 }
 
 // room returns how many jobs of a key may start now. If none may, next is when
@@ -60,43 +106,66 @@ func (l *limiter) room(r rate, key keyID, now op.LogMillis) (n int, next op.LogM
 		return unlimited, 0
 	}
 	nanos := uint64(now) * nanosPerMilli
-	ahead, allowed := max(l.tat(r, key), nanos)-nanos, r.burst*r.interval
+	ahead, allowed := max(l.tat(r, l.find(key)), nanos)-nanos, r.burst*r.interval
 	if ahead+r.interval <= allowed {
 		return int((allowed - ahead) / r.interval), 0
 	}
 	return 0, now + op.LogMillis((ahead+r.interval-allowed+nanosPerMilli-1)/nanosPerMilli)
 }
 
-// charge counts a start.
-func (l *limiter) charge(key keyID, now op.LogMillis) {
-	nanos, before := uint64(now)*nanosPerMilli, l.tat(l.rate, key)
-	l.remove(key, before)
-	l.add(key, max(before, nanos)+l.rate.interval)
+// charge counts a start. deal is 0 in format 5.
+func (l *limiter) charge(r rate, key keyID, now op.LogMillis, deal op.DeliveryID) {
+	nanos, before := uint64(now)*nanosPerMilli, l.find(key)
+	after := meter{tat: max(l.tat(r, before), nanos) + r.interval}
+	if deal != 0 {
+		after = meter{after.tat, nanos, r.interval, uint64(deal)}
+	}
+	l.replace(key, before, after)
 
 	// Two go for each that comes, so the limiter shrinks with its use.
 	for range 2 {
 		if oldest := l.byTAT.first(); oldest.key <= nanos {
-			l.remove(keyID(oldest.value), oldest.key)
+			l.retire(r, keyID(oldest.value), nanos)
 		}
 	}
 }
 
-func (l *limiter) add(key keyID, tat uint64) {
-	l.byKey.add(keyValue{uint64(key), tat})
-	l.byTAT.add(keyValue{tat, uint64(key)})
+// retire removes a key whose TAT has passed, unless the rate was lowered since,
+// and still holds it back.
+func (l *limiter) retire(r rate, key keyID, nanos uint64) {
+	before, after := l.find(key), meter{}
+	if tat := l.tat(r, before); tat > nanos {
+		after = meter{tat, before.started, r.interval, before.deal}
+	}
+	l.replace(key, before, after)
 }
 
-func (l *limiter) remove(key keyID, tat uint64) {
-	l.byKey.remove(keyValue{uint64(key), tat})
-	l.byTAT.remove(keyValue{tat, uint64(key)})
+// replace changes the meter of a key. Fields that are 0 take no memory.
+func (l *limiter) replace(key keyID, before, after meter) {
+	set := func(s *pairSet, key, from, to uint64) {
+		switch {
+		case from == to:
+		case from == 0:
+			s.add(keyValue{key, to})
+		case to == 0:
+			s.remove(keyValue{key, from})
+		default:
+			s.replace(keyValue{key, from}, keyValue{key, to})
+		}
+	}
+	set(&l.byKey, uint64(key), before.tat, after.tat)
+	refile(&l.byTAT, key, before.tat, after.tat)
+	for i, field := range after.details() {
+		set(&l.details, detailKey(key, i), *before.details()[i], *field)
+	}
 }
 
-// len returns the number of TATs. l may be nil.
+// len returns the limiter's memory, in units of pairsSize. l may be nil.
 func (l *limiter) len() int {
 	if l == nil {
 		return 0
 	}
-	return l.byKey.count
+	return l.byKey.count + (l.details.count+1)/2
 }
 
 // rateRoom is limiter.room for one of a group's limiters, in log time.
@@ -113,14 +182,38 @@ func (m *Machine) countStart(g *group, which int, r rate, key keyID) {
 	}
 	m.changeCursor(g, 0) // a checkpoint has the limiters with this cursor
 	before := l.len()
-	if !r.limits() {
+	sixth := m.settings.Version >= op.VersionSixth
+	if l == nil || l.rate != r && !sixth {
+		l = &limiter{rate: r}
+	}
+	switch {
+	case !r.limits():
 		l = nil
-	} else {
-		if l == nil || l.rate != r {
-			l = &limiter{rate: r}
-		}
-		l.charge(key, m.retryTime())
+	case sixth:
+		l.charge(r, key, m.retryTime(), m.shared.dealFirst)
+	default:
+		l.charge(r, key, m.retryTime(), 0)
 	}
 	g.shared.limiters[which] = l
 	m.shared.count(g, tally{tats: l.len() - before}, 1)
+}
+
+// refundStart takes a start out of one of a group's limiters, and reports
+// whether it could. It cannot once a later Deal has charged the key: time
+// may have repaid a part of this start by then, which would count twice.
+func (m *Machine) refundStart(g *group, which int, key keyID, id op.DeliveryID) bool {
+	l := g.shared.limiters[which]
+	before := l.find(key)
+	if before.deal == 0 || uint64(id) < before.deal {
+		return false
+	}
+	m.changeCursor(g, 0)
+	size, after := l.len(), meter{}
+	if before.tat-before.started > before.interval {
+		after = before
+		after.tat -= before.interval
+	}
+	l.replace(key, before, after)
+	m.shared.count(g, tally{tats: l.len() - size}, 1)
+	return true
 }

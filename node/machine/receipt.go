@@ -57,7 +57,8 @@ func (m *Machine) nackShared(g *group, o *op.Op, res *Result) {
 	e.uncountFailure()
 
 	delay := min(op.LogMillis(o.DelayMillis), DelayMillisMax)
-	if o.Reason == op.NackRetry {
+	res.Spared = e.marks&markSpared != 0
+	if o.Reason == op.NackRetry && !res.Spared {
 		if o.Flags&op.FlagDelay == 0 {
 			delay = m.backoff(g, e)
 		}
@@ -72,6 +73,9 @@ func (m *Machine) nackShared(g *group, o *op.Op, res *Result) {
 	}
 	m.ledger.texts.offer(g, e, o.Text)
 	q.listFailed(e, at)
+	if o.Reason >= op.NackUnseen {
+		q.uncountStart(at.tag.key, e.delivery)
+	}
 	res.Due, res.Dead = m.logTimeOfRetry(e.due), e.state == DeliveryDead
 }
 
@@ -105,8 +109,16 @@ func (m *Machine) expireShared(g *group, o *op.Op, res *Result) {
 	}
 	q := m.changeQueue(g, o.Partition)
 	at := q.unlist(e)
-	m.countFailure(g, n, m.backoff(g, e))
-	e.marks |= markExpired | markSuspect
+	// A worker may renew only the job that it runs. Then those behind it expire
+	// first, before their turn.
+	res.Spared = e.marks&markSpared != 0 || q.sparesRun(at) && at.subqueue.deliveredBefore(e.seq) != 0
+	if res.Spared {
+		e.state, e.due = DeliveryWaiting, m.retryTime()
+		e.marks |= markExpired | markSpared
+	} else {
+		m.countFailure(g, n, m.backoff(g, e))
+		e.marks |= markExpired | markSuspect
+	}
 	q.listFailed(e, at)
 	res.Due, res.Dead = m.logTimeOfRetry(e.due), e.state == DeliveryDead
 }

@@ -43,6 +43,7 @@ import (
 //	plain to      as deferred, with one pair: queueIndex.plainTo, 0
 //	rate          group 2, limiter 2, interval 8, burst 8; counted as an entry
 //	TATs          group 2, limiter 2, then key 8, TAT 8 for each; likewise
+//	meters        as TATs, with the pairs of limiter.details
 //	message ids   window 4, place 4, then id 16, expires 8, sequence 8, epoch 4,
 //	              partition 2, user 4 for each; counted as a dedup window
 //
@@ -80,6 +81,9 @@ const tagLedgerEntryTime byte = 40
 
 // tagLogHeaderCredited is of version 6.
 const tagLogHeaderCredited byte = 200
+
+// tagMeters is of version 6.
+const tagMeters byte = 120
 
 // tagManyGaps is of version 5.
 const tagManyGaps byte = 90

@@ -67,6 +67,9 @@ type Result struct {
 	// Cancelled says that the job of a delivery is cancelled. A Nack, an Expire
 	// or a DeadLetter has then ended it, and an Extend has left it running.
 	Cancelled bool
+	// Spared says that a Nack or an Expire has counted no failed attempt,
+	// because the job was behind another one of its key.
+	Spared bool
 
 	Append Append
 	Cut    op.Sequence // the store gives up the segments up to here

@@ -42,7 +42,8 @@ type sharedTable struct {
 	paused op.LogMillis // the sum of all Pause ops
 	// dealTime is the wall time of the Deal under way, or 0. Log time would not
 	// do for a first delivery: it stands still while there is no leader.
-	dealTime uint64
+	dealTime  uint64
+	dealFirst op.DeliveryID // the first delivery id of that Deal
 }
 
 // leaseBias keeps lease time above 0, however long the pauses were.

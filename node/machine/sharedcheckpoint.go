@@ -27,6 +27,7 @@ func appendShared(b []byte, g *group, p op.PartitionID, c *cursor, set func(tag 
 		if l != nil && p == 0 {
 			add(tagRate, op.PartitionID(which), keyValue{l.rate.interval, l.rate.burst})
 			set(tagTATs, op.PartitionID(which), &l.byKey)
+			set(tagMeters, op.PartitionID(which), &l.details)
 		}
 	}
 	return b, records
@@ -36,7 +37,7 @@ func appendShared(b []byte, g *group, p op.PartitionID, c *cursor, set func(tag 
 func (l *loader) shared(tag byte, r *reader) error {
 	id, p := r.ids()
 	g, which := l.m.groups.find(op.GroupID(id)), 0
-	if tag == tagRate || tag == tagTATs {
+	if tag == tagRate || tag == tagTATs || tag == tagMeters {
 		which, p = int(p), 0
 	}
 	if g == nil || g.shared == nil || g.shared.parks || uint16(p) >= g.partitions || which >= limiterCount {
@@ -74,12 +75,17 @@ func (q queue) load(tag byte, which int, p keyValue) bool {
 	if limiters[which] == nil {
 		limiters[which] = &limiter{}
 	}
-	if tag == tagRate {
-		limiters[which].rate = rate{p.key, p.value}
-	} else {
-		limiters[which].add(keyID(p.key), p.value)
-		q.m.shared.count(q.g, tally{tats: 1}, 1)
+	l := limiters[which]
+	size := l.len()
+	switch tag {
+	case tagRate:
+		l.rate = rate{p.key, p.value}
+	case tagTATs:
+		l.replace(keyID(p.key), meter{}, meter{tat: p.value})
+	default:
+		l.details.add(p)
 	}
+	q.m.shared.count(q.g, tally{tats: l.len() - size}, 1)
 	return true
 }
 

@@ -23,22 +23,25 @@ func (t *topicTable) findSQS(id op.TopicID) *topic {
 	return nil
 }
 
-// adoptSQS gives a queue that was made through SQS the settings of format 5
-// that make it behave as on AWS. That happens once: when it is made, or when
-// the log is raised to 5. The HTTP port cannot do it, because a log of format 4
-// refuses these settings, and a later caller may lack the right to change them.
-func (m *Machine) adoptSQS(id op.TopicID, fifo bool) {
+// adoptSQS gives a queue that was made through SQS the settings that make it
+// behave as on AWS: those of the format versions above from, up to to. That
+// happens when it is made, and when the log is raised. The HTTP port cannot do
+// it, because an older log refuses these settings, and a later caller may lack
+// the right to change them.
+func (m *Machine) adoptSQS(id op.TopicID, fifo bool, from, to uint8) {
 	t := m.topics.findSQS(id)
 	if t == nil {
 		return
 	}
-	ofKind := op.SettingFair
+	settings := []op.Setting{op.SettingDeadLetterOnReceive, op.SettingFair}
 	if fifo {
-		ofKind = op.SettingDelayHoldsKey
+		settings = []op.Setting{op.SettingDeadLetterOnReceive, op.SettingDelayHoldsKey, op.SettingKeyRunFailsTogether}
 	}
-	m.snapshot.saveTopic(int(id/2), t)
-	for _, s := range [...]op.Setting{ofKind, op.SettingDeadLetterOnReceive} {
-		t.overrides = t.overrides.With(s, t.overrides.Get(s, 1)) // the topic's own value stays
+	for _, s := range settings {
+		if since := s.Info().Since; from < since && since <= to {
+			m.snapshot.saveTopic(int(id/2), t)
+			t.overrides = t.overrides.With(s, t.overrides.Get(s, 1)) // the topic's own value stays
+		}
 	}
 }
 

@@ -68,6 +68,9 @@ func (o Overrides) Since(s Setting) uint8 {
 	if info.ZeroMeans != "" && o.Get(s, Unset) == 0 {
 		return max(info.Since, VersionFourth)
 	}
+	if info.Unit == UnitRate && hasRatePeriod(o.Get(s, Unset)) {
+		return max(info.Since, VersionSixth)
+	}
 	return info.Since
 }
 

@@ -43,6 +43,8 @@ const (
 	SettingDeadLetterOnReceive
 	SettingDedupGeneration
 	SettingKeepFinished
+	SettingKeyRunFailsTogether
+	SettingProbationWait
 
 	// SettingEnd is one above the last setting.
 	SettingEnd
@@ -57,7 +59,7 @@ const (
 	UnitMillis
 	UnitBytes
 	UnitBool // 0 or 1
-	UnitRate // per hour
+	UnitRate // per hour, or see Rate.Value
 )
 
 // SettingInfo is a row of the table of settings. Configuration keys, parsing,
@@ -86,6 +88,9 @@ type SettingInfo struct {
 
 // Allows reports whether a topic or group may have a value.
 func (i SettingInfo) Allows(value uint64) bool {
+	if i.Unit == UnitRate {
+		value = RateOf(value).PerHour()
+	}
 	return i.Min <= value && value <= i.Max || value == 0 && i.ZeroMeans != ""
 }
 
@@ -246,6 +251,16 @@ var settingInfos = [SettingEnd]SettingInfo{
 		Unit: UnitMillis, Default: dayMillis, Min: 1000, Max: 400 * dayMillis,
 		Usage: "time for which a shared group remembers how a job has ended",
 	},
+	SettingKeyRunFailsTogether: {
+		Name: "key_run_fails_together", Since: VersionSixth, OfGroups: true, SharedOnly: true,
+		Unit: UnitBool, Default: 0, Min: 0, Max: 1,
+		Usage: "with order=key, jobs that were received behind a failed one of their key lose an attempt too, as in a FIFO queue of SQS",
+	},
+	SettingProbationWait: {
+		Name: "probation_wait_ms", Since: VersionSixth, OfGroups: true, SharedOnly: true,
+		Unit: UnitMillis, Default: 300_000, Min: 0, Max: dayMillis,
+		Usage: "time for which a job's last attempt waits for a busy worker, rather than go to one that fails all its jobs",
+	},
 }
 
 // Valid reports whether there is such a setting.
@@ -256,18 +271,13 @@ func (s Setting) Info() SettingInfo { return settingInfos[s] }
 
 func (s Setting) String() string { return settingInfos[s].Name }
 
-// Format writes a value of the setting as an operator would. A rate has the
-// shortest period that is exact.
+// Format writes a value of the setting as an operator would.
 func (s Setting) Format(value uint64) string {
 	switch {
 	case value == Unset:
 		return "default"
 	case s.Info().Unit != UnitRate || value == 0:
 		return strconv.FormatUint(value, 10)
-	case value%3600 == 0:
-		return strconv.FormatUint(value/3600, 10) + "/s"
-	case value%60 == 0:
-		return strconv.FormatUint(value/60, 10) + "/m"
 	}
-	return strconv.FormatUint(value, 10) + "/h"
+	return RateOf(value).String()
 }

@@ -201,6 +201,9 @@ func (g *queueGenerator) setJobs(r *prng.Rand, queue Arg, times int) {
 				args = append(args, c.change)
 			}
 		}
+		if r := r.ForkN("format 6", uint64(i)); g.plan.Knob("format_version") == 0 && r.Bool(300) {
+			args = append(args, num("period", 47*second), num("fails_together", r.Intn(2)))
+		}
 		g.add(r, at, "set_jobs", args...)
 	}
 }

@@ -8,5 +8,8 @@ type Setting struct {
 	Value  uint64 `json:"value"`
 	Source string `json:"source"` // "group", "topic" or "default"
 	// Text is set for a rate: its value as it is written, such as "10/s".
+	// It is exact, while Value is rounded down to a whole number of at least 1.
 	Text string `json:"text,omitempty"`
+	// Advice is set for a rate that is not reached without a larger max_burst.
+	Advice string `json:"advice,omitempty"`
 }

@@ -43,7 +43,11 @@ func (c *change) proposeSet(q *inspect.Query) {
 // older binary would halt at such an op, and at every replay.
 func (c *change) checkVersion(changes op.Overrides) bool {
 	if newer, ok := changes.NewerThan(c.view.Settings().Version); ok {
-		c.end(wire.CodeMetadataReadOnly, format.NeedsVersion(newer.String(), changes.Since(newer)))
+		what := newer.String()
+		if changes.Since(newer) > newer.Info().Since && newer.Info().Unit == op.UnitRate {
+			what = "a " + what + " that is no whole number per hour"
+		}
+		c.end(wire.CodeMetadataReadOnly, format.NeedsVersion(what, changes.Since(newer)))
 	}
 	return !c.ended
 }

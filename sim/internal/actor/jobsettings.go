@@ -19,6 +19,7 @@ var jobSettingArgs = map[string]op.Setting{
 	"rate": op.SettingMaxRate, "rate_per_key": op.SettingMaxRatePerKey, "burst": op.SettingMaxBurst, "jitter": op.SettingRetryJitter,
 	"delay_holds_key": op.SettingDelayHoldsKey, "max_blocked": op.SettingMaxBlocked, "unsettled": op.SettingMaxUnsettled,
 	"dead_on_receive": op.SettingDeadLetterOnReceive, "keep_finished": op.SettingKeepFinished,
+	"fails_together": op.SettingKeyRunFailsTogether,
 }
 
 // groupInBroker returns the name that an event's shared group has inside the
@@ -41,7 +42,7 @@ func (k *keeper) set(q *stage.Queue, e *plan.Event) {
 		}
 		value := uint64(a.Value)
 		if s.Info().Unit == op.UnitRate {
-			value *= 60
+			value, _ = op.Rate{Starts: value, PeriodMillis: uint64(e.Span("period").Millis())}.Value()
 		} else if s == op.SettingKeepFinished {
 			value = uint64(e.Span(a.Name).Millis())
 		}
@@ -89,7 +90,10 @@ func (k *keeper) mustWait(c *queueChange) bool {
 // givesUp reports whether a change that is refused ends with the fault phase: a
 // reset beside workers, or settings that the nodes will never have.
 func (k *keeper) givesUp(c *queueChange) bool {
-	pinned := slices.ContainsFunc(k.w.nodes, func(n Node) bool { return n.BinaryVersion() < op.VersionFifth })
+	pinned := slices.ContainsFunc(k.w.nodes, func(n Node) bool {
+		_, newer := c.Changes.NewerThan(n.BinaryVersion())
+		return newer || n.BinaryVersion() < op.VersionFifth
+	})
 	return k.w.Quiesced && (c.Kind == inspect.QueryGroupReset || c.Kind == inspect.QuerySet && pinned)
 }
 

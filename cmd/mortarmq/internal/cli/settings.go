@@ -16,7 +16,7 @@ var settingColumns = []string{"setting", "value", "source"}
 
 // settingsHelp lists the settings of topics, or of groups.
 func settingsHelp(ofGroups bool) string {
-	text := "VALUE is a number, a time such as 30s or 7d, a size such as 1MiB,\na rate such as 10/s, 600/m or 5000/h, true, false, or default.\nKEY is one of:"
+	text := "VALUE is a number, a time such as 30s or 7d, a size such as 1MiB,\na rate such as 10/s, 300/15m or 1000/d, true, false, or default.\nKEY is one of:"
 	for s := op.Setting(1); s < op.SettingEnd; s++ {
 		if info := s.Info(); info.OfGroups || !ofGroups {
 			text += fmt.Sprintf("\n  %-22s %s", info.Name, info.Usage)
@@ -53,7 +53,17 @@ func groupsSet(ctx context.Context, c *call, a *admin.Client) error {
 	if err != nil {
 		return err
 	}
+	c.advise(changes, list)
 	return c.settingsTable(list).print()
+}
+
+// advise prints the broker's advice on the rates that a change concerns.
+func (c *call) advise(changes map[string]string, list []api.Setting) {
+	for _, s := range list {
+		if s.Advice != "" && cmp.Or(changes[s.Name], changes[op.SettingMaxBurst.String()]) != "" {
+			c.notef("%s", s.Advice)
+		}
+	}
 }
 
 // settingCell is the value of a setting, as topics set reads it. In JSON it is

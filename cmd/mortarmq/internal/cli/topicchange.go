@@ -89,12 +89,15 @@ func topicsSet(ctx context.Context, c *call, a *admin.Client) error {
 // settings.
 func (c *call) changeTopic(ctx context.Context, a *admin.Client, change *api.TopicChange) ([]api.Setting, error) {
 	if onlySettings(change) {
-		return a.SetTopic(ctx, c.args[0], admin.Changes(change.Settings))
+		list, err := a.SetTopic(ctx, c.args[0], admin.Changes(change.Settings))
+		c.advise(change.Settings, list)
+		return list, err
 	}
 	q, err := a.ChangeTopic(ctx, c.args[0], *change)
 	if err == nil && change.DeadLetterTopic != nil {
 		c.warnOfMissingTarget(ctx, a, q.DeadLetterTopic)
 	}
+	c.advise(change.Settings, q.Settings)
 	return q.Settings, err
 }
 
@@ -115,6 +118,7 @@ func (c *call) createQueue(ctx context.Context, a *admin.Client, o *topicsOption
 	switch {
 	case err != nil:
 	case q.Created:
+		c.advise(change.Settings, q.Settings)
 		c.warnOfMissingTarget(ctx, a, q.DeadLetterTopic)
 	case spec.Partitions != 0 && spec.Partitions != q.Partitions:
 		err = fmt.Errorf("the topic exists with %s, and keeps them: leave --partitions out", plural(int(q.Partitions), "partition"))
