@@ -98,23 +98,18 @@ func TestChartOfOne(t *testing.T) {
 	m.run(consume)
 }
 
-// askAsKEDA sends the request of KEDA's scaler, with the endpoint, the queue
-// and the token of the example.
+// askAsKEDA sends the request of KEDA's scaler, with the URL and the token of
+// the example.
 func (m *machine) askAsKEDA() {
 	example := read(m.T, "keda/worker.yaml")
 	field := func(name string) string { return regexp.MustCompile(name + `: (\S+)`).FindStringSubmatch(example)[1] }
 	m.run(m.manual("kubernetes.md", "Scale workers with KEDA", 1))
-	call := func(action, body string) string {
-		return fmt.Sprintf(`curl -sS --fail-with-body --noproxy '*' --resolve mortarmq.default.svc:7180:127.0.0.1 %s -d '%s' \
-			--aws-sigv4 aws:amz:%s:sqs --user "$(kubectl get secret worker -o jsonpath='{.data.token}' | base64 -d):unused" \
-			-H 'Content-Type: application/x-amz-json-1.0' -H 'X-Amz-Target: AmazonSQS.%s'`, field("awsEndpoint"), body, field("awsRegion"), action)
-	}
-	queue := `"QueueUrl": "` + field("queueURL") + `"`
+	curl := `curl -sS --fail-with-body --noproxy '*' --resolve mortarmq.default.svc:7180:127.0.0.1 \
+		-H "Authorization: Bearer $(kubectl get secret worker -o jsonpath='{.data.token}' | base64 -d)" ` + field("url")
 	m.await("mortarmq topics list --token-file worker.token")
-	m.prints(call("CreateQueue", `{"QueueName": "jobs"}`), field("queueURL"))
-	m.run(call("SendMessage", `{`+queue+`, "MessageBody": "paid"}`))
-	m.prints(call("GetQueueAttributes", `{`+queue+`, "AttributeNames": ["ApproximateNumberOfMessages", "ApproximateNumberOfMessagesNotVisible"]}`),
-		`"ApproximateNumberOfMessages":"1"`)
+	m.run(curl + ` -X PUT -d '{"queue": true}'`)
+	m.run(curl + "/messages -d paid")
+	m.prints(curl+" | tr -d ' '", fmt.Sprintf("%q:1,", field("valueLocation")))
 }
 
 // underLoad runs a script that must restart all three nodes, while two clients

@@ -213,3 +213,30 @@ func TestTimeAfterStart(t *testing.T) {
 		t.Fatalf("message %d comes first, after a downtime of %d ms", m.Sequence, h.node.view.Downtime())
 	}
 }
+
+// Goal: the age since the due time leaves out a delay, whether its message
+// waits or is delivered. An undelayed message behind it counts in full.
+func TestAgeSinceDue(t *testing.T) {
+	h := newTimedHarness(t, "2027-01-01T00:00:00Z", 0)
+	p := h.connect()
+	topic, mixed := p.declare("q", 1), p.declare("mixed", 1)
+	h.mustAsk(inspect.Query{Kind: inspect.QueryConfigure, Topic: "mixed", Configuration: &op.Configuration{Topic: "mixed", Create: true, Queue: true}})
+	p.ok((&wire.Pub{TopicID: topic, Flags: wire.FlagPubDelay, DelayMillis: 3_600_000}).Append(nil))
+	p.ok((&wire.Pub{TopicID: mixed, Flags: wire.FlagPubDelay, DelayMillis: 3_600_000}).Append(nil))
+	p.ok((&wire.Pub{TopicID: mixed}).Append(nil))
+	if g := h.mustAsk(inspect.Query{Kind: inspect.QueryStats}).Stats.Groups[0]; g.HasOldestDue {
+		t.Errorf("nothing is due: %+v", g)
+	}
+	h.down(62*clock.Minute + 10*clock.Second)
+	p = h.connect()
+	p.join(p.declare("q", 1), "g", 1, 10)
+	p.ok((&wire.Pub{TopicID: topic}).Append(nil))
+	p.pull(1)
+	var minutes []uint64
+	for _, g := range h.mustAsk(inspect.Query{Kind: inspect.QueryStats}).Stats.Groups {
+		minutes = append(minutes, g.OldestMillis/60_000, g.OldestDueMillis/60_000)
+	}
+	if got := fmt.Sprint(minutes); got != "[62 2 62 62 62 2]" {
+		t.Errorf("the groups' ages since the publish and since the due time are %s minutes", got)
+	}
+}

@@ -1,6 +1,6 @@
-# Scales the workers of the queue "jobs" with its backlog, from 0 to 20. KEDA's
-# scaler for Amazon SQS asks the broker's HTTP port. It needs KEDA 2.13 or
-# later, and a release "mortarmq" in the namespace "default"; see
+# Scales the workers of the queue "jobs" from 0 to 20, by its jobs that run or
+# could start. KEDA asks the broker's HTTP port. It needs KEDA 2.13 or later,
+# and a release "mortarmq" in the namespace "default"; see
 # docs/operate/kubernetes.md.
 apiVersion: apps/v1
 kind: Deployment
@@ -29,10 +29,7 @@ metadata:
   name: worker
 spec:
   secretTargetRef:
-    # The access key id is the token. The broker checks no signature, but KEDA
-    # needs some secret key.
-    - {parameter: awsAccessKeyID, name: worker, key: token}
-    - {parameter: awsSecretAccessKey, name: worker, key: token}
+    - {parameter: token, name: worker, key: token}
 ---
 apiVersion: keda.sh/v1alpha1
 kind: ScaledObject
@@ -43,11 +40,13 @@ spec:
   minReplicaCount: 0
   maxReplicaCount: 20
   triggers:
-    - type: aws-sqs-queue
+    - type: metrics-api
       authenticationRef: {name: worker}
       metadata:
         # KEDA runs in a namespace of its own, so the host names ours.
-        awsEndpoint: http://mortarmq.default.svc:7180
-        queueURL: http://mortarmq.default.svc:7180/000000000000/jobs
-        awsRegion: us-east-1
-        queueLength: "10" # messages for each worker, ready or in flight
+        url: http://mortarmq.default.svc:7180/v1/topics/jobs
+        authMode: bearer
+        valueLocation: runnable
+        # For pods that run 10 jobs at once. Stay below that number: under a
+        # rate, busy pods are the only sign that more are needed.
+        targetValue: "8"

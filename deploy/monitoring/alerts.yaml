@@ -112,7 +112,7 @@ groups:
       # running jobs while these finish. After a day it is reported anyway.
       - alert: MortarMQBacklogOld
         expr: |
-          max by (job, namespace, topic, group) (mortarmq_group_oldest_unsettled_seconds{job=~".*mortarmq.*"}) > 600
+          max by (job, namespace, topic, group) (mortarmq_group_oldest_due_seconds{job=~".*mortarmq.*"}) > 600
           unless on (job, namespace, topic, group) (
             max_over_time(mortarmq_group_held{job=~".*mortarmq.*", reason!~".*running_limit"}[5m])
             or (
@@ -120,7 +120,7 @@ groups:
               and on (job, namespace, topic, group) changes(mortarmq_topic_messages_delivered_total{job=~".*mortarmq.*"}[10m]) > 0
             )
           )
-          or max by (job, namespace, topic, group) (mortarmq_group_oldest_unsettled_seconds{job=~".*mortarmq.*"}) > 86400
+          or max by (job, namespace, topic, group) (mortarmq_group_oldest_due_seconds{job=~".*mortarmq.*"}) > 86400
         for: 1m
         labels:
           severity: warning

@@ -154,8 +154,8 @@ tests:
   - name: a backlog ages through a change of leader
     interval: 1m
     input_series:
-      - {series: 'mortarmq_group_oldest_unsettled_seconds{job="mortarmq",instance="a",topic="orders",group="billing"}', values: 0+60x12 stale}
-      - {series: 'mortarmq_group_oldest_unsettled_seconds{job="mortarmq",instance="b",topic="orders",group="billing"}', values: _x13 780+60x5}
+      - {series: 'mortarmq_group_oldest_due_seconds{job="mortarmq",instance="a",topic="orders",group="billing"}', values: 0+60x12 stale}
+      - {series: 'mortarmq_group_oldest_due_seconds{job="mortarmq",instance="b",topic="orders",group="billing"}', values: _x13 780+60x5}
     alert_rule_test:
       - {eval_time: 10m, alertname: MortarMQBacklogOld, exp_alerts: []}
       - eval_time: 13m
@@ -169,17 +169,17 @@ tests:
   - name: a pause or a limit excuses a backlog, but not hung jobs, and not for ever
     interval: 1m
     input_series:
-      - {series: 'mortarmq_group_oldest_unsettled_seconds{job="mortarmq",topic="paused"}', values: 900+60x15}
+      - {series: 'mortarmq_group_oldest_due_seconds{job="mortarmq",topic="paused"}', values: 900+60x15}
       - {series: 'mortarmq_group_held{job="mortarmq",topic="paused",reason="paused"}', values: 1x15}
-      - {series: 'mortarmq_group_oldest_unsettled_seconds{job="mortarmq",topic="rate"}', values: 900+60x15}
+      - {series: 'mortarmq_group_oldest_due_seconds{job="mortarmq",topic="rate"}', values: 900+60x15}
       - {series: 'mortarmq_group_held{job="mortarmq",topic="rate",reason="rate_limit"}', values: 1x15}
-      - {series: 'mortarmq_group_oldest_unsettled_seconds{job="mortarmq",topic="busy"}', values: 900+60x15}
+      - {series: 'mortarmq_group_oldest_due_seconds{job="mortarmq",topic="busy"}', values: 900+60x15}
       - {series: 'mortarmq_group_held{job="mortarmq",topic="busy",reason="running_limit"}', values: 1x15}
       - {series: 'mortarmq_topic_messages_delivered_total{job="mortarmq",topic="busy"}', values: 0+1x15}
-      - {series: 'mortarmq_group_oldest_unsettled_seconds{job="mortarmq",topic="hung"}', values: 0+60x15}
+      - {series: 'mortarmq_group_oldest_due_seconds{job="mortarmq",topic="hung"}', values: 0+60x15}
       - {series: 'mortarmq_group_held{job="mortarmq",topic="hung",reason="running_limit"}', values: 1x15}
       - {series: 'mortarmq_topic_messages_delivered_total{job="mortarmq",topic="hung"}', values: 7x15}
-      - {series: 'mortarmq_group_oldest_unsettled_seconds{job="mortarmq",topic="forgotten"}', values: 86400+60x15}
+      - {series: 'mortarmq_group_oldest_due_seconds{job="mortarmq",topic="forgotten"}', values: 86400+60x15}
       - {series: 'mortarmq_group_held{job="mortarmq",topic="forgotten",reason="paused"}', values: 1x15}
     alert_rule_test:
       - eval_time: 13m
@@ -197,7 +197,7 @@ tests:
   - name: a queue has no group label
     interval: 1m
     input_series:
-      - {series: 'mortarmq_group_oldest_unsettled_seconds{job="mortarmq",instance="a",topic="jobs"}', values: 0+60x15}
+      - {series: 'mortarmq_group_oldest_due_seconds{job="mortarmq",instance="a",topic="jobs"}', values: 0+60x15}
     alert_rule_test:
       - eval_time: 13m
         alertname: MortarMQBacklogOld

@@ -233,6 +233,7 @@ func TestSchedules(t *testing.T) {
 		"*/7 * * * *":       "At every 7th minute of every hour",
 		"*/15 9-17 * * fri": "Every 15 minutes from 09:00 to 17:59 on Friday",
 		"0 8,20 L jan,7 *":  "At 08:00 and 20:00 on the last day of the month in January and July",
+		"0 3 * * mon#1,5#L": "At 03:00 on the 1st Monday of the month and the last Friday of the month",
 		"5 */2 1 * 7":       "At minute 5 of every 2nd hour on day 1 of the month and on Sunday",
 	} {
 		if got := p.eval(`import("./cron.js").then((m) => m.inWords({cron: %s}))`, line); got != want {

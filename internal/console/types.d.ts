@@ -32,11 +32,11 @@ interface Counts {
 }
 interface Workforce { workers: number; on_probation: number; failing: number }
 interface GroupOverview extends Counts, Workforce {
-  group: string; kind: string; receives: number; state: string; members: number; oldest_ms: number; still: boolean;
+  group: string; kind: string; receives: number; state: string; members: number; oldest_due_ms: number; still: boolean;
   partition?: number; why?: string; held?: string; holds?: string; blocking_job?: string; limited?: boolean
 }
 interface TopicOverview extends Counts, Workforce {
-  topic: string; kind: string; partitions: number; published: number; damaged: boolean; oldest_ms: number; groups: number;
+  topic: string; kind: string; partitions: number; published: number; damaged: boolean; oldest_due_ms: number; groups: number;
   still: number; items: GroupOverview[];
   dead_letter_topic?: string; letters_there?: number; letters_shared?: boolean; dead_letter_topic_of?: number
 }
@@ -77,7 +77,7 @@ interface QueueWorker {
   receives: number; last_receive_ms: number; successes: number; failures: number
 }
 interface Schedule {
-  name: string; cron?: string; tz?: string; every?: string; missed: string; overlap: string; priority?: string; paused: boolean; next: string[];
+  name: string; cron?: string; warnings?: string[]; tz?: string; every?: string; missed: string; overlap: string; priority?: string; paused: boolean; next: string[];
   key?: string; key_encoding?: string; value: string; value_encoding?: string; headers?: Header[];
   last_job?: { job: string; time: string }; counts: { jobs: number; skipped: number; missed: number }
 }

@@ -124,26 +124,28 @@ func (h *handler) deadLetterSearch(w http.ResponseWriter, r *http.Request) {
 		d := &found.list[i]
 		item := api.DeadLetterMatch{DeadLetter: deadLetterBody(&d.DeadLetter, true, &large), Bytes: d.bytes}
 		if c != nil {
-			c.nameJobs(r.Context(), &s.page, &item)
+			c.nameJobs(r.Context(), &s.page, d.Job, &item)
 		}
 		body.Items = append(body.Items, item)
 	}
 	large.reply(w, body)
 }
 
-// nameJobs adds the ids of jobs to a dead letter that q has found.
-func (c *snapshot) nameJobs(ctx context.Context, q *inspect.Query, d *api.DeadLetterMatch) {
+// nameJobs adds the ids of jobs to a dead letter that q has found. died is
+// its inspect.DeadLetter.Job.
+func (c *snapshot) nameJobs(ctx context.Context, q *inspect.Query, died wire.JobID, d *api.DeadLetterMatch) {
 	source := q.Topic
 	if q.Named {
 		source = d.SourceTopic
 		d.LetterJob = wire.JobID{Tag: c.jobTags[q.Topic], Partition: d.Partition, Sequence: uint64(d.Sequence)}.String()
 	}
 	t, scope := c.topic(source), scopeOf(ctx)
-	// Whoever may publish to a named topic can write any origin.
-	if t == nil || q.Named && t.DeadLetterTopic != q.Topic || scope != nil && !scope.Has(source) {
+	if t == nil || scope != nil && !scope.Has(source) {
 		return
 	}
-	if slices.ContainsFunc(t.Items, func(g api.GroupOverview) bool { return g.Group == d.Group && g.Kind != api.KindPartitioned }) {
+	if q.Named {
+		d.Job = died.String()
+	} else if slices.ContainsFunc(t.Items, func(g api.GroupOverview) bool { return g.Group == d.Group && g.Kind != api.KindPartitioned }) {
 		d.Job = wire.JobID{Tag: c.jobTags[source], Partition: d.SourcePartition, Sequence: uint64(d.SourceSequence)}.String()
 	}
 }

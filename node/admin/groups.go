@@ -14,7 +14,7 @@ func groupBody(g *inspect.GroupInfo) Group {
 		Group: shownGroup(g.Name), Topic: g.Topic, Lag: g.Lag, State: g.State, Members: g.Members,
 		MembershipEpoch: g.MembershipEpoch, AssignmentEpoch: g.AssignmentEpoch,
 		Kind: groupKind(g.Name, g.Shared), Order: orderName(g.ByKey), Backlog: api.Backlog(g.Counts), GivenUp: g.GivenUp, Receives: g.Receives,
-		Held: string(g.Held),
+		Held: string(g.Held), Runnable: g.Runnable,
 	}
 	for _, id := range g.Spare {
 		b.SpareMembers = append(b.SpareMembers, Uint64(id))

@@ -87,6 +87,9 @@ var (
 	waitingJobs   = gauge("group_waiting", "Jobs of a shared group that are ready, blocked or delayed. Absent if there are none.", "topic", "group", "priority")
 	oldestWaiting = gauge("group_oldest_waiting_seconds", "Age of the oldest job of a priority that is ready or blocked.", "topic", "group", "priority")
 
+	runnable  = gauge("group_runnable", "Jobs of a shared group that are in flight, or could start if it had more workers.", "topic", "group")
+	oldestDue = gauge("group_oldest_due_seconds", "Longest time that a message has been due and unsettled. Absent if there is none.", "topic", "group")
+
 	waitingReceives = gauge("waiting_receives", "Receives that wait for a message, of all shared groups.")
 	blockedUsed     = gauge("blocked_used", "Messages of all groups that were passed over because of their keys. max_blocked bounds those of one partition.")
 	messageIDs      = gauge("message_ids_used", "Message ids that are kept for deduplication.")
@@ -346,6 +349,7 @@ func groupMetrics(e seriesSink, g *inspect.GroupStats) {
 	put(ready, float64(g.Ready))
 	if g.Shared {
 		put(groupReceives, float64(g.Receives))
+		put(runnable, float64(g.Runnable))
 		put(retrying, float64(g.Retrying))
 		put(cancelled, float64(g.Cancelled))
 		put(groupWorkers, float64(g.Workers))
@@ -371,6 +375,9 @@ func groupMetrics(e seriesSink, g *inspect.GroupStats) {
 	}
 	if g.InFlight > 0 && (!g.Shared || g.OldestDelivery > 0) {
 		put(oldestDelivery, float64(g.OldestDelivery.Millis())/1000)
+	}
+	if g.HasOldestDue {
+		put(oldestDue, float64(g.OldestDueMillis)/1000)
 	}
 	if g.HasOldest {
 		put(oldest, float64(g.OldestMillis)/1000)

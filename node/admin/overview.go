@@ -50,6 +50,7 @@ var sortKeys = map[string]func(*api.TopicOverview) float64{
 	"workers":   func(t *api.TopicOverview) float64 { return float64(t.Workers) },
 	"attention": attention,
 
+	"oldest_due":     func(t *api.TopicOverview) float64 { return float64(t.OldestDueMs) },
 	"oldest_waiting": backlogAge,
 }
 
@@ -62,7 +63,7 @@ func backlogAge(t *api.TopicOverview) float64 {
 	if t.DeadLetterTopicOf > 0 {
 		return 0
 	}
-	return float64(t.OldestMs)
+	return float64(t.OldestDueMs)
 }
 
 // attention ranks a topic by its worst trouble, and then by how much work it

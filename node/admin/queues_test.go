@@ -506,6 +506,53 @@ func TestRedriveIgnoresForgedOrigin(t *testing.T) {
 	}
 }
 
+// Goal: a dead letter that has outlived its queue does not name the job that
+// has its place in a new queue of that name.
+func TestLetterOfEarlierQueue(t *testing.T) {
+	b := newQueueBroker(t)
+	b.create("failed", api.TopicSpec{})
+	die := func() string {
+		b.create("mail", api.TopicSpec{DeadLetterTopic: "failed"})
+		b.send("mail", jobs("")...)
+		d := b.receive("mail", 1)[0]
+		b.reject("mail", d, "")
+		return d.JobID()
+	}
+	die()
+	must(b.client.DeleteTopic(t.Context(), "mail"))
+	job := die()
+	var found struct{ Items []api.DeadLetterMatch }
+	b.get("/v1/dlq/search?topic=failed&named=true", &found)
+	if len(found.Items) != 2 || found.Items[0].Job != "" || found.Items[1].Job != job {
+		t.Errorf("%+v, want no job and then %s", found.Items, job)
+	}
+}
+
+// Goal: runnable is the number of jobs that enough workers would have, before
+// and after they take them.
+func TestRunnable(t *testing.T) {
+	b := newQueueBroker(t)
+	for i, c := range []struct {
+		order, setting string
+		want           uint64
+	}{
+		{"", "fair=false", 9}, {"", "fair=true", 9}, {"", "paused=true", 0}, {"key", "fair=false", 5}, {"", "max_running=2", 2}, {"", "max_unsettled=4", 4},
+		{"", "max_rate=1/h", 1}, {"", "max_running_per_key=2", 5}, {"", "max_rate_per_key=1/h", 3},
+	} {
+		name := fmt.Sprint("q", i)
+		b.create(name, api.TopicSpec{Order: c.order}, c.setting)
+		b.send(name, append(jobs("a", "a", "a", "a", "a", "b", "", "", ""), client.Message{Key: []byte("c"), Delay: time.Hour})...)
+		before := must(b.client.Queue(t.Context(), name)).Runnable
+		taken := uint64(0)
+		for len(b.receive(name, 1)) > 0 {
+			taken++
+		}
+		if after := must(b.client.Queue(t.Context(), name)).Runnable; before != c.want || taken != c.want || after != c.want {
+			t.Errorf("%+v: %d are runnable, %d start, and then %d are runnable", c, before, taken, after)
+		}
+	}
+}
+
 // Goal: jobs that wait behind their key have no due time and are not delayed,
 // and the overview ranks a queue by them.
 func TestBlockedJobs(t *testing.T) {

@@ -75,6 +75,7 @@ func limitGroupSeries(all []inspect.GroupStats) []inspect.GroupStats {
 		other.Shared = other.Shared || g.Shared
 		other.ByKey = other.ByKey || g.ByKey
 		other.Ready += g.Ready
+		other.Runnable += g.Runnable
 		other.Blocked += g.Blocked
 		other.Retrying += g.Retrying
 		other.Priorities.Add(&g.Priorities)
@@ -97,6 +98,8 @@ func limitGroupSeries(all []inspect.GroupStats) []inspect.GroupStats {
 		other.Retries += g.Retries
 		other.OldestMillis = max(other.OldestMillis, g.OldestMillis)
 		other.HasOldest = other.HasOldest || g.HasOldest
+		other.OldestDueMillis = max(other.OldestDueMillis, g.OldestDueMillis)
+		other.HasOldestDue = other.HasOldestDue || g.HasOldestDue
 		other.OldestDelivery = max(other.OldestDelivery, g.OldestDelivery)
 	}
 	return append(series, other)

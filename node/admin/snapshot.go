@@ -230,6 +230,7 @@ func (c *snapshot) addGroup(last *snapshot, t *api.TopicOverview, g *inspect.Gro
 
 	item := api.GroupOverview{
 		Group: shownGroup(g.Name), Kind: groupKind(g.Name, g.Shared), State: g.State, Members: g.Members, Receives: g.Receives, OldestMs: g.OldestMillis,
+		OldestDueMs: g.OldestDueMillis,
 	}
 	item.Counts = api.Counts{Ready: work - min(work, g.InFlight+g.Dead), InFlight: g.InFlight, Delayed: g.Delayed, OutPerSecond: out.rate}
 	item.Blocked = g.Blocked
@@ -257,6 +258,7 @@ func (c *snapshot) addGroup(last *snapshot, t *api.TopicOverview, g *inspect.Gro
 	addCounts(&t.Counts, &item.Counts)
 	addWorkforce(&t.Workforce, item.Workforce)
 	t.OldestMs = max(t.OldestMs, item.OldestMs)
+	t.OldestDueMs = max(t.OldestDueMs, item.OldestDueMs)
 	t.Groups++
 	t.Still += count(item.Still)
 	t.Items = append(t.Items, item)

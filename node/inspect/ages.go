@@ -43,6 +43,7 @@ type ageKey struct {
 	group      op.GroupID
 	partition  uint16
 	ready      uint16 // 1 for the oldest ready message, and from 2 on for that of a priority
+	undelayed  bool   // the oldest message that had no delay
 }
 
 // agedMessage is a message whose age is wanted. Its sequence is 0 if there is
@@ -93,6 +94,14 @@ func (i *Inspector) oldest(g *machine.GroupView, p op.PartitionID, c *machine.Cu
 		}
 	}
 	return unsettled, ready
+}
+
+// dueAge returns the longest time that a message of a partition has been due,
+// in ms, if that is known.
+func (i *Inspector) dueAge(key ageKey, overdue machine.Overdue, w *Wait) (ageMillis uint64, known bool) {
+	key.undelayed = true
+	ageMillis, known = i.age(agedMessage{key, overdue.Undelayed}, w)
+	return max(ageMillis, uint64(overdue.Millis)), known || overdue.Delayed
 }
 
 // backlog returns which of a cursor's unsettled messages wait for their delay.

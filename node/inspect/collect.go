@@ -246,6 +246,7 @@ func (i *Inspector) collectGroups(q *Query, f statsFilter, w *Wait, a *Answer) b
 		}
 		if f.hasGroup(g) {
 			gs.Held, gs.Limited = i.heldBy(&g, gs.Ready), i.isLimited(&g)
+			gs.Runnable = i.runnable(&g, gs.Ready)
 			s.Groups = append(s.Groups, gs)
 		}
 	}
@@ -285,9 +286,17 @@ func (i *Inspector) addPartition(gs *GroupStats, g *machine.GroupView, p op.Part
 	}
 	gs.OldestDelivery = max(gs.OldestDelivery, i.sessions.Explain(g.ID, p).OldestDelivery)
 	unsettled, ready := i.oldest(g, p, c)
-	if age, ok := i.age(unsettled, w); ok {
+	age, known := i.age(unsettled, w)
+	if known {
 		gs.OldestMillis = max(gs.OldestMillis, age)
 		gs.HasOldest = true
+	}
+	if overdue, hasDelays := i.view.Overdue(g.ID, p, i.source.LogTime()); hasDelays {
+		age, known = i.dueAge(unsettled.key, overdue, w)
+	}
+	if known {
+		gs.OldestDueMillis = max(gs.OldestDueMillis, age)
+		gs.HasOldestDue = true
 	}
 	if age, ok := i.age(ready, w); ok {
 		gs.OldestReadyMillis = max(gs.OldestReadyMillis, age)

@@ -39,3 +39,9 @@ func (i *Inspector) counts(g *machine.GroupView, p op.PartitionID, c *machine.Cu
 	n.Ready = c.Unsettled - min(c.Unsettled, n.InFlight+n.Delayed+n.Dead)
 	return n
 }
+
+// runnable returns how many jobs of a shared group are in flight or could
+// start. ready counts its ready jobs.
+func (i *Inspector) runnable(g *machine.GroupView, ready uint64) uint64 {
+	return uint64(g.Leases) + i.view.Startable(g.ID, ready, i.source.LogTime())
+}

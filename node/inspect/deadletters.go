@@ -30,6 +30,8 @@ type DeadLetter struct {
 	Unreadable  bool
 	Envelope    format.Envelope
 	Record      format.Record // Key and Value only if the query asked for them
+	// Job is set in a named topic, if the job that has died is still known.
+	Job wire.JobID
 }
 
 // has reports whether the query asked for dead letters in state s.
@@ -120,6 +122,7 @@ func (i *Inspector) answerDeadLetters(q *Query, w *Wait, a *Answer) bool {
 			if !t.IsTwin {
 				origin := d.readOrigin(&rec)
 				_, d.Redrivable = q.RedriveTarget(i.view, &origin)
+				d.Job = i.jobOfLetter(&origin, t.ID, part, next)
 			}
 			a.DeadLetters = append(a.DeadLetters, d)
 		}
@@ -138,6 +141,25 @@ func (i *Inspector) answerDeadLetters(q *Query, w *Wait, a *Answer) bool {
 		return false
 	}
 	return true
+}
+
+// jobOfLetter returns the job that a message of a named topic is the dead
+// letter of, or the zero id. The origin alone proves nothing: its queue may
+// have been made anew since, and any publisher can write one.
+func (i *Inspector) jobOfLetter(origin *Origin, t op.TopicID, p op.PartitionID, seq op.Sequence) wire.JobID {
+	g, _ := i.view.DefaultGroup(origin.Topic)
+	if len(origin.GroupName) > 0 {
+		g, _ = i.view.GroupByName(origin.GroupName)
+	}
+	jobs, ok := i.sessions.(jobSessions)
+	if !ok || !g.Shared || uint16(origin.Partition) >= g.Partitions {
+		return wire.JobID{}
+	}
+	j, _ := i.view.Job(g.ID, origin.Partition, origin.Sequence, i.source.LogTime())
+	if l := j.Letter; l.Topic != t || l.Partition != p || l.Sequence != seq {
+		return wire.JobID{}
+	}
+	return wire.JobID{Tag: jobs.JobTag(g.Topic), Partition: uint16(origin.Partition), Sequence: uint64(origin.Sequence)}
 }
 
 // deadLetterState returns the state of a dead letter. In a named dead-letter

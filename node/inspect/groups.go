@@ -27,6 +27,7 @@ type GroupInfo struct {
 	Counts        Counts
 	GivenUp       uint64 // messages that it has made dead letters of
 	Receives      int    // that wait
+	Runnable      uint64 // jobs of a shared group that are in flight or could start
 }
 
 // GroupPartition is one partition of a group. Member is 0 where it has no
@@ -182,5 +183,6 @@ func (i *Inspector) groupInfo(g machine.GroupView) GroupInfo {
 		info.Counts.add(i.counts(&g, op.PartitionID(p), &c))
 	}
 	info.Held = i.heldBy(&g, info.Counts.Ready)
+	info.Runnable = i.runnable(&g, info.Counts.Ready)
 	return info
 }

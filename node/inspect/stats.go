@@ -143,4 +143,10 @@ type GroupStats struct {
 	Priorities Priorities // of a shared group
 	Limited    bool       // it has a limit on its running jobs or their rate
 	Failures   uint64     // as in session.SharedExplain
+	Runnable   uint64     // as in GroupInfo
+
+	// OldestDueMillis is the longest time that an unsettled message has been
+	// due, if HasOldestDue is set.
+	OldestDueMillis uint64
+	HasOldestDue    bool
 }

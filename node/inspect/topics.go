@@ -29,7 +29,8 @@ type TopicInfo struct {
 	Counts   Counts
 	Receives int
 	Paused   bool
-	HeldBy   Hold // as GroupInfo.Held
+	HeldBy   Hold   // as GroupInfo.Held
+	Runnable uint64 // as in GroupInfo
 }
 
 // Held describes the messages that a partition stores.

@@ -126,3 +126,73 @@ func (v View) Backlog(id op.GroupID, p op.PartitionID, now op.LogMillis) (b Back
 	b.Next.Due = v.logTimeOf(b.Next.Due)
 	return b
 }
+
+// Overdue tells which unsettled message of a partition has been due longest:
+// either one that had a delay, or the oldest that had none.
+type Overdue struct {
+	Delayed   bool         // one that had a delay is due
+	Millis    op.LogMillis // since the first of those came due
+	Undelayed op.Sequence  // or 0; it is due since its record's timestamp
+}
+
+// overdueWalkMax bounds the messages that Overdue looks at in each list.
+const overdueWalkMax = 64
+
+// Overdue returns false if the partition knows of no delays. Every message is
+// then due since its publish.
+func (v View) Overdue(id op.GroupID, p op.PartitionID, now op.LogMillis) (Overdue, bool) {
+	g := v.m.groups.find(id)
+	key, c := partitionKey{g.topic, p}, g.cursor(p)
+	w := overdueWalk{pending: v.m.delays.schedules[key], past: v.m.delays.history.of(key), now: now + v.Downtime()}
+	if w.pending == nil && w.past == nil {
+		return Overdue{}, false
+	}
+
+	// The delivered and the unreached messages are in the order of their
+	// publishes. So none behind an undelayed one has been due longer than that.
+	for n := c.head; n != 0 && w.seen < overdueWalkMax; n = v.m.ledger.at(n).next {
+		if !w.note(v.m.ledger.at(n).seq) {
+			break
+		}
+	}
+	for seq, end := c.next, w.seen+overdueWalkMax; w.seen < end; seq++ {
+		if w.pending != nil {
+			seq = v.firstUndelayed(key, seq)
+		}
+		seq = v.m.skipSettled(g, p, seq)
+		if seq > v.LastSeq(g.topic, p) || !w.note(seq) {
+			break
+		}
+	}
+	if d := c.deferred; d != nil {
+		if r, ok := d.runs.from(0); ok {
+			w.note(r.first)
+		}
+		if d.delayed() > 0 && d.earliest().Due <= w.now {
+			w.note(d.earliest().Sequence)
+		}
+	}
+	v.m.work.Visit(w.seen / pairsPerVisit)
+	return w.Overdue, true
+}
+
+// overdueWalk is the progress of Overdue. now is a delay time.
+type overdueWalk struct {
+	Overdue
+	pending, past *schedule
+	now           op.LogMillis
+	seen          int
+}
+
+// note takes an unsettled message into account, and reports whether it had a
+// delay.
+func (w *overdueWalk) note(seq op.Sequence) bool {
+	w.seen++
+	due := cmp.Or(w.past.dueTime(seq), w.pending.dueTime(seq))
+	if due == 0 {
+		w.Undelayed = lowest(w.Undelayed, seq)
+	} else if due <= w.now {
+		w.Delayed, w.Millis = true, max(w.Millis, w.now-due)
+	}
+	return due != 0
+}

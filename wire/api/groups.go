@@ -69,6 +69,9 @@ type Group struct {
 	GivenUp uint64 `json:"given_up"`
 	// Receives is how many receives of a shared group wait for a message.
 	Receives int `json:"receives"`
+	// Runnable is how many jobs of a shared group are in flight, or could start
+	// if it had more workers. Scale workers by it.
+	Runnable uint64 `json:"runnable"`
 	// Held is set while a pause or a limit keeps all its jobs from starting:
 	// paused, running_limit, rate_limit, key_running_limit or key_rate_limit.
 	Held string `json:"held,omitempty"`

@@ -71,6 +71,8 @@ type TopicOverview struct {
 	LettersShared   bool   `json:"letters_shared,omitempty"`
 	// DeadLetterTopicOf counts the topics whose dead letters it gets.
 	DeadLetterTopicOf int `json:"dead_letter_topic_of,omitempty"`
+	// OldestDueMs is the largest of its groups.
+	OldestDueMs uint64 `json:"oldest_due_ms"`
 }
 
 // GroupOverview is a group in /v1/overview.
@@ -93,6 +95,9 @@ type GroupOverview struct {
 	Limited bool `json:"limited,omitempty"`
 	// BlockingJob is as in Explanation, if the group is stalled.
 	BlockingJob string `json:"blocking_job,omitempty"`
+	// OldestDueMs is the longest time that an unsettled message has been due.
+	// Unlike OldestMs it leaves out the delay of a message.
+	OldestDueMs uint64 `json:"oldest_due_ms"`
 	Workforce
 }
 

@@ -94,7 +94,8 @@ type Queue struct {
 	Receives int `json:"receives"`
 	// Paused says that the default group starts no job.
 	Paused bool `json:"paused"`
-	// Held and Priorities are those of its default Group.
+	// Runnable, Held and Priorities are those of its default Group.
+	Runnable   uint64          `json:"runnable"`
 	Held       string          `json:"held,omitempty"`
 	Priorities []PriorityCount `json:"priorities,omitempty"`
 

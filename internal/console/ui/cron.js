@@ -24,6 +24,8 @@ function values(field, unit, names) {
   /** @param {string} text */
   const name = (text) => names?.[Number(text)] ?? names?.find((n) => n.toLowerCase().startsWith(text.toLowerCase())) ?? text;
   return list.format(field.split(",").map((part) => {
+    const [weekday, nth] = part.split("#");
+    if (nth) return `the ${/l/i.test(nth) ? "last" : ordinal(Number(nth))} ${name(weekday)} of the month`;
     const [range, step] = part.split("/");
     const span = range.split("-").map(name).join(" to ");
     if (step) return `every ${ordinal(Number(step))} ${unit}${isAny(range) ? "" : ` from ${span}`}`;

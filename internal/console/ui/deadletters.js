@@ -256,7 +256,9 @@ class DeadLetterList {
     if (!d) return undefined;
     const topic = this.store.named ? d.source_topic : this.view.topic;
     const origin = { topic, partition: d.source_partition, sequence: d.source_sequence };
-    const message = topic ? link("message", origin, `message ${d.source_sequence} of partition ${d.source_partition}`) : "published here";
+    const place = topic ? `message ${d.source_sequence} of partition ${d.source_partition}` : "published here";
+    // A named topic outlives its sources, so another message may have that place now.
+    const message = this.store.named ? place : link("message", origin, place);
     return h("div", { class: "detail" },
       d.text && h("pre", { class: "error all", tabindex: 0 }, d.text),
       h("div", {}, facts(d, [

@@ -66,7 +66,7 @@ export function overviewPage({ root, me }) {
     update(numbers, tiles(sums, address("dead"), sums.queues > 0), await attention(worst, mayRead), queues.matched > 0 && queueTable(queues));
     update(backlogs,
       ranking("Largest backlog", largest.items, (t) => t.ready + t.blocked, number),
-      ranking("Oldest backlog", oldest.items, (t) => (t.dead_letter_topic_of ? 0 : t.oldest_ms), duration));
+      ranking("Oldest backlog", oldest.items, (t) => (t.dead_letter_topic_of ? 0 : t.oldest_due_ms), duration));
   };
 }
 

@@ -149,7 +149,7 @@ function facts(t, g, sums, group) {
     sums && h("span", {}, status(sums)),
     (group !== "" || t.groups > 1) && fact("Group", link("group", { topic, group }, groupName(group))),
     sums && [
-      fact("Oldest", sums.oldest_ms > 0 ? duration(sums.oldest_ms) : "–"),
+      fact("Oldest", sums.oldest_due_ms > 0 ? duration(sums.oldest_due_ms) : "–"),
       fact("Done", rate(sums.done_per_second)), fact("Failed", rate(sums.failed_per_second)),
       fact("Workers", link("workers", { topic }, number(sums.workers))),
     ],

@@ -116,7 +116,7 @@ export async function change(what, store, chosen) {
   if (store.named && chosen.letters?.length && !chosen.letters.some((d) => (what === purge ? d.letter_job : d.job))) {
     throw new Error(what === purge
       ? `${store.topic} is a log, so its messages cannot be purged one by one`
-      : `these dead letters name no job of a queue that you may use: try "Redrive all" on the page of ${store.topic}`);
+      : `these dead letters name no job that still exists in a queue that you may use: try "Redrive all" on the page of ${store.topic}`);
   }
   if (!await ask(`${verb} ${counted(count, "dead letter")} of ${topic}?`, what.consequence, `${verb} ${number(count)}`, what.kind)) return false;
 

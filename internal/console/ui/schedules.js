@@ -44,8 +44,9 @@ export function schedulesPage(view) {
   /** @type {(s: QueueSchedule, title: string, verb: string) => Child} */
   const button = (s, title, verb) => {
     const onclick = action(async () => {
-      const { skipped } = await post(`${pathOf(s.topic, s.name)}/${verb}`, {});
-      if (skipped) toast(`No job was made: the last job of ${s.name} has not ended.`, "warn");
+      const { skipped, warning } = await post(`${pathOf(s.topic, s.name)}/${verb}`, {});
+      if (warning) toast(`${skipped ? "No job was made" : "A job was made"}, and ${warning}.`, "warn");
+      else if (skipped) toast(`No job was made: the last job of ${s.name} has not started.`, "warn");
       else toast(verb === "run" ? `${s.name} has made a job.` : `${s.name} is ${verb}d.`);
       await refresh();
     });
@@ -91,6 +92,7 @@ export function schedulePage({ root, topic, params, me }) {
     const s = name ? await get(pathOf(topic, name)) : undefined;
     if (!editor.hasChildNodes()) editor.append(scheduleForm(topic, s, me.may.includes("publish")));
     update(runs, s && card(inWords(s) + (s.cron ? `, ${s.tz}` : ""), h("dl", {},
+      s.warnings && [h("dt", {}, "Warning"), h("dd", {}, s.warnings.join("; "))],
       h("dt", {}, "Next runs"), h("dd", {}, s.paused ? "none: it is paused" : s.next.map((t) => h("div", {}, time(t)))),
       h("dt", {}, "Last run"), h("dd", {}, s.last_job ? link("job", { topic, job: s.last_job.job }, time(s.last_job.time)) : "none"),
       h("dt", {}, "Jobs"), h("dd", {}, number(s.counts.jobs)),
@@ -131,14 +133,15 @@ function scheduleForm(topic, s, mayChange) {
     const path = pathOf(topic, s?.name ?? name.value.trim());
     if (!s && await exists(path)) throw new Error("the queue has a schedule with this name: edit that one");
     const isCron = /^@|\s/.test(when.value.trim());
-    await put(path, {
+    const { warnings } = await put(path, {
       ...(isCron ? { cron: when.value.trim(), tz: tz.value.trim() } : { every: when.value.trim() }),
       priority: priority.value, overlap: overlap.value, missed: missed.value,
       key: key.value === before.key ? s?.key : key.value, key_encoding: s?.key_encoding,
       value: value.value === before.value ? s?.value : value.value, value_encoding: s?.value_encoding,
       headers: headers.value === before.headers ? s?.headers : headers.value.split("\n").filter((line) => line.trim()).map(parseHeader),
     });
-    toast("The schedule is saved.");
+    if (warnings) toast(`The schedule is saved, but ${warnings.join("; and ")}.`, "warn");
+    else toast("The schedule is saved.");
     location.hash = address("schedules", { topic });
   };
   const drop = action(async () => {

@@ -42,7 +42,7 @@ function groupTable(t) {
       ...(t.blocked > 0 ? [{ title: "Blocked", kind: "number", cell: (/** @type {GroupOverview} */ g) => figure(g.blocked) }] : []),
       { title: "In flight", kind: "number wide", cell: (g) => figure(g.in_flight) },
       { title: "Delayed", kind: "number wide", cell: (g) => figure(g.delayed + g.retrying) },
-      { title: "Oldest", kind: "number", cell: (g) => figure(g.oldest_ms, duration) },
+      { title: "Oldest", kind: "number", cell: (g) => figure(g.oldest_due_ms, duration) },
       { title: "Out", kind: "number wide", cell: (g) => figure(g.out_per_second, rate) },
     ], t.items, (g) => g.still && whyStill(t, g)),
     t.groups > t.items.length && note(`${counted(t.groups - t.items.length, "group")} with less to do are left out.`),
