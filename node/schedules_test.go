@@ -231,7 +231,7 @@ func TestAgeSinceDue(t *testing.T) {
 	p = h.connect()
 	p.join(p.declare("q", 1), "g", 1, 10)
 	p.ok((&wire.Pub{TopicID: topic}).Append(nil))
-	p.pull(1)
+	p.consume(1)
 	var minutes []uint64
 	for _, g := range h.mustAsk(inspect.Query{Kind: inspect.QueryStats}).Stats.Groups {
 		minutes = append(minutes, g.OldestMillis/60_000, g.OldestDueMillis/60_000)

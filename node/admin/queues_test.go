@@ -542,12 +542,12 @@ func TestRunnable(t *testing.T) {
 		name := fmt.Sprint("q", i)
 		b.create(name, api.TopicSpec{Order: c.order}, c.setting)
 		b.send(name, append(jobs("a", "a", "a", "a", "a", "b", "", "", ""), client.Message{Key: []byte("c"), Delay: time.Hour})...)
-		before := must(b.client.Queue(t.Context(), name)).Runnable
+		before := must(b.admin.Queue(t.Context(), name)).Runnable
 		taken := uint64(0)
 		for len(b.receive(name, 1)) > 0 {
 			taken++
 		}
-		if after := must(b.client.Queue(t.Context(), name)).Runnable; before != c.want || taken != c.want || after != c.want {
+		if after := must(b.admin.Queue(t.Context(), name)).Runnable; before != c.want || taken != c.want || after != c.want {
 			t.Errorf("%+v: %d are runnable, %d start, and then %d are runnable", c, before, taken, after)
 		}
 	}
