@@ -101,9 +101,9 @@ func (r *run) clients(ctx context.Context) error {
 // buildTypeScript compiles the client of this checkout into the run's
 // directory.
 func (r *run) buildTypeScript(ctx context.Context, modules string) error {
-	tsc := exec.CommandContext(ctx, filepath.Join(modules, ".bin/tsc"), "-p", "../clients/typescript",
-		"--outDir", filepath.Join(r.dir, "mortarmq"), "--typeRoots", filepath.Join(modules, "@types"))
-	if out, err := tsc.CombinedOutput(); err != nil {
+	build := exec.CommandContext(ctx, "node", "../clients/typescript/build.cjs", filepath.Join(r.dir, "mortarmq"))
+	build.Env = append(os.Environ(), "NODE_PATH="+modules)
+	if out, err := build.CombinedOutput(); err != nil {
 		return fmt.Errorf("building the TypeScript client: %w\n%s", err, out)
 	}
 	return os.WriteFile(filepath.Join(r.dir, "mortarmq/package.json"), []byte(`{"type": "module"}`), 0o644)

@@ -1,5 +1,7 @@
+import type { ClientOptions } from "./nodes.js";
+import { checkOptions } from "./options.js";
 import { Queue } from "./queue.js";
-import { Transport, type ClientOptions } from "./transport.js";
+import { Transport } from "./transport.js";
 
 /** A broker or a cluster. It connects on demand, and one serves a whole process. */
 export class Client {
@@ -8,6 +10,7 @@ export class Client {
   readonly #queues = new Map<string, Queue>();
 
   constructor(options: ClientOptions = {}) {
+    checkOptions("Client", options, { url: 1, token: 1, tokenFile: 1, caFile: 1, certFile: 1, keyFile: 1, serverName: 1, timeout: 1 });
     this.#transport = new Transport(options);
   }
 

@@ -1,5 +1,3 @@
-import type { JobInfo } from "./handle.js";
-
 /** The base of all errors. The message is the broker's, if it has answered. */
 export class MortarMQError extends Error {
   override name = "MortarMQError";
@@ -42,17 +40,6 @@ export class UnavailableError extends MortarMQError {
   outcomeUnknown = this.message.includes("outcome is unknown");
 }
 
-/** A job whose result was awaited has ended, and is not `done`. */
-export class JobFailedError extends MortarMQError {
-  override name = "JobFailedError";
-  readonly job: JobInfo;
-
-  constructor(job: JobInfo) {
-    super("JOB_FAILED", `job ${job.id} is ${job.state}${job.error ? `: ${job.error}` : ""}`);
-    this.job = job;
-  }
-}
-
 /** An error as the broker writes it. */
 export interface WireError {
   name: string;
@@ -79,6 +66,12 @@ export function fromWire({ name, message }: WireError, status = 0): MortarMQErro
   return new type(name, message, status);
 }
 
+/** Lets an error cross to another thread, where fromWire restores it. */
+export function toWire(error: unknown): WireError & { status: number } {
+  if (error instanceof MortarMQError) return { name: error.code, message: error.message, status: error.status };
+  return { name: "INTERNAL", message: (error instanceof Error && error.stack) || String(error), status: 200 };
+}
+
 /** Copies an error that arose in a callback, so that its stack shows the caller who awaits it. */
 export function withCallersStack(error: unknown): unknown {
   if (!(error instanceof MortarMQError)) return error;
@@ -88,4 +81,10 @@ export function withCallersStack(error: unknown): unknown {
 /** Returns the error for an argument that is refused before it is sent. */
 export function invalid(message: string): InvalidError {
   return new InvalidError("MALFORMED_PAYLOAD", message);
+}
+
+/** Copies an error as an outage. */
+export function unavailable(error: MortarMQError, outcomeUnknown: boolean): UnavailableError {
+  const { code, message, status, cause } = error;
+  return Object.assign(new UnavailableError(code, message, status), { outcomeUnknown }, cause === undefined ? {} : { cause });
 }

@@ -58,7 +58,7 @@ export class RetryLater extends Error {
   override name = "RetryLater";
   readonly delayMillis: number;
 
-  constructor(delay: Duration, message = "the handler has asked for a retry", options?: ErrorOptions) {
+  constructor(delay: Duration, message = "the handler has asked for a retry", options?: { cause?: unknown }) {
     super(message, options);
     this.delayMillis = millis("the delay of RetryLater", delay, 0, "24h");
   }

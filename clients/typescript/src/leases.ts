@@ -1,10 +1,16 @@
 import { randomUUID } from "node:crypto";
+import { setMaxListeners } from "node:events";
+import { performance } from "node:perf_hooks";
+import { clearInterval, clearTimeout, setInterval, setTimeout } from "node:timers";
 import { setTimeout as sleep } from "node:timers/promises";
 import type { MessagePort } from "node:worker_threads";
-import { fromWire, MortarMQError, NotFoundError, UnavailableError, type WireError } from "./errors.js";
+import { fromWire, MortarMQError, NotFoundError, toWire, UnavailableError, type WireError } from "./errors.js";
 import type { Delivery } from "./job.js";
+import { shorten } from "./log.js";
+import type { ClientOptions } from "./nodes.js";
 import type { Encoded } from "./payload.js";
-import { Transport, type Call, type ClientOptions, type Outcomes } from "./transport.js";
+import { isForeign, Transport, type Call, type Outcomes } from "./transport.js";
+import type { Neighbour, Turn } from "./turn.js";
 
 export interface LeaseOptions {
   client: ClientOptions;
@@ -13,6 +19,12 @@ export interface LeaseOptions {
   worker: string;
   concurrency: number;
   leaseMillis: number | undefined;
+}
+
+/** The message that adds a worker to the thread. */
+export interface Start {
+  port: MessagePort;
+  options: LeaseOptions;
 }
 
 /** How a job has ended here. Without `nack` it is acknowledged. */
@@ -30,6 +42,7 @@ export type Notice =
   | { kind: "jobs"; deliveries: Delivery[] }
   | { kind: "abort"; receipt: string; code: "JOB_CANCELLED" | "LEASE_LOST"; message: string }
   | { kind: "warning"; message: string }
+  | { kind: "error"; message: string; error: WireError & { status: number } }
   | { kind: "stopped"; error?: WireError & { status: number } }
   | { kind: "ended" };
 
@@ -40,30 +53,42 @@ interface Lease {
 }
 
 const receiptsMax = 1024;
-// JSON may escape a character sixfold, and an ack has at most 8 MiB.
-const resultCharsMax = 1 << 20;
+// An ack then usually passes a proxy that takes 1 MiB.
+const resultCharsMax = 1 << 19;
+const shortErrorChars = 400;
 const settlesAtOnce = 16;
 const pollMillis = 20_000;
 // A cancel arrives with a renewal, so even a long lease is renewed this often.
 const renewMillisMax = 2000;
 const endMillisMax = 10_000;
+const suspectDelay = "5s";
 
 /**
  * The broker's side of a worker: it receives jobs, renews their leases and
- * settles them. It runs in a thread of its own, so that a handler that blocks
+ * settles them. It runs in another thread, so that a handler that blocks
  * the event loop loses no lease.
  */
-export class Leases {
+export class Leases implements Neighbour {
   readonly #options: LeaseOptions;
   readonly #send: (notice: Notice) => void;
   readonly #transport: Transport;
   readonly #held = new Map<string, Lease>();
-  readonly #stopping = new AbortController();
+  readonly #turn: Turn;
   readonly #ending = new AbortController();
+  #stopping = false;
+  /** Aborts the open receive, at a stop or a pause. */
+  #interrupt = new AbortController();
+  #receiving = false;
+  /** A repeat with the same id gets the jobs of an answer that was lost. */
+  #receiveId = randomUUID();
+  /** The receipt of the suspect that runs with the turn. */
+  #suspect: string | undefined;
   /** That of the latest delivery. It follows the queue's setting. */
   #leaseMillis = 0;
   #renewAt = Infinity;
   #lastRenewal = { pending: false };
+  /** Counts the renewals that a broker has answered. */
+  #renewals = 0;
   /** Jobs for which the Worker has not sent an outcome. */
   #running = 0;
   #outcomes: Outcome[] = [];
@@ -71,64 +96,100 @@ export class Leases {
   #lastTrouble = "";
   /** Wakes the one caller of #until. */
   #wake = () => {};
-  readonly #ticker = setInterval(() => this.#tick(), 50);
+  /** It runs only while jobs are held, so an idle worker costs nothing. */
+  #ticker: NodeJS.Timeout | undefined;
 
-  constructor(port: MessagePort, options: LeaseOptions) {
+  constructor(port: MessagePort, options: LeaseOptions, turn: Turn) {
     this.#options = options;
     this.#send = port.postMessage.bind(port);
-    this.#transport = new Transport(options.client);
+    this.#transport = new Transport(options.client, {});
+    this.#turn = turn;
+    turn.workers.add(this);
+    setMaxListeners(0, this.#ending.signal);
     port.on("message", (command: Command) => {
-      if (command.kind === "settle") this.#accept(command.outcomes);
-      else if (command.kind === "stop") this.#stopping.abort();
-      else void this.#end().then(() => port.close());
+      if (command.kind === "settle") {
+        this.#accept(command.outcomes);
+      } else if (command.kind === "stop") {
+        this.#stopping = true;
+        this.#interrupt.abort();
+      } else {
+        void this.#end();
+      }
       this.#wake();
     });
   }
 
+  isQuiet(ageMillis: number): boolean {
+    return !this.#receiving && [...this.#held.values()].every((lease) => lease.state !== "settling" && performance.now() - lease.since >= ageMillis);
+  }
+
+  onPause(): void {
+    if (this.#turn.pauses(this)) this.#interrupt.abort();
+    this.#wake();
+  }
+
   /** Receives until the Worker stops it, or the broker refuses for good. */
   async run(): Promise<void> {
-    const { concurrency, path } = this.#options;
-    const { signal } = this.#stopping;
-    // Unsettled jobs count too, or a worker whose acks fail would take ever more.
-    const room = () => Math.min(concurrency - this.#running, 2 * concurrency - this.#held.size, receiptsMax);
-    let id = randomUUID();
     let served = false;
-    let error: MortarMQError | undefined;
+    let error: unknown;
     while (!error) {
-      await this.#until(() => room() > 0 || signal.aborted);
-      if (signal.aborted) break;
+      await this.#until(() => this.#stopping || (this.#room() > 0 && !this.#turn.pauses(this)));
+      if (this.#stopping) break;
+      if (this.#turn.pauses(this)) continue;
+      if (this.#interrupt.signal.aborted) this.#interrupt = new AbortController();
+      const { signal } = this.#interrupt;
       try {
-        // At the start and after an outage, a poll that returns at once shows that the broker serves.
-        const receive = () => this.#receive(id, room(), served && !this.#lastTrouble ? pollMillis : 0, signal);
-        const deliveries = await (served ? receive() : this.#transport.withQueue(path, receive, signal));
-        id = randomUUID();
+        const deliveries = await this.#poll(served, signal);
+        if (signal.aborted) {
+          this.#release(deliveries);
+          continue;
+        }
         served = true;
         this.#trouble("");
         await this.#dispatch(deliveries);
       } catch (cause) {
-        if (signal.aborted) {
-          // The aborted receive may have leased jobs. Its repeat gets them.
-          this.#release(await this.#receive(id, room(), 0, AbortSignal.timeout(1000)).catch(() => []));
-        } else if (cause instanceof UnavailableError || (cause instanceof NotFoundError && served)) {
+        if (cause instanceof UnavailableError || (cause instanceof NotFoundError && served)) {
           // A queue that an operator has deleted is awaited, not made again.
           this.#trouble(cause.code, cause.message);
           await sleep(cause instanceof NotFoundError ? 1000 : 100, undefined, { signal }).catch(() => {});
         } else {
-          error = cause instanceof MortarMQError ? cause : new MortarMQError("INTERNAL", String(cause), 200);
+          error = cause;
         }
       }
     }
-    this.#send({ kind: "stopped", error: error && { name: error.code, message: error.message, status: error.status } });
+    this.#send({ kind: "stopped", error: error ? toWire(error) : undefined });
   }
 
-  /** A repeat with the same id gets the jobs of an answer that was lost. */
-  async #receive(id: string, max: number, waitMillis: number, signal: AbortSignal): Promise<Delivery[]> {
+  #room(): number {
+    const { concurrency } = this.#options;
+    // Unsettled jobs count too, or a worker whose acks fail would take ever more.
+    return Math.min(concurrency - this.#running, 2 * concurrency - this.#held.size, receiptsMax);
+  }
+
+  async #poll(served: boolean, signal: AbortSignal): Promise<Delivery[]> {
+    // At the start and after an outage, a poll that returns at once shows that the broker serves.
+    const receive = () => this.#receive(served && !this.#lastTrouble ? pollMillis : 0, signal);
+    this.#receiving = true;
+    try {
+      return await (served ? receive() : this.#transport.withQueue(this.#options.path, receive, signal));
+    } catch (error) {
+      if (!signal.aborted) throw error;
+      // The aborted receive may have leased jobs. Its repeat gets them.
+      return await this.#receive(0, AbortSignal.timeout(1000)).catch(() => []);
+    } finally {
+      this.#receiving = false;
+    }
+  }
+
+  async #receive(waitMillis: number, signal: AbortSignal): Promise<Delivery[]> {
     const { path, group, worker, leaseMillis } = this.#options;
-    const query = { group, worker, max, wait: `${waitMillis}ms`, lease: leaseMillis && `${leaseMillis}ms` };
+    const query = { group, worker, max: this.#room(), lease: leaseMillis && `${leaseMillis}ms` };
     // The short timeout only brings an outage into the log soon.
-    const call = { query, idempotencyKey: id, waitMillis, timeoutMillis: 3000, answerMillis: waitMillis + 20_000, signal };
+    const call = { expect: "items", query, idempotencyKey: this.#receiveId, waitMillis, timeoutMillis: 3000, answerMillis: waitMillis + 20_000, signal };
     const { items } = await this.#transport.call<{ items: Delivery[] }>("POST", `${path}/receive`, call);
+    this.#receiveId = randomUUID();
     if (items.length === 0) return items;
+    this.#ticker ??= setInterval(() => this.#tick(), 50);
     const since = performance.now();
     this.#leaseMillis = items[0]!.lease_ms;
     this.#renewAt = Math.min(this.#held.size > 0 ? this.#renewAt : Infinity, since + this.#renewMillis());
@@ -144,17 +205,38 @@ export class Leases {
     if (!suspect) return;
     this.#release(further);
     const lease = this.#held.get(suspect.receipt)!;
-    const isOld = (other: Lease) => performance.now() - other.since > 10 * this.#leaseMillis;
-    const stopping = () => this.#stopping.signal.aborted;
-    await this.#until(() => stopping() || [...this.#held.values()].every((other) => other === lease || isOld(other)));
-    if (lease.state !== "running") return this.#release([suspect]);
+    const isOff = () => this.#stopping || lease.state !== "running" || this.#turn.isWithOther(this);
+    await this.#until(() => isOff() || [...this.#held.values()].every((other) => other === lease || this.#isStuck(other)));
+    if (isOff()) return this.#release([suspect]);
+
+    this.#turn.take(this);
+    await this.#until(() => isOff() || this.#turn.isClear());
+    if (isOff()) {
+      this.#turn.end();
+      return this.#release([suspect]);
+    }
     lease.since = performance.now();
+    this.#suspect = suspect.receipt;
     this.#send({ kind: "jobs", deliveries: [suspect] });
-    await this.#until(() => stopping() || !this.#held.has(suspect.receipt) || isOld(lease));
+    await this.#until(() => this.#stopping || this.#suspect === undefined);
+  }
+
+  #isStuck(lease: Lease): boolean {
+    return performance.now() - lease.since > 10 * this.#leaseMillis;
+  }
+
+  #endTurnIfOver(): void {
+    if (this.#suspect === undefined) return;
+    const lease = this.#held.get(this.#suspect);
+    if (lease && lease.state !== "lost" && !this.#isStuck(lease)) return;
+    this.#suspect = undefined;
+    this.#turn.end();
   }
 
   #release(deliveries: Delivery[]): void {
-    this.#accept(deliveries.map(({ receipt }) => ({ receipt, nack: { release: true } })));
+    // Held here, a suspect would lose an attempt if another worker's crashes the process. The delay keeps it away.
+    const delay = this.#turn.isWithOther(this) ? suspectDelay : undefined;
+    this.#accept(deliveries.map(({ receipt, suspect }) => ({ receipt, nack: { release: true, delay: suspect ? delay : undefined } })));
   }
 
   #renewMillis(): number {
@@ -162,8 +244,15 @@ export class Leases {
   }
 
   #tick(): void {
+    this.#endTurnIfOver();
+    this.#turn.tick();
     this.#wake();
-    if (this.#held.size === 0 || performance.now() < this.#renewAt) return;
+    if (this.#held.size === 0) {
+      clearInterval(this.#ticker);
+      this.#ticker = undefined;
+      return;
+    }
+    if (performance.now() < this.#renewAt) return;
     this.#renewAt = performance.now() + this.#renewMillis();
     const receipts = [...this.#held].filter(([, lease]) => lease.state !== "lost").map(([receipt]) => receipt);
     // The node may hang, so this renewal goes to the next one. Or it may be
@@ -177,7 +266,9 @@ export class Leases {
   }
 
   async #renew(receipts: string[]): Promise<void> {
-    const errors = await this.#post("extend", receipts, { lease: `${this.#leaseMillis}ms` }, { timeoutMillis: this.#renewMillis(), answerMillis: 8000 });
+    const toBody = (part: string[]) => ({ receipts: part, lease: `${this.#leaseMillis}ms` });
+    const errors = await this.#post("extend", receipts, toBody, { timeoutMillis: this.#renewMillis(), answerMillis: 8000 });
+    if (errors.includes(undefined)) this.#renewals++;
     for (const [i, receipt] of receipts.entries()) {
       const lease = this.#held.get(receipt);
       const error = errors[i];
@@ -222,9 +313,10 @@ export class Leases {
 
   async #settle(batch: Outcome[]): Promise<void> {
     const { nack, result } = batch[0]!;
-    const results = result && Object.fromEntries(batch.map((o) => [o.receipt, o.result!.value]));
-    const fields = nack ?? { results, results_encoding: result?.value_encoding };
-    const errors = await this.#post(nack ? "nack" : "ack", batch.map((o) => o.receipt), fields, { timeoutMillis: 20_000 });
+    const renewals = this.#renewals;
+    const errors = await this.#post(nack ? "nack" : "ack", batch, settleBody, { timeoutMillis: 20_000 });
+    // A firewall that objects to this body lets renewals pass, so the jobs would be held for ever.
+    const isFiltered = (error: MortarMQError) => isForeign(error) && [400, 403, 406].includes(error.status) && this.#renewals - renewals >= 5;
 
     const again: Outcome[] = [];
     for (const [i, outcome] of batch.entries()) {
@@ -233,16 +325,21 @@ export class Leases {
       // UNKNOWN_DELIVERY is the answer to a repeat whose first try has counted.
       if (!error || error.code === "UNKNOWN_DELIVERY") {
         this.#held.delete(outcome.receipt);
-      } else if (error instanceof UnavailableError) {
+      } else if (error instanceof UnavailableError && !isFiltered(error)) {
         again.push(outcome);
       } else if (result && error.code !== "STALE_OWNER") {
-        this.#send({ kind: "warning", message: `the result of job ${job} is dropped: ${error.message}` });
+        this.#send({ kind: "error", message: `the result of job ${job} is dropped`, error: toWire(error) });
         again.push({ receipt: outcome.receipt });
+      } else if (nack?.text && isForeign(error)) {
+        // The log has the whole error. The broker gets its ends, or else none of it.
+        const text = nack.text.length > 2 * shortErrorChars ? shorten(nack.text, shortErrorChars) : undefined;
+        again.push({ receipt: outcome.receipt, nack: { ...nack, text } });
       } else {
         this.#send({ kind: "warning", message: `job ${job} could not be settled, and may run again: ${error.message}` });
         this.#held.delete(outcome.receipt);
       }
     }
+    this.#endTurnIfOver();
     this.#wake();
     if (again.length === 0) return;
     setTimeout(() => {
@@ -251,14 +348,18 @@ export class Leases {
     }, 200);
   }
 
-  /** Returns the error of each receipt. */
-  async #post(action: string, receipts: string[], fields: object, patience: Call): Promise<(MortarMQError | undefined)[]> {
-    const call = { body: { receipts, ...fields }, ...patience, signal: this.#ending.signal };
+  /** Returns the error of each item. A batch that is too large for a proxy is sent in halves. */
+  async #post<T>(action: string, batch: T[], toBody: (part: T[]) => object, patience: Partial<Call>): Promise<(MortarMQError | undefined)[]> {
+    const call = { ...patience, expect: batch.length, body: toBody(batch), signal: this.#ending.signal };
     try {
       const { items } = await this.#transport.call<Outcomes>("POST", `${this.#options.path}/${action}`, call);
       return items.map((item) => item.error && fromWire(item.error));
     } catch (cause) {
-      return receipts.map(() => (cause instanceof MortarMQError ? cause : new UnavailableError("UNREACHABLE", String(cause))));
+      if (cause instanceof MortarMQError && cause.status === 413 && batch.length > 1) {
+        const halves = [batch.slice(0, batch.length >> 1), batch.slice(batch.length >> 1)];
+        return (await Promise.all(halves.map((half) => this.#post(action, half, toBody, patience)))).flat();
+      }
+      return batch.map(() => (cause instanceof MortarMQError ? cause : new UnavailableError("UNREACHABLE", String(cause))));
     }
   }
 
@@ -272,6 +373,9 @@ export class Leases {
     clearInterval(this.#ticker);
     if (this.#held.size > 0) this.#send({ kind: "warning", message: `no broker has taken the outcome of ${this.#held.size} jobs: they may run again` });
     this.#ending.abort();
+    this.#turn.workers.delete(this);
+    if (this.#suspect !== undefined) this.#turn.end();
+    this.#suspect = undefined;
     this.#transport.close();
     this.#send({ kind: "ended" });
   }
@@ -286,6 +390,12 @@ export class Leases {
     this.#lastTrouble = code;
     this.#send({ kind: "warning", message: code ? `${message}; the worker keeps trying` : "the broker serves again" });
   }
+}
+
+function settleBody(batch: Outcome[]): object {
+  const { nack, result } = batch[0]!;
+  const results = result && Object.fromEntries(batch.map((o) => [o.receipt, o.result!.value]));
+  return { receipts: batch.map((o) => o.receipt), ...nack, results, results_encoding: result?.value_encoding };
 }
 
 /** Groups outcomes into requests. One request has one set of options. */

@@ -1,7 +1,9 @@
 import { randomUUID } from "node:crypto";
+import { performance } from "node:perf_hooks";
 import { setImmediate as nextTurn, setTimeout as sleep } from "node:timers/promises";
 import { millis, type Duration } from "./duration.js";
-import { fromWire, invalid, InvalidError, UnavailableError } from "./errors.js";
+import { fromWire, invalid, InvalidError, unavailable, UnavailableError } from "./errors.js";
+import { checkOptions } from "./options.js";
 import { encodeMessage, type MessageOptions } from "./payload.js";
 import type { Outcomes, Transport } from "./transport.js";
 
@@ -34,8 +36,17 @@ interface Entry {
   reject(error: unknown): void;
 }
 
+const known = { key: 1, priority: 1, headers: 1, delay: 1, at: 1, name: 1, replace: 1, id: 1, traceparent: 1 } as const;
 const batchMessagesMax = 1000;
 const batchCharsMax = 1 << 20;
+
+/** The publishes of the process that have no answer yet. */
+let unanswered = 0;
+
+/** A program that ends by itself waits for them, but process.exit cannot. */
+function warnAtExit(): void {
+  console.warn(`mortarmq: the process exits before ${unanswered} publishes are confirmed, so their jobs may be lost: await them first`);
+}
 
 /**
  * Sends the publishes of one queue. One batch is under way at a time, so jobs
@@ -56,7 +67,8 @@ export class Publisher {
     this.#path = path;
   }
 
-  publish(value: unknown, options: PublishOptions): Promise<Stored> {
+  async publish(value: unknown, options: PublishOptions): Promise<Stored> {
+    checkOptions("publish", options, known);
     const { delay, at, name, replace, id, traceparent } = options;
     if (at !== undefined && !Number.isFinite(at.getTime?.())) throw invalid("at must be a valid Date");
     const message = encodeMessage(value, traceparent ? { ...options, headers: { ...options.headers, traceparent } } : options);
@@ -70,10 +82,15 @@ export class Publisher {
     const line = JSON.stringify(message);
     const usesQuota = field === "id" || delay !== undefined || at !== undefined || name !== undefined;
 
-    return new Promise((resolve, reject) => {
-      this.#waiting.push({ line, usesQuota, since: performance.now(), outcomeUnknown: false, resolve, reject });
-      if (!this.#sending) void this.#sendAll();
-    });
+    if (unanswered++ === 0) process.on("exit", warnAtExit);
+    try {
+      return await new Promise((resolve, reject) => {
+        this.#waiting.push({ line, usesQuota, since: performance.now(), outcomeUnknown: false, resolve, reject });
+        if (!this.#sending) void this.#sendAll();
+      });
+    } finally {
+      if (--unanswered === 0) process.off("exit", warnAtExit);
+    }
   }
 
   async #sendAll(): Promise<void> {
@@ -104,11 +121,10 @@ export class Publisher {
       const timeoutMillis = Math.max(this.#timeLeft(batch[0]!), 1000);
       let answer: Outcomes<Stored>;
       try {
-        answer = await this.#transport.withQueue(this.#path, () => this.#transport.call("POST", `${this.#path}/batch`, { body, timeoutMillis }));
-        if (answer.items?.length !== batch.length) throw invalid("the answer to a publish is not a broker's: check the url");
+        answer = await this.#transport.withQueue(this.#path, () => this.#transport.call("POST", `${this.#path}/batch`, { expect: batch.length, body, timeoutMillis }));
       } catch (error) {
         if (error instanceof InvalidError && batch.length > 1) {
-          // One malformed message refuses all. Only its own caller is to fail.
+          // The batch is too large for a proxy, or one malformed message refuses all. Only its own caller is to fail.
           await this.#send(batch.slice(0, batch.length >> 1));
           return this.#send(batch.slice(batch.length >> 1));
         }
@@ -143,14 +159,14 @@ export class Publisher {
     const timeLeft = this.#timeLeft(entry);
     entry.outcomeUnknown ||= error.outcomeUnknown;
     if (timeLeft > 0) return true;
-    entry.reject(Object.assign(new UnavailableError(error.code, error.message, error.status), { outcomeUnknown: entry.outcomeUnknown }));
+    entry.reject(unavailable(error, entry.outcomeUnknown));
     return false;
   }
 
   /** Fails the unsent entries whose time is up, so that an outage piles up none. */
   #expireWaiting(error: unknown): void {
     if (!(error instanceof UnavailableError)) return;
-    const unsent = Object.assign(new UnavailableError(error.code, error.message, error.status), { outcomeUnknown: false });
+    const unsent = unavailable(error, false);
     this.#waiting = this.#waiting.filter((entry) => this.#retries(entry, unsent));
   }
 }

@@ -1,5 +1,7 @@
 import { NotFoundError, withCallersStack } from "./errors.js";
-import { decodeJob, JobHandle, type JobInfo, type JobState, type WireJob } from "./handle.js";
+import { JobHandle } from "./handle.js";
+import { decodeJob, type JobInfo, type JobState, type WireJob } from "./info.js";
+import { checkOptions } from "./options.js";
 import { Publisher, type PublishOptions } from "./publisher.js";
 import { Schedules } from "./schedules.js";
 import { segment, type Transport } from "./transport.js";
@@ -48,6 +50,11 @@ function decode(q: WireQueue): QueueInfo {
   return { ready, inFlight, delayed, retrying, blocked, deadLetters, paused, settings: Object.fromEntries(q.settings.map((s) => [s.name, s.value])) };
 }
 
+function groupOf(method: string, options: { group?: string }): string | undefined {
+  checkOptions(method, options, { group: 1 });
+  return options.group;
+}
+
 /** A queue. Publishing, working and setting a schedule create it if it is missing. */
 export class Queue<T = unknown, R = unknown> {
   readonly name: string;
@@ -80,14 +87,14 @@ export class Queue<T = unknown, R = unknown> {
   }
 
   /** Refers to a job by its id, without a request. */
-  job(id: string, { group }: { group?: string } = {}): JobHandle<T, R> {
-    return new JobHandle(this.#transport, this.#path, id, false, group);
+  job(id: string, options: { group?: string } = {}): JobHandle<T, R> {
+    return new JobHandle(this.#transport, this.#path, id, false, groupOf("job", options));
   }
 
   /** Finds the newest job that has a name. A job gives up its name when it ends. */
   async find(name: string): Promise<JobHandle<T, R> | undefined> {
     try {
-      return this.job((await this.#transport.call<WireJob>("GET", `${this.#path}/jobs`, { query: { name } })).job);
+      return this.job((await this.#transport.call<WireJob>("GET", `${this.#path}/jobs`, { expect: "job", query: { name } })).job);
     } catch (error) {
       if (error instanceof NotFoundError && error.code === "UNKNOWN_JOB") return undefined;
       throw error;
@@ -98,7 +105,7 @@ export class Queue<T = unknown, R = unknown> {
   async *jobs(filter: JobFilter = {}): AsyncGenerator<JobInfo<T, R>> {
     let after: string | undefined;
     do {
-      const page = await this.#transport.call<{ items: WireJob[]; next?: string }>("GET", `${this.#path}/jobs`, { query: { ...filter, after } });
+      const page = await this.#transport.call<{ items: WireJob[]; next?: string }>("GET", `${this.#path}/jobs`, { expect: "items", query: { ...filter, after } });
       yield* page.items.map(decodeJob<T, R>);
       after = page.next;
     } while (after);
@@ -106,42 +113,44 @@ export class Queue<T = unknown, R = unknown> {
 
   /** Cancels the jobs of a state, a key or both, and counts them. */
   async cancelJobs(filter: JobFilter): Promise<number> {
-    return (await this.#transport.call<{ changed: number }>("DELETE", `${this.#path}/jobs`, { query: { ...filter } })).changed;
+    return (await this.#transport.call<{ changed: number }>("DELETE", `${this.#path}/jobs`, { expect: "changed", query: { ...filter } })).changed;
   }
 
   /** Retries the jobs of a state, a key or both, and counts them. */
   async retryJobs(filter: JobFilter): Promise<number> {
-    return (await this.#transport.call<{ changed: number }>("POST", `${this.#path}/jobs/retry`, { query: { ...filter } })).changed;
+    return (await this.#transport.call<{ changed: number }>("POST", `${this.#path}/jobs/retry`, { expect: "changed", query: { ...filter } })).changed;
   }
 
   /** Creates the queue. One that exists stays as it is, and `ignored` names what differs. */
-  async create({ order, settings, deadLetterTopic }: QueueOptions = {}): Promise<QueueInfo & { ignored: string[] }> {
+  async create(options: QueueOptions = {}): Promise<QueueInfo & { ignored: string[] }> {
+    checkOptions("create", options, { order: 1, settings: 1, deadLetterTopic: 1 });
+    const { order, settings, deadLetterTopic } = options;
     const body = { queue: true, order, settings, dead_letter_topic: deadLetterTopic };
-    const queue = await this.#transport.call<WireQueue>("PUT", this.#path, { body });
+    const queue = await this.#transport.call<WireQueue>("PUT", this.#path, { expect: "settings", body });
     return { ...decode(queue), ignored: queue.ignored ?? [] };
   }
 
   /** Changes settings, also for running workers. It creates a missing queue. */
   async configure(settings: Settings): Promise<QueueInfo> {
-    return decode(await this.#transport.withQueue(this.#path, () => this.#transport.call("PATCH", this.#path, { body: { settings } })));
+    return decode(await this.#transport.withQueue(this.#path, () => this.#transport.call("PATCH", this.#path, { expect: "settings", body: { settings } })));
   }
 
   /** Returns the exact counts and the settings. */
   async info(): Promise<QueueInfo> {
-    return decode(await this.#transport.call("GET", this.#path));
+    return decode(await this.#transport.call("GET", this.#path, { expect: "settings" }));
   }
 
   /** No further job starts, on any worker. Running jobs finish, and publishes go on. */
-  async pause({ group }: { group?: string } = {}): Promise<void> {
-    await this.#transport.call("POST", `${this.#path}/pause`, { query: { group } });
+  async pause(options: { group?: string } = {}): Promise<void> {
+    await this.#transport.call("POST", `${this.#path}/pause`, { expect: "paused", query: { group: groupOf("pause", options) } });
   }
 
-  async resume({ group }: { group?: string } = {}): Promise<void> {
-    await this.#transport.call("POST", `${this.#path}/resume`, { query: { group } });
+  async resume(options: { group?: string } = {}): Promise<void> {
+    await this.#transport.call("POST", `${this.#path}/resume`, { expect: "paused", query: { group: groupOf("resume", options) } });
   }
 
   /** Deletes the queue with its jobs. Resolves to whether it existed. */
   async delete(): Promise<boolean> {
-    return (await this.#transport.call<{ deleted: boolean }>("DELETE", this.#path)).deleted;
+    return (await this.#transport.call<{ deleted: boolean }>("DELETE", this.#path, { expect: "deleted" })).deleted;
   }
 }

@@ -1,5 +1,6 @@
 import { millis, type Duration } from "./duration.js";
 import { JobHandle } from "./handle.js";
+import { checkOptions } from "./options.js";
 import { decodeHeaders, decodeKey, encodeMessage, Payload, type MessageOptions, type Priority, type WireContent } from "./payload.js";
 import { segment, type Transport } from "./transport.js";
 
@@ -65,42 +66,43 @@ export class Schedules<T = unknown, R = unknown> {
 
   /** Makes or changes a schedule. An unchanged one keeps its next time, so call it at each start. */
   async set(name: string, options: ScheduleOptions<T>): Promise<Schedule<T>> {
+    checkOptions("schedules.set", options, { cron: 1, tz: 1, every: 1, value: 1, missed: 1, overlap: 1, key: 1, priority: 1, headers: 1 });
     const { cron, tz, missed, overlap, value = "" } = options;
     const every = options.every === undefined ? undefined : `${millis("every", options.every, "1s", "400d")}ms`;
     const body = { ...encodeMessage(value, options), cron, tz, every, missed, overlap };
-    return decode(await this.#transport.withQueue(this.#queuePath, () => this.#transport.call("PUT", this.#path(name), { body })));
+    return decode(await this.#transport.withQueue(this.#queuePath, () => this.#transport.call("PUT", this.#path(name), { expect: "counts", body })));
   }
 
   async get(name: string): Promise<Schedule<T>> {
-    return decode(await this.#transport.call("GET", this.#path(name)));
+    return decode(await this.#transport.call("GET", this.#path(name), { expect: "counts" }));
   }
 
   async *list(): AsyncGenerator<Schedule<T>> {
     let after: string | undefined;
     do {
-      const page = await this.#transport.call<{ items: WireSchedule[]; next?: string }>("GET", `${this.#queuePath}/schedules`, { query: { after } });
+      const page = await this.#transport.call<{ items: WireSchedule[]; next?: string }>("GET", `${this.#queuePath}/schedules`, { expect: "items", query: { after } });
       yield* page.items.map(decode<T>);
       after = page.next;
     } while (after);
   }
 
   async pause(name: string): Promise<Schedule<T>> {
-    return decode(await this.#transport.call("POST", `${this.#path(name)}/pause`));
+    return decode(await this.#transport.call("POST", `${this.#path(name)}/pause`, { expect: "counts" }));
   }
 
   async resume(name: string): Promise<Schedule<T>> {
-    return decode(await this.#transport.call("POST", `${this.#path(name)}/resume`));
+    return decode(await this.#transport.call("POST", `${this.#path(name)}/resume`, { expect: "counts" }));
   }
 
   /** Publishes its job now. Resolves to undefined if `overlap` skips the run. */
   async run(name: string): Promise<JobHandle<T, R> | undefined> {
-    const run = await this.#transport.call<{ job: string; skipped: boolean }>("POST", `${this.#path(name)}/run`, { unsafe: true });
+    const run = await this.#transport.call<{ job: string; skipped: boolean }>("POST", `${this.#path(name)}/run`, { expect: "skipped", unsafe: true });
     return run.skipped ? undefined : new JobHandle(this.#transport, this.#queuePath, run.job);
   }
 
   /** Resolves to whether it existed. */
   async delete(name: string): Promise<boolean> {
-    return (await this.#transport.call<{ deleted: boolean }>("DELETE", this.#path(name))).deleted;
+    return (await this.#transport.call<{ deleted: boolean }>("DELETE", this.#path(name), { expect: "deleted" })).deleted;
   }
 
   #path(name: string): string {

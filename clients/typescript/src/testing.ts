@@ -4,14 +4,20 @@ import { mkdtemp } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { createInterface } from "node:readline";
-import { Client } from "./client.js";
-import type { ClientOptions } from "./transport.js";
+import { setTimeout } from "node:timers";
+import type { Client } from "./client.js";
+import * as mortarmq from "./entry.js";
+import type { ClientOptions } from "./nodes.js";
+import { checkOptions } from "./options.js";
+import { redirects } from "./shared.js";
 
 export interface BrokerOptions {
   /** Default: `mortarmqd` in the directory `MORTARMQ_BIN`, or else on the PATH. */
   program?: string;
   /** Further flags. They win over the fixture's own. */
   args?: string[];
+  /** Every client without a `url` uses this broker, also one that a module has made already. Default false. */
+  redirect?: boolean;
 }
 
 export interface TestBroker {
@@ -24,7 +30,9 @@ export interface TestBroker {
 }
 
 /** Starts an empty broker for a test, on free ports of 127.0.0.1. */
-export async function startBroker({ program = join(process.env.MORTARMQ_BIN ?? "", "mortarmqd"), args = [] }: BrokerOptions = {}): Promise<TestBroker> {
+export async function startBroker(options: BrokerOptions = {}): Promise<TestBroker> {
+  checkOptions("startBroker", options, { program: 1, args: 1, redirect: 1 });
+  const { program = join(process.env.MORTARMQ_BIN ?? "", "mortarmqd"), args = [], redirect = false } = options;
   const dir = await mkdtemp(join(tmpdir(), "mortarmq-"));
   const ports = ["client", "admin", "http"].flatMap((port) => [`--listen-${port}`, "127.0.0.1:0"]);
   const env = Object.fromEntries(Object.entries(process.env).filter(([name]) => !name.startsWith("MORTARMQ")));
@@ -62,6 +70,11 @@ export async function startBroker({ program = join(process.env.MORTARMQ_BIN ?? "
 
   const scheme = args.some((arg) => arg.startsWith("--tls-cert-file")) ? "https" : "http";
   const url = `${scheme}://${/ http=(\S+)/.exec(log)?.[1]}`;
-  const client = (options?: ClientOptions) => new Client({ url, token: "", caFile: "", certFile: "", keyFile: "", serverName: "", ...options });
+  if (redirect) {
+    redirects.push(url);
+    // An outer test's broker takes over again. Without one, a late publish fails, and reaches no real broker.
+    child.on("exit", () => redirects.unshift(...redirects.splice(redirects.lastIndexOf(url), 1)));
+  }
+  const client = (own?: ClientOptions) => new mortarmq.Client({ url, token: "", caFile: "", certFile: "", keyFile: "", serverName: "", ...own });
   return { url, pid: child.pid!, client, stop };
 }

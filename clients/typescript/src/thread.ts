@@ -1,5 +1,50 @@
-// The program of a worker's thread.
-import { parentPort, workerData } from "node:worker_threads";
-import { Leases, type LeaseOptions } from "./leases.js";
+import { MessageChannel, Worker as NodeThread, type MessagePort } from "node:worker_threads";
+import type { LeaseOptions, Start } from "./leases.js";
 
-await new Leases(parentPort!, workerData as LeaseOptions).run();
+/** thread-main.ts with its imports, from build.cjs. */
+declare const THREAD_PROGRAM: string;
+
+// Of NODE_OPTIONS the thread gets only these. Loaders and preloads are for the application's code.
+const networkFlags = /--dns-result-order[= ][\w-]+|--(no-)?network-family-autoselection(-attempt-timeout[= ]\d+)?|--tls-m(in|ax)-v[\d.]+/g;
+
+let current: Thread | undefined;
+
+/** The one thread of all workers. It starts with the first and ends with the last. */
+export class Thread {
+  readonly #thread: NodeThread;
+  /** For each worker, what to call if the thread fails. */
+  readonly #workers = new Map<MessagePort, (error: Error) => void>();
+
+  static get(): Thread {
+    return (current ??= new Thread());
+  }
+
+  private constructor() {
+    const env = { ...process.env, NODE_OPTIONS: process.env.NODE_OPTIONS?.match(networkFlags)?.join(" ") ?? "" };
+    this.#thread = new NodeThread(THREAD_PROGRAM, { eval: true, execArgv: [], env });
+    this.#thread.on("error", (error) => {
+      for (const fail of this.#workers.values()) fail(error);
+    });
+  }
+
+  /** Starts the Leases of a worker. A port of its own keeps its handlers in the async context of this call. */
+  open(options: LeaseOptions, fail: (error: Error) => void): MessagePort {
+    const { port1, port2 } = new MessageChannel();
+    this.#workers.set(port1, fail);
+    try {
+      this.#thread.postMessage({ port: port2, options } satisfies Start, [port2]);
+    } catch (error) {
+      void this.close(port1);
+      throw error;
+    }
+    return port1;
+  }
+
+  async close(port: MessagePort): Promise<void> {
+    port.close();
+    this.#workers.delete(port);
+    if (this.#workers.size > 0) return;
+    current = undefined;
+    await this.#thread.terminate();
+  }
+}

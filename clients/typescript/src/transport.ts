@@ -1,39 +1,26 @@
-import { readFileSync } from "node:fs";
 import http from "node:http";
 import https from "node:https";
+import { performance } from "node:perf_hooks";
+import { clearTimeout, setImmediate, setTimeout } from "node:timers";
 import { setTimeout as sleep } from "node:timers/promises";
-import { urlToHttpOptions } from "node:url";
-import { millis, type Duration } from "./duration.js";
-import { AuthError, fromWire, invalid, MortarMQError, NotFoundError, UnavailableError, withCallersStack, type WireError } from "./errors.js";
-
-export interface ClientOptions {
-  /** The HTTP ports of the nodes. Default: `MORTARMQ_URL`, with commas between addresses, or `http://127.0.0.1:7180`. */
-  url?: string | string[];
-  /** Default: `MORTARMQ_TOKEN`. */
-  token?: string;
-  /** Is read again when the broker refuses its token. Default: `MORTARMQ_TOKEN_FILE`. */
-  tokenFile?: string;
-  /** The authorities to trust in place of Node's, in PEM. Default: `MORTARMQ_TLS_CA_FILE`. */
-  caFile?: string;
-  /** A client certificate. Default: `MORTARMQ_TLS_CERT_FILE`. */
-  certFile?: string;
-  /** Its key. Default: `MORTARMQ_TLS_KEY_FILE`. */
-  keyFile?: string;
-  /** The name that the broker's certificate must have, if not the host. Default: `MORTARMQ_TLS_SERVER_NAME`. */
-  serverName?: string;
-  /** How long a call is retried while no broker serves it. Default 60 s. */
-  timeout?: Duration;
-}
+import { millis } from "./duration.js";
+import { AuthError, fromWire, invalid, MortarMQError, NotFoundError, unavailable, UnavailableError, withCallersStack, type WireError } from "./errors.js";
+import { Nodes, type ClientOptions, type Node } from "./nodes.js";
+import { redirects } from "./shared.js";
 
 export interface Call {
+  /** Tells the broker's answer from a proxy's 200: a field that it has, or the number of its items. */
+  expect: string | number;
   query?: Record<string, string | number | undefined>;
   /** JSON, or an object to write as JSON. */
   body?: string | object;
   idempotencyKey?: string;
-  /** How long the broker may hold a long poll. */
+  /** How long the broker may hold a long poll. A retry asks for the rest of it. */
   waitMillis?: number;
   /** Replaces the client's timeout. */
   timeoutMillis?: number;
+  /** The call ends by this time of `performance.now()`, even before its timeout. */
+  deadline?: number;
   /** How long a try stays open, even beyond the timeout. */
   answerMillis?: number;
   /** A repeat could have a second effect. */
@@ -52,83 +39,75 @@ const answerMillis = 20_000;
 
 /** Sends requests to one node, and moves on to the next when that fails. */
 export class Transport {
-  /** With the variables filled in, so that another thread can make its own. */
-  readonly options: ClientOptions;
   readonly timeoutMillis: number;
-  readonly #nodes: { origin: string; prefix: string; target: http.RequestOptions; agent: http.Agent }[];
-  #current = 0;
-  #token: string;
+  readonly #followsRedirects: boolean;
+  #redirect: string | undefined;
+  #target: Nodes;
 
-  constructor(options: ClientOptions) {
-    const env = process.env;
-    const { caFile = env.MORTARMQ_TLS_CA_FILE, certFile = env.MORTARMQ_TLS_CERT_FILE, keyFile = env.MORTARMQ_TLS_KEY_FILE, timeout = "60s" } = options;
-    const { url = env.MORTARMQ_URL || "127.0.0.1:7180", serverName = env.MORTARMQ_TLS_SERVER_NAME } = options;
-    const hasToken = options.token !== undefined || options.tokenFile !== undefined;
-    const { token, tokenFile } = hasToken ? options : { token: env.MORTARMQ_TOKEN, tokenFile: env.MORTARMQ_TOKEN_FILE };
-    this.options = { url, token, tokenFile, caFile, certFile, keyFile, serverName, timeout };
+  constructor(options: ClientOptions, env: Record<string, string | undefined> = process.env) {
+    const { timeout = "60s" } = options;
     this.timeoutMillis = millis("timeout", timeout, 1);
-    this.#token = this.#readToken();
-
-    const tls = { ca: read("caFile", caFile), cert: read("certFile", certFile), key: read("keyFile", keyFile), ...(serverName && { servername: serverName }) };
-    // A value that is not understood must not send the token in clear.
-    const wantsTLS = !/^(|0|f|false)$/i.test(env.MORTARMQ_TLS ?? "");
-    const scheme = wantsTLS || caFile || certFile || serverName ? "https" : "http";
-    // An idle socket does not keep the process alive.
-    const pool = { keepAlive: true, timeout: 60_000 };
-    this.#nodes = String(url).split(",").map((text) => {
-      const full = text.includes("://") ? text : `${scheme}://${text.trim()}`;
-      const parsed = URL.canParse(full) ? new URL(full) : undefined;
-      if (!parsed || !/^https?:$/.test(parsed.protocol)) {
-        throw invalid(`url must be the broker's HTTP port, such as http://127.0.0.1:7180, not ${JSON.stringify(text)}`);
-      }
-      const { protocol, hostname, port } = urlToHttpOptions(parsed);
-      const agent = protocol === "https:" ? new https.Agent({ ...pool, ...tls }) : new http.Agent(pool);
-      return { origin: parsed.origin, prefix: parsed.pathname.replace(/\/$/, ""), target: { protocol, hostname, port }, agent };
-    });
+    this.#followsRedirects = options.url === undefined;
+    this.#target = new Nodes(options, env);
   }
 
-  #readToken(): string {
-    const token = (this.options.token || read("tokenFile", this.options.tokenFile) || "").trim();
-    if (/[^ -~]/.test(token)) throw invalid("the token must be one line of ASCII");
-    return token;
+  get #nodes(): Nodes {
+    if (this.#followsRedirects && this.#redirect !== redirects.at(-1)) {
+      this.#redirect = redirects.at(-1);
+      // The credentials of a real deployment are not for a test's broker.
+      this.#target = new Nodes({ url: this.#redirect }, {});
+    }
+    return this.#target;
+  }
+
+  /** What another thread needs to reach the same brokers, without variables. */
+  get options(): ClientOptions {
+    return { ...this.#nodes.options, timeout: this.timeoutMillis };
   }
 
   /** Retries on all nodes until one serves the call, or the timeout ends. */
-  async call<T>(method: string, path: string, call: Call = {}): Promise<T> {
-    const query = Object.entries(call.query ?? {}).flatMap(([name, value]) => (value === undefined ? [] : `${name}=${encodeURIComponent(value)}`));
-    const target = query.length > 0 ? `${path}?${query.join("&")}` : path;
+  async call<T>(method: string, path: string, call: Call): Promise<T> {
     const body = typeof call.body === "object" ? JSON.stringify(call.body) : call.body;
-    const wait = call.waitMillis ?? 0;
-    let deadline = performance.now() + wait + (call.timeoutMillis ?? this.timeoutMillis);
+    const timeout = call.timeoutMillis ?? this.timeoutMillis;
+    const waitUntil = performance.now() + (call.waitMillis ?? 0);
+    let deadline = Math.min(waitUntil + timeout, call.deadline ?? Infinity);
     let outcomeUnknown = false;
-    const untrusted = new Set<number>();
+    const untrusted = new Set<Node>();
+    const nodes = this.#nodes;
 
     for (let attempt = 1; ; attempt++) {
-      const node = this.#current;
-      const token = this.#token;
+      const { current: node, token } = nodes;
       const began = performance.now();
+      // A retry that waited beyond the deadline would look like an outage.
+      const wait = Math.ceil(Math.max(0, Math.min(waitUntil - began, attempt === 1 ? Infinity : (deadline - began) / 2)));
+      const target = withQuery(path, wait > 0 ? { ...call.query, wait: `${wait}ms` } : call.query);
       const limit = call.answerMillis ?? Math.min(deadline - began, wait + answerMillis);
       try {
-        return (await this.#send(node, method, target, body, call, limit)) as T;
-      } catch (error) {
+        const answer = await this.#send(node, token, method, target, body, call, limit);
+        nodes.served = true;
+        return answer as T;
+      } catch (cause) {
         call.signal?.throwIfAborted();
-        if (error instanceof AuthError && error.status === 401) {
-          this.#token = this.#readToken();
-          if (this.#token !== token) continue;
+        if (!(cause instanceof MortarMQError)) throw cause;
+        if (cause.status === 401) {
+          nodes.refreshToken();
+          if (nodes.token !== token) continue;
         }
+        nodes.served ||= cause.status > 0 && !isForeign(cause);
+        const error = asOutage(cause, nodes.served) ?? cause;
         // One node's bad certificate is no reason to give up the others.
-        const oneBadNode = error instanceof AuthError && error.code === "TLS" && untrusted.add(node).size < this.#nodes.length;
+        const oneBadNode = error.code === "TLS" && untrusted.add(node).size < nodes.all.length;
         if (error instanceof UnavailableError) {
           outcomeUnknown ||= error.outcomeUnknown;
           error.outcomeUnknown = outcomeUnknown;
         } else if (!oneBadNode) {
           throw withCallersStack(error);
         }
-        if (this.#current === node) this.moveOn();
+        if (nodes.current === node) nodes.moveOn();
 
         // The time for a poll does not prolong retries that fail at once.
-        if (attempt === 1) deadline -= Math.max(0, wait - (performance.now() - began));
-        const rounds = attempt / this.#nodes.length;
+        if (attempt === 1) deadline = Math.min(deadline, performance.now() + timeout);
+        const rounds = attempt / nodes.all.length;
         const pause = Number.isInteger(rounds) ? Math.min(25 * 2 ** rounds, 1000) * (0.5 + Math.random() / 2) : 0;
         if ((call.unsafe && outcomeUnknown) || performance.now() + pause + 50 >= deadline) throw withCallersStack(error);
         await sleep(pause, undefined, { signal: call.signal }).catch(() => call.signal?.throwIfAborted());
@@ -138,7 +117,7 @@ export class Transport {
 
   /** Sends further requests to the next node. */
   moveOn(): void {
-    this.#current = (this.#current + 1) % this.#nodes.length;
+    this.#nodes.moveOn();
   }
 
   /** Runs `use`, and if the queue is missing creates it and runs `use` again. */
@@ -147,21 +126,21 @@ export class Transport {
       return await use();
     } catch (error) {
       if (!(error instanceof NotFoundError && error.code === "UNKNOWN_TOPIC")) throw error;
-      await this.call("PUT", path, { body: { queue: true }, signal }).catch((refusal: unknown) => {
+      await this.call("PUT", path, { expect: "settings", body: { queue: true }, signal }).catch((refusal: unknown) => {
         throw refusal instanceof AuthError ? error : refusal;
       });
       return use();
     }
   }
 
-  #send(node: number, method: string, path: string, body: string | undefined, call: Call, limitMillis: number): Promise<unknown> {
-    const { origin, prefix, target, agent } = this.#nodes[node]!;
+  #send(node: Node, token: string, method: string, path: string, body: string | undefined, call: Call, limitMillis: number): Promise<unknown> {
+    const { origin, prefix, target, agent } = node;
     const headers: http.OutgoingHttpHeaders = { "content-type": "application/json", "content-length": Buffer.byteLength(body ?? "") };
-    if (this.#token) headers.authorization = `Bearer ${this.#token}`;
+    if (token) headers.authorization = `Bearer ${token}`;
     if (call.idempotencyKey) headers["idempotency-key"] = call.idempotencyKey;
 
     return new Promise((resolve, reject) => {
-      const request = http.request({ ...target, agent, method, path: prefix + path, headers, signal: call.signal });
+      const request = (target.protocol === "https:" ? https : http).request({ ...target, agent, method, path: prefix + path, headers, signal: call.signal });
       let connected = false;
       // After a blocked event loop, timers run before the sockets are read.
       const giveUp = () => setImmediate(() => request.destroy(new Error("no answer in time")));
@@ -186,7 +165,7 @@ export class Transport {
         response.on("data", (chunk: Buffer) => chunks.push(chunk));
         response.on("end", () => {
           clearTimeout(timer);
-          const answer = parseAnswer(origin, response.statusCode!, Buffer.concat(chunks).toString());
+          const answer = parseAnswer(origin, response.statusCode!, Buffer.concat(chunks).toString(), call.expect);
           if (answer instanceof MortarMQError) reject(answer);
           else resolve(answer);
         });
@@ -196,7 +175,7 @@ export class Transport {
   }
 
   close(): void {
-    for (const node of this.#nodes) node.agent.destroy();
+    this.#target.close();
   }
 }
 
@@ -208,12 +187,9 @@ export function segment(what: string, name: string): string {
   return encodeURIComponent(name);
 }
 
-function read(option: string, file: string | undefined): string | undefined {
-  try {
-    return file ? readFileSync(file, "utf8") : undefined;
-  } catch (error) {
-    throw invalid(`${option}: ${(error as Error).message}`);
-  }
+function withQuery(path: string, query: Call["query"] = {}): string {
+  const pairs = Object.entries(query).flatMap(([name, value]) => (value === undefined ? [] : `${name}=${encodeURIComponent(value)}`));
+  return pairs.length > 0 ? `${path}?${pairs.join("&")}` : path;
 }
 
 function networkError(origin: string, cause: NodeJS.ErrnoException, connected: boolean): MortarMQError {
@@ -225,15 +201,36 @@ function networkError(origin: string, cause: NodeJS.ErrnoException, connected: b
   return Object.assign(new UnavailableError("UNREACHABLE", `no broker answers at ${origin}: ${reason}`), { cause, outcomeUnknown: connected });
 }
 
-function parseAnswer(origin: string, status: number, text: string): object {
+// How a broker before 0.4.0 refuses this client.
+const tooOld = /unknown (field "|path "\/v1\/topics\/|parameter "worker")/;
+
+function parseAnswer(origin: string, status: number, text: string, expect: Call["expect"]): object {
   try {
-    const answer = JSON.parse(text) as Partial<WireError>;
-    if (status < 300) return answer;
-    if (typeof answer.name === "string" && typeof answer.message === "string") return fromWire(answer as WireError, status);
+    const answer = JSON.parse(text) as Record<string, unknown>;
+    const { code, name, message, items } = answer;
+    if (status < 300) {
+      if (typeof expect === "string" ? expect in answer : Array.isArray(items) && items.length === expect) return answer;
+    } else if (typeof code === "string" && /^[\dA-F]{4}$/.test(code) && typeof name === "string" && typeof message === "string") {
+      return fromWire({ name, message: tooOld.test(message) ? `${message}; this client needs MortarMQ 0.4.0 or later` : message }, status);
+    }
   } catch {
-    // A proxy has answered, or another kind of server.
+    // It is no object of JSON.
   }
-  const error = fromWire({ name: `HTTP_${status}`, message: `${origin} has answered ${status} ${JSON.stringify(text.trim().slice(0, 200))}` }, status);
-  if (error instanceof UnavailableError) error.outcomeUnknown = true;
-  return error;
+  const message = `${origin} has answered ${status} ${JSON.stringify(text.trim().slice(0, 200))}, which is not a broker's answer`;
+  return fromWire({ name: `HTTP_${status}`, message }, status);
+}
+
+/** A proxy has answered, or another kind of server. */
+export function isForeign(error: MortarMQError): boolean {
+  return error.code.startsWith("HTTP_");
+}
+
+/** Returns an UnavailableError for a refusal that is not the broker's, unless a retry is pointless. */
+function asOutage(error: MortarMQError, served: boolean): UnavailableError | undefined {
+  if (!isForeign(error) && error.code !== "TLS") return undefined;
+  const isTooLarge = [413, 414, 431].includes(error.status);
+  // At the first contact these point to a wrong scheme, token or authority.
+  const isMisconfigured = !served && (error instanceof AuthError || error.status === 400);
+  if (isTooLarge || isMisconfigured) return undefined;
+  return unavailable(error, true);
 }

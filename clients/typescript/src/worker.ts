@@ -1,14 +1,17 @@
-import { existsSync } from "node:fs";
 import { hostname } from "node:os";
+import { performance } from "node:perf_hooks";
+import { clearInterval, setImmediate, setInterval, setTimeout } from "node:timers";
 import { inspect } from "node:util";
-import { MessageChannel, Worker as Thread, type MessagePort } from "node:worker_threads";
 import { millis, type Duration } from "./duration.js";
 import { fromWire, invalid, MortarMQError } from "./errors.js";
 import { Job, Reject, RetryLater, type Delivery } from "./job.js";
-import { Leases, type Command, type LeaseOptions, type Notice, type Outcome } from "./leases.js";
+import type { Command, Notice, Outcome } from "./leases.js";
+import { describe, isError, Log, type Logger } from "./log.js";
+import type { ClientOptions } from "./nodes.js";
+import { checkOptions } from "./options.js";
 import { encode, type Encoded } from "./payload.js";
 import { closeOnSignals } from "./signals.js";
-import type { ClientOptions } from "./transport.js";
+import { Thread } from "./thread.js";
 
 /** What it returns is the job's result. If it throws, the job is retried. */
 export type Handler<T = unknown, R = unknown> = (job: Job<T>) => R | Promise<R>;
@@ -27,7 +30,7 @@ export interface WorkerOptions {
   /** Whether SIGTERM and SIGINT close the worker. Default true. */
   signals?: boolean;
   /** Gets failed jobs, outages and a blocked event loop. Default: `console`. */
-  logger?: { warn(message: string): void };
+  logger?: Logger | Pick<Logger, "warn">;
 }
 
 interface Task {
@@ -38,7 +41,6 @@ interface Task {
 }
 
 const resultBytesMax = 65_536;
-const errorCharsMax = 8192;
 // A handler gets this long to react to its signal, when the grace has ended.
 const abortMillis = 1000;
 const blockedMillis = 1000;
@@ -47,9 +49,8 @@ const blockedMillis = 1000;
 export class Worker {
   /** Resolves when the worker has closed. Rejects if the broker refuses it for good, as for a wrong token. */
   readonly closed: Promise<void>;
-  readonly #queue: string;
   readonly #handler: Handler;
-  readonly #logger: { warn(message: string): void };
+  readonly #log: Log;
   readonly #graceMillis: number;
   readonly #send: (command: Command) => void;
   /** By receipt: the jobs that have no outcome yet. */
@@ -58,65 +59,53 @@ export class Worker {
   #outcomes: Outcome[] = [];
   #state: "working" | "stopping" | "stopped" | "ending" = "working";
   #error: Error | undefined;
-  /** A handler has run since the event loop was last checked. */
-  #wasBusy = false;
+  /** Checks the event loop while handlers run. */
+  #watch: NodeJS.Timeout | undefined;
+  #warnOfBlockAt = 0;
 
   constructor(client: ClientOptions, queue: string, path: string, handler: Handler, options: WorkerOptions) {
     const { concurrency = 1, lease, grace = "30s", group, name = `${hostname()}-${process.pid}`, signals = true, logger = console } = options;
     if (typeof handler !== "function") throw invalid("the handler must be a function");
     if (!Number.isInteger(concurrency) || concurrency < 1) throw invalid(`concurrency must be a whole number from 1, not ${inspect(concurrency)}`);
     const leaseMillis = lease === undefined ? undefined : millis("lease", lease, "500ms", "12h");
-    this.#queue = queue;
     this.#handler = handler;
-    this.#logger = logger;
+    this.#log = new Log(logger, queue);
+    checkOptions("work", options, { concurrency: 1, lease: 1, grace: 1, group: 1, name: 1, signals: 1, logger: 1 }, (message) => this.#log.warn(message));
     this.#graceMillis = millis("grace", grace);
 
-    const port = this.#startLeases({ client, path, group, worker: name, concurrency, leaseMillis });
+    let end: (error?: Error) => void;
+    const ended = new Promise<void>((resolve, reject) => (end = (error) => (error ? reject(error) : resolve())));
+    const thread = Thread.get();
+    const port = thread.open({ client, path, group, worker: name, concurrency, leaseMillis }, (error) => {
+      for (const task of this.#tasks.values()) this.#abort(task, "LEASE_LOST", `the workers' thread has failed: ${error.message}`);
+      end(error);
+    });
+    port.on("message", (notice: Notice) => (notice.kind === "ended" ? end(this.#error) : this.#onNotice(notice)));
     this.#send = port.postMessage.bind(port);
-    const watch = this.#watchEventLoop();
     const ignoreSignals = signals ? closeOnSignals(this) : undefined;
-    this.closed = new Promise<void>((resolve, reject) => {
-      port.on("message", (notice: Notice) => {
-        if (notice.kind !== "ended") this.#onNotice(notice);
-        else if (this.#error) reject(this.#error);
-        else resolve();
-      });
-      port.on("error", (error: Error) => {
-        for (const task of this.#tasks.values()) this.#abort(task, "LEASE_LOST", `the worker's thread has failed: ${error.message}`);
-        reject(error);
-      });
-    }).finally(() => {
-      clearInterval(watch);
+    this.closed = ended.finally(async () => {
+      await thread.close(port);
       ignoreSignals?.();
     });
   }
 
   /** Takes no more jobs, and lets running ones finish. After the grace it aborts their signals and gives them back. */
-  close({ grace }: { grace?: Duration } = {}): Promise<void> {
-    const graceMillis = millis("grace", grace ?? this.#graceMillis);
+  close(options: { grace?: Duration } = {}): Promise<void> {
+    checkOptions("close", options, { grace: 1 });
+    const graceMillis = millis("grace", options.grace ?? this.#graceMillis);
     if (this.#state === "working") {
       this.#state = "stopping";
       this.#send({ kind: "stop" });
-      if (this.#tasks.size > 0 && graceMillis > 0) this.#warn(`closing: ${this.#tasks.size} jobs get up to ${graceMillis / 1000} s to finish`);
+      if (this.#tasks.size > 0 && graceMillis > 0) this.#log.warn(`closing: ${this.#tasks.size} jobs get up to ${graceMillis / 1000} s to finish`);
     }
     setTimeout(() => {
       for (const task of this.#tasks.values()) this.#abort(task, "SHUTDOWN", "the worker is closing");
       setTimeout(() => {
-        if (this.#tasks.size > 0) this.#warn(`${this.#tasks.size} jobs ignore their signal, and are given back while they run`);
+        if (this.#tasks.size > 0) this.#log.warn(`${this.#tasks.size} jobs ignore their signal, and are given back while they run`);
         for (const receipt of this.#tasks.keys()) this.#finish({ receipt, nack: { release: true } });
       }, abortMillis).unref();
     }, graceMillis).unref();
     return this.closed;
-  }
-
-  #startLeases(options: LeaseOptions): Thread | MessagePort {
-    const program = import.meta.url?.endsWith("/worker.js") ? new URL("thread.js", import.meta.url) : undefined;
-    // The flags of the process, such as loaders, are for the application's code.
-    if (program && existsSync(program)) return new Thread(program, { workerData: options, execArgv: [] });
-    this.#warn("mortarmq is bundled, so a blocked event loop can lose leases: mark the package as external");
-    const { port1, port2 } = new MessageChannel();
-    void new Leases(port2, options).run();
-    return port1;
   }
 
   #onNotice(notice: Notice): void {
@@ -130,10 +119,12 @@ export class Worker {
       if (idle) this.#startTasks();
     } else if (notice.kind === "abort") {
       const task = this.#tasks.get(notice.receipt);
-      if (task && notice.code === "LEASE_LOST") this.#warn(`job ${task.delivery.job}: ${notice.message}`);
+      if (task && notice.code === "LEASE_LOST") this.#log.warn(`job ${task.delivery.job}: ${notice.message}`);
       if (task) this.#abort(task, notice.code, notice.message);
     } else if (notice.kind === "warning") {
-      this.#warn(notice.message);
+      this.#log.warn(notice.message);
+    } else if (notice.kind === "error") {
+      this.#log.error(notice.message, fromWire(notice.error, notice.error.status));
     } else if (notice.kind === "stopped") {
       this.#error = notice.error && fromWire(notice.error, notice.error.status);
       if (this.#state === "working") void this.close();
@@ -157,25 +148,35 @@ export class Worker {
   }
 
   async #run(task: Task): Promise<void> {
-    const { receipt, job: id, attempt } = task.delivery;
+    const { receipt, job: id } = task.delivery;
     if (this.#state !== "working" || task.aborted) return this.#finish({ receipt, nack: { release: true } });
-    this.#wasBusy = true;
+    this.#watch ??= this.#watchEventLoop();
     let outcome: Outcome;
     try {
       const handler = this.#handler;
       outcome = { receipt, result: this.#encodeResult(id, await handler(new Job(task.delivery, task.controller))) };
     } catch (error) {
-      const text = describe(error);
-      if (task.aborted) {
-        outcome = { receipt, nack: { release: true } };
-      } else if (error instanceof RetryLater) {
-        outcome = { receipt, nack: { text, delay: `${error.delayMillis}ms` } };
-      } else {
-        outcome = { receipt, nack: { text, reject: error instanceof Reject || undefined } };
-        this.#warn(`job ${id} has failed in attempt ${attempt}: ${text}`);
-      }
+      outcome = { receipt, nack: this.#onFailure(task, error) };
     }
     this.#finish(outcome);
+  }
+
+  /** Logs what a handler has thrown, and returns what the broker is told. */
+  #onFailure({ delivery, controller, aborted }: Task, error: unknown): Outcome["nack"] {
+    const { job, attempt, max_attempts: maxAttempts } = delivery;
+    const text = describe(error);
+    if (aborted) {
+      const isTheAbort = error === controller.signal.reason || (isError(error) && error.name === "AbortError");
+      if (!isTheAbort) this.#log.warn(`job ${job} has failed after its signal aborted: ${text}`);
+      return { release: true };
+    }
+    const failed = `job ${job} has failed in attempt ${attempt}`;
+    // `attempt` also counts deliveries that were given back, so this can be true early, but never late.
+    const isLast = error instanceof Reject || (maxAttempts > 0 && attempt >= maxAttempts);
+    if (isLast) this.#log.error(failed, error);
+    if (error instanceof RetryLater) return { text, delay: `${error.delayMillis}ms` };
+    if (!isLast) this.#log.warn(`${failed}: ${text}`);
+    return { text, reject: error instanceof Reject || undefined };
   }
 
   /** The job has succeeded, so a result that cannot be stored must not repeat it. */
@@ -187,7 +188,7 @@ export class Worker {
       if (size > resultBytesMax) throw invalid(`it has ${size} bytes, and at most ${resultBytesMax} are kept`);
       return result;
     } catch (error) {
-      this.#warn(`the result of job ${id} is dropped: ${(error as Error).message}`);
+      this.#log.error(`the result of job ${id} is dropped`, error);
       return undefined;
     }
   }
@@ -214,29 +215,17 @@ export class Worker {
   #watchEventLoop(): NodeJS.Timeout {
     const interval = 100;
     let last = performance.now();
-    let quietUntil = 0;
     return setInterval(() => {
       const now = performance.now();
       const late = now - last - interval;
-      if (late > blockedMillis && this.#wasBusy && now > quietUntil) {
-        quietUntil = now + 60_000;
-        this.#warn(`the event loop was blocked for ${(late / 1000).toFixed(1)} s, which held up other jobs, cancels and signals: move heavy work to a thread`);
+      if (late > blockedMillis && now > this.#warnOfBlockAt) {
+        this.#warnOfBlockAt = now + 60_000;
+        this.#log.warn(`the event loop was blocked for ${(late / 1000).toFixed(1)} s, which held up other jobs, cancels and signals: move heavy work to a thread`);
       }
       last = now;
-      this.#wasBusy = this.#tasks.size > 0;
+      if (this.#tasks.size > 0) return;
+      clearInterval(this.#watch);
+      this.#watch = undefined;
     }, interval).unref();
   }
-
-  #warn(message: string): void {
-    // An error may quote a job's value, which must not steer the terminal.
-    this.#logger.warn(`mortarmq: ${this.#queue}: ${message}`.replace(/[^\P{Cc}\n\t]/gu, "\uFFFD"));
-  }
-}
-
-/** Returns the stack of an error and its causes. Other properties may hold secrets. */
-function describe(error: unknown, depth = 0): string {
-  let text = error instanceof Error ? String(error.stack ?? error) : typeof error === "string" ? error : inspect(error);
-  if (error instanceof Error && error.cause !== undefined && depth < 5) text += `\nCaused by: ${describe(error.cause, depth + 1)}`;
-  if (text.length > errorCharsMax) text = `${text.slice(0, errorCharsMax / 2)}\n[...]\n${text.slice(-errorCharsMax / 2)}`;
-  return text.toWellFormed();
 }

@@ -1,0 +1,27 @@
+// Builds the package as ESM and as CommonJS: node build.cjs [DIRECTORY]
+// tsc adds the declarations, in DIRECTORY/types.
+const { createHash } = require("node:crypto");
+const { mkdirSync, writeFileSync } = require("node:fs");
+const { join, resolve } = require("node:path");
+const { buildSync } = require("esbuild");
+
+const outdir = resolve(process.argv[2] ?? join(__dirname, "dist"));
+/** @type {import("esbuild").BuildOptions} */
+const common = { absWorkingDir: __dirname, bundle: true, platform: "node", target: "node20" };
+
+/** @type {(file: string) => string} */
+const bundle = (file) => buildSync({ ...common, entryPoints: [file], write: false }).outputFiles.map(({ text }) => text).join("");
+
+// The thread's program is a string, because an application's bundler would leave a file behind.
+const program = bundle("src/thread-main.ts");
+const id = createHash("sha256").update(program).update(bundle("src/index.ts")).digest("hex");
+const define = { THREAD_PROGRAM: JSON.stringify(program), BUILD_ID: JSON.stringify(id) };
+
+const entryPoints = { index: "src/entry.ts", testing: "src/testing.ts" };
+buildSync({ ...common, entryPoints, define, outdir, format: "esm" });
+buildSync({ ...common, entryPoints, define, outdir, format: "cjs", outExtension: { ".js": ".cjs" } });
+
+// Both formats share their declarations, or a Client of one would not be a Client of the other.
+mkdirSync(join(outdir, "types"), { recursive: true });
+writeFileSync(join(outdir, "types/package.json"), '{ "type": "commonjs" }\n');
+for (const name of Object.keys(entryPoints)) writeFileSync(join(outdir, `${name}.d.ts`), `export * from "./types/${name}.js";\n`);

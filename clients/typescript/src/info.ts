@@ -1,0 +1,88 @@
+import { MortarMQError } from "./errors.js";
+import { decodeHeaders, decodeKey, Payload, type Priority, type WireContent } from "./payload.js";
+
+export type JobState = "delayed" | "ready" | "blocked" | "running" | "retrying" | "done" | "dead" | "cancelled" | "forgotten";
+
+/** A job at one moment. What does not apply, or is no longer stored, is undefined. */
+export interface JobInfo<T = unknown, R = unknown> {
+  id: string;
+  state: JobState;
+  attempts: number;
+  name?: string;
+  key: string | Buffer;
+  priority: Priority;
+  headers: Record<string, string>;
+  value?: Payload<T>;
+  result?: Payload<R>;
+  /** Of the last failed attempt, or why the job has ended. */
+  error?: string;
+  /** Why it has ended and is not `done`, such as `rejected`, `lease_expired` or `replaced`. */
+  reason?: string;
+  /** The id of the job that has taken its name with `replace`. */
+  replacedBy?: string;
+  /** It is out of attempts, and `blocked` until its dead letter is written. */
+  dying?: boolean;
+  /** In the answer to a retry. */
+  warning?: string;
+  worker?: string;
+  /** It is cancelled, and its worker has not stopped yet. */
+  cancelling: boolean;
+  /** The id of the job that a retry has made of a dead one. */
+  successor?: string;
+  published?: Date;
+  due?: Date;
+  ended?: Date;
+}
+
+/** A job whose result was awaited has ended, and is not `done`. */
+export class JobFailedError extends MortarMQError {
+  override name = "JobFailedError";
+  readonly job: JobInfo;
+
+  constructor(job: JobInfo) {
+    super("JOB_FAILED", `job ${job.id} is ${job.state}${job.error ? `: ${job.error}` : ""}`);
+    this.job = job;
+  }
+}
+
+export interface WireJob extends Partial<WireContent>, Pick<JobInfo, "state" | "attempts" | "name" | "error" | "reason" | "dying" | "warning" | "worker" | "successor"> {
+  job: string;
+  replaced_by?: string;
+  cancelling?: boolean;
+  result?: string;
+  result_encoding?: "base64";
+  published?: string;
+  due?: string;
+  ended?: string;
+}
+
+const ends = new Set<JobState>(["done", "dead", "cancelled", "forgotten"]);
+
+export const hasEnded = (job: WireJob): boolean => ends.has(job.state);
+
+const date = (text?: string) => (text === undefined ? undefined : new Date(text));
+
+export function decodeJob<T, R>(job: WireJob): JobInfo<T, R> {
+  return {
+    id: job.job,
+    state: job.state,
+    attempts: job.attempts,
+    name: job.name,
+    key: decodeKey(job),
+    priority: job.priority ?? "normal",
+    headers: decodeHeaders(job),
+    value: job.value === undefined ? undefined : new Payload(job.value, job.value_encoding),
+    result: job.result === undefined ? undefined : new Payload(job.result, job.result_encoding),
+    error: job.error,
+    reason: job.reason,
+    replacedBy: job.replaced_by,
+    dying: job.dying,
+    warning: job.warning,
+    worker: job.worker,
+    cancelling: job.cancelling ?? false,
+    successor: job.successor,
+    published: date(job.published),
+    due: date(job.due),
+    ended: date(job.ended),
+  };
+}

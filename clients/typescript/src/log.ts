@@ -1,0 +1,100 @@
+import { inspect } from "node:util";
+import { isNativeError } from "node:util/types";
+
+/** `console` fits, and most logging libraries. */
+export interface Logger {
+  warn(message: string): void;
+  /** Gets what will not be retried, with the exception. Without it, `warn` gets the message. */
+  error?(message: string, error: unknown): void;
+}
+
+const errorCharsMax = 8192;
+const causesMax = 10;
+
+/** The log of one worker. */
+export class Log {
+  readonly #logger: Logger;
+  readonly #queue: string;
+
+  constructor(logger: Logger, queue: string) {
+    this.#logger = logger;
+    this.#queue = queue;
+  }
+
+  warn(message: string): void {
+    this.#write(message, (line) => this.#logger.warn(line));
+  }
+
+  error(message: string, error: unknown): void {
+    // Some loggers ignore their second argument.
+    const full = `${message}: ${describe(error)}`;
+    if (this.#logger === console) this.#write(message, (line) => console.error(`${line}:`.replaceAll("%", "%%"), forConsole(error)));
+    else if (typeof this.#logger.error === "function") this.#write(full, (line) => this.#logger.error!(line, error));
+    else this.warn(full);
+  }
+
+  #write(message: string, write: (line: string) => void): void {
+    const line = printable(`mortarmq: ${this.#queue}: ${message}`);
+    try {
+      write(line);
+    } catch (error) {
+      // The job must still be settled.
+      process.emitWarning(`${line}\nThe logger has failed: ${printable(describe(error))}`, "MortarMQWarning");
+    }
+  }
+}
+
+/** An error may quote a job's value, which must not steer the terminal. */
+function printable(text: string): string {
+  return text.replace(/[^\P{Cc}\n\t]/gu, "\uFFFD");
+}
+
+/** The console prints all properties of an error, so it gets a copy that has none. */
+function forConsole(error: unknown): Error {
+  const stack = printable(describe(error));
+  const copy = new Error(isError(error) ? printable(String(error.message)) : stack);
+  copy.stack = stack;
+  return Object.defineProperty(copy, "name", { value: isError(error) ? printable(String(error.name)) : "Error" });
+}
+
+/** In a sandbox such as Jest's, Node's own errors are no instances of Error. */
+export function isError(value: unknown): value is Error {
+  return value instanceof Error || isNativeError(value);
+}
+
+/** Returns the stack of an error and its causes. Other properties may hold secrets. */
+export function describe(error: unknown): string {
+  const texts: string[] = [];
+  // The loop also visits what it adds.
+  const chain = new Set([error]);
+  for (const link of chain) {
+    if (texts.length > causesMax) break;
+    try {
+      texts.push(shorten(describeOne(link), errorCharsMax));
+      for (const cause of causesOf(link)) chain.add(cause);
+    } catch {
+      texts.push("an error whose properties cannot be read");
+    }
+  }
+  return shorten(texts.join("\nCaused by: "), errorCharsMax);
+}
+
+function describeOne(error: unknown): string {
+  if (!isError(error)) return typeof error === "string" ? error : inspect(error);
+  const stack = String(error.stack || error);
+  // A stack has the message of the moment when the error was made.
+  return stack.includes(error.message) ? stack : `${String(error)}\n${stack}`;
+}
+
+function causesOf(error: unknown): unknown[] {
+  if (!isError(error)) return [];
+  const causes = [error.cause];
+  if (error.name === "AggregateError") causes.push(...(error as AggregateError).errors.slice(0, causesMax));
+  if ("suppressed" in error && "error" in error) causes.push(error.error, error.suppressed);
+  return causes.filter((cause) => cause !== undefined);
+}
+
+/** Keeps both ends of a text, because an error's root cause comes last. */
+export function shorten(text: string, chars: number): string {
+  return (text.length > chars ? `${text.slice(0, chars / 2)}\n[...]\n${text.slice(-chars / 2)}` : text).toWellFormed();
+}

@@ -1,0 +1,16 @@
+const warned = new Set<string>();
+const warnedMax = 100;
+
+function warnOnce(message: string): void {
+  if (warned.has(message) || warned.size === warnedMax) return;
+  warned.add(message);
+  process.emitWarning(message, "MortarMQWarning");
+}
+
+/** Warns of options that `method` does not have. The compiler holds `known` to the type of the options. */
+export function checkOptions<T extends object>(method: string, options: T, known: Record<keyof T, 1>, warn: (message: string) => void = warnOnce): void {
+  if (typeof options !== "object") return warn(`${method} ignores this ${typeof options}: it takes its options as an object`);
+  for (const name of Object.keys(options)) {
+    if (!Object.hasOwn(known, name)) warn(`${method} ignores the unknown option ${JSON.stringify(name)}: it takes ${Object.keys(known).join(", ")}`);
+  }
+}

@@ -1,0 +1,13 @@
+/**
+ * Returns the first value that any copy of the package has given for a name.
+ * A process has several copies if it both imports and requires the package, or
+ * if a framework bundles it into each route.
+ */
+export function shared<T>(name: string, value: T): T {
+  const key = Symbol.for(`mortarmq ${name}`);
+  if (!Object.hasOwn(globalThis, key)) Object.defineProperty(globalThis, key, { value, configurable: true });
+  return Reflect.get(globalThis, key) as T;
+}
+
+/** The addresses of the test brokers that take over clients without a `url`. The last one counts. */
+export const redirects = shared<string[]>("redirects", []);

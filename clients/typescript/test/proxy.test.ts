@@ -1,0 +1,107 @@
+import assert from "node:assert/strict";
+import { once } from "node:events";
+import http from "node:http";
+import type { AddressInfo } from "node:net";
+import { test, type TestContext } from "node:test";
+import { Reject, type Job } from "mortarmq";
+import { broker, newQueue, until, work } from "./helpers.js";
+
+type Answer = [status: number, body: string];
+
+/** Stands before the broker, and gives the answers of `own` in its place. */
+async function gate(t: TestContext, own: (request: http.IncomingMessage) => Answer | "hang" | false | undefined) {
+  const requests = { open: 0, most: 0 };
+  const server = http.createServer((request, response) => {
+    requests.most = Math.max(requests.most, ++requests.open);
+    response.on("close", () => requests.open--);
+    const answer = own(request);
+    if (answer === "hang") return;
+    if (answer) return void response.writeHead(answer[0]).end(answer[1]);
+    const forward = http.request(broker.url + request.url, { method: request.method, headers: request.headers }, (real) => real.pipe(response.writeHead(real.statusCode!)));
+    request.pipe(forward).on("error", () => response.destroy());
+    response.on("close", () => forward.destroy());
+  });
+  await once(server.listen(0, "127.0.0.1"), "listening");
+  t.after(() => server.unref());
+  const url = `127.0.0.1:${(server.address() as AddressInfo).port}`;
+  return { url, requests, queue: newQueue(broker.client({ url })) };
+}
+
+const malformed = (status: number, message: string): Answer => [status, JSON.stringify({ code: "0003", name: "MALFORMED_PAYLOAD", message })];
+
+test("an answer that is not the broker's is an outage", async (t) => {
+  const answers: Answer[] = [[200, "<html>"], [200, "{}"], [200, "null"], [204, ""], [302, ""], [400, ""], [401, ""], [403, ""], [404, '{"name":"NotFound","message":"no"}']];
+  await Promise.all(answers.map(async (answer) => {
+    // Once the job runs, the first request for each path gets this answer.
+    let seen: Set<string> | undefined;
+    const { queue } = await gate(t, ({ url }) => {
+      const path = url!.split("?")[0]!;
+      return seen && !seen.has(path) && seen.add(path) && answer;
+    });
+    const handler = async (job: Job) => {
+      seen ??= new Set();
+      await until(() => [...seen!].some((url) => url.endsWith("/extend")));
+      return [job.attempt, job.signal.aborted];
+    };
+    const first = await queue.publish("a");
+    const { worker } = work(t, queue, handler);
+    assert.deepEqual((await first.result()).json(), [1, false]);
+    assert.deepEqual((await (await queue.publish("b")).result()).json(), [1, false]);
+    assert.equal((await queue.info()).ready, 0);
+    await worker.close();
+  }));
+});
+
+test("a proxy that refuses the first contact is reported at once", async (t) => {
+  const { queue } = await gate(t, () => [401, "log in"]);
+  await assert.rejects(queue.publish("a"), { name: "AuthError", code: "HTTP_401" });
+});
+
+test("every kind of batch is split on 413, and a lone result or error is cut", async (t) => {
+  let renewals = 0;
+  const { queue } = await gate(t, ({ url, headers }) => {
+    if (Number(headers["content-length"]) > 1000) return [413, "too large"];
+    if (url!.endsWith("/extend")) renewals++;
+  });
+  const jobs = await Promise.all(Array.from({ length: 200 }, (_, i) => queue.publish(i)));
+  const handler = async (job: Job) => {
+    await until(() => renewals > 0);
+    if (job.json() === 0) throw new Reject(`why ${"x".repeat(5000)}`);
+    return job.json() === 1 ? "x".repeat(5000) : job.attempt;
+  };
+  const { warnings } = work(t, queue, handler, { concurrency: 200 });
+  const [dead, large, ...rest] = await Promise.all(jobs.map((job) => job.wait()));
+  assert.match(dead!.error!, /^Reject: why x/);
+  assert.deepEqual([large!.state, large!.result], ["done", undefined]);
+  assert.match(warnings.join(), /is dropped.*413/);
+  assert.ok(rest.every((job) => job.result!.json() === 1));
+});
+
+test("a broker that is too old is told from a bad request", async (t) => {
+  const { queue } = await gate(t, () => malformed(400, 'message 1: unknown field "retry_id"'));
+  await assert.rejects(queue.publish("a"), /needs MortarMQ 0\.4\.0 or later/);
+  await assert.rejects(newQueue().cancelJobs({ kye: "a" } as object), /unknown parameter "kye"[^;]*$/);
+});
+
+for (const old of [false, true]) {
+  test(`many waits take few connections and hold up nothing${old ? ", with a broker that has no route for them" : ""}`, async (t) => {
+    let hangs = false;
+    const { queue, requests } = await gate(t, ({ url, method }) => (hangs && method === "GET" ? "hang" : old && url!.includes("/jobs/wait") && malformed(405, "this path takes GET, DELETE")));
+    const parked = await Promise.all(Array.from({ length: 1200 }, () => queue.publish("a", { delay: "1h" })));
+    const waits = Promise.all([...parked, parked.at(-1)!].map((job) => job.wait()));
+    const { worker } = work(t, queue, () => "ok");
+    for (let i = 0; i < 10; i++) assert.equal((await (await queue.publish("b")).result()).text(), "ok");
+    await worker.close();
+
+    await assert.rejects(queue.job("no-id").wait(), { name: /Invalid|NotFound/ });
+    await assert.rejects(parked[0]!.wait({ timeout: 50 }), { name: "TimeoutError", message: /still delayed/ });
+    await assert.rejects(parked[0]!.wait({ signal: AbortSignal.timeout(50) }), { name: "TimeoutError" });
+    hangs = true;
+    await assert.rejects(parked[0]!.wait({ timeout: 50 }), { name: "UnavailableError" });
+    hangs = false;
+
+    await queue.cancelJobs({ state: "delayed" });
+    assert.ok((await waits).every((job) => job.state === "cancelled"));
+    assert.ok(requests.most < 120, `${requests.most} requests at once`);
+  });
+}
