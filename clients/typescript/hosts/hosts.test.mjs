@@ -1,0 +1,112 @@
+import assert from "node:assert/strict";
+import { once } from "node:events";
+import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { createServer } from "node:net";
+import { tmpdir } from "node:os";
+import { describe, test } from "node:test";
+import { setTimeout as sleep } from "node:timers/promises";
+import { broker, printed, run, start } from "./helpers.mjs";
+
+const tsc = "tsc --strict --target es2021 --lib es2021 --types node --skipDefaultLibCheck";
+
+function scratch(t) {
+  const dir = mkdtempSync(`${tmpdir()}/mortarmq-host-`);
+  t.after(() => rmSync(dir, { recursive: true }));
+  return dir;
+}
+
+/** Starts nginx before the broker. It answers 404 while the file `down` exists. */
+async function nginx(t, settings = "") {
+  const dir = scratch(t);
+  const probe = createServer().listen(0, "127.0.0.1");
+  await once(probe, "listening");
+  const url = `127.0.0.1:${probe.address().port}`;
+  await once(probe.close(), "close");
+  const paths = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"].map((kind) => `${kind}_temp_path ${dir}/${kind};`).join(" ");
+  writeFileSync(`${dir}/conf`, `daemon off; master_process off; pid ${dir}/pid; events { worker_connections 768; }
+    http { access_log off; ${paths} ${settings}
+      server { listen ${url}; location / { if (-f ${dir}/down) { return 404; } proxy_pass ${broker.url}; } } }`);
+  const host = start(t, "nginx -e stderr -c", `${dir}/conf`);
+  return { host, queue: broker.client({ url }).queue(`nginx-${host.child.pid}`), down: `${dir}/down` };
+}
+
+describe("hosts", { concurrency: 3 }, () => {
+  test("Jest", (t) => run(t, "jest --runInBand --no-watchman jest.spec"));
+  test("vitest", (t) => run(t, "vitest run vitest.spec"));
+
+  for (const module of ["commonjs", "node16"]) {
+    test(`tsc with ${module}`, async (t) => {
+      await run(t, `${tsc} --module ${module} --outDir out/${module} typed.ts`);
+      assert.equal(await run(t, `node out/${module}/typed.js`), "true\n");
+    });
+  }
+
+  for (const [format, file] of [["cjs", "app.cjs"], ["esm", "app.mjs"]]) {
+    test(`a bundle in ${format} keeps the lease of a handler that blocks`, async (t) => {
+      const bundle = `${scratch(t)}/${file}`;
+      await run(t, `esbuild blocking.mjs --bundle --minify --platform=node --format=${format}`, `--outfile=${bundle}`);
+      assert.match(await run(t, "node", bundle), /the job is done/);
+    });
+  }
+
+  test("NestJS logs a dead job, and at SIGTERM finishes a running one and ends", async (t) => {
+    await run(t, `${tsc} --module commonjs --skipLibCheck --experimentalDecorators --emitDecoratorMetadata --outDir out nest.ts`);
+    const queue = broker.client().queue("nest");
+    await queue.publish("bad");
+    const job = await queue.publish("good");
+    const app = start(t, "node out/nest.js");
+    await printed(app, /^started/m);
+    app.child.kill("SIGTERM");
+    assert.equal(await app.exit, 143);
+    assert.equal((await job.info()).state, "done");
+    assert.match(app.output, /ERROR.*no such user/);
+  });
+
+  test("SIGTERM ends a process with signal-exit and a timer", async (t) => {
+    const app = start(t, "node -e", `
+      require("signal-exit").onExit(() => console.log("hook 4"));
+      require("signal-exit-3")(() => console.log("hook 3"));
+      setInterval(() => {}, 1000);
+      import("mortarmq").then(({ Client }) => console.log("started", new Client().queue("signals").work(() => {})));`);
+    await printed(app, /started/);
+    app.child.kill("SIGTERM");
+    assert.equal(await app.exit, 143);
+    assert.deepEqual(app.output.match(/hook \d/g).toSorted(), ["hook 3", "hook 4"]);
+  });
+
+  for (const limit of ["1m", "128k"]) {
+    test(`nginx with a limit of ${limit} loses none of 40 large results`, async (t) => {
+      const { queue } = await nginx(t, `client_max_body_size ${limit};`);
+      const jobs = await Promise.all(Array.from({ length: 40 }, () => queue.publish("x".repeat(50_000))));
+      const running = [];
+      const together = () => new Promise((go) => running.push(go) >= 40 && running.forEach((each) => each()));
+      const worker = queue.work((job) => together().then(() => job.text()), { concurrency: 40 });
+      const ended = await Promise.all(jobs.map((job) => job.wait())).finally(() => worker.close());
+      assert.equal(ended.filter((job) => job.result?.text().length === 50_000).length, 40);
+      assert.equal(running.length, 40);
+    });
+  }
+
+  test("nginx answers 404 for 3 s, and the job and its worker live", async (t) => {
+    const { queue, down } = await nginx(t);
+    const job = await queue.publish("a");
+    const handler = async ({ signal, attempt }) => {
+      writeFileSync(down, "");
+      await sleep(3000, undefined, { signal }).finally(() => rmSync(down));
+      return attempt;
+    };
+    const worker = queue.work(handler, { concurrency: 2 });
+    assert.equal((await job.result().finally(() => worker.close())).json(), 1);
+  });
+
+  test("500 waits leave nginx its connections", async (t) => {
+    const { queue, host } = await nginx(t);
+    const parked = await Promise.all(Array.from({ length: 500 }, () => queue.publish("a", { delay: "1h" })));
+    const waits = Promise.all(parked.map((job) => job.wait()));
+    const worker = queue.work(() => "ok");
+    assert.equal((await (await queue.publish("b")).result().finally(() => worker.close())).text(), "ok");
+    await queue.cancelJobs({ state: "delayed" });
+    assert.ok((await waits).every((job) => job.state === "cancelled"));
+    assert.doesNotMatch(host.output, /worker_connections are not enough/);
+  });
+});

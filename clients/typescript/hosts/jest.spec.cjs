@@ -1,0 +1,25 @@
+const { readFileSync } = require("node:fs");
+const { Client, JobFailedError, Reject } = require("mortarmq");
+const { startBroker } = require("mortarmq/testing");
+
+const queue = new Client().queue("jest");
+
+test("a client of a module reaches the test's broker, with fake timers", async () => {
+  jest.useFakeTimers();
+  const broker = await startBroker({ redirect: true });
+  const worker = queue.work((job) => {
+    try {
+      return readFileSync(job.text());
+    } catch (cause) {
+      throw new Reject("unreadable", { cause });
+    }
+  });
+  try {
+    const job = await queue.publish("missing.txt");
+    await expect(job.result()).rejects.toThrow(JobFailedError);
+    expect((await broker.client().queue("jest").job(job.id).info()).error).toMatch("Caused by: Error: ENOENT");
+  } finally {
+    await worker.close();
+    await broker.stop();
+  }
+}, 60_000);

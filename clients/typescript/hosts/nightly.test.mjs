@@ -1,0 +1,26 @@
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { broker, printed, run, start } from "./helpers.mjs";
+
+test("Bun keeps the lease of a handler that blocks, and exits", async (t) => {
+  assert.match(await run(t, "bun --no-install blocking.mjs"), /the job is done/);
+});
+
+test("Bun finishes a job at SIGTERM", async (t) => {
+  const job = await broker.client().queue("bun").publish("a");
+  const app = start(t, "bun --no-install -e", `import { Client } from "mortarmq";
+    new Client().queue("bun").work(() => { console.log("started"); return Bun.sleep(1000); }, { concurrency: 2 });`);
+  await printed(app, /^started/m);
+  app.child.kill("SIGTERM");
+  assert.deepEqual([await app.exit, (await job.info()).state], [0, "done"]);
+});
+
+for (const bundler of ["turbopack", "webpack"]) {
+  test(`Next.js with ${bundler} publishes in a route, and works in its process`, async (t) => {
+    await run(t, `next build nightly --${bundler}`);
+    const app = start(t, "next start nightly --hostname 127.0.0.1 --port 0");
+    const [, url] = await printed(app, /(http:\/\/127\S+).*Ready/s);
+    const answer = await fetch(`${url}/shout`, { method: "POST", body: "hello" });
+    assert.equal(await answer.text(), '{"result":"HELLO","sameClasses":true}', app.output);
+  });
+}
