@@ -3,6 +3,7 @@
 package gateway_test
 
 import (
+	"encoding/json"
 	"fmt"
 	"strings"
 	"sync/atomic"
@@ -133,6 +134,51 @@ func TestWait(t *testing.T) {
 	take().refused(404, "UNKNOWN_TOPIC", "")
 }
 
+func (c caller) waitJobs(wait string, ids ...string) answer {
+	return c.do("POST", "/v1/topics/q/jobs/wait?wait="+wait, toJSON(object{"jobs": ids}))
+}
+
+// Goal: one request waits for a thousand jobs, ends with the first of them, and
+// has a bounded answer. A bad id fails alone.
+func TestWaitForMany(t *testing.T) {
+	c := start(t)
+	c.makeQueue("q")
+	c.makeQueue("other")
+	id, receipt := c.started()
+	var batch struct{ Items []struct{ Job string } }
+	if err := json.Unmarshal([]byte(c.post("q/batch", strings.Repeat(`{"value": 1}`+"\n", 999)).body), &batch); err != nil {
+		t.Fatal(err)
+	}
+	ids := []string{id}
+	for _, item := range batch.Items {
+		ids = append(ids, item.Job)
+	}
+
+	answered := make(chan answer)
+	go func() {
+		a, _ := c.try(t.Context(), "POST", "/v1/topics/q/jobs/wait?wait=1m", toJSON(object{"jobs": ids}))
+		answered <- a
+	}()
+	c.waitJobs("50ms", ids...).has("items", "[]", "failed", "[]")
+	c.post("q/ack", resultAck(receipt, "42", ""))
+	(<-answered).has("items.#", "1", "items.0.job", id, "items.0.result", "42", "items.0.value", "x")
+
+	foreign := c.post("other/messages", "x").get("job")
+	c.waitJobs("1m", ids[1], foreign).has("items.#", "0", "failed.0.job", foreign, "failed.0.status", "404", "failed.0.error.name", "UNKNOWN_JOB")
+	c.waitJobs("1m", id, "nonsense", "", id).has("items.#", "1", "failed.#", "2", "failed.0.status", "400", "failed.1.job", "nonsense")
+	c.waitJobs("1m").refused(400, "MALFORMED_PAYLOAD", "1 to 1000")
+	c.waitJobs("1m", append(ids, foreign)...).refused(400, "MALFORMED_PAYLOAD", "1000")
+	c.waitJobs("1m&group=none", id).refused(404, "UNKNOWN_GROUP", "")
+
+	var large []string
+	for range 3 {
+		large = append(large, c.post("q/messages", strings.Repeat("x", 600<<10)).get("job"))
+	}
+	c.do("DELETE", "/v1/topics/q/jobs?state=ready", "").ok()
+	c.waitJobs("0s", ids[1:]...).has("items.#", "100", "items.0.state", "cancelled")
+	c.waitJobs("0s", large...).has("items.#", "2")
+}
+
 // Goal: a publisher waits for the result, and sees nothing else of the job.
 func TestRightsOnResults(t *testing.T) {
 	c := start(t, "users_file="+usersFile(t, user("root", allRights...), user("pub", "publish"), user("none", "create")))
@@ -143,6 +189,8 @@ func TestRightsOnResults(t *testing.T) {
 	c.as("pub").do("POST", "/v1/topics/q/ack", resultAck(receipt, "1", "")).refused(403, "NOT_PERMITTED", "consume")
 	c.as("root").post("q/ack", resultAck(receipt, "2", "")).has("failed", "0")
 	take().has("result", "2", "value", "")
+	c.as("pub").waitJobs("1m", id).has("items.0.result", "2", "items.0.value", "")
+	c.as("none").waitJobs("1m", id).refused(403, "NOT_PERMITTED", "")
 }
 
 // Goal: more waits than a follower has relays outlast the leader, and so does a
@@ -168,6 +216,7 @@ func TestWaitsOverFailover(t *testing.T) {
 		takes[i]().has("state", "done", "result", fmt.Sprint(i))
 	}
 	c.job(early).has("result", "early")
+	c.waitJobs("1m", early).has("items.0.result", "early")
 }
 
 // Goal: a wait outlasts a job's last attempt while its dead letter is not

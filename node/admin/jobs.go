@@ -29,11 +29,7 @@ func jobQuery(r *http.Request, p *params, kind inspect.QueryKind) inspect.Query 
 		p.fail("group: %v", err)
 	}
 	if text := r.PathValue("job"); text != "" {
-		id, err := wire.ParseJobID(text)
-		if err != nil {
-			p.fail("%.60q: %v", text, err)
-		}
-		q.Jobs.IDs = []wire.JobID{id}
+		q.Jobs.IDs = p.jobIDs([]string{text})
 	}
 	return q
 }

@@ -20,13 +20,7 @@ func (h *handler) changeSelected(kind inspect.QueryKind, states []wire.JobState)
 		p := readParams(r)
 		q := selectJobs(r, p, states)
 		q.Kind = kind
-		for text := range strings.SplitSeq(p.required("jobs"), ",") {
-			id, err := wire.ParseJobID(text)
-			if err != nil {
-				p.fail("%.60q: %v", text, err)
-			}
-			q.Jobs.IDs = append(q.Jobs.IDs, id)
-		}
+		q.Jobs.IDs = p.jobIDs(strings.Split(p.required("jobs"), ","))
 		if len(q.Jobs.IDs) > selectedMax {
 			p.fail("jobs may have %d ids", selectedMax)
 		}

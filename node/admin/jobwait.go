@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"cmp"
 	"context"
 	"net/http"
 	"time"
@@ -49,6 +50,40 @@ func (h *handler) awaitJob(w http.ResponseWriter, r *http.Request, q inspect.Que
 		}
 	}
 	return h.queryOrReply(w, r, q)
+}
+
+// jobEnds answers with those of many jobs that have ended or do not exist. With
+// wait it does so when there is one. It is a GET because it changes nothing,
+// and has a body because the ids do not fit into a URI.
+func (h *handler) jobEnds(w http.ResponseWriter, r *http.Request) {
+	p := readParams(r)
+	q, wait := jobQuery(r, p, inspect.QueryJob), jobWait(p)
+	var body api.JobIDs
+	p.failure = cmp.Or(p.failure, readBody(w, r, &body, `{"jobs": ["JOB", "JOB"]}`))
+	if len(body.Jobs) == 0 {
+		p.fail("jobs must have 1 to %d ids", api.JobIDsMax)
+	}
+	q.Jobs.IDs, q.Jobs.Ends = p.jobIDs(body.Jobs), true
+	if p.failure != nil {
+		p.failure.reply(w)
+		return
+	}
+
+	a, f := h.query(r.Context(), q, queryTimeout)
+	if f == nil && len(a.Jobs) == 0 && wait > 0 {
+		if f = h.awaitEnd(r.Context(), q, wait); f == nil {
+			a, f = h.query(r.Context(), q, queryTimeout)
+		}
+	}
+	if f != nil {
+		f.reply(w)
+		return
+	}
+	ended := api.JobIDs{Jobs: []string{}}
+	for i := range a.Jobs {
+		ended.Jobs = append(ended.Jobs, a.Jobs[i].ID.String())
+	}
+	reply(w, http.StatusOK, ended)
 }
 
 // awaitEnd fails only if too many wait. The next lookup finds any other fault.

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/mortarmq/mortarmq/internal/boundedjson"
+	"github.com/mortarmq/mortarmq/wire"
 )
 
 // params are the parameters of a question. They keep the first fault that is
@@ -69,6 +70,19 @@ func (p *params) sequences(name string) []uint64 {
 		p.fail("%v", err)
 	}
 	return list
+}
+
+// jobIDs parses the ids of jobs.
+func (p *params) jobIDs(texts []string) []wire.JobID {
+	ids := make([]wire.JobID, len(texts))
+	for i, text := range texts {
+		id, err := wire.ParseJobID(text)
+		if err != nil {
+			p.fail("%.60q: %v", text, err)
+		}
+		ids[i] = id
+	}
+	return ids
 }
 
 // readBody decodes the JSON body of a request. It stops at the first list or

@@ -103,6 +103,7 @@ func (h *handler) routes() []route {
 		{"GET /v1/queues/{name}/jobs", orNamed(h.jobs, h.job), forReaders, "group state key after max name wait",
 			"?state=S&key=K&after=NEXT&max=N: a page of jobs; ?name=N&wait=30s: one job"},
 		{"GET /v1/queues/{name}/jobs/{job}", h.job, forSubmitters, "group wait", "?wait=30s: one job, at once or when it has ended"},
+		{"GET /v1/queues/{name}/ends", h.jobEnds, forSubmitters.withBody(), "group wait", "?wait=30s: which of the jobs in the body have ended"},
 		{"DELETE /v1/queues/{name}/jobs/{job}", h.changeJob(inspect.QueryCancel), forOperators, "group", "cancel a job"},
 		{"POST /v1/queues/{name}/jobs/{job}/retry", h.changeJob(inspect.QueryRetry), forOperators, "group", "make a job due now, or redrive a dead one"},
 		{"DELETE /v1/queues/{name}/jobs", orNamed(h.changeJobs(inspect.QueryCancel, cancelStates), h.changeJob(inspect.QueryCancel)), forOperators,

@@ -4,6 +4,7 @@ package driver_test
 
 import (
 	"context"
+	"slices"
 	"testing"
 
 	"github.com/mortarmq/mortarmq/client"
@@ -16,6 +17,11 @@ import (
 // Goal: the node keeps as many waits as its limit says and refuses one more.
 // They take no other query's place, and the end of their job answers them all.
 func TestWaitsAreBounded(t *testing.T) {
+	t.Run("requests", func(t *testing.T) { testWaitLimit(t, operator.WaitsMax, 1) })
+	t.Run("jobs", func(t *testing.T) { testWaitLimit(t, operator.AwaitedMax/inspect.JobsMax, inspect.JobsMax) })
+}
+
+func testWaitLimit(t *testing.T, waits, jobsEach int) {
 	d, _ := testbroker.Start(t, testbroker.Options(t))
 	<-d.Ready()
 	ctx, cancel := context.WithCancel(t.Context())
@@ -30,14 +36,14 @@ func TestWaitsAreBounded(t *testing.T) {
 		t.Fatal(err)
 	}
 	ask := func(kind inspect.QueryKind) inspect.Answer {
-		a, err := d.Query(ctx, inspect.Query{Kind: kind, Topic: "q", Jobs: &inspect.JobQuery{IDs: []wire.JobID{id}}})
+		a, err := d.Query(ctx, inspect.Query{Kind: kind, Topic: "q", Jobs: &inspect.JobQuery{IDs: slices.Repeat([]wire.JobID{id}, jobsEach)}})
 		if err != nil {
 			a.Code = wire.CodeInternal
 		}
 		return a
 	}
 
-	codes := make(chan wire.Code, operator.WaitsMax+1)
+	codes := make(chan wire.Code, waits+1)
 	for range cap(codes) {
 		go func() { codes <- ask(inspect.QueryJobEnd).Code }()
 	}
@@ -47,7 +53,7 @@ func TestWaitsAreBounded(t *testing.T) {
 	if a := ask(inspect.QueryCancel); a.Changed != 1 {
 		t.Fatal(a.Code)
 	}
-	for range operator.WaitsMax {
+	for range waits {
 		if code := <-codes; code != wire.CodeOK {
 			t.Fatal(code)
 		}

@@ -25,7 +25,7 @@ const (
 
 // JobQuery says which jobs of a shared group a query is about.
 type JobQuery struct {
-	// IDs are one job for QueryJob, and up to JobsMax for a change.
+	// IDs are one job for QueryJob, and otherwise up to JobsMax.
 	IDs []wire.JobID
 	// Name takes the place of IDs in a QueryJob. The answer has the jobs of the
 	// name, the newer one first, and is Brief.
@@ -39,6 +39,9 @@ type JobQuery struct {
 	Brief bool
 	// Result asks QueryJob for the job's result, also with Brief.
 	Result bool
+	// Ends makes a QueryJob of many IDs. Its answer has those jobs that have a
+	// final end or do not exist, and of each only the ID.
+	Ends bool
 }
 
 // JobPage is where a page of jobs begins. The zero value is the first page.
@@ -212,6 +215,10 @@ func (i *Inspector) addJob(q *Query, j *JobInfo, a *Answer) bool {
 // state of its job is known all the same. But a job without its result would
 // read as one that has none.
 func (i *Inspector) answerJob(q *Query, w *Wait, a *Answer) bool {
+	if q.Jobs.Ends {
+		i.answerEnds(q, a)
+		return true
+	}
 	g, ok := i.FindJobs(q, a.Refuse)
 	if !ok {
 		return true
@@ -238,6 +245,28 @@ func (i *Inspector) answerJob(q *Query, w *Wait, a *Answer) bool {
 		a.refuseTooLarge()
 	}
 	return true
+}
+
+// answerEnds answers a QueryJob that has Ends.
+func (i *Inspector) answerEnds(q *Query, a *Answer) {
+	// One wrong id must not fail the others.
+	g, ok := i.FindJobs(&Query{Topic: q.Topic, Group: q.Group, Jobs: &JobQuery{}}, a.Refuse)
+	if !ok {
+		return
+	}
+	i.view.Work().Visit(len(q.Jobs.IDs))
+	for _, id := range q.Jobs.IDs {
+		if id.Tag == g.Tag && id.Partition < g.Partitions {
+			j, exists := i.view.Job(g.ID, op.PartitionID(id.Partition), op.Sequence(id.Sequence), i.source.LogTime())
+			if exists && !j.HasFinalEnd() {
+				continue
+			}
+		}
+		if !a.reserve(q, jobSize) {
+			return // the caller asks again for the rest
+		}
+		a.Jobs = append(a.Jobs, JobInfo{ID: id})
+	}
 }
 
 // jobList is the progress of a QueryJobs.

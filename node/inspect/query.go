@@ -61,9 +61,9 @@ const (
 	QuerySchedules      // Topic, Schedule, Max -> Schedules
 	QueryScheduleChange // a change: Topic, Schedule -> Schedules: that one
 
-	// QueryJobEnd is answered when its job has ended, or the node no longer
-	// knows. The answer is empty, and only a hint to look the job up. Package
-	// node keeps these apart from other queries, for any length of time.
+	// QueryJobEnd is answered when one of its jobs has ended, or the node no
+	// longer knows. The answer is empty, and only a hint to look them up.
+	// Package node keeps these apart from other queries, for any length of time.
 	QueryJobEnd // Topic, Group, Jobs
 )
 

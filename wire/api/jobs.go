@@ -5,6 +5,15 @@ import "time"
 // JobWaitMax bounds how long one request waits for the end of a job.
 const JobWaitMax = time.Minute
 
+// JobIDsMax bounds the jobs that one request waits for.
+const JobIDsMax = 1000
+
+// JobIDs names jobs of one queue: those that a request waits for, and in its
+// answer those that have ended.
+type JobIDs struct {
+	Jobs []string `json:"jobs" max:"1000"`
+}
+
 // The states of a job. The last four are its ends.
 const (
 	JobDelayed   = "delayed"   // it has not started, and its delay has not ended

@@ -1,11 +1,17 @@
 package rest
 
 import (
+	"bytes"
+	"encoding/json"
 	"net/http"
+	"slices"
 	"strconv"
+	"time"
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/gateway/internal/service"
+	"github.com/mortarmq/mortarmq/node/access"
+	"github.com/mortarmq/mortarmq/wire"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
 
@@ -33,6 +39,87 @@ func (r request) showJob() error {
 		return r.answer(r.Caller.WaitJob(r.Context(), r.topic, r.item, r.jobOptions(), wait))
 	}
 	return r.answer(r.Caller.Job(r.Context(), r.topic, r.item, r.jobOptions()))
+}
+
+// An answer to a wait for many jobs gets no further one beyond these.
+const (
+	endedJobsMax  = 100
+	endedBytesMax = 1 << 20
+)
+
+// endedJobs is the answer to a wait for many jobs.
+type endedJobs struct {
+	Items  []json.RawMessage `json:"items"` // each an api.Job
+	Failed []failedLookup    `json:"failed"`
+}
+
+type failedLookup struct {
+	Job    string     `json:"job"`
+	Status int        `json:"status"`
+	Error  *api.Error `json:"error"`
+}
+
+func (e *endedJobs) fail(id string, err error) {
+	f := service.FailureOf(err)
+	e.Failed = append(e.Failed, failedLookup{id, f.Status, errorOf(f)})
+}
+
+func (r request) waitJobs() error {
+	if !r.Caller.May(access.Publish|access.Consume|access.Operate, r.topic) {
+		r.SkipBody()
+		return service.Forbidden("this user has none of the rights publish, consume and operate on this topic: ask the operator")
+	}
+	wait, err := duration("wait", r.query.Get("wait"), api.JobWaitMax)
+	if err != nil {
+		return err
+	}
+	var body api.JobIDs
+	if err := r.decode(&body); err != nil {
+		return err
+	}
+	if len(body.Jobs) == 0 {
+		return service.Invalid(`the body must be {"jobs": [...]}, with 1 to %d ids`, api.JobIDsMax)
+	}
+
+	ended := endedJobs{Items: []json.RawMessage{}, Failed: []failedLookup{}}
+	var ids []string
+	slices.Sort(body.Jobs)
+	for _, id := range slices.Compact(body.Jobs) {
+		if _, err := wire.ParseJobID(id); err != nil {
+			ended.fail(id, service.Invalid("%v", err))
+			wait = 0
+		} else {
+			ids = append(ids, id)
+		}
+	}
+	if len(ids) > 0 {
+		err = r.collectEnded(&ended, ids, wait)
+	}
+	return r.answer(ended, err)
+}
+
+// collectEnded waits for jobs, and adds those that have ended to an answer
+// until it is full.
+func (r request) collectEnded(ended *endedJobs, ids []string, wait time.Duration) error {
+	if err := r.RoomForAnswer(); err != nil {
+		return err
+	}
+	size := 0
+	err := r.Caller.WaitJobs(r.Context(), r.topic, r.query.Get("group"), ids, wait, func(id string, j api.Job, err error) bool {
+		if err != nil {
+			ended.fail(id, err)
+			return len(ended.Failed) < endedJobsMax
+		}
+		item := bytes.Clone(r.Encode(j))
+		ended.Items = append(ended.Items, item)
+		size += len(item)
+		return r.ReserveDecoded(len(item)) == nil && size < endedBytesMax && len(ended.Items) < endedJobsMax
+	})
+	// In a rolling upgrade, callers get the status that an older node gives.
+	if code, _ := client.CodeOf(err); code == wire.CodeUnknownOp {
+		return service.Invalid("the leader is too old to wait for many jobs: wait for each with GET").WithStatus(http.StatusMethodNotAllowed)
+	}
+	return err
 }
 
 func (r request) cancelJob() error {

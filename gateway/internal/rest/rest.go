@@ -84,6 +84,7 @@ var routes = []route{
 	{"GET", "/jobs", "list_jobs", []string{"group", "state", "key", "after", "max", "name", "wait"}, 0, orNamed(request.listJobs, request.showJob)},
 	{"DELETE", "/jobs", "cancel_jobs", []string{"group", "state", "key", "name"}, access.Operate, orNamed(request.cancelJobs, request.cancelJob)},
 	{"POST", "/jobs/retry", "retry_jobs", []string{"group", "state", "key", "name"}, access.Operate, orNamed(request.retryJobs, request.retryJob)},
+	{"POST", "/jobs/wait", "wait_jobs", []string{"wait", "group"}, 0, request.waitJobs},
 	{"GET", "/jobs/{job}", "show_job", []string{"wait", "group"}, 0, request.showJob},
 	{"DELETE", "/jobs/{job}", "cancel_job", []string{"group"}, access.Operate, request.cancelJob},
 	{"POST", "/jobs/{job}/retry", "retry_job", []string{"group"}, access.Operate, request.retryJob},

@@ -2,12 +2,16 @@ package service
 
 import (
 	"context"
+	"net/http"
+	"net/url"
 	"slices"
 	"strconv"
+	"strings"
 	"sync"
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/wire"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
 
@@ -18,9 +22,6 @@ func (c Caller) AckResults(ctx context.Context, topic string, jobs []client.Comp
 
 // WaitJob returns a job when it has ended. If wait passes first, or the port
 // begins to close, it returns the job as it is.
-//
-// It waits on a client, not in the admin handler: a follower has few relays for
-// that, and a client carries many waits over one.
 func (c Caller) WaitJob(ctx context.Context, topic, id string, o client.JobOptions, wait time.Duration) (j api.Job, err error) {
 	if o.Name != "" { // the name is gone when the job has ended
 		if j, err = c.Job(ctx, topic, id, o); err == nil {
@@ -29,21 +30,85 @@ func (c Caller) WaitJob(ctx context.Context, topic, id string, o client.JobOptio
 		j.Name = o.Name
 		return j, err
 	}
-	waiting, cancel := context.WithTimeout(ctx, wait)
-	defer cancel()
-	defer context.AfterFunc(c.draining, cancel)()
-	slot := c.waits.enter()
-	defer c.waits.leave(slot)
-
-	err = c.withClient(waiting, key{c.Token, "wait " + strconv.Itoa(slot)}, func(cl *client.Client) (err error) {
-		j, err = cl.WaitJob(waiting, topic, id, o)
+	expired, err := c.longPoll(ctx, wait, func(ctx context.Context, cl *client.Client) (err error) {
+		j, err = cl.WaitJob(ctx, topic, id, o)
 		return err
 	})
-	if err != nil && waiting.Err() != nil {
+	if expired {
 		return c.Job(ctx, topic, id, o)
 	}
 	return j, err
 }
+
+// WaitJobs waits until one of some jobs has ended or is unknown, as long as
+// WaitJob does. Then it looks up each such job, and passes the outcome to add
+// until that returns false.
+func (c Caller) WaitJobs(ctx context.Context, topic, group string, ids []string, wait time.Duration, add func(string, api.Job, error) bool) error {
+	// An unescaped "." or ".." would not be taken for a name.
+	target := "/v1/queues/" + strings.ReplaceAll(url.PathEscape(topic), ".", "%2E") + "/ends?group=" + url.QueryEscape(group)
+	var ended api.JobIDs
+	expired, err := c.longPoll(ctx, wait, func(ctx context.Context, cl *client.Client) error {
+		return cl.Call(ctx, http.MethodGet, target+"&wait="+api.JobWaitMax.String(), api.JobIDs{Jobs: ids}, &ended)
+	})
+	if err != nil {
+		return err
+	}
+
+	ctx, cancel := c.withTimeout(ctx)
+	defer cancel()
+	// This client has room for calls beside its waits.
+	return c.withClient(ctx, c.waitKey(0), func(cl *client.Client) error {
+		if expired {
+			if err := cl.Call(ctx, http.MethodGet, target, api.JobIDs{Jobs: ids}, &ended); err != nil {
+				return err
+			}
+		}
+		for i, id := range ended.Jobs {
+			j, err := cl.Job(ctx, topic, id, client.JobOptions{Group: group})
+			switch {
+			case err != nil && !isOfOneJob(err) && i == 0:
+				return err
+			case err != nil && !isOfOneJob(err):
+				return nil // the caller gets what was found, and asks again
+			case err == nil && !j.HasEnded(): // its group was reset meanwhile
+			case !add(id, j, err):
+				return nil
+			}
+		}
+		return nil
+	})
+}
+
+// isOfOneJob reports whether the failure of a lookup says nothing of other
+// jobs: this one is unknown, too large or damaged.
+func isOfOneJob(err error) bool {
+	code, _ := client.CodeOf(err)
+	return code == wire.CodeUnknownJob || code == wire.CodeMalformedPayload || code == wire.CodeInternal
+}
+
+// longPoll calls poll with a context that ends after wait, or when the port
+// begins to close. It reports whether that came first, which is no error.
+//
+// It waits on a client, not in the admin handler: a follower has few relays for
+// that, and a client carries many waits over one.
+func (c Caller) longPoll(ctx context.Context, wait time.Duration, poll func(context.Context, *client.Client) error) (expired bool, err error) {
+	if wait == 0 {
+		return true, nil
+	}
+	slot := c.waits.enter()
+	defer c.waits.leave(slot)
+	ctx, cancel := context.WithTimeout(ctx, wait)
+	defer cancel()
+	defer context.AfterFunc(c.draining, cancel)()
+
+	err = c.withClient(ctx, c.waitKey(slot), func(cl *client.Client) error { return poll(ctx, cl) })
+	if err != nil && ctx.Err() != nil {
+		return true, nil
+	}
+	return false, err
+}
+
+func (c Caller) waitKey(slot int) key { return key{c.Token, "wait " + strconv.Itoa(slot)} }
 
 // waitCounts spreads waits over as few clients as can have them all open.
 type waitCounts struct {

@@ -186,7 +186,7 @@ func (qs *Queue) Deadline() clock.Instant {
 // any.
 func (qs *Queue) Tick(now clock.Instant, inputs bool) {
 	qs.backups.pins.Tick(now, qs.node.Store())
-	if !qs.waits.all.Empty() || !qs.waits.named.Empty() {
+	if qs.waits.deadline() != clock.Never {
 		defer qs.waits.tick(now) // with the budget that the others leave
 	}
 	hasEvent := inputs || qs.woken

@@ -15,6 +15,9 @@ import (
 const (
 	// WaitsMax bounds the queries that wait for the end of a job.
 	WaitsMax = 10_000
+	// AwaitedMax bounds the jobs that they name together, and so the work of a
+	// sweep.
+	AwaitedMax = 50_000
 	// waitSweepPause is the time between two looks at all awaited jobs.
 	waitSweepPause = 200 * clock.Millisecond
 )
@@ -29,9 +32,13 @@ const (
 type waits struct {
 	node    Host
 	byKey   map[jobKey]*awaited
-	byQuery map[uint64]*awaited
+	byQuery map[uint64]*wait
 	all     container.FIFO[*awaited]
 	named   container.FIFO[*awaited] // by an op, and not looked at since
+	// changed has the waits that are new or cancelled. Each may name a thousand
+	// jobs, so linking and unlinking it takes the budget of a turn.
+	changed container.FIFO[*wait]
+	ids     int // of all waits
 
 	unswept int // the first jobs of all that the sweep has yet to look at
 	sweepAt clock.Instant
@@ -44,16 +51,24 @@ type jobKey struct {
 	sequence  op.Sequence
 }
 
-// awaited is a job, and the queries that wait for it.
+// awaited is a job, and the waits for it.
 type awaited struct {
 	jobKey
 	tag     wire.JobTag
-	queries []uint64
+	waits   []*wait
 	isNamed bool
 }
 
+// wait is a query that is answered when the first of its jobs is over.
+type wait struct {
+	query uint64
+	group op.GroupID
+	ids   []wire.JobID // nil once it has ended
+	jobs  []*awaited   // those that it is linked to
+}
+
 func newWaits(node Host) waits {
-	return waits{node: node, byKey: map[jobKey]*awaited{}, byQuery: map[uint64]*awaited{}}
+	return waits{node: node, byKey: map[jobKey]*awaited{}, byQuery: map[uint64]*wait{}}
 }
 
 func (ws *waits) serves() bool { return ws.node.Phase() == host.Serving && !ws.node.Stopping() }
@@ -65,32 +80,40 @@ func (ws *waits) add(q *inspect.Query) {
 	case !ws.serves():
 	case !q.Permitted(ws.node.View()):
 		a.Refuse(wire.CodeNotPermitted, "")
-	case len(ws.byQuery) >= WaitsMax || ws.all.Len() >= 2*WaitsMax:
+	case len(ws.byQuery) >= WaitsMax:
 		a.Refuse(wire.CodeBackpressure, "10000 requests are waiting for the end of a job: try again, or look the job up without wait")
+	case ws.ids+len(q.Jobs.IDs) > AwaitedMax || ws.all.Len() >= 2*AwaitedMax:
+		a.Refuse(wire.CodeBackpressure, "50000 jobs are awaited: try again, or look the job up without wait")
 	default:
-		if g, ok := ws.node.Inspector().FindJobs(q, a.Refuse); ok && ws.keep(q, &g) {
+		if g, ok := ws.node.Inspector().FindJobs(q, a.Refuse); ok {
+			w := &wait{query: q.ID, group: g.ID, ids: q.Jobs.IDs}
+			ws.byQuery[q.ID] = w
+			ws.ids += len(w.ids)
+			ws.changed.Push(w)
 			return
 		}
 	}
 	ws.node.Answer(a)
 }
 
-// keep reports false if the job has ended.
-func (ws *waits) keep(q *inspect.Query, g *inspect.JobGroup) bool {
-	id := q.Jobs.IDs[0]
-	key := jobKey{g.ID, op.PartitionID(id.Partition), op.Sequence(id.Sequence)}
-	if ws.isOver(key, g.Tag) {
-		return false
+// link adds a wait to its jobs. It reports false if one of them is over.
+func (ws *waits) link(w *wait) bool {
+	for _, id := range w.ids {
+		ws.node.Work().Visit(1)
+		key := jobKey{w.group, op.PartitionID(id.Partition), op.Sequence(id.Sequence)}
+		if ws.isOver(key, id.Tag) {
+			return false
+		}
+		j := ws.byKey[key]
+		if j == nil {
+			j = &awaited{jobKey: key}
+			ws.byKey[key] = j
+			ws.all.Push(j)
+		}
+		j.tag = id.Tag
+		j.waits = append(j.waits, w)
+		w.jobs = append(w.jobs, j)
 	}
-	j := ws.byKey[key]
-	if j == nil {
-		j = &awaited{jobKey: key}
-		ws.byKey[key] = j
-		ws.all.Push(j)
-	}
-	j.tag = g.Tag
-	j.queries = append(j.queries, q.ID)
-	ws.byQuery[q.ID] = j
 	return true
 }
 
@@ -107,19 +130,33 @@ func (ws *waits) isOver(key jobKey, tag wire.JobTag) bool {
 
 // cancel answers a query early. It reports whether the query was waiting here.
 func (ws *waits) cancel(id uint64) bool {
-	j := ws.byQuery[id]
-	if j != nil {
-		ws.answer(j, slices.Index(j.queries, id))
+	w := ws.byQuery[id]
+	if w != nil {
+		ws.answer(w)
+		ws.changed.Push(w)
 	}
-	return j != nil
+	return w != nil
 }
 
-func (ws *waits) answer(j *awaited, i int) {
-	id, last := j.queries[i], len(j.queries)-1
-	j.queries[i] = j.queries[last]
-	j.queries = j.queries[:last]
-	delete(ws.byQuery, id)
-	ws.node.Answer(inspect.Answer{ID: id})
+// answer answers a wait, unless that was done before.
+func (ws *waits) answer(w *wait) {
+	if ws.byQuery[w.query] == w {
+		delete(ws.byQuery, w.query)
+		ws.node.Answer(inspect.Answer{ID: w.query})
+	}
+}
+
+// end answers a wait, and takes it from its jobs.
+func (ws *waits) end(w *wait) {
+	ws.answer(w)
+	ws.node.Work().Visit(1 + len(w.jobs))
+	for _, j := range w.jobs {
+		last := len(j.waits) - 1
+		j.waits[slices.Index(j.waits, w)] = j.waits[last]
+		j.waits = slices.Delete(j.waits, last, last+1)
+	}
+	ws.ids -= len(w.ids)
+	w.ids, w.jobs = nil, nil
 }
 
 // noteApplied has the job that an op names looked at, if it is awaited.
@@ -132,7 +169,7 @@ func (ws *waits) noteApplied(o *op.Op) {
 
 func (ws *waits) deadline() clock.Instant {
 	switch {
-	case !ws.named.Empty() || ws.unswept > 0:
+	case !ws.changed.Empty() || !ws.named.Empty() || ws.unswept > 0:
 		return ws.node.Now()
 	case ws.all.Empty():
 		return clock.Never
@@ -145,11 +182,18 @@ func (ws *waits) tick(now clock.Instant) {
 	for !ws.named.Empty() && ws.visit(*ws.named.First()) {
 		ws.named.Pop().isNamed = false
 	}
+	for meter := ws.node.Work(); !ws.changed.Empty() && !meter.Full(work.Queries); {
+		meter.Step(work.Queries, "wait")
+		w := ws.changed.Pop()
+		if isCancelled := ws.byQuery[w.query] != w; isCancelled || !ws.link(w) {
+			ws.end(w)
+		}
+	}
 	if ws.unswept == 0 && now >= ws.sweepAt {
 		ws.unswept, ws.sweepAt = ws.all.Len(), now.Add(waitSweepPause)
 	}
 	for ; ws.unswept > 0 && ws.visit(*ws.all.First()); ws.unswept-- {
-		if j := ws.all.Pop(); len(j.queries) > 0 {
+		if j := ws.all.Pop(); len(j.waits) > 0 {
 			ws.all.Push(j)
 		} else {
 			delete(ws.byKey, j.jobKey)
@@ -164,10 +208,10 @@ func (ws *waits) visit(j *awaited) bool {
 	for !meter.Full(work.Queries) {
 		meter.Step(work.Queries, "wait")
 		meter.Visit(1)
-		if len(j.queries) == 0 || !ws.isOver(j.jobKey, j.tag) {
+		if len(j.waits) == 0 || !ws.isOver(j.jobKey, j.tag) {
 			return true
 		}
-		ws.answer(j, 0)
+		ws.end(j.waits[0])
 	}
 	return false
 }
