@@ -40,3 +40,28 @@ func (s JobState) Ended() bool { return s >= JobDone }
 
 // Selects reports whether a selection by s has the jobs in a state.
 func (s JobState) Selects(state JobState) bool { return s == state || s == JobAny && !state.Ended() }
+
+// JobReason says why a job has an end other than JobDone.
+type JobReason uint8
+
+// The reasons. Their numbers are on disk.
+const (
+	JobReasonUnknown      JobReason = iota // it is forgotten, or was not recorded
+	JobReasonRejected                      // dead: a worker has rejected it
+	JobReasonFailed                        // dead: a worker has failed its last attempt
+	JobReasonLeaseExpired                  // dead: the lease of its last attempt has expired
+	JobReasonCancelled                     // cancelled: by a request for that
+	JobReasonReplaced                      // cancelled: by a publish with its name
+	JobReasonPurged                        // cancelled: by a purge
+	JobReasonRetention                     // cancelled: by forced retention
+)
+
+var jobReasonNames = [...]string{"unknown", "rejected", "failed", "lease_expired", "cancelled", "replaced", "purged", "retention"}
+
+// String returns the name of a reason.
+func (r JobReason) String() string {
+	if int(r) >= len(jobReasonNames) {
+		r = JobReasonUnknown
+	}
+	return jobReasonNames[r]
+}

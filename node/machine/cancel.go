@@ -29,7 +29,7 @@ func (m *Machine) changeJobs(o *op.Op, res *Result) {
 		case !ok || !o.OnlyState().Selects(j.State) || j.Cancelling:
 			continue
 		case o.Kind == op.KindCancel:
-			m.cancel(g, o.Partition, seq)
+			m.cancel(g, o.Partition, seq, causeOf(wire.JobReasonCancelled))
 		case j.State == wire.JobDelayed || j.State == wire.JobRetrying:
 			m.makeDue(g, o.Partition, seq)
 		default:
@@ -58,7 +58,7 @@ func (m *Machine) scatters(g *group, o *op.Op) bool {
 
 // cancel ends a job that has not ended. One in flight is only marked: its
 // worker may still succeed, and it counts as running until that one answers.
-func (m *Machine) cancel(g *group, p op.PartitionID, seq op.Sequence) {
+func (m *Machine) cancel(g *group, p op.PartitionID, seq op.Sequence, cause endCause) {
 	c := m.changeCursor(g, p)
 	if n := m.ledger.find(c, seq); n != 0 && m.ledger.at(n).state == DeliveryOut {
 		e := m.ledger.at(n)
@@ -67,14 +67,14 @@ func (m *Machine) cancel(g *group, p op.PartitionID, seq op.Sequence) {
 		m.ledger.cancelled.add(e.cancelPair())
 		return
 	}
-	m.settleCancelled(g, p, seq)
+	m.settleCancelled(g, p, seq, cause)
 	m.freeDelay(g, p, seq)
 }
 
-func (m *Machine) settleCancelled(g *group, p op.PartitionID, seq op.Sequence) {
+func (m *Machine) settleCancelled(g *group, p op.PartitionID, seq op.Sequence, cause endCause) {
 	m.settleAnywhere(g, p, seq).dropped++
 	g.ends(p).cancelled++
-	m.recordEnd(g, p, endCancelled, seq, seq)
+	m.recordEnd(g, p, endCancelled, seq, seq, cause)
 }
 
 // settleAnywhere settles an unsettled job of a shared group, whether or not the
@@ -105,7 +105,7 @@ func (m *Machine) endIfCancelled(g *group, o *op.Op, res *Result) {
 		return
 	}
 	if n := m.ledger.find(g.cursors.find(o.Partition), o.Sequence); m.ledger.at(n).state != DeliveryOut {
-		m.settleCancelled(g, o.Partition, o.Sequence)
+		m.settleCancelled(g, o.Partition, o.Sequence, causeOf(wire.JobReasonCancelled))
 		*res = Result{Cancelled: true}
 	}
 }

@@ -28,7 +28,7 @@ func (m *Machine) deadLetter(o *op.Op, res *Result) {
 		return
 	}
 	if m.ledger.at(n).marks&markCancelled != 0 { // its worker rejects it
-		m.settleCancelled(g, o.Partition, o.Sequence)
+		m.settleCancelled(g, o.Partition, o.Sequence, causeOf(wire.JobReasonCancelled))
 		res.Cancelled = true
 		return
 	}
@@ -41,11 +41,13 @@ func (m *Machine) deadLetter(o *op.Op, res *Result) {
 		}
 	}
 	c := m.changeCursor(g, o.Partition)
+	var name nameBuffer
+	died := m.deathOf(g, m.ledger.at(n), &name)
 	if dlq != 0 {
 		c.dropped++
 		c.quarantined++
 		m.removeEntry(g, c, n)
-		m.recordDead(g, o, &res.Append)
+		m.recordDead(g, o, &res.Append, died)
 		res.Code, res.Message = wire.CodeDLQPathOverflow, "a dead letter failed again: it is settled, and stays in the dead-letter topic"
 		return
 	}
@@ -54,7 +56,7 @@ func (m *Machine) deadLetter(o *op.Op, res *Result) {
 	c.dropped++
 	c.dlq++
 	m.removeEntry(g, c, n)
-	m.recordDead(g, o, &res.Append)
+	m.recordDead(g, o, &res.Append, died)
 }
 
 // findDead returns the number of the entry that a DeadLetter is about, 0 if it
@@ -97,12 +99,12 @@ func (m *Machine) redrive(o *op.Op, res *Result) {
 	var to partitionKey
 	to.topic, to.partition = o.Destination()
 	t := m.topics.findDestination(to, res)
-	if t == nil || !m.mark(m.topics.redriven, o, res) {
+	if t == nil || !m.admitsRetried(o, to.topic, res) || !m.mark(m.topics.redriven, o, res) {
 		return
 	}
 	m.appendRecord(m.partitionForAppend(t, 0, to), o, to, res)
 	res.LeaderEpoch, res.CommitSeq = m.epoch, res.Sequence
-	m.recordRedriven(o, &res.Append)
+	m.recordRedriven(o, res)
 }
 
 // purge records the live dead letters up to a sequence as purged.

@@ -81,7 +81,7 @@ func (q queue) skip(seq op.Sequence) bool {
 		return false
 	}
 	q.c.start++ // skipped: neither delivered nor dropped (M5)
-	q.m.recordEnd(q.g, q.part, endSkipped, seq, seq)
+	q.m.recordEnd(q.g, q.part, endSkipped, seq, seq, 0)
 	return true
 }
 
@@ -146,6 +146,7 @@ func (q queue) leaseFirst(s *op.Step, id op.DeliveryID) bool {
 	q.beginLease(e, s, id)
 	q.countStart(at, kind)
 	q.list(e, at)
+	q.m.holdName(q.g, JobPlace{q.part, seq})
 	return true
 }
 

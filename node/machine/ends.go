@@ -14,7 +14,9 @@ import "github.com/mortarmq/mortarmq/node/op"
 // Invariants (M17):
 //
 //  1. The runs of all kinds are disjoint, and their jobs are settled.
-//  2. A run of endDead or endBuried is one job. Only such jobs have details.
+//  2. A run of endDead or endBuried is one job. Only such jobs have details,
+//     except that any run may have a cause, and that a job which waits for its
+//     dead letter has its cause and name already.
 //  3. The ranges of ahead lie above the cursor's next and do not touch.
 //     aheadCount is the number of their jobs.
 type ends struct {
@@ -65,6 +67,10 @@ const (
 	// newest record, and the same pairs the other way round.
 	setResults
 	setResultsByAge
+
+	// These are of version 6 (endcause.go).
+	detailCause // the endCause of the run that ends with the job
+	detailName  // as setTexts, of a dead job that was not redriven
 
 	endSets
 	endKinds = detailLetter
@@ -120,18 +126,20 @@ func (e *ends) runs() (n int) {
 
 // add adds a run of at most runLengthMax jobs, and joins it with its
 // neighbours where it can.
-func (e *ends) add(kind endSet, r endRun) {
+func (e *ends) add(kind endSet, r endRun, cause endCause) {
 	for _, beside := range [...]op.Sequence{r.first - 1, r.last + 1} {
 		other, ok := e.runFrom(kind, beside)
 		touches := ok && (other.last+1 == r.first || other.first == r.last+1)
 		joined := endRun{min(r.first, other.first), max(r.last, other.last), r.at}
 		fits := other.at/runPeriodMillis == r.at/runPeriodMillis && joined.last-joined.first < runLengthMax
-		if touches && fits && kind != endDead && kind != endBuried {
+		if touches && fits && kind != endDead && kind != endBuried && e.cause(other.last) == cause {
+			e.setCause(other.last, 0)
 			e.sets[kind].remove(other.pair())
 			r = joined
 		}
 	}
 	e.sets[kind].add(r.pair())
+	e.setCause(r.last, cause)
 }
 
 // forget drops a run. Its jobs must not read as done afterwards, so the
@@ -139,6 +147,8 @@ func (e *ends) add(kind endSet, r endRun) {
 func (e *ends) forget(kind endSet, r endRun) {
 	e.sets[kind].remove(r.pair())
 	e.watermark = max(e.watermark, r.last)
+	e.setCause(r.last, 0)
+	e.forgetName(r.last)
 	for set := detailLetter; set <= detailSuccessor; set++ {
 		e.sets[set].remove(keyValue{uint64(r.last), e.detail(set, r.last)})
 	}
@@ -161,6 +171,28 @@ func (e *ends) detail(set endSet, seq op.Sequence) uint64 {
 		return p.value
 	}
 	return 0
+}
+
+// cause returns why the run that ends with a job has ended, or 0.
+func (e *ends) cause(last op.Sequence) endCause { return endCause(e.detail(detailCause, last)) }
+
+func (e *ends) setCause(last op.Sequence, cause endCause) {
+	if old := e.cause(last); old != 0 {
+		e.sets[detailCause].remove(keyValue{uint64(last), uint64(old)})
+	}
+	if cause != 0 {
+		e.sets[detailCause].add(keyValue{uint64(last), uint64(cause)})
+	}
+}
+
+// deadName returns the name that a dead job had in buf, or nothing.
+func (e *ends) deadName(seq op.Sequence, buf *nameBuffer) []byte {
+	return readText(&e.sets[detailName], seq, buf)
+}
+
+func (e *ends) forgetName(seq op.Sequence) {
+	var buf nameBuffer
+	changeText(&e.sets[detailName], seq, e.deadName(seq, &buf), (*pairSet).remove)
 }
 
 // Letter is the place of a dead letter. The zero value names none.
@@ -227,5 +259,6 @@ func (e *ends) removeAhead(x op.Gap) {
 // isBlank reports whether e is what would be made for a cursor without it. e
 // may be nil.
 func (e *ends) isBlank(c *cursor) bool {
-	return e == nil || e.watermark == c.next-1 && e.rising == 0 && e.cancelled == 0 && e.aheadCount == 0 && e.runs() == 0 && e.sets[setResults].count == 0
+	return e == nil || e.watermark == c.next-1 && e.rising == 0 && e.cancelled == 0 && e.aheadCount == 0 && e.runs() == 0 &&
+		e.sets[setResults].count == 0 && e.sets[detailCause].count == 0
 }

@@ -55,6 +55,9 @@ func (g *group) digestEnds(b []byte, p op.PartitionID, c *cursor) []byte {
 	}
 	b = e.appendRecord(b, g.id, p)
 	for set := range endSets {
+		if set >= detailCause && e.sets[set].count == 0 { // a log of version 5 keeps its digest
+			continue
+		}
 		b = putU64(b, uint64(e.sets[set].count))
 		for x := range e.sets[set].from(0) {
 			b = putU64(putU64(b, x.key), x.value)
@@ -123,6 +126,9 @@ func (m *Machine) checkEnds() error {
 	if want.runs != t.runs || want.ahead != t.ahead || want.due.count != t.due.count || want.sizes.count != t.sizes.count {
 		return fmt.Errorf("machine: M17: %d ends and %d ranges ahead, %d and %d counted", want.runs, want.ahead, t.runs, t.ahead)
 	}
+	if want.nameWords != t.nameWords {
+		return fmt.Errorf("machine: M17: the names of dead jobs have %d words, %d counted", want.nameWords, t.nameWords)
+	}
 	if want.chains != t.chains {
 		return fmt.Errorf("machine: M32: %d chains of results, %d counted", want.chains, t.chains)
 	}
@@ -153,6 +159,19 @@ func (m *Machine) checkEndsOf(g *group, p op.PartitionID, e *ends) string {
 	}
 	if e.sets[detailLetter].count > e.sets[endDead].count+e.sets[endBuried].count {
 		return "a dead letter belongs to no job"
+	}
+	for x := range e.sets[detailCause].from(0) {
+		seq := op.Sequence(x.key)
+		d, _ := m.View().Delivery(g.id, p, seq)
+		if _, r, _ := e.find(seq); r.last != seq && d.State != DeliveryDead {
+			return fmt.Sprintf("job %d has a cause, and ends no run", seq)
+		}
+	}
+	for x := range e.sets[detailName].from(0) {
+		seq := op.Sequence(x.key >> wordBits)
+		if kind, _, ended := e.find(seq); e.cause(seq) == 0 || ended && kind != endDead {
+			return fmt.Sprintf("job %d keeps its name, and cannot be retried", seq)
+		}
 	}
 
 	count, before := uint64(0), uint64(c.next)-1

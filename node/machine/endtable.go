@@ -32,6 +32,8 @@ type endTable struct {
 	sizes       pairSet // the one with the most runs first
 	limit       int     // EndsMax, or less in tests
 
+	nameWords int // of dead jobs, in all ends
+
 	chains      int // of results, in all ends
 	chainsLimit int // ResultChainsMax, or less in tests
 }
@@ -74,6 +76,7 @@ func (t *endTable) count(key uint64, e *ends, times int) {
 		t.runs += times * runs
 	}
 	t.ahead += times * e.sets[setAhead].count
+	t.nameWords += times * e.sets[detailName].count
 	t.chains += times * e.sets[setResults].count
 }
 
@@ -91,11 +94,14 @@ func (m *Machine) changeEnds(g *group, p op.PartitionID, change func(*ends)) {
 }
 
 // recordEnd remembers that the jobs from first to last have ended now.
-func (m *Machine) recordEnd(g *group, p op.PartitionID, kind endSet, first, last op.Sequence) {
+func (m *Machine) recordEnd(g *group, p op.PartitionID, kind endSet, first, last op.Sequence, cause endCause) {
+	if !m.keepsCauses(g) {
+		cause = 0
+	}
 	m.freeNames(g, p, first, last)
 	for ; m.keepsEnds(g) && first <= last; first += runLengthMax {
 		m.makeRoomForEnd()
-		m.changeEnds(g, p, func(e *ends) { e.add(kind, endRun{first, min(last, first+runLengthMax-1), m.delayTime()}) })
+		m.changeEnds(g, p, func(e *ends) { e.add(kind, endRun{first, min(last, first+runLengthMax-1), m.delayTime()}, cause) })
 	}
 }
 
@@ -106,7 +112,7 @@ func (m *Machine) recordDone(g *group, p op.PartitionID, seq op.Sequence) {
 		m.freeNames(g, p, seq, seq)
 	}
 	if e := g.ends(p); e != nil && seq <= max(e.watermark, e.rising) {
-		m.recordEnd(g, p, endDone, seq, seq)
+		m.recordEnd(g, p, endDone, seq, seq, 0)
 	}
 }
 
@@ -273,34 +279,48 @@ func (m *Machine) unsettledUntil(g *group, p op.PartitionID, first, last op.Sequ
 
 // recordDead remembers the end of a job that a DeadLetter has settled. a is
 // absent if the job was a dead letter already.
-func (m *Machine) recordDead(g *group, o *op.Op, a *Append) {
+func (m *Machine) recordDead(g *group, o *op.Op, a *Append, d death) {
 	if !a.Present {
-		m.recordEnd(g, o.Partition, endBuried, o.Sequence, o.Sequence)
+		m.recordEnd(g, o.Partition, endBuried, o.Sequence, o.Sequence, d.cause)
 	} else if m.keepsEnds(g) {
-		m.recordEnd(g, o.Partition, endDead, o.Sequence, o.Sequence)
+		m.recordEnd(g, o.Partition, endDead, o.Sequence, o.Sequence, d.cause)
+		m.keepDeadName(g, JobPlace{o.Partition, o.Sequence}, d.name)
 		t, _ := m.topics.find(a.Topic)
 		g.ends(o.Partition).setLetter(o.Sequence, Letter{a.Topic, a.Partition, a.Sequence, t.serial})
 	}
 }
 
-// recordRedriven notes that a Redrive or a Move has appended a for the dead
-// letter of a job.
-func (m *Machine) recordRedriven(o *op.Op, a *Append) {
+// findOrigin returns the group and the run of the dead job whose letter a
+// Redrive or a Move takes. The group is nil if there is no such job.
+func (m *Machine) findOrigin(o *op.Op) (*group, endRun) {
 	from := o.Origin
 	g := m.groups.find(from.Group)
 	if g == nil || g.ends(from.Partition) == nil {
-		return
+		return nil, endRun{}
 	}
 	kind, r, found := g.ends(from.Partition).find(from.Sequence)
 	l := g.ends(from.Partition).letter(from.Sequence)
 	// Whoever may publish to a named dead-letter topic can claim any origin.
 	isItsLetter := l.Topic == o.Topic && l.Partition == o.Partition && l.Sequence == o.Sequence && m.isStored(l)
 	if !found || kind != endDead || !isItsLetter {
+		return nil, endRun{}
+	}
+	return g, r
+}
+
+// recordRedriven notes that a Redrive or a Move has appended a record for the
+// dead letter of a job.
+func (m *Machine) recordRedriven(o *op.Op, res *Result) {
+	from, a := o.Origin, &res.Append
+	g, r := m.findOrigin(o)
+	if g == nil {
 		return
 	}
+	m.nameRetried(o, res)
 	m.changeEnds(g, from.Partition, func(e *ends) {
 		e.sets[endDead].remove(r.pair())
-		e.add(endBuried, endRun{r.first, r.last, m.delayTime()})
+		e.add(endBuried, endRun{r.first, r.last, m.delayTime()}, e.cause(r.last))
+		e.forgetName(r.last)
 		if a.Topic == g.topic && a.Partition == from.Partition {
 			e.sets[detailSuccessor].add(keyValue{uint64(from.Sequence), uint64(a.Sequence)})
 		}

@@ -21,6 +21,8 @@ func (m *Machine) unsettledJob(g *group, p op.PartitionID, seq op.Sequence, now 
 			j.State, j.Due, j.Cancelling = wire.JobRunning, d.Due, v.IsCancelled(g.id, d.Delivery)
 		case d.State == DeliveryDead:
 			j.State = wire.JobDead
+			j.Reason = m.causeOfDeath(g, m.ledger.at(m.ledger.find(&c, seq))).reason()
+			j.Expired = j.Reason == wire.JobReasonLeaseExpired
 		case d.Due > now:
 			j.State, j.Due = wire.JobRetrying, d.Due
 		}
@@ -95,6 +97,7 @@ func (m *Machine) nextUnsettled(g *group, p op.PartitionID, state wire.JobState,
 	case wire.JobBlocked:
 		// A successor may also lie ahead of the cursor.
 		ahead, _ = g.names(p).nextSuccessor(from)
+		ahead = lowest(ahead, m.nextDying(c, from)) // these are reported as blocked
 		if !g.shared.byKey {
 			return ahead
 		}

@@ -141,7 +141,7 @@ func (m *Machine) Apply(h *op.Header, o *op.Op, res *Result) {
 	}
 	if res.Append.Present && res.Append.Partition != op.ResultsPartition {
 		m.indexAppended(o, &res.Append)
-		if len(o.Name) > 0 && o.Kind == op.KindPublish {
+		if len(o.Name) > 0 && o.Kind == op.KindPublish || o.Origin.Sequence != 0 {
 			m.setAsideAppended(o, &res.Append)
 		}
 	}

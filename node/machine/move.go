@@ -31,11 +31,13 @@ func (m *Machine) move(o *op.Op, res *Result) {
 	case overtakes && m.ends.ahead >= AheadMax:
 		res.refuse(wire.CodeQuotaExceeded, textAheadMax)
 		return
+	case !m.admitsRetried(o, to.topic, res):
+		return
 	}
 
 	m.settleAnywhere(g, o.Partition, o.Sequence).delivered++
 	m.recordDone(g, o.Partition, o.Sequence)
 	m.appendRecord(m.partitionForAppend(t, 0, to), o, to, res)
 	res.LeaderEpoch = m.epoch
-	m.recordRedriven(o, &res.Append)
+	m.recordRedriven(o, res)
 }

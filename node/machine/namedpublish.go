@@ -30,9 +30,10 @@ func (m *Machine) claimName(t *topic, o *op.Op, w uint32, res *Result) bool {
 		return scheduled
 	}
 
+	seq := m.topics.lastSeq(o.Topic, o.Partition) + 1
 	jobs := m.jobsNamed(g, o.Name)
 	switch old := jobs.Unstarted; {
-	case old.Sequence == 0:
+	case old.Sequence == 0, o.Replace && m.sparesDue(g, o.Name, jobs):
 		if !m.names.hasRoom(o.Name, scheduled) {
 			res.refuse(wire.CodeQuotaExceeded, textNamesMax)
 			return false
@@ -45,20 +46,38 @@ func (m *Machine) claimName(t *topic, o *op.Op, w uint32, res *Result) bool {
 		return false
 	default:
 		m.work.Visit(jobVisits)
-		m.cancel(g, old.Partition, old.Sequence)
+		cause := causeReplaced(old.Sequence, JobPlace{o.Partition, seq})
+		m.cancel(g, old.Partition, old.Sequence, cause)
 		jobs = m.jobsNamed(g, o.Name)
 	}
 
-	seq := m.topics.lastSeq(o.Topic, o.Partition) + 1
 	m.changeNames(g, o.Partition, func(n *names) {
-		n.index(seq, o.Name, (*pairSet).add, 1)
+		n.index(seq, o.Name, 0, (*pairSet).add, 1)
 		// Whatever job is left is the predecessor, also one that was given back
-		// unseen.
+		// unseen or is spared.
 		if before := jobs.newest(); before.Sequence != 0 {
 			n.sets[setSuccessors].add(keyValue{uint64(seq), uint64(before.Partition)})
 		}
 	})
+	if g.shared.inLines > 0 {
+		m.takeTurns(g, o.Name)
+	}
 	return true
+}
+
+// sparesDue reports whether replace_keeps_due keeps the unstarted job of a name
+// from being replaced. Beside another job it does not: that one is sure to run.
+func (m *Machine) sparesDue(g *group, name []byte, jobs NamedJobs) bool {
+	if m.setting(g, op.SettingReplaceKeepsDue, op.SettingReplaceKeepsDue.Info().Default) == 0 {
+		return false
+	}
+	retried, _ := m.lineOf(g, name)
+	return jobs.Started.Sequence == 0 && retried.Sequence == 0 && m.isPastDelay(g, jobs.Unstarted)
+}
+
+func (m *Machine) isPastDelay(g *group, job JobPlace) bool {
+	c := g.cursor(job.Partition)
+	return m.delayOf(g, job.Partition, &c, job.Sequence) <= m.delayTime()
 }
 
 // newest returns the job that was published last.

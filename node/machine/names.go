@@ -15,10 +15,13 @@ import (
 //
 // Invariants (M31):
 //
-//  1. A job that has a name has not ended. It is in setTexts and setHashes.
-//  2. In all partitions together, at most two jobs have one name. If two do,
-//     one has an entry in the ledger. The other has none, and is in
-//     setSuccessors. That has no further jobs.
+//  1. A job that has a name has not ended. It is in setTexts. If it was
+//     published it is in setHashes, and otherwise in setLines and setTickets.
+//  2. In all partitions together, at most two published jobs have one name. If
+//     two do, the older one has started or is due, and the newer one is in
+//     setSuccessors.
+//  3. At most one job of a name has an entry in the ledger. Then all others
+//     are in setSuccessors. So are all of its line but the first.
 type names struct {
 	sets  [nameSets]pairSet
 	bytes int // of all names
@@ -30,7 +33,12 @@ type nameSet uint8
 const (
 	setTexts      nameSet = iota // textKey; eight bytes of the name, filled up with zeros
 	setHashes                    // hashName; sequence
-	setSuccessors                // sequence; the partition of the job that it waits for
+	setSuccessors                // sequence; the partition of the job that it waits for, or behindLine
+
+	// These are of version 6, and have the retried jobs (nameline.go).
+	setLines   // hashName; sequence
+	setTickets // sequence; its place in the line of its name
+
 	nameSets
 )
 
@@ -58,8 +66,13 @@ func (n *names) nameOf(seq op.Sequence, buf *nameBuffer) []byte {
 	if n == nil {
 		return nil
 	}
+	return readText(&n.sets[setTexts], seq, buf)
+}
+
+// readText returns in buf the name that a set of words has for a job.
+func readText(words *pairSet, seq op.Sequence, buf *nameBuffer) []byte {
 	name := buf[:0]
-	for x := range n.sets[setTexts].from(textKey(seq, 0)) {
+	for x := range words.from(textKey(seq, 0)) {
 		if x.key>>wordBits != uint64(seq) {
 			break
 		}
@@ -96,15 +109,36 @@ func (n *names) isSuccessor(seq op.Sequence) bool {
 }
 
 // index applies change, which is add or remove, to the name of a job. times is
-// 1 or -1 accordingly.
-func (n *names) index(seq op.Sequence, name []byte, change func(*pairSet, keyValue), times int) {
+// 1 or -1 accordingly. ticket is 0 for a published job.
+func (n *names) index(seq op.Sequence, name []byte, ticket uint64, change func(*pairSet, keyValue), times int) {
+	changeText(&n.sets[setTexts], seq, name, change)
+	byHash := setHashes
+	if ticket != 0 {
+		byHash = setLines
+		change(&n.sets[setTickets], keyValue{uint64(seq), ticket})
+	}
+	change(&n.sets[byHash], keyValue{hashName(name), uint64(seq)})
+	n.bytes += len(name) * times
+}
+
+// ticket returns the place of a retried job in its line, or 0.
+func (n *names) ticket(seq op.Sequence) uint64 {
+	if x, ok := n.sets[setTickets].ceiling(keyValue{key: uint64(seq)}); ok && x.key == uint64(seq) {
+		return x.value
+	}
+	return 0
+}
+
+// jobs returns how many jobs have a name.
+func (n *names) jobs() int { return n.sets[setHashes].count + n.sets[setLines].count }
+
+// changeText applies change, which is add or remove, to the words of a name.
+func changeText(words *pairSet, seq op.Sequence, name []byte, change func(*pairSet, keyValue)) {
 	for at := 0; at < len(name); at += wordSize {
 		var word [wordSize]byte
 		copy(word[:], name[at:])
-		change(&n.sets[setTexts], keyValue{textKey(seq, at/wordSize), binary.BigEndian.Uint64(word[:])})
+		change(words, keyValue{textKey(seq, at/wordSize), binary.BigEndian.Uint64(word[:])})
 	}
-	change(&n.sets[setHashes], keyValue{hashName(name), uint64(seq)})
-	n.bytes += len(name) * times
 }
 
 // NameCounts say how many jobs have a name, and how long those are together.
@@ -114,7 +148,7 @@ type NameCounts struct{ Jobs, Bytes int }
 // nil.
 func (c *NameCounts) add(n *names, times int) {
 	if n != nil {
-		c.Jobs += n.sets[setHashes].count * times
+		c.Jobs += n.jobs() * times
 		c.Bytes += n.bytes * times
 	}
 }
@@ -137,7 +171,9 @@ func (m *Machine) changeNames(g *group, p op.PartitionID, change func(*names)) {
 		g.shared.names.set(p, n)
 	}
 	m.names.add(n, -1)
+	g.shared.inLines -= n.sets[setLines].count
 	change(n)
+	g.shared.inLines += n.sets[setLines].count
 	m.names.add(n, 1)
 }
 
@@ -147,10 +183,11 @@ type JobPlace struct {
 	Sequence  op.Sequence
 }
 
-// NamedJobs are the jobs that have one name.
+// NamedJobs are the published jobs that have one name. One that
+// replace_keeps_due has spared counts as started.
 type NamedJobs struct{ Started, Unstarted JobPlace }
 
-// jobsNamed returns the jobs of a default group that have a name.
+// jobsNamed returns the published jobs of a default group that have a name.
 func (m *Machine) jobsNamed(g *group, name []byte) (jobs NamedJobs) {
 	var buf nameBuffer
 	hash := hashName(name)
@@ -190,17 +227,11 @@ func (m *Machine) freeNames(g *group, p op.PartitionID, first, last op.Sequence)
 	for seq := n.next(first); seq != 0 && seq <= last; seq = n.next(seq + 1) {
 		var buf nameBuffer
 		name := n.nameOf(seq, &buf)
-		wasSuccessor := n.isSuccessor(seq)
 		m.changeNames(g, p, func(n *names) {
-			n.index(seq, name, (*pairSet).remove, -1)
+			n.index(seq, name, n.ticket(seq), (*pairSet).remove, -1)
 			n.removeSuccessor(seq)
 		})
-		if wasSuccessor {
-			continue
-		}
-		if next := m.jobsNamed(g, name).Unstarted; next.Sequence != 0 {
-			m.changeQueue(g, next.Partition).release(next.Sequence)
-		}
+		m.takeTurns(g, name)
 	}
 }
 
@@ -216,12 +247,14 @@ func (m *Machine) resetNames(g *group, p op.PartitionID) {
 		return
 	}
 	m.names.add(g.names(p), -1)
+	g.shared.inLines -= g.names(p).sets[setLines].count
 	g.shared.names.set(p, nil)
-	for other, n := range g.shared.names {
+	for _, n := range g.shared.names {
 		for seq, behind := n.nextSuccessor(0); seq != 0; seq, behind = n.nextSuccessor(seq + 1) {
 			m.work.Visit(1)
-			if behind == p {
-				m.changeQueue(g, op.PartitionID(other)).release(seq)
+			if behind == p || behind == behindLine {
+				var buf nameBuffer
+				m.takeTurns(g, n.nameOf(seq, &buf))
 			}
 		}
 	}

@@ -17,21 +17,33 @@ type namedJob struct {
 	JobPlace
 	name, key string
 	started   bool
+	retried   bool
+	due       op.LogMillis
+	letter    op.Sequence   // once it is dead
 	delivery  op.DeliveryID // while it runs
 }
 
 // namedQueue is a queue of two partitions, beside a list of its jobs.
 type namedQueue struct {
 	*log
-	group op.GroupID
-	byKey bool
-	jobs  []*namedJob
+	group     op.GroupID
+	byKey     bool
+	jobs      []*namedJob
+	dead      []*namedJob
+	sparesDue bool
 }
 
 func newNamedQueue(t testing.TB, byKey bool) *namedQueue {
-	l := newLog(t, op.Settings{Version: op.VersionFifth})
+	return newNamedQueueOf(t, byKey, op.VersionSixth)
+}
+
+func newNamedQueueOf(t testing.TB, byKey bool, version uint8) *namedQueue {
+	l := newLog(t, op.Settings{Version: version})
 	l.h.LogTime = 1
 	c := op.Configuration{Topic: "jobs", Create: true, Queue: true, Partitions: 2, ByKey: byKey, Settings: op.Overrides("").With(op.SettingAttempts, 1000)}
+	if version >= op.VersionSixth {
+		c.Settings = c.Settings.With(op.SettingRetryKeepsName, 1)
+	}
 	return &namedQueue{log: l, group: l.must(c.Op()).Group, byKey: byKey}
 }
 
@@ -51,7 +63,44 @@ func (q *namedQueue) find(is func(*namedJob) bool) *namedJob {
 func (q *namedQueue) end(ends func(*namedJob) bool) { q.jobs = slices.DeleteFunc(q.jobs, ends) }
 
 func (q *namedQueue) waits(j *namedJob) bool {
-	return !j.started && j.name != "" && q.find(func(o *namedJob) bool { return o != j && o.name == j.name }) != nil
+	if j.started || j.name == "" {
+		return false
+	}
+	isHeld := q.find(func(o *namedJob) bool { return o.started && o.name == j.name }) != nil
+	return isHeld || q.named(j.name, j.retried)[0] != j || j.retried && len(q.named(j.name, false)) > 1
+}
+
+// named returns the retried or the published jobs of a name, the oldest first.
+func (q *namedQueue) named(name string, retried bool) []*namedJob {
+	return slices.DeleteFunc(slices.Clone(q.jobs), func(j *namedJob) bool { return name == "" || j.name != name || j.retried != retried })
+}
+
+// kill makes a dead letter of a job that runs, at once or after a wait.
+func (q *namedQueue) kill(j *namedJob, waits bool) {
+	o := op.Op{Kind: op.KindDeadLetter, Cause: op.CauseReject, Topic: 1, Group: q.group, Partition: j.Partition, Sequence: j.Sequence, Delivery: j.delivery}
+	if waits {
+		q.answer(j, op.KindNack, op.NackReject)
+		o.Cause = op.CauseAttempts
+	}
+	j.letter = q.must(o).Append.Sequence
+	q.end(func(o *namedJob) bool { return o == j })
+	q.dead = append(q.dead, j)
+}
+
+func (q *namedQueue) retryOp(j *namedJob) op.Op {
+	return op.Op{Kind: op.KindRedrive, Topic: op.TopicID(1).Twin(), Partition: j.Partition, Sequence: j.letter, Key: []byte(j.key),
+		Origin: op.Origin{Group: q.group, Partition: j.Partition, Sequence: j.Sequence}}
+}
+
+func (q *namedQueue) retryAll(*rapid.T) {
+	for _, j := range q.dead {
+		if q.v.Settings().Version < op.VersionSixth {
+			j.name = ""
+		}
+		place := JobPlace{j.Partition, q.must(q.retryOp(j)).Append.Sequence}
+		q.jobs = append(q.jobs, &namedJob{JobPlace: place, name: j.name, key: j.key, retried: true})
+	}
+	q.dead = nil
 }
 
 func (q *namedQueue) add(t *rapid.T) {
@@ -67,14 +116,25 @@ func (q *namedQueue) add(t *rapid.T) {
 	case 7:
 		o.Unindexed = true
 	}
-	old := q.find(func(j *namedJob) bool { return name != "" && j.name == name && !j.started })
+	var old *namedJob
+	if jobs := q.named(name, false); len(jobs) > 0 {
+		last, alone := jobs[len(jobs)-1], len(jobs)+len(q.named(name, true)) == 1
+		if spared := o.Replace && q.sparesDue && alone && last.due <= q.h.LogTime; !last.started && !spared {
+			old = last
+		}
+	}
 	res := q.must(o)
 	if keeps := old != nil && !o.Replace; keeps == res.Append.Present || keeps && placeOf(res) != old.JobPlace {
 		t.Fatalf("%+v, and the unstarted job is %+v", res, old)
 	}
 	if res.Append.Present {
 		q.end(func(j *namedJob) bool { return j == old })
-		q.jobs = append(q.jobs, &namedJob{JobPlace: placeOf(res), name: name, key: key})
+		q.jobs = append(q.jobs, &namedJob{JobPlace: placeOf(res), name: name, key: key, due: res.Due})
+	}
+	if old != nil && o.Replace && q.v.Settings().Version >= op.VersionSixth {
+		if got, _ := q.v.Job(q.group, old.Partition, old.Sequence, q.h.LogTime); got.ReplacedBy != placeOf(res) {
+			t.Fatalf("%+v has replaced a job that is %+v", placeOf(res), got)
+		}
 	}
 }
 
@@ -154,6 +214,14 @@ func (q *namedQueue) actions() map[string]func(*rapid.T) {
 		"time": func(*rapid.T) { q.passTime() },
 		"ack":  func(t *rapid.T) { q.answer(draw(t, true), op.KindAck, 0) },
 		"fail": func(t *rapid.T) { q.answer(draw(t, true), op.KindNack, op.NackRetry) },
+		"kill": func(t *rapid.T) { q.kill(draw(t, true), rapid.Bool().Draw(t, "waits")) },
+		"poison": func(t *rapid.T) {
+			q.add(t)
+			if j := q.start(); j != nil {
+				q.kill(j, false)
+			}
+		},
+		"retry": q.retryAll,
 		"cancel": func(t *rapid.T) {
 			j := draw(t, false)
 			o := op.NewJobsOp(op.KindCancel, 1, q.group, j.Partition, wire.JobAny)
@@ -170,6 +238,7 @@ func (q *namedQueue) actions() map[string]func(*rapid.T) {
 			p := draw(t, true).Partition
 			q.must(op.Op{Kind: op.KindGroupReset, Group: q.group, Partition: p, Sequence: q.v.LastSeq(1, p) + 1})
 			q.end(func(j *namedJob) bool { return j.Partition == p })
+			q.dead = slices.DeleteFunc(q.dead, func(j *namedJob) bool { return j.Partition == p })
 		},
 		"fair": func(t *rapid.T) {
 			q.must(op.Op{Kind: op.KindSet, Topic: 1, Name: []byte(op.Overrides("").With(op.SettingFair, rapid.Uint64Range(0, 1).Draw(t, "fair")))})
@@ -210,11 +279,16 @@ func (q *namedQueue) compare(t *rapid.T) {
 	}
 }
 
-// Goal: a name has one unstarted and one started job at most, whatever ends its
+// Goal: a name has one started job at most, whatever ends or retries its
 // jobs, and no job is left blocked.
 func TestNamesAgainstModel(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
-		q := newNamedQueue(t, rapid.Bool().Draw(rt, "by key"))
+		version := rapid.SampledFrom([]uint8{op.VersionSixth, op.VersionSixth, op.VersionFifth}).Draw(rt, "version")
+		q := newNamedQueueOf(t, rapid.Bool().Draw(rt, "by key"), version)
+		q.sparesDue = version >= op.VersionSixth && rapid.Bool().Draw(rt, "spares")
+		if q.sparesDue {
+			q.must(op.Op{Kind: op.KindSet, Topic: 1, Name: []byte(op.Overrides("").With(op.SettingReplaceKeepsDue, 1))})
+		}
 		rt.Repeat(q.actions())
 		for len(q.jobs) > 0 {
 			q.passTime()
@@ -340,5 +414,41 @@ func TestNamesAreFreed(t *testing.T) {
 	}
 	if q.must(op.Op{Kind: op.KindTopicDelete, Name: []byte("jobs")}); q.v.Names() != (NameCounts{}) {
 		t.Errorf("%+v", q.v.Names())
+	}
+}
+
+// Goal: a retry that has no room for its name is refused, and a job that dies
+// without room for its name is retried without it.
+func TestDeadNamesAreBounded(t *testing.T) {
+	q := newNamedQueue(t, false)
+	q.kill(q.run("n", ""), true)
+	q.m.names.Jobs = wire.MaxNamedJobs
+	q.refused(wire.CodeQuotaExceeded, q.retryOp(q.dead[0]))
+	q.m.names.Jobs = 0
+
+	j := q.run("n", "")
+	q.m.ends.nameWords = deadNameWordsMax
+	q.m.Apply(&q.h, &op.Op{Kind: op.KindNack, Reason: op.NackReject, Group: q.group, Sequence: j.Sequence, Delivery: j.delivery}, &Result{})
+	q.m.ends.nameWords = 1
+	q.kill(j, true)
+	if q.retryAll(nil); q.v.Names().Jobs != 1 || q.m.ends.nameWords != 0 {
+		t.Errorf("%+v, and %d words of dead jobs", q.v.Names(), q.m.ends.nameWords)
+	}
+}
+
+// Goal: jobs that replace each other share one run of ends, and each names the
+// next. A neighbour that ends otherwise keeps its own reason.
+func TestReplacedJobsShareARun(t *testing.T) {
+	q := newNamedQueue(t, false)
+	replace := namedOp("n", 0)
+	replace.Replace = true
+	for range 10 {
+		q.must(replace)
+	}
+	q.must(op.Op{Kind: op.KindDrop, Topic: 1, Group: q.group, Sequence: 10})
+	fifth, _ := q.v.Job(q.group, 0, 5, q.h.LogTime)
+	last, _ := q.v.Job(q.group, 0, 10, q.h.LogTime)
+	if runs, _ := q.v.Ends(); runs != 2 || fifth.ReplacedBy != (JobPlace{0, 6}) || last.Reason != wire.JobReasonRetention {
+		t.Errorf("%d runs, %+v, %+v", runs, fifth, last)
 	}
 }

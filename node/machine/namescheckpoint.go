@@ -3,6 +3,7 @@ package machine
 import (
 	"fmt"
 	"math/bits"
+	"slices"
 
 	"github.com/mortarmq/mortarmq/node/op"
 )
@@ -88,20 +89,27 @@ func (m *Machine) checkNamesOf(g *group, p op.PartitionID, n *names) string {
 			return fmt.Sprintf("job %d has a name, and has ended or does not exist", seq)
 		}
 		jobs := m.jobsNamed(g, name)
-		if job != jobs.Started && job != jobs.Unstarted {
+		retried := n.ticket(seq) != 0 && n.sets[setLines].has(keyValue{hashName(name), uint64(seq)})
+		if retried == (job == jobs.Started || job == jobs.Unstarted) {
 			return fmt.Sprintf("job %d is not found by its name, which has %+v", seq, jobs)
 		}
-		if !n.isSuccessor(seq) {
+		contenders := m.contenders(g, name)
+		mayStart := slices.Contains(contenders[:], contender{job, false})
+		if mayStart == n.isSuccessor(seq) {
+			return fmt.Sprintf("job %d waits needlessly or does not wait, beside %+v", seq, contenders)
+		}
+		if mayStart {
 			continue
 		}
 		successors++
 		_, behind := n.nextSuccessor(seq)
 		_, started := m.View().Delivery(g.id, p, seq)
-		if _, waits := m.View().Delivery(g.id, behind, jobs.Started.Sequence); started || !waits || behind != jobs.Started.Partition {
+		follows := jobs.Started.Sequence != 0 && behind == jobs.Started.Partition && m.isPastDelay(g, jobs.Started)
+		if started || !follows && behind != behindLine {
 			return fmt.Sprintf("successor %d has started, or waits for no job", seq)
 		}
 	}
-	if found != (NameCounts{n.sets[setHashes].count, n.bytes}) || successors != n.sets[setSuccessors].count {
+	if found != (NameCounts{n.jobs(), n.bytes}) || n.sets[setTickets].count != n.sets[setLines].count || successors != n.sets[setSuccessors].count {
 		return "the sets of names do not fit together"
 	}
 	return ""

@@ -106,8 +106,8 @@ func (q queue) listFailed(e *ledgerEntry, at listing) {
 		q.spareBehind(e, at.subqueue)
 	}
 	q.list(e, at)
-	if e.state == DeliveryDead { // its successor need not wait for the dead letter
-		q.m.freeNames(q.g, q.part, e.seq, e.seq)
+	if e.state == DeliveryDead {
+		q.m.noteDying(q.g, e)
 	}
 }
 
@@ -185,6 +185,7 @@ func (m *Machine) removeEntry(g *group, c *cursor, n uint32) {
 		return
 	}
 	e := m.ledger.at(n)
+	m.forgetDying(g, e)
 	q := m.changeQueue(g, e.partition)
 	at := q.unlist(e)
 	if at.parkedKey != 0 {

@@ -67,6 +67,9 @@ type Result struct {
 	// Cancelled says that the job of a delivery is cancelled. A Nack, an Expire
 	// or a DeadLetter has then ended it, and an Extend has left it running.
 	Cancelled bool
+	// LostName says that a Redrive or a Move has put a job back into its queue
+	// without the name that it had.
+	LostName bool
 	// Spared says that a Nack or an Expire has counted no failed attempt,
 	// because the job was behind another one of its key.
 	Spared bool

@@ -14,6 +14,7 @@ type sharedGroup struct {
 	limiters [limiterCount]*limiter // nil where there is no rate
 	ends     sparse[ends]           // only for partitions whose cursors have changed
 	names    sparse[names]          // only for partitions that have had a job with a name
+	inLines  int                    // the retried jobs among those (nameline.go)
 
 	// The rest differs from node to node, and Apply decides nothing by it.
 

@@ -9,7 +9,7 @@ import "github.com/mortarmq/mortarmq/node/op"
 
 func (q queue) isSuccessor(seq op.Sequence) bool { return q.g.names(q.part).isSuccessor(seq) }
 
-// setAsideAppended sets aside the job that a Publish has appended, if it is a
+// setAsideAppended sets aside the job that an op has appended, if it is a
 // successor. One that is delayed, or that the group has not come to, is left to
 // a later ActionDefer.
 func (m *Machine) setAsideAppended(o *op.Op, a *Append) {
@@ -39,6 +39,16 @@ func (q queue) setAside(seq op.Sequence) bool {
 		q.m.moveTo(q.g, q.part, q.c, seq+1)
 	}
 	return true
+}
+
+// block makes an unstarted job a successor, because of its name's line. It
+// stays in its place until an ActionDefer sets it aside.
+func (q queue) block(seq op.Sequence) {
+	if job, indexed := q.findUndelivered(seq); indexed {
+		s := q.open(job.tag.key)
+		defer q.close(s)
+	}
+	q.g.names(q.part).sets[setSuccessors].add(keyValue{uint64(seq), uint64(behindLine)})
 }
 
 // release lets a successor start, because its predecessor has ended.

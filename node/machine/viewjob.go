@@ -38,6 +38,11 @@ type JobView struct {
 	HasEndTime bool
 	EndedAgo   op.LogMillis
 
+	// Reason says why a job is dead or cancelled, and ReplacedBy which job has
+	// replaced it.
+	Reason     wire.JobReason
+	ReplacedBy JobPlace
+
 	// Of a dead job.
 	Letter     Letter      // while its record is stored
 	LetterLive bool        // it can be redriven
@@ -47,7 +52,19 @@ type JobView struct {
 // HasFinalEnd reports whether the job has an end that no ack can change. One
 // that is dead has none while it waits for its dead letter.
 func (j JobView) HasFinalEnd() bool {
-	return j.State.Ended() && (j.State != wire.JobDead || j.HasEndTime)
+	return j.State.Ended() && !j.IsDying()
+}
+
+// IsDying reports whether the job waits for its dead letter.
+func (j JobView) IsDying() bool { return j.State == wire.JobDead && !j.HasEndTime }
+
+// Reported returns the state that users are told. They act on an end, so they
+// get none that is not final.
+func (j JobView) Reported() wire.JobState {
+	if j.IsDying() {
+		return wire.JobBlocked
+	}
+	return j.State
 }
 
 // Job returns a job of a shared group at now, which is not below the applied
@@ -81,9 +98,11 @@ func (m *Machine) endedJob(g *group, p op.PartitionID, seq op.Sequence, now op.L
 	case kind == endDone:
 		return JobView{State: wire.JobDone}
 	case kind == endCancelled:
-		return JobView{State: wire.JobCancelled, HasEndTime: true, EndedAgo: now - r.at}
+		cause := e.cause(r.last)
+		return JobView{State: wire.JobCancelled, HasEndTime: true, EndedAgo: now - r.at, Reason: cause.reason(), ReplacedBy: cause.replacement(seq)}
 	}
 	j := JobView{State: wire.JobDead, HasEndTime: true, EndedAgo: now - r.at, Successor: op.Sequence(e.detail(detailSuccessor, seq))}
+	j.Reason = e.cause(seq).reason()
 	if l := e.letter(seq); m.isStored(l) {
 		j.Letter = l
 		j.LetterLive = kind == endDead && m.isLive(l)

@@ -89,6 +89,7 @@ const (
 	KindTrim
 	// KindDrop settles the messages of Group's Partition up to Sequence as
 	// expired, or the first ones of them. Group reads Topic.
+	// Since version 6 that of a purge has CauseSelected.
 	KindDrop
 	// KindDowntime says that log time has stood still for DelayMillis before
 	// this epoch. Delays count that time. Since version 4.

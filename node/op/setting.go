@@ -45,6 +45,8 @@ const (
 	SettingKeepFinished
 	SettingKeyRunFailsTogether
 	SettingProbationWait
+	SettingRetryKeepsName
+	SettingReplaceKeepsDue
 
 	// SettingEnd is one above the last setting.
 	SettingEnd
@@ -260,6 +262,16 @@ var settingInfos = [SettingEnd]SettingInfo{
 		Name: "probation_wait_ms", Since: VersionSixth, OfGroups: true, SharedOnly: true,
 		Unit: UnitMillis, Default: 300_000, Min: 0, Max: dayMillis,
 		Usage: "time for which a job's last attempt waits for a busy worker, rather than go to one that fails all its jobs",
+	},
+	SettingRetryKeepsName: {
+		Name: "retry_keeps_name", Since: VersionSixth,
+		Unit: UnitBool, Default: 0, Min: 0, Max: 1,
+		Usage: "a dead job that is retried or redriven takes turns with the other jobs of its name or schedule",
+	},
+	SettingReplaceKeepsDue: {
+		Name: "replace_keeps_due", Since: VersionSixth,
+		Unit: UnitBool, Default: 0, Min: 0, Max: 1,
+		Usage: "a publish with replace spares a job that is due and the only one of its name; the new job runs after it",
 	},
 }
 

@@ -66,8 +66,12 @@ func (c *change) continueGroupPurge(q *waitingQuery) {
 			continue
 		}
 		drops := 1 + (int(cursor.Handed)+int(cursor.Deferred)+c.view.NamesOf(c.group).Jobs/len(x.until))/machine.DropMax
+		drop := op.Op{Kind: op.KindDrop, Topic: x.topic, Group: c.group, Partition: op.PartitionID(p), Sequence: x.until[p]}
+		if c.view.Settings().Version >= op.VersionSixth {
+			drop.Cause = op.CauseSelected
+		}
 		for range min(drops, dropsPerBatch-c.inFlight) {
-			if !c.proposeOrEnd(&op.Op{Kind: op.KindDrop, Topic: x.topic, Group: c.group, Partition: op.PartitionID(p), Sequence: x.until[p]}) {
+			if !c.proposeOrEnd(&drop) {
 				return
 			}
 		}
