@@ -67,6 +67,7 @@ func (m *jobModel) isSelected(v machine.View, i int, state wire.JobState) bool {
 func (q *queueWatch) endCancelled(v machine.View, m *jobModel, i int) {
 	q.drop(m.group, m.partition, op.Sequence(i+1), op.Sequence(i+1))
 	m.noteEnd(v, i, wire.JobCancelled)
+	m.jobs[i].reason = wire.JobReasonCancelled
 }
 
 // freeDelay ends the delay of a job that a group has given up, and that no

@@ -49,8 +49,14 @@ type modelJob struct {
 	successor op.Sequence   // that a retry has made of a dead one
 	errorText []byte        // of its last nack that had one
 
+	reason     wire.JobReason // of one that is dead or cancelled
+	replacedBy machine.JobPlace
+	letter     machine.Append // of a dead one
+	endedIn    uint8          // the log's version when it was first seen dying or settled
+
+	turn     nameTurn
 	name     string // in a default group
-	followed bool   // another job had that name at its publish
+	followed bool   // it may have waited for another job of that name
 	attempts int64  // deliveries, without those that were given back unseen
 }
 
@@ -118,6 +124,10 @@ func (m *jobModel) apply(v machine.View, o *op.Op, res *machine.Result) {
 	case op.KindDeadLetter:
 		if j.state != jobDying && o.Cause != op.CauseReject {
 			m.fail(checker.PropertyJobEnds, i, "it becomes a dead letter while it is %v, with %d charges", j.state, j.failures)
+		}
+		j.letter = res.Append
+		if j.state != jobDying {
+			j.reason = wire.JobReasonRejected
 		}
 		if m.noteEnd(v, i, wire.JobDead); o.Cause == op.CauseReject {
 			j.errorText = nil // its nack has no op
@@ -322,7 +332,7 @@ func (m *jobModel) step(v machine.View, s *op.Step, id op.DeliveryID) (started b
 		m.group.checkLimits(jobStart{model: m, i: i}, now)
 		m.group.noteStart(m.message(i).key, now)
 		*j = modelJob{state: jobInFlight, delivery: id, receive: s.Receive, until: until, failures: j.failures,
-			name: j.name, attempts: j.attempts + 1, errorText: j.errorText}
+			name: j.name, turn: j.turn, attempts: j.attempts + 1, errorText: j.errorText}
 		if m.group.topic.FirstVersion >= op.VersionFifth && (int64(d.Attempts) != j.attempts || int64(d.Charges) != j.failures) {
 			m.w.Note(PropertyAttempts, "%v starts attempt %d after %d failed ones, and %d after %d in the model",
 				m.group.job(m.partition, s.Sequence), d.Attempts, d.Charges, j.attempts, j.failures)
@@ -399,6 +409,8 @@ func (m *jobModel) observe(v machine.View, after *op.Op) {
 			if d, ok := actual.Delivery(op.Sequence(i + 1)); !ok || d.State != machine.DeliveryOut || d.Delivery != j.delivery {
 				m.fail(PropertyLeaseKept, i, "the op %v has ended its delivery %x, whose lease lasts until %d", after.Kind, j.delivery, j.until)
 			}
+		case jobDying, jobSettled:
+			m.noteReason(v, i)
 		default:
 		}
 	}

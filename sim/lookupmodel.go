@@ -22,6 +22,24 @@ var lookupStates = [...][]wire.JobState{
 	jobSettled:  {wire.JobDone, wire.JobDead, wire.JobCancelled, wire.JobForgotten},
 }
 
+// noteReason follows the op after which a job is dying or settled.
+func (m *jobModel) noteReason(v machine.View, i int) {
+	j := &m.jobs[i]
+	if j.endedIn != 0 {
+		return
+	}
+	j.endedIn = v.Settings().Version
+	switch {
+	case j.state != jobDying:
+	case !m.isSpent(i):
+		j.reason = wire.JobReasonRejected
+	case j.expired:
+		j.reason = wire.JobReasonLeaseExpired
+	default:
+		j.reason = wire.JobReasonFailed
+	}
+}
+
 // compareLookups looks up each job.
 func (m *jobModel) compareLookups(v machine.View, after *op.Op) {
 	_, _, now := v.Applied()
@@ -47,6 +65,8 @@ func (m *jobModel) agrees(v machine.View, i int, got *machine.JobView) bool {
 		return false
 	case got.State == wire.JobForgotten:
 		return j.endedAt == 0 || m.hasGaps && j.end != wire.JobCancelled || m.w.leader.late.leaderTime(v)+v.Downtime()+1 >= j.endedAt+v.KeepFinished(m.group.id)
+	case j.endedIn >= op.VersionSixth && j.end != 0 && j.end != wire.JobDone && (got.Reason != j.reason || got.ReplacedBy != j.replacedBy):
+		return false
 	case j.end != 0:
 		return got.State == j.end && (j.successor == 0 || got.Successor == j.successor && !got.LetterLive)
 	case j.state >= jobDying:

@@ -97,14 +97,16 @@ func (lw *lookupWatch) answered(n *simNode, a *inspect.Answer) {
 	*v.Work() = meter // this is not the node's work
 }
 
-// checkNamed checks the jobs of a name, of which the newer one comes first.
+// checkNamed checks the jobs of a name, of which the newer published one comes
+// first.
 func (lw *lookupWatch) checkNamed(l *lookup, got []inspect.JobInfo) {
 	want := l.group.jobsNamed(l.Jobs.Name)
+	newest, published := l.group.unstarted(l.Jobs.Name)
 	agrees := len(got) == len(want)
 	for k := 0; agrees && k < len(got); k++ {
 		agrees = slices.ContainsFunc(want, func(s jobStart) bool {
 			isJob := uint16(s.model.partition) == got[k].ID.Partition && uint64(s.i+1) == got[k].ID.Sequence
-			return isJob && (len(got) == 1 || s.model.jobs[s.i].followed || k == 1)
+			return isJob && (k > 0 || !published || s == newest)
 		})
 	}
 	if !agrees {

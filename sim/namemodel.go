@@ -11,6 +11,14 @@ import (
 // This file adds names to jobModel (jobs.md). It has no table of names: it
 // walks the jobs, and a name follows from their states.
 
+// nameTurn is the place of a job among those of its name.
+type nameTurn struct {
+	retried bool // a retry has made it, and no publish
+	order   int  // it is higher for a later job
+}
+
+func (s jobStart) turn() nameTurn { return s.model.jobs[s.i].turn }
+
 // heldName returns the name of a job that has not ended, or "".
 func (j *modelJob) heldName() string {
 	if j.state >= jobDying {
@@ -34,19 +42,39 @@ func (g *queueGroup) jobsNamed(name string) (jobs []jobStart) {
 // unstarted returns the job that a publish with a name must keep or replace.
 // One that was given back unseen counts only if it has no successor.
 func (g *queueGroup) unstarted(name string) (jobStart, bool) {
-	jobs := g.jobsNamed(name)
-	for _, s := range jobs {
-		if j := &s.model.jobs[s.i]; j.state == jobFresh || j.attempts == 0 && len(jobs) == 1 {
-			return s, true
-		}
+	jobs := g.published(name)
+	if len(jobs) == 0 {
+		return jobStart{}, false
 	}
-	return jobStart{}, false
+	newest := slices.MaxFunc(jobs, func(a, b jobStart) int { return a.turn().order - b.turn().order })
+	return newest, newest.model.jobs[newest.i].attempts == 0
 }
 
-// awaitsName reports whether another job of its name keeps a job from starting.
+// published is jobsNamed without the retried jobs.
+func (g *queueGroup) published(name string) []jobStart {
+	return slices.DeleteFunc(g.jobsNamed(name), func(s jobStart) bool { return s.turn().retried })
+}
+
+// awaitsName reports whether another job of its name keeps a job from starting:
+// one that has started or has a successor, or an earlier one of its own kind.
 func (m *jobModel) awaitsName(i int) bool {
 	j := &m.jobs[i]
-	return j.state == jobFresh && j.name != "" && len(m.group.jobsNamed(j.name)) > 1
+	if j.state != jobFresh || j.name == "" {
+		return false
+	}
+	if j.turn.retried && len(m.group.published(j.name)) > 1 {
+		return true
+	}
+	return slices.ContainsFunc(m.group.jobsNamed(j.name), func(s jobStart) bool {
+		return s.model.jobs[s.i].state != jobFresh || s.turn().retried == j.turn.retried && s.turn().order < j.turn.order
+	})
+}
+
+// spares reports whether replace_keeps_due keeps a job from being replaced.
+func (m *jobModel) spares(v machine.View, i int) bool {
+	_, _, now := v.Applied()
+	isDue := m.jobs[i].state != jobFresh || m.isDue(i, now, v.Downtime())
+	return m.group.setting(op.SettingReplaceKeepsDue) != 0 && isDue && len(m.group.jobsNamed(m.jobs[i].name)) == 1
 }
 
 // publishNamed follows a Publish with a name, before its record is added.
@@ -71,9 +99,13 @@ func (q *queueWatch) publishNamed(v machine.View, o *op.Op, res *machine.Result)
 		if q.isFirstPublish(o) && !q.w.Waived(PropertyNames, "a publish is stored or meets a job", q.w.model.IfLoss()) {
 			q.w.Fail(PropertyNames, "%s: a publish with the name %q gets job %d, which is not the name's unstarted one", g.topic.Name, o.Name, res.Sequence)
 		}
+	case met && o.Replace && old.model.spares(v, old.i):
+		q.w.Coverage.Reach("sim.due_job_spared")
 	case met && o.Replace:
 		q.w.Coverage.Reach("sim.named_job_replaced")
 		q.endCancelled(v, old.model, old.i)
+		j := &old.model.jobs[old.i]
+		j.reason, j.replacedBy = wire.JobReasonReplaced, machine.JobPlace{Partition: res.Partition, Sequence: res.Sequence}
 		q.freeDelay(v, old.model.group, old.model.partition, old.i)
 		g.choices.forgetIdleKeys(g) // its key may have no job until the new one is added
 	case met:
@@ -98,15 +130,41 @@ func (q *queueWatch) isFirstPublish(o *op.Op) bool {
 	return o.Flags&op.FlagID == 0 && (o.ProducerID == 0 || !q.namedPublishes[publishOf(o)])
 }
 
+// nameOfNew returns the name of the job that an op has added to a model, or "".
+func (q *queueWatch) nameOfNew(v machine.View, m *jobModel, o *op.Op) string {
+	if o.Kind == op.KindPublish {
+		return string(o.Name)
+	}
+	if o.Origin.Group != m.group.id || m.group.setting(op.SettingRetryKeepsName) == 0 {
+		return ""
+	}
+	// A reset of a dead-letter queue brings back letters whose jobs were retried
+	// or forgotten.
+	if letters := q.groups[o.Group]; o.Kind == op.KindMove && letters != nil && letters.models[o.Partition].resets > 0 {
+		return v.JobName(m.group.id, m.partition, op.Sequence(len(m.jobs)))
+	}
+	dead := &m.group.models[o.Origin.Partition].jobs[o.Origin.Sequence-1]
+	if l := dead.letter; dead.endedIn < op.VersionSixth || l.Topic != o.Topic || l.Partition != o.Partition || l.Sequence != o.Sequence {
+		return ""
+	}
+	return dead.name
+}
+
 // addNamed gives the job that was added last its name, if the group has names.
-func (m *jobModel) addNamed(v machine.View, o *op.Op) {
-	if o.Kind != op.KindPublish || len(o.Name) == 0 || m.group.name != "" {
+func (m *jobModel) addNamed(v machine.View, o *op.Op, name string) {
+	if name == "" || m.group.name != "" {
 		return
 	}
 	i := len(m.jobs) - 1
-	m.jobs[i].name = string(o.Name)
+	m.jobs[i].name, m.jobs[i].turn = name, nameTurn{o.Kind != op.KindPublish, m.group.changes}
 	if m.jobs[i].followed = m.awaitsName(i); m.jobs[i].followed {
 		m.w.Coverage.Reach("sim.successor_blocked")
+	}
+	if all := m.group.jobsNamed(name); len(all) > max(1, len(m.group.published(name))) {
+		m.w.Coverage.Reach("sim.retried_job_takes_turns")
+		for _, s := range all { // whichever starts first blocks the others
+			s.model.jobs[s.i].followed = true
+		}
 	}
 	for _, other := range m.group.models { // it may have replaced a job there
 		if other != m {

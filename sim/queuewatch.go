@@ -366,7 +366,7 @@ func (q *queueWatch) addRecord(v machine.View, o *op.Op, res *machine.Result) {
 	for _, l := range q.models {
 		if l.group.topic == t && l.partition == p {
 			l.jobs = append(l.jobs, modelJob{})
-			l.addNamed(v, o)
+			l.addNamed(v, o, q.nameOfNew(v, l, o))
 			l.mayLag = l.mayLag || o.Unindexed || l.isOverBudget()
 			l.group.changes++
 			l.observe(v, o)

@@ -32,6 +32,8 @@ var dispatchKinds = []*Kind{
 			flag("dead_on_receive", 0, "dead_letter_on_receive"),
 			{Name: "keep_finished", Unit: Time, Max: 24 * hour, What: "keep_finished_ms, from 1s"},
 			flag("fails_together", 0, "key_run_fails_together"),
+			flag("retry_keeps_name", 0, "retry_keeps_name, of a topic"),
+			flag("replace_keeps_due", 0, "replace_keeps_due, of a topic"),
 			flag("off", 0, "1: where 0 is a value, it is set, so a group does not inherit from its topic")}},
 	{Name: "reset_jobs", About: Operator,
 		What: "A shared group goes on at another place of its topic, as soon as it has no worker and no lease in the fault phase.",

@@ -19,14 +19,22 @@ var nameArgs = []Param{
 // the names, so that one name meets several keys, priorities and partitions.
 func (g *queueGenerator) addNames(r *prng.Rand) {
 	names := num("names", pick(r, 1, 3, 3, 10, 30))
+	var queues []int64
 	for i := range g.plan.Events {
 		if e := &g.plan.Events[i]; e.Kind.Name == "jobs" && e.Int("queue") != poisonedQueueNumber && r.Bool(800) {
 			e.Args = append(e.Args, names, num("replace", pick(r, 0, 300, 1000)))
+			queues = append(queues, e.Int("queue"))
 			// Without a pause nearly all would meet their first job.
 			if e.Int("gap") == 0 && r.Bool(700) {
 				e.Args = slices.DeleteFunc(e.Args, func(a Arg) bool { return a.Name == "gap" })
 				e.Args = append(e.Args, num("gap", pick(r, 20, 100)*millisecond))
 			}
+		}
+	}
+	slices.Sort(queues)
+	for _, queue := range slices.Compact(queues) {
+		if r.Bool(600) {
+			g.add(r, 0, "set_jobs", num("queue", queue), num("retry_keeps_name", pick(r, 0, 1, 1, 1)), num("replace_keeps_due", r.Intn(2)))
 		}
 	}
 }

@@ -18,6 +18,7 @@ var jobSettingArgs = map[string]op.Setting{
 	"paused": op.SettingPaused, "fair": op.SettingFair, "running": op.SettingMaxRunning, "running_per_key": op.SettingMaxRunningPerKey,
 	"rate": op.SettingMaxRate, "rate_per_key": op.SettingMaxRatePerKey, "burst": op.SettingMaxBurst, "jitter": op.SettingRetryJitter,
 	"delay_holds_key": op.SettingDelayHoldsKey, "max_blocked": op.SettingMaxBlocked, "unsettled": op.SettingMaxUnsettled,
+	"retry_keeps_name": op.SettingRetryKeepsName, "replace_keeps_due": op.SettingReplaceKeepsDue,
 	"dead_on_receive": op.SettingDeadLetterOnReceive, "keep_finished": op.SettingKeepFinished,
 	"fails_together": op.SettingKeyRunFailsTogether,
 }
