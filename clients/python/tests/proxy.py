@@ -1,4 +1,4 @@
-"""A proxy before a test's broker, which counts requests and loses answers."""
+"""A proxy before a test's broker, which counts requests and loses or replaces answers."""
 
 import contextlib
 import http.client
@@ -9,6 +9,8 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 
 class Proxy(ThreadingHTTPServer):
+    request_queue_size = 512
+
     def __init__(self, target: str) -> None:
         super().__init__(("127.0.0.1", 0), Relay)
         self.target = target.removeprefix("http://")
@@ -18,6 +20,7 @@ class Proxy(ThreadingHTTPServer):
         self.hold: set[str] = set()  # the next answer to each of these never comes
         self.delay: dict[str, float] = {}  # seconds until each of these reaches the broker
         self.abandoned: list[str] = []  # given up during their delay
+        self.foreign: dict[str, tuple[int, bytes]] = {}  # given in place of the broker
         self.closing = threading.Event()
 
     def handle_error(self, *_: object) -> None:
@@ -31,6 +34,9 @@ class Relay(BaseHTTPRequestHandler):
         action = self.path.partition("?")[0].rpartition("/")[2]
         self.server.seen.append(action)
         body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
+        if foreign := self.server.foreign.get(action):
+            self.answer(*foreign)
+            return
         delay = self.server.delay.get(action)
         if delay and select.select([self.connection], [], [], delay)[0]:
             self.server.abandoned.append(action)
@@ -46,10 +52,13 @@ class Relay(BaseHTTPRequestHandler):
         elif action in self.server.lose:
             self.server.lose.remove(action)
         else:
-            self.send_response(response.status)
-            self.send_header("Content-Length", str(len(answer)))
-            self.end_headers()
-            self.wfile.write(answer)
+            self.answer(response.status, answer)
+
+    def answer(self, status: int, body: bytes) -> None:
+        self.send_response(status)
+        self.send_header("Content-Length", str(len(body)))
+        self.end_headers()
+        self.wfile.write(body)
 
     do_GET = do_PUT = do_POST
 

@@ -1,5 +1,6 @@
 import asyncio
 import hashlib
+import json
 import re
 import signal
 import socket
@@ -112,6 +113,14 @@ def test_tokens(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 
         assert asyncio.run(rotate_under_way()) == [1] * 8
 
+        monkeypatch.setenv("HOME", str(tmp_path))
+        for encoding in ("utf-8-sig", "utf-16", "utf-16-le", "utf-16-be", "utf-32"):
+            own.write_text(TOKEN + "\r\n", encoding)
+            assert Client(broker.url, token_file="~/own").queue("jobs").info().ready == 1
+        own.write_text("grüße", "latin-1")
+        with pytest.raises(ValueError, match="own is not text"):
+            Client(broker.url, token_file=own)
+
 
 def test_tls(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, mortarmq_broker: Broker) -> None:
     """Goal: a private authority, a server name and a client certificate are used and checked."""
@@ -133,6 +142,11 @@ def test_tls(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, mortarmq_broker: B
             Client(broker.url).queue("jobs").publish("x")
         with Client(broker.url, server_name="broker.test", cert_file=both) as client:
             assert client.queue("jobs").publish("x").info().state == "ready"
+        for file in (Path(ca), both):
+            (tmp_path / f"wide-{file.name}").write_text(file.read_text(), "utf-16")
+        wide = {"ca_file": tmp_path / "wide-ca", "cert_file": tmp_path / "wide-both"}
+        with Client(broker.url, server_name="broker.test", **wide) as client:
+            assert client.queue("jobs").info().ready == 1
 
 
 @pytest.mark.parametrize("url", ["ftp://127.0.0.1", "http://", "http://anna:secret@127.0.0.1"])
@@ -187,3 +201,42 @@ def test_slow_renewals(queue: Queue, mortarmq_broker: Broker) -> None:
         with client.queue("jobs").worker(handler, lease=6):
             assert job.result().json() == 1
             assert not proxy.abandoned
+
+
+@pytest.mark.parametrize(
+    "foreign",
+    [(404, b'{"message": "no route"}'), (403, b"no"), (302, b""), (200, b"{}"), (200, b"<html>")],
+)
+def test_foreign_answers(queue: Queue, mortarmq_broker: Broker, foreign: tuple[int, bytes]) -> None:
+    """Goal: an answer that is not the broker's is an outage, for each kind of request."""
+    with proxy_to(mortarmq_broker.url) as proxy, Client(proxy.url) as client:
+        jobs = client.queue("jobs")
+        jobs.info()
+        proxy.foreign = dict.fromkeys(["batch", "receive", "ack"], foreign)
+        published = jobs.submit("x")
+        with jobs.worker(lambda job: job.attempt):
+            for action in list(proxy.foreign):
+                until(lambda action=action: proxy.seen.count(action) > 1)
+                del proxy.foreign[action]
+            assert published.result().result().json() == 1
+
+
+def test_firewall(queue: Queue, mortarmq_broker: Broker, caplog: pytest.LogCaptureFixture) -> None:
+    """Goal: a job whose nack a proxy refuses for ever is not renewed for ever."""
+    job = queue.publish("x")
+    with proxy_to(mortarmq_broker.url) as proxy, Client(proxy.url, timeout=1) as client:
+        proxy.foreign = {"nack": (403, b"this looks like code")}
+        with client.queue("jobs").worker(lambda job: 1 / (job.attempt - 1), lease=1):
+            assert job.result().json() == 1
+            until(lambda: "could not be settled" in caplog.text)
+
+
+def test_old_broker(mortarmq_broker: Broker) -> None:
+    """Goal: what 0.3.0 answers leads to a message that names the release which is needed."""
+    message = 'message 1: unknown field "retry_id"; none was published'
+    refusal = json.dumps({"code": "0003", "name": "MALFORMED_PAYLOAD", "message": message})
+    with proxy_to(mortarmq_broker.url) as proxy, Client(proxy.url) as client:
+        proxy.foreign = {"batch": (400, refusal.encode()), "jobs": (200, b'{"topic_id": 1}')}
+        for call in (lambda: client.queue("jobs").publish("x"), client.queue("jobs").info):
+            with pytest.raises(mortarmq.InvalidError, match=r"needs MortarMQ 0\.4\.0"):
+                call()

@@ -188,3 +188,31 @@ def test_quota() -> None:
         first, refused, last = [queue.submit("x", delay=delay) for delay in (None, "1h", None)]
         assert isinstance(refused.exception(), mortarmq.ConflictError)
         assert (first.exception(), last.exception(), queue.info().ready) == (None, None, 2)
+
+
+@pytest.mark.parametrize("released", [False, True])
+def test_waits_hold_up_nothing(queue: Queue, mortarmq_broker: Broker, released: bool) -> None:
+    """Goal: beside 500 open waits a result comes, and a bad id fails alone. Also with 0.4.0."""
+
+    async def main(url: str) -> None:
+        async with mortarmq.AsyncClient(url) as client:
+            jobs = client.queue("jobs")
+            idle = await asyncio.gather(*(jobs.publish(n, delay="1h") for n in range(500)))
+            waits = [asyncio.create_task(job.wait()) for job in idle]
+            await asyncio.sleep(0)  # lets them begin
+            with pytest.raises(mortarmq.InvalidError, match="job id"):
+                await jobs.job("nonsense").wait()
+            async with jobs.worker(lambda job: "served"):
+                job = await jobs.publish("x")
+                assert [value.text for value in await asyncio.gather(job, job.result())] == [
+                    "served"
+                ] * 2
+            queue.cancel_jobs(state="delayed")
+            assert {info.state for info in await asyncio.gather(*waits)} == {"cancelled"}
+
+    with proxy_to(mortarmq_broker.url) as proxy:
+        if released:
+            refusal = b'{"code": "0003", "name": "MALFORMED_PAYLOAD", "message": "takes GET"}'
+            proxy.foreign = {"wait": (405, refusal)}
+        asyncio.run(main(proxy.url))
+        assert released or len(proxy.seen) < 250

@@ -279,3 +279,52 @@ def test_changed_value(queue: Queue) -> None:
 
     with queue.worker(handler, grace=0):
         assert queue.publish("x").result().text == "X"
+
+
+def test_last_failure(queue: Queue, caplog: pytest.LogCaptureFixture) -> None:
+    """Goal: each way to become a dead letter logs one error, and keeps its cause."""
+
+    def handler(job: Job) -> None:
+        errors = {"raise": OSError(), "reject": mortarmq.Reject(), "later": mortarmq.RetryLater(0)}
+        raise errors[job.text] from KeyError("the cause")
+
+    jobs = [queue.publish(text) for text in ("raise", "reject", "later")]
+    with queue.worker(handler):
+        assert all("KeyError: 'the cause'" in job.wait().error for job in jobs)
+    errors = [r.exc_info[0].__name__ for r in caplog.records if r.levelname == "ERROR"]
+    assert sorted(errors) == ["OSError", "Reject", "RetryLater"]
+
+
+def test_poison_of_another_queue(queue: Queue, mortarmq_client: Client, spawn: Spawn) -> None:
+    """Goal: a job that kills its process does not take the job of another worker along."""
+    other = mortarmq_client.queue("other")
+    for each in (queue, other):
+        each.configure(delivery_max_attempts=4, delivery_lease_ms=1000, retry_backoff_base_ms=0)
+    poison, innocent = queue.publish("poison"), other.publish("innocent")
+    program = """
+with mortarmq.Client().queue("other").worker(lambda job: time.sleep(2)):
+    queue.work(lambda job: time.sleep(0.5) or os._exit(1))
+"""
+    worker = spawn(program)
+    while not (poison.info().has_ended and innocent.info().has_ended):
+        if worker.poll() is not None:
+            worker = spawn(program)
+        time.sleep(0.05)
+    assert (poison.info().state, innocent.info().state) == ("dead", "done")
+
+
+def test_pause_ends(
+    queue: Queue, mortarmq_client: Client, spawn: Spawn, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Goal: a suspect that runs for long does not keep the other workers paused."""
+    monkeypatch.setattr("mortarmq._suspects._PAUSE_SECONDS", 0.5)
+    queue.configure(delivery_max_attempts=5)
+    queue.publish("suspect")
+    for _ in range(2):
+        spawn("queue.work(lambda job: os._exit(1), lease=0.5)").wait()
+    other = mortarmq_client.queue("other")
+    started, end = threading.Event(), threading.Event()
+    with other.worker(lambda job: "served"), queue.worker(lambda job: started.set() or end.wait()):
+        started.wait()
+        assert other.publish("x").result().text == "served"
+        end.set()

@@ -3,19 +3,18 @@
 from __future__ import annotations
 
 import asyncio
-import concurrent.futures
-import math
-import time
-from collections.abc import AsyncIterator, Callable, Generator, Mapping, Sequence
+from collections.abc import AsyncIterator, Generator, Mapping, Sequence
 from datetime import timedelta
+from functools import partial
 from typing import Any, Literal
 
 from typing_extensions import Self, Unpack
 
-from ._errors import JobFailedError, NotFoundError, UnavailableError
-from ._http import ClientOptions, Http, segment
+from ._cluster import Cluster, Redirect
+from ._errors import AuthError, JobFailedError, NotFoundError
+from ._http import ClientOptions, segment
 from ._info import JobInfo, QueueInfo, ScheduleInfo, State
-from ._loop import is_current, on_io_loop
+from ._loop import Reply, on_io_loop
 from ._publisher import Publisher
 from ._runner import Handler
 from ._values import (
@@ -31,8 +30,6 @@ from ._values import (
 )
 from ._worker import Worker, WorkerOptions
 
-_WAIT_SECONDS = 20
-
 
 class AsyncClient:
     """A client for asyncio. It connects at its first call, and works on any event loop.
@@ -44,8 +41,15 @@ class AsyncClient:
     def __init__(
         self, url: str | Sequence[str] | None = None, **options: Unpack[ClientOptions]
     ) -> None:
-        self._http = Http(url, options)
-        self._publishers: dict[str, Publisher] = {}
+        self._own = Cluster(url, options)
+        self._has_url = bool(url)
+        self._made_during = Redirect.current
+
+    def _cluster(self) -> Cluster:
+        redirect = Redirect.current
+        if redirect is None or self._has_url or redirect is self._made_during:
+            return self._own
+        return redirect.stand_in(self._own)
 
     def queue(self, name: str) -> AsyncQueue:
         """Name a queue. A publish, a worker or a schedule creates it if it is missing."""
@@ -53,10 +57,7 @@ class AsyncClient:
 
     async def close(self) -> None:
         """Wait for the publishes under way, and close the connections."""
-        for publisher in list(self._publishers.values()):
-            if is_current(publisher.loop):
-                await on_io_loop(publisher.flush())
-        await self._http.close()
+        await self._cluster().close()
 
     async def __aenter__(self) -> Self:
         return self
@@ -78,21 +79,15 @@ class AsyncQueue:
     """A queue. Get one from `AsyncClient.queue`."""
 
     def __init__(self, client: AsyncClient, name: str) -> None:
+        segment(name)  # refuses a bad name now, and not at the first call
         self.name = name
-        self._path = segment(name)
-        self._http = client._http
-        self._publishers = client._publishers
+        self._cluster = client._cluster
 
-    async def _call(
-        self, method: str, tail: str = "", *args: Any, create: bool = False, **options: Any
-    ) -> JSON:
-        try:
-            return await self._http.request(method, self._path + tail, *args, **options)
-        except NotFoundError as error:
-            if not create or error.code != "UNKNOWN_TOPIC":
-                raise
-        await self.create()
-        return await self._call(method, tail, *args, **options)
+    def _publisher(self) -> Publisher:
+        return self._cluster().publisher(self.name)
+
+    async def _call(self, *args: Any, **options: Any) -> JSON:
+        return await self._cluster().call(self.name, *args, **options)
 
     async def _pages(self, tail: str, query: JSON) -> AsyncIterator[JSON]:
         after = None
@@ -103,33 +98,18 @@ class AsyncQueue:
             if not (after := page.get("next")):
                 return
 
-    def _add(
-        self,
-        line: JSON,
-        future: asyncio.Future[Any] | concurrent.futures.Future[Any],
-        handle: Callable[[JSON], object],
-    ) -> None:
-        publisher = self._publishers.get(self.name)
-        if publisher is None or not is_current(publisher.loop):
-            publisher = Publisher(self._post_batch, self._http.timeout)
-            self._publishers[self.name] = publisher
-        publisher.add(line, future, handle)
-
-    async def _post_batch(self, body: bytes, timeout: float) -> JSON:
-        return await self._call("POST", "/batch", body=body, timeout=timeout, create=True)
-
     def _published(self, item: JSON) -> AsyncJobHandle:
         return AsyncJobHandle(self, item.get("job", ""), item["deduplicated"])
 
     async def publish(self, value: object, **options: Unpack[PublishOptions]) -> AsyncJobHandle:
         """Publish bytes, text, or anything else as JSON. It returns once the job is durable."""
-        future: asyncio.Future[AsyncJobHandle] = asyncio.get_running_loop().create_future()
-        self._add(publish_line(value, options), future, self._published)
-        return await future
+        reply: Reply[AsyncJobHandle] = Reply(asyncio.get_running_loop().create_future())
+        self._publisher().add(publish_line(value, options), reply, self._published)
+        return await reply.wait_async()
 
     def worker(self, handler: Handler, **options: Unpack[WorkerOptions]) -> Worker:
         """Make a worker that does not run yet. `handler` is a function or a coroutine function."""
-        return Worker(lambda *args, **kw: self._call("POST", *args, **kw), handler, options)
+        return Worker(lambda: partial(self._cluster().call, self.name, "POST"), handler, options)
 
     async def work(self, handler: Handler, **options: Unpack[WorkerOptions]) -> None:
         """Run a handler for each job, until SIGTERM, Ctrl-C or a cancel of this task."""
@@ -164,7 +144,7 @@ class AsyncQueue:
         return await self._change_jobs("POST", "/jobs/retry", {"state": state, "key": key})
 
     async def _change_jobs(self, method: str, tail: str, query: JSON) -> int:
-        answer = await self._call(method, tail, query, patience=self._http.timeout)
+        answer = await self._call(method, tail, query, patience=self._cluster().timeout)
         return int(answer["changed"])
 
     async def create(
@@ -272,24 +252,8 @@ class AsyncJobHandle:
 
     async def wait(self, timeout: float | None = None) -> JobInfo:
         """Wait until the job has ended, in any way. Raise TimeoutError after `timeout` seconds."""
-        deadline = time.monotonic() + (math.inf if timeout is None else timeout)
-        while (left := deadline - time.monotonic()) > 0:
-            wait = min(left, _WAIT_SECONDS)
-            call = self._call("GET", "", {"wait": duration(wait)}, wait=wait)
-            try:
-                info = await asyncio.wait_for(call, None if timeout is None else left)
-            except asyncio.TimeoutError:
-                break
-            if info.has_ended:
-                return info
-        # It may have ended while this wait stood in line behind others.
-        try:
-            info = await self._call("GET", timeout=1)
-        except UnavailableError as error:
-            raise TimeoutError(f"the state of job {self.id} is unknown: {error}") from error
-        if not info.has_ended:
-            raise TimeoutError(f"job {self.id} is still {info.state}")
-        return info
+        waits = self._queue._cluster().waits.get()
+        return await on_io_loop(waits.wait(self._queue.name, self.id, timeout))
 
     async def result(self, timeout: float | None = None) -> Value:
         """Wait for what the handler returns; None is empty. Raise JobFailedError unless done."""
@@ -299,6 +263,9 @@ class AsyncJobHandle:
             error = JobFailedError(f"job {self.id} is {info.state}{reason}")
             error.info = info
             raise error
+        if info.raw.get("result_withheld"):
+            text = f"job {self.id} is done, but its queue has private_results"
+            raise AuthError(f"{text}: reading one needs the right consume", "NOT_PERMITTED")
         return info.result or Value(b"")
 
     async def cancel(self) -> JobInfo:

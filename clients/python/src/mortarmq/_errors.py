@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
@@ -65,10 +66,17 @@ _BY_CODE = {
     for code in codes.split()
 }
 
+NEEDS_RELEASE = "this client needs MortarMQ 0.4.0 or later"
+
+# The client sends only what that release knows, so these refusals come from an older one.
+_NOT_UNDERSTOOD = re.compile(r'(message \d+: )?unknown (field|parameter|path) "|this path takes ')
+
 
 def error_of(body: dict[str, Any], status: int = 0) -> MortarMQError:
     """Return the error for an answer, or with status 0 for an item of one."""
     code, message = body.get("name", ""), body["message"]
+    if code == "MALFORMED_PAYLOAD" and _NOT_UNDERSTOOD.match(message):
+        message = f"{message}; {NEEDS_RELEASE}, at the address of its listen_http"
     # A broker that is pinned to an older format says 503, but waiting is futile.
     if "needs format version" in message:
         return ConflictError(message, code, status)

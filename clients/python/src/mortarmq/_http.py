@@ -6,27 +6,32 @@ import asyncio
 import io
 import json
 import logging
+import math
 import os
 import random
 import ssl
 import time
 import weakref
-from collections.abc import Mapping, Sequence
-from pathlib import Path
-from typing import TypedDict
+from collections.abc import Awaitable, Callable, Container, Mapping, Sequence
+from typing import TypedDict, TypeVar
 from urllib.parse import quote, urlencode
 
 import aiohttp
+from aiohttp.http import HttpProcessingError
 from yarl import URL
 
 from ._errors import AuthError, InvalidError, MortarMQError, UnavailableError, error_of
-from ._loop import io_loop, is_current, kept, on_io_loop, spawn
+from ._files import load_tls, read_token
+from ._host import forks_unsafely
+from ._loop import io_loop, is_current, kept, note, on_io_loop, spawn
 from ._values import JSON, check_options, to_json
 
-log = logging.getLogger("mortarmq")
+T = TypeVar("T")
+R = TypeVar("R")
 
-# Each open wait for a job is a connection. Further ones take turns.
-_WAITS_MAX = 256
+# Each success of a broker has one of these fields, and each error all of those.
+_SUCCESS_FIELDS = frozenset(("items", "job", "topic_id", "paused", "deleted", "changed"))
+_ERROR_FIELDS = ("code", "name", "message")
 # A node holds a request for up to 15 s, and then says why it cannot serve.
 _PATIENCE_SECONDS = 17
 _CONNECT_SECONDS = 5
@@ -55,9 +60,59 @@ def segment(name: str) -> str:
     return "/" + quote(name, safe="")
 
 
-async def back_off(failures: int) -> None:
+async def back_off(failures: int, deadline: float = math.inf) -> None:
     """Pause before a retry. It stays far below the 10 s that a new leader waits for workers."""
-    await asyncio.sleep(min(0.05 * 2 ** min(failures, 5), 1) * random.uniform(0.5, 1))
+    pause = min(0.05 * 2 ** min(failures, 5), 1) * random.uniform(0.5, 1)
+    await asyncio.sleep(min(pause, deadline - time.monotonic()))
+
+
+async def in_halves(
+    batch: list[T], send: Callable[[list[T]], Awaitable[Sequence[R]]]
+) -> list[R | MortarMQError]:
+    """Send a batch, in parts if it is refused as a whole. Return the outcome of each item.
+
+    A proxy refuses a batch that is too large, and the broker one with a malformed item.
+    """
+    try:
+        return list(await send(batch))
+    except MortarMQError as error:
+        if len(batch) == 1 or not isinstance(error, InvalidError):
+            return [error] * len(batch)
+    half = len(batch) // 2
+    first = await in_halves(batch[:half], send)
+    if isinstance(first[-1], UnavailableError):  # the rest must not overtake it
+        return first + [first[-1]] * (len(batch) - half)
+    return first + await in_halves(batch[half:], send)
+
+
+def _read_answer(
+    url: str, status: int, text: bytes, items: Container[int] | None, served: bool
+) -> JSON:
+    """Return a broker's success, or raise its error. Any other answer is an outage."""
+    try:
+        answer = json.loads(text)
+    except ValueError:
+        answer = None
+    if isinstance(answer, dict):
+        if status >= 300:
+            if all(isinstance(answer.get(field), str) for field in _ERROR_FIELDS):
+                raise error_of(answer, status)
+        elif items is None:
+            if not _SUCCESS_FIELDS.isdisjoint(answer):
+                return answer
+        elif isinstance(answer.get("items"), list) and len(answer["items"]) in items:
+            return answer
+
+    if status == 413:
+        advice = "raise the proxy's limit, which in nginx is client_max_body_size"
+        raise InvalidError(f"{url} answers 413, the request is too large: {advice}", "", status)
+    message = f"{url} answers {status}, but not as a broker does: {text[:200]!r}"
+    if status in (400, 401, 403) and not served:
+        # More likely a wrong scheme, or a wrong token for a gateway. Waiting would only hide it.
+        raise error_of({"message": message}, status)
+    error = UnavailableError(message, "", status)
+    error.outcome_unknown = True
+    raise error
 
 
 def _parse_url(text: str, scheme: str) -> str:
@@ -74,8 +129,9 @@ class _Pool:
     def __init__(self, tls: ssl.SSLContext | bool) -> None:
         self.loop = io_loop()
         # With a limit on connections, long polls could starve renewals.
-        self.session = aiohttp.ClientSession(connector=aiohttp.TCPConnector(limit=0, ssl=tls))
-        self.waits = asyncio.Semaphore(_WAITS_MAX)
+        # An idle connection has a timer, which would wake the thread.
+        connector = aiohttp.TCPConnector(limit=0, ssl=tls, force_close=forks_unsafely())
+        self.session = aiohttp.ClientSession(connector=connector)
         kept.add(self)
 
     async def close(self) -> None:
@@ -118,21 +174,16 @@ class Http:
         self._current = 0
         self._tls: ssl.SSLContext | bool = True
         if ca_file or cert_file:
-            try:
-                self._tls = ssl.create_default_context(cafile=ca_file)
-                if cert_file:
-                    self._tls.load_cert_chain(cert_file, option("key_file"))
-            except OSError as error:  # it does not name the file
-                files = ", ".join(filter(None, (ca_file, cert_file, option("key_file"))))
-                raise ValueError(f"cannot load {files}: {error}") from error
+            self._tls = load_tls(ca_file, cert_file, option("key_file"))
 
         self._pool: _Pool | None = None
         self._down = False
+        self._served = False  # ever, which proves that the client is set up right
 
     def _read_token(self) -> None:
         """Read the token's file, if there is one."""
         if self._token_file:
-            self._token = Path(self._token_file).read_text("utf-8-sig")
+            self._token = read_token(self._token_file)
         self._token = (self._token or "").strip()
         if not self._token.isprintable():
             raise ValueError("a token must be one line of text")
@@ -162,12 +213,13 @@ class Http:
         timeout: float | None = None,
         repeatable: bool = True,
         move_on: bool = False,
+        items: Container[int] | None = None,
     ) -> JSON:
         """Send a request until a broker serves or refuses it.
 
         `key` is its Idempotency-Key, and `wait` the time for which the broker may hold it.
         After `patience` more seconds of silence the next address is tried, and with
-        `move_on` at once.
+        `move_on` at once. `items` has the numbers of items that the answer may have.
         """
         if given := {name: v for name, v in (query or {}).items() if v is not None}:
             path += "?" + urlencode(given, errors="surrogateescape")
@@ -189,9 +241,14 @@ class Http:
                     total=left,
                     sock_connect=min(silence, _CONNECT_SECONDS),
                     sock_read=wait + silence if repeatable else None,
+                    ceil_threshold=math.inf,
                 )
                 try:
-                    return await self._try(method, self._urls[index], path, data, key, limits)
+                    url = self._urls[index]
+                    status, text = await self._try(method, url, path, data, key, limits)
+                    answer = _read_answer(url, status, text, items, self._served)
+                    self._note_served(url)
+                    return answer
                 except AuthError as error:
                     if error.status != 401:
                         raise
@@ -201,33 +258,36 @@ class Http:
                 except UnavailableError as error:
                     if isinstance(error.__cause__, aiohttp.ClientConnectorCertificateError):
                         untrusted.add(index)
-                        if len(untrusted) == len(self._urls):
+                        if len(untrusted) == len(self._urls) and not self._served:
                             raise AuthError(error.message) from error.__cause__
                     unknown |= error.outcome_unknown
                     failures += 1
                     if self._current == index:  # or another request has moved on already
                         self._current = (index + 1) % len(self._urls)
                     # The last try is cut short, so an earlier answer says more.
-                    reason = error if error.code or not (reason and reason.code) else reason
+                    if not reason or error.status or not reason.status:
+                        reason = error
                     reason.outcome_unknown = unknown
                     if unknown and not repeatable:
                         raise
                     if failures % len(self._urls) == 0:
                         self._note_outage(error, failures // len(self._urls))
-                        await back_off(failures // len(self._urls))
+                        await back_off(failures // len(self._urls), deadline)
                     if time.monotonic() >= deadline:
-                        raise reason from None
+                        raise reason from reason.__cause__
 
-        async def take_turn() -> JSON:
-            async with self._open().waits:
-                return await send()
+        return await on_io_loop(send())
 
-        return await on_io_loop(take_turn() if wait and method == "GET" else send())
+    def _note_served(self, url: str) -> None:
+        self._served = True
+        if self._down:
+            self._down = False
+            note(logging.WARNING, "%s serves again", url)
 
     def _note_outage(self, error: MortarMQError, rounds: int) -> None:
         if rounds > 1 and not self._down:
             self._down = True
-            log.warning("no broker serves, still trying: %s", error)
+            note(logging.WARNING, "no broker serves, still trying: %s", error)
 
     async def _try(
         self,
@@ -237,7 +297,7 @@ class Http:
         data: bytes | None,
         key: str,
         limits: aiohttp.ClientTimeout,
-    ) -> JSON:
+    ) -> tuple[int, bytes]:
         headers = {"Content-Type": "application/json"}
         if self._token:
             headers["Authorization"] = "Bearer " + self._token
@@ -253,29 +313,15 @@ class Http:
                 allow_redirects=False,
                 server_hostname=self._server_name if url.startswith("https") else None,
             ) as response:
-                status, text = response.status, await response.read()
+                return response.status, await response.read()
         except aiohttp.ClientConnectorCertificateError as error:
             advice = "see ca_file and server_name"
             raise UnavailableError(f"{url}: {error.certificate_error}: {advice}") from error
-        except aiohttp.ClientResponseError as error:
-            advice = "use the broker's listen_http, by default port 7180"
-            raise InvalidError(f"{url} does not speak HTTP: {advice}") from error
-        except (aiohttp.ClientError, OSError, asyncio.TimeoutError) as error:
+        except (aiohttp.ClientError, HttpProcessingError, OSError, asyncio.TimeoutError) as error:
+            if isinstance(error, aiohttp.ClientResponseError) and not self._served:
+                advice = "use the broker's listen_http, by default port 7180"
+                raise InvalidError(f"{url} does not speak HTTP: {advice}") from error
             failure = UnavailableError(f"{url}: {str(error) or 'no answer in time'}")
             unsent = (aiohttp.ClientConnectorError, aiohttp.ConnectionTimeoutError)
             failure.outcome_unknown = not isinstance(error, unsent)
             raise failure from error
-
-        try:
-            answer = json.loads(text)
-        except ValueError:
-            answer = None
-        if not isinstance(answer, dict) or (status >= 300 and "message" not in answer):
-            # A proxy has answered, or this is another port.
-            raise error_of({"message": f"{url} answers {status}: {text[:200]!r}"}, max(status, 300))
-        if status >= 300:
-            raise error_of(answer, status)
-        if self._down:
-            self._down = False
-            log.warning("%s serves again", url)
-        return answer

@@ -6,6 +6,7 @@ from dataclasses import dataclass, field
 from datetime import datetime
 from typing import Literal, TypeAlias
 
+from ._errors import NEEDS_RELEASE, InvalidError
 from ._values import JSON, Priority, Value, read_bytes, read_headers, read_text, read_time
 
 State: TypeAlias = Literal[
@@ -33,6 +34,26 @@ class JobInfo:
     due: datetime | None
     ended: datetime | None
     raw: JSON = field(repr=False)
+
+    @property
+    def reason(self) -> str | None:
+        """Why it has ended other than done, such as "rejected". 0.4.0 does not say."""
+        return self.raw.get("reason")
+
+    @property
+    def replaced_by(self) -> str | None:
+        """The id of the job that has replaced it under its name."""
+        return self.raw.get("replaced_by")
+
+    @property
+    def dying(self) -> bool:
+        """Whether it is out of attempts, and `blocked` until its dead letter is written."""
+        return bool(self.raw.get("dying"))
+
+    @property
+    def warning(self) -> str | None:
+        """What the broker has to say about a retry, in the answer to one."""
+        return self.raw.get("warning")
 
     @property
     def has_ended(self) -> bool:
@@ -83,6 +104,8 @@ class QueueInfo:
 
     @classmethod
     def _read(cls, raw: JSON) -> QueueInfo:
+        if "paused" not in raw:
+            raise InvalidError(f"the broker is too old: {NEEDS_RELEASE}")
         names = ("ready", "in_flight", "delayed", "retrying", "blocked", "dead_letters", "paused")
         settings = {s["name"]: s.get("text", s["value"]) for s in raw.get("settings", ())}
         return cls(**{name: raw[name] for name in names}, settings=settings, raw=raw)

@@ -82,8 +82,7 @@ class Job(Value):
         woken.wait(seconds)
         self.raise_if_cancelled()
 
-    def _cancel(self, reason: CancelReason) -> None:
-        self.cancel_reason = reason
+    def _wake(self) -> None:
         if self._woken:
             self._woken.set()
 

@@ -4,24 +4,28 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import enum
 import math
 import os
 import re
 import time
 from base64 import b64encode
-from collections import defaultdict
-from collections.abc import Awaitable, Callable
-from dataclasses import asdict, dataclass
+from collections.abc import Awaitable, Callable, Coroutine
+from dataclasses import asdict, dataclass, replace
+from logging import ERROR, INFO, WARNING
+from typing import Any
 
 from ._errors import MortarMQError, UnavailableError, error_of
-from ._http import back_off, log
+from ._http import back_off, in_halves
 from ._job import CancelReason, Job
-from ._loop import Mailbox, io_loop, spawn
-from ._runner import RELEASE, Handler, Nack, Outcome, Runner
+from ._loop import Mailbox, io_loop, note, spawn
+from ._runner import RELEASE, Done, Nack, Outcome, Runner
+from ._suspects import turns
 from ._values import JSON, duration
 
 _RECEIPTS_MAX = 1024
-_RESULTS_BYTES_MAX = 4 << 20
+# In base64 this stays below 1 MiB, the default limit of nginx.
+_RESULTS_BYTES_MAX = 512 << 10
 # A cancel comes with the answer to a renewal, so even long leases are renewed this often.
 _RENEWAL_SECONDS_MAX = 2
 _RENEWAL_TIMEOUT_SECONDS = 8
@@ -30,14 +34,35 @@ _STUCK_LEASES = 10
 # At a stop: the time for cancelled handlers to end, and then for the last answers.
 _CLEANUP_SECONDS = 2
 _SETTLE_SECONDS = 5
+# If so many renewals pass a proxy that refuses an ack or nack, that is no outage.
+_RENEWALS_BESIDE_REFUSAL = 10
+# For a suspect, while another one has the turn.
+_POSTPONE = Nack(delay="5s", release=True)
+
+
+class _State(enum.IntEnum):
+    """Where a job is. It only moves down this list, and may skip steps."""
+
+    RECEIVED = 0  # its handler has not begun
+    RUNNING = 1
+    LOST = 2  # its handler still runs, but its lease is gone
+    SETTLING = 3  # its ack or nack is on its way
+    GONE = 4
 
 
 @dataclass(slots=True, eq=False)
 class _Lease:
+    job: Job
     receipt: str
+    suspect: bool
     began: float
-    lost: bool = False
-    ended: bool = False  # its ack or nack is on its way
+    state: _State = _State.RECEIVED
+    renewals: int = 0  # in this state
+    outcome: Outcome = None  # from SETTLING on
+
+    @property
+    def nack(self) -> Nack | None:
+        return self.outcome if isinstance(self.outcome, Nack) else None
 
 
 def _lease_asked(text: str | None) -> float:
@@ -49,26 +74,26 @@ def _lease_asked(text: str | None) -> float:
 class Leases:
     """The jobs that one worker holds.
 
-    A job is in `_held`, and is renewed, from its receive until the broker has
-    answered its ack or nack. It is in `_running` while its handler runs. Only
-    the broker says that a lease is lost, because leases stand still in an outage.
+    A job is in `_held` from its receive until the broker has answered its ack or
+    nack, and only `_move` changes its state. Only the broker says that a lease is
+    lost, because leases stand still in an outage.
     """
 
     def __init__(
         self,
         post: Callable[..., Awaitable[JSON]],
-        handler: Handler,
-        loop: asyncio.AbstractEventLoop,
+        make_runner: Callable[[Done], Runner],
         concurrency: int,
         query: dict[str, str | None],
     ) -> None:
         self._post = post
         self._concurrency = concurrency
         self._query = query
-        self._runner = Runner(handler, loop, Mailbox(io_loop(), self._on_outcome).put)
+        self._runner = make_runner(Mailbox(io_loop(), self._on_outcome).put)
+        self._turn = turns.get()
         self._held: dict[Job, _Lease] = {}
-        self._running: set[Job] = set()
-        self._ended: dict[Nack | None, list[tuple[Job, Outcome]]] = defaultdict(list)
+        self._counts = [0] * len(_State)
+        self._senders: set[Nack | None] = set()  # the kinds for which `_settle_all` runs
         self._lease_seconds = _lease_asked(query["lease"])  # until a delivery tells
         self._receive_key = ""  # of a receive whose answer is outstanding
         self._watchers: list[tuple[Callable[[], object], asyncio.Future[None]]] = []
@@ -79,55 +104,90 @@ class Leases:
     def stop(self, now: bool) -> None:
         """Take no more jobs. With `now`, do not wait for the running ones."""
         self._stops = max(self._stops, 2 if now else 1)
-        self._changed()
+        self.changed()
 
     async def run(self, grace: float) -> None:
         """Work until `stop`, or until the broker refuses this worker."""
-        receiver, renewer = self._spawn(self._receive()), self._spawn(self._renew())
+        self._turn.members.add(self)
+        renewer = self._spawn(self._renew())
         try:
-            await self._until(lambda: self._stops)
-            receiver.cancel()
-            await asyncio.wait([receiver])
-            for job, lease in self._held.items():
-                if job not in self._running and not lease.ended:
-                    self._settle(job, RELEASE)
+            await self._work()
             recall = self._spawn(self._recall())
-            if self._running:
-                log.warning("stopping: waiting up to %g s for running jobs", grace)
+            if self._handlers():
+                note(WARNING, "stopping: waiting up to %g s for running jobs", grace)
 
-            await self._until(lambda: not self._running or self._stops > 1, grace)
-            for job in self._running:
-                self._cancel(job, "shutdown")
-            await self._until(lambda: not self._running, _CLEANUP_SECONDS)
-            for job in list(self._running):
-                log.warning("job %s is given back, but its handler has not stopped", job.id)
-                self._on_outcome((job, RELEASE))
+            await self._until(lambda: not self._handlers() or self._stops > 1, grace)
+            for lease in self._in(_State.RUNNING):
+                self._cancel(lease.job, "shutdown")
+            await self._until(lambda: not self._handlers(), _CLEANUP_SECONDS)
+            for lease in self._in(_State.RUNNING, _State.LOST):
+                note(WARNING, "job %s is given back, but its handler has not stopped", lease.job.id)
+                self._settle(lease, RELEASE)
 
-            await recall
+            await asyncio.wait([recall])
             if not await self._until(lambda: not self._held, _SETTLE_SECONDS):
-                log.warning("%d jobs are not settled, and will run again", len(self._held))
+                note(WARNING, "%d jobs are not settled, and will run again", len(self._held))
         finally:
-            self._held.clear()  # this ends the retries of acks and nacks
+            self._turn.members.remove(self)
+            for lease in self._in(*_State):
+                self._move(lease, _State.GONE)  # this ends the retries of acks and nacks
             renewer.cancel()
             self._runner.close()
         if self._failure:
             raise self._failure
 
-    def _spawn(self, call: Awaitable[None]) -> asyncio.Task[None]:
+    async def _work(self) -> None:
+        """Receive until a stop, except while another worker's suspect needs the process."""
+        while not self._stops:
+            receiver = self._spawn(self._receive())
+            await self._until(lambda: not self._may_receive())
+            receiver.cancel()
+            await asyncio.wait([receiver])
+            for lease in self._in(_State.RECEIVED):
+                self._give_back(lease)
+            if not self._stops:
+                await asyncio.wait([self._spawn(self._recall())])
+                await self._until(lambda: self._stops or self._may_receive())
+
+    def _may_receive(self) -> bool:
+        return not self._stops and not self._turn.pauses(self)
+
+    def _move(self, lease: _Lease, state: _State) -> None:
+        assert state > lease.state
+        self._counts[lease.state] -= 1
+        self._counts[state] += 1
+        lease.state, lease.renewals = state, 0
+        if state is _State.GONE:
+            del self._held[lease.job]
+        if lease.suspect and state in (_State.LOST, _State.GONE):
+            self._turn.end(lease)
+
+    def _in(self, *states: _State) -> list[_Lease]:
+        return [lease for lease in self._held.values() if lease.state in states]
+
+    def _handlers(self) -> int:
+        return self._counts[_State.RUNNING] + self._counts[_State.LOST]
+
+    def is_quiet(self, since: float) -> bool:
+        if self._receive_key or len(self._held) > self._handlers():
+            return False
+        return all(lease.began < since for lease in self._in(_State.RUNNING))
+
+    def _spawn(self, call: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
         """Start a task whose failure stops the worker."""
 
-        async def guard() -> None:
-            try:
-                await call
-            except Exception as error:
+        def check(task: asyncio.Task[None]) -> None:
+            if not task.cancelled() and (error := task.exception()):
                 self._failure = self._failure or error
                 self.stop(now=False)
 
-        return spawn(guard())
+        task = spawn(call)
+        task.add_done_callback(check)
+        return task
 
     async def _until(self, holds: Callable[[], object], timeout: float | None = None) -> bool:
         if not holds():
-            watcher = (holds, io_loop().create_future())
+            watcher = (holds, asyncio.get_running_loop().create_future())
             self._watchers.append(watcher)
             try:
                 await asyncio.wait([watcher[1]], timeout=None if timeout == math.inf else timeout)
@@ -135,7 +195,7 @@ class Leases:
                 self._watchers.remove(watcher)
         return bool(holds())
 
-    def _changed(self) -> None:
+    def changed(self) -> None:
         for holds, future in self._watchers:
             if not future.done() and holds():
                 future.set_result(None)
@@ -146,36 +206,37 @@ class Leases:
 
     def _free_slots(self) -> int:
         # A slot is free before its ack is answered, but acks must not pile up.
-        return min(self._concurrency - len(self._running), 2 * self._concurrency - len(self._held))
+        return min(self._concurrency - self._handlers(), 2 * self._concurrency - len(self._held))
 
     async def _receive(self) -> None:
         wait = 0.0  # the first answer says at once that the queue exists
-        while not self._stops:
-            if not await self._until(lambda: self._free_slots() > 0):
+        while True:
+            if not await self._until(lambda: self._free_slots() > 0 and self._may_receive()):
                 continue
             # With the same key, a repeat gets the jobs whose answer was lost.
             self._receive_key = self._receive_key or os.urandom(16).hex()
             asked = time.monotonic()
             try:
-                jobs = await self._lease(self._free_slots(), wait)
+                leases = await self._lease(self._free_slots(), wait)
             except UnavailableError:
                 continue
-            if jobs and time.monotonic() - asked > self._lease_seconds:
+            if leases and time.monotonic() - asked > self._lease_seconds:
                 # This process may have been suspended, and the jobs be with another worker.
-                await self._extend(jobs)
+                await self._extend(leases)
             # A short poll ends before a lease that a frozen node has granted does.
             wait = min(self._lease_seconds / 3, 20)
 
-            suspects = [job for job in jobs if job._item.get("suspect")]
-            for job in jobs:
-                if job not in suspects:
-                    self._start(job)
-            for job in suspects[1:]:
-                self._settle(job, RELEASE)
+            leases = [lease for lease in leases if lease.state is _State.RECEIVED]
+            suspects = [lease for lease in leases if lease.suspect]
+            for lease in leases:
+                if not lease.suspect:
+                    self._start(lease)
+            for lease in suspects[1:]:
+                self._give_back(lease)
             if suspects:
                 await self._run_alone(suspects[0])
 
-    async def _lease(self, most: int, wait: float, timeout: float | None = None) -> list[Job]:
+    async def _lease(self, most: int, wait: float, timeout: float | None = None) -> list[_Lease]:
         query = {**self._query, "max": min(most, _RECEIPTS_MAX), "wait": duration(wait)}
         answer = await self._post(
             "/receive",
@@ -184,43 +245,56 @@ class Leases:
             wait=wait,
             patience=self._patience(),
             timeout=timeout,
+            items=range(_RECEIPTS_MAX + 1),
             create=self._may_create and not self._stops,
         )
         self._receive_key = ""
         self._may_create = False
         now = time.monotonic()
-        jobs = [Job(item) for item in answer["items"]]
-        for job, item in zip(jobs, answer["items"], strict=True):
+        leases = []
+        for item in answer["items"]:
             self._lease_seconds = item["lease_ms"] / 1000
-            self._held[job] = _Lease(item["receipt"], now)
-        if jobs:
-            self._changed()
-        return jobs
+            lease = _Lease(Job(item), item["receipt"], item.get("suspect", False), now)
+            self._held[lease.job] = lease
+            leases.append(lease)
+        self._counts[_State.RECEIVED] += len(leases)
+        self.changed()
+        return leases
 
     async def _recall(self) -> None:
         """Give back the jobs that were on their way when the last receive was abandoned."""
         if self._receive_key and not self._failure:
             with contextlib.suppress(MortarMQError):
-                for job in await self._lease(self._concurrency, 0, _CLEANUP_SECONDS):
-                    self._settle(job, RELEASE)
+                for lease in await self._lease(self._concurrency, 0, _CLEANUP_SECONDS):
+                    self._give_back(lease)
 
-    async def _run_alone(self, suspect: Job) -> None:
+    def _give_back(self, lease: _Lease) -> None:
+        # Without a delay, a suspect would come straight back while the turn is taken.
+        postpone = lease.suspect and self._turn.owner and not self._stops
+        self._settle(lease, _POSTPONE if postpone else RELEASE)
+
+    async def _run_alone(self, suspect: _Lease) -> None:
         """Run a job that may kill the process, so that it costs no other job an attempt."""
-        stuck = _STUCK_LEASES * self._lease_seconds
-        await self._until(lambda: len(self._held) == 1, stuck)
-        await self._until(lambda: len(self._running) < self._concurrency)
-        self._start(suspect)
-        await self._until(lambda: suspect not in self._held, stuck)
+        stuck, turn = _STUCK_LEASES * self._lease_seconds, self._turn
+        await self._until(lambda: turn.owner or len(self._held) <= 1, stuck)
+        await self._until(lambda: turn.owner or self._handlers() < self._concurrency)
+        # Its lease may be lost during each of these waits.
+        if suspect.state is _State.RECEIVED and turn.owner:
+            self._give_back(suspect)
+        if suspect.state is _State.RECEIVED:
+            await turn.take(self, suspect, stuck)
+        if suspect.state is _State.RECEIVED:
+            self._start(suspect)
+            await self._until(lambda: suspect.state is _State.GONE, stuck)
 
-    def _start(self, job: Job) -> None:
-        self._runner.start(job, len(self._running) + 1)
-        self._running.add(job)
+    def _start(self, lease: _Lease) -> None:
+        self._runner.start(lease.job, self._handlers() + 1)
+        self._move(lease, _State.RUNNING)
 
     def _cancel(self, job: Job, reason: CancelReason) -> None:
         if not job.cancelled:
-            log.info("job %s is to stop: %s", job.id, reason)
-            job._cancel(reason)
-            self._runner.cancel(job)
+            note(INFO, "job %s is to stop: %s", job.id, reason)
+            self._runner.cancel(job, reason)
 
     async def _renew(self) -> None:
         """Renew all leases in each period.
@@ -234,106 +308,120 @@ class Leases:
             period = min(self._lease_seconds / 4, _RENEWAL_SECONDS_MAX)
             await asyncio.sleep(period)
             old = time.monotonic() - period / 4
-            due = [job for job, lease in self._held.items() if lease.began < old and not lease.lost]
+            renewed = self._in(_State.RECEIVED, _State.RUNNING, _State.SETTLING)
+            due = [lease for lease in renewed if lease.began < old]
             move_on = not all(task.done() for task in last)
             last = [
                 self._spawn(self._extend(due[i : i + _RECEIPTS_MAX], move_on and i == 0))
                 for i in range(0, len(due), _RECEIPTS_MAX)
             ]
 
-    async def _extend(self, jobs: list[Job], move_on: bool = False) -> None:
-        leases = {job: self._held[job] for job in jobs if job in self._held}
-        body = {
-            "receipts": [lease.receipt for lease in leases.values()],
-            "lease": duration(self._lease_seconds),
-        }
+    async def _extend(self, leases: list[_Lease], move_on: bool = False) -> None:
+        fields = {"lease": duration(self._lease_seconds)}
         errors = await self._post_receipts(
-            "/extend", body, timeout=_RENEWAL_TIMEOUT_SECONDS, move_on=move_on
+            "/extend", leases, lambda _: fields, timeout=_RENEWAL_TIMEOUT_SECONDS, move_on=move_on
         )
-        for (job, lease), error in zip(leases.items(), errors, strict=True):
-            if error is None or isinstance(error, UnavailableError):
-                continue
-            if error.code == "JOB_CANCELLED":
-                self._cancel(job, "cancelled")
+        for lease, error in zip(leases, errors, strict=True):
+            if error is None:
+                lease.renewals += 1
+            elif isinstance(error, UnavailableError) or lease.state > _State.RUNNING:
+                continue  # once the handler has ended, its own ack may be why a renewal fails
+            elif error.code == "JOB_CANCELLED":
+                self._cancel(lease.job, "cancelled")
             else:
-                self._lose(job, lease, error)
+                note(WARNING, "job %s has lost its lease: %s", lease.job.id, error)
+                self._cancel(lease.job, "lease lost")
+                self._move(lease, _State.LOST if lease.state is _State.RUNNING else _State.GONE)
+                self.changed()
 
     async def _post_receipts(
-        self, path: str, body: JSON, **options: object
+        self,
+        path: str,
+        leases: list[_Lease],
+        fields: Callable[[list[_Lease]], JSON],
+        **options: object,
     ) -> list[MortarMQError | None]:
-        """Return the error of each receipt."""
-        try:
-            answer = await self._post(path, body=body, **options)
-        except MortarMQError as error:
-            return [error] * len(body["receipts"])
-        return [error_of(item["error"]) if "error" in item else None for item in answer["items"]]
+        """Return the error of each receipt. `fields` makes the rest of a request's body."""
 
-    def _lose(self, job: Job, lease: _Lease, why: object) -> None:
-        # Once the handler has ended, its own ack may be why a renewal fails.
-        if not lease.lost and not lease.ended:
-            log.warning("job %s has lost its lease: %s", job.id, why)
-            self._cancel(job, "lease lost")
-        lease.lost = True
+        async def post(part: list[_Lease]) -> list[MortarMQError | None]:
+            body = {"receipts": [lease.receipt for lease in part], **fields(part)}
+            answer = await self._post(path, body=body, items=[len(part)], **options)
+            return [error_of(i["error"]) if "error" in i else None for i in answer["items"]]
+
+        return await in_halves(leases, post)
 
     def _on_outcome(self, ended: tuple[Job, Outcome]) -> None:
-        job, outcome = ended
-        if job in self._running:  # or else it was given back at a stop
-            self._running.remove(job)
-            self._settle(job, outcome)
-            self._changed()
+        lease = self._held.get(ended[0])
+        if lease and lease.state < _State.SETTLING:  # or else it was given back at a stop
+            self._settle(lease, ended[1])
+            self.changed()
 
-    def _settle(self, job: Job, outcome: Outcome) -> None:
-        self._held[job].ended = True
-        kind = outcome if isinstance(outcome, Nack) else None
-        if kind not in self._ended:
-            self._spawn(self._settle_all(kind))
-        self._ended[kind].append((job, outcome))
+    def _settle(self, lease: _Lease, outcome: Outcome) -> None:
+        self._move(lease, _State.SETTLING)
+        self._set_outcome(lease, outcome)
+
+    def _set_outcome(self, lease: _Lease, outcome: Outcome) -> None:
+        lease.outcome = outcome
+        if lease.nack not in self._senders:
+            self._senders.add(lease.nack)
+            self._spawn(self._settle_all(lease.nack))
 
     async def _settle_all(self, nack: Nack | None) -> None:
         """Send the acks, or the nacks of one kind. Those that come meanwhile go together."""
-        waiting = self._ended[nack]
+        path = "/nack" if nack else "/ack"
         failures = 0
-        while waiting and self._held:
-            count = size = 0
-            while count < min(len(waiting), _RECEIPTS_MAX) and size < _RESULTS_BYTES_MAX:
-                outcome = waiting[count][1]
-                size += len(outcome) if isinstance(outcome, bytes) else 0
-                count += 1
-            again = await self._send(nack, waiting[:count])
-            waiting[:count] = again
-            self._changed()
-            failures = failures + 1 if again else 0
-            if again:
+        while batch := self._next_batch(nack):
+            errors = await self._post_receipts(path, batch, _outcomes, patience=self._patience())
+            for lease, error in zip(batch, errors, strict=True):
+                if lease.state is _State.SETTLING and not (error and self._retries(lease, error)):
+                    self._move(lease, _State.GONE)
+            self.changed()
+            failures = failures + 1 if any(isinstance(e, UnavailableError) for e in errors) else 0
+            if failures:
                 await back_off(failures)
-        del self._ended[nack]
+        self._senders.remove(nack)
 
-    async def _send(
-        self, nack: Nack | None, batch: list[tuple[Job, Outcome]]
-    ) -> list[tuple[Job, Outcome]]:
-        """Settle jobs, and return those that are to be sent again."""
-        receipts = [self._held[job].receipt for job, _ in batch]
-        body: JSON = {"receipts": receipts, **(asdict(nack) if nack else {})}
-        results = {
-            receipt: b64encode(outcome).decode()
-            for receipt, (_, outcome) in zip(receipts, batch, strict=True)
-            if isinstance(outcome, bytes)
-        }
-        if results:
-            body |= {"results": results, "results_encoding": "base64"}
-        errors = await self._post_receipts(
-            "/nack" if nack else "/ack", body, patience=self._patience()
-        )
+    def _next_batch(self, nack: Nack | None) -> list[_Lease]:
+        batch: list[_Lease] = []
+        size = 0
+        for lease in self._in(_State.SETTLING):
+            if lease.nack == nack:
+                batch.append(lease)
+                size += len(lease.outcome) if isinstance(lease.outcome, bytes) else 0
+                if len(batch) == _RECEIPTS_MAX or size >= _RESULTS_BYTES_MAX:
+                    break
+        return batch
 
-        again: list[tuple[Job, Outcome]] = []
-        for (job, outcome), failure in zip(batch, errors, strict=True):
-            if isinstance(failure, UnavailableError):
-                again.append((job, outcome))
-            elif failure and failure.code == "METADATA_READ_ONLY" and isinstance(outcome, bytes):
-                log.error("job %s is done, but its result is dropped: %s", job.id, failure)
-                again.append((job, None))
-            else:
-                # UNKNOWN_DELIVERY is also the answer to the repeat of an ack that counted.
-                if failure and failure.code != "UNKNOWN_DELIVERY":
-                    log.warning("job %s could not be settled: %s", job.id, failure)
-                self._held.pop(job, None)
-        return again
+    def _retries(self, lease: _Lease, error: MortarMQError) -> bool:
+        """Decide whether an ack or nack that has failed is sent again, perhaps with less in it."""
+        id, nack = lease.job.id, lease.nack
+        if isinstance(error, UnavailableError):
+            # A firewall may refuse this one text for ever, and the job would stay running.
+            refused = not error.code and error.status in (400, 403, 406)
+            if not refused or lease.renewals < _RENEWALS_BESIDE_REFUSAL:
+                return True
+        too_large = error.status == 413
+        if isinstance(lease.outcome, bytes) and (too_large or error.code == "METADATA_READ_ONLY"):
+            note(ERROR, "job %s is done, but its result is dropped: %s", id, error, cause=error)
+            self._set_outcome(lease, None)
+            return True
+        if nack and nack.text and too_large:
+            # The end of a traceback names the exception.
+            self._set_outcome(lease, replace(nack, text=nack.text[len(nack.text) // 2 + 1 :]))
+            return True
+        # UNKNOWN_DELIVERY is also the answer to the repeat of an ack that counted.
+        if error.code != "UNKNOWN_DELIVERY":
+            note(WARNING, "job %s could not be settled: %s", id, error)
+        return False
+
+
+def _outcomes(leases: list[_Lease]) -> JSON:
+    """Return the fields of an ack, or of a nack that these jobs share."""
+    if nack := leases[0].nack:
+        return asdict(nack)
+    results = {
+        lease.receipt: b64encode(lease.outcome).decode()
+        for lease in leases
+        if isinstance(lease.outcome, bytes)
+    }
+    return {"results": results, "results_encoding": "base64"} if results else {}

@@ -1,103 +1,286 @@
-"""The thread that does all network I/O of a process.
+"""The two threads of the library in a process, and the ways to and from them.
 
-Its event loop runs no user code. So leases are renewed whatever a handler
-blocks, and a client works from any thread and any event loop.
+The I/O thread runs an event loop for all requests. It runs none of the
+application's code, and takes none of its locks. So leases are renewed and
+timeouts hold whatever the application blocks, and a client works from any
+thread, greenlet and event loop.
+
+The courier calls the application on its behalf: the handlers of logs, and the
+callbacks of futures. Under gevent, greenlets do that.
 """
 
 from __future__ import annotations
 
 import asyncio
-import os
+import contextlib
+import logging
+import sys
 import threading
-from collections import deque
-from collections.abc import Callable, Coroutine
-from concurrent.futures import Future, ThreadPoolExecutor
-from typing import Any, Generic, TypeVar
+import time
+import traceback
+from collections import defaultdict, deque
+from collections.abc import Callable, Coroutine, Iterable
+from concurrent.futures import Future
+from functools import partial
+from typing import Any, Generic, TypeAlias, TypeVar
+
+from typing_extensions import TypeVarTuple, Unpack
+
+from ._host import Hub, PerProcess, current_hub, forks_unsafely, is_green, start_thread, unpatched
 
 T = TypeVar("T")
+Ts = TypeVarTuple("Ts")
 
-_lock = threading.Lock()
-_loop: asyncio.AbstractEventLoop | None = None
+#: Has a function called with its arguments in some other place. It is for any thread.
+Post: TypeAlias = Callable[..., object]
+
+log = logging.getLogger("mortarmq")
+
+# While so many calls wait for the courier, lines of the log are dropped.
+_COURIER_CALLS_MAX = 10_000
 
 #: Keeps tasks and connections from being finalized. It is never emptied: see `_serve`.
 kept: set[object] = set()
 
+if sys.platform == "win32":
+    _BaseLoop = asyncio.ProactorEventLoop
+else:
+    _BaseLoop = asyncio.SelectorEventLoop
 
-class _Executor(ThreadPoolExecutor):
-    """Resolves host names also after the main thread has ended, when Python shuts pools down."""
 
-    def submit(self, call: Callable[..., T], /, *args: Any, **kwargs: Any) -> Future[T]:
-        future: Future[T] = Future()
-        future.set_running_or_notify_cancel()
+class _Loop(_BaseLoop):
+    """Needs no pool of threads, which Python shuts down at exit and gevent makes greenlets of."""
 
-        def run() -> None:
-            try:
-                future.set_result(call(*args, **kwargs))
-            except Exception as error:
-                future.set_exception(error)
-
+    def run_in_executor(
+        self, executor: Any, func: Callable[[Unpack[Ts]], T], *args: Unpack[Ts]
+    ) -> Any:
+        reply: Reply[T] = Reply(self.create_future())
+        run = partial(reply.send_outcome, partial(func, *args))
         try:
-            threading.Thread(target=run, name="mortarmq-resolver", daemon=True).start()
+            start_thread("mortarmq-resolver", run)
         except RuntimeError:  # Python 3.12 starts no thread at exit
             run()
-        return future
+        return reply.future
+
+    async def getaddrinfo(self, host: Any, port: Any, **hints: Any) -> Any:
+        resolve = partial(unpatched("socket", "getaddrinfo"), host, port, **hints)
+        return await self.run_in_executor(None, resolve)
+
+
+class _Threads:
+    """The threads of one process."""
+
+    def __init__(self) -> None:
+        self.loop: asyncio.AbstractEventLoop | None = None
+        self.hub: Hub | None = None  # logs in place of the courier
+        self.courier: threading.Thread | None = None
+        self.calls = unpatched("queue", "SimpleQueue")()
+        self._starting = unpatched("_thread", "allocate_lock")()
+
+    def start(self) -> asyncio.AbstractEventLoop:
+        with self._starting:
+            if not self.courier and not is_green():
+                courier = threading.Thread(target=self._carry, name="mortarmq-courier", daemon=True)
+                courier.start()
+                self.courier = courier
+            if not self.loop:
+                made = unpatched("queue", "SimpleQueue")()
+                start_thread("mortarmq", partial(self._serve, made.put, kept))
+                loop = made.get()
+                if isinstance(loop, Exception):
+                    raise loop
+                self.loop = loop
+        assert self.loop
+        return self.loop
+
+    def _serve(self, made: Callable[[object], None], _kept: object) -> None:
+        # This frame outlives the interpreter, and with it `kept`. So a forked child
+        # that exits does not shut down the connections that it shares with its parent.
+        try:
+            loop = _Loop()  # here, because gevent ties sockets to the thread that makes them
+        except Exception as error:
+            made(error)
+            return
+        made(loop)
+        loop.run_forever()
+
+    def _carry(self) -> None:
+        while True:
+            try:
+                self.calls.get()()
+            except BaseException:  # a callback must not end the courier
+                traceback.print_exc()
+
+    def post(self, call: Callable[..., object], *args: object) -> None:
+        self.calls.put(partial(call, *args))
+
+
+_threads = PerProcess(_Threads)
 
 
 def io_loop() -> asyncio.AbstractEventLoop:
     """Return the loop, and start it if need be. After a fork it is a new one."""
-    global _loop
-    with _lock:
-        if _loop is None:
-            _loop = asyncio.new_event_loop()
-            _loop.set_default_executor(_Executor())
-            threading.Thread(
-                target=_serve, args=(_loop, kept), name="mortarmq", daemon=True
-            ).start()
-        return _loop
-
-
-def _serve(loop: asyncio.AbstractEventLoop, _kept: object) -> None:
-    # This frame outlives the interpreter, and with it `kept`. So a forked child
-    # that exits does not shut down the connections that it shares with its parent.
-    loop.run_forever()
+    threads = _threads.get()
+    return threads.loop or threads.start()
 
 
 def is_running() -> bool:
-    return _loop is not None
+    return _threads.get().loop is not None
 
 
 def is_current(loop: asyncio.AbstractEventLoop | None) -> bool:
     """Report whether this is the loop of this process, and not of its parent."""
-    return loop is not None and loop is _loop
+    return loop is not None and loop is _threads.get().loop
 
 
-def _after_fork() -> None:
-    global _lock, _loop
-    _lock, _loop = threading.Lock(), None
+def directly(call: Callable[..., object], *args: object) -> None:
+    call(*args)
 
 
-if hasattr(os, "register_at_fork"):
-    os.register_at_fork(after_in_child=_after_fork)
+def to_caller() -> Post:
+    """Return the way to wake this thread or greenlet. What is posted must not block."""
+    hub = current_hub()
+    if hub is None:
+        return directly
+    threads = _threads.get()
+    if hub.hub.main_hub or not threads.hub:
+        threads.hub = hub
+    return hub
+
+
+def to_application() -> Post:
+    """Return the way to run the application's code on behalf of this thread or greenlet."""
+    return to_caller() if is_green() else _threads.get().post
+
+
+def note(level: int, text: str, *args: object, cause: BaseException | None = None) -> None:
+    """Log from the I/O loop. A handler of the log may block, or use Django's database."""
+    threads = _threads.get()
+    if threads.calls.qsize() < _COURIER_CALLS_MAX:
+        (threads.hub or threads.post)(lambda: log.log(level, text, *args, exc_info=cause))
+
+
+def wait_for_courier() -> None:
+    """Wait until the logs and callbacks so far have been handled."""
+    if is_running() and threading.current_thread() is not _threads.get().courier:
+        reply: Reply[None] = Reply(Future(), to_application())
+        reply.send(None)
+        reply.wait()
+
+
+class Reply(Generic[T]):
+    """Carries a value or an exception from another thread to a future. Its caller makes it."""
+
+    __slots__ = ("abandoned", "future", "post")
+
+    def __init__(self, future: asyncio.Future[T] | Future[T], post: Post | None = None) -> None:
+        self.future = future
+        self.abandoned = False  # the caller has stopped waiting
+        self.post: Post = post or to_caller()
+        if not isinstance(future, Future):
+            self.post = future.get_loop().call_soon_threadsafe
+        elif isinstance(self.post, Hub):
+            self.post.expect(future)
+
+    def send(self, outcome: T | BaseException) -> None:
+        send_all([(self, outcome)])
+
+    def send_outcome(self, call: Callable[[], T]) -> None:
+        """Send what a function returns or raises."""
+        try:
+            value = call()
+        except BaseException as error:
+            self.send(error)
+        else:
+            self.send(value)
+
+    def wait(self) -> T:
+        try:
+            return self.future.result()
+        finally:
+            self.abandoned = True
+            if forks_unsafely():
+                _let_threads_sleep()
+
+    async def wait_async(self) -> T:
+        assert not isinstance(self.future, Future)
+        try:
+            return await self.future
+        finally:
+            self.abandoned = True
+
+
+def send_all(outcomes: Iterable[tuple[Reply[Any], object]]) -> None:
+    """Send many replies, with one wake-up for each place where they are awaited."""
+    by_post = defaultdict(list)
+    for pair in outcomes:
+        by_post[pair[0].post].append(pair)
+    for post, pairs in by_post.items():
+        with contextlib.suppress(RuntimeError):  # that loop has ended
+            post(_complete, pairs)
+
+
+def _complete(outcomes: list[tuple[Reply[Any], object]]) -> None:
+    for reply, outcome in outcomes:
+        try:
+            if isinstance(outcome, BaseException):
+                reply.future.set_exception(outcome)
+            else:
+                reply.future.set_result(outcome)
+        except asyncio.InvalidStateError:
+            continue  # its task was cancelled
+
+
+def _let_threads_sleep() -> None:
+    """Leave the GIL to the I/O thread until it has tidied up after a call."""
+    for _ in range(20):
+        busy = asyncio.all_tasks(io_loop())
+        time.sleep(0.01)
+        if not busy:
+            return
+
+
+def start(call: Coroutine[Any, Any, T], reply: Reply[T]) -> Callable[[], object]:
+    """Run a coroutine on the I/O loop, and return a function that cancels it."""
+    loop = io_loop()
+    tasks: list[asyncio.Task[T]] = []
+
+    def begin() -> None:
+        tasks.append(spawn(call))
+        tasks[0].add_done_callback(lambda task: reply.send_outcome(task.result))
+
+    def cancel() -> None:
+        if not (tasks and tasks[0].done()):
+            loop.call_soon_threadsafe(lambda: tasks[0].cancel())
+
+    loop.call_soon_threadsafe(begin)
+    return cancel
 
 
 def block_on(call: Coroutine[Any, Any, T]) -> T:
     """Run a coroutine on the I/O loop, and wait for it. Ctrl-C cancels it."""
-    future = asyncio.run_coroutine_threadsafe(call, io_loop())
+    reply: Reply[T] = Reply(Future())
+    cancel = start(call, reply)
     try:
-        return future.result()
+        return reply.wait()
     finally:
-        future.cancel()
+        cancel()
 
 
 async def on_io_loop(call: Coroutine[Any, Any, T]) -> T:
     """Run a coroutine on the I/O loop, from any loop."""
-    loop = io_loop()
-    if asyncio.get_running_loop() is loop:
+    here = asyncio.get_running_loop()
+    if here is io_loop():
         return await call
-    return await asyncio.wrap_future(asyncio.run_coroutine_threadsafe(call, loop))
+    reply: Reply[T] = Reply(here.create_future())
+    cancel = start(call, reply)
+    try:
+        return await reply.wait_async()
+    finally:
+        cancel()
 
 
-def spawn(call: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
+def spawn(call: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
     """Start a task, and keep it alive: a loop refers to its tasks only weakly."""
     task = asyncio.create_task(call)
     kept.add(task)

@@ -8,18 +8,18 @@ from __future__ import annotations
 
 import asyncio
 import atexit
-import concurrent.futures
 import itertools
 import os
 import time
-from collections import defaultdict, deque
-from collections.abc import Awaitable, Callable
+from collections import deque
+from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
-from typing import Any, TypeAlias
+from typing import Any
 
-from ._errors import ConflictError, InvalidError, UnavailableError, error_of
-from ._http import back_off
-from ._loop import Mailbox, block_on, io_loop, is_current, is_running, spawn
+from ._errors import ConflictError, UnavailableError, error_of
+from ._host import PerProcess, at_exit, forks_unsafely
+from ._http import back_off, in_halves
+from ._loop import Mailbox, Reply, block_on, io_loop, is_running, send_all, spawn, wait_for_courier
 from ._values import JSON, to_json
 
 _BATCH_JOBS_MAX = 1000
@@ -29,65 +29,55 @@ _RETRY_ID_SECONDS = 90
 # A job that a quota refuses fails the rest of its batch, so plain jobs travel apart.
 _QUOTA_FIELDS = frozenset(("delay_ms", "at", "name", "id"))
 
-_Future: TypeAlias = "asyncio.Future[Any] | concurrent.futures.Future[Any]"
-
-_busy: set[Publisher] = set()
-
 
 @dataclass(slots=True)
 class _Publish:
     line: bytes
-    future: _Future
-    handle: Callable[[JSON], object]  # makes the future's result of the answer
+    reply: Reply[Any]
+    handle: Callable[[JSON], object]  # makes the reply of the answer
     began: float
     uses_quota: bool
     unknown: bool = False  # an earlier try may have stored it
 
 
-def _complete(outcomes: list[tuple[_Publish, JSON | Exception]]) -> None:
-    for publish, outcome in outcomes:
-        try:
-            if isinstance(outcome, Exception):
-                publish.future.set_exception(outcome)
-            else:
-                publish.future.set_result(publish.handle(outcome))
-        except (asyncio.InvalidStateError, concurrent.futures.InvalidStateError):
-            continue  # its caller has stopped waiting
-
-
 class Publisher:
     """Publishes to one queue. `add` is for any thread; all else runs on the I/O loop."""
 
-    def __init__(self, post: Callable[[bytes, float], Awaitable[JSON]], timeout: float) -> None:
-        self.loop = io_loop()
+    def __init__(self, post: Callable[..., Awaitable[JSON]], timeout: float) -> None:
+        self._outbox = outboxes.get()
         self._post = post
         self._timeout = timeout
         self._id_field = "retry_id" if timeout <= _RETRY_ID_SECONDS else "id"
         self._id_prefix = os.urandom(12).hex()
         self._numbers = itertools.count()
-        self._mailbox = Mailbox(self.loop, self._take)
+        self._mailbox = Mailbox(io_loop(), self._take)
         self._waiting: deque[_Publish] = deque()
         self._batch: list[_Publish] = []  # under way
         self._task: asyncio.Task[None] | None = None
         self._served = 0.0  # when the broker last stored a job
 
-    def add(self, line: JSON, future: _Future, handle: Callable[[JSON], object]) -> None:
+    def add(self, line: JSON, reply: Reply[Any], handle: Callable[[JSON], object]) -> None:
         if "id" not in line:
             line[self._id_field] = f"{self._id_prefix}{next(self._numbers):x}"
-        data, uses_quota = to_json(line).encode(), not _QUOTA_FIELDS.isdisjoint(line)
-        self._mailbox.put(_Publish(data, future, handle, time.monotonic(), uses_quota))
+        try:
+            data = to_json(line).encode()
+        except Exception:
+            reply.send(None)  # gevent expects an answer to each
+            raise
+        uses_quota = not _QUOTA_FIELDS.isdisjoint(line)
+        self._mailbox.put(_Publish(data, reply, handle, time.monotonic(), uses_quota))
 
     async def flush(self) -> None:
         """Wait for all publishes but those that were cancelled, as by Ctrl-C."""
         while self._task and not all(
-            publish.future.cancelled() for publish in itertools.chain(self._batch, self._waiting)
+            publish.reply.abandoned for publish in itertools.chain(self._batch, self._waiting)
         ):
             await asyncio.wait([self._task], timeout=0.1)
 
     def _take(self, publish: _Publish) -> None:
         self._waiting.append(publish)
         if self._task is None:
-            _busy.add(self)
+            self._outbox.busy.add(self)
             self._task = spawn(self._run())
 
     def _deadline(self, publish: _Publish) -> float:
@@ -103,38 +93,41 @@ class Publisher:
             self._waiting.extendleft(reversed(again))
             failures = failures + 1 if again else 0
             if again:
-                await back_off(failures)
+                await back_off(failures, self._deadline(again[0]))
         self._task, self._batch = None, []
-        _busy.discard(self)
+        self._outbox.busy.discard(self)
 
     def _next_batch(self) -> list[_Publish]:
         batch: list[_Publish] = []
         size = 0
         while self._waiting and len(batch) < _BATCH_JOBS_MAX:
-            size += len(self._waiting[0].line)
+            size += len(self._waiting[0].line) + 1
             if batch and size > _BATCH_BYTES_MAX:
                 break
-            if not (publish := self._waiting.popleft()).future.cancelled():
+            publish = self._waiting.popleft()
+            if publish.reply.abandoned:
+                publish.reply.send(None)
+            else:
                 batch.append(publish)
         return batch
+
+    async def _post_batch(self, batch: list[_Publish]) -> list[JSON | Exception]:
+        body = b"\n".join(publish.line for publish in batch)
+        left = self._deadline(batch[0]) - time.monotonic()
+        answer = await self._post(
+            "/batch", body=body, timeout=left, items=[len(batch)], create=True
+        )
+        if answer["failed"] < len(batch):
+            self._served = time.monotonic()
+        return [error_of(item["error"]) if "error" in item else item for item in answer["items"]]
 
     async def _send(self, batch: list[_Publish]) -> list[_Publish]:
         """Send a batch, and return the publishes that are to be sent again."""
         if not batch:
             return []
-        sent = time.monotonic()
-        outcomes: list[JSON | Exception]
+        outcomes: Sequence[JSON | Exception]
         try:
-            body = b"\n".join(publish.line for publish in batch)
-            answer = await self._post(body, self._deadline(batch[0]) - sent)
-            outcomes = [error_of(i["error"]) if "error" in i else i for i in answer["items"]]
-            if answer["failed"] < len(batch):
-                self._served = time.monotonic()
-        except InvalidError as error:
-            # One malformed job refuses its whole batch. Only its caller may fail.
-            if half := len(batch) // 2:
-                return await self._send(batch[:half]) + await self._send(batch[half:])
-            outcomes = [error]
+            outcomes = await in_halves(batch, self._post_batch)
         except Exception as error:
             outcomes = [error] * len(batch)
 
@@ -155,34 +148,40 @@ class Publisher:
                     again.append(publish)
                     continue
                 outcome.outcome_unknown |= publish.unknown
-            ended.append((publish, outcome))
-        self._report(ended)
+            result = outcome if isinstance(outcome, Exception) else publish.handle(outcome)
+            ended.append((publish.reply, result))
+        send_all(ended)
         return again
 
-    @staticmethod
-    def _report(ended: list[tuple[_Publish, JSON | Exception]]) -> None:
-        by_loop = defaultdict(list)
-        for pair in ended:
-            future = pair[0].future
-            by_loop[future.get_loop() if isinstance(future, asyncio.Future) else None].append(pair)
-        for loop, pairs in by_loop.items():
-            if loop is None:
-                _complete(pairs)
-                continue
-            try:
-                loop.call_soon_threadsafe(_complete, pairs)
-            except RuntimeError:
-                continue  # that loop has ended
 
+class Outbox:
+    """The publishes under way in one process, which a normal exit waits for."""
 
-@atexit.register
-def _flush_at_exit() -> None:
-    if not is_running():
-        return
+    def __init__(self) -> None:
+        self.busy: set[Publisher] = set()
+        self.exiting = False
+        at_exit(_flush_at_exit)
 
-    async def flush() -> None:
-        for publisher in list(_busy):
-            if is_current(publisher.loop):
+    def flush(self) -> None:
+        async def flush() -> None:
+            for publisher in list(self.busy):
                 await publisher.flush()
 
-    block_on(flush())
+        if is_running():
+            block_on(flush())
+            wait_for_courier()
+
+    def flush_if_late(self) -> None:
+        """Wait now, if the I/O thread may not get to run later."""
+        if self.exiting or forks_unsafely():
+            self.flush()
+
+
+outboxes = PerProcess(Outbox)
+
+
+@atexit.register  # also here, in case the first publish comes from another such function
+def _flush_at_exit() -> None:
+    outbox = outboxes.get()
+    outbox.exiting = True
+    outbox.flush()

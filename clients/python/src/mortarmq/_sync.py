@@ -11,9 +11,11 @@ from typing import Any, Concatenate, ParamSpec, TypeVar
 from typing_extensions import Self, Unpack
 
 from ._async import AsyncClient, AsyncJobHandle, AsyncQueue
-from ._http import ClientOptions, log
+from ._host import PerProcess
+from ._http import ClientOptions
 from ._info import JobInfo, State
-from ._loop import block_on
+from ._loop import Reply, block_on, log, to_application, wait_for_courier
+from ._publisher import outboxes
 from ._runner import Handler
 from ._values import JSON, PublishOptions, publish_line
 from ._worker import Worker, WorkerOptions
@@ -47,13 +49,16 @@ class Client:
         self, url: str | Sequence[str] | None = None, **options: Unpack[ClientOptions]
     ) -> None:
         self._async = AsyncClient(url, **options)
-        self._submits = threading.Semaphore(_SUBMITS_MAX)
+        self._submits = PerProcess(lambda: threading.Semaphore(_SUBMITS_MAX))
 
     def queue(self, name: str) -> Queue:
         """Name a queue. A publish, a worker or a schedule creates it if it is missing."""
         return Queue(self, name)
 
-    close = _blocking(AsyncClient.close)
+    def close(self) -> None:
+        """Wait for the publishes under way, and close the connections."""
+        block_on(self._async.close())
+        wait_for_courier()
 
     def __enter__(self) -> Self:
         return self
@@ -75,36 +80,35 @@ class Queue:
 
     def publish(self, value: object, **options: Unpack[PublishOptions]) -> JobHandle:
         """Publish bytes, text, or anything else as JSON. It returns once the job is durable."""
-        future: Future[JobHandle] = Future()
-        self._async._add(publish_line(value, options), future, self._published)
-        try:
-            return future.result()
-        except BaseException:
-            future.cancel()  # so that an exit after Ctrl-C does not wait for it
-            raise
+        line = publish_line(value, options)
+        reply: Reply[JobHandle] = Reply(Future())
+        self._async._publisher().add(line, reply, self._published)
+        return reply.wait()
 
     def submit(self, value: object, **options: Unpack[PublishOptions]) -> Future[JobHandle]:
         """Publish without waiting, so that one thread fills batches.
 
-        It blocks while 10 000 are under way. The future's callbacks run on the
-        thread that renews leases, so they must not block.
+        It blocks while 10 000 are under way. The future's callbacks run on a
+        thread of the library, and one that blocks holds up the other futures.
         """
         line = publish_line(value, options)
         future: Future[JobHandle] = Future()
         future.set_running_or_notify_cancel()
-        self._submits.acquire()
+        self._submits.get().acquire()
         try:
-            self._async._add(line, future, self._published)
+            reply = Reply(future, to_application())
+            self._async._publisher().add(line, reply, self._published)
         except BaseException:
-            self._submits.release()
+            self._submits.get().release()
             raise
         future.add_done_callback(self._submitted)
+        outboxes.get().flush_if_late()
         return future
 
     def _submitted(self, future: Future[JobHandle]) -> None:
-        self._submits.release()
+        self._submits.get().release()
         if error := future.exception():  # the caller may never look
-            log.error("a publish to %s has failed: %s", self.name, error)
+            log.error("a publish to %s has failed: %s", self.name, error, exc_info=error)
 
     def worker(self, handler: Handler, **options: Unpack[WorkerOptions]) -> Worker:
         """Make a worker that does not run yet. `handler` is a function or a coroutine function."""

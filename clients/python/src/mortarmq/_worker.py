@@ -4,20 +4,22 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import contextvars
 import os
 import signal
 import socket
 import threading
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Awaitable, Callable, Coroutine, Iterator
 from concurrent.futures import Future
-from typing import TypedDict
+from functools import partial
+from typing import Any, TypedDict
 
 from typing_extensions import Self
 
-from ._http import log
+from ._host import is_green, start_thread
 from ._leases import Leases
-from ._loop import io_loop
-from ._runner import Handler
+from ._loop import Post, Reply, io_loop, is_current, log, start, to_caller, wait_for_courier
+from ._runner import Handler, Runner
 from ._values import JSON, Duration, check_options, duration
 
 
@@ -44,12 +46,15 @@ class Worker:
     """
 
     def __init__(
-        self, post: Callable[..., Awaitable[JSON]], handler: Handler, options: WorkerOptions
+        self,
+        connect: Callable[[], Callable[..., Awaitable[JSON]]],
+        handler: Handler,
+        options: WorkerOptions,
     ) -> None:
         check_options(options, WorkerOptions.__optional_keys__)
         if not callable(handler):
             raise TypeError(f"a handler must be a function of one job, not {handler!r}")
-        self._post = post
+        self._connect = connect
         self._handler = handler
         self._concurrency = options.get("concurrency", 1)
         self._grace = options.get("grace", 30.0)
@@ -67,69 +72,78 @@ class Worker:
     def run(self) -> None:
         """Work until SIGTERM, Ctrl-C or `stop`. Raise if the broker refuses the worker."""
         with _signals.stopping(self):
-            asyncio.run(self._run())
+            # All greenlets would see a loop on this thread, and Jupyter has one there already.
+            if is_green() or asyncio._get_running_loop():
+                self._start_thread(self._run(to_caller()), contextvars.copy_context())
+                self._join()
+            else:
+                asyncio.run(self._run(to_caller()))
+        wait_for_courier()
 
     async def run_async(self) -> None:
         """Like `run`, with asynchronous handlers on this loop. Cancelling it is a `stop`."""
-        with _signals.stopping(self):
-            await self._run()
+        with _signals.stopping(self, shared=True):
+            await self._run(to_caller())
 
     def stop(self, *, now: bool = False) -> None:
         """Take no more jobs, from any thread. With `now`, running jobs get no grace."""
         self._stopped = True
-        if self._leases:
+        if self._leases and is_current(self._io_loop):
             self._io_loop.call_soon_threadsafe(self._leases.stop, now)
 
     def __enter__(self) -> Self:
-        def work() -> None:
-            try:
-                asyncio.run(self._run_in_background())
-            except BaseException as error:
-                self._ended.set_exception(error)
-            else:
-                self._ended.set_result(None)
-
-        self._ended: Future[None] = Future()
-        threading.Thread(target=work, name="mortarmq-worker", daemon=True).start()
+        self._start_thread(self._run_in_background(to_caller()), contextvars.Context())
         return self
 
     def __exit__(self, *_: object) -> None:
-        self.stop()
+        if is_current(self._io_loop):  # a forked child has no worker to wait for
+            self.stop()
+            self._join()
+            wait_for_courier()
+
+    def _start_thread(self, run: Coroutine[Any, Any, None], context: contextvars.Context) -> None:
+        self._io_loop = io_loop()
+        self._ended: Reply[None] = Reply(Future())
+        work = partial(context.run, asyncio.run, run)
+        start_thread("mortarmq-worker", partial(self._ended.send_outcome, work))
+
+    def _join(self) -> None:
         try:
-            self._ended.result()
-        except KeyboardInterrupt:
+            self._ended.wait()
+        except BaseException:  # also Ctrl-C, or the kill of a greenlet
             self.stop(now=True)
-            self._ended.result()
+            self._ended.wait()
             raise
 
     async def __aenter__(self) -> Self:
-        self._task = asyncio.create_task(self._run_in_background())
+        self._task = asyncio.create_task(self._run_in_background(to_caller()))
         return self
 
     async def __aexit__(self, *_: object) -> None:
         self.stop()
         await self._task
 
-    async def _run_in_background(self) -> None:
+    async def _run_in_background(self, home: Post) -> None:
         try:
-            await self._run()
+            await self._run(home)
         except Exception as error:
             # It is raised when the block ends, which may be days later.
-            log.error("the worker has stopped: %s", error)
+            log.error("the worker has stopped: %s", error, exc_info=error)
             raise
 
-    async def _run(self) -> None:
+    async def _run(self, home: Post) -> None:
         if self._leases:
             raise RuntimeError("a worker runs once: make another with queue.worker")
         name = self._query["worker"] or f"{socket.gethostname()}:{os.getpid()}"
         query = self._query | {"worker": name}
         self._io_loop = io_loop()
         loop = asyncio.get_running_loop()
-        self._leases = Leases(self._post, self._handler, loop, self._concurrency, query)
+        runner = partial(Runner, self._handler, loop, home)
+        self._leases = Leases(self._connect(), runner, self._concurrency, query)
         if self._stopped:
             return
-        run = asyncio.run_coroutine_threadsafe(self._leases.run(self._grace), self._io_loop)
-        ended = asyncio.wrap_future(run)
+        ended: asyncio.Future[None] = loop.create_future()
+        start(self._leases.run(self._grace), Reply(ended))
         try:
             await asyncio.shield(ended)
         except asyncio.CancelledError:
@@ -150,9 +164,12 @@ class _Signals:
     def __init__(self) -> None:
         self._pid = 0
         self._workers: list[Worker] = []
+        # The application's own answer to SIGTERM. It may exit, so it waits for the jobs.
+        self._owed: Callable[[], object] | None = None
 
     @contextlib.contextmanager
-    def stopping(self, worker: Worker) -> Iterator[None]:
+    def stopping(self, worker: Worker, shared: bool = False) -> Iterator[None]:
+        """With `shared` the thread has other work, such as a server's, which must stop too."""
         if threading.current_thread() is not threading.main_thread():
             yield
             return
@@ -162,6 +179,7 @@ class _Signals:
         workers = self._workers
         workers.append(worker)
         if len(workers) == 1:
+            self._shared, self._owed = shared, None
             self._before = {n: signal.signal(n, self._on) for n in (signal.SIGINT, signal.SIGTERM)}
         try:
             yield
@@ -170,6 +188,8 @@ class _Signals:
             if not workers:
                 for number, handler in self._before.items():
                     signal.signal(number, signal.SIG_DFL if handler is None else handler)
+                if self._owed:
+                    self._owed()
 
     def _on(self, number: int, _: object) -> None:
         if os.getpid() != self._pid:  # a handler has forked, as multiprocessing does
@@ -182,6 +202,9 @@ class _Signals:
             worker.stop(now=again)
         if again:
             signal.signal(number, signal.SIG_DFL)
+        before = self._before[signal.SIGTERM]
+        if self._shared and number == signal.SIGTERM and callable(before):
+            self._owed = partial(before, number, None)
 
 
 _signals = _Signals()

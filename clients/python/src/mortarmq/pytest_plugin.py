@@ -5,15 +5,27 @@ from collections.abc import Iterator
 import pytest
 
 from . import Client
+from ._cluster import Redirect
+from ._loop import block_on
 from .testing import Broker
 
 
 @pytest.fixture
 def mortarmq_broker(monkeypatch: pytest.MonkeyPatch) -> Iterator[Broker]:
-    """An empty broker for one test. MORTARMQ_URL points to it."""
+    """An empty broker for one test. MORTARMQ_URL points to it.
+
+    So do the clients that were made earlier without a URL, as at the import of a module.
+    """
     with Broker() as broker:
         monkeypatch.setenv("MORTARMQ_URL", broker.url)
-        yield broker
+        redirect = Redirect(broker.url)
+        before, Redirect.current = Redirect.current, redirect
+        try:
+            yield broker
+        finally:
+            Redirect.current = before
+            for cluster in redirect.stand_ins.values():
+                block_on(cluster.close())
 
 
 @pytest.fixture

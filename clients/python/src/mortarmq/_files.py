@@ -1,0 +1,65 @@
+"""Reads tokens and certificates as the command line does, however an editor has saved them."""
+
+from __future__ import annotations
+
+import codecs
+import contextlib
+import os
+import ssl
+import tempfile
+from collections.abc import Iterator
+from pathlib import Path
+
+
+def _path(name: str) -> Path:
+    return Path(name if os.path.lexists(name) else os.path.expanduser(name))
+
+
+def _encoding(data: bytes) -> str:
+    if data.startswith((codecs.BOM_UTF32_LE, codecs.BOM_UTF32_BE)):
+        return "utf-32"
+    if data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
+        return "utf-16"
+    # Without a mark, UTF-16 shows in two characters of ASCII.
+    if data[1:4:2] == b"\0\0":
+        return "utf-16-le"
+    return "utf-16-be" if data[0:4:2] == b"\0\0" else "utf-8-sig"
+
+
+def read_token(name: str) -> str:
+    data = _path(name).read_bytes()
+    try:
+        return data.decode(_encoding(data))
+    except UnicodeDecodeError:
+        # That error has the token in it, and must not reach a log.
+        raise ValueError(f"{name} is not text in UTF-8 or UTF-16") from None
+
+
+@contextlib.contextmanager
+def _plain_pem(name: str | None) -> Iterator[Path | None]:
+    """Yield a file that OpenSSL can read: this one, or a private copy in plain ASCII."""
+    path = _path(name) if name else None
+    data = path.read_bytes() if path and path.is_file() else b""  # a pipe is read only once
+    text = data.decode(_encoding(data), "replace").replace("\ufeff", "")
+    plain = "".join(f"{line.strip()}\n" for line in text.splitlines()).encode("ascii", "replace")
+    begin = b"\n-----BEGIN"
+    if (b"\n" + plain).count(begin) == (b"\n" + data).count(begin) and (b"\n" in data or not data):
+        yield path
+        return
+    with tempfile.TemporaryDirectory(prefix="mortarmq-") as directory:
+        copy = Path(directory, "pem")
+        copy.write_bytes(plain)
+        yield copy
+
+
+def load_tls(ca_file: str | None, cert_file: str | None, key_file: str | None) -> ssl.SSLContext:
+    try:
+        with _plain_pem(ca_file) as ca:
+            context = ssl.create_default_context(cafile=ca)
+        with _plain_pem(cert_file) as cert, _plain_pem(cert_file and key_file) as key:
+            if cert:
+                context.load_cert_chain(cert, key)
+    except OSError as error:  # it does not name the file
+        files = ", ".join(filter(None, (ca_file, cert_file, key_file)))
+        raise ValueError(f"cannot load {files}: {error}") from error
+    return context
