@@ -25,7 +25,6 @@ class Mail {
   }
 }
 
-// oxlint-disable-next-line no-extraneous-class
 @Module({ providers: [Mail, { provide: Client, useValue: new Client() }] })
 class App {}
 

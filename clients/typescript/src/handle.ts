@@ -1,5 +1,6 @@
 import { performance } from "node:perf_hooks";
 import { millis, type Duration } from "./duration.js";
+import { AuthError } from "./errors.js";
 import { decodeJob, hasEnded, JobFailedError, type JobInfo } from "./info.js";
 import { checkOptions } from "./options.js";
 import { Payload } from "./payload.js";
@@ -46,6 +47,7 @@ export class JobHandle<T = unknown, R = unknown> {
   async result(options?: WaitOptions): Promise<Payload<R>> {
     const job = await this.wait(options);
     if (job.state !== "done") throw new JobFailedError(job);
+    if (job.resultWithheld) throw new AuthError("NOT_PERMITTED", `job ${job.id} is done, but its result needs the right consume or operate: the queue has private_results`);
     return job.result ?? new Payload("");
   }
 

@@ -14,6 +14,8 @@ export interface JobInfo<T = unknown, R = unknown> {
   headers: Record<string, string>;
   value?: Payload<T>;
   result?: Payload<R>;
+  /** The queue has `private_results`, and the caller may only publish. */
+  resultWithheld?: boolean;
   /** Of the last failed attempt, or why the job has ended. */
   error?: string;
   /** Why it has ended and is not `done`, such as `rejected`, `lease_expired` or `replaced`. */
@@ -50,6 +52,7 @@ export interface WireJob extends Partial<WireContent>, Pick<JobInfo, "state" | "
   replaced_by?: string;
   cancelling?: boolean;
   result?: string;
+  result_withheld?: boolean;
   result_encoding?: "base64";
   published?: string;
   due?: string;
@@ -73,6 +76,7 @@ export function decodeJob<T, R>(job: WireJob): JobInfo<T, R> {
     headers: decodeHeaders(job),
     value: job.value === undefined ? undefined : new Payload(job.value, job.value_encoding),
     result: job.result === undefined ? undefined : new Payload(job.result, job.result_encoding),
+    resultWithheld: job.result_withheld,
     error: job.error,
     reason: job.reason,
     replacedBy: job.replaced_by,

@@ -24,6 +24,8 @@ export interface QueueInfo {
   delayed: number;
   retrying: number;
   blocked: number;
+  /** Jobs that run or could start. A broker of 0.4.0 does not count them. */
+  runnable?: number;
   /** Those that wait in the queue's own dead-letter topic. */
   deadLetters: number;
   paused: boolean;
@@ -38,7 +40,7 @@ export interface JobFilter {
   group?: string;
 }
 
-interface WireQueue extends Pick<QueueInfo, "ready" | "delayed" | "retrying" | "blocked" | "paused"> {
+interface WireQueue extends Pick<QueueInfo, "ready" | "delayed" | "retrying" | "blocked" | "runnable" | "paused"> {
   in_flight: number;
   dead_letters?: number;
   settings: { name: string; value: number }[];
@@ -46,8 +48,8 @@ interface WireQueue extends Pick<QueueInfo, "ready" | "delayed" | "retrying" | "
 }
 
 function decode(q: WireQueue): QueueInfo {
-  const { ready, in_flight: inFlight, delayed, retrying, blocked, dead_letters: deadLetters = 0, paused } = q;
-  return { ready, inFlight, delayed, retrying, blocked, deadLetters, paused, settings: Object.fromEntries(q.settings.map((s) => [s.name, s.value])) };
+  const { ready, in_flight: inFlight, delayed, retrying, blocked, runnable, dead_letters: deadLetters = 0, paused } = q;
+  return { ready, inFlight, delayed, retrying, blocked, runnable, deadLetters, paused, settings: Object.fromEntries(q.settings.map((s) => [s.name, s.value])) };
 }
 
 function groupOf(method: string, options: { group?: string }): string | undefined {

@@ -35,17 +35,19 @@ export interface Schedule<T = unknown> {
   next: Date[];
   lastJob?: { id: string; time: Date };
   counts: { jobs: number; skipped: number; missed: number };
+  /** What may surprise about this schedule, for people. */
+  warnings?: string[];
 }
 
-interface WireSchedule extends WireContent, Pick<Schedule, "name" | "cron" | "tz" | "every" | "missed" | "overlap" | "paused" | "counts"> {
+interface WireSchedule extends WireContent, Pick<Schedule, "name" | "cron" | "tz" | "every" | "missed" | "overlap" | "paused" | "counts" | "warnings"> {
   next: string[];
   last_job?: { job: string; time: string };
 }
 
 function decode<T>(s: WireSchedule): Schedule<T> {
-  const { name, cron, tz, every, missed, overlap, paused, counts, priority = "normal" } = s;
+  const { name, cron, tz, every, missed, overlap, paused, counts, warnings, priority = "normal" } = s;
   return {
-    name, cron, tz, every, missed, overlap, paused, counts, priority,
+    name, cron, tz, every, missed, overlap, paused, counts, warnings, priority,
     value: new Payload(s.value, s.value_encoding),
     key: decodeKey(s),
     headers: decodeHeaders(s),

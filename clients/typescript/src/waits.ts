@@ -3,7 +3,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { InvalidError, UnavailableError, withCallersStack } from "./errors.js";
 import { hasEnded, type WireJob } from "./info.js";
 import { segment, type Call, type Transport } from "./transport.js";
-import { Watch } from "./watch.js";
+import { Watch, type Poll } from "./watch.js";
 
 /** `path` is that of the queue. */
 export interface JobAddress {
@@ -57,6 +57,7 @@ export class Waits {
 
   /** Returns the job when it has ended, or as it is at the deadline. */
   async wait(job: JobAddress, deadline: number, signal: AbortSignal | undefined): Promise<WireJob> {
+    jobPath(job); // an id that is no string must not fail a shared request
     const began = performance.now();
     let outageAt = Infinity;
     this.#waits++;
@@ -96,8 +97,10 @@ export class Waits {
 
   /** Resolves to undefined if a lookup must tell the job's state, or the error for this one id. */
   async #watch({ path, id, group }: JobAddress, deadline: number, signal: AbortSignal | undefined): Promise<WireJob | undefined> {
+    const poll: Poll = (jobs, abandoned) =>
+      this.#transport.call("POST", `${path}/jobs/wait`, { expect: "failed", query: { group }, body: { jobs }, waitMillis: pollMillis, signal: abandoned });
     const key = JSON.stringify([path, group]);
-    const watch = this.#watches.get(key) ?? new Watch((ids, abandoned) => this.#pollMany(path, group, ids, abandoned));
+    const watch = this.#watches.get(key) ?? new Watch(poll);
     this.#watches.set(key, watch);
     try {
       return await watch.wait(id, Math.max(0, deadline - performance.now()) + 1, signal);
@@ -106,12 +109,6 @@ export class Waits {
       this.#watchAt = performance.now() + probeMillis;
       return undefined;
     }
-  }
-
-  async #pollMany(path: string, group: string | undefined, jobs: string[], signal: AbortSignal): Promise<(WireJob | undefined)[]> {
-    const call = { expect: jobs.length, query: { group }, body: { jobs }, waitMillis: pollMillis, signal };
-    const { items } = await this.#transport.call<{ items: WireJob[] }>("POST", `${path}/jobs/wait`, call);
-    return items.map((item) => (item.state ? item : undefined));
   }
 
   /** A young wait asks often. The old ones together ask at most 500 times a second. */

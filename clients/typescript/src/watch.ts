@@ -1,9 +1,9 @@
 import { clearTimeout, setImmediate, setTimeout } from "node:timers";
 import { MortarMQError } from "./errors.js";
-import { hasEnded, type WireJob } from "./info.js";
+import type { WireJob } from "./info.js";
 
-/** Asks for jobs, and answers when one has ended or the poll is over. An item is undefined if the broker refuses its id. */
-export type Poll = (ids: string[], signal: AbortSignal) => Promise<(WireJob | undefined)[]>;
+/** A long poll. It returns jobs that have ended, and those that cannot be looked up. */
+export type Poll = (ids: string[], signal: AbortSignal) => Promise<{ items: WireJob[]; failed: { job: string }[] }>;
 
 interface Waiter {
   id: string;
@@ -73,11 +73,14 @@ export class Watch {
     for (const waiter of batch) waiter.request = request;
     this.#requests.add(request);
     try {
-      const jobs = await this.#poll(batch.map((waiter) => waiter.id), request.controller.signal);
-      for (const [i, waiter] of batch.entries()) {
-        const job = jobs[i];
-        if (!request.waiters.delete(waiter)) continue;
-        if (!job || hasEnded(job)) waiter.resolve(job);
+      const ids = new Set(batch.map((waiter) => waiter.id));
+      const { items, failed } = await this.#poll([...ids], request.controller.signal);
+      const answers = new Map<string, WireJob | undefined>(items.map((item) => [item.job, item]));
+      for (const { job } of failed) answers.set(job, undefined);
+      // The broker may spell an id otherwise than its caller. Only a lookup of each then tells whose it is.
+      const isUnclear = items.some((item) => !ids.has(item.job));
+      for (const waiter of request.waiters) {
+        if (isUnclear || answers.has(waiter.id)) waiter.resolve(answers.get(waiter.id));
         else this.#add(waiter);
       }
     } catch (error) {
@@ -88,6 +91,7 @@ export class Watch {
         else waiter.reject(error);
       }
     }
+    request.waiters.clear();
     this.#requests.delete(request);
   }
 

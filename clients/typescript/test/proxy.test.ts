@@ -83,6 +83,11 @@ test("a broker that is too old is told from a bad request", async (t) => {
   await assert.rejects(newQueue().cancelJobs({ kye: "a" } as object), /unknown parameter "kye"[^;]*$/);
 });
 
+test("a result that is withheld is not taken for an empty one", async (t) => {
+  const { queue } = await gate(t, () => [200, '{"job": "j", "state": "done", "result_withheld": true}']);
+  await assert.rejects(queue.job("j").result(), { name: "AuthError", message: /private_results/ });
+});
+
 for (const old of [false, true]) {
   test(`many waits take few connections and hold up nothing${old ? ", with a broker that has no route for them" : ""}`, async (t) => {
     let hangs = false;
