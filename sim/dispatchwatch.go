@@ -66,7 +66,7 @@ func (q *queueWatch) opProposed(n *simNode, o *op.Op, now op.LogMillis) {
 	for k := range o.Steps() {
 		if s := o.Step(k); s.Action == op.ActionLease {
 			chosen := trial.models[s.Partition].start(int(s.Sequence) - 1)
-			g.choices.judge(chosen, trial.rivals(v, chosen, now), trial.running())
+			g.choices.judge(chosen, withoutWithheld(n, g.id, trial.rivals(v, chosen, now)), trial.running())
 			chosen.model.jobs[chosen.i].state = jobInFlight
 			trial.noteStart(chosen.key(), now)
 		} else if s.Action == op.ActionSkip {

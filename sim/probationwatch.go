@@ -5,6 +5,7 @@ import (
 	"math"
 	"slices"
 
+	"github.com/mortarmq/mortarmq/checker"
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/net"
 	"github.com/mortarmq/mortarmq/node/machine"
@@ -16,9 +17,10 @@ import (
 
 // probationWatch checks a leader's probation against the ops that it applies:
 //
-//   - Only a named worker whose last five different jobs have failed is on
-//     probation, and it pauses for at most 30 s.
-//   - Such a worker is on probation if another one has succeeded meanwhile.
+//   - Only a named worker whose last five different jobs have failed is
+//     failing. It is on probation only if a job that it failed has succeeded,
+//     or if a failure was final. It pauses for at most 30 s.
+//   - It is on probation if such a job has just succeeded elsewhere.
 //   - On probation it gets at most one job a second.
 //
 // The node says whose a delivery is, because no op does.
@@ -27,6 +29,7 @@ type probationWatch struct {
 	applied    []jobEvent // in this turn
 	deliveries map[op.DeliveryID]*watchedDelivery
 	workers    []*watchedWorker
+	failedBy   map[watchedJob]*watchedWorker // the last one
 }
 
 // jobEvent is an op that names a delivery, a Deal, or one of its steps.
@@ -34,6 +37,7 @@ type jobEvent struct {
 	kind     op.Kind
 	released bool
 	renewed  bool
+	final    bool // a reject, or the only attempt
 	job      watchedJob
 	delivery op.DeliveryID // 0 for the Deal itself, which follows its steps
 }
@@ -53,8 +57,11 @@ type watchedWorker struct {
 	group op.GroupID
 	name  string
 
-	failed      []watchedFailure // since its last success, the last five different jobs
-	succeededAt clock.Instant    // 0 for never
+	failed      []watchedFailure             // since its last success, the last five different jobs
+	succeededAt clock.Instant                // 0 for never
+	failedAll   map[watchedJob]clock.Instant // since its last success
+	suspicious  bool                         // one of those was final, or has succeeded
+	blamedAt    clock.Instant                // when one that it was the last to fail has succeeded, or 0
 
 	onProbation bool // as the node has said after the last turn
 	paced       bool // and no Deal from before that is left
@@ -73,10 +80,12 @@ const (
 	probationPauseMax = 30 * clock.Second
 	// workerMemory is for how long the leader surely remembers a worker.
 	workerMemory = clock.Minute
+	// workerPresence is for how long a worker surely counts as still there.
+	workerPresence = 5 * clock.Second
 )
 
 func (p *probationWatch) started(*simNode) {
-	*p = probationWatch{deliveries: map[op.DeliveryID]*watchedDelivery{}}
+	*p = probationWatch{deliveries: map[op.DeliveryID]*watchedDelivery{}, failedBy: map[watchedJob]*watchedWorker{}}
 }
 
 func (p *probationWatch) opApplied(n *simNode, _ *op.Header, o *op.Op, res *machine.Result) {
@@ -97,8 +106,10 @@ func (p *probationWatch) opApplied(n *simNode, _ *op.Header, o *op.Op, res *mach
 		}
 		p.applied = append(p.applied, jobEvent{kind: o.Kind, job: watchedJob{group: o.Group}})
 	case op.KindAck, op.KindNack, op.KindExpire, op.KindDeadLetter, op.KindExtend:
-		released := res.Cancelled || o.Kind == op.KindNack && o.Reason != op.NackRetry && o.Reason != op.NackReject
-		p.applied = append(p.applied, jobEvent{kind: o.Kind, released: released, job: watchedJob{o.Group, o.Partition, o.Sequence}, delivery: o.Delivery})
+		attempts := n.process.Machine().View().GroupSetting(o.Group, op.SettingAttempts, 0)
+		final := o.Kind == op.KindDeadLetter || o.Reason == op.NackReject || attempts == 1
+		released := res.Cancelled || res.Spared || o.Kind == op.KindNack && o.Reason != op.NackRetry && o.Reason != op.NackReject
+		p.applied = append(p.applied, jobEvent{kind: o.Kind, released: released, final: final, job: watchedJob{o.Group, o.Partition, o.Sequence}, delivery: o.Delivery})
 	default:
 	}
 }
@@ -112,7 +123,10 @@ func (p *probationWatch) afterTurn(n *simNode) {
 	for _, e := range applied {
 		if e.kind == op.KindDeal {
 			p.onDeal(n, e)
-		} else if d := p.deliveries[e.delivery]; d != nil {
+			continue
+		}
+		p.noteEvidence(e, n.late.mono)
+		if d := p.deliveries[e.delivery]; d != nil {
 			d.onReceipt(e, n.late.mono)
 		}
 	}
@@ -151,11 +165,41 @@ func (p *probationWatch) onDeal(n *simNode, e jobEvent) {
 	w.leasedAt = n.late.mono
 }
 
+// noteEvidence follows which worker has failed a job, and whether that job
+// succeeds later.
+func (p *probationWatch) noteEvidence(e jobEvent, now clock.Instant) {
+	d := p.deliveries[e.delivery]
+	switch {
+	case e.kind == op.KindAck:
+		for _, w := range p.workers {
+			at, failed := w.failedAll[e.job]
+			w.suspicious = w.suspicious || failed
+			if failed && d != nil && !d.ended && p.failedBy[e.job] == w && now.Sub(at) < workerMemory {
+				w.blamedAt = now
+			}
+		}
+		delete(p.failedBy, e.job)
+	case e.kind == op.KindExtend || e.released:
+	case d == nil || d.ended:
+		delete(p.failedBy, e.job)
+	default:
+		w := d.worker
+		if w.failedAll == nil {
+			w.failedAll = map[watchedJob]clock.Instant{}
+		}
+		w.failedAll[e.job], p.failedBy[e.job] = now, w
+		w.suspicious = w.suspicious || e.final
+	}
+}
+
 func (d *watchedDelivery) onReceipt(e jobEvent, now clock.Instant) {
 	w := d.worker
 	switch {
 	case e.kind == op.KindAck:
-		*w = watchedWorker{group: w.group, name: w.name, succeededAt: now}
+		*w = watchedWorker{group: w.group, name: w.name}
+		if !d.ended { // a late ack does not show that it is there
+			w.succeededAt = now
+		}
 	case e.kind != op.KindExtend && !d.ended && !e.released:
 		w.failed = slices.DeleteFunc(w.failed, func(f watchedFailure) bool { return f.job == e.job })
 		w.failed = append(w.failed, watchedFailure{e.job, now})
@@ -173,19 +217,21 @@ func (p *probationWatch) check(n *simNode, w *watchedWorker) {
 	applies := v.Settings().Version >= op.VersionFifth && v.GroupSetting(w.group, op.SettingProbation, 1) != 0
 	failing := applies && len(w.failed) == probationFailures
 	switch {
-	case said.OnProbation && !failing || said.NextJob > probationPauseMax:
+	case said.OnProbation && !w.suspicious:
+		n.w.Fail(PropertyProbation, "the worker %s is on probation without evidence against it", w.name)
+	case (said.OnProbation || said.Failing && applies) && !failing || said.NextJob > probationPauseMax:
 		n.w.Fail(PropertyProbation, "the worker %s has failed %d jobs in a row, and must pause for %d ms", w.name, len(w.failed), said.NextJob.Millis())
 	case !said.OnProbation && failing && p.failsAlone(w, n.late.mono):
 		n.w.Fail(PropertyProbation, "the worker %s fails all its jobs while another one succeeds, and is not on probation", w.name)
 	}
 }
 
-// failsAlone reports whether a failing worker has just failed again, and
-// another one has succeeded during its failures and not failed since.
+// failsAlone reports whether a failing worker has just failed again after
+// it was blamed, and another one has lately succeeded and not failed since.
 func (p *probationWatch) failsAlone(w *watchedWorker, now clock.Instant) bool {
 	first, last := w.failed[0].at, w.failed[probationFailures-1].at
-	return last == now && now.Sub(first) < workerMemory && slices.ContainsFunc(p.workers, func(o *watchedWorker) bool {
-		return o.group == w.group && len(o.failed) == 0 && first < o.succeededAt && o.succeededAt < last
+	return last == now && w.blamedAt != 0 && now.Sub(min(first, w.blamedAt)) < workerMemory && slices.ContainsFunc(p.workers, func(o *watchedWorker) bool {
+		return o.group == w.group && len(o.failed) == 0 && first < o.succeededAt && o.succeededAt < last && now.Sub(o.succeededAt) < workerPresence
 	})
 }
 
@@ -199,15 +245,38 @@ func workerAt(n *simNode, group op.GroupID, name string) session.Worker {
 	return session.Worker{}
 }
 
-// ifOnProbation waives a check while the worker of a receive must pause.
-// probationWatch checks that it has deserved that, and for how long.
-func (r *receiveWatch) ifOnProbation(x *openReceive) waiver.Reason {
+// ifOnProbation waives a check while the worker of a receive must pause, or
+// is failing and the job has its last attempt. probationWatch checks that it
+// has deserved that, and for how long.
+func (r *receiveWatch) ifOnProbation(x *openReceive, job checker.Job) waiver.Reason {
 	asked, v := &r.w.Rec.Jobs.Receives[x.index], r.n.process.Machine().View()
 	g, _ := v.GroupByName([]byte(asked.Group))
 	if asked.Group == "" {
 		g, _ = v.DefaultGroup(asked.Topic)
 	}
-	return waiver.When(x.worker != "" && workerAt(r.n, g.ID, x.worker).NextJob > 0, "its worker is on probation")
+	said := workerAt(r.n, g.ID, x.worker)
+	if said.Failing && job.Sequence != 0 && hasLastAttempt(v, watchedJob{g.ID, op.PartitionID(job.Partition), op.Sequence(job.Sequence)}) {
+		r.w.Coverage.Reach("sim.last_attempt_withheld")
+		return "a last attempt waits for another worker"
+	}
+	return waiver.When(x.worker != "" && said.NextJob > 0, "its worker is on probation")
+}
+
+// hasLastAttempt reports whether a job has failed, and may do so once more.
+func hasLastAttempt(v machine.View, j watchedJob) bool {
+	d, _ := v.Delivery(j.group, j.part, j.seq)
+	return d.Charges > 0 && uint64(d.Charges)+1 == v.GroupSetting(j.group, op.SettingAttempts, uint64(v.Settings().DeliveryMaxAttempts))
+}
+
+// withoutWithheld leaves out the last attempts if their group has a failing
+// worker. Other jobs may then overtake them.
+func withoutWithheld(n *simNode, group op.GroupID, jobs []jobStart) []jobStart {
+	if !slices.ContainsFunc(n.process.Sessions().Workers(group, math.MaxInt), func(w session.Worker) bool { return w.Failing }) {
+		return jobs
+	}
+	return slices.DeleteFunc(jobs, func(s jobStart) bool {
+		return hasLastAttempt(n.process.Machine().View(), watchedJob{group, s.model.partition, op.Sequence(s.i + 1)})
+	})
 }
 
 // workerOf returns the name that the node has for the worker of a receive.

@@ -80,7 +80,7 @@ func (r *receiveWatch) checkWait(c *jobConn, x *openReceive, job checker.Job) {
 	l := &r.n.late
 	conn := l.conn(c.id)
 	full := waiver.When(conn == nil || l.patient.Sub(conn.fullAt) <= resumeMax, "the client had much to read")
-	if !r.w.Waived(PropertyReceiverWaits, "no receive waits beside a job", append(r.ifHeldBack(), l.ifReading(), full, r.ifOnProbation(x))...) {
+	if !r.w.Waived(PropertyReceiverWaits, "no receive waits beside a job", append(r.ifHeldBack(), l.ifReading(), full, r.ifOnProbation(x, job))...) {
 		r.w.Fail(PropertyReceiverWaits, "the receive %x waits, and %v is ready", x.id, job)
 	}
 }
@@ -90,7 +90,7 @@ func (r *receiveWatch) checkWait(c *jobConn, x *openReceive, job checker.Job) {
 func (r *receiveWatch) checkEmptyEnd(x *openReceive) {
 	_, changes := r.readyFor(x)
 	taken := waiver.When(changes != x.changes || r.n.process.Pending() > 0, "another receive may have got the job")
-	if !r.w.Waived(PropertyReceiverWaits, "a receive ends empty only if nothing is ready", append(r.ifHeldBack(), taken, r.ifOnProbation(x))...) {
+	if !r.w.Waived(PropertyReceiverWaits, "a receive ends empty only if nothing is ready", append(r.ifHeldBack(), taken, r.ifOnProbation(x, x.ready))...) {
 		r.w.Fail(PropertyReceiverWaits, "the receive %x ends empty, and %v is ready", x.id, x.ready)
 	}
 }

@@ -338,7 +338,7 @@ func (r *receiveWatch) onEnd(c *jobConn, m *wire.ReceiveEnd) {
 	r.w.Rec.Jobs.Receives[x.index].Return = checker.Time(r.w.Now)
 	switch {
 	case x.brought > 0 || x.ending:
-	case x.deposed && x.max > 0 && !r.w.Waived(PropertyDeposed, "a deposed leader ends no receive empty", r.w.model.IfLoss(), r.ifOnProbation(x)):
+	case x.deposed && x.max > 0 && !r.w.Waived(PropertyDeposed, "a deposed leader ends no receive empty", r.w.model.IfLoss(), r.ifOnProbation(x, checker.Job{})):
 		r.w.Note(PropertyDeposed, "%s was deposed when it read the receive %x, and ends it empty", r.n.net.Name(), x.id)
 	case x.ready.Sequence != 0:
 		r.checkEmptyEnd(x)

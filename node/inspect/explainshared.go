@@ -18,7 +18,7 @@ const (
 	HoldBlocked     Hold = "blocked"      // messages wait behind their key or their name
 	HoldBlockedFull Hold = "blocked_full" // max_blocked keeps the group from going on to other keys
 	HoldGroupsFull  Hold = "groups_full"  // groups_max_bytes is used up
-	HoldProbation   Hold = "probation"    // messages are ready, and only workers on probation ask for them
+	HoldProbation   Hold = "probation"    // messages are ready, and only failing workers ask for them
 
 	HoldNoDeadLetterTopic Hold = "no_dead_letter_topic" // the topic that is named for dead letters does not exist
 )
@@ -125,6 +125,9 @@ func (s *sharedStall) ready() (Hold, string) {
 	case leader.Barred != "" && leader.Waiting == 0:
 		return HoldProbation, message + " is ready, and only workers on probation ask for it, such as " + strconv.Quote(leader.Barred) +
 			", whose last 5 jobs have failed: mend or stop that worker"
+	case leader.Doubted != "" && leader.Waiting > 0:
+		return HoldProbation, message + " is ready, and last attempts wait up to probation_wait_ms for a busy worker: " +
+			"the free ones have failed their last 5 jobs, such as " + strconv.Quote(leader.Doubted)
 	case s.x.Receives == 0 && s.group.Leases == 0:
 		return HoldNoWorker, message + " is ready, and no worker asks for it: start one (mortarmq work)"
 	case s.x.Receives == 0:

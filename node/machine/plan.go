@@ -2,6 +2,7 @@ package machine
 
 import (
 	"cmp"
+	"math"
 	"slices"
 
 	"github.com/mortarmq/mortarmq/internal/container"
@@ -166,6 +167,18 @@ func (p *Plan) Pass() { p.chosen.in.pass(p.chosen.from, &p.chosen.job) }
 // Hold goes on without the job that Next returned last, which cannot start now,
 // and without those that must not overtake it.
 func (p *Plan) Hold() { p.chosen.in.hold(p.chosen.from, &p.chosen.job) }
+
+// HoldRetries is Hold for a job that waits for its next attempt, and for as
+// many such jobs of its partition as can be left out in one step.
+func (p *Plan) HoldRetries() {
+	in, from := p.chosen.in, p.chosen.from
+	from.at[sectionDelivered] = keyValue{key: math.MaxUint64}
+	from.closed = from.subqueue.ordered
+	in.evaluate(from)
+	if !p.policy.fair { // with fair, the keys with new jobs are in this set too
+		in.unvisited[kindDue] = keyValue{}
+	}
+}
 
 // HoldPartition is Hold for all jobs of that job's partition.
 func (p *Plan) HoldPartition() { p.chosen.in.room = 0 }

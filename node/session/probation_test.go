@@ -56,6 +56,26 @@ func (c *crew) hire(name string, slots int, takes clock.Duration, fails func(uin
 	return w
 }
 
+// hireBlamed adds a broken worker, and another that succeeds with one of its
+// jobs and then begins a long one.
+func (c *crew) hireBlamed(slots int) *crewWorker {
+	slow := c.hire("slow", 1, clock.Second/2, nil)
+	b := c.hire("broken", slots, 0, always)
+	for i := 0; i < 500 && c.s.ExplainShared(c.group()).OnProbation == 0; i++ {
+		c.work(10 * clock.Millisecond)
+	}
+	slow.takes = clock.Hour / 2
+	c.work(50 * clock.Millisecond)
+	c.wantOnProbation(1)
+	return b
+}
+
+func (c *crew) set(s op.Setting, value uint64) {
+	o := op.NewSet(c.topic, 0, op.Overrides("").With(s, value))
+	c.Propose(&o, Ref{})
+	c.endTurn()
+}
+
 // work lets the workers work for a while.
 func (c *crew) work(d clock.Duration) {
 	for end := c.now.Mono.Add(d); c.now.Mono < end; c.pass(10 * clock.Millisecond) {
@@ -132,17 +152,86 @@ func TestBrokenWorkerKillsNoJob(t *testing.T) {
 	}
 }
 
+// Goal: nor does it cost one if the evidence takes longer than all backoffs,
+// and the backlog longer than probation_wait_ms.
+func TestBrokenWorkerBesideSlowJobs(t *testing.T) {
+	c := newCrew(t, op.VersionSixth, 12)
+	c.set(op.SettingProbationWait, 30_000)
+	c.hire("slow", 1, 20*clock.Second, nil)
+	c.hire("broken", 1, 0, always)
+	c.work(245 * clock.Second)
+	c.wantEnds(12, 0)
+}
+
+// Goal: bad jobs put no worker on probation. Their last attempts wait for the
+// busy worker for a bounded time, and hold up no fresh job, however many they
+// are.
+func TestBadJobsIdleNoWorker(t *testing.T) {
+	for _, bad := range []int{100, 3000} {
+		c := newCrew(t, op.VersionSixth, 1+bad)
+		c.set(op.SettingProbationWait, 20_000)
+		c.hire("busy", 1, clock.Hour/2, nil)
+		c.work(clock.Second)
+		for i := range 3 {
+			c.hire(fmt.Sprint(i), bad/100, 0, func(seq uint64) bool { return seq <= uint64(1+bad) })
+		}
+		c.work(20 * clock.Second)
+		c.wantOnProbation(0)
+		c.wantEnds(0, 0)
+		if c.s.ExplainShared(c.group()).Doubted == "" {
+			t.Error("explain names no worker")
+		}
+		for range 20 {
+			c.publish("good")
+		}
+		c.work(clock.Second)
+		if got, _ := c.m.View().Cursor(c.group(), 0); got.Delivered != 20 {
+			t.Fatalf("%d good jobs are done behind %d bad ones", got.Delivered, bad)
+		}
+		c.work(25 * clock.Second)
+		c.wantEnds(20, uint64(bad))
+	}
+}
+
+// Goal: probation ends when the last sound worker has left.
+func TestProbationNeedsAnotherWorker(t *testing.T) {
+	c := newCrew(t, op.VersionSixth, 50)
+	b := c.hireBlamed(1)
+	c.work(15 * clock.Second)
+	slow := c.workers[0]
+	slow.slots, slow.jobs[0].ends = 0, 0
+	before := len(b.starts)
+	c.work(12 * clock.Second)
+	c.wantOnProbation(0)
+	if got := len(b.starts) - before; got < 40 {
+		t.Errorf("it got %d jobs", got)
+	}
+}
+
+// Goal: where jobs have one attempt, a failing worker is on probation while
+// another one succeeds, and beside a busy one for 30 s.
+func TestProbationWithOneAttempt(t *testing.T) {
+	for takes, want := range map[clock.Duration]int{clock.Second: 1, clock.Hour / 2: 0} {
+		c := newCrew(t, op.VersionSixth, 100)
+		c.set(op.SettingAttempts, 1)
+		c.hire("sound", 1, takes, nil)
+		c.hire("failing", 1, 0, always)
+		c.work(29 * clock.Second)
+		c.wantOnProbation(1)
+		c.work(3 * clock.Second)
+		c.wantOnProbation(want)
+	}
+}
+
 // Goal: the pauses of a worker on probation grow from 1 s to 30 s, it gets one
 // job after each, and its first success frees all its slots.
 func TestProbationPausesAndEnds(t *testing.T) {
 	c := newCrew(t, op.VersionFifth, 200)
-	c.hire("slow", 1, clock.Hour/2, nil)
-	c.work(clock.Second)
-	b := c.hire("broken", 5, 0, always)
+	b := c.hireBlamed(5)
+	first := len(b.starts)
 	c.work(101 * clock.Second)
 	var pauses []int64
-	// Its second receive shares a commit with its first five failures.
-	for i := 10; i < len(b.starts); i++ {
+	for i := first; i < len(b.starts); i++ {
 		pauses = append(pauses, (b.starts[i].Sub(b.starts[i-1]).Millis()+500)/1000)
 	}
 	if !slices.Equal(pauses, []int64{1, 3, 9, 27, 30, 30}) {
@@ -154,7 +243,7 @@ func TestProbationPausesAndEnds(t *testing.T) {
 	b.fails = nil
 	c.work(31 * clock.Second)
 	c.wantOnProbation(0)
-	if got := c.s.Workers(c.group(), 10)[1]; got.Failures != 16 || got.Successes < 190 {
+	if got := c.s.Workers(c.group(), 10)[1]; got.Successes < 190 {
 		t.Errorf("%+v", got)
 	}
 }
@@ -203,12 +292,10 @@ func TestExemptFromProbation(t *testing.T) {
 // Goal: probation=false takes effect at once, also in the middle of a pause.
 func TestProbationIsSwitchedOff(t *testing.T) {
 	c := newCrew(t, op.VersionFifth, 50)
-	c.hire("slow", 1, clock.Minute, nil)
-	b := c.hire("broken", 1, 0, always)
+	b := c.hireBlamed(1)
 	c.work(15 * clock.Second)
 	c.wantOnProbation(1)
-	o := op.NewSet(c.topic, 0, op.Overrides("").With(op.SettingProbation, 0))
-	c.Propose(&o, Ref{})
+	c.set(op.SettingProbation, 0)
 	before := len(b.starts)
 	c.work(clock.Second)
 	c.wantOnProbation(0)
@@ -217,21 +304,16 @@ func TestProbationIsSwitchedOff(t *testing.T) {
 	}
 }
 
-// Goal: a new leader finds the broken worker again, though the healthy ones are
-// busy with jobs that it has not leased to them.
+// Goal: a new leader keeps last attempts from the broken worker, though the
+// healthy ones are busy with jobs that it has not leased to them.
 func TestProbationAfterFailover(t *testing.T) {
 	c := newCrew(t, op.VersionFifth, 100)
 	c.hire("slow", 1, clock.Minute, nil)
-	b := c.hire("broken", 1, 0, always)
+	c.hire("broken", 1, 0, always)
 	c.work(2 * clock.Second)
 	c.lead()
-	c.wantOnProbation(0)
-	before := len(b.starts)
-	c.work(clock.Second / 2)
-	c.wantOnProbation(1)
-	if got := len(b.starts) - before; got > 10 {
-		t.Errorf("it got %d jobs", got)
-	}
+	c.work(30 * clock.Second)
+	c.wantEnds(0, 0)
 }
 
 // Goal: the leader says who has or had a job, sees that a purge has ended it,

@@ -72,6 +72,8 @@ type SharedExplain struct {
 	Workers, OnProbation int
 	// Barred names a worker whose receive pauses on probation, or is "".
 	Barred string
+	// Doubted names a failing worker from which last attempts are withheld.
+	Doubted string
 	// Failures counts the failed attempts that this leader has seen. It falls
 	// to 0 when the last worker is forgotten.
 	Failures uint64
@@ -83,6 +85,6 @@ func (s *Sessions) ExplainShared(id op.GroupID) SharedExplain {
 	return SharedExplain{
 		Receives: status.Receives, Waiting: status.Waiting, Dealing: status.Dispatching, LeasesHeld: status.LeasesHeld,
 		LacksMemory: s.groupBytes() >= s.cfg.GroupsMaxBytes, CannotDefer: s.deferRoom() <= 0,
-		Workers: status.Workers, OnProbation: status.OnProbation, Barred: status.Barred, Failures: status.Failures,
+		Workers: status.Workers, OnProbation: status.OnProbation, Barred: status.Barred, Doubted: status.Doubted, Failures: status.Failures,
 	}
 }

@@ -35,6 +35,7 @@ type Worker struct {
 	OldestRunning       clock.Duration // since its oldest running job was leased
 	OnProbation         bool
 	NextJob             clock.Duration // on probation: until it may get one
+	Failing             bool           // its last five different jobs have failed
 }
 
 // Workers returns up to most workers of a shared group, those on probation

@@ -26,6 +26,25 @@ func (b *broker) steps(steps []step) {
 	}
 }
 
+// Goal: a rate is shown exactly, and is a whole number per hour in JSON. One
+// that needs a larger burst says which.
+func TestRatesAndTheirBursts(t *testing.T) {
+	b := newBroker(t, nil)
+	b.steps([]step{
+		{"topics create q --queue --set max_rate=300/s", exitOK, "set max_burst=15"},
+		{"topics set q max_rate=1000/d", exitOK, "max_rate\t1000/d\ttopic"},
+		{"topics set q max_rate=1000/d --json", exitOK, `"max_rate","value":41,`},
+		{"topics set q max_rate=700/s", exitOK, "set max_burst=35"},
+		{"groups set q --queue max_burst=2", exitOK, "with max_burst=2: set max_burst=35"},
+	})
+	b.exec("job\n", "pub q")
+	b.steps([]step{{"explain q 0 --queue", exitOK, "set max_burst=35"}})
+	b.exec("", "groups set q --queue max_burst=35")
+	if o := b.exec("", "explain q 0 --queue"); strings.Contains(o.out, "max_burst") {
+		t.Errorf("%+v", o)
+	}
+}
+
 // Goal: a topic and its group are paused and resumed separately, and a resume
 // says what still applies. What would do nothing is refused.
 func TestPauseAndSettings(t *testing.T) {

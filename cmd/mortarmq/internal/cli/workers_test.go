@@ -32,6 +32,21 @@ func TestBrokenWorkerIsNamed(t *testing.T) {
 	worker.Go(func() { b.work(ctx, "jobs --name broken", "exit 1") })
 	defer worker.Wait()
 	defer stop()
+	// The evidence is a job that it has failed, and that succeeds elsewhere.
+	for retried := false; !retried; {
+		jobs, err := c.Receive(ctx, "jobs", client.ReceiveOptions{Worker: "sound", Wait: time.Minute})
+		if err != nil || len(jobs) == 0 {
+			t.Fatal(jobs, err)
+		}
+		if retried = jobs[0].Attempt > 1; retried {
+			err = c.Ack(ctx, jobs[0].Receipt)
+		} else {
+			err = c.Nack(ctx, jobs[0].Receipt, client.NackOptions{Unseen: true})
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
 	for !strings.Contains(b.exec("", "explain jobs 0 --queue").out, `probation ask for it, such as "broken"`) {
 		time.Sleep(20 * time.Millisecond)
 	}

@@ -110,6 +110,11 @@ func (d *dispatch) start(job machine.PlannedJob) bool {
 		d.plan.Pass()
 		return true
 	}
+	// This spares the read: the search has failed before in this dispatch.
+	if d.withheld > 0 && d.awaitsSoundWorker(s, job.Sequence) {
+		d.withhold()
+		return true
+	}
 	s.reading = false
 	rec, ok := d.read(s, job.Sequence)
 	switch {
@@ -132,6 +137,16 @@ func (d *dispatch) start(job machine.PlannedJob) bool {
 	if r == nil {
 		return false
 	}
+	if d.gs.isDoubted(r.worker, d.group.id) {
+		d.doubted = r.worker
+		if d.awaitsSoundWorker(s, job.Sequence) {
+			r = d.soundTaker(r, rec.ContentSize())
+		}
+	}
+	if r == nil {
+		d.withhold()
+		return true
+	}
 	d.assign(r, s, job.Sequence, 0, rec.ContentSize())
 	d.plan.Take()
 	if r.KeyRuns {
@@ -141,6 +156,76 @@ func (d *dispatch) start(job machine.PlannedJob) bool {
 		d.withRoom.Push(r)
 	}
 	return true
+}
+
+// Bounds of one dispatch on its work for doubted workers. They leave it looks
+// for fresh jobs, however many last attempts wait.
+const (
+	skippedMax     = 256
+	withheldSingly = 128 // beyond that, the retries behind them wait too
+	withheldMax    = 512 // beyond that, their partitions do
+)
+
+// awaitsSoundWorker reports whether a job has its last attempt, and may not yet
+// go to a doubted worker.
+func (d *dispatch) awaitsSoundWorker(s *scan, seq op.Sequence) bool {
+	gs, id := d.gs, d.group.id
+	job, _ := s.view.Delivery(seq)
+	if job.Charges == 0 || job.Charges+1 != gs.attemptsOf(id) {
+		return false
+	}
+	// While other workers succeed, the job only waits for its turn with them.
+	wait, succeededAt := gs.probationWait(id), d.doubted.roster.succeededAt
+	return d.now < job.Due+op.LogMillis(wait.Millis()) || succeededAt != 0 && gs.host.Now().Sub(succeededAt) < wait
+}
+
+// soundTaker returns the next receive whose worker is not doubted, or nil. r is
+// the one that nextTaker has returned. Those that it skips go to the back.
+func (d *dispatch) soundTaker(r *receive, size int) *receive {
+	g := d.group
+	if r.state != receiveWaiting {
+		d.withRoom.Push(r)
+	}
+	for n := g.waiting.Len(); n > 0 && d.skipped < skippedMax && d.hasTaker() && g.waiting.Len() > 0; n-- {
+		r = g.waiting.Front()
+		if !d.gs.isDoubted(r.worker, g.id) {
+			return r
+		}
+		d.countSkipped()
+		r.moveTo(receiveWaiting)
+	}
+	for n := d.withRoom.Len(); n > 0; n-- {
+		r = d.withRoom.Pop()
+		if r.owner != nil && r.hasRoomFor(size) && !d.gs.isDoubted(r.worker, g.id) {
+			return r
+		}
+		d.withRoom.Push(r)
+		if d.skipped >= skippedMax {
+			break
+		}
+		d.countSkipped()
+	}
+	return nil
+}
+
+func (d *dispatch) countSkipped() {
+	d.skipped++
+	d.gs.work.Visit(1)
+}
+
+// withhold goes on without a last attempt.
+func (d *dispatch) withhold() {
+	d.retryIn(reviewEvery)
+	d.group.doubted = d.doubted.name
+	d.withheld++
+	switch {
+	case d.withheld <= withheldSingly:
+		d.plan.Hold()
+	case d.withheld <= withheldMax:
+		d.plan.HoldRetries()
+	default:
+		d.plan.HoldPartition()
+	}
 }
 
 // isForOthers reports whether a redrive has put a dead letter back for another

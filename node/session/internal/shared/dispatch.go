@@ -31,11 +31,14 @@ type dispatch struct {
 	batch    op.Op // the Deal, with a step for each job
 
 	stepsMax   int
-	looks      int  // at jobs and receives
-	defers     int  // Defer steps
-	leases     int  // Lease steps
-	unfinished bool // it has stopped at looksMax or stepsMax
-	reading    bool // a record that it needs is being read
+	looks      int     // at jobs and receives
+	defers     int     // Defer steps
+	leases     int     // Lease steps
+	doubted    *worker // the last such one whose turn it was
+	withheld   int     // last attempts that no sound worker has asked for
+	skipped    int     // receives of doubted workers that have lost their turns
+	unfinished bool    // it has stopped at looksMax or stepsMax
+	reading    bool    // a record that it needs is being read
 	retryAt    clock.Instant
 
 	format4Dispatch
@@ -84,6 +87,7 @@ func (d *dispatch) run(gs *Groups, g *group, state *machine.GroupView) (again bo
 func (d *dispatch) begin(gs *Groups, g *group, state *machine.GroupView) {
 	_, idsLeft := gs.host.DeliveryIDs()
 	d.withRoom.Keep(0)
+	g.doubted = ""
 	*d = dispatch{
 		gs: gs, group: g, state: state, now: gs.host.LogTime(), retryAt: clock.Never,
 		lease:         gs.LeaseOf(g.id, wire.LeaseOfGroup),

@@ -33,8 +33,9 @@
 // that.
 //
 // The leader also knows each group's workers by name (workers.go) and which
-// jobs they have (heldjobs.go). One that fails all its jobs gets few
-// (probation.go). That is not in the log: it only decides who gets a job.
+// jobs they have (heldjobs.go). One that fails all its jobs gets no last
+// attempts, and few jobs at all once those succeed elsewhere (probation.go).
+// That is not in the log: it only decides who gets a job.
 //
 // # Invariants
 //

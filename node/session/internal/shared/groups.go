@@ -78,10 +78,10 @@ type group struct {
 	nonBlocking                container.List[receive] // those of waiting that end if no job is ready
 	receives                   int
 
-	settles     settles
-	running     container.List[heldJob]
-	inherited   int           // at most so many of its leases are from an earlier leader
-	inheritedAt clock.Instant // when this leader found those
+	settles   settles
+	running   container.List[heldJob]
+	inherited int    // at most so many of its leases are from an earlier leader
+	doubted   string // a worker from which its last dispatch withheld a job, or ""
 
 	sleepsIn    *topicWaiters // nil unless an event of its topic wakes it
 	inTopic     container.Link[group]
@@ -148,6 +148,8 @@ type Status struct {
 	Failures uint64
 	// Barred names a worker whose receive pauses on probation, or is "".
 	Barred string
+	// Doubted names a failing worker from which last attempts are withheld.
+	Doubted string
 }
 
 // Status returns the status of a group.
@@ -162,7 +164,7 @@ func (gs *Groups) Status(id op.GroupID) Status {
 		barred = r.worker.name
 	}
 	return Status{
-		Workers: workers, OnProbation: onProbation, Barred: barred, Failures: failures,
+		Workers: workers, OnProbation: onProbation, Barred: barred, Doubted: g.doubted, Failures: failures,
 		Receives:    g.receives,
 		Waiting:     g.arrived.Len() + g.waiting.Len(),
 		Dispatching: g.pending > 0 || g.runnable,
@@ -185,7 +187,7 @@ func (gs *Groups) ensure(id op.GroupID) *group {
 		gs.byID = append(gs.byID, make([]*group, int(id)+1-len(gs.byID))...)
 	}
 	state, _ := gs.view.Group(id)
-	gs.byID[id] = &group{id: id, inherited: state.Leases, inheritedAt: gs.host.Now()}
+	gs.byID[id] = &group{id: id, inherited: state.Leases}
 	return gs.byID[id]
 }
 

@@ -49,10 +49,17 @@ type heldJob struct {
 	delivery op.DeliveryID
 	worker   *worker
 	began    clock.Instant
+	failedBy streak   // the last failure of this or an earlier delivery
 	inSlot   *heldJob // the next of its slot in the deliveryTable
 
 	inWorker container.Link[heldJob] // while it runs
 	inList   container.Link[heldJob] // in group.running while it runs, otherwise in heldJobs.ended
+}
+
+// streak names the failures of a worker between two of its successes.
+type streak struct {
+	worker    *worker
+	successes uint64 // before them
 }
 
 func (j *heldJob) runs() bool { return j.inWorker.Linked() }
@@ -65,7 +72,9 @@ func (gs *Groups) onLeased(r *receive) {
 		if held.running.find(a.delivery) != nil {
 			continue // the receive is a repeat
 		}
+		var failedBy streak
 		if j := held.endedByKey[key]; j != nil {
+			failedBy = j.failedBy
 			gs.forgetJob(j)
 		}
 		if r.worker.onProbation {
@@ -80,7 +89,7 @@ func (gs *Groups) onLeased(r *receive) {
 		} else {
 			j = &heldJob{}
 		}
-		*j = heldJob{key: key, delivery: a.delivery, worker: r.worker, began: gs.host.Now()}
+		*j = heldJob{key: key, delivery: a.delivery, worker: r.worker, began: gs.host.Now(), failedBy: failedBy}
 		gs.listRunning(j)
 	}
 }
@@ -93,10 +102,10 @@ func (gs *Groups) onReceipt(o *op.Op, res *machine.Result) {
 	}
 	switch w := j.worker; {
 	case o.Kind == op.KindAck:
-		gs.forgetJob(j)
 		if w.roster != nil {
-			gs.onSuccess(w)
+			gs.onSuccess(j)
 		}
+		gs.forgetJob(j)
 	case o.Kind == op.KindExtend:
 		if !j.runs() && w.roster != nil { // its lease had expired
 			gs.held.unlistEnded(j)
@@ -106,8 +115,8 @@ func (gs *Groups) onReceipt(o *op.Op, res *machine.Result) {
 		gs.endJob(j)
 		released := o.Kind == op.KindNack && o.Reason != op.NackRetry && o.Reason != op.NackReject
 		failed := o.Kind == op.KindNack || o.Kind == op.KindExpire || o.Kind == op.KindDeadLetter
-		if failed && !released && !res.Cancelled {
-			gs.onFailure(j)
+		if failed && !released && !res.Cancelled && !res.Spared {
+			gs.onFailure(j, o.Kind == op.KindDeadLetter || o.Kind == op.KindNack && o.Reason == op.NackReject)
 		}
 	}
 }
@@ -134,9 +143,6 @@ func (gs *Groups) sweepJobs(g *group, leases int) (more bool) {
 
 func (gs *Groups) listRunning(j *heldJob) {
 	w := j.worker
-	if w.running.Len() == 0 {
-		w.roster.busy.PushBack(&w.inBusy, w)
-	}
 	w.running.PushBack(&j.inWorker, j)
 	gs.held.running.add(j)
 	gs.ensure(j.key.group).running.PushBack(&j.inList, j)
@@ -147,9 +153,6 @@ func (gs *Groups) unlistRunning(j *heldJob) {
 	w := j.worker
 	w.running.Remove(&j.inWorker)
 	gs.held.running.remove(j)
-	if w.running.Len() == 0 {
-		w.roster.busy.Remove(&w.inBusy)
-	}
 	gs.byID[j.key.group].running.Remove(&j.inList)
 	gs.notePresence(w)
 }
@@ -175,7 +178,7 @@ func (gs *Groups) forgetJob(j *heldJob) {
 		held.unlistEnded(j)
 	}
 	if len(held.spare) < spareMax {
-		j.worker = nil
+		j.worker, j.failedBy = nil, streak{}
 		held.spare = append(held.spare, j)
 	}
 }

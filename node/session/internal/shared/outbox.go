@@ -146,7 +146,7 @@ func (rr *Receiver) stall() {
 // false if it has to wait.
 func (rr *Receiver) send(r *receive) bool {
 	gs, id := rr.groups, r.group.id
-	attempts := uint16(gs.view.GroupSetting(id, op.SettingAttempts, uint64(gs.view.Settings().DeliveryMaxAttempts)))
+	attempts := gs.attemptsOf(id)
 	for sent := 0; len(r.jobs) > 0; r.jobs = r.jobs[1:] {
 		j := r.jobs[0]
 		gs.work.Visit(1)

@@ -10,7 +10,10 @@ import (
 )
 
 // A broken worker fails a job in a millisecond and asks for the next, so it
-// would use up the attempts of a whole queue. Probation slows it down
+// would use up the attempts of a whole queue. A healthy one that meets many bad
+// jobs looks the same. So a failing worker is first only doubted, and gets no
+// last attempts. Probation slows it down once there is evidence against it.
+// Both need a sound worker, one that is not failing, to leave the jobs to
 // (queues.md, "Workers and probation").
 
 // failuresToProbation is how many different jobs in a row must have failed.
@@ -25,13 +28,23 @@ const (
 	probePauseGrowth = 3
 )
 
-// witnessesMax is with how many busy workers a failing one is compared.
-const witnessesMax = 16
+const (
+	// presenceGrace is how long a worker without a receive or a job counts as
+	// still there. Many ask for the next job only after their ack.
+	presenceGrace = 10 * clock.Second
+	// reviewEvery is how often a group that withholds jobs looks whether it
+	// still should.
+	reviewEvery = clock.Second
+	// finalWaitDivisor shortens probation_wait_ms where it holds up fresh jobs.
+	finalWaitDivisor = 10
+)
 
 // probation is the part of a worker that decides whether it may get a job.
 type probation struct {
-	failed   []failure // its last different jobs since its last success, oldest first
-	failedAt clock.Instant
+	failed       []failure // its last different jobs since its last success, oldest first
+	failedAt     clock.Instant
+	failingSince clock.Instant
+	blamed       bool // a job that it has failed since its last success has succeeded elsewhere
 
 	onProbation bool
 	probeAt     clock.Instant  // when it may get its next job
@@ -42,18 +55,10 @@ type probation struct {
 
 type failure struct {
 	job   jobKey
-	began clock.Instant
-	ran   clock.Duration
+	final bool // a reject, or the only attempt: no other worker will try the job
 }
 
 func (w *worker) isFailing() bool { return len(w.failed) == failuresToProbation }
-
-func (w *worker) clearFailures() {
-	if w.isFailing() {
-		w.roster.failing--
-	}
-	w.failed = w.failed[:0]
-}
 
 func (w *worker) setOnProbation(on bool) {
 	if w.onProbation == on {
@@ -82,99 +87,98 @@ func (gs *Groups) hasProbation(id op.GroupID) bool {
 	return gs.view.Settings().Version >= op.VersionFifth && gs.view.GroupSetting(id, op.SettingProbation, op.SettingProbation.Info().Default) != 0
 }
 
-func (gs *Groups) onSuccess(w *worker) {
-	w.successes++
-	w.roster.succeeded, w.roster.succeededAt = w, gs.host.Now()
-	w.clearFailures()
-	gs.endProbation(w)
+// probationWait returns probation_wait_ms.
+func (gs *Groups) probationWait(id op.GroupID) clock.Duration {
+	return clock.Duration(gs.view.GroupSetting(id, op.SettingProbationWait, op.SettingProbationWait.Info().Default)) * clock.Millisecond
 }
 
-func (gs *Groups) onFailure(j *heldJob) {
+// attemptsOf returns delivery_max_attempts.
+func (gs *Groups) attemptsOf(id op.GroupID) uint16 {
+	return uint16(gs.view.GroupSetting(id, op.SettingAttempts, uint64(gs.view.Settings().DeliveryMaxAttempts)))
+}
+
+func (gs *Groups) onSuccess(j *heldJob) {
 	w, now := j.worker, gs.host.Now()
+	w.successes++
+	w.roster.succeededAt = now
+	if w.isFailing() {
+		w.roster.recoveredAt = now
+	}
+	w.failed, w.blamed = w.failed[:0], false
+	gs.notePresence(w)
+	gs.endProbation(w)
+
+	if other := j.failedBy.worker; other != nil && other.roster == w.roster && other.successes == j.failedBy.successes {
+		other.blamed = true
+		gs.judge(other, j.key.group)
+	}
+}
+
+func (gs *Groups) onFailure(j *heldJob, rejected bool) {
+	w := j.worker
 	w.failures++
 	w.roster.failures++
-	w.failedAt = now
-	wasFailing := w.isFailing()
+	w.failedAt = gs.host.Now()
+	if !w.isFailing() {
+		w.failingSince = w.failedAt
+	}
+	j.failedBy = streak{w, w.successes}
 	w.failed = slices.DeleteFunc(w.failed, func(f failure) bool { return f.job == j.key })
 	if w.isFailing() {
 		w.failed = slices.Delete(w.failed, 0, 1)
 	}
-	w.failed = append(w.failed, failure{j.key, j.began, now.Sub(j.began)})
-	if w.isFailing() && !wasFailing {
-		w.roster.failing++
+	w.failed = append(w.failed, failure{j.key, rejected || gs.attemptsOf(j.key.group) == 1})
+	gs.notePresence(w)
+	gs.judge(w, j.key.group)
+}
+
+// hasSoundWorker reports whether a worker that is not failing is still there.
+func (gs *Groups) hasSoundWorker(ro *roster, id op.GroupID) bool {
+	if ro.sound.Len() > 0 {
+		return true
 	}
-	gs.judge(w, gs.byID[j.key.group])
+	if last := ro.soundAbsent.Back(); last != nil && gs.host.Now().Sub(last.absentSince) < presenceGrace {
+		return true
+	}
+	// After a failover the sound workers may be busy for long with jobs of the
+	// last leader. Nobody knows whose those are.
+	g := gs.find(id)
+	return g != nil && g.inherited > 0
+}
+
+// isDoubted reports whether a worker is failing beside a sound one.
+func (gs *Groups) isDoubted(w *worker, id op.GroupID) bool {
+	if !w.isFailing() || w.name == "" {
+		return false
+	}
+	// If another failing worker has recovered, an outage may be over. This one
+	// has not had a job since to show that.
+	if w.failedAt < w.roster.recoveredAt && !w.onProbation {
+		return false
+	}
+	return gs.hasProbation(id) && gs.hasSoundWorker(w.roster, id)
 }
 
 // judge begins or ends the probation of a worker.
-func (gs *Groups) judge(w *worker, g *group) {
-	if !w.isFailing() || w.name == "" {
-		return
-	}
-	switch allFail := w.roster.failing == len(w.roster.byName); {
-	case !gs.hasProbation(g.id):
+func (gs *Groups) judge(w *worker, id op.GroupID) {
+	switch deserved := gs.isDoubted(w, id) && (w.blamed || gs.killsJobs(w, id)); {
+	case !deserved:
 		gs.endProbation(w)
-	case w.onProbation:
-		// The first workers to meet an outage look broken, until the others
-		// have met it too.
-		if allFail && !gs.isOutlasted(w, g) {
-			gs.endProbation(w)
-		}
-	case !allFail && w.failedBesideSuccess() || gs.isOutlasted(w, g):
+	case !w.onProbation:
 		w.setOnProbation(true)
 		w.probePause = probePauseMin
 		gs.setProbeAt(w, w.failedAt.Add(probePauseMin))
 	}
 }
 
-// failedBesideSuccess reports whether a job of another worker has succeeded
-// since one of the failed jobs began.
-func (w *worker) failedBesideSuccess() bool {
-	ro := w.roster
-	return ro.succeeded != nil && ro.succeeded != w && slices.ContainsFunc(w.failed, func(f failure) bool { return f.began <= ro.succeededAt })
-}
-
-// isOutlasted reports whether a job of another worker has run for longer than
-// the failed jobs together.
-func (gs *Groups) isOutlasted(w *worker, g *group) bool {
-	now, failing := gs.host.Now(), w.failingTime()
-	// After a failover the healthy workers may be busy for long with jobs of
-	// the last leader. Nobody knows whose those are.
-	if g.inherited > 0 && now.Sub(g.inheritedAt) > failing {
-		return true
+// killsJobs reports whether all failures of a failing worker were final, while
+// the others succeed or have had little time to. Such jobs never succeed
+// elsewhere, so there can be no better evidence.
+func (gs *Groups) killsJobs(w *worker, id op.GroupID) bool {
+	if slices.ContainsFunc(w.failed, func(f failure) bool { return !f.final }) {
+		return false
 	}
-	gs.work.Visit(1)
-	other := w.roster.busy.Front()
-	for n := 0; other != nil && n < witnessesMax; n++ {
-		if other != w && other.workingTime(now) > failing {
-			return true
-		}
-		other = other.inBusy.Next()
-	}
-	return false
-}
-
-// failingTime returns for how long the failed jobs have run together.
-func (w *worker) failingTime() (sum clock.Duration) {
-	for _, f := range w.failed {
-		sum += f.ran
-	}
-	return sum
-}
-
-// workingTime returns for how long a busy worker has run a job that may well
-// succeed.
-func (w *worker) workingTime(now clock.Instant) clock.Duration {
-	if !w.isFailing() {
-		return now.Sub(w.running.Front().began)
-	}
-	// It may only be slower to fail, or have a job from before its last failure
-	// that hangs.
-	j := w.running.Back()
-	if ran := now.Sub(j.began); j.began >= w.failedAt && ran > w.failingTime() {
-		return ran
-	}
-	return 0
+	return gs.host.Now().Sub(max(w.failingSince, w.roster.succeededAt)) < gs.probationWait(id)/finalWaitDivisor
 }
 
 func (gs *Groups) endProbation(w *worker) {
@@ -194,7 +198,7 @@ func (gs *Groups) setProbeAt(w *worker, at clock.Instant) {
 // mustPause reports whether probation keeps a waiting receive from a job.
 func (gs *Groups) mustPause(r *receive) bool {
 	w := r.worker
-	gs.judge(w, r.group)
+	gs.judge(w, r.group.id)
 	return w.onProbation && (gs.host.Now() < w.probeAt || w.assigned > 0)
 }
 
@@ -204,6 +208,7 @@ func (gs *Groups) bar(r *receive) {
 		gs.end(r, wire.CodeOK, "")
 	} else {
 		r.moveTo(receiveBarred)
+		gs.timers.Lower(uint32(r.group.id), gs.host.Now().Add(reviewEvery))
 	}
 }
 

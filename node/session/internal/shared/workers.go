@@ -38,13 +38,13 @@ type roster struct {
 	byName map[string]*worker
 
 	onProbation, others container.List[worker]
-	busy                container.List[worker] // those with running jobs
-	failing             int                    // those for which isFailing holds
+	// Those that are not failing. The absent ones are in the order of absentSince.
+	sound, soundAbsent container.List[worker]
 
 	failures uint64 // of all its workers, also the forgotten ones
 
-	succeeded   *worker // the last one whose job did, or nil
-	succeededAt clock.Instant
+	succeededAt clock.Instant // when a job last did
+	recoveredAt clock.Instant // likewise, of a worker that was failing
 }
 
 // worker is all receives of a group that have one name. Those without a name
@@ -54,7 +54,8 @@ type worker struct {
 	group  rosterKey
 	roster *roster // nil once it is forgotten
 
-	inRoster, inBusy, inAbsent container.Link[worker]
+	inRoster, inSound, inAbsent container.Link[worker]
+	soundList                   *container.List[worker] // that inSound is in, or nil
 
 	receives            int
 	assigned            int // of receives, those whose Deal is in the log's queue
@@ -85,7 +86,8 @@ func (gs *Groups) enlist(id op.GroupID, name string) *worker {
 	return w
 }
 
-// notePresence is called when a worker's receives or running jobs have changed.
+// notePresence is called when a worker's receives, running jobs or failures
+// have changed.
 func (gs *Groups) notePresence(w *worker) {
 	switch absent := w.receives == 0 && w.running.Len() == 0; {
 	case absent == w.inAbsent.Linked():
@@ -95,6 +97,28 @@ func (gs *Groups) notePresence(w *worker) {
 	default:
 		gs.workers.absent.Remove(&w.inAbsent)
 	}
+	switch {
+	case w.isFailing():
+		w.listAsSound(nil)
+	case w.inAbsent.Linked():
+		w.listAsSound(&w.roster.soundAbsent)
+	default:
+		w.listAsSound(&w.roster.sound)
+	}
+}
+
+// listAsSound moves a worker to a list of sound ones, or with nil to none.
+func (w *worker) listAsSound(list *container.List[worker]) {
+	if list == w.soundList {
+		return
+	}
+	if w.soundList != nil {
+		w.soundList.Remove(&w.inSound)
+	}
+	if list != nil {
+		list.PushBack(&w.inSound, w)
+	}
+	w.soundList = list
 }
 
 // wakeWorker handles one worker whose timer is due, and reports whether there
@@ -142,7 +166,7 @@ func (ws *workers) add(key rosterKey, name string) *worker {
 // forget removes an absent worker.
 func (ws *workers) forget(w *worker) {
 	ro := w.roster
-	w.clearFailures()
+	w.listAsSound(nil)
 	w.setOnProbation(false)
 	ro.others.Remove(&w.inRoster)
 	delete(ro.byName, w.name)
@@ -177,6 +201,7 @@ type Worker struct {
 	OldestRunning       clock.Duration // since its oldest running job was leased
 	OnProbation         bool
 	NextJob             clock.Duration // on probation: until it may get one
+	Failing             bool           // its last five different jobs have failed
 }
 
 // Workers returns up to most workers of a group, those on probation first.
@@ -185,12 +210,12 @@ func (gs *Groups) Workers(id op.GroupID, most int) (list []Worker) {
 	if ro == nil {
 		return nil
 	}
-	now, applies := gs.host.Now(), gs.hasProbation(id)
+	now, applies := gs.host.Now(), gs.hasProbation(id) && gs.hasSoundWorker(ro, id)
 	for _, first := range [...]*worker{ro.onProbation.Front(), ro.others.Front()} {
 		for w := first; w != nil && len(list) < most; w = w.inRoster.Next() {
 			x := Worker{
 				Name: w.name, Receives: w.receives, Running: w.running.Len(), Successes: w.successes, Failures: w.failures,
-				SinceReceive: now.Sub(w.receivedAt), OnProbation: applies && w.onProbation,
+				SinceReceive: now.Sub(w.receivedAt), OnProbation: applies && w.onProbation, Failing: w.isFailing(),
 			}
 			if j := w.running.Front(); j != nil {
 				x.OldestRunning = now.Sub(j.began)
@@ -211,7 +236,7 @@ func (gs *Groups) countWorkers(id op.GroupID) (all, onProbation int, failures ui
 	if ro == nil {
 		return 0, 0, 0
 	}
-	if gs.hasProbation(id) {
+	if gs.hasProbation(id) && gs.hasSoundWorker(ro, id) {
 		onProbation = ro.onProbation.Len()
 	}
 	return len(ro.byName), onProbation, ro.failures
@@ -220,16 +245,19 @@ func (gs *Groups) countWorkers(id op.GroupID) (all, onProbation int, failures ui
 // tendMax bounds the jobs, and the receives, that tendWorkers handles at once.
 const tendMax = 256
 
-// tendWorkers catches up with what operators have done to a group, before its
-// dispatch. It reports whether more is left.
+// tendWorkers catches up with what operators have done to a group, and with
+// workers that have left, before its dispatch. It reports whether more is left.
 func (gs *Groups) tendWorkers(g *group, state *machine.GroupView) (more bool) {
 	more = gs.sweepJobs(g, state.Leases)
-	if g.barred.Len() == 0 || gs.hasProbation(g.id) {
-		return more
-	}
 	for range min(g.barred.Len(), tendMax) {
 		gs.work.Visit(1)
-		gs.unbar(g.barred.Front())
+		r := g.barred.Front()
+		gs.judge(r.worker, g.id)
+		if r.worker.onProbation {
+			gs.timers.Lower(uint32(g.id), gs.host.Now().Add(reviewEvery))
+			return more
+		}
+		gs.unbar(r)
 	}
 	return more || g.barred.Len() > 0
 }
