@@ -62,6 +62,8 @@ type ReceiveOptions struct {
 	// KeyRuns accepts several messages of one key from a group with order=key.
 	// They are in their order. If one fails, give those behind it back too:
 	// their leases go on, and the failed one may start again meanwhile.
+	// They lose no attempt, unless the queue has key_run_fails_together. As
+	// after a release, their Attempt still rises.
 	KeyRuns bool
 	// OrderByKey makes a new group one with order=key, and fails for a group
 	// without it.
