@@ -58,7 +58,7 @@ func TestMendedSchedule(t *testing.T) {
 		}
 		c.do("POST", nightly+"/run", "").ok().has("skipped", "true", "warning", set)
 	}
-	c.do("POST", "/v1/topics/q/jobs/"+job+"/cancel", "").ok()
+	c.do("DELETE", "/v1/topics/q/jobs/"+job, "").ok()
 	c.do("POST", nightly+"/run", "").ok().has("skipped", "false", "warning", "")
 }
 

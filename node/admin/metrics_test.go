@@ -71,7 +71,7 @@ func TestMetricsDocs(t *testing.T) {
 	one.MustRegister(scrape{&inspect.Stats{
 		Topics: []inspect.TopicStats{{Name: "t", Delayed: 1, Named: 1, Results: 1, Schedules: &inspect.ScheduleStats{}, Partitions: []inspect.PartitionStats{{}}}},
 		Groups: []inspect.GroupStats{
-			{Name: "g", HasOldest: true, InFlight: 1, Delayed: 1},
+			{Name: "g", HasOldest: true, HasOldestDue: true, InFlight: 1, Delayed: 1},
 			{Name: "s", Shared: true, ByKey: true, HasOldestReady: true, Held: inspect.HoldPaused, Priorities: inspect.Priorities{{Waiting: 1, HasOldest: true}}},
 		},
 		Rejected: []inspect.CodeCount{{}}, LatencyCount: 1, Journal: inspect.JournalStats{CheckpointOp: 1},

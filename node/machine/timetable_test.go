@@ -55,8 +55,8 @@ func TestScheduleLimits(t *testing.T) {
 	}
 }
 
-// Goal: one user leaves room to others, also after a checkpoint. It may repeat
-// a set, and gets its share back with a deleted topic.
+// Goal: one user leaves room to others. It may repeat a set, and gets its share
+// back with a deleted topic.
 func TestScheduleShares(t *testing.T) {
 	for value, fit := range map[string]int{"": 93_750, strings.Repeat("v", 32<<10-6): 1920} {
 		l := newLog(t, op.Settings{Version: op.VersionSixth})
@@ -68,8 +68,7 @@ func TestScheduleShares(t *testing.T) {
 		for i := range fit + 10 {
 			l.m.Apply(&l.h, new(set(id, 1, i)), &Result{})
 		}
-		l.m.BeginCheckpoint()
-		if got := l.checkpoint(l.m.EncodeMetadata(nil), func() {}).timetables.shares[1].count; got != fit {
+		if got := len(l.v.Schedules(id, "")); got != fit {
 			t.Fatalf("the user has %d schedules, want %d", got, fit)
 		}
 		l.refused(wire.CodeQuotaExceeded, set(other, 1, 0))
@@ -84,12 +83,14 @@ func TestScheduleShares(t *testing.T) {
 // change and go with their topic.
 func TestSchedulesInCheckpoint(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
-	l := newLog(t, op.Settings{Version: op.VersionFifth})
+	l := newLog(t, op.Settings{Version: op.VersionSixth})
 	id := l.topic("q", 1)
 	step := func() {
 		switch s := l.v.NextSchedule(id, nil); {
 		case s == nil || r.IntN(2) == 0:
-			l.must(setSchedule(id, fmt.Sprint(r.IntN(200)), fmt.Sprint(r.Int()), 1000))
+			set := new(setSchedule(id, fmt.Sprint(r.IntN(200)), fmt.Sprint(r.Int()), 1000)).ScheduleChange()
+			set.User = r.Uint32N(3)
+			l.must(set.Op(id))
 		case r.IntN(10) == 0:
 			l.must((&op.ScheduleChange{Action: op.ScheduleDelete + op.ScheduleAction(r.IntN(2)), Name: s.Name}).Op(id))
 		default:

@@ -68,7 +68,12 @@ func (d *demand) ofPartition(view *QueueView) int {
 	if !q.policy.keyed || d.g.shared.parks || view.LacksIndex() && view.IndexRoom() > 0 {
 		return n
 	}
-	return min(n, d.ofKeys(q))
+	ofKeys := d.ofKeys(q)
+	if view.LacksIndex() {
+		// Only a waiting receive makes the leader look behind a full index.
+		ofKeys++
+	}
+	return min(n, ofKeys)
 }
 
 // ofKeys counts what the order and the limits per key allow in a partition.
