@@ -106,7 +106,8 @@ func (c *Client) CancelJobs(ctx context.Context, queue string, s JobSelection) (
 }
 
 // RetryJobs is RetryJob for many jobs, as CancelJobs is. It retries dead jobs
-// only if that is the State.
+// only if that is the State. Those of one name or schedule can then run at
+// once, unless the queue has the setting retry_keeps_name.
 func (c *Client) RetryJobs(ctx context.Context, queue string, s JobSelection) (uint64, error) {
 	return c.changeJobs(ctx, adminRequest{method: http.MethodPost, path: queuePath(queue) + "/jobs/retry"}, s)
 }

@@ -56,6 +56,7 @@ type Message struct {
 	Name string
 	// Replace cancels the unstarted job that has the Name, and stores this one
 	// in the same step. It needs the right operate.
+	// A queue with the setting replace_keeps_due spares a job that is due.
 	Replace bool
 }
 

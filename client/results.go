@@ -99,7 +99,7 @@ func (c *Client) WaitJob(ctx context.Context, queue, id string, opt JobOptions) 
 		if r.query != nil {
 			c.waits.Add(-1)
 		}
-		// Until its dead letter is written, an ack may still make a job done.
+		// A broker of 0.4.0 says dead while an ack may still make the job done.
 		if err != nil || j.HasEnded() && (j.State != api.JobDead || j.Ended != "") {
 			return j, err
 		}

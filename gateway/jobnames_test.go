@@ -24,7 +24,7 @@ func TestJobNames(t *testing.T) {
 	const batch = `[{"value": 4, "name": "a b", "replace": true, "id": "x"}, {"value": 5, "name": "a b"}]`
 	third := c.post("q/batch", batch).has("items.0.deduplicated", "false", "items.1.deduplicated", "true").get("items.0.job")
 	c.post("q/batch", batch).has("items.0.job", third, "items.1.job", third)
-	c.job(second).has("state", "cancelled", "name", "")
+	c.job(second).has("state", "cancelled", "name", "", "reason", "replaced", "replaced_by", third, "error", "it was replaced by job "+third)
 
 	// A dead job frees its name, and does not get it back by a retry.
 	c.post("q/nack", strings.Replace(receipt, "]", `], "reject": true`, 1)).has("failed", "0")
@@ -37,6 +37,63 @@ func TestJobNames(t *testing.T) {
 	c.do("DELETE", named, "").has("job", fourth, "state", "cancelled", "name", "a b")
 	c.job(third).has("cancelling", "true")
 	c.do("GET", "/v1/topics/q/jobs?name=other", "").refused(404, "UNKNOWN_JOB", "name")
+}
+
+// Goal: a retry warns if dead jobs lose their name. With
+// retry_keeps_name they take turns, and no publish joins them.
+func TestRetryKeepsName(t *testing.T) {
+	for _, letters := range []string{"", "letters"} {
+		c := start(t)
+		c.makeQueue("letters")
+		c.do("PUT", "/v1/topics/q", `{"queue": true, "dead_letter_topic": "`+letters+`"}`).ok()
+		var dead []string
+		for range 4 {
+			dead = append(dead, c.post("q/messages?name=n", "old").get("job"))
+			c.post("q/nack", strings.Replace(c.take(""), "]", `], "reject": true`, 1)).has("failed", "0")
+		}
+		if warning := c.post("q/jobs/"+dead[0]+"/retry", "").get("warning"); !strings.Contains(warning, "retry_keeps_name") {
+			t.Errorf("the warning is %q", warning)
+		}
+		c.post("q/ack", c.take("")).has("failed", "0")
+
+		c.do("PATCH", "/v1/topics/q", `{"settings": {"retry_keeps_name": true}}`).ok()
+		c.post("q/jobs/retry?state=dead", "").has("changed", "3", "warning", "")
+		c.do("GET", "/v1/topics/q/jobs?name=n", "").has("job", c.job(dead[1]).get("successor"), "state", "ready")
+		c.post("q/messages?name=n", "new").has("deduplicated", "false")
+		for range 4 {
+			receipt := c.post("q/receive?max=10", "").has("items.#", "1").get("items.0.receipt")
+			c.post("q/receive", "").has("items.#", "0")
+			c.post("q/ack", `{"receipts": ["`+receipt+`"]}`).has("failed", "0")
+		}
+		c.do("GET", "/v1/topics/q/jobs", "").has("items.#", "0")
+	}
+}
+
+// Goal: every end but done says why, also if no worker has given an error.
+func TestEndsSayWhy(t *testing.T) {
+	c := start(t)
+	c.do("PUT", "/v1/topics/q", `{"queue": true, "settings": {"delivery_max_attempts": 1}}`).ok()
+	id, receipt := c.started()
+	c.post("q/ack", `{"receipts": ["`+receipt+`"]}`)
+	c.job(id).has("state", "done", "reason", "", "error", "")
+
+	id, receipt = c.started()
+	c.post("q/nack", `{"receipts": ["`+receipt+`"]}`)
+	c.job(id+"?wait=30s").has("state", "dead", "reason", "failed", "error", "its last attempt failed")
+
+	id, receipt = c.started()
+	c.post("q/nack", `{"receipts": ["`+receipt+`"], "reject": true}`)
+	c.job(id).has("state", "dead", "reason", "rejected", "error", "a worker rejected it")
+
+	id = c.post("q/messages", "x").get("job")
+	c.post("q/receive?lease=500ms", "").has("items.#", "1")
+	c.job(id+"?wait=30s").has("state", "dead", "reason", "lease_expired", "error", "the lease expired: the worker died, hung, or did not extend it")
+
+	id, next := c.post("q/messages", "x").get("job"), c.post("q/messages", "x").get("job")
+	c.do("DELETE", "/v1/topics/q/jobs/"+id, "").ok()
+	c.sqs("PurgeQueue", "q", nil).ok()
+	c.job(id).has("state", "cancelled", "reason", "cancelled")
+	c.job(next).has("state", "cancelled", "reason", "purged", "error", "its queue was purged")
 }
 
 // Goal: what would not give a publisher the uniqueness that it counts on is

@@ -227,7 +227,10 @@ func TestWaitForLateAck(t *testing.T) {
 	id, receipt := c.started()
 	take := c.waitFor(t, id)
 	c.post("q/nack", `{"receipts": ["`+receipt+`"]}`).has("failed", "0")
-	c.job(id+"?wait=300ms").has("state", "dead")
+	c.job(id+"?wait=300ms").has("state", "blocked", "dying", "true", "reason", "")
+	c.do("GET", "/v1/topics/q/jobs?state=dead", "").has("items.#", "0")
+	c.do("GET", "/v1/topics/q/jobs?state=blocked", "").has("items.0.job", id)
+	c.do("GET", "/v1/topics/q/jobs", "").has("items.0.job", id)
 	c.post("q/ack", resultAck(receipt, "42", "")).has("failed", "0")
 	take().has("state", "done", "result", "42")
 }

@@ -90,13 +90,18 @@ func (m *jobModel) checkJob(v machine.View, got *inspect.JobInfo) {
 	i := int(got.ID.Sequence) - 1
 	j, message := &m.jobs[i], m.message(i)
 	hasError := j.state < jobSettled || got.Letter.Sequence != 0 && got.HasRecord
+	ending := j.errorText[max(0, len(j.errorText)-wire.MaxJobError/4):] // after an expiry a long one loses its middle
+	if !j.expired {
+		ending = j.errorText
+	}
 	var wrong string
 	switch {
 	case !m.agrees(v, i, &got.JobView):
 		wrong = "state, attempts or time"
 	case got.Name != j.heldName():
 		wrong = "name"
-	case hasError && m.group.topic.FirstVersion >= op.VersionFifth && !bytes.HasSuffix(got.Error, j.errorText):
+	case hasError && m.group.topic.FirstVersion >= op.VersionFifth && !bytes.HasSuffix(got.Error, ending),
+		(got.State == wire.JobDead || got.State == wire.JobCancelled) && len(got.Error) == 0:
 		wrong = "error"
 	case !got.HasRecord && j.state < jobSettled && !m.w.Waived(PropertyLookup, "a lookup has the record", m.w.model.IfDamage(), m.w.leader.late.ifScarce()),
 		got.HasRecord && stage.Identity(got.Record.Key, got.Record.Value) != m.group.topic.Records[m.partition][i].Payload,

@@ -52,7 +52,7 @@ func (lw *lookupWatch) ask(n *simNode) {
 		_, _, now := v.Applied()
 		meter := *v.Work()
 		if j, _ := v.Job(g.id, m.partition, op.Sequence(i+1), now); j.State != wire.JobDone && j.State != wire.JobForgotten && r.Bool(800) {
-			l.Jobs.State = j.State
+			l.Jobs.State = j.Reported()
 		}
 		if r.Bool(200) {
 			l.Jobs.Key = []byte(m.message(i).key)
@@ -122,7 +122,7 @@ func (l *lookup) selection(v machine.View, now op.LogMillis) map[wire.JobID]bool
 		for i := range m.jobs {
 			j, _ := v.Job(l.group.id, m.partition, op.Sequence(i+1), now)
 			isPast := j.State == wire.JobDead && j.HasEndTime && !j.LetterLive
-			if l.Jobs.State.Selects(j.State) && !isPast && (len(l.Jobs.Key) == 0 || string(l.Jobs.Key) == m.message(i).key) {
+			if l.Jobs.State.Selects(j.Reported()) && !isPast && (len(l.Jobs.Key) == 0 || string(l.Jobs.Key) == m.message(i).key) {
 				selected[m.idOf(v, i)] = true
 			}
 		}
@@ -135,7 +135,7 @@ func (l *lookup) selection(v machine.View, now op.LogMillis) map[wire.JobID]bool
 func (lw *lookupWatch) checkPage(n *simNode, l *lookup, a *inspect.Answer) {
 	for _, j := range a.Jobs {
 		m, i := l.group.models[j.ID.Partition], int(j.ID.Sequence)-1
-		if l.listed[j.ID] || !l.Jobs.State.Selects(j.State) || len(l.Jobs.Key) > 0 && string(l.Jobs.Key) != m.message(i).key {
+		if l.listed[j.ID] || !l.Jobs.State.Selects(j.Reported()) || len(l.Jobs.Key) > 0 && string(l.Jobs.Key) != m.message(i).key {
 			m.fail(PropertyLookup, i, "it is %v, and listed twice or wrongly among the %v jobs with the key %q", j.State, l.Jobs.State, l.Jobs.Key)
 		}
 		l.listed[j.ID] = true

@@ -114,7 +114,9 @@ func deadLetterBody(d *inspect.DeadLetter, values bool, large *largeValues) Dead
 
 func (h *handler) redrive(w http.ResponseWriter, r *http.Request) {
 	if sum, ok := h.changeDeadLetters(w, r, inspect.QueryRedrive); ok {
-		reply(w, http.StatusOK, Redriven{Redriven: sum.Redriven, Skipped: sum.Skipped})
+		body := Redriven{Redriven: sum.Redriven, Skipped: sum.Skipped}
+		noteLostNames(&sum, &body.Warning)
+		reply(w, http.StatusOK, body)
 	}
 }
 
@@ -137,6 +139,7 @@ func (h *handler) changeDeadLetters(w http.ResponseWriter, r *http.Request, kind
 		sum.Redriven += a.Redriven
 		sum.Skipped += a.Skipped
 		sum.Purged += a.Purged
+		sum.LostNames = sum.LostNames || a.LostNames
 		if left -= a.Redriven + a.Purged; f == nil && (a.Done || left == 0) {
 			return sum, true
 		}

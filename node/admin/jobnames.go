@@ -45,3 +45,12 @@ func (h *handler) resolveName(r *http.Request, p *params, q *inspect.Query) {
 		q.Jobs.IDs = append(q.Jobs.IDs, a.Jobs[i].ID)
 	}
 }
+
+// noteLostNames sets the warning of a retry or a redrive if its answer calls
+// for one.
+func noteLostNames(a *inspect.Answer, warning *string) {
+	if a.LostNames {
+		*warning = "a retried job has lost its name, so it can run beside other jobs of that name or schedule; " +
+			"for later retries to take turns, set retry_keeps_name=true on the queue"
+	}
+}

@@ -71,9 +71,13 @@ func jobBody(j *inspect.JobInfo, mayRead bool) api.Job {
 		return timeOf(uint64(t))
 	}
 	b := api.Job{
-		ID: j.ID.String(), State: j.State.String(), Partition: j.ID.Partition, Sequence: Uint64(j.ID.Sequence),
+		ID: j.ID.String(), State: j.Reported().String(), Partition: j.ID.Partition, Sequence: Uint64(j.ID.Sequence),
 		Attempts: j.Attempts, Due: wall(j.DueAt), Ended: wall(j.EndedAt), Cancelling: j.Cancelling,
 		Successor: wire.JobID{Tag: j.ID.Tag, Partition: j.ID.Partition, Sequence: uint64(j.Successor)}.String(),
+		Dying:     j.IsDying(), ReplacedBy: j.Replacement().String(),
+	}
+	if j.HasFinalEnd() && j.State != wire.JobDone {
+		b.Reason = j.Reason.String()
 	}
 	if j.State == wire.JobRunning {
 		b.Due, b.LeaseEnds = "", b.Due
@@ -166,7 +170,9 @@ func (h *handler) changeJob(kind inspect.QueryKind) http.HandlerFunc {
 			return
 		}
 		a.Jobs[0].Name = cmp.Or(a.Jobs[0].Name, p.Get("name"))
-		reply(w, http.StatusOK, jobBody(&a.Jobs[0], true))
+		body := jobBody(&a.Jobs[0], true)
+		noteLostNames(&a, &body.Warning)
+		reply(w, http.StatusOK, body)
 	}
 }
 
@@ -190,7 +196,7 @@ func (h *handler) changeJobs(kind inspect.QueryKind, states []wire.JobState) htt
 		for pages := 1; f == nil; pages++ {
 			var page inspect.Answer
 			if page, f = h.query(r.Context(), list, queryTimeout); f == nil {
-				f = h.changePage(r, kind, &list, page.Jobs, &body.Changed)
+				f = h.changePage(r, kind, &list, page.Jobs, &body)
 			}
 			if f == nil && (page.Done || pages == jobPagesPerStep || time.Since(began) > time.Second) {
 				body.Next = nextJobs(&page)
@@ -208,9 +214,9 @@ func (h *handler) changeJobs(kind inspect.QueryKind, states []wire.JobState) htt
 	}
 }
 
-// changePage cancels or retries the jobs of a page, and adds to changed how
+// changePage cancels or retries the jobs of a page, and adds to sum how
 // many of them it has changed.
-func (h *handler) changePage(r *http.Request, kind inspect.QueryKind, list *inspect.Query, jobs []inspect.JobInfo, changed *uint64) *failure {
+func (h *handler) changePage(r *http.Request, kind inspect.QueryKind, list *inspect.Query, jobs []inspect.JobInfo, sum *api.JobsChanged) *failure {
 	if len(jobs) == 0 {
 		return nil
 	}
@@ -219,6 +225,7 @@ func (h *handler) changePage(r *http.Request, kind inspect.QueryKind, list *insp
 		q.Jobs.IDs = append(q.Jobs.IDs, jobs[i].ID)
 	}
 	a, f := h.query(r.Context(), q, changeTimeout)
-	*changed += a.Changed
+	sum.Changed += a.Changed
+	noteLostNames(&a, &sum.Warning)
 	return f
 }

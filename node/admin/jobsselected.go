@@ -34,6 +34,8 @@ func (h *handler) changeSelected(kind inspect.QueryKind, states []wire.JobState)
 			f.reply(w)
 			return
 		}
-		reply(w, http.StatusOK, api.JobsChanged{Changed: a.Changed})
+		body := api.JobsChanged{Changed: a.Changed}
+		noteLostNames(&a, &body.Warning)
+		reply(w, http.StatusOK, body)
 	}
 }

@@ -125,7 +125,7 @@ func (h *handler) stateOf(r *http.Request, queue string, job *api.ScheduledJob) 
 	if f != nil {
 		return ""
 	}
-	return a.Jobs[0].State.String()
+	return a.Jobs[0].Reported().String()
 }
 
 func (h *handler) schedule(w http.ResponseWriter, r *http.Request) {

@@ -84,9 +84,10 @@ type Answer struct {
 	Created  bool   // QueryConfigure has made the topic
 	NextName string // QueryQueues: the next QueueFilter.After, or "" at the end
 
-	Jobs     []JobInfo
-	NextJobs JobPage // where the next page begins, unless Done is set
-	Changed  uint64  // jobs that were cancelled or retried
+	Jobs      []JobInfo
+	NextJobs  JobPage // where the next page begins, unless Done is set
+	Changed   uint64  // jobs that were cancelled or retried
+	LostNames bool    // a retry or a redrive has put jobs back without their names
 
 	Schedules *ScheduleAnswer
 }

@@ -6,10 +6,14 @@ import (
 	"github.com/mortarmq/mortarmq/wire"
 )
 
+// retriedMax bounds the retried jobs that a name stands for in one request.
+const retriedMax = 250
+
 // answerNamed answers a QueryJob that has a name.
 func (i *Inspector) answerNamed(q *Query, g *JobGroup, a *Answer) {
 	jobs := i.view.JobsNamed(g.ID, q.Jobs.Name)
-	for _, at := range [...]machine.JobPlace{jobs.Unstarted, jobs.Started} {
+	retried := i.view.JobsRetried(g.ID, q.Jobs.Name, retriedMax)
+	for _, at := range append([]machine.JobPlace{jobs.Unstarted, jobs.Started}, retried...) {
 		if at.Sequence != 0 {
 			a.Jobs = append(a.Jobs, i.Job(g, wire.JobID{Tag: g.Tag, Partition: uint16(at.Partition), Sequence: uint64(at.Sequence)}))
 		}
@@ -19,10 +23,23 @@ func (i *Inspector) answerNamed(q *Query, g *JobGroup, a *Answer) {
 	}
 }
 
-// behindName explains a job that waits for the started one of its name.
+// predecessor returns the job of its name that a job waits for.
+func (s *sharedStall) predecessor(seq op.Sequence, name string) machine.JobPlace {
+	jobs := s.view.JobsNamed(s.group.ID, name)
+	retried := s.view.JobsRetried(s.group.ID, name, 1)
+	switch {
+	case jobs.Started.Sequence != 0:
+		return jobs.Started
+	case len(retried) > 0 && retried[0] != machine.JobPlace{Partition: s.part, Sequence: seq}:
+		return retried[0]
+	}
+	return jobs.Unstarted // it was given back unseen
+}
+
+// behindName explains a job that waits for another one of its name.
 func (s *sharedStall) behindName(seq op.Sequence) (Hold, string) {
 	name := s.view.JobName(s.group.ID, s.part, seq)
-	before := s.view.JobsNamed(s.group.ID, name).Started
+	before := s.predecessor(seq, name)
 	s.x.BlockedBy = 0
 	if before.Partition == s.part {
 		s.x.BlockedBy = uint64(before.Sequence)

@@ -5,6 +5,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/node/format"
+	"github.com/mortarmq/mortarmq/node/internal/joberror"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/session"
@@ -28,7 +29,8 @@ type JobQuery struct {
 	// IDs are one job for QueryJob, and otherwise up to JobsMax.
 	IDs []wire.JobID
 	// Name takes the place of IDs in a QueryJob. The answer has the jobs of the
-	// name, the newer one first, and is Brief.
+	// name, the newer published one first and the retried ones last, and is
+	// Brief.
 	Name string
 	// State selects the jobs of a page. A change affects only the jobs that are
 	// in it when the change is applied.
@@ -58,7 +60,7 @@ type JobInfo struct {
 	ID wire.JobID
 	machine.JobView
 	DueAt, EndedAt clock.WallMillis // 0 for none
-	Error          []byte           // of its last failed attempt
+	Error          []byte           // of its last failed attempt, or why it has ended
 	Worker         string           // that has it or had it last, if the leader knows
 	Name           string           // until it has ended
 	LetterTopic    string           // the name of Letter.Topic
@@ -138,7 +140,10 @@ func (i *Inspector) Job(g *JobGroup, id wire.JobID) JobInfo {
 		j.Error = copyOf(i.view.NackText(g.ID, part, seq))
 	}
 	if view.Expired {
-		j.Error = expiredError(j.Error)
+		j.Error = joberror.Expired(j.Error)
+	}
+	if len(j.Error) == 0 && (view.State == wire.JobDead || view.State == wire.JobCancelled) {
+		j.Error = joberror.Of(view.State, view.Reason, j.Replacement())
 	}
 	if view.State != wire.JobDone {
 		j.Worker = i.sessions.(jobSessions).WorkerOf(g.ID, part, seq)
@@ -154,14 +159,28 @@ func (i *Inspector) Job(g *JobGroup, id wire.JobID) JobInfo {
 	return j
 }
 
-// expiredError returns the error of an attempt whose worker did not answer.
-// earlier is that of an attempt before it.
-func expiredError(earlier []byte) []byte {
-	text := []byte("the lease expired: the worker died, hung, or did not extend it")
-	if len(earlier) == 0 {
-		return text
+// Replacement returns the job that has replaced this one. Its Sequence is 0 for
+// none.
+func (j *JobInfo) Replacement() wire.JobID {
+	return wire.JobID{Tag: j.ID.Tag, Partition: uint16(j.ReplacedBy.Partition), Sequence: uint64(j.ReplacedBy.Sequence)}
+}
+
+// letterWait is how long a lookup or a page waits for a dead letter.
+const letterWait = 500 * clock.Millisecond
+
+// awaitsLetter reports whether a query waits for the dead letter of a job. That
+// mostly takes one commit, and whoever has just failed a job's last attempt
+// expects to find it dead.
+func (i *Inspector) awaitsLetter(g *JobGroup, j machine.JobView, w *Wait) bool {
+	if !j.IsDying() || i.source.Now().Mono.Sub(w.Since) >= letterWait {
+		return false
 	}
-	return append(append(text, "\nan earlier attempt: "...), earlier...)
+	t, _ := i.view.Topic(g.Topic)
+	if _, exists := i.view.TopicByName([]byte(t.DeadLetterTopic)); t.DeadLetterTopic != "" && !exists {
+		return false
+	}
+	w.Next = w.Since.Add(letterWait)
+	return true
 }
 
 // readJob adds to a job what its record tells, if that is stored. For a dead
@@ -189,7 +208,10 @@ func (i *Inspector) readJob(g *JobGroup, j *JobInfo) session.Lookup {
 		origin, origin.Time = headers.Envelope, rec.Timestamp
 		j.Record.Headers, j.Record.Timestamp = own, 0
 	}
-	j.Attempts, j.Error, j.EndedAt = uint16(origin.Attempts), copyOf(origin.Text), clock.WallMillis(origin.Time)
+	j.Attempts, j.EndedAt = uint16(origin.Attempts), clock.WallMillis(origin.Time)
+	if len(origin.Text) > 0 {
+		j.Error = copyOf(origin.Text)
+	}
 	return found
 }
 
@@ -230,6 +252,9 @@ func (i *Inspector) answerJob(q *Query, w *Wait, a *Answer) bool {
 	// Only a done job stays as it is while its records are read.
 	if w.lookup == nil || w.lookup.job.State != wire.JobDone {
 		w.lookup = i.beginLookup(q, &g, q.Jobs.IDs[0])
+	}
+	if i.awaitsLetter(&g, w.lookup.job.JobView, w) {
+		return false
 	}
 	if found := i.findResult(&g, w.lookup); found == session.LookupPending {
 		return false
@@ -326,8 +351,12 @@ func (i *Inspector) answerJobs(q *Query, w *Wait, a *Answer) bool {
 func (i *Inspector) listJob(q *Query, g *JobGroup, w *Wait, a *Answer) (goesOn, answered bool) {
 	at, want := &a.NextJobs, q.Jobs
 	view, _ := i.view.Job(g.ID, at.Partition, at.Sequence, i.source.LogTime())
+	if want.State == wire.JobDead && i.awaitsLetter(g, view, w) {
+		w.part = new(*a)
+		return false, false
+	}
 	isPast := view.State == wire.JobDead && view.HasEndTime && !view.LetterLive // its dead letter is redriven or purged
-	if !want.State.Selects(view.State) || isPast {
+	if !want.State.Selects(view.Reported()) || isPast {
 		return true, false
 	}
 

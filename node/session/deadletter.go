@@ -4,6 +4,7 @@ import (
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/internal/container"
 	"github.com/mortarmq/mortarmq/node/format"
+	"github.com/mortarmq/mortarmq/node/internal/joberror"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/session/internal/shared"
@@ -299,6 +300,11 @@ func (dl *deadLetters) proposeDeadLetter(d *deadLetter) (code wire.Code, reading
 	env.Text = d.text
 	if len(d.text) == 0 {
 		env.Text = dl.view.NackText(d.group, d.part, d.seq)
+	}
+	if g.Shared && d.cause == op.CauseAttempts {
+		if j, _ := dl.view.Job(d.group, d.part, d.seq, dl.broker.LogTime()); j.Expired {
+			env.Text = dl.errorText(wire.ShortenText(joberror.Expired(env.Text), wire.MaxJobError))
+		}
 	}
 	env.Text = deadLetterText(env.Text, rec.ContentSize())
 	dl.envelope = env.Append(dl.envelope[:0])

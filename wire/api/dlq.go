@@ -38,6 +38,8 @@ type DeadLetters struct {
 type Redriven struct {
 	Redriven uint64 `json:"redriven"`
 	Skipped  uint64 `json:"skipped"`
+	// Warning says that jobs have come back without their names.
+	Warning string `json:"warning,omitempty"`
 }
 
 // Purged is the body of the answer to a purge.

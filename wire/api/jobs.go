@@ -18,12 +18,12 @@ type JobIDs struct {
 const (
 	JobDelayed   = "delayed"   // it has not started, and its delay has not ended
 	JobReady     = "ready"     // it waits for a worker, or for a limit
-	JobBlocked   = "blocked"   // it waits for an earlier job of its key or its name
+	JobBlocked   = "blocked"   // it waits for an earlier job of its key or its name, or for its dead letter
 	JobRunning   = "running"   // a worker has its lease
 	JobRetrying  = "retrying"  // it was given back, and is not due again yet
 	JobDone      = "done"      // it was acknowledged
 	JobDead      = "dead"      // it has become a dead letter
-	JobCancelled = "cancelled" // by a cancel, a purge or forced retention
+	JobCancelled = "cancelled" // by a cancel, a replace, a purge or forced retention
 	JobForgotten = "forgotten" // it has ended, and it is no longer known how
 )
 
@@ -51,12 +51,23 @@ type Job struct {
 	// Cancelling says that a running job is cancelled, and its worker has not
 	// stopped yet.
 	Cancelling bool `json:"cancelling,omitempty"`
-	// Error is that of the last failed attempt.
+	// Dying says that a blocked job starts no more, and waits for its dead
+	// letter. Until that is written, a late ack can make it done.
+	Dying bool `json:"dying,omitempty"`
+	// Reason says why a job has an end other than done: rejected, failed,
+	// lease_expired, cancelled, replaced, purged, retention or unknown.
+	Reason string `json:"reason,omitempty"`
+	// ReplacedBy is the job whose publish has replaced this one.
+	ReplacedBy string `json:"replaced_by,omitempty"`
+	// Error is that of the last failed attempt. A dead or cancelled job without
+	// one has its Reason here, as a sentence.
 	Error string `json:"error,omitempty"`
 	// DeadLetter is set for a dead job that can be retried. Successor is the
 	// job that a retry or a redrive has made of it.
 	DeadLetter *Place `json:"dead_letter,omitempty"`
 	Successor  string `json:"successor,omitempty"`
+	// Warning says, in the answer to a retry, that Successor lacks the name.
+	Warning string `json:"warning,omitempty"`
 
 	// These are encoded as in Content. Only the lookup of one job has Value and
 	// Headers. The answer to a cancel or a retry has none of them.
@@ -120,4 +131,6 @@ type Jobs struct {
 type JobsChanged struct {
 	Changed uint64 `json:"changed"`
 	Next    string `json:"next,omitempty"`
+	// Warning says that jobs have come back without their names.
+	Warning string `json:"warning,omitempty"`
 }

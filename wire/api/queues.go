@@ -131,6 +131,8 @@ type Moved struct {
 	// from, or that topic is gone, is closed to the caller, or does not name
 	// this one as its dead-letter topic.
 	Skipped uint64 `json:"skipped"`
+	// Warning says that jobs have come back without their names.
+	Warning string `json:"warning,omitempty"`
 	// Done is false if the limit has ended the request. Then Next and Until go
 	// into the next request's from and until.
 	Done  bool     `json:"done"`

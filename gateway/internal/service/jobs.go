@@ -1,6 +1,7 @@
 package service
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 
@@ -66,7 +67,7 @@ func (c Caller) inSteps(ctx context.Context, repeat bool, step func(context.Cont
 			f.Message += fmt.Sprintf("; at least %d jobs were changed before that", sum.Changed)
 			return sum, &f
 		}
-		sum = api.JobsChanged{Changed: sum.Changed + done.Changed, Next: done.Next}
+		sum = api.JobsChanged{Changed: sum.Changed + done.Changed, Next: done.Next, Warning: cmp.Or(sum.Warning, done.Warning)}
 		if err != nil || sum.Next == "" {
 			return sum, err
 		}

@@ -213,6 +213,7 @@ func (c *change) onApplied(o *op.Op, res *machine.Result) {
 	if host.BarrierCommitted(o, res) {
 		return
 	}
+	c.jobs.lostNames = c.jobs.lostNames || res.LostName
 	if c.jobs.group.Tag != 0 {
 		c.onJobsApplied(res)
 		return

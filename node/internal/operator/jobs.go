@@ -19,9 +19,10 @@ const letterWait = 2 * clock.Second
 
 // jobChange is the progress of a QueryCancel or QueryRetry.
 type jobChange struct {
-	group   inspect.JobGroup // its Tag is 0 in other changes
-	next    int              // the ids below it are proposed
-	changed uint64
+	group     inspect.JobGroup // its Tag is 0 in other changes
+	next      int              // the ids below it are proposed
+	changed   uint64
+	lostNames bool // also in a redrive
 }
 
 func (c *change) continueJobs(q *waitingQuery) {
@@ -92,7 +93,7 @@ func (c *change) proposeJobs(q *waitingQuery) {
 // redriveJob redrives the dead letter of a job, if that is live. It returns
 // false if it has to be called again in a later turn, or has ended the change.
 func (c *change) redriveJob(q *waitingQuery, id wire.JobID, j *machine.JobView) bool {
-	if isDying := j.State == wire.JobDead && !j.HasEndTime; isDying && c.node.Now().Sub(q.Wait.Since) < letterWait {
+	if j.IsDying() && c.node.Now().Sub(q.Wait.Since) < letterWait {
 		q.Wait.Next = c.node.Now().Add(changePause)
 		return false
 	}
@@ -172,7 +173,7 @@ func (c *change) onJobsApplied(res *machine.Result) {
 // reportJobs adds the outcome of a QueryCancel or QueryRetry to its answer,
 // with the first of its jobs.
 func (c *change) reportJobs(q *inspect.Query, a *inspect.Answer) {
-	a.Changed = c.jobs.changed
+	a.Changed, a.LostNames = c.jobs.changed, c.jobs.lostNames
 	if a.Code != wire.CodeOK || q.Jobs == nil || len(q.Jobs.IDs) == 0 {
 		return
 	}

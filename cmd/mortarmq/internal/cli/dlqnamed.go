@@ -38,6 +38,7 @@ func (c *call) redriveNamed(ctx context.Context, a *admin.Client, o *selectOptio
 	if err != nil {
 		return err
 	}
+	c.relayWarning(m.Warning)
 	if m.Skipped > 0 {
 		c.notef("warning: %s stayed: in flight, or not from a topic that has this one as its dead_letter_topic and that you may publish to; "+
 			"see redrive_to in dlq list --named, or name a topic with --to", plural(m.Skipped, "message"))

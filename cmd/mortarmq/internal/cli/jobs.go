@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"strings"
@@ -73,6 +74,9 @@ func (c *call) printJob(j *api.Job) error {
 	if j.Cancelling {
 		add("cancelling", "true")
 	}
+	if j.Dying {
+		add("dying", "true")
+	}
 	if j.Attempts > 0 {
 		t.row("attempts", j.Attempts)
 	}
@@ -88,6 +92,8 @@ func (c *call) printJob(j *api.Job) error {
 		add("dead_letter", fmt.Sprintf("topic=%s partition=%d sequence=%d", l.Topic, l.Partition, l.Sequence))
 	}
 	add("successor", j.Successor)
+	add("reason", j.Reason)
+	add("replaced_by", j.ReplacedBy)
 	for _, h := range j.Headers {
 		text, _ := h.Bytes() // the broker has encoded it like the value
 		add("header", h.Name+"="+string(text))
@@ -191,6 +197,8 @@ func jobsCancel(ctx context.Context, c *call, a *admin.Client) error {
 	}
 	if j.Cancelling {
 		c.notef("the job is running: its worker is told to stop, and the job is done if it succeeds all the same")
+	} else if j.Dying {
+		c.notef("the job waits for its dead letter, and is not cancelled: it will not start again")
 	} else if j.State != api.JobCancelled {
 		c.notef("the job had ended, and is not cancelled")
 	}
@@ -209,14 +217,22 @@ func jobsRetry(ctx context.Context, c *call, a *admin.Client) error {
 	if err != nil {
 		return err
 	}
-	if err := c.printChanged(&j); err != nil || !j.HasEnded() || j.Successor != "" {
+	c.relayWarning(j.Warning)
+	if err := c.printChanged(&j); err != nil || !j.HasEnded() && !j.Dying || j.Successor != "" {
 		return err
 	}
-	if j.State == api.JobDead {
+	if j.State == api.JobDead || j.Dying {
 		return fmt.Errorf("the job is not retried: its dead letter is gone, is with a worker, or could not be written yet (mortarmq explain %s %d)",
 			c.args[0], j.Partition)
 	}
 	return fmt.Errorf("the job is %s, and cannot be retried: publish it again", j.State)
+}
+
+// relayWarning prints the warning of an answer, if it has one.
+func (c *call) relayWarning(text string) {
+	if text != "" {
+		c.notef("warning: %s", text)
+	}
 }
 
 // printChanged prints the answer to the cancel or retry of one job.
@@ -252,11 +268,12 @@ func (c *call) changeJobs(ctx context.Context, step func(context.Context, string
 		if err != nil {
 			return err
 		}
-		sum = api.JobsChanged{Changed: sum.Changed + done.Changed, Next: done.Next}
+		sum = api.JobsChanged{Changed: sum.Changed + done.Changed, Next: done.Next, Warning: cmp.Or(sum.Warning, done.Warning)}
 		if sum.Next == "" {
 			break
 		}
 	}
+	c.relayWarning(sum.Warning)
 	if c.json {
 		return c.printJSON(sum)
 	}

@@ -107,6 +107,8 @@ func unlessDone(j *api.Job) error {
 	switch {
 	case j.State == api.JobDone:
 		return nil
+	case j.Dying:
+		return fmt.Errorf("timeout: job %s still waits for its dead letter: %q", j.ID, shortError(j.Error))
 	case !j.HasEnded():
 		return fmt.Errorf("timeout: job %s is still %s", j.ID, j.State)
 	case j.Error != "":

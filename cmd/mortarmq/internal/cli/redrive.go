@@ -142,6 +142,7 @@ func dlqRedrive(ctx context.Context, c *call, a *admin.Client) error {
 	if err != nil {
 		return err
 	}
+	c.relayWarning(r.Warning)
 	if r.Redriven > 0 && !o.onlyFailedGroup && o.to == "" {
 		c.warnOfOtherGroups(ctx, a, o.Group)
 	}

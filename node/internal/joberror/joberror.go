@@ -1,0 +1,40 @@
+// Package joberror words the errors of jobs for which no worker has given one.
+package joberror
+
+import "github.com/mortarmq/mortarmq/wire"
+
+// Of returns a sentence that says why a job is dead or cancelled. replacedBy
+// matters only if it was replaced.
+func Of(state wire.JobState, reason wire.JobReason, replacedBy wire.JobID) []byte {
+	switch reason {
+	case wire.JobReasonRejected:
+		return []byte("a worker rejected it")
+	case wire.JobReasonFailed:
+		return []byte("its last attempt failed")
+	case wire.JobReasonLeaseExpired:
+		return Expired(nil)
+	case wire.JobReasonCancelled:
+		return []byte("it was cancelled on request")
+	case wire.JobReasonReplaced:
+		return []byte("it was replaced by job " + replacedBy.String())
+	case wire.JobReasonPurged:
+		return []byte("its queue was purged")
+	case wire.JobReasonRetention:
+		return []byte("retention removed it, because retention_force is set")
+	default:
+	}
+	if state == wire.JobDead {
+		return []byte("it was rejected, or used up its attempts")
+	}
+	return []byte("a cancel, a replace, a purge or forced retention ended it")
+}
+
+// Expired returns the error of an attempt whose worker did not answer. earlier
+// is that of an attempt before it.
+func Expired(earlier []byte) []byte {
+	text := []byte("the lease expired: the worker died, hung, or did not extend it")
+	if len(earlier) == 0 {
+		return text
+	}
+	return append(append(text, "\nan earlier attempt: "...), earlier...)
+}
