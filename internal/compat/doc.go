@@ -10,12 +10,17 @@
 //	records/COMMIT/interface.txt  commands, flags, columns, JSON, keys, routes
 //	                              and metrics
 //	records/COMMIT/plans.txt.gz   plans of the simulator
+//	records/COMMIT/python.txt     the public API of each library, as the
+//	records/COMMIT/typescript.txt scripts in the directory libraries print it
 //	stored/COMMIT/                a data directory and a backup
 //	frozen.txt                    the hashes of all stored data in the tree
 //
-// No record is edited by hand. This command adds those of a new release:
+// No record is edited by hand. These commands add those of a new release:
 //
 //	go test ./internal/compat -run Renew -release COMMIT
+//	bash .ci/clients record_api
+//
+// The libraries are checked by `.ci/clients api`, so these tests need only Go.
 //
 // Some tests run the programs of the releases. They build them from the history
 // of git, and are skipped without it, and with -short. The programs are kept in

@@ -1,0 +1,100 @@
+// Prints the public API of the package whose sources are in a directory, one fact in a line.
+// An addition adds facts, and a break takes one away. No fact names a file or a type that is
+// not exported, so these may change freely.
+
+import { resolve } from "node:path";
+import ts from "typescript";
+
+const sources = resolve(process.argv[2] ?? "src");
+const entries = { "": `${sources}/index.ts`, "testing.": `${sources}/testing.ts` };
+const program = ts.createProgram(Object.values(entries), {
+  strict: true,
+  target: ts.ScriptTarget.ESNext,
+  module: ts.ModuleKind.Preserve,
+  lib: ["lib.esnext.d.ts"],
+  types: ["node"],
+});
+const checker = program.getTypeChecker();
+const facts = new Set<string>();
+
+const exported = Object.entries(entries).flatMap(([prefix, file]) =>
+  checker.getExportsOfModule(checker.getSymbolAtLocation(program.getSourceFile(file)!)!).map((name) => ({
+    subject: prefix + name.name,
+    symbol: name.flags & ts.SymbolFlags.Alias ? checker.getAliasedSymbol(name) : name,
+    isTypeOnly: name.declarations?.some(ts.isTypeOnlyImportOrExportDeclaration),
+  })),
+);
+
+function isOurs(symbol: ts.Symbol | undefined): boolean {
+  return symbol?.declarations?.some((d) => d.getSourceFile().fileName.startsWith(sources)) ?? false;
+}
+
+function isPublic(member: ts.Symbol): boolean {
+  const hidden = member.declarations?.some((d) => ts.getCombinedModifierFlags(d) & ts.ModifierFlags.NonPublicAccessibilityModifier);
+  return isOurs(member) && !hidden && !member.name.startsWith("#");
+}
+
+/** Adds each member of a union. outer are the types that are being described, which ends a cycle. */
+function addType(subject: string, type: ts.Type, outer: ts.Type[]): void {
+  for (const member of type.isUnion() ? type.types : [type]) {
+    const symbol = member.getSymbol();
+    const known = exported.find((e) => e.symbol === symbol);
+    if (member.flags & ts.TypeFlags.TypeParameter) {
+      facts.add(`${subject}: may be generic`);
+    } else if (!(member.flags & ts.TypeFlags.StructuredType)) {
+      facts.add(`${subject}: may be ${checker.typeToString(member)}`);
+    } else if (known && known.symbol.flags & ts.SymbolFlags.Class) {
+      facts.add(`${subject}: may be ${known.subject}`);
+    } else if (symbol && !isOurs(symbol) && !/^__|Options$/.test(symbol.name)) {
+      // Another package has defined it. Only literals and options count by their shape.
+      facts.add(`${subject}: may be ${symbol.name}`);
+      const [item] = (member as ts.TypeReference).typeArguments ?? [];
+      if (item && /Promise|Iter|Generator|^(Readonly)?Array/.test(symbol.name)) addType(`${subject}<>`, item, outer);
+    } else if (!outer.includes(member)) {
+      if (known) facts.add(`${subject}: may be ${known.subject}`);
+      addShape(subject, member, [...outer, member]);
+    }
+  }
+}
+
+function addShape(subject: string, type: ts.Type, outer: ts.Type[]): void {
+  // Callers write options and arguments, so these must not need more. All else must not offer less.
+  const isInput = /(Options|Filter|\(\d+\))(\.\w+)*$/.test(subject);
+  const required: string[] = [];
+  for (const member of type.getProperties().filter(isPublic)) {
+    const name = checker.symbolToString(member);
+    facts.add(`${subject}: has ${name}`);
+    if (!(member.flags & ts.SymbolFlags.Optional)) required.push(name);
+    addType(`${subject}.${name}`, checker.getTypeOfSymbol(member), outer);
+  }
+  if (isInput) facts.add(`${subject}: needs only [${required.toSorted().join(", ")}]`);
+  else for (const name of required) facts.add(`${subject}: always has ${name}`);
+
+  for (const index of checker.getIndexInfosOfType(type)) addType(`${subject}[]`, index.type, outer);
+  for (const signature of [...type.getCallSignatures(), ...type.getConstructSignatures()]) addCall(subject, signature, outer);
+}
+
+function addCall(subject: string, signature: ts.Signature, outer: ts.Type[]): void {
+  for (const [i, parameter] of signature.parameters.entries()) {
+    const declared = parameter.valueDeclaration as ts.ParameterDeclaration;
+    if (checker.isOptionalParameter(declared) || declared.dotDotDotToken) facts.add(`${subject}: takes ${i} arguments`);
+    addType(`${subject}(${i + 1})`, checker.getTypeOfSymbol(parameter), outer);
+  }
+  facts.add(`${subject}: takes ${signature.parameters.length} arguments`);
+  addType(`${subject}()`, signature.getReturnType(), outer);
+}
+
+for (const { subject, symbol, isTypeOnly } of exported) {
+  if (symbol.flags & ts.SymbolFlags.Value && !isTypeOnly) {
+    facts.add(`${subject}: is a value`);
+    addShape(symbol.flags & ts.SymbolFlags.Class ? `class ${subject}` : subject, checker.getTypeOfSymbol(symbol), []);
+  }
+  if (symbol.flags & ts.SymbolFlags.Type) {
+    facts.add(`${subject}: is a type`);
+    const type = checker.getDeclaredTypeOfSymbol(symbol);
+    if (type.isClassOrInterface()) addShape(subject, type, [type]);
+    else addType(subject, type, []);
+    if (!isTypeOnly) for (const base of type.getBaseTypes() ?? []) facts.add(`${subject}: extends ${base.symbol.name}`);
+  }
+}
+console.log([...facts].toSorted().join("\n"));
