@@ -49,7 +49,7 @@ interface Topic {
   settings?: Setting[]; items: { partition: number; first_seq: string; last_seq: string; messages: string; bytes: number }[]
 }
 interface Backlog { ready: number; in_flight: number; delayed: number; blocked: number; retrying: number }
-interface GroupPartition extends Backlog { partition: number; member: string; lag: number; floor: string; oldest_delivery_ms: number }
+interface GroupPartition extends Backlog { partition: number; member: string; lag: number; floor: string; dead: number; oldest_delivery_ms: number }
 interface Group extends Backlog {
   topic: string; kind: string; order?: string; lag: number; receives: number; state: string; members: number; held?: string;
   items: GroupPartition[]; settings: Setting[]
@@ -70,8 +70,9 @@ interface Job {
   job: string; state: string; attempts: number; name?: string; priority?: string; key?: string; key_encoding?: string;
   published?: string; due?: string; lease_ends?: string; ended?: string; worker?: string; cancelling?: boolean; error?: string;
   dead_letter?: { topic: string }; successor?: string; value?: string; value_encoding?: string; headers?: Header[];
-  result?: string; result_encoding?: string
+  result?: string; result_encoding?: string; dying?: boolean; reason?: string; replaced_by?: string
 }
+interface Step { changed: number; warning?: string }
 interface QueueWorker {
   topic: string; group: string; name: string; probation: boolean; next_job_ms: number; running: number; oldest_running_ms: number;
   receives: number; last_receive_ms: number; successes: number; failures: number

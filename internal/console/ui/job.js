@@ -19,9 +19,16 @@ const meanings = {
   retrying: "An attempt has failed, and the next one is not due yet.",
   done: "It has succeeded.",
   dead: "It was rejected, or has used up its attempts.",
-  cancelled: "A cancel, a purge or forced retention has ended it.",
   forgotten: "It has ended, and it is no longer known how.",
 };
+
+/** @param {Job} j */
+function meaning(j) {
+  if (j.cancelling) return "It is cancelled, and its worker has not stopped yet.";
+  if (j.dying) return "It will not start again, and waits for its dead letter. A late ack can still make it done.";
+  if (j.state === "cancelled" && j.error) return sentence(j.error);
+  return meanings[j.state] ?? sentence(j.state);
+}
 
 /** @type {Page} */
 export function jobPage({ root, topic, params, me }) {
@@ -41,7 +48,7 @@ export function jobPage({ root, topic, params, me }) {
     }
     nextAt = (j.value?.length ?? 0) > shownBytes ? Date.now() + largeRefreshMs : 0;
     const changes = [retry, cancel]
-      .filter((c) => me.may.includes("operate") && c.states.includes(j.state) && !j.cancelling && (j.state !== "dead" || j.dead_letter));
+      .filter((c) => me.may.includes("operate") && c.states.includes(j.state) && !j.cancelling && !j.dying && (j.state !== "dead" || j.dead_letter));
     const buttons = changes.map((c) => h("button", {
       class: c.kind, onclick: action(async () => await changeJobs(c, { topic, group, state: j.state }, [j.job]) && load()),
     }, c.verb));
@@ -49,11 +56,11 @@ export function jobPage({ root, topic, params, me }) {
     update(content,
       h("div", { class: "bar" },
         h("div", {}, h("h2", { class: "subject" }, "Job ", h("b", {}, j.job), stateBadge(j.state), j.cancelling && badge("warn", "cancelling")),
-          note(j.cancelling ? "It is cancelled, and its worker has not stopped yet." : meanings[j.state] ?? sentence(j.state))),
+          note(meaning(j))),
         h("div", { class: "buttons" }, buttons)),
       h("div", { class: "beside facts-right" },
         h("div", { class: "stack" },
-          j.error && card("Last error", h("pre", { class: "error", tabindex: 0 }, j.error)),
+          j.error && j.state !== "cancelled" && card("Last error", h("pre", { class: "error", tabindex: 0 }, j.error)),
           j.result !== undefined && card("Result", value(shortened(j.result, j.result_encoding))),
           card("Value", body ? value(body) : note("It is no longer stored."))),
         card("", facts({ ...j, bytes: body?.bytes }, history(topic, group, j)))));
@@ -79,6 +86,8 @@ function history(topic, group, j) {
     [j.state === "retrying" ? "Next attempt" : "Due", at(j.due)],
     ["Lease ends", at(j.lease_ends)],
     ["Ended", at(j.ended)],
+    ["Reason", j.reason?.replace("_", " ")],
+    ["Replaced by", j.replaced_by && jobLink(topic, group, j.replaced_by)],
     ["Attempts", j.attempts > 0 && number(j.attempts)],
     [j.state === "running" ? "Worker" : "Last worker", j.worker && link("workers", { topic }, j.worker)],
     ["Retried as", j.successor && jobLink(topic, group, j.successor)],

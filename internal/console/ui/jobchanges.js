@@ -3,7 +3,7 @@
 
 import { get, post, queuePath, remove } from "./api.js";
 import { h } from "./dom.js";
-import { counted, number } from "./format.js";
+import { counted, number, sentence } from "./format.js";
 import { ask, describe, toast } from "./widgets.js";
 
 // So many ids go into one request, and so many pages are read to count the
@@ -24,7 +24,9 @@ export const cancel = {
 /** @type {JobChange} */
 export const retry = {
   verb: "Retry", past: "Retried", kind: "", states: ["retrying", "delayed", "dead"],
-  consequence: (state) => (state === "dead" ? "Each comes back as a new job with fresh attempts." : "Each is due now, and keeps its attempts."),
+  consequence: (state) => (state === "dead"
+    ? "Each comes back as a new job with fresh attempts. Those of one name or schedule can run at once, unless the queue has retry_keeps_name."
+    : "Each is due now, and keeps its attempts."),
 };
 
 /**
@@ -40,19 +42,31 @@ function confirm(what, { topic, group, state }, howMany, more) {
 }
 
 /**
+ * Reports the end of a change. With a warning it stays until it is dismissed.
+ * @param {string} warning
+ * @param {string} text
+ */
+export function reportEnd(warning, text) {
+  if (warning) toast(`${text} ${sentence(warning)}`, "info");
+  else toast(text);
+}
+
+/**
  * Runs the steps of a change, and reports its progress and its end.
  * @param {JobChange} what
- * @param {AsyncIterable<number>} steps how many jobs each has changed
+ * @param {AsyncIterable<Step>} steps how many jobs each has changed
  * @param {number} [expected]
  */
 async function report(what, steps, expected = 0) {
   let done = 0;
+  let warning = "";
   try {
-    for await (const changed of steps) {
-      done += changed;
+    for await (const step of steps) {
+      done += step.changed;
+      warning ||= step.warning ?? "";
       toast(`${what.past}: ${number(done)}… Keep this tab open.`, "info");
     }
-    toast(`${what.past}: ${counted(done, "job")}.${done < expected ? ` ${done > 0 ? "The others have" : "The state has"} changed meanwhile.` : ""}`);
+    reportEnd(warning, `${what.past}: ${counted(done, "job")}.${done < expected ? ` ${done > 0 ? "The others have" : "The state has"} changed meanwhile.` : ""}`);
   } catch (error) {
     toast(`${describe(error)}${done > 0 ? ` ${what.past} before that: ${number(done)}.` : ""}`, "bad");
   }
@@ -64,12 +78,12 @@ async function report(what, steps, expected = 0) {
  * @param {JobChange} what
  * @param {JobSelection} s
  * @param {string[]} ids
- * @returns {AsyncIterable<number>}
+ * @returns {AsyncIterable<Step>}
  */
 export async function* byIds(what, { topic, group, state }, ids) {
   for (let at = 0; at < ids.length; at += idsMax) {
     const params = { group: group || undefined, state: state || undefined, jobs: ids.slice(at, at + idsMax).join() };
-    yield (await post(`${queuePath(topic)}/jobs/${what.verb.toLowerCase()}/selected`, params)).changed;
+    yield await post(`${queuePath(topic)}/jobs/${what.verb.toLowerCase()}/selected`, params);
   }
 }
 
@@ -117,9 +131,9 @@ export async function changeAll(what, s, most) {
   async function* steps() {
     let next;
     do {
-      /** @type {{changed: number, next?: string}} */
+      /** @type {Step & {next?: string}} */
       const step = await (what === cancel ? remove(path, { ...params, after: next }) : post(`${path}/retry`, { ...params, after: next }));
-      yield step.changed;
+      yield step;
       next = step.next;
     } while (next);
   }

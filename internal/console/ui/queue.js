@@ -112,9 +112,11 @@ export function queuePage(view) {
  */
 function statesOf(t, g) {
   const holdsLetters = t.dead_letter_topic_of && g.kind === "queue";
+  // A job that waits for its dead letter is listed as blocked.
+  const blocked = g.items.reduce((sum, p) => sum + p.dead, g.blocked);
   const tabs = [
     !holdsLetters && { state: "ready", title: "Ready", tone: "ready", count: g.ready },
-    !holdsLetters && (Boolean(g.order) || g.blocked > 0) && { state: "blocked", title: "Blocked", tone: "blocked", count: g.blocked },
+    !holdsLetters && (Boolean(g.order) || blocked > 0) && { state: "blocked", title: "Blocked", tone: "blocked", count: blocked },
     { state: "running", title: "Running", tone: "in_flight", count: g.in_flight },
     { state: "retrying", title: "Retrying", tone: "retrying", count: g.retrying },
     { state: "delayed", title: "Delayed", tone: "delayed", count: g.delayed - g.retrying },

@@ -3,7 +3,7 @@
 
 import { ApiError, get, post, queuePath, segment } from "./api.js";
 import { counted, number } from "./format.js";
-import { byIds, cancel, retry } from "./jobchanges.js";
+import { byIds, cancel, reportEnd, retry } from "./jobchanges.js";
 import { ask, describe, toast } from "./widgets.js";
 
 /** @typedef {{partition: number, first: bigint, last: bigint}} Run */
@@ -82,16 +82,17 @@ export const purge = {
  * @param {Change} what
  * @param {Store} store
  * @param {Chosen} chosen
- * @returns {AsyncIterable<number>}
+ * @returns {AsyncIterable<Step>}
  */
 async function* steps(what, { topic, named }, { list, letters }) {
   if (!named) {
     for (const { partition, first, last } of list.filter((run) => run.last > 0n)) {
       const answer = await post(`v1/dlq/${segment(topic)}/${what.path}/selected`, { partition, first: String(first), last: String(last), ...what.params });
-      yield answer.redriven ?? answer.purged;
+      yield { changed: answer.redriven ?? answer.purged, warning: answer.warning };
     }
   } else if (!letters) {
-    yield (await post(`${queuePath(topic)}/redrive`, { until: list.map((run) => run.last).join() })).moved;
+    const answer = await post(`${queuePath(topic)}/redrive`, { until: list.map((run) => run.last).join() });
+    yield { changed: answer.moved, warning: answer.warning };
   } else if (what === purge) {
     // In a dead-letter queue they are jobs.
     yield* byIds(cancel, { topic, group: "", state: "" }, letters.flatMap((d) => d.letter_job ?? []));
@@ -121,9 +122,11 @@ export async function change(what, store, chosen) {
   if (!await ask(`${verb} ${counted(count, "dead letter")} of ${topic}?`, what.consequence, `${verb} ${number(count)}`, what.kind)) return false;
 
   let done = 0;
+  let warning = "";
   try {
-    for await (const changed of steps(what, store, chosen)) {
-      done += changed;
+    for await (const step of steps(what, store, chosen)) {
+      done += step.changed;
+      warning ||= step.warning ?? "";
       toast(`${past}: ${number(done)} of ${number(count)}…`, "info");
     }
   } catch (error) {
@@ -132,6 +135,6 @@ export async function change(what, store, chosen) {
     return true;
   }
   const others = store.named && what !== purge ? " The others stay: their origin is not known, or is closed to you." : " The others were gone already.";
-  toast(`${past}: ${counted(done, "dead letter")}.${done < count ? others : ""}`);
+  reportEnd(warning, `${past}: ${counted(done, "dead letter")}.${done < count ? others : ""}`);
   return true;
 }
