@@ -28,6 +28,9 @@ import (
 //	diary QUEUE FILE SLOTS LEASE_MS  works as runWorker does
 //	echo QUEUE                       returns each job, JSON parsed and encoded
 //	publish QUEUE                    publishes samples, and prints the job ids
+//
+// A job of diary may end in a word: "retry" fails its first delivery before the
+// start, and "result" and "reject" end it with its own text.
 var peerCommands = map[string]*string{
 	"python":     flag.String("clients.python", "", "the command of the peer in Python"),
 	"typescript": flag.String("clients.typescript", "", "the command of the peer in TypeScript"),

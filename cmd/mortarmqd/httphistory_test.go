@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"hash/fnv"
 	"io"
+	"maps"
 	"net/http"
 	"net/http/httptest"
 	"path"
@@ -56,14 +57,24 @@ func (r *httpRecorder) now() checker.Time { return checker.Time(time.Since(r.beg
 // listen returns a fixed URL for a node. While the node is down, requests to it
 // end without an answer.
 func (r *httpRecorder) listen(node *atomic.Pointer[string]) string {
-	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, in *http.Request) {
+	return r.serve(r.handler(node))
+}
+
+func (r *httpRecorder) serve(h http.Handler) string {
+	s := httptest.NewServer(h)
+	r.t.Cleanup(s.Close)
+	return s.URL
+}
+
+func (r *httpRecorder) handler(node *atomic.Pointer[string]) http.HandlerFunc {
+	return func(w http.ResponseWriter, in *http.Request) {
 		addr := node.Load()
 		body, err := io.ReadAll(in.Body)
 		if addr == nil || err != nil {
 			panic(http.ErrAbortHandler)
 		}
 		answered := r.called(in, body)
-		status, body, err := r.relay(*addr, in, body)
+		status, body, err := r.relay(*addr, in, body, w.Header())
 		if err != nil {
 			panic(http.ErrAbortHandler)
 		}
@@ -73,15 +84,12 @@ func (r *httpRecorder) listen(node *atomic.Pointer[string]) string {
 			answered(a)
 			r.mu.Unlock()
 		}
-		w.Header().Set("Content-Type", "application/json")
 		w.WriteHeader(status)
 		w.Write(body)
-	}))
-	r.t.Cleanup(s.Close)
-	return s.URL
+	}
 }
 
-func (r *httpRecorder) relay(addr string, in *http.Request, body []byte) (status int, answer []byte, err error) {
+func (r *httpRecorder) relay(addr string, in *http.Request, body []byte, header http.Header) (status int, answer []byte, err error) {
 	out, err := http.NewRequestWithContext(in.Context(), in.Method, "http://"+addr+in.RequestURI, bytes.NewReader(body))
 	if err != nil {
 		return 0, nil, err
@@ -93,6 +101,7 @@ func (r *httpRecorder) relay(addr string, in *http.Request, body []byte) (status
 		return 0, nil, err
 	}
 	defer resp.Body.Close()
+	maps.Copy(header, resp.Header)
 	answer, err = io.ReadAll(resp.Body)
 	return resp.StatusCode, answer, err
 }
@@ -138,9 +147,15 @@ func (r *httpRecorder) receive(key string) func(httpAnswer) {
 
 func (r *httpRecorder) settle(kind checker.ReceiptKind, length time.Duration, body []byte) func(httpAnswer) {
 	h := &r.history
-	var request struct{ Receipts []string }
+	var request struct {
+		Receipts []string
+		Reject   bool
+	}
 	if err := json.Unmarshal(body, &request); err != nil {
 		r.t.Errorf("%v %q: %v", kind, body, err)
+	}
+	if request.Reject {
+		kind = checker.ReceiptReject
 	}
 	first := len(h.Calls)
 	for _, text := range request.Receipts {

@@ -14,20 +14,34 @@ def note(what: str, job: mortarmq.Job) -> None:
     os.write(diary, f"{what} {job.text.split()[0]} {os.getpid()}\n".encode())
 
 
-def in_thread(job: mortarmq.Job) -> None:
+def begin(job: mortarmq.Job) -> None:
+    if job.text.endswith("retry") and job.attempt == 1:
+        raise mortarmq.RetryLater(0.1)
     note("start", job)
+
+
+def outcome(job: mortarmq.Job) -> str | None:
+    if job.text.endswith("reject"):
+        raise mortarmq.Reject(job.text)
+    return job.text if job.text.endswith("result") else None
+
+
+def in_thread(job: mortarmq.Job) -> str | None:
+    begin(job)
     try:
         job.sleep(int(job.text.split()[1]) / 1e9)
     finally:
         note("canceled" if job.cancelled else "end", job)
+    return outcome(job)
 
 
-async def in_task(job: mortarmq.Job) -> None:
-    note("start", job)
+async def in_task(job: mortarmq.Job) -> str | None:
+    begin(job)
     try:
         await asyncio.sleep(int(job.text.split()[1]) / 1e9)
     finally:
         note("canceled" if job.cancelled else "end", job)
+    return outcome(job)
 
 
 def echo(job: mortarmq.Job) -> object:

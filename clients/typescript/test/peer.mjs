@@ -5,14 +5,15 @@
 //   node peer.mjs publish QUEUE
 import { appendFileSync } from "node:fs";
 import { setTimeout as sleep } from "node:timers/promises";
-import { Client } from "mortarmq";
+import { Client, Reject, RetryLater } from "mortarmq";
 
 const [mode, name, file, concurrency, lease] = process.argv.slice(2);
 const queue = new Client().queue(name);
 
-// A job is "NUMBER NANOSECONDS".
+// A job is "NUMBER NANOSECONDS [OUTCOME]".
 async function diary(job) {
-  const [number, nanoseconds] = job.text().split(" ");
+  const [number, nanoseconds, outcome] = job.text().split(" ");
+  if (outcome === "retry" && job.attempt === 1) throw new RetryLater(100);
   const note = (event) => appendFileSync(file, `${event} ${number} ${process.pid}\n`);
   note("start");
   try {
@@ -22,6 +23,8 @@ async function diary(job) {
     throw error;
   }
   note("end");
+  if (outcome === "reject") throw new Reject(job.text());
+  return outcome === "result" ? job.text() : undefined;
 }
 
 if (mode === "diary") {
