@@ -75,10 +75,12 @@ class _Threads:
         self.hub: Hub | None = None  # logs in place of the courier
         self.courier: threading.Thread | None = None
         self.calls = unpatched("queue", "SimpleQueue")()
+        self.post: Post = lambda call, *args: self.calls.put(partial(call, *args))
         self._starting = unpatched("_thread", "allocate_lock")()
 
     def start(self) -> asyncio.AbstractEventLoop:
         with self._starting:
+            to_caller()  # finds gevent's hub, for the log
             if not self.courier and not is_green():
                 courier = threading.Thread(target=self._carry, name="mortarmq-courier", daemon=True)
                 courier.start()
@@ -110,9 +112,6 @@ class _Threads:
                 self.calls.get()()
             except BaseException:  # a callback must not end the courier
                 traceback.print_exc()
-
-    def post(self, call: Callable[..., object], *args: object) -> None:
-        self.calls.put(partial(call, *args))
 
 
 _threads = PerProcess(_Threads)
@@ -176,11 +175,13 @@ class Reply(Generic[T]):
     def __init__(self, future: asyncio.Future[T] | Future[T], post: Post | None = None) -> None:
         self.future = future
         self.abandoned = False  # the caller has stopped waiting
-        self.post: Post = post or to_caller()
-        if not isinstance(future, Future):
-            self.post = future.get_loop().call_soon_threadsafe
-        elif isinstance(self.post, Hub):
-            self.post.expect(future)
+        if isinstance(future, Future):
+            post = post or to_caller()
+            if isinstance(post, Hub):
+                post.expect(future)
+        else:
+            post = future.get_loop().call_soon_threadsafe
+        self.post: Post = post
 
     def send(self, outcome: T | BaseException) -> None:
         send_all([(self, outcome)])

@@ -17,7 +17,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from ._errors import ConflictError, UnavailableError, error_of
-from ._host import PerProcess, at_exit, forks_unsafely
+from ._host import PerProcess, at_exit
 from ._http import back_off, in_halves
 from ._loop import Mailbox, Reply, block_on, io_loop, is_running, send_all, spawn, wait_for_courier
 from ._values import JSON, to_json
@@ -44,7 +44,7 @@ class Publisher:
     """Publishes to one queue. `add` is for any thread; all else runs on the I/O loop."""
 
     def __init__(self, post: Callable[..., Awaitable[JSON]], timeout: float) -> None:
-        self._outbox = outboxes.get()
+        self.outbox = _outboxes.get()
         self._post = post
         self._timeout = timeout
         self._id_field = "retry_id" if timeout <= _RETRY_ID_SECONDS else "id"
@@ -77,7 +77,7 @@ class Publisher:
     def _take(self, publish: _Publish) -> None:
         self._waiting.append(publish)
         if self._task is None:
-            self._outbox.busy.add(self)
+            self.outbox.busy.add(self)
             self._task = spawn(self._run())
 
     def _deadline(self, publish: _Publish) -> float:
@@ -95,7 +95,7 @@ class Publisher:
             if again:
                 await back_off(failures, self._deadline(again[0]))
         self._task, self._batch = None, []
-        self._outbox.busy.discard(self)
+        self.outbox.busy.discard(self)
 
     def _next_batch(self) -> list[_Publish]:
         batch: list[_Publish] = []
@@ -171,17 +171,12 @@ class Outbox:
             block_on(flush())
             wait_for_courier()
 
-    def flush_if_late(self) -> None:
-        """Wait now, if the I/O thread may not get to run later."""
-        if self.exiting or forks_unsafely():
-            self.flush()
 
-
-outboxes = PerProcess(Outbox)
+_outboxes = PerProcess(Outbox)
 
 
 @atexit.register  # also here, in case the first publish comes from another such function
 def _flush_at_exit() -> None:
-    outbox = outboxes.get()
+    outbox = _outboxes.get()
     outbox.exiting = True
     outbox.flush()

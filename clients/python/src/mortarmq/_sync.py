@@ -11,11 +11,10 @@ from typing import Any, Concatenate, ParamSpec, TypeVar
 from typing_extensions import Self, Unpack
 
 from ._async import AsyncClient, AsyncJobHandle, AsyncQueue
-from ._host import PerProcess
+from ._host import PerProcess, forks_unsafely
 from ._http import ClientOptions
 from ._info import JobInfo, State
 from ._loop import Reply, block_on, log, to_application, wait_for_courier
-from ._publisher import outboxes
 from ._runner import Handler
 from ._values import JSON, PublishOptions, publish_line
 from ._worker import Worker, WorkerOptions
@@ -94,15 +93,16 @@ class Queue:
         line = publish_line(value, options)
         future: Future[JobHandle] = Future()
         future.set_running_or_notify_cancel()
+        publisher = self._async._publisher()
         self._submits.get().acquire()
         try:
-            reply = Reply(future, to_application())
-            self._async._publisher().add(line, reply, self._published)
+            publisher.add(line, Reply(future, to_application()), self._published)
         except BaseException:
             self._submits.get().release()
             raise
         future.add_done_callback(self._submitted)
-        outboxes.get().flush_if_late()
+        if publisher.outbox.exiting or forks_unsafely():  # the I/O thread may not run later
+            publisher.outbox.flush()
         return future
 
     def _submitted(self, future: Future[JobHandle]) -> None:

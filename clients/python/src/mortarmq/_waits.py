@@ -7,6 +7,7 @@ A broker of 0.4.0 cannot do that, so there they look their jobs up now and then.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import math
 import time
 from collections.abc import Callable, Coroutine
@@ -23,7 +24,8 @@ _WAIT_SECONDS = 20
 _POLLS_MAX = 16
 _POLLS_UNSHARED_MAX = 128
 _LOOKUPS_MAX = 32
-_LOOKUPS_PER_SECOND = 500
+_LOOKUPS_PER_SECOND = 250
+_YOUNG_SECONDS = 0.3
 _ROUND_JOBS_MAX = 1000
 # A younger round is not merged into another, because its answer may be on its way.
 _ROUND_SECONDS_MIN = 1
@@ -52,6 +54,7 @@ class Waits:
         self._open: dict[asyncio.Future[JobInfo], float] = {}  # since when
         self._polls = 0
         self._lookups = asyncio.Semaphore(_LOOKUPS_MAX)
+        self._old_lookups = asyncio.Semaphore(_LOOKUPS_MAX // 8)
         self._rounds: dict[str, list[_Round]] = {}  # by queue, the newest last
         self._round_jobs_max = _ROUND_JOBS_MAX
         self._unshared_until = 0.0
@@ -89,10 +92,7 @@ class Waits:
             elif shares:
                 info = await self._share(queue, id)
             else:
-                # Most jobs end soon, so a young wait asks more often.
-                longest = max(len(self._open) / _LOOKUPS_PER_SECOND, 1)
-                await asyncio.sleep(min((time.monotonic() - began) / 2 + longest / 20, longest))
-                info = await self._look_up(queue, id)
+                info = await self._look_up_later(queue, id, time.monotonic() - began)
             if info and info.has_ended:
                 return info
 
@@ -113,6 +113,13 @@ class Waits:
     async def _look_up(self, queue: str, id: str, **options: float) -> JobInfo:
         async with self._lookups:
             return JobInfo._read(await self._request("GET", queue, id, **options))
+
+    async def _look_up_later(self, queue: str, id: str, age: float) -> JobInfo:
+        # Most jobs end soon. So a young wait asks more often, and old ones leave it room.
+        longest = max(len(self._open) / _LOOKUPS_PER_SECOND, 1)
+        await asyncio.sleep(min(age + longest / 20, longest))
+        async with self._old_lookups if age > _YOUNG_SECONDS else contextlib.nullcontext():
+            return await self._look_up(queue, id)
 
     async def _poll(self, queue: str, id: str) -> JobInfo:
         self._polls += 1
