@@ -43,29 +43,31 @@ func TestJobNames(t *testing.T) {
 // retry_keeps_name they take turns, and no publish joins them.
 func TestRetryKeepsName(t *testing.T) {
 	for _, letters := range []string{"", "letters"} {
-		c := start(t)
-		c.makeQueue("letters")
-		c.do("PUT", "/v1/topics/q", `{"queue": true, "dead_letter_topic": "`+letters+`"}`).ok()
-		var dead []string
-		for range 4 {
-			dead = append(dead, c.post("q/messages?name=n", "old").get("job"))
-			c.post("q/nack", strings.Replace(c.take(""), "]", `], "reject": true`, 1)).has("failed", "0")
-		}
-		if warning := c.post("q/jobs/"+dead[0]+"/retry", "").get("warning"); !strings.Contains(warning, "retry_keeps_name") {
-			t.Errorf("the warning is %q", warning)
-		}
-		c.post("q/ack", c.take("")).has("failed", "0")
+		t.Run("to "+letters, func(t *testing.T) {
+			c := start(t)
+			c.makeQueue("letters")
+			c.do("PUT", "/v1/topics/q", `{"queue": true, "dead_letter_topic": "`+letters+`"}`).ok()
+			var dead []string
+			for range 4 {
+				dead = append(dead, c.post("q/messages?name=n", "old").get("job"))
+				c.post("q/nack", strings.Replace(c.take(""), "]", `], "reject": true`, 1)).has("failed", "0")
+			}
+			if warning := c.post("q/jobs/"+dead[0]+"/retry", "").get("warning"); !strings.Contains(warning, "retry_keeps_name") {
+				t.Errorf("the warning is %q", warning)
+			}
+			c.post("q/ack", c.take("")).has("failed", "0")
 
-		c.do("PATCH", "/v1/topics/q", `{"settings": {"retry_keeps_name": true}}`).ok()
-		c.post("q/jobs/retry?state=dead", "").has("changed", "3", "warning", "")
-		c.do("GET", "/v1/topics/q/jobs?name=n", "").has("job", c.job(dead[1]).get("successor"), "state", "ready")
-		c.post("q/messages?name=n", "new").has("deduplicated", "false")
-		for range 4 {
-			receipt := c.post("q/receive?max=10", "").has("items.#", "1").get("items.0.receipt")
-			c.post("q/receive", "").has("items.#", "0")
-			c.post("q/ack", `{"receipts": ["`+receipt+`"]}`).has("failed", "0")
-		}
-		c.do("GET", "/v1/topics/q/jobs", "").has("items.#", "0")
+			c.do("PATCH", "/v1/topics/q", `{"settings": {"retry_keeps_name": true}}`).ok()
+			c.post("q/jobs/retry?state=dead", "").has("changed", "3", "warning", "")
+			c.do("GET", "/v1/topics/q/jobs?name=n", "").has("job", c.job(dead[1]).get("successor"), "state", "ready")
+			c.post("q/messages?name=n", "new").has("deduplicated", "false")
+			for range 4 {
+				receipt := c.post("q/receive?max=10", "").has("items.#", "1").get("items.0.receipt")
+				c.post("q/receive", "").has("items.#", "0")
+				c.post("q/ack", `{"receipts": ["`+receipt+`"]}`).has("failed", "0")
+			}
+			c.do("GET", "/v1/topics/q/jobs", "").has("items.#", "0")
+		})
 	}
 }
 

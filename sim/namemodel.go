@@ -138,8 +138,8 @@ func (q *queueWatch) nameOfNew(v machine.View, m *jobModel, o *op.Op) string {
 	if o.Origin.Group != m.group.id || m.group.setting(op.SettingRetryKeepsName) == 0 {
 		return ""
 	}
-	// A reset of a dead-letter queue brings back letters whose jobs were retried
-	// or forgotten.
+	// A reset of a dead-letter queue brings back letters whose jobs were
+	// retried or forgotten.
 	if letters := q.groups[o.Group]; o.Kind == op.KindMove && letters != nil && letters.models[o.Partition].resets > 0 {
 		return v.JobName(m.group.id, m.partition, op.Sequence(len(m.jobs)))
 	}
