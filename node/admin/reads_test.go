@@ -27,7 +27,8 @@ func TestReads(t *testing.T) {
 		return client.Release(errBad)
 	})
 	const (
-		groupKeys     = "assignment_epoch blocked dead delayed given_up group in_flight kind lag members membership_epoch ready receives retrying runnable state topic"
+		groupKeys = "assignment_epoch blocked dead delayed given_up group in_flight kind lag members membership_epoch ready receives " +
+			"retrying runnable state topic"
 		partitionKeys = "assignment_epoch blocked dead delayed floor in_flight lag last_seq member oldest_delivery_ms ownership_epoch partition ready retrying"
 		commonKeys    = "partition producer_id producer_seq reason sequence source_partition source_sequence state text time"
 	)

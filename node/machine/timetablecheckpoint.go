@@ -2,7 +2,6 @@ package machine
 
 import (
 	"fmt"
-	"maps"
 
 	"github.com/mortarmq/mortarmq/node/op"
 )
@@ -126,7 +125,11 @@ func (m *Machine) checkTimetables() error {
 			bytes += s.bytes()
 		}
 	}
-	if !maps.Equal(recounted.shares, ts.shares) {
+	same := len(recounted.shares) == len(ts.shares)
+	for user, share := range recounted.shares { // order-free: only compares
+		same = same && ts.shares[user] == share
+	}
+	if !same {
 		return fmt.Errorf("machine: the shares of schedules are %v, and %v counted", recounted.shares, ts.shares)
 	}
 	if count != ts.count || bytes != ts.bytes || ts.fronts.count != len(ts.byTopic) {

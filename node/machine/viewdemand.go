@@ -11,7 +11,7 @@ const (
 	// demandKeysMax bounds the keys that Startable looks at.
 	demandKeysMax = 256
 	// demandMillis is how far Startable looks ahead under a rate. A group that
-	// works at its rate has no room at nearly any instant, but needs its workers.
+	// works at its rate seldom has room, but still needs its workers.
 	demandMillis = 1000
 )
 
