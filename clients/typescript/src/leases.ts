@@ -80,7 +80,7 @@ export class Leases implements Neighbour {
   #interrupt = new AbortController();
   #receiving = false;
   /** A repeat with the same id gets the jobs of an answer that was lost. */
-  #receiveId = randomUUID();
+  #request: { id: string; since: number } | undefined;
   /** The receipt of the suspect that runs with the turn. */
   #suspect: string | undefined;
   /** That of the latest delivery. It follows the queue's setting. */
@@ -183,11 +183,12 @@ export class Leases implements Neighbour {
 
   async #receive(waitMillis: number, signal: AbortSignal): Promise<Delivery[]> {
     const { path, group, worker, leaseMillis } = this.#options;
+    const request = (this.#request ??= { id: randomUUID(), since: performance.now() });
     const query = { group, worker, max: this.#room(), lease: leaseMillis && `${leaseMillis}ms` };
     // The short timeout only brings an outage into the log soon.
-    const call = { expect: "items", query, idempotencyKey: this.#receiveId, waitMillis, timeoutMillis: 3000, answerMillis: waitMillis + 20_000, signal };
+    const call = { expect: "items", query, idempotencyKey: request.id, waitMillis, timeoutMillis: 3000, answerMillis: waitMillis + 20_000, signal };
     const { items } = await this.#transport.call<{ items: Delivery[] }>("POST", `${path}/receive`, call);
-    this.#receiveId = randomUUID();
+    this.#request = undefined;
     if (items.length === 0) return items;
     this.#ticker ??= setInterval(() => this.#tick(), 50);
     const since = performance.now();
@@ -195,7 +196,17 @@ export class Leases implements Neighbour {
     this.#renewAt = Math.min(this.#held.size > 0 ? this.#renewAt : Infinity, since + this.#renewMillis());
     this.#running += items.length;
     for (const d of items) this.#held.set(d.receipt, { job: d.job, since, state: "running" });
-    return items;
+    // The answer may have been under way for so long that another worker has the jobs.
+    return since - request.since > this.#leaseMillis / 2 ? this.#confirm(items, signal) : items;
+  }
+
+  /** Renews leases before their jobs start, and returns the jobs that are still to run here. */
+  async #confirm(deliveries: Delivery[], signal: AbortSignal): Promise<Delivery[]> {
+    const receipts = deliveries.map((d) => d.receipt);
+    while (!signal.aborted && !(await this.#renew(receipts, signal))) await sleep(100);
+    const isOurs = (d: Delivery) => this.#held.get(d.receipt)?.state === "running";
+    this.#release(deliveries.filter((d) => !isOurs(d)));
+    return deliveries.filter(isOurs);
   }
 
   /** A suspect may have killed its last workers. It runs alone, so that no other job loses an attempt. */
@@ -265,9 +276,11 @@ export class Leases implements Neighbour {
     void Promise.all(requests).then(() => (renewal.pending = false));
   }
 
-  async #renew(receipts: string[]): Promise<void> {
+  /** Reports whether a broker has answered for every receipt. */
+  async #renew(receipts: string[], signal: AbortSignal = this.#ending.signal): Promise<boolean> {
     const toBody = (part: string[]) => ({ receipts: part, lease: `${this.#leaseMillis}ms` });
-    const errors = await this.#post("extend", receipts, toBody, { timeoutMillis: this.#renewMillis(), answerMillis: 8000 });
+    const errors = await this.#post("extend", receipts, toBody, { timeoutMillis: this.#renewMillis(), answerMillis: 8000, signal });
+    if (signal.aborted) return false;
     if (errors.includes(undefined)) this.#renewals++;
     for (const [i, receipt] of receipts.entries()) {
       const lease = this.#held.get(receipt);
@@ -284,6 +297,7 @@ export class Leases implements Neighbour {
         this.#send({ kind: "abort", receipt, code: "LEASE_LOST", message: `the lease is lost: ${error.message}` });
       }
     }
+    return !errors.some((error) => error instanceof UnavailableError);
   }
 
   #accept(outcomes: Outcome[]): void {
@@ -350,7 +364,7 @@ export class Leases implements Neighbour {
 
   /** Returns the error of each item. A batch that is too large for a proxy is sent in halves. */
   async #post<T>(action: string, batch: T[], toBody: (part: T[]) => object, patience: Partial<Call>): Promise<(MortarMQError | undefined)[]> {
-    const call = { ...patience, expect: batch.length, body: toBody(batch), signal: this.#ending.signal };
+    const call = { signal: this.#ending.signal, ...patience, expect: batch.length, body: toBody(batch) };
     try {
       const { items } = await this.#transport.call<Outcomes>("POST", `${this.#options.path}/${action}`, call);
       return items.map((item) => item.error && fromWire(item.error));

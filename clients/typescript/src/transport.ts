@@ -232,5 +232,5 @@ function asOutage(error: MortarMQError, served: boolean): UnavailableError | und
   // At the first contact these point to a wrong scheme, token or authority.
   const isMisconfigured = !served && (error instanceof AuthError || error.status === 400);
   if (isTooLarge || isMisconfigured) return undefined;
-  return unavailable(error, true);
+  return unavailable(error, isForeign(error));
 }
