@@ -9,6 +9,7 @@ import (
 	"maps"
 	"net/http"
 	"net/url"
+	"path"
 	"slices"
 	"strconv"
 	"strings"
@@ -95,7 +96,7 @@ func parseSignature(r *http.Request) (*signature, error) {
 	}
 	s.headers = strings.Split(headers, ";")
 	if s.date, err = time.Parse(dateLayout, date); date == "" {
-		s.date, err = http.ParseTime(r.Header.Get("Date"))
+		s.date, err = parseDate(r.Header.Get("Date"))
 	}
 
 	switch {
@@ -115,6 +116,26 @@ func parseSignature(r *http.Request) (*signature, error) {
 		return nil, incompleteSignature.with("SignedHeaders names a header twice.")
 	}
 	return s, nil
+}
+
+// parseDate reads the header Date. botocore ends it in -0000, not in GMT.
+func parseDate(text string) (time.Time, error) {
+	if t, err := time.Parse(time.RFC1123Z, text); err == nil {
+		return t, nil
+	}
+	return http.ParseTime(text)
+}
+
+// signedPaths returns the forms in which a caller may have signed a path. Most
+// SDKs remove "//", "." and ".." first, and some sign it as they send it. Both
+// forms name one queue, or else the one that was sent names none.
+func signedPaths(u *url.URL) []string {
+	sent := cmp.Or(u.EscapedPath(), "/")
+	normal := path.Clean(sent)
+	if normal != "/" && strings.HasSuffix(sent, "/") {
+		normal += "/"
+	}
+	return slices.Compact([]string{normal, sent})
 }
 
 // partOf returns the value behind a name in the header Authorization.
@@ -140,8 +161,8 @@ func (s *signature) checkDate(now time.Time) error {
 }
 
 // canonicalRequest returns the text that the caller has signed, if it has sent
-// r to host.
-func (s *signature) canonicalRequest(r *http.Request, host string, bodyDigest [sha256.Size]byte) []byte {
+// r to host and uri.
+func (s *signature) canonicalRequest(r *http.Request, host, uri string, bodyDigest [sha256.Size]byte) []byte {
 	escape := func(text string) string { return strings.ReplaceAll(url.QueryEscape(text), "+", "%20") }
 	escaped := map[string][]string{}
 	for name, values := range s.query {
@@ -155,9 +176,9 @@ func (s *signature) canonicalRequest(r *http.Request, host string, bodyDigest [s
 			pairs = append(pairs, name+"="+value)
 		}
 	}
-	path := strings.ReplaceAll(escape(cmp.Or(r.URL.EscapedPath(), "/")), "%2F", "/") // escaped twice, for all services but S3
+	uri = strings.ReplaceAll(escape(uri), "%2F", "/") // escaped twice, for all services but S3
 
-	text := fmt.Appendf(nil, "%s\n%s\n%s\n", r.Method, path, strings.Join(pairs, "&"))
+	text := fmt.Appendf(nil, "%s\n%s\n%s\n", r.Method, uri, strings.Join(pairs, "&"))
 	for _, name := range s.headers {
 		var values []string
 		for _, value := range r.Header.Values(name) {
@@ -210,9 +231,11 @@ func Verify(r *httpio.Request, key access.Key, now time.Time) error {
 	}
 	digest := sha256.Sum256(body)
 	for _, host := range hosts {
-		if hmac.Equal([]byte(s.value), []byte(s.sign(key.Secret, s.canonicalRequest(r.Request, host, digest)))) {
-			r.Verified()
-			return nil
+		for _, uri := range signedPaths(r.URL) {
+			if hmac.Equal([]byte(s.value), []byte(s.sign(key.Secret, s.canonicalRequest(r.Request, host, uri, digest)))) {
+				r.Verified()
+				return nil
+			}
 		}
 	}
 	return wrongSignature.with("The request signature we calculated does not match the signature you provided. "+

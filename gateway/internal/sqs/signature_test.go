@@ -95,6 +95,27 @@ func TestSignature(t *testing.T) {
 	}
 }
 
+// Goal: a path may be signed normalized or as it is sent, and with the header
+// Date as botocore writes it.
+func TestSignedPathAndDate(t *testing.T) {
+	for path, value := range map[string]string{
+		"//":                       "bbb150f720d428c5db0b3449f01271b3c16818e055e35afa50f6a9fb897d0623",
+		"//000000000000/./x/../q/": "e966e2eca7f56fa65f93759a30f7a8fef4c827386b71f3cd60b986635aeeb88a",
+		"//000000000000/q":         "89dd4e32e1adf50e9aaa05161d07679932ef5f98b37e90131a20a531027d2529", // as it is sent
+	} {
+		r := httptest.NewRequest("POST", "http://mq:7180"+path, nil)
+		r.Header.Set("Date", "Fri, 02 Jan 2026 03:04:05 -0000")
+		r.Header.Set("Authorization", "AWS4-HMAC-SHA256 Credential=shop-1/20260102/eu-west-1/sqs/aws4_request, SignedHeaders=date;host, Signature="+value)
+		if err := verify(r, testKey, 0); err != nil {
+			t.Errorf("%s: %v", path, err)
+		}
+		r.URL.Path += "/../other"
+		if verify(r, testKey, 0) == nil {
+			t.Errorf("the signature of %s holds for another queue", path)
+		}
+	}
+}
+
 // Goal: bodies whose signature is not checked yet get half of the port's
 // memory, and give it back.
 func TestUnverifiedBodies(t *testing.T) {
@@ -121,7 +142,7 @@ func TestUnverifiedUntilEnd(t *testing.T) {
 		r := &httpio.Request{Request: signedRequest(), W: httptest.NewRecorder(), Limits: limits}
 		r.Body, r.ContentLength = io.NopCloser(strings.NewReader(body)), int64(len(body))
 		s, _ := parseSignature(r.Request) // TestSignature shows that it can
-		right := s.sign(secret, s.canonicalRequest(r.Request, r.Host, sha256.Sum256([]byte(body))))
+		right := s.sign(secret, s.canonicalRequest(r.Request, r.Host, signedPaths(r.URL)[0], sha256.Sum256([]byte(body))))
 		r.Header.Set("Authorization", strings.Replace(authorization, s.value, right, 1))
 		return r, Verify(r, testKey, signedAt)
 	}
