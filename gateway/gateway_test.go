@@ -408,3 +408,29 @@ func TestAddressInUse(t *testing.T) {
 		}
 	}
 }
+
+// Goal: a limit is refused by its name, without a wait if only an operator can
+// lift it. However often the port tries, the request has one line of audit.
+func TestLimitsAreNamed(t *testing.T) {
+	t.Parallel()
+	audited := func(n *node, action string, want int) {
+		t.Helper()
+		if got := strings.Count(n.log.String(), `action="`+action); got != want {
+			t.Errorf("%d lines for %s", got, action)
+		}
+	}
+	n := startNode(t, server.Options{HTTPHold: time.Hour}, map[string]string{"max_topics": "1", "format_version": "4"})
+	n.http.Timeout = time.Minute
+	n.makeQueue("q")
+	n.do("PUT", "/v1/topics/second", "").refused(409, "QUOTA_EXCEEDED", "max_topics")
+	audited(n, "PUT /v1/topics/second", 1)
+	n.sqs("CreateQueue", "", object{"QueueName": "third"}).fault("OverLimit", "max_topics")
+	n.do("PUT", "/v1/topics/q/schedules/s", `{"cron": "0 0 1 1 *"}`).refused(503, "METADATA_READ_ONLY", "format version 5")
+	audited(n, "PUT /v1/queues/q/schedules/s", 1)
+
+	n = startNode(t, server.Options{HTTPHold: 2 * time.Second}, map[string]string{"max_delayed": "1"})
+	eventually(t, "a refusal names max_delayed", func() bool {
+		n.do("PUT", "/v1/topics/q", `{"queue": true}`)
+		return strings.Contains(n.do("POST", "/v1/topics/q/messages?delay=1h", "x").get("message"), "max_delayed")
+	})
+}

@@ -1,6 +1,8 @@
 package core
 
 import (
+	"strings"
+
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -142,6 +144,11 @@ func (d *directory) callRefused(k *declareCall, err Err, info wire.CodeInfo) {
 		k.uncertain = true
 	}
 	repeat := info.Retry == wire.RetryBackoff || info.Retry == wire.RetryLeader
+	// Only an operator lifts a limit of topics, partitions or groups. But the
+	// memory of groups comes back as messages are settled.
+	if err.Code == wire.CodeQuotaExceeded {
+		repeat = strings.HasPrefix(err.Message, "groups_max_bytes")
+	}
 	repeat = repeat || k.topic != nil && err.Code != wire.CodeUnknownTopic && err.Code != wire.CodeNotPermitted // the users of the topic need an answer
 	if !k.abandoned && repeat && !formatStaysOld(&err, k.failures) {
 		k.failures++

@@ -2,6 +2,7 @@ package admin
 
 import (
 	"net/http"
+	"strings"
 	"sync"
 	"time"
 )
@@ -30,6 +31,11 @@ func (h *handler) audited(user string, next http.HandlerFunc) http.HandlerFunc {
 			badRequest("the URI of a change may have %d bytes", changeURIMax).reply(answer)
 		} else {
 			next(answer, r)
+		}
+		// The HTTP port repeats such a request many times, and logs it when it
+		// gives up. A caller cannot choose its RemoteAddr.
+		if answer.deferred && strings.Contains(r.RemoteAddr, " over HTTP") {
+			return
 		}
 		line := []any{"user", user, "from", r.RemoteAddr, "action", r.Method + " " + uri + answer.body, "result", http.StatusText(answer.status)}
 		if answer.status == http.StatusBadRequest || answer.status == http.StatusForbidden {
@@ -90,8 +96,9 @@ func (rs *refusalRates) admit(user string, now time.Time) (skipped int, ok bool)
 // statusWriter keeps the status of an answer.
 type statusWriter struct {
 	http.ResponseWriter
-	status int
-	body   string // what the request's body asks for
+	status   int
+	body     string // what the request's body asks for
+	deferred bool   // the answer is a failure for which isDeferral holds
 }
 
 func (s *statusWriter) Unwrap() http.ResponseWriter { return s.ResponseWriter }

@@ -13,6 +13,7 @@ import (
 // failure is a reply that reports an error.
 type failure struct {
 	status int
+	code   wire.Code
 	Error
 }
 
@@ -38,7 +39,7 @@ func newFailure(code wire.Code, text string) *failure {
 	case wire.CodeAuthFailed:
 		status = http.StatusUnauthorized
 	}
-	return &failure{status, Error{Code: fmt.Sprintf("%04X", uint16(code)), Name: code.String(), Message: text}}
+	return &failure{status, code, Error{Code: fmt.Sprintf("%04X", uint16(code)), Name: code.String(), Message: text}}
 }
 
 // badRequest returns the failure of a malformed request.
@@ -51,7 +52,20 @@ func (f *failure) isGone() bool {
 	return f.status == http.StatusNotFound || f.status == http.StatusForbidden
 }
 
-func (f *failure) reply(w http.ResponseWriter) { reply(w, f.status, f.Error) }
+// isDeferral reports whether the request has certainly had no effect, and is
+// told to come again.
+func (f *failure) isDeferral() bool {
+	info, _ := f.code.Info()
+	comeAgain := f.status == http.StatusTooManyRequests || f.status == http.StatusServiceUnavailable
+	return comeAgain && !f.Partial && info.Outcome != wire.OutcomeUnknown
+}
+
+func (f *failure) reply(w http.ResponseWriter) {
+	if s, ok := w.(*statusWriter); ok {
+		s.deferred = f.isDeferral()
+	}
+	reply(w, f.status, f.Error)
+}
 
 func reply(w http.ResponseWriter, status int, body any) {
 	beginJSON(w, status)

@@ -2,10 +2,12 @@ package service
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"io"
 	"net/http"
+	"strings"
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
@@ -21,12 +23,25 @@ const (
 	streamSlots  = 4
 
 	adminPause = 50 * time.Millisecond
+	// oldFormatAttempts cover the moment in which a new cluster raises its
+	// format version. A pinned one lasts until an operator acts.
+	oldFormatAttempts = 10
 )
 
 // slots bound the calls of the admin handler that are under way.
 type slots struct {
 	taken chan struct{}
 	progress
+}
+
+// take waits for a slot. It returns false if ctx ends first.
+func (s *slots) take(ctx context.Context) bool {
+	select {
+	case s.taken <- struct{}{}:
+		return true
+	case <-ctx.Done():
+		return false
+	}
 }
 
 // Whether a call may be repeated when its outcome is unknown.
@@ -44,38 +59,53 @@ func ask[T any](ctx context.Context, c Caller, repeat bool, call func(context.Co
 	if c.Stream {
 		slots = &c.streamSlots
 	}
-	defer func() {
-		// An attempt that the deadline has cut short may report anything.
-		if err != nil && ctx.Err() != nil && isTransient(err) && slots.isRecent(c.options.Timeout) {
-			err = Overloaded(errors.Is(err, client.ErrOutcomeUnknown))
-		}
-	}()
-	a, err := admin.New(admin.Options{Token: c.Token, Transport: inProcess{c.options.Admin, c.from()}, RetryTimeout: time.Nanosecond})
+	port := &inProcess{handler: c.options.Admin, caller: c.from()}
+	a, err := admin.New(admin.Options{Token: c.Token, Transport: port, RetryTimeout: time.Nanosecond})
 	if err != nil {
 		return body, err
 	}
-	for {
-		select {
-		case slots.taken <- struct{}{}:
-		case <-ctx.Done():
-			return body, context.Cause(ctx)
-		}
+	var refusal *client.Error // of the attempt before
+	for attempt := 1; slots.take(ctx); attempt++ {
 		body, err = call(ctx, a)
 		<-slots.taken
-
 		if err == nil {
 			slots.note() // a refusal proves no quorum: this node may have given it
+			return body, nil
 		}
-		if err == nil || !isTransient(err) {
-			return body, err
+
+		unknown := errors.Is(err, client.ErrOutcomeUnknown)
+		if ctx.Err() != nil && refusal != nil {
+			// An attempt that the deadline has cut short may report anything.
+			err = &client.Error{Code: refusal.Code, Message: refusal.Message, Unknown: unknown || refusal.Unknown}
 		}
-		if !repeat && errors.Is(err, client.ErrOutcomeUnknown) {
-			return body, err
-		}
-		if !Sleep(ctx, adminPause) {
-			return body, err
+		refusal, _ = errors.AsType[*client.Error](err)
+		staysOld := attempt >= oldFormatAttempts && needsNewerFormat(refusal)
+		if !isTransient(err) || staysOld || unknown && !repeat || !Sleep(ctx, adminPause) {
+			break
 		}
 	}
+
+	err = cmp.Or(err, context.Cause(ctx))
+	unknown := errors.Is(err, client.ErrOutcomeUnknown)
+	if ctx.Err() != nil && isTransient(err) && !namesLimit(err) && slots.isRecent(c.options.Timeout) {
+		err = Overloaded(unknown)
+	}
+	// The admin handler logs no attempt that it tells this port to repeat,
+	// unless that may have had an effect.
+	if port.deferred != "" && !unknown {
+		c.audit(port.deferred, http.StatusText(FailureOf(err).Status))
+	}
+	return body, err
+}
+
+func needsNewerFormat(e *client.Error) bool {
+	return e != nil && e.Code == wire.CodeMetadataReadOnly && strings.Contains(e.Message, "format version")
+}
+
+// namesLimit reports whether an error tells more than that time has run out.
+func namesLimit(err error) bool {
+	code, _ := client.CodeOf(err)
+	return code == wire.CodeRateLimited || code == wire.CodeStorageHighWatermark
 }
 
 // isTransient reports whether a request that failed may succeed in a moment.
@@ -83,6 +113,10 @@ func isTransient(err error) bool {
 	code, refused := client.CodeOf(err)
 	if !refused {
 		return true
+	}
+	// Unlike a publish, these requests meet quotas that an operator must lift.
+	if code == wire.CodeQuotaExceeded {
+		return false
 	}
 	info, _ := code.Info()
 	return info.Retry == wire.RetryBackoff || info.Retry == wire.RetryLeader
@@ -92,9 +126,11 @@ func isTransient(err error) bool {
 type inProcess struct {
 	handler http.Handler
 	caller  string
+	// deferred is the last request, if it was a change and got 429 or 503.
+	deferred string
 }
 
-func (p inProcess) RoundTrip(r *http.Request) (_ *http.Response, err error) {
+func (p *inProcess) RoundTrip(r *http.Request) (_ *http.Response, err error) {
 	defer func() {
 		if v := recover(); v == http.ErrAbortHandler {
 			err = errors.New("the relay to the leader broke")
@@ -112,6 +148,10 @@ func (p inProcess) RoundTrip(r *http.Request) (_ *http.Response, err error) {
 
 	a := answer{header: http.Header{}, status: http.StatusOK}
 	p.handler.ServeHTTP(&a, in)
+	p.deferred = ""
+	if r.Method != http.MethodGet && (a.status == http.StatusTooManyRequests || a.status == http.StatusServiceUnavailable) {
+		p.deferred = r.Method + " " + in.RequestURI
+	}
 	return &http.Response{StatusCode: a.status, Status: http.StatusText(a.status), Header: a.header, Body: io.NopCloser(&a.Buffer), Request: r}, nil
 }
 

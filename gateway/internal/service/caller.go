@@ -26,18 +26,15 @@ func (c Caller) MaySomewhere(right access.Rights) bool {
 	return c.User == nil || slices.ContainsFunc(c.User.Rules, func(r access.Rule) bool { return r.Rights&right != 0 })
 }
 
-// from names the caller in the audit log.
+// from names the caller in the audit log. The admin handler knows the requests
+// of this port by it.
 func (c Caller) from() string { return c.Addr + " over HTTP" }
 
-// audit logs a change that went over a client connection. The broker's own line
-// cannot name the caller, because all callers with a token share a connection.
-func (c Caller) audit(action string, err error) {
-	user, result := access.Nobody, "OK"
+// audit logs a change for which the leader has no line with its caller.
+func (c Caller) audit(action, result string) {
+	user := access.Nobody
 	if c.User != nil {
 		user = c.User.Name
-	}
-	if err != nil {
-		result = FailureOf(err).Code.String()
 	}
 	c.options.Log.Info("audit", "user", user, "from", c.from(), "action", action, "result", result)
 }

@@ -22,8 +22,9 @@ type producer struct {
 }
 
 type refusal struct {
-	code wire.Code
-	at   time.Time
+	code    wire.Code
+	message string // names the limit, or is ""
+	at      time.Time
 }
 
 func (s *Service) openProducer(k key) (producer, error) {
@@ -31,8 +32,9 @@ func (s *Service) openProducer(k key) (producer, error) {
 	defer cancel()
 	last := new(atomic.Pointer[refusal])
 	options := client.ProducerOptions{MustExist: true, OnWait: func(reason error) {
-		code, _ := client.CodeOf(reason)
-		last.Store(&refusal{code, time.Now()})
+		if e, ok := errors.AsType[*client.Error](reason); ok {
+			last.Store(&refusal{e.Code, e.Message, time.Now()})
+		}
 	}}
 	for again := true; ; again = false {
 		c, err := s.clients.acquire(ctx, key{k.token, forPublishing})
@@ -145,12 +147,15 @@ func (s *Service) explain(p producer, err error) error {
 	code, refused := client.CodeOf(err)
 	// These two only say that an earlier message was refused.
 	if refused && code != wire.CodeSeqGap && code != wire.CodeSeqExpired {
-		p.refusal.Store(&refusal{code, time.Now()})
-		return err
+		renewed := &refusal{code: code, at: time.Now()}
+		if last := p.refusal.Load(); last != nil && last.code == code {
+			renewed.message = last.message // the error of a timeout has only the code
+		}
+		p.refusal.Store(renewed)
 	}
 	unknown := errors.Is(err, client.ErrOutcomeUnknown)
 	if last := p.refusal.Load(); last != nil && time.Since(last.at) < 2*s.options.Timeout {
-		return &client.Error{Code: last.code, Unknown: unknown}
+		return &client.Error{Code: last.code, Message: last.message, Unknown: unknown}
 	}
 	if s.publishes.isRecent(s.options.Timeout) {
 		return Overloaded(unknown)
