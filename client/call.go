@@ -30,6 +30,8 @@ type adminRequest struct {
 	body         any // is sent as JSON, unless it is nil
 	// idempotent lets a change be repeated when its outcome is unknown.
 	idempotent bool
+	// whenBusy, if set, is returned for BACKPRESSURE, in place of a repeat.
+	whenBusy error
 }
 
 // Call sends a request of the admin API to the leader, over the client's own
@@ -77,6 +79,9 @@ func (c *Client) callInto(ctx context.Context, r adminRequest, answer any) error
 		e.Unknown = unknown
 		if outcome.Err.Reason == core.ReasonCanceled {
 			return withContext(ctx, e)
+		}
+		if e.Code == wire.CodeBackpressure && r.whenBusy != nil {
+			return r.whenBusy
 		}
 		transient := outcome.Err.Reason == core.ReasonDisconnected || isPassing(e)
 		if !transient || unknown && !r.idempotent {
@@ -150,8 +155,11 @@ func isPassing(e *Error) bool {
 	if e.Code == wire.CodeMetadataReadOnly {
 		return !strings.Contains(e.Message, "format version")
 	}
+	if e.Code == wire.CodeBackpressure {
+		return !strings.HasPrefix(e.Message, "the answer is larger")
+	}
 	info, _ := e.Code.Info()
-	return info.Retry == wire.RetryLeader || e.Code == wire.CodeBackpressure
+	return info.Retry == wire.RetryLeader
 }
 
 func topicPath(name string) string { return "/v1/topics/" + escapeSegment(name) }

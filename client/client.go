@@ -35,6 +35,7 @@ type Client struct {
 	// older: a turn delivers the message, or handles the settlement before it.
 	turnAt atomic.Int64
 	waits  atomic.Int32 // calls of WaitJob that are open at the broker
+	polls  endPolls     // for all further ones
 
 	jobs                jobQueue
 	publishCallbacks    publishCallbacks

@@ -16,7 +16,7 @@ import (
 const MaxJobResult = wire.MaxJobResult
 
 // MaxWaits is how many calls of WaitJob a Client has open at the broker.
-// Further ones look their jobs up once a second. So waits never hold up other
+// Further ones share a call, five times a second. So waits never hold up other
 // calls.
 const MaxWaits = wire.MaxCallsPerConn * 3 / 4
 
@@ -70,7 +70,7 @@ func (c *Client) AckResults(ctx context.Context, jobs []Completion) []error {
 // These are the least times between two requests of a wait.
 const (
 	waitPause = 100 * time.Millisecond // a broker that stops answers at once
-	pollPause = time.Second
+	pollPause = time.Second            // of lookups, if the broker does not answer a poll
 )
 
 // WaitJob is Job, but returns only when the job has ended. That it is dead or
@@ -88,24 +88,35 @@ func (c *Client) WaitJob(ctx context.Context, queue, id string, opt JobOptions) 
 		return j, err
 	}
 	for {
-		r, pause := adminRequest{method: http.MethodGet}, pollPause
-		if c.waits.Add(1) <= MaxWaits {
-			r.query, pause = url.Values{"wait": {api.JobWaitMax.String()}}, waitPause
-		} else {
-			c.waits.Add(-1)
+		began, pause := time.Now(), waitPause
+		j, err := c.longPoll(ctx, queue, id, opt)
+		noRoom := errors.Is(err, errNoRoomToWait)
+		if noRoom {
+			j, err = c.Job(ctx, queue, id, opt)
 		}
-		next := time.After(pause)
-		j, err := c.callJob(ctx, r, queue, id, opt)
-		if r.query != nil {
-			c.waits.Add(-1)
-		}
-		// A broker of 0.4.0 says dead while an ack may still make the job done.
+		// Until its dead letter is written, an ack may still make a job done.
 		if err != nil || j.HasEnded() && (j.State != api.JobDead || j.Ended != "") {
 			return j, err
 		}
+		if noRoom && !c.polls.await(ctx, c, queueGroup{queue, opt.Group}, id) {
+			pause = pollPause
+		}
 		select {
-		case <-next:
+		case <-time.After(pause - time.Since(began)):
 		case <-ctx.Done(): // the next call says so
 		}
 	}
+}
+
+// errNoRoomToWait says that the client or the broker has its fill of waits.
+var errNoRoomToWait = errors.New("mortarmq: too many calls wait")
+
+// longPoll is one lookup that waits at the broker.
+func (c *Client) longPoll(ctx context.Context, queue, id string, opt JobOptions) (api.Job, error) {
+	defer c.waits.Add(-1)
+	if c.waits.Add(1) > MaxWaits {
+		return api.Job{}, errNoRoomToWait
+	}
+	r := adminRequest{method: http.MethodGet, query: url.Values{"wait": {api.JobWaitMax.String()}}, whenBusy: errNoRoomToWait}
+	return c.callJob(ctx, r, queue, id, opt)
 }

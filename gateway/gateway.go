@@ -60,6 +60,8 @@ type Options struct {
 	Origins []string
 	// MaxConnections bounds the connections, and the requests under way.
 	MaxConnections int
+	// MaxWaits bounds those of them that wait for jobs. Default 0: all may.
+	MaxWaits int
 	// BytesMax bounds the memory of large bodies and answers.
 	BytesMax int64
 	// Hold is how long a request waits for a leader. Default 15 s.
@@ -102,7 +104,7 @@ type api interface {
 
 // Serve serves on l until Drain or Close.
 func Serve(l *stdnet.TCPListener, o Options) *Server {
-	s := &Server{options: o, service: service.New(service.Options{Network: o.Network, Admin: o.Admin, Timeout: o.Hold, Log: o.Log})}
+	s := &Server{options: o, service: service.New(service.Options{Network: o.Network, Admin: o.Admin, Timeout: o.Hold, MaxWaits: o.MaxWaits, Log: o.Log})}
 	s.sqs.StoreUnenforced = o.SQSStoreUnenforced
 	s.limits.BytesMax = cmp.Or(o.BytesMax, BytesMax)
 	s.limits.Timeout = cmp.Or(o.Timeout, 10*time.Second)

@@ -6,11 +6,13 @@ import (
 	"encoding/json"
 	"fmt"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/testbroker"
 	"github.com/mortarmq/mortarmq/node/server"
 )
 
@@ -233,4 +235,35 @@ func TestWaitForLateAck(t *testing.T) {
 	c.do("GET", "/v1/topics/q/jobs", "").has("items.0.job", id)
 	c.post("q/ack", resultAck(receipt, "42", "")).has("failed", "0")
 	take().has("state", "done", "result", "42")
+}
+
+// Goal: under a memory limit the broker keeps fewer waits. The Go client gets
+// the ends of all its jobs all the same, and so does the HTTP port.
+func TestWaitsFitMemory(t *testing.T) {
+	t.Parallel()
+	n := startNode(t, server.Options{Limits: server.Limits{MemoryBytes: 256 << 20}}, nil)
+	n.makeQueue("q")
+	id, receipt := n.started()
+	var waits sync.WaitGroup
+	for range 3 {
+		cl := testbroker.Dial(t, n.ClientAddr(), "")
+		for range 600 {
+			waits.Go(func() {
+				if j, err := cl.WaitJob(t.Context(), "q", id, client.JobOptions{}); err != nil || j.State != "done" {
+					t.Error(j.State, err)
+				}
+			})
+		}
+	}
+	n.awaitJobWaits(1638)
+	take := n.waitFor(t, id)
+	n.job(id+"?wait=300ms").has("state", "running")
+	n.awaitJobWaits(1638)
+	n.post("q/ack", resultAck(receipt, "1", ""))
+	take().has("result", "1")
+	waits.Wait()
+}
+
+func (n *node) awaitJobWaits(want int) {
+	eventually(n.t, "the broker has its waits", func() bool { return strings.Contains(n.metrics(), fmt.Sprintln("mortarmq_job_waits", want)) })
 }

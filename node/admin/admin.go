@@ -63,6 +63,9 @@ type Options struct {
 	NoMetrics bool
 	// MaxConnections bounds the connections. Default ConnectionsMax.
 	MaxConnections int
+	// MaxWaits bounds the requests that wait for jobs. Default 0: only the node
+	// does.
+	MaxWaits int
 	// Relay, if set, passes requests on to other nodes, and brings theirs. It
 	// is that of the driver.
 	Relay *relay.Relay

@@ -3,6 +3,7 @@ package admin
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"net/http"
 	"time"
 
@@ -89,6 +90,11 @@ func (h *handler) jobEnds(w http.ResponseWriter, r *http.Request) {
 // awaitEnd fails only if too many wait. The next lookup finds any other fault.
 // Meanwhile a connection to the admin port may make room for a new one.
 func (h *handler) awaitEnd(ctx context.Context, q inspect.Query, wait time.Duration) (f *failure) {
+	waits := h.limits.waits.Add(1)
+	defer h.limits.waits.Add(-1)
+	if most := h.options.MaxWaits; most > 0 && waits > int64(most) {
+		return newFailure(wire.CodeBackpressure, fmt.Sprintf("the broker's memory limit lets %d requests wait for jobs: try again, or raise it", most))
+	}
 	ctx, cancel := context.WithTimeout(ctx, wait)
 	defer cancel()
 	q.Kind, q.Scope = inspect.QueryJobEnd, scopeOf(ctx)

@@ -3,6 +3,7 @@ package admin
 import (
 	"context"
 	"net/http"
+	"sync/atomic"
 	"time"
 
 	"github.com/mortarmq/mortarmq/internal/rarelog"
@@ -59,6 +60,7 @@ type limits struct {
 	hold     time.Duration // holdMin, different in tests
 	write    time.Duration // writeTimeout, shorter in tests
 	refusals refusalRates  // of the audit
+	waits    atomic.Int64  // requests that wait for jobs
 
 	wrongTokens rarelog.Warning
 }

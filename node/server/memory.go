@@ -6,6 +6,7 @@ import (
 	"log/slog"
 
 	"github.com/mortarmq/mortarmq/node"
+	"github.com/mortarmq/mortarmq/node/internal/operator"
 	"github.com/mortarmq/mortarmq/node/replica"
 )
 
@@ -16,6 +17,9 @@ const (
 	// The budgets shrink no further than for memoryMin. Smaller ones would
 	// disconnect clients that behave well.
 	memoryMin = 256 << 20
+	// waitBytes is what a wait for a job costs over HTTP: a connection, and the
+	// stacks of three goroutines.
+	waitBytes = 64 << 10
 )
 
 // budgetPercent returns how much of the default budgets fits into so many bytes
@@ -25,6 +29,16 @@ func budgetPercent(memory int64) int64 {
 		return 100
 	}
 	return max(memory, memoryMin) * 100 / memoryAmple
+}
+
+// maxWaits returns how many waits for jobs fit into two fifths of the memory,
+// or 0 if as many fit as the node takes.
+func maxWaits(memory int64) int {
+	fit := max(memory, memoryMin) / waitBytes * 2 / 5
+	if memory <= 0 || fit >= operator.WaitsMax {
+		return 0
+	}
+	return int(fit)
 }
 
 // fitMemory shrinks the budgets that only slow clients down when they are used
@@ -42,6 +56,7 @@ func fitMemory(c *node.Config, memory int64) {
 	c.Session.InputBytes = int(share(128 << 20))
 	c.Session.OutputBytes = int(share(128 << 20))
 	c.Session.AnswerBytes = int(share(64 << 20))
+	c.Session.MaxCalls = maxWaits(memory) * 3 / 2 // each has a stack, and waits must leave room for others
 	c.PendingBytesMax = int(share(replica.PendingBytesMax))
 	c.HeldBytesMax = share(256 << 20)
 }

@@ -95,6 +95,7 @@ func Open(c *config.Config, o Options) (*Server, error) {
 		Users: c.Users, TLS: c.AdminTLS, Expiries: c.Expiries, Log: o.Log, Relay: s.Relay(),
 		TokenDigests: c.TokenDigests, NoMetrics: !c.MetricsEnabled, MaxConnections: c.AdminMaxConnections,
 		LastBackupFile: lastBackupFile(c, &o), AnonymousRead: c.AdminAnonymousRead, Origins: c.HTTP.Origins,
+		MaxWaits: maxWaits(o.Limits.MemoryBytes),
 	}
 	s.Driver.ServeCalls(admin.Calls(s.Driver, adminOptions))
 	if httpPort != nil {

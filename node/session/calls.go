@@ -2,6 +2,7 @@ package session
 
 import (
 	"slices"
+	"strconv"
 
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/net"
@@ -10,11 +11,8 @@ import (
 	"github.com/mortarmq/mortarmq/wire"
 )
 
-// Limits of the open calls of all connections together.
-const (
-	callsMax     = 16_384 // leaves room beside the waits for jobs
-	callBytesMax = 32 << 20
-)
+// callBytesMax bounds the open calls of all connections together.
+const callBytesMax = 32 << 20
 
 // CallKind says what the driver is to do with a Call.
 type CallKind uint8
@@ -70,8 +68,8 @@ func (cs *connections) call(r request, payload []byte) {
 	case c.calls >= wire.MaxCallsPerConn:
 		r.refuse(wire.CodeBackpressure, "this connection has 1024 open calls: wait for their results")
 		return
-	case all.open >= callsMax || all.bytes >= callBytesMax:
-		r.refuse(wire.CodeBackpressure, "the broker has 16384 open calls, or 32 MiB of them: try again")
+	case all.open >= cs.cfg.MaxCalls || all.bytes >= callBytesMax:
+		r.refuse(wire.CodeBackpressure, "the broker has "+strconv.Itoa(cs.cfg.MaxCalls)+" open calls, or 32 MiB of them: try again")
 		return
 	default:
 		call := Call{Conn: c.ID(), ID: m.ID, From: c.remote, Method: string(m.Method), Target: string(m.Target), Body: slices.Clone(m.Body)}

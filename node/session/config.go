@@ -74,6 +74,9 @@ type Config struct {
 	Quorum bool
 	// Calls says that the driver serves calls (calls.go).
 	Calls bool
+	// MaxCalls bounds the open calls of all connections together. Default
+	// 16 384, which leaves room beside the waits for jobs.
+	MaxCalls int
 	// DeliveryMaxAttempts is told in SERVER_INFO; the machine has its own.
 	// Default: that of op.SettingAttempts.
 	DeliveryMaxAttempts uint16
@@ -112,6 +115,8 @@ func (c *Config) Validate() error {
 		return errors.New("session: StrangerBytes is below 0: use 0 for the default of 32 MiB")
 	case c.InputBytes < 0 || c.OutputBytes < 0:
 		return errors.New("session: InputBytes or OutputBytes is below 0: use 0 for the default of 128 MiB")
+	case c.MaxCalls < 0:
+		return errors.New("session: MaxCalls is below 0: use 0 for the default of 16384")
 	case c.AnswerBytes < 0:
 		return errors.New("session: AnswerBytes is below 0: use 0 for the default of 64 MiB")
 	case c.DeadLetterBytes < 0:
@@ -156,6 +161,9 @@ func (c Config) withDefaults() Config {
 	}
 	if c.OutputBytes == 0 {
 		c.OutputBytes = 128 << 20
+	}
+	if c.MaxCalls == 0 {
+		c.MaxCalls = 16_384
 	}
 	if c.AnswerBytes == 0 {
 		c.AnswerBytes = 64 << 20

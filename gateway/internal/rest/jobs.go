@@ -3,6 +3,7 @@ package rest
 import (
 	"bytes"
 	"encoding/json"
+	"errors"
 	"net/http"
 	"slices"
 	"strconv"
@@ -17,6 +18,9 @@ import (
 
 // answer replies with the result of a call.
 func (r request) answer(body any, err error) error {
+	if errors.Is(err, service.ErrTooManyWaits) {
+		r.W.Header().Set("Connection", "close") // an idle one would keep a third of what a wait takes
+	}
 	if err != nil {
 		return err
 	}

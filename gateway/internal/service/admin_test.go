@@ -82,3 +82,39 @@ func TestStreamsShareReads(t *testing.T) {
 		}
 	})
 }
+
+// Goal: a change that is held back until its time is over names the limit, also
+// if the deadline cuts an attempt short while others are served.
+func TestDeadlineKeepsReason(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var s *Service
+		s = New(Options{Admin: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			s.requestSlots.note()
+			body := `{"code": "4003", "name": "RATE_LIMITED", "message": "publishes_per_second"}`
+			if !Sleep(r.Context(), time.Second) {
+				body = `{"code": "000A", "name": "INTERNAL"}`
+			}
+			w.WriteHeader(http.StatusServiceUnavailable)
+			_, _ = io.WriteString(w, body)
+		})})
+		defer s.Close()
+		_, err := Caller{Service: s}.RunSchedule(t.Context(), "q", "s")
+		if f := FailureOf(err); f.Code != wire.CodeRateLimited || !f.Unknown || !strings.Contains(f.Message, "publishes_per_second") {
+			t.Errorf("%+v", f)
+		}
+	})
+}
+
+// Goal: a wait beyond the port's limit is refused, until another one has ended.
+func TestMaxWaits(t *testing.T) {
+	s := New(Options{MaxWaits: 1})
+	defer s.Close()
+	slot, _ := s.waits.enter(1)
+	if err := (Caller{Service: s}).WaitJobs(t.Context(), "q", "", nil, time.Minute, nil); FailureOf(err) != ErrTooManyWaits {
+		t.Error(err)
+	}
+	s.waits.leave(slot)
+	if _, ok := s.waits.enter(1); !ok {
+		t.Error("its place is not free again")
+	}
+}

@@ -86,6 +86,9 @@ func isOfOneJob(err error) bool {
 	return code == wire.CodeUnknownJob || code == wire.CodeMalformedPayload || code == wire.CodeInternal
 }
 
+// ErrTooManyWaits refuses a wait beyond Options.MaxWaits.
+var ErrTooManyWaits = Busy("as many requests wait for jobs as the broker's memory limit allows: try again, or wait for many jobs in one request")
+
 // longPoll calls poll with a context that ends after wait, or when the port
 // begins to close. It reports whether that came first, which is no error.
 //
@@ -95,7 +98,10 @@ func (c Caller) longPoll(ctx context.Context, wait time.Duration, poll func(cont
 	if wait == 0 {
 		return true, nil
 	}
-	slot := c.waits.enter()
+	slot, ok := c.waits.enter(c.options.MaxWaits)
+	if !ok {
+		return false, ErrTooManyWaits
+	}
 	defer c.waits.leave(slot)
 	ctx, cancel := context.WithTimeout(ctx, wait)
 	defer cancel()
@@ -114,21 +120,27 @@ func (c Caller) waitKey(slot int) key { return key{c.Token, "wait " + strconv.It
 type waitCounts struct {
 	mu    sync.Mutex
 	waits []int // of all tokens, for each client
+	total int
 }
 
-func (w *waitCounts) enter() (slot int) {
+func (w *waitCounts) enter(most int) (slot int, ok bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+	if most > 0 && w.total >= most {
+		return 0, false
+	}
+	w.total++
 	slot = slices.IndexFunc(w.waits, func(n int) bool { return n < client.MaxWaits })
 	if slot < 0 {
 		slot, w.waits = len(w.waits), append(w.waits, 0)
 	}
 	w.waits[slot]++
-	return slot
+	return slot, true
 }
 
 func (w *waitCounts) leave(slot int) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.waits[slot]--
+	w.total--
 }

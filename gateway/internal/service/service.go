@@ -50,7 +50,9 @@ type Options struct {
 	Admin http.Handler
 	// Timeout replaces DefaultTimeout, unless it is 0.
 	Timeout time.Duration
-	// Log gets the audit of deletes.
+	// MaxWaits bounds the requests that wait for jobs, unless it is 0.
+	MaxWaits int
+	// Log gets the lines of the audit that the leader cannot write.
 	Log *slog.Logger
 }
 
