@@ -179,28 +179,6 @@ func (l *copiedLog) hasHoles(file []byte) bool {
 	return false
 }
 
-// keptBehindHole returns the offsets of the records that stay in the file of a
-// segment, from its first record in a hole on.
-func (r *retentionWatch) keptBehindHole(file []byte) (offsets []int64) {
-	h, err := format.DecodeSegmentHeader(file)
-	if err != nil {
-		return nil
-	}
-	l, behindHole := r.log(h.Topic, h.Partition), false
-	for at := format.SegmentHeaderSize; l.gaps.sparse[h.Base]; {
-		rec, n, err := format.DecodeRecord(file[at:])
-		if err != nil {
-			break
-		}
-		if behindHole && !l.isGone(rec.Sequence) {
-			offsets = append(offsets, int64(at))
-		}
-		behindHole = behindHole || l.gaps.taken[rec.Sequence]
-		at += n
-	}
-	return offsets
-}
-
 // lackAlike reports whether two files of a segment were compacted equally far.
 // Only then are their bytes the same.
 func lackAlike(a, b []byte) bool {

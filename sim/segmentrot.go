@@ -5,6 +5,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/sim/plan"
 	"github.com/mortarmq/mortarmq/sim/prng"
@@ -12,7 +13,7 @@ import (
 )
 
 // segmentRot records the bits that faults have flipped in a cluster's segments.
-// Each segment is hit on at most one node, so the others can repair it.
+// Each record stays whole on at least one node, so all can be repaired.
 type segmentRot []flippedBit
 
 type flippedBit struct {
@@ -23,20 +24,81 @@ type flippedBit struct {
 }
 
 func injectSegmentRot(n *simNode, e *plan.Event) {
-	w, r := n.w, prng.New(e.Seed)
-	paths := slices.DeleteFunc(n.ownSegments(), func(path string) bool {
+	r := prng.New(e.Seed)
+	if e.On("crosswise") {
+		rotCrosswise(n, r)
+	} else if paths := n.wholeEverywhere(); len(paths) > 0 {
+		path := paths[r.Intn(len(paths))]
+		n.flipBit(path, r.Range(0, n.disk.Size(path)-1))
+	}
+}
+
+// wholeEverywhere returns the segments of n that all nodes have undamaged.
+func (n *simNode) wholeEverywhere() []string {
+	w := n.w
+	return slices.DeleteFunc(n.ownSegments(), func(path string) bool {
 		size := n.disk.Size(path)
 		return size == 0 || slices.ContainsFunc(w.rot, func(f flippedBit) bool { return f.path == path }) ||
 			slices.ContainsFunc(w.nodes, func(o *simNode) bool { return o.disk.Size(path) < size })
 	})
-	if len(paths) == 0 {
-		return
-	}
-	path := paths[r.Intn(len(paths))]
-	offset := r.Range(0, n.disk.Size(path)-1)
+}
+
+func (n *simNode) flipBit(path string, offset int64) {
+	w := n.w
 	w.rot = append(w.rot, flippedBit{n.disk, path, offset, n.disk.ReadFile(path)[offset]})
 	n.disk.Rot(path, offset, []byte{1})
 	w.Trace("a bit flips in %s at %d", path, offset)
+}
+
+// rotCrosswise waits for a segment with holes that no node has compacted. Then
+// it leaves n the only copy of a record, right behind one that n cannot read.
+func rotCrosswise(n *simNode, r *prng.Rand) {
+	w := n.w
+	losesCopy := func(e plan.Event) bool { return e.Kind.Beyond || e.Kind.Name == "wipe" }
+	if w.Quiesced || slices.ContainsFunc(w.Plan.Events, losesCopy) {
+		return
+	}
+	for _, path := range n.wholeEverywhere() {
+		file := n.disk.ReadFile(path)
+		offsets := n.keptBehindHole(file)
+		if len(offsets) == 0 || slices.ContainsFunc(w.nodes, func(o *simNode) bool { return !slices.Equal(o.disk.ReadFile(path), file) }) {
+			continue
+		}
+		at := offsets[r.Intn(len(offsets))]
+		n.flipBit(path, at-1)
+		for i, other := range w.nodes {
+			if other != n {
+				other.flipBit(path, at+int64(i)) // not the same byte: see isRightOn
+				// It loses its cache, and n has time for a checkpoint with the
+				// holes.
+				other.crash(crash{kind: simdisk.Kill, down: 3 * clock.Second, why: "kill"})
+			}
+		}
+		return
+	}
+	w.After(5*clock.Millisecond, func() { rotCrosswise(n, r) })
+}
+
+// keptBehindHole returns the offsets of the records that stay in the file of a
+// segment, from its first record in a hole on.
+func (n *simNode) keptBehindHole(file []byte) (offsets []int64) {
+	h, err := format.DecodeSegmentHeader(file)
+	if err != nil || n.process == nil {
+		return nil
+	}
+	gaps, behindHole := n.process.Machine().View().Gaps(h.Topic, h.Partition), false
+	for at := format.SegmentHeaderSize; ; {
+		rec, size, err := format.DecodeRecord(file[at:])
+		switch {
+		case err != nil:
+			return offsets
+		case gaps.Has(rec.Sequence):
+			behindHole = true
+		case behindHole:
+			offsets = append(offsets, int64(at))
+		}
+		at += size
+	}
 }
 
 // explains reports whether a line of a node's log names a segment that was hit.

@@ -38,6 +38,12 @@ type repair struct {
 	written int64
 	index   []byte // nil before its first record
 	indexed uint32
+	old     oldLayout
+}
+
+// size returns how many bytes the new file of the present segment has so far.
+func (g *repair) size() int64 {
+	return max(g.written+int64(len(g.buf)), format.SegmentHeaderSize)
 }
 
 // segment returns the segment of the repair's partition that begins with first.
@@ -75,6 +81,7 @@ func (m *Mender) advance() {
 		}
 		g.sparse = sparse
 		if hole, ok := sparse.Holes.Find(g.next); ok {
+			g.old.holes = append(g.old.holes, passedHole{hole, g.size()})
 			g.next, g.given = hole.Last+1, nil
 			continue
 		}
@@ -82,7 +89,7 @@ func (m *Mender) advance() {
 		if !ok {
 			return
 		}
-		if g.index != nil && sparse.Holes == "" && g.BeginsSegment(&rec, &g.header, g.written+int64(len(g.buf)), g.sized) {
+		if g.index != nil && sparse.Holes == "" && g.BeginsSegment(&rec, &g.header, g.size(), g.sized) {
 			m.write(true)
 			return
 		}
@@ -176,6 +183,7 @@ func (m *Mender) write(whole bool) {
 	m.do(func() {
 		g.written, g.buf = 0, nil
 		g.index, g.indexed = nil, 0
+		g.old = oldLayout{}
 		if g.next > g.Last {
 			m.repair, m.reload = repair{}, true
 		}

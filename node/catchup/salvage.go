@@ -2,17 +2,74 @@ package catchup
 
 import (
 	"cmp"
+	"encoding/binary"
 	"errors"
 	"fmt"
 
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/disk"
 	"github.com/mortarmq/mortarmq/node/format"
+	"github.com/mortarmq/mortarmq/node/op"
 )
 
+// oldLayout tells where the damaged file has a record. It has the layout of the
+// new file, plus those records in the holes that are not compacted away yet.
+type oldLayout struct {
+	holes []passedHole // that are left to measure
+	extra int64        // bytes that were found in the others
+}
+
+// passedHole is a hole that the new file leaves out at an offset.
+type passedHole struct {
+	op.Gap
+	offset int64
+}
+
+// offset returns where to read next, for the record that follows size bytes of
+// the new file.
+func (l *oldLayout) offset(size int64) int64 {
+	if len(l.holes) > 0 {
+		size = l.holes[0].offset
+	}
+	return size + l.extra
+}
+
+// measure steps through the holes as far as b reaches, which was read at
+// offset. It reports false if damage hides where a record ends.
+func (l *oldLayout) measure(b []byte, offset int64) bool {
+	for len(l.holes) > 0 {
+		hole := &l.holes[0]
+		at := hole.offset + l.extra - offset
+		if at+format.RecordHeaderSize > int64(len(b)) {
+			return at > 0 // otherwise the file ends here
+		}
+		seq, size, ok := peekRecord(b[at:])
+		if seq != hole.Last+1 { // otherwise the file lacks the rest of the hole
+			if !ok || seq < hole.First || seq > hole.Last {
+				return false
+			}
+			l.extra += size
+		}
+		if hole.First = seq + 1; hole.First > hole.Last {
+			l.holes = l.holes[1:]
+		}
+	}
+	return true
+}
+
+// peekRecord reads the header of a record (format.RecordHeaderSize). No node
+// gives a record of a hole, so its size must be found even if its checksum
+// fails. ok says that its length is that of its parts.
+func peekRecord(b []byte) (seq op.Sequence, size int64, ok bool) {
+	be := binary.BigEndian
+	size = format.RecordHeaderSize + int64(be.Uint16(b[10:])) + int64(be.Uint32(b[12:]))
+	stated, err := format.RecordSize(b)
+	return op.Sequence(be.Uint64(b[16:])), size, err == nil && int64(stated) == size
+}
+
 // salvage reads so many bytes of the damaged segment, for records that no Donor
-// has given. The store cannot sendToSource where a record begins after a
-// damaged one. A repair can: the new file has the layout of the old one.
+// has given. The store cannot tell where a record begins after a damaged one. A
+// repair can, from the records that it has written.
 func (m *Mender) salvage(bytes int) {
 	g := &m.repair
 	g.sources, g.giveUpAt = nil, clock.Never
@@ -20,9 +77,9 @@ func (m *Mender) salvage(bytes int) {
 		m.notFound()
 		return
 	}
-	f, at := g.segment(cmp.Or(g.sparse.First, g.next)), int64(format.SegmentHeaderSize)
+	f, at := g.segment(cmp.Or(g.sparse.First, g.next)), g.old.offset(g.size())
 	if g.index != nil {
-		f.first, at = uint64(g.header.Base), g.written+int64(len(g.buf))
+		f.first = uint64(g.header.Base)
 	}
 	header, b := make([]byte, format.SegmentHeaderSize), make([]byte, bytes)
 	m.old.do(func() {
@@ -30,8 +87,28 @@ func (m *Mender) salvage(bytes int) {
 		if m.isForeign(header, f) {
 			b = nil
 		}
-		m.old.do(func() { m.takeSalvaged(b, bytes) }, closeFile())
+		m.old.do(func() {
+			if len(g.old.holes) > 0 {
+				m.passHoles(header, b, at)
+			} else {
+				m.takeSalvaged(b, bytes)
+			}
+		}, closeFile())
 	}, open(f.segmentPath(format.SegmentSuffix), disk.FlagReadOnly), read(0, header), read(at, b))
+}
+
+// passHoles takes a read of the damaged file that began in a hole, and reads
+// on.
+func (m *Mender) passHoles(header, b []byte, at int64) {
+	g := &m.repair
+	if h, err := format.DecodeSegmentHeader(header); err == nil && uint64(h.Lacks) == g.sparse.Lacks() {
+		g.old = oldLayout{} // it is compacted
+	}
+	if !g.old.measure(b, at) {
+		m.notFound()
+		return
+	}
+	m.salvage(max(m.chunk, format.RecordHeaderSize))
 }
 
 // isForeign reports whether a header says that its file is not the segment f,
@@ -65,6 +142,9 @@ func (m *Mender) takeSalvaged(b []byte, bytes int) {
 		return
 	}
 	m.Coverage.Reach("repair.records_salvaged")
+	if g.old.extra > 0 {
+		m.Coverage.Reach("repair.salvaged_behind_hole")
+	}
 	g.given = b[:end]
 }
 

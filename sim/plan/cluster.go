@@ -42,6 +42,8 @@ var clusterKinds = hittingNodes([]*Kind{
 		What: "A node stops, and starts with the newest format version. " +
 			"Until then it had that of the knob format_version, or else the oldest that a cluster can have."},
 	{Name: "segment_rot", About: Cluster, draw: repeated((*generator).segmentRot, 3),
+		Args: []Param{{Name: "crosswise", Unit: Flag, Max: 1,
+			What: "1: as soon as a segment has holes and is not compacted, a record rots on this node, and the next one on both others, which restart"}},
 		What: "A bit flips in a segment that the other nodes have whole. It may hit all three."},
 	{Name: "wipe", About: Cluster, Args: []Param{down}, draw: repeated((*generator).wipe, 2),
 		What: "A node dies, and starts again with an empty disk."},
