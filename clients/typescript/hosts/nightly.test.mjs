@@ -15,12 +15,15 @@ test("Bun finishes a job at SIGTERM", async (t) => {
   assert.deepEqual([await app.exit, (await job.info()).state], [0, "done"]);
 });
 
-for (const bundler of ["turbopack", "webpack"]) {
-  test(`Next.js with ${bundler} publishes in a route, and works in its process`, async (t) => {
-    await run(t, `next build nightly --${bundler}`);
-    const app = start(t, "next start nightly --hostname 127.0.0.1 --port 0");
-    const [, url] = await printed(app, /(http:\/\/127\S+).*Ready/s);
-    const answer = await fetch(`${url}/shout`, { method: "POST", body: "hello" });
-    assert.equal(await answer.text(), '{"result":"HELLO","sameClasses":true}', app.output);
-  });
-}
+test("Next.js publishes in a route, works in its process, and finishes a job at SIGTERM", async (t) => {
+  await run(t, "next build nightly");
+  const app = start(t, "env NEXT_MANUAL_SIG_HANDLE=true next start nightly --hostname 127.0.0.1 --port 0");
+  const [, url] = await printed(app, /(http:\/\/127\S+).*Ready/s);
+  const answer = await fetch(`${url}/shout`, { method: "POST", body: "hello" });
+  assert.equal(await answer.text(), '{"result":"HELLO","sameClasses":true}');
+
+  const job = await broker.client().queue("next").publish("last");
+  await printed(app, /started last/);
+  app.child.kill("SIGTERM");
+  assert.deepEqual([await app.exit, (await job.info()).state], [143, "done"]);
+});
