@@ -109,7 +109,8 @@ func (p *probationWatch) opApplied(n *simNode, _ *op.Header, o *op.Op, res *mach
 		attempts := n.process.Machine().View().GroupSetting(o.Group, op.SettingAttempts, 0)
 		final := o.Kind == op.KindDeadLetter || o.Reason == op.NackReject || attempts == 1
 		released := res.Cancelled || res.Spared || o.Kind == op.KindNack && o.Reason != op.NackRetry && o.Reason != op.NackReject
-		p.applied = append(p.applied, jobEvent{kind: o.Kind, released: released, final: final, job: watchedJob{o.Group, o.Partition, o.Sequence}, delivery: o.Delivery})
+		job := watchedJob{o.Group, o.Partition, o.Sequence}
+		p.applied = append(p.applied, jobEvent{kind: o.Kind, released: released, final: final, job: job, delivery: o.Delivery})
 	default:
 	}
 }

@@ -38,7 +38,7 @@ type roster struct {
 	byName map[string]*worker
 
 	onProbation, others container.List[worker]
-	// Those that are not failing. The absent ones are in the order of absentSince.
+	// Those that are not failing. The absent ones are by absentSince.
 	sound, soundAbsent container.List[worker]
 
 	failures uint64 // of all its workers, also the forgotten ones
