@@ -30,6 +30,8 @@ app.post("/customers/:customer/reports", async (request, response) => {
   response.status(202).json({ id: job.id });
 });
 
+// A job's id is no secret: from one, a visitor can count to all others. A real
+// application stores who owns each id, and checks that in both routes below.
 app.get("/reports/:id", async (request, response) => {
   const job = reports.job(request.params.id);
   const { state, result } = await job.wait({ timeout: "20s" }).catch((error) => {

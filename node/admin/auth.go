@@ -59,6 +59,12 @@ func (h *handler) mayReadMessages(r *http.Request) bool {
 	return h.options.AnonymousRead || fromBrokerMachine(r) || h.hasToken(r)
 }
 
+// isStranger reports whether a caller is served without a token, though the
+// contents of messages need one. It learns no id of a job.
+func (h *handler) isStranger(r *http.Request) bool {
+	return h.options.Users == nil && !h.mayReadMessages(r)
+}
+
 // fromBrokerMachine reports whether the caller runs on this machine, or reached
 // the node that relays the request over loopback.
 func fromBrokerMachine(r *http.Request) bool {

@@ -67,6 +67,9 @@ func (h *handler) explain(w http.ResponseWriter, r *http.Request) {
 		if x.Key != "" && h.mayRead(r, x.Topic) {
 			x.Why += "; the key is " + strconv.Quote(x.Key)
 		}
+		if h.isStranger(r) {
+			x.BlockingJob = ""
+		}
 		list.Items = append(list.Items, explanationBody(x))
 	}
 	reply(w, http.StatusOK, list)

@@ -52,6 +52,14 @@ func (h *handler) job(w http.ResponseWriter, r *http.Request) {
 	j := &a.Jobs[0]
 	j.Name = cmp.Or(j.Name, p.Get("name"))
 	body := jobBody(j, mayRead)
+	// A user who has come so far and may not read is a publisher. Without users
+	// such a caller has no token.
+	maySeeResult := mayRead || h.options.Users != nil && !j.PrivateResult
+	body.ResultWithheld = j.HasResult && !maySeeResult
+	if j.HasResult && maySeeResult {
+		body.Result = new(string)
+		*body.Result, body.ResultEncoding = api.EncodeText(j.Result)
+	}
 	var large largeValues
 	if j.HasRecord {
 		c := large.record(&j.Record)
@@ -60,9 +68,8 @@ func (h *handler) job(w http.ResponseWriter, r *http.Request) {
 	large.reply(w, body)
 }
 
-// jobBody returns a job without its value and headers. Unless the caller may
-// read the topic, it has nothing that a publisher or a worker has written but
-// the result.
+// jobBody returns a job without its value, headers and result. Unless the
+// caller may read the topic, it has nothing that a publisher or a worker wrote.
 func jobBody(j *inspect.JobInfo, mayRead bool) api.Job {
 	wall := func(t clock.WallMillis) string {
 		if t == 0 {
@@ -81,10 +88,6 @@ func jobBody(j *inspect.JobInfo, mayRead bool) api.Job {
 	}
 	if j.State == wire.JobRunning {
 		b.Due, b.LeaseEnds = "", b.Due
-	}
-	if j.HasResult {
-		b.Result = new(string)
-		*b.Result, b.ResultEncoding = api.EncodeText(j.Result)
 	}
 	if !mayRead {
 		return b

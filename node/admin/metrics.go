@@ -102,7 +102,7 @@ var (
 	resultBytes     = gauge("topic_result_bytes", "Bytes of results on disk.", "topic")
 	resultsDropped  = counter("results_dropped_total", "Results that were not stored with their acks, because the disk was nearly full.")
 	resultChains    = gauge("result_chains_used", "Blocks of 64 jobs that have results. From 2,097,152 on the oldest results are forgotten early.")
-	jobWaits        = gauge("job_waits", "Requests that wait for the end of a job. From 10,000 on more are refused.")
+	jobWaits        = gauge("job_waits", "Requests that wait for the end of a job. The limit is 10,000, or lower under a memory limit.")
 	cancelledAhead  = gauge("cancelled_ahead_used", "Ranges of cancelled jobs that their groups have not come to. From 2,097,152 on a cancel may be refused.")
 
 	producersRefused = counter("producers_refused_total", "Publishes that were refused for the memory of the deduplication windows, or for a user's share of it.")

@@ -113,6 +113,9 @@ func (h *handler) overview(w http.ResponseWriter, r *http.Request) {
 		item.Items = slices.Clone(t.Items[:min(len(t.Items), overviewGroupsMax/len(found))])
 		for i := range item.Items[:min(len(item.Items), t.Still)] {
 			h.addReason(ctx, t.Topic, &item.Items[i])
+			if h.isStranger(r) {
+				item.Items[i].BlockingJob = ""
+			}
 		}
 		body.Items = append(body.Items, item)
 	}

@@ -66,6 +66,7 @@ type JobInfo struct {
 	LetterTopic    string           // the name of Letter.Topic
 	HasResult      bool
 	Result         []byte
+	PrivateResult  bool // the topic has private_results
 
 	// HasRecord says that the following fields are set. Value and Headers are
 	// only in the answer to QueryJob. The Timestamp is 0 if it is not known.
@@ -263,6 +264,7 @@ func (i *Inspector) answerJob(q *Query, w *Wait, a *Answer) bool {
 		return true
 	}
 	j := w.lookup.job
+	j.PrivateResult = i.view.GroupSetting(g.ID, op.SettingPrivateResults, 0) != 0
 	if !q.Jobs.Brief && i.readJob(&g, &j) == session.LookupPending {
 		return false
 	}

@@ -47,6 +47,7 @@ const (
 	SettingProbationWait
 	SettingRetryKeepsName
 	SettingReplaceKeepsDue
+	SettingPrivateResults
 
 	// SettingEnd is one above the last setting.
 	SettingEnd
@@ -272,6 +273,11 @@ var settingInfos = [SettingEnd]SettingInfo{
 		Name: "replace_keeps_due", Since: VersionSixth,
 		Unit: UnitBool, Default: 0, Min: 0, Max: 1,
 		Usage: "a publish with replace spares a job that is due and the only one of its name; the new job runs after it",
+	},
+	SettingPrivateResults: {
+		Name: "private_results", Since: VersionSixth,
+		Unit: UnitBool, Default: 0, Min: 0, Max: 1,
+		Usage: "the results of jobs need the right consume or operate; otherwise each publisher can read them all",
 	},
 }
 

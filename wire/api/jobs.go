@@ -1,6 +1,9 @@
 package api
 
-import "time"
+import (
+	"errors"
+	"time"
+)
 
 // JobWaitMax bounds how long one request waits for the end of a job.
 const JobWaitMax = time.Minute
@@ -82,11 +85,16 @@ type Job struct {
 	// Only the lookup of one job has it.
 	Result         *string `json:"result,omitempty"`
 	ResultEncoding string  `json:"result_encoding,omitempty"`
+	// ResultWithheld says that it has a result which the caller may not see.
+	ResultWithheld bool `json:"result_withheld,omitempty"`
 }
 
 // ResultBytes returns the result as the worker has given it, or nil if there is
-// none.
+// none. It fails if the result is withheld.
 func (j *Job) ResultBytes() ([]byte, error) {
+	if j.ResultWithheld {
+		return nil, errors.New("the job's result is withheld: it needs a token, and under private_results the right consume or operate")
+	}
 	if j.Result == nil {
 		return nil, nil
 	}

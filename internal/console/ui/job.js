@@ -61,6 +61,7 @@ export function jobPage({ root, topic, params, me }) {
       h("div", { class: "beside facts-right" },
         h("div", { class: "stack" },
           j.error && j.state !== "cancelled" && card("Last error", h("pre", { class: "error", tabindex: 0 }, j.error)),
+          j.result_withheld && card("Result", "You may not see the result of this job."),
           j.result !== undefined && card("Result", value(shortened(j.result, j.result_encoding))),
           card("Value", body ? value(body) : note("It is no longer stored."))),
         card("", facts({ ...j, bytes: body?.bytes }, history(topic, group, j)))));

@@ -101,7 +101,9 @@ func (c *call) printJob(j *api.Job) error {
 	if j.Value != nil {
 		t.row("value", bytesCell(value))
 	}
-	if result, err := j.ResultBytes(); err != nil {
+	if j.ResultWithheld {
+		add("result_withheld", "true")
+	} else if result, err := j.ResultBytes(); err != nil {
 		return fmt.Errorf("job %s: %w", j.ID, err)
 	} else if result != nil {
 		t.row("result", bytesCell(result))

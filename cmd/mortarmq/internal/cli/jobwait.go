@@ -87,7 +87,7 @@ func jobsWait(ctx context.Context, c *call) error {
 	if err == nil {
 		err = c.printResult(result)
 	}
-	if j.State == api.JobDone && j.Result == nil {
+	if j.State == api.JobDone && j.Result == nil && !j.ResultWithheld {
 		c.notef("the job is done, and has no result, or none any more")
 	}
 	return errors.Join(err, unlessDone(&j))
