@@ -14,6 +14,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/broker/brokertest"
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/testtime"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
@@ -211,5 +212,40 @@ func TestWorkerContexts(t *testing.T) {
 				t.Error(err)
 			}
 		})
+	}
+}
+
+// Goal: a suspect waits for the job of a Worker with another Client and broker.
+func TestSuspectWaitsForOtherClients(t *testing.T) {
+	testtime.Slow(t, "a job becomes a suspect after two backoffs")
+	q := newQueue(t, "suspect")
+	for range 2 {
+		_, err := q.Receive(q.ctx, "jobs", client.ReceiveOptions{Wait: time.Minute, Lease: 100 * time.Millisecond})
+		q.check(err)
+	}
+	other := brokertest.Start(t).Client()
+	p, err := other.Producer(q.ctx, "jobs", client.ProducerOptions{Queue: true})
+	q.check(err)
+	_, err = p.Publish(q.ctx, client.Message{Value: []byte("healthy")})
+	q.check(err)
+
+	started, finish := make(chan *client.Delivery, 2), make(chan struct{})
+	defer close(finish)
+	work := func(c *client.Client) {
+		w, err := c.Worker(q.ctx, "jobs", client.WorkerOptions{})
+		q.check(err)
+		go w.Run(q.ctx, func(_ context.Context, d *client.Delivery) error { started <- d; <-finish; return nil })
+	}
+	work(other)
+	<-started
+	work(q.Client)
+	select {
+	case <-started:
+		t.Fatal("the suspect runs beside the healthy job")
+	case <-time.After(4 * time.Second): // twice its backoff
+	}
+	finish <- struct{}{}
+	if d := <-started; !d.Suspect {
+		t.Errorf("attempt %d is no suspect", d.Attempt)
 	}
 }
