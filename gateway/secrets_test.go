@@ -205,6 +205,10 @@ func TestSecretsOfUsers(t *testing.T) {
 	m.as("pub").job(m.jobs[0]).has("state", "done", "result_withheld", "true")
 	m.as("con").job(m.jobs[0]).has("result", "secret-result", "result_withheld", "")
 	m.as("op").job(m.jobs[0]).has("result", "secret-result")
+
+	letter := m.post("q.dlq/receive?group=menders&wait=20s", "")
+	m.post("q.dlq/ack", resultAck(letter.get("items.0.receipt"), "1", "")).has("failed", "0")
+	m.as("pub").do("GET", "/v1/topics/q.dlq/jobs/"+letter.get("items.0.job")+"?group=menders", "").has("result", "", "result_withheld", "true")
 }
 
 // Goal: with token_digest_file, no route shows user data or the id of a job

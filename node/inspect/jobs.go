@@ -264,7 +264,8 @@ func (i *Inspector) answerJob(q *Query, w *Wait, a *Answer) bool {
 		return true
 	}
 	j := w.lookup.job
-	j.PrivateResult = i.view.GroupSetting(g.ID, op.SettingPrivateResults, 0) != 0
+	// A right on a topic covers its .dlq topic, so the setting must too.
+	j.PrivateResult = i.view.TopicOverrides(g.Topic.Source()).Get(op.SettingPrivateResults, 0) != 0
 	if !q.Jobs.Brief && i.readJob(&g, &j) == session.LookupPending {
 		return false
 	}

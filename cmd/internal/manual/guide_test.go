@@ -66,8 +66,9 @@ var guideSessions = []session{
 		mortarmqd & serving
 		{From the command line 1}
 		{From the command line 2}
-		{Over HTTP 1}`,
-		prints: []string{"HELLO\n", "WORLD\n", "LATER", `"pages": 3`}},
+		{Over HTTP 1}
+		{Over HTTP 2}`,
+		prints: []string{"HELLO\n", "WORLD\n", "LATER", `"pages": 3`, `"done"`}},
 	{name: "before production", page: "docs/guide/production.md", script: `
 		mortarmqd & serving
 		{Retry for an hour or a day 1}
