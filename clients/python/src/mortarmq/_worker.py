@@ -191,6 +191,11 @@ class _Signals:
                 if self._owed:
                     self._owed()
 
+    def after_fork(self) -> None:
+        # A handler in Python misses a signal that comes just before the child blocks.
+        if signal.getsignal(signal.SIGTERM) == self._on:
+            signal.signal(signal.SIGTERM, signal.SIG_DFL)
+
     def _on(self, number: int, _: object) -> None:
         if os.getpid() != self._pid:  # a handler has forked, as multiprocessing does
             if number == signal.SIGTERM:
@@ -208,3 +213,5 @@ class _Signals:
 
 
 _signals = _Signals()
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_signals.after_fork)
