@@ -298,6 +298,23 @@ func TestResult(t *testing.T) {
 	p.see("It has succeeded.", `Result { "pages": 3 }`, "Ended")
 }
 
+// Goal: a replaced job leads to the new one, and its retry warns.
+func TestNamedJobs(t *testing.T) {
+	t.Parallel()
+	p, n := newTab(t), openNode(t, "", nil).dial("")
+	n.queue("jobs", api.TopicSpec{})
+	n.publish("jobs", 2, func(int) client.Message { return client.Message{Name: "n", Replace: true} })
+	n.work("jobs", "w", 1, func(context.Context, *client.Delivery) error { return client.Reject(nil) })
+	p.visit(n.url)
+	p.open("queue?topic=jobs&state=cancelled")
+	p.click(".rows td a", "")
+	p.see("It was replaced by job", "Replaced by")
+	p.click("dd a", "")
+	p.see("Reason rejected")
+	p.click("button", "Retry")
+	p.see("Retried: 1 job.", "retry_keeps_name=true")
+}
+
 // Goal: the pages of jobs offer each user only what its rights allow, also in a
 // list of several queues.
 func TestRightsOnJobs(t *testing.T) {
