@@ -42,7 +42,7 @@ func (i *Inspector) DescribeQueue(name string, a *Answer) {
 	}
 	g, _ := i.view.DefaultGroup(name)
 	for s := op.Setting(1); s < op.SettingEnd; s++ {
-		a.Settings = append(a.Settings, i.setting(s, t.ID, g.ID))
+		a.Settings = append(a.Settings, i.advised(s, t.ID, g.ID))
 	}
 }
 

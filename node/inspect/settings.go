@@ -35,9 +35,7 @@ func (i *Inspector) Settings(topic op.TopicID, group op.GroupID) (list []Setting
 		if group != 0 && !s.Info().OfGroups {
 			continue
 		}
-		v := i.setting(s, topic, group)
-		v.Advice = i.burstAdvice(s, topic, group)
-		list = append(list, v)
+		list = append(list, i.advised(s, topic, group))
 	}
 	return list
 }
@@ -54,6 +52,13 @@ func (i *Inspector) setting(s op.Setting, topic op.TopicID, group op.GroupID) Se
 		return SettingValue{Setting: s, Value: v, Source: "topic"}
 	}
 	return SettingValue{Setting: s, Value: i.Default(s), Source: "default"}
+}
+
+// advised is setting with its Advice.
+func (i *Inspector) advised(s op.Setting, topic op.TopicID, group op.GroupID) SettingValue {
+	v := i.setting(s, topic, group)
+	v.Advice = i.burstAdvice(s, topic, group)
+	return v
 }
 
 // burstNeeded returns the max_burst with which a rate is reached. Each start is

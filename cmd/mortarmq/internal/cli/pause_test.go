@@ -33,7 +33,7 @@ func TestRatesAndTheirBursts(t *testing.T) {
 	b.steps([]step{
 		{"topics create q --queue --set max_rate=300/s", exitOK, "set max_burst=15"},
 		{"topics set q max_rate=1000/d", exitOK, "max_rate\t1000/d\ttopic"},
-		{"topics set q max_rate=1000/d --json", exitOK, `"max_rate","value":41,`},
+		{"topics set q max_rate=1000/d --json", exitOK, "\"value\": 41\n"},
 		{"topics set q max_rate=700/s", exitOK, "set max_burst=35"},
 		{"groups set q --queue max_burst=2", exitOK, "with max_burst=2: set max_burst=35"},
 	})
