@@ -63,7 +63,7 @@ const (
 
 	// QueryJobEnd is answered when one of its jobs has ended, or the node no
 	// longer knows. The answer is empty, and only a hint to look them up.
-	// Package node keeps these apart from other queries, for any length of time.
+	// Package node keeps these apart from other queries, for any time.
 	QueryJobEnd // Topic, Group, Jobs
 )
 

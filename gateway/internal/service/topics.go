@@ -45,8 +45,8 @@ func (c Caller) Delete(ctx context.Context, topic string) (deleted bool, err err
 		deleted, err = cl.DeleteTopic(ctx, topic)
 		return err
 	})
-	// The leader's line cannot name the caller, because all callers with a token
-	// share a connection.
+	// The leader's line cannot name the caller, because all callers with a
+	// token share a connection.
 	if deleted {
 		c.audit("delete topic "+topic, "OK")
 	} else if errors.Is(err, client.ErrOutcomeUnknown) {
