@@ -169,11 +169,25 @@ func shorten(line string) string {
 // to format 4 that job keeps them. Later, retention removes them at any time.
 var besideStuckJob = regexp.MustCompile(`^tail videos\w* .*: 0 \| ([2-9]|10|11) \| `)
 
-// sameState fails if two states differ in what retention must keep.
+// givenToSQS matches the setting by which a FIFO queue of SQS keeps its
+// behaviour when the log is raised to format 6.
+var givenToSQS = regexp.MustCompile(`^settings of sqs.* key_run_fails_together `)
+
+// listedID matches a job's id, which is another one in a new cluster.
+// finishJobs checks that the same cluster keeps it.
+var listedID = regexp.MustCompile(`^(jobs list [^:]*: )\w+`)
+
+// sameState fails if two states differ in what retention, an upgrade and a
+// restore must keep.
 func sameState(t *testing.T, what string, got, want []string) {
 	t.Helper()
-	kept := func(lines []string) []string {
-		return slices.DeleteFunc(slices.Clone(lines), besideStuckJob.MatchString)
+	kept := func(lines []string) (left []string) {
+		for _, line := range lines {
+			if !besideStuckJob.MatchString(line) && !givenToSQS.MatchString(line) {
+				left = append(left, listedID.ReplaceAllString(line, "$1"))
+			}
+		}
+		return left
 	}
 	sameLines(t, what, kept(got), kept(want))
 }
