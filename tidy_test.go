@@ -395,7 +395,7 @@ func TestTopLevel(t *testing.T) {
 	allowed := strings.Fields(`
 		node sim wire disk net clock fault gateway client clients broker checker cmd internal scenarios deploy examples bench docs
 		go.mod go.sum tidy_test.go pages_test.go README.md ARCHITECTURE.md SIMULATION.md CHANGELOG.md CONTRIBUTING.md LICENSE
-		SECURITY.md Makefile .ci .git .github .gitignore staticcheck.conf
+		SECURITY.md Makefile .ci .git .github .gitignore staticcheck.conf package.json
 	`)
 	entries, err := os.ReadDir(".")
 	if err != nil {

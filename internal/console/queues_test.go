@@ -91,7 +91,7 @@ func TestManyJobs(t *testing.T) {
 	p.click(".states a", "Cancelled")
 	p.see("Cancelled jobs")
 	p.click(".rows td a", "")
-	p.see("A cancel, a purge or forced retention has ended it.")
+	p.see("It was cancelled on request.")
 }
 
 // Goal: a queue counts and lists the dead letters that it has in a dead-letter

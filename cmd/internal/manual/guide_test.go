@@ -59,6 +59,8 @@ var guideSessions = []session{
 		mortarmqd & serving
 		{Rebuild an index once, however many changes arrive 1}
 		{Wait until the changes stop 1}
+		{Wait until the changes stop 2}
+		{Retry dead jobs one at a time 1}
 		{Move or cancel a reminder 1}
 		{Over HTTP 1}`,
 		prints: []string{"rebuilt products\n", "draft 3", "name\ttrial-anna\n", "\tcancelled\t", `"state":"delayed"`, `"state":"cancelled"`}},

@@ -56,7 +56,7 @@ var operateSessions = []session{
 		serving
 		kill $!; wait $!
 		mortarmq verify data`,
-		prints: []string{"format version 4"}},
+		prints: []string{"format version 5"}},
 
 	{name: "three nodes", page: "docs/operate/cluster.md", needs: []string{"openssl"}, script: `
 		{Try it on one machine 1}

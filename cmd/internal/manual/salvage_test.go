@@ -20,7 +20,7 @@ for topic in $(mortarmq topics list | cut -f1 | sed 'p; s/$/.dlq/'); do
 	mortarmq tail $topic --from earliest --follow=false --json | plain > served
 	cmp <(grep -Fxf served salvaged || true) served
 	# The files may still have what retention has removed.
-	[[ $(mortarmq topics describe $topic | grep 'retention.*source=topic' || true) ]] || cmp salvaged served
+	[[ $(mortarmq topics describe ${topic%.dlq} | grep 'retention.*source=topic' || true) ]] || cmp salvaged served
 	cat served >> all
 done
 test -s all
