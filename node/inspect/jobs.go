@@ -265,7 +265,7 @@ func (i *Inspector) answerJob(q *Query, w *Wait, a *Answer) bool {
 	}
 	j := w.lookup.job
 	// A right on a topic covers its .dlq topic, so the setting must too.
-	j.PrivateResult = i.view.TopicOverrides(g.Topic.Source()).Get(op.SettingPrivateResults, 0) != 0
+	j.PrivateResult = i.view.TopicOverrides(g.Topic.Source()).Value(op.SettingPrivateResults) != 0
 	if !q.Jobs.Brief && i.readJob(&g, &j) == session.LookupPending {
 		return false
 	}

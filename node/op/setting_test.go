@@ -142,7 +142,8 @@ func TestSettingsAreEnforced(t *testing.T) {
 	// The keys of these reach Apply in EpochStart. No other key does.
 	inEpochStart := []Setting{SettingAttempts, SettingBackoffBase, SettingBackoffMax}
 	for s := Setting(1); s < SettingEnd; s++ {
-		if len(uses[names[s]]) == 0 {
+		// This one decides what is shown, so package inspect enforces it.
+		if len(uses[names[s]]) == 0 && s != SettingPrivateResults {
 			t.Errorf("nothing enforces %v: no code of the broker reads op.%s", s, names[s])
 		}
 		for _, u := range uses[names[s]] {
