@@ -23,7 +23,7 @@ async function nginx(t, settings = "") {
   const url = `127.0.0.1:${probe.address().port}`;
   await once(probe.close(), "close");
   const paths = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"].map((kind) => `${kind}_temp_path ${dir}/${kind};`).join(" ");
-  writeFileSync(`${dir}/conf`, `daemon off; master_process off; pid ${dir}/pid; events { worker_connections 768; }
+  writeFileSync(`${dir}/conf`, `daemon off; master_process off; pid ${dir}/pid; events { worker_connections 400; }
     http { access_log off; ${paths} ${settings}
       server { listen ${url}; location / { if (-f ${dir}/down) { return 404; } proxy_pass ${broker.url}; } } }`);
   const host = start(t, "nginx -e stderr -c", `${dir}/conf`);
@@ -103,6 +103,7 @@ describe("hosts", { concurrency: 3 }, () => {
     const { queue, host } = await nginx(t);
     const parked = await Promise.all(Array.from({ length: 500 }, () => queue.publish("a", { delay: "1h" })));
     const waits = Promise.all(parked.map((job) => job.wait()));
+    await assert.rejects(parked[0].wait({ timeout: "2s" }), { name: "TimeoutError" });
     const worker = queue.work(() => "ok");
     assert.equal((await (await queue.publish("b")).result().finally(() => worker.close())).text(), "ok");
     await queue.cancelJobs({ state: "delayed" });
