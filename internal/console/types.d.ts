@@ -70,7 +70,7 @@ interface Job {
   job: string; state: string; attempts: number; name?: string; priority?: string; key?: string; key_encoding?: string;
   published?: string; due?: string; lease_ends?: string; ended?: string; worker?: string; cancelling?: boolean; error?: string;
   dead_letter?: { topic: string }; successor?: string; value?: string; value_encoding?: string; headers?: Header[];
-  result?: string; result_encoding?: string; dying?: boolean; reason?: string; replaced_by?: string
+  result?: string; result_encoding?: string; result_withheld?: boolean; dying?: boolean; reason?: string; replaced_by?: string
 }
 interface Step { changed: number; warning?: string }
 interface QueueWorker {
