@@ -42,6 +42,7 @@ var rooms = []room{
 	{path: "internal/container", det: true, may: []string{"clock"}},
 	{path: "internal/calendar", may: []string{"clock", "github.com/netresearch/go-cron"}},
 	{path: "internal/console"},
+	{path: "internal/joboption/optiontext", may: []string{"client", "internal/units", "wire"}},
 	{path: "internal/sqsid", may: []string{"wire"}},
 	{path: "internal/planted", det: true},
 	{path: "internal/planted/overlay", may: []string{"internal/planted"}},

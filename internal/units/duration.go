@@ -84,3 +84,25 @@ func nanoseconds(text string) (*big.Int, error) {
 	}
 	return sum, nil
 }
+
+// DurationBytesMax bounds the work of parsing a duration that a client sends.
+const DurationBytesMax = 64
+
+// Parameter parses a duration in a request, from 0 to longest. "" is 0. The
+// error begins with the name.
+func Parameter(name, text string, longest time.Duration) (time.Duration, error) {
+	if text == "" {
+		return 0, nil
+	}
+	if len(text) > DurationBytesMax {
+		return 0, fmt.Errorf("%s: expected a duration such as 30s", name)
+	}
+	d, err := Duration(text)
+	if err != nil {
+		return 0, fmt.Errorf("%s: %.200s", name, err.Error())
+	}
+	if d < 0 || d > longest {
+		return 0, fmt.Errorf("%s: %.40s is out of range (0s to %v)", name, text, longest)
+	}
+	return d, nil
+}

@@ -8,15 +8,13 @@ import (
 	"maps"
 	"regexp"
 	"slices"
-	"strconv"
-	"time"
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/gateway/internal/httpio"
 	"github.com/mortarmq/mortarmq/gateway/internal/service"
 	"github.com/mortarmq/mortarmq/internal/boundedjson"
+	"github.com/mortarmq/mortarmq/internal/joboption/optiontext"
 	"github.com/mortarmq/mortarmq/internal/textfile"
-	"github.com/mortarmq/mortarmq/internal/units"
 	"github.com/mortarmq/mortarmq/wire"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
@@ -63,6 +61,24 @@ type line struct {
 	Lease       ignored `json:"lease_ms"`
 	MaxAttempts ignored `json:"max_attempts"`
 	Suspect     ignored `json:"suspect"`
+}
+
+// option returns the field of an option, and whether it is there.
+func (l *line) option(name string) (string, bool) {
+	var t text
+	switch name {
+	case "priority":
+		t = l.Priority
+	case "delay_ms":
+		t = l.Delay
+	case "at":
+		t = l.At
+	case "name":
+		t = l.Name
+	case "replace":
+		t = l.Replace
+	}
+	return t.content, t.given
 }
 
 // text is the content of a string, or any other value as it is written.
@@ -169,37 +185,13 @@ func parseMessage(data []byte) (m client.Message, err error) {
 		}
 		m.ID, m.RetryID = l.RetryID.content, true
 	}
-	if l.Delay.given {
-		if m.Delay, err = parseDelay(l.Delay.content); err != nil {
-			return m, err
-		}
-	}
-	if l.Priority.given {
-		if m.Priority, err = wire.ParsePriority(l.Priority.content); err != nil {
-			return m, err
-		}
-	}
-	if m.At, err = dueTime(l.At.content); err != nil {
-		return m, err
-	}
-	if err := nameMessage(&m, l.Name, l.Replace); err != nil {
+	if err := readOptions(&m, optiontext.Batch, l.option); err != nil {
 		return m, err
 	}
 	if m.Headers, err = parseHeaders(l.Headers); err != nil {
 		return m, err
 	}
 	return m, checkMessage(&m)
-}
-
-func parseDelay(text string) (time.Duration, error) {
-	ms, err := strconv.ParseInt(text, 10, 64)
-	if err != nil && len(text) <= durationBytesMax {
-		ms, err = units.Millis(text)
-	}
-	if longest := client.MaxDelay.Milliseconds(); err != nil || ms < 0 || ms > longest {
-		return 0, fmt.Errorf("delay_ms must be whole milliseconds from 0 to %d, or a time such as 90s", longest)
-	}
-	return time.Duration(ms) * time.Millisecond, nil
 }
 
 // parseHeaders reads an object, or a list as receive returns it.

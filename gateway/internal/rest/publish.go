@@ -5,11 +5,10 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"time"
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/gateway/internal/service"
-	"github.com/mortarmq/mortarmq/internal/units"
+	"github.com/mortarmq/mortarmq/internal/joboption/optiontext"
 	"github.com/mortarmq/mortarmq/wire"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
@@ -33,18 +32,7 @@ func storedAt(r client.Result) *stored {
 
 func (r request) publish() (err error) {
 	m := client.Message{Key: []byte(r.query.Get("key")), ID: r.Header.Get(idHeader), Headers: messageHeaders(r.Header)}
-	if m.Delay, err = duration("delay", r.query.Get("delay"), client.MaxDelay); err != nil {
-		return err
-	}
-	if name := r.query.Get("priority"); name != "" {
-		if m.Priority, err = wire.ParsePriority(name); err != nil {
-			return service.Invalid("%v", err)
-		}
-	}
-	if m.At, err = dueTime(r.query.Get("at")); err != nil {
-		return err
-	}
-	if err := nameMessage(&m, r.queryText("name"), r.queryText("replace")); err != nil {
+	if err := readOptions(&m, optiontext.Query, r.parameter); err != nil {
 		return err
 	}
 	if m.Value, err = r.ReadBody(wire.MaxValueLen); err != nil {
@@ -60,22 +48,18 @@ func (r request) publish() (err error) {
 	return r.reply(http.StatusOK, storedAt(result))
 }
 
-// dueTime parses at. "" is the zero time.
-func dueTime(text string) (time.Time, error) {
-	if text == "" {
-		return time.Time{}, nil
+// parameter returns one of the query, and whether it is there.
+func (r request) parameter(name string) (string, bool) { return r.query.Get(name), r.query.Has(name) }
+
+// readOptions sets the options that lookUp finds.
+func readOptions(m *client.Message, from optiontext.Source, lookUp func(string) (string, bool)) error {
+	if err := optiontext.Read(m, from, lookUp); err != nil {
+		return service.Invalid("%v", err)
 	}
-	at, err := units.Time(text, time.Now().UTC())
-	if err != nil && text[0] == ' ' { // in a query, +1h arrives so unless it is escaped
-		at, err = units.Time("+"+text[1:], time.Now())
+	if m.Replace && m.Name == "" {
+		return service.Invalid("replace needs a name")
 	}
-	if err != nil {
-		return at, service.Invalid("at: %.40q is not a time such as 2027-01-31T12:00:00Z (RFC 3339), 2027-01-31 13:00+01:00 or +1h", text)
-	}
-	if time.Until(at) > client.MaxDelay {
-		return at, service.Invalid("at: %.40s is more than 400 days ahead", text)
-	}
-	return at, nil
+	return nil
 }
 
 // messageHeaders returns the headers that travel with the message. HTTP keeps

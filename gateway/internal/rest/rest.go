@@ -289,23 +289,11 @@ func (r request) decodeUpTo(limit int, into any) error {
 	return nil
 }
 
-// durationBytesMax bounds the work of parsing one.
-const durationBytesMax = 64
-
 // duration parses a duration as on the command line. "" is 0.
 func duration(name, text string, longest time.Duration) (time.Duration, error) {
-	if text == "" {
-		return 0, nil
-	}
-	if len(text) > durationBytesMax {
-		return 0, service.Invalid("%s: expected a duration such as 30s", name)
-	}
-	d, err := units.Duration(text)
+	d, err := units.Parameter(name, text, longest)
 	if err != nil {
-		return 0, service.Invalid("%s: %.200v", name, err)
-	}
-	if d < 0 || d > longest {
-		return 0, service.Invalid("%s: %.40s is out of range (0s to %v)", name, text, longest)
+		return 0, service.Invalid("%v", err)
 	}
 	return d, nil
 }

@@ -2,8 +2,6 @@ package cli
 
 import (
 	"encoding/json"
-	"errors"
-	"fmt"
 
 	"github.com/spf13/pflag"
 
@@ -17,19 +15,6 @@ func setJobName(to *string) func(string) error {
 		*to = name
 		return wire.CheckJobName(name)
 	}
-}
-
-// name sets the name of a message from a line that describes it.
-func (l jsonLine) name(m *client.Message) error {
-	if l.has("name") {
-		if err := setJobName(&m.Name)(l.text("name")); err != nil {
-			return fmt.Errorf("name: %w", err)
-		}
-	}
-	if l.has("replace") && json.Unmarshal(l["replace"], &m.Replace) != nil {
-		return errors.New("replace must be true or false")
-	}
-	return nil
 }
 
 // hasJobName reports whether a line that describes a message has a name.

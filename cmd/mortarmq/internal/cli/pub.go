@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/joboption/optiontext"
 	"github.com/mortarmq/mortarmq/internal/textfile"
 	"github.com/mortarmq/mortarmq/internal/units"
 	"github.com/mortarmq/mortarmq/wire"
@@ -29,12 +30,8 @@ type pubOptions struct {
 	printIDs   bool
 	wait       bool
 	id         string
-	name       string
-	replace    bool
 	producerID string
-	priority   client.Priority
-	delay      time.Duration
-	at         time.Time
+	job        client.Message // the options of every message
 	json       jsonInput
 }
 
@@ -48,31 +45,19 @@ func pubFlags(f *pflag.FlagSet, c *call) {
 	f.StringVar(&o.key, "key", "", "key of every message")
 	f.StringVar(&o.separator, "key-separator", "", "split each line at the first occurrence of this text into key and value")
 	f.BoolVar(&o.text, "text", false, "read the input as text: drop a byte order mark, decode UTF-16, and end lines at CRLF too")
-	f.Func("priority", "the `priority` of every job: lowest, low, normal (the default), high or highest", o.setPriority)
-	f.Func("delay", "deliver each message no earlier than this `time` after it is stored, such as 90s; at most 400d", o.setDelay)
-	f.Func("at", "deliver each message no earlier than this `time`, such as 2026-01-31T12:00:00Z or \"2026-01-31 08:00\"; at most 400d from now", o.setAt)
+	for _, row := range optiontext.Rows {
+		if row.Switch != nil {
+			f.BoolVar(row.Switch(&o.job), row.Name, false, row.Help)
+			continue
+		}
+		f.Func(row.Name, row.Help, func(text string) error { return row.Parse(&o.job, text, optiontext.Flag) })
+	}
 	f.Var((*headersFlag)(&o.headers), "header", "a header of every message; may be repeated")
 	f.Var((*units.SizeFlag)(&o.size), "size", "publish pieces of this many bytes instead of lines")
 	f.Float64Var(&o.rate, "rate", 0, "messages per second; 0 means no limit")
 	f.Func("producer-id", "a `name` or number for this input; the same command then stores only the messages that are missing", setName(&o.producerID))
 	f.Func("id", "the `id` of the one message; it is not stored if the topic has got that id within dedup_window_ms", setName(&o.id))
-	f.Func("name", "the `name` of every job; one is not stored if the queue has an unstarted job with its name. Implies --queue", setJobName(&o.name))
-	f.BoolVar(&o.replace, "replace", false, "cancel the unstarted job that has the name, and store this one")
 	o.json.flags(f)
-}
-
-func (o *pubOptions) setPriority(name string) (err error) {
-	o.priority, err = client.ParsePriority(name)
-	return err
-}
-
-func (o *pubOptions) setDelay(text string) error {
-	ms, err := units.Millis(text)
-	if err != nil || ms < 0 || ms > client.MaxDelay.Milliseconds() {
-		return errors.New("must be a time from 0 to 400d, such as 500ms, 90s or 7d")
-	}
-	o.delay = time.Duration(ms) * time.Millisecond
-	return nil
 }
 
 func (o *pubOptions) validate() error {
@@ -91,13 +76,13 @@ func (o *pubOptions) validate() error {
 		return usagef("lines of JSON cannot be combined with --size or --key-separator")
 	case o.json.describes && o.json.namesFields():
 		return usagef("--ndjson has fixed names of fields: leave it out to name your own")
-	case o.delay != 0 && !o.at.IsZero():
+	case o.job.Delay != 0 && !o.job.At.IsZero():
 		return usagef("--at and --delay cannot be combined")
 	case o.id != "" && o.json.id != "":
 		return usagef("--id and --id-field cannot be combined")
 	case len(o.id) > wire.MaxMessageIDLen:
 		return usagef("--id must have at most %d bytes", wire.MaxMessageIDLen)
-	case o.replace && o.name == "" && !o.json.describes:
+	case o.job.Replace && o.job.Name == "" && !o.json.describes:
 		return usagef("--replace needs --name, or --ndjson with names")
 	case o.rate < 0:
 		return usagef("--rate must not be negative")
@@ -193,7 +178,7 @@ func (c *call) pubInput(ctx context.Context, o *pubOptions, in io.Reader, counts
 		return input.err()
 	}
 	// Only a queue has names.
-	o.queue = o.queue || o.name != "" || o.json.describes && hasJobName(input.line)
+	o.queue = o.queue || o.job.Name != "" || o.json.describes && hasJobName(input.line)
 	declare := c.declareTopic
 	if o.queue {
 		declare = c.declareQueue

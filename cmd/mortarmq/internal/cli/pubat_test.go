@@ -3,18 +3,22 @@ package cli
 import (
 	"testing"
 	"time"
+
+	"github.com/spf13/pflag"
 )
 
-// Goal: --at takes a time in the past and one within 400 days, and no delay
+// Goal: --at takes a time in the past and one within 400 days, and no.job.Delay
 // beside it.
 func TestPubAt(t *testing.T) {
-	var o pubOptions
+	c, f := &call{}, pflag.NewFlagSet("pub", pflag.ContinueOnError)
+	pubFlags(f, c)
+	o := c.values.(*pubOptions)
 	for _, text := range []string{"2020-01-31T12:00:00Z", "+399d"} {
-		if err := o.setAt(text); err != nil {
+		if err := f.Set("at", text); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if o.delay = time.Second; o.validate() == nil || o.setAt("+401d") == nil || o.setAt("soon") == nil {
+	if o.job.Delay = time.Second; o.validate() == nil || f.Set("at", "+401d") == nil || f.Set("at", "soon") == nil {
 		t.Error("--at takes a delay beside it, or a time that is too late, or none")
 	}
 }

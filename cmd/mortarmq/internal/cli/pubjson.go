@@ -7,7 +7,6 @@ import (
 	"io"
 	"maps"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 	"unicode/utf8"
@@ -15,7 +14,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/mortarmq/mortarmq/client"
-	"github.com/mortarmq/mortarmq/internal/units"
+	"github.com/mortarmq/mortarmq/internal/joboption/optiontext"
 	"github.com/mortarmq/mortarmq/wire"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
@@ -35,11 +34,12 @@ type jsonInput struct {
 
 // messageFields are the fields of a line that describes a message. Those from
 // partition on are ignored, so that pub reads what sub and tail print.
-var messageFields = strings.Fields("key key_encoding value value_encoding headers priority delay_ms at id name replace " +
-	"partition sequence attempt time producer_id producer_seq job")
+var messageFields = append(optiontext.Names(optiontext.Line),
+	strings.Fields("key key_encoding value value_encoding headers id partition sequence attempt time producer_id producer_seq job")...)
 
 func (j *jsonInput) flags(f *pflag.FlagSet) {
-	f.BoolVar(&j.describes, "ndjson", false, "each line is a JSON object with value, and optionally key, headers, priority, delay_ms, at, id, name and replace")
+	options := strings.Join(optiontext.Names(optiontext.Line), ", ")
+	f.BoolVar(&j.describes, "ndjson", false, "each line is a JSON object with value, and optionally key, headers, "+options+" and id")
 	f.StringVar(&j.key, "key-field", "", "each line is a JSON object that is published whole; this field is its key")
 	f.StringVar(&j.headers, "headers-field", "", "likewise: this field has its headers")
 	f.StringVar(&j.delay, "delay-field", "", "likewise: this field is its delay, in milliseconds or as a time such as 90s")
@@ -81,10 +81,10 @@ func (j *jsonInput) parse(m *client.Message) (err error) {
 	for i, name := range [...]string{j.key, j.headers, j.delay} {
 		j.seen[i] = j.seen[i] || line[name] != nil
 	}
-	headers, delay, id := j.headers, j.delay, j.id
+	headers, id := j.headers, j.id
 	switch {
 	case j.describes:
-		headers, delay, id = "headers", "delay_ms", "id"
+		headers, id = "headers", "id"
 		err = line.content(m)
 	case line.has(j.key):
 		m.Key = []byte(line.text(j.key))
@@ -100,24 +100,11 @@ func (j *jsonInput) parse(m *client.Message) (err error) {
 	if j.id != "" && m.ID == "" {
 		return fmt.Errorf("it has no id in the field %q", j.id)
 	}
-	if line.has(delay) {
-		ms, err := strconv.ParseInt(line.text(delay), 10, 64)
-		if err != nil {
-			ms, err = units.Millis(line.text(delay))
+	if line.has(j.delay) {
+		m.At = time.Time{}
+		if m.Delay, err = optiontext.DelayField(j.delay, line.text(j.delay)); err != nil {
+			return err
 		}
-		if err != nil || ms < 0 || ms > client.MaxDelay.Milliseconds() {
-			return fmt.Errorf("%s must be whole milliseconds from 0 to %d, or a time such as 90s", delay, client.MaxDelay.Milliseconds())
-		}
-		m.Delay, m.At = time.Duration(ms)*time.Millisecond, time.Time{}
-	}
-	if j.describes && line.has("at") {
-		if line.has(delay) {
-			return errors.New("it has both delay_ms and at")
-		}
-		if m.At, err = parseAt(line.text("at")); err != nil {
-			return fmt.Errorf("at: %w", err)
-		}
-		m.Delay = 0
 	}
 	if line.has(headers) {
 		m.Headers, err = appendJSONHeaders(slices.Clip(m.Headers), line[headers])
@@ -136,8 +123,7 @@ func (j *jsonInput) warnOfAbsentFields(stderr io.Writer) {
 	}
 }
 
-// content sets key, value, priority and name from a line that describes a
-// message.
+// content sets key, value and options from a line that describes a message.
 func (l jsonLine) content(m *client.Message) error {
 	for name := range l {
 		if !slices.Contains(messageFields, name) {
@@ -147,13 +133,7 @@ func (l jsonLine) content(m *client.Message) error {
 	if !l.has("value") {
 		return errors.New("it has no value")
 	}
-	if l.has("priority") {
-		var err error
-		if m.Priority, err = client.ParsePriority(l.text("priority")); err != nil {
-			return err
-		}
-	}
-	if err := l.name(m); err != nil {
+	if err := l.options(m); err != nil {
 		return err
 	}
 	c := api.Content{Key: l.text("key"), KeyEncoding: l.text("key_encoding"), Value: l.text("value"), ValueEncoding: l.text("value_encoding")}
@@ -162,6 +142,24 @@ func (l jsonLine) content(m *client.Message) error {
 		m.Key = key
 	}
 	return err
+}
+
+// options sets those of a line. They replace those of the flags.
+func (l jsonLine) options(m *client.Message) error {
+	switch {
+	case l.has("replace") && json.Unmarshal(l["replace"], new(bool)) != nil:
+		return errors.New("replace must be true or false")
+	case l.has("delay_ms") && l.has("at"):
+		return errors.New("it has both delay_ms and at")
+	case l.has("delay_ms") || l.has("at"):
+		m.Delay, m.At = 0, time.Time{}
+	}
+	return optiontext.Read(m, optiontext.Line, func(name string) (string, bool) {
+		if !l.has(name) {
+			return "", false
+		}
+		return l.text(name), true
+	})
 }
 
 // appendJSONHeaders appends headers that are an object, by name, or a list as

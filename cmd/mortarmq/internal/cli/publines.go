@@ -101,8 +101,8 @@ func (l *pubLines) warnOfQuirk() {
 // message returns the message of the line.
 func (l *pubLines) message() (client.Message, error) {
 	o := l.o
-	m := client.Message{Key: []byte(o.key), Value: l.line, Delay: o.delay, At: o.at, Headers: o.headers, ID: o.id, Priority: o.priority}
-	m.Name, m.Replace = o.name, o.replace
+	m := o.job
+	m.Key, m.Value, m.Headers, m.ID = []byte(o.key), l.line, o.headers, o.id
 	if l.idUsed { // it would be dropped as a duplicate of the first
 		return m, usagef("line %d: --id is for one message; --id-field gives each line its own", l.number)
 	}

@@ -1,0 +1,177 @@
+// Package optiontext reads the options of a job from what users write: the
+// flags of pub, its lines of JSON, the query of a publish, and a batch.
+//
+// It does not check how options combine, because a line may complete what the
+// flags have begun.
+package optiontext
+
+import (
+	"errors"
+	"fmt"
+	"strconv"
+	"time"
+
+	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/units"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// Source is where a text was written. Some released options differ by it in
+// their syntax and in their errors.
+type Source uint8
+
+// The sources.
+const (
+	Flag  Source = iota // of pub
+	Line                // of pub --ndjson
+	Query               // of a publish over HTTP
+	Batch               // a message of one
+)
+
+// Row is an option that a publisher can write.
+type Row struct {
+	Name string
+	Help string // of the flag; its argument is in back quotes
+	// Parse sets the option in m.
+	Parse func(m *client.Message, text string, from Source) error
+	// Switch is set if the flag has no argument. It returns the flag's variable.
+	Switch func(m *client.Message) *bool
+
+	inJSON string // the name of the field, unless that is Name
+}
+
+// Rows has all options.
+var Rows = []Row{
+	{Name: "priority", Parse: parsePriority,
+		Help: "the `priority` of every job: lowest, low, normal (the default), high or highest"},
+	{Name: "delay", inJSON: "delay_ms", Parse: parseDelay,
+		Help: "deliver each message no earlier than this `time` after it is stored, such as 90s; at most 400d"},
+	{Name: "at", Parse: parseAt,
+		Help: "deliver each message no earlier than this `time`, such as 2026-01-31T12:00:00Z or \"2026-01-31 08:00\"; at most 400d from now"},
+	{Name: "name", Parse: parseName,
+		Help: "the `name` of every job; one is not stored if the queue has an unstarted job with its name. Implies --queue"},
+	{Name: "replace", Parse: parseReplace, Switch: func(m *client.Message) *bool { return &m.Replace },
+		Help: "cancel the unstarted job that has the name, and store this one"},
+}
+
+func (r *Row) nameIn(from Source) string {
+	if r.inJSON != "" && (from == Line || from == Batch) {
+		return r.inJSON
+	}
+	return r.Name
+}
+
+// Names returns what a source calls the options.
+func Names(from Source) (names []string) {
+	for i := range Rows {
+		names = append(names, Rows[i].nameIn(from))
+	}
+	return names
+}
+
+// Read sets in m each option that lookUp finds.
+func Read(m *client.Message, from Source, lookUp func(name string) (text string, given bool)) error {
+	for i := range Rows {
+		text, given := lookUp(Rows[i].nameIn(from))
+		if !given {
+			continue
+		}
+		changed := *m // so a message without options stays off the heap
+		if err := Rows[i].Parse(&changed, text, from); err != nil {
+			return err
+		}
+		*m = changed
+	}
+	return nil
+}
+
+// named puts the name of an option before its error. The parser of flags does
+// that itself.
+func named(name string, from Source, err error) error {
+	if err == nil || from == Flag {
+		return err
+	}
+	return fmt.Errorf("%s: %w", name, err)
+}
+
+func parsePriority(m *client.Message, text string, from Source) (err error) {
+	if text != "" || from != Query {
+		m.Priority, err = wire.ParsePriority(text)
+	}
+	return err
+}
+
+func parseDelay(m *client.Message, text string, from Source) (err error) {
+	switch from {
+	case Query:
+		m.Delay, err = units.Parameter("delay", text, client.MaxDelay)
+	case Line, Batch:
+		m.Delay, err = DelayField("delay_ms", text)
+	case Flag:
+		ms, err := units.Millis(text)
+		if err != nil || ms < 0 || ms > client.MaxDelay.Milliseconds() {
+			return errors.New("must be a time from 0 to 400d, such as 500ms, 90s or 7d")
+		}
+		m.Delay = time.Duration(ms) * time.Millisecond
+	}
+	return err
+}
+
+// DelayField parses a field of JSON that holds a delay.
+func DelayField(name, text string) (time.Duration, error) {
+	ms, err := strconv.ParseInt(text, 10, 64)
+	if err != nil && len(text) <= units.DurationBytesMax {
+		ms, err = units.Millis(text)
+	}
+	if longest := client.MaxDelay.Milliseconds(); err != nil || ms < 0 || ms > longest {
+		return 0, fmt.Errorf("%s must be whole milliseconds from 0 to %d, or a time such as 90s", name, longest)
+	}
+	return time.Duration(ms) * time.Millisecond, nil
+}
+
+// parseAt takes a time that has passed: the same command may run again later.
+func parseAt(m *client.Message, text string, from Source) (err error) {
+	if from == Query || from == Batch {
+		m.At, err = remoteTime(text)
+		return named("at", from, err)
+	}
+	m.At, err = units.Time(text, time.Now())
+	if err == nil && time.Until(m.At) > client.MaxDelay {
+		err = errors.New("must be at most 400d from now")
+	}
+	return named("at", from, err)
+}
+
+// remoteTime parses the time of a caller whose zone is not known. "" is the
+// zero time.
+func remoteTime(text string) (time.Time, error) {
+	if text == "" {
+		return time.Time{}, nil
+	}
+	at, err := units.Time(text, time.Now().UTC())
+	if err != nil && text[0] == ' ' { // in a query, +1h arrives so unless it is escaped
+		at, err = units.Time("+"+text[1:], time.Now())
+	}
+	if err != nil {
+		return at, fmt.Errorf("%.40q is not a time such as 2027-01-31T12:00:00Z (RFC 3339), 2027-01-31 13:00+01:00 or +1h", text)
+	}
+	if time.Until(at) > client.MaxDelay {
+		return at, fmt.Errorf("%.40s is more than 400 days ahead", text)
+	}
+	return at, nil
+}
+
+// parseName refuses an empty name: its sender would count on a uniqueness that
+// it does not get.
+func parseName(m *client.Message, text string, from Source) error {
+	m.Name = text
+	return named("name", from, wire.CheckJobName(text))
+}
+
+func parseReplace(m *client.Message, text string, _ Source) error {
+	if text != "true" && text != "false" {
+		return fmt.Errorf("replace must be true or false, not %.40q", text)
+	}
+	m.Replace = text == "true"
+	return nil
+}
