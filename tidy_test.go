@@ -43,6 +43,7 @@ var rooms = []room{
 	{path: "internal/calendar", may: []string{"clock", "github.com/netresearch/go-cron"}},
 	{path: "internal/console"},
 	{path: "internal/joboption/optiontext", may: []string{"client", "internal/units", "wire"}},
+	{path: "internal/endpoint", may: []string{"node/access", "wire", "wire/api"}},
 	{path: "internal/sqsid", may: []string{"wire"}},
 	{path: "internal/planted", det: true},
 	{path: "internal/planted/overlay", may: []string{"internal/planted"}},
@@ -112,7 +113,7 @@ var rooms = []room{
 		"github.com/klauspost/compress/gzip",
 	}},
 	{path: "node/driver", may: []string{"internal/...", "wire", "clock/...", "disk/...", "net/...", "node/..."}},
-	{path: "client/admin", may: []string{"client", "wire", "wire/api"}},
+	{path: "client/admin", may: []string{"internal/endpoint", "client", "wire", "wire/api"}},
 	{path: "node/backup", may: []string{"wire/api", "node/op", "node/format", "node/machine", "node/catchup"}},
 	{path: "gateway", may: []string{
 		"client", "client/admin", "wire", "wire/api", "node/access", "internal/...",
@@ -122,7 +123,10 @@ var rooms = []room{
 	{path: "broker", may: []string{"client", "clock", "disk", "net/pipe", "node/config", "node/server", "sim/simdisk"}},
 	{path: "client/core", det: true, may: []string{"wire", "clock", "net", "fault"}},
 	{path: "client/internal/testnode", may: []string{"node/...", "sim/simdisk", "wire", "clock", "net"}},
-	{path: "client", may: []string{"client/core", "net", "net/tcp", "wire", "wire/api", "clock/...", "go.opentelemetry.io/otel/propagation"}},
+	{path: "client", may: []string{
+		"internal/endpoint",
+		"client/core", "net", "net/tcp", "wire", "wire/api", "clock/...", "go.opentelemetry.io/otel/propagation",
+	}},
 	{path: "sim", det: true, may: []string{
 		"internal/calendar", "internal/container", "internal/planted", "internal/units", "node/...", "client/core", "wire", "wire/msgtrans", "clock", "disk",
 		"net", "fault", "checker",

@@ -1,18 +1,19 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"math/rand/v2"
 	"net/http"
-	"net/url"
 	"strconv"
 	"strings"
 	"time"
 
 	"github.com/mortarmq/mortarmq/client/core"
+	"github.com/mortarmq/mortarmq/internal/endpoint"
 	"github.com/mortarmq/mortarmq/wire"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
@@ -22,17 +23,6 @@ const (
 	callPauseMin = 20 * time.Millisecond
 	callPauseMax = time.Second
 )
-
-// adminRequest is a request of the admin API, sent over the client port.
-type adminRequest struct {
-	method, path string // names in the path are escaped
-	query        url.Values
-	body         any // is sent as JSON, unless it is nil
-	// idempotent lets a change be repeated when its outcome is unknown.
-	idempotent bool
-	// whenBusy, if set, is returned for BACKPRESSURE, in place of a repeat.
-	whenBusy error
-}
 
 // Call sends a request of the admin API to the leader, over the client's own
 // connection and as its user. target is the escaped path with its query, such
@@ -44,25 +34,24 @@ type adminRequest struct {
 // The request is repeated, until ctx ends, while the broker is busy or there is
 // no leader. A change whose answer is lost fails with ErrOutcomeUnknown.
 func (c *Client) Call(ctx context.Context, method, target string, body, answer any) error {
-	return c.callInto(ctx, adminRequest{method: method, path: target, body: body}, answer)
+	return c.callInto(ctx, endpoint.Request{Method: method, Path: target, Body: body}, answer, nil)
 }
 
 // call sends r, and returns the body of the answer.
-func call[T any](ctx context.Context, c *Client, r adminRequest) (answer T, err error) {
-	err = c.callInto(ctx, r, &answer)
+func call[T any](ctx context.Context, c *Client, r endpoint.Call[T]) (answer T, err error) {
+	err = c.callInto(ctx, r.Request, &answer, nil)
 	return answer, err
 }
 
-func (c *Client) callInto(ctx context.Context, r adminRequest, answer any) error {
-	m := wire.Call{Method: []byte(r.method), Target: []byte(r.path)}
-	if len(r.query) > 0 {
-		m.Target = append(m.Target, "?"+r.query.Encode()...)
-	}
-	if r.body != nil {
+// callInto sends r over the client port. whenBusy, if set, is returned for
+// BACKPRESSURE, in place of a repeat.
+func (c *Client) callInto(ctx context.Context, r endpoint.Request, answer any, whenBusy error) error {
+	m := wire.Call{Method: []byte(r.Method), Target: []byte(r.Target())}
+	if r.Body != nil {
 		var b strings.Builder
 		enc := json.NewEncoder(&b)
 		enc.SetEscapeHTML(false)
-		if err := enc.Encode(r.body); err != nil {
+		if err := enc.Encode(r.Body); err != nil {
 			return fmt.Errorf("mortarmq: %w", err)
 		}
 		m.Body = []byte(b.String())
@@ -75,16 +64,16 @@ func (c *Client) callInto(ctx context.Context, r adminRequest, answer any) error
 			return decodeAnswer(outcome.Body, answer)
 		}
 		e := callError(&outcome)
-		unknown = r.method != http.MethodGet && (unknown || e.Unknown)
+		unknown = r.Method != http.MethodGet && (unknown || e.Unknown)
 		e.Unknown = unknown
 		if outcome.Err.Reason == core.ReasonCanceled {
 			return withContext(ctx, e)
 		}
-		if e.Code == wire.CodeBackpressure && r.whenBusy != nil {
-			return r.whenBusy
+		if e.Code == wire.CodeBackpressure && whenBusy != nil {
+			return whenBusy
 		}
 		transient := outcome.Err.Reason == core.ReasonDisconnected || isPassing(e)
-		if !transient || unknown && !r.idempotent {
+		if !transient || unknown && !r.Repeatable {
 			return e
 		}
 		select {
@@ -162,20 +151,5 @@ func isPassing(e *Error) bool {
 	return info.Retry == wire.RetryLeader
 }
 
-func topicPath(name string) string { return "/v1/topics/" + escapeSegment(name) }
-func queuePath(name string) string { return "/v1/queues/" + escapeSegment(name) }
-
-// groupPath returns the path of a group, or for "" that of the topic's default
-// group.
-func groupPath(topic, group string) string {
-	if group == "" {
-		return queuePath(topic) + "/group"
-	}
-	return "/v1/groups/" + escapeSegment(group)
-}
-
-// escapeSegment returns any name as one segment of a path. A "." or ".." must
-// not be taken for this segment or the one before.
-func escapeSegment(name string) string {
-	return strings.ReplaceAll(url.PathEscape(name), ".", "%2E")
-}
+// groupOf returns group, or for "" the name of the queue's default group.
+func groupOf(queue, group string) string { return cmp.Or(group, wire.DefaultGroupName(queue)) }

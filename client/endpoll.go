@@ -2,10 +2,10 @@ package client
 
 import (
 	"context"
-	"net/http"
 	"sync"
 	"time"
 
+	"github.com/mortarmq/mortarmq/internal/endpoint"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
 
@@ -74,9 +74,7 @@ func (ps *endPolls) send(c *Client, of queueGroup, p *endPoll) {
 
 	ctx, cancel := context.WithTimeout(context.Background(), endPollTimeout)
 	defer cancel()
-	ended, err := call[api.JobIDs](ctx, c, adminRequest{
-		method: http.MethodGet, path: queuePath(of.queue) + "/ends", query: JobSelection{Group: of.group}.query(""), body: api.JobIDs{Jobs: p.jobs},
-	})
+	ended, err := call(ctx, c, endpoint.JobEnds.At(of.queue).With("group", of.group).WithBody(api.JobIDs{Jobs: p.jobs}))
 	if err != nil {
 		return // an older broker lacks the path, and a lookup meets any other cause
 	}

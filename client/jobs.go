@@ -2,11 +2,9 @@ package client
 
 import (
 	"context"
-	"maps"
-	"net/http"
-	"net/url"
-	"strconv"
+	"errors"
 
+	"github.com/mortarmq/mortarmq/internal/endpoint"
 	"github.com/mortarmq/mortarmq/wire"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
@@ -33,14 +31,8 @@ type JobSelection struct {
 	Key string
 }
 
-func (s JobSelection) query(after string) url.Values {
-	query := url.Values{}
-	for name, value := range map[string]string{"group": s.Group, "state": s.State, "key": s.Key, "after": after} {
-		if value != "" {
-			query.Set(name, value)
-		}
-	}
-	return query
+func (s JobSelection) params(after string) []string {
+	return []string{"group", s.Group, "state", s.State, "key", s.Key, "after", after}
 }
 
 // Job looks a job up by the id of Result.JobID or Delivery.JobID. The answer is
@@ -48,7 +40,7 @@ func (s JobSelection) query(after string) url.Values {
 // ErrNotFound if the id is of another topic, and with wire.ErrJobID if it is
 // malformed.
 func (c *Client) Job(ctx context.Context, queue, id string, opt JobOptions) (api.Job, error) {
-	return c.callJob(ctx, adminRequest{method: http.MethodGet}, queue, id, opt)
+	return c.callJob(ctx, endpoint.Job, queue, id, opt)
 }
 
 // CancelJob cancels a job, and returns its state. A job that is not running
@@ -56,34 +48,30 @@ func (c *Client) Job(ctx context.Context, queue, id string, opt JobOptions) (api
 // handler ends with ErrCancelled. It is done if the handler succeeds all the
 // same, and otherwise cancelled. A job that has ended stays as it is.
 func (c *Client) CancelJob(ctx context.Context, queue, id string, opt JobOptions) (api.Job, error) {
-	return c.callJob(ctx, adminRequest{method: http.MethodDelete, idempotent: opt.Name == ""}, queue, id, opt)
+	return c.callJob(ctx, endpoint.CancelJob, queue, id, opt)
 }
 
 // RetryJob makes a delayed or retrying job due now, and returns its state. A
 // dead job is published again, once, and names the new job as its Successor.
 // Any other job stays as it is.
 func (c *Client) RetryJob(ctx context.Context, queue, id string, opt JobOptions) (api.Job, error) {
-	return c.callJob(ctx, adminRequest{method: http.MethodPost, path: "/retry"}, queue, id, opt)
+	return c.callJob(ctx, endpoint.RetryJob, queue, id, opt)
 }
 
-// callJob sends r, whose path is below that of a job.
-func (c *Client) callJob(ctx context.Context, r adminRequest, queue, id string, opt JobOptions) (api.Job, error) {
-	query := JobSelection{Group: opt.Group}.query("")
-	maps.Copy(query, r.query)
-	r.query = query
-	if id == "" && opt.Name != "" {
-		r.path = queuePath(queue) + "/jobs" + r.path
-		r.query.Set("name", opt.Name)
-		return call[api.Job](ctx, c, r)
+func (c *Client) callJob(ctx context.Context, e endpoint.Of[api.Job], queue, id string, opt JobOptions) (api.Job, error) {
+	r, err := e.AtJob(queue, opt.Group, id, opt.Name)
+	if err != nil {
+		return api.Job{}, badJob(err)
 	}
-	if opt.Name != "" {
-		return api.Job{}, &Error{Code: wire.CodeMalformedPayload, Message: "a job is meant by its id or by its name, not by both"}
+	return call(ctx, c, r)
+}
+
+// badJob returns the Error for a job that is named wrongly.
+func badJob(err error) error {
+	if errors.Is(err, endpoint.ErrIDAndName) {
+		return &Error{Code: wire.CodeMalformedPayload, Message: err.Error()}
 	}
-	if _, err := wire.ParseJobID(id); err != nil {
-		return api.Job{}, &Error{Code: wire.CodeMalformedPayload, Message: "bad job id", cause: err}
-	}
-	r.path = queuePath(queue) + "/jobs/" + id + r.path
-	return call[api.Job](ctx, c, r)
+	return &Error{Code: wire.CodeMalformedPayload, Message: "bad job id", cause: err}
 }
 
 // Jobs returns a page of up to most jobs, without their values and headers.
@@ -91,31 +79,26 @@ func (c *Client) callJob(ctx context.Context, r adminRequest, queue, id string, 
 // then Next of the page before, until that is "". A page takes a bounded time,
 // so it may be short or empty and not be the last.
 func (c *Client) Jobs(ctx context.Context, queue string, s JobSelection, after string, most int) (api.Jobs, error) {
-	query := s.query(after)
-	if most != 0 {
-		query.Set("max", strconv.Itoa(most))
-	}
-	return call[api.Jobs](ctx, c, adminRequest{method: http.MethodGet, path: queuePath(queue) + "/jobs", query: query})
+	return call(ctx, c, endpoint.Jobs.At(queue).With(s.params(after)...).With("max", endpoint.UnlessZero(most)))
 }
 
 // CancelJobs is CancelJob for all jobs of a selection, which must have a State
 // or a Key. It works in steps, and returns how many jobs it has cancelled, also
 // after an error. The same call then does the rest.
 func (c *Client) CancelJobs(ctx context.Context, queue string, s JobSelection) (uint64, error) {
-	return c.changeJobs(ctx, adminRequest{method: http.MethodDelete, path: queuePath(queue) + "/jobs", idempotent: true}, s)
+	return c.changeJobs(ctx, endpoint.CancelJobs.At(queue), s)
 }
 
 // RetryJobs is RetryJob for many jobs, as CancelJobs is. It retries dead jobs
 // only if that is the State. Those of one name or schedule can then run at
 // once, unless the queue has the setting retry_keeps_name.
 func (c *Client) RetryJobs(ctx context.Context, queue string, s JobSelection) (uint64, error) {
-	return c.changeJobs(ctx, adminRequest{method: http.MethodPost, path: queuePath(queue) + "/jobs/retry"}, s)
+	return c.changeJobs(ctx, endpoint.RetryJobs.At(queue), s)
 }
 
-func (c *Client) changeJobs(ctx context.Context, r adminRequest, s JobSelection) (changed uint64, err error) {
+func (c *Client) changeJobs(ctx context.Context, r endpoint.Call[api.JobsChanged], s JobSelection) (changed uint64, err error) {
 	for step := (api.JobsChanged{}); ; {
-		r.query = s.query(step.Next)
-		step, err = call[api.JobsChanged](ctx, c, r)
+		step, err = call(ctx, c, r.With(s.params(step.Next)...))
 		changed += step.Changed
 		if err != nil || step.Next == "" {
 			return changed, err

@@ -3,11 +3,10 @@ package client
 import (
 	"context"
 	"errors"
-	"net/http"
-	"net/url"
 	"time"
 
 	"github.com/mortarmq/mortarmq/client/core"
+	"github.com/mortarmq/mortarmq/internal/endpoint"
 	"github.com/mortarmq/mortarmq/wire"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
@@ -117,6 +116,11 @@ func (c *Client) longPoll(ctx context.Context, queue, id string, opt JobOptions)
 	if c.waits.Add(1) > MaxWaits {
 		return api.Job{}, errNoRoomToWait
 	}
-	r := adminRequest{method: http.MethodGet, query: url.Values{"wait": {api.JobWaitMax.String()}}, whenBusy: errNoRoomToWait}
-	return c.callJob(ctx, r, queue, id, opt)
+	r, err := endpoint.Job.AtJob(queue, opt.Group, id, opt.Name)
+	if err != nil {
+		return api.Job{}, badJob(err)
+	}
+	var j api.Job
+	err = c.callInto(ctx, r.With("wait", api.JobWaitMax.String()).Request, &j, errNoRoomToWait)
+	return j, err
 }

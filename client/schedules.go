@@ -2,10 +2,9 @@ package client
 
 import (
 	"context"
-	"net/http"
-	"net/url"
 	"time"
 
+	"github.com/mortarmq/mortarmq/internal/endpoint"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
 
@@ -53,29 +52,24 @@ func (s *Schedule) spec() api.ScheduleSpec {
 	return spec
 }
 
-func schedulePath(queue, name string) string {
-	return queuePath(queue) + "/schedules/" + escapeSegment(name)
-}
-
 // SetSchedule makes a schedule of a queue that exists, or replaces what it
 // says. It is safe to call at each start of a program: a schedule whose times
 // are unchanged keeps its next time, and a paused one stays paused. It needs
 // the rights operate and publish, as all changes of schedules do.
 func (c *Client) SetSchedule(ctx context.Context, queue, name string, s Schedule) (api.ScheduleSet, error) {
-	return call[api.ScheduleSet](ctx, c, adminRequest{method: http.MethodPut, path: schedulePath(queue, name), body: s.spec(), idempotent: true})
+	return call(ctx, c, endpoint.SetSchedule.At(queue, name).WithBody(s.spec()))
 }
 
 // Schedule describes a schedule, with its next five times and its last job. If
 // there is none, the error has the code UNKNOWN_SCHEDULE.
 func (c *Client) Schedule(ctx context.Context, queue, name string) (api.Schedule, error) {
-	return call[api.Schedule](ctx, c, adminRequest{method: http.MethodGet, path: schedulePath(queue, name)})
+	return call(ctx, c, endpoint.Schedule.At(queue, name))
 }
 
 // Schedules returns all schedules of a queue, by name.
 func (c *Client) Schedules(ctx context.Context, queue string) (all []api.Schedule, err error) {
 	for after := ""; ; {
-		r := adminRequest{method: http.MethodGet, path: queuePath(queue) + "/schedules", query: url.Values{"after": {after}}}
-		page, err := call[api.Schedules](ctx, c, r)
+		page, err := call(ctx, c, endpoint.Schedules.At(queue).With("after", after))
 		if err != nil {
 			return nil, err
 		}
@@ -88,23 +82,23 @@ func (c *Client) Schedules(ctx context.Context, queue string) (all []api.Schedul
 
 // PauseSchedule ends the occurrences of a schedule until it is resumed.
 func (c *Client) PauseSchedule(ctx context.Context, queue, name string) (api.Schedule, error) {
-	return call[api.Schedule](ctx, c, adminRequest{method: http.MethodPost, path: schedulePath(queue, name) + "/pause", idempotent: true})
+	return call(ctx, c, endpoint.PauseSchedule.At(queue, name))
 }
 
 // ResumeSchedule lets a paused schedule go on with its next time from now.
 func (c *Client) ResumeSchedule(ctx context.Context, queue, name string) (api.Schedule, error) {
-	return call[api.Schedule](ctx, c, adminRequest{method: http.MethodPost, path: schedulePath(queue, name) + "/resume", idempotent: true})
+	return call(ctx, c, endpoint.ResumeSchedule.At(queue, name))
 }
 
 // RunSchedule makes a job of a schedule now, even of a paused one. Its next
 // time stays. If the answer is lost, the error is ErrOutcomeUnknown.
 func (c *Client) RunSchedule(ctx context.Context, queue, name string) (api.ScheduleRun, error) {
-	return call[api.ScheduleRun](ctx, c, adminRequest{method: http.MethodPost, path: schedulePath(queue, name) + "/run"})
+	return call(ctx, c, endpoint.RunSchedule.At(queue, name))
 }
 
 // DeleteSchedule deletes a schedule, and reports whether there was one. Its
 // jobs stay.
 func (c *Client) DeleteSchedule(ctx context.Context, queue, name string) (deleted bool, err error) {
-	answer, err := call[api.ScheduleDeleted](ctx, c, adminRequest{method: http.MethodDelete, path: schedulePath(queue, name), idempotent: true})
+	answer, err := call(ctx, c, endpoint.DeleteSchedule.At(queue, name))
 	return answer.Deleted, err
 }

@@ -18,13 +18,13 @@ import (
 	"fmt"
 	stdnet "net"
 	"net/http"
-	"net/url"
 	"slices"
 	"strings"
 	"sync/atomic"
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/endpoint"
 	"github.com/mortarmq/mortarmq/wire"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
@@ -102,34 +102,34 @@ func New(o Options) (*Client, error) {
 // the connection of c, as its user: see [client.Client.Call].
 func Through(c *client.Client) *Client { return &Client{through: c} }
 
-// get reads a path. Names in it must be escaped.
-func get[T any](ctx context.Context, c *Client, path string, query url.Values) (body T, err error) {
-	ctx, cancel := context.WithTimeout(ctx, readTimeout)
-	defer cancel()
-	err = c.do(ctx, request{method: http.MethodGet, path: path, query: query}, &body)
-	return body, err
+// call sends a request, and returns the body of the answer.
+func call[T any](ctx context.Context, c *Client, r endpoint.Call[T]) (answer T, err error) {
+	err = c.Send(ctx, r.Request, &answer)
+	return answer, err
 }
 
-// change sends a request that changes something and may be repeated.
-func change[T any](ctx context.Context, c *Client, method, path string, query url.Values) (T, error) {
-	return changeWith[T](ctx, c, request{method: method, path: path, query: query})
-}
-
-// changeWith is change for a request that may have a body.
-func changeWith[T any](ctx context.Context, c *Client, r request) (body T, err error) {
-	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
+// Send sends any request, and decodes its answer. It is for the broker's HTTP
+// port. Other programs use the methods that are named after the requests.
+func (c *Client) Send(ctx context.Context, r endpoint.Request, answer any) error {
+	if r.Long {
+		return c.do(ctx, request{Request: r}, answer)
+	}
+	timeout := changeTimeout
+	if r.Method == http.MethodGet {
+		timeout = readTimeout
+	}
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	err = c.do(ctx, r, &body)
-	return body, err
+	return c.do(ctx, request{Request: r}, answer)
 }
 
 // do sends a request to the leader, and again while waiting may help.
 func (c *Client) do(ctx context.Context, r request, body any) error {
 	if c.through != nil {
-		return c.through.Call(ctx, r.method, r.path+"?"+r.query.Encode(), r.body, body)
+		return c.through.Call(ctx, r.Method, r.Path+"?"+r.Query.Encode(), r.Body, body)
 	}
 	// With one address, that is how an operator looks at one node.
-	if r.path != brokerPath {
+	if r.Path != endpoint.Broker.Admin.Path {
 		r.relay = api.RelayLeader
 	}
 	for until := time.Now().Add(c.options.RetryTimeout); ; {
@@ -198,7 +198,7 @@ func (c *Client) findLeader(ctx context.Context, addrs []string) (string, error)
 	for _, addr := range addrs {
 		go func() {
 			a := answer{addr: addr}
-			a.err = c.exchange(ctx, addr, request{method: http.MethodGet, path: brokerPath}, &a.body)
+			a.err = c.exchange(ctx, addr, request{Request: endpoint.Broker.At().Request}, &a.body)
 			answers <- a
 		}()
 	}

@@ -2,8 +2,8 @@ package admin
 
 import (
 	"context"
-	"net/http"
 
+	"github.com/mortarmq/mortarmq/internal/endpoint"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
 
@@ -25,12 +25,11 @@ type DeadLetterOptions struct {
 // DeadLetters reads one page of a topic's dead letters. A page may be empty
 // although it is not the last.
 func (c *Client) DeadLetters(ctx context.Context, topic string, o DeadLetterOptions) (api.DeadLetters, error) {
-	query := params("topic", topic, "state", o.State, "values", unlessZero(o.Values), "from", commaList(o.From), "max", unlessZero(o.Max))
+	r := endpoint.DeadLetters.At().With("topic", topic)
 	if o.Named {
-		query.Del("topic")
-		return get[api.DeadLetters](ctx, c, queuePath(topic)+"/letters", query)
+		r = endpoint.NamedDeadLetters.At(topic)
 	}
-	return get[api.DeadLetters](ctx, c, "/v1/dlq", query)
+	return call(ctx, c, r.With("state", o.State, "values", endpoint.UnlessZero(o.Values), "from", commaList(o.From), "max", endpoint.UnlessZero(o.Max)))
 }
 
 // Selection says which live dead letters are meant: those that match every
@@ -47,19 +46,20 @@ type Selection struct {
 	Limit uint64
 }
 
-// selected ends the path of a change to some dead letters only. An older broker
-// does not know this path, so it cannot ignore the selection and change all.
-const selected = "/selected"
-
-func (s Selection) request(topic, verb, to string) request {
-	r := request{method: http.MethodPost, path: "/v1/dlq/" + escapeSegment(topic) + "/" + verb}
-	group, queue := splitGroup(s.Group)
-	r.query = params("to", to, "group", group, "queue", queue,
-		"partition", commaList(s.Partitions), "first", unlessZero(s.First), "last", unlessZero(s.Last), "limit", unlessZero(s.Limit))
-	if len(r.query) > 0 {
-		r.path += selected
+// orSelected returns a change to all, or with any parameter to some only. An
+// older broker does not know the second path, so it cannot ignore the selection
+// and change all.
+func orSelected[T any](all, some endpoint.Of[T], name string, params ...string) endpoint.Call[T] {
+	if r := some.At(name).With(params...); len(r.Query) > 0 {
+		return r
 	}
-	return r
+	return all.At(name)
+}
+
+func (s Selection) params(more ...string) []string {
+	group, queue := splitGroup(s.Group)
+	return append(more, "group", group, "queue", queue, "partition", commaList(s.Partitions),
+		"first", endpoint.UnlessZero(s.First), "last", endpoint.UnlessZero(s.Last), "limit", endpoint.UnlessZero(s.Limit))
 }
 
 // Redrive publishes dead letters back to their topic, each once. Only ctx
@@ -71,24 +71,16 @@ func (c *Client) Redrive(ctx context.Context, topic string, s Selection) (api.Re
 
 // RedriveTo is like Redrive, but publishes to another topic, which must exist.
 func (c *Client) RedriveTo(ctx context.Context, topic, to string, s Selection) (r api.Redriven, err error) {
-	err = c.do(ctx, s.request(topic, "redrive", to), &r)
-	return r, err
+	return call(ctx, c, orSelected(endpoint.Redrive, endpoint.RedriveSelected, topic, s.params("to", to)...))
 }
 
 // RedriveToFailedGroup is like Redrive, but each message goes only to the group
 // that gave it up. The other groups of the topic skip it.
 func (c *Client) RedriveToFailedGroup(ctx context.Context, topic string, s Selection) (r api.Redriven, err error) {
-	req := s.request(topic, "redrive", "")
-	if len(req.query) == 0 {
-		req.path += selected
-	}
-	req.query.Set("only_failed_group", "true")
-	err = c.do(ctx, req, &r)
-	return r, err
+	return call(ctx, c, endpoint.RedriveSelected.At(topic).With(s.params("only_failed_group", "true")...))
 }
 
 // Purge discards dead letters. Time and errors are as for Redrive.
 func (c *Client) Purge(ctx context.Context, topic string, s Selection) (p api.Purged, err error) {
-	err = c.do(ctx, s.request(topic, "purge", ""), &p)
-	return p, err
+	return call(ctx, c, orSelected(endpoint.Purge, endpoint.PurgeSelected, topic, s.params()...))
 }

@@ -3,9 +3,9 @@ package admin
 import (
 	"context"
 	"fmt"
-	"net/http"
 	"strings"
 
+	"github.com/mortarmq/mortarmq/internal/endpoint"
 	"github.com/mortarmq/mortarmq/wire"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
@@ -22,22 +22,15 @@ func splitGroup(name string) (group, queue string) {
 	return name, ""
 }
 
-func groupPath(name string) string {
-	if _, queue := splitGroup(name); queue != "" {
-		return queuePath(queue) + "/group"
-	}
-	return "/v1/groups/" + escapeSegment(name)
-}
-
 // Groups lists the groups of a topic, or for "" all groups.
 func (c *Client) Groups(ctx context.Context, topic string) ([]api.Group, error) {
-	list, err := get[api.List[api.Group]](ctx, c, "/v1/groups", params("topic", topic))
+	list, err := call(ctx, c, endpoint.Groups.At().With("topic", topic))
 	return list.Items, err
 }
 
 // Group describes one group, with an item for each partition.
 func (c *Client) Group(ctx context.Context, name string) (api.Group, error) {
-	return get[api.Group](ctx, c, groupPath(name), nil)
+	return call(ctx, c, endpoint.Group.At(name))
 }
 
 // ResetOptions say where ResetGroup moves a group.
@@ -54,30 +47,26 @@ type ResetOptions struct {
 // ResetGroup moves a group that has no members. It returns the sequences that
 // are delivered next.
 func (c *Client) ResetGroup(ctx context.Context, name string, o ResetOptions) (api.GroupReset, error) {
-	path := groupPath(name) + "/reset"
-	if o.DryRun || len(o.Partitions) > 0 {
-		path += selected
-	}
-	return change[api.GroupReset](ctx, c, http.MethodPost, path, params("to", o.To, "partition", commaList(o.Partitions), "dry_run", unlessZero(o.DryRun)))
+	r := orSelected(endpoint.ResetGroup, endpoint.ResetSelected, name, "partition", commaList(o.Partitions), "dry_run", endpoint.UnlessZero(o.DryRun))
+	return call(ctx, c, r.With("to", o.To))
 }
 
 // DeleteGroup deletes a group that has no members.
 func (c *Client) DeleteGroup(ctx context.Context, name string) error {
-	_, err := change[api.Result](ctx, c, http.MethodDelete, groupPath(name), nil)
+	_, err := call(ctx, c, endpoint.DeleteGroup.At(name))
 	return err
 }
 
 // PurgeGroup drops all that a group has not settled, also what is in flight or
 // delayed. Its consumers may run meanwhile.
 func (c *Client) PurgeGroup(ctx context.Context, name string) (api.Purged, error) {
-	return change[api.Purged](ctx, c, http.MethodPost, groupPath(name)+"/purge", nil)
+	return call(ctx, c, endpoint.PurgeGroup.At(name))
 }
 
 // Explain says why a group is stalled on a partition. With the group "" it
 // answers for every group.
 func (c *Client) Explain(ctx context.Context, topic string, partition uint16, group string) ([]api.Explanation, error) {
 	group, queue := splitGroup(group)
-	query := params("topic", topic, "partition", fmt.Sprint(partition), "group", group, "queue", queue)
-	list, err := get[api.List[api.Explanation]](ctx, c, "/v1/explain", query)
+	list, err := call(ctx, c, endpoint.Explain.At().With("topic", topic, "partition", fmt.Sprint(partition), "group", group, "queue", queue))
 	return list.Items, err
 }

@@ -3,11 +3,12 @@ package admin
 import (
 	"context"
 
+	"github.com/mortarmq/mortarmq/internal/endpoint"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
 
 // Keys lists the keys of a shared group, or of a DefaultGroup, that have the
 // most waiting jobs. most is up to 100, and 0 stands for 20.
 func (c *Client) Keys(ctx context.Context, group string, most int) (api.Keys, error) {
-	return get[api.Keys](ctx, c, groupPath(group)+"/keys", params("max", unlessZero(most)))
+	return call(ctx, c, endpoint.Keys.At(group).With("max", endpoint.UnlessZero(most)))
 }

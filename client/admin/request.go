@@ -10,12 +10,12 @@ import (
 	"net/http"
 	"net/http/httptrace"
 	"net/url"
-	"slices"
 	"strconv"
 	"strings"
 	"sync/atomic"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/endpoint"
 	"github.com/mortarmq/mortarmq/wire"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
@@ -29,9 +29,7 @@ const answerBytesMax = 64 << 20
 
 // request is a request to an admin port.
 type request struct {
-	method, path string
-	query        url.Values
-	body         any // is sent as JSON, unless it is nil
+	endpoint.Request
 	// relay is the value of api.RelayHeader. Without one, the node that is
 	// asked answers itself.
 	relay    string
@@ -40,13 +38,13 @@ type request struct {
 
 // content returns the body as JSON, or nil.
 func (r request) content() io.Reader {
-	if r.body == nil {
+	if r.Body == nil {
 		return nil
 	}
 	var b bytes.Buffer
 	enc := json.NewEncoder(&b)
 	enc.SetEscapeHTML(false)
-	_ = enc.Encode(r.body) // the types of package api always encode
+	_ = enc.Encode(r.Body) // the types of package api always encode
 	return &b
 }
 
@@ -89,7 +87,7 @@ func (c *Client) exchange(ctx context.Context, addr string, r request, body any)
 	if part, ok := body.(*filePart); ok && resp.StatusCode == http.StatusOK {
 		return part.read(addr, resp)
 	}
-	changes := r.method != http.MethodGet
+	changes := r.Method != http.MethodGet
 	data, err := io.ReadAll(io.LimitReader(resp.Body, answerBytesMax))
 	if err != nil {
 		return unanswered{error: fmt.Errorf("the connection to the admin port %s was lost: %w", addr, err), unknown: changes}
@@ -113,17 +111,14 @@ func (c *Client) exchange(ctx context.Context, addr string, r request, body any)
 
 // send sends one request and waits for the head of the answer.
 func (c *Client) send(ctx context.Context, addr string, r request) (*http.Response, error) {
-	address := "http://" + addr + r.path
+	address := "http://" + addr + r.Target()
 	if c.options.TLS != nil || c.options.TLSFunc != nil {
-		address = "https://" + addr + r.path
-	}
-	if len(r.query) > 0 {
-		address += "?" + r.query.Encode()
+		address = "https://" + addr + r.Target()
 	}
 	var connected atomic.Bool
 	connected.Store(c.options.Transport != nil) // it need not report connections
 	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { connected.Store(true) }})
-	req, err := http.NewRequestWithContext(ctx, r.method, address, r.content())
+	req, err := http.NewRequestWithContext(ctx, r.Method, address, r.content())
 	if err != nil {
 		return nil, &client.Error{Code: wire.CodeMalformedPayload, Message: err.Error()}
 	}
@@ -143,27 +138,7 @@ func (c *Client) send(ctx context.Context, addr string, r request) (*http.Respon
 	if strings.Contains(err.Error(), "malformed HTTP") {
 		return nil, unanswered{error: fmt.Errorf("the server at %s does not speak HTTP, so it is not an admin port (a client port?)", addr), foreign: true}
 	}
-	return nil, unanswered{error: fmt.Errorf("no broker answers on the admin port %s: %w", addr, err), unknown: r.method != http.MethodGet && connected.Load()}
-}
-
-// params returns the query of names and values, without the empty values.
-func params(pairs ...string) url.Values {
-	query := url.Values{}
-	for pair := range slices.Chunk(pairs, 2) {
-		if pair[1] != "" {
-			query.Set(pair[0], pair[1])
-		}
-	}
-	return query
-}
-
-// unlessZero returns v as the value of a parameter that is left out for zero.
-func unlessZero[T comparable](v T) string {
-	var zero T
-	if v == zero {
-		return ""
-	}
-	return fmt.Sprint(v)
+	return nil, unanswered{error: fmt.Errorf("no broker answers on the admin port %s: %w", addr, err), unknown: r.Method != http.MethodGet && connected.Load()}
 }
 
 // commaList returns numbers as the value of a parameter.
@@ -173,14 +148,4 @@ func commaList[T ~uint16 | ~uint64](list []T) string {
 		texts[i] = strconv.FormatUint(uint64(n), 10)
 	}
 	return strings.Join(texts, ",")
-}
-
-// escapeSegment returns any name as one segment of a URL's path. It also
-// escapes "." and "..", which would otherwise be taken for this segment and the
-// one before.
-func escapeSegment(name string) string {
-	if name == "." || name == ".." {
-		return strings.ReplaceAll(name, ".", "%2E")
-	}
-	return url.PathEscape(name)
 }

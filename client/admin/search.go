@@ -5,6 +5,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/mortarmq/mortarmq/internal/endpoint"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
 
@@ -29,15 +30,15 @@ type SearchOptions struct {
 // Search reads one page of the messages of a topic that match. Its work is
 // bounded, so a page may be empty though it is not Done.
 func (c *Client) Search(ctx context.Context, topic string, o SearchOptions) (api.Search, error) {
-	v := params("topic", topic, "from", commaList(o.From), "key", o.Key, "text", o.Text, "max", unlessZero(o.Max))
+	r := endpoint.Search.At().With("topic", topic, "from", commaList(o.From), "key", o.Key, "text", o.Text, "max", endpoint.UnlessZero(o.Max))
 	if o.Back != nil {
-		v.Set("back", strconv.FormatUint(*o.Back, 10))
+		r.Query.Set("back", strconv.FormatUint(*o.Back, 10))
 	}
 	if !o.Since.IsZero() {
-		v.Set("time", api.FormatTime(o.Since))
+		r.Query.Set("time", api.FormatTime(o.Since))
 	}
 	for _, h := range o.Headers {
-		v.Add("header", h)
+		r.Query.Add("header", h)
 	}
-	return get[api.Search](ctx, c, "/v1/search", v)
+	return call(ctx, c, r)
 }

@@ -3,20 +3,19 @@ package admin
 import (
 	"context"
 
+	"github.com/mortarmq/mortarmq/internal/endpoint"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
 
-func topicPath(name string) string { return "/v1/topics/" + escapeSegment(name) }
-
 // Topics lists the topics.
 func (c *Client) Topics(ctx context.Context) ([]api.Topic, error) {
-	list, err := get[api.List[api.Topic]](ctx, c, "/v1/topics", nil)
+	list, err := call(ctx, c, endpoint.Topics.At())
 	return list.Items, err
 }
 
 // Topic describes one topic.
 func (c *Client) Topic(ctx context.Context, name string) (api.Topic, error) {
-	return get[api.Topic](ctx, c, topicPath(name), nil)
+	return call(ctx, c, endpoint.Topic.At(name))
 }
 
 // TailOptions say which messages Tail reads.
@@ -31,5 +30,6 @@ type TailOptions struct {
 
 // Tail reads one page of a topic. It needs no group and settles nothing.
 func (c *Client) Tail(ctx context.Context, topic string, o TailOptions) (api.Tail, error) {
-	return get[api.Tail](ctx, c, "/v1/tail", params("topic", topic, "from", commaList(o.From), "back", unlessZero(o.Back), "max", unlessZero(o.Max)))
+	return call(ctx, c, endpoint.Tail.At().
+		With("topic", topic, "from", commaList(o.From), "back", endpoint.UnlessZero(o.Back), "max", endpoint.UnlessZero(o.Max)))
 }

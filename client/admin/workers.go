@@ -3,10 +3,11 @@ package admin
 import (
 	"context"
 
+	"github.com/mortarmq/mortarmq/internal/endpoint"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
 
 // Workers lists the workers of a shared group, or of a DefaultGroup.
 func (c *Client) Workers(ctx context.Context, group string) (api.Workers, error) {
-	return get[api.Workers](ctx, c, groupPath(group)+"/workers", nil)
+	return call(ctx, c, endpoint.Workers.At(group))
 }

@@ -29,10 +29,10 @@ func Calls(q Querier, o Options) func(context.Context, *session.Call) session.Ca
 	h := newHandler(boundedQuerier{q, &budget{free: callQueriesMax}}, o)
 	mux := http.NewServeMux()
 	for _, r := range h.routes() {
-		if r.permit.rights == 0 {
+		if r.Permit.Rights == 0 {
 			r.serve = onlyOnAdminPort
 		}
-		mux.HandleFunc(r.pattern, h.guard(r))
+		mux.HandleFunc(r.Admin.Pattern(), h.guard(r))
 	}
 	routes := h.withLimits(escapeSlash(answerUnknown(mux)))
 

@@ -77,8 +77,8 @@ func (h *handler) mux() http.Handler {
 	var index strings.Builder
 	index.WriteString("The admin port of MortarMQ\n\n")
 	for _, r := range h.routes() {
-		mux.HandleFunc(r.pattern, h.guard(r))
-		fmt.Fprintf(&index, "%-44s %s\n", strings.ReplaceAll(r.pattern, "...", ""), r.about)
+		mux.HandleFunc(r.Admin.Pattern(), h.guard(r))
+		fmt.Fprintf(&index, "%-44s %s\n", strings.ReplaceAll(r.Admin.Pattern(), "...", ""), r.About)
 	}
 	mux.HandleFunc("GET /{$}", func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Content-Type", "text/plain; charset=utf-8")

@@ -5,64 +5,24 @@ import (
 	"crypto/sha256"
 	"net/http"
 	"slices"
-	"strings"
 
+	"github.com/mortarmq/mortarmq/internal/endpoint"
 	"github.com/mortarmq/mortarmq/node/access"
 	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/wire"
 )
-
-// permit says who may use a route. Where users are configured, one who operates
-// all topics may use every route, and all others need what its permit asks for.
-type permit struct {
-	rights  access.Rights // one of them, on the topic that the request names or its group reads
-	monitor bool          // a monitor needs no right
-	public  bool          // it needs no token
-
-	// Without users, a change needs a client token. So do the contents of
-	// messages, from another machine.
-	change, messages bool
-
-	body     bool   // the request may have one
-	reserved string // parameters that need the right to operate all topics
-}
-
-// reading is the rights to see the messages of a topic.
-const reading = access.Consume | access.Operate
-
-var (
-	forProbes         = permit{monitor: true, public: true}
-	forMonitors       = permit{monitor: true}
-	forAnyUser        = permit{monitor: true, rights: access.Any}
-	forWatchers       = permit{monitor: true, rights: reading}
-	forReaders        = permit{rights: reading, messages: true}
-	forSubmitters     = permit{rights: access.Publish | reading} // the handler shows messages only to readers
-	forCreators       = permit{rights: access.Create, change: true}
-	forOperators      = permit{rights: access.Operate, change: true}
-	forAdministrators = permit{change: true} // those who operate all topics
-)
-
-func (p permit) withBody() permit {
-	p.body = true
-	return p
-}
-
-func (p permit) except(params string) permit {
-	p.reserved = params
-	return p
-}
 
 // covers reports whether the permit of a route extends to all that a request
 // has. It does not extend to a parameter that the table lacks, so a new one is
 // closed to most users until it is listed there.
 func (rt *route) covers(r *http.Request) bool {
 	for name := range r.URL.Query() {
-		listed := rt.params == anySetting || slices.Contains(strings.Fields(rt.params), name)
-		if !listed || slices.Contains(strings.Fields(rt.permit.reserved), name) {
+		listed := slices.Contains(rt.Admin.Params, endpoint.AnySetting) || slices.Contains(rt.Admin.Params, name)
+		if !listed || slices.Contains(rt.Permit.Reserved, name) {
 			return false
 		}
 	}
-	return r.ContentLength == 0 || rt.permit.body
+	return r.ContentLength == 0 || rt.Body != nil
 }
 
 // scopeKey finds the access.Scope of a request in its context. A request
@@ -72,14 +32,14 @@ type scopeKey struct{}
 // guard lets only those users through to a route who may use it, and logs their
 // changes.
 func (h *handler) guard(rt route) http.HandlerFunc {
-	p := rt.permit
-	if p.change {
+	p := rt.Permit
+	if p.Change {
 		rt.serve = h.requireToken(rt.serve)
 	}
 	return func(w http.ResponseWriter, r *http.Request) {
-		r = withParams(r, rt.params)
+		r = withParams(r, rt.Admin.Params...)
 		if h.options.Users == nil {
-			if p.messages && !h.mayReadMessages(r) {
+			if p.ShowsData && !h.mayReadMessages(r) {
 				h.refuseToken(w, r, "reading messages from another machine requires a client token")
 				return
 			}
@@ -89,15 +49,15 @@ func (h *handler) guard(rt route) http.HandlerFunc {
 		user := &access.User{}
 		if login := h.login(r); login != nil {
 			user = login.User
-		} else if !p.public {
+		} else if !p.Public {
 			h.refuseToken(w, r, "this broker requires the token of a user")
 			return
 		}
 		serve := rt.serve
 		switch {
-		case user.OperatesAll(), user.Monitor && p.monitor && rt.covers(r):
-		case p.public, p.rights != 0 && rt.covers(r):
-			r = r.WithContext(context.WithValue(r.Context(), scopeKey{}, &access.Scope{User: user, Rights: p.rights}))
+		case user.OperatesAll(), user.Monitor && p.Monitor && rt.covers(r):
+		case p.Public, p.Rights != 0 && rt.covers(r):
+			r = r.WithContext(context.WithValue(r.Context(), scopeKey{}, &access.Scope{User: user, Rights: p.Rights}))
 		default:
 			serve = func(w http.ResponseWriter, _ *http.Request) { newFailure(wire.CodeNotPermitted, "").reply(w) }
 		}
@@ -132,7 +92,7 @@ func (h *handler) mayRead(r *http.Request, topic string) bool {
 		return h.mayReadMessages(r)
 	}
 	login := h.login(r)
-	return login != nil && login.May(reading, topic)
+	return login != nil && login.May(endpoint.Reading, topic)
 }
 
 // hideOthers removes from the lists of an answer what is outside the scope.

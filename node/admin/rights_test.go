@@ -13,6 +13,7 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/endpoint"
 	"github.com/mortarmq/mortarmq/node/access"
 )
 
@@ -132,14 +133,14 @@ func TestClosedByDefault(t *testing.T) {
 	var waiting sync.WaitGroup
 	for _, r := range h.routes() {
 		waiting.Go(func() {
-			status, _ := askAs(h.mux(), "unknown", r.pattern)
-			if probe := r.pattern == "GET /healthz" || r.pattern == "GET /readyz" || r.pattern == "GET /livez"; probe == (status == http.StatusUnauthorized) {
-				t.Errorf("%s: %d", r.pattern, status)
+			status, _ := askAs(h.mux(), "unknown", r.Admin.Pattern())
+			if probe := slices.Contains([]string{"/healthz", "/readyz", "/livez"}, r.Admin.Path); probe == (status == http.StatusUnauthorized) {
+				t.Errorf("%s: %d", r.Admin.Pattern(), status)
 			}
 		})
 	}
 	waiting.Wait()
-	added := h.guard(route{pattern: "GET /new", serve: func(http.ResponseWriter, *http.Request) {}})
+	added := h.guard(route{Endpoint: &endpoint.Endpoint{}, serve: func(http.ResponseWriter, *http.Request) {}})
 	for user := range strings.FieldsSeq(everybody) {
 		if status, _ := askAs(added, user, "GET /new"); (status == http.StatusOK) != (user == "root") {
 			t.Errorf("%s: %d", user, status)
@@ -148,16 +149,19 @@ func TestClosedByDefault(t *testing.T) {
 }
 
 // Goal: GET / advertises only parameters that the route takes, and every route
-// that is not a read counts as a change.
+// has a handler. One that is not a read counts as a change.
 func TestRouteTable(t *testing.T) {
 	for _, r := range withUsers(t, stub{}).routes() {
-		for _, m := range regexp.MustCompile(`[?&]([a-z_]+)=`).FindAllStringSubmatch(r.about, -1) {
-			if !slices.Contains(strings.Fields(r.params), m[1]) {
-				t.Errorf("%s does not take %s", r.pattern, m[1])
+		if r.serve == nil {
+			t.Errorf("%s has no handler in routes.go", r.Admin.Pattern())
+		}
+		for _, m := range regexp.MustCompile(`[?&]([a-z_]+)=`).FindAllStringSubmatch(r.About, -1) {
+			if !slices.Contains(r.Admin.Params, m[1]) {
+				t.Errorf("%s does not take %s", r.Admin.Pattern(), m[1])
 			}
 		}
-		if !strings.HasPrefix(r.pattern, "GET ") && !r.permit.change {
-			t.Errorf("%s needs no token", r.pattern)
+		if !strings.HasPrefix(r.Admin.Pattern(), "GET ") && !r.Permit.Change {
+			t.Errorf("%s needs no token", r.Admin.Pattern())
 		}
 	}
 }

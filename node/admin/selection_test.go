@@ -6,13 +6,15 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/mortarmq/mortarmq/internal/endpoint"
 )
 
 // Goal: a selection with any mistake is refused, and not taken for a wider one.
 func TestWrongSelection(t *testing.T) {
 	for _, query := range strings.Fields("grup=g group= group=a&group=b group=a;b group=%zz limit=0 limit=-1 " +
 		"partition=, first=1 partition=0&last=0 partition=0&first=3&last=2 to=t") {
-		if l, _, f := selection(withParams(&http.Request{URL: &url.URL{RawQuery: query}}, purgeParams)); f == nil {
+		if l, _, f := selection(withParams(&http.Request{URL: &url.URL{RawQuery: query}}, endpoint.Purge.Admin.Params...)); f == nil {
 			t.Errorf("%s: %+v", query, l)
 		}
 	}

@@ -3,6 +3,7 @@ package admin
 import (
 	"net/http"
 
+	"github.com/mortarmq/mortarmq/internal/endpoint"
 	"github.com/mortarmq/mortarmq/node/access"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
@@ -42,10 +43,10 @@ func mayDo(u *access.User, topic string) []string {
 		return u.OperatesAll() || topic != "" && u.May(rights, topic)
 	}
 	may := []string{}
-	if u.Monitor || has(reading) {
+	if u.Monitor || has(endpoint.Reading) {
 		may = append(may, "watch")
 	}
-	if has(reading) {
+	if has(endpoint.Reading) {
 		may = append(may, "read")
 	}
 	if has(access.Operate) {

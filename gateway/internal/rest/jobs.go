@@ -11,6 +11,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/gateway/internal/service"
+	"github.com/mortarmq/mortarmq/internal/endpoint"
 	"github.com/mortarmq/mortarmq/node/access"
 	"github.com/mortarmq/mortarmq/wire"
 	"github.com/mortarmq/mortarmq/wire/api"
@@ -42,7 +43,7 @@ func (r request) showJob() error {
 	if wait > 0 {
 		return r.answer(r.Caller.WaitJob(r.Context(), r.topic, r.item, r.jobOptions(), wait))
 	}
-	return r.answer(r.Caller.Job(r.Context(), r.topic, r.item, r.jobOptions()))
+	return r.answer(r.Caller.OnJob(r.Context(), endpoint.Job, r.topic, r.item, r.jobOptions()))
 }
 
 // An answer to a wait for many jobs gets no further one beyond these.
@@ -126,53 +127,30 @@ func (r request) collectEnded(ended *endedJobs, ids []string, wait time.Duration
 	return err
 }
 
-func (r request) cancelJob() error {
-	return r.answer(r.Caller.CancelJob(r.Context(), r.topic, r.item, r.jobOptions()))
-}
-
-func (r request) retryJob() error {
-	return r.answer(r.Caller.RetryJob(r.Context(), r.topic, r.item, r.jobOptions()))
-}
-
-// jobSelection refuses an empty state or key, which would select more than its
-// sender meant.
-func (r request) jobSelection() (client.JobSelection, error) {
-	s := client.JobSelection{Group: r.query.Get("group"), State: r.query.Get("state"), Key: r.query.Get("key")}
-	if r.Method != http.MethodGet && (r.query.Has("state") && s.State == "" || r.query.Has("key") && s.Key == "") {
-		return s, service.Invalid("state and key must not be empty: leave out what does not select")
+// changeJob returns the handler that cancels or retries one job.
+func changeJob(e endpoint.Of[api.Job]) func(request) error {
+	return func(r request) error {
+		return r.answer(r.Caller.OnJob(r.Context(), e, r.topic, r.item, r.jobOptions()))
 	}
-	return s, nil
 }
 
 func (r request) listJobs() error {
-	s, err := r.jobSelection()
-	if err != nil {
-		return err
-	}
-	most := 0
 	if text := r.query.Get("max"); text != "" {
-		if most, err = strconv.Atoi(text); err != nil || most < 1 {
+		if most, err := strconv.Atoi(text); err != nil || most < 1 {
 			return service.Invalid("max must be a number from 1 to 1000")
 		}
 	}
 	if err := r.RoomForAnswer(); err != nil {
 		return err
 	}
-	return r.answer(r.Caller.Jobs(r.Context(), r.topic, s, r.query.Get("after"), most))
+	return r.forward()
 }
 
-func (r request) cancelJobs() error {
-	s, err := r.jobSelection()
-	if err != nil {
-		return err
+// changeJobs cancels or retries a selection. It refuses an empty state or key,
+// which would select more than its sender meant.
+func (r request) changeJobs() error {
+	if r.query.Has("state") && r.query.Get("state") == "" || r.query.Has("key") && r.query.Get("key") == "" {
+		return service.Invalid("state and key must not be empty: leave out what does not select")
 	}
-	return r.answer(r.Caller.CancelJobs(r.Context(), r.topic, s))
-}
-
-func (r request) retryJobs() error {
-	s, err := r.jobSelection()
-	if err != nil {
-		return err
-	}
-	return r.answer(r.Caller.RetryJobs(r.Context(), r.topic, s))
+	return r.answer(r.Caller.ChangeJobs(r.Context(), adminCall[api.JobsChanged](r)))
 }

@@ -122,14 +122,16 @@ func (r request) decodeReceipts(body any, list *receipts) error {
 	return nil
 }
 
+type nackBody struct {
+	receipts
+	Delay   string `json:"delay"`
+	Reject  bool   `json:"reject"`
+	Release bool   `json:"release"`
+	Text    string `json:"text"`
+}
+
 func (r request) nack() (err error) {
-	var body struct {
-		receipts
-		Delay   string `json:"delay"`
-		Reject  bool   `json:"reject"`
-		Release bool   `json:"release"`
-		Text    string `json:"text"`
-	}
+	var body nackBody
 	if err := r.decodeReceipts(&body, &body.receipts); err != nil {
 		return err
 	}
@@ -147,11 +149,13 @@ func (r request) nack() (err error) {
 	return r.replySettled(r.Caller.Nack(r.Context(), r.topic, nacks))
 }
 
+type extendBody struct {
+	receipts
+	Lease string `json:"lease"`
+}
+
 func (r request) extend() error {
-	var body struct {
-		receipts
-		Lease string `json:"lease"`
-	}
+	var body extendBody
 	if err := r.decodeReceipts(&body, &body.receipts); err != nil {
 		return err
 	}

@@ -1,11 +1,10 @@
 // Package rest is MortarMQ's own API on the HTTP port (docs/reference/http.md).
 // It turns requests into calls of package service, and their results into JSON
-// with the conventions of the admin port. openapi.json describes it.
+// with the conventions of the admin port. Package endpoint has its routes.
 package rest
 
 import (
 	"bytes"
-	_ "embed"
 	"fmt"
 	"net/http"
 	"net/url"
@@ -16,15 +15,13 @@ import (
 
 	"github.com/mortarmq/mortarmq/gateway/internal/httpio"
 	"github.com/mortarmq/mortarmq/gateway/internal/service"
+	"github.com/mortarmq/mortarmq/internal/endpoint"
 	"github.com/mortarmq/mortarmq/internal/textfile"
 	"github.com/mortarmq/mortarmq/internal/units"
 	"github.com/mortarmq/mortarmq/node/access"
 	"github.com/mortarmq/mortarmq/wire"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
-
-//go:embed openapi.json
-var openAPI []byte
 
 const topicsPath = "/v1/topics/"
 
@@ -41,67 +38,15 @@ type API struct {
 // request is a request about a topic.
 type request struct {
 	*httpio.Request
-	api   *API
-	topic string
-	item  string // the segment of the path that the route has in braces
-	query url.Values
+	api      *API
+	endpoint *endpoint.Endpoint
+	topic    string
+	item     string // the segment of the path that the route has in braces
+	query    url.Values
 }
 
-// route is a path below that of a topic.
-type route struct {
-	method, tail string
-	action       string // in the metrics, and the operationId in openapi.json
-	params       []string
-	// right, unless it is 0, is checked before the body is read.
-	right access.Rights
-	serve func(request) error
-}
-
-// match reports whether a path below a topic is that of the route. item is the
-// segment that stands where the route has one in braces.
-func (rt *route) match(tail string) (item string, ok bool) {
-	before, rest, hasItem := strings.Cut(rt.tail, "{")
-	if !hasItem {
-		return "", tail == rt.tail
-	}
-	_, after, _ := strings.Cut(rest, "}")
-	item, begins := strings.CutPrefix(tail, before)
-	item, ends := strings.CutSuffix(item, after)
-	return item, begins && ends && item != "" && !strings.Contains(item, "/")
-}
-
-var routes = []route{
-	{"POST", "/messages", "publish", []string{"key", "priority", "delay", "at", "name", "replace"}, access.Publish, request.publish},
-	{"POST", "/batch", "batch", nil, access.Publish, request.batch},
-	{"POST", "/receive", "receive", []string{"group", "max", "wait", "lease", "worker"}, access.Consume, request.receive},
-	{"POST", "/ack", "ack", nil, access.Consume, request.ack},
-	{"POST", "/nack", "nack", nil, access.Consume, request.nack},
-	{"POST", "/extend", "extend", nil, access.Consume, request.extend},
-	{"GET", "/events", "events", []string{"from"}, 0, request.events},
-	{"GET", "/keys", "keys", []string{"group", "max"}, 0, request.keys},
-	{"POST", "/pause", "pause", []string{"group"}, access.Operate, request.pause},
-	{"POST", "/resume", "resume", []string{"group"}, access.Operate, request.resume},
-	{"GET", "/jobs", "list_jobs", []string{"group", "state", "key", "after", "max", "name", "wait"}, 0, orNamed(request.listJobs, request.showJob)},
-	{"DELETE", "/jobs", "cancel_jobs", []string{"group", "state", "key", "name"}, access.Operate, orNamed(request.cancelJobs, request.cancelJob)},
-	{"POST", "/jobs/retry", "retry_jobs", []string{"group", "state", "key", "name"}, access.Operate, orNamed(request.retryJobs, request.retryJob)},
-	{"POST", "/jobs/wait", "wait_jobs", []string{"wait", "group"}, 0, request.waitJobs},
-	{"GET", "/jobs/{job}", "show_job", []string{"wait", "group"}, 0, request.showJob},
-	{"DELETE", "/jobs/{job}", "cancel_job", []string{"group"}, access.Operate, request.cancelJob},
-	{"POST", "/jobs/{job}/retry", "retry_job", []string{"group"}, access.Operate, request.retryJob},
-	{"GET", "/schedules", "list_schedules", []string{"after", "max"}, 0, request.listSchedules},
-	{"PUT", "/schedules/{schedule}", "set_schedule", nil, access.Operate, request.setSchedule},
-	{"GET", "/schedules/{schedule}", "show_schedule", nil, 0, request.showSchedule},
-	{"DELETE", "/schedules/{schedule}", "delete_schedule", nil, access.Operate, request.deleteSchedule},
-	{"POST", "/schedules/{schedule}/pause", "pause_schedule", nil, access.Operate, request.pauseSchedule},
-	{"POST", "/schedules/{schedule}/resume", "resume_schedule", nil, access.Operate, request.resumeSchedule},
-	{"POST", "/schedules/{schedule}/run", "run_schedule", nil, access.Operate, request.runSchedule},
-	{"PUT", "", "create", nil, access.Create, request.create},
-	{"PATCH", "", "change", nil, access.Operate, request.change},
-	{"GET", "", "describe", nil, 0, request.describe},
-	{"DELETE", "", "delete", nil, 0, request.delete},
-}
-
-// rightNames are as in users_file.
+// rightNames are the rights that this port checks itself, before it reads a
+// body. The names are as in users_file.
 var rightNames = map[access.Rights]string{access.Publish: "publish", access.Consume: "consume", access.Create: "create", access.Operate: "operate"}
 
 // Name returns the API's name in the metrics.
@@ -151,10 +96,10 @@ func (a *API) route(r *httpio.Request) error {
 		rt := &routes[i]
 		switch item, ok := rt.match(tail); {
 		case !ok:
-		case rt.method == r.Method:
+		case rt.HTTP.Method == r.Method:
 			return a.serve(r, rt, name, item)
 		default:
-			allowed = append(allowed, rt.method)
+			allowed = append(allowed, rt.HTTP.Method)
 		}
 	}
 	if allowed == nil {
@@ -164,20 +109,20 @@ func (a *API) route(r *httpio.Request) error {
 }
 
 func (a *API) serve(r *httpio.Request, rt *route, escapedName, escapedItem string) (err error) {
-	r.Action = rt.action
-	req := request{Request: r, api: a}
+	r.Action = rt.Action
+	req := request{Request: r, api: a, endpoint: rt.Endpoint}
 	if req.topic, err = topicName(escapedName); err != nil {
 		return err
 	}
 	if req.item, err = url.PathUnescape(escapedItem); err != nil {
 		return service.Invalid("the path: %v", err)
 	}
-	if req.query, err = parseQuery(r.URL.RawQuery, rt.params); err != nil {
+	if req.query, err = parseQuery(r.URL.RawQuery, rt.HTTP.Params); err != nil {
 		return err
 	}
-	if rt.right != 0 && !r.Caller.May(rt.right, req.topic) {
+	if right, ok := rightNames[rt.Permit.Rights]; ok && !r.Caller.May(rt.Permit.Rights, req.topic) {
 		r.SkipBody()
-		return service.Forbidden("this user lacks the right %s on this topic: ask the operator", rightNames[rt.right])
+		return service.Forbidden("this user lacks the right %s on this topic: ask the operator", right)
 	}
 	if err = rt.serve(req); err == nil {
 		return nil
@@ -240,7 +185,7 @@ func serveFile(r *httpio.Request, path string) error {
 	switch path {
 	case "/":
 	case "/openapi.json":
-		kind, body = jsonType, openAPI
+		kind, body = jsonType, openAPI()
 	default:
 		return unknownPath(path)
 	}

@@ -1,8 +1,11 @@
 package rest
 
 import (
+	"bytes"
 	"encoding/json"
+	"maps"
 	"reflect"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -11,58 +14,41 @@ import (
 	"github.com/mortarmq/mortarmq/wire/api"
 )
 
-type schema struct{ Properties map[string]json.RawMessage }
-
-type document struct {
-	Paths      map[string]map[string]json.RawMessage
-	Components struct{ Schemas map[string]schema }
-}
-
-func readDocument(t *testing.T) (d document) {
-	if err := json.Unmarshal(openAPI, &d); err != nil {
+// Goal: each note is about an operation, a parameter or a field that exists,
+// and each reference of the document leads somewhere.
+func TestDocument(t *testing.T) {
+	var d describer
+	notes := json.NewDecoder(bytes.NewReader(openAPINotes))
+	notes.DisallowUnknownFields()
+	if err := notes.Decode(&d); err != nil {
 		t.Fatal(err)
 	}
-	return d
-}
-
-// Goal: openapi.json has exactly the routes, with their parameters.
-func TestDocumentHasRoutes(t *testing.T) {
-	d := readDocument(t)
-	operations := 0
-	for _, path := range d.Paths {
-		operations += len(path) - 1 // one is the parameter topic
-	}
-	if operations != len(routes) {
-		t.Errorf("%d operations for %d routes", operations, len(routes))
-	}
+	components := d.describe()["components"].(object)
 	for _, rt := range routes {
-		var o struct {
-			OperationID string
-			Parameters  []struct{ Name, In string }
-		}
-		err := json.Unmarshal(d.Paths[topicsPath+"{topic}"+rt.tail][strings.ToLower(rt.method)], &o)
-		var params []string
-		for _, p := range o.Parameters {
-			if p.In == "query" {
-				params = append(params, p.Name)
-			}
-		}
-		if err != nil || o.OperationID != rt.action || !slices.Equal(params, rt.params) {
-			t.Errorf("%s is described as %+v (%v)", rt.action, o, err)
+		delete(d.Operations, rt.Action)
+	}
+	for _, what := range slices.AppendSeq(d.stale, maps.Keys(d.Operations)) {
+		t.Errorf("openapi.notes.json describes %s, which does not exist", what)
+	}
+	for _, m := range regexp.MustCompile(`#/components/(\w+)/(\w+)`).FindAllStringSubmatch(string(openAPI()), -1) {
+		if components[m[1]].(object)[m[2]] == nil {
+			t.Errorf("openapi.notes.json lacks %s", m[0])
 		}
 	}
 }
 
-// Goal: openapi.json has every field of the answers.
-func TestDocumentHasFields(t *testing.T) {
-	schemas := readDocument(t).Components.Schemas
-	for name, body := range map[string]any{"Delivery": delivery{}, "Outcomes": outcomes{}, "Topic": api.Declared{}, "Header": api.Header{},
-		"Schedule": api.ScheduleSet{}, "ScheduleSpec": scheduleBody{}} {
-		for _, f := range reflect.VisibleFields(reflect.TypeOf(body)) {
-			field, _, _ := strings.Cut(f.Tag.Get("json"), ",")
-			if field != "" && schemas[name].Properties[field] == nil {
-				t.Errorf("%s lacks %s", name, field)
+// Goal: no route hides another, and one that is forwarded has a path on the
+// admin port that takes its topic and its parameters.
+func TestRoutes(t *testing.T) {
+	for i, rt := range routes {
+		for _, earlier := range routes[:i] {
+			if _, ok := earlier.match(rt.HTTP.Path); ok && earlier.HTTP.Method == rt.HTTP.Method {
+				t.Errorf("%s hides %s: swap their rows", earlier.Action, rt.Action)
 			}
+		}
+		ofTopic := strings.HasPrefix(rt.Admin.Path, "/v1/queues/{name}") || strings.HasPrefix(rt.Admin.Path, "/v1/topics/{name}")
+		if _, ok := handlers[rt.Endpoint]; !ok && (!ofTopic || !slices.Equal(rt.HTTP.Params, rt.Admin.Params)) {
+			t.Errorf("%s cannot be forwarded, and needs a handler", rt.Action)
 		}
 	}
 }

@@ -3,10 +3,9 @@ package rest
 import (
 	"encoding/json"
 	"net/http"
-	"strconv"
 
-	"github.com/mortarmq/mortarmq/client/admin"
 	"github.com/mortarmq/mortarmq/gateway/internal/service"
+	"github.com/mortarmq/mortarmq/internal/endpoint"
 	"github.com/mortarmq/mortarmq/wire"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
@@ -46,7 +45,7 @@ func (r request) setSchedule() error {
 		spec.Headers = append(spec.Headers, api.MakeHeader(h.Name, []byte(h.Value)))
 	}
 
-	s, err := r.Caller.SetSchedule(r.Context(), r.topic, r.item, spec)
+	s, err := service.Call(r.Context(), r.Caller, endpoint.SetSchedule.At(r.topic, r.item).WithBody(spec))
 	if err != nil {
 		return err
 	}
@@ -54,27 +53,4 @@ func (r request) setSchedule() error {
 		return r.reply(http.StatusCreated, s)
 	}
 	return r.reply(http.StatusOK, s)
-}
-
-func (r request) listSchedules() (err error) {
-	most := 0
-	if text := r.query.Get("max"); text != "" {
-		if most, err = strconv.Atoi(text); err != nil || most < 1 {
-			return service.Invalid("max must be a number from 1 to 1000, not %.40q", text)
-		}
-	}
-	return r.answer(r.Caller.Schedules(r.Context(), r.topic, r.query.Get("after"), most))
-}
-
-func (r request) runSchedule() error {
-	return r.answer(r.Caller.RunSchedule(r.Context(), r.topic, r.item))
-}
-
-func (r request) showSchedule() error   { return onSchedule(r, (*admin.Client).Schedule) }
-func (r request) pauseSchedule() error  { return onSchedule(r, (*admin.Client).PauseSchedule) }
-func (r request) resumeSchedule() error { return onSchedule(r, (*admin.Client).ResumeSchedule) }
-func (r request) deleteSchedule() error { return onSchedule(r, (*admin.Client).DeleteSchedule) }
-
-func onSchedule[T any](r request, method service.ScheduleMethod[T]) error {
-	return r.answer(service.OnSchedule(r.Context(), r.Caller, method, r.topic, r.item))
 }

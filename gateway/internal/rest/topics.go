@@ -40,12 +40,20 @@ func (r request) change() error {
 	return r.reply(http.StatusOK, q)
 }
 
-func (r request) describe() error {
-	q, err := r.Caller.Describe(r.Context(), r.topic)
-	if err != nil {
+func (r request) setPaused() error {
+	// A group in the body is refused. Ignored, it would pause the whole topic.
+	if err := r.decode(&struct{}{}); err != nil {
 		return err
 	}
-	return r.reply(http.StatusOK, q)
+	if r.query.Get("group") == "" {
+		r.query.Del("group") // here that means the topic, and the admin port refuses it
+	}
+	return r.forward()
+}
+
+// deletion is the answer to deleting a topic.
+type deletion struct {
+	Deleted bool `json:"deleted"`
 }
 
 func (r request) delete() error {
@@ -53,5 +61,5 @@ func (r request) delete() error {
 	if err != nil {
 		return err
 	}
-	return r.reply(http.StatusOK, map[string]bool{"deleted": deleted})
+	return r.reply(http.StatusOK, deletion{deleted})
 }

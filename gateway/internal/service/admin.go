@@ -12,6 +12,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/client/admin"
+	"github.com/mortarmq/mortarmq/internal/endpoint"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
@@ -44,14 +45,20 @@ func (s *slots) take(ctx context.Context) bool {
 	}
 }
 
-// Whether a call may be repeated when its outcome is unknown.
-const (
-	repeatable = true
-	onlyOnce   = false
-)
+// Send sends a request to the admin handler, and decodes its answer.
+func (c Caller) Send(ctx context.Context, r endpoint.Request, answer any) error {
+	_, err := ask(ctx, c, r.Repeatable, func(ctx context.Context, a *admin.Client) (any, error) { return nil, a.Send(ctx, r, answer) })
+	return err
+}
+
+// Call is Send for an answer whose type is known.
+func Call[T any](ctx context.Context, c Caller, r endpoint.Call[T]) (answer T, err error) {
+	err = c.Send(ctx, r.Request, &answer)
+	return answer, err
+}
 
 // ask calls the admin handler with the caller's token. It repeats the call
-// while that may help.
+// while that may help, but after an unknown outcome only with repeat.
 func ask[T any](ctx context.Context, c Caller, repeat bool, call func(context.Context, *admin.Client) (T, error)) (body T, err error) {
 	ctx, cancel := c.withTimeout(ctx)
 	defer cancel()

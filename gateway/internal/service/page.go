@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/mortarmq/mortarmq/client/admin"
+	"github.com/mortarmq/mortarmq/internal/endpoint"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
 
@@ -36,7 +37,7 @@ func (c Caller) ReadPage(ctx context.Context, r PageRequest) (Page, error) {
 		defer c.pages.dropIf(func(e *entry[Page]) bool { return e.key == k })
 		ctx, cancel := context.WithTimeout(c.draining, c.openTimeout())
 		defer cancel()
-		return ask(ctx, c, repeatable, r.read)
+		return ask(ctx, c, endpoint.Tail.Repeatable, r.read)
 	})
 	if err != nil {
 		return Page{}, err

@@ -2,15 +2,13 @@ package service
 
 import (
 	"context"
-	"net/http"
-	"net/url"
 	"slices"
 	"strconv"
-	"strings"
 	"sync"
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/endpoint"
 	"github.com/mortarmq/mortarmq/wire"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
@@ -24,7 +22,7 @@ func (c Caller) AckResults(ctx context.Context, topic string, jobs []client.Comp
 // begins to close, it returns the job as it is.
 func (c Caller) WaitJob(ctx context.Context, topic, id string, o client.JobOptions, wait time.Duration) (j api.Job, err error) {
 	if o.Name != "" { // the name is gone when the job has ended
-		if j, err = c.Job(ctx, topic, id, o); err == nil {
+		if j, err = c.OnJob(ctx, endpoint.Job, topic, id, o); err == nil {
 			j, err = c.WaitJob(ctx, topic, j.ID, client.JobOptions{}, wait)
 		}
 		j.Name = o.Name
@@ -35,7 +33,7 @@ func (c Caller) WaitJob(ctx context.Context, topic, id string, o client.JobOptio
 		return err
 	})
 	if expired {
-		return c.Job(ctx, topic, id, o)
+		return c.OnJob(ctx, endpoint.Job, topic, id, o)
 	}
 	return j, err
 }
@@ -44,11 +42,10 @@ func (c Caller) WaitJob(ctx context.Context, topic, id string, o client.JobOptio
 // WaitJob does. Then it looks up each such job, and passes the outcome to add
 // until that returns false.
 func (c Caller) WaitJobs(ctx context.Context, topic, group string, ids []string, wait time.Duration, add func(string, api.Job, error) bool) error {
-	// An unescaped "." or ".." would not be taken for a name.
-	target := "/v1/queues/" + strings.ReplaceAll(url.PathEscape(topic), ".", "%2E") + "/ends?group=" + url.QueryEscape(group)
+	r := endpoint.JobEnds.At(topic).With("group", group)
 	var ended api.JobIDs
 	expired, err := c.longPoll(ctx, wait, func(ctx context.Context, cl *client.Client) error {
-		return cl.Call(ctx, http.MethodGet, target+"&wait="+api.JobWaitMax.String(), api.JobIDs{Jobs: ids}, &ended)
+		return cl.Call(ctx, r.Method, r.With("wait", api.JobWaitMax.String()).Target(), api.JobIDs{Jobs: ids}, &ended)
 	})
 	if err != nil {
 		return err
@@ -59,7 +56,7 @@ func (c Caller) WaitJobs(ctx context.Context, topic, group string, ids []string,
 	// This client has room for calls beside its waits.
 	return c.withClient(ctx, c.waitKey(0), func(cl *client.Client) error {
 		if expired {
-			if err := cl.Call(ctx, http.MethodGet, target, api.JobIDs{Jobs: ids}, &ended); err != nil {
+			if err := cl.Call(ctx, r.Method, r.Target(), api.JobIDs{Jobs: ids}, &ended); err != nil {
 				return err
 			}
 		}

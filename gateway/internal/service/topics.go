@@ -6,6 +6,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/client/admin"
+	"github.com/mortarmq/mortarmq/internal/endpoint"
 	"github.com/mortarmq/mortarmq/wire"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
@@ -13,27 +14,13 @@ import (
 // Create makes a topic or queue, or finds it.
 func (c Caller) Create(ctx context.Context, topic string, spec api.TopicSpec) (api.Declared, error) {
 	defer c.forget(topic)
-	return ask(ctx, c, repeatable, func(ctx context.Context, a *admin.Client) (api.Declared, error) {
-		return a.CreateTopic(ctx, topic, spec)
-	})
+	return Call(ctx, c, endpoint.CreateTopic.At(topic).WithBody(spec))
 }
 
 // Change changes settings, attributes and the dead-letter topic.
 func (c Caller) Change(ctx context.Context, topic string, change api.TopicChange) (api.Queue, error) {
 	defer c.forget(topic)
-	return ask(ctx, c, repeatable, func(ctx context.Context, a *admin.Client) (api.Queue, error) {
-		return a.ChangeTopic(ctx, topic, change)
-	})
-}
-
-// SetPaused pauses or resumes a topic, or one of its groups.
-func (c Caller) SetPaused(ctx context.Context, topic, group string, paused bool) (api.Pause, error) {
-	return ask(ctx, c, repeatable, func(ctx context.Context, a *admin.Client) (api.Pause, error) {
-		if paused {
-			return a.Pause(ctx, topic, group)
-		}
-		return a.Resume(ctx, topic, group)
-	})
+	return Call(ctx, c, endpoint.ChangeTopic.At(topic).WithBody(change))
 }
 
 // Delete deletes a topic. It reports whether there was one.
@@ -57,15 +44,13 @@ func (c Caller) Delete(ctx context.Context, topic string) (deleted bool, err err
 
 // Describe returns a topic as it is now, with the counts of its default group.
 func (c Caller) Describe(ctx context.Context, topic string) (api.Queue, error) {
-	return ask(ctx, c, repeatable, func(ctx context.Context, a *admin.Client) (api.Queue, error) {
-		return a.Queue(ctx, topic)
-	})
+	return Call(ctx, c, endpoint.Queue.At(topic))
 }
 
 // Keys returns the keys with the most waiting jobs, of a shared group of a
 // topic or for "" of its default group.
 func (c Caller) Keys(ctx context.Context, topic, group string, most int) (api.Keys, error) {
-	return ask(ctx, c, repeatable, func(ctx context.Context, a *admin.Client) (api.Keys, error) {
+	return ask(ctx, c, endpoint.Keys.Repeatable, func(ctx context.Context, a *admin.Client) (api.Keys, error) {
 		if group == "" {
 			return a.Keys(ctx, admin.DefaultGroup(topic), most)
 		}
@@ -81,28 +66,24 @@ func (c Caller) Keys(ctx context.Context, topic, group string, most int) (api.Ke
 
 // List returns a page of the queues on which the caller has a right.
 func (c Caller) List(ctx context.Context, o admin.QueuesOptions) (api.Queues, error) {
-	return ask(ctx, c, repeatable, func(ctx context.Context, a *admin.Client) (api.Queues, error) {
+	return ask(ctx, c, endpoint.Queues.Repeatable, func(ctx context.Context, a *admin.Client) (api.Queues, error) {
 		return a.Queues(ctx, o)
 	})
 }
 
 // Purge drops all that the default group has not settled.
 func (c Caller) Purge(ctx context.Context, topic string) (api.Purged, error) {
-	return ask(ctx, c, onlyOnce, func(ctx context.Context, a *admin.Client) (api.Purged, error) {
-		return a.PurgeGroup(ctx, admin.DefaultGroup(topic))
-	})
+	return Call(ctx, c, endpoint.PurgeGroup.At(wire.DefaultGroupName(topic)))
 }
 
 // Redrive moves messages out of a dead-letter queue, each exactly once.
 func (c Caller) Redrive(ctx context.Context, topic string, o admin.MoveOptions) (api.Moved, error) {
-	return ask(ctx, c, repeatable, func(ctx context.Context, a *admin.Client) (api.Moved, error) {
+	return ask(ctx, c, endpoint.RedriveQueue.Repeatable, func(ctx context.Context, a *admin.Client) (api.Moved, error) {
 		return a.RedriveQueue(ctx, topic, o)
 	})
 }
 
 // Positions returns a topic with the last sequence of each partition.
 func (c Caller) Positions(ctx context.Context, topic string) (api.Topic, error) {
-	return ask(ctx, c, repeatable, func(ctx context.Context, a *admin.Client) (api.Topic, error) {
-		return a.Topic(ctx, topic)
-	})
+	return Call(ctx, c, endpoint.Topic.At(topic))
 }

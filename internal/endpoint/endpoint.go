@@ -1,0 +1,151 @@
+// Package endpoint has the table of all endpoints of the admin API and of our
+// own HTTP API (table.go). Both ports route and check requests by it, both Go
+// clients build theirs from it, and the OpenAPI document follows from it.
+//
+// It does not send or serve a request, and knows nothing of SQS.
+package endpoint
+
+import (
+	"reflect"
+	"strings"
+
+	"github.com/mortarmq/mortarmq/node/access"
+)
+
+// Endpoint is a row of the table.
+type Endpoint struct {
+	// Admin is its route on the admin port, which calls over the client port
+	// use too. HTTP is its route on the HTTP port, below the path of a topic. A
+	// port does not serve a route that has no Method.
+	Admin, HTTP Route
+	// Action names it in the metrics and the document of the HTTP port.
+	Action string
+	// About is its line in the admin port's answer to GET /.
+	About  string
+	Permit Permit
+	// Repeatable lets a request be sent again when its outcome is unknown.
+	Repeatable bool
+	// Long says that only the caller limits the time of a request.
+	Long bool
+	// Body and Answer are the types of its JSON. Body is nil if it takes none.
+	Body, Answer reflect.Type
+
+	// OfGroup, if set, is the endpoint that this one is for a default group.
+	OfGroup *Endpoint
+	ofQueue *Endpoint // the reverse
+}
+
+// Route is how one port is asked for an endpoint.
+type Route struct {
+	Method string
+	Path   string // with wildcards in braces
+	Params []string
+}
+
+// AnySetting stands for all parameters: the handler accepts only settings.
+const AnySetting = "*"
+
+func route(pattern, params string) Route {
+	method, path, _ := strings.Cut(pattern, " ")
+	return Route{method, path, strings.Fields(params)}
+}
+
+// Pattern returns the route as http.ServeMux takes it.
+func (r Route) Pattern() string { return r.Method + " " + r.Path }
+
+// Permit says who may use an endpoint. Where users are configured, one who
+// operates all topics may use each, and all others need what its Permit asks
+// for.
+type Permit struct {
+	Rights  access.Rights // one of them, on the topic that the request names or its group reads
+	Monitor bool          // a monitor needs no right
+	Public  bool          // it needs no token
+
+	// Without users, a change needs a client token. So does an answer that
+	// shows users' data, on another machine.
+	Change, ShowsData bool
+
+	Reserved []string // parameters that need the right to operate all topics
+}
+
+// Reading is the rights to see the messages of a topic.
+const Reading = access.Consume | access.Operate
+
+var (
+	forProbes         = Permit{Monitor: true, Public: true}
+	forMonitors       = Permit{Monitor: true}
+	forAnyUser        = Permit{Monitor: true, Rights: access.Any}
+	forWatchers       = Permit{Monitor: true, Rights: Reading}
+	forReaders        = Permit{Rights: Reading, ShowsData: true}
+	forSubmitters     = Permit{Rights: access.Publish | Reading} // the handler shows messages only to readers
+	forPublishers     = Permit{Rights: access.Publish, Change: true}
+	forConsumers      = Permit{Rights: access.Consume, Change: true, ShowsData: true}
+	forCreators       = Permit{Rights: access.Create, Change: true}
+	forDeleters       = Permit{Rights: access.Delete, Change: true}
+	forOperators      = Permit{Rights: access.Operate, Change: true}
+	forAdministrators = Permit{Change: true} // those who operate all topics
+)
+
+func (p Permit) except(params string) Permit {
+	p.Reserved = strings.Fields(params)
+	return p
+}
+
+// All is the table, in the order in which GET / lists it.
+var All []*Endpoint
+
+// Of is an endpoint whose answer is a T. That is any if package api has no type
+// for it.
+type Of[T any] struct{ *Endpoint }
+
+// row adds an endpoint of the admin port. params has spaces between the names.
+func row[T any](pattern string, p Permit, params, about string) Of[T] {
+	e := &Endpoint{Admin: route(pattern, params), Permit: p, About: about, Answer: reflect.TypeFor[T]()}
+	e.Repeatable = e.Admin.Method == "GET"
+	All = append(All, e)
+	return Of[T]{e}
+}
+
+// httpRow adds an endpoint that only the HTTP port has. Package rest has the
+// types of its bodies.
+func httpRow(action, pattern string, p Permit, params string) Of[any] {
+	return row[any]("", p, "", "").onHTTP(action, pattern).httpParams(params)
+}
+
+// queueRow adds the endpoint of a group once more, for the default group of a
+// queue. That group has no name that a path could hold.
+func queueRow[T any](group Of[T], about string) *Endpoint {
+	e := *group.Endpoint
+	e.Admin.Path = strings.Replace(e.Admin.Path, "/v1/groups/{name}", "/v1/queues/{name}/group", 1)
+	e.HTTP, e.Action, e.About = Route{}, "", about
+	e.OfGroup, group.ofQueue = group.Endpoint, &e
+	All = append(All, &e)
+	return &e
+}
+
+// onHTTP lets the HTTP port serve the endpoint, with the same parameters.
+func (e Of[T]) onHTTP(action, pattern string) Of[T] {
+	e.Action, e.HTTP = action, route(pattern, "")
+	e.HTTP.Params = e.Admin.Params
+	return e
+}
+
+func (e Of[T]) httpParams(params string) Of[T] {
+	e.HTTP.Params = strings.Fields(params)
+	return e
+}
+
+func (e Of[T]) takes(body any) Of[T] {
+	e.Body = reflect.TypeOf(body)
+	return e
+}
+
+func (e Of[T]) repeatable() Of[T] {
+	e.Repeatable = true
+	return e
+}
+
+func (e Of[T]) long() Of[T] {
+	e.Long = true
+	return e
+}

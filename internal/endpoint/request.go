@@ -1,0 +1,116 @@
+package endpoint
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"net/url"
+	"slices"
+	"strings"
+
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// Request is a request of the admin API, whichever way it is sent.
+type Request struct {
+	Method, Path     string // names in the path are escaped
+	Query            url.Values
+	Body             any  // is sent as JSON, unless it is nil
+	Repeatable, Long bool // as in Endpoint
+}
+
+// Target returns the path with its query.
+func (r Request) Target() string {
+	if len(r.Query) == 0 {
+		return r.Path
+	}
+	return r.Path + "?" + r.Query.Encode()
+}
+
+// Call is a Request whose answer is a T.
+type Call[T any] struct{ Request }
+
+// At returns a call with names in place of the path's wildcards. The name of a
+// group may be a wire.DefaultGroupName.
+func (e Of[T]) At(names ...string) Call[T] {
+	if e.ofQueue != nil && wire.IsDefaultGroup(names[0]) {
+		return Of[T]{e.ofQueue}.At(strings.TrimPrefix(names[0], wire.DefaultGroupName("")))
+	}
+	return e.call(e.Admin.Path, names...)
+}
+
+// ErrIDAndName refuses a call that names its job twice.
+var ErrIDAndName = errors.New("a job is meant by its id or by its name, not by both")
+
+// AtJob is At for an endpoint of one job, which has an id or else a name. It
+// refuses a malformed id, because an empty one would mean all jobs.
+func (e Of[T]) AtJob(queue, group, id, name string) (Call[T], error) {
+	if name == "" {
+		_, err := wire.ParseJobID(id)
+		return e.At(queue, id).With("group", group), err
+	}
+	if id != "" {
+		return Call[T]{}, ErrIDAndName
+	}
+	c := e.call(strings.Replace(e.Admin.Path, "/{job}", "", 1), queue)
+	c.Repeatable = !e.Permit.Change // a repeat could hit a later job of that name
+	return c.With("group", group, "name", name), nil
+}
+
+func (e Of[T]) call(path string, names ...string) Call[T] {
+	segments := strings.Split(path, "/")
+	for i, s := range segments {
+		if strings.HasPrefix(s, "{") {
+			segments[i], names = escapeSegment(names[0]), names[1:]
+		}
+	}
+	return Call[T]{Request{Method: e.Admin.Method, Path: strings.Join(segments, "/"), Repeatable: e.Repeatable, Long: e.Long}}
+}
+
+// escapeSegment returns any name as one segment of a path. It also escapes "."
+// and "..", which would be taken for this segment and the one before.
+func escapeSegment(name string) string {
+	if name == "." || name == ".." {
+		return strings.ReplaceAll(name, ".", "%2E")
+	}
+	return url.PathEscape(name)
+}
+
+// With returns the call with further parameters, as pairs of name and value.
+// Those whose value is empty are left out.
+func (c Call[T]) With(pairs ...string) Call[T] {
+	query := url.Values{}
+	maps.Copy(query, c.Query)
+	for pair := range slices.Chunk(pairs, 2) {
+		if pair[1] != "" {
+			query.Set(pair[0], pair[1])
+		}
+	}
+	c.Query = query
+	return c
+}
+
+// WithSettings returns the call with settings as its parameters. An empty value
+// is sent too, for the broker to refuse.
+func (c Call[T]) WithSettings(settings map[string]string) Call[T] {
+	c.Query = url.Values{}
+	for name, value := range settings {
+		c.Query.Set(name, value)
+	}
+	return c
+}
+
+// WithBody returns the call with a body.
+func (c Call[T]) WithBody(body any) Call[T] {
+	c.Body = body
+	return c
+}
+
+// UnlessZero returns v as the value of a parameter that is left out for zero.
+func UnlessZero[T comparable](v T) string {
+	var zero T
+	if v == zero {
+		return ""
+	}
+	return fmt.Sprint(v)
+}

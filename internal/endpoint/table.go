@@ -1,0 +1,218 @@
+package endpoint
+
+import (
+	"github.com/mortarmq/mortarmq/wire/api"
+)
+
+// Parameters that several endpoints take.
+const (
+	jobSelection  = "group state key"
+	resetParams   = "to partition dry_run"
+	purgeParams   = "group queue partition first last limit"
+	redriveParams = "to only_failed_group " + purgeParams
+)
+
+// The broker, and lists over all topics.
+var (
+	Health = row[any]("GET /healthz", forProbes, "", "200, or 503 with level and reason if an operator is needed")
+	Live   = row[any]("GET /livez", forProbes, "", "200 unless the process hangs")
+	Ready  = row[any]("GET /readyz", forProbes, "", "200 if clients are served and the node has caught up, otherwise 503")
+	Stats  = row[any]("GET /stats", forMonitors, "topic group queue section",
+		"?topic=T, ?group=G or ?section=broker|connections|delivery|journal|rejected: counters")
+	Broker         = row[api.Broker]("GET /v1/broker", forAnyUser, "", "the broker's state")
+	Leader         = row[api.Leader]("GET /v1/leader", forAnyUser, "", "the leader")
+	TransferLeader = row[api.Leader]("POST /v1/leader/transfer", forAdministrators, "to", "?to=NODE: hand the lead over to a follower")
+	Whoami         = row[api.Identity]("GET /v1/whoami", forAnyUser, "topic", "?topic=T: the caller, and what it may do")
+	Overview       = row[api.Overview]("GET /v1/overview", forWatchers, "topic kind search sort reverse skip max",
+		"?search=TEXT&sort=ready&skip=N&max=N or ?topic=T: backlogs, rates, and why groups stand still")
+	History = row[api.History]("GET /v1/history", forWatchers, "topic after",
+		"?topic=T&after=UNIX_MS: this node's numbers of the last hour")
+	AllWorkers = row[api.AllWorkers]("GET /v1/workers", forWatchers, "topic search max",
+		"?search=TEXT&max=N or ?topic=T: the workers of many queues")
+	AllSchedules = row[api.AllSchedules]("GET /v1/schedules", forReaders, "topic search after max",
+		"?search=TEXT&after=NEXT&max=N or ?topic=T: the schedules of many queues")
+	FindJobs = row[api.FoundJobs]("GET /v1/jobs", forReaders, "find topic after",
+		"?find=TEXT&topic=T&after=NEXT: find a job by id, name or MessageId")
+)
+
+// Topics.
+var (
+	Topics      = row[api.List[api.Topic]]("GET /v1/topics", forAnyUser, "", "all topics")
+	Topic       = row[api.Topic]("GET /v1/topics/{name...}", forAnyUser, "", "one topic")
+	CreateTopic = row[api.Declared]("PUT /v1/topics/{name}", forCreators, "",
+		"make a topic or queue as the body says, unless it exists").
+		repeatable().takes(api.TopicSpec{}).onHTTP("create", "PUT")
+	ChangeTopic = row[api.Queue]("PATCH /v1/topics/{name}", forOperators, "",
+		"change settings, attributes and dead-letter topic as the body says").
+		repeatable().takes(api.TopicChange{}).onHTTP("change", "PATCH")
+	SetTopic = row[api.List[api.Setting]]("POST /v1/topics/{name}/settings", forOperators, AnySetting,
+		"?KEY=VALUE&KEY=default: change settings of a topic").
+		repeatable()
+	Pause = row[api.Pause]("POST /v1/topics/{name}/pause", forOperators, "group",
+		"?group=G: start no job, in all shared groups or in one").
+		repeatable().onHTTP("pause", "POST /pause")
+	Resume = row[api.Pause]("POST /v1/topics/{name}/resume", forOperators, "group",
+		"?group=G: undo that").
+		repeatable().onHTTP("resume", "POST /resume")
+	Tail = row[api.Tail]("GET /v1/tail", forReaders, "topic from back max",
+		"?topic=T&back=N or &from=1,1, &max=N: a topic's records, without a consumer group")
+	Search = row[api.Search]("GET /v1/search", forReaders, "topic partition from back time key header text max cut",
+		"?topic=T&time=TIME&key=K&header=NAME=VALUE&text=TEXT&from=1,1: find messages")
+	Message = row[api.List[api.MessageState]]("GET /v1/message", forWatchers, "topic partition sequence",
+		"?topic=T&partition=P&sequence=S: a message's state in each group")
+	PublishAsOperator = row[api.PartitionSeq]("POST /v1/topics/{name}/messages", forOperators, "",
+		"publish the message in the body").
+		takes(api.Content{})
+)
+
+// Groups.
+var (
+	Groups  = row[api.List[api.Group]]("GET /v1/groups", forAnyUser, "topic", "?topic=T: all groups, or those of a topic")
+	Group   = row[api.Group]("GET /v1/groups/{name}", forWatchers, "", "one group, with an item per partition")
+	Workers = row[api.Workers]("GET /v1/groups/{name}/workers", forWatchers, "",
+		"the workers of a shared group, those on probation first")
+	Keys = row[api.Keys]("GET /v1/groups/{name}/keys", forReaders, "max",
+		"?max=N: the keys with the most waiting jobs").
+		onHTTP("keys", "GET /keys").httpParams("group max")
+	SetGroup = row[api.List[api.Setting]]("POST /v1/groups/{name}/settings", forOperators, AnySetting,
+		"?KEY=VALUE&KEY=default: change settings of a group").
+		repeatable()
+	PauseGroup = row[api.Pause]("POST /v1/groups/{name}/pause", forOperators, "",
+		"start no job in a shared group").
+		repeatable()
+	ResumeGroup = row[api.Pause]("POST /v1/groups/{name}/resume", forOperators, "",
+		"undo that").
+		repeatable()
+	ResetGroup = row[api.GroupReset]("POST /v1/groups/{name}/reset", forOperators.except("partition dry_run"), resetParams,
+		"?to=earliest|latest|SEQ|TIME: set the position of a group that has no members")
+	ResetSelected = row[api.GroupReset]("POST /v1/groups/{name}/reset/selected", forOperators, resetParams,
+		"?to=TO&partition=0,1&dry_run=true: reset some partitions, or say where to")
+	DeleteGroup = row[api.Result]("DELETE /v1/groups/{name}", forOperators, "", "delete a group that has no members")
+	PurgeGroup  = row[api.Purged]("POST /v1/groups/{name}/purge", forOperators, "", "drop all that a group has not settled")
+)
+
+// Queues.
+var (
+	Queues = row[api.Queues]("GET /v1/queues", forAnyUser, "prefix dead_letter_topic after max",
+		"?prefix=P&dead_letter_topic=T&after=NAME&max=N: queues, by name")
+	Queue = row[api.Queue]("GET /v1/queues/{name}", forAnyUser, "",
+		"one queue: its counts, settings and attributes").
+		onHTTP("describe", "GET")
+	_                = queueRow(Group, "a queue's default group, as /v1/groups/{name}")
+	_                = queueRow(Workers, "as for a group")
+	_                = queueRow(Keys, "as for a group")
+	_                = queueRow(SetGroup, "as for a group")
+	_                = queueRow(PauseGroup, "as for a group")
+	_                = queueRow(ResumeGroup, "as for a group")
+	_                = queueRow(ResetGroup, "as for a group")
+	_                = queueRow(ResetSelected, "as for a group")
+	_                = queueRow(PurgeGroup, "as for a group")
+	_                = queueRow(DeleteGroup, "as for a group; the topic stays")
+	NamedDeadLetters = row[api.DeadLetters]("GET /v1/queues/{name}/letters", forReaders, "state from max values",
+		"?state=live: the messages of a named dead-letter topic, as /v1/dlq")
+	RedriveQueue = row[api.Moved]("POST /v1/queues/{name}/redrive", forOperators, "to limit from until",
+		"?to=TOPIC&limit=N: move the messages of a named dead-letter topic back").
+		repeatable().long()
+)
+
+// Jobs. A retry is not repeatable: it could skip a later attempt's backoff.
+var (
+	Jobs = row[api.Jobs]("GET /v1/queues/{name}/jobs", forReaders, jobSelection+" after max name wait",
+		"?state=S&key=K&after=NEXT&max=N: a page of jobs; ?name=N&wait=30s: one job").
+		onHTTP("list_jobs", "GET /jobs")
+	Job = row[api.Job]("GET /v1/queues/{name}/jobs/{job}", forSubmitters, "group wait",
+		"?wait=30s: one job, at once or when it has ended").
+		onHTTP("show_job", "GET /jobs/{job}").httpParams("wait group")
+	JobEnds = row[api.JobIDs]("GET /v1/queues/{name}/ends", forSubmitters, "group wait",
+		"?wait=30s: which of the jobs in the body have ended").
+		takes(api.JobIDs{}).onHTTP("wait_jobs", "POST /jobs/wait").httpParams("wait group")
+	CancelJob = row[api.Job]("DELETE /v1/queues/{name}/jobs/{job}", forOperators, "group",
+		"cancel a job").
+		repeatable().onHTTP("cancel_job", "DELETE /jobs/{job}")
+	RetryJob = row[api.Job]("POST /v1/queues/{name}/jobs/{job}/retry", forOperators, "group",
+		"make a job due now, or redrive a dead one").
+		onHTTP("retry_job", "POST /jobs/{job}/retry")
+	CancelJobs = row[api.JobsChanged]("DELETE /v1/queues/{name}/jobs", forOperators, jobSelection+" after name",
+		"?state=S&key=K&after=NEXT: cancel many jobs; ?name=N: those of a name").
+		repeatable().onHTTP("cancel_jobs", "DELETE /jobs").httpParams(jobSelection + " name")
+	RetryJobs = row[api.JobsChanged]("POST /v1/queues/{name}/jobs/retry", forOperators, jobSelection+" after name",
+		"?state=S&key=K&after=NEXT: retry many jobs; ?name=N: those of a name").
+		onHTTP("retry_jobs", "POST /jobs/retry").httpParams(jobSelection + " name")
+	CancelSelected = row[api.JobsChanged]("POST /v1/queues/{name}/jobs/cancel/selected", forOperators, "group state jobs",
+		"?jobs=JOB,JOB&state=S: cancel some jobs")
+	RetrySelected = row[api.JobsChanged]("POST /v1/queues/{name}/jobs/retry/selected", forOperators, "group state jobs",
+		"?jobs=JOB,JOB&state=S: retry some jobs")
+)
+
+// Schedules.
+var (
+	Schedules = row[api.Schedules]("GET /v1/queues/{name}/schedules", forReaders, "after max",
+		"?after=NAME&max=N: a queue's schedules, by name").
+		onHTTP("list_schedules", "GET /schedules")
+	Schedule = row[api.Schedule]("GET /v1/queues/{name}/schedules/{schedule}", forReaders, "",
+		"one schedule, with its next times").
+		onHTTP("show_schedule", "GET /schedules/{schedule}")
+	SetSchedule = row[api.ScheduleSet]("PUT /v1/queues/{name}/schedules/{schedule}", forOperators, "",
+		"make or change a schedule as the body says").
+		repeatable().takes(api.ScheduleSpec{}).onHTTP("set_schedule", "PUT /schedules/{schedule}")
+	DeleteSchedule = row[api.ScheduleDeleted]("DELETE /v1/queues/{name}/schedules/{schedule}", forOperators, "",
+		"delete a schedule; its jobs stay").
+		repeatable().onHTTP("delete_schedule", "DELETE /schedules/{schedule}")
+	PauseSchedule = row[api.Schedule]("POST /v1/queues/{name}/schedules/{schedule}/pause", forOperators, "",
+		"make no jobs until it is resumed").
+		repeatable().onHTTP("pause_schedule", "POST /schedules/{schedule}/pause")
+	ResumeSchedule = row[api.Schedule]("POST /v1/queues/{name}/schedules/{schedule}/resume", forOperators, "",
+		"go on with its next time from now").
+		repeatable().onHTTP("resume_schedule", "POST /schedules/{schedule}/resume")
+	RunSchedule = row[api.ScheduleRun]("POST /v1/queues/{name}/schedules/{schedule}/run", forOperators, "",
+		"make a job of it now").
+		onHTTP("run_schedule", "POST /schedules/{schedule}/run")
+)
+
+// Dead letters.
+var (
+	DeadLetters       = row[api.DeadLetters]("GET /v1/dlq", forReaders, "topic state from max values", "?topic=T&state=live: dead letters")
+	SearchDeadLetters = row[api.DeadLetterSearch]("GET /v1/dlq/search", forReaders, "topic named source group newest partition from key header text error max cut",
+		"?topic=T&error=E&key=K&header=NAME=VALUE&text=TEXT&from=1,1: find dead letters")
+	DeadLetterErrors = row[api.DeadLetterErrors]("GET /v1/dlq/errors", forReaders, "topic named source group from key header text",
+		"?topic=T&from=1,1: count dead letters by their error")
+	Redrive = row[api.Redriven]("POST /v1/dlq/{name}/redrive", forOperators.except(redriveParams), redriveParams,
+		"publish each dead letter back to its topic, once").
+		long()
+	RedriveSelected = row[api.Redriven]("POST /v1/dlq/{name}/redrive/selected", forOperators, redriveParams,
+		"?group=G&partition=P&first=S&last=S&limit=N&to=TOPIC: redrive some").
+		long()
+	Purge = row[api.Purged]("POST /v1/dlq/{name}/purge", forOperators.except(purgeParams), purgeParams,
+		"discard the dead letters").
+		long()
+	PurgeSelected = row[api.Purged]("POST /v1/dlq/{name}/purge/selected", forOperators, purgeParams,
+		"?group=G&partition=P&first=S&last=S&limit=N: purge some").
+		long()
+)
+
+// Backups and diagnosis.
+var (
+	BeginBackup = row[api.Backup]("POST /v1/backups", forAdministrators, "",
+		"begin a backup: keep a checkpoint with all that is acknowledged").
+		long()
+	ReadBackup = row[any]("GET /v1/backups/{id}", forAdministrators, "path offset max",
+		"?path=P&offset=N&max=N: bytes of one of its files")
+	EndBackup      = row[any]("DELETE /v1/backups/{id}", forAdministrators, "", "end the backup")
+	CompleteBackup = row[any]("POST /v1/backups/completed", forAdministrators, "", "note for the metrics that a backup is complete")
+	Explain        = row[api.List[api.Explanation]]("GET /v1/explain", forWatchers, "topic partition group queue",
+		"?topic=T&partition=P&group=G: what blocks a partition")
+	Metrics = row[any]("GET /metrics", forMonitors, "", "metrics for Prometheus")
+)
+
+// The HTTP port serves these as a client of the binary protocol, or as a
+// stream.
+var (
+	Publish     = httpRow("publish", "POST /messages", forPublishers, "key priority delay at name replace")
+	Batch       = httpRow("batch", "POST /batch", forPublishers, "")
+	Receive     = httpRow("receive", "POST /receive", forConsumers, "group max wait lease worker")
+	Ack         = httpRow("ack", "POST /ack", forConsumers, "")
+	Nack        = httpRow("nack", "POST /nack", forConsumers, "")
+	Extend      = httpRow("extend", "POST /extend", forConsumers, "")
+	Events      = httpRow("events", "GET /events", forReaders, "from")
+	DeleteTopic = httpRow("delete", "DELETE", forDeleters, "")
+)
