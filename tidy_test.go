@@ -44,6 +44,7 @@ var rooms = []room{
 	{path: "internal/console"},
 	{path: "internal/joboption/optiontext", may: []string{"client", "internal/units", "wire"}},
 	{path: "internal/endpoint", may: []string{"node/access", "wire", "wire/api"}},
+	{path: "internal/reason", det: true, may: []string{"wire"}},
 	{path: "internal/sqsid", may: []string{"wire"}},
 	{path: "internal/planted", det: true},
 	{path: "internal/planted/overlay", may: []string{"internal/planted"}},
@@ -113,7 +114,7 @@ var rooms = []room{
 		"github.com/klauspost/compress/gzip",
 	}},
 	{path: "node/driver", may: []string{"internal/...", "wire", "clock/...", "disk/...", "net/...", "node/..."}},
-	{path: "client/admin", may: []string{"internal/endpoint", "client", "wire", "wire/api"}},
+	{path: "client/admin", may: []string{"internal/endpoint", "internal/reason", "client", "wire", "wire/api"}},
 	{path: "node/backup", may: []string{"wire/api", "node/op", "node/format", "node/machine", "node/catchup"}},
 	{path: "gateway", may: []string{
 		"client", "client/admin", "wire", "wire/api", "node/access", "internal/...",
@@ -121,10 +122,10 @@ var rooms = []room{
 	}},
 	{path: "node/server", may: []string{"clock", "disk", "node/...", "gateway", "client", "net", "net/pipe", "net/tcp"}},
 	{path: "broker", may: []string{"client", "clock", "disk", "net/pipe", "node/config", "node/server", "sim/simdisk"}},
-	{path: "client/core", det: true, may: []string{"wire", "clock", "net", "fault"}},
+	{path: "client/core", det: true, may: []string{"internal/reason", "wire", "clock", "net", "fault"}},
 	{path: "client/internal/testnode", may: []string{"node/...", "sim/simdisk", "wire", "clock", "net"}},
 	{path: "client", may: []string{
-		"internal/endpoint",
+		"internal/endpoint", "internal/reason",
 		"client/core", "net", "net/tcp", "wire", "wire/api", "clock/...", "go.opentelemetry.io/otel/propagation",
 	}},
 	{path: "sim", det: true, may: []string{

@@ -14,6 +14,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/client/core"
 	"github.com/mortarmq/mortarmq/internal/endpoint"
+	"github.com/mortarmq/mortarmq/internal/reason"
 	"github.com/mortarmq/mortarmq/wire"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
@@ -136,16 +137,19 @@ func callError(o *core.Called) *Error {
 		return &Error{Code: wire.CodeUnknownOp, Message: "the broker has no such path: " + http.StatusText(int(o.Status))}
 	}
 	info, _ := wire.Code(code).Info()
-	return &Error{Code: wire.Code(code), Message: body.Message, Unknown: body.Partial || info.Outcome == wire.OutcomeUnknown}
+	return &Error{
+		Code: wire.Code(code), Message: body.Message, Unknown: body.Partial || info.Outcome == wire.OutcomeUnknown,
+		Reason: cmp.Or(body.Reason, reason.Of(wire.Code(code), body.Message)),
+	}
 }
 
 // isPassing reports whether the cause of a refusal ends without an operator.
 func isPassing(e *Error) bool {
 	if e.Code == wire.CodeMetadataReadOnly {
-		return !strings.Contains(e.Message, "format version")
+		return e.Reason != reason.FormatVersion
 	}
 	if e.Code == wire.CodeBackpressure {
-		return !strings.HasPrefix(e.Message, "the answer is larger")
+		return e.Reason != reason.AnswerTooLarge
 	}
 	info, _ := e.Code.Info()
 	return info.Retry == wire.RetryLeader

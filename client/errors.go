@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/mortarmq/mortarmq/client/core"
+	"github.com/mortarmq/mortarmq/internal/reason"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
@@ -75,6 +76,9 @@ type Error struct {
 	// Unknown means that the request may have had its effect, see
 	// ErrOutcomeUnknown.
 	Unknown bool
+	// Reason tells refusals apart that share a Code, such as "format_version".
+	// Most have none. docs/reference/errors.md lists the reasons.
+	Reason string
 
 	cause error // ErrClosed, ErrTopicReplaced or a context's error
 }
@@ -171,7 +175,7 @@ func fromCore(err *core.Err) error {
 	if !err.Failed() {
 		return nil
 	}
-	e := &Error{Code: err.Code, Op: err.Op, Message: err.Message, Unknown: err.Unknown}
+	e := &Error{Code: err.Code, Op: err.Op, Message: err.Message, Unknown: err.Unknown, Reason: reason.Of(err.Code, err.Message)}
 	switch err.Reason {
 	case core.ReasonClosed:
 		e.cause = ErrClosed

@@ -19,12 +19,12 @@ import (
 	stdnet "net"
 	"net/http"
 	"slices"
-	"strings"
 	"sync/atomic"
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/internal/endpoint"
+	"github.com/mortarmq/mortarmq/internal/reason"
 	"github.com/mortarmq/mortarmq/wire"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
@@ -157,14 +157,15 @@ func (c *Client) do(ctx context.Context, r request, body any) error {
 // starts and while it stops, but waiting helps only while it starts.
 func (c *Client) mayRetry(err error) bool {
 	code, _ := client.CodeOf(err)
+	refusal, _ := errors.AsType[*client.Error](err) // set if there is a code
 	switch {
 	case errors.Is(err, client.ErrOutcomeUnknown):
 		return false
 	case len(c.options.Addrs) == 1 && code == wire.CodeStaleLeaderEpoch:
 		// A follower that names the leader's address cannot relay to it.
-		return !strings.Contains(err.Error(), "leader=")
+		return refusal.Reason != reason.OtherLeader
 	case len(c.options.Addrs) == 1:
-		return code == wire.CodeMetadataReadOnly && strings.Contains(err.Error(), "starting")
+		return code == wire.CodeMetadataReadOnly && refusal.Reason == reason.Starting
 	}
 	return code == wire.CodeStaleLeaderEpoch || code == wire.CodeMetadataReadOnly || errors.Is(err, client.ErrNoBroker)
 }

@@ -41,3 +41,27 @@ func TestRepeats(t *testing.T) {
 		server.Close()
 	}
 }
+
+// Goal: the reason of an error is the broker's, whatever its message says. That
+// of an older broker follows from the message.
+func TestReason(t *testing.T) {
+	for fields, want := range map[string]string{
+		`"message": "not starting", "reason": "format_version"`: "format_version",
+		`"message": "settings need format version 3"`:           "format_version",
+		`"message": "the broker is stopping"`:                   "",
+	} {
+		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+			body := fmt.Sprintf(`{"code": "%04X", "name": "METADATA_READ_ONLY", %s}`, uint16(wire.CodeMetadataReadOnly), fields)
+			http.Error(w, body, http.StatusServiceUnavailable)
+		}))
+		c, err := New(Options{Addrs: []string{server.Listener.Addr().String()}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		_, err = c.Queue(t.Context(), "q")
+		if e, ok := errors.AsType[*client.Error](err); !ok || e.Reason != want {
+			t.Errorf("%s: %#v", fields, err)
+		}
+		server.Close()
+	}
+}

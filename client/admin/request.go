@@ -2,6 +2,7 @@ package admin
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -16,6 +17,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/internal/endpoint"
+	"github.com/mortarmq/mortarmq/internal/reason"
 	"github.com/mortarmq/mortarmq/wire"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
@@ -106,7 +108,10 @@ func (c *Client) exchange(ctx context.Context, addr string, r request, body any)
 		return unanswered{error: fmt.Errorf("the server at %s is %w (%s)", addr, ErrNotAdminPort, resp.Status), unknown: changes && resp.StatusCode >= 500}
 	}
 	info, _ := wire.Code(code).Info()
-	return &client.Error{Code: wire.Code(code), Message: e.Message, Unknown: changes && (e.Partial || info.Outcome == wire.OutcomeUnknown)}
+	return &client.Error{
+		Code: wire.Code(code), Message: e.Message, Unknown: changes && (e.Partial || info.Outcome == wire.OutcomeUnknown),
+		Reason: cmp.Or(e.Reason, reason.Of(wire.Code(code), e.Message)),
+	}
 }
 
 // send sends one request and waits for the head of the answer.

@@ -1,9 +1,8 @@
 package core
 
 import (
-	"strings"
-
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/internal/reason"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
@@ -147,7 +146,7 @@ func (d *directory) callRefused(k *declareCall, err Err, info wire.CodeInfo) {
 	// Only an operator lifts a limit of topics, partitions or groups. But the
 	// memory of groups comes back as messages are settled.
 	if err.Code == wire.CodeQuotaExceeded {
-		repeat = strings.HasPrefix(err.Message, "groups_max_bytes")
+		repeat = reason.Of(err.Code, err.Message) == reason.GroupsMemory
 	}
 	repeat = repeat || k.topic != nil && err.Code != wire.CodeUnknownTopic && err.Code != wire.CodeNotPermitted // the users of the topic need an answer
 	if !k.abandoned && repeat && !formatStaysOld(&err, k.failures) {

@@ -2,9 +2,9 @@ package core
 
 import (
 	"slices"
-	"strings"
 
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/internal/reason"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
@@ -229,5 +229,5 @@ func mayHaveWorked(code wire.Code) bool {
 // pinned version lasts until an operator acts. A few repeats cover the moment
 // in which a new cluster raises its version.
 func formatStaysOld(err *Err, failures int) bool {
-	return failures >= quietFailures && err.Code == wire.CodeMetadataReadOnly && strings.Contains(err.Message, "format version")
+	return failures >= quietFailures && reason.Of(err.Code, err.Message) == reason.FormatVersion
 }

@@ -224,28 +224,28 @@ func (c *snapshot) search(ctx context.Context, name, kind, lowerText string) (bo
 type reasons struct {
 	mu      sync.Mutex
 	since   time.Time
-	byGroup map[string]reason
+	byGroup map[string]cachedReason
 }
 
-type reason struct {
+type cachedReason struct {
 	partition uint16
 	holds     inspect.Hold
 	why       string
 	blocking  string // a job
 }
 
-func (rs *reasons) get(group string) (reason, bool) {
+func (rs *reasons) get(group string) (cachedReason, bool) {
 	rs.mu.Lock()
 	defer rs.mu.Unlock()
 	if time.Since(rs.since) >= reasonAge {
 		rs.since = time.Now()
-		rs.byGroup = map[string]reason{}
+		rs.byGroup = map[string]cachedReason{}
 	}
 	r, ok := rs.byGroup[group]
 	return r, ok
 }
 
-func (rs *reasons) put(group string, r reason) {
+func (rs *reasons) put(group string, r cachedReason) {
 	rs.mu.Lock()
 	defer rs.mu.Unlock()
 	rs.byGroup[group] = r
@@ -264,7 +264,7 @@ func (h *handler) addReason(ctx context.Context, topic string, g *api.GroupOverv
 }
 
 // findReason explains the partition of a group that is stuck worst.
-func (h *handler) findReason(ctx context.Context, topic, group string) (r reason, ok bool) {
+func (h *handler) findReason(ctx context.Context, topic, group string) (r cachedReason, ok bool) {
 	if ctx.Err() != nil {
 		return r, false
 	}
@@ -287,7 +287,7 @@ func (h *handler) findReason(ctx context.Context, topic, group string) (r reason
 		}
 		// The backlog of this one may consist of delayed messages.
 		if x := &a.Explained[0]; x.Holds != inspect.HoldDelayed && x.Holds != inspect.HoldNothing {
-			return reason{p.Partition, x.Holds, x.Why, x.BlockingJob}, true
+			return cachedReason{p.Partition, x.Holds, x.Why, x.BlockingJob}, true
 		}
 	}
 	return r, true

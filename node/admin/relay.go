@@ -115,8 +115,8 @@ func forward(w http.ResponseWriter, r *http.Request, conn stdnet.Conn, node uint
 // notLeading returns the text of STALE_LEADER_EPOCH for a request, or text if
 // no other node is known to lead.
 //
-// Only a text that ends in leader=HOST:PORT says that asking here again will
-// not help. Package client/admin relies on that.
+// Only a text that ends in leader=HOST:PORT has reason.OtherLeader, which says
+// that asking here again will not help.
 func (h *handler) notLeading(ctx context.Context, text string) string {
 	rl := h.options.Relay
 	if rl == nil {

@@ -7,6 +7,7 @@ import (
 	"io"
 	"net/http"
 
+	"github.com/mortarmq/mortarmq/internal/reason"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
@@ -39,7 +40,7 @@ func newFailure(code wire.Code, text string) *failure {
 	case wire.CodeAuthFailed:
 		status = http.StatusUnauthorized
 	}
-	return &failure{status, code, Error{Code: fmt.Sprintf("%04X", uint16(code)), Name: code.String(), Message: text}}
+	return &failure{status, code, Error{Code: fmt.Sprintf("%04X", uint16(code)), Name: code.String(), Message: text, Reason: reason.Of(code, text)}}
 }
 
 // badRequest returns the failure of a malformed request.

@@ -10,6 +10,11 @@ type Error struct {
 	Message string `json:"message"`
 	// Partial means that a part of the change was made before the error.
 	Partial bool `json:"partial,omitempty"`
+	// Reason tells errors apart that share a code (errors.md, "Reasons").
+	Reason string `json:"reason,omitempty"`
+	// OutcomeUnknown means that a request to the HTTP port may have had its
+	// effect.
+	OutcomeUnknown bool `json:"outcome_unknown,omitempty"`
 }
 
 // List is a body with items.

@@ -44,6 +44,14 @@ export class UnavailableError extends MortarMQError {
 export interface WireError {
   name: string;
   message: string;
+  reason?: string;
+  outcome_unknown?: boolean;
+}
+
+/** Returns what tells errors with one name apart. Brokers up to 0.4.0 say it only in words. */
+function reasonOf({ name, message, reason }: WireError): string {
+  const mayBeOld = name === "METADATA_READ_ONLY" || name === "UNSUPPORTED_VERSION";
+  return reason ?? (mayBeOld && message.includes("format version") ? "format_version" : "");
 }
 
 // An item of a batch has no status, so the name decides. HTTP_* is from a proxy.
@@ -55,15 +63,18 @@ const classes: [RegExp, typeof MortarMQError][] = [
 ];
 
 /** Gives an error its class. Only an UnavailableError is worth a retry. */
-export function fromWire({ name, message }: WireError, status = 0): MortarMQError {
+export function fromWire(wire: WireError, status = 0): MortarMQError {
+  const { name, message } = wire;
   const transient = status === 0 || status === 408 || status === 429 || status >= 500;
   let type = classes.find(([names]) => names.test(name))?.[1] ?? (transient ? UnavailableError : MortarMQError);
   if (status === 408) {
     type = UnavailableError;
-  } else if (name === "METADATA_READ_ONLY" && message.includes("format version")) {
+  } else if (reasonOf(wire) === "format_version") {
     type = ConflictError; // it shares its code with a failover, but lasts
   }
-  return new type(name, message, status);
+  const error = new type(name, message, status);
+  if (error instanceof UnavailableError && wire.outcome_unknown) error.outcomeUnknown = true;
+  return error;
 }
 
 /** Lets an error cross to another thread, where fromWire restores it. */

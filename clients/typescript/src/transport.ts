@@ -211,7 +211,7 @@ function parseAnswer(origin: string, status: number, text: string, expect: Call[
     if (status < 300) {
       if (typeof expect === "string" ? expect in answer : Array.isArray(items) && items.length === expect) return answer;
     } else if (typeof code === "string" && /^[\dA-F]{4}$/.test(code) && typeof name === "string" && typeof message === "string") {
-      return fromWire({ name, message: tooOld.test(message) ? `${message}; this client needs MortarMQ 0.4.0 or later` : message }, status);
+      return fromWire({ ...answer, name, message: tooOld.test(message) ? `${message}; this client needs MortarMQ 0.4.0 or later` : message }, status);
     }
   } catch {
     // It is no object of JSON.

@@ -76,7 +76,7 @@ func (*API) Refuse(r *httpio.Request, f *service.Failure) {
 }
 
 func errorOf(f *service.Failure) *api.Error {
-	return &api.Error{Code: fmt.Sprintf("%04X", uint16(f.Code)), Name: f.Code.String(), Message: f.Message}
+	return &api.Error{Code: fmt.Sprintf("%04X", uint16(f.Code)), Name: f.Code.String(), Message: f.Message, Reason: f.Reason, OutcomeUnknown: f.Unknown}
 }
 
 // route does not use http.ServeMux, which would redirect a name such as "/".

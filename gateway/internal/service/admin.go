@@ -7,12 +7,12 @@ import (
 	"errors"
 	"io"
 	"net/http"
-	"strings"
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/client/admin"
 	"github.com/mortarmq/mortarmq/internal/endpoint"
+	"github.com/mortarmq/mortarmq/internal/reason"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
@@ -83,10 +83,10 @@ func ask[T any](ctx context.Context, c Caller, repeat bool, call func(context.Co
 		unknown := errors.Is(err, client.ErrOutcomeUnknown)
 		if ctx.Err() != nil && refusal != nil {
 			// An attempt that the deadline has cut short may report anything.
-			err = &client.Error{Code: refusal.Code, Message: refusal.Message, Unknown: unknown || refusal.Unknown}
+			err = &client.Error{Code: refusal.Code, Message: refusal.Message, Reason: refusal.Reason, Unknown: unknown || refusal.Unknown}
 		}
 		refusal, _ = errors.AsType[*client.Error](err)
-		staysOld := attempt >= oldFormatAttempts && needsNewerFormat(refusal)
+		staysOld := attempt >= oldFormatAttempts && refusal != nil && refusal.Reason == reason.FormatVersion
 		if !isTransient(err) || staysOld || unknown && !repeat || !Sleep(ctx, adminPause) {
 			break
 		}
@@ -103,10 +103,6 @@ func ask[T any](ctx context.Context, c Caller, repeat bool, call func(context.Co
 		c.audit(port.deferred, http.StatusText(FailureOf(err).Status))
 	}
 	return body, err
-}
-
-func needsNewerFormat(e *client.Error) bool {
-	return e != nil && e.Code == wire.CodeMetadataReadOnly && strings.Contains(e.Message, "format version")
 }
 
 // namesLimit reports whether an error tells more than that time has run out.

@@ -16,7 +16,8 @@ type Failure struct {
 	Status  int // of HTTP
 	Code    wire.Code
 	Message string
-	Unknown bool // the request may have had its effect
+	Reason  string // of package reason, or ""
+	Unknown bool   // the request may have had its effect
 }
 
 func (f *Failure) Error() string { return f.Message }
@@ -57,6 +58,7 @@ func FailureOf(err error) *Failure {
 		info, _ := e.Code.Info()
 		f.Status = statusOf(e.Code)
 		f.Code = e.Code
+		f.Reason = e.Reason
 		f.Message = cmp.Or(e.Message, info.Advice)
 	} else {
 		f.Status = http.StatusServiceUnavailable

@@ -2,10 +2,10 @@ package sqs
 
 import (
 	"cmp"
-	"strings"
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/gateway/internal/service"
+	"github.com/mortarmq/mortarmq/internal/reason"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
@@ -28,15 +28,11 @@ func (q queue) receiptFault(receipt client.Receipt, refusal error) error {
 		return invalidReceipt.with(`The input receipt handle "%.1024s" is not a valid receipt handle.`, receipt)
 	case f.Code == wire.CodeStaleOwner && q.fifo():
 		return invalidValue.with(invalid, receipt, "The receipt handle has expired")
-	case f.Code == wire.CodeUnknownDelivery && !strings.Contains(f.Message, deliveryEnded):
+	case f.Code == wire.CodeUnknownDelivery && f.Reason != reason.DeliveryEnded:
 		return invalidValue.with(invalid, receipt, "Message does not exist or is not available for visibility timeout change")
 	}
 	return refusal
 }
-
-// deliveryEnded is in the broker's refusal to extend a message that still
-// exists. The code is the same as for one that is gone.
-const deliveryEnded = "has ended"
 
 // deleteAll deletes messages. As on AWS it succeeds for a message that is gone,
 // and in a standard queue for one that was delivered again. The newer delivery

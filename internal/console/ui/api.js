@@ -6,11 +6,14 @@ export class ApiError extends Error {
    * @param {number} status
    * @param {string} code such as NOT_PERMITTED, or "" if no broker has answered
    * @param {string} message
+   * @param {string} [reason] tells errors with one code apart
    */
-  constructor(status, code, message) {
+  constructor(status, code, message, reason) {
     super(message);
     this.status = status;
     this.code = code;
+    // A leader of an older release says it only in words.
+    this.reason = reason ?? (code === "METADATA_READ_ONLY" && message.includes("format version") ? "format_version" : "");
   }
 
   /** Whether the same request may succeed later. */
@@ -20,7 +23,7 @@ export class ApiError extends Error {
 
   /** Whether the log's format version is too old for the request. */
   get needsVersion() {
-    return this.code === "METADATA_READ_ONLY" && this.message.includes("format version");
+    return this.reason === "format_version";
   }
 }
 
@@ -88,7 +91,7 @@ async function request(method, path, { node, body, seconds }) {
     // No answer, or that of a proxy.
     throw new ApiError(0, "", `the broker does not answer${method === "GET" ? "" : ": the change may have been made"}`);
   }
-  if (!response.ok) throw new ApiError(response.status, answer.name, answer.message);
+  if (!response.ok) throw new ApiError(response.status, answer.name, answer.message, answer.reason);
   return answer;
 }
 

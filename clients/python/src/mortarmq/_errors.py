@@ -72,18 +72,25 @@ NEEDS_RELEASE = "this client needs MortarMQ 0.4.0 or later"
 _NOT_UNDERSTOOD = re.compile(r'(message \d+: )?unknown (field|parameter|path) "|this path takes ')
 
 
+def _reason(body: dict[str, Any]) -> str:
+    """Return what tells errors with one code apart. Brokers up to 0.4.0 say it only in words."""
+    may_be_old = body.get("name") in ("METADATA_READ_ONLY", "UNSUPPORTED_VERSION")
+    fallback = "format_version" if may_be_old and "format version" in body["message"] else ""
+    return str(body.get("reason", fallback))
+
+
 def error_of(body: dict[str, Any], status: int = 0) -> MortarMQError:
     """Return the error for an answer, or with status 0 for an item of one."""
     code, message = body.get("name", ""), body["message"]
     if code == "MALFORMED_PAYLOAD" and _NOT_UNDERSTOOD.match(message):
         message = f"{message}; {NEEDS_RELEASE}, at the address of its listen_http"
     # A broker that is pinned to an older format says 503, but waiting is futile.
-    if "needs format version" in message:
+    if _reason(body) == "format_version":
         return ConflictError(message, code, status)
     if status == 0 and code in _BY_CODE:
         return _BY_CODE[code](message, code)
     if 300 <= status < 500 and status not in (408, 429):
         return _BY_STATUS.get(status, InvalidError)(message, code, status)
     error = UnavailableError(message, code, status)
-    error.outcome_unknown |= code in ("", "INTERNAL")
+    error.outcome_unknown |= code in ("", "INTERNAL") or body.get("outcome_unknown") is True
     return error

@@ -1,0 +1,47 @@
+// Package reason tells refusals apart that share a code (errors.md, "Reasons").
+//
+// An error in JSON carries its reason. An ERR of the binary protocol has no
+// room for one, and older brokers send none. There it follows from a phrase of
+// the message, which released clients match too. So these phrases never change,
+// and code elsewhere compares only reasons.
+package reason
+
+import (
+	"strings"
+
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// The reasons.
+const (
+	FormatVersion  = "format_version"   // the log's format is too old for the request
+	Starting       = "starting"         // the broker serves in a moment
+	OtherLeader    = "other_leader"     // the node names the leader, and does not relay to it
+	AnswerTooLarge = "answer_too_large" // a repeat gets the same refusal
+	GroupsMemory   = "groups_memory"    // this quota frees itself as messages are settled
+	DeliveryEnded  = "delivery_ended"   // the message of the receipt still exists
+)
+
+var phrases = []struct {
+	reason string
+	code   wire.Code
+	phrase string
+}{
+	{FormatVersion, wire.CodeMetadataReadOnly, "format version"},
+	{FormatVersion, wire.CodeUnsupportedVersion, "format version"},
+	{Starting, wire.CodeMetadataReadOnly, "starting"},
+	{OtherLeader, wire.CodeStaleLeaderEpoch, "leader="},
+	{AnswerTooLarge, wire.CodeBackpressure, "the answer is larger"},
+	{GroupsMemory, wire.CodeQuotaExceeded, "groups_max_bytes is used up"},
+	{DeliveryEnded, wire.CodeUnknownDelivery, "has ended"},
+}
+
+// Of returns the reason of a refusal, or "" if its code says all.
+func Of(code wire.Code, message string) string {
+	for _, p := range phrases {
+		if p.code == code && strings.Contains(message, p.phrase) {
+			return p.reason
+		}
+	}
+	return ""
+}
