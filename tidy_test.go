@@ -86,7 +86,9 @@ var rooms = []room{
 	{path: "node/retention", det: true, may: []string{
 		"internal/container", "node/op", "node/work", "node/format", "node/machine", "node/store/segment", "wire", "clock", "fault",
 	}},
+	{path: "node/internal/question", det: true, may: []string{"node/machine", "node/op", "wire"}},
 	{path: "node/inspect", det: true, may: []string{
+		"node/internal/question",
 		"node/internal/joberror", "node/access", "node/op", "node/work", "node/format", "node/machine", "node/session", "wire", "clock", "fault",
 	}},
 	{path: "node/internal/host", det: true, may: []string{"node/machine", "node/op", "node/replica", "node/session", "node/store", "clock", "fault", "wire"}},

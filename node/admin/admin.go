@@ -18,6 +18,7 @@ import (
 	"github.com/mortarmq/mortarmq/internal/relay"
 	"github.com/mortarmq/mortarmq/node/access"
 	"github.com/mortarmq/mortarmq/node/inspect"
+	"github.com/mortarmq/mortarmq/node/internal/question"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
@@ -151,6 +152,19 @@ func (h *handler) query(ctx context.Context, q inspect.Query, limit time.Duratio
 		hideOthers(q.Scope, &a)
 	}
 	return a, nil
+}
+
+// askQueue sends a typed request about the queue in the path, or about its
+// group in the parameters. If those have a fault, it returns that.
+func askQueue[T any](h *handler, r *http.Request, p *params, request question.Of[T]) (answer T, f *failure) {
+	q := jobQuery(r, p, inspect.QueryTyped)
+	if p.failure != nil {
+		return answer, p.failure
+	}
+	q.Typed = func(s *question.State) any { return request.Answer(s) }
+	a, f := h.query(r.Context(), q, queryTimeout)
+	answer, _ = a.Typed.(T) // a refusal has none
+	return answer, f
 }
 
 // queryOrReply asks the node. If that fails it replies with the error and

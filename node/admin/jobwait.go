@@ -9,6 +9,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/internal/units"
 	"github.com/mortarmq/mortarmq/node/inspect"
+	"github.com/mortarmq/mortarmq/node/internal/question"
 	"github.com/mortarmq/mortarmq/wire"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
@@ -58,22 +59,18 @@ func (h *handler) awaitJob(w http.ResponseWriter, r *http.Request, q inspect.Que
 // and has a body because the ids do not fit into a URI.
 func (h *handler) jobEnds(w http.ResponseWriter, r *http.Request) {
 	p := readParams(r)
-	q, wait := jobQuery(r, p, inspect.QueryJob), jobWait(p)
+	q, wait := jobQuery(r, p, inspect.QueryJobEnd), jobWait(p)
 	var body api.JobIDs
 	p.failure = cmp.Or(p.failure, readBody(w, r, &body, `{"jobs": ["JOB", "JOB"]}`))
 	if len(body.Jobs) == 0 {
 		p.fail("jobs must have 1 to %d ids", api.JobIDsMax)
 	}
-	q.Jobs.IDs, q.Jobs.Ends = p.jobIDs(body.Jobs), true
-	if p.failure != nil {
-		p.failure.reply(w)
-		return
-	}
+	q.Jobs.IDs = p.jobIDs(body.Jobs)
 
-	a, f := h.query(r.Context(), q, queryTimeout)
-	if f == nil && len(a.Jobs) == 0 && wait > 0 {
+	ids, f := askQueue(h, r, p, question.Ended{Jobs: q.Jobs.IDs})
+	if f == nil && len(ids) == 0 && wait > 0 {
 		if f = h.awaitEnd(r.Context(), q, wait); f == nil {
-			a, f = h.query(r.Context(), q, queryTimeout)
+			ids, f = askQueue(h, r, p, question.Ended{Jobs: q.Jobs.IDs})
 		}
 	}
 	if f != nil {
@@ -81,8 +78,8 @@ func (h *handler) jobEnds(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	ended := api.JobIDs{Jobs: []string{}}
-	for i := range a.Jobs {
-		ended.Jobs = append(ended.Jobs, a.Jobs[i].ID.String())
+	for _, id := range ids {
+		ended.Jobs = append(ended.Jobs, id.String())
 	}
 	reply(w, http.StatusOK, ended)
 }

@@ -139,7 +139,7 @@ func (res *reservation) makeWay(ctx context.Context) {
 // mayBeLarge reports whether an answer to q may need a reservation.
 func mayBeLarge(q *inspect.Query) bool {
 	switch q.Kind {
-	case inspect.QueryTopics, inspect.QueryQueues, inspect.QueryTail, inspect.QueryGroups, inspect.QueryGroup,
+	case inspect.QueryTopics, inspect.QueryQueues, inspect.QueryTail, inspect.QueryGroups, inspect.QueryGroup, inspect.QueryTyped,
 		inspect.QueryExplain, inspect.QueryDeadLetters, inspect.QueryMessage, inspect.QueryJob, inspect.QueryJobs, inspect.QuerySchedules:
 		return true
 	case inspect.QueryStats:

@@ -90,6 +90,8 @@ type Answer struct {
 	LostNames bool    // a retry or a redrive has put jobs back without their names
 
 	Schedules *ScheduleAnswer
+
+	Typed any // what Query.Typed has returned
 }
 
 // NoGroup returns the message for a group that does not exist.

@@ -192,6 +192,8 @@ func (i *Inspector) Answer(q *Query, w *Wait, a *Answer) bool {
 		return i.answerDeadLetters(q, w, a)
 	case QueryJob:
 		return i.answerJob(q, w, a)
+	case QueryTyped:
+		i.answerTyped(q, a)
 	case QueryJobs:
 		return i.answerJobs(q, w, a)
 	default:

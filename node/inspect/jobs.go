@@ -6,6 +6,7 @@ import (
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/internal/joberror"
+	"github.com/mortarmq/mortarmq/node/internal/question"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/session"
@@ -41,9 +42,6 @@ type JobQuery struct {
 	Brief bool
 	// Result asks QueryJob for the job's result, also with Brief.
 	Result bool
-	// Ends makes a QueryJob of many IDs. Its answer has those jobs that have a
-	// final end or do not exist, and of each only the ID.
-	Ends bool
 }
 
 // JobPage is where a page of jobs begins. The zero value is the first page.
@@ -238,10 +236,6 @@ func (i *Inspector) addJob(q *Query, j *JobInfo, a *Answer) bool {
 // state of its job is known all the same. But a job without its result would
 // read as one that has none.
 func (i *Inspector) answerJob(q *Query, w *Wait, a *Answer) bool {
-	if q.Jobs.Ends {
-		i.answerEnds(q, a)
-		return true
-	}
 	g, ok := i.FindJobs(q, a.Refuse)
 	if !ok {
 		return true
@@ -275,26 +269,15 @@ func (i *Inspector) answerJob(q *Query, w *Wait, a *Answer) bool {
 	return true
 }
 
-// answerEnds answers a QueryJob that has Ends.
-func (i *Inspector) answerEnds(q *Query, a *Answer) {
-	// One wrong id must not fail the others.
+// answerTyped finds the group of a typed request, which answers itself.
+func (i *Inspector) answerTyped(q *Query, a *Answer) {
 	g, ok := i.FindJobs(&Query{Topic: q.Topic, Group: q.Group, Jobs: &JobQuery{}}, a.Refuse)
 	if !ok {
 		return
 	}
-	i.view.Work().Visit(len(q.Jobs.IDs))
-	for _, id := range q.Jobs.IDs {
-		if id.Tag == g.Tag && id.Partition < g.Partitions {
-			j, exists := i.view.Job(g.ID, op.PartitionID(id.Partition), op.Sequence(id.Sequence), i.source.LogTime())
-			if exists && !j.HasFinalEnd() {
-				continue
-			}
-		}
-		if !a.reserve(q, jobSize) {
-			return // the caller asks again for the rest
-		}
-		a.Jobs = append(a.Jobs, JobInfo{ID: id})
-	}
+	s := question.State{View: i.view, Now: i.source.LogTime(), Group: g.GroupView, Tag: g.Tag}
+	s.Reserve = func(bytes int) bool { return a.reserve(q, bytes) }
+	a.Typed = q.Typed(&s)
 }
 
 // jobList is the progress of a QueryJobs.

@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/mortarmq/mortarmq/node/access"
+	"github.com/mortarmq/mortarmq/node/internal/question"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -65,6 +66,9 @@ const (
 	// longer knows. The answer is empty, and only a hint to look them up.
 	// Package node keeps these apart from other queries, for any time.
 	QueryJobEnd // Topic, Group, Jobs
+
+	// QueryTyped stands for all requests of package question.
+	QueryTyped // Topic, Group, Typed -> Typed
 )
 
 // IsChange reports whether queries of the kind put ops into the log or hand
@@ -132,6 +136,8 @@ type Query struct {
 	// Login, if set, is the user whose quotas a QueryPublish or a
 	// QueryScheduleChange uses.
 	Login *access.Login
+	// Typed is the request of a QueryTyped. Only this module can make one.
+	Typed question.Func
 }
 
 // Publish is the message of a QueryPublish. It is within the limits of a PUB.
