@@ -35,7 +35,7 @@ const (
 //     and sets saved. Each record names its unit, so their order is free.
 //  3. The walk encodes each remaining unit once.
 //
-// A schedule of due times, or the table of all message ids, can be too large to
+// A set of due times, or the table of all message ids, can be too large to
 // encode in one turn, so neither is a unit. Both consist of blocks that do not
 // change once frozen. The checkpoint copies only the list of blocks, and
 // encodes them later (delaycheckpoint.go, messageids.go).

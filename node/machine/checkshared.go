@@ -149,7 +149,7 @@ func (r *recount) deferred() string {
 	before, jobs := op.Sequence(0), 0
 	for p := range d.runs.pairs.from(0) {
 		run := runOf(p)
-		if run.first <= before || run.last >= r.c.next || d.schedule.atOrAbove(run.first).Sequence <= run.last {
+		if run.first <= before || run.last >= r.c.next || d.dueSet.atOrAbove(run.first).Sequence <= run.last {
 			return fmt.Sprintf("the run from %d to %d overlaps", run.first, run.last)
 		}
 		before = run.last

@@ -72,7 +72,7 @@ func (q *QueueView) countDelivered(n *Counts, now op.LogMillis) {
 	}
 }
 
-// countDelayed counts the schedule of the cursor. now is a delay time.
+// countDelayed counts the dueSet of the cursor. now is a delay time.
 func (q *QueueView) countDelayed(n *Counts, now op.LogMillis) {
 	d := q.c.deferred
 	q.m.work.Visit(2 * len(d.byDue.blocks) / blockMax)
@@ -129,7 +129,7 @@ func (q *QueueView) findOldestQueued(n *Counts) {
 // time.
 func (q *QueueView) countUnreached(n *Counts, now op.LogMillis) {
 	next, ahead := q.c.next, q.firstUnreached()
-	if s := q.m.delays.schedules[partitionKey{q.g.topic, q.part}]; s != nil {
+	if s := q.m.delays.pending[partitionKey{q.g.topic, q.part}]; s != nil {
 		q.m.work.Visit(len(s.bySeq.blocks) / blockMax)
 		n.Delayed += uint64(s.bySeq.countFrom(uint64(next))) - q.countCancelledDelays(s, now)
 		visits := 0
@@ -152,7 +152,7 @@ func (q *QueueView) countUnreached(n *Counts, now op.LogMillis) {
 // countCancelledDelays counts, in up to lagMax steps, the jobs ahead of the
 // cursor that are cancelled and not due. They keep their delays while another
 // group waits for them.
-func (q *QueueView) countCancelledDelays(s *schedule, now op.LogMillis) (n uint64) {
+func (q *QueueView) countCancelledDelays(s *dueSet, now op.LogMillis) (n uint64) {
 	e, seq, steps := q.g.ends(q.part), q.c.next, 0
 	for ; steps < lagMax; steps++ {
 		job := s.atOrAbove(seq)
@@ -173,7 +173,7 @@ func (q *QueueView) countCancelledDelays(s *schedule, now op.LogMillis) (n uint6
 // due time. It may be above the last one.
 func (q *QueueView) firstUnreached() op.Sequence {
 	key := partitionKey{q.g.topic, q.part}
-	if q.m.delays.schedules[key] == nil {
+	if q.m.delays.pending[key] == nil {
 		return q.c.next
 	}
 	return q.m.View().firstUndelayed(key, q.c.next)

@@ -16,19 +16,19 @@ type Delayed struct {
 	Due      op.LogMillis
 }
 
-// schedule is delayed messages of one partition, in two orders.
-type schedule struct {
+// dueSet is delayed messages of one partition, in two orders.
+type dueSet struct {
 	bySeq pairSet // sequence, due time
 	byDue pairSet // due time, sequence; with freed ones that Sweep has not removed yet
 	times pairSet // sequence, Unix ms; of those that were published with a time
 }
 
-func (s *schedule) add(d Delayed) {
+func (s *dueSet) add(d Delayed) {
 	s.bySeq.add(keyValue{uint64(d.Sequence), uint64(d.Due)})
 	s.byDue.add(keyValue{uint64(d.Due), uint64(d.Sequence)})
 }
 
-func (s *schedule) remove(d Delayed) {
+func (s *dueSet) remove(d Delayed) {
 	s.bySeq.remove(keyValue{uint64(d.Sequence), uint64(d.Due)})
 	s.byDue.remove(keyValue{uint64(d.Due), uint64(d.Sequence)})
 	if p, ok := s.timeOf(d.Sequence); ok {
@@ -36,8 +36,8 @@ func (s *schedule) remove(d Delayed) {
 	}
 }
 
-// reschedule gives a message of the schedule another due time.
-func (s *schedule) reschedule(seq op.Sequence, due op.LogMillis) {
+// setDue gives a message of the dueSet another due time.
+func (s *dueSet) setDue(seq op.Sequence, due op.LogMillis) {
 	if before := s.dueTime(seq); before != due {
 		s.remove(Delayed{seq, before})
 		s.add(Delayed{seq, due})
@@ -45,7 +45,7 @@ func (s *schedule) reschedule(seq op.Sequence, due op.LogMillis) {
 }
 
 // dueTime returns when a message is due, 0 if s is nil or does not have it.
-func (s *schedule) dueTime(seq op.Sequence) op.LogMillis {
+func (s *dueSet) dueTime(seq op.Sequence) op.LogMillis {
 	if s == nil {
 		return 0
 	}
@@ -57,28 +57,28 @@ func (s *schedule) dueTime(seq op.Sequence) op.LogMillis {
 
 // isFreed reports whether a message of byDue was freed. Those are the lowest.
 // s is not empty.
-func (s *schedule) isFreed(seq op.Sequence) bool { return seq < s.lowest().Sequence }
+func (s *dueSet) isFreed(seq op.Sequence) bool { return seq < s.lowest().Sequence }
 
 // earliest returns the message that is due first. s is not empty.
-func (s *schedule) earliest() Delayed {
+func (s *dueSet) earliest() Delayed {
 	p := s.byDue.first()
 	return Delayed{op.Sequence(p.value), op.LogMillis(p.key)}
 }
 
 // lowest returns the message with the lowest sequence. s is not empty.
-func (s *schedule) lowest() Delayed {
+func (s *dueSet) lowest() Delayed {
 	p := s.bySeq.first()
 	return Delayed{op.Sequence(p.key), op.LogMillis(p.value)}
 }
 
 // after returns the message that follows d by due time, and then by sequence.
-func (s *schedule) after(d Delayed) (Delayed, bool) {
+func (s *dueSet) after(d Delayed) (Delayed, bool) {
 	return following(&s.byDue, d)
 }
 
 // atOrAbove returns the first message from a sequence on. If there is none, or
 // s is nil, its sequence is above all others.
-func (s *schedule) atOrAbove(seq op.Sequence) Delayed {
+func (s *dueSet) atOrAbove(seq op.Sequence) Delayed {
 	if s != nil {
 		if p, ok := s.bySeq.ceiling(keyValue{key: uint64(seq)}); ok {
 			return Delayed{op.Sequence(p.key), op.LogMillis(p.value)}
@@ -95,16 +95,16 @@ func (s *schedule) atOrAbove(seq op.Sequence) Delayed {
 //
 //  1. A message that is already due is ignored here. Sweep moves it to the
 //     history, and neither Apply nor the digest depend on when.
-//  2. No schedule is empty. fronts has the earliest due time of each.
+//  2. No dueSet is empty. fronts has the earliest due time of each.
 type delayTable struct {
-	schedules map[partitionKey]*schedule
-	fronts    pairSet
-	count     int // messages in schedules
-	deferred  int // messages that groups have deferred
-	history   dueHistory
-	freed     []freedDelays
-	downtime  op.LogMillis // the sum of all Downtime ops
-	credited  op.LogMillis // of those in a log of format 6 or later
+	pending  map[partitionKey]*dueSet
+	fronts   pairSet
+	count    int // messages in pending
+	deferred int // messages that groups have deferred
+	history  dueHistory
+	freed    []freedDelays
+	downtime op.LogMillis // the sum of all Downtime ops
+	credited op.LogMillis // of those in a log of format 6 or later
 }
 
 // delayTime returns the delay time of the entry that was applied last.
@@ -140,8 +140,8 @@ func (m *Machine) addDowntime(span op.LogMillis) {
 	}
 }
 
-// front returns the element of fronts for this schedule.
-func (s *schedule) front(key partitionKey) keyValue {
+// front returns the element of fronts for this dueSet.
+func (s *dueSet) front(key partitionKey) keyValue {
 	return key.pair(uint64(s.earliest().Due))
 }
 
@@ -151,11 +151,11 @@ func partitionOf(front keyValue) partitionKey {
 }
 
 func (t *delayTable) add(key partitionKey, d Delayed) {
-	s := t.schedules[key]
+	s := t.pending[key]
 	isFront := s == nil || d.Due < s.earliest().Due
 	if s == nil {
-		s = &schedule{}
-		t.schedules[key] = s
+		s = &dueSet{}
+		t.pending[key] = s
 	} else if isFront {
 		t.fronts.remove(s.front(key))
 	}
@@ -169,10 +169,10 @@ func (t *delayTable) add(key partitionKey, d Delayed) {
 // removeAll forgets the due times of a partition.
 func (t *delayTable) removeAll(key partitionKey) {
 	t.history.take(key)
-	if s := t.schedules[key]; s != nil {
+	if s := t.pending[key]; s != nil {
 		t.fronts.remove(s.front(key))
 		t.count -= s.bySeq.count
-		delete(t.schedules, key)
+		delete(t.pending, key)
 	}
 }
 
@@ -189,7 +189,7 @@ func (t *delayTable) sweep(topics *topicTable, now op.LogMillis, left *int) (mor
 			return true
 		}
 		key := partitionOf(t.fronts.first())
-		s := t.schedules[key]
+		s := t.pending[key]
 		t.fronts.remove(s.front(key))
 		t.moveToHistory(topics, key, now, left)
 		t.putBack(key, s)
@@ -197,10 +197,10 @@ func (t *delayTable) sweep(topics *topicTable, now op.LogMillis, left *int) (mor
 	return t.history.count > t.history.limit
 }
 
-// moveToHistory moves the due messages of a schedule, as far as visits are
-// left. The schedule is not in fronts.
+// moveToHistory moves the due messages of a dueSet, as far as visits are
+// left. The dueSet is not in fronts.
 func (t *delayTable) moveToHistory(topics *topicTable, key partitionKey, now op.LogMillis, left *int) {
-	s, past, trimmed := t.schedules[key], t.history.take(key), topics.front(key).trimmed
+	s, past, trimmed := t.pending[key], t.history.take(key), topics.front(key).trimmed
 	for ; *left > 0 && s.bySeq.count > 0 && s.earliest().Due <= now; *left -= 2 {
 		d := s.earliest()
 		if !s.isFreed(d.Sequence) {
@@ -214,10 +214,10 @@ func (t *delayTable) moveToHistory(topics *topicTable, key partitionKey, now op.
 	t.history.put(key, past)
 }
 
-// putBack puts a changed schedule into fronts again, or drops an empty one.
-func (t *delayTable) putBack(key partitionKey, s *schedule) {
+// putBack puts a changed dueSet into fronts again, or drops an empty one.
+func (t *delayTable) putBack(key partitionKey, s *dueSet) {
 	if s.bySeq.count == 0 {
-		delete(t.schedules, key)
+		delete(t.pending, key)
 	} else {
 		t.fronts.add(s.front(key))
 	}
@@ -229,11 +229,11 @@ func (m *Machine) delay(o *op.Op, res *Result) {
 	res.Due = m.logTime + op.LogMillis(min(o.DelayMillis, wire.MaxPubDelayMillis)) + op.LogMillis(o.LongDelayMillis) + 1
 	key, downtime := partitionKey{o.Topic, o.Partition}, m.delays.downtime
 	if o.At != 0 {
-		res.Due = m.delays.schedules[key].dueAt(res.Sequence, o.At, res.Due+downtime, m.delayTime()) - downtime
+		res.Due = m.delays.pending[key].dueAt(res.Sequence, o.At, res.Due+downtime, m.delayTime()) - downtime
 	}
 	m.delays.add(key, Delayed{res.Sequence, res.Due + downtime})
 	if o.At != 0 {
-		m.delays.schedules[key].times.add(keyValue{uint64(res.Sequence), o.At})
+		m.delays.pending[key].times.add(keyValue{uint64(res.Sequence), o.At})
 	}
 }
 
@@ -241,8 +241,8 @@ func (m *Machine) delay(o *op.Op, res *Result) {
 // not due, or because a shared group has indexed them. They stay until their
 // first delivery. It is never empty.
 type deferred struct {
-	schedule        // the delayed ones
-	runs     runSet // the others
+	dueSet        // the delayed ones
+	runs   runSet // the others
 	// entries has sequence and number of the cursor's entries, at least of
 	// those above the lowest deferred message. It tells where the entry of a
 	// deferred message goes in the cursor's list.
@@ -257,7 +257,7 @@ func (d *deferred) len() int {
 	return d.bySeq.count + d.runs.jobs
 }
 
-// delayed returns the number of messages in the schedule. d may be nil.
+// delayed returns the number of messages in the dueSet. d may be nil.
 func (d *deferred) delayed() int {
 	if d == nil {
 		return 0
@@ -270,9 +270,9 @@ func (d *deferred) has(seq op.Sequence) bool {
 	return d != nil && seq != math.MaxUint64 && d.atOrAbove(seq).Sequence == seq
 }
 
-// atOrAbove is that of a schedule. A message in a run has no due time.
+// atOrAbove is that of a dueSet. A message in a run has no due time.
 func (d *deferred) atOrAbove(seq op.Sequence) Delayed {
-	first := d.schedule.atOrAbove(seq)
+	first := d.dueSet.atOrAbove(seq)
 	if r, ok := d.runs.from(seq); ok && r.first < first.Sequence {
 		return Delayed{Sequence: max(r.first, seq)}
 	}
@@ -295,7 +295,7 @@ func (m *Machine) deferRun(o *op.Op, res *Result) {
 		return
 	}
 	c := m.changeCursor(g, o.Partition)
-	s := m.delays.schedules[partitionKey{g.topic, o.Partition}]
+	s := m.delays.pending[partitionKey{g.topic, o.Partition}]
 	end := min(o.Sequence+op.Sequence(min(o.Count, DeferMax)), m.topics.lastSeq(g.topic, o.Partition)+1)
 	for ; o.Sequence <= c.next && c.next < end; m.moveTo(g, o.Partition, c, c.next+1) {
 		due := max(s.dueTime(c.next), m.delayTime(), 1)

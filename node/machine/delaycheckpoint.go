@@ -28,7 +28,7 @@ func (c *checkpoint) freeze(kind PieceKind, tag byte, id uint16, p op.PartitionI
 // freezeDueTimes adds the due times of a partition, also those that have
 // passed.
 func (c *checkpoint) freezeDueTimes(key partitionKey) {
-	for _, s := range [...]*schedule{c.delays.schedules[key], c.delays.history.of(key)} {
+	for _, s := range [...]*dueSet{c.delays.pending[key], c.delays.history.of(key)} {
 		if s != nil {
 			c.freeze(PieceLog, tagDelayed, uint16(key.topic), key.partition, &s.bySeq)
 			c.freeze(PieceLog, tagTimes, uint16(key.topic), key.partition, &s.times)
@@ -61,7 +61,7 @@ func appendPairs(b []byte, tag byte, id uint16, p op.PartitionID, pairs []keyVal
 
 // digest appends the messages that are due after a time, whatever blocks they
 // are in. s may be nil.
-func (s *schedule) digest(b []byte, after op.LogMillis) []byte {
+func (s *dueSet) digest(b []byte, after op.LogMillis) []byte {
 	if s == nil {
 		return b
 	}
@@ -80,7 +80,7 @@ func (l *loader) delayed(r *reader) error {
 	defer l.m.delays.history.put(key, past)
 	for len(r.b) > 0 && !r.bad {
 		d := Delayed{op.Sequence(r.u64()), op.LogMillis(r.u64())}
-		if d.Due == 0 || l.m.delays.schedules[key].dueTime(d.Sequence) != 0 || past.dueTime(d.Sequence) != 0 {
+		if d.Due == 0 || l.m.delays.pending[key].dueTime(d.Sequence) != 0 || past.dueTime(d.Sequence) != 0 {
 			return damaged("delayed message %d of partition %d of topic %d", d.Sequence, p, id)
 		}
 		switch {
@@ -110,9 +110,9 @@ func (l *loader) deferred(r *reader) error {
 	return nil
 }
 
-// isValid reports whether a schedule has messages, all of them up to last, and
+// isValid reports whether a dueSet has messages, all of them up to last, and
 // the same ones in both orders.
-func (s *schedule) isValid(last op.Sequence) bool {
+func (s *dueSet) isValid(last op.Sequence) bool {
 	n, before := 0, uint64(0)
 	for x := range s.bySeq.from(0) {
 		want := keyValue{x.value, x.key}
@@ -138,7 +138,7 @@ func (m *Machine) checkDelays() error {
 	count, deferred := 0, 0
 	for front := range t.fronts.from(0) {
 		key := partitionOf(front)
-		s := t.schedules[key]
+		s := t.pending[key]
 		if s == nil || !s.isValid(m.topics.lastSeq(key.topic, key.partition)) || s.front(key) != front {
 			return fmt.Errorf("machine: M12: the delayed messages of %+v", key)
 		}
@@ -156,7 +156,7 @@ func (m *Machine) checkDelays() error {
 			deferred += c.deferred.delayed()
 		}
 	}
-	if count != t.count || deferred != t.deferred || t.fronts.count != len(t.schedules) {
+	if count != t.count || deferred != t.deferred || t.fronts.count != len(t.pending) {
 		return fmt.Errorf("machine: M12: %d delayed and %d deferred messages, %d and %d counted", count, deferred, t.count, t.deferred)
 	}
 	return t.history.check(&m.topics)
@@ -173,7 +173,7 @@ func (h *dueHistory) check(topics *topicTable) error {
 		}
 		count += s.bySeq.count
 	}
-	if count != h.count || h.sizes.count != len(h.schedules) {
+	if count != h.count || h.sizes.count != len(h.past) {
 		return fmt.Errorf("machine: M12: %d past due times, %d counted", count, h.count)
 	}
 	return nil

@@ -28,8 +28,8 @@ func (m *Machine) Digest() (d [16]byte) {
 		for p := partitions.next(0); p != noPartition; p = partitions.next(p + 1) {
 			if part := partitions.find(p); part.last > 0 {
 				b = m.topics.appendPartition(b, partitionKey{id, p}, part)
-				b = m.delays.schedules[partitionKey{id, p}].digest(b, m.delayTime())
-				b = m.delays.schedules[partitionKey{id, p}].digestTimes(b, m.delayTime())
+				b = m.delays.pending[partitionKey{id, p}].digest(b, m.delayTime())
+				b = m.delays.pending[partitionKey{id, p}].digestTimes(b, m.delayTime())
 				flush(1 << 16)
 			}
 		}

@@ -22,19 +22,19 @@ const (
 // Only the leader reads it, to plan ops. It is in checkpoints, but neither
 // Apply nor the digest depend on it.
 //
-// Invariant: no schedule is empty, sizes has a pair for each, and count is the
+// Invariant: no dueSet is empty, sizes has a pair for each, and count is the
 // sum of their messages.
 type dueHistory struct {
-	schedules map[partitionKey]*pastSchedule
-	sizes     pairSet // the largest schedule first
-	trimmed   pairSet // partitions that may have due times of trimmed records
-	count     int
-	limit     int // dueHistoryMax, or less in tests
+	past    map[partitionKey]*pastDueSet
+	sizes   pairSet // the largest dueSet first
+	trimmed pairSet // partitions that may have due times of trimmed records
+	count   int
+	limit   int // dueHistoryMax, or less in tests
 }
 
-// pastSchedule is the history of one partition.
-type pastSchedule struct {
-	schedule
+// pastDueSet is the history of one partition.
+type pastDueSet struct {
+	dueSet
 	thinnedTo Delayed // where thinning continues
 }
 
@@ -44,39 +44,39 @@ func (k partitionKey) pair(key uint64) keyValue {
 }
 
 // of returns the history of a partition, nil if it has none.
-func (h *dueHistory) of(key partitionKey) *schedule {
-	if s := h.schedules[key]; s != nil {
-		return &s.schedule
+func (h *dueHistory) of(key partitionKey) *dueSet {
+	if s := h.past[key]; s != nil {
+		return &s.dueSet
 	}
 	return nil
 }
 
 // take removes the history of a partition and returns it. The caller changes it
 // and calls put.
-func (h *dueHistory) take(key partitionKey) *pastSchedule {
-	s := h.schedules[key]
+func (h *dueHistory) take(key partitionKey) *pastDueSet {
+	s := h.past[key]
 	if s == nil {
-		return &pastSchedule{}
+		return &pastDueSet{}
 	}
 	h.sizes.remove(key.pair(^uint64(s.bySeq.count)))
 	h.count -= s.bySeq.count
-	delete(h.schedules, key)
+	delete(h.past, key)
 	return s
 }
 
 // put puts back what take has returned.
-func (h *dueHistory) put(key partitionKey, s *pastSchedule) {
+func (h *dueHistory) put(key partitionKey, s *pastDueSet) {
 	if s.bySeq.count > 0 {
 		h.sizes.add(key.pair(^uint64(s.bySeq.count)))
 		h.count += s.bySeq.count
-		h.schedules[key] = s
+		h.past[key] = s
 	}
 }
 
 // onTrim marks a partition, so that sweep drops the due times of its trimmed
 // records.
 func (h *dueHistory) onTrim(key partitionKey) {
-	if h.schedules[key] != nil {
+	if h.past[key] != nil {
 		h.trimmed.remove(key.pair(0))
 		h.trimmed.add(key.pair(0))
 	}
@@ -114,7 +114,7 @@ func (h *dueHistory) sweep(topics *topicTable, now op.LogMillis, left *int) (mor
 // thin takes one step towards fewer due times. Two that are close for their age
 // become one, with the lower sequence and the later time. Retention stops at
 // that sequence until that time, so it takes neither message early.
-func (s *pastSchedule) thin(now op.LogMillis) {
+func (s *pastDueSet) thin(now op.LogMillis) {
 	if s.bySeq.count <= thinMin {
 		// Hundreds of partitions share the limit, and there may be no two that
 		// are close.
@@ -140,7 +140,7 @@ func (s *pastSchedule) thin(now op.LogMillis) {
 // If it finds none, next is where the search continues: above to at its end.
 func (v View) NextDueAfter(t op.TopicID, p op.PartitionID, from, to op.Sequence, after int64) (next op.Sequence, found bool) {
 	key := partitionKey{t, p}
-	pending, past := v.m.delays.schedules[key], v.m.delays.history.of(key)
+	pending, past := v.m.delays.pending[key], v.m.delays.history.of(key)
 	for range dueWalkMax {
 		d := pending.atOrAbove(from)
 		if x := past.atOrAbove(from); x.Sequence < d.Sequence {

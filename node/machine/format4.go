@@ -92,13 +92,13 @@ func (q queue) gate(key op.KeyHash, change func(*pairSet, keyValue), due op.LogM
 		return
 	}
 	if first.parked {
-		q.c.deferred.reschedule(first.seq, due)
+		q.c.deferred.setDue(first.seq, due)
 	} else if e := q.entry(first.seq); e.state == DeliveryWaiting {
 		change(&q.waiting, keyValue{uint64(e.due), uint64(e.seq)})
 	}
 }
 
-// join adds a job to its key, which the caller has blocked. The schedule holds
+// join adds a job to its key, which the caller has blocked. The dueSet holds
 // the key hash in the field of the due time.
 func (q queue) join(key op.KeyHash, x job) {
 	q.keys.add(Delayed{x.seq, op.LogMillis(x.pair(key).key)})
@@ -225,7 +225,7 @@ func (q queue) park(seq op.Sequence, key op.KeyHash) bool {
 		q.m.delays.addDeferred(q.g, c, Delayed{seq, dueBlocked})
 		q.m.moveTo(q.g, q.part, c, seq+1)
 	} else {
-		c.deferred.reschedule(seq, dueBlocked)
+		c.deferred.setDue(seq, dueBlocked)
 	}
 	q.join(key, job{seq, true})
 	q.unblockKey(key)

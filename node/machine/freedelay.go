@@ -38,7 +38,7 @@ func (m *Machine) endDelay(key partitionKey, seq op.Sequence) {
 // reports whether the message was still delayed.
 func (m *Machine) removeDelay(key partitionKey, seq op.Sequence) bool {
 	t := &m.delays
-	s := t.schedules[key]
+	s := t.pending[key]
 	due := s.dueTime(seq)
 	if due <= m.delayTime() { // Sweep moves those, at a time of its own
 		return false
@@ -56,7 +56,7 @@ func (m *Machine) removeDelay(key partitionKey, seq op.Sequence) bool {
 // that has merely begun behind a message has not given it up.
 func (m *Machine) freeSettledDelays(key partitionKey) {
 	readers := m.topics.readers(key.topic)
-	if m.delays.schedules[key] == nil || len(readers) > delayReadersMax {
+	if m.delays.pending[key] == nil || len(readers) > delayReadersMax {
 		return
 	}
 	floor := m.topics.lastSeq(key.topic, key.partition)
@@ -75,7 +75,7 @@ func (m *Machine) freeSettledDelays(key partitionKey) {
 // millions, so only the sets that are ordered by sequence lose them now.
 func (m *Machine) freeDelaysTo(key partitionKey, to op.Sequence) {
 	t := &m.delays
-	s := t.schedules[key]
+	s := t.pending[key]
 	if s == nil || s.lowest().Sequence > to || m.settings.Version < op.VersionFifth {
 		return
 	}
@@ -98,12 +98,12 @@ func (m *Machine) freeDelaysTo(key partitionKey, to op.Sequence) {
 	m.work.Visit(DeferMax - left + len(blocks)/blockMax)
 }
 
-// freedDelays are pairs that a schedule has lost from bySeq, and still has in
+// freedDelays are pairs that a dueSet has lost from bySeq, and still has in
 // byDue.
 type freedDelays struct {
-	key      partitionKey
-	schedule *schedule
-	blocks   []pairBlock
+	key    partitionKey
+	from   *dueSet
+	blocks []pairBlock
 }
 
 // sweepFreed removes freed due times from byDue. It subtracts its visits from
@@ -114,8 +114,8 @@ func (t *delayTable) sweepFreed(left *int) (more bool) {
 			return true
 		}
 		f := &t.freed[0]
-		s := f.schedule
-		if len(f.blocks) == 0 || t.schedules[f.key] != s {
+		s := f.from
+		if len(f.blocks) == 0 || t.pending[f.key] != s {
 			*f, t.freed = freedDelays{}, t.freed[1:]
 			*left--
 			continue

@@ -48,7 +48,7 @@ func TestGivenUpDelaysAreFreed(t *testing.T) {
 		loaded := l.checkpoint(l.m.EncodeMetadata(nil), func() {})
 		for l.m.Sweep() {
 		}
-		s := l.m.delays.schedules[partitionKey{id, 0}]
+		s := l.m.delays.pending[partitionKey{id, 0}]
 		if loaded.Digest() != want || l.m.Digest() != want || s.byDue.count != s.bySeq.count || l.m.Check() != nil {
 			t.Fatalf("format %d: %d by time, %d by sequence, %v", version, s.byDue.count, s.bySeq.count, l.m.Check())
 		}

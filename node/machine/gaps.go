@@ -161,7 +161,7 @@ func (m *Machine) hasDelayed(key partitionKey, x op.Gap) bool {
 // firstDelayed returns the first message of x that is not due. The answer does
 // not depend on Sweep's progress.
 func (m *Machine) firstDelayed(key partitionKey, x op.Gap) (first Delayed, found bool) {
-	s, steps := m.delays.schedules[key], 0
+	s, steps := m.delays.pending[key], 0
 	if s == nil {
 		return first, false
 	}
@@ -238,10 +238,10 @@ func (m *Machine) settledGaps(g *group, p op.PartitionID, c *cursor) bool {
 }
 
 // firstUndelayed returns the first record from seq on that has no due time, in
-// a partition that has a schedule. If very many delayed records and gaps
+// a partition that has a dueSet. If very many delayed records and gaps
 // alternate, it stops at one of these records, so that no turn is long.
 func (v View) firstUndelayed(key partitionKey, seq op.Sequence) op.Sequence {
-	s, gaps := v.m.delays.schedules[key], v.m.topics.gapsOf(key)
+	s, gaps := v.m.delays.pending[key], v.m.topics.gapsOf(key)
 	for range op.GapsMax {
 		seq = op.Sequence(s.bySeq.gap(uint64(seq)))
 		if !gaps.Has(seq) {

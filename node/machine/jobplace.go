@@ -39,7 +39,7 @@ func (m *Machine) unsettledJob(g *group, p op.PartitionID, seq op.Sequence, now 
 // due for a group. It may be 0 if that has passed.
 func (m *Machine) delayOf(g *group, p op.PartitionID, c *cursor, seq op.Sequence) op.LogMillis {
 	if seq >= c.next {
-		return m.delays.schedules[partitionKey{g.topic, p}].dueTime(seq)
+		return m.delays.pending[partitionKey{g.topic, p}].dueTime(seq)
 	}
 	if c.deferred == nil {
 		return 0
@@ -58,7 +58,7 @@ func (m *Machine) makeDue(g *group, p op.PartitionID, seq op.Sequence) {
 		return
 	}
 	if seq < q.c.next {
-		m.rescheduleDeferred(g, p, Delayed{seq, max(m.delayTime(), 1)})
+		m.setDeferredDue(g, p, Delayed{seq, max(m.delayTime(), 1)})
 	}
 	// Ahead of the cursor a job has only the due time that all groups share.
 	if seq >= q.c.next || len(m.topics.readers(g.topic)) == 1 {
@@ -80,7 +80,7 @@ func (m *Machine) nextUnsettled(g *group, p op.PartitionID, state wire.JobState,
 	v := m.View()
 	q := v.Queue(g.id, p)
 	c, delayNow := &q.c, now+v.Downtime()
-	delays := m.delays.schedules[partitionKey{g.topic, p}]
+	delays := m.delays.pending[partitionKey{g.topic, p}]
 	hasDue := func(s *pairSet, at op.LogMillis) bool { return s.count > 0 && s.first().key <= uint64(at) }
 
 	var entries, deferred, ahead op.Sequence
@@ -91,7 +91,7 @@ func (m *Machine) nextUnsettled(g *group, p op.PartitionID, state wire.JobState,
 		return m.nextEntry(g, p, c, from)
 	case wire.JobDelayed:
 		if c.deferred != nil {
-			deferred = orNone(c.deferred.schedule.atOrAbove(from))
+			deferred = orNone(c.deferred.dueSet.atOrAbove(from))
 		}
 		return lowest(deferred, orNone(delays.atOrAbove(max(from, c.next))))
 	case wire.JobBlocked:
@@ -108,7 +108,7 @@ func (m *Machine) nextUnsettled(g *group, p op.PartitionID, state wire.JobState,
 		entries = m.nextEntry(g, p, c, from)
 	}
 	if c.deferred != nil && (state == wire.JobAny || state == wire.JobBlocked || hasDue(&c.deferred.byDue, delayNow)) {
-		deferred = orNone(c.deferred.schedule.atOrAbove(from))
+		deferred = orNone(c.deferred.dueSet.atOrAbove(from))
 	}
 	return lowest(lowest(entries, deferred), lowest(q.nextInRun(state, from), ahead))
 }
@@ -129,7 +129,7 @@ func (q *QueueView) nextInRun(state wire.JobState, from op.Sequence) op.Sequence
 	return max(from, r.first)
 }
 
-// orNone returns the sequence of what schedule.atOrAbove has found, or 0.
+// orNone returns the sequence of what dueSet.atOrAbove has found, or 0.
 func orNone(d Delayed) op.Sequence {
 	if d.Sequence == math.MaxUint64 {
 		return 0

@@ -63,8 +63,8 @@ func (m *Machine) Reset() {
 	m.topics.purgedAhead = make(map[partitionKey]*deadLetterRanges)
 	m.groups.byID = make([]*group, 1)
 	m.groups.byName = make(map[string]op.GroupID)
-	m.delays.schedules = make(map[partitionKey]*schedule)
-	m.delays.history = dueHistory{schedules: make(map[partitionKey]*pastSchedule), limit: dueHistoryMax}
+	m.delays.pending = make(map[partitionKey]*dueSet)
+	m.delays.history = dueHistory{past: make(map[partitionKey]*pastDueSet), limit: dueHistoryMax}
 	m.dedup.index = make(map[producerKey]uint32)
 	m.dedup.shares = make(map[uint32]uint64)
 	m.dedup.checkpoint, m.ledger.checkpoint = &m.checkpoint, &m.checkpoint

@@ -37,7 +37,7 @@ type queueIndex struct {
 
 	// Of a group that parks (format4.go).
 
-	keys   schedule // no real schedule: its "due time" is the key hash with parkedBit
+	keys   dueSet // its "due time" is the key hash with parkedBit
 	parked int
 }
 

@@ -20,7 +20,7 @@ const tagTimes byte = 72
 const retimeTolerance = 1000
 
 // timeOf returns the element of times for a message, if it has one.
-func (s *schedule) timeOf(seq op.Sequence) (keyValue, bool) {
+func (s *dueSet) timeOf(seq op.Sequence) (keyValue, bool) {
 	p, ok := s.times.ceiling(keyValue{key: uint64(seq)})
 	return p, ok && p.key == uint64(seq)
 }
@@ -28,7 +28,7 @@ func (s *schedule) timeOf(seq op.Sequence) (keyValue, bool) {
 // dueAt returns the due time of a message that is appended with a time, and the
 // given due time by its delay. It shares that of its predecessor with the same
 // time, or rounding could let it overtake.
-func (s *schedule) dueAt(seq op.Sequence, at uint64, byDelay, now op.LogMillis) op.LogMillis {
+func (s *dueSet) dueAt(seq op.Sequence, at uint64, byDelay, now op.LogMillis) op.LogMillis {
 	if before := s.dueTime(seq - 1); before > now && before > byDelay && before-byDelay <= retimeTolerance {
 		if p, ok := s.timeOf(seq - 1); ok && p.value == at {
 			return before
@@ -40,7 +40,7 @@ func (s *schedule) dueAt(seq op.Sequence, at uint64, byDelay, now op.LogMillis) 
 // retime applies a Retime. A message that is due stays so.
 func (m *Machine) retime(o *op.Op) {
 	key, now := partitionKey{o.Topic, o.Partition}, m.delayTime()
-	s := m.delays.schedules[key]
+	s := m.delays.pending[key]
 	if s == nil {
 		return
 	}
@@ -61,7 +61,7 @@ func (m *Machine) retime(o *op.Op) {
 		s.times.add(p)
 		for _, id := range readers {
 			if g := m.groups.byID[id]; g.hasDeferred(o.Partition, Delayed{seq, before}) {
-				m.rescheduleDeferred(g, o.Partition, Delayed{seq, due})
+				m.setDeferredDue(g, o.Partition, Delayed{seq, due})
 			}
 		}
 		m.work.Visit(1 + len(readers))
@@ -75,10 +75,10 @@ func (g *group) hasDeferred(p op.PartitionID, d Delayed) bool {
 	return c != nil && c.deferred != nil && c.deferred.dueTime(d.Sequence) == d.Due
 }
 
-// rescheduleDeferred gives a delayed message of a group another due time.
-func (m *Machine) rescheduleDeferred(g *group, p op.PartitionID, d Delayed) {
+// setDeferredDue gives a delayed message of a group another due time.
+func (m *Machine) setDeferredDue(g *group, p op.PartitionID, d Delayed) {
 	if g.shared == nil {
-		m.changeCursor(g, p).deferred.reschedule(d.Sequence, d.Due)
+		m.changeCursor(g, p).deferred.setDue(d.Sequence, d.Due)
 		return
 	}
 	q := m.changeQueue(g, p)
@@ -98,7 +98,7 @@ func (v View) Retimes(now op.LogMillis, wall uint64) iter.Seq[op.Op] {
 	return func(yield func(op.Op) bool) {
 		for front := range v.m.delays.fronts.from(0) {
 			key := partitionOf(front)
-			s := v.m.delays.schedules[key]
+			s := v.m.delays.pending[key]
 			if s.times.count == 0 {
 				continue
 			}
@@ -121,7 +121,7 @@ func (v View) Retimes(now op.LogMillis, wall uint64) iter.Seq[op.Op] {
 
 // digestTimes appends the times of the messages that are due after now. s may
 // be nil.
-func (s *schedule) digestTimes(b []byte, now op.LogMillis) []byte {
+func (s *dueSet) digestTimes(b []byte, now op.LogMillis) []byte {
 	if s == nil {
 		return b
 	}
@@ -151,7 +151,7 @@ func (l *loader) times(r *reader) {
 // finishTimes keeps the times of the messages that are not due yet.
 func (l *loader) finishTimes() {
 	for _, x := range l.loadedTimes {
-		s := l.m.delays.schedules[x.key]
+		s := l.m.delays.pending[x.key]
 		for _, p := range x.pairs {
 			if s.dueTime(op.Sequence(p.key)) != 0 && !s.times.has(p) {
 				s.times.add(p)

@@ -62,7 +62,7 @@ func (q queue) release(seq op.Sequence) {
 	q.g.names(q.part).removeSuccessor(seq)
 	q.close(s)
 	if q.c.deferred.dueTime(seq) == dueBlocked {
-		q.m.rescheduleDeferred(q.g, q.part, Delayed{seq, max(q.m.delayTime(), 1)})
+		q.m.setDeferredDue(q.g, q.part, Delayed{seq, max(q.m.delayTime(), 1)})
 	}
 }
 

@@ -183,7 +183,7 @@ func (v View) HasRemoved() bool { return v.m.topics.trimmed || v.m.topics.live <
 // DueTo returns the highest sequence up to which no kept message of a partition
 // is still delayed. It lags as DelayedIn does.
 func (v View) DueTo(t op.TopicID, p op.PartitionID) op.Sequence {
-	if s := v.m.delays.schedules[partitionKey{t, p}]; s != nil {
+	if s := v.m.delays.pending[partitionKey{t, p}]; s != nil {
 		if x, ok := s.bySeq.ceiling(keyValue{key: uint64(v.FirstSeq(t, p))}); ok {
 			return op.Sequence(x.key - 1)
 		}

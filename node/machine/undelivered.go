@@ -1,7 +1,7 @@
 package machine
 
 // This file changes the jobs that a shared group has moved past without a
-// delivery. A delayed one is in the schedule of cursor.deferred, any other in
+// delivery. A delayed one is in the dueSet of cursor.deferred, any other in
 // its runs.
 
 import "github.com/mortarmq/mortarmq/node/op"
@@ -145,7 +145,7 @@ func (q queue) removeUndelivered(s *subqueue, job *undelivered, most op.Sequence
 // unsettled. It is due when its delay ends, or now.
 func (m *Machine) deferNext(g *group, p op.PartitionID, c *cursor) {
 	key := partitionKey{g.topic, p}
-	job := Delayed{c.next, max(m.delays.schedules[key].dueTime(c.next), m.delayTime(), 1)}
+	job := Delayed{c.next, max(m.delays.pending[key].dueTime(c.next), m.delayTime(), 1)}
 	if g.shared == nil || g.shared.parks {
 		m.delays.addDeferred(g, c, job)
 	} else {

@@ -29,7 +29,7 @@ func (v View) Downtime() op.LogMillis { return v.m.delays.downtime }
 // DelayedIn returns how many messages of a partition are not due. One that has
 // become due counts until the next op is applied and Sweep has moved it.
 func (v View) DelayedIn(t op.TopicID, p op.PartitionID) uint64 {
-	if s := v.m.delays.schedules[partitionKey{t, p}]; s != nil {
+	if s := v.m.delays.pending[partitionKey{t, p}]; s != nil {
 		return uint64(s.bySeq.count)
 	}
 	return 0
@@ -39,7 +39,7 @@ func (v View) DelayedIn(t op.TopicID, p op.PartitionID) uint64 {
 // not due at now, and the earliest of their due times. Both are log times, and
 // now is not below the applied one.
 func (v View) NotDue(t op.TopicID, p op.PartitionID, seq op.Sequence, now op.LogMillis, most int) (n int, earliest op.LogMillis) {
-	s := v.m.delays.schedules[partitionKey{t, p}]
+	s := v.m.delays.pending[partitionKey{t, p}]
 	if s == nil {
 		return 0, 0
 	}
@@ -93,7 +93,7 @@ func (v View) Backlog(id op.GroupID, p op.PartitionID, now op.LogMillis) (b Back
 	c := g.cursor(p)
 	b.Oldest = c.next
 	now += v.Downtime()
-	if s := v.m.delays.schedules[partitionKey{g.topic, p}]; s != nil {
+	if s := v.m.delays.pending[partitionKey{g.topic, p}]; s != nil {
 		v.m.work.Visit(len(s.bySeq.blocks) / blockMax)
 		x, _ := s.bySeq.ceiling(keyValue{key: uint64(c.next)})
 		b.Delayed, b.Next = uint64(s.bySeq.countFrom(uint64(c.next))), Delayed{op.Sequence(x.key), op.LogMillis(x.value)}
@@ -143,7 +143,7 @@ const overdueWalkMax = 64
 func (v View) Overdue(id op.GroupID, p op.PartitionID, now op.LogMillis) (Overdue, bool) {
 	g := v.m.groups.find(id)
 	key, c := partitionKey{g.topic, p}, g.cursor(p)
-	w := overdueWalk{pending: v.m.delays.schedules[key], past: v.m.delays.history.of(key), now: now + v.Downtime()}
+	w := overdueWalk{pending: v.m.delays.pending[key], past: v.m.delays.history.of(key), now: now + v.Downtime()}
 	if w.pending == nil && w.past == nil {
 		return Overdue{}, false
 	}
@@ -179,7 +179,7 @@ func (v View) Overdue(id op.GroupID, p op.PartitionID, now op.LogMillis) (Overdu
 // overdueWalk is the progress of Overdue. now is a delay time.
 type overdueWalk struct {
 	Overdue
-	pending, past *schedule
+	pending, past *dueSet
 	now           op.LogMillis
 	seen          int
 }
