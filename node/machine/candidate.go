@@ -59,7 +59,7 @@ func (at *position) pass(c *candidate) { at[c.section] = keyValue{c.pairKey, uin
 func (q queue) candidates(s *subqueue, at *position, now op.LogMillis) (best [jobKinds]candidate, wake op.LogMillis) {
 	if s.ordered {
 		first, wake := q.firstInOrder(s, at, now)
-		if !q.isSuccessor(first.seq) {
+		if !q.holds().has(first.seq) {
 			best[first.kind()] = first
 		}
 		return best, wake

@@ -171,7 +171,7 @@ func (r *recount) subqueue(s *subqueue) string {
 	if (keyRecount{s.running, s.retries, s.delayed, s.queued, s.jobs.count, k.delivered}) != *k {
 		return fmt.Sprintf("does not have %+v", *k)
 	}
-	if s.ordered && (k.delivered || r.firstAwaitsName(s)) {
+	if s.ordered && (k.delivered || r.firstIsOnHold(s)) {
 		r.found.blocked += s.queued
 	} else if s.ordered {
 		r.found.blocked += max(0, s.queued-1)

@@ -98,7 +98,7 @@ func (q *QueueView) findOldestQueued(n *Counts) {
 		s := queue.subqueues.find(r.tag.key)
 		_, delivered := s.next(sectionDelivered, keyValue{})
 		blocked := r.first
-		if !s.ordered || !delivered && queue.nextQueued(s, &position{}).seq == r.first && !q.IsSuccessor(r.first) {
+		if !s.ordered || !delivered && queue.nextQueued(s, &position{}).seq == r.first && !q.IsOnHold(r.first) {
 			n.noteReady(r.first)
 			foundReady = true
 			blocked++

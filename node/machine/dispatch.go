@@ -57,7 +57,7 @@ func (q queue) step(s *op.Step, id op.DeliveryID) bool {
 	case op.ActionIndex:
 		return q.m.settings.Version >= op.VersionFifth && q.indexStep(s)
 	case op.ActionDefer:
-		if q.isSuccessor(seq) && q.m.delayOf(q.g, q.part, c, seq) <= q.m.delayTime() {
+		if q.holds().has(seq) && q.m.delayOf(q.g, q.part, c, seq) <= q.m.delayTime() {
 			return q.setAside(seq)
 		}
 		if seq != c.next {
@@ -128,7 +128,7 @@ func (q queue) leaseFirst(s *op.Step, id op.DeliveryID) bool {
 			return false
 		}
 	}
-	if c.count == q.m.entriesMax(q.g) || q.isSuccessor(seq) || !q.keyAllows(job.tag.key) || !q.mayStartFirst(&job, s.Receive) {
+	if c.count == q.m.entriesMax(q.g) || q.holds().has(seq) || !q.keyAllows(job.tag.key) || !q.mayStartFirst(&job, s.Receive) {
 		return false
 	}
 
@@ -146,7 +146,7 @@ func (q queue) leaseFirst(s *op.Step, id op.DeliveryID) bool {
 	q.beginLease(e, s, id)
 	q.countStart(at, kind)
 	q.list(e, at)
-	q.m.holdName(q.g, JobPlace{q.part, seq})
+	q.m.takeName(q.g, JobPlace{q.part, seq})
 	return true
 }
 

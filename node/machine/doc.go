@@ -71,7 +71,8 @@
 // From version 5 on, a shared group remembers how its jobs have ended
 // (ends.go) and with which results (jobresults.go), and single jobs can be
 // cancelled (cancel.go). docs/design/jobs.md says how. Jobs of a default group
-// may have names (names.go).
+// may have names (names.go), and are on hold while another job has theirs
+// (hold.go).
 //
 // # Memory
 //

@@ -91,7 +91,7 @@ func (m *Machine) deathOf(g *group, e *ledgerEntry, buf *nameBuffer) death {
 }
 
 // noteDying follows the last failure of a job. The job gives up its name at
-// once, so that its successor need not wait for the dead letter.
+// once, so that the next one need not wait for the dead letter.
 func (m *Machine) noteDying(g *group, e *ledgerEntry) {
 	if m.keepsCauses(g) {
 		var buf nameBuffer

@@ -24,11 +24,8 @@ import (
 	"github.com/mortarmq/mortarmq/wire"
 )
 
-// Due times of messages that a cursor has deferred because of their keys.
-const (
-	dueBlocked   op.LogMillis = 1 << 62
-	dueUnblocked op.LogMillis = 1
-)
+// dueUnblocked is the due time of a parked job that is the first of its key.
+const dueUnblocked op.LogMillis = 1
 
 // parkedBit is set in the key hash of a parked job: one that waits behind its
 // key and was never delivered. It sorts a key's delivered jobs before its

@@ -29,7 +29,7 @@ func (m *Machine) unsettledJob(g *group, p op.PartitionID, seq op.Sequence, now 
 	} else if due := m.delayOf(g, p, &c, seq); due > now+v.Downtime() && due != dueBlocked {
 		j.State, j.Due = wire.JobDelayed, v.logTimeOf(due)
 	}
-	if j.State == wire.JobReady && (g.shared.byKey || g.names(p) != nil) && v.Blocked(g.id, p, seq) {
+	if j.State == wire.JobReady && (g.shared.byKey || !g.holds(p).isEmpty()) && v.Blocked(g.id, p, seq) {
 		j.State = wire.JobBlocked
 	}
 	return j
@@ -95,8 +95,8 @@ func (m *Machine) nextUnsettled(g *group, p op.PartitionID, state wire.JobState,
 		}
 		return lowest(deferred, orNone(delays.atOrAbove(max(from, c.next))))
 	case wire.JobBlocked:
-		// A successor may also lie ahead of the cursor.
-		ahead, _ = g.names(p).nextSuccessor(from)
+		// A job on hold may also lie ahead of the cursor.
+		ahead = g.holds(p).next(from)
 		ahead = lowest(ahead, m.nextDying(c, from)) // these are reported as blocked
 		if !g.shared.byKey {
 			return ahead

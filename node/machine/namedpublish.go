@@ -56,7 +56,7 @@ func (m *Machine) claimName(t *topic, o *op.Op, w uint32, res *Result) bool {
 		// Whatever job is left is the predecessor, also one that was given back
 		// unseen or is spared.
 		if before := jobs.newest(); before.Sequence != 0 {
-			n.sets[setSuccessors].add(keyValue{uint64(seq), uint64(before.Partition)})
+			g.holds(o.Partition).add(holdForName, seq, uint64(before.Partition))
 		}
 	})
 	if g.shared.inLines > 0 {

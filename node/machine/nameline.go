@@ -13,9 +13,9 @@ import (
 	"github.com/mortarmq/mortarmq/wire"
 )
 
-// behindLine takes the place of a partition in setSuccessors if a job is in a
+// behindLine takes the place of a partition in setOnHold if a job is in a
 // line or waits for one. The job that it waits for changes.
-const behindLine op.PartitionID = math.MaxUint16
+const behindLine uint64 = math.MaxUint16
 
 // nameToRetry returns in buf the name of the dead job that an op puts into a
 // topic, if that is the job's own. keeps says whether the new job gets it.
@@ -52,7 +52,7 @@ func (m *Machine) nameRetried(o *op.Op, res *Result) {
 	_, lastTicket := m.lineOf(g, name)
 	m.changeNames(g, a.Partition, func(n *names) {
 		n.index(a.Sequence, name, lastTicket+1, (*pairSet).add, 1)
-		n.sets[setSuccessors].add(keyValue{uint64(a.Sequence), uint64(behindLine)})
+		g.holds(a.Partition).add(holdForName, a.Sequence, behindLine)
 	})
 	m.takeTurns(g, name)
 }
@@ -119,23 +119,23 @@ func (m *Machine) contenders(g *group, name []byte) [2]contender {
 	return [2]contender{{jobs.Unstarted, hasEntry(retried)}, {retried, hasEntry(jobs.Unstarted)}}
 }
 
-// takeTurns blocks and releases the jobs of a name, after one of them was
+// takeTurns holds and releases the jobs of a name, after one of them was
 // added, has started or has ended. No subqueue is open.
 func (m *Machine) takeTurns(g *group, name []byte) {
 	for _, job := range m.contenders(g, name) {
 		switch {
-		case job.Sequence == 0 || job.waits == g.names(job.Partition).isSuccessor(job.Sequence):
+		case job.Sequence == 0 || job.waits == g.holds(job.Partition).hasFor(holdForName, job.Sequence):
 		case job.waits:
-			m.changeQueue(g, job.Partition).block(job.Sequence)
+			m.changeQueue(g, job.Partition).hold(holdForName, job.Sequence, behindLine)
 		default:
-			m.changeQueue(g, job.Partition).release(job.Sequence)
+			m.changeQueue(g, job.Partition).release(holdForName, job.Sequence)
 		}
 	}
 }
 
-// holdName follows the first lease of a job. Without a line, all other jobs of
+// takeName follows the first lease of a job. Without a line, all other jobs of
 // its name wait already.
-func (m *Machine) holdName(g *group, job JobPlace) {
+func (m *Machine) takeName(g *group, job JobPlace) {
 	if g.shared.inLines == 0 {
 		return
 	}

@@ -19,9 +19,9 @@ import (
 //     published it is in setHashes, and otherwise in setLines and setTickets.
 //  2. In all partitions together, at most two published jobs have one name. If
 //     two do, the older one has started or is due, and the newer one is in
-//     setSuccessors.
+//     setOnHold.
 //  3. At most one job of a name has an entry in the ledger. Then all others
-//     are in setSuccessors. So are all of its line but the first.
+//     are in setOnHold. So are all of its line but the first.
 type names struct {
 	sets  [nameSets]pairSet
 	bytes int // of all names
@@ -31,9 +31,9 @@ type names struct {
 type nameSet uint8
 
 const (
-	setTexts      nameSet = iota // textKey; eight bytes of the name, filled up with zeros
-	setHashes                    // hashName; sequence
-	setSuccessors                // sequence; the partition of the job that it waits for, or behindLine
+	setTexts  nameSet = iota // textKey; eight bytes of the name, filled up with zeros
+	setHashes                // hashName; sequence
+	setOnHold                // see holdForName
 
 	// These are of version 6, and have the retried jobs (nameline.go).
 	setLines   // hashName; sequence
@@ -89,23 +89,6 @@ func (n *names) next(from op.Sequence) op.Sequence {
 	}
 	x, _ := n.sets[setTexts].ceiling(keyValue{key: textKey(from, 0)})
 	return op.Sequence(x.key >> wordBits)
-}
-
-// nextSuccessor is next for the jobs that wait for another one of their name.
-// It also returns the partition of that one.
-func (n *names) nextSuccessor(from op.Sequence) (op.Sequence, op.PartitionID) {
-	if n == nil {
-		return 0, 0
-	}
-	x, _ := n.sets[setSuccessors].ceiling(keyValue{key: uint64(from)})
-	return op.Sequence(x.key), op.PartitionID(x.value)
-}
-
-// isSuccessor reports whether a job waits for another one of its name. n may be
-// nil.
-func (n *names) isSuccessor(seq op.Sequence) bool {
-	next, _ := n.nextSuccessor(seq)
-	return next != 0 && next == seq
 }
 
 // index applies change, which is add or remove, to the name of a job. times is
@@ -203,15 +186,15 @@ func (m *Machine) jobsNamed(g *group, name []byte) (jobs NamedJobs) {
 			job := JobPlace{op.PartitionID(p), op.Sequence(x.value)}
 			switch {
 			case !bytes.Equal(n.nameOf(job.Sequence, &buf), name):
-			case n.isSuccessor(job.Sequence):
+			case g.holds(job.Partition).hasFor(holdForName, job.Sequence):
 				jobs.Unstarted = job
 			default:
 				jobs.Started = job
 			}
 		}
 	}
-	// A job that was given back unseen has not started after all, unless it has
-	// got a successor meanwhile.
+	// A job that was given back unseen has not started after all, unless
+	// another one waits for it by now.
 	if first := jobs.Started; jobs.Unstarted.Sequence == 0 && first.Sequence != 0 {
 		if n := m.ledger.find(g.cursors.find(first.Partition), first.Sequence); n == 0 || m.ledger.at(n).attempts == 0 {
 			return NamedJobs{Unstarted: first}
@@ -221,7 +204,7 @@ func (m *Machine) jobsNamed(g *group, name []byte) (jobs NamedJobs) {
 }
 
 // freeNames takes their names from the jobs from first to last, which have
-// ended. Their successors may start then. No subqueue is open.
+// ended. The next job of each name may start then. No subqueue is open.
 func (m *Machine) freeNames(g *group, p op.PartitionID, first, last op.Sequence) {
 	n := g.names(p)
 	for seq := n.next(first); seq != 0 && seq <= last; seq = n.next(seq + 1) {
@@ -229,15 +212,10 @@ func (m *Machine) freeNames(g *group, p op.PartitionID, first, last op.Sequence)
 		name := n.nameOf(seq, &buf)
 		m.changeNames(g, p, func(n *names) {
 			n.index(seq, name, n.ticket(seq), (*pairSet).remove, -1)
-			n.removeSuccessor(seq)
+			g.holds(p).remove(holdForName, seq)
 		})
 		m.takeTurns(g, name)
 	}
-}
-
-func (n *names) removeSuccessor(seq op.Sequence) {
-	_, behind := n.nextSuccessor(seq)
-	n.sets[setSuccessors].remove(keyValue{uint64(seq), uint64(behind)})
 }
 
 // resetNames forgets the names of a partition whose cursor was reset. Any of
@@ -249,10 +227,11 @@ func (m *Machine) resetNames(g *group, p op.PartitionID) {
 	m.names.add(g.names(p), -1)
 	g.shared.inLines -= g.names(p).sets[setLines].count
 	g.shared.names.set(p, nil)
-	for _, n := range g.shared.names {
-		for seq, behind := n.nextSuccessor(0); seq != 0; seq, behind = n.nextSuccessor(seq + 1) {
+	for other, n := range g.shared.names {
+		h := g.holds(op.PartitionID(other))
+		for seq, behind := h.nextFor(holdForName, 0); seq != 0; seq, behind = h.nextFor(holdForName, seq+1) {
 			m.work.Visit(1)
-			if behind == p || behind == behindLine {
+			if behind == uint64(p) || behind == behindLine {
 				var buf nameBuffer
 				m.takeTurns(g, n.nameOf(seq, &buf))
 			}

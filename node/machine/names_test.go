@@ -174,7 +174,7 @@ func (q *namedQueue) start() *namedJob {
 	}
 	j, view := q.at(next.Partition, next.Sequence), q.v.Queue(q.group, next.Partition)
 	step := op.Step{Partition: next.Partition, Sequence: next.Sequence, Receive: op.ReceiveID(q.id), LeaseMillis: wire.MaxLeaseMillis}
-	if delayed, _ := q.v.NotDue(1, next.Partition, next.Sequence, q.h.LogTime, 1); delayed > 0 || view.IsSuccessor(next.Sequence) {
+	if delayed, _ := q.v.NotDue(1, next.Partition, next.Sequence, q.h.LogTime, 1); delayed > 0 || view.IsOnHold(next.Sequence) {
 		step.Action = op.ActionDefer
 		q.deal(step)
 		return q.start()
@@ -318,7 +318,7 @@ func (q *namedQueue) enqueue(name, key string) *namedJob {
 	return q.jobs[len(q.jobs)-1]
 }
 
-// Goal: a successor counts as blocked at once. It holds up its key only with
+// Goal: a job on hold counts as blocked at once. It holds up its key only with
 // order=key, and waits for no dead letter.
 func TestSuccessorBlocks(t *testing.T) {
 	for _, byKey := range []bool{false, true} {
@@ -332,13 +332,13 @@ func TestSuccessorBlocks(t *testing.T) {
 			t.Error("a dead job has its name")
 		}
 		if q.end(func(j *namedJob) bool { return j == first }); q.start() != second {
-			t.Errorf("by key %t: the successor does not start", byKey)
+			t.Errorf("by key %t: the second job does not start", byKey)
 		}
 	}
 }
 
 // Goal: a job that no handler has seen has not started, unless it has got a
-// successor. That one is then the job that a publish meets.
+// second job. That one is then the job that a publish meets.
 func TestUnseenJobHasNotStarted(t *testing.T) {
 	q := newNamedQueue(t, false)
 	first := q.run("n", "")

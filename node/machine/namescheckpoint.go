@@ -80,7 +80,7 @@ func (m *Machine) checkNames() error {
 func (m *Machine) checkNamesOf(g *group, p op.PartitionID, n *names) string {
 	var buf nameBuffer
 	var found NameCounts
-	successors := 0
+	onHold := 0
 	for seq := n.next(1); seq != 0; seq = n.next(seq + 1) {
 		name, job := n.nameOf(seq, &buf), JobPlace{p, seq}
 		found.Jobs++
@@ -95,38 +95,22 @@ func (m *Machine) checkNamesOf(g *group, p op.PartitionID, n *names) string {
 		}
 		contenders := m.contenders(g, name)
 		mayStart := slices.Contains(contenders[:], contender{job, false})
-		if mayStart == n.isSuccessor(seq) {
+		if mayStart == g.holds(p).hasFor(holdForName, seq) {
 			return fmt.Sprintf("job %d waits needlessly or does not wait, beside %+v", seq, contenders)
 		}
 		if mayStart {
 			continue
 		}
-		successors++
-		_, behind := n.nextSuccessor(seq)
+		onHold++
+		_, behind := g.holds(p).nextFor(holdForName, seq)
 		_, started := m.View().Delivery(g.id, p, seq)
-		follows := jobs.Started.Sequence != 0 && behind == jobs.Started.Partition && m.isPastDelay(g, jobs.Started)
+		follows := jobs.Started.Sequence != 0 && behind == uint64(jobs.Started.Partition) && m.isPastDelay(g, jobs.Started)
 		if started || !follows && behind != behindLine {
-			return fmt.Sprintf("successor %d has started, or waits for no job", seq)
+			return fmt.Sprintf("job %d is on hold, and has started or waits for no job", seq)
 		}
 	}
-	if found != (NameCounts{n.jobs(), n.bytes}) || n.sets[setTickets].count != n.sets[setLines].count || successors != n.sets[setSuccessors].count {
+	if found != (NameCounts{n.jobs(), n.bytes}) || n.sets[setTickets].count != n.sets[setLines].count || onHold != n.sets[setOnHold].count {
 		return "the sets of names do not fit together"
-	}
-	return ""
-}
-
-// checkAside finds a job that is set aside, and that nothing would release.
-func (m *Machine) checkAside(g *group) string {
-	for p := g.cursors.next(0); p != noPartition && !g.shared.parks; p = g.cursors.next(p + 1) {
-		d := g.cursors.find(p).deferred
-		if d == nil {
-			continue
-		}
-		for x := range d.byDue.from(uint64(dueBlocked)) {
-			if !g.names(p).isSuccessor(op.Sequence(x.value)) {
-				return fmt.Sprintf("job %d of partition %d is set aside, and is no successor", x.value, p)
-			}
-		}
 	}
 	return ""
 }

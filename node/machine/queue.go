@@ -53,7 +53,7 @@ func (q queue) close(s *subqueue) {
 func (q queue) countOrder(s *subqueue, change func(*pairSet, keyValue), times int) {
 	blocked := int(s.retries) + s.queued
 	if p, ok := s.next(sectionDelivered, keyValue{}); !ok {
-		if !q.firstAwaitsName(s) {
+		if !q.firstIsOnHold(s) {
 			blocked = max(0, blocked-1)
 		}
 	} else if first := q.entry(op.Sequence(p.value)); first.state == DeliveryWaiting {

@@ -106,7 +106,7 @@ func (v View) Backlog(id op.GroupID, p op.PartitionID, now op.LogMillis) (b Back
 		v.m.work.Visit(len(d.byDue.blocks) / blockMax)
 		b.Delayed += uint64(d.byDue.countFrom(uint64(now) + 1))
 		next, ok := v.NextDeferred(id, p, Delayed{Due: now + 1})
-		if g.names(p) != nil { // the successors that are set aside wait for no time
+		if !g.holds(p).isEmpty() { // the jobs that are set aside wait for no time
 			b.Delayed -= uint64(d.byDue.countFrom(uint64(dueBlocked)))
 			ok = ok && next.Due != dueBlocked
 		}

@@ -169,7 +169,7 @@ func (q *QueueView) IsQueued(seq op.Sequence) bool {
 // isBlocked reports whether a job waits behind another one of its key or its
 // name.
 func (q *QueueView) isBlocked(seq op.Sequence) bool {
-	if q.IsSuccessor(seq) {
+	if q.IsOnHold(seq) {
 		return true
 	}
 	if q.g.shared == nil || !q.g.shared.byKey {

@@ -105,7 +105,7 @@ func (d *dispatch) start(job machine.PlannedJob) bool {
 	if job.Unreached && d.deferDelayed(job) {
 		return true
 	}
-	if s.view.IsSuccessor(job.Sequence) {
+	if s.view.IsOnHold(job.Sequence) {
 		d.batch.AppendStep(op.Step{Action: op.ActionDefer, Partition: s.part, Sequence: job.Sequence})
 		d.plan.Pass()
 		return true
