@@ -41,7 +41,7 @@ func (d *dispatch) read(s *scan, seq op.Sequence) (format.Record, bool) {
 		d.group.recordBytes = rec.Size()
 	case pending:
 		s.reading = true
-		d.reading = true
+		d.wait.add(recordRead)
 	default: // it may be repaired
 		s.unreadable++
 		d.gs.Stats.Unreadable++
@@ -57,29 +57,20 @@ func (d *dispatch) assignJobs() (exhausted bool) {
 	if d.gs.view.Settings().Version < op.VersionFifth {
 		return d.assignReady()
 	}
-	before := d.batch.Steps()
-	complete := d.index()
-	indexing := d.batch.Steps() > before
-
-	// The best job may be among those that this batch indexes. If they are the
-	// last ones, they are worth one commit. Not twice in a row, or a stream of
-	// publishes would keep all jobs from starting.
-	d.group.awaitsIndex = indexing && complete && !d.group.awaitsIndex
+	d.index()
 	if d.group.awaitsIndex || d.stepsMax == 0 || !d.hasTaker() {
 		return false
 	}
 	if !d.plan.Begin(d.gs.view, d.group.id, d.now, d.lacksMemory) {
-		d.unfinished = true
+		d.wait.add(nextTurn)
 		return false
 	}
 	for d.hasTaker() {
 		job, ok := d.plan.Next()
 		if !ok {
-			if !indexing {
-				indexing = d.indexBeyondBudget()
-			}
+			d.indexBeyondBudget()
 			d.waitForJobs()
-			return d.plan.IsHeld() || !indexing && !d.reading && !d.unfinished
+			return d.plan.IsHeld() || !d.mayFindMore()
 		}
 		if !d.look() || !d.start(job) {
 			break
@@ -87,6 +78,10 @@ func (d *dispatch) assignJobs() (exhausted bool) {
 	}
 	return false
 }
+
+// mayFindMore reports whether a later dispatch may find a job that is ready
+// already.
+func (d *dispatch) mayFindMore() bool { return d.wait.hasAny(nextTurn | recordRead | opsApplied) }
 
 // waitForJobs sets the timer of a group that has no job that may start.
 func (d *dispatch) waitForJobs() {

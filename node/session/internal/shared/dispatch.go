@@ -30,19 +30,40 @@ type dispatch struct {
 	plan     *machine.Plan
 	batch    op.Op // the Deal, with a step for each job
 
-	stepsMax   int
-	looks      int     // at jobs and receives
-	defers     int     // Defer steps
-	leases     int     // Lease steps
-	doubted    *worker // the last such one whose turn it was
-	withheld   int     // last attempts that no sound worker has asked for
-	skipped    int     // receives of doubted workers that have lost their turns
-	unfinished bool    // it has stopped at looksMax or stepsMax
-	reading    bool    // a record that it needs is being read
-	retryAt    clock.Instant
+	stepsMax int
+	looks    int     // at jobs and receives
+	defers   int     // Defer steps
+	leases   int     // Lease steps
+	doubted  *worker // the last such one whose turn it was
+	withheld int     // last attempts that no sound worker has asked for
+	skipped  int     // receives of doubted workers that have lost their turns
+	wait     wait
 
 	format4Dispatch
 }
+
+// wait is what a group waits for after a dispatch. Code that leaves work undone
+// adds the event or the time at which it can go on, and Groups.await arranges
+// the wake-up.
+type wait struct {
+	events events
+	until  clock.Instant // or clock.Never
+}
+
+// events is a set of things that can happen to a group.
+type events uint8
+
+const (
+	nextTurn      events = 1 << iota // the dispatch has stopped at one of its bounds
+	recordRead                       // a record that it needs is being read
+	opsApplied                       // its own ops may let more jobs start
+	jobReady                         // receives are left without a job
+	leadConfirmed                    // a receive can end only after a round
+)
+
+func (w *wait) add(e events) { w.events |= e }
+
+func (w *wait) hasAny(e events) bool { return w.events&e != 0 }
 
 // Bounds of one dispatch, so that no turn is long.
 const (
@@ -57,9 +78,8 @@ const (
 	unreadablePause = clock.Second            // for the repair of a record
 )
 
-// run runs a dispatch. It reports whether it has stopped at one of its bounds,
-// so that the next one should follow at once.
-func (d *dispatch) run(gs *Groups, g *group, state *machine.GroupView) (again bool) {
+// run runs a dispatch. It returns what the next one waits for.
+func (d *dispatch) run(gs *Groups, g *group, state *machine.GroupView) wait {
 	d.begin(gs, g, state)
 	code := gs.host.Refusing()
 	if code == wire.CodeOK && !gs.host.Stopping() {
@@ -75,12 +95,16 @@ func (d *dispatch) run(gs *Groups, g *group, state *machine.GroupView) (again bo
 	if code != wire.CodeOK {
 		d.endNonBlocking(code, false)
 		d.retryIn(retryPause)
-		d.unfinished = false
+		d.wait.events &^= nextTurn | opsApplied
 	}
-	if d.retryAt != clock.Never {
-		gs.timers.Lower(uint32(g.id), d.retryAt)
+	// A batch of leases alone leaves nothing to do but for their timer.
+	if g.pending > 1 || g.pending == 1 && !d.onlyLeases() {
+		d.wait.add(opsApplied)
 	}
-	return d.unfinished
+	if g.hasDemand() {
+		d.wait.add(jobReady)
+	}
+	return d.wait
 }
 
 // begin clears d, and keeps its memory.
@@ -89,7 +113,7 @@ func (d *dispatch) begin(gs *Groups, g *group, state *machine.GroupView) {
 	d.withRoom.Keep(0)
 	g.doubted = ""
 	*d = dispatch{
-		gs: gs, group: g, state: state, now: gs.host.LogTime(), retryAt: clock.Never,
+		gs: gs, group: g, state: state, now: gs.host.LogTime(), wait: wait{until: clock.Never},
 		lease:         gs.LeaseOf(g.id, wire.LeaseOfGroup),
 		shortestLease: math.MaxUint32,
 		lacksMemory:   gs.host.LacksMemory(),
@@ -104,24 +128,33 @@ func (d *dispatch) begin(gs *Groups, g *group, state *machine.GroupView) {
 	}
 }
 
-func (d *dispatch) retryIn(wait clock.Duration) {
-	d.retryAt = min(d.retryAt, d.gs.host.Now().Add(wait))
+func (d *dispatch) retryIn(pause clock.Duration) {
+	d.wait.until = min(d.wait.until, d.gs.host.Now().Add(pause))
 }
 
-func (d *dispatch) retryAtLogTime(t op.LogMillis) { d.retryAt = min(d.retryAt, d.gs.host.InstantOf(t)) }
+func (d *dispatch) retryAtLogTime(t op.LogMillis) {
+	d.wait.until = min(d.wait.until, d.gs.host.InstantOf(t))
+}
 
 // look counts one more job or receive that the dispatch looks at. It returns
 // false if the dispatch has reached a bound.
 func (d *dispatch) look() bool {
 	if d.looks >= looksMax || d.batch.Steps() >= d.stepsMax {
-		// stepsMax is 0 if this leader epoch has used up its delivery ids.
-		// Another dispatch would not help: the node must start a new epoch.
-		d.unfinished = d.stepsMax > 0
+		d.stopAtBound()
 		return false
 	}
 	d.looks++
 	d.gs.work.Visit(1)
 	return true
+}
+
+// stopAtBound leaves the rest of the work to the next dispatch.
+func (d *dispatch) stopAtBound() {
+	// stepsMax is 0 if this leader epoch has used up its delivery ids.
+	// Another dispatch would not help: the node must start a new epoch.
+	if d.stepsMax > 0 {
+		d.wait.add(nextTurn)
+	}
 }
 
 // expire proposes an Expire for each delivery whose deadline has passed.
@@ -312,15 +345,15 @@ func (d *dispatch) endNonBlocking(code wire.Code, expiring bool) {
 		next := r.inNonBlocking.Next()
 		d.looks++
 		if d.looks > 2*looksMax {
-			d.unfinished = true
+			d.wait.add(nextTurn)
 			return
 		}
 		d.gs.work.Visit(1)
 		if expiring && !r.awaitedExpiry {
 			r.awaitedExpiry = true
 		} else if code == wire.CodeOK && !r.canceled && !d.gs.host.LedAt(r.Arrived) {
-			// A successor may have a job that this leader knows nothing of.
-			d.gs.awaitRound(d.group)
+			// A newer leader may have a job that this one knows nothing of.
+			d.wait.add(leadConfirmed)
 			d.retryIn(retryPause)
 			return
 		} else {

@@ -16,7 +16,8 @@
 //     a machine.Plan, and assigns them to the waiting receives (assign.go), one
 //     job to each in turn, except for key runs (below).
 //  3. The dispatch proposes one op, a Deal, with a step for each job: lease it
-//     to a receive, or move past it. Nothing is sent yet.
+//     to a receive, or move past it. Nothing is sent yet. It returns what the
+//     group waits for next, and Groups.await arranges the wake-up.
 //  4. When the Deal is committed and applied, the leases exist. The receive
 //     goes to the outbox of its connection, which sends a MSG for each job and
 //     then the NOTICE that ends the receive (outbox.go).

@@ -71,7 +71,7 @@ func (d *dispatch) assignReady() (exhausted bool) {
 		for len(d.live) > 0 {
 			kept := d.live[:0]
 			for _, s := range d.live {
-				if !d.hasTaker() || d.unfinished || d.stepsMax == 0 {
+				if !d.hasTaker() || d.wait.hasAny(nextTurn) || d.stepsMax == 0 {
 					return false
 				}
 				if !s.reading && source(d, s) {
@@ -81,7 +81,7 @@ func (d *dispatch) assignReady() (exhausted bool) {
 			d.live = kept
 		}
 	}
-	return !d.unfinished && !d.reading
+	return !d.mayFindMore()
 }
 
 func (d *dispatch) nextRetry(s *scan) bool {

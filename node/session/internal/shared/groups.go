@@ -245,14 +245,6 @@ func (gs *Groups) OnRecords(topic op.TopicID) {
 	}
 }
 
-// awaitRound lets the next OnConfirmed wake a group.
-func (gs *Groups) awaitRound(g *group) {
-	if !g.inRound {
-		g.inRound = true
-		gs.unconfirmed.Push(g.id)
-	}
-}
-
 // OnConfirmed is called when a majority has answered a round.
 func (gs *Groups) OnConfirmed() {
 	for !gs.unconfirmed.Empty() {
@@ -420,26 +412,42 @@ func (gs *Groups) Serve() {
 	}
 }
 
-// run runs a group's dispatch, and decides what the group waits for next. It
-// stays marked as runnable meanwhile, so that nothing queues it a second time.
+// run runs a group's dispatch. The group stays marked as runnable meanwhile, so
+// that nothing queues it a second time.
 func (gs *Groups) run(g *group) {
 	state, exists := gs.view.Group(g.id)
 	untended := gs.tendWorkers(g, &state)
-	var again, reading bool
+	w := wait{until: clock.Never}
 	if exists && state.Shared {
-		again = gs.dispatch.run(gs, g, &state)
-		reading = gs.dispatch.reading
-	} else {
-		again = gs.endOrphans(g)
+		w = gs.dispatch.run(gs, g, &state)
+	} else if gs.endOrphans(g) {
+		w.add(nextTurn)
+	}
+	if untended {
+		w.add(nextTurn)
 	}
 	g.runnable, g.runsAgain = false, false
+	gs.await(g, &state, w)
+}
+
+// await arranges that a group is woken by what it waits for. It removes a group
+// that has nothing left to do.
+func (gs *Groups) await(g *group, state *machine.GroupView, w wait) {
+	if w.until != clock.Never {
+		gs.timers.Lower(uint32(g.id), w.until)
+	}
+	if w.hasAny(leadConfirmed) && !g.inRound {
+		g.inRound = true
+		gs.unconfirmed.Push(g.id)
+	}
 	switch {
 	case g.pending > 0:
-		// A batch of leases alone leaves nothing to do but for their timer.
-		g.runsAgain = again || untended || reading || g.pending > 1 || !gs.dispatch.onlyLeases()
-	case again || untended:
+		// No dispatch may run before the last outcome, and a read may end
+		// earlier. OnOutcome looks for waiting receives itself.
+		g.runsAgain = w.hasAny(nextTurn | recordRead | opsApplied)
+	case w.hasAny(nextTurn):
 		gs.wake(g)
-	case g.hasDemand() || reading:
+	case w.hasAny(jobReady | recordRead):
 		gs.sleep(g, state.Topic)
 	case g.receives == 0 && state.Leases == 0:
 		gs.timers.Remove(uint32(g.id))

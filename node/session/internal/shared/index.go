@@ -24,16 +24,18 @@ const indexSizeMin = 32
 // beyondBudgetMax bounds the steps of indexBeyondBudget in one partition.
 const beyondBudgetMax = 64
 
-// index adds index steps, as far as the budget and the bounds allow. It reports
-// whether they leave no job out.
-func (d *dispatch) index() (complete bool) {
-	complete = true
+// index adds index steps, as far as the budget and the bounds allow.
+func (d *dispatch) index() {
+	complete := true
 	for i := range d.scans {
 		if s := &d.scans[i]; s.view.LacksIndex() {
 			complete = d.indexPartition(s) && complete
 		}
 	}
-	return complete
+	// The best job may be among those that this batch indexes. If they are the
+	// last ones, they are worth one commit. Not twice in a row, or a stream of
+	// publishes would keep all jobs from starting.
+	d.group.awaitsIndex = d.wait.hasAny(opsApplied) && complete && !d.group.awaitsIndex
 }
 
 func (d *dispatch) indexPartition(s *scan) (complete bool) {
@@ -86,7 +88,7 @@ func (d *dispatch) mayIndex(stepIsOpen bool) bool {
 		steps++
 	}
 	if d.looks >= indexLooksMax || steps >= min(indexStepsMax, d.stepsMax) {
-		d.unfinished = d.stepsMax > 0
+		d.stopAtBound()
 		return false
 	}
 	return d.look()
@@ -95,6 +97,7 @@ func (d *dispatch) mayIndex(stepIsOpen bool) bool {
 func (d *dispatch) addIndexStep(step *op.Step) {
 	if step.Count > 0 {
 		d.batch.AppendStep(*step)
+		d.wait.add(opsApplied)
 		d.group.nextPart = step.Partition + 1
 	}
 }
@@ -102,10 +105,11 @@ func (d *dispatch) addIndexStep(step *op.Step) {
 // indexBeyondBudget is called when receives wait and no job may start. It
 // indexes the next jobs even without a budget, as long as each is the only
 // waiting one of its key. So a full index holds up the jobs behind it only if
-// the next one would have to wait anyway. It reports whether it has added a
-// step.
-func (d *dispatch) indexBeyondBudget() bool {
-	before := d.batch.Steps()
+// the next one would have to wait anyway.
+func (d *dispatch) indexBeyondBudget() {
+	if d.wait.hasAny(opsApplied) { // the jobs that this batch indexes come first
+		return
+	}
 	for i := range d.scans {
 		s := &d.scans[i]
 		if s.reading || s.unreadable > 0 || !s.view.LacksIndex() || !d.plan.TakesNew(s.part) {
@@ -118,7 +122,6 @@ func (d *dispatch) indexBeyondBudget() bool {
 			d.retryIn(memoryPause)
 		}
 	}
-	return d.batch.Steps() > before
 }
 
 func (d *dispatch) indexLoneJobs(s *scan) {
@@ -135,6 +138,7 @@ func (d *dispatch) indexLoneJobs(s *scan) {
 				return
 			}
 			d.addDefer(s.part, seq)
+			d.wait.add(opsApplied)
 			continue
 		}
 		rec, ok := d.read(s, seq)
