@@ -74,7 +74,7 @@ func (m *Machine) cancel(g *group, p op.PartitionID, seq op.Sequence, cause endC
 func (m *Machine) settleCancelled(g *group, p op.PartitionID, seq op.Sequence, cause endCause) {
 	m.settleAnywhere(g, p, seq).dropped++
 	g.ends(p).cancelled++
-	m.recordEnd(g, p, endCancelled, seq, seq, cause)
+	m.endJobs(g, p, endCancelled, seq, seq, cause)
 }
 
 // settleAnywhere settles an unsettled job of a shared group, whether or not the

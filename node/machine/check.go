@@ -56,14 +56,13 @@ func (m *Machine) Check() error {
 	if err := m.checkDelays(); err != nil {
 		return err
 	}
-	if err := m.checkShared(); err != nil {
-		return err
-	}
-	if err := m.checkEnds(); err != nil {
-		return err
-	}
-	if err := m.checkNames(); err != nil {
-		return err
+	for _, t := range jobTables {
+		if t.check == nil {
+			continue
+		}
+		if err := t.check(m); err != nil {
+			return err
+		}
 	}
 	if err := m.checkTimetables(); err != nil {
 		return err

@@ -50,6 +50,7 @@ type checkpoint struct {
 	delays     *delayTable
 	ids        []idBlock         // message ids that are not encoded yet
 	timetables []frozenTimetable // likewise
+	tables     tableWriter       // empty between two cursors
 
 	header [64]byte // the log header record, encoded at BeginCheckpoint
 	begun  bool     // the header is in a piece
@@ -287,16 +288,21 @@ func (c *checkpoint) walkGroup(b []byte, g *group, at *op.PartitionID, limit int
 	}
 }
 
-// encodeCursor encodes a cursor with its deferred messages and its index,
+// encodeCursor encodes a cursor with its deferred messages and its jobTables,
 // unless it is already encoded. Its ledger entries are units of their own.
 func (c *checkpoint) encodeCursor(b []byte, g *group, p op.PartitionID, cur *cursor) []byte {
 	if cur.saved == c.generation {
 		return b
 	}
 	cur.saved = c.generation
-	b, records := appendShared(b, g, p, cur, func(tag byte, p op.PartitionID, s *pairSet) { c.freeze(PieceCursor, tag, uint16(g.id), p, s) })
-	c.counts[PieceCursor][1] += records
-	b = c.encodeEnds(b, g, p, cur)
+	for _, t := range g.tables() {
+		t.encode(g, p, &c.tables)
+	}
+	for _, s := range c.tables.sets {
+		c.freeze(PieceCursor, s.tag, uint16(g.id), s.partition, s.pairs)
+	}
+	c.counts[PieceCursor][1] += c.tables.records
+	b = c.tables.flush(b)
 	if cur.untouched() {
 		return b
 	}

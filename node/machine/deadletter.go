@@ -47,7 +47,7 @@ func (m *Machine) deadLetter(o *op.Op, res *Result) {
 		c.dropped++
 		c.quarantined++
 		m.removeEntry(g, c, n)
-		m.recordDead(g, o, &res.Append, died)
+		m.endDeadJob(g, o, &res.Append, died)
 		res.Code, res.Message = wire.CodeDLQPathOverflow, "a dead letter failed again: it is settled, and stays in the dead-letter topic"
 		return
 	}
@@ -56,7 +56,7 @@ func (m *Machine) deadLetter(o *op.Op, res *Result) {
 	c.dropped++
 	c.dlq++
 	m.removeEntry(g, c, n)
-	m.recordDead(g, o, &res.Append, died)
+	m.endDeadJob(g, o, &res.Append, died)
 }
 
 // findDead returns the number of the entry that a DeadLetter is about, 0 if it

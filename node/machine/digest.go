@@ -42,6 +42,7 @@ func (m *Machine) Digest() (d [16]byte) {
 		b = m.dedup.appendWindow(b, win)
 		flush(1 << 16)
 	}
+	var tables tableWriter
 	for _, g := range m.groups.byID {
 		if g == nil {
 			continue
@@ -49,20 +50,26 @@ func (m *Machine) Digest() (d [16]byte) {
 		for p := range op.PartitionID(g.partitions) {
 			c := g.cursor(p)
 			b = appendCursor(b, g.id, p, &c)
-			b = g.digestEnds(b, p, &c)
+			for _, t := range g.tables() {
+				if t.digest != nil {
+					b = t.digest(g, p, b)
+				} else {
+					t.encode(g, p, &tables)
+				}
+			}
 			if c.deferred != nil {
 				b = c.deferred.digest(b, 0)
 			}
 			if l := g.shared.queueIndex(p); l != nil {
 				b = l.keys.digest(b, 0)
 			}
-			small, _ := appendShared(nil, g, p, &c, func(_ byte, _ op.PartitionID, s *pairSet) {
-				for x := range s.from(0) {
+			for _, s := range tables.sets {
+				for x := range s.pairs.from(0) {
 					b = putU64(putU64(b, x.key), x.value)
 					flush(1 << 16)
 				}
-			})
-			b = append(b, small...)
+			}
+			b = tables.flush(b)
 			flush(1 << 16)
 			for n := c.head; n != 0; n = m.ledger.at(n).next {
 				b = m.ledger.appendEntry(b, m.ledger.at(n))

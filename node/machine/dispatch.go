@@ -81,7 +81,7 @@ func (q queue) skip(seq op.Sequence) bool {
 		return false
 	}
 	q.c.start++ // skipped: neither delivered nor dropped (M5)
-	q.m.recordEnd(q.g, q.part, endSkipped, seq, seq, 0)
+	q.m.endJobs(q.g, q.part, endSkipped, seq, seq, 0)
 	return true
 }
 

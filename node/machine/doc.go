@@ -72,7 +72,8 @@
 // (ends.go) and with which results (jobresults.go), and single jobs can be
 // cancelled (cancel.go). docs/design/jobs.md says how. Jobs of a default group
 // may have names (names.go), and are on hold while another job has theirs
-// (hold.go).
+// (hold.go). jobend.go is where jobs end, and jobtables.go lists what a group
+// keeps about them.
 //
 // # Memory
 //

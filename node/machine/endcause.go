@@ -90,28 +90,6 @@ func (m *Machine) deathOf(g *group, e *ledgerEntry, buf *nameBuffer) death {
 	return d
 }
 
-// noteDying follows the last failure of a job. The job gives up its name at
-// once, so that the next one need not wait for the dead letter.
-func (m *Machine) noteDying(g *group, e *ledgerEntry) {
-	if m.keepsCauses(g) {
-		var buf nameBuffer
-		d := m.deathOf(g, e, &buf)
-		m.changeEnds(g, e.partition, func(ends *ends) { ends.setCause(e.seq, d.cause) })
-		m.keepDeadName(g, JobPlace{e.partition, e.seq}, d.name)
-	}
-	m.freeNames(g, e.partition, e.seq, e.seq)
-}
-
-// forgetDying undoes the notes of noteDying for an entry that is settled.
-func (m *Machine) forgetDying(g *group, e *ledgerEntry) {
-	if e.state == DeliveryDead && m.keepsCauses(g) {
-		m.changeEnds(g, e.partition, func(ends *ends) {
-			ends.setCause(e.seq, 0)
-			ends.forgetName(e.seq)
-		})
-	}
-}
-
 // keepDeadName remembers the name of a dead job, if there is room. It does so
 // without retry_keeps_name too: operators set that once they have dead jobs.
 func (m *Machine) keepDeadName(g *group, job JobPlace, name []byte) {

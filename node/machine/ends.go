@@ -116,6 +116,12 @@ func (e *ends) find(seq op.Sequence) (endSet, endRun, bool) {
 	return 0, endRun{}, false
 }
 
+// isException reports whether an end must be remembered. That a job is done
+// must be only below the watermark, or where that will be.
+func (e *ends) isException(kind endSet, seq op.Sequence) bool {
+	return kind != endDone || seq <= max(e.watermark, e.rising)
+}
+
 // runs returns the number of runs of all kinds.
 func (e *ends) runs() (n int) {
 	for kind := range endKinds {

@@ -34,23 +34,22 @@ func (e *ends) appendRecord(b []byte, g op.GroupID, p op.PartitionID) []byte {
 	return endRecord(b, at)
 }
 
-// encodeEnds encodes the ends of a cursor, and freezes their sets.
-func (c *checkpoint) encodeEnds(b []byte, g *group, p op.PartitionID, cur *cursor) []byte {
+func (g *group) encodeEnds(p op.PartitionID, w *tableWriter) {
 	e := g.ends(p)
-	if e.isBlank(cur) {
-		return b
+	if e.isBlank(g.cursors.find(p)) {
+		return
 	}
 	for set := range endSets {
-		c.freeze(PieceCursor, tagEndSets+byte(set), uint16(g.id), p, &e.sets[set])
+		w.addSet(tagEndSets+byte(set), p, &e.sets[set])
 	}
-	c.counts[PieceCursor][1]++
-	return e.appendRecord(b, g.id, p)
+	w.small = e.appendRecord(w.small, g.id, p)
+	w.records++
 }
 
 // digestEnds appends the ends of a cursor, whatever blocks they are in.
-func (g *group) digestEnds(b []byte, p op.PartitionID, c *cursor) []byte {
+func (g *group) digestEnds(p op.PartitionID, b []byte) []byte {
 	e := g.ends(p)
-	if e.isBlank(c) {
+	if e.isBlank(g.cursors.find(p)) {
 		return b
 	}
 	b = e.appendRecord(b, g.id, p)
@@ -101,6 +100,12 @@ func (l *loader) ends(tag byte, r *reader) error {
 		}
 	}
 	return nil
+}
+
+func (l *loader) finishEnds(g *group, p op.PartitionID) {
+	if e := g.ends(p); e != nil {
+		e.toSkip = l.m.countToSkip(g, p)
+	}
 }
 
 // checkEnds verifies M17, M32 and the invariant of endTable.

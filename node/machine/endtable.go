@@ -93,26 +93,15 @@ func (m *Machine) changeEnds(g *group, p op.PartitionID, change func(*ends)) {
 	m.ends.count(key, e, 1)
 }
 
-// recordEnd remembers that the jobs from first to last have ended now.
+// recordEnd remembers that the jobs from first to last have ended now. The
+// group keeps ends.
 func (m *Machine) recordEnd(g *group, p op.PartitionID, kind endSet, first, last op.Sequence, cause endCause) {
 	if !m.keepsCauses(g) {
 		cause = 0
 	}
-	m.freeNames(g, p, first, last)
-	for ; m.keepsEnds(g) && first <= last; first += runLengthMax {
+	for ; first <= last; first += runLengthMax {
 		m.makeRoomForEnd()
 		m.changeEnds(g, p, func(e *ends) { e.add(kind, endRun{first, min(last, first+runLengthMax-1), m.delayTime()}, cause) })
-	}
-}
-
-// recordDone is recordEnd for a job that is done. That is an exception only
-// below the watermark, or where that will be. The cursor was changed before.
-func (m *Machine) recordDone(g *group, p op.PartitionID, seq op.Sequence) {
-	if m.names.Jobs > 0 {
-		m.freeNames(g, p, seq, seq)
-	}
-	if e := g.ends(p); e != nil && seq <= max(e.watermark, e.rising) {
-		m.recordEnd(g, p, endDone, seq, seq, 0)
 	}
 }
 
@@ -207,7 +196,8 @@ func (m *Machine) isLive(l Letter) bool {
 
 // resetEnds forgets the ends of a cursor that a reset has moved. The jobs from
 // its next on will end again.
-func (m *Machine) resetEnds(g *group, p op.PartitionID, c *cursor) {
+func (m *Machine) resetEnds(g *group, p op.PartitionID) {
+	c := g.cursors.find(p)
 	if e := g.ends(p); e != nil {
 		m.ends.count(endsKey(g, p), e, -1)
 		*e = ends{watermark: c.next - 1, cancelled: e.cancelled}
@@ -275,19 +265,6 @@ func (m *Machine) unsettledUntil(g *group, p op.PartitionID, first, last op.Sequ
 		last = min(last, x.First-1)
 	}
 	return last
-}
-
-// recordDead remembers the end of a job that a DeadLetter has settled. a is
-// absent if the job was a dead letter already.
-func (m *Machine) recordDead(g *group, o *op.Op, a *Append, d death) {
-	if !a.Present {
-		m.recordEnd(g, o.Partition, endBuried, o.Sequence, o.Sequence, d.cause)
-	} else if m.keepsEnds(g) {
-		m.recordEnd(g, o.Partition, endDead, o.Sequence, o.Sequence, d.cause)
-		m.keepDeadName(g, JobPlace{o.Partition, o.Sequence}, d.name)
-		t, _ := m.topics.find(a.Topic)
-		g.ends(o.Partition).setLetter(o.Sequence, Letter{a.Topic, a.Partition, a.Sequence, t.serial})
-	}
 }
 
 // findOrigin returns the group and the run of the dead job whose letter a

@@ -270,7 +270,7 @@ func (m *Machine) stopParking(g *group) {
 			continue
 		}
 		m.changeCursor(g, p) // the checkpoint still needs the old keys
-		m.shared.dropQueueIndex(g, p)
+		m.dropQueueIndex(g, p)
 		m.changeQueue(g, p).unpark(cmp.Or(old, &emptyQueueIndex))
 	}
 }

@@ -149,12 +149,8 @@ func (m *Machine) removeGroup(g *group) {
 	t.memory -= g.memory
 	m.delays.deferred -= g.deferred
 	if g.shared != nil {
-		m.shared.tally.add(g.shared.tally, -1)
 		m.topics.countShared(g, -1)
-		m.removeEnds(g)
-		for _, n := range g.shared.names {
-			m.names.add(n, -1)
-		}
+		m.endJobsByDeletion(g)
 	}
 }
 
@@ -194,12 +190,10 @@ func (m *Machine) resetGroup(o *op.Op, res *Result) {
 	}
 	c := m.changeCursor(g, o.Partition)
 	m.delays.clearDeferred(g, c)
-	m.shared.dropQueueIndex(g, o.Partition)
 	m.ledger.clear(c)
 	c.next = m.View().ResetSequence(g.topic, o.Partition, o.Sequence)
 	c.start = int64(c.next) - 1 - int64(c.delivered) - int64(c.dropped)
-	m.resetEnds(g, o.Partition, c)
-	m.resetNames(g, o.Partition)
+	m.endJobsByReset(g, o.Partition)
 	m.freeSettledDelays(partitionKey{g.topic, o.Partition})
 	res.Group, res.Sequence = o.Group, c.next
 }

@@ -111,19 +111,12 @@ func (m *Machine) LoadCursorPiece(data []byte) error {
 		case tagKeys:
 			l.got[PieceCursor][1]++
 			return l.keys(r)
-		case tagRuns, tagJobTags, tagPlainTo, tagRate, tagTATs, tagMeters:
-			l.got[PieceCursor][1]++
-			return l.shared(tag, r)
 		case tagCursorEnd:
 			l.want[PieceCursor], l.ended[PieceCursor] = [2]uint64{r.u64(), r.u64()}, true
 		default:
-			if tagEnds <= tag && tag < tagEndsEnd {
+			if t := tableOfTag(tag); t != nil {
 				l.got[PieceCursor][1]++
-				return l.ends(tag, r)
-			}
-			if tagNameSets <= tag && tag < tagNamesEnd {
-				l.got[PieceCursor][1]++
-				return l.names(tag, r)
+				return t.load(l, tag, r)
 			}
 			return damaged("record %d in a ledger checkpoint", tag)
 		}
@@ -349,9 +342,10 @@ func (l *loader) finish() error {
 			if err := l.finishCursor(g, g.cursors.find(p)); err != nil {
 				return err
 			}
-			l.finishQueueIndex(g, p)
-			if e := g.ends(p); e != nil {
-				e.toSkip = l.m.countToSkip(g, p)
+			for _, t := range g.tables() {
+				if t.finishLoad != nil {
+					t.finishLoad(l, g, p)
+				}
 			}
 		}
 	}

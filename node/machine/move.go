@@ -36,7 +36,7 @@ func (m *Machine) move(o *op.Op, res *Result) {
 	}
 
 	m.settleAnywhere(g, o.Partition, o.Sequence).delivered++
-	m.recordDone(g, o.Partition, o.Sequence)
+	m.endJobs(g, o.Partition, endDone, o.Sequence, o.Sequence, 0)
 	m.appendRecord(m.partitionForAppend(t, 0, to), o, to, res)
 	res.LeaderEpoch = m.epoch
 	m.recordRedriven(o, res)

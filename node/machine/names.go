@@ -239,6 +239,13 @@ func (m *Machine) resetNames(g *group, p op.PartitionID) {
 	}
 }
 
+// removeNames stops counting the names of a deleted group.
+func (m *Machine) removeNames(g *group) {
+	for _, n := range g.shared.names {
+		m.names.add(n, -1)
+	}
+}
+
 // countNames returns the names of all partitions of a group.
 func (g *group) countNames() (c NameCounts) {
 	if g != nil && g.shared != nil {

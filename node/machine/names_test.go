@@ -337,8 +337,8 @@ func TestSuccessorBlocks(t *testing.T) {
 	}
 }
 
-// Goal: a job that no handler has seen has not started, unless it has got a
-// second job. That one is then the job that a publish meets.
+// Goal: a job that no handler has seen has not started, unless another
+// waits for it. That one is then the job that a publish meets.
 func TestUnseenJobHasNotStarted(t *testing.T) {
 	q := newNamedQueue(t, false)
 	first := q.run("n", "")

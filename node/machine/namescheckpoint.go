@@ -18,11 +18,10 @@ const (
 	tagNamesEnd      = tagNameSets + byte(nameSets)
 )
 
-// eachSet calls set for each set of the names of a partition. n may be nil.
-func (n *names) eachSet(p op.PartitionID, set func(tag byte, p op.PartitionID, s *pairSet)) {
-	if n != nil {
-		for i := range nameSets {
-			set(tagNameSets+byte(i), p, &n.sets[i])
+func (g *group) encodeNames(p op.PartitionID, w *tableWriter) {
+	if n := g.names(p); n != nil {
+		for set := range nameSets {
+			w.addSet(tagNameSets+byte(set), p, &n.sets[set])
 		}
 	}
 }

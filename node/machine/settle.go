@@ -20,7 +20,7 @@ func (m *Machine) ack(o *op.Op, res *Result) {
 	c := m.changeCursor(g, o.Partition)
 	c.delivered++
 	m.removeEntry(g, c, n)
-	m.recordDone(g, o.Partition, o.Sequence)
+	m.endJobs(g, o.Partition, endDone, o.Sequence, o.Sequence, 0)
 	if o.HasResult && m.keepsEnds(g) {
 		m.appendResult(g, o, res)
 	}

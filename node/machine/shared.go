@@ -76,9 +76,9 @@ func (t *sharedTable) count(g *group, x tally, times int) {
 }
 
 // dropQueueIndex forgets the queueIndex of a cursor whose entries are removed.
-func (t *sharedTable) dropQueueIndex(g *group, p op.PartitionID) {
+func (m *Machine) dropQueueIndex(g *group, p op.PartitionID) {
 	if l := g.shared.queueIndex(p); l != nil {
-		t.count(g, l.tally(), -1)
+		m.shared.count(g, l.tally(), -1)
 		g.shared.indexes.set(p, nil)
 	}
 }

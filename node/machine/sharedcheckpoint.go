@@ -2,38 +2,30 @@ package machine
 
 import "github.com/mortarmq/mortarmq/node/op"
 
-// appendShared appends the small records that a shared group has beside its
-// cursor of a partition, and calls set for each large part. It returns the
-// number of records. Those of the whole group go with partition 0.
-func appendShared(b []byte, g *group, p op.PartitionID, c *cursor, set func(tag byte, p op.PartitionID, s *pairSet)) (_ []byte, records uint64) {
-	if g.shared == nil {
-		return b, 0
-	}
-	add := func(tag byte, p op.PartitionID, pair keyValue) {
-		b = appendPairs(b, tag, uint16(g.id), p, []keyValue{pair})
-		records++
-	}
-	if c.deferred != nil {
-		set(tagRuns, p, &c.deferred.runs.pairs)
+func (g *group) encodeIndex(p op.PartitionID, w *tableWriter) {
+	if c := g.cursors.find(p); c != nil && c.deferred != nil {
+		w.addSet(tagRuns, p, &c.deferred.runs.pairs)
 	}
 	if l := g.shared.queueIndex(p); l != nil {
-		set(tagJobTags, p, &l.tags)
+		w.addSet(tagJobTags, p, &l.tags)
 		if l.plainTo != 0 {
-			add(tagPlainTo, p, keyValue{key: uint64(l.plainTo)})
+			w.addPair(tagPlainTo, g.id, p, keyValue{key: uint64(l.plainTo)})
 		}
 	}
-	g.names(p).eachSet(p, set)
-	for which, l := range g.shared.limiters {
-		if l != nil && p == 0 {
-			add(tagRate, op.PartitionID(which), keyValue{l.rate.interval, l.rate.burst})
-			set(tagTATs, op.PartitionID(which), &l.byKey)
-			set(tagMeters, op.PartitionID(which), &l.details)
-		}
-	}
-	return b, records
 }
 
-// shared reads a record of appendShared.
+// encodeRates encodes the limiters of the whole group with partition 0.
+func (g *group) encodeRates(p op.PartitionID, w *tableWriter) {
+	for which, l := range g.shared.limiters {
+		if l != nil && p == 0 {
+			w.addPair(tagRate, g.id, op.PartitionID(which), keyValue{l.rate.interval, l.rate.burst})
+			w.addSet(tagTATs, op.PartitionID(which), &l.byKey)
+			w.addSet(tagMeters, op.PartitionID(which), &l.details)
+		}
+	}
+}
+
+// shared reads a record of encodeIndex or encodeRates.
 func (l *loader) shared(tag byte, r *reader) error {
 	id, p := r.ids()
 	g, which := l.m.groups.find(op.GroupID(id)), 0
@@ -93,7 +85,7 @@ func (q queue) load(tag byte, which int, p keyValue) bool {
 func (l *loader) finishQueueIndex(g *group, p op.PartitionID) {
 	c := g.cursors.find(p)
 	switch {
-	case g.shared == nil || c.count == 0 && c.deferred == nil:
+	case c.count == 0 && c.deferred == nil:
 	case g.shared.parks:
 		l.m.changeQueue(g, p).rebuildParking()
 	default:

@@ -153,7 +153,7 @@ func (m *Machine) drop(o *op.Op, res *Result) {
 			m.removeEntry(g, c, c.head)
 			res.Count++
 		}
-		m.recordEnd(g, o.Partition, endCancelled, floor+1, last, causeOfDrop(o))
+		m.endJobs(g, o.Partition, endCancelled, floor+1, last, causeOfDrop(o))
 	}
 	c.dropped += res.Count
 	res.Sequence = min(to, m.ledger.floor(c))

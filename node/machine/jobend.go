@@ -1,0 +1,77 @@
+package machine
+
+// This file is where jobs end. Whatever must follow an end belongs here.
+//
+// An op that settles jobs calls endJobs: an ack, a move, a cancel, a dead
+// letter, a purge, an expiry, or the skip of another group's job. A reset or a
+// deletion may end millions, too many to visit in one op. So those two tell
+// each jobTable once. The Skip ops of a reset to a time come after that.
+
+import "github.com/mortarmq/mortarmq/node/op"
+
+// endJobs ends the jobs from first to last, which the caller has just settled
+// and counted. No subqueue is open. It does nothing in a partitioned group.
+func (m *Machine) endJobs(g *group, p op.PartitionID, kind endSet, first, last op.Sequence, cause endCause) {
+	if m.names.Jobs > 0 {
+		m.freeNames(g, p, first, last)
+	}
+	if e := g.ends(p); e != nil && e.isException(kind, first) {
+		m.recordEnd(g, p, kind, first, last, cause)
+	}
+}
+
+// endDeadJob is endJobs for a job that a DeadLetter has settled. a is
+// absent if the job was a dead letter already.
+func (m *Machine) endDeadJob(g *group, o *op.Op, a *Append, d death) {
+	if !a.Present {
+		m.endJobs(g, o.Partition, endBuried, o.Sequence, o.Sequence, d.cause)
+	} else if m.keepsEnds(g) {
+		m.endJobs(g, o.Partition, endDead, o.Sequence, o.Sequence, d.cause)
+		m.keepDeadName(g, JobPlace{o.Partition, o.Sequence}, d.name)
+		t, _ := m.topics.find(a.Topic)
+		g.ends(o.Partition).setLetter(o.Sequence, Letter{a.Topic, a.Partition, a.Sequence, t.serial})
+	}
+}
+
+// endJobsByReset ends all jobs of a partition whose cursor was reset. Those
+// from its next on begin again.
+func (m *Machine) endJobsByReset(g *group, p op.PartitionID) {
+	for _, t := range g.tables() {
+		if t.reset != nil {
+			t.reset(m, g, p)
+		}
+	}
+}
+
+// endJobsByDeletion ends all jobs of a group that is deleted, alone or with its
+// topic.
+func (m *Machine) endJobsByDeletion(g *group) {
+	for _, t := range g.tables() {
+		if t.remove != nil {
+			t.remove(m, g)
+		}
+	}
+}
+
+// noteDying follows the last failure of a job. That is no end yet, because a
+// late ack still counts. But the job gives up its name at once, so that the
+// next one need not wait for the dead letter.
+func (m *Machine) noteDying(g *group, e *ledgerEntry) {
+	if m.keepsCauses(g) {
+		var buf nameBuffer
+		d := m.deathOf(g, e, &buf)
+		m.changeEnds(g, e.partition, func(ends *ends) { ends.setCause(e.seq, d.cause) })
+		m.keepDeadName(g, JobPlace{e.partition, e.seq}, d.name)
+	}
+	m.freeNames(g, e.partition, e.seq, e.seq)
+}
+
+// forgetDying undoes the notes of noteDying for an entry that is settled.
+func (m *Machine) forgetDying(g *group, e *ledgerEntry) {
+	if e.state == DeliveryDead && m.keepsCauses(g) {
+		m.changeEnds(g, e.partition, func(ends *ends) {
+			ends.setCause(e.seq, 0)
+			ends.forgetName(e.seq)
+		})
+	}
+}
