@@ -82,10 +82,10 @@ func (q queue) firstInOrder(s *subqueue, at *position, now op.LogMillis) (first 
 		switch e := q.entry(op.Sequence(p.value)); {
 		case e.state != DeliveryWaiting:
 			return first, never
-		case e.due > q.m.retryTimeAt(now):
-			return first, q.m.logTimeOfRetry(e.due)
+		case e.retryAt() > q.m.retryTimeAt(now):
+			return first, q.m.logTimeOfRetry(e.retryAt())
 		default:
-			return q.dueCandidate(sectionDelivered, p, q.m.delayTimeOfRetry(e.due)), never
+			return q.dueCandidate(sectionDelivered, p, q.m.delayTimeOfRetry(e.retryAt())), never
 		}
 	}
 
@@ -104,8 +104,8 @@ func (q queue) firstInOrder(s *subqueue, at *position, now op.LogMillis) (first 
 		return first, never
 	}
 	due := q.c.deferred.dueTime(op.Sequence(p.value))
-	if due > now+q.m.delays.downtime {
-		return candidate{}, due - q.m.delays.downtime
+	if due > q.m.delayTimeAt(now) {
+		return candidate{}, q.m.logTimeOfDelay(due)
 	}
 	return q.dueCandidate(sectionHolding, p, due), never
 }
@@ -114,28 +114,28 @@ func (q queue) nextRetry(s *subqueue, at *position, now op.LogMillis) (c candida
 	if s.retries == 0 {
 		return c, never
 	}
-	p, ok, wake := s.nextDue(sectionDelivered, at[sectionDelivered], q.m.retryTimeAt(now))
+	p, ok, next := nextDue(s, sectionDelivered, at[sectionDelivered], q.m.retryTimeAt(now))
 	if ok {
-		c = q.dueCandidate(sectionDelivered, p, q.m.delayTimeOfRetry(dueOf(p)))
+		c = q.dueCandidate(sectionDelivered, p, q.m.delayTimeOfRetry(dueOf[retryTime](p)))
 	}
-	return c, q.m.logTimeOfRetry(wake)
+	return c, q.m.logTimeOfRetry(next)
 }
 
 func (q queue) nextDelayed(s *subqueue, at *position, now op.LogMillis) (c candidate, wake op.LogMillis) {
 	if s.delayed == 0 {
 		return c, never
 	}
-	p, ok, wake := s.nextDue(sectionDelayed, at[sectionDelayed], now+q.m.delays.downtime)
+	p, ok, next := nextDue(s, sectionDelayed, at[sectionDelayed], q.m.delayTimeAt(now))
 	if ok {
-		c = q.dueCandidate(sectionDelayed, p, dueOf(p))
+		c = q.dueCandidate(sectionDelayed, p, dueOf[delayTime](p))
 	}
-	if wake != never {
-		wake -= q.m.delays.downtime
+	if next == never {
+		return c, never
 	}
-	return c, wake
+	return c, q.m.logTimeOfDelay(next)
 }
 
-func (q queue) dueCandidate(in section, p keyValue, due op.LogMillis) candidate {
+func (q queue) dueCandidate(in section, p keyValue, due delayTime) candidate {
 	tag, _ := q.tagOf(op.Sequence(p.value))
 	return candidate{op.Sequence(p.value), tag.priority, in, p.key, uint64(due)}
 }

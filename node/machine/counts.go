@@ -38,10 +38,10 @@ func (v View) Counts(id op.GroupID, p op.PartitionID, now op.LogMillis) (n Count
 	q := v.Queue(id, p)
 	q.countDelivered(&n, now)
 	if q.c.deferred != nil {
-		q.countDelayed(&n, now+v.Downtime())
+		q.countDelayed(&n, v.m.delayTimeAt(now))
 		q.findOldestQueued(&n)
 	}
-	q.countUnreached(&n, now+v.Downtime())
+	q.countUnreached(&n, v.m.delayTimeAt(now))
 	// countCancelledDelays may have missed some.
 	n.Delayed = min(n.Delayed, q.unsettled()-n.InFlight-n.Dead-n.Blocked)
 	n.Ready = q.unsettled() - n.InFlight - n.Dead - n.Delayed - n.Blocked
@@ -72,14 +72,14 @@ func (q *QueueView) countDelivered(n *Counts, now op.LogMillis) {
 	}
 }
 
-// countDelayed counts the dueSet of the cursor. now is a delay time.
-func (q *QueueView) countDelayed(n *Counts, now op.LogMillis) {
+// countDelayed counts the dueSet of the cursor.
+func (q *QueueView) countDelayed(n *Counts, now delayTime) {
 	d := q.c.deferred
 	q.m.work.Visit(2 * len(d.byDue.blocks) / blockMax)
 	parked := d.byDue.countFrom(uint64(dueBlocked))
 	n.Blocked += uint64(parked)
 	n.Delayed += uint64(d.byDue.countFrom(uint64(now)+1) - parked)
-	if first, ok := d.after(Delayed{Due: dueBlocked}); ok {
+	if first, ok := d.after(dueMessage{Due: dueBlocked}); ok {
 		n.OldestBlocked = first.Sequence
 	}
 	if d.delayed() > 0 && d.earliest().Due <= now {
@@ -125,9 +125,8 @@ func (q *QueueView) findOldestQueued(n *Counts) {
 	}
 }
 
-// countUnreached counts the jobs that the group has not reached. now is a delay
-// time.
-func (q *QueueView) countUnreached(n *Counts, now op.LogMillis) {
+// countUnreached counts the jobs that the group has not reached.
+func (q *QueueView) countUnreached(n *Counts, now delayTime) {
 	next, ahead := q.c.next, q.firstUnreached()
 	if s := q.m.delays.pending[partitionKey{q.g.topic, q.part}]; s != nil {
 		q.m.work.Visit(len(s.bySeq.blocks) / blockMax)
@@ -152,7 +151,7 @@ func (q *QueueView) countUnreached(n *Counts, now op.LogMillis) {
 // countCancelledDelays counts, in up to lagMax steps, the jobs ahead of the
 // cursor that are cancelled and not due. They keep their delays while another
 // group waits for them.
-func (q *QueueView) countCancelledDelays(s *dueSet, now op.LogMillis) (n uint64) {
+func (q *QueueView) countCancelledDelays(s *dueSet, now delayTime) (n uint64) {
 	e, seq, steps := q.g.ends(q.part), q.c.next, 0
 	for ; steps < lagMax; steps++ {
 		job := s.atOrAbove(seq)

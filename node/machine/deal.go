@@ -43,7 +43,7 @@ func (m *Machine) rejectSpent(g *group, o *op.Op) (rejected bool) {
 		if n == 0 {
 			continue
 		}
-		if e := m.ledger.at(n); e.state == DeliveryWaiting && e.due <= m.retryTime() && m.outOfAttempts(g, e) {
+		if e := m.ledger.at(n); e.state == DeliveryWaiting && e.retryAt() <= m.retryTime() && m.outOfAttempts(g, e) {
 			m.changeQueue(g, e.partition).reject(n, nil)
 			rejected = true
 		}

@@ -16,6 +16,12 @@ type Delayed struct {
 	Due      op.LogMillis
 }
 
+// dueMessage is a Delayed inside the machine, where it is always in delay time.
+type dueMessage struct {
+	Sequence op.Sequence
+	Due      delayTime
+}
+
 // dueSet is delayed messages of one partition, in two orders.
 type dueSet struct {
 	bySeq pairSet // sequence, due time
@@ -23,12 +29,12 @@ type dueSet struct {
 	times pairSet // sequence, Unix ms; of those that were published with a time
 }
 
-func (s *dueSet) add(d Delayed) {
+func (s *dueSet) add(d dueMessage) {
 	s.bySeq.add(keyValue{uint64(d.Sequence), uint64(d.Due)})
 	s.byDue.add(keyValue{uint64(d.Due), uint64(d.Sequence)})
 }
 
-func (s *dueSet) remove(d Delayed) {
+func (s *dueSet) remove(d dueMessage) {
 	s.bySeq.remove(keyValue{uint64(d.Sequence), uint64(d.Due)})
 	s.byDue.remove(keyValue{uint64(d.Due), uint64(d.Sequence)})
 	if p, ok := s.timeOf(d.Sequence); ok {
@@ -37,20 +43,20 @@ func (s *dueSet) remove(d Delayed) {
 }
 
 // setDue gives a message of the dueSet another due time.
-func (s *dueSet) setDue(seq op.Sequence, due op.LogMillis) {
+func (s *dueSet) setDue(seq op.Sequence, due delayTime) {
 	if before := s.dueTime(seq); before != due {
-		s.remove(Delayed{seq, before})
-		s.add(Delayed{seq, due})
+		s.remove(dueMessage{seq, before})
+		s.add(dueMessage{seq, due})
 	}
 }
 
 // dueTime returns when a message is due, 0 if s is nil or does not have it.
-func (s *dueSet) dueTime(seq op.Sequence) op.LogMillis {
+func (s *dueSet) dueTime(seq op.Sequence) delayTime {
 	if s == nil {
 		return 0
 	}
 	if p, ok := s.bySeq.ceiling(keyValue{key: uint64(seq)}); ok && p.key == uint64(seq) {
-		return op.LogMillis(p.value)
+		return delayTime(p.value)
 	}
 	return 0
 }
@@ -60,31 +66,32 @@ func (s *dueSet) dueTime(seq op.Sequence) op.LogMillis {
 func (s *dueSet) isFreed(seq op.Sequence) bool { return seq < s.lowest().Sequence }
 
 // earliest returns the message that is due first. s is not empty.
-func (s *dueSet) earliest() Delayed {
+func (s *dueSet) earliest() dueMessage {
 	p := s.byDue.first()
-	return Delayed{op.Sequence(p.value), op.LogMillis(p.key)}
+	return dueMessage{op.Sequence(p.value), delayTime(p.key)}
 }
 
 // lowest returns the message with the lowest sequence. s is not empty.
-func (s *dueSet) lowest() Delayed {
+func (s *dueSet) lowest() dueMessage {
 	p := s.bySeq.first()
-	return Delayed{op.Sequence(p.key), op.LogMillis(p.value)}
+	return dueMessage{op.Sequence(p.key), delayTime(p.value)}
 }
 
 // after returns the message that follows d by due time, and then by sequence.
-func (s *dueSet) after(d Delayed) (Delayed, bool) {
-	return following(&s.byDue, d)
+func (s *dueSet) after(d dueMessage) (dueMessage, bool) {
+	p, ok := s.byDue.ceiling(keyValue{uint64(d.Due), uint64(d.Sequence) + 1})
+	return dueMessage{op.Sequence(p.value), delayTime(p.key)}, ok
 }
 
 // atOrAbove returns the first message from a sequence on. If there is none, or
 // s is nil, its sequence is above all others.
-func (s *dueSet) atOrAbove(seq op.Sequence) Delayed {
+func (s *dueSet) atOrAbove(seq op.Sequence) dueMessage {
 	if s != nil {
 		if p, ok := s.bySeq.ceiling(keyValue{key: uint64(seq)}); ok {
-			return Delayed{op.Sequence(p.key), op.LogMillis(p.value)}
+			return dueMessage{op.Sequence(p.key), delayTime(p.value)}
 		}
 	}
-	return Delayed{Sequence: math.MaxUint64}
+	return dueMessage{Sequence: math.MaxUint64}
 }
 
 // delayTable has the due times of all messages that are not due yet (broker.md,
@@ -107,39 +114,6 @@ type delayTable struct {
 	credited op.LogMillis // of those in a log of format 6 or later
 }
 
-// delayTime returns the delay time of the entry that was applied last.
-func (m *Machine) delayTime() op.LogMillis { return m.logTime + m.delays.downtime }
-
-// retryTime returns the retry time of the entry that was applied last. Backoffs
-// and rates run in it. It advances with delay time, but lacks the downtime from
-// before format 6: until then their times were stored in log time.
-func (m *Machine) retryTime() op.LogMillis { return m.retryTimeAt(m.logTime) }
-
-// retryTimeAt returns the retry time at a log time.
-func (m *Machine) retryTimeAt(now op.LogMillis) op.LogMillis { return now + m.delays.credited }
-
-// logTimeOfRetry returns the log time at a retry time, or 0 if that lies before
-// the log.
-func (m *Machine) logTimeOfRetry(due op.LogMillis) op.LogMillis {
-	if due == never {
-		return never
-	}
-	return due - min(due, m.delays.credited)
-}
-
-// delayTimeOfRetry returns the delay time at a retry time.
-func (m *Machine) delayTimeOfRetry(due op.LogMillis) op.LogMillis {
-	return due + m.delays.downtime - m.delays.credited
-}
-
-// addDowntime applies a Downtime op.
-func (m *Machine) addDowntime(span op.LogMillis) {
-	m.delays.downtime += span
-	if m.settings.Version >= op.VersionSixth {
-		m.delays.credited += span
-	}
-}
-
 // front returns the element of fronts for this dueSet.
 func (s *dueSet) front(key partitionKey) keyValue {
 	return key.pair(uint64(s.earliest().Due))
@@ -150,7 +124,7 @@ func partitionOf(front keyValue) partitionKey {
 	return partitionKey{op.TopicID(front.value >> 16), op.PartitionID(front.value)}
 }
 
-func (t *delayTable) add(key partitionKey, d Delayed) {
+func (t *delayTable) add(key partitionKey, d dueMessage) {
 	s := t.pending[key]
 	isFront := s == nil || d.Due < s.earliest().Due
 	if s == nil {
@@ -178,7 +152,7 @@ func (t *delayTable) removeAll(key partitionKey) {
 
 // sweep moves due messages to the history. It subtracts its visits from *left,
 // and reports whether more work remains.
-func (t *delayTable) sweep(topics *topicTable, now op.LogMillis, left *int) (more bool) {
+func (t *delayTable) sweep(topics *topicTable, now delayTime, left *int) (more bool) {
 	// The history is swept first, so it exceeds its limit by at most what one
 	// turn adds.
 	if t.history.sweep(topics, now, left) || t.sweepFreed(left) {
@@ -199,7 +173,7 @@ func (t *delayTable) sweep(topics *topicTable, now op.LogMillis, left *int) (mor
 
 // moveToHistory moves the due messages of a dueSet, as far as visits are
 // left. The dueSet is not in fronts.
-func (t *delayTable) moveToHistory(topics *topicTable, key partitionKey, now op.LogMillis, left *int) {
+func (t *delayTable) moveToHistory(topics *topicTable, key partitionKey, now delayTime, left *int) {
 	s, past, trimmed := t.pending[key], t.history.take(key), topics.front(key).trimmed
 	for ; *left > 0 && s.bySeq.count > 0 && s.earliest().Due <= now; *left -= 2 {
 		d := s.earliest()
@@ -226,12 +200,13 @@ func (t *delayTable) putBack(key partitionKey, s *dueSet) {
 // delay notes when the record that a Publish has appended is due. Log time is
 // rounded down, so a whole delay needs one millisecond more.
 func (m *Machine) delay(o *op.Op, res *Result) {
-	res.Due = m.logTime + op.LogMillis(min(o.DelayMillis, wire.MaxPubDelayMillis)) + op.LogMillis(o.LongDelayMillis) + 1
-	key, downtime := partitionKey{o.Topic, o.Partition}, m.delays.downtime
+	due := m.delayTime().add(op.LogMillis(min(o.DelayMillis, wire.MaxPubDelayMillis)) + op.LogMillis(o.LongDelayMillis) + 1)
+	key := partitionKey{o.Topic, o.Partition}
 	if o.At != 0 {
-		res.Due = m.delays.pending[key].dueAt(res.Sequence, o.At, res.Due+downtime, m.delayTime()) - downtime
+		due = m.delays.pending[key].dueAt(res.Sequence, o.At, due, m.delayTime())
 	}
-	m.delays.add(key, Delayed{res.Sequence, res.Due + downtime})
+	res.Due = m.logTimeOfDelay(due)
+	m.delays.add(key, dueMessage{res.Sequence, due})
 	if o.At != 0 {
 		m.delays.pending[key].times.add(keyValue{uint64(res.Sequence), o.At})
 	}
@@ -271,16 +246,16 @@ func (d *deferred) has(seq op.Sequence) bool {
 }
 
 // atOrAbove is that of a dueSet. A message in a run has no due time.
-func (d *deferred) atOrAbove(seq op.Sequence) Delayed {
+func (d *deferred) atOrAbove(seq op.Sequence) dueMessage {
 	first := d.dueSet.atOrAbove(seq)
 	if r, ok := d.runs.from(seq); ok && r.first < first.Sequence {
-		return Delayed{Sequence: max(r.first, seq)}
+		return dueMessage{Sequence: max(r.first, seq)}
 	}
 	return first
 }
 
 // lowest returns the message with the lowest sequence.
-func (d *deferred) lowest() Delayed { return d.atOrAbove(0) }
+func (d *deferred) lowest() dueMessage { return d.atOrAbove(0) }
 
 // hasEntriesFrom reports whether entries has all from a sequence on.
 func (d *deferred) hasEntriesFrom(seq op.Sequence) bool {
@@ -299,13 +274,13 @@ func (m *Machine) deferRun(o *op.Op, res *Result) {
 	end := min(o.Sequence+op.Sequence(min(o.Count, DeferMax)), m.topics.lastSeq(g.topic, o.Partition)+1)
 	for ; o.Sequence <= c.next && c.next < end; m.moveTo(g, o.Partition, c, c.next+1) {
 		due := max(s.dueTime(c.next), m.delayTime(), 1)
-		m.delays.addDeferred(g, c, Delayed{c.next, due})
+		m.delays.addDeferred(g, c, dueMessage{c.next, due})
 		res.Count++
 	}
 	m.work.Visit(int(res.Count))
 }
 
-func (t *delayTable) addDeferred(g *group, c *cursor, d Delayed) {
+func (t *delayTable) addDeferred(g *group, c *cursor, d dueMessage) {
 	if c.deferred == nil {
 		c.deferred = &deferred{}
 	}
@@ -316,7 +291,7 @@ func (t *delayTable) addDeferred(g *group, c *cursor, d Delayed) {
 
 // removeDeferred removes a message that the cursor has deferred.
 func (t *delayTable) removeDeferred(g *group, c *cursor, seq op.Sequence) {
-	c.deferred.remove(Delayed{seq, c.deferred.dueTime(seq)})
+	c.deferred.remove(dueMessage{seq, c.deferred.dueTime(seq)})
 	g.deferred--
 	t.deferred--
 	if c.deferred.len() == 0 {

@@ -61,7 +61,7 @@ func appendPairs(b []byte, tag byte, id uint16, p op.PartitionID, pairs []keyVal
 
 // digest appends the messages that are due after a time, whatever blocks they
 // are in. s may be nil.
-func (s *dueSet) digest(b []byte, after op.LogMillis) []byte {
+func (s *dueSet) digest(b []byte, after delayTime) []byte {
 	if s == nil {
 		return b
 	}
@@ -79,7 +79,7 @@ func (l *loader) delayed(r *reader) error {
 	past := l.m.delays.history.take(key)
 	defer l.m.delays.history.put(key, past)
 	for len(r.b) > 0 && !r.bad {
-		d := Delayed{op.Sequence(r.u64()), op.LogMillis(r.u64())}
+		d := dueMessage{op.Sequence(r.u64()), delayTime(r.u64())}
 		if d.Due == 0 || l.m.delays.pending[key].dueTime(d.Sequence) != 0 || past.dueTime(d.Sequence) != 0 {
 			return damaged("delayed message %d of partition %d of topic %d", d.Sequence, p, id)
 		}
@@ -101,7 +101,7 @@ func (l *loader) deferred(r *reader) error {
 	}
 	c := l.m.changeCursor(g, p)
 	for len(r.b) > 0 && !r.bad {
-		d := Delayed{op.Sequence(r.u64()), op.LogMillis(r.u64())}
+		d := dueMessage{op.Sequence(r.u64()), delayTime(r.u64())}
 		if d.Due == 0 || c.deferred.has(d.Sequence) {
 			return damaged("deferred message %d of partition %d of group %d", d.Sequence, p, id)
 		}

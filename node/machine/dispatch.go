@@ -153,7 +153,7 @@ func (q queue) leaseFirst(s *op.Step, id op.DeliveryID) bool {
 // leaseAgain leases a job that waits for its next attempt.
 func (q queue) leaseAgain(e *ledgerEntry, s *op.Step, id op.DeliveryID) bool {
 	tag, _ := q.tagOf(e.seq)
-	isDue := e.state == DeliveryWaiting && e.due <= q.m.retryTime()
+	isDue := e.state == DeliveryWaiting && e.retryAt() <= q.m.retryTime()
 	if !isDue || !q.keyAllows(tag.key) || !q.followsOwn(tag.key, e.seq, s.Receive) {
 		return false
 	}
@@ -273,24 +273,22 @@ func (q queue) beginLease(e *ledgerEntry, s *op.Step, id op.DeliveryID) {
 	}
 	e.delivery = id
 	e.holder = uint64(s.Receive)
-	e.state = DeliveryOut
-	e.due = q.m.deadline(s.LeaseMillis)
+	e.leaseUntil(q.m.deadline(s.LeaseMillis))
 	e.marks &^= markExpired | markRepeated | markSpared
 }
 
 // deadline returns the end of a lease that begins now. Log time is rounded
 // down, so a whole lease needs one millisecond more.
-func (m *Machine) deadline(leaseMillis uint32) op.LogMillis {
+func (m *Machine) deadline(leaseMillis uint32) leaseTime {
 	if leaseMillis == 0 {
 		return m.leaseTime()
 	}
-	return m.leaseTime() + op.LogMillis(min(leaseMillis, wire.MaxLeaseMillis)) + 1
+	return m.leaseTime().add(op.LogMillis(min(leaseMillis, wire.MaxLeaseMillis)) + 1)
 }
 
 // setDeadline puts an entry in flight, with a lease that begins now.
 func (q queue) setDeadline(e *ledgerEntry, leaseMillis uint32) {
 	at := q.unlist(e)
-	e.state = DeliveryOut
-	e.due = q.m.deadline(leaseMillis)
+	e.leaseUntil(q.m.deadline(leaseMillis))
 	q.list(e, at)
 }

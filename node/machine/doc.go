@@ -48,10 +48,10 @@
 //
 // # Delayed messages
 //
-// A Publish with a delay puts a due time into its partition's dueSet, until
-// delay time reaches it: log time plus downtime (delay.go). If a group reaches
-// the message before that, Defer raises NextFirst above it and puts it into the
-// cursor's own dueSet. It is unsettled there, and keeps the floor from
+// A delayed Publish puts a due time into its partition's dueSet (delay.go),
+// until delay time reaches it: log time plus downtime (clocks.go). If a group
+// reaches the message before that, Defer raises NextFirst above it and puts it
+// into the cursor's own dueSet. It is unsettled there, and keeps the floor from
 // rising. Its first Deliver moves it to the ledger. Nothing happens at the
 // moment when a message becomes due. Its due time is kept for retention and
 // resets (duehistory.go).

@@ -35,7 +35,7 @@ type dueHistory struct {
 // pastDueSet is the history of one partition.
 type pastDueSet struct {
 	dueSet
-	thinnedTo Delayed // where thinning continues
+	thinnedTo dueMessage // where thinning continues
 }
 
 // pair returns a set element that has the given key, and k as its value.
@@ -85,7 +85,7 @@ func (h *dueHistory) onTrim(key partitionKey) {
 // sweep removes the due times of trimmed records, and then thins the largest
 // history until the total is within the limit. It subtracts its visits from
 // *left, and reports whether more work remains.
-func (h *dueHistory) sweep(topics *topicTable, now op.LogMillis, left *int) (more bool) {
+func (h *dueHistory) sweep(topics *topicTable, now delayTime, left *int) (more bool) {
 	for ; h.trimmed.count > 0; *left-- {
 		if *left <= 0 {
 			return true
@@ -114,7 +114,7 @@ func (h *dueHistory) sweep(topics *topicTable, now op.LogMillis, left *int) (mor
 // thin takes one step towards fewer due times. Two that are close for their age
 // become one, with the lower sequence and the later time. Retention stops at
 // that sequence until that time, so it takes neither message early.
-func (s *pastDueSet) thin(now op.LogMillis) {
+func (s *pastDueSet) thin(now delayTime) {
 	if s.bySeq.count <= thinMin {
 		// Hundreds of partitions share the limit, and there may be no two that
 		// are close.
@@ -125,13 +125,13 @@ func (s *pastDueSet) thin(now op.LogMillis) {
 	b, ok := s.after(a)
 	switch {
 	case a.Due == 0 || !ok:
-		s.thinnedTo = Delayed{}
+		s.thinnedTo = dueMessage{}
 	case b.Due-s.thinnedTo.Due > (now-b.Due)/thinShare:
 		s.thinnedTo = a
 	default:
 		s.remove(a)
 		s.remove(b)
-		s.add(Delayed{min(a.Sequence, b.Sequence), b.Due})
+		s.add(dueMessage{min(a.Sequence, b.Sequence), b.Due})
 	}
 }
 

@@ -34,11 +34,11 @@ type ends struct {
 	// already, so that it passes no job that has just ended. It may grow until
 	// risingFrom, and takes effect keep_finished_ms after that.
 	rising     op.Sequence
-	risingFrom op.LogMillis
+	risingFrom delayTime
 
 	// The sweep goes on at this time, with the runs of this kind that end at
 	// this sequence or above (endtable.go).
-	sweepAt   op.LogMillis
+	sweepAt   delayTime
 	sweepKind endSet
 	sweepFrom op.Sequence
 }
@@ -79,7 +79,7 @@ const (
 // endRun is consecutive jobs that have ended alike, at about one time.
 type endRun struct {
 	first, last op.Sequence
-	at          op.LogMillis // in delay time, of the job that ended last
+	at          delayTime // of the job that ended last
 }
 
 const (
@@ -97,7 +97,7 @@ func (r endRun) pair() keyValue {
 }
 
 func endRunOf(p keyValue) endRun {
-	return endRun{op.Sequence(p.key - p.value%runLengthMax), op.Sequence(p.key), op.LogMillis(p.value >> runLengthBits)}
+	return endRun{op.Sequence(p.key - p.value%runLengthMax), op.Sequence(p.key), delayTime(p.value >> runLengthBits)}
 }
 
 // runFrom returns the first run of a kind that ends at seq or above.
@@ -162,7 +162,7 @@ func (e *ends) forget(kind endSet, r endRun) {
 
 // riseLater plans to raise the watermark to last. It does nothing while an
 // earlier plan waits for its time.
-func (e *ends) riseLater(last op.Sequence, now op.LogMillis) {
+func (e *ends) riseLater(last op.Sequence, now delayTime) {
 	if e.rising == 0 {
 		e.risingFrom = now + sweepPauseMillis
 	}

@@ -82,9 +82,9 @@ func (l *loader) ends(tag byte, r *reader) error {
 
 	if tag == tagEnds {
 		e.watermark, e.cancelled = op.Sequence(r.u64()), r.u64()
-		e.sweepAt, e.sweepKind, e.sweepFrom = op.LogMillis(r.u64()), endSet(r.u8()), op.Sequence(r.u64())
+		e.sweepAt, e.sweepKind, e.sweepFrom = delayTime(r.u64()), endSet(r.u8()), op.Sequence(r.u64())
 		if len(r.b) > 0 {
-			e.rising, e.risingFrom = op.Sequence(r.u64()), op.LogMillis(r.u64())
+			e.rising, e.risingFrom = op.Sequence(r.u64()), delayTime(r.u64())
 		}
 		r.bad = r.bad || e.sweepKind >= endKinds
 		return nil

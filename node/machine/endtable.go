@@ -139,7 +139,7 @@ func (m *Machine) sweepEnds() {
 	m.work.Visit(sweepRuns / pairsPerVisit)
 	m.changeEnds(g, p, func(e *ends) {
 		e.sweepAt = now // the other partitions take their turns
-		if e.rising != 0 && now >= e.risingFrom+keep {
+		if e.rising != 0 && now >= e.risingFrom.add(keep) {
 			e.watermark, e.rising = max(e.watermark, e.rising), 0
 		}
 		for range sweepRuns {
@@ -171,8 +171,8 @@ func (m *Machine) keepFinished(g *group) op.LogMillis {
 }
 
 // isKnown reports whether the end of a run is still to be told at a delay time.
-func (m *Machine) isKnown(e *ends, kind endSet, r endRun, keep, now op.LogMillis) bool {
-	return now < r.at+keep || kind == endDead && m.isLive(e.letter(r.last))
+func (m *Machine) isKnown(e *ends, kind endSet, r endRun, keep op.LogMillis, now delayTime) bool {
+	return now < r.at.add(keep) || kind == endDead && m.isLive(e.letter(r.last))
 }
 
 // isStored reports whether the record of a dead letter still exists.

@@ -25,7 +25,7 @@ import (
 )
 
 // dueUnblocked is the due time of a parked job that is the first of its key.
-const dueUnblocked op.LogMillis = 1
+const dueUnblocked delayTime = 1
 
 // parkedBit is set in the key hash of a parked job: one that waits behind its
 // key and was never delivered. It sorts a key's delivered jobs before its
@@ -80,7 +80,7 @@ func (q queue) blockKey(key op.KeyHash) { q.gate(key, (*pairSet).remove, dueBloc
 
 func (q queue) unblockKey(key op.KeyHash) { q.gate(key, (*pairSet).add, dueUnblocked) }
 
-func (q queue) gate(key op.KeyHash, change func(*pairSet, keyValue), due op.LogMillis) {
+func (q queue) gate(key op.KeyHash, change func(*pairSet, keyValue), due delayTime) {
 	if key == 0 {
 		return
 	}
@@ -91,20 +91,20 @@ func (q queue) gate(key op.KeyHash, change func(*pairSet, keyValue), due op.LogM
 	if first.parked {
 		q.c.deferred.setDue(first.seq, due)
 	} else if e := q.entry(first.seq); e.state == DeliveryWaiting {
-		change(&q.waiting, keyValue{uint64(e.due), uint64(e.seq)})
+		change(&q.waiting, keyValue{e.due, uint64(e.seq)})
 	}
 }
 
 // join adds a job to its key, which the caller has blocked. The dueSet holds
 // the key hash in the field of the due time.
 func (q queue) join(key op.KeyHash, x job) {
-	q.keys.add(Delayed{x.seq, op.LogMillis(x.pair(key).key)})
+	q.keys.add(dueMessage{x.seq, delayTime(x.pair(key).key)})
 	q.countJob(x, 1)
 }
 
 // leave removes a job from its key, which the caller has blocked.
 func (q queue) leave(key op.KeyHash, x job) {
-	q.keys.remove(Delayed{x.seq, op.LogMillis(x.pair(key).key)})
+	q.keys.remove(dueMessage{x.seq, delayTime(x.pair(key).key)})
 	q.countJob(x, -1)
 }
 
@@ -182,7 +182,7 @@ func (q queue) leaseInKeyOrder(s *op.Step, id op.DeliveryID) bool {
 	}
 	e := q.m.ledger.at(n)
 	key, _ := q.keyOf(e.seq)
-	if e.state != DeliveryWaiting || e.due > q.m.logTime || !q.mayLease(key, job{seq: e.seq}, e.seq, s.Receive) {
+	if e.state != DeliveryWaiting || e.retryAt() > q.m.retryTime() || !q.mayLease(key, job{seq: e.seq}, e.seq, s.Receive) {
 		return false
 	}
 	at := q.unlist(e)
@@ -219,7 +219,7 @@ func (q queue) park(seq op.Sequence, key op.KeyHash) bool {
 	}
 	q.blockKey(key)
 	if seq == c.next {
-		q.m.delays.addDeferred(q.g, c, Delayed{seq, dueBlocked})
+		q.m.delays.addDeferred(q.g, c, dueMessage{seq, dueBlocked})
 		q.m.moveTo(q.g, q.part, c, seq+1)
 	} else {
 		c.deferred.setDue(seq, dueBlocked)
@@ -241,8 +241,7 @@ func (q queue) endRun(e *ledgerEntry, key op.KeyHash) {
 		q.m.work.Visit(1)
 		q.m.checkpoint.saveEntry(behind)
 		q.indexParking(behind, key, (*pairSet).remove, -1)
-		behind.state = DeliveryWaiting
-		behind.due = q.m.logTime
+		behind.waitUntil(q.m.retryTime())
 	}
 }
 
@@ -374,7 +373,7 @@ func (q *QueueView) checkParking() string {
 	out, waiting, keyed := 0, 0, 0
 	for n := q.c.head; n != 0; n = ledger.at(n).next {
 		e := ledger.at(n)
-		byTime := keyValue{uint64(e.due), uint64(e.seq)}
+		byTime := keyValue{e.due, uint64(e.seq)}
 		key, parked := l.keyOf(e.seq)
 		before, behind := l.before(key, job{seq: e.seq})
 		if key != 0 {

@@ -29,7 +29,7 @@ func (m *Machine) freeDelay(g *group, p op.PartitionID, seq op.Sequence) {
 func (m *Machine) endDelay(key partitionKey, seq op.Sequence) {
 	if now := m.delayTime(); m.removeDelay(key, seq) && now > 0 {
 		past := m.delays.history.take(key)
-		past.add(Delayed{seq, now})
+		past.add(dueMessage{seq, now})
 		m.delays.history.put(key, past)
 	}
 }
@@ -45,7 +45,7 @@ func (m *Machine) removeDelay(key partitionKey, seq op.Sequence) bool {
 	}
 	m.checkpoint.savePartition(&m.topics, key, m.topics.partition(key))
 	t.fronts.remove(s.front(key))
-	s.remove(Delayed{seq, due})
+	s.remove(dueMessage{seq, due})
 	t.count--
 	t.putBack(key, s)
 	return true

@@ -160,7 +160,7 @@ func (m *Machine) hasDelayed(key partitionKey, x op.Gap) bool {
 
 // firstDelayed returns the first message of x that is not due. The answer does
 // not depend on Sweep's progress.
-func (m *Machine) firstDelayed(key partitionKey, x op.Gap) (first Delayed, found bool) {
+func (m *Machine) firstDelayed(key partitionKey, x op.Gap) (first dueMessage, found bool) {
 	s, steps := m.delays.pending[key], 0
 	if s == nil {
 		return first, false
@@ -169,7 +169,7 @@ func (m *Machine) firstDelayed(key partitionKey, x op.Gap) (first Delayed, found
 		if op.Sequence(d.key) > x.Last {
 			break
 		}
-		first = Delayed{op.Sequence(d.key), op.LogMillis(d.value)}
+		first = dueMessage{op.Sequence(d.key), delayTime(d.value)}
 		if found = first.Due > m.delayTime(); found {
 			break
 		}

@@ -109,7 +109,7 @@ func (q queue) release(why holdReason, seq op.Sequence) {
 	q.holds().remove(why, seq)
 	q.close(s)
 	if q.c.deferred.dueTime(seq) == dueBlocked && !q.holds().has(seq) {
-		q.m.setDeferredDue(q.g, q.part, Delayed{seq, max(q.m.delayTime(), 1)})
+		q.m.setDeferredDue(q.g, q.part, dueMessage{seq, max(q.m.delayTime(), 1)})
 	}
 }
 
@@ -121,7 +121,7 @@ func (q queue) firstIsOnHold(s *subqueue) bool {
 
 // dueBlocked is the due time of a deferred job that waits for no time: it is
 // set aside, or parked (format4.go). Its value is in checkpoints.
-const dueBlocked op.LogMillis = 1 << 62
+const dueBlocked delayTime = 1 << 62
 
 // setAsideAppended sets aside the job that an op has appended, if it is on
 // hold. One that is delayed, or that the group has not come to, is left to a
@@ -136,7 +136,7 @@ func (m *Machine) setAsideAppended(o *op.Op, a *Append) {
 // setAside sets aside a job that is on hold, and reports whether it could.
 func (q queue) setAside(seq op.Sequence) bool {
 	job, indexed := q.findUndelivered(seq)
-	aside := Delayed{seq, dueBlocked}
+	aside := dueMessage{seq, dueBlocked}
 	isNextPlain := seq == q.c.next && !q.policy.keyed && seq > q.m.topics.partition(partitionKey{q.g.topic, q.part}).prioritized
 	if !indexed && !isNextPlain || indexed && q.subqueues.find(job.tag.key).ordered {
 		return false

@@ -124,7 +124,7 @@ func (q queue) retag(seq, most op.Sequence, tag jobTag) (last op.Sequence, chang
 		if job.inRun {
 			q.addRun(to, jobRun{seq, last, tag})
 		} else {
-			q.addDelayed(to, Delayed{seq, due}, tag, true)
+			q.addDelayed(to, dueMessage{seq, due}, tag, true)
 		}
 		q.close(to)
 		return last, true

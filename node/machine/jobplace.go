@@ -26,7 +26,7 @@ func (m *Machine) unsettledJob(g *group, p op.PartitionID, seq op.Sequence, now 
 		case d.Due > now:
 			j.State, j.Due = wire.JobRetrying, d.Due
 		}
-	} else if due := m.delayOf(g, p, &c, seq); due > now+v.Downtime() && due != dueBlocked {
+	} else if due := m.delayOf(g, p, &c, seq); due > m.delayTimeAt(now) && due != dueBlocked {
 		j.State, j.Due = wire.JobDelayed, v.logTimeOf(due)
 	}
 	if j.State == wire.JobReady && (g.shared.byKey || !g.holds(p).isEmpty()) && v.Blocked(g.id, p, seq) {
@@ -37,7 +37,7 @@ func (m *Machine) unsettledJob(g *group, p op.PartitionID, seq op.Sequence, now 
 
 // delayOf returns the delay time at which a job that was never delivered is
 // due for a group. It may be 0 if that has passed.
-func (m *Machine) delayOf(g *group, p op.PartitionID, c *cursor, seq op.Sequence) op.LogMillis {
+func (m *Machine) delayOf(g *group, p op.PartitionID, c *cursor, seq op.Sequence) delayTime {
 	if seq >= c.next {
 		return m.delays.pending[partitionKey{g.topic, p}].dueTime(seq)
 	}
@@ -53,12 +53,12 @@ func (m *Machine) makeDue(g *group, p op.PartitionID, seq op.Sequence) {
 	if n := m.ledger.find(q.c, seq); n != 0 {
 		e := m.ledger.at(n)
 		at := q.unlist(e)
-		e.due = m.retryTime()
+		e.waitUntil(m.retryTime())
 		q.list(e, at)
 		return
 	}
 	if seq < q.c.next {
-		m.setDeferredDue(g, p, Delayed{seq, max(m.delayTime(), 1)})
+		m.setDeferredDue(g, p, dueMessage{seq, max(m.delayTime(), 1)})
 	}
 	// Ahead of the cursor a job has only the due time that all groups share.
 	if seq >= q.c.next || len(m.topics.readers(g.topic)) == 1 {
@@ -79,9 +79,8 @@ func (m *Machine) nextRunning(g *group, p op.PartitionID, from JobPosition) JobP
 func (m *Machine) nextUnsettled(g *group, p op.PartitionID, state wire.JobState, from op.Sequence, now op.LogMillis) op.Sequence {
 	v := m.View()
 	q := v.Queue(g.id, p)
-	c, delayNow := &q.c, now+v.Downtime()
+	c, delayNow := &q.c, m.delayTimeAt(now)
 	delays := m.delays.pending[partitionKey{g.topic, p}]
-	hasDue := func(s *pairSet, at op.LogMillis) bool { return s.count > 0 && s.first().key <= uint64(at) }
 
 	var entries, deferred, ahead op.Sequence
 	switch state {
@@ -113,6 +112,11 @@ func (m *Machine) nextUnsettled(g *group, p op.PartitionID, state wire.JobState,
 	return lowest(lowest(entries, deferred), lowest(q.nextInRun(state, from), ahead))
 }
 
+// hasDue reports whether a set that is ordered by time has a job that is due.
+func hasDue[T delayTime | retryTime](s *pairSet, now T) bool {
+	return s.count > 0 && T(s.first().key) <= now
+}
+
 // nextInRun is nextUnsettled for the jobs in runs.
 func (q *QueueView) nextInRun(state wire.JobState, from op.Sequence) op.Sequence {
 	if q.c.deferred == nil {
@@ -130,7 +134,7 @@ func (q *QueueView) nextInRun(state wire.JobState, from op.Sequence) op.Sequence
 }
 
 // orNone returns the sequence of what dueSet.atOrAbove has found, or 0.
-func orNone(d Delayed) op.Sequence {
+func orNone(d dueMessage) op.Sequence {
 	if d.Sequence == math.MaxUint64 {
 		return 0
 	}

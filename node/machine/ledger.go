@@ -10,11 +10,11 @@ import (
 type ledgerEntry struct {
 	seq        op.Sequence
 	delivery   op.DeliveryID
-	holder     uint64       // of the last delivery: see ownership and receive
-	due        op.LogMillis // when the state ends: the backoff in retry time, or in a shared group the lease in lease time
-	first      uint64       // Unix ms of the first delivery in a shared group; 0 before format 5
-	prev, next uint32       // neighbours in the cursor, by sequence
-	prevDead   uint32       // neighbours among the cursor's dead entries
+	holder     uint64 // of the last delivery: see ownership and receive
+	due        uint64 // when the state ends: see retryAt and deadline
+	first      uint64 // Unix ms of the first delivery in a shared group; 0 before format 5
+	prev, next uint32 // neighbours in the cursor, by sequence
+	prevDead   uint32 // neighbours among the cursor's dead entries
 	nextDead   uint32
 	saved      uint32 // see checkpoint, invariant 1
 	group      op.GroupID
@@ -41,8 +41,18 @@ func (e *ledgerEntry) ownership() op.OwnershipEpoch { return op.OwnershipEpoch(e
 
 func (e *ledgerEntry) receive() op.ReceiveID { return op.ReceiveID(e.holder) }
 
+// retryAt returns when the backoff of a Waiting entry ends, and deadline when
+// the lease of one that is Out in a shared group does.
+func (e *ledgerEntry) retryAt() retryTime { return retryTime(e.due) }
+
+func (e *ledgerEntry) deadline() leaseTime { return leaseTime(e.due) }
+
+func (e *ledgerEntry) waitUntil(t retryTime) { e.state, e.due = DeliveryWaiting, uint64(t) }
+
+func (e *ledgerEntry) leaseUntil(t leaseTime) { e.state, e.due = DeliveryOut, uint64(t) }
+
 // byTime returns the entry's pair in a set that is ordered by due.
-func (e *ledgerEntry) byTime() keyValue { return keyValue{uint64(e.due), uint64(e.seq)} }
+func (e *ledgerEntry) byTime() keyValue { return keyValue{e.due, uint64(e.seq)} }
 
 func (e *ledgerEntry) isLeasedTo(id op.ReceiveID) bool {
 	return e.state == DeliveryOut && e.receive() == id
@@ -66,11 +76,11 @@ func (e *ledgerEntry) uncountFailure() {
 
 // stateUnder returns the entry's state and due time if the partition's
 // ownership epoch is current.
-func (e *ledgerEntry) stateUnder(current op.OwnershipEpoch) (DeliveryState, op.LogMillis) {
+func (e *ledgerEntry) stateUnder(current op.OwnershipEpoch) (DeliveryState, retryTime) {
 	if e.state == DeliveryOut && e.ownership() != current {
 		return DeliveryWaiting, 0
 	}
-	return e.state, e.due
+	return e.state, e.retryAt()
 }
 
 // ledger holds the entries of all cursors in one slab. A cursor's entries are a

@@ -283,7 +283,7 @@ func (l *loader) entry(r *reader, tag byte, first uint64) error {
 	n, e := l.m.ledger.get()
 	*e = ledgerEntry{group: g.id, partition: p, first: first}
 	e.seq, e.delivery = op.Sequence(r.u64()), op.DeliveryID(r.u64())
-	e.holder, e.due = r.u64(), op.LogMillis(r.u64())
+	e.holder, e.due = r.u64(), r.u64()
 	e.attempts, e.failures = r.u16(), r.u16()
 	bits := r.u8()
 	e.state, e.marks = DeliveryState(bits&^marksAll), bits&marksAll

@@ -85,7 +85,7 @@ func (in *partitionPlan) begin(p *planning, lacksMemory bool) {
 		in.unreached = q.c.next
 	}
 	if t := &q.subqueues.timers; t.count > 0 {
-		p.wakeAt(op.LogMillis(t.first().key) - q.m.delays.downtime)
+		p.wakeAt(q.m.logTimeOfDelay(delayTime(t.first().key)))
 	}
 	in.seed()
 }

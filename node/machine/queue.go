@@ -214,7 +214,7 @@ func (q queue) rebuild() {
 			q.indexRun(q.subqueue(r.tag.key), r, (*pairSet).add, 1)
 		}
 		for p := range d.bySeq.from(0) {
-			job := Delayed{op.Sequence(p.key), op.LogMillis(p.value)}
+			job := dueMessage{op.Sequence(p.key), delayTime(p.value)}
 			tag, tagged := q.tagOf(job.Sequence)
 			q.indexDelayed(q.subqueue(tag.key), job, tag, (*pairSet).add, 1)
 			if tagged {

@@ -101,7 +101,7 @@ func (l *limiter) tat(r rate, x meter) uint64 {
 
 // room returns how many jobs of a key may start now. If none may, next is when
 // one does.
-func (l *limiter) room(r rate, key keyID, now op.LogMillis) (n int, next op.LogMillis) {
+func (l *limiter) room(r rate, key keyID, now retryTime) (n int, next retryTime) {
 	if !r.limits() {
 		return unlimited, 0
 	}
@@ -110,11 +110,11 @@ func (l *limiter) room(r rate, key keyID, now op.LogMillis) (n int, next op.LogM
 	if ahead+r.interval <= allowed {
 		return int((allowed - ahead) / r.interval), 0
 	}
-	return 0, now + op.LogMillis((ahead+r.interval-allowed+nanosPerMilli-1)/nanosPerMilli)
+	return 0, now + retryTime((ahead+r.interval-allowed+nanosPerMilli-1)/nanosPerMilli)
 }
 
 // charge counts a start. deal is 0 in format 5.
-func (l *limiter) charge(r rate, key keyID, now op.LogMillis, deal op.DeliveryID) {
+func (l *limiter) charge(r rate, key keyID, now retryTime, deal op.DeliveryID) {
 	nanos, before := uint64(now)*nanosPerMilli, l.find(key)
 	after := meter{tat: max(l.tat(r, before), nanos) + r.interval}
 	if deal != 0 {
@@ -170,8 +170,8 @@ func (l *limiter) len() int {
 
 // rateRoom is limiter.room for one of a group's limiters, in log time.
 func (m *Machine) rateRoom(g *group, which int, r rate, key keyID, now op.LogMillis) (n int, next op.LogMillis) {
-	n, next = g.shared.limiters[which].room(r, key, m.retryTimeAt(now))
-	return n, m.logTimeOfRetry(next)
+	n, at := g.shared.limiters[which].room(r, key, m.retryTimeAt(now))
+	return n, m.logTimeOfRetry(at)
 }
 
 // countStart counts a start in one of a group's limiters.

@@ -65,8 +65,7 @@ func (m *Machine) nackShared(g *group, o *op.Op, res *Result) {
 		m.countFailure(g, n, delay)
 		e.marks &^= markSuspect // the worker survived this message
 	} else {
-		e.state = DeliveryWaiting
-		e.due = m.retryTime() + delay
+		e.waitUntil(m.retryTime().add(delay))
 	}
 	if o.Reason >= op.NackUnseen && e.attempts > e.failures {
 		e.attempts--
@@ -76,7 +75,7 @@ func (m *Machine) nackShared(g *group, o *op.Op, res *Result) {
 	if o.Reason >= op.NackUnseen {
 		q.uncountStart(at.tag.key, e.delivery)
 	}
-	res.Due, res.Dead = m.logTimeOfRetry(e.due), e.state == DeliveryDead
+	res.Due, res.Dead = m.logTimeOfRetry(e.retryAt()), e.state == DeliveryDead
 }
 
 // reject makes an entry wait for its dead letter, even if attempts are left.
@@ -102,7 +101,7 @@ func (m *Machine) expireShared(g *group, o *op.Op, res *Result) {
 		return
 	}
 	e := m.ledger.at(n)
-	early := e.due > m.leaseTime()
+	early := e.deadline() > m.leaseTime()
 	if e.state != DeliveryOut || early {
 		res.refuse(wire.CodeUnknownDelivery, "the lease has not run out")
 		return
@@ -113,14 +112,14 @@ func (m *Machine) expireShared(g *group, o *op.Op, res *Result) {
 	// first, before their turn.
 	res.Spared = e.marks&markSpared != 0 || q.sparesRun(at) && at.subqueue.deliveredBefore(e.seq) != 0
 	if res.Spared {
-		e.state, e.due = DeliveryWaiting, m.retryTime()
+		e.waitUntil(m.retryTime())
 		e.marks |= markExpired | markSpared
 	} else {
 		m.countFailure(g, n, m.backoff(g, e))
 		e.marks |= markExpired | markSuspect
 	}
 	q.listFailed(e, at)
-	res.Due, res.Dead = m.logTimeOfRetry(e.due), e.state == DeliveryDead
+	res.Due, res.Dead = m.logTimeOfRetry(e.retryAt()), e.state == DeliveryDead
 }
 
 // extend sets the deadline of a delivery. Result.Due is the new one.
@@ -146,5 +145,5 @@ func (m *Machine) extend(o *op.Op, res *Result) {
 	}
 	q.setDeadline(e, o.DelayMillis)
 	e.uncountFailure()
-	res.Due = m.logTimeOfDeadline(e.due)
+	res.Due = m.logTimeOfDeadline(e.deadline())
 }

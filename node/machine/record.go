@@ -213,7 +213,7 @@ func (l *ledger) appendEntry(b []byte, e *ledgerEntry) []byte {
 	}
 	b = putU16(putU16(b, uint16(e.group)), uint16(e.partition))
 	b = putU64(putU64(b, uint64(e.seq)), uint64(e.delivery))
-	b = putU64(putU64(b, e.holder), uint64(e.due))
+	b = putU64(putU64(b, e.holder), e.due)
 	b = append(putU16(putU16(b, e.attempts), e.failures), byte(e.state)|e.marks)
 	if text := l.texts.of(e); len(text) > wire.MaxNackText {
 		b[tagAt] = tagLedgerEntryLongText

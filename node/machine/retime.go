@@ -28,7 +28,7 @@ func (s *dueSet) timeOf(seq op.Sequence) (keyValue, bool) {
 // dueAt returns the due time of a message that is appended with a time, and the
 // given due time by its delay. It shares that of its predecessor with the same
 // time, or rounding could let it overtake.
-func (s *dueSet) dueAt(seq op.Sequence, at uint64, byDelay, now op.LogMillis) op.LogMillis {
+func (s *dueSet) dueAt(seq op.Sequence, at uint64, byDelay, now delayTime) delayTime {
 	if before := s.dueTime(seq - 1); before > now && before > byDelay && before-byDelay <= retimeTolerance {
 		if p, ok := s.timeOf(seq - 1); ok && p.value == at {
 			return before
@@ -52,16 +52,16 @@ func (m *Machine) retime(o *op.Op) {
 		if seq = op.Sequence(p.key); !ok || seq > o.Cut {
 			break
 		}
-		before, due := s.dueTime(seq), now+op.LogMillis(p.value-min(p.value, o.At))+1
+		before, due := s.dueTime(seq), now.add(op.LogMillis(p.value-min(p.value, o.At))+1)
 		if before <= now {
 			continue
 		}
-		s.remove(Delayed{seq, before})
-		s.add(Delayed{seq, due})
+		s.remove(dueMessage{seq, before})
+		s.add(dueMessage{seq, due})
 		s.times.add(p)
 		for _, id := range readers {
-			if g := m.groups.byID[id]; g.hasDeferred(o.Partition, Delayed{seq, before}) {
-				m.setDeferredDue(g, o.Partition, Delayed{seq, due})
+			if g := m.groups.byID[id]; g.hasDeferred(o.Partition, dueMessage{seq, before}) {
+				m.setDeferredDue(g, o.Partition, dueMessage{seq, due})
 			}
 		}
 		m.work.Visit(1 + len(readers))
@@ -70,13 +70,13 @@ func (m *Machine) retime(o *op.Op) {
 }
 
 // hasDeferred reports whether the group has deferred a message to this time.
-func (g *group) hasDeferred(p op.PartitionID, d Delayed) bool {
+func (g *group) hasDeferred(p op.PartitionID, d dueMessage) bool {
 	c := g.cursors.find(p)
 	return c != nil && c.deferred != nil && c.deferred.dueTime(d.Sequence) == d.Due
 }
 
 // setDeferredDue gives a delayed message of a group another due time.
-func (m *Machine) setDeferredDue(g *group, p op.PartitionID, d Delayed) {
+func (m *Machine) setDeferredDue(g *group, p op.PartitionID, d dueMessage) {
 	if g.shared == nil {
 		m.changeCursor(g, p).deferred.setDue(d.Sequence, d.Due)
 		return
@@ -103,7 +103,7 @@ func (v View) Retimes(now op.LogMillis, wall uint64) iter.Seq[op.Op] {
 				continue
 			}
 			last := s.times.blocks[len(s.times.blocks)-1].last()
-			if off := int64(s.dueTime(op.Sequence(last.key))-now) - int64(last.value-wall); max(off, -off) <= retimeTolerance {
+			if off := int64(s.dueTime(op.Sequence(last.key))-delayTime(now)) - int64(last.value-wall); max(off, -off) <= retimeTolerance {
 				continue
 			}
 			size := max(1, DeferMax/(1+len(v.m.topics.readers(key.topic))))
@@ -121,7 +121,7 @@ func (v View) Retimes(now op.LogMillis, wall uint64) iter.Seq[op.Op] {
 
 // digestTimes appends the times of the messages that are due after now. s may
 // be nil.
-func (s *dueSet) digestTimes(b []byte, now op.LogMillis) []byte {
+func (s *dueSet) digestTimes(b []byte, now delayTime) []byte {
 	if s == nil {
 		return b
 	}

@@ -41,9 +41,9 @@ func TestRetime(t *testing.T) {
 		l.must(o)
 	}
 	for seq := op.Sequence(1); seq <= messages; seq++ {
-		due := Delayed{seq, [2]op.LogMillis{hour + 1, 5001}[seq%2]}
+		due := dueMessage{seq, [2]delayTime{hour + 1, 5001}[seq%2]}
 		inPartitioned := seq > 100 || l.m.groups.find(partitioned).hasDeferred(0, due)
-		if _, got := l.v.NotDue(id, 0, seq, 0, 1); got != due.Due || !inPartitioned || !l.m.groups.find(shared).hasDeferred(0, due) {
+		if _, got := l.v.NotDue(id, 0, seq, 0, 1); delayTime(got) != due.Due || !inPartitioned || !l.m.groups.find(shared).hasDeferred(0, due) {
 			t.Fatalf("message %d is due at %d, or a group has another time than %d", seq, got, due.Due)
 		}
 	}

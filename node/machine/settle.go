@@ -42,12 +42,12 @@ func (m *Machine) nack(o *op.Op, res *Result) {
 	delay := min(op.LogMillis(o.DelayMillis), DelayMillisMax)
 	if o.Reason == op.NackRelease {
 		m.checkpoint.saveEntry(e)
-		e.state, e.due = DeliveryWaiting, m.retryTime()
+		e.waitUntil(m.retryTime())
 		if o.Flags&op.FlagDelay != 0 {
-			e.due += delay
+			e.waitUntil(m.retryTime().add(delay))
 		}
 		m.ledger.texts.offer(g, e, o.Text)
-		res.Due = m.logTimeOfRetry(e.due)
+		res.Due = m.logTimeOfRetry(e.retryAt())
 		return
 	}
 	if o.Flags&op.FlagDelay == 0 {
@@ -55,7 +55,7 @@ func (m *Machine) nack(o *op.Op, res *Result) {
 	}
 	m.countFailure(g, n, delay)
 	m.ledger.texts.offer(g, e, o.Text)
-	res.Due, res.Dead = m.logTimeOfRetry(e.due), e.state == DeliveryDead
+	res.Due, res.Dead = m.logTimeOfRetry(e.retryAt()), e.state == DeliveryDead
 }
 
 // expire counts a failed attempt for a message whose lease ran out.
@@ -71,7 +71,7 @@ func (m *Machine) expire(o *op.Op, res *Result) {
 	}
 	e := m.ledger.at(n)
 	m.countFailure(g, n, m.backoff(g, e))
-	res.Due, res.Dead = m.logTimeOfRetry(e.due), e.state == DeliveryDead
+	res.Due, res.Dead = m.logTimeOfRetry(e.retryAt()), e.state == DeliveryDead
 }
 
 const textSettled = "the message was settled or delivered again"
@@ -128,7 +128,7 @@ func (m *Machine) countFailure(g *group, n uint32, delay op.LogMillis) {
 		m.ledger.linkDead(g.cursors.find(e.partition), n)
 		return
 	}
-	e.state, e.due = DeliveryWaiting, m.retryTime()+delay
+	e.waitUntil(m.retryTime().add(delay))
 }
 
 func (m *Machine) outOfAttempts(g *group, e *ledgerEntry) bool {

@@ -47,20 +47,6 @@ type sharedTable struct {
 	dealFirst op.DeliveryID // the first delivery id of that Deal
 }
 
-// leaseBias keeps lease time above 0, however long the pauses were.
-const leaseBias op.LogMillis = 1 << 48
-
-// leaseTime returns the lease time of the entry that was applied last. Lease
-// time is log time without the pauses: deadlines use it, so one Pause op
-// extends all leases.
-func (m *Machine) leaseTime() op.LogMillis { return m.logTime + leaseBias - m.shared.paused }
-
-// logTimeOfDeadline returns the log time at which a lease ends, unless another
-// Pause comes.
-func (m *Machine) logTimeOfDeadline(deadline op.LogMillis) op.LogMillis {
-	return deadline + m.shared.paused - leaseBias
-}
-
 // queueIndex returns the queueIndex of a partition, or nil. s may be nil.
 func (s *sharedGroup) queueIndex(p op.PartitionID) *queueIndex {
 	if s == nil {

@@ -23,7 +23,7 @@ type subqueue struct {
 
 	served  uint64          // see sharedGroup.clock
 	ranks   [readySets]rank // under which it is in subqueues.ready, or 0
-	timer   op.LogMillis    // under which it is in subqueues.timers, or 0
+	timer   delayTime       // under which it is in subqueues.timers, or 0
 	at      uint32          // in subqueues.all
 	visit   uint32          // in Plan.visits, if that one is its own
 	size    uint8           // under which it is in subqueues.largest, or 0
@@ -37,8 +37,8 @@ type section uint64
 // The sections. The value of a pair is a sequence.
 const (
 	// sectionDelivered has the jobs that wait for their next attempt, by due
-	// time in log time. In an ordered subqueue it has all that were delivered,
-	// in any state and without a time.
+	// time in retry time. In an ordered subqueue it has all that were
+	// delivered, in any state and without a time.
 	sectionDelivered section = iota
 	sectionDelayed           // by due time in delay time
 	sectionQueued            // the runs (see runPair)
@@ -61,11 +61,11 @@ const priorityCount = int(wire.PriorityHighest-wire.PriorityLowest) + 1
 func levelOf(p wire.Priority) uint64 { return uint64(wire.PriorityHighest - p) }
 
 // pair returns the pair of a job in a section.
-func (s *subqueue) pair(in section, p wire.Priority, due op.LogMillis, seq op.Sequence) keyValue {
+func (s *subqueue) pair(in section, p wire.Priority, due uint64, seq op.Sequence) keyValue {
 	if s.ordered {
 		p = wire.PriorityHighest
 	}
-	return keyValue{uint64(in)<<sectionShift | levelOf(p)<<levelShift | uint64(due)&dueMask, uint64(seq)}
+	return keyValue{uint64(in)<<sectionShift | levelOf(p)<<levelShift | due&dueMask, uint64(seq)}
 }
 
 // runPair returns the pair of a run. In place of a due time it has the first
@@ -91,18 +91,15 @@ func (s *subqueue) next(in section, from keyValue) (keyValue, bool) {
 
 // nextDue is next among the jobs that are due at now. wake is the earliest due
 // time of those with a higher priority, or never.
-func (s *subqueue) nextDue(in section, from keyValue, now op.LogMillis) (p keyValue, ok bool, wake op.LogMillis) {
+func nextDue[T delayTime | retryTime](s *subqueue, in section, from keyValue, now T) (p keyValue, ok bool, wake T) {
 	wake = never
-	for p, ok = s.next(in, from); ok && dueOf(p) > now; p, ok = s.next(in, keyValue{key: p.key | dueMask}) {
-		wake = min(wake, dueOf(p))
+	for p, ok = s.next(in, from); ok && dueOf[T](p) > now; p, ok = s.next(in, keyValue{key: p.key | dueMask}) {
+		wake = min(wake, dueOf[T](p))
 	}
 	return p, ok, wake
 }
 
-func dueOf(p keyValue) op.LogMillis { return op.LogMillis(p.key & dueMask) }
-
-// never is later than any due time.
-const never op.LogMillis = 1 << 62
+func dueOf[T delayTime | retryTime](p keyValue) T { return T(p.key & dueMask) }
 
 // deliveredBefore returns the job of an ordered subqueue that was delivered and
 // has the highest sequence below seq, or 0.

@@ -152,7 +152,7 @@ func (q queue) rerank(s *subqueue, now op.LogMillis) {
 
 // ranksAt returns the ranks of a subqueue, and the delay time at which they may
 // improve, or 0.
-func (q queue) ranksAt(s *subqueue, now op.LogMillis) (ranks [readySets]rank, timer op.LogMillis) {
+func (q queue) ranksAt(s *subqueue, now op.LogMillis) (ranks [readySets]rank, timer delayTime) {
 	if s.waiting() == 0 {
 		return ranks, 0
 	}
@@ -174,7 +174,7 @@ func (q queue) ranksAt(s *subqueue, now op.LogMillis) (ranks [readySets]rank, ti
 	}
 	// Downtime makes delays end earlier. Other timers then run out too early,
 	// and are set again.
-	return ranks, wake + q.m.delays.downtime
+	return ranks, q.m.delayTimeAt(wake)
 }
 
 // refile moves a key in a set from one value to another. 0 stands for outside.
@@ -236,7 +236,7 @@ func (q queue) refresh(now op.LogMillis, left *int) bool {
 		case t.stale > 0:
 			t.stale--
 			q.rerank(t.all[t.stale], now)
-		case t.timers.count > 0 && t.timers.first().key <= uint64(now+q.m.delays.downtime):
+		case t.timers.count > 0 && t.timers.first().key <= uint64(q.m.delayTimeAt(now)):
 			q.rerank(t.byKey[keyID(t.timers.first().value)], now)
 		default:
 			return true

@@ -71,7 +71,7 @@ func (q queue) countQueued(s *subqueue, tag jobTag, jobs int) {
 
 // addDelayed adds a delayed job to an open subqueue. One that is tagged counts
 // as a part of the index, and not against max_delayed.
-func (q queue) addDelayed(s *subqueue, job Delayed, tag jobTag, tagged bool) {
+func (q queue) addDelayed(s *subqueue, job dueMessage, tag jobTag, tagged bool) {
 	q.m.delays.addDeferred(q.g, q.c, job)
 	q.indexDelayed(s, job, tag, (*pairSet).add, 1)
 	if tagged {
@@ -83,7 +83,7 @@ func (q queue) addDelayed(s *subqueue, job Delayed, tag jobTag, tagged bool) {
 // removeDelayed removes a delayed job from an open subqueue.
 func (q queue) removeDelayed(s *subqueue, seq op.Sequence) {
 	tag, tagged := q.tagOf(seq)
-	q.indexDelayed(s, Delayed{seq, q.c.deferred.dueTime(seq)}, tag, (*pairSet).remove, -1)
+	q.indexDelayed(s, dueMessage{seq, q.c.deferred.dueTime(seq)}, tag, (*pairSet).remove, -1)
 	q.m.delays.removeDeferred(q.g, q.c, seq)
 	if tagged {
 		q.removeTag(seq, tag)
@@ -92,9 +92,9 @@ func (q queue) removeDelayed(s *subqueue, seq op.Sequence) {
 }
 
 // indexDelayed is indexRun for a delayed job.
-func (q queue) indexDelayed(s *subqueue, job Delayed, tag jobTag, change func(*pairSet, keyValue), times int) {
+func (q queue) indexDelayed(s *subqueue, job dueMessage, tag jobTag, change func(*pairSet, keyValue), times int) {
 	if job.Due != dueBlocked {
-		change(&s.jobs, s.pair(sectionDelayed, tag.priority, job.Due, job.Sequence))
+		change(&s.jobs, s.pair(sectionDelayed, tag.priority, uint64(job.Due), job.Sequence))
 	}
 	if s.ordered || job.Due == dueBlocked {
 		change(&s.jobs, s.pair(sectionHolding, 0, 0, job.Sequence))
@@ -145,7 +145,7 @@ func (q queue) removeUndelivered(s *subqueue, job *undelivered, most op.Sequence
 // unsettled. It is due when its delay ends, or now.
 func (m *Machine) deferNext(g *group, p op.PartitionID, c *cursor) {
 	key := partitionKey{g.topic, p}
-	job := Delayed{c.next, max(m.delays.pending[key].dueTime(c.next), m.delayTime(), 1)}
+	job := dueMessage{c.next, max(m.delays.pending[key].dueTime(c.next), m.delayTime(), 1)}
 	if g.shared == nil || g.shared.parks {
 		m.delays.addDeferred(g, c, job)
 	} else {

@@ -43,26 +43,27 @@ func (v View) NotDue(t op.TopicID, p op.PartitionID, seq op.Sequence, now op.Log
 	if s == nil {
 		return 0, 0
 	}
+	var first delayTime
 	for x := range s.bySeq.from(uint64(seq)) {
-		due := op.LogMillis(x.value)
-		if n == most || x.key != uint64(seq)+uint64(n) || due <= now+v.Downtime() {
+		due := delayTime(x.value)
+		if n == most || x.key != uint64(seq)+uint64(n) || due <= v.m.delayTimeAt(now) {
 			break
 		}
-		if n++; n == 1 || due < earliest {
-			earliest = due
+		if n++; n == 1 || due < first {
+			first = due
 		}
 	}
 	v.m.work.Visit(n / pairsPerVisit)
-	return n, v.logTimeOf(earliest)
+	return n, v.logTimeOf(first)
 }
 
 // logTimeOf returns the log time of a due time. It is 1 at least, unless the
 // due time is 0.
-func (v View) logTimeOf(due op.LogMillis) op.LogMillis {
+func (v View) logTimeOf(due delayTime) op.LogMillis {
 	if due == 0 {
 		return 0
 	}
-	return max(due, v.Downtime()+1) - v.Downtime()
+	return v.m.logTimeOfDelay(max(due, v.m.delayTimeAt(1)))
 }
 
 // NextDeferred returns the message that follows after among those that a group
@@ -73,7 +74,13 @@ func (v View) NextDeferred(id op.GroupID, p op.PartitionID, after Delayed) (Dela
 	if c == nil || c.deferred == nil {
 		return Delayed{}, false
 	}
-	return c.deferred.after(after)
+	return c.deferred.viewAfter(after)
+}
+
+// viewAfter is after for views, which pass delay times as op.LogMillis.
+func (s *dueSet) viewAfter(d Delayed) (Delayed, bool) {
+	next, ok := s.after(dueMessage{d.Sequence, delayTime(d.Due)})
+	return Delayed{next.Sequence, op.LogMillis(next.Due)}, ok
 }
 
 // Backlog splits a group's unsettled messages in a partition into delayed and
@@ -92,11 +99,12 @@ func (v View) Backlog(id op.GroupID, p op.PartitionID, now op.LogMillis) (b Back
 	}
 	c := g.cursor(p)
 	b.Oldest = c.next
-	now += v.Downtime()
+	delayNow := v.m.delayTimeAt(now)
+	var first dueMessage
 	if s := v.m.delays.pending[partitionKey{g.topic, p}]; s != nil {
 		v.m.work.Visit(len(s.bySeq.blocks) / blockMax)
 		x, _ := s.bySeq.ceiling(keyValue{key: uint64(c.next)})
-		b.Delayed, b.Next = uint64(s.bySeq.countFrom(uint64(c.next))), Delayed{op.Sequence(x.key), op.LogMillis(x.value)}
+		b.Delayed, first = uint64(s.bySeq.countFrom(uint64(c.next))), dueMessage{op.Sequence(x.key), delayTime(x.value)}
 		b.Oldest = v.firstUndelayed(partitionKey{g.topic, p}, c.next)
 	}
 	if b.Oldest > v.m.topics.lastSeq(g.topic, p) {
@@ -104,26 +112,26 @@ func (v View) Backlog(id op.GroupID, p op.PartitionID, now op.LogMillis) (b Back
 	}
 	if d := c.deferred; d != nil {
 		v.m.work.Visit(len(d.byDue.blocks) / blockMax)
-		b.Delayed += uint64(d.byDue.countFrom(uint64(now) + 1))
-		next, ok := v.NextDeferred(id, p, Delayed{Due: now + 1})
+		b.Delayed += uint64(d.byDue.countFrom(uint64(delayNow) + 1))
+		next, ok := d.after(dueMessage{Due: delayNow + 1})
 		if !g.holds(p).isEmpty() { // the jobs that are set aside wait for no time
 			b.Delayed -= uint64(d.byDue.countFrom(uint64(dueBlocked)))
 			ok = ok && next.Due != dueBlocked
 		}
-		if ok && (b.Next.Due == 0 || next.Due <= b.Next.Due) {
-			b.Next = next
+		if ok && (first.Due == 0 || next.Due <= first.Due) {
+			first = next
 		}
 		if r, ok := d.runs.from(0); ok {
 			b.Oldest = r.first
 		}
-		if d.delayed() > 0 && d.earliest().Due <= now {
+		if d.delayed() > 0 && d.earliest().Due <= delayNow {
 			b.Oldest = min(d.earliest().Sequence, cmp.Or(b.Oldest, c.next))
 		}
 	}
 	if c.head != 0 {
 		b.Oldest = v.m.ledger.at(c.head).seq
 	}
-	b.Next.Due = v.logTimeOf(b.Next.Due)
+	b.Next = Delayed{first.Sequence, v.logTimeOf(first.Due)}
 	return b
 }
 
@@ -143,7 +151,7 @@ const overdueWalkMax = 64
 func (v View) Overdue(id op.GroupID, p op.PartitionID, now op.LogMillis) (Overdue, bool) {
 	g := v.m.groups.find(id)
 	key, c := partitionKey{g.topic, p}, g.cursor(p)
-	w := overdueWalk{pending: v.m.delays.pending[key], past: v.m.delays.history.of(key), now: now + v.Downtime()}
+	w := overdueWalk{pending: v.m.delays.pending[key], past: v.m.delays.history.of(key), now: v.m.delayTimeAt(now)}
 	if w.pending == nil && w.past == nil {
 		return Overdue{}, false
 	}
@@ -176,11 +184,11 @@ func (v View) Overdue(id op.GroupID, p op.PartitionID, now op.LogMillis) (Overdu
 	return w.Overdue, true
 }
 
-// overdueWalk is the progress of Overdue. now is a delay time.
+// overdueWalk is the progress of Overdue.
 type overdueWalk struct {
 	Overdue
 	pending, past *dueSet
-	now           op.LogMillis
+	now           delayTime
 	seen          int
 }
 
@@ -192,7 +200,7 @@ func (w *overdueWalk) note(seq op.Sequence) bool {
 	if due == 0 {
 		w.Undelayed = lowest(w.Undelayed, seq)
 	} else if due <= w.now {
-		w.Delayed, w.Millis = true, max(w.Millis, w.now-due)
+		w.Delayed, w.Millis = true, max(w.Millis, w.now.since(due))
 	}
 	return due != 0
 }

@@ -71,9 +71,9 @@ func (q *QueueView) provisional() (unread, ignored *subqueue) {
 // whether that step takes room (IndexRoom). If memory is short, it leaves out
 // the deferred jobs that are not due at now, unless they hold up their keys.
 func (q *QueueView) Unindexed(lacksMemory bool, now op.LogMillis) iter.Seq2[op.Sequence, bool] {
-	dueBy := never
+	dueBy := delayTime(never)
 	if lacksMemory && !q.DelayHoldsKey() {
-		dueBy = now + q.m.delays.downtime
+		dueBy = q.m.delayTimeAt(now)
 	}
 	return func(yield func(seq op.Sequence, takesRoom bool) bool) {
 		unread, ignored := q.provisional()
@@ -99,11 +99,11 @@ func (q *QueueView) yieldRunning(s *subqueue, yield func(op.Sequence, bool) bool
 	return true
 }
 
-func (q *QueueView) yieldWaiting(s *subqueue, dueBy op.LogMillis, yield func(op.Sequence, bool) bool) bool {
+func (q *QueueView) yieldWaiting(s *subqueue, dueBy delayTime, yield func(op.Sequence, bool) bool) bool {
 	for p, ok := s.jobs.ceiling(keyValue{}); ok; p, ok = s.jobs.ceiling(keyValue{p.key, p.value + 1}) {
 		in, seq := section(p.key>>sectionShift), op.Sequence(p.value)
 		first, takesRoom := seq, in == sectionQueued || in == sectionDelayed && dueBy != never
-		if in == sectionDelayed && dueOf(p) > dueBy {
+		if in == sectionDelayed && dueOf[delayTime](p) > dueBy {
 			p.key |= dueMask // on to the next priority
 			continue
 		}
@@ -224,10 +224,10 @@ func (q *QueueView) ByPriority(now op.LogMillis) (counts [priorityCount]Priority
 		c := &counts[levelOf(p)]
 		c.Oldest = min(seq, cmp.Or(c.Oldest, seq))
 	}
-	amongDue := func(byDue *pairSet, now op.LogMillis) {
+	amongDue := func(byDue *pairSet, now uint64) {
 		seen := 0
 		for p := range byDue.from(0) {
-			if seen++; seen > dueSeen || op.LogMillis(p.key) > now {
+			if seen++; seen > dueSeen || p.key > now {
 				break
 			}
 			tag, _ := q.l.tagOf(op.Sequence(p.value))
@@ -236,9 +236,9 @@ func (q *QueueView) ByPriority(now op.LogMillis) (counts [priorityCount]Priority
 		q.m.work.Visit(seen / pairsPerVisit)
 	}
 
-	amongDue(&q.l.waiting, q.m.retryTimeAt(now))
+	amongDue(&q.l.waiting, uint64(q.m.retryTimeAt(now)))
 	if d := q.c.deferred; d != nil {
-		amongDue(&d.byDue, now+q.m.delays.downtime)
+		amongDue(&d.byDue, uint64(q.m.delayTimeAt(now)))
 		for p := wire.PriorityLowest; p <= wire.PriorityHighest; p++ {
 			if seq := q.firstQueued(p); seq != 0 {
 				oldest(p, seq)

@@ -76,15 +76,15 @@ func (v View) Job(id op.GroupID, p op.PartitionID, seq op.Sequence, now op.LogMi
 	case seq == 0 || seq > v.LastSeq(g.topic, p):
 		return JobView{}, false
 	case v.Settled(id, p, seq):
-		return v.m.endedJob(g, p, seq, now+v.Downtime()), true
+		return v.m.endedJob(g, p, seq, v.m.delayTimeAt(now)), true
 	case v.Gaps(g.topic, p).Has(seq): // the group will skip it
 		return JobView{State: wire.JobForgotten}, true
 	}
 	return v.m.unsettledJob(g, p, seq, now), true
 }
 
-// endedJob is Job for a settled job. now is a delay time.
-func (m *Machine) endedJob(g *group, p op.PartitionID, seq op.Sequence, now op.LogMillis) JobView {
+// endedJob is Job for a settled job.
+func (m *Machine) endedJob(g *group, p op.PartitionID, seq op.Sequence, now delayTime) JobView {
 	e := g.ends(p)
 	if e == nil {
 		return JobView{State: wire.JobForgotten}
@@ -99,9 +99,9 @@ func (m *Machine) endedJob(g *group, p op.PartitionID, seq op.Sequence, now op.L
 		return JobView{State: wire.JobDone}
 	case kind == endCancelled:
 		cause := e.cause(r.last)
-		return JobView{State: wire.JobCancelled, HasEndTime: true, EndedAgo: now - r.at, Reason: cause.reason(), ReplacedBy: cause.replacement(seq)}
+		return JobView{State: wire.JobCancelled, HasEndTime: true, EndedAgo: now.since(r.at), Reason: cause.reason(), ReplacedBy: cause.replacement(seq)}
 	}
-	j := JobView{State: wire.JobDead, HasEndTime: true, EndedAgo: now - r.at, Successor: op.Sequence(e.detail(detailSuccessor, seq))}
+	j := JobView{State: wire.JobDead, HasEndTime: true, EndedAgo: now.since(r.at), Successor: op.Sequence(e.detail(detailSuccessor, seq))}
 	j.Reason = e.cause(seq).reason()
 	if l := e.letter(seq); m.isStored(l) {
 		j.Letter = l

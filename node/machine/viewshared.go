@@ -42,20 +42,15 @@ func (q *QueueView) Parked() int {
 	return q.l.parked + q.l.tagged + q.c.deferred.len() - q.c.deferred.delayed()
 }
 
-func following(s *pairSet, d Delayed) (Delayed, bool) {
-	p, ok := s.ceiling(keyValue{uint64(d.Due), uint64(d.Sequence) + 1})
-	return Delayed{op.Sequence(p.value), op.LogMillis(p.key)}, ok
-}
-
 // NextRetry returns the message that follows after among those that wait for
 // their next attempt and for nothing else, by due time.
 func (q *QueueView) NextRetry(after Delayed) (Delayed, bool) {
+	var from retryTime
 	if after.Due != 0 {
-		after.Due = q.m.retryTimeAt(after.Due)
+		from = q.m.retryTimeAt(after.Due)
 	}
-	d, ok := following(&q.l.waiting, after)
-	d.Due = q.m.logTimeOfRetry(d.Due)
-	return d, ok
+	p, ok := q.l.waiting.ceiling(keyValue{uint64(from), uint64(after.Sequence) + 1})
+	return Delayed{op.Sequence(p.value), q.m.logTimeOfRetry(retryTime(p.key))}, ok
 }
 
 // NextDeferred is View.NextDeferred without the blocked messages. The times are
@@ -64,8 +59,8 @@ func (q *QueueView) NextDeferred(after Delayed) (Delayed, bool) {
 	if q.c.deferred == nil {
 		return Delayed{}, false
 	}
-	d, ok := q.c.deferred.after(after)
-	return d, ok && d.Due != dueBlocked
+	d, ok := q.c.deferred.viewAfter(after)
+	return d, ok && delayTime(d.Due) != dueBlocked
 }
 
 // Leases calls yield for the deliveries in flight, by their deadlines, until it
@@ -100,7 +95,7 @@ func (m *Machine) viewShared(e *ledgerEntry) DeliveryView {
 	d.Receive = e.receive()
 	d.Suspect = e.marks&markSuspect != 0
 	if e.state == DeliveryOut {
-		d.Due = m.logTimeOfDeadline(e.due)
+		d.Due = m.logTimeOfDeadline(e.deadline())
 	}
 	return d
 }
