@@ -1,6 +1,8 @@
 package container
 
 import (
+	"maps"
+	"math/rand/v2"
 	"slices"
 	"testing"
 
@@ -233,6 +235,103 @@ func TestDeadlinesAgainstModel(t *testing.T) {
 			}
 			if d.Len() != len(model) || d.Earliest() != earliest {
 				t.Fatalf("%d slots, the first at %d; the model has %v", d.Len(), d.Earliest(), model)
+			}
+		}
+	})
+}
+
+// Goal: a PairSet is a sorted list while it grows and shrinks, its memory
+// shrinks with it, and what was frozen stays as it was.
+func TestPairSet(t *testing.T) {
+	r := rand.New(rand.NewPCG(1, 2))
+	var s PairSet
+	var want []Pair
+	has := map[uint64]bool{}
+	for round := range 60 {
+		frozen := PairSet{blocks: s.Freeze()}
+		for range 1000 {
+			switch key := r.Uint64N(4000); {
+			case round >= 30 || round < 10 && r.IntN(3) == 0:
+				s.Remove(Pair{key, 7})
+				delete(has, key)
+			case !has[key]:
+				s.Add(Pair{key, 7})
+				has[key] = true
+			}
+		}
+		if !slices.Equal(slices.Collect(frozen.From(0)), want) {
+			t.Fatalf("round %d: frozen blocks have changed", round)
+		}
+		keys, key, room := slices.Sorted(maps.Keys(has)), r.Uint64N(4000), 0
+		want = want[:0]
+		for _, k := range keys {
+			want = append(want, Pair{k, 7})
+		}
+		below, _ := slices.BinarySearch(keys, key)
+		gap := key
+		for has[gap] {
+			gap++
+		}
+		if !slices.Equal(slices.Collect(s.From(key)), want[below:]) || s.CountFrom(key) != len(keys)-below || s.Gap(key) != gap {
+			t.Fatalf("round %d, from %d: %d of %d, gap %d", round, key, s.CountFrom(key), s.Len(), s.Gap(key))
+		}
+		for _, b := range s.blocks {
+			room += cap(b.Pairs)
+		}
+		if room > 3*s.Len()+BlockMax || len(s.blocks) > 2+s.Len()/(BlockMax/8) {
+			t.Fatalf("round %d: %d pairs in %d blocks for %d", round, s.Len(), len(s.blocks), room)
+		}
+	}
+}
+
+// Goal: a slab is a map from numbers to items, Next finds exactly the allocated
+// ones, and pages without items have no memory, but for one.
+func TestSlab(t *testing.T) {
+	rapid.Check(t, func(t *rapid.T) {
+		var s Slab[uint64]
+		var live []uint32
+		want := map[uint32]uint64{}
+		for step := range uint64(rapid.IntRange(1, 20).Draw(t, "steps")) {
+			n := rapid.IntRange(1, 3000).Draw(t, "n")
+			switch rapid.IntRange(0, 2).Draw(t, "what") {
+			case 0: // free from anywhere
+				for range min(n, len(live)) {
+					at := n * 7919 % len(live)
+					s.Put(live[at])
+					delete(want, live[at])
+					live[at] = live[len(live)-1]
+					live = live[:len(live)-1]
+				}
+			default:
+				for range n {
+					i, item := s.Get()
+					if i == 0 || want[i] != 0 || item != s.At(i) {
+						t.Fatalf("item %d is in use", i)
+					}
+					*item = step + 1
+					want[i] = step + 1
+					live = append(live, i)
+				}
+			}
+			all := slices.Sorted(slices.Values(live))
+			at := s.Next(1, s.Top())
+			for _, i := range all {
+				if at != i || *s.At(i) != want[i] {
+					t.Fatalf("item %d, want %d", at, i)
+				}
+				at = s.Next(i+1, s.Top())
+			}
+			if at != s.Top() || s.count != len(all) {
+				t.Fatalf("%d is too much, %d counted of %d", at, s.count, len(all))
+			}
+			empty := 0
+			for _, p := range s.pages {
+				if p.items != nil && p.count == 0 {
+					empty++
+				}
+			}
+			if empty > 1 {
+				t.Fatalf("%d pages are kept", empty)
 			}
 		}
 	})

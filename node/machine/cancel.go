@@ -60,11 +60,11 @@ func (m *Machine) scatters(g *group, o *op.Op) bool {
 // worker may still succeed, and it counts as running until that one answers.
 func (m *Machine) cancel(g *group, p op.PartitionID, seq op.Sequence, cause endCause) {
 	c := m.changeCursor(g, p)
-	if n := m.ledger.find(c, seq); n != 0 && m.ledger.at(n).state == DeliveryOut {
-		e := m.ledger.at(n)
+	if n := m.ledger.find(c, seq); n != 0 && m.ledger.At(n).state == DeliveryOut {
+		e := m.ledger.At(n)
 		m.checkpoint.saveEntry(e)
 		e.marks |= markCancelled
-		m.ledger.cancelled.add(e.cancelPair())
+		m.ledger.cancelled.Add(e.cancelPair())
 		return
 	}
 	m.settleCancelled(g, p, seq, cause)
@@ -104,7 +104,7 @@ func (m *Machine) endIfCancelled(g *group, o *op.Op, res *Result) {
 	if res.Code != wire.CodeOK || !m.View().IsCancelled(g.id, o.Delivery) {
 		return
 	}
-	if n := m.ledger.find(g.cursors.find(o.Partition), o.Sequence); m.ledger.at(n).state != DeliveryOut {
+	if n := m.ledger.find(g.cursors.Find(o.Partition), o.Sequence); m.ledger.At(n).state != DeliveryOut {
 		m.settleCancelled(g, o.Partition, o.Sequence, causeOf(wire.JobReasonCancelled))
 		*res = Result{Cancelled: true}
 	}
@@ -116,23 +116,23 @@ func (e *ledgerEntry) cancelPair() keyValue { return keyValue{uint64(e.group), u
 // unmark must be called before an entry is freed.
 func (l *ledger) unmark(e *ledgerEntry) {
 	if e.marks&markCancelled != 0 {
-		l.cancelled.remove(e.cancelPair())
+		l.cancelled.Remove(e.cancelPair())
 	}
 }
 
 // IsCancelled reports whether a delivery is in flight and its job is cancelled.
 // After a reset it may say so for a while of a delivery that is void.
 func (v View) IsCancelled(g op.GroupID, d op.DeliveryID) bool {
-	return v.m.ledger.cancelled.count > 0 && v.m.ledger.cancelled.has(keyValue{uint64(g), uint64(d)})
+	return v.m.ledger.cancelled.Len() > 0 && v.m.ledger.cancelled.Has(keyValue{uint64(g), uint64(d)})
 }
 
 // CancelledDeliveries returns the deliveries of a group, from one on, for which
 // IsCancelled holds, in rising order.
 func (v View) CancelledDeliveries(g op.GroupID, from op.DeliveryID) iter.Seq[op.DeliveryID] {
 	return func(yield func(op.DeliveryID) bool) {
-		for x := (keyValue{uint64(g), uint64(from)}); ; x.value++ {
+		for x := (keyValue{uint64(g), uint64(from)}); ; x.Value++ {
 			var ok bool
-			if x, ok = v.m.ledger.cancelled.ceiling(x); !ok || x.key != uint64(g) || !yield(op.DeliveryID(x.value)) {
+			if x, ok = v.m.ledger.cancelled.Ceiling(x); !ok || x.Key != uint64(g) || !yield(op.DeliveryID(x.Value)) {
 				return
 			}
 		}

@@ -46,7 +46,7 @@ type position [sectionCount]keyValue
 
 // skipFirsts moves past all jobs that were never delivered.
 func (at *position) skipFirsts() {
-	end := keyValue{key: math.MaxUint64}
+	end := keyValue{Key: math.MaxUint64}
 	at[sectionDelayed], at[sectionQueued], at[sectionHolding] = end, end, end
 }
 
@@ -79,7 +79,7 @@ func (q queue) candidates(s *subqueue, at *position, now op.LogMillis) (best [jo
 func (q queue) firstInOrder(s *subqueue, at *position, now op.LogMillis) (first candidate, wake op.LogMillis) {
 	// A job that was delivered stays the first until it is settled.
 	if p, ok := s.next(sectionDelivered, at[sectionDelivered]); ok {
-		switch e := q.entry(op.Sequence(p.value)); {
+		switch e := q.entry(op.Sequence(p.Value)); {
 		case e.state != DeliveryWaiting:
 			return first, never
 		case e.retryAt() > q.m.retryTimeAt(now):
@@ -100,10 +100,10 @@ func (q queue) firstInOrder(s *subqueue, at *position, now op.LogMillis) (first 
 		return first, wake
 	}
 	p, ok := s.next(sectionHolding, at[sectionHolding])
-	if !ok || !comesFirst(op.Sequence(p.value)) {
+	if !ok || !comesFirst(op.Sequence(p.Value)) {
 		return first, never
 	}
-	due := q.c.deferred.dueTime(op.Sequence(p.value))
+	due := q.c.deferred.dueTime(op.Sequence(p.Value))
 	if due > q.m.delayTimeAt(now) {
 		return candidate{}, q.m.logTimeOfDelay(due)
 	}
@@ -136,8 +136,8 @@ func (q queue) nextDelayed(s *subqueue, at *position, now op.LogMillis) (c candi
 }
 
 func (q queue) dueCandidate(in section, p keyValue, due delayTime) candidate {
-	tag, _ := q.tagOf(op.Sequence(p.value))
-	return candidate{op.Sequence(p.value), tag.priority, in, p.key, uint64(due)}
+	tag, _ := q.tagOf(op.Sequence(p.Value))
+	return candidate{op.Sequence(p.Value), tag.priority, in, p.Key, uint64(due)}
 }
 
 func (q queue) nextQueued(s *subqueue, at *position) candidate {
@@ -150,8 +150,8 @@ func (q queue) nextQueued(s *subqueue, at *position) candidate {
 		return candidate{}
 	}
 	r := s.runAt(p)
-	if p.key == from.key {
-		r.first = max(r.first, op.Sequence(from.value))
+	if p.Key == from.Key {
+		r.first = max(r.first, op.Sequence(from.Value))
 	}
-	return candidate{r.first, r.tag.priority, sectionQueued, p.key, uint64(r.first)}
+	return candidate{r.first, r.tag.priority, sectionQueued, p.Key, uint64(r.first)}
 }

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/mortarmq/mortarmq/internal/container"
 	"github.com/mortarmq/mortarmq/node/op"
 )
 
@@ -47,8 +48,8 @@ func (m *Machine) Check() error {
 	if live != m.groups.live || len(m.groups.byName) != live || memory != m.groups.memory {
 		return fmt.Errorf("machine: %d groups of %d bytes, %d of %d counted, %d names", live, memory, m.groups.live, m.groups.memory, len(m.groups.byName))
 	}
-	if entries != m.ledger.count {
-		return fmt.Errorf("machine: M6: %d entries in cursors, %d in the ledger", entries, m.ledger.count)
+	if entries != m.ledger.Len() {
+		return fmt.Errorf("machine: M6: %d entries in cursors, %d in the ledger", entries, m.ledger.Len())
 	}
 	if err := m.ledger.checkTexts(m.groups.byID); err != nil {
 		return err
@@ -74,7 +75,7 @@ func (m *Machine) Check() error {
 func (l *ledger) unfreed() (n int) {
 	for _, pages := range l.removed.queue {
 		for _, cursors := range pages {
-			for i := 0; cursors != nil && i < pageSize; i++ {
+			for i := 0; cursors != nil && i < container.PageSize; i++ {
 				n += int(cursors[i].count)
 			}
 		}
@@ -95,8 +96,8 @@ func (t *topicTable) check() error {
 		}
 		for dlq := range pair.partitions {
 			partitions := &pair.partitions[dlq]
-			for p := partitions.next(0); p != noPartition; p = partitions.next(p + 1) {
-				x := partitions.find(p)
+			for p := partitions.Next(0); p != noPartition; p = partitions.Next(p + 1) {
+				x := partitions.Find(p)
 				countersFit := x.purged <= x.last && x.plain <= uint64(x.last)
 				publishedToDLQ := dlq == 1 && (x.firstDedup != 0 || x.plain != 0)
 				if !countersFit || publishedToDLQ {
@@ -106,7 +107,7 @@ func (t *topicTable) check() error {
 		}
 	}
 	topicsCounted := live == t.live && live == len(t.byName)
-	slotsCounted := live+t.free.byAge.count == len(t.pairs)
+	slotsCounted := live+t.free.byAge.Len() == len(t.pairs)
 	if !topicsCounted || !slotsCounted || count != t.partitions {
 		return fmt.Errorf("machine: M2: %d topics with %d partitions, %d with %d counted, %d names", live, count, t.live, t.partitions, len(t.byName))
 	}
@@ -118,11 +119,11 @@ func (t *dedupTable) check(topics *topicTable, now op.LogMillis, version uint8) 
 		return err
 	}
 	n, runs, chunks, order, removed := 0, uint64(0), 0, uint64(0), 0
-	for w := t.oldest; w != 0; w = t.windows.at(w).newer {
-		win := t.windows.at(w)
+	for w := t.oldest; w != 0; w = t.windows.At(w).newer {
+		win := t.windows.At(w)
 		if !topics.hasWindow(win) {
 			removed++
-			for c := win.head; c != 0; c = t.chunks.at(c).next {
+			for c := win.head; c != 0; c = t.chunks.At(c).next {
 				chunks++
 			}
 			continue
@@ -136,9 +137,9 @@ func (t *dedupTable) check(topics *topicTable, now op.LogMillis, version uint8) 
 		}
 		order = win.order
 		covered := uint64(win.newest.count)
-		for c := win.head; c != 0; c = t.chunks.at(c).next {
+		for c := win.head; c != 0; c = t.chunks.At(c).next {
 			chunks++
-			ch := t.chunks.at(c)
+			ch := t.chunks.At(c)
 			for _, r := range ch.runs[ch.head:ch.end] {
 				runs++
 				covered += uint64(r.count)
@@ -153,11 +154,11 @@ func (t *dedupTable) check(topics *topicTable, now op.LogMillis, version uint8) 
 			return fmt.Errorf("machine: M4: window of %+v covers %d of %d", win.producerKey, covered, win.last)
 		}
 	}
-	windowsCounted := n == t.count && n+removed == len(t.index) && n+removed == t.windows.count
-	runsCounted := runs == t.runs && chunks == t.chunks.count
+	windowsCounted := n == t.count && n+removed == len(t.index) && n+removed == t.windows.Len()
+	runsCounted := runs == t.runs && chunks == t.chunks.Len()
 	if !windowsCounted || !runsCounted {
 		return fmt.Errorf("machine: M4: %d windows of %d, %d removed, %d found, %d runs of %d, %d chunks of %d",
-			n, t.count, removed, len(t.index), runs, t.runs, chunks, t.chunks.count)
+			n, t.count, removed, len(t.index), runs, t.runs, chunks, t.chunks.Len())
 	}
 	return nil
 }
@@ -166,14 +167,14 @@ func (t *dedupTable) check(topics *topicTable, now op.LogMillis, version uint8) 
 // the running count.
 func (t *dedupTable) checkShares() error {
 	want := map[uint32]uint64{}
-	for w := t.oldest; w != 0; w = t.windows.at(w).newer {
-		win := t.windows.at(w)
+	for w := t.oldest; w != 0; w = t.windows.At(w).newer {
+		win := t.windows.At(w)
 		if win.user == 0 {
 			continue
 		}
 		want[win.user] += dedupWindowCost
-		for c := win.head; c != 0; c = t.chunks.at(c).next {
-			want[win.user] += uint64(t.chunks.at(c).end-t.chunks.at(c).head) * runCost
+		for c := win.head; c != 0; c = t.chunks.At(c).next {
+			want[win.user] += uint64(t.chunks.At(c).end-t.chunks.At(c).head) * runCost
 		}
 	}
 	same := len(want) == len(t.shares)
@@ -189,8 +190,8 @@ func (t *dedupTable) checkShares() error {
 // checkMemory recomputes the group's memory and compares it with the running
 // count.
 func (g *group) checkMemory() error {
-	want := groupSize + uint64(cap(g.owners))*ownerRunSize + uint64(len(g.starts))*startSize + uint64(len(g.cursors.pages))*pointerSize
-	for _, page := range g.cursors.pages {
+	want := groupSize + uint64(cap(g.owners))*ownerRunSize + uint64(len(g.starts))*startSize + uint64(len(g.cursors.Pages()))*pointerSize
+	for _, page := range g.cursors.Pages() {
 		if page != nil {
 			want += cursorPageSize
 		}
@@ -286,8 +287,8 @@ func (m *Machine) checkCursor(g *group, p op.PartitionID, c *cursor) error {
 	}
 	count, dead := uint32(0), uint32(0)
 	prev, seq := uint32(0), op.Sequence(0)
-	for n := c.head; n != 0; n = m.ledger.at(n).next {
-		e := m.ledger.at(n)
+	for n := c.head; n != 0; n = m.ledger.At(n).next {
+		e := m.ledger.At(n)
 		inOrder := e.prev == prev && seq < e.seq && e.seq < c.next
 		belongsHere := e.group == g.id && e.partition == p
 		if !inOrder || !belongsHere || m.ledger.find(c, e.seq) != n {
@@ -298,7 +299,7 @@ func (m *Machine) checkCursor(g *group, p op.PartitionID, c *cursor) error {
 		}
 		if e.state == DeliveryDead {
 			dead++
-			if e.prevDead == 0 && c.dead.head != n || e.prevDead != 0 && m.ledger.at(e.prevDead).nextDead != n {
+			if e.prevDead == 0 && c.dead.head != n || e.prevDead != 0 && m.ledger.At(e.prevDead).nextDead != n {
 				return fail(6, fmt.Sprintf("dead entry %+v", *e))
 			}
 		}

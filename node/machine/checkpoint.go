@@ -89,8 +89,8 @@ func (m *Machine) BeginCheckpoint() {
 	c.ids = m.ids.freeze()
 	c.timetables = m.timetables.freeze()
 	c.active = [pieceKinds]bool{true, true}
-	c.windowAt, c.windowEnd = 1, m.dedup.windows.top()
-	c.entryAt, c.entryEnd = 1, m.ledger.top()
+	c.windowAt, c.windowEnd = 1, m.dedup.windows.Top()
+	c.entryAt, c.entryEnd = 1, m.ledger.Top()
 	// The walks scan whole slabs, which still hold items of topics and groups
 	// that were deleted earlier. Only count those removals here: walkLog and
 	// walkCursors free that many before they scan (sweep.go).
@@ -178,11 +178,11 @@ func (c *checkpoint) walkLog(m *Machine, b []byte, limit int) ([]byte, bool) {
 			continue
 		}
 		partitions := &t.partitions[dlq]
-		for c.partitionAt = partitions.next(c.partitionAt); c.partitionAt != noPartition; c.partitionAt = partitions.next(c.partitionAt + 1) {
+		for c.partitionAt = partitions.Next(c.partitionAt); c.partitionAt != noPartition; c.partitionAt = partitions.Next(c.partitionAt + 1) {
 			if !c.visit(b, limit) {
 				return b, false
 			}
-			p := partitions.find(c.partitionAt)
+			p := partitions.Find(c.partitionAt)
 			if p.saved == c.generation {
 				continue
 			}
@@ -201,13 +201,13 @@ func (c *checkpoint) walkLog(m *Machine, b []byte, limit int) ([]byte, bool) {
 		return b, false
 	}
 	for ; ; c.windowAt++ {
-		if c.windowAt = m.dedup.windows.next(c.windowAt, c.windowEnd); c.windowAt == c.windowEnd {
+		if c.windowAt = m.dedup.windows.Next(c.windowAt, c.windowEnd); c.windowAt == c.windowEnd {
 			return b, true
 		}
 		if !c.visit(b, limit) {
 			return b, false
 		}
-		w := m.dedup.windows.at(c.windowAt)
+		w := m.dedup.windows.At(c.windowAt)
 		if w.saved != c.generation {
 			w.saved = c.generation
 			b = m.dedup.appendWindow(b, w)
@@ -244,13 +244,13 @@ func (c *checkpoint) walkCursors(m *Machine, b []byte, limit int) ([]byte, bool)
 		return b, false
 	}
 	for ; ; c.entryAt++ {
-		if c.entryAt = m.ledger.next(c.entryAt, c.entryEnd); c.entryAt == c.entryEnd {
+		if c.entryAt = m.ledger.Next(c.entryAt, c.entryEnd); c.entryAt == c.entryEnd {
 			return b, true
 		}
 		if !c.visit(b, limit) {
 			return b, false
 		}
-		e := m.ledger.at(c.entryAt)
+		e := m.ledger.At(c.entryAt)
 		if e.saved != c.generation {
 			e.saved = c.generation
 			b = c.ledger.appendEntry(b, e)
@@ -271,7 +271,7 @@ func (c *checkpoint) visit(b []byte, limit int) bool {
 func (c *checkpoint) walkGroup(b []byte, g *group, at *op.PartitionID, limit int) ([]byte, bool) {
 	for ; ; *at++ {
 		if g.starts == nil { // a cursor without a page is then at the first message, and has no record
-			*at = g.cursors.next(*at)
+			*at = g.cursors.Next(*at)
 		}
 		if uint16(*at) >= g.partitions {
 			return b, true
@@ -279,7 +279,7 @@ func (c *checkpoint) walkGroup(b []byte, g *group, at *op.PartitionID, limit int
 		if !c.visit(b, limit) {
 			return b, false
 		}
-		cur := g.cursors.find(*at)
+		cur := g.cursors.Find(*at)
 		if cur == nil {
 			begin := g.newCursor(*at)
 			cur = &begin
@@ -356,7 +356,7 @@ func (c *checkpoint) savePartition(t *topicTable, key partitionKey, p *partition
 
 // saveWindow must be called before the dedup window w changes or is freed.
 func (c *checkpoint) saveWindow(t *dedupTable, w uint32) {
-	win := t.windows.at(w)
+	win := t.windows.At(w)
 	if !c.active[PieceLog] || win.saved == c.generation {
 		return
 	}

@@ -14,7 +14,7 @@ func (m *Machine) checkShared() error {
 			continue
 		}
 		sum := tally{tats: g.shared.limiters[limiterOfGroup].len() + g.shared.limiters[limiterOfKeys].len()}
-		for p := g.cursors.next(0); uint16(p) < g.partitions; p = g.cursors.next(p + 1) {
+		for p := g.cursors.Next(0); uint16(p) < g.partitions; p = g.cursors.Next(p + 1) {
 			q, what := m.View().Queue(g.id, p), ""
 			if g.shared.parks {
 				what = q.checkParking()
@@ -67,16 +67,16 @@ func (q queue) check() string {
 		if what := r.subqueue(s); what != "" {
 			return fmt.Sprintf("the subqueue of key %d %s", s.key, what)
 		}
-		known += s.jobs.count + int(s.running)
+		known += s.jobs.Len() + int(s.running)
 	}
 	for _, k := range r.byKey { // order-free: a sum
 		known -= k.pairs + int(k.running)
 	}
 
 	f := &r.found
-	leasesCounted := f.inFlight == q.inFlight.count && f.inFlight == q.byReceive.count
-	tagsCounted := f.tags == q.tags.count && f.tagged == q.tagged
-	waitingCounted := f.waiting == q.waiting.count && f.runs == q.runs && f.blocked == q.blocked && r.waits == q.waits
+	leasesCounted := f.inFlight == q.inFlight.Len() && f.inFlight == q.byReceive.Len()
+	tagsCounted := f.tags == q.tags.Len() && f.tagged == q.tagged
+	waitingCounted := f.waiting == q.waiting.Len() && f.runs == q.runs && f.blocked == q.blocked && r.waits == q.waits
 	if known != 0 || !leasesCounted || !tagsCounted || !waitingCounted {
 		return fmt.Sprintf("the index does not have what the cursor has: %+v", *f)
 	}
@@ -95,8 +95,8 @@ func (r *recount) of(key keyID) *keyRecount {
 func (r *recount) isOrdered(key keyID) bool { return r.g.shared.byKey && key >= keyFirst }
 
 func (r *recount) entries() string {
-	for n := r.c.head; n != 0; n = r.m.ledger.at(n).next {
-		e := r.m.ledger.at(n)
+	for n := r.c.head; n != 0; n = r.m.ledger.At(n).next {
+		e := r.m.ledger.At(n)
 		tag, tagged := r.tagOf(e.seq)
 		k, ordered := r.of(tag.key), r.isOrdered(tag.key)
 		if tagged {
@@ -109,7 +109,7 @@ func (r *recount) entries() string {
 		case DeliveryOut:
 			k.running++
 			r.found.inFlight++
-			if !r.inFlight.has(e.byTime()) || !r.byReceive.has(keyValue{uint64(e.receive()), uint64(e.seq)}) {
+			if !r.inFlight.Has(e.byTime()) || !r.byReceive.Has(keyValue{uint64(e.receive()), uint64(e.seq)}) {
 				return fmt.Sprintf("entry %d is not listed as in flight", e.seq)
 			}
 		case DeliveryWaiting:
@@ -117,7 +117,7 @@ func (r *recount) entries() string {
 			r.waits[levelOf(tag.priority)]++
 			if ordered && k.delivered {
 				r.found.blocked++
-			} else if r.found.waiting++; !r.waiting.has(e.byTime()) {
+			} else if r.found.waiting++; !r.waiting.Has(e.byTime()) {
 				return fmt.Sprintf("entry %d is not listed as waiting", e.seq)
 			}
 		case DeliveryDead:
@@ -132,8 +132,8 @@ func (r *recount) deferred() string {
 	if d == nil {
 		return ""
 	}
-	for p := range d.bySeq.from(0) {
-		tag, tagged := r.tagOf(op.Sequence(p.key))
+	for p := range d.bySeq.From(0) {
+		tag, tagged := r.tagOf(op.Sequence(p.Key))
 		k := r.of(tag.key)
 		k.delayed++
 		k.pairs++
@@ -147,7 +147,7 @@ func (r *recount) deferred() string {
 		}
 	}
 	before, jobs := op.Sequence(0), 0
-	for p := range d.runs.pairs.from(0) {
+	for p := range d.runs.pairs.From(0) {
 		run := runOf(p)
 		if run.first <= before || run.last >= r.c.next || d.dueSet.atOrAbove(run.first).Sequence <= run.last {
 			return fmt.Sprintf("the run from %d to %d overlaps", run.first, run.last)
@@ -168,7 +168,7 @@ func (r *recount) deferred() string {
 
 func (r *recount) subqueue(s *subqueue) string {
 	k := r.of(s.key)
-	if (keyRecount{s.running, s.retries, s.delayed, s.queued, s.jobs.count, k.delivered}) != *k {
+	if (keyRecount{s.running, s.retries, s.delayed, s.queued, s.jobs.Len(), k.delivered}) != *k {
 		return fmt.Sprintf("does not have %+v", *k)
 	}
 	if s.ordered && (k.delivered || r.firstIsOnHold(s)) {

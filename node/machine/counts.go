@@ -1,6 +1,9 @@
 package machine
 
-import "github.com/mortarmq/mortarmq/node/op"
+import (
+	"github.com/mortarmq/mortarmq/internal/container"
+	"github.com/mortarmq/mortarmq/node/op"
+)
 
 // Counts divides the unsettled messages of a shared group in one partition. The
 // sum of the first five is CursorView.Unsettled.
@@ -58,14 +61,14 @@ func (q *QueueView) unsettled() uint64 {
 
 func (q *QueueView) countDelivered(n *Counts, now op.LogMillis) {
 	l := q.l
-	q.m.work.Visit(1 + len(l.waiting.blocks)/blockMax)
-	n.InFlight = uint64(l.inFlight.count)
+	q.m.work.Visit(1 + len(l.waiting.Blocks())/container.BlockMax)
+	n.InFlight = uint64(l.inFlight.Len())
 	n.Dead = uint64(q.c.dead.count)
-	n.Retrying = uint64(l.waiting.countFrom(uint64(q.m.retryTimeAt(now)) + 1))
+	n.Retrying = uint64(l.waiting.CountFrom(uint64(q.m.retryTimeAt(now)) + 1))
 	n.Delayed = n.Retrying
 	n.Blocked = uint64(l.blocked)
 	if q.g.shared.parks {
-		n.Blocked = uint64(q.c.count) - n.InFlight - n.Dead - uint64(l.waiting.count)
+		n.Blocked = uint64(q.c.count) - n.InFlight - n.Dead - uint64(l.waiting.Len())
 	}
 	if d, ok := q.NextRetry(Delayed{}); ok && d.Due <= now {
 		n.noteReady(d.Sequence)
@@ -75,10 +78,10 @@ func (q *QueueView) countDelivered(n *Counts, now op.LogMillis) {
 // countDelayed counts the dueSet of the cursor.
 func (q *QueueView) countDelayed(n *Counts, now delayTime) {
 	d := q.c.deferred
-	q.m.work.Visit(2 * len(d.byDue.blocks) / blockMax)
-	parked := d.byDue.countFrom(uint64(dueBlocked))
+	q.m.work.Visit(2 * len(d.byDue.Blocks()) / container.BlockMax)
+	parked := d.byDue.CountFrom(uint64(dueBlocked))
 	n.Blocked += uint64(parked)
-	n.Delayed += uint64(d.byDue.countFrom(uint64(now)+1) - parked)
+	n.Delayed += uint64(d.byDue.CountFrom(uint64(now)+1) - parked)
 	if first, ok := d.after(dueMessage{Due: dueBlocked}); ok {
 		n.OldestBlocked = first.Sequence
 	}
@@ -93,7 +96,7 @@ const runsSeen = 64
 // findOldestQueued looks for the oldest ready and blocked jobs in the runs.
 func (q *QueueView) findOldestQueued(n *Counts) {
 	queue, seen, foundReady := q.queue(), 0, false
-	for p := range q.c.deferred.runs.pairs.from(0) {
+	for p := range q.c.deferred.runs.pairs.From(0) {
 		r := runOf(p)
 		s := queue.subqueues.find(r.tag.key)
 		_, delivered := s.next(sectionDelivered, keyValue{})
@@ -116,8 +119,8 @@ func (q *QueueView) findOldestQueued(n *Counts) {
 	}
 	// The ready ones are behind many blocked ones.
 	for kind := range jobKinds {
-		if first, ok := queue.subqueues.ready[kind].ceiling(keyValue{}); ok {
-			s := queue.subqueues.byKey[keyID(first.value)]
+		if first, ok := queue.subqueues.ready[kind].Ceiling(keyValue{}); ok {
+			s := queue.subqueues.byKey[keyID(first.Value)]
 			if _, delivered := s.next(sectionDelivered, keyValue{}); s.queued > 0 && !(s.ordered && delivered) {
 				n.noteReady(queue.nextQueued(s, &position{}).seq)
 			}
@@ -129,16 +132,16 @@ func (q *QueueView) findOldestQueued(n *Counts) {
 func (q *QueueView) countUnreached(n *Counts, now delayTime) {
 	next, ahead := q.c.next, q.firstUnreached()
 	if s := q.m.delays.pending[partitionKey{q.g.topic, q.part}]; s != nil {
-		q.m.work.Visit(len(s.bySeq.blocks) / blockMax)
-		n.Delayed += uint64(s.bySeq.countFrom(uint64(next))) - q.countCancelledDelays(s, now)
+		q.m.work.Visit(len(s.bySeq.Blocks()) / container.BlockMax)
+		n.Delayed += uint64(s.bySeq.CountFrom(uint64(next))) - q.countCancelledDelays(s, now)
 		visits := 0
-		for x := range s.byDue.from(0) {
-			if visits++; x.key > uint64(now) || visits > lagMax {
+		for x := range s.byDue.From(0) {
+			if visits++; x.Key > uint64(now) || visits > lagMax {
 				break
 			}
-			if x.value >= uint64(next) {
+			if x.Value >= uint64(next) {
 				n.Delayed--
-				ahead = min(ahead, op.Sequence(x.value))
+				ahead = min(ahead, op.Sequence(x.Value))
 			}
 		}
 		q.m.work.Visit(visits / pairsPerVisit)

@@ -3,6 +3,7 @@ package machine
 import (
 	"math"
 
+	"github.com/mortarmq/mortarmq/internal/container"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -48,7 +49,7 @@ type deadList struct{ head, tail, count uint32 }
 const (
 	groupSize       = 512 // with its name and maps
 	ownerRunSize    = 40
-	cursorPageSize  = 104 * pageSize
+	cursorPageSize  = 104 * container.PageSize
 	ledgerEntrySize = 72
 	startSize       = 8
 	indexSlotSize   = 4
@@ -81,7 +82,7 @@ func (g *group) newCursor(p op.PartitionID) cursor {
 
 // cursor returns a copy of the cursor of a partition.
 func (g *group) cursor(p op.PartitionID) cursor {
-	if c := g.cursors.find(p); c != nil {
+	if c := g.cursors.Find(p); c != nil {
 		return *c
 	}
 	return g.newCursor(p)
@@ -89,7 +90,7 @@ func (g *group) cursor(p op.PartitionID) cursor {
 
 // changeCursor returns the cursor of a partition, which is about to change.
 func (m *Machine) changeCursor(g *group, p op.PartitionID) *cursor {
-	c := g.cursors.find(p)
+	c := g.cursors.Find(p)
 	if c == nil {
 		c = m.addCursors(g, p)
 	}
@@ -100,10 +101,10 @@ func (m *Machine) changeCursor(g *group, p op.PartitionID) *cursor {
 
 // addCursors makes the cursors of a page, and returns that of p.
 func (m *Machine) addCursors(g *group, p op.PartitionID) *cursor {
-	if g.cursors.pages == nil {
-		m.groups.grow(g, uint64(pagesOf(g.partitions))*pointerSize)
+	if g.cursors.Pages() == nil {
+		m.groups.grow(g, uint64(container.PagesOf(g.partitions))*pointerSize)
 	}
-	page, first := g.cursors.add(p, g.partitions)
+	page, first := g.cursors.Add(p, g.partitions)
 	for i := range page {
 		at := first + op.PartitionID(i)
 		if uint16(at) < g.partitions {
@@ -155,10 +156,10 @@ func (m *Machine) deliver(o *op.Op, res *Result) {
 			}
 		} else {
 			n := m.ledger.find(c, seq)
-			if n == 0 || m.ledger.at(n).state == DeliveryDead {
+			if n == 0 || m.ledger.At(n).state == DeliveryDead {
 				continue
 			}
-			e = m.ledger.at(n)
+			e = m.ledger.At(n)
 			m.checkpoint.saveEntry(e)
 			c.retries++
 		}

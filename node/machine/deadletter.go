@@ -23,11 +23,11 @@ func (m *Machine) deadLetter(o *op.Op, res *Result) {
 		res.refuse(wire.CodeUnknownPartition, "the topic has fewer partitions")
 		return
 	}
-	n := m.findDead(g.cursors.find(o.Partition), o, res)
+	n := m.findDead(g.cursors.Find(o.Partition), o, res)
 	if n == 0 {
 		return
 	}
-	if m.ledger.at(n).marks&markCancelled != 0 { // its worker rejects it
+	if m.ledger.At(n).marks&markCancelled != 0 { // its worker rejects it
 		m.settleCancelled(g, o.Partition, o.Sequence, causeOf(wire.JobReasonCancelled))
 		res.Cancelled = true
 		return
@@ -42,7 +42,7 @@ func (m *Machine) deadLetter(o *op.Op, res *Result) {
 	}
 	c := m.changeCursor(g, o.Partition)
 	var name nameBuffer
-	died := m.deathOf(g, m.ledger.at(n), &name)
+	died := m.deathOf(g, m.ledger.At(n), &name)
 	if dlq != 0 {
 		c.dropped++
 		c.quarantined++
@@ -68,7 +68,7 @@ func (m *Machine) findDead(c *cursor, o *op.Op, res *Result) uint32 {
 		return n
 	}
 	n := m.ledger.find(c, o.Sequence)
-	if n == 0 || m.ledger.at(n).state != DeliveryDead || m.ledger.at(n).delivery != o.Delivery {
+	if n == 0 || m.ledger.At(n).state != DeliveryDead || m.ledger.At(n).delivery != o.Delivery {
 		res.refuse(wire.CodeUnknownDelivery, "the message is settled, or has not used up its attempts")
 		return 0
 	}

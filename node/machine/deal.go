@@ -31,7 +31,7 @@ func (m *Machine) leasedBy(g *group, s op.Step) uint32 {
 	if s.Action != op.ActionLease || uint16(s.Partition) >= g.partitions {
 		return 0
 	}
-	return m.ledger.find(g.cursors.find(s.Partition), s.Sequence)
+	return m.ledger.find(g.cursors.Find(s.Partition), s.Sequence)
 }
 
 // rejectSpent makes the jobs of a Deal that have used up their attempts wait
@@ -43,7 +43,7 @@ func (m *Machine) rejectSpent(g *group, o *op.Op) (rejected bool) {
 		if n == 0 {
 			continue
 		}
-		if e := m.ledger.at(n); e.state == DeliveryWaiting && e.retryAt() <= m.retryTime() && m.outOfAttempts(g, e) {
+		if e := m.ledger.At(n); e.state == DeliveryWaiting && e.retryAt() <= m.retryTime() && m.outOfAttempts(g, e) {
 			m.changeQueue(g, e.partition).reject(n, nil)
 			rejected = true
 		}

@@ -1,6 +1,7 @@
 package machine
 
 import (
+	"github.com/mortarmq/mortarmq/internal/container"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -55,8 +56,8 @@ type dedupWindow struct {
 // producerKey.life.
 type dedupTable struct {
 	index   map[producerKey]uint32
-	windows slab[dedupWindow]
-	chunks  slab[runChunk]
+	windows container.Slab[dedupWindow]
+	chunks  container.Slab[runChunk]
 	count   int               // windows
 	runs    uint64            // in the chunks of all windows
 	removed removals[uint32]  // first windows of deleted partitions
@@ -83,7 +84,7 @@ func (t *dedupTable) lookup(key producerKey, seq uint64) (w uint32, d DedupView)
 		}
 		return w, d
 	}
-	win := t.windows.at(w)
+	win := t.windows.At(w)
 	switch {
 	case seq > win.last:
 		if seq-win.last > 1 {
@@ -106,8 +107,8 @@ func (t *dedupTable) find(win *dedupWindow, back uint64) (op.Sequence, op.Epoch)
 	// The chunks are ordered oldest first. forward is the number of covered
 	// sequences before the wanted one.
 	forward := uint64(win.covered) - 1 - back
-	for c := win.head; c != 0; c = t.chunks.at(c).next {
-		ch := t.chunks.at(c)
+	for c := win.head; c != 0; c = t.chunks.At(c).next {
+		ch := t.chunks.At(c)
 		for _, r := range ch.runs[ch.head:ch.end] {
 			if forward < uint64(r.count) {
 				return r.at(forward), r.epoch
@@ -131,7 +132,7 @@ func (t *dedupTable) fits(w uint32, next run, s *op.Settings) bool {
 	if w == 0 {
 		return t.cost()+dedupWindowCost <= budget
 	}
-	return t.windows.at(w).newest.joins(next) || t.cost()+runCost <= 2*budget
+	return t.windows.At(w).newest.joins(next) || t.cost()+runCost <= 2*budget
 }
 
 // accept records that the op's producer sequence became the record of r, which
@@ -139,7 +140,7 @@ func (t *dedupTable) fits(w uint32, next run, s *op.Settings) bool {
 func (t *dedupTable) accept(p *partition, w uint32, o *op.Op, r run, now op.LogMillis) {
 	if w == 0 {
 		var win *dedupWindow
-		w, win = t.windows.get()
+		w, win = t.windows.Get()
 		*win = dedupWindow{producerKey: t.topics.producerKey(o.ProducerID, o.Topic, o.Partition), user: o.User, saved: t.checkpoint.generation}
 		t.index[win.producerKey] = w
 		t.addToShare(win.user, dedupWindowCost)
@@ -148,7 +149,7 @@ func (t *dedupTable) accept(p *partition, w uint32, o *op.Op, r run, now op.LogM
 		t.checkpoint.saveWindow(t, w)
 		t.unlinkOrder(w)
 	}
-	win, runs := t.windows.at(w), t.runs
+	win, runs := t.windows.At(w), t.runs
 	if win.newest.joins(r) {
 		win.newest.count++
 	} else {
@@ -172,14 +173,14 @@ func (t *dedupTable) accept(p *partition, w uint32, o *op.Op, r run, now op.LogM
 // remove forgets a producer of p.
 func (t *dedupTable) remove(p *partition, w uint32) {
 	t.checkpoint.saveWindow(t, w)
-	win := t.windows.at(w)
+	win := t.windows.At(w)
 	if win.prev != 0 {
-		t.windows.at(win.prev).next = win.next
+		t.windows.At(win.prev).next = win.next
 	} else {
 		p.firstDedup = win.next
 	}
 	if win.next != 0 {
-		t.windows.at(win.next).prev = win.prev
+		t.windows.At(win.next).prev = win.prev
 	}
 	_, runs := t.free(w)
 	t.count--
@@ -200,18 +201,18 @@ func (t *dedupTable) removeAll(p *partition) {
 // free frees a window that is in no list of a partition any more. It returns
 // how many chunks and runs in them it had.
 func (t *dedupTable) free(w uint32) (chunks int, runs uint32) {
-	win := t.windows.at(w)
+	win := t.windows.At(w)
 	for c := win.head; c != 0; chunks++ {
-		ch := t.chunks.at(c)
+		ch := t.chunks.At(c)
 		next := ch.next
 		runs += uint32(ch.end - ch.head)
-		t.chunks.put(c)
+		t.chunks.Put(c)
 		c = next
 	}
 	t.addToShare(win.user, -dedupWindowCost-int64(runs)*runCost)
 	t.unlinkOrder(w)
 	delete(t.index, win.producerKey)
-	t.windows.put(w)
+	t.windows.Put(w)
 	return chunks, runs
 }
 
@@ -219,20 +220,20 @@ func (t *dedupTable) free(w uint32) (chunks int, runs uint32) {
 func (t *dedupTable) link(p *partition, w uint32) {
 	t.count++
 	p.windows++
-	win := t.windows.at(w)
+	win := t.windows.At(w)
 	win.prev, win.next = 0, p.firstDedup
 	if p.firstDedup != 0 {
-		t.windows.at(p.firstDedup).prev = w
+		t.windows.At(p.firstDedup).prev = w
 	}
 	p.firstDedup = w
 }
 
 // linkOrder makes w the newest.
 func (t *dedupTable) linkOrder(w uint32) {
-	win := t.windows.at(w)
+	win := t.windows.At(w)
 	win.older, win.newer = t.newest, 0
 	if t.newest != 0 {
-		t.windows.at(t.newest).newer = w
+		t.windows.At(t.newest).newer = w
 	} else {
 		t.oldest = w
 	}
@@ -240,14 +241,14 @@ func (t *dedupTable) linkOrder(w uint32) {
 }
 
 func (t *dedupTable) unlinkOrder(w uint32) {
-	win := t.windows.at(w)
+	win := t.windows.At(w)
 	if win.older != 0 {
-		t.windows.at(win.older).newer = win.newer
+		t.windows.At(win.older).newer = win.newer
 	} else {
 		t.oldest = win.newer
 	}
 	if win.newer != 0 {
-		t.windows.at(win.newer).older = win.older
+		t.windows.At(win.newer).older = win.older
 	} else {
 		t.newest = win.older
 	}
@@ -261,8 +262,8 @@ func (m *Machine) forgetCandidates(now op.LogMillis, yield func(ProducerView) bo
 	if !m.dedupIsTight() {
 		return
 	}
-	for n := t.oldest; n != 0; n = t.windows.at(n).newer {
-		w := t.windows.at(n)
+	for n := t.oldest; n != 0; n = t.windows.At(n).newer {
+		w := t.windows.At(n)
 		if now < w.active+ForgetIdleMillis {
 			return
 		}
@@ -279,7 +280,7 @@ func (m *Machine) forgetCandidates(now op.LogMillis, yield func(ProducerView) bo
 // again.
 func (m *Machine) forgetProducer(o *op.Op, res *Result) {
 	w := m.dedup.index[m.topics.producerKey(o.ProducerID, o.Topic, o.Partition)]
-	if t, _ := m.topics.find(o.Topic); t == nil || w == 0 || m.logTime < m.dedup.windows.at(w).active+ForgetIdleMillis {
+	if t, _ := m.topics.find(o.Topic); t == nil || w == 0 || m.logTime < m.dedup.windows.At(w).active+ForgetIdleMillis {
 		res.refuse(wire.CodeSeqExpired, "the producer was already forgotten, or is active")
 		return
 	}

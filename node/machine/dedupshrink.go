@@ -45,12 +45,12 @@ func (v View) NextToShrink(place uint32, most int, now op.LogMillis, o *op.Op) (
 	if v.m.settings.Version < op.VersionFourth || t.runs == 0 || !v.m.dedupIsTight() {
 		return 0, false
 	}
-	end := t.windows.top()
+	end := t.windows.Top()
 	for place = max(place, 1); most > 0; most-- {
-		if place = t.windows.next(min(place, end), end); place == end {
+		if place = t.windows.Next(min(place, end), end); place == end {
 			return 0, false
 		}
-		win := t.windows.at(place)
+		win := t.windows.At(place)
 		place++
 		v.m.work.Visit(1)
 		young := win.young.at(win.active, now)
@@ -73,7 +73,7 @@ func (m *Machine) shrinkWindow(o *op.Op, res *Result) {
 		return
 	}
 	t.checkpoint.saveWindow(t, w)
-	p, win, runs := m.topics.partition(partitionKey{o.Topic, o.Partition}), t.windows.at(w), t.runs
+	p, win, runs := m.topics.partition(partitionKey{o.Topic, o.Partition}), t.windows.At(w), t.runs
 	for win.covered > 1 && win.last-uint64(win.covered) < o.ShrinksUpTo() {
 		t.dropOldest(p, win)
 		res.Count++

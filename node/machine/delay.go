@@ -30,15 +30,15 @@ type dueSet struct {
 }
 
 func (s *dueSet) add(d dueMessage) {
-	s.bySeq.add(keyValue{uint64(d.Sequence), uint64(d.Due)})
-	s.byDue.add(keyValue{uint64(d.Due), uint64(d.Sequence)})
+	s.bySeq.Add(keyValue{uint64(d.Sequence), uint64(d.Due)})
+	s.byDue.Add(keyValue{uint64(d.Due), uint64(d.Sequence)})
 }
 
 func (s *dueSet) remove(d dueMessage) {
-	s.bySeq.remove(keyValue{uint64(d.Sequence), uint64(d.Due)})
-	s.byDue.remove(keyValue{uint64(d.Due), uint64(d.Sequence)})
+	s.bySeq.Remove(keyValue{uint64(d.Sequence), uint64(d.Due)})
+	s.byDue.Remove(keyValue{uint64(d.Due), uint64(d.Sequence)})
 	if p, ok := s.timeOf(d.Sequence); ok {
-		s.times.remove(p)
+		s.times.Remove(p)
 	}
 }
 
@@ -55,8 +55,8 @@ func (s *dueSet) dueTime(seq op.Sequence) delayTime {
 	if s == nil {
 		return 0
 	}
-	if p, ok := s.bySeq.ceiling(keyValue{key: uint64(seq)}); ok && p.key == uint64(seq) {
-		return delayTime(p.value)
+	if p, ok := s.bySeq.Ceiling(keyValue{Key: uint64(seq)}); ok && p.Key == uint64(seq) {
+		return delayTime(p.Value)
 	}
 	return 0
 }
@@ -67,28 +67,28 @@ func (s *dueSet) isFreed(seq op.Sequence) bool { return seq < s.lowest().Sequenc
 
 // earliest returns the message that is due first. s is not empty.
 func (s *dueSet) earliest() dueMessage {
-	p := s.byDue.first()
-	return dueMessage{op.Sequence(p.value), delayTime(p.key)}
+	p := s.byDue.First()
+	return dueMessage{op.Sequence(p.Value), delayTime(p.Key)}
 }
 
 // lowest returns the message with the lowest sequence. s is not empty.
 func (s *dueSet) lowest() dueMessage {
-	p := s.bySeq.first()
-	return dueMessage{op.Sequence(p.key), delayTime(p.value)}
+	p := s.bySeq.First()
+	return dueMessage{op.Sequence(p.Key), delayTime(p.Value)}
 }
 
 // after returns the message that follows d by due time, and then by sequence.
 func (s *dueSet) after(d dueMessage) (dueMessage, bool) {
-	p, ok := s.byDue.ceiling(keyValue{uint64(d.Due), uint64(d.Sequence) + 1})
-	return dueMessage{op.Sequence(p.value), delayTime(p.key)}, ok
+	p, ok := s.byDue.Ceiling(keyValue{uint64(d.Due), uint64(d.Sequence) + 1})
+	return dueMessage{op.Sequence(p.Value), delayTime(p.Key)}, ok
 }
 
 // atOrAbove returns the first message from a sequence on. If there is none, or
 // s is nil, its sequence is above all others.
 func (s *dueSet) atOrAbove(seq op.Sequence) dueMessage {
 	if s != nil {
-		if p, ok := s.bySeq.ceiling(keyValue{key: uint64(seq)}); ok {
-			return dueMessage{op.Sequence(p.key), delayTime(p.value)}
+		if p, ok := s.bySeq.Ceiling(keyValue{Key: uint64(seq)}); ok {
+			return dueMessage{op.Sequence(p.Key), delayTime(p.Value)}
 		}
 	}
 	return dueMessage{Sequence: math.MaxUint64}
@@ -121,7 +121,7 @@ func (s *dueSet) front(key partitionKey) keyValue {
 
 // partitionOf returns the partition of a pair in fronts.
 func partitionOf(front keyValue) partitionKey {
-	return partitionKey{op.TopicID(front.value >> 16), op.PartitionID(front.value)}
+	return partitionKey{op.TopicID(front.Value >> 16), op.PartitionID(front.Value)}
 }
 
 func (t *delayTable) add(key partitionKey, d dueMessage) {
@@ -131,12 +131,12 @@ func (t *delayTable) add(key partitionKey, d dueMessage) {
 		s = &dueSet{}
 		t.pending[key] = s
 	} else if isFront {
-		t.fronts.remove(s.front(key))
+		t.fronts.Remove(s.front(key))
 	}
 	s.add(d)
 	t.count++
 	if isFront {
-		t.fronts.add(s.front(key))
+		t.fronts.Add(s.front(key))
 	}
 }
 
@@ -144,8 +144,8 @@ func (t *delayTable) add(key partitionKey, d dueMessage) {
 func (t *delayTable) removeAll(key partitionKey) {
 	t.history.take(key)
 	if s := t.pending[key]; s != nil {
-		t.fronts.remove(s.front(key))
-		t.count -= s.bySeq.count
+		t.fronts.Remove(s.front(key))
+		t.count -= s.bySeq.Len()
 		delete(t.pending, key)
 	}
 }
@@ -158,13 +158,13 @@ func (t *delayTable) sweep(topics *topicTable, now delayTime, left *int) (more b
 	if t.history.sweep(topics, now, left) || t.sweepFreed(left) {
 		return true
 	}
-	for t.count > 0 && t.fronts.first().key <= uint64(now) {
+	for t.count > 0 && t.fronts.First().Key <= uint64(now) {
 		if *left <= 0 {
 			return true
 		}
-		key := partitionOf(t.fronts.first())
+		key := partitionOf(t.fronts.First())
 		s := t.pending[key]
-		t.fronts.remove(s.front(key))
+		t.fronts.Remove(s.front(key))
 		t.moveToHistory(topics, key, now, left)
 		t.putBack(key, s)
 	}
@@ -175,7 +175,7 @@ func (t *delayTable) sweep(topics *topicTable, now delayTime, left *int) (more b
 // left. The dueSet is not in fronts.
 func (t *delayTable) moveToHistory(topics *topicTable, key partitionKey, now delayTime, left *int) {
 	s, past, trimmed := t.pending[key], t.history.take(key), topics.front(key).trimmed
-	for ; *left > 0 && s.bySeq.count > 0 && s.earliest().Due <= now; *left -= 2 {
+	for ; *left > 0 && s.bySeq.Len() > 0 && s.earliest().Due <= now; *left -= 2 {
 		d := s.earliest()
 		if !s.isFreed(d.Sequence) {
 			t.count--
@@ -190,10 +190,10 @@ func (t *delayTable) moveToHistory(topics *topicTable, key partitionKey, now del
 
 // putBack puts a changed dueSet into fronts again, or drops an empty one.
 func (t *delayTable) putBack(key partitionKey, s *dueSet) {
-	if s.bySeq.count == 0 {
+	if s.bySeq.Len() == 0 {
 		delete(t.pending, key)
 	} else {
-		t.fronts.add(s.front(key))
+		t.fronts.Add(s.front(key))
 	}
 }
 
@@ -208,7 +208,7 @@ func (m *Machine) delay(o *op.Op, res *Result) {
 	res.Due = m.logTimeOfDelay(due)
 	m.delays.add(key, dueMessage{res.Sequence, due})
 	if o.At != 0 {
-		m.delays.pending[key].times.add(keyValue{uint64(res.Sequence), o.At})
+		m.delays.pending[key].times.Add(keyValue{uint64(res.Sequence), o.At})
 	}
 }
 
@@ -229,7 +229,7 @@ func (d *deferred) len() int {
 	if d == nil {
 		return 0
 	}
-	return d.bySeq.count + d.runs.jobs
+	return d.bySeq.Len() + d.runs.jobs
 }
 
 // delayed returns the number of messages in the dueSet. d may be nil.
@@ -237,7 +237,7 @@ func (d *deferred) delayed() int {
 	if d == nil {
 		return 0
 	}
-	return d.bySeq.count
+	return d.bySeq.Len()
 }
 
 // has reports whether a message is deferred. d may be nil.
@@ -259,7 +259,7 @@ func (d *deferred) lowest() dueMessage { return d.atOrAbove(0) }
 
 // hasEntriesFrom reports whether entries has all from a sequence on.
 func (d *deferred) hasEntriesFrom(seq op.Sequence) bool {
-	return seq >= d.lowest().Sequence || d.entries.count > 0 && uint64(seq) >= d.entries.first().key
+	return seq >= d.lowest().Sequence || d.entries.Len() > 0 && uint64(seq) >= d.entries.First().Key
 }
 
 // deferRun moves a cursor past messages that were not due when the leader

@@ -1,9 +1,7 @@
 package machine
 
 import (
-	"maps"
 	"math/rand/v2"
-	"slices"
 	"testing"
 
 	"github.com/mortarmq/mortarmq/node/op"
@@ -12,50 +10,6 @@ import (
 
 func delayedOp(t op.TopicID, millis uint32) op.Op {
 	return op.Op{Kind: op.KindPublish, Flags: op.FlagDelay, Topic: t, DelayMillis: millis}
-}
-
-// Goal: a pairSet is a sorted list while it grows and shrinks, its memory
-// shrinks with it, and what was frozen stays as it was.
-func TestPairSet(t *testing.T) {
-	r := rand.New(rand.NewPCG(1, 2))
-	var s pairSet
-	var want []keyValue
-	has := map[uint64]bool{}
-	for round := range 60 {
-		frozen := pairSet{blocks: s.freeze()}
-		for range 1000 {
-			switch key := r.Uint64N(4000); {
-			case round >= 30 || round < 10 && r.IntN(3) == 0:
-				s.remove(keyValue{key, 7})
-				delete(has, key)
-			case !has[key]:
-				s.add(keyValue{key, 7})
-				has[key] = true
-			}
-		}
-		if !slices.Equal(slices.Collect(frozen.from(0)), want) {
-			t.Fatalf("round %d: frozen blocks have changed", round)
-		}
-		keys, key, room := slices.Sorted(maps.Keys(has)), r.Uint64N(4000), 0
-		want = want[:0]
-		for _, k := range keys {
-			want = append(want, keyValue{k, 7})
-		}
-		below, _ := slices.BinarySearch(keys, key)
-		gap := key
-		for has[gap] {
-			gap++
-		}
-		if !slices.Equal(slices.Collect(s.from(key)), want[below:]) || s.countFrom(key) != len(keys)-below || s.gap(key) != gap {
-			t.Fatalf("round %d, from %d: %d of %d, gap %d", round, key, s.countFrom(key), s.count, s.gap(key))
-		}
-		for _, b := range s.blocks {
-			room += cap(b.pairs)
-		}
-		if room > 3*s.count+blockMax || len(s.blocks) > 2+s.count/(blockMax/8) {
-			t.Fatalf("round %d: %d pairs in %d blocks for %d", round, s.count, len(s.blocks), room)
-		}
-	}
 }
 
 // Goal: a message that is delayed for 30 days holds the floor, and those behind
@@ -81,7 +35,7 @@ func TestDelayHoldsOnlyItself(t *testing.T) {
 		l.m.Sweep()
 	}
 	delayed, deferred := l.v.Delays()
-	if c := l.cursor(g, 0); delayed != 1 || deferred != 1 || l.m.ledger.count != 0 || c.Floor != 0 || c.Unsettled != 1 || c.Retries != 0 || l.v.Settled(g, 0, 1) {
+	if c := l.cursor(g, 0); delayed != 1 || deferred != 1 || l.m.ledger.Len() != 0 || c.Floor != 0 || c.Unsettled != 1 || c.Retries != 0 || l.v.Settled(g, 0, 1) {
 		t.Fatalf("%d delayed, %d deferred: %+v", delayed, deferred, c)
 	}
 	l.must(op.Op{Kind: op.KindLeave, Group: g, Member: member})

@@ -3,6 +3,7 @@ package machine
 import (
 	"fmt"
 
+	"github.com/mortarmq/mortarmq/internal/container"
 	"github.com/mortarmq/mortarmq/node/op"
 )
 
@@ -12,7 +13,7 @@ type frozenSet struct {
 	tag       byte
 	id        uint16 // of the topic or the group
 	partition op.PartitionID
-	blocks    []pairBlock
+	blocks    []container.PairBlock
 }
 
 // pairsPerVisit is how many consecutive pairs count as one visit of the meter.
@@ -20,8 +21,8 @@ const pairsPerVisit = 3
 
 // freeze adds a set to the checkpoint.
 func (c *checkpoint) freeze(kind PieceKind, tag byte, id uint16, p op.PartitionID, s *pairSet) {
-	if s.count > 0 {
-		c.frozen[kind] = append(c.frozen[kind], frozenSet{tag, id, p, s.freeze()})
+	if s.Len() > 0 {
+		c.frozen[kind] = append(c.frozen[kind], frozenSet{tag, id, p, s.Freeze()})
 	}
 }
 
@@ -40,8 +41,8 @@ func (c *checkpoint) freezeDueTimes(key partitionKey) {
 func (c *checkpoint) walkFrozen(kind PieceKind, b []byte, limit int) []byte {
 	for len(c.frozen[kind]) > 0 && c.visit(b, limit) {
 		f := &c.frozen[kind][0]
-		b = appendPairs(b, f.tag, f.id, f.partition, f.blocks[0].pairs)
-		c.left -= len(f.blocks[0].pairs) / pairsPerVisit
+		b = appendPairs(b, f.tag, f.id, f.partition, f.blocks[0].Pairs)
+		c.left -= len(f.blocks[0].Pairs) / pairsPerVisit
 		c.counts[kind][1]++
 		if f.blocks = f.blocks[1:]; len(f.blocks) == 0 {
 			*f, c.frozen[kind] = frozenSet{}, c.frozen[kind][1:]
@@ -54,7 +55,7 @@ func appendPairs(b []byte, tag byte, id uint16, p op.PartitionID, pairs []keyVal
 	b, at := beginRecord(b, tag)
 	b = putU16(putU16(b, id), uint16(p))
 	for _, x := range pairs {
-		b = putU64(putU64(b, x.key), x.value)
+		b = putU64(putU64(b, x.Key), x.Value)
 	}
 	return endRecord(b, at)
 }
@@ -65,9 +66,9 @@ func (s *dueSet) digest(b []byte, after delayTime) []byte {
 	if s == nil {
 		return b
 	}
-	for x := range s.byDue.from(uint64(after) + 1) {
-		if !s.isFreed(op.Sequence(x.value)) {
-			b = putU64(putU64(b, x.key), x.value)
+	for x := range s.byDue.From(uint64(after) + 1) {
+		if !s.isFreed(op.Sequence(x.Value)) {
+			b = putU64(putU64(b, x.Key), x.Value)
 		}
 	}
 	return b
@@ -114,18 +115,18 @@ func (l *loader) deferred(r *reader) error {
 // the same ones in both orders.
 func (s *dueSet) isValid(last op.Sequence) bool {
 	n, before := 0, uint64(0)
-	for x := range s.bySeq.from(0) {
-		want := keyValue{x.value, x.key}
-		if got, _ := s.byDue.ceiling(want); got != want || x.key <= before || x.key > uint64(last) {
+	for x := range s.bySeq.From(0) {
+		want := keyValue{x.Value, x.Key}
+		if got, _ := s.byDue.Ceiling(want); got != want || x.Key <= before || x.Key > uint64(last) {
 			return false
 		}
-		n, before = n+1, x.key
+		n, before = n+1, x.Key
 	}
-	if n == 0 || n != s.bySeq.count {
+	if n == 0 || n != s.bySeq.Len() {
 		return false
 	}
-	for x := range s.byDue.from(0) {
-		if !s.isFreed(op.Sequence(x.value)) {
+	for x := range s.byDue.From(0) {
+		if !s.isFreed(op.Sequence(x.Value)) {
 			n--
 		}
 	}
@@ -136,27 +137,27 @@ func (s *dueSet) isValid(last op.Sequence) bool {
 func (m *Machine) checkDelays() error {
 	t := &m.delays
 	count, deferred := 0, 0
-	for front := range t.fronts.from(0) {
+	for front := range t.fronts.From(0) {
 		key := partitionOf(front)
 		s := t.pending[key]
 		if s == nil || !s.isValid(m.topics.lastSeq(key.topic, key.partition)) || s.front(key) != front {
 			return fmt.Errorf("machine: M12: the delayed messages of %+v", key)
 		}
-		count += s.bySeq.count
+		count += s.bySeq.Len()
 	}
 	for _, g := range m.groups.byID {
 		if g == nil {
 			continue
 		}
-		for p := g.cursors.next(0); p != noPartition; p = g.cursors.next(p + 1) {
-			c := g.cursors.find(p)
+		for p := g.cursors.Next(0); p != noPartition; p = g.cursors.Next(p + 1) {
+			c := g.cursors.Find(p)
 			if c.deferred != nil && !m.ledger.fitsDeferred(c) {
 				return fmt.Errorf("machine: M12: the deferred messages of group %d partition %d", g.id, p)
 			}
 			deferred += c.deferred.delayed()
 		}
 	}
-	if count != t.count || deferred != t.deferred || t.fronts.count != len(t.pending) {
+	if count != t.count || deferred != t.deferred || t.fronts.Len() != len(t.pending) {
 		return fmt.Errorf("machine: M12: %d delayed and %d deferred messages, %d and %d counted", count, deferred, t.count, t.deferred)
 	}
 	return t.history.check(&m.topics)
@@ -165,15 +166,15 @@ func (m *Machine) checkDelays() error {
 // check verifies the invariant of the history.
 func (h *dueHistory) check(topics *topicTable) error {
 	count := 0
-	for size := range h.sizes.from(0) {
+	for size := range h.sizes.From(0) {
 		key := partitionOf(size)
 		s := h.of(key)
-		if s == nil || !s.isValid(topics.lastSeq(key.topic, key.partition)) || uint64(s.bySeq.count) != ^size.key {
+		if s == nil || !s.isValid(topics.lastSeq(key.topic, key.partition)) || uint64(s.bySeq.Len()) != ^size.Key {
 			return fmt.Errorf("machine: M12: the past due times of %+v", key)
 		}
-		count += s.bySeq.count
+		count += s.bySeq.Len()
 	}
-	if count != h.count || h.sizes.count != len(h.past) {
+	if count != h.count || h.sizes.Len() != len(h.past) {
 		return fmt.Errorf("machine: M12: %d past due times, %d counted", count, h.count)
 	}
 	return nil
@@ -186,10 +187,10 @@ func (l *ledger) fitsDeferred(c *cursor) bool {
 	if d.len() == 0 || d.delayed() > 0 && !d.isValid(c.next-1) {
 		return false
 	}
-	for n := c.head; n != 0; n = l.at(n).next {
-		seq := l.at(n).seq
+	for n := c.head; n != 0; n = l.At(n).next {
+		seq := l.At(n).seq
 		want := keyValue{uint64(seq), uint64(n)}
-		got, _ := d.entries.ceiling(want)
+		got, _ := d.entries.Ceiling(want)
 		if d.has(seq) || got != want && seq > d.lowest().Sequence {
 			return false
 		}
@@ -197,5 +198,5 @@ func (l *ledger) fitsDeferred(c *cursor) bool {
 			known++
 		}
 	}
-	return known == d.entries.count
+	return known == d.entries.Len()
 }

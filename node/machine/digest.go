@@ -25,8 +25,8 @@ func (m *Machine) Digest() (d [16]byte) {
 			continue
 		}
 		partitions := &t.partitions[dlq]
-		for p := partitions.next(0); p != noPartition; p = partitions.next(p + 1) {
-			if part := partitions.find(p); part.last > 0 {
+		for p := partitions.Next(0); p != noPartition; p = partitions.Next(p + 1) {
+			if part := partitions.Find(p); part.last > 0 {
 				b = m.topics.appendPartition(b, partitionKey{id, p}, part)
 				b = m.delays.pending[partitionKey{id, p}].digest(b, m.delayTime())
 				b = m.delays.pending[partitionKey{id, p}].digestTimes(b, m.delayTime())
@@ -34,8 +34,8 @@ func (m *Machine) Digest() (d [16]byte) {
 			}
 		}
 	}
-	for w := m.dedup.oldest; w != 0; w = m.dedup.windows.at(w).newer {
-		win := m.dedup.windows.at(w)
+	for w := m.dedup.oldest; w != 0; w = m.dedup.windows.At(w).newer {
+		win := m.dedup.windows.At(w)
 		if !m.topics.hasWindow(win) { // it is being freed
 			continue
 		}
@@ -64,15 +64,15 @@ func (m *Machine) Digest() (d [16]byte) {
 				b = l.keys.digest(b, 0)
 			}
 			for _, s := range tables.sets {
-				for x := range s.pairs.from(0) {
-					b = putU64(putU64(b, x.key), x.value)
+				for x := range s.pairs.From(0) {
+					b = putU64(putU64(b, x.Key), x.Value)
 					flush(1 << 16)
 				}
 			}
 			b = tables.flush(b)
 			flush(1 << 16)
-			for n := c.head; n != 0; n = m.ledger.at(n).next {
-				b = m.ledger.appendEntry(b, m.ledger.at(n))
+			for n := c.head; n != 0; n = m.ledger.At(n).next {
+				b = m.ledger.appendEntry(b, m.ledger.At(n))
 				flush(1 << 16)
 			}
 		}

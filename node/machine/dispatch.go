@@ -47,10 +47,10 @@ func (q queue) step(s *op.Step, id op.DeliveryID) bool {
 		return s.Action == op.ActionLease && q.lease(s, id)
 	case op.ActionRenew:
 		n := q.m.ledger.find(c, seq)
-		if n == 0 || !q.m.ledger.at(n).isLeasedTo(s.Receive) {
+		if n == 0 || !q.m.ledger.At(n).isLeasedTo(s.Receive) {
 			return false
 		}
-		e := q.m.ledger.at(n)
+		e := q.m.ledger.At(n)
 		q.setDeadline(e, s.LeaseMillis)
 		e.marks |= markRepeated
 		return true
@@ -93,7 +93,7 @@ func (q queue) lease(s *op.Step, id op.DeliveryID) bool {
 	}
 	if s.Sequence != q.c.next {
 		if n := q.m.ledger.find(q.c, s.Sequence); n != 0 {
-			return q.leaseAgain(q.m.ledger.at(n), s, id)
+			return q.leaseAgain(q.m.ledger.At(n), s, id)
 		}
 	}
 	return q.leaseFirst(s, id)
@@ -210,7 +210,7 @@ func (q queue) mayStartFirst(job *undelivered, receive op.ReceiveID) bool {
 	s := q.subqueues.find(key)
 	// The first run either has the job, or lies behind it.
 	if first, ok := s.next(sectionQueued, keyValue{}); ok {
-		if end := op.Sequence(first.value); end < seq || job.inRun && job.run.first < seq {
+		if end := op.Sequence(first.Value); end < seq || job.inRun && job.run.first < seq {
 			return false
 		}
 	}

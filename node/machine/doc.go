@@ -78,7 +78,7 @@
 // # Memory
 //
 // A partition takes memory from its first record on, and a cursor from the
-// first delivery on (paged.go). The owners of a group are a few runs of
+// first delivery on. The owners of a group are a few runs of
 // partitions (owners.go). So neither a topic without messages nor an idle group
 // costs more if it has more partitions.
 //

@@ -58,17 +58,17 @@ func (h *dueHistory) take(key partitionKey) *pastDueSet {
 	if s == nil {
 		return &pastDueSet{}
 	}
-	h.sizes.remove(key.pair(^uint64(s.bySeq.count)))
-	h.count -= s.bySeq.count
+	h.sizes.Remove(key.pair(^uint64(s.bySeq.Len())))
+	h.count -= s.bySeq.Len()
 	delete(h.past, key)
 	return s
 }
 
 // put puts back what take has returned.
 func (h *dueHistory) put(key partitionKey, s *pastDueSet) {
-	if s.bySeq.count > 0 {
-		h.sizes.add(key.pair(^uint64(s.bySeq.count)))
-		h.count += s.bySeq.count
+	if s.bySeq.Len() > 0 {
+		h.sizes.Add(key.pair(^uint64(s.bySeq.Len())))
+		h.count += s.bySeq.Len()
 		h.past[key] = s
 	}
 }
@@ -77,8 +77,8 @@ func (h *dueHistory) put(key partitionKey, s *pastDueSet) {
 // records.
 func (h *dueHistory) onTrim(key partitionKey) {
 	if h.past[key] != nil {
-		h.trimmed.remove(key.pair(0))
-		h.trimmed.add(key.pair(0))
+		h.trimmed.Remove(key.pair(0))
+		h.trimmed.Add(key.pair(0))
 	}
 }
 
@@ -86,16 +86,16 @@ func (h *dueHistory) onTrim(key partitionKey) {
 // history until the total is within the limit. It subtracts its visits from
 // *left, and reports whether more work remains.
 func (h *dueHistory) sweep(topics *topicTable, now delayTime, left *int) (more bool) {
-	for ; h.trimmed.count > 0; *left-- {
+	for ; h.trimmed.Len() > 0; *left-- {
 		if *left <= 0 {
 			return true
 		}
-		key := partitionOf(h.trimmed.first())
+		key := partitionOf(h.trimmed.First())
 		s := h.take(key)
-		if s.bySeq.count > 0 && s.lowest().Sequence <= topics.front(key).trimmed {
+		if s.bySeq.Len() > 0 && s.lowest().Sequence <= topics.front(key).trimmed {
 			s.remove(s.lowest())
 		} else {
-			h.trimmed.remove(key.pair(0))
+			h.trimmed.Remove(key.pair(0))
 		}
 		h.put(key, s)
 	}
@@ -103,7 +103,7 @@ func (h *dueHistory) sweep(topics *topicTable, now delayTime, left *int) (more b
 		if *left <= 0 {
 			return true
 		}
-		key := partitionOf(h.sizes.first())
+		key := partitionOf(h.sizes.First())
 		s := h.take(key)
 		s.thin(now)
 		h.put(key, s)
@@ -115,7 +115,7 @@ func (h *dueHistory) sweep(topics *topicTable, now delayTime, left *int) (more b
 // become one, with the lower sequence and the later time. Retention stops at
 // that sequence until that time, so it takes neither message early.
 func (s *pastDueSet) thin(now delayTime) {
-	if s.bySeq.count <= thinMin {
+	if s.bySeq.Len() <= thinMin {
 		// Hundreds of partitions share the limit, and there may be no two that
 		// are close.
 		s.remove(s.earliest())

@@ -94,6 +94,6 @@ func (m *Machine) deathOf(g *group, e *ledgerEntry, buf *nameBuffer) death {
 // without retry_keeps_name too: operators set that once they have dead jobs.
 func (m *Machine) keepDeadName(g *group, job JobPlace, name []byte) {
 	if len(name) > 0 && m.ends.nameWords+(len(name)+wordSize-1)/wordSize <= deadNameWordsMax {
-		m.changeEnds(g, job.Partition, func(e *ends) { changeText(&e.sets[detailName], job.Sequence, name, (*pairSet).add) })
+		m.changeEnds(g, job.Partition, func(e *ends) { changeText(&e.sets[detailName], job.Sequence, name, (*pairSet).Add) })
 	}
 }

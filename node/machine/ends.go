@@ -97,12 +97,12 @@ func (r endRun) pair() keyValue {
 }
 
 func endRunOf(p keyValue) endRun {
-	return endRun{op.Sequence(p.key - p.value%runLengthMax), op.Sequence(p.key), delayTime(p.value >> runLengthBits)}
+	return endRun{op.Sequence(p.Key - p.Value%runLengthMax), op.Sequence(p.Key), delayTime(p.Value >> runLengthBits)}
 }
 
 // runFrom returns the first run of a kind that ends at seq or above.
 func (e *ends) runFrom(kind endSet, seq op.Sequence) (endRun, bool) {
-	p, ok := e.sets[kind].ceiling(keyValue{key: uint64(seq)})
+	p, ok := e.sets[kind].Ceiling(keyValue{Key: uint64(seq)})
 	return endRunOf(p), ok
 }
 
@@ -125,7 +125,7 @@ func (e *ends) isException(kind endSet, seq op.Sequence) bool {
 // runs returns the number of runs of all kinds.
 func (e *ends) runs() (n int) {
 	for kind := range endKinds {
-		n += e.sets[kind].count
+		n += e.sets[kind].Len()
 	}
 	return n
 }
@@ -140,23 +140,23 @@ func (e *ends) add(kind endSet, r endRun, cause endCause) {
 		fits := other.at/runPeriodMillis == r.at/runPeriodMillis && joined.last-joined.first < runLengthMax
 		if touches && fits && kind != endDead && kind != endBuried && e.cause(other.last) == cause {
 			e.setCause(other.last, 0)
-			e.sets[kind].remove(other.pair())
+			e.sets[kind].Remove(other.pair())
 			r = joined
 		}
 	}
-	e.sets[kind].add(r.pair())
+	e.sets[kind].Add(r.pair())
 	e.setCause(r.last, cause)
 }
 
 // forget drops a run. Its jobs must not read as done afterwards, so the
 // watermark rises past it.
 func (e *ends) forget(kind endSet, r endRun) {
-	e.sets[kind].remove(r.pair())
+	e.sets[kind].Remove(r.pair())
 	e.watermark = max(e.watermark, r.last)
 	e.setCause(r.last, 0)
 	e.forgetName(r.last)
 	for set := detailLetter; set <= detailSuccessor; set++ {
-		e.sets[set].remove(keyValue{uint64(r.last), e.detail(set, r.last)})
+		e.sets[set].Remove(keyValue{uint64(r.last), e.detail(set, r.last)})
 	}
 }
 
@@ -173,8 +173,8 @@ func (e *ends) riseLater(last op.Sequence, now delayTime) {
 
 // detail returns a detail of a dead job, or 0.
 func (e *ends) detail(set endSet, seq op.Sequence) uint64 {
-	if p, ok := e.sets[set].ceiling(keyValue{key: uint64(seq)}); ok && p.key == uint64(seq) {
-		return p.value
+	if p, ok := e.sets[set].Ceiling(keyValue{Key: uint64(seq)}); ok && p.Key == uint64(seq) {
+		return p.Value
 	}
 	return 0
 }
@@ -184,10 +184,10 @@ func (e *ends) cause(last op.Sequence) endCause { return endCause(e.detail(detai
 
 func (e *ends) setCause(last op.Sequence, cause endCause) {
 	if old := e.cause(last); old != 0 {
-		e.sets[detailCause].remove(keyValue{uint64(last), uint64(old)})
+		e.sets[detailCause].Remove(keyValue{uint64(last), uint64(old)})
 	}
 	if cause != 0 {
-		e.sets[detailCause].add(keyValue{uint64(last), uint64(cause)})
+		e.sets[detailCause].Add(keyValue{uint64(last), uint64(cause)})
 	}
 }
 
@@ -198,7 +198,7 @@ func (e *ends) deadName(seq op.Sequence, buf *nameBuffer) []byte {
 
 func (e *ends) forgetName(seq op.Sequence) {
 	var buf nameBuffer
-	changeText(&e.sets[detailName], seq, e.deadName(seq, &buf), (*pairSet).remove)
+	changeText(&e.sets[detailName], seq, e.deadName(seq, &buf), (*pairSet).Remove)
 }
 
 // Letter is the place of a dead letter. The zero value names none.
@@ -210,8 +210,8 @@ type Letter struct {
 }
 
 func (e *ends) setLetter(seq op.Sequence, l Letter) {
-	e.sets[detailLetter].add(keyValue{uint64(seq), uint64(l.Topic)<<sequenceBits | uint64(l.Sequence)})
-	e.sets[detailLetterTopic].add(keyValue{uint64(seq), l.serial<<16 | uint64(l.Partition)})
+	e.sets[detailLetter].Add(keyValue{uint64(seq), uint64(l.Topic)<<sequenceBits | uint64(l.Sequence)})
+	e.sets[detailLetterTopic].Add(keyValue{uint64(seq), l.serial<<16 | uint64(l.Partition)})
 }
 
 func (e *ends) letter(seq op.Sequence) Letter {
@@ -225,8 +225,8 @@ func (e *ends) aheadFrom(seq op.Sequence) (op.Gap, bool) {
 	if e == nil || e.aheadCount == 0 {
 		return op.Gap{}, false
 	}
-	p, ok := e.sets[setAhead].ceiling(keyValue{key: uint64(seq)})
-	return op.Gap{First: op.Sequence(p.value), Last: op.Sequence(p.key)}, ok
+	p, ok := e.sets[setAhead].Ceiling(keyValue{Key: uint64(seq)})
+	return op.Gap{First: op.Sequence(p.Value), Last: op.Sequence(p.Key)}, ok
 }
 
 // isAhead reports whether a job was settled ahead of the cursor. e may be nil.
@@ -253,12 +253,12 @@ func (e *ends) addAhead(seq op.Sequence) {
 			x = op.Gap{First: min(x.First, other.First), Last: max(x.Last, other.Last)}
 		}
 	}
-	e.sets[setAhead].add(keyValue{uint64(x.Last), uint64(x.First)})
+	e.sets[setAhead].Add(keyValue{uint64(x.Last), uint64(x.First)})
 	e.aheadCount += uint64(x.Last-x.First) + 1
 }
 
 func (e *ends) removeAhead(x op.Gap) {
-	e.sets[setAhead].remove(keyValue{uint64(x.Last), uint64(x.First)})
+	e.sets[setAhead].Remove(keyValue{uint64(x.Last), uint64(x.First)})
 	e.aheadCount -= uint64(x.Last-x.First) + 1
 }
 
@@ -266,5 +266,5 @@ func (e *ends) removeAhead(x op.Gap) {
 // may be nil.
 func (e *ends) isBlank(c *cursor) bool {
 	return e == nil || e.watermark == c.next-1 && e.rising == 0 && e.cancelled == 0 && e.aheadCount == 0 && e.runs() == 0 &&
-		e.sets[setResults].count == 0 && e.sets[detailCause].count == 0
+		e.sets[setResults].Len() == 0 && e.sets[detailCause].Len() == 0
 }

@@ -36,7 +36,7 @@ func (e *ends) appendRecord(b []byte, g op.GroupID, p op.PartitionID) []byte {
 
 func (g *group) encodeEnds(p op.PartitionID, w *tableWriter) {
 	e := g.ends(p)
-	if e.isBlank(g.cursors.find(p)) {
+	if e.isBlank(g.cursors.Find(p)) {
 		return
 	}
 	for set := range endSets {
@@ -49,17 +49,17 @@ func (g *group) encodeEnds(p op.PartitionID, w *tableWriter) {
 // digestEnds appends the ends of a cursor, whatever blocks they are in.
 func (g *group) digestEnds(p op.PartitionID, b []byte) []byte {
 	e := g.ends(p)
-	if e.isBlank(g.cursors.find(p)) {
+	if e.isBlank(g.cursors.Find(p)) {
 		return b
 	}
 	b = e.appendRecord(b, g.id, p)
 	for set := range endSets {
-		if set >= detailCause && e.sets[set].count == 0 { // a log of version 5 keeps its digest
+		if set >= detailCause && e.sets[set].Len() == 0 { // a log of version 5 keeps its digest
 			continue
 		}
-		b = putU64(b, uint64(e.sets[set].count))
-		for x := range e.sets[set].from(0) {
-			b = putU64(putU64(b, x.key), x.value)
+		b = putU64(b, uint64(e.sets[set].Len()))
+		for x := range e.sets[set].From(0) {
+			b = putU64(putU64(b, x.Key), x.Value)
 		}
 	}
 	return b
@@ -74,7 +74,7 @@ func (l *loader) ends(tag byte, r *reader) error {
 	}
 	l.m.changeCursor(g, p)
 	if g.ends(p) == nil {
-		g.shared.ends.set(p, &ends{})
+		g.shared.ends.Set(p, &ends{})
 	}
 	e := g.ends(p)
 	l.m.ends.count(endsKey(g, p), e, -1)
@@ -91,12 +91,12 @@ func (l *loader) ends(tag byte, r *reader) error {
 	}
 	for set := endSet(tag - tagEndSets); len(r.b) > 0 && !r.bad; {
 		x := keyValue{r.u64(), r.u64()}
-		if e.sets[set].has(x) {
-			return damaged("two ends of job %d of partition %d of group %d", x.key, p, id)
+		if e.sets[set].Has(x) {
+			return damaged("two ends of job %d of partition %d of group %d", x.Key, p, id)
 		}
-		e.sets[set].add(x)
+		e.sets[set].Add(x)
 		if set == setAhead {
-			e.aheadCount += x.key - x.value + 1
+			e.aheadCount += x.Key - x.Value + 1
 		}
 	}
 	return nil
@@ -115,7 +115,7 @@ func (m *Machine) checkEnds() error {
 		if g == nil || g.shared == nil {
 			continue
 		}
-		for p := g.cursors.next(0); p != noPartition; p = g.cursors.next(p + 1) {
+		for p := g.cursors.Next(0); p != noPartition; p = g.cursors.Next(p + 1) {
 			if e := g.ends(p); e != nil {
 				if what := m.checkEndsOf(g, p, e); what != "" {
 					return fmt.Errorf("machine: M17: group %d partition %d: %s", g.id, p, what)
@@ -128,7 +128,7 @@ func (m *Machine) checkEnds() error {
 		}
 	}
 	t := &m.ends
-	if want.runs != t.runs || want.ahead != t.ahead || want.due.count != t.due.count || want.sizes.count != t.sizes.count {
+	if want.runs != t.runs || want.ahead != t.ahead || want.due.Len() != t.due.Len() || want.sizes.Len() != t.sizes.Len() {
 		return fmt.Errorf("machine: M17: %d ends and %d ranges ahead, %d and %d counted", want.runs, want.ahead, t.runs, t.ahead)
 	}
 	if want.nameWords != t.nameWords {
@@ -142,10 +142,10 @@ func (m *Machine) checkEnds() error {
 
 // checkEndsOf returns what is wrong with the ends of a partition, or "".
 func (m *Machine) checkEndsOf(g *group, p op.PartitionID, e *ends) string {
-	c, last := g.cursors.find(p), m.topics.lastSeq(g.topic, p)
+	c, last := g.cursors.Find(p), m.topics.lastSeq(g.topic, p)
 	for kind := range endKinds {
 		var before op.Sequence
-		for x := range e.sets[kind].from(0) {
+		for x := range e.sets[kind].From(0) {
 			r := endRunOf(x)
 			inOrder := before < r.first && r.first <= r.last && r.last <= last
 			if !inOrder || !m.View().Settled(g.id, p, r.first) || !m.View().Settled(g.id, p, r.last) {
@@ -162,30 +162,30 @@ func (m *Machine) checkEndsOf(g *group, p op.PartitionID, e *ends) string {
 			before = r.last
 		}
 	}
-	if e.sets[detailLetter].count > e.sets[endDead].count+e.sets[endBuried].count {
+	if e.sets[detailLetter].Len() > e.sets[endDead].Len()+e.sets[endBuried].Len() {
 		return "a dead letter belongs to no job"
 	}
-	for x := range e.sets[detailCause].from(0) {
-		seq := op.Sequence(x.key)
+	for x := range e.sets[detailCause].From(0) {
+		seq := op.Sequence(x.Key)
 		d, _ := m.View().Delivery(g.id, p, seq)
 		if _, r, _ := e.find(seq); r.last != seq && d.State != DeliveryDead {
 			return fmt.Sprintf("job %d has a cause, and ends no run", seq)
 		}
 	}
-	for x := range e.sets[detailName].from(0) {
-		seq := op.Sequence(x.key >> wordBits)
+	for x := range e.sets[detailName].From(0) {
+		seq := op.Sequence(x.Key >> wordBits)
 		if kind, _, ended := e.find(seq); e.cause(seq) == 0 || ended && kind != endDead {
 			return fmt.Sprintf("job %d keeps its name, and cannot be retried", seq)
 		}
 	}
 
 	count, before := uint64(0), uint64(c.next)-1
-	for x := range e.sets[setAhead].from(0) {
-		if x.value <= before+1 || x.key < x.value || x.key > uint64(last) {
-			return fmt.Sprintf("the range %d to %d is not ahead", x.value, x.key)
+	for x := range e.sets[setAhead].From(0) {
+		if x.Value <= before+1 || x.Key < x.Value || x.Key > uint64(last) {
+			return fmt.Sprintf("the range %d to %d is not ahead", x.Value, x.Key)
 		}
-		count += x.key - x.value + 1
-		before = x.key
+		count += x.Key - x.Value + 1
+		before = x.Key
 	}
 	if count != e.aheadCount {
 		return fmt.Sprintf("%d jobs are settled ahead, %d counted", count, e.aheadCount)

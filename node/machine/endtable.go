@@ -48,7 +48,7 @@ func (g *group) ends(p op.PartitionID) *ends {
 	if g.shared == nil {
 		return nil
 	}
-	return g.shared.ends.get(p)
+	return g.shared.ends.Get(p)
 }
 
 // keepsEnds reports whether the log remembers how the jobs of a group end.
@@ -58,26 +58,26 @@ func (m *Machine) keepsEnds(g *group) bool {
 
 // ensureEnds makes the ends of a cursor that is about to change.
 func (m *Machine) ensureEnds(g *group, p op.PartitionID, c *cursor) {
-	if m.keepsEnds(g) && !m.loading && g.shared.ends.get(p) == nil {
-		g.shared.ends.set(p, &ends{watermark: c.next - 1})
+	if m.keepsEnds(g) && !m.loading && g.shared.ends.Get(p) == nil {
+		g.shared.ends.Set(p, &ends{watermark: c.next - 1})
 	}
 }
 
 // count adds the ends of a partition to the table, or with times -1 removes
 // them.
 func (t *endTable) count(key uint64, e *ends, times int) {
-	change := (*pairSet).add
+	change := (*pairSet).Add
 	if times < 0 {
-		change = (*pairSet).remove
+		change = (*pairSet).Remove
 	}
 	if runs := e.runs(); runs > 0 {
 		change(&t.due, keyValue{uint64(e.sweepAt), key})
 		change(&t.sizes, keyValue{sizeKey(runs), key})
 		t.runs += times * runs
 	}
-	t.ahead += times * e.sets[setAhead].count
-	t.nameWords += times * e.sets[detailName].count
-	t.chains += times * e.sets[setResults].count
+	t.ahead += times * e.sets[setAhead].Len()
+	t.nameWords += times * e.sets[detailName].Len()
+	t.chains += times * e.sets[setResults].Len()
 }
 
 // changeEnds calls change with the ends of a partition, and keeps the table up
@@ -111,30 +111,30 @@ func (m *Machine) makeRoomForEnd() {
 	if m.ends.runs < m.ends.limit {
 		return
 	}
-	g, p := m.partitionOfEnds(m.ends.sizes.first())
+	g, p := m.partitionOfEnds(m.ends.sizes.First())
 	m.changeEnds(g, p, func(e *ends) {
 		most := endSet(0)
 		for kind := range endKinds {
-			if e.sets[kind].count > e.sets[most].count {
+			if e.sets[kind].Len() > e.sets[most].Len() {
 				most = kind
 			}
 		}
-		e.forget(most, endRunOf(e.sets[most].first()))
+		e.forget(most, endRunOf(e.sets[most].First()))
 	})
 }
 
 func (m *Machine) partitionOfEnds(x keyValue) (*group, op.PartitionID) {
-	return m.groups.find(op.GroupID(x.value >> 16)), op.PartitionID(x.value)
+	return m.groups.find(op.GroupID(x.Value >> 16)), op.PartitionID(x.Value)
 }
 
 // sweepEnds drops a few ends whose time is over. It follows each op that had an
 // effect.
 func (m *Machine) sweepEnds() {
 	now := m.delayTime()
-	if m.ends.runs == 0 || m.ends.due.first().key > uint64(now) {
+	if m.ends.runs == 0 || m.ends.due.First().Key > uint64(now) {
 		return
 	}
-	g, p := m.partitionOfEnds(m.ends.due.first())
+	g, p := m.partitionOfEnds(m.ends.due.First())
 	keep, next := m.keepFinished(g), g.cursor(p).next
 	m.work.Visit(sweepRuns / pairsPerVisit)
 	m.changeEnds(g, p, func(e *ends) {
@@ -197,7 +197,7 @@ func (m *Machine) isLive(l Letter) bool {
 // resetEnds forgets the ends of a cursor that a reset has moved. The jobs from
 // its next on will end again.
 func (m *Machine) resetEnds(g *group, p op.PartitionID) {
-	c := g.cursors.find(p)
+	c := g.cursors.Find(p)
 	if e := g.ends(p); e != nil {
 		m.ends.count(endsKey(g, p), e, -1)
 		*e = ends{watermark: c.next - 1, cancelled: e.cancelled}
@@ -295,11 +295,11 @@ func (m *Machine) recordRedriven(o *op.Op, res *Result) {
 	}
 	m.nameRetried(o, res)
 	m.changeEnds(g, from.Partition, func(e *ends) {
-		e.sets[endDead].remove(r.pair())
+		e.sets[endDead].Remove(r.pair())
 		e.add(endBuried, endRun{r.first, r.last, m.delayTime()}, e.cause(r.last))
 		e.forgetName(r.last)
 		if a.Topic == g.topic && a.Partition == from.Partition {
-			e.sets[detailSuccessor].add(keyValue{uint64(from.Sequence), uint64(a.Sequence)})
+			e.sets[detailSuccessor].Add(keyValue{uint64(from.Sequence), uint64(a.Sequence)})
 		}
 	})
 }

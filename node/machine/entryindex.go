@@ -59,7 +59,7 @@ func (l *ledger) find(c *cursor, seq op.Sequence) uint32 {
 func (l *ledger) probe(slots []uint32, seq op.Sequence) uint32 {
 	mask := uint32(len(slots) - 1)
 	s := slotOf(seq, len(slots))
-	for slots[s] != 0 && l.at(slots[s]).seq != seq {
+	for slots[s] != 0 && l.At(slots[s]).seq != seq {
 		s = (s + 1) & mask
 	}
 	return s
@@ -67,7 +67,7 @@ func (l *ledger) probe(slots []uint32, seq op.Sequence) uint32 {
 
 // addToIndex puts entry n, which is not in it, into the index.
 func (l *ledger) addToIndex(c *cursor, n uint32) {
-	c.index.slots[l.probe(c.index.slots, l.at(n).seq)] = n
+	c.index.slots[l.probe(c.index.slots, l.At(n).seq)] = n
 }
 
 // removeFromIndex takes the entry of seq out of the index.
@@ -94,7 +94,7 @@ func (l *ledger) freeSlot(slots []uint32, s uint32) {
 			}
 			// n may move into the hole unless its first slot lies between the
 			// two.
-			home := slotOf(l.at(n).seq, len(slots))
+			home := slotOf(l.At(n).seq, len(slots))
 			if (s-home)&mask >= (s-hole)&mask {
 				slots[hole] = n
 				hole = s
@@ -134,7 +134,7 @@ func (l *ledger) moveEntries(x *entryIndex, steps int) {
 			continue
 		}
 		l.freeSlot(x.older, x.moved) // which may put another one there
-		x.slots[l.probe(x.slots, l.at(n).seq)] = n
+		x.slots[l.probe(x.slots, l.At(n).seq)] = n
 	}
 	if int(x.moved) == len(x.older) {
 		l.slots -= uint64(len(x.older))
@@ -151,7 +151,7 @@ func (l *ledger) rebuildIndex(c *cursor) {
 	l.dropIndex(c)
 	c.index = &entryIndex{slots: make([]uint32, size)}
 	l.slots += indexSlots + uint64(size)
-	for n := c.head; n != 0; n = l.at(n).next {
+	for n := c.head; n != 0; n = l.At(n).next {
 		l.addToIndex(c, n)
 	}
 }

@@ -55,7 +55,7 @@ func (x job) pair(key op.KeyHash) keyValue {
 var behindAll = job{math.MaxUint64, true}
 
 func jobOf(key op.KeyHash, p keyValue, ok bool) (job, bool) {
-	return job{op.Sequence(p.value), p.key&parkedBit != 0}, ok && op.KeyHash(p.key&^parkedBit) == key
+	return job{op.Sequence(p.Value), p.Key&parkedBit != 0}, ok && op.KeyHash(p.Key&^parkedBit) == key
 }
 
 // firstOf returns the first message of a key.
@@ -64,21 +64,21 @@ func (l *queueIndex) firstOf(key op.KeyHash) (job, bool) { return l.after(key, j
 // after returns the message of a key that follows x.
 func (l *queueIndex) after(key op.KeyHash, x job) (job, bool) {
 	x.seq++
-	p, ok := l.keys.byDue.ceiling(x.pair(key))
+	p, ok := l.keys.byDue.Ceiling(x.pair(key))
 	return jobOf(key, p, ok)
 }
 
 // before returns the message of a key that precedes x.
 func (l *queueIndex) before(key op.KeyHash, x job) (job, bool) {
-	p, ok := l.keys.byDue.below(x.pair(key))
+	p, ok := l.keys.byDue.Below(x.pair(key))
 	return jobOf(key, p, ok)
 }
 
 // blockKey makes the first job of a key not ready, and unblockKey makes it
 // ready. Between the two, the key's jobs may change. 0 stands for no key.
-func (q queue) blockKey(key op.KeyHash) { q.gate(key, (*pairSet).remove, dueBlocked) }
+func (q queue) blockKey(key op.KeyHash) { q.gate(key, (*pairSet).Remove, dueBlocked) }
 
-func (q queue) unblockKey(key op.KeyHash) { q.gate(key, (*pairSet).add, dueUnblocked) }
+func (q queue) unblockKey(key op.KeyHash) { q.gate(key, (*pairSet).Add, dueUnblocked) }
 
 func (q queue) gate(key op.KeyHash, change func(*pairSet, keyValue), due delayTime) {
 	if key == 0 {
@@ -98,13 +98,13 @@ func (q queue) gate(key op.KeyHash, change func(*pairSet, keyValue), due delayTi
 // join adds a job to its key, which the caller has blocked. The dueSet holds
 // the key hash in the field of the due time.
 func (q queue) join(key op.KeyHash, x job) {
-	q.keys.add(dueMessage{x.seq, delayTime(x.pair(key).key)})
+	q.keys.add(dueMessage{x.seq, delayTime(x.pair(key).Key)})
 	q.countJob(x, 1)
 }
 
 // leave removes a job from its key, which the caller has blocked.
 func (q queue) leave(key op.KeyHash, x job) {
-	q.keys.remove(dueMessage{x.seq, delayTime(x.pair(key).key)})
+	q.keys.remove(dueMessage{x.seq, delayTime(x.pair(key).Key)})
 	q.countJob(x, -1)
 }
 
@@ -180,7 +180,7 @@ func (q queue) leaseInKeyOrder(s *op.Step, id op.DeliveryID) bool {
 	if n == 0 {
 		return false
 	}
-	e := q.m.ledger.at(n)
+	e := q.m.ledger.At(n)
 	key, _ := q.keyOf(e.seq)
 	if e.state != DeliveryWaiting || e.retryAt() > q.m.retryTime() || !q.mayLease(key, job{seq: e.seq}, e.seq, s.Receive) {
 		return false
@@ -240,7 +240,7 @@ func (q queue) endRun(e *ledgerEntry, key op.KeyHash) {
 		behind := q.entry(x.seq)
 		q.m.work.Visit(1)
 		q.m.checkpoint.saveEntry(behind)
-		q.indexParking(behind, key, (*pairSet).remove, -1)
+		q.indexParking(behind, key, (*pairSet).Remove, -1)
 		behind.waitUntil(q.m.retryTime())
 	}
 }
@@ -263,8 +263,8 @@ func (m *Machine) stopParking(g *group) {
 		return
 	}
 	g.shared.parks = false
-	for p := g.cursors.next(0); uint16(p) < g.partitions && !m.metadataOnly; p = g.cursors.next(p + 1) {
-		old, c := g.shared.queueIndex(p), g.cursors.find(p)
+	for p := g.cursors.Next(0); uint16(p) < g.partitions && !m.metadataOnly; p = g.cursors.Next(p + 1) {
+		old, c := g.shared.queueIndex(p), g.cursors.Find(p)
 		if old == nil && c.deferred == nil {
 			continue
 		}
@@ -277,16 +277,16 @@ func (m *Machine) stopParking(g *group) {
 // unpark fills a new queueIndex. The leader reads the keys of the delayed jobs
 // later.
 func (q queue) unpark(old *queueIndex) {
-	for n := q.c.head; n != 0; n = q.m.ledger.at(n).next {
-		seq := q.m.ledger.at(n).seq
+	for n := q.c.head; n != 0; n = q.m.ledger.At(n).next {
+		seq := q.m.ledger.At(n).seq
 		key, _ := old.keyOf(seq)
 		q.addTag(seq, jobTag{key: keyIDOf(cmp.Or(key, op.NoKey))})
 	}
-	for x := range old.keys.bySeq.from(0) {
-		seq := op.Sequence(x.key)
+	for x := range old.keys.bySeq.From(0) {
+		seq := op.Sequence(x.Key)
 		if key, parked := old.keyOf(seq); parked {
 			runs := &q.c.deferred.runs
-			runs.pairs.add(jobRun{seq, seq, jobTag{key: keyIDOf(key)}}.pair())
+			runs.pairs.Add(jobRun{seq, seq, jobTag{key: keyIDOf(key)}}.pair())
 			runs.jobs++
 			q.m.delays.removeDeferred(q.g, q.c, seq)
 		}
@@ -296,13 +296,13 @@ func (q queue) unpark(old *queueIndex) {
 
 // rebuildParking is queue.rebuild for a group that parks.
 func (q queue) rebuildParking() {
-	for n := q.c.head; n != 0; n = q.m.ledger.at(n).next {
-		e := q.m.ledger.at(n)
+	for n := q.c.head; n != 0; n = q.m.ledger.At(n).next {
+		e := q.m.ledger.At(n)
 		key, _ := q.keyOf(e.seq)
 		if first, _ := q.firstOf(key); key != 0 && first == (job{seq: e.seq}) {
 			key = 0 // nothing holds it back
 		}
-		q.indexParking(e, key, (*pairSet).add, 1)
+		q.indexParking(e, key, (*pairSet).Add, 1)
 	}
 }
 
@@ -371,8 +371,8 @@ func (q *QueueView) isParked(seq op.Sequence) bool {
 func (q *QueueView) checkParking() string {
 	l, ledger := q.l, &q.m.ledger
 	out, waiting, keyed := 0, 0, 0
-	for n := q.c.head; n != 0; n = ledger.at(n).next {
-		e := ledger.at(n)
+	for n := q.c.head; n != 0; n = ledger.At(n).next {
+		e := ledger.At(n)
 		byTime := keyValue{e.due, uint64(e.seq)}
 		key, parked := l.keyOf(e.seq)
 		before, behind := l.before(key, job{seq: e.seq})
@@ -384,22 +384,22 @@ func (q *QueueView) checkParking() string {
 			return fmt.Sprintf("entry %d is parked", e.seq)
 		case e.state == DeliveryOut:
 			out++
-			if !l.inFlight.has(byTime) || !l.byReceive.has(keyValue{uint64(e.receive()), uint64(e.seq)}) {
+			if !l.inFlight.Has(byTime) || !l.byReceive.Has(keyValue{uint64(e.receive()), uint64(e.seq)}) {
 				return fmt.Sprintf("entry %d is not listed as in flight", e.seq)
 			}
-			if at := ledger.find(&q.c, before.seq); behind && (at == 0 || !ledger.at(at).isLeasedTo(e.receive())) {
+			if at := ledger.find(&q.c, before.seq); behind && (at == 0 || !ledger.At(at).isLeasedTo(e.receive())) {
 				return fmt.Sprintf("M15: entry %d is in flight behind %d of its key", e.seq, before.seq)
 			}
 		case e.state == DeliveryWaiting && !behind:
 			waiting++
-			if !l.waiting.has(byTime) {
+			if !l.waiting.Has(byTime) {
 				return fmt.Sprintf("entry %d is not listed as waiting", e.seq)
 			}
 		}
 	}
-	leasesCounted := out == l.inFlight.count && out == l.byReceive.count
-	keysCounted := keyed+l.parked == l.keys.bySeq.count
-	if !leasesCounted || !keysCounted || waiting != l.waiting.count {
+	leasesCounted := out == l.inFlight.Len() && out == l.byReceive.Len()
+	keysCounted := keyed+l.parked == l.keys.bySeq.Len()
+	if !leasesCounted || !keysCounted || waiting != l.waiting.Len() {
 		return "the sets have more than the entries"
 	}
 	return q.checkParked()
@@ -407,8 +407,8 @@ func (q *QueueView) checkParking() string {
 
 func (q *QueueView) checkParked() string {
 	blocked := 0
-	for x := range q.l.keys.bySeq.from(0) {
-		seq := op.Sequence(x.key)
+	for x := range q.l.keys.bySeq.From(0) {
+		seq := op.Sequence(x.Key)
 		key, parked := q.l.keyOf(seq)
 		if !parked {
 			continue
@@ -422,7 +422,7 @@ func (q *QueueView) checkParked() string {
 			return fmt.Sprintf("M15: parked message %d has a wrong due time", seq)
 		}
 	}
-	if d := q.c.deferred; d != nil && d.byDue.countFrom(uint64(dueBlocked)) != blocked {
+	if d := q.c.deferred; d != nil && d.byDue.CountFrom(uint64(dueBlocked)) != blocked {
 		return "a message is blocked without a key"
 	}
 	return ""

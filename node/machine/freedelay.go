@@ -4,7 +4,10 @@ package machine
 // count towards max_delayed, and no longer keep retention from removing their
 // records. A group that is made or reset later gets such a message at once.
 
-import "github.com/mortarmq/mortarmq/node/op"
+import (
+	"github.com/mortarmq/mortarmq/internal/container"
+	"github.com/mortarmq/mortarmq/node/op"
+)
 
 // delayReadersMax bounds the groups that are asked whether they still wait.
 const delayReadersMax = 8
@@ -44,7 +47,7 @@ func (m *Machine) removeDelay(key partitionKey, seq op.Sequence) bool {
 		return false
 	}
 	m.checkpoint.savePartition(&m.topics, key, m.topics.partition(key))
-	t.fronts.remove(s.front(key))
+	t.fronts.Remove(s.front(key))
 	s.remove(dueMessage{seq, due})
 	t.count--
 	t.putBack(key, s)
@@ -80,22 +83,22 @@ func (m *Machine) freeDelaysTo(key partitionKey, to op.Sequence) {
 		return
 	}
 	m.checkpoint.savePartition(&m.topics, key, m.topics.partition(key))
-	t.fronts.remove(s.front(key))
+	t.fronts.Remove(s.front(key))
 
 	// Those that have just become due were not given up, and belong in the
 	// history.
 	left := DeferMax
 	t.moveToHistory(&m.topics, key, m.delayTime(), &left)
 
-	t.count -= s.bySeq.count
-	blocks := s.bySeq.cutTo(uint64(to))
-	t.count += s.bySeq.count
-	s.times.cutTo(uint64(to))
-	if s.bySeq.count > 0 && len(blocks) > 0 {
+	t.count -= s.bySeq.Len()
+	blocks := s.bySeq.CutTo(uint64(to))
+	t.count += s.bySeq.Len()
+	s.times.CutTo(uint64(to))
+	if s.bySeq.Len() > 0 && len(blocks) > 0 {
 		t.freed = append(t.freed, freedDelays{key, s, blocks})
 	}
 	t.putBack(key, s)
-	m.work.Visit(DeferMax - left + len(blocks)/blockMax)
+	m.work.Visit(DeferMax - left + len(blocks)/container.BlockMax)
 }
 
 // freedDelays are pairs that a dueSet has lost from bySeq, and still has in
@@ -103,7 +106,7 @@ func (m *Machine) freeDelaysTo(key partitionKey, to op.Sequence) {
 type freedDelays struct {
 	key    partitionKey
 	from   *dueSet
-	blocks []pairBlock
+	blocks []container.PairBlock
 }
 
 // sweepFreed removes freed due times from byDue. It subtracts its visits from
@@ -120,13 +123,13 @@ func (t *delayTable) sweepFreed(left *int) (more bool) {
 			*left--
 			continue
 		}
-		t.fronts.remove(s.front(f.key))
+		t.fronts.Remove(s.front(f.key))
 		b := &f.blocks[0]
-		for ; len(b.pairs) > 0 && *left > 0; b.pairs, *left = b.pairs[1:], *left-1 {
-			s.byDue.remove(keyValue{b.pairs[0].value, b.pairs[0].key})
+		for ; len(b.Pairs) > 0 && *left > 0; b.Pairs, *left = b.Pairs[1:], *left-1 {
+			s.byDue.Remove(keyValue{b.Pairs[0].Value, b.Pairs[0].Key})
 		}
-		if len(b.pairs) == 0 {
-			*b, f.blocks = pairBlock{}, f.blocks[1:]
+		if len(b.Pairs) == 0 {
+			*b, f.blocks = container.PairBlock{}, f.blocks[1:]
 		}
 		t.putBack(f.key, s)
 	}

@@ -3,6 +3,7 @@ package machine
 import (
 	"testing"
 
+	"github.com/mortarmq/mortarmq/internal/container"
 	"github.com/mortarmq/mortarmq/node/op"
 )
 
@@ -10,7 +11,7 @@ import (
 // once and in any number. The state is the same before and after Sweep, and in
 // a checkpoint. A log of format 4 frees nothing.
 func TestGivenUpDelaysAreFreed(t *testing.T) {
-	const total = 3*blockMax + 10
+	const total = 3*container.BlockMax + 10
 	for _, version := range []uint8{op.VersionFourth, op.VersionFifth} {
 		l := newLog(t, op.Settings{Version: version})
 		id := l.topic("t", 1)
@@ -49,8 +50,8 @@ func TestGivenUpDelaysAreFreed(t *testing.T) {
 		for l.m.Sweep() {
 		}
 		s := l.m.delays.pending[partitionKey{id, 0}]
-		if loaded.Digest() != want || l.m.Digest() != want || s.byDue.count != s.bySeq.count || l.m.Check() != nil {
-			t.Fatalf("format %d: %d by time, %d by sequence, %v", version, s.byDue.count, s.bySeq.count, l.m.Check())
+		if loaded.Digest() != want || l.m.Digest() != want || s.byDue.Len() != s.bySeq.Len() || l.m.Check() != nil {
+			t.Fatalf("format %d: %d by time, %d by sequence, %v", version, s.byDue.Len(), s.bySeq.Len(), l.m.Check())
 		}
 	}
 }

@@ -92,8 +92,8 @@ func (m *Machine) countToSkip(g *group, p op.PartitionID) uint64 {
 	if n == 0 || e == nil {
 		return n
 	}
-	for x := range e.sets[setAhead].from(0) {
-		n -= m.topics.gapsOf(key).Count(op.Sequence(x.value), op.Sequence(x.key))
+	for x := range e.sets[setAhead].From(0) {
+		n -= m.topics.gapsOf(key).Count(op.Sequence(x.Value), op.Sequence(x.Key))
 	}
 	return n
 }
@@ -128,13 +128,13 @@ func (m *Machine) unsettledIn(g *group, p op.PartitionID, c *cursor, x op.Gap) o
 func (m *Machine) entryIn(c *cursor, x op.Gap) (seq op.Sequence) {
 	l, steps := &m.ledger, 0
 	for low, high := c.head, c.tail; low != 0; steps++ {
-		if seq = l.at(low).seq; seq >= x.First {
+		if seq = l.At(low).seq; seq >= x.First {
 			break
 		}
-		if seq = l.at(high).seq; seq <= x.Last {
+		if seq = l.At(high).seq; seq <= x.Last {
 			break
 		}
-		low, high = l.at(low).next, l.at(high).prev
+		low, high = l.At(low).next, l.At(high).prev
 	}
 	m.work.Visit(steps / entriesPerVisit)
 	if seq < x.First || seq > x.Last {
@@ -165,11 +165,11 @@ func (m *Machine) firstDelayed(key partitionKey, x op.Gap) (first dueMessage, fo
 	if s == nil {
 		return first, false
 	}
-	for d := range s.bySeq.from(uint64(x.First)) {
-		if op.Sequence(d.key) > x.Last {
+	for d := range s.bySeq.From(uint64(x.First)) {
+		if op.Sequence(d.Key) > x.Last {
 			break
 		}
-		first = dueMessage{op.Sequence(d.key), delayTime(d.value)}
+		first = dueMessage{op.Sequence(d.Key), delayTime(d.Value)}
 		if found = first.Due > m.delayTime(); found {
 			break
 		}
@@ -224,8 +224,8 @@ func (t *topicTable) loadGaps(key partitionKey, gaps op.Gaps, f front, last op.S
 // settledGaps reports whether M16 holds for a cursor.
 func (m *Machine) settledGaps(g *group, p op.PartitionID, c *cursor) bool {
 	gaps := m.topics.gapsOf(partitionKey{g.topic, p})
-	for n := c.head; n != 0 && gaps != ""; n = m.ledger.at(n).next {
-		if gaps.Has(m.ledger.at(n).seq) {
+	for n := c.head; n != 0 && gaps != ""; n = m.ledger.At(n).next {
+		if gaps.Has(m.ledger.At(n).seq) {
 			return false
 		}
 	}
@@ -243,7 +243,7 @@ func (m *Machine) settledGaps(g *group, p op.PartitionID, c *cursor) bool {
 func (v View) firstUndelayed(key partitionKey, seq op.Sequence) op.Sequence {
 	s, gaps := v.m.delays.pending[key], v.m.topics.gapsOf(key)
 	for range op.GapsMax {
-		seq = op.Sequence(s.bySeq.gap(uint64(seq)))
+		seq = op.Sequence(s.bySeq.Gap(uint64(seq)))
 		if !gaps.Has(seq) {
 			return seq
 		}

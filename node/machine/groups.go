@@ -1,6 +1,7 @@
 package machine
 
 import (
+	"github.com/mortarmq/mortarmq/internal/container"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -42,7 +43,7 @@ type group struct {
 	roster          roster
 	partitions      uint16
 	owners          owners
-	cursors         paged[cursor]
+	cursors         container.Paged[op.PartitionID, cursor]
 	starts          []op.Sequence // by partition, where the group began; nil: at the first message of each
 	memory          uint64        // in bytes, without entries and indexes
 	deferred        int           // messages, of all cursors
@@ -116,7 +117,7 @@ func (m *Machine) makeGroup(o *op.Op, t *topic) *group {
 		for p := range op.PartitionID(g.partitions) {
 			m.setStart(g, p, m.topics.lastSeq(g.topic, p))
 		}
-	} else if t.fronts[1-g.topic%2].pages != nil {
+	} else if t.fronts[1-g.topic%2].Pages() != nil {
 		m.work.Visit(int(g.partitions))
 		for p := range op.PartitionID(g.partitions) {
 			m.setStart(g, p, m.topics.front(partitionKey{g.topic, p}).trimmed)
@@ -139,8 +140,8 @@ func (m *Machine) removeGroup(g *group) {
 	m.snapshot.saveGroup(g)
 	m.checkpoint.keepGroup(g)
 	m.ledger.texts.removeGroup(g.id)
-	if g.cursors.pages != nil {
-		m.ledger.removed.add(g.cursors.pages)
+	if g.cursors.Pages() != nil {
+		m.ledger.removed.add(g.cursors.Pages())
 	}
 	m.topics.removeReader(g)
 	delete(t.byName, g.name)

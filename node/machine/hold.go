@@ -39,7 +39,7 @@ func (g *group) holds(p op.PartitionID) (h holds) {
 // isEmpty reports whether no job is on hold.
 func (h holds) isEmpty() bool {
 	for _, s := range h {
-		if s != nil && s.count > 0 {
+		if s != nil && s.Len() > 0 {
 			return false
 		}
 	}
@@ -52,8 +52,8 @@ func (h holds) nextFor(why holdReason, from op.Sequence) (seq op.Sequence, detai
 	if h[why] == nil {
 		return 0, 0
 	}
-	x, _ := h[why].ceiling(keyValue{key: uint64(from)})
-	return op.Sequence(x.key), x.value
+	x, _ := h[why].Ceiling(keyValue{Key: uint64(from)})
+	return op.Sequence(x.Key), x.Value
 }
 
 // next is nextFor for any reason.
@@ -76,13 +76,13 @@ func (h holds) has(seq op.Sequence) bool { return h != holds{} && seq != 0 && h.
 
 // add is queue.hold for a job that is in no subqueue yet. The reason has a set.
 func (h holds) add(why holdReason, seq op.Sequence, detail uint64) {
-	h[why].add(keyValue{uint64(seq), detail})
+	h[why].Add(keyValue{uint64(seq), detail})
 }
 
 // remove is queue.release for a job that is in no subqueue.
 func (h holds) remove(why holdReason, seq op.Sequence) {
 	_, detail := h.nextFor(why, seq)
-	h[why].remove(keyValue{uint64(seq), detail})
+	h[why].Remove(keyValue{uint64(seq), detail})
 }
 
 func (q queue) holds() holds { return q.g.holds(q.part) }
@@ -157,14 +157,14 @@ func (q queue) setAside(seq op.Sequence) bool {
 
 // checkAside finds a job that is set aside, and that nothing would release.
 func (m *Machine) checkAside(g *group) string {
-	for p := g.cursors.next(0); p != noPartition && !g.shared.parks; p = g.cursors.next(p + 1) {
-		d := g.cursors.find(p).deferred
+	for p := g.cursors.Next(0); p != noPartition && !g.shared.parks; p = g.cursors.Next(p + 1) {
+		d := g.cursors.Find(p).deferred
 		if d == nil {
 			continue
 		}
-		for x := range d.byDue.from(uint64(dueBlocked)) {
-			if !g.holds(p).has(op.Sequence(x.value)) {
-				return fmt.Sprintf("job %d of partition %d is set aside, and is not on hold", x.value, p)
+		for x := range d.byDue.From(uint64(dueBlocked)) {
+			if !g.holds(p).has(op.Sequence(x.Value)) {
+				return fmt.Sprintf("job %d of partition %d is set aside, and is not on hold", x.Value, p)
 			}
 		}
 	}

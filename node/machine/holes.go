@@ -68,11 +68,11 @@ func (m *Machine) holdHoles(o *op.Op, g *group, c *cursor) {
 	// The entries of the segment follow each other in the list.
 	l, steps := &m.ledger, 0
 	one := l.find(c, m.entryIn(c, o.Gap()))
-	for n := one; n != 0 && l.at(n).seq >= o.Gap().First; n, steps = l.at(n).prev, steps+1 {
+	for n := one; n != 0 && l.At(n).seq >= o.Gap().First; n, steps = l.At(n).prev, steps+1 {
 		one = n
 	}
-	for n := one; n != 0 && l.at(n).seq <= holes.End(); n, steps = l.at(n).next, steps+1 {
-		if holes.Has(l.at(n).seq) {
+	for n := one; n != 0 && l.At(n).seq <= holes.End(); n, steps = l.At(n).next, steps+1 {
+		if holes.Has(l.At(n).seq) {
 			m.trimHeld = 1
 		}
 	}

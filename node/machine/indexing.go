@@ -135,7 +135,7 @@ func (q queue) retag(seq, most op.Sequence, tag jobTag) (last op.Sequence, chang
 	if n == 0 || !improves(old) {
 		return seq, false
 	}
-	e := q.m.ledger.at(n)
+	e := q.m.ledger.At(n)
 	q.close(q.unlist(e).subqueue)
 	if old != (jobTag{}) {
 		q.removeTag(seq, old)

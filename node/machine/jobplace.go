@@ -21,7 +21,7 @@ func (m *Machine) unsettledJob(g *group, p op.PartitionID, seq op.Sequence, now 
 			j.State, j.Due, j.Cancelling = wire.JobRunning, d.Due, v.IsCancelled(g.id, d.Delivery)
 		case d.State == DeliveryDead:
 			j.State = wire.JobDead
-			j.Reason = m.causeOfDeath(g, m.ledger.at(m.ledger.find(&c, seq))).reason()
+			j.Reason = m.causeOfDeath(g, m.ledger.At(m.ledger.find(&c, seq))).reason()
 			j.Expired = j.Reason == wire.JobReasonLeaseExpired
 		case d.Due > now:
 			j.State, j.Due = wire.JobRetrying, d.Due
@@ -51,7 +51,7 @@ func (m *Machine) delayOf(g *group, p op.PartitionID, c *cursor, seq op.Sequence
 func (m *Machine) makeDue(g *group, p op.PartitionID, seq op.Sequence) {
 	q := m.changeQueue(g, p)
 	if n := m.ledger.find(q.c, seq); n != 0 {
-		e := m.ledger.at(n)
+		e := m.ledger.At(n)
 		at := q.unlist(e)
 		e.waitUntil(m.retryTime())
 		q.list(e, at)
@@ -69,8 +69,8 @@ func (m *Machine) makeDue(g *group, p op.PartitionID, seq op.Sequence) {
 // nextRunning is View.NextJob for the jobs in flight.
 func (m *Machine) nextRunning(g *group, p op.PartitionID, from JobPosition) JobPosition {
 	q := m.View().Queue(g.id, p)
-	x, _ := q.l.byReceive.ceiling(keyValue{uint64(from.Receive), uint64(from.Sequence)})
-	return JobPosition{op.ReceiveID(x.key), op.Sequence(x.value)}
+	x, _ := q.l.byReceive.Ceiling(keyValue{uint64(from.Receive), uint64(from.Sequence)})
+	return JobPosition{op.ReceiveID(x.Key), op.Sequence(x.Value)}
 }
 
 // nextUnsettled is View.NextJob for other unsettled jobs. It leaves out the
@@ -114,7 +114,7 @@ func (m *Machine) nextUnsettled(g *group, p op.PartitionID, state wire.JobState,
 
 // hasDue reports whether a set that is ordered by time has a job that is due.
 func hasDue[T delayTime | retryTime](s *pairSet, now T) bool {
-	return s.count > 0 && T(s.first().key) <= now
+	return s.Len() > 0 && T(s.First().Key) <= now
 }
 
 // nextInRun is nextUnsettled for the jobs in runs.
@@ -144,11 +144,11 @@ func orNone(d dueMessage) op.Sequence {
 // nextEntry returns the lowest job from a sequence on that has an entry, or 0.
 func (m *Machine) nextEntry(g *group, p op.PartitionID, c *cursor, from op.Sequence) op.Sequence {
 	switch {
-	case c.tail == 0 || m.ledger.at(c.tail).seq < from:
+	case c.tail == 0 || m.ledger.At(c.tail).seq < from:
 		return 0
 	case c.deferred != nil && c.deferred.hasEntriesFrom(from):
-		x, _ := c.deferred.entries.ceiling(keyValue{key: uint64(from)})
-		return op.Sequence(x.key)
+		x, _ := c.deferred.entries.Ceiling(keyValue{Key: uint64(from)})
+		return op.Sequence(x.Key)
 	}
 	d, _ := m.View().NextDelivery(g.id, p, from-1)
 	return d.Sequence
@@ -161,12 +161,12 @@ const dyingVisitsMax = 256
 // dead letter, or 0.
 func (m *Machine) nextDying(c *cursor, from op.Sequence) (next op.Sequence) {
 	if c.dead.count > dyingVisitsMax {
-		e := m.ledger.at(c.head)
+		e := m.ledger.At(c.head)
 		return m.nextEntry(m.groups.find(e.group), e.partition, c, from)
 	}
 	m.work.Visit(int(c.dead.count) / entriesPerVisit)
-	for n := c.dead.head; n != 0; n = m.ledger.at(n).nextDead {
-		if seq := m.ledger.at(n).seq; seq >= from {
+	for n := c.dead.head; n != 0; n = m.ledger.At(n).nextDead {
+		if seq := m.ledger.At(n).seq; seq >= from {
 			next = lowest(next, seq)
 		}
 	}

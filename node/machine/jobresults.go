@@ -27,8 +27,8 @@ func (e *ends) newestResult(seq op.Sequence) op.Sequence {
 
 // dropChain forgets a chain, which is given as its pair in setResultsByAge.
 func (e *ends) dropChain(byAge keyValue) {
-	e.sets[setResultsByAge].remove(byAge)
-	e.sets[setResults].remove(keyValue{byAge.value, byAge.key})
+	e.sets[setResultsByAge].Remove(byAge)
+	e.sets[setResults].Remove(keyValue{byAge.Value, byAge.Key})
 }
 
 // appendResult appends the result of an Ack that has settled its job.
@@ -45,11 +45,11 @@ func (m *Machine) appendResult(g *group, o *op.Op, res *Result) {
 		a.Previous = e.newestResult(o.Sequence)
 		if a.Previous != 0 {
 			e.dropChain(keyValue{uint64(a.Previous), block})
-		} else if isFull && e.sets[setResults].count > 0 {
-			e.dropChain(e.sets[setResultsByAge].first())
+		} else if isFull && e.sets[setResults].Len() > 0 {
+			e.dropChain(e.sets[setResultsByAge].First())
 		}
-		e.sets[setResults].add(keyValue{block, uint64(a.Sequence)})
-		e.sets[setResultsByAge].add(keyValue{uint64(a.Sequence), block})
+		e.sets[setResults].Add(keyValue{block, uint64(a.Sequence)})
+		e.sets[setResultsByAge].Add(keyValue{uint64(a.Sequence), block})
 	})
 }
 
@@ -64,30 +64,30 @@ func (m *Machine) trimResults(g *group, to op.Sequence) {
 			continue
 		}
 		m.changeEnds(g, op.PartitionID(p), func(e *ends) {
-			before := e.sets[setResults].count
+			before := e.sets[setResults].Len()
 			for e.hasChainUpTo(to) {
-				e.dropChain(e.sets[setResultsByAge].first())
+				e.dropChain(e.sets[setResultsByAge].First())
 			}
-			m.work.Visit((before - e.sets[setResults].count) / piecesPerVisit)
+			m.work.Visit((before - e.sets[setResults].Len()) / piecesPerVisit)
 		})
 	}
 }
 
 // hasChainUpTo reports whether a chain has no record above last. e may be nil.
 func (e *ends) hasChainUpTo(last op.Sequence) bool {
-	return e != nil && e.sets[setResultsByAge].count > 0 && e.sets[setResultsByAge].first().key <= uint64(last)
+	return e != nil && e.sets[setResultsByAge].Len() > 0 && e.sets[setResultsByAge].First().Key <= uint64(last)
 }
 
 // keepsChains reports whether the ends of a partition keep M32.
 func (m *Machine) keepsChains(g *group, e *ends) bool {
 	key := partitionKey{g.topic, op.ResultsPartition}
 	trimmed, last := m.topics.front(key).trimmed, m.topics.lastSeq(key.topic, key.partition)
-	for x := range e.sets[setResultsByAge].from(0) {
-		if x.key <= uint64(trimmed) || x.key > uint64(last) || e.detail(setResults, op.Sequence(x.value)) != x.key {
+	for x := range e.sets[setResultsByAge].From(0) {
+		if x.Key <= uint64(trimmed) || x.Key > uint64(last) || e.detail(setResults, op.Sequence(x.Value)) != x.Key {
 			return false
 		}
 	}
-	return e.sets[setResults].count == e.sets[setResultsByAge].count
+	return e.sets[setResults].Len() == e.sets[setResultsByAge].Len()
 }
 
 // NewestResult returns the record of op.ResultsPartition at which the search

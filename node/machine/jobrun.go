@@ -64,7 +64,7 @@ func (r jobRun) pair() keyValue {
 }
 
 func runOf(p keyValue) jobRun {
-	return jobRun{op.Sequence(p.key - p.value%runMax), op.Sequence(p.key), unpackTag(p.value >> runBits)}
+	return jobRun{op.Sequence(p.Key - p.Value%runMax), op.Sequence(p.Key), unpackTag(p.Value >> runBits)}
 }
 
 // runSet is runs that do not overlap, by their last sequences.
@@ -75,7 +75,7 @@ type runSet struct {
 
 // from returns the first run that has seq or a later job.
 func (s *runSet) from(seq op.Sequence) (jobRun, bool) {
-	p, ok := s.pairs.ceiling(keyValue{key: uint64(seq)})
+	p, ok := s.pairs.Ceiling(keyValue{Key: uint64(seq)})
 	return runOf(p), ok
 }
 
@@ -91,7 +91,7 @@ func (s *runSet) countBelow(seq op.Sequence) (jobs, visited int) {
 	if _, ok := s.from(seq); !ok {
 		return s.jobs, 0
 	}
-	for p := range s.pairs.from(0) {
+	for p := range s.pairs.From(0) {
 		r := runOf(p)
 		if r.first >= seq {
 			break

@@ -1,6 +1,7 @@
 package machine
 
 import (
+	"github.com/mortarmq/mortarmq/internal/container"
 	"github.com/mortarmq/mortarmq/node/op"
 )
 
@@ -86,9 +87,9 @@ func (e *ledgerEntry) stateUnder(current op.OwnershipEpoch) (DeliveryState, retr
 // ledger holds the entries of all cursors in one slab. A cursor's entries are a
 // list in the order of sequences, and a hash table by sequence: its index.
 type ledger struct {
-	slab[ledgerEntry]
-	slots      uint64                    // of all indexes
-	removed    removals[[]*page[cursor]] // of deleted groups, and what a reset removed
+	container.Slab[ledgerEntry]
+	slots      uint64                              // of all indexes
+	removed    removals[[]*container.Page[cursor]] // of deleted groups, and what a reset removed
 	texts      nackTexts
 	cancelled  pairSet // group and delivery of the entries with markCancelled, until they are freed
 	checkpoint *checkpoint
@@ -98,21 +99,21 @@ type ledger struct {
 // cursor. The cursor is that of partition p in group g.
 func (l *ledger) add(c *cursor, g op.GroupID, p op.PartitionID, seq op.Sequence) *ledgerEntry {
 	l.growIndex(c)
-	n, e := l.get()
+	n, e := l.Get()
 	*e = ledgerEntry{seq: seq, group: g, partition: p, saved: l.checkpoint.generation, prev: c.tail}
 	if d := c.deferred; d != nil {
-		if above, ok := d.entries.ceiling(keyValue{key: uint64(seq)}); ok {
-			e.prev, e.next = l.at(uint32(above.value)).prev, uint32(above.value)
+		if above, ok := d.entries.Ceiling(keyValue{Key: uint64(seq)}); ok {
+			e.prev, e.next = l.At(uint32(above.Value)).prev, uint32(above.Value)
 		}
-		d.entries.add(keyValue{uint64(seq), uint64(n)})
+		d.entries.Add(keyValue{uint64(seq), uint64(n)})
 	}
 	if e.prev != 0 {
-		l.at(e.prev).next = n
+		l.At(e.prev).next = n
 	} else {
 		c.head = n
 	}
 	if e.next != 0 {
-		l.at(e.next).prev = n
+		l.At(e.next).prev = n
 	} else {
 		c.tail = n
 	}
@@ -123,7 +124,7 @@ func (l *ledger) add(c *cursor, g op.GroupID, p op.PartitionID, seq op.Sequence)
 
 // remove frees entry n: its message is settled.
 func (l *ledger) remove(c *cursor, n uint32) {
-	e := l.at(n)
+	e := l.At(n)
 	l.checkpoint.saveEntry(e)
 	l.unmark(e)
 	if c.texts > 0 {
@@ -131,15 +132,15 @@ func (l *ledger) remove(c *cursor, n uint32) {
 	}
 	l.removeFromIndex(c, e.seq)
 	if c.deferred != nil {
-		c.deferred.entries.remove(keyValue{uint64(e.seq), uint64(n)})
+		c.deferred.entries.Remove(keyValue{uint64(e.seq), uint64(n)})
 	}
 	if e.prev != 0 {
-		l.at(e.prev).next = e.next
+		l.At(e.prev).next = e.next
 	} else {
 		c.head = e.next
 	}
 	if e.next != 0 {
-		l.at(e.next).prev = e.prev
+		l.At(e.next).prev = e.prev
 	} else {
 		c.tail = e.prev
 	}
@@ -147,7 +148,7 @@ func (l *ledger) remove(c *cursor, n uint32) {
 		l.unlinkDead(c, e)
 	}
 	c.count--
-	l.put(n)
+	l.Put(n)
 	if c.count == 0 && len(c.index.slots) > indexKeep {
 		l.dropIndex(c)
 	}
@@ -156,20 +157,20 @@ func (l *ledger) remove(c *cursor, n uint32) {
 // clear removes all entries of a cursor. They are freed later.
 func (l *ledger) clear(c *cursor) {
 	if c.texts > 0 {
-		l.texts.count(c, l.at(c.head).group, -int(c.texts))
+		l.texts.count(c, l.At(c.head).group, -int(c.texts))
 	}
 	l.dropIndex(c)
 	if c.count > 0 {
-		l.removed.add([]*page[cursor]{{*c}})
+		l.removed.add([]*container.Page[cursor]{{*c}})
 	}
 	c.head, c.tail, c.count, c.dead = 0, 0, 0, deadList{}
 }
 
 // linkDead adds entry n, whose attempts are used up, to the dead entries.
 func (l *ledger) linkDead(c *cursor, n uint32) {
-	l.at(n).prevDead, l.at(n).nextDead = c.dead.tail, 0
+	l.At(n).prevDead, l.At(n).nextDead = c.dead.tail, 0
 	if c.dead.tail != 0 {
-		l.at(c.dead.tail).nextDead = n
+		l.At(c.dead.tail).nextDead = n
 	} else {
 		c.dead.head = n
 	}
@@ -179,12 +180,12 @@ func (l *ledger) linkDead(c *cursor, n uint32) {
 
 func (l *ledger) unlinkDead(c *cursor, e *ledgerEntry) {
 	if e.prevDead != 0 {
-		l.at(e.prevDead).nextDead = e.nextDead
+		l.At(e.prevDead).nextDead = e.nextDead
 	} else {
 		c.dead.head = e.nextDead
 	}
 	if e.nextDead != 0 {
-		l.at(e.nextDead).prevDead = e.prevDead
+		l.At(e.nextDead).prevDead = e.prevDead
 	} else {
 		c.dead.tail = e.prevDead
 	}
@@ -195,7 +196,7 @@ func (l *ledger) unlinkDead(c *cursor, e *ledgerEntry) {
 func (l *ledger) floor(c *cursor) op.Sequence {
 	lowest := c.next
 	if c.head != 0 {
-		lowest = l.at(c.head).seq
+		lowest = l.At(c.head).seq
 	}
 	if c.deferred != nil {
 		lowest = min(lowest, c.deferred.lowest().Sequence)

@@ -43,9 +43,9 @@ func TestLedgerIndex(t *testing.T) {
 				at := rapid.IntRange(0, len(want)-1).Draw(t, "which")
 				n := c.head
 				for range at {
-					n = m.ledger.at(n).next
+					n = m.ledger.At(n).next
 				}
-				delete(want, m.ledger.at(n).seq)
+				delete(want, m.ledger.At(n).seq)
 				m.ledger.remove(c, n)
 			}
 			for s := op.Sequence(0); s <= next; s++ {
@@ -54,15 +54,15 @@ func TestLedgerIndex(t *testing.T) {
 				}
 			}
 			prev, count := op.Sequence(0), 0
-			for n := c.head; n != 0; n = m.ledger.at(n).next {
-				if m.ledger.at(n).seq <= prev {
+			for n := c.head; n != 0; n = m.ledger.At(n).next {
+				if m.ledger.At(n).seq <= prev {
 					t.Fatal("the list is out of order")
 				}
-				prev = m.ledger.at(n).seq
+				prev = m.ledger.At(n).seq
 				count++
 			}
-			if count != len(want) || count != int(c.count) || count != m.ledger.count {
-				t.Fatalf("%d in the list, %d counted, %d used, want %d", count, c.count, m.ledger.count, len(want))
+			if count != len(want) || count != int(c.count) || count != m.ledger.Len() {
+				t.Fatalf("%d in the list, %d counted, %d used, want %d", count, c.count, m.ledger.Len(), len(want))
 			}
 		}
 	})
@@ -81,8 +81,8 @@ func TestLedgerIndexShrinks(t *testing.T) {
 	for c.head != 0 {
 		m.ledger.remove(c, c.head)
 	}
-	if c.index != nil || m.ledger.count != 0 {
-		t.Fatal(c.index, m.ledger.count)
+	if c.index != nil || m.ledger.Len() != 0 {
+		t.Fatal(c.index, m.ledger.Len())
 	}
 	m.ledger.add(c, 1, 0, 10_001)
 	if m.ledger.find(c, 10_001) != c.head {

@@ -214,7 +214,7 @@ func (l *loader) dedupWindow(r *reader, hasUser bool) error {
 		return damaged("window of producer %d in partition %d of topic %d", producer, p, id)
 	}
 	part := l.m.partitionForAppend(t, 0, partitionKey{key.topic, p})
-	n, w := table.windows.get()
+	n, w := table.windows.Get()
 	*w = dedupWindow{producerKey: key, user: user}
 	w.last, w.order, w.active = r.u64(), r.u64(), op.LogMillis(r.u64())
 	covered := uint64(0)
@@ -252,7 +252,7 @@ func (l *loader) cursor(r *reader) error {
 	v.dlq, v.quarantined = r.u64(), r.u64()
 	v.retries = r.u64()
 	entries := r.u32()
-	c := g.cursors.find(p)
+	c := g.cursors.Find(p)
 	counted := v.delivered | v.dropped | v.dlq | v.quarantined | v.retries | uint64(entries)
 	onlyStarted := counted == 0 && v.start >= 0 && v.next == op.Sequence(v.start)+1
 	if c == nil && onlyStarted {
@@ -276,11 +276,11 @@ func (l *loader) entry(r *reader, tag byte, first uint64) error {
 	if g == nil || uint16(p) >= g.partitions {
 		return damaged("entry of partition %d of group %d, which is not in the metadata", p, id)
 	}
-	c := g.cursors.find(p)
+	c := g.cursors.Find(p)
 	if c == nil {
 		c = l.m.addCursors(g, p)
 	}
-	n, e := l.m.ledger.get()
+	n, e := l.m.ledger.Get()
 	*e = ledgerEntry{group: g.id, partition: p, first: first}
 	e.seq, e.delivery = op.Sequence(r.u64()), op.DeliveryID(r.u64())
 	e.holder, e.due = r.u64(), r.u64()
@@ -297,7 +297,7 @@ func (l *loader) entry(r *reader, tag byte, first uint64) error {
 		l.m.ledger.texts.set(c, e, r.take(int(r.u16())))
 	}
 	if e.marks&markCancelled != 0 {
-		l.m.ledger.cancelled.add(e.cancelPair())
+		l.m.ledger.cancelled.Add(e.cancelPair())
 	}
 	e.next = c.head
 	c.head = n
@@ -327,7 +327,7 @@ func (l *loader) finish() error {
 	}
 	table := &l.m.dedup
 	slices.SortFunc(l.windows, func(a, b uint32) int {
-		return cmp.Compare(table.windows.at(a).order, table.windows.at(b).order)
+		return cmp.Compare(table.windows.At(a).order, table.windows.At(b).order)
 	})
 	for _, w := range l.windows {
 		table.linkOrder(w)
@@ -338,8 +338,8 @@ func (l *loader) finish() error {
 		if g == nil {
 			continue
 		}
-		for p := g.cursors.next(0); p != noPartition; p = g.cursors.next(p + 1) {
-			if err := l.finishCursor(g, g.cursors.find(p)); err != nil {
+		for p := g.cursors.Next(0); p != noPartition; p = g.cursors.Next(p + 1) {
+			if err := l.finishCursor(g, g.cursors.Find(p)); err != nil {
 				return err
 			}
 			for _, t := range g.tables() {
@@ -362,19 +362,19 @@ func (l *loader) finishCursor(g *group, c *cursor) error {
 		return nil
 	}
 	list := make([]uint32, 0, c.count)
-	for n := c.head; n != 0; n = ledger.at(n).next {
+	for n := c.head; n != 0; n = ledger.At(n).next {
 		list = append(list, n)
 	}
 	slices.SortFunc(list, func(a, b uint32) int {
-		return cmp.Compare(ledger.at(a).seq, ledger.at(b).seq)
+		return cmp.Compare(ledger.At(a).seq, ledger.At(b).seq)
 	})
 	c.head, c.tail = list[0], list[len(list)-1]
 	for i, n := range list {
-		e := ledger.at(n)
+		e := ledger.At(n)
 		e.prev, e.next = 0, 0
 		if i > 0 {
 			e.prev = list[i-1]
-			if ledger.at(e.prev).seq == e.seq {
+			if ledger.At(e.prev).seq == e.seq {
 				return damaged("group %d has two entries of sequence %d", g.id, e.seq)
 			}
 		}
@@ -385,7 +385,7 @@ func (l *loader) finishCursor(g *group, c *cursor) error {
 			ledger.linkDead(c, n)
 		}
 		if c.deferred != nil {
-			c.deferred.entries.add(keyValue{uint64(e.seq), uint64(n)})
+			c.deferred.entries.Add(keyValue{uint64(e.seq), uint64(n)})
 		}
 	}
 	ledger.rebuildIndex(c)

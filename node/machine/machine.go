@@ -3,6 +3,7 @@ package machine
 import (
 	"strconv"
 
+	"github.com/mortarmq/mortarmq/internal/container"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/work"
 	"github.com/mortarmq/mortarmq/wire"
@@ -11,6 +12,15 @@ import (
 // HoldMillis is how long, in log time after EpochStart, a group that had
 // members waits for them before partitions are assigned.
 const HoldMillis = 1000
+
+// Nearly all of the state is in ordered sets, so they have short names.
+type (
+	pairSet  = container.PairSet
+	keyValue = container.Pair
+)
+
+// noPartition is above every partition.
+const noPartition op.PartitionID = container.NoIndex
 
 // Machine is the replicated state. Only Apply changes it, and the loading of a
 // checkpoint before the first Apply.

@@ -84,7 +84,7 @@ func (t *idTable) add(window uint32, k keptID) {
 	if l == nil {
 		l = &idLog{}
 		t.logs[window] = l
-		t.fronts.add(keyValue{uint64(k.expires), uint64(window)})
+		t.fronts.Add(keyValue{uint64(k.expires), uint64(window)})
 	}
 	if n := len(l.blocks); n == 0 || len(l.blocks[n-1]) >= idBlockMax {
 		l.blocks = append(l.blocks, nil)
@@ -125,9 +125,9 @@ func (t *idTable) removeFirst(window uint32) {
 	if l.count > 0 && l.first().expires == k.expires {
 		return
 	}
-	t.fronts.remove(keyValue{uint64(k.expires), uint64(window)})
+	t.fronts.Remove(keyValue{uint64(k.expires), uint64(window)})
 	if l.count > 0 {
-		t.fronts.add(keyValue{uint64(l.first().expires), uint64(window)})
+		t.fronts.Add(keyValue{uint64(l.first().expires), uint64(window)})
 		return
 	}
 	delete(t.logs, window)
@@ -139,11 +139,11 @@ func (t *idTable) removeFirst(window uint32) {
 // sweep frees expired ids. It subtracts its visits from *left, and reports
 // whether more work remains.
 func (t *idTable) sweep(now op.LogMillis, left *int) (more bool) {
-	for ; t.fronts.count > 0 && t.fronts.first().key <= uint64(now); *left-- {
+	for ; t.fronts.Len() > 0 && t.fronts.First().Key <= uint64(now); *left-- {
 		if *left <= 0 {
 			return true
 		}
-		t.removeFirst(uint32(t.fronts.first().value))
+		t.removeFirst(uint32(t.fronts.First().Value))
 	}
 	return false
 }
@@ -157,9 +157,9 @@ type idBlock struct {
 
 // freeze returns all blocks as they are now, in the order of windows.
 func (t *idTable) freeze() (all []idBlock) {
-	for front := range t.fronts.from(0) {
-		for i, ids := range t.logs[uint32(front.value)].blocks {
-			all = append(all, idBlock{uint32(front.value), uint32(i), ids})
+	for front := range t.fronts.From(0) {
+		for i, ids := range t.logs[uint32(front.Value)].blocks {
+			all = append(all, idBlock{uint32(front.Value), uint32(i), ids})
 		}
 	}
 	slices.SortFunc(all, compareIDBlocks)
@@ -248,7 +248,7 @@ func (t *idTable) check() error {
 		}
 		before = x
 	}
-	if count != t.count || t.fronts.count != len(t.logs) {
+	if count != t.count || t.fronts.Len() != len(t.logs) {
 		return fmt.Errorf("machine: %d message ids, %d counted", count, t.count)
 	}
 	return nil
@@ -261,10 +261,10 @@ func (v View) MessageIDs(user uint32) (all, own int) { return v.m.ids.count, v.m
 
 // MessageIDExpiry returns when the first id expires, 0 if none is kept.
 func (v View) MessageIDExpiry() op.LogMillis {
-	if v.m.ids.fronts.count == 0 {
+	if v.m.ids.fronts.Len() == 0 {
 		return 0
 	}
-	return op.LogMillis(v.m.ids.fronts.first().key)
+	return op.LogMillis(v.m.ids.fronts.First().Key)
 }
 
 // StoredView is the record that a message id names.

@@ -20,7 +20,7 @@ func (m *Machine) move(o *op.Op, res *Result) {
 	}
 	was := g.cursor(o.Partition)
 	n := m.ledger.find(&was, o.Sequence)
-	inFlight := n != 0 && m.ledger.at(n).state == DeliveryOut
+	inFlight := n != 0 && m.ledger.At(n).state == DeliveryOut
 	j, exists := m.View().Job(g.id, o.Partition, o.Sequence, m.logTime)
 	settled := !exists || j.State.Ended() && n == 0
 	overtakes := o.Sequence > was.next

@@ -52,7 +52,7 @@ func (m *Machine) claimName(t *topic, o *op.Op, w uint32, res *Result) bool {
 	}
 
 	m.changeNames(g, o.Partition, func(n *names) {
-		n.index(seq, o.Name, 0, (*pairSet).add, 1)
+		n.index(seq, o.Name, 0, (*pairSet).Add, 1)
 		// Whatever job is left is the predecessor, also one that was given back
 		// unseen or is spared.
 		if before := jobs.newest(); before.Sequence != 0 {

@@ -51,7 +51,7 @@ func (m *Machine) nameRetried(o *op.Op, res *Result) {
 	g := m.groups.find(o.Origin.Group)
 	_, lastTicket := m.lineOf(g, name)
 	m.changeNames(g, a.Partition, func(n *names) {
-		n.index(a.Sequence, name, lastTicket+1, (*pairSet).add, 1)
+		n.index(a.Sequence, name, lastTicket+1, (*pairSet).Add, 1)
 		g.holds(a.Partition).add(holdForName, a.Sequence, behindLine)
 	})
 	m.takeTurns(g, name)
@@ -64,9 +64,9 @@ func (n *names) line(name []byte, hash uint64) iter.Seq[op.Sequence] {
 			return
 		}
 		var buf nameBuffer
-		for x := range n.sets[setLines].from(hash) {
-			seq := op.Sequence(x.value)
-			if x.key != hash || bytes.Equal(n.nameOf(seq, &buf), name) && !yield(seq) {
+		for x := range n.sets[setLines].From(hash) {
+			seq := op.Sequence(x.Value)
+			if x.Key != hash || bytes.Equal(n.nameOf(seq, &buf), name) && !yield(seq) {
 				return
 			}
 		}
@@ -85,8 +85,8 @@ func (m *Machine) lineOf(g *group, name []byte) (first JobPlace, lastTicket uint
 		if n == nil {
 			continue
 		}
-		if x, ok := n.sets[setLines].below(keyValue{hash, math.MaxUint64}); ok && x.key == hash {
-			lastTicket = max(lastTicket, n.ticket(op.Sequence(x.value)))
+		if x, ok := n.sets[setLines].Below(keyValue{hash, math.MaxUint64}); ok && x.Key == hash {
+			lastTicket = max(lastTicket, n.ticket(op.Sequence(x.Value)))
 		}
 		for seq := range n.line(name, hash) {
 			if ticket := n.ticket(seq); ticket < firstTicket {
@@ -109,7 +109,7 @@ type contender struct {
 // fixed order between them could oppose that of their key, and stop both.
 func (m *Machine) contenders(g *group, name []byte) [2]contender {
 	hasEntry := func(job JobPlace) bool {
-		return job.Sequence != 0 && m.ledger.find(g.cursors.find(job.Partition), job.Sequence) != 0
+		return job.Sequence != 0 && m.ledger.find(g.cursors.Find(job.Partition), job.Sequence) != 0
 	}
 	jobs := m.jobsNamed(g, name)
 	retried, _ := m.lineOf(g, name)

@@ -72,11 +72,11 @@ func (n *names) nameOf(seq op.Sequence, buf *nameBuffer) []byte {
 // readText returns in buf the name that a set of words has for a job.
 func readText(words *pairSet, seq op.Sequence, buf *nameBuffer) []byte {
 	name := buf[:0]
-	for x := range words.from(textKey(seq, 0)) {
-		if x.key>>wordBits != uint64(seq) {
+	for x := range words.From(textKey(seq, 0)) {
+		if x.Key>>wordBits != uint64(seq) {
 			break
 		}
-		name = putU64(name, x.value)
+		name = putU64(name, x.Value)
 	}
 	return bytes.TrimRight(name, "\x00")
 }
@@ -87,8 +87,8 @@ func (n *names) next(from op.Sequence) op.Sequence {
 	if n == nil {
 		return 0
 	}
-	x, _ := n.sets[setTexts].ceiling(keyValue{key: textKey(from, 0)})
-	return op.Sequence(x.key >> wordBits)
+	x, _ := n.sets[setTexts].Ceiling(keyValue{Key: textKey(from, 0)})
+	return op.Sequence(x.Key >> wordBits)
 }
 
 // index applies change, which is add or remove, to the name of a job. times is
@@ -106,14 +106,14 @@ func (n *names) index(seq op.Sequence, name []byte, ticket uint64, change func(*
 
 // ticket returns the place of a retried job in its line, or 0.
 func (n *names) ticket(seq op.Sequence) uint64 {
-	if x, ok := n.sets[setTickets].ceiling(keyValue{key: uint64(seq)}); ok && x.key == uint64(seq) {
-		return x.value
+	if x, ok := n.sets[setTickets].Ceiling(keyValue{Key: uint64(seq)}); ok && x.Key == uint64(seq) {
+		return x.Value
 	}
 	return 0
 }
 
 // jobs returns how many jobs have a name.
-func (n *names) jobs() int { return n.sets[setHashes].count + n.sets[setLines].count }
+func (n *names) jobs() int { return n.sets[setHashes].Len() + n.sets[setLines].Len() }
 
 // changeText applies change, which is add or remove, to the words of a name.
 func changeText(words *pairSet, seq op.Sequence, name []byte, change func(*pairSet, keyValue)) {
@@ -141,7 +141,7 @@ func (g *group) names(p op.PartitionID) *names {
 	if g.shared == nil {
 		return nil
 	}
-	return g.shared.names.get(p)
+	return g.shared.names.Get(p)
 }
 
 // changeNames calls change with the names of a partition, and keeps the counts
@@ -151,12 +151,12 @@ func (m *Machine) changeNames(g *group, p op.PartitionID, change func(*names)) {
 	n := g.names(p)
 	if n == nil {
 		n = &names{}
-		g.shared.names.set(p, n)
+		g.shared.names.Set(p, n)
 	}
 	m.names.add(n, -1)
-	g.shared.inLines -= n.sets[setLines].count
+	g.shared.inLines -= n.sets[setLines].Len()
 	change(n)
-	g.shared.inLines += n.sets[setLines].count
+	g.shared.inLines += n.sets[setLines].Len()
 	m.names.add(n, 1)
 }
 
@@ -179,11 +179,11 @@ func (m *Machine) jobsNamed(g *group, name []byte) (jobs NamedJobs) {
 		if n == nil {
 			continue
 		}
-		for x := range n.sets[setHashes].from(hash) {
-			if x.key != hash {
+		for x := range n.sets[setHashes].From(hash) {
+			if x.Key != hash {
 				break
 			}
-			job := JobPlace{op.PartitionID(p), op.Sequence(x.value)}
+			job := JobPlace{op.PartitionID(p), op.Sequence(x.Value)}
 			switch {
 			case !bytes.Equal(n.nameOf(job.Sequence, &buf), name):
 			case g.holds(job.Partition).hasFor(holdForName, job.Sequence):
@@ -196,7 +196,7 @@ func (m *Machine) jobsNamed(g *group, name []byte) (jobs NamedJobs) {
 	// A job that was given back unseen has not started after all, unless
 	// another one waits for it by now.
 	if first := jobs.Started; jobs.Unstarted.Sequence == 0 && first.Sequence != 0 {
-		if n := m.ledger.find(g.cursors.find(first.Partition), first.Sequence); n == 0 || m.ledger.at(n).attempts == 0 {
+		if n := m.ledger.find(g.cursors.Find(first.Partition), first.Sequence); n == 0 || m.ledger.At(n).attempts == 0 {
 			return NamedJobs{Unstarted: first}
 		}
 	}
@@ -211,7 +211,7 @@ func (m *Machine) freeNames(g *group, p op.PartitionID, first, last op.Sequence)
 		var buf nameBuffer
 		name := n.nameOf(seq, &buf)
 		m.changeNames(g, p, func(n *names) {
-			n.index(seq, name, n.ticket(seq), (*pairSet).remove, -1)
+			n.index(seq, name, n.ticket(seq), (*pairSet).Remove, -1)
 			g.holds(p).remove(holdForName, seq)
 		})
 		m.takeTurns(g, name)
@@ -225,8 +225,8 @@ func (m *Machine) resetNames(g *group, p op.PartitionID) {
 		return
 	}
 	m.names.add(g.names(p), -1)
-	g.shared.inLines -= g.names(p).sets[setLines].count
-	g.shared.names.set(p, nil)
+	g.shared.inLines -= g.names(p).sets[setLines].Len()
+	g.shared.names.Set(p, nil)
 	for other, n := range g.shared.names {
 		h := g.holds(op.PartitionID(other))
 		for seq, behind := h.nextFor(holdForName, 0); seq != 0; seq, behind = h.nextFor(holdForName, seq+1) {

@@ -36,13 +36,13 @@ func (l *loader) names(tag byte, r *reader) (err error) {
 	l.m.changeNames(g, p, func(n *names) {
 		for len(r.b) > 0 && !r.bad {
 			x := keyValue{r.u64(), r.u64()}
-			if n.sets[set].has(x) {
+			if n.sets[set].Has(x) {
 				err = damaged("a name is twice in partition %d of group %d", p, id)
 				return
 			}
-			n.sets[set].add(x)
+			n.sets[set].Add(x)
 			if set == setTexts {
-				n.bytes += wordSize - bits.TrailingZeros64(x.value)/8
+				n.bytes += wordSize - bits.TrailingZeros64(x.Value)/8
 			}
 		}
 	})
@@ -88,7 +88,7 @@ func (m *Machine) checkNamesOf(g *group, p op.PartitionID, n *names) string {
 			return fmt.Sprintf("job %d has a name, and has ended or does not exist", seq)
 		}
 		jobs := m.jobsNamed(g, name)
-		retried := n.ticket(seq) != 0 && n.sets[setLines].has(keyValue{hashName(name), uint64(seq)})
+		retried := n.ticket(seq) != 0 && n.sets[setLines].Has(keyValue{hashName(name), uint64(seq)})
 		if retried == (job == jobs.Started || job == jobs.Unstarted) {
 			return fmt.Sprintf("job %d is not found by its name, which has %+v", seq, jobs)
 		}
@@ -108,7 +108,7 @@ func (m *Machine) checkNamesOf(g *group, p op.PartitionID, n *names) string {
 			return fmt.Sprintf("job %d is on hold, and has started or waits for no job", seq)
 		}
 	}
-	if found != (NameCounts{n.jobs(), n.bytes}) || n.sets[setTickets].count != n.sets[setLines].count || onHold != n.sets[setOnHold].count {
+	if found != (NameCounts{n.jobs(), n.bytes}) || n.sets[setTickets].Len() != n.sets[setLines].Len() || onHold != n.sets[setOnHold].Len() {
 		return "the sets of names do not fit together"
 	}
 	return ""

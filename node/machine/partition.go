@@ -1,6 +1,7 @@
 package machine
 
 import (
+	"github.com/mortarmq/mortarmq/internal/container"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -138,15 +139,15 @@ func (m *Machine) checkProducerSeq(o *op.Op, res *Result) (w uint32, isNew bool)
 
 // partitionForAppend returns a partition that is about to get a record.
 func (m *Machine) partitionForAppend(t *topic, dlq int, key partitionKey) *partition {
-	if p := t.partitions[dlq].find(key.partition); p != nil {
+	if p := t.partitions[dlq].Find(key.partition); p != nil {
 		m.checkpoint.savePartition(&m.topics, key, p)
 		return p
 	}
-	page, _ := t.partitions[dlq].add(key.partition, t.partitionCount)
+	page, _ := t.partitions[dlq].Add(key.partition, t.partitionCount)
 	for i := range page {
 		page[i].saved = m.checkpoint.generation // it was empty at BeginCheckpoint
 	}
-	return &page[key.partition%pageSize]
+	return &page[key.partition%container.PageSize]
 }
 
 // appendRecord gives the op's record the next sequence of p, the partition that

@@ -76,7 +76,7 @@ func (in *partitionPlan) begin(p *planning, lacksMemory bool) {
 
 	// Unless it is set, max_unsettled leaves out jobs that wait for a retry.
 	unacked := int(q.c.count)
-	in.room = roomUnder(wire.MaxUnsettled, q.inFlight.count)
+	in.room = roomUnder(wire.MaxUnsettled, q.inFlight.Len())
 	in.firsts = min(roomUnder(p.policy.maxUnsettled, unacked), roomUnder(int(q.m.entriesMax(q.g)), unacked))
 	if lacksMemory {
 		in.firsts = roomUnder(1, unacked)
@@ -84,8 +84,8 @@ func (in *partitionPlan) begin(p *planning, lacksMemory bool) {
 	if !p.policy.keyed && q.c.next > in.view.prioritized() {
 		in.unreached = q.c.next
 	}
-	if t := &q.subqueues.timers; t.count > 0 {
-		p.wakeAt(q.m.logTimeOfDelay(delayTime(t.first().key)))
+	if t := &q.subqueues.timers; t.Len() > 0 {
+		p.wakeAt(q.m.logTimeOfDelay(delayTime(t.First().Key)))
 	}
 	in.seed()
 }
@@ -105,7 +105,7 @@ func (in *partitionPlan) seed() {
 // rewind begins at the first of the ranked subqueues.
 func (in *partitionPlan) rewind() {
 	for kind := range jobKinds {
-		in.unvisited[kind], _ = in.ready(kind).ceiling(keyValue{})
+		in.unvisited[kind], _ = in.ready(kind).Ceiling(keyValue{})
 	}
 	if in.firsts == 0 {
 		in.unvisited[kindNew] = keyValue{}
@@ -213,9 +213,9 @@ func (in *partitionPlan) best() (rank, *visit) {
 func (in *partitionPlan) bestOf(kind jobKind) (rank, *visit) {
 	offers := &in.offers[kind]
 	for {
-		if next := in.unvisited[kind]; next.key != 0 && (len(*offers) == 0 || rank(next.key) < (*offers)[0].rank) {
-			in.unvisited[kind], _ = in.ready(kind).ceiling(keyValue{next.key, next.value + 1})
-			in.visitKey(keyID(next.value))
+		if next := in.unvisited[kind]; next.Key != 0 && (len(*offers) == 0 || rank(next.Key) < (*offers)[0].rank) {
+			in.unvisited[kind], _ = in.ready(kind).Ceiling(keyValue{next.Key, next.Value + 1})
+			in.visitKey(keyID(next.Value))
 			continue
 		}
 		if len(*offers) == 0 {

@@ -172,7 +172,7 @@ func (p *Plan) Hold() { p.chosen.in.hold(p.chosen.from, &p.chosen.job) }
 // many such jobs of its partition as can be left out in one step.
 func (p *Plan) HoldRetries() {
 	in, from := p.chosen.in, p.chosen.from
-	from.at[sectionDelivered] = keyValue{key: math.MaxUint64}
+	from.at[sectionDelivered] = keyValue{Key: math.MaxUint64}
 	from.closed = from.subqueue.ordered
 	in.evaluate(from)
 	if !p.policy.fair { // with fair, the keys with new jobs are in this set too

@@ -16,24 +16,24 @@ type queue struct {
 // changeQueue returns a partition of a shared group, which is about to change.
 func (m *Machine) changeQueue(g *group, p op.PartitionID) queue {
 	c := m.changeCursor(g, p)
-	l := g.shared.indexes.get(p)
+	l := g.shared.indexes.Get(p)
 	if l == nil {
 		l = &queueIndex{}
-		g.shared.indexes.set(p, l)
+		g.shared.indexes.Set(p, l)
 		m.shared.count(g, l.tally(), 1)
 	}
 	return queue{l, m, g, c, m.policyOf(g), p}
 }
 
 // entry returns the entry of a message that has one.
-func (q queue) entry(seq op.Sequence) *ledgerEntry { return q.m.ledger.at(q.m.ledger.find(q.c, seq)) }
+func (q queue) entry(seq op.Sequence) *ledgerEntry { return q.m.ledger.At(q.m.ledger.find(q.c, seq)) }
 
 // open returns the subqueue of a key, which the caller is about to change.
 // close must follow.
 func (q queue) open(key keyID) *subqueue {
 	s := q.subqueue(key)
 	if s.ordered {
-		q.countOrder(s, (*pairSet).remove, -1)
+		q.countOrder(s, (*pairSet).Remove, -1)
 	}
 	return s
 }
@@ -41,7 +41,7 @@ func (q queue) open(key keyID) *subqueue {
 // close ends a change of a subqueue, and removes it if it is empty.
 func (q queue) close(s *subqueue) {
 	if s.ordered {
-		q.countOrder(s, (*pairSet).add, 1)
+		q.countOrder(s, (*pairSet).Add, 1)
 	}
 	if s.key >= keyFirst {
 		q.rerank(s, q.m.logTime)
@@ -56,7 +56,7 @@ func (q queue) countOrder(s *subqueue, change func(*pairSet, keyValue), times in
 		if !q.firstIsOnHold(s) {
 			blocked = max(0, blocked-1)
 		}
-	} else if first := q.entry(op.Sequence(p.value)); first.state == DeliveryWaiting {
+	} else if first := q.entry(op.Sequence(p.Value)); first.state == DeliveryWaiting {
 		blocked--
 		change(&q.waiting, first.byTime())
 	}
@@ -79,22 +79,22 @@ func (q queue) unlist(e *ledgerEntry) (at listing) {
 	if q.g.shared.parks {
 		at.parkedKey, _ = q.keyOf(e.seq)
 		q.blockKey(at.parkedKey)
-		q.indexParking(e, at.parkedKey, (*pairSet).remove, -1)
+		q.indexParking(e, at.parkedKey, (*pairSet).Remove, -1)
 		return at
 	}
 	at.tag, _ = q.tagOf(e.seq)
 	at.subqueue = q.open(at.tag.key)
-	q.index(e, at, (*pairSet).remove, -1)
+	q.index(e, at, (*pairSet).Remove, -1)
 	return at
 }
 
 func (q queue) list(e *ledgerEntry, at listing) {
 	if q.g.shared.parks {
-		q.indexParking(e, at.parkedKey, (*pairSet).add, 1)
+		q.indexParking(e, at.parkedKey, (*pairSet).Add, 1)
 		q.unblockKey(at.parkedKey)
 		return
 	}
-	q.index(e, at, (*pairSet).add, 1)
+	q.index(e, at, (*pairSet).Add, 1)
 	q.close(at.subqueue)
 }
 
@@ -125,7 +125,7 @@ func (q queue) spareBehind(e *ledgerEntry, s *subqueue) {
 		if !ok {
 			return
 		}
-		e = q.entry(op.Sequence(p.value))
+		e = q.entry(op.Sequence(p.Value))
 		if e.state != DeliveryOut || e.marks&markSpared != 0 {
 			return // an earlier call has marked the rest
 		}
@@ -168,12 +168,12 @@ func (q queue) indexLease(e *ledgerEntry, change func(*pairSet, keyValue), times
 }
 
 func (q queue) addTag(seq op.Sequence, tag jobTag) {
-	q.tags.add(keyValue{uint64(seq), tag.pack()})
+	q.tags.Add(keyValue{uint64(seq), tag.pack()})
 	q.m.shared.count(q.g, tally{tags: 1}, 1)
 }
 
 func (q queue) removeTag(seq op.Sequence, tag jobTag) {
-	q.tags.remove(keyValue{uint64(seq), tag.pack()})
+	q.tags.Remove(keyValue{uint64(seq), tag.pack()})
 	q.m.shared.count(q.g, tally{tags: 1}, -1)
 }
 
@@ -184,7 +184,7 @@ func (m *Machine) removeEntry(g *group, c *cursor, n uint32) {
 		m.ledger.remove(c, n)
 		return
 	}
-	e := m.ledger.at(n)
+	e := m.ledger.At(n)
 	m.forgetDying(g, e)
 	q := m.changeQueue(g, e.partition)
 	at := q.unlist(e)
@@ -203,20 +203,20 @@ func (m *Machine) removeEntry(g *group, c *cursor, n uint32) {
 
 // rebuild fills a new queueIndex from its tags and the cursor.
 func (q queue) rebuild() {
-	for n := q.c.head; n != 0; n = q.m.ledger.at(n).next {
-		e := q.m.ledger.at(n)
+	for n := q.c.head; n != 0; n = q.m.ledger.At(n).next {
+		e := q.m.ledger.At(n)
 		tag, _ := q.tagOf(e.seq)
-		q.index(e, listing{subqueue: q.subqueue(tag.key), tag: tag}, (*pairSet).add, 1)
+		q.index(e, listing{subqueue: q.subqueue(tag.key), tag: tag}, (*pairSet).Add, 1)
 	}
 	if d := q.c.deferred; d != nil {
-		for p := range d.runs.pairs.from(0) {
+		for p := range d.runs.pairs.From(0) {
 			r := runOf(p)
-			q.indexRun(q.subqueue(r.tag.key), r, (*pairSet).add, 1)
+			q.indexRun(q.subqueue(r.tag.key), r, (*pairSet).Add, 1)
 		}
-		for p := range d.bySeq.from(0) {
-			job := dueMessage{op.Sequence(p.key), delayTime(p.value)}
+		for p := range d.bySeq.From(0) {
+			job := dueMessage{op.Sequence(p.Key), delayTime(p.Value)}
 			tag, tagged := q.tagOf(job.Sequence)
-			q.indexDelayed(q.subqueue(tag.key), job, tag, (*pairSet).add, 1)
+			q.indexDelayed(q.subqueue(tag.key), job, tag, (*pairSet).Add, 1)
 			if tagged {
 				q.countTagged(1)
 			}

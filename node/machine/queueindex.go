@@ -43,11 +43,11 @@ type queueIndex struct {
 
 // tagOf returns the tag of a job that is in no run, and whether tags has it.
 func (l *queueIndex) tagOf(seq op.Sequence) (jobTag, bool) {
-	if l.tags.count == 0 {
+	if l.tags.Len() == 0 {
 		return jobTag{}, false
 	}
-	if p, ok := l.tags.ceiling(keyValue{key: uint64(seq)}); ok && p.key == uint64(seq) {
-		return unpackTag(p.value), true
+	if p, ok := l.tags.Ceiling(keyValue{Key: uint64(seq)}); ok && p.Key == uint64(seq) {
+		return unpackTag(p.Value), true
 	}
 	return jobTag{}, false
 }
@@ -101,8 +101,8 @@ func (t *tally) add(x tally, times int) {
 // tally returns what one queueIndex holds.
 func (l *queueIndex) tally() tally {
 	t := tally{
-		indexes: 1, leases: l.inFlight.count, runs: l.runs, tags: l.tags.count, tagged: l.tagged, blocked: l.blocked,
-		subqueues: len(l.subqueues.all), keyed: l.keys.bySeq.count, parked: l.parked,
+		indexes: 1, leases: l.inFlight.Len(), runs: l.runs, tags: l.tags.Len(), tagged: l.tagged, blocked: l.blocked,
+		subqueues: len(l.subqueues.all), keyed: l.keys.bySeq.Len(), parked: l.parked,
 	}
 	if s := l.subqueues.special[keyNone]; s != nil {
 		t.keyless = int(s.running)

@@ -67,8 +67,8 @@ func (l *limiter) find(key keyID) (x meter) {
 		return x
 	}
 	get := func(s *pairSet, key uint64) uint64 {
-		if p, ok := s.ceiling(keyValue{key: key}); ok && p.key == key {
-			return p.value
+		if p, ok := s.Ceiling(keyValue{Key: key}); ok && p.Key == key {
+			return p.Value
 		}
 		return 0
 	}
@@ -124,8 +124,8 @@ func (l *limiter) charge(r rate, key keyID, now retryTime, deal op.DeliveryID) {
 
 	// Two go for each that comes, so the limiter shrinks with its use.
 	for range 2 {
-		if oldest := l.byTAT.first(); oldest.key <= nanos {
-			l.retire(r, keyID(oldest.value), nanos)
+		if oldest := l.byTAT.First(); oldest.Key <= nanos {
+			l.retire(r, keyID(oldest.Value), nanos)
 		}
 	}
 }
@@ -146,11 +146,11 @@ func (l *limiter) replace(key keyID, before, after meter) {
 		switch {
 		case from == to:
 		case from == 0:
-			s.add(keyValue{key, to})
+			s.Add(keyValue{key, to})
 		case to == 0:
-			s.remove(keyValue{key, from})
+			s.Remove(keyValue{key, from})
 		default:
-			s.replace(keyValue{key, from}, keyValue{key, to})
+			s.Replace(keyValue{key, from}, keyValue{key, to})
 		}
 	}
 	set(&l.byKey, uint64(key), before.tat, after.tat)
@@ -165,7 +165,7 @@ func (l *limiter) len() int {
 	if l == nil {
 		return 0
 	}
-	return l.byKey.count + (l.details.count+1)/2
+	return l.byKey.Len() + (l.details.Len()+1)/2
 }
 
 // rateRoom is limiter.room for one of a group's limiters, in log time.

@@ -18,11 +18,11 @@ const (
 // findReceipt returns the number of the entry whose last delivery the op names,
 // 0 if it refuses.
 func (m *Machine) findReceipt(g *group, o *op.Op, res *Result) uint32 {
-	n := m.ledger.find(g.cursors.find(o.Partition), o.Sequence)
+	n := m.ledger.find(g.cursors.Find(o.Partition), o.Sequence)
 	switch {
-	case n == 0 || o.Delivery > m.ledger.at(n).delivery:
+	case n == 0 || o.Delivery > m.ledger.At(n).delivery:
 		res.refuse(wire.CodeUnknownDelivery, textReceiptSettled)
-	case o.Delivery < m.ledger.at(n).delivery:
+	case o.Delivery < m.ledger.At(n).delivery:
 		res.refuse(wire.CodeStaleOwner, textReceiptStale)
 	default:
 		return n
@@ -37,7 +37,7 @@ func (m *Machine) nackShared(g *group, o *op.Op, res *Result) {
 	if n == 0 {
 		return
 	}
-	e := m.ledger.at(n)
+	e := m.ledger.At(n)
 	if o.Reason == op.NackReject {
 		m.changeQueue(g, o.Partition).reject(n, o.Text)
 		res.Dead = true
@@ -80,7 +80,7 @@ func (m *Machine) nackShared(g *group, o *op.Op, res *Result) {
 
 // reject makes an entry wait for its dead letter, even if attempts are left.
 func (q queue) reject(n uint32, text []byte) {
-	e := q.m.ledger.at(n)
+	e := q.m.ledger.At(n)
 	if e.state == DeliveryDead {
 		return
 	}
@@ -100,7 +100,7 @@ func (m *Machine) expireShared(g *group, o *op.Op, res *Result) {
 	if n == 0 {
 		return
 	}
-	e := m.ledger.at(n)
+	e := m.ledger.At(n)
 	early := e.deadline() > m.leaseTime()
 	if e.state != DeliveryOut || early {
 		res.refuse(wire.CodeUnknownDelivery, "the lease has not run out")
@@ -133,7 +133,7 @@ func (m *Machine) extend(o *op.Op, res *Result) {
 	if n == 0 {
 		return
 	}
-	e := m.ledger.at(n)
+	e := m.ledger.At(n)
 	if e.state != DeliveryOut && !e.hasExpired() {
 		res.refuse(wire.CodeUnknownDelivery, textReceiptEnded)
 		return

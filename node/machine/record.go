@@ -177,7 +177,7 @@ func (t *dedupTable) appendWindow(b []byte, w *dedupWindow) []byte {
 	b = putU16(b, 0)
 	n := uint16(1)
 	for c := w.head; c != 0; {
-		ch := t.chunks.at(c)
+		ch := t.chunks.At(c)
 		for _, r := range ch.runs[ch.head:ch.end] {
 			b = appendRun(b, r)
 			n++

@@ -21,8 +21,8 @@ const retimeTolerance = 1000
 
 // timeOf returns the element of times for a message, if it has one.
 func (s *dueSet) timeOf(seq op.Sequence) (keyValue, bool) {
-	p, ok := s.times.ceiling(keyValue{key: uint64(seq)})
-	return p, ok && p.key == uint64(seq)
+	p, ok := s.times.Ceiling(keyValue{Key: uint64(seq)})
+	return p, ok && p.Key == uint64(seq)
 }
 
 // dueAt returns the due time of a message that is appended with a time, and the
@@ -30,7 +30,7 @@ func (s *dueSet) timeOf(seq op.Sequence) (keyValue, bool) {
 // time, or rounding could let it overtake.
 func (s *dueSet) dueAt(seq op.Sequence, at uint64, byDelay, now delayTime) delayTime {
 	if before := s.dueTime(seq - 1); before > now && before > byDelay && before-byDelay <= retimeTolerance {
-		if p, ok := s.timeOf(seq - 1); ok && p.value == at {
+		if p, ok := s.timeOf(seq - 1); ok && p.Value == at {
 			return before
 		}
 	}
@@ -45,20 +45,20 @@ func (m *Machine) retime(o *op.Op) {
 		return
 	}
 	m.checkpoint.savePartition(&m.topics, key, m.topics.partition(key))
-	m.delays.fronts.remove(s.front(key))
+	m.delays.fronts.Remove(s.front(key))
 	readers := m.topics.readers(o.Topic)
 	for seq := o.Sequence; ; seq++ {
-		p, ok := s.times.ceiling(keyValue{key: uint64(seq)})
-		if seq = op.Sequence(p.key); !ok || seq > o.Cut {
+		p, ok := s.times.Ceiling(keyValue{Key: uint64(seq)})
+		if seq = op.Sequence(p.Key); !ok || seq > o.Cut {
 			break
 		}
-		before, due := s.dueTime(seq), now.add(op.LogMillis(p.value-min(p.value, o.At))+1)
+		before, due := s.dueTime(seq), now.add(op.LogMillis(p.Value-min(p.Value, o.At))+1)
 		if before <= now {
 			continue
 		}
 		s.remove(dueMessage{seq, before})
 		s.add(dueMessage{seq, due})
-		s.times.add(p)
+		s.times.Add(p)
 		for _, id := range readers {
 			if g := m.groups.byID[id]; g.hasDeferred(o.Partition, dueMessage{seq, before}) {
 				m.setDeferredDue(g, o.Partition, dueMessage{seq, due})
@@ -66,12 +66,12 @@ func (m *Machine) retime(o *op.Op) {
 		}
 		m.work.Visit(1 + len(readers))
 	}
-	m.delays.fronts.add(s.front(key))
+	m.delays.fronts.Add(s.front(key))
 }
 
 // hasDeferred reports whether the group has deferred a message to this time.
 func (g *group) hasDeferred(p op.PartitionID, d dueMessage) bool {
-	c := g.cursors.find(p)
+	c := g.cursors.Find(p)
 	return c != nil && c.deferred != nil && c.deferred.dueTime(d.Sequence) == d.Due
 }
 
@@ -96,20 +96,20 @@ func (m *Machine) setDeferredDue(g *group, p op.PartitionID, d dueMessage) {
 // ops is noticed.
 func (v View) Retimes(now op.LogMillis, wall uint64) iter.Seq[op.Op] {
 	return func(yield func(op.Op) bool) {
-		for front := range v.m.delays.fronts.from(0) {
+		for front := range v.m.delays.fronts.From(0) {
 			key := partitionOf(front)
 			s := v.m.delays.pending[key]
-			if s.times.count == 0 {
+			if s.times.Len() == 0 {
 				continue
 			}
-			last := s.times.blocks[len(s.times.blocks)-1].last()
-			if off := int64(s.dueTime(op.Sequence(last.key))-delayTime(now)) - int64(last.value-wall); max(off, -off) <= retimeTolerance {
+			last := s.times.Blocks()[len(s.times.Blocks())-1].Last()
+			if off := int64(s.dueTime(op.Sequence(last.Key))-delayTime(now)) - int64(last.Value-wall); max(off, -off) <= retimeTolerance {
 				continue
 			}
 			size := max(1, DeferMax/(1+len(v.m.topics.readers(key.topic))))
-			for _, block := range s.times.blocks {
-				for rest := block.pairs; len(rest) > 0; rest = rest[min(size, len(rest)):] {
-					first, last := op.Sequence(rest[0].key), op.Sequence(rest[min(size, len(rest))-1].key)
+			for _, block := range s.times.Blocks() {
+				for rest := block.Pairs; len(rest) > 0; rest = rest[min(size, len(rest)):] {
+					first, last := op.Sequence(rest[0].Key), op.Sequence(rest[min(size, len(rest))-1].Key)
 					if !yield(op.Op{Kind: op.KindRetime, Topic: key.topic, Partition: key.partition, Sequence: first, Cut: last, At: wall}) {
 						return
 					}
@@ -125,9 +125,9 @@ func (s *dueSet) digestTimes(b []byte, now delayTime) []byte {
 	if s == nil {
 		return b
 	}
-	for p := range s.times.from(0) {
-		if s.dueTime(op.Sequence(p.key)) > now {
-			b = putU64(putU64(b, p.key), p.value)
+	for p := range s.times.From(0) {
+		if s.dueTime(op.Sequence(p.Key)) > now {
+			b = putU64(putU64(b, p.Key), p.Value)
 		}
 	}
 	return b
@@ -153,8 +153,8 @@ func (l *loader) finishTimes() {
 	for _, x := range l.loadedTimes {
 		s := l.m.delays.pending[x.key]
 		for _, p := range x.pairs {
-			if s.dueTime(op.Sequence(p.key)) != 0 && !s.times.has(p) {
-				s.times.add(p)
+			if s.dueTime(op.Sequence(p.Key)) != 0 && !s.times.Has(p) {
+				s.times.Add(p)
 			}
 		}
 	}

@@ -32,17 +32,17 @@ type runChunk struct {
 
 // pushRun puts a run behind those in the window's chunks.
 func (t *dedupTable) pushRun(p *partition, win *dedupWindow, r run) {
-	if win.tail == 0 || t.chunks.at(win.tail).end == runsPerChunk {
-		c, chunk := t.chunks.get()
+	if win.tail == 0 || t.chunks.At(win.tail).end == runsPerChunk {
+		c, chunk := t.chunks.Get()
 		*chunk = runChunk{}
 		if win.tail == 0 {
 			win.head = c
 		} else {
-			t.chunks.at(win.tail).next = c
+			t.chunks.At(win.tail).next = c
 		}
 		win.tail = c
 	}
-	ch := t.chunks.at(win.tail)
+	ch := t.chunks.At(win.tail)
 	ch.runs[ch.end] = r
 	ch.end++
 	t.runs++
@@ -54,7 +54,7 @@ func (t *dedupTable) dropOldest(p *partition, win *dedupWindow) {
 	win.covered--
 	r := &win.newest
 	if win.head != 0 {
-		ch := t.chunks.at(win.head)
+		ch := t.chunks.At(win.head)
 		r = &ch.runs[ch.head]
 	}
 	r.first++
@@ -65,7 +65,7 @@ func (t *dedupTable) dropOldest(p *partition, win *dedupWindow) {
 	assert(win.head != 0, 4)
 	t.runs--
 	p.runs--
-	ch := t.chunks.at(win.head)
+	ch := t.chunks.At(win.head)
 	ch.head++
 	if ch.head == ch.end {
 		c := win.head
@@ -73,6 +73,6 @@ func (t *dedupTable) dropOldest(p *partition, win *dedupWindow) {
 		if win.head == 0 {
 			win.tail = 0
 		}
-		t.chunks.put(c)
+		t.chunks.Put(c)
 	}
 }

@@ -38,7 +38,7 @@ func (m *Machine) nack(o *op.Op, res *Result) {
 	if n == 0 {
 		return
 	}
-	e := m.ledger.at(n)
+	e := m.ledger.At(n)
 	delay := min(op.LogMillis(o.DelayMillis), DelayMillisMax)
 	if o.Reason == op.NackRelease {
 		m.checkpoint.saveEntry(e)
@@ -69,7 +69,7 @@ func (m *Machine) expire(o *op.Op, res *Result) {
 	if n == 0 {
 		return
 	}
-	e := m.ledger.at(n)
+	e := m.ledger.At(n)
 	m.countFailure(g, n, m.backoff(g, e))
 	res.Due, res.Dead = m.logTimeOfRetry(e.retryAt()), e.state == DeliveryDead
 }
@@ -87,12 +87,12 @@ func (m *Machine) findDelivery(o *op.Op, res *Result) (*group, uint32) {
 	if g == nil {
 		return nil, 0
 	}
-	n := m.ledger.find(g.cursors.find(o.Partition), o.Sequence)
+	n := m.ledger.find(g.cursors.Find(o.Partition), o.Sequence)
 	if n == 0 {
 		res.refuse(wire.CodeUnknownDelivery, textSettled)
 		return nil, 0
 	}
-	e := m.ledger.at(n)
+	e := m.ledger.At(n)
 	if e.delivery != o.Delivery {
 		res.refuse(wire.CodeUnknownDelivery, textSettled)
 		return nil, 0
@@ -108,7 +108,7 @@ func (m *Machine) findDelivery(o *op.Op, res *Result) (*group, uint32) {
 // receipt of a shared group is valid in every state.
 func (m *Machine) findInFlight(o *op.Op, res *Result) (*group, uint32) {
 	g, n := m.findDelivery(o, res)
-	if n != 0 && g.shared == nil && m.ledger.at(n).state != DeliveryOut {
+	if n != 0 && g.shared == nil && m.ledger.At(n).state != DeliveryOut {
 		res.refuse(wire.CodeUnknownDelivery, "the delivery was given back, or its lease expired")
 		return nil, 0
 	}
@@ -118,14 +118,14 @@ func (m *Machine) findInFlight(o *op.Op, res *Result) (*group, uint32) {
 // countFailure counts a failed attempt of entry n. After the last allowed one
 // the message is dead. Otherwise it waits for the delay.
 func (m *Machine) countFailure(g *group, n uint32, delay op.LogMillis) {
-	e := m.ledger.at(n)
+	e := m.ledger.At(n)
 	m.checkpoint.saveEntry(e)
 	if e.failures < math.MaxUint16 {
 		e.failures++
 	}
 	if m.outOfAttempts(g, e) && !m.diesOnReceive(g) {
 		e.state, e.due = DeliveryDead, 0
-		m.ledger.linkDead(g.cursors.find(e.partition), n)
+		m.ledger.linkDead(g.cursors.Find(e.partition), n)
 		return
 	}
 	e.waitUntil(m.retryTime().add(delay))

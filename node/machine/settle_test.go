@@ -244,7 +244,7 @@ func TestDeliver(t *testing.T) {
 	if r := l.must(deliver); r.Count != 1 {
 		t.Fatalf("1 is settled: %+v", r)
 	}
-	l.m.ledger.at(l.m.ledger.find(&l.m.groups.find(o.Group).cursors.pages[0][0], 2)).attempts = 65_534
+	l.m.ledger.At(l.m.ledger.find(&l.m.groups.find(o.Group).cursors.Pages()[0][0], 2)).attempts = 65_534
 	for range 3 {
 		deliver.Delivery += 10
 		l.must(deliver)

@@ -1,6 +1,7 @@
 package machine
 
 import (
+	"github.com/mortarmq/mortarmq/internal/container"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -8,13 +9,13 @@ import (
 // sharedGroup is what a shared group has beside the fields of every group.
 type sharedGroup struct {
 	byKey    bool
-	parks    bool               // it has order=key in a log of format 4 (format4.go)
-	indexes  sparse[queueIndex] // only for partitions that had a dispatch
+	parks    bool                                         // it has order=key in a log of format 4 (format4.go)
+	indexes  container.Sparse[op.PartitionID, queueIndex] // only for partitions that had a dispatch
 	tally    tally
-	limiters [limiterCount]*limiter // nil where there is no rate
-	ends     sparse[ends]           // only for partitions whose cursors have changed
-	names    sparse[names]          // only for partitions that have had a job with a name
-	inLines  int                    // the retried jobs among those (nameline.go)
+	limiters [limiterCount]*limiter                  // nil where there is no rate
+	ends     container.Sparse[op.PartitionID, ends]  // only for partitions whose cursors have changed
+	names    container.Sparse[op.PartitionID, names] // only for partitions that have had a job with a name
+	inLines  int                                     // the retried jobs among those (nameline.go)
 
 	// The rest differs from node to node, and Apply decides nothing by it.
 
@@ -52,7 +53,7 @@ func (s *sharedGroup) queueIndex(p op.PartitionID) *queueIndex {
 	if s == nil {
 		return nil
 	}
-	return s.indexes.get(p)
+	return s.indexes.Get(p)
 }
 
 // count records that a group's queue indexes hold more, or with times -1 less.
@@ -65,7 +66,7 @@ func (t *sharedTable) count(g *group, x tally, times int) {
 func (m *Machine) dropQueueIndex(g *group, p op.PartitionID) {
 	if l := g.shared.queueIndex(p); l != nil {
 		m.shared.count(g, l.tally(), -1)
-		g.shared.indexes.set(p, nil)
+		g.shared.indexes.Set(p, nil)
 	}
 }
 

@@ -3,13 +3,13 @@ package machine
 import "github.com/mortarmq/mortarmq/node/op"
 
 func (g *group) encodeIndex(p op.PartitionID, w *tableWriter) {
-	if c := g.cursors.find(p); c != nil && c.deferred != nil {
+	if c := g.cursors.Find(p); c != nil && c.deferred != nil {
 		w.addSet(tagRuns, p, &c.deferred.runs.pairs)
 	}
 	if l := g.shared.queueIndex(p); l != nil {
 		w.addSet(tagJobTags, p, &l.tags)
 		if l.plainTo != 0 {
-			w.addPair(tagPlainTo, g.id, p, keyValue{key: uint64(l.plainTo)})
+			w.addPair(tagPlainTo, g.id, p, keyValue{Key: uint64(l.plainTo)})
 		}
 	}
 }
@@ -38,7 +38,7 @@ func (l *loader) shared(tag byte, r *reader) error {
 	q := l.m.changeQueue(g, p)
 	for len(r.b) > 0 && !r.bad {
 		if pair := (keyValue{r.u64(), r.u64()}); !q.load(tag, which, pair) {
-			return damaged("record %d of partition %d of group %d has %d, %d", tag, p, id, pair.key, pair.value)
+			return damaged("record %d of partition %d of group %d has %d, %d", tag, p, id, pair.Key, pair.Value)
 		}
 	}
 	return nil
@@ -52,14 +52,14 @@ func (q queue) load(tag byte, which int, p keyValue) bool {
 		if q.c.deferred == nil {
 			q.c.deferred = &deferred{}
 		}
-		q.c.deferred.runs.pairs.add(p)
+		q.c.deferred.runs.pairs.Add(p)
 		q.c.deferred.runs.jobs += r.len()
 		return 0 < r.first && r.first <= r.last && r.tag.priority.Valid()
 	case tagJobTags:
-		q.addTag(op.Sequence(p.key), unpackTag(p.value))
-		return unpackTag(p.value).priority.Valid()
+		q.addTag(op.Sequence(p.Key), unpackTag(p.Value))
+		return unpackTag(p.Value).priority.Valid()
 	case tagPlainTo:
-		q.plainTo = op.Sequence(p.key)
+		q.plainTo = op.Sequence(p.Key)
 		return true
 	}
 
@@ -71,11 +71,11 @@ func (q queue) load(tag byte, which int, p keyValue) bool {
 	size := l.len()
 	switch tag {
 	case tagRate:
-		l.rate = rate{p.key, p.value}
+		l.rate = rate{p.Key, p.Value}
 	case tagTATs:
-		l.replace(keyID(p.key), meter{}, meter{tat: p.value})
+		l.replace(keyID(p.Key), meter{}, meter{tat: p.Value})
 	default:
-		l.details.add(p)
+		l.details.Add(p)
 	}
 	q.m.shared.count(q.g, tally{tats: l.len() - size}, 1)
 	return true
@@ -83,7 +83,7 @@ func (q queue) load(tag byte, which int, p keyValue) bool {
 
 // finishQueueIndex rebuilds the queueIndex of a shared group's cursor.
 func (l *loader) finishQueueIndex(g *group, p op.PartitionID) {
-	c := g.cursors.find(p)
+	c := g.cursors.Find(p)
 	switch {
 	case c.count == 0 && c.deferred == nil:
 	case g.shared.parks:

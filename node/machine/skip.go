@@ -1,6 +1,7 @@
 package machine
 
 import (
+	"github.com/mortarmq/mortarmq/internal/container"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -76,6 +77,6 @@ func (v View) DeferredBelow(id op.GroupID, p op.PartitionID, seq op.Sequence) in
 		return 0
 	}
 	queued, visited := c.deferred.runs.countBelow(seq)
-	v.m.work.Visit((len(c.deferred.bySeq.blocks) + visited) / blockMax)
-	return queued + c.deferred.delayed() - c.deferred.bySeq.countFrom(uint64(seq))
+	v.m.work.Visit((len(c.deferred.bySeq.Blocks()) + visited) / container.BlockMax)
+	return queued + c.deferred.delayed() - c.deferred.bySeq.CountFrom(uint64(seq))
 }

@@ -72,46 +72,46 @@ func (s *subqueue) pair(in section, p wire.Priority, due uint64, seq op.Sequence
 // job and its level, which saves a search among all runs for each start.
 func (s *subqueue) runPair(r jobRun) keyValue {
 	p := s.pair(sectionQueued, r.tag.priority, 0, r.last)
-	p.key |= uint64(r.first)<<levelBits | levelOf(r.tag.priority)
+	p.Key |= uint64(r.first)<<levelBits | levelOf(r.tag.priority)
 	return p
 }
 
 // runAt is the inverse of runPair.
 func (s *subqueue) runAt(p keyValue) jobRun {
-	priority := wire.PriorityHighest - wire.Priority(p.key%(1<<levelBits))
-	return jobRun{op.Sequence(p.key & dueMask >> levelBits), op.Sequence(p.value), jobTag{s.key, priority}}
+	priority := wire.PriorityHighest - wire.Priority(p.Key%(1<<levelBits))
+	return jobRun{op.Sequence(p.Key & dueMask >> levelBits), op.Sequence(p.Value), jobTag{s.key, priority}}
 }
 
 // next returns the first pair of a section that is not less than from.
 func (s *subqueue) next(in section, from keyValue) (keyValue, bool) {
-	from.key = max(from.key, uint64(in)<<sectionShift)
-	p, ok := s.jobs.ceiling(from)
-	return p, ok && section(p.key>>sectionShift) == in
+	from.Key = max(from.Key, uint64(in)<<sectionShift)
+	p, ok := s.jobs.Ceiling(from)
+	return p, ok && section(p.Key>>sectionShift) == in
 }
 
 // nextDue is next among the jobs that are due at now. wake is the earliest due
 // time of those with a higher priority, or never.
 func nextDue[T delayTime | retryTime](s *subqueue, in section, from keyValue, now T) (p keyValue, ok bool, wake T) {
 	wake = never
-	for p, ok = s.next(in, from); ok && dueOf[T](p) > now; p, ok = s.next(in, keyValue{key: p.key | dueMask}) {
+	for p, ok = s.next(in, from); ok && dueOf[T](p) > now; p, ok = s.next(in, keyValue{Key: p.Key | dueMask}) {
 		wake = min(wake, dueOf[T](p))
 	}
 	return p, ok, wake
 }
 
-func dueOf[T delayTime | retryTime](p keyValue) T { return T(p.key & dueMask) }
+func dueOf[T delayTime | retryTime](p keyValue) T { return T(p.Key & dueMask) }
 
 // deliveredBefore returns the job of an ordered subqueue that was delivered and
 // has the highest sequence below seq, or 0.
 func (s *subqueue) deliveredBefore(seq op.Sequence) op.Sequence {
-	p, _ := s.jobs.below(s.pair(sectionDelivered, 0, 0, seq))
-	return op.Sequence(p.value)
+	p, _ := s.jobs.Below(s.pair(sectionDelivered, 0, 0, seq))
+	return op.Sequence(p.Value)
 }
 
 // waiting returns the number of jobs that are neither in flight nor dead.
 func (s *subqueue) waiting() int { return int(s.retries) + int(s.delayed) + s.queued }
 
-func (s *subqueue) isEmpty() bool { return s.running == 0 && s.jobs.count == 0 }
+func (s *subqueue) isEmpty() bool { return s.running == 0 && s.jobs.Len() == 0 }
 
 // turns says for each priority whether a job that has come due starts next,
 // rather than a new one. The zero value lets those go first.

@@ -183,10 +183,10 @@ func refile(set *pairSet, key keyID, from, to uint64) {
 		return
 	}
 	if from != 0 {
-		set.remove(keyValue{from, uint64(key)})
+		set.Remove(keyValue{from, uint64(key)})
 	}
 	if to != 0 {
-		set.add(keyValue{to, uint64(key)})
+		set.Add(keyValue{to, uint64(key)})
 	}
 }
 
@@ -236,8 +236,8 @@ func (q queue) refresh(now op.LogMillis, left *int) bool {
 		case t.stale > 0:
 			t.stale--
 			q.rerank(t.all[t.stale], now)
-		case t.timers.count > 0 && t.timers.first().key <= uint64(q.m.delayTimeAt(now)):
-			q.rerank(t.byKey[keyID(t.timers.first().value)], now)
+		case t.timers.Len() > 0 && t.timers.First().Key <= uint64(q.m.delayTimeAt(now)):
+			q.rerank(t.byKey[keyID(t.timers.First().Value)], now)
 		default:
 			return true
 		}

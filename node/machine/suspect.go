@@ -13,11 +13,11 @@ func (m *Machine) failSuspects(g *group, o *op.Op) (dead bool) {
 		if uint16(s.Partition) >= g.partitions {
 			continue
 		}
-		w, n := g.owners.at(s.Partition), m.ledger.find(g.cursors.find(s.Partition), s.Sequence)
+		w, n := g.owners.at(s.Partition), m.ledger.find(g.cursors.Find(s.Partition), s.Sequence)
 		if n == 0 || w.owner != o.Member {
 			continue
 		}
-		e := m.ledger.at(n)
+		e := m.ledger.At(n)
 		if e.ownership() != w.epoch || e.state != DeliveryOut || e.delivery != s.Delivery {
 			continue
 		}
@@ -31,13 +31,13 @@ func (m *Machine) failSuspects(g *group, o *op.Op) (dead bool) {
 // left. This is the rule of CauseVanished, which occurs in journals written
 // before CauseSuspects existed.
 func (m *Machine) failLowest(g *group, member op.MemberID) (dead bool) {
-	for p := g.cursors.next(0); uint16(p) < g.partitions; p = g.cursors.next(p + 1) {
+	for p := g.cursors.Next(0); uint16(p) < g.partitions; p = g.cursors.Next(p + 1) {
 		w := g.owners.at(p)
 		if w.owner != member {
 			continue
 		}
-		for n := g.cursors.find(p).head; n != 0; n = m.ledger.at(n).next {
-			if e := m.ledger.at(n); e.state == DeliveryOut && e.ownership() == w.epoch {
+		for n := g.cursors.Find(p).head; n != 0; n = m.ledger.At(n).next {
+			if e := m.ledger.At(n); e.state == DeliveryOut && e.ownership() == w.epoch {
 				dead = m.failVanished(g, n) || dead
 				break
 			}
@@ -50,7 +50,7 @@ func (m *Machine) failLowest(g *group, member op.MemberID) (dead bool) {
 // held. The message waits for its backoff, as after an expired lease.
 // failVanished reports whether no attempt is left.
 func (m *Machine) failVanished(g *group, n uint32) (dead bool) {
-	e := m.ledger.at(n)
+	e := m.ledger.At(n)
 	m.countFailure(g, n, m.backoff(g, e))
 	return e.state == DeliveryDead
 }

@@ -1,6 +1,9 @@
 package machine
 
-import "github.com/mortarmq/mortarmq/node/work"
+import (
+	"github.com/mortarmq/mortarmq/internal/container"
+	"github.com/mortarmq/mortarmq/node/work"
+)
 
 // turnMax returns how many entries, windows and other parts of the state one
 // call may visit to free what was removed, or to write a piece of a checkpoint
@@ -79,7 +82,7 @@ func (m *Machine) sweepEntries(left *int) (more bool) {
 
 // freePage frees the entries of a page of removed cursors, as far as visits are
 // left. It reports whether that was all.
-func (l *ledger) freePage(cursors *page[cursor], left *int) bool {
+func (l *ledger) freePage(cursors *container.Page[cursor], left *int) bool {
 	for i := range cursors {
 		c := &cursors[i]
 		l.dropIndex(c)
@@ -88,11 +91,11 @@ func (l *ledger) freePage(cursors *page[cursor], left *int) bool {
 				return false
 			}
 			n := c.head
-			c.head = l.at(n).next
+			c.head = l.At(n).next
 			c.count--
-			l.texts.free(l.at(n))
-			l.unmark(l.at(n))
-			l.put(n)
+			l.texts.free(l.At(n))
+			l.unmark(l.At(n))
+			l.Put(n)
 		}
 	}
 	return true
@@ -110,7 +113,7 @@ func (m *Machine) sweepWindows(left *int) (more bool) {
 			if *left <= 0 {
 				return true
 			}
-			next := m.dedup.windows.at(*w).next
+			next := m.dedup.windows.At(*w).next
 			chunks, _ := m.dedup.free(*w)
 			*left -= windowVisits + chunks
 			*w = next

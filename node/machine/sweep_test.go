@@ -4,6 +4,7 @@ import (
 	"testing"
 	"unsafe"
 
+	"github.com/mortarmq/mortarmq/internal/container"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -15,7 +16,7 @@ func TestGroupSizes(t *testing.T) {
 		want, have uintptr
 	}{
 		{"group", groupSize, unsafe.Sizeof(group{}) + 200}, {"ownerRun", ownerRunSize, unsafe.Sizeof(ownerRun{})},
-		{"page of cursors", cursorPageSize, unsafe.Sizeof(page[cursor]{})}, {"ledgerEntry", ledgerEntrySize, unsafe.Sizeof(ledgerEntry{})},
+		{"page of cursors", cursorPageSize, unsafe.Sizeof(container.Page[cursor]{})}, {"ledgerEntry", ledgerEntrySize, unsafe.Sizeof(ledgerEntry{})},
 	} {
 		if s.have > s.want || s.have < s.want*3/4 {
 			t.Errorf("%s has %d bytes, %d are counted", s.what, s.have, s.want)
@@ -76,14 +77,14 @@ func TestSweep(t *testing.T) {
 	l.must(op.Op{Kind: op.KindGroupDelete, Group: g})
 	turns := 0
 	for more := true; more; turns++ {
-		left := l.m.ledger.count
+		left := l.m.ledger.Len()
 		more = l.m.Sweep()
-		if freed := left - l.m.ledger.count; freed > l.m.turnMax() {
+		if freed := left - l.m.ledger.Len(); freed > l.m.turnMax() {
 			t.Fatalf("%d entries in a turn", freed)
 		}
 	}
-	if l.m.ledger.count != 0 || turns > 2*n/l.m.turnMax()+2 {
-		t.Fatalf("%d entries are left after %d turns", l.m.ledger.count, turns)
+	if l.m.ledger.Len() != 0 || turns > 2*n/l.m.turnMax()+2 {
+		t.Fatalf("%d entries are left after %d turns", l.m.ledger.Len(), turns)
 	}
 	if after := heap(); after > before+256<<10 {
 		t.Errorf("%d KiB remain", (after-before)>>10)
@@ -144,8 +145,8 @@ func TestSweepAndCheckpoint(t *testing.T) {
 		}
 		for l.m.Sweep() {
 		}
-		if l.m.ledger.count != 0 {
-			t.Fatalf("%d entries are left", l.m.ledger.count)
+		if l.m.ledger.Len() != 0 {
+			t.Fatalf("%d entries are left", l.m.ledger.Len())
 		}
 	}
 }
@@ -170,7 +171,7 @@ func TestSweepWindows(t *testing.T) {
 				t.Fatal("a removed window is to be forgotten")
 			}
 			l.refused(wire.CodeSeqExpired, op.Op{Kind: op.KindForgetProducer, Topic: id, ProducerID: 1})
-			if left := l.m.dedup.windows.count; before && left != n {
+			if left := l.m.dedup.windows.Len(); before && left != n {
 				t.Fatalf("%d windows are left", left)
 			}
 			l.m.Sweep()
@@ -187,13 +188,13 @@ func TestSweepWindows(t *testing.T) {
 			t.Fatalf("deleted before: %v: the checkpoint differs", before)
 		}
 		for more := true; more; {
-			left := l.m.dedup.windows.count
-			if more = l.m.Sweep(); left-l.m.dedup.windows.count > l.m.turnMax()/windowVisits {
-				t.Fatalf("%d windows in a turn", left-l.m.dedup.windows.count)
+			left := l.m.dedup.windows.Len()
+			if more = l.m.Sweep(); left-l.m.dedup.windows.Len() > l.m.turnMax()/windowVisits {
+				t.Fatalf("%d windows in a turn", left-l.m.dedup.windows.Len())
 			}
 		}
-		if l.m.dedup.windows.count != 0 || len(l.m.dedup.index) != 0 {
-			t.Fatalf("%d windows are left", l.m.dedup.windows.count)
+		if l.m.dedup.windows.Len() != 0 || len(l.m.dedup.index) != 0 {
+			t.Fatalf("%d windows are left", l.m.dedup.windows.Len())
 		}
 	}
 }

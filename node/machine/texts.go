@@ -60,7 +60,7 @@ func (t *nackTexts) offer(g *group, e *ledgerEntry, text []byte) {
 		text = wire.ShortenText(text, wire.MaxNackText)
 	}
 	if t.live < short || own > 0 {
-		t.set(g.cursors.find(e.partition), e, text)
+		t.set(g.cursors.Find(e.partition), e, text)
 	}
 }
 
@@ -101,10 +101,10 @@ func (l *ledger) checkTexts(groups []*group) error {
 			continue
 		}
 		before := live
-		for p := g.cursors.next(0); p != noPartition; p = g.cursors.next(p + 1) {
-			c, texts := g.cursors.find(p), 0
-			for n := c.head; n != 0; n = l.at(n).next {
-				texts += textUnits(t.of(l.at(n)))
+		for p := g.cursors.Next(0); p != noPartition; p = g.cursors.Next(p + 1) {
+			c, texts := g.cursors.Find(p), 0
+			for n := c.head; n != 0; n = l.At(n).next {
+				texts += textUnits(t.of(l.At(n)))
 			}
 			if live += texts; texts != int(c.texts) {
 				return fmt.Errorf("machine: partition %d of group %d has %d texts, %d counted", p, g.id, texts, c.texts)
@@ -128,5 +128,5 @@ func (v View) NackText(id op.GroupID, p op.PartitionID, s op.Sequence) []byte {
 	if n == 0 {
 		return nil
 	}
-	return v.m.ledger.texts.of(v.m.ledger.at(n))
+	return v.m.ledger.texts.of(v.m.ledger.At(n))
 }

@@ -75,10 +75,10 @@ type timetable struct {
 
 // front returns the element of timetables.fronts for t.
 func (t *timetable) front() keyValue {
-	if t.byNext.count == 0 {
+	if t.byNext.Len() == 0 {
 		return keyValue{math.MaxUint64, uint64(t.topic)}
 	}
-	return keyValue{t.byNext.first().key, uint64(t.topic)}
+	return keyValue{t.byNext.First().Key, uint64(t.topic)}
 }
 
 // search returns the place that a name has, or would have, in byName.
@@ -150,7 +150,7 @@ func (ts *timetables) ensure(topic op.TopicID) *timetable {
 		}
 		t = &timetable{topic: topic, byRevision: map[uint64]*Schedule{}}
 		ts.byTopic[topic] = t
-		ts.fronts.add(t.front())
+		ts.fronts.Add(t.front())
 	}
 	return t
 }
@@ -160,14 +160,14 @@ func (ts *timetables) replace(t *timetable, name string, s *Schedule) {
 	if t.frozen {
 		t.byName, t.frozen = slices.Clone(t.byName), false
 	}
-	ts.fronts.remove(t.front())
+	ts.fronts.Remove(t.front())
 	ts.count -= len(t.byName)
 	ts.bytes -= t.bytes
 
 	at, found := t.search(name)
 	if found {
 		old := t.byName[at]
-		t.byNext.remove(old.turn())
+		t.byNext.Remove(old.turn())
 		delete(t.byRevision, old.Revision)
 		t.bytes -= old.bytes()
 		ts.addToShare(old, -1)
@@ -178,7 +178,7 @@ func (ts *timetables) replace(t *timetable, name string, s *Schedule) {
 		t.byName = slices.Delete(t.byName, at, at+1)
 	} else {
 		t.byName[at] = s
-		t.byNext.add(s.turn())
+		t.byNext.Add(s.turn())
 		t.byRevision[s.Revision] = s
 		t.bytes += s.bytes()
 		ts.addToShare(s, 1)
@@ -186,7 +186,7 @@ func (ts *timetables) replace(t *timetable, name string, s *Schedule) {
 
 	ts.count += len(t.byName)
 	ts.bytes += t.bytes
-	ts.fronts.add(t.front())
+	ts.fronts.Add(t.front())
 }
 
 // revise stores a changed schedule under a new revision, and adds to the counts
@@ -203,7 +203,7 @@ func (ts *timetables) revise(topic op.TopicID, s Schedule, more ScheduleCounts) 
 // removeTopic forgets the schedules of a deleted topic.
 func (ts *timetables) removeTopic(topic op.TopicID) {
 	if t := ts.byTopic[topic]; t != nil {
-		ts.fronts.remove(t.front())
+		ts.fronts.Remove(t.front())
 		ts.count -= len(t.byName)
 		ts.bytes -= t.bytes
 		for _, s := range t.byName {

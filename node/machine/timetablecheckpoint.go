@@ -26,8 +26,8 @@ type frozenTimetable struct {
 
 // freeze returns all timetables as they are now.
 func (ts *timetables) freeze() (all []frozenTimetable) {
-	for front := range ts.fronts.from(0) {
-		t := ts.byTopic[op.TopicID(front.value)]
+	for front := range ts.fronts.From(0) {
+		t := ts.byTopic[op.TopicID(front.Value)]
 		t.frozen = true
 		all = append(all, frozenTimetable{t.topic, t.appendHeader(nil), t.byName})
 	}
@@ -70,8 +70,8 @@ func (c *checkpoint) walkTimetables(b []byte, limit int) []byte {
 // digest calls write with the record of each timetable and schedule.
 func (ts *timetables) digest(write func([]byte)) {
 	var b []byte
-	for front := range ts.fronts.from(0) {
-		t := ts.byTopic[op.TopicID(front.value)]
+	for front := range ts.fronts.From(0) {
+		t := ts.byTopic[op.TopicID(front.Value)]
 		write(t.appendHeader(b[:0]))
 		for _, s := range t.byName {
 			b = appendScheduleRecord(b[:0], t.topic, s)
@@ -109,13 +109,13 @@ func (m *Machine) checkTimetables() error {
 	ts := &m.timetables
 	count, bytes := 0, 0
 	recounted := timetables{shares: map[uint32]scheduleShare{}}
-	for front := range ts.fronts.from(0) {
-		t := ts.byTopic[op.TopicID(front.value)]
-		if topic, _ := m.topics.find(op.TopicID(front.value)); topic == nil || t == nil || t.front() != front || t.byNext.count != len(t.byName) {
-			return fmt.Errorf("machine: the schedules of topic %d do not fit together", front.value)
+	for front := range ts.fronts.From(0) {
+		t := ts.byTopic[op.TopicID(front.Value)]
+		if topic, _ := m.topics.find(op.TopicID(front.Value)); topic == nil || t == nil || t.front() != front || t.byNext.Len() != len(t.byName) {
+			return fmt.Errorf("machine: the schedules of topic %d do not fit together", front.Value)
 		}
 		for _, s := range t.byName {
-			listed := t.byNext.has(s.turn()) && t.byRevision[s.Revision] == s && s.Revision <= t.revision
+			listed := t.byNext.Has(s.turn()) && t.byRevision[s.Revision] == s && s.Revision <= t.revision
 			advances := s.Next == 0 || s.Next > s.Passed
 			if !listed || !advances || s.LastJob.Sequence > m.topics.lastSeq(t.topic, s.LastJob.Partition) {
 				return fmt.Errorf("machine: M30: schedule %q of topic %d", s.Name, t.topic)
@@ -132,7 +132,7 @@ func (m *Machine) checkTimetables() error {
 	if !same {
 		return fmt.Errorf("machine: the shares of schedules are %v, and %v counted", recounted.shares, ts.shares)
 	}
-	if count != ts.count || bytes != ts.bytes || ts.fronts.count != len(ts.byTopic) {
+	if count != ts.count || bytes != ts.bytes || ts.fronts.Len() != len(ts.byTopic) {
 		return fmt.Errorf("machine: %d schedules of %d bytes, %d of %d counted", count, bytes, ts.count, ts.bytes)
 	}
 	return nil

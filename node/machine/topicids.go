@@ -36,25 +36,25 @@ func (f *freeIDs) add(at int, id freeID) {
 		f.bySlot = append(f.bySlot, make([]freeID, n)...)
 	}
 	f.bySlot[at] = id
-	f.byAge.add(keyValue{id.since, uint64(at)})
+	f.byAge.Add(keyValue{id.since, uint64(at)})
 }
 
-func (f *freeIDs) remove(at int) { f.byAge.remove(keyValue{f.bySlot[at].since, uint64(at)}) }
+func (f *freeIDs) remove(at int) { f.byAge.Remove(keyValue{f.bySlot[at].since, uint64(at)}) }
 
 // choose returns the slot that has been free longest, among those that were
 // free at mutation. It prefers one whose topic had another name, because a
 // client would mistake the same id with the same name for the same topic.
 func (f *freeIDs) choose(name []byte, mutation uint64) (at int, ok bool) {
 	passed, sum := 0, nameSum(name)
-	for x := range f.byAge.from(0) {
-		if x.key > mutation || passed == namesakesMax {
+	for x := range f.byAge.From(0) {
+		if x.Key > mutation || passed == namesakesMax {
 			break
 		}
-		if f.bySlot[x.value].name != sum {
-			return int(x.value), true
+		if f.bySlot[x.Value].name != sum {
+			return int(x.Value), true
 		}
 		if passed++; !ok {
-			at, ok = int(x.value), true
+			at, ok = int(x.Value), true
 		}
 	}
 	return at, ok
@@ -107,7 +107,7 @@ func (t *topicTable) hasWindow(w *dedupWindow) bool {
 
 // TopicIDs returns how many source topics have had an id of their own, and how
 // many of these ids are free.
-func (v View) TopicIDs() (given, free int) { return len(v.m.topics.pairs), v.m.topics.free.byAge.count }
+func (v View) TopicIDs() (given, free int) { return len(v.m.topics.pairs), v.m.topics.free.byAge.Len() }
 
 // Generation returns the generation of a topic, 0 if there is no such topic.
 func (v View) Generation(id op.TopicID) op.Generation { return v.m.topics.generationOf(id) }

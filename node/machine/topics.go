@@ -1,6 +1,7 @@
 package machine
 
 import (
+	"github.com/mortarmq/mortarmq/internal/container"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -20,11 +21,11 @@ type topic struct {
 	generation      op.Generation
 	deadLetterTopic string // "": the built-in one
 	attributes      op.Attributes
-	overrides       op.Overrides        // of the source
-	partitions      [2]paged[partition] // of source and dead-letter topic
-	fronts          [2]paged[front]     // likewise
-	readers         [2][]op.GroupID     // likewise
-	sharedReaders   [2]int32            // how many of readers are shared groups
+	overrides       op.Overrides                                  // of the source
+	partitions      [2]container.Paged[op.PartitionID, partition] // of source and dead-letter topic
+	fronts          [2]container.Paged[op.PartitionID, front]     // likewise
+	readers         [2][]op.GroupID                               // likewise
+	sharedReaders   [2]int32                                      // how many of readers are shared groups
 }
 
 // stores reports whether a partition of the topic can have records.
@@ -80,7 +81,7 @@ func (t *topicTable) partition(key partitionKey) *partition {
 	if pair == nil {
 		return nil
 	}
-	return pair.partitions[dlq].find(key.partition)
+	return pair.partitions[dlq].Find(key.partition)
 }
 
 // lastSeq returns the last sequence of a partition, 0 for none.
@@ -194,9 +195,9 @@ func (m *Machine) deleteTopic(o *op.Op, res *Result) {
 	pair := t.pairs[at]
 	for dlq := range pair.partitions {
 		partitions := &pair.partitions[dlq]
-		m.work.Visit(len(partitions.pages))
-		for p := partitions.next(0); p != noPartition; p = partitions.next(p + 1) {
-			m.removePartition(partitionKey{id + op.TopicID(dlq), p}, partitions.find(p))
+		m.work.Visit(len(partitions.Pages()))
+		for p := partitions.Next(0); p != noPartition; p = partitions.Next(p + 1) {
+			m.removePartition(partitionKey{id + op.TopicID(dlq), p}, partitions.Find(p))
 		}
 	}
 	m.timetables.removeTopic(id)

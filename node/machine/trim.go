@@ -25,7 +25,7 @@ type front struct {
 // front returns the front of a partition.
 func (t *topicTable) front(key partitionKey) front {
 	if pair, dlq := t.find(key.topic); pair != nil {
-		if f := pair.fronts[dlq].find(key.partition); f != nil {
+		if f := pair.fronts[dlq].Find(key.partition); f != nil {
 			return *f
 		}
 	}
@@ -35,10 +35,10 @@ func (t *topicTable) front(key partitionKey) front {
 // setFront sets the front of a partition that exists.
 func (t *topicTable) setFront(key partitionKey, f front) {
 	pair, dlq := t.find(key.topic)
-	if pair.fronts[dlq].find(key.partition) == nil {
-		pair.fronts[dlq].add(key.partition, pair.partitionCount)
+	if pair.fronts[dlq].Find(key.partition) == nil {
+		pair.fronts[dlq].Add(key.partition, pair.partitionCount)
 	}
-	*pair.fronts[dlq].find(key.partition) = f
+	*pair.fronts[dlq].Find(key.partition) = f
 	t.trimmed = t.trimmed || f.trimmed > 0
 }
 
@@ -184,8 +184,8 @@ func (v View) HasRemoved() bool { return v.m.topics.trimmed || v.m.topics.live <
 // is still delayed. It lags as DelayedIn does.
 func (v View) DueTo(t op.TopicID, p op.PartitionID) op.Sequence {
 	if s := v.m.delays.pending[partitionKey{t, p}]; s != nil {
-		if x, ok := s.bySeq.ceiling(keyValue{key: uint64(v.FirstSeq(t, p))}); ok {
-			return op.Sequence(x.key - 1)
+		if x, ok := s.bySeq.Ceiling(keyValue{Key: uint64(v.FirstSeq(t, p))}); ok {
+			return op.Sequence(x.Key - 1)
 		}
 	}
 	return v.LastSeq(t, p)

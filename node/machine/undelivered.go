@@ -17,8 +17,8 @@ func (q queue) addRun(s *subqueue, r jobRun) {
 	before, ok := runs.from(r.first - 1)
 	extends := ok && before.last == r.first-1 && before.tag == r.tag && before.len()+r.len() <= runMax
 	if !extends {
-		runs.pairs.add(r.pair())
-		q.indexRun(s, r, (*pairSet).add, 1)
+		runs.pairs.Add(r.pair())
+		q.indexRun(s, r, (*pairSet).Add, 1)
 		return
 	}
 	q.resizeRun(s, before, jobRun{before.first, r.last, r.tag})
@@ -26,8 +26,8 @@ func (q queue) addRun(s *subqueue, r jobRun) {
 
 // resizeRun replaces a run of an open subqueue by one that overlaps it.
 func (q queue) resizeRun(s *subqueue, old, r jobRun) {
-	q.c.deferred.runs.pairs.replace(old.pair(), r.pair())
-	s.jobs.replace(s.runPair(old), s.runPair(r))
+	q.c.deferred.runs.pairs.Replace(old.pair(), r.pair())
+	s.jobs.Replace(s.runPair(old), s.runPair(r))
 	q.countQueued(s, r.tag, r.len()-old.len())
 }
 
@@ -38,13 +38,13 @@ func (q queue) cutRun(s *subqueue, r jobRun, first, last op.Sequence) {
 	if last < r.last {
 		q.resizeRun(s, r, jobRun{last + 1, r.last, r.tag})
 	} else {
-		runs.pairs.remove(r.pair())
-		q.indexRun(s, r, (*pairSet).remove, -1)
+		runs.pairs.Remove(r.pair())
+		q.indexRun(s, r, (*pairSet).Remove, -1)
 	}
 	if r.first < first {
 		rest := jobRun{r.first, first - 1, r.tag}
-		runs.pairs.add(rest.pair())
-		q.indexRun(s, rest, (*pairSet).add, 1)
+		runs.pairs.Add(rest.pair())
+		q.indexRun(s, rest, (*pairSet).Add, 1)
 	}
 	if q.c.deferred.len() == 0 {
 		q.c.deferred = nil
@@ -73,7 +73,7 @@ func (q queue) countQueued(s *subqueue, tag jobTag, jobs int) {
 // as a part of the index, and not against max_delayed.
 func (q queue) addDelayed(s *subqueue, job dueMessage, tag jobTag, tagged bool) {
 	q.m.delays.addDeferred(q.g, q.c, job)
-	q.indexDelayed(s, job, tag, (*pairSet).add, 1)
+	q.indexDelayed(s, job, tag, (*pairSet).Add, 1)
 	if tagged {
 		q.addTag(job.Sequence, tag)
 		q.countTagged(1)
@@ -83,7 +83,7 @@ func (q queue) addDelayed(s *subqueue, job dueMessage, tag jobTag, tagged bool) 
 // removeDelayed removes a delayed job from an open subqueue.
 func (q queue) removeDelayed(s *subqueue, seq op.Sequence) {
 	tag, tagged := q.tagOf(seq)
-	q.indexDelayed(s, dueMessage{seq, q.c.deferred.dueTime(seq)}, tag, (*pairSet).remove, -1)
+	q.indexDelayed(s, dueMessage{seq, q.c.deferred.dueTime(seq)}, tag, (*pairSet).Remove, -1)
 	q.m.delays.removeDeferred(q.g, q.c, seq)
 	if tagged {
 		q.removeTag(seq, tag)

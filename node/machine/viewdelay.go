@@ -3,6 +3,7 @@ package machine
 import (
 	"cmp"
 
+	"github.com/mortarmq/mortarmq/internal/container"
 	"github.com/mortarmq/mortarmq/node/op"
 )
 
@@ -16,7 +17,7 @@ func (v View) Delays() (delayed, deferred int) {
 // HasDueTimes reports whether any due time is kept, also one that has passed.
 // From format 6 on, deliveries and rates count too.
 func (v View) HasDueTimes() bool {
-	if v.m.settings.Version >= op.VersionSixth && (v.m.ledger.count > 0 || v.m.shared.tally.tats > 0) {
+	if v.m.settings.Version >= op.VersionSixth && (v.m.ledger.Len() > 0 || v.m.shared.tally.tats > 0) {
 		return true
 	}
 	t := &v.m.delays
@@ -30,7 +31,7 @@ func (v View) Downtime() op.LogMillis { return v.m.delays.downtime }
 // become due counts until the next op is applied and Sweep has moved it.
 func (v View) DelayedIn(t op.TopicID, p op.PartitionID) uint64 {
 	if s := v.m.delays.pending[partitionKey{t, p}]; s != nil {
-		return uint64(s.bySeq.count)
+		return uint64(s.bySeq.Len())
 	}
 	return 0
 }
@@ -44,9 +45,9 @@ func (v View) NotDue(t op.TopicID, p op.PartitionID, seq op.Sequence, now op.Log
 		return 0, 0
 	}
 	var first delayTime
-	for x := range s.bySeq.from(uint64(seq)) {
-		due := delayTime(x.value)
-		if n == most || x.key != uint64(seq)+uint64(n) || due <= v.m.delayTimeAt(now) {
+	for x := range s.bySeq.From(uint64(seq)) {
+		due := delayTime(x.Value)
+		if n == most || x.Key != uint64(seq)+uint64(n) || due <= v.m.delayTimeAt(now) {
 			break
 		}
 		if n++; n == 1 || due < first {
@@ -102,20 +103,20 @@ func (v View) Backlog(id op.GroupID, p op.PartitionID, now op.LogMillis) (b Back
 	delayNow := v.m.delayTimeAt(now)
 	var first dueMessage
 	if s := v.m.delays.pending[partitionKey{g.topic, p}]; s != nil {
-		v.m.work.Visit(len(s.bySeq.blocks) / blockMax)
-		x, _ := s.bySeq.ceiling(keyValue{key: uint64(c.next)})
-		b.Delayed, first = uint64(s.bySeq.countFrom(uint64(c.next))), dueMessage{op.Sequence(x.key), delayTime(x.value)}
+		v.m.work.Visit(len(s.bySeq.Blocks()) / container.BlockMax)
+		x, _ := s.bySeq.Ceiling(keyValue{Key: uint64(c.next)})
+		b.Delayed, first = uint64(s.bySeq.CountFrom(uint64(c.next))), dueMessage{op.Sequence(x.Key), delayTime(x.Value)}
 		b.Oldest = v.firstUndelayed(partitionKey{g.topic, p}, c.next)
 	}
 	if b.Oldest > v.m.topics.lastSeq(g.topic, p) {
 		b.Oldest = 0
 	}
 	if d := c.deferred; d != nil {
-		v.m.work.Visit(len(d.byDue.blocks) / blockMax)
-		b.Delayed += uint64(d.byDue.countFrom(uint64(delayNow) + 1))
+		v.m.work.Visit(len(d.byDue.Blocks()) / container.BlockMax)
+		b.Delayed += uint64(d.byDue.CountFrom(uint64(delayNow) + 1))
 		next, ok := d.after(dueMessage{Due: delayNow + 1})
 		if !g.holds(p).isEmpty() { // the jobs that are set aside wait for no time
-			b.Delayed -= uint64(d.byDue.countFrom(uint64(dueBlocked)))
+			b.Delayed -= uint64(d.byDue.CountFrom(uint64(dueBlocked)))
 			ok = ok && next.Due != dueBlocked
 		}
 		if ok && (first.Due == 0 || next.Due <= first.Due) {
@@ -129,7 +130,7 @@ func (v View) Backlog(id op.GroupID, p op.PartitionID, now op.LogMillis) (b Back
 		}
 	}
 	if c.head != 0 {
-		b.Oldest = v.m.ledger.at(c.head).seq
+		b.Oldest = v.m.ledger.At(c.head).seq
 	}
 	b.Next = Delayed{first.Sequence, v.logTimeOf(first.Due)}
 	return b
@@ -158,8 +159,8 @@ func (v View) Overdue(id op.GroupID, p op.PartitionID, now op.LogMillis) (Overdu
 
 	// The delivered and the unreached messages are in the order of their
 	// publishes. So none behind an undelayed one has been due longer than that.
-	for n := c.head; n != 0 && w.seen < overdueWalkMax; n = v.m.ledger.at(n).next {
-		if !w.note(v.m.ledger.at(n).seq) {
+	for n := c.head; n != 0 && w.seen < overdueWalkMax; n = v.m.ledger.At(n).next {
+		if !w.note(v.m.ledger.At(n).seq) {
 			break
 		}
 	}

@@ -60,9 +60,9 @@ func (d *demand) keyRoom(key keyID, running int) int {
 
 func (d *demand) ofPartition(view *QueueView) int {
 	q := view.queue()
-	retries := q.waiting.count - q.waiting.countFrom(uint64(d.m.retryTimeAt(d.now))+1)
+	retries := q.waiting.Len() - q.waiting.CountFrom(uint64(d.m.retryTimeAt(d.now))+1)
 	firsts := min(view.unsettled()-uint64(q.c.count), uint64(roomUnder(q.policy.maxUnsettled, int(q.c.count))))
-	n := min(retries+int(firsts), roomUnder(wire.MaxUnsettled, q.inFlight.count))
+	n := min(retries+int(firsts), roomUnder(wire.MaxUnsettled, q.inFlight.Len()))
 
 	// A job that the index is still to take may have any key.
 	if !q.policy.keyed || d.g.shared.parks || view.LacksIndex() && view.IndexRoom() > 0 {

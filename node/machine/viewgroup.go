@@ -1,6 +1,7 @@
 package machine
 
 import (
+	"github.com/mortarmq/mortarmq/internal/container"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -64,7 +65,7 @@ func (v View) Groups() int { return v.m.groups.live }
 // is not freed yet.
 func (v View) GroupBytes() uint64 {
 	l := &v.m.ledger
-	return v.m.groups.memory + uint64(l.count)*ledgerEntrySize + l.slots*indexSlotSize + v.m.shared.tally.bytes()
+	return v.m.groups.memory + uint64(l.Len())*ledgerEntrySize + l.slots*indexSlotSize + v.m.shared.tally.bytes()
 }
 
 // ResetBytes returns by how much a reset of all partitions of a group makes
@@ -74,8 +75,8 @@ func (v View) ResetBytes(id op.GroupID) (bytes uint64) {
 	if g == nil {
 		return 0
 	}
-	for p := op.PartitionID(0); uint16(p) < g.partitions; p += pageSize {
-		if g.cursors.find(p) == nil {
+	for p := op.PartitionID(0); uint16(p) < g.partitions; p += container.PageSize {
+		if g.cursors.Find(p) == nil {
 			bytes += cursorPageSize + pointerSize
 		}
 	}
@@ -99,7 +100,7 @@ func (v View) cursor(id op.GroupID, p op.PartitionID) (*group, *cursor) {
 	if g == nil {
 		return nil, nil
 	}
-	return g, g.cursors.find(p)
+	return g, g.cursors.Find(p)
 }
 
 // Cursor returns a group's progress in a partition.
@@ -149,12 +150,12 @@ func (v View) NextDelivery(id op.GroupID, p op.PartitionID, after op.Sequence) (
 	}
 	l := &v.m.ledger
 	n := c.head
-	for below := after; n != 0 && l.at(n).seq <= after; below-- {
+	for below := after; n != 0 && l.At(n).seq <= after; below-- {
 		if at := l.find(c, below); at != 0 {
-			n = l.at(at).next
+			n = l.At(at).next
 			break
 		}
-		n = l.at(n).next
+		n = l.At(n).next
 		v.m.work.Visit(1)
 	}
 	if n == 0 {
@@ -172,8 +173,8 @@ func (v View) NextDead(id op.GroupID, p op.PartitionID, after op.Sequence) (Deli
 		return DeliveryView{}, false
 	}
 	n := c.dead.head
-	if at := v.m.ledger.find(c, after); at != 0 && v.m.ledger.at(at).state == DeliveryDead {
-		n = v.m.ledger.at(at).nextDead
+	if at := v.m.ledger.find(c, after); at != 0 && v.m.ledger.At(at).state == DeliveryDead {
+		n = v.m.ledger.At(at).nextDead
 	}
 	if n == 0 {
 		return DeliveryView{}, false
@@ -195,7 +196,7 @@ func (v View) Settled(id op.GroupID, p op.PartitionID, s op.Sequence) bool {
 }
 
 func (m *Machine) viewEntry(g *group, n uint32) DeliveryView {
-	e := m.ledger.at(n)
+	e := m.ledger.At(n)
 	if g.shared != nil {
 		return m.viewShared(e)
 	}

@@ -8,6 +8,7 @@ import (
 	"iter"
 	"slices"
 
+	"github.com/mortarmq/mortarmq/internal/container"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -90,9 +91,9 @@ func (q *QueueView) yieldRunning(s *subqueue, yield func(op.Sequence, bool) bool
 	if s.running == 0 {
 		return true
 	}
-	q.m.work.Visit(q.l.inFlight.count / entriesPerVisit)
-	for lease := range q.l.inFlight.from(0) {
-		if tag, _ := q.l.tagOf(op.Sequence(lease.value)); tag.key == s.key && !yield(op.Sequence(lease.value), false) {
+	q.m.work.Visit(q.l.inFlight.Len() / entriesPerVisit)
+	for lease := range q.l.inFlight.From(0) {
+		if tag, _ := q.l.tagOf(op.Sequence(lease.Value)); tag.key == s.key && !yield(op.Sequence(lease.Value), false) {
 			return false
 		}
 	}
@@ -100,11 +101,11 @@ func (q *QueueView) yieldRunning(s *subqueue, yield func(op.Sequence, bool) bool
 }
 
 func (q *QueueView) yieldWaiting(s *subqueue, dueBy delayTime, yield func(op.Sequence, bool) bool) bool {
-	for p, ok := s.jobs.ceiling(keyValue{}); ok; p, ok = s.jobs.ceiling(keyValue{p.key, p.value + 1}) {
-		in, seq := section(p.key>>sectionShift), op.Sequence(p.value)
+	for p, ok := s.jobs.Ceiling(keyValue{}); ok; p, ok = s.jobs.Ceiling(keyValue{p.Key, p.Value + 1}) {
+		in, seq := section(p.Key>>sectionShift), op.Sequence(p.Value)
 		first, takesRoom := seq, in == sectionQueued || in == sectionDelayed && dueBy != never
 		if in == sectionDelayed && dueOf[delayTime](p) > dueBy {
-			p.key |= dueMask // on to the next priority
+			p.Key |= dueMask // on to the next priority
 			continue
 		}
 		if in == sectionQueued {
@@ -197,10 +198,10 @@ func (q *QueueView) FirstOfKey(seq op.Sequence) op.Sequence {
 		return seq
 	}
 	if p, ok := s.next(sectionDelivered, keyValue{}); ok {
-		return op.Sequence(p.value)
+		return op.Sequence(p.Value)
 	}
 	if p, ok := s.next(sectionHolding, keyValue{}); ok && queue.policy.delayHoldsKey {
-		seq = min(seq, op.Sequence(p.value))
+		seq = min(seq, op.Sequence(p.Value))
 	}
 	return min(seq, cmp.Or(queue.nextQueued(s, &position{}).seq, seq))
 }
@@ -226,12 +227,12 @@ func (q *QueueView) ByPriority(now op.LogMillis) (counts [priorityCount]Priority
 	}
 	amongDue := func(byDue *pairSet, now uint64) {
 		seen := 0
-		for p := range byDue.from(0) {
-			if seen++; seen > dueSeen || p.key > now {
+		for p := range byDue.From(0) {
+			if seen++; seen > dueSeen || p.Key > now {
 				break
 			}
-			tag, _ := q.l.tagOf(op.Sequence(p.value))
-			oldest(tag.priority, op.Sequence(p.value))
+			tag, _ := q.l.tagOf(op.Sequence(p.Value))
+			oldest(tag.priority, op.Sequence(p.Value))
 		}
 		q.m.work.Visit(seen / pairsPerVisit)
 	}
@@ -249,7 +250,7 @@ func (q *QueueView) ByPriority(now op.LogMillis) (counts [priorityCount]Priority
 		oldest(wire.PriorityNormal, seq)
 	}
 
-	normal := q.unsettled() - uint64(q.l.inFlight.count) - uint64(q.c.dead.count)
+	normal := q.unsettled() - uint64(q.l.inFlight.Len()) - uint64(q.c.dead.count)
 	for level, waiting := range q.l.waits {
 		counts[level].Waiting = uint64(waiting)
 		normal -= uint64(waiting)
@@ -265,14 +266,14 @@ func (q *QueueView) firstQueued(p wire.Priority) (seq op.Sequence) {
 		return 0
 	}
 	oldest, seen := &q.l.oldest[levelOf(p)], 0
-	for pair := range q.c.deferred.runs.pairs.from(uint64(*oldest)) {
+	for pair := range q.c.deferred.runs.pairs.From(uint64(*oldest)) {
 		if r := runOf(pair); r.tag.priority == p {
 			seq = r.first
 			break
 		}
 		seen++
 	}
-	q.m.work.Visit(seen / blockMax)
+	q.m.work.Visit(seen / container.BlockMax)
 	*oldest = cmp.Or(seq, q.c.next)
 	return seq
 }
@@ -297,13 +298,13 @@ func (q *QueueView) LargestKeys(most int) (keys []KeyCount, ok bool) {
 	t, queue := &q.l.subqueues, q.queue()
 	add := func(s *subqueue) {
 		if s != nil && s.waiting() > 0 {
-			last, _ := s.jobs.below(keyValue{key: uint64(sectionCount) << sectionShift})
-			keys = append(keys, KeyCount{uint64(s.waiting()), uint64(queue.runningOf(s)), op.Sequence(last.value)})
+			last, _ := s.jobs.Below(keyValue{Key: uint64(sectionCount) << sectionShift})
+			keys = append(keys, KeyCount{uint64(s.waiting()), uint64(queue.runningOf(s)), op.Sequence(last.Value)})
 		}
 	}
 	add(t.special[keyNone])
-	for p := range t.largest.from(0) {
-		if add(t.byKey[keyID(p.value)]); len(keys) >= keysSeen {
+	for p := range t.largest.From(0) {
+		if add(t.byKey[keyID(p.Value)]); len(keys) >= keysSeen {
 			break
 		}
 	}

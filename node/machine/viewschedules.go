@@ -40,17 +40,17 @@ func (v View) Timetable(topic op.TopicID) (TimetableView, bool) {
 	if t == nil {
 		return TimetableView{}, false
 	}
-	return TimetableView{topic, len(t.byName), t.front().key, t.counts}, true
+	return TimetableView{topic, len(t.byName), t.front().Key, t.counts}, true
 }
 
 // NextTimetable returns the timetable that follows after, by Next and then by
 // Topic. It returns false if no further one has a next time.
 func (v View) NextTimetable(after TimetableView) (TimetableView, bool) {
-	front, ok := v.m.timetables.fronts.ceiling(keyValue{after.Next, uint64(after.Topic) + 1})
-	if !ok || front.key == math.MaxUint64 {
+	front, ok := v.m.timetables.fronts.Ceiling(keyValue{after.Next, uint64(after.Topic) + 1})
+	if !ok || front.Key == math.MaxUint64 {
 		return TimetableView{}, false
 	}
-	return v.Timetable(op.TopicID(front.value))
+	return v.Timetable(op.TopicID(front.Value))
 }
 
 // NextSchedule returns the schedule of a topic that follows after, by Next and
@@ -64,11 +64,11 @@ func (v View) NextSchedule(topic op.TopicID, after *Schedule) *Schedule {
 	if after != nil {
 		from = keyValue{after.Next, after.Revision + 1}
 	}
-	turn, ok := t.byNext.ceiling(from)
-	if !ok || turn.key == math.MaxUint64 {
+	turn, ok := t.byNext.Ceiling(from)
+	if !ok || turn.Key == math.MaxUint64 {
 		return nil
 	}
-	return t.byRevision[turn.value]
+	return t.byRevision[turn.Value]
 }
 
 // ScheduleBytes returns how much of wire.MaxSchedulesBytes is used.

@@ -49,8 +49,8 @@ func (q *QueueView) NextRetry(after Delayed) (Delayed, bool) {
 	if after.Due != 0 {
 		from = q.m.retryTimeAt(after.Due)
 	}
-	p, ok := q.l.waiting.ceiling(keyValue{uint64(from), uint64(after.Sequence) + 1})
-	return Delayed{op.Sequence(p.value), q.m.logTimeOfRetry(retryTime(p.key))}, ok
+	p, ok := q.l.waiting.Ceiling(keyValue{uint64(from), uint64(after.Sequence) + 1})
+	return Delayed{op.Sequence(p.Value), q.m.logTimeOfRetry(retryTime(p.Key))}, ok
 }
 
 // NextDeferred is View.NextDeferred without the blocked messages. The times are
@@ -66,8 +66,8 @@ func (q *QueueView) NextDeferred(after Delayed) (Delayed, bool) {
 // Leases calls yield for the deliveries in flight, by their deadlines, until it
 // returns false.
 func (q *QueueView) Leases(yield func(DeliveryView) bool) {
-	for x := range q.l.inFlight.from(0) {
-		if d, _ := q.Delivery(op.Sequence(x.value)); !yield(d) {
+	for x := range q.l.inFlight.From(0) {
+		if d, _ := q.Delivery(op.Sequence(x.Value)); !yield(d) {
 			return
 		}
 	}
@@ -79,14 +79,14 @@ func (q *QueueView) Delivery(seq op.Sequence) (DeliveryView, bool) {
 	if n == 0 {
 		return DeliveryView{}, false
 	}
-	return q.m.viewShared(q.m.ledger.at(n)), true
+	return q.m.viewShared(q.m.ledger.At(n)), true
 }
 
 // NextOfReceive returns the lowest message above after that is in flight under
 // the id of a receive.
 func (q *QueueView) NextOfReceive(id op.ReceiveID, after op.Sequence) (op.Sequence, bool) {
-	p, ok := q.l.byReceive.ceiling(keyValue{uint64(id), uint64(after) + 1})
-	return op.Sequence(p.value), ok && p.key == uint64(id)
+	p, ok := q.l.byReceive.Ceiling(keyValue{uint64(id), uint64(after) + 1})
+	return op.Sequence(p.Value), ok && p.Key == uint64(id)
 }
 
 func (m *Machine) viewShared(e *ledgerEntry) DeliveryView {

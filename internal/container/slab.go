@@ -1,4 +1,4 @@
-package machine
+package container
 
 import "math/bits"
 
@@ -8,19 +8,18 @@ const (
 	slabItems = 1 << slabShift
 )
 
-// slab allocates items of a type without pointers and names them by number. It
+// Slab allocates items of a type without pointers and names them by number. It
 // takes and frees memory by the page and never moves an item. So growing copies
 // nothing, and the garbage collector skips the pages. Number 0 is "none".
 //
 // Which number an item gets depends on the order in which others were freed and
-// loaded. So numbers are not part of the replicated state and must not show in
-// it.
+// loaded. So numbers must not show in replicated state.
 //
 // Invariants: room has exactly the pages that are not full. A page without
 // items has no memory, except spare.
-type slab[T any] struct {
+type Slab[T any] struct {
 	pages []slabPage[T]
-	room  []uint32 // get takes from the last of them
+	room  []uint32 // Get takes from the last of them
 	spare uint32   // number + 1 of a page without items that keeps its memory
 	count int      // allocated items
 }
@@ -32,14 +31,17 @@ type slabPage[T any] struct {
 	count int
 }
 
-// at returns item i, valid until put frees it.
-func (s *slab[T]) at(i uint32) *T {
+// Len returns the number of allocated items.
+func (s *Slab[T]) Len() int { return s.count }
+
+// At returns item i, valid until Put frees it.
+func (s *Slab[T]) At(i uint32) *T {
 	return &s.pages[i>>slabShift].items[i&(slabItems-1)]
 }
 
-// get allocates an item and returns its number. The caller sets all of it: it
+// Get allocates an item and returns its number. The caller sets all of it: it
 // may hold what was there before.
-func (s *slab[T]) get() (uint32, *T) {
+func (s *Slab[T]) Get() (uint32, *T) {
 	if len(s.room) == 0 {
 		s.room = append(s.room, uint32(len(s.pages)))
 		s.pages = append(s.pages, slabPage[T]{})
@@ -64,7 +66,7 @@ func (s *slab[T]) get() (uint32, *T) {
 }
 
 // begin gives page n, which has no items, its memory.
-func (s *slab[T]) begin(n uint32) {
+func (s *Slab[T]) begin(n uint32) {
 	if s.spare == n+1 {
 		s.spare = 0
 		return
@@ -76,11 +78,11 @@ func (s *slab[T]) begin(n uint32) {
 	}
 }
 
-// put frees item i.
-func (s *slab[T]) put(i uint32) {
+// Put frees item i.
+func (s *Slab[T]) Put(i uint32) {
 	p, word, bit := &s.pages[i>>slabShift], i&(slabItems-1)>>6, uint64(1)<<(i&63)
 	if i == 0 || p.count == 0 || p.used[word]&bit == 0 {
-		panic("machine: a slab frees an item that is not allocated")
+		panic("container: a slab frees an item that is not allocated")
 	}
 	p.used[word] &^= bit
 	if p.count == slabItems {
@@ -94,7 +96,7 @@ func (s *slab[T]) put(i uint32) {
 
 // end makes page n, whose last item was freed, the spare one. The spare page
 // before it gives its memory back.
-func (s *slab[T]) end(n uint32) {
+func (s *Slab[T]) end(n uint32) {
 	if s.spare != 0 {
 		last := &s.pages[s.spare-1]
 		last.items, last.used = nil, nil
@@ -102,9 +104,9 @@ func (s *slab[T]) end(n uint32) {
 	s.spare = n + 1
 }
 
-// next returns the first allocated item from i on, or end if there is none
+// Next returns the first allocated item from i on, or end if there is none
 // before it.
-func (s *slab[T]) next(i, end uint32) uint32 {
+func (s *Slab[T]) Next(i, end uint32) uint32 {
 	for i < end {
 		p := &s.pages[i>>slabShift]
 		if p.count == 0 {
@@ -119,5 +121,5 @@ func (s *slab[T]) next(i, end uint32) uint32 {
 	return end
 }
 
-// top returns a number above those of all items.
-func (s *slab[T]) top() uint32 { return uint32(len(s.pages)) << slabShift }
+// Top returns a number above those of all items.
+func (s *Slab[T]) Top() uint32 { return uint32(len(s.pages)) << slabShift }
