@@ -42,8 +42,9 @@ var rooms = []room{
 	{path: "internal/container", det: true, may: []string{"clock"}},
 	{path: "internal/calendar", may: []string{"clock", "github.com/netresearch/go-cron"}},
 	{path: "internal/console"},
-	{path: "internal/joboption/optiontext", may: []string{"client", "internal/units", "wire"}},
-	{path: "internal/endpoint", may: []string{"node/access", "wire", "wire/api"}},
+	{path: "internal/joboption", det: true, may: []string{"internal/units", "wire", "wire/api"}},
+	{path: "internal/joboption/optiontext", may: []string{"internal/joboption", "client", "internal/units", "wire"}},
+	{path: "internal/endpoint", may: []string{"internal/joboption", "node/access", "wire", "wire/api"}},
 	{path: "internal/reason", det: true, may: []string{"wire"}},
 	{path: "internal/sqsid", may: []string{"wire"}},
 	{path: "internal/planted", det: true},
@@ -78,6 +79,7 @@ var rooms = []room{
 	{path: "node/machine", det: true, may: []string{"internal/container", "node/op", "node/work", "wire", "fault"}},
 	{path: "node/access", det: true, may: []string{"wire", "fault"}},
 	{path: "node/session", det: true, may: []string{
+		"internal/joboption",
 		"node/internal/joberror",
 		"internal/container", "node/access", "node/internal/quorum", "node/op", "node/work", "node/machine", "node/format", "wire", "clock", "net", "fault",
 	}},
@@ -88,6 +90,7 @@ var rooms = []room{
 	}},
 	{path: "node/internal/question", det: true, may: []string{"node/machine", "node/op", "wire"}},
 	{path: "node/inspect", det: true, may: []string{
+		"internal/joboption",
 		"node/internal/question",
 		"node/internal/joberror", "node/access", "node/op", "node/work", "node/format", "node/machine", "node/session", "wire", "clock", "fault",
 	}},
@@ -103,6 +106,7 @@ var rooms = []room{
 	}},
 	{path: "node/internal/scheduler", det: true, may: []string{"node/internal/host", "node/machine", "node/op", "node/session", "node/work", "clock", "wire"}},
 	{path: "node/internal/operator", det: true, may: []string{
+		"internal/joboption",
 		"internal/container", "node/internal/cluster", "node/internal/host", "node/catchup", "node/format", "node/inspect", "node/machine", "node/op",
 		"node/session", "node/store", "node/work", "clock", "disk", "fault", "wire", "node/internal/scheduler",
 	}},
@@ -127,6 +131,7 @@ var rooms = []room{
 	{path: "client/core", det: true, may: []string{"internal/reason", "wire", "clock", "net", "fault"}},
 	{path: "client/internal/testnode", may: []string{"node/...", "sim/simdisk", "wire", "clock", "net"}},
 	{path: "client", may: []string{
+		"internal/joboption",
 		"internal/endpoint", "internal/reason",
 		"client/core", "net", "net/tcp", "wire", "wire/api", "clock/...", "go.opentelemetry.io/otel/propagation",
 	}},

@@ -8,7 +8,9 @@ import (
 
 	"go.opentelemetry.io/otel/propagation"
 
+	"github.com/mortarmq/mortarmq/internal/joboption"
 	"github.com/mortarmq/mortarmq/wire"
+	"github.com/mortarmq/mortarmq/wire/api"
 )
 
 // Header is a name and a value that travel with a message.
@@ -67,6 +69,10 @@ func (h Headers) Validate() error {
 			return &Error{Code: wire.CodeMalformedPayload, Op: wire.OpPub, Message: text}
 		}
 	}
+	return h.checkSize()
+}
+
+func (h Headers) checkSize() error {
 	if len(h) > wire.MaxHeaders || h.size() > wire.MaxHeadersLen {
 		return &Error{Code: wire.CodeMalformedPayload, Op: wire.OpPub, Message: "a message has at most 256 headers of 16384 bytes in all"}
 	}
@@ -87,6 +93,31 @@ func (h Headers) withTrace(ctx context.Context, p propagation.TextMapPropagator)
 	p.Inject(ctx, &traced)
 	return traced
 }
+
+// withOptions returns h, or a copy of it that also carries the options.
+func (h Headers) withOptions(options api.Options) (Headers, error) {
+	encoded, err := joboption.Encode(options)
+	if err != nil {
+		return nil, &Error{Code: wire.CodeMalformedPayload, Op: wire.OpPub, Message: err.Error()}
+	}
+	if len(encoded) == 0 {
+		return h, nil
+	}
+	h = slices.Clip(h)
+	for tag, value := range encoded.Options {
+		h = append(h, Header{string(rune(tag)), string(value)})
+	}
+	if h.checkSize() != nil {
+		return nil, &Error{Code: wire.CodeMalformedPayload, Op: wire.OpPub, Message: "a message has at most 256 headers and options of 16384 bytes in all"}
+	}
+	return h, nil
+}
+
+// Task returns Message.Task.
+func (d *Delivery) Task() string { return string(joboption.Task.In(d.headers)) }
+
+// Options returns all options that the job carries.
+func (d *Delivery) Options() api.Options { return joboption.Decode(d.headers) }
 
 // Headers returns a copy of the message's headers. Those of a dead letter begin
 // with its origin, reason and text: see wire.HeaderTopic.

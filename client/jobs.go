@@ -29,10 +29,12 @@ type JobSelection struct {
 	State string
 	// Key is their key.
 	Key string
+	// Task is their Message.Task. A broker that is too old for it refuses.
+	Task string
 }
 
 func (s JobSelection) params(after string) []string {
-	return []string{"group", s.Group, "state", s.State, "key", s.Key, "after", after}
+	return []string{"group", s.Group, "state", s.State, "key", s.Key, "task", s.Task, "after", after}
 }
 
 // Job looks a job up by the id of Result.JobID or Delivery.JobID. The answer is
@@ -82,9 +84,9 @@ func (c *Client) Jobs(ctx context.Context, queue string, s JobSelection, after s
 	return call(ctx, c, endpoint.Jobs.At(queue).With(s.params(after)...).With("max", endpoint.UnlessZero(most)))
 }
 
-// CancelJobs is CancelJob for all jobs of a selection, which must have a State
-// or a Key. It works in steps, and returns how many jobs it has cancelled, also
-// after an error. The same call then does the rest.
+// CancelJobs is CancelJob for all jobs of a selection, which must have a State,
+// a Key or a Task. It works in steps, and returns how many jobs it has
+// cancelled, also after an error. The same call then does the rest.
 func (c *Client) CancelJobs(ctx context.Context, queue string, s JobSelection) (uint64, error) {
 	return c.changeJobs(ctx, endpoint.CancelJobs.At(queue), s)
 }

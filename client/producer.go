@@ -8,6 +8,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/client/core"
 	"github.com/mortarmq/mortarmq/wire"
+	"github.com/mortarmq/mortarmq/wire/api"
 )
 
 // Partition is where a message goes. Its zero value is AnyPartition.
@@ -58,7 +59,14 @@ type Message struct {
 	// in the same step. It needs the right operate.
 	// A queue with the setting replace_keeps_due spares a job that is due.
 	Replace bool
+	// Task says what the job's worker is to run: at most 255 bytes of UTF-8
+	// without control characters. It counts into the limits of Headers, as one
+	// with a name of one byte. A broker that is too old for it refuses it, and
+	// so does one that is pinned to a format version below 6.
+	Task string
 }
+
+func (m *Message) options() api.Options { return api.Options{Task: m.Task} }
 
 // MaxDelay is the longest Delay of a Message: 400 days.
 const MaxDelay = time.Duration(wire.MaxLongDelayMillis) * time.Millisecond

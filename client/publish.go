@@ -115,6 +115,9 @@ func (p *Producer) accept(ctx context.Context, m *Message, e publish) (ref uint6
 	if err := m.Headers.Validate(); err != nil {
 		return 0, err
 	}
+	if m.Headers, err = m.Headers.withOptions(m.options()); err != nil {
+		return 0, err
+	}
 	if err := p.lockWithRoom(ctx, len(m.Key)+len(m.Value)+m.Headers.size()); err != nil {
 		return 0, err
 	}

@@ -5,6 +5,8 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/internal/endpoint"
+	"github.com/mortarmq/mortarmq/internal/joboption"
+	"github.com/mortarmq/mortarmq/wire"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
 
@@ -33,10 +35,14 @@ type Schedule struct {
 	Key, Value []byte
 	Headers    Headers
 	Priority   Priority
+	Task       string // as in Message
 }
+
+func (s *Schedule) options() api.Options { return api.Options{Task: s.Task} }
 
 func (s *Schedule) spec() api.ScheduleSpec {
 	spec := api.ScheduleSpec{Cron: s.Cron, TZ: s.TZ, Priority: s.Priority.String(), Content: api.MakeContent(s.Key, s.Value)}
+	spec.Options = s.options()
 	if s.Every != 0 {
 		spec.Every = s.Every.Round(time.Millisecond).String()
 	}
@@ -57,6 +63,10 @@ func (s *Schedule) spec() api.ScheduleSpec {
 // are unchanged keeps its next time, and a paused one stays paused. It needs
 // the rights operate and publish, as all changes of schedules do.
 func (c *Client) SetSchedule(ctx context.Context, queue, name string, s Schedule) (api.ScheduleSet, error) {
+	// JSON would hide bytes that are not UTF-8 from the broker.
+	if _, err := joboption.Encode(s.options()); err != nil {
+		return api.ScheduleSet{}, &Error{Code: wire.CodeMalformedPayload, Message: err.Error()}
+	}
 	return call(ctx, c, endpoint.SetSchedule.At(queue, name).WithBody(s.spec()))
 }
 

@@ -7,6 +7,7 @@ import (
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/sim/plan"
+	"github.com/mortarmq/mortarmq/wire"
 )
 
 func injectUpgrade(n *simNode, e *plan.Event) {
@@ -71,8 +72,8 @@ func needsFifth(o *op.Op) bool {
 // fieldsOfFifth are the tags that an op's extension may have in version 5.
 var fieldsOfFifth = []byte{1, 2, 3, 10, 11, 12, 16, 20, 21, 24}
 
-// needsSixth reports whether an op has a kind, cause, field or step that
-// version 5 lacks.
+// needsSixth reports whether an op has a kind, cause, field, option or step
+// that version 5 lacks.
 func needsSixth(o *op.Op) bool {
 	for i := 0; o.Kind == op.KindDeal && i < o.Steps(); i++ {
 		if o.Step(i).Action > op.ActionIndex {
@@ -83,6 +84,9 @@ func needsSixth(o *op.Op) bool {
 		if !slices.Contains(fieldsOfFifth, tag) {
 			return true
 		}
+	}
+	if wire.Headers(o.Headers).HasOptions() {
+		return true
 	}
 	return o.Kind > op.KindRetime || o.Cause > op.CauseHoles
 }

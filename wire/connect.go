@@ -30,10 +30,13 @@ const (
 	// FlagConnectJobs asks for the tags of job ids (FlagMsgJob, ResultJob), and
 	// for JOB_CANCELLED as the answer to an extend.
 	FlagConnectJobs uint16 = 1 << 7
+	// FlagConnectOptions, with FlagConnectHeaders, asks for the options among
+	// the headers of each MSG.
+	FlagConnectOptions uint16 = 1 << 8
 )
 
 const connectFlags = FlagConnectLeaderHint | FlagConnectServerInfo | FlagConnectMarksWork | FlagConnectMsgTime | FlagConnectHeaders | FlagConnectRelay |
-	FlagConnectPriority | FlagConnectJobs
+	FlagConnectPriority | FlagConnectJobs | FlagConnectOptions
 
 var (
 	errConnectShort    = malformed("CONNECT ends before its last field")
@@ -57,7 +60,8 @@ var errConnectVersions = func() (errs [256]DecodeError) {
 //
 //	offset  size  field
 //	0       1     protocol_version
-//	1       2     client_flags: bit0 LEADER_HINT, bit1 SERVER_INFO, bit2 MARKS_WORK, bit3 MSG_TIME, bit4 HEADERS, bit5 RELAY, bit6 PRIORITY, bit7 JOBS
+//	1       2     client_flags: bit0 LEADER_HINT, bit1 SERVER_INFO, bit2 MARKS_WORK, bit3 MSG_TIME, bit4 HEADERS, bit5 RELAY, bit6 PRIORITY, bit7 JOBS,
+//	              bit8 OPTIONS
 //	3       2     token_len
 //	5       T     token
 //	5+T     4     reserved, 0

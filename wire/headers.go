@@ -27,7 +27,8 @@ var (
 )
 
 // Headers are the encoded headers of a message, one after another
-// (protocol.md, "Headers"). Names may repeat.
+// (protocol.md, "Headers"). Names may repeat. One whose name is a single byte
+// from 1 to 31 is an option of the job, and that byte is its tag.
 //
 //	offset  size  field
 //	0       1     name_len
@@ -66,8 +67,30 @@ func (h Headers) cut() (name, value []byte, rest Headers, ok bool) {
 	return h[1:n:n], h[n+2 : end : end], h[end:], true
 }
 
-// All yields the headers in their order. Names and values are borrowed from h.
+func isOption(name []byte) bool { return len(name) == 1 && name[0] != 0 && name[0] < ' ' }
+
+// All yields the headers in their order, without the options. Names and values
+// are borrowed from h.
 func (h Headers) All(yield func(name, value []byte) bool) {
+	h.entries(func(name, value []byte) bool { return isOption(name) || yield(name, value) })
+}
+
+// Options yields the options (protocol.md, "Options"). Values are borrowed
+// from h.
+func (h Headers) Options(yield func(tag byte, value []byte) bool) {
+	h.entries(func(name, value []byte) bool { return !isOption(name) || yield(name[0], value) })
+}
+
+// HasOptions reports whether Options yields one.
+func (h Headers) HasOptions() bool {
+	for range h.Options {
+		return true
+	}
+	return false
+}
+
+// entries yields headers and options alike.
+func (h Headers) entries(yield func(name, value []byte) bool) {
 	for {
 		name, value, rest, ok := h.cut()
 		if !ok || !yield(name, value) {
@@ -78,9 +101,9 @@ func (h Headers) All(yield func(name, value []byte) bool) {
 }
 
 // AppendWithoutOrigin appends the headers to b, except those that say where a
-// dead letter came from.
+// dead letter came from. The options stay.
 func (h Headers) AppendWithoutOrigin(b []byte) []byte {
-	for name, value := range h.All {
+	for name, value := range h.entries {
 		switch string(name) {
 		case HeaderTopic, HeaderPartition, HeaderSequence, HeaderGroup, HeaderAttempts, HeaderReason, HeaderText:
 		default:
@@ -100,14 +123,15 @@ func (h Headers) Get(name string) []byte {
 	return nil
 }
 
-// Count returns the number of headers, or an error if one is malformed.
+// Count returns the number of headers and options, or an error if one is
+// malformed.
 func (h Headers) Count() (n int, err error) {
 	for ; len(h) > 0; n++ {
 		name, _, rest, ok := h.cut()
 		switch {
 		case !ok:
 			return n, errHeaderShort
-		case !ValidHeaderName(name):
+		case !ValidHeaderName(name) && !isOption(name):
 			return n, errHeaderName
 		}
 		h = rest

@@ -33,7 +33,7 @@ func (c *Client) RetryJob(ctx context.Context, queue, id string, o client.JobOpt
 }
 
 func jobParams(s client.JobSelection, after string, most int) []string {
-	return []string{"group", s.Group, "state", s.State, "key", s.Key, "after", after, "max", endpoint.UnlessZero(most)}
+	return []string{"group", s.Group, "state", s.State, "key", s.Key, "task", s.Task, "after", after, "max", endpoint.UnlessZero(most)}
 }
 
 // Jobs is [client.Client.Jobs].

@@ -116,6 +116,9 @@ func (m *message) unsupported(features uint32) string {
 	if len(m.headers) > 0 && features&wire.FeatureHeaders == 0 {
 		return "the broker does not know headers: upgrade it"
 	}
+	if features&wire.FeatureOptions == 0 && wire.Headers(m.headers).HasOptions() {
+		return "the broker does not know options of jobs, such as a task: upgrade it"
+	}
 	if m.delayMillis > 0 && features&wire.FeatureDelay == 0 {
 		return "the broker does not know delays: upgrade it"
 	}

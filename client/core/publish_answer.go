@@ -41,7 +41,8 @@ func (pub *publisher) publishRefused(i int32, err Err) {
 	pp, m := pub.takeAnswered(i)
 	info, known := err.Code.Info()
 	repeat := known && (info.Retry == wire.RetryBackoff || info.Retry == wire.RetryLeader)
-	if (len(m.id) > 0 || len(m.name) > 0 || m.delayMillis > 0 || m.priority != wire.PriorityNormal) && formatStaysOld(&err, pp.failures) {
+	needsFormat := len(m.id) > 0 || len(m.name) > 0 || m.delayMillis > 0 || m.priority != wire.PriorityNormal || wire.Headers(m.headers).HasOptions()
+	if needsFormat && formatStaysOld(&err, pp.failures) {
 		repeat = false
 	}
 	unclear := !known || info.Outcome == wire.OutcomeUnknown

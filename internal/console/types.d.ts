@@ -57,7 +57,7 @@ interface Group extends Backlog {
 interface Header { name: string; value: string; value_encoding?: string }
 interface Message {
   partition: number; sequence: string; time: string; key: string; key_encoding?: string; value: string; value_encoding?: string;
-  headers?: Header[]; priority?: string; bytes: number
+  headers?: Header[]; priority?: string; task?: string; bytes: number
 }
 interface DeadLetter extends Message {
   source_partition: number; source_sequence: string; group: string; attempts: number; reason: string; text?: string;
@@ -67,7 +67,7 @@ interface Found<T> { items: T[]; next: string[]; scanned: number; left: number; 
 interface LetterError { error: string; count: number; last: string }
 interface MessageState { group: string; state: string; attempts: number; member?: string; deadline?: string }
 interface Job {
-  job: string; state: string; attempts: number; name?: string; priority?: string; key?: string; key_encoding?: string;
+  job: string; state: string; attempts: number; name?: string; task?: string; priority?: string; key?: string; key_encoding?: string;
   published?: string; due?: string; lease_ends?: string; ended?: string; worker?: string; cancelling?: boolean; error?: string;
   dead_letter?: { topic: string }; successor?: string; value?: string; value_encoding?: string; headers?: Header[];
   result?: string; result_encoding?: string; dying?: boolean; reason?: string; replaced_by?: string

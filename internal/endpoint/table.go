@@ -1,12 +1,13 @@
 package endpoint
 
 import (
+	"github.com/mortarmq/mortarmq/internal/joboption"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
 
 // Parameters that several endpoints take.
 const (
-	jobSelection  = "group state key"
+	jobSelection  = "group state key task"
 	resetParams   = "to partition dry_run"
 	purgeParams   = "group queue partition first last limit"
 	redriveParams = "to only_failed_group " + purgeParams
@@ -118,7 +119,7 @@ var (
 // Jobs. A retry is not repeatable: it could skip a later attempt's backoff.
 var (
 	Jobs = row[api.Jobs]("GET /v1/queues/{name}/jobs", forReaders, jobSelection+" after max name wait",
-		"?state=S&key=K&after=NEXT&max=N: a page of jobs; ?name=N&wait=30s: one job").
+		"?state=S&key=K&task=T&after=NEXT&max=N: a page of jobs; ?name=N&wait=30s: one job").
 		onHTTP("list_jobs", "GET /jobs")
 	Job = row[api.Job]("GET /v1/queues/{name}/jobs/{job}", forSubmitters, "group wait",
 		"?wait=30s: one job, at once or when it has ended").
@@ -133,10 +134,10 @@ var (
 		"make a job due now, or redrive a dead one").
 		onHTTP("retry_job", "POST /jobs/{job}/retry")
 	CancelJobs = row[api.JobsChanged]("DELETE /v1/queues/{name}/jobs", forOperators, jobSelection+" after name",
-		"?state=S&key=K&after=NEXT: cancel many jobs; ?name=N: those of a name").
+		"?state=S&key=K&task=T&after=NEXT: cancel many jobs; ?name=N: those of a name").
 		repeatable().onHTTP("cancel_jobs", "DELETE /jobs").httpParams(jobSelection + " name")
 	RetryJobs = row[api.JobsChanged]("POST /v1/queues/{name}/jobs/retry", forOperators, jobSelection+" after name",
-		"?state=S&key=K&after=NEXT: retry many jobs; ?name=N: those of a name").
+		"?state=S&key=K&task=T&after=NEXT: retry many jobs; ?name=N: those of a name").
 		onHTTP("retry_jobs", "POST /jobs/retry").httpParams(jobSelection + " name")
 	CancelSelected = row[api.JobsChanged]("POST /v1/queues/{name}/jobs/cancel/selected", forOperators, "group state jobs",
 		"?jobs=JOB,JOB&state=S: cancel some jobs")
@@ -207,7 +208,7 @@ var (
 // The HTTP port serves these as a client of the binary protocol, or as a
 // stream.
 var (
-	Publish     = httpRow("publish", "POST /messages", forPublishers, "key priority delay at name replace")
+	Publish     = httpRow("publish", "POST /messages", forPublishers, "key priority delay at name replace "+joboption.Names())
 	Batch       = httpRow("batch", "POST /batch", forPublishers, "")
 	Receive     = httpRow("receive", "POST /receive", forConsumers, "group max wait lease worker")
 	Ack         = httpRow("ack", "POST /ack", forConsumers, "")

@@ -5,6 +5,7 @@ import (
 	"strings"
 	"unicode/utf8"
 
+	"github.com/mortarmq/mortarmq/internal/joboption"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -14,7 +15,7 @@ import (
 type filter struct {
 	key     string   // the whole key
 	headers []string // NAME, or NAME=VALUE
-	text    []byte   // in lower case; anywhere in key, headers or value
+	text    []byte   // in lower case; anywhere in key, task, headers or value
 	lower   []byte   // memory for has
 }
 
@@ -38,7 +39,7 @@ func (f *filter) matches(r *format.Record, more []byte) bool {
 			return false
 		}
 	}
-	if len(f.text) == 0 || f.has(r.Key) || f.has(more) || f.has(r.Value) {
+	if len(f.text) == 0 || f.has(r.Key) || f.has(more) || f.has(r.Value) || f.has(joboption.Task.In(r.Headers)) {
 		return true
 	}
 	for name, value := range wire.Headers(r.Headers).All {

@@ -33,8 +33,8 @@ func (h *handler) resolveName(r *http.Request, p *params, q *inspect.Query) {
 		p.fail("name: %v", err)
 	case q.Group != "":
 		p.fail("names bind only the default group of a queue: leave out group, or give the job's id")
-	case p.Has("state") || p.Has("key") || p.Has("after") || p.Has("max"):
-		p.fail("a name stands for one job: leave out state, key, after and max")
+	case p.Has("state") || p.Has("key") || p.Has("task") || p.Has("after") || p.Has("max"):
+		p.fail("a name stands for one job: leave out state, key, task, after and max")
 	}
 	if p.failure != nil {
 		return

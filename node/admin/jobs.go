@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/internal/joboption"
 	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/wire"
 	"github.com/mortarmq/mortarmq/wire/api"
@@ -99,6 +100,7 @@ func jobBody(j *inspect.JobInfo, mayRead bool) api.Job {
 	if j.HasRecord {
 		b.Published, b.Priority = wall(clock.WallMillis(j.Record.Timestamp)), j.Record.Priority.String()
 		b.Key, b.KeyEncoding = api.EncodeText(j.Record.Key)
+		b.Options = joboption.Decode(j.Record.Headers)
 	}
 	return b
 }
@@ -114,6 +116,10 @@ func selectJobs(r *http.Request, p *params, states []wire.JobState) inspect.Quer
 	q.Jobs.State, q.Jobs.Key = state, []byte(p.Get("key"))
 	if len(q.Jobs.Key) > wire.MaxKeyLen {
 		p.fail("a key has at most %d bytes", wire.MaxKeyLen)
+	}
+	q.Jobs.Task = p.Get("task")
+	if _, err := joboption.Task.Parse(q.Jobs.Task); err != nil && q.Jobs.Task != "" {
+		p.fail("%v", err)
 	}
 	if after, at := p.Get("after"), &q.Jobs.From; after != "" {
 		_, err := fmt.Sscanf(after, jobPageFormat, &at.Partition, &at.Receive, &at.Sequence, &at.Until)
@@ -191,8 +197,10 @@ func (h *handler) changeJobs(kind inspect.QueryKind, states []wire.JobState) htt
 		list := selectJobs(r, p, states)
 		list.Max, list.Jobs.Brief = inspect.JobsMax, true
 		// A script with an unset variable must not change all jobs.
-		if p.Get("state") == "" && p.Get("key") == "" || p.Has("state") && p.Get("state") == "" || p.Has("key") && p.Get("key") == "" {
-			p.fail("name a job, or select jobs by a state, a key or both, none of them empty")
+		selectors := []string{"state", "key", "task"}
+		isEmpty := func(name string) bool { return p.Has(name) && p.Get(name) == "" }
+		if !slices.ContainsFunc(selectors, p.Has) || slices.ContainsFunc(selectors, isEmpty) {
+			p.fail("name a job, or select jobs by a state, a key or a task, none of them empty")
 		}
 		var body api.JobsChanged
 		f, began := p.failure, time.Now()

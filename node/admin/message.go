@@ -4,6 +4,7 @@ import (
 	"net/http"
 	"strconv"
 
+	"github.com/mortarmq/mortarmq/internal/joboption"
 	"github.com/mortarmq/mortarmq/node/access"
 	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/wire"
@@ -78,6 +79,9 @@ func messageOf(c *Content) (*inspect.Publish, *failure) {
 		if m.Priority, err = wire.ParsePriority(c.Priority); err != nil {
 			return nil, badRequest("%v", err)
 		}
+	}
+	if m.Headers, err = joboption.Encode(c.Options); err != nil {
+		return nil, badRequest("%v", err)
 	}
 	for _, header := range c.Headers {
 		text, err := header.Bytes()

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/internal/calendar"
+	"github.com/mortarmq/mortarmq/internal/joboption"
 	"github.com/mortarmq/mortarmq/internal/units"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
@@ -104,6 +105,7 @@ func specBody(spec *op.ScheduleSpec) api.ScheduleSpec {
 		body.Overlap = api.OverlapAllow
 	}
 	body.Content = api.MakeContent([]byte(spec.Key), []byte(spec.Value))
+	body.Options = joboption.Decode(wire.Headers(spec.Headers))
 	for name, value := range wire.Headers(spec.Headers).All {
 		body.Headers = append(body.Headers, api.MakeHeader(string(name), value))
 	}

@@ -4,6 +4,7 @@ import (
 	"bytes"
 
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/internal/joboption"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/internal/joberror"
 	"github.com/mortarmq/mortarmq/node/internal/question"
@@ -37,11 +38,23 @@ type JobQuery struct {
 	// in it when the change is applied.
 	State wire.JobState
 	Key   []byte  // selects the jobs of a page, unless it is empty
+	Task  string  // likewise
 	From  JobPage // where the page begins
 	// Brief leaves out what only the record of a job tells.
 	Brief bool
 	// Result asks QueryJob for the job's result, also with Brief.
 	Result bool
+}
+
+// needsRecord reports whether only its record tells if a job is selected.
+func (q *JobQuery) needsRecord() bool { return len(q.Key) > 0 || q.Task != "" }
+
+// selects reports whether a record has the key and the task of the query.
+func (q *JobQuery) selects(rec *format.Record) bool {
+	if len(q.Key) > 0 && !bytes.Equal(rec.Key, q.Key) {
+		return false
+	}
+	return q.Task == "" || string(joboption.Task.In(rec.Headers)) == q.Task
 }
 
 // JobPage is where a page of jobs begins. The zero value is the first page.
@@ -66,8 +79,9 @@ type JobInfo struct {
 	Result         []byte
 	PrivateResult  bool // the topic has private_results
 
-	// HasRecord says that the following fields are set. Value and Headers are
-	// only in the answer to QueryJob. The Timestamp is 0 if it is not known.
+	// HasRecord says that the following fields are set. Only the answer to
+	// QueryJob has the Value, and Headers other than options. The Timestamp is
+	// 0 if it is not known.
 	HasRecord bool
 	Record    format.Record
 }
@@ -219,7 +233,7 @@ func (i *Inspector) readJob(g *JobGroup, j *JobInfo) session.Lookup {
 func (i *Inspector) addJob(q *Query, j *JobInfo, a *Answer) bool {
 	rec := &j.Record
 	if q.Kind != QueryJob {
-		rec.Value, rec.Headers = nil, nil
+		rec.Value, rec.Headers = nil, joboption.Only(rec.Headers)
 	}
 	size := len(j.Error) + len(j.Name) + len(j.Result) + contentSize(rec)
 	// The largest record leaves an answer no room for the longest error.
@@ -347,18 +361,18 @@ func (i *Inspector) listJob(q *Query, g *JobGroup, w *Wait, a *Answer) (goesOn, 
 	}
 
 	j := i.Job(g, wire.JobID{Tag: g.Tag, Partition: uint16(at.Partition), Sequence: uint64(at.Sequence)})
-	if !want.Brief || len(want.Key) > 0 {
+	if !want.Brief || want.needsRecord() {
 		switch found := i.readJob(g, &j); {
 		case found == session.LookupPending:
 			return false, !i.awaitRead(w, a)
-		case found != session.LookupHit && len(want.Key) > 0:
+		case found != session.LookupHit && want.needsRecord():
 			a.Refuse(wire.CodeInternal, i.source.Unreadable(g.Topic, at.Partition, at.Sequence))
 			return false, true
 		}
 		w.jobs.reads++
 		w.jobs.readBytes += j.Record.ContentSize()
 	}
-	if len(want.Key) > 0 && !bytes.Equal(j.Record.Key, want.Key) {
+	if !want.selects(&j.Record) {
 		return true, false
 	}
 	if want.Brief {

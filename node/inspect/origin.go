@@ -45,11 +45,9 @@ func SplitOrigin(headers wire.Headers) (o Origin, own wire.Headers) {
 			}
 		case wire.HeaderText:
 			o.Text = copyOf(value)
-		default:
-			own = wire.AppendHeader(own, string(name), value)
 		}
 	}
-	return o, own
+	return o, headers.AppendWithoutOrigin(nil)
 }
 
 // RedriveTarget returns the topic to which a redrive without Letters.To moves a

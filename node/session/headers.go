@@ -20,6 +20,23 @@ func (e *env) headersFor(c *clientConn, rec *format.Record) wire.Headers {
 	if !c.asksFor(wire.FlagConnectHeaders) {
 		return nil
 	}
+	h := e.withOrigin(rec)
+	if c.asksFor(wire.FlagConnectOptions) || !h.HasOptions() {
+		return h
+	}
+
+	// An older client would take an option for a malformed header. h may be
+	// e.headers itself, but the copy never overtakes what is read.
+	e.headers = e.headers[:0]
+	for name, value := range h.All {
+		e.headers = wire.AppendHeader(e.headers, string(name), value)
+	}
+	return e.headers
+}
+
+// withOrigin returns the headers of a record, behind those of its origin if it
+// is a dead letter.
+func (e *env) withOrigin(rec *format.Record) wire.Headers {
 	if rec.Kind != format.RecordDeadLetter {
 		return rec.Headers
 	}

@@ -2,6 +2,7 @@ package session
 
 import (
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/internal/joboption"
 	"github.com/mortarmq/mortarmq/node/access"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/machine"
@@ -155,6 +156,9 @@ func (ts *topics) admit(r request, m *wire.Pub) bool {
 	if m.Priority != wire.PriorityNormal && !r.hasVersion("a priority", op.VersionFifth) {
 		return false
 	}
+	if len(m.Headers) > 0 && !ts.admitsOptions(r, m.Headers) {
+		return false
+	}
 	if len(m.Name) > 0 && !r.admitsName(m) {
 		return false
 	}
@@ -205,6 +209,18 @@ func (ts *topics) admitsProducer(r request, m *wire.Pub) bool {
 	ts.onNoWindow(r.c.user.Name)
 	r.refuse(wire.CodeQuotaExceeded, textOverShare)
 	return false
+}
+
+// admitsOptions reports whether a PUB may have the options among its headers,
+// or else refuses it.
+func (ts *topics) admitsOptions(r request, h wire.Headers) bool {
+	// The connection stays open, because the client may only be newer.
+	if err := joboption.Check(h); err != nil {
+		r.refuse(wire.CodeMutationNotPackable, err.Error())
+		return false
+	}
+	o := joboption.NewerThan(h, ts.view.Settings().Version)
+	return o == nil || r.hasVersion("the option "+o.Name, o.Since)
 }
 
 // admitsDelay reports whether a PUB may have a delay, or else refuses it.

@@ -17,6 +17,14 @@ type Content struct {
 	Headers       []Header `json:"headers,omitempty"`
 	// Priority is lowest, low, high or highest. It is empty for normal.
 	Priority string `json:"priority,omitempty"`
+	Options
+}
+
+// Options stay with a job, also through its dead letter and a redrive. An empty
+// field means that the job lacks that option.
+type Options struct {
+	// Task says what a worker is to run.
+	Task string `json:"task,omitempty"`
 }
 
 // Header is a header of a message in JSON. Its value is encoded as in Content.

@@ -80,6 +80,7 @@ type Job struct {
 	Value         *string  `json:"value,omitempty"`
 	ValueEncoding string   `json:"value_encoding,omitempty"`
 	Headers       []Header `json:"headers,omitempty"`
+	Options
 
 	// Result is what the ack of a done job has carried, encoded as Value is.
 	// Only the lookup of one job has it.

@@ -13,6 +13,7 @@ import (
 	"github.com/mortarmq/mortarmq/gateway/internal/httpio"
 	"github.com/mortarmq/mortarmq/gateway/internal/service"
 	"github.com/mortarmq/mortarmq/internal/boundedjson"
+	"github.com/mortarmq/mortarmq/internal/joboption"
 	"github.com/mortarmq/mortarmq/internal/joboption/optiontext"
 	"github.com/mortarmq/mortarmq/internal/textfile"
 	"github.com/mortarmq/mortarmq/wire"
@@ -45,6 +46,7 @@ type line struct {
 	At            text   `json:"at"`
 	Name          text   `json:"name"`
 	Replace       text   `json:"replace"`
+	api.Options
 
 	Headers json.RawMessage `json:"headers"`
 	RetryID text            `json:"retry_id"`
@@ -77,6 +79,10 @@ func (l *line) option(name string) (string, bool) {
 		t = l.Name
 	case "replace":
 		t = l.Replace
+	default:
+		i := slices.IndexFunc(joboption.All, func(o *joboption.Option) bool { return o.Name == name })
+		t.content = *joboption.All[i].Field(&l.Options)
+		t.given = t.content != ""
 	}
 	return t.content, t.given
 }

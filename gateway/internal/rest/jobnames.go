@@ -16,8 +16,8 @@ func orNamed(many, one func(request) error) func(request) error {
 			return many(r)
 		case wire.CheckJobName(r.query.Get("name")) != nil:
 			return service.Invalid("name: %v", wire.ErrJobName)
-		case r.query.Has("state") || r.query.Has("key") || r.query.Has("after") || r.query.Has("max"):
-			return service.Invalid("a name stands for one job: leave out state, key, after and max")
+		case r.query.Has("state") || r.query.Has("key") || r.query.Has("task") || r.query.Has("after") || r.query.Has("max"):
+			return service.Invalid("a name stands for one job: leave out state, key, task, after and max")
 		}
 		return one(r)
 	}

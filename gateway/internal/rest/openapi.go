@@ -12,6 +12,7 @@ import (
 	"sync"
 
 	"github.com/mortarmq/mortarmq/internal/endpoint"
+	"github.com/mortarmq/mortarmq/internal/joboption"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
 
@@ -80,7 +81,23 @@ type operationNotes struct {
 	More                 object // for the whole operation
 }
 
+// noteOptions adds the notes that follow from the table of options.
+func (d *describer) noteOptions() {
+	for _, o := range joboption.All {
+		schema := object{"description": o.Rule() + "."}
+		switch o.Type {
+		case joboption.Text:
+			schema["maxLength"] = o.Max
+		case joboption.Number:
+			schema["type"], schema["minimum"], schema["maximum"] = "integer", o.Min, o.Max
+		case joboption.Duration: // a schema cannot say its range
+		}
+		d.Fields[o.Name], d.Parameters[o.Name] = schema, object{"schema": schema}
+	}
+}
+
 func (d *describer) describe() object {
+	d.noteOptions()
 	paths, schemas := object{}, object{}
 	for _, rt := range routes {
 		path := topicsPath + "{topic}" + rt.HTTP.Path

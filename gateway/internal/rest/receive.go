@@ -61,6 +61,7 @@ func (r request) receive() error {
 	for i, d := range ds {
 		content := api.MakeContent(d.Key, d.Value)
 		content.Priority = d.Priority.UnlessNormal()
+		content.Options = d.Options()
 		for _, h := range d.Headers() {
 			content.Headers = append(content.Headers, api.MakeHeader(h.Name, []byte(h.Value)))
 		}

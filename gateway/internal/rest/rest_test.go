@@ -72,6 +72,7 @@ func FuzzBatch(f *testing.F) {
 		}
 		for _, m := range messages {
 			content := api.MakeContent(m.Key, m.Value)
+			content.Task = m.Task
 			for _, h := range m.Headers {
 				content.Headers = append(content.Headers, api.MakeHeader(h.Name, []byte(h.Value)))
 			}

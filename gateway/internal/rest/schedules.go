@@ -25,6 +25,7 @@ type scheduleBody struct {
 	Value         text            `json:"value"`
 	ValueEncoding string          `json:"value_encoding"`
 	Headers       json.RawMessage `json:"headers"`
+	api.Options
 }
 
 func (r request) setSchedule() error {
@@ -33,7 +34,7 @@ func (r request) setSchedule() error {
 		return err
 	}
 	spec := api.ScheduleSpec{Cron: b.Cron, TZ: b.TZ, Every: b.Every, Missed: b.Missed, Overlap: b.Overlap, Priority: b.Priority}
-	spec.Content = api.Content{Key: b.Key.content, KeyEncoding: b.KeyEncoding, Value: b.Value.content, ValueEncoding: b.ValueEncoding}
+	spec.Content = api.Content{Key: b.Key.content, KeyEncoding: b.KeyEncoding, Value: b.Value.content, ValueEncoding: b.ValueEncoding, Options: b.Options}
 	if len(spec.Value) > 2*wire.MaxScheduleJobBytes-1024 { // the admin port would refuse the body unread
 		return service.Invalid("key, headers and value of a schedule may have %d bytes together", wire.MaxScheduleJobBytes)
 	}

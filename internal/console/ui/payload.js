@@ -96,7 +96,7 @@ export function value(m) {
 }
 
 /**
- * Returns some facts about a message, and then its key, priority and headers.
+ * Returns some facts about a message, and then its key, task, priority and headers.
  * @param {Partial<Message>} m
  * @param {[string, Child][]} first
  */
@@ -105,6 +105,7 @@ export function facts(m, first) {
     first.map(([name, fact]) => [h("dt", {}, name), h("dd", {}, fact)]),
     m.bytes !== undefined && [h("dt", {}, "Size"), h("dd", {}, bytes(m.bytes))],
     m.key && [h("dt", {}, "Key"), h("dd", {}, inline(m.key, m.key_encoding))],
+    m.task && [h("dt", {}, "Task"), h("dd", {}, m.task)],
     m.priority && [h("dt", {}, "Priority"), h("dd", {}, m.priority)],
     m.headers && [h("dt", {}, "Headers"), h("dd", {},
       m.headers.map((x) => h("div", {}, h("code", { class: "name" }, `${x.name}: `), inline(x.value, x.value_encoding))))]);

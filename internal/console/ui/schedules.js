@@ -133,7 +133,10 @@ function scheduleForm(topic, s, mayChange) {
     const path = pathOf(topic, s?.name ?? name.value.trim());
     if (!s && await exists(path)) throw new Error("the queue has a schedule with this name: edit that one");
     const isCron = /^@|\s/.test(when.value.trim());
+    // What the form has no field for, such as the task, stays as it is.
+    const dropped = ["name", "cron", "tz", "every", "paused", "next", "last_job", "counts", "warnings"];
     const { warnings } = await put(path, {
+      ...Object.fromEntries(Object.entries(s ?? {}).filter(([field]) => !dropped.includes(field))),
       ...(isCron ? { cron: when.value.trim(), tz: tz.value.trim() } : { every: when.value.trim() }),
       priority: priority.value, overlap: overlap.value, missed: missed.value,
       key: key.value === before.key ? s?.key : key.value, key_encoding: s?.key_encoding,

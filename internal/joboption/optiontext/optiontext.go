@@ -8,10 +8,13 @@ package optiontext
 import (
 	"errors"
 	"fmt"
+	"reflect"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/joboption"
 	"github.com/mortarmq/mortarmq/internal/units"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -34,14 +37,14 @@ type Row struct {
 	Help string // of the flag; its argument is in back quotes
 	// Parse sets the option in m.
 	Parse func(m *client.Message, text string, from Source) error
-	// Switch is set if the flag has no argument. It returns the flag's variable.
+	// Switch returns the variable of a flag that has no argument.
 	Switch func(m *client.Message) *bool
 
 	inJSON string // the name of the field, unless that is Name
 }
 
-// Rows has all options.
-var Rows = []Row{
+// Rows has all options. A new one is a row of joboption.All.
+var Rows = append([]Row{
 	{Name: "priority", Parse: parsePriority,
 		Help: "the `priority` of every job: lowest, low, normal (the default), high or highest"},
 	{Name: "delay", inJSON: "delay_ms", Parse: parseDelay,
@@ -52,9 +55,52 @@ var Rows = []Row{
 		Help: "the `name` of every job; one is not stored if the queue has an unstarted job with its name. Implies --queue"},
 	{Name: "replace", Parse: parseReplace, Switch: func(m *client.Message) *bool { return &m.Replace },
 		Help: "cancel the unstarted job that has the name, and store this one"},
+}, carriedRows()...)
+
+// carriedRows returns a row for each of joboption.All. It sets the field of
+// client.Message that has the option's name.
+func carriedRows() (rows []Row) {
+	for _, o := range joboption.All {
+		isNamed := func(name string) bool { return strings.EqualFold(name, strings.ReplaceAll(o.Name, "_", "")) }
+		field, ok := reflect.TypeFor[client.Message]().FieldByNameFunc(isNamed)
+		if !ok {
+			panic("client.Message has no field for the option " + o.Name)
+		}
+		rows = append(rows, Row{Name: o.Name, Help: o.Help, Parse: func(m *client.Message, text string, _ Source) error {
+			return setField(reflect.ValueOf(m).Elem().FieldByIndex(field.Index), o, text)
+		}})
+	}
+	return rows
 }
 
-func (r *Row) nameIn(from Source) string {
+// setField sets a string, an int or a time.Duration. An empty text is no
+// option, as an empty key is no key.
+func setField(field reflect.Value, o *joboption.Option, text string) error {
+	if text == "" {
+		field.SetZero()
+		return nil
+	}
+	value, err := o.Parse(text)
+	if err != nil {
+		return err
+	}
+	if o.Type == joboption.Text {
+		field.SetString(value)
+		return nil
+	}
+	n, err := strconv.ParseInt(value, 10, 64)
+	if o.Type == joboption.Duration {
+		n *= int64(time.Millisecond)
+	}
+	field.SetInt(n)
+	return err
+}
+
+// NameIn returns what a source calls the option.
+func (r *Row) NameIn(from Source) string {
+	if from == Flag {
+		return strings.ReplaceAll(r.Name, "_", "-")
+	}
 	if r.inJSON != "" && (from == Line || from == Batch) {
 		return r.inJSON
 	}
@@ -64,7 +110,7 @@ func (r *Row) nameIn(from Source) string {
 // Names returns what a source calls the options.
 func Names(from Source) (names []string) {
 	for i := range Rows {
-		names = append(names, Rows[i].nameIn(from))
+		names = append(names, Rows[i].NameIn(from))
 	}
 	return names
 }
@@ -72,7 +118,7 @@ func Names(from Source) (names []string) {
 // Read sets in m each option that lookUp finds.
 func Read(m *client.Message, from Source, lookUp func(name string) (text string, given bool)) error {
 	for i := range Rows {
-		text, given := lookUp(Rows[i].nameIn(from))
+		text, given := lookUp(Rows[i].NameIn(from))
 		if !given {
 			continue
 		}

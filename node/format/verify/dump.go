@@ -180,6 +180,9 @@ func (d *dumper) headers(h wire.Headers) (s string) {
 	for name, value := range h.All {
 		s += " header:" + string(name) + "=" + d.text(value)
 	}
+	for tag, value := range h.Options {
+		s += " option:" + strconv.Itoa(int(tag)) + "=" + d.text(value)
+	}
 	return s
 }
 

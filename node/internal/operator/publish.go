@@ -1,6 +1,7 @@
 package operator
 
 import (
+	"github.com/mortarmq/mortarmq/internal/joboption"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/node/op"
@@ -24,6 +25,8 @@ func (c *change) proposePublish(q *inspect.Query) {
 		c.end(wire.CodeUnsupportedVersion, format.NeedsVersion("a priority", format.VersionFifth))
 	case uint64(len(m.Value)+len(m.Headers)) > bytesMax:
 		c.end(wire.CodeMalformedPayload, "the message is larger than the topic's message_max_bytes: make it smaller, or raise that")
+	default:
+		c.checkOptions(m.Headers)
 	}
 	if c.ended {
 		return
@@ -40,6 +43,13 @@ func (c *change) proposePublish(q *inspect.Query) {
 		o.Flags |= op.FlagQuorum
 	}
 	c.proposeWithinQuota(q, &o)
+}
+
+// checkOptions ends the change if the log is too old for an option in h.
+func (c *change) checkOptions(h wire.Headers) {
+	if o := joboption.NewerThan(h, c.view.Settings().Version); o != nil {
+		c.end(wire.CodeUnsupportedVersion, format.NeedsVersion("the option "+o.Name, o.Since))
+	}
 }
 
 // proposeWithinQuota proposes the only op of a change. If that stores a

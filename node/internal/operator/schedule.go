@@ -59,6 +59,8 @@ func (c *change) checkSchedule(topic machine.TopicView, change *op.ScheduleChang
 		c.end(wire.CodeMalformedPayload, "the leader does not know the schedule's line of cron, or its zone")
 	case uint64(len(change.Spec.Value)+len(change.Spec.Headers)) > bytesMax:
 		c.end(wire.CodeMalformedPayload, "the job is larger than the topic's message_max_bytes: make it smaller, or raise that")
+	default:
+		c.checkOptions(wire.Headers(change.Spec.Headers))
 	}
 }
 

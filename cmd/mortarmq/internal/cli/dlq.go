@@ -113,7 +113,7 @@ func dlqShow(ctx context.Context, c *call, a *admin.Client) error {
 			return fmt.Errorf("dead letter %d of partition %d: %w", d.Sequence, d.Partition, err)
 		}
 		content := []any{d.ProducerID, d.ProducerSeq, bytesCell(key), bytesCell(value), headersCell(d.Headers)}
-		t.row(slices.Concat(deadLetterCells(d), content, c.topicCells(d), []any{cmp.Or(d.Priority, wire.PriorityNormal.String())})...)
+		t.row(slices.Concat(deadLetterCells(d), content, c.topicCells(d), []any{cmp.Or(d.Priority, wire.PriorityNormal.String()), textCell(d.Task)})...)
 		return nil
 	}
 	c.noteDeadLetterTopic(ctx, a)

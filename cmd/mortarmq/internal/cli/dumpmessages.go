@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/salvage"
+	"github.com/mortarmq/mortarmq/internal/joboption"
 	"github.com/mortarmq/mortarmq/node/format/verify"
 	"github.com/mortarmq/mortarmq/wire"
 	"github.com/mortarmq/mortarmq/wire/api"
@@ -62,6 +63,7 @@ func salvagedMessage(m *salvage.Message, withTopic bool) *message {
 	line := &message{
 		Partition: uint16(m.Partition), Sequence: api.Uint64(m.Sequence), Time: api.FormatTime(time.UnixMilli(int64(m.Timestamp))),
 		ProducerID: api.Uint64(m.ProducerID), ProducerSeq: api.Uint64(m.ProducerSeq), key: m.Key, value: m.Value, priority: m.Priority.UnlessNormal(),
+		options: joboption.Decode(m.Headers),
 	}
 	if withTopic {
 		line.Topic = m.Topic

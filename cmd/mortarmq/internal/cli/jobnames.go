@@ -36,7 +36,7 @@ func withNameFlag(flags func(*pflag.FlagSet, *call)) func(*pflag.FlagSet, *call)
 func (c *call) oneJob() (string, client.JobOptions, error) {
 	o := c.values.(*jobsOptions)
 	opt := client.JobOptions{Group: o.Group, Name: o.name}
-	switch selects := o.State != "" || o.Key != ""; {
+	switch selects := o.selects(); {
 	case !selects && len(c.args) == 1 && o.name != "":
 		return "", opt, nil
 	case !selects && len(c.args) == 2 && o.name == "" && c.args[1] != "":

@@ -21,7 +21,7 @@ func TestJobNames(t *testing.T) {
 	b.steps([]step{
 		{"jobs show q " + ids[0], exitOK, "state\tcancelled"},
 		{"jobs show q --name n", exitOK, "value\tc"},
-		{"jobs list q", exitOK, "\tm\n"},
+		{"jobs list q", exitOK, "\tm\t-\n"},
 		{"jobs retry q --name m", exitOK, ids[3] + "\tready"},
 		{"jobs cancel q --name n", exitOK, ids[2] + "\tcancelled"},
 		{"jobs cancel q --name n", exitRefused, "no job of the queue has this name"},

@@ -11,6 +11,7 @@ import (
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/client/admin"
 	"github.com/mortarmq/mortarmq/internal/errorline"
+	"github.com/mortarmq/mortarmq/internal/joboption"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
 
@@ -20,6 +21,9 @@ type jobsOptions struct {
 	name  string
 	limit uint64
 }
+
+// selects reports whether a flag selects many jobs.
+func (o *jobsOptions) selects() bool { return o.State != "" || o.Key != "" || o.Task != "" }
 
 func jobFlags(f *pflag.FlagSet, c *call) {
 	o := &jobsOptions{}
@@ -34,6 +38,7 @@ func jobsFlags(states string) func(*pflag.FlagSet, *call) {
 		o := c.values.(*jobsOptions)
 		f.Func("state", "the jobs in this `state`: "+states, setName(&o.State))
 		f.Func("key", "the jobs with this `key`", setName(&o.Key))
+		f.Func("task", "the jobs of this `task`", setName(&o.Task))
 	}
 }
 
@@ -81,6 +86,7 @@ func (c *call) printJob(j *api.Job) error {
 		t.row("attempts", j.Attempts)
 	}
 	add("name", j.Name)
+	addOptionRows(t, &j.Options)
 	add("priority", j.Priority)
 	add("key", string(key))
 	add("published", j.Published)
@@ -113,6 +119,15 @@ func (c *call) printJob(j *api.Job) error {
 		t.row("error", strings.TrimRight(line, "\r\n"))
 	}
 	return t.print()
+}
+
+// addOptionRows adds a row for each option that is set.
+func addOptionRows(t *table, options *api.Options) {
+	for _, o := range joboption.All {
+		if text := *o.Field(options); text != "" {
+			t.row(o.Name, text)
+		}
+	}
 }
 
 var (
@@ -168,7 +183,7 @@ func addJobRows(t *table, jobs []api.Job) error {
 			return fmt.Errorf("job %s: %w", j.ID, err)
 		}
 		t.row(j.ID, j.State, j.Attempts, textCell(j.Priority), textCell(string(key)), textCell(j.Published), textCell(j.Due),
-			textCell(j.Worker), textCell(shortError(j.Error)), textCell(j.Name))
+			textCell(j.Worker), textCell(shortError(j.Error)), textCell(j.Name), textCell(j.Task))
 	}
 	return t.stream()
 }
@@ -176,10 +191,10 @@ func addJobRows(t *table, jobs []api.Job) error {
 // selectsMany reports whether a command has only flags that select many jobs.
 func (c *call) selectsMany() bool {
 	o := c.values.(*jobsOptions)
-	return len(c.args) == 1 && o.name == "" && (o.State != "" || o.Key != "")
+	return len(c.args) == 1 && o.name == "" && o.selects()
 }
 
-var errOneOrMany = usagef("name one job, by its id or with --name, or select many with --state, --key or both")
+var errOneOrMany = usagef("name one job, by its id or with --name, or select many with --state, --key or --task")
 
 func jobsCancel(ctx context.Context, c *call, a *admin.Client) error {
 	o := c.values.(*jobsOptions)
@@ -250,6 +265,9 @@ func (c *call) printChanged(j *api.Job) error {
 // describe names the selected jobs, for the confirmation prompt.
 func (o *jobsOptions) describe() string {
 	text := strings.Join(strings.Fields("all "+o.State+" jobs"), " ")
+	if o.Task != "" {
+		text += fmt.Sprintf(" of task %q", o.Task)
+	}
 	if o.Key != "" {
 		text += fmt.Sprintf(" with key %q", o.Key)
 	}

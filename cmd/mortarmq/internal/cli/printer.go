@@ -47,6 +47,7 @@ type message struct {
 	key, value []byte
 	headers    headersCell
 	priority   string // "" for normal
+	options    api.Options
 }
 
 func (p *printer) record(r *api.Record) error {
@@ -56,7 +57,7 @@ func (p *printer) record(r *api.Record) error {
 	}
 	return p.print(&message{
 		Partition: r.Partition, Sequence: r.Sequence, Time: r.Time, ProducerID: r.ProducerID, ProducerSeq: r.ProducerSeq,
-		key: key, value: value, headers: r.Headers, priority: r.Priority,
+		key: key, value: value, headers: r.Headers, priority: r.Priority, options: r.Options,
 	})
 }
 
@@ -73,6 +74,7 @@ func (p *printer) print(m *message) error {
 		m.Content = api.MakeContent(m.key, m.value)
 		m.Headers = m.headers
 		m.Priority = m.priority
+		m.Options = m.options
 		return p.json.Encode(m)
 	}
 	if p.toTerminal {

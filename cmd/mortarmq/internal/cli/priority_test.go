@@ -36,13 +36,13 @@ func TestPriorityOfDeadLetter(t *testing.T) {
 	w := b.newWorker()
 	b.feed("a\n", "pub", "jobs", "--queue", "--priority", "highest")
 	w.reject("jobs")
-	b.eventually("dlq show jobs", "\thighest\n")
+	b.eventually("dlq show jobs", "\thighest\t-\n")
 
 	b.prints("topics create failed --queue", exitOK)
 	b.prints("topics set jobs dead_letter_topic=failed", exitOK)
 	b.prints("dlq redrive jobs", exitOK, "1\t0\n")
 	w.reject("jobs")
-	b.eventually("dlq show failed --named", "\thighest\n")
+	b.eventually("dlq show failed --named", "\thighest\t-\n")
 
 	b.prints("dlq redrive failed --named", exitOK, "1\t0\n")
 	if o := b.exec("", "work jobs --until-end -- printenv MORTARMQ_PRIORITY"); o.out != "highest\n" {

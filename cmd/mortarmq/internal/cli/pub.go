@@ -47,10 +47,10 @@ func pubFlags(f *pflag.FlagSet, c *call) {
 	f.BoolVar(&o.text, "text", false, "read the input as text: drop a byte order mark, decode UTF-16, and end lines at CRLF too")
 	for _, row := range optiontext.Rows {
 		if row.Switch != nil {
-			f.BoolVar(row.Switch(&o.job), row.Name, false, row.Help)
+			f.BoolVar(row.Switch(&o.job), row.NameIn(optiontext.Flag), false, row.Help)
 			continue
 		}
-		f.Func(row.Name, row.Help, func(text string) error { return row.Parse(&o.job, text, optiontext.Flag) })
+		f.Func(row.NameIn(optiontext.Flag), row.Help, func(text string) error { return row.Parse(&o.job, text, optiontext.Flag) })
 	}
 	f.Var((*headersFlag)(&o.headers), "header", "a header of every message; may be repeated")
 	f.Var((*units.SizeFlag)(&o.size), "size", "publish pieces of this many bytes instead of lines")

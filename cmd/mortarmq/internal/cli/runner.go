@@ -17,6 +17,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/process"
+	"github.com/mortarmq/mortarmq/internal/joboption"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
@@ -147,14 +148,20 @@ func (c *call) noteWaiting(what string) {
 
 // deliveryEnv returns the variables that tell a command about its message.
 func deliveryEnv(d *client.Delivery) []string {
-	return append([]string{
+	env := []string{
 		"MORTARMQ_KEY=" + string(bytes.ReplaceAll(d.Key, []byte{0}, nil)),
 		"MORTARMQ_PARTITION=" + strconv.Itoa(int(d.Partition)),
 		"MORTARMQ_SEQUENCE=" + strconv.FormatUint(d.Sequence, 10),
 		"MORTARMQ_ATTEMPT=" + strconv.Itoa(d.Attempt),
 		"MORTARMQ_PRIORITY=" + d.Priority.String(),
 		"MORTARMQ_JOB=" + d.JobID(),
-	}, headersEnv(d.Headers())...)
+	}
+	// An absent option is set too. Otherwise the command would inherit ours.
+	options := d.Options()
+	for _, o := range joboption.All {
+		env = append(env, "MORTARMQ_"+strings.ToUpper(o.Name)+"="+*o.Field(&options))
+	}
+	return append(env, headersEnv(d.Headers())...)
 }
 
 // surviveClosedPipes makes a write to a closed stdout or stderr return an

@@ -10,6 +10,7 @@ import (
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/client/admin"
 	"github.com/mortarmq/mortarmq/internal/calendar"
+	"github.com/mortarmq/mortarmq/internal/joboption"
 	"github.com/mortarmq/mortarmq/wire"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
@@ -18,6 +19,7 @@ type scheduleOptions struct {
 	spec       api.ScheduleSpec
 	key, value string
 	headers    client.Headers
+	options    api.Options
 }
 
 func schedulesSetFlags(f *pflag.FlagSet, c *call) {
@@ -30,6 +32,9 @@ func schedulesSetFlags(f *pflag.FlagSet, c *call) {
 	f.StringVar(&o.key, "key", "", "key of every job")
 	f.Var((*headersFlag)(&o.headers), "header", "a header of every job; may be repeated")
 	f.StringVar(&o.spec.Priority, "priority", "normal", "priority of every job: lowest, low, normal, high or highest")
+	for _, option := range joboption.All {
+		f.StringVar(option.Field(&o.options), option.Flag(), "", option.Help)
+	}
 	f.StringVar(&o.spec.Missed, "missed", api.MissedOnce, "once: one job stands for all occurrences that are more than 60 s late; skip: they get none")
 	f.StringVar(&o.spec.Overlap, "overlap", api.OverlapSkip, "skip: runs neither pile up nor overlap; allow: they may")
 }
@@ -41,7 +46,12 @@ func schedulesSet(ctx context.Context, c *call, a *admin.Client) error {
 	if (o.spec.Cron == "") == (o.spec.Every == "") {
 		return usagef("give either --cron, such as '0 2 * * *', or --every, such as 90s")
 	}
+	// JSON would hide bytes that are not UTF-8 from the broker.
+	if _, err := joboption.Encode(o.options); err != nil {
+		return usagef("%v", err)
+	}
 	o.spec.Content = api.MakeContent([]byte(o.key), []byte(o.value))
+	o.spec.Options = o.options
 	for _, h := range o.headers {
 		o.spec.Headers = append(o.spec.Headers, api.MakeHeader(h.Name, []byte(h.Value)))
 	}
@@ -158,6 +168,7 @@ func schedulesShow(ctx context.Context, c *call, a *admin.Client) error {
 			t.row(row[0], row[1])
 		}
 	}
+	addOptionRows(t, &s.Options)
 	for _, next := range s.Next {
 		t.row("next", c.scheduleTime(&s, next))
 	}

@@ -256,7 +256,7 @@ func (s *subscriber) write(d *client.Delivery) error {
 	m := message{
 		Partition: d.Partition, Sequence: api.Uint64(d.Sequence), Attempt: uint16(d.Attempt),
 		ProducerID: api.Uint64(d.ProducerID), ProducerSeq: api.Uint64(d.ProducerSeq), key: d.Key, value: d.Value, headers: headersOf(d),
-		priority: d.Priority.UnlessNormal(),
+		priority: d.Priority.UnlessNormal(), options: d.Options(),
 	}
 	if !d.Time.IsZero() {
 		m.Time = api.FormatTime(d.Time)

@@ -42,6 +42,9 @@ func (e *Endpoint) setHeaders(h http.Header, queue string, d *client.Delivery) e
 	if len(d.Key) > 0 {
 		h.Set("Mortarmq-Key", escape(string(d.Key)))
 	}
+	if task := d.Task(); task != "" {
+		h.Set("Mortarmq-Task", escape(task))
+	}
 	var pairs []string
 	for _, header := range d.Headers() {
 		pairs = append(pairs, escape(header.Name)+"="+escape(header.Value))

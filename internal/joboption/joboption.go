@@ -1,0 +1,193 @@
+// Package joboption has the table of the options that a job carries among its
+// headers (protocol.md, "Options").
+//
+// An option is a header whose name is one control character, its tag. No
+// release has accepted such a name, so no program's header gains a meaning.
+// The client's core, ops, records, schedules, dead letters and redrives copy
+// headers unopened, and so need no code for an option.
+//
+// Priority, delay, time and name are older, and have fields of their own in
+// each format. Package optiontext parses both kinds.
+package joboption
+
+import (
+	"errors"
+	"fmt"
+	"strconv"
+	"strings"
+	"unicode"
+	"unicode/utf8"
+
+	"github.com/mortarmq/mortarmq/internal/units"
+	"github.com/mortarmq/mortarmq/wire"
+	"github.com/mortarmq/mortarmq/wire/api"
+)
+
+// Type says how an option is written and stored.
+type Type uint8
+
+// The types.
+const (
+	Text     Type = iota // UTF-8 without control characters; the range is of its bytes
+	Number               // stored in decimal
+	Duration             // such as 90s; stored as a Number of milliseconds
+)
+
+// Option is a row of the table.
+type Option struct {
+	Name     string // of its parameter and its field of JSON; its flag has - for _
+	Tag      byte   // 1 to 31. It is on disk, and is never reused
+	Type     Type
+	Min, Max int64
+	Since    uint8  // the format version that has brought it
+	Help     string // of the flag; its argument is in back quotes
+	// Field returns its text, which is "" if a job lacks the option.
+	Field func(*api.Options) *string
+}
+
+// Task says what a worker is to run.
+var Task = &Option{
+	Name: "task", Tag: 1, Type: Text, Min: 1, Max: 255, Since: 6,
+	Help:  "the `task` of every job: what its worker is to run",
+	Field: func(o *api.Options) *string { return &o.Task },
+}
+
+// All is the table, in rising order of tag.
+var All = []*Option{Task}
+
+// Names returns the names of All, with spaces between them.
+func Names() string {
+	var names []string
+	for _, o := range All {
+		names = append(names, o.Name)
+	}
+	return strings.Join(names, " ")
+}
+
+// Flag returns the name of the option's flag.
+func (o *Option) Flag() string { return strings.ReplaceAll(o.Name, "_", "-") }
+
+// Parse returns the value to store for what a user has written.
+func (o *Option) Parse(text string) (value string, err error) {
+	value = text
+	if o.Type == Duration {
+		if len(text) > units.DurationBytesMax {
+			return "", errors.New(o.Rule())
+		}
+		millis, err := units.Millis(text)
+		if err != nil {
+			return "", errors.New(o.Rule())
+		}
+		value = strconv.FormatInt(millis, 10)
+	}
+	return value, o.check(value)
+}
+
+// check returns an error unless Parse could have returned the value.
+func (o *Option) check(value string) error {
+	n, valid := int64(len(value)), utf8.ValidString(value) && !strings.ContainsFunc(value, unicode.IsControl)
+	if o.Type != Text {
+		n, _ = strconv.ParseInt(value, 10, 64)
+		valid = strconv.FormatInt(n, 10) == value
+	}
+	if !valid || n < o.Min || n > o.Max {
+		return errors.New(o.Rule())
+	}
+	return nil
+}
+
+// Rule says which values the option takes.
+func (o *Option) Rule() string {
+	switch o.Type {
+	case Number:
+		return fmt.Sprintf("%s must be a whole number from %d to %d", o.Name, o.Min, o.Max)
+	case Duration:
+		return fmt.Sprintf("%s must be a time from %dms to %dms, such as 90s", o.Name, o.Min, o.Max)
+	default:
+		return fmt.Sprintf("%s must be %d to %d bytes of UTF-8 without control characters", o.Name, o.Min, o.Max)
+	}
+}
+
+// In returns the option's stored value, borrowed from h, or nil.
+func (o *Option) In(h wire.Headers) []byte {
+	for tag, value := range h.Options {
+		if tag == o.Tag {
+			return value
+		}
+	}
+	return nil
+}
+
+// Encode returns the headers that carry the options.
+func Encode(options api.Options) (h wire.Headers, err error) {
+	if options == (api.Options{}) {
+		return nil, nil
+	}
+	fields := new(options) // only now, because Field moves it to the heap
+	for _, o := range All {
+		text := *o.Field(fields)
+		if text == "" {
+			continue
+		}
+		value, err := o.Parse(text)
+		if err != nil {
+			return nil, err
+		}
+		h = wire.AppendHeader(h, string(rune(o.Tag)), value)
+	}
+	return h, nil
+}
+
+// Decode returns the options in h. It skips those of a later release.
+func Decode(h wire.Headers) api.Options {
+	if !h.HasOptions() {
+		return api.Options{}
+	}
+	var options api.Options
+	for _, o := range All {
+		text := string(o.In(h))
+		if o.Type == Duration && text != "" {
+			text += "ms"
+		}
+		*o.Field(&options) = text
+	}
+	return options
+}
+
+// Only returns a copy of the options in h, without its other headers.
+func Only(h wire.Headers) (options wire.Headers) {
+	for tag, value := range h.Options {
+		options = wire.AppendHeader(options, string(rune(tag)), value)
+	}
+	return options
+}
+
+// Check returns an error unless Encode could have written the options in h. So
+// a broker refuses an option of a later release, and does not ignore it.
+func Check(h wire.Headers) error {
+	rest := All
+	for tag, value := range h.Options {
+		for len(rest) > 0 && rest[0].Tag != tag {
+			rest = rest[1:]
+		}
+		if len(rest) == 0 {
+			return fmt.Errorf("the option with tag %d is unknown, repeated or out of order: upgrade the broker, or fix the client", tag)
+		}
+		if err := rest[0].check(string(value)); err != nil {
+			return err
+		}
+		rest = rest[1:]
+	}
+	return nil
+}
+
+// NewerThan returns an option in h that a log of this version may not have, or
+// nil.
+func NewerThan(h wire.Headers, version uint8) *Option {
+	for _, o := range All {
+		if o.Since > version && o.In(h) != nil {
+			return o
+		}
+	}
+	return nil
+}

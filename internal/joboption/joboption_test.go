@@ -1,0 +1,62 @@
+package joboption
+
+import (
+	"encoding/json"
+	"strings"
+	"testing"
+
+	"github.com/mortarmq/mortarmq/wire"
+	"github.com/mortarmq/mortarmq/wire/api"
+)
+
+// Goal: tags rise and fit the carrier, and a row's field has its name in JSON.
+func TestRows(t *testing.T) {
+	last := byte(0)
+	for _, o := range All {
+		var options api.Options
+		*o.Field(&options) = "1"
+		text, _ := json.Marshal(options)
+		if o.Tag <= last || o.Tag > 31 || !strings.HasPrefix(string(text), `{"`+o.Name+`":`) {
+			t.Errorf("%s has the tag %d and the JSON %s", o.Name, o.Tag, text)
+		}
+		last = o.Tag
+	}
+}
+
+// Goal: each type takes its range and no more, and stores one spelling.
+func TestParse(t *testing.T) {
+	longest := strings.Repeat("x", 255)
+	for o, cases := range map[*Option]map[string]string{
+		Task:                                  {"zäh b": "zäh b", longest: longest, longest + "x": "", "": "", "a\n": "", "\xff": ""},
+		{Type: Number, Min: 1, Max: 9}:        {"1": "1", "9": "9", "0": "", "10": "", "01": "", "x": ""},
+		{Type: Duration, Min: 1, Max: 60_000}: {"1m": "60000", "1ms": "1", "61s": "", "0s": "", "soon": "", longest: ""},
+	} {
+		for text, want := range cases {
+			if got, err := o.Parse(text); (err != nil) != (want == "") || err == nil && got != want {
+				t.Errorf("%q is stored as %q (%v)", text, got, err)
+			}
+		}
+	}
+}
+
+// Goal: the bytes of an option stay, it is no header for users, and a broker
+// takes only what it knows.
+func TestCarrier(t *testing.T) {
+	const task = "\x01\x01\x00\x02go"
+	h, err := Encode(api.Options{Task: "go"})
+	if string(h) != task || err != nil {
+		t.Fatalf("%q, %v", h, err)
+	}
+	h = wire.AppendHeader(h, "task", "other")
+	if h.Check(0) != nil || Check(h) != nil || Decode(h).Task != "go" || h.Get("\x01") != nil || string(Only(h.AppendWithoutOrigin(nil))) != task {
+		t.Errorf("%q is refused, or is read as %+v", h, Decode(h))
+	}
+	if NewerThan(h, 5) != Task || NewerThan(h, 6) != nil {
+		t.Error("a task does not begin with version 6")
+	}
+	for _, bad := range []string{task + task, "\x01\x1f\x00\x01x", "\x01\x01\x00\x00", "\x01\x01\x00\x01\n"} {
+		if Check(wire.Headers(bad)) == nil {
+			t.Errorf("%q is taken", bad)
+		}
+	}
+}
