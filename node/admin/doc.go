@@ -7,7 +7,8 @@
 // it in one turn, so everything in an answer is as of one moment. A scrape of
 // /metrics is one query too. Answers are JSON objects whose keys are the
 // command line's column names, and lists are under "items". An error has code,
-// name and message. routes.go has the table of all paths.
+// name and message. Package endpoint has the table of all paths, and routes.go
+// gives each its handler.
 //
 // Changes (POST, DELETE) become ops in the log like a client's, and are
 // answered when they are applied. They need a client's token if tokens are
