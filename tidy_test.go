@@ -1,4 +1,4 @@
-// Package mortarmq has only tests. They hold packages to ARCHITECTURE.md.
+// Package mortarmq has only tests. They check imports, style and pages.
 package mortarmq
 
 import (
@@ -20,8 +20,8 @@ import (
 
 const module = "github.com/mortarmq/mortarmq"
 
-// room is a row of the table in ARCHITECTURE.md. It says which packages, of
-// this module and of others, a package and its subpackages may import.
+// room says which packages, of this module and of others, a package and its
+// subpackages may import.
 type room struct {
 	path string
 	det  bool     // deterministic: checkDeterminism applies

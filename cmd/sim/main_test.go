@@ -12,7 +12,7 @@ import (
 	"github.com/mortarmq/mortarmq/sim/plan"
 )
 
-var rewrite = flag.Bool("rewrite", false, "write the table of events into SIMULATION.md")
+var rewrite = flag.Bool("rewrite", false, "write the table of events into simulator.md")
 
 // command runs the command line. It returns the exit code and what was printed.
 func command(t *testing.T, args ...string) (int, string) {
@@ -117,10 +117,10 @@ func TestMinutes(t *testing.T) {
 	}
 }
 
-// Goal: the table of events in SIMULATION.md is the registry's. -rewrite writes
+// Goal: the table of events in simulator.md is the registry's. -rewrite writes
 // it.
 func TestEventsDocs(t *testing.T) {
-	const page = "../../SIMULATION.md"
+	const page = "../../docs/reference/simulator.md"
 	data, err := os.ReadFile(page)
 	if err != nil {
 		t.Fatal(err)
@@ -130,13 +130,13 @@ func TestEventsDocs(t *testing.T) {
 	before, rest, found := strings.Cut(string(data), header)
 	table, after, ends := strings.Cut(rest, "\n\n")
 	if !found || !ends {
-		t.Fatalf("SIMULATION.md has no table that begins with %q", header)
+		t.Fatalf("simulator.md has no table that begins with %q", header)
 	}
 	if header+table+"\n" == want {
 		return
 	}
 	if !*rewrite {
-		t.Fatal("the table of events in SIMULATION.md is not the registry's: go test ./cmd/sim -run EventsDocs -rewrite")
+		t.Fatal("the table of events in simulator.md is not the registry's: go test ./cmd/sim -run EventsDocs -rewrite")
 	}
 	if err := os.WriteFile(page, []byte(before+want+"\n"+after), 0o644); err != nil {
 		t.Fatal(err)

@@ -71,7 +71,7 @@ func writeColumns(b *strings.Builder, name, text string) {
 	b.WriteString(line + "\n")
 }
 
-// Table is a Markdown table of the events that random plans have. SIMULATION.md
+// Table is a Markdown table of the events that random plans have. simulator.md
 // shows it.
 func Table() string {
 	var b strings.Builder

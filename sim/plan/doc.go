@@ -13,7 +13,7 @@
 // plan that breaks the same property.
 //
 // The registry (kind.go, knob.go) is the only place that knows the vocabulary.
-// Parse, the generator, the table in SIMULATION.md and the output of `cmd/sim
+// Parse, the generator, the table in simulator.md and the output of `cmd/sim
 // --list-events` all follow it. A new kind of event needs one entry here and
 // one function in package sim that injects it.
 //
