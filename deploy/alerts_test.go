@@ -46,7 +46,7 @@ func TestAlertsAreDocumented(t *testing.T) {
 // Goal: alerts and dashboard use only metrics that the code names. So a rename
 // is noticed before the nightly run with a real Prometheus.
 func TestMetricsExist(t *testing.T) {
-	files, err := filepath.Glob("../node/admin/*.go")
+	files, err := filepath.Glob("../node/admin/internal/metrics/*.go")
 	if err != nil {
 		t.Fatal(err)
 	}

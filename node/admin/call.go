@@ -1,7 +1,7 @@
 package admin
 
 import (
-	stdbytes "bytes"
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -56,7 +56,7 @@ func onlyOnAdminPort(w http.ResponseWriter, r *http.Request) {
 
 func serveCall(ctx context.Context, routes http.Handler, w http.ResponseWriter, call *session.Call) (f *failure) {
 	ctx = context.WithValue(ctx, digestKey{}, call.Digest)
-	r, err := http.NewRequestWithContext(ctx, call.Method, call.Target, stdbytes.NewReader(call.Body))
+	r, err := http.NewRequestWithContext(ctx, call.Method, call.Target, bytes.NewReader(call.Body))
 	if err != nil || !strings.HasPrefix(call.Target, "/") {
 		return badRequest("a call needs a method of HTTP and a path, such as GET /v1/queues")
 	}
@@ -75,7 +75,7 @@ func serveCall(ctx context.Context, routes http.Handler, w http.ResponseWriter, 
 // callWriter is an http.ResponseWriter in memory.
 type callWriter struct {
 	headOnly
-	body stdbytes.Buffer
+	body bytes.Buffer
 }
 
 func newCallWriter() *callWriter {

@@ -4,7 +4,7 @@ package admin
 
 import (
 	"bufio"
-	stdbytes "bytes"
+	"bytes"
 	"encoding/json"
 	"io"
 	stdnet "net"
@@ -40,7 +40,7 @@ func TestLargeValuesAreNotCopied(t *testing.T) {
 		var a inspect.Answer
 		for _, unit := range []string{`"value":"`, "", "\xff", "\u2028é<\n", "\x01"} {
 			for _, n := range []int{1, 100_001} {
-				r := format.Record{Key: []byte(unit), Value: stdbytes.Repeat([]byte(unit), n)}
+				r := format.Record{Key: []byte(unit), Value: bytes.Repeat([]byte(unit), n)}
 				a.Records, a.Partitions = append(a.Records, r), append(a.Partitions, 0)
 				a.DeadLetters = append(a.DeadLetters, inspect.DeadLetter{Record: r})
 			}

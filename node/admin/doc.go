@@ -8,7 +8,7 @@
 // /metrics is one query too. Answers are JSON objects whose keys are the
 // command line's column names, and lists are under "items". An error has code,
 // name and message. Package endpoint has the table of all paths, and routes.go
-// gives each its handler.
+// gives each its handler. Package internal/metrics has the metrics.
 //
 // Changes (POST, DELETE) become ops in the log like a client's, and are
 // answered when they are applied. They need a client's token if tokens are

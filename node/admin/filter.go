@@ -1,7 +1,7 @@
 package admin
 
 import (
-	stdbytes "bytes"
+	"bytes"
 	"strings"
 	"unicode/utf8"
 
@@ -67,7 +67,7 @@ func (f *filter) has(b []byte) bool {
 	const piece = 32 << 10
 	for ; len(b) > 0; b = b[min(len(b), piece):] {
 		f.lower = appendLower(f.lower[:0], b[:min(len(b), piece+len(f.text))])
-		if stdbytes.Contains(f.lower, f.text) {
+		if bytes.Contains(f.lower, f.text) {
 			return true
 		}
 	}
@@ -94,5 +94,5 @@ func cutValue(value []byte, n int) []byte {
 	for back := 1; back < utf8.UTFMax && n > 0 && !utf8.RuneStart(value[n]); back++ {
 		n--
 	}
-	return stdbytes.Clone(value[:n])
+	return bytes.Clone(value[:n])
 }

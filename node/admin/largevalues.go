@@ -2,7 +2,7 @@ package admin
 
 import (
 	"bufio"
-	stdbytes "bytes"
+	"bytes"
 	"encoding/base64"
 	"io"
 	"net/http"
@@ -65,12 +65,12 @@ func (l *largeValues) reply(w http.ResponseWriter, body any) {
 		reply(w, http.StatusOK, body)
 		return
 	}
-	var rest stdbytes.Buffer
+	var rest bytes.Buffer
 	writeJSON(&rest, body)
 	beginJSON(w, http.StatusOK)
 	out := bufio.NewWriterSize(w, writePiece) // fails only if the reader has gone
 	for _, v := range l.values {
-		_, _ = out.Write(rest.Next(stdbytes.Index(rest.Bytes(), []byte(valueStart)) + len(valueStart)))
+		_, _ = out.Write(rest.Next(bytes.Index(rest.Bytes(), []byte(valueStart)) + len(valueStart)))
 		if v.text {
 			writeEscaped(out, v.bytes)
 			continue
@@ -85,7 +85,7 @@ func (l *largeValues) reply(w http.ResponseWriter, body any) {
 
 // writeEscaped writes UTF-8 as the inside of a JSON string, until w fails.
 func writeEscaped(w io.Writer, text []byte) {
-	var quoted stdbytes.Buffer
+	var quoted bytes.Buffer
 	for len(text) > 0 {
 		n := min(len(text), writePiece/4)
 		for n < len(text) && !utf8.RuneStart(text[n]) {

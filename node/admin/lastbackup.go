@@ -7,16 +7,10 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
-
-	"github.com/prometheus/client_golang/prometheus"
 )
 
-var backupSuccess = gauge("backup_last_success_timestamp_seconds",
-	"When the last backup from this node was complete, in seconds since 1970. 0 if there was none.")
-
 // lastBackup is when a backup from this node was last complete. Only the
-// program that makes a backup knows that, so it reports it. It is a
-// prometheus.Collector.
+// program that makes a backup knows that, so it reports it.
 type lastBackup struct {
 	path    string // of the file that keeps the time over a restart, or ""
 	unix    atomic.Int64
@@ -46,12 +40,6 @@ func (l *lastBackup) set(at time.Time) error {
 		return nil
 	}
 	return os.WriteFile(l.path, []byte(at.UTC().Format(time.RFC3339)+"\n"), 0o640)
-}
-
-func (*lastBackup) Describe(chan<- *prometheus.Desc) {}
-
-func (l *lastBackup) Collect(ch chan<- prometheus.Metric) {
-	emitter(ch).put(backupSuccess, float64(l.unix.Load()))
 }
 
 func (h *handler) backupCompleted(w http.ResponseWriter, _ *http.Request) {

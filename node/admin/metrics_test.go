@@ -4,17 +4,10 @@ package admin
 
 import (
 	"net/http"
-	"os"
-	"regexp"
 	"runtime"
-	"strings"
 	"testing"
 
-	"github.com/prometheus/client_golang/prometheus"
-
 	"github.com/mortarmq/mortarmq/client"
-	"github.com/mortarmq/mortarmq/internal/relay"
-	"github.com/mortarmq/mortarmq/node/inspect"
 )
 
 // Goal: after some of everything has happened, every metric of metrics.md is
@@ -58,40 +51,5 @@ func TestMetrics(t *testing.T) {
 	off := newBroker(t, Options{NoMetrics: true}, "")
 	if status := off.call("GET", "/metrics", "", nil); status != http.StatusNotFound {
 		t.Fatalf("metrics that are switched off: %d", status)
-	}
-}
-
-// Goal: docs/reference/metrics.md names exactly the metrics that exist.
-func TestMetricsDocs(t *testing.T) {
-	data, err := os.ReadFile("../../docs/reference/metrics.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	one := prometheus.NewRegistry()
-	one.MustRegister(scrape{&inspect.Stats{
-		Topics: []inspect.TopicStats{{Name: "t", Delayed: 1, Named: 1, Results: 1, Schedules: &inspect.ScheduleStats{}, Partitions: []inspect.PartitionStats{{}}}},
-		Groups: []inspect.GroupStats{
-			{Name: "g", HasOldest: true, HasOldestDue: true, InFlight: 1, Delayed: 1},
-			{Name: "s", Shared: true, ByKey: true, HasOldestReady: true, Held: inspect.HoldPaused, Priorities: inspect.Priorities{{Waiting: 1, HasOldest: true}}},
-		},
-		Rejected: []inspect.CodeCount{{}}, LatencyCount: 1, Journal: inspect.JournalStats{CheckpointOp: 1},
-		Broker: inspect.BrokerInfo{Reports: []inspect.CodeCount{{}}, Peers: []inspect.PeerInfo{{Met: true, HasProgress: true}}},
-	}, relay.New(relay.Options{})})
-	one.MustRegister(expiries{"tls_cert_file": {}}, &lastBackup{})
-	families, err := one.Gather()
-	if err != nil {
-		t.Fatal(err)
-	}
-	there := map[string]bool{}
-	for _, f := range families {
-		there[f.GetName()] = true
-		if !strings.Contains(string(data), "`"+f.GetName()+"`") {
-			t.Errorf("docs/reference/metrics.md lacks %s", f.GetName())
-		}
-	}
-	for _, name := range regexp.MustCompile("`(mortarmq_[a-z0-9_]+)`").FindAllStringSubmatch(string(data), -1) {
-		if !there[name[1]] {
-			t.Errorf("docs/reference/metrics.md names %s, which there is not", name[1])
-		}
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/internal/console"
+	"github.com/mortarmq/mortarmq/node/admin/internal/metrics"
 )
 
 // Bind listens on addr, HOST:PORT. Connections wait until Serve is called.
@@ -65,7 +66,7 @@ func Handler(q Querier, o Options) http.Handler {
 
 func newHandler(q Querier, o Options) handler {
 	return handler{
-		node: q, options: o, process: processMetrics(), limits: newLimits(),
+		node: q, options: o, process: metrics.Process(), limits: newLimits(),
 		snapshots: &snapshotCache{node: q, lock: budget{free: 1}, latest: &snapshot{}},
 		past:      &history{topics: map[string]*topicHistory{}}, reasons: &reasons{},
 		lastBackup: loadLastBackup(o.LastBackupFile),

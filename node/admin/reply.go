@@ -1,7 +1,7 @@
 package admin
 
 import (
-	stdbytes "bytes"
+	"bytes"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -90,7 +90,7 @@ func writeJSON(w io.Writer, body any) {
 type indented struct{ io.Writer }
 
 func (i indented) Write(b []byte) (int, error) {
-	var out stdbytes.Buffer
+	var out bytes.Buffer
 	if len(b) > indentMax || json.Indent(&out, b, "", "  ") != nil {
 		return i.Writer.Write(b)
 	}

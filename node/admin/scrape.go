@@ -5,8 +5,29 @@ import (
 	stdnet "net"
 	"net/http"
 
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/mortarmq/mortarmq/node/admin/internal/metrics"
+	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/wire"
 )
+
+// metrics asks the node once, so a scrape is as of one moment.
+func (h *handler) metrics(w http.ResponseWriter, r *http.Request) {
+	a, ok := h.queryOrReply(w, r, inspect.Query{Kind: inspect.QueryStats})
+	if !ok {
+		return
+	}
+	scrape := metrics.Scrape{Stats: a.Stats, Relay: h.options.Relay, LastBackup: h.lastBackup.unix.Load()}
+	if h.options.Expiries != nil {
+		scrape.Expiries = h.options.Expiries()
+	}
+	others := []prometheus.Gatherer{h.process}
+	if h.options.HTTPMetrics != nil {
+		others = append(others, h.options.HTTPMetrics)
+	}
+	scrape.Serve(w, r, others...)
+}
 
 // oneScrape makes one body at a time, and sends it outside of that time: a slow
 // reader holds a reservation for the body, and does not delay the next scrape.

@@ -18,6 +18,7 @@ import (
 	"github.com/prometheus/common/expfmt"
 	"github.com/prometheus/common/model"
 
+	"github.com/mortarmq/mortarmq/node/admin/internal/metrics"
 	"github.com/mortarmq/mortarmq/node/inspect"
 )
 
@@ -196,7 +197,7 @@ func TestLatencyBuckets(t *testing.T) {
 // bounded number of series, and its sums are those of all.
 func TestSeriesBounded(t *testing.T) {
 	s := &inspect.Stats{Broker: inspect.BrokerInfo{Serving: true}}
-	for i := range topicSeriesMax + 100 {
+	for i := range metrics.TopicSeriesMax + 100 {
 		topic := inspect.TopicStats{ID: uint16(2*i + 1), Name: fmt.Sprintf("t%d", i), Produced: 3, Bytes: 5, Delayed: 1}
 		topic.Partitions = make([]inspect.PartitionStats, 16)
 		for p := range topic.Partitions {
@@ -204,7 +205,7 @@ func TestSeriesBounded(t *testing.T) {
 		}
 		s.Topics = append(s.Topics, topic)
 	}
-	for i := range groupSeriesMax + 100 {
+	for i := range metrics.GroupSeriesMax + 100 {
 		s.Groups = append(s.Groups, inspect.GroupStats{
 			Name: fmt.Sprintf("g%d", i), Topic: "t1", Lag: 7, Delayed: 1, Delivered: 1, HasOldest: i%2 == 0, OldestMillis: uint64(i) * 1000,
 		})
@@ -224,15 +225,15 @@ func TestSeriesBounded(t *testing.T) {
 		series int
 		sum    float64
 	}{
-		"mortarmq_topic_messages_produced_total":  {topicSeriesMax + 1, 3 * (topicSeriesMax + 100)},
-		"mortarmq_topic_bytes_total":              {topicSeriesMax + 1, 5 * (topicSeriesMax + 100)},
-		"mortarmq_partition_depth":                {partitionSeriesMax + topicSeriesMax + 1, 16 * (topicSeriesMax + 100)},
-		"mortarmq_partition_last_seq":             {partitionSeriesMax + topicSeriesMax + 1, 32 * (topicSeriesMax + 100)},
-		"mortarmq_group_lag":                      {groupSeriesMax + 1, 7 * (groupSeriesMax + 100)},
-		"mortarmq_topic_messages_delivered_total": {groupSeriesMax + 1, groupSeriesMax + 100},
-		"mortarmq_group_oldest_unsettled_seconds": {groupSeriesMax + 1, -1},
-		"mortarmq_topic_delayed":                  {topicSeriesMax + 1, topicSeriesMax + 100},
-		"mortarmq_group_delayed":                  {groupSeriesMax + 1, groupSeriesMax + 100},
+		"mortarmq_topic_messages_produced_total":  {metrics.TopicSeriesMax + 1, 3 * (metrics.TopicSeriesMax + 100)},
+		"mortarmq_topic_bytes_total":              {metrics.TopicSeriesMax + 1, 5 * (metrics.TopicSeriesMax + 100)},
+		"mortarmq_partition_depth":                {metrics.PartitionSeriesMax + metrics.TopicSeriesMax + 1, 16 * (metrics.TopicSeriesMax + 100)},
+		"mortarmq_partition_last_seq":             {metrics.PartitionSeriesMax + metrics.TopicSeriesMax + 1, 32 * (metrics.TopicSeriesMax + 100)},
+		"mortarmq_group_lag":                      {metrics.GroupSeriesMax + 1, 7 * (metrics.GroupSeriesMax + 100)},
+		"mortarmq_topic_messages_delivered_total": {metrics.GroupSeriesMax + 1, metrics.GroupSeriesMax + 100},
+		"mortarmq_group_oldest_unsettled_seconds": {metrics.GroupSeriesMax + 1, -1},
+		"mortarmq_topic_delayed":                  {metrics.TopicSeriesMax + 1, metrics.TopicSeriesMax + 100},
+		"mortarmq_group_delayed":                  {metrics.GroupSeriesMax + 1, metrics.GroupSeriesMax + 100},
 		"mortarmq_partitions_damaged":             {1, 0},
 	} {
 		f := families[name]

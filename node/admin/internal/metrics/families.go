@@ -1,18 +1,6 @@
-package admin
+package metrics
 
-import (
-	"net/http"
-	"runtime"
-	"strconv"
-
-	"github.com/prometheus/client_golang/prometheus"
-	"github.com/prometheus/client_golang/prometheus/collectors"
-	"github.com/prometheus/common/expfmt"
-
-	"github.com/mortarmq/mortarmq/clock"
-	"github.com/mortarmq/mortarmq/internal/relay"
-	"github.com/mortarmq/mortarmq/node/inspect"
-)
+import "github.com/prometheus/client_golang/prometheus"
 
 // family is a metric with its description.
 type family struct {
@@ -143,243 +131,31 @@ var (
 	latencyQuantile = [3]string{"p50", "p90", "p99"}
 )
 
-// processMetrics returns the metrics that every Go program has.
-func processMetrics() prometheus.Gatherer {
-	r := prometheus.NewRegistry()
-	r.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
-	return r
-}
+var (
+	scheduleCount       = gauge("topic_schedules", "Schedules of a queue, paused ones too. Absent if it has never had any.", "topic")
+	scheduleOccurrences = counter("topic_schedule_occurrences_total", "Occurrences of a queue's schedules, by outcome: job, skipped or missed.",
+		"topic", "outcome")
+	scheduleOverdue = gauge("topic_schedule_overdue_seconds", "Age of the oldest occurrence that has neither made a job nor been counted.", "topic")
+)
 
-// metrics asks the node once, so a scrape is as of one moment.
-func (h *handler) metrics(w http.ResponseWriter, r *http.Request) {
-	a, ok := h.queryOrReply(w, r, inspect.Query{Kind: inspect.QueryStats})
-	if !ok {
-		return
-	}
-	// Topics and groups may have a hundred thousand series. The library takes a
-	// second for those, so their text is written without it.
-	stats, text := *a.Stats, textSeries{}
-	format := expfmt.NegotiateAccept(r.Header, expfmt.DefaultAcceptedFormats()...)
-	if format.FormatType() == expfmt.TypeTextPlain {
-		namedMetrics(text, &stats)
-		stats.Topics, stats.Groups = nil, nil
-	}
-	one := prometheus.NewRegistry()
-	one.MustRegister(scrape{&stats, h.options.Relay}, h.lastBackup)
-	if h.options.Expiries != nil {
-		one.MustRegister(expiries(h.options.Expiries()))
-	}
-	all := prometheus.Gatherers{one, h.process}
-	if h.options.HTTPMetrics != nil {
-		all = append(all, h.options.HTTPMetrics)
-	}
-	writeMetrics(w, r, format, all, text)
-}
+// The metrics of a cluster of three.
+var (
+	leaderID       = gauge("leader_id", "Id of the node that leads, or 0 if none is known.")
+	clusterCodes   = counter("cluster_reports_total", "How often this node has reported a code about its cluster.", "code")
+	relayedClients = gauge("relayed_connections", "Client connections that this node relays to the leader.")
+	relaysFailed   = counter("relays_failed_total", "Connections and admin requests that this node was asked to relay, and could not.")
+	peerRole       = gauge("peer_role", "0 unknown, 1 learner, 2 follower, 3 leader.", "peer")
+	peerConnected  = gauge("peer_connected", "1 while this node has a link to the node.", "peer")
+	peerEpoch      = gauge("peer_leader_epoch", "Leader epoch that the node named last.", "peer")
+	peerSilence    = gauge("peer_last_heard_seconds", "Seconds since the node's last message. Followers hear each other in elections only.", "peer")
+	peerFlushed    = gauge("peer_flushed_op", "Last journal entry that the node is known to have synced.", "peer")
+	peerLag        = gauge("peer_lag_entries", "Journal entries of the leader that the node has not synced.", "peer")
+	peerLagging    = gauge("peer_lagging", "1 while the node is more than 10 s or 64 MiB behind (FOLLOWER_LAG).", "peer")
+	peerLostSyncs  = counter("peer_lost_syncs_total", "How often the node came back with less than it had synced.", "peer")
+)
 
-// scrape is a prometheus.Collector over one answer of the node.
-type scrape struct {
-	s     *inspect.Stats
-	relay *relay.Relay // nil for a single node
-}
+var tlsExpiry = gauge("tls_expiry_timestamp_seconds",
+	"When the certificates in force expire, in seconds since 1970, by the key of their file. Absent without TLS.", "file")
 
-// Describe describes nothing: the series depend on the topics and groups that
-// exist.
-func (scrape) Describe(chan<- *prometheus.Desc) {}
-
-// Collect emits all metrics.
-func (c scrape) Collect(ch chan<- prometheus.Metric) {
-	e := emitter(ch)
-	c.node(e)
-	c.journal(e)
-	c.cluster(e)
-	namedMetrics(e, c.s)
-}
-
-// seriesSink takes the values of series.
-type seriesSink interface {
-	put(f *family, v float64, labels ...string)
-}
-
-// namedMetrics puts the metrics of topics and groups.
-func namedMetrics(e seriesSink, s *inspect.Stats) {
-	for _, t := range limitTopicSeries(s.Topics) {
-		topicMetrics(e, &t)
-	}
-	for _, g := range limitGroupSeries(s.Groups) {
-		groupMetrics(e, &g)
-	}
-}
-
-type emitter chan<- prometheus.Metric
-
-func (e emitter) put(f *family, v float64, labels ...string) {
-	e <- prometheus.MustNewConstMetric(f.desc, f.kind, v, labels...)
-}
-
-func (e emitter) flag(f *family, on bool, labels ...string) {
-	v := 0.0
-	if on {
-		v = 1
-	}
-	e.put(f, v, labels...)
-}
-
-// histogram emits h with its bounds divided by unit.
-func (e emitter) histogram(d *prometheus.Desc, h *inspect.Histogram, unit float64) {
-	buckets := make(map[float64]uint64, len(h.Counts))
-	total := uint64(0)
-	for i, n := range h.Counts {
-		total += n
-		if i < len(h.Counts)-1 {
-			buckets[float64(h.Bound(i))/unit] = total
-		}
-	}
-	e <- prometheus.MustNewConstHistogram(d, total, float64(h.Sum)/unit, buckets)
-}
-
-func seconds(d clock.Duration) float64 { return float64(d) / float64(clock.Second) }
-
-func (c scrape) node(e emitter) {
-	b, s := &c.s.Broker, &c.s.Sessions
-	e.put(buildInfo, 1, b.Version, runtime.Version())
-	e.put(uptime, seconds(b.Uptime))
-	e.put(connections, float64(b.Connections))
-	e.put(leaderEpoch, float64(b.LeaderEpoch))
-	e.put(quorumState, float64(b.Quorum))
-	e.put(diskFree, float64(b.FreeBytes))
-	e.put(diskTotal, float64(b.TotalBytes))
-	e.put(diskReserve, float64(b.ReserveBytes))
-	e.flag(diskLow, b.LowSpace)
-	e.put(subscriptions, float64(s.Subscriptions))
-	e.put(waitingPulls, float64(s.WaitingPulls))
-	e.put(waitingReceives, float64(s.Receives))
-	e.put(unanswered, float64(s.Unanswered))
-	e.put(refused, float64(s.Refused))
-	e.put(sent, float64(s.Messages))
-	e.put(expired, float64(s.Expired))
-	e.put(silenced, float64(s.Silenced))
-	e.put(unreadable, float64(s.Unreadable))
-	e.put(damaged, float64(len(b.Damaged)))
-	for _, r := range c.s.Rejected {
-		e.put(rejected, float64(r.Count), r.Code.String())
-	}
-	if c.s.LatencyCount > 0 {
-		for i, name := range latencyQuantile {
-			e.put(latency, float64(c.s.Latency[i]), name)
-		}
-	}
-}
-
-func (c scrape) journal(e emitter) {
-	j := &c.s.Journal
-	e.put(lastOp, float64(j.LastOp))
-	e.put(flushedOp, float64(j.FlushedOp))
-	e.put(pendingBytes, float64(j.PendingBytes))
-	e.flag(journalFull, j.Full)
-	e.flag(journalStalled, j.Stalled)
-	d := &c.s.Broker.Disk
-	e.put(diskState, float64(d.State))
-	e.put(diskSync, seconds(d.SyncTook))
-	e.put(diskWait, seconds(d.Waited))
-	e.put(checkpointOp, float64(j.CheckpointOp))
-	if j.CheckpointOp > 0 {
-		e.put(checkpointAge, seconds(j.CheckpointAge))
-	}
-	e.put(partitions, float64(j.Partitions))
-	e.put(groupsBytes, float64(c.s.Sessions.GroupBytes))
-	e.put(delayedUsed, float64(c.s.Sessions.DueTimes))
-	e.put(blockedUsed, float64(c.s.Blocked))
-	e.put(messageIDs, float64(c.s.MessageIDs))
-	e.put(attributeBytes, float64(c.s.AttributeBytes))
-	e.put(namesUsed, float64(c.s.Names))
-	e.put(namesBytes, float64(c.s.NameBytes))
-	e.put(jobEnds, float64(c.s.JobEnds))
-	e.put(resultChains, float64(c.s.ResultChains))
-	e.put(resultsDropped, float64(c.s.ResultsDropped))
-	e.put(jobWaits, float64(c.s.JobWaits))
-	e.put(cancelledAhead, float64(c.s.CancelledAhead))
-	e.put(producers, float64(j.Producers))
-	e.put(producersRefused, float64(c.s.Sessions.ProducersRefused))
-	e.put(producerBytes, float64(j.WindowBytes))
-	e.histogram(flushSeconds, &c.s.FlushMicros, 1e6)
-	e.histogram(batchBytes, &c.s.BatchBytes, 1)
-	e.put(turnEntriesMax, float64(c.s.TurnEntriesMax))
-	e.histogram(entryOps, &c.s.EntryOps, 1)
-	e.histogram(e2eSeconds, &c.s.E2EMillis, 1e3)
-}
-
-func topicMetrics(e seriesSink, t *topicSeries) {
-	e.put(produced, float64(t.Produced), t.Name)
-	e.put(bytes, float64(t.Bytes), t.Name)
-	scheduleMetrics(e, t.Name, t.Schedules)
-	if t.Named > 0 {
-		e.put(topicNamed, float64(t.Named), t.Name)
-	}
-	if t.Results > 0 {
-		e.put(results, float64(t.Results), t.Name)
-		e.put(resultBytes, float64(t.ResultBytes), t.Name)
-	}
-	if t.Delayed > 0 {
-		e.put(topicDelayed, float64(t.Delayed), t.Name)
-	}
-	for p := range t.Partitions {
-		part := strconv.Itoa(p)
-		if t.summed {
-			part = otherLabel
-		}
-		e.put(depth, float64(t.Partitions[p].Depth), t.Name, part)
-		e.put(lastSeq, float64(t.Partitions[p].LastSeq), t.Name, part)
-	}
-}
-
-func groupMetrics(e seriesSink, g *inspect.GroupStats) {
-	labels := []string{g.Topic, shownGroup(g.Name)}
-	put := func(f *family, v float64) { e.put(f, v, labels...) }
-	put(delivered, float64(g.Delivered))
-	put(dropped, float64(g.Dropped))
-	put(dead, float64(g.DLQ))
-	put(lag, float64(g.Lag))
-	put(inFlight, float64(g.InFlight))
-	put(start, float64(g.Start))
-	put(retries, float64(g.Retries))
-	put(members, float64(g.Members))
-	put(waitingDead, float64(g.Dead))
-	put(groupExpired, float64(g.Expired))
-	put(quarantined, float64(g.Quarantined))
-	put(ready, float64(g.Ready))
-	if g.Shared {
-		put(groupReceives, float64(g.Receives))
-		put(runnable, float64(g.Runnable))
-		put(retrying, float64(g.Retrying))
-		put(cancelled, float64(g.Cancelled))
-		put(groupWorkers, float64(g.Workers))
-		put(onProbation, float64(g.OnProbation))
-	}
-	if g.Held != "" {
-		e.put(held, 1, g.Topic, shownGroup(g.Name), string(g.Held))
-	}
-	for priority, n := range g.Priorities.All {
-		e.put(waitingJobs, float64(n.Waiting), g.Topic, shownGroup(g.Name), priority.String())
-		if n.HasOldest {
-			e.put(oldestWaiting, float64(n.OldestMillis)/1000, g.Topic, shownGroup(g.Name), priority.String())
-		}
-	}
-	if g.ByKey || g.Blocked > 0 {
-		put(blocked, float64(g.Blocked))
-	}
-	if g.HasOldestReady {
-		put(oldestReady, float64(g.OldestReadyMillis)/1000)
-	}
-	if g.Delayed > 0 || g.Shared {
-		put(groupDelayed, float64(g.Delayed))
-	}
-	if g.InFlight > 0 && (!g.Shared || g.OldestDelivery > 0) {
-		put(oldestDelivery, float64(g.OldestDelivery.Millis())/1000)
-	}
-	if g.HasOldestDue {
-		put(oldestDue, float64(g.OldestDueMillis)/1000)
-	}
-	if g.HasOldest {
-		put(oldest, float64(g.OldestMillis)/1000)
-	}
-}
+var backupSuccess = gauge("backup_last_success_timestamp_seconds",
+	"When the last backup from this node was complete, in seconds since 1970. 0 if there was none.")

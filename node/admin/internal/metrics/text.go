@@ -1,4 +1,4 @@
-package admin
+package metrics
 
 import (
 	"cmp"
@@ -54,7 +54,7 @@ func newFamilyText(f *family) *familyText {
 	return text
 }
 
-// writeMetrics answers a scrape. w is a bufferedAnswer, so no write fails.
+// writeMetrics answers a scrape. w is a buffer, so no write fails.
 func writeMetrics(w http.ResponseWriter, r *http.Request, format expfmt.Format, all prometheus.Gatherer, text textSeries) {
 	families, err := all.Gather()
 	if err != nil {

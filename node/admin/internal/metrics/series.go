@@ -1,4 +1,4 @@
-package admin
+package metrics
 
 import "github.com/mortarmq/mortarmq/node/inspect"
 
@@ -7,9 +7,9 @@ import "github.com/mortarmq/mortarmq/node/inspect"
 // name. So the memory of a scrape is bounded, and sums over all series stay
 // right.
 const (
-	topicSeriesMax     = 5000
-	groupSeriesMax     = 5000
-	partitionSeriesMax = 50000
+	TopicSeriesMax     = 5000
+	GroupSeriesMax     = 5000
+	PartitionSeriesMax = 50000
 	otherLabel         = "$other"
 )
 
@@ -23,9 +23,9 @@ type topicSeries struct {
 // limitTopicSeries returns the topics that have series of their own, the oldest
 // ones, and at the end the sum of the others.
 func limitTopicSeries(all []inspect.TopicStats) []topicSeries {
-	listed := min(len(all), topicSeriesMax)
+	listed := min(len(all), TopicSeriesMax)
 	series := make([]topicSeries, 0, listed+1)
-	left := partitionSeriesMax
+	left := PartitionSeriesMax
 	for _, t := range all[:listed] {
 		s := topicSeries{TopicStats: t}
 		if len(t.Partitions) > left {
@@ -65,12 +65,12 @@ func sumPartitions(all []inspect.PartitionStats) (sum inspect.PartitionStats) {
 // limitGroupSeries is limitTopicSeries for groups. Of the ages the sum has the
 // highest.
 func limitGroupSeries(all []inspect.GroupStats) []inspect.GroupStats {
-	if len(all) <= groupSeriesMax {
+	if len(all) <= GroupSeriesMax {
 		return all
 	}
-	series := append([]inspect.GroupStats(nil), all[:groupSeriesMax]...)
+	series := append([]inspect.GroupStats(nil), all[:GroupSeriesMax]...)
 	other := inspect.GroupStats{Name: otherLabel, Topic: otherLabel}
-	for _, g := range all[groupSeriesMax:] {
+	for _, g := range all[GroupSeriesMax:] {
 		other.Members += g.Members
 		other.Shared = other.Shared || g.Shared
 		other.ByKey = other.ByKey || g.ByKey
@@ -103,4 +103,20 @@ func limitGroupSeries(all []inspect.GroupStats) []inspect.GroupStats {
 		other.OldestDelivery = max(other.OldestDelivery, g.OldestDelivery)
 	}
 	return append(series, other)
+}
+
+// sumScheduleStats returns the sum of two, either of which may be nil.
+func sumScheduleStats(a, b *inspect.ScheduleStats) *inspect.ScheduleStats {
+	if a == nil {
+		return b
+	}
+	sum := *a
+	if b != nil {
+		sum.Count += b.Count
+		sum.Jobs += b.Jobs
+		sum.Skipped += b.Skipped
+		sum.Missed += b.Missed
+		sum.OverdueMillis = max(a.OverdueMillis, b.OverdueMillis)
+	}
+	return &sum
 }

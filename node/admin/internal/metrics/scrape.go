@@ -1,0 +1,308 @@
+// Package metrics turns the statistics of a node into the metrics of
+// Prometheus (metrics.md).
+//
+// A metric is a row in families.go, and a line in scrape.go that gives it its
+// value. One of a topic or a group is also summed up in series.go.
+//
+// The package neither asks the node nor limits scrapes: package admin does.
+package metrics
+
+import (
+	"net/http"
+	"runtime"
+	"strconv"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/collectors"
+	"github.com/prometheus/common/expfmt"
+
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/internal/relay"
+	"github.com/mortarmq/mortarmq/node/inspect"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// Scrape has the values for one answer of /metrics. It is a
+// prometheus.Collector.
+type Scrape struct {
+	Stats      *inspect.Stats
+	Relay      *relay.Relay         // nil for a single node
+	Expiries   map[string]time.Time // of the certificates, by the keys of their files
+	LastBackup int64                // in seconds since 1970, or 0
+}
+
+// Serve writes the metrics of c and of others in the format that r asks for.
+// w must be a buffer, whose writes do not fail.
+func (c Scrape) Serve(w http.ResponseWriter, r *http.Request, others ...prometheus.Gatherer) {
+	// Topics and groups may have a hundred thousand series. The library takes a
+	// second for those, so their text is written without it.
+	stats, text := *c.Stats, textSeries{}
+	format := expfmt.NegotiateAccept(r.Header, expfmt.DefaultAcceptedFormats()...)
+	if format.FormatType() == expfmt.TypeTextPlain {
+		namedMetrics(text, &stats)
+		stats.Topics, stats.Groups = nil, nil
+	}
+	c.Stats = &stats
+	one := prometheus.NewRegistry()
+	one.MustRegister(c)
+	writeMetrics(w, r, format, append(prometheus.Gatherers{one}, others...), text)
+}
+
+// Describe describes nothing: the series depend on the topics and groups that
+// exist.
+func (Scrape) Describe(chan<- *prometheus.Desc) {}
+
+// Collect emits all metrics.
+func (c Scrape) Collect(ch chan<- prometheus.Metric) {
+	e := emitter(ch)
+	c.node(e)
+	c.journal(e)
+	c.cluster(e)
+	e.put(backupSuccess, float64(c.LastBackup))
+	for file, at := range c.Expiries {
+		e.put(tlsExpiry, float64(at.Unix()), file)
+	}
+	namedMetrics(e, c.Stats)
+}
+
+func (c Scrape) node(e emitter) {
+	b, s := &c.Stats.Broker, &c.Stats.Sessions
+	e.put(buildInfo, 1, b.Version, runtime.Version())
+	e.put(uptime, seconds(b.Uptime))
+	e.put(connections, float64(b.Connections))
+	e.put(leaderEpoch, float64(b.LeaderEpoch))
+	e.put(quorumState, float64(b.Quorum))
+	e.put(diskFree, float64(b.FreeBytes))
+	e.put(diskTotal, float64(b.TotalBytes))
+	e.put(diskReserve, float64(b.ReserveBytes))
+	e.flag(diskLow, b.LowSpace)
+	e.put(subscriptions, float64(s.Subscriptions))
+	e.put(waitingPulls, float64(s.WaitingPulls))
+	e.put(waitingReceives, float64(s.Receives))
+	e.put(unanswered, float64(s.Unanswered))
+	e.put(refused, float64(s.Refused))
+	e.put(sent, float64(s.Messages))
+	e.put(expired, float64(s.Expired))
+	e.put(silenced, float64(s.Silenced))
+	e.put(unreadable, float64(s.Unreadable))
+	e.put(damaged, float64(len(b.Damaged)))
+	for _, r := range c.Stats.Rejected {
+		e.put(rejected, float64(r.Count), r.Code.String())
+	}
+	if c.Stats.LatencyCount > 0 {
+		for i, name := range latencyQuantile {
+			e.put(latency, float64(c.Stats.Latency[i]), name)
+		}
+	}
+}
+
+func (c Scrape) journal(e emitter) {
+	j := &c.Stats.Journal
+	e.put(lastOp, float64(j.LastOp))
+	e.put(flushedOp, float64(j.FlushedOp))
+	e.put(pendingBytes, float64(j.PendingBytes))
+	e.flag(journalFull, j.Full)
+	e.flag(journalStalled, j.Stalled)
+	d := &c.Stats.Broker.Disk
+	e.put(diskState, float64(d.State))
+	e.put(diskSync, seconds(d.SyncTook))
+	e.put(diskWait, seconds(d.Waited))
+	e.put(checkpointOp, float64(j.CheckpointOp))
+	if j.CheckpointOp > 0 {
+		e.put(checkpointAge, seconds(j.CheckpointAge))
+	}
+	e.put(partitions, float64(j.Partitions))
+	e.put(groupsBytes, float64(c.Stats.Sessions.GroupBytes))
+	e.put(delayedUsed, float64(c.Stats.Sessions.DueTimes))
+	e.put(blockedUsed, float64(c.Stats.Blocked))
+	e.put(messageIDs, float64(c.Stats.MessageIDs))
+	e.put(attributeBytes, float64(c.Stats.AttributeBytes))
+	e.put(namesUsed, float64(c.Stats.Names))
+	e.put(namesBytes, float64(c.Stats.NameBytes))
+	e.put(jobEnds, float64(c.Stats.JobEnds))
+	e.put(resultChains, float64(c.Stats.ResultChains))
+	e.put(resultsDropped, float64(c.Stats.ResultsDropped))
+	e.put(jobWaits, float64(c.Stats.JobWaits))
+	e.put(cancelledAhead, float64(c.Stats.CancelledAhead))
+	e.put(producers, float64(j.Producers))
+	e.put(producersRefused, float64(c.Stats.Sessions.ProducersRefused))
+	e.put(producerBytes, float64(j.WindowBytes))
+	e.histogram(flushSeconds, &c.Stats.FlushMicros, 1e6)
+	e.histogram(batchBytes, &c.Stats.BatchBytes, 1)
+	e.put(turnEntriesMax, float64(c.Stats.TurnEntriesMax))
+	e.histogram(entryOps, &c.Stats.EntryOps, 1)
+	e.histogram(e2eSeconds, &c.Stats.E2EMillis, 1e3)
+}
+
+func (c Scrape) cluster(e emitter) {
+	b := &c.Stats.Broker
+	if len(b.Peers) > 0 {
+		e.put(leaderID, float64(b.LeaderID))
+	}
+	if c.Relay != nil {
+		clients, failed := c.Relay.Counts()
+		e.put(relayedClients, float64(clients))
+		e.put(relaysFailed, float64(failed))
+	}
+	for _, r := range b.Reports {
+		e.put(clusterCodes, float64(r.Count), r.Code.String())
+	}
+	for _, p := range b.Peers {
+		id := strconv.Itoa(int(p.ID))
+		e.put(peerRole, float64(p.Role), id)
+		e.flag(peerConnected, p.Connected, id)
+		e.flag(peerLagging, p.Lagging, id)
+		e.put(peerLostSyncs, float64(p.LostSyncs), id)
+		if p.Met {
+			e.put(peerEpoch, float64(p.Epoch), id)
+			e.put(peerSilence, seconds(p.Silence), id)
+		}
+		if p.HasProgress {
+			e.put(peerFlushed, float64(p.Flushed), id)
+			e.put(peerLag, float64(p.Lag), id)
+		}
+	}
+}
+
+// namedMetrics puts the metrics of topics and groups.
+func namedMetrics(e seriesSink, s *inspect.Stats) {
+	for _, t := range limitTopicSeries(s.Topics) {
+		topicMetrics(e, &t)
+	}
+	for _, g := range limitGroupSeries(s.Groups) {
+		groupMetrics(e, &g)
+	}
+}
+
+func topicMetrics(e seriesSink, t *topicSeries) {
+	e.put(produced, float64(t.Produced), t.Name)
+	e.put(bytes, float64(t.Bytes), t.Name)
+	scheduleMetrics(e, t.Name, t.Schedules)
+	if t.Named > 0 {
+		e.put(topicNamed, float64(t.Named), t.Name)
+	}
+	if t.Results > 0 {
+		e.put(results, float64(t.Results), t.Name)
+		e.put(resultBytes, float64(t.ResultBytes), t.Name)
+	}
+	if t.Delayed > 0 {
+		e.put(topicDelayed, float64(t.Delayed), t.Name)
+	}
+	for p := range t.Partitions {
+		part := strconv.Itoa(p)
+		if t.summed {
+			part = otherLabel
+		}
+		e.put(depth, float64(t.Partitions[p].Depth), t.Name, part)
+		e.put(lastSeq, float64(t.Partitions[p].LastSeq), t.Name, part)
+	}
+}
+
+func scheduleMetrics(e seriesSink, topic string, s *inspect.ScheduleStats) {
+	if s == nil {
+		return
+	}
+	e.put(scheduleCount, float64(s.Count), topic)
+	e.put(scheduleOccurrences, float64(s.Jobs), topic, "job")
+	e.put(scheduleOccurrences, float64(s.Skipped), topic, "skipped")
+	e.put(scheduleOccurrences, float64(s.Missed), topic, "missed")
+	e.put(scheduleOverdue, float64(s.OverdueMillis)/1000, topic)
+}
+
+func groupMetrics(e seriesSink, g *inspect.GroupStats) {
+	group := g.Name
+	if wire.IsDefaultGroup(group) {
+		group = "" // as in all answers of the admin port
+	}
+	labels := []string{g.Topic, group}
+	put := func(f *family, v float64) { e.put(f, v, labels...) }
+	put(delivered, float64(g.Delivered))
+	put(dropped, float64(g.Dropped))
+	put(dead, float64(g.DLQ))
+	put(lag, float64(g.Lag))
+	put(inFlight, float64(g.InFlight))
+	put(start, float64(g.Start))
+	put(retries, float64(g.Retries))
+	put(members, float64(g.Members))
+	put(waitingDead, float64(g.Dead))
+	put(groupExpired, float64(g.Expired))
+	put(quarantined, float64(g.Quarantined))
+	put(ready, float64(g.Ready))
+	if g.Shared {
+		put(groupReceives, float64(g.Receives))
+		put(runnable, float64(g.Runnable))
+		put(retrying, float64(g.Retrying))
+		put(cancelled, float64(g.Cancelled))
+		put(groupWorkers, float64(g.Workers))
+		put(onProbation, float64(g.OnProbation))
+	}
+	if g.Held != "" {
+		e.put(held, 1, g.Topic, group, string(g.Held))
+	}
+	for priority, n := range g.Priorities.All {
+		e.put(waitingJobs, float64(n.Waiting), g.Topic, group, priority.String())
+		if n.HasOldest {
+			e.put(oldestWaiting, float64(n.OldestMillis)/1000, g.Topic, group, priority.String())
+		}
+	}
+	if g.ByKey || g.Blocked > 0 {
+		put(blocked, float64(g.Blocked))
+	}
+	if g.HasOldestReady {
+		put(oldestReady, float64(g.OldestReadyMillis)/1000)
+	}
+	if g.Delayed > 0 || g.Shared {
+		put(groupDelayed, float64(g.Delayed))
+	}
+	if g.InFlight > 0 && (!g.Shared || g.OldestDelivery > 0) {
+		put(oldestDelivery, float64(g.OldestDelivery.Millis())/1000)
+	}
+	if g.HasOldestDue {
+		put(oldestDue, float64(g.OldestDueMillis)/1000)
+	}
+	if g.HasOldest {
+		put(oldest, float64(g.OldestMillis)/1000)
+	}
+}
+
+// seriesSink takes the values of series.
+type seriesSink interface {
+	put(f *family, v float64, labels ...string)
+}
+
+type emitter chan<- prometheus.Metric
+
+func (e emitter) put(f *family, v float64, labels ...string) {
+	e <- prometheus.MustNewConstMetric(f.desc, f.kind, v, labels...)
+}
+
+func (e emitter) flag(f *family, on bool, labels ...string) {
+	v := 0.0
+	if on {
+		v = 1
+	}
+	e.put(f, v, labels...)
+}
+
+// histogram emits h with its bounds divided by unit.
+func (e emitter) histogram(d *prometheus.Desc, h *inspect.Histogram, unit float64) {
+	buckets := make(map[float64]uint64, len(h.Counts))
+	total := uint64(0)
+	for i, n := range h.Counts {
+		total += n
+		if i < len(h.Counts)-1 {
+			buckets[float64(h.Bound(i))/unit] = total
+		}
+	}
+	e <- prometheus.MustNewConstHistogram(d, total, float64(h.Sum)/unit, buckets)
+}
+
+func seconds(d clock.Duration) float64 { return float64(d) / float64(clock.Second) }
+
+// Process returns the metrics that every Go program has.
+func Process() prometheus.Gatherer {
+	r := prometheus.NewRegistry()
+	r.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
+	return r
+}

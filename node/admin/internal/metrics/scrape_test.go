@@ -1,0 +1,76 @@
+package metrics
+
+import (
+	"net/http/httptest"
+	"os"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/common/expfmt"
+
+	"github.com/mortarmq/mortarmq/internal/relay"
+	"github.com/mortarmq/mortarmq/node/inspect"
+)
+
+// Goal: docs/reference/metrics.md names exactly the metrics that exist.
+func TestMetricsDocs(t *testing.T) {
+	data, err := os.ReadFile("../../../../docs/reference/metrics.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	one := prometheus.NewRegistry()
+	one.MustRegister(Scrape{Stats: &inspect.Stats{
+		Topics: []inspect.TopicStats{{Name: "t", Delayed: 1, Named: 1, Results: 1, Schedules: &inspect.ScheduleStats{}, Partitions: []inspect.PartitionStats{{}}}},
+		Groups: []inspect.GroupStats{
+			{Name: "g", HasOldest: true, HasOldestDue: true, InFlight: 1, Delayed: 1},
+			{Name: "s", Shared: true, ByKey: true, HasOldestReady: true, Held: inspect.HoldPaused, Priorities: inspect.Priorities{{Waiting: 1, HasOldest: true}}},
+		},
+		Rejected: []inspect.CodeCount{{}}, LatencyCount: 1, Journal: inspect.JournalStats{CheckpointOp: 1},
+		Broker: inspect.BrokerInfo{Reports: []inspect.CodeCount{{}}, Peers: []inspect.PeerInfo{{Met: true, HasProgress: true}}},
+	}, Relay: relay.New(relay.Options{}), Expiries: map[string]time.Time{"tls_cert_file": {}}})
+	families, err := one.Gather()
+	if err != nil {
+		t.Fatal(err)
+	}
+	there := map[string]bool{}
+	for _, f := range families {
+		there[f.GetName()] = true
+		if !strings.Contains(string(data), "`"+f.GetName()+"`") {
+			t.Errorf("docs/reference/metrics.md lacks %s", f.GetName())
+		}
+	}
+	for _, name := range regexp.MustCompile("`(mortarmq_[a-z0-9_]+)`").FindAllStringSubmatch(string(data), -1) {
+		if !there[name[1]] {
+			t.Errorf("docs/reference/metrics.md names %s, which there is not", name[1])
+		}
+	}
+}
+
+// Goal: the series of topics and groups have the lines that the library of
+// Prometheus would write, whatever is in a name.
+func TestMetricsText(t *testing.T) {
+	stats := &inspect.Stats{
+		Topics: []inspect.TopicStats{{
+			Name: "t", Produced: 1 << 40, Delayed: 1, Named: 1, Results: 1, Schedules: &inspect.ScheduleStats{}, Partitions: make([]inspect.PartitionStats, 2),
+		}},
+		Groups: []inspect.GroupStats{
+			{Name: "a\"b\\c\nü", Topic: "t", Start: -3, HasOldest: true, OldestMillis: 1234, InFlight: 1, Delayed: 1},
+			{Name: "s", Shared: true, ByKey: true, HasOldestReady: true, Held: inspect.HoldPaused, Priorities: inspect.Priorities{{Waiting: 1, HasOldest: true}}},
+		},
+	}
+	lines := func(s *inspect.Stats, text textSeries) []string {
+		all, w := prometheus.NewRegistry(), httptest.NewRecorder()
+		all.MustRegister(Scrape{Stats: s})
+		writeMetrics(w, httptest.NewRequest("GET", "/metrics", nil), expfmt.NewFormat(expfmt.TypeTextPlain), all, text)
+		return slices.Sorted(strings.Lines(w.Body.String()))
+	}
+	text := textSeries{}
+	namedMetrics(text, stats)
+	if got, want := lines(&inspect.Stats{}, text), lines(stats, nil); !slices.Equal(got, want) || len(text) < 30 {
+		t.Fatalf("got\n%s\nwant\n%s", got, want)
+	}
+}
