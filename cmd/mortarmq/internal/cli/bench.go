@@ -1,19 +1,19 @@
 package cli
 
 import (
-	"cmp"
 	"context"
 	"errors"
+	"fmt"
+	"os"
 	"slices"
 	"strconv"
 	"strings"
-	"sync"
 	"time"
 
-	"github.com/HdrHistogram/hdrhistogram-go"
 	"github.com/spf13/pflag"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/bench"
 	"github.com/mortarmq/mortarmq/internal/units"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -47,12 +47,9 @@ func benchFlags(f *pflag.FlagSet, c *call) {
 	f.StringVar(&o.queue, "queue", "", "measure workers of a queue instead, each load as WORKERSxSLOTS, such as 16x256")
 }
 
-// load is a number of connections and the number of requests in flight on each.
-type load struct{ connections, inFlight int }
-
 // parseLoads reads the value of a flag. form names the two numbers of a load.
-func parseLoads(flag, form, value string) ([]load, error) {
-	var loads []load
+func parseLoads(flag, form, value string) ([]bench.Load, error) {
+	var loads []bench.Load
 	for _, s := range strings.Split(value, ",") {
 		a, b, ok := strings.Cut(strings.TrimSpace(s), "x")
 		conns, err1 := strconv.Atoi(a)
@@ -60,12 +57,12 @@ func parseLoads(flag, form, value string) ([]load, error) {
 		if !ok || err1 != nil || err2 != nil || conns < 1 || conns > 10000 || flight < 1 || flight > wire.MaxUnansweredRequests {
 			return nil, usagef("%s: %q is not a load such as 64x16 (%s)", flag, s, form)
 		}
-		loads = append(loads, load{conns, flight})
+		loads = append(loads, bench.Load{Connections: conns, InFlight: flight})
 	}
 	return loads, nil
 }
 
-func (o *benchOptions) parse() ([]load, error) {
+func (o *benchOptions) parse() ([]bench.Load, error) {
 	loads, err := parseLoads("--loads", "CONNECTIONSxINFLIGHT", o.loads)
 	if err != nil {
 		return nil, err
@@ -73,8 +70,8 @@ func (o *benchOptions) parse() ([]load, error) {
 	switch {
 	case o.size < 0 || o.size > wire.MaxValueLen:
 		return nil, usagef("--size must be 0 to %d", wire.MaxValueLen)
-	case o.headerBytes != 0 && (o.headerBytes < benchHeaderMin || o.headerBytes > min(wire.MaxHeadersLen, wire.MaxValueLen-o.size)):
-		return nil, usagef("--header-bytes must be 0 or %d to %d, and with --size at most %d", benchHeaderMin, wire.MaxHeadersLen, wire.MaxValueLen)
+	case o.headerBytes != 0 && (o.headerBytes < bench.HeaderMin || o.headerBytes > min(wire.MaxHeadersLen, wire.MaxValueLen-o.size)):
+		return nil, usagef("--header-bytes must be 0 or %d to %d, and with --size at most %d", bench.HeaderMin, wire.MaxHeadersLen, wire.MaxValueLen)
 	case o.seconds <= 0 || o.runs < 1:
 		return nil, usagef("--seconds and --runs must be positive")
 	case o.partitions < 1 || o.partitions > wire.MaxPartitions:
@@ -83,16 +80,9 @@ func (o *benchOptions) parse() ([]load, error) {
 	return loads, nil
 }
 
-// publishFigures are the results of all runs with one load.
-type publishFigures struct {
-	perSecond, ratio []float64
-	sent             uint64 // acknowledged messages, with those of the warm-up
-	latency          *hdrhistogram.Histogram
-}
-
-// bench measures every load several times and prints the medians with their
-// range. Right before and after each run it measures the limit of the device.
-func bench(ctx context.Context, c *call) error {
+// runBench measures every load several times and prints the medians with their
+// range.
+func runBench(ctx context.Context, c *call) error {
 	o := c.values.(*benchOptions)
 	loads, err := o.parse()
 	if err != nil {
@@ -110,32 +100,38 @@ func bench(ctx context.Context, c *call) error {
 	if o.consume != "" {
 		return benchConsume(ctx, c, o, cl)
 	}
-	var dev *device
+	return benchPublish(ctx, c, o, cl, loads)
+}
+
+// benchPublish measures publishing. Right before and after each run it measures
+// the limit of the device.
+func benchPublish(ctx context.Context, c *call, o *benchOptions, cl *client.Client, loads []bench.Load) error {
+	var dev *bench.Device
 	if o.deviceDir != "" {
-		if dev, err = openDevice(o.deviceDir); err != nil {
+		file, err := os.CreateTemp(o.deviceDir, ".mortarmq-bench-*")
+		if err != nil {
+			return usagef("--device-dir: %v", err)
+		}
+		if dev, err = bench.NewDevice(file); err != nil {
 			return err
 		}
-		defer dev.close()
+		defer dev.Close()
 	}
-	remove, err := c.benchTopic(ctx, cl, o)
+	remove, err := c.benchTopic(ctx, cl, o.topic, o.partitions)
 	if err != nil {
 		return err
 	}
 	defer remove()
-	all := make([]publishFigures, len(loads))
-	var deviceRates []float64
+	all := bench.NewFigures(len(loads))
+	limits := make([][]float64, len(loads)) // of the device
 	for run := range o.runs {
 		for i, l := range loads {
-			c.sayf("run %d of %d: %s, %d in flight on each", run+1, o.runs, plural(l.connections, "connection"), l.inFlight)
+			c.sayf("run %d of %d: %s, %d in flight on each", run+1, o.runs, plural(l.Connections, "connection"), l.InFlight)
 			before, err := measureDevice(dev)
 			if err != nil {
 				return err
 			}
-			var rate float64
-			err = c.atLeader(ctx, func() (err error) {
-				rate, err = c.benchLoad(ctx, o, l, &all[i])
-				return err
-			})
+			err = c.atLeader(ctx, o, func(r *bench.Run) error { return r.Publish(ctx, l, &all[i]) })
 			if err != nil {
 				return err
 			}
@@ -144,13 +140,186 @@ func bench(ctx context.Context, c *call) error {
 				return err
 			}
 			if dev != nil {
-				limit := (before + after) / 2
-				deviceRates = append(deviceRates, limit)
-				all[i].ratio = append(all[i].ratio, rate/limit)
+				limits[i] = append(limits[i], (before+after)/2)
 			}
 		}
 	}
-	return c.printBench(loads, all, deviceRates)
+	return c.printBench(loads, all, limits)
+}
+
+func measureDevice(d *bench.Device) (float64, error) {
+	if d == nil {
+		return 0, nil
+	}
+	return d.Measure(500 * time.Millisecond)
+}
+
+func (c *call) printBench(loads []bench.Load, all []bench.Figures, limits [][]float64) error {
+	t := c.table()
+	for i, l := range loads {
+		f := &all[i]
+		row := []any{l.Connections, l.InFlight}
+		row = append(row, spread(f.Published, 0)...)
+		for _, q := range []float64{50, 99, 99.9} {
+			row = append(row, f.Latency.ValueAtQuantile(q))
+		}
+		row = append(row, spread(ratios(f.Published, limits[i]), 2)...)
+		t.row(row...)
+	}
+	if device := slices.Concat(limits...); len(device) > 0 {
+		d := spread(device, 0)
+		c.sayf("device: %s overwrites of 4 KiB with fdatasync per second (%s to %s)", d[0], d[1], d[2])
+	}
+	return t.print()
+}
+
+// consumeColumns are the columns of bench --consume.
+var consumeColumns = columnList("members publish_per_second consume_per_second consume_min consume_max ratio ratio_min ratio_max e2e_p50_us e2e_p99_us")
+
+// benchConsume measures consumer groups.
+func benchConsume(ctx context.Context, c *call, o *benchOptions, cl *client.Client) error {
+	var sizes []int
+	for _, s := range strings.Split(o.consume, ",") {
+		n, err := strconv.Atoi(strings.TrimSpace(s))
+		if err != nil || n < 1 || n > 10 {
+			return usagef("--consume: %q is not a list of 1 to 10 members", o.consume)
+		}
+		sizes = append(sizes, n)
+	}
+	if o.size < 8 {
+		return usagef("--size must be at least 8 with --consume")
+	}
+	all := bench.NewFigures(len(sizes))
+	for run := range o.runs {
+		for i, members := range sizes {
+			f := &all[i]
+			c.sayf("run %d of %d: %s", run+1, o.runs, plural(members, "member"))
+			err := c.atLeader(ctx, o, func(r *bench.Run) error {
+				r.Topic = fmt.Sprintf("%s-consume-%d-%d-%d", o.topic, time.Now().UnixNano(), members, run)
+				return c.withBenchTopic(ctx, cl, r, func() error { return r.Consume(ctx, members, f) })
+			})
+			if err != nil {
+				return err
+			}
+		}
+	}
+	t := c.tableOf(consumeColumns)
+	for i, members := range sizes {
+		f := &all[i]
+		row := []any{members, spread(f.Published, 0)[0]}
+		row = append(row, spread(f.Consumed, 0)...)
+		row = append(row, spread(ratios(f.Consumed, f.Published), 2)...)
+		row = append(row, f.Latency.ValueAtQuantile(50), f.Latency.ValueAtQuantile(99))
+		t.row(row...)
+	}
+	return t.print()
+}
+
+// queueColumns are the columns of bench --queue.
+var queueColumns = columnList("workers slots jobs_per_second jobs_min jobs_max group_per_second ratio ratio_min ratio_max e2e_p50_us e2e_p99_us")
+
+// benchQueue measures workers, and compares them with a consumer group.
+func benchQueue(ctx context.Context, c *call, o *benchOptions, cl *client.Client) error {
+	loads, err := parseLoads("--queue", "WORKERSxSLOTS", o.queue)
+	if err != nil {
+		return err
+	}
+	if o.size < 8 || o.consume != "" {
+		return usagef("--queue needs a --size of at least 8, and cannot be combined with --consume")
+	}
+	all := bench.NewFigures(len(loads))
+	for run := range o.runs {
+		for i, l := range loads {
+			c.sayf("run %d of %d: %s with %s each", run+1, o.runs, plural(l.Connections, "worker"), plural(l.InFlight, "slot"))
+			err := c.atLeader(ctx, o, func(r *bench.Run) error {
+				r.Topic = fmt.Sprintf("%s-queue-%d", o.topic, time.Now().UnixNano())
+				return c.withBenchTopic(ctx, cl, r, func() error { return r.Work(ctx, l, &all[i]) })
+			})
+			if err != nil {
+				return err
+			}
+		}
+	}
+	t := c.tableOf(queueColumns)
+	for i, l := range loads {
+		f := &all[i]
+		row := append([]any{l.Connections, l.InFlight}, spread(f.Worked, 0)...)
+		row = append(row, spread(f.Consumed, 0)[0])
+		row = append(row, spread(ratios(f.Worked, f.Consumed), 2)...)
+		t.row(append(row, f.Latency.ValueAtQuantile(50), f.Latency.ValueAtQuantile(99))...)
+	}
+	return t.print()
+}
+
+// A measurement is repeated at most benchRepeatsMax times, each after a pause
+// for the election.
+const (
+	benchRepeatsMax  = 3
+	benchRepeatPause = 500 * time.Millisecond
+)
+
+// atLeader runs a measurement. The load generator follows no leader, and a
+// failover would spoil its figures. So the measurement is begun anew at the
+// node that the client library finds.
+func (c *call) atLeader(ctx context.Context, o *benchOptions, measure func(*bench.Run) error) error {
+	addrs, err := c.addrList()
+	if err != nil {
+		return err
+	}
+	for repeats := 0; ; repeats++ {
+		r := &bench.Run{Addr: addrs[0], Dial: c.dial, Topic: o.topic, Partitions: o.partitions, Size: o.size, HeaderBytes: o.headerBytes, Seconds: o.seconds}
+		if len(addrs) > 1 || repeats > 0 {
+			r.ConnectFlags = wire.FlagConnectRelay // the library may have needed one
+			if r.Addr, err = c.leaderAddr(ctx, addrs); err != nil {
+				return err
+			}
+		}
+		if r.Token, err = c.token(ctx); err != nil {
+			return err
+		}
+		r.TLS = c.credentials.tlsConfig()
+		err = measure(r)
+		if errors.As(err, new(bench.NoBrokerError)) {
+			err = noBrokerError{err}
+		}
+		var refused bench.RefusedError
+		errors.As(err, &refused)
+		info, _ := refused.Code.Info()
+		gone := errors.As(err, new(noBrokerError)) || refused.Code == wire.CodeMetadataReadOnly
+		if repeats == benchRepeatsMax || info.Retry != wire.RetryLeader && !(gone && len(addrs) > 1) {
+			return err
+		}
+		c.notef("%s; measuring again at the leader", errorText(err))
+		if sleepUntil(ctx, time.Now().Add(benchRepeatPause)) != nil {
+			return errInterrupted
+		}
+	}
+}
+
+// leaderAddr returns the address at which the library reaches the leader.
+func (c *call) leaderAddr(ctx context.Context, addrs []string) (string, error) {
+	token, err := c.token(ctx)
+	if err != nil {
+		return "", err
+	}
+	found := make(chan string, 1)
+	o := client.Options{Addrs: addrs, Token: token, TLS: c.credentials.tlsConfig(), DialTimeout: dialTimeout}
+	o.OnConnection = func(addr string, err error) {
+		if err == nil && len(found) == 0 {
+			found <- addr
+		}
+	}
+	cl, err := client.Dial(ctx, o)
+	if err != nil {
+		return "", err
+	}
+	defer cl.Close()
+	select {
+	case addr := <-found:
+		return addr, nil
+	case <-ctx.Done():
+		return "", errInterrupted
+	}
 }
 
 // benchRemoveTimeout limits the removal of the benchmark's topic.
@@ -161,23 +330,23 @@ const benchRemoveTimeout = 2 * time.Second
 // before is not removed. benchTopic checks that with a request of its own,
 // because the answer to DECLARE is not reliable: if the first answer is lost,
 // the client repeats the request and is told that the topic exists.
-func (c *call) benchTopic(ctx context.Context, cl *client.Client, o *benchOptions) (remove func(), err error) {
-	_, err = cl.Producer(ctx, o.topic, client.ProducerOptions{MustExist: true, Plain: true})
+func (c *call) benchTopic(ctx context.Context, cl *client.Client, topic string, partitions uint16) (remove func(), err error) {
+	_, err = cl.Producer(ctx, topic, client.ProducerOptions{MustExist: true, Plain: true})
 	missing := errors.Is(err, client.ErrNotFound)
 	if err != nil && !missing {
 		return nil, err
 	}
-	if _, err = cl.Declare(ctx, o.topic, int(o.partitions)); err != nil {
+	if _, err = cl.Declare(ctx, topic, int(partitions)); err != nil {
 		if missing && ctx.Err() != nil { // the broker may have created it
-			c.benchRemove(ctx, cl, o.topic)
+			c.benchRemove(ctx, cl, topic)
 		}
 		return nil, err
 	}
 	if !missing {
-		c.sayf("topic %s already exists: it is not removed, and keeps the messages of this benchmark", o.topic)
+		c.sayf("topic %s already exists: it is not removed, and keeps the messages of this benchmark", topic)
 		return func() {}, nil
 	}
-	return func() { c.benchRemove(ctx, cl, o.topic) }, nil
+	return func() { c.benchRemove(ctx, cl, topic) }, nil
 }
 
 func (c *call) benchRemove(ctx context.Context, cl *client.Client, topic string) {
@@ -188,76 +357,22 @@ func (c *call) benchRemove(ctx context.Context, cl *client.Client, topic string)
 	}
 }
 
-func measureDevice(d *device) (float64, error) {
-	if d == nil {
-		return 0, nil
-	}
-	return d.measure(500 * time.Millisecond)
-}
-
-// benchLoad runs one load once and returns the messages per second.
-func (c *call) benchLoad(ctx context.Context, o *benchOptions, l load, f *publishFigures) (float64, error) {
-	token, err := c.token(ctx)
+// withBenchTopic creates the topic of a run for the time of a measurement.
+func (c *call) withBenchTopic(ctx context.Context, cl *client.Client, r *bench.Run, measure func() error) error {
+	remove, err := c.benchTopic(ctx, cl, r.Topic, r.Partitions)
 	if err != nil {
-		return 0, err
+		return err
 	}
-	conns := make([]*benchConn, l.connections)
-	defer func() {
-		for _, bc := range conns {
-			if bc != nil {
-				bc.close()
-			}
-		}
-	}()
-	for i := range conns {
-		if conns[i], err = dialBench(ctx, c.credentials.tlsConfig(), c.benchAt, token, o.topic, o.partitions, i, l.inFlight, o.size); err != nil {
-			return 0, err
-		}
-		conns[i].setHeaders(o.headerBytes)
-	}
-	span := time.Duration(o.seconds * float64(time.Second))
-	warm := time.Now().Add(500 * time.Millisecond)
-	end := warm.Add(span)
-	errs := make([]error, len(conns))
-	var wg sync.WaitGroup
-	for i, bc := range conns {
-		wg.Go(func() { errs[i] = bc.run(warm, end) })
-	}
-	wg.Wait()
-	if err := cmp.Or(errs...); err != nil {
-		return 0, err
-	}
-	if f.latency == nil {
-		f.latency = hdrhistogram.New(1, 60_000_000, 3)
-	}
-	total := 0
-	for _, bc := range conns {
-		total += bc.done
-		f.sent += bc.producerSeq
-		f.latency.Merge(bc.latency)
-	}
-	rate := float64(total) / span.Seconds()
-	f.perSecond = append(f.perSecond, rate)
-	return rate, nil
+	defer remove()
+	return measure()
 }
 
-func (c *call) printBench(loads []load, all []publishFigures, device []float64) error {
-	t := c.table()
-	for i, l := range loads {
-		f := &all[i]
-		row := []any{l.connections, l.inFlight}
-		row = append(row, spread(f.perSecond, 0)...)
-		for _, q := range []float64{50, 99, 99.9} {
-			row = append(row, f.latency.ValueAtQuantile(q))
-		}
-		row = append(row, spread(f.ratio, 2)...)
-		t.row(row...)
+// ratios divides each rate by its base. Without bases it returns none.
+func ratios(rates, bases []float64) (all []float64) {
+	for i, base := range bases {
+		all = append(all, rates[i]/base)
 	}
-	if len(device) > 0 {
-		d := spread(device, 0)
-		c.sayf("device: %s overwrites of 4 KiB with fdatasync per second (%s to %s)", d[0], d[1], d[2])
-	}
-	return t.print()
+	return all
 }
 
 // spread returns median, minimum and maximum, or empty cells if there are no

@@ -59,8 +59,7 @@ type call struct {
 
 	credentials credentials // of tokenFile and tlsFlags
 
-	lost    atomic.Bool // the client of dial has no connection
-	benchAt benchTarget // where the load generator connects
+	lost atomic.Bool // the client of dial has no connection
 }
 
 // Run runs the command and returns its exit code. Any error after an interrupt,

@@ -173,7 +173,7 @@ func commands() []command {
 			details: "With --messages it prints the messages of a whole directory, also of a damaged one."},
 		{name: "new-token", args: "FILE", summary: "write a random token into a new file and print its digest", run: newToken, offline: true},
 		{name: "hash-token", summary: "print the digest line of a token read from standard input", run: hashToken, offline: true},
-		{name: "bench", summary: "measure durable publishing and compare it with the device's limit", run: bench, flags: benchFlags,
+		{name: "bench", summary: "measure durable publishing and compare it with the device's limit", run: runBench, flags: benchFlags,
 			columns: columnList("connections in_flight per_second per_second_min per_second_max p50_us p99_us p999_us ratio ratio_min ratio_max"),
 			details: "With --consume: " + strings.Join(consumeColumns, ", ") + ".\nWith --queue: " + strings.Join(queueColumns, ", ") + "."},
 	}

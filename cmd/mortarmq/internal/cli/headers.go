@@ -7,7 +7,6 @@ import (
 	"strings"
 
 	"github.com/mortarmq/mortarmq/client"
-	"github.com/mortarmq/mortarmq/wire"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
 
@@ -78,24 +77,4 @@ func headerVariable(name string) string {
 		}
 		return '_'
 	}, strings.ToUpper(name))
-}
-
-// benchHeaderMin is the size of a header of bench without its value.
-const benchHeaderMin = wire.HeaderOverhead + len("bench")
-
-// benchHeaders returns headers that take size bytes, about 50 each.
-func benchHeaders(size int) (h client.Headers) {
-	for left := min((size+49)/50, wire.MaxHeaders); left > 0; left-- {
-		h = append(h, client.Header{Name: "bench", Value: strings.Repeat("x", size/left-benchHeaderMin)})
-		size -= size / left
-	}
-	return h
-}
-
-// setHeaders gives each PUB headers of that many bytes.
-func (c *benchConn) setHeaders(size int) {
-	for _, h := range benchHeaders(size) {
-		c.pubFlags |= wire.FlagPubHeaders
-		c.headers = wire.AppendHeader(c.headers, h.Name, h.Value)
-	}
 }

@@ -119,15 +119,9 @@ func TestHeadersOverFailover(t *testing.T) {
 	checkHeadersOver(t, all, nodes[2].stop)
 }
 
-// Goal: headers have the size that bench is asked for, and names that a shell
-// can use. Wrong ones are errors of usage.
+// Goal: headers have names that a shell can use. Wrong ones are errors of
+// usage.
 func TestHeaderFlags(t *testing.T) {
-	for _, size := range []int{0, benchHeaderMin, 51, 200, 16384} {
-		var c benchConn
-		if c.setHeaders(size); len(c.headers) != size || c.headers.Check(0) != nil {
-			t.Errorf("%d bytes for %d", len(c.headers), size)
-		}
-	}
 	env := headersEnv(client.Headers{{Name: "a-b", Value: "1\x00"}, {Name: "A=b", Value: "2"}, {Name: "a-b-2", Value: "3"}})
 	if !slices.Equal(env, []string{"MORTARMQ_HEADER_A_B=1", "MORTARMQ_HEADER_A_B_3=2", "MORTARMQ_HEADER_A_B_2=3"}) {
 		t.Error(env)

@@ -2,13 +2,11 @@ package cli
 
 import (
 	"cmp"
-	"context"
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
 	stdnet "net"
 	"strconv"
-	"time"
 
 	"github.com/spf13/pflag"
 
@@ -58,15 +56,6 @@ func (t tlsFlags) config(read func(path string) ([]byte, error)) (*tls.Config, e
 		config.Certificates = []tls.Certificate{cert}
 	}
 	return config, nil
-}
-
-// dialSocket connects to addr, with TLS unless config is nil.
-func dialSocket(ctx context.Context, addr string, config *tls.Config) (stdnet.Conn, error) {
-	d := &stdnet.Dialer{Timeout: 5 * time.Second}
-	if config == nil {
-		return d.DialContext(ctx, "tcp", addr)
-	}
-	return (&tls.Dialer{NetDialer: d, Config: config}).DialContext(ctx, "tcp", addr)
 }
 
 // noBrokerHint says what to try when no broker was reached at the addresses of

@@ -1,4 +1,4 @@
-package cli
+package bench
 
 import (
 	"context"
@@ -9,8 +9,6 @@ import (
 	"sync"
 	"testing"
 	"time"
-
-	"github.com/HdrHistogram/hdrhistogram-go"
 )
 
 // Goal: an interrupt ends the load generator while it waits for a silent
@@ -33,7 +31,7 @@ func TestBenchInterrupted(t *testing.T) {
 	})
 	defer silent.Wait()
 	for range 2 { // first while it waits for an answer, then before it dials
-		if _, err := dialBench(ctx, nil, benchTarget{addr: l.Addr().String()}, "", "t", 1, 0, 1, 1); !errors.Is(err, errInterrupted) {
+		if _, err := (&Run{Addr: l.Addr().String(), Topic: "t", Partitions: 1}).connect(ctx, 0, 1); !errors.Is(err, context.Canceled) {
 			t.Error(err)
 		}
 	}
@@ -44,14 +42,24 @@ func TestBenchInterrupted(t *testing.T) {
 func TestBenchSilence(t *testing.T) {
 	here, there := stdnet.Pipe()
 	defer there.Close()
-	c := &benchConn{conn: here, ctx: context.Background(), in: make([]byte, 1<<10), value: make([]byte, 8), sentAt: make([]time.Time, 2),
-		latency: hdrhistogram.New(1, 60_000_000, 3)}
-	past := time.Now().Add(-benchDrainTimeout)
+	c := &loadConn{conn: here, ctx: context.Background(), in: make([]byte, 1<<10), value: make([]byte, 8), sentAt: make([]time.Time, 2),
+		latency: newHistogram()}
+	past := time.Now().Add(-drainTimeout)
 	if err := c.run(past, past.Add(time.Millisecond)); err != nil {
 		t.Fatal("nothing was sent, and an answer was waited for:", err)
 	}
 	c.inFlight = 1
 	if err := c.run(past, past); err == nil || !strings.Contains(err.Error(), "does not answer") {
 		t.Fatal(err)
+	}
+}
+
+// Goal: headers have the size that is asked for.
+func TestHeaderSize(t *testing.T) {
+	for _, size := range []int{0, HeaderMin, 51, 200, 16384} {
+		var c loadConn
+		if c.setHeaders(size); len(c.headers) != size || c.headers.Check(0) != nil {
+			t.Errorf("%d bytes for %d", len(c.headers), size)
+		}
 	}
 }

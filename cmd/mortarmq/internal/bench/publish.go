@@ -1,23 +1,74 @@
-package cli
+package bench
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
 	"fmt"
 	stdnet "net"
 	"os"
+	"strings"
+	"sync"
 	"time"
 
 	"github.com/HdrHistogram/hdrhistogram-go"
 
+	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
-// benchConn is one connection of the load generator. It speaks the protocol
+// Publish measures durable publishing, and the time from a PUB to its OK.
+func (r *Run) Publish(ctx context.Context, l Load, f *Figures) error {
+	rate, _, err := r.publish(ctx, l, f.Latency)
+	if err == nil {
+		f.Published = append(f.Published, rate)
+	}
+	return err
+}
+
+// publish runs one load. It returns the messages per second, and how many were
+// acknowledged, with those of the warm-up.
+func (r *Run) publish(ctx context.Context, l Load, latency *hdrhistogram.Histogram) (rate float64, sent int64, err error) {
+	conns := make([]*loadConn, l.Connections)
+	defer func() {
+		for _, c := range conns {
+			if c != nil {
+				c.close()
+			}
+		}
+	}()
+	for i := range conns {
+		if conns[i], err = r.connect(ctx, i, l.InFlight); err != nil {
+			return 0, 0, err
+		}
+		conns[i].setHeaders(r.HeaderBytes)
+	}
+	span := time.Duration(r.Seconds * float64(time.Second))
+	warm := time.Now().Add(500 * time.Millisecond)
+	end := warm.Add(span)
+	errs := make([]error, len(conns))
+	var wg sync.WaitGroup
+	for i, c := range conns {
+		wg.Go(func() { errs[i] = c.run(warm, end) })
+	}
+	wg.Wait()
+	if err := cmp.Or(errs...); err != nil {
+		return 0, 0, err
+	}
+	total := 0
+	for _, c := range conns {
+		total += c.done
+		sent += int64(c.producerSeq)
+		latency.Merge(c.latency)
+	}
+	return float64(total) / span.Seconds(), sent, nil
+}
+
+// loadConn is one connection of the load generator. It speaks the protocol
 // itself rather than through the client library, so that only the broker is
 // measured.
-type benchConn struct {
+type loadConn struct {
 	conn         stdnet.Conn
 	reader       wire.FrameReader
 	in           []byte
@@ -41,29 +92,29 @@ type benchConn struct {
 // The load generator gives up if the broker does not answer for this long, when
 // it connects and after the last request.
 const (
-	benchConnectTimeout = 10 * time.Second
-	benchDrainTimeout   = 30 * time.Second
+	connectTimeout = 10 * time.Second
+	drainTimeout   = 30 * time.Second
 )
 
-// dialBench returns a connection that is ready to publish to the topic, always
+// connect returns a connection that is ready to publish to the topic, always
 // to the same partition.
-func dialBench(ctx context.Context, config *tls.Config, at benchTarget, token, topic string, partitions uint16, index, inFlight, size int) (*benchConn, error) {
-	conn, err := dialSocket(ctx, at.addr, config)
+func (r *Run) connect(ctx context.Context, index, inFlight int) (*loadConn, error) {
+	conn, err := dialSocket(ctx, r.Addr, r.TLS)
 	switch {
 	case ctx.Err() != nil:
-		return nil, errInterrupted
+		return nil, ctx.Err()
 	case err != nil:
-		return nil, noBrokerError{fmt.Errorf("no broker answers on %s: %w", at.addr, err)}
+		return nil, NoBrokerError{fmt.Errorf("no broker answers on %s: %w", r.Addr, err)}
 	}
-	c := &benchConn{
-		conn: conn, ctx: ctx, in: make([]byte, 64<<10), value: make([]byte, size), sentAt: make([]time.Time, inFlight),
-		latency: hdrhistogram.New(1, 60_000_000, 3), producerID: uint64(time.Now().UnixNano())<<8 | uint64(index)<<1 | 1,
+	c := &loadConn{
+		conn: conn, ctx: ctx, in: make([]byte, 64<<10), value: make([]byte, r.Size), sentAt: make([]time.Time, inFlight),
+		latency: newHistogram(), producerID: uint64(time.Now().UnixNano())<<8 | uint64(index)<<1 | 1,
 	}
 	for i := range c.value {
 		c.value[i] = byte('a' + i%26)
 	}
 	c.stopWatching = context.AfterFunc(ctx, func() { conn.Close() })
-	if err := c.handshake(at.flags, token, topic, partitions, index); err != nil {
+	if err := c.handshake(r.ConnectFlags, r.Token, r.Topic, r.Partitions, index); err != nil {
 		c.close()
 		return nil, err
 	}
@@ -71,8 +122,8 @@ func dialBench(ctx context.Context, config *tls.Config, at benchTarget, token, t
 }
 
 // handshake authenticates the connection and looks up the topic.
-func (c *benchConn) handshake(flags uint16, token, topic string, partitions uint16, index int) error {
-	if err := c.conn.SetDeadline(time.Now().Add(benchConnectTimeout)); err != nil {
+func (c *loadConn) handshake(flags uint16, token, topic string, partitions uint16, index int) error {
+	if err := c.conn.SetDeadline(time.Now().Add(connectTimeout)); err != nil {
 		return c.connectionError(err)
 	}
 	connect := wire.Connect{ProtocolVersion: wire.Version, ClientFlags: flags, Token: []byte(token)}
@@ -95,25 +146,25 @@ func (c *benchConn) handshake(flags uint16, token, topic string, partitions uint
 	return nil
 }
 
-func (c *benchConn) close() {
+func (c *loadConn) close() {
 	c.stopWatching()
 	c.conn.Close()
 }
 
 // connectionError returns the reason why the connection ended: an interrupt, a
 // timeout, or the broker.
-func (c *benchConn) connectionError(err error) error {
+func (c *loadConn) connectionError(err error) error {
 	switch {
 	case c.ctx.Err() != nil:
-		return errInterrupted
+		return c.ctx.Err()
 	case errors.Is(err, os.ErrDeadlineExceeded):
-		return noBrokerError{fmt.Errorf("the broker on %s does not answer", c.conn.RemoteAddr())}
+		return NoBrokerError{fmt.Errorf("the broker on %s does not answer", c.conn.RemoteAddr())}
 	}
-	return noBrokerError{fmt.Errorf("the broker closed the connection: %w", err)}
+	return NoBrokerError{fmt.Errorf("the broker closed the connection: %w", err)}
 }
 
 // nextFrame waits for the next frame.
-func (c *benchConn) nextFrame() (wire.Frame, error) {
+func (c *loadConn) nextFrame() (wire.Frame, error) {
 	for {
 		f, ok, err := c.reader.Next()
 		if err != nil {
@@ -131,7 +182,7 @@ func (c *benchConn) nextFrame() (wire.Frame, error) {
 }
 
 // awaitOK waits for the OK to a request with op and returns its result.
-func (c *benchConn) awaitOK(op wire.Op) ([]byte, error) {
+func (c *loadConn) awaitOK(op wire.Op) ([]byte, error) {
 	f, err := c.nextFrame()
 	if err != nil {
 		return nil, err
@@ -147,7 +198,7 @@ func okResult(f wire.Frame, op wire.Op) ([]byte, error) {
 		if err := e.Decode(f.Payload); err != nil {
 			return nil, err
 		}
-		return nil, codeError{e.Code, string(e.Message)}
+		return nil, RefusedError{e.Code, string(e.Message)}
 	}
 	var ok wire.OK
 	if f.Op != wire.OpOK {
@@ -165,8 +216,8 @@ func okResult(f wire.Frame, op wire.Op) ([]byte, error) {
 // run publishes until end, with as many requests in flight as the load says,
 // and then waits for the last answers. It records the latency, in microseconds,
 // of requests that were sent after warm and answered before end.
-func (c *benchConn) run(warm, end time.Time) error {
-	if err := c.conn.SetDeadline(end.Add(benchDrainTimeout)); err != nil {
+func (c *loadConn) run(warm, end time.Time) error {
+	if err := c.conn.SetDeadline(end.Add(drainTimeout)); err != nil {
 		return c.connectionError(err)
 	}
 	now := time.Now()
@@ -216,4 +267,33 @@ func (c *benchConn) run(warm, end time.Time) error {
 			}
 		}
 	}
+}
+
+// setHeaders gives each PUB headers of that many bytes.
+func (c *loadConn) setHeaders(size int) {
+	for _, h := range headersOfSize(size) {
+		c.pubFlags |= wire.FlagPubHeaders
+		c.headers = wire.AppendHeader(c.headers, h.Name, h.Value)
+	}
+}
+
+// HeaderMin is the size of a header of bench without its value.
+const HeaderMin = wire.HeaderOverhead + len("bench")
+
+// headersOfSize returns headers that take size bytes, about 50 each.
+func headersOfSize(size int) (h client.Headers) {
+	for left := min((size+49)/50, wire.MaxHeaders); left > 0; left-- {
+		h = append(h, client.Header{Name: "bench", Value: strings.Repeat("x", size/left-HeaderMin)})
+		size -= size / left
+	}
+	return h
+}
+
+// dialSocket connects to addr, with TLS unless config is nil.
+func dialSocket(ctx context.Context, addr string, config *tls.Config) (stdnet.Conn, error) {
+	d := &stdnet.Dialer{Timeout: 5 * time.Second}
+	if config == nil {
+		return d.DialContext(ctx, "tcp", addr)
+	}
+	return (&tls.Dialer{NetDialer: d, Config: config}).DialContext(ctx, "tcp", addr)
 }

@@ -1,4 +1,4 @@
-package cli
+package bench
 
 import (
 	"errors"
@@ -13,19 +13,15 @@ import (
 // like a recycled journal file.
 const deviceFileBytes = 64 << 20
 
-// device measures the limit of a directory's file system: overwrites of 4 KiB
+// Device measures the limit of a directory's file system: overwrites of 4 KiB
 // in a prewritten file, one after another, each followed by fdatasync.
-type device struct {
+type Device struct {
 	file   *os.File
 	offset int64
 }
 
-// openDevice creates and writes the file to measure with.
-func openDevice(dir string) (*device, error) {
-	f, err := os.CreateTemp(dir, ".mortarmq-bench-*")
-	if err != nil {
-		return nil, usagef("--device-dir: %v", err)
-	}
+// NewDevice takes over an empty temporary file, and writes it.
+func NewDevice(f *os.File) (*Device, error) {
 	// The file needs no name. The system deletes it when it is closed.
 	if err := os.Remove(f.Name()); err != nil {
 		f.Close()
@@ -35,18 +31,18 @@ func openDevice(dir string) (*device, error) {
 	for off := int64(0); off < deviceFileBytes; off += int64(len(zeros)) {
 		if _, err := f.WriteAt(zeros, off); err != nil {
 			f.Close()
-			return nil, fmt.Errorf("prewriting %s in %s: %w", filepath.Base(f.Name()), dir, err)
+			return nil, fmt.Errorf("prewriting %s in %s: %w", filepath.Base(f.Name()), filepath.Dir(f.Name()), err)
 		}
 	}
 	if err := f.Sync(); err != nil {
 		f.Close()
 		return nil, err
 	}
-	return &device{file: f}, nil
+	return &Device{file: f}, nil
 }
 
-// measure returns the number of overwrites per second, measured over span.
-func (d *device) measure(span time.Duration) (float64, error) {
+// Measure returns the number of overwrites per second, measured over span.
+func (d *Device) Measure(span time.Duration) (float64, error) {
 	page := make([]byte, 4096)
 	n := 0
 	begin := time.Now()
@@ -67,4 +63,5 @@ func (d *device) measure(span time.Duration) (float64, error) {
 	return float64(n) / time.Since(begin).Seconds(), nil
 }
 
-func (d *device) close() { d.file.Close() }
+// Close closes the file, which frees its space.
+func (d *Device) Close() { d.file.Close() }
