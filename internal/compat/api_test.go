@@ -1,6 +1,7 @@
 package compat
 
 import (
+	"flag"
 	"fmt"
 	"go/ast"
 	"go/parser"
@@ -129,8 +130,47 @@ func (r *recordedAPI) breaks(t *testing.T, now []*types.Package) (found []string
 	return found
 }
 
+// newMachinery returns the names that machinery packages export now, and did
+// not in the record. A new type stands for its fields and methods. It must be
+// called after breaks, which type-checks the record.
+func (r *recordedAPI) newMachinery(now []*types.Package) (names []string) {
+	for _, p := range now {
+		name := strings.TrimPrefix(p.Path(), module+"/")
+		if r.sources[p.Path()] == nil || slices.Contains(forApplications, name) {
+			continue
+		}
+		for _, c := range apidiff.Changes(r.checked[p.Path()], p).Changes {
+			if added, ok := strings.CutSuffix(c.Message, ": added"); ok {
+				names = append(names, name+"."+added)
+			}
+		}
+	}
+	slices.Sort(names)
+	return names
+}
+
+const exportsRecord = "testdata/exports.txt"
+
+var listExports = flag.Bool("exports", false, "with -run GoAPI: rewrite "+exportsRecord)
+
+// checkExports compares the new names of machinery packages with their list.
+func checkExports(t *testing.T, names []string) {
+	if *listExports {
+		writeLines(t, exportsRecord, names)
+	}
+	listed := without(readLines(t, exportsRecord), []string{""})
+	const command = "go test ./internal/compat -run GoAPI -exports"
+	if added := without(names, listed); len(added) > 0 {
+		t.Errorf("the next release would promise these names of machinery for ever. Unexport them, or return a type from internal/. "+
+			"If they must stay, list them with `%s`:\n%s", command, strings.Join(added, "\n"))
+	}
+	if stale := without(listed, names); len(stale) > 0 {
+		t.Errorf("these names are gone or released, so run `%s`:\n%s", command, strings.Join(stale, "\n"))
+	}
+}
+
 // Goal: a program that compiled against a release compiles against this tree,
-// and its constants mean the same.
+// and its constants mean the same. Machinery exports no new name unnoticed.
 func TestGoAPI(t *testing.T) {
 	records := map[release]*recordedAPI{}
 	var foreign []string
@@ -145,6 +185,8 @@ func TestGoAPI(t *testing.T) {
 				r.name(), strings.Join(found, "\n"))
 		}
 	}
+	all := releases(t)
+	checkExports(t, records[all[len(all)-1]].newMachinery(now))
 }
 
 // Goal: each kind of break is found through a record, and additions pass.

@@ -14,6 +14,7 @@
 //	records/COMMIT/typescript.txt scripts in the directory libraries print it
 //	stored/COMMIT/                a data directory and a backup
 //	frozen.txt                    the hashes of all stored data in the tree
+//	exports.txt                   what machinery exports since the last release
 //
 // No record is edited by hand. These commands add those of a new release:
 //

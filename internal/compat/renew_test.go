@@ -46,6 +46,7 @@ func TestRenew(t *testing.T) {
 	writeLines(t, frozenRecord, recordFrozen(t, tree))
 	if !slices.Contains(releases(t), r) {
 		write(t, releasesRecord, fmt.Appendln(read(t, releasesRecord), r.commit, r.format))
+		write(t, exportsRecord, nil)
 	}
 }
 
