@@ -136,7 +136,7 @@ func (r *recordedAPI) breaks(t *testing.T, now []*types.Package) (found []string
 func (r *recordedAPI) newMachinery(now []*types.Package) (names []string) {
 	for _, p := range now {
 		name := strings.TrimPrefix(p.Path(), module+"/")
-		if r.sources[p.Path()] == nil || slices.Contains(forApplications, name) {
+		if !importable(p.Path()) || r.sources[p.Path()] == nil || slices.Contains(forApplications, name) {
 			continue
 		}
 		for _, c := range apidiff.Changes(r.checked[p.Path()], p).Changes {
