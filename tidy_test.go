@@ -1,4 +1,4 @@
-// Package mortarmq has only tests. They hold packages to ARCHITECTURE.md.
+// Package mortarmq has only tests. They check imports, style and pages.
 package mortarmq
 
 import (
@@ -20,8 +20,8 @@ import (
 
 const module = "github.com/mortarmq/mortarmq"
 
-// room is a row of the table in ARCHITECTURE.md. It says which packages, of
-// this module and of others, a package and its subpackages may import.
+// room says which packages, of this module and of others, a package and its
+// subpackages may import.
 type room struct {
 	path string
 	det  bool     // deterministic: checkDeterminism applies
@@ -42,6 +42,10 @@ var rooms = []room{
 	{path: "internal/container", det: true, may: []string{"clock"}},
 	{path: "internal/calendar", may: []string{"clock", "github.com/netresearch/go-cron"}},
 	{path: "internal/console"},
+	{path: "internal/joboption", det: true, may: []string{"internal/units", "wire", "wire/api"}},
+	{path: "internal/joboption/optiontext", may: []string{"internal/joboption", "client", "internal/units", "wire"}},
+	{path: "internal/endpoint", may: []string{"internal/joboption", "node/access", "wire", "wire/api"}},
+	{path: "internal/reason", det: true, may: []string{"wire"}},
 	{path: "internal/sqsid", may: []string{"wire"}},
 	{path: "internal/planted", det: true},
 	{path: "internal/planted/overlay", may: []string{"internal/planted"}},
@@ -75,6 +79,7 @@ var rooms = []room{
 	{path: "node/machine", det: true, may: []string{"internal/container", "node/op", "node/work", "wire", "fault"}},
 	{path: "node/access", det: true, may: []string{"wire", "fault"}},
 	{path: "node/session", det: true, may: []string{
+		"internal/joboption",
 		"node/internal/joberror",
 		"internal/container", "node/access", "node/internal/quorum", "node/op", "node/work", "node/machine", "node/format", "wire", "clock", "net", "fault",
 	}},
@@ -83,7 +88,10 @@ var rooms = []room{
 	{path: "node/retention", det: true, may: []string{
 		"internal/container", "node/op", "node/work", "node/format", "node/machine", "node/store/segment", "wire", "clock", "fault",
 	}},
+	{path: "node/internal/question", det: true, may: []string{"node/machine", "node/op", "wire"}},
 	{path: "node/inspect", det: true, may: []string{
+		"internal/joboption",
+		"node/internal/question",
 		"node/internal/joberror", "node/access", "node/op", "node/work", "node/format", "node/machine", "node/session", "wire", "clock", "fault",
 	}},
 	{path: "node/internal/host", det: true, may: []string{"node/machine", "node/op", "node/replica", "node/session", "node/store", "clock", "fault", "wire"}},
@@ -98,6 +106,7 @@ var rooms = []room{
 	}},
 	{path: "node/internal/scheduler", det: true, may: []string{"node/internal/host", "node/machine", "node/op", "node/session", "node/work", "clock", "wire"}},
 	{path: "node/internal/operator", det: true, may: []string{
+		"internal/joboption",
 		"internal/container", "node/internal/cluster", "node/internal/host", "node/catchup", "node/format", "node/inspect", "node/machine", "node/op",
 		"node/session", "node/store", "node/work", "clock", "disk", "fault", "wire", "node/internal/scheduler",
 	}},
@@ -111,7 +120,7 @@ var rooms = []room{
 		"github.com/klauspost/compress/gzip",
 	}},
 	{path: "node/driver", may: []string{"internal/...", "wire", "clock/...", "disk/...", "net/...", "node/..."}},
-	{path: "client/admin", may: []string{"client", "wire", "wire/api"}},
+	{path: "client/admin", may: []string{"internal/endpoint", "internal/reason", "client", "wire", "wire/api"}},
 	{path: "node/backup", may: []string{"wire/api", "node/op", "node/format", "node/machine", "node/catchup"}},
 	{path: "gateway", may: []string{
 		"client", "client/admin", "wire", "wire/api", "node/access", "internal/...",
@@ -119,9 +128,13 @@ var rooms = []room{
 	}},
 	{path: "node/server", may: []string{"clock", "disk", "node/...", "gateway", "client", "net", "net/pipe", "net/tcp"}},
 	{path: "broker", may: []string{"client", "clock", "disk", "net/pipe", "node/config", "node/server", "sim/simdisk"}},
-	{path: "client/core", det: true, may: []string{"wire", "clock", "net", "fault"}},
+	{path: "client/core", det: true, may: []string{"internal/reason", "wire", "clock", "net", "fault"}},
 	{path: "client/internal/testnode", may: []string{"node/...", "sim/simdisk", "wire", "clock", "net"}},
-	{path: "client", may: []string{"client/core", "net", "net/tcp", "wire", "wire/api", "clock/...", "go.opentelemetry.io/otel/propagation"}},
+	{path: "client", may: []string{
+		"internal/joboption",
+		"internal/endpoint", "internal/reason",
+		"client/core", "net", "net/tcp", "wire", "wire/api", "clock/...", "go.opentelemetry.io/otel/propagation",
+	}},
 	{path: "sim", det: true, may: []string{
 		"internal/calendar", "internal/container", "internal/planted", "internal/units", "node/...", "client/core", "wire", "wire/msgtrans", "clock", "disk",
 		"net", "fault", "checker",

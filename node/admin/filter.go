@@ -1,10 +1,11 @@
 package admin
 
 import (
-	stdbytes "bytes"
+	"bytes"
 	"strings"
 	"unicode/utf8"
 
+	"github.com/mortarmq/mortarmq/internal/joboption"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -14,7 +15,7 @@ import (
 type filter struct {
 	key     string   // the whole key
 	headers []string // NAME, or NAME=VALUE
-	text    []byte   // in lower case; anywhere in key, headers or value
+	text    []byte   // in lower case; anywhere in key, task, headers or value
 	lower   []byte   // memory for has
 }
 
@@ -38,7 +39,7 @@ func (f *filter) matches(r *format.Record, more []byte) bool {
 			return false
 		}
 	}
-	if len(f.text) == 0 || f.has(r.Key) || f.has(more) || f.has(r.Value) {
+	if len(f.text) == 0 || f.has(r.Key) || f.has(more) || f.has(r.Value) || f.has(joboption.Task.In(r.Headers)) {
 		return true
 	}
 	for name, value := range wire.Headers(r.Headers).All {
@@ -66,7 +67,7 @@ func (f *filter) has(b []byte) bool {
 	const piece = 32 << 10
 	for ; len(b) > 0; b = b[min(len(b), piece):] {
 		f.lower = appendLower(f.lower[:0], b[:min(len(b), piece+len(f.text))])
-		if stdbytes.Contains(f.lower, f.text) {
+		if bytes.Contains(f.lower, f.text) {
 			return true
 		}
 	}
@@ -93,5 +94,5 @@ func cutValue(value []byte, n int) []byte {
 	for back := 1; back < utf8.UTFMax && n > 0 && !utf8.RuneStart(value[n]); back++ {
 		n--
 	}
-	return stdbytes.Clone(value[:n])
+	return bytes.Clone(value[:n])
 }

@@ -2,12 +2,13 @@ package admin
 
 import (
 	"bufio"
-	stdbytes "bytes"
+	"bytes"
 	"encoding/base64"
 	"io"
 	"net/http"
 	"unicode/utf8"
 
+	"github.com/mortarmq/mortarmq/internal/joboption"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/wire"
 	"github.com/mortarmq/mortarmq/wire/api"
@@ -45,10 +46,11 @@ func (l *largeValues) content(key, value []byte) Content {
 	return c
 }
 
-// record is content with the headers and the priority of the record.
+// record is content with the headers, priority and options of the record.
 func (l *largeValues) record(r *format.Record) Content {
 	c := l.content(r.Key, r.Value)
 	c.Priority = r.Priority.UnlessNormal()
+	c.Options = joboption.Decode(r.Headers)
 	for name, value := range wire.Headers(r.Headers).All {
 		c.Headers = append(c.Headers, api.MakeHeader(string(name), value))
 		l.values = append(l.values, largeValue{text: true})
@@ -63,12 +65,12 @@ func (l *largeValues) reply(w http.ResponseWriter, body any) {
 		reply(w, http.StatusOK, body)
 		return
 	}
-	var rest stdbytes.Buffer
+	var rest bytes.Buffer
 	writeJSON(&rest, body)
 	beginJSON(w, http.StatusOK)
 	out := bufio.NewWriterSize(w, writePiece) // fails only if the reader has gone
 	for _, v := range l.values {
-		_, _ = out.Write(rest.Next(stdbytes.Index(rest.Bytes(), []byte(valueStart)) + len(valueStart)))
+		_, _ = out.Write(rest.Next(bytes.Index(rest.Bytes(), []byte(valueStart)) + len(valueStart)))
 		if v.text {
 			writeEscaped(out, v.bytes)
 			continue
@@ -83,7 +85,7 @@ func (l *largeValues) reply(w http.ResponseWriter, body any) {
 
 // writeEscaped writes UTF-8 as the inside of a JSON string, until w fails.
 func writeEscaped(w io.Writer, text []byte) {
-	var quoted stdbytes.Buffer
+	var quoted bytes.Buffer
 	for len(text) > 0 {
 		n := min(len(text), writePiece/4)
 		for n < len(text) && !utf8.RuneStart(text[n]) {

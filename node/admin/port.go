@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/internal/console"
+	"github.com/mortarmq/mortarmq/node/admin/internal/metrics"
 )
 
 // Bind listens on addr, HOST:PORT. Connections wait until Serve is called.
@@ -65,7 +66,7 @@ func Handler(q Querier, o Options) http.Handler {
 
 func newHandler(q Querier, o Options) handler {
 	return handler{
-		node: q, options: o, process: processMetrics(), limits: newLimits(),
+		node: q, options: o, process: metrics.Process(), limits: newLimits(),
 		snapshots: &snapshotCache{node: q, lock: budget{free: 1}, latest: &snapshot{}},
 		past:      &history{topics: map[string]*topicHistory{}}, reasons: &reasons{},
 		lastBackup: loadLastBackup(o.LastBackupFile),
@@ -77,8 +78,8 @@ func (h *handler) mux() http.Handler {
 	var index strings.Builder
 	index.WriteString("The admin port of MortarMQ\n\n")
 	for _, r := range h.routes() {
-		mux.HandleFunc(r.pattern, h.guard(r))
-		fmt.Fprintf(&index, "%-44s %s\n", strings.ReplaceAll(r.pattern, "...", ""), r.about)
+		mux.HandleFunc(r.Admin.Pattern(), h.guard(r))
+		fmt.Fprintf(&index, "%-44s %s\n", strings.ReplaceAll(r.Admin.Pattern(), "...", ""), r.About)
 	}
 	mux.HandleFunc("GET /{$}", func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Content-Type", "text/plain; charset=utf-8")

@@ -1,12 +1,13 @@
 package admin
 
 import (
-	stdbytes "bytes"
+	"bytes"
 	"encoding/json"
 	"fmt"
 	"io"
 	"net/http"
 
+	"github.com/mortarmq/mortarmq/internal/reason"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
@@ -39,7 +40,7 @@ func newFailure(code wire.Code, text string) *failure {
 	case wire.CodeAuthFailed:
 		status = http.StatusUnauthorized
 	}
-	return &failure{status, code, Error{Code: fmt.Sprintf("%04X", uint16(code)), Name: code.String(), Message: text}}
+	return &failure{status, code, Error{Code: fmt.Sprintf("%04X", uint16(code)), Name: code.String(), Message: text, Reason: reason.Of(code, text)}}
 }
 
 // badRequest returns the failure of a malformed request.
@@ -89,7 +90,7 @@ func writeJSON(w io.Writer, body any) {
 type indented struct{ io.Writer }
 
 func (i indented) Write(b []byte) (int, error) {
-	var out stdbytes.Buffer
+	var out bytes.Buffer
 	if len(b) > indentMax || json.Indent(&out, b, "", "  ") != nil {
 		return i.Writer.Write(b)
 	}

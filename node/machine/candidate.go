@@ -46,7 +46,7 @@ type position [sectionCount]keyValue
 
 // skipFirsts moves past all jobs that were never delivered.
 func (at *position) skipFirsts() {
-	end := keyValue{key: math.MaxUint64}
+	end := keyValue{Key: math.MaxUint64}
 	at[sectionDelayed], at[sectionQueued], at[sectionHolding] = end, end, end
 }
 
@@ -59,7 +59,7 @@ func (at *position) pass(c *candidate) { at[c.section] = keyValue{c.pairKey, uin
 func (q queue) candidates(s *subqueue, at *position, now op.LogMillis) (best [jobKinds]candidate, wake op.LogMillis) {
 	if s.ordered {
 		first, wake := q.firstInOrder(s, at, now)
-		if !q.isSuccessor(first.seq) {
+		if !q.holds().has(first.seq) {
 			best[first.kind()] = first
 		}
 		return best, wake
@@ -79,13 +79,13 @@ func (q queue) candidates(s *subqueue, at *position, now op.LogMillis) (best [jo
 func (q queue) firstInOrder(s *subqueue, at *position, now op.LogMillis) (first candidate, wake op.LogMillis) {
 	// A job that was delivered stays the first until it is settled.
 	if p, ok := s.next(sectionDelivered, at[sectionDelivered]); ok {
-		switch e := q.entry(op.Sequence(p.value)); {
+		switch e := q.entry(op.Sequence(p.Value)); {
 		case e.state != DeliveryWaiting:
 			return first, never
-		case e.due > q.m.retryTimeAt(now):
-			return first, q.m.logTimeOfRetry(e.due)
+		case e.retryAt() > q.m.retryTimeAt(now):
+			return first, q.m.logTimeOfRetry(e.retryAt())
 		default:
-			return q.dueCandidate(sectionDelivered, p, q.m.delayTimeOfRetry(e.due)), never
+			return q.dueCandidate(sectionDelivered, p, q.m.delayTimeOfRetry(e.retryAt())), never
 		}
 	}
 
@@ -100,12 +100,12 @@ func (q queue) firstInOrder(s *subqueue, at *position, now op.LogMillis) (first 
 		return first, wake
 	}
 	p, ok := s.next(sectionHolding, at[sectionHolding])
-	if !ok || !comesFirst(op.Sequence(p.value)) {
+	if !ok || !comesFirst(op.Sequence(p.Value)) {
 		return first, never
 	}
-	due := q.c.deferred.dueTime(op.Sequence(p.value))
-	if due > now+q.m.delays.downtime {
-		return candidate{}, due - q.m.delays.downtime
+	due := q.c.deferred.dueTime(op.Sequence(p.Value))
+	if due > q.m.delayTimeAt(now) {
+		return candidate{}, q.m.logTimeOfDelay(due)
 	}
 	return q.dueCandidate(sectionHolding, p, due), never
 }
@@ -114,30 +114,30 @@ func (q queue) nextRetry(s *subqueue, at *position, now op.LogMillis) (c candida
 	if s.retries == 0 {
 		return c, never
 	}
-	p, ok, wake := s.nextDue(sectionDelivered, at[sectionDelivered], q.m.retryTimeAt(now))
+	p, ok, next := nextDue(s, sectionDelivered, at[sectionDelivered], q.m.retryTimeAt(now))
 	if ok {
-		c = q.dueCandidate(sectionDelivered, p, q.m.delayTimeOfRetry(dueOf(p)))
+		c = q.dueCandidate(sectionDelivered, p, q.m.delayTimeOfRetry(dueOf[retryTime](p)))
 	}
-	return c, q.m.logTimeOfRetry(wake)
+	return c, q.m.logTimeOfRetry(next)
 }
 
 func (q queue) nextDelayed(s *subqueue, at *position, now op.LogMillis) (c candidate, wake op.LogMillis) {
 	if s.delayed == 0 {
 		return c, never
 	}
-	p, ok, wake := s.nextDue(sectionDelayed, at[sectionDelayed], now+q.m.delays.downtime)
+	p, ok, next := nextDue(s, sectionDelayed, at[sectionDelayed], q.m.delayTimeAt(now))
 	if ok {
-		c = q.dueCandidate(sectionDelayed, p, dueOf(p))
+		c = q.dueCandidate(sectionDelayed, p, dueOf[delayTime](p))
 	}
-	if wake != never {
-		wake -= q.m.delays.downtime
+	if next == never {
+		return c, never
 	}
-	return c, wake
+	return c, q.m.logTimeOfDelay(next)
 }
 
-func (q queue) dueCandidate(in section, p keyValue, due op.LogMillis) candidate {
-	tag, _ := q.tagOf(op.Sequence(p.value))
-	return candidate{op.Sequence(p.value), tag.priority, in, p.key, uint64(due)}
+func (q queue) dueCandidate(in section, p keyValue, due delayTime) candidate {
+	tag, _ := q.tagOf(op.Sequence(p.Value))
+	return candidate{op.Sequence(p.Value), tag.priority, in, p.Key, uint64(due)}
 }
 
 func (q queue) nextQueued(s *subqueue, at *position) candidate {
@@ -150,8 +150,8 @@ func (q queue) nextQueued(s *subqueue, at *position) candidate {
 		return candidate{}
 	}
 	r := s.runAt(p)
-	if p.key == from.key {
-		r.first = max(r.first, op.Sequence(from.value))
+	if p.Key == from.Key {
+		r.first = max(r.first, op.Sequence(from.Value))
 	}
-	return candidate{r.first, r.tag.priority, sectionQueued, p.key, uint64(r.first)}
+	return candidate{r.first, r.tag.priority, sectionQueued, p.Key, uint64(r.first)}
 }

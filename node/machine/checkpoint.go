@@ -35,7 +35,7 @@ const (
 //     and sets saved. Each record names its unit, so their order is free.
 //  3. The walk encodes each remaining unit once.
 //
-// A schedule of due times, or the table of all message ids, can be too large to
+// A set of due times, or the table of all message ids, can be too large to
 // encode in one turn, so neither is a unit. Both consist of blocks that do not
 // change once frozen. The checkpoint copies only the list of blocks, and
 // encodes them later (delaycheckpoint.go, messageids.go).
@@ -50,6 +50,7 @@ type checkpoint struct {
 	delays     *delayTable
 	ids        []idBlock         // message ids that are not encoded yet
 	timetables []frozenTimetable // likewise
+	tables     tableWriter       // empty between two cursors
 
 	header [64]byte // the log header record, encoded at BeginCheckpoint
 	begun  bool     // the header is in a piece
@@ -88,8 +89,8 @@ func (m *Machine) BeginCheckpoint() {
 	c.ids = m.ids.freeze()
 	c.timetables = m.timetables.freeze()
 	c.active = [pieceKinds]bool{true, true}
-	c.windowAt, c.windowEnd = 1, m.dedup.windows.top()
-	c.entryAt, c.entryEnd = 1, m.ledger.top()
+	c.windowAt, c.windowEnd = 1, m.dedup.windows.Top()
+	c.entryAt, c.entryEnd = 1, m.ledger.Top()
 	// The walks scan whole slabs, which still hold items of topics and groups
 	// that were deleted earlier. Only count those removals here: walkLog and
 	// walkCursors free that many before they scan (sweep.go).
@@ -177,11 +178,11 @@ func (c *checkpoint) walkLog(m *Machine, b []byte, limit int) ([]byte, bool) {
 			continue
 		}
 		partitions := &t.partitions[dlq]
-		for c.partitionAt = partitions.next(c.partitionAt); c.partitionAt != noPartition; c.partitionAt = partitions.next(c.partitionAt + 1) {
+		for c.partitionAt = partitions.Next(c.partitionAt); c.partitionAt != noPartition; c.partitionAt = partitions.Next(c.partitionAt + 1) {
 			if !c.visit(b, limit) {
 				return b, false
 			}
-			p := partitions.find(c.partitionAt)
+			p := partitions.Find(c.partitionAt)
 			if p.saved == c.generation {
 				continue
 			}
@@ -200,13 +201,13 @@ func (c *checkpoint) walkLog(m *Machine, b []byte, limit int) ([]byte, bool) {
 		return b, false
 	}
 	for ; ; c.windowAt++ {
-		if c.windowAt = m.dedup.windows.next(c.windowAt, c.windowEnd); c.windowAt == c.windowEnd {
+		if c.windowAt = m.dedup.windows.Next(c.windowAt, c.windowEnd); c.windowAt == c.windowEnd {
 			return b, true
 		}
 		if !c.visit(b, limit) {
 			return b, false
 		}
-		w := m.dedup.windows.at(c.windowAt)
+		w := m.dedup.windows.At(c.windowAt)
 		if w.saved != c.generation {
 			w.saved = c.generation
 			b = m.dedup.appendWindow(b, w)
@@ -243,13 +244,13 @@ func (c *checkpoint) walkCursors(m *Machine, b []byte, limit int) ([]byte, bool)
 		return b, false
 	}
 	for ; ; c.entryAt++ {
-		if c.entryAt = m.ledger.next(c.entryAt, c.entryEnd); c.entryAt == c.entryEnd {
+		if c.entryAt = m.ledger.Next(c.entryAt, c.entryEnd); c.entryAt == c.entryEnd {
 			return b, true
 		}
 		if !c.visit(b, limit) {
 			return b, false
 		}
-		e := m.ledger.at(c.entryAt)
+		e := m.ledger.At(c.entryAt)
 		if e.saved != c.generation {
 			e.saved = c.generation
 			b = c.ledger.appendEntry(b, e)
@@ -270,7 +271,7 @@ func (c *checkpoint) visit(b []byte, limit int) bool {
 func (c *checkpoint) walkGroup(b []byte, g *group, at *op.PartitionID, limit int) ([]byte, bool) {
 	for ; ; *at++ {
 		if g.starts == nil { // a cursor without a page is then at the first message, and has no record
-			*at = g.cursors.next(*at)
+			*at = g.cursors.Next(*at)
 		}
 		if uint16(*at) >= g.partitions {
 			return b, true
@@ -278,7 +279,7 @@ func (c *checkpoint) walkGroup(b []byte, g *group, at *op.PartitionID, limit int
 		if !c.visit(b, limit) {
 			return b, false
 		}
-		cur := g.cursors.find(*at)
+		cur := g.cursors.Find(*at)
 		if cur == nil {
 			begin := g.newCursor(*at)
 			cur = &begin
@@ -287,16 +288,21 @@ func (c *checkpoint) walkGroup(b []byte, g *group, at *op.PartitionID, limit int
 	}
 }
 
-// encodeCursor encodes a cursor with its deferred messages and its index,
+// encodeCursor encodes a cursor with its deferred messages and its jobTables,
 // unless it is already encoded. Its ledger entries are units of their own.
 func (c *checkpoint) encodeCursor(b []byte, g *group, p op.PartitionID, cur *cursor) []byte {
 	if cur.saved == c.generation {
 		return b
 	}
 	cur.saved = c.generation
-	b, records := appendShared(b, g, p, cur, func(tag byte, p op.PartitionID, s *pairSet) { c.freeze(PieceCursor, tag, uint16(g.id), p, s) })
-	c.counts[PieceCursor][1] += records
-	b = c.encodeEnds(b, g, p, cur)
+	for _, t := range g.tables() {
+		t.encode(g, p, &c.tables)
+	}
+	for _, s := range c.tables.sets {
+		c.freeze(PieceCursor, s.tag, uint16(g.id), s.partition, s.pairs)
+	}
+	c.counts[PieceCursor][1] += c.tables.records
+	b = c.tables.flush(b)
 	if cur.untouched() {
 		return b
 	}
@@ -350,7 +356,7 @@ func (c *checkpoint) savePartition(t *topicTable, key partitionKey, p *partition
 
 // saveWindow must be called before the dedup window w changes or is freed.
 func (c *checkpoint) saveWindow(t *dedupTable, w uint32) {
-	win := t.windows.at(w)
+	win := t.windows.At(w)
 	if !c.active[PieceLog] || win.saved == c.generation {
 		return
 	}

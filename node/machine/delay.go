@@ -16,75 +16,82 @@ type Delayed struct {
 	Due      op.LogMillis
 }
 
-// schedule is delayed messages of one partition, in two orders.
-type schedule struct {
+// dueMessage is a Delayed inside the machine, where it is always in delay time.
+type dueMessage struct {
+	Sequence op.Sequence
+	Due      delayTime
+}
+
+// dueSet is delayed messages of one partition, in two orders.
+type dueSet struct {
 	bySeq pairSet // sequence, due time
 	byDue pairSet // due time, sequence; with freed ones that Sweep has not removed yet
 	times pairSet // sequence, Unix ms; of those that were published with a time
 }
 
-func (s *schedule) add(d Delayed) {
-	s.bySeq.add(keyValue{uint64(d.Sequence), uint64(d.Due)})
-	s.byDue.add(keyValue{uint64(d.Due), uint64(d.Sequence)})
+func (s *dueSet) add(d dueMessage) {
+	s.bySeq.Add(keyValue{uint64(d.Sequence), uint64(d.Due)})
+	s.byDue.Add(keyValue{uint64(d.Due), uint64(d.Sequence)})
 }
 
-func (s *schedule) remove(d Delayed) {
-	s.bySeq.remove(keyValue{uint64(d.Sequence), uint64(d.Due)})
-	s.byDue.remove(keyValue{uint64(d.Due), uint64(d.Sequence)})
+func (s *dueSet) remove(d dueMessage) {
+	s.bySeq.Remove(keyValue{uint64(d.Sequence), uint64(d.Due)})
+	s.byDue.Remove(keyValue{uint64(d.Due), uint64(d.Sequence)})
 	if p, ok := s.timeOf(d.Sequence); ok {
-		s.times.remove(p)
+		s.times.Remove(p)
 	}
 }
 
-// reschedule gives a message of the schedule another due time.
-func (s *schedule) reschedule(seq op.Sequence, due op.LogMillis) {
+// setDue gives a message of the dueSet another due time.
+func (s *dueSet) setDue(seq op.Sequence, due delayTime) {
 	if before := s.dueTime(seq); before != due {
-		s.remove(Delayed{seq, before})
-		s.add(Delayed{seq, due})
+		s.remove(dueMessage{seq, before})
+		s.add(dueMessage{seq, due})
 	}
 }
 
 // dueTime returns when a message is due, 0 if s is nil or does not have it.
-func (s *schedule) dueTime(seq op.Sequence) op.LogMillis {
+func (s *dueSet) dueTime(seq op.Sequence) delayTime {
 	if s == nil {
 		return 0
 	}
-	if p, ok := s.bySeq.ceiling(keyValue{key: uint64(seq)}); ok && p.key == uint64(seq) {
-		return op.LogMillis(p.value)
+	if p, ok := s.bySeq.Ceiling(keyValue{Key: uint64(seq)}); ok && p.Key == uint64(seq) {
+		return delayTime(p.Value)
 	}
 	return 0
 }
 
 // isFreed reports whether a message of byDue was freed. Those are the lowest.
 // s is not empty.
-func (s *schedule) isFreed(seq op.Sequence) bool { return seq < s.lowest().Sequence }
+func (s *dueSet) isFreed(seq op.Sequence) bool { return seq < s.lowest().Sequence }
 
 // earliest returns the message that is due first. s is not empty.
-func (s *schedule) earliest() Delayed {
-	p := s.byDue.first()
-	return Delayed{op.Sequence(p.value), op.LogMillis(p.key)}
+func (s *dueSet) earliest() dueMessage {
+	p := s.byDue.First()
+	return dueMessage{op.Sequence(p.Value), delayTime(p.Key)}
 }
 
 // lowest returns the message with the lowest sequence. s is not empty.
-func (s *schedule) lowest() Delayed {
-	p := s.bySeq.first()
-	return Delayed{op.Sequence(p.key), op.LogMillis(p.value)}
+func (s *dueSet) lowest() dueMessage {
+	p := s.bySeq.First()
+	return dueMessage{op.Sequence(p.Key), delayTime(p.Value)}
 }
 
 // after returns the message that follows d by due time, and then by sequence.
-func (s *schedule) after(d Delayed) (Delayed, bool) {
-	return following(&s.byDue, d)
+func (s *dueSet) after(d dueMessage) (dueMessage, bool) {
+	p, ok := s.byDue.Ceiling(keyValue{uint64(d.Due), uint64(d.Sequence) + 1})
+	return dueMessage{op.Sequence(p.Value), delayTime(p.Key)}, ok
 }
 
 // atOrAbove returns the first message from a sequence on. If there is none, or
 // s is nil, its sequence is above all others.
-func (s *schedule) atOrAbove(seq op.Sequence) Delayed {
+func (s *dueSet) atOrAbove(seq op.Sequence) dueMessage {
 	if s != nil {
-		if p, ok := s.bySeq.ceiling(keyValue{key: uint64(seq)}); ok {
-			return Delayed{op.Sequence(p.key), op.LogMillis(p.value)}
+		if p, ok := s.bySeq.Ceiling(keyValue{Key: uint64(seq)}); ok {
+			return dueMessage{op.Sequence(p.Key), delayTime(p.Value)}
 		}
 	}
-	return Delayed{Sequence: math.MaxUint64}
+	return dueMessage{Sequence: math.MaxUint64}
 }
 
 // delayTable has the due times of all messages that are not due yet (broker.md,
@@ -95,113 +102,80 @@ func (s *schedule) atOrAbove(seq op.Sequence) Delayed {
 //
 //  1. A message that is already due is ignored here. Sweep moves it to the
 //     history, and neither Apply nor the digest depend on when.
-//  2. No schedule is empty. fronts has the earliest due time of each.
+//  2. No dueSet is empty. fronts has the earliest due time of each.
 type delayTable struct {
-	schedules map[partitionKey]*schedule
-	fronts    pairSet
-	count     int // messages in schedules
-	deferred  int // messages that groups have deferred
-	history   dueHistory
-	freed     []freedDelays
-	downtime  op.LogMillis // the sum of all Downtime ops
-	credited  op.LogMillis // of those in a log of format 6 or later
+	pending  map[partitionKey]*dueSet
+	fronts   pairSet
+	count    int // messages in pending
+	deferred int // messages that groups have deferred
+	history  dueHistory
+	freed    []freedDelays
+	downtime op.LogMillis // the sum of all Downtime ops
+	credited op.LogMillis // of those in a log of format 6 or later
 }
 
-// delayTime returns the delay time of the entry that was applied last.
-func (m *Machine) delayTime() op.LogMillis { return m.logTime + m.delays.downtime }
-
-// retryTime returns the retry time of the entry that was applied last. Backoffs
-// and rates run in it. It advances with delay time, but lacks the downtime from
-// before format 6: until then their times were stored in log time.
-func (m *Machine) retryTime() op.LogMillis { return m.retryTimeAt(m.logTime) }
-
-// retryTimeAt returns the retry time at a log time.
-func (m *Machine) retryTimeAt(now op.LogMillis) op.LogMillis { return now + m.delays.credited }
-
-// logTimeOfRetry returns the log time at a retry time, or 0 if that lies before
-// the log.
-func (m *Machine) logTimeOfRetry(due op.LogMillis) op.LogMillis {
-	if due == never {
-		return never
-	}
-	return due - min(due, m.delays.credited)
-}
-
-// delayTimeOfRetry returns the delay time at a retry time.
-func (m *Machine) delayTimeOfRetry(due op.LogMillis) op.LogMillis {
-	return due + m.delays.downtime - m.delays.credited
-}
-
-// addDowntime applies a Downtime op.
-func (m *Machine) addDowntime(span op.LogMillis) {
-	m.delays.downtime += span
-	if m.settings.Version >= op.VersionSixth {
-		m.delays.credited += span
-	}
-}
-
-// front returns the element of fronts for this schedule.
-func (s *schedule) front(key partitionKey) keyValue {
+// front returns the element of fronts for this dueSet.
+func (s *dueSet) front(key partitionKey) keyValue {
 	return key.pair(uint64(s.earliest().Due))
 }
 
 // partitionOf returns the partition of a pair in fronts.
 func partitionOf(front keyValue) partitionKey {
-	return partitionKey{op.TopicID(front.value >> 16), op.PartitionID(front.value)}
+	return partitionKey{op.TopicID(front.Value >> 16), op.PartitionID(front.Value)}
 }
 
-func (t *delayTable) add(key partitionKey, d Delayed) {
-	s := t.schedules[key]
+func (t *delayTable) add(key partitionKey, d dueMessage) {
+	s := t.pending[key]
 	isFront := s == nil || d.Due < s.earliest().Due
 	if s == nil {
-		s = &schedule{}
-		t.schedules[key] = s
+		s = &dueSet{}
+		t.pending[key] = s
 	} else if isFront {
-		t.fronts.remove(s.front(key))
+		t.fronts.Remove(s.front(key))
 	}
 	s.add(d)
 	t.count++
 	if isFront {
-		t.fronts.add(s.front(key))
+		t.fronts.Add(s.front(key))
 	}
 }
 
 // removeAll forgets the due times of a partition.
 func (t *delayTable) removeAll(key partitionKey) {
 	t.history.take(key)
-	if s := t.schedules[key]; s != nil {
-		t.fronts.remove(s.front(key))
-		t.count -= s.bySeq.count
-		delete(t.schedules, key)
+	if s := t.pending[key]; s != nil {
+		t.fronts.Remove(s.front(key))
+		t.count -= s.bySeq.Len()
+		delete(t.pending, key)
 	}
 }
 
 // sweep moves due messages to the history. It subtracts its visits from *left,
 // and reports whether more work remains.
-func (t *delayTable) sweep(topics *topicTable, now op.LogMillis, left *int) (more bool) {
+func (t *delayTable) sweep(topics *topicTable, now delayTime, left *int) (more bool) {
 	// The history is swept first, so it exceeds its limit by at most what one
 	// turn adds.
 	if t.history.sweep(topics, now, left) || t.sweepFreed(left) {
 		return true
 	}
-	for t.count > 0 && t.fronts.first().key <= uint64(now) {
+	for t.count > 0 && t.fronts.First().Key <= uint64(now) {
 		if *left <= 0 {
 			return true
 		}
-		key := partitionOf(t.fronts.first())
-		s := t.schedules[key]
-		t.fronts.remove(s.front(key))
+		key := partitionOf(t.fronts.First())
+		s := t.pending[key]
+		t.fronts.Remove(s.front(key))
 		t.moveToHistory(topics, key, now, left)
 		t.putBack(key, s)
 	}
 	return t.history.count > t.history.limit
 }
 
-// moveToHistory moves the due messages of a schedule, as far as visits are
-// left. The schedule is not in fronts.
-func (t *delayTable) moveToHistory(topics *topicTable, key partitionKey, now op.LogMillis, left *int) {
-	s, past, trimmed := t.schedules[key], t.history.take(key), topics.front(key).trimmed
-	for ; *left > 0 && s.bySeq.count > 0 && s.earliest().Due <= now; *left -= 2 {
+// moveToHistory moves the due messages of a dueSet, as far as visits are
+// left. The dueSet is not in fronts.
+func (t *delayTable) moveToHistory(topics *topicTable, key partitionKey, now delayTime, left *int) {
+	s, past, trimmed := t.pending[key], t.history.take(key), topics.front(key).trimmed
+	for ; *left > 0 && s.bySeq.Len() > 0 && s.earliest().Due <= now; *left -= 2 {
 		d := s.earliest()
 		if !s.isFreed(d.Sequence) {
 			t.count--
@@ -214,26 +188,27 @@ func (t *delayTable) moveToHistory(topics *topicTable, key partitionKey, now op.
 	t.history.put(key, past)
 }
 
-// putBack puts a changed schedule into fronts again, or drops an empty one.
-func (t *delayTable) putBack(key partitionKey, s *schedule) {
-	if s.bySeq.count == 0 {
-		delete(t.schedules, key)
+// putBack puts a changed dueSet into fronts again, or drops an empty one.
+func (t *delayTable) putBack(key partitionKey, s *dueSet) {
+	if s.bySeq.Len() == 0 {
+		delete(t.pending, key)
 	} else {
-		t.fronts.add(s.front(key))
+		t.fronts.Add(s.front(key))
 	}
 }
 
 // delay notes when the record that a Publish has appended is due. Log time is
 // rounded down, so a whole delay needs one millisecond more.
 func (m *Machine) delay(o *op.Op, res *Result) {
-	res.Due = m.logTime + op.LogMillis(min(o.DelayMillis, wire.MaxPubDelayMillis)) + op.LogMillis(o.LongDelayMillis) + 1
-	key, downtime := partitionKey{o.Topic, o.Partition}, m.delays.downtime
+	due := m.delayTime().add(op.LogMillis(min(o.DelayMillis, wire.MaxPubDelayMillis)) + op.LogMillis(o.LongDelayMillis) + 1)
+	key := partitionKey{o.Topic, o.Partition}
 	if o.At != 0 {
-		res.Due = m.delays.schedules[key].dueAt(res.Sequence, o.At, res.Due+downtime, m.delayTime()) - downtime
+		due = m.delays.pending[key].dueAt(res.Sequence, o.At, due, m.delayTime())
 	}
-	m.delays.add(key, Delayed{res.Sequence, res.Due + downtime})
+	res.Due = m.logTimeOfDelay(due)
+	m.delays.add(key, dueMessage{res.Sequence, due})
 	if o.At != 0 {
-		m.delays.schedules[key].times.add(keyValue{uint64(res.Sequence), o.At})
+		m.delays.pending[key].times.Add(keyValue{uint64(res.Sequence), o.At})
 	}
 }
 
@@ -241,8 +216,8 @@ func (m *Machine) delay(o *op.Op, res *Result) {
 // not due, or because a shared group has indexed them. They stay until their
 // first delivery. It is never empty.
 type deferred struct {
-	schedule        // the delayed ones
-	runs     runSet // the others
+	dueSet        // the delayed ones
+	runs   runSet // the others
 	// entries has sequence and number of the cursor's entries, at least of
 	// those above the lowest deferred message. It tells where the entry of a
 	// deferred message goes in the cursor's list.
@@ -254,15 +229,15 @@ func (d *deferred) len() int {
 	if d == nil {
 		return 0
 	}
-	return d.bySeq.count + d.runs.jobs
+	return d.bySeq.Len() + d.runs.jobs
 }
 
-// delayed returns the number of messages in the schedule. d may be nil.
+// delayed returns the number of messages in the dueSet. d may be nil.
 func (d *deferred) delayed() int {
 	if d == nil {
 		return 0
 	}
-	return d.bySeq.count
+	return d.bySeq.Len()
 }
 
 // has reports whether a message is deferred. d may be nil.
@@ -270,21 +245,21 @@ func (d *deferred) has(seq op.Sequence) bool {
 	return d != nil && seq != math.MaxUint64 && d.atOrAbove(seq).Sequence == seq
 }
 
-// atOrAbove is that of a schedule. A message in a run has no due time.
-func (d *deferred) atOrAbove(seq op.Sequence) Delayed {
-	first := d.schedule.atOrAbove(seq)
+// atOrAbove is that of a dueSet. A message in a run has no due time.
+func (d *deferred) atOrAbove(seq op.Sequence) dueMessage {
+	first := d.dueSet.atOrAbove(seq)
 	if r, ok := d.runs.from(seq); ok && r.first < first.Sequence {
-		return Delayed{Sequence: max(r.first, seq)}
+		return dueMessage{Sequence: max(r.first, seq)}
 	}
 	return first
 }
 
 // lowest returns the message with the lowest sequence.
-func (d *deferred) lowest() Delayed { return d.atOrAbove(0) }
+func (d *deferred) lowest() dueMessage { return d.atOrAbove(0) }
 
 // hasEntriesFrom reports whether entries has all from a sequence on.
 func (d *deferred) hasEntriesFrom(seq op.Sequence) bool {
-	return seq >= d.lowest().Sequence || d.entries.count > 0 && uint64(seq) >= d.entries.first().key
+	return seq >= d.lowest().Sequence || d.entries.Len() > 0 && uint64(seq) >= d.entries.First().Key
 }
 
 // deferRun moves a cursor past messages that were not due when the leader
@@ -295,17 +270,17 @@ func (m *Machine) deferRun(o *op.Op, res *Result) {
 		return
 	}
 	c := m.changeCursor(g, o.Partition)
-	s := m.delays.schedules[partitionKey{g.topic, o.Partition}]
+	s := m.delays.pending[partitionKey{g.topic, o.Partition}]
 	end := min(o.Sequence+op.Sequence(min(o.Count, DeferMax)), m.topics.lastSeq(g.topic, o.Partition)+1)
 	for ; o.Sequence <= c.next && c.next < end; m.moveTo(g, o.Partition, c, c.next+1) {
 		due := max(s.dueTime(c.next), m.delayTime(), 1)
-		m.delays.addDeferred(g, c, Delayed{c.next, due})
+		m.delays.addDeferred(g, c, dueMessage{c.next, due})
 		res.Count++
 	}
 	m.work.Visit(int(res.Count))
 }
 
-func (t *delayTable) addDeferred(g *group, c *cursor, d Delayed) {
+func (t *delayTable) addDeferred(g *group, c *cursor, d dueMessage) {
 	if c.deferred == nil {
 		c.deferred = &deferred{}
 	}
@@ -316,7 +291,7 @@ func (t *delayTable) addDeferred(g *group, c *cursor, d Delayed) {
 
 // removeDeferred removes a message that the cursor has deferred.
 func (t *delayTable) removeDeferred(g *group, c *cursor, seq op.Sequence) {
-	c.deferred.remove(Delayed{seq, c.deferred.dueTime(seq)})
+	c.deferred.remove(dueMessage{seq, c.deferred.dueTime(seq)})
 	g.deferred--
 	t.deferred--
 	if c.deferred.len() == 0 {

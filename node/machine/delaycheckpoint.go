@@ -3,6 +3,7 @@ package machine
 import (
 	"fmt"
 
+	"github.com/mortarmq/mortarmq/internal/container"
 	"github.com/mortarmq/mortarmq/node/op"
 )
 
@@ -12,7 +13,7 @@ type frozenSet struct {
 	tag       byte
 	id        uint16 // of the topic or the group
 	partition op.PartitionID
-	blocks    []pairBlock
+	blocks    []container.PairBlock
 }
 
 // pairsPerVisit is how many consecutive pairs count as one visit of the meter.
@@ -20,15 +21,15 @@ const pairsPerVisit = 3
 
 // freeze adds a set to the checkpoint.
 func (c *checkpoint) freeze(kind PieceKind, tag byte, id uint16, p op.PartitionID, s *pairSet) {
-	if s.count > 0 {
-		c.frozen[kind] = append(c.frozen[kind], frozenSet{tag, id, p, s.freeze()})
+	if s.Len() > 0 {
+		c.frozen[kind] = append(c.frozen[kind], frozenSet{tag, id, p, s.Freeze()})
 	}
 }
 
 // freezeDueTimes adds the due times of a partition, also those that have
 // passed.
 func (c *checkpoint) freezeDueTimes(key partitionKey) {
-	for _, s := range [...]*schedule{c.delays.schedules[key], c.delays.history.of(key)} {
+	for _, s := range [...]*dueSet{c.delays.pending[key], c.delays.history.of(key)} {
 		if s != nil {
 			c.freeze(PieceLog, tagDelayed, uint16(key.topic), key.partition, &s.bySeq)
 			c.freeze(PieceLog, tagTimes, uint16(key.topic), key.partition, &s.times)
@@ -40,8 +41,8 @@ func (c *checkpoint) freezeDueTimes(key partitionKey) {
 func (c *checkpoint) walkFrozen(kind PieceKind, b []byte, limit int) []byte {
 	for len(c.frozen[kind]) > 0 && c.visit(b, limit) {
 		f := &c.frozen[kind][0]
-		b = appendPairs(b, f.tag, f.id, f.partition, f.blocks[0].pairs)
-		c.left -= len(f.blocks[0].pairs) / pairsPerVisit
+		b = appendPairs(b, f.tag, f.id, f.partition, f.blocks[0].Pairs)
+		c.left -= len(f.blocks[0].Pairs) / pairsPerVisit
 		c.counts[kind][1]++
 		if f.blocks = f.blocks[1:]; len(f.blocks) == 0 {
 			*f, c.frozen[kind] = frozenSet{}, c.frozen[kind][1:]
@@ -54,20 +55,20 @@ func appendPairs(b []byte, tag byte, id uint16, p op.PartitionID, pairs []keyVal
 	b, at := beginRecord(b, tag)
 	b = putU16(putU16(b, id), uint16(p))
 	for _, x := range pairs {
-		b = putU64(putU64(b, x.key), x.value)
+		b = putU64(putU64(b, x.Key), x.Value)
 	}
 	return endRecord(b, at)
 }
 
 // digest appends the messages that are due after a time, whatever blocks they
 // are in. s may be nil.
-func (s *schedule) digest(b []byte, after op.LogMillis) []byte {
+func (s *dueSet) digest(b []byte, after delayTime) []byte {
 	if s == nil {
 		return b
 	}
-	for x := range s.byDue.from(uint64(after) + 1) {
-		if !s.isFreed(op.Sequence(x.value)) {
-			b = putU64(putU64(b, x.key), x.value)
+	for x := range s.byDue.From(uint64(after) + 1) {
+		if !s.isFreed(op.Sequence(x.Value)) {
+			b = putU64(putU64(b, x.Key), x.Value)
 		}
 	}
 	return b
@@ -79,8 +80,8 @@ func (l *loader) delayed(r *reader) error {
 	past := l.m.delays.history.take(key)
 	defer l.m.delays.history.put(key, past)
 	for len(r.b) > 0 && !r.bad {
-		d := Delayed{op.Sequence(r.u64()), op.LogMillis(r.u64())}
-		if d.Due == 0 || l.m.delays.schedules[key].dueTime(d.Sequence) != 0 || past.dueTime(d.Sequence) != 0 {
+		d := dueMessage{op.Sequence(r.u64()), delayTime(r.u64())}
+		if d.Due == 0 || l.m.delays.pending[key].dueTime(d.Sequence) != 0 || past.dueTime(d.Sequence) != 0 {
 			return damaged("delayed message %d of partition %d of topic %d", d.Sequence, p, id)
 		}
 		switch {
@@ -101,7 +102,7 @@ func (l *loader) deferred(r *reader) error {
 	}
 	c := l.m.changeCursor(g, p)
 	for len(r.b) > 0 && !r.bad {
-		d := Delayed{op.Sequence(r.u64()), op.LogMillis(r.u64())}
+		d := dueMessage{op.Sequence(r.u64()), delayTime(r.u64())}
 		if d.Due == 0 || c.deferred.has(d.Sequence) {
 			return damaged("deferred message %d of partition %d of group %d", d.Sequence, p, id)
 		}
@@ -110,22 +111,22 @@ func (l *loader) deferred(r *reader) error {
 	return nil
 }
 
-// isValid reports whether a schedule has messages, all of them up to last, and
+// isValid reports whether a dueSet has messages, all of them up to last, and
 // the same ones in both orders.
-func (s *schedule) isValid(last op.Sequence) bool {
+func (s *dueSet) isValid(last op.Sequence) bool {
 	n, before := 0, uint64(0)
-	for x := range s.bySeq.from(0) {
-		want := keyValue{x.value, x.key}
-		if got, _ := s.byDue.ceiling(want); got != want || x.key <= before || x.key > uint64(last) {
+	for x := range s.bySeq.From(0) {
+		want := keyValue{x.Value, x.Key}
+		if got, _ := s.byDue.Ceiling(want); got != want || x.Key <= before || x.Key > uint64(last) {
 			return false
 		}
-		n, before = n+1, x.key
+		n, before = n+1, x.Key
 	}
-	if n == 0 || n != s.bySeq.count {
+	if n == 0 || n != s.bySeq.Len() {
 		return false
 	}
-	for x := range s.byDue.from(0) {
-		if !s.isFreed(op.Sequence(x.value)) {
+	for x := range s.byDue.From(0) {
+		if !s.isFreed(op.Sequence(x.Value)) {
 			n--
 		}
 	}
@@ -136,27 +137,27 @@ func (s *schedule) isValid(last op.Sequence) bool {
 func (m *Machine) checkDelays() error {
 	t := &m.delays
 	count, deferred := 0, 0
-	for front := range t.fronts.from(0) {
+	for front := range t.fronts.From(0) {
 		key := partitionOf(front)
-		s := t.schedules[key]
+		s := t.pending[key]
 		if s == nil || !s.isValid(m.topics.lastSeq(key.topic, key.partition)) || s.front(key) != front {
 			return fmt.Errorf("machine: M12: the delayed messages of %+v", key)
 		}
-		count += s.bySeq.count
+		count += s.bySeq.Len()
 	}
 	for _, g := range m.groups.byID {
 		if g == nil {
 			continue
 		}
-		for p := g.cursors.next(0); p != noPartition; p = g.cursors.next(p + 1) {
-			c := g.cursors.find(p)
+		for p := g.cursors.Next(0); p != noPartition; p = g.cursors.Next(p + 1) {
+			c := g.cursors.Find(p)
 			if c.deferred != nil && !m.ledger.fitsDeferred(c) {
 				return fmt.Errorf("machine: M12: the deferred messages of group %d partition %d", g.id, p)
 			}
 			deferred += c.deferred.delayed()
 		}
 	}
-	if count != t.count || deferred != t.deferred || t.fronts.count != len(t.schedules) {
+	if count != t.count || deferred != t.deferred || t.fronts.Len() != len(t.pending) {
 		return fmt.Errorf("machine: M12: %d delayed and %d deferred messages, %d and %d counted", count, deferred, t.count, t.deferred)
 	}
 	return t.history.check(&m.topics)
@@ -165,15 +166,15 @@ func (m *Machine) checkDelays() error {
 // check verifies the invariant of the history.
 func (h *dueHistory) check(topics *topicTable) error {
 	count := 0
-	for size := range h.sizes.from(0) {
+	for size := range h.sizes.From(0) {
 		key := partitionOf(size)
 		s := h.of(key)
-		if s == nil || !s.isValid(topics.lastSeq(key.topic, key.partition)) || uint64(s.bySeq.count) != ^size.key {
+		if s == nil || !s.isValid(topics.lastSeq(key.topic, key.partition)) || uint64(s.bySeq.Len()) != ^size.Key {
 			return fmt.Errorf("machine: M12: the past due times of %+v", key)
 		}
-		count += s.bySeq.count
+		count += s.bySeq.Len()
 	}
-	if count != h.count || h.sizes.count != len(h.schedules) {
+	if count != h.count || h.sizes.Len() != len(h.past) {
 		return fmt.Errorf("machine: M12: %d past due times, %d counted", count, h.count)
 	}
 	return nil
@@ -186,10 +187,10 @@ func (l *ledger) fitsDeferred(c *cursor) bool {
 	if d.len() == 0 || d.delayed() > 0 && !d.isValid(c.next-1) {
 		return false
 	}
-	for n := c.head; n != 0; n = l.at(n).next {
-		seq := l.at(n).seq
+	for n := c.head; n != 0; n = l.At(n).next {
+		seq := l.At(n).seq
 		want := keyValue{uint64(seq), uint64(n)}
-		got, _ := d.entries.ceiling(want)
+		got, _ := d.entries.Ceiling(want)
 		if d.has(seq) || got != want && seq > d.lowest().Sequence {
 			return false
 		}
@@ -197,5 +198,5 @@ func (l *ledger) fitsDeferred(c *cursor) bool {
 			known++
 		}
 	}
-	return known == d.entries.count
+	return known == d.entries.Len()
 }

@@ -25,23 +25,24 @@ func (m *Machine) Digest() (d [16]byte) {
 			continue
 		}
 		partitions := &t.partitions[dlq]
-		for p := partitions.next(0); p != noPartition; p = partitions.next(p + 1) {
-			if part := partitions.find(p); part.last > 0 {
+		for p := partitions.Next(0); p != noPartition; p = partitions.Next(p + 1) {
+			if part := partitions.Find(p); part.last > 0 {
 				b = m.topics.appendPartition(b, partitionKey{id, p}, part)
-				b = m.delays.schedules[partitionKey{id, p}].digest(b, m.delayTime())
-				b = m.delays.schedules[partitionKey{id, p}].digestTimes(b, m.delayTime())
+				b = m.delays.pending[partitionKey{id, p}].digest(b, m.delayTime())
+				b = m.delays.pending[partitionKey{id, p}].digestTimes(b, m.delayTime())
 				flush(1 << 16)
 			}
 		}
 	}
-	for w := m.dedup.oldest; w != 0; w = m.dedup.windows.at(w).newer {
-		win := m.dedup.windows.at(w)
+	for w := m.dedup.oldest; w != 0; w = m.dedup.windows.At(w).newer {
+		win := m.dedup.windows.At(w)
 		if !m.topics.hasWindow(win) { // it is being freed
 			continue
 		}
 		b = m.dedup.appendWindow(b, win)
 		flush(1 << 16)
 	}
+	var tables tableWriter
 	for _, g := range m.groups.byID {
 		if g == nil {
 			continue
@@ -49,23 +50,29 @@ func (m *Machine) Digest() (d [16]byte) {
 		for p := range op.PartitionID(g.partitions) {
 			c := g.cursor(p)
 			b = appendCursor(b, g.id, p, &c)
-			b = g.digestEnds(b, p, &c)
+			for _, t := range g.tables() {
+				if t.digest != nil {
+					b = t.digest(g, p, b)
+				} else {
+					t.encode(g, p, &tables)
+				}
+			}
 			if c.deferred != nil {
 				b = c.deferred.digest(b, 0)
 			}
 			if l := g.shared.queueIndex(p); l != nil {
 				b = l.keys.digest(b, 0)
 			}
-			small, _ := appendShared(nil, g, p, &c, func(_ byte, _ op.PartitionID, s *pairSet) {
-				for x := range s.from(0) {
-					b = putU64(putU64(b, x.key), x.value)
+			for _, s := range tables.sets {
+				for x := range s.pairs.From(0) {
+					b = putU64(putU64(b, x.Key), x.Value)
 					flush(1 << 16)
 				}
-			})
-			b = append(b, small...)
+			}
+			b = tables.flush(b)
 			flush(1 << 16)
-			for n := c.head; n != 0; n = m.ledger.at(n).next {
-				b = m.ledger.appendEntry(b, m.ledger.at(n))
+			for n := c.head; n != 0; n = m.ledger.At(n).next {
+				b = m.ledger.appendEntry(b, m.ledger.At(n))
 				flush(1 << 16)
 			}
 		}

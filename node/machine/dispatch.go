@@ -47,17 +47,17 @@ func (q queue) step(s *op.Step, id op.DeliveryID) bool {
 		return s.Action == op.ActionLease && q.lease(s, id)
 	case op.ActionRenew:
 		n := q.m.ledger.find(c, seq)
-		if n == 0 || !q.m.ledger.at(n).isLeasedTo(s.Receive) {
+		if n == 0 || !q.m.ledger.At(n).isLeasedTo(s.Receive) {
 			return false
 		}
-		e := q.m.ledger.at(n)
+		e := q.m.ledger.At(n)
 		q.setDeadline(e, s.LeaseMillis)
 		e.marks |= markRepeated
 		return true
 	case op.ActionIndex:
 		return q.m.settings.Version >= op.VersionFifth && q.indexStep(s)
 	case op.ActionDefer:
-		if q.isSuccessor(seq) && q.m.delayOf(q.g, q.part, c, seq) <= q.m.delayTime() {
+		if q.holds().has(seq) && q.m.delayOf(q.g, q.part, c, seq) <= q.m.delayTime() {
 			return q.setAside(seq)
 		}
 		if seq != c.next {
@@ -81,7 +81,7 @@ func (q queue) skip(seq op.Sequence) bool {
 		return false
 	}
 	q.c.start++ // skipped: neither delivered nor dropped (M5)
-	q.m.recordEnd(q.g, q.part, endSkipped, seq, seq, 0)
+	q.m.endJobs(q.g, q.part, endSkipped, seq, seq, 0)
 	return true
 }
 
@@ -93,7 +93,7 @@ func (q queue) lease(s *op.Step, id op.DeliveryID) bool {
 	}
 	if s.Sequence != q.c.next {
 		if n := q.m.ledger.find(q.c, s.Sequence); n != 0 {
-			return q.leaseAgain(q.m.ledger.at(n), s, id)
+			return q.leaseAgain(q.m.ledger.At(n), s, id)
 		}
 	}
 	return q.leaseFirst(s, id)
@@ -128,7 +128,7 @@ func (q queue) leaseFirst(s *op.Step, id op.DeliveryID) bool {
 			return false
 		}
 	}
-	if c.count == q.m.entriesMax(q.g) || q.isSuccessor(seq) || !q.keyAllows(job.tag.key) || !q.mayStartFirst(&job, s.Receive) {
+	if c.count == q.m.entriesMax(q.g) || q.holds().has(seq) || !q.keyAllows(job.tag.key) || !q.mayStartFirst(&job, s.Receive) {
 		return false
 	}
 
@@ -146,14 +146,14 @@ func (q queue) leaseFirst(s *op.Step, id op.DeliveryID) bool {
 	q.beginLease(e, s, id)
 	q.countStart(at, kind)
 	q.list(e, at)
-	q.m.holdName(q.g, JobPlace{q.part, seq})
+	q.m.takeName(q.g, JobPlace{q.part, seq})
 	return true
 }
 
 // leaseAgain leases a job that waits for its next attempt.
 func (q queue) leaseAgain(e *ledgerEntry, s *op.Step, id op.DeliveryID) bool {
 	tag, _ := q.tagOf(e.seq)
-	isDue := e.state == DeliveryWaiting && e.due <= q.m.retryTime()
+	isDue := e.state == DeliveryWaiting && e.retryAt() <= q.m.retryTime()
 	if !isDue || !q.keyAllows(tag.key) || !q.followsOwn(tag.key, e.seq, s.Receive) {
 		return false
 	}
@@ -210,7 +210,7 @@ func (q queue) mayStartFirst(job *undelivered, receive op.ReceiveID) bool {
 	s := q.subqueues.find(key)
 	// The first run either has the job, or lies behind it.
 	if first, ok := s.next(sectionQueued, keyValue{}); ok {
-		if end := op.Sequence(first.value); end < seq || job.inRun && job.run.first < seq {
+		if end := op.Sequence(first.Value); end < seq || job.inRun && job.run.first < seq {
 			return false
 		}
 	}
@@ -273,24 +273,22 @@ func (q queue) beginLease(e *ledgerEntry, s *op.Step, id op.DeliveryID) {
 	}
 	e.delivery = id
 	e.holder = uint64(s.Receive)
-	e.state = DeliveryOut
-	e.due = q.m.deadline(s.LeaseMillis)
+	e.leaseUntil(q.m.deadline(s.LeaseMillis))
 	e.marks &^= markExpired | markRepeated | markSpared
 }
 
 // deadline returns the end of a lease that begins now. Log time is rounded
 // down, so a whole lease needs one millisecond more.
-func (m *Machine) deadline(leaseMillis uint32) op.LogMillis {
+func (m *Machine) deadline(leaseMillis uint32) leaseTime {
 	if leaseMillis == 0 {
 		return m.leaseTime()
 	}
-	return m.leaseTime() + op.LogMillis(min(leaseMillis, wire.MaxLeaseMillis)) + 1
+	return m.leaseTime().add(op.LogMillis(min(leaseMillis, wire.MaxLeaseMillis)) + 1)
 }
 
 // setDeadline puts an entry in flight, with a lease that begins now.
 func (q queue) setDeadline(e *ledgerEntry, leaseMillis uint32) {
 	at := q.unlist(e)
-	e.state = DeliveryOut
-	e.due = q.m.deadline(leaseMillis)
+	e.leaseUntil(q.m.deadline(leaseMillis))
 	q.list(e, at)
 }

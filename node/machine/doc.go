@@ -48,10 +48,10 @@
 //
 // # Delayed messages
 //
-// A Publish with a delay puts a due time into its partition's schedule, until
-// delay time reaches it: log time plus downtime (delay.go). If a group reaches
-// the message before that, Defer raises NextFirst above it and puts it into the
-// cursor's own schedule. It is unsettled there, and keeps the floor from
+// A delayed Publish puts a due time into its partition's dueSet (delay.go),
+// until delay time reaches it: log time plus downtime (clocks.go). If a group
+// reaches the message before that, Defer raises NextFirst above it and puts it
+// into the cursor's own dueSet. It is unsettled there, and keeps the floor from
 // rising. Its first Deliver moves it to the ledger. Nothing happens at the
 // moment when a message becomes due. Its due time is kept for retention and
 // resets (duehistory.go).
@@ -71,12 +71,14 @@
 // From version 5 on, a shared group remembers how its jobs have ended
 // (ends.go) and with which results (jobresults.go), and single jobs can be
 // cancelled (cancel.go). docs/design/jobs.md says how. Jobs of a default group
-// may have names (names.go).
+// may have names (names.go), and are on hold while another job has theirs
+// (hold.go). jobend.go is where jobs end, and jobtables.go lists what a group
+// keeps about them.
 //
 // # Memory
 //
 // A partition takes memory from its first record on, and a cursor from the
-// first delivery on (paged.go). The owners of a group are a few runs of
+// first delivery on. The owners of a group are a few runs of
 // partitions (owners.go). So neither a topic without messages nor an idle group
 // costs more if it has more partitions.
 //

@@ -48,7 +48,7 @@ func (g *group) ends(p op.PartitionID) *ends {
 	if g.shared == nil {
 		return nil
 	}
-	return g.shared.ends.get(p)
+	return g.shared.ends.Get(p)
 }
 
 // keepsEnds reports whether the log remembers how the jobs of a group end.
@@ -58,26 +58,26 @@ func (m *Machine) keepsEnds(g *group) bool {
 
 // ensureEnds makes the ends of a cursor that is about to change.
 func (m *Machine) ensureEnds(g *group, p op.PartitionID, c *cursor) {
-	if m.keepsEnds(g) && !m.loading && g.shared.ends.get(p) == nil {
-		g.shared.ends.set(p, &ends{watermark: c.next - 1})
+	if m.keepsEnds(g) && !m.loading && g.shared.ends.Get(p) == nil {
+		g.shared.ends.Set(p, &ends{watermark: c.next - 1})
 	}
 }
 
 // count adds the ends of a partition to the table, or with times -1 removes
 // them.
 func (t *endTable) count(key uint64, e *ends, times int) {
-	change := (*pairSet).add
+	change := (*pairSet).Add
 	if times < 0 {
-		change = (*pairSet).remove
+		change = (*pairSet).Remove
 	}
 	if runs := e.runs(); runs > 0 {
 		change(&t.due, keyValue{uint64(e.sweepAt), key})
 		change(&t.sizes, keyValue{sizeKey(runs), key})
 		t.runs += times * runs
 	}
-	t.ahead += times * e.sets[setAhead].count
-	t.nameWords += times * e.sets[detailName].count
-	t.chains += times * e.sets[setResults].count
+	t.ahead += times * e.sets[setAhead].Len()
+	t.nameWords += times * e.sets[detailName].Len()
+	t.chains += times * e.sets[setResults].Len()
 }
 
 // changeEnds calls change with the ends of a partition, and keeps the table up
@@ -93,26 +93,15 @@ func (m *Machine) changeEnds(g *group, p op.PartitionID, change func(*ends)) {
 	m.ends.count(key, e, 1)
 }
 
-// recordEnd remembers that the jobs from first to last have ended now.
+// recordEnd remembers that the jobs from first to last have ended now. The
+// group keeps ends.
 func (m *Machine) recordEnd(g *group, p op.PartitionID, kind endSet, first, last op.Sequence, cause endCause) {
 	if !m.keepsCauses(g) {
 		cause = 0
 	}
-	m.freeNames(g, p, first, last)
-	for ; m.keepsEnds(g) && first <= last; first += runLengthMax {
+	for ; first <= last; first += runLengthMax {
 		m.makeRoomForEnd()
 		m.changeEnds(g, p, func(e *ends) { e.add(kind, endRun{first, min(last, first+runLengthMax-1), m.delayTime()}, cause) })
-	}
-}
-
-// recordDone is recordEnd for a job that is done. That is an exception only
-// below the watermark, or where that will be. The cursor was changed before.
-func (m *Machine) recordDone(g *group, p op.PartitionID, seq op.Sequence) {
-	if m.names.Jobs > 0 {
-		m.freeNames(g, p, seq, seq)
-	}
-	if e := g.ends(p); e != nil && seq <= max(e.watermark, e.rising) {
-		m.recordEnd(g, p, endDone, seq, seq, 0)
 	}
 }
 
@@ -122,35 +111,35 @@ func (m *Machine) makeRoomForEnd() {
 	if m.ends.runs < m.ends.limit {
 		return
 	}
-	g, p := m.partitionOfEnds(m.ends.sizes.first())
+	g, p := m.partitionOfEnds(m.ends.sizes.First())
 	m.changeEnds(g, p, func(e *ends) {
 		most := endSet(0)
 		for kind := range endKinds {
-			if e.sets[kind].count > e.sets[most].count {
+			if e.sets[kind].Len() > e.sets[most].Len() {
 				most = kind
 			}
 		}
-		e.forget(most, endRunOf(e.sets[most].first()))
+		e.forget(most, endRunOf(e.sets[most].First()))
 	})
 }
 
 func (m *Machine) partitionOfEnds(x keyValue) (*group, op.PartitionID) {
-	return m.groups.find(op.GroupID(x.value >> 16)), op.PartitionID(x.value)
+	return m.groups.find(op.GroupID(x.Value >> 16)), op.PartitionID(x.Value)
 }
 
 // sweepEnds drops a few ends whose time is over. It follows each op that had an
 // effect.
 func (m *Machine) sweepEnds() {
 	now := m.delayTime()
-	if m.ends.runs == 0 || m.ends.due.first().key > uint64(now) {
+	if m.ends.runs == 0 || m.ends.due.First().Key > uint64(now) {
 		return
 	}
-	g, p := m.partitionOfEnds(m.ends.due.first())
+	g, p := m.partitionOfEnds(m.ends.due.First())
 	keep, next := m.keepFinished(g), g.cursor(p).next
 	m.work.Visit(sweepRuns / pairsPerVisit)
 	m.changeEnds(g, p, func(e *ends) {
 		e.sweepAt = now // the other partitions take their turns
-		if e.rising != 0 && now >= e.risingFrom+keep {
+		if e.rising != 0 && now >= e.risingFrom.add(keep) {
 			e.watermark, e.rising = max(e.watermark, e.rising), 0
 		}
 		for range sweepRuns {
@@ -182,8 +171,8 @@ func (m *Machine) keepFinished(g *group) op.LogMillis {
 }
 
 // isKnown reports whether the end of a run is still to be told at a delay time.
-func (m *Machine) isKnown(e *ends, kind endSet, r endRun, keep, now op.LogMillis) bool {
-	return now < r.at+keep || kind == endDead && m.isLive(e.letter(r.last))
+func (m *Machine) isKnown(e *ends, kind endSet, r endRun, keep op.LogMillis, now delayTime) bool {
+	return now < r.at.add(keep) || kind == endDead && m.isLive(e.letter(r.last))
 }
 
 // isStored reports whether the record of a dead letter still exists.
@@ -207,7 +196,8 @@ func (m *Machine) isLive(l Letter) bool {
 
 // resetEnds forgets the ends of a cursor that a reset has moved. The jobs from
 // its next on will end again.
-func (m *Machine) resetEnds(g *group, p op.PartitionID, c *cursor) {
+func (m *Machine) resetEnds(g *group, p op.PartitionID) {
+	c := g.cursors.Find(p)
 	if e := g.ends(p); e != nil {
 		m.ends.count(endsKey(g, p), e, -1)
 		*e = ends{watermark: c.next - 1, cancelled: e.cancelled}
@@ -277,19 +267,6 @@ func (m *Machine) unsettledUntil(g *group, p op.PartitionID, first, last op.Sequ
 	return last
 }
 
-// recordDead remembers the end of a job that a DeadLetter has settled. a is
-// absent if the job was a dead letter already.
-func (m *Machine) recordDead(g *group, o *op.Op, a *Append, d death) {
-	if !a.Present {
-		m.recordEnd(g, o.Partition, endBuried, o.Sequence, o.Sequence, d.cause)
-	} else if m.keepsEnds(g) {
-		m.recordEnd(g, o.Partition, endDead, o.Sequence, o.Sequence, d.cause)
-		m.keepDeadName(g, JobPlace{o.Partition, o.Sequence}, d.name)
-		t, _ := m.topics.find(a.Topic)
-		g.ends(o.Partition).setLetter(o.Sequence, Letter{a.Topic, a.Partition, a.Sequence, t.serial})
-	}
-}
-
 // findOrigin returns the group and the run of the dead job whose letter a
 // Redrive or a Move takes. The group is nil if there is no such job.
 func (m *Machine) findOrigin(o *op.Op) (*group, endRun) {
@@ -318,11 +295,11 @@ func (m *Machine) recordRedriven(o *op.Op, res *Result) {
 	}
 	m.nameRetried(o, res)
 	m.changeEnds(g, from.Partition, func(e *ends) {
-		e.sets[endDead].remove(r.pair())
+		e.sets[endDead].Remove(r.pair())
 		e.add(endBuried, endRun{r.first, r.last, m.delayTime()}, e.cause(r.last))
 		e.forgetName(r.last)
 		if a.Topic == g.topic && a.Partition == from.Partition {
-			e.sets[detailSuccessor].add(keyValue{uint64(from.Sequence), uint64(a.Sequence)})
+			e.sets[detailSuccessor].Add(keyValue{uint64(from.Sequence), uint64(a.Sequence)})
 		}
 	})
 }

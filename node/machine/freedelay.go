@@ -4,7 +4,10 @@ package machine
 // count towards max_delayed, and no longer keep retention from removing their
 // records. A group that is made or reset later gets such a message at once.
 
-import "github.com/mortarmq/mortarmq/node/op"
+import (
+	"github.com/mortarmq/mortarmq/internal/container"
+	"github.com/mortarmq/mortarmq/node/op"
+)
 
 // delayReadersMax bounds the groups that are asked whether they still wait.
 const delayReadersMax = 8
@@ -29,7 +32,7 @@ func (m *Machine) freeDelay(g *group, p op.PartitionID, seq op.Sequence) {
 func (m *Machine) endDelay(key partitionKey, seq op.Sequence) {
 	if now := m.delayTime(); m.removeDelay(key, seq) && now > 0 {
 		past := m.delays.history.take(key)
-		past.add(Delayed{seq, now})
+		past.add(dueMessage{seq, now})
 		m.delays.history.put(key, past)
 	}
 }
@@ -38,14 +41,14 @@ func (m *Machine) endDelay(key partitionKey, seq op.Sequence) {
 // reports whether the message was still delayed.
 func (m *Machine) removeDelay(key partitionKey, seq op.Sequence) bool {
 	t := &m.delays
-	s := t.schedules[key]
+	s := t.pending[key]
 	due := s.dueTime(seq)
 	if due <= m.delayTime() { // Sweep moves those, at a time of its own
 		return false
 	}
 	m.checkpoint.savePartition(&m.topics, key, m.topics.partition(key))
-	t.fronts.remove(s.front(key))
-	s.remove(Delayed{seq, due})
+	t.fronts.Remove(s.front(key))
+	s.remove(dueMessage{seq, due})
 	t.count--
 	t.putBack(key, s)
 	return true
@@ -56,7 +59,7 @@ func (m *Machine) removeDelay(key partitionKey, seq op.Sequence) bool {
 // that has merely begun behind a message has not given it up.
 func (m *Machine) freeSettledDelays(key partitionKey) {
 	readers := m.topics.readers(key.topic)
-	if m.delays.schedules[key] == nil || len(readers) > delayReadersMax {
+	if m.delays.pending[key] == nil || len(readers) > delayReadersMax {
 		return
 	}
 	floor := m.topics.lastSeq(key.topic, key.partition)
@@ -75,35 +78,35 @@ func (m *Machine) freeSettledDelays(key partitionKey) {
 // millions, so only the sets that are ordered by sequence lose them now.
 func (m *Machine) freeDelaysTo(key partitionKey, to op.Sequence) {
 	t := &m.delays
-	s := t.schedules[key]
+	s := t.pending[key]
 	if s == nil || s.lowest().Sequence > to || m.settings.Version < op.VersionFifth {
 		return
 	}
 	m.checkpoint.savePartition(&m.topics, key, m.topics.partition(key))
-	t.fronts.remove(s.front(key))
+	t.fronts.Remove(s.front(key))
 
 	// Those that have just become due were not given up, and belong in the
 	// history.
 	left := DeferMax
 	t.moveToHistory(&m.topics, key, m.delayTime(), &left)
 
-	t.count -= s.bySeq.count
-	blocks := s.bySeq.cutTo(uint64(to))
-	t.count += s.bySeq.count
-	s.times.cutTo(uint64(to))
-	if s.bySeq.count > 0 && len(blocks) > 0 {
+	t.count -= s.bySeq.Len()
+	blocks := s.bySeq.CutTo(uint64(to))
+	t.count += s.bySeq.Len()
+	s.times.CutTo(uint64(to))
+	if s.bySeq.Len() > 0 && len(blocks) > 0 {
 		t.freed = append(t.freed, freedDelays{key, s, blocks})
 	}
 	t.putBack(key, s)
-	m.work.Visit(DeferMax - left + len(blocks)/blockMax)
+	m.work.Visit(DeferMax - left + len(blocks)/container.BlockMax)
 }
 
-// freedDelays are pairs that a schedule has lost from bySeq, and still has in
+// freedDelays are pairs that a dueSet has lost from bySeq, and still has in
 // byDue.
 type freedDelays struct {
-	key      partitionKey
-	schedule *schedule
-	blocks   []pairBlock
+	key    partitionKey
+	from   *dueSet
+	blocks []container.PairBlock
 }
 
 // sweepFreed removes freed due times from byDue. It subtracts its visits from
@@ -114,19 +117,19 @@ func (t *delayTable) sweepFreed(left *int) (more bool) {
 			return true
 		}
 		f := &t.freed[0]
-		s := f.schedule
-		if len(f.blocks) == 0 || t.schedules[f.key] != s {
+		s := f.from
+		if len(f.blocks) == 0 || t.pending[f.key] != s {
 			*f, t.freed = freedDelays{}, t.freed[1:]
 			*left--
 			continue
 		}
-		t.fronts.remove(s.front(f.key))
+		t.fronts.Remove(s.front(f.key))
 		b := &f.blocks[0]
-		for ; len(b.pairs) > 0 && *left > 0; b.pairs, *left = b.pairs[1:], *left-1 {
-			s.byDue.remove(keyValue{b.pairs[0].value, b.pairs[0].key})
+		for ; len(b.Pairs) > 0 && *left > 0; b.Pairs, *left = b.Pairs[1:], *left-1 {
+			s.byDue.Remove(keyValue{b.Pairs[0].Value, b.Pairs[0].Key})
 		}
-		if len(b.pairs) == 0 {
-			*b, f.blocks = pairBlock{}, f.blocks[1:]
+		if len(b.Pairs) == 0 {
+			*b, f.blocks = container.PairBlock{}, f.blocks[1:]
 		}
 		t.putBack(f.key, s)
 	}

@@ -21,15 +21,15 @@ func (m *Machine) unsettledJob(g *group, p op.PartitionID, seq op.Sequence, now 
 			j.State, j.Due, j.Cancelling = wire.JobRunning, d.Due, v.IsCancelled(g.id, d.Delivery)
 		case d.State == DeliveryDead:
 			j.State = wire.JobDead
-			j.Reason = m.causeOfDeath(g, m.ledger.at(m.ledger.find(&c, seq))).reason()
+			j.Reason = m.causeOfDeath(g, m.ledger.At(m.ledger.find(&c, seq))).reason()
 			j.Expired = j.Reason == wire.JobReasonLeaseExpired
 		case d.Due > now:
 			j.State, j.Due = wire.JobRetrying, d.Due
 		}
-	} else if due := m.delayOf(g, p, &c, seq); due > now+v.Downtime() && due != dueBlocked {
+	} else if due := m.delayOf(g, p, &c, seq); due > m.delayTimeAt(now) && due != dueBlocked {
 		j.State, j.Due = wire.JobDelayed, v.logTimeOf(due)
 	}
-	if j.State == wire.JobReady && (g.shared.byKey || g.names(p) != nil) && v.Blocked(g.id, p, seq) {
+	if j.State == wire.JobReady && (g.shared.byKey || !g.holds(p).isEmpty()) && v.Blocked(g.id, p, seq) {
 		j.State = wire.JobBlocked
 	}
 	return j
@@ -37,9 +37,9 @@ func (m *Machine) unsettledJob(g *group, p op.PartitionID, seq op.Sequence, now 
 
 // delayOf returns the delay time at which a job that was never delivered is
 // due for a group. It may be 0 if that has passed.
-func (m *Machine) delayOf(g *group, p op.PartitionID, c *cursor, seq op.Sequence) op.LogMillis {
+func (m *Machine) delayOf(g *group, p op.PartitionID, c *cursor, seq op.Sequence) delayTime {
 	if seq >= c.next {
-		return m.delays.schedules[partitionKey{g.topic, p}].dueTime(seq)
+		return m.delays.pending[partitionKey{g.topic, p}].dueTime(seq)
 	}
 	if c.deferred == nil {
 		return 0
@@ -51,14 +51,14 @@ func (m *Machine) delayOf(g *group, p op.PartitionID, c *cursor, seq op.Sequence
 func (m *Machine) makeDue(g *group, p op.PartitionID, seq op.Sequence) {
 	q := m.changeQueue(g, p)
 	if n := m.ledger.find(q.c, seq); n != 0 {
-		e := m.ledger.at(n)
+		e := m.ledger.At(n)
 		at := q.unlist(e)
-		e.due = m.retryTime()
+		e.waitUntil(m.retryTime())
 		q.list(e, at)
 		return
 	}
 	if seq < q.c.next {
-		m.rescheduleDeferred(g, p, Delayed{seq, max(m.delayTime(), 1)})
+		m.setDeferredDue(g, p, dueMessage{seq, max(m.delayTime(), 1)})
 	}
 	// Ahead of the cursor a job has only the due time that all groups share.
 	if seq >= q.c.next || len(m.topics.readers(g.topic)) == 1 {
@@ -69,8 +69,8 @@ func (m *Machine) makeDue(g *group, p op.PartitionID, seq op.Sequence) {
 // nextRunning is View.NextJob for the jobs in flight.
 func (m *Machine) nextRunning(g *group, p op.PartitionID, from JobPosition) JobPosition {
 	q := m.View().Queue(g.id, p)
-	x, _ := q.l.byReceive.ceiling(keyValue{uint64(from.Receive), uint64(from.Sequence)})
-	return JobPosition{op.ReceiveID(x.key), op.Sequence(x.value)}
+	x, _ := q.l.byReceive.Ceiling(keyValue{uint64(from.Receive), uint64(from.Sequence)})
+	return JobPosition{op.ReceiveID(x.Key), op.Sequence(x.Value)}
 }
 
 // nextUnsettled is View.NextJob for other unsettled jobs. It leaves out the
@@ -79,9 +79,8 @@ func (m *Machine) nextRunning(g *group, p op.PartitionID, from JobPosition) JobP
 func (m *Machine) nextUnsettled(g *group, p op.PartitionID, state wire.JobState, from op.Sequence, now op.LogMillis) op.Sequence {
 	v := m.View()
 	q := v.Queue(g.id, p)
-	c, delayNow := &q.c, now+v.Downtime()
-	delays := m.delays.schedules[partitionKey{g.topic, p}]
-	hasDue := func(s *pairSet, at op.LogMillis) bool { return s.count > 0 && s.first().key <= uint64(at) }
+	c, delayNow := &q.c, m.delayTimeAt(now)
+	delays := m.delays.pending[partitionKey{g.topic, p}]
 
 	var entries, deferred, ahead op.Sequence
 	switch state {
@@ -91,12 +90,12 @@ func (m *Machine) nextUnsettled(g *group, p op.PartitionID, state wire.JobState,
 		return m.nextEntry(g, p, c, from)
 	case wire.JobDelayed:
 		if c.deferred != nil {
-			deferred = orNone(c.deferred.schedule.atOrAbove(from))
+			deferred = orNone(c.deferred.dueSet.atOrAbove(from))
 		}
 		return lowest(deferred, orNone(delays.atOrAbove(max(from, c.next))))
 	case wire.JobBlocked:
-		// A successor may also lie ahead of the cursor.
-		ahead, _ = g.names(p).nextSuccessor(from)
+		// A job on hold may also lie ahead of the cursor.
+		ahead = g.holds(p).next(from)
 		ahead = lowest(ahead, m.nextDying(c, from)) // these are reported as blocked
 		if !g.shared.byKey {
 			return ahead
@@ -108,9 +107,14 @@ func (m *Machine) nextUnsettled(g *group, p op.PartitionID, state wire.JobState,
 		entries = m.nextEntry(g, p, c, from)
 	}
 	if c.deferred != nil && (state == wire.JobAny || state == wire.JobBlocked || hasDue(&c.deferred.byDue, delayNow)) {
-		deferred = orNone(c.deferred.schedule.atOrAbove(from))
+		deferred = orNone(c.deferred.dueSet.atOrAbove(from))
 	}
 	return lowest(lowest(entries, deferred), lowest(q.nextInRun(state, from), ahead))
+}
+
+// hasDue reports whether a set that is ordered by time has a job that is due.
+func hasDue[T delayTime | retryTime](s *pairSet, now T) bool {
+	return s.Len() > 0 && T(s.First().Key) <= now
 }
 
 // nextInRun is nextUnsettled for the jobs in runs.
@@ -129,8 +133,8 @@ func (q *QueueView) nextInRun(state wire.JobState, from op.Sequence) op.Sequence
 	return max(from, r.first)
 }
 
-// orNone returns the sequence of what schedule.atOrAbove has found, or 0.
-func orNone(d Delayed) op.Sequence {
+// orNone returns the sequence of what dueSet.atOrAbove has found, or 0.
+func orNone(d dueMessage) op.Sequence {
 	if d.Sequence == math.MaxUint64 {
 		return 0
 	}
@@ -140,11 +144,11 @@ func orNone(d Delayed) op.Sequence {
 // nextEntry returns the lowest job from a sequence on that has an entry, or 0.
 func (m *Machine) nextEntry(g *group, p op.PartitionID, c *cursor, from op.Sequence) op.Sequence {
 	switch {
-	case c.tail == 0 || m.ledger.at(c.tail).seq < from:
+	case c.tail == 0 || m.ledger.At(c.tail).seq < from:
 		return 0
 	case c.deferred != nil && c.deferred.hasEntriesFrom(from):
-		x, _ := c.deferred.entries.ceiling(keyValue{key: uint64(from)})
-		return op.Sequence(x.key)
+		x, _ := c.deferred.entries.Ceiling(keyValue{Key: uint64(from)})
+		return op.Sequence(x.Key)
 	}
 	d, _ := m.View().NextDelivery(g.id, p, from-1)
 	return d.Sequence
@@ -157,12 +161,12 @@ const dyingVisitsMax = 256
 // dead letter, or 0.
 func (m *Machine) nextDying(c *cursor, from op.Sequence) (next op.Sequence) {
 	if c.dead.count > dyingVisitsMax {
-		e := m.ledger.at(c.head)
+		e := m.ledger.At(c.head)
 		return m.nextEntry(m.groups.find(e.group), e.partition, c, from)
 	}
 	m.work.Visit(int(c.dead.count) / entriesPerVisit)
-	for n := c.dead.head; n != 0; n = m.ledger.at(n).nextDead {
-		if seq := m.ledger.at(n).seq; seq >= from {
+	for n := c.dead.head; n != 0; n = m.ledger.At(n).nextDead {
+		if seq := m.ledger.At(n).seq; seq >= from {
 			next = lowest(next, seq)
 		}
 	}

@@ -3,6 +3,7 @@ package machine
 import (
 	"strconv"
 
+	"github.com/mortarmq/mortarmq/internal/container"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/work"
 	"github.com/mortarmq/mortarmq/wire"
@@ -11,6 +12,15 @@ import (
 // HoldMillis is how long, in log time after EpochStart, a group that had
 // members waits for them before partitions are assigned.
 const HoldMillis = 1000
+
+// Nearly all of the state is in ordered sets, so they have short names.
+type (
+	pairSet  = container.PairSet
+	keyValue = container.Pair
+)
+
+// noPartition is above every partition.
+const noPartition op.PartitionID = container.NoIndex
 
 // Machine is the replicated state. Only Apply changes it, and the loading of a
 // checkpoint before the first Apply.
@@ -63,8 +73,8 @@ func (m *Machine) Reset() {
 	m.topics.purgedAhead = make(map[partitionKey]*deadLetterRanges)
 	m.groups.byID = make([]*group, 1)
 	m.groups.byName = make(map[string]op.GroupID)
-	m.delays.schedules = make(map[partitionKey]*schedule)
-	m.delays.history = dueHistory{schedules: make(map[partitionKey]*pastSchedule), limit: dueHistoryMax}
+	m.delays.pending = make(map[partitionKey]*dueSet)
+	m.delays.history = dueHistory{past: make(map[partitionKey]*pastDueSet), limit: dueHistoryMax}
 	m.dedup.index = make(map[producerKey]uint32)
 	m.dedup.shares = make(map[uint32]uint64)
 	m.dedup.checkpoint, m.ledger.checkpoint = &m.checkpoint, &m.checkpoint

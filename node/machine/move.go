@@ -20,7 +20,7 @@ func (m *Machine) move(o *op.Op, res *Result) {
 	}
 	was := g.cursor(o.Partition)
 	n := m.ledger.find(&was, o.Sequence)
-	inFlight := n != 0 && m.ledger.at(n).state == DeliveryOut
+	inFlight := n != 0 && m.ledger.At(n).state == DeliveryOut
 	j, exists := m.View().Job(g.id, o.Partition, o.Sequence, m.logTime)
 	settled := !exists || j.State.Ended() && n == 0
 	overtakes := o.Sequence > was.next
@@ -36,7 +36,7 @@ func (m *Machine) move(o *op.Op, res *Result) {
 	}
 
 	m.settleAnywhere(g, o.Partition, o.Sequence).delivered++
-	m.recordDone(g, o.Partition, o.Sequence)
+	m.endJobs(g, o.Partition, endDone, o.Sequence, o.Sequence, 0)
 	m.appendRecord(m.partitionForAppend(t, 0, to), o, to, res)
 	res.LeaderEpoch = m.epoch
 	m.recordRedriven(o, res)

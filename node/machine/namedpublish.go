@@ -52,11 +52,11 @@ func (m *Machine) claimName(t *topic, o *op.Op, w uint32, res *Result) bool {
 	}
 
 	m.changeNames(g, o.Partition, func(n *names) {
-		n.index(seq, o.Name, 0, (*pairSet).add, 1)
+		n.index(seq, o.Name, 0, (*pairSet).Add, 1)
 		// Whatever job is left is the predecessor, also one that was given back
 		// unseen or is spared.
 		if before := jobs.newest(); before.Sequence != 0 {
-			n.sets[setSuccessors].add(keyValue{uint64(seq), uint64(before.Partition)})
+			g.holds(o.Partition).add(holdForName, seq, uint64(before.Partition))
 		}
 	})
 	if g.shared.inLines > 0 {

@@ -13,9 +13,9 @@ import (
 	"github.com/mortarmq/mortarmq/wire"
 )
 
-// behindLine takes the place of a partition in setSuccessors if a job is in a
+// behindLine takes the place of a partition in setOnHold if a job is in a
 // line or waits for one. The job that it waits for changes.
-const behindLine op.PartitionID = math.MaxUint16
+const behindLine uint64 = math.MaxUint16
 
 // nameToRetry returns in buf the name of the dead job that an op puts into a
 // topic, if that is the job's own. keeps says whether the new job gets it.
@@ -51,8 +51,8 @@ func (m *Machine) nameRetried(o *op.Op, res *Result) {
 	g := m.groups.find(o.Origin.Group)
 	_, lastTicket := m.lineOf(g, name)
 	m.changeNames(g, a.Partition, func(n *names) {
-		n.index(a.Sequence, name, lastTicket+1, (*pairSet).add, 1)
-		n.sets[setSuccessors].add(keyValue{uint64(a.Sequence), uint64(behindLine)})
+		n.index(a.Sequence, name, lastTicket+1, (*pairSet).Add, 1)
+		g.holds(a.Partition).add(holdForName, a.Sequence, behindLine)
 	})
 	m.takeTurns(g, name)
 }
@@ -64,9 +64,9 @@ func (n *names) line(name []byte, hash uint64) iter.Seq[op.Sequence] {
 			return
 		}
 		var buf nameBuffer
-		for x := range n.sets[setLines].from(hash) {
-			seq := op.Sequence(x.value)
-			if x.key != hash || bytes.Equal(n.nameOf(seq, &buf), name) && !yield(seq) {
+		for x := range n.sets[setLines].From(hash) {
+			seq := op.Sequence(x.Value)
+			if x.Key != hash || bytes.Equal(n.nameOf(seq, &buf), name) && !yield(seq) {
 				return
 			}
 		}
@@ -85,8 +85,8 @@ func (m *Machine) lineOf(g *group, name []byte) (first JobPlace, lastTicket uint
 		if n == nil {
 			continue
 		}
-		if x, ok := n.sets[setLines].below(keyValue{hash, math.MaxUint64}); ok && x.key == hash {
-			lastTicket = max(lastTicket, n.ticket(op.Sequence(x.value)))
+		if x, ok := n.sets[setLines].Below(keyValue{hash, math.MaxUint64}); ok && x.Key == hash {
+			lastTicket = max(lastTicket, n.ticket(op.Sequence(x.Value)))
 		}
 		for seq := range n.line(name, hash) {
 			if ticket := n.ticket(seq); ticket < firstTicket {
@@ -109,7 +109,7 @@ type contender struct {
 // fixed order between them could oppose that of their key, and stop both.
 func (m *Machine) contenders(g *group, name []byte) [2]contender {
 	hasEntry := func(job JobPlace) bool {
-		return job.Sequence != 0 && m.ledger.find(g.cursors.find(job.Partition), job.Sequence) != 0
+		return job.Sequence != 0 && m.ledger.find(g.cursors.Find(job.Partition), job.Sequence) != 0
 	}
 	jobs := m.jobsNamed(g, name)
 	retried, _ := m.lineOf(g, name)
@@ -119,23 +119,23 @@ func (m *Machine) contenders(g *group, name []byte) [2]contender {
 	return [2]contender{{jobs.Unstarted, hasEntry(retried)}, {retried, hasEntry(jobs.Unstarted)}}
 }
 
-// takeTurns blocks and releases the jobs of a name, after one of them was
+// takeTurns holds and releases the jobs of a name, after one of them was
 // added, has started or has ended. No subqueue is open.
 func (m *Machine) takeTurns(g *group, name []byte) {
 	for _, job := range m.contenders(g, name) {
 		switch {
-		case job.Sequence == 0 || job.waits == g.names(job.Partition).isSuccessor(job.Sequence):
+		case job.Sequence == 0 || job.waits == g.holds(job.Partition).hasFor(holdForName, job.Sequence):
 		case job.waits:
-			m.changeQueue(g, job.Partition).block(job.Sequence)
+			m.changeQueue(g, job.Partition).hold(holdForName, job.Sequence, behindLine)
 		default:
-			m.changeQueue(g, job.Partition).release(job.Sequence)
+			m.changeQueue(g, job.Partition).release(holdForName, job.Sequence)
 		}
 	}
 }
 
-// holdName follows the first lease of a job. Without a line, all other jobs of
+// takeName follows the first lease of a job. Without a line, all other jobs of
 // its name wait already.
-func (m *Machine) holdName(g *group, job JobPlace) {
+func (m *Machine) takeName(g *group, job JobPlace) {
 	if g.shared.inLines == 0 {
 		return
 	}

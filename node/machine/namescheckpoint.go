@@ -18,11 +18,10 @@ const (
 	tagNamesEnd      = tagNameSets + byte(nameSets)
 )
 
-// eachSet calls set for each set of the names of a partition. n may be nil.
-func (n *names) eachSet(p op.PartitionID, set func(tag byte, p op.PartitionID, s *pairSet)) {
-	if n != nil {
-		for i := range nameSets {
-			set(tagNameSets+byte(i), p, &n.sets[i])
+func (g *group) encodeNames(p op.PartitionID, w *tableWriter) {
+	if n := g.names(p); n != nil {
+		for set := range nameSets {
+			w.addSet(tagNameSets+byte(set), p, &n.sets[set])
 		}
 	}
 }
@@ -37,13 +36,13 @@ func (l *loader) names(tag byte, r *reader) (err error) {
 	l.m.changeNames(g, p, func(n *names) {
 		for len(r.b) > 0 && !r.bad {
 			x := keyValue{r.u64(), r.u64()}
-			if n.sets[set].has(x) {
+			if n.sets[set].Has(x) {
 				err = damaged("a name is twice in partition %d of group %d", p, id)
 				return
 			}
-			n.sets[set].add(x)
+			n.sets[set].Add(x)
 			if set == setTexts {
-				n.bytes += wordSize - bits.TrailingZeros64(x.value)/8
+				n.bytes += wordSize - bits.TrailingZeros64(x.Value)/8
 			}
 		}
 	})
@@ -80,7 +79,7 @@ func (m *Machine) checkNames() error {
 func (m *Machine) checkNamesOf(g *group, p op.PartitionID, n *names) string {
 	var buf nameBuffer
 	var found NameCounts
-	successors := 0
+	onHold := 0
 	for seq := n.next(1); seq != 0; seq = n.next(seq + 1) {
 		name, job := n.nameOf(seq, &buf), JobPlace{p, seq}
 		found.Jobs++
@@ -89,44 +88,28 @@ func (m *Machine) checkNamesOf(g *group, p op.PartitionID, n *names) string {
 			return fmt.Sprintf("job %d has a name, and has ended or does not exist", seq)
 		}
 		jobs := m.jobsNamed(g, name)
-		retried := n.ticket(seq) != 0 && n.sets[setLines].has(keyValue{hashName(name), uint64(seq)})
+		retried := n.ticket(seq) != 0 && n.sets[setLines].Has(keyValue{hashName(name), uint64(seq)})
 		if retried == (job == jobs.Started || job == jobs.Unstarted) {
 			return fmt.Sprintf("job %d is not found by its name, which has %+v", seq, jobs)
 		}
 		contenders := m.contenders(g, name)
 		mayStart := slices.Contains(contenders[:], contender{job, false})
-		if mayStart == n.isSuccessor(seq) {
+		if mayStart == g.holds(p).hasFor(holdForName, seq) {
 			return fmt.Sprintf("job %d waits needlessly or does not wait, beside %+v", seq, contenders)
 		}
 		if mayStart {
 			continue
 		}
-		successors++
-		_, behind := n.nextSuccessor(seq)
+		onHold++
+		_, behind := g.holds(p).nextFor(holdForName, seq)
 		_, started := m.View().Delivery(g.id, p, seq)
-		follows := jobs.Started.Sequence != 0 && behind == jobs.Started.Partition && m.isPastDelay(g, jobs.Started)
+		follows := jobs.Started.Sequence != 0 && behind == uint64(jobs.Started.Partition) && m.isPastDelay(g, jobs.Started)
 		if started || !follows && behind != behindLine {
-			return fmt.Sprintf("successor %d has started, or waits for no job", seq)
+			return fmt.Sprintf("job %d is on hold, and has started or waits for no job", seq)
 		}
 	}
-	if found != (NameCounts{n.jobs(), n.bytes}) || n.sets[setTickets].count != n.sets[setLines].count || successors != n.sets[setSuccessors].count {
+	if found != (NameCounts{n.jobs(), n.bytes}) || n.sets[setTickets].Len() != n.sets[setLines].Len() || onHold != n.sets[setOnHold].Len() {
 		return "the sets of names do not fit together"
-	}
-	return ""
-}
-
-// checkAside finds a job that is set aside, and that nothing would release.
-func (m *Machine) checkAside(g *group) string {
-	for p := g.cursors.next(0); p != noPartition && !g.shared.parks; p = g.cursors.next(p + 1) {
-		d := g.cursors.find(p).deferred
-		if d == nil {
-			continue
-		}
-		for x := range d.byDue.from(uint64(dueBlocked)) {
-			if !g.names(p).isSuccessor(op.Sequence(x.value)) {
-				return fmt.Sprintf("job %d of partition %d is set aside, and is no successor", x.value, p)
-			}
-		}
 	}
 	return ""
 }

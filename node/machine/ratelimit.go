@@ -67,8 +67,8 @@ func (l *limiter) find(key keyID) (x meter) {
 		return x
 	}
 	get := func(s *pairSet, key uint64) uint64 {
-		if p, ok := s.ceiling(keyValue{key: key}); ok && p.key == key {
-			return p.value
+		if p, ok := s.Ceiling(keyValue{Key: key}); ok && p.Key == key {
+			return p.Value
 		}
 		return 0
 	}
@@ -101,7 +101,7 @@ func (l *limiter) tat(r rate, x meter) uint64 {
 
 // room returns how many jobs of a key may start now. If none may, next is when
 // one does.
-func (l *limiter) room(r rate, key keyID, now op.LogMillis) (n int, next op.LogMillis) {
+func (l *limiter) room(r rate, key keyID, now retryTime) (n int, next retryTime) {
 	if !r.limits() {
 		return unlimited, 0
 	}
@@ -110,11 +110,11 @@ func (l *limiter) room(r rate, key keyID, now op.LogMillis) (n int, next op.LogM
 	if ahead+r.interval <= allowed {
 		return int((allowed - ahead) / r.interval), 0
 	}
-	return 0, now + op.LogMillis((ahead+r.interval-allowed+nanosPerMilli-1)/nanosPerMilli)
+	return 0, now + retryTime((ahead+r.interval-allowed+nanosPerMilli-1)/nanosPerMilli)
 }
 
 // charge counts a start. deal is 0 in format 5.
-func (l *limiter) charge(r rate, key keyID, now op.LogMillis, deal op.DeliveryID) {
+func (l *limiter) charge(r rate, key keyID, now retryTime, deal op.DeliveryID) {
 	nanos, before := uint64(now)*nanosPerMilli, l.find(key)
 	after := meter{tat: max(l.tat(r, before), nanos) + r.interval}
 	if deal != 0 {
@@ -124,8 +124,8 @@ func (l *limiter) charge(r rate, key keyID, now op.LogMillis, deal op.DeliveryID
 
 	// Two go for each that comes, so the limiter shrinks with its use.
 	for range 2 {
-		if oldest := l.byTAT.first(); oldest.key <= nanos {
-			l.retire(r, keyID(oldest.value), nanos)
+		if oldest := l.byTAT.First(); oldest.Key <= nanos {
+			l.retire(r, keyID(oldest.Value), nanos)
 		}
 	}
 }
@@ -146,11 +146,11 @@ func (l *limiter) replace(key keyID, before, after meter) {
 		switch {
 		case from == to:
 		case from == 0:
-			s.add(keyValue{key, to})
+			s.Add(keyValue{key, to})
 		case to == 0:
-			s.remove(keyValue{key, from})
+			s.Remove(keyValue{key, from})
 		default:
-			s.replace(keyValue{key, from}, keyValue{key, to})
+			s.Replace(keyValue{key, from}, keyValue{key, to})
 		}
 	}
 	set(&l.byKey, uint64(key), before.tat, after.tat)
@@ -165,13 +165,13 @@ func (l *limiter) len() int {
 	if l == nil {
 		return 0
 	}
-	return l.byKey.count + (l.details.count+1)/2
+	return l.byKey.Len() + (l.details.Len()+1)/2
 }
 
 // rateRoom is limiter.room for one of a group's limiters, in log time.
 func (m *Machine) rateRoom(g *group, which int, r rate, key keyID, now op.LogMillis) (n int, next op.LogMillis) {
-	n, next = g.shared.limiters[which].room(r, key, m.retryTimeAt(now))
-	return n, m.logTimeOfRetry(next)
+	n, at := g.shared.limiters[which].room(r, key, m.retryTimeAt(now))
+	return n, m.logTimeOfRetry(at)
 }
 
 // countStart counts a start in one of a group's limiters.

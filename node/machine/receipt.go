@@ -18,11 +18,11 @@ const (
 // findReceipt returns the number of the entry whose last delivery the op names,
 // 0 if it refuses.
 func (m *Machine) findReceipt(g *group, o *op.Op, res *Result) uint32 {
-	n := m.ledger.find(g.cursors.find(o.Partition), o.Sequence)
+	n := m.ledger.find(g.cursors.Find(o.Partition), o.Sequence)
 	switch {
-	case n == 0 || o.Delivery > m.ledger.at(n).delivery:
+	case n == 0 || o.Delivery > m.ledger.At(n).delivery:
 		res.refuse(wire.CodeUnknownDelivery, textReceiptSettled)
-	case o.Delivery < m.ledger.at(n).delivery:
+	case o.Delivery < m.ledger.At(n).delivery:
 		res.refuse(wire.CodeStaleOwner, textReceiptStale)
 	default:
 		return n
@@ -37,7 +37,7 @@ func (m *Machine) nackShared(g *group, o *op.Op, res *Result) {
 	if n == 0 {
 		return
 	}
-	e := m.ledger.at(n)
+	e := m.ledger.At(n)
 	if o.Reason == op.NackReject {
 		m.changeQueue(g, o.Partition).reject(n, o.Text)
 		res.Dead = true
@@ -65,8 +65,7 @@ func (m *Machine) nackShared(g *group, o *op.Op, res *Result) {
 		m.countFailure(g, n, delay)
 		e.marks &^= markSuspect // the worker survived this message
 	} else {
-		e.state = DeliveryWaiting
-		e.due = m.retryTime() + delay
+		e.waitUntil(m.retryTime().add(delay))
 	}
 	if o.Reason >= op.NackUnseen && e.attempts > e.failures {
 		e.attempts--
@@ -76,12 +75,12 @@ func (m *Machine) nackShared(g *group, o *op.Op, res *Result) {
 	if o.Reason >= op.NackUnseen {
 		q.uncountStart(at.tag.key, e.delivery)
 	}
-	res.Due, res.Dead = m.logTimeOfRetry(e.due), e.state == DeliveryDead
+	res.Due, res.Dead = m.logTimeOfRetry(e.retryAt()), e.state == DeliveryDead
 }
 
 // reject makes an entry wait for its dead letter, even if attempts are left.
 func (q queue) reject(n uint32, text []byte) {
-	e := q.m.ledger.at(n)
+	e := q.m.ledger.At(n)
 	if e.state == DeliveryDead {
 		return
 	}
@@ -101,8 +100,8 @@ func (m *Machine) expireShared(g *group, o *op.Op, res *Result) {
 	if n == 0 {
 		return
 	}
-	e := m.ledger.at(n)
-	early := e.due > m.leaseTime()
+	e := m.ledger.At(n)
+	early := e.deadline() > m.leaseTime()
 	if e.state != DeliveryOut || early {
 		res.refuse(wire.CodeUnknownDelivery, "the lease has not run out")
 		return
@@ -113,14 +112,14 @@ func (m *Machine) expireShared(g *group, o *op.Op, res *Result) {
 	// first, before their turn.
 	res.Spared = e.marks&markSpared != 0 || q.sparesRun(at) && at.subqueue.deliveredBefore(e.seq) != 0
 	if res.Spared {
-		e.state, e.due = DeliveryWaiting, m.retryTime()
+		e.waitUntil(m.retryTime())
 		e.marks |= markExpired | markSpared
 	} else {
 		m.countFailure(g, n, m.backoff(g, e))
 		e.marks |= markExpired | markSuspect
 	}
 	q.listFailed(e, at)
-	res.Due, res.Dead = m.logTimeOfRetry(e.due), e.state == DeliveryDead
+	res.Due, res.Dead = m.logTimeOfRetry(e.retryAt()), e.state == DeliveryDead
 }
 
 // extend sets the deadline of a delivery. Result.Due is the new one.
@@ -134,7 +133,7 @@ func (m *Machine) extend(o *op.Op, res *Result) {
 	if n == 0 {
 		return
 	}
-	e := m.ledger.at(n)
+	e := m.ledger.At(n)
 	if e.state != DeliveryOut && !e.hasExpired() {
 		res.refuse(wire.CodeUnknownDelivery, textReceiptEnded)
 		return
@@ -146,5 +145,5 @@ func (m *Machine) extend(o *op.Op, res *Result) {
 	}
 	q.setDeadline(e, o.DelayMillis)
 	e.uncountFailure()
-	res.Due = m.logTimeOfDeadline(e.due)
+	res.Due = m.logTimeOfDeadline(e.deadline())
 }

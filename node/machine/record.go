@@ -177,7 +177,7 @@ func (t *dedupTable) appendWindow(b []byte, w *dedupWindow) []byte {
 	b = putU16(b, 0)
 	n := uint16(1)
 	for c := w.head; c != 0; {
-		ch := t.chunks.at(c)
+		ch := t.chunks.At(c)
 		for _, r := range ch.runs[ch.head:ch.end] {
 			b = appendRun(b, r)
 			n++
@@ -213,7 +213,7 @@ func (l *ledger) appendEntry(b []byte, e *ledgerEntry) []byte {
 	}
 	b = putU16(putU16(b, uint16(e.group)), uint16(e.partition))
 	b = putU64(putU64(b, uint64(e.seq)), uint64(e.delivery))
-	b = putU64(putU64(b, e.holder), uint64(e.due))
+	b = putU64(putU64(b, e.holder), e.due)
 	b = append(putU16(putU16(b, e.attempts), e.failures), byte(e.state)|e.marks)
 	if text := l.texts.of(e); len(text) > wire.MaxNackText {
 		b[tagAt] = tagLedgerEntryLongText

@@ -20,17 +20,17 @@ const tagTimes byte = 72
 const retimeTolerance = 1000
 
 // timeOf returns the element of times for a message, if it has one.
-func (s *schedule) timeOf(seq op.Sequence) (keyValue, bool) {
-	p, ok := s.times.ceiling(keyValue{key: uint64(seq)})
-	return p, ok && p.key == uint64(seq)
+func (s *dueSet) timeOf(seq op.Sequence) (keyValue, bool) {
+	p, ok := s.times.Ceiling(keyValue{Key: uint64(seq)})
+	return p, ok && p.Key == uint64(seq)
 }
 
 // dueAt returns the due time of a message that is appended with a time, and the
 // given due time by its delay. It shares that of its predecessor with the same
 // time, or rounding could let it overtake.
-func (s *schedule) dueAt(seq op.Sequence, at uint64, byDelay, now op.LogMillis) op.LogMillis {
+func (s *dueSet) dueAt(seq op.Sequence, at uint64, byDelay, now delayTime) delayTime {
 	if before := s.dueTime(seq - 1); before > now && before > byDelay && before-byDelay <= retimeTolerance {
-		if p, ok := s.timeOf(seq - 1); ok && p.value == at {
+		if p, ok := s.timeOf(seq - 1); ok && p.Value == at {
 			return before
 		}
 	}
@@ -40,45 +40,45 @@ func (s *schedule) dueAt(seq op.Sequence, at uint64, byDelay, now op.LogMillis) 
 // retime applies a Retime. A message that is due stays so.
 func (m *Machine) retime(o *op.Op) {
 	key, now := partitionKey{o.Topic, o.Partition}, m.delayTime()
-	s := m.delays.schedules[key]
+	s := m.delays.pending[key]
 	if s == nil {
 		return
 	}
 	m.checkpoint.savePartition(&m.topics, key, m.topics.partition(key))
-	m.delays.fronts.remove(s.front(key))
+	m.delays.fronts.Remove(s.front(key))
 	readers := m.topics.readers(o.Topic)
 	for seq := o.Sequence; ; seq++ {
-		p, ok := s.times.ceiling(keyValue{key: uint64(seq)})
-		if seq = op.Sequence(p.key); !ok || seq > o.Cut {
+		p, ok := s.times.Ceiling(keyValue{Key: uint64(seq)})
+		if seq = op.Sequence(p.Key); !ok || seq > o.Cut {
 			break
 		}
-		before, due := s.dueTime(seq), now+op.LogMillis(p.value-min(p.value, o.At))+1
+		before, due := s.dueTime(seq), now.add(op.LogMillis(p.Value-min(p.Value, o.At))+1)
 		if before <= now {
 			continue
 		}
-		s.remove(Delayed{seq, before})
-		s.add(Delayed{seq, due})
-		s.times.add(p)
+		s.remove(dueMessage{seq, before})
+		s.add(dueMessage{seq, due})
+		s.times.Add(p)
 		for _, id := range readers {
-			if g := m.groups.byID[id]; g.hasDeferred(o.Partition, Delayed{seq, before}) {
-				m.rescheduleDeferred(g, o.Partition, Delayed{seq, due})
+			if g := m.groups.byID[id]; g.hasDeferred(o.Partition, dueMessage{seq, before}) {
+				m.setDeferredDue(g, o.Partition, dueMessage{seq, due})
 			}
 		}
 		m.work.Visit(1 + len(readers))
 	}
-	m.delays.fronts.add(s.front(key))
+	m.delays.fronts.Add(s.front(key))
 }
 
 // hasDeferred reports whether the group has deferred a message to this time.
-func (g *group) hasDeferred(p op.PartitionID, d Delayed) bool {
-	c := g.cursors.find(p)
+func (g *group) hasDeferred(p op.PartitionID, d dueMessage) bool {
+	c := g.cursors.Find(p)
 	return c != nil && c.deferred != nil && c.deferred.dueTime(d.Sequence) == d.Due
 }
 
-// rescheduleDeferred gives a delayed message of a group another due time.
-func (m *Machine) rescheduleDeferred(g *group, p op.PartitionID, d Delayed) {
+// setDeferredDue gives a delayed message of a group another due time.
+func (m *Machine) setDeferredDue(g *group, p op.PartitionID, d dueMessage) {
 	if g.shared == nil {
-		m.changeCursor(g, p).deferred.reschedule(d.Sequence, d.Due)
+		m.changeCursor(g, p).deferred.setDue(d.Sequence, d.Due)
 		return
 	}
 	q := m.changeQueue(g, p)
@@ -96,20 +96,20 @@ func (m *Machine) rescheduleDeferred(g *group, p op.PartitionID, d Delayed) {
 // ops is noticed.
 func (v View) Retimes(now op.LogMillis, wall uint64) iter.Seq[op.Op] {
 	return func(yield func(op.Op) bool) {
-		for front := range v.m.delays.fronts.from(0) {
+		for front := range v.m.delays.fronts.From(0) {
 			key := partitionOf(front)
-			s := v.m.delays.schedules[key]
-			if s.times.count == 0 {
+			s := v.m.delays.pending[key]
+			if s.times.Len() == 0 {
 				continue
 			}
-			last := s.times.blocks[len(s.times.blocks)-1].last()
-			if off := int64(s.dueTime(op.Sequence(last.key))-now) - int64(last.value-wall); max(off, -off) <= retimeTolerance {
+			last := s.times.Blocks()[len(s.times.Blocks())-1].Last()
+			if off := int64(s.dueTime(op.Sequence(last.Key))-delayTime(now)) - int64(last.Value-wall); max(off, -off) <= retimeTolerance {
 				continue
 			}
 			size := max(1, DeferMax/(1+len(v.m.topics.readers(key.topic))))
-			for _, block := range s.times.blocks {
-				for rest := block.pairs; len(rest) > 0; rest = rest[min(size, len(rest)):] {
-					first, last := op.Sequence(rest[0].key), op.Sequence(rest[min(size, len(rest))-1].key)
+			for _, block := range s.times.Blocks() {
+				for rest := block.Pairs; len(rest) > 0; rest = rest[min(size, len(rest)):] {
+					first, last := op.Sequence(rest[0].Key), op.Sequence(rest[min(size, len(rest))-1].Key)
 					if !yield(op.Op{Kind: op.KindRetime, Topic: key.topic, Partition: key.partition, Sequence: first, Cut: last, At: wall}) {
 						return
 					}
@@ -121,13 +121,13 @@ func (v View) Retimes(now op.LogMillis, wall uint64) iter.Seq[op.Op] {
 
 // digestTimes appends the times of the messages that are due after now. s may
 // be nil.
-func (s *schedule) digestTimes(b []byte, now op.LogMillis) []byte {
+func (s *dueSet) digestTimes(b []byte, now delayTime) []byte {
 	if s == nil {
 		return b
 	}
-	for p := range s.times.from(0) {
-		if s.dueTime(op.Sequence(p.key)) > now {
-			b = putU64(putU64(b, p.key), p.value)
+	for p := range s.times.From(0) {
+		if s.dueTime(op.Sequence(p.Key)) > now {
+			b = putU64(putU64(b, p.Key), p.Value)
 		}
 	}
 	return b
@@ -151,10 +151,10 @@ func (l *loader) times(r *reader) {
 // finishTimes keeps the times of the messages that are not due yet.
 func (l *loader) finishTimes() {
 	for _, x := range l.loadedTimes {
-		s := l.m.delays.schedules[x.key]
+		s := l.m.delays.pending[x.key]
 		for _, p := range x.pairs {
-			if s.dueTime(op.Sequence(p.key)) != 0 && !s.times.has(p) {
-				s.times.add(p)
+			if s.dueTime(op.Sequence(p.Key)) != 0 && !s.times.Has(p) {
+				s.times.Add(p)
 			}
 		}
 	}

@@ -20,7 +20,7 @@ func (m *Machine) ack(o *op.Op, res *Result) {
 	c := m.changeCursor(g, o.Partition)
 	c.delivered++
 	m.removeEntry(g, c, n)
-	m.recordDone(g, o.Partition, o.Sequence)
+	m.endJobs(g, o.Partition, endDone, o.Sequence, o.Sequence, 0)
 	if o.HasResult && m.keepsEnds(g) {
 		m.appendResult(g, o, res)
 	}
@@ -38,16 +38,16 @@ func (m *Machine) nack(o *op.Op, res *Result) {
 	if n == 0 {
 		return
 	}
-	e := m.ledger.at(n)
+	e := m.ledger.At(n)
 	delay := min(op.LogMillis(o.DelayMillis), DelayMillisMax)
 	if o.Reason == op.NackRelease {
 		m.checkpoint.saveEntry(e)
-		e.state, e.due = DeliveryWaiting, m.retryTime()
+		e.waitUntil(m.retryTime())
 		if o.Flags&op.FlagDelay != 0 {
-			e.due += delay
+			e.waitUntil(m.retryTime().add(delay))
 		}
 		m.ledger.texts.offer(g, e, o.Text)
-		res.Due = m.logTimeOfRetry(e.due)
+		res.Due = m.logTimeOfRetry(e.retryAt())
 		return
 	}
 	if o.Flags&op.FlagDelay == 0 {
@@ -55,7 +55,7 @@ func (m *Machine) nack(o *op.Op, res *Result) {
 	}
 	m.countFailure(g, n, delay)
 	m.ledger.texts.offer(g, e, o.Text)
-	res.Due, res.Dead = m.logTimeOfRetry(e.due), e.state == DeliveryDead
+	res.Due, res.Dead = m.logTimeOfRetry(e.retryAt()), e.state == DeliveryDead
 }
 
 // expire counts a failed attempt for a message whose lease ran out.
@@ -69,9 +69,9 @@ func (m *Machine) expire(o *op.Op, res *Result) {
 	if n == 0 {
 		return
 	}
-	e := m.ledger.at(n)
+	e := m.ledger.At(n)
 	m.countFailure(g, n, m.backoff(g, e))
-	res.Due, res.Dead = m.logTimeOfRetry(e.due), e.state == DeliveryDead
+	res.Due, res.Dead = m.logTimeOfRetry(e.retryAt()), e.state == DeliveryDead
 }
 
 const textSettled = "the message was settled or delivered again"
@@ -87,12 +87,12 @@ func (m *Machine) findDelivery(o *op.Op, res *Result) (*group, uint32) {
 	if g == nil {
 		return nil, 0
 	}
-	n := m.ledger.find(g.cursors.find(o.Partition), o.Sequence)
+	n := m.ledger.find(g.cursors.Find(o.Partition), o.Sequence)
 	if n == 0 {
 		res.refuse(wire.CodeUnknownDelivery, textSettled)
 		return nil, 0
 	}
-	e := m.ledger.at(n)
+	e := m.ledger.At(n)
 	if e.delivery != o.Delivery {
 		res.refuse(wire.CodeUnknownDelivery, textSettled)
 		return nil, 0
@@ -108,7 +108,7 @@ func (m *Machine) findDelivery(o *op.Op, res *Result) (*group, uint32) {
 // receipt of a shared group is valid in every state.
 func (m *Machine) findInFlight(o *op.Op, res *Result) (*group, uint32) {
 	g, n := m.findDelivery(o, res)
-	if n != 0 && g.shared == nil && m.ledger.at(n).state != DeliveryOut {
+	if n != 0 && g.shared == nil && m.ledger.At(n).state != DeliveryOut {
 		res.refuse(wire.CodeUnknownDelivery, "the delivery was given back, or its lease expired")
 		return nil, 0
 	}
@@ -118,17 +118,17 @@ func (m *Machine) findInFlight(o *op.Op, res *Result) (*group, uint32) {
 // countFailure counts a failed attempt of entry n. After the last allowed one
 // the message is dead. Otherwise it waits for the delay.
 func (m *Machine) countFailure(g *group, n uint32, delay op.LogMillis) {
-	e := m.ledger.at(n)
+	e := m.ledger.At(n)
 	m.checkpoint.saveEntry(e)
 	if e.failures < math.MaxUint16 {
 		e.failures++
 	}
 	if m.outOfAttempts(g, e) && !m.diesOnReceive(g) {
 		e.state, e.due = DeliveryDead, 0
-		m.ledger.linkDead(g.cursors.find(e.partition), n)
+		m.ledger.linkDead(g.cursors.Find(e.partition), n)
 		return
 	}
-	e.state, e.due = DeliveryWaiting, m.retryTime()+delay
+	e.waitUntil(m.retryTime().add(delay))
 }
 
 func (m *Machine) outOfAttempts(g *group, e *ledgerEntry) bool {

@@ -1,6 +1,7 @@
 package machine
 
 import (
+	"github.com/mortarmq/mortarmq/internal/container"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -8,13 +9,13 @@ import (
 // sharedGroup is what a shared group has beside the fields of every group.
 type sharedGroup struct {
 	byKey    bool
-	parks    bool               // it has order=key in a log of format 4 (format4.go)
-	indexes  sparse[queueIndex] // only for partitions that had a dispatch
+	parks    bool                                         // it has order=key in a log of format 4 (format4.go)
+	indexes  container.Sparse[op.PartitionID, queueIndex] // only for partitions that had a dispatch
 	tally    tally
-	limiters [limiterCount]*limiter // nil where there is no rate
-	ends     sparse[ends]           // only for partitions whose cursors have changed
-	names    sparse[names]          // only for partitions that have had a job with a name
-	inLines  int                    // the retried jobs among those (nameline.go)
+	limiters [limiterCount]*limiter                  // nil where there is no rate
+	ends     container.Sparse[op.PartitionID, ends]  // only for partitions whose cursors have changed
+	names    container.Sparse[op.PartitionID, names] // only for partitions that have had a job with a name
+	inLines  int                                     // the retried jobs among those (nameline.go)
 
 	// The rest differs from node to node, and Apply decides nothing by it.
 
@@ -47,26 +48,12 @@ type sharedTable struct {
 	dealFirst op.DeliveryID // the first delivery id of that Deal
 }
 
-// leaseBias keeps lease time above 0, however long the pauses were.
-const leaseBias op.LogMillis = 1 << 48
-
-// leaseTime returns the lease time of the entry that was applied last. Lease
-// time is log time without the pauses: deadlines use it, so one Pause op
-// extends all leases.
-func (m *Machine) leaseTime() op.LogMillis { return m.logTime + leaseBias - m.shared.paused }
-
-// logTimeOfDeadline returns the log time at which a lease ends, unless another
-// Pause comes.
-func (m *Machine) logTimeOfDeadline(deadline op.LogMillis) op.LogMillis {
-	return deadline + m.shared.paused - leaseBias
-}
-
 // queueIndex returns the queueIndex of a partition, or nil. s may be nil.
 func (s *sharedGroup) queueIndex(p op.PartitionID) *queueIndex {
 	if s == nil {
 		return nil
 	}
-	return s.indexes.get(p)
+	return s.indexes.Get(p)
 }
 
 // count records that a group's queue indexes hold more, or with times -1 less.
@@ -76,10 +63,10 @@ func (t *sharedTable) count(g *group, x tally, times int) {
 }
 
 // dropQueueIndex forgets the queueIndex of a cursor whose entries are removed.
-func (t *sharedTable) dropQueueIndex(g *group, p op.PartitionID) {
+func (m *Machine) dropQueueIndex(g *group, p op.PartitionID) {
 	if l := g.shared.queueIndex(p); l != nil {
-		t.count(g, l.tally(), -1)
-		g.shared.indexes.set(p, nil)
+		m.shared.count(g, l.tally(), -1)
+		g.shared.indexes.Set(p, nil)
 	}
 }
 

@@ -2,38 +2,30 @@ package machine
 
 import "github.com/mortarmq/mortarmq/node/op"
 
-// appendShared appends the small records that a shared group has beside its
-// cursor of a partition, and calls set for each large part. It returns the
-// number of records. Those of the whole group go with partition 0.
-func appendShared(b []byte, g *group, p op.PartitionID, c *cursor, set func(tag byte, p op.PartitionID, s *pairSet)) (_ []byte, records uint64) {
-	if g.shared == nil {
-		return b, 0
-	}
-	add := func(tag byte, p op.PartitionID, pair keyValue) {
-		b = appendPairs(b, tag, uint16(g.id), p, []keyValue{pair})
-		records++
-	}
-	if c.deferred != nil {
-		set(tagRuns, p, &c.deferred.runs.pairs)
+func (g *group) encodeIndex(p op.PartitionID, w *tableWriter) {
+	if c := g.cursors.Find(p); c != nil && c.deferred != nil {
+		w.addSet(tagRuns, p, &c.deferred.runs.pairs)
 	}
 	if l := g.shared.queueIndex(p); l != nil {
-		set(tagJobTags, p, &l.tags)
+		w.addSet(tagJobTags, p, &l.tags)
 		if l.plainTo != 0 {
-			add(tagPlainTo, p, keyValue{key: uint64(l.plainTo)})
+			w.addPair(tagPlainTo, g.id, p, keyValue{Key: uint64(l.plainTo)})
 		}
 	}
-	g.names(p).eachSet(p, set)
-	for which, l := range g.shared.limiters {
-		if l != nil && p == 0 {
-			add(tagRate, op.PartitionID(which), keyValue{l.rate.interval, l.rate.burst})
-			set(tagTATs, op.PartitionID(which), &l.byKey)
-			set(tagMeters, op.PartitionID(which), &l.details)
-		}
-	}
-	return b, records
 }
 
-// shared reads a record of appendShared.
+// encodeRates encodes the limiters of the whole group with partition 0.
+func (g *group) encodeRates(p op.PartitionID, w *tableWriter) {
+	for which, l := range g.shared.limiters {
+		if l != nil && p == 0 {
+			w.addPair(tagRate, g.id, op.PartitionID(which), keyValue{l.rate.interval, l.rate.burst})
+			w.addSet(tagTATs, op.PartitionID(which), &l.byKey)
+			w.addSet(tagMeters, op.PartitionID(which), &l.details)
+		}
+	}
+}
+
+// shared reads a record of encodeIndex or encodeRates.
 func (l *loader) shared(tag byte, r *reader) error {
 	id, p := r.ids()
 	g, which := l.m.groups.find(op.GroupID(id)), 0
@@ -46,7 +38,7 @@ func (l *loader) shared(tag byte, r *reader) error {
 	q := l.m.changeQueue(g, p)
 	for len(r.b) > 0 && !r.bad {
 		if pair := (keyValue{r.u64(), r.u64()}); !q.load(tag, which, pair) {
-			return damaged("record %d of partition %d of group %d has %d, %d", tag, p, id, pair.key, pair.value)
+			return damaged("record %d of partition %d of group %d has %d, %d", tag, p, id, pair.Key, pair.Value)
 		}
 	}
 	return nil
@@ -60,14 +52,14 @@ func (q queue) load(tag byte, which int, p keyValue) bool {
 		if q.c.deferred == nil {
 			q.c.deferred = &deferred{}
 		}
-		q.c.deferred.runs.pairs.add(p)
+		q.c.deferred.runs.pairs.Add(p)
 		q.c.deferred.runs.jobs += r.len()
 		return 0 < r.first && r.first <= r.last && r.tag.priority.Valid()
 	case tagJobTags:
-		q.addTag(op.Sequence(p.key), unpackTag(p.value))
-		return unpackTag(p.value).priority.Valid()
+		q.addTag(op.Sequence(p.Key), unpackTag(p.Value))
+		return unpackTag(p.Value).priority.Valid()
 	case tagPlainTo:
-		q.plainTo = op.Sequence(p.key)
+		q.plainTo = op.Sequence(p.Key)
 		return true
 	}
 
@@ -79,11 +71,11 @@ func (q queue) load(tag byte, which int, p keyValue) bool {
 	size := l.len()
 	switch tag {
 	case tagRate:
-		l.rate = rate{p.key, p.value}
+		l.rate = rate{p.Key, p.Value}
 	case tagTATs:
-		l.replace(keyID(p.key), meter{}, meter{tat: p.value})
+		l.replace(keyID(p.Key), meter{}, meter{tat: p.Value})
 	default:
-		l.details.add(p)
+		l.details.Add(p)
 	}
 	q.m.shared.count(q.g, tally{tats: l.len() - size}, 1)
 	return true
@@ -91,9 +83,9 @@ func (q queue) load(tag byte, which int, p keyValue) bool {
 
 // finishQueueIndex rebuilds the queueIndex of a shared group's cursor.
 func (l *loader) finishQueueIndex(g *group, p op.PartitionID) {
-	c := g.cursors.find(p)
+	c := g.cursors.Find(p)
 	switch {
-	case g.shared == nil || c.count == 0 && c.deferred == nil:
+	case c.count == 0 && c.deferred == nil:
 	case g.shared.parks:
 		l.m.changeQueue(g, p).rebuildParking()
 	default:

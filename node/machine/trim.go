@@ -25,7 +25,7 @@ type front struct {
 // front returns the front of a partition.
 func (t *topicTable) front(key partitionKey) front {
 	if pair, dlq := t.find(key.topic); pair != nil {
-		if f := pair.fronts[dlq].find(key.partition); f != nil {
+		if f := pair.fronts[dlq].Find(key.partition); f != nil {
 			return *f
 		}
 	}
@@ -35,10 +35,10 @@ func (t *topicTable) front(key partitionKey) front {
 // setFront sets the front of a partition that exists.
 func (t *topicTable) setFront(key partitionKey, f front) {
 	pair, dlq := t.find(key.topic)
-	if pair.fronts[dlq].find(key.partition) == nil {
-		pair.fronts[dlq].add(key.partition, pair.partitionCount)
+	if pair.fronts[dlq].Find(key.partition) == nil {
+		pair.fronts[dlq].Add(key.partition, pair.partitionCount)
 	}
-	*pair.fronts[dlq].find(key.partition) = f
+	*pair.fronts[dlq].Find(key.partition) = f
 	t.trimmed = t.trimmed || f.trimmed > 0
 }
 
@@ -153,7 +153,7 @@ func (m *Machine) drop(o *op.Op, res *Result) {
 			m.removeEntry(g, c, c.head)
 			res.Count++
 		}
-		m.recordEnd(g, o.Partition, endCancelled, floor+1, last, causeOfDrop(o))
+		m.endJobs(g, o.Partition, endCancelled, floor+1, last, causeOfDrop(o))
 	}
 	c.dropped += res.Count
 	res.Sequence = min(to, m.ledger.floor(c))
@@ -183,9 +183,9 @@ func (v View) HasRemoved() bool { return v.m.topics.trimmed || v.m.topics.live <
 // DueTo returns the highest sequence up to which no kept message of a partition
 // is still delayed. It lags as DelayedIn does.
 func (v View) DueTo(t op.TopicID, p op.PartitionID) op.Sequence {
-	if s := v.m.delays.schedules[partitionKey{t, p}]; s != nil {
-		if x, ok := s.bySeq.ceiling(keyValue{key: uint64(v.FirstSeq(t, p))}); ok {
-			return op.Sequence(x.key - 1)
+	if s := v.m.delays.pending[partitionKey{t, p}]; s != nil {
+		if x, ok := s.bySeq.Ceiling(keyValue{Key: uint64(v.FirstSeq(t, p))}); ok {
+			return op.Sequence(x.Key - 1)
 		}
 	}
 	return v.LastSeq(t, p)

@@ -1,7 +1,7 @@
 package machine
 
 // This file changes the jobs that a shared group has moved past without a
-// delivery. A delayed one is in the schedule of cursor.deferred, any other in
+// delivery. A delayed one is in the dueSet of cursor.deferred, any other in
 // its runs.
 
 import "github.com/mortarmq/mortarmq/node/op"
@@ -17,8 +17,8 @@ func (q queue) addRun(s *subqueue, r jobRun) {
 	before, ok := runs.from(r.first - 1)
 	extends := ok && before.last == r.first-1 && before.tag == r.tag && before.len()+r.len() <= runMax
 	if !extends {
-		runs.pairs.add(r.pair())
-		q.indexRun(s, r, (*pairSet).add, 1)
+		runs.pairs.Add(r.pair())
+		q.indexRun(s, r, (*pairSet).Add, 1)
 		return
 	}
 	q.resizeRun(s, before, jobRun{before.first, r.last, r.tag})
@@ -26,8 +26,8 @@ func (q queue) addRun(s *subqueue, r jobRun) {
 
 // resizeRun replaces a run of an open subqueue by one that overlaps it.
 func (q queue) resizeRun(s *subqueue, old, r jobRun) {
-	q.c.deferred.runs.pairs.replace(old.pair(), r.pair())
-	s.jobs.replace(s.runPair(old), s.runPair(r))
+	q.c.deferred.runs.pairs.Replace(old.pair(), r.pair())
+	s.jobs.Replace(s.runPair(old), s.runPair(r))
 	q.countQueued(s, r.tag, r.len()-old.len())
 }
 
@@ -38,13 +38,13 @@ func (q queue) cutRun(s *subqueue, r jobRun, first, last op.Sequence) {
 	if last < r.last {
 		q.resizeRun(s, r, jobRun{last + 1, r.last, r.tag})
 	} else {
-		runs.pairs.remove(r.pair())
-		q.indexRun(s, r, (*pairSet).remove, -1)
+		runs.pairs.Remove(r.pair())
+		q.indexRun(s, r, (*pairSet).Remove, -1)
 	}
 	if r.first < first {
 		rest := jobRun{r.first, first - 1, r.tag}
-		runs.pairs.add(rest.pair())
-		q.indexRun(s, rest, (*pairSet).add, 1)
+		runs.pairs.Add(rest.pair())
+		q.indexRun(s, rest, (*pairSet).Add, 1)
 	}
 	if q.c.deferred.len() == 0 {
 		q.c.deferred = nil
@@ -71,9 +71,9 @@ func (q queue) countQueued(s *subqueue, tag jobTag, jobs int) {
 
 // addDelayed adds a delayed job to an open subqueue. One that is tagged counts
 // as a part of the index, and not against max_delayed.
-func (q queue) addDelayed(s *subqueue, job Delayed, tag jobTag, tagged bool) {
+func (q queue) addDelayed(s *subqueue, job dueMessage, tag jobTag, tagged bool) {
 	q.m.delays.addDeferred(q.g, q.c, job)
-	q.indexDelayed(s, job, tag, (*pairSet).add, 1)
+	q.indexDelayed(s, job, tag, (*pairSet).Add, 1)
 	if tagged {
 		q.addTag(job.Sequence, tag)
 		q.countTagged(1)
@@ -83,7 +83,7 @@ func (q queue) addDelayed(s *subqueue, job Delayed, tag jobTag, tagged bool) {
 // removeDelayed removes a delayed job from an open subqueue.
 func (q queue) removeDelayed(s *subqueue, seq op.Sequence) {
 	tag, tagged := q.tagOf(seq)
-	q.indexDelayed(s, Delayed{seq, q.c.deferred.dueTime(seq)}, tag, (*pairSet).remove, -1)
+	q.indexDelayed(s, dueMessage{seq, q.c.deferred.dueTime(seq)}, tag, (*pairSet).Remove, -1)
 	q.m.delays.removeDeferred(q.g, q.c, seq)
 	if tagged {
 		q.removeTag(seq, tag)
@@ -92,9 +92,9 @@ func (q queue) removeDelayed(s *subqueue, seq op.Sequence) {
 }
 
 // indexDelayed is indexRun for a delayed job.
-func (q queue) indexDelayed(s *subqueue, job Delayed, tag jobTag, change func(*pairSet, keyValue), times int) {
+func (q queue) indexDelayed(s *subqueue, job dueMessage, tag jobTag, change func(*pairSet, keyValue), times int) {
 	if job.Due != dueBlocked {
-		change(&s.jobs, s.pair(sectionDelayed, tag.priority, job.Due, job.Sequence))
+		change(&s.jobs, s.pair(sectionDelayed, tag.priority, uint64(job.Due), job.Sequence))
 	}
 	if s.ordered || job.Due == dueBlocked {
 		change(&s.jobs, s.pair(sectionHolding, 0, 0, job.Sequence))
@@ -145,7 +145,7 @@ func (q queue) removeUndelivered(s *subqueue, job *undelivered, most op.Sequence
 // unsettled. It is due when its delay ends, or now.
 func (m *Machine) deferNext(g *group, p op.PartitionID, c *cursor) {
 	key := partitionKey{g.topic, p}
-	job := Delayed{c.next, max(m.delays.schedules[key].dueTime(c.next), m.delayTime(), 1)}
+	job := dueMessage{c.next, max(m.delays.pending[key].dueTime(c.next), m.delayTime(), 1)}
 	if g.shared == nil || g.shared.parks {
 		m.delays.addDeferred(g, c, job)
 	} else {

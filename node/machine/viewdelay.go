@@ -3,6 +3,7 @@ package machine
 import (
 	"cmp"
 
+	"github.com/mortarmq/mortarmq/internal/container"
 	"github.com/mortarmq/mortarmq/node/op"
 )
 
@@ -16,7 +17,7 @@ func (v View) Delays() (delayed, deferred int) {
 // HasDueTimes reports whether any due time is kept, also one that has passed.
 // From format 6 on, deliveries and rates count too.
 func (v View) HasDueTimes() bool {
-	if v.m.settings.Version >= op.VersionSixth && (v.m.ledger.count > 0 || v.m.shared.tally.tats > 0) {
+	if v.m.settings.Version >= op.VersionSixth && (v.m.ledger.Len() > 0 || v.m.shared.tally.tats > 0) {
 		return true
 	}
 	t := &v.m.delays
@@ -29,8 +30,8 @@ func (v View) Downtime() op.LogMillis { return v.m.delays.downtime }
 // DelayedIn returns how many messages of a partition are not due. One that has
 // become due counts until the next op is applied and Sweep has moved it.
 func (v View) DelayedIn(t op.TopicID, p op.PartitionID) uint64 {
-	if s := v.m.delays.schedules[partitionKey{t, p}]; s != nil {
-		return uint64(s.bySeq.count)
+	if s := v.m.delays.pending[partitionKey{t, p}]; s != nil {
+		return uint64(s.bySeq.Len())
 	}
 	return 0
 }
@@ -39,30 +40,31 @@ func (v View) DelayedIn(t op.TopicID, p op.PartitionID) uint64 {
 // not due at now, and the earliest of their due times. Both are log times, and
 // now is not below the applied one.
 func (v View) NotDue(t op.TopicID, p op.PartitionID, seq op.Sequence, now op.LogMillis, most int) (n int, earliest op.LogMillis) {
-	s := v.m.delays.schedules[partitionKey{t, p}]
+	s := v.m.delays.pending[partitionKey{t, p}]
 	if s == nil {
 		return 0, 0
 	}
-	for x := range s.bySeq.from(uint64(seq)) {
-		due := op.LogMillis(x.value)
-		if n == most || x.key != uint64(seq)+uint64(n) || due <= now+v.Downtime() {
+	var first delayTime
+	for x := range s.bySeq.From(uint64(seq)) {
+		due := delayTime(x.Value)
+		if n == most || x.Key != uint64(seq)+uint64(n) || due <= v.m.delayTimeAt(now) {
 			break
 		}
-		if n++; n == 1 || due < earliest {
-			earliest = due
+		if n++; n == 1 || due < first {
+			first = due
 		}
 	}
 	v.m.work.Visit(n / pairsPerVisit)
-	return n, v.logTimeOf(earliest)
+	return n, v.logTimeOf(first)
 }
 
 // logTimeOf returns the log time of a due time. It is 1 at least, unless the
 // due time is 0.
-func (v View) logTimeOf(due op.LogMillis) op.LogMillis {
+func (v View) logTimeOf(due delayTime) op.LogMillis {
 	if due == 0 {
 		return 0
 	}
-	return max(due, v.Downtime()+1) - v.Downtime()
+	return v.m.logTimeOfDelay(max(due, v.m.delayTimeAt(1)))
 }
 
 // NextDeferred returns the message that follows after among those that a group
@@ -73,7 +75,13 @@ func (v View) NextDeferred(id op.GroupID, p op.PartitionID, after Delayed) (Dela
 	if c == nil || c.deferred == nil {
 		return Delayed{}, false
 	}
-	return c.deferred.after(after)
+	return c.deferred.viewAfter(after)
+}
+
+// viewAfter is after for views, which pass delay times as op.LogMillis.
+func (s *dueSet) viewAfter(d Delayed) (Delayed, bool) {
+	next, ok := s.after(dueMessage{d.Sequence, delayTime(d.Due)})
+	return Delayed{next.Sequence, op.LogMillis(next.Due)}, ok
 }
 
 // Backlog splits a group's unsettled messages in a partition into delayed and
@@ -92,38 +100,39 @@ func (v View) Backlog(id op.GroupID, p op.PartitionID, now op.LogMillis) (b Back
 	}
 	c := g.cursor(p)
 	b.Oldest = c.next
-	now += v.Downtime()
-	if s := v.m.delays.schedules[partitionKey{g.topic, p}]; s != nil {
-		v.m.work.Visit(len(s.bySeq.blocks) / blockMax)
-		x, _ := s.bySeq.ceiling(keyValue{key: uint64(c.next)})
-		b.Delayed, b.Next = uint64(s.bySeq.countFrom(uint64(c.next))), Delayed{op.Sequence(x.key), op.LogMillis(x.value)}
+	delayNow := v.m.delayTimeAt(now)
+	var first dueMessage
+	if s := v.m.delays.pending[partitionKey{g.topic, p}]; s != nil {
+		v.m.work.Visit(len(s.bySeq.Blocks()) / container.BlockMax)
+		x, _ := s.bySeq.Ceiling(keyValue{Key: uint64(c.next)})
+		b.Delayed, first = uint64(s.bySeq.CountFrom(uint64(c.next))), dueMessage{op.Sequence(x.Key), delayTime(x.Value)}
 		b.Oldest = v.firstUndelayed(partitionKey{g.topic, p}, c.next)
 	}
 	if b.Oldest > v.m.topics.lastSeq(g.topic, p) {
 		b.Oldest = 0
 	}
 	if d := c.deferred; d != nil {
-		v.m.work.Visit(len(d.byDue.blocks) / blockMax)
-		b.Delayed += uint64(d.byDue.countFrom(uint64(now) + 1))
-		next, ok := v.NextDeferred(id, p, Delayed{Due: now + 1})
-		if g.names(p) != nil { // the successors that are set aside wait for no time
-			b.Delayed -= uint64(d.byDue.countFrom(uint64(dueBlocked)))
+		v.m.work.Visit(len(d.byDue.Blocks()) / container.BlockMax)
+		b.Delayed += uint64(d.byDue.CountFrom(uint64(delayNow) + 1))
+		next, ok := d.after(dueMessage{Due: delayNow + 1})
+		if !g.holds(p).isEmpty() { // the jobs that are set aside wait for no time
+			b.Delayed -= uint64(d.byDue.CountFrom(uint64(dueBlocked)))
 			ok = ok && next.Due != dueBlocked
 		}
-		if ok && (b.Next.Due == 0 || next.Due <= b.Next.Due) {
-			b.Next = next
+		if ok && (first.Due == 0 || next.Due <= first.Due) {
+			first = next
 		}
 		if r, ok := d.runs.from(0); ok {
 			b.Oldest = r.first
 		}
-		if d.delayed() > 0 && d.earliest().Due <= now {
+		if d.delayed() > 0 && d.earliest().Due <= delayNow {
 			b.Oldest = min(d.earliest().Sequence, cmp.Or(b.Oldest, c.next))
 		}
 	}
 	if c.head != 0 {
-		b.Oldest = v.m.ledger.at(c.head).seq
+		b.Oldest = v.m.ledger.At(c.head).seq
 	}
-	b.Next.Due = v.logTimeOf(b.Next.Due)
+	b.Next = Delayed{first.Sequence, v.logTimeOf(first.Due)}
 	return b
 }
 
@@ -143,15 +152,15 @@ const overdueWalkMax = 64
 func (v View) Overdue(id op.GroupID, p op.PartitionID, now op.LogMillis) (Overdue, bool) {
 	g := v.m.groups.find(id)
 	key, c := partitionKey{g.topic, p}, g.cursor(p)
-	w := overdueWalk{pending: v.m.delays.schedules[key], past: v.m.delays.history.of(key), now: now + v.Downtime()}
+	w := overdueWalk{pending: v.m.delays.pending[key], past: v.m.delays.history.of(key), now: v.m.delayTimeAt(now)}
 	if w.pending == nil && w.past == nil {
 		return Overdue{}, false
 	}
 
 	// The delivered and the unreached messages are in the order of their
 	// publishes. So none behind an undelayed one has been due longer than that.
-	for n := c.head; n != 0 && w.seen < overdueWalkMax; n = v.m.ledger.at(n).next {
-		if !w.note(v.m.ledger.at(n).seq) {
+	for n := c.head; n != 0 && w.seen < overdueWalkMax; n = v.m.ledger.At(n).next {
+		if !w.note(v.m.ledger.At(n).seq) {
 			break
 		}
 	}
@@ -176,11 +185,11 @@ func (v View) Overdue(id op.GroupID, p op.PartitionID, now op.LogMillis) (Overdu
 	return w.Overdue, true
 }
 
-// overdueWalk is the progress of Overdue. now is a delay time.
+// overdueWalk is the progress of Overdue.
 type overdueWalk struct {
 	Overdue
-	pending, past *schedule
-	now           op.LogMillis
+	pending, past *dueSet
+	now           delayTime
 	seen          int
 }
 
@@ -192,7 +201,7 @@ func (w *overdueWalk) note(seq op.Sequence) bool {
 	if due == 0 {
 		w.Undelayed = lowest(w.Undelayed, seq)
 	} else if due <= w.now {
-		w.Delayed, w.Millis = true, max(w.Millis, w.now-due)
+		w.Delayed, w.Millis = true, max(w.Millis, w.now.since(due))
 	}
 	return due != 0
 }
