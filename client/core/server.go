@@ -8,7 +8,7 @@ import (
 // clientFlags are what this client understands (protocol.md,
 // "Connecting").
 const clientFlags = wire.FlagConnectLeaderHint | wire.FlagConnectServerInfo | wire.FlagConnectMarksWork | wire.FlagConnectMsgTime | wire.FlagConnectHeaders |
-	wire.FlagConnectPriority | wire.FlagConnectJobs
+	wire.FlagConnectPriority | wire.FlagConnectJobs | wire.FlagConnectOptions
 
 // serverInfo is what the broker says about itself in CONNECT's OK. The zero
 // value is for a broker that does not answer SERVER_INFO. Then the options and

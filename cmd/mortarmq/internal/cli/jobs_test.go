@@ -51,3 +51,22 @@ func TestPinnedRefusesJobs(t *testing.T) {
 	id := strings.TrimSpace(b.exec("x\n", "pub q --queue --print-ids").out)
 	b.steps([]step{{"jobs cancel q " + id, exitRefused, "format version 5"}, {"jobs list q", exitRefused, "format version 5"}})
 }
+
+// Goal: a command gets the task of its job, from a flag, a line or a schedule.
+func TestTasks(t *testing.T) {
+	t.Parallel()
+	b := newBroker(t, nil)
+	b.exec(`{"value": 1}`+"\n"+`{"value": 2, "task": "unwanted"}`, "pub q --queue --ndjson --task mail")
+	b.steps([]step{
+		{"schedules set q s --every 9d --task report", exitOK, "created"},
+		{"schedules show q s", exitOK, "task\treport"},
+		{"schedules run q s", exitOK, ""},
+		{"jobs list q --task mail", exitOK, "\tmail\n"},
+		{"jobs cancel q --task unwanted", exitOK, "1"},
+	})
+	o := b.work(t.Context(), "q --until-end", `echo $MORTARMQ_TASK`)
+	if o.out != "mail\nreport\n" && o.out != "report\nmail\n" {
+		t.Errorf("%+v", o)
+	}
+	b.stopAndVerify()
+}
