@@ -1,9 +1,13 @@
 package machine
 
-import "github.com/mortarmq/mortarmq/node/op"
+import (
+	"crypto/sha256"
+
+	"github.com/mortarmq/mortarmq/node/op"
+)
 
 // PieceKind says which of a checkpoint's two files a piece belongs to. A piece
-// is a run of whole records (record.go), encoded in one turn.
+// is a run of whole records (checkpoint_record.go), encoded in one turn.
 type PieceKind uint8
 
 // The kinds of piece.
@@ -15,8 +19,9 @@ const (
 
 // checkpoint encodes the state as it was at BeginCheckpoint, a piece per turn,
 // while Apply keeps changing that state. Package store writes the pieces to
-// disk. A start loads them (load.go) and replays only the later ops. Topics and
-// groups themselves are metadata, and are saved separately (snapshot.go).
+// disk. A start loads them (checkpoint_load.go) and replays only the later ops.
+// Topics and groups themselves are metadata, and are saved separately
+// (checkpoint_snapshot.go).
 //
 // It works by copy-on-write. The state consists of units: a partition's
 // position, a dedup window, a cursor, a ledger entry. A walk visits the units
@@ -38,7 +43,7 @@ const (
 // A set of due times, or the table of all message ids, can be too large to
 // encode in one turn, so neither is a unit. Both consist of blocks that do not
 // change once frozen. The checkpoint copies only the list of blocks, and
-// encodes them later (delaycheckpoint.go, messageids.go).
+// encodes them later (checkpoint_delay.go, topic_messageids.go).
 type checkpoint struct {
 	generation uint32
 	ledger     *ledger
@@ -380,4 +385,82 @@ func (c *checkpoint) saveEntry(e *ledgerEntry) {
 	e.saved = c.generation
 	c.early[PieceCursor] = c.ledger.appendEntry(c.early[PieceCursor], e)
 	c.counts[PieceCursor][1]++
+}
+
+// Digest returns a digest of the whole state. It is equal on nodes that applied
+// the same ops, however they reached their state (M11). It costs as much as a
+// checkpoint.
+func (m *Machine) Digest() (d [16]byte) {
+	h := sha256.New()
+	b := m.EncodeMetadata(m.appendHeader(nil))
+	flush := func(limit int) {
+		if len(b) >= limit {
+			h.Write(b)
+			b = b[:0]
+		}
+	}
+	for i := range 2 * len(m.topics.pairs) {
+		id := op.TopicID(i + 1)
+		t, dlq := m.topics.find(id)
+		if t == nil {
+			continue
+		}
+		partitions := &t.partitions[dlq]
+		for p := partitions.Next(0); p != noPartition; p = partitions.Next(p + 1) {
+			if part := partitions.Find(p); part.last > 0 {
+				b = m.topics.appendPartition(b, partitionKey{id, p}, part)
+				b = m.delays.pending[partitionKey{id, p}].digest(b, m.delayTime())
+				b = m.delays.pending[partitionKey{id, p}].digestTimes(b, m.delayTime())
+				flush(1 << 16)
+			}
+		}
+	}
+	for w := m.dedup.oldest; w != 0; w = m.dedup.windows.At(w).newer {
+		win := m.dedup.windows.At(w)
+		if !m.topics.hasWindow(win) { // it is being freed
+			continue
+		}
+		b = m.dedup.appendWindow(b, win)
+		flush(1 << 16)
+	}
+	var tables tableWriter
+	for _, g := range m.groups.byID {
+		if g == nil {
+			continue
+		}
+		for p := range op.PartitionID(g.partitions) {
+			c := g.cursor(p)
+			b = appendCursor(b, g.id, p, &c)
+			for _, t := range g.tables() {
+				if t.digest != nil {
+					b = t.digest(g, p, b)
+				} else {
+					t.encode(g, p, &tables)
+				}
+			}
+			if c.deferred != nil {
+				b = c.deferred.digest(b, 0)
+			}
+			if l := g.shared.queueIndex(p); l != nil {
+				b = l.keys.digest(b, 0)
+			}
+			for _, s := range tables.sets {
+				for x := range s.pairs.From(0) {
+					b = putU64(putU64(b, x.Key), x.Value)
+					flush(1 << 16)
+				}
+			}
+			b = tables.flush(b)
+			flush(1 << 16)
+			for n := c.head; n != 0; n = m.ledger.At(n).next {
+				b = m.ledger.appendEntry(b, m.ledger.At(n))
+				flush(1 << 16)
+			}
+		}
+	}
+	flush(0)
+	m.ids.digest(m.logTime, func(ids []byte) { h.Write(ids) })
+	m.timetables.digest(func(record []byte) { h.Write(record) })
+	copy(d[:], h.Sum(nil))
+	return d
 }

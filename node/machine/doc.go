@@ -6,8 +6,13 @@
 //
 // Applications should not import it: it is machinery of MortarMQ.
 //
-// The main parts of Machine are topicTable (topics.go), dedupTable (dedup.go),
-// groupTable (groups.go), ledger (ledger.go) and checkpoint (checkpoint.go).
+// The main parts of Machine are topicTable (topic.go), dedupTable
+// (topic_dedup.go), groupTable (group.go), ledger (group_ledger.go) and
+// checkpoint (checkpoint.go).
+//
+// The files topic_* have what belongs to a topic, and group_* what belongs to a
+// group. For shared groups, queue_* order and lease the jobs, and job_* follow
+// single ones. checkpoint_* save and load the state, and view_* read it.
 //
 // # The life of a message
 //
@@ -36,7 +41,7 @@
 // NAME.dlq, which exported names call its twin. A dropped message goes there,
 // or to the dead-letter topic that its topic names. There are two exceptions: a
 // message that fails again in NAME.dlq stays there, and retention expires
-// messages in any state with a Drop (trim.go).
+// messages in any state with a Drop (topic_trim.go).
 //
 // The floor is one below the lowest ledger entry, or NextFirst - 1 if there is
 // none. A settled message above the floor needs no memory: it is below
@@ -48,39 +53,40 @@
 //
 // # Delayed messages
 //
-// A delayed Publish puts a due time into its partition's dueSet (delay.go),
-// until delay time reaches it: log time plus downtime (clocks.go). If a group
-// reaches the message before that, Defer raises NextFirst above it and puts it
-// into the cursor's own dueSet. It is unsettled there, and keeps the floor from
-// rising. Its first Deliver moves it to the ledger. Nothing happens at the
-// moment when a message becomes due. Its due time is kept for retention and
-// resets (duehistory.go).
+// A delayed Publish puts a due time into its partition's dueSet
+// (topic_delay.go), until delay time reaches it: log time plus downtime
+// (clocks.go). If a group reaches the message before that, Defer raises
+// NextFirst above it and puts it into the cursor's own dueSet. It is unsettled
+// there, and keeps the floor from rising. Its first Deliver moves it to the
+// ledger. Nothing happens at the moment when a message becomes due. Its due
+// time is kept for retention and resets (topic_duehistory.go).
 //
 // # Shared groups
 //
 // A shared group has the same cursors and entries, and no owners. One Deal op,
-// a dispatch batch, replaces Deliver and Defer (dispatch.go), and an entry that
-// is Out has a deadline. A queueIndex orders a cursor's entries by deadline,
-// due time and receive (queueindex.go), so the leader needs no copy of them.
+// a dispatch batch, replaces Deliver and Defer (queue_dispatch.go), and an
+// entry that is Out has a deadline. A queueIndex orders a cursor's entries by
+// deadline, due time and receive (queue_index.go), so the leader needs no copy
+// of them.
 //
-// Each key has a subqueue (subqueue.go). If priorities or keys matter, waiting
-// jobs are deferred as runs and join their subqueues (indexing.go). A Plan
-// tells the leader which job starts next (plan.go), and Apply holds each lease
-// to the limits. docs/design/queues.md has the rules.
+// Each key has a subqueue (queue_subqueue.go). If priorities or keys matter,
+// waiting jobs are deferred as runs and join their subqueues (queue_index.go).
+// A Plan tells the leader which job starts next (queue_plan.go), and Apply
+// holds each lease to the limits. docs/design/queues.md has the rules.
 //
 // From version 5 on, a shared group remembers how its jobs have ended
-// (ends.go) and with which results (jobresults.go), and single jobs can be
-// cancelled (cancel.go). docs/design/jobs.md says how. Jobs of a default group
-// may have names (names.go), and are on hold while another job has theirs
-// (hold.go). jobend.go is where jobs end, and jobtables.go lists what a group
-// keeps about them.
+// (job_endset.go) and with which results (job_results.go), and single jobs can
+// be cancelled (job_cancel.go). docs/design/jobs.md says how. Jobs of a default
+// group may have names (job_names.go), and are on hold while another job has
+// theirs (job_hold.go). job_end.go is where jobs end, and job_tables.go lists
+// what a group keeps about them.
 //
 // # Memory
 //
 // A partition takes memory from its first record on, and a cursor from the
 // first delivery on. The owners of a group are a few runs of
-// partitions (owners.go). So neither a topic without messages nor an idle group
-// costs more if it has more partitions.
+// partitions (group_owners.go). So neither a topic without messages nor an idle
+// group costs more if it has more partitions.
 //
 // Deleting a topic or a group, or resetting one, only detaches its ledger
 // entries and dedup windows. Sweep frees them in later turns, a bounded number
@@ -89,12 +95,12 @@
 // # Owners
 //
 // A group's target assignment depends only on its members, the partition count
-// and the previous targets (assign.go). rebalance.go moves the partitions to
-// their targets. A partition without an owner goes to its target at once. One
-// whose owner is not its target is being revoked until Revoked, or the owner's
-// Leave, is applied. An owner of an earlier leader epoch may be away, and
-// resume later (away.go). After EpochStart a group is held: it waits HoldMillis
-// for its members before partitions are assigned.
+// and the previous targets (group_owners.go). A rebalance moves the
+// partitions to their targets. A partition without an owner goes to its target
+// at once. One whose owner is not its target is being revoked until Revoked, or
+// the owner's Leave, is applied. An owner of an earlier leader epoch may be
+// away, and resume later (group_members.go). After EpochStart a group is held:
+// it waits HoldMillis for its members before partitions are assigned.
 //
 // # Invariants
 //
@@ -124,7 +130,7 @@
 //	M12 A deferred message lies between Floor and NextFirst, and has no entry.
 //	M13 No group's floor is below the last record that a Trim has taken.
 //	M14 A delivery of a shared group ends before its deadline only by its
-//	    receipt, a Drop or a reset. Format 4 has one more cause (format4.go).
+//	    receipt, a Drop or a reset. Format 4 has one more cause (queue_format4.go).
 //	M15 With order=key, a job is leased only if it is the first of its key, or
 //	    to the receive that holds the one before it.
 //	M16 No group has an unsettled message in a gap, and no NextFirst is in one.

@@ -234,3 +234,10 @@ func assert(ok bool, invariant int) {
 		panic("machine: invariant M" + strconv.Itoa(invariant) + " is broken")
 	}
 }
+
+// withDefaults returns s with defaults for zero fields, clamped to the limits.
+func withDefaults(s op.Settings) op.Settings {
+	s = s.WithDefaults()
+	s.PartitionDefaultCount = min(s.PartitionDefaultCount, wire.MaxPartitions)
+	return s
+}

@@ -5,9 +5,156 @@ import (
 	"github.com/mortarmq/mortarmq/wire"
 )
 
-// withDefaults returns s with defaults for zero fields, clamped to the limits.
-func withDefaults(s op.Settings) op.Settings {
-	s = s.WithDefaults()
-	s.PartitionDefaultCount = min(s.PartitionDefaultCount, wire.MaxPartitions)
-	return s
+// set changes settings of a group or a topic. The leader has checked the ranges
+// of the values, so the ranges can change without a new format version.
+func (m *Machine) set(o *op.Op, res *Result) {
+	g := m.groups.find(o.Group)
+	t, dlq := m.topics.find(o.Topic)
+	switch {
+	case g != nil:
+		m.snapshot.saveGroup(g)
+		g.overrides = g.overrides.Changed(o.Changes())
+	case o.Group != 0:
+		res.refuse(wire.CodeUnknownGroup, "no such group")
+		return
+	case t == nil:
+		res.refuse(wire.CodeUnknownTopic, "no such topic: declare it first")
+		return
+	case dlq != 0:
+		res.refuse(wire.CodeInvalidTopic, "a dead-letter topic has no settings: change those of its source topic, or of a group")
+		return
+	default:
+		m.snapshot.saveTopic(int(o.Topic/2), t)
+		t.overrides = t.overrides.Changed(o.Changes())
+	}
+	m.mutation++
+}
+
+// overrides returns a topic's own settings. A built-in dead-letter topic has
+// none.
+func (t *topicTable) overrides(id op.TopicID) op.Overrides {
+	if pair, dlq := t.find(id); pair != nil && dlq == 0 {
+		return pair.overrides
+	}
+	return ""
+}
+
+// setting returns a group's own value of s, or else its topic's, or else
+// fallback.
+func (m *Machine) setting(g *group, s op.Setting, fallback uint64) uint64 {
+	return g.overrides.Get(s, m.topics.overrides(g.topic).Get(s, fallback))
+}
+
+// ownSetting is setting for a value that counts only if the group or its topic
+// has set it. Otherwise it is 0.
+func (m *Machine) ownSetting(g *group, s op.Setting) uint64 { return m.setting(g, s, 0) }
+
+// TopicOverrides returns the settings that a topic has of its own. A
+// dead-letter topic has none.
+func (v View) TopicOverrides(id op.TopicID) op.Overrides { return v.m.topics.overrides(id) }
+
+// GroupOverrides returns the settings that a group has of its own.
+func (v View) GroupOverrides(id op.GroupID) op.Overrides {
+	if g := v.m.groups.find(id); g != nil {
+		return g.overrides
+	}
+	return ""
+}
+
+// GroupSetting returns a group's own value of s, or else its topic's, or else
+// fallback.
+func (v View) GroupSetting(id op.GroupID, s op.Setting, fallback uint64) uint64 {
+	if g := v.m.groups.find(id); g != nil {
+		return v.m.setting(g, s, fallback)
+	}
+	return fallback
+}
+
+// overridesBit returns hasOverrides if there are any.
+func overridesBit(o op.Overrides) byte {
+	if o == "" {
+		return 0
+	}
+	return hasOverrides
+}
+
+// appendOverrides appends o to a snapshot, unless it is empty.
+func appendOverrides(b []byte, o op.Overrides) []byte {
+	if o == "" {
+		return b
+	}
+	return append(putU16(b, uint16(len(o))), o...)
+}
+
+// overrides reads what appendOverrides has appended, if bits says so.
+func (r *reader) overrides(bits byte) op.Overrides {
+	if bits&hasOverrides == 0 {
+		return ""
+	}
+	b := r.take(int(r.u16()))
+	r.bad = r.bad || len(b) == 0 || !op.ValidOverrides(b)
+	return op.Overrides(b)
+}
+
+// policy is the settings in force for a shared group that decide which job
+// starts next. A limit of 0 is no limit.
+type policy struct {
+	ranking
+	// keyed says that the dispatcher must know the key of each job.
+	keyed        bool
+	paused       bool
+	maxRunning   int
+	rate         rate
+	maxUnsettled int
+	maxBlocked   int
+
+	runFailsTogether bool
+}
+
+// ranking is the part of a policy that the ranks of subqueues depend on.
+type ranking struct {
+	fair             bool
+	delayHoldsKey    bool
+	maxRunningPerKey int
+	ratePerKey       rate
+}
+
+// policyOf returns the policy of a shared group. It is read again after each
+// change of the metadata, so a Set visits none of a topic's groups.
+func (m *Machine) policyOf(g *group) *policy {
+	s := g.shared
+	if s.policyAsOf != m.mutation+1 {
+		s.policy = m.readPolicy(g)
+		s.policyAsOf = m.mutation + 1
+	}
+	return &s.policy
+}
+
+func (m *Machine) readPolicy(g *group) (p policy) {
+	value := func(s op.Setting) uint64 { return m.setting(g, s, s.Info().Default) }
+	p.fair = value(op.SettingFair) != 0
+	p.delayHoldsKey = value(op.SettingDelayHoldsKey) != 0
+	p.maxRunningPerKey = int(value(op.SettingMaxRunningPerKey))
+	p.ratePerKey = newRate(value(op.SettingMaxRatePerKey), value(op.SettingMaxBurst))
+	p.keyed = g.shared.byKey || p.fair || p.maxRunningPerKey > 0 || p.ratePerKey.limits()
+
+	// A group cannot undo the pause of its topic.
+	p.paused = g.overrides.Value(op.SettingPaused)+m.topics.overrides(g.topic).Value(op.SettingPaused) != 0
+	p.maxRunning = int(value(op.SettingMaxRunning))
+	p.rate = newRate(value(op.SettingMaxRate), value(op.SettingMaxBurst))
+	p.maxUnsettled = int(m.ownSetting(g, op.SettingMaxUnsettled))
+	p.maxBlocked = int(value(op.SettingMaxBlocked))
+	p.runFailsTogether = value(op.SettingKeyRunFailsTogether) != 0
+	return p
+}
+
+// unlimited is the room that no limit leaves.
+const unlimited = 1 << 30
+
+// roomUnder returns how many more fit under a limit, which is none if it is 0.
+func roomUnder(limit, used int) int {
+	if limit == 0 {
+		return unlimited
+	}
+	return max(0, limit-used)
 }

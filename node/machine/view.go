@@ -158,3 +158,68 @@ func (v View) DeadLetter(t op.TopicID, p op.PartitionID, s op.Sequence) DeadLett
 	}
 	return v.m.topics.deadLetterState(partitionKey{t, p}, s)
 }
+
+// TopicView is a source topic or its built-in dead-letter topic (IsTwin).
+type TopicView struct {
+	ID           op.TopicID
+	Name         string // for a dead-letter topic, its source's plus ".dlq"
+	Partitions   uint16
+	CreatedEpoch op.Epoch
+	IsTwin       bool
+
+	Serial     uint64 // with ID, it tells the topic from all that there ever were
+	Generation op.Generation
+	// Of a source:
+	DeadLetterTopic string // "": the built-in one
+	Attributes      op.Attributes
+}
+
+// Verdict is the result of looking a producer sequence up.
+type Verdict uint8
+
+// The verdicts. Only Duplicate and Expired are final: ops in flight may change
+// the others.
+const (
+	VerdictNew       Verdict = iota // it would be accepted
+	VerdictDuplicate                // it is in the log
+	VerdictGap                      // more than one ahead: SEQ_GAP
+	VerdictExpired                  // below the window: SEQ_EXPIRED
+	VerdictUnknown                  // the producer is unknown and does not start at 1: SEQ_EXPIRED
+)
+
+// DedupView is the result of Dedup. Sequence and Epoch are those of the record
+// that a duplicate repeats.
+type DedupView struct {
+	Verdict  Verdict
+	Sequence op.Sequence
+	Epoch    op.Epoch
+}
+
+// DeadLetterState is what became of a record of a dead-letter topic.
+type DeadLetterState uint8
+
+// The states of a dead letter.
+const (
+	DeadLetterNone     DeadLetterState = iota // no such record
+	DeadLetterLive                            // may be redriven or purged
+	DeadLetterRedriven                        // is back in its source
+	DeadLetterPurged                          // was live and is given up
+)
+
+// PartitionView is a partition's log as applied.
+type PartitionView struct {
+	LastSeq       op.Sequence
+	LastTimestamp uint64
+	Bytes         uint64      // keys and values of all records ever appended
+	Plain         uint64      // publishes without a producer id
+	PurgedTo      op.Sequence // nothing up to it is live
+	Purged        uint64      // dead letters that were live when they were purged
+	Redriven      uint64      // dead letters that are back in their source
+}
+
+// ProducerView names a producer in a partition.
+type ProducerView struct {
+	Topic     op.TopicID
+	Partition op.PartitionID
+	ID        uint64
+}

@@ -1,0 +1,275 @@
+package machine
+
+import (
+	"encoding/binary"
+
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// Records of checkpoint pieces, big-endian. Each is a tag (1), the length of
+// what follows (4) and:
+//
+//	log header    number 8, epoch 4, log time 8, accepts 8
+//	with downtime as a log header, then downtime 8
+//	with pauses   as with downtime, then the sum of all Pause ops 8
+//	with credit   as with pauses, then the downtime since format 6, 8
+//	partition     topic 2, partition 2, last 8, timestamp 8, bytes 8, plain 8,
+//	              purged 8, redriven ranges 4, then from 8, to 8 for each
+//	              (purged ones follow them, see purgedAheadBit)
+//	trimmed       trimmed 8, sealed 1, and then as a partition
+//	with gaps     gaps 2, then first 8, last 8 for each, and then as trimmed
+//	many gaps     likewise, with a number of 4
+//	dedup window  producer 8, topic 2, partition 2, last 8, order 8, active 8,
+//	              runs 2, then first 8, epoch 4, count 4 for each, oldest first
+//	with user     user 4, and then as a dedup window
+//	log end       partitions 8, dedup windows 8
+//	cursor        group 2, partition 2, next 8, start 8, delivered 8, dropped 8,
+//	              dlq 8, quarantined 8, retries 8, entries 4
+//	entry         group 2, partition 2, sequence 8, delivery 8, ownership 8,
+//	              due 8, attempts 2, failures 2, state and marks 1
+//	entry, text   as entry, then the length of a NACK's text 1, the text
+//	long text     likewise, with a length of 2
+//	entry, time   first delivery 8, the tag of an entry 1, and then as that
+//	cursor end    cursors 8, entries 8
+//	delayed       topic 2, partition 2, then sequence 8, due 8 for each message;
+//	              the log end counts it as a dedup window
+//	deferred      the same with a group; the cursor end counts it as an entry
+//	keys          as deferred, with the hash and parkedBit in place of due
+//	prioritized   the last sequence with a priority 8, then the tag and the
+//	              content of one of the three records of a partition
+//	runs          as deferred, with jobRun.pair in place of sequence and due
+//	job tags      as deferred, with jobTag.pack in place of due
+//	plain to      as deferred, with one pair: queueIndex.plainTo, 0
+//	rate          group 2, limiter 2, interval 8, burst 8; counted as an entry
+//	TATs          group 2, limiter 2, then key 8, TAT 8 for each; likewise
+//	meters        as TATs, with the pairs of limiter.details
+//	message ids   window 4, place 4, then id 16, expires 8, sequence 8, epoch 4,
+//	              partition 2, user 4 for each; counted as a dedup window
+//
+// The end records count the records before them in their file. A partition that
+// never had a message has no record, and neither has a cursor at the first
+// message to which nothing has happened. A new layout of a record takes a new
+// tag (formats.md, "A new version of a format").
+const (
+	tagLogHeader byte = iota + 1
+	tagPartition
+	tagDedupWindow
+	tagLogEnd
+	tagCursor
+	tagLedgerEntry
+	tagCursorEnd
+	tagLedgerEntryText
+	tagDelayed
+	tagDeferred
+	tagTrimmed
+	tagLogHeaderDowntime
+	tagDedupWindowUser
+	tagLogHeaderPaused
+	tagKeys
+	tagMessageIDs
+	tagGaps
+	tagPrioritized
+	tagRuns
+	tagJobTags
+	tagPlainTo
+	tagRate
+	tagTATs
+)
+
+const tagLedgerEntryTime byte = 40
+
+// tagLogHeaderCredited is of version 6.
+const tagLogHeaderCredited byte = 200
+
+// tagMeters is of version 6.
+const tagMeters byte = 120
+
+// tagManyGaps is of version 5.
+const tagManyGaps byte = 90
+
+// tagLedgerEntryLongText is of version 5, as are the tags of ends
+// (checkpoint_job.go).
+const tagLedgerEntryLongText byte = 69
+
+// recordHeaderSize is the size of tag and length in bytes.
+const recordHeaderSize = 5
+
+func putU16(b []byte, v uint16) []byte { return binary.BigEndian.AppendUint16(b, v) }
+func putU32(b []byte, v uint32) []byte { return binary.BigEndian.AppendUint32(b, v) }
+func putU64(b []byte, v uint64) []byte { return binary.BigEndian.AppendUint64(b, v) }
+
+// beginRecord appends the tag and room for the length, which endRecord fills
+// in.
+func beginRecord(b []byte, tag byte) (out []byte, at int) {
+	return append(b, tag, 0, 0, 0, 0), len(b)
+}
+
+func endRecord(b []byte, at int) []byte {
+	binary.BigEndian.PutUint32(b[at+1:], uint32(len(b)-at-recordHeaderSize))
+	return b
+}
+
+// recordSize returns the size of the record at the front of b, which this
+// package made.
+func recordSize(b []byte) int {
+	return recordHeaderSize + int(binary.BigEndian.Uint32(b[1:]))
+}
+
+func (m *Machine) appendHeader(b []byte) []byte {
+	b, at := beginRecord(b, tagLogHeader)
+	b = putU32(putU64(b, uint64(m.number)), uint32(m.epoch))
+	b = putU64(putU64(b, uint64(m.logTime)), m.dedup.accepts)
+	if m.delays.downtime > 0 || m.shared.paused > 0 {
+		b[at] = tagLogHeaderDowntime
+		b = putU64(b, uint64(m.delays.downtime))
+	}
+	if m.shared.paused > 0 || m.delays.credited > 0 {
+		b[at] = tagLogHeaderPaused
+		b = putU64(b, uint64(m.shared.paused))
+	}
+	if m.delays.credited > 0 {
+		b[at] = tagLogHeaderCredited
+		b = putU64(b, uint64(m.delays.credited))
+	}
+	return endRecord(b, at)
+}
+
+func (t *topicTable) appendPartition(b []byte, key partitionKey, p *partition) []byte {
+	b, at := beginRecord(b, tagPartition)
+	tagAt := at
+	if p.prioritized != 0 {
+		b[at] = tagPrioritized
+		b = append(putU64(b, uint64(p.prioritized)), tagPartition)
+		tagAt = len(b) - 1
+	}
+	if f, gaps := t.front(key), t.gapsOf(key); f != (front{}) || gaps != "" {
+		b[tagAt] = tagTrimmed
+		if gaps.Len() > op.GapsMax {
+			b[tagAt] = tagManyGaps
+			b = append(putU32(b, uint32(gaps.Len())), gaps...)
+		} else if gaps != "" {
+			b[tagAt] = tagGaps
+			b = append(putU16(b, uint16(gaps.Len())), gaps...)
+		}
+		if b = append(putU64(b, uint64(f.trimmed)), 0); f.sealed {
+			b[len(b)-1] = 1
+		}
+	}
+	b = putU16(putU16(b, uint16(key.topic)), uint16(key.partition))
+	b = putU64(putU64(b, uint64(p.last)), p.timestamp)
+	b = putU64(putU64(b, p.bytes), p.plain)
+	b = putU64(b, uint64(p.purged))
+	return endRecord(t.appendMarks(b, key), at)
+}
+
+func (t *dedupTable) appendWindow(b []byte, w *dedupWindow) []byte {
+	b, at := beginRecord(b, tagDedupWindow)
+	if w.user != 0 {
+		b[at] = tagDedupWindowUser
+		b = putU32(b, w.user)
+	}
+	b = putU64(b, w.producer)
+	b = putU16(putU16(b, uint16(w.topic)), uint16(w.partition))
+	b = putU64(putU64(b, w.last), w.order)
+	b = putU64(b, uint64(w.active))
+	countAt := len(b)
+	b = putU16(b, 0)
+	n := uint16(1)
+	for c := w.head; c != 0; {
+		ch := t.chunks.At(c)
+		for _, r := range ch.runs[ch.head:ch.end] {
+			b = appendRun(b, r)
+			n++
+		}
+		c = ch.next
+	}
+	b = appendRun(b, w.newest)
+	binary.BigEndian.PutUint16(b[countAt:], n)
+	return endRecord(b, at)
+}
+
+func appendRun(b []byte, r run) []byte {
+	return putU32(putU32(putU64(b, uint64(r.first)), uint32(r.epoch)), r.count)
+}
+
+func appendCursor(b []byte, g op.GroupID, p op.PartitionID, c *cursor) []byte {
+	b, at := beginRecord(b, tagCursor)
+	b = putU16(putU16(b, uint16(g)), uint16(p))
+	b = putU64(putU64(b, uint64(c.next)), uint64(c.start))
+	b = putU64(putU64(b, c.delivered), c.dropped)
+	b = putU64(putU64(b, c.dlq), c.quarantined)
+	b = putU32(putU64(b, c.retries), c.count)
+	return endRecord(b, at)
+}
+
+func (l *ledger) appendEntry(b []byte, e *ledgerEntry) []byte {
+	b, at := beginRecord(b, tagLedgerEntry)
+	tagAt := at
+	if e.first != 0 {
+		b[at] = tagLedgerEntryTime
+		b = append(putU64(b, e.first), tagLedgerEntry)
+		tagAt = len(b) - 1
+	}
+	b = putU16(putU16(b, uint16(e.group)), uint16(e.partition))
+	b = putU64(putU64(b, uint64(e.seq)), uint64(e.delivery))
+	b = putU64(putU64(b, e.holder), e.due)
+	b = append(putU16(putU16(b, e.attempts), e.failures), byte(e.state)|e.marks)
+	if text := l.texts.of(e); len(text) > wire.MaxNackText {
+		b[tagAt] = tagLedgerEntryLongText
+		b = append(putU16(b, uint16(len(text))), text...)
+	} else if text != nil {
+		b[tagAt] = tagLedgerEntryText
+		b = append(append(b, byte(len(text))), text...)
+	}
+	return endRecord(b, at)
+}
+
+// reader reads fields from the front of untrusted bytes. When too few are left,
+// it sets bad and returns zeros from then on.
+type reader struct {
+	b   []byte
+	bad bool
+}
+
+// take returns the next n bytes, nil if there are fewer.
+func (r *reader) take(n int) []byte {
+	if r.bad || n > len(r.b) {
+		r.bad = true
+		return nil
+	}
+	b := r.b[:n]
+	r.b = r.b[n:]
+	return b
+}
+
+func (r *reader) u8() uint8 {
+	if b := r.take(1); b != nil {
+		return b[0]
+	}
+	return 0
+}
+
+func (r *reader) u16() uint16 {
+	if b := r.take(2); b != nil {
+		return binary.BigEndian.Uint16(b)
+	}
+	return 0
+}
+
+func (r *reader) u32() uint32 {
+	if b := r.take(4); b != nil {
+		return binary.BigEndian.Uint32(b)
+	}
+	return 0
+}
+
+func (r *reader) u64() uint64 {
+	if b := r.take(8); b != nil {
+		return binary.BigEndian.Uint64(b)
+	}
+	return 0
+}
+
+// ids reads topic or group, and partition.
+func (r *reader) ids() (uint16, op.PartitionID) { return r.u16(), op.PartitionID(r.u16()) }

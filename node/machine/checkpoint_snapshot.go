@@ -1,0 +1,451 @@
+package machine
+
+import (
+	"slices"
+
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// snapshotVersion is the first byte of a snapshot. Another layout takes another
+// number, and LoadMetadata reads all of them.
+const snapshotVersion = 2
+
+// Bits of a topic and of a group in a snapshot.
+const (
+	topicPresent  = 1
+	topicFree     = 2    // it is deleted, and a freeID follows
+	hasGeneration = 0x20 // in the first byte of a topic
+	hasMore       = 0x40 // in the first byte of a topic
+	isByKey       = 0x10 // in the start policy of a group
+	isShared      = 0x20 // likewise
+	isIdle        = 0x40 // in the start policy of a group
+	hasOverrides  = 0x80 // in the first byte of a topic, and the start policy of a group
+)
+
+// EncodeMetadata appends a snapshot of the state that metadata ops change:
+// settings, topics, groups, owners, epochs and the mutation id. Big-endian:
+//
+//	version 1, mutation id 8, settings (attempts 2, backoff base 4, max 4,
+//	partitions 2, topics 2, window bytes 8; from version 2 on format version
+//	1, segment bytes 4), epoch floors (membership 4,
+//	assignment 4, ownership 8), last group id 2
+//	pairs 2, for each: 0 if deleted; else 1, partitions 2, epoch 4, name length
+//	1, name
+//	groups 2, for each in rising order of id: id 2, topic 2, start policy 1,
+//	membership epoch 4, assignment epoch 4, hold until 8, name length 1, name,
+//	members and owners
+//
+// A topic or group with hasOverrides has behind its name: length 2,
+// op.Overrides. Then a group with isIdle has the log time at which it became
+// idle, 8. A topic with hasMore has: serial 8, length 1 and name of its
+// dead-letter topic, length 2 and op.Attributes. A default group has no name.
+//
+// A topic with hasGeneration has that behind its first byte, 8. A deleted one
+// with topicFree has the mutation that deleted it 8, and its name's checksum 4.
+func (m *Machine) EncodeMetadata(b []byte) []byte {
+	b = m.appendMetadataHeader(b)
+	for at := range m.topics.pairs {
+		b = m.topics.encodeSlot(b, at)
+	}
+	b = putU16(b, uint16(m.groups.live))
+	for _, g := range m.groups.byID {
+		if g != nil {
+			b = g.encode(b)
+		}
+	}
+	return b
+}
+
+// appendMetadataHeader appends what a snapshot has before the first topic.
+func (m *Machine) appendMetadataHeader(b []byte) []byte {
+	b = putU64(append(b, snapshotVersion), m.mutation)
+	s := &m.settings
+	b = putU32(putU32(putU16(b, s.DeliveryMaxAttempts), s.RetryBackoffBaseMs), s.RetryBackoffMaxMs)
+	b = putU64(putU16(putU16(b, s.PartitionDefaultCount), s.MaxTopics), s.ProducerWindowBytes)
+	b = putU32(append(b, s.Version), s.SegmentMaxBytes)
+	f := &m.groups.floor
+	b = putU64(putU32(putU32(b, f.membership), f.assignment), uint64(f.ownership))
+	b = putU16(b, uint16(m.groups.lastID))
+	return putU16(b, uint16(len(m.topics.pairs)))
+}
+
+// encode appends the topic's part of a snapshot.
+func (t *topic) encode(b []byte) []byte {
+	bits := topicPresent | overridesBit(t.overrides)
+	if t.serial != 0 || t.deadLetterTopic != "" || t.attributes != "" {
+		bits |= hasMore
+	}
+	if t.generation != 0 {
+		b = putU64(append(b, bits|hasGeneration), uint64(t.generation))
+	} else {
+		b = append(b, bits)
+	}
+	b = putU16(b, t.partitionCount)
+	b = append(putU32(b, uint32(t.createdEpoch)), byte(len(t.name)))
+	b = appendOverrides(append(b, t.name...), t.overrides)
+	if bits&hasMore == 0 {
+		return b
+	}
+	b = append(putU64(b, t.serial), byte(len(t.deadLetterTopic)))
+	b = putU16(append(b, t.deadLetterTopic...), uint16(len(t.attributes)))
+	return append(b, t.attributes...)
+}
+
+// encode appends the group's part of a snapshot.
+func (g *group) encode(b []byte) []byte {
+	bits, name := g.startPolicy|overridesBit(g.overrides)|byte(min(g.idleSince, 1))*isIdle, g.name
+	if g.shared != nil {
+		bits |= isShared
+		if g.shared.byKey {
+			bits |= isByKey
+		}
+		if wire.IsDefaultGroup(name) {
+			name = ""
+		}
+	}
+	b = append(putU16(putU16(b, uint16(g.id)), uint16(g.topic)), bits)
+	b = putU32(putU32(b, g.membershipEpoch), g.assignmentEpoch)
+	b = append(putU64(b, uint64(g.holdUntil)), byte(len(name)))
+	b = appendOverrides(append(b, name...), g.overrides)
+	if g.idleSince != 0 {
+		b = putU64(b, uint64(g.idleSince))
+	}
+	return g.appendMembers(b)
+}
+
+// LoadMetadata loads a snapshot into a new Machine.
+func (m *Machine) LoadMetadata(data []byte) error {
+	m.loading = true
+	r := &reader{b: data}
+	v := r.u8()
+	if v == 0 || v > snapshotVersion {
+		return damaged("metadata snapshot of version %d", v)
+	}
+	m.mutation = r.u64()
+	m.settings = op.Settings{
+		DeliveryMaxAttempts: r.u16(), RetryBackoffBaseMs: r.u32(), RetryBackoffMaxMs: r.u32(),
+		PartitionDefaultCount: r.u16(), MaxTopics: r.u16(), ProducerWindowBytes: r.u64(),
+	}
+	if v > 1 {
+		m.settings.Version, m.settings.SegmentMaxBytes = r.u8(), r.u32()
+	}
+	m.groups.floor = epochs{r.u32(), r.u32(), op.OwnershipEpoch(r.u64())}
+	m.groups.lastID = op.GroupID(r.u16())
+	pairs := int(r.u16())
+	if pairs > wire.MaxTopicPairs {
+		return damaged("%d topics", pairs)
+	}
+	for pair := range pairs {
+		if r.bad {
+			break
+		}
+		bits := r.u8()
+		if bits&^(hasOverrides|hasMore|hasGeneration) != topicPresent {
+			free := freeID{}
+			if bits == topicFree {
+				free = freeID{since: r.u64(), name: r.u32()}
+			}
+			m.topics.set(pair, nil)
+			m.topics.free.add(pair, free)
+			continue
+		}
+		generation := op.Generation(0)
+		if bits&hasGeneration != 0 {
+			generation = op.Generation(r.u64())
+		}
+		t := &topic{generation: generation, partitionCount: r.u16(), createdEpoch: op.Epoch(r.u32())}
+		t.name = string(r.take(int(r.u8())))
+		t.overrides = r.overrides(bits)
+		if bits&hasMore != 0 {
+			t.serial = r.u64()
+			t.deadLetterTopic = string(r.take(int(r.u8())))
+			t.attributes = op.Attributes(r.take(int(r.u16())))
+			r.bad = r.bad || !t.attributes.Valid()
+		}
+		_, twice := m.topics.byName[t.name]
+		partitionsFit := t.partitionCount > 0 && t.partitionCount <= wire.MaxPartitions
+		nameIsNew := t.name != "" && !twice
+		if r.bad || !partitionsFit || !nameIsNew {
+			return damaged("topic %d", sourceID(pair))
+		}
+		m.topics.add(pair, t)
+	}
+	for range r.u16() {
+		if err := m.loadGroup(r); err != nil {
+			return err
+		}
+	}
+	if r.bad || len(r.b) > 0 {
+		return damaged("metadata snapshot is cut short or too long")
+	}
+	return nil
+}
+
+func (m *Machine) loadGroup(r *reader) error {
+	g := &group{id: op.GroupID(r.u16()), topic: op.TopicID(r.u16()), startPolicy: r.u8()}
+	g.membershipEpoch, g.assignmentEpoch, g.holdUntil = r.u32(), r.u32(), op.LogMillis(r.u64())
+	g.name = string(r.take(int(r.u8())))
+	g.overrides = r.overrides(g.startPolicy)
+	if g.startPolicy&isIdle != 0 {
+		g.idleSince = op.LogMillis(r.u64())
+	}
+	if g.startPolicy&isShared != 0 {
+		g.shared = m.newShared(g.startPolicy&isByKey != 0)
+		if t, ok := m.View().Topic(g.topic); ok && g.name == "" {
+			g.name = wire.DefaultGroupName(t.Name)
+		}
+	}
+	g.startPolicy &^= hasOverrides | isIdle | isShared | isByKey
+	t, _ := m.topics.find(g.topic)
+	_, twice := m.groups.byName[g.name]
+	idIsNew := g.id != 0 && m.groups.find(g.id) == nil
+	nameIsNew := g.name != "" && !twice
+	if r.bad || t == nil || !idIsNew || !nameIsNew {
+		return damaged("group %d", g.id)
+	}
+	g.partitions = t.partitionCount
+	if err := g.loadMembers(r); err != nil {
+		return err
+	}
+	m.groups.add(g)
+	m.topics.addReader(g)
+	if g.shared != nil {
+		m.topics.countShared(g, 1)
+	}
+	return nil
+}
+
+// A snapshot has the members and owners of a group in one of two layouts. The
+// narrow one is
+//
+//	members 1, then 8 each; for each partition: epoch 8, owner 1 and target 1
+//	as index of the member or 255, revoking 1
+//
+// A group that does not fit into it, which can happen from log version 4 on,
+// has
+//
+//	255, members 2, for each: id 8, resumable 1; runs 2, for each: end 2,
+//	epoch 8, owner 8, target 8, ownerRevoking or ownerAway 1
+const (
+	noMember    = 0xFF // in place of an index
+	wideMembers = 0xFF // in place of the narrow layout's number of members
+
+	ownerRevoking = 1
+	ownerAway     = 2
+)
+
+// appendMembers appends the group's members and owners.
+func (g *group) appendMembers(b []byte) []byte {
+	if len(g.members()) > olderMaxMembers || g.away > 0 || slices.Contains(g.roster.resumable, true) {
+		return g.appendWide(b)
+	}
+	b = append(b, byte(len(g.members())))
+	for _, id := range g.members() {
+		b = putU64(b, uint64(id))
+	}
+	index := func(id op.MemberID) byte {
+		if id == 0 {
+			return noMember
+		}
+		return byte(slices.Index(g.members(), id))
+	}
+	for p := range op.PartitionID(g.partitions) {
+		w := g.owners.at(p)
+		b = append(putU64(b, uint64(w.epoch)), index(w.owner), index(w.target), w.bits())
+	}
+	return b
+}
+
+func (g *group) appendWide(b []byte) []byte {
+	b = putU16(append(b, wideMembers), uint16(len(g.members())))
+	for i, id := range g.members() {
+		resumable := byte(0)
+		if g.roster.resumable[i] {
+			resumable = 1
+		}
+		b = append(putU64(b, uint64(id)), resumable)
+	}
+	b = putU16(b, uint16(len(g.owners)))
+	for i := range g.owners {
+		w := &g.owners[i]
+		b = putU64(putU16(b, w.end), uint64(w.epoch))
+		b = append(putU64(putU64(b, uint64(w.owner)), uint64(w.target)), w.bits())
+	}
+	return b
+}
+
+func (w *ownership) bits() byte {
+	switch {
+	case w.revoking:
+		return ownerRevoking
+	case w.away:
+		return ownerAway
+	}
+	return 0
+}
+
+// loadMembers reads what appendMembers has appended.
+func (g *group) loadMembers(r *reader) error {
+	members, most := int(r.u8()), olderMaxMembers
+	wide := members == wideMembers
+	if wide {
+		members, most = int(r.u16()), maxMembers
+	}
+	if members > most {
+		return damaged("group %d", g.id)
+	}
+	for last := op.MemberID(0); members > 0; members-- {
+		id := op.MemberID(r.u64())
+		if id <= last {
+			return damaged("members of group %d", g.id)
+		}
+		g.roster.add(id, wide && r.u8() == 1)
+		last = id
+	}
+
+	var buf [wire.MaxPartitions]ownership
+	list := buf[:g.partitions]
+	if wide {
+		readRuns(r, list)
+	} else {
+		g.readOwners(r, list)
+	}
+	if r.bad {
+		return damaged("owners of group %d", g.id)
+	}
+	g.count(list)
+	g.owners = g.owners.pack(list)
+	return nil
+}
+
+// readOwners reads the owners of the narrow layout.
+func (g *group) readOwners(r *reader, list []ownership) {
+	member := func() op.MemberID {
+		i := int(r.u8())
+		if i < len(g.members()) {
+			return g.members()[i]
+		}
+		r.bad = r.bad || i != noMember
+		return 0
+	}
+	for p := range list {
+		list[p] = ownership{epoch: op.OwnershipEpoch(r.u64()), owner: member(), target: member(), revoking: r.u8() == ownerRevoking}
+	}
+}
+
+// readRuns reads the owners of the wide layout.
+func readRuns(r *reader, list []ownership) {
+	p := 0
+	for range r.u16() {
+		end := int(r.u16())
+		w := ownership{epoch: op.OwnershipEpoch(r.u64()), owner: op.MemberID(r.u64()), target: op.MemberID(r.u64())}
+		bits := r.u8()
+		if end <= p || end > len(list) || bits > ownerAway {
+			r.bad = true
+			return
+		}
+		w.revoking = bits == ownerRevoking
+		w.away = bits == ownerAway
+		for ; p < end; p++ {
+			list[p] = w
+		}
+	}
+	r.bad = r.bad || p < len(list)
+}
+
+// snapshotting encodes the metadata as it was at BeginSnapshot, in pieces,
+// while Apply goes on. Together they are what EncodeMetadata would have
+// returned then.
+//
+// Invariants, while it is active:
+//
+//  1. before has the old encoding of each topic slot that has changed since.
+//  2. A group with snapshot == number is already encoded, or was created since.
+//     All others are unchanged. Before one changes, saveGroup encodes it into
+//     changed.
+type snapshotting struct {
+	number  uint32
+	active  bool
+	header  []byte // nil once it is in a piece
+	groups  []byte // their number, likewise
+	topics  int    // pairs
+	topicAt int    // pair
+	groupAt int
+	before  map[int][]byte
+	changed map[op.GroupID][]byte
+}
+
+// BeginSnapshot begins to encode the metadata as of now; NextSnapshotPiece
+// returns it.
+func (m *Machine) BeginSnapshot() {
+	m.snapshot = snapshotting{
+		number: m.snapshot.number + 1, active: true, header: m.appendMetadataHeader(nil),
+		topics: len(m.topics.pairs), groups: putU16(nil, uint16(m.groups.live)), before: map[int][]byte{}, changed: map[op.GroupID][]byte{},
+	}
+}
+
+// NextSnapshotPiece appends the next piece to b, until b has limit bytes or a
+// little more, or the work budget of one turn is used up. done is set with the
+// last one.
+func (m *Machine) NextSnapshotPiece(b []byte, limit int) (out []byte, done bool) {
+	s := &m.snapshot
+	if !s.active {
+		panic("machine: a piece of no snapshot")
+	}
+	b = append(b, s.header...)
+	s.header = nil
+	left := m.turnMax()
+	defer func() { m.work.Visit(m.turnMax() - max(left, 0)) }()
+	for ; s.topicAt < s.topics; s.topicAt++ {
+		if left--; left < 0 || len(b) >= limit {
+			return b, false
+		}
+		if before, ok := s.before[s.topicAt]; ok {
+			b = append(b, before...)
+		} else {
+			b = m.topics.encodeSlot(b, s.topicAt)
+		}
+	}
+	b = append(b, s.groups...)
+	s.groups = nil
+	for ; s.groupAt < len(m.groups.byID) || len(s.changed) > 0; s.groupAt++ {
+		if left--; left < 0 || len(b) >= limit {
+			return b, false
+		}
+		id := op.GroupID(s.groupAt)
+		if changed, ok := s.changed[id]; ok {
+			b = append(b, changed...)
+			delete(s.changed, id)
+			continue
+		}
+		if g := m.groups.find(id); g != nil && g.snapshot != s.number {
+			b = g.encode(b)
+			g.snapshot = s.number
+		}
+	}
+	*s = snapshotting{number: s.number}
+	return b, true
+}
+
+// saveGroup must be called before the metadata of g changes, or g is deleted.
+func (s *snapshotting) saveGroup(g *group) {
+	if s.active && g.snapshot != s.number {
+		g.snapshot = s.number
+		s.changed[g.id] = g.encode(nil)
+	}
+}
+
+// saveTopic must be called before the metadata of t changes, or t is deleted.
+func (s *snapshotting) saveTopic(pair int, t *topic) {
+	if s.active && pair >= s.topicAt && pair < s.topics && s.before[pair] == nil {
+		s.before[pair] = t.encode(nil)
+	}
+}
+
+// saveSlot must be called before a topic reuses the slot of a deleted one.
+func (s *snapshotting) saveSlot(t *topicTable, pair int) {
+	if s.active && pair >= s.topicAt && pair < s.topics && s.before[pair] == nil {
+		s.before[pair] = t.encodeSlot(nil, pair)
+	}
+}

@@ -1,0 +1,285 @@
+package machine
+
+import (
+	"slices"
+
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// owners is the ownership of each partition of a group, as runs of neighbours
+// that have the same. A group whose members share its partitions evenly has a
+// few runs, an idle one mostly has one. So what a group costs does not follow
+// from the number of its partitions.
+//
+// Invariants: ends rise, and the last one is the number of partitions. No run
+// has the same ownership as the next.
+type owners []ownerRun
+
+// ownerRun is the ownership of the partitions from the previous run's end up
+// to, but not including, its own end.
+type ownerRun struct {
+	ownership
+	end uint16
+}
+
+// at returns the ownership of a partition, which must not be changed.
+func (w owners) at(p op.PartitionID) *ownership {
+	low, high := 0, len(w)-1
+	for low < high {
+		if mid := (low + high) / 2; uint16(p) < w[mid].end {
+			high = mid
+		} else {
+			low = mid + 1
+		}
+	}
+	return &w[low].ownership
+}
+
+// unpack appends the ownership of each partition to list.
+func (w owners) unpack(list []ownership) []ownership {
+	for i := range w {
+		for len(list) < int(w[i].end) {
+			list = append(list, w[i].ownership)
+		}
+	}
+	return list
+}
+
+// pack returns the ownership of each partition as runs. It reuses the memory of
+// w if that is not much too large.
+func (w owners) pack(list []ownership) owners {
+	runs := 1
+	for p := 1; p < len(list); p++ {
+		if list[p] != list[p-1] {
+			runs++
+		}
+	}
+	if cap(w) < runs || cap(w) > 2*runs {
+		w = make(owners, 0, runs)
+	}
+	w = w[:0]
+	for p := range list {
+		if p > 0 && list[p] == list[p-1] {
+			w[len(w)-1].end++
+		} else {
+			w = append(w, ownerRun{list[p], uint16(p + 1)})
+		}
+	}
+	return w
+}
+
+// ownership is who owns a partition within a group, and who shall own it.
+//
+// Invariants (M7, M8):
+//
+//  1. owner is 0, a member, or away (group_members.go). target is 0 or a
+//     member.
+//  2. Unless revoking or away, owner == target.
+//  3. While revoking, owner is a member. It was asked to give the partition up,
+//     and loses it by Revoked or Leave even if target is owner again.
+//  4. No other member was ever owner under epoch; if owner is 0, none was.
+type ownership struct {
+	owner    op.MemberID
+	target   op.MemberID
+	epoch    op.OwnershipEpoch
+	revoking bool
+	away     bool
+}
+
+// rebalance computes the group's target assignment from its members, and makes
+// those changes of owner at once that need no confirmation. It moves as few
+// partitions as possible from their previous targets, so a move under way
+// continues unless its target left. A held group gives no partition to anybody.
+func (m *Machine) rebalance(g *group) {
+	var owners [wire.MaxPartitions]ownership
+	m.rebalanceFrom(g, g.owners.unpack(owners[:0]))
+}
+
+// rebalanceFrom is rebalance with the ownership of each partition in list.
+func (m *Machine) rebalanceFrom(g *group, list []ownership) {
+	var targets [wire.MaxPartitions]op.MemberID
+	m.work.Visit(len(list))
+	for p := range list {
+		w := &list[p]
+		switch {
+		case w.away && g.roster.has(w.owner):
+			// It has resumed. Its partitions move only if the shares need that.
+			w.away = false
+			targets[p] = w.owner
+		case g.holdUntil == 0 || g.roster.has(w.target):
+			targets[p] = w.target
+		}
+	}
+	if g.holdUntil == 0 {
+		assign(g.members(), targets[:len(list)])
+	}
+	changed := false
+	for p := range list {
+		w := &list[p]
+		if w.target != targets[p] {
+			w.target, changed = targets[p], true
+		}
+		switch {
+		case w.away:
+		case w.owner == 0:
+			w.owner = w.target
+		case !g.roster.has(w.owner):
+			w.changeOwner()
+		case w.owner != w.target:
+			w.revoking = true
+		}
+	}
+	if changed {
+		g.assignmentEpoch++
+	}
+	g.count(list)
+	m.setOwners(g, list)
+}
+
+// count counts the partitions that are being revoked, or whose owner is away.
+func (g *group) count(list []ownership) {
+	g.revokes = 0
+	g.away = 0
+	for p := range list {
+		if list[p].revoking {
+			g.revokes++
+		}
+		if list[p].away {
+			g.away++
+		}
+	}
+}
+
+// setOwners sets the ownership of each partition of a group.
+func (m *Machine) setOwners(g *group, list []ownership) {
+	before := cap(g.owners)
+	g.owners = g.owners.pack(list)
+	m.groups.grow(g, uint64(cap(g.owners)-before)*ownerRunSize)
+}
+
+// changeOwner makes the target the owner, under a new epoch. Everything that
+// was delivered under the old one is due again without further work
+// (group_ledger.go).
+func (w *ownership) changeOwner() {
+	w.epoch++
+	assert(w.epoch != 0, 7)
+	w.owner, w.revoking = w.target, false
+}
+
+// endRevoke changes the owner of a partition that is being revoked: the owner
+// confirmed it, or did not answer in time.
+func (m *Machine) endRevoke(o *op.Op, res *Result) {
+	g := m.groups.find(o.Group)
+	switch {
+	case g == nil:
+		res.refuse(wire.CodeUnknownTopic, "the group's topic was deleted")
+		return
+	case uint16(o.Partition) >= g.partitions:
+		res.refuse(wire.CodeUnknownPartition, "the topic has fewer partitions")
+		return
+	}
+	if w := g.owners.at(o.Partition); !w.revoking || w.owner != o.Member {
+		res.refuse(wire.CodeStaleOwner, "nothing is being revoked from this member")
+		return
+	}
+	m.snapshot.saveGroup(g)
+	var owners [wire.MaxPartitions]ownership
+	list := g.owners.unpack(owners[:0])
+	m.work.Visit(len(list))
+	list[o.Partition].changeOwner()
+	m.setOwners(g, list)
+	g.revokes--
+	m.mutation++
+	g.answer(o.Member, res)
+}
+
+// assignHeld ends a group's wait for its members after EpochStart. Owners that
+// are away keep only the partitions that the op names.
+func (m *Machine) assignHeld(o *op.Op, res *Result) {
+	g := m.groups.find(o.Group)
+	switch {
+	case g == nil:
+		res.refuse(wire.CodeUnknownTopic, "the group's topic was deleted")
+		return
+	case g.holdUntil == 0 && g.away == 0 || m.logTime < g.holdUntil:
+		res.refuse(wire.CodeStaleGeneration, "the group is not held, or not long enough yet")
+		return
+	}
+	m.snapshot.saveGroup(g)
+	g.holdUntil = 0
+	m.releaseAway(g, o.KeptPartitions())
+	m.mutation++
+	g.answer(0, res)
+}
+
+// assign chooses an owner among members for each partition. On entry owners
+// holds the previous assignment, one element for each partition. An owner that
+// is 0 or no longer a member does not count. assign overwrites owners with the
+// new assignment.
+//
+// members are distinct and in rising order. Without members no partition has an
+// owner.
+// Otherwise:
+//
+//  1. Each partition has one owner.
+//  2. The numbers of partitions that two members own differ by at most one.
+//  3. No assignment with 1 and 2 takes fewer partitions from members.
+//  4. The result depends on the arguments alone. Of several such assignments
+//     assign takes the one in which the larger shares go to members that
+//     already have more than the smaller share, then to lower ids. A member
+//     keeps its lowest partitions. Free partitions go, in rising order, to
+//     members in rising order.
+//
+// With n partitions and k members, let q = n/k and r = n%k. By 2, exactly r
+// members own q+1 partitions and the others q. A member that had c keeps at
+// most min(c, share), and below it does keep that many. The sum is greatest if
+// the members with c > q are among the r, up to r of them. That is 3. It takes
+// O(k + n log k) steps.
+func assign(members []op.MemberID, owners []op.MemberID) {
+	k, n := len(members), len(owners)
+	if k == 0 {
+		clear(owners)
+		return
+	}
+	var buf [2 * maxMembers]int16
+	held, share := buf[:k], buf[maxMembers:maxMembers+k]
+	for _, o := range owners {
+		if i, ok := slices.BinarySearch(members, o); ok {
+			held[i]++
+		}
+	}
+	q, r := int16(n/k), n%k
+	for i := range share {
+		share[i] = q
+		if held[i] > q && r > 0 {
+			share[i]++
+			r--
+		}
+	}
+	for i := range share {
+		if share[i] == q && held[i] <= q && r > 0 {
+			share[i]++
+			r--
+		}
+	}
+	for p, o := range owners {
+		i, ok := slices.BinarySearch(members, o)
+		if !ok || share[i] == 0 {
+			owners[p] = 0
+			continue
+		}
+		share[i]--
+	}
+	next := 0
+	for p := range owners {
+		if owners[p] != 0 {
+			continue
+		}
+		for share[next] == 0 {
+			next++
+		}
+		owners[p] = members[next]
+		share[next]--
+	}
+}

@@ -1,0 +1,513 @@
+package machine
+
+import (
+	"cmp"
+	"math"
+	"slices"
+
+	"github.com/mortarmq/mortarmq/internal/container"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// Plan decides which jobs of a shared group start next, in a log of format 5.
+// The leader uses one for each dispatch batch: Begin, and then Next and Take in
+// turn. It changes no replicated state, and is valid until the next Apply.
+//
+// Its time depends on the jobs that it yields, and not on the backlog.
+type Plan struct {
+	planning
+	room       int             // starts that a pause and the group's limits allow
+	partitions []partitionPlan // those that may have a job
+	byRank     container.Heap[*partitionPlan]
+	chosen     choice
+}
+
+// planning is what the partitions of a Plan share.
+type planning struct {
+	policy  *policy
+	now     op.LogMillis
+	wake    op.LogMillis
+	clock   uint64 // goes on from sharedGroup.clock
+	keyless share  // the jobs without a key are one key, in whatever partition
+	visits  []*visit
+	used    int // of visits
+}
+
+// choice is a job, and where the Plan has found it.
+type choice struct {
+	in   *partitionPlan
+	from *visit
+	job  candidate
+}
+
+// PlannedJob is a job that a Plan yields.
+type PlannedJob struct {
+	Partition op.PartitionID
+	Sequence  op.Sequence
+	// Unreached says that the group has yet to move past the job. It may turn
+	// out to be delayed.
+	Unreached bool
+}
+
+// refreshMax bounds the subqueues that one Begin ranks again.
+const refreshMax = 1024
+
+// Begin begins a plan for a shared group that exists. If memory is short, a
+// partition starts a job for the first time only while it has no other one
+// unacked.
+//
+// It returns false if keys remain to be ranked, because the settings have
+// changed or many have come due. The plan is empty then, and the next Begin
+// goes on with that work.
+func (p *Plan) Begin(v View, id op.GroupID, now op.LogMillis, lacksMemory bool) bool {
+	m, g := v.m, v.m.groups.find(id)
+	for _, old := range p.visits[:p.used] {
+		old.subqueue = nil // it may be removed before the next use
+	}
+	p.planning = planning{policy: m.policyOf(g), now: now, wake: never, clock: g.shared.clock, visits: p.visits}
+	p.partitions, p.byRank = p.partitions[:0], p.byRank[:0]
+	var next op.LogMillis
+	if p.room, next = m.groupRoom(g, now); p.room == 0 {
+		p.wakeAt(next)
+		return true
+	}
+
+	left := refreshMax
+	for part := range op.PartitionID(g.partitions) {
+		view := v.Queue(id, part)
+		if !view.queue().refresh(now, &left) {
+			p.room = 0
+			return false
+		}
+		if view.c.next <= view.Last || view.c.count > 0 || view.c.deferred != nil {
+			p.partitions = slices.Grow(p.partitions, 1)[:len(p.partitions)+1]
+			p.partitions[len(p.partitions)-1].view = view
+		}
+	}
+	for i := range p.partitions {
+		p.partitions[i].begin(&p.planning, lacksMemory)
+		p.byRank.Push(&p.partitions[i], partitionOrder{})
+	}
+	return true
+}
+
+// Next returns the job that starts next:
+//
+//  1. None while the group is paused, or at one of its limits.
+//  2. Otherwise one of the highest priority that has a job that may start.
+//  3. With fair, one of the key with the fewest running jobs, and among those
+//     of the key that was served longest ago.
+//  4. Within that, new jobs take turns with those that have come due.
+//
+// The same job comes again until Take, Pass or Hold is called.
+func (p *Plan) Next() (PlannedJob, bool) {
+	if p.room == 0 { // 1
+		return PlannedJob{}, false
+	}
+	in, from := p.lowestRank() // 2 and 3: a rank is priority, running, served
+	if in == nil {
+		return PlannedJob{}, false
+	}
+	return p.choose(in, from, in.takeTurns(from)), true // 4
+}
+
+// lowestRank returns the subqueue that has the lowest rank, and its partition.
+// Between equals, partitions take turns.
+func (p *Plan) lowestRank() (*partitionPlan, *visit) {
+	for len(p.byRank) > 0 {
+		in := p.byRank[0]
+		switch rank, from := in.best(); {
+		case from == nil:
+			p.byRank.Remove(0, partitionOrder{})
+		case rank != in.rank || in.moved:
+			in.rank, in.moved = rank, false
+			p.byRank.Fix(0, partitionOrder{})
+			if p.byRank[0] == in {
+				return in, from
+			}
+		default:
+			return in, from
+		}
+	}
+	return nil, nil
+}
+
+func (p *Plan) choose(in *partitionPlan, from *visit, job candidate) PlannedJob {
+	p.chosen = choice{in, from, job}
+	return PlannedJob{in.view.part, job.seq, job.seq >= in.view.c.next}
+}
+
+// Take starts the job that was returned last.
+func (p *Plan) Take() {
+	p.room--
+	p.clock++
+	p.chosen.in.take(p.chosen.from, &p.chosen.job)
+}
+
+// NextOfKey may follow Take. With order=key it returns the next job of the same
+// key, if the receive that has got the last one may have it too.
+func (p *Plan) NextOfKey() (PlannedJob, bool) {
+	in, from := p.chosen.in, p.chosen.from
+	if !from.subqueue.ordered || min(p.room, in.room, from.share.room) == 0 {
+		return PlannedJob{}, false
+	}
+	in.evaluate(from)
+	for _, job := range from.best {
+		if job.seq > p.chosen.job.seq {
+			return p.choose(in, from, job), true
+		}
+	}
+	return PlannedJob{}, false
+}
+
+// Pass goes on without the job that Next returned last, because a step of the
+// batch defers or skips it.
+func (p *Plan) Pass() { p.chosen.in.pass(p.chosen.from, &p.chosen.job) }
+
+// Hold goes on without the job that Next returned last, which cannot start now,
+// and without those that must not overtake it.
+func (p *Plan) Hold() { p.chosen.in.hold(p.chosen.from, &p.chosen.job) }
+
+// HoldRetries is Hold for a job that waits for its next attempt, and for as
+// many such jobs of its partition as can be left out in one step.
+func (p *Plan) HoldRetries() {
+	in, from := p.chosen.in, p.chosen.from
+	from.at[sectionDelivered] = keyValue{Key: math.MaxUint64}
+	from.closed = from.subqueue.ordered
+	in.evaluate(from)
+	if !p.policy.fair { // with fair, the keys with new jobs are in this set too
+		in.unvisited[kindDue] = keyValue{}
+	}
+}
+
+// HoldPartition is Hold for all jobs of that job's partition.
+func (p *Plan) HoldPartition() { p.chosen.in.room = 0 }
+
+// IsHeld reports whether rule 1 lets no further job start.
+func (p *Plan) IsHeld() bool { return p.room == 0 }
+
+// TakesNew reports whether a job of a partition could have its first start, if
+// its key allowed that.
+func (p *Plan) TakesNew(part op.PartitionID) bool {
+	at, ok := slices.BinarySearchFunc(p.partitions, part, func(in partitionPlan, part op.PartitionID) int { return cmp.Compare(in.view.part, part) })
+	return ok && min(p.room, p.partitions[at].room, p.partitions[at].firsts) > 0
+}
+
+// Wake returns the log time at which a job may be able to start that could not
+// so far, without any op. It is complete once Next has returned none.
+func (p *Plan) Wake() (at op.LogMillis, ok bool) { return p.wake, p.wake != never }
+
+// wakeAt notes a time for Wake. 0 is none.
+func (p *planning) wakeAt(t op.LogMillis) {
+	if t != 0 {
+		p.wake = min(p.wake, t)
+	}
+}
+
+// partitionOrder orders partitions by rank, and then the one that was served
+// longest ago first.
+type partitionOrder struct{}
+
+func (partitionOrder) Moved(**partitionPlan, int) {}
+
+func (partitionOrder) Before(a, b **partitionPlan) bool {
+	return (*a).rank < (*b).rank || (*a).rank == (*b).rank && (*a).served < (*b).served
+}
+
+// partitionPlan is a Plan in one partition. It merges the ranked subqueues,
+// which it leaves as they are, with those that it has visited.
+//
+// A start only ever raises ranks. So the rank in a heap is a lower bound, and
+// is corrected when it comes to the top.
+type partitionPlan struct {
+	*planning
+	view  QueueView
+	queue queue
+
+	offers    [jobKinds]container.Heap[offer]
+	unvisited [jobKinds]keyValue // the first of subqueues.ready that is not in offers; the zero value: none
+
+	unreached op.Sequence // the next job of a plain backlog; 0 if there is none that may start
+	room      int         // starts
+	firsts    int         // starts of jobs that were never delivered
+	dueTurn   turns
+
+	rank   rank
+	served uint64
+	moved  bool // served has changed since its place in Plan.byRank was found
+}
+
+// share is how much of the workers a key has, with the starts of the Plan.
+type share struct {
+	room    int // starts that the limits per key allow
+	running int
+	served  uint64
+	known   bool
+}
+
+// visit is a subqueue as a Plan has left it.
+type visit struct {
+	subqueue *subqueue
+	share    *share // own, or planning.keyless
+	own      share
+	at       position
+	best     [jobKinds]candidate
+	dueTurn  turns
+	closed   bool // it offers no more
+}
+
+// offer is a visit in the order of its rank.
+type offer struct {
+	rank  rank
+	visit *visit
+}
+
+type offerOrder struct{}
+
+func (offerOrder) Moved(*offer, int)       {}
+func (offerOrder) Before(a, b *offer) bool { return a.rank < b.rank }
+
+// noJobs stands for the subqueue of a plain queue that has had no start.
+var noJobs subqueue
+
+// begin needs view. It keeps the memory of an earlier use.
+func (in *partitionPlan) begin(p *planning, lacksMemory bool) {
+	*in = partitionPlan{planning: p, view: in.view, offers: [jobKinds]container.Heap[offer]{in.offers[0][:0], in.offers[1][:0]}}
+	in.queue = in.view.queue()
+	q := &in.queue
+	in.dueTurn, in.served = q.dueTurn, q.served
+	if p.policy.keyed && q.lacksRunningKeys() {
+		return
+	}
+
+	// Unless it is set, max_unsettled leaves out jobs that wait for a retry.
+	unacked := int(q.c.count)
+	in.room = roomUnder(wire.MaxUnsettled, q.inFlight.Len())
+	in.firsts = min(roomUnder(p.policy.maxUnsettled, unacked), roomUnder(int(q.m.entriesMax(q.g)), unacked))
+	if lacksMemory {
+		in.firsts = roomUnder(1, unacked)
+	}
+	if !p.policy.keyed && q.c.next > in.view.prioritized() {
+		in.unreached = q.c.next
+	}
+	if t := &q.subqueues.timers; t.Len() > 0 {
+		p.wakeAt(q.m.logTimeOfDelay(delayTime(t.First().Key)))
+	}
+	in.seed()
+}
+
+// seed makes the first offers.
+func (in *partitionPlan) seed() {
+	q := &in.queue
+	if !in.policy.keyed {
+		in.offer(in.visit(cmp.Or(q.subqueues.special[keyIgnored], &noJobs)))
+	}
+	if s := q.subqueues.special[keyNone]; s != nil {
+		in.offer(in.visit(s))
+	}
+	in.rewind()
+}
+
+// rewind begins at the first of the ranked subqueues.
+func (in *partitionPlan) rewind() {
+	for kind := range jobKinds {
+		in.unvisited[kind], _ = in.ready(kind).Ceiling(keyValue{})
+	}
+	if in.firsts == 0 {
+		in.unvisited[kindNew] = keyValue{}
+	}
+}
+
+// ready returns the ranked subqueues that may offer a job of a kind.
+func (in *partitionPlan) ready(kind jobKind) *pairSet {
+	if in.firsts == 0 {
+		return &in.queue.subqueues.ready[readyRetries]
+	}
+	return &in.queue.subqueues.ready[kind]
+}
+
+// visitKey offers the subqueue of a key, unless it is visited already.
+func (in *partitionPlan) visitKey(key keyID) {
+	s := in.queue.subqueues.byKey[key]
+	if int(s.visit) < in.used && in.visits[s.visit].subqueue == s {
+		return
+	}
+	s.visit = uint32(in.used)
+	v := in.visit(s)
+	if v.share.room == 0 { // its key has used up its rate in another partition
+		in.queue.rerank(s, in.now)
+	}
+	in.offer(v)
+}
+
+func (in *partitionPlan) visit(s *subqueue) *visit {
+	in.queue.m.work.Visit(1)
+	if in.used == len(in.visits) {
+		in.visits = append(in.visits, &visit{})
+	}
+	v := in.visits[in.used]
+	in.used++
+	*v = visit{subqueue: s, dueTurn: s.dueTurn}
+	v.share = &v.own
+	served := s.served
+	if s.key == keyNone {
+		v.share, served = &in.keyless, in.queue.g.shared.keylessServed
+	}
+	if !v.share.known {
+		room, next := in.queue.keyRoom(s, in.now)
+		in.wakeAt(next)
+		*v.share = share{room, in.queue.runningOf(s), served, true}
+	}
+	in.evaluate(v)
+	return v
+}
+
+// evaluate finds the best jobs of a visit.
+func (in *partitionPlan) evaluate(v *visit) {
+	if in.firsts == 0 {
+		v.at.skipFirsts()
+	}
+	var wake op.LogMillis
+	v.best, wake = in.queue.candidates(v.subqueue, &v.at, in.now)
+	in.wakeAt(wake)
+
+	// A plain backlog continues the new jobs of the normal priority.
+	hasBacklog := v.subqueue.key == keyIgnored && in.firsts > 0 && in.unreached != 0 && in.unreached <= in.view.Last
+	if indexed := &v.best[kindNew]; hasBacklog && (indexed.seq == 0 || indexed.priority < wire.PriorityNormal) {
+		*indexed = candidate{seq: in.unreached, section: sectionQueued, age: uint64(in.unreached)}
+	}
+}
+
+func (in *partitionPlan) ranksOf(v *visit) [jobKinds]rank {
+	if v.closed || v.share.room == 0 {
+		return [jobKinds]rank{}
+	}
+	return ranksOf(&v.best, in.policy.fair, v.share.running, v.share.served)
+}
+
+func (in *partitionPlan) offer(v *visit) {
+	for kind, rank := range in.ranksOf(v) {
+		if rank != 0 {
+			in.offers[kind].Push(offer{rank, v}, offerOrder{})
+		}
+	}
+}
+
+// best returns the subqueue whose turn it is, or nil. The rank is what counts
+// between partitions.
+func (in *partitionPlan) best() (rank, *visit) {
+	if in.room == 0 {
+		return 0, nil
+	}
+	if in.policy.fair {
+		return in.bestOf(0)
+	}
+	// Without fair the turns are those of the partition, and not of each key.
+	dueRank, due := in.bestOf(kindDue)
+	newRank, fresh := in.bestOf(kindNew)
+	switch {
+	case due == nil:
+	case fresh == nil || dueRank.level() < newRank.level():
+		return dueRank.level(), due
+	case dueRank.level() == newRank.level() && in.dueTurn.next(due.best[kindDue].priority) == kindDue:
+		return dueRank.level(), due
+	}
+	return newRank.level(), fresh
+}
+
+// bestOf returns the offer of a kind that has the lowest rank.
+func (in *partitionPlan) bestOf(kind jobKind) (rank, *visit) {
+	offers := &in.offers[kind]
+	for {
+		if next := in.unvisited[kind]; next.Key != 0 && (len(*offers) == 0 || rank(next.Key) < (*offers)[0].rank) {
+			in.unvisited[kind], _ = in.ready(kind).Ceiling(keyValue{next.Key, next.Value + 1})
+			in.visitKey(keyID(next.Value))
+			continue
+		}
+		if len(*offers) == 0 {
+			return 0, nil
+		}
+		first := &(*offers)[0]
+		if in.firsts == 0 {
+			in.evaluate(first.visit) // its best job may be a new one
+		}
+		switch rank := in.ranksOf(first.visit)[kind]; rank {
+		case first.rank:
+			return rank, first.visit
+		case 0:
+			offers.Remove(0, offerOrder{})
+		default:
+			first.rank = rank
+			offers.Fix(0, offerOrder{})
+		}
+	}
+}
+
+// takeTurns returns the job of a subqueue that best has returned: that of the
+// higher priority, or else that of the kind whose turn it is.
+func (in *partitionPlan) takeTurns(v *visit) candidate {
+	due, fresh := &v.best[kindDue], &v.best[kindNew]
+	switch {
+	case due.seq == 0 || fresh.seq != 0 && fresh.priority > due.priority:
+		return *fresh
+	case fresh.seq == 0 || due.priority > fresh.priority:
+		return *due
+	case in.policy.fair:
+		return v.best[v.dueTurn.next(due.priority)]
+	}
+	return v.best[in.dueTurn.next(due.priority)]
+}
+
+// take counts the start of a job, as Apply will.
+func (in *partitionPlan) take(v *visit, job *candidate) {
+	in.room--
+	in.served, in.moved = in.clock, true
+	in.dueTurn = in.dueTurn.after(job.priority, job.kind())
+	v.dueTurn = v.dueTurn.after(job.priority, job.kind())
+	v.share.room--
+	v.share.running++
+	v.share.served = in.clock
+
+	in.advance(v, job)
+	if job.section != sectionDelivered {
+		if in.firsts--; in.firsts == 0 {
+			in.rewind()
+		}
+	}
+	if v.subqueue.ordered {
+		v.closed = true // but for NextOfKey
+	} else {
+		in.evaluate(v)
+	}
+}
+
+func (in *partitionPlan) pass(v *visit, job *candidate) {
+	in.advance(v, job)
+	in.evaluate(v)
+	if v.subqueue.ordered { // its next job may be of the other kind, or of a higher priority
+		in.offer(v)
+	}
+}
+
+func (in *partitionPlan) hold(v *visit, job *candidate) {
+	switch {
+	case v.subqueue.ordered:
+		v.closed = true
+		return
+	case job.seq >= in.view.c.next: // the cursor cannot leave it out
+		in.unreached = 0
+	default:
+		v.at.pass(job)
+	}
+	in.evaluate(v)
+}
+
+// advance moves a visit past a job.
+func (in *partitionPlan) advance(v *visit, job *candidate) {
+	if job.seq < in.view.c.next {
+		v.at.pass(job)
+		return
+	}
+	in.unreached = in.queue.m.skipSettled(in.queue.g, in.queue.part, job.seq+1)
+}

@@ -1,0 +1,425 @@
+package machine
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// TextNoDeadLetterTopic is the text of a DLQ_UNAVAILABLE whose cause is a
+// missing topic.
+const TextNoDeadLetterTopic = "the topic's dead-letter topic does not exist: create it, or name another; the message stays where it is"
+
+// deadLetter settles a message as dropped and, unless it is a dead letter
+// already, appends it to the built-in dead-letter topic or to the one that its
+// topic names. It is one op, so that both happen or neither does (M10).
+func (m *Machine) deadLetter(o *op.Op, res *Result) {
+	t, dlq := m.topics.find(o.Topic)
+	g := m.groups.find(o.Group)
+	switch {
+	case t == nil, g == nil, g.topic != o.Topic:
+		res.refuse(wire.CodeUnknownTopic, "the topic was deleted")
+		return
+	case uint16(o.Partition) >= t.partitionCount:
+		res.refuse(wire.CodeUnknownPartition, "the topic has fewer partitions")
+		return
+	}
+	n := m.findDead(g.cursors.Find(o.Partition), o, res)
+	if n == 0 {
+		return
+	}
+	if m.ledger.At(n).marks&markCancelled != 0 { // its worker rejects it
+		m.settleCancelled(g, o.Partition, o.Sequence, causeOf(wire.JobReasonCancelled))
+		res.Cancelled = true
+		return
+	}
+	to, target := partitionKey{o.Topic.Twin(), o.Partition}, t
+	if o.Flags&op.FlagTarget != 0 {
+		to = partitionKey{o.Target, o.TargetPartition}
+		if target = m.topics.findDestination(to, res); target == nil || target.name != t.deadLetterTopic {
+			res.refuse(wire.CodeDLQUnavailable, TextNoDeadLetterTopic)
+			return
+		}
+	}
+	c := m.changeCursor(g, o.Partition)
+	var name nameBuffer
+	died := m.deathOf(g, m.ledger.At(n), &name)
+	if dlq != 0 {
+		c.dropped++
+		c.quarantined++
+		m.removeEntry(g, c, n)
+		m.endDeadJob(g, o, &res.Append, died)
+		res.Code, res.Message = wire.CodeDLQPathOverflow, "a dead letter failed again: it is settled, and stays in the dead-letter topic"
+		return
+	}
+	m.appendRecord(m.partitionForAppend(target, int(1-to.topic%2), to), o, to, res)
+	res.LeaderEpoch = m.epoch
+	c.dropped++
+	c.dlq++
+	m.removeEntry(g, c, n)
+	m.endDeadJob(g, o, &res.Append, died)
+}
+
+// findDead returns the number of the entry that a DeadLetter is about, 0 if it
+// refuses. Either the owner rejects the message, or its attempts are used up;
+// then it does not matter who owns the partition now.
+func (m *Machine) findDead(c *cursor, o *op.Op, res *Result) uint32 {
+	if o.Cause == op.CauseReject {
+		_, n := m.findInFlight(o, res)
+		return n
+	}
+	n := m.ledger.find(c, o.Sequence)
+	if n == 0 || m.ledger.At(n).state != DeliveryDead || m.ledger.At(n).delivery != o.Delivery {
+		res.refuse(wire.CodeUnknownDelivery, "the message is settled, or has not used up its attempts")
+		return 0
+	}
+	return n
+}
+
+// redrive appends a dead letter to its source or to another topic, once.
+func (m *Machine) redrive(o *op.Op, res *Result) {
+	if m.topics.findDLQ(o, res) == nil {
+		return
+	}
+	key := partitionKey{o.Topic, o.Partition}
+	if o.Sequence > 0 && m.View().NextKept(o.Topic, o.Partition, o.Sequence) != o.Sequence {
+		res.Deduplicated = true // a Trim came first: the redrive goes on without it
+		return
+	}
+	switch m.topics.deadLetterState(key, o.Sequence) {
+	case DeadLetterNone:
+		res.refuse(wire.CodeUnknownDelivery, "no such dead letter")
+		return
+	case DeadLetterPurged:
+		res.refuse(wire.CodeUnknownDelivery, "the dead letter was purged")
+		return
+	case DeadLetterRedriven:
+		res.Deduplicated = true
+		return
+	}
+	var to partitionKey
+	to.topic, to.partition = o.Destination()
+	t := m.topics.findDestination(to, res)
+	if t == nil || !m.admitsRetried(o, to.topic, res) || !m.mark(m.topics.redriven, o, res) {
+		return
+	}
+	m.appendRecord(m.partitionForAppend(t, 0, to), o, to, res)
+	res.LeaderEpoch, res.CommitSeq = m.epoch, res.Sequence
+	m.recordRedriven(o, res)
+}
+
+// purge records the live dead letters up to a sequence as purged.
+func (m *Machine) purge(o *op.Op, res *Result) {
+	if m.topics.findDLQ(o, res) == nil {
+		return
+	}
+	key := partitionKey{o.Topic, o.Partition}
+	p := m.topics.partition(key)
+	if p == nil {
+		return
+	}
+	if o.Cause == op.CauseSelected {
+		m.purgeSelected(o, res)
+		return
+	}
+	to := min(o.Sequence, p.last)
+	if to <= p.purged {
+		return
+	}
+	m.checkpoint.savePartition(&m.topics, key, p)
+	res.Count = m.raisePurged(key, p, to)
+}
+
+// findDLQ returns the topic pair that an op about dead letters names. It
+// refuses unless the op names a partition of a built-in dead-letter topic.
+func (t *topicTable) findDLQ(o *op.Op, res *Result) *topic {
+	pair, dlq := t.find(o.Topic)
+	switch {
+	case pair == nil:
+		res.refuse(wire.CodeUnknownTopic, "no such topic")
+		return nil
+	case dlq == 0:
+		res.refuse(wire.CodeInvalidTopic, "only a dead-letter topic has dead letters")
+		return nil
+	case uint16(o.Partition) >= pair.partitionCount:
+		res.refuse(wire.CodeUnknownPartition, "the topic has fewer partitions")
+		return nil
+	}
+	return pair
+}
+
+// deadLetterState returns the state of record s in a dead-letter partition.
+func (t *topicTable) deadLetterState(key partitionKey, s op.Sequence) DeadLetterState {
+	p := t.partition(key)
+	switch {
+	case p == nil || s <= t.front(key).trimmed || s > p.last || t.gapsOf(key).Has(s):
+		return DeadLetterNone
+	case t.redriven[key].has(s):
+		return DeadLetterRedriven
+	case s <= p.purged, t.purgedAhead[key].has(s):
+		return DeadLetterPurged
+	}
+	return DeadLetterLive
+}
+
+// move settles a message of a shared group and appends it to another topic, in
+// one op. That is how dead letters in a named topic are redriven.
+func (m *Machine) move(o *op.Op, res *Result) {
+	g := m.groups.find(o.Group)
+	if g == nil || g.shared == nil || g.topic != o.Topic || uint16(o.Partition) >= g.partitions {
+		res.refuse(wire.CodeUnknownGroup, "the queue was deleted")
+		return
+	}
+	to := partitionKey{o.Target, o.TargetPartition}
+	t := m.topics.findDestination(to, res)
+	if t == nil {
+		return
+	}
+	was := g.cursor(o.Partition)
+	n := m.ledger.find(&was, o.Sequence)
+	inFlight := n != 0 && m.ledger.At(n).state == DeliveryOut
+	j, exists := m.View().Job(g.id, o.Partition, o.Sequence, m.logTime)
+	settled := !exists || j.State.Ended() && n == 0
+	overtakes := o.Sequence > was.next
+	switch {
+	case inFlight || settled || overtakes && !m.keepsEnds(g):
+		res.refuse(wire.CodeUnknownDelivery, "the message is settled, in flight, or behind one that was not moved")
+		return
+	case overtakes && m.ends.ahead >= AheadMax:
+		res.refuse(wire.CodeQuotaExceeded, textAheadMax)
+		return
+	case !m.admitsRetried(o, to.topic, res):
+		return
+	}
+
+	m.settleAnywhere(g, o.Partition, o.Sequence).delivered++
+	m.endJobs(g, o.Partition, endDone, o.Sequence, o.Sequence, 0)
+	m.appendRecord(m.partitionForAppend(t, 0, to), o, to, res)
+	res.LeaderEpoch = m.epoch
+	m.recordRedriven(o, res)
+}
+
+// selectedRangesMax bounds the ranges of redriven dead letters, and those of
+// purged ones, that selections make in one partition. Each takes 16 bytes of
+// the partition's record in a checkpoint. An op without a selection is exempt:
+// it works in order, and begins a new range only after purged dead letters.
+const selectedRangesMax = 1 << 14
+
+const textScattered = "the selected dead letters of this partition lie in too many separate ranges: redrive or purge the others without a selection"
+
+// purgedAheadBit is set in the first number of a range in a checkpoint if its
+// dead letters were purged and not redriven.
+const purgedAheadBit = 1 << 63
+
+// mark adds the live dead letter that an op names to its partition's ranges in
+// marks, or refuses.
+func (m *Machine) mark(marks map[partitionKey]*deadLetterRanges, o *op.Op, res *Result) bool {
+	key, s := partitionKey{o.Topic, o.Partition}, o.Sequence
+	r := marks[key]
+	if r == nil {
+		r = &deadLetterRanges{}
+	}
+	selected := o.Cause == op.CauseSelected || o.Cause == op.CauseElsewhere || o.Cause == op.CauseFailedGroup
+	if selected && len(r.ranges) >= selectedRangesMax && !r.has(s-1) && !r.has(s+1) {
+		res.refuse(wire.CodeQuotaExceeded, textScattered)
+		return false
+	}
+	m.checkpoint.savePartition(&m.topics, key, m.topics.partition(key))
+	m.work.Copy(16 * (len(r.ranges) - r.find(s))) // the ranges behind it may move
+	r.add(s)
+	marks[key] = r
+	return true
+}
+
+// purgeSelected records one dead letter as purged, if it is live.
+func (m *Machine) purgeSelected(o *op.Op, res *Result) {
+	if m.topics.deadLetterState(partitionKey{o.Topic, o.Partition}, o.Sequence) == DeadLetterLive && m.mark(m.topics.purgedAhead, o, res) {
+		res.Count = 1
+	}
+}
+
+// raisePurged moves p.purged up to s, and returns how many live dead letters it
+// has passed.
+func (m *Machine) raisePurged(key partitionKey, p *partition, s op.Sequence) uint64 {
+	live := uint64(s-p.purged) - m.passPurgedAhead(key, s)
+	if r := m.topics.redriven[key]; r != nil {
+		m.work.Copy(16 * (len(r.ranges) - 1))
+		r.fold(m.topics.front(key).trimmed)
+		passed := r.countTo(s)
+		live, r.passed = live-(passed-r.passed), passed
+	}
+	p.purged = s
+	return live
+}
+
+// passPurgedAhead drops the marks of purged dead letters up to s, and returns
+// how many they were.
+func (m *Machine) passPurgedAhead(key partitionKey, s op.Sequence) uint64 {
+	r := m.topics.purgedAhead[key]
+	if r == nil {
+		return 0
+	}
+	m.work.Copy(16 * len(r.ranges))
+	n := r.countTo(s)
+	if r.count -= n; r.count == 0 {
+		delete(m.topics.purgedAhead, key)
+		return n
+	}
+	r.ranges = slices.Clone(r.ranges[r.find(s+1):])
+	r.ranges[0].from = max(r.ranges[0].from, s+1)
+	return n
+}
+
+// findDestination returns the topic that a Redrive appends to, or refuses.
+func (t *topicTable) findDestination(key partitionKey, res *Result) *topic {
+	pair, dlq := t.find(key.topic)
+	switch {
+	case pair == nil:
+		res.refuse(wire.CodeUnknownTopic, "the topic to redrive to was deleted")
+	case dlq != 0:
+		res.refuse(wire.CodeInvalidTopic, "a dead-letter topic accepts no publishes")
+	case uint16(key.partition) >= pair.partitionCount:
+		res.refuse(wire.CodeUnknownPartition, "the topic to redrive to has fewer partitions")
+	default:
+		return pair
+	}
+	return nil
+}
+
+// appendMarks appends the ranges of a partition to its record.
+func (t *topicTable) appendMarks(b []byte, key partitionKey) []byte {
+	var redriven, purged []seqRange
+	if r := t.redriven[key]; r != nil {
+		redriven = r.ranges
+	}
+	if r := t.purgedAhead[key]; r != nil {
+		purged = r.ranges
+	}
+	b = putU32(b, uint32(len(redriven)+len(purged)))
+	for _, x := range redriven {
+		b = putU64(putU64(b, uint64(x.from)), uint64(x.to))
+	}
+	for _, x := range purged {
+		b = putU64(putU64(b, uint64(x.from)|purgedAheadBit), uint64(x.to))
+	}
+	return b
+}
+
+// loadMark adds a range of a partition's record. It reports whether appendMarks
+// can have written it.
+func (t *topicTable) loadMark(key partitionKey, p *partition, x seqRange) bool {
+	marks, other, floor := t.redriven, t.purgedAhead[key], op.Sequence(0)
+	if x.from&purgedAheadBit != 0 {
+		marks, other, floor = t.purgedAhead, t.redriven[key], p.purged
+		x.from &^= purgedAheadBit
+	}
+	r := marks[key]
+	if r == nil {
+		r = &deadLetterRanges{}
+	} else {
+		floor = r.ranges[len(r.ranges)-1].to + 1
+	}
+	inOrder := floor < x.from && x.from <= x.to && x.to <= p.last
+	overlaps := other != nil && (other.has(x.to) || other.find(x.from) != other.find(x.to))
+	if !inOrder || overlaps {
+		return false
+	}
+	r.ranges = append(r.ranges, x)
+	r.count += uint64(x.to - x.from + 1)
+	if x.from <= p.purged {
+		r.passed += uint64(min(x.to, p.purged) - x.from + 1)
+	}
+	marks[key] = r
+	return true
+}
+
+// deadLetterRanges is a set of dead letters in one partition: those that were
+// redriven, or those that were purged by a selection. The ranges rise and do
+// not touch. Purges and selections cause the holes between them
+// (selectedRangesMax).
+type deadLetterRanges struct {
+	ranges []seqRange
+	count  uint64 // of sequences
+	passed uint64 // those of them up to partition.purged
+}
+
+// seqRange is a range of sequences, with both ends.
+type seqRange struct{ from, to op.Sequence }
+
+// joinRanges returns the set of all sequences in ranges, which it changes.
+func joinRanges(ranges []seqRange) *deadLetterRanges {
+	slices.SortFunc(ranges, func(a, b seqRange) int { return cmp.Compare(a.from, b.from) })
+	r := &deadLetterRanges{ranges: ranges[:1]}
+	for _, x := range ranges[1:] {
+		if last := &r.ranges[len(r.ranges)-1]; x.from <= last.to+1 {
+			last.to = max(last.to, x.to)
+		} else {
+			r.ranges = append(r.ranges, x)
+		}
+	}
+	r.count = r.countTo(r.ranges[len(r.ranges)-1].to)
+	return r
+}
+
+// find returns the index of the first range that ends at or behind s.
+func (r *deadLetterRanges) find(s op.Sequence) int {
+	i, _ := slices.BinarySearchFunc(r.ranges, s, func(x seqRange, s op.Sequence) int {
+		if x.to < s {
+			return -1
+		}
+		return 1
+	})
+	return i
+}
+
+// has reports whether s is in r.
+func (r *deadLetterRanges) has(s op.Sequence) bool {
+	if r == nil {
+		return false
+	}
+	i := r.find(s)
+	return i < len(r.ranges) && r.ranges[i].from <= s
+}
+
+// add adds s, which is not in r.
+func (r *deadLetterRanges) add(s op.Sequence) {
+	r.count++
+	i := r.find(s)
+	joinsBefore := i > 0 && r.ranges[i-1].to+1 == s
+	joinsNext := i < len(r.ranges) && r.ranges[i].from == s+1
+	switch {
+	case joinsBefore && joinsNext:
+		r.ranges[i-1].to = r.ranges[i].to
+		r.ranges = slices.Delete(r.ranges, i, i+1)
+	case joinsBefore:
+		r.ranges[i-1].to = s
+	case joinsNext:
+		r.ranges[i].from = s
+	default:
+		r.ranges = slices.Insert(r.ranges, i, seqRange{s, s})
+	}
+}
+
+// countTo returns how many sequences up to s are in r.
+func (r *deadLetterRanges) countTo(s op.Sequence) (n uint64) {
+	for _, x := range r.ranges {
+		if x.from > s {
+			break
+		}
+		n += uint64(min(x.to, s) - x.from + 1)
+	}
+	return n
+}
+
+// fold joins the ranges that end at or before s into one with as many
+// sequences. Once retention has removed dead letters, only their number
+// matters.
+func (r *deadLetterRanges) fold(s op.Sequence) {
+	if i := r.find(s+1) - 1; i > 0 {
+		x := &r.ranges[i]
+		x.from = x.to + 1 - op.Sequence(r.countTo(x.to))
+		r.ranges = slices.Clone(r.ranges[i:])
+	}
+}

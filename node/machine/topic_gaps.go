@@ -1,0 +1,443 @@
+package machine
+
+import (
+	"slices"
+
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// A Trim with CauseGap removes settled records above an unsettled one, which
+// leaves a gap in the partition. A group that is created or reset later skips
+// the gap when it reaches it. That needs no op: all code that raises a cursor's
+// next calls moveTo (M16).
+//
+// Ahead of a cursor, a gap takes only jobs that its group has settled there
+// (since version 6). The cursor passes those anyway, so the leader can plan
+// deliveries past a gap.
+
+// entriesPerVisit is how many consecutive entries count as one visit.
+const entriesPerVisit = 32
+
+// gapList is the gaps of a partition.
+type gapList struct {
+	gaps op.Gaps
+	from []uint64 // for each gap, the sequences in it and in all later ones
+}
+
+// gapsOf returns the gaps of a partition.
+func (t *topicTable) gapsOf(key partitionKey) op.Gaps {
+	if len(t.gaps) == 0 { // the path of nearly every message
+		return ""
+	}
+	return t.gaps[key].gaps
+}
+
+// countGapsFrom returns how many sequences from seq on are in gaps. seq is in
+// none.
+func (t *topicTable) countGapsFrom(key partitionKey, seq op.Sequence) uint64 {
+	n := t.gapsOf(key).Above(seq).Len()
+	if n == 0 {
+		return 0
+	}
+	from := t.gaps[key].from
+	return from[len(from)-n]
+}
+
+func (t *topicTable) setGaps(key partitionKey, gaps op.Gaps) {
+	if gaps == "" {
+		delete(t.gaps, key)
+		return
+	}
+	from, sum := make([]uint64, gaps.Len()), uint64(0)
+	for i := len(from) - 1; i >= 0; i-- {
+		sum += gaps.At(i).Len()
+		from[i] = sum
+	}
+	t.gaps[key] = gapList{gaps, from}
+	t.trimmed = true
+}
+
+// moveTo raises the next of a cursor, and past a gap if it lands in one. The
+// caller counts the records up to next that exist. Those in gaps are neither
+// delivered nor dropped, so start moves (M5).
+func (m *Machine) moveTo(g *group, p op.PartitionID, c *cursor, next op.Sequence) {
+	gaps := m.topics.gapsOf(partitionKey{g.topic, p})
+	next = gaps.Skip(next)
+	var settled uint64
+	if m.ends.ahead > 0 {
+		next, settled = m.passAhead(g, p, c, next, gaps)
+	}
+	if skipped := gaps.Count(c.next, next-1) - settled; skipped > 0 {
+		if e := g.ends(p); e.countAhead() > 0 {
+			e.toSkip -= skipped
+		}
+		c.start += int64(skipped)
+		g.noteSkipped(p, next-1)
+	}
+	c.next = next
+}
+
+// gapsAhead returns how many sequences in gaps a cursor has yet to skip. Those
+// that its group has settled do not count.
+func (m *Machine) gapsAhead(g *group, p op.PartitionID, c *cursor) uint64 {
+	if e := g.ends(p); e.countAhead() > 0 {
+		return e.toSkip
+	}
+	return m.topics.countGapsFrom(partitionKey{g.topic, p}, c.next)
+}
+
+// countToSkip computes what gapsAhead returns.
+func (m *Machine) countToSkip(g *group, p op.PartitionID) uint64 {
+	key, e := partitionKey{g.topic, p}, g.ends(p)
+	n := m.topics.countGapsFrom(key, g.cursor(p).next)
+	if n == 0 || e == nil {
+		return n
+	}
+	for x := range e.sets[setAhead].From(0) {
+		n -= m.topics.gapsOf(key).Count(op.Sequence(x.Value), op.Sequence(x.Key))
+	}
+	return n
+}
+
+// unreachedIn returns a message of x that a cursor has yet to come to, or 0.
+func (m *Machine) unreachedIn(g *group, p op.PartitionID, c *cursor, x op.Gap) op.Sequence {
+	seq := max(c.next, x.First)
+	if seq <= x.Last && m.settings.Version >= op.VersionSixth {
+		seq = m.skipSettled(g, p, seq)
+	}
+	if seq > x.Last {
+		return 0
+	}
+	return seq
+}
+
+// unsettledIn returns a message of x that a cursor has not settled, or 0.
+func (m *Machine) unsettledIn(g *group, p op.PartitionID, c *cursor, x op.Gap) op.Sequence {
+	if seq := m.unreachedIn(g, p, c, x); seq != 0 {
+		return seq
+	}
+	if c.deferred != nil {
+		if d := c.deferred.atOrAbove(x.First); d.Sequence <= x.Last {
+			return d.Sequence
+		}
+	}
+	return m.entryIn(c, x)
+}
+
+// entryIn returns a message of x that has an entry, or 0. It searches from both
+// ends of the list at once: most entries are new, or few are.
+func (m *Machine) entryIn(c *cursor, x op.Gap) (seq op.Sequence) {
+	l, steps := &m.ledger, 0
+	for low, high := c.head, c.tail; low != 0; steps++ {
+		if seq = l.At(low).seq; seq >= x.First {
+			break
+		}
+		if seq = l.At(high).seq; seq <= x.Last {
+			break
+		}
+		low, high = l.At(low).next, l.At(high).prev
+	}
+	m.work.Visit(steps / entriesPerVisit)
+	if seq < x.First || seq > x.Last {
+		return 0
+	}
+	return seq
+}
+
+// holdGap blocks a Trim with CauseGap if the cursor has not settled all records
+// that it names. The group may have been created or reset since the leader
+// planned the op.
+func (m *Machine) holdGap(o *op.Op, g *group, c *cursor) {
+	if m.unsettledIn(g, o.Partition, c, o.Gap()) != 0 {
+		m.trimHeld = 1
+	}
+}
+
+// hasDelayed reports whether a message of x is not due.
+func (m *Machine) hasDelayed(key partitionKey, x op.Gap) bool {
+	_, found := m.firstDelayed(key, x)
+	return found
+}
+
+// firstDelayed returns the first message of x that is not due. The answer does
+// not depend on Sweep's progress.
+func (m *Machine) firstDelayed(key partitionKey, x op.Gap) (first dueMessage, found bool) {
+	s, steps := m.delays.pending[key], 0
+	if s == nil {
+		return first, false
+	}
+	for d := range s.bySeq.From(uint64(x.First)) {
+		if op.Sequence(d.Key) > x.Last {
+			break
+		}
+		first = dueMessage{op.Sequence(d.Key), delayTime(d.Value)}
+		if found = first.Due > m.delayTime(); found {
+			break
+		}
+		steps++
+	}
+	m.work.Visit(steps / entriesPerVisit)
+	return first, found
+}
+
+// addGap applies a Trim with CauseGap. held says that a group has blocked it.
+// It removes all of the records or none.
+func (m *Machine) addGap(o *op.Op, held bool, res *Result) {
+	key, x := partitionKey{o.Topic, o.Partition}, o.Gap()
+	p, trimmed, gaps := m.topics.partition(key), m.topics.front(key).trimmed, m.topics.gapsOf(key)
+	mayHaveGaps := !o.Topic.IsTwin() || m.settings.Version >= op.VersionFifth
+	isInterior := mayHaveGaps && trimmed+1 < x.First && x.First <= x.Last && p != nil && x.Last < p.last
+	switch {
+	case p == nil || p.last == 0:
+		res.refuse(wire.CodeUnknownTopic, "the topic was deleted")
+	case !isInterior || !m.View().TakesGap(o.Topic, o.Partition, x):
+		res.refuse(wire.CodeMutationFenced, "these records cannot be a gap")
+	case held || m.hasDelayed(key, x):
+		res.refuse(wire.CodeMutationFenced, "a message is not settled, or not due")
+	default:
+		m.checkpoint.savePartition(&m.topics, key, p)
+		m.topics.setGaps(key, gaps.With(x))
+		m.purgeRemoved(key, p, op.Gaps("").With(x))
+		m.work.Copy(len(gaps))
+		res.Sequence = trimmed
+		res.Gap = x
+	}
+}
+
+// passGaps moves a front past the gap that it has reached, and forgets the gaps
+// below it.
+func (m *Machine) passGaps(key partitionKey, f *front) {
+	gaps := m.topics.gapsOf(key)
+	f.trimmed = gaps.Skip(f.trimmed+1) - 1
+	if above := gaps.Above(f.trimmed); len(above) < len(gaps) {
+		m.work.Copy(len(above))
+		m.topics.setGaps(key, above)
+	}
+}
+
+// loadGaps sets the gaps of a partition, and reports whether they lie strictly
+// between its first and last record.
+func (t *topicTable) loadGaps(key partitionKey, gaps op.Gaps, f front, last op.Sequence) bool {
+	t.setGaps(key, gaps)
+	return gaps == "" || gaps.At(0).First > f.trimmed+1 && gaps.End() < last
+}
+
+// settledGaps reports whether M16 holds for a cursor.
+func (m *Machine) settledGaps(g *group, p op.PartitionID, c *cursor) bool {
+	gaps := m.topics.gapsOf(partitionKey{g.topic, p})
+	for n := c.head; n != 0 && gaps != ""; n = m.ledger.At(n).next {
+		if gaps.Has(m.ledger.At(n).seq) {
+			return false
+		}
+	}
+	for i := 0; i < gaps.Len() && c.deferred != nil; i++ {
+		if x := gaps.At(i); c.deferred.atOrAbove(x.First).Sequence <= x.Last {
+			return false
+		}
+	}
+	return !gaps.Has(c.next) && m.gapsAhead(g, p, c) == m.countToSkip(g, p)
+}
+
+// firstUndelayed returns the first record from seq on that has no due time, in
+// a partition that has a dueSet. If very many delayed records and gaps
+// alternate, it stops at one of these records, so that no turn is long.
+func (v View) firstUndelayed(key partitionKey, seq op.Sequence) op.Sequence {
+	s, gaps := v.m.delays.pending[key], v.m.topics.gapsOf(key)
+	for range op.GapsMax {
+		seq = op.Sequence(s.bySeq.Gap(uint64(seq)))
+		if !gaps.Has(seq) {
+			return seq
+		}
+		seq = gaps.Skip(seq)
+	}
+	return seq
+}
+
+// Gaps returns what retention has removed of a partition above FirstSeq.
+func (v View) Gaps(t op.TopicID, p op.PartitionID) op.Gaps {
+	return v.m.topics.gapsOf(partitionKey{t, p})
+}
+
+// NextKept returns the first sequence from seq on that retention has not taken.
+func (v View) NextKept(t op.TopicID, p op.PartitionID, seq op.Sequence) op.Sequence {
+	return v.Gaps(t, p).Skip(max(seq, v.FirstSeq(t, p)))
+}
+
+// Kept returns how many records a partition has.
+func (v View) Kept(t op.TopicID, p op.PartitionID) uint64 {
+	first, last := v.FirstSeq(t, p), v.LastSeq(t, p)
+	return uint64(last+1-first) - v.m.topics.countGapsFrom(partitionKey{t, p}, first)
+}
+
+// HasDelayed reports whether a message of x is not due.
+func (v View) HasDelayed(t op.TopicID, p op.PartitionID, x op.Gap) bool {
+	return v.m.hasDelayed(partitionKey{t, p}, x)
+}
+
+// UnsettledIn returns a message of x that a group has not settled, or 0. The
+// group and its partition exist.
+func (v View) UnsettledIn(id op.GroupID, p op.PartitionID, x op.Gap) op.Sequence {
+	g := v.m.groups.find(id)
+	c := g.cursor(p)
+	return v.m.unsettledIn(g, p, &c, x)
+}
+
+// SettledAheadIn reports whether a group has settled a job of x ahead of its
+// cursor, in a log that lets retention take such jobs.
+func (v View) SettledAheadIn(id op.GroupID, p op.PartitionID, x op.Gap) bool {
+	g := v.m.groups.find(id)
+	if g == nil || v.m.settings.Version < op.VersionSixth {
+		return false
+	}
+	ahead, ok := g.ends(p).aheadFrom(x.First)
+	return ok && ahead.First <= x.Last
+}
+
+// A Trim with CauseHoles removes the settled records of a segment, between
+// those that stay. To the machine each hole is a gap like any other.
+// Only the store knows in which segment it lies.
+
+// holesPerVisit is how many holes count as one visit.
+const holesPerVisit = 8
+
+// gapsMax returns how many gaps a partition may have. The marks of a
+// dead-letter topic grow with its gaps, and have a low limit of their own.
+func (m *Machine) gapsMax(t op.TopicID) int {
+	switch {
+	case m.settings.Version < op.VersionFifth:
+		return op.GapsMax
+	case t.IsTwin():
+		return 2 * op.GapsMax
+	}
+	return op.ManyGapsMax
+}
+
+// TakesGap reports whether a partition stays within its limit if a segment
+// becomes a gap.
+func (v View) TakesGap(t op.TopicID, p op.PartitionID, x op.Gap) bool {
+	gaps := v.Gaps(t, p)
+	return gaps.Len() < v.m.gapsMax(t) || gaps.Has(x.First-1) || gaps.Has(x.Last+1)
+}
+
+// HolesLeft returns how many more gaps the holes of a partition may make. The
+// last ones are left to whole segments, which free more.
+func (v View) HolesLeft(t op.TopicID, p op.PartitionID) int {
+	return max(0, v.m.gapsMax(t)-op.GapsMax-v.Gaps(t, p).Len())
+}
+
+// hasValidHoles reports whether the holes of a Trim lie in its segment, and
+// leave a record there.
+func hasValidHoles(o *op.Op, holes op.Gaps) bool {
+	return holes != "" && holes.Len() <= op.TrimHolesMax && holes.Within(o.Gap()) && holes.At(0) != o.Gap()
+}
+
+// holdHoles is holdGap for a Trim with CauseHoles.
+func (m *Machine) holdHoles(o *op.Op, g *group, c *cursor) {
+	holes := o.Holes()
+	if !hasValidHoles(o, holes) {
+		m.trimHeld = 1
+		return
+	}
+	m.work.Visit(holes.Len() / holesPerVisit)
+	for i := 0; i < holes.Len() && c.next <= holes.End(); i++ {
+		if m.unreachedIn(g, o.Partition, c, holes.At(i)) != 0 {
+			m.trimHeld = 1
+			return
+		}
+	}
+	for i := 0; i < holes.Len() && c.deferred != nil; i++ {
+		if x := holes.At(i); c.deferred.atOrAbove(x.First).Sequence <= x.Last {
+			m.trimHeld = 1
+		}
+	}
+
+	// The entries of the segment follow each other in the list.
+	l, steps := &m.ledger, 0
+	one := l.find(c, m.entryIn(c, o.Gap()))
+	for n := one; n != 0 && l.At(n).seq >= o.Gap().First; n, steps = l.At(n).prev, steps+1 {
+		one = n
+	}
+	for n := one; n != 0 && l.At(n).seq <= holes.End(); n, steps = l.At(n).next, steps+1 {
+		if holes.Has(l.At(n).seq) {
+			m.trimHeld = 1
+		}
+	}
+	m.work.Visit(steps / entriesPerVisit)
+}
+
+// addHoles applies a Trim with CauseHoles, but leaves the front to its caller.
+// held says that a group has blocked it. It removes all of the records or none,
+// and reports which.
+func (m *Machine) addHoles(o *op.Op, held bool, res *Result) bool {
+	key, holes := partitionKey{o.Topic, o.Partition}, o.Holes()
+	p, trimmed := m.topics.partition(key), m.topics.front(key).trimmed
+	if p == nil || p.last == 0 {
+		res.refuse(wire.CodeUnknownTopic, "the topic was deleted")
+		return false
+	}
+	if m.settings.Version < op.VersionFifth || o.Partition == op.ResultsPartition || !hasValidHoles(o, holes) || o.Cut >= p.last {
+		res.refuse(wire.CodeMutationFenced, "these records cannot be holes")
+		return false
+	}
+
+	m.work.Visit(holes.Len() / holesPerVisit)
+	for i := 0; i < holes.Len() && !held; i++ {
+		x := holes.At(i)
+		x.First = max(x.First, trimmed+1)
+		held = m.hasDelayed(key, x)
+	}
+	if held {
+		res.refuse(wire.CodeMutationFenced, "a message is not settled, or not due")
+		return false
+	}
+	before := m.topics.gapsOf(key)
+	gaps := before.Union(holes)
+	m.work.Copy(len(gaps))
+	if gaps.Len()-before.Len() > m.View().HolesLeft(o.Topic, o.Partition) {
+		res.refuse(wire.CodeMutationFenced, "the partition has too many gaps")
+		return false
+	}
+
+	m.checkpoint.savePartition(&m.topics, key, p)
+	m.topics.setGaps(key, gaps)
+	m.purgeRemoved(key, p, holes)
+	return true
+}
+
+// purgeRemoved counts the live dead letters in new gaps as purged, as a Trim
+// does with those at the front.
+func (m *Machine) purgeRemoved(key partitionKey, p *partition, gaps op.Gaps) {
+	if !key.topic.IsTwin() {
+		return
+	}
+	var redriven []seqRange
+	if r := m.topics.redriven[key]; r != nil {
+		redriven = r.ranges
+	}
+	var purged []seqRange
+	for i := range gaps.Len() {
+		x := gaps.At(i)
+		for from := max(x.First, p.purged+1); from <= x.Last; {
+			switch {
+			case len(redriven) == 0 || redriven[0].from > x.Last:
+				purged, from = append(purged, seqRange{from, x.Last}), x.Last+1
+			case redriven[0].to < from:
+				redriven = redriven[1:]
+			case redriven[0].from > from:
+				purged, from = append(purged, seqRange{from, redriven[0].from - 1}), redriven[0].from
+			default:
+				from = redriven[0].to + 1
+			}
+		}
+	}
+	if len(purged) == 0 {
+		return
+	}
+
+	if r := m.topics.purgedAhead[key]; r != nil {
+		purged = slices.Concat(r.ranges, purged)
+	}
+	m.work.Copy(16 * len(purged))
+	m.topics.purgedAhead[key] = joinRanges(purged)
+}
