@@ -12,20 +12,20 @@
 //
 // Changes (POST, DELETE) become ops in the log like a client's, and are
 // answered when they are applied. They need a client's token if tokens are
-// configured (auth.go), and so do the contents of messages from another
+// configured (access.go), and so do the contents of messages from another
 // machine. Names and numbers need none. Where users are configured, every path
-// but those of health asks for a right (rights.go). Changes are logged
-// (audit.go).
+// but those of health asks for a right (access.go). Changes are logged
+// (access_audit.go).
 //
 // In a cluster a request may ask to be answered by the leader. Then it is
-// relayed before any of these checks (relay.go, relayport.go).
+// relayed before any of these checks (port_relay.go).
 //
 // The console's files are served here, too. For it and for scripts, some
 // requests are more than one query: they share a snapshot of all topics
-// (snapshot.go), whose last hour is kept (history.go), or they search page by
-// page (search.go, dlqsearch.go).
+// (overview_snapshot.go), whose last hour is kept (history.go), or they search
+// page by page (messages_search.go, dlq_search.go).
 //
-// The cost of a request is bounded: the number of connections (listen.go),
-// the memory of headers (header.go) and answers (limits.go, budget.go,
-// largevalues.go), and the time that a reader may take (answerwriter.go).
+// The cost of a request is bounded: the number of connections and the memory of
+// headers (port_listen.go), the memory of answers and the time that a reader
+// may take (port_limits.go).
 package admin

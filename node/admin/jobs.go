@@ -2,6 +2,7 @@ package admin
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"net/http"
 	"slices"
@@ -10,7 +11,9 @@ import (
 
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/internal/joboption"
+	"github.com/mortarmq/mortarmq/internal/units"
 	"github.com/mortarmq/mortarmq/node/inspect"
+	"github.com/mortarmq/mortarmq/node/internal/question"
 	"github.com/mortarmq/mortarmq/wire"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
@@ -238,5 +241,178 @@ func (h *handler) changePage(r *http.Request, kind inspect.QueryKind, list *insp
 	a, f := h.query(r.Context(), q, changeTimeout)
 	sum.Changed += a.Changed
 	noteLostNames(&a, &sum.Warning)
+	return f
+}
+
+// selectedMax bounds the parameter jobs. So many ids fit into the URI of a
+// change, also beside the longest names.
+const selectedMax = 50
+
+// changeSelected returns the handler that cancels or retries the jobs that a
+// request lists. With the parameter state it spares those that have left it.
+func (h *handler) changeSelected(kind inspect.QueryKind, states []wire.JobState) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		p := readParams(r)
+		q := selectJobs(r, p, states)
+		q.Kind = kind
+		q.Jobs.IDs = p.jobIDs(strings.Split(p.required("jobs"), ","))
+		if len(q.Jobs.IDs) > selectedMax {
+			p.fail("jobs may have %d ids", selectedMax)
+		}
+		if p.failure != nil {
+			p.failure.reply(w)
+			return
+		}
+		a, f := h.query(r.Context(), q, changeTimeout)
+		if f != nil {
+			f.Partial = a.Changed > 0
+			f.reply(w)
+			return
+		}
+		body := api.JobsChanged{Changed: a.Changed}
+		noteLostNames(&a, &body.Warning)
+		reply(w, http.StatusOK, body)
+	}
+}
+
+// orNamed serves a request about many jobs, unless it has a name. That stands
+// for the id of one.
+func orNamed(many, one http.HandlerFunc) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		switch query := r.URL.Query(); {
+		case query.Has("name"):
+			one(w, r)
+		case query.Has("wait"):
+			badRequest("wait needs a name or a job's id").reply(w)
+		default:
+			many(w, r)
+		}
+	}
+}
+
+// resolveName gives a query the ids of the jobs that have the request's name,
+// if it has one. The newer job comes first. A failure goes to p.
+func (h *handler) resolveName(r *http.Request, p *params, q *inspect.Query) {
+	if !p.Has("name") {
+		return
+	}
+	switch err := wire.CheckJobName(p.Get("name")); {
+	case err != nil:
+		p.fail("name: %v", err)
+	case q.Group != "":
+		p.fail("names bind only the default group of a queue: leave out group, or give the job's id")
+	case p.Has("state") || p.Has("key") || p.Has("task") || p.Has("after") || p.Has("max"):
+		p.fail("a name stands for one job: leave out state, key, task, after and max")
+	}
+	if p.failure != nil {
+		return
+	}
+	var a inspect.Answer
+	a, p.failure = h.query(r.Context(), inspect.Query{Kind: inspect.QueryJob, Topic: q.Topic, Jobs: &inspect.JobQuery{Name: p.Get("name")}}, queryTimeout)
+	for i := range a.Jobs {
+		q.Jobs.IDs = append(q.Jobs.IDs, a.Jobs[i].ID)
+	}
+}
+
+// noteLostNames sets the warning of a retry or a redrive if its answer calls
+// for one.
+func noteLostNames(a *inspect.Answer, warning *string) {
+	if a.LostNames {
+		*warning = "a retried job has lost its name, so it can run beside other jobs of that name or schedule; " +
+			"for later retries to take turns, set retry_keeps_name=true on the queue"
+	}
+}
+
+// jobWait returns the parameter wait, or 0.
+func jobWait(p *params) time.Duration {
+	if !p.Has("wait") {
+		return 0
+	}
+	wait, err := units.Duration(p.Get("wait"))
+	if err != nil || wait < 0 || wait > api.JobWaitMax {
+		p.fail("wait must be a duration from 0s to 1m, such as 30s, not %.40q", p.Get("wait"))
+	}
+	return wait
+}
+
+// awaitJob is the lookup q, after its job has ended or wait has passed. It
+// returns earlier if the node stops.
+func (h *handler) awaitJob(w http.ResponseWriter, r *http.Request, q inspect.Query, wait time.Duration) (inspect.Answer, bool) {
+	if wait == 0 {
+		return h.queryOrReply(w, r, q)
+	}
+	// The first lookup reads no record, and so holds no memory while it waits.
+	first := q
+	first.Jobs = new(*q.Jobs)
+	first.Jobs.Brief, first.Jobs.Result = true, false
+	a, ok := h.queryOrReply(w, r, first)
+	if !ok {
+		return a, false
+	}
+	if res, ok := r.Context().Value(reservationKey{}).(*reservation); ok {
+		res.shrink(0)
+	}
+
+	q.Jobs = &inspect.JobQuery{IDs: []wire.JobID{a.Jobs[0].ID}, Brief: q.Jobs.Brief, Result: true}
+	if !a.Jobs[0].HasFinalEnd() {
+		if f := h.awaitEnd(r.Context(), q, wait); f != nil {
+			f.reply(w)
+			return a, false
+		}
+	}
+	return h.queryOrReply(w, r, q)
+}
+
+// jobEnds answers with those of many jobs that have ended or do not exist. With
+// wait it does so when there is one. It is a GET because it changes nothing,
+// and has a body because the ids do not fit into a URI.
+func (h *handler) jobEnds(w http.ResponseWriter, r *http.Request) {
+	p := readParams(r)
+	q, wait := jobQuery(r, p, inspect.QueryJobEnd), jobWait(p)
+	var body api.JobIDs
+	p.failure = cmp.Or(p.failure, readBody(w, r, &body, `{"jobs": ["JOB", "JOB"]}`))
+	if len(body.Jobs) == 0 {
+		p.fail("jobs must have 1 to %d ids", api.JobIDsMax)
+	}
+	q.Jobs.IDs = p.jobIDs(body.Jobs)
+
+	ids, f := askQueue(h, r, p, question.Ended{Jobs: q.Jobs.IDs})
+	if f == nil && len(ids) == 0 && wait > 0 {
+		if f = h.awaitEnd(r.Context(), q, wait); f == nil {
+			ids, f = askQueue(h, r, p, question.Ended{Jobs: q.Jobs.IDs})
+		}
+	}
+	if f != nil {
+		f.reply(w)
+		return
+	}
+	ended := api.JobIDs{Jobs: []string{}}
+	for _, id := range ids {
+		ended.Jobs = append(ended.Jobs, id.String())
+	}
+	reply(w, http.StatusOK, ended)
+}
+
+// awaitEnd fails only if too many wait. The next lookup finds any other fault.
+// Meanwhile a connection to the admin port may make room for a new one.
+func (h *handler) awaitEnd(ctx context.Context, q inspect.Query, wait time.Duration) (f *failure) {
+	waits := h.limits.waits.Add(1)
+	defer h.limits.waits.Add(-1)
+	if most := h.options.MaxWaits; most > 0 && waits > int64(most) {
+		return newFailure(wire.CodeBackpressure, fmt.Sprintf("the broker's memory limit lets %d requests wait for jobs: try again, or raise it", most))
+	}
+	ctx, cancel := context.WithTimeout(ctx, wait)
+	defer cancel()
+	q.Kind, q.Scope = inspect.QueryJobEnd, scopeOf(ctx)
+	ask := func() {
+		if a, _ := h.node.Query(ctx, q); a.Code == wire.CodeBackpressure {
+			f = newFailure(a.Code, a.Message)
+		}
+	}
+	if k, ok := ctx.Value(connKey{}).(*trackedConn); ok {
+		k.WhileIdle(ask)
+	} else {
+		ask()
+	}
 	return f
 }

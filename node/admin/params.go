@@ -1,14 +1,19 @@
 package admin
 
 import (
+	"errors"
 	"io"
+	"math"
 	"net/http"
 	"net/url"
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/mortarmq/mortarmq/internal/boundedjson"
+	"github.com/mortarmq/mortarmq/internal/units"
+	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
@@ -96,4 +101,84 @@ func readBody(w http.ResponseWriter, r *http.Request, into any, example string) 
 		return badRequest("the body must be JSON such as %s: %v", example, err)
 	}
 	return nil
+}
+
+// strictQuery returns the parameters that narrow a change. It refuses any
+// that is unknown, empty or repeated, because the change would otherwise
+// take more than was meant. For the same reason such a change has a second
+// path, which ends in /selected: older brokers ignore these parameters, and do
+// not know that path.
+func strictQuery(r *http.Request) (url.Values, *failure) {
+	names := paramNames(r)
+	v, err := url.ParseQuery(r.URL.RawQuery)
+	if err != nil {
+		return nil, badRequest("%v", err)
+	}
+	for name, values := range v {
+		if !slices.Contains(names, name) {
+			return nil, badRequest("there is no parameter %q; there are %s", name, strings.Join(names, ", "))
+		}
+		if len(values) > 1 || values[0] == "" {
+			return nil, badRequest("%s must have one value", name)
+		}
+	}
+	return v, nil
+}
+
+// partitionList parses the parameter partition.
+func partitionList(v url.Values) (list inspect.Partitions, f *failure) {
+	numbers, err := sequences(v.Get("partition"), "partition")
+	if err != nil {
+		return nil, badRequest("%v", err)
+	}
+	for _, n := range numbers {
+		list = append(list, uint16(min(n, math.MaxUint16))) // no topic has that one
+	}
+	slices.Sort(list)
+	return slices.Compact(list), nil
+}
+
+// selection parses the parameters that select dead letters.
+func selection(r *http.Request) (l inspect.Letters, limit uint64, f *failure) {
+	v, f := strictQuery(r)
+	if f != nil {
+		return l, 0, f
+	}
+	l, limit = inspect.Letters{Some: len(v) > 0, To: v.Get("to")}, math.MaxUint64
+	if l.Group, f = groupParam(v); f != nil {
+		return l, 0, f
+	}
+	l.OnlyFailedGroup = v.Has("only_failed_group")
+	if l.OnlyFailedGroup && (v.Get("only_failed_group") != "true" || l.To != "") {
+		return l, 0, badRequest("only_failed_group must be true or left out, and cannot be combined with to")
+	}
+	if l.Partitions, f = partitionList(v); f != nil {
+		return l, 0, f
+	}
+	for name, n := range map[string]*uint64{"first": &l.First, "last": &l.Last, "limit": &limit} {
+		if !v.Has(name) {
+			continue
+		}
+		var err error
+		if *n, err = strconv.ParseUint(v.Get(name), 10, 64); err != nil || *n == 0 {
+			return l, 0, badRequest("%s must be a positive number", name)
+		}
+	}
+	switch {
+	case l.First|l.Last != 0 && len(l.Partitions) == 0:
+		f = badRequest("a sequence needs a partition")
+	case l.Last > 0 && l.First > l.Last:
+		f = badRequest("the first sequence is above the last")
+	}
+	return l, limit, f
+}
+
+// parseTime parses a time such as 2026-01-31T12:00:00Z, or one before now such
+// as -90s. A time without a zone is in UTC.
+func parseTime(text string, now time.Time) (time.Time, error) {
+	// A reset to +1h would skip every message, and is more likely a slip.
+	if strings.HasPrefix(strings.TrimSpace(text), "+") {
+		return time.Time{}, errors.New("a relative time must be in the past")
+	}
+	return units.Time(text, now.UTC())
 }

@@ -3,10 +3,13 @@ package admin
 import (
 	"context"
 	"net/http"
+	"net/url"
+	"strings"
 
 	"github.com/mortarmq/mortarmq/internal/endpoint"
 	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/wire"
 )
 
 // route is an endpoint with its handler.
@@ -121,4 +124,90 @@ func withParams(r *http.Request, params ...string) *http.Request {
 func paramNames(r *http.Request) []string {
 	params, _ := r.Context().Value(paramsKey{}).([]string)
 	return params
+}
+
+// answerUnknown answers unknown paths, and methods that a path does not take,
+// in the port's own form. http.ServeMux would answer them with a line of text.
+func answerUnknown(mux *http.ServeMux) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		refuse, pattern := mux.Handler(r)
+		if pattern != "" {
+			mux.ServeHTTP(w, r)
+			return
+		}
+		answer := headOnly{header: http.Header{}, status: http.StatusOK}
+		refuse.ServeHTTP(&answer, r)
+		if answer.status != http.StatusMethodNotAllowed {
+			unknownPath(w, r)
+			return
+		}
+		allowed := answer.header.Get("Allow")
+		w.Header().Set("Allow", allowed)
+		f := newFailure(wire.CodeUnknownOp, r.URL.EscapedPath()+" does not support "+r.Method+": use "+allowed)
+		f.status = http.StatusMethodNotAllowed
+		f.reply(w)
+	})
+}
+
+// unknownPath replies that the path does not exist.
+func unknownPath(w http.ResponseWriter, r *http.Request) {
+	f := newFailure(wire.CodeUnknownOp, "the admin port has no path "+r.URL.EscapedPath()+": GET / lists all paths")
+	f.status = http.StatusNotFound
+	f.reply(w)
+}
+
+// headOnly keeps the status and the header of an answer.
+type headOnly struct {
+	header http.Header
+	status int
+}
+
+func (h *headOnly) Header() http.Header         { return h.header }
+func (h *headOnly) WriteHeader(status int)      { h.status = status }
+func (h *headOnly) Write(b []byte) (int, error) { return len(b), nil }
+
+// A name may be a single slash, escaped as %2F in the path. But http.ServeMux
+// takes a segment that is one slash for the end of the path. So such a segment
+// passes the mux as a NUL, which no name has, and pathName reverses that.
+const (
+	slash           = "%2F"
+	slashSubstitute = "%00"
+)
+
+// escapeSlash replaces segments that are a slash, see above. It refuses paths
+// that have the substitute already.
+func escapeSlash(next http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		segments := strings.Split(r.URL.EscapedPath(), "/")
+		alone := false
+		for i, s := range segments {
+			if strings.Contains(s, slashSubstitute) {
+				unknownPath(w, r)
+				return
+			}
+			if strings.EqualFold(s, slash) {
+				segments[i], alone = slashSubstitute, true
+			}
+		}
+		if alone {
+			u, inner := *r.URL, *r
+			u.RawPath = strings.Join(segments, "/")
+			u.Path, _ = url.PathUnescape(u.RawPath) // the path was valid with %2F, so it is with %00
+			inner.URL = &u
+			r = &inner
+		}
+		next.ServeHTTP(w, r)
+	})
+}
+
+// pathName returns the topic or group that the path names.
+func pathName(r *http.Request) string { return pathSegment(r, "name") }
+
+// pathSegment returns what the path has in place of a wildcard of its route.
+func pathSegment(r *http.Request, wildcard string) string {
+	n := r.PathValue(wildcard)
+	if n == "\x00" {
+		return "/"
+	}
+	return n
 }

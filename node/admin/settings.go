@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"fmt"
 	"maps"
 	"net/http"
 	"net/url"
@@ -9,6 +10,7 @@ import (
 	"github.com/mortarmq/mortarmq/node/config"
 	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/wire"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
 
@@ -54,4 +56,75 @@ func (h *handler) set(w http.ResponseWriter, r *http.Request, q inspect.Query) {
 		return
 	}
 	reply(w, http.StatusOK, List[api.Setting]{Items: settingBodies(a.Settings)})
+}
+
+// The values of the setting paused that pause and resume set.
+const (
+	pause  uint64 = 1
+	resume        = op.Unset
+)
+
+// topicPause returns the handler that pauses or resumes a topic, or with the
+// parameter group one of its groups.
+func (h *handler) topicPause(value uint64) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		v, f := strictQuery(r)
+		if f != nil {
+			f.reply(w)
+			return
+		}
+		h.setPaused(w, r, inspect.Query{Topic: pathName(r), Group: v.Get("group")}, value)
+	}
+}
+
+// groupPause returns the handler that pauses or resumes a group.
+func (h *handler) groupPause(value uint64) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.RawQuery != "" {
+			badRequest("this path takes no parameters").reply(w)
+			return
+		}
+		h.setPaused(w, r, inspect.Query{Group: pathName(r)}, value)
+	}
+}
+
+func (h *handler) setPaused(w http.ResponseWriter, r *http.Request, q inspect.Query, value uint64) {
+	// A group in a body would be ignored, and the whole topic paused.
+	if r.ContentLength != 0 {
+		badRequest("this path takes no body").reply(w)
+		return
+	}
+	q.Kind, q.Changes = inspect.QuerySet, q.Changes.With(op.SettingPaused, value)
+	a, f := h.query(r.Context(), q, changeTimeout)
+	if f != nil {
+		f.reply(w)
+		return
+	}
+
+	body := api.Pause{Paused: value == pause}
+	switch {
+	case body.Paused:
+	case q.Group == "":
+		body = h.stillPaused(r, q.Topic)
+	case slices.ContainsFunc(a.Settings, func(s inspect.SettingValue) bool { return s.Setting == op.SettingPaused && s.Value != 0 }):
+		body = api.Pause{Paused: true, Note: "the group stays paused because its topic is paused: resume the topic"}
+	}
+	reply(w, http.StatusOK, body)
+}
+
+// stillPaused names the groups of a resumed topic that have a pause of their
+// own.
+func (h *handler) stillPaused(r *http.Request, topic string) (body api.Pause) {
+	a, _ := h.query(r.Context(), inspect.Query{Kind: inspect.QueryGroups, Topic: topic}, queryTimeout) // the resume has succeeded anyway
+	paused := slices.DeleteFunc(a.Groups, func(g inspect.GroupInfo) bool { return !g.Paused })
+	body.Paused = slices.ContainsFunc(paused, func(g inspect.GroupInfo) bool { return wire.IsDefaultGroup(g.Name) })
+	switch {
+	case body.Paused:
+		body.Note = "the queue stays paused because its default group has a pause of its own: mortarmq groups resume NAME --queue"
+	case len(paused) == 1:
+		body.Note = fmt.Sprintf("the group %q stays paused: resume it too", paused[0].Name)
+	case len(paused) > 1:
+		body.Note = fmt.Sprintf("%d groups stay paused, such as %q: resume them too", len(paused), paused[0].Name)
+	}
+	return body
 }

@@ -1,10 +1,15 @@
 package admin
 
 import (
+	"cmp"
+	"fmt"
 	"maps"
 	"net/http"
+	"slices"
 
+	"github.com/mortarmq/mortarmq/node/config"
 	"github.com/mortarmq/mortarmq/node/inspect"
+	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
@@ -77,4 +82,197 @@ func (h *handler) topic(w http.ResponseWriter, r *http.Request) {
 		body.Settings = settingBodies(a.Settings)
 		reply(w, http.StatusOK, body)
 	}
+}
+
+// topicCreate takes an api.TopicSpec.
+func (h *handler) topicCreate(w http.ResponseWriter, r *http.Request) {
+	var spec api.TopicSpec
+	c, f := readSpec(w, r, &spec)
+	if f != nil {
+		f.reply(w)
+		return
+	}
+	if a, ok := h.configure(w, r, c); ok {
+		q := describedQueue(&a)
+		reply(w, http.StatusOK, api.Declared{Created: a.Created, Queue: q, Ignored: differences(&spec, &q)})
+	}
+}
+
+// differences names the parts of spec that q does not have.
+func differences(spec *api.TopicSpec, q *api.Queue) (names []string) {
+	if spec.Order != "" && spec.Order != q.Order {
+		names = append(names, "order")
+	}
+	if spec.Partitions != 0 && spec.Partitions != q.Partitions {
+		names = append(names, "partitions")
+	}
+	if spec.DeadLetterTopic != "" && spec.DeadLetterTopic != q.DeadLetterTopic {
+		names = append(names, "dead_letter_topic")
+	}
+	for _, has := range q.Settings {
+		if text, asked := spec.Settings[has.Name]; asked && !settingIs(has, text) {
+			names = append(names, "settings."+has.Name)
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(spec.Attributes)) {
+		if value, ok := q.Attributes[name]; !ok || value != spec.Attributes[name] {
+			names = append(names, "attributes."+name)
+		}
+	}
+	return names
+}
+
+// settingIs reports whether a setting has the value that text stands for.
+func settingIs(s api.Setting, text string) bool {
+	_, value, _ := config.ParseSetting(s.Name, text, false) // configuration has accepted it
+	if value == op.Unset {
+		return s.Source == "default"
+	}
+	if s.Text != "" { // a rate, whose Value may be rounded
+		_, exact, _ := config.ParseSetting(s.Name, s.Text, false)
+		has, asked := op.RateOf(exact), op.RateOf(value)
+		return has.Starts*asked.PeriodMillis == asked.Starts*has.PeriodMillis
+	}
+	return s.Value == value
+}
+
+// topicChange takes an api.TopicChange.
+func (h *handler) topicChange(w http.ResponseWriter, r *http.Request) {
+	var change api.TopicChange
+	if f := readChange(w, r, &change, `{"settings": {"delivery_lease_ms": "5s"}}`); f != nil {
+		f.reply(w)
+		return
+	}
+	c, f := configuration(pathName(r), &change)
+	if f != nil {
+		f.reply(w)
+		return
+	}
+	if a, ok := h.configure(w, r, c); ok {
+		reply(w, http.StatusOK, describedQueue(&a))
+	}
+}
+
+// configure has the node make or change a topic. If that fails it replies with
+// the error and returns false.
+func (h *handler) configure(w http.ResponseWriter, r *http.Request, c *op.Configuration) (inspect.Answer, bool) {
+	auditBody(w, auditText(c))
+	a, f := h.query(r.Context(), inspect.Query{Kind: inspect.QueryConfigure, Topic: c.Topic, Configuration: c}, changeTimeout)
+	if f != nil {
+		f.reply(w)
+	}
+	return a, f == nil
+}
+
+// readChange decodes the body of a request that makes or changes a topic. An
+// empty one changes nothing.
+func readChange(w http.ResponseWriter, r *http.Request, into any, example string) *failure {
+	// The node checks the rights too, but only after the body is decoded.
+	if s := scopeOf(r.Context()); s != nil && !s.Has(pathName(r)) {
+		return newFailure(wire.CodeNotPermitted, "")
+	}
+	if r.URL.RawQuery != "" {
+		return badRequest("this path takes no parameters: send a body such as %s", example)
+	}
+	if r.ContentLength == 0 {
+		return nil
+	}
+	return readBody(w, r, into, example)
+}
+
+func readSpec(w http.ResponseWriter, r *http.Request, spec *api.TopicSpec) (*op.Configuration, *failure) {
+	if f := readChange(w, r, spec, `{"queue": true, "settings": {"delivery_lease_ms": "5s"}}`); f != nil {
+		return nil, f
+	}
+	switch {
+	case spec.Order != "" && spec.Order != api.OrderKey:
+		return nil, badRequest("order must be %q or left out, not %q", api.OrderKey, spec.Order)
+	case spec.Order != "" && !spec.Queue:
+		return nil, badRequest("only a queue has an order: set queue too")
+	case spec.Partitions > wire.MaxPartitions:
+		return nil, badRequest("a topic has at most %d partitions", wire.MaxPartitions)
+	}
+
+	change := api.TopicChange{Settings: spec.Settings, Attributes: map[string]*string{}}
+	for name, value := range spec.Attributes {
+		change.Attributes[name] = &value
+	}
+	if spec.DeadLetterTopic != "" {
+		change.DeadLetterTopic = &spec.DeadLetterTopic
+	}
+	c, f := configuration(pathName(r), &change)
+	if f != nil {
+		return nil, f
+	}
+	c.Create = true
+	c.Partitions = spec.Partitions
+	c.Queue = spec.Queue
+	c.ByKey = spec.Order == api.OrderKey
+	return c, nil
+}
+
+// configuration checks a change of a topic, and returns it as the node takes
+// it.
+func configuration(topic string, change *api.TopicChange) (*op.Configuration, *failure) {
+	c := &op.Configuration{Topic: topic}
+	if err := wire.CheckTopicName([]byte(topic)); err != nil {
+		return nil, newFailure(wire.CodeInvalidTopic, err.Error())
+	}
+	if name := change.DeadLetterTopic; name != nil {
+		c.SetDeadLetterTopic = true
+		c.DeadLetterTopic = *name
+	}
+	if name := c.DeadLetterTopic; name == topic {
+		return nil, badRequest("a topic cannot be its own dead-letter topic: name another one")
+	} else if err := wire.CheckTopicName([]byte(name)); name != "" && err != nil {
+		return nil, newFailure(wire.CodeInvalidTopic, "dead_letter_topic: "+err.Error())
+	}
+
+	for _, name := range slices.Sorted(maps.Keys(change.Settings)) {
+		s, value, err := config.ParseSetting(name, change.Settings[name], false)
+		if err != nil {
+			return nil, badRequest("%v", err)
+		}
+		c.Settings = c.Settings.With(s, value)
+	}
+	var f *failure
+	c.Attributes, f = attributeChanges(change.Attributes)
+	return c, f
+}
+
+func attributeChanges(changes map[string]*string) (a op.Attributes, f *failure) {
+	for name, value := range changes {
+		switch {
+		case name == "":
+			return "", badRequest("the name of an attribute must not be empty")
+		case value == nil:
+			a = a.Without(name)
+		default:
+			a = a.With(name, *value)
+		}
+		if !a.Valid() {
+			return "", badRequest("a topic has at most %d attributes, with %d bytes together", op.AttributesMax, op.AttributesBytesMax)
+		}
+	}
+	return a, nil
+}
+
+// auditText says what a configuration does. Attributes are the users' data, and
+// may be long: it only has their size.
+func auditText(c *op.Configuration) string {
+	text := ""
+	if c.Create {
+		text = fmt.Sprintf(" queue=%t order=%s partitions=%d", c.Queue, cmp.Or(orderName(c.ByKey), "none"), c.Partitions)
+	}
+	for i := range c.Settings.Len() {
+		s, value := c.Settings.At(i)
+		text += fmt.Sprintf(" %v=%s", s, s.Format(value))
+	}
+	if c.SetDeadLetterTopic {
+		text += " dead_letter_topic=" + c.DeadLetterTopic
+	}
+	if c.Attributes != "" {
+		text += fmt.Sprintf(" attribute_bytes=%d", len(c.Attributes))
+	}
+	return text
 }

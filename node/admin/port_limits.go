@@ -3,6 +3,7 @@ package admin
 import (
 	"context"
 	"net/http"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -12,7 +13,7 @@ import (
 )
 
 // Everything that a request can cost is bounded, and these are the bounds. The
-// number of connections is bounded in listen.go. Each of them may have one
+// number of connections is bounded in port_listen.go. Each of them may have one
 // small answer at any time. The memory of larger ones is a budget that all
 // requests share: a request reserves its part before the node builds the
 // answer, waits for it, and is refused after budgetWait. The size of a scrape
@@ -208,4 +209,117 @@ func (h *handler) withLimits(next http.Handler) http.Handler {
 		}
 		next.ServeHTTP(a, r.WithContext(context.WithValue(r.Context(), reservationKey{}, res)))
 	})
+}
+
+// budget is an amount that requests share. Claims are granted in the order in
+// which they come, so small claims cannot starve a large one.
+type budget struct {
+	mu      sync.Mutex
+	free    int
+	waiting []*claim
+}
+
+type claim struct {
+	n       int
+	granted chan struct{} // closed when the claim is granted
+}
+
+// acquire waits until n is granted. It returns false when ctx ends first.
+func (b *budget) acquire(ctx context.Context, n int) bool {
+	b.mu.Lock()
+	if len(b.waiting) == 0 && b.free >= n {
+		b.free -= n
+		b.mu.Unlock()
+		return true
+	}
+	if ctx.Err() != nil { // it does not wait, so nobody is to make way for it
+		b.mu.Unlock()
+		return false
+	}
+	c := &claim{n, make(chan struct{})}
+	b.waiting = append(b.waiting, c)
+	b.mu.Unlock()
+	select {
+	case <-c.granted:
+		return true
+	case <-ctx.Done():
+		return !b.cancel(c)
+	}
+}
+
+// wanted reports whether a claim waits.
+func (b *budget) wanted() bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return len(b.waiting) > 0
+}
+
+// cancel removes a claim. It returns false when the claim was granted
+// meanwhile.
+func (b *budget) cancel(c *claim) bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	for i := range b.waiting {
+		if b.waiting[i] == c {
+			b.waiting = append(b.waiting[:i], b.waiting[i+1:]...)
+			b.grantWaiting() // the claim may have been the first, and the next one may fit
+			return true
+		}
+	}
+	return false
+}
+
+func (b *budget) release(n int) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.free += n
+	b.grantWaiting()
+}
+
+// grantWaiting grants the first claims as far as they fit. b.mu is held.
+func (b *budget) grantWaiting() {
+	for len(b.waiting) > 0 && b.waiting[0].n <= b.free {
+		b.free -= b.waiting[0].n
+		close(b.waiting[0].granted)
+		b.waiting = b.waiting[1:]
+	}
+}
+
+// answerWriter writes an answer in pieces and gives each a deadline. A reader
+// that misses one loses the connection, so slow readers do not hold memory for
+// ever.
+type answerWriter struct {
+	http.ResponseWriter
+	control *http.ResponseController
+	timeout time.Duration
+	onBegin func() // called before the first byte
+	began   time.Time
+	written int
+}
+
+func (a *answerWriter) Unwrap() http.ResponseWriter { return a.ResponseWriter }
+
+func (a *answerWriter) WriteHeader(status int) {
+	a.setDeadline()
+	a.ResponseWriter.WriteHeader(status)
+}
+
+// setDeadline sets the deadline of the next piece. The writers of tests have
+// none, and its error is ignored for them.
+func (a *answerWriter) setDeadline() {
+	if a.began.IsZero() {
+		a.began = time.Now()
+		a.onBegin()
+	}
+	_ = a.control.SetWriteDeadline(a.began.Add(a.timeout + writeMore*time.Duration(a.written>>20)))
+}
+
+func (a *answerWriter) Write(b []byte) (n int, err error) {
+	for len(b) > 0 && err == nil {
+		a.setDeadline()
+		var k int
+		k, err = a.ResponseWriter.Write(b[:min(len(b), writePiece)])
+		n, b, a.written = n+k, b[k:], a.written+k
+	}
+	return n, err
 }

@@ -1,0 +1,299 @@
+package admin
+
+import (
+	"context"
+	"crypto/sha256"
+	"crypto/subtle"
+	stdnet "net"
+	"net/http"
+	"net/netip"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/mortarmq/mortarmq/internal/endpoint"
+	"github.com/mortarmq/mortarmq/internal/rebinding"
+	"github.com/mortarmq/mortarmq/node/access"
+	"github.com/mortarmq/mortarmq/node/inspect"
+	"github.com/mortarmq/mortarmq/wire"
+	"github.com/mortarmq/mortarmq/wire/api"
+)
+
+// authFailPause is how long a wrong token waits for its refusal (errors.md,
+// 0006).
+const authFailPause = wire.AuthFailDelayMillis * time.Millisecond
+
+// requireToken refuses requests that have none of the configured tokens, and
+// those that a browser makes for a page of another origin.
+func (h *handler) requireToken(next http.HandlerFunc) http.HandlerFunc {
+	origin := http.NewCrossOriginProtection()
+	return func(w http.ResponseWriter, r *http.Request) {
+		if err := origin.Check(r); err != nil {
+			f := newFailure(wire.CodeAuthFailed, "web pages of another origin may not change anything here")
+			f.status = http.StatusForbidden
+			f.reply(w)
+			return
+		}
+		if !h.hasToken(r) {
+			h.refuseToken(w, r, "a change requires a client token")
+			return
+		}
+		next(w, r)
+	}
+}
+
+// hasToken compares the token's digest with every configured digest, in
+// constant time.
+func (h *handler) hasToken(r *http.Request) bool {
+	if len(h.options.TokenDigests) == 0 {
+		return true
+	}
+	token, ok := bearer(r)
+	if !ok {
+		return false
+	}
+	digest := sha256.Sum256([]byte(token))
+	found := 0
+	for i := range h.options.TokenDigests {
+		found |= subtle.ConstantTimeCompare(digest[:], h.options.TokenDigests[i][:])
+	}
+	return found == 1
+}
+
+// mayReadMessages reports whether a caller may see the contents of messages on
+// a broker without users.
+func (h *handler) mayReadMessages(r *http.Request) bool {
+	return h.options.AnonymousRead || fromBrokerMachine(r) || h.hasToken(r)
+}
+
+// isStranger reports whether a caller is served without a token, though the
+// contents of messages need one. It learns no id of a job.
+func (h *handler) isStranger(r *http.Request) bool {
+	return h.options.Users == nil && !h.mayReadMessages(r)
+}
+
+// fromBrokerMachine reports whether the caller runs on this machine, or reached
+// the node that relays the request over loopback.
+func fromBrokerMachine(r *http.Request) bool {
+	// A proxy on this machine connects from here, but its caller is elsewhere.
+	for _, name := range []string{"Forwarded", "X-Forwarded-For", "X-Real-Ip"} {
+		if r.Header[name] != nil {
+			return false
+		}
+	}
+	address, _, _ := strings.Cut(r.RemoteAddr, " ") // a relay appends "via node N"
+	remote, err := netip.ParseAddrPort(address)
+	if err != nil {
+		return false
+	}
+	// A connection to one of the machine's own addresses comes from that one.
+	local, _ := r.Context().Value(http.LocalAddrContextKey).(*stdnet.TCPAddr)
+	return remote.Addr().IsLoopback() || local != nil && local.IP.Equal(remote.Addr().AsSlice())
+}
+
+// bearer returns the token of a request, if it has one.
+func bearer(r *http.Request) (string, bool) {
+	// The scheme is not case-sensitive (RFC 9110, 11.1).
+	scheme, token, ok := strings.Cut(r.Header.Get("Authorization"), " ")
+	if !ok || !strings.EqualFold(scheme, "Bearer") {
+		return "", false
+	}
+	return strings.TrimLeft(token, " "), true
+}
+
+// refuseToken answers a request without a valid token, after a pause.
+func (h *handler) refuseToken(w http.ResponseWriter, r *http.Request, why string) {
+	if h.options.Log != nil {
+		h.limits.wrongTokens.Log(h.options.Log, "a wrong or missing token was refused", "port", "admin", "remote", r.RemoteAddr)
+	}
+	select {
+	case <-time.After(authFailPause):
+	case <-r.Context().Done():
+	}
+	w.Header().Set("WWW-Authenticate", "Bearer")
+	newFailure(wire.CodeAuthFailed, why+": send Authorization: Bearer TOKEN, or use mortarmq --token-file").reply(w)
+}
+
+// covers reports whether the permit of a route extends to all that a request
+// has. It does not extend to a parameter that the table lacks, so a new one is
+// closed to most users until it is listed there.
+func (rt *route) covers(r *http.Request) bool {
+	for name := range r.URL.Query() {
+		listed := slices.Contains(rt.Admin.Params, endpoint.AnySetting) || slices.Contains(rt.Admin.Params, name)
+		if !listed || slices.Contains(rt.Permit.Reserved, name) {
+			return false
+		}
+	}
+	return r.ContentLength == 0 || rt.Body != nil
+}
+
+// scopeKey finds the access.Scope of a request in its context. A request
+// without one may ask the node everything.
+type scopeKey struct{}
+
+// guard lets only those users through to a route who may use it, and logs their
+// changes.
+func (h *handler) guard(rt route) http.HandlerFunc {
+	p := rt.Permit
+	if p.Change {
+		rt.serve = h.requireToken(rt.serve)
+	}
+	return func(w http.ResponseWriter, r *http.Request) {
+		r = withParams(r, rt.Admin.Params...)
+		if h.options.Users == nil {
+			if p.ShowsData && !h.mayReadMessages(r) {
+				h.refuseToken(w, r, "reading messages from another machine requires a client token")
+				return
+			}
+			h.audited(access.Nobody, rt.serve)(w, r)
+			return
+		}
+		user := &access.User{}
+		if login := h.login(r); login != nil {
+			user = login.User
+		} else if !p.Public {
+			h.refuseToken(w, r, "this broker requires the token of a user")
+			return
+		}
+		serve := rt.serve
+		switch {
+		case user.OperatesAll(), user.Monitor && p.Monitor && rt.covers(r):
+		case p.Public, p.Rights != 0 && rt.covers(r):
+			r = r.WithContext(context.WithValue(r.Context(), scopeKey{}, &access.Scope{User: user, Rights: p.Rights}))
+		default:
+			serve = func(w http.ResponseWriter, _ *http.Request) { newFailure(wire.CodeNotPermitted, "").reply(w) }
+		}
+		h.audited(user.Name, serve)(w, r)
+	}
+}
+
+// login returns the caller's login, or nil if it has none or there are no
+// users.
+func (h *handler) login(r *http.Request) *access.Login {
+	if h.options.Users == nil {
+		return nil
+	}
+	digest, isCall := r.Context().Value(digestKey{}).(access.Digest)
+	if !isCall {
+		token, _ := bearer(r)
+		digest = sha256.Sum256([]byte(token))
+	}
+	return h.options.Users().Find(digest)
+}
+
+// scopeOf returns the scope of a request, or nil.
+func scopeOf(ctx context.Context) *access.Scope {
+	s, _ := ctx.Value(scopeKey{}).(*access.Scope)
+	return s
+}
+
+// mayRead reports whether the caller may see keys and values of a topic. A
+// monitor may not.
+func (h *handler) mayRead(r *http.Request, topic string) bool {
+	if h.options.Users == nil {
+		return h.mayReadMessages(r)
+	}
+	login := h.login(r)
+	return login != nil && login.May(endpoint.Reading, topic)
+}
+
+// hideOthers removes from the lists of an answer what is outside the scope.
+func hideOthers(s *access.Scope, a *inspect.Answer) {
+	a.Topics = slices.DeleteFunc(a.Topics, func(t inspect.TopicInfo) bool { return !s.Has(t.Name) })
+	a.Groups = slices.DeleteFunc(a.Groups, func(g inspect.GroupInfo) bool { return !s.Has(g.Topic) })
+}
+
+// brokerFor returns the part of b that the caller may see. A caller with a
+// scope gets enough for a probe and to find the leader, because the other
+// fields may name topics.
+func brokerFor(r *http.Request, b Broker) Broker {
+	if scopeOf(r.Context()) == nil {
+		return b
+	}
+	return Broker{NodeID: b.NodeID, Level: b.Level, Serving: b.Serving, Role: b.Role, LeaderEpoch: b.LeaderEpoch}
+}
+
+// whoami answers from the rules alone, so it does
+// not tell whether the topic exists.
+func (h *handler) whoami(w http.ResponseWriter, r *http.Request) {
+	_, given := bearer(r)
+	me := api.Identity{Login: "none", May: []string{"watch", "read", "operate", "publish"}}
+	switch {
+	case h.options.Users != nil:
+		login := h.login(r)
+		if login == nil { // the users were reloaded behind the guard
+			h.refuseToken(w, r, "this broker requires the token of a user")
+			return
+		}
+		me = api.Identity{Login: "users", User: login.Name, May: mayDo(login.User, r.URL.Query().Get("topic"))}
+	case len(h.options.TokenDigests) == 0:
+	case !given:
+		me = api.Identity{Login: "tokens", May: []string{"watch"}}
+		if h.mayReadMessages(r) {
+			me.May = append(me.May, "read")
+		}
+	case !h.hasToken(r):
+		// It pauses as every refusal does, so guessing is no faster here.
+		h.refuseToken(w, r, "the token is wrong")
+		return
+	default:
+		me.Login = "tokens"
+	}
+	reply(w, http.StatusOK, me)
+}
+
+// mayDo returns Identity.May of a user.
+func mayDo(u *access.User, topic string) []string {
+	has := func(rights access.Rights) bool {
+		return u.OperatesAll() || topic != "" && u.May(rights, topic)
+	}
+	may := []string{}
+	if u.Monitor || has(endpoint.Reading) {
+		may = append(may, "watch")
+	}
+	if has(endpoint.Reading) {
+		may = append(may, "read")
+	}
+	if has(access.Operate) {
+		may = append(may, "operate")
+	}
+	if has(access.Operate) && has(access.Publish) {
+		may = append(may, "publish")
+	}
+	return may
+}
+
+const textUnknownHost = "the Host header names an unknown host: use an IP address, localhost, or the host in listen_admin; " +
+	"to open the console under a public name, add its origin to http_allowed_origins"
+
+// checkHost refuses requests that may come from a foreign web page whose name
+// was made to resolve to this port (DNS rebinding).
+func (h *handler) checkHost(next http.Handler) http.Handler {
+	guard := rebinding.Guard{Hosts: []string{h.listenAddr}, Origins: h.options.Origins}
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if h.needsHostCheck(r) && guard.Refuses(r) {
+			f := newFailure(wire.CodeAuthFailed, textUnknownHost)
+			f.status = http.StatusForbidden
+			f.reply(w)
+			return
+		}
+		next.ServeHTTP(w, r)
+	})
+}
+
+// needsHostCheck reports whether a rebound page could gain something by r.
+func (h *handler) needsHostCheck(r *http.Request) bool {
+	o := &h.options
+	// With TLS the browser verifies the name. The node that relays a request
+	// has checked it already.
+	if o.TLS != nil || cameOverRelay(r.Context()) {
+		return false
+	}
+	if local, ok := r.Context().Value(http.LocalAddrContextKey).(*stdnet.TCPAddr); ok && local.IP.IsLoopback() {
+		return true
+	}
+	// A page has no token. If that keeps it from messages and changes, the
+	// console may be opened under any name.
+	tokenProtects := o.Users != nil || len(o.TokenDigests) > 0 && !o.AnonymousRead
+	return !tokenProtects
+}
