@@ -15,35 +15,40 @@
 //     inject faults (inject.go).
 //   - At plan.End the world quiesces: faults end, producers publish the
 //     additional messages that the plan asks for, and groups finish their work
-//     (finish.go). The clients leave, the node stops, its files are verified
-//     (offline.go), it starts once more, and its logs are read (readlogs.go).
+//     (world_finish.go). The clients leave, the node stops, its files are
+//     verified (check_offline.go), it starts once more, and its logs are read
+//     (world_finish.go).
 //   - The history of what clients saw is judged, and Result tells the verdict.
 //
 // One step: the world advances to the next instant at which anything is due
 // (world.go). Timers fire, the network and the disk move, the node gets a turn
-// (simnode.go), and so does every client that wants one.
+// (node.go), and so does every client that wants one.
 //
-// A plan has one node or three (cluster.go). The nodes of a cluster are checked
-// against each other (replicawatch.go, promisewatch.go).
+// A plan has one node or three (world_cluster.go). The nodes of a cluster are
+// checked against each other (check_replica.go, check_promise.go).
 //
 // The clients are in package internal/actor, and see the nodes only through
-// foractors.go. Package internal/stage has what both sides share: time, the
+// world_actors.go. Package internal/stage has what both sides share: time, the
 // network, the hash, the history and the findings.
 //
 // Some checks run while the world runs (check.go): what the broker acknowledges
 // is durable, its state is consistent and within its limits, a restarted node
-// has the state that it had at the crash (judge.go), and nothing comes too late
-// (latewatch.go). The others run on the complete history: leases and backoffs
-// that end too early (leasewatch.go), and everything in package checker.
+// has the state that it had at the crash (check_node.go), and nothing comes too
+// late (check_late.go). The others run on the complete history: leases and
+// backoffs that end too early (check_lease.go), and everything in package
+// checker.
 //
 // A plan's queues are topics of their own, with checks of their own. A model
-// follows their ops (queuewatch.go, jobmodel.go), and their history is written
-// from the frames at the nodes (receivewatch.go).
+// follows their ops (check_queue.go, model_job.go), and their history is
+// written from the frames at the nodes (check_receive.go).
 //
-// The fault model (faultmodel.go) says which faults the node must survive.
+// The fault model (model_fault.go) says which faults the node must survive.
 // After a fault beyond it the node may refuse to go on, if it names the damage.
 // A reason to skip a check is a waiver, and every waiver is counted
 // (internal/waiver). Flags and output call it an excuse.
+//
+// The files inject_* cause faults, model_* keep a plain copy of what should be,
+// and check_* compare the nodes with it.
 //
 // Invariants:
 //

@@ -6,14 +6,8 @@ import (
 
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/op"
-	"github.com/mortarmq/mortarmq/sim/plan"
 	"github.com/mortarmq/mortarmq/wire"
 )
-
-func injectUpgrade(n *simNode, e *plan.Event) {
-	n.upgraded = true
-	injectStop(n, e)
-}
 
 // checkVersion checks that every node could decode an entry that is written.
 func checkVersion(w *world, e *op.Entry) {

@@ -17,17 +17,17 @@ import (
 // connections bring to the node and what the node sends, and compares that with
 // the applied state at the end of every turn:
 //
-//   - A request whose op is applied has its answer (lateconn.go).
-//   - No PULL waits while there is a message for it (latepull.go).
-//   - Every deadline takes effect at most lateMax late (lateend.go).
-//   - An idle node does its background work (lateidle.go).
+//   - A request whose op is applied has its answer (check_late_conn.go).
+//   - No PULL waits while there is a message for it (check_late_pull.go).
+//   - Every deadline takes effect at most lateMax late (check_late_end.go).
+//   - An idle node does its background work.
 //   - A start waits for the disk, and for nobody else.
 //   - A stop answers what it accepted, and counts no failed attempt
-//     (latestop.go).
+//     (check_late_stop.go).
 //
 // Since it knows the requests, it also checks that a PULL's limits are kept,
-// that no live member is removed (lateend.go), and that no existing topic is
-// denied (lateconn.go).
+// that no live member is removed (check_late_end.go), and that no existing
+// topic is denied (check_late_conn.go).
 //
 // Time limits that involve a client use the "patient clock", which pauses while
 // the node does not serve, stops, or gets no processor time. Leases, revokes
@@ -382,6 +382,82 @@ func (l *lateWatch) afterEffects(_ *simNode, reqs []net.Request, disks []disk.Re
 			l.observeRequest(c, &reqs[i])
 		} else if reqs[i].Kind == net.RequestDial {
 			l.onDial(&reqs[i])
+		}
+	}
+}
+
+// Time limits for a node's background work.
+const (
+	idleWriteMax = clock.Second // until the journal records what is durable; its default is 50 ms
+	tickMax      = clock.Second // between two entries while a message is not due (broker.md)
+	redialMax    = clock.Second // between two dials of a peer (cluster.md)
+)
+
+// checkIdle checks that an idle node does its background work. Otherwise the
+// harm shows only later: rot in the last write looks like a torn end, a publish
+// is refused, a checkpoint never ends, or a restart makes delayed messages
+// late.
+func (l *lateWatch) checkIdle() {
+	n := l.node
+	if !l.idle || l.unfinished || l.stop.begun || n.process.Pending() > 0 {
+		return
+	}
+	if l.w.Waived(PropertyIdle, "an idle node does what it owes", l.ifScarce(), l.w.model.ifBeyond()) {
+		return
+	}
+	idle := l.mono.Sub(l.appliedAt)
+	if idle > idleWriteMax+lateMax && n.journal.vouched() < n.process.Applied() {
+		l.w.Note(PropertyIdle, "the node is idle for %d ms, and no durable write says that op %d is durable", idle.Millis(), n.process.Applied())
+	}
+	if idle > lateMax && n.process.JournalFull() { // it would refuse a publish
+		l.w.Note(PropertyIdle, "the journal is full, and the node is idle for %d ms: it makes no checkpoint", idle.Millis())
+	}
+	if _, checkpoint := n.process.Storing(); checkpoint && idle > lateMax && !l.w.Waived(PropertyIdle, "a checkpoint goes on", l.w.model.IfDamage()) {
+		l.w.Note(PropertyIdle, "a checkpoint is under way, and node and disk have nothing to do, %d ms after the last op", idle.Millis())
+	}
+	delayed := l.w.delays.notDueBefore > l.delayTime(n.process.Machine().View())
+	if !delayed || l.w.Waived(PropertyIdle, "log time goes on for a delayed message",
+		l.w.retained.ifRuns(), // it may remove the message
+		waiver.When(l.w.knobs.journalCapBytes <= 1<<20, "the journal may be full"),
+		waiver.When(l.patient.Sub(l.refusedAt) <= tickMax+lateMax, "the node refused changes"),
+		waiver.When(slices.ContainsFunc(l.w.nodes, mayLackSpace), "a node may lack space"),
+	) {
+		return
+	}
+	if idle > tickMax+lateMax {
+		l.w.Note(PropertyIdle, "a message is not due, and the log has had no entry for %d ms", idle.Millis())
+	}
+}
+
+// mayLackSpace reports whether the leader may be refusing publishes and TICKs
+// because this node's disk is nearly full.
+func mayLackSpace(n *simNode) bool {
+	return n.late.lacksResources() || n.disk.Free() < enoughSpace || n.w.Now.Sub(n.troubledUntil) < troubleEchoes
+}
+
+// lastDial is the newest connection that a node has dialed to a peer.
+type lastDial struct {
+	conn     net.ConnID
+	closed   bool
+	closedAt clock.Instant // by the node's clock
+}
+
+// onDial checks the pause before a dial that opens a link.
+func (l *lateWatch) onDial(r *net.Request) {
+	if slices.ContainsFunc(l.w.nodes, func(n *simNode) bool { return n.id < l.node.id && n.peerAddr() == r.Addr }) {
+		return // this node only announces its address
+	}
+	if d := l.dials[r.Addr]; d.closed && l.mono.Sub(max(d.closedAt, l.resumedAt)) > redialMax+lateMax {
+		l.w.Note(PropertyIdle, "%s has waited %d ms before it dials %s again", l.node.net.Name(), l.mono.Sub(d.closedAt).Millis(), r.Addr)
+	}
+	l.dials[r.Addr] = lastDial{conn: r.Conn}
+}
+
+// onPeerClosed starts the pause that onDial checks.
+func (l *lateWatch) onPeerClosed(conn net.ConnID) {
+	for addr, d := range l.dials { // order-free: one of them at most
+		if d.conn == conn {
+			l.dials[addr] = lastDial{conn, true, l.mono}
 		}
 	}
 }

@@ -5,9 +5,7 @@ import (
 	"strconv"
 
 	"github.com/mortarmq/mortarmq/clock"
-	"github.com/mortarmq/mortarmq/sim/plan"
 	"github.com/mortarmq/mortarmq/sim/simclock"
-	"github.com/mortarmq/mortarmq/sim/simdisk"
 )
 
 // startNodes makes the machines of the plan and starts a node on each.
@@ -66,110 +64,9 @@ func (w *world) nodesNamed(word string) []*simNode {
 	return w.nodes[id-1 : id]
 }
 
-// onNodes makes an injector that applies f to the nodes that the event names.
-// In a cluster, all faults that destroy data hit the same node, and only while
-// the others can do without its data.
-func onNodes(f func(*simNode, *plan.Event)) injector {
-	return func(w *world, e *plan.Event) {
-		nodes := w.nodesNamed(e.Word("node"))
-		if w.clustered() && (e.Kind.Beyond || e.Kind.Name == "wipe" || e.Kind.Name == "twin") {
-			if w.model.victim == nil && len(nodes) > 0 && w.replicas.allVoted() {
-				w.model.victim = nodes[0]
-			}
-			if w.model.victim == nil || w.lacksOtherThan(w.model.victim) {
-				return
-			}
-			nodes = []*simNode{w.model.victim}
-		}
-		for _, n := range nodes {
-			if n.swapped {
-				continue // the fault would hit the disk of another node
-			}
-			if w.clustered() {
-				w.Trace("%s is hit: %s", n.net.Name(), e)
-				w.Coverage.Reach("fault." + e.Kind.Name)
-			}
-			n.showHit(e)
-			if e.Kind.Name == "disk_full" {
-				n.trouble(0) // and then as long as it lacks room
-			} else if !isSlowness(e) {
-				n.trouble(e.Lasts())
-			}
-			if e.Kind.Name != "split" { // see noteReach
-				n.outOfReachUntil = max(n.outOfReachUntil, w.Now.Add(e.Lasts()))
-			}
-			f(n, e)
-		}
-	}
-}
-
 // trouble notes that a fault hits the node from now on for a span.
 func (n *simNode) trouble(span clock.Duration) {
 	n.troubledUntil = max(n.troubledUntil, n.w.Now.Add(span))
-}
-
-func injectSplit(n *simNode, e *plan.Event) {
-	for _, other := range n.w.nodesNamed(e.Word("from")) {
-		if other != n {
-			cutFrom(n, other.net, e)
-			other.splitUntil = max(other.splitUntil, n.w.Now.Add(e.Lasts()))
-		}
-	}
-}
-
-func injectSlowPeers(n *simNode, e *plan.Event) { n.w.slowLink(n.net, e) }
-func injectWipe(n *simNode, e *plan.Event)      { n.wipe(e.Span("down")) }
-
-func injectSilentNode(n *simNode, _ *plan.Event) {
-	silenceConns(n.net)
-	n.w.actors.WaiveHostile()
-}
-
-// injectOldConns holds back the traffic of the connections that are open now,
-// at most until the fault phase ends.
-func injectOldConns(n *simNode, e *plan.Event) {
-	w, conns := n.w, n.net.Conns()
-	until := min(w.Now.Add(e.Lasts()), clock.Instant(w.Plan.End))
-	for _, id := range conns {
-		n.net.Delay(id, until)
-	}
-	w.actors.WaiveHostile()
-	w.At(until, func() {
-		for _, id := range conns {
-			switch {
-			case !n.net.Orphaned(id):
-			case n.clients[id] != nil:
-				w.Coverage.Reach("sim.old_request")
-			default:
-				w.Coverage.Reach("sim.old_peer_message")
-			}
-		}
-	})
-}
-
-// wipe kills the node and gives it an empty disk. It starts again after the
-// span.
-func (n *simNode) wipe(down clock.Duration) {
-	n.w.Coverage.Reach("sim.wiped")
-	n.crash(crash{kind: simdisk.Kill, down: down, why: "wipe"})
-	n.journal.reset()
-	n.w.promises.onWiped(n)
-	n.drop = dropWatch{wipedAt: n.w.Now}
-	n.newDisk(n.rand.Uint64())
-	if n.w.Quiesced {
-		n.disk.SetCapacity(max(n.w.diskBytes(), largeDisk))
-	}
-}
-
-// wipeSoon plays an operator who replaces a damaged disk.
-func (n *simNode) wipeSoon() {
-	damaged := n.disk
-	n.w.After(200*clock.Millisecond, func() {
-		if n.disk == damaged {
-			n.w.Coverage.Reach("sim.damaged_disk_replaced")
-			n.wipe(0)
-		}
-	})
 }
 
 // fastestClock runs at each instant as fast as the fastest clock of a node.

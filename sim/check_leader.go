@@ -1,0 +1,311 @@
+package sim
+
+import (
+	"slices"
+
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/net"
+	"github.com/mortarmq/mortarmq/node"
+	"github.com/mortarmq/mortarmq/node/inspect"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/node/replica"
+	"github.com/mortarmq/mortarmq/sim/internal/stage"
+	"github.com/mortarmq/mortarmq/sim/internal/waiver"
+	"github.com/mortarmq/mortarmq/sim/plan"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// leaderLease is how long a leader counts as alive after it was heard
+// (cluster.md).
+const leaderLease = 3 * clock.Second
+
+// heardLeader tracks what a follower and its leader must have heard from each
+// other since the follower's links last changed. It checks that the follower
+// refuses a PreVote while it hears its leader. Otherwise one node with a bad
+// link could depose a healthy leader.
+//
+// It reads only what the follower sends. An Appended may merely report a
+// finished sync, so it does not prove that the leader was heard just then. But
+// if the previous Appended left nothing to sync or apply, an Append must have
+// arrived between the two.
+type heardLeader struct {
+	leader int
+	epoch  op.Epoch      // a follower that promises a later one has no leader
+	idle   bool          // the last Appended left nothing to do
+	sentAt clock.Instant // of that Appended, by the node's clock
+	until  clock.Instant // until then the follower must consider its leader alive
+
+	// before is the value of until without the Appendeds that were sent at
+	// sentAt. A turn's messages are read link by link, so a PreVoted may be
+	// older than those.
+	before clock.Instant
+
+	// logEnd is the first entry that was not committed when the node told this
+	// leader that it is a learner, or 0.
+	logEnd op.Number
+}
+
+// observeLinks forgets the leader in a turn that may change a link to a peer.
+func (h *heardLeader) observeLinks(n *simNode, reqs []net.Request) {
+	if h.sentAt == 0 {
+		return
+	}
+	if slices.ContainsFunc(n.events, func(e net.Event) bool { return e.Plane != net.PlaneClient && e.Kind == net.EventClosed }) ||
+		slices.ContainsFunc(reqs, func(r net.Request) bool {
+			return (r.Kind == net.RequestClose || r.Kind == net.RequestAbort) && n.clients[r.Conn] == nil
+		}) {
+		*h = heardLeader{}
+	}
+}
+
+// onSent reads a message that the node sends.
+func (h *heardLeader) onSent(n *simNode, m *replica.Message) {
+	now := n.late.mono
+	switch {
+	case m.Kind == replica.KindPreVoted:
+		until := h.until
+		if now == h.sentAt {
+			until = h.before
+		}
+		if m.Yes && m.To != h.leader && m.Epoch == h.epoch && now < until {
+			n.w.Note(PropertyPreVote, "%s would vote for node%d, but has heard its leader node%d within the election timeout", n.net.Name(), m.To+1, h.leader+1)
+		}
+	case m.Kind != replica.KindAppended:
+		*h = heardLeader{}
+	default:
+		if now != h.sentAt {
+			h.before = h.until
+		}
+		if m.To != h.leader || m.Epoch != h.epoch {
+			*h = heardLeader{leader: m.To, epoch: m.Epoch}
+		} else if h.idle {
+			h.until = h.sentAt.Add(n.w.knobs.electionTimeout)
+		}
+		if m.Learner && h.logEnd == 0 {
+			h.logEnd = op.Number(len(n.w.replicas.log))
+		}
+		h.idle, h.sentAt = m.Last.Number > 0 && m.Prev == m.Last && m.Commit == m.Last, now
+	}
+}
+
+// hasToldLearner reports whether the sender of an Append must have heard that
+// the node is a learner: it knows of an entry that the node has applied since.
+func (h *heardLeader) hasToldLearner(m *replica.Message) bool {
+	return m.From == h.leader && m.Epoch == h.epoch && h.logEnd > 0 && m.Everywhere >= h.logEnd
+}
+
+// deposedWatch checks that a leader whose successor already serves tells an
+// operator nothing from its own state: no fact, no success, and no denial.
+type deposedWatch struct {
+	blindCheck
+	open map[uint64]deposedQuery // by id
+}
+
+// deposedQuery is a query that a node has read after it was deposed.
+type deposedQuery struct {
+	kind  inspect.QueryKind
+	epoch op.Epoch // that the node believed it led
+}
+
+func (d *deposedWatch) started(*simNode) { d.open = map[uint64]deposedQuery{} }
+
+func (d *deposedWatch) beforeTurn(n *simNode, _ clock.Reading) {
+	if !n.isDeposed() {
+		return
+	}
+	for i := range n.inputs {
+		if in := &n.inputs[i]; in.Kind == node.InputQuery && isAboutLog(in.Query.Kind) {
+			n.w.Coverage.Reach("sim.deposed_leader_asked")
+			d.open[in.Query.ID] = deposedQuery{in.Query.Kind, n.process.Epoch()}
+		}
+	}
+}
+
+// isDeposed reports whether the node serves, and so does one of a later epoch.
+func (n *simNode) isDeposed() bool {
+	successor := n.w.leader
+	return n != successor && n.serving() && successor.serving() && n.process.Epoch() < successor.process.Epoch()
+}
+
+// isAboutLog reports whether an answer says something of the replicated state.
+// The others may be about the node alone, or only a hint.
+func isAboutLog(kind inspect.QueryKind) bool {
+	switch kind {
+	case inspect.QueryBroker, inspect.QueryStats, inspect.QueryTransfer, inspect.QueryBackupRead, inspect.QueryBackupEnd, inspect.QueryJobEnd:
+		return false
+	default:
+		return true
+	}
+}
+
+func (d *deposedWatch) answered(n *simNode, a *inspect.Answer) {
+	q, ok := d.open[a.ID]
+	delete(d.open, a.ID)
+	if !ok || n.servedEpoch > q.epoch { // it has been elected again
+		return
+	}
+	fromState := a.Code == wire.CodeOK || a.Code == wire.CodeUnknownTopic || a.Code == wire.CodeUnknownGroup
+	if !n.w.Waived(PropertyDeposed, "a deposed leader refuses operators", n.w.model.IfLoss()) && fromState {
+		n.w.Note(PropertyDeposed, "%s was deposed from epoch %d when it read a query of kind %d, and answers %v", n.net.Name(), q.epoch, q.kind, a.Code)
+	}
+}
+
+// handoverMax is longer than a handover takes on the slowest clock.
+const handoverMax = 18 * clock.Second
+
+// handoverWatch checks the last handover that a node was asked for.
+type handoverWatch struct {
+	blindCheck
+	query   uint64
+	at      clock.Instant
+	won     int  // elections that had been won before the request
+	mayJoin bool // it may join a handover that is about to end
+}
+
+// answered checks the answer to the handover. Its election may take one leader
+// lease. The handover may fail sooner only if the wrong node wins.
+func (h *handoverWatch) answered(n *simNode, a *inspect.Answer) {
+	w := n.w
+	if a.ID != h.query || a.Code != wire.CodeElectionTimeout {
+		return
+	}
+	if w.Waived(PropertyHandover, "a handover is not given up early",
+		waiver.When(h.mayJoin, "it may have joined another one"), waiver.When(h.won != w.promises.won, "a node has won"),
+	) {
+		return
+	}
+	if took := w.Now.Sub(h.at); took < clock.Second {
+		w.Note(PropertyHandover, "%s gives up a handover after %d ms, before any node has won", n.net.Name(), took.Millis())
+	}
+}
+
+// slowWatch knows how slow the disks and links of a cluster are. A slow node
+// counts as healthy, and only widens the time limits. It checks that
+//
+//   - a leader that is much slower than both followers does not stay, and
+//   - no node campaigns against a leader while all three are healthy.
+type slowWatch struct {
+	w *world
+
+	// The slowest values since the cluster's last commit.
+	syncTakes clock.Duration
+	rate      int64 // of a link in bytes a second, or 0
+
+	narrowRate int64 // of the last narrow_peers
+	narrowEnd  clock.Instant
+	largest    int64 // message of the plan, in bytes
+
+	slowLeader      *simNode
+	slowLeaderSince clock.Instant
+	slowLeaderLog   int // the length of the log then
+
+	// changeAt is when a node last had a reason of its own to end an epoch.
+	changeAt clock.Instant
+}
+
+const (
+	// failoverSyncs is how many syncs a failover may take. Most of them pass
+	// before a leader notices that its disk is worse than those of the others.
+	failoverSyncs = 30
+	// slowSync is a sync that is slow by any measure.
+	slowSync = 300 * clock.Millisecond
+	// calmAfter is how long all nodes must have been healthy before they must
+	// keep their leader.
+	calmAfter = 2 * troubleEchoes
+)
+
+func newSlowWatch(w *world) slowWatch {
+	s := slowWatch{w: w}
+	for i := range w.Plan.Events {
+		if e := &w.Plan.Events[i]; e.Kind.Name == "publish" {
+			s.largest = max(s.largest, e.Int("size"))
+		}
+	}
+	return s
+}
+
+// isSlowness reports whether an event only slows a node down.
+func isSlowness(e *plan.Event) bool {
+	return e.Kind.Name == "slow_sync" || e.Kind.Name == "narrow_peers"
+}
+
+// wasSlowLately reports whether a commit that has just ended may have met a
+// slow or stalled disk, or a slow or narrow link.
+func (s *slowWatch) wasSlowLately() bool {
+	return slices.ContainsFunc(s.w.Plan.Events, func(e plan.Event) bool {
+		since := s.w.Now.Sub(clock.Instant(e.At))
+		stall := e.Kind.Name == "disk_stall" && e.Word("lane") == "journal"
+		return (isSlowness(&e) || e.Kind.Name == "slow_peers" || stall) && since >= 0 && since < e.Lasts()+4*clock.Second
+	})
+}
+
+// allowance returns how much longer than failoverMax the cluster may take to
+// commit. committed says that it has done so just now.
+func (s *slowWatch) allowance(committed bool) clock.Duration {
+	if committed {
+		s.syncTakes, s.rate = 0, 0
+	}
+	for _, n := range s.w.nodes {
+		s.syncTakes = max(s.syncTakes, n.disk.SyncDelay())
+	}
+	if s.w.Now < s.narrowEnd && (s.rate == 0 || s.narrowRate < s.rate) {
+		s.rate = s.narrowRate
+	}
+	allowed := failoverSyncs * s.syncTakes
+	if s.rate > 0 {
+		// A producer repeats its message to each new leader.
+		allowed += clock.Duration(4*s.largest/s.rate) * clock.Second
+	}
+	return allowed
+}
+
+// allWellFor reports whether no fault has hit any node for a span.
+func (s *slowWatch) allWellFor(span clock.Duration) bool {
+	for _, n := range s.w.nodes {
+		if s.w.Now.Sub(max(n.troubledUntil, n.splitUntil)) < span {
+			return false
+		}
+	}
+	return true
+}
+
+// checkSlowLeader notices a leader that keeps committing at the pace of its
+// slow disk, beside two followers with fast ones.
+func (s *slowWatch) checkSlowLeader(n *simNode) {
+	w := s.w
+	if n != w.leader {
+		return
+	}
+	takes := n.disk.SyncDelay()
+	alone := n.serving() && takes >= slowSync && !w.Waived(PropertySlowLeader, "a slow leader goes",
+		waiver.When(w.Now <= s.narrowEnd, "links are narrow"), waiver.When(!s.allWellFor(calmAfter), "a node was in trouble"))
+	for _, other := range w.nodes {
+		alone = alone && (other == n || other.disk.SyncDelay() == 0)
+	}
+	if !alone || s.slowLeader != n {
+		s.slowLeader, s.slowLeaderSince, s.slowLeaderLog = n, w.Now, len(w.replicas.log)
+		return
+	}
+	busy := len(w.replicas.log) > s.slowLeaderLog+10
+	if busy && w.Now.Sub(s.slowLeaderSince) > failoverMax+10*takes {
+		w.Fail(PropertySlowLeader, "%s leads since %s with syncs of %d ms, beside two followers with fast disks",
+			n.net.Name(), stage.FormatInstant(s.slowLeaderSince), takes.Millis())
+	}
+}
+
+// onSent checks a message that a node sends.
+func (s *slowWatch) onSent(n *simNode, m *replica.Message) {
+	w := s.w
+	// A campaign becomes visible only when its promise is durable, a few syncs
+	// after its cause.
+	calm := calmAfter + failoverSyncs*s.syncTakes
+	switch {
+	case m.Kind == replica.KindCampaign, !w.leader.serving():
+		s.changeAt = w.Now
+	case m.Kind != replica.KindVote || m.Epoch <= w.leader.process.Epoch():
+	case !w.Waived(PropertyStableLeader, "nobody campaigns against a leader",
+		waiver.When(w.Now.Sub(s.changeAt) <= calm, "an epoch was ending"), waiver.When(!s.allWellFor(calm), "a node was in trouble"),
+	):
+		w.Fail(PropertyStableLeader, "%s campaigns against %s, though all nodes are well", n.net.Name(), w.leader.net.Name())
+	}
+}

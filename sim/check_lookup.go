@@ -1,0 +1,390 @@
+package sim
+
+import (
+	"bytes"
+	"slices"
+
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/node/inspect"
+	"github.com/mortarmq/mortarmq/node/machine"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/sim/internal/stage"
+	"github.com/mortarmq/mortarmq/sim/internal/waiver"
+	"github.com/mortarmq/mortarmq/sim/plan"
+	"github.com/mortarmq/mortarmq/sim/prng"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// lookupWatch asks what an operator asks about jobs: for one by its id or its
+// name, and for lists. It judges an answer only if no op was about the group
+// since the question, because only then is there a single right one.
+type lookupWatch struct {
+	blindCheck
+	w    *world
+	open map[uint64]*lookup // by the id of the query
+}
+
+// lookup is a question about the jobs of a group.
+type lookup struct {
+	inspect.Query
+	group   *queueGroup
+	changes int // of the group, when it was asked
+
+	// Of a list:
+	selected map[wire.JobID]bool // what it would have had when it was asked
+	listed   map[wire.JobID]bool // on its pages so far
+}
+
+// lookupPermille of the samples ask.
+const lookupPermille = 400
+
+func (lw *lookupWatch) ask(n *simNode) {
+	w, r := lw.w, prng.New(uint64(lw.w.Now))
+	if len(w.queues.models) == 0 || w.Quiesced || !r.Bool(lookupPermille) {
+		return
+	}
+	m := w.queues.models[r.Intn(len(w.queues.models))]
+	g := m.group
+	if len(m.jobs) == 0 || m.inFourth() || !m.looksUp && !w.audit.on || !lw.isCurrent(n, g) {
+		return
+	}
+
+	v, i := n.process.Machine().View(), r.Intn(len(m.jobs))
+	l := &lookup{Query: inspect.Query{Kind: inspect.QueryJob, Topic: g.topic.Name, Group: g.name, Jobs: &inspect.JobQuery{}}, group: g, changes: g.changes}
+	switch {
+	case r.Bool(400):
+		l.Kind, l.Max, l.Jobs.Brief = inspect.QueryJobs, []int{2, 1000}[r.Intn(2)], r.Bool(700)
+		_, _, now := v.Applied()
+		meter := *v.Work()
+		if j, _ := v.Job(g.id, m.partition, op.Sequence(i+1), now); j.State != wire.JobDone && j.State != wire.JobForgotten && r.Bool(800) {
+			l.Jobs.State = j.Reported()
+		}
+		if r.Bool(200) {
+			l.Jobs.Key = []byte(m.message(i).key)
+		}
+		l.selected, l.listed = l.selection(v, now), map[wire.JobID]bool{}
+		*v.Work() = meter // this is not the node's work
+	case m.jobs[i].name != "" && r.Bool(500):
+		l.Jobs.Name = m.jobs[i].name
+	default:
+		l.Jobs.IDs = []wire.JobID{m.idOf(v, i)}
+	}
+	lw.send(n, l)
+}
+
+func (lw *lookupWatch) send(n *simNode, l *lookup) {
+	lw.open[n.query(l.Query)] = l
+	n.wantTurn()
+}
+
+// isCurrent reports whether the model of a group has a node's state.
+func (lw *lookupWatch) isCurrent(n *simNode, g *queueGroup) bool {
+	return n == lw.w.leader && lw.w.queues.sharedGroup(n, g.topic.Name, g.name) == g
+}
+
+func (lw *lookupWatch) answered(n *simNode, a *inspect.Answer) {
+	l := lw.open[a.ID]
+	delete(lw.open, a.ID)
+	if l == nil || l.changes != l.group.changes || !lw.isCurrent(n, l.group) {
+		return
+	}
+	v := n.process.Machine().View()
+	meter := *v.Work()
+	switch {
+	case l.Jobs.Name != "" && (a.Code == wire.CodeOK || a.Code == wire.CodeUnknownJob):
+		lw.checkNamed(l, a.Jobs)
+	case a.Code != wire.CodeOK:
+	case l.Kind == inspect.QueryJobs:
+		lw.checkPage(n, l, a)
+	default:
+		l.group.models[a.Jobs[0].ID.Partition].checkJob(v, &a.Jobs[0])
+	}
+	*v.Work() = meter // this is not the node's work
+}
+
+// checkNamed checks the jobs of a name, of which the newer published one comes
+// first.
+func (lw *lookupWatch) checkNamed(l *lookup, got []inspect.JobInfo) {
+	want := l.group.jobsNamed(l.Jobs.Name)
+	newest, published := l.group.unstarted(l.Jobs.Name)
+	agrees := len(got) == len(want)
+	for k := 0; agrees && k < len(got); k++ {
+		agrees = slices.ContainsFunc(want, func(s jobStart) bool {
+			isJob := uint16(s.model.partition) == got[k].ID.Partition && uint64(s.i+1) == got[k].ID.Sequence
+			return isJob && (k > 0 || !published || s == newest)
+		})
+	}
+	if !agrees {
+		lw.w.Note(PropertyLookup, "%s: a lookup of the name %q has %+v, and the model has %v", l.Topic, l.Jobs.Name, got, want)
+	}
+}
+
+// selection returns the jobs that a list must have at a log time, by the lookup
+// of each.
+func (l *lookup) selection(v machine.View, now op.LogMillis) map[wire.JobID]bool {
+	selected := map[wire.JobID]bool{}
+	for _, m := range l.group.models {
+		for i := range m.jobs {
+			j, _ := v.Job(l.group.id, m.partition, op.Sequence(i+1), now)
+			isPast := j.State == wire.JobDead && j.HasEndTime && !j.LetterLive
+			if l.Jobs.State.Selects(j.Reported()) && !isPast && (len(l.Jobs.Key) == 0 || string(l.Jobs.Key) == m.message(i).key) {
+				selected[m.idOf(v, i)] = true
+			}
+		}
+	}
+	return selected
+}
+
+// checkPage checks a page of a list, and asks for the next. A job whose state
+// time has changed meanwhile may be listed or not.
+func (lw *lookupWatch) checkPage(n *simNode, l *lookup, a *inspect.Answer) {
+	for _, j := range a.Jobs {
+		m, i := l.group.models[j.ID.Partition], int(j.ID.Sequence)-1
+		if l.listed[j.ID] || !l.Jobs.State.Selects(j.Reported()) || len(l.Jobs.Key) > 0 && string(l.Jobs.Key) != m.message(i).key {
+			m.fail(PropertyLookup, i, "it is %v, and listed twice or wrongly among the %v jobs with the key %q", j.State, l.Jobs.State, l.Jobs.Key)
+		}
+		l.listed[j.ID] = true
+	}
+	if !a.Done {
+		next := *l.Jobs
+		next.From, l.Jobs = a.NextJobs, &next
+		lw.send(n, l)
+		return
+	}
+
+	lw.w.Coverage.Reach("sim.jobs_listed")
+	v := n.process.Machine().View()
+	still := l.selection(v, n.late.leaderTime(v)+op.LogMillis(lateMax.Millis()))
+	for _, m := range l.group.models {
+		for i := range m.jobs {
+			// A cancelled job may have lost its record, and so its key.
+			hasKey := len(l.Jobs.Key) == 0 || m.jobs[i].state != jobSettled
+			if id := m.idOf(v, i); l.selected[id] && still[id] && hasKey && !l.listed[id] {
+				m.fail(PropertyLookup, i, "it is missing among the %v jobs with the key %q", l.Jobs.State, l.Jobs.Key)
+			}
+		}
+	}
+}
+
+// modelResult is the result of the ack that has settled a job.
+type modelResult struct {
+	value []byte
+	at    uint64 // Unix ms, of its record
+}
+
+// noteResult follows an Ack that has counted. Its result must be the one that
+// its client has given.
+func (m *jobModel) noteResult(o *op.Op, res *machine.Result) {
+	t, i, p, seq := m.group.topic, int(o.Sequence)-1, uint16(o.Partition), uint64(o.Sequence)
+	isDropped := !o.HasResult && m.w.Coverage.Count("node.result_dropped") > 0 // a disk was full
+	if o.HasResult != t.HasResult(p, seq) && !isDropped || o.HasResult && !t.IsResult(p, seq, o.Value) {
+		m.fail(PropertyResult, i, "its ack is stored with another result than its client gave: %t, %d bytes", o.HasResult, len(o.Value))
+	}
+	if o.HasResult {
+		m.jobs[i].result = &modelResult{slices.Clone(o.Value), res.Append.Timestamp}
+	}
+}
+
+// resultWatch looks up jobs of the queues that have results, as a client does,
+// and waits for some. It compares the answers with the model.
+type resultWatch struct {
+	blindCheck
+	w    *world
+	open map[uint64]*jobQuestion // by the id of the query
+}
+
+type jobQuestion struct {
+	model  *jobModel
+	index  int
+	resets int // of the model, when it was asked
+	waits  bool
+
+	node        *simNode
+	incarnation int
+	endedAt     clock.Instant // on the patient clock: when its job was first seen settled, or 0
+}
+
+// waitLateMax is how long a wait may last beyond its job. It may first have had
+// to wait 3 s for the read barrier.
+const waitLateMax = 3*clock.Second + lateMax
+
+// jobQuestions is how many jobs of each partition a sample asks about.
+const jobQuestions = 3
+
+func (rw *resultWatch) ask(n *simNode) {
+	w, v := rw.w, n.process.Machine().View()
+	rw.checkWaits(n)
+	r := prng.New(uint64(w.Now))
+	for _, m := range w.queues.models {
+		t := m.group.topic
+		if t.Int("results") == 0 || t.FirstVersion < op.VersionFifth || len(m.jobs) == 0 || w.QueuesLost {
+			continue
+		}
+		for range jobQuestions {
+			i := r.Intn(len(m.jobs))
+			q := inspect.Query{Kind: inspect.QueryJob, Topic: t.Name, Group: m.group.name, Jobs: &inspect.JobQuery{IDs: []wire.JobID{m.idOf(v, i)}, Result: true}}
+			if m.jobs[i].state != jobSettled {
+				q.Kind = inspect.QueryJobEnd
+			}
+			rw.open[n.query(q)] = &jobQuestion{model: m, index: i, resets: m.resets, waits: q.Kind == inspect.QueryJobEnd, node: n, incarnation: n.incarnation}
+		}
+		n.wantTurn()
+	}
+}
+
+// checkWaits finds a wait that outlasts its job.
+func (rw *resultWatch) checkWaits(n *simNode) {
+	late := uint64(0)
+	for id, q := range rw.open { // order-free: a maximum, and each on its own
+		switch {
+		case q.incarnation != q.node.incarnation || q.resets != q.model.resets || rw.w.QueuesLost:
+			delete(rw.open, id)
+		case q.node != n || !q.waits || q.model.jobs[q.index].state != jobSettled:
+		case q.endedAt == 0:
+			q.endedAt = n.late.patient
+		case n.late.patient.Sub(q.endedAt) > waitLateMax:
+			late = max(late, id)
+		}
+	}
+	if q := rw.open[late]; q != nil {
+		q.model.fail(PropertyResult, q.index, "it has ended long ago, and the wait for it goes on")
+	}
+}
+
+func (rw *resultWatch) answered(n *simNode, a *inspect.Answer) {
+	q, ok := rw.open[a.ID]
+	delete(rw.open, a.ID)
+	if !ok || a.Code != wire.CodeOK || rw.w.QueuesLost || q.resets != q.model.resets {
+		return
+	}
+	m, j := q.model, &q.model.jobs[q.index]
+	switch {
+	case q.waits && j.state == jobSettled:
+		rw.w.Coverage.Reach("sim.job_awaited")
+	case q.waits && n.process.Accepts() && !n.process.Stopping():
+		m.fail(PropertyResult, q.index, "the wait for it ends while it is %v", j.state)
+	case q.waits:
+	case a.Jobs[0].HasResult:
+		rw.w.Coverage.Reach("sim.result_read")
+		if j.result == nil || !bytes.Equal(a.Jobs[0].Result, j.result.value) {
+			m.fail(PropertyResult, q.index, "a lookup has a result of %d bytes that is not that of its ack", len(a.Jobs[0].Result))
+		}
+	case a.Jobs[0].State == wire.JobDone && j.result != nil:
+		if rw.mayHaveExpired(n, m.group, j.result) {
+			rw.w.Coverage.Reach("sim.result_expired")
+		} else {
+			m.fail(PropertyResult, q.index, "a lookup says that it is done, and lacks its result")
+		}
+	}
+}
+
+// mayHaveExpired reports whether a result is as old as keep_finished_ms by the
+// clock of some node.
+func (rw *resultWatch) mayHaveExpired(n *simNode, g *queueGroup, r *modelResult) bool {
+	keep := uint64(n.process.Machine().View().KeepFinished(g.id))
+	stepped := slices.ContainsFunc(rw.w.Plan.Events, func(e plan.Event) bool { return e.Kind.Name == "wall_step" })
+	return slices.ContainsFunc(rw.w.nodes, func(n *simNode) bool { return r.at+keep <= uint64(n.clock.Read().Wall) }) ||
+		rw.w.Waived(PropertyResult, "a result is kept for its time", waiver.When(stepped, "a wall clock has stepped"))
+}
+
+// This section has what jobModel lets a lookup say of a job (jobs.md).
+
+// lookupStates are the answers that a lookup may give for each state.
+var lookupStates = [...][]wire.JobState{
+	jobFresh:    {wire.JobDelayed, wire.JobReady, wire.JobBlocked},
+	jobInFlight: {wire.JobRunning},
+	jobWaiting:  {wire.JobRetrying, wire.JobReady, wire.JobBlocked},
+	jobDying:    {wire.JobDead},
+	jobSettled:  {wire.JobDone, wire.JobDead, wire.JobCancelled, wire.JobForgotten},
+}
+
+// noteReason follows the op after which a job is dying or settled.
+func (m *jobModel) noteReason(v machine.View, i int) {
+	j := &m.jobs[i]
+	if j.endedIn != 0 {
+		return
+	}
+	j.endedIn = v.Settings().Version
+	switch {
+	case j.state != jobDying:
+	case !m.isSpent(i):
+		j.reason = wire.JobReasonRejected
+	case j.expired:
+		j.reason = wire.JobReasonLeaseExpired
+	default:
+		j.reason = wire.JobReasonFailed
+	}
+}
+
+// compareLookups looks up each job.
+func (m *jobModel) compareLookups(v machine.View, after *op.Op) {
+	_, _, now := v.Applied()
+	for i := range m.jobs {
+		j := &m.jobs[i]
+		got, _ := v.Job(m.group.id, m.partition, op.Sequence(i+1), now)
+		m.compareName(v, i, &got)
+		waits := j.state == jobFresh || j.state == jobWaiting
+		if !m.agrees(v, i, &got) || waits && m.isDue(i, now, v.Downtime()) != (got.Due == 0) {
+			m.fail(PropertyLookup, i, "after the op %v a lookup says %+v; it is %v %v until %d", after.Kind, got, j.state, j.end, j.until)
+			return
+		}
+	}
+}
+
+// agrees reports whether a lookup may say this of a job, at the applied log
+// time or later. An end is forgotten only after keep_finished_ms, unless the
+// group passes a gap.
+func (m *jobModel) agrees(v machine.View, i int, got *machine.JobView) bool {
+	j := &m.jobs[i]
+	switch {
+	case !slices.Contains(lookupStates[j.state], got.State):
+		return false
+	case got.State == wire.JobForgotten:
+		return j.endedAt == 0 || m.hasGaps && j.end != wire.JobCancelled || m.w.leader.late.leaderTime(v)+v.Downtime()+1 >= j.endedAt+v.KeepFinished(m.group.id)
+	case j.endedIn >= op.VersionSixth && j.end != 0 && j.end != wire.JobDone && (got.Reason != j.reason || got.ReplacedBy != j.replacedBy):
+		return false
+	case j.end != 0:
+		return got.State == j.end && (j.successor == 0 || got.Successor == j.successor && !got.LetterLive)
+	case j.state >= jobDying:
+		return !j.dropped || got.State != wire.JobDone
+	case j.state == jobFresh:
+		return got.Due == 0 || got.Due+v.Downtime() == m.message(i).due
+	}
+	counted := m.group.topic.FirstVersion >= op.VersionFifth
+	isTimely := got.Due == j.until || j.state == jobInFlight && got.Due == j.until+1 || j.state == jobWaiting && got.Due == 0 // a deadline is rounded up
+	return isTimely && got.Cancelling == j.cancelled && (!counted || int64(got.Attempts) == j.attempts)
+}
+
+// idOf returns the id of a job.
+func (m *jobModel) idOf(v machine.View, i int) wire.JobID {
+	g, _ := v.Group(m.group.id)
+	return wire.JobID{Tag: v.JobTag(g.Topic, wire.ClusterTag(m.w.ClusterID)), Partition: uint16(m.partition), Sequence: uint64(i + 1)}
+}
+
+// checkJob compares the fields of a lookup with the model.
+func (m *jobModel) checkJob(v machine.View, got *inspect.JobInfo) {
+	i := int(got.ID.Sequence) - 1
+	j, message := &m.jobs[i], m.message(i)
+	hasError := j.state < jobSettled || got.Letter.Sequence != 0 && got.HasRecord
+	ending := j.errorText[max(0, len(j.errorText)-wire.MaxJobError/4):] // after an expiry a long one loses its middle
+	if !j.expired {
+		ending = j.errorText
+	}
+	var wrong string
+	switch {
+	case !m.agrees(v, i, &got.JobView):
+		wrong = "state, attempts or time"
+	case got.Name != j.heldName():
+		wrong = "name"
+	case hasError && m.group.topic.FirstVersion >= op.VersionFifth && !bytes.HasSuffix(got.Error, ending),
+		(got.State == wire.JobDead || got.State == wire.JobCancelled) && len(got.Error) == 0:
+		wrong = "error"
+	case !got.HasRecord && j.state < jobSettled && !m.w.Waived(PropertyLookup, "a lookup has the record", m.w.model.IfDamage(), m.w.leader.late.ifScarce()),
+		got.HasRecord && stage.Identity(got.Record.Key, got.Record.Value) != m.group.topic.Records[m.partition][i].Payload,
+		got.HasRecord && got.Record.Priority != message.priority:
+		wrong = "record"
+	default:
+		return
+	}
+	m.fail(PropertyLookup, i, "a lookup has the wrong %s: %+v, %q, %.40q; it is %v %v", wrong, got.JobView, got.Name, got.Error, j.state, j.end)
+}

@@ -1,0 +1,245 @@
+package sim
+
+import (
+	"strings"
+
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/node/inspect"
+	"github.com/mortarmq/mortarmq/node/replica"
+	"github.com/mortarmq/mortarmq/sim/plan"
+	"github.com/mortarmq/mortarmq/sim/simclock"
+	"github.com/mortarmq/mortarmq/sim/simdisk"
+	"github.com/mortarmq/mortarmq/sim/simnet"
+)
+
+// onNodes makes an injector that applies f to the nodes that the event names.
+// In a cluster, all faults that destroy data hit the same node, and only while
+// the others can do without its data.
+func onNodes(f func(*simNode, *plan.Event)) injector {
+	return func(w *world, e *plan.Event) {
+		nodes := w.nodesNamed(e.Word("node"))
+		if w.clustered() && (e.Kind.Beyond || e.Kind.Name == "wipe" || e.Kind.Name == "twin") {
+			if w.model.victim == nil && len(nodes) > 0 && w.replicas.allVoted() {
+				w.model.victim = nodes[0]
+			}
+			if w.model.victim == nil || w.lacksOtherThan(w.model.victim) {
+				return
+			}
+			nodes = []*simNode{w.model.victim}
+		}
+		for _, n := range nodes {
+			if n.swapped {
+				continue // the fault would hit the disk of another node
+			}
+			if w.clustered() {
+				w.Trace("%s is hit: %s", n.net.Name(), e)
+				w.Coverage.Reach("fault." + e.Kind.Name)
+			}
+			n.showHit(e)
+			if e.Kind.Name == "disk_full" {
+				n.trouble(0) // and then as long as it lacks room
+			} else if !isSlowness(e) {
+				n.trouble(e.Lasts())
+			}
+			if e.Kind.Name != "split" { // see noteReach
+				n.outOfReachUntil = max(n.outOfReachUntil, w.Now.Add(e.Lasts()))
+			}
+			f(n, e)
+		}
+	}
+}
+
+func injectSplit(n *simNode, e *plan.Event) {
+	for _, other := range n.w.nodesNamed(e.Word("from")) {
+		if other != n {
+			cutFrom(n, other.net, e)
+			other.splitUntil = max(other.splitUntil, n.w.Now.Add(e.Lasts()))
+		}
+	}
+}
+
+func injectSlowPeers(n *simNode, e *plan.Event) { n.w.slowLink(n.net, e) }
+func injectWipe(n *simNode, e *plan.Event)      { n.wipe(e.Span("down")) }
+
+func injectSilentNode(n *simNode, _ *plan.Event) {
+	silenceConns(n.net)
+	n.w.actors.WaiveHostile()
+}
+
+// injectOldConns holds back the traffic of the connections that are open now,
+// at most until the fault phase ends.
+func injectOldConns(n *simNode, e *plan.Event) {
+	w, conns := n.w, n.net.Conns()
+	until := min(w.Now.Add(e.Lasts()), clock.Instant(w.Plan.End))
+	for _, id := range conns {
+		n.net.Delay(id, until)
+	}
+	w.actors.WaiveHostile()
+	w.At(until, func() {
+		for _, id := range conns {
+			switch {
+			case !n.net.Orphaned(id):
+			case n.clients[id] != nil:
+				w.Coverage.Reach("sim.old_request")
+			default:
+				w.Coverage.Reach("sim.old_peer_message")
+			}
+		}
+	})
+}
+
+// wipe kills the node and gives it an empty disk. It starts again after the
+// span.
+func (n *simNode) wipe(down clock.Duration) {
+	n.w.Coverage.Reach("sim.wiped")
+	n.crash(crash{kind: simdisk.Kill, down: down, why: "wipe"})
+	n.journal.reset()
+	n.w.promises.onWiped(n)
+	n.drop = dropWatch{wipedAt: n.w.Now}
+	n.newDisk(n.rand.Uint64())
+	if n.w.Quiesced {
+		n.disk.SetCapacity(max(n.w.diskBytes(), largeDisk))
+	}
+}
+
+// wipeSoon plays an operator who replaces a damaged disk.
+func (n *simNode) wipeSoon() {
+	damaged := n.disk
+	n.w.After(200*clock.Millisecond, func() {
+		if n.disk == damaged {
+			n.w.Coverage.Reach("sim.damaged_disk_replaced")
+			n.wipe(0)
+		}
+	})
+}
+
+func injectSlowSync(n *simNode, e *plan.Event) {
+	d := n.disk
+	d.SetSyncDelay(e.Span("takes"))
+	n.w.endAfter(e.Span("for"), diskSetting{d, "sync delay"}, func() { d.SetSyncDelay(0) })
+}
+
+func injectNarrowPeers(n *simNode, e *plan.Event) {
+	w, rate := n.w, e.Int("rate")
+	w.slow.narrowRate = rate
+	w.slow.narrowEnd = max(w.slow.narrowEnd, w.Now.Add(e.Lasts()))
+	w.changeLinks(n.net, e.Lasts(), simnet.Link{
+		DelayMin: w.Plan.Span("link_delay_min"), DelayMax: w.Plan.Span("link_delay_max"), BytesPerSecond: rate,
+	})
+}
+
+func injectHandover(n *simNode, _ *plan.Event) {
+	if n.process == nil {
+		return
+	}
+	w, before := n.w, n.handover
+	n.handover = handoverWatch{
+		query: n.query(inspect.Query{Kind: inspect.QueryTransfer}), at: w.Now, won: w.promises.won,
+		mayJoin: before.query != 0 && w.Now.Sub(before.at) < handoverMax || n.late.stop.begun,
+	}
+}
+
+func injectUpgrade(n *simNode, e *plan.Event) {
+	n.upgraded = true
+	injectStop(n, e)
+}
+
+// This section has the mistakes of an operator who runs a cluster.
+
+// injectSwapDirs starts the node and the next one with each other's disks for a
+// while. Both must refuse them. It does nothing unless both disks are intact
+// and record their node's id.
+func injectSwapDirs(n *simNode, e *plan.Event) {
+	w := n.w
+	other := w.nodes[int(n.id)%len(w.nodes)]
+	both := []*simNode{n, other}
+	for _, m := range both {
+		if m.process == nil || !m.process.Ready() || w.model.spoiled(m) {
+			return
+		}
+	}
+	swap := func() {
+		for _, m := range both {
+			m.crash(crash{kind: simdisk.Kill, why: e.Kind.Name})
+			m.journal.reset()
+			m.swapped = !m.swapped
+		}
+		n.disk, other.disk = other.disk, n.disk
+	}
+	swap()
+	other.trouble(e.Lasts())
+	w.After(e.Lasts(), swap)
+}
+
+// twinSlot is the slot of the twin machine, after those of the nodes.
+const twinSlot = replica.NodesMax
+
+// twin is a fourth machine that runs with the id of one of the nodes. Nobody
+// has its address, so it reaches only the nodes that it dials. It is checked
+// like a node, and no fault hits it.
+type twin struct {
+	node *simNode
+}
+
+// injectOldCopy copies the node's disk. When the event's duration is over, the
+// node is killed and restarts from that copy.
+func injectOldCopy(n *simNode, e *plan.Event) {
+	w, original, old := n.w, n.disk, n.disk.Clone()
+	old.Crash(simdisk.Kill)
+	w.After(e.Lasts(), func() {
+		if n.disk != original || w.Quiesced {
+			return
+		}
+		w.model.onBeyond(e, 2)
+		w.model.syncLied = true // to the node it is the same
+		n.crash(crash{kind: simdisk.Kill, why: "an old copy is put back"})
+		n.journal.reset()
+		n.disk = old
+	})
+}
+
+// injectTwin starts a twin of the node. A run has one at most.
+func injectTwin(n *simNode, e *plan.Event) {
+	w := n.w
+	if len(w.fastest.rates) > twinSlot || w.model.spoiled(n) {
+		return
+	}
+	t := newSimNode(w, n.id, "twin")
+	t.slot, t.upgraded = twinSlot, n.upgraded
+	w.fastest.rates = append(w.fastest.rates, 0)
+	t.setClockRate(simclock.RateNormal)
+	if e.On("copy") {
+		t.disk = n.disk.Clone()
+		t.disk.Crash(simdisk.Kill)
+	} else {
+		w.promises.onWiped(t)
+	}
+	// For a majority the two disks count as one.
+	t.journal.durable, t.journal.entries = n.journal.durable, n.journal.entries
+	t.start()
+	a := &twin{node: t}
+	w.actors.Add(a.due, a.turn)
+	w.After(e.Lasts(), a.quiesce)
+}
+
+func (t *twin) due() clock.Instant {
+	n := t.node
+	if n.process != nil && n.turnAt == clock.Never && n.net.Pending() {
+		return n.w.Now
+	}
+	return n.due()
+}
+
+func (t *twin) turn() {
+	t.node.advance()
+	for i := range t.node.out.Logs {
+		if strings.Contains(t.node.out.Logs[i].Text, "two running nodes") {
+			t.node.w.Coverage.Reach("sim.twin_refused")
+		}
+	}
+}
+
+func (t *twin) quiesce() {
+	t.node.stopping = true
+	t.node.crash(crash{kind: simdisk.Kill, why: "the operator has noticed"})
+}
