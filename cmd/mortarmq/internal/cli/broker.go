@@ -2,8 +2,12 @@ package cli
 
 import (
 	"context"
+	"strconv"
+
+	"github.com/spf13/pflag"
 
 	"github.com/mortarmq/mortarmq/client/admin"
+	"github.com/mortarmq/mortarmq/wire/api"
 )
 
 func brokerStatus(ctx context.Context, c *call, a *admin.Client) error {
@@ -41,4 +45,46 @@ func leaderGet(ctx context.Context, c *call, a *admin.Client) error {
 	t := c.table()
 	t.row(l.LeaderID, l.LeaderEpoch, l.QuorumState)
 	return t.print()
+}
+
+func leaderTransferFlags(f *pflag.FlagSet, c *call) {
+	c.values = f.String("to", "", "id of the node that is to lead; without it, any follower that has everything")
+}
+
+func leaderTransfer(ctx context.Context, c *call, a *admin.Client) error {
+	to := *c.values.(*string)
+	node, err := strconv.ParseUint(to, 10, 16)
+	if to != "" && (err != nil || node == 0) {
+		return usagef("--to must be the id of a node, not %q", to)
+	}
+	l, err := a.TransferLeader(ctx, uint16(node))
+	if err != nil {
+		return err
+	}
+	t := c.table()
+	t.row(l.LeaderID, l.LeaderEpoch)
+	return t.print()
+}
+
+// peerColumns are the columns of broker status --peers.
+var peerColumns = []string{"node_id", "role", "connected", "leader_epoch", "flushed_op", "lag", "last_heard_ms", "client_addr"}
+
+func brokerStatusFlags(f *pflag.FlagSet, c *call) {
+	c.values = f.Bool("peers", false, "print a line for each node of the cluster instead")
+}
+
+func (c *call) peerTable(peers []api.Peer) *table {
+	t := c.tableOf(peerColumns)
+	for _, p := range peers {
+		t.row(p.NodeID, p.Role, p.Connected, cellOf(p.LeaderEpoch), cellOf(p.FlushedOp), cellOf(p.Lag), cellOf(p.LastHeardMs), p.ClientAddr)
+	}
+	return t
+}
+
+// cellOf returns the cell of a value that may be missing.
+func cellOf[T any](v *T) any {
+	if v == nil {
+		return emptyCell{}
+	}
+	return *v
 }

@@ -32,7 +32,7 @@ var messageColumns = columnList("partition sequence attempt time producer_id pro
 func columnList(list string) []string { return strings.Fields(list) }
 
 // commands returns all commands, in the order in which the help lists them. A
-// new command is a row here; tree.go hands the rows to cobra.
+// new command is a row here; commands_tree.go hands the rows to cobra.
 func commands() []command {
 	return []command{
 		{name: "topics create", args: "NAME", summary: "declare a topic or a queue", run: topicsCreate, flags: topicsCreateFlags,

@@ -4,13 +4,20 @@ import (
 	"bufio"
 	"context"
 	"errors"
+	"fmt"
 	"io/fs"
 	"path/filepath"
+	"strconv"
 	"strings"
+	"time"
 
 	"github.com/spf13/pflag"
 
+	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/salvage"
+	"github.com/mortarmq/mortarmq/internal/joboption"
 	"github.com/mortarmq/mortarmq/node/format/verify"
+	"github.com/mortarmq/mortarmq/wire"
+	"github.com/mortarmq/mortarmq/wire/api"
 )
 
 type dumpOptions struct {
@@ -54,4 +61,65 @@ func dumpFile(ctx context.Context, c *call) error {
 		err = usagef("%s: %s", path, strings.TrimPrefix(err.Error(), "verify: "))
 	}
 	return errors.Join(out.Flush(), err)
+}
+
+// dumpMessages prints every message of a data directory, or those of one topic.
+func dumpMessages(ctx context.Context, c *call, dir, topic string) error {
+	if ours, err := verify.Recognize(dataDir{dir}); err != nil || !ours {
+		return usagef("%s is not a data directory; restore makes one from a backup", dir)
+	}
+	unlock, err := lockShared(dir)
+	if err != nil {
+		return usagef("%s: %v", dir, err)
+	}
+	defer unlock()
+	p, err := newPrinter(c, "json")
+	if err != nil {
+		return err
+	}
+	printed, unnamed := 0, 0
+	found := func(m *salvage.Message) error {
+		name := m.Topic
+		if name == "" {
+			name = strconv.Itoa(int(m.TopicID))
+			unnamed++
+		}
+		if ctx.Err() != nil {
+			return errInterrupted
+		}
+		if topic != "" && topic != name {
+			return nil
+		}
+		printed++
+		return p.print(salvagedMessage(m, topic == ""))
+	}
+	skipped := func(path string, offset int, why error) {
+		c.notef("warning: skipped %s at offset %d: %v", path, offset, why)
+	}
+	if err := errors.Join(salvage.Messages(dataDir{dir}, found, skipped), p.out.Flush()); err != nil {
+		return err
+	}
+	if unnamed > 0 {
+		c.notef("warning: the directory has %s of topics that are deleted or have lost their name; --topic takes their topic_id", plural(unnamed, "message"))
+	}
+	fmt.Fprintln(c.Stderr, plural(printed, "message"))
+	return nil
+}
+
+// salvagedMessage returns m as tail prints it. A line that names its topic is
+// refused by pub, so that nobody pipes several topics into one.
+func salvagedMessage(m *salvage.Message, withTopic bool) *message {
+	line := &message{
+		Partition: uint16(m.Partition), Sequence: api.Uint64(m.Sequence), Time: api.FormatTime(time.UnixMilli(int64(m.Timestamp))),
+		ProducerID: api.Uint64(m.ProducerID), ProducerSeq: api.Uint64(m.ProducerSeq), key: m.Key, value: m.Value, priority: m.Priority.UnlessNormal(),
+		options: joboption.Decode(m.Headers),
+	}
+	if withTopic {
+		line.Topic = m.Topic
+		line.TopicID = uint16(m.TopicID)
+	}
+	for name, value := range wire.Headers(m.Headers).All {
+		line.headers = append(line.headers, api.MakeHeader(string(name), value))
+	}
+	return line
 }

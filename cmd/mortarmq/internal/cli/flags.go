@@ -2,10 +2,16 @@ package cli
 
 import (
 	"cmp"
+	"fmt"
 	stdnet "net"
+	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/spf13/pflag"
+
+	"github.com/mortarmq/mortarmq/client/admin"
+	"github.com/mortarmq/mortarmq/wire"
 )
 
 // commonFlags defines the flags that may stand before or behind the command. A
@@ -53,4 +59,95 @@ func checkAddr(flag, addr string) error {
 		return usagef("%s: %q is not HOST:PORT", flag, addr)
 	}
 	return nil
+}
+
+// codeList is a flag with exit codes or HTTP statuses, such as 400,410-422. It
+// may be repeated.
+type codeList struct {
+	lowest, highest int
+	example         string
+	codes           []int
+}
+
+func (l *codeList) Set(text string) error {
+	for item := range strings.SplitSeq(text, ",") {
+		from, to, isRange := strings.Cut(strings.TrimSpace(item), "-")
+		if class, isClass := strings.CutSuffix(strings.ToLower(from), "xx"); isClass && !isRange {
+			from, to = class+"00", class+"99"
+		} else if !isRange {
+			to = from
+		}
+		// What is no number becomes 0, which is out of range.
+		first, _ := strconv.Atoi(from)
+		last, _ := strconv.Atoi(to)
+		if first < l.lowest || last > l.highest || first > last {
+			return fmt.Errorf("expected numbers or ranges from %d to %d, as in %s", l.lowest, l.highest, l.example)
+		}
+		for code := first; code <= last; code++ {
+			l.codes = append(l.codes, code)
+		}
+	}
+	return nil
+}
+
+func (l *codeList) String() string { return strings.Trim(fmt.Sprint(l.codes), "[]") }
+
+func (l *codeList) Type() string { return "codes" }
+
+func (l *codeList) has(code int) bool { return slices.Contains(l.codes, code) }
+
+func (l *codeList) isSet() bool { return len(l.codes) > 0 }
+
+// The default group of a queue has no name. A command takes the queue's name
+// and --queue in its place, and a table shows it as "-".
+
+// queueFlag defines --queue for a command whose first argument is a group.
+func queueFlag(f *pflag.FlagSet, c *call) {
+	f.BoolVar(&c.ofQueue, "queue", false, "G is the name of a queue: use its default group")
+}
+
+// group returns the group that the first argument names, for package admin.
+func (c *call) group() string {
+	if c.ofQueue {
+		return admin.DefaultGroup(c.args[0])
+	}
+	return c.args[0]
+}
+
+// groupText returns the group of the first argument in words.
+func (c *call) groupText() string {
+	if c.ofQueue {
+		return fmt.Sprintf("the default group of queue %q", c.args[0])
+	}
+	return fmt.Sprintf("group %q", c.args[0])
+}
+
+// groupOfTopic returns the group that --group or --queue names for the topic of
+// the first argument, or "".
+func (c *call) groupOfTopic(group string) (string, error) {
+	switch {
+	case !c.ofQueue:
+		return group, nil
+	case group != "":
+		return "", usagef("--group and --queue cannot be combined: each names one group")
+	}
+	return admin.DefaultGroup(c.dlqTopic()), nil
+}
+
+// groupCell is a cell with the name of a group. In JSON it stays as it is.
+type groupCell string
+
+func (g groupCell) String() string {
+	if g == "" {
+		return emptyCell{}.String()
+	}
+	return string(g)
+}
+
+// setJobName returns the function of a flag whose value is the name of a job.
+func setJobName(to *string) func(string) error {
+	return func(name string) error {
+		*to = name
+		return wire.CheckJobName(name)
+	}
 }

@@ -3,10 +3,15 @@ package cli
 import (
 	"cmp"
 	"context"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
 
 	"github.com/spf13/pflag"
 
 	"github.com/mortarmq/mortarmq/client/admin"
+	"github.com/mortarmq/mortarmq/internal/units"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
 
@@ -115,8 +120,116 @@ func groupsPurge(ctx context.Context, c *call, a *admin.Client) error {
 	return t.print()
 }
 
-// topicsPurge is groups purge --queue.
-func topicsPurge(ctx context.Context, c *call, a *admin.Client) error {
+// resolveResetTo rewrites o.To in a form that brokers of every release accept,
+// and warns if it is probably a mistake. The broker refuses a malformed value.
+func (c *call) resolveResetTo(ctx context.Context, a *admin.Client, o *admin.ResetOptions) {
+	o.To = strings.TrimSpace(o.To)
+	if word := strings.ToLower(o.To); word == "earliest" || word == "latest" {
+		o.To = word
+		return
+	}
+	if sequence, err := strconv.ParseUint(o.To, 10, 64); err == nil {
+		c.warnIfBeyondEnd(ctx, a, o, sequence)
+		return
+	}
+	// A relative time uses the broker's clock, which has stamped the
+	// messages. A time without a zone is local time.
+	now := time.Now()
+	t, err := units.Time(o.To, now)
+	if err != nil || units.IsRelative(o.To) {
+		return
+	}
+	if _, err := time.Parse(time.RFC3339, o.To); err != nil {
+		c.notef("%s is read as %s", o.To, t.Format(time.RFC3339Nano))
+		o.To = t.Format(time.RFC3339Nano)
+	}
+}
+
+// warnIfBeyondEnd warns of a sequence that no chosen partition has reached. It
+// is more likely a date, or seconds since 1970.
+func (c *call) warnIfBeyondEnd(ctx context.Context, a *admin.Client, o *admin.ResetOptions, sequence uint64) {
+	g, err := a.Group(ctx, c.group())
+	if err != nil { // the reset will report it
+		return
+	}
+	var last, lag uint64
+	for _, p := range g.Items {
+		if len(o.Partitions) == 0 || slices.Contains(o.Partitions, p.Partition) {
+			last = max(last, uint64(p.LastSeq))
+			lag += p.Lag
+		}
+	}
+	if sequence > last+1 {
+		c.notef("warning: %d is taken for a sequence, and is beyond the end of every partition (%d): that skips the whole backlog of %s. "+
+			"A time is written 2026-01-31, -15m or @SECONDS", sequence, last, plural(lag, "message"))
+	}
+}
+
+var keyColumns = columnList("key waiting running")
+
+const keysHelp = "It needs fair=true, --order key or a limit per key. waiting jobs are ready, blocked or delayed.\n" +
+	"The empty key stands for all jobs without one."
+
+func topicsKeysFlags(f *pflag.FlagSet, c *call) {
+	c.values = f.Int("max", 20, "list this many keys, up to 100")
+}
+
+func groupsKeysFlags(f *pflag.FlagSet, c *call) {
+	topicsKeysFlags(f, c)
+	queueFlag(f, c)
+}
+
+// topicsKeys is groups keys --queue.
+func topicsKeys(ctx context.Context, c *call, a *admin.Client) error {
 	c.ofQueue = true
-	return groupsPurge(ctx, c, a)
+	return groupsKeys(ctx, c, a)
+}
+
+func groupsKeys(ctx context.Context, c *call, a *admin.Client) error {
+	most := *c.values.(*int)
+	if most < 1 || most > 100 {
+		return usagef("--max must be 1 to 100")
+	}
+	keys, err := a.Keys(ctx, c.group(), most)
+	if err != nil {
+		return err
+	}
+	if keys.Partial {
+		c.notef("some jobs are not indexed yet, and so not counted")
+	}
+	t := c.table()
+	for _, k := range keys.Items {
+		key, _, err := (&api.Content{Key: k.Key, KeyEncoding: k.KeyEncoding}).Bytes()
+		if err != nil {
+			return err
+		}
+		t.row(bytesCell(key), k.Waiting, k.Running)
+	}
+	return t.print()
+}
+
+var workerColumns = columnList("worker probation running successes failures last_receive_ms oldest_running_ms next_job_ms")
+
+const workersHelp = "The leader counts since it leads, and forgets a worker that is absent for two minutes.\n" +
+	"The worker - stands for all callers of HTTP and SQS without a name."
+
+func groupsWorkers(ctx context.Context, c *call, a *admin.Client) error {
+	list, err := a.Workers(ctx, c.group())
+	if err != nil {
+		return err
+	}
+	if len(list.Items) < list.Total {
+		c.notef("these are %d of %d workers, those on probation first", len(list.Items), list.Total)
+	}
+	t := c.table()
+	for _, w := range list.Items {
+		t.row(groupCell(w.Name), w.Probation, w.Running, w.Successes, w.Failures, w.LastReceiveMs, w.OldestRunningMs, w.NextJobMs)
+	}
+	return t.print()
+}
+
+// topicsWorkers is groups workers --queue.
+func topicsWorkers(ctx context.Context, c *call, a *admin.Client) error {
+	c.ofQueue = true
+	return groupsWorkers(ctx, c, a)
 }

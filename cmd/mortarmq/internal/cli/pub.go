@@ -1,16 +1,23 @@
 package cli
 
 import (
+	"cmp"
 	"context"
+	"crypto/sha256"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
 	"os"
+	"strconv"
+	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/spf13/pflag"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/cmd/internal/terminal"
 	"github.com/mortarmq/mortarmq/internal/joboption/optiontext"
 	"github.com/mortarmq/mortarmq/internal/textfile"
 	"github.com/mortarmq/mortarmq/internal/units"
@@ -253,16 +260,213 @@ func pubAll(ctx context.Context, o *pubOptions, lines *pubLines, publish func(co
 	return lines.err()
 }
 
-// sleepUntil waits until due, or returns an error if ctx ends first.
-func sleepUntil(ctx context.Context, due time.Time) error {
-	d := time.Until(due)
-	if d <= 0 {
-		return ctx.Err()
+// pubCounts counts the messages of a pub.
+type pubCounts struct {
+	ctx                                      context.Context
+	sent, acknowledged, deduplicated, failed atomic.Uint64
+	mu                                       sync.Mutex
+	firstError                               error      // the first one that was not caused by an interrupt
+	begun                                    bool       // the broker was reached, so that a summary is printed
+	ids                                      *idPrinter // nil without --print-ids
+}
+
+// pubSummary holds the counters that pub prints.
+type pubSummary struct{ sent, acknowledged, deduplicated, failed uint64 }
+
+// summary returns the counters. After an interrupt, every message without an
+// acknowledgement counts as failed.
+func (n *pubCounts) summary() pubSummary {
+	s := pubSummary{n.sent.Load(), n.acknowledged.Load(), n.deduplicated.Load(), n.failed.Load()}
+	if n.ctx.Err() != nil {
+		s.failed = s.sent - s.acknowledged
 	}
-	select {
-	case <-ctx.Done():
-		return ctx.Err()
-	case <-time.After(d):
+	return s
+}
+
+// recordResult counts the result of one publish.
+func (n *pubCounts) recordResult(r client.Result, err error) {
+	switch {
+	case err != nil:
+		n.failed.Add(1)
+		n.mu.Lock()
+		if n.firstError == nil && n.ctx.Err() == nil {
+			n.firstError = err
+		}
+		n.mu.Unlock()
+	case r.Deduplicated:
+		n.deduplicated.Add(1)
+		n.acknowledged.Add(1)
+	default:
+		n.acknowledged.Add(1)
+	}
+}
+
+func (n *pubCounts) failure() error {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.firstError
+}
+
+// progress prints the counts once a second if stderr is a terminal. The caller
+// ends it with the returned function.
+func (c *call) progress(n *pubCounts) func() {
+	if !terminal.Is(c.Stderr) {
+		return func() {}
+	}
+	stop, stopped := make(chan struct{}), make(chan struct{})
+	go func() {
+		defer close(stopped)
+		tick := time.NewTicker(time.Second)
+		defer tick.Stop()
+		last := uint64(0)
+		for {
+			select {
+			case <-stop:
+				fmt.Fprint(c.Stderr, "\r\x1b[K")
+				return
+			case <-tick.C:
+				acked := n.acknowledged.Load()
+				fmt.Fprintf(c.Stderr, "\r\x1b[Ksent %d, acknowledged %d, %d/s", n.sent.Load(), acked, acked-last)
+				last = acked
+			}
+		}
+	}()
+	return func() { close(stop); <-stopped }
+}
+
+// idPrinter prints the job ids of pub --print-ids in the order of the input.
+// Answers come in another order if the topic has several partitions.
+type idPrinter struct {
+	c       *call
+	results *resultPrinter // with --wait; it gets the ids in place of the output
+
+	mu      sync.Mutex
+	sent    uint64
+	printed uint64
+	early   map[uint64]string // lines that wait for those before them, by message
+	err     error
+}
+
+var errNoJobID = errors.New("a message is stored, but has no job id: make the topic a queue with --queue, and use a broker that has job ids")
+
+// expect returns the callback for the next message. It calls next too. p may be
+// nil.
+func (p *idPrinter) expect(next func(client.Result, error)) func(client.Result, error) {
+	if p == nil {
+		return next
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	number := p.sent
+	p.sent++
+	return func(r client.Result, err error) {
+		p.print(number, r, err)
+		next(r, err)
+	}
+}
+
+// print prints the line of a message when it is its turn. One without an id has
+// a line too, so that output and input stay side by side.
+func (p *idPrinter) print(number uint64, r client.Result, err error) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	id := r.JobID()
+	if id == "" && err == nil && r.Sequence != 0 {
+		p.err = cmp.Or(p.err, errNoJobID)
+	}
+	switch {
+	case p.results != nil:
+		p.early[number] = id
+	case !p.c.json:
+		p.early[number] = cmp.Or(id, "-")
+	case id == "":
+		p.early[number] = `{"job":null}`
+	default:
+		p.early[number] = `{"job":"` + id + `"}`
+	}
+	for line, ok := p.early[p.printed]; ok; line, ok = p.early[p.printed] {
+		delete(p.early, p.printed)
+		p.printed++
+		if p.results != nil {
+			p.results.add(line)
+			continue
+		}
+		_, err := fmt.Fprintln(&p.c.output, line)
+		p.err = cmp.Or(p.err, err)
+	}
+}
+
+// failure returns why an id is missing from the output, or nil.
+func (p *idPrinter) failure() error {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.err
+}
+
+// producerIDOf returns the producer id for the text of --producer-id: a number
+// is itself, a name is hashed, and "" is 0.
+func producerIDOf(text string) uint64 {
+	if id, err := strconv.ParseUint(text, 10, 64); text == "" || err == nil && id > 0 {
+		return id
+	}
+	sum := sha256.Sum256([]byte(text))
+	return binary.BigEndian.Uint64(sum[:]) | 1
+}
+
+// keylessRun is how many messages without a key go to one partition in a row.
+// It must never change, or a load could not be repeated by another version.
+const keylessRun = 32
+
+// repeatableLoad publishes so that the same input gives each message the same
+// partition and producer sequence in every run.
+//
+// The broker answers SEQ_EXPIRED for a message that it stored long ago, and
+// also if it has forgotten the producer. It stores sequences without holes, so
+// a later OK in the partition proves that the message is stored. Until then the
+// message is in doubt. None is at the end of a complete repeat, because each
+// partition's last message is new or within the deduplication window.
+type repeatableLoad struct {
+	producer *client.Producer
+	counts   *pubCounts
+	keyless  uint64          // messages without a key so far, from a start that the id gives
+	inDoubt  []atomic.Uint64 // by partition
+}
+
+func newRepeatableLoad(p *client.Producer, id uint64, n *pubCounts) *repeatableLoad {
+	return &repeatableLoad{producer: p, counts: n, keyless: id >> 1 % wire.MaxPartitions * keylessRun, inDoubt: make([]atomic.Uint64, p.Partitions())}
+}
+
+func (l *repeatableLoad) publish(ctx context.Context, m client.Message) error {
+	part := wire.Partition(m.Key, uint16(len(l.inDoubt)))
+	if len(m.Key) == 0 && m.Name != "" {
+		part = wire.Partition([]byte(m.Name), uint16(len(l.inDoubt)))
+	} else if len(m.Key) == 0 {
+		part = uint16(l.keyless / keylessRun % uint64(len(l.inDoubt)))
+		l.keyless++
+	}
+	m.Partition = client.InPartition(part)
+	return l.producer.PublishAsync(ctx, m, l.counts.ids.expect(func(r client.Result, err error) {
+		if err == nil {
+			proven := l.inDoubt[part].Swap(0)
+			l.counts.deduplicated.Add(proven)
+			l.counts.acknowledged.Add(proven)
+		} else if code, _ := client.CodeOf(err); code == wire.CodeSeqExpired {
+			l.inDoubt[part].Add(1)
+			return
+		}
+		l.counts.recordResult(r, err)
+	}))
+}
+
+// end counts the messages that are still in doubt as failed.
+func (l *repeatableLoad) end() error {
+	n := uint64(0)
+	for i := range l.inDoubt {
+		n += l.inDoubt[i].Swap(0)
+	}
+	if l.counts.failed.Add(n) > n || n == 0 { // another failure is the cause
 		return nil
 	}
+	return fmt.Errorf("SEQ_EXPIRED: the broker cannot tell whether it has %s: "+
+		"this --producer-id was used for a longer input, or was forgotten meanwhile", plural(n, "message"))
 }

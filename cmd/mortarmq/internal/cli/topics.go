@@ -3,6 +3,11 @@ package cli
 import (
 	"cmp"
 	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/spf13/pflag"
@@ -121,4 +126,217 @@ func topicsList(ctx context.Context, c *call, a *admin.Client) error {
 			ready, inFlight, delayed, topic.DeadLetters, blocked, retrying)
 	}
 	return t.print()
+}
+
+// topicsDescribe prints a line for each fact about a topic. With --json it
+// prints one object.
+func topicsDescribe(ctx context.Context, c *call, a *admin.Client) error {
+	topic, err := a.Topic(ctx, c.args[0])
+	if err != nil {
+		return err
+	}
+	groups, err := a.Groups(ctx, c.args[0])
+	if err != nil {
+		return err
+	}
+	var queue api.Queue
+	if topic.Kind == api.KindQueue {
+		if queue, err = a.Queue(ctx, c.args[0]); err != nil {
+			return err
+		}
+	}
+	if c.json {
+		return c.printJSON(struct {
+			api.Topic
+			Groups     []api.Group         `json:"groups"`
+			Priorities []api.PriorityCount `json:"priorities,omitempty"`
+		}{topic, groups, queue.Priorities})
+	}
+	t, bytes := c.table(), uint64(0)
+	for _, p := range topic.Items {
+		bytes += p.Bytes
+	}
+	t.row("topic", topic.Name, fmt.Sprintf("state=%s partitions=%d bytes=%d", topic.State, topic.Partitions, bytes))
+	if b := topic.Backlog; b != nil {
+		details := fmt.Sprintf("order=%s %s dead_letters=%d", cmp.Or(topic.Order, "none"), backlogText(b), topic.DeadLetters)
+		t.row("queue", topic.Name, details+waitText(b, queue.Held))
+	}
+	for _, p := range queue.Priorities {
+		t.row("priority", p.Priority, priorityText(p))
+	}
+	if topic.DeadLetterTopic != "" {
+		t.row("setting", keyDeadLetterTopic, fmt.Sprintf("value=%s source=topic", topic.DeadLetterTopic))
+	}
+	for _, s := range topic.Settings {
+		t.row("setting", s.Name, fmt.Sprintf("value=%v source=%s", settingCell(s), s.Source))
+	}
+	for _, name := range slices.Sorted(maps.Keys(topic.Attributes)) {
+		t.row("attribute", name, topic.Attributes[name])
+	}
+	for _, p := range topic.Items {
+		t.row("partition", p.Partition, fmt.Sprintf("first_sequence=%d last_sequence=%d bytes=%d", p.FirstSeq, p.LastSeq, p.Bytes))
+	}
+	for _, p := range topic.Items {
+		if h := p.HeldBy; h != nil {
+			t.row("retention", p.Partition, strings.TrimSuffix(fmt.Sprintf("held_at=%d held_by=%s:%s", h.Sequence, h.Reason, h.Group), ":"))
+		}
+	}
+	for _, g := range groups {
+		details := fmt.Sprintf("state=%s members=%d lag=%d", g.State, g.Members, g.Lag)
+		if g.Kind == api.KindShared || g.Kind == api.KindQueue {
+			details += fmt.Sprintf(" kind=%s order=%s %s receives=%d", g.Kind, cmp.Or(g.Order, "none"), backlogText(&g.Backlog), g.Receives)
+			details += waitText(&g.Backlog, g.Held)
+		}
+		t.row("group", groupCell(g.Group), details)
+	}
+	return t.print()
+}
+
+func backlogText(b *api.Backlog) string {
+	return fmt.Sprintf("ready=%d in_flight=%d delayed=%d blocked=%d", b.Ready, b.InFlight, b.Delayed, b.Blocked)
+}
+
+func waitText(b *api.Backlog, held string) string {
+	return fmt.Sprintf(" retrying=%d held=%s", b.Retrying, cmp.Or(held, "no"))
+}
+
+func priorityText(p api.PriorityCount) string {
+	return fmt.Sprintf("waiting=%d oldest_ms=%d", p.Waiting, p.OldestMs)
+}
+
+// The keys of topics set that are not in the table of settings.
+const (
+	keyDeadLetterTopic = "dead_letter_topic"
+	keyAttribute       = "attribute."
+)
+
+const topicKeysHelp = `
+  dead_letter_topic      topic that gets the dead letters in place of NAME.dlq
+  attribute.NAME         text that the topic keeps for its users; an empty VALUE removes it`
+
+// parseTopicChange reads and checks the KEY=VALUE arguments of a topic.
+func parseTopicChange(args []string) (change api.TopicChange, err error) {
+	var settings []string
+	for _, arg := range args {
+		key, value, hasValue := strings.Cut(arg, "=")
+		name, isAttribute := strings.CutPrefix(key, keyAttribute)
+		switch {
+		case hasValue && key == keyDeadLetterTopic:
+			if value == "default" {
+				value = ""
+			}
+			change.DeadLetterTopic = &value
+		case hasValue && isAttribute:
+			if change.Attributes == nil {
+				change.Attributes = map[string]*string{}
+			}
+			change.Attributes[name] = nil
+			if value != "" {
+				change.Attributes[name] = &value
+			}
+		default:
+			settings = append(settings, arg)
+		}
+	}
+	changes, err := parseChanges(settings, false)
+	change.Settings = api.SettingValues(changes)
+	return change, err
+}
+
+// onlySettings reports whether a broker without queues can make the change.
+func onlySettings(change *api.TopicChange) bool {
+	return change.DeadLetterTopic == nil && change.Attributes == nil
+}
+
+// topicsSet prints all settings, and then the other keys that it has changed.
+func topicsSet(ctx context.Context, c *call, a *admin.Client) error {
+	change, err := parseTopicChange(c.args[1:])
+	if err != nil {
+		return err
+	}
+	settings, err := c.changeTopic(ctx, a, &change)
+	if err != nil {
+		return err
+	}
+	t := c.settingsTable(settings)
+	row := func(key string, value *string) {
+		if value == nil || *value == "" {
+			t.row(key, emptyCell{}, "default")
+		} else {
+			t.row(key, *value, "topic")
+		}
+	}
+	if change.DeadLetterTopic != nil {
+		row(keyDeadLetterTopic, change.DeadLetterTopic)
+	}
+	for _, name := range slices.Sorted(maps.Keys(change.Attributes)) {
+		row(keyAttribute+name, change.Attributes[name])
+	}
+	return t.print()
+}
+
+// changeTopic changes the topic of the first argument, and returns its
+// settings.
+func (c *call) changeTopic(ctx context.Context, a *admin.Client, change *api.TopicChange) ([]api.Setting, error) {
+	if onlySettings(change) {
+		list, err := a.SetTopic(ctx, c.args[0], admin.Changes(change.Settings))
+		c.advise(change.Settings, list)
+		return list, err
+	}
+	q, err := a.ChangeTopic(ctx, c.args[0], *change)
+	if err == nil && change.DeadLetterTopic != nil {
+		c.warnOfMissingTarget(ctx, a, q.DeadLetterTopic)
+	}
+	c.advise(change.Settings, q.Settings)
+	return q.Settings, err
+}
+
+// createQueue makes a queue with all of --set in one step, through the admin
+// port. A queue that exists gets the changes, as a topic does.
+func (c *call) createQueue(ctx context.Context, a *admin.Client, o *topicsOptions, change *api.TopicChange) error {
+	spec := api.TopicSpec{Queue: true, Order: o.order, Partitions: uint16(o.partitions), Settings: change.Settings, Attributes: map[string]string{}}
+	for name, value := range change.Attributes {
+		if value != nil {
+			spec.Attributes[name] = *value
+		}
+	}
+	if change.DeadLetterTopic != nil {
+		spec.DeadLetterTopic = *change.DeadLetterTopic
+	}
+
+	q, err := a.CreateTopic(ctx, c.args[0], spec)
+	switch {
+	case err != nil:
+	case q.Created:
+		c.advise(change.Settings, q.Settings)
+		c.warnOfMissingTarget(ctx, a, q.DeadLetterTopic)
+	case spec.Partitions != 0 && spec.Partitions != q.Partitions:
+		err = fmt.Errorf("the topic exists with %s, and keeps them: leave --partitions out", plural(int(q.Partitions), "partition"))
+	case spec.Order != "" && spec.Order != q.Order:
+		err = errors.New("the queue exists without --order key, and its order is fixed: use another name")
+	default:
+		_, err = c.changeTopic(ctx, a, change)
+	}
+	if err != nil {
+		return err
+	}
+	return c.printDeclared(q.Created, q.TopicID)
+}
+
+// warnOfMissingTarget warns if a dead-letter topic that was just named does not
+// exist.
+func (c *call) warnOfMissingTarget(ctx context.Context, a *admin.Client, target string) {
+	if target == "" {
+		return
+	}
+	_, err := a.Queue(ctx, target)
+	if code, _ := client.CodeOf(err); code == wire.CodeUnknownTopic {
+		c.notef("warning: the dead-letter topic %q does not exist, so failed messages stay where they are: create it with topics create NAME --queue", target)
+	}
+}
+
+// topicsPurge is groups purge --queue.
+func topicsPurge(ctx context.Context, c *call, a *admin.Client) error {
+	c.ofQueue = true
+	return groupsPurge(ctx, c, a)
 }

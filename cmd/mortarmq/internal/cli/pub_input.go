@@ -1,0 +1,435 @@
+package cli
+
+import (
+	"bufio"
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+	"unicode/utf8"
+
+	"github.com/spf13/pflag"
+
+	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/joboption/optiontext"
+	"github.com/mortarmq/mortarmq/internal/textfile"
+	"github.com/mortarmq/mortarmq/wire"
+	"github.com/mortarmq/mortarmq/wire/api"
+)
+
+// pubLines splits the input of pub into messages. Without --text a value keeps
+// the bytes of its line, whatever they are, and the first odd line gets a
+// warning.
+type pubLines struct {
+	o       *pubOptions
+	scanner *bufio.Scanner
+	stderr  io.Writer
+	line    []byte // borrowed until the next call of scan
+	number  uint64 // of line, from 1
+
+	warned, warnedOfKey bool
+	idUsed              bool // a message has had --id
+}
+
+func newPubLines(o *pubOptions, in io.Reader, stderr io.Writer) *pubLines {
+	// JSON is text in any case.
+	if o.text || o.json.used() {
+		in = textfile.NewReader(in)
+	}
+	s := bufio.NewScanner(in)
+	lineMax := wire.MaxValueLen + wire.MaxKeyLen + 64
+	if o.json.describes {
+		lineMax = jsonLineMax
+	}
+	s.Buffer(make([]byte, 256<<10), lineMax)
+	switch {
+	case o.size > 0:
+		s.Split(splitChunks(o.size))
+	case o.text:
+		s.Split(splitText())
+	default:
+		s.Split(splitLines)
+	}
+	return &pubLines{o: o, scanner: s, stderr: stderr}
+}
+
+// scan goes to the next line that is a message. It returns false at the end of
+// the input, and after an error, when the last piece may be incomplete.
+func (l *pubLines) scan() bool {
+	for l.scanner.Scan() && l.scanner.Err() == nil {
+		l.number++
+		l.line = l.scanner.Bytes()
+		// A byte order mark is not part of a key or of JSON. Concatenated files
+		// have one in the middle.
+		if l.o.text || l.o.separator != "" || l.o.json.used() {
+			l.line = bytes.TrimPrefix(l.line, []byte(textfile.BOM))
+		}
+		if !l.isFiller() {
+			l.warnOfQuirk()
+			return true
+		}
+	}
+	return false
+}
+
+// isFiller reports whether the line is blank and is skipped. Without JSON or a
+// key separator, a blank line is a message like any other.
+func (l *pubLines) isFiller() bool {
+	if len(bytes.TrimSpace(l.line)) > 0 {
+		return false
+	}
+	return l.o.json.used() || !bytes.Contains(l.line, []byte(l.o.separator))
+}
+
+func (l *pubLines) warnOfQuirk() {
+	// With any other separator an empty key is visible, so it is deliberate.
+	if !l.warnedOfKey && l.o.separator == " " && l.line[0] == ' ' {
+		l.warnedOfKey = true
+		fmt.Fprintf(l.stderr, "mortarmq: warning: line %d begins with a space, which is the key separator, so it has no key\n", l.number)
+	}
+	if l.warned || l.o.text || l.o.size > 0 || l.o.json.describes {
+		return
+	}
+	quirk := textfile.Quirk(l.line)
+	advice := "--text reads the input as text"
+	switch {
+	case quirk == "", quirk == textfile.NotUTF8 && l.o.json.used(): // that is an error
+		return
+	case quirk == textfile.NotUTF8:
+		advice = "if it is text, convert it with iconv"
+	}
+	l.warned = true
+	fmt.Fprintf(l.stderr, "mortarmq: warning: line %d %s, and is published byte for byte; %s\n", l.number, quirk, advice)
+}
+
+// message returns the message of the line.
+func (l *pubLines) message() (client.Message, error) {
+	o := l.o
+	m := o.job
+	m.Key, m.Value, m.Headers, m.ID = []byte(o.key), l.line, o.headers, o.id
+	if l.idUsed { // it would be dropped as a duplicate of the first
+		return m, usagef("line %d: --id is for one message; --id-field gives each line its own", l.number)
+	}
+	l.idUsed = o.id != ""
+	if (o.text || o.json.used()) && !utf8.Valid(l.line) {
+		return m, usagef("line %d %s: convert the input with iconv", l.number, textfile.NotUTF8)
+	}
+	if o.separator != "" {
+		key, value, ok := bytes.Cut(m.Value, []byte(o.separator))
+		if !ok {
+			return m, usagef("line %d has no key separator %q", l.number, o.separator)
+		}
+		m.Key, m.Value = key, value
+	}
+	if o.json.used() {
+		if err := o.json.parse(&m); err != nil {
+			return m, usagef("line %d: %v", l.number, err)
+		}
+	}
+	switch {
+	case len(m.Key) > wire.MaxKeyLen:
+		return m, usagef("line %d: its key has %d bytes, at most %d are allowed", l.number, len(m.Key), wire.MaxKeyLen)
+	case len(m.ID) > wire.MaxMessageIDLen:
+		return m, usagef("line %d: its id has %d bytes, at most %d are allowed", l.number, len(m.ID), wire.MaxMessageIDLen)
+	case m.Replace && m.Name == "":
+		return m, usagef("line %d: it has no name, so it can replace no job", l.number)
+	case len(m.Value) > wire.MaxValueLen:
+		return m, tooLongError(l.number)
+	}
+	return m, nil
+}
+
+func tooLongError(line uint64) error {
+	return usagef("line %d is longer than a message may be (%d bytes)", line, wire.MaxValueLen)
+}
+
+// err returns the error that ended the input, or nil at its regular end.
+func (l *pubLines) err() error {
+	err := l.scanner.Err()
+	switch {
+	case err == nil, errors.Is(err, errInterrupted):
+		return err
+	case errors.Is(err, bufio.ErrTooLong):
+		return tooLongError(l.number + 1)
+	}
+	return usagef("reading the input: %v", err)
+}
+
+// splitLines splits at newlines only and keeps carriage returns, so that sub
+// prints exactly the bytes that pub has read.
+func splitLines(data []byte, atEOF bool) (int, []byte, error) {
+	if i := bytes.IndexByte(data, '\n'); i >= 0 {
+		return i + 1, data[:i], nil
+	}
+	if atEOF && len(data) > 0 {
+		return len(data), data, nil
+	}
+	return 0, nil, nil
+}
+
+// splitText splits at LF, CRLF and CR.
+func splitText() bufio.SplitFunc {
+	afterCR := false // a line does not wait for the LF that may follow its CR
+	return func(data []byte, atEOF bool) (int, []byte, error) {
+		start := 0
+		if afterCR && bytes.HasPrefix(data, []byte("\n")) {
+			start = 1
+		}
+		rest := data[start:]
+		if i := bytes.IndexAny(rest, "\r\n"); i >= 0 {
+			afterCR = rest[i] == '\r'
+			return start + i + 1, rest[:i], nil
+		}
+		if atEOF && len(rest) > 0 {
+			return len(data), rest, nil
+		}
+		return 0, nil, nil
+	}
+}
+
+// splitChunks splits into pieces of size bytes. The last one may be shorter.
+func splitChunks(size int) bufio.SplitFunc {
+	return func(data []byte, atEOF bool) (int, []byte, error) {
+		if len(data) >= size {
+			return size, data[:size], nil
+		}
+		if atEOF && len(data) > 0 {
+			return len(data), data, nil
+		}
+		return 0, nil, nil
+	}
+}
+
+// jsonLineMax bounds a line of JSON. sub prints a message in at most twice its
+// size, and the names of the fields.
+const jsonLineMax = 2*wire.MaxValueLen + 64<<10
+
+// jsonInput says how pub reads lines of JSON. With --ndjson a line describes a
+// message. With named fields it is the value, and the fields give the rest.
+type jsonInput struct {
+	describes           bool
+	key, headers, delay string  // names of fields, or ""
+	id                  string  // likewise; every line must have it
+	seen                [3]bool // some line had key, headers, delay
+}
+
+// messageFields are the fields of a line that describes a message. Those from
+// partition on are ignored, so that pub reads what sub and tail print.
+var messageFields = append(optiontext.Names(optiontext.Line),
+	strings.Fields("key key_encoding value value_encoding headers id partition sequence attempt time producer_id producer_seq job")...)
+
+func (j *jsonInput) flags(f *pflag.FlagSet) {
+	options := strings.Join(optiontext.Names(optiontext.Line), ", ")
+	f.BoolVar(&j.describes, "ndjson", false, "each line is a JSON object with value, and optionally key, headers, "+options+" and id")
+	f.StringVar(&j.key, "key-field", "", "each line is a JSON object that is published whole; this field is its key")
+	f.StringVar(&j.headers, "headers-field", "", "likewise: this field has its headers")
+	f.StringVar(&j.delay, "delay-field", "", "likewise: this field is its delay, in milliseconds or as a time such as 90s")
+	f.StringVar(&j.id, "id-field", "", "likewise: this field is its id; a line is not stored if the topic has got that id within dedup_window_ms")
+}
+
+func (j *jsonInput) namesFields() bool {
+	return j.key != "" || j.headers != "" || j.delay != "" || j.id != ""
+}
+
+func (j *jsonInput) used() bool { return j.describes || j.namesFields() }
+
+// jsonLine holds the fields of a line.
+type jsonLine map[string]json.RawMessage
+
+// has reports whether a field is there and not null.
+func (l jsonLine) has(name string) bool {
+	return name != "" && l[name] != nil && string(l[name]) != "null"
+}
+
+// text returns the content of a string, and any other field as it is written.
+func (l jsonLine) text(name string) (text string) {
+	if json.Unmarshal(l[name], &text) != nil {
+		return string(l[name])
+	}
+	return text
+}
+
+// parse reads m.Value as a line of JSON, and fills in m from its fields.
+func (j *jsonInput) parse(m *client.Message) (err error) {
+	var line jsonLine
+	err = json.Unmarshal(m.Value, &line)
+	if syntax, ok := errors.AsType[*json.SyntaxError](err); ok {
+		return fmt.Errorf("it is not a JSON object: %w; each line must be a whole one, as jq -c writes them", syntax)
+	}
+	if err != nil || line == nil || !utf8.Valid(m.Value) {
+		return errors.New("it is not a JSON object")
+	}
+	for i, name := range [...]string{j.key, j.headers, j.delay} {
+		j.seen[i] = j.seen[i] || line[name] != nil
+	}
+	headers, id := j.headers, j.id
+	switch {
+	case j.describes:
+		headers, id = "headers", "id"
+		err = line.content(m)
+	case line.has(j.key):
+		m.Key = []byte(line.text(j.key))
+	case j.key != "" && len(m.Key) == 0:
+		err = fmt.Errorf("it has no field %q; --key sets the key of such lines", j.key)
+	}
+	if err != nil {
+		return err
+	}
+	if line.has(id) {
+		m.ID = line.text(id)
+	}
+	if j.id != "" && m.ID == "" {
+		return fmt.Errorf("it has no id in the field %q", j.id)
+	}
+	if line.has(j.delay) {
+		m.At = time.Time{}
+		if m.Delay, err = optiontext.DelayField(j.delay, line.text(j.delay)); err != nil {
+			return err
+		}
+	}
+	if line.has(headers) {
+		m.Headers, err = appendJSONHeaders(slices.Clip(m.Headers), line[headers])
+	}
+	return err
+}
+
+// warnOfAbsentFields warns of each named field that no line had. The name is
+// probably mistyped.
+func (j *jsonInput) warnOfAbsentFields(stderr io.Writer) {
+	flags := [...]string{"--key-field", "--headers-field", "--delay-field"}
+	for i, name := range [...]string{j.key, j.headers, j.delay} {
+		if name != "" && !j.seen[i] {
+			fmt.Fprintf(stderr, "mortarmq: warning: %s: no line had the field %q\n", flags[i], name)
+		}
+	}
+}
+
+// content sets key, value and options from a line that describes a message.
+func (l jsonLine) content(m *client.Message) error {
+	for name := range l {
+		if !slices.Contains(messageFields, name) {
+			return fmt.Errorf("unknown field %q; to publish whole lines, leave --ndjson out", name)
+		}
+	}
+	if !l.has("value") {
+		return errors.New("it has no value")
+	}
+	if err := l.options(m); err != nil {
+		return err
+	}
+	c := api.Content{Key: l.text("key"), KeyEncoding: l.text("key_encoding"), Value: l.text("value"), ValueEncoding: l.text("value_encoding")}
+	key, value, err := c.Bytes()
+	if m.Value = value; l.has("key") {
+		m.Key = key
+	}
+	return err
+}
+
+// options sets those of a line. They replace those of the flags.
+func (l jsonLine) options(m *client.Message) error {
+	switch {
+	case l.has("replace") && json.Unmarshal(l["replace"], new(bool)) != nil:
+		return errors.New("replace must be true or false")
+	case l.has("delay_ms") && l.has("at"):
+		return errors.New("it has both delay_ms and at")
+	case l.has("delay_ms") || l.has("at"):
+		m.Delay, m.At = 0, time.Time{}
+	}
+	return optiontext.Read(m, optiontext.Line, func(name string) (string, bool) {
+		if !l.has(name) {
+			return "", false
+		}
+		return l.text(name), true
+	})
+}
+
+// appendJSONHeaders appends headers that are an object, by name, or a list as
+// sub prints it.
+func appendJSONHeaders(h client.Headers, field json.RawMessage) (client.Headers, error) {
+	var object jsonLine
+	var list []api.Header
+	if json.Unmarshal(field, &object) != nil && json.Unmarshal(field, &list) != nil {
+		return nil, errors.New("headers must be an object, or a list of objects with name and value")
+	}
+	for _, name := range slices.Sorted(maps.Keys(object)) {
+		h = append(h, client.Header{Name: name, Value: object.text(name)})
+	}
+	for _, x := range list {
+		value, err := x.Bytes()
+		if err != nil {
+			return nil, fmt.Errorf("header %q: %w", x.Name, err)
+		}
+		h = append(h, client.Header{Name: x.Name, Value: string(value)})
+	}
+	return h, h.Validate()
+}
+
+// interruptibleReader reads ahead in a goroutine, so that Read returns when ctx
+// ends even if the source, such as a terminal or an open pipe, is silent. The
+// goroutine may then still be in a read that only ends with the program.
+type interruptibleReader struct {
+	ctx    context.Context
+	free   chan []byte     // buffers to be filled
+	filled chan readResult // buffers with what was read
+	unread []byte          // the part of buffer that Read has not returned yet
+	buffer []byte          // the buffer that Read is in
+	err    error
+}
+
+// readResult is the result of one read from the source.
+type readResult struct {
+	data []byte
+	err  error
+}
+
+const inputBufferBytes = 256 << 10
+
+// newInterruptibleReader returns a reader that reads from in until ctx ends.
+func newInterruptibleReader(ctx context.Context, in io.Reader) *interruptibleReader {
+	r := &interruptibleReader{ctx: ctx, free: make(chan []byte, 2), filled: make(chan readResult, 2)}
+	r.free <- make([]byte, inputBufferBytes)
+	r.free <- make([]byte, inputBufferBytes)
+	go func() {
+		for {
+			select {
+			case b := <-r.free:
+				n, err := in.Read(b)
+				r.filled <- readResult{b[:n], err}
+				if err != nil {
+					return
+				}
+			case <-ctx.Done():
+				return
+			}
+		}
+	}()
+	return r
+}
+
+// Read returns errInterrupted once ctx has ended.
+func (r *interruptibleReader) Read(p []byte) (int, error) {
+	for len(r.unread) == 0 {
+		if r.err != nil {
+			return 0, r.err
+		}
+		if r.buffer != nil {
+			r.free <- r.buffer // never blocks: the channel has room for both buffers
+			r.buffer = nil
+		}
+		select {
+		case <-r.ctx.Done():
+			r.err = errInterrupted
+		case g := <-r.filled:
+			r.unread, r.buffer, r.err = g.data, g.data[:cap(g.data)], g.err
+		}
+	}
+	n := copy(p, r.unread)
+	r.unread = r.unread[n:]
+	return n, nil
+}
