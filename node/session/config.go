@@ -54,7 +54,7 @@ type Config struct {
 	// MaxDelayed bounds how many due times of delayed messages are kept
 	// (delay.go). Default 5 000 000.
 	MaxDelayed int
-	// MaxMessageIDs bounds the message ids that are kept (messageids.go).
+	// MaxMessageIDs bounds the message ids that are kept (topic_publish.go).
 	// Default 2 000 000.
 	MaxMessageIDs int
 	// MaxReceives is how many receives all connections may have before each
@@ -72,7 +72,7 @@ type Config struct {
 	CreditBytes uint32
 	// Quorum says that records are committed by a majority of several nodes.
 	Quorum bool
-	// Calls says that the driver serves calls (calls.go).
+	// Calls says that the driver serves calls (conn_calls.go).
 	Calls bool
 	// MaxCalls bounds the open calls of all connections together. Default
 	// 16 384, which leaves room beside the waits for jobs.

@@ -11,7 +11,7 @@
 // Each part is a struct with its own invariants:
 //
 //	connections  each client's user, subscriptions and PULLs; CONNECT and PING
-//	topics       DECLARE and PUB; publish.go has all admission of a PUB
+//	topics       DECLARE and PUB; topic_publish.go has all admission of a PUB
 //	groups       groups, their partitions and owners; NOTICE and CONTROL_ACK
 //	members      subscriptions, which are members of groups; SUB and HEARTBEAT
 //	deliveries   messages that were delivered and are not settled; ACK and NACK
@@ -20,7 +20,7 @@
 //	receipts     ACK and NACK of shared groups
 //	deadLetters  messages whose attempts are used up
 //	quota        limits on partitions and group memory; refuses DECLARE and SUB
-//	users        who is connected, with which rights (rights.go) and quotas
+//	users        who is connected, with which rights (users.go) and quotas
 //	env          common state: the time of the turn, the leader, the node
 //
 // Below them, package internal/conn has the transport of a connection: framing,
@@ -48,9 +48,9 @@
 // told, and sends NOTICEs for the differences.
 //
 // When a member is lost, the messages that it was most likely working on count
-// a failed attempt (suspects.go). Its client can mark them with WORKING. A
+// a failed attempt (member_leave.go). Its client can mark them with WORKING. A
 // member of an earlier leader epoch may resume its partitions and deliveries
-// (resume.go), and a revoke may wait for handlers (finish.go).
+// (member.go), and a revoke may wait for handlers (group_revoke.go).
 //
 // # The life of a delivery
 //

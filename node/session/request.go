@@ -1,6 +1,9 @@
 package session
 
 import (
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/node/machine"
+	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/session/internal/conn"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -78,4 +81,164 @@ func (r request) proposeBarrier() bool {
 	}
 	c.SetBarrier(r.n)
 	return true
+}
+
+// OnApplied is called with the outcome of an op of this leader epoch; res.Code
+// says whether it took effect. ref is what it was proposed with. An op may be
+// reported twice: first with QUORUM_LOST, which means that its outcome is
+// unknown, and again if it is applied after all.
+func (s *Sessions) OnApplied(now clock.Reading, h *op.Header, o *op.Op, res *machine.Result, ref Ref) {
+	s.begin(now)
+	s.leaseClock.recordOutcome()
+	if s.leader.leading && res.Code == wire.CodeOK {
+		took := s.sinceWritten()
+		s.leaseClock.recordCommit(took)
+		s.conns.pool.OnCommitted(took, o.Kind == op.KindDeal || o.Kind == op.KindAck)
+	}
+	if res.Append.Present {
+		s.topics.onAppended(o, res)
+		s.shared.Notify(res.Append.Topic)
+	}
+	s.onQuotaOutcome(o)
+	switch o.Kind {
+	case op.KindPublish:
+		s.onPublished(o, res, ref)
+		return
+	case op.KindJoin:
+		r, ok := s.conns.waiting(ref)
+		s.members.onJoined(r, ok, o, res)
+	case op.KindLeave:
+		s.members.onLeft(o, res)
+	case op.KindDeliver:
+		if res.Code != wire.CodeOK { // the partition has changed owners meanwhile
+			s.stats.DeliverRefused++
+		}
+	case op.KindDefer:
+		s.groups.onDeferred(o, res)
+	case op.KindRetime:
+		s.shared.Notify(o.Topic)
+	case op.KindSkip:
+		s.delays.onOutcome(o.Kept(), res)
+	case op.KindAck:
+		s.deliveries.onSettled(o, res.Code == wire.CodeOK)
+	case op.KindNack, op.KindExpire:
+		s.deliveries.onReturned(o, res)
+	case op.KindDeadLetter:
+		s.deadLetters.onDeadLetter(o, res)
+	case op.KindDeal:
+		if res.Dead {
+			s.deadLetters.checkGroup(o.Group)
+		}
+	case op.KindDrop:
+		s.deliveries.onDropped(o, res)
+	case op.KindTopicCreate, op.KindConfigure:
+		s.conns.audits.onOutcome(ref, "create", o, res)
+		if res.Code != wire.CodeOK {
+			break
+		}
+		s.deadLetters.resume() // their topic may have been missing
+		if o.Kind == op.KindConfigure && o.Changes().Len() > 0 {
+			s.groups.onSet(res.TopicID, 0)
+		}
+	case op.KindShare:
+		if r, ok := s.conns.waiting(ref); ok {
+			s.receives.onShared(r, o, res)
+		}
+	case op.KindTopicDelete:
+		s.conns.audits.onOutcome(ref, "delete", o, res)
+		if res.Code == wire.CodeOK && res.Created == machine.CreatedDeleted {
+			s.members.onTopicDeleted(res.TopicID)
+			s.topics.forget(res.TopicID)
+		}
+	case op.KindForgetProducer, op.KindShrinkWindow:
+		if o.Topic == 0 {
+			break // the barrier of a backup
+		}
+		s.topics.forgetting = max(0, s.topics.forgetting-1) // after QUORUM_LOST an op is reported again
+	case op.KindRevoked:
+		s.groups.onRevoked(o, res)
+	case op.KindSet:
+		s.groups.onSet(o.Topic, o.Group)
+	case op.KindAssign:
+		s.groups.onAssigned(o, res)
+	default:
+	}
+	s.shared.OnOutcome(o, res)
+	switch {
+	case res.GroupChanged == 0:
+	case o.Kind == op.KindRevoked: // only one partition has changed
+		s.groups.syncOne(o.Group, o.Partition)
+	default:
+		s.groups.sync(res.GroupChanged)
+	}
+	if r, ok := s.conns.waiting(ref); ok {
+		r.answerApplied(o, res)
+	}
+}
+
+// onPublished is called with the outcome of a Publish.
+func (s *Sessions) onPublished(o *op.Op, res *machine.Result, ref Ref) {
+	s.conns.pool.OnOutcome(len(o.Value))
+	if o.User != 0 || res.LacksWindow {
+		s.topics.onWindowOutcome(o, res)
+	}
+	if o.WindowMillis > 0 && res.Code != wire.CodeQuorumLost { // after QUORUM_LOST another outcome follows
+		s.topics.idsProposed = max(0, s.topics.idsProposed-1)
+	}
+	if o.Delay() > 0 {
+		s.delays.onOutcome(1, res)
+	}
+	if r, ok := s.conns.waiting(ref); ok {
+		if res.Deduplicated {
+			r.answer().ID = uint16(res.Partition)
+		}
+		r.answerPublished(res)
+	}
+}
+
+// answerPublished answers a PUB with the outcome of its op. Every message takes
+// this path.
+func (r request) answerPublished(res *machine.Result) {
+	if res.Code != wire.CodeOK {
+		r.refuse(res.Code, res.Message)
+		return
+	}
+	r.answer().setPublished(res.Sequence, res.LeaderEpoch, res.CommitSeq, res.Deduplicated)
+	r.decided()
+}
+
+// answerApplied answers any other request with the outcome of its op. onJoined
+// has answered SUB.
+func (r request) answerApplied(o *op.Op, res *machine.Result) {
+	if isLeaderCheck(o, res) {
+		// refuseUnknownAs has left the refusal in the answer.
+		r.refuse(r.answer().Code, r.answer().Text)
+		return
+	}
+	if res.Code != wire.CodeOK {
+		r.refuse(res.Code, res.Message)
+		return
+	}
+	switch a := r.answer(); o.Kind {
+	case op.KindTopicCreate, op.KindConfigure:
+		r.c.learn(res.TopicID) // this may grow the ring, which makes a stale
+		r.answer().setDeclared(res.TopicID, res.Partitions, wire.DeclareOutcome(res.Created))
+	case op.KindTopicDelete:
+		a.setDeclared(0, 0, wire.DeclareOutcome(res.Created))
+	case op.KindDeadLetter:
+		if !res.Append.Present && !res.Cancelled {
+			r.refuse(wire.CodeDLQPathOverflow, "")
+			return
+		}
+		a.Kind = answerOK
+	case op.KindExtend:
+		if res.Cancelled && r.c.asksFor(wire.FlagConnectJobs) {
+			r.refuse(wire.CodeJobCancelled, "")
+			return
+		}
+		a.Kind = answerOK
+	default:
+		a.Kind = answerOK
+	}
+	r.decided()
 }

@@ -145,3 +145,32 @@ func (s *Sessions) Lease(id op.GroupID, part op.PartitionID, seq op.Sequence) (s
 // IDsUsedUp reports whether this leader epoch has no ids left (broker.md,
 // "Delivery"): the leader has to begin another one.
 func (s *Sessions) IDsUsedUp() bool { return s.ids.usedUp() }
+
+// Worker is what the leader knows of a worker of a shared group.
+type Worker struct {
+	Name                string // "" for all callers without one
+	Receives, Running   int
+	Successes, Failures uint64
+	SinceReceive        clock.Duration // since its last receive began
+	OldestRunning       clock.Duration // since its oldest running job was leased
+	OnProbation         bool
+	NextJob             clock.Duration // on probation: until it may get one
+	Failing             bool           // its last five different jobs have failed
+}
+
+// Workers returns up to most workers of a shared group, those on probation
+// first.
+func (s *Sessions) Workers(id op.GroupID, most int) []Worker {
+	var list []Worker
+	for _, w := range s.shared.Workers(id, most) {
+		list = append(list, Worker(w))
+	}
+	return list
+}
+
+// WorkerOf returns the name of the worker that has a job of a shared group, or
+// had it last. It returns "" if the job was acked, if the worker has no name,
+// or if this leader does not know.
+func (s *Sessions) WorkerOf(id op.GroupID, part op.PartitionID, seq op.Sequence) string {
+	return s.shared.WorkerOf(id, part, seq)
+}

@@ -11,7 +11,8 @@ import (
 )
 
 // This file has every reason for which the leader refuses a PUB before its op
-// is proposed, in the order in which a client meets them.
+// is proposed. The first functions have them in the order in which a client
+// meets them.
 
 // publishBurst is how much of a limit on the rate of PUBs may be used at once.
 const publishBurst = 1 * clock.Second
@@ -331,4 +332,87 @@ func (ts *topics) proposePublish(r request, m *wire.Pub, part op.PartitionID) {
 	if o.User != 0 {
 		ts.shares.proposed++
 	}
+}
+
+const textNoReplace = "replacing a job cancels it, and this user lacks the right operate on this topic: ask the operator"
+
+// admitsName reports whether a PUB may have its name, or else refuses it. The
+// rest depends on the name's jobs, so Apply decides it.
+func (r request) admitsName(m *wire.Pub) bool {
+	if m.Flags&wire.FlagPubReplace != 0 && !r.permit(access.Operate, op.TopicID(m.TopicID), textNoReplace) {
+		return false
+	}
+	return r.hasVersion("a job's name", op.VersionFifth)
+}
+
+// keptJob returns the answer to a repeated PUB with a name, if that was a job
+// of another partition.
+func (ts *topics) keptJob(m *wire.Pub, part op.PartitionID) (machine.StoredView, bool) {
+	o := op.Op{Topic: op.TopicID(m.TopicID), Partition: part, ProducerID: m.ProducerID, ProducerSeq: m.ProducerSeq}
+	return ts.view.KeptJob(&o, ts.broker.LogTime())
+}
+
+const (
+	textIDsMax  = "max_message_ids is reached: wait, shorten the topic's dedup_window_ms, or raise max_message_ids"
+	textIDShare = "this user keeps as many message ids as are still free: wait, shorten the topic's dedup_window_ms, or raise max_message_ids"
+)
+
+// messageID returns the hash under which the log stores a PUB's message id.
+func (ts *topics) messageID(m *wire.Pub) op.MessageID {
+	t, _ := ts.view.Topic(op.TopicID(m.TopicID))
+	if m.Flags&wire.FlagPubRetryID != 0 {
+		return op.HashMessageID(t.ID, t.Serial, true, m.ID)
+	}
+	return op.HashMessageID(t.ID, t.Serial, false, m.ID).InGeneration(ts.topicSetting(t.ID, op.SettingDedupGeneration))
+}
+
+// admitsID reports whether there is room for the id of a PUB, or else refuses
+// it. Retry ids have a bound of their own, and a known id takes no room.
+func (ts *topics) admitsID(r request, m *wire.Pub) bool {
+	if !r.takesQueues("a message id") {
+		return false
+	}
+	if m.Flags&wire.FlagPubRetryID != 0 {
+		return true
+	}
+	user := r.c.shareID()
+	all, own := ts.view.MessageIDs(user)
+	free := ts.cfg.MaxMessageIDs - all - ts.idsProposed
+	if free > 0 && (user == 0 || own < free) {
+		return true
+	}
+	if _, known := ts.view.Stored(ts.messageID(m), ts.broker.LogTime()); known {
+		return true
+	}
+
+	// Ids expire by the time of the last op, and a refusal proposes no op. So a
+	// Tick has to advance that time.
+	if ts.view.MessageIDExpiry() <= ts.broker.LogTime() && ts.broker.Pending() == 0 {
+		ts.proposal = op.Op{Kind: op.KindTick}
+		ts.propose(Ref{})
+	}
+	if free > 0 {
+		r.refuse(wire.CodeQuotaExceeded, textIDShare)
+	} else {
+		r.refuse(wire.CodeQuotaExceeded, textIDsMax)
+	}
+	return false
+}
+
+// addID adds the id of a PUB to its op.
+func (ts *topics) addID(o *op.Op, r request, m *wire.Pub) {
+	o.Flags |= op.FlagID
+	o.ID = ts.messageID(m)
+	if m.Flags&wire.FlagPubRetryID == 0 {
+		o.WindowMillis = uint32(ts.topicSetting(o.Topic, op.SettingDedupWindow))
+		o.IDUser = r.c.shareID()
+	}
+}
+
+// shareID returns the share id of the connection's user, or 0 without users.
+func (c *clientConn) shareID() uint32 {
+	if c.user == nil {
+		return 0
+	}
+	return c.user.shareID
 }

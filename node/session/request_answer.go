@@ -168,3 +168,19 @@ func (c *clientConn) appendCredit(b []byte, a *answer) []byte {
 	}
 	return r.AppendOK(b)
 }
+
+// JobTag returns the part that the job ids of a topic have in common, or 0 if
+// the topic has no shared group.
+func (s *Sessions) JobTag(topic op.TopicID) wire.JobTag { return s.conns.jobTag(topic) }
+
+func (cs *connections) jobTag(topic op.TopicID) wire.JobTag {
+	return cs.view.JobTag(topic, wire.ClusterTag(cs.cluster))
+}
+
+// jobTag is JobTag for a client that has asked for job ids, and otherwise 0.
+func (c *clientConn) jobTag(topic op.TopicID) wire.JobTag {
+	if !c.asksFor(wire.FlagConnectJobs) {
+		return 0
+	}
+	return c.conns.jobTag(topic)
+}
