@@ -240,3 +240,223 @@ func (cn *connection) deadline() clock.Instant {
 	}
 	return clock.Never
 }
+
+// request is a request that waits for its answer. A field whose comment names
+// an op is set for that op only.
+type request struct {
+	op     wire.Op
+	number uint64 // counts requests over all connections
+	sentAt clock.Instant
+
+	index     int32        // PUB: the message; ACK, NACK and CONTROL_ACK: the reply
+	call      *declareCall // DECLARE
+	adminCall *wire.Call   // DECLARE with CALL, in place of call
+
+	// Set for the requests of shared groups. Of a receive, generation names the
+	// sending, and leave says that it is the CANCEL. A probe, and an extend
+	// that is sent again, have only shared.
+	shared     bool
+	receive    *receive
+	settlement *settlement
+	poller     *worker // it polls for cancelled jobs
+
+	// Set for the requests of consumers.
+	consumer   *consumer
+	generation uint32 // of the membership that it belongs to
+	epochs     uint64 // consumer.epochsSeen when it was sent
+	leave      bool   // HEARTBEAT: it leaves the group
+	count      uint16 // PULL: how many messages it may bring; CREDIT: how many it returns
+	waitMillis uint16 // PULL: how long it may wait
+	bytes      uint32 // CREDIT: how many it returns; PUB: the length of its frame
+	limitBytes int64  // CREDIT SET: the new limit; 0 for an ADD
+}
+
+// beginTurn empties the write buffer.
+func (cn *connection) beginTurn() {
+	if cap(cn.buf) > bufKeepMax && len(cn.buf) < cap(cn.buf)/4 {
+		cn.buf = nil // the last turn needed much less
+	}
+	cn.buf, cn.sent = cn.buf[:0], 0
+}
+
+// bufKeepMax is the size in bytes from which on a write buffer is freed when it
+// is mostly unused.
+const bufKeepMax = 256 << 10
+
+// hasRoom reports whether another request may be sent (C6).
+func (cn *connection) hasRoom() bool { return cn.unanswered.len() < cn.options.MaxRequests }
+
+// request records that a frame, which was just appended to buf, waits for an
+// answer.
+func (cn *connection) request(r request) {
+	cn.requests++
+	r.number, r.sentAt = cn.requests, cn.now
+	if r.op != wire.OpPull {
+		cn.lastNonPull = r.number
+	}
+	if cn.unanswered.len() == 0 {
+		cn.quietSince = cn.now
+	}
+	cn.lastSent = cn.now
+	cn.unanswered.push(r)
+}
+
+// silentAt returns when the connection is given up if no more bytes move. The
+// oldest unanswered request may still be in the buffers of a local proxy or
+// tunnel, which a slow link drains without any progress event. So a large
+// request gets more time.
+func (cn *connection) silentAt() clock.Instant {
+	wait := cn.options.ResponseTimeout
+	if oldest := cn.unanswered.at(0); oldest.op == wire.OpPub {
+		more := clock.Duration(oldest.bytes/slowestLink) * clock.Second
+		wait = max(wait, min(wait+more, largeResponseTimeout))
+	}
+	return cn.quietSince.Add(wait)
+}
+
+const (
+	// slowestLink is the rate, in bytes a second, for which silentAt allows.
+	slowestLink = 64 << 10
+	// largeResponseTimeout bounds the time for a large request. After it the
+	// broker closes a connection on which no whole frame has arrived.
+	largeResponseTimeout = clock.Duration(wire.KeepaliveTimeoutMillis) * clock.Millisecond
+)
+
+// flush passes the unsent part of buf to the network.
+func (cn *connection) flush() {
+	if cn.sent < len(cn.buf) {
+		data := cn.buf[cn.sent:len(cn.buf):len(cn.buf)]
+		cn.out.Requests = append(cn.out.Requests, net.Request{Kind: net.RequestSend, Conn: cn.id, Data: data})
+		cn.sent = len(cn.buf)
+	}
+}
+
+// sendUncopied sends a value behind everything in buf without copying it.
+func (cn *connection) sendUncopied(value []byte) {
+	cn.flush()
+	cn.out.Requests = append(cn.out.Requests, net.Request{Kind: net.RequestSend, Conn: cn.id, Data: value})
+}
+
+func (cn *connection) sendPing() {
+	if cn.now >= cn.lastSent.Add(cn.options.Keepalive) && cn.hasRoom() {
+		cn.buf = (&wire.Ping{}).Append(cn.buf)
+		cn.request(request{op: wire.OpPing})
+	}
+}
+
+type protocolError string
+
+func (e protocolError) Error() string { return string(e) }
+
+const (
+	errOp      = protocolError("a broker does not send this op")
+	errNothing = protocolError("nothing was asked")
+	errMatch   = protocolError("it answers another request than the oldest unanswered one")
+	errResult  = protocolError("an OK that has no result has one")
+)
+
+// answered returns the request that an answer with that request_op is for. An
+// answer is always for the oldest unanswered request (C5).
+func (cn *connection) answered(op wire.Op) (request, error) {
+	if cn.unanswered.len() == 0 {
+		return request{}, errNothing
+	}
+	if cn.unanswered.at(0).op != op {
+		return request{}, errMatch
+	}
+	return cn.unanswered.pop(), nil
+}
+
+// clientFlags are what this client understands (protocol.md,
+// "Connecting").
+const clientFlags = wire.FlagConnectLeaderHint | wire.FlagConnectServerInfo | wire.FlagConnectMarksWork | wire.FlagConnectMsgTime | wire.FlagConnectHeaders |
+	wire.FlagConnectPriority | wire.FlagConnectJobs | wire.FlagConnectOptions
+
+// serverInfo is what the broker says about itself in CONNECT's OK. The zero
+// value is for a broker that does not answer SERVER_INFO. Then the options and
+// the protocol's defaults count, no topic is looked up again, and no WORKING is
+// sent.
+type serverInfo struct {
+	known         bool // SERVER_INFO was answered
+	lease         clock.Duration
+	memberTimeout clock.Duration
+	pullWaitMax   clock.Duration
+	attemptsMax   int
+	credit        amount
+	features      uint32
+}
+
+func newServerInfo(info *wire.ServerInfo) serverInfo {
+	return serverInfo{
+		known:         true,
+		lease:         clock.Duration(info.DeliveryLeaseMillis) * clock.Millisecond,
+		memberTimeout: clock.Duration(info.MemberTimeoutMillis) * clock.Millisecond,
+		pullWaitMax:   clock.Duration(info.PollMaxWaitMillis) * clock.Millisecond,
+		attemptsMax:   int(info.DeliveryMaxAttempts),
+		credit:        amount{int64(info.CreditCount), int64(info.CreditBytes)},
+		features:      info.Features,
+	}
+}
+
+func (s *serverInfo) hasQueues() bool { return s.features&wire.FeatureQueues != 0 }
+
+func (s *serverInfo) hasJobs() bool { return s.features&wire.FeatureJobs != 0 }
+
+// brokerIdentity identifies the data that this client's ids belong to.
+type brokerIdentity struct {
+	known   bool
+	cluster [16]byte
+	epoch   uint64 // the highest leader_epoch of the cluster
+	changes uint32 // counts how often all ids have become invalid
+
+	leader uint16 // of epoch
+	doubt  doubtedLeader
+}
+
+// doubtedLeader is a node that says it leads a lower epoch than the highest.
+// The zero value stands for none.
+type doubtedLeader struct {
+	node    uint16
+	epoch   uint64
+	heardAt clock.Instant  // when it said so last
+	led     clock.Duration // for how long it is known to have run and led
+}
+
+const (
+	// deposedMax is longer than any node can go on leading without a majority.
+	deposedMax = 20 * clock.Second
+	// deposedStepMax caps how much of the time between two answers is counted.
+	// The node may have been paused meanwhile.
+	deposedStepMax = deposedMax / 4
+)
+
+// deposed reports whether a node that says it leads was replaced and does not
+// know it yet: another node has led a later epoch. If it keeps saying so for
+// deposedMax, and no better one is found, it was restored from a backup.
+func (b *brokerIdentity) deposed(now clock.Instant, res *wire.ConnectResult) bool {
+	if b.known && b.cluster == res.Info.ClusterID && res.Hint.LeaderEpoch < b.epoch && res.Hint.NodeID != b.leader {
+		d := &b.doubt
+		if d.node != res.Hint.NodeID || d.epoch != res.Hint.LeaderEpoch {
+			*d = doubtedLeader{node: res.Hint.NodeID, epoch: res.Hint.LeaderEpoch, heardAt: now}
+		}
+		d.led, d.heardAt = d.led+min(now.Sub(d.heardAt), deposedStepMax), now
+		if d.led < deposedMax {
+			return true
+		}
+	}
+	b.leader, b.doubt = res.Hint.NodeID, doubtedLeader{}
+	return false
+}
+
+// update records the identity of the broker on a new connection. It reports
+// whether all ids are void, that is, no longer valid. That is so if its data
+// belong to another cluster, or are an older state of the same one, because a
+// backup was restored.
+func (b *brokerIdentity) update(cluster [16]byte, epoch uint64) (void bool) {
+	void = b.known && (b.cluster != cluster || epoch < b.epoch)
+	b.known, b.cluster, b.epoch = true, cluster, epoch
+	if void {
+		b.changes++
+	}
+	return void
+}

@@ -96,18 +96,18 @@
 //
 // The broker shares the credit among the partitions of a consumer
 // (SHARE_CREDIT), so those whose handlers are slow leave some to the others.
-// What may be a poison message is handled alone (suspect.go). A message that is
-// larger than the credit limit raises the limit for itself (credit_limit.go).
-// When the broker answers a PULL with INTERNAL, because it cannot read what is
-// next, the consumer reports it (EventConsumerTrouble) and goes on to PULL,
-// with pauses.
+// What may be a poison message is handled alone (consumer_suspect.go). A
+// message that is larger than the credit limit raises the limit for itself
+// (consumer_credit.go). When the broker answers a PULL with INTERNAL, because
+// it cannot read what is next, the consumer reports it (EventConsumerTrouble)
+// and goes on to PULL, with pauses.
 //
 // A REVOKE or a stop releases what waits and what a PULL in flight still
 // brings. It is confirmed when everything that was handed out is settled and
 // answered. The end of the connection or of the membership drops everything:
 // what was handed out is not reported to the broker any more, and the messages
 // come again. With ConsumerOptions.ResumeWithin, partitions with work under way
-// are suspended instead, and go on under the next leader (resume.go).
+// are suspended instead, and go on under the next leader (consumer_resume.go).
 //
 // # The life of a job
 //

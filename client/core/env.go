@@ -1,6 +1,10 @@
 package core
 
-import "github.com/mortarmq/mortarmq/clock"
+import (
+	"math/bits"
+
+	"github.com/mortarmq/mortarmq/clock"
+)
 
 // env holds what all parts of a Core share.
 type env struct {
@@ -31,4 +35,61 @@ func assert(ok bool, what string) {
 	if !ok {
 		panic("client/core: " + what)
 	}
+}
+
+// rng is the random generator SplitMix64 (Steele, Lea, Flood 2014). Its state
+// is one word, which is enough for backoffs and producer ids.
+type rng uint64
+
+func (r *rng) next() uint64 {
+	*r += 0x9E3779B97F4A7C15
+	z := uint64(*r)
+	z = (z ^ z>>30) * 0xBF58476D1CE4E5B9
+	z = (z ^ z>>27) * 0x94D049BB133111EB
+	return z ^ z>>31
+}
+
+// below returns a number that is uniform in [0, n), for n > 0.
+func (r *rng) below(n uint64) uint64 {
+	hi, _ := bits.Mul64(r.next(), n)
+	return hi
+}
+
+// producerID returns a new producer_id. It is never 0, which stands for a plain
+// publish.
+func (r *rng) producerID() uint64 {
+	for {
+		if id := r.next(); id != 0 {
+			return id
+		}
+	}
+}
+
+// lifecycle is what a consumer and a worker have in common towards the
+// application: a handle, a pause, a stop, and the events that report trouble
+// and the end. What they do at the broker meanwhile has nothing in common.
+type lifecycle struct {
+	*env
+	handle   Handle
+	paused   bool
+	stopping bool
+	trouble  string // the text of the last EventConsumerTrouble; "" since messages came
+}
+
+// reportTrouble reports a fault of the broker, once for each text.
+func (l *lifecycle) reportTrouble(text string, err Err) {
+	if l.trouble != text {
+		l.trouble = text
+		l.event(Event{Kind: EventConsumerTrouble, Handle: l.handle, Err: err})
+	}
+}
+
+// reportEnd reports the last event: a failure if err is one, else the end of a
+// stop.
+func (l *lifecycle) reportEnd(err Err) {
+	if err.Failed() {
+		l.event(Event{Kind: EventConsumerFailed, Handle: l.handle, Err: err})
+		return
+	}
+	l.event(Event{Kind: EventStopped, Handle: l.handle})
 }

@@ -187,3 +187,117 @@ func (sub *subscriber) end(err Err) {
 	}
 	sub.consumers = sub.consumers[:0]
 }
+
+// repliesOf returns the queue that sent an ACK, NACK or CONTROL_ACK.
+func (sub *subscriber) repliesOf(r *request) *replyQueue {
+	return &sub.replies.at(r.index).consumer.replies
+}
+
+// onResult handles the OK of SUB and CREDIT. They are the only requests of
+// consumers whose OK has a result.
+func (sub *subscriber) onResult(r *request, result []byte) error {
+	if r.op == wire.OpSub {
+		var res wire.SubResult
+		if err := res.DecodeTailed(result); err != nil {
+			return err
+		}
+		if r.consumer.hasMembership(r.generation) && r.consumer.state == stateSubscribing {
+			r.consumer.joined(&res)
+		}
+		return nil
+	}
+	var res wire.CreditResult
+	if err := res.Decode(result); err != nil {
+		return err
+	}
+	if r.consumer.hasMembership(r.generation) {
+		r.consumer.credit.answered(r, &res)
+	}
+	return nil
+}
+
+// onOK handles the OK of the other requests of consumers.
+func (sub *subscriber) onOK(r *request) {
+	switch r.op {
+	case wire.OpAck, wire.OpNack, wire.OpControlAck:
+		sub.repliesOf(r).answeredOK(r.index)
+	case wire.OpPull:
+		if r.consumer.hasMembership(r.generation) {
+			r.consumer.pulls.answered(r)
+		}
+	case wire.OpHeartbeat:
+		if r.consumer.hasMembership(r.generation) {
+			r.consumer.staleRefusals = 0
+			r.consumer.heartbeatAnswered()
+			if r.leave {
+				r.consumer.left()
+			}
+		}
+	}
+}
+
+// onErr handles the ERR of a request of a consumer.
+func (sub *subscriber) onErr(r *request, err Err, info wire.CodeInfo) {
+	switch r.op {
+	case wire.OpAck, wire.OpNack, wire.OpControlAck:
+		sub.repliesOf(r).refused(r.index, err, info)
+		return
+	}
+	s := r.consumer
+	if !r.consumer.hasMembership(r.generation) {
+		return
+	}
+	switch r.op {
+	case wire.OpSub:
+		if s.state == stateSubscribing {
+			s.subRefused(err, info)
+		}
+		return
+	case wire.OpCredit:
+		s.credit.refused(r)
+	case wire.OpPull:
+		s.pulls.refused(r, err.Code)
+	case wire.OpHeartbeat:
+		s.heartbeatAnswered()
+	}
+	switch {
+	case r.leave:
+		s.left()
+	case err.Code == wire.CodeMessageExceedsCredit && err.need > 0:
+		s.credit.messageExceeds(err.need)
+	default:
+		s.requestRefused(r.epochs, err, info)
+	}
+}
+
+// onNotice handles a NOTICE, which assigns a partition to a member or revokes
+// it.
+func (sub *subscriber) onNotice(m *wire.Notice) {
+	s := sub.member(m.MemberID)
+	if s == nil || int(m.Partition) >= len(s.partitions) || m.TopicID != s.topicID {
+		return // of a membership that has ended here
+	}
+	s.membershipEpoch, s.assignmentEpoch = m.MembershipEpoch, m.AssignmentEpoch
+	s.epochsSeen++
+	if m.Kind == wire.NoticeAssign {
+		s.partitions[m.Partition].assign(m)
+	} else {
+		s.partitions[m.Partition].revoke(m)
+	}
+}
+
+// member returns the consumer with that member id, or nil.
+func (sub *subscriber) member(id uint64) *consumer {
+	for _, s := range sub.consumers {
+		if s.memberID == id && (s.state == stateMember || s.state == stateLeaving) {
+			return s
+		}
+	}
+	return nil
+}
+
+// replyControl queues a CONTROL_ACK.
+func (s *consumer) replyControl(m *wire.Notice, result wire.ControlResult) {
+	r := s.replies.add(replyControl)
+	r.notice, r.result = *m, result
+}

@@ -1,6 +1,9 @@
 package core
 
-import "github.com/mortarmq/mortarmq/wire"
+import (
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/wire"
+)
 
 // onMsg handles a MSG. It queues the delivery for a handler, or settles it at
 // once.
@@ -165,4 +168,136 @@ func (p *consumerPartition) mayHandOut(d *queuedDelivery) bool {
 		return false
 	}
 	return !p.hasLostHandler(d.Sequence) && p.mayStart(d)
+}
+
+// queuedDelivery is a delivery that waits for a handler.
+type queuedDelivery struct {
+	Delivery
+	renewed clock.Instant  // when its lease last began
+	lease   clock.Duration // its length
+	working workingState
+}
+
+// workingState says whether the broker knows that a handler is about to start
+// on a delivery.
+type workingState uint8
+
+const (
+	workingUnsent   workingState = iota
+	workingSent                  // WORKING is sent, or will be
+	workingAnswered              // its OK has come
+)
+
+// deliveryQueue holds the deliveries of a partition that wait for a handler, in
+// the order in which they came.
+type deliveryQueue struct {
+	ring[queuedDelivery]
+	bytes int64 // of their values
+}
+
+func (q *deliveryQueue) push(d queuedDelivery) {
+	q.bytes += int64(d.creditSize())
+	q.ring.push(d)
+}
+
+// remove takes out the i-th delivery and returns it.
+func (q *deliveryQueue) remove(i int) queuedDelivery {
+	q.bytes -= int64(q.at(i).creditSize())
+	if i == 0 {
+		return q.pop()
+	}
+	d := *q.at(i)
+	for ; i+1 < q.n; i++ {
+		*q.at(i) = *q.at(i + 1)
+	}
+	*q.at(q.n - 1) = queuedDelivery{}
+	q.n--
+	return d
+}
+
+// sortLast moves the newest delivery forward, so that the sequences rise. But
+// the message that is awaited comes first: a delayed one with a lower sequence
+// may have come since it failed.
+func (q *deliveryQueue) sortLast(awaited uint64) {
+	for i := q.n - 1; i > 0; i-- {
+		a, b := q.at(i), q.at(i-1)
+		if b.Sequence == awaited || a.Sequence != awaited && a.Sequence >= b.Sequence {
+			return
+		}
+		*a, *b = *b, *a
+	}
+}
+
+// find returns the index of a sequence in the queue, or -1.
+func (q *deliveryQueue) find(seq uint64) int {
+	for i := range q.n {
+		if q.at(i).Sequence == seq {
+			return i
+		}
+	}
+	return -1
+}
+
+// The broker delivers a message again when the lease of its delivery runs out.
+// So the leases of queued deliveries, and of those that handlers work on, are
+// renewed.
+const (
+	// A lease is renewed when 1/renewalsPerLease of it is over, so that two
+	// renewals may fail.
+	renewalsPerLease = 3
+	// Every 1/checksPerLease of a lease a consumer checks which renewals are
+	// due. A renewal may be that much late, and must still come within half a
+	// lease: the broker's clock may be fast.
+	checksPerLease = 12
+	// renewalInterval is the shortest mean time between two renewals of a
+	// consumer's queued deliveries. Where leases are short it bounds the credit
+	// limit that the consumer asks for.
+	renewalInterval = 2 * clock.Millisecond
+)
+
+// renewLeases renews the leases that are due.
+func (s *consumer) renewLeases() {
+	s.renewAt = s.now.Add(s.settings.shortestLease / checksPerLease)
+	for _, p := range s.partitions {
+		if !p.owned {
+			continue
+		}
+		for i := range p.unsettled {
+			u := &p.unsettled[i]
+			if !u.lost && s.isRenewalDue(u.renewed, u.lease) && (i >= s.opt.Handlers || s.renewsHandler(u)) {
+				u.renewed = s.now
+				p.queueReply(replyProgress, u.seq, u.newestID)
+			}
+		}
+		for i := range p.queue.len() {
+			if d := p.queue.at(i); s.isRenewalDue(d.renewed, d.lease) {
+				d.renewed = s.now
+				p.queueReply(replyProgress, d.Sequence, d.DeliveryID)
+			}
+		}
+	}
+	s.replies.renewDelayed()
+	s.scheduleAllHandOuts() // a suspect may have waited for a handler that is stuck now
+}
+
+func (s *consumer) isRenewalDue(leaseBegan clock.Instant, lease clock.Duration) bool {
+	return s.now.Sub(leaseBegan) >= lease/renewalsPerLease
+}
+
+// renewsHandler reports whether to renew the lease of a delivery that a handler
+// works on.
+func (s *consumer) renewsHandler(u *unsettled) bool {
+	return !s.opt.NoRenew && (s.opt.HandlerMax == 0 || s.now.Sub(u.started) < s.opt.HandlerMax)
+}
+
+// renewDelayed renews the leases of deliveries whose settlement is being
+// repeated, because the broker refuses it for now.
+func (q *replyQueue) renewDelayed() {
+	for i := range q.delayed {
+		r := q.at(q.delayed[i].index)
+		if r.kind == replySettle && r.isOwned() && q.consumer.isRenewalDue(r.renewed, q.consumer.settings.shortestLease) {
+			r.renewed = q.consumer.now
+			r.partition.queueReply(replyProgress, r.seq, r.deliveryID)
+		}
+	}
 }

@@ -6,6 +6,77 @@ import (
 	"github.com/mortarmq/mortarmq/clock"
 )
 
+// ring is a queue whose first value is the oldest. It keeps its values in a
+// circular buffer that doubles when it is full, and allocates nothing else.
+type ring[T any] struct {
+	buf  []T // its length is 0 or a power of two
+	head int // index of the oldest value
+	n    int
+}
+
+func (r *ring[T]) len() int { return r.n }
+
+// at returns the value that has i older ones before it.
+func (r *ring[T]) at(i int) *T { return &r.buf[(r.head+i)&(len(r.buf)-1)] }
+
+func (r *ring[T]) push(v T) {
+	if r.n == len(r.buf) {
+		r.grow()
+	}
+	r.n++
+	*r.at(r.n - 1) = v
+}
+
+func (r *ring[T]) grow() {
+	grown := make([]T, max(8, 2*r.n))
+	for i := range r.n {
+		grown[i] = *r.at(i)
+	}
+	r.buf, r.head = grown, 0
+}
+
+// pop removes the oldest value and returns it.
+func (r *ring[T]) pop() T {
+	var zero T
+	first := r.at(0)
+	v := *first
+	*first = zero
+	r.head = (r.head + 1) & (len(r.buf) - 1)
+	r.n--
+	return v
+}
+
+// none is the index of no value in a slab.
+const none int32 = -1
+
+// slab stores values under indices that stay valid while it grows. Indices are
+// used again, so that a steady state allocates nothing.
+type slab[T any] struct {
+	values []T
+	free   []int32 // indices that are not in use; their values are zero
+}
+
+// add makes room for a value, which is zero, and returns its index.
+func (s *slab[T]) add() int32 {
+	if n := len(s.free); n > 0 {
+		i := s.free[n-1]
+		s.free = s.free[:n-1]
+		return i
+	}
+	var zero T
+	s.values = append(s.values, zero)
+	return int32(len(s.values) - 1)
+}
+
+// at returns a value. The pointer is valid until the next add.
+func (s *slab[T]) at(i int32) *T { return &s.values[i] }
+
+func (s *slab[T]) remove(i int32) {
+	var zero T
+	s.values[i] = zero
+	s.free = append(s.free, i)
+}
+
 // alarm is the entry of a value in a schedule. The value embeds it.
 type alarm struct {
 	due   clock.Instant

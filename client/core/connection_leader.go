@@ -1,0 +1,373 @@
+package core
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/net"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+const (
+	// drainTime is how long a connection that is no longer useful stays open,
+	// so that answers in flight can arrive.
+	drainTime = 500 * clock.Millisecond
+	// redirectsMax is how many leader hints in a row are followed without a
+	// pause.
+	redirectsMax = 3
+	// leaderRefusalsMax is how often in a row a node that leads may refuse to
+	// commit before another address is tried.
+	leaderRefusalsMax = 3
+	// electionPauseMax bounds the pause after a round over all addresses in
+	// which a node knew no leader: there may be one at any moment. After
+	// electionRounds the pauses are as long as usual.
+	electionPauseMax = 500 * clock.Millisecond
+	electionRounds   = 24
+)
+
+// leaderPrefix precedes the leader's address at the end of a STALE_LEADER_EPOCH
+// text (protocol.md, "Which node").
+const leaderPrefix = "leader="
+
+// leaderOf returns the address at the end of a refusal's text, or "" where
+// there is none.
+func leaderOf(message string) string {
+	i := strings.LastIndex(message, leaderPrefix)
+	if i < 0 {
+		return ""
+	}
+	addr := message[i+len(leaderPrefix):]
+	if addr == "" || strings.ContainsAny(addr, " \t\r\n") || !strings.Contains(addr, ":") {
+		return ""
+	}
+	return addr
+}
+
+// connected handles the OK of CONNECT. It reports whether this node leads. If
+// not, it closes the connection, and the next one goes to the leader if that is
+// known.
+func (cn *connection) connected(res *wire.ConnectResult) bool {
+	cn.core.discovery.onConnectAnswer(cn.dialedAt)
+	if cn.fallback.misled(res.Info.ClusterID) {
+		cn.abort("the broker there belongs to another cluster than the one that named it")
+		return false
+	}
+	cn.fallback.hinted = false
+	if res.HasHint && res.Hint.LeaderID != res.Hint.NodeID {
+		if hint := string(res.Hint.Addr); hint != "" {
+			cn.followHint(hint, res.Info.ClusterID)
+			return false
+		}
+		cn.electing = true
+		cn.hangUp()
+		cn.lost(Err{Reason: ReasonDisconnected, Op: wire.OpConnect, Message: "the broker does not know who leads"})
+		return false
+	}
+	if res.HasInfo && cn.core.directory.identity.deposed(cn.now, res) {
+		cn.hangUp()
+		cn.lost(Err{Reason: ReasonDisconnected, Op: wire.OpConnect, Message: "the broker leads an epoch that has ended"})
+		return false
+	}
+	cn.phase, cn.redirects, cn.lastSubscription = phaseOpen, 0, 0
+	cn.fallback = relayFallback{}
+	return true
+}
+
+// followHint goes on after a follower of a cluster has named the leader.
+func (cn *connection) followHint(hint string, cluster [16]byte) {
+	d := &cn.fallback
+	if hint == cn.addr { // all nodes may have the address of one load balancer
+		d.avoid(hint)
+	}
+	switch {
+	case !d.avoids(hint):
+		d.cluster = cluster
+		cn.redirect(hint)
+	case !d.relay && d.attempts >= len(cn.options.Addrs):
+		cn.hangUp()
+		cn.lost(Err{Reason: ReasonDisconnected, Message: "the leader is at " + hint + ", which cannot be reached: asking for a relay"})
+		cn.leaderHint, cn.due, d.relay = cn.addr, cn.now, true
+	default:
+		if d.relay {
+			d.onlyRoute = hint
+		}
+		cn.electing = true // it may be gone, and the followers about to notice
+		cn.hangUp()
+		cn.lost(Err{Reason: ReasonDisconnected, Message: "the leader is at " + hint + ", which cannot be reached"})
+	}
+}
+
+// pause returns the pause after a round of attempts, counted from 1.
+func (cn *connection) pause(round int) clock.Duration {
+	longest := cn.options.BackoffMax
+	if cn.electing && round <= electionRounds {
+		longest = min(longest, max(electionPauseMax, cn.options.BackoffBase))
+	}
+	cn.electing = false
+	return cn.backoffUpTo(round, longest)
+}
+
+// redirect closes the connection and dials another address: at once, unless too
+// many hints in a row were wrong.
+func (cn *connection) redirect(addr string) {
+	cn.leaderHint = addr
+	cn.redirects++
+	cn.hangUp()
+	cn.lost(Err{Reason: ReasonDisconnected, Message: "the leader is at " + addr})
+}
+
+// seekLeader acts on a refusal that asks to find the leader (wire.RetryLeader).
+//
+// If the node does not lead any more, the client connects to the new leader. If
+// it leads but cannot commit, requests are repeated after a backoff. Only if it
+// keeps refusing is another address tried, because every consumer loses its
+// membership with the connection.
+func (cn *connection) seekLeader(m *wire.Err) {
+	if cn.phase != phaseOpen {
+		return
+	}
+	addr := leaderOf(string(m.Message))
+	if m.Code == wire.CodeStaleLeaderEpoch && m.Tail != nil {
+		var hint wire.LeaderHint
+		if hint.Decode(m.Tail) == nil && len(hint.Addr) > 0 {
+			addr = string(hint.Addr)
+		}
+	}
+	if addr != "" && addr != cn.addr {
+		cn.drain(addr, lookingForLeader)
+		return
+	}
+	cn.leaderRefusals++
+	switch m.Code {
+	case wire.CodeStaleLeaderEpoch, wire.CodeProducerEpochStale:
+		cn.drain("", lookingForLeader)
+	default:
+		if cn.leaderRefusals > leaderRefusalsMax && len(cn.options.Addrs) > 1 {
+			cn.drain("", m.Code.String()+": "+string(m.Message)+"; "+lookingForLeader)
+		}
+	}
+}
+
+const lookingForLeader = "looking for the leader"
+
+// drain stops sending. The connection is closed when every request is answered,
+// or after drainTime. The next one goes to leaderHint, if there is one.
+func (cn *connection) drain(leaderHint, reason string) {
+	cn.leaderHint, cn.drainReason = leaderHint, reason
+	cn.phase, cn.due = phaseDraining, cn.now.Add(drainTime)
+}
+
+// LookoutConn is set in the ConnID of the connections for leader discovery,
+// which Options.LookoutAfter turns on. They carry one CONNECT and its answer.
+const LookoutConn net.ConnID = 1 << 62
+
+// UsualLookoutAfter is the Options.LookoutAfter of the library: the delay of
+// leader discovery. It is below an election timeout, so that a client moves as
+// soon as there is a new leader.
+const UsualLookoutAfter = 250 * clock.Millisecond
+
+// discoveryPauseMax is the longest pause between two queries.
+const discoveryPauseMax = 500 * clock.Millisecond
+
+// leaderDiscovery asks the other nodes who leads, while the connected node is
+// silent or has no majority. A leader that hangs or is cut off cannot say that
+// it was replaced. But a slow leader looks the same, and disconnecting from it
+// would end every membership. So the connection stays until another node names
+// a new leader.
+type leaderDiscovery struct {
+	*env
+	conn *connection
+
+	id       net.ConnID // of the query; 0 between two queries
+	asked    net.ConnID // counts the queries
+	reader   wire.FrameReader
+	nextAddr int
+	due      clock.Instant // when the query times out, or the pause after it ends
+	// Until refusedUntil, a refusal for lack of a majority is a reason to ask.
+	// By then the refused request has been repeated.
+	refusedUntil clock.Instant
+	restUntil    clock.Instant // see onConnectAnswer
+}
+
+// restFactor is the length of a rest, as a multiple of the time that the last
+// CONNECT took.
+const restFactor = 8
+
+// onConnectAnswer is called when a node answers the CONNECT of a dial. If that
+// took long, the nodes are likely busy with many clients. Queries from all of
+// them would add to the load, so discovery rests for a while.
+func (l *leaderDiscovery) onConnectAnswer(dialedAt clock.Instant) {
+	l.restUntil = l.now.Add(min(restFactor*l.now.Sub(dialedAt), l.options.ConnectTimeout))
+}
+
+// onRefusal is called with the code of each ERR of the connection.
+func (l *leaderDiscovery) onRefusal(code wire.Code) {
+	switch code {
+	case wire.CodeQuorumLost, wire.CodeReadOnlyDegraded, wire.CodeInSyncReplicasNotEnough, wire.CodeLeaseExpired:
+		l.refusedUntil = l.now.Add(l.options.BackoffMax)
+	}
+}
+
+// deadline returns when timers has something to do.
+func (l *leaderDiscovery) deadline() clock.Instant {
+	cn, after := l.conn, l.options.LookoutAfter
+	switch {
+	case l.id != 0:
+		return l.due
+	case after == 0 || !slices.ContainsFunc(l.options.Addrs, func(a string) bool { return a != cn.addr }):
+		// Discovery is off, or there is no other node to ask.
+	case cn.phase == phaseDialing || cn.phase == phaseConnecting:
+		return max(l.due, l.restUntil, cn.dialedAt.Add(after))
+	case cn.phase != phaseOpen:
+	case l.now < l.refusedUntil:
+		return l.due
+	case cn.unanswered.len() > 0:
+		if oldest := cn.unanswered.at(0); oldest.number > cn.lastNonPull {
+			// Only PULLs are unanswered, and the broker may hold those.
+			after += clock.Duration(oldest.waitMillis) * clock.Millisecond
+		}
+		return max(l.due, l.restUntil, cn.quietSince.Add(after))
+	}
+	return clock.Never
+}
+
+// timers starts a query, or ends one that has timed out.
+func (l *leaderDiscovery) timers() {
+	if l.now < l.deadline() {
+		return
+	}
+	if l.id != 0 {
+		l.end()
+		return
+	}
+	addr := l.conn.addr
+	for addr == l.conn.addr {
+		l.nextAddr = (l.nextAddr + 1) % len(l.options.Addrs)
+		addr = l.options.Addrs[l.nextAddr]
+	}
+	l.id, l.due = LookoutConn|(l.options.FirstConn+l.asked), l.now.Add(l.options.ConnectTimeout)
+	l.asked++
+	l.out.Requests = append(l.out.Requests, net.Request{Kind: net.RequestDial, Conn: l.id, Addr: addr})
+}
+
+// end ends the query, if there is one.
+func (l *leaderDiscovery) end() {
+	if l.id != 0 {
+		l.out.Requests = append(l.out.Requests, net.Request{Kind: net.RequestAbort, Conn: l.id})
+	}
+	// A leader that is silent for long and not replaced is only slow. Its
+	// clients must not keep the other nodes busy.
+	pause := max(l.options.LookoutAfter/2, min(l.now.Sub(l.conn.quietSince)/8, discoveryPauseMax))
+	l.id, l.due, l.reader = 0, l.now.Add(pause), wire.FrameReader{}
+}
+
+func (l *leaderDiscovery) onNet(ev *net.Event) {
+	if ev.Conn != l.id || l.id == 0 {
+		return
+	}
+	switch ev.Kind {
+	case net.EventOpened:
+		m := wire.Connect{ProtocolVersion: wire.Version, ClientFlags: clientFlags, Token: l.options.Token}
+		l.out.Requests = append(l.out.Requests, net.Request{Kind: net.RequestSend, Conn: l.id, Data: m.Append(nil)})
+	case net.EventBytes:
+		l.reader.Feed(ev.Data)
+		f, whole, err := l.reader.Next()
+		var ok wire.OK
+		var res wire.ConnectResult
+		if whole && f.Op == wire.OpOK && ok.Decode(f.Payload) == nil && res.Decode(ok.Result, clientFlags) == nil {
+			l.onConnectAnswer(l.due.Add(-l.options.ConnectTimeout))
+			l.onAnswer(&res)
+		}
+		if whole || err != nil {
+			l.end()
+		}
+	case net.EventClosed:
+		l.id = 0
+		l.end()
+	}
+}
+
+// onAnswer moves the connection if res names a new leader.
+func (l *leaderDiscovery) onAnswer(res *wire.ConnectResult) {
+	cn, addr := l.conn, string(res.Hint.Addr)
+	last := &cn.core.directory.identity
+	switch {
+	case !res.HasInfo || addr == "" || addr == cn.addr || cn.id == 0:
+		// It names no other leader, or there is no connection to move.
+	case last.known && (last.cluster != res.Info.ClusterID || res.Hint.LeaderEpoch < last.epoch):
+		// The node is of another cluster, or out of date.
+	case cn.fallback.avoids(addr) && !slices.Contains(l.options.Addrs, addr):
+		// That address has just failed.
+	case cn.phase == phaseOpen && res.Hint.LeaderEpoch == last.epoch:
+		// It is the same leader under another address.
+	default:
+		cn.abort("the leader is at " + addr)
+		l.refusedUntil, cn.leaderHint, cn.due = 0, addr, l.now
+		cn.fallback.cluster = res.Info.ClusterID
+	}
+}
+
+// hintTimeout bounds the first attempt at an address that only a broker has
+// named. From behind a load balancer or a port-forward it may lead nowhere.
+const hintTimeout = clock.Second
+
+// relayFallback finds a route to a leader whose advertised address, the hint
+// that its followers give, is unreachable from this client.
+//
+// After a hint has failed, the client first tries each configured address once:
+// one of them may be the leader's. Then a follower is asked to relay. If it
+// does not, the hint gets another try. So no address starves the others, and
+// only a client without a direct route uses a relay.
+type relayFallback struct {
+	unreachable string // the hint that has failed, or ""
+	attempts    int    // at configured addresses since then
+	onlyRoute   string // a hint to which there is no relay: it gets ConnectTimeout
+
+	// Of the current attempt.
+	relay   bool     // its CONNECT asks for a relay
+	hinted  bool     // it follows a hint, and no node of the cluster has answered
+	cluster [16]byte // of the node that gave the hint, or zero
+}
+
+// avoids reports whether a hint is not to be followed now.
+func (d *relayFallback) avoids(addr string) bool { return addr != "" && addr == d.unreachable }
+
+// onDial is called for each attempt. It returns how long that may take.
+func (d *relayFallback) onDial(o *Options, addr string, hinted bool) clock.Duration {
+	d.hinted = hinted && !d.relay
+	if !hinted {
+		d.attempts++
+		d.cluster = [16]byte{}
+	}
+	if d.hinted && addr != d.onlyRoute && !slices.Contains(o.Addrs, addr) {
+		return min(hintTimeout, o.ConnectTimeout)
+	}
+	return o.ConnectTimeout
+}
+
+// onFailure is called when the connection to addr has ended. If it had reached
+// the leader, d is the zero value.
+func (d *relayFallback) onFailure(addr string) {
+	switch {
+	case d.relay:
+		*d = relayFallback{onlyRoute: d.onlyRoute}
+	case d.hinted:
+		d.avoid(addr)
+	}
+	d.hinted = false
+}
+
+// avoid stops following a hint until the configured addresses have been tried.
+func (d *relayFallback) avoid(addr string) {
+	if d.unreachable != addr {
+		d.unreachable = addr
+		d.attempts = 0
+	}
+}
+
+// misled reports whether a hint has led to another cluster, as 127.0.0.1:7188
+// may on a developer's machine.
+func (d *relayFallback) misled(cluster [16]byte) bool {
+	return d.hinted && d.cluster != [16]byte{} && d.cluster != cluster
+}
