@@ -2,17 +2,76 @@ package actor
 
 import (
 	"cmp"
+	"fmt"
+	"slices"
 
 	"github.com/mortarmq/mortarmq/checker"
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/inspect"
+	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/sim/internal/stage"
 	"github.com/mortarmq/mortarmq/sim/plan"
 	"github.com/mortarmq/mortarmq/sim/prng"
 	"github.com/mortarmq/mortarmq/sim/simnet"
 	"github.com/mortarmq/mortarmq/wire"
 )
+
+// actor is a process outside the node, mostly a client.
+type actor interface {
+	// due is the instant at which the actor wants a turn, Never if it does not.
+	due() clock.Instant
+	// turn lets the actor read what has arrived and do what is due.
+	turn()
+	// assign adds what an event asks for to the actor's work.
+	assign(e *plan.Event)
+	// crash ends the process. It starts again after the span.
+	crash(after clock.Duration)
+	// leaveGroup makes the actor leave its consumer group in good order and
+	// join again after the span.
+	leaveGroup(span clock.Duration)
+	// stall keeps the actor from reading and acting until then.
+	stall(until clock.Instant)
+	// quiesce ends the fault phase: the actor finishes its work and starts
+	// nothing new.
+	quiesce()
+	// unfinished describes what the actor still waits for, "" for nothing.
+	unfinished() string
+	// disconnect closes the actor's connections in good order, for good.
+	disconnect()
+	// group is the consumer group that the actor is a member of, "" without
+	// one.
+	group() string
+	// host is the actor's computer in the simulated network.
+	host() *simnet.Host
+}
+
+// absentClient does nothing. It fills the slots of Actors.clients for which the
+// plan has no client. An actor embeds it for the methods that it does not need.
+type absentClient struct{}
+
+func (absentClient) due() clock.Instant        { return clock.Never }
+func (absentClient) turn()                     {}
+func (absentClient) assign(*plan.Event)        {}
+func (absentClient) crash(clock.Duration)      {}
+func (absentClient) leaveGroup(clock.Duration) {}
+func (absentClient) stall(clock.Instant)       {}
+func (absentClient) quiesce()                  {}
+func (absentClient) unfinished() string        { return "" }
+func (absentClient) disconnect()               {}
+func (absentClient) group() string             { return "" }
+func (absentClient) host() *simnet.Host        { return nil }
+
+// GroupOf returns the name of the group that an event is about.
+func GroupOf(e *plan.Event) string {
+	name := groupName(e.Int("topic"), e.Int("group"))
+	if e.On("twin") {
+		name += "-dlq"
+	}
+	return name
+}
+
+func groupName(topic, group int64) string { return fmt.Sprintf("g%d-%d", group, topic) }
 
 // Actors holds all actors of a run, and is their only access to the rest of it.
 type Actors struct {
@@ -202,3 +261,66 @@ func (w *Actors) drawAddr(r *prng.Rand) string {
 
 // clustered reports whether the plan has three nodes.
 func (w *Actors) clustered() bool { return len(w.nodes) > 1 }
+
+// groupReaders says who reads a group of a queue.
+type groupReaders struct {
+	queue     *stage.Queue
+	name      string // "" for the default group
+	shared    bool
+	hasCaller bool
+	// onlyPoisonFails is set while all are mortal workers that never fail a
+	// job, and can reach the broker.
+	onlyPoisonFails bool
+}
+
+// addReader notes the consumer, worker or caller of an event.
+func (w *Actors) addReader(e *plan.Event, group string) {
+	q := w.QueueOf(e)
+	if q == nil {
+		return
+	}
+	g := w.readersOf(q.Name, group)
+	if g == nil {
+		g = &groupReaders{queue: q, name: group, shared: e.Kind.Name != "consume", onlyPoisonFails: true}
+		w.readers = append(w.readers, g)
+	}
+	g.hasCaller = g.hasCaller || e.Kind.Name == "caller" || e.Kind.Name == "receive"
+	g.onlyPoisonFails = g.onlyPoisonFails && e.Kind.Name == "work" && e.On("mortal") && e.Int("retry")+e.Int("reject") == 0 &&
+		!w.mayBeCutOff(int(e.Int("client")), 0, clock.Instant(w.Plan.End))
+}
+
+func (w *Actors) readersOf(topic, group string) *groupReaders {
+	if i := slices.IndexFunc(w.readers, func(g *groupReaders) bool { return g.queue.Name == topic && g.name == group }); i >= 0 {
+		return w.readers[i]
+	}
+	return nil
+}
+
+// Reads reports whether a client reads a group of a queue, which has the name
+// that it has inside the broker.
+func (w *Actors) Reads(topic, group string) bool {
+	if wire.IsDefaultGroup(group) {
+		group = ""
+	}
+	return w.readersOf(topic, group) != nil
+}
+
+// SharedGroups describes the shared groups that clients read.
+func (w *Actors) SharedGroups() (groups []checker.JobGroup) {
+	for _, g := range w.readers {
+		if q := g.queue; g.shared {
+			// With one attempt, a job dies of the first death of its worker.
+			onlyPoisonDies := g.onlyPoisonFails && q.Int("attempts") != 1 && !w.handlers.missedPowerLoss(g)
+			groups = append(groups, checker.JobGroup{Topic: q.Name, Name: g.name, ByKey: q.On("by_key"),
+				Attempts: uint16(q.Int("attempts")), OnlyPoisonDies: onlyPoisonDies,
+				KeepsRuns: q.FirstVersion >= op.VersionFifth, LimitsRunning: w.limitsRunning(q), WasReset: q.WasReset[g.name]})
+		}
+	}
+	return groups
+}
+
+// CheckApplications judges what applications have seen, at the end of the run.
+func (w *Actors) CheckApplications() {
+	w.publishes.check()
+	w.handlers.check()
+}

@@ -20,7 +20,7 @@ import (
 // application is a process with any number of producers, consumers and workers
 // on one core of the client library. It uses the plan's queues. Its checks see
 // only what a program sees: calls, their outcomes, and handlers
-// (publishwatch.go, handlerwatch.go). Only attemptWatch reads its frames.
+// (check_publish.go, check_handler.go). Only attemptWatch reads its frames.
 type application struct {
 	steadyClient
 	id   int

@@ -1,12 +1,15 @@
 package actor
 
 import (
+	"crypto/sha256"
 	"fmt"
 	"slices"
 
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/net"
 	"github.com/mortarmq/mortarmq/node/access"
+	"github.com/mortarmq/mortarmq/sim/internal/stage"
+	"github.com/mortarmq/mortarmq/sim/internal/waiver"
 	"github.com/mortarmq/mortarmq/sim/plan"
 	"github.com/mortarmq/mortarmq/sim/prng"
 	"github.com/mortarmq/mortarmq/sim/simnet"
@@ -222,4 +225,168 @@ func (g *guest) disconnect() {
 		g.net.Submit([]net.Request{{Kind: net.RequestAbort, Conn: g.conn}})
 	}
 	g.open, g.request, g.member, g.nextAt = false, guestRequest{}, guestRequest{}, g.w.Now.Add(20*clock.Millisecond)
+}
+
+// guestBucket bounds the state of a guest's token bucket on one node. Times are
+// the node's uptime. The node debits a PUB at some time between request and
+// answer, so the bucket is full again between earliest and latest.
+type guestBucket struct {
+	node             Node
+	earliest, latest clock.Instant
+	unanswered       clock.Duration // the cost of PUBs that may be debited at any time
+
+	// Of the last PUB.
+	cost               clock.Duration
+	sentAt             clock.Instant
+	incarnation, grant int
+}
+
+// costOf returns how much of the bucket's second a PUB takes. Those of a guest
+// have one size, so the stricter rate decides.
+func costOf(q access.Quota, bytes int) (cost clock.Duration) {
+	if q.PublishesPerSecond > 0 {
+		cost = clock.Second / clock.Duration(q.PublishesPerSecond)
+	}
+	if q.BytesPerSecond > 0 {
+		cost = max(cost, clock.Second*clock.Duration(bytes)/clock.Duration(q.BytesPerSecond))
+	}
+	return cost
+}
+
+// useBucket chooses the bucket of the node at an address.
+func (g *guest) useBucket(addr string) {
+	n := g.w.nodes[slices.IndexFunc(g.w.nodes, func(n Node) bool { return n.Addr() == addr })]
+	if g.buckets[n] == nil {
+		g.buckets[n] = &guestBucket{node: n}
+	}
+	g.bucket = g.buckets[n]
+}
+
+// mayBeRefilled reports whether the node has started, or the user was removed,
+// since the last PUB was sent.
+func (b *guestBucket) mayBeRefilled(g *guest) bool {
+	return b.incarnation != b.node.Incarnation() || slices.ContainsFunc(g.grants[b.grant:], func(x grant) bool { return x.tokens == [2]bool{} })
+}
+
+func (b *guestBucket) onSent(g *guest, bytes int) {
+	if b.mayBeRefilled(g) {
+		b.earliest = 0
+	}
+	b.cost, b.sentAt, b.incarnation, b.grant = costOf(g.quota, bytes), b.node.Uptime(), b.node.Incarnation(), len(g.grants)-1
+	b.unanswered += b.cost
+}
+
+func (b *guestBucket) onAnswer(g *guest, code wire.Code) {
+	w, now := g.w, b.node.Uptime()
+	switch b.unanswered -= b.cost; code {
+	case wire.CodeNotPermitted:
+		return
+	case wire.CodeRateLimited:
+		if used := max(0, b.latest.Sub(b.sentAt)) + b.unanswered; used >= clock.Second-stage.Rounding {
+			w.Coverage.Reach("sim.user_over_quota")
+		} else if !w.Waived(PropertyRights, "no refusal within the quota", waiver.When(w.Plan.Knob("rate_limit") != 0, "the broker has a rate, too")) {
+			w.Fail(PropertyRights, "%s is refused for its rate, and has used %d ms of its quota %+v", g.net.Name(), used.Millis(), g.quota)
+		}
+		return
+	case wire.CodeOK:
+		refilled := w.Waived(PropertyRights, "no publish beyond the quota", waiver.When(b.mayBeRefilled(g), "the bucket may be refilled"))
+		if used := b.earliest.Sub(now); used > clock.Second+stage.Rounding && !refilled {
+			w.Fail(PropertyRights, "%s may publish, though it has used %d ms of its quota %+v", g.net.Name(), used.Millis(), g.quota)
+		}
+		b.earliest = max(b.earliest, b.sentAt).Add(b.cost)
+	default:
+	}
+	b.latest = max(b.latest, now).Add(b.cost)
+}
+
+// beginUsers makes the users file of a plan that has guests. All other clients
+// are one user who may do everything.
+func (w *Actors) beginUsers() {
+	if slices.ContainsFunc(w.Plan.Events, func(e plan.Event) bool { return e.Kind.Name == "guest" }) {
+		w.writeUsers()
+	}
+}
+
+// writeUsers makes the next version, with the last grant of each guest.
+func (w *Actors) writeUsers() {
+	list := []access.User{{Name: "all", Digests: []access.Digest{TokenDigest}, Rules: []access.Rule{{Rights: access.Any, Pattern: access.Everything}}}}
+	for _, g := range w.guests {
+		if last := g.grants[len(g.grants)-1]; last.tokens != [2]bool{} {
+			list = append(list, last.user(g.net.Name(), g.quota))
+		}
+	}
+	var err error
+	if w.Users, err = access.New(list); err != nil {
+		panic(err)
+	}
+}
+
+// GuestTopics are what guests name. They publish only to the first one and
+// never subscribe to it, so their groups leave nothing unsettled.
+var GuestTopics = []string{"inn.door", "inn", "inn.dlq", "inn.door.dlq"}
+
+// guestPatterns list which of GuestTopics each pattern matches, independently
+// of the broker's matching.
+var guestPatterns = [...]struct {
+	pattern string
+	matches []string
+}{
+	{"inn", []string{"inn", "inn.dlq"}},
+	{"inn.*", []string{"inn.door", "inn.door.dlq"}},
+	{">", GuestTopics},
+}
+
+// grant is what one version of the users says of a guest.
+type grant struct {
+	tokens [2]bool // without any, the user is removed
+	rights [len(guestPatterns)]access.Rights
+}
+
+func drawGrant(r *prng.Rand) grant {
+	g := grant{tokens: [2]bool{r.Bool(700), r.Bool(700)}}
+	for i := range g.rights {
+		if r.Bool(500) {
+			g.rights[i] = access.Rights(r.Uint64()) & access.Any
+		}
+	}
+	return g
+}
+
+func (g grant) may(rights access.Rights, topic string) bool {
+	for i, p := range guestPatterns {
+		if g.rights[i]&rights != 0 && slices.Contains(p.matches, topic) {
+			return true
+		}
+	}
+	return false
+}
+
+func (g grant) user(name string, quota access.Quota) access.User {
+	u := access.User{Name: name, Quota: quota}
+	for i, has := range g.tokens {
+		if has {
+			u.Digests = append(u.Digests, sha256.Sum256(guestToken(name, i)))
+		}
+	}
+	for i, p := range guestPatterns {
+		u.Rules = append(u.Rules, access.Rule{Rights: g.rights[i], Pattern: p.pattern})
+	}
+	return u
+}
+
+func guestToken(name string, i int) []byte { return fmt.Appendf(nil, "%s/%d", name, i) }
+
+// token is that of all clients but guests.
+const token = "let me in"
+
+// TokenDigest is what a node knows of it.
+var TokenDigest = sha256.Sum256([]byte(token))
+
+// clientToken returns the token that clients send, nil when the plan asks for
+// none.
+func (w *Actors) clientToken() []byte {
+	if w.Plan.Knob("authenticate") == 0 && w.Users == nil {
+		return nil
+	}
+	return []byte(token)
 }

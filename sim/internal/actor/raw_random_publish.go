@@ -5,6 +5,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/checker"
 	"github.com/mortarmq/mortarmq/sim/internal/stage"
+	"github.com/mortarmq/mortarmq/sim/internal/waiver"
 	"github.com/mortarmq/mortarmq/sim/prng"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -151,4 +152,47 @@ func (m *randomRole) onPublished(r *rawClient, q *rawRequest, result []byte, cod
 		p.rewinding, p.next = false, p.firstUnknown()
 	}
 	return nil
+}
+
+// publishByKey lets the broker choose the partition, for a key that producers
+// with the library use too.
+func (m *randomRole) publishByKey(r *rawClient, rand *prng.Rand) {
+	key, value := fmt.Appendf(nil, "k%d", rand.Intn(3)), stage.Content(r.w.Rec.NextMessage(), 20)
+	i := r.w.Rec.AddPublish(checker.Publish{Client: r.id, Partition: stage.Partition(r.topicID(), 0),
+		Key: string(key), Payload: stage.Identity(key, value), Call: checker.Time(r.w.Now)})
+	m.producers[0].unanswered++
+	r.sendPub(&wire.Pub{TopicID: r.topicID(), Partition: wire.PartitionAny, Flags: wire.FlagPubWantPartition, Key: key, Value: value}, rawRequest{index: i})
+}
+
+// publishFar publishes to the first partition, or repeats a publish of it. Half
+// of the repeats are near the end of the dedup window.
+func (m *randomRole) publishFar(r *rawClient, rand *prng.Rand) {
+	known, back := m.producers[0].firstUnknown(), uint64(rand.Range(1, farBack))
+	if rand.Bool(500) {
+		back = uint64(rand.Range(wire.DedupWindow-4, wire.DedupWindow+2))
+	}
+	if back < known && rand.Bool(300) {
+		m.publishSequence(r, 0, known-back)
+	} else {
+		m.publishNext(r, rand, 0)
+	}
+}
+
+// farBack is a little more than a dedup window holds.
+const farBack = 1100
+
+// checkRepeat judges the answer to a publish that is known to be in the log.
+func (p *partitionProducer) checkRepeat(w *Actors, h *checker.Publish, code wire.Code) {
+	switch behind := uint64(len(p.sent)) - h.ProducerSeq; {
+	case code == wire.CodeOK && behind >= 1000:
+		w.Coverage.Reach("sim.repeat_far_back")
+	case code != wire.CodeSeqExpired:
+	case behind >= wire.DedupWindow:
+		w.Coverage.Reach("sim.repeat_beyond_window")
+	case !w.Waived(PropertyWindow, "no repeat expires within the window",
+		waiver.When(w.Rec.History.Shrunk(h), "the window has shrunk"),
+		waiver.When(behind <= randomUnansweredMax, "it may have been sent before the first one was stored"),
+	):
+		w.Note(PropertyWindow, "sequence %d of producer %x has expired, though only %d follow it", h.ProducerSeq, p.id, behind)
+	}
 }

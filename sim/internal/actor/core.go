@@ -303,3 +303,57 @@ func outcomeOf(code wire.Code) checker.Outcome {
 	}
 	return checker.Unknown
 }
+
+// actsAtRandom decides whether a client now does something that is legal but
+// rare. The knob whims sets how often. If that is 0, no random number is drawn.
+func (w *Actors) actsAtRandom(r *prng.Rand) bool {
+	return w.knobs.randomPermille > 0 && !w.Quiesced && r.Bool(w.knobs.randomPermille)
+}
+
+// queueSoon gives the core an input within a span, if it still lives then.
+func (c *coreClient) queueSoon(span clock.Duration, in core.Input) {
+	life := c.life
+	c.w.After(clock.Duration(c.rand.Range(0, int64(span))), func() {
+		if c.core != nil && c.life == life {
+			c.queueInput(in)
+		}
+	})
+}
+
+// maybeCancel cancels a publish of the history: before it is sent, on its way,
+// or while it waits for another try.
+func (c *coreClient) maybeCancel(i int) {
+	if c.w.actsAtRandom(c.rand) {
+		span := [...]clock.Duration{0, clock.Millisecond, clock.Second}[c.rand.Intn(3)]
+		c.queueSoon(span, core.Input{Kind: core.InputCancel, Handle: handle, Ref: uint64(i)})
+	}
+}
+
+// maybeCancelAll gives up all publishes after a connection was lost. The
+// library must not report a publish as refused if it may have been stored.
+func (c *coreClient) maybeCancelAll() {
+	if c.w.knobs.randomPermille > 0 && !c.w.Quiesced && len(c.producer.unanswered) > 0 && c.rand.Bool(500) {
+		c.w.Coverage.Reach("sim.canceled_after_loss")
+		for _, i := range c.producer.unanswered {
+			c.queueInput(core.Input{Kind: core.InputCancel, Handle: handle, Ref: uint64(i)})
+		}
+	}
+}
+
+// maybeDelay returns the delay with which a consumer gives a message back, or 0
+// for none.
+func (c *coreClient) maybeDelay() clock.Duration {
+	if c.w.knobs.randomPermille == 0 || !c.rand.Bool(200) {
+		return 0
+	}
+	return clock.Duration(c.rand.Range(1, 1500)) * clock.Millisecond
+}
+
+// maybePause pauses a consumer for a while.
+func (c *coreClient) maybePause() {
+	if c.w.actsAtRandom(c.rand) && !c.spec.On("mortal") {
+		c.w.Coverage.Reach("sim.paused")
+		c.queueInput(core.Input{Kind: core.InputPause, Handle: handle})
+		c.queueSoon([...]clock.Duration{clock.Millisecond, clock.Second}[c.rand.Intn(2)], core.Input{Kind: core.InputResume, Handle: handle})
+	}
+}

@@ -4,6 +4,7 @@ import (
 	"github.com/mortarmq/mortarmq/client/core"
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/net"
+	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/sim/internal/stage"
 	"github.com/mortarmq/mortarmq/sim/queue"
 	"github.com/mortarmq/mortarmq/wire"
@@ -120,4 +121,53 @@ func (p *pullTimes) oldest() clock.Instant {
 		return 0
 	}
 	return *p.First()
+}
+
+// resumeWithin is how long a consumer with resume=1 tries to resume.
+const resumeWithin = 30 * clock.Second
+
+// checkResumed checks a MSG that arrives. A delivery that a handler works on,
+// and that was in flight when its member resumed, has a new lease. So its
+// message must not come again for a while.
+func (t *tap) checkResumed(c *coreClient, m *wire.Msg) {
+	if c.w.Now.Sub(t.joinedAt) >= c.w.ShortestLease()/2 { // the node's clock may run fast
+		return
+	}
+	for _, h := range c.consumer.deliveries.current {
+		same := h.Partition == m.Partition && h.Sequence == m.Sequence && h.OwnershipEpoch == m.OwnershipEpoch
+		if !same || h.lost || !c.w.leases.WasResumed(h.DeliveryID, op.Epoch(m.DeliveryID>>op.IDCounterBits)) {
+			continue
+		}
+		if !c.w.Waived(PropertyResumed, "a resumed delivery does not come again", c.w.faults.IfLoss()) {
+			c.w.Note(PropertyResumed, "client %d has resumed while it works on delivery %x, and gets sequence %d again, as attempt %d",
+				c.id, h.DeliveryID, m.Sequence, m.Attempt)
+		}
+	}
+}
+
+// refusalCounter counts the PUBs of a client library that the broker refuses.
+// The library silently retries most of them.
+type refusalCounter struct {
+	conn   net.ConnID
+	reader wire.FrameReader
+	count  uint64
+}
+
+// observe reads what the events of a turn have brought.
+func (r *refusalCounter) observe(events []net.Event) {
+	for i := range events {
+		switch e := &events[i]; {
+		case e.Kind == net.EventOpened && e.Conn&core.LookoutConn == 0:
+			r.conn, r.reader = e.Conn, wire.FrameReader{}
+		case e.Kind == net.EventBytes && e.Conn == r.conn:
+			eachFrame(&r.reader, e.Data, r.onFrame)
+		}
+	}
+}
+
+func (r *refusalCounter) onFrame(f wire.Frame) {
+	var e wire.Err
+	if f.Op == wire.OpErr && e.DecodeTailed(f.Payload) == nil && e.RequestOp == wire.OpPub {
+		r.count++
+	}
 }

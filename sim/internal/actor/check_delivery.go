@@ -1,0 +1,257 @@
+package actor
+
+import (
+	"slices"
+
+	"github.com/mortarmq/mortarmq/checker"
+	"github.com/mortarmq/mortarmq/client/core"
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/sim/internal/stage"
+	"github.com/mortarmq/mortarmq/sim/internal/waiver"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// deliveryWatch checks what the client library delivers to its application in
+// one life of the process. The library must not deliver a message again that
+// the application has finished or is working on, whatever happened to the ACK.
+// And it must deliver a suspect alone.
+type deliveryWatch struct {
+	current []handling // of the application
+	done    map[contentKey]bool
+	// repeats allows finished messages to come again, because the plan resets
+	// or deletes the group.
+	repeats bool
+	strict  *strictWatch // nil without StrictOrder
+}
+
+// handling is a delivery that the application is at work on.
+type handling struct {
+	core.Delivery
+	since clock.Instant
+	lost  bool // the library has given its partition up
+}
+
+// stuckLeases is the number of leases after which the library stops waiting for
+// a handler.
+const stuckLeases = 10
+
+// contentKey names a message with its content. A topic that lost its end may
+// give the same sequence to another message.
+type contentKey struct {
+	partition checker.Partition
+	sequence  uint64
+	payload   uint64
+}
+
+// reset prepares for a new life of the process.
+func (h *deliveryWatch) reset(c *coreClient) {
+	*h = deliveryWatch{done: map[contentKey]bool{}, repeats: mayBeginAnew(c.w.Plan, c.group())}
+	if c.spec.On("strict_order") {
+		h.strict = &strictWatch{last: map[ownedPartition]strictStep{}, retries: map[contentKey]int64{}, arrived: map[ownedPartition]map[uint64]uint64{}}
+	}
+}
+
+func (h *deliveryWatch) key(c *coreClient, d *core.Delivery) contentKey {
+	return contentKey{stage.Partition(c.topicID(), d.Partition), d.Sequence, stage.Identity(d.Key, d.Value)}
+}
+
+// add checks a delivery that the library hands out.
+func (h *deliveryWatch) add(c *coreClient, d *core.Delivery) {
+	mayRepeat := c.w.Waived(PropertyHandledOnce, "nothing that is done comes again",
+		c.w.faults.IfLoss(), waiver.When(h.repeats, "the group may begin anew"))
+	if !mayRepeat && h.done[h.key(c, d)] {
+		c.w.Fail(PropertyHandledOnce, "client %d is handed sequence %d of partition %d again, as %x: it was done with it",
+			c.id, d.Sequence, d.Partition, d.DeliveryID)
+	}
+	for i := range h.current {
+		o := &h.current[i]
+		if h.key(c, &o.Delivery) == h.key(c, d) {
+			c.w.Fail(PropertyHandledOnce, "client %d is handed sequence %d of partition %d, as %x, while it is at work on it, as %x",
+				c.id, d.Sequence, d.Partition, d.DeliveryID, o.DeliveryID)
+		}
+		if (d.Suspect || o.Suspect) && !c.w.Waived(PropertySuspectAlone, "a suspect is alone",
+			waiver.When(c.w.Now.Sub(o.since) >= stuckLeases*c.w.ShortestLease(), "a handler is stuck"),
+		) {
+			c.w.Fail(PropertySuspectAlone, "client %d is handed sequence %d of partition %d (suspect %v) beside sequence %d of %d (suspect %v)",
+				c.id, d.Sequence, d.Partition, d.Suspect, o.Sequence, o.Partition, o.Suspect)
+		}
+	}
+	if d.Suspect {
+		c.w.Coverage.Reach("sim.suspect")
+	}
+	h.strict.onDelivered(c, d)
+	h.current = append(h.current, handling{Delivery: *d, since: c.w.Now})
+}
+
+// remove ends the application's work on a delivery.
+func (h *deliveryWatch) remove(c *coreClient, d *core.Delivery, how core.Settle) {
+	if i := slices.IndexFunc(h.current, func(o handling) bool { return o.DeliveryID == d.DeliveryID }); i >= 0 {
+		h.current = slices.Delete(h.current, i, i+1)
+	}
+	h.strict.onSettled(c, d, how)
+	if how == core.SettleAck {
+		h.done[h.key(c, d)] = true
+	}
+}
+
+// onLost runs when the library has given a partition up.
+func (h *deliveryWatch) onLost(partition uint16, epoch uint64) {
+	for i := range h.current {
+		if d := &h.current[i]; d.Partition == partition && d.OwnershipEpoch == epoch {
+			d.lost = true
+		}
+	}
+}
+
+// libraryWatch checks what the client library owes to the handlers of a
+// consumer, from the frames of one connection:
+//
+//   - It renews the lease of a delivery that a handler works on.
+//   - It confirms a REVOKE only when no handler works on that partition.
+//
+// The broker cannot tell a library that breaks these rules from a slow one.
+type libraryWatch struct {
+	revoked     map[uint64]ownedPartition // by the id of the NOTICE
+	leasedAt    map[uint64]clock.Instant  // by delivery: when it came, or was renewed last
+	disturbedAt clock.Instant             // by something after which a renewal may be late or needless
+}
+
+// undisturbedRequestsMax is fewer unanswered requests than the library allows.
+const undisturbedRequestsMax = 16
+
+func newLibraryWatch(now clock.Instant) libraryWatch {
+	return libraryWatch{revoked: map[uint64]ownedPartition{}, leasedAt: map[uint64]clock.Instant{}, disturbedAt: now}
+}
+
+func (l *libraryWatch) onNotice(c *coreClient, m *wire.Notice) {
+	l.disturbedAt = c.w.Now
+	if m.Kind == wire.NoticeRevoke {
+		l.revoked[m.NoticeID] = ownedPartition{m.Partition, m.OwnershipEpoch}
+	}
+}
+
+// onConfirmed checks a CONTROL_ACK that the library sends.
+func (l *libraryWatch) onConfirmed(c *coreClient, m *wire.ControlAck) {
+	p, ok := l.revoked[m.NoticeID]
+	if ok && slices.ContainsFunc(c.consumer.deliveries.current, func(h handling) bool { return p == ownedPartition{h.Partition, h.OwnershipEpoch} }) {
+		c.w.Note(PropertyRevokeWaits, "client %d confirms the REVOKE of partition %d while a handler works on it", c.id, p.partition)
+	}
+}
+
+// onMsg arranges the check at the end of a delivery's lease.
+func (l *libraryWatch) onMsg(c *coreClient, m *wire.Msg) {
+	if m.Attempt > 1 { // it may replace a delivery that a handler has
+		l.disturbedAt = c.w.Now
+	}
+	if c.spec.On("renew") {
+		l.leasedAt[m.DeliveryID] = c.w.Now
+		l.checkAtLeaseEnd(c, m.DeliveryID)
+	}
+}
+
+// onAck notes an ACK that the library sends. It renews the lease, or ends it.
+func (l *libraryWatch) onAck(now clock.Instant, delivery uint64) {
+	if _, ok := l.leasedAt[delivery]; ok {
+		l.leasedAt[delivery] = now
+	}
+}
+
+// checkAtLeaseEnd checks each lease of a delivery, while a handler works on it.
+func (l *libraryWatch) checkAtLeaseEnd(c *coreClient, id uint64) {
+	began, life := l.leasedAt[id], c.life
+	_, lease := c.w.leases.LeaseOf(id)
+	c.w.At(began.Add(lease), func() {
+		last, ok := l.leasedAt[id]
+		works := slices.ContainsFunc(c.consumer.deliveries.current, func(h handling) bool { return h.DeliveryID == id })
+		switch {
+		case !ok || !works || c.core == nil || c.life != life || c.w.Quiesced:
+		case last > began:
+			l.checkAtLeaseEnd(c, id)
+			return
+		case !c.w.Waived(PropertyRenewal, "the library renews a lease",
+			waiver.When(l.disturbedAt >= began, "the connection was disturbed"), waiver.When(c.stalledUntil >= began, "the client has stalled"),
+		):
+			c.w.Note(PropertyRenewal, "client %d has worked on delivery %x for a whole lease of %d ms, and has not renewed it", c.id, id, lease.Millis())
+		}
+		delete(l.leasedAt, id)
+	})
+}
+
+// strictWatch judges a consumer with StrictOrder. Within one ownership of a
+// partition it gets one message at a time. After it has given one back, that
+// one comes next, unless it may have become a dead letter. No message overtakes
+// one that the library has released on its own.
+type strictWatch struct {
+	last    map[ownedPartition]strictStep
+	retries map[contentKey]int64
+	arrived map[ownedPartition]map[uint64]uint64 // first deliveries that the application has not got yet, by sequence
+}
+
+// strictStep is the last message of a partition that the application got.
+type strictStep struct {
+	sequence, delivery uint64
+	working            bool
+	awaitedUntil       clock.Instant
+	settle             int // in the history
+}
+
+// strictPatience is how long the library waits for a redelivery at least.
+const strictPatience = 10 * clock.Second
+
+func (s *strictWatch) onMsg(m *wire.Msg) {
+	if s == nil {
+		return
+	}
+	p := ownedPartition{m.Partition, m.OwnershipEpoch}
+	if s.arrived[p] == nil {
+		s.arrived[p] = map[uint64]uint64{}
+	}
+	if delete(s.arrived[p], m.Sequence); m.Attempt == 1 {
+		s.arrived[p][m.Sequence] = m.DeliveryID
+	}
+}
+
+func (s *strictWatch) onDelivered(c *coreClient, d *core.Delivery) {
+	if s == nil {
+		return
+	}
+	p := ownedPartition{d.Partition, d.OwnershipEpoch}
+	if l := s.last[p]; l.working || d.Sequence != l.sequence && c.w.Now < l.awaitedUntil && l.wasTaken(c) {
+		c.w.Note(PropertyStrictOrder, "client %d is handed sequence %d of partition %d while sequence %d is not settled", c.id, d.Sequence, d.Partition, l.sequence)
+	}
+	delete(s.arrived[p], d.Sequence)
+	expired := func(e checker.Expiry) bool {
+		return e.Group == c.group() && e.Partition == stage.Partition(c.topicID(), d.Partition) && e.To >= d.Sequence-1
+	}
+	if c.w.leases.WasReleased(s.arrived[p][d.Sequence-1]) && !c.w.Waived(PropertyStrictOrder, "nothing overtakes a released message",
+		waiver.When(slices.ContainsFunc(c.w.Rec.History.Expiries, expired), "forced retention has removed it"),
+	) {
+		c.w.Note(PropertyStrictOrder, "client %d is handed sequence %d of partition %d, and its library has released the one before", c.id, d.Sequence, d.Partition)
+	}
+	s.last[p] = strictStep{sequence: d.Sequence, delivery: d.DeliveryID, working: true}
+}
+
+// wasTaken reports whether the NACK has its OK, possibly from this turn.
+func (l *strictStep) wasTaken(c *coreClient) bool {
+	return c.w.Rec.History.Settles[l.settle].Outcome == checker.OK ||
+		slices.ContainsFunc(c.out.Settled, func(o core.Settled) bool { return o.Given == l.delivery && !o.Lost && o.Code == wire.CodeOK })
+}
+
+// onSettled runs just before the settlement is added to the history.
+func (s *strictWatch) onSettled(c *coreClient, d *core.Delivery, how core.Settle) {
+	if s == nil {
+		return
+	}
+	key, attempts := c.consumer.deliveries.key(c, d), c.w.knobs.attempts
+	if how == core.SettleRetry {
+		s.retries[key]++
+	}
+	if how != core.SettleAck && c.w.Waived(PropertyStrictOrder, "a retry comes next", waiver.When(c.w.SettingsChanged(), "settings have changed")) {
+		attempts = 1
+	}
+	l := strictStep{sequence: d.Sequence, delivery: d.DeliveryID, settle: len(c.w.Rec.History.Settles)}
+	if (how == core.SettleRetry || how == core.SettleRelease) && s.retries[key] < attempts {
+		l.awaitedUntil = c.w.Now.Add(strictPatience)
+	}
+	s.last[ownedPartition{d.Partition, d.OwnershipEpoch}] = l
+}
