@@ -81,6 +81,7 @@ var withoutSessions = map[string]string{
 	"docs/reference/protocol.md":    "its blocks are bytes",
 	"docs/reference/msgtrans.md":    "the tests of cmd/msgtrans run its programs",
 	"docs/reference/performance.md": "it needs other brokers, and an idle machine",
+	"docs/reference/simulator.md":   "its blocks are plans, and runs of the simulator and its tests",
 }
 
 // Goal: no block of the manual is left out without a reason.
