@@ -138,8 +138,10 @@
 //	    settled. One that has no end and lies above the watermark is done.
 //	M30 The occurrences of a schedule that made a job or were counted have
 //	    rising times, and its next time is above them.
-//	M31 A name has at most one job that has started and one that has not, and
-//	    none that has ended.
+//	M31 A name has at most two published jobs. Of two, the older has started
+//	    or is due (replace_keeps_due), and the newer is on hold. It may also
+//	    have a line of retried jobs (retry_keeps_name). None of its jobs has
+//	    ended. At most one is in the ledger; then all others are on hold.
 //	M32 Each chain of results begins at a stored record, and belongs to one
 //	    block of jobs.
 //
