@@ -45,7 +45,7 @@ func (i *Inspector) reasonShared(t machine.TopicView, g machine.GroupView, x *Ex
 		x.NextDue = min(due, cmp.Or(x.NextDue, due))
 	}
 
-	if blocked := s.counts.OldestBlocked; blocked != 0 && i.view.Settings().Version >= op.VersionFifth && !s.queue.IsSuccessor(blocked) {
+	if blocked := s.counts.OldestBlocked; blocked != 0 && i.view.Settings().Version >= op.VersionFifth && !s.queue.IsOnHold(blocked) {
 		x.BlockedBy = uint64(s.queue.FirstOfKey(blocked))
 	}
 	hold, why := s.reason(t)
@@ -69,7 +69,7 @@ func (s *sharedStall) reason(t machine.TopicView) (Hold, string) {
 		return s.reasonIdle(HoldNothing, "everything is settled")
 	case n.Ready > 0:
 		return s.ready()
-	case s.queue.IsSuccessor(n.OldestBlocked):
+	case s.queue.IsOnHold(n.OldestBlocked):
 		return s.behindName(n.OldestBlocked)
 	case n.OldestBlocked != 0:
 		s.findKey(n.OldestBlocked)
@@ -120,7 +120,7 @@ func (s *sharedStall) ready() (Hold, string) {
 		s.findKey(n.OldestReady)
 		s.x.BlockedBy = uint64(s.queue.FirstOfKey(n.OldestReady))
 		return HoldBlocked, message + " cannot start before an earlier one of the same key is settled: it is due" + s.blocker()
-	case s.queue.IsSuccessor(n.OldestReady) && n.Ready == 1:
+	case s.queue.IsOnHold(n.OldestReady) && n.Ready == 1:
 		return s.behindName(n.OldestReady)
 	case leader.Barred != "" && leader.Waiting == 0:
 		return HoldProbation, message + " is ready, and only workers on probation ask for it, such as " + strconv.Quote(leader.Barred) +
