@@ -34,6 +34,7 @@ func TestSchedules(t *testing.T) {
 
 	c.do("PUT", "/v1/topics/q/schedules/"+url.PathEscape("z/<ü>"), `{"every": "1s"}`).ok()
 	c.do("GET", "/v1/topics/q/schedules?max=1", "").ok().has("items.#", "1", "next", "nightly")
+	c.do("GET", "/v1/topics/q/schedules?max=%2B1", "").ok().has("items.#", "1")
 	c.do("GET", "/v1/topics/q/schedules?after=nightly", "").ok().has("items.0.name", "z/<ü>", "next", "")
 	c.do("POST", "/v1/topics/q/receive?wait=20s", "").ok().has("items.0.headers.0.value", "z/<ü>")
 

@@ -60,7 +60,8 @@ func (p *params) number(name string, fallback, low, high uint64) uint64 {
 	if p.Get(name) == "" {
 		return fallback
 	}
-	n, err := strconv.ParseUint(p.Get(name), 10, 64)
+	// The HTTP port forwards its lists, and their max may have a sign.
+	n, err := strconv.ParseUint(strings.TrimPrefix(p.Get(name), "+"), 10, 64)
 	if err != nil || n < low || n > high {
 		p.fail("%s must be a number from %d to %d, not %q", name, low, high, p.Get(name))
 		return fallback
