@@ -44,6 +44,7 @@ var rooms = []room{
 	{path: "internal/console"},
 	{path: "internal/joboption", det: true, may: []string{"internal/units", "wire", "wire/api"}},
 	{path: "internal/joboption/optiontext", may: []string{"internal/joboption", "client", "internal/units", "wire"}},
+	{path: "internal/batchitem", may: []string{"internal/boundedjson", "internal/joboption/...", "client", "wire", "wire/api"}},
 	{path: "internal/endpoint", may: []string{"internal/joboption", "node/access", "wire", "wire/api"}},
 	{path: "internal/reason", det: true, may: []string{"wire"}},
 	{path: "internal/sqsid", may: []string{"wire"}},

@@ -7,6 +7,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/gateway/internal/service"
+	"github.com/mortarmq/mortarmq/internal/batchitem"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
 
@@ -16,8 +17,8 @@ const ackBytesMax = 8 << 20
 // ackBody is the body of an ack.
 type ackBody struct {
 	receipts
-	Results  map[string]text `json:"results" max:"1024"` // by receipt
-	Encoding string          `json:"results_encoding"`
+	Results  map[string]batchitem.Text `json:"results" max:"1024"` // by receipt
+	Encoding string                    `json:"results_encoding"`
 }
 
 func (r request) ack() error {
@@ -51,11 +52,11 @@ func (b *ackBody) completions() (jobs []client.Completion, err error) {
 		delete(unused, string(receipt))
 		jobs[i].Receipt = receipt
 		switch {
-		case !result.given:
+		case !result.Given:
 		case b.Encoding == "":
-			jobs[i].Result = append([]byte{}, result.content...)
+			jobs[i].Result = append([]byte{}, result.Content...)
 		default:
-			if jobs[i].Result, err = base64.StdEncoding.DecodeString(result.content); err != nil {
+			if jobs[i].Result, err = base64.StdEncoding.DecodeString(result.Content); err != nil {
 				return nil, service.Invalid("the result of receipt %d is not base64: %v; no job was acknowledged", i+1, err)
 			}
 		}

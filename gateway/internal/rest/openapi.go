@@ -11,6 +11,7 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/mortarmq/mortarmq/internal/batchitem"
 	"github.com/mortarmq/mortarmq/internal/endpoint"
 	"github.com/mortarmq/mortarmq/internal/joboption"
 	"github.com/mortarmq/mortarmq/wire/api"
@@ -47,7 +48,7 @@ var schemaNames = map[reflect.Type]string{
 	reflect.TypeFor[api.Declared]():    "Topic",
 	reflect.TypeFor[delivery]():        "Delivery",
 	reflect.TypeFor[endedJobs]():       "EndedJobs",
-	reflect.TypeFor[line]():            "Message",
+	reflect.TypeFor[batchitem.Item]():  "Message",
 	reflect.TypeFor[outcomes]():        "Outcomes",
 	reflect.TypeFor[scheduleBody]():    "ScheduleSpec",
 }
@@ -163,7 +164,7 @@ func (d *describer) schema(t reflect.Type) object {
 	switch kind := t.Kind(); {
 	case kind == reflect.Interface, t == reflect.TypeFor[json.RawMessage]():
 		return object{}
-	case kind == reflect.String, t == reflect.TypeFor[text]():
+	case kind == reflect.String, t == reflect.TypeFor[batchitem.Text]():
 		return object{"type": "string"}
 	case kind == reflect.Bool:
 		return object{"type": "boolean"}
@@ -190,7 +191,7 @@ func (d *describer) structSchema(t reflect.Type) object {
 	var required []string
 	for _, f := range reflect.VisibleFields(t) {
 		name, _, optional := strings.Cut(f.Tag.Get("json"), ",")
-		if name == "" || name == "-" || f.Type == reflect.TypeFor[ignored]() {
+		if name == "" || name == "-" || f.Type == reflect.TypeFor[batchitem.Ignored]() {
 			continue
 		}
 		properties[name] = d.merge(d.schema(f.Type), d.Fields[name])

@@ -1,6 +1,7 @@
 package rest
 
 import (
+	"errors"
 	"net/http"
 	"slices"
 	"strconv"
@@ -8,6 +9,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/gateway/internal/service"
+	"github.com/mortarmq/mortarmq/internal/batchitem"
 	"github.com/mortarmq/mortarmq/internal/joboption/optiontext"
 	"github.com/mortarmq/mortarmq/wire"
 	"github.com/mortarmq/mortarmq/wire/api"
@@ -32,8 +34,8 @@ func storedAt(r client.Result) *stored {
 
 func (r request) publish() (err error) {
 	m := client.Message{Key: []byte(r.query.Get("key")), ID: r.Header.Get(idHeader), Headers: messageHeaders(r.Header)}
-	if err := readOptions(&m, optiontext.Query, r.parameter); err != nil {
-		return err
+	if err := batchitem.ReadOptions(&m, optiontext.Query, r.parameter); err != nil {
+		return service.Invalid("%v", err)
 	}
 	if m.Value, err = r.ReadBody(wire.MaxValueLen); err != nil {
 		return err
@@ -50,17 +52,6 @@ func (r request) publish() (err error) {
 
 // parameter returns one of the query, and whether it is there.
 func (r request) parameter(name string) (string, bool) { return r.query.Get(name), r.query.Has(name) }
-
-// readOptions sets the options that lookUp finds.
-func readOptions(m *client.Message, from optiontext.Source, lookUp func(string) (string, bool)) error {
-	if err := optiontext.Read(m, from, lookUp); err != nil {
-		return service.Invalid("%v", err)
-	}
-	if m.Replace && m.Name == "" {
-		return service.Invalid("replace needs a name")
-	}
-	return nil
-}
 
 // messageHeaders returns the headers that travel with the message. HTTP keeps
 // neither the case of names nor their order, so they are lowered and sorted.
@@ -86,21 +77,14 @@ func messageHeaders(h http.Header) (headers client.Headers) {
 
 // checkMessage names what no topic accepts.
 func checkMessage(m *client.Message) error {
-	size := len(m.Value)
-	for _, h := range m.Headers {
-		size += wire.HeaderOverhead + len(h.Name) + len(h.Value)
+	err := batchitem.Check(m)
+	if _, hasCode := errors.AsType[*client.Error](err); hasCode || err == nil {
+		return err
 	}
-	switch {
-	case len(m.Key) > wire.MaxKeyLen:
-		return service.Invalid("the key is longer than %d bytes", wire.MaxKeyLen)
-	case len(m.ID) > wire.MaxMessageIDLen:
-		return service.Invalid("the id is longer than %d bytes", wire.MaxMessageIDLen)
-	case m.Delay != 0 && !m.At.IsZero():
-		return service.Invalid("a message has a delay or at, not both")
-	case size > wire.MaxValueLen:
-		return service.Invalid("value and headers are larger than %d bytes", wire.MaxValueLen).WithStatus(http.StatusRequestEntityTooLarge)
+	if errors.Is(err, batchitem.ErrTooLarge) {
+		return service.Invalid("%v", err).WithStatus(http.StatusRequestEntityTooLarge)
 	}
-	return m.Headers.Validate()
+	return service.Invalid("%v", err)
 }
 
 // outcome is the result for one entry of a request.

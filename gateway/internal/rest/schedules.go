@@ -5,6 +5,7 @@ import (
 	"net/http"
 
 	"github.com/mortarmq/mortarmq/gateway/internal/service"
+	"github.com/mortarmq/mortarmq/internal/batchitem"
 	"github.com/mortarmq/mortarmq/internal/endpoint"
 	"github.com/mortarmq/mortarmq/wire"
 	"github.com/mortarmq/mortarmq/wire/api"
@@ -20,9 +21,9 @@ type scheduleBody struct {
 	Overlap  string `json:"overlap"`
 	Priority string `json:"priority"`
 
-	Key           text            `json:"key"`
+	Key           batchitem.Text  `json:"key"`
 	KeyEncoding   string          `json:"key_encoding"`
-	Value         text            `json:"value"`
+	Value         batchitem.Text  `json:"value"`
 	ValueEncoding string          `json:"value_encoding"`
 	Headers       json.RawMessage `json:"headers"`
 	api.Options
@@ -34,11 +35,11 @@ func (r request) setSchedule() error {
 		return err
 	}
 	spec := api.ScheduleSpec{Cron: b.Cron, TZ: b.TZ, Every: b.Every, Missed: b.Missed, Overlap: b.Overlap, Priority: b.Priority}
-	spec.Content = api.Content{Key: b.Key.content, KeyEncoding: b.KeyEncoding, Value: b.Value.content, ValueEncoding: b.ValueEncoding, Options: b.Options}
+	spec.Content = api.Content{Key: b.Key.Content, KeyEncoding: b.KeyEncoding, Value: b.Value.Content, ValueEncoding: b.ValueEncoding, Options: b.Options}
 	if len(spec.Value) > 2*wire.MaxScheduleJobBytes-1024 { // the admin port would refuse the body unread
 		return service.Invalid("key, headers and value of a schedule may have %d bytes together", wire.MaxScheduleJobBytes)
 	}
-	headers, err := parseHeaders(b.Headers)
+	headers, err := batchitem.ParseHeaders(b.Headers)
 	if err != nil {
 		return service.Invalid("%v", err)
 	}

@@ -1,0 +1,198 @@
+// Package batchitem reads a message from JSON: an item of a batch over HTTP, or
+// the options of a row in the outbox.
+package batchitem
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/boundedjson"
+	"github.com/mortarmq/mortarmq/internal/joboption"
+	"github.com/mortarmq/mortarmq/internal/joboption/optiontext"
+	"github.com/mortarmq/mortarmq/wire"
+	"github.com/mortarmq/mortarmq/wire/api"
+)
+
+// headersJSONMax holds the largest headers, however they are escaped.
+const headersJSONMax = 8 * wire.MaxHeadersLen
+
+// ErrTooLarge means that no topic accepts a message of this size.
+var ErrTooLarge = fmt.Errorf("value and headers are larger than %d bytes", wire.MaxValueLen)
+
+// Item describes a message, as for mortarmq pub --ndjson.
+type Item struct {
+	Key           Text   `json:"key"`
+	KeyEncoding   string `json:"key_encoding"`
+	Value         Text   `json:"value"`
+	ValueEncoding string `json:"value_encoding"`
+	ID            Text   `json:"id"`
+	Delay         Text   `json:"delay_ms"`
+	Priority      Text   `json:"priority"`
+	At            Text   `json:"at"`
+	Name          Text   `json:"name"`
+	Replace       Text   `json:"replace"`
+	api.Options
+
+	Headers json.RawMessage `json:"headers"`
+	RetryID Text            `json:"retry_id"`
+
+	// These are ignored, so that what was received can be published.
+	Receipt     Ignored `json:"receipt"`
+	Job         Ignored `json:"job"`
+	Partition   Ignored `json:"partition"`
+	Sequence    Ignored `json:"sequence"`
+	Attempt     Ignored `json:"attempt"`
+	Time        Ignored `json:"time"`
+	ProducerID  Ignored `json:"producer_id"`
+	ProducerSeq Ignored `json:"producer_seq"`
+	Lease       Ignored `json:"lease_ms"`
+	MaxAttempts Ignored `json:"max_attempts"`
+	Suspect     Ignored `json:"suspect"`
+}
+
+// option returns the field of an option, and whether it is there.
+func (it *Item) option(name string) (string, bool) {
+	var t Text
+	switch name {
+	case "priority":
+		t = it.Priority
+	case "delay_ms":
+		t = it.Delay
+	case "at":
+		t = it.At
+	case "name":
+		t = it.Name
+	case "replace":
+		t = it.Replace
+	default:
+		i := slices.IndexFunc(joboption.All, func(o *joboption.Option) bool { return o.Name == name })
+		t.Content = *joboption.All[i].Field(&it.Options)
+		t.Given = t.Content != ""
+	}
+	return t.Content, t.Given
+}
+
+// Text is the content of a string, or any other value as it is written.
+type Text struct {
+	Content string
+	Given   bool // it is there, and not null
+}
+
+// UnmarshalJSON implements json.Unmarshaler.
+func (t *Text) UnmarshalJSON(b []byte) error {
+	if *t = (Text{Given: string(b) != "null"}); !t.Given {
+		return nil
+	}
+	if b[0] != '"' {
+		t.Content = string(b)
+		return nil
+	}
+	return json.Unmarshal(b, &t.Content)
+}
+
+// Ignored is a field that may have any value.
+type Ignored struct{}
+
+// UnmarshalJSON implements json.Unmarshaler.
+func (*Ignored) UnmarshalJSON([]byte) error { return nil }
+
+// Parse returns the message that an item describes.
+func Parse(data []byte) (m client.Message, err error) {
+	var it Item
+	if err := boundedjson.Decode(data, &it); err != nil {
+		return m, err
+	}
+	return it.Message()
+}
+
+// Message checks the item, and returns its message.
+func (it *Item) Message() (m client.Message, err error) {
+	if !it.Value.Given {
+		return m, errors.New("it has no value")
+	}
+	c := api.Content{Key: it.Key.Content, KeyEncoding: it.KeyEncoding, Value: it.Value.Content, ValueEncoding: it.ValueEncoding}
+	if m.Key, m.Value, err = c.Bytes(); err != nil {
+		return m, fmt.Errorf("%.200s", err.Error())
+	}
+	m.ID = it.ID.Content
+	if it.RetryID.Content != "" {
+		if m.ID != "" {
+			return m, errors.New("it has id and retry_id: an id also guards against retries")
+		}
+		m.ID, m.RetryID = it.RetryID.Content, true
+	}
+	if err := ReadOptions(&m, optiontext.Batch, it.option); err != nil {
+		return m, err
+	}
+	if m.Headers, err = ParseHeaders(it.Headers); err != nil {
+		return m, err
+	}
+	return m, Check(&m)
+}
+
+// ParseHeaders reads an object, or a list as receive returns it.
+func ParseHeaders(field json.RawMessage) (h client.Headers, err error) {
+	if len(field) == 0 {
+		return nil, nil
+	}
+	if len(field) > headersJSONMax {
+		return nil, fmt.Errorf("the headers are larger than %d bytes", wire.MaxHeadersLen)
+	}
+	var object map[string]Text
+	var list []api.Header
+	if field[0] == '{' {
+		err = boundedjson.Decode(field, &object)
+	} else {
+		err = boundedjson.Decode(field, &list)
+	}
+	if _, ok := errors.AsType[boundedjson.TooManyError](err); ok {
+		return nil, fmt.Errorf("it has more than %d headers", boundedjson.DefaultMax)
+	} else if err != nil {
+		return nil, errors.New("headers must be an object, or a list of objects with name and value")
+	}
+	for _, name := range slices.Sorted(maps.Keys(object)) {
+		h = append(h, client.Header{Name: name, Value: object[name].Content})
+	}
+	for _, x := range list {
+		value, err := x.Bytes()
+		if err != nil {
+			return nil, fmt.Errorf("header %.100q: %.200s", x.Name, err.Error())
+		}
+		h = append(h, client.Header{Name: x.Name, Value: string(value)})
+	}
+	return h, nil
+}
+
+// ReadOptions sets the options that lookUp finds.
+func ReadOptions(m *client.Message, from optiontext.Source, lookUp func(string) (string, bool)) error {
+	if err := optiontext.Read(m, from, lookUp); err != nil {
+		return err
+	}
+	if m.Replace && m.Name == "" {
+		return errors.New("replace needs a name")
+	}
+	return nil
+}
+
+// Check names what no topic accepts.
+func Check(m *client.Message) error {
+	size := len(m.Value)
+	for _, h := range m.Headers {
+		size += wire.HeaderOverhead + len(h.Name) + len(h.Value)
+	}
+	switch {
+	case len(m.Key) > wire.MaxKeyLen:
+		return fmt.Errorf("the key is longer than %d bytes", wire.MaxKeyLen)
+	case len(m.ID) > wire.MaxMessageIDLen:
+		return fmt.Errorf("the id is longer than %d bytes", wire.MaxMessageIDLen)
+	case m.Delay != 0 && !m.At.IsZero():
+		return errors.New("a message has a delay or at, not both")
+	case size > wire.MaxValueLen:
+		return ErrTooLarge
+	}
+	return m.Headers.Validate()
+}
