@@ -3,13 +3,29 @@
 from __future__ import annotations
 
 import threading
-from datetime import datetime, timedelta
+from contextvars import ContextVar
+from datetime import datetime, timedelta, timezone
 from functools import cached_property
 from typing import Literal, TypeAlias
 
-from ._values import JSON, Priority, Value, duration, read_bytes, read_headers, read_text, read_time
+from ._values import (
+    JSON,
+    Priority,
+    Value,
+    duration,
+    read_bytes,
+    read_headers,
+    read_text,
+    read_time,
+    to_json,
+)
 
-CancelReason: TypeAlias = Literal["cancelled", "lease lost", "shutdown"]
+CancelReason: TypeAlias = Literal["cancelled", "lease lost", "shutdown", "timeout"]
+
+_PROGRESS_BYTES_MAX = 1024
+
+#: The job whose handler is running.
+running_job: ContextVar[Job | None] = ContextVar("mortarmq_job", default=None)
 
 
 class Reject(Exception):
@@ -35,6 +51,14 @@ class RetryLater(Exception):
         self.count_attempt = count_attempt
 
 
+class Decline(Exception):
+    """Raise it in a handler to leave the job to a newer worker, before any of its work is done.
+
+    The job loses no attempt, and comes again after a growing delay. After about
+    an hour of declines it fails.
+    """
+
+
 class JobCancelled(BaseException):
     """Ends a synchronous handler, as asyncio.CancelledError ends an asynchronous one."""
 
@@ -46,7 +70,11 @@ class Job(Value):
         super().__init__(read_bytes(item, "value"))
         self._item = item
         self._woken: threading.Event | None = None
+        self._progress: str | None = None  # as JSON; the worker polls it
         self.id: str = item["job"]
+        self.queue: str = item.get("topic", "")
+        #: The name of its task. It is empty if the job has none.
+        self.task: str = item.get("task", "")
         self.key = read_text(item, "key")
         self.headers = read_headers(item)
         self.priority: Priority = item.get("priority", "normal")
@@ -60,6 +88,16 @@ class Job(Value):
     @cached_property
     def published(self) -> datetime:
         return read_time(self._item["time"])
+
+    @property
+    def failures(self) -> int:
+        """The attempts that have failed. With a broker of 0.4.0, all earlier starts count."""
+        return int(self._item.get("failures", self.attempt - 1))
+
+    @property
+    def is_last_attempt(self) -> bool:
+        """Whether a failure now makes the job a dead letter."""
+        return 0 < self.max_attempts <= self.failures + 1
 
     @property
     def traceparent(self) -> str | None:
@@ -82,6 +120,13 @@ class Job(Value):
         woken.wait(seconds)
         self.raise_if_cancelled()
 
+    def progress(self, value: object) -> None:
+        """Show up to 1 KiB of JSON in the job's lookup. It never blocks, so call it at will."""
+        text = to_json(value)
+        if (size := len(text.encode())) > _PROGRESS_BYTES_MAX:
+            raise ValueError(f"progress may have {_PROGRESS_BYTES_MAX} bytes of JSON, not {size}")
+        self._progress = text
+
     def _wake(self) -> None:
         if self._woken:
             self._woken.set()
@@ -92,3 +137,15 @@ class Job(Value):
 
     def __repr__(self) -> str:
         return f"<Job {self.id}, attempt {self.attempt}>"
+
+
+def current_job() -> Job:
+    """Return the job that this thread or asyncio task runs.
+
+    Elsewhere, as in a task that is called in place, it returns a stand-in with
+    an empty `id`, which has one attempt and is never cancelled.
+    """
+    if job := running_job.get():
+        return job
+    now = datetime.now(timezone.utc).isoformat()
+    return Job({"job": "", "attempt": 1, "max_attempts": 1, "time": now})
