@@ -31,7 +31,7 @@ const (
 // unanswered request.
 //
 // Invariants: id is 0 exactly while there is no connection. Unanswered requests
-// are in the order of their frames (C5), at most requestsMax of them (C6).
+// are in the order of their frames (C5), and within the protocol's limit (C6).
 type connection struct {
 	*env
 	core *Core
@@ -57,6 +57,7 @@ type connection struct {
 	buf         []byte // frames of this turn
 	sent        int    // length of the part of buf that the network has
 	unanswered  ring[request]
+	renewals    int    // how many of them are renewals
 	requests    uint64 // counts those that were sent, over all connections
 	lastNonPull uint64 // the last of them that was not a PULL
 	lastSent    clock.Instant
@@ -232,7 +233,10 @@ func (cn *connection) deadline() clock.Instant {
 	case phaseWaiting, phaseDialing, phaseConnecting, phaseDraining:
 		return cn.due
 	case phaseOpen:
-		d := cn.lastSent.Add(cn.options.Keepalive)
+		d := clock.Never
+		if cn.hasRoom() {
+			d = cn.lastSent.Add(cn.options.Keepalive)
+		}
 		if cn.unanswered.len() > 0 {
 			d = min(d, cn.silentAt())
 		}
@@ -247,6 +251,8 @@ type request struct {
 	op     wire.Op
 	number uint64 // counts requests over all connections
 	sentAt clock.Instant
+	// renewal is set if it keeps a lease or a membership, or polls for cancels.
+	renewal bool
 
 	index     int32        // PUB: the message; ACK, NACK and CONTROL_ACK: the reply
 	call      *declareCall // DECLARE
@@ -284,7 +290,20 @@ func (cn *connection) beginTurn() {
 const bufKeepMax = 256 << 10
 
 // hasRoom reports whether another request may be sent (C6).
-func (cn *connection) hasRoom() bool { return cn.unanswered.len() < cn.options.MaxRequests }
+func (cn *connection) hasRoom() bool {
+	n := cn.unanswered.len()
+	return n < requestsMax && n-cn.renewals < cn.options.MaxRequests
+}
+
+// hasRenewalRoom reports whether a renewal may be sent, before other requests
+// and even if those have no room.
+func (cn *connection) hasRenewalRoom() bool {
+	return cn.renewals < renewalsMax && cn.unanswered.len() < wire.MaxUnansweredRequests-1
+}
+
+// hasAnyRoom reports whether a renewal may be sent, if need be in the place of
+// another request.
+func (cn *connection) hasAnyRoom() bool { return cn.hasRenewalRoom() || cn.hasRoom() }
 
 // request records that a frame, which was just appended to buf, waits for an
 // answer.
@@ -299,6 +318,18 @@ func (cn *connection) request(r request) {
 	}
 	cn.lastSent = cn.now
 	cn.unanswered.push(r)
+	if r.renewal {
+		cn.renewals++
+	}
+}
+
+// popRequest removes the oldest unanswered request.
+func (cn *connection) popRequest() request {
+	r := cn.unanswered.pop()
+	if r.renewal {
+		cn.renewals--
+	}
+	return r
 }
 
 // silentAt returns when the connection is given up if no more bytes move. The
@@ -364,7 +395,7 @@ func (cn *connection) answered(op wire.Op) (request, error) {
 	if cn.unanswered.at(0).op != op {
 		return request{}, errMatch
 	}
-	return cn.unanswered.pop(), nil
+	return cn.popRequest(), nil
 }
 
 // clientFlags are what this client understands (protocol.md,

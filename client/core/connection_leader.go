@@ -170,11 +170,21 @@ const UsualLookoutAfter = 250 * clock.Millisecond
 // discoveryPauseMax is the longest pause between two queries.
 const discoveryPauseMax = 500 * clock.Millisecond
 
+// restartSilence is the silence from which on a new epoch of the same node is
+// taken for a restart. It is long, because a connection can outlast an epoch.
+// Together with probeInterval it is well within a new leader's grace of 10 s.
+const restartSilence = 4 * clock.Second
+
 // leaderDiscovery asks the other nodes who leads, while the connected node is
 // silent or has no majority. A leader that hangs or is cut off cannot say that
 // it was replaced. But a slow leader looks the same, and disconnecting from it
 // would end every membership. So the connection stays until another node names
 // a new leader.
+//
+// The silent node may itself lead again, after a power loss that has closed no
+// connection. A client with leases must notice that within their grace. So it
+// also reconnects if that node has a new epoch, and asks it if it knows no
+// other.
 type leaderDiscovery struct {
 	*env
 	conn *connection
@@ -215,8 +225,9 @@ func (l *leaderDiscovery) deadline() clock.Instant {
 	switch {
 	case l.id != 0:
 		return l.due
-	case after == 0 || !slices.ContainsFunc(l.options.Addrs, func(a string) bool { return a != cn.addr }):
-		// Discovery is off, or there is no other node to ask.
+	case after == 0: // discovery is off
+	case !l.knowsOthers():
+		return max(l.due, l.restUntil, l.restartSuspectedAt())
 	case cn.phase == phaseDialing || cn.phase == phaseConnecting:
 		return max(l.due, l.restUntil, cn.dialedAt.Add(after))
 	case cn.phase != phaseOpen:
@@ -232,6 +243,19 @@ func (l *leaderDiscovery) deadline() clock.Instant {
 	return clock.Never
 }
 
+func (l *leaderDiscovery) knowsOthers() bool {
+	return slices.ContainsFunc(l.options.Addrs, func(a string) bool { return a != l.conn.addr })
+}
+
+// restartSuspectedAt returns from when on a new epoch ends the connection.
+func (l *leaderDiscovery) restartSuspectedAt() clock.Instant {
+	cn := l.conn
+	if cn.phase != phaseOpen || cn.unanswered.len() == 0 || !cn.core.shared.mayHaveLeases() {
+		return clock.Never
+	}
+	return cn.quietSince.Add(restartSilence)
+}
+
 // timers starts a query, or ends one that has timed out.
 func (l *leaderDiscovery) timers() {
 	if l.now < l.deadline() {
@@ -242,7 +266,7 @@ func (l *leaderDiscovery) timers() {
 		return
 	}
 	addr := l.conn.addr
-	for addr == l.conn.addr {
+	for addr == l.conn.addr && l.knowsOthers() {
 		l.nextAddr = (l.nextAddr + 1) % len(l.options.Addrs)
 		addr = l.options.Addrs[l.nextAddr]
 	}
@@ -292,7 +316,11 @@ func (l *leaderDiscovery) onNet(ev *net.Event) {
 func (l *leaderDiscovery) onAnswer(res *wire.ConnectResult) {
 	cn, addr := l.conn, string(res.Hint.Addr)
 	last := &cn.core.directory.identity
+	isLater := res.HasInfo && last.known && last.cluster == res.Info.ClusterID && res.Hint.LeaderEpoch > last.epoch
 	switch {
+	case isLater && res.Hint.LeaderID == last.leader && l.now >= l.restartSuspectedAt():
+		cn.abort("the broker has started again")
+		l.refusedUntil, cn.leaderHint, cn.due = 0, cn.addr, l.now
 	case !res.HasInfo || addr == "" || addr == cn.addr || cn.id == 0:
 		// It names no other leader, or there is no connection to move.
 	case last.known && (last.cluster != res.Info.ClusterID || res.Hint.LeaderEpoch < last.epoch):

@@ -237,3 +237,23 @@ func TestRelayFallbackOtherCluster(t *testing.T) {
 	w.broker.Cluster = 1
 	w.wantDialed("a:1", "inside:1", "a:1", "a:1")
 }
+
+// Goal: a client with a lease stays with a silent node, until that turns out
+// to have started again. It need not know another address.
+func TestSilentLeaderLeadsAgain(t *testing.T) {
+	single := newWorld(t, Options{LookoutAfter: clock.Second})
+	single.producer(1, "orders", nil)
+	for _, w := range []*world{single, newClusterWorld(t)} {
+		w.current().dead = true
+		w.turn(Input{Kind: InputReceipt, Receipt: receiptOf(1)})
+		w.runFor(10 * clock.Second)
+		if w.sawEvent(EventDisconnected) {
+			t.Fatalf("it has left a node that may only be slow: %v", w.events)
+		}
+		w.broker.Epoch++
+		w.runFor(2 * clock.Second)
+		if !w.sawEvent(EventDisconnected) || w.core.conn.phase != phaseOpen {
+			t.Errorf("%v: it has not connected again: %v", w.core.options.Addrs, w.events)
+		}
+	}
+}

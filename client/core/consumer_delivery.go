@@ -125,7 +125,7 @@ func (p *consumerPartition) handOut() {
 			p.serviceTime.begin(s.now)
 		}
 		u := unsettled{seq: d.Sequence, deliveryID: d.DeliveryID, newestID: d.DeliveryID, bytes: uint32(d.creditSize()), renewed: d.renewed,
-			lease: d.lease, topicID: s.topicID, generation: s.generation, brokerChanges: s.subscriber.directory.identity.changes}
+			stamp: d.stamp(), lease: d.lease, topicID: s.topicID, generation: s.generation, brokerChanges: s.subscriber.directory.identity.changes}
 		if len(p.unsettled) < s.opt.Handlers {
 			u.started = s.now
 		}
@@ -290,14 +290,23 @@ func (s *consumer) renewsHandler(u *unsettled) bool {
 	return !s.opt.NoRenew && (s.opt.HandlerMax == 0 || s.now.Sub(u.started) < s.opt.HandlerMax)
 }
 
-// renewDelayed renews the leases of deliveries whose settlement is being
-// repeated, because the broker refuses it for now.
+// renewDelayed renews the leases of deliveries whose settlement waits: for
+// room, or because the broker refuses it for now.
 func (q *replyQueue) renewDelayed() {
-	for i := range q.delayed {
-		r := q.at(q.delayed[i].index)
-		if r.kind == replySettle && r.isOwned() && q.consumer.isRenewalDue(r.renewed, q.consumer.settings.shortestLease) {
-			r.renewed = q.consumer.now
-			r.partition.queueReply(replyProgress, r.seq, r.deliveryID)
-		}
+	for _, d := range q.delayed {
+		q.renewFor(q.at(d.index))
+	}
+	for i := 0; q.blocked && i < q.outbox.len(); i++ {
+		q.renewFor(q.at(*q.outbox.at(i)))
+	}
+}
+
+func (q *replyQueue) renewFor(r *reply) {
+	// Beyond their own room, renewals would hold up this very settlement.
+	s := q.consumer
+	hasRoom := s.subscriber.conn.renewals+q.renewals.len() < renewalsMax
+	if hasRoom && r.kind == replySettle && r.isOwned() && s.isRenewalDue(r.renewed, s.settings.shortestLease) {
+		r.renewed = s.now
+		r.partition.queueReply(replyProgress, r.seq, r.deliveryID)
 	}
 }

@@ -42,7 +42,7 @@ func (sub *subscriber) sendMemberships() {
 // was sent for a while.
 func (sub *subscriber) sendHeartbeats() {
 	for _, s := range sub.consumers {
-		if s.state == stateMember && s.now >= s.lastSent.Add(s.settings.heartbeat) && sub.conn.hasRoom() {
+		if s.state == stateMember && s.now >= s.lastSent.Add(s.settings.heartbeat) && sub.conn.hasAnyRoom() {
 			s.sendHeartbeat(wire.HeartbeatActive)
 		}
 	}
@@ -87,7 +87,7 @@ func (s *consumer) sendHeartbeat(state wire.HeartbeatState) {
 	m := wire.Heartbeat{SubscriptionID: s.subscriptionID, MemberID: s.memberID, MembershipEpoch: s.membershipEpoch,
 		AssignmentEpoch: s.assignmentEpoch, State: state}
 	conn.buf = m.Append(conn.buf)
-	s.request(request{op: wire.OpHeartbeat, leave: state == wire.HeartbeatLeave})
+	s.request(request{op: wire.OpHeartbeat, leave: state == wire.HeartbeatLeave, renewal: state == wire.HeartbeatActive})
 }
 
 // request records that a frame of the membership, just appended to the write

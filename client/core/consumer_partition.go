@@ -47,6 +47,7 @@ type consumerPartition struct {
 // partition.
 type unsettled struct {
 	seq        uint64
+	stamp      recordStamp
 	deliveryID uint64         // the application settles it by this id
 	newestID   uint64         // the newest delivery of the message, which the result settles
 	renewed    clock.Instant  // when its lease last began
@@ -177,7 +178,8 @@ func (p *consumerPartition) releaseQueue() {
 func (p *consumerPartition) settleQueued(i int, how Settle) {
 	d := p.queue.remove(i)
 	p.consumer.credit.free(1, uint32(d.creditSize()))
-	p.queueSettle(how, d.Sequence, d.DeliveryID).bytes = uint32(d.creditSize())
+	r := p.queueSettle(how, d.Sequence, d.DeliveryID)
+	r.bytes, r.stamp = uint32(d.creditSize()), d.stamp()
 }
 
 // dropQueued removes the i-th queued delivery without settling it.

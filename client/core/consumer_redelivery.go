@@ -32,9 +32,10 @@ func (p *consumerPartition) absorbRedelivery(m *wire.Msg) bool {
 			return true
 		}
 	}
-	if s.subscriber.handled.has(s.now, p.handledMessage(m.Sequence)) || redelivered && s.replies.hasAck(p, m.Sequence) {
+	stamp := stampOf(m.Timestamp, m.ProducerID)
+	if s.subscriber.handled.has(s.now, p.handledMessage(m.Sequence, stamp)) || redelivered && s.replies.hasAck(p, m.Sequence) {
 		s.credit.free(1, uint32(m.CreditSize()))
-		p.queueSettle(SettleAck, m.Sequence, m.DeliveryID)
+		p.queueSettle(SettleAck, m.Sequence, m.DeliveryID).stamp = stamp
 		return true
 	}
 	if redelivered { // its lease ran out in the queue, so the new delivery replaces the queued one
@@ -55,7 +56,7 @@ func (q *replyQueue) hasAck(p *consumerPartition, seq uint64) bool {
 	}
 	unanswered := &q.consumer.subscriber.conn.unanswered
 	for i := range unanswered.len() {
-		if r := unanswered.at(i); r.op == wire.OpAck && is(r.index) {
+		if r := unanswered.at(i); r.op == wire.OpAck && !r.shared && is(r.index) {
 			return true
 		}
 	}
@@ -113,13 +114,13 @@ func (p *consumerPartition) lostHandlerEnded(u *unsettled, handled bool) {
 		return // it is another topic's message
 	}
 	if handled {
-		s.subscriber.handled.add(s.now, p.handledMessage(u.seq))
+		s.subscriber.handled.add(s.now, p.handledMessage(u.seq, u.stamp))
 	}
 	p.eachOfGroup(func(o *consumerPartition) bool {
 		if !o.owned {
 			return false
 		}
-		if i := o.queue.find(u.seq); handled && i >= 0 {
+		if i := o.queue.find(u.seq); handled && i >= 0 && o.queue.at(i).stamp() == u.stamp {
 			o.settleQueued(i, SettleAck)
 		}
 		o.scheduleHandOut()
@@ -144,7 +145,16 @@ type handledMessage struct {
 	topicID   uint16
 	partition uint16
 	seq       uint64
+	stamp     recordStamp
 }
+
+// recordStamp tells apart two records that have had one place. A topic can get
+// the name and the id of a deleted one while the client does not watch.
+type recordStamp uint64
+
+func stampOf(time, producerID uint64) recordStamp { return recordStamp(time ^ producerID) }
+
+func (d *Delivery) stamp() recordStamp { return stampOf(d.Time, d.ProducerID) }
 
 // handledMessages remembers messages that were handled, but whose ACK was
 // refused or not answered. The broker may deliver such a message again. It is
@@ -189,8 +199,8 @@ func (h *handledMessages) has(now clock.Instant, m handledMessage) bool {
 	return ok && now.Sub(at) < handledFor
 }
 
-func (p *consumerPartition) handledMessage(seq uint64) handledMessage {
-	return handledMessage{p.consumer.group, p.consumer.topicName, p.consumer.topicID, p.number, seq}
+func (p *consumerPartition) handledMessage(seq uint64, stamp recordStamp) handledMessage {
+	return handledMessage{p.consumer.group, p.consumer.topicName, p.consumer.topicID, p.number, seq, stamp}
 }
 
 // recordHandled records the end of an ACK. If it was answered OK, its message
@@ -201,15 +211,15 @@ func (q *replyQueue) recordHandled(r *reply, ok bool) {
 	}
 	handled := &q.consumer.subscriber.handled
 	if ok {
-		delete(handled.at, r.partition.handledMessage(r.seq))
+		delete(handled.at, r.partition.handledMessage(r.seq, r.stamp))
 	} else {
-		handled.add(q.consumer.now, r.partition.handledMessage(r.seq))
+		handled.add(q.consumer.now, r.partition.handledMessage(r.seq, r.stamp))
 	}
 }
 
 // forgetHandled forgets what was handled of a deleted topic, and what still is
 // being handled. Its name and its id may both come back, and its sequences then
-// name other messages.
+// name other messages. Stamps may not show that: an old broker sends no times.
 func (sub *subscriber) forgetHandled(t *topic) {
 	for m := range sub.handled.at { // order-free: it only deletes
 		if m.topic == t.name {

@@ -150,7 +150,7 @@ func TestRefusalAfterUnknownOutcome(t *testing.T) {
 func TestHandledUnderAnotherName(t *testing.T) {
 	first := func(topic string) handledMessage {
 		p := consumerPartition{consumer: &consumer{group: "g", topicName: topic, topicID: 1}}
-		return p.handledMessage(1)
+		return p.handledMessage(1, 0)
 	}
 	var h handledMessages
 	h.add(1, first("old"))

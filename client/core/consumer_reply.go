@@ -30,9 +30,10 @@ type reply struct {
 	topicID     uint16
 	bytes       uint32 // of credit that the message takes
 	seq         uint64
+	stamp       recordStamp
 	deliveryID  uint64
 	givenID     uint64        // the delivery that the application settled; 0 if the core settled by itself
-	renewed     clock.Instant // when the lease of the delivery last began; used while the reply is repeated
+	renewed     clock.Instant // when the lease of the delivery last began; used while the reply waits
 
 	notice wire.Notice // replyControl
 	result wire.ControlResult
@@ -47,14 +48,17 @@ func (r *reply) isOwned() bool {
 }
 
 // replyQueue sends the replies of one consumer in order (C7), and repeats those
-// that the broker refuses for now. It holds indices of subscriber.replies.
+// that the broker refuses for now. It holds indices of subscriber.replies. A
+// renewal overtakes other replies, and is never overtaken.
 //
 // Invariant: open counts the replies of the current membership that are in
-// outbox, in delayed or unanswered, except those of an ownership that has
-// ended.
+// outbox, renewals or delayed, or unanswered, except those of an ownership that
+// has ended.
 type replyQueue struct {
 	consumer *consumer
 	outbox   ring[int32]
+	renewals ring[int32] // the outbox of replyProgress
+	blocked  bool        // the last send has left replies in outbox
 	delayed  []delayedReply
 	open     int
 }
@@ -74,8 +78,19 @@ func (q *replyQueue) add(kind replyKind) *reply {
 	r := q.at(i)
 	r.kind, r.consumer, r.generation = kind, q.consumer, q.consumer.generation
 	q.open++
-	q.outbox.push(i)
+	if kind == replyProgress {
+		q.renewals.push(i)
+	} else {
+		q.outbox.push(i)
+	}
 	return r
+}
+
+// sendRenewals sends the queued renewals of every consumer.
+func (sub *subscriber) sendRenewals() {
+	for _, s := range sub.consumers {
+		s.replies.sendFrom(&s.replies.renewals, sub.conn.hasRenewalRoom)
+	}
 }
 
 // sendReplies sends the queued replies of every consumer.
@@ -87,10 +102,17 @@ func (sub *subscriber) sendReplies() {
 
 // send sends queued replies while the connection has room.
 func (q *replyQueue) send() {
-	for q.outbox.len() > 0 && q.consumer.subscriber.conn.hasRoom() {
-		i := q.outbox.pop()
+	conn := q.consumer.subscriber.conn
+	q.sendFrom(&q.renewals, conn.hasRoom)
+	q.sendFrom(&q.outbox, conn.hasRoom)
+	q.blocked = q.outbox.len() > 0
+}
+
+func (q *replyQueue) sendFrom(box *ring[int32], hasRoom func() bool) {
+	for box.len() > 0 && hasRoom() {
+		i := box.pop()
 		op := q.write(q.at(i))
-		q.consumer.request(request{op: op, index: i})
+		q.consumer.request(request{op: op, index: i, renewal: box == &q.renewals})
 	}
 }
 
@@ -246,6 +268,9 @@ func (q *replyQueue) timers() {
 // dropAll removes the replies that are not in flight, because the membership
 // ends.
 func (q *replyQueue) dropAll() {
+	for q.renewals.len() > 0 {
+		q.drop(q.renewals.pop())
+	}
 	for q.outbox.len() > 0 {
 		q.drop(q.outbox.pop())
 	}
@@ -320,6 +345,7 @@ func (p *consumerPartition) replySettled(u *unsettled, in *Input) {
 		r = p.queueSettle(how, u.seq, u.newestID)
 	}
 	r.givenID, r.bytes = u.deliveryID, u.bytes
+	r.stamp, r.renewed = u.stamp, u.renewed
 	r.text = in.Value[:min(len(in.Value), wire.MaxNackText)]
 	if in.HasDelay && (how == SettleRetry || how == SettleRelease) {
 		r.hasDelay, r.delayMillis = true, uint32(min(max(in.Delay.Millis(), 0), delayMillisMax))

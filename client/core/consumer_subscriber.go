@@ -180,6 +180,17 @@ func (sub *subscriber) deadline() clock.Instant {
 	return d
 }
 
+// renewalDeadline is deadline while only renewals have room.
+func (sub *subscriber) renewalDeadline() clock.Instant {
+	d := clock.Never
+	for _, s := range sub.consumers {
+		if s.state == stateMember {
+			d = min(d, s.renewAt, s.lastSent.Add(s.settings.heartbeat))
+		}
+	}
+	return d
+}
+
 // end ends every consumer, because the Core ends.
 func (sub *subscriber) end(err Err) {
 	for _, s := range sub.consumers {

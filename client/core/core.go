@@ -142,14 +142,16 @@ func (c *Core) refuse(in *Input) {
 	}
 }
 
-// send lets the parts send, in this order: changes of state, settlements,
-// credit, receives, publishes, PULLs. PULLs are last because any request behind
-// a PULL ends its wait at the broker. HEARTBEAT, probe and PING follow only if
-// nothing else was sent for a while.
+// send lets the parts send, in this order: renewals, changes of state,
+// settlements, credit, receives, publishes, PULLs. PULLs are last because any
+// request behind a PULL ends its wait at the broker. HEARTBEAT, probe and PING
+// follow only if nothing else was sent for a while.
 func (c *Core) send() {
 	if c.conn.phase != phaseOpen {
 		return
 	}
+	c.shared.settler.sendRenewals()
+	c.subscriber.sendRenewals()
 	c.directory.send()
 	c.caller.send()
 	c.subscriber.sendMemberships()
@@ -169,8 +171,13 @@ func (c *Core) deadline() clock.Instant {
 		return clock.Never
 	}
 	d := min(c.conn.deadline(), c.discovery.deadline(), c.publisher.deadline(), c.shared.deadline(), c.subscriber.resumeDeadline(), c.caller.deadline())
-	if c.conn.phase == phaseOpen && c.conn.hasRoom() { // else an answer comes first
+	// What has no room waits for an answer, which causes a turn.
+	switch {
+	case c.conn.phase != phaseOpen:
+	case c.conn.hasRoom():
 		d = min(d, c.directory.deadline(), c.subscriber.deadline())
+	case c.conn.hasRenewalRoom():
+		d = min(d, c.subscriber.renewalDeadline())
 	}
 	return d
 }
@@ -202,7 +209,7 @@ func (c *Core) endAll(err Err) {
 	c.shared.end(err)
 	c.caller.end(err)
 	c.directory.topics = nil
-	c.conn.unanswered = ring[request]{}
+	c.conn.unanswered, c.conn.renewals = ring[request]{}, 0
 }
 
 // SetToken replaces Options.Token for later connections. The Core keeps token.
@@ -404,7 +411,7 @@ func (c *Core) connectRefused(err Err) {
 // first, in the order in which they were sent.
 func (c *Core) connectionLost() {
 	for c.conn.unanswered.len() > 0 {
-		r := c.conn.unanswered.pop()
+		r := c.conn.popRequest()
 		c.answerLost(&r)
 	}
 	c.publisher.connectionLost()

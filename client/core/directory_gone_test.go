@@ -299,3 +299,39 @@ func TestLookUpNotPermitted(t *testing.T) {
 	}
 	w.checkViolations()
 }
+
+// Goal: a new message is handled although its topic has got the name and the id
+// of one that was deleted while the client was away.
+func TestHandledOfTopicReplacedUnseen(t *testing.T) {
+	for _, endsLate := range []bool{false, true} {
+		w := newWorld(t, Options{})
+		w.broker.Config.TopicIDs = 1
+		w.broker.Declare("orders", 1)
+		var got []Delivery
+		w.onDelivery = func(d Delivery) { got = append(got, d) }
+		ack := func() { w.turn(Input{Kind: InputSettle, Handle: 2, Delivery: got[0].DeliveryID}) }
+		w.feed("orders", 0, 1)
+		w.turn(Input{Kind: InputConsumer, Handle: 2, Topic: "orders", Group: "g"})
+		w.until("delivery", func() bool { return len(got) == 1 })
+
+		w.unreachable["a:1"] = true
+		w.cut(w.current(), 0)
+		if !endsLate {
+			ack()
+		}
+		w.runFor(clock.Second)
+		old := w.broker.Topic("orders")
+		w.broker.Delete("orders")
+		w.declareAgain(old)
+		w.feed("orders", 0, 1)
+		w.unreachable["a:1"] = false
+		w.runFor(5 * clock.Second)
+		if endsLate {
+			ack()
+		}
+		w.runFor(clock.Second)
+		if len(got) != 2 {
+			t.Errorf("ends late %v: %d deliveries; settled: %v", endsLate, len(got), w.allSettled())
+		}
+	}
+}

@@ -142,7 +142,7 @@
 //	C5  An OK or ERR answers the oldest unanswered request. If it names
 //	    another op, the connection ends.
 //	C6  Unanswered requests and their bytes stay within the protocol's limits
-//	    for pipelining.
+//	    for pipelining. Other requests cannot use up the room of renewals.
 //	C7  No ACK, NACK or PROGRESS of a partition follows the confirmation of
 //	    its REVOKE.
 //	C8  Of one partition, at most ConsumerOptions.HandOut deliveries are with

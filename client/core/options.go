@@ -51,15 +51,20 @@ type Options struct {
 	// MaxInFlightBytes bounds their bytes. One message may always be in flight.
 	// Default 24 MiB, at most 32 MiB.
 	MaxInFlightBytes int
-	// MaxRequests bounds unanswered requests of all kinds. Default 1000, which
-	// is also the most. The simulator lowers it, so that short runs reach it.
+	// MaxRequests bounds unanswered requests, except those that keep leases and
+	// memberships. Default 1000, which is also the most. The simulator lowers
+	// it, so that short runs reach it.
 	MaxRequests int
 }
 
 const (
-	// requestsMax bounds unanswered requests of all kinds. The broker stops
-	// reading at wire.MaxUnansweredRequests.
+	// requestsMax is the number of unanswered requests from which on only
+	// renewals are sent. The broker stops reading at
+	// wire.MaxUnansweredRequests.
 	requestsMax = 1000
+	// renewalsMax is how many unanswered renewals go before other requests.
+	// Without a bound they could keep out the acks that would end them.
+	renewalsMax = requestsMax / 2
 	// inFlightMax bounds unanswered publishes.
 	inFlightMax = 960
 )

@@ -108,7 +108,7 @@ func (pub *publisher) send() {
 
 // hasRoom reports whether a PUB of that many bytes may be sent (C6).
 func (pub *publisher) hasRoom(size int) bool {
-	if pub.inFlight >= pub.options.MaxInFlight || !pub.conn.hasRoom() {
+	if pub.inFlight >= min(pub.options.MaxInFlight, requestsMax-pub.conn.core.shared.reserved()) || !pub.conn.hasRoom() {
 		return false
 	}
 	return pub.inFlight == 0 || pub.inFlightBytes+size <= pub.options.MaxInFlightBytes

@@ -48,6 +48,7 @@ type shared struct {
 	conn     *connection
 	receiver receiver
 	settler  settler
+	held     int // jobs of all workers
 
 	// A turn costs nothing for a worker to which nothing has happened.
 	workers map[Handle]*worker
@@ -87,6 +88,15 @@ func (sh *shared) send() {
 	for sh.pollDeadline() <= sh.now {
 		sh.polls.pop().worker.sendPoll()
 	}
+}
+
+// reserved returns how many requests publishes must leave free: enough to renew
+// each job for a whole lease without an answer.
+func (sh *shared) reserved() int { return min(sh.held*renewalsPerLease, renewalsMax) }
+
+// mayHaveLeases reports whether workers hold jobs, or jobs may be on their way.
+func (sh *shared) mayHaveLeases() bool {
+	return sh.held > 0 || len(sh.receiver.byID) > 0 || len(sh.settler.last) > 0
 }
 
 // probeInterval is how long a client with waiting receives or jobs sends

@@ -42,6 +42,9 @@ func (s *settlement) op() wire.Op {
 	return wire.OpNack
 }
 
+// renews reports whether it keeps a lease. An extend by 0 ends it.
+func (s *settlement) renews() bool { return s.extend && s.millis != 0 }
+
 // how takes from an InputSettle or InputReceipt how a delivery ends.
 func (s *settlement) how(in *Input) {
 	s.settle = in.Settle
@@ -111,7 +114,7 @@ func (s *settlement) checkResult(server *serverInfo) Err {
 
 // settler sends settlements in their order without waiting for answers, and
 // repeats them. One that the broker keeps refusing holds up only the later ones
-// of its delivery (C15).
+// of its delivery (C15). Renewals overtake the settlements of other deliveries.
 type settler struct {
 	*env
 	conn *connection
@@ -120,7 +123,8 @@ type settler struct {
 	last     map[uint64]*settlement // by delivery id: the newest
 	byRef    map[uint64]*settlement
 	outbox   ring[*settlement]
-	repeats  []*settlement // they go to the outbox at repeatAt
+	renewals ring[*settlement] // the outbox of those that renew
+	repeats  []*settlement     // they go to the outbox at repeatAt
 	repeatAt clock.Instant
 }
 
@@ -151,10 +155,25 @@ func (st *settler) add(s *settlement) {
 	}
 	if before := st.last[s.receipt.DeliveryID]; before != nil {
 		before.next = s
+		// An application that renews by itself, as the HTTP port does, must not
+		// lose its lease because the last answer is late.
+		isRepeat := s.renews() && before.renews() && s.millis == before.millis
+		if isRepeat && (before.inFlight || before.uncertain) {
+			s.uncertain = true
+			st.sendAgain(s)
+		}
+	} else {
+		st.queue(s)
+	}
+	st.last[s.receipt.DeliveryID] = s
+}
+
+func (st *settler) queue(s *settlement) {
+	if s.renews() {
+		st.renewals.push(s)
 	} else {
 		st.outbox.push(s)
 	}
-	st.last[s.receipt.DeliveryID] = s
 }
 
 // cancel executes InputCancelReceipt.
@@ -170,17 +189,30 @@ func (st *settler) cancel(ref uint64) {
 	}
 }
 
-// dropWithdrawn removes withdrawn settlements from the head of the outbox.
-// Otherwise callers that give up would fill it during a long outage.
+// dropWithdrawn removes withdrawn settlements from the heads of the outboxes.
+// Otherwise callers that give up would fill them during a long outage.
 func (st *settler) dropWithdrawn() {
-	for st.outbox.len() > 0 && (*st.outbox.at(0)).withdrawn {
-		st.finish(st.outbox.pop(), Err{})
+	for _, box := range [...]*ring[*settlement]{&st.renewals, &st.outbox} {
+		for box.len() > 0 && (*box.at(0)).withdrawn {
+			st.finish(box.pop(), Err{})
+		}
 	}
 }
 
+func (st *settler) sendRenewals() { st.sendFrom(&st.renewals, st.conn.hasRenewalRoom) }
+
+// send sends acks and nacks, and then the renewals that are left.
 func (st *settler) send() {
-	for st.outbox.len() > 0 && st.conn.hasRoom() {
-		s := st.outbox.pop()
+	// A withdrawn settlement may put its successor into the other outbox.
+	for st.outbox.len()+st.renewals.len() > 0 && st.conn.hasRoom() {
+		st.sendFrom(&st.outbox, st.conn.hasRoom)
+		st.sendFrom(&st.renewals, st.conn.hasAnyRoom)
+	}
+}
+
+func (st *settler) sendFrom(box *ring[*settlement], hasRoom func() bool) {
+	for box.len() > 0 && hasRoom() {
+		s := box.pop()
 		if s.withdrawn || !st.conn.server.hasQueues() {
 			err := errNoQueues(s.op())
 			err.Unknown = s.uncertain
@@ -195,17 +227,17 @@ func (st *settler) send() {
 		}
 		s.inFlight = true
 		st.conn.buf = s.appendFrame(st.conn.buf, &st.conn.server)
-		st.conn.request(request{op: s.op(), shared: true, settlement: s})
+		st.conn.request(request{op: s.op(), shared: true, settlement: s, renewal: s.renews()})
 	}
 }
 
-// sendAgain sends an extend that waits for its answer once more. The second
-// answer is ignored. Such copies leave half of the connection's requests to the
-// others.
+// sendAgain sends a copy of an extend, whose answer is ignored. It leaves room
+// for the renewals that are queued.
 func (st *settler) sendAgain(s *settlement) {
-	if s.inFlight && st.conn.phase == phaseOpen && st.conn.unanswered.len() < st.conn.options.MaxRequests/2 {
+	cn := st.conn
+	if cn.phase == phaseOpen && cn.server.hasQueues() && cn.hasRenewalRoom() && cn.renewals+st.renewals.len() < renewalsMax {
 		st.conn.buf = s.appendFrame(st.conn.buf, &st.conn.server)
-		st.conn.request(request{op: s.op(), shared: true})
+		st.conn.request(request{op: s.op(), shared: true, renewal: true})
 	}
 }
 
@@ -261,9 +293,12 @@ func (st *settler) timers() {
 	for st.outbox.len() > 0 {
 		all = append(all, st.outbox.pop())
 	}
+	for st.renewals.len() > 0 {
+		all = append(all, st.renewals.pop())
+	}
 	sortSettlements(all)
 	for _, s := range all {
-		st.outbox.push(s)
+		st.queue(s)
 	}
 }
 
@@ -274,7 +309,7 @@ func sortSettlements(all []*settlement) {
 // finish ends a settlement, and lets the next one of its delivery go.
 func (st *settler) finish(s *settlement, err Err) {
 	if s.next != nil {
-		st.outbox.push(s.next)
+		st.queue(s.next)
 	} else {
 		delete(st.last, s.receipt.DeliveryID)
 	}
@@ -308,5 +343,5 @@ func (st *settler) end(err Err) {
 		st.report(s, e)
 	}
 	clear(st.last)
-	st.outbox, st.repeats = ring[*settlement]{}, nil
+	st.outbox, st.renewals, st.repeats = ring[*settlement]{}, ring[*settlement]{}, nil
 }

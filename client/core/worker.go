@@ -439,6 +439,7 @@ func (w *worker) deadline() clock.Instant {
 // end ends the worker. Settlements that are unanswered are still repeated.
 func (w *worker) end(err Err) {
 	w.ended = true
+	w.shared.held -= len(w.jobs)
 	w.opt.Process.Leave()
 	delete(w.shared.workers, w.handle)
 	w.shared.alarms.unset(w)

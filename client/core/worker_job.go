@@ -64,6 +64,7 @@ func (j *heldJob) arrive() {
 	}
 
 	w.jobs[j.name()] = j
+	w.shared.held++
 	w.waiting.push(j)
 	j.leaseBegan(w.now)
 	if j.Suspect && w.suspect == nil {
@@ -105,7 +106,12 @@ func (j *heldJob) start() {
 func (j *heldJob) renewalDue() {
 	w := j.worker
 	switch {
-	case j.state != jobWaiting && w.opt.HandlerMax > 0 && w.now.Sub(j.startedAt) >= w.opt.HandlerMax:
+	case j.startedAt != 0 && w.opt.HandlerMax > 0 && w.now.Sub(j.startedAt) >= w.opt.HandlerMax:
+	case j.state == jobSettling:
+		// The result may wait for room, for the answer to a renewal, or at the
+		// broker for a read. Once it has counted, an extend has no effect.
+		w.shared.settler.sendAgain(&settlement{receipt: j.Receipt, extend: true, millis: uint32(min(j.Lease, MaxLease).Millis())})
+		j.leaseBegan(w.now)
 	case j.renewal == nil:
 		j.renew()
 	default:
@@ -132,6 +138,10 @@ func (j *heldJob) renew() {
 
 func (j *heldJob) stopRenewing() {
 	j.worker.renewals.unset(j)
+	j.withdrawRenewal()
+}
+
+func (j *heldJob) withdrawRenewal() {
 	if j.renewal != nil {
 		j.renewal.withdrawn = true
 		j.renewal = nil
@@ -151,9 +161,9 @@ func (j *heldJob) handlerEnded(in *Input) {
 	j.settle(s)
 }
 
-// settle sends the job's result.
+// settle sends the job's result. The lease is renewed until that is answered.
 func (j *heldJob) settle(s *settlement) {
-	j.stopRenewing()
+	j.withdrawRenewal()
 	s.receipt, s.job = j.Receipt, j
 	j.state, j.result = jobSettling, s
 	j.worker.shared.settler.add(s)
@@ -227,6 +237,7 @@ func (j *heldJob) done() {
 	j.stopRenewing()
 	j.state = jobDone
 	delete(j.worker.jobs, j.name())
+	j.worker.shared.held--
 }
 
 // A worker that holds jobs polls the broker for those that are cancelled. One
@@ -263,7 +274,7 @@ func (w *worker) pollAt(due clock.Instant, from uint64) {
 // pollDeadline returns when the next poll can be sent. Without a connection
 // that has room, the event that brings one causes a turn.
 func (sh *shared) pollDeadline() clock.Instant {
-	if conn := sh.conn; conn.phase != phaseOpen || !conn.hasRoom() || !conn.server.hasJobs() {
+	if conn := sh.conn; conn.phase != phaseOpen || !conn.hasAnyRoom() || !conn.server.hasJobs() {
 		return clock.Never
 	}
 	return sh.polls.deadline()
@@ -291,7 +302,7 @@ func (w *worker) sendPoll() {
 	m.DeliveryID = lowest
 	conn := w.shared.conn
 	conn.buf = m.Append(conn.buf)
-	conn.request(request{op: wire.OpAck, shared: true, poller: w})
+	conn.request(request{op: wire.OpAck, shared: true, poller: w, renewal: true})
 	w.poll.sent = true
 }
 

@@ -281,3 +281,39 @@ func TestWorkerHandlerMax(t *testing.T) {
 	s.pass(scriptLease)
 	s.expect("wait b 1; joined; run 1; extend 1 30000")
 }
+
+// Goal: a lease is renewed while other requests fill the connection, also when
+// the job's own result waits behind them.
+func TestWorkerRenewsOnAFullConnection(t *testing.T) {
+	s := newWorkerScript(t, WorkerOptions{})
+	s.core.options.ResponseTimeout = clock.Minute
+	s.serve('b', 1)
+	for n := range uint64(2 * requestsMax) {
+		s.settleReceipt(0, 1000+n, SettleAck)
+	}
+	s.log = nil
+	s.pass(2 * scriptLease / 3)
+	s.expect("extend 1 30000; extend 1 30000")
+	s.finish(1, SettleAck)
+	s.pass(scriptLease / 3)
+	s.expect("extend 1 30000")
+
+	// So is that of an application which renews by itself.
+	for range 3 {
+		s.turn(Input{Kind: InputExtend, Receipt: receiptOf(2), Delay: clock.Second})
+		s.expect("extend 2 1000")
+	}
+
+	// Renewals stay within the broker's limit, and take the next room.
+	for n := range uint64(100) {
+		s.turn(Input{Kind: InputExtend, Receipt: receiptOf(100 + n), Delay: clock.Second})
+	}
+	if len(s.unanswered) != wire.MaxUnansweredRequests-1 {
+		t.Errorf("%d requests are unanswered", len(s.unanswered))
+	}
+	s.log = nil
+	s.ok()
+	if !strings.HasPrefix(s.log[0], "extend") {
+		t.Errorf("%s goes first", s.log[0])
+	}
+}

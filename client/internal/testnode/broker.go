@@ -174,7 +174,8 @@ func (b *Broker) Delete(name string) {
 
 // Publish publishes values to a partition.
 func (b *Broker) Publish(t *Topic, partition int, values ...[]byte) {
-	var requests []byte
+	// The node refuses an id that was given twice, unless it is looked up.
+	requests := (&wire.Declare{Topic: []byte(t.Name), Flags: wire.FlagDeclareLookup}).Append(nil)
 	for _, v := range values {
 		requests = (&wire.Pub{TopicID: t.ID, Partition: uint16(partition), Value: v}).Append(requests)
 	}
