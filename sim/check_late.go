@@ -9,6 +9,7 @@ import (
 	"github.com/mortarmq/mortarmq/node"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/work"
+	"github.com/mortarmq/mortarmq/sim/internal/stage"
 	"github.com/mortarmq/mortarmq/sim/internal/waiver"
 	"github.com/mortarmq/mortarmq/sim/queue"
 )
@@ -76,7 +77,8 @@ type lateWatch struct {
 	proposedTime op.LogMillis   // the log time then
 	appliedAt    clock.Instant  // when the last op was applied, by mono
 
-	round roundWait
+	round                           roundWait
+	commitWait, readWait, roundWait wait
 
 	dials   map[string]lastDial      // by address
 	renewed map[uint64]clock.Instant // by delivery: when a client last asked for that, on the lease clock
@@ -239,6 +241,10 @@ func (l *lateWatch) afterTurn(n *simNode) {
 		l.diskReadAt = l.patient
 	}
 	l.round.update(n.process, l.patient)
+	needed, confirmed := n.process.Rounds()
+	l.roundWait.update(l.w.Now, needed > confirmed, confirmed)
+	l.commitWait.update(l.w.Now, l.pending, uint64(l.applied.number))
+	l.readWait.update(l.w.Now, l.reads > 0, 0)
 	if !l.served {
 		if n.serving() {
 			l.refusedAt = l.patient
@@ -268,6 +274,42 @@ func (l *lateWatch) sample() {
 	l.checkHeld(v)
 	l.checkGrace(v)
 	l.checkIdle()
+}
+
+// wait is something that a node waits for: its disk, or its followers.
+type wait struct {
+	since    clock.Instant // of the world: it has waited without progress since; 0 if it does not wait
+	progress uint64
+}
+
+func (x *wait) update(now clock.Instant, waits bool, progress uint64) {
+	if !waits {
+		x.since = 0
+	} else if x.since == 0 || progress != x.progress {
+		*x = wait{now, progress}
+	}
+}
+
+// noteWaits notes the waits that are long by an instant. Short ones are no
+// trouble: the scrubber, for one, reads a little all the time.
+func (l *lateWatch) noteWaits(h *stage.Health, now clock.Instant) {
+	note := func(x wait, t stage.Trouble, long clock.Duration) {
+		if x.since != 0 && now.Sub(x.since) > long {
+			h.Note(t, x.since, now)
+		}
+	}
+	note(l.commitWait, stage.SlowCommit, lateMax/10)
+	note(l.readWait, stage.SlowRead, lateMax/10)
+	note(l.roundWait, stage.SlowRound, lateMax/4)
+}
+
+// noteService notes how the leader serves from now until the world's next step.
+func (l *lateWatch) noteService(until clock.Instant) {
+	if l.node.process == nil || !l.served || l.paused || l.stop.begun {
+		l.w.Service.Note(stage.Down, l.w.Now, until)
+	} else {
+		l.noteWaits(&l.w.Service, until)
+	}
 }
 
 // roundWait follows the rounds in which a leader has its followers confirm it.

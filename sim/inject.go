@@ -5,6 +5,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/sim/internal/actor"
+	"github.com/mortarmq/mortarmq/sim/internal/stage"
 	"github.com/mortarmq/mortarmq/sim/plan"
 	"github.com/mortarmq/mortarmq/sim/simnet"
 )
@@ -143,7 +144,10 @@ func resetConns(h *simnet.Host) {
 	}
 }
 
-func injectHalfOpen(_ *world, h *simnet.Host, _ *plan.Event) { silenceConns(h) }
+func injectHalfOpen(w *world, h *simnet.Host, _ *plan.Event) {
+	w.HealthOf(h).Note(stage.Silenced, w.Now, w.Now+1)
+	silenceConns(h)
+}
 
 func silenceConns(h *simnet.Host) {
 	for _, id := range h.Conns() {
@@ -169,6 +173,7 @@ func cutFrom(n *simNode, h *simnet.Host, e *plan.Event) {
 		}
 	}
 	each(w.Net.Cut)
+	w.HealthOf(h).Note(stage.Cut, w.Now, w.Now.Add(e.Lasts()))
 	w.After(e.Span("for"), func() { each(w.Net.Heal) })
 }
 
@@ -183,6 +188,7 @@ func (w *world) slowLink(h *simnet.Host, e *plan.Event) {
 
 // changeLinks sets the links between a host and the nodes for a span.
 func (w *world) changeLinks(h *simnet.Host, span clock.Duration, l simnet.Link) {
+	w.HealthOf(h).Note(stage.SlowLink, w.Now, w.Now.Add(span))
 	for _, n := range w.nodes {
 		a, b := h.Name(), n.net.Name()
 		w.Net.SetLink(a, b, l)

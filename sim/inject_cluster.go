@@ -6,6 +6,7 @@ import (
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/node/replica"
+	"github.com/mortarmq/mortarmq/sim/internal/stage"
 	"github.com/mortarmq/mortarmq/sim/plan"
 	"github.com/mortarmq/mortarmq/sim/simclock"
 	"github.com/mortarmq/mortarmq/sim/simdisk"
@@ -62,6 +63,7 @@ func injectSlowPeers(n *simNode, e *plan.Event) { n.w.slowLink(n.net, e) }
 func injectWipe(n *simNode, e *plan.Event)      { n.wipe(e.Span("down")) }
 
 func injectSilentNode(n *simNode, _ *plan.Event) {
+	n.w.Service.Note(stage.Silenced, n.w.Now, n.w.Now+1)
 	silenceConns(n.net)
 	n.w.actors.WaiveHostile()
 }
@@ -71,6 +73,7 @@ func injectSilentNode(n *simNode, _ *plan.Event) {
 func injectOldConns(n *simNode, e *plan.Event) {
 	w, conns := n.w, n.net.Conns()
 	until := min(w.Now.Add(e.Lasts()), clock.Instant(w.Plan.End))
+	w.Service.Note(stage.Silenced, w.Now, until)
 	for _, id := range conns {
 		n.net.Delay(id, until)
 	}

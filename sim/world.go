@@ -133,6 +133,7 @@ func (w *world) step(end clock.Instant) bool {
 	if at == clock.Never || at > end {
 		return false
 	}
+	w.leader.late.noteService(max(w.Now, at))
 	w.Now = max(w.Now, at)
 	w.FireTimers()
 	w.Net.Advance(w.Now)

@@ -1,12 +1,19 @@
 package actor
 
-import "github.com/mortarmq/mortarmq/sim/plan"
+import (
+	"github.com/mortarmq/mortarmq/sim/internal/stage"
+	"github.com/mortarmq/mortarmq/sim/plan"
+)
 
 // Injectors carry out the events that concern only actors, by event name.
 var Injectors = map[string]func(*Actors, *plan.Event){
 	"client_crash": onClient(func(_ *Actors, a actor, e *plan.Event) { a.crash(e.Span("for")) }),
 	"client_leave": onClient(func(_ *Actors, a actor, e *plan.Event) { a.leaveGroup(e.Span("for")) }),
-	"client_stall": onClient(func(w *Actors, a actor, e *plan.Event) { a.stall(w.Now.Add(e.Span("for"))) }),
+	"client_stall": onClient(func(w *Actors, a actor, e *plan.Event) {
+		until := w.Now.Add(e.Lasts())
+		w.HealthOf(a.host()).Note(stage.Down, w.Now, until)
+		a.stall(until)
+	}),
 
 	"producer":      func(w *Actors, e *plan.Event) { w.startClient(e, newCoreClient) },
 	"consumer":      func(w *Actors, e *plan.Event) { w.startClient(e, newCoreClient) },

@@ -33,6 +33,7 @@ type Stage struct {
 	Net      *simnet.World
 	Coverage *fault.Coverage
 	Rec      recorder
+	Service  Health // of whichever node leads: Down, SlowCommit, SlowRead, SlowRound; Silenced of any node
 
 	// What clients and nodes agree on.
 	ClusterID [16]byte
@@ -58,11 +59,13 @@ type Stage struct {
 	options Options
 	timers  queue.Timed[func()]
 	hash    rollingHash
+	health  map[*simnet.Host]*Health
 }
 
 // New returns the stage at the first instant of a run. The caller sets Net.
 func New(p *plan.Plan, o Options) *Stage {
 	s := &Stage{Plan: p, Now: 1, Coverage: fault.NewCoverage(), TopicIDs: make([]uint16, len(p.Topics)), Queues: queuesOf(p), options: o}
+	s.health = map[*simnet.Host]*Health{}
 	s.hash.keep = o.KeepHashes
 	s.Jobs = map[uint64]Job{}
 	s.Rec.Poisons = map[uint64]bool{}
