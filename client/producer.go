@@ -2,6 +2,8 @@ package client
 
 import (
 	"context"
+	"encoding/json"
+	"strconv"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -64,9 +66,48 @@ type Message struct {
 	// with a name of one byte. A broker that is too old for it refuses it, and
 	// so does one that is pinned to a format version below 6.
 	Task string
+
+	// The options below are refused where Task is, and also by a topic that
+	// has partitioned groups and no shared one. Only shared groups obey them.
+
+	// Attempts replaces the queue's delivery_max_attempts for this job: 1 to
+	// 1000, or UnlimitedAttempts.
+	Attempts int
+	// Backoff and BackoffMax replace its retry_backoff_base_ms and
+	// retry_backoff_max_ms, and are at most a day. Backoff may be NoBackoff.
+	Backoff, BackoffMax time.Duration
+	// Expires is how long after its due time the job may have its first start,
+	// at most MaxDelay. A job whose turn comes later is cancelled, with the
+	// reason too_late.
+	Expires time.Duration
 }
 
-func (m *Message) options() api.Options { return api.Options{Task: m.Task} }
+// Values for a Message or a Schedule, in which 0 means the queue's setting.
+const (
+	UnlimitedAttempts               = -1
+	NoBackoff         time.Duration = -1
+)
+
+func (m *Message) options() api.Options {
+	o := api.Options{Task: m.Task, Backoff: optionText(m.Backoff), BackoffMax: optionText(m.BackoffMax), Expires: optionText(m.Expires)}
+	if m.Attempts == UnlimitedAttempts {
+		o.Attempts = "0"
+	} else if m.Attempts != 0 {
+		o.Attempts = json.Number(strconv.Itoa(m.Attempts))
+	}
+	return o
+}
+
+// optionText writes a duration in whole milliseconds, and 0 as no option.
+func optionText(d time.Duration) string {
+	if d == 0 {
+		return ""
+	}
+	if d > 0 {
+		d = max(d, time.Millisecond)
+	}
+	return strconv.FormatInt(d.Milliseconds(), 10) + "ms"
+}
 
 // MaxDelay is the longest Delay of a Message: 400 days.
 const MaxDelay = time.Duration(wire.MaxLongDelayMillis) * time.Millisecond

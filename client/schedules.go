@@ -35,10 +35,18 @@ type Schedule struct {
 	Key, Value []byte
 	Headers    Headers
 	Priority   Priority
-	Task       string // as in Message
+
+	// These are as in Message.
+	Task                string
+	Attempts            int
+	Backoff, BackoffMax time.Duration
+	Expires             time.Duration
 }
 
-func (s *Schedule) options() api.Options { return api.Options{Task: s.Task} }
+func (s *Schedule) options() api.Options {
+	m := Message{Task: s.Task, Attempts: s.Attempts, Backoff: s.Backoff, BackoffMax: s.BackoffMax, Expires: s.Expires}
+	return m.options()
+}
 
 func (s *Schedule) spec() api.ScheduleSpec {
 	spec := api.ScheduleSpec{Cron: s.Cron, TZ: s.TZ, Priority: s.Priority.String(), Content: api.MakeContent(s.Key, s.Value)}

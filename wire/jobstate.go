@@ -10,12 +10,12 @@ const (
 	JobAny       JobState = iota // in a selection: every job that has not ended
 	JobDelayed                   // it has not started, and its delay has not ended
 	JobReady                     // it waits for a worker, or for a limit
-	JobBlocked                   // it waits for an earlier job of its key
+	JobBlocked                   // it waits for an earlier job of its key or its name, or for its dead letter
 	JobRunning                   // a worker has its lease
 	JobRetrying                  // it was given back, and is not due again yet
 	JobDone                      // it was acknowledged
 	JobDead                      // it has become a dead letter
-	JobCancelled                 // by an operator, a purge or forced retention
+	JobCancelled                 // by an operator, a purge, forced retention or its expiry
 	JobForgotten                 // it has ended, and it is no longer known how
 )
 
@@ -54,9 +54,10 @@ const (
 	JobReasonReplaced                      // cancelled: by a publish with its name
 	JobReasonPurged                        // cancelled: by a purge
 	JobReasonRetention                     // cancelled: by forced retention
+	JobReasonTooLate                       // cancelled: it has not started within its option expires
 )
 
-var jobReasonNames = [...]string{"unknown", "rejected", "failed", "lease_expired", "cancelled", "replaced", "purged", "retention"}
+var jobReasonNames = [...]string{"unknown", "rejected", "failed", "lease_expired", "cancelled", "replaced", "purged", "retention", "too_late"}
 
 // String returns the name of a reason.
 func (r JobReason) String() string {

@@ -51,6 +51,7 @@ type Item struct {
 	ProducerSeq Ignored `json:"producer_seq"`
 	Lease       Ignored `json:"lease_ms"`
 	MaxAttempts Ignored `json:"max_attempts"`
+	Failures    Ignored `json:"failures"`
 	Suspect     Ignored `json:"suspect"`
 }
 

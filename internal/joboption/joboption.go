@@ -52,8 +52,36 @@ var Task = &Option{
 	Field: func(o *api.Options) *string { return &o.Task },
 }
 
+const dayMillis = 24 * 60 * 60 * 1000
+
+// These replace a shared group's settings for one job.
+var (
+	Attempts = &Option{
+		Name: "attempts", Tag: 2, Type: Number, Min: 0, Max: 1000, Since: 6,
+		Help:  "the `number` of failed attempts that make a job a dead letter, in place of the queue's; 0: without end",
+		Field: func(o *api.Options) *string { return (*string)(&o.Attempts) },
+	}
+	Backoff = &Option{
+		Name: "backoff", Tag: 3, Type: Duration, Min: 0, Max: dayMillis, Since: 6,
+		Help:  "the `time` before a job's first retry, in place of the queue's; it doubles with each further one",
+		Field: func(o *api.Options) *string { return &o.Backoff },
+	}
+	BackoffMax = &Option{
+		Name: "backoff_max", Tag: 4, Type: Duration, Min: 1, Max: dayMillis, Since: 6,
+		Help:  "the longest `time` before a job's retry, in place of the queue's",
+		Field: func(o *api.Options) *string { return &o.BackoffMax },
+	}
+)
+
+// Expires is how long after its due time a job may have its first start.
+var Expires = &Option{
+	Name: "expires", Tag: 5, Type: Duration, Min: 1, Max: 400 * dayMillis, Since: 6,
+	Help:  "cancel a job that has not started within this `time` after it is due",
+	Field: func(o *api.Options) *string { return &o.Expires },
+}
+
 // All is the table, in rising order of tag.
-var All = []*Option{Task}
+var All = []*Option{Task, Attempts, Backoff, BackoffMax, Expires}
 
 // Names returns the names of All, with spaces between them.
 func Names() string {
@@ -102,7 +130,7 @@ func (o *Option) Rule() string {
 	case Number:
 		return fmt.Sprintf("%s must be a whole number from %d to %d", o.Name, o.Min, o.Max)
 	case Duration:
-		return fmt.Sprintf("%s must be a time from %dms to %dms, such as 90s", o.Name, o.Min, o.Max)
+		return fmt.Sprintf("%s must be a time from %dms to %dd, such as 90s", o.Name, o.Min, o.Max/dayMillis)
 	default:
 		return fmt.Sprintf("%s must be %d to %d bytes of UTF-8 without control characters", o.Name, o.Min, o.Max)
 	}
@@ -116,6 +144,17 @@ func (o *Option) In(h wire.Headers) []byte {
 		}
 	}
 	return nil
+}
+
+// NumberIn returns a Number, or the milliseconds of a Duration, if h has the
+// option.
+func (o *Option) NumberIn(h wire.Headers) (n uint64, ok bool) {
+	value := o.In(h)
+	if value == nil {
+		return 0, false
+	}
+	n, err := strconv.ParseUint(string(value), 10, 64)
+	return n, err == nil
 }
 
 // Encode returns the headers that carry the options.

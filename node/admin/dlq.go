@@ -94,7 +94,7 @@ func deadLetterBody(d *inspect.DeadLetter, values bool, large *largeValues) Dead
 	}
 	if values {
 		c := large.record(&d.Record)
-		b.Content = &c
+		b.Content, b.MaxAttempts = &c, c.Attempts
 	}
 	b.SourceTopic = d.SourceTopic
 	if d.Unreadable {

@@ -104,6 +104,7 @@ func jobBody(j *inspect.JobInfo, mayRead bool) api.Job {
 		b.Published, b.Priority = wall(clock.WallMillis(j.Record.Timestamp)), j.Record.Priority.String()
 		b.Key, b.KeyEncoding = api.EncodeText(j.Record.Key)
 		b.Options = joboption.Decode(j.Record.Headers)
+		b.MaxAttempts = b.Options.Attempts
 	}
 	return b
 }

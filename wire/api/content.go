@@ -2,6 +2,7 @@ package api
 
 import (
 	"encoding/base64"
+	"encoding/json"
 	"fmt"
 	"unicode/utf8"
 )
@@ -25,6 +26,15 @@ type Content struct {
 type Options struct {
 	// Task says what a worker is to run.
 	Task string `json:"task,omitempty"`
+	// Attempts, Backoff and BackoffMax replace the settings of a shared group:
+	// delivery_max_attempts, retry_backoff_base_ms and retry_backoff_max_ms.
+	// Durations are written like "90s". Job and DeadLetter have their own
+	// Attempts, and show this one as MaxAttempts.
+	Attempts   json.Number `json:"attempts,omitempty"`
+	Backoff    string      `json:"backoff,omitempty"`
+	BackoffMax string      `json:"backoff_max,omitempty"`
+	// Expires is how long after its due time the job may have its first start.
+	Expires string `json:"expires,omitempty"`
 }
 
 // Header is a header of a message in JSON. Its value is encoded as in Content.

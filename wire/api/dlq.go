@@ -1,5 +1,7 @@
 package api
 
+import "encoding/json"
+
 // DeadLetter is an item of /v1/dlq. Partition and Sequence are its position in
 // the dead-letter topic. The fields from SourcePartition to Time are from its
 // envelope. Content is set only for values=true.
@@ -24,6 +26,8 @@ type DeadLetter struct {
 	// stay, and nil outside a named dead-letter topic or from an older broker.
 	RedriveTo *string `json:"redrive_to,omitempty"`
 	*Content
+	// MaxAttempts is the job's option attempts, if it has that.
+	MaxAttempts json.Number `json:"max_attempts,omitempty"`
 }
 
 // DeadLetters is the body of /v1/dlq. Unless Done is set, Next goes into the

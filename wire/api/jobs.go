@@ -1,6 +1,7 @@
 package api
 
 import (
+	"encoding/json"
 	"errors"
 	"time"
 )
@@ -26,7 +27,7 @@ const (
 	JobRetrying  = "retrying"  // it was given back, and is not due again yet
 	JobDone      = "done"      // it was acknowledged
 	JobDead      = "dead"      // it has become a dead letter
-	JobCancelled = "cancelled" // by a cancel, a replace, a purge or forced retention
+	JobCancelled = "cancelled" // by a cancel, a replace, a purge, forced retention or its expiry
 	JobForgotten = "forgotten" // it has ended, and it is no longer known how
 )
 
@@ -58,7 +59,8 @@ type Job struct {
 	// letter. Until that is written, a late ack can make it done.
 	Dying bool `json:"dying,omitempty"`
 	// Reason says why a job has an end other than done: rejected, failed,
-	// lease_expired, cancelled, replaced, purged, retention or unknown.
+	// lease_expired, cancelled, replaced, purged, retention, too_late
+	// or unknown.
 	Reason string `json:"reason,omitempty"`
 	// ReplacedBy is the job whose publish has replaced this one.
 	ReplacedBy string `json:"replaced_by,omitempty"`
@@ -81,6 +83,8 @@ type Job struct {
 	ValueEncoding string   `json:"value_encoding,omitempty"`
 	Headers       []Header `json:"headers,omitempty"`
 	Options
+	// MaxAttempts is the job's option attempts, if it has that.
+	MaxAttempts json.Number `json:"max_attempts,omitempty"`
 
 	// Result is what the ack of a done job has carried, encoded as Value is.
 	// Only the lookup of one job has it.

@@ -93,7 +93,7 @@ func (d *describer) noteOptions() {
 			schema["type"], schema["minimum"], schema["maximum"] = "integer", o.Min, o.Max
 		case joboption.Duration: // a schema cannot say its range
 		}
-		d.Fields[o.Name], d.Parameters[o.Name] = schema, object{"schema": schema}
+		d.Fields["option."+o.Name], d.Parameters[o.Name] = schema, object{"schema": schema}
 	}
 }
 
@@ -194,7 +194,12 @@ func (d *describer) structSchema(t reflect.Type) object {
 		if name == "" || name == "-" || f.Type == reflect.TypeFor[batchitem.Ignored]() {
 			continue
 		}
-		properties[name] = d.merge(d.schema(f.Type), d.Fields[name])
+		notes := d.Fields[name]
+		// The attempts of a job are not its option of that name.
+		if option, _ := reflect.TypeFor[api.Options]().FieldByName(f.Name); option.Tag == f.Tag {
+			notes = d.Fields["option."+name]
+		}
+		properties[name] = d.merge(d.schema(f.Type), notes)
 		if !optional {
 			required = append(required, name)
 		}

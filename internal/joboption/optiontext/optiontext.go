@@ -92,6 +92,9 @@ func setField(field reflect.Value, o *joboption.Option, text string) error {
 	if o.Type == joboption.Duration {
 		n *= int64(time.Millisecond)
 	}
+	if n == 0 {
+		n = -1 // client.UnlimitedAttempts or client.NoBackoff
+	}
 	field.SetInt(n)
 	return err
 }

@@ -86,6 +86,7 @@ func (c *call) printJob(j *api.Job) error {
 	if j.Attempts > 0 {
 		t.row("attempts", j.Attempts)
 	}
+	add("max_attempts", j.MaxAttempts.String())
 	add("name", j.Name)
 	addOptionRows(t, &j.Options)
 	add("priority", j.Priority)
