@@ -104,6 +104,35 @@ shop.orders.work(handler, lease=2, concurrency=2)
     assert worker.wait() == 0
 
 
+@pytest.mark.parametrize(
+    ("green", "call"),
+    [
+        (True, "queue.work(print)"),
+        (False, "queue.work(print)"),
+        (False, "asyncio.run(queue.worker(print).run_async())"),
+        (False, "asyncio.run(cell())"),
+        (False, "queue.publish('x').result()"),
+    ],
+)
+def test_signal_without_wake_up(start: Start, green: bool, call: str) -> None:
+    """Goal: a signal takes effect that does not interrupt the sleep of the main thread."""
+    Path("asleep.py").write_text(f"""
+from _thread import start_new_thread
+from time import sleep
+if {green}:
+    from gevent import monkey
+    monkey.patch_all()
+import asyncio, signal, sys, mortarmq
+queue = mortarmq.Client().queue("jobs")
+async def cell():
+    queue.work(print)
+signal.signal(signal.SIGTERM, lambda *_: sys.exit())
+start_new_thread(lambda: sleep(1) or signal.raise_signal(signal.SIGTERM), ())
+{call}
+""")
+    assert start("python asleep.py").wait() == 0
+
+
 def test_uvicorn_signal(start: Start, mortarmq_client: Client) -> None:
     """Goal: a worker in a task does not keep SIGTERM from the server."""
     Path("app.py").write_text("""

@@ -21,6 +21,7 @@ import traceback
 from collections import defaultdict, deque
 from collections.abc import Callable, Coroutine, Iterable
 from concurrent.futures import Future
+from concurrent.futures import TimeoutError as FutureTimeoutError
 from functools import partial
 from typing import Any, Generic, TypeAlias, TypeVar
 
@@ -38,6 +39,10 @@ log = logging.getLogger("mortarmq")
 
 # While so many calls wait for the courier, lines of the log are dropped.
 _COURIER_CALLS_MAX = 10_000
+
+#: The longest sleep of the main thread. Python runs a signal's handler only there, and does not
+#: wake it for a signal that came just before it fell asleep, or that went to another thread.
+SIGNAL_CHECK_SECONDS = 0.25
 
 #: Keeps tasks and connections from being finalized. It is never emptied: see `_serve`.
 kept: set[object] = set()
@@ -196,7 +201,11 @@ class Reply(Generic[T]):
             self.send(value)
 
     def wait(self) -> T:
+        assert isinstance(self.future, Future)
         try:
+            while threading.current_thread() is threading.main_thread() and not self.future.done():
+                with contextlib.suppress(FutureTimeoutError):
+                    self.future.exception(SIGNAL_CHECK_SECONDS)
             return self.future.result()
         finally:
             self.abandoned = True

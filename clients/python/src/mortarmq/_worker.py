@@ -18,7 +18,17 @@ from typing_extensions import Self
 
 from ._host import is_green, start_thread
 from ._leases import Leases
-from ._loop import Post, Reply, io_loop, is_current, log, start, to_caller, wait_for_courier
+from ._loop import (
+    SIGNAL_CHECK_SECONDS,
+    Post,
+    Reply,
+    io_loop,
+    is_current,
+    log,
+    start,
+    to_caller,
+    wait_for_courier,
+)
 from ._runner import Handler, Runner
 from ._values import JSON, Duration, check_options, duration
 
@@ -145,14 +155,21 @@ class Worker:
         ended: asyncio.Future[None] = loop.create_future()
         start(self._leases.run(self._grace), Reply(ended))
         try:
-            await asyncio.shield(ended)
+            await _wait_awake(ended)
         except asyncio.CancelledError:
             self.stop()
             try:
-                await asyncio.shield(ended)
+                await _wait_awake(ended)
             finally:
                 self.stop(now=True)
             raise
+
+
+async def _wait_awake(future: asyncio.Future[None]) -> None:
+    """Wait without cancelling the future, and without sleeping through a signal."""
+    while not future.done():
+        await asyncio.wait([future], timeout=SIGNAL_CHECK_SECONDS)
+    future.result()
 
 
 class _Signals:
