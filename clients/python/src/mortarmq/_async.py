@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator, Generator, Mapping, Sequence
 from datetime import timedelta
-from functools import partial
 from typing import Any, Literal
 
 from typing_extensions import Self, Unpack
@@ -28,7 +27,7 @@ from ._values import (
     message,
     publish_line,
 )
-from ._worker import Worker, WorkerOptions
+from ._worker import Worker, WorkerOptions, route_to
 
 
 class AsyncClient:
@@ -109,7 +108,7 @@ class AsyncQueue:
 
     def worker(self, handler: Handler, **options: Unpack[WorkerOptions]) -> Worker:
         """Make a worker that does not run yet. `handler` is a function or a coroutine function."""
-        return Worker(lambda: partial(self._cluster().call, self.name, "POST"), handler, options)
+        return Worker([self], route_to(handler), options)
 
     async def work(self, handler: Handler, **options: Unpack[WorkerOptions]) -> None:
         """Run a handler for each job, until SIGTERM, Ctrl-C or a cancel of this task."""

@@ -127,6 +127,12 @@ class Job(Value):
             raise ValueError(f"progress may have {_PROGRESS_BYTES_MAX} bytes of JSON, not {size}")
         self._progress = text
 
+    @property
+    def _label(self) -> str:
+        """Its name in a log."""
+        task = self.task if self.task.isprintable() else repr(self.task)
+        return f"{self.id} of task {task}" if task else self.id
+
     def _wake(self) -> None:
         if self._woken:
             self._woken.set()

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import enum
+import json
 import math
 import os
 import re
@@ -13,17 +14,27 @@ from base64 import b64encode
 from collections.abc import Awaitable, Callable, Coroutine
 from dataclasses import asdict, dataclass, replace
 from logging import ERROR, INFO, WARNING
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from ._errors import MortarMQError, UnavailableError, error_of
 from ._http import back_off, in_halves
 from ._job import CancelReason, Job
-from ._loop import Mailbox, io_loop, note, spawn
-from ._runner import RELEASE, Done, Nack, Outcome, Runner
+from ._loop import note, spawn
+from ._runner import RELEASE, Nack, Outcome
 from ._suspects import turns
 from ._values import JSON, duration
 
+if TYPE_CHECKING:
+    from ._slots import Slots
+
 _RECEIPTS_MAX = 1024
+# This keeps a renewal below 16 KiB, which a broker accepts even when it is short of memory.
+_RENEWALS_MAX = 200
+_PROGRESS_SECONDS = 0.5
+# The long poll of a queue that shares its slots. It may outlast the last free one.
+_SHARED_POLL_SECONDS = 1
+# A job that has found no slot for this long is left to other workers.
+_SLOT_SECONDS = 3
 # In base64 this stays below 1 MiB, the default limit of nginx.
 _RESULTS_BYTES_MAX = 512 << 10
 # A cancel comes with the answer to a renewal, so even long leases are renewed this often.
@@ -36,8 +47,10 @@ _CLEANUP_SECONDS = 2
 _SETTLE_SECONDS = 5
 # If so many renewals pass a proxy that refuses an ack or nack, that is no outage.
 _RENEWALS_BESIDE_REFUSAL = 10
-# For a suspect, while another one has the turn.
+# For a suspect, while another one has the turn, and for a decline that the broker refuses.
 _POSTPONE = Nack(delay="5s", release=True)
+# How a broker refuses what its release or its format does not have.
+_TOO_OLD = ("MALFORMED_PAYLOAD", "UNSUPPORTED_VERSION", "METADATA_READ_ONLY")
 
 
 class _State(enum.IntEnum):
@@ -59,6 +72,8 @@ class _Lease:
     state: _State = _State.RECEIVED
     renewals: int = 0  # in this state
     outcome: Outcome = None  # from SETTLING on
+    progress: str | None = None  # as last sent
+    progress_sent: float = 0
 
     @property
     def nack(self) -> Nack | None:
@@ -72,7 +87,7 @@ def _lease_asked(text: str | None) -> float:
 
 
 class Leases:
-    """The jobs that one worker holds.
+    """The jobs that one worker holds of one queue.
 
     A job is in `_held` from its receive until the broker has answered its ack or
     nack, and only `_move` changes its state. Only the broker says that a lease is
@@ -81,15 +96,17 @@ class Leases:
 
     def __init__(
         self,
+        queue: str,
         post: Callable[..., Awaitable[JSON]],
-        make_runner: Callable[[Done], Runner],
-        concurrency: int,
+        slots: Slots,
         query: dict[str, str | None],
     ) -> None:
+        self._queue = queue
         self._post = post
-        self._concurrency = concurrency
+        self._slots = slots
+        self._concurrency = slots.concurrency
         self._query = query
-        self._runner = make_runner(Mailbox(io_loop(), self._on_outcome).put)
+        self._runner = slots.runner
         self._turn = turns.get()
         self._held: dict[Job, _Lease] = {}
         self._counts = [0] * len(_State)
@@ -99,7 +116,7 @@ class Leases:
         self._watchers: list[tuple[Callable[[], object], asyncio.Future[None]]] = []
         self._may_create = True  # a queue that is deleted later stays deleted
         self._stops = 0
-        self._failure: BaseException | None = None
+        self._failed = False
 
     def stop(self, now: bool) -> None:
         """Take no more jobs. With `now`, do not wait for the running ones."""
@@ -110,6 +127,7 @@ class Leases:
         """Work until `stop`, or until the broker refuses this worker."""
         self._turn.members.add(self)
         renewer = self._spawn(self._renew())
+        reporter = self._spawn(self._report_progress())
         try:
             await self._work()
             recall = self._spawn(self._recall())
@@ -120,8 +138,14 @@ class Leases:
             for lease in self._in(_State.RUNNING):
                 self._cancel(lease.job, "shutdown")
             await self._until(lambda: not self._handlers(), _CLEANUP_SECONDS)
+            if self._handlers():
+                await self._runner.close()  # a supervisor kills them
             for lease in self._in(_State.RUNNING, _State.LOST):
-                note(WARNING, "job %s is given back, but its handler has not stopped", lease.job.id)
+                note(
+                    WARNING,
+                    "job %s is given back, but its handler has not stopped",
+                    lease.job._label,
+                )
                 self._settle(lease, RELEASE)
 
             await asyncio.wait([recall])
@@ -132,9 +156,7 @@ class Leases:
             for lease in self._in(*_State):
                 self._move(lease, _State.GONE)  # this ends the retries of acks and nacks
             renewer.cancel()
-            self._runner.close()
-        if self._failure:
-            raise self._failure
+            reporter.cancel()
 
     async def _work(self) -> None:
         """Receive until a stop, except while another worker's suspect needs the process."""
@@ -178,8 +200,8 @@ class Leases:
 
         def check(task: asyncio.Task[None]) -> None:
             if not task.cancelled() and (error := task.exception()):
-                self._failure = self._failure or error
-                self.stop(now=False)
+                self._failed = True
+                self._slots.fail(error)
 
         task = spawn(call)
         task.add_done_callback(check)
@@ -204,20 +226,26 @@ class Leases:
         """How long a node may be silent, so that another one can still save the lease."""
         return min(max(self._lease_seconds / 2, 1), 10)
 
+    def unstarted(self) -> int:
+        return self._counts[_State.RECEIVED]
+
     def _free_slots(self) -> int:
         # A slot is free before its ack is answered, but acks must not pile up.
-        return min(self._concurrency - self._handlers(), 2 * self._concurrency - len(self._held))
+        return self._slots.free() - max(self._counts[_State.SETTLING] - self._concurrency, 0)
 
     async def _receive(self) -> None:
         wait = 0.0  # the first answer says at once that the queue exists
         while True:
+            if self._slots.shared and self._free_slots() <= 0:
+                wait = 0  # jobs may pile up meanwhile
             if not await self._until(lambda: self._free_slots() > 0 and self._may_receive()):
                 continue
             # With the same key, a repeat gets the jobs whose answer was lost.
             self._receive_key = self._receive_key or os.urandom(16).hex()
             asked = time.monotonic()
             try:
-                leases = await self._lease(self._free_slots(), wait)
+                with self._slots.claim(self._queue, self._free_slots(), wait) as most:
+                    leases = await self._lease(most, wait)
             except UnavailableError:
                 continue
             if leases and time.monotonic() - asked > self._lease_seconds:
@@ -225,16 +253,32 @@ class Leases:
                 await self._extend(leases)
             # A short poll ends before a lease that a frozen node has granted does.
             wait = min(self._lease_seconds / 3, 20)
+            if self._slots.shared:
+                wait = 0 if leases else min(wait, _SHARED_POLL_SECONDS)
 
             leases = [lease for lease in leases if lease.state is _State.RECEIVED]
             suspects = [lease for lease in leases if lease.suspect]
-            for lease in leases:
-                if not lease.suspect:
-                    self._start(lease)
             for lease in suspects[1:]:
                 self._give_back(lease)
+            await self._start_all([lease for lease in leases if not lease.suspect])
             if suspects:
                 await self._run_alone(suspects[0])
+
+    async def _start_all(self, leases: list[_Lease]) -> None:
+        """Start jobs. Since the receive, another queue or a crash may have taken their slots."""
+        deadline = time.monotonic() + _SLOT_SECONDS
+        free = self._runner.free()
+        for lease in leases:
+            while free <= 0 and (left := deadline - time.monotonic()) > 0:
+                await self._until(lambda: self._runner.free() > 0, left)
+                free = self._runner.free()
+            if lease.state is not _State.RECEIVED:
+                continue
+            if free > 0:
+                self._start(lease)
+                free -= 1
+            else:
+                self._give_back(lease)
 
     async def _lease(self, most: int, wait: float, timeout: float | None = None) -> list[_Lease]:
         query = {**self._query, "max": min(most, _RECEIPTS_MAX), "wait": duration(wait)}
@@ -254,6 +298,7 @@ class Leases:
         leases = []
         for item in answer["items"]:
             self._lease_seconds = item["lease_ms"] / 1000
+            item["topic"] = self._queue
             lease = _Lease(Job(item), item["receipt"], item.get("suspect", False), now)
             self._held[lease.job] = lease
             leases.append(lease)
@@ -263,7 +308,7 @@ class Leases:
 
     async def _recall(self) -> None:
         """Give back the jobs that were on their way when the last receive was abandoned."""
-        if self._receive_key and not self._failure:
+        if self._receive_key and not self._failed:
             with contextlib.suppress(MortarMQError):
                 for lease in await self._lease(self._concurrency, 0, _CLEANUP_SECONDS):
                     self._give_back(lease)
@@ -272,12 +317,13 @@ class Leases:
         # Without a delay, a suspect would come straight back while the turn is taken.
         postpone = lease.suspect and self._turn.owner and not self._stops
         self._settle(lease, _POSTPONE if postpone else RELEASE)
+        self._slots.changed()
 
     async def _run_alone(self, suspect: _Lease) -> None:
         """Run a job that may kill the process, so that it costs no other job an attempt."""
         stuck, turn = _STUCK_LEASES * self._lease_seconds, self._turn
         await self._until(lambda: turn.owner or len(self._held) <= 1, stuck)
-        await self._until(lambda: turn.owner or self._handlers() < self._concurrency)
+        await self._until(lambda: turn.owner or self._runner.free() > 0)
         # Its lease may be lost during each of these waits.
         if suspect.state is _State.RECEIVED and turn.owner:
             self._give_back(suspect)
@@ -288,12 +334,12 @@ class Leases:
             await self._until(lambda: suspect.state is _State.GONE, stuck)
 
     def _start(self, lease: _Lease) -> None:
-        self._runner.start(lease.job, self._handlers() + 1)
+        self._runner.start(lease.job)
         self._move(lease, _State.RUNNING)
 
     def _cancel(self, job: Job, reason: CancelReason) -> None:
         if not job.cancelled:
-            note(INFO, "job %s is to stop: %s", job.id, reason)
+            note(INFO, "job %s is to stop: %s", job._label, reason)
             self._runner.cancel(job, reason)
 
     async def _renew(self) -> None:
@@ -312,8 +358,8 @@ class Leases:
             due = [lease for lease in renewed if lease.began < old]
             move_on = not all(task.done() for task in last)
             last = [
-                self._spawn(self._extend(due[i : i + _RECEIPTS_MAX], move_on and i == 0))
-                for i in range(0, len(due), _RECEIPTS_MAX)
+                self._spawn(self._extend(due[i : i + _RENEWALS_MAX], move_on and i == 0))
+                for i in range(0, len(due), _RENEWALS_MAX)
             ]
 
     async def _extend(self, leases: list[_Lease], move_on: bool = False) -> None:
@@ -329,10 +375,35 @@ class Leases:
             elif error.code == "JOB_CANCELLED":
                 self._cancel(lease.job, "cancelled")
             else:
-                note(WARNING, "job %s has lost its lease: %s", lease.job.id, error)
+                note(WARNING, "job %s has lost its lease: %s", lease.job._label, error)
                 self._cancel(lease.job, "lease lost")
                 self._move(lease, _State.LOST if lease.state is _State.RUNNING else _State.GONE)
-                self.changed()
+                self._slots.changed()
+
+    async def _report_progress(self) -> None:
+        """Send progress that has changed, and repeat the rest for a new leader.
+
+        It has requests of its own, so that no refusal of it can cost a lease.
+        """
+        while True:
+            await self._until(lambda: self._held)
+            await asyncio.sleep(_PROGRESS_SECONDS)
+            now = time.monotonic()
+            due = []
+            for lease in self._in(_State.RUNNING):
+                text, stale = lease.job._progress, lease.progress_sent < now - _RENEWAL_SECONDS_MAX
+                if text and (stale or text != lease.progress):
+                    lease.progress, lease.progress_sent = text, now
+                    due.append((lease.receipt, json.loads(text)))
+            for i in range(0, len(due), _RENEWALS_MAX):
+                part = dict(due[i : i + _RENEWALS_MAX])
+                body = {
+                    "receipts": [*part],
+                    "lease": duration(self._lease_seconds),
+                    "progress": part,
+                }
+                with contextlib.suppress(MortarMQError):
+                    await self._post("/extend", body=body, timeout=_RENEWAL_TIMEOUT_SECONDS)
 
     async def _post_receipts(
         self,
@@ -350,11 +421,10 @@ class Leases:
 
         return await in_halves(leases, post)
 
-    def _on_outcome(self, ended: tuple[Job, Outcome]) -> None:
-        lease = self._held.get(ended[0])
+    def on_outcome(self, job: Job, outcome: Outcome) -> None:
+        lease = self._held.get(job)
         if lease and lease.state < _State.SETTLING:  # or else it was given back at a stop
-            self._settle(lease, ended[1])
-            self.changed()
+            self._settle(lease, outcome)
 
     def _settle(self, lease: _Lease, outcome: Outcome) -> None:
         self._move(lease, _State.SETTLING)
@@ -394,7 +464,7 @@ class Leases:
 
     def _retries(self, lease: _Lease, error: MortarMQError) -> bool:
         """Decide whether an ack or nack that has failed is sent again, perhaps with less in it."""
-        id, nack = lease.job.id, lease.nack
+        id, nack = lease.job._label, lease.nack
         if isinstance(error, UnavailableError):
             # A firewall may refuse this one text for ever, and the job would stay running.
             refused = not error.code and error.status in (400, 403, 406)
@@ -409,6 +479,9 @@ class Leases:
             # The end of a traceback names the exception.
             self._set_outcome(lease, replace(nack, text=nack.text[len(nack.text) // 2 + 1 :]))
             return True
+        if nack and nack.decline and error.code in _TOO_OLD:
+            self._set_outcome(lease, replace(_POSTPONE, text=nack.text))
+            return True
         # UNKNOWN_DELIVERY is also the answer to the repeat of an ack that counted.
         if error.code != "UNKNOWN_DELIVERY":
             note(WARNING, "job %s could not be settled: %s", id, error)
@@ -418,7 +491,7 @@ class Leases:
 def _outcomes(leases: list[_Lease]) -> JSON:
     """Return the fields of an ack, or of a nack that these jobs share."""
     if nack := leases[0].nack:
-        return asdict(nack)
+        return {name: value for name, value in asdict(nack).items() if value}
     results = {
         lease.receipt: b64encode(lease.outcome).decode()
         for lease in leases

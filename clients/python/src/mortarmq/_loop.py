@@ -159,9 +159,14 @@ def to_application() -> Post:
 
 def note(level: int, text: str, *args: object, cause: BaseException | None = None) -> None:
     """Log from the I/O loop. A handler of the log may block, or use Django's database."""
+    post_log(lambda: log.log(level, text, *args, exc_info=cause))
+
+
+def post_log(write: Callable[[], object]) -> None:
+    """Have a function that logs called away from the I/O loop."""
     threads = _threads.get()
     if threads.calls.qsize() < _COURIER_CALLS_MAX:
-        (threads.hub or threads.post)(lambda: log.log(level, text, *args, exc_info=cause))
+        (threads.hub or threads.post)(write)
 
 
 def wait_for_courier() -> None:

@@ -8,18 +8,21 @@ import contextvars
 import inspect
 import logging
 import queue
+import sys
 import threading
 import traceback
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
-from functools import cached_property
-from typing import TypeAlias
+from functools import cached_property, partial
+from typing import Protocol, TypeAlias
 
-from ._job import CancelReason, Job, JobCancelled, Reject, RetryLater
-from ._loop import Mailbox, Post, log
+from ._job import CancelReason, Decline, Job, JobCancelled, Reject, RetryLater, running_job
+from ._loop import Mailbox, Post, io_loop, log, note
 from ._values import current_trace, to_bytes
 
 Handler: TypeAlias = Callable[[Job], object]
+#: Returns a job's handler, whether that is a coroutine function, and its timeout in seconds.
+Router: TypeAlias = Callable[[Job], tuple[Handler, bool, float | None]]
 
 _RESULT_BYTES_MAX = 64 << 10
 # The broker cuts an error to 4 KiB. This only keeps the request small.
@@ -34,11 +37,12 @@ class Nack:
     delay: str = ""
     reject: bool = False
     release: bool = False
+    decline: bool = False
 
 
 #: A nack, or an ack with or without a result.
 Outcome: TypeAlias = Nack | bytes | None
-Done: TypeAlias = Callable[[tuple[Job, Outcome]], None]
+Done: TypeAlias = Callable[[Job, Outcome], None]
 
 RELEASE = Nack(release=True)
 
@@ -49,12 +53,35 @@ def _error_text(text: str) -> str:
     return text.encode(errors="backslashreplace").decode()
 
 
-def _log(level: int, error: BaseException, text: str, *args: object) -> None:
+def timed_out(seconds: float) -> str:
+    return f"timed out after {seconds:g}s"
+
+
+def tell_sentry(error: BaseException, tags: dict[str, str]) -> None:
+    # Sentry may not listen to the log. If it does, it drops the second report of an exception.
+    if sentry := sys.modules.get("sentry_sdk"):
+        sentry.capture_exception(error, tags=tags)
+
+
+def _log(level: int, job: Job, error: BaseException | None, text: str, *args: object) -> None:
+    names = {"mortarmq_job": job.id, "mortarmq_queue": job.queue, "mortarmq_task": job.task}
     # The job must be settled even if a handler or a filter of the log raises.
     try:
-        log.log(level, text, *args, exc_info=error, stacklevel=2)
+        if job.task and error and level >= logging.ERROR:
+            tell_sentry(error, names)
+        text = "job %s " + text
+        log.log(level, text, job._label, *args, exc_info=error, extra=names, stacklevel=2)
     except Exception:
         traceback.print_exc()
+
+
+def log_failure(job: Job, error: BaseException, level: int = logging.WARNING) -> None:
+    """Log a failed attempt. The last one is always an error."""
+    attempt = job.failures + 1
+    if job.is_last_attempt:
+        _log(logging.ERROR, job, error, "failed in attempt %d of %d", attempt, job.max_attempts)
+    elif not isinstance(error, RetryLater):
+        _log(level, job, error, "failed in attempt %d", attempt)
 
 
 def _succeeded(job: Job, value: object) -> Outcome:
@@ -66,7 +93,7 @@ def _succeeded(job: Job, value: object) -> Outcome:
             raise ValueError(f"it has {len(result)} bytes, and may have {_RESULT_BYTES_MAX}")
     except Exception as error:
         # The work is done. To fail the job would repeat it, with the same end.
-        _log(logging.ERROR, error, "job %s is done, but its result is dropped: %s", job.id, error)
+        _log(logging.ERROR, job, error, "is done, but its result is dropped: %s", error)
         return None
     return result
 
@@ -82,129 +109,197 @@ def _describe(error: BaseException, reason: object = None) -> str:
     return _error_text("".join(traceback.format_exception(type(error), error, frames)).rstrip())
 
 
-def _failed(job: Job, error: BaseException) -> Outcome:
+def _failed(job: Job, error: BaseException, timeout: float | None = None) -> Outcome:
     if isinstance(error, Reject):
-        _log(logging.ERROR, error, "job %s is rejected: %s", job.id, error)
+        _log(logging.ERROR, job, error, "is rejected: %s", error)
         return Nack(_describe(error, error), reject=True)
+    if isinstance(error, Decline):
+        reason = _describe(error, error)
+        _log(logging.WARNING, job, None, "is left to another worker: %r", reason)
+        return Nack(reason, decline=True)
     if isinstance(error, RetryLater):
         nack = Nack(_describe(error, error.reason), error.delay, release=not error.count_attempt)
+    elif timeout and job.cancel_reason == "timeout":
+        nack = Nack(f"{timed_out(timeout)}\n{_describe(error)}")
+        cause, error = error, TimeoutError(timed_out(timeout))
+        error.__cause__ = cause
     elif job.cancelled:
         # Libraries turn a cancel into errors of their own, which are not the job's fault.
         if not isinstance(error, (JobCancelled, asyncio.CancelledError)):
-            _log(logging.WARNING, error, "job %s failed after it was told to stop", job.id)
+            _log(logging.WARNING, job, error, "failed after it was told to stop")
         return RELEASE
     else:
         nack = Nack(_describe(error))
 
-    # `attempt` also counts starts that did not fail. So this may come early, but never late.
-    if 0 < job.max_attempts <= job.attempt and not nack.release:
-        text = "job %s failed in attempt %d of %d"
-        _log(logging.ERROR, error, text, job.id, job.attempt, job.max_attempts)
-    elif not isinstance(error, RetryLater):
-        _log(logging.WARNING, error, "job %s failed in attempt %d", job.id, job.attempt)
+    if not nack.release:
+        log_failure(job, error)
     return nack
 
 
-def _enter_trace(job: Job) -> None:
+def _enter(job: Job) -> None:
+    job.raise_if_cancelled()
+    running_job.set(job)
     names = ("traceparent", "tracestate")
     current_trace.set({name: job.headers[name] for name in names if name in job.headers})
 
 
-class Runner:
-    """Calls a function in threads, and a coroutine function in tasks of `loop`.
+def _raise(error: Exception, _: Job) -> None:
+    raise error
 
-    `start`, `cancel` and `close` are for the I/O loop. `done` is called from anywhere.
+
+class Runner(Protocol):
+    """Runs jobs, and reports the outcome of each. All of that happens on the I/O loop."""
+
+    def open(self) -> None:
+        """Get ready for jobs."""
+
+    def free(self) -> int:
+        """Return how many more jobs could start now."""
+
+    def start(self, job: Job) -> None:
+        """Start a job. Its outcome is never reported before this returns."""
+
+    def cancel(self, job: Job, reason: CancelReason) -> None:
+        """Tell the job's handler to stop. The job need not have started."""
+
+    async def close(self) -> None:
+        """Stop what can be stopped. No job starts afterwards. It may be called again."""
+
+
+@dataclass(slots=True, eq=False)
+class _Run:
+    job: Job
+    handler: Handler
+    timeout: float | None
+    timer: asyncio.TimerHandle | None = None
+    thread: int = 0
+    task: asyncio.Task[None] | None = None
+
+
+class LocalRunner:
+    """Calls a function in threads of this process, and a coroutine function in tasks of `loop`.
+
     Under gevent the threads are greenlets, which only `home` may start and wake.
+    It is made where the handlers shall get their context from.
     """
 
     def __init__(
         self,
-        handler: Handler,
+        route: Router,
+        concurrency: int,
         loop: asyncio.AbstractEventLoop,
         home: Post,
         done: Done,
     ) -> None:
-        self._handler = handler
+        self._route = route
+        self._concurrency = concurrency
         self._loop = loop
         self._home = home
         self._done = done
         self._context = contextvars.copy_context()
-        self._is_async = inspect.iscoroutinefunction(handler)
-        self._tasks: dict[Job, asyncio.Task[None]] = {}
+        self._runs: dict[Job, _Run] = {}
         self._new_tasks = Mailbox(loop, self._start_task)
+        self._ended = Mailbox(io_loop(), self._end)
         self._threads = 0
 
     @cached_property
-    def _jobs(self) -> queue.SimpleQueue[Job | None]:
+    def _jobs(self) -> queue.SimpleQueue[_Run | None]:
         # It is made at home, because gevent ties a queue to the thread that makes it.
         return queue.SimpleQueue()
 
-    def start(self, job: Job, running: int) -> None:
-        """Start a job. `running` counts it and the others that have not ended."""
-        if self._is_async:
-            self._new_tasks.put((job, None))
-        else:
-            self._home(self._start_in_thread, job, running)
+    def open(self) -> None:
+        pass  # threads start when jobs need them
 
-    def _start_in_thread(self, job: Job, running: int) -> None:
+    def free(self) -> int:
+        return self._concurrency - len(self._runs)
+
+    def start(self, job: Job) -> None:
+        try:
+            handler, is_async, timeout = self._route(job)
+        except Exception as error:
+            handler, is_async, timeout = partial(_raise, error), False, None
+        run = self._runs[job] = _Run(job, handler, timeout)
+        if timeout:
+            run.timer = io_loop().call_later(timeout, self._time_out, job, timeout)
+        if is_async:
+            self._new_tasks.put((run, None))
+        else:
+            self._home(self._start_in_thread, run, len(self._runs))
+
+    def _start_in_thread(self, run: _Run, running: int) -> None:
         jobs = self._jobs
         if self._threads < running:
             self._threads += 1
             # Unlike an executor's, these threads let the process exit if a handler hangs.
             threading.Thread(target=self._serve, name="mortarmq-handler", daemon=True).start()
-        jobs.put(job)
+        jobs.put(run)
+
+    def _time_out(self, job: Job, timeout: float) -> None:
+        if not job.cancelled:
+            note(logging.WARNING, "job %s is to stop: %s", job._label, timed_out(timeout))
+            self.cancel(job, "timeout")
 
     def cancel(self, job: Job, reason: CancelReason) -> None:
-        """Tell the job's handler to stop, and cancel its task if it has one."""
         job.cancel_reason = reason
         self._home(job._wake)
+        if run := self._runs.get(job):
+            self._loop.call_soon_threadsafe(lambda: run.task and run.task.cancel())
 
-        def cancel() -> None:
-            if task := self._tasks.get(job):
-                task.cancel()
+    def describe_stuck(self, job: Job) -> str:
+        """Return the error of a job that ignores its timeout, with the place where it hangs."""
+        run = self._runs[job]
+        lines = [timed_out(run.timeout or 0), ", and did not stop\n"]
+        if not run.task and (frame := sys._current_frames().get(run.thread)):
+            stack = traceback.extract_stack(frame)
+            own = (__file__, threading.__file__)
+            lines += traceback.format_list([entry for entry in stack if entry.filename not in own])
+        return _error_text("".join(lines).rstrip())
 
-        self._loop.call_soon_threadsafe(cancel)
-
-    def close(self) -> None:
+    async def close(self) -> None:
+        for run in self._runs.values():
+            if run.timer:
+                run.timer.cancel()
         for _ in range(self._threads):
             self._home(self._jobs.put, None)
+        self._threads = 0
 
     def _serve(self) -> None:
-        while job := self._jobs.get():
-            self._context.copy().run(self._call, job)
+        while run := self._jobs.get():
+            run.thread = threading.get_ident()
+            self._context.copy().run(self._call, run)
 
-    def _call(self, job: Job) -> None:
+    def _call(self, run: _Run) -> None:
+        job = run.job
         try:
-            job.raise_if_cancelled()
-            _enter_trace(job)
-            value = self._handler(job)
-            if inspect.isawaitable(value):  # from a lambda or a decorator
-                self._new_tasks.put((job, value))
+            _enter(job)
+            value = run.handler(job)
+            if value is not None and inspect.isawaitable(value):  # from a lambda or a decorator
+                self._new_tasks.put((run, value))
                 return
         except BaseException as error:  # sys.exit in a handler fails its job, too
-            self._done((job, _failed(job, error)))
+            self._ended.put((job, _failed(job, error, run.timeout)))
         else:
-            self._done((job, _succeeded(job, value)))
+            self._ended.put((job, _succeeded(job, value)))
 
-    def _start_task(self, start: tuple[Job, Awaitable[object] | None]) -> None:
+    def _start_task(self, start: tuple[_Run, Awaitable[object] | None]) -> None:
         self._context.run(self._loop.create_task, self._await(*start))
 
-    async def _await(self, job: Job, call: object) -> None:
+    async def _await(self, run: _Run, call: object) -> None:
         # Only now may it be cancelled: a task that never began could not report.
-        task = asyncio.current_task()
-        assert task
-        self._tasks[job] = task
+        job, run.task = run.job, asyncio.current_task()
         try:
-            job.raise_if_cancelled()
-            _enter_trace(job)
-            call = call or self._handler(job)
+            _enter(job)
+            call = call or run.handler(job)
             assert inspect.isawaitable(call)
             value = await call
         except BaseException as error:
-            self._done((job, _failed(job, error)))
+            self._ended.put((job, _failed(job, error, run.timeout)))
             if isinstance(error, KeyboardInterrupt):
                 raise
         else:
-            self._done((job, _succeeded(job, value)))
-        finally:
-            del self._tasks[job]
+            self._ended.put((job, _succeeded(job, value)))
+
+    def _end(self, ended: tuple[Job, Outcome]) -> None:
+        if timer := self._runs.pop(ended[0]).timer:
+            timer.cancel()
+        self._done(*ended)

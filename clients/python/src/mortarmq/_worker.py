@@ -5,19 +5,20 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import contextvars
+import inspect
 import os
 import signal
 import socket
 import threading
-from collections.abc import Awaitable, Callable, Coroutine, Iterator
+from collections.abc import Callable, Coroutine, Iterator, Sequence
 from concurrent.futures import Future
 from functools import partial
-from typing import Any, TypedDict
+from typing import TYPE_CHECKING, Any, TypedDict
 
 from typing_extensions import Self
 
 from ._host import is_green, start_thread
-from ._leases import Leases
+from ._job import Job
 from ._loop import (
     SIGNAL_CHECK_SECONDS,
     Post,
@@ -29,8 +30,13 @@ from ._loop import (
     to_caller,
     wait_for_courier,
 )
-from ._runner import Handler, Runner
-from ._values import JSON, Duration, check_options, duration
+from ._runner import Handler, LocalRunner, Router, Runner
+from ._slots import Slots
+from ._values import Duration, check_options, duration
+
+if TYPE_CHECKING:
+    from ._app import App
+    from ._async import AsyncQueue
 
 
 class WorkerOptions(TypedDict, total=False):
@@ -55,17 +61,10 @@ class Worker:
     work in the background until the block ends, and leave signals alone.
     """
 
-    def __init__(
-        self,
-        connect: Callable[[], Callable[..., Awaitable[JSON]]],
-        handler: Handler,
-        options: WorkerOptions,
-    ) -> None:
+    def __init__(self, queues: Sequence[AsyncQueue], route: Router, options: WorkerOptions) -> None:
         check_options(options, WorkerOptions.__optional_keys__)
-        if not callable(handler):
-            raise TypeError(f"a handler must be a function of one job, not {handler!r}")
-        self._connect = connect
-        self._handler = handler
+        self._queues = queues
+        self._route = route
         self._concurrency = options.get("concurrency", 1)
         self._grace = options.get("grace", 30.0)
         if not isinstance(self._concurrency, int) or self._concurrency < 1 or not self._grace >= 0:
@@ -76,7 +75,7 @@ class Worker:
             "group": options.get("group"),
             "worker": options.get("name"),
         }
-        self._leases: Leases | None = None
+        self._slots: Slots | None = None
         self._stopped = False
 
     def run(self) -> None:
@@ -98,8 +97,8 @@ class Worker:
     def stop(self, *, now: bool = False) -> None:
         """Take no more jobs, from any thread. With `now`, running jobs get no grace."""
         self._stopped = True
-        if self._leases and is_current(self._io_loop):
-            self._io_loop.call_soon_threadsafe(self._leases.stop, now)
+        if self._slots and is_current(self._io_loop):
+            self._io_loop.call_soon_threadsafe(self._slots.stop, now)
 
     def __enter__(self) -> Self:
         self._start_thread(self._run_in_background(to_caller()), contextvars.Context())
@@ -142,18 +141,18 @@ class Worker:
             raise
 
     async def _run(self, home: Post) -> None:
-        if self._leases:
+        if self._slots:
             raise RuntimeError("a worker runs once: make another with queue.worker")
         name = self._query["worker"] or f"{socket.gethostname()}:{os.getpid()}"
         query = self._query | {"worker": name}
         self._io_loop = io_loop()
         loop = asyncio.get_running_loop()
-        runner = partial(Runner, self._handler, loop, home)
-        self._leases = Leases(self._connect(), runner, self._concurrency, query)
+        posts = {q.name: partial(q._cluster().call, q.name, "POST") for q in self._queues}
+        self._slots = Slots(posts, partial(self._make_runner, home), self._concurrency, query)
         if self._stopped:
             return
         ended: asyncio.Future[None] = loop.create_future()
-        start(self._leases.run(self._grace), Reply(ended))
+        start(self._slots.run(self._grace), Reply(ended))
         try:
             await _wait_awake(ended)
         except asyncio.CancelledError:
@@ -163,6 +162,30 @@ class Worker:
             finally:
                 self.stop(now=True)
             raise
+
+    def _make_runner(self, home: Post, slots: Slots) -> Runner:
+        loop = asyncio.get_running_loop()
+        return LocalRunner(self._route, self._concurrency, loop, home, slots.on_outcome)
+
+
+def route_to(handler: Handler) -> Router:
+    if not callable(handler):
+        raise TypeError(f"a handler must be a function of one job, not {handler!r}")
+    route = (handler, inspect.iscoroutinefunction(handler), None)
+    return lambda _: route
+
+
+def route_by_task(app: App) -> Router:
+    def route(job: Job) -> tuple[Handler, bool, float | None]:
+        found = app._route(job)
+        return found.handler, inspect.iscoroutinefunction(found.handler), found.timeout
+
+    return route
+
+
+def task_worker(app: App, queues: Sequence[str], options: WorkerOptions) -> Worker:
+    """Make a worker for the tasks of an app. Its queues share `concurrency`."""
+    return Worker([app.client.queue(name)._async for name in queues], route_by_task(app), options)
 
 
 async def _wait_awake(future: asyncio.Future[None]) -> None:
