@@ -9,13 +9,17 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Awaitable, Callable, Iterator, Mapping
+from collections.abc import Awaitable, Callable, Coroutine, Iterator, Mapping
+from typing import Any, TypeAlias
 
 from ._job import Job
 from ._leases import Leases
-from ._loop import io_loop
+from ._loop import io_loop, spawn
 from ._runner import Outcome, Runner
 from ._values import JSON
+
+#: What a worker does before its first receive. A stop cancels it.
+Prepare: TypeAlias = Callable[[], Coroutine[Any, Any, None]]
 
 # A queue whose receive hangs, as at a quota, holds up the others only for this long.
 _RESERVE_SECONDS = 2
@@ -40,12 +44,17 @@ class Slots:
         self._reserved: dict[str, int] = {}
         self._loop = io_loop()
         self._telling = False
+        self._preparing: asyncio.Task[None] | None = None
         self._failure: BaseException | None = None
 
-    async def run(self, grace: float) -> None:
+    async def run(self, grace: float, prepare: Prepare | None) -> None:
         """Work until `stop` or `fail`."""
         try:
             self.runner.open()
+            if prepare and not self.stopping:
+                self._preparing = spawn(prepare())
+                with contextlib.suppress(asyncio.CancelledError):
+                    await self._preparing
             await asyncio.gather(*(leases.run(grace) for leases in self._queues.values()))
         finally:
             await self.runner.close()
@@ -54,6 +63,8 @@ class Slots:
 
     def stop(self, now: bool) -> None:
         self.stopping = True
+        if self._preparing:
+            self._preparing.cancel()
         for leases in self._queues.values():
             leases.stop(now)
 

@@ -31,7 +31,7 @@ from ._loop import (
     wait_for_courier,
 )
 from ._runner import Handler, LocalRunner, Router, Runner
-from ._slots import Slots
+from ._slots import Prepare, Slots
 from ._values import Duration, check_options, duration
 
 if TYPE_CHECKING:
@@ -61,10 +61,17 @@ class Worker:
     work in the background until the block ends, and leave signals alone.
     """
 
-    def __init__(self, queues: Sequence[AsyncQueue], route: Router, options: WorkerOptions) -> None:
+    def __init__(
+        self,
+        queues: Sequence[AsyncQueue],
+        route: Router,
+        options: WorkerOptions,
+        prepare: Prepare | None = None,
+    ) -> None:
         check_options(options, WorkerOptions.__optional_keys__)
         self._queues = queues
         self._route = route
+        self._prepare = prepare
         self._concurrency = options.get("concurrency", 1)
         self._grace = options.get("grace", 30.0)
         if not isinstance(self._concurrency, int) or self._concurrency < 1 or not self._grace >= 0:
@@ -152,13 +159,13 @@ class Worker:
         if self._stopped:
             return
         ended: asyncio.Future[None] = loop.create_future()
-        start(self._slots.run(self._grace), Reply(ended))
+        start(self._slots.run(self._grace, self._prepare), Reply(ended))
         try:
-            await _wait_awake(ended)
+            await wait_awake(ended)
         except asyncio.CancelledError:
             self.stop()
             try:
-                await _wait_awake(ended)
+                await wait_awake(ended)
             finally:
                 self.stop(now=True)
             raise
@@ -185,10 +192,11 @@ def route_by_task(app: App) -> Router:
 
 def task_worker(app: App, queues: Sequence[str], options: WorkerOptions) -> Worker:
     """Make a worker for the tasks of an app. Its queues share `concurrency`."""
-    return Worker([app.client.queue(name)._async for name in queues], route_by_task(app), options)
+    served = [app.client.queue(name)._async for name in queues]
+    return Worker(served, route_by_task(app), options, partial(app._prepare, queues))
 
 
-async def _wait_awake(future: asyncio.Future[None]) -> None:
+async def wait_awake(future: asyncio.Future[None]) -> None:
     """Wait without cancelling the future, and without sleeping through a signal."""
     while not future.done():
         await asyncio.wait([future], timeout=SIGNAL_CHECK_SECONDS)
