@@ -1,10 +1,10 @@
 """The client of MortarMQ: publish jobs, and run them in workers.
 
-queue = mortarmq.Client().queue("photos")
-queue.publish({"photo": 17})
-queue.work(lambda job: print(job.json()))
+`App` has tasks: typed functions that a worker runs. `Client` and `AsyncClient`
+have the queues below them, whose jobs are bytes.
 """
 
+from ._app import App
 from ._async import AsyncClient, AsyncJobHandle, AsyncQueue
 from ._errors import (
     AuthError,
@@ -17,19 +17,26 @@ from ._errors import (
 )
 from ._http import ClientOptions
 from ._info import JobInfo, QueueInfo, ScheduleInfo, State
-from ._job import Job, JobCancelled, Reject, RetryLater
+from ._job import Decline, Job, JobCancelled, Reject, RetryLater, current_job
 from ._sync import Client, JobHandle, Queue
+from ._task import AsyncTask, AsyncTaskHandle, Call, CallOptions, Task, TaskHandle, TaskOptions
 from ._values import Priority, PublishOptions, Value
 from ._worker import Worker, WorkerOptions
 
 __all__ = [
+    "App",
     "AsyncClient",
     "AsyncJobHandle",
     "AsyncQueue",
+    "AsyncTask",
+    "AsyncTaskHandle",
     "AuthError",
+    "Call",
+    "CallOptions",
     "Client",
     "ClientOptions",
     "ConflictError",
+    "Decline",
     "InvalidError",
     "Job",
     "JobCancelled",
@@ -46,8 +53,12 @@ __all__ = [
     "RetryLater",
     "ScheduleInfo",
     "State",
+    "Task",
+    "TaskHandle",
+    "TaskOptions",
     "UnavailableError",
     "Value",
     "Worker",
     "WorkerOptions",
+    "current_job",
 ]

@@ -43,8 +43,11 @@ class AsyncClient:
         self._own = Cluster(url, options)
         self._has_url = bool(url)
         self._made_during = Redirect.current
+        self._fake: Cluster | None = None  # during App.testing
 
     def _cluster(self) -> Cluster:
+        if self._fake:
+            return self._fake
         redirect = Redirect.current
         if redirect is None or self._has_url or redirect is self._made_during:
             return self._own
@@ -102,8 +105,11 @@ class AsyncQueue:
 
     async def publish(self, value: object, **options: Unpack[PublishOptions]) -> AsyncJobHandle:
         """Publish bytes, text, or anything else as JSON. It returns once the job is durable."""
+        return await self._send(publish_line(value, options))
+
+    async def _send(self, line: JSON) -> AsyncJobHandle:
         reply: Reply[AsyncJobHandle] = Reply(asyncio.get_running_loop().create_future())
-        self._publisher().add(publish_line(value, options), reply, self._published)
+        self._publisher().add(line, reply, self._published)
         return await reply.wait_async()
 
     def worker(self, handler: Handler, **options: Unpack[WorkerOptions]) -> Worker:
@@ -128,19 +134,27 @@ class AsyncQueue:
             return None
 
     async def jobs(
-        self, *, state: State | None = None, key: str | None = None
+        self, *, state: State | None = None, key: str | None = None, task: str | None = None
     ) -> AsyncIterator[JobInfo]:
         """List the jobs in a state, or all that have not ended."""
-        async for item in self._pages("/jobs", {"state": state, "key": key}):
+        async for item in self._pages("/jobs", {"state": state, "key": key, "task": task}):
             yield JobInfo._read(item)
 
-    async def cancel_jobs(self, *, state: State | None = None, key: str | None = None) -> int:
-        """Cancel the jobs in a state, of a key, or both. Return their number."""
-        return await self._change_jobs("DELETE", "/jobs", {"state": state, "key": key})
+    async def cancel_jobs(
+        self, *, state: State | None = None, key: str | None = None, task: str | None = None
+    ) -> int:
+        """Cancel the jobs that state, key and task select. Return their number."""
+        return await self._change_jobs(
+            "DELETE", "/jobs", {"state": state, "key": key, "task": task}
+        )
 
-    async def retry_jobs(self, *, state: State | None = None, key: str | None = None) -> int:
-        """Retry the jobs in a state, of a key, or both. Return their number."""
-        return await self._change_jobs("POST", "/jobs/retry", {"state": state, "key": key})
+    async def retry_jobs(
+        self, *, state: State | None = None, key: str | None = None, task: str | None = None
+    ) -> int:
+        """Retry the jobs that state, key and task select. Return their number."""
+        return await self._change_jobs(
+            "POST", "/jobs/retry", {"state": state, "key": key, "task": task}
+        )
 
     async def _change_jobs(self, method: str, tail: str, query: JSON) -> int:
         answer = await self._call(method, tail, query, patience=self._cluster().timeout)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any
 
@@ -24,6 +24,8 @@ class Cluster:
         self.timeout = self._http.timeout
         self._publishers: PerProcess[dict[str, Publisher]] = PerProcess(dict)
         self.waits = PerProcess(partial(Waits, self._http))
+        #: Returns the body of the request that creates a missing queue.
+        self.new_queue: Callable[[str], JSON] = lambda _: {"queue": True}
 
     async def call(
         self,
@@ -43,7 +45,8 @@ class Cluster:
         except NotFoundError as error:
             if not create or error.code != "UNKNOWN_TOPIC":
                 raise
-        await self.call(queue, "PUT", body={"queue": True}, timeout=deadline - time.monotonic())
+        body = self.new_queue(queue)
+        await self.call(queue, "PUT", body=body, timeout=deadline - time.monotonic())
         return await request(timeout=deadline - time.monotonic())
 
     def publisher(self, queue: str) -> Publisher:
@@ -73,5 +76,7 @@ class Redirect:
 
     def stand_in(self, real: Cluster) -> Cluster:
         if real not in self.stand_ins:
-            self.stand_ins.setdefault(real, Cluster(self._url, {"timeout": real.timeout}))
+            cluster = Cluster(self._url, {"timeout": real.timeout})
+            cluster.new_queue = real.new_queue
+            self.stand_ins.setdefault(real, cluster)
         return self.stand_ins[real]

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 from datetime import datetime
-from typing import Literal, TypeAlias
+from typing import Any, Literal, TypeAlias
 
 from ._errors import NEEDS_RELEASE, InvalidError
 from ._values import JSON, Priority, Value, read_bytes, read_headers, read_text, read_time
@@ -34,6 +34,15 @@ class JobInfo:
     due: datetime | None
     ended: datetime | None
     raw: JSON = field(repr=False)
+
+    @property
+    def task(self) -> str | None:
+        return self.raw.get("task")
+
+    @property
+    def progress(self) -> Any:
+        """What its running handler last gave to `progress`, or None."""
+        return self.raw.get("progress")
 
     @property
     def reason(self) -> str | None:

@@ -79,7 +79,9 @@ class Queue:
 
     def publish(self, value: object, **options: Unpack[PublishOptions]) -> JobHandle:
         """Publish bytes, text, or anything else as JSON. It returns once the job is durable."""
-        line = publish_line(value, options)
+        return self._send(publish_line(value, options))
+
+    def _send(self, line: JSON) -> JobHandle:
         reply: Reply[JobHandle] = Reply(Future())
         self._async._publisher().add(line, reply, self._published)
         return reply.wait()
@@ -127,9 +129,11 @@ class Queue:
         job = block_on(self._async.find(name))
         return JobHandle(job) if job else None
 
-    def jobs(self, *, state: State | None = None, key: str | None = None) -> Iterator[JobInfo]:
+    def jobs(
+        self, *, state: State | None = None, key: str | None = None, task: str | None = None
+    ) -> Iterator[JobInfo]:
         """List the jobs in a state, or all that have not ended."""
-        jobs = self._async.jobs(state=state, key=key)
+        jobs = self._async.jobs(state=state, key=key, task=task)
 
         async def some() -> list[JobInfo]:
             found: list[JobInfo] = []

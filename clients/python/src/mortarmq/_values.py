@@ -5,6 +5,7 @@ from __future__ import annotations
 import builtins
 import json
 import math
+import re
 from base64 import b64decode, b64encode
 from collections.abc import Mapping
 from contextvars import ContextVar
@@ -22,13 +23,40 @@ current_trace: ContextVar[Mapping[str, str] | None] = ContextVar("mortarmq_trace
 # NaN is refused, because it is no JSON and other languages could not read it.
 to_json = json.JSONEncoder(separators=(",", ":"), ensure_ascii=False, allow_nan=False).encode
 
+_SECONDS = {
+    name: length
+    for length, names in {
+        0.001: "ms millisecond milliseconds",
+        1: "s sec secs second seconds",
+        60: "m min mins minute minutes",
+        3600: "h hr hrs hour hours",
+        86400: "d day days",
+        604800: "w week weeks",
+    }.items()
+    for name in names.split()
+}
+_DURATION_PART = re.compile(r"(\d+(?:\.\d+)?) *([a-z]+) *")
 
-class MessageOptions(TypedDict, total=False):
+
+class JobOptions(TypedDict, total=False):
+    """How a job is run. None leaves it to the queue."""
+
+    priority: Priority | None
+    #: The failures that make a dead letter. 0 means attempts without end.
+    attempts: int | None
+    #: The pause before the first retry. It doubles up to `backoff_max`.
+    backoff: Duration | None
+    backoff_max: Duration | None
+    #: A job that has not started this long after its due time is cancelled.
+    expires: Duration | None
+
+
+class MessageOptions(JobOptions, total=False):
     """What a job has besides its value. None is the same as leaving it out."""
 
     key: str | bytes | None
-    priority: Priority | None
     headers: Mapping[str, str] | None
+    task: str | None
 
 
 class PublishOptions(MessageOptions, total=False):
@@ -110,6 +138,15 @@ def duration(value: Duration) -> str:
     return f"{math.ceil(round(seconds * 1000, 3))}ms"
 
 
+def seconds(value: Duration) -> float:
+    """Return the length of a duration, for those that the client itself acts on."""
+    text = duration(value)
+    parts = _DURATION_PART.findall(text)
+    if not parts or _DURATION_PART.sub("", text) or any(u not in _SECONDS for _, u in parts):
+        raise ValueError(f'{value!r} is no duration: write it as "500ms", "90s" or "1h30m"')
+    return round(sum(float(number) * _SECONDS[unit] for number, unit in parts), 3)
+
+
 def check_options(options: Mapping[str, object], known: frozenset[str]) -> None:
     if not options.keys() <= known:
         unknown = min(options.keys() - known)
@@ -128,6 +165,13 @@ def message(value: object, options: MessageOptions, trace: Mapping[str, str] | N
         line |= _field("key", key)
     if priority := options.get("priority"):
         line["priority"] = priority
+    if task := options.get("task"):
+        line["task"] = task
+    if (attempts := options.get("attempts")) is not None:
+        line["attempts"] = attempts
+    for option in ("backoff", "backoff_max", "expires"):
+        if (length := options.get(option)) is not None:
+            line[option] = duration(length)
     headers.update(options.get("headers") or ())
     if headers:
         line["headers"] = [{"name": name, **_field("value", v)} for name, v in headers.items()]

@@ -12,7 +12,9 @@ from pathlib import Path
 
 from typing_extensions import Self
 
-__all__ = ["Broker"]
+from ._recorder import RecordedJob, Recorder
+
+__all__ = ["Broker", "RecordedJob", "Recorder"]
 
 _START_SECONDS = 60
 

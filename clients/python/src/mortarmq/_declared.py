@@ -1,0 +1,155 @@
+"""The settings and schedules that an App declares for a queue, and how they reach the broker."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Awaitable, Callable
+
+from ._async import AsyncQueue, _settings
+from ._errors import AuthError, ConflictError, MortarMQError, NotFoundError, UnavailableError
+from ._http import back_off
+from ._loop import note
+from ._task import TaskOptions
+from ._values import JSON, read_headers, seconds
+
+_APP_HEADER = "mortarmq-app"
+
+# The pauses between these attempts add up to about a day.
+_NEW_QUEUE_SETTINGS = {
+    "delivery_max_attempts": 32,
+    "retry_backoff_base_ms": 2000,
+    "retry_backoff_max_ms": 4_500_000,
+    "retry_jitter_percent": 20,
+    "retry_keeps_name": 1,
+}
+
+
+def _comparable(schedule: JSON) -> JSON:
+    """Return a declared or a stored schedule in one spelling."""
+    fields = {name: schedule.get(name) for name in ("task", "attempts")}
+    fields["cron"] = (schedule.get("cron") or "").split()
+    fields["tz"] = schedule.get("tz") or "UTC"
+    fields["priority"] = schedule.get("priority") or "normal"
+    for name in ("every", "backoff", "backoff_max", "expires"):
+        fields[name] = None if schedule.get(name) is None else seconds(schedule[name])
+    return fields
+
+
+class DeclaredQueue:
+    """A queue as an App wants it. The coroutines are for the I/O loop."""
+
+    def __init__(self, queue: AsyncQueue, app: str | None) -> None:
+        self._queue = queue
+        self._app = app
+        self._schedules: dict[str, JSON] = {}
+        #: As `Queue.create` takes them, so also `order` and `dead_letter_topic`.
+        self.settings: JSON = {}
+
+    def add_schedule(self, task: str, options: TaskOptions) -> None:
+        schedule = {n: v for n, v in options.items() if n not in ("queue", "timeout")}
+        headers = {_APP_HEADER: self._app} if self._app else {}
+        self._schedules[task] = schedule | {"task": task, "headers": headers}
+
+    def spec(self) -> JSON:
+        """Return the body of the request that creates the queue."""
+        settings = _NEW_QUEUE_SETTINGS | self.settings
+        apart = {name: settings.pop(name, None) for name in ("order", "dead_letter_topic")}
+        return {"queue": True, "settings": _settings(settings), **apart}
+
+    async def prepare(self) -> None:
+        """Add what is missing, and warn of what differs."""
+        if self.settings:
+            await self._if_allowed("settings", self._add_settings)
+        if self._schedules:
+            await self._if_allowed("schedules", self._add_schedules)
+
+    async def _if_allowed(self, what: str, step: Callable[[], Awaitable[None]]) -> None:
+        while True:
+            try:
+                return await step()
+            except UnavailableError:
+                await back_off(5)  # a worker waits for its broker
+            except (AuthError, ConflictError) as error:
+                text = "queue %s: cannot check or add the declared %s: %s"
+                return note(logging.WARNING, text, self._queue.name, what, error)
+
+    def _warn(self, what: str) -> None:
+        text = "queue %s: %s differs from its declaration, and stays so until a sync"
+        note(logging.WARNING, text, self._queue.name, what)
+
+    async def _stored_settings(self) -> JSON:
+        """Return those that somebody has set. It creates the queue if need be."""
+        raw = await self._queue._call("GET", create=True)
+        own = (setting for setting in raw["settings"] if setting["source"] != "default")
+        stored = {setting["name"]: setting.get("text", setting["value"]) for setting in own}
+        if topic := raw.get("dead_letter_topic"):
+            stored["dead_letter_topic"] = topic
+        order = self.settings.get("order")
+        if order and order != raw.get("order"):
+            raise ConflictError(f"queue {self._queue.name} was not created with order={order}")
+        return stored
+
+    def _changeable(self) -> JSON:
+        return {name: value for name, value in self.settings.items() if name != "order"}
+
+    async def _add_settings(self) -> None:
+        stored, wanted = await self._stored_settings(), self._changeable()
+        if missing := {n: v for n, v in wanted.items() if n not in stored and v is not None}:
+            await self._queue.configure(**missing)
+        if unsure := [n for n, v in wanted.items() if stored.get(n, v) != v]:
+            # Only the broker knows that "600/m" is "10/s". A second create changes nothing.
+            ignored = (await self._queue._call("PUT", body=self.spec())).get("ignored", ())
+            for name in unsure:
+                if name in ignored or f"settings.{name}" in ignored:
+                    self._warn(f"{name}={stored[name]}")
+
+    async def _stored_schedules(self) -> dict[str, JSON]:
+        await self._queue._call("GET", create=True)
+        return {schedule.name: schedule.raw for schedule in await self._queue.schedules()}
+
+    async def _set_schedule(self, name: str) -> JSON:
+        try:
+            raw = (await self._queue.set_schedule(name, {}, **self._schedules[name])).raw
+        except MortarMQError as error:
+            error.message = f"schedule {name}: {error.message}"
+            raise
+        for warning in raw.get("warnings", ()):
+            note(logging.WARNING, "schedule %s: %s", name, warning)
+        return raw
+
+    async def _add_schedules(self) -> None:
+        stored = await self._stored_schedules()
+        for name, schedule in self._schedules.items():
+            if name not in stored:
+                await self._set_schedule(name)
+            elif _comparable(stored[name]) != _comparable(schedule):
+                self._warn(f"the schedule {name}")
+
+    async def sync(self, prune: bool) -> list[str]:
+        """Overwrite what differs, and return a line for each change."""
+        changes = []
+        try:
+            await self._queue.info()
+        except NotFoundError:
+            changes.append("created")
+        before = await self._stored_settings()
+        if wanted := self._changeable():
+            await self._queue.configure(**wanted)
+            after = await self._stored_settings()
+            for name in wanted:
+                old, new = before.get(name, "default"), after.get(name, "default")
+                if old != new:
+                    changes.append(f"set {name}={new} (was {old})")
+
+        stored = await self._stored_schedules() if self._schedules or prune else {}
+        for name in self._schedules:
+            schedule = await self._set_schedule(name)
+            if name not in stored:
+                changes.append(f"added the schedule {name}")
+            elif _comparable(stored[name]) != _comparable(schedule):
+                changes.append(f"changed the schedule {name}")
+        for name in sorted(stored.keys() - self._schedules.keys()):
+            if prune and read_headers(stored[name]).get(_APP_HEADER) == self._app:
+                await self._queue.delete_schedule(name)
+                changes.append(f"removed the schedule {name}")
+        return [f"queue {self._queue.name}: {change}" for change in changes]
