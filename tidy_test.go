@@ -77,7 +77,7 @@ var rooms = []room{
 	{path: "node/internal/joberror", det: true, may: []string{"wire"}},
 	{path: "node/replica", det: true, may: []string{"node/internal/quorum", "node/op", "clock", "fault"}},
 	{path: "node/store", det: true, may: []string{"internal/container", "node/op", "node/format", "node/work", "disk", "clock", "fault"}},
-	{path: "node/machine", det: true, may: []string{"internal/container", "node/op", "node/work", "wire", "fault"}},
+	{path: "node/machine", det: true, may: []string{"internal/container", "internal/joboption", "node/op", "node/work", "wire", "fault"}},
 	{path: "node/access", det: true, may: []string{"wire", "fault"}},
 	{path: "node/session", det: true, may: []string{
 		"internal/joboption",
@@ -87,7 +87,7 @@ var rooms = []room{
 	{path: "node/peer", det: true, may: []string{"wire/msgtrans", "clock", "net", "fault"}},
 	{path: "node/catchup", det: true, may: []string{"node/op", "node/format", "node/store/...", "disk", "clock", "fault"}},
 	{path: "node/retention", det: true, may: []string{
-		"internal/container", "node/op", "node/work", "node/format", "node/machine", "node/store/segment", "wire", "clock", "fault",
+		"internal/container", "internal/joboption", "node/op", "node/work", "node/format", "node/machine", "node/store/segment", "wire", "clock", "fault",
 	}},
 	{path: "node/internal/question", det: true, may: []string{"node/machine", "node/op", "wire"}},
 	{path: "node/inspect", det: true, may: []string{

@@ -59,6 +59,7 @@ func (d *Delivery) Progress() {
 type settleError struct {
 	how      core.Settle
 	unseen   bool
+	decline  bool
 	hasDelay bool
 	delay    time.Duration
 	err      error
@@ -86,6 +87,20 @@ func Release(err error) error { return &settleError{how: core.SettleRelease, err
 // Unseen is like Release, for a job that the handler has not begun. A Worker's
 // delivery then does not count in Delivery.Attempt or in WorkerStats.
 func Unseen(err error) error { return &settleError{how: core.SettleRelease, unseen: true, err: err} }
+
+// Decline is like Unseen, for a job that this worker cannot run though a newer
+// one may, such as one with an unknown task. The job comes again after a delay
+// that grows from a second to a minute, and has the text of err as its error.
+// After about an hour of that, each further decline is a failed attempt.
+//
+// With a Consumer, or a broker that is older or pinned to a format version
+// below 6, the delay is always 10 s, and no attempt fails.
+func Decline(err error) error {
+	return &settleError{how: core.SettleRelease, unseen: true, decline: true, hasDelay: true, delay: declineDelay, err: err}
+}
+
+// declineDelay applies where the broker does not choose one.
+const declineDelay = 10 * time.Second
 
 // ReleaseAfter is like Release, but the message is delivered again after a
 // delay of at most 24 h.

@@ -14,18 +14,20 @@ import (
 // job is a Delivery of a shared group.
 type job struct {
 	Delivery
-	c       *Client
-	receipt wire.Receipt
-	tag     wire.JobTag
-	worker  *Worker                 // nil if it came from Receive
-	index   int                     // in Worker.running
-	cancel  context.CancelCauseFunc // ends the context of the worker's handler
-	result  *jobResult              // nil without SetResult
+	c        *Client
+	receipt  wire.Receipt
+	tag      wire.JobTag
+	failures uint16
+	worker   *Worker                 // nil if it came from Receive
+	index    int                     // in Worker.running
+	cancel   context.CancelCauseFunc // ends the context of the worker's handler
+	result   *jobResult              // nil without SetResult
 }
 
 func (j *job) init(in *core.Job) {
 	j.receipt = in.Receipt
 	j.tag = in.JobTag
+	j.failures = in.Failures
 	j.Delivery = Delivery{Partition: in.Partition, Sequence: in.Sequence, Attempt: int(in.Attempt), Redelivered: in.Redelivered,
 		FromDLQ: in.FromDLQ, Time: timeOf(in.Time), ProducerID: in.ProducerID, ProducerSeq: in.ProducerSeq, Key: in.Key, Value: in.Value,
 		Receipt: Receipt(in.Receipt.String()), Lease: time.Duration(in.Lease), MaxAttempts: int(in.MaxAttempts), Suspect: in.Suspect,
@@ -47,6 +49,17 @@ func (d *Delivery) JobID() string {
 // job ids.
 func (r Result) JobID() string {
 	return wire.JobID{Tag: r.jobTag, Partition: r.Partition, Sequence: r.Sequence}.String()
+}
+
+// Failures returns how many attempts of the job have failed. This one is the
+// last if MaxAttempts is not 0, and Failures + 1 has reached it. In a
+// partitioned group, and from an older broker, it is Attempt - 1, which also
+// counts releases.
+func (d *Delivery) Failures() int {
+	if d.job == nil {
+		return max(d.Attempt-1, 0)
+	}
+	return int(d.job.failures)
 }
 
 // jobError returns the text for the NACK of a job.
@@ -78,7 +91,8 @@ func (j *job) finish(err error) {
 	var e *settleError
 	switch {
 	case errors.As(err, &e) && e.unseen:
-		in.Settle = core.SettleDrop
+		in.Settle, in.Decline = core.SettleDrop, e.decline
+		in.HasDelay, in.Delay = e.hasDelay, clock.Duration(e.delay)
 	case e != nil:
 		in.Settle, in.HasDelay, in.Delay = e.how, e.hasDelay, clock.Duration(e.delay)
 	case errors.Is(context.Cause(j.ctx), errWorkerStopped):

@@ -67,8 +67,8 @@ type Message struct {
 	// so does one that is pinned to a format version below 6.
 	Task string
 
-	// The options below are refused where Task is, and also by a topic that
-	// has partitioned groups and no shared one. Only shared groups obey them.
+	// The options below are refused where Task is. Queues and other shared
+	// groups obey them. A partitioned group does not.
 
 	// Attempts replaces the queue's delivery_max_attempts for this job: 1 to
 	// 1000, or UnlimitedAttempts.

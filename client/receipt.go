@@ -36,6 +36,8 @@ type NackOptions struct {
 	// Text is the reason. The job and its dead letter keep 4 KiB of it: of a
 	// longer one, the beginning and the end.
 	Text string
+	// Decline does what the function Decline describes. Delay is ignored.
+	Decline bool
 }
 
 // Ack settles a message, and waits until that is stored.
@@ -103,6 +105,9 @@ func (o *NackOptions) input() core.Input {
 	switch {
 	case o.Reject:
 		in.Settle = core.SettleReject
+	case o.Decline:
+		in.Settle, in.Decline = core.SettleDrop, true
+		in.HasDelay, in.Delay = true, clock.Duration(declineDelay)
 	case o.Unseen:
 		in.Settle = core.SettleDrop
 		in.UnlessRepeated = o.UnlessRepeated

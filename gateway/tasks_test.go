@@ -2,7 +2,10 @@
 
 package gateway_test
 
-import "testing"
+import (
+	"testing"
+	"time"
+)
 
 // Goal: a schedule gives its task to its jobs, and lists, retries and cancels
 // select by it.
@@ -69,4 +72,55 @@ func TestPinnedRefusesTasks(t *testing.T) {
 	c.do("POST", "/v1/topics/q/messages?task=t", "x").refused(503, "METADATA_READ_ONLY", "format version 6")
 	c.do("PUT", "/v1/topics/q/schedules/s", `{"every": "9d", "task": "t"}`).refused(503, "UNSUPPORTED_VERSION", "format version 6")
 	c.post("q/messages", "x").has("sequence", "1")
+}
+
+// nackNext receives a job that has these fields, and gives it back.
+func (c *caller) nackNext(how string, fields ...string) {
+	receipt := c.post("q/receive?wait=1m", "").has(fields...).get("items.0.receipt")
+	c.post("q/nack", `{"receipts": ["`+receipt+`"], `+how+`}`).has("failed", "0")
+}
+
+// Goal: a job's attempts and backoff replace the queue's, also when its lease
+// expires, and a delivery counts only the attempts that have failed.
+func TestOwnRetries(t *testing.T) {
+	c := start(t)
+	c.do("PUT", "/v1/topics/q", `{"queue": true, "settings": {"delivery_max_attempts": 1, "retry_backoff_base_ms": "1d", "retry_backoff_max_ms": "1d"}}`).ok()
+	id := c.post("q/batch", `{"value": 1, "attempts": 3, "backoff": "0s"}`).get("items.0.job")
+	c.nackNext(`"release": true`, "items.0.failures", "0", "items.0.max_attempts", "3")
+	c.nackNext(`"text": "first"`, "items.0.failures", "0", "items.0.attempt", "2")
+	c.post("q/receive?wait=1m&lease=0s", "").has("items.0.failures", "1")
+	c.nackNext(`"text": "last"`, "items.0.failures", "2", "items.0.attempt", "4")
+	c.job(id+"?wait=1m").has("state", "dead", "reason", "failed", "attempts", "4", "max_attempts", "3", "backoff", "0ms")
+
+	c.do("PUT", "/v1/topics/q/schedules/s", `{"every": "9d", "attempts": 0, "backoff_max": "1ms"}`).has("attempts", "0")
+	c.post("q/schedules/s/run", "").ok()
+	c.nackNext(`"text": "again"`, "items.0.max_attempts", "0")
+	c.nackNext(`"text": "again"`, "items.0.failures", "1")
+}
+
+// Goal: an expired job ends at its turn and spends no rate. The time counts
+// from the end of a delay.
+func TestExpires(t *testing.T) {
+	c := start(t)
+	c.do("PUT", "/v1/topics/q", `{"queue": true, "partitions": 1, "settings": {"max_rate": "1/h"}}`).ok()
+	late := c.post("q/messages?expires=1ms", "x").get("job")
+	delayed := c.post("q/messages?expires=1ms&delay=1h", "x").get("job")
+	c.post("q/jobs/"+delayed+"/retry", "").ok()
+	time.Sleep(5 * time.Millisecond)
+	c.post("q/receive?wait=1m", "").has("items.0.job", delayed, "items.0.headers", "")
+	c.job(late).has("state", "cancelled", "reason", "too_late")
+}
+
+// Goal: a declined job has not started, and says why it waits. A pinned broker
+// takes a decline too.
+func TestDecline(t *testing.T) {
+	for _, settings := range [][]string{nil, {"format_version=5"}} {
+		c := start(t, settings...)
+		c.makeQueue("q")
+		id := c.post("q/messages?name=n", "x").get("job")
+		c.nackNext(`"decline": true, "text": "unknown task x"`)
+		c.job(id).has("attempts", "0", "error", "unknown task x")
+		c.post("q/messages?name=n", "x").has("job", id)
+		c.do("POST", "/v1/topics/q/nack", `{"receipts": [], "decline": true, "delay": "1s"}`).refused(400, "MALFORMED_PAYLOAD", "decline")
+	}
 }

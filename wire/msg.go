@@ -29,17 +29,21 @@ const (
 	// set if the broker knows that time, and the receive asked for it with
 	// FlagReceiveFirstTime.
 	FlagMsgFirstTime uint16 = 1 << 12
+	// FlagMsgFailures means that the number of failed attempts follows. It is
+	// set in a MSG with FlagMsgShared if that is not attempt - 1, and the client
+	// has announced FlagConnectOptions.
+	FlagMsgFailures uint16 = 1 << 13
 )
 
 const msgFlags = FlagMsgRedelivered | FlagMsgFromDLQ | FlagMsgTime | FlagMsgHeaders | FlagMsgSuspect | FlagMsgLease | FlagMsgAttempts | FlagMsgShared |
-	FlagMsgPriority | FlagMsgJob | FlagMsgFirstTime
+	FlagMsgPriority | FlagMsgJob | FlagMsgFirstTime | FlagMsgFailures
 
 const msgTimeSize = 8
 
 // MaxMsgOverhead is the largest size of a MSG frame without key, value and
 // headers, in bytes.
 const MaxMsgOverhead = frameHeaderSize + msgFixedSize + msgTimeSize + headersLenSize + msgLeaseSize + msgAttemptsSize + prioritySize +
-	jobTagSize + msgTimeSize
+	jobTagSize + msgTimeSize + msgAttemptsSize
 
 var (
 	errMsgShort     = malformed("MSG ends before its last field")
@@ -66,7 +70,7 @@ var (
 //	32      8     producer_id
 //	40      8     producer_seq
 //	48      2     flags: bit0 REDELIVERED, bit1 FROM_DLQ, bit2 MSG_TIME, bit3 HEADERS, bit4 SUSPECT, bit5 LEASE, bit6 ATTEMPTS, bit7 SHARED,
-//	              bit8 PRIORITY, bit9 JOB, bit12 FIRST_TIME
+//	              bit8 PRIORITY, bit9 JOB, bit12 FIRST_TIME, bit13 FAILURES
 //	50      2     key_len
 //	52      K     key
 //	52+K    4     value_len
@@ -78,6 +82,7 @@ var (
 //	        1     with PRIORITY: priority
 //	        8     with JOB: job_tag
 //	        8     with FIRST_TIME: first_time, Unix ms
+//	        2     with FAILURES: failures
 type Msg struct {
 	SubscriptionID uint16
 	TopicID        uint16
@@ -98,6 +103,7 @@ type Msg struct {
 	Priority       Priority // with FlagMsgPriority only
 	JobTag         JobTag   // with FlagMsgJob only
 	FirstTime      uint64   // Unix ms, with FlagMsgFirstTime only
+	Failures       uint16   // with FlagMsgFailures only
 }
 
 // CreditSize returns how many bytes of credit the delivery takes.
@@ -183,6 +189,13 @@ func (m *Msg) decodeTail(rest []byte) (err error) {
 		}
 		m.FirstTime, rest = be.Uint64(rest), rest[msgTimeSize:]
 	}
+	m.Failures = 0
+	if m.Flags&FlagMsgFailures != 0 {
+		if len(rest) < msgAttemptsSize {
+			return errMsgShort
+		}
+		m.Failures, rest = be.Uint16(rest), rest[msgAttemptsSize:]
+	}
 	if len(rest) > 0 && m.Flags&^msgFlags == 0 {
 		return errMsgTail
 	}
@@ -211,6 +224,9 @@ func (m *Msg) TailSize() (n int) {
 	if m.Flags&FlagMsgFirstTime != 0 {
 		n += msgTimeSize
 	}
+	if m.Flags&FlagMsgFailures != 0 {
+		n += msgAttemptsSize
+	}
 	return n + m.settingsSize()
 }
 
@@ -231,6 +247,9 @@ func (m *Msg) AppendTail(b []byte) []byte {
 	}
 	if m.Flags&FlagMsgFirstTime != 0 {
 		b = be.AppendUint64(b, m.FirstTime)
+	}
+	if m.Flags&FlagMsgFailures != 0 {
+		b = be.AppendUint16(b, m.Failures)
 	}
 	return b
 }

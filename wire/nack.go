@@ -21,7 +21,12 @@ const FlagNackUnlessRepeated uint16 = 1 << 4
 // MaxJobError. Clients send it only to a broker that has FeatureJobs.
 const FlagNackLongText uint16 = 1 << 5
 
-const nackFlags = FlagNackDelay | FlagNackText | FlagNackReceipt | FlagNackUnseen | FlagNackUnlessRepeated | FlagNackLongText
+// FlagNackDecline says, with FlagNackUnseen, that this worker cannot run the
+// job, though a newer one may. The broker chooses the delay. One that is older
+// or pinned ignores the flag, so a client also sends a delay.
+const FlagNackDecline uint16 = 1 << 6
+
+const nackFlags = FlagNackDelay | FlagNackText | FlagNackReceipt | FlagNackUnseen | FlagNackUnlessRepeated | FlagNackLongText | FlagNackDecline
 
 // NackReason is why a delivery is returned (protocol.md, "ACK, NACK").
 type NackReason uint8
@@ -60,7 +65,7 @@ var (
 //	14      8     delivery_id
 //	22      8     ownership_epoch, echoed from the MSG
 //	30      1     reason
-//	31      2     flags: bit0 DELAY, bit1 TEXT, bit2 RECEIPT, bit3 UNSEEN, bit4 UNLESS_REPEATED, bit5 LONG_TEXT
+//	31      2     flags: bit0 DELAY, bit1 TEXT, bit2 RECEIPT, bit3 UNSEEN, bit4 UNLESS_REPEATED, bit5 LONG_TEXT, bit6 DECLINE
 //	33      4     delay_ms, only with DELAY
 //	        1+T   text_len, text, only with TEXT; with LONG_TEXT too, text_len has 2 bytes
 type Nack struct {

@@ -76,7 +76,8 @@ const (
 	InputCancelReceive
 	// InputReceipt settles the delivery of a receipt, as InputSettle does.
 	// SettleDrop releases it unseen. Fields: Ref, Receipt, Settle, HasDelay,
-	// Delay, Value, UnlessRepeated. Answer: Effects.Answers, unless Ref is 0.
+	// Delay, Value, UnlessRepeated, Decline. Answer: Effects.Answers, unless
+	// Ref is 0.
 	InputReceipt
 	// InputExtend sets the deadline of a receipt to now plus Delay, which is a
 	// lease as in ReceiveOptions. Fields: Ref, Receipt, Delay. Answer:
@@ -141,6 +142,7 @@ type Input struct {
 	Settle         Settle
 	HasDelay       bool
 	UnlessRepeated bool // SettleDrop leaves a delivery alone whose receive was repeated
+	Decline        bool // SettleDrop of a job: with wire.FlagNackDecline
 	HasResult      bool // SettleAck of a job: Value is its result
 	Queue          bool
 	ByKey          bool

@@ -22,7 +22,8 @@ type Job struct {
 	Delivery
 	Receipt     wire.Receipt
 	Lease       clock.Duration // that the broker has granted
-	MaxAttempts uint16         // of the group; 0 for attempts without end
+	MaxAttempts uint16         // its own or the group's; 0 for attempts without end
+	Failures    uint16         // failed attempts so far
 	FirstTime   uint64         // Unix ms of its first delivery, or 0: see ReceiveOptions
 	JobTag      wire.JobTag    // of its id; 0 if the broker has none
 }

@@ -131,7 +131,7 @@ func (rc *receiver) onMsg(f wire.Frame) error {
 		r.jobs = make([]Job, 0, r.expected())
 	}
 	r.jobs = append(r.jobs, Job{Delivery: d, Receipt: m.Receipt(wire.ClusterTag(rc.directory.identity.cluster)),
-		Lease: clock.Duration(m.LeaseMillis) * clock.Millisecond, MaxAttempts: m.MaxAttempts, FirstTime: m.FirstTime, JobTag: m.JobTag})
+		Lease: clock.Duration(m.LeaseMillis) * clock.Millisecond, MaxAttempts: m.MaxAttempts, Failures: failuresOf(&m), FirstTime: m.FirstTime, JobTag: m.JobTag})
 	r.uncertain = true
 	return nil
 }
@@ -516,4 +516,12 @@ func (r *receive) done() {
 		rc.byID[r.frame.ID] = next
 		next.makeDue()
 	}
+}
+
+// failuresOf returns how many attempts of a job have failed.
+func failuresOf(m *wire.Msg) uint16 {
+	if m.Flags&wire.FlagMsgFailures != 0 {
+		return m.Failures
+	}
+	return m.Attempt - 1
 }

@@ -21,6 +21,7 @@ type settlement struct {
 
 	hasResult      bool // of SettleAck
 	unlessRepeated bool // of SettleDrop
+	decline        bool // likewise
 
 	// At most one of these is set. It gets the outcome.
 	ref     uint64
@@ -52,7 +53,7 @@ func (s *settlement) how(in *Input) {
 		s.hasResult, s.text = true, in.Value
 		return
 	}
-	s.unlessRepeated = in.UnlessRepeated
+	s.unlessRepeated, s.decline = in.UnlessRepeated, in.Decline
 	s.text = wire.ShortenText(in.Value, wire.MaxJobError)
 	if in.HasDelay && in.Settle != SettleAck && in.Settle != SettleReject {
 		s.delayed = true
@@ -77,6 +78,9 @@ func (s *settlement) appendFrame(b []byte, server *serverInfo) []byte {
 	if s.settle == SettleDrop {
 		m.Reason = wire.NackRelease
 		m.Flags |= wire.FlagNackUnseen
+		if s.decline {
+			m.Flags |= wire.FlagNackDecline
+		}
 		if s.unlessRepeated {
 			m.Flags |= wire.FlagNackUnlessRepeated
 		}

@@ -36,7 +36,7 @@ const (
 // Option is a row of the table.
 type Option struct {
 	Name     string // of its parameter and its field of JSON; its flag has - for _
-	Tag      byte   // 1 to 31. It is on disk, and is never reused
+	Tag      byte   // 1 to 30. It is on disk, and is never reused
 	Type     Type
 	Min, Max int64
 	Since    uint8  // the format version that has brought it

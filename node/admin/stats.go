@@ -57,6 +57,7 @@ type GroupStats struct {
 	Quarantined uint64  `json:"quarantined"`
 	Expired     uint64  `json:"expired"`
 	Cancelled   uint64  `json:"cancelled"`
+	TooLate     uint64  `json:"too_late,omitempty"`
 	Retries     uint64  `json:"retries"`
 	OldestMs    *uint64 `json:"oldest_unsettled_ms,omitempty"`
 	// OldestDeliveryMs is how long a consumer has had the unsettled message
@@ -198,6 +199,7 @@ func groupStatsBody(g *inspect.GroupStats) GroupStats {
 		Start: g.Start, Lag: g.Lag, Delayed: g.Delayed, InFlight: g.InFlight, Dead: g.Dead,
 		Delivered: g.Delivered, Dropped: g.Dropped, DLQ: g.DLQ, Quarantined: g.Quarantined, Expired: g.Expired, Retries: g.Retries,
 		Cancelled:        g.Cancelled,
+		TooLate:          g.TooLate,
 		OldestDeliveryMs: g.OldestDelivery.Millis(), Items: []GroupPartitionStats{},
 		Kind: groupKind(g.Name, g.Shared), Ready: g.Ready, Blocked: g.Blocked, Receives: g.Receives,
 	}

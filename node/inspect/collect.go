@@ -267,6 +267,7 @@ func (i *Inspector) addPartition(gs *GroupStats, g *machine.GroupView, p op.Part
 	gs.Quarantined += c.Quarantined
 	gs.Expired += c.Expired()
 	gs.Cancelled += c.Cancelled
+	gs.TooLate += c.TooLate
 	gs.Retries += c.Retries
 	if c.Unsettled == 0 {
 		return

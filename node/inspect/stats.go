@@ -117,6 +117,7 @@ type GroupStats struct {
 	Quarantined uint64
 	Expired     uint64
 	Cancelled   uint64
+	TooLate     uint64
 	Retries     uint64
 	// OldestMillis is the age of the oldest unsettled message. HasOldest is
 	// false when there is none, or when it cannot be read.

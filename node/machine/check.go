@@ -365,6 +365,13 @@ func (q queue) check() string {
 	if what := r.entries() + r.deferred(); what != "" {
 		return what
 	}
+	for kind := range noteKinds {
+		for p := range q.notes[kind].From(0) {
+			if q.m.ledger.find(q.c, op.Sequence(p.Key)) == 0 {
+				return fmt.Sprintf("job %d has a note and no entry", p.Key)
+			}
+		}
+	}
 	known := 0
 	for _, s := range append(q.subqueues.special[:], q.subqueues.all...) {
 		if s == nil {

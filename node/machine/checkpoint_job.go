@@ -14,6 +14,8 @@ func (g *group) encodeIndex(p op.PartitionID, w *tableWriter) {
 	}
 	if l := g.shared.queueIndex(p); l != nil {
 		w.addSet(tagJobTags, p, &l.tags)
+		w.addSet(tagRetries, p, &l.notes[noteRetries])
+		w.addSet(tagDeclines, p, &l.notes[noteDeclines])
 		if l.plainTo != 0 {
 			w.addPair(tagPlainTo, g.id, p, keyValue{Key: uint64(l.plainTo)})
 		}
@@ -64,6 +66,9 @@ func (q queue) load(tag byte, which int, p keyValue) bool {
 	case tagJobTags:
 		q.addTag(op.Sequence(p.Key), unpackTag(p.Value))
 		return unpackTag(p.Value).priority.Valid()
+	case tagRetries, tagDeclines:
+		q.setNote(noteKind(tag-tagRetries), op.Sequence(p.Key), p.Value)
+		return p.Value != 0
 	case tagPlainTo:
 		q.plainTo = op.Sequence(p.Key)
 		return true
@@ -137,6 +142,9 @@ func (g *group) encodeEnds(p op.PartitionID, w *tableWriter) {
 	}
 	w.small = e.appendRecord(w.small, g.id, p)
 	w.records++
+	if e.tooLate > 0 {
+		w.addPair(tagTooLate, g.id, p, keyValue{Key: e.tooLate})
+	}
 }
 
 // digestEnds appends the ends of a cursor, whatever blocks they are in.
@@ -146,6 +154,9 @@ func (g *group) digestEnds(p op.PartitionID, b []byte) []byte {
 		return b
 	}
 	b = e.appendRecord(b, g.id, p)
+	if e.tooLate > 0 {
+		b = putU64(b, e.tooLate)
+	}
 	for set := range endSets {
 		if set >= detailCause && e.sets[set].Len() == 0 { // a log of version 5 keeps its digest
 			continue
@@ -158,7 +169,7 @@ func (g *group) digestEnds(p op.PartitionID, b []byte) []byte {
 	return b
 }
 
-// ends reads a record with a tag from tagEnds to below tagEndsEnd.
+// ends reads a record of encodeEnds.
 func (l *loader) ends(tag byte, r *reader) error {
 	id, p := r.ids()
 	g := l.m.groups.find(op.GroupID(id))
@@ -173,6 +184,10 @@ func (l *loader) ends(tag byte, r *reader) error {
 	l.m.ends.count(endsKey(g, p), e, -1)
 	defer l.m.ends.count(endsKey(g, p), e, 1)
 
+	if tag == tagTooLate {
+		e.tooLate, _ = r.u64(), r.u64()
+		return nil
+	}
 	if tag == tagEnds {
 		e.watermark, e.cancelled = op.Sequence(r.u64()), r.u64()
 		e.sweepAt, e.sweepKind, e.sweepFrom = delayTime(r.u64()), endSet(r.u8()), op.Sequence(r.u64())

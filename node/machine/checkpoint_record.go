@@ -40,6 +40,9 @@ import (
 //	              content of one of the three records of a partition
 //	runs          as deferred, with jobRun.pair in place of sequence and due
 //	job tags      as deferred, with jobTag.pack in place of due
+//	retries       as deferred, with joboption.Retries in place of due
+//	declines      as deferred, with their number in place of due
+//	too late      as deferred, with one pair: ends.tooLate, 0
 //	plain to      as deferred, with one pair: queueIndex.plainTo, 0
 //	rate          group 2, limiter 2, interval 8, burst 8; counted as an entry
 //	TATs          group 2, limiter 2, then key 8, TAT 8 for each; likewise
@@ -82,8 +85,13 @@ const tagLedgerEntryTime byte = 40
 // tagLogHeaderCredited is of version 6.
 const tagLogHeaderCredited byte = 200
 
-// tagMeters is of version 6.
-const tagMeters byte = 120
+// These are of version 6.
+const (
+	tagMeters   byte = 120
+	tagTooLate  byte = 121
+	tagRetries       = 122 + byte(noteRetries)
+	tagDeclines      = 122 + byte(noteDeclines)
+)
 
 // tagManyGaps is of version 5.
 const tagManyGaps byte = 90

@@ -3,6 +3,7 @@ package machine
 import (
 	"math"
 
+	"github.com/mortarmq/mortarmq/internal/joboption"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -131,8 +132,18 @@ func (m *Machine) countFailure(g *group, n uint32, delay op.LogMillis) {
 	e.waitUntil(m.retryTime().add(delay))
 }
 
+// retriesOf returns the options of a job that has an entry. A partitioned group
+// knows none.
+func (g *group) retriesOf(p op.PartitionID, seq op.Sequence) joboption.Retries {
+	return joboption.Retries(g.shared.queueIndex(p).note(noteRetries, seq))
+}
+
+func (m *Machine) maxAttempts(g *group, p op.PartitionID, seq op.Sequence) uint64 {
+	return g.retriesOf(p, seq).Attempts(m.setting(g, op.SettingAttempts, uint64(m.settings.DeliveryMaxAttempts)))
+}
+
 func (m *Machine) outOfAttempts(g *group, e *ledgerEntry) bool {
-	attempts := m.setting(g, op.SettingAttempts, uint64(m.settings.DeliveryMaxAttempts))
+	attempts := m.maxAttempts(g, e.partition, e.seq)
 	return attempts > 0 && uint64(e.failures) >= attempts
 }
 
@@ -142,6 +153,7 @@ func (m *Machine) outOfAttempts(g *group, e *ledgerEntry) bool {
 func (m *Machine) backoff(g *group, e *ledgerEntry) op.LogMillis {
 	limit := m.setting(g, op.SettingBackoffMax, uint64(m.settings.RetryBackoffMaxMs))
 	d := m.setting(g, op.SettingBackoffBase, uint64(m.settings.RetryBackoffBaseMs))
+	d, limit = g.retriesOf(e.partition, e.seq).Backoff(d, limit)
 	if d == 0 && g.shared != nil {
 		return 0
 	}

@@ -26,7 +26,8 @@ type ends struct {
 	sets       [endSets]pairSet
 	watermark  op.Sequence
 	aheadCount uint64
-	cancelled  uint64 // jobs that a Cancel has ended, ever
+	cancelled  uint64 // jobs that were cancelled, ever
+	tooLate    uint64 // of them, those that had expired
 
 	// toSkip counts the sequences above the cursor that are in a gap and in no
 	// range of ahead. A Trim does not change that. It is valid while there is

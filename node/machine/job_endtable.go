@@ -200,7 +200,7 @@ func (m *Machine) resetEnds(g *group, p op.PartitionID) {
 	c := g.cursors.Find(p)
 	if e := g.ends(p); e != nil {
 		m.ends.count(endsKey(g, p), e, -1)
-		*e = ends{watermark: c.next - 1, cancelled: e.cancelled}
+		*e = ends{watermark: c.next - 1, cancelled: e.cancelled, tooLate: e.tooLate}
 	}
 }
 

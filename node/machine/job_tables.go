@@ -37,7 +37,7 @@ var jobTables []jobTable
 // Loading a table leads back to the list, so it cannot have an initializer.
 func init() {
 	jobTables = []jobTable{{
-		tags:       []byte{tagRuns, tagJobTags, tagPlainTo},
+		tags:       []byte{tagRuns, tagJobTags, tagPlainTo, tagRetries, tagDeclines},
 		encode:     (*group).encodeIndex,
 		load:       (*loader).shared,
 		finishLoad: (*loader).finishQueueIndex,
@@ -57,7 +57,7 @@ func init() {
 		encode: (*group).encodeRates,
 		load:   (*loader).shared,
 	}, {
-		tags:       tagRange(tagEnds, tagEndsEnd),
+		tags:       append(tagRange(tagEnds, tagEndsEnd), tagTooLate),
 		encode:     (*group).encodeEnds,
 		load:       (*loader).ends,
 		finishLoad: (*loader).finishEnds,

@@ -177,6 +177,18 @@ func (q queue) removeTag(seq op.Sequence, tag jobTag) {
 	q.m.shared.count(q.g, tally{tags: 1}, -1)
 }
 
+// setNote changes a note of a job. 0 removes it.
+func (q queue) setNote(kind noteKind, seq op.Sequence, value uint64) {
+	if old := q.note(kind, seq); old != 0 {
+		q.notes[kind].Remove(keyValue{uint64(seq), old})
+		q.m.shared.count(q.g, tally{notes: 1}, -1)
+	}
+	if value != 0 {
+		q.notes[kind].Add(keyValue{uint64(seq), value})
+		q.m.shared.count(q.g, tally{notes: 1}, 1)
+	}
+}
+
 // removeEntry frees entry n of any group: its message is settled. The cursor
 // was saved.
 func (m *Machine) removeEntry(g *group, c *cursor, n uint32) {
@@ -192,6 +204,9 @@ func (m *Machine) removeEntry(g *group, c *cursor, n uint32) {
 		q.leave(at.parkedKey, job{seq: e.seq})
 	} else if at.tag != (jobTag{}) {
 		q.removeTag(e.seq, at.tag)
+	}
+	for kind := range noteKinds {
+		q.setNote(kind, e.seq, 0)
 	}
 	m.ledger.remove(c, n)
 	if g.shared.parks {

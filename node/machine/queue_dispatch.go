@@ -57,10 +57,10 @@ func (m *Machine) rejectSpent(g *group, o *op.Op) (rejected bool) {
 }
 
 // dispatch applies one dispatch batch of a shared group: a list of steps, each
-// of which leases, renews, indexes, defers or skips a message. The leader
-// planned the batch from an earlier state, so each step is checked again, and
-// one that no longer fits has no effect. The leader reads the outcomes from the
-// View.
+// of which leases, renews, indexes, defers, skips or cancels a message. The
+// leader planned the batch from an earlier state, so each step is checked
+// again, and one that no longer fits has no effect. The leader reads the
+// outcomes from the View.
 func (m *Machine) dispatch(o *op.Op, res *Result) {
 	g := m.groups.find(o.Group)
 	if g == nil || g.shared == nil {
@@ -105,6 +105,8 @@ func (q queue) step(s *op.Step, id op.DeliveryID) bool {
 		return true
 	case op.ActionIndex:
 		return q.m.settings.Version >= op.VersionFifth && q.indexStep(s)
+	case op.ActionTooLate:
+		return q.m.keepsCauses(q.g) && q.endTooLate(seq)
 	case op.ActionDefer:
 		if q.holds().has(seq) && q.m.delayOf(q.g, q.part, c, seq) <= q.m.delayTime() {
 			return q.setAside(seq)
@@ -117,6 +119,21 @@ func (q queue) step(s *op.Step, id op.DeliveryID) bool {
 	default:
 		return q.skip(seq)
 	}
+}
+
+// endTooLate cancels a job that has expired, unless it has started or ended.
+func (q queue) endTooLate(seq op.Sequence) bool {
+	unstarted := seq == q.c.next || q.c.deferred.has(seq)
+	if n := q.m.ledger.find(q.c, seq); n != 0 { // it may have been given back unseen
+		e := q.m.ledger.At(n)
+		unstarted = e.state == DeliveryWaiting && e.attempts == 0
+	}
+	if !unstarted {
+		return false
+	}
+	q.m.settleCancelled(q.g, q.part, seq, causeOf(wire.JobReasonTooLate))
+	q.g.ends(q.part).tooLate++
+	return true
 }
 
 // skip settles a message that is meant for another group.
@@ -192,6 +209,7 @@ func (q queue) leaseFirst(s *op.Step, id op.DeliveryID) bool {
 	if job.tag != (jobTag{}) {
 		q.addTag(seq, job.tag)
 	}
+	q.setNote(noteRetries, seq, s.Retries)
 	q.beginLease(e, s, id)
 	q.countStart(at, kind)
 	q.list(e, at)

@@ -24,6 +24,7 @@ type queueIndex struct {
 	waiting   pairSet // due time, sequence
 	tags      pairSet // sequence, jobTag
 	subqueues subqueues
+	notes     [noteKinds]pairSet // sequence, value; only of jobs that have an entry
 
 	// plainTo is above the jobs from the cursor's next on that are known to
 	// have the normal priority, though a later one has another. It may be 0.
@@ -70,6 +71,7 @@ type tally struct {
 	tats      int // in limiters
 	keyed     int // messages in keys
 	parked    int
+	notes     int
 }
 
 // The bytes that are counted for a queueIndex: a little more than its real
@@ -81,7 +83,7 @@ const (
 )
 
 func (t *tally) bytes() uint64 {
-	return uint64(t.indexes)*queueIndexSize + uint64(t.leases+t.tats+t.keyed+t.parked)*pairsSize + t.backlogBytes()
+	return uint64(t.indexes)*queueIndexSize + uint64(t.leases+t.tats+t.keyed+t.parked+t.notes)*pairsSize + t.backlogBytes()
 }
 
 // backlogBytes returns the part of bytes that grows with the backlog.
@@ -101,6 +103,7 @@ func (t *tally) add(x tally, times int) {
 	t.tats += x.tats * times
 	t.keyed += x.keyed * times
 	t.parked += x.parked * times
+	t.notes += x.notes * times
 }
 
 // tally returns what one queueIndex holds.
@@ -108,11 +111,33 @@ func (l *queueIndex) tally() tally {
 	t := tally{
 		indexes: 1, leases: l.inFlight.Len(), runs: l.runs, tags: l.tags.Len(), tagged: l.tagged, blocked: l.blocked,
 		subqueues: len(l.subqueues.all), keyed: l.keys.bySeq.Len(), parked: l.parked,
+		notes: l.notes[noteRetries].Len() + l.notes[noteDeclines].Len(),
 	}
 	if s := l.subqueues.special[keyNone]; s != nil {
 		t.keyless = int(s.running)
 	}
 	return t
+}
+
+// noteKind is a number that few entries have, so that the others need no room
+// for it. Its own number is in the tags of checkpoints. Since version 6.
+type noteKind uint8
+
+const (
+	noteRetries  noteKind = iota // the job's joboption.Retries
+	noteDeclines                 // how often it was declined since a handler last failed it
+	noteKinds
+)
+
+// note returns a note of a job, or 0. l may be nil.
+func (l *queueIndex) note(kind noteKind, seq op.Sequence) uint64 {
+	if l == nil || l.notes[kind].Len() == 0 {
+		return 0
+	}
+	if p, _ := l.notes[kind].Ceiling(keyValue{Key: uint64(seq)}); p.Key == uint64(seq) {
+		return p.Value
+	}
+	return 0
 }
 
 // keyID names a subqueue: 48 bits of the hash of a key, or one of the constants

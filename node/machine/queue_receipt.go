@@ -56,9 +56,15 @@ func (m *Machine) nackShared(g *group, o *op.Op, res *Result) {
 	at := q.unlist(e)
 	e.uncountFailure()
 
-	delay := min(op.LogMillis(o.DelayMillis), DelayMillisMax)
+	reason, delay := o.Reason, min(op.LogMillis(o.DelayMillis), DelayMillisMax)
+	switch reason {
+	case op.NackDecline:
+		reason, delay = q.decline(e)
+	case op.NackRetry: // a worker knows the job
+		q.setNote(noteDeclines, e.seq, 0)
+	}
 	res.Spared = e.marks&markSpared != 0
-	if o.Reason == op.NackRetry && !res.Spared {
+	if reason == op.NackRetry && !res.Spared {
 		if o.Flags&op.FlagDelay == 0 {
 			delay = m.backoff(g, e)
 		}
@@ -67,15 +73,35 @@ func (m *Machine) nackShared(g *group, o *op.Op, res *Result) {
 	} else {
 		e.waitUntil(m.retryTime().add(delay))
 	}
-	if o.Reason >= op.NackUnseen && e.attempts > e.failures {
+	if reason >= op.NackUnseen && e.attempts > e.failures {
 		e.attempts--
 	}
 	m.ledger.texts.offer(g, e, o.Text)
 	q.listFailed(e, at)
-	if o.Reason >= op.NackUnseen {
+	if reason >= op.NackUnseen {
 		q.uncountStart(at.tag.key, e.delivery)
 	}
 	res.Due, res.Dead = m.logTimeOfRetry(e.retryAt()), e.state == DeliveryDead
+}
+
+// The delays after declines double up to 64 s, and add up to about an hour.
+// They are counted and not timed, so that a pause or a backlog uses up nothing.
+const (
+	declineDelayMillis = 1000
+	declineDoublings   = 6
+	declinesMax        = 70
+)
+
+// decline counts a decline, and returns the nack that it amounts to.
+func (q queue) decline(e *ledgerEntry) (reason uint8, delay op.LogMillis) {
+	before := q.note(noteDeclines, e.seq)
+	if before >= declinesMax {
+		return op.NackRetry, 0
+	}
+	q.setNote(noteDeclines, e.seq, before+1)
+	// Up to a quarter comes off, so that a flood does not return all at once.
+	longest := uint64(declineDelayMillis) << min(before, declineDoublings)
+	return op.NackUnseen, op.LogMillis(longest - mix(uint64(e.delivery))%(longest/4))
 }
 
 // reject makes an entry wait for its dead letter, even if attempts are left.

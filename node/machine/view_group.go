@@ -66,7 +66,8 @@ type CursorView struct {
 	DLQ         uint64
 	Quarantined uint64
 	Retries     uint64 // deliveries beyond a message's first
-	Cancelled   uint64 // of Dropped, the jobs that a Cancel has ended
+	Cancelled   uint64 // of Dropped, the jobs that were cancelled
+	TooLate     uint64 // of Cancelled, those that had expired
 }
 
 // DeliveryState is what a delivered, unsettled message is doing.
@@ -95,6 +96,16 @@ type DeliveryView struct {
 	Receive op.ReceiveID
 	Suspect bool   // its last failure was an expired deadline
 	First   uint64 // Unix ms of its first delivery; 0 if that was before format 5
+}
+
+// MaxAttempts returns how many failures make a dead letter of a message that
+// was delivered, or 0 for attempts without end.
+func (v View) MaxAttempts(id op.GroupID, p op.PartitionID, seq op.Sequence) uint16 {
+	g := v.m.groups.find(id)
+	if g == nil {
+		return 0
+	}
+	return uint16(v.m.maxAttempts(g, p, seq))
 }
 
 // GroupByName returns a group by its name.
@@ -204,15 +215,15 @@ func (v View) Cursor(id op.GroupID, p op.PartitionID) (CursorView, bool) {
 	last := v.m.topics.lastSeq(g.topic, p)
 	// The group will skip these, so they count as skipped already.
 	gone := v.m.gapsAhead(g, p, &c)
-	var cancelled, ahead uint64
+	var cancelled, tooLate, ahead uint64
 	if e := g.ends(p); e != nil {
-		cancelled, ahead = e.cancelled, e.aheadCount
+		cancelled, tooLate, ahead = e.cancelled, e.tooLate, e.aheadCount
 	}
 	return CursorView{
 		Floor: v.m.ledger.floor(&c), NextFirst: c.next, LastSeq: last, Start: c.start + int64(gone),
 		Unsettled: uint64(last+1-c.next) - gone - ahead + uint64(c.count) + uint64(c.deferred.len()),
 		Handed:    c.count, Deferred: uint32(c.deferred.len()), Dead: c.dead.count,
-		Delivered: c.delivered, Dropped: c.dropped, DLQ: c.dlq, Quarantined: c.quarantined, Retries: c.retries, Cancelled: cancelled,
+		Delivered: c.delivered, Dropped: c.dropped, DLQ: c.dlq, Quarantined: c.quarantined, Retries: c.retries, Cancelled: cancelled, TooLate: tooLate,
 	}, true
 }
 

@@ -20,14 +20,19 @@ type Action uint8
 
 // The actions. Their numbers are on disk.
 const (
-	ActionLease Action = iota // a receive gets the message
-	ActionRenew               // a repeated receive gets it again
-	ActionBlock               // it waits behind its key
-	ActionDefer               // it waits for its delay
-	ActionSkip                // it is meant for another group
-	ActionIndex               // it and those that follow join the index of their key; since version 5
+	ActionLease   Action = iota // a receive gets the message
+	ActionRenew                 // a repeated receive gets it again
+	ActionBlock                 // it waits behind its key
+	ActionDefer                 // it waits for its delay
+	ActionSkip                  // it is meant for another group
+	ActionIndex                 // it and those that follow join the index of their key; since version 5
+	ActionTooLate               // it is cancelled, unless it has started; since version 6
 	actionEnd
 )
+
+// leaseWithRetries is on disk in place of ActionLease, if the step has Retries
+// in place of the key. Since version 6.
+const leaseWithRetries = 0x80
 
 // Step is one message of a Deal. The steps are in its Name:
 //
@@ -50,6 +55,7 @@ type Step struct {
 	Key         KeyHash
 	Count       uint32        // ActionIndex: of consecutive messages
 	Priority    wire.Priority // ActionIndex
+	Retries     uint64        // ActionLease: the job's own, as a joboption.Retries
 }
 
 // NewDeal returns a Deal without steps. It takes over the memory of an earlier
@@ -66,9 +72,13 @@ func (o *Op) AppendStep(s Step) {
 	if s.Action == ActionIndex {
 		short, long = s.Count, uint64(uint8(s.Priority))
 	}
-	b := be.AppendUint16(append(o.Name, byte(s.Action)), uint16(s.Partition))
+	action, last := byte(s.Action), uint64(s.Key)
+	if s.Retries != 0 {
+		action, last = leaseWithRetries, s.Retries
+	}
+	b := be.AppendUint16(append(o.Name, action), uint16(s.Partition))
 	b = be.AppendUint64(be.AppendUint32(b, short), uint64(s.Sequence))
-	o.Name = be.AppendUint64(be.AppendUint64(b, long), uint64(s.Key))
+	o.Name = be.AppendUint64(be.AppendUint64(b, long), last)
 }
 
 // Steps returns the number of steps of a Deal.
@@ -82,6 +92,9 @@ func (o *Op) Step(i int) Step {
 		s.Count, s.Priority = be.Uint32(b[3:]), wire.Priority(b[22])
 	} else {
 		s.LeaseMillis, s.Receive = be.Uint32(b[3:]), ReceiveID(be.Uint64(b[15:]))
+	}
+	if b[0] == leaseWithRetries && s.Key != 0 {
+		s.Action, s.Retries, s.Key = ActionLease, uint64(s.Key), 0
 	}
 	return s
 }

@@ -45,6 +45,9 @@ const (
 	// NackUnseenUnlessRepeated is that, unless the delivery's receive was
 	// repeated. Then it has no effect.
 	NackUnseenUnlessRepeated uint8 = 4
+	// NackDecline is NackUnseen with a delay that grows. After many in a row it
+	// is NackRetry. Since version 6.
+	NackDecline uint8 = 5
 )
 
 // Op is one op of any kind. One struct serves all kinds so that ops can be

@@ -97,6 +97,9 @@ func (e *env) setContent(m *wire.Msg, c *clientConn, rec *format.Record) {
 		m.Flags |= wire.FlagMsgJob
 		m.JobTag = c.jobTag(op.TopicID(m.TopicID))
 	}
+	if m.Flags&wire.FlagMsgShared != 0 && m.Failures != m.Attempt-1 && c.asksFor(wire.FlagConnectOptions) {
+		m.Flags |= wire.FlagMsgFailures
+	}
 	m.Headers = e.headersFor(c, rec)
 	if len(m.Headers) > 0 {
 		m.Flags |= wire.FlagMsgHeaders

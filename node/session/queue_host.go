@@ -35,6 +35,7 @@ func (h sharedHost) Record(t op.TopicID, p op.PartitionID, seq op.Sequence) (rec
 }
 
 func (h sharedHost) Now() clock.Instant                     { return h.now }
+func (h sharedHost) Wall() clock.WallMillis                 { return h.wall }
 func (h sharedHost) LedAt(m quorum.Mark) bool               { return h.reads.LedAt(m) }
 func (h sharedHost) LogTime() op.LogMillis                  { return h.broker.LogTime() }
 func (h sharedHost) InstantOf(t op.LogMillis) clock.Instant { return h.instantOf(t) }

@@ -132,7 +132,10 @@ func (rs *receipts) nack(r request, m *wire.Nack) {
 		}
 	}
 	o.Text = m.Text
-	if m.Flags&wire.FlagNackDelay != 0 {
+	// An older log cannot count declines. It takes the client's delay.
+	if o.Reason == op.NackUnseen && m.Flags&wire.FlagNackDecline != 0 && rs.view.Settings().Version >= op.VersionSixth {
+		o.Reason = op.NackDecline
+	} else if m.Flags&wire.FlagNackDelay != 0 {
 		o.Flags = op.FlagDelay
 		o.DelayMillis = min(m.DelayMs, nackDelayMax)
 	}

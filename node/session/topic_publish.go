@@ -166,6 +166,9 @@ func (ts *topics) admit(r request, m *wire.Pub) bool {
 	if delay := ts.delayOf(m); delay > 0 && !ts.admitsDelay(r, delay) {
 		return false
 	}
+	if !ts.stampDue(r, m) {
+		return false
+	}
 	if len(m.ID) > 0 && !ts.admitsID(r, m) {
 		return false
 	}
@@ -222,6 +225,22 @@ func (ts *topics) admitsOptions(r request, h wire.Headers) bool {
 	}
 	o := joboption.NewerThan(h, ts.view.Settings().Version)
 	return o == nil || r.hasVersion("the option "+o.Name, o.Since)
+}
+
+// stampDue adds its due time to the headers of a delayed PUB that expires. If
+// they have no room, it refuses the PUB and returns false.
+func (ts *topics) stampDue(r request, m *wire.Pub) bool {
+	delay := ts.delayOf(m)
+	if delay == 0 || joboption.Expires.In(m.Headers) == nil {
+		return true
+	}
+	ts.headers = joboption.AppendDue(append(ts.headers[:0], m.Headers...), uint64(ts.wall)+delay)
+	m.Headers = ts.headers
+	if m.Headers.Check(len(m.Value)) != nil {
+		r.refuse(wire.CodeMutationNotPackable, "a delayed job that expires needs room for one more header of 17 bytes: make its headers or its value smaller")
+		return false
+	}
+	return true
 }
 
 // admitsDelay reports whether a PUB may have a delay, or else refuses it.

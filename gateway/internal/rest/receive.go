@@ -32,6 +32,7 @@ type delivery struct {
 type terms struct {
 	LeaseMillis int64 `json:"lease_ms"`
 	MaxAttempts int   `json:"max_attempts"`
+	Failures    int   `json:"failures"`
 	Suspect     bool  `json:"suspect,omitempty"`
 }
 
@@ -65,7 +66,7 @@ func (r request) receive() error {
 		for _, h := range d.Headers() {
 			content.Headers = append(content.Headers, api.MakeHeader(h.Name, []byte(h.Value)))
 		}
-		t := terms{d.Lease.Milliseconds(), d.MaxAttempts, d.Suspect}
+		t := terms{d.Lease.Milliseconds(), d.MaxAttempts, d.Failures(), d.Suspect}
 		answer.Items[i] = delivery{d.Receipt, d.Partition, api.Uint64(d.Sequence), d.Attempt, api.FormatTime(d.Time), d.JobID(), content, t}
 	}
 	if !r.Deliver(jsonType, answer) {
@@ -128,6 +129,7 @@ type nackBody struct {
 	Delay   string `json:"delay"`
 	Reject  bool   `json:"reject"`
 	Release bool   `json:"release"`
+	Decline bool   `json:"decline"`
 	Text    string `json:"text"`
 }
 
@@ -136,7 +138,10 @@ func (r request) nack() (err error) {
 	if err := r.decodeReceipts(&body, &body.receipts); err != nil {
 		return err
 	}
-	o := client.NackOptions{HasDelay: body.Delay != "", Reject: body.Reject, Release: body.Release, Text: body.Text}
+	o := client.NackOptions{HasDelay: body.Delay != "", Reject: body.Reject, Release: body.Release, Decline: body.Decline, Text: body.Text}
+	if o.Decline && (o.Reject || o.Release || o.HasDelay) {
+		return service.Invalid("decline lets the broker choose the delay: leave reject, release and delay out")
+	}
 	if o.Reject && (o.Release || o.HasDelay) {
 		return service.Invalid("reject makes a dead letter at once: leave release and delay out")
 	}

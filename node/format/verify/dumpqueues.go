@@ -3,6 +3,7 @@ package verify
 import (
 	"fmt"
 
+	"github.com/mortarmq/mortarmq/internal/joboption"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -36,13 +37,13 @@ func (d *dumper) configuration(o *op.Op) string {
 // stepsText prints the steps of a dispatch batch (op.KindDeal), one per line.
 func stepsText(o *op.Op) string {
 	actions := [...]string{op.ActionLease: "lease", op.ActionRenew: "renew", op.ActionBlock: "block", op.ActionDefer: "defer", op.ActionSkip: "skip",
-		op.ActionIndex: "index"}
+		op.ActionIndex: "index", op.ActionTooLate: "too_late"}
 	b := fmt.Appendf(nil, " steps=%d", o.Steps())
 	for i := range o.Steps() {
 		s := o.Step(i)
 		b = fmt.Appendf(b, "\n      %s partition=%d sequence=%d", actions[s.Action], s.Partition, s.Sequence)
 		if s.Action == op.ActionLease {
-			b = fmt.Appendf(b, " delivery=%d", o.Delivery+op.DeliveryID(i))
+			b = fmt.Appendf(b, " delivery=%d%v", o.Delivery+op.DeliveryID(i), joboption.Retries(s.Retries))
 		}
 		if s.Action == op.ActionLease || s.Action == op.ActionRenew {
 			b = fmt.Appendf(b, " lease_ms=%d receive=%x", s.LeaseMillis, s.Receive)

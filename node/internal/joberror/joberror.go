@@ -21,6 +21,8 @@ func Of(state wire.JobState, reason wire.JobReason, replacedBy wire.JobID) []byt
 		return []byte("its queue was purged")
 	case wire.JobReasonRetention:
 		return []byte("retention removed it, because retention_force is set")
+	case wire.JobReasonTooLate:
+		return []byte("it expired before a worker could start it")
 	default:
 	}
 	if state == wire.JobDead {

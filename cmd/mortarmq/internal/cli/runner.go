@@ -153,6 +153,8 @@ func deliveryEnv(d *client.Delivery) []string {
 		"MORTARMQ_PARTITION=" + strconv.Itoa(int(d.Partition)),
 		"MORTARMQ_SEQUENCE=" + strconv.FormatUint(d.Sequence, 10),
 		"MORTARMQ_ATTEMPT=" + strconv.Itoa(d.Attempt),
+		"MORTARMQ_FAILURES=" + strconv.Itoa(d.Failures()),
+		"MORTARMQ_MAX_ATTEMPTS=" + strconv.Itoa(d.MaxAttempts),
 		"MORTARMQ_PRIORITY=" + d.Priority.String(),
 		"MORTARMQ_JOB=" + d.JobID(),
 	}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/webhook"
+	"github.com/mortarmq/mortarmq/internal/joboption"
 	"github.com/mortarmq/mortarmq/internal/textfile"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
@@ -178,7 +179,7 @@ func (b *backoff) isAhead(d *client.Delivery, delay time.Duration) bool {
 	if d.Attempt == math.MaxUint16 {
 		return false // the number rises no further, and the job must end some day
 	}
-	pause, limit := b.read()
+	pause, limit := b.of(d)
 	var waited time.Duration
 	for range min(d.Attempt, d.MaxAttempts) - 1 {
 		pause = min(pause, limit)
@@ -186,6 +187,14 @@ func (b *backoff) isAhead(d *client.Delivery, delay time.Duration) bool {
 		pause *= 2
 	}
 	return time.Duration(d.Attempt-1)*max(delay, uncountedDelayMin) < waited
+}
+
+// of returns the first and the longest backoff of a job.
+func (b *backoff) of(d *client.Delivery) (base, limit time.Duration) {
+	base, limit = b.read()
+	own, _ := joboption.Encode(d.Options()) // the broker has checked them
+	first, longest := joboption.RetriesIn(own).Backoff(uint64(base.Milliseconds()), uint64(limit.Milliseconds()))
+	return time.Duration(first) * time.Millisecond, time.Duration(longest) * time.Millisecond
 }
 
 func (b *backoff) read() (base, limit time.Duration) {

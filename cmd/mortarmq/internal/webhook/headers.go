@@ -39,6 +39,8 @@ func (e *Endpoint) setHeaders(h http.Header, queue string, d *client.Delivery) e
 	h.Set("Content-Type", contentType(d))
 	h.Set("Mortarmq-Queue", escape(queue))
 	h.Set("Mortarmq-Attempt", strconv.Itoa(d.Attempt))
+	h.Set("Mortarmq-Failures", strconv.Itoa(d.Failures()))
+	h.Set("Mortarmq-Max-Attempts", strconv.Itoa(d.MaxAttempts))
 	if len(d.Key) > 0 {
 		h.Set("Mortarmq-Key", escape(string(d.Key)))
 	}

@@ -58,6 +58,7 @@ var (
 	members      = gauge("group_members", "Members of a group.", "topic", "group")
 	waitingDead  = gauge("group_dead", "Messages that have used up their attempts and whose dead letter is not written yet.", "topic", "group")
 	groupExpired = counter("group_expired_total", "Messages that retention_force or a purge dropped before the group had settled them.", "topic", "group")
+	tooLate      = counter("group_too_late_total", "Jobs that expired before their first start. They are a part of the cancelled jobs.", "topic", "group")
 	cancelled    = counter("group_cancelled_total", "Jobs of a shared group that a cancel has ended. They are a part of the dropped messages.", "topic", "group")
 	quarantined  = counter("group_quarantined_total", "Dead letters that failed again and were settled as quarantined.", "topic", "group")
 

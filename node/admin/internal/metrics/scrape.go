@@ -234,6 +234,7 @@ func groupMetrics(e seriesSink, g *inspect.GroupStats) {
 		put(runnable, float64(g.Runnable))
 		put(retrying, float64(g.Retrying))
 		put(cancelled, float64(g.Cancelled))
+		put(tooLate, float64(g.TooLate))
 		put(groupWorkers, float64(g.Workers))
 		put(onProbation, float64(g.OnProbation))
 	}

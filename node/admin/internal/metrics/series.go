@@ -95,6 +95,7 @@ func limitGroupSeries(all []inspect.GroupStats) []inspect.GroupStats {
 		other.Quarantined += g.Quarantined
 		other.Expired += g.Expired
 		other.Cancelled += g.Cancelled
+		other.TooLate += g.TooLate
 		other.Retries += g.Retries
 		other.OldestMillis = max(other.OldestMillis, g.OldestMillis)
 		other.HasOldest = other.HasOldest || g.HasOldest

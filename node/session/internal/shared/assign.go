@@ -1,9 +1,11 @@
 package shared
 
 import (
+	"github.com/mortarmq/mortarmq/internal/joboption"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/wire"
 )
 
 // scan is what a dispatch knows of one partition.
@@ -126,6 +128,11 @@ func (d *dispatch) start(job machine.PlannedJob) bool {
 		d.batch.AppendStep(op.Step{Action: op.ActionSkip, Partition: s.part, Sequence: job.Sequence})
 		d.plan.Pass()
 		return true
+	case d.isTooLate(s, job.Sequence, &rec):
+		d.batch.AppendStep(op.Step{Action: op.ActionTooLate, Partition: s.part, Sequence: job.Sequence})
+		d.wait.add(opsApplied) // its end may free a name
+		d.plan.Pass()
+		return true
 	}
 
 	r := d.nextTaker(rec.ContentSize())
@@ -142,7 +149,7 @@ func (d *dispatch) start(job machine.PlannedJob) bool {
 		d.withhold()
 		return true
 	}
-	d.assign(r, s, job.Sequence, 0, rec.ContentSize())
+	d.assign(r, s, job.Sequence, 0, &rec)
 	d.plan.Take()
 	if r.KeyRuns {
 		d.fillFromKey(r, s)
@@ -166,7 +173,7 @@ const (
 func (d *dispatch) awaitsSoundWorker(s *scan, seq op.Sequence) bool {
 	gs, id := d.gs, d.group.id
 	job, _ := s.view.Delivery(seq)
-	if job.Charges == 0 || job.Charges+1 != gs.attemptsOf(id) {
+	if job.Charges == 0 || job.Charges+1 != gs.view.MaxAttempts(id, s.part, seq) {
 		return false
 	}
 	// While other workers succeed, the job only waits for its turn with them.
@@ -230,6 +237,18 @@ func (d *dispatch) isForOthers(rec *format.Record) bool {
 	return only != nil && string(only) != d.state.Name
 }
 
+// isTooLate reports whether a job has expired before its first start.
+func (d *dispatch) isTooLate(s *scan, seq op.Sequence, rec *format.Record) bool {
+	latest, expires := joboption.LatestStart(rec.Headers, rec.Timestamp)
+	if !expires || uint64(d.gs.host.Wall()) <= latest {
+		return false
+	}
+	// A dead letter has had its start. Its option is for after a redrive.
+	isDeadLetter := rec.Kind == format.RecordDeadLetter || wire.Headers(rec.Headers).Get(wire.HeaderReason) != nil
+	job, _ := s.view.Delivery(seq)
+	return job.Attempts == 0 && !isDeadLetter
+}
+
 // deferDelayed moves the group past a job if that is not due, and reports
 // whether it is such a one.
 func (d *dispatch) deferDelayed(job machine.PlannedJob) bool {
@@ -281,10 +300,10 @@ func (d *dispatch) fillFromKey(r *receive, s *scan) {
 			return
 		}
 		rec, ok, _ := d.gs.host.Record(d.state.Topic, s.part, job.Sequence)
-		if !ok || d.isForOthers(&rec) || !r.hasRoomFor(rec.ContentSize()) {
+		if !ok || d.isForOthers(&rec) || d.isTooLate(s, job.Sequence, &rec) || !r.hasRoomFor(rec.ContentSize()) {
 			return
 		}
-		d.assign(r, s, job.Sequence, 0, rec.ContentSize())
+		d.assign(r, s, job.Sequence, 0, &rec)
 		d.plan.Take()
 	}
 }

@@ -6,6 +6,8 @@ import (
 
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/internal/container"
+	"github.com/mortarmq/mortarmq/internal/joboption"
+	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/session/internal/conn"
@@ -293,7 +295,7 @@ func (d *dispatch) nextTaker(size int) *receive {
 const jobsReserved = 64
 
 // assign adds the step that leases a job to a receive.
-func (d *dispatch) assign(r *receive, s *scan, seq op.Sequence, key op.KeyHash, size int) {
+func (d *dispatch) assign(r *receive, s *scan, seq op.Sequence, key op.KeyHash, rec *format.Record) {
 	if r.state == receiveWaiting {
 		r.bytes, r.jobs = 0, slices.Grow(r.jobs, min(int(r.MaxMsgs), jobsReserved))
 		r.moveTo(receiveAssigned)
@@ -301,10 +303,13 @@ func (d *dispatch) assign(r *receive, s *scan, seq op.Sequence, key op.KeyHash, 
 	// Step i of a batch has the i-th of the next delivery ids.
 	last, _ := d.gs.host.DeliveryIDs()
 	r.jobs = append(r.jobs, assignedJob{s.part, seq, last + 1 + op.DeliveryID(d.batch.Steps())})
-	r.bytes += size
+	r.bytes += rec.ContentSize()
 	d.leases++
 	d.shortestLease = min(d.shortestLease, d.leaseFor(r))
-	d.batch.AppendStep(op.Step{Action: op.ActionLease, Partition: s.part, Sequence: seq, Receive: r.ID, LeaseMillis: d.leaseFor(r), Key: key})
+	d.batch.AppendStep(op.Step{
+		Action: op.ActionLease, Partition: s.part, Sequence: seq, Receive: r.ID, LeaseMillis: d.leaseFor(r), Key: key,
+		Retries: uint64(joboption.RetriesIn(rec.Headers)),
+	})
 	d.group.nextPart = s.part + 1
 }
 

@@ -46,6 +46,7 @@ type Log interface {
 // Clock is the time of the turn, and what the node knows of its own outages.
 type Clock interface {
 	Now() clock.Instant
+	Wall() clock.WallMillis
 	// LogTime returns the log time of an op that is proposed now.
 	LogTime() op.LogMillis
 	// InstantOf returns when log time will reach t.

@@ -146,7 +146,6 @@ func (rr *Receiver) stall() {
 // false if it has to wait.
 func (rr *Receiver) send(r *receive) bool {
 	gs, id := rr.groups, r.group.id
-	attempts := gs.attemptsOf(id)
 	for sent := 0; len(r.jobs) > 0; r.jobs = r.jobs[1:] {
 		j := r.jobs[0]
 		gs.work.Visit(1)
@@ -171,7 +170,7 @@ func (rr *Receiver) send(r *receive) bool {
 			return false
 		}
 		m := &gs.message
-		*m = gs.messageOf(r, j.part, &d, attempts)
+		*m = gs.messageOf(r, j.part, &d, gs.view.MaxAttempts(id, j.part, j.seq))
 		gs.record = rec
 		rr.client.SetContent(m, &gs.record)
 		size := len(m.Key) + m.CreditSize()
@@ -189,7 +188,7 @@ func (gs *Groups) messageOf(r *receive, part op.PartitionID, d *machine.Delivery
 	m := wire.Msg{
 		SubscriptionID: uint16(r.group.id), TopicID: uint16(r.Topic), Partition: uint16(part), Sequence: uint64(d.Sequence),
 		DeliveryID: uint64(d.Delivery), Attempt: max(1, d.Attempts), OwnershipEpoch: uint64(r.ID),
-		Flags: wire.FlagMsgShared | wire.FlagMsgLease | wire.FlagMsgAttempts, MaxAttempts: attempts,
+		Flags: wire.FlagMsgShared | wire.FlagMsgLease | wire.FlagMsgAttempts, MaxAttempts: attempts, Failures: d.Charges,
 	}
 	// The whole lease, and not what is left of it: a worker renews by this
 	// length.

@@ -92,11 +92,6 @@ func (gs *Groups) probationWait(id op.GroupID) clock.Duration {
 	return clock.Duration(gs.view.GroupSetting(id, op.SettingProbationWait, op.SettingProbationWait.Info().Default)) * clock.Millisecond
 }
 
-// attemptsOf returns delivery_max_attempts.
-func (gs *Groups) attemptsOf(id op.GroupID) uint16 {
-	return uint16(gs.view.GroupSetting(id, op.SettingAttempts, uint64(gs.view.Settings().DeliveryMaxAttempts)))
-}
-
 func (gs *Groups) onSuccess(j *heldJob) {
 	w, now := j.worker, gs.host.Now()
 	w.successes++
@@ -127,7 +122,7 @@ func (gs *Groups) onFailure(j *heldJob, rejected bool) {
 	if w.isFailing() {
 		w.failed = slices.Delete(w.failed, 0, 1)
 	}
-	w.failed = append(w.failed, failure{j.key, rejected || gs.attemptsOf(j.key.group) == 1})
+	w.failed = append(w.failed, failure{j.key, rejected || gs.view.MaxAttempts(j.key.group, j.key.part, j.key.seq) == 1})
 	gs.notePresence(w)
 	gs.judge(w, j.key.group)
 }
