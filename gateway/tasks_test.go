@@ -75,7 +75,7 @@ func TestPinnedRefusesTasks(t *testing.T) {
 }
 
 // nackNext receives a job that has these fields, and gives it back.
-func (c *caller) nackNext(how string, fields ...string) {
+func (c caller) nackNext(how string, fields ...string) {
 	receipt := c.post("q/receive?wait=1m", "").has(fields...).get("items.0.receipt")
 	c.post("q/nack", `{"receipts": ["`+receipt+`"], `+how+`}`).has("failed", "0")
 }
@@ -114,13 +114,15 @@ func TestExpires(t *testing.T) {
 // Goal: a declined job has not started, and says why it waits. A pinned broker
 // takes a decline too.
 func TestDecline(t *testing.T) {
-	for _, settings := range [][]string{nil, {"format_version=5"}} {
-		c := start(t, settings...)
-		c.makeQueue("q")
-		id := c.post("q/messages?name=n", "x").get("job")
-		c.nackNext(`"decline": true, "text": "unknown task x"`)
-		c.job(id).has("attempts", "0", "error", "unknown task x")
-		c.post("q/messages?name=n", "x").has("job", id)
-		c.do("POST", "/v1/topics/q/nack", `{"receipts": [], "decline": true, "delay": "1s"}`).refused(400, "MALFORMED_PAYLOAD", "decline")
+	for _, version := range []string{"5", "6"} {
+		t.Run(version, func(t *testing.T) {
+			c := start(t, "format_version="+version)
+			c.makeQueue("q")
+			id := c.post("q/messages?name=n", "x").get("job")
+			c.nackNext(`"decline": true, "text": "unknown task x"`)
+			c.job(id).has("attempts", "0", "error", "unknown task x")
+			c.post("q/messages?name=n", "x").has("job", id)
+			c.do("POST", "/v1/topics/q/nack", `{"receipts": [], "decline": true, "delay": "1s"}`).refused(400, "MALFORMED_PAYLOAD", "decline")
+		})
 	}
 }
