@@ -51,7 +51,7 @@ func TestMetricsExist(t *testing.T) {
 		t.Fatal(err)
 	}
 	var code string
-	for _, file := range append(files, "../gateway/metrics.go") {
+	for _, file := range append(files, "../gateway/metrics.go", "../cmd/mortarmq/internal/outbox/metrics.go") {
 		if !strings.HasSuffix(file, "_test.go") {
 			code += strings.ReplaceAll(read(t, file), `"mortarmq_`, `"`)
 		}

@@ -178,3 +178,35 @@ groups:
         annotations:
           summary: "The last backup of {{ $labels.job }} is {{ $value | humanizeDuration }} old."
           runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/operate/runbooks.md#rb-12-old-backup
+
+      # The relays of one outbox share a job of their own, with any name.
+      - alert: MortarMQOutboxDown
+        expr: |
+          max by (job, namespace) (max_over_time(mortarmq_outbox_active[1d]))
+          unless max by (job, namespace) (mortarmq_outbox_active) == 1
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: "No relay of {{ $labels.job }} is active."
+          runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/operate/runbooks.md#rb-14-outbox
+
+      - alert: MortarMQOutboxOld
+        expr: |
+          max by (job, namespace) (mortarmq_outbox_oldest_seconds) > 60
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: "Rows of {{ $labels.job }} wait for more than a minute."
+          runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/operate/runbooks.md#rb-14-outbox
+
+      - alert: MortarMQOutboxParked
+        expr: |
+          max by (job, namespace) (mortarmq_outbox_parked_rows) > 0
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.job }} has parked rows."
+          runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/operate/runbooks.md#rb-14-outbox

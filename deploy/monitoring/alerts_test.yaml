@@ -295,3 +295,36 @@ tests:
             exp_annotations:
               summary: "The last backup of mortarmq is 1d 3h 0m 0s old."
               runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/operate/runbooks.md#rb-12-old-backup
+
+  - name: one relay takes over from another, and later dies too
+    interval: 1m
+    input_series:
+      - {series: 'mortarmq_outbox_active{job="outbox",instance="a"}', values: 1x2 stale}
+      - {series: 'mortarmq_outbox_active{job="outbox",instance="b"}', values: 0x3 1x10 stale}
+      - {series: 'mortarmq_outbox_oldest_seconds{job="outbox",instance="b"}', values: 0x7 60+60x6 stale}
+      - {series: 'mortarmq_outbox_parked_rows{job="outbox",instance="b"}', values: 0x7 1x6 stale}
+    alert_rule_test:
+      - {eval_time: 7m, alertname: MortarMQOutboxDown, exp_alerts: []}
+      - eval_time: 20m
+        alertname: MortarMQOutboxDown
+        exp_alerts:
+          - exp_labels: {severity: critical, job: outbox}
+            exp_annotations:
+              summary: "No relay of outbox is active."
+              runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/operate/runbooks.md#rb-14-outbox
+      - {eval_time: 7m, alertname: MortarMQOutboxOld, exp_alerts: []}
+      - eval_time: 13m
+        alertname: MortarMQOutboxOld
+        exp_alerts:
+          - exp_labels: {severity: critical, job: outbox}
+            exp_annotations:
+              summary: "Rows of outbox wait for more than a minute."
+              runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/operate/runbooks.md#rb-14-outbox
+      - {eval_time: 7m, alertname: MortarMQOutboxParked, exp_alerts: []}
+      - eval_time: 13m
+        alertname: MortarMQOutboxParked
+        exp_alerts:
+          - exp_labels: {severity: warning, job: outbox}
+            exp_annotations:
+              summary: "outbox has parked rows."
+              runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/operate/runbooks.md#rb-14-outbox

@@ -1,0 +1,122 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"io"
+	"log/slog"
+	stdnet "net"
+	"net/http"
+	"time"
+
+	"github.com/spf13/pflag"
+	"golang.org/x/net/netutil"
+
+	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/outbox"
+	"github.com/mortarmq/mortarmq/internal/units"
+)
+
+type outboxOptions struct {
+	database string
+	queue    string
+	metrics  string
+	lease    time.Duration
+	poll     time.Duration
+	untilEnd bool
+}
+
+func outboxFlags(f *pflag.FlagSet, c *call) {
+	o := &outboxOptions{lease: 10 * time.Second, poll: 25 * time.Millisecond}
+	c.values = o
+	// The variable is not the flag's default, which --help would print.
+	f.StringVar(&o.database, "database", "",
+		"the `URL` of the database, such as postgresql://shop@db/shop; by default MORTARMQ_DATABASE. The PG* variables give what it lacks")
+}
+
+func outboxRetryFlags(f *pflag.FlagSet, c *call) {
+	outboxFlags(f, c)
+	f.StringVar(&c.values.(*outboxOptions).queue, "queue", "", "release only the rows of this queue")
+}
+
+func outboxRelayFlags(f *pflag.FlagSet, c *call) {
+	outboxFlags(f, c)
+	o := c.values.(*outboxOptions)
+	f.StringVar(&o.metrics, "listen-metrics", "", "serve /metrics at this `HOST:PORT`, without a token")
+	f.Var((*units.DurationFlag)(&o.lease), "lease", "how long the other relays wait for this one if it dies")
+	f.Var((*units.DurationFlag)(&o.poll), "poll", "the pause between two looks at the table")
+	f.BoolVar(&o.untilEnd, "until-end", false, "exit when no row waits; parked ones do not count")
+}
+
+// withOutbox turns a function that uses the database into a command.
+func withOutbox(run func(context.Context, *call, *outbox.Table) error) func(context.Context, *call) error {
+	return func(ctx context.Context, c *call) error {
+		t, err := outbox.Open(cmp.Or(c.values.(*outboxOptions).database, c.Getenv("MORTARMQ_DATABASE")))
+		if err != nil {
+			return usagef("%v", err)
+		}
+		defer t.Close()
+		return run(ctx, c, t)
+	}
+}
+
+func outboxSchema(_ context.Context, c *call) error {
+	_, err := io.WriteString(c.Stdout, outbox.Schema)
+	return err
+}
+
+func outboxRelay(ctx context.Context, c *call, t *outbox.Table) error {
+	o := c.values.(*outboxOptions)
+	if o.lease < time.Second || o.lease > time.Minute {
+		return usagef("--lease must be 1s to 1m")
+	}
+	if o.poll < time.Millisecond || o.poll > time.Minute {
+		return usagef("--poll must be 1ms to 1m")
+	}
+	surviveClosedPipes()
+	r := &outbox.Relay{Table: t, Dial: c.dial, Log: slog.New(slog.NewTextHandler(c.Stderr, nil)), Lease: o.lease, Poll: o.poll, UntilEnd: o.untilEnd}
+	if o.metrics != "" {
+		listener, err := stdnet.Listen("tcp", o.metrics)
+		if err != nil {
+			return usagef("--listen-metrics: %v", err)
+		}
+		const connectionsMax, timeout = 64, 15 * time.Second
+		server := &http.Server{Handler: outbox.Metrics(r), ReadTimeout: timeout, WriteTimeout: timeout, MaxHeaderBytes: 16 << 10}
+		defer server.Close()
+		go server.Serve(netutil.LimitListener(listener, connectionsMax))
+		r.Log.Info("serving metrics", "addr", listener.Addr())
+	}
+	err := r.Run(ctx)
+	if ctx.Err() != nil && o.untilEnd {
+		return errInterrupted
+	}
+	return err
+}
+
+func outboxStatus(ctx context.Context, c *call, t *outbox.Table) error {
+	queues, err := t.Status(ctx)
+	if err != nil {
+		return err
+	}
+	active, err := t.HasRelay(ctx)
+	if err != nil {
+		return err
+	}
+	if !active {
+		c.notef("no relay is active: none runs, or none reaches the broker")
+	}
+	out := c.table()
+	for _, q := range queues {
+		out.row(q.Queue, q.Waiting, q.Parked, q.OldestMillis, textCell(q.Error))
+	}
+	return out.print()
+}
+
+func outboxRetry(ctx context.Context, c *call, t *outbox.Table) error {
+	released, err := t.Retry(ctx, c.values.(*outboxOptions).queue)
+	if err != nil {
+		return err
+	}
+	out := c.table()
+	out.row(released)
+	return out.print()
+}

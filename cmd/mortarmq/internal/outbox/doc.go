@@ -1,0 +1,27 @@
+// Package outbox publishes the rows of a table in PostgreSQL as jobs
+// (docs/guide/outbox.md).
+//
+// The Relay that holds the lease polls the table. Each poll finds the span of
+// each queue: the first and last id of its waiting rows. A queue has a lane,
+// which reads that span in batches, publishes them, and deletes or parks each
+// row by its outcome. Lanes do not wait for each other.
+//
+// Invariants:
+//
+//  1. A row is deleted only after the broker has confirmed it.
+//  2. Each poll looks at the whole table, because ids commit out of order. Only
+//     within a span does a lane go on from its last id. So it passes deleted
+//     rows, which vacuum may be unable to remove, once and not in each batch.
+//  3. If row A was committed before row B of its key was inserted, A is stored
+//     first. B is in a span only if it was inserted before that poll, so the
+//     poll has seen A. Behind a refused row, the broker stores nothing more
+//     from the same producer in that partition.
+//  4. Within one lease no parked row begins to wait again, which would break 3.
+//     So Retry ends the lease, and only its holder can read or park rows.
+//  5. Each transaction of a relay is one round trip, and leaves nothing in the
+//     session.
+//
+// The lease does not prevent duplicates: the message ids do. It keeps a relay
+// from publishing rows that it has read so long ago that the broker may have
+// forgotten their ids.
+package outbox

@@ -1,0 +1,29 @@
+package outbox
+
+import (
+	"reflect"
+	"testing"
+	"time"
+
+	"github.com/mortarmq/mortarmq/client"
+)
+
+// Goal: a row has the options of a batch, and its times count from the insert.
+func TestMessage(t *testing.T) {
+	created := time.UnixMilli(1_700_000_000_000)
+	for options, want := range map[string]client.Message{
+		`{}`:                 {ID: "row"},
+		`{"id": 17}`:         {ID: "17"},
+		`{"retry_id": "r"}`:  {ID: "row"},
+		`{"delay_ms": "1h"}`: {ID: "row", At: created.Add(time.Hour)},
+		`{"task": "t", "name": "n", "replace": true, "priority": "high", "headers": {"a": "b"}}`: {
+			ID: "row", Task: "t", Name: "n", Replace: true, Priority: client.PriorityHigh, Headers: client.Headers{{Name: "a", Value: "b"}},
+		},
+	} {
+		r := row{MessageID: "row", Key: "k", Value: "v", Options: []byte(options), CreatedMillis: created.UnixMilli()}
+		want.Key, want.Value = []byte("k"), []byte("v")
+		if got, err := r.message(created.Add(10 * time.Minute)); err != nil || !reflect.DeepEqual(got, want) {
+			t.Errorf("%s: %+v, %v", options, got, err)
+		}
+	}
+}
