@@ -1,4 +1,4 @@
-"""A web application that hands slow work to a queue, and runs a worker for it."""
+"""A web application that hands slow work to a task, and runs a worker for it."""
 
 import asyncio
 from collections.abc import AsyncIterator
@@ -9,8 +9,7 @@ import mortarmq
 from fastapi import FastAPI, Header, HTTPException, Query
 from pydantic import BaseModel
 
-client = mortarmq.AsyncClient(timeout=10)
-reports = client.queue("reports")
+tasks = mortarmq.App(timeout=10)
 
 
 class Order(BaseModel):
@@ -18,18 +17,23 @@ class Order(BaseModel):
     amounts: list[int]
 
 
-async def make_report(job: mortarmq.Job) -> dict[str, object]:
-    order = Order.model_validate_json(job.bytes)
+class Report(BaseModel):
+    customer: str
+    total: int
+
+
+@tasks.task(queue="reports", attempts=3, timeout="1m")
+async def make_report(order: Order) -> Report:
     if not order.amounts:
         raise mortarmq.Reject("there is nothing to report")  # a retry would not help
     await asyncio.sleep(0.5)  # the slow work
-    return {"customer": order.customer, "total": sum(order.amounts)}
+    return Report(customer=order.customer, total=sum(order.amounts))
 
 
 @asynccontextmanager
 async def lifespan(_: FastAPI) -> AsyncIterator[None]:
     # At shutdown, running jobs finish before the process exits.
-    async with client, reports.worker(make_report, concurrency=20):
+    async with tasks.worker(concurrency=20):
         yield
 
 
@@ -41,7 +45,7 @@ async def order_report(
     order: Order, idempotency_key: Annotated[str | None, Header(max_length=64)] = None
 ) -> dict[str, str]:
     try:
-        job = await reports.publish(order.model_dump(), id=idempotency_key)
+        job = await make_report.options(id=idempotency_key).apublish(order)
     except mortarmq.UnavailableError as error:
         raise HTTPException(503, "try again later") from error
     return {"id": job.id}
@@ -53,13 +57,14 @@ async def order_report(
 async def show_report(
     id: str, wait: Annotated[float, Query(ge=0, le=30)] = 0
 ) -> dict[str, object]:
-    job = reports.job(id)
+    job = make_report.ajob(id)
     try:
         with suppress(TimeoutError):
             await job.wait(wait)
         info = await job.info()
+        report = await job.result() if info.state == "done" else None
     except (mortarmq.NotFoundError, mortarmq.InvalidError) as error:
         raise HTTPException(404, "there is no such report") from error
     except mortarmq.UnavailableError as error:
         raise HTTPException(503, "try again later") from error
-    return {"state": info.state, "report": info.result and info.result.json()}
+    return {"state": info.state, "report": report}

@@ -68,8 +68,9 @@ _BY_CODE = {
 
 NEEDS_RELEASE = "this client needs MortarMQ 0.4.0 or later"
 
-# The client sends only what that release knows, so these refusals come from an older one.
+# These refusals come from a broker that is too old.
 _NOT_UNDERSTOOD = re.compile(r'(message \d+: )?unknown (field|parameter|path) "|this path takes ')
+_NEWER_OPTION = re.compile(r'"(task|attempts|backoff|backoff_max|expires)"')
 
 
 def _reason(body: dict[str, Any]) -> str:
@@ -83,7 +84,10 @@ def error_of(body: dict[str, Any], status: int = 0) -> MortarMQError:
     """Return the error for an answer, or with status 0 for an item of one."""
     code, message = body.get("name", ""), body["message"]
     if code == "MALFORMED_PAYLOAD" and _NOT_UNDERSTOOD.match(message):
-        message = f"{message}; {NEEDS_RELEASE}, at the address of its listen_http"
+        if _NEWER_OPTION.search(message):
+            message = f"{message}; tasks and their options need a broker newer than 0.4.0"
+        else:
+            message = f"{message}; {NEEDS_RELEASE}, at the address of its listen_http"
     # A broker that is pinned to an older format says 503, but waiting is futile.
     if _reason(body) == "format_version":
         return ConflictError(message, code, status)

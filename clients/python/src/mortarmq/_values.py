@@ -10,7 +10,7 @@ from base64 import b64decode, b64encode
 from collections.abc import Mapping
 from contextvars import ContextVar
 from datetime import datetime, timedelta
-from typing import Any, Literal, TypeAlias, TypedDict
+from typing import Any, Literal, TypeAlias, TypedDict, cast
 
 #: Seconds, a timedelta, or text as on the command line, such as "90s".
 Duration: TypeAlias = float | timedelta | str
@@ -171,7 +171,7 @@ def message(value: object, options: MessageOptions, trace: Mapping[str, str] | N
         line["attempts"] = attempts
     for option in ("backoff", "backoff_max", "expires"):
         if (length := options.get(option)) is not None:
-            line[option] = duration(length)
+            line[option] = duration(cast(Duration, length))
     headers.update(options.get("headers") or ())
     if headers:
         line["headers"] = [{"name": name, **_field("value", v)} for name, v in headers.items()]

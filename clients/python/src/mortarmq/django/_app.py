@@ -1,0 +1,63 @@
+"""The App of a Django project. It treats database connections in a job as in a request."""
+
+from __future__ import annotations
+
+import inspect
+from collections.abc import Callable, Coroutine
+from functools import partial
+from typing import Any, TypeVar
+
+from asgiref.sync import ThreadSensitiveContext, async_to_sync, sync_to_async
+from django import db
+from django.conf import settings
+from django.core.exceptions import ImproperlyConfigured
+
+from .._app import App, Route
+from .._job import Job
+
+R = TypeVar("R")
+
+
+def _run(handler: Callable[[Job], R], job: Job) -> R:
+    db.reset_queries()
+    db.close_old_connections()
+    try:
+        return handler(job)
+    finally:
+        db.close_old_connections()
+
+
+async def _run_async(handler: Callable[[Job], Coroutine[Any, Any, R]], job: Job) -> R:
+    # As under ASGI, the job's queries get a thread of their own. It ends with the
+    # job, so nothing could use its connections again.
+    async with ThreadSensitiveContext():
+        try:
+            return await handler(job)
+        finally:
+            await sync_to_async(db.connections.close_all)()
+
+
+class DjangoApp(App):
+    def _route(self, job: Job) -> Route:
+        # Only workers come here. In a test, a close would end the test's transaction.
+        handler, timeout = super()._route(job)
+        run = _run_async if inspect.iscoroutinefunction(handler) else _run
+        return Route(partial(run, handler), timeout)
+
+    # With asgiref, queries run on the test's thread, and so in its transaction.
+
+    def _finish(self, call: Coroutine[Any, Any, R]) -> R:
+        async def finish() -> R:
+            return await call
+
+        return async_to_sync(finish)()
+
+    async def _in_thread(self, handler: Callable[[Job], R], job: Job) -> R:
+        return await sync_to_async(handler)(job)
+
+
+try:
+    app: App = DjangoApp(**getattr(settings, "MORTARMQ", {}))
+except (TypeError, ValueError) as error:
+    advice = "it has url, name and the options of mortarmq.Client, in lower case"
+    raise ImproperlyConfigured(f"the setting MORTARMQ is wrong ({advice}): {error}") from error

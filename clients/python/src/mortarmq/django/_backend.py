@@ -1,0 +1,274 @@
+"""The backend of django.tasks. Each of Django's tasks gets a twin in the App, which runs it.
+
+There is no table. A TaskResult is made from a record, which begins as the
+job's value. A done job soon loses that value, so its result repeats it.
+"""
+
+from __future__ import annotations
+
+import inspect
+import os
+import re
+import socket
+import sys
+import traceback
+from collections.abc import Callable
+from datetime import datetime
+from functools import partial
+from importlib import import_module
+from typing import TYPE_CHECKING, Any, cast
+
+import django
+from asgiref.sync import sync_to_async
+from django.conf import settings
+from django.core.exceptions import ImproperlyConfigured
+from django.utils import timezone
+from django.utils.module_loading import autodiscover_modules
+
+from .._errors import AuthError, InvalidError, NotFoundError
+from .._info import JobInfo
+from .._job import Decline, Reject, RetryLater, current_job
+from .._runner import _RESULT_BYTES_MAX
+from .._task import check_values
+from .._values import JSON, JobOptions, Priority, read_time, to_json
+from ._app import app
+
+_IS_BACKPORT = django.VERSION < (6,) or any(
+    name.partition(".")[0] == "django_tasks" for name in settings.INSTALLED_APPS
+)
+_PACKAGE = "django_tasks" if _IS_BACKPORT else "django.tasks"
+base = import_module(f"{_PACKAGE}.base")
+exceptions = import_module(f"{_PACKAGE}.exceptions")
+signals = import_module(f"{_PACKAGE}.signals")
+if TYPE_CHECKING:
+    from django.tasks.backends.base import BaseTaskBackend
+else:
+    BaseTaskBackend = import_module(f"{_PACKAGE}.backends.base").BaseTaskBackend
+
+_OPTIONS = frozenset(("attempts", "backoff", "backoff_max", "expires", "timeout"))
+_STATUSES = {"running": "RUNNING", "done": "SUCCESSFUL", "dead": "FAILED", "cancelled": "FAILED"}
+# Of a failure the broker keeps only the traceback, so a note in it carries the rest.
+_NOTE = re.compile(r"\(django\.tasks: (\S+) in the attempt of (\d{4}-[-\d]+T[-+:.\d]+)\)\n?")
+
+#: Django's tasks by name. Only these run: a name in a job is never imported.
+_tasks: dict[str, Any] = {}
+
+
+def _priority(number: int) -> Priority:
+    if number > 0:
+        return "highest" if number > 50 else "high"
+    if number < 0:
+        return "lowest" if number < -50 else "low"
+    return "normal"
+
+
+def _text(time: datetime | None) -> str | None:
+    if time and timezone.is_naive(time):
+        time = timezone.make_aware(time, timezone.get_default_timezone())
+    return time.isoformat() if time else None
+
+
+def _time(text: str | None) -> datetime | None:
+    time = read_time(text) if text else None
+    if time and not settings.USE_TZ:
+        return timezone.make_naive(time, timezone.get_default_timezone())
+    return time
+
+
+def _task_result(queue: str, id: str, status: str, record: JSON) -> Any:
+    using = record.get("using", {})
+    task = _tasks[record["task"]].using(
+        queue_name=queue,
+        backend=using.get("backend"),
+        priority=using.get("priority"),
+        run_after=_time(using.get("run_after")),
+    )
+    result = base.TaskResult(
+        task=task,
+        id=f"{queue}:{id}",
+        status=base.TaskResultStatus(status),
+        enqueued_at=_time(record.get("enqueued")),
+        started_at=_time(record.get("started")),
+        last_attempted_at=_time(record.get("started")),
+        finished_at=_time(record.get("finished")),
+        args=record.get("args", []),
+        kwargs=record.get("kwargs", {}),
+        backend=task.backend,
+        errors=[base.TaskError(**record["error"])] if "error" in record else [],
+        # Django counts the attempts by this list, but only the last worker is known.
+        worker_ids=[record.get("worker") or ""] * record.get("attempts", 0),
+    )
+    object.__setattr__(result, "_return_value", record.get("returned"))
+    return result
+
+
+def _read_record(info: JobInfo) -> JSON:
+    """Return what is still known of a job. For a job of another kind, that has no task."""
+    stored = info.result if info.state == "done" else info.value
+    try:
+        record = dict(stored.json() if stored else ())
+    except (TypeError, ValueError):
+        return {}
+    if info.state == "done":
+        return record
+
+    record |= {"task": info.task, "worker": info.worker, "attempts": info.attempts}
+    record["finished"] = _text(info.ended)
+    if info.error:
+        path, started = [("mortarmq.JobFailedError", None), *_NOTE.findall(info.error)][-1]
+        record["started"] = started
+        record["error"] = {"exception_class_path": path, "traceback": _NOTE.sub("", info.error)}
+    return record
+
+
+class _Attempt:
+    """One run of one of Django's tasks. Its methods send signals, so they may block."""
+
+    def __init__(self, value: JSON) -> None:
+        job = self._job = current_job()
+        self._record = value | {
+            "task": job.task,
+            "attempts": job.failures + 1,
+            "worker": f"{socket.gethostname()}:{os.getpid()}",
+            "started": _text(timezone.now()),
+        }
+
+    def _result(self, status: str) -> Any:
+        return _task_result(self._job.queue, self._job.id, status, self._record)
+
+    def start(self) -> Callable[[], Any]:
+        """Return the function with its arguments."""
+        result = self._result("RUNNING")
+        task = result.task
+        context = [base.TaskContext(task_result=result)] if task.takes_context else []
+        call = partial(task.func, *context, *result.args, **result.kwargs)
+        try:
+            _signature(task).bind_partial(*call.args, **call.keywords)
+        except TypeError as error:
+            raise Decline(f"unknown argument of task {self._job.task}: {error}") from None
+        signals.task_started.send(type(task.get_backend()), task_result=result)
+        return call
+
+    def succeed(self, returned: object) -> JSON:
+        """Return the job's result."""
+        self._record["finished"] = _text(timezone.now())
+        record = self._record | {"returned": base.normalize_json(returned)}
+        kept = record
+        if len(to_json(kept).encode()) > _RESULT_BYTES_MAX:
+            kept = record | {"args": [], "kwargs": {}}
+            if len(to_json(kept).encode()) > _RESULT_BYTES_MAX:
+                raise Reject(f"the return value does not fit into {_RESULT_BYTES_MAX} bytes")
+        self._record = record
+        self._finish("SUCCESSFUL")
+        return kept
+
+    def fail(self, error: BaseException) -> None:
+        path = f"{type(error).__module__}.{type(error).__qualname__}"
+        text = "".join(traceback.format_exception(error))
+        if sys.version_info >= (3, 11):
+            error.add_note(f"(django.tasks: {path} in the attempt of {self._record['started']})")
+
+        is_free = isinstance(error, RetryLater) and not error.count_attempt
+        is_given_back = is_free or self._job.cancel_reason in ("shutdown", "lease lost")
+        if isinstance(error, Reject) or (self._job.is_last_attempt and not is_given_back):
+            self._record["error"] = {"exception_class_path": path, "traceback": text}
+            self._record["finished"] = _text(timezone.now())
+            self._finish("FAILED")
+
+    def _finish(self, status: str) -> None:
+        result = self._result(status)
+        # A receiver that raises must not change how the job has ended.
+        signals.task_finished.send_robust(type(result.task.get_backend()), task_result=result)
+
+
+def _signature(task: Any) -> inspect.Signature:
+    # A decorator may supply some arguments of the function that it wraps.
+    return inspect.signature(task.func, follow_wrapped=False)
+
+
+def _run(**value: Any) -> JSON:
+    attempt = _Attempt(value)
+    call = attempt.start()
+    try:
+        return attempt.succeed(call())
+    except BaseException as error:
+        attempt.fail(error)
+        raise
+
+
+async def _run_async(**value: Any) -> JSON:
+    attempt = _Attempt(value)
+    call = await sync_to_async(attempt.start)()
+    try:
+        return await sync_to_async(attempt.succeed)(await call())
+    except BaseException as error:
+        await sync_to_async(attempt.fail)(error)
+        raise
+
+
+class Backend(BaseTaskBackend):
+    """A backend of django.tasks. OPTIONS has attempts, backoff, backoff_max, expires, timeout."""
+
+    supports_defer = True
+    supports_async_task = True
+    supports_get_result = True
+    supports_priority = True
+
+    def __init__(self, alias: str, params: dict[str, Any]) -> None:
+        super().__init__(alias, params)
+        try:
+            check_values(self.options, _OPTIONS)
+        except (TypeError, ValueError) as error:
+            raise ImproperlyConfigured(f"TASKS[{alias!r}]['OPTIONS']: {error}") from None
+        # Django's tasks are written for backends that do not retry.
+        options = {"attempts": 1, **self.options}
+        self._timeout = options.pop("timeout", None)
+        self._job_options = cast(JobOptions, options)
+        for queue in self.queues:
+            app.queue(queue)
+
+    def validate_task(self, task: Any) -> None:
+        """Also register the task: Django calls this for each one that is defined."""
+        super().validate_task(task)
+        if task.module_path not in _tasks:
+            run: Any = _run_async if inspect.iscoroutinefunction(task.func) else _run
+            app.task(task.module_path, queue=task.queue_name, timeout=self._timeout)(run)
+            _tasks[task.module_path] = task
+
+    def enqueue(self, task: Any, args: Any, kwargs: Any) -> Any:
+        self.validate_task(task)
+        # A worker would take a misspelt argument for a new one, and wait an hour for a deploy.
+        _signature(task).bind(*[None] * task.takes_context, *args, **kwargs)
+        run_after = _text(task.run_after)
+        value = {
+            "args": base.normalize_json(args),
+            "kwargs": base.normalize_json(kwargs),
+            "using": {"backend": self.alias, "priority": task.priority, "run_after": run_after},
+            "enqueued": _text(timezone.now()),
+        }
+        twin = app._tasks[task.module_path].options(**self._job_options)
+        at = read_time(run_after) if run_after else None
+        twin = twin.options(queue=task.queue_name, priority=_priority(task.priority), at=at)
+        job = twin._send(to_json(value))
+        result = _task_result(task.queue_name, job.id, "READY", value | {"task": twin.name})
+        signals.task_enqueued.send(type(self), task_result=result)
+        return result
+
+    def get_result(self, result_id: str) -> Any:
+        queue, _, id = str(result_id).rpartition(":")
+        if self.queues and queue not in self.queues:
+            raise exceptions.TaskResultDoesNotExist(result_id)
+        try:
+            info = app.client.queue(queue).job(id).info()
+        except (NotFoundError, InvalidError) as error:
+            raise exceptions.TaskResultDoesNotExist(result_id) from error
+        if info.raw.get("result_withheld") or not (info.has_ended or info.value):
+            raise AuthError(f"get_result needs the right consume on {queue}", "NOT_PERMITTED")
+
+        record = _read_record(info)
+        name = str(record.get("task"))
+        if name not in _tasks:
+            autodiscover_modules("tasks")  # only a worker has surely done so
+        if name not in _tasks or info.state == "forgotten":
+            raise exceptions.TaskResultDoesNotExist(result_id)
+        return _task_result(queue, id, _STATUSES.get(info.state, "READY"), record)

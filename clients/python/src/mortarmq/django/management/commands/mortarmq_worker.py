@@ -1,0 +1,18 @@
+import sys
+from argparse import ArgumentParser, Namespace
+from typing import Any
+
+from django.core.management import BaseCommand
+
+from ...._command import add_worker_arguments, run_worker
+
+
+class Command(BaseCommand):
+    help = "Runs the tasks in the tasks.py of each installed app, in supervised processes."
+
+    def add_arguments(self, parser: ArgumentParser) -> None:
+        add_worker_arguments(parser)
+
+    def handle(self, *args: Any, **options: Any) -> None:
+        if status := run_worker("mortarmq.django._discovered:app", Namespace(**options)):
+            sys.exit(status)

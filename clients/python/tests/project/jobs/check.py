@@ -1,0 +1,49 @@
+"""Publishes, lets the worker command run, and looks at the results."""
+
+import subprocess
+import sys
+from datetime import timedelta
+
+import pytest
+from django.db import transaction
+from django.utils import timezone
+
+from mortarmq.django import app
+
+from .tasks import fail_once, lose_connection, repeat
+
+
+def check() -> None:
+    with app.testing() as t:
+        with transaction.atomic():
+            lose_connection.publish_on_commit()
+            transaction.set_rollback(True)
+        later = repeat.using(run_after=timezone.now() + timedelta(days=2)).enqueue("a", 2)
+        assert [job.delay.days for job in t.jobs] == [1]
+        t.drain()
+        assert repeat.get_result(later.id).return_value == "aa"
+
+    lost = [lose_connection.publish() for _ in range(2)]
+    done = repeat.using(priority=80, queue_name="other").enqueue("é", times=2)
+    large, too_large = repeat.enqueue("x" * 70_000, 0), repeat.enqueue("x", 70_000)
+    failed, retried = fail_once.enqueue(), fail_once.using(backend="retried").enqueue()
+    assert repeat.get_result(done.id) == done
+    assert [job.priority for job in app.client.queue("other").jobs()] == ["highest"]
+    with pytest.raises(TypeError, match="typo"):
+        repeat.enqueue("x", 1, typo=1)
+
+    subprocess.check_call([sys.executable, "-m", "django", "mortarmq_worker", "--until-end"])
+
+    assert [job.info().state for job in lost] == ["done", "done"]
+    found = repeat.get_result(done.id)
+    assert (found.task, found.args, found.kwargs) == (done.task, ["é"], {"times": 2})
+    for result in large, too_large, failed, retried:
+        result.refresh()
+    assert (found.return_value, large.return_value, retried.return_value) == ("éé", "", retried.id)
+    assert (found.attempts, failed.attempts, retried.attempts) == (1, 1, 2)
+    assert failed.status == too_large.status == "FAILED"
+    assert "does not fit" in too_large.errors[0].traceback
+    assert failed.errors[0].exception_class is KeyError or sys.version_info < (3, 11)
+    for id in "", "default:nothing", "unknown:1", f"default:{lost[0].id}":
+        with pytest.raises(Exception, check=lambda e: "DoesNotExist" in type(e).__name__):
+            repeat.get_result(id)

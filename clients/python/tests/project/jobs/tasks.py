@@ -1,0 +1,29 @@
+from typing import Any
+
+import django
+from django.db import connection
+
+from mortarmq.django import app
+
+if django.VERSION < (6,):
+    from django_tasks import task
+else:
+    from django.tasks import task
+
+
+@app.task(attempts=1)
+def lose_connection() -> None:
+    connection.cursor().execute("select 1")
+    connection.connection.close()
+
+
+@task
+async def repeat(text: str, times: int) -> str:
+    return text * times
+
+
+@task(takes_context=True)
+def fail_once(context: Any) -> str:
+    if context.attempt == 1:
+        raise KeyError("first")
+    return context.task_result.id
