@@ -1,0 +1,17 @@
+import os
+
+INSTALLED_APPS = ["mortarmq.django", "shop"]
+MORTARMQ = {"name": "shop", "timeout": 5}
+
+# PGHOST, PGUSER and PGPASSWORD say the rest.
+DATABASES = {
+    "default": {
+        "ENGINE": "django.db.backends.postgresql",
+        "NAME": os.environ.get("PGDATABASE", "shop"),
+        "CONN_MAX_AGE": 60,
+    }
+}
+MAILERS = {"default": {"BACKEND": "django.core.mail.backends.console.EmailBackend"}}
+ALLOWED_HOSTS = ["127.0.0.1", "localhost"]
+ROOT_URLCONF = "shop.urls"
+SECRET_KEY = "only an example"
