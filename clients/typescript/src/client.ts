@@ -3,6 +3,11 @@ import { checkOptions } from "./options.js";
 import { Queue } from "./queue.js";
 import { Transport } from "./transport.js";
 
+export const clientOptions = { url: 1, token: 1, tokenFile: 1, caFile: 1, certFile: 1, keyFile: 1, serverName: 1, timeout: 1 } as const;
+
+/** Lets an App share the connections of its client. */
+export const transports = new WeakMap<Client, Transport>();
+
 /** A broker or a cluster. It connects on demand, and one serves a whole process. */
 export class Client {
   readonly #transport: Transport;
@@ -10,8 +15,9 @@ export class Client {
   readonly #queues = new Map<string, Queue>();
 
   constructor(options: ClientOptions = {}) {
-    checkOptions("Client", options, { url: 1, token: 1, tokenFile: 1, caFile: 1, certFile: 1, keyFile: 1, serverName: 1, timeout: 1 });
+    checkOptions("Client", options, clientOptions);
     this.#transport = new Transport(options);
+    transports.set(this, this.#transport);
   }
 
   /** Names a queue, without a request. `T` is the type of its values and `R` that of its results. */

@@ -13,6 +13,13 @@ export interface WaitOptions {
   signal?: AbortSignal;
 }
 
+/** Returns the result of a job that has ended, or throws why it has none. */
+export function resultOf<R>(job: JobInfo<unknown, R>): Payload<R> {
+  if (job.state !== "done") throw new JobFailedError(job);
+  if (job.resultWithheld) throw new AuthError("NOT_PERMITTED", `job ${job.id} is done, but its result needs the right consume or operate: the queue has private_results`);
+  return job.result ?? new Payload("");
+}
+
 /** Refers to a job, from any process. */
 export class JobHandle<T = unknown, R = unknown> {
   /** Empty if the topic is no queue. */
@@ -45,10 +52,7 @@ export class JobHandle<T = unknown, R = unknown> {
 
   /** Waits for the handler's return value, which is empty if it had none. Rejects with a JobFailedError unless the job is done. */
   async result(options?: WaitOptions): Promise<Payload<R>> {
-    const job = await this.wait(options);
-    if (job.state !== "done") throw new JobFailedError(job);
-    if (job.resultWithheld) throw new AuthError("NOT_PERMITTED", `job ${job.id} is done, but its result needs the right consume or operate: the queue has private_results`);
-    return job.result ?? new Payload("");
+    return resultOf(await this.wait(options));
   }
 
   /** Ends a job that waits. A running job's signal aborts, and it is done if it succeeds all the same. */

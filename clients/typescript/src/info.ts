@@ -8,6 +8,11 @@ export interface JobInfo<T = unknown, R = unknown> {
   id: string;
   state: JobState;
   attempts: number;
+  /** The job's own `attempts` option. */
+  maxAttempts?: number;
+  task?: string;
+  /** What a running job has last given to `job.progress`. */
+  progress?: unknown;
   name?: string;
   key: string | Buffer;
   priority: Priority;
@@ -47,7 +52,8 @@ export class JobFailedError extends MortarMQError {
   }
 }
 
-export interface WireJob extends Partial<WireContent>, Pick<JobInfo, "state" | "attempts" | "name" | "error" | "reason" | "dying" | "warning" | "worker" | "successor"> {
+export interface WireJob extends Partial<WireContent>, Pick<JobInfo, "state" | "attempts" | "name" | "error" | "reason" | "dying" | "warning" | "worker" | "successor" | "progress"> {
+  max_attempts?: number;
   job: string;
   replaced_by?: string;
   cancelling?: boolean;
@@ -70,6 +76,9 @@ export function decodeJob<T, R>(job: WireJob): JobInfo<T, R> {
     id: job.job,
     state: job.state,
     attempts: job.attempts,
+    maxAttempts: job.max_attempts,
+    task: job.task,
+    progress: job.progress,
     name: job.name,
     key: decodeKey(job),
     priority: job.priority ?? "normal",

@@ -15,6 +15,7 @@ import type { Neighbour, Turn } from "./turn.js";
 export interface LeaseOptions {
   client: ClientOptions;
   path: string;
+  queueSpec: object;
   group: string | undefined;
   worker: string;
   concurrency: number;
@@ -31,11 +32,11 @@ export interface Start {
 export interface Outcome {
   receipt: string;
   result?: Encoded;
-  nack?: { text?: string; delay?: string; reject?: true; release?: true };
+  nack?: { text?: string; delay?: string; reject?: true; release?: true; decline?: true };
 }
 
 /** From the Worker. It sends one outcome for each job, and `end` after the last. */
-export type Command = { kind: "settle"; outcomes: Outcome[] } | { kind: "stop" } | { kind: "end" };
+export type Command = { kind: "settle"; outcomes: Outcome[] } | { kind: "progress"; receipt: string; json: string } | { kind: "stop" } | { kind: "end" };
 
 /** To the Worker. No jobs follow `stopped`, and nothing follows `ended`. */
 export type Notice =
@@ -50,6 +51,8 @@ interface Lease {
   job: string;
   since: number;
   state: "running" | "cancelled" | "lost" | "settling";
+  /** The latest progress, and whether it is still to be sent. */
+  progress?: { json: string; isDue: boolean };
 }
 
 const receiptsMax = 1024;
@@ -57,9 +60,14 @@ const receiptsMax = 1024;
 const resultCharsMax = 1 << 19;
 const shortErrorChars = 400;
 const settlesAtOnce = 16;
-const pollMillis = 20_000;
+// Together they stay below the default lease, so jobs that a node grants before it falls silent are fetched from the next in time.
+const pollMillis = 10_000;
+const pollAnswerMillis = 10_000;
 // A cancel arrives with a renewal, so even a long lease is renewed this often.
 const renewMillisMax = 2000;
+const progressMillis = 500;
+// A broker that is short of memory still takes a renewal of this size. With progress, it fits the limit of a request.
+const extendsMax = 200;
 const endMillisMax = 10_000;
 const suspectDelay = "5s";
 
@@ -86,6 +94,7 @@ export class Leases implements Neighbour {
   /** That of the latest delivery. It follows the queue's setting. */
   #leaseMillis = 0;
   #renewAt = Infinity;
+  #reportAt = 0;
   #lastRenewal = { pending: false };
   /** Counts the renewals that a broker has answered. */
   #renewals = 0;
@@ -103,12 +112,16 @@ export class Leases implements Neighbour {
     this.#options = options;
     this.#send = port.postMessage.bind(port);
     this.#transport = new Transport(options.client, {});
+    this.#transport.queueSpec = () => options.queueSpec;
     this.#turn = turn;
     turn.workers.add(this);
     setMaxListeners(0, this.#ending.signal);
     port.on("message", (command: Command) => {
       if (command.kind === "settle") {
         this.#accept(command.outcomes);
+      } else if (command.kind === "progress") {
+        const lease = this.#held.get(command.receipt);
+        if (lease) lease.progress = { json: command.json, isDue: true };
       } else if (command.kind === "stop") {
         this.#stopping = true;
         this.#interrupt.abort();
@@ -186,7 +199,7 @@ export class Leases implements Neighbour {
     const request = (this.#request ??= { id: randomUUID(), since: performance.now() });
     const query = { group, worker, max: this.#room(), lease: leaseMillis && `${leaseMillis}ms` };
     // The short timeout only brings an outage into the log soon.
-    const call = { expect: "items", query, idempotencyKey: request.id, waitMillis, timeoutMillis: 3000, answerMillis: waitMillis + 20_000, signal };
+    const call = { expect: "items", query, idempotencyKey: request.id, waitMillis, timeoutMillis: 3000, answerMillis: waitMillis + pollAnswerMillis, signal };
     const { items } = await this.#transport.call<{ items: Delivery[] }>("POST", `${path}/receive`, call);
     this.#request = undefined;
     if (items.length === 0) return items;
@@ -263,7 +276,10 @@ export class Leases implements Neighbour {
       this.#ticker = undefined;
       return;
     }
+    if (performance.now() >= this.#reportAt) void this.#reportProgress();
     if (performance.now() < this.#renewAt) return;
+    // A new leader knows no progress, so it is repeated.
+    for (const { progress } of this.#held.values()) if (progress) progress.isDue = true;
     this.#renewAt = performance.now() + this.#renewMillis();
     const receipts = [...this.#held].filter(([, lease]) => lease.state !== "lost").map(([receipt]) => receipt);
     // The node may hang, so this renewal goes to the next one. Or it may be
@@ -272,8 +288,26 @@ export class Leases implements Neighbour {
     const renewal = { pending: true };
     this.#lastRenewal = renewal;
     const requests = [];
-    while (receipts.length > 0) requests.push(this.#renew(receipts.splice(0, receiptsMax)));
+    while (receipts.length > 0) requests.push(this.#renew(receipts.splice(0, extendsMax)));
     void Promise.all(requests).then(() => (renewal.pending = false));
+  }
+
+  /** Progress has requests of its own, so that a broker or firewall that refuses it costs no lease. */
+  async #reportProgress(): Promise<void> {
+    const due: [receipt: string, json: string][] = [];
+    for (const [receipt, { state, progress }] of this.#held) {
+      if (!progress?.isDue || state === "lost" || state === "settling") continue;
+      progress.isDue = false;
+      due.push([receipt, progress.json]);
+    }
+    if (due.length === 0) return;
+    this.#reportAt = Infinity;
+    const toBody = (part: typeof due) => {
+      const progress = Object.fromEntries(part.map(([receipt, json]) => [receipt, JSON.parse(json)]));
+      return { receipts: Object.keys(progress), lease: `${this.#leaseMillis}ms`, progress };
+    };
+    while (due.length > 0) await this.#post("extend", due.splice(0, extendsMax), toBody, { timeoutMillis: 1, answerMillis: 8000 });
+    this.#reportAt = performance.now() + progressMillis;
   }
 
   /** Reports whether a broker has answered for every receipt. */

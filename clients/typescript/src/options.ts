@@ -1,3 +1,6 @@
+import { inspect } from "node:util";
+import { invalid } from "./errors.js";
+
 const warned = new Set<string>();
 const warnedMax = 100;
 
@@ -12,5 +15,13 @@ export function checkOptions<T extends object>(method: string, options: T, known
   if (typeof options !== "object") return warn(`${method} ignores this ${typeof options}: it takes its options as an object`);
   for (const name of Object.keys(options)) {
     if (!Object.hasOwn(known, name)) warn(`${method} ignores the unknown option ${JSON.stringify(name)}: it takes ${Object.keys(known).join(", ")}`);
+  }
+}
+
+/** The same for tasks, where an unknown option is an error. */
+export function refuseUnknown<T extends object>(method: string, options: T, known: Record<keyof T, 1>): void {
+  if (typeof options !== "object" || options === null) throw invalid(`${method} takes its options as an object, not ${inspect(options)}`);
+  for (const name in options) {
+    if (!Object.hasOwn(known, name)) throw invalid(`${method} has no option ${JSON.stringify(name)}: it takes ${Object.keys(known).join(", ")}`);
   }
 }

@@ -1,12 +1,30 @@
 import { isUtf8 } from "node:buffer";
 import { randomUUID } from "node:crypto";
+import { inspect } from "node:util";
 import { isAnyArrayBuffer } from "node:util/types";
+import { millis, type Duration } from "./duration.js";
 import { invalid } from "./errors.js";
 
 export type Priority = "lowest" | "low" | "normal" | "high" | "highest";
 
+/** These replace the queue's settings for one job. */
+export interface JobOptions {
+  /** The failed attempts that make a dead letter, or 0 for no limit. */
+  attempts?: number;
+  /** The delay before the first retry. It doubles with each further one. */
+  backoff?: Duration;
+  /** The longest delay before a retry. */
+  backoffMax?: Duration;
+  /** A job that has not started this long after it was due is cancelled. */
+  expires?: Duration;
+}
+
+export const jobOptions = { attempts: 1, backoff: 1, backoffMax: 1, expires: 1 } as const;
+
 /** What a job carries beside its value. */
-export interface MessageOptions {
+export interface MessageOptions extends JobOptions {
+  /** What the worker is to run, in up to 255 bytes. */
+  task?: string;
   /** The unit of `fair`, of limits per key, and of `order: "key"`. */
   key?: string | Uint8Array;
   priority?: Priority;
@@ -21,6 +39,7 @@ export interface Encoded {
 
 /** The fields that deliveries, jobs and schedules have in common. */
 export interface WireContent extends Encoded {
+  task?: string;
   key: string;
   key_encoding?: "base64";
   priority?: Priority;
@@ -58,14 +77,14 @@ const mark = randomUUID();
 const marked = new RegExp(`"${mark}(-?\\d+)"`, "g");
 const stringOrNumber = /"[^"\\]*(?:\\.[^"\\]*)*"|-?\d[\d.eE+-]*/g;
 
-function parseJSON(text: string): unknown {
+export function parseJSON(text: string): unknown {
   const value: unknown = JSON.parse(text);
   if (!/\d{16}/.test(text)) return value;
   const exact = text.replace(stringOrNumber, (token) => (/^-?\d+$/.test(token) && !Number.isSafeInteger(Number(token)) ? `"${mark}${token}"` : token));
   return JSON.parse(exact, (_, v: unknown) => (typeof v === "string" && v.startsWith(mark) ? BigInt(v.slice(mark.length)) : v));
 }
 
-function toJSON(value: unknown): string {
+export function toJSON(value: unknown): string {
   let text: string | undefined;
   try {
     text = JSON.stringify(value, (_, v: unknown) => (typeof v === "bigint" ? mark + v : v));
@@ -91,7 +110,10 @@ export function encode(value: unknown): Encoded {
 const valueBytesMax = 16 * 1024 * 1024 - 1024;
 
 /** Returns the fields that a publish and a schedule have in common. */
-export function encodeMessage(value: unknown, { key, priority, headers }: MessageOptions): Record<string, unknown> {
+export function encodeMessage(value: unknown, options: MessageOptions): Record<string, unknown> {
+  const { key, priority, headers, task, attempts, backoff, backoffMax, expires } = options;
+  const isCount = attempts === undefined || (Number.isInteger(attempts) && attempts >= 0 && attempts <= 1000);
+  if (!isCount) throw invalid(`attempts must be a whole number up to 1000, or 0 for no limit, not ${inspect(attempts)}`);
   let content = encode(value);
   if (content.value.length > 1 << 20) {
     const bytes = Buffer.from(content.value, content.value_encoding);
@@ -109,7 +131,16 @@ export function encodeMessage(value: unknown, { key, priority, headers }: Messag
     key_encoding: encodedKey?.value_encoding,
     priority,
     headers: isJSON ? { "content-type": "application/json", ...headers } : headers,
+    task,
+    attempts,
+    backoff: encodeDuration("backoff", backoff, 0, "24h"),
+    backoff_max: encodeDuration("backoffMax", backoffMax, 1, "24h"),
+    expires: encodeDuration("expires", expires, 1, "400d"),
   };
+}
+
+export function encodeDuration(option: string, duration: Duration | undefined, min: Duration, max: Duration): string | undefined {
+  return duration === undefined ? undefined : `${millis(option, duration, min, max)}ms`;
 }
 
 /** Returns text, or bytes if the key is not UTF-8. */

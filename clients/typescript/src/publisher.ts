@@ -3,8 +3,7 @@ import { performance } from "node:perf_hooks";
 import { setImmediate as nextTurn, setTimeout as sleep } from "node:timers/promises";
 import { millis, type Duration } from "./duration.js";
 import { fromWire, invalid, InvalidError, unavailable, UnavailableError } from "./errors.js";
-import { checkOptions } from "./options.js";
-import { encodeMessage, type MessageOptions } from "./payload.js";
+import { encodeMessage, jobOptions, type MessageOptions } from "./payload.js";
 import type { Outcomes, Transport } from "./transport.js";
 
 export interface PublishOptions extends MessageOptions {
@@ -36,7 +35,7 @@ interface Entry {
   reject(error: unknown): void;
 }
 
-const known = { key: 1, priority: 1, headers: 1, delay: 1, at: 1, name: 1, replace: 1, id: 1, traceparent: 1 } as const;
+export const publishOptions = { key: 1, priority: 1, headers: 1, delay: 1, at: 1, name: 1, replace: 1, id: 1, traceparent: 1, task: 1, ...jobOptions } as const;
 const batchMessagesMax = 1000;
 const batchCharsMax = 1 << 20;
 
@@ -46,6 +45,19 @@ let unanswered = 0;
 /** A program that ends by itself waits for them, but process.exit cannot. */
 function warnAtExit(): void {
   console.warn(`mortarmq: the process exits before ${unanswered} publishes are confirmed, so their jobs may be lost: await them first`);
+}
+
+/** Returns a job as an item of a batch. */
+export function toItem(value: unknown, options: PublishOptions): Record<string, unknown> {
+  const { delay, at, name, replace, id, traceparent } = options;
+  if (at !== undefined && !Number.isFinite(at.getTime?.())) throw invalid("at must be a valid Date");
+  const item = encodeMessage(value, traceparent ? { ...options, headers: { ...options.headers, traceparent } } : options);
+  item.delay_ms = delay === undefined ? undefined : millis("delay", delay, 0, "400d");
+  item.at = at;
+  item.name = name;
+  item.replace = replace;
+  item.id = id || undefined;
+  return item;
 }
 
 /**
@@ -67,19 +79,13 @@ export class Publisher {
     this.#path = path;
   }
 
-  async publish(value: unknown, options: PublishOptions): Promise<Stored> {
-    checkOptions("publish", options, known);
-    const { delay, at, name, replace, id, traceparent } = options;
-    if (at !== undefined && !Number.isFinite(at.getTime?.())) throw invalid("at must be a valid Date");
-    const message = encodeMessage(value, traceparent ? { ...options, headers: { ...options.headers, traceparent } } : options);
-    message.delay_ms = delay === undefined ? undefined : millis("delay", delay, 0, "400d");
-    message.at = at;
-    message.name = name;
-    message.replace = replace;
+  /** Takes over an item of toItem. */
+  async publish(item: Record<string, unknown>): Promise<Stored> {
+    const { delay_ms: delay, at, name, id } = item;
     // Either makes a retry safe. A retry_id needs no quota, but is kept for only 2 minutes.
     const field = id || this.#transport.timeoutMillis > 90_000 ? "id" : "retry_id";
-    message[field] = id || `${this.#idPrefix}.${this.#count++}`;
-    const line = JSON.stringify(message);
+    item[field] = id || `${this.#idPrefix}.${this.#count++}`;
+    const line = JSON.stringify(item);
     const usesQuota = field === "id" || delay !== undefined || at !== undefined || name !== undefined;
 
     if (unanswered++ === 0) process.on("exit", warnAtExit);

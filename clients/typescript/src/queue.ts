@@ -1,11 +1,12 @@
-import { NotFoundError, withCallersStack } from "./errors.js";
+import { invalid, NotFoundError, withCallersStack } from "./errors.js";
 import { JobHandle } from "./handle.js";
 import { decodeJob, type JobInfo, type JobState, type WireJob } from "./info.js";
 import { checkOptions } from "./options.js";
-import { Publisher, type PublishOptions } from "./publisher.js";
+import { Publisher, publishOptions, toItem, type PublishOptions } from "./publisher.js";
+import { Runner, type Handler } from "./runner.js";
 import { Schedules } from "./schedules.js";
-import { segment, type Transport } from "./transport.js";
-import { Worker, type Handler, type WorkerOptions } from "./worker.js";
+import { queuePath, type Transport } from "./transport.js";
+import { Worker, type WorkerOptions } from "./worker.js";
 
 /** By the broker's names, such as `{ delivery_max_attempts: 3, max_rate: "10/s", fair: true }`. `"default"` removes one. */
 export type Settings = Record<string, string | number | boolean>;
@@ -36,6 +37,7 @@ export interface QueueInfo {
 export interface JobFilter {
   state?: JobState;
   key?: string;
+  task?: string;
   /** A shared group other than the queue's default one. */
   group?: string;
 }
@@ -68,7 +70,7 @@ export class Queue<T = unknown, R = unknown> {
   constructor(transport: Transport, name: string) {
     this.name = name;
     this.#transport = transport;
-    this.#path = `/v1/topics/${segment("the name of a queue", name)}`;
+    this.#path = queuePath(name);
     this.#publisher = new Publisher(transport, this.#path);
     this.schedules = new Schedules(transport, this.#path);
   }
@@ -76,7 +78,8 @@ export class Queue<T = unknown, R = unknown> {
   /** Publishes bytes or a string as they are, and anything else as JSON. Resolves when the job is on disk. */
   async publish(value: T, options: PublishOptions = {}): Promise<JobHandle<T, R>> {
     try {
-      const stored = await this.#publisher.publish(value, options);
+      checkOptions("publish", options, publishOptions);
+      const stored = await this.#publisher.publish(toItem(value, options));
       return new JobHandle(this.#transport, this.#path, stored.job ?? "", stored.deduplicated);
     } catch (error) {
       throw withCallersStack(error);
@@ -85,7 +88,8 @@ export class Queue<T = unknown, R = unknown> {
 
   /** Starts a worker, which runs until it is closed or the process gets SIGTERM or SIGINT. */
   work(handler: Handler<T, R>, options: WorkerOptions = {}): Worker {
-    return new Worker(this.#transport.options, this.name, this.#path, handler as Handler, options);
+    if (typeof handler !== "function") throw invalid("the handler must be a function");
+    return new Worker(this.#transport, this.name, (log) => new Runner({ handler: handler as Handler }, log), options);
   }
 
   /** Refers to a job by its id, without a request. */
@@ -113,12 +117,12 @@ export class Queue<T = unknown, R = unknown> {
     } while (after);
   }
 
-  /** Cancels the jobs of a state, a key or both, and counts them. */
+  /** Cancels the jobs of a state, key or task, and counts them. */
   async cancelJobs(filter: JobFilter): Promise<number> {
     return (await this.#transport.call<{ changed: number }>("DELETE", `${this.#path}/jobs`, { expect: "changed", query: { ...filter } })).changed;
   }
 
-  /** Retries the jobs of a state, a key or both, and counts them. */
+  /** Retries the jobs of a state, key or task, and counts them. */
   async retryJobs(filter: JobFilter): Promise<number> {
     return (await this.#transport.call<{ changed: number }>("POST", `${this.#path}/jobs/retry`, { expect: "changed", query: { ...filter } })).changed;
   }

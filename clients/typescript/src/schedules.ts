@@ -1,7 +1,7 @@
-import { millis, type Duration } from "./duration.js";
+import type { Duration } from "./duration.js";
 import { JobHandle } from "./handle.js";
 import { checkOptions } from "./options.js";
-import { decodeHeaders, decodeKey, encodeMessage, Payload, type MessageOptions, type Priority, type WireContent } from "./payload.js";
+import { decodeHeaders, decodeKey, encodeDuration, encodeMessage, jobOptions, Payload, type MessageOptions, type Priority, type WireContent } from "./payload.js";
 import { segment, type Transport } from "./transport.js";
 
 /** A schedule has `cron` or `every`. */
@@ -30,6 +30,11 @@ export interface Schedule<T = unknown> {
   key: string | Buffer;
   priority: Priority;
   headers: Record<string, string>;
+  task?: string;
+  attempts?: number;
+  backoff?: string;
+  backoffMax?: string;
+  expires?: string;
   paused: boolean;
   /** The next five times. */
   next: Date[];
@@ -39,15 +44,21 @@ export interface Schedule<T = unknown> {
   warnings?: string[];
 }
 
-interface WireSchedule extends WireContent, Pick<Schedule, "name" | "cron" | "tz" | "every" | "missed" | "overlap" | "paused" | "counts" | "warnings"> {
+export interface WireSchedule extends WireContent, Pick<Schedule, "name" | "cron" | "tz" | "every" | "missed" | "overlap" | "paused" | "counts" | "warnings" | "attempts" | "backoff" | "expires"> {
+  backoff_max?: string;
   next: string[];
   last_job?: { job: string; time: string };
 }
 
+export function encodeSchedule(options: ScheduleOptions): Record<string, unknown> {
+  const { cron, tz, missed, overlap, value = "" } = options;
+  return { ...encodeMessage(value, options), cron, tz, every: encodeDuration("every", options.every, "1s", "400d"), missed, overlap };
+}
+
 function decode<T>(s: WireSchedule): Schedule<T> {
-  const { name, cron, tz, every, missed, overlap, paused, counts, warnings, priority = "normal" } = s;
+  const { name, cron, tz, every, missed, overlap, paused, counts, warnings, priority = "normal", task, attempts, backoff, backoff_max: backoffMax, expires } = s;
   return {
-    name, cron, tz, every, missed, overlap, paused, counts, warnings, priority,
+    name, cron, tz, every, missed, overlap, paused, counts, warnings, priority, task, attempts, backoff, backoffMax, expires,
     value: new Payload(s.value, s.value_encoding),
     key: decodeKey(s),
     headers: decodeHeaders(s),
@@ -68,10 +79,8 @@ export class Schedules<T = unknown, R = unknown> {
 
   /** Makes or changes a schedule. An unchanged one keeps its next time, so call it at each start. */
   async set(name: string, options: ScheduleOptions<T>): Promise<Schedule<T>> {
-    checkOptions("schedules.set", options, { cron: 1, tz: 1, every: 1, value: 1, missed: 1, overlap: 1, key: 1, priority: 1, headers: 1 });
-    const { cron, tz, missed, overlap, value = "" } = options;
-    const every = options.every === undefined ? undefined : `${millis("every", options.every, "1s", "400d")}ms`;
-    const body = { ...encodeMessage(value, options), cron, tz, every, missed, overlap };
+    checkOptions("schedules.set", options, { cron: 1, tz: 1, every: 1, value: 1, missed: 1, overlap: 1, key: 1, priority: 1, headers: 1, task: 1, ...jobOptions });
+    const body = encodeSchedule(options);
     return decode(await this.#transport.withQueue(this.#queuePath, () => this.#transport.call("PUT", this.#path(name), { expect: "counts", body })));
   }
 

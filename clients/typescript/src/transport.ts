@@ -40,6 +40,8 @@ const answerMillis = 20_000;
 /** Sends requests to one node, and moves on to the next when that fails. */
 export class Transport {
   readonly timeoutMillis: number;
+  /** Returns the body of the request that creates a missing queue. */
+  queueSpec: (path: string) => object = () => ({ queue: true });
   readonly #followsRedirects: boolean;
   #redirect: string | undefined;
   #target: Nodes;
@@ -126,7 +128,7 @@ export class Transport {
       return await use();
     } catch (error) {
       if (!(error instanceof NotFoundError && error.code === "UNKNOWN_TOPIC")) throw error;
-      await this.call("PUT", path, { expect: "settings", body: { queue: true }, signal }).catch((refusal: unknown) => {
+      await this.call("PUT", path, { expect: "settings", body: this.queueSpec(path), signal }).catch((refusal: unknown) => {
         throw refusal instanceof AuthError ? error : refusal;
       });
       return use();
@@ -187,6 +189,10 @@ export function segment(what: string, name: string): string {
   return encodeURIComponent(name);
 }
 
+export function queuePath(name: string): string {
+  return `/v1/topics/${segment("the name of a queue", name)}`;
+}
+
 function withQuery(path: string, query: Call["query"] = {}): string {
   const pairs = Object.entries(query).flatMap(([name, value]) => (value === undefined ? [] : `${name}=${encodeURIComponent(value)}`));
   return pairs.length > 0 ? `${path}?${pairs.join("&")}` : path;
@@ -203,6 +209,12 @@ function networkError(origin: string, cause: NodeJS.ErrnoException, connected: b
 
 // How a broker before 0.4.0 refuses this client.
 const tooOld = /unknown (field "|path "\/v1\/topics\/|parameter "worker")/;
+const lacksTasks = /unknown (field|parameter) "(task|attempts|backoff|backoff_max|expires|decline)"/;
+
+function withAdvice(message: string): string {
+  if (lacksTasks.test(message)) return `${message}; tasks and a job's own options need a broker newer than 0.4.0`;
+  return tooOld.test(message) ? `${message}; this client needs MortarMQ 0.4.0 or later` : message;
+}
 
 function parseAnswer(origin: string, status: number, text: string, expect: Call["expect"]): object {
   try {
@@ -211,7 +223,7 @@ function parseAnswer(origin: string, status: number, text: string, expect: Call[
     if (status < 300) {
       if (typeof expect === "string" ? expect in answer : Array.isArray(items) && items.length === expect) return answer;
     } else if (typeof code === "string" && /^[\dA-F]{4}$/.test(code) && typeof name === "string" && typeof message === "string") {
-      return fromWire({ ...answer, name, message: tooOld.test(message) ? `${message}; this client needs MortarMQ 0.4.0 or later` : message }, status);
+      return fromWire({ ...answer, name, message: withAdvice(message) }, status);
     }
   } catch {
     // It is no object of JSON.

@@ -1,20 +1,16 @@
 import { hostname } from "node:os";
-import { performance } from "node:perf_hooks";
-import { clearInterval, setImmediate, setInterval, setTimeout } from "node:timers";
+import { setImmediate, setTimeout } from "node:timers";
 import { inspect } from "node:util";
 import { millis, type Duration } from "./duration.js";
-import { fromWire, invalid, MortarMQError } from "./errors.js";
-import { Job, Reject, RetryLater, type Delivery } from "./job.js";
+import { fromWire, invalid } from "./errors.js";
+import { labelOf } from "./job.js";
 import type { Command, Notice, Outcome } from "./leases.js";
-import { describe, isError, Log, type Logger } from "./log.js";
-import type { ClientOptions } from "./nodes.js";
+import { Log, type Logger } from "./log.js";
 import { checkOptions } from "./options.js";
-import { encode, type Encoded } from "./payload.js";
+import type { AbortCode, Attempt, Executor, Owner } from "./runner.js";
 import { closeOnSignals } from "./signals.js";
 import { Thread } from "./thread.js";
-
-/** What it returns is the job's result. If it throws, the job is retried. */
-export type Handler<T = unknown, R = unknown> = (job: Job<T>) => R | Promise<R>;
+import { queuePath, type Transport } from "./transport.js";
 
 export interface WorkerOptions {
   /** Jobs that run at once. Default 1. */
@@ -33,51 +29,52 @@ export interface WorkerOptions {
   logger?: Logger | Pick<Logger, "warn">;
 }
 
-interface Task {
-  delivery: Delivery;
-  controller: AbortController;
-  /** As the controller's signal says, which is slow to read. */
-  aborted?: boolean;
-}
-
-const resultBytesMax = 65_536;
 // A handler gets this long to react to its signal, when the grace has ended.
 const abortMillis = 1000;
-const blockedMillis = 1000;
 
-/** Runs a handler for the jobs of a queue. Its requests are made by Leases. */
+export const workerOptions = { concurrency: 1, lease: 1, grace: 1, group: 1, name: 1, signals: 1, logger: 1 } as const;
+
+/** Checks the numbers among a worker's options, and fills in their defaults. */
+export function workerLimits({ concurrency = 1, lease, grace = "30s" }: WorkerOptions): { concurrency: number; leaseMillis: number | undefined; graceMillis: number } {
+  if (!Number.isInteger(concurrency) || concurrency < 1) throw invalid(`concurrency must be a whole number from 1, not ${inspect(concurrency)}`);
+  return { concurrency, leaseMillis: lease === undefined ? undefined : millis("lease", lease, "500ms", "12h"), graceMillis: millis("grace", grace) };
+}
+
+/** Works the jobs of a queue. Leases makes its requests, and an Executor runs the jobs. */
 export class Worker {
   /** Resolves when the worker has closed. Rejects if the broker refuses it for good, as for a wrong token. */
   readonly closed: Promise<void>;
-  readonly #handler: Handler;
+  readonly #executor: Executor;
+  readonly #owner: Owner;
   readonly #log: Log;
   readonly #graceMillis: number;
   readonly #send: (command: Command) => void;
   /** By receipt: the jobs that have no outcome yet. */
-  readonly #tasks = new Map<string, Task>();
-  readonly #unstarted: Task[] = [];
+  readonly #attempts = new Map<string, Attempt>();
   #outcomes: Outcome[] = [];
   #state: "working" | "stopping" | "stopped" | "ending" = "working";
   #error: Error | undefined;
-  /** Checks the event loop while handlers run. */
-  #watch: NodeJS.Timeout | undefined;
-  #warnOfBlockAt = 0;
 
-  constructor(client: ClientOptions, queue: string, path: string, handler: Handler, options: WorkerOptions) {
-    const { concurrency = 1, lease, grace = "30s", group, name = `${hostname()}-${process.pid}`, signals = true, logger = console } = options;
-    if (typeof handler !== "function") throw invalid("the handler must be a function");
-    if (!Number.isInteger(concurrency) || concurrency < 1) throw invalid(`concurrency must be a whole number from 1, not ${inspect(concurrency)}`);
-    const leaseMillis = lease === undefined ? undefined : millis("lease", lease, "500ms", "12h");
-    this.#handler = handler;
+  constructor(transport: Transport, queue: string, executor: (log: Log) => Executor, options: WorkerOptions) {
+    const { group, name = `${hostname()}-${process.pid}`, signals = true, logger = console } = options;
+    const { concurrency, leaseMillis, graceMillis } = workerLimits(options);
     this.#log = new Log(logger, queue);
-    checkOptions("work", options, { concurrency: 1, lease: 1, grace: 1, group: 1, name: 1, signals: 1, logger: 1 }, (message) => this.#log.warn(message));
-    this.#graceMillis = millis("grace", grace);
+    checkOptions("work", options, workerOptions, (message) => this.#log.warn(message));
+    this.#graceMillis = graceMillis;
+    this.#executor = executor(this.#log);
+    this.#owner = {
+      queue,
+      mayStart: () => this.#state === "working",
+      report: (receipt, json) => this.#send({ kind: "progress", receipt, json }),
+      finish: (outcome) => this.#finish(outcome),
+    };
 
     let end: (error?: Error) => void;
     const ended = new Promise<void>((resolve, reject) => (end = (error) => (error ? reject(error) : resolve())));
     const thread = Thread.get();
-    const port = thread.open({ client, path, group, worker: name, concurrency, leaseMillis }, (error) => {
-      for (const task of this.#tasks.values()) this.#abort(task, "LEASE_LOST", `the workers' thread has failed: ${error.message}`);
+    const path = queuePath(queue);
+    const port = thread.open({ client: transport.options, path, queueSpec: transport.queueSpec(path), group, worker: name, concurrency, leaseMillis }, (error) => {
+      for (const attempt of this.#attempts.values()) this.#abort(attempt, "LEASE_LOST", `the workers' thread has failed: ${error.message}`);
       end(error);
     });
     port.on("message", (notice: Notice) => (notice.kind === "ended" ? end(this.#error) : this.#onNotice(notice)));
@@ -96,31 +93,24 @@ export class Worker {
     if (this.#state === "working") {
       this.#state = "stopping";
       this.#send({ kind: "stop" });
-      if (this.#tasks.size > 0 && graceMillis > 0) this.#log.warn(`closing: ${this.#tasks.size} jobs get up to ${graceMillis / 1000} s to finish`);
+      if (this.#attempts.size > 0 && graceMillis > 0) this.#log.warn(`closing: ${this.#attempts.size} jobs get up to ${graceMillis / 1000} s to finish`);
     }
     setTimeout(() => {
-      for (const task of this.#tasks.values()) this.#abort(task, "SHUTDOWN", "the worker is closing");
-      setTimeout(() => {
-        if (this.#tasks.size > 0) this.#log.warn(`${this.#tasks.size} jobs ignore their signal, and are given back while they run`);
-        for (const receipt of this.#tasks.keys()) this.#finish({ receipt, nack: { release: true } });
-      }, abortMillis).unref();
+      for (const attempt of this.#attempts.values()) this.#abort(attempt, "SHUTDOWN", "the worker is closing");
+      setTimeout(() => this.#executor.abandon([...this.#attempts.values()]), abortMillis).unref();
     }, graceMillis).unref();
     return this.closed;
   }
 
   #onNotice(notice: Notice): void {
     if (notice.kind === "jobs") {
-      const idle = this.#unstarted.length === 0;
-      for (const delivery of notice.deliveries) {
-        const task = { delivery, controller: new AbortController() };
-        this.#tasks.set(delivery.receipt, task);
-        this.#unstarted.push(task);
-      }
-      if (idle) this.#startTasks();
+      const attempts = notice.deliveries.map((delivery) => ({ delivery, owner: this.#owner, aborted: false }));
+      for (const attempt of attempts) this.#attempts.set(attempt.delivery.receipt, attempt);
+      this.#executor.start(attempts);
     } else if (notice.kind === "abort") {
-      const task = this.#tasks.get(notice.receipt);
-      if (task && notice.code === "LEASE_LOST") this.#log.warn(`job ${task.delivery.job}: ${notice.message}`);
-      if (task) this.#abort(task, notice.code, notice.message);
+      const attempt = this.#attempts.get(notice.receipt);
+      if (attempt && notice.code === "LEASE_LOST") this.#log.warn(`${labelOf(attempt.delivery)}: ${notice.message}`);
+      if (attempt) this.#abort(attempt, notice.code, notice.message);
     } else if (notice.kind === "warning") {
       this.#log.warn(notice.message);
     } else if (notice.kind === "error") {
@@ -133,99 +123,22 @@ export class Worker {
     }
   }
 
-  #startTasks(): void {
-    // Between handlers that block, outcomes must leave and signals arrive.
-    for (const began = performance.now(); this.#unstarted.length > 0; ) {
-      if (performance.now() - began > 20) {
-        setTimeout(() => setImmediate(() => {
-          this.#flush();
-          this.#startTasks();
-        }));
-        return;
-      }
-      void this.#run(this.#unstarted.shift()!);
-    }
-  }
-
-  async #run(task: Task): Promise<void> {
-    const { receipt, job: id } = task.delivery;
-    if (this.#state !== "working" || task.aborted) return this.#finish({ receipt, nack: { release: true } });
-    this.#watch ??= this.#watchEventLoop();
-    let outcome: Outcome;
-    try {
-      const handler = this.#handler;
-      outcome = { receipt, result: this.#encodeResult(id, await handler(new Job(task.delivery, task.controller))) };
-    } catch (error) {
-      outcome = { receipt, nack: this.#onFailure(task, error) };
-    }
-    this.#finish(outcome);
-  }
-
-  /** Logs what a handler has thrown, and returns what the broker is told. */
-  #onFailure({ delivery, controller, aborted }: Task, error: unknown): Outcome["nack"] {
-    const { job, attempt, max_attempts: maxAttempts } = delivery;
-    const text = describe(error);
-    if (aborted) {
-      const isTheAbort = error === controller.signal.reason || (isError(error) && error.name === "AbortError");
-      if (!isTheAbort) this.#log.warn(`job ${job} has failed after its signal aborted: ${text}`);
-      return { release: true };
-    }
-    const failed = `job ${job} has failed in attempt ${attempt}`;
-    // `attempt` also counts deliveries that were given back, so this can be true early, but never late.
-    const isLast = error instanceof Reject || (maxAttempts > 0 && attempt >= maxAttempts);
-    if (isLast) this.#log.error(failed, error);
-    if (error instanceof RetryLater) return { text, delay: `${error.delayMillis}ms` };
-    if (!isLast) this.#log.warn(`${failed}: ${text}`);
-    return { text, reject: error instanceof Reject || undefined };
-  }
-
-  /** The job has succeeded, so a result that cannot be stored must not repeat it. */
-  #encodeResult(id: string, value: unknown): Encoded | undefined {
-    if (value === undefined || value === null) return undefined;
-    try {
-      const result = encode(value);
-      const size = Buffer.byteLength(result.value, result.value_encoding);
-      if (size > resultBytesMax) throw invalid(`it has ${size} bytes, and at most ${resultBytesMax} are kept`);
-      return result;
-    } catch (error) {
-      this.#log.error(`the result of job ${id} is dropped`, error);
-      return undefined;
-    }
-  }
-
-  #abort(task: Task, code: string, message: string): void {
-    task.aborted = true;
-    task.controller.abort(new MortarMQError(code, message));
+  #abort(attempt: Attempt, code: AbortCode, message: string): void {
+    attempt.aborted = true;
+    this.#executor.abort(attempt, code, message);
   }
 
   #finish(outcome: Outcome): void {
-    if (!this.#tasks.delete(outcome.receipt)) return; // it was given back
+    if (!this.#attempts.delete(outcome.receipt)) return; // it was given back
     if (this.#outcomes.push(outcome) === 1) setImmediate(() => this.#flush());
   }
 
   #flush(): void {
     if (this.#outcomes.length > 0) this.#send({ kind: "settle", outcomes: this.#outcomes });
     this.#outcomes = [];
-    if (this.#state === "stopped" && this.#tasks.size === 0) {
+    if (this.#state === "stopped" && this.#attempts.size === 0) {
       this.#state = "ending";
       this.#send({ kind: "end" });
     }
-  }
-
-  #watchEventLoop(): NodeJS.Timeout {
-    const interval = 100;
-    let last = performance.now();
-    return setInterval(() => {
-      const now = performance.now();
-      const late = now - last - interval;
-      if (late > blockedMillis && now > this.#warnOfBlockAt) {
-        this.#warnOfBlockAt = now + 60_000;
-        this.#log.warn(`the event loop was blocked for ${(late / 1000).toFixed(1)} s, which held up other jobs, cancels and signals: move heavy work to a thread`);
-      }
-      last = now;
-      if (this.#tasks.size > 0) return;
-      clearInterval(this.#watch);
-      this.#watch = undefined;
-    }, interval).unref();
   }
 }

@@ -1,0 +1,172 @@
+import { inspect } from "node:util";
+import { Client, transports } from "./client.js";
+import { appHeader, createAsDeclared, type Declared } from "./declarations.js";
+import { millis } from "./duration.js";
+import { invalid, withCallersStack } from "./errors.js";
+import { JobHandle } from "./handle.js";
+import { Decline, type Job } from "./job.js";
+import type { Log, Logger } from "./log.js";
+import type { ClientOptions } from "./nodes.js";
+import { refuseUnknown } from "./options.js";
+import { encodeMessage, jobOptions, parseJSON, toJSON } from "./payload.js";
+import { Publisher, toItem } from "./publisher.js";
+import { Runner } from "./runner.js";
+import { encodeSchedule } from "./schedules.js";
+import { checkArguments, isPromise, type Checked, type Schema } from "./schema.js";
+import { TaskHandle, type Definition, type JobRef, type Middleware, type TaskCall, type TaskOptions } from "./task.js";
+import { withTelemetry } from "./telemetry.js";
+import { queuePath, type Transport } from "./transport.js";
+
+/** Takes the broker's place in a test. */
+export interface StandIn {
+  publish(call: TaskCall, json: string): JobRef;
+  job(id: string): JobRef;
+}
+
+const taskOptions = { queue: 1, schema: 1, timeout: 1, priority: 1, cron: 1, tz: 1, every: 1, ...jobOptions } as const;
+const priorities = ["lowest", "low", "normal", "high", "highest"];
+
+/** The inside of an App: its tasks, and a job's way from a publish to the broker and from a worker to its handler. */
+export class Registry {
+  readonly name: string | undefined;
+  readonly logger: Logger | undefined;
+  readonly tasks = new Map<string, Definition>();
+  readonly timeouts = new Map<string, number>();
+  readonly queues = new Map<string, Declared>();
+  readonly middleware: Middleware[] = [];
+  standIn: StandIn | undefined;
+  readonly #options: ClientOptions;
+  readonly #publishers = new Map<string, { publisher: Publisher; path: string }>();
+  #client: Client | undefined;
+
+  constructor(name: string | undefined, logger: Logger | undefined, options: ClientOptions) {
+    this.name = name;
+    this.logger = logger;
+    this.#options = options;
+  }
+
+  /** It is made late, because a program may load its variables after its tasks. */
+  get client(): Client {
+    if (!this.#client) {
+      this.#client = new Client(this.#options);
+      createAsDeclared(this.transport, () => this.queues.values());
+    }
+    return this.#client;
+  }
+
+  get transport(): Transport {
+    return transports.get(this.client)!;
+  }
+
+  declared(queue: string): Declared {
+    queuePath(queue); // checks the name
+    if (!this.queues.has(queue)) this.queues.set(queue, { queue, settings: {}, schedules: [] });
+    return this.queues.get(queue)!;
+  }
+
+  define(name: string, options: TaskOptions & { schema?: Schema }): Definition {
+    if (typeof name !== "string" || name === "" || Buffer.byteLength(name) > 255) throw invalid(`the name of a task must have 1 to 255 bytes, not be ${inspect(name)}`);
+    if (this.tasks.has(name)) throw invalid(`two tasks have the name ${name}`);
+    refuseUnknown(`the task ${name}`, options, taskOptions);
+    const { queue = "default", schema, timeout, cron, tz, every, ...ofJobs } = options;
+    if (schema !== undefined && typeof schema?.["~standard"]?.validate !== "function") throw invalid(`the schema of ${name} must be a Standard Schema, such as z.object({...})`);
+    if (cron !== undefined && every !== undefined) throw invalid(`the task ${name} takes cron or every, not both`);
+    if (tz !== undefined && cron === undefined) throw invalid(`the task ${name} has tz without cron`);
+    checkPriority(ofJobs.priority);
+    encodeMessage("", ofJobs); // checks the others
+    if (timeout !== undefined) this.timeouts.set(name, millis("timeout", timeout, 1));
+
+    const declared = this.declared(queue);
+    if (cron !== undefined || every !== undefined) {
+      const checked = checkArguments(schema, {});
+      if (isPromise(checked)) checked.catch(() => {}); // its jobs will show the error
+      else if (checked.problem !== undefined) throw invalid(`the schedule of ${name} runs it without arguments: ${checked.problem}`);
+      declared.schedules.push(encodeSchedule({ ...ofJobs, task: name, cron, tz, every, value: {}, headers: this.name ? { [appHeader]: this.name } : {} }));
+    }
+    const definition = { name, schema, defaults: { queue, ...ofJobs } };
+    this.tasks.set(name, definition);
+    return definition;
+  }
+
+  /** Returns the queues of the tasks that have a handler. */
+  workedQueues(): string[] {
+    return [...new Set([...this.tasks.values()].filter((task) => task.handler).map((task) => task.defaults.queue))];
+  }
+
+  publish(definition: Definition, call: TaskCall): Promise<TaskHandle> {
+    let next = () => this.#send(definition, call);
+    for (const each of withTelemetry(this.middleware).toReversed()) {
+      const inner = next;
+      if (each.publish) next = async () => each.publish!(call, inner);
+    }
+    return next();
+  }
+
+  async #send({ name, schema }: Definition, call: TaskCall): Promise<TaskHandle> {
+    const { queue, unique, headers, priority } = call.options;
+    checkPriority(priority);
+    const json = toJSON(call.args);
+    if (schema || !json.startsWith("{")) {
+      // The schema sees what the worker will see.
+      const checked = checkArguments(schema, parseJSON(json));
+      const { problem } = isPromise(checked) ? await checked : checked;
+      if (problem !== undefined) throw invalid(`${name} refuses the JSON of its arguments: ${problem}`);
+    }
+    const item = toItem(json, call.options);
+    item.task = name;
+    item.name = unique;
+    item.headers = { "content-type": "application/json", ...headers };
+    if (this.standIn) return new TaskHandle(this.standIn.publish(call, json));
+
+    if (!this.#publishers.has(queue)) this.#publishers.set(queue, { publisher: new Publisher(this.transport, queuePath(queue)), path: queuePath(queue) });
+    const { publisher, path } = this.#publishers.get(queue)!;
+    try {
+      const { job = "", deduplicated } = await publisher.publish(item);
+      return new TaskHandle(new JobHandle(this.transport, path, job, deduplicated));
+    } catch (error) {
+      throw withCallersStack(error);
+    }
+  }
+
+  job(queue: string, id: string): JobRef {
+    return this.standIn?.job(id) ?? this.client.queue(queue).job(id);
+  }
+
+  runner(log: Log): Runner {
+    return new Runner({ handler: (job) => this.run(job), hasJSONResults: true, timeouts: this.timeouts }, log);
+  }
+
+  /** The handler of all the app's queues. */
+  run(job: Job): unknown {
+    const { schema, handler } = this.tasks.get(job.task) ?? {};
+    if (!handler) throw new Decline(job.task ? `unknown task ${job.task}` : "the job has no task");
+    const proceed = ({ args, problem, isUnknown }: Checked) => {
+      if (isUnknown) throw new Decline(`${job.task}: ${problem}`);
+      // Middleware sees a failure, but no job that is declined.
+      return this.#wrap(job, () => {
+        if (problem !== undefined) throw invalid(`${job.task} refuses its arguments: ${problem}`);
+        return handler(args, job);
+      });
+    };
+    let checked: Checked | Promise<Checked>;
+    try {
+      checked = checkArguments(schema, parseJSON(job.text() || "{}"));
+    } catch (error) {
+      checked = { problem: String(error) };
+    }
+    return isPromise(checked) ? checked.then(proceed, (error) => proceed({ problem: String(error) })) : proceed(checked);
+  }
+
+  #wrap(job: Job, run: () => unknown): unknown {
+    let next = run;
+    for (const each of withTelemetry(this.middleware).toReversed()) {
+      const inner = next;
+      if (each.run) next = () => each.run!(job, async () => inner());
+    }
+    return next();
+  }
+}
+
+function checkPriority(priority: string | undefined): void {
+  if (priority !== undefined && !priorities.includes(priority)) throw invalid(`priority must be one of ${priorities.join(", ")}, not ${inspect(priority)}`);
+}

@@ -1,0 +1,167 @@
+import type { Duration } from "./duration.js";
+import { invalid } from "./errors.js";
+import { resultOf, type JobHandle, type WaitOptions } from "./handle.js";
+import type { JobInfo } from "./info.js";
+import { Job } from "./job.js";
+import { refuseUnknown } from "./options.js";
+import { jobOptions, parseJSON, toJSON, type JobOptions, type Priority } from "./payload.js";
+import type { PublishOptions } from "./publisher.js";
+import { checkArguments, type Schema } from "./schema.js";
+
+export interface TaskOptions extends JobOptions {
+  /** Default `default`. */
+  queue?: string;
+  priority?: Priority;
+  /** Then the job's signal aborts. Only `mortarmq-worker` can end a handler that ignores it. */
+  timeout?: Duration;
+  /** Runs the task without arguments: five fields, or `@daily` and the like. */
+  cron?: string;
+  /** The zone of `cron`. Default UTC. */
+  tz?: string;
+  /** In place of `cron`. */
+  every?: Duration;
+}
+
+export interface TaskPublishOptions extends Omit<PublishOptions, "name" | "task" | "traceparent"> {
+  /** In place of the task's queue. */
+  queue?: string;
+  /** If a job with this text has not started, the publish returns that one. */
+  unique?: string;
+}
+
+export type TaskHandler<Args, Result> = (args: Args, job: Job) => Result | Promise<Result>;
+
+/** A publish on its way through the middleware, which may change `args` and `options`. */
+export interface TaskCall {
+  readonly task: string;
+  args: unknown;
+  /** With those of the task filled in. */
+  options: TaskPublishOptions & { queue: string; headers: Record<string, string> };
+}
+
+/** Each method calls `next` once, and returns what that returns. */
+export interface Middleware {
+  publish?(call: TaskCall, next: () => Promise<TaskHandle>): Promise<TaskHandle>;
+  run?(job: Job, next: () => Promise<unknown>): Promise<unknown>;
+}
+
+/** A task as its app keeps it. */
+export interface Definition {
+  name: string;
+  schema: Schema | undefined;
+  defaults: JobOptions & { queue: string; priority?: Priority };
+  handler?: TaskHandler<unknown, unknown>;
+}
+
+/** A job of a broker or of a test. */
+export type JobRef = Omit<JobHandle, "result">;
+
+/** What a task needs of its app. */
+interface Backend {
+  publish(definition: Definition, call: TaskCall): Promise<TaskHandle>;
+  job(queue: string, id: string): JobRef;
+}
+
+/** A type after its way through JSON: a Date has become a string. */
+type FromJSON<T> = T extends { toJSON(): infer J } ? J : T extends bigint ? number | bigint : T extends object ? { [K in keyof T]: FromJSON<T[K]> } : T;
+type Returned<T> = T extends void ? null : FromJSON<T>;
+
+/** Arguments can be left out if none is required. */
+type Given<Input> = {} extends Input ? Input | void : Input;
+
+const publishOptions = { queue: 1, delay: 1, at: 1, key: 1, priority: 1, unique: 1, replace: 1, id: 1, headers: 1, ...jobOptions } as const;
+
+/** A named function that runs in a worker. Callers give `Input`, which the schema turns into the handler's `Args`. */
+export class Task<Input, Result, Args = Input> {
+  readonly name: string;
+  readonly queue: string;
+  readonly #definition: Definition;
+  readonly #backend: Backend;
+
+  constructor(definition: Definition, backend: Backend) {
+    this.name = definition.name;
+    this.queue = definition.defaults.queue;
+    this.#definition = definition;
+    this.#backend = backend;
+  }
+
+  /** States the type of the result, for a task that is declared without a handler. */
+  returns<R>(): Task<Input, R, Args> {
+    return new Task(this.#definition, this.#backend);
+  }
+
+  /** Gives a declared task its handler. Returns a function that removes it again. */
+  handle(handler: TaskHandler<Args, Result>): () => void {
+    const definition = this.#definition;
+    if (typeof handler !== "function") throw invalid(`the handler of ${this.name} must be a function`);
+    if (definition.handler) throw invalid(`the task ${this.name} has a handler already`);
+    definition.handler = handler as Definition["handler"];
+    return () => {
+      if (definition.handler === handler) definition.handler = undefined;
+    };
+  }
+
+  /** Checks the arguments, and resolves when the job is on disk. */
+  async publish(args: Given<Input>, options: TaskPublishOptions = {}): Promise<TaskHandle<Returned<Result>>> {
+    refuseUnknown("publish", options, publishOptions);
+    const merged = { headers: { ...options.headers }, ...this.#definition.defaults };
+    for (const [name, value] of Object.entries(options)) {
+      if (value !== undefined && name !== "headers") Reflect.set(merged, name, value);
+    }
+    return (await this.#backend.publish(this.#definition, { task: this.name, args: args ?? {}, options: merged })) as TaskHandle<Returned<Result>>;
+  }
+
+  /** Calls the handler in place, without broker, middleware, timeout or retries. */
+  async run(args: Given<Input>): Promise<Result> {
+    const { schema, handler } = this.#definition;
+    if (!handler) throw invalid(`the task ${this.name} has no handler`);
+    const value = toJSON(args ?? {});
+    const checked = await checkArguments(schema, parseJSON(value));
+    if (checked.problem !== undefined) throw invalid(`${this.name}: ${checked.problem}`);
+    const delivery = { receipt: "", job: "", task: this.name, key: "", value, attempt: 1, max_attempts: 1, lease_ms: 0, time: new Date().toISOString() };
+    return handler(checked.args, new Job(delivery, { queue: this.queue, controller: new AbortController(), report() {} })) as Result;
+  }
+
+  /** Refers to a job by its id, without a request. */
+  job(id: string, options: { queue?: string } = {}): TaskHandle<Returned<Result>> {
+    refuseUnknown("job", options, { queue: 1 });
+    return new TaskHandle(this.#backend.job(options.queue ?? this.queue, id));
+  }
+}
+
+/** Refers to a job of a task. It is a JobHandle whose result is parsed. */
+export class TaskHandle<Result = unknown> {
+  readonly id: string;
+  /** The publish has stored nothing new: its `id` or `unique` had a job already. */
+  readonly deduplicated: boolean;
+  readonly #job: Omit<JobHandle<unknown, Result>, "result">;
+
+  constructor(job: JobRef) {
+    this.id = job.id;
+    this.deduplicated = job.deduplicated;
+    this.#job = job as JobHandle<unknown, Result>;
+  }
+
+  info(): Promise<JobInfo<unknown, Result>> {
+    return this.#job.info();
+  }
+
+  /** Resolves when the job has ended, in whichever way. */
+  async wait(options: WaitOptions = {}): Promise<JobInfo<unknown, Result>> {
+    refuseUnknown("a wait for a job", options, { timeout: 1, signal: 1 });
+    return this.#job.wait(options);
+  }
+
+  /** Waits for the handler's return value, which is null if it had none. Rejects with a JobFailedError unless the job is done. */
+  async result(options?: WaitOptions): Promise<Result> {
+    return parseJSON(resultOf(await this.wait(options)).text() || "null") as Result;
+  }
+
+  cancel(): Promise<JobInfo<unknown, Result>> {
+    return this.#job.cancel();
+  }
+
+  retry(): Promise<JobInfo<unknown, Result>> {
+    return this.#job.retry();
+  }
+}
