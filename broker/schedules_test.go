@@ -5,12 +5,14 @@ package broker_test
 import (
 	"context"
 	"errors"
+	"slices"
 	"testing"
 	"time"
 
 	"github.com/mortarmq/mortarmq/broker/brokertest"
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/wire"
+	"github.com/mortarmq/mortarmq/wire/api"
 )
 
 // Goal: a program sets a schedule over its one connection, and its worker gets
@@ -82,5 +84,39 @@ func TestScheduleFromGo(t *testing.T) {
 	stop()
 	if err := <-ended; !errors.Is(err, context.Canceled) {
 		t.Error(err)
+	}
+}
+
+// Goal: a schedule gives its task and options to its job. A handler that
+// declines the job gets it again as if for the first time.
+func TestScheduleWithOptions(t *testing.T) {
+	t.Parallel()
+	ctx, stop := context.WithCancel(t.Context())
+	defer stop()
+	c := brokertest.Start(t).Client()
+	w, err := c.Worker(ctx, "q", client.WorkerOptions{})
+	_, setErr := c.SetSchedule(ctx, "q", "s", client.Schedule{
+		Every: time.Hour, Task: "report", Attempts: client.UnlimitedAttempts, Backoff: client.NoBackoff, BackoffMax: time.Second, Expires: time.Hour,
+	})
+	_, runErr := c.RunSchedule(ctx, "q", "s")
+	if err := errors.Join(err, setErr, runErr); err != nil {
+		t.Fatal(err)
+	}
+
+	want := api.Options{Task: "report", Attempts: "0", Backoff: "0ms", BackoffMax: "1000ms", Expires: "3600000ms"}
+	results := []error{client.Decline(nil), client.Release(nil), errors.New("failed"), nil}
+	var got [][2]int
+	_ = w.Run(ctx, func(_ context.Context, d *client.Delivery) error {
+		if d.Options() != want || d.Task() != want.Task || d.MaxAttempts != 0 {
+			t.Errorf("the job has %+v and %d attempts", d.Options(), d.MaxAttempts)
+		}
+		got = append(got, [2]int{d.Attempt, d.Failures()})
+		if len(got) == len(results) {
+			stop()
+		}
+		return results[len(got)-1]
+	})
+	if !slices.Equal(got, [][2]int{{1, 0}, {1, 0}, {2, 0}, {3, 1}}) {
+		t.Errorf("attempts and failures are %v", got)
 	}
 }

@@ -166,3 +166,41 @@ func TestKeyRunKeepsAttempts(t *testing.T) {
 		}
 	}
 }
+
+// Goal: declines cost no attempt and no rate for about an hour, also over
+// restarts. Then they fail the job.
+func TestDeclinesEndAfterAnHour(t *testing.T) {
+	q := newOneKey(t, op.VersionSixth, true, 1)
+	q.set(op.SettingAttempts, 1)
+	q.set(op.SettingMaxRate, 1)
+	var d DeliveryView
+	for d.Due = q.h.LogTime; d.State != DeliveryDead; d, _ = q.v.Delivery(q.group, 0, 1) {
+		if d.Attempts != 0 || d.Charges != 0 || d.Due > q.h.LogTime+64_000 || d.Due > 70*60_000 {
+			t.Fatalf("at %d ms the job is %+v", q.h.LogTime, d)
+		}
+		q.wantStarts(d.Due-q.h.LogTime, 1)
+		q.answer(op.KindNack, op.NackDecline, 1, 1) // a repeat does not count
+	}
+	if q.h.LogTime < 50*60_000 || d.Attempts != 1 {
+		t.Errorf("at %d ms the job is dead: %+v", q.h.LogTime, d)
+	}
+}
+
+// Goal: only a job that has not started is too late, and a checkpoint has the
+// count.
+func TestTooLateSparesStartedJobs(t *testing.T) {
+	q := newOneKey(t, op.VersionSixth, false, 3)
+	q.wantStarts(0, 3)
+	q.answer(op.KindNack, op.NackRetry, 2)
+	q.answer(op.KindNack, op.NackDecline, 3)
+	q.publish(1, 0, 1)
+	o := op.Op{Kind: op.KindDeal, Group: q.group}
+	for _, seq := range []op.Sequence{1, 2, 3, 4, 4} {
+		o.AppendStep(op.Step{Action: op.ActionTooLate, Sequence: seq})
+	}
+	q.must(o)
+	q.wantStarts(0, 1)
+	if c := q.cursor(q.group, 0); c.TooLate != 2 || c.Expired() != 0 || !q.v.Settled(q.group, 0, 3) || !q.v.Settled(q.group, 0, 4) {
+		t.Errorf("the cursor is %+v", c)
+	}
+}

@@ -273,3 +273,26 @@ func TestWorkURLUsage(t *testing.T) {
 		}
 	}
 }
+
+// Goal: a request names the job's task and its failures. Retry-After is judged
+// by the job's own backoff, so here each answer counts as a failure.
+func TestWorkURLKnowsOptions(t *testing.T) {
+	t.Parallel()
+	b := newBroker(t, nil)
+	b.exec("x", "pub jobs --queue --task grüße --attempts 3 --backoff 0s")
+	var mu sync.Mutex
+	var got string
+	endpoint := serveJobs(t, func(w http.ResponseWriter, r *http.Request, _ string) {
+		mu.Lock()
+		defer mu.Unlock()
+		got += r.Header.Get("Mortarmq-Task") + " " + r.Header.Get("Mortarmq-Failures") + "/" + r.Header.Get("Mortarmq-Max-Attempts") + ";"
+		w.Header().Set("Retry-After", "0")
+		w.WriteHeader(http.StatusServiceUnavailable)
+	})
+	b.exec("", "work jobs --until-end --url "+endpoint)
+	mu.Lock()
+	defer mu.Unlock()
+	if want := "gr%C3%BC%C3%9Fe 0/3;gr%C3%BC%C3%9Fe 1/3;gr%C3%BC%C3%9Fe 2/3;"; got != want {
+		t.Errorf("the requests had %s, want %s", got, want)
+	}
+}
