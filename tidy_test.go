@@ -75,13 +75,14 @@ var rooms = []room{
 	{path: "node/format", det: true, may: []string{"node/op", "wire"}},
 	{path: "node/internal/quorum", det: true},
 	{path: "node/internal/joberror", det: true, may: []string{"wire"}},
+	{path: "node/internal/activity", det: true, may: []string{"internal/container", "node/op", "wire", "clock"}},
 	{path: "node/replica", det: true, may: []string{"node/internal/quorum", "node/op", "clock", "fault"}},
 	{path: "node/store", det: true, may: []string{"internal/container", "node/op", "node/format", "node/work", "disk", "clock", "fault"}},
 	{path: "node/machine", det: true, may: []string{"internal/container", "internal/joboption", "node/op", "node/work", "wire", "fault"}},
 	{path: "node/access", det: true, may: []string{"wire", "fault"}},
 	{path: "node/session", det: true, may: []string{
 		"internal/joboption",
-		"node/internal/joberror",
+		"node/internal/activity", "node/internal/joberror",
 		"internal/container", "node/access", "node/internal/quorum", "node/op", "node/work", "node/machine", "node/format", "wire", "clock", "net", "fault",
 	}},
 	{path: "node/peer", det: true, may: []string{"wire/msgtrans", "clock", "net", "fault"}},
@@ -89,10 +90,10 @@ var rooms = []room{
 	{path: "node/retention", det: true, may: []string{
 		"internal/container", "internal/joboption", "node/op", "node/work", "node/format", "node/machine", "node/store/segment", "wire", "clock", "fault",
 	}},
-	{path: "node/internal/question", det: true, may: []string{"node/machine", "node/op", "wire"}},
+	{path: "node/internal/question", det: true, may: []string{"node/internal/activity", "clock", "node/machine", "node/op", "wire"}},
 	{path: "node/inspect", det: true, may: []string{
 		"internal/joboption",
-		"node/internal/question",
+		"node/internal/activity", "node/internal/question",
 		"node/internal/joberror", "node/access", "node/op", "node/work", "node/format", "node/machine", "node/session", "wire", "clock", "fault",
 	}},
 	{path: "node/internal/host", det: true, may: []string{"node/machine", "node/op", "node/replica", "node/session", "node/store", "clock", "fault", "wire"}},

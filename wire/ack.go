@@ -38,10 +38,11 @@ var (
 //	6       8     seq
 //	14      8     delivery_id
 //	22      8     ownership_epoch, echoed from the MSG
-//	30      2     flags: bit0 PROGRESS, bit1 WORKING, bit2 RECEIPT, bit3 LEASE, bit4 POLL, bit5 RESULT
+//	30      2     flags: bit0 PROGRESS, bit1 WORKING, bit2 RECEIPT, bit3 LEASE, bit4 POLL, bit5 RESULT, bit6 REPORT
 //	32      4     with LEASE: lease_ms
 //	        8     with POLL: last_delivery_id
 //	        4+R   with RESULT: result_len, result (ResultAck)
+//	        2+P   with REPORT: progress_len, progress (ProgressAck)
 type Ack struct {
 	SubscriptionID uint16
 	TopicID        uint16

@@ -27,6 +27,8 @@ const (
 	FeatureNames   uint32 = 1 << 14 // a job's name in PUB
 	FeatureResults uint32 = 1 << 15 // RESULT in ACK
 	FeatureOptions uint32 = 1 << 16 // options among the headers of PUB
+
+	FeatureProgress uint32 = 1 << 20 // REPORT in ACK
 )
 
 var (

@@ -51,3 +51,15 @@ func (c *Client) CancelJobs(ctx context.Context, queue string, s client.JobSelec
 func (c *Client) RetryJobs(ctx context.Context, queue string, s client.JobSelection, after string) (api.JobsChanged, error) {
 	return call(ctx, c, endpoint.RetryJobs.At(queue).With(jobParams(s, after, 0)...))
 }
+
+// FinishedJobs lists the last 100 jobs of a queue that have run and ended under
+// its present leader. group is a shared group, or "" for the default group.
+func (c *Client) FinishedJobs(ctx context.Context, queue, group string) (api.FinishedJobs, error) {
+	return call(ctx, c, endpoint.FinishedJobs.At(queue).With("group", group))
+}
+
+// Tasks returns the successes, failures and run times of a queue's tasks under
+// its present leader. group is as for FinishedJobs.
+func (c *Client) Tasks(ctx context.Context, queue, group string) (api.Tasks, error) {
+	return call(ctx, c, endpoint.Tasks.At(queue).With("group", group))
+}

@@ -51,7 +51,8 @@ const (
 	// Answer: Effects.Settled.
 	InputSettle
 	// InputProgress renews the lease of a delivery. Fields: Handle, Partition,
-	// Delivery.
+	// Delivery. For a worker, a Value is the job's progress instead, of at most
+	// wire.MaxJobProgress bytes. The core keeps it, and sends it with renewals.
 	InputProgress
 	// InputConfirmRevoke answers EventRevoked: the application is done with the
 	// partition. Ref is the event's Epoch. Fields: Handle, Partition, Ref.
@@ -80,8 +81,8 @@ const (
 	// Ref is 0.
 	InputReceipt
 	// InputExtend sets the deadline of a receipt to now plus Delay, which is a
-	// lease as in ReceiveOptions. Fields: Ref, Receipt, Delay. Answer:
-	// Effects.Answers, unless Ref is 0.
+	// lease as in ReceiveOptions. Value is as for InputProgress. Fields: Ref,
+	// Receipt, Delay, Value. Answer: Effects.Answers, unless Ref is 0.
 	InputExtend
 	// InputCancelReceipt ends an InputReceipt or InputExtend in the same turn,
 	// if it has not ended yet. Fields: Ref. Answer: Effects.Answers.

@@ -17,7 +17,7 @@ type settlement struct {
 	settle  Settle // unless it is an extend
 	millis  uint32 // the lease of an extend, or the delay of a nack
 	delayed bool   // it is a nack with a delay
-	text    []byte // the error of a nack, or the result of an ack
+	text    []byte // the error of a nack, the result of an ack, or the progress of an extend
 
 	hasResult      bool // of SettleAck
 	unlessRepeated bool // of SettleDrop
@@ -65,6 +65,11 @@ func (s *settlement) how(in *Input) {
 func (s *settlement) appendFrame(b []byte, server *serverInfo) []byte {
 	if s.hasResult {
 		m := wire.ResultAck{Ack: s.receipt.Ack(), Result: s.text}
+		return m.Append(b)
+	}
+	// An older broker gets the extend alone: progress must not cost a lease.
+	if s.extend && len(s.text) > 0 && server.features&wire.FeatureProgress != 0 {
+		m := wire.ProgressAck{Ack: s.receipt.Extend(s.millis), Progress: s.text}
 		return m.Append(b)
 	}
 	if s.op() == wire.OpAck {
@@ -138,6 +143,7 @@ func (st *settler) execute(in *Input) {
 	inRange := true
 	if s.extend {
 		s.millis, inRange = leaseMillis(in.Delay)
+		s.text = in.Value
 	} else {
 		s.how(in)
 	}

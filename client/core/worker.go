@@ -150,7 +150,9 @@ func (w *worker) execute(in *Input) {
 			j.handlerEnded(in)
 		}
 	case InputProgress:
-		if j := w.running[in.Delivery]; j != nil {
+		if j := w.running[in.Delivery]; j != nil && len(in.Value) > 0 {
+			j.setProgress(in.Value)
+		} else if j != nil {
 			j.renew()
 		}
 	case InputPause:

@@ -1,6 +1,8 @@
 package core
 
 import (
+	"bytes"
+
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -35,6 +37,9 @@ type heldJob struct {
 	result    *settlement   // from jobSettling on
 	lost      bool          // EventJobLost was reported
 	cancelled bool          // EventJobCancelled was reported
+
+	unreported bool   // no renewal has had this progress yet
+	progress   []byte // the last that the handler has set
 }
 
 func (j *heldJob) name() messageName {
@@ -84,6 +89,35 @@ const renewalPauseMin = 10 * clock.Millisecond
 
 func (j *heldJob) leaseBegan(at clock.Instant) {
 	j.worker.renewals.set(j, at.Add(max(j.Lease/renewalsPerLease, renewalPauseMin)))
+	j.planReport()
+}
+
+const (
+	// reportPause is the least time between two reports of progress, and before
+	// the first. Each is a write to the log, which a short job is spared.
+	reportPause = 500 * clock.Millisecond
+	// reportRepeat bounds how long a new leader lacks a job's progress.
+	reportRepeat = 10 * clock.Second
+)
+
+func (j *heldJob) setProgress(progress []byte) {
+	if !bytes.Equal(progress, j.progress) {
+		j.progress, j.unreported = progress, true
+		j.planReport()
+	}
+}
+
+// planReport brings the next renewal forward if the job's progress calls for
+// that. While a renewal is unanswered, its answer does so.
+func (j *heldJob) planReport() {
+	if j.progress == nil || j.state != jobRunning || j.renewal != nil || !j.isSet() {
+		return
+	}
+	pause := reportRepeat
+	if j.unreported {
+		pause = reportPause
+	}
+	j.worker.renewals.set(j, min(j.due, max(j.renewedAt, j.startedAt).Add(pause)))
 }
 
 // isInDoubt reports whether a waiting job may be with another worker by now. It
@@ -130,9 +164,10 @@ func (j *heldJob) renew() {
 		return
 	}
 	w := j.worker
-	j.leaseBegan(w.now)
 	j.renewal = &settlement{receipt: j.Receipt, extend: true, millis: uint32(min(j.Lease, MaxLease).Millis()), job: j}
+	j.renewal.text, j.unreported = j.progress, false
 	j.renewedAt = w.now
+	j.leaseBegan(w.now)
 	w.shared.settler.add(j.renewal)
 }
 

@@ -127,6 +127,12 @@ var (
 	JobEnds = row[api.JobIDs]("GET /v1/queues/{name}/ends", forSubmitters, "group wait",
 		"?wait=30s: which of the jobs in the body have ended").
 		takes(api.JobIDs{}).onHTTP("wait_jobs", "POST /jobs/wait").httpParams("wait group")
+	FinishedJobs = row[api.FinishedJobs]("GET /v1/queues/{name}/finished", forReaders, "group",
+		"the last jobs that have run and ended").
+		onHTTP("finished_jobs", "GET /finished")
+	Tasks = row[api.Tasks]("GET /v1/queues/{name}/tasks", forWatchers, "group",
+		"successes, failures and run times of each task").
+		onHTTP("tasks", "GET /tasks")
 	CancelJob = row[api.Job]("DELETE /v1/queues/{name}/jobs/{job}", forOperators, "group",
 		"cancel a job").
 		repeatable().onHTTP("cancel_job", "DELETE /jobs/{job}")

@@ -3,11 +3,13 @@ package admin
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"fmt"
 	"net/http"
 	"slices"
 	"strings"
 	"time"
+	"unicode/utf8"
 
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/internal/joboption"
@@ -60,6 +62,9 @@ func (h *handler) job(w http.ResponseWriter, r *http.Request) {
 	// such a caller has no token.
 	maySeeResult := mayRead || h.options.Users != nil && !j.PrivateResult
 	body.ResultWithheld = j.HasResult && !maySeeResult
+	if maySeeResult {
+		body.Progress = progressJSON(j.Progress)
+	}
 	if j.HasResult && maySeeResult {
 		body.Result = new(string)
 		*body.Result, body.ResultEncoding = api.EncodeText(j.Result)
@@ -97,6 +102,7 @@ func jobBody(j *inspect.JobInfo, mayRead bool) api.Job {
 		return b
 	}
 	b.Name, b.Worker, b.Error = j.Name, j.Worker, string(j.Error)
+	b.Progress, b.Preview = progressJSON(j.Progress), j.Preview.String()
 	if j.LetterLive {
 		b.DeadLetter = &api.Place{Topic: j.LetterTopic, Partition: uint16(j.Letter.Partition), Sequence: Uint64(j.Letter.Sequence)}
 	}
@@ -107,6 +113,16 @@ func jobBody(j *inspect.JobInfo, mayRead bool) api.Job {
 		b.MaxAttempts = b.Options.Attempts
 	}
 	return b
+}
+
+// progressJSON returns a report that is no JSON as a string. The node does not
+// parse reports, and one from a faulty client must not spoil a whole list.
+func progressJSON(report []byte) json.RawMessage {
+	if report == nil || json.Valid(report) && utf8.Valid(report) {
+		return report
+	}
+	text, _ := json.Marshal(string(report)) // a string cannot fail
+	return text
 }
 
 // selectJobs returns the query for a page of the jobs that a request selects.

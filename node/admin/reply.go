@@ -121,7 +121,8 @@ type largeValue struct {
 }
 
 // valueStart precedes the value of each Content in JSON. It is in no string,
-// because quotes are escaped there.
+// because quotes are escaped there. A job's progress may have it, but follows
+// the job's value and headers.
 const valueStart = `"value":"`
 
 // content is MakeContent, but leaves a large value out.

@@ -81,6 +81,8 @@ func (h *handler) handlers() map[*endpoint.Endpoint]http.HandlerFunc {
 		endpoint.Jobs.Endpoint:           orNamed(h.jobs, h.job),
 		endpoint.Job.Endpoint:            h.job,
 		endpoint.JobEnds.Endpoint:        h.jobEnds,
+		endpoint.FinishedJobs.Endpoint:   h.finishedJobs,
+		endpoint.Tasks.Endpoint:          h.tasks,
 		endpoint.CancelJob.Endpoint:      h.changeJob(inspect.QueryCancel),
 		endpoint.RetryJob.Endpoint:       h.changeJob(inspect.QueryRetry),
 		endpoint.CancelJobs.Endpoint:     orNamed(h.changeJobs(inspect.QueryCancel, cancelStates), h.changeJob(inspect.QueryCancel)),

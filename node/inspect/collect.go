@@ -5,6 +5,7 @@ import (
 	"math"
 	"slices"
 
+	"github.com/mortarmq/mortarmq/node/internal/question"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
@@ -235,6 +236,9 @@ func (i *Inspector) collectGroups(q *Query, f statsFilter, w *Wait, a *Answer) b
 		gs.Failures = leader.Failures
 		if f != (statsFilter{}) {
 			gs.Lags = make([]uint64, g.Partitions)
+		} else if jobs, ok := i.sessions.(jobSessions); ok {
+			gs.Tasks = jobs.Activity().Tasks(g.ID)
+			i.view.Work().Visit(len(gs.Tasks) / question.RowsPerVisit)
 		}
 		i.view.Work().Visit(int(g.Partitions) - 1) // NextGroup has counted one
 		for p := range g.Partitions {

@@ -6,6 +6,7 @@ import (
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/internal/joboption"
 	"github.com/mortarmq/mortarmq/node/format"
+	"github.com/mortarmq/mortarmq/node/internal/activity"
 	"github.com/mortarmq/mortarmq/node/internal/joberror"
 	"github.com/mortarmq/mortarmq/node/internal/question"
 	"github.com/mortarmq/mortarmq/node/machine"
@@ -23,7 +24,7 @@ const (
 	jobsReadMax      = 4096
 	jobsReadBytesMax = 64 << 20
 	// jobSize is the size of a JobInfo without its strings, rounded up.
-	jobSize = 512
+	jobSize = 640
 )
 
 // JobQuery says which jobs of a shared group a query is about.
@@ -77,7 +78,9 @@ type JobInfo struct {
 	LetterTopic    string           // the name of Letter.Topic
 	HasResult      bool
 	Result         []byte
-	PrivateResult  bool // the topic has private_results
+	PrivateResult  bool             // the topic has private_results
+	Progress       []byte           // of a running job; it should be JSON, and is read-only
+	Preview        activity.Preview // in a list
 
 	// HasRecord says that the following fields are set. Only the answer to
 	// QueryJob has the Value, and Headers other than options. The Timestamp is
@@ -91,6 +94,7 @@ type JobInfo struct {
 type jobSessions interface {
 	JobTag(op.TopicID) wire.JobTag
 	WorkerOf(op.GroupID, op.PartitionID, op.Sequence) string
+	Activity() *activity.Board
 }
 
 // JobGroup is the shared group of a query about jobs.
@@ -160,6 +164,10 @@ func (i *Inspector) Job(g *JobGroup, id wire.JobID) JobInfo {
 	}
 	if view.State != wire.JobDone {
 		j.Worker = i.sessions.(jobSessions).WorkerOf(g.ID, part, seq)
+	}
+	if view.State == wire.JobRunning {
+		d, _ := i.view.Delivery(g.ID, part, seq)
+		j.Progress = i.sessions.(jobSessions).Activity().Progress.Of(d.Delivery)
 	}
 	if view.Due != 0 {
 		j.DueAt = i.wallAt(view.Due)
@@ -233,9 +241,10 @@ func (i *Inspector) readJob(g *JobGroup, j *JobInfo) session.Lookup {
 func (i *Inspector) addJob(q *Query, j *JobInfo, a *Answer) bool {
 	rec := &j.Record
 	if q.Kind != QueryJob {
+		j.Preview.Set(rec.Value)
 		rec.Value, rec.Headers = nil, joboption.Only(rec.Headers)
 	}
-	size := len(j.Error) + len(j.Name) + len(j.Result) + contentSize(rec)
+	size := len(j.Error) + len(j.Name) + len(j.Result) + len(j.Progress) + contentSize(rec)
 	// The largest record leaves an answer no room for the longest error.
 	if !a.reserve(q, min(jobSize+size, AnswerBytesMax)) {
 		return false
@@ -290,7 +299,9 @@ func (i *Inspector) answerTyped(q *Query, a *Answer) {
 		return
 	}
 	s := question.State{View: i.view, Now: i.source.LogTime(), Group: g.GroupView, Tag: g.Tag}
+	s.Activity, s.Instant = i.sessions.(jobSessions).Activity(), i.source.Now().Mono
 	s.Reserve = func(bytes int) bool { return a.reserve(q, bytes) }
+	s.TooLarge = a.refuseTooLarge
 	a.Typed = q.Typed(&s)
 }
 

@@ -2,6 +2,7 @@ package inspect
 
 import (
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/node/internal/activity"
 	"github.com/mortarmq/mortarmq/node/session"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -150,4 +151,6 @@ type GroupStats struct {
 	// due, if HasOldestDue is set.
 	OldestDueMillis uint64
 	HasOldestDue    bool
+
+	Tasks []activity.Task // only where Query names no topic and no group
 }

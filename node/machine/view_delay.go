@@ -58,6 +58,17 @@ func (v View) NotDue(t op.TopicID, p op.PartitionID, seq op.Sequence, now op.Log
 	return n, v.logTimeOf(first)
 }
 
+// CameDue returns the log time at which the delay of an unsettled message has
+// ended, if it is known to have had one. A downtime can make that negative.
+func (v View) CameDue(t op.TopicID, p op.PartitionID, seq op.Sequence) (logMillis int64, ok bool) {
+	d, key := &v.m.delays, partitionKey{t, p}
+	if d.count+d.history.count == 0 {
+		return 0, false
+	}
+	due := cmp.Or(d.history.of(key).dueTime(seq), d.pending[key].dueTime(seq))
+	return int64(due) - int64(d.downtime), due != 0
+}
+
 // logTimeOf returns the log time of a due time. It is 1 at least, unless the
 // due time is 0.
 func (v View) logTimeOf(due delayTime) op.LogMillis {

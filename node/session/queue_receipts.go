@@ -53,8 +53,8 @@ func (rs *receipts) proposeFor(r request) {
 	rs.shared.OnReceiptProposed(&rs.proposal)
 }
 
-// ack executes an ACK with RECEIPT: ack, or extend.
-func (rs *receipts) ack(r request, m *wire.Ack) {
+// ack executes an ACK with RECEIPT: ack, or extend. progress may be nil.
+func (rs *receipts) ack(r request, m *wire.Ack, progress []byte) {
 	x, lease := m.Receipt(), wire.LeaseOfGroup
 	if m.Flags&wire.FlagAckLease != 0 {
 		lease = m.LeaseMillis
@@ -74,8 +74,31 @@ func (rs *receipts) ack(r request, m *wire.Ack) {
 		return
 	default:
 		rs.prepare(op.KindExtend, x).DelayMillis = rs.shared.LeaseOf(op.GroupID(x.GroupID), lease)
+		if progress != nil {
+			rs.keepProgress(r, x, progress)
+		}
 	}
 	rs.proposeFor(r)
+}
+
+// extendWithProgress executes an ACK with REPORT.
+func (rs *receipts) extendWithProgress(r request, payload []byte) {
+	var m wire.ProgressAck
+	if err := m.Decode(payload); err != nil {
+		r.refuseMalformed(err)
+		return
+	}
+	rs.ack(r, &m.Ack, m.Progress)
+}
+
+// keepProgress keeps a report if its receipt is the job's newest. It does not
+// wait for the commit of the extend, because progress is not in the log.
+func (rs *receipts) keepProgress(r request, x wire.Receipt, progress []byte) {
+	d, ok := rs.view.Delivery(op.GroupID(x.GroupID), op.PartitionID(x.Partition), op.Sequence(x.Sequence))
+	if ok && d.Delivery == op.DeliveryID(x.DeliveryID) {
+		rs.work.Copy(len(progress))
+		rs.shared.Activity.Progress.Set(d.Delivery, r.c.UserName(), progress)
+	}
 }
 
 // ackWithResult executes an ACK with RESULT.

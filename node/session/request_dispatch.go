@@ -119,8 +119,10 @@ func (s *Sessions) ack(r request, payload []byte) {
 		r.refuseMalformed(err)
 	case m.Flags&wire.FlagAckResult != 0:
 		s.receipts.ackWithResult(r, payload)
+	case m.Flags&wire.FlagAckReceipt != 0 && m.Flags&wire.FlagAckReport != 0:
+		s.receipts.extendWithProgress(r, payload)
 	case m.Flags&wire.FlagAckReceipt != 0:
-		s.receipts.ack(r, &m)
+		s.receipts.ack(r, &m, nil)
 	default:
 		s.deliveries.ack(r, &m)
 	}

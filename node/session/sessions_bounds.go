@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"math"
 
+	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
@@ -25,6 +26,13 @@ func (s *Sessions) Bounds() error {
 	}
 	if _, n := s.view.Delays(); n > 2*s.cfg.MaxDelayed {
 		return fmt.Errorf("session: %d messages are deferred, %d at most", n, 2*s.cfg.MaxDelayed)
+	}
+	topicOf := func(id op.GroupID) op.TopicID {
+		g, _ := s.view.Group(id)
+		return g.Topic
+	}
+	if err := s.shared.Activity.Check(topicOf); err != nil {
+		return err
 	}
 	return s.checkGroupBytes()
 }

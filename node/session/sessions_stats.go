@@ -2,6 +2,7 @@ package session
 
 import (
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/node/internal/activity"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -174,3 +175,7 @@ func (s *Sessions) Workers(id op.GroupID, most int) []Worker {
 func (s *Sessions) WorkerOf(id op.GroupID, part op.PartitionID, seq op.Sequence) string {
 	return s.shared.WorkerOf(id, part, seq)
 }
+
+// Activity returns what this leader remembers of jobs. It is borrowed until the
+// next turn.
+func (s *Sessions) Activity() *activity.Board { return &s.shared.Activity }

@@ -118,6 +118,14 @@ func (us *users) mayConnect(l *access.Login) bool {
 	return l == nil || l.Quota.Connections == 0 || us.accountOf(l.User).connections < l.Quota.Connections
 }
 
+// UserName is part of shared.Client.
+func (c *clientConn) UserName() string {
+	if c.user == nil {
+		return ""
+	}
+	return c.user.Name
+}
+
 // setUser sets the connection's login, which may be nil.
 func (c *clientConn) setUser(l *access.Login) {
 	if c.user != nil {

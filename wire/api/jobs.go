@@ -92,6 +92,13 @@ type Job struct {
 	ResultEncoding string  `json:"result_encoding,omitempty"`
 	// ResultWithheld says that it has a result which the caller may not see.
 	ResultWithheld bool `json:"result_withheld,omitempty"`
+
+	// Progress is what the worker of a running job has reported last. Only a
+	// caller who may see the job's result gets it.
+	Progress json.RawMessage `json:"progress,omitempty"`
+	// Preview is the start of the value, if that is text. It ends with an
+	// ellipsis if it is cut. Only a list has it.
+	Preview string `json:"preview,omitempty"`
 }
 
 // ResultBytes returns the result as the worker has given it, or nil if there is

@@ -1,7 +1,10 @@
 package rest
 
 import (
+	"encoding/json"
+	"maps"
 	"net/http"
+	"slices"
 	"strconv"
 	"time"
 
@@ -114,8 +117,8 @@ type receipts struct {
 var errNoReceipts = service.Invalid(`the body must be {"receipts": [...]}`)
 
 // decodeReceipts decodes a body that embeds list.
-func (r request) decodeReceipts(body any, list *receipts) error {
-	if err := r.decode(body); err != nil {
+func (r request) decodeReceipts(limit int, body any, list *receipts) error {
+	if err := r.decodeUpTo(limit, body); err != nil {
 		return err
 	}
 	if list.Receipts == nil {
@@ -135,7 +138,7 @@ type nackBody struct {
 
 func (r request) nack() (err error) {
 	var body nackBody
-	if err := r.decodeReceipts(&body, &body.receipts); err != nil {
+	if err := r.decodeReceipts(jsonBytesMax, &body, &body.receipts); err != nil {
 		return err
 	}
 	o := client.NackOptions{HasDelay: body.Delay != "", Reject: body.Reject, Release: body.Release, Decline: body.Decline, Text: body.Text}
@@ -155,25 +158,36 @@ func (r request) nack() (err error) {
 	return r.replySettled(r.Caller.Nack(r.Context(), r.topic, nacks))
 }
 
+// extendBytesMax leaves each receipt of an extend room for its progress.
+const extendBytesMax = 2 << 20
+
 type extendBody struct {
 	receipts
-	Lease string `json:"lease"`
+	Lease    string                             `json:"lease"`
+	Progress map[client.Receipt]json.RawMessage `json:"progress" max:"1024"`
 }
 
 func (r request) extend() error {
 	var body extendBody
-	if err := r.decodeReceipts(&body, &body.receipts); err != nil {
+	if err := r.decodeReceipts(extendBytesMax, &body, &body.receipts); err != nil {
 		return err
 	}
 	lease, err := parseLease(body.Lease)
 	if err != nil {
 		return err
 	}
-	extensions := make([]client.Extension, len(body.Receipts))
+	reports := make([]client.ProgressReport, len(body.Receipts))
 	for i, receipt := range body.Receipts {
-		extensions[i] = client.Extension{Receipt: receipt, Lease: lease}
+		reports[i] = client.ProgressReport{Extension: client.Extension{Receipt: receipt, Lease: lease}, Progress: body.Progress[receipt]}
+		delete(body.Progress, receipt)
 	}
-	return r.replySettled(r.Caller.Extend(r.Context(), r.topic, extensions))
+	errs, err := r.Caller.ReportProgress(r.Context(), r.topic, reports)
+	// Only now, because a mistake about progress must not cost a lease.
+	if err == nil && len(body.Progress) > 0 {
+		stray := slices.Min(slices.Collect(maps.Keys(body.Progress)))
+		return service.Invalid("progress has the key %.100q, which is not in receipts; the leases were extended all the same", stray)
+	}
+	return r.replySettled(errs, err)
 }
 
 func (r request) replySettled(errs []error, err error) error {

@@ -64,6 +64,11 @@ func (c Caller) Extend(ctx context.Context, topic string, extensions []client.Ex
 	return settle(ctx, c, topic, extensions, func(e client.Extension) client.Receipt { return e.Receipt }, (*client.Client).ExtendAll)
 }
 
+// ReportProgress is Extend with the progress of jobs.
+func (c Caller) ReportProgress(ctx context.Context, topic string, reports []client.ProgressReport) ([]error, error) {
+	return settle(ctx, c, topic, reports, func(r client.ProgressReport) client.Receipt { return r.Receipt }, (*client.Client).ReportProgress)
+}
+
 // Lease returns a duration as package client takes a lease. There 0 stands for
 // the lease of the group.
 func Lease(d time.Duration) time.Duration {

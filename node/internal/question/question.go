@@ -8,6 +8,8 @@
 package question
 
 import (
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/node/internal/activity"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
@@ -29,9 +31,16 @@ type State struct {
 	Now   op.LogMillis
 	Group machine.GroupView
 	Tag   wire.JobTag // of the group's jobs
+
+	Activity *activity.Board
+	Instant  clock.Instant // Now, on the clock of Activity
+
 	// Reserve counts bytes of the answer before they are built. If it returns
 	// false, the page is full.
 	Reserve func(bytes int) bool
+	// TooLarge gives up an answer that has no pages. The question is then asked
+	// again, with more room.
+	TooLarge func()
 }
 
 // idSize is what the id of a job takes of an answer, rounded up.
@@ -56,4 +65,41 @@ func (q Ended) Answer(s *State) (ended []wire.JobID) {
 		ended = append(ended, id)
 	}
 	return ended
+}
+
+// RowsPerVisit is how many tasks or finished jobs are copied in the time of one
+// visit.
+const RowsPerVisit = 8
+
+// rowSize is what a task or a finished job takes of an answer at most.
+const rowSize = 768
+
+// Rows is an answer from State.Activity.
+type Rows[T any] struct {
+	Items []T
+	Tag   wire.JobTag
+	At    clock.Instant
+}
+
+func rowsOf[T any](s *State, items []T) Rows[T] {
+	s.View.Work().Visit(len(items) / RowsPerVisit)
+	if !s.Reserve(len(items) * rowSize) {
+		s.TooLarge()
+		return Rows[T]{}
+	}
+	return Rows[T]{items, s.Tag, s.Instant}
+}
+
+// Tasks asks for the counts of the group's tasks.
+type Tasks struct{}
+
+// Answer returns them in no order.
+func (Tasks) Answer(s *State) Rows[activity.Task] { return rowsOf(s, s.Activity.Tasks(s.Group.ID)) }
+
+// Finished asks for the group's last finished jobs.
+type Finished struct{}
+
+// Answer returns the newest first.
+func (Finished) Answer(s *State) Rows[activity.Finished] {
+	return rowsOf(s, s.Activity.Finished(s.Group.ID))
 }

@@ -96,6 +96,7 @@ func (c *call) printJob(j *api.Job) error {
 	add("lease_ends", j.LeaseEnds)
 	add("ended", j.Ended)
 	add("worker", j.Worker)
+	add("progress", string(j.Progress))
 	if l := j.DeadLetter; l != nil {
 		add("dead_letter", fmt.Sprintf("topic=%s partition=%d sequence=%d", l.Topic, l.Partition, l.Sequence))
 	}
@@ -185,9 +186,39 @@ func addJobRows(t *table, jobs []api.Job) error {
 			return fmt.Errorf("job %s: %w", j.ID, err)
 		}
 		t.row(j.ID, j.State, j.Attempts, textCell(j.Priority), textCell(string(key)), textCell(j.Published), textCell(j.Due),
-			textCell(j.Worker), textCell(shortError(j.Error)), textCell(j.Name), textCell(j.Task))
+			textCell(j.Worker), textCell(shortError(j.Error)), textCell(j.Name), textCell(j.Task), textCell(string(j.Progress)))
 	}
 	return t.stream()
+}
+
+func jobsFinished(ctx context.Context, c *call, a *admin.Client) error {
+	list, err := a.FinishedJobs(ctx, c.args[0], c.values.(*jobsOptions).Group)
+	if err != nil {
+		return err
+	}
+	if c.json {
+		return c.printJSON(list)
+	}
+	t := c.table()
+	for _, j := range list.Items {
+		t.row(j.ID, j.State, textCell(j.Task), j.Attempts, j.Ended, j.WaitMs, j.RunMs, textCell(j.Worker), textCell(j.Preview))
+	}
+	return t.print()
+}
+
+func jobsTasks(ctx context.Context, c *call, a *admin.Client) error {
+	list, err := a.Tasks(ctx, c.args[0], c.values.(*jobsOptions).Group)
+	if err != nil {
+		return err
+	}
+	if c.json {
+		return c.printJSON(list)
+	}
+	t := c.table()
+	for _, x := range list.Items {
+		t.row(textCell(x.Task), x.Successes, x.Failures, x.PerMinute, x.RunMeanMs, x.RunP95Ms, x.RunMaxMs)
+	}
+	return t.print()
 }
 
 // selectsMany reports whether a command has only flags that select many jobs.

@@ -139,6 +139,14 @@ var (
 	scheduleOverdue = gauge("topic_schedule_overdue_seconds", "Age of the oldest occurrence that has neither made a job nor been counted.", "topic")
 )
 
+// The metrics of tasks. They begin anew with each leader.
+var (
+	taskLabels    = []string{"topic", "group", "task"}
+	taskSuccesses = counter("task_successes_total", "Attempts at a task that were acknowledged.", taskLabels...)
+	taskFailures  = counter("task_failures_total", "Attempts at a task that failed, or whose lease expired.", taskLabels...)
+	taskSeconds   = prometheus.NewDesc("mortarmq_task_run_seconds", "Time from the lease of an attempt to its success or failure.", taskLabels, nil)
+)
+
 // The metrics of a cluster of three.
 var (
 	leaderID       = gauge("leader_id", "Id of the node that leads, or 0 if none is known.")

@@ -20,6 +20,7 @@ import (
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/internal/relay"
 	"github.com/mortarmq/mortarmq/node/inspect"
+	"github.com/mortarmq/mortarmq/node/internal/activity"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
@@ -30,6 +31,8 @@ type Scrape struct {
 	Relay      *relay.Relay         // nil for a single node
 	Expiries   map[string]time.Time // of the certificates, by the keys of their files
 	LastBackup int64                // in seconds since 1970, or 0
+
+	withTasks []inspect.GroupStats // all groups, also if their other series are written as text
 }
 
 // Serve writes the metrics of c and of others in the format that r asks for.
@@ -43,7 +46,7 @@ func (c Scrape) Serve(w http.ResponseWriter, r *http.Request, others ...promethe
 		namedMetrics(text, &stats)
 		stats.Topics, stats.Groups = nil, nil
 	}
-	c.Stats = &stats
+	c.withTasks, c.Stats = c.Stats.Groups, &stats
 	one := prometheus.NewRegistry()
 	one.MustRegister(c)
 	writeMetrics(w, r, format, append(prometheus.Gatherers{one}, others...), text)
@@ -64,6 +67,9 @@ func (c Scrape) Collect(ch chan<- prometheus.Metric) {
 		e.put(tlsExpiry, float64(at.Unix()), file)
 	}
 	namedMetrics(e, c.Stats)
+	for i := range c.withTasks {
+		taskMetrics(e, &c.withTasks[i])
+	}
 }
 
 func (c Scrape) node(e emitter) {
@@ -210,11 +216,15 @@ func scheduleMetrics(e seriesSink, topic string, s *inspect.ScheduleStats) {
 	e.put(scheduleOverdue, float64(s.OverdueMillis)/1000, topic)
 }
 
-func groupMetrics(e seriesSink, g *inspect.GroupStats) {
-	group := g.Name
-	if wire.IsDefaultGroup(group) {
-		group = "" // as in all answers of the admin port
+func groupLabel(g *inspect.GroupStats) string {
+	if wire.IsDefaultGroup(g.Name) {
+		return "" // as in all answers of the admin port
 	}
+	return g.Name
+}
+
+func groupMetrics(e seriesSink, g *inspect.GroupStats) {
+	group := groupLabel(g)
 	labels := []string{g.Topic, group}
 	put := func(f *family, v float64) { e.put(f, v, labels...) }
 	put(delivered, float64(g.Delivered))
@@ -264,6 +274,25 @@ func groupMetrics(e seriesSink, g *inspect.GroupStats) {
 	}
 	if g.HasOldest {
 		put(oldest, float64(g.OldestMillis)/1000)
+	}
+}
+
+// taskMetrics needs no limit of its own, because the leader's rows have one.
+func taskMetrics(e emitter, g *inspect.GroupStats) {
+	for i := range g.Tasks {
+		t := &g.Tasks[i]
+		if t.Name == "" {
+			continue // a queue without tasks would double its series
+		}
+		labels := []string{g.Topic, groupLabel(g), t.Name}
+		e.put(taskSuccesses, float64(t.Successes), labels...)
+		e.put(taskFailures, float64(t.Failures), labels...)
+		buckets, total := make(map[float64]uint64, len(t.Buckets)), uint64(0)
+		for at, millis := range activity.BucketMillis {
+			total += t.Buckets[at]
+			buckets[float64(millis)/1e3] = total
+		}
+		e <- prometheus.MustNewConstHistogram(taskSeconds, t.Attempts(), float64(t.RunMicros)/1e6, buckets, labels...)
 	}
 }
 

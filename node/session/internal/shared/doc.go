@@ -36,7 +36,8 @@
 // The leader also knows each group's workers by name (workers.go) and which
 // jobs they have (heldjobs.go). One that fails all its jobs gets no last
 // attempts, and few jobs at all once those succeed elsewhere (probation.go).
-// That is not in the log: it only decides who gets a job.
+// That is not in the log: it only decides who gets a job. heldjobs.go also
+// tells package activity when an attempt starts and ends.
 //
 // # Invariants
 //

@@ -6,6 +6,7 @@ import (
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/internal/container"
 	"github.com/mortarmq/mortarmq/node/format"
+	"github.com/mortarmq/mortarmq/node/internal/activity"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/work"
@@ -23,10 +24,11 @@ import (
 //     it has receives, an event of its topic wakes it too.
 type Groups struct {
 	env
-	Stats   Stats
-	pauses  pauses
-	workers workers
-	held    heldJobs
+	Stats    Stats
+	Activity activity.Board
+	pauses   pauses
+	workers  workers
+	held     heldJobs
 
 	byID     []*group
 	byTopic  map[op.TopicID]*topicWaiters
@@ -280,6 +282,7 @@ func (gs *Groups) OnOutcome(o *op.Op, res *machine.Result) {
 		gs.onChange(o, res)
 	case op.KindTopicDelete, op.KindGroupDelete:
 		gs.dispatch, gs.plan = dispatch{}, machine.Plan{} // they may hold on to a large index
+		gs.onDeleted(o, res)
 	default:
 	}
 	switch o.Kind {
@@ -330,6 +333,20 @@ func (gs *Groups) OnOutcome(o *op.Op, res *machine.Result) {
 	mayIndex := o.Kind == op.KindDeal && gs.view.LacksIndex(g.id)
 	if state, _ := gs.view.Group(g.id); failed || mayIndex || g.runsAgain || g.hasDemand() || state.Leases == 0 {
 		gs.wake(g)
+	}
+}
+
+// queuesPerVisit is how many queues of the Activity count as one visit.
+const queuesPerVisit = 32
+
+// onDeleted forgets the activity of the groups that an op has deleted.
+func (gs *Groups) onDeleted(o *op.Op, res *machine.Result) {
+	switch {
+	case res.Code != wire.CodeOK:
+	case o.Kind == op.KindGroupDelete:
+		gs.Activity.DropGroup(o.Group)
+	case res.Created == machine.CreatedDeleted:
+		gs.work.Visit(gs.Activity.DropTopic(res.TopicID) / queuesPerVisit)
 	}
 }
 

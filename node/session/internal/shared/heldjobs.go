@@ -3,6 +3,9 @@ package shared
 import (
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/internal/container"
+	"github.com/mortarmq/mortarmq/internal/joboption"
+	"github.com/mortarmq/mortarmq/node/format"
+	"github.com/mortarmq/mortarmq/node/internal/activity"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
@@ -54,6 +57,8 @@ type heldJob struct {
 
 	inWorker container.Link[heldJob] // while it runs
 	inList   container.Link[heldJob] // in group.running while it runs, otherwise in heldJobs.ended
+
+	run activity.Run
 }
 
 // streak names the failures of a worker between two of its successes.
@@ -94,10 +99,33 @@ func (gs *Groups) onLeased(r *receive) {
 	}
 }
 
-// onReceipt counts the outcome of an op for the worker whose delivery it names.
+// onSent notes what only the record of a job tells, while that is in memory.
+func (gs *Groups) onSent(r *receive, d *machine.DeliveryView, rec *format.Record) {
+	j := gs.held.running.find(d.Delivery)
+	if j == nil {
+		return
+	}
+	gs.Activity.Start(&j.run, gs.host.Now(), r.Topic, j.key.group, r.owner.client.UserName(), joboption.Task.In(rec.Headers))
+	j.run.Attempt = d.Attempts
+	j.run.Preview.Set(rec.Value)
+	due := int64(rec.Timestamp)
+	if at, wasDelayed := gs.view.CameDue(r.Topic, j.key.part, j.key.seq); wasDelayed {
+		due = max(due, int64(gs.host.Wall())+at-int64(gs.host.LogTime()))
+	}
+	j.run.WaitMillis = max(0, int64(d.First)-due)
+}
+
+// onReceipt counts the outcome of an op for the worker and the task whose
+// delivery it names.
 func (gs *Groups) onReceipt(o *op.Op, res *machine.Result) {
+	if res.Code != wire.CodeOK {
+		return
+	}
+	if o.Kind != op.KindExtend {
+		gs.Activity.Progress.Forget(o.Delivery)
+	}
 	j := gs.held.find(jobKey{o.Sequence, o.Group, o.Partition}, o.Delivery)
-	if j == nil || j.delivery != o.Delivery || res.Code != wire.CodeOK {
+	if j == nil || j.delivery != o.Delivery {
 		return
 	}
 	switch w := j.worker; {
@@ -105,20 +133,36 @@ func (gs *Groups) onReceipt(o *op.Op, res *machine.Result) {
 		if w.roster != nil {
 			gs.onSuccess(j)
 		}
+		now := gs.host.Now()
+		j.run.Took = now.Sub(j.began)
+		j.run.Count(now, true)
+		gs.listFinished(j, wire.JobDone)
 		gs.forgetJob(j)
+		return
 	case o.Kind == op.KindExtend:
 		if !j.runs() && w.roster != nil { // its lease had expired
 			gs.held.unlistEnded(j)
 			gs.listRunning(j)
 		}
+		return
 	case j.runs():
 		gs.endJob(j)
 		released := o.Kind == op.KindNack && o.Reason != op.NackRetry && o.Reason != op.NackReject
 		failed := o.Kind == op.KindNack || o.Kind == op.KindExpire || o.Kind == op.KindDeadLetter
 		if failed && !released && !res.Cancelled && !res.Spared {
+			j.run.Count(gs.host.Now(), false)
 			gs.onFailure(j, o.Kind == op.KindDeadLetter || o.Kind == op.KindNack && o.Reason == op.NackReject)
 		}
 	}
+	if res.Cancelled {
+		gs.listFinished(j, wire.JobCancelled)
+	} else if o.Kind == op.KindDeadLetter {
+		gs.listFinished(j, wire.JobDead)
+	}
+}
+
+func (gs *Groups) listFinished(j *heldJob, state wire.JobState) {
+	j.run.Finish(&activity.Finished{Partition: j.key.part, Sequence: j.key.seq, State: state, Worker: j.worker.name, Ended: gs.host.Wall()})
 }
 
 // sweepJobs ends the jobs whose leases have ended without an op that names
@@ -159,6 +203,8 @@ func (gs *Groups) unlistRunning(j *heldJob) {
 
 // endJob keeps a job that no longer runs, for WorkerOf.
 func (gs *Groups) endJob(j *heldJob) {
+	j.run.Took = gs.host.Now().Sub(j.began)
+	gs.Activity.Progress.Forget(j.delivery)
 	gs.unlistRunning(j)
 	if earlier := gs.held.endedByKey[j.key]; earlier != nil { // a reset has come between the two
 		gs.forgetJob(earlier)

@@ -84,6 +84,8 @@ type Budget interface {
 type Client interface {
 	// Receiver returns its receives, or nil if it has none in this epoch.
 	Receiver() *Receiver
+	// UserName returns the name of its user, or "" in a broker without users.
+	UserName() string
 	// Update applies what the connection has missed: the end of an epoch, new
 	// rights or a stop. That may end its receives.
 	Update()

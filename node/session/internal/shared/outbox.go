@@ -177,6 +177,7 @@ func (rr *Receiver) send(r *receive) bool {
 		sent += rr.conn.SendMessage(m.Append(rr.conn.Reserve(wire.MaxMsgOverhead + size)))
 		gs.work.Copy(size)
 		gs.Stats.Messages++
+		gs.onSent(r, &d, &gs.record)
 		rr.stalled = false
 	}
 	gs.end(r, wire.CodeOK, "")

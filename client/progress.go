@@ -1,0 +1,74 @@
+package client
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"unicode/utf8"
+
+	"github.com/mortarmq/mortarmq/client/core"
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// MaxJobProgress bounds the progress of a job, in bytes of compact JSON.
+const MaxJobProgress = wire.MaxJobProgress
+
+// SetProgress reports how far the job of a Worker's handler has come, as JSON.
+// Client.Job returns that while the job runs. SetProgress copies progress and
+// does not wait, so it may be called often: the worker sends the latest at most
+// twice a second, and repeats it for a new leader. An older broker gets none.
+//
+// It fails for invalid JSON, or more than MaxJobProgress bytes. That does not
+// affect the job.
+func (d *Delivery) SetProgress(progress []byte) error {
+	if d.job == nil || d.job.worker == nil {
+		return errors.New("mortarmq: only the handler of a Worker can set progress; after Receive, use ReportProgress")
+	}
+	compact, err := compactProgress(progress)
+	if err == nil {
+		d.job.c.inbox.post(&core.Input{Kind: core.InputProgress, Handle: d.job.worker.handle, Delivery: d.id, Value: compact})
+	}
+	return err
+}
+
+// ProgressReport is one entry for Client.ReportProgress.
+type ProgressReport struct {
+	Extension
+	// Progress is as for Delivery.SetProgress. nil leaves it as it is.
+	Progress []byte
+}
+
+// ReportProgress is ExtendAll, and also sets the progress of the jobs. A lease
+// is extended even if its progress is refused. Only the leader's memory has
+// progress, so repeat the latest with each extension.
+func (c *Client) ReportProgress(ctx context.Context, reports []ProgressReport) []error {
+	refusals := make([]error, len(reports))
+	errs := c.settleAll(ctx, len(reports), func(i int) (Receipt, core.Input) {
+		in := core.Input{Kind: core.InputExtend, Delay: clock.Duration(reports[i].Lease)}
+		if reports[i].Progress != nil {
+			in.Value, refusals[i] = compactProgress(reports[i].Progress)
+		}
+		return reports[i].Receipt, in
+	})
+	for i := range errs {
+		errs[i] = cmp.Or(errs[i], refusals[i])
+	}
+	return errs
+}
+
+// compactProgress returns a copy of progress without white space.
+func compactProgress(progress []byte) ([]byte, error) {
+	var b bytes.Buffer
+	if json.Compact(&b, progress) != nil || !utf8.Valid(progress) {
+		return nil, &Error{Code: wire.CodeMalformedPayload, Op: wire.OpAck, Message: `progress must be JSON in UTF-8, such as {"done": 3, "total": 8}`}
+	}
+	if b.Len() > MaxJobProgress {
+		text := fmt.Sprintf("the progress has %d bytes, and may have %d: report less; the job keeps its lease", b.Len(), MaxJobProgress)
+		return nil, &Error{Code: wire.CodeMalformedPayload, Op: wire.OpAck, Message: text}
+	}
+	return b.Bytes(), nil
+}

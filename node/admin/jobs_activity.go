@@ -1,0 +1,48 @@
+package admin
+
+import (
+	"cmp"
+	"net/http"
+	"slices"
+
+	"github.com/mortarmq/mortarmq/node/internal/activity"
+	"github.com/mortarmq/mortarmq/node/internal/question"
+	"github.com/mortarmq/mortarmq/wire"
+	"github.com/mortarmq/mortarmq/wire/api"
+)
+
+func (h *handler) tasks(w http.ResponseWriter, r *http.Request) {
+	rows, f := askQueue(h, r, readParams(r), question.Tasks{})
+	if f != nil {
+		f.reply(w)
+		return
+	}
+	body := api.Tasks{Items: []api.Task{}, BucketsMs: activity.BucketMillis[:]}
+	for i := range rows.Items {
+		t := &rows.Items[i]
+		body.Items = append(body.Items, api.Task{
+			Task: t.Name, Successes: t.Successes, Failures: t.Failures, PerMinute: t.PerMinute(rows.At), RunCounts: t.Buckets[:],
+			RunMeanMs: int64(t.RunMicros / t.Attempts() / 1000), RunP95Ms: t.PercentileMillis(95), RunMaxMs: t.Longest.Millis(),
+		})
+	}
+	slices.SortFunc(body.Items, func(a, b api.Task) int { return cmp.Compare(a.Task, b.Task) })
+	reply(w, http.StatusOK, body)
+}
+
+func (h *handler) finishedJobs(w http.ResponseWriter, r *http.Request) {
+	rows, f := askQueue(h, r, readParams(r), question.Finished{})
+	if f != nil {
+		f.reply(w)
+		return
+	}
+	body := api.FinishedJobs{Items: []api.FinishedJob{}}
+	for i := range rows.Items {
+		j := &rows.Items[i]
+		id := wire.JobID{Tag: rows.Tag, Partition: uint16(j.Partition), Sequence: uint64(j.Sequence)}
+		body.Items = append(body.Items, api.FinishedJob{
+			ID: id.String(), State: j.State.String(), Task: j.Task, Preview: j.Preview.String(), Worker: j.Worker,
+			Attempts: j.Attempt, Ended: timeOf(uint64(j.Ended)), WaitMs: j.WaitMillis, RunMs: j.Took.Millis(),
+		})
+	}
+	reply(w, http.StatusOK, body)
+}

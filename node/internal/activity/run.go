@@ -1,0 +1,85 @@
+package activity
+
+import (
+	"unicode/utf8"
+
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// Run is one attempt at a job. It counts for nothing before Board.Start.
+type Run struct {
+	row        *row
+	WaitMillis int64 // from the job's due time to its first start
+	Took       clock.Duration
+	Attempt    uint16
+	Preview    Preview
+}
+
+// Finished is a job that has run and ended, with its last attempt.
+type Finished struct {
+	Run
+	Task, Worker string
+	Sequence     op.Sequence
+	Ended        clock.WallMillis
+	Partition    op.PartitionID
+	State        wire.JobState
+}
+
+// Count counts the attempt for its task.
+func (r *Run) Count(now clock.Instant, succeeded bool) {
+	if t := r.row; t != nil && t.queue.rows != nil {
+		if t.replaced {
+			t = t.queue.rows[0]
+		}
+		t.usedAt, t.queue.usedAt = now, now
+		t.count(now, r.Took, succeeded)
+	}
+}
+
+// Finish lists the job among the last finished ones of its queue. It fills in
+// the Run and the Task of f.
+func (r *Run) Finish(f *Finished) {
+	if r.row == nil || r.row.queue.rows == nil {
+		return
+	}
+	f.Run, f.Task = *r, r.row.Name
+	f.row = nil // a copy goes to another goroutine
+	q := r.row.queue
+	if len(q.finished) < FinishedMax {
+		q.finished = append(q.finished, *f)
+		return
+	}
+	q.finished[q.oldest] = *f
+	q.oldest = (q.oldest + 1) % FinishedMax
+}
+
+// Preview is the start of a job's value.
+type Preview struct {
+	bytes [84]byte
+	len   uint8
+	cut   bool
+}
+
+// Set copies the start of a value.
+func (p *Preview) Set(value []byte) {
+	p.len = uint8(copy(p.bytes[:], value))
+	p.cut = len(value) > len(p.bytes)
+}
+
+// String returns "" for a value that is not UTF-8, and ends a text that is cut
+// with an ellipsis.
+func (p *Preview) String() string {
+	b, end := p.bytes[:p.len], ""
+	if p.cut {
+		end = "…"
+		for n := 1; n < utf8.UTFMax && !utf8.Valid(b); n++ {
+			b = b[:len(b)-1] // the cut may have split a character
+		}
+	}
+	if !utf8.Valid(b) {
+		return ""
+	}
+	return string(b) + end
+}

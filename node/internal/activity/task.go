@@ -1,0 +1,82 @@
+package activity
+
+import "github.com/mortarmq/mortarmq/clock"
+
+// Other is the name of the row for the tasks that have none of their own. A
+// task of this name is counted there, too.
+const Other = "other"
+
+// BucketMillis has the upper bounds of the buckets of run times. One more
+// bucket has the rest.
+var BucketMillis = [...]int64{5, 10, 25, 50, 100, 250, 500, 1000, 2500, 5000, 10_000, 30_000, 60_000, 300_000, 900_000, 3_600_000}
+
+// Task counts the attempts at a task that have succeeded or failed.
+type Task struct {
+	Name                string // "" for jobs without a task
+	Successes, Failures uint64
+	Buckets             [len(BucketMillis) + 1]uint64
+	RunMicros           uint64 // their sum; nanoseconds would overflow in a busy queue
+	Shortest, Longest   clock.Duration
+
+	minuteEnds             clock.Instant
+	thisMinute, lastMinute uint64
+}
+
+// Attempts returns how many attempts are counted.
+func (t *Task) Attempts() uint64 { return t.Successes + t.Failures }
+
+func (t *Task) count(now clock.Instant, took clock.Duration, succeeded bool) {
+	if t.Attempts() == 0 || took < t.Shortest {
+		t.Shortest = took
+	}
+	t.Longest = max(t.Longest, took)
+	if succeeded {
+		t.Successes++
+	} else {
+		t.Failures++
+	}
+	i := 0
+	for i < len(BucketMillis) && took > clock.Duration(BucketMillis[i])*clock.Millisecond {
+		i++
+	}
+	t.Buckets[i]++
+	t.RunMicros += uint64(took / clock.Microsecond)
+	t.advance(now)
+	t.thisMinute++
+}
+
+// advance begins a new minute if the present one is over.
+func (t *Task) advance(now clock.Instant) {
+	if now < t.minuteEnds {
+		return
+	}
+	t.lastMinute, t.thisMinute = t.thisMinute, 0
+	t.minuteEnds = t.minuteEnds.Add(clock.Minute)
+	if t.lastMinute == 0 || now >= t.minuteEnds {
+		t.lastMinute, t.minuteEnds = 0, now.Add(clock.Minute)
+	}
+}
+
+// PerMinute estimates the attempts of the 60 s before now. It takes those of
+// the last full minute as evenly spread.
+func (t *Task) PerMinute(now clock.Instant) uint64 {
+	t.advance(now)
+	overlap, minute := uint64(t.minuteEnds.Sub(now).Millis()), uint64(clock.Minute.Millis())
+	return t.thisMinute + (t.lastMinute*overlap+minute/2)/minute
+}
+
+// PercentileMillis estimates the run time that so many percent of the attempts
+// have not exceeded. It takes those of a bucket as evenly spread.
+func (t *Task) PercentileMillis(percent uint64) int64 {
+	rank := (t.Attempts()*percent + 99) / 100
+	low, high := t.Shortest.Millis(), t.Longest.Millis()
+	i := 0
+	for ; rank > t.Buckets[i]; i++ {
+		rank -= t.Buckets[i]
+		low = max(low, BucketMillis[i])
+	}
+	if i < len(BucketMillis) {
+		high = min(high, BucketMillis[i])
+	}
+	return low + (high-low)*int64(rank)/int64(max(t.Buckets[i], 1))
+}
