@@ -23,6 +23,7 @@ func groupBody(g *inspect.GroupInfo) Group {
 		b.SpareMembers = append(b.SpareMembers, Uint64(id))
 	}
 	for _, p := range g.Partitions {
+		b.Done += p.Cursor.Delivered
 		b.Items = append(b.Items, GroupPartition{
 			Partition: p.Partition, Member: Uint64(p.Member), AssignmentEpoch: g.AssignmentEpoch, OwnershipEpoch: Uint64(p.OwnershipEpoch),
 			Lag: p.Cursor.Unsettled, Floor: Uint64(p.Cursor.Floor), LastSeq: Uint64(p.Cursor.LastSeq), OldestDeliveryMs: p.OldestDelivery.Millis(),

@@ -82,6 +82,9 @@ type Group struct {
 	Settings []Setting `json:"settings,omitempty"` // not in a list of groups
 	// SpareMembers own no partition. A list of groups does not have them.
 	SpareMembers []Uint64 `json:"spare_members,omitempty"`
+	// Done counts the messages that it has acknowledged. A list of groups does
+	// not have it.
+	Done uint64 `json:"done,omitempty"`
 }
 
 // GroupPartition is one partition of a group. Member is 0 where it has no
