@@ -4,6 +4,7 @@ package console_test
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"strings"
@@ -359,4 +360,64 @@ func TestQueueInOlderFormat(t *testing.T) {
 	p.open("queue?topic=jobs")
 	p.see("Ready 2", "format version 5")
 	p.lacks("out of date")
+}
+
+// Goal: a job is followed by its task from its progress to the list of done
+// jobs. Task, arguments and progress stay text all the way.
+func TestTaskAndProgress(t *testing.T) {
+	t.Parallel()
+	p, n := newTab(t), openNode(t, "", nil).dial("")
+	n.queue("jobs", api.TopicSpec{})
+	task, shownTask := "t"+markup+"\u202e"+strings.Repeat("W", 150), "t"+markup+"‹U+202E›"
+	n.publish("jobs", 2, func(int) client.Message { return client.Message{Task: task, Value: []byte("v" + markup + control)} })
+	reports := make(chan any, 1)
+	n.work("jobs", "w", 1, func(_ context.Context, d *client.Delivery) error {
+		if d.Sequence == 1 {
+			return client.Reject(nil)
+		}
+		for report := range reports {
+			must(0, d.SetProgress(must(json.Marshal(report))))
+		}
+		return nil
+	})
+	p.visit(n.url)
+	p.open("queue?topic=jobs&state=running")
+	reports <- object{"done": 3, "total": 4}
+	p.seeAsText(shownTask, "v"+markup+shown, "3 of 4", "100% · 1")
+	p.wait(`document.querySelector(".rows progress").value === 0.75`)
+	reports <- "p" + markup + control
+	p.seeAsText("p" + markup + shown)
+	p.click(".rows td a", "")
+	p.seeAsText(`Progress "p<img`, "Arguments", "Task "+shownTask)
+
+	close(reports)
+	p.see("It has succeeded.")
+	p.open("queue?topic=jobs&state=done")
+	p.seeAsText("Done 1", "Last done jobs", "v"+markup+shown+" w 1", "50% · 1")
+	p.click(".tasks td a", "")
+	p.wait(`document.getElementsByName("task")[0]?.value === %s && document.querySelectorAll(".rows tbody").length === 1`, task)
+	p.click(".states a", "Dead")
+	p.wait(`document.querySelector("button.letter")?.innerText.includes(%s)`, shownTask)
+	p.seeAsText()
+}
+
+// Goal: the jobs of one task are cancelled, and no others. fair is a switch.
+func TestTaskFilterAndSwitch(t *testing.T) {
+	t.Parallel()
+	p, n := newTab(t), openNode(t, "", nil).dial("")
+	n.queue("jobs", api.TopicSpec{})
+	n.publish("jobs", 6, callOf("mail", "report", "mail"))
+	p.visit(n.url)
+	p.open("queue?topic=jobs")
+	p.fill("task", "report")
+	p.click("button", "Cancel all that match")
+	p.click("dialog button", "Cancel 2 ready jobs")
+	p.see("Ready 4", "No such job is ready.")
+
+	for _, want := range []string{"true", "false"} {
+		p.click("[role=switch]", "")
+		p.press("Enter", 13)
+		p.click("dialog button", "Change")
+		p.wait(`((s) => s.value === %s && s.value === String(s.checked))(document.querySelector("[role=switch]"))`, want)
+	}
 }

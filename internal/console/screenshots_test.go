@@ -38,13 +38,15 @@ type shot struct {
 
 var shots = []shot{
 	{"readme", "", "", "light", 1280, 860},
-	{"queue", "queue?topic=invoices", "", "light", 1280, 720},
+	{"queue", "queue?topic=invoices", "", "light", 1280, 800},
+	{"tasks", "queue?topic=emails&state=done", "", "light", 1280, 860},
+	{"progress", "queue?topic=exports&state=running", "", "light", 1280, 540},
 	{"job", "queue?topic=invoices", ".rows td a", "dark", 1280, 620},
 	{"workers", "workers", "", "light", 1280, 0},
 	{"schedules", "schedules", "", "light", 1280, 360},
 	{"topic", "topic?topic=orders", "", "light", 1280, 676},
 	{"messages", "messages?topic=orders&text=lisbon&start=-1m", "", "light", 1280, 520},
-	{"dead-letters", "queue?topic=payments&state=dead", "button.letter", "light", 1280, 800},
+	{"dead-letters", "queue?topic=payments&state=dead", "button.letter", "light", 1280, 900},
 	{"narrow", "", "", "dark", 390, 760},
 }
 
@@ -52,6 +54,7 @@ var pages = []shot{
 	{}, {page: "queues"}, {page: "queue?topic=invoices"}, {page: "queue?topic=invoices", click: ".rows td a"},
 	{page: "queue?topic=emails"}, {page: "queue?topic=exports&state=running", click: "td .risky"},
 	{page: "queue?topic=payments&state=dead", click: "button.letter"}, {page: "queue?topic=payments-failed"}, {page: "queue?topic=accounts"},
+	{page: "queue?topic=emails&state=done"}, {page: "queue?topic=exports"}, {page: "queue?topic=exports", click: ".rows td a"},
 	{page: "workers"}, {page: "schedules"}, {page: "schedule?topic=reports&name=monthly-sales"}, {page: "find?text=pay"},
 	{page: "topics"}, {page: "topic?topic=orders"}, {page: "group?topic=orders&group=billing"}, {page: "dead"},
 	{page: "messages?topic=emails"}, {page: "messages?topic=emails", click: "td a"}, {page: "settings?topic=payments"}, {page: "publish?topic=emails"},

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"math/rand/v2"
 	"testing"
 	"time"
 
@@ -29,20 +30,26 @@ func openShop(t *testing.T) *node {
 
 	// All jobs fail.
 	n.queue("invoices", api.TopicSpec{Settings: api.SettingValues{"delivery_max_attempts": "0", "retry_backoff_base_ms": "20s"}})
-	n.publish("invoices", 30, purchase)
+	n.publish("invoices", 30, callOf("invoices.render"))
 	n.work("invoices", "pdf-1", 2, fails(traceback))
 
 	// A tenant floods.
 	n.queue("emails", api.TopicSpec{Settings: api.SettingValues{"fair": "true", "max_rate": "8/s"}})
 	n.publish("emails", 4000, func(i int) client.Message {
-		m := purchase(i)
+		m := callOf("mail.newsletter")(i)
 		if i%25 > 0 {
 			m.Key = []byte("megacorp")
 		}
 		return m
 	})
-	n.flow("emails", 5, purchase)
-	n.work("emails", "mailer-1", 4, takes(300*time.Millisecond))
+	n.flow("emails", 5, callOf("mail.receipt", "mail.shipped", "mail.receipt", "mail.welcome"))
+	n.work("emails", "mailer-1", 4, func(_ context.Context, d *client.Delivery) error {
+		time.Sleep(time.Duration(20*len(d.Options().Task)*(50+rand.N(100))) * 10 * time.Microsecond)
+		if d.Options().Task == "mail.welcome" && d.Attempt == 1 && rand.N(8) == 0 {
+			return errors.New("SMTPServerDisconnected: Connection unexpectedly closed")
+		}
+		return nil
+	})
 
 	// A worker is broken.
 	n.queue("thumbnails", api.TopicSpec{})
@@ -53,14 +60,17 @@ func openShop(t *testing.T) *node {
 
 	// Jobs run for long.
 	n.queue("exports", api.TopicSpec{})
-	n.publish("exports", 2, purchase)
-	n.work("exports", "batch-1", 2, hang)
+	n.publish("exports", 2, callOf("exports.orders_csv", "exports.archive"))
+	n.work("exports", "batch-1", 2, func(ctx context.Context, d *client.Delivery) error {
+		must(0, d.SetProgress(fmt.Appendf(nil, `{"done": %d, "total": 5200}`, 1870*d.Sequence)))
+		return hang(ctx, d)
+	})
 
 	// Some jobs die, into a queue of their own.
 	n.queue("payments-failed", api.TopicSpec{})
 	n.queue("payments", api.TopicSpec{DeadLetterTopic: "payments-failed"})
-	n.publish("payments", 200, purchase)
-	n.flow("payments", 5, purchase)
+	n.publish("payments", 200, callOf("payments.capture"))
+	n.flow("payments", 5, callOf("payments.capture"))
 	n.work("payments", "ledger-1", 4, func(_ context.Context, d *client.Delivery) error {
 		if d.Sequence%16 > 0 {
 			return nil
@@ -88,6 +98,15 @@ func openShop(t *testing.T) *node {
 		must(n.admin.SetSchedule(t.Context(), "reports", name, spec))
 	}
 	return n
+}
+
+// callOf returns purchases that take turns among some tasks.
+func callOf(tasks ...string) func(i int) client.Message {
+	return func(i int) client.Message {
+		m := purchase(i)
+		m.Task = tasks[i%len(tasks)]
+		return m
+	}
 }
 
 func (n *node) queue(name string, spec api.TopicSpec) {

@@ -52,7 +52,7 @@ interface Backlog { ready: number; in_flight: number; delayed: number; blocked: 
 interface GroupPartition extends Backlog { partition: number; member: string; lag: number; floor: string; dead: number; oldest_delivery_ms: number }
 interface Group extends Backlog {
   topic: string; kind: string; order?: string; lag: number; receives: number; state: string; members: number; held?: string;
-  items: GroupPartition[]; settings: Setting[]
+  items: GroupPartition[]; settings: Setting[]; done?: number
 }
 interface Header { name: string; value: string; value_encoding?: string }
 interface Message {
@@ -70,8 +70,11 @@ interface Job {
   job: string; state: string; attempts: number; name?: string; task?: string; priority?: string; key?: string; key_encoding?: string;
   published?: string; due?: string; lease_ends?: string; ended?: string; worker?: string; cancelling?: boolean; error?: string;
   dead_letter?: { topic: string }; successor?: string; value?: string; value_encoding?: string; headers?: Header[];
-  result?: string; result_encoding?: string; result_withheld?: boolean; dying?: boolean; reason?: string; replaced_by?: string
+  result?: string; result_encoding?: string; result_withheld?: boolean; dying?: boolean; reason?: string; replaced_by?: string;
+  preview?: string; progress?: unknown; max_attempts?: number; backoff?: string; backoff_max?: string; expires?: string
 }
+interface FinishedJob extends Job { wait_ms: number; run_ms: number }
+interface Task { task: string; successes: number; failures: number; per_minute: number; run_mean_ms: number; run_p95_ms: number; run_max_ms: number }
 interface Step { changed: number; warning?: string }
 interface QueueWorker {
   topic: string; group: string; name: string; probation: boolean; next_job_ms: number; running: number; oldest_running_ms: number;
@@ -79,7 +82,7 @@ interface QueueWorker {
 }
 interface Schedule {
   name: string; cron?: string; warnings?: string[]; tz?: string; every?: string; missed: string; overlap: string; priority?: string; paused: boolean; next: string[];
-  key?: string; key_encoding?: string; value: string; value_encoding?: string; headers?: Header[];
+  task?: string; key?: string; key_encoding?: string; value: string; value_encoding?: string; headers?: Header[];
   last_job?: { job: string; time: string }; counts: { jobs: number; skipped: number; missed: number }
 }
 interface QueueSchedule extends Schedule { topic: string; last_state?: string }
@@ -88,7 +91,7 @@ interface QueueSchedule extends Schedule { topic: string; last_state?: string }
 interface Key { key: string; key_encoding?: string; waiting: number; running: number; sampled?: number; state?: string }
 
 /** Some jobs of a shared group. The group of a queue is "". */
-interface JobSelection { topic: string; group: string; state: string; key?: string; worker?: string }
+interface JobSelection { topic: string; group: string; state: string; key?: string; task?: string; worker?: string }
 
 /** Where dead letters are: in the .dlq topic of topic, or with named in topic itself. */
 interface Store { topic: string; named?: string; source?: string; group?: string }

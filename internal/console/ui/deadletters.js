@@ -224,7 +224,8 @@ class DeadLetterList {
     const columns = [
       { title: "Message and error", kind: "grow",
         cell: (d) => h("button", { class: "letter", "aria-expanded": String(this.opened.has(idOf(d))), onclick: action(() => this.toggle(d)) },
-        d.bytes > 0 ? inline(d.value, d.value_encoding, String(this.filter.text ?? "")) : inline("(empty)"),
+          d.task && h("span", {}, d.task),
+          d.bytes > 0 ? inline(d.value, d.value_encoding, String(this.filter.text ?? "")) : inline("(empty)"),
           h("small", { class: "alarm" }, errorLine(d.text ?? "") || (d.reason === "rejected" ? "rejected" : "no attempt was acknowledged"))) },
       { title: "Key", kind: "clip wide",
         cell: (d) => [d.key ? inline(d.key, d.key_encoding) : figure(0), d.priority && h("small", { class: "line" }, d.priority)] },

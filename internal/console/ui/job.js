@@ -1,8 +1,9 @@
-// One job: its times, its worker, its error, its result and its value.
+// One job: its times, its worker, its progress, its error, its result and its value.
 
 import { ApiError, get, queuePath, segment } from "./api.js";
 import { h, update } from "./dom.js";
-import { number, sentence, time } from "./format.js";
+import { duration, number, sentence, time } from "./format.js";
+import { progressBar } from "./jobcells.js";
 import { cancel, changeJobs, retry } from "./jobchanges.js";
 import { facts, shortened, shownBytes, value } from "./payload.js";
 import { action, badge, card, groupName, jobLink, link, moment, note, stateBadge } from "./widgets.js";
@@ -60,10 +61,11 @@ export function jobPage({ root, topic, params, me }) {
         h("div", { class: "buttons" }, buttons)),
       h("div", { class: "beside facts-right" },
         h("div", { class: "stack" },
+          j.progress !== undefined && card("Progress", progressBar(j.progress), value(shortened(JSON.stringify(j.progress)))),
           j.error && j.state !== "cancelled" && card("Last error", h("pre", { class: "error", tabindex: 0 }, j.error)),
           j.result_withheld && card("Result", "You may not see the result of this job."),
           j.result !== undefined && card("Result", value(shortened(j.result, j.result_encoding))),
-          card("Value", body ? value(body) : note("It is no longer stored."))),
+          card(j.task ? "Arguments" : "Value", body ? value(body) : note("It is no longer stored."))),
         card("", facts({ ...j, bytes: body?.bytes }, history(topic, group, j)))));
   };
   return async () => {
@@ -79,6 +81,7 @@ export function jobPage({ root, topic, params, me }) {
  */
 function history(topic, group, j) {
   const at = (/** @type {string | undefined} */ when) => when && [time(when), " ", h("small", {}, moment(when))];
+  const span = (/** @type {string | undefined} */ millis) => millis && duration(Number.parseInt(millis));
   /** @type {[string, Child][]} */
   const all = [
     ["Name", j.name],
@@ -90,6 +93,10 @@ function history(topic, group, j) {
     ["Reason", j.reason?.replace("_", " ")],
     ["Replaced by", j.replaced_by && jobLink(topic, group, j.replaced_by)],
     ["Attempts", j.attempts > 0 && number(j.attempts)],
+    ["Attempts allowed", j.max_attempts !== undefined && (j.max_attempts > 0 ? number(j.max_attempts) : "without end")],
+    ["Backoff", span(j.backoff)],
+    ["Longest backoff", span(j.backoff_max)],
+    ["Must start within", span(j.expires)],
     [j.state === "running" ? "Worker" : "Last worker", j.worker && link("workers", { topic }, j.worker)],
     ["Retried as", j.successor && jobLink(topic, group, j.successor)],
     ["Dead letter in", j.dead_letter && link("dead", { topic }, j.dead_letter.topic)],

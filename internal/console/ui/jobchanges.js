@@ -107,13 +107,13 @@ export async function changeJobs(what, s, ids) {
  */
 export async function changeAll(what, s, most) {
   const path = `${queuePath(s.topic)}/jobs`;
-  const params = { group: s.group || undefined, state: s.state, key: s.key };
+  const params = { group: s.group || undefined, state: s.state, key: s.key, task: s.task };
   /** @type {string[]} */
   const ids = [];
   /** @type {string | undefined} */
   let after;
   // If they are few they are named, so the change takes those of the question and no other.
-  if (s.key || s.worker || most <= 1000) {
+  if (s.key || s.task || s.worker || most <= 1000) {
     for (let pages = 1; pages === 1 || (after && (s.worker || pages <= countedPagesMax)); pages++) {
       /** @type {{items: Job[], next?: string}} */
       const page = await get(path, { ...params, after, max: 1000 });
@@ -124,10 +124,11 @@ export async function changeAll(what, s, most) {
   }
 
   const more = [
-    s.key && ["These are all with the key ", h("code", {}, s.key), `, at least ${number(ids.length)}. `],
+    (s.key || s.task) && ["These are all", s.task && [" of the task ", h("code", {}, s.task)], s.key && [" with the key ", h("code", {}, s.key)],
+      `, at least ${number(ids.length)}. `],
     "Jobs that enter this state meanwhile may be hit too.",
   ];
-  if (!await confirm(what, s, (s.key ? "up to " : "") + number(most), more)) return false;
+  if (!await confirm(what, s, (s.key || s.task ? "up to " : "") + number(most), more)) return false;
   async function* steps() {
     let next;
     do {

@@ -4,9 +4,10 @@ import { pick, remember } from "./address.js";
 import { ApiError, get, queuePath } from "./api.js";
 import { h, update } from "./dom.js";
 import { counted, errorLine, number, sentence } from "./format.js";
+import { jobCell, progressCell } from "./jobcells.js";
 import { cancel, changeAll, changeJobs, retry } from "./jobchanges.js";
 import { inline } from "./payload.js";
-import { action, badge, card, figure, filterInput, jobLink, link, moment, note, table } from "./widgets.js";
+import { action, card, figure, filterInput, isInUse, link, moment, note, table } from "./widgets.js";
 
 const pageSize = 25;
 // A page that a filter leaves short is filled for so long.
@@ -30,7 +31,7 @@ export function jobList(view, place, most, refreshPage) {
   const state = view.params.get("state") ?? "";
   const changes = view.me.may.includes("operate") ? [retry, cancel].filter((c) => c.states.includes(state)) : [];
   /** @returns {JobSelection} */
-  const selection = () => ({ topic, group, state, ...pick(view, ["key", "worker"]) });
+  const selection = () => ({ topic, group, state, ...pick(view, ["key", "task", "worker"]) });
 
   /** @type {(string | undefined)[]} where this page and those before it begin */
   let starts = [undefined];
@@ -83,13 +84,15 @@ export function jobList(view, place, most, refreshPage) {
   /** @param {Job[]} rows */
   const columns = (rows) => {
     const [when, field] = times[state] ?? ["Published", "published"];
+    const hasProgress = rows.some((j) => j.progress !== undefined);
     /** @type {(Column<Job> | false)[]} */
     const all = [
       changes.length > 0 && { title: checkbox("Select all on this page", rows), kind: "check", cell: (j) => checkbox(`Select job ${j.job}`, [j]) },
-      { title: "Job",
-        cell: (j) => [jobLink(topic, group, j.job), j.cancelling && badge("warn", "cancelling"), j.name && h("small", { class: "line" }, j.name)] },
-      { title: "Key", kind: "clip", cell: (j) => (j.key ? inline(j.key, j.key_encoding) : figure(0)) },
-      { title: "Priority", kind: "wide", cell: (j) => h("span", { class: j.priority === "normal" && "faint" }, j.priority) },
+      { title: "Job", kind: "grow", cell: (j) => jobCell(topic, group, j) },
+      hasProgress && { title: "Progress", kind: "clip", cell: (j) => (j.progress === undefined ? figure(0) : progressCell(j.progress)) },
+      rows.some((j) => j.key) && { title: "Key", kind: hasProgress ? "clip wide" : "clip", cell: (j) => (j.key ? inline(j.key, j.key_encoding) : figure(0)) },
+      rows.some((j) => j.priority !== "normal") && { title: "Priority", kind: "wide",
+        cell: (j) => h("span", { class: j.priority === "normal" && "faint" }, j.priority) },
       { title: "Attempts", kind: "number wide", cell: (j) => figure(j.attempts) },
       state === "running" && { title: "Worker", kind: "clip wide", cell: (j) => j.worker || figure(0) },
       { title: when, kind: changes.length > 0 ? "wide faint" : "faint", cell: (j) => moment(j[field]) },
@@ -103,9 +106,10 @@ export function jobList(view, place, most, refreshPage) {
   const draw = () => {
     if (!page) return;
     const { rows, next, refusal } = page;
-    const { key, worker } = selection();
+    const { key, task, worker } = selection();
+    const isFiltered = key || task || worker;
     const ids = [...selected];
-    const all = key || worker ? "all that match" : "all";
+    const all = isFiltered ? "all that match" : "all";
     update(head, `${sentence(state).slice(0, -1)} jobs`, worker && [" of ", h("code", {}, worker)]);
     update(buttons, rows.length > 0 && changes.map((c) => h("button", {
       class: c.kind, onclick: act(() => (ids.length > 0 ? changeJobs(c, selection(), ids) : changeAll(c, selection(), most(key)))),
@@ -113,23 +117,21 @@ export function jobList(view, place, most, refreshPage) {
     /** @param {Job} j */
     const error = (j) => j.error && link("job", { topic, group: group || undefined, job: j.job }, h("code", { class: "alarm line" }, errorLine(j.error)));
     update(content,
-      rows.length > 0 ? table(columns(rows), rows, error) : note(refusal ?? (next ? "None so far." : `No ${key || worker ? "such " : ""}job is ${state}.`)),
+      rows.length > 0 ? table(columns(rows), rows, error) : note(refusal ?? (next ? "None so far." : `No ${isFiltered ? "such " : ""}job is ${state}.`)),
       (next || starts.length > 1) && h("div", { class: "foot" },
         h("span", {}, `Page ${starts.length}: ${counted(rows.length, "job")}`),
         h("button", { disabled: starts.length === 1, onclick: turn(starts.slice(0, -1)) }, "Previous"),
         h("button", { disabled: !next, onclick: turn([...starts, next]) }, rows.length < pageSize && next ? "Search on" : "Next")));
   };
 
-  const filter = filterInput(view, "key", "Filter by key", () => {
+  const filters = ["task", "key"].map((name) => filterInput(view, name, `Filter by ${name}`, () => {
     remember(view, { worker: undefined });
     turn([undefined])();
-  });
-  place.replaceChildren(card("", h("div", { class: "head" }, head, filter, buttons), content));
+  }));
+  place.replaceChildren(card("", h("div", { class: "head" }, head, filters, buttons), content));
 
   return async () => {
-    // No row moves under a pointer, a selection or the keyboard's focus.
-    const pointing = matchMedia("(hover: hover)").matches && content.querySelector("tbody:hover");
-    if (!page || !(pointing || selected.size > 0 || content.querySelector("tbody :focus-visible") || document.querySelector("dialog"))) await load();
+    if (!page || !(isInUse(content) || selected.size > 0 || document.querySelector("dialog"))) await load();
   };
 }
 
@@ -137,7 +139,7 @@ export function jobList(view, place, most, refreshPage) {
  * @param {JobSelection} selection
  * @param {string | undefined} after
  */
-async function readPage({ topic, group, state, key, worker }, after) {
+async function readPage({ topic, group, state, key, task, worker }, after) {
   /** @type {Job[]} */
   const rows = [];
   let next = after;
@@ -147,7 +149,7 @@ async function readPage({ topic, group, state, key, worker }, after) {
       // The broker does not select by worker.
       const max = worker ? 1000 : pageSize - rows.length;
       /** @type {{items: Job[], next?: string}} */
-      const page = await get(`${queuePath(topic)}/jobs`, { group: group || undefined, state, key, after: next, max });
+      const page = await get(`${queuePath(topic)}/jobs`, { group: group || undefined, state, key, task, after: next, max });
       rows.push(...page.items.filter((j) => !worker || j.worker === worker));
       next = page.next;
     } while (next && rows.length < pageSize && Date.now() - began < fillMs);

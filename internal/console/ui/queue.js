@@ -1,12 +1,13 @@
-// A queue, or another shared group: its jobs by state, its keys and its limits.
+// A queue, or another shared group: its jobs by state, its tasks, its keys and its limits.
 
-import { address, remember } from "./address.js";
+import { doneList, taskTable } from "./activity.js";
+import { address, pick, remember } from "./address.js";
 import { ApiError, get, groupPath, post, queuePath, segment } from "./api.js";
 import { Charts } from "./chart.js";
 import { getOverview } from "./counts.js";
 import { deadLetters, mayListLetters } from "./deadletters.js";
 import { h, update } from "./dom.js";
-import { counted, duration, errorLine, number, rate, sentence } from "./format.js";
+import { counted, duration, errorLine, number, rate, sentence, short } from "./format.js";
 import { purge } from "./group.js";
 import { jobList } from "./joblist.js";
 import { inline } from "./payload.js";
@@ -32,7 +33,9 @@ export function queuePage(view) {
   const [bar, reasons, tabs] = [h("div", { class: "bar" }), h("div"), h("nav", { class: "tiles states", "aria-label": "States" })];
   const [list, keys, side] = [h("div", { class: "stack" }), h("div"), h("div", { class: "stack" })];
   const charts = new Charts(topic, true);
-  root.append(bar, reasons, tabs, h("div", { class: "beside" }, list, side), charts.element);
+  const tasks = h("div", { class: "tasks" });
+  const refreshTasks = taskTable(view, tasks);
+  root.append(bar, reasons, tasks, tabs, h("div", { class: "beside" }, list, side), charts.element);
 
   /** @type {Group} */
   let g;
@@ -61,10 +64,8 @@ export function queuePage(view) {
       const k = largest.items.find((x) => x.key === key && !x.sampled && !largest.partial);
       return Math.min(statesOf(t, g).find((s) => s.state === state)?.count ?? Infinity, k ? k.waiting + k.running : Infinity);
     };
-    if (mayRead && state !== "done") return { limits, refreshList: jobList(view, list, most, refresh) };
-    list.append(card("", note(state === "done"
-      ? "The broker keeps no list of done jobs. To see one with its result, paste its id into the search box."
-      : "Listing jobs needs the right to read this queue.")));
+    if (mayRead) return { limits, refreshList: state === "done" ? doneList(view, list) : jobList(view, list, most, refresh) };
+    list.append(card("", note("Listing jobs needs the right to read this queue.")));
     return { limits, refreshList: async () => {} };
   };
 
@@ -83,7 +84,7 @@ export function queuePage(view) {
       h("button", { onclick: action(() => switchPause(t, g, group).then(refresh)) }, g.held === "paused" ? "Resume" : "Pause"),
       h("button", { class: "risky", onclick: action(() => purge(path, group || topic, "job").then(refresh)) }, group ? "Purge group…" : "Purge queue…")));
     update(tabs, states.map((s) => h("a", {
-      class: `tile ${s.tone}`, href: address("queue", { topic, group: group || undefined, state: s.state }),
+      class: `tile ${s.tone}`, href: address("queue", { topic, group: group || undefined, state: s.state, ...pick(view, ["task"]) }),
       "aria-current": s.state === view.params.get("state") && "page",
     }, h("span", { class: "key" }, s.title),
     s.count === undefined ? h("span", { class: "faint" }, "no count") : h("strong", {}, s.text ?? number(s.count)))));
@@ -100,7 +101,7 @@ export function queuePage(view) {
       const rest = mine && blocking ? { ...mine, still: mine.still && mine.holds !== "blocked", failing: g.retrying > 1 ? mine.failing : 0 } : mine;
       update(reasons, rest && await troubles(t, rest, mayRead), blocking);
     };
-    await Promise.all([parts.refreshList(), drawReasons(), mayRead && side.isConnected && drawKeys()]);
+    await Promise.all([parts.refreshList(), refreshTasks(), drawReasons(), mayRead && side.isConnected && drawKeys()]);
   };
   return refresh;
 }
@@ -114,6 +115,7 @@ function statesOf(t, g) {
   const holdsLetters = t.dead_letter_topic_of && g.kind === "queue";
   // A job that waits for its dead letter is listed as blocked.
   const blocked = g.items.reduce((sum, p) => sum + p.dead, g.blocked);
+  const done = g.done ?? 0;
   const tabs = [
     !holdsLetters && { state: "ready", title: "Ready", tone: "ready", count: g.ready },
     !holdsLetters && (Boolean(g.order) || blocked > 0) && { state: "blocked", title: "Blocked", tone: "blocked", count: blocked },
@@ -122,7 +124,7 @@ function statesOf(t, g) {
     { state: "delayed", title: "Delayed", tone: "delayed", count: g.delayed - g.retrying },
     { state: "dead", title: "Dead", tone: "dead", count: t.dead + (t.letters_there ?? 0), text: deadCount(t) },
     { state: "cancelled", title: "Cancelled", tone: "plain" },
-    { state: "done", title: "Done", tone: "good" },
+    { state: "done", title: "Done", tone: "good", count: done, text: done < 1e7 ? undefined : short(done) },
   ];
   return tabs.filter((s) => s !== false);
 }
@@ -134,7 +136,8 @@ function statesOf(t, g) {
  */
 function firstState(states, g) {
   const order = [...(g?.failing ? ["retrying", "dead"] : []), "ready", "running", "retrying", "blocked", "delayed", "dead"];
-  return order.find((state) => states.some((s) => s.state === state && s.count)) ?? (states[0].state === "ready" ? "ready" : "dead");
+  const idle = states.at(-1)?.count ? "done" : "ready";
+  return order.find((state) => states.some((s) => s.state === state && s.count)) ?? (states[0].state === "ready" ? idle : "dead");
 }
 
 /**

@@ -121,6 +121,7 @@ function scheduleForm(topic, s, mayChange) {
   const priority = select("priority", s?.priority || "normal", ["highest", "high", "normal", "low", "lowest"].map((p) => [p]));
   const overlap = select("overlap", s?.overlap ?? "", [["skip", "skip this run"], ["allow", "run all the same"]]);
   const missed = select("missed", s?.missed ?? "", [["once", "make up for one"], ["skip", "make up for none"]]);
+  const task = input("task", s?.task, "optional");
   const key = input("key", s?.key, "optional");
   const headers = area("headers", 2, (s?.headers ?? []).map((x) => `${x.name}=${x.value}`).join("\n"));
   const value = area("value", 6, s?.value ?? "");
@@ -133,12 +134,12 @@ function scheduleForm(topic, s, mayChange) {
     const path = pathOf(topic, s?.name ?? name.value.trim());
     if (!s && await exists(path)) throw new Error("the queue has a schedule with this name: edit that one");
     const isCron = /^@|\s/.test(when.value.trim());
-    // What the form has no field for, such as the task, stays as it is.
+    // What the form has no field for, such as the attempts, stays as it is.
     const dropped = ["name", "cron", "tz", "every", "paused", "next", "last_job", "counts", "warnings"];
     const { warnings } = await put(path, {
       ...Object.fromEntries(Object.entries(s ?? {}).filter(([field]) => !dropped.includes(field))),
       ...(isCron ? { cron: when.value.trim(), tz: tz.value.trim() } : { every: when.value.trim() }),
-      priority: priority.value, overlap: overlap.value, missed: missed.value,
+      priority: priority.value, overlap: overlap.value, missed: missed.value, task: task.value === (s?.task ?? "") ? s?.task : task.value.trim() || undefined,
       key: key.value === before.key ? s?.key : key.value, key_encoding: s?.key_encoding,
       value: value.value === before.value ? s?.value : value.value, value_encoding: s?.value_encoding,
       headers: headers.value === before.headers ? s?.headers : headers.value.split("\n").filter((line) => line.trim()).map(parseHeader),
@@ -156,6 +157,7 @@ function scheduleForm(topic, s, mayChange) {
     !s && field("Name", name),
     h("div", { class: "filters" }, field("When: a line of cron, or an interval", when, "grow"), field("Time zone, for cron", tz)),
     h("div", { class: "filters" }, field("Priority", priority), field("If the last job has not ended", overlap), field("If runs were missed", missed)),
+    field("Task", task),
     field(s?.key_encoding ? "Key, in base64" : "Key", key), field("Headers: one NAME=VALUE on each line", headers),
     field(s?.value_encoding ? "Value, in base64" : "Value", value),
     mayChange && h("div", { class: "buttons" },

@@ -44,7 +44,10 @@ const meanings = {
   keep_finished_ms: "Time for which the end and the result of a job are remembered.",
 };
 
-const switches = ["retention_settled", "retention_force", "fair", "probation", "paused", "delay_holds_key", "dead_letter_on_receive"];
+const switches = [
+  "retention_settled", "retention_force", "fair", "probation", "paused", "delay_holds_key", "dead_letter_on_receive",
+  "key_run_fails_together", "retry_keeps_name", "replace_keeps_due", "private_results",
+];
 
 /** @type {Record<string, [number, string][]>} by the last word of a name */
 const units = {
@@ -64,6 +67,12 @@ function spell({ name, value, text }) {
 }
 
 /**
+ * Returns what a field says. The value of a switch stays what it was drawn with.
+ * @param {HTMLInputElement} input
+ */
+const entered = (input) => (input.type === "checkbox" ? String(input.checked) : input.value);
+
+/**
  * @param {string} path of the topic or group
  * @param {string} owner "topic" or "group"
  * @param {boolean} mayChange
@@ -72,7 +81,12 @@ function spell({ name, value, text }) {
 export function settingsCard(path, owner, mayChange, limits) {
   const rows = h("div", { class: limits ? "settings limits" : "settings" });
   let drawn = "";
-  const edited = () => [...rows.querySelectorAll("input")].filter((input) => input.value !== input.defaultValue);
+  const edited = () => [...rows.querySelectorAll("input")].filter((input) => entered(input) !== input.defaultValue);
+
+  // The full page has no switches, because only an empty field returns to the default.
+  /** @param {Setting} s */
+  const control = (s) => h("input", { name: s.name, value: spell(s), autocomplete: "off",
+    ...(limits && switches.includes(s.name) ? { type: "checkbox", role: "switch", checked: s.value === 1 } : { placeholder: "default" }) });
 
   /** @param {Setting[]} settings */
   const draw = (settings) => {
@@ -82,11 +96,11 @@ export function settingsCard(path, owner, mayChange, limits) {
       h("span", {}, h("code", {}, s.name), !limits && [
         s.source !== "default" && badge(s.source === owner ? "info" : "plain", `set on the ${s.source}`), h("small", {}, meanings[s.name]),
       ]),
-      mayChange ? h("input", { name: s.name, value: spell(s), placeholder: "default", autocomplete: "off" }) : h("code", {}, spell(s)))));
+      mayChange ? control(s) : h("code", {}, spell(s)))));
   };
 
   const save = async () => {
-    const changes = edited().map((input) => ({ name: input.name, from: input.defaultValue, to: input.value.trim() || "default" }));
+    const changes = edited().map((input) => ({ name: input.name, from: input.defaultValue, to: entered(input).trim() || "default" }));
     if (changes.length === 0) {
       toast("Nothing was changed.");
       return;

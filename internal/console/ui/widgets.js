@@ -94,6 +94,13 @@ export function table(columns, rows, below) {
 }
 
 /**
+ * Whether the pointer or the keyboard's focus is in a row. No row may move then.
+ * @param {Element} place
+ */
+export const isInUse = (place) =>
+  Boolean((matchMedia("(hover: hover)").matches && place.querySelector("tbody:hover")) || place.querySelector("tbody :focus-visible"));
+
+/**
  * Returns the numbers of a backlog. Only a queue with order=key has blocked jobs.
  * @param {Counts} counts
  * @param {string | undefined} deadAddress where the dead letters are

@@ -1,0 +1,118 @@
+// What the leader remembers of a queue: counts by task, and the last done jobs.
+
+import { ApiError, get, queuePath } from "./api.js";
+import { h, update } from "./dom.js";
+import { counted, duration, number, rate, sentence } from "./format.js";
+import { jobCell } from "./jobcells.js";
+import { card, figure, filterInput, isInUse, link, moment, note, table } from "./widgets.js";
+
+const tasksShown = 5;
+const doneShown = 25;
+
+/**
+ * A leader of an older release, or a log of an older format, refuses these paths. That must not take the page away.
+ * @param {View} view
+ * @param {string} what
+ * @returns {Promise<{items: any[], refusal?: string}>}
+ */
+async function read({ topic, params }, what) {
+  try {
+    return await get(`${queuePath(topic)}/${what}`, { group: params.get("group") || undefined });
+  } catch (error) {
+    if (error instanceof ApiError && (error.needsVersion || error.code === "UNKNOWN_OP")) return { items: [], refusal: sentence(error.message) };
+    throw error;
+  }
+}
+
+/** @param {number} ms */
+function runTime(ms) {
+  if (ms < 1000) return `${ms || "< 1"} ms`;
+  return ms < 10_000 ? `${(ms / 1000).toFixed(1)} s` : duration(ms);
+}
+
+/** @param {Task} t */
+function failures(t) {
+  const percent = 100 * t.failures / (t.successes + t.failures);
+  return figure(t.failures, (n) => [h("small", { class: "wide" }, `${Math.floor(percent) || "< 1"}% · `), h("span", { class: "alarm" }, number(n))]);
+}
+
+/**
+ * Returns what refreshes the table of tasks in place.
+ * @param {View} view
+ * @param {HTMLElement} place
+ */
+export function taskTable(view, place) {
+  /** @type {Task[]} */
+  let tasks = [];
+  let showsAll = false;
+
+  /** @param {Task} t */
+  const name = ({ task }) => {
+    if (task === "" || task === "other") return h("i", {}, task ? "other tasks" : "jobs without a task");
+    if (!view.me.may.includes("read")) return task;
+    const state = view.params.get("state") ?? "";
+    // Dead letters have no filter by task.
+    return link("queue", { topic: view.topic, group: view.params.get("group") || undefined, state: state === "dead" ? "done" : state, task }, task);
+  };
+  const toggle = () => {
+    showsAll = !showsAll;
+    draw();
+  };
+  const draw = () => update(place, tasks.some((t) => t.task || view.params.get("state") === "done") && card("",
+    table([
+      { title: "Task", kind: "grow", cell: name },
+      { title: "Rate", kind: "number wide", cell: (t) => figure(t.per_minute, (n) => (n < 60 ? `${n}/min` : rate(n / 60))) },
+      { title: "Succeeded", kind: "number", cell: (t) => figure(t.successes) },
+      { title: "Failed", kind: "number", cell: failures },
+      { title: "Mean run", kind: "number", cell: (t) => runTime(t.run_mean_ms) },
+      { title: "95% within", kind: "number wide", cell: (t) => runTime(t.run_p95_ms) },
+      { title: "Longest", kind: "number wide", cell: (t) => runTime(t.run_max_ms) },
+    ], showsAll ? tasks : tasks.slice(0, tasksShown)),
+    tasks.length > tasksShown && h("div", { class: "foot" }, h("span", {}, `${counted(tasks.length, "task")}, those with the most failures first`),
+      h("button", { class: "small", onclick: toggle }, showsAll ? "Show fewer" : "Show all"))));
+
+  return async () => {
+    if (isInUse(place)) return;
+    tasks = (await read(view, "tasks")).items.toSorted((a, b) => b.failures - a.failures || b.successes - a.successes);
+    draw();
+  };
+}
+
+/**
+ * Fills place with the last done jobs, and returns what refreshes them.
+ * @param {View} view
+ * @param {HTMLElement} place
+ */
+export function doneList(view, place) {
+  const content = h("div", { class: "rows" });
+  /** @type {{items: FinishedJob[], refusal?: string}} */
+  let finished = { items: [] };
+  let shown = doneShown;
+
+  const showAll = () => {
+    shown = Infinity;
+    draw();
+  };
+  const draw = () => {
+    const task = view.params.get("task");
+    const rows = finished.items.filter((j) => j.state === "done" && (!task || j.task === task));
+    update(content,
+      rows.length === 0 ? note(finished.refusal ?? `No ${task ? "such " : ""}job was done lately.`) : table([
+        { title: "Job", kind: "grow", cell: (j) => jobCell(view.topic, view.params.get("group") ?? "", j) },
+        { title: "Worker", kind: "clip wide", cell: (j) => j.worker || figure(0) },
+        { title: "Attempts", kind: "number wide", cell: (j) => figure(j.attempts) },
+        { title: "Waited", kind: "number wide", cell: (j) => runTime(j.wait_ms) },
+        { title: "Ran", kind: "number", cell: (j) => runTime(j.run_ms) },
+        { title: "Ended", kind: "number faint", cell: (j) => moment(j.ended) },
+      ], rows.slice(0, shown)),
+      h("div", { class: "foot" }, h("span", {}, "The leader remembers the last 100 finished jobs. To see an older one, paste its id into the search box."),
+        rows.length > shown && h("button", { onclick: showAll }, `Show all ${rows.length}`)));
+  };
+  place.replaceChildren(card("", h("div", { class: "head" }, h("h2", {}, "Last done jobs"), filterInput(view, "task", "Filter by task", draw)), content));
+
+  return async () => {
+    if (isInUse(content)) return;
+    finished = await read(view, "finished");
+    draw();
+  };
+}
