@@ -249,14 +249,21 @@ class AsyncQueue:
 class AsyncJobHandle:
     """Refers to a published job. `await job` is short for `await job.result()`."""
 
+    _is_in_outbox = False
+
     def __init__(self, queue: AsyncQueue, id: str, deduplicated: bool = False) -> None:
         self._queue = queue
         self.id = id
         #: The job was there already: by its id or name, or from a try whose answer was lost.
         self.deduplicated = deduplicated
 
+    def _known_id(self) -> str:
+        if self._is_in_outbox:
+            raise ValueError("a job in the outbox has no id yet: find it later by its `unique`")
+        return self.id
+
     async def _call(self, method: str, tail: str = "", *args: Any, **options: Any) -> JobInfo:
-        path = "/jobs" + segment(self.id) + tail
+        path = "/jobs" + segment(self._known_id()) + tail
         return JobInfo._read(await self._queue._call(method, path, *args, **options))
 
     async def info(self) -> JobInfo:
@@ -266,7 +273,7 @@ class AsyncJobHandle:
     async def wait(self, timeout: float | None = None) -> JobInfo:
         """Wait until the job has ended, in any way. Raise TimeoutError after `timeout` seconds."""
         waits = self._queue._cluster().waits.get()
-        return await on_io_loop(waits.wait(self._queue.name, self.id, timeout))
+        return await on_io_loop(waits.wait(self._queue.name, self._known_id(), timeout))
 
     async def result(self, timeout: float | None = None) -> Value:
         """Wait for what the handler returns; None is empty. Raise JobFailedError unless done."""

@@ -19,6 +19,7 @@ from ._errors import NotFoundError
 from ._http import segment
 from ._job import Job
 from ._loop import block_on, log
+from ._outbox import Database, Row, make_row
 from ._sync import JobHandle
 from ._values import (
     JSON,
@@ -69,6 +70,8 @@ class CallOptions(JobOptions, total=False):
     headers: Mapping[str, str] | None
     #: The alias of the Django database whose commit `publish_on_commit` waits for.
     using: str | None
+    #: A connection or session of PostgreSQL, in whose transaction the job is inserted.
+    outbox: object
 
 
 def check_values(options: Mapping[str, Any], known: frozenset[str]) -> None:
@@ -101,6 +104,10 @@ class Call:
     options: CallOptions
     #: The job's id, once it is published.
     id: str = ""
+
+    def _database(self, *, awaited: bool) -> Database | None:
+        given = self.options.get("outbox")
+        return None if given is None else Database(given, awaited=awaited)
 
     def _line(self) -> JSON:
         """Describe the job as an item of a batch."""
@@ -173,24 +180,43 @@ class Task(Generic[P, R]):
     async def apublish(self, /, *args: P.args, **kwargs: P.kwargs) -> AsyncTaskHandle[R]:
         """Like `publish`, for asyncio."""
         with self._publishing(self._signature().dump(args, kwargs)) as call:
-            job = await self._app.client._async.queue(call.queue)._send(call._line())
-            call.id = job.id
-        return AsyncTaskHandle(job, self)
+            database = call._database(awaited=True)
+            if database and not self._app.client._async._fake:
+                await database.ainsert(self._row(call))
+            else:
+                job = await self._app.client._async.queue(call.queue)._send(call._line())
+                call.id = job.id
+        return AsyncTaskHandle(self._job_in_outbox() if database else job, self)
 
     def publish_on_commit(self, /, *args: P.args, **kwargs: P.kwargs) -> None:
         """Check the arguments now, and publish when Django's transaction has committed."""
         from django.db import transaction
 
         value = self._signature().dump(args, kwargs)
+        if self._options.get("outbox") is not None:  # a later insert would miss the transaction
+            self._send(value)
+            return
         # Middleware must see the caller's span or tenant, which may be gone at the commit.
         context = contextvars.copy_context()
         transaction.on_commit(lambda: context.run(self._send, value), self._options.get("using"))
 
     def _send(self, value: str) -> TaskHandle[R]:
         with self._publishing(value) as call:
-            job = self._app.client.queue(call.queue)._send(call._line())
-            call.id = job.id
-        return TaskHandle(job._async, self)
+            database = call._database(awaited=False)
+            if database and not self._app.client._async._fake:
+                database.insert(self._row(call))
+            else:
+                job = self._app.client.queue(call.queue)._send(call._line())
+                call.id = job.id
+        return TaskHandle(self._job_in_outbox() if database else job._async, self)
+
+    def _row(self, call: Call) -> Row:
+        return make_row(call.queue, call._line(), self._app._declared(call.queue).spec())
+
+    def _job_in_outbox(self) -> AsyncJobHandle:
+        job = self.ajob("")
+        job._is_in_outbox = True
+        return job
 
     @contextlib.contextmanager
     def _publishing(self, value: str) -> Iterator[Call]:
@@ -277,6 +303,7 @@ class AsyncTaskHandle(AsyncJobHandle, Generic[R]):
 
     def __init__(self, job: AsyncJobHandle, task: Task[..., R]) -> None:
         super().__init__(job._queue, job.id, job.deduplicated)
+        self._is_in_outbox = job._is_in_outbox
         self._task = task
 
     async def result(self, timeout: float | None = None) -> R:  # type: ignore[override]

@@ -57,6 +57,11 @@ func (r *row) message(now time.Time) (m client.Message, err error) {
 	} else if strings.HasPrefix(item.At.Content, "+") {
 		m.At = m.At.Add(created.Sub(now))
 	}
+	if m.Expires > 0 {
+		// Whole seconds leave the option as written, unless rows pile up.
+		overdue := min(now.Sub(created), now.Sub(m.At)).Truncate(time.Second)
+		m.Expires = max(m.Expires-max(overdue, 0), time.Millisecond)
+	}
 	// The client would refuse this without stopping the rows behind it.
 	if m.At.Sub(now) > client.MaxDelay {
 		return m, errors.New("it is due in more than 400 days")

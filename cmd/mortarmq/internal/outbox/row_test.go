@@ -12,10 +12,13 @@ import (
 func TestMessage(t *testing.T) {
 	created := time.UnixMilli(1_700_000_000_000)
 	for options, want := range map[string]client.Message{
-		`{}`:                 {ID: "row"},
-		`{"id": 17}`:         {ID: "17"},
-		`{"retry_id": "r"}`:  {ID: "row"},
-		`{"delay_ms": "1h"}`: {ID: "row", At: created.Add(time.Hour)},
+		`{}`:                                  {ID: "row"},
+		`{"id": 17}`:                          {ID: "17"},
+		`{"retry_id": "r"}`:                   {ID: "row"},
+		`{"delay_ms": "1h"}`:                  {ID: "row", At: created.Add(time.Hour)},
+		`{"expires": "15m"}`:                  {ID: "row", Expires: 5 * time.Minute},
+		`{"expires": "1m"}`:                   {ID: "row", Expires: time.Millisecond},
+		`{"expires": "1m", "delay_ms": "1h"}`: {ID: "row", At: created.Add(time.Hour), Expires: time.Minute},
 		`{"task": "t", "name": "n", "replace": true, "priority": "high", "headers": {"a": "b"}}`: {
 			ID: "row", Task: "t", Name: "n", Replace: true, Priority: client.PriorityHigh, Headers: client.Headers{{Name: "a", Value: "b"}},
 		},
