@@ -153,8 +153,8 @@ func (i *Inspector) Job(g *JobGroup, id wire.JobID) JobInfo {
 	if name := i.view.JobName(g.ID, part, seq); !wire.IsScheduleJobName(name) {
 		j.Name = name
 	}
-	if view.Attempts > 0 {
-		j.Error = copyOf(i.view.NackText(g.ID, part, seq))
+	if text := i.view.NackText(g.ID, part, seq); len(text) > 0 {
+		j.Error = copyOf(text)
 	}
 	if view.Expired {
 		j.Error = joberror.Expired(j.Error)

@@ -163,7 +163,8 @@ func commands() []command {
 			columns: messageColumns, columnsFlag: "--format tsv",
 			details: "A topic that does not exist is created.\n" +
 				"The command of --exec gets MORTARMQ_KEY, MORTARMQ_PARTITION, MORTARMQ_SEQUENCE,\n" +
-				"MORTARMQ_ATTEMPT, MORTARMQ_PRIORITY, MORTARMQ_JOB, MORTARMQ_TASK and MORTARMQ_HEADER_NAME\nfor each header in its environment."},
+				"MORTARMQ_ATTEMPT, MORTARMQ_FAILURES, MORTARMQ_MAX_ATTEMPTS, MORTARMQ_PRIORITY, MORTARMQ_JOB,\n" +
+				"MORTARMQ_TASK and MORTARMQ_HEADER_NAME for each header in its environment."},
 		{name: "tail", args: "TOPIC", summary: "print a topic's messages without a consumer group", run: withAdmin(tail), flags: tailFlags,
 			columns: messageColumns, columnsFlag: "--format tsv",
 			details: "attempt is always 0, because tail is not a delivery."},
