@@ -36,10 +36,12 @@ export function findQueue(all: Declared[], name: string): Declared {
 
 /** Makes a transport create missing queues as an app does. */
 export function createAsDeclared(transport: Transport, all: () => Iterable<Declared>): void {
-  transport.queueSpec = (path) => {
-    const declared = [...all()].find(({ queue }) => queuePath(queue) === path);
-    return { queue: true, order: declared?.order, settings: { ...queueDefaults, ...declared?.settings } };
-  };
+  transport.queueSpec = (path) => queueSpec([...all()].find(({ queue }) => queuePath(queue) === path));
+}
+
+/** Returns the body of the request that creates a queue. */
+export function queueSpec(declared: Declared | undefined): object {
+  return { queue: true, order: declared?.order, settings: { ...queueDefaults, ...declared?.settings } };
 }
 
 /** Brings the declarations of one queue to the broker. */

@@ -16,3 +16,4 @@ export type { RecordedJob, Recorder } from "./recorder.js";
 export type { Handler } from "./runner.js";
 export type { Middleware, Task, TaskCall, TaskHandle, TaskHandler, TaskOptions, TaskPublishOptions } from "./task.js";
 export type { Worker, WorkerOptions } from "./worker.js";
+export type { Outbox } from "./outbox.js";

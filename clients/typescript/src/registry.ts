@@ -1,6 +1,6 @@
 import { inspect } from "node:util";
 import { Client, transports } from "./client.js";
-import { appHeader, createAsDeclared, type Declared } from "./declarations.js";
+import { appHeader, createAsDeclared, queueSpec, type Declared } from "./declarations.js";
 import { millis } from "./duration.js";
 import { invalid, withCallersStack } from "./errors.js";
 import { JobHandle } from "./handle.js";
@@ -8,6 +8,7 @@ import { Decline, type Job } from "./job.js";
 import type { Log, Logger } from "./log.js";
 import type { ClientOptions } from "./nodes.js";
 import { refuseUnknown } from "./options.js";
+import { checkOutbox, insertJob, jobInOutbox } from "./outbox.js";
 import { encodeMessage, jobOptions, parseJSON, toJSON } from "./payload.js";
 import { Publisher, toItem } from "./publisher.js";
 import { Runner } from "./runner.js";
@@ -103,7 +104,7 @@ export class Registry {
   }
 
   async #send({ name, schema }: Definition, call: TaskCall): Promise<TaskHandle> {
-    const { queue, unique, headers, priority } = call.options;
+    const { queue, unique, headers, priority, outbox } = call.options;
     checkPriority(priority);
     const json = toJSON(call.args);
     if (schema || !json.startsWith("{")) {
@@ -116,6 +117,12 @@ export class Registry {
     item.task = name;
     item.name = unique;
     item.headers = { "content-type": "application/json", ...headers };
+    if (outbox !== undefined) {
+      checkOutbox(outbox);
+      if (this.standIn) this.standIn.publish(call, json);
+      else await insertJob(outbox, queue, item, queueSpec(this.queues.get(queue)));
+      return new TaskHandle(jobInOutbox);
+    }
     if (this.standIn) return new TaskHandle(this.standIn.publish(call, json));
 
     if (!this.#publishers.has(queue)) this.#publishers.set(queue, { publisher: new Publisher(this.transport, queuePath(queue)), path: queuePath(queue) });

@@ -4,6 +4,7 @@ import { resultOf, type JobHandle, type WaitOptions } from "./handle.js";
 import type { JobInfo } from "./info.js";
 import { Job } from "./job.js";
 import { refuseUnknown } from "./options.js";
+import type { Outbox } from "./outbox.js";
 import { jobOptions, parseJSON, toJSON, type JobOptions, type Priority } from "./payload.js";
 import type { PublishOptions } from "./publisher.js";
 import { checkArguments, type Schema } from "./schema.js";
@@ -27,6 +28,8 @@ export interface TaskPublishOptions extends Omit<PublishOptions, "name" | "task"
   queue?: string;
   /** If a job with this text has not started, the publish returns that one. */
   unique?: string;
+  /** Inserts the job in this client's transaction of PostgreSQL, for a relay to publish. Its handle has no id. */
+  outbox?: Outbox;
 }
 
 export type TaskHandler<Args, Result> = (args: Args, job: Job) => Result | Promise<Result>;
@@ -69,7 +72,7 @@ type Returned<T> = T extends void ? null : FromJSON<T>;
 /** Arguments can be left out if none is required. */
 type Given<Input> = {} extends Input ? Input | void : Input;
 
-const publishOptions = { queue: 1, delay: 1, at: 1, key: 1, priority: 1, unique: 1, replace: 1, id: 1, headers: 1, ...jobOptions } as const;
+const publishOptions = { queue: 1, delay: 1, at: 1, key: 1, priority: 1, unique: 1, replace: 1, id: 1, headers: 1, outbox: 1, ...jobOptions } as const;
 
 /** A named function that runs in a worker. Callers give `Input`, which the schema turns into the handler's `Args`. */
 export class Task<Input, Result, Args = Input> {

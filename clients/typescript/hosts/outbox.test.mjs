@@ -1,0 +1,47 @@
+// The option `outbox` with pg and a relay. `.ci/clients outbox` starts PostgreSQL and the broker.
+import assert from "node:assert/strict";
+import { execFileSync } from "node:child_process";
+import { after, test } from "node:test";
+import { App } from "mortarmq";
+import pg from "pg";
+
+const { MORTARMQ_BIN, BROKER_ADDR, BROKER_URL } = process.env;
+const command = (...args) => execFileSync(`${MORTARMQ_BIN}/mortarmq`, ["outbox", ...args], { encoding: "utf8" });
+
+const outbox = new pg.Client();
+await outbox.connect();
+after(() => outbox.end());
+await outbox.query(command("schema"));
+const countRows = async () => (await outbox.query("SELECT FROM mortarmq_outbox")).rowCount;
+
+const app = new App({ url: BROKER_URL });
+app.queue("node", { max_running: 3 });
+const echo = app.task("echo", { queue: "node", attempts: 8 }, ({ text }) => text);
+
+test("a commit makes the job of a direct publish, and a rollback none", async () => {
+  const text = "$1's \\ é\0";
+  await outbox.query("BEGIN");
+  await echo.publish({ text: "rolled back" }, { outbox });
+  await outbox.query("ROLLBACK; BEGIN");
+  const handle = await echo.publish({ text }, { outbox, key: "k\0", unique: "u", delay: "1h", priority: "high", headers: { a: "b" } });
+  await outbox.query("COMMIT");
+  await assert.rejects(handle.result(), /no id yet/);
+  assert.equal(await countRows(), 1);
+  const queue = app.client.queue("node");
+  await assert.rejects(queue.info(), { code: "UNKNOWN_TOPIC" });
+  command("relay", "--until-end", "--addr", BROKER_ADDR);
+
+  const job = await (await queue.find("u")).info();
+  assert.deepEqual([job.task, job.state, job.key, job.priority, job.headers.a, job.value.json()], ["echo", "delayed", "k\0", "high", "b", { text }]);
+  const { settings } = await queue.info();
+  assert.deepEqual([settings.max_running, settings.delivery_max_attempts], [3, 32]);
+});
+
+test("testing() records the job, and inserts nothing", async () => {
+  const t = app.testing();
+  await echo.publish({ text: "a" }, { outbox });
+  await assert.rejects(echo.publish({ text: "b" }, { outbox: null }), /outbox takes/);
+  await t.drain();
+  t.close();
+  assert.deepEqual([t.jobs.map((job) => job.result), await countRows()], [["a"], 0]);
+});
