@@ -7,7 +7,7 @@ const { buildSync } = require("esbuild");
 
 const outdir = resolve(process.argv[2] ?? join(__dirname, "dist"));
 /** @type {import("esbuild").BuildOptions} */
-const common = { absWorkingDir: __dirname, bundle: true, platform: "node", target: "node20" };
+const common = { absWorkingDir: __dirname, bundle: true, platform: "node", target: "node20", packages: "external" };
 
 /** @type {(file: string) => string} */
 const bundle = (file) => buildSync({ ...common, entryPoints: [file], write: false }).outputFiles.map(({ text }) => text).join("");
@@ -17,9 +17,11 @@ const program = bundle("src/thread-main.ts");
 const id = createHash("sha256").update(program).update(bundle("src/index.ts")).digest("hex");
 const define = { THREAD_PROGRAM: JSON.stringify(program), BUILD_ID: JSON.stringify(id) };
 
-const entryPoints = { index: "src/entry.ts", testing: "src/testing.ts" };
+const entryPoints = { index: "src/entry.ts", testing: "src/testing.ts", nestjs: "src/nestjs.ts" };
 buildSync({ ...common, entryPoints, define, outdir, format: "esm" });
 buildSync({ ...common, entryPoints, define, outdir, format: "cjs", outExtension: { ".js": ".cjs" } });
+const command = { worker: "src/command/main.ts", "worker-process": "src/command/child-main.ts" };
+buildSync({ ...common, entryPoints: command, define, outdir, format: "esm" });
 
 // Both formats share their declarations, or a Client of one would not be a Client of the other.
 mkdirSync(join(outdir, "types"), { recursive: true });

@@ -45,7 +45,7 @@ export class Log {
 }
 
 /** An error may quote a job's value, which must not steer the terminal. */
-function printable(text: string): string {
+export function printable(text: string): string {
   return text.replace(/[^\P{Cc}\n\t]/gu, "\uFFFD");
 }
 

@@ -30,11 +30,11 @@ const priorities = ["lowest", "low", "normal", "high", "highest"];
 /** The inside of an App: its tasks, and a job's way from a publish to the broker and from a worker to its handler. */
 export class Registry {
   readonly name: string | undefined;
-  readonly logger: Logger | undefined;
   readonly tasks = new Map<string, Definition>();
   readonly timeouts = new Map<string, number>();
   readonly queues = new Map<string, Declared>();
   readonly middleware: Middleware[] = [];
+  logger: Logger | undefined;
   standIn: StandIn | undefined;
   readonly #options: ClientOptions;
   readonly #publishers = new Map<string, { publisher: Publisher; path: string }>();

@@ -1,0 +1,86 @@
+// The program of a supervised process. It loads the app, and runs the jobs that the supervisor sends.
+import { setImmediate, setInterval } from "node:timers";
+import { Worker as NodeThread } from "node:worker_threads";
+import type { Outcome } from "../leases.js";
+import { describe, Log } from "../log.js";
+import type { Attempt, Owner, Runner } from "../runner.js";
+import { flushTelemetry, reportFailure } from "../telemetry.js";
+import { explain, load, type Loaded } from "./load.js";
+import { beatMillis, type Envelope, type Order, type Report } from "./messages.js";
+
+// It ends this process and what its jobs have started. It is a thread, because a job may block the event loop for ever.
+const guard = `setInterval(() => process.ppid === require("node:worker_threads").workerData || process.kill(-process.pid, "SIGKILL"), 200)`;
+
+const attempts = new Map<string, Attempt>();
+const unstarted = new Set<string>();
+const queues = new Map<string, { runner: Runner; owner: Owner }>();
+const outcomes: Outcome[] = [];
+
+function send(report: Report, then: () => void = () => {}): void {
+  process.send!({ mortarmq: report } satisfies Envelope<Report>, then);
+}
+
+function sendStatus(): void {
+  send({ kind: "status", outcomes: outcomes.splice(0), unstarted: [...unstarted], memoryBytes: process.memoryUsage.rss() });
+}
+
+function ownerOf(queue: string): Owner {
+  return {
+    queue,
+    mayStart: ({ delivery }) => unstarted.delete(delivery.receipt),
+    report: (receipt, json) => send({ kind: "progress", receipt, json }),
+    onAbort(receipt, { code }) {
+      if (code === "TIMEOUT") send({ kind: "timeout", receipt });
+    },
+    finish(outcome) {
+      attempts.delete(outcome.receipt);
+      unstarted.delete(outcome.receipt);
+      if (outcomes.push(outcome) === 1) setImmediate(sendStatus);
+    },
+  };
+}
+
+async function serve({ registry, setup }: Loaded): Promise<void> {
+  const resources = await setup?.();
+  const exit = new Promise<void>((resolve) => process.on("message", ({ mortarmq: order }: Envelope<Order>) => {
+    if (order?.kind === "jobs") {
+      const { queue, deliveries } = order;
+      if (!queues.has(queue)) queues.set(queue, { runner: registry.runner(new Log(registry.logger ?? console, queue)), owner: ownerOf(queue) });
+      const { runner, owner } = queues.get(queue)!;
+      const batch = deliveries.map((delivery) => ({ delivery, owner, aborted: false }));
+      for (const attempt of batch) {
+        attempts.set(attempt.delivery.receipt, attempt);
+        unstarted.add(attempt.delivery.receipt);
+      }
+      runner.start(batch);
+    } else if (order?.kind === "abort") {
+      const attempt = attempts.get(order.receipt);
+      if (!attempt) return;
+      attempt.aborted = true;
+      queues.get(attempt.owner.queue)!.runner.abort(attempt, order.code, order.message);
+    } else if (order?.kind === "failure") {
+      reportFailure(order.job, new Error(order.text));
+    } else if (order?.kind === "exit") {
+      resolve();
+    }
+  }));
+  const manifest = { client: registry.transport.options, queues: [...registry.queues.values()], worked: registry.workedQueues(), timeouts: [...registry.timeouts] };
+  send({ kind: "ready", manifest });
+  setInterval(sendStatus, beatMillis);
+  await exit;
+  await resources?.close?.();
+  await flushTelemetry();
+}
+
+const [file, supervisor] = process.argv.splice(2);
+new NodeThread(guard, { eval: true, execArgv: [], env: {}, workerData: Number(supervisor) }).unref();
+// An init system may signal all processes. The supervisor decides when this one ends.
+for (const signal of ["SIGTERM", "SIGINT"]) process.on(signal, () => {});
+for (const stream of [process.stdout, process.stderr]) stream.on("error", () => {});
+process.on("uncaughtExceptionMonitor", (error) => send({ kind: "dying", text: describe(error) }));
+
+load(file!).then(serve).then(() => process.exit(0), (error) => {
+  // Only Node's own report shows the place of a syntax error.
+  if (error instanceof SyntaxError) throw error;
+  send({ kind: "dying", text: explain(error) }, () => process.exit(1));
+});

@@ -1,0 +1,147 @@
+#!/usr/bin/env node
+// The command mortarmq-worker.
+import { readdir, stat } from "node:fs/promises";
+import { join } from "node:path";
+import { setTimeout as sleep } from "node:timers/promises";
+import { AppWorker } from "../app-worker.js";
+import { createAsDeclared, findQueue } from "../declarations.js";
+import { invalid, NotFoundError, UnavailableError } from "../errors.js";
+import { printable } from "../log.js";
+import { Queue } from "../queue.js";
+import { Transport } from "../transport.js";
+import { parseFlags, usage, type Flags, type WorkFlags } from "./flags.js";
+import { explain, load } from "./load.js";
+import type { Manifest } from "./messages.js";
+import { log, startBackoffMillis, Supervisor } from "./supervisor.js";
+
+/** Runs a supervisor with its workers, and new ones after a reload or when the app has stopped loading. */
+class Work {
+  readonly #flags: WorkFlags;
+  readonly #signalled: Promise<void>;
+  #isSignalled = false;
+  #hasWorked = false;
+
+  constructor(flags: WorkFlags) {
+    this.#flags = flags;
+    this.#signalled = new Promise((resolve) => {
+      for (const signal of ["SIGTERM", "SIGINT"]) process.on(signal, () => {
+        this.#isSignalled = true;
+        resolve();
+      });
+    });
+  }
+
+  /** Returns the exit status. */
+  async run(): Promise<number> {
+    const { reload, untilEnd } = this.#flags;
+    for (let round = 1; !this.#isSignalled; round++) {
+      const interrupted = Promise.race(reload ? [this.#signalled, changeOf(await scriptTimes("."))] : [this.#signalled]);
+      const loadError = await this.#supervise(interrupted);
+      if (loadError) {
+        // The cause may pass, such as a database that restarts. Meanwhile other workers get the jobs.
+        const triesAgain = reload || (this.#hasWorked && !untilEnd);
+        if (!triesAgain) throw loadError;
+        log.warn(loadError.message);
+        await Promise.race(reload ? [interrupted] : [interrupted, sleep(startBackoffMillis(round))]);
+      } else if (!reload) {
+        break;
+      }
+    }
+    return untilEnd && this.#isSignalled ? 130 : 0;
+  }
+
+  /** Works until there is a reason to stop. Returns an error if the reason is that the app cannot be loaded. */
+  async #supervise(interrupted: Promise<void>): Promise<Error | void> {
+    const supervisor = new Supervisor(this.#flags);
+    const ends = [interrupted, supervisor.broken.catch((error: Error) => error)];
+    let worker: AppWorker | undefined;
+    try {
+      const manifest = await Promise.race([...ends, supervisor.ready]);
+      if (!manifest || manifest instanceof Error) return manifest;
+      const { processes, concurrency, untilEnd } = this.#flags;
+      const transport = new Transport(manifest.client, {});
+      createAsDeclared(transport, () => manifest.queues);
+      const names = this.#queues(manifest);
+      const slots = new Map(names.map((name) => [findQueue(manifest.queues, name), processes * concurrency(name)]));
+      worker = new AppWorker(transport, slots, () => supervisor, this.#flags.worker);
+      this.#hasWorked = true;
+      log.warn(`working on ${names.map((name) => `${name}=${concurrency(name)}`).join(", ")} with --processes ${processes}`);
+      if (untilEnd) ends.push(endOf(names.map((name) => new Queue(transport, name)), supervisor));
+      return await Promise.race([...ends, worker.closed]);
+    } finally {
+      await worker?.close().catch(() => {});
+      await supervisor.close();
+    }
+  }
+
+  #queues({ worked }: Manifest): string[] {
+    const { file, queues } = this.#flags;
+    if (worked.length === 0) throw invalid(`no task of ${file} has a handler: import the modules that define them`);
+    return queues.length > 0 ? queues : worked;
+  }
+}
+
+/** A job may publish to a queue that was just found empty. So the end takes two rounds in which no job starts. */
+async function endOf(queues: Queue[], supervisor: Supervisor): Promise<void> {
+  for (let rounds = 0; rounds < 2; ) {
+    const { started } = supervisor;
+    await sleep(100);
+    const areEmpty = (await Promise.all(queues.map(isEmpty))).every(Boolean);
+    rounds = areEmpty && started === supervisor.started ? rounds + 1 : 0;
+  }
+}
+
+async function isEmpty(queue: Queue): Promise<boolean> {
+  try {
+    const { ready, inFlight, delayed, blocked, paused } = await queue.info();
+    return ready + inFlight + delayed + blocked === 0 && !paused;
+  } catch (error) {
+    if (error instanceof NotFoundError || error instanceof UnavailableError) return false; // the worker reports these
+    throw error;
+  }
+}
+
+/** It polls, because a recursive fs.watch on Linux would also watch all of node_modules. */
+async function changeOf(before: string): Promise<void> {
+  while ((await scriptTimes(".")) === before) await sleep(500);
+  log.warn("a script has changed: reloading");
+}
+
+async function scriptTimes(dir: string): Promise<string> {
+  const entries = await readdir(dir, { withFileTypes: true }).catch(() => []);
+  const times = entries.filter(({ name }) => name !== "node_modules" && !name.startsWith(".")).map((entry) => {
+    const path = join(dir, entry.name);
+    if (entry.isDirectory()) return scriptTimes(path);
+    return /\.[cm]?[jt]sx?$/.test(path) ? stat(path).then(({ mtimeMs }) => `${path} ${mtimeMs}\n`, () => "") : "";
+  });
+  return (await Promise.all(times)).join("");
+}
+
+async function main(): Promise<number> {
+  let flags: Flags;
+  try {
+    flags = parseFlags(process.argv.slice(2));
+  } catch (error) {
+    console.error(`mortarmq-worker: ${printable((error as Error).message)}\n\n${usage}`);
+    return 2;
+  }
+  if (flags.kind === "work") {
+    if (process.platform === "win32") throw invalid("the supervisor needs Linux or macOS; here, call app.work()");
+    return new Work(flags).run();
+  }
+  if (flags.kind === "sync") {
+    const { app } = await load(flags.file);
+    console.log(printable((await app.sync({ prune: flags.prune })).join("\n")) || "nothing differs");
+  } else {
+    console.log(usage);
+  }
+  return 0;
+}
+
+// A reader that has gone is no reason to drop jobs.
+for (const stream of [process.stdout, process.stderr]) stream.on("error", () => {});
+
+process.exit(await main().catch((error) => {
+  console.error(`mortarmq-worker: ${printable(explain(error))}`);
+  return 1;
+}));

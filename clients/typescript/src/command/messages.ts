@@ -1,0 +1,37 @@
+// What a supervisor and its processes say to each other.
+import type { Declared } from "../declarations.js";
+import type { Delivery } from "../job.js";
+import type { Outcome } from "../leases.js";
+import type { ClientOptions } from "../nodes.js";
+import type { AbortCode } from "../runner.js";
+
+/** All that a supervisor knows of the app. It loads none of the app's code. */
+export interface Manifest {
+  client: ClientOptions;
+  queues: Declared[];
+  /** The queues that have handlers. */
+  worked: string[];
+  timeouts: [task: string, millis: number][];
+}
+
+/** To a process. */
+export type Order =
+  | { kind: "jobs"; queue: string; deliveries: Delivery[] }
+  | { kind: "abort"; receipt: string; code: AbortCode; message: string }
+  | { kind: "failure"; job: { id: string; task: string; queue: string }; text: string }
+  | { kind: "exit" };
+
+/** From a process. It sends a status at least every `beatMillis`, unless its event loop is blocked. */
+export type Report =
+  | { kind: "ready"; manifest: Manifest }
+  | { kind: "status"; outcomes: Outcome[]; unstarted: string[]; memoryBytes: number }
+  | { kind: "progress"; receipt: string; json: string }
+  | { kind: "timeout"; receipt: string }
+  | { kind: "dying"; text: string };
+
+/** The app may use the channel too, as some do to tell a process manager that they are ready. */
+export interface Envelope<T> {
+  mortarmq?: T;
+}
+
+export const beatMillis = 250;

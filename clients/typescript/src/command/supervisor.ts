@@ -1,0 +1,202 @@
+import { performance } from "node:perf_hooks";
+import { clearInterval, setInterval } from "node:timers";
+import { invalid } from "../errors.js";
+import { isLastAttempt, labelOf } from "../job.js";
+import { Log } from "../log.js";
+import { giveBack, timedOut, type AbortCode, type Attempt, type Executor } from "../runner.js";
+import { Child, type ChildEvents } from "./child.js";
+import { beatMillis, type Manifest, type Order } from "./messages.js";
+
+export interface Plan {
+  file: string;
+  processes: number;
+  /** Of one queue in one process. */
+  concurrency(queue: string): number;
+  maxJobs: number;
+  maxMemoryBytes: number;
+}
+
+const solitariesMax = 4;
+// Suspects wait this long for a busy solitary process, before a further one starts.
+const solitaryWaitMillis = 2000;
+const culpritsMax = 1000;
+const failedStartsMax = 3;
+const blockedMillis = 30_000;
+
+export const log = new Log(console, "supervisor");
+
+export const startBackoffMillis = (failures: number): number => Math.min(250 * 2 ** failures, 30_000);
+
+/**
+ * Runs the attempts of Workers in child processes, and replaces those that hang, crash or grow.
+ *
+ * 1. A job is given back only when no process runs it.
+ * 2. The end of a process costs a job an attempt only if that ran alone, or had timed out before.
+ *    Other jobs become suspects: they keep their leases, and each runs again in a solitary process.
+ */
+export class Supervisor implements Executor, ChildEvents {
+  /** Resolves when the first process has loaded the app. */
+  readonly ready: Promise<Manifest>;
+  /** Rejects when no process serves, and none can be started. */
+  readonly broken: Promise<never>;
+  /** Counts the attempts. */
+  started = 0;
+  readonly #plan: Plan;
+  readonly #children = new Set<Child>();
+  #waiting: Attempt[] = [];
+  #suspects: Attempt[] = [];
+  /** The ids of jobs that have ended a process. Their retries run alone. */
+  readonly #culprits = new Set<string>();
+  /** For the app's error tracker, in the next process that serves. */
+  readonly #failures: Order[] = [];
+  readonly #ticker = setInterval(() => this.#tick(), beatMillis);
+  #hasServed = false;
+  #failedStarts = 0;
+  #startAt = 0;
+  #onReady!: (manifest: Manifest) => void;
+  #onBroken!: (error: Error) => void;
+  /** It is set once the supervisor closes. */
+  #onClosed: (() => void) | undefined;
+
+  constructor(plan: Plan) {
+    this.#plan = plan;
+    this.ready = new Promise((resolve) => (this.#onReady = resolve));
+    this.broken = new Promise((_, reject) => (this.#onBroken = reject));
+    this.#adjust();
+  }
+
+  start(attempts: Attempt[]): void {
+    this.started += attempts.length;
+    for (const attempt of attempts) (this.#culprits.has(attempt.delivery.job) ? this.#suspects : this.#waiting).push(attempt);
+    this.#adjust();
+  }
+
+  abort({ delivery: { receipt } }: Attempt, code: AbortCode, message: string): void {
+    for (const child of this.#children) {
+      const job = child.jobs.get(receipt);
+      if (!job) continue;
+      job.askedAt = Math.min(job.askedAt, child.age);
+      child.send({ kind: "abort", receipt, code, message });
+    }
+  }
+
+  abandon(attempts: Attempt[]): void {
+    for (const child of this.#children) {
+      if (attempts.some(({ delivery }) => child.jobs.has(delivery.receipt))) child.kill();
+    }
+  }
+
+  /** Ends all processes. Close the Workers first. */
+  async close(): Promise<void> {
+    await new Promise<void>((resolve) => {
+      this.#onClosed = resolve;
+      this.#adjust();
+    });
+    clearInterval(this.#ticker);
+  }
+
+  onReady(manifest: Manifest): void {
+    this.#hasServed = true;
+    this.#failedStarts = 0;
+    this.#onReady(manifest);
+    this.#adjust();
+  }
+
+  onStatus(child: Child, memoryBytes: number): void {
+    // A process that is too large from its start must still do some work.
+    if (memoryBytes > this.#plan.maxMemoryBytes && child.state === "serving" && child.jobsTaken > 0) {
+      log.warn(`process ${child.pid} has ${Math.ceil(memoryBytes / 2 ** 20)} MiB after ${child.jobsTaken} jobs, and is replaced`);
+      child.state = "retiring";
+    }
+    this.#adjust();
+  }
+
+  onExit(child: Child, how: string): void {
+    this.#children.delete(child);
+    if (child.state === "starting") this.#onFailedStart(how);
+    else if (child.isKilled && child.jobs.size > 0) log.warn(`process ${child.pid} was killed, because a job did not stop`);
+    else if (child.state !== "exiting" || (!child.isKilled && how !== "exited with status 0")) log.warn(`process ${child.pid} has ended: ${how}`);
+    // A process that dies without work would be started in a tight loop.
+    if (child.state === "serving" && child.jobsTaken === 0) this.#startAt = performance.now() + 1000;
+
+    const isAlone = child.jobs.size === 1;
+    for (const { attempt, since, timeoutMillis, hasTimedOut } of child.jobs.values()) {
+      const hasHung = isAlone && child.isKilled && child.age - since > timeoutMillis;
+      if (hasTimedOut || hasHung) this.#charge(attempt, `${timedOut(timeoutMillis)}, and did not stop until its process ended`);
+      else if (isAlone && !child.isKilled && !attempt.aborted) this.#charge(attempt, how);
+      else this.#suspects.push(attempt);
+    }
+    child.jobs.clear();
+    this.#adjust();
+  }
+
+  #onFailedStart(how: string): void {
+    const message = `cannot load ${this.#plan.file}: ${how}`;
+    this.#startAt = performance.now() + startBackoffMillis(++this.#failedStarts);
+    const isHopeless = this.#failedStarts >= failedStartsMax && ![...this.#children].some((child) => child.state === "serving" && !child.isSolitary);
+    if (!this.#hasServed || isHopeless) this.#onBroken(invalid(message));
+    else log.warn(message);
+    // Another worker may be able to run them.
+    if (this.#failedStarts >= failedStartsMax) this.#suspects.splice(0).forEach(giveBack);
+  }
+
+  #charge({ delivery, owner }: Attempt, text: string): void {
+    const { job: id, task = "", receipt } = delivery;
+    new Log(console, owner.queue).warn(`${labelOf(delivery)} has failed in attempt ${delivery.attempt}: ${text}`);
+    if (isLastAttempt(delivery)) this.#failures.push({ kind: "failure", job: { id, task, queue: owner.queue }, text });
+    if (this.#culprits.add(id).size > culpritsMax) this.#culprits.delete(this.#culprits.values().next().value!);
+    owner.finish({ receipt, nack: { text } });
+  }
+
+  #tick(): void {
+    for (const child of this.#children) {
+      child.tick();
+      if (child.silentMillis !== blockedMillis || child.state === "starting") continue;
+      const labels = [...child.jobs.values()].slice(0, 10).map(({ attempt }) => labelOf(attempt.delivery));
+      log.warn(`the event loop of process ${child.pid} has been blocked for ${blockedMillis / 1000} s: ${labels.join(", ") || "it has no job, and is killed"}`);
+      if (labels.length === 0) child.kill();
+    }
+    this.#adjust();
+  }
+
+  /** Hands out the jobs that wait, and then starts and dismisses processes. */
+  #adjust(): void {
+    this.#waiting = this.#waiting.filter((attempt) => !this.#place(attempt, false));
+    this.#suspects = this.#suspects.filter((attempt) => !this.#place(attempt, true));
+    for (const child of this.#children) {
+      child.flush();
+      if (child.takesJobs) for (const failure of this.#failures.splice(0)) child.send(failure);
+      const isSpare = child.state === "retiring" || (child.isSolitary && this.#suspects.length === 0);
+      if (this.#onClosed || (isSpare && child.jobs.size === 0)) child.dismiss();
+    }
+    if (!this.#onClosed) this.#startProcesses();
+    else if (this.#children.size === 0) this.#onClosed();
+  }
+
+  /** Gives a job to the least busy process with room. Returns false if it has to wait. */
+  #place(attempt: Attempt, isSuspect: boolean): boolean {
+    const { owner } = attempt;
+    if (attempt.aborted || !owner.mayStart(attempt)) {
+      giveBack(attempt);
+      return true;
+    }
+    let best: Child | undefined;
+    for (const child of this.#children) {
+      if (!child.takesJobs || child.isSolitary !== isSuspect) continue;
+      const hasRoom = isSuspect ? child.jobs.size === 0 : child.jobsOf(owner.queue) < this.#plan.concurrency(owner.queue);
+      if (hasRoom && (!best || child.jobs.size < best.jobs.size)) best = child;
+    }
+    best?.take(attempt);
+    if (best && best.jobsTaken >= this.#plan.maxJobs) best.state = "retiring";
+    return best !== undefined;
+  }
+
+  #startProcesses(): void {
+    if (performance.now() < this.#startAt) return;
+    const active = [...this.#children].filter(({ state }) => state === "starting" || state === "serving");
+    const solitaries = active.filter((child) => child.isSolitary);
+    for (let count = active.length - solitaries.length; count < this.#plan.processes; count++) this.#children.add(new Child(this.#plan.file, false, this));
+    const areBusy = solitaries.every(({ jobs, age }) => [...jobs.values()].some(({ since }) => age - since >= solitaryWaitMillis));
+    if (this.#suspects.length > 0 && areBusy && solitaries.length < solitariesMax) this.#children.add(new Child(this.#plan.file, true, this));
+  }
+}

@@ -1,0 +1,96 @@
+// The entry point mortarmq/nestjs. Only it needs NestJS.
+import { Logger, type DynamicModule } from "@nestjs/common";
+import { ContextIdFactory, ModuleRef, ModulesContainer } from "@nestjs/core";
+import type { AppWorker } from "./app-worker.js";
+import type { App } from "./app.js";
+import type { Job } from "./job.js";
+import { refuseUnknown } from "./options.js";
+import type { Registry } from "./registry.js";
+import { registries, shared } from "./shared.js";
+import type { Task, TaskHandler } from "./task.js";
+import type { WorkerOptions } from "./worker.js";
+
+export interface TasksModuleOptions extends Omit<WorkerOptions, "signals"> {
+  /** The concurrency of each queue, or false for an application that only publishes. Default: all queues that have handlers. */
+  work?: Record<string, number> | boolean;
+}
+
+interface Mark {
+  task: Task<never, unknown, unknown>;
+  prototype: object;
+  method: string | symbol;
+}
+
+type Provider = Record<string | symbol, TaskHandler<unknown, unknown>>;
+
+const marks = shared<Mark[]>("nestjs handlers", []);
+
+/** Makes a provider's method the handler of a declared task. The compiler checks its argument and result. */
+export function Handles<Input, Result, Args>(task: Task<Input, Result, Args>): (prototype: object, method: string | symbol, descriptor: { value?: TaskHandler<Args, Result> }) => void {
+  if (typeof task?.handle !== "function") throw new TypeError(`@Handles needs a task, not ${String(task)}: is there a circular import?`);
+  return (prototype, method) => void marks.push({ task: task as Mark["task"], prototype, method });
+}
+
+/** Gives tasks their handlers, and runs a worker for as long as the application lives. */
+// oxlint-disable-next-line no-extraneous-class -- a module of NestJS is a class
+export class TasksModule {
+  static forRoot(app: App, options: TasksModuleOptions = {}): DynamicModule {
+    refuseUnknown("TasksModule", options, { work: 1, concurrency: 1, lease: 1, grace: 1, group: 1, name: 1, logger: 1 });
+    const useFactory = (modules: ModulesContainer) => new Lifecycle(app, options, modules);
+    return { module: TasksModule, providers: [{ provide: Lifecycle, inject: [ModulesContainer], useFactory }] };
+  }
+}
+
+class Lifecycle {
+  readonly #app: App;
+  readonly #registry: Registry;
+  readonly #options: TasksModuleOptions;
+  readonly #modules: ModulesContainer;
+  readonly #removers: (() => void)[] = [];
+  #worker: AppWorker | undefined;
+
+  constructor(app: App, options: TasksModuleOptions, modules: ModulesContainer) {
+    this.#app = app;
+    this.#registry = registries.get(app) as Registry;
+    this.#options = options;
+    this.#modules = modules;
+    // Nest starts the module nearest to the root last, and stops it first. So no job runs while a service is closed.
+    for (const module of modules.values()) if (module.metatype === TasksModule) module.distance = -1;
+  }
+
+  onApplicationBootstrap(): void {
+    for (const mark of marks) {
+      const handler = this.#registry.tasks.has(mark.task.name) && this.#findHandler(mark);
+      if (handler) this.#removers.push(mark.task.handle(handler));
+    }
+    const { work = true, ...options } = this.#options;
+    const nest = new Logger("MortarMQ");
+    // Nest would print all properties of an exception, which may hold secrets.
+    this.#registry.logger ??= options.logger ?? { warn: (message) => nest.warn(message), error: (message) => nest.error(message) };
+    const hasWork = work === true ? this.#registry.workedQueues().length > 0 : work;
+    if (hasWork) this.#worker = this.#app.work(typeof work === "object" ? work : undefined, options);
+  }
+
+  async onModuleDestroy(): Promise<void> {
+    await this.#worker?.close();
+    for (const remove of this.#removers.splice(0)) remove();
+  }
+
+  #findHandler({ prototype, method }: Mark): TaskHandler<unknown, unknown> | undefined {
+    for (const module of this.#modules.values()) {
+      for (const wrapper of [...module.providers.values(), ...module.controllers.values()]) {
+        // A test may have put a mock in the place of the class.
+        if (wrapper.token !== prototype.constructor && !Object.prototype.isPrototypeOf.call(prototype, wrapper.instance as object)) continue;
+        if (wrapper.isDependencyTreeStatic() && !wrapper.isTransient) return (args, job) => (wrapper.instance as Provider)[method]!(args, job);
+        const moduleRef = module.getProviderByKey<ModuleRef>(ModuleRef).instance;
+        // A provider with the scope of a request is made for each job, which is its REQUEST.
+        return async (args: unknown, job: Job) => {
+          const context = ContextIdFactory.create();
+          moduleRef.registerRequestByContextId(job, context);
+          return (await moduleRef.resolve<unknown, Provider>(wrapper.token, context))[method]!(args, job);
+        };
+      }
+    }
+    return undefined;
+  }
+}

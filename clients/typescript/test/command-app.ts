@@ -1,0 +1,32 @@
+// The app that command.test.ts runs.
+import { spawn } from "node:child_process";
+import { existsSync } from "node:fs";
+import { setTimeout as sleep } from "node:timers/promises";
+import { App } from "mortarmq";
+
+export const app = new App({ name: "test" });
+const options = { queue: process.env.QUEUE };
+const leaked: unknown[] = [];
+
+export function setup() {
+  if (existsSync("down")) throw new Error("the database is down");
+  console.log(`pid ${process.pid}`);
+  process.send!("ready");
+  return { close: () => console.log("closed") };
+}
+
+function spin(): never {
+  console.log(`pid ${spawn("sleep", ["600"], { stdio: "inherit" }).pid} spins`);
+  for (;;);
+}
+
+app.task("healthy", options, ({ millis = 1 }: { millis?: number }, { signal }) => sleep(millis, process.pid, { signal }));
+app.task("hangs", { ...options, timeout: 100 }, () => new Promise(() => {}));
+app.task("loops", { ...options, timeout: 100 }, spin);
+app.task("spins", options, spin);
+app.task("segfaults", options, () => process.kill(process.pid, "SIGSEGV") && sleep(1e6));
+app.task("throws", options, () => new Promise(() => setImmediate(() => JSON.parse("stray"))));
+app.task("leaks", options, () => leaked.push(Buffer.alloc(300 << 20, 1)));
+app.task("fills", options, () => {
+  for (;;) leaked.push(Array.from({ length: 1 << 16 }));
+});

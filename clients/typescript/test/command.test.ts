@@ -1,0 +1,113 @@
+import assert from "node:assert/strict";
+import { spawn } from "node:child_process";
+import { once } from "node:events";
+import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { describe, test, type TestContext } from "node:test";
+import { fileURLToPath } from "node:url";
+import type { Queue } from "mortarmq";
+import { broker, newQueue, until } from "./helpers.js";
+
+const [program, app] = ["../dist/worker.js", "./command-app.js"].map((path) => fileURLToPath(new URL(path, import.meta.url))) as [string, string];
+
+/** All processes of the command share its pipes. So `exit` resolves only when none is left. */
+function command(t: TestContext, queue: Queue, ...args: string[]) {
+  const cwd = mkdtempSync(`${tmpdir()}/mortarmq-command-`);
+  const env = { PATH: process.env.PATH, MORTARMQ_URL: broker.url, QUEUE: queue.name, NODE_OPTIONS: "--max-old-space-size=64" };
+  const child = spawn("sh", ["-c", 'ulimit -c 0; exec "$@"', "sh", process.execPath, program, ...args], { cwd, env });
+  const run = { child, cwd, output: "", exit: once(child, "close").then(([code, signal]) => code ?? signal) };
+  for (const stream of [child.stdout, child.stderr]) stream.on("data", (text) => (run.output += text));
+  t.after(() => {
+    child.kill("SIGKILL");
+    rmSync(cwd, { recursive: true });
+  });
+  return run;
+}
+
+/** One failed attempt makes the job a dead letter. */
+const publish = (queue: Queue, task: string, args = {}) => queue.publish(args, { task, attempts: 1 });
+
+const runHealthy = async (queue: Queue) => (await (await publish(queue, "healthy")).result()).json();
+
+describe("mortarmq-worker", { concurrency: 3, timeout: 600_000 }, () => {
+  test("bad jobs among 1000 healthy ones harm none, and each has a true error", async (t) => {
+    const queue = newQueue();
+    const errors = { hangs: /^timed out after 0.1 s/, loops: /^timed out after 0.1 s/, segfaults: /^killed by SIGSEGV/, fills: /^killed by SIGABRT/, throws: /^exited with status 1: SyntaxError/ };
+    const healthy = [];
+    const bad = [];
+    for (const [task, error] of Object.entries(errors)) {
+      bad.push({ job: await publish(queue, task), error });
+      healthy.push(...(await Promise.all(Array.from({ length: 200 }, () => publish(queue, "healthy")))));
+    }
+    const run = command(t, queue, app, "--processes", "2", "--concurrency", "8", "--until-end");
+    assert.equal(await run.exit, 0, run.output);
+    for (const job of healthy) assert.equal((await job.info()).state, "done", run.output);
+    for (const { job, error } of bad) assert.match((await job.info()).error!, error);
+  });
+
+  test("a new process takes over from one with a hung job, whose neighbour runs on", async (t) => {
+    const queue = newQueue();
+    const neighbour = await publish(queue, "healthy", { millis: 1e6 });
+    const hung = await publish(queue, "hangs");
+    const run = command(t, queue, app, "--queues", `${queue.name}=3`);
+    await until(() => run.output.match(/^pid/gm)?.length === 2);
+    await runHealthy(queue);
+    assert.equal((await neighbour.cancel()).attempts, 1);
+    assert.match((await hung.wait()).error!, /^timed out/);
+  });
+
+  test("a cancel ends an endless loop, a stop gives it back, and kill -9 leaves no process", async (t) => {
+    const queue = newQueue();
+    const cancelled = await publish(queue, "spins");
+    await publish(queue, "spins");
+    const first = command(t, queue, app, "--grace", "0s");
+    await until(() => first.output.includes("spins\n"));
+    await cancelled.cancel();
+    assert.equal((await cancelled.wait()).state, "cancelled");
+    await until(() => first.output.match(/^pid \d+ spins/gm)?.length === 2);
+    first.child.kill("SIGTERM");
+    assert.equal(await first.exit, 0);
+    const second = command(t, queue, app, "--processes", "2");
+    await until(() => second.output.includes("spins\n"));
+    second.child.kill("SIGKILL");
+    assert.equal(await second.exit, "SIGKILL");
+  });
+
+  test("a process is replaced after a leak and after its jobs, also if the app cannot load for a while", async (t) => {
+    const queue = newQueue();
+    const run = command(t, queue, app, "--max-memory", "250MiB", "--max-jobs", "3");
+    const pids = [await runHealthy(queue)];
+    writeFileSync(`${run.cwd}/down`, "");
+    await (await publish(queue, "leaks")).result();
+    await until(() => (run.output.match(/the database is down/g)?.length ?? 0) >= 3);
+    rmSync(`${run.cwd}/down`);
+    for (let i = 0; i < 4; i++) pids.push(await runHealthy(queue));
+    assert.deepEqual(pids.map((pid) => pids.indexOf(pid)), [0, 1, 1, 1, 4]);
+    assert.match(run.output, /MiB after 2 jobs, and is replaced/);
+    await until(() => run.output.includes("closed"));
+  });
+
+  test("--reload waits for a module that loads, and follows its changes", async (t) => {
+    const queue = newQueue();
+    const run = command(t, queue, "tasks.mjs", "--reload");
+    await until(() => run.output.includes("there is no file tasks.mjs"));
+    writeFileSync(`${run.cwd}/tasks.mjs`, `export * from ${JSON.stringify(app)};`);
+    const before = await runHealthy(queue);
+    writeFileSync(`${run.cwd}/other.js`, "");
+    await until(async () => (await runHealthy(queue)) !== before);
+  });
+
+  test("mistakes are named, with their exit status", async (t) => {
+    const cases: [string[], number, RegExp][] = [
+      [[app, "--max-memory", "500"], 2, /such as 500MiB/],
+      [[app, "--queues", "mial"], 1, /no queue "mial"/],
+      [[program.replace(/worker.js$/, "index.js")], 1, /must export one App/],
+      [["sync", app, "--prune"], 0, /nothing differs/],
+    ];
+    for (const [args, status, message] of cases) {
+      const run = command(t, newQueue(), ...args);
+      assert.equal(await run.exit, status, run.output);
+      assert.match(run.output, message);
+    }
+  });
+});
