@@ -130,6 +130,8 @@ var rooms = []room{
 	}},
 	{path: "node/server", may: []string{"clock", "disk", "node/...", "gateway", "client", "net", "net/pipe", "net/tcp"}},
 	{path: "broker", may: []string{"client", "clock", "disk", "net/pipe", "node/config", "node/server", "sim/simdisk"}},
+	{path: "client/task", may: []string{"internal/...", "client", "client/core", "wire", "wire/api", "go.opentelemetry.io/otel/..."}},
+	{path: "examples/tasks", may: []string{"client", "client/task"}},
 	{path: "client/core", det: true, may: []string{"internal/reason", "wire", "clock", "net", "fault"}},
 	{path: "client/internal/testnode", may: []string{"node/...", "sim/simdisk", "wire", "clock", "net"}},
 	{path: "client", may: []string{
@@ -385,7 +387,7 @@ func TestNoPlantedBugsInSource(t *testing.T) {
 // importable lists the packages that another module can import. What they
 // export is promised for ever, so a new one must be meant for applications.
 var importable = strings.Fields(`
-	broker broker/brokertest checker client client/admin client/core clock clock/osclock deploy disk disk/disktest
+	broker broker/brokertest checker client client/admin client/core client/task clock clock/osclock deploy disk disk/disktest
 	disk/osdisk fault gateway net net/acked net/msgtrans net/nettest net/pipe net/quic net/tcp net/ws node node/access
 	node/admin node/backup node/catchup node/config node/driver node/format node/format/verify node/inspect node/machine
 	node/op node/peer node/replica node/retention node/server node/session node/store node/store/inflight node/store/journal

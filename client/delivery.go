@@ -74,6 +74,9 @@ func (e *settleError) Error() string {
 
 func (e *settleError) Unwrap() error { return e.err }
 
+// Settlement lets package task log a rejection as an error.
+func (e *settleError) Settlement() core.Settle { return e.how }
+
 // Reject returns an error with which a handler makes the message a dead letter
 // at once. err is the reason, and may be nil. The dead letter keeps its text,
 // as that of any last error of a handler: 4 KiB for a job, otherwise 255 bytes.

@@ -1,0 +1,31 @@
+// Package task runs typed functions as jobs. A task has a name, arguments, a
+// result, and its own retries and timeout. A job is one call of it.
+//
+//	type Mail struct {
+//		To string `json:"to"`
+//	}
+//
+//	var Welcome = task.Define[Mail, string]("welcome", task.Options{})
+//
+// A program that only publishes needs no more than that definition:
+//
+//	app := task.NewApp(c, task.AppOptions{})
+//	job, err := Welcome.Publish(ctx, app, Mail{"anna"}, task.PublishOptions{})
+//	answer, err := job.Result(ctx)
+//
+// A worker gives the task its function:
+//
+//	Welcome.Handle(app, func(ctx context.Context, m Mail) (string, error) {
+//		return send(ctx, m.To) // an error: try again later
+//	})
+//	err := app.Work(ctx, client.WorkerOptions{Slots: 8})
+//
+// Arguments are a JSON object, and a result is any JSON. So the libraries for
+// Python and TypeScript can publish and run the same tasks. A job with an
+// unknown task or argument waits for a newer worker: see client.Decline.
+//
+// The package has no worker loop of its own: the guarantees of package client
+// hold, and its errors such as Reject and RetryAfter work in a task. It cannot
+// stop a function that ignores its context; client.WorkerOptions.HandlerMax
+// gives such a job to another worker. Tests use package broker/brokertest.
+package task

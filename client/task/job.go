@@ -1,0 +1,83 @@
+package task
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+
+	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/wire/api"
+)
+
+// Job is a published call of a task.
+type Job[Result any] struct {
+	ID, Queue string
+	// Deduplicated says that it is an earlier job with the same Unique or ID.
+	Deduplicated bool
+
+	app *App
+}
+
+// Result waits until the job has ended, and returns its result. The error is a
+// *JobError unless the job is done. A done job without a result gives the zero
+// value, also after keep_finished_ms has removed its result.
+func (j Job[Result]) Result(ctx context.Context) (result Result, err error) {
+	info, err := j.app.c.WaitJob(ctx, j.Queue, j.ID, client.JobOptions{})
+	switch {
+	case err != nil:
+		return result, err
+	case info.State != api.JobDone:
+		return result, &JobError{info}
+	case info.ResultWithheld:
+		return result, fmt.Errorf("%w to see the result of job %s", client.ErrNotPermitted, j.ID)
+	}
+	value, err := info.ResultBytes()
+	if _, none := any(&result).(*None); none || err != nil || len(value) == 0 {
+		return result, err
+	}
+	if err := json.Unmarshal(value, &result); err != nil {
+		return result, fmt.Errorf("mortarmq: the result of job %s: %w", j.ID, err)
+	}
+	return result, nil
+}
+
+// Info returns the job's state, progress and last error.
+func (j Job[Result]) Info(ctx context.Context) (api.Job, error) {
+	return j.app.c.Job(ctx, j.Queue, j.ID, client.JobOptions{})
+}
+
+// Cancel is client.Client.CancelJob.
+func (j Job[Result]) Cancel(ctx context.Context) (api.Job, error) {
+	return j.app.c.CancelJob(ctx, j.Queue, j.ID, client.JobOptions{})
+}
+
+// JobError says that a job is dead, cancelled or forgotten.
+type JobError struct{ Job api.Job }
+
+// Error returns the job's end and its cause.
+func (e *JobError) Error() string {
+	cause := e.Job.Error
+	if cause == "" {
+		cause = e.Job.Reason
+	}
+	return fmt.Sprintf("mortarmq: job %s is %s: %s", e.Job.ID, e.Job.State, cause)
+}
+
+type deliveryKey struct{}
+
+// Current returns the job that a task's function is running, or nil if the
+// function was called directly.
+func Current(ctx context.Context) *client.Delivery {
+	d, _ := ctx.Value(deliveryKey{}).(*client.Delivery)
+	return d
+}
+
+// Progress shows value, as up to 1 KiB of JSON, in lookups of the current job.
+// It does not wait, and does nothing without a job.
+func Progress(ctx context.Context, value any) error {
+	text, err := json.Marshal(value)
+	if d := Current(ctx); d != nil && err == nil {
+		return d.SetProgress(text)
+	}
+	return err
+}

@@ -1,0 +1,199 @@
+package task
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/endpoint"
+	"github.com/mortarmq/mortarmq/internal/units"
+	"github.com/mortarmq/mortarmq/wire"
+	"github.com/mortarmq/mortarmq/wire/api"
+)
+
+// appHeader has AppOptions.Name in a schedule.
+const appHeader = "mortarmq-app"
+
+// SyncOptions configure App.Sync.
+type SyncOptions struct {
+	// Prune removes the schedules that an app of this Name has made, and whose
+	// tasks this one does not schedule. So it must handle all those tasks.
+	Prune bool
+}
+
+// Sync overwrites the broker's settings and schedules with those that the app
+// declares. Call it once in a deploy, and not at each start: that would undo an
+// operator's emergency limit. It needs the rights operate and publish.
+func (a *App) Sync(ctx context.Context, opt SyncOptions) error {
+	if opt.Prune && a.opt.Name == "" {
+		return errors.New("mortarmq: Prune needs AppOptions.Name, to tell this app's schedules from others")
+	}
+	queues := slices.AppendSeq(a.taskQueues(), maps.Keys(a.opt.Queues))
+	slices.Sort(queues)
+	for _, queue := range slices.Compact(queues) {
+		if err := a.declare(ctx, queue, true); err != nil {
+			return err
+		}
+	}
+	if opt.Prune {
+		return a.prune(ctx)
+	}
+	return nil
+}
+
+// declare gives a queue the settings and schedules that it lacks, and with
+// overwrite also those that differ.
+func (a *App) declare(ctx context.Context, queue string, overwrite bool) error {
+	check := func(what string, err error) error {
+		if errors.Is(err, client.ErrNotPermitted) && !overwrite {
+			a.log().WarnContext(ctx, "this user may not declare "+what, "queue", queue, "error", err)
+		} else if err != nil {
+			return fmt.Errorf("declaring %s of queue %q: %w", what, queue, err)
+		}
+		return nil
+	}
+	if err := check("the settings", a.declareSettings(ctx, queue, overwrite)); err != nil {
+		return err
+	}
+	for name, r := range a.routes {
+		if !r.isScheduledIn(queue) {
+			continue
+		}
+		if err := check("the schedule "+name, a.declareSchedule(ctx, name, r.Options, overwrite)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (o Options) isScheduledIn(queue string) bool {
+	return o.Queue == queue && (o.Cron != "" || o.Every != 0)
+}
+
+// queueSpec returns what a new queue gets. By default it retries for about a
+// day.
+func (a *App) queueSpec(queue string) api.TopicSpec {
+	settings := api.SettingValues{
+		"delivery_max_attempts": "32", "retry_backoff_base_ms": "2s", "retry_backoff_max_ms": "75m",
+		"retry_jitter_percent": "20", "retry_keeps_name": "1",
+	}
+	maps.Copy(settings, a.opt.Queues[queue])
+	return api.TopicSpec{Queue: true, Settings: settings}
+}
+
+func (a *App) create(ctx context.Context, queue string) (api.Declared, error) {
+	return call(ctx, a.c, endpoint.CreateTopic.At(queue).WithBody(a.queueSpec(queue)))
+}
+
+// call sends a request that is safe to repeat.
+func call[T any](ctx context.Context, c *client.Client, r endpoint.Call[T]) (answer T, err error) {
+	for range 3 {
+		if err = c.Call(ctx, r.Method, r.Target(), r.Body, &answer); !errors.Is(err, client.ErrOutcomeUnknown) {
+			break
+		}
+	}
+	return answer, err
+}
+
+func (a *App) declareSettings(ctx context.Context, queue string, overwrite bool) error {
+	found, err := a.create(ctx, queue)
+	if errors.Is(err, client.ErrNotPermitted) {
+		// A queue that exists needs no right to create it.
+		if q, missing := a.c.Queue(ctx, queue); missing == nil {
+			found.Queue, err = q, nil
+		}
+	}
+	if err != nil {
+		return err
+	}
+	changes := client.Settings{}
+	for name, value := range a.opt.Queues[queue] {
+		isSet := slices.ContainsFunc(found.Settings, func(s api.Setting) bool { return s.Name == name && s.Source != "default" })
+		switch {
+		case overwrite || !isSet:
+			changes[name] = value
+		case slices.Contains(found.Ignored, "settings."+name):
+			a.log().WarnContext(ctx, "a setting differs from the declared one; Sync overwrites it", "queue", queue, "setting", name, "declared", value)
+		}
+	}
+	if len(changes) == 0 || found.Created {
+		return nil
+	}
+	return a.c.SetTopic(ctx, queue, changes)
+}
+
+func (a *App) declareSchedule(ctx context.Context, name string, o Options, overwrite bool) error {
+	if !overwrite {
+		found, err := a.c.Schedule(ctx, o.Queue, name)
+		if err == nil && (found.Task != name || !o.matches(found)) {
+			a.log().WarnContext(ctx, "a schedule differs from the declared one; Sync overwrites it", "queue", o.Queue, "task", name)
+		}
+		if code, _ := client.CodeOf(err); code != wire.CodeUnknownSchedule {
+			return err
+		}
+	}
+	set, err := a.c.SetSchedule(ctx, o.Queue, name, client.Schedule{
+		Cron: o.Cron, TZ: o.TZ, Every: o.Every,
+		Task: name, Value: []byte("{}"), Headers: client.Headers{contentType, {Name: appHeader, Value: a.opt.Name}},
+		Priority: o.Priority, Attempts: o.Attempts, Backoff: o.Backoff, BackoffMax: o.BackoffMax, Expires: o.Expires,
+	})
+	for _, warning := range set.Warnings {
+		a.log().WarnContext(ctx, warning, "queue", o.Queue, "task", name)
+	}
+	return err
+}
+
+// matches reports whether s has these times and options.
+func (o Options) matches(s api.Schedule) bool {
+	same := func(d time.Duration, text string) bool {
+		millis, _ := units.Millis(text) // 0 for ""
+		return d.Milliseconds() == millis
+	}
+	attempts, _ := s.Attempts.Int64()
+	times := slices.Equal(strings.Fields(o.Cron), strings.Fields(s.Cron)) && cmp.Or(o.TZ, "UTC") == cmp.Or(s.TZ, "UTC") && same(o.Every, s.Every)
+	retries := int64(max(o.Attempts, 0)) == attempts && same(o.Backoff, s.Backoff) && same(o.BackoffMax, s.BackoffMax)
+	return times && retries && same(o.Expires, s.Expires) && o.Priority.String() == cmp.Or(s.Priority, "normal")
+}
+
+// prune looks at all queues that the user may see, because the app may have
+// given up a queue with its last task.
+func (a *App) prune(ctx context.Context) error {
+	for after := ""; ; {
+		page, err := call(ctx, a.c, endpoint.Queues.At().With("after", after))
+		if err != nil {
+			return err
+		}
+		for _, q := range page.Items {
+			if err := a.pruneQueue(ctx, q.Name); err != nil {
+				return err
+			}
+		}
+		if after = page.Next; after == "" {
+			return nil
+		}
+	}
+}
+
+func (a *App) pruneQueue(ctx context.Context, queue string) error {
+	schedules, err := a.c.Schedules(ctx, queue)
+	if errors.Is(err, client.ErrNotPermitted) || errors.Is(err, client.ErrNotFound) {
+		return nil // then the app has made none there
+	}
+	for _, s := range schedules {
+		isOwn := slices.Contains(s.Headers, api.Header{Name: appHeader, Value: a.opt.Name})
+		if !isOwn || a.routes[s.Name].isScheduledIn(queue) {
+			continue
+		}
+		a.log().InfoContext(ctx, "removing a schedule that is no longer declared", "queue", queue, "task", s.Name)
+		if _, err := a.c.DeleteSchedule(ctx, queue, s.Name); err != nil {
+			return err
+		}
+	}
+	return err
+}

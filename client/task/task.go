@@ -1,0 +1,223 @@
+package task
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"reflect"
+	"slices"
+	"time"
+
+	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/joboption"
+)
+
+// Options configure a task. The zero value works.
+type Options struct {
+	// Queue gets its jobs. Default "default".
+	Queue string
+	// Timeout ends the context of one attempt. Default 0: no limit.
+	Timeout time.Duration
+
+	// These are as in client.Message. By default the queue decides on retries,
+	// and a job does not expire.
+	Attempts            int
+	Backoff, BackoffMax time.Duration
+	Expires             time.Duration
+	Priority            client.Priority
+
+	// With Cron or Every, the broker publishes jobs without arguments. They are
+	// as in client.Schedule. The App that handles the task makes the schedule.
+	Cron, TZ string
+	Every    time.Duration
+}
+
+// Validate returns an error if Define would refuse the options.
+func (o Options) Validate() error {
+	switch {
+	case o.Attempts < client.UnlimitedAttempts || o.Backoff < client.NoBackoff || min(o.Timeout, o.BackoffMax, o.Expires, o.Every) < 0:
+		return errors.New("an option is negative")
+	case o.Cron != "" && o.Every != 0:
+		return errors.New("it has both Cron and Every")
+	case o.Cron == "" && o.TZ != "":
+		return errors.New("it has TZ without Cron")
+	}
+	return nil
+}
+
+// PublishOptions configure one job. The zero value works.
+type PublishOptions struct {
+	// Unique is client.Message.Name: of the jobs that have it, one waits and
+	// one runs at most.
+	Unique string
+
+	// These are as in client.Message.
+	Replace bool
+	Delay   time.Duration
+	At      time.Time
+	Key, ID string
+	Headers client.Headers
+
+	// Unless they are zero, these replace the task's Options.
+	Queue               string
+	Attempts            int
+	Backoff, BackoffMax time.Duration
+	Expires             time.Duration
+	Priority            *client.Priority // such as new(client.PriorityHigh)
+}
+
+// None is the arguments or the result of a task that has none.
+type None = struct{}
+
+// Task is the definition of a task, without its function. It is immutable.
+type Task[Args, Result any] struct {
+	name string
+	opt  Options
+}
+
+// Define returns a task, usually for a package-level variable. It panics if the
+// name or an option is invalid.
+//
+// Args is a struct or a map. An argument that a job lacks has its zero value.
+// If Args has a method Validate() error, publisher and worker both call it.
+func Define[Args, Result any](name string, opt Options) *Task[Args, Result] {
+	_, err := joboption.Task.Parse(name)
+	if args := reflect.TypeFor[Args](); args.Kind() != reflect.Struct && args.Kind() != reflect.Map {
+		err = fmt.Errorf("its arguments must be a struct or a map, not %v", args)
+	}
+	if err := cmp.Or(err, opt.Validate()); err != nil {
+		panic(fmt.Sprintf("mortarmq: task %q: %v", name, err))
+	}
+	opt.Queue = cmp.Or(opt.Queue, "default")
+	return &Task[Args, Result]{name, opt}
+}
+
+// Name returns the task's name.
+func (t *Task[Args, Result]) Name() string { return t.name }
+
+// Publish publishes a job, and waits until it is stored. It creates the queue
+// if need be. Its errors are as those of client.Producer.Publish.
+func (t *Task[Args, Result]) Publish(ctx context.Context, app *App, args Args, opt PublishOptions) (Job[Result], error) {
+	value, err := encodeArgs(args)
+	if err != nil {
+		return Job[Result]{}, fmt.Errorf("mortarmq: the arguments of task %q: %w", t.name, err)
+	}
+	m := client.Message{
+		Task: t.name, Value: value, Key: []byte(opt.Key), Headers: slices.Clone(opt.Headers),
+		ID: opt.ID, Name: opt.Unique, Replace: opt.Replace, Delay: opt.Delay, At: opt.At,
+		Priority:   *cmp.Or(opt.Priority, &t.opt.Priority),
+		Attempts:   cmp.Or(opt.Attempts, t.opt.Attempts),
+		Backoff:    cmp.Or(opt.Backoff, t.opt.Backoff),
+		BackoffMax: cmp.Or(opt.BackoffMax, t.opt.BackoffMax),
+		Expires:    cmp.Or(opt.Expires, t.opt.Expires),
+	}
+	m.Headers.Set(contentType.Name, contentType.Value)
+	queue := cmp.Or(opt.Queue, t.opt.Queue)
+	stored, err := app.wrapPublish(queue, app.publisher(queue))(ctx, m)
+	if err != nil {
+		return Job[Result]{}, err
+	}
+	return Job[Result]{ID: stored.JobID(), Queue: queue, Deduplicated: stored.Deduplicated, app: app}, nil
+}
+
+var contentType = client.Header{Name: "content-type", Value: "application/json"}
+
+// Job returns the job with an id that was kept, in the task's queue.
+func (t *Task[Args, Result]) Job(app *App, id string) Job[Result] {
+	return Job[Result]{ID: id, Queue: t.opt.Queue, app: app}
+}
+
+// Handle makes app run f for the task's jobs. Call it before the app works. It
+// panics if the app already has a task of that name.
+func (t *Task[Args, Result]) Handle(app *App, f func(context.Context, Args) (Result, error)) {
+	if _, ok := app.routes[t.name]; ok {
+		panic(fmt.Sprintf("mortarmq: two tasks are named %q", t.name))
+	}
+	app.routes[t.name] = route{t.opt, func(value []byte) (client.Handler, error) {
+		args, err := decodeArgs[Args](value)
+		if errors.Is(err, errUnknownArgument) {
+			return nil, err
+		}
+		return func(ctx context.Context, d *client.Delivery) error {
+			if err != nil { // only now, so that middleware sees the failure
+				return fmt.Errorf("wrong arguments: %w", err)
+			}
+			result, err := f(ctx, args)
+			if err != nil {
+				return err
+			}
+			return setResult(d, result)
+		}, nil
+	}}
+}
+
+func setResult(d *client.Delivery, result any) error {
+	if _, ok := result.(None); ok {
+		return nil
+	}
+	value, err := json.Marshal(result)
+	if err == nil {
+		err = d.SetResult(value)
+	}
+	if err != nil {
+		// A retry would do the work again, and end in the same way.
+		return client.Reject(fmt.Errorf("the task has run, but its result cannot be stored: %w", err))
+	}
+	return nil
+}
+
+func encodeArgs[Args any](args Args) ([]byte, error) {
+	if err := validate(&args); err != nil {
+		return nil, err
+	}
+	value, err := json.Marshal(&args)
+	switch {
+	case err != nil:
+		return nil, err
+	case string(value) == "null": // a nil map
+		return []byte("{}"), nil
+	case value[0] != '{':
+		return nil, errors.New("they are no object in JSON")
+	}
+	return value, nil
+}
+
+var errUnknownArgument = errors.New("unknown argument")
+
+func decodeArgs[Args any](value []byte) (args Args, err error) {
+	if len(value) == 0 || decodesStrictly(value, &args) {
+		err = validate(&args)
+		return args, err
+	}
+
+	// The decoder does not say how deep an unknown field is. Only one at the top
+	// is an argument, so each of those is tried alone.
+	var fields map[string]json.RawMessage
+	_ = json.Unmarshal(value, &fields) // its error comes again below
+	for name := range fields {
+		alone, _ := json.Marshal(map[string]any{name: nil})
+		if !decodesStrictly(alone, new(Args)) && json.Unmarshal(alone, new(Args)) == nil {
+			return args, fmt.Errorf("%w %q", errUnknownArgument, name)
+		}
+	}
+	if err = json.Unmarshal(value, &args); err == nil {
+		err = validate(&args)
+	}
+	return args, err
+}
+
+func decodesStrictly(value []byte, into any) bool {
+	d := json.NewDecoder(bytes.NewReader(value))
+	d.DisallowUnknownFields()
+	return d.Decode(into) == nil && d.InputOffset() == int64(len(value))
+}
+
+func validate(args any) error {
+	if v, ok := args.(interface{ Validate() error }); ok {
+		return v.Validate()
+	}
+	return nil
+}
