@@ -22,6 +22,7 @@ import (
 func TestGoSnippetsAreHere(t *testing.T) {
 	lines := goLines(t, "docs/guide/go.md", "docs/guide/priorities.md", "docs/guide/jobs.md", "docs/guide/results.md")
 	printsInOrder(t, read(t, "gosnippets_test.go"), lines)
+	printsInOrder(t, read(t, filepath.Join(root, "examples/tasks/main.go")), goLines(t, "docs/guide/tasks.md"))
 }
 
 // goLines returns the lines of Go in some pages.

@@ -24,11 +24,15 @@ var guideSessions = []session{
 		{Start the broker 1} &
 		serving
 		{Start the broker 2}
-		{Publish two jobs 1}
-		{Write the worker 1}
-		{Read the error 1}
-		{Fix the cause and retry 1}`,
-		prints: []string{"\tqueue\t2\t0\t0\t0", "sent to anna\n", "job 2, attempt 5: exit status 1\n", "\tlive\tno such user: bert\t", "sent to bert\n"}},
+		mortarmq topics create mails --queue
+		mortarmq topics list`, // .ci/clients runs the rest, which needs Python
+		prints: []string{"\tqueue\t"}},
+	{name: "tasks", page: "docs/guide/tasks.md", needs: []string{"curl"}, script: `
+		mortarmqd & serving
+		mortarmq topics create mail --queue
+		{Any other language 1}
+		mortarmq jobs list mail`,
+		prints: []string{"\tmail.welcome"}},
 	{name: "job queues", page: "docs/guide/queues.md", script: `
 		mortarmqd & serving
 		{Job queues 1}
