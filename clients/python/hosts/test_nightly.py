@@ -6,7 +6,7 @@ from pathlib import Path
 
 from conftest import Start
 
-from mortarmq import Client, Job
+from mortarmq import App, Client, Job
 from mortarmq.testing import Broker
 
 
@@ -88,3 +88,23 @@ def test_sentry(mortarmq_client: Client) -> None:
     with queue.worker(handler):
         queue.publish("photo").wait()
     assert [event["exception"]["values"][0]["type"] for event in events] == ["KeyError"]
+
+    # Tasks need no integration, are reported once with one, and each job has its own scope.
+    app = App()
+
+    @app.task("fail", attempts=2, backoff=0)
+    def fail(tag: str) -> None:
+        sentry_sdk.set_tag(tag, "set")
+        raise KeyError(tag)
+
+    for integrations in [], [errors]:
+        events.clear()
+        sentry_sdk.init(
+            transport=Recorder(), integrations=integrations, auto_enabling_integrations=False
+        )
+        with app.worker():
+            ids = {tag: fail.publish(tag).wait().id for tag in "ab"}
+        assert [event["tags"] for event in events] == [
+            {tag: "set", "mortarmq_job": id, "mortarmq_queue": "default", "mortarmq_task": "fail"}
+            for tag, id in ids.items()
+        ]

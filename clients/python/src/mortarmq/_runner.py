@@ -63,8 +63,25 @@ def tell_sentry(error: BaseException, tags: dict[str, str]) -> None:
         sentry.capture_exception(error, tags=tags)
 
 
+def _names(job: Job) -> dict[str, str]:
+    return {"mortarmq_job": job.id, "mortarmq_queue": job.queue, "mortarmq_task": job.task}
+
+
+def _sentry_scope(job: Job) -> contextlib.AbstractContextManager[object]:
+    """Keep the user, tags and breadcrumbs of one job out of the reports of others."""
+    isolate = job.task and getattr(sys.modules.get("sentry_sdk"), "isolation_scope", None)
+    if not isolate:
+        return contextlib.nullcontext()
+    stack = contextlib.ExitStack()
+    scope = stack.enter_context(isolate())
+    scope.clear_breadcrumbs()
+    for name, value in _names(job).items():
+        scope.set_tag(name, value)
+    return stack
+
+
 def _log(level: int, job: Job, error: BaseException | None, text: str, *args: object) -> None:
-    names = {"mortarmq_job": job.id, "mortarmq_queue": job.queue, "mortarmq_task": job.task}
+    names = _names(job)
     # The job must be settled even if a handler or a filter of the log raises.
     try:
         if job.task and error and level >= logging.ERROR:
@@ -270,16 +287,17 @@ class LocalRunner:
 
     def _call(self, run: _Run) -> None:
         job = run.job
-        try:
-            _enter(job)
-            value = run.handler(job)
-            if value is not None and inspect.isawaitable(value):  # from a lambda or a decorator
-                self._new_tasks.put((run, value))
-                return
-        except BaseException as error:  # sys.exit in a handler fails its job, too
-            self._ended.put((job, _failed(job, error, run.timeout)))
-        else:
-            self._ended.put((job, _succeeded(job, value)))
+        with _sentry_scope(job):
+            try:
+                _enter(job)
+                value = run.handler(job)
+                if value is not None and inspect.isawaitable(value):  # from a lambda or a decorator
+                    self._new_tasks.put((run, value))
+                    return
+            except BaseException as error:  # sys.exit in a handler fails its job, too
+                self._ended.put((job, _failed(job, error, run.timeout)))
+            else:
+                self._ended.put((job, _succeeded(job, value)))
 
     def _start_task(self, start: tuple[_Run, Awaitable[object] | None]) -> None:
         self._context.run(self._loop.create_task, self._await(*start))
@@ -287,17 +305,18 @@ class LocalRunner:
     async def _await(self, run: _Run, call: object) -> None:
         # Only now may it be cancelled: a task that never began could not report.
         job, run.task = run.job, asyncio.current_task()
-        try:
-            _enter(job)
-            call = call or run.handler(job)
-            assert inspect.isawaitable(call)
-            value = await call
-        except BaseException as error:
-            self._ended.put((job, _failed(job, error, run.timeout)))
-            if isinstance(error, KeyboardInterrupt):
-                raise
-        else:
-            self._ended.put((job, _succeeded(job, value)))
+        with _sentry_scope(job):
+            try:
+                _enter(job)
+                call = call or run.handler(job)
+                assert inspect.isawaitable(call)
+                value = await call
+            except BaseException as error:
+                self._ended.put((job, _failed(job, error, run.timeout)))
+                if isinstance(error, KeyboardInterrupt):
+                    raise
+            else:
+                self._ended.put((job, _succeeded(job, value)))
 
     def _end(self, ended: tuple[Job, Outcome]) -> None:
         if timer := self._runs.pop(ended[0]).timer:

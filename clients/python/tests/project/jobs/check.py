@@ -9,6 +9,7 @@ from django.db import transaction
 from django.utils import timezone
 
 from mortarmq.django import app
+from mortarmq.django._backend import exceptions
 
 from .tasks import fail_once, lose_connection, repeat
 
@@ -45,5 +46,5 @@ def check() -> None:
     assert "does not fit" in too_large.errors[0].traceback
     assert failed.errors[0].exception_class is KeyError or sys.version_info < (3, 11)
     for id in "", "default:nothing", "unknown:1", f"default:{lost[0].id}":
-        with pytest.raises(Exception, check=lambda e: "DoesNotExist" in type(e).__name__):
+        with pytest.raises(exceptions.TaskResultDoesNotExist):
             repeat.get_result(id)
