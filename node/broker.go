@@ -25,6 +25,7 @@ func (b broker) Propose(o *op.Op, ref session.Ref) wire.Code {
 	}
 	if needsRoom(o) && !b.hasRoom(o) {
 		if !o.HasResult {
+			n.config.Coverage.Reach("node.no_room")
 			return wire.CodeStorageHighWatermark
 		}
 		// Only acks drain a queue. If this one were refused, its job would run

@@ -97,12 +97,9 @@ func (bs *backups) answered(_ *simNode, a *inspect.Answer) {
 }
 
 // afterTurn records the digests of the states that a backup's checkpoint may
-// hold, and notes that its pin may keep files.
+// hold.
 func (bs *backups) afterTurn(n *simNode) {
 	for _, b := range bs.runs {
-		if b.node == n && !b.over() {
-			n.shadow.onPinned()
-		}
 		if b.node != n || b.done || b.pin != 0 || len(b.digests) == backupDigests || !b.nodeLives() || !n.serving() {
 			continue
 		}
@@ -221,11 +218,10 @@ func (b *backupRun) copyFile(to *restored, f *catchup.File, chunk []byte) (err e
 // the node's files may be replaced.
 func (b *backupRun) mayLoseFiles() bool {
 	w, n := b.w, b.node
-	rotted := slices.ContainsFunc(w.Plan.Events, func(e plan.Event) bool { return e.Kind.Name == "segment_rot" && clock.Instant(e.At) < w.Now })
 	return w.Waived(PropertyBackup, "a backup misses no file", w.model.ifSpoiled(n),
-		waiver.When(w.model.diskFilled || w.diskBytes() < largeDisk, "the disk may be full"),
+		waiver.When(n.health.Last(stage.LowSpace) > 0, "the disk was nearly full"),
 		waiver.When(!n.serving() || n.term != b.term, "the node leads no more"),
-		waiver.When(rotted, "a bit of a segment has flipped"),
+		waiver.When(len(w.rot) > 0, "a bit of a segment has flipped"),
 	)
 }
 
@@ -386,7 +382,7 @@ func (r *restored) acknowledged() (map[logPosition]uint64, error) {
 		t, part, seq := op.TopicID(p.Partition.Topic), op.PartitionID(p.Partition.Partition), op.Sequence(p.Sequence)
 		switch {
 		case p.Outcome != checker.OK || p.Return > checker.Time(r.of.began) || !w.IsPlanned(t):
-		case w.Waived(PropertyBackup, "a backup has what was acknowledged", w.model.ifBeyondAlone()): // the node may have lost it
+		case w.Waived(PropertyBackup, "a backup has what was acknowledged", w.model.ifRolledBack()): // the node may have lost it
 		case seq > v.LastSeq(t, part), seq < v.NextKept(t, part, seq) && (w.retained == nil || !w.retained.log(t, part).isGone(seq)):
 			return nil, fmt.Errorf("it lacks sequence %d of %v, which was acknowledged before it began", seq, p.Partition)
 		default:

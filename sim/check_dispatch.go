@@ -6,7 +6,7 @@ import (
 	"github.com/mortarmq/mortarmq/checker"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
-	"github.com/mortarmq/mortarmq/sim/internal/waiver"
+	"github.com/mortarmq/mortarmq/sim/internal/stage"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
@@ -53,9 +53,7 @@ func (q *queueWatch) opProposed(n *simNode, o *op.Op, now op.LogMillis) {
 	if o.Kind != op.KindDeal || g == nil || g.topic.Version < op.VersionFifth {
 		return
 	}
-	if q.w.Waived(PropertyPriority, "the dispatcher chooses by its rules", q.w.model.ifSpoiled(n), q.w.model.IfDamage(),
-		n.late.ifScarce(), n.late.ifLacksMemory(), waiver.When(q.sharedGroup(n, g.topic.Name, g.name) == nil, "the model has another state"),
-	) {
+	if q.w.Waived(PropertyPriority, "the dispatcher chooses by its rules", n.health.If(stage.Unreadable|stage.LowMemory), q.ifElsewhere(n)) {
 		g.choices = newDispatchWatch()
 		return
 	}

@@ -7,10 +7,10 @@ import (
 	"github.com/mortarmq/mortarmq/disk"
 	"github.com/mortarmq/mortarmq/net"
 	"github.com/mortarmq/mortarmq/node"
+	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/work"
 	"github.com/mortarmq/mortarmq/sim/internal/stage"
-	"github.com/mortarmq/mortarmq/sim/internal/waiver"
 	"github.com/mortarmq/mortarmq/sim/queue"
 )
 
@@ -30,8 +30,8 @@ import (
 // that no live member is removed (check_late_end.go), and that no existing
 // topic is denied (check_late_conn.go).
 //
-// Time limits that involve a client use the "patient clock", which pauses while
-// the node does not serve, stops, or gets no processor time. Leases, revokes
+// Time limits that involve a client use the clock Health.Served. The troubles
+// that may waive them are noted here, as they are observed. Leases, revokes
 // and the silence of members run on the lease clock, which also pauses once ops
 // have waited for stallFrom.
 //
@@ -42,14 +42,14 @@ type lateWatch struct {
 	blindCheck
 	w       *world
 	node    *simNode
-	conns   []*lateConn // in the order in which they were opened
+	health  *stage.Health // of the node
+	conns   []*lateConn   // in the order in which they were opened
 	applied appliedTurns
 
-	turn    int           // counts the turns of the incarnation
-	mono    clock.Instant // of the node, in this turn
-	patient clock.Instant
-	served  bool // at the end of the last turn
-	paused  bool // the process got no processor time since then
+	turn   int           // counts the turns of the incarnation
+	mono   clock.Instant // of the node, in this turn
+	served bool          // at the end of the last turn
+	paused bool          // the process got no processor time since then
 
 	leaseNow  clock.Instant // the lease clock
 	pending   bool          // ops waited for their outcome at the end of the last turn
@@ -59,17 +59,11 @@ type lateWatch struct {
 	applyTurn int  // in which that began, or this one
 
 	reads        int            // requests of the node that read a file
-	diskReadAt   clock.Instant  // on the patient clock: when one was last under way
-	readsBefore  bool           // a read was under way at the end of the last turn
-	readsFrom    clock.Instant  // on the patient clock: since when reads are under way without a break
-	slowReadAt   clock.Instant  // likewise: when they had last lasted longer than slowReads
-	outputAt     clock.Instant  // likewise: when output may last have used up its memory
-	refusedAt    clock.Instant  // likewise: when the node last served and refused changes
+	refusedAt    clock.Instant  // by Served: when the node last served and refused changes
 	waited       clock.Duration // time in which the start has waited while the disk was idle
 	full         bool           // it had more frames to execute than a turn may
 	unfinished   bool           // the node asks for another turn at once: it has not done all that is due
 	idle         bool           // the disk had nothing to do at the end of the last turn
-	scarceAt     clock.Instant  // when space or file descriptors were last scarce, or the disk failed, by mono
 	resumedAt    clock.Instant  // when the last pause ended, by mono
 	blamesFrom   clock.Instant  // just after the last long pause, by mono
 	joinedSince  []op.MemberID  // that pause, until blamesFrom
@@ -77,12 +71,12 @@ type lateWatch struct {
 	proposedTime op.LogMillis   // the log time then
 	appliedAt    clock.Instant  // when the last op was applied, by mono
 
-	round                           roundWait
+	refusals                        uint64 // of ops for lack of room, by any node
 	commitWait, readWait, roundWait wait
 
 	dials   map[string]lastDial      // by address
 	renewed map[uint64]clock.Instant // by delivery: when a client last asked for that, on the lease clock
-	queued  map[net.ConnID]bool      // connections of clients with unwritten output, also closing ones
+	queued  map[net.ConnID]int       // the peak of each client's unwritten output, until it is all written
 	leases  queue.Timed[ending]
 	revokes queue.Timed[ending]
 	held    []heldGroup
@@ -97,21 +91,13 @@ const lateMax = clock.Second
 // stallFrom is how long ops may wait without an outcome before leases pause.
 const stallFrom = clock.Second
 
-// slowReads is how long reads must last without a break before they waive a
-// late PULL. Shorter ones do not, because the scrubber reads a little all the
-// time.
-const slowReads = 100 * clock.Millisecond
-
-// longAgo is before every instant that matters.
-const longAgo = -clock.Instant(clock.Hour)
-
 // started prepares for a new incarnation of the node.
-func (l *lateWatch) started(*simNode) {
+func (l *lateWatch) started(n *simNode) {
+	n.health.Restart()
 	*l = lateWatch{
-		w: l.w, node: l.node, stop: stopWatch{uptime: l.stop.uptime, out: l.stop.out},
-		dials: map[string]lastDial{}, renewed: map[uint64]clock.Instant{}, queued: map[net.ConnID]bool{},
-		diskReadAt: longAgo, slowReadAt: longAgo, outputAt: longAgo, refusedAt: longAgo, scarceAt: longAgo,
-		round: roundWait{slowAt: longAgo},
+		w: l.w, node: n, health: n.health, stop: stopWatch{uptime: l.stop.uptime, out: l.stop.out},
+		dials: map[string]lastDial{}, renewed: map[uint64]clock.Instant{}, queued: map[net.ConnID]int{},
+		refusals: l.refusals,
 	}
 }
 
@@ -122,6 +108,25 @@ func (l *lateWatch) fail(format string, args ...any) {
 func (l *lateWatch) opProposed(_ *simNode, o *op.Op, now op.LogMillis) {
 	l.proposedAt, l.proposedTime = l.mono, now
 	l.checkBlame(o)
+	l.noteBudgets()
+}
+
+func (l *lateWatch) opApplied(*simNode, *op.Header, *op.Op, *machine.Result) { l.noteBudgets() }
+
+// note notes a trouble if the node has it now.
+func (l *lateWatch) note(t stage.Trouble, has bool) {
+	if has {
+		l.health.Note(t, l.w.Now, l.w.Now.Add(stage.Resume))
+	}
+}
+
+// noteBudgets notes the budgets that are used up. Any op may change that.
+func (l *lateWatch) noteBudgets() {
+	if l.node.serving() {
+		used := l.node.process.Sessions().Stats()
+		l.note(stage.LowMemory, int64(used.GroupBytes) >= l.w.knobs.groupsBytes)
+		l.note(stage.LowDueTimes, int64(used.DueTimes) >= 2*l.w.delays.maxDelayed)
+	}
 }
 
 // beforeTurn reads what a turn is given.
@@ -132,15 +137,12 @@ func (l *lateWatch) beforeTurn(n *simNode, now clock.Reading) {
 	case l.turn == 0 || l.paused:
 	case l.served && l.stop.begun: // it reads nothing that a client says
 	case l.served:
-		l.patient = l.patient.Add(gap)
+		l.health.Served = l.health.Served.Add(gap)
 		l.leaseNow = l.leaseNow.Add(l.beforeStall(gap))
-	case l.idle && !l.w.clustered() && !l.w.Waived(PropertyLate, "a start waits for the disk alone", l.ifScarce()):
+	case l.idle && !l.w.clustered() && !l.w.Waived(PropertyLate, "a start waits for the disk alone", l.health.If(stage.Scarce)):
 		if l.waited += gap; l.waited > lateMax {
 			l.fail("the node does not serve, and waited %d ms for nothing that its disk does", l.waited.Millis())
 		}
-	}
-	if l.paused && l.lacksResources() {
-		l.scarceAt = l.scarceAt.Add(gap) // it could not try again meanwhile
 	}
 	if l.paused && now.Mono.Sub(l.mono) > 2*stallFrom {
 		l.blamesFrom, l.joinedSince = now.Mono.Add(stallFrom/2), nil
@@ -152,9 +154,9 @@ func (l *lateWatch) beforeTurn(n *simNode, now clock.Reading) {
 		l.applyTurn = l.turn
 	}
 	l.mono, l.paused = now.Mono, false
-	if l.node.disk.Free() < enoughSpace {
-		l.scarceAt = l.mono
-	}
+	l.note(stage.LowSpace, n.disk.Free() < enoughSpace)
+	l.noteBudgets()
+	l.noteWaits(l.health, l.w.Now)
 	for i := range in {
 		switch x := &in[i]; x.Kind {
 		case node.InputNet:
@@ -163,9 +165,7 @@ func (l *lateWatch) beforeTurn(n *simNode, now clock.Reading) {
 			if readWaitsFor(x.Disk.Lane, x.Disk.Kind) {
 				l.reads--
 			}
-			if l.holdsUp(x.Disk.Err) {
-				l.scarceAt = l.mono
-			}
+			l.note(stage.DiskError, l.holdsUp(x.Disk.Err))
 		case node.InputStop:
 			l.beginStop()
 		default:
@@ -204,15 +204,6 @@ func (l *lateWatch) holdsUp(err disk.Errno) bool {
 	}
 }
 
-// lacksResources reports whether the node may be waiting until the disk has
-// space again, or the process a file descriptor.
-func (l *lateWatch) lacksResources() bool { return l.mono.Sub(l.scarceAt) < 5*clock.Second }
-
-// ifScarce waives a check while lacksResources is true.
-func (l *lateWatch) ifScarce() waiver.Reason {
-	return waiver.When(l.lacksResources(), "space or descriptors may be scarce")
-}
-
 // enoughSpace is more than the node keeps free for checkpoints and its journal.
 // With less it may wait although no request has failed.
 const enoughSpace = 32 << 20
@@ -227,27 +218,20 @@ func (l *lateWatch) afterTurn(n *simNode) {
 	l.served, l.unfinished = n.process.Accepts(), n.out.Deadline <= l.mono
 	l.pending = n.serving() && n.process.Pending() > 0
 	if !l.w.clustered() {
-		l.applied.endTurn(l.turn, l.idle && !l.w.Waived(PropertyLate, "no op waits for an idle disk", l.ifScarce()))
+		l.applied.endTurn(l.turn, l.idle && !l.w.Waived(PropertyLate, "no op waits for an idle disk", l.health.If(stage.Scarce)))
 	} else if l.served && !l.pending {
 		l.applied.turn = l.turn
 	}
-	if l.readsBefore && l.patient.Sub(l.readsFrom) > slowReads {
-		l.slowReadAt = l.patient
-	}
-	if !l.readsBefore {
-		l.readsFrom = l.patient
-	}
-	if l.readsBefore = l.reads > 0; l.readsBefore {
-		l.diskReadAt = l.patient
-	}
-	l.round.update(n.process, l.patient)
+	l.noteBudgets()
+	l.note(stage.Damaged, l.w.model.damageNamed && len(n.process.Damages()) > 0)
 	needed, confirmed := n.process.Rounds()
 	l.roundWait.update(l.w.Now, needed > confirmed, confirmed)
 	l.commitWait.update(l.w.Now, l.pending, uint64(l.applied.number))
 	l.readWait.update(l.w.Now, l.reads > 0, 0)
 	if !l.served {
 		if n.serving() {
-			l.refusedAt = l.patient
+			l.refusedAt = l.health.Served
+			l.note(stage.Refusing, true)
 		}
 		return
 	}
@@ -273,7 +257,10 @@ func (l *lateWatch) sample() {
 	l.checkRetries(v)
 	l.checkHeld(v)
 	l.checkGrace(v)
-	l.checkIdle()
+	refusals := l.w.Coverage.Count("node.no_room") + l.w.Coverage.Count("node.journal_full")
+	l.note(stage.NoRoom, refusals > l.refusals)
+	l.refusals = refusals
+	l.checkIdle(v)
 }
 
 // wait is something that a node waits for: its disk, or its followers.
@@ -310,34 +297,6 @@ func (l *lateWatch) noteService(until clock.Instant) {
 	} else {
 		l.noteWaits(&l.w.Service, until)
 	}
-}
-
-// roundWait follows the rounds in which a leader has its followers confirm it.
-// Its instants are of the patient clock.
-type roundWait struct {
-	waits     bool // for an answer, at the end of the last turn
-	confirmed uint64
-	since     clock.Instant // no answer has come since
-	slowAt    clock.Instant // when that had last lasted longer than slowRound
-}
-
-// slowRound is how long a round must take before it waives a late PULL.
-const slowRound = lateMax / 4
-
-func (r *roundWait) update(n *node.Node, now clock.Instant) {
-	if r.waits && now.Sub(r.since) > slowRound {
-		r.slowAt = now
-	}
-	needed, confirmed := n.Rounds()
-	if !r.waits || confirmed > r.confirmed {
-		r.since = now
-	}
-	r.waits, r.confirmed = needed > confirmed, confirmed
-}
-
-// ifSlowRound waives a check if followers have just been slow to answer.
-func (l *lateWatch) ifSlowRound() waiver.Reason {
-	return waiver.When(l.patient.Sub(l.round.slowAt) <= lateMax, "a round was slow")
 }
 
 // appliedTurns tracks the last turn whose proposed ops are all applied. It
@@ -439,12 +398,12 @@ const (
 // harm shows only later: rot in the last write looks like a torn end, a publish
 // is refused, a checkpoint never ends, or a restart makes delayed messages
 // late.
-func (l *lateWatch) checkIdle() {
+func (l *lateWatch) checkIdle(v machine.View) {
 	n := l.node
 	if !l.idle || l.unfinished || l.stop.begun || n.process.Pending() > 0 {
 		return
 	}
-	if l.w.Waived(PropertyIdle, "an idle node does what it owes", l.ifScarce(), l.w.model.ifBeyond()) {
+	if l.w.Waived(PropertyIdle, "an idle node does what it owes", l.health.If(stage.Scarce|stage.Damaged), l.w.model.ifLiesTo(n)) {
 		return
 	}
 	idle := l.mono.Sub(l.appliedAt)
@@ -454,27 +413,16 @@ func (l *lateWatch) checkIdle() {
 	if idle > lateMax && n.process.JournalFull() { // it would refuse a publish
 		l.w.Note(PropertyIdle, "the journal is full, and the node is idle for %d ms: it makes no checkpoint", idle.Millis())
 	}
-	if _, checkpoint := n.process.Storing(); checkpoint && idle > lateMax && !l.w.Waived(PropertyIdle, "a checkpoint goes on", l.w.model.IfDamage()) {
+	if _, checkpoint := n.process.Storing(); checkpoint && idle > lateMax {
 		l.w.Note(PropertyIdle, "a checkpoint is under way, and node and disk have nothing to do, %d ms after the last op", idle.Millis())
 	}
-	delayed := l.w.delays.notDueBefore > l.delayTime(n.process.Machine().View())
-	if !delayed || l.w.Waived(PropertyIdle, "log time goes on for a delayed message",
-		l.w.retained.ifRuns(), // it may remove the message
-		waiver.When(l.w.knobs.journalCapBytes <= 1<<20, "the journal may be full"),
-		waiver.When(l.patient.Sub(l.refusedAt) <= tickMax+lateMax, "the node refused changes"),
-		waiver.When(slices.ContainsFunc(l.w.nodes, mayLackSpace), "a node may lack space"),
-	) {
+	if !l.w.delays.waitsAt(l.w, v, l.delayTime(v)) ||
+		l.w.Waived(PropertyIdle, "log time goes on for a delayed message", l.health.If(stage.NoRoom), l.w.model.ifRolledBack()) {
 		return
 	}
-	if idle > tickMax+lateMax {
+	if min(idle, l.health.Served.Sub(l.refusedAt)) > tickMax+lateMax {
 		l.w.Note(PropertyIdle, "a message is not due, and the log has had no entry for %d ms", idle.Millis())
 	}
-}
-
-// mayLackSpace reports whether the leader may be refusing publishes and TICKs
-// because this node's disk is nearly full.
-func mayLackSpace(n *simNode) bool {
-	return n.late.lacksResources() || n.disk.Free() < enoughSpace || n.w.Now.Sub(n.troubledUntil) < troubleEchoes
 }
 
 // lastDial is the newest connection that a node has dialed to a peer.

@@ -7,13 +7,14 @@ import (
 	"github.com/mortarmq/mortarmq/net"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/sim/internal/actor"
+	"github.com/mortarmq/mortarmq/sim/internal/stage"
 	"github.com/mortarmq/mortarmq/sim/internal/waiver"
 	"github.com/mortarmq/mortarmq/sim/queue"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
 // lateConn is a connection as the node sees it: the requests that were read and
-// have no answer yet, and the subscriptions. Instants are of the patient clock.
+// have no answer yet, and the subscriptions. Instants are of Health.Served.
 type lateConn struct {
 	id       net.ConnID
 	openedAt clock.Instant
@@ -54,6 +55,8 @@ type lateRequest struct {
 	pull        pullLimits
 	pub         readPub
 	oldestAt    clock.Instant // since when it is the oldest; until then, when it was read
+	owed        recordPlace   // the first delivery that a PULL could have
+	owedAt      clock.Instant // since when
 	overdueAt   clock.Instant // since when a PULL has been owed a redelivery, or 0
 	overdueTurn int           // the first turn more than lateMax after that, or 0
 }
@@ -82,7 +85,7 @@ func (l *lateWatch) forget(c *lateConn) {
 func (l *lateWatch) observeEvent(e *net.Event) {
 	l.noteQueue(e)
 	if e.Kind == net.EventOpened && e.Plane == net.PlaneClient {
-		c := &lateConn{id: e.Conn, openedAt: l.patient, heardAt: l.leaseNow, fullAt: longAgo, reader: wire.FrameReader{FromClient: true}}
+		c := &lateConn{id: e.Conn, openedAt: l.health.Served, heardAt: l.leaseNow, fullAt: stage.LongAgo, reader: wire.FrameReader{FromClient: true}}
 		l.conns = append(l.conns, c)
 		return
 	}
@@ -123,7 +126,7 @@ func (l *lateWatch) observeFrame(c *lateConn, f wire.Frame) {
 		return
 	}
 	c.readAt, c.heardAt, c.silentTurn = l.mono, l.leaseNow, 0
-	q := lateRequest{op: f.Op, turn: l.turn, readAt: l.mono, oldestAt: l.patient}
+	q := lateRequest{op: f.Op, turn: l.turn, readAt: l.mono, oldestAt: l.health.Served}
 	switch f.Op {
 	case wire.OpConnect:
 		q.holds, q.slow = true, true
@@ -162,14 +165,8 @@ func (l *lateWatch) observeFrame(c *lateConn, f wire.Frame) {
 			c.onFinishSettle(m.SubscriptionID, m.DeliveryID)
 			l.markLeaseEnd(m.DeliveryID)
 		}
-	case wire.OpCredit:
-		var m wire.Credit
-		if m.Decode(f.Payload) == nil && m.Mode == wire.CreditSet && c.sub(m.SubscriptionID) != nil {
-			c.sub(m.SubscriptionID).narrowed = true
-		}
 	case wire.OpPub:
 		q.pub = l.readPub(f.Payload)
-		l.w.largeMessages = l.w.largeMessages || len(f.Payload) > smallFrameMax
 	case wire.OpPull:
 		q.pull.decode(f.Payload)
 	default:
@@ -182,7 +179,7 @@ func (l *lateWatch) observeRequest(c *lateConn, r *net.Request) {
 	switch r.Kind {
 	case net.RequestSend:
 		if len(r.Data) > manyBytes {
-			c.fullAt = l.patient
+			c.fullAt = l.health.Served
 		}
 	case net.RequestPauseRead:
 		c.paused = true
@@ -224,7 +221,7 @@ func (l *lateWatch) frameSent(_ *simNode, id net.ConnID, f wire.Frame) {
 		if m.DecodeTailed(f.Payload) == nil {
 			info, _ := m.Code.Info()
 			c.refused = c.refused || info.Close
-			l.checkPub(c, m.RequestOp, m.Code, nil)
+			l.checkPub(c, m.RequestOp, m.Code, m.Message)
 			l.checkDenial(c, &m)
 			l.onAnswer(c, m.RequestOp, nil)
 		}
@@ -269,7 +266,7 @@ func (l *lateWatch) onAnswer(c *lateConn, to wire.Op, result []byte) {
 	c.goesOn = c.goesOn || q.holds || c.paused
 	if c.requests.Len() > 0 {
 		next := c.requests.First()
-		if next.oldestAt = l.patient; next.op == wire.OpPull {
+		if next.oldestAt = l.health.Served; next.op == wire.OpPull {
 			next.turn = max(next.turn, l.turn) // what the PULL before it was sent is not applied yet
 		}
 	}
@@ -295,11 +292,11 @@ func (c *lateConn) beginLater(turn int) {
 
 // checkConn checks a connection at the end of a turn.
 func (l *lateWatch) checkConn(c *lateConn) {
-	if !c.admitted && l.patient.Sub(c.openedAt) > authMax+lateMax {
-		l.fail("a connection is open for %d ms and has not succeeded with CONNECT", l.patient.Sub(c.openedAt).Millis())
+	if !c.admitted && l.health.Served.Sub(c.openedAt) > authMax+lateMax {
+		l.fail("a connection is open for %d ms and has not succeeded with CONNECT", l.health.Served.Sub(c.openedAt).Millis())
 	}
 	if c.unwritten > 0 {
-		c.fullAt = l.patient
+		c.fullAt = l.health.Served
 	}
 	if c.goesOn {
 		c.beginLater(l.turn)

@@ -144,7 +144,7 @@ func (l *lateWatch) checkSilence(v machine.View, c *lateConn) {
 type heldGroup struct {
 	id   op.GroupID
 	hold op.LogMillis  // when the hold ends; it tells the holds of two epochs apart
-	at   clock.Instant // since when, on the patient clock
+	at   clock.Instant // since when, by Health.Served
 	turn int           // the first turn more than lateMax after that, or 0
 }
 
@@ -157,12 +157,12 @@ func (l *lateWatch) checkHeld(v machine.View) {
 		if g.HoldUntil == 0 || g.HoldUntil > now || !slices.ContainsFunc(g.Members, l.isTold) {
 			continue
 		}
-		h := heldGroup{id: g.ID, hold: g.HoldUntil, at: l.patient}
+		h := heldGroup{id: g.ID, hold: g.HoldUntil, at: l.health.Served}
 		if i := slices.IndexFunc(l.held, func(o heldGroup) bool { return o.id == h.id && o.hold == h.hold }); i >= 0 {
 			h = l.held[i]
 		}
-		if l.isOver(l.patient.Sub(h.at), &h.turn) {
-			l.fail("the members of group %s wait for their partitions, %d ms after the node has waited for others to come back", g.Name, l.patient.Sub(h.at).Millis())
+		if l.isOver(l.health.Served.Sub(h.at), &h.turn) {
+			l.fail("the members of group %s wait for their partitions, %d ms after the node has waited for others to come back", g.Name, l.health.Served.Sub(h.at).Millis())
 		}
 		held = append(held, h)
 	}

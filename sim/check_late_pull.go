@@ -7,6 +7,7 @@ import (
 	"github.com/mortarmq/mortarmq/net"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/node/session"
 	"github.com/mortarmq/mortarmq/sim/internal/stage"
 	"github.com/mortarmq/mortarmq/sim/internal/waiver"
 	"github.com/mortarmq/mortarmq/wire"
@@ -27,7 +28,6 @@ type lateSub struct {
 	aliveAt       clock.Instant  // when its SUB, or its last HEARTBEAT with an OK, was read; by mono
 	mayBeSilent   bool           // two of those were once so far apart that the member may be removed
 	passedAt      clock.Instant  // when passedOver was counted last
-	narrowed      bool           // a CREDIT has set its window
 	lastPartition op.PartitionID // of the last MSG
 	passedOver    int            // PULLs in a row that brought only this partition, while another one waited
 }
@@ -139,49 +139,57 @@ func (l *lateWatch) checkPull(c *lateConn, q *lateRequest) {
 }
 
 // checkPullServed checks that a PULL does not wait while a first delivery is
-// available.
+// available. If the node may be at work on that, it has lateMax of healthy time.
 func (l *lateWatch) checkPullServed(c *lateConn, q *lateRequest) {
-	s := c.sub(q.pull.sub)
-	if s == nil || l.w.Waived(PropertyLate, "no PULL waits beside a message",
-		l.w.model.ifBeyond(), l.w.model.IfDamage(), l.ifScarce(), // records may be unreadable
-		q.pull.ifMinBytes(), l.ifReading(), l.ifLacksOutput(),
-		waiver.When(l.round.waits, "a round is under way"),
-		waiver.When(l.unfinished, "the node wants another turn"),
-		waiver.When(l.patient.Sub(c.fullAt) <= resumeMax, "the client had much to read"),
-		waiver.When(l.patient.Sub(l.refusedAt) <= resumeMax, "the node refused changes"),
-		waiver.When(l.mayBeDeferring(s), "it may wait for a Defer or a Skip"),
-	) {
+	s, owed := c.sub(q.pull.sub), q.owed
+	q.owed = recordPlace{}
+	if s == nil || l.waivesPull("no PULL waits beside a message", c, q, 0) {
 		return
 	}
-	if p := l.waitingPartition(s, nil); p != nil {
-		l.fail("a PULL of member %x waits, and partition %d has a message for it behind sequence %d", s.member, p.partition, p.sent)
+	p, next := l.waitingPartition(s, nil)
+	if p == nil {
+		return
+	}
+	q.owed = next
+	if next != owed {
+		q.owedAt = l.health.Served
+	}
+	atWork := l.reads > 0 || l.roundWait.since != 0 || l.unfinished
+	if waited := l.health.Served.Sub(q.owedAt); !atWork || waited > lateMax {
+		l.fail("a PULL of member %x waits for %d ms, and partition %d has sequence %d for it: %+v",
+			s.member, waited.Millis(), p.partition, next.sequence, l.node.process.Sessions().Explain(p.group, p.partition))
 	}
 }
 
-// resumeMax is how long deliveries may take to go on after they had to stop.
-const resumeMax = 200 * clock.Millisecond
+// waivesPull reports whether a PULL may wait although a message is due.
+func (l *lateWatch) waivesPull(check string, c *lateConn, q *lateRequest, troubles stage.Trouble) bool {
+	if l.reads > 0 {
+		troubles |= stage.SlowRead
+	}
+	if l.roundWait.since != 0 {
+		troubles |= stage.SlowRound
+	}
+	return l.w.Waived(PropertyLate, check, l.health.If(troubles|stage.Unreadable|stage.LowOutput|stage.Refusing),
+		waiver.When(q.pull.minBytes > 1, "min_bytes is above 1"), l.ifUnread(c, stage.Resume))
+}
+
+// ifUnread waives a check for a while after a client had much to read.
+func (l *lateWatch) ifUnread(c *lateConn, span clock.Duration) waiver.Reason {
+	return waiver.When(c == nil || l.health.Served.Sub(c.fullAt) <= span, "the client had much to read")
+}
 
 // checkPullEnds checks that a PULL is answered when its wait is over.
 func (l *lateWatch) checkPullEnds(c *lateConn, q *lateRequest) {
-	if l.w.Waived(PropertyLate, "a PULL ends with its wait",
-		l.w.model.ifBeyond(), l.w.model.IfDamage(), l.ifScarce(),
-		waiver.When(l.patient.Sub(c.fullAt) <= lateMax, "the client had much to read"),
-		waiver.When(l.patient.Sub(l.slowReadAt) <= lateMax, "reads were slow"), l.ifSlowRound(),
-	) {
+	if l.w.Waived(PropertyLate, "a PULL ends with its wait", l.health.If(stage.Unreadable|stage.SlowRead|stage.SlowRound), l.ifUnread(c, lateMax)) {
 		return
 	}
 	wait := min(q.pull.wait, l.w.knobs.pollWaitMax)
 	if i := slices.IndexFunc(c.requests.All(), func(o lateRequest) bool { return o.op != wire.OpPull }); i >= 0 && !c.paused {
 		wait = min(wait, max(0, c.requests.All()[i].oldestAt.Sub(q.oldestAt))) // that request ends the wait
 	}
-	if late := l.patient.Sub(q.oldestAt) - wait; late > lateMax {
+	if late := l.health.Served.Sub(q.oldestAt) - wait; late > lateMax {
 		l.fail("a PULL that may wait %d ms has no answer %d ms later", wait.Millis(), late.Millis())
 	}
-}
-
-// ifMinBytes waives a check for a PULL that may wait for more than one message.
-func (p *pullLimits) ifMinBytes() waiver.Reason {
-	return waiver.When(p.minBytes > 1, "min_bytes is above 1")
 }
 
 // ifReading waives a check while a message may be on its way from the disk.
@@ -189,7 +197,7 @@ func (l *lateWatch) ifReading() waiver.Reason { return waiver.When(l.reads > 0, 
 
 // waitingPartition returns a partition of which the member can be sent a
 // message that was never delivered, or nil. It leaves out except, if given.
-func (l *lateWatch) waitingPartition(s *lateSub, except *latePartition) *latePartition {
+func (l *lateWatch) waitingPartition(s *lateSub, except *latePartition) (*latePartition, recordPlace) {
 	v := l.node.process.Machine().View()
 	for i := range s.owned {
 		p := &s.owned[i]
@@ -199,14 +207,51 @@ func (l *lateWatch) waitingPartition(s *lateSub, except *latePartition) *latePar
 			continue
 		}
 		unacked := uint64(c.Handed) + uint64(next-c.NextFirst)
+		x := l.node.process.Sessions().Explain(p.group, p.partition)
+		if c.Deferred > 0 { // one may be sent, and its Deliver not applied
+			unacked = max(unacked, uint64(x.Out)+uint64(x.Waiting))
+		}
 		if unacked >= l.maxUnsettled(v, p.group) {
 			continue
 		}
-		if unacked == 0 || !l.w.Waived(PropertyLate, "a message does not wait for unsettled ones", waiver.When(s.shares, "SHARE_CREDIT"), l.ifLacksMemory()) {
-			return p
+		g, _ := v.Group(p.group)
+		place := recordPlace{g.Topic, p.partition, next}
+		size := l.w.log.sizes[place]
+		if x.Waiting > 0 || c.Deferred > 0 { // one of those may go first
+			size = l.w.log.largest
+		}
+
+		// An op on its way may pass the message: a Defer or a Skip. With ORDERED
+		// the message waits for all that are neither with the member nor settled.
+		pending := l.node.process.Pending() > 0
+		delayed := l.w.delays.lastDelayed[stage.Partition(uint16(g.Topic), uint16(p.partition))] >= c.NextFirst
+		switch {
+		case size > x.WindowBytes, pending && (delayed || x.NextFirst > next):
+		case delayed && l.w.Waived(PropertyLate, "a delayed message holds no other back", l.health.If(stage.LowDueTimes)):
+		case unacked == 0:
+			return p, place
+		case l.waivesUnsettled(), s.ordered && (x.Waiting > 0 || pending || l.reads > 0), s.mayHaveShare(&x, size, l.w.log.largest):
+		default:
+			return p, place
 		}
 	}
-	return nil
+	return nil, recordPlace{}
+}
+
+// waivesUnsettled reports whether first deliveries may come one by one.
+func (l *lateWatch) waivesUnsettled() bool {
+	return l.w.Waived(PropertyLate, "a message does not wait for unsettled ones", l.health.If(stage.LowMemory))
+}
+
+// mayHaveShare reports whether SHARE_CREDIT can hold back a message of a size. A
+// partition takes no more credit than stays free, less a reserve for the others:
+// up to a quarter of the count, and the bytes of one message.
+func (s *lateSub) mayHaveShare(x *session.Explain, size, largest uint64) bool {
+	if !s.shares || len(s.owned) == 1 {
+		return false
+	}
+	held := min(uint64(x.Out)*largest, x.WindowBytes)
+	return x.Out+1+min(uint32(len(s.owned)), x.WindowCount/4) >= x.LeftCount || held+2*size+largest > x.LeftBytes
 }
 
 // maxUnsettled returns the lowest limit that a group can have now.
@@ -233,23 +278,11 @@ func (l *lateWatch) cursor(v machine.View, p *latePartition) (machine.CursorView
 	return c, ok
 }
 
-// ifLacksMemory waives a check if the groups may be so short of memory that
-// first deliveries come one by one.
-func (l *lateWatch) ifLacksMemory() waiver.Reason {
-	return waiver.When(l.w.knobs.groupsBytes < 1<<20, "groups have little memory")
-}
-
-// ifLacksOutput waives a check if a message may have to wait until other
-// connections have written their output.
-func (l *lateWatch) ifLacksOutput() waiver.Reason {
-	return waiver.When(l.patient.Sub(l.outputAt) <= resumeMax, "output may have used up its memory")
-}
-
 // noteQueue follows which connections of clients have unwritten output.
 func (l *lateWatch) noteQueue(e *net.Event) {
 	switch {
 	case e.Kind == net.EventProgress && e.Queued > 0 && l.node.clients[e.Conn] != nil:
-		l.queued[e.Conn] = true
+		l.queued[e.Conn] = max(l.queued[e.Conn], e.Queued)
 	case e.Kind == net.EventProgress, e.Kind == net.EventClosed:
 		delete(l.queued, e.Conn)
 	}
@@ -258,19 +291,17 @@ func (l *lateWatch) noteQueue(e *net.Event) {
 // noteOutput notes a turn in which the memory for output may have run out. Only
 // unwritten output and what the turn itself sends use that memory.
 func (l *lateWatch) noteOutput(reqs []net.Request) {
-	limit := l.w.knobs.outputBytes
-	if limit >= 16<<20 { // more than the clients of a plan leave unread
-		return
-	}
 	sent := int64(0)
+	for _, peak := range l.queued { // order-free: a sum
+		sent += int64(peak)
+	}
 	for i := range reqs {
 		if l.node.clients[reqs[i].Conn] != nil {
 			sent += int64(len(reqs[i].Data))
 		}
 	}
-	if len(l.queued) > 0 || sent >= limit {
-		l.outputAt = l.patient
-	}
+	const alwaysSent = 64 << 10 // to each connection
+	l.note(stage.LowOutput, sent >= l.w.knobs.outputBytes && uint64(sent)+l.w.log.largest > alwaysSent)
 }
 
 // owns reports whether the member owns a partition that it was told it owns,
@@ -289,28 +320,21 @@ func (l *lateWatch) checkRetries(v machine.View) {
 		}
 		q := c.requests.First()
 		s := c.sub(q.pull.sub)
-		if s == nil || l.waivesRetry(c, q) || !l.missesRetry(v, s) {
+		var troubles stage.Trouble
+		if l.applied.turn < q.turn { // the PULL before it may have got the message
+			troubles = stage.SlowCommit
+		}
+		if s == nil || l.waivesPull("no PULL misses a retry or a delayed message", c, q, troubles) || !l.missesRetry(v, s) {
 			q.overdueAt, q.overdueTurn = 0, 0
 			continue
 		}
 		if q.overdueAt == 0 {
-			q.overdueAt = l.patient
+			q.overdueAt = l.health.Served
 		}
-		if late := l.patient.Sub(q.overdueAt); l.isOver(late, &q.overdueTurn) {
+		if late := l.health.Served.Sub(q.overdueAt); l.isOver(late, &q.overdueTurn) {
 			l.fail("a PULL of member %x waits, though the backoff or delay of a message is over since %d ms", s.member, late.Millis())
 		}
 	}
-}
-
-// waivesRetry reports whether a PULL is allowed to wait although a message is
-// due.
-func (l *lateWatch) waivesRetry(c *lateConn, q *lateRequest) bool {
-	return l.w.Waived(PropertyLate, "no PULL misses a retry or a delayed message",
-		l.w.model.ifBeyond(), l.w.model.IfDamage(), l.ifScarce(),
-		q.pull.ifMinBytes(), l.ifReading(), l.ifLacksOutput(), l.ifSlowRound(),
-		waiver.When(l.applied.turn < q.turn, "ops before it are not applied"),
-		waiver.When(l.patient == c.fullAt, "the client had much to read"),
-	)
 }
 
 // missesRetry reports whether a message of the member's partitions is due
@@ -328,7 +352,8 @@ func (l *lateWatch) missesRetry(v machine.View, s *lateSub) bool {
 			due = due || d.State == machine.DeliveryWaiting && d.Due <= now
 			holds = holds || d.State == machine.DeliveryOut
 		}
-		if due && !l.w.Waived(PropertyLate, "a message does not wait for unsettled ones", waiver.When(s.shares && holds, "SHARE_CREDIT")) {
+		x, largest := l.node.process.Sessions().Explain(p.group, p.partition), l.w.log.largest
+		if due && !(holds && s.mayHaveShare(&x, largest, largest)) {
 			return true
 		}
 	}
@@ -350,34 +375,29 @@ func (l *lateWatch) leaderTime(v machine.View) op.LogMillis {
 	return max(l.logTime(v), l.proposedTime+op.LogMillis(l.mono.Sub(l.proposedAt).Millis())+1)
 }
 
-// Limits of checkRoundRobin.
-const (
-	passedOverMax = 2       // PULLs in a row
-	smallFrameMax = 2 << 10 // the message of such a PUB fits any credit of the library
-)
+// passedOverMax is by how many PULLs in a row a partition may be passed over.
+const passedOverMax = 2
 
 // checkRoundRobin checks a MSG, which may be the first of its PULL. No
 // partition may wait while PULL after PULL brings only another one, unless its
-// next record is large or not in memory, or it has just changed its owner.
+// next record exceeds its credit or is not in memory, or it has just changed
+// its owner.
 func (l *lateWatch) checkRoundRobin(s *lateSub, p op.PartitionID, first bool) {
 	if p != s.lastPartition {
 		s.lastPartition, s.passedOver = p, 0
 		return
 	}
-	if !first || s.passedAt == l.patient { // a read that it needs begins only when the turn ends
+	if !first || s.passedAt == l.health.Served { // a read that it needs begins only when the turn ends
 		return
 	}
-	waived := l.w.Waived(PropertyRoundRobin, "no partition is passed over",
-		l.w.model.ifBeyond(), l.w.model.IfDamage(), l.ifScarce(), l.ifLacksOutput(),
-		waiver.When(s.narrowed, "a CREDIT has set the window"),
-		waiver.When(s.shares && l.w.largeMessages, "SHARE_CREDIT with large messages"),
-		waiver.When(l.ownsDelayed(s), "a delayed message may be unsettled"),
-		waiver.When(l.diskReadAt >= s.passedAt, "a read was under way"),
-	)
-	s.passedAt = l.patient
-	if waived {
-		s.passedOver = 0
-	} else if waiting := l.waitingPartition(s, s.find(p)); waiting == nil || l.mayBeLoading(waiting) {
+	s.passedAt = l.health.Served
+	var troubled, reading waiver.Reason
+	waiting, _ := l.waitingPartition(s, s.find(p))
+	if waiting != nil {
+		troubled = l.health.If(stage.Unreadable | stage.LowOutput)
+		reading = waiver.When(l.node.process.Sessions().Explain(waiting.group, waiting.partition).Reading || l.mayBeLoading(waiting), "a read is under way")
+	}
+	if l.w.Waived(PropertyRoundRobin, "no partition is passed over", troubled, reading) || waiting == nil {
 		s.passedOver = 0
 	} else if s.passedOver++; s.passedOver > passedOverMax {
 		l.w.Note(PropertyRoundRobin, "%d PULLs of member %x brought only partition %d, while another one had a message for it", s.passedOver, s.member, p)
@@ -395,33 +415,6 @@ func (l *lateWatch) mayBeLoading(p *latePartition) bool {
 // plus downtime.
 func (l *lateWatch) delayTime(v machine.View) op.LogMillis { return l.logTime(v) + v.Downtime() }
 
-// mayBeDeferring reports whether first deliveries may wait for a Defer, or the
-// applied state lacks a Skip.
-func (l *lateWatch) mayBeDeferring(s *lateSub) bool {
-	pending := l.node.process.Pending() > 0
-	if pending && l.w.delays.skips {
-		return true
-	}
-	return (pending || l.w.delays.LacksDueTimes()) && l.ownsDelayed(s)
-}
-
-// ownsDelayed reports whether a partition of the member has a message with a
-// delay above its floor.
-func (l *lateWatch) ownsDelayed(s *lateSub) bool {
-	if len(l.w.delays.lastDelayed) == 0 {
-		return false
-	}
-	v := l.node.process.Machine().View()
-	for _, p := range s.owned {
-		g, _ := v.Group(p.group)
-		c, _ := v.Cursor(p.group, p.partition)
-		if l.w.delays.lastDelayed[stage.Partition(uint16(g.Topic), uint16(p.partition))] > c.Floor {
-			return true
-		}
-	}
-	return false
-}
-
 // missesFirst reports whether a partition has a message that is due and was
 // never delivered.
 func (l *lateWatch) missesFirst(v machine.View, p *latePartition, now op.LogMillis) bool {
@@ -430,14 +423,15 @@ func (l *lateWatch) missesFirst(v machine.View, p *latePartition, now op.LogMill
 	if c.Deferred > 0 {
 		l.w.Coverage.Reach("sim.deferred")
 	}
-	if c.Handed > 0 && l.w.Waived(PropertyLate, "a message does not wait for unsettled ones", l.ifLacksMemory()) {
+	if c.Handed > 0 && l.waivesUnsettled() ||
+		l.w.Waived(PropertyLate, "a delayed message is not missed", l.w.model.ifRolledBack()) {
 		return false
 	}
 	if uint64(c.Handed) >= v.GroupSetting(p.group, op.SettingMaxUnsettled, wire.MaxUnsettled) {
 		return false
 	}
 	for _, m := range l.w.delays.dueBy[stage.Partition(uint16(g.Topic), uint16(p.partition))] {
-		if m.Sequence <= c.Floor || m.Sequence > c.LastSeq || m.Due >= now+v.Downtime() || m.Sequence > c.NextFirst && l.w.delays.LacksDueTimes() {
+		if m.Sequence <= c.Floor || m.Sequence > c.LastSeq || m.Due >= now+v.Downtime() || m.Sequence > c.NextFirst && l.health.If(stage.LowDueTimes) != "" {
 			continue
 		}
 		if _, unacked := v.Delivery(p.group, p.partition, m.Sequence); !unacked && !v.Settled(p.group, p.partition, m.Sequence) {

@@ -107,7 +107,7 @@ func (l *lateWatch) noteOut(v machine.View, p *latePartition) {
 func (l *lateWatch) checkFailedAttempts(next *simNode) {
 	out, uptime, leases := l.stop.out, l.stop.uptime, &l.w.leases
 	l.stop.out = nil
-	if len(out) == 0 || l.w.Waived(PropertyStop, "a stop charges nobody", l.w.model.IfLoss(), l.w.model.IfUntrue()) {
+	if len(out) == 0 || l.w.Waived(PropertyStop, "a stop charges nobody", l.w.model.IfLoss()) {
 		return
 	}
 	if next != l.node {

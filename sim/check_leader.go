@@ -229,16 +229,6 @@ func isSlowness(e *plan.Event) bool {
 	return e.Kind.Name == "slow_sync" || e.Kind.Name == "narrow_peers"
 }
 
-// wasSlowLately reports whether a commit that has just ended may have met a
-// slow or stalled disk, or a slow or narrow link.
-func (s *slowWatch) wasSlowLately() bool {
-	return slices.ContainsFunc(s.w.Plan.Events, func(e plan.Event) bool {
-		since := s.w.Now.Sub(clock.Instant(e.At))
-		stall := e.Kind.Name == "disk_stall" && e.Word("lane") == "journal"
-		return (isSlowness(&e) || e.Kind.Name == "slow_peers" || stall) && since >= 0 && since < e.Lasts()+4*clock.Second
-	})
-}
-
 // allowance returns how much longer than failoverMax the cluster may take to
 // commit. committed says that it has done so just now.
 func (s *slowWatch) allowance(committed bool) clock.Duration {
@@ -261,12 +251,7 @@ func (s *slowWatch) allowance(committed bool) clock.Duration {
 
 // allWellFor reports whether no fault has hit any node for a span.
 func (s *slowWatch) allWellFor(span clock.Duration) bool {
-	for _, n := range s.w.nodes {
-		if s.w.Now.Sub(max(n.troubledUntil, n.splitUntil)) < span {
-			return false
-		}
-	}
-	return true
+	return !slices.ContainsFunc(s.w.nodes, func(n *simNode) bool { return n.wellFor() < span })
 }
 
 // checkSlowLeader notices a leader that keeps committing at the pace of its
@@ -278,7 +263,7 @@ func (s *slowWatch) checkSlowLeader(n *simNode) {
 	}
 	takes := n.disk.SyncDelay()
 	alone := n.serving() && takes >= slowSync && !w.Waived(PropertySlowLeader, "a slow leader goes",
-		waiver.When(w.Now <= s.narrowEnd, "links are narrow"), waiver.When(!s.allWellFor(calmAfter), "a node was in trouble"))
+		waiver.When(!s.allWellFor(clock.Second), "a node was in trouble"))
 	for _, other := range w.nodes {
 		alone = alone && (other == n || other.disk.SyncDelay() == 0)
 	}

@@ -111,7 +111,7 @@ func (l *leaseWatch) observeMsg(n *simNode, conn net.ConnID, payload []byte) {
 	if l.w.queues.topics[op.TopicID(m.TopicID)] != nil {
 		return // applications check their own consumers
 	}
-	l.sent[m.DeliveryID] = sending{uptime: l.w.uptime(), term: n.term, at: l.w.Now, lease: l.w.settings.shortestLease()}
+	l.sent[m.DeliveryID] = sending{uptime: l.w.uptime(), term: n.term, at: l.w.Now, lease: clock.Duration(l.w.settings.lowest(op.SettingLease))}
 	k := ownedMessage{m.TopicID, m.Partition, m.OwnershipEpoch, m.Sequence, n.term, conn, m.SubscriptionID}
 	if before, ok := l.last[k]; ok {
 		l.pairs = append(l.pairs, deliveryPair{before, m.DeliveryID, m.Sequence, l.w.Now})
@@ -571,20 +571,20 @@ func (l *leaseWatch) WasResumed(delivery uint64, epoch op.Epoch) bool {
 func (l *lateWatch) checkGrace(v machine.View) {
 	g := &l.grace
 	if _, epoch, _ := v.Applied(); g.epoch != epoch {
-		*g = graceEnd{epoch: epoch, at: l.patient.Add(graceMillis * clock.Millisecond)}
+		*g = graceEnd{epoch: epoch, at: l.health.Served.Add(graceMillis * clock.Millisecond)}
 	}
 	g.at = max(g.at, l.refusedAt)
-	if !l.isOver(l.patient.Sub(g.at), &g.turn) {
+	if !l.isOver(l.health.Served.Sub(g.at), &g.turn) {
 		return
 	}
 	for group, ok := v.NextGroup(0); ok; group, ok = v.NextGroup(group.ID) {
-		if group.Away > 0 && !l.w.Waived(PropertyLate, "the grace ends", l.ifScarce()) {
-			l.fail("group %s waits for an owner that is away, %d ms after the grace", group.Name, l.patient.Sub(g.at).Millis())
+		if group.Away > 0 && !l.w.Waived(PropertyLate, "the grace ends", l.health.If(stage.Scarce)) {
+			l.fail("group %s waits for an owner that is away, %d ms after the grace", group.Name, l.health.Served.Sub(g.at).Millis())
 		}
 	}
 }
 
-// graceEnd is when the grace of a leader epoch is over, on the patient clock.
+// graceEnd is when the grace of a leader epoch is over, by Health.Served.
 type graceEnd struct {
 	epoch op.Epoch
 	at    clock.Instant

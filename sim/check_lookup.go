@@ -10,7 +10,6 @@ import (
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/sim/internal/stage"
 	"github.com/mortarmq/mortarmq/sim/internal/waiver"
-	"github.com/mortarmq/mortarmq/sim/plan"
 	"github.com/mortarmq/mortarmq/sim/prng"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -201,7 +200,7 @@ type jobQuestion struct {
 
 	node        *simNode
 	incarnation int
-	endedAt     clock.Instant // on the patient clock: when its job was first seen settled, or 0
+	endedAt     clock.Instant // by Health.Served: when its job was first seen settled, or 0
 }
 
 // waitLateMax is how long a wait may last beyond its job. It may first have had
@@ -241,8 +240,8 @@ func (rw *resultWatch) checkWaits(n *simNode) {
 			delete(rw.open, id)
 		case q.node != n || !q.waits || q.model.jobs[q.index].state != jobSettled:
 		case q.endedAt == 0:
-			q.endedAt = n.late.patient
-		case n.late.patient.Sub(q.endedAt) > waitLateMax:
+			q.endedAt = n.health.Served
+		case n.health.Served.Sub(q.endedAt) > waitLateMax:
 			late = max(late, id)
 		}
 	}
@@ -254,7 +253,7 @@ func (rw *resultWatch) checkWaits(n *simNode) {
 func (rw *resultWatch) answered(n *simNode, a *inspect.Answer) {
 	q, ok := rw.open[a.ID]
 	delete(rw.open, a.ID)
-	if !ok || a.Code != wire.CodeOK || rw.w.QueuesLost || q.resets != q.model.resets {
+	if !ok || a.Code != wire.CodeOK || q.resets != q.model.resets || rw.w.Waived(PropertyResult, "a lookup has its result", rw.w.IfQueuesLost()) {
 		return
 	}
 	m, j := q.model, &q.model.jobs[q.index]
@@ -282,9 +281,8 @@ func (rw *resultWatch) answered(n *simNode, a *inspect.Answer) {
 // clock of some node.
 func (rw *resultWatch) mayHaveExpired(n *simNode, g *queueGroup, r *modelResult) bool {
 	keep := uint64(n.process.Machine().View().KeepFinished(g.id))
-	stepped := slices.ContainsFunc(rw.w.Plan.Events, func(e plan.Event) bool { return e.Kind.Name == "wall_step" })
 	return slices.ContainsFunc(rw.w.nodes, func(n *simNode) bool { return r.at+keep <= uint64(n.clock.Read().Wall) }) ||
-		rw.w.Waived(PropertyResult, "a result is kept for its time", waiver.When(stepped, "a wall clock has stepped"))
+		rw.w.Waived(PropertyResult, "a result is kept for its time", waiver.When(rw.w.model.wallStepped, "a wall clock has stepped"))
 }
 
 // This section has what jobModel lets a lookup say of a job (jobs.md).
@@ -379,7 +377,7 @@ func (m *jobModel) checkJob(v machine.View, got *inspect.JobInfo) {
 	case hasError && m.group.topic.FirstVersion >= op.VersionFifth && !bytes.HasSuffix(got.Error, ending),
 		(got.State == wire.JobDead || got.State == wire.JobCancelled) && len(got.Error) == 0:
 		wrong = "error"
-	case !got.HasRecord && j.state < jobSettled && !m.w.Waived(PropertyLookup, "a lookup has the record", m.w.model.IfDamage(), m.w.leader.late.ifScarce()),
+	case !got.HasRecord && j.state < jobSettled && !m.w.Waived(PropertyLookup, "a lookup has the record", m.w.leader.health.If(stage.Unreadable)),
 		got.HasRecord && stage.Identity(got.Record.Key, got.Record.Value) != m.group.topic.Records[m.partition][i].Payload,
 		got.HasRecord && got.Record.Priority != message.priority:
 		wrong = "record"

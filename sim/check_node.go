@@ -11,6 +11,7 @@ import (
 	"github.com/mortarmq/mortarmq/node"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/sim/internal/stage"
 )
 
 const (
@@ -107,7 +108,7 @@ func (j *judge) sample() {
 		return
 	}
 	err := j.w.leader.process.Check()
-	if !j.w.Waived(PropertyInvariant, "the node is consistent", j.w.model.ifBeyond()) && err != nil {
+	if !j.w.Waived(PropertyInvariant, "the node is consistent", j.w.leader.health.If(stage.Damaged)) && err != nil {
 		j.w.Fail(PropertyInvariant, "%v", err)
 		return
 	}

@@ -8,6 +8,7 @@ import (
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/sim/internal/stage"
+	"github.com/mortarmq/mortarmq/sim/internal/waiver"
 	"github.com/mortarmq/mortarmq/sim/plan"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -71,7 +72,7 @@ func newQueueWatch(w *world) queueWatch {
 func (q *queueWatch) started(n *simNode) { q.log.restarted(n) }
 
 func (q *queueWatch) opApplied(n *simNode, h *op.Header, o *op.Op, res *machine.Result) {
-	if q.w.model.ifBeyondAlone() != "" {
+	if q.w.model.ifRolledBack() != "" {
 		q.allowMoved(o, res)
 		q.allowReset(n.process.Machine().View(), o)
 	}
@@ -79,7 +80,7 @@ func (q *queueWatch) opApplied(n *simNode, h *op.Header, o *op.Op, res *machine.
 		return
 	}
 	if res.Code != wire.CodeOK {
-		if g := q.groups[o.Group]; g != nil && o.Kind == op.KindExtend && int(o.Partition) < len(g.models) && q.w.model.ifBeyondAlone() == "" {
+		if g := q.groups[o.Group]; g != nil && o.Kind == op.KindExtend && int(o.Partition) < len(g.models) && q.w.model.ifRolledBack() == "" {
 			g.models[o.Partition].extendRefused(o)
 		}
 		return
@@ -89,7 +90,7 @@ func (q *queueWatch) opApplied(n *simNode, h *op.Header, o *op.Op, res *machine.
 		q.addTopic(o, res.TopicID, v.Settings().Version)
 	}
 	upgraded := q.noteVersion(v.Settings().Version)
-	if q.w.Waived(PropertyJobCounts, "the model follows the log", q.w.model.ifBeyondAlone()) {
+	if q.w.Waived(PropertyJobCounts, "the model follows the log", q.w.model.ifRolledBack()) {
 		q.w.QueuesLost = true
 		return
 	}
@@ -474,10 +475,15 @@ func (g *queueGroup) job(p op.PartitionID, seq op.Sequence) checker.Job {
 	return checker.Job{Topic: g.topic.Name, Group: g.name, Partition: uint16(p), Sequence: uint64(seq)}
 }
 
+// ifElsewhere waives a check unless the model has the state of a node.
+func (q *queueWatch) ifElsewhere(n *simNode) waiver.Reason {
+	return waiver.When(q.w.QueuesLost || n.process.Applied() != q.log.seen.entry, "the model has another state")
+}
+
 // sharedGroup returns the shared group that a receive names, if its model has
 // the state that a node has applied. Otherwise it returns nil.
 func (q *queueWatch) sharedGroup(n *simNode, topic, name string) *queueGroup {
-	if q.w.QueuesLost || n.process.Applied() != q.log.seen.entry {
+	if q.ifElsewhere(n) != "" {
 		return nil
 	}
 	for _, l := range q.models {
@@ -496,7 +502,10 @@ func (q *queueWatch) judge() checker.Verdict {
 		h.ClockSteps += step.Length
 	}
 	h.Groups = w.actors.SharedGroups()
-	if !q.w.QueuesLost {
+	for _, g := range h.Groups { // package checker leaves these out
+		w.Waived(checker.PropertyReceipts, "the history of a shared group has an order", waiver.When(g.WasReset, "the group has begun anew"))
+	}
+	if !w.Waived(PropertyHandlers, "applications have seen what the log has", w.IfQueuesLost()) {
 		w.actors.CheckApplications()
 	}
 	return checker.CheckJobs(h, checker.Options{})

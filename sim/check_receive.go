@@ -364,6 +364,9 @@ func (r *receiveWatch) afterTurn(n *simNode) {
 		return
 	}
 	r.checked, r.checkAt = n.process.Applied(), r.w.Now.Add(searchEvery)
+	if r.w.Waived(PropertyReceiverWaits, "an idle leader owes its queues nothing", r.w.queues.ifElsewhere(n)) {
+		return
+	}
 	r.checkDeadlines()
 	r.checkIndexes()
 	var idle []*checker.Receive // one for each group that has no job ready
@@ -405,22 +408,14 @@ func (r *receiveWatch) readyFor(x *openReceive) (checker.Job, int) {
 	return checker.Job{}, g.changes
 }
 
-// ifHeldBack returns the reasons why a ready job may not be dispatched.
-func (r *receiveWatch) ifHeldBack() []waiver.Reason {
-	l := &r.n.late
-	return []waiver.Reason{
-		r.w.model.ifSpoiled(r.n), r.w.model.IfDamage(), l.ifScarce(), // records may be unreadable
-		l.ifLacksOutput(), l.ifLacksMemory(),
-		waiver.When(l.patient.Sub(l.refusedAt) <= resumeMax, "the node refused changes"),
-	}
-}
+// holdsJobsBack are the troubles in which a ready job may not be dispatched.
+const holdsJobsBack = stage.Unreadable | stage.LowOutput | stage.LowMemory | stage.Refusing
 
 // checkWait checks a receive that waits although a job is ready.
 func (r *receiveWatch) checkWait(c *jobConn, x *openReceive, job checker.Job) {
 	l := &r.n.late
-	conn := l.conn(c.id)
-	full := waiver.When(conn == nil || l.patient.Sub(conn.fullAt) <= resumeMax, "the client had much to read")
-	if !r.w.Waived(PropertyReceiverWaits, "no receive waits beside a job", append(r.ifHeldBack(), l.ifReading(), full, r.ifOnProbation(x, job))...) {
+	full := l.ifUnread(l.conn(c.id), stage.Resume)
+	if !r.w.Waived(PropertyReceiverWaits, "no receive waits beside a job", r.n.health.If(holdsJobsBack), l.ifReading(), full, r.ifOnProbation(x, job)) {
 		r.w.Fail(PropertyReceiverWaits, "the receive %x waits, and %v is ready", x.id, job)
 	}
 }
@@ -430,7 +425,7 @@ func (r *receiveWatch) checkWait(c *jobConn, x *openReceive, job checker.Job) {
 func (r *receiveWatch) checkEmptyEnd(x *openReceive) {
 	_, changes := r.readyFor(x)
 	taken := waiver.When(changes != x.changes || r.n.process.Pending() > 0, "another receive may have got the job")
-	if !r.w.Waived(PropertyReceiverWaits, "a receive ends empty only if nothing is ready", append(r.ifHeldBack(), taken, r.ifOnProbation(x, x.ready))...) {
+	if !r.w.Waived(PropertyReceiverWaits, "a receive ends empty only if nothing is ready", r.n.health.If(holdsJobsBack), taken, r.ifOnProbation(x, x.ready)) {
 		r.w.Fail(PropertyReceiverWaits, "the receive %x ends empty, and %v is ready", x.id, x.ready)
 	}
 }
@@ -455,16 +450,12 @@ const slowSlackMax op.LogMillis = 2250
 // checkDeadlines looks for leases that should have expired.
 func (r *receiveWatch) checkDeadlines() {
 	l, q := &r.n.late, &r.w.queues
-	if r.w.QueuesLost || r.n.process.Applied() != q.log.seen.entry {
-		return
-	}
 	now := l.logTime(r.n.process.Machine().View())
 	for _, model := range q.models {
 		for i, j := range model.jobs {
 			overdue := j.state == jobInFlight && max(j.until, j.grace)+op.LogMillis(lateMax.Millis()) < now
 			if overdue && !r.w.Waived(PropertyLate, "a lease of a shared group expires in time",
-				waiver.When(now < max(j.until, j.grace)+slowSlackMax && r.w.slow.wasSlowLately(), "commits are slow"),
-				l.ifScarce(), waiver.When(l.patient.Sub(l.refusedAt) <= resumeMax, "the node refused changes"),
+				waiver.When(now < max(j.until, j.grace)+slowSlackMax, l.health.If(stage.SlowCommit)), l.health.If(stage.Scarce|stage.Refusing),
 			) {
 				model.fail(PropertyLate, i, "its lease ended %d ms ago, and it is still in flight", now-j.until)
 			}
@@ -476,11 +467,8 @@ func (r *receiveWatch) checkDeadlines() {
 // allows. So the waiver for an index that is behind does not last.
 func (r *receiveWatch) checkIndexes() {
 	q := &r.w.queues
-	if r.w.QueuesLost || r.n.process.Applied() != q.log.seen.entry {
-		return
-	}
 	for _, m := range q.models {
-		if m.lacksIndex && !m.isOverBudget() && !r.w.Waived(PropertyPriority, "the index catches up", append(r.ifHeldBack(), r.n.late.ifReading())...) {
+		if m.lacksIndex && !m.isOverBudget() && !r.w.Waived(PropertyPriority, "the index catches up", r.n.health.If(holdsJobsBack), r.n.late.ifReading()) {
 			m.fail(PropertyPriority, int(m.next)-1, "the leader has no work, and has not indexed all jobs of the partition")
 		}
 	}

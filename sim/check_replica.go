@@ -177,7 +177,7 @@ func (r *replicaWatch) noteReach() {
 	for _, n := range w.nodes {
 		linked := slices.ContainsFunc(w.nodes, func(o *simNode) bool {
 			a, b := n.net.Name(), o.net.Name()
-			return o != n && (w.Now > max(n.splitUntil, o.splitUntil) || !w.Net.IsCut(a, b) && !w.Net.IsCut(b, a))
+			return o != n && (w.Now > max(n.health.Last(stage.Cut), o.health.Last(stage.Cut)) || !w.Net.IsCut(a, b) && !w.Net.IsCut(b, a))
 		})
 		seen := &r.nodes[n.slot]
 		if linked && n.process != nil && n.process.Votes() && w.Now > n.outOfReachUntil {
@@ -285,7 +285,7 @@ func (r *replicaWatch) majorityWellSince() clock.Instant {
 		if n.lacksRoom() {
 			n.trouble(0)
 		}
-		until = append(until, n.troubledUntil)
+		until = append(until, n.health.Last(stage.Down))
 	}
 	slices.Sort(until)
 	return until[1]
@@ -310,7 +310,7 @@ func (r *replicaWatch) converge() bool {
 	for _, n := range w.nodes {
 		r.checkState(n)
 		err := n.process.Check()
-		if !w.Waived(PropertyInvariant, "the node is consistent", w.model.ifSpoiled(n)) && err != nil {
+		if !w.Waived(PropertyInvariant, "the node is consistent", n.health.If(stage.Damaged)) && err != nil {
 			w.Fail(PropertyInvariant, "%s: %v", n.net.Name(), err)
 		}
 	}
@@ -405,6 +405,6 @@ func wipedUnnoticed(n, permitted *simNode) bool {
 		if other == permitted {
 			return other.pausedUntil > at
 		}
-		return other != n && max(other.troubledUntil, other.splitUntil) > at.Add(-clock.Second)
+		return other != n && other.health.Last(stage.Down|stage.Cut) > at.Add(-clock.Second)
 	}))
 }

@@ -22,12 +22,11 @@ import (
 // each record, so that the history has whole logs in the end.
 type retentionWatch struct {
 	blindCheck
-	w       *world
-	rules   retentionRules
-	planned bool // for the plan's topics, and not only for its queues
-	ops     firstApplied
-	logs    map[checker.Partition]*copiedLog
-	groups  map[op.GroupID]*watchedGroup
+	w      *world
+	rules  retentionRules
+	ops    firstApplied
+	logs   map[checker.Partition]*copiedLog
+	groups map[op.GroupID]*watchedGroup
 }
 
 type copiedLog struct {
@@ -56,13 +55,8 @@ func newRetentionWatch(w *world) *retentionWatch {
 	if !stage.EverSets(w.Plan, retentionArgs...) && len(w.Queues) == 0 {
 		return nil
 	}
-	return &retentionWatch{w: w, planned: stage.EverSets(w.Plan, retentionArgs...), rules: newRetentionRules(w),
+	return &retentionWatch{w: w, rules: newRetentionRules(w),
 		logs: map[checker.Partition]*copiedLog{}, groups: map[op.GroupID]*watchedGroup{}}
-}
-
-// ifRuns waives a check if retention may remove messages of the plan's topics.
-func (r *retentionWatch) ifRuns() waiver.Reason {
-	return waiver.When(r != nil && r.planned, "the plan has retention")
 }
 
 func (r *retentionWatch) started(n *simNode) { r.ops.restarted(n) }
@@ -431,7 +425,7 @@ func (r *retentionWatch) restore(l *checker.Log, before uint64) {
 // awaitSpace waits until retention has removed all that it may remove now, and
 // all nodes have removed the files. It reports false when the run has ended.
 func (r *retentionWatch) awaitSpace() bool {
-	if r == nil || r.w.Waived(PropertySpace, "retention takes what it may", r.w.model.ifBeyondAlone()) {
+	if r == nil || r.w.Waived(PropertySpace, "retention takes what it may", r.w.model.ifRolledBack(), waiver.When(!r.w.clustered(), r.w.model.IfDamage())) {
 		return true
 	}
 	w := r.w

@@ -37,7 +37,7 @@ func (s *modelSchedule) period() uint64 { return cmp.Or(s.spec.EveryMillis, 60_0
 func (sw *scheduleWatch) started(n *simNode) { sw.log.restarted(n) }
 
 func (sw *scheduleWatch) opApplied(n *simNode, h *op.Header, o *op.Op, res *machine.Result) {
-	if !sw.log.isNew(n, h) || len(o.Schedule) == 0 || sw.w.Waived(PropertyOccurrences, "the model follows the log", sw.w.model.ifBeyondAlone()) {
+	if !sw.log.isNew(n, h) || len(o.Schedule) == 0 || sw.w.Waived(PropertyOccurrences, "the model follows the log", sw.w.model.ifRolledBack()) {
 		return
 	}
 	c := o.ScheduleChange()

@@ -3,13 +3,13 @@ package sim
 import (
 	"cmp"
 	"slices"
+	"strings"
 
 	"github.com/mortarmq/mortarmq/checker"
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/sim/internal/stage"
-	"github.com/mortarmq/mortarmq/sim/internal/waiver"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
@@ -147,7 +147,8 @@ func (l *lateWatch) readPub(payload []byte) readPub {
 	return readPub{op.TopicID(m.TopicID), int64(len(m.Value) + len(m.Headers)), stored, l.knowsAt(), l.mono}
 }
 
-// checkPub compares the answer to a PUB with the limits of its topic.
+// checkPub compares the answer to a PUB with the limits of its topic. result is
+// that of an OK, or the text of an ERR.
 func (l *lateWatch) checkPub(c *lateConn, to wire.Op, code wire.Code, result []byte) {
 	if to != wire.OpPub || c.ignored || c.requests.Len() == 0 || c.requests.First().pub.topic == 0 {
 		return
@@ -164,15 +165,17 @@ func (l *lateWatch) checkPub(c *lateConn, to wire.Op, code wire.Code, result []b
 		if m.seen(op.SettingMessageBytes, size); p.size <= size.low {
 			l.w.Fail(PropertySettings, "topic %d refuses a message of %d bytes; message_max_bytes is %d", p.topic, p.size, size.low)
 		}
-	case code == wire.CodeRateLimited && l.w.Waived(PropertySettings, "only a topic with a rate refuses for it",
-		waiver.When(l.w.Users != nil && !l.w.IsPlanned(p.topic), "a guest may have asked"), // a guest checks its own answers
-		waiver.When(l.w.Plan.Knob("rate_limit") != 0, "the broker has a rate, too"),
-	):
 	case code == wire.CodeRateLimited:
+		// Three limits have this code. The text says which one has refused.
+		l.w.Judged(PropertySettings, "only a topic with a rate refuses for it")
+		byUser := l.w.Users != nil && strings.Contains(string(result), "this user") // a guest checks its own answers
+		if byUser || l.w.IsConnectionRate(result) {
+			return
+		}
 		if m.seen(op.SettingPublishRate, rate); rate.low == noRate {
 			l.w.Fail(PropertySettings, "topic %d has no publish_max_rate, and a PUB is refused for its rate", p.topic)
 		}
-	case res.Decode(result, false) != nil && res.Decode(result, true) != nil, res.ResultFlags&wire.ResultDeduplicated != 0:
+	case code != wire.CodeOK, res.Decode(result, false) != nil && res.Decode(result, true) != nil, res.ResultFlags&wire.ResultDeduplicated != 0:
 	case p.size > size.high:
 		l.w.Fail(PropertySettings, "topic %d takes a message of %d bytes; message_max_bytes is %d", p.topic, p.size, size.high)
 	case rate.high != noRate:

@@ -22,7 +22,7 @@ var statesWanted = []string{
 	"sim.looked_up", "node.topic_id_reused", "sim.topic_replaced", "sim.credit_widened", "code.MESSAGE_EXCEEDS_CREDIT",
 	"sim.deferred", "sim.poisoned", "sim.suspect", "sim.suspect_alone", "sim.spared_unmarked",
 	"sim.core_credit_too_small", "sim.trimmed", "sim.emptied", "sim.expired", "sim.dead_letters_trimmed", "sim.gap", "sim.group_before_gap",
-	"sim.holes", "store.compacted",
+	"sim.holes", "store.compacted", "node.no_room", "sim.healed",
 	"sim.set_max_unsettled", "sim.repeat_above_size", "sim.kept_publish_max_rate",
 	"read.ahead", "read.cold", "read.evicted", "read.record_crosses_chunk", "read.record_above_chunk",
 	"sim.deleted_with_members", "sim.deleted_with_dead_letters", "sim.deleted_dirs_checked",
@@ -44,7 +44,7 @@ var clusterStatesWanted = []string{
 	"node.deposed", "node.quorum_lost", "node.joined_as_learner", "node.followers_full",
 	"replica.truncated", "replica.fed_from_journal", "replica.follower_too_far_behind", "replica.learner_votes", "replica.third_not_heard",
 	"sim.foreign_dir_refused", "sim.twin_refused", "sim.old_request", "sim.leads_before_replay", "sim.lookup_at_deposed_leader",
-	"fault.slow_sync", "fault.narrow_peers", "replica.sealed_ahead", "replica.slow_disk",
+	"fault.slow_sync", "fault.narrow_peers", "replica.sealed_ahead", "replica.slow_disk", "store.pinned", "store.unpinned", "sim.healed",
 	"code.QUORUM_LOST", "code.STALE_LEADER_EPOCH", "code.LEASE_EXPIRED",
 }
 
@@ -58,8 +58,24 @@ var queueStatesWanted = []string{
 // coverageSeeds are so many that each state is reached.
 const coverageSeeds = 160
 
-// Goal: random plans reach every state worth reaching, and each plan on the way
-// holds.
+// Each check must be judged in judgedPercent of the runs that reach it. That is
+// less than many seeds give, because a few vary more. Fewer than judgedRunsMin
+// say nothing.
+const (
+	judgedPercent = 80
+	judgedRunsMin = 20
+)
+
+// askedAfterHarm are checks that consult their waivers only when they have found
+// something. In a run that holds, each of their occasions is waived.
+var askedAfterHarm = []string{
+	"no request lacks space", "the node does not end by itself", "the node names no damage", "a start waits for the disk alone",
+	"nobody campaigns against a leader", "a stop answers what it has accepted", "a worker that lives keeps its job",
+	"a receive ends empty only if nothing is ready", "no receive waits beside a job",
+}
+
+// Goal: random plans reach every state worth reaching, each plan on the way
+// holds, and no check is silenced in many of them.
 func TestCoverage(t *testing.T) {
 	testtime.Long(t, "up to 320 seeds")
 	t.Run("one node", func(t *testing.T) { reach(t, plan.Draw, slices.Concat(statesWanted, queueStatesWanted)) })
@@ -70,6 +86,7 @@ func TestCoverage(t *testing.T) {
 func reach(t *testing.T, draw func(uint64) *plan.Plan, wanted []string) {
 	t.Parallel()
 	reached := map[string]uint64{}
+	var counts []CheckCount
 	missing := func() (names []string) {
 		for _, state := range wanted {
 			if reached[state] == 0 {
@@ -83,13 +100,36 @@ func reach(t *testing.T, draw func(uint64) *plan.Plan, wanted []string) {
 		if r.Status != Held {
 			t.Fatalf("seed %d: %s at %d: %s", seed, r.Property, r.At, r.What)
 		}
+		counts = append(counts, r.Excused...)
 		for state, n := range r.Reached { // order-free: sums
 			reached[state] += n
 		}
 		if len(missing()) == 0 {
 			t.Logf("all %d states within %d seeds", len(wanted), seed)
+			checkJudged(t, counts)
 			return
 		}
 	}
 	t.Errorf("not reached within %d seeds: %s", coverageSeeds, strings.Join(missing(), ", "))
+}
+
+// checkJudged holds each check to judgedPercent. It has a count for each run
+// that has reached it.
+func checkJudged(t *testing.T, counts []CheckCount) {
+	runs, judged := map[string]int{}, map[string]int{}
+	for _, c := range counts {
+		if slices.Contains(askedAfterHarm, c.Check) {
+			continue
+		}
+		name := c.Property + ": " + c.Check
+		runs[name]++
+		if c.Silenced < c.Occasions {
+			judged[name]++
+		}
+	}
+	for _, name := range sortedKeys(runs) {
+		if runs[name] >= judgedRunsMin && 100*judged[name] < judgedPercent*runs[name] {
+			t.Errorf("%q is judged in %d of %d runs: sim --excuses shows why", name, judged[name], runs[name])
+		}
+	}
 }

@@ -2,6 +2,7 @@ package sim
 
 import (
 	"fmt"
+	"slices"
 
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/sim/internal/actor"
@@ -59,6 +60,7 @@ var injectors = withActorEvents(map[string]injector{
 
 	"set":    func(w *world, e *plan.Event) { w.settings.begin(e) },
 	"backup": startBackup,
+	"heal":   injectHeal,
 
 	"expect_counters": expectCounters,
 })
@@ -98,7 +100,7 @@ func declared(kinds []*plan.Kind, name string) bool {
 
 // inject makes an event of the plan happen. After the fault phase none does.
 func (w *world) inject(e *plan.Event) {
-	if w.Quiesced {
+	if w.Quiesced || w.healed && e.Kind.Fault() {
 		return
 	}
 	w.Record("event "+e.Kind.Name, e.Seed)
@@ -119,7 +121,33 @@ func onHost(f func(*world, *simnet.Host, *plan.Event)) injector {
 	}
 }
 
+// injectHeal ends the faults while the load goes on. Once all nodes are back,
+// one may die for good. When the others have had time to notice, no trouble of
+// theirs waives a check.
+func injectHeal(w *world, e *plan.Event) {
+	if w.Quiesced {
+		return
+	}
+	w.heal()
+	if slices.ContainsFunc(w.nodes, func(n *simNode) bool { return n.process == nil || !n.process.Votes() }) {
+		w.After(clock.Second, func() { injectHeal(w, e) })
+		return
+	}
+	if e.On("majority") && w.clustered() {
+		w.nodes[e.Seed%3].crash(crash{down: clock.Instant(w.Plan.End).Sub(w.Now), why: "kill"})
+	}
+	w.After(troubleEchoes, func() {
+		for _, n := range w.nodes {
+			n.health.Strict = !w.Quiesced
+		}
+		if !w.Quiesced {
+			w.Coverage.Reach("sim.healed")
+		}
+	})
+}
+
 func injectWallStep(n *simNode, e *plan.Event) {
+	n.w.model.wallStepped = true
 	n.clock.StepWall(e.Span("by").Millis())
 	n.wallSteps.add(e.Span("by"))
 	if n.process != nil && !n.process.Ready() { // it may not have read its journal yet

@@ -54,7 +54,6 @@ func injectSplit(n *simNode, e *plan.Event) {
 	for _, other := range n.w.nodesNamed(e.Word("from")) {
 		if other != n {
 			cutFrom(n, other.net, e)
-			other.splitUntil = max(other.splitUntil, n.w.Now.Add(e.Lasts()))
 		}
 	}
 }

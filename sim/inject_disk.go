@@ -170,6 +170,9 @@ func (w *world) diskBytes() int64 {
 // bytes are left, and releases the space after span.
 func (n *simNode) fillDisk(free int64, span clock.Duration) {
 	w, d := n.w, n.disk
+	if w.healed && !w.Quiesced {
+		return
+	}
 	w.model.diskFilled = true
 	d.SetCapacity(d.Used() + free)
 	n.room = roomWatch{}
@@ -201,7 +204,7 @@ func (n *simNode) watchRoom() {
 	}
 	r.lookedAt = w.Now
 	unwell := func(other *simNode) bool {
-		return other != n && (other.lacksRoom() || w.Now.Sub(max(other.troubledUntil, other.splitUntil)) < troubleEchoes)
+		return other != n && (other.lacksRoom() || other.wellFor() < troubleEchoes)
 	}
 	switch {
 	case n.disk.Free() >= enoughSpace, !n.fitsData():

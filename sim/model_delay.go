@@ -2,6 +2,7 @@ package sim
 
 import (
 	"encoding/binary"
+	"slices"
 
 	"github.com/mortarmq/mortarmq/checker"
 	"github.com/mortarmq/mortarmq/clock"
@@ -24,18 +25,16 @@ import (
 // that are early.
 type delays struct {
 	blindCheck
-	used         bool                              // by the plan
-	skips        bool                              // the plan redrives for one group, and the other groups skip those copies
-	permille     int                               // share of the messages that get a random delay
-	left         int64                             // random delays still to assign: a small max_delayed lets only few through in one run
-	fastest      int64                             // rate of a clock, in permille
-	maxDelayed   int64                             // the knob
-	logTime      op.LogMillis                      // plus downtime, like all times here
-	asked        map[uint64]askedDelay             // by payload
-	notDueBefore op.LogMillis                      // until this log time, some acknowledged message is not due
-	lastDelayed  map[checker.Partition]op.Sequence // the highest that a node has stored with a delay
-	dueBy        map[checker.Partition][]machine.Delayed
-	notBefore    map[checker.Partition][]machine.Delayed // of those with a delay
+	used        bool                              // by the plan
+	permille    int                               // share of the messages that get a random delay
+	left        int64                             // random delays still to assign: a small max_delayed lets only few through in one run
+	fastest     int64                             // rate of a clock, in permille
+	maxDelayed  int64                             // the knob
+	logTime     op.LogMillis                      // plus downtime, like all times here
+	asked       map[uint64]askedDelay             // by payload
+	lastDelayed map[checker.Partition]op.Sequence // the highest that a node has stored with a delay
+	dueBy       map[checker.Partition][]machine.Delayed
+	notBefore   map[checker.Partition][]machine.Delayed // of those with a delay
 }
 
 // askedDelay is the delay of a message, and the log time before its publish.
@@ -58,8 +57,6 @@ func newDelays(p *plan.Plan) delays {
 			d.permille = 0
 		case "publish":
 			d.used = d.used || e.Span("delay") > 0
-		case "redrive":
-			d.skips = d.skips || e.On("only_failed")
 		case "discard_topic":
 			d.used = d.used || e.On("read")
 		}
@@ -123,7 +120,6 @@ func (d *delays) OnAcknowledged(h *checker.Publish) {
 	if d.used {
 		asked := d.asked[h.Payload]
 		due := d.logTime + asked.delay
-		d.notDueBefore = max(d.notDueBefore, asked.at+asked.delay)
 		d.dueBy[h.Partition] = append(d.dueBy[h.Partition], machine.Delayed{Sequence: op.Sequence(h.Sequence), Due: due})
 		if asked.delay > 0 {
 			d.notBefore[h.Partition] = append(d.notBefore[h.Partition], machine.Delayed{Sequence: op.Sequence(h.Sequence), Due: asked.at + asked.delay})
@@ -132,10 +128,10 @@ func (d *delays) OnAcknowledged(h *checker.Publish) {
 }
 
 // checkKept checks that a reset to a time has skipped no message that is not
-// due yet. Retention, a lost write or another reset may remove such a message.
+// due yet. A lost write or another reset may remove such a message.
 func checkKept(w *world, group op.GroupID, breaks []checker.Break, alone bool) {
 	if !w.leader.serving() || w.Waived(checker.PropertyResetToTime, "a reset skips nothing that is not due",
-		w.model.IfLoss(), w.retained.ifRuns(), waiver.When(!alone, "another change is under way"),
+		w.model.IfLoss(), waiver.When(!alone, "another change is under way"),
 	) {
 		return
 	}
@@ -143,14 +139,31 @@ func checkKept(w *world, group op.GroupID, breaks []checker.Break, alone bool) {
 	for _, b := range breaks {
 		for _, m := range w.delays.notBefore[b.Partition] {
 			skipped := v.Settled(group, op.PartitionID(b.Partition.Partition), m.Sequence)
-			if skipped && uint64(m.Sequence) > w.Rec.History.UndelayedTo[b.Partition] && m.Due > w.delays.logTime && v.Settings().Version >= op.VersionFourth {
+			if skipped && m.Due > w.delays.logTime && isKept(w, v, b.Partition, m.Sequence) && v.Settings().Version >= op.VersionFourth {
 				w.Note(checker.PropertyResetToTime, "group %s, %v: the reset has skipped sequence %d, which is not due", b.Group, b.Partition, m.Sequence)
 			}
 		}
 	}
 }
 
-// LacksDueTimes reports whether groups may have to wait at a delayed message.
+// isKept reports whether neither retention nor an operator has given a delayed
+// message up.
+func isKept(w *world, v machine.View, p checker.Partition, seq op.Sequence) bool {
+	topic, part := op.TopicID(p.Topic), op.PartitionID(p.Partition)
+	return uint64(seq) > w.Rec.History.UndelayedTo[p] && seq >= v.FirstSeq(topic, part) && !v.Gaps(topic, part).Has(seq)
+}
+
+// waitsAt reports whether some message is not due at a time.
+func (d *delays) waitsAt(w *world, v machine.View, now op.LogMillis) bool {
+	for p, list := range d.notBefore { // order-free: any will do
+		if slices.ContainsFunc(list, func(m machine.Delayed) bool { return m.Due > now && isKept(w, v, p, m.Sequence) }) {
+			return true
+		}
+	}
+	return false
+}
+
+// LacksDueTimes reports whether a client's long delays could use max_delayed up.
 func (d *delays) LacksDueTimes() bool { return d.maxDelayed < 1<<20 }
 
 // wallSteps are the forward steps of a node's wall clock since the node last

@@ -46,7 +46,8 @@ type faultModel struct {
 	lieExposed    bool       // the power failed after such a sync
 	fileGone      bool       // a file was lost, or a write went to another place
 	onlySegments  bool       // faults beyond the model have hit nothing but the files of partitions
-	diskFilled    bool       // by something other than the node
+	wallStepped   bool
+	diskFilled    bool // by something other than the node
 
 	// How the node has reacted.
 	damageNamed bool
@@ -96,19 +97,15 @@ func (m *faultModel) spoiled(n *simNode) bool {
 // liesTo is diskUntrue for one node.
 func (m *faultModel) liesTo(n *simNode) bool { return m.diskUntrue() && m.spoiled(n) }
 
-// IfLoss waives a check if acknowledged data may be missing.
+// IfLoss waives a check if acknowledged data is missing.
 func (m *faultModel) IfLoss() waiver.Reason {
-	return waiver.When(m.lieExposed || m.lossWaived, "acknowledged data may be lost")
+	missed := m.w.log.wentBack || m.damageNamed
+	return waiver.When(m.lieExposed && missed || m.lossWaived, "acknowledged data is lost")
 }
 
-// ifBeyond waives a check after any fault beyond the model.
-func (m *faultModel) ifBeyond() waiver.Reason {
-	return waiver.When(m.beyond != nil, "a fault beyond the model")
-}
-
-// ifBeyondAlone is ifBeyond for a single node, which has nobody to repair it.
-func (m *faultModel) ifBeyondAlone() waiver.Reason {
-	return waiver.When(!m.w.clustered(), m.ifBeyond())
+// ifRolledBack waives a check if a single node has lost ops that it had applied.
+func (m *faultModel) ifRolledBack() waiver.Reason {
+	return waiver.When(m.beyond != nil && m.w.log.wentBack, "the log has gone back")
 }
 
 // IfDamage waives a check if a node has found damage.

@@ -513,7 +513,7 @@ func (m *jobModel) ifCannotDefer(v machine.View, seq op.Sequence, at op.LogMilli
 	g, _ := v.Group(m.group.id)
 	c, _ := v.Cursor(g.ID, m.partition)
 	notDue, _ := v.NotDue(g.Topic, m.partition, c.NextFirst, at, 1)
-	return waiver.When(m.w.delays.LacksDueTimes() && notDue > 0 && seq > c.NextFirst, "max_delayed is small")
+	return waiver.When(notDue > 0 && seq > c.NextFirst, m.w.leader.health.If(stage.LowDueTimes))
 }
 
 // ready returns the sequence of a job that any receive could have at a log

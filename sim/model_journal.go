@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"cmp"
 	"hash/crc32"
 	"math"
 	"slices"
@@ -8,9 +9,11 @@ import (
 
 	"github.com/mortarmq/mortarmq/disk"
 	"github.com/mortarmq/mortarmq/node/format"
+	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/sim/internal/stage"
 	"github.com/mortarmq/mortarmq/sim/queue"
+	"github.com/mortarmq/mortarmq/wire"
 )
 
 // journalTracker reads every journal write as the node submits it, and records
@@ -277,4 +280,49 @@ func (t *journalTracker) vouched() op.Number {
 		}
 	}
 	return 0
+}
+
+// logModel follows each op of the log once, for what several checks need to
+// know of it.
+type logModel struct {
+	blindCheck
+	applied  firstApplied
+	wentBack bool // an op has taken the place of another one
+	groups   map[string]op.GroupID
+	sizes    map[recordPlace]uint64 // no less than the credit that each takes
+	largest  uint64
+}
+
+type recordPlace struct {
+	topic     op.TopicID
+	partition op.PartitionID
+	sequence  op.Sequence
+}
+
+// originBytesMax is more than the headers that a dead letter gains.
+const originBytesMax = 1 << 10
+
+func (m *logModel) started(n *simNode) { m.applied.restarted(n) }
+
+func (m *logModel) opApplied(n *simNode, h *op.Header, o *op.Op, res *machine.Result) {
+	before := m.applied.seen
+	if !m.applied.isNew(n, h) {
+		return
+	}
+	m.wentBack = m.wentBack || h.Number < before.entry || h.Number == before.entry && m.applied.seen.index <= before.index
+
+	if a := &res.Append; a.Present {
+		size := uint64(o.ContentSize())
+		if o.Kind == op.KindDeadLetter {
+			size += originBytesMax
+		}
+		m.sizes[recordPlace{a.Topic, a.Partition, a.Sequence}], m.largest = size, max(m.largest, size)
+	}
+	if res.Code == wire.CodeOK && (o.Kind == op.KindJoin || o.Kind == op.KindGroupReset) {
+		g, _ := n.process.Machine().View().Group(cmp.Or(res.Group, o.Group))
+		if id, known := m.groups[g.Name]; known && id != g.ID || o.Kind == op.KindGroupReset {
+			n.w.BeganAnew[g.Name] = n.w.Now
+		}
+		m.groups[g.Name] = g.ID
+	}
 }

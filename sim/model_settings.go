@@ -162,7 +162,7 @@ func (m *settingsModel) ofBroker(s op.Setting) int64 {
 }
 
 // during returns the extremes of a setting between two instants of the world. A
-// fault beyond the fault model may bring any earlier value back.
+// log that goes back may bring any earlier value back.
 func (m *settingsModel) during(of scope, s op.Setting, from, to clock.Instant) extremes {
 	var inherited extremes
 	if of.group != 0 {
@@ -180,7 +180,7 @@ func (m *settingsModel) during(of scope, s op.Setting, from, to clock.Instant) e
 		if v := int64(value) * planUnit(s); value != op.Unset {
 			next = extremes{v, v, c.term}
 		}
-		if c.done >= from || m.w.Waived(PropertySettings, "a change of settings lasts", m.w.model.ifBeyond()) {
+		if c.done >= from || m.w.Waived(PropertySettings, "a change of settings lasts", m.w.model.ifRolledBack()) {
 			next = extremes{low: min(b.low, next.low), high: max(b.high, next.high)}
 		}
 		b = next
@@ -192,13 +192,13 @@ func (m *settingsModel) since(of scope, s op.Setting, from clock.Instant) extrem
 	return m.during(of, s, from, m.w.Now)
 }
 
-// shortestLease returns the shortest lease that any group can have had.
-func (m *settingsModel) shortestLease() clock.Duration {
-	lease := m.ofBroker(op.SettingLease)
+// lowest returns the lowest value of a setting that any group can have had.
+func (m *settingsModel) lowest(s op.Setting) int64 {
+	low := m.ofBroker(s)
 	for _, c := range m.changes {
-		lease = min(lease, m.since(c.scope, op.SettingLease, 0).low)
+		low = min(low, m.since(c.scope, s, 0).low)
 	}
-	return clock.Duration(lease)
+	return low
 }
 
 // seen records for coverage that a setting took effect: in the term in which it
@@ -252,7 +252,7 @@ func (r *retentionRules) onApplied(v machine.View, o *op.Op, res *machine.Result
 		}
 		r.own[of] = r.own[of].Changed(o.Changes())
 		r.longestGrace = max(r.longestGrace, r.grace(of.topic))
-	case o.Kind == op.KindEpochStart && r.w.Waived(PropertyRetention, "a Set outlasts a restart", r.w.model.ifBeyondAlone()):
+	case o.Kind == op.KindEpochStart && r.w.Waived(PropertyRetention, "a Set outlasts a restart", r.w.model.ifRolledBack()):
 		for of := range r.own { // order-free: each on its own
 			if r.own[of] = v.TopicOverrides(of.topic); of.group != 0 {
 				r.own[of] = v.GroupOverrides(of.group)

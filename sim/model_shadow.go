@@ -10,7 +10,6 @@ import (
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/sim/internal/stage"
-	"github.com/mortarmq/mortarmq/sim/internal/waiver"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
@@ -28,6 +27,9 @@ type shadow struct {
 	deleted []deletedTopic
 
 	generations map[op.TopicID]op.Generation // of the last topic with each id
+
+	checkpoints, pins           int // that the process has made, and holds
+	checkpointsOfAll, pinsOfAll int // before this turn
 }
 
 type shadowLog struct {
@@ -63,7 +65,7 @@ type shadowFailures struct {
 type deletedTopic struct {
 	id          op.TopicID
 	generation  op.Generation
-	checkpoints uint64 // that were done before
+	checkpoints int // that were done before
 }
 
 // started prepares for a new incarnation of the node.
@@ -178,7 +180,7 @@ func (s *shadow) apply(v machine.View, o *op.Op, res *machine.Result) {
 	case v.Generation(res.TopicID) != 0:
 		s.generations[res.TopicID] = v.Generation(res.TopicID)
 	case o.Kind == op.KindTopicDelete && res.Created == machine.CreatedDeleted:
-		s.deleted = append(s.deleted, deletedTopic{res.TopicID, s.generations[res.TopicID], s.n.w.Coverage.Count("node.checkpoint")})
+		s.deleted = append(s.deleted, deletedTopic{res.TopicID, s.generations[res.TopicID], s.checkpoints})
 	case res.Gap.Last > 0 && s.log(o.Topic, o.Partition) != nil:
 		l := s.log(o.Topic, o.Partition)
 		l.gaps = l.gaps.With(res.Gap)
@@ -306,21 +308,32 @@ func (s *shadow) checkMoves(v machine.View, id op.GroupID, joined op.MemberID) {
 	}
 }
 
-// onPinned restarts the count of checkpoints: the pin of a backup keeps the
-// segments of deleted topics (storage.md, "Backup").
-func (s *shadow) onPinned() {
-	for i := range s.deleted {
-		s.deleted[i].checkpoints = s.n.w.Coverage.Count("node.checkpoint")
+// The marks of all nodes are counted together, so each takes those of its turns.
+func (s *shadow) beforeTurn(*simNode, clock.Reading) { s.checkpointsOfAll, s.pinsOfAll = s.marks() }
+
+func (s *shadow) afterTurn(*simNode) {
+	checkpoints, pins := s.marks()
+	s.checkpoints += checkpoints - s.checkpointsOfAll
+	s.pins += pins - s.pinsOfAll
+
+	// A backup or a copy keeps the segments of deleted topics (storage.md,
+	// "Backup"), so the count of checkpoints begins again.
+	for i := 0; s.pins > 0 && i < len(s.deleted); i++ {
+		s.deleted[i].checkpoints = s.checkpoints
 	}
 }
 
+func (s *shadow) marks() (checkpoints, pins int) {
+	c := s.n.w.Coverage
+	return int(c.Count("node.checkpoint")), int(c.Count("store.pinned") - c.Count("store.unpinned"))
+}
+
 // checkDirs looks for the directories of deleted topics. One checkpoint may
-// have been under way, the next removes them, and a third begins after that. In
-// a cluster a node that catches up may pin them for longer.
+// have been under way, the next removes them, and a third begins after that.
 func (s *shadow) checkDirs() {
 	w := s.n.w
-	for len(s.deleted) > 0 && w.Coverage.Count("node.checkpoint") >= s.deleted[0].checkpoints+3 {
-		if w.Waived(PropertyLeftover, "the directory of a deleted topic goes", w.model.ifBeyond(), waiver.When(w.clustered(), "a copy may pin it")) {
+	for len(s.deleted) > 0 && s.checkpoints >= s.deleted[0].checkpoints+3 {
+		if w.Waived(PropertyLeftover, "the directory of a deleted topic goes", s.n.health.If(stage.Unreadable)) {
 			return
 		}
 		w.Coverage.Reach("sim.deleted_dirs_checked")

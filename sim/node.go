@@ -42,6 +42,7 @@ type simNode struct {
 	journal   journalTracker
 	clients   map[net.ConnID]*wire.FrameReader // read what the node sends to each
 	peerBytes map[net.ConnID][]byte            // the part of a packet that was sent to a peer
+	health    *stage.Health
 	room      roomWatch
 	upgraded  bool
 
@@ -84,9 +85,7 @@ type simNode struct {
 	crashes         crashPlan
 	failures        int // exits by failure since the node last served
 	died            stateAtCrash
-	troubledUntil   clock.Instant // the end of the last fault that hit it
-	outOfReachUntil clock.Instant // the same without splits
-	splitUntil      clock.Instant // the end of the last split with it on the other side
+	outOfReachUntil clock.Instant // the end of the last fault that hit it, except splits
 
 	// Memory that turns reuse.
 	inputs []node.Input
@@ -97,12 +96,12 @@ type simNode struct {
 // newSimNode returns a machine that has not started. suffix tells it apart from
 // the others of a cluster.
 func newSimNode(w *world, id uint16, suffix string) *simNode {
-	n := &simNode{w: w, id: id, slot: int(id) - 1, rand: w.rand.Fork("host" + suffix), deadline: clock.Never,
-		turnAt: clock.Never, troubledUntil: longAgo, splitUntil: longAgo}
+	n := &simNode{w: w, id: id, slot: int(id) - 1, rand: w.rand.Fork("host" + suffix), deadline: clock.Never, turnAt: clock.Never}
 	n.newDisk(w.rand.SubSeed("disk" + suffix))
 	n.clock = simclock.New(simclock.Options{Wall: clock.WallMillis(w.Plan.Knob("wall_start"))})
 	n.journal.node, n.late.node, n.late.w = n, n, w
 	n.net = w.Net.Host("node" + suffix)
+	n.health = w.HealthOf(n.net)
 	n.checks = checksOf(n)
 	return n
 }

@@ -51,10 +51,12 @@ type world struct {
 	// The faults.
 	model      faultModel
 	rot        segmentRot
+	healed     bool        // no more happen
 	faultCount int         // that have happened
 	lasting    map[any]int // that have not ended, see endAfter
 
 	// The checks that all nodes share.
+	log       logModel
 	judge     judge
 	leases    leaseWatch
 	settings  settingsModel
@@ -71,8 +73,7 @@ type world struct {
 	results   resultWatch
 	lookups   lookupWatch
 
-	largeMessages bool              // a node has read a PUB above smallFrameMax
-	beforeEnding  map[string]uint64 // the coverage before the last stop of the nodes
+	beforeEnding map[string]uint64 // the coverage before the last stop of the nodes
 }
 
 func newWorld(p *plan.Plan, o Options) *world {
@@ -85,6 +86,7 @@ func newWorld(p *plan.Plan, o Options) *world {
 		Link: simnet.Link{DelayMin: p.Span("link_delay_min"), DelayMax: p.Span("link_delay_max")}})
 
 	w.model.w = w
+	w.log = logModel{groups: map[string]op.GroupID{}, sizes: map[recordPlace]uint64{}}
 	w.judge.w = w
 	w.leases = newLeaseWatch(w)
 	w.settings = settingsModel{w: w, lastSent: map[groupMessage]sentMessage{}}
@@ -164,6 +166,17 @@ func (w *world) runUntil(end clock.Instant, done func() bool) bool {
 func (w *world) quiesce() {
 	w.Quiesced = true
 	w.Record("quiesce")
+	w.heal()
+	for _, n := range w.nodes {
+		n.health.Strict = false // nodes come back, and all stop in the end
+		n.widenWindows()
+	}
+	w.actors.Quiesce()
+}
+
+// heal ends the faults of the network and of the nodes' machines.
+func (w *world) heal() {
+	w.healed = true
 	w.Net.HealAll()
 	for _, h := range w.actors.Hosts() {
 		w.resetLink(h)
@@ -171,9 +184,7 @@ func (w *world) quiesce() {
 	for _, n := range w.nodes {
 		w.resetLink(n.net)
 		n.clearFaults()
-		n.widenWindows()
 	}
-	w.actors.Quiesce()
 }
 
 // knobs caches the plan's knobs that a run reads in every turn or for every
@@ -184,7 +195,6 @@ type knobs struct {
 	partialTurns                 int // permille
 	attempts                     int64
 	groupsBytes, outputBytes     int64
-	journalCapBytes              int64
 	upgrades                     bool // the nodes begin with an older binary
 	formatVersion                uint8
 	electionTimeout, restartWait clock.Duration
@@ -198,7 +208,6 @@ func knobsOf(p *plan.Plan) knobs {
 		partialTurns: int(p.Knob("partial_turns")),
 		attempts:     p.Knob("attempts"),
 		groupsBytes:  p.Knob("groups_bytes"), outputBytes: p.Knob("output_bytes"),
-		journalCapBytes: p.Knob("journal_cap_bytes"),
-		upgrades:        slices.Contains(p.Shape(), "upgrade"), formatVersion: uint8(p.Knob("format_version")),
+		upgrades: slices.Contains(p.Shape(), "upgrade"), formatVersion: uint8(p.Knob("format_version")),
 	}
 }

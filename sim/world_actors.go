@@ -14,10 +14,12 @@ import (
 // actorWorld implements actor.World.
 type actorWorld struct{ w *world }
 
-func (a actorWorld) Leader() actor.Node            { return actorNode{a.w.leader} }
-func (a actorWorld) Uptime() clock.Instant         { return a.w.uptime() }
-func (a actorWorld) ShortestLease() clock.Duration { return a.w.settings.shortestLease() }
-func (a actorWorld) SettingsChanged() bool         { return len(a.w.settings.changes) > 0 }
+func (a actorWorld) Leader() actor.Node    { return actorNode{a.w.leader} }
+func (a actorWorld) Uptime() clock.Instant { return a.w.uptime() }
+func (a actorWorld) ShortestLease() clock.Duration {
+	return clock.Duration(a.w.settings.lowest(op.SettingLease))
+}
+func (a actorWorld) FewestAttempts() int64 { return a.w.settings.lowest(op.SettingAttempts) }
 
 func (a actorWorld) TookAsOld(topic string, message uint64) bool {
 	return a.w.retained.tookAsOld(topic, message)

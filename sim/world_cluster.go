@@ -5,6 +5,7 @@ import (
 	"strconv"
 
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/sim/internal/stage"
 	"github.com/mortarmq/mortarmq/sim/simclock"
 )
 
@@ -66,8 +67,11 @@ func (w *world) nodesNamed(word string) []*simNode {
 
 // trouble notes that a fault hits the node from now on for a span.
 func (n *simNode) trouble(span clock.Duration) {
-	n.troubledUntil = max(n.troubledUntil, n.w.Now.Add(span))
+	n.health.Note(stage.Down, n.w.Now, n.w.Now.Add(span))
 }
+
+// wellFor returns for how long the node has been up, and its links whole.
+func (n *simNode) wellFor() clock.Duration { return n.w.Now.Sub(n.health.Last(stage.Down | stage.Cut)) }
 
 // fastestClock runs at each instant as fast as the fastest clock of a node.
 type fastestClock struct {

@@ -90,7 +90,7 @@ func (w *world) drain() bool {
 func (w *world) failStuck(reason string) {
 	m := &w.model
 	lost := waiver.When(m.lossWaived, "clients wait for messages that are lost")
-	refused := waiver.When(m.ifBeyondAlone() != "" && m.damageNamed, "a damaged partition is refused")
+	refused := waiver.When(!w.clustered() && m.damageNamed, "a damaged partition is refused")
 	if !w.Waived(PropertyLiveness, "nothing stays stuck", lost, refused) {
 		w.Fail(PropertyLiveness, "at %s, %s after the fault phase: %s", stage.FormatInstant(w.Now), stage.FormatInstant(w.Now-clock.Instant(w.Plan.End)), reason)
 		return

@@ -47,6 +47,7 @@ func (s *Store) Pin() *Pin {
 		p.paths = append(p.paths, format.MetadataName(first))
 	}
 	s.cleaner.pins = append(s.cleaner.pins, p)
+	s.options.Coverage.Reach("store.pinned")
 	return p
 }
 
@@ -57,7 +58,12 @@ func (p *Pin) Lost() bool { return !slices.Contains(p.cleaner.pins, p) }
 func (p *Pin) Names(path string) bool { return slices.Contains(p.paths, path) }
 
 // ReleaseFiles unpins everything but the journal.
-func (p *Pin) ReleaseFiles() { p.paths, p.cleaner.unpinned = nil, true }
+func (p *Pin) ReleaseFiles() {
+	if p.paths != nil {
+		p.cleaner.store.options.Coverage.Reach("store.unpinned")
+	}
+	p.paths, p.cleaner.unpinned = nil, true
+}
 
 // Release unpins everything.
 func (p *Pin) Release() {

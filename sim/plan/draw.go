@@ -19,7 +19,8 @@ func Draw(seed uint64) *Plan {
 		return drawOpening(seed, 1)
 	}
 	stretch := pick(prng.New(seed).Fork("stretch"), 1, 2, 3)
-	return addSchedules(addQueues(draw(seed, stretch, slices.DeleteFunc(slices.Clone(kinds), func(k *Kind) bool { return k.About == Cluster }))))
+	alone := slices.DeleteFunc(slices.Clone(kinds), func(k *Kind) bool { return k.About == Cluster })
+	return addHealing(addSchedules(addQueues(draw(seed, stretch, alone))))
 }
 
 // draw makes the random plan of a seed from some kinds of events. Their order

@@ -111,16 +111,16 @@ type Actors struct {
 // actorKnobs caches the knobs that actors read for every message. Looking them
 // up by name would be too slow.
 type actorKnobs struct {
-	lease              clock.Duration
-	randomPermille     int // permille
-	attempts, inFlight int64
+	lease          clock.Duration
+	randomPermille int // permille
+	inFlight       int64
 }
 
 // New returns an empty set of actors. It creates the users file, so call it
 // before the nodes start.
 func New(s *stage.Stage, outside World, leases Leases, delays Delays, faults Faults) *Actors {
 	w, p := &Actors{Stage: s, World: outside, leases: leases, delays: delays, faults: faults}, s.Plan
-	w.knobs = actorKnobs{lease: p.Span("lease"), randomPermille: int(p.Knob("whims")), attempts: p.Knob("attempts"), inFlight: p.Knob("in_flight")}
+	w.knobs = actorKnobs{lease: p.Span("lease"), randomPermille: int(p.Knob("whims")), inFlight: p.Knob("in_flight")}
 	w.operator.w = w
 	w.queries.w = w
 	w.keeper.w = w

@@ -16,12 +16,9 @@ import (
 // the application has finished or is working on, whatever happened to the ACK.
 // And it must deliver a suspect alone.
 type deliveryWatch struct {
-	current []handling // of the application
-	done    map[contentKey]bool
-	// repeats allows finished messages to come again, because the plan resets
-	// or deletes the group.
-	repeats bool
-	strict  *strictWatch // nil without StrictOrder
+	current []handling                   // of the application
+	done    map[contentKey]clock.Instant // when the node had sent each
+	strict  *strictWatch                 // nil without StrictOrder
 }
 
 // handling is a delivery that the application is at work on.
@@ -45,7 +42,7 @@ type contentKey struct {
 
 // reset prepares for a new life of the process.
 func (h *deliveryWatch) reset(c *coreClient) {
-	*h = deliveryWatch{done: map[contentKey]bool{}, repeats: mayBeginAnew(c.w.Plan, c.group())}
+	*h = deliveryWatch{done: map[contentKey]clock.Instant{}}
 	if c.spec.On("strict_order") {
 		h.strict = &strictWatch{last: map[ownedPartition]strictStep{}, retries: map[contentKey]int64{}, arrived: map[ownedPartition]map[uint64]uint64{}}
 	}
@@ -57,9 +54,9 @@ func (h *deliveryWatch) key(c *coreClient, d *core.Delivery) contentKey {
 
 // add checks a delivery that the library hands out.
 func (h *deliveryWatch) add(c *coreClient, d *core.Delivery) {
-	mayRepeat := c.w.Waived(PropertyHandledOnce, "nothing that is done comes again",
-		c.w.faults.IfLoss(), waiver.When(h.repeats, "the group may begin anew"))
-	if !mayRepeat && h.done[h.key(c, d)] {
+	// A group that begins anew is owed again what it was sent before.
+	sentAt, done := h.done[h.key(c, d)]
+	if !c.w.Waived(PropertyHandledOnce, "nothing that is done comes again", c.w.faults.IfLoss()) && done && sentAt > c.w.BeganAnew[c.group()] {
 		c.w.Fail(PropertyHandledOnce, "client %d is handed sequence %d of partition %d again, as %x: it was done with it",
 			c.id, d.Sequence, d.Partition, d.DeliveryID)
 	}
@@ -90,7 +87,7 @@ func (h *deliveryWatch) remove(c *coreClient, d *core.Delivery, how core.Settle)
 	}
 	h.strict.onSettled(c, d, how)
 	if how == core.SettleAck {
-		h.done[h.key(c, d)] = true
+		h.done[h.key(c, d)], _ = c.w.leases.LeaseOf(d.DeliveryID)
 	}
 }
 
@@ -242,12 +239,12 @@ func (s *strictWatch) onSettled(c *coreClient, d *core.Delivery, how core.Settle
 	if s == nil {
 		return
 	}
-	key, attempts := c.consumer.deliveries.key(c, d), c.w.knobs.attempts
+	key, attempts := c.consumer.deliveries.key(c, d), c.w.FewestAttempts()
 	if how == core.SettleRetry {
 		s.retries[key]++
 	}
-	if how != core.SettleAck && c.w.Waived(PropertyStrictOrder, "a retry comes next", waiver.When(c.w.SettingsChanged(), "settings have changed")) {
-		attempts = 1
+	if how != core.SettleAck {
+		c.w.Judged(PropertyStrictOrder, "a retry comes next")
 	}
 	l := strictStep{sequence: d.Sequence, delivery: d.DeliveryID, settle: len(c.w.Rec.History.Settles)}
 	if (how == core.SettleRetry || how == core.SettleRelease) && s.retries[key] < attempts {

@@ -9,7 +9,6 @@ import (
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/sim/internal/stage"
-	"github.com/mortarmq/mortarmq/sim/internal/waiver"
 	"github.com/mortarmq/mortarmq/sim/prng"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -132,7 +131,7 @@ func (hw *headerWatch) checkText(e *format.Envelope) {
 	}
 	for _, t := range sent[at+1:] {
 		taken := t.counts && hw.w.Rec.History.Settles[t.settle].Outcome == checker.OK
-		if taken && !hw.w.Waived(PropertyHeaders, "no later text is left out", waiver.When(mayBeginAnew(hw.w.Plan, source.Group), "the group may begin anew")) {
+		if taken && !hw.w.Waived(PropertyHeaders, "no later text is left out", hw.w.IfBeganAnew(source.Group, 1)) {
 			hw.w.Fail(PropertyHeaders, "the dead letter of %+v has the text %.8q, and not the later %.8q", source, e.Text, t.text)
 		}
 	}

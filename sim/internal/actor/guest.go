@@ -174,7 +174,7 @@ func (g *guest) onFrame(f wire.Frame) {
 	case refusal.RequestOp == wire.OpNone, refusal.Code == wire.CodeStaleLeaderEpoch, refusal.Code == wire.CodeMetadataReadOnly:
 		g.disconnect() // a node that does not lead checks no rights
 	default:
-		g.onAnswer(refusal.Code, nil)
+		g.onAnswer(refusal.Code, refusal.Message)
 	}
 }
 
@@ -187,7 +187,7 @@ func (g *guest) onAnswer(code wire.Code, result []byte) {
 			g.net.Name(), g.token, code, q.op, q.topic, q.right, g.grants[q.since:])
 	}
 	if q.op == wire.OpPub {
-		g.bucket.onAnswer(g, code)
+		g.bucket.onAnswer(g, code, result)
 	}
 	switch {
 	case code == wire.CodeNotPermitted:
@@ -276,7 +276,7 @@ func (b *guestBucket) onSent(g *guest, bytes int) {
 	b.unanswered += b.cost
 }
 
-func (b *guestBucket) onAnswer(g *guest, code wire.Code) {
+func (b *guestBucket) onAnswer(g *guest, code wire.Code, text []byte) {
 	w, now := g.w, b.node.Uptime()
 	switch b.unanswered -= b.cost; code {
 	case wire.CodeNotPermitted:
@@ -284,7 +284,7 @@ func (b *guestBucket) onAnswer(g *guest, code wire.Code) {
 	case wire.CodeRateLimited:
 		if used := max(0, b.latest.Sub(b.sentAt)) + b.unanswered; used >= clock.Second-stage.Rounding {
 			w.Coverage.Reach("sim.user_over_quota")
-		} else if !w.Waived(PropertyRights, "no refusal within the quota", waiver.When(w.Plan.Knob("rate_limit") != 0, "the broker has a rate, too")) {
+		} else if !w.IsConnectionRate(text) {
 			w.Fail(PropertyRights, "%s is refused for its rate, and has used %d ms of its quota %+v", g.net.Name(), used.Millis(), g.quota)
 		}
 		return

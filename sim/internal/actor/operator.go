@@ -8,7 +8,6 @@ import (
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/node/op"
-	"github.com/mortarmq/mortarmq/sim/internal/stage"
 	"github.com/mortarmq/mortarmq/sim/plan"
 	"github.com/mortarmq/mortarmq/sim/prng"
 	"github.com/mortarmq/mortarmq/wire"
@@ -66,14 +65,6 @@ const jobPauseMax = 100 * clock.Millisecond
 // groupQueries are the queries that change a group. A group with members
 // refuses them.
 var groupQueries = map[string]inspect.QueryKind{"reset_group": inspect.QueryGroupReset, "delete_group": inspect.QueryGroupDelete}
-
-// mayBeginAnew reports whether a group of a plan may get messages again that it
-// has settled: it is reset or deleted, or deleted because it is idle.
-func mayBeginAnew(p *plan.Plan, group string) bool {
-	return stage.EverSets(p, "group_idle") || slices.ContainsFunc(p.Events, func(e plan.Event) bool {
-		return groupQueries[e.Kind.Name] != inspect.QueryInvalid && GroupOf(&e) == group
-	})
-}
 
 func (j *job) changesGroup() bool { return groupQueries[j.kind] != inspect.QueryInvalid }
 

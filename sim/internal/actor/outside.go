@@ -17,8 +17,8 @@ type World interface {
 	Uptime() clock.Instant
 	// ShortestLease returns the shortest lease that any group can have had.
 	ShortestLease() clock.Duration
-	// SettingsChanged reports whether any setting may have been changed.
-	SettingsChanged() bool
+	// FewestAttempts is the same for attempts.
+	FewestAttempts() int64
 	// TookAsOld reports whether retention has removed a message, given by its
 	// topic and the number in its content.
 	TookAsOld(topic string, message uint64) bool

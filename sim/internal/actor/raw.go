@@ -393,7 +393,6 @@ type rawRequest struct {
 	working   uint64        // the delivery that a WORKING, or a worker's ACK, is about
 	renews    uint64        // the delivery that a PROGRESS is about
 	askedAt   clock.Instant // of a PROGRESS, in the node's uptime
-	pulledAt  clock.Instant // when a PULL was sent
 	step      *step         // that asked for it; the step knows what is right
 }
 
@@ -499,7 +498,7 @@ func (r *rawClient) onOK(q *rawRequest, result []byte) error {
 		r.role.onJoined(r)
 		return r.member.SubResult.Decode(result)
 	case wire.OpPull:
-		r.member.pulls--
+		r.member.pulls.Pop()
 	case wire.OpAck, wire.OpNack:
 		r.onSettled(q, wire.CodeOK)
 	case wire.OpCredit:
@@ -521,7 +520,7 @@ func (r *rawClient) onErr(q *rawRequest, code wire.Code) {
 		// A full group stays full. Any other refusal is worth a retry.
 		m.subscribed = code == wire.CodeGroupMemberLimit
 	case wire.OpPull:
-		m.pulls--
+		m.pulls.Pop()
 		m.credit.due = m.credit.due || m.credit.usesSet && code == wire.CodeNoCredit
 	case wire.OpCredit:
 		m.credit.onRefused(&q.credit)

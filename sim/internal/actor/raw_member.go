@@ -19,7 +19,7 @@ type rawMember struct {
 	joined     bool
 	left       bool // it does not join again with this connection
 	owned      []ownedPartition
-	pulls      int // unanswered
+	pulls      pullTimes
 	credit     rawCredit
 	idlePulls  int           // since the last MSG
 	pulledAt   clock.Instant // when the last PULL was sent
@@ -37,7 +37,7 @@ func (s *rawMember) idle() bool { return s.idlePulls >= idlePullsMax }
 // mayPull reports whether it is time for the next PULL.
 func (r *rawClient) mayPull() bool {
 	s := &r.member
-	return s.pulls == 0 && (!s.idle() || r.w.Now >= s.pulledAt.Add(idlePause))
+	return s.pulls.Len() == 0 && (!s.idle() || r.w.Now >= s.pulledAt.Add(idlePause))
 }
 
 // ownedPartition is a partition that the member owns.
@@ -77,10 +77,11 @@ func (r *rawClient) pull(m *wire.Pull, q rawRequest) {
 	for _, o := range s.owned {
 		m.OwnershipEpochs = wire.AppendEpochs(m.OwnershipEpochs, o.epoch)
 	}
-	s.pulls, s.idlePulls, s.pulledAt = s.pulls+1, s.idlePulls+1, r.w.Now
+	s.pulls.Push(r.w.Now)
+	s.idlePulls, s.pulledAt = s.idlePulls+1, r.w.Now
 	r.w.Rec.Polls++
 	r.sendBuf = m.Append(r.sendBuf)
-	q.op, q.index, q.pulledAt = wire.OpPull, -1, r.w.Now
+	q.op, q.index = wire.OpPull, -1
 	r.expectAnswer(q)
 }
 
@@ -201,16 +202,6 @@ func (r *rawClient) onNotice(m *wire.Notice) {
 	r.expectAnswer(rawRequest{op: wire.OpControlAck, index: -1, alsoCode: wire.CodeStaleGeneration})
 }
 
-// oldestPull returns when the first PULL without an answer was sent, or 0.
-func (r *rawClient) oldestPull() clock.Instant {
-	for _, q := range r.unanswered.All() {
-		if q.op == wire.OpPull {
-			return q.pulledAt
-		}
-	}
-	return 0
-}
-
 // onMsg checks a delivery, adds it to the history, and gives it to the role.
 func (r *rawClient) onMsg(m *wire.Msg) {
 	r.member.idlePulls = 0
@@ -221,7 +212,7 @@ func (r *rawClient) onMsg(m *wire.Msg) {
 		r.w.leases.OnDeliveredToMarking(m.DeliveryID)
 	}
 	payload := stage.Identity(m.Key, m.Value)
-	r.w.Rec.AddDelivery(r.id, r.group(), r.member.MemberID, m, payload, r.oldestPull(), r.w.Now)
+	r.w.Rec.AddDelivery(r.id, r.group(), r.member.MemberID, m, payload, r.member.pulls.oldest(), r.w.Now)
 	if hasTime := m.Flags&wire.FlagMsgTime != 0; hasTime != r.announced(wire.FlagConnectMsgTime) {
 		r.w.Fail(PropertyProtocol, "raw client %d announced flags %x, and a MSG has flags %x", r.id, r.flags, m.Flags)
 	}

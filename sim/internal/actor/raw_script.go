@@ -72,7 +72,7 @@ func (s *scriptRole) act(r *rawClient) {
 		s.acknowledgeRest(r)
 	}
 	r.giveCredit()
-	if m.pulls == 0 && (r.w.Quiesced || r.spec.On("pull")) {
+	if m.pulls.Len() == 0 && (r.w.Quiesced || r.spec.On("pull")) {
 		s.pull(r, 1000, clock.Second)
 	}
 }

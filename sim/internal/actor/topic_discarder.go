@@ -177,7 +177,7 @@ func (r *discardReaders) turn(d *topicDiscarder) {
 		}
 		id := r.putOff[readMessage{m.Consumer, m.Partition, m.Sequence}]
 		again := id != 0 && m.DeliveryID > id && m.Attempt > 1
-		if again && !w.Waived(PropertyBackoff, "a delay of hours lasts", stepped, waiver.When(w.Plan.Knob("group_idle") != 0, "the group may begin anew")) {
+		if again && !w.Waived(PropertyBackoff, "a delay of hours lasts", stepped, w.IfBeganAnew(fmt.Sprint(d.topic, "-", m.Consumer-handle), 1)) {
 			w.Note(PropertyBackoff, "sequence %d of %s was put off for hours, and comes again", m.Sequence, d.topic)
 		}
 		how := [...]core.Settle{core.SettleAck, core.SettleReject, core.SettleRetry}[d.rand.Weighted(3, 1, 1)]

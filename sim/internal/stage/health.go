@@ -31,6 +31,8 @@ const (
 	LowOutput
 	LowDueTimes
 
+	Scarce     = DiskError | LowSpace // writes may wait
+	Unreadable = DiskError | Damaged  // reads may fail
 	AnyTrouble = ^Trouble(0)
 )
 
@@ -55,9 +57,9 @@ var troubles = [...]struct {
 	{"a partition was damaged", 5 * clock.Second},
 	{"the disk was nearly full", 5 * clock.Second},
 	{"an op found no room", 2 * clock.Second},
-	{"groups had used up their memory", Resume},
+	{"groups had used up their memory", clock.Second + Resume},
 	{"output had used up its memory", Resume},
-	{"max_delayed was used up", clock.Second},
+	{"max_delayed was used up", clock.Second + Resume},
 }
 
 // Health is the clock of healthy time of one machine. It records when the

@@ -3,6 +3,7 @@ package stage
 import (
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/mortarmq/mortarmq/checker"
 	"github.com/mortarmq/mortarmq/clock"
@@ -46,8 +47,10 @@ type Stage struct {
 	Ready    bool // the plan's topics are declared
 	Quiesced bool // the fault phase is over
 	Stopped  bool // the run has ended
-	// QueuesLost is set once the disk of a single node is spoiled. Its log may
-	// be rolled back then, so Queues no longer follow it.
+	// BeganAnew has when each group was last reset, or made again, by its name.
+	BeganAnew map[string]clock.Instant
+	// QueuesLost is set once the log of a single node has gone back. Queues no
+	// longer follow it then.
 	QueuesLost bool
 	// PowerLosses are those of a single node, and of a node of a cluster that
 	// leads soon after. No other node then tells a client to connect again.
@@ -66,6 +69,7 @@ type Stage struct {
 func New(p *plan.Plan, o Options) *Stage {
 	s := &Stage{Plan: p, Now: 1, Coverage: fault.NewCoverage(), TopicIDs: make([]uint16, len(p.Topics)), Queues: queuesOf(p), options: o}
 	s.health = map[*simnet.Host]*Health{}
+	s.BeganAnew = map[string]clock.Instant{}
 	s.hash.keep = o.KeepHashes
 	s.Jobs = map[uint64]Job{}
 	s.Rec.Poisons = map[uint64]bool{}
@@ -172,6 +176,22 @@ func (s *Stage) Guard(name string, f func()) (ok bool) {
 	}()
 	f()
 	return true
+}
+
+// IfQueuesLost waives a check that needs the model of queues.
+func (s *Stage) IfQueuesLost() waiver.Reason {
+	return waiver.When(s.QueuesLost, "the log has gone back")
+}
+
+// IfBeganAnew waives a check across two generations of a group.
+func (s *Stage) IfBeganAnew(group string, since clock.Instant) waiver.Reason {
+	return waiver.When(s.BeganAnew[group] >= since, "the group has begun anew")
+}
+
+// IsConnectionRate reports whether a refusal names publish_rate_limit, and the
+// nodes have one.
+func (s *Stage) IsConnectionRate(text []byte) bool {
+	return s.Plan.Knob("rate_limit") != 0 && strings.Contains(string(text), "publish_rate_limit")
 }
 
 // IsPlanned reports whether id is one of the plan's topics, or the dead-letter

@@ -79,6 +79,9 @@ func (l *Ledger) Waived(property, check string, waivers ...Reason) bool {
 	return silenced
 }
 
+// Judged counts an occasion of a check that has no waiver.
+func (l *Ledger) Judged(property, check string) { l.Waived(property, check) }
+
 func (c *Count) add(reason string) {
 	for i := range c.Waivers {
 		if c.Waivers[i].Reason == reason {

@@ -1,0 +1,54 @@
+package plan
+
+import (
+	"slices"
+
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/sim/prng"
+)
+
+var healKinds = []*Kind{{Name: "heal", About: Operator,
+	What: "All faults end, and no more happen. Soon no trouble of a node waives a check, so the plan needs ample resources and whole disks.",
+	Args: []Param{flag("majority", 0, "1: as soon as all of three nodes vote, one dies for the rest of the fault phase")}}}
+
+// healedPermille of the plans that can heal do so. That is a quarter of all.
+const healedPermille = 440
+
+// The load of a healed world. It lasts longer than a failover may.
+const (
+	healedFor = 25 * clock.Second
+	healedGap = 100 * clock.Millisecond
+)
+
+// resourceKnobs have defaults that no random plan uses up.
+var resourceKnobs = []string{"disk_bytes", "groups_bytes", "output_bytes", "max_delayed"}
+
+// addHealing gives some plans ample resources, and after their faults a healthy
+// majority under load. It leaves alone those that are about damage or about
+// small limits (corners.go).
+func addHealing(p *Plan) *Plan {
+	r := prng.New(prng.Mix(p.Seed, 0x6865616c0cd4))
+	damages := func(e Event) bool { return e.Kind.Beyond || e.Kind.Name == "segment_rot" }
+	if !r.Bool(healedPermille) || p.Knob("audit") != 0 || slices.ContainsFunc(p.Events, damages) {
+		return p
+	}
+	p.Knobs = slices.DeleteFunc(p.Knobs, func(k Arg) bool { return slices.Contains(resourceKnobs, k.Name) })
+
+	g := generator{plan: p, kinds: kinds}
+	g.add(r, p.End, "heal", num("majority", r.Intn(2)))
+	for _, kind := range []string{"publish", "jobs"} {
+		i := slices.IndexFunc(p.Events, func(e Event) bool { return e.Kind.Name == kind && e.Int("poison") == 0 })
+		if i < 0 {
+			continue
+		}
+		args := slices.DeleteFunc(slices.Clone(p.Events[i].Args), func(a Arg) bool { return a.Name != "client" && a.Name != "queue" })
+		gap := healedGap
+		if kind == "jobs" { // workers are slower than consumers
+			gap *= 5
+		}
+		g.add(r, p.End, kind, append(args, num("n", healedFor/gap), num("gap", gap))...)
+	}
+	p.End += healedFor
+	p.sort()
+	return p
+}
