@@ -1,39 +1,31 @@
-// A web server that hands slow work to a queue, and a worker in the same process.
+// A web server that hands slow work to a task, and a worker in the same process.
 /* oxlint-disable no-async-endpoint-handlers -- Express 5 passes a rejection to the error handler */
 import type { AddressInfo } from "node:net";
 import { setTimeout as sleep } from "node:timers/promises";
 import express, { type ErrorRequestHandler } from "express";
-import { Client, InvalidError, NotFoundError, Reject, UnavailableError, type Job } from "mortarmq";
+import { App, InvalidError, NotFoundError, Reject, UnavailableError } from "mortarmq";
 
-interface Order {
-  customer: string;
-}
-interface Report {
-  url: string;
-}
+const tasks = new App();
 
-const reports = new Client().queue<Order, Report>("reports");
-
-async function render(job: Job<Order>): Promise<Report> {
-  const { customer } = job.json();
+const render = tasks.task("reports.render", { queue: "pdfs", attempts: 5, timeout: "1m" }, async ({ customer }: { customer: string }, job) => {
   if (customer === "nobody") throw new Reject("no such customer");
   await sleep(1000, undefined, { signal: job.signal }); // stands for the slow work
   return { url: `/files/${encodeURIComponent(customer)}.pdf` };
-}
+});
 
 const app = express();
 
 app.post("/customers/:customer/reports", async (request, response) => {
   const { customer } = request.params;
-  // The name makes a second click return the report that still waits.
-  const job = await reports.publish({ customer }, { name: customer, traceparent: request.get("traceparent") });
+  // `unique` makes a second click return the report that still waits.
+  const job = await render.publish({ customer }, { unique: customer });
   response.status(202).json({ id: job.id });
 });
 
 // A job's id is no secret: from one, a visitor can count to all others. A real
 // application stores who owns each id, and checks that in both routes below.
 app.get("/reports/:id", async (request, response) => {
-  const job = reports.job(request.params.id);
+  const job = render.job(request.params.id);
   const { state, result } = await job.wait({ timeout: "20s" }).catch((error) => {
     if (error.name !== "TimeoutError") throw error;
     return job.info();
@@ -42,7 +34,7 @@ app.get("/reports/:id", async (request, response) => {
 });
 
 app.delete("/reports/:id", async (request, response) => {
-  const { state } = await reports.job(request.params.id).cancel();
+  const { state } = await render.job(request.params.id).cancel();
   response.json({ state });
 });
 
@@ -59,5 +51,5 @@ const server = app.listen(Number(process.env.PORT ?? 3000), "127.0.0.1", (error)
 });
 
 // SIGTERM and Ctrl-C close the worker, once its running jobs have finished.
-await reports.work(render, { concurrency: 4 }).closed;
+await tasks.work({ pdfs: 4 }).closed;
 server.close();

@@ -62,6 +62,14 @@ describe("hosts", { concurrency: 3 }, () => {
     assert.match(app.output, /ERROR.*no such user/);
   });
 
+  test("Sentry gets the last failure of a task, and a crash", async (t) => {
+    const queue = broker.client().queue("sentry");
+    await queue.publish({}, { task: "crashes", attempts: 1 });
+    await queue.publish({}, { task: "fails", attempts: 2, backoff: 0 });
+    const output = await run(t, "node node_modules/mortarmq/dist/worker.js sentry.mjs --until-end");
+    assert.deepEqual(output.match(/^event.*/gm).toSorted(), ["event of crashes: killed by SIGKILL", "event of fails: failure 2"]);
+  });
+
   test("SIGTERM ends a process with signal-exit and a timer", async (t) => {
     const app = start(t, "node -e", `
       require("signal-exit").onExit(() => console.log("hook 4"));

@@ -1,0 +1,16 @@
+// An app with Sentry, whose events are printed and not sent.
+import * as Sentry from "@sentry/node";
+import { App } from "mortarmq";
+
+Sentry.init({
+  dsn: "http://key@127.0.0.1/1",
+  transport: () => ({ send: async () => ({}), flush: async () => true }),
+  beforeSend({ tags, exception }) {
+    console.log(`event of ${tags["mortarmq.task"]}: ${exception.values[0].value}`);
+    return null;
+  },
+});
+
+export const app = new App();
+app.task("fails", { queue: "sentry" }, (_, job) => Promise.reject(new Error(`failure ${job.failures + 1}`)));
+app.task("crashes", { queue: "sentry" }, () => process.kill(process.pid, "SIGKILL"));
