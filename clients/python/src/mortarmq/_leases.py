@@ -115,6 +115,7 @@ class Leases:
         self._receive_key = ""  # of a receive whose answer is outstanding
         self._watchers: list[tuple[Callable[[], object], asyncio.Future[None]]] = []
         self._may_create = True  # a queue that is deleted later stays deleted
+        self._backlog = False  # the last receive got all that it asked for
         self._stops = 0
         self._failed = False
 
@@ -231,7 +232,12 @@ class Leases:
 
     def _free_slots(self) -> int:
         # A slot is free before its ack is answered, but acks must not pile up.
-        return self._slots.free() - max(self._counts[_State.SETTLING] - self._concurrency, 0)
+        piled = max(self._counts[_State.SETTLING] - self._concurrency - self._slots.ahead, 0)
+        return self._slots.free() + self._ahead() - piled
+
+    def _ahead(self) -> int:
+        # Among several queues all get it, or else the one with a backlog would starve the rest.
+        return self._slots.ahead if self._backlog or self._slots.shared else 0
 
     async def _receive(self) -> None:
         wait = 0.0  # the first answer says at once that the queue exists
@@ -240,6 +246,8 @@ class Leases:
                 wait = 0  # jobs may pile up meanwhile
             if not await self._until(lambda: self._free_slots() > 0 and self._may_receive()):
                 continue
+            if self._backlog and self._slots.ahead:
+                wait = 0  # the jobs that come later may be slow ones
             # With the same key, a repeat gets the jobs whose answer was lost.
             self._receive_key = self._receive_key or os.urandom(16).hex()
             asked = time.monotonic()
@@ -248,6 +256,7 @@ class Leases:
                     leases = await self._lease(most, wait)
             except UnavailableError:
                 continue
+            self._backlog = len(leases) >= min(most, _RECEIPTS_MAX)
             if leases and time.monotonic() - asked > self._lease_seconds:
                 # This process may have been suspended, and the jobs be with another worker.
                 await self._extend(leases)
@@ -265,7 +274,7 @@ class Leases:
                 await self._run_alone(suspects[0])
 
     async def _start_all(self, leases: list[_Lease]) -> None:
-        """Start jobs. Since the receive, another queue or a crash may have taken their slots."""
+        """Start jobs as slots come free. Another queue or a crash may have taken theirs."""
         deadline = time.monotonic() + _SLOT_SECONDS
         free = self._runner.free()
         for lease in leases:

@@ -37,6 +37,10 @@ _RESTART_SECONDS_MAX = 30
 _ALONE_SECONDS = 10
 _ALONE_PROCESSES_MAX = 4
 _CULPRITS_MAX = 1024
+# With very short jobs, children would mostly wait for the broker. So the supervisor
+# fetches ahead as many as they have lately finished in this time.
+_AHEAD_SECONDS = 0.02
+_AHEAD_MAX = 200
 
 
 class ProcessError(Exception):
@@ -139,6 +143,7 @@ class Supervisor:
         self._children: list[_Child] = []
         self._suspects: deque[Job] = deque()  # they wait for a process of their own
         self._culprits: dict[tuple[str, str], None] = {}  # oldest first
+        self._finished = 0  # jobs, in this tick
         self._start_failures = 0
         self._start_after = 0.0
         self._closing = False
@@ -198,6 +203,8 @@ class Supervisor:
                 self._family.reap()
                 for child in self._children:
                     child.tick()
+                ahead = int(self._finished * _AHEAD_SECONDS / TICK_SECONDS)
+                self._slots.ahead, self._finished = min(ahead, _AHEAD_MAX), 0
                 self._arrange()
                 await asyncio.sleep(TICK_SECONDS)
         except Exception as error:
@@ -279,6 +286,7 @@ class Supervisor:
                 case "done", number, plain:
                     child.deadlines.pop(number, None)
                     child.stuck.pop(number, None)
+                    self._finished += 1
                     self._start_failures = 0
                     outcome: Outcome = Nack(*plain) if type(plain) is tuple else plain
                     self._slots.on_outcome(child.jobs.pop(number), outcome)

@@ -183,9 +183,13 @@ def route_to(handler: Handler) -> Router:
 
 
 def route_by_task(app: App) -> Router:
+    is_async: dict[str, bool] = {}  # by task, because the test is slow
+
     def route(job: Job) -> tuple[Handler, bool, float | None]:
         found = app._route(job)
-        return found.handler, inspect.iscoroutinefunction(found.handler), found.timeout
+        if job.task not in is_async:
+            is_async[job.task] = inspect.iscoroutinefunction(found.handler)
+        return found.handler, is_async[job.task], found.timeout
 
     return route
 
