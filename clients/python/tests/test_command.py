@@ -1,0 +1,228 @@
+"""The worker of tasks, with and without a supervisor. See also ../hosts/test_supervisor.py."""
+
+import os
+import shutil
+import signal
+import subprocess
+import sys
+import threading
+from collections.abc import Callable, Iterator
+from pathlib import Path
+
+import chores
+import pytest
+from conftest import until
+
+import mortarmq
+from mortarmq.testing import Broker
+
+Command = Callable[[str], subprocess.Popen[bytes]]
+
+
+@pytest.fixture
+def command(
+    mortarmq_broker: Broker, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> Iterator[Command]:
+    """Run `python -m mortarmq` beside a copy of chores.py."""
+    shutil.copy(chores.__file__, tmp_path)
+    monkeypatch.chdir(tmp_path)
+    processes = []
+
+    def start(line: str) -> subprocess.Popen[bytes]:
+        words = [sys.executable, "-m", "mortarmq", *line.split()]
+        with open("log", "wb") as log:
+            processes.append(
+                subprocess.Popen(words, stdout=log, stderr=log, start_new_session=True)
+            )
+        return processes[-1]
+
+    yield start
+    for process in processes:
+        with process:
+            process.kill()
+    print(output())
+
+
+def output() -> str:
+    return Path("log").read_text()
+
+
+def pid_of(job: mortarmq.JobHandle) -> int:
+    until(lambda: job.info().progress)
+    return job.info().progress["pid"]
+
+
+def assert_ended(pid: int) -> None:
+    with pytest.raises(ProcessLookupError):
+        os.kill(pid, 0)
+
+
+def test_timeout_asks(mortarmq_broker: Broker) -> None:
+    """Goal: without a supervisor, a timeout stops handlers that listen, and costs an attempt."""
+    with chores.app.worker(concurrency=2):
+        for job in (chores.obeys.publish(), chores.awaits.publish()):
+            assert job.wait().state == "dead"
+            assert job.info().error.startswith("timed out after 1s\nTraceback")
+
+
+def test_queues_share_slots(mortarmq_broker: Broker) -> None:
+    """Goal: busy queues take turns in one slot, beside an empty one, and fetch nothing ahead."""
+    app, slot, order = mortarmq.App(), threading.Lock(), []
+
+    @app.task(attempts=1)
+    def chore() -> int:
+        job = mortarmq.current_job()
+        assert slot.acquire(blocking=False)
+        order.append(job.queue)
+        job.sleep(0.02)
+        slot.release()
+        return job.attempt
+
+    jobs = [chore.options(queue=name).publish() for name in "aaaaaabbbbbb"]
+    with app.worker("a", "b", "c"):
+        assert [job.result() for job in jobs] == [1] * 12
+        assert chore.options(queue="c").publish().result() == 1
+    assert set(order[:4]) == {"a", "b"}
+
+
+def test_stuck(command: Command) -> None:
+    """Goal: a new process takes over, the neighbour finishes, and only then the job goes back."""
+    neighbour, stuck, later = chores.waits.publish(), chores.hangs.publish(), chores.pid.publish()
+    command("worker chores --concurrency 2")
+    old = pid_of(neighbour)
+    assert later.result() != old
+    assert stuck.info().state == "running"
+    Path("go").touch()
+    assert neighbour.result() == old
+    error = stuck.wait().error
+    assert error.startswith("timed out after 1s") and "in wait_for" in error
+    assert_ended(old)
+
+
+def test_blocked_loop(command: Command) -> None:
+    """Goal: a process that does not answer is killed at once, at no cost to the neighbour."""
+    neighbour, stuck = chores.waits.publish(), chores.blocks_loop.publish()
+    command("worker chores --concurrency 2")
+    until(lambda: "run again alone" in output())
+    Path("go").touch()
+    assert neighbour.wait().state == "done"
+    assert stuck.wait().error == "timed out after 1s, and blocked its process"
+
+
+def test_crash(command: Command) -> None:
+    """Goal: only the job that crashes alone is charged, and its retry harms no other job."""
+    bad, neighbour = chores.crashes.options(attempts=2).publish(), chores.waits.publish()
+    command("worker chores --concurrency 2")
+    until(lambda: "run again alone" in output())
+    Path("go").touch()
+    assert neighbour.wait().state == "done"
+    assert (bad.wait().error, bad.info().attempts) == ("killed by SIGSEGV", 2)
+    until(lambda: f"job {bad.id} of task chores.crashes failed in attempt 2 of 2" in output())
+    assert output().count("run again alone") == 1
+
+
+def test_cancel(command: Command) -> None:
+    """Goal: a cancel ends a handler that does not listen."""
+    job = chores.waits.publish()
+    command("worker chores --lease 4s")
+    pid = pid_of(job)
+    job.cancel()
+    assert job.wait().state == "cancelled"
+    assert_ended(pid)
+
+
+def test_ctrl_c(command: Command) -> None:
+    """Goal: a job and its subprocess finish after Ctrl-C, and after a SIGTERM to the child."""
+    job, later = chores.waits.publish(), chores.pid.publish()
+    worker = command("worker chores --grace 1h")
+    pid = pid_of(job)
+    os.killpg(worker.pid, signal.SIGINT)
+    os.kill(pid, signal.SIGTERM)
+    until(lambda: "stopping" in output())
+    Path("go").touch()
+    assert (worker.wait(), job.result(), later.info().attempts) == (0, pid, 0)
+
+
+def test_grace_ends(command: Command) -> None:
+    """Goal: a job that outlasts the grace is killed, keeps its output, and loses no attempt."""
+    job = chores.waits.publish()
+    worker = command("worker chores --grace 0 --until-end")
+    pid = pid_of(job)
+    worker.terminate()
+    assert worker.wait() == 130
+    assert_ended(pid)
+    assert job.info().state in ("ready", "retrying")
+    assert "printed by a job" in output()
+
+
+@pytest.mark.parametrize("limit", ["--max-jobs 2 --concurrency 4", "--max-memory 200MiB"])
+def test_replace(command: Command, limit: str) -> None:
+    """Goal: a limit replaces a process between jobs."""
+    jobs = [chores.pid.publish(mib) for mib in (0, 200, 0)]
+    assert command(f"worker chores {limit} --until-end").wait() == 0
+    first, second, third = (job.result() for job in jobs)
+    assert first == second != third
+
+
+def test_slow_job_among_short_ones(command: Command) -> None:
+    """Goal: jobs that were fetched ahead do not stay behind a slow one, and lose no attempt."""
+    queue = chores.app.client.queue("default")
+    for n in range(1100):
+        last = queue.submit({}, task="chores.waits" if n == 1000 else "chores.pid")
+    last.result()
+    worker = command("worker chores --until-end")
+    until(Path("waiting").exists)
+    until(lambda: queue.info().in_flight == 1)
+    Path("go").touch()
+    assert (worker.wait(), queue.info().dead_letters) == (0, 0)
+
+
+def test_child_cannot_start(command: Command) -> None:
+    """Goal: no job is taken for a child that cannot start. If it is the first, the command ends."""
+    job = chores.waits.publish()
+    Path("broken").touch()
+    assert command("worker chores").wait() == 1
+    assert "RuntimeError: a child cannot start" in output()
+    assert job.info().attempts == 0
+
+    Path("broken").unlink()
+    command("worker chores")
+    pid = pid_of(job)
+    Path("broken").touch()
+    os.kill(pid, signal.SIGKILL)
+    later = chores.pid.publish()
+    until(lambda: "could not start" in output())
+    assert later.info().attempts == 0
+    Path("broken").unlink()
+    assert later.wait().state == "done"
+
+
+def test_reload(command: Command) -> None:
+    """Goal: a job of an unknown task waits for the new code, and a typo does not end the worker."""
+
+    @mortarmq.App().declare("chores.new", attempts=1)
+    def new() -> str: ...
+
+    job = new.publish()
+    command("worker chores --reload")
+    until(lambda: "unknown task chores.new" in (job.info().error or ""))
+    with open("chores.py", "a", buffering=1) as source:
+        source.write("@app.task\ndef new() -> str:\n")
+        until(lambda: "the old code runs on" in output())
+        source.write("    return 'new'\n")
+    assert job.result() == "new"
+
+
+def test_sync_and_mistakes(command: Command) -> None:
+    """Goal: sync says what it changes, and a mistake ends a command with its cause."""
+    Path("empty.py").write_text("import mortarmq\napp = mortarmq.App()")
+    mortarmq.Client().queue("default").create(delivery_max_attempts=9)
+    for line, status, text in [
+        ("sync chores:app", 0, "delivery_max_attempts"),
+        ("worker missing:app", 1, "no module 'missing'"),
+        ("worker chores:pid", 1, "try chores:app"),
+        ("worker empty", 1, "has no tasks"),
+        ("worker chores --max-memory 500", 2, "such as 500MiB"),
+    ]:
+        assert command(line).wait() == status
+        assert text in output() and "Traceback" not in output()
