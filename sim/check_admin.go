@@ -30,6 +30,9 @@ type question struct {
 }
 
 func (a *audit) ask(n *simNode) {
+	if n.process.Sessions().Activity().Progress.Len() > 0 {
+		a.w.Coverage.Reach("sim.progress_kept")
+	}
 	s := &n.shadow
 	if !a.on || a.w.Quiesced || len(s.groups) == 0 {
 		return

@@ -60,6 +60,7 @@ var queueKinds = []*Kind{
 			Param{Name: "slots", Unit: Count, Min: 1, Max: 1024, Default: 1, What: "jobs that it runs at once"},
 			Param{Name: "prefetch", Unit: Count, Max: 1024, What: "jobs that may wait for a slot"},
 			flag("idle", 0, "1: it asks to be told when it is idle"),
+			Param{Name: "progress", Unit: Bytes, Max: 1024, What: "of the progress that a handler reports at its start and halfway; 0: none"},
 			flag("mortal", 0, "1: a poison message kills the application"))},
 	{Name: "consume", About: Load,
 		What: "An application reads a queue's topic in a partitioned group.",

@@ -19,3 +19,14 @@ func (g *queueGenerator) addResults(r *prng.Rand) {
 		}
 	}
 }
+
+const progressPermille = 200
+
+// addProgress lets the plan's workers report progress.
+func (g *queueGenerator) addProgress(r *prng.Rand) {
+	for i := range g.plan.Events {
+		if e := &g.plan.Events[i]; e.Kind.Name == "work" {
+			e.Args = append(e.Args, num("progress", pick(r, 1, 40, 1024)))
+		}
+	}
+}

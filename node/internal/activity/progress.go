@@ -44,6 +44,9 @@ func (p *Progress) Of(id op.DeliveryID) []byte {
 	return nil
 }
 
+// Len returns how many reports there are.
+func (p *Progress) Len() int { return len(p.byDelivery) }
+
 // Set keeps a copy of a report. Beyond its share, a user loses its own oldest
 // reports, and never those of another.
 func (p *Progress) Set(id op.DeliveryID, user string, json []byte) {

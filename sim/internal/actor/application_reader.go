@@ -123,6 +123,10 @@ func (r *reader) run(d core.Delivery, receipt wire.Receipt) {
 	case !mortal: // beside poison, a job must stay in danger
 		think = 0
 	}
+	if r.shared && e.Int("progress") > 0 {
+		r.report(&d, '1')
+		a.after(think/2, func() { r.report(&d, '2') })
+	}
 	a.after(think, func() {
 		x.end, x.result, r.busyAt = w.Now, result, w.Now
 		r.running = slices.DeleteFunc(r.running, func(o *run) bool { return o == x })
@@ -133,6 +137,12 @@ func (r *reader) run(d core.Delivery, receipt wire.Receipt) {
 		}
 		a.queueInput(in)
 	})
+}
+
+// report sets the progress of a job to a number that repeats one digit.
+func (r *reader) report(d *core.Delivery, digit byte) {
+	progress := slices.Repeat([]byte{digit}, int(r.spec.Int("progress")))
+	r.app.queueInput(core.Input{Kind: core.InputProgress, Handle: d.Consumer, Delivery: d.DeliveryID, Value: progress})
 }
 
 func (r *reader) drawResult() core.Settle {
