@@ -26,7 +26,7 @@ var marker = regexp.MustCompile(`secret-[a-z-]+`)
 // marked is a broker with a marker in every kind of user data.
 type marked struct {
 	*node
-	jobs    []string // of q: done, dead, retrying, blocked, and a schedule's
+	jobs    []string // of q: done, dead, retrying, blocked, running, and a schedule's
 	markers []string
 }
 
@@ -53,6 +53,8 @@ func startMarked(t *testing.T, config map[string]string) *marked {
 	nack("q", `"text": "secret-last-error", "reject": true`)
 	nack("q", `"text": "secret-error"`)
 	m.post("q/receive", "").has("items.#", "0")
+	m.jobs = append(m.jobs, publish("q", "running", ""))
+	write("POST", "q/extend", progressExtend(receive("q"), `"secret-progress"`))
 	write("PUT", "q/schedules/s", `{"cron": "0 0 29 2 *", "key": "secret-stuck-key", "value": "secret-schedule", "headers": {"h": "secret-schedule-text"}}`)
 	m.jobs = append(m.jobs, m.post("q/schedules/s/run", "").get("job"))
 
@@ -170,7 +172,7 @@ func checkSeen(t *testing.T, who string, send port, probes []probe, secrets *reg
 }
 
 // Goal: no route of any port shows user data to a user who may not read the
-// topic. A publisher sees results, unless they are private.
+// topic. A publisher sees results and progress, unless they are private.
 func TestSecretsOfUsers(t *testing.T) {
 	t.Parallel()
 	root, monitor, neighbour := user("root", allRights...), user("monitor"), user("neighbour")
@@ -198,7 +200,7 @@ func TestSecretsOfUsers(t *testing.T) {
 	check("monitor")
 	check("neighbour")
 	check("creator")
-	check("pub", "secret-result")
+	check("pub", "secret-progress", "secret-result")
 
 	m.do("PATCH", "/v1/topics/q", `{"settings": {"private_results": true}}`).ok()
 	check("pub")

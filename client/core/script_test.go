@@ -194,7 +194,9 @@ func (s *script) noteRequest(f wire.Frame) {
 	case f.Op == wire.OpSub && receive.Decode(f.Payload) == nil:
 		s.noteReceive(&receive)
 	case f.Op == wire.OpAck && ack.Decode(f.Payload) == nil:
-		if ack.Flags&wire.FlagAckProgress != 0 {
+		if report := new(wire.ProgressAck); report.Decode(f.Payload) == nil {
+			s.note("report %d %s", ack.DeliveryID, report.Progress)
+		} else if ack.Flags&wire.FlagAckProgress != 0 {
 			s.note("extend %d %d", ack.DeliveryID, ack.LeaseMillis)
 		} else {
 			s.note("ack %d", ack.DeliveryID)

@@ -317,3 +317,40 @@ func TestWorkerRenewsOnAFullConnection(t *testing.T) {
 		t.Errorf("%s goes first", s.log[0])
 	}
 }
+
+func (s *script) report(progress string) {
+	s.turn(Input{Kind: InputProgress, Handle: 1, Delivery: 1, Value: []byte(progress)})
+}
+
+// Goal: only the latest progress is sent, after a pause, and is repeated for a
+// new leader. An older broker gets the renewal alone.
+func TestWorkerReportsProgress(t *testing.T) {
+	s := newWorkerScript(t, WorkerOptions{})
+	s.serve('b', 1)
+	s.log = nil
+	s.report("1")
+	s.report("2")
+	s.pass(reportPause - 1)
+	s.expect("")
+	s.pass(1)
+	s.expect("extend 1 30000")
+
+	s.features |= wire.FeatureProgress
+	s.cut()
+	s.connect()
+	s.expect("report 1 2")
+	s.report("3")
+	s.pass(2 * reportPause)
+	s.expect("")
+	s.ok()
+	s.expect("report 1 3")
+	s.ok()
+
+	s.report("3")
+	s.cut()
+	s.connect()
+	s.pass(reportRepeat / 2)
+	s.expect("")
+	s.pass(reportRepeat / 2)
+	s.expect("report 1 3")
+}

@@ -61,13 +61,14 @@ func TestTasks(t *testing.T) {
 		{"schedules set q s --every 9d --task report", exitOK, "created"},
 		{"schedules show q s", exitOK, "task\treport"},
 		{"schedules run q s", exitOK, ""},
-		{"jobs list q --task mail", exitOK, "\tmail\n"},
+		{"jobs list q --task mail", exitOK, "\tmail\t-\n"},
 		{"jobs cancel q --task unwanted", exitOK, "1"},
 	})
 	o := b.work(t.Context(), "q --until-end", `echo $MORTARMQ_TASK`)
 	if o.out != "mail\nreport\n" && o.out != "report\nmail\n" {
 		t.Errorf("%+v", o)
 	}
+	b.steps([]step{{"jobs tasks q", exitOK, "mail\t1\t0\t"}, {"jobs finished q", exitOK, "\tdone\treport\t1\t"}})
 	b.stopAndVerify()
 }
 
@@ -85,7 +86,7 @@ func TestJobNames(t *testing.T) {
 	b.steps([]step{
 		{"jobs show q " + ids[0], exitOK, "state\tcancelled"},
 		{"jobs show q --name n", exitOK, "value\tc"},
-		{"jobs list q", exitOK, "\tm\t-\n"},
+		{"jobs list q", exitOK, "\tm\t-\t-\n"},
 		{"jobs retry q --name m", exitOK, ids[3] + "\tready"},
 		{"jobs cancel q --name n", exitOK, ids[2] + "\tcancelled"},
 		{"jobs cancel q --name n", exitRefused, "no job of the queue has this name"},
