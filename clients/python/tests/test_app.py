@@ -1,12 +1,16 @@
 """An App with a broker: options, deploys, and declared settings and schedules."""
 
 import asyncio
+import hashlib
+import json
+from pathlib import Path
 
 import pytest
 from conftest import until
 
 import mortarmq
 from mortarmq import App
+from mortarmq.testing import Broker
 
 pytestmark = pytest.mark.usefixtures("mortarmq_broker")
 
@@ -46,7 +50,8 @@ def test_options_of_a_job_and_bad_values() -> None:
     late = task.options(expires="1ms").publish(1)
     queue.publish("", task="other")
     assert queue.cancel_jobs(task="other") == 1
-    task.options(delay="1h").publish(1).cancel()
+    clock = task.options(delay="200ms").publish(1)
+    until(lambda: clock.info().state == "ready")
     bad = {'{"a": "x"}': "valid integer", "": "missing", "[1]": "JSON object", "{": "not JSON"}
     jobs = [queue.publish(value, task="add", attempts=2, backoff=0.1) for value in bad]
     with app.worker():
@@ -81,7 +86,7 @@ def test_a_worker_adds_and_only_sync_overwrites(caplog: pytest.LogCaptureFixture
     app.queue("default", max_running=5, max_rate="6000/m", fair=True, delivery_lease_ms="1m")
     task = app.task("nightly", cron="0 2 * * *", tz="Europe/Berlin")(lambda: 1)
     app.task("often", every="36h", attempts=0, backoff="1m", priority="low")(lambda: 2)
-    app.task("yearly", cron="@yearly", expires=90)(lambda: 3)
+    app.task("yearly", cron="@yearly Asia/Tokyo", expires=90)(lambda: 3)
     queue = app.client.queue("default")
     mortarmq.Client().queue("default").create(max_running=1)
     queue.set_schedule("nightly", cron="0 3 * * *", task="nightly")
@@ -103,6 +108,24 @@ def test_a_worker_adds_and_only_sync_overwrites(caplog: pytest.LogCaptureFixture
     ]
     assert app.sync() == []
     assert queue.schedule("often").paused
+
+
+def test_a_worker_without_rights_warns(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+    token, users = "t" * 32, tmp_path / "users.json"
+    user = {"name": "worker", "digests": [hashlib.sha256(token.encode()).hexdigest()]}
+    user |= {right: [">"] for right in ("create", "publish", "consume")}
+    users.write_text(json.dumps({"users": [user]}))
+    users.chmod(0o600)
+    with Broker("--users-file", str(users)) as broker:
+        app = App(broker.url, token=token)
+        job = app.task("daily", every="1d")(lambda: 1).publish()
+        app.queue("default", max_running=5)
+        with app.worker():
+            assert job.result() == 1
+        for what in "settings", "schedules":
+            assert f"declared {what}: NOT_PERMITTED" in caplog.text
+        with pytest.raises(mortarmq.AuthError):
+            app.sync()
 
 
 def test_prune_spares_the_schedules_of_others() -> None:

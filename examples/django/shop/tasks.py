@@ -24,7 +24,7 @@ def revenue() -> Decimal:
     orders = Order.objects.all()
     total = Decimal()
     for done, order in enumerate(orders):
-        job.progress({"done": done, "of": len(orders)})
+        job.progress({"done": done, "total": len(orders)})
         job.sleep(1)  # the slow work
         total += order.total
     return total

@@ -40,8 +40,11 @@ def show_report(request: HttpRequest, id: str) -> HttpResponse:
             return HttpResponse(f"Revenue: {job.result()}\n")
     except (mortarmq.NotFoundError, mortarmq.InvalidError) as error:
         raise Http404 from error
-    progress = info.progress or {"done": 0, "of": 1}
-    bar = format_html('<progress value="{done}" max="{of}"></progress>\n', **progress)
+    bar = "<progress></progress>"
+    if info.progress:
+        bar = format_html(
+            '<progress value="{done}" max="{total}"></progress>', **info.progress
+        )
     return HttpResponse(bar, headers={"Refresh": "1"})
 
 

@@ -27,8 +27,14 @@ _NEW_QUEUE_SETTINGS = {
 def _comparable(schedule: JSON) -> JSON:
     """Return a declared or a stored schedule in one spelling."""
     fields = {name: schedule.get(name) for name in ("task", "attempts")}
-    fields["cron"] = (schedule.get("cron") or "").split()
-    fields["tz"] = schedule.get("tz") or "UTC"
+    # The broker takes a zone out of the line, where it may stand first or last.
+    words = (schedule.get("cron") or "").split()
+    zone = schedule.get("tz") or "UTC"
+    if words and "=" in words[0]:
+        zone = words.pop(0).partition("=")[2]
+    elif len(words) in (2, 6):
+        zone = words.pop()
+    fields["cron"] = (words, zone)
     fields["priority"] = schedule.get("priority") or "normal"
     for name in ("every", "backoff", "backoff_max", "expires"):
         fields[name] = None if schedule.get(name) is None else seconds(schedule[name])

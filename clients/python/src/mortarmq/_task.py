@@ -7,6 +7,7 @@ import contextvars
 import copy
 import functools
 import inspect
+import logging
 from collections.abc import Callable, Coroutine, Generator, Iterator, Mapping
 from dataclasses import dataclass
 from datetime import datetime
@@ -18,8 +19,9 @@ from ._async import AsyncJobHandle
 from ._errors import NotFoundError
 from ._http import segment
 from ._job import Job
-from ._loop import block_on, log
+from ._loop import block_on
 from ._outbox import Database, Row, make_row
+from ._runner import _log
 from ._sync import JobHandle
 from ._values import (
     JSON,
@@ -111,6 +113,8 @@ class Call:
 
     def _line(self) -> JSON:
         """Describe the job as an item of a batch."""
+        if self.options.get("replace") and not self.options.get("unique"):
+            raise ValueError("replace needs unique, which says what job to replace")
         options = {n: v for n, v in self.options.items() if n in PublishOptions.__optional_keys__}
         options["task"] = self.task
         options["name"] = self.options.get("unique")
@@ -261,7 +265,7 @@ class Task(Generic[P, R]):
             if self._app.client._async._fake:
                 raise
             # The work is done. To fail the job would repeat it, with the same end.
-            log.exception("job %s is done, but its result is dropped: %s", job.id, error)
+            _log(logging.ERROR, job, error, "is done, but its result is dropped: %s", error)
             return None
 
     def _load_result(self, id: str, result: Value) -> R:
