@@ -76,6 +76,10 @@ func explain(err error) error {
 		field := e.Field[strings.LastIndexByte(e.Field, '.')+1:]
 		return fmt.Errorf("%s: expected %s, got %.40s", describe(field), kindOf(e.Type), e.Value)
 	}
+	// Package json has no type for this error, and does not name the field.
+	if err != nil && strings.HasPrefix(err.Error(), "json: invalid number literal") {
+		return errors.New("a field that takes a number has a text")
+	}
 	e, ok := errors.AsType[*json.SyntaxError](err)
 	switch {
 	case !ok:
@@ -98,6 +102,9 @@ func describe(field string) string {
 func kindOf(t reflect.Type) string {
 	switch t.Kind() {
 	case reflect.String:
+		if t == reflect.TypeFor[json.Number]() {
+			return "a number"
+		}
 		return "a string"
 	case reflect.Bool:
 		return "true or false"
