@@ -141,12 +141,12 @@ var rooms = []room{
 	}},
 	{path: "sim", det: true, may: []string{
 		"internal/calendar", "internal/container", "internal/planted", "internal/units", "node/...", "client/core", "wire", "wire/msgtrans", "clock", "disk",
-		"net", "fault", "checker",
+		"internal/joboption", "net", "fault", "checker",
 	}},
 	{path: "sim/internal/waiver", det: true},
 	{path: "sim/internal/stage", det: true, may: []string{
 		"sim/internal/waiver", "sim/plan", "sim/prng", "sim/queue", "sim/simnet", "node/access", "node/op", "wire", "clock", "net",
-		"fault", "checker",
+		"internal/joboption", "fault", "checker",
 	}},
 	{path: "sim/internal/actor", det: true, may: []string{
 		"sim/internal/...", "sim/plan", "sim/prng", "sim/queue", "sim/simnet", "node/...", "client/core", "wire", "clock", "net",

@@ -53,6 +53,9 @@ func (q *queueWatch) opProposed(n *simNode, o *op.Op, now op.LogMillis) {
 	if o.Kind != op.KindDeal || g == nil || g.topic.Version < op.VersionFifth {
 		return
 	}
+	if q.sharedGroup(n, g.topic.Name, g.name) != nil {
+		g.checkExpiry(o)
+	}
 	if q.w.Waived(PropertyPriority, "the dispatcher chooses by its rules", n.health.If(stage.Unreadable|stage.LowMemory), q.ifElsewhere(n)) {
 		g.choices = newDispatchWatch()
 		return
@@ -67,6 +70,8 @@ func (q *queueWatch) opProposed(n *simNode, o *op.Op, now op.LogMillis) {
 			g.choices.judge(chosen, withoutWithheld(n, g.id, trial.rivals(v, chosen, now)), trial.running())
 			chosen.model.jobs[chosen.i].state = jobInFlight
 			trial.noteStart(chosen.key(), now)
+		} else if s.Action == op.ActionTooLate {
+			break // its end frees a name or room, which only the next batch can use
 		} else if s.Action == op.ActionSkip {
 			trial.models[s.Partition].jobs[s.Sequence-1].state = jobSettled
 			g.choices = newDispatchWatch()

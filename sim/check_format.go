@@ -70,7 +70,7 @@ var fieldsOfFifth = []byte{1, 2, 3, 10, 11, 12, 16, 20, 21, 24}
 // that version 5 lacks.
 func needsSixth(o *op.Op) bool {
 	for i := 0; o.Kind == op.KindDeal && i < o.Steps(); i++ {
-		if o.Step(i).Action > op.ActionIndex {
+		if s := o.Step(i); s.Action > op.ActionIndex || s.Retries != 0 {
 			return true
 		}
 	}
@@ -82,7 +82,7 @@ func needsSixth(o *op.Op) bool {
 	if wire.Headers(o.Headers).HasOptions() {
 		return true
 	}
-	return o.Kind > op.KindRetime || o.Cause > op.CauseHoles
+	return o.Kind > op.KindRetime || o.Cause > op.CauseHoles || o.Reason >= op.NackDecline
 }
 
 // extensionTags returns the tags of the fields in an op's extension. It reads

@@ -106,7 +106,7 @@ func (p *probationWatch) opApplied(n *simNode, _ *op.Header, o *op.Op, res *mach
 		}
 		p.applied = append(p.applied, jobEvent{kind: o.Kind, job: watchedJob{group: o.Group}})
 	case op.KindAck, op.KindNack, op.KindExpire, op.KindDeadLetter, op.KindExtend:
-		attempts := n.process.Machine().View().GroupSetting(o.Group, op.SettingAttempts, 0)
+		attempts := n.process.Machine().View().MaxAttempts(o.Group, o.Partition, o.Sequence)
 		final := o.Kind == op.KindDeadLetter || o.Reason == op.NackReject || attempts == 1
 		released := res.Cancelled || res.Spared || o.Kind == op.KindNack && o.Reason != op.NackRetry && o.Reason != op.NackReject
 		job := watchedJob{o.Group, o.Partition, o.Sequence}
@@ -266,7 +266,7 @@ func (r *receiveWatch) ifOnProbation(x *openReceive, job checker.Job) waiver.Rea
 // hasLastAttempt reports whether a job has failed, and may do so once more.
 func hasLastAttempt(v machine.View, j watchedJob) bool {
 	d, _ := v.Delivery(j.group, j.part, j.seq)
-	return d.Charges > 0 && uint64(d.Charges)+1 == v.GroupSetting(j.group, op.SettingAttempts, uint64(v.Settings().DeliveryMaxAttempts))
+	return d.Charges > 0 && d.Charges+1 == v.MaxAttempts(j.group, j.part, j.seq)
 }
 
 // withoutWithheld leaves out the last attempts if their group has a failing

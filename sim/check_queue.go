@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/mortarmq/mortarmq/checker"
+	"github.com/mortarmq/mortarmq/internal/joboption"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/sim/internal/stage"
@@ -28,6 +29,7 @@ type queueWatch struct {
 
 	namedPublishes map[namedPublish]bool
 	ids            idModel
+	dueAt          map[uint64]uint64 // by payload: Unix ms, of the delayed jobs that expire
 }
 
 // queueTopic is the topic of a queue.
@@ -43,6 +45,9 @@ type queueMessage struct {
 	key      string
 	priority wire.Priority // that its producer gave it, in this queue or in another
 	due      op.LogMillis  // plus downtime; 0 without a delay
+
+	options     stage.JobOptions
+	latestStart uint64 // Unix ms; 0 unless it expires
 
 	source          *queueTopic // of a dead letter, or nil
 	sourcePartition op.PartitionID
@@ -66,7 +71,7 @@ type queueGroup struct {
 
 func newQueueWatch(w *world) queueWatch {
 	return queueWatch{w: w, topics: map[op.TopicID]*queueTopic{}, groups: map[op.GroupID]*queueGroup{},
-		namedPublishes: map[namedPublish]bool{}, ids: idModel{}}
+		namedPublishes: map[namedPublish]bool{}, ids: idModel{}, dueAt: map[uint64]uint64{}}
 }
 
 func (q *queueWatch) started(n *simNode) { q.log.restarted(n) }
@@ -341,6 +346,8 @@ func (q *queueWatch) deal(v machine.View, g *queueGroup, o *op.Op) {
 		s := o.Step(n)
 		if s.Action == op.ActionSkip {
 			q.skipRetried(v, g.models[s.Partition], s.Sequence)
+		} else if s.Action == op.ActionTooLate {
+			q.endTooLate(v, g.models[s.Partition], s.Sequence)
 		} else if started := g.models[s.Partition].step(v, &s, o.Delivery+op.DeliveryID(n)); !started && s.Action == op.ActionLease {
 			g.choices = newDispatchWatch()
 		}
@@ -354,6 +361,7 @@ func (q *queueWatch) addRecord(v machine.View, o *op.Op, res *machine.Result) {
 	if o.Priority != message.priority {
 		q.w.Note(PropertyPriority, "the op %v stores a job in %s with the priority %v, and its producer gave it %v", o.Kind, t.Name, o.Priority, message.priority)
 	}
+	q.noteOptions(&message, record.Payload, o, &res.Append)
 	if res.Due != 0 {
 		message.due = res.Due + v.Downtime()
 	}
@@ -450,7 +458,7 @@ func (q *queueWatch) checkMove(v machine.View, g *queueGroup, o *op.Op, a *machi
 		model.fail(checker.PropertyMovedOnce, i, "it is moved, and reaches no queue")
 	case to == m.source && a.Partition != m.sourcePartition || to != m.source && !sent:
 		model.fail(checker.PropertyMovedOnce, i, "it is moved to partition %d of %s", a.Partition, to.Name)
-	case stage.Identity(o.Key, o.Value) != g.topic.Records[o.Partition][i].Payload || len(o.Headers) > 0:
+	case stage.Identity(o.Key, o.Value) != g.topic.Records[o.Partition][i].Payload || len(o.Headers) > len(joboption.Only(o.Headers)):
 		model.fail(checker.PropertyMovedOnce, i, "it is moved with another content, or with the headers of a dead letter")
 	}
 }

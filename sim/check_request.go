@@ -69,6 +69,11 @@ func (rw *requestWatch) onNack(m *wire.Nack) {
 	default:
 		c.reason = op.NackUnseenUnlessRepeated
 	}
+	if m.Flags&wire.FlagNackDecline != 0 { // an older log takes it as unseen
+		declined := c
+		declined.reason = op.NackDecline
+		rw.calls[declined] = true
+	}
 	if m.Flags&wire.FlagNackDelay != 0 && m.Reason != wire.NackReject {
 		c.delayed, c.millis = true, m.DelayMs
 	}
@@ -171,6 +176,7 @@ func (rw *requestWatch) checkPublish(t *queueTopic, o *op.Op) {
 	}
 	got := stage.Job{Priority: o.Priority, Name: string(o.Name), Replace: o.Replace, HasID: o.Flags&op.FlagID != 0,
 		WindowMillis: o.WindowMillis, DelayMillis: uint64(o.DelayMillis) + o.LongDelayMillis, At: o.At}
+	got.Options = want.Options // noteOptions compares them
 	if got != want {
 		rw.w.Note(PropertyAsAsked, "%s gets message %x with %+v, and its producer has asked for %+v", t.Name, payload, got, want)
 	}

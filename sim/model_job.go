@@ -36,6 +36,7 @@ type modelJob struct {
 	until    op.LogMillis // the deadline in flight, the due time while it waits
 	grace    op.LogMillis // until when it may stay in flight after a Pause
 	failures int64
+	declines int  // since a handler last failed it
 	expired  bool // its last lease has expired, and that attempt may still be uncounted
 	spared   bool // its last delivery was behind a failed one of its key
 	passed   bool // format 4: it is fresh, and the group knows that it waits for its key
@@ -264,9 +265,16 @@ func (j *modelJob) uncountAttempt() {
 // giveBack ends a lease, by a nack or at its deadline. The machine chooses the
 // jitter of the backoff.
 func (m *jobModel) giveBack(i int, o *op.Op, res *machine.Result, now op.LogMillis) {
-	j, spec := &m.jobs[i], m.group.topic
+	j, property := &m.jobs[i], PropertyDueTime
 	least := op.LogMillis(o.DelayMillis)
 	most := least
+	if o.Reason == op.NackDecline { // no worker declines a job until the delays reach their limit
+		m.w.Coverage.Reach("sim.job_declined")
+		least, most = 750<<j.declines, 1000<<j.declines
+		j.declines++
+	} else if o.Kind == op.KindNack && o.Reason == op.NackRetry {
+		j.declines = 0
+	}
 	failed := o.Kind == op.KindExpire || o.Reason == op.NackRetry
 	j.spared = j.spared || o.Kind == op.KindExpire && m.sparesRun(i) && m.deliveredBefore(i) != nil
 	if failed && j.spared {
@@ -276,23 +284,23 @@ func (m *jobModel) giveBack(i int, o *op.Op, res *machine.Result, now op.LogMill
 	if failed {
 		j.failures++
 		if o.Flags&op.FlagDelay == 0 {
-			backoff := op.LogMillis(doubled(spec.Span("backoff").Millis(), stage.QueueBackoffMaxMillis, int(j.failures)))
-			least, most = min(backoff*9/10, stage.QueueBackoffMaxMillis), min(backoff*11/10, stage.QueueBackoffMaxMillis)
-			least -= least * op.LogMillis(m.group.setting(op.SettingRetryJitter)) / 100
+			least, most, property = m.backoff(i)
 		}
 	}
 	j.state, j.until = jobWaiting, res.Due
-	if failed && m.isSpent(i) && m.group.setting(op.SettingDeadLetterOnReceive) == 0 {
+	dies := failed && m.isSpent(i) && m.group.setting(op.SettingDeadLetterOnReceive) == 0
+	m.checkOwnAttempts(i, res.Dead, dies)
+	if dies {
 		j.state = jobDying
 	} else if res.Due+1 < now+least || res.Due > now+most+1 {
-		m.fail(PropertyDueTime, i, "after the op %v it has %d charges, and is due in %d ms, not in %d to %d", o.Kind, j.failures, int64(res.Due-now), least, most)
+		m.fail(property, i, "after the op %v it has %d charges, and is due in %d ms, not in %d to %d", o.Kind, j.failures, int64(res.Due-now), least, most)
 	}
 	m.endRun(i, now)
 }
 
 // isSpent reports whether a job has used up its attempts.
 func (m *jobModel) isSpent(i int) bool {
-	attempts := m.group.topic.Int("attempts")
+	attempts := m.maxAttempts(i)
 	return attempts > 0 && m.jobs[i].failures >= attempts
 }
 
@@ -332,7 +340,10 @@ func (m *jobModel) step(v machine.View, s *op.Step, id op.DeliveryID) (started b
 		m.group.checkLimits(jobStart{model: m, i: i}, now)
 		m.group.noteStart(m.message(i).key, now)
 		*j = modelJob{state: jobInFlight, delivery: id, receive: s.Receive, until: until, failures: j.failures,
-			name: j.name, turn: j.turn, attempts: j.attempts + 1, errorText: j.errorText}
+			name: j.name, turn: j.turn, attempts: j.attempts + 1, errorText: j.errorText, declines: j.declines}
+		if m.group.topic.FirstVersion >= op.VersionSixth {
+			m.group.topic.Terms[uint64(id)] = stage.Terms{Failures: j.failures, MaxAttempts: m.maxAttempts(i)}
+		}
 		if m.group.topic.FirstVersion >= op.VersionFifth && (int64(d.Attempts) != j.attempts || int64(d.Charges) != j.failures) {
 			m.w.Note(PropertyAttempts, "%v starts attempt %d after %d failed ones, and %d after %d in the model",
 				m.group.job(m.partition, s.Sequence), d.Attempts, d.Charges, j.attempts, j.failures)

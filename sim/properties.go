@@ -69,6 +69,10 @@ const (
 	PropertyPaused     = "paused"     // a job started in a paused group
 	PropertyLeaseKept  = "lease-kept" // a lease ended otherwise than by its receipt, its deadline or an operator
 
+	PropertyOwnAttempts = "own-attempts" // a job with its own attempts died sooner or later than by those
+	PropertyOwnBackoff  = "own-backoff"  // a job with its own backoff was due at another time
+	PropertyExpiry      = "expiry"       // a job had its first start after it had expired, or ended as too late though it was not
+
 	PropertyNames       = "names"           // a name had two unstarted or two started jobs, or a job lost or kept its name wrongly
 	PropertyOccurrences = "occurrence-once" // an occurrence of a schedule did not make exactly one job or count, or came at the wrong time
 

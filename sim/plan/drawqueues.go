@@ -87,6 +87,9 @@ func addQueues(p *Plan) *Plan {
 	if r := r.Fork("results"); r.Bool(resultsPermille) {
 		g.addResults(r)
 	}
+	if r := r.Fork("options"); r.Bool(optionsPermille) {
+		g.addOptions(r)
+	}
 	if r := r.Fork("progress"); r.Bool(progressPermille) {
 		g.addProgress(r)
 	}

@@ -164,6 +164,8 @@ var knobs = []*Knob{
 		sometimes(900, 30)},
 	{Param{Name: "headers", Unit: Permille, Max: 1000, Default: 0, What: "messages that have headers, and NACKs that have a text"},
 		sometimes(200, 500, 1000)},
+	{Param{Name: "tasks", Unit: Permille, Max: 1000, Default: 0, What: "of those messages, the ones with a task, if the log has format 6"},
+		sometimes(300, 500)},
 
 	// Budgets that queues and applications use (drawqueues.go).
 	{Param{Name: "max_message_ids", Unit: Count, Max: 1 << 30,

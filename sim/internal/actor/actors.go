@@ -309,14 +309,27 @@ func (w *Actors) Reads(topic, group string) bool {
 func (w *Actors) SharedGroups() (groups []checker.JobGroup) {
 	for _, g := range w.readers {
 		if q := g.queue; g.shared {
+			attempts := w.fewestAttempts(q)
 			// With one attempt, a job dies of the first death of its worker.
-			onlyPoisonDies := g.onlyPoisonFails && q.Int("attempts") != 1 && !w.handlers.missedPowerLoss(g)
+			onlyPoisonDies := g.onlyPoisonFails && attempts != 1 && !w.handlers.missedPowerLoss(g)
 			groups = append(groups, checker.JobGroup{Topic: q.Name, Name: g.name, ByKey: q.On("by_key"),
-				Attempts: uint16(q.Int("attempts")), OnlyPoisonDies: onlyPoisonDies,
+				Attempts: uint16(attempts), OnlyPoisonDies: onlyPoisonDies,
 				KeepsRuns: q.FirstVersion >= op.VersionFifth, LimitsRunning: w.limitsRunning(q), WasReset: q.WasReset[g.name]})
 		}
 	}
 	return groups
+}
+
+// fewestAttempts returns the lowest limit of a queue and of the jobs that were
+// sent to it, or 0 if none has one. The model checks each job's own.
+func (w *Actors) fewestAttempts(q *stage.Queue) int64 {
+	fewest := q.Int("attempts")
+	for _, e := range w.Rec.Jobs.Enqueues {
+		if own := w.Jobs[e.Payload].Options.Attempts; e.Topic == q.Name && own > 0 && (fewest == 0 || own < fewest) {
+			fewest = own
+		}
+	}
+	return fewest
 }
 
 // CheckApplications judges what applications have seen, at the end of the run.

@@ -185,6 +185,7 @@ func (a *application) reader(h core.Handle) *reader {
 
 func (a *application) handle(d *core.Job) {
 	if r := a.reader(d.Consumer); r != nil {
+		a.w.handlers.checkTerms(r, d)
 		r.run(d.Delivery, d.Receipt)
 		return
 	}

@@ -79,7 +79,10 @@ func (p *jobProducer) publish() {
 		in.Name, in.Replace = fmt.Appendf(nil, "name of job %d", r.Intn(names)), r.Bool(int(e.Int("replace")))
 	}
 	in.Priority = p.drawPriority()
-	a.w.Jobs[stage.Identity(in.Key, in.Value)] = p.jobOf(&in)
+	job := p.jobOf(&in)
+	job.Options = p.drawOptions()
+	in.Headers = append(job.Options.Headers(), in.Headers...)
+	a.w.Jobs[stage.Identity(in.Key, in.Value)] = job
 	p.left--
 	p.unanswered++
 	in.Ref = a.w.publishes.onCall(p, &in)
@@ -99,6 +102,18 @@ func (p *jobProducer) jobOf(in *core.Input) stage.Job {
 		j.WindowMillis = uint32(p.queue.Span("dedup_window").Millis())
 	}
 	return j
+}
+
+// drawOptions returns the options of the next job.
+func (p *jobProducer) drawOptions() stage.JobOptions {
+	e := p.spec
+	if p.queue.Version < op.VersionSixth || !p.rand.ForkN("options", uint64(p.left)).Bool(int(e.Int("options"))) {
+		return stage.JobOptions{}
+	}
+	return stage.JobOptions{
+		Task: fmt.Sprint("task", p.left%3), HasAttempts: e.Int("attempts") >= 0, Attempts: e.Int("attempts"),
+		BackoffMillis: e.Span("backoff").Millis(), BackoffMaxMillis: e.Span("backoff_max").Millis(), ExpiresMillis: e.Span("expires").Millis(),
+	}
 }
 
 // drawPriority returns the priority of the next job. An older log refuses all

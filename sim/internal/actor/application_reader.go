@@ -106,7 +106,7 @@ func (r *reader) run(d core.Delivery, receipt wire.Receipt) {
 
 	think := clock.Duration(r.rand.Range(e.Int("think")/2, e.Int("think")))
 	mortal := r.shared && e.On("mortal")
-	if mortal && slices.Contains(w.Rec.Jobs.Poisons, x.payload) && (r.queue.Int("attempts") > 0 || !w.Quiesced) {
+	if mortal && slices.Contains(w.Rec.Jobs.Poisons, x.payload) && (w.Jobs[x.payload].Options.AttemptsOr(r.queue.Int("attempts")) > 0 || !w.Quiesced) {
 		a.after(think, func() {
 			w.Coverage.Reach("sim.worker_poisoned")
 			a.crash(clock.Duration(r.rand.Range(0, a.spec.Int("down"))))
@@ -117,6 +117,9 @@ func (r *reader) run(d core.Delivery, receipt wire.Receipt) {
 	switch {
 	case !w.Quiesced:
 		result = r.drawResult()
+		if r.declines(x) {
+			result = core.SettleDrop
+		}
 		if r.rand.Bool(int(e.Int("slow"))) {
 			think = 3 * r.queue.Lease
 		}
@@ -131,6 +134,9 @@ func (r *reader) run(d core.Delivery, receipt wire.Receipt) {
 		x.end, x.result, r.busyAt = w.Now, result, w.Now
 		r.running = slices.DeleteFunc(r.running, func(o *run) bool { return o == x })
 		in := core.Input{Kind: core.InputSettle, Handle: d.Consumer, Partition: d.Partition, Delivery: d.DeliveryID, Settle: result}
+		if result == core.SettleDrop {
+			in.Decline, in.HasDelay, in.Delay, in.Value = true, true, declineDelay, []byte("unknown task")
+		}
 		if r.shared {
 			a.attempts.onSettle(receipt, result)
 			addResult(&in, r.queue, d.Partition, d.Sequence)
@@ -143,6 +149,18 @@ func (r *reader) run(d core.Delivery, receipt wire.Receipt) {
 func (r *reader) report(d *core.Delivery, digit byte) {
 	progress := slices.Repeat([]byte{digit}, int(r.spec.Int("progress")))
 	r.app.queueInput(core.Input{Kind: core.InputProgress, Handle: d.Consumer, Delivery: d.DeliveryID, Value: progress})
+}
+
+const (
+	// declinedRunsMax keeps the growing delays short enough for a run to end.
+	declinedRunsMax = 3
+	// declineDelay is for an older log, and below what a newer one chooses.
+	declineDelay = 500 * clock.Millisecond
+)
+
+// declines reports whether a handler declines its job.
+func (r *reader) declines(x *run) bool {
+	return r.shared && len(r.app.w.handlers.byJob[x.job]) <= declinedRunsMax && r.rand.ForkN("decline", x.delivery).Bool(int(r.spec.Int("decline")))
 }
 
 func (r *reader) drawResult() core.Settle {

@@ -86,6 +86,14 @@ func (h *handlerWatch) onStart(r *reader, d *core.Delivery) *run {
 	return x
 }
 
+// checkTerms checks that a handler can tell whether it has the last attempt.
+func (h *handlerWatch) checkTerms(r *reader, d *core.Job) {
+	got := stage.Terms{Failures: int64(d.Failures), MaxAttempts: int64(d.MaxAttempts)}
+	if want, ok := r.queue.Terms[d.DeliveryID]; ok && !h.w.QueuesLost && got != want {
+		h.w.Note(PropertyAttempts, "client %d runs delivery %x with %+v, and the model has %+v", r.app.id, d.DeliveryID, got, want)
+	}
+}
+
 // onStopped checks that a stop has waited for the handlers.
 func (h *handlerWatch) onStopped(r *reader) {
 	if len(r.running) > 0 {
@@ -195,7 +203,7 @@ func (h *handlerWatch) ifFaultBy(at clock.Instant) waiver.Reason {
 // documentation gives.
 func (h *handlerWatch) checkRepeat(before, x *run) {
 	returned := before.end <= x.start
-	if returned && (before.result == core.SettleRetry || before.result == core.SettleRelease) {
+	if returned && (before.result == core.SettleRetry || before.result == core.SettleRelease || before.result == core.SettleDrop) {
 		return
 	}
 	if x.reader.shared {

@@ -47,6 +47,9 @@ func (hw *headerWatch) forPublish(payload uint64, mustFit bool) wire.Headers {
 	}
 	r := prng.New(payload).Fork("headers")
 	if r.Bool(hw.permille) && !slices.ContainsFunc(hw.w.nodes, func(n Node) bool { return n.BinaryVersion() < format.VersionOperable }) {
+		if !mustFit && r.Fork("task").Bool(int(hw.w.Plan.Knob("tasks"))) && hw.takesOptions() {
+			h = wire.Headers(taskOption)
+		}
 		for range r.Range(1, 4) {
 			value := make([]byte, r.Intn(60))
 			r.Fill(value)
@@ -58,6 +61,15 @@ func (hw *headerWatch) forPublish(payload uint64, mustFit bool) wire.Headers {
 	}
 	hw.published[payload] = h
 	return h
+}
+
+// taskOption is the task "sim", as the first of a message's headers.
+const taskOption = "\x01\x01\x00\x03sim"
+
+// takesOptions reports whether the leader's log may have options.
+func (hw *headerWatch) takesOptions() bool {
+	p := hw.w.Leader().Process()
+	return p != nil && p.Machine().View().Settings().Version >= format.VersionSixth
 }
 
 // forSettle returns the text for a settlement of the history, or nil. No two
@@ -81,8 +93,11 @@ func (hw *headerWatch) forSettle(i int) []byte {
 }
 
 // onDelivered checks the headers that a client got that asked for them.
-func (hw *headerWatch) onDelivered(key contentKey, h wire.Headers, dead bool) {
+func (hw *headerWatch) onDelivered(key contentKey, h wire.Headers, dead, knowsOptions bool) {
 	want := hw.published[key.payload]
+	if !knowsOptions {
+		want = bytes.TrimPrefix(want, []byte(taskOption))
+	}
 	origin, ok := bytes.CutSuffix(h, want)
 	switch {
 	case !ok || dead != (len(origin) > 0):

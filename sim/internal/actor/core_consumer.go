@@ -39,7 +39,7 @@ func (s *coreConsumer) onDelivery(c *coreClient, d *core.Delivery) {
 	c.w.Record("delivery", uint64(c.id), uint64(d.Partition), d.Sequence, d.DeliveryID)
 	s.deliveries.add(c, d)
 	c.maybePause()
-	c.w.headers.onDelivered(s.deliveries.key(c, d), d.Headers, d.FromDLQ)
+	c.w.headers.onDelivered(s.deliveries.key(c, d), d.Headers, d.FromDLQ, true)
 	if s.hangs(c, d) {
 		return
 	}

@@ -217,7 +217,7 @@ func (r *rawClient) onMsg(m *wire.Msg) {
 		r.w.Fail(PropertyProtocol, "raw client %d announced flags %x, and a MSG has flags %x", r.id, r.flags, m.Flags)
 	}
 	if r.announced(wire.FlagConnectHeaders) {
-		r.w.headers.onDelivered(contentKey{stage.Partition(m.TopicID, m.Partition), m.Sequence, payload}, m.Headers, m.Flags&wire.FlagMsgFromDLQ != 0)
+		r.w.headers.onDelivered(contentKey{stage.Partition(m.TopicID, m.Partition), m.Sequence, payload}, m.Headers, m.Flags&wire.FlagMsgFromDLQ != 0, false)
 	} else if m.Flags&wire.FlagMsgHeaders != 0 {
 		r.w.Fail(PropertyProtocol, "raw client %d did not ask for headers, and a MSG has some", r.id)
 	}

@@ -2,9 +2,11 @@ package stage
 
 import (
 	"fmt"
+	"strconv"
 
 	"github.com/mortarmq/mortarmq/checker"
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/internal/joboption"
 	"github.com/mortarmq/mortarmq/sim/plan"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -25,6 +27,7 @@ type Queue struct {
 	Acked                 map[checker.Job]uint64   // by which delivery, the last time
 	CancelledAt           map[uint64]clock.Instant // by the delivery that was in flight
 	ExpiredAt             map[uint64]clock.Instant // of those, the ones whose leases have expired
+	Terms                 map[uint64]Terms         // by delivery, if it was made in a log of format 6
 	// GivenUp has the messages that a group settled without an ACK,
 	// or that were gone before it began.
 	GivenUp map[checker.Job]bool
@@ -53,7 +56,45 @@ type Job struct {
 	WindowMillis uint32 // of the id; 0 for a retry id
 	DelayMillis  uint64
 	At           uint64 // Unix ms, or 0
+	Options      JobOptions
 }
+
+// JobOptions are a job's own. The zero value has none.
+type JobOptions struct {
+	Task        string
+	HasAttempts bool
+	Attempts    int64
+
+	BackoffMillis, BackoffMaxMillis, ExpiresMillis int64
+}
+
+// AttemptsOr returns the job's attempts, given those of its queue.
+func (o JobOptions) AttemptsOr(ofQueue int64) int64 {
+	if o.HasAttempts {
+		return o.Attempts
+	}
+	return ofQueue
+}
+
+// Headers returns the headers that carry the options.
+func (o JobOptions) Headers() (h wire.Headers) {
+	if o.Task != "" {
+		h = wire.AppendHeader(h, string(rune(joboption.Task.Tag)), o.Task)
+	}
+	add := func(option *joboption.Option, n int64, evenZero bool) {
+		if n > 0 || evenZero {
+			h = wire.AppendHeader(h, string(rune(option.Tag)), strconv.FormatInt(n, 10))
+		}
+	}
+	add(joboption.Attempts, o.Attempts, o.HasAttempts)
+	add(joboption.Backoff, o.BackoffMillis, false)
+	add(joboption.BackoffMax, o.BackoffMaxMillis, false)
+	add(joboption.Expires, o.ExpiresMillis, false)
+	return h
+}
+
+// Terms are what a delivery must tell its worker.
+type Terms struct{ Failures, MaxAttempts int64 }
 
 // QueueName returns the topic of the queue with a number.
 func QueueName(number int64) string { return fmt.Sprintf("q%d", number) }
@@ -77,7 +118,7 @@ func queuesOf(p *plan.Plan) (queues []*Queue) {
 			queues = append(queues, &Queue{
 				Event: e, Name: QueueName(e.Int("queue")), Lease: e.Span("lease"), ByKey: e.On("by_key"),
 				Records: make([][]QueueRecord, e.Int("partitions")), Acked: map[checker.Job]uint64{}, GivenUp: map[checker.Job]bool{},
-				ReadySince: map[checker.Job]clock.Instant{}, WasReset: map[string]bool{},
+				ReadySince: map[checker.Job]clock.Instant{}, WasReset: map[string]bool{}, Terms: map[uint64]Terms{},
 				CancelledAt: map[uint64]clock.Instant{}, ExpiredAt: map[uint64]clock.Instant{},
 			})
 		}
