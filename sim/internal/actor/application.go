@@ -168,7 +168,7 @@ func (a *application) onOutcomes() {
 // checkAck checks that the outcome of an ack is true, unless it is unknown.
 func (a *application) checkAck(q *stage.Queue, job checker.Job, delivery uint64, failed, unknown bool) {
 	switch by := q.Acked[job]; {
-	case unknown || a.w.QueuesLost:
+	case unknown || a.w.Waived(PropertyHandlers, "the outcome of an ack is true", a.w.IfQueuesLost()):
 	case failed && by == delivery:
 		a.w.Note(PropertyHandlers, "client %d is told that its ack of %v has failed for certain, and it has settled the job", a.id, job)
 	case !failed && by == 0 && !q.GivenUp[job]:

@@ -212,7 +212,7 @@ func (k *keeper) startOver(c *queueChange) {
 // checkRedriven checks that a redrive has left only what it says it has
 // skipped, and that the answers have counted the moves.
 func (k *keeper) checkRedriven(c *queueChange) {
-	if k.w.QueuesLost {
+	if k.w.Waived(checker.PropertyMovedOnce, "a redrive counts its moves", k.w.IfQueuesLost()) {
 		return
 	}
 	left := 0
