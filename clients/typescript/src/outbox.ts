@@ -1,3 +1,4 @@
+import { isUtf8 } from "node:buffer";
 import { invalid } from "./errors.js";
 import type { JobRef } from "./task.js";
 
@@ -15,14 +16,20 @@ export function checkOutbox(outbox: Outbox): void {
 
 /** Inserts an item of toItem. It never begins or ends a transaction. */
 export async function insertJob(outbox: Outbox, queue: string, item: Record<string, unknown>, newQueue: object): Promise<void> {
-  const { value, key: given, ...options } = item;
-  let key = (given ?? null) as string | null;
-  // A column of text cannot hold this character.
-  if (key?.includes("\0")) {
-    key = Buffer.from(key).toString("base64");
-    options.key_encoding = "base64";
-  }
-  await outbox.query(insert, [queue, key, value as string, JSON.stringify(options), JSON.stringify(newQueue)]);
+  const options = { ...item };
+  const key = takeColumn(options, "key");
+  const value = takeColumn(options, "value");
+  await outbox.query(insert, [queue, key, value, JSON.stringify(options), JSON.stringify(newQueue)]);
+}
+
+/** Uses base64 only for what a column of text cannot hold. So a key has one spelling in all languages, by which the relay keeps its order. */
+function takeColumn(options: Record<string, unknown>, name: string): string | null {
+  if (options[name] === undefined) return null;
+  const bytes = Buffer.from(options[name] as string, options[`${name}_encoding`] as "base64" | undefined);
+  const encoding = isUtf8(bytes) && !bytes.includes(0) ? undefined : "base64";
+  options[name] = undefined;
+  options[`${name}_encoding`] = encoding;
+  return bytes.toString(encoding);
 }
 
 const refuse = (): Promise<never> => Promise.reject(invalid("a job in the outbox has no id yet: find it later by its `unique`"));

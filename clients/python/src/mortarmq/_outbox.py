@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import base64
+import contextlib
 import inspect
 from importlib import import_module
 from typing import Any
 
-from ._values import JSON, to_json
+from ._values import JSON, read_bytes, to_json
 
 # All parameters are text, so no adapter for JSON encodes them a second time.
 _INSERT = (
@@ -22,28 +23,43 @@ Row = tuple[str, str | None, str, str, str]
 def make_row(queue: str, item: JSON, new_queue: JSON) -> Row:
     """Turn an item of a batch into the parameters of the insert."""
     options = dict(item)
-    value, key = options.pop("value"), options.pop("key", None)
-    if key and "\0" in key:  # a column of text cannot hold it
-        key, options["key_encoding"] = base64.b64encode(key.encode()).decode(), "base64"
+    key = _take_column(options, "key") if "key" in item else None
+    value = _take_column(options, "value")
     return queue, key, value, to_json(options), to_json(new_queue)
+
+
+def _take_column(options: JSON, name: str) -> str:
+    """Use base64 only for what a column of text cannot hold.
+
+    So a key has one spelling in all languages, by which the relay keeps its order.
+    """
+    data = read_bytes(options, name)
+    del options[name]
+    options.pop(f"{name}_encoding", None)
+    if b"\0" not in data:
+        with contextlib.suppress(UnicodeDecodeError):
+            return data.decode()
+    options[f"{name}_encoding"] = "base64"
+    return base64.b64encode(data).decode()
 
 
 class Database:
     """The value of the option `outbox`. It never begins or ends a transaction."""
 
-    def __init__(self, given: Any, *, awaited: bool) -> None:
+    def __init__(self, given: Any) -> None:
         self._given = given
-        self._packages = {cls.__module__.partition(".")[0] for cls in type(given).__mro__}
+        self._packages = {cls.__module__.partition(".")[0] for cls in given.__class__.__mro__}
         self._is_django = "django" in self._packages
         name = type(given).__name__
         if not (hasattr(given, "execute") or hasattr(given, "cursor")):
             raise TypeError(f"outbox takes a connection, cursor or session, not {name}")
-        is_async = inspect.iscoroutinefunction(getattr(given, "execute", None))
-        if is_async != awaited and not self._is_django:
-            method = "await apublish()" if is_async else "publish()"
-            raise TypeError(f"with this {name} as the outbox, use {method}")
 
-    def insert(self, row: Row) -> Any:
+    def insert(self, row: Row) -> None:
+        if inspect.iscoroutine(pending := self._execute(row)):
+            pending.close()
+            raise TypeError("with an async connection as the outbox, use await apublish()")
+
+    def _execute(self, row: Row) -> Any:
         """Return what an async driver wants awaited."""
         given = self._given
         if "sqlalchemy" in self._packages:
@@ -67,5 +83,5 @@ class Database:
             from asgiref.sync import sync_to_async
 
             await sync_to_async(self.insert)(row)
-        else:
-            await self.insert(row)
+        elif inspect.isawaitable(pending := self._execute(row)):
+            await pending

@@ -107,9 +107,9 @@ class Call:
     #: The job's id, once it is published.
     id: str = ""
 
-    def _database(self, *, awaited: bool) -> Database | None:
+    def _database(self) -> Database | None:
         given = self.options.get("outbox")
-        return None if given is None else Database(given, awaited=awaited)
+        return None if given is None else Database(given)
 
     def _line(self) -> JSON:
         """Describe the job as an item of a batch."""
@@ -184,7 +184,7 @@ class Task(Generic[P, R]):
     async def apublish(self, /, *args: P.args, **kwargs: P.kwargs) -> AsyncTaskHandle[R]:
         """Like `publish`, for asyncio."""
         with self._publishing(self._signature().dump(args, kwargs)) as call:
-            database = call._database(awaited=True)
+            database = call._database()
             if database and not self._app.client._async._fake:
                 await database.ainsert(self._row(call))
             else:
@@ -206,7 +206,7 @@ class Task(Generic[P, R]):
 
     def _send(self, value: str) -> TaskHandle[R]:
         with self._publishing(value) as call:
-            database = call._database(awaited=False)
+            database = call._database()
             if database and not self._app.client._async._fake:
                 database.insert(self._row(call))
             else:
