@@ -45,7 +45,8 @@ type route struct {
 	bind func(args []byte) (client.Handler, error)
 }
 
-// NewApp returns an App that uses c.
+// NewApp returns an App that uses c. That may be nil if the app only publishes
+// through an Outbox.
 func NewApp(c *client.Client, opt AppOptions) *App {
 	return &App{c: c, opt: opt, routes: map[string]route{}}
 }
@@ -82,6 +83,9 @@ func (a *App) publisher(queue string) Publisher {
 }
 
 func (a *App) producer(ctx context.Context, queue string) (*client.Producer, error) {
+	if a.c == nil {
+		return nil, errors.New("mortarmq: the app has no client, so a publish needs an Outbox")
+	}
 	if p, ok := a.producers.Load(queue); ok {
 		return p.(*client.Producer), nil
 	}

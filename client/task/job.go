@@ -3,6 +3,7 @@ package task
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 
 	"github.com/mortarmq/mortarmq/client"
@@ -18,10 +19,15 @@ type Job[Result any] struct {
 	app *App
 }
 
+var errNoID = errors.New("mortarmq: the job has no id; one from an outbox can be found later by its Unique")
+
 // Result waits until the job has ended, and returns its result. The error is a
 // *JobError unless the job is done. A done job without a result gives the zero
 // value, also after keep_finished_ms has removed its result.
 func (j Job[Result]) Result(ctx context.Context) (result Result, err error) {
+	if j.ID == "" {
+		return result, errNoID
+	}
 	info, err := j.app.c.WaitJob(ctx, j.Queue, j.ID, client.JobOptions{})
 	switch {
 	case err != nil:
@@ -43,11 +49,17 @@ func (j Job[Result]) Result(ctx context.Context) (result Result, err error) {
 
 // Info returns the job's state, progress and last error.
 func (j Job[Result]) Info(ctx context.Context) (api.Job, error) {
+	if j.ID == "" {
+		return api.Job{}, errNoID
+	}
 	return j.app.c.Job(ctx, j.Queue, j.ID, client.JobOptions{})
 }
 
 // Cancel is client.Client.CancelJob.
 func (j Job[Result]) Cancel(ctx context.Context) (api.Job, error) {
+	if j.ID == "" {
+		return api.Job{}, errNoID
+	}
 	return j.app.c.CancelJob(ctx, j.Queue, j.ID, client.JobOptions{})
 }
 

@@ -53,6 +53,9 @@ type PublishOptions struct {
 	// Unique is client.Message.Name: of the jobs that have it, one waits and
 	// one runs at most.
 	Unique string
+	// Outbox inserts the job in a transaction, for a relay to publish. Get it
+	// from InTx. Such a Job has no ID.
+	Outbox Outbox
 
 	// These are as in client.Message.
 	Replace bool
@@ -116,7 +119,11 @@ func (t *Task[Args, Result]) Publish(ctx context.Context, app *App, args Args, o
 	}
 	m.Headers.Set(contentType.Name, contentType.Value)
 	queue := cmp.Or(opt.Queue, t.opt.Queue)
-	stored, err := app.wrapPublish(queue, app.publisher(queue))(ctx, m)
+	publish := app.publisher(queue)
+	if opt.Outbox != nil {
+		publish = opt.Outbox.publisher(queue, app.queueSpec(queue))
+	}
+	stored, err := app.wrapPublish(queue, publish)(ctx, m)
 	if err != nil {
 		return Job[Result]{}, err
 	}

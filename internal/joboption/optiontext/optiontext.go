@@ -61,16 +61,21 @@ var Rows = append([]Row{
 // client.Message that has the option's name.
 func carriedRows() (rows []Row) {
 	for _, o := range joboption.All {
-		isNamed := func(name string) bool { return strings.EqualFold(name, strings.ReplaceAll(o.Name, "_", "")) }
-		field, ok := reflect.TypeFor[client.Message]().FieldByNameFunc(isNamed)
-		if !ok {
-			panic("client.Message has no field for the option " + o.Name)
-		}
+		field := fieldOf(o)
 		rows = append(rows, Row{Name: o.Name, Help: o.Help, Parse: func(m *client.Message, text string, _ Source) error {
 			return setField(reflect.ValueOf(m).Elem().FieldByIndex(field.Index), o, text)
 		}})
 	}
 	return rows
+}
+
+func fieldOf(o *joboption.Option) reflect.StructField {
+	isNamed := func(name string) bool { return strings.EqualFold(name, strings.ReplaceAll(o.Name, "_", "")) }
+	field, ok := reflect.TypeFor[client.Message]().FieldByNameFunc(isNamed)
+	if !ok {
+		panic("client.Message has no field for the option " + o.Name)
+	}
+	return field
 }
 
 // setField sets a string, an int or a time.Duration. An empty text is no
@@ -132,6 +137,33 @@ func Read(m *client.Message, from Source, lookUp func(name string) (text string,
 		*m = changed
 	}
 	return nil
+}
+
+// Fields is the reverse of Read: the options of m as a batch has them.
+func Fields(m *client.Message) map[string]any {
+	fields := map[string]any{}
+	set := func(name string, given bool, value any) {
+		if given {
+			fields[name] = value
+		}
+	}
+	millis := func(d time.Duration) string { return fmt.Sprint((d + time.Millisecond - 1).Milliseconds(), "ms") }
+	set("priority", m.Priority != client.PriorityNormal, m.Priority.String())
+	set("delay_ms", m.Delay > 0, millis(m.Delay))
+	set("at", !m.At.IsZero(), m.At.UTC().Format(time.RFC3339Nano))
+	set("name", m.Name != "", m.Name)
+	set("replace", m.Replace, true)
+	for _, o := range joboption.All {
+		field := reflect.ValueOf(m).Elem().FieldByIndex(fieldOf(o).Index)
+		value := field.Interface()
+		if d, ok := value.(time.Duration); ok {
+			value = millis(d) // 0 for client.NoBackoff
+		} else if value == client.UnlimitedAttempts {
+			value = 0
+		}
+		set(o.Name, !field.IsZero(), value)
+	}
+	return fields
 }
 
 // named puts the name of an option before its error. The parser of flags does

@@ -1,0 +1,70 @@
+//go:build linux || darwin
+
+package outbox
+
+import (
+	"database/sql"
+	"fmt"
+	"os"
+	"reflect"
+	"strings"
+	"testing"
+	"time"
+
+	_ "github.com/jackc/pgx/v5/stdlib"
+
+	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/client/task"
+)
+
+// Goal: Django's migration makes the tables that the relay expects.
+func TestDjangoHasTheSchema(t *testing.T) {
+	if string(must(os.ReadFile("../../../../clients/python/src/mortarmq/django/outbox/migrations/0001_initial.sql"))) != Schema {
+		t.Error("it differs from schema.sql")
+	}
+}
+
+// Goal: with database/sql and pgx, a commit makes the job of a direct publish,
+// and a rollback none. The test is here so that package task needs no pgx.
+func TestGoTask(t *testing.T) {
+	s, ctx := newSite(t), t.Context()
+	echo := task.Define[map[string]string, task.None]("echo", task.Options{
+		Attempts: client.UnlimitedAttempts, Backoff: client.NoBackoff, BackoffMax: time.Minute, Expires: time.Hour, Priority: client.PriorityHigh,
+	})
+	app := task.NewApp(nil, task.AppOptions{Queues: map[string]client.Settings{"sql": {"max_running": "3"}}})
+	publish := func(app *task.App, queue string, outbox task.Outbox) task.Job[task.None] {
+		return must(echo.Publish(ctx, app, map[string]string{"text": "$1's \\ é\x00"}, task.PublishOptions{
+			Queue: queue, Outbox: outbox, Key: "key\x00\xff", Unique: "u", Replace: true, Delay: time.Hour, Headers: client.Headers{{Name: "a", Value: "b\x00"}},
+		}))
+	}
+	publish(task.NewApp(s.client, task.AppOptions{}), "direct", nil)
+
+	db := must(sql.Open("pgx", s.URL))
+	defer db.Close()
+	for _, end := range []func(*sql.Tx) error{(*sql.Tx).Rollback, (*sql.Tx).Commit} {
+		tx := must(db.Begin())
+		publish(app, "sql", task.InTx(tx.ExecContext))
+		check(end(tx))
+	}
+	tx := s.Transaction("SELECT")
+	if _, err := publish(app, "pgx", task.InTx(tx.Exec)).Result(ctx); !strings.Contains(fmt.Sprint(err), "outbox") {
+		t.Error(err)
+	}
+	for _, bad := range []task.PublishOptions{{}, {Outbox: task.InTx(tx.Exec), Attempts: 5000}} {
+		if _, err := echo.Publish(ctx, app, nil, bad); err == nil {
+			t.Errorf("%+v was published", bad)
+		}
+	}
+	check(tx.Commit(ctx))
+	s.drain()
+
+	want := s.records("direct")[0].Content
+	for _, queue := range []string{"sql", "pgx"} {
+		if got := s.records(queue); len(got) != 1 || !reflect.DeepEqual(got[0].Content, want) || must(s.client.Queue(ctx, queue)).Delayed != 1 {
+			t.Errorf("%s has %+v, want %+v with a delay", queue, got, want)
+		}
+	}
+	if s.setting("sql", "max_running") != 3 || s.setting("pgx", "delivery_max_attempts") != 32 {
+		t.Error("a queue lacks the app's settings")
+	}
+}
