@@ -2,8 +2,8 @@ package checker
 
 import "slices"
 
-// lostWrites finds acknowledged messages that are not in the log at their
-// sequence.
+// lostWrites finds acknowledged or delivered messages that are not in the log
+// at their sequence.
 func lostWrites(x *index) (found []Finding) {
 	for i := range x.h.Publishes {
 		p := &x.h.Publishes[i]
@@ -14,6 +14,13 @@ func lostWrites(x *index) (found []Finding) {
 		if r := x.record(position{p.Partition, p.Sequence}); r == nil {
 			found = append(found, finding(PropertyLost, p.Return, "client %d got OK from %v for message %x at sequence %d; the log ends at %d",
 				p.Client, p.Partition, p.Payload, p.Sequence, len(l.Records)))
+		}
+	}
+	for i := range x.h.Deliveries {
+		d := &x.h.Deliveries[i]
+		if l := x.logs[d.Partition]; l != nil && x.record(position{d.Partition, d.Sequence}) == nil {
+			found = append(found, finding(PropertyLost, d.At, "client %d was delivered message %x at sequence %d of %v; the log ends at %d",
+				d.Client, d.Payload, d.Sequence, d.Partition, len(l.Records)))
 		}
 	}
 	return found

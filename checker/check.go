@@ -75,7 +75,7 @@ func Check(h *History, o Options) Verdict {
 	for _, f := range []func(*index) []Finding{
 		lostWrites, duplicates, inconsistentOffsets, abortedReads, pollOrder, unseenMessages,
 		atLeastOnce, settledStays, deadLetters, redrives, failedAttempts, accounting, countersFall,
-		deliveryIDs, resetsToTime, messageTimes, neverEarly, onlyPoisonsDie,
+		deliveryIDs, staleDeliveries, ownersBeforeResets, resetsToTime, messageTimes, neverEarly, onlyPoisonsDie,
 		leaderEpochs, messageFields, asPublished, keyPartitions, groupStarts,
 	} {
 		found := f(x)

@@ -22,7 +22,8 @@
 //	anomalies.go    lost write, duplicate, inconsistent offset, aborted read,
 //	                non-monotonic and skipping poll, unseen message (Jepsen's names)
 //	counters.go     the broker's counters add up, and some of them never fall
-//	ids.go          a delivery id is used once
+//	ids.go          a delivery id is used once; ids and ownership epochs rise in
+//	                the order that clients saw
 //	times.go        a message has the time of its record
 //	fields.go       OK, MSG and every copy of a message agree with its record;
 //	                a key has one partition
@@ -42,6 +43,8 @@
 //	                delay is over
 //	jobreceipts.go  deliveries, acks, nacks and extends are linearizable against
 //	                the life of a job; no forged receipt counts
+//	joblookups.go   lookups, cancels and acks are linearizable; no job starts
+//	                after its cancel
 //	joborder.go     the jobs of a key are delivered one after the other
 //	jobrecords.go   an id has one record; every job is acknowledged, purged or
 //	                dead; no innocent job dies beside poison

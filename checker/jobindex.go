@@ -53,6 +53,9 @@ type grant struct {
 
 func (g *grant) id() uint64 { return g.leases[0].Receipt.DeliveryID }
 
+// askedAt returns when its receive was first sent. It began no earlier.
+func (g *grant) askedAt() Time { return g.repeats[0].Call }
+
 // receiveName is what a receive has in common with its repeats.
 type receiveName struct {
 	topic, group string

@@ -1,6 +1,9 @@
 package checker
 
-import "slices"
+import (
+	"cmp"
+	"slices"
+)
 
 // leaseOverlaps finds jobs that were delivered again while a lease on them had
 // not expired, or before the delay of a nack was over.
@@ -76,7 +79,7 @@ func (x *jobIndex) deadlineChanges(g *grant) (changes []deadlineChange) {
 // jobDelays finds jobs that were delivered before their delay was over.
 func jobDelays(x *jobIndex) (found []Finding) {
 	for _, life := range x.lives {
-		l := life.grants[0].leases[0]
+		l := slices.MinFunc(life.grants, func(a, b *grant) int { return cmp.Compare(a.leases[0].At, b.leases[0].At) }).leases[0]
 		e := x.first[topicPayload{life.Topic, l.Payload}]
 		if e != nil && e.Delay > 0 && l.At < e.Call+x.atLeast(e.Delay-x.h.ClockSteps) && !x.h.IsUndelayed(life.Job) {
 			found = append(found, finding(PropertyEarly, l.At, "%v has a delay of %d ms, and came after %d ms", life.Job, e.Delay/1_000_000, (l.At-e.Call)/1_000_000))

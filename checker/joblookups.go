@@ -24,6 +24,19 @@ type JobCancel struct {
 	Return Time // Forever if it is not known whether it has changed the job
 }
 
+// cancelledJobsStart finds jobs that went to a receive which was sent after
+// their cancel was answered.
+func cancelledJobsStart(x *jobIndex) (found []Finding) {
+	for _, c := range x.h.Cancels {
+		for _, g := range x.grantsOf(c.Job) {
+			if g.askedAt() > c.Return && !g.life.group.WasReset {
+				found = append(found, finding(PropertyJobEnds, g.leases[0].At, "%v was cancelled, and then came as delivery %x", c.Job, g.id()))
+			}
+		}
+	}
+	return found
+}
+
 // lookupPhase is the state of the model: what a lookup may still answer.
 type lookupPhase uint8
 

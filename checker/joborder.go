@@ -51,7 +51,11 @@ func (x *jobIndex) letsPass(job Job, g *grant) bool {
 	if slices.ContainsFunc(grants, func(o *grant) bool { return o.id() < g.id() && o.repeats[0] == g.repeats[0] }) {
 		return true // a run of the key
 	}
-	if len(grants) > 0 && grants[len(grants)-1].id() > g.id() {
+	// A job that is delivered or extended later was not settled, whatever
+	// became of it in the end.
+	isLater := func(o *grant) bool { return o.id() > g.id() || o.askedAt() > at }
+	extendsLater := func(c *ReceiptCall) bool { return c.renews() && c.Outcome == OK && c.Call > at }
+	if slices.ContainsFunc(grants, isLater) || x.hasCall(job, extendsLater) {
 		return false
 	}
 	return x.ackedBy(job, at) || x.purgedBy(job, at) || x.mayHaveLeft(job)

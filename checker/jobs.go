@@ -184,7 +184,7 @@ func CheckJobs(h *JobHistory, o Options) Verdict {
 		v.Findings = append(v.Findings, found[:min(len(found), findingsPerCheckMax)]...)
 	}
 	for _, check := range []func(*jobIndex) []Finding{
-		jobContents, oneRecordPerID, leaseOverlaps, jobDelays, forgedReceipts, keyOrder, jobsEnd, innocentJobsLive,
+		jobContents, oneRecordPerID, leaseOverlaps, jobDelays, forgedReceipts, keyOrder, jobsEnd, cancelledJobsStart, innocentJobsLive,
 	} {
 		add(check(x))
 	}

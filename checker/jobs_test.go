@@ -104,6 +104,15 @@ func TestJobs(t *testing.T) {
 		{"it does so after a reset", func(h *JobHistory) { h.lease(2, 104, 5000*ms); h.Groups[0].WasReset = true }, ""},
 		{"an ack without an answer", func(h *JobHistory) { h.Calls[2].Outcome, h.Calls[2].Return = Unknown, Forever }, ""},
 		{"a key overtakes", func(h *JobHistory) { h.Receives[2].Call, h.Leases[2].At = 2650*ms, 2660*ms }, PropertyKeyOrder},
+		{"it overtakes a job that runs on", func(h *JobHistory) {
+			h.Calls, h.Drained = h.Calls[:2], false
+			h.call(ReceiptExtend, 1, 102, 2950*ms, wire.CodeOK)
+		}, PropertyKeyOrder},
+		{"it overtakes a delivery with a lower id", func(h *JobHistory) {
+			h.Calls, h.Drained = nil, false
+			h.Receives[2].Call, h.Leases[2].At = 2000*ms, 2001*ms
+		}, PropertyKeyOrder},
+		{"a cancelled job starts", func(h *JobHistory) { h.Cancels = []JobCancel{{second, 10 * ms, 20 * ms}} }, PropertyJobEnds},
 		{"an id twice", func(h *JobHistory) { h.Enqueues[1].ID = "a" }, PropertyOneRecord},
 		{"an id after its window", func(h *JobHistory) { h.Enqueues[1].ID, h.Enqueues[1].Window = "a", 3*ms }, ""},
 		{"a duplicate of another id", func(h *JobHistory) {

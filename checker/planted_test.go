@@ -20,6 +20,10 @@ var logFaults = []plantedFault{
 		p := published(4, 4, 41, 42)
 		h.Publishes = append(h.Publishes, p)
 	}, []string{PropertyLost}},
+	{"a delivered message without an OK is lost", func(h *History) {
+		h.Publishes[2].Outcome, h.Publishes[2].Return = Unknown, Forever
+		h.Logs[0] = logOf(1, 2)
+	}, []string{PropertyLost}},
 	{"duplicate payload", func(h *History) {
 		h.Logs[0] = logOf(1, 2, 3, 3)
 		h.Drained = false
@@ -69,7 +73,7 @@ var settlementFaults = []plantedFault{
 		d := msg(2, 99, 1, 5, 80)
 		d.Attempt, d.PulledAt = 2, 75
 		h.Deliveries = append(h.Deliveries, d)
-	}, []string{PropertySettledStays}},
+	}, []string{PropertySettledStays, PropertyOwnership}},
 	{"delivered between its release and its ACK", func(h *History) {
 		d := msg(2, 104, 1, 5, 70)
 		d.Attempt = 2
@@ -133,6 +137,14 @@ var counterFaults = []plantedFault{
 		d.Attempt = 2
 		h.Deliveries = append(h.Deliveries, d)
 		h.Settles[0].DeliveryID = 104
+	}, []string{PropertyOwnership}},
+	{"stale owner pulls", func(h *History) {
+		h.Deliveries = []Delivery{msg(1, 101, 1, 5, 50), msg(1, 102, 2, 6, 55), msg(2, 103, 1, 5, 60)}
+		h.Deliveries[2].PulledAt = 56
+		h.Settles, h.Drained = nil, false
+	}, []string{PropertyOwnership}},
+	{"an owner outlasts a reset", func(h *History) {
+		h.Breaks = []Break{{Group: "g", Partition: testPartition, Ownership: 2, From: 55, To: 56, Next: 4}}
 	}, []string{PropertyOwnership}},
 	{"delivery id used twice", func(h *History) { h.Deliveries[1].DeliveryID = 101 }, []string{PropertyDeliveryIDs}},
 	{"two owners in one epoch", func(h *History) { h.Deliveries[2].Member = 6 }, []string{PropertyOwnership}},
