@@ -108,7 +108,7 @@ func checksOf(n *simNode) []check {
 	if w.retained != nil {
 		checks = append(checks, w.retained)
 	}
-	checks = append(checks, &n.shadow, &w.delays, &w.leases, &n.late)
+	checks = append(checks, &n.shadow, &w.delays, &w.leases, &w.history, &n.late)
 	if len(w.Queues) > 0 {
 		checks = append(checks, &w.queues, &receiveWatch{}, &probationWatch{}, &w.results, &w.lookups)
 	}

@@ -502,10 +502,11 @@ func (q *queueWatch) sharedGroup(n *simNode, topic, name string) *queueGroup {
 	return nil
 }
 
-// judge checks the history of the queues, at the end of the run.
-func (q *queueWatch) judge() checker.Verdict {
+// judge checks the history of the queues so far.
+func (q *queueWatch) judge(drained bool) checker.Verdict {
 	w, h := q.w, &q.w.Rec.Jobs
-	h.Drained, h.ClockPermille = !q.w.QueuesLost, w.delays.fastest
+	h.Drained, h.ClockPermille = drained && !q.w.QueuesLost, w.delays.fastest
+	h.ClockSteps = 0
 	for _, step := range w.Rec.History.FalseDowntimes {
 		h.ClockSteps += step.Length
 	}
@@ -513,7 +514,7 @@ func (q *queueWatch) judge() checker.Verdict {
 	for _, g := range h.Groups { // package checker leaves these out
 		w.Waived(checker.PropertyReceipts, "the history of a shared group has an order", waiver.When(g.WasReset, "the group has begun anew"))
 	}
-	if !w.Waived(PropertyHandlers, "applications have seen what the log has", w.IfQueuesLost()) {
+	if drained && !w.Waived(PropertyHandlers, "applications have seen what the log has", w.IfQueuesLost()) {
 		w.actors.CheckApplications()
 	}
 	return checker.CheckJobs(h, checker.Options{})

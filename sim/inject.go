@@ -103,6 +103,7 @@ func (w *world) inject(e *plan.Event) {
 	if w.Quiesced || w.healed && e.Kind.Fault() {
 		return
 	}
+	w.history.beforeEvent(e)
 	w.Record("event "+e.Kind.Name, e.Seed)
 	if e.Kind.Fault() {
 		w.faultCount++

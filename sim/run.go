@@ -80,6 +80,7 @@ func Run(p *plan.Plan, o Options) *Result {
 	w.Guard("the simulator", func() {
 		w.runUntil(clock.Instant(p.End), func() bool { return w.Quiesced })
 		w.finish()
+		w.history.afterRun()
 	})
 	w.recordReached()
 	w.showHistory()

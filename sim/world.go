@@ -72,6 +72,7 @@ type world struct {
 	audit     audit
 	results   resultWatch
 	lookups   lookupWatch
+	history   historyWatch
 
 	beforeEnding map[string]uint64 // the coverage before the last stop of the nodes
 }
@@ -88,6 +89,7 @@ func newWorld(p *plan.Plan, o Options) *world {
 	w.model.w = w
 	w.log = logModel{groups: map[string]op.GroupID{}, sizes: map[recordPlace]uint64{}}
 	w.judge.w = w
+	w.history = newHistoryWatch(w)
 	w.leases = newLeaseWatch(w)
 	w.settings = settingsModel{w: w, lastSent: map[groupMessage]sentMessage{}}
 	w.replicas = newReplicaWatch(w)

@@ -43,19 +43,27 @@ func (w *world) finish() {
 	if w.Stopped || !w.readLogs() {
 		return
 	}
-	w.completeHistory()
-	w.leases.check(&w.Rec.History)
-	v := checker.Check(&w.Rec.History, checker.Options{})
+	w.Rec.History.Drained = true
+	found := w.judgeHistory(&w.Rec.History)
+	if w.model.beyond != nil {
+		found = w.model.unwaived(found)
+	}
+	w.Findings = append(w.Findings, found...)
+}
+
+// judgeHistory returns what package checker finds in a history that has its
+// logs, and in that of the queues.
+func (w *world) judgeHistory(h *checker.History) []checker.Finding {
+	w.completeHistory(h)
+	w.leases.check(h)
+	v := checker.Check(h, checker.Options{})
 	if len(w.Queues) > 0 {
-		jobs := w.queues.judge()
+		jobs := w.queues.judge(h.Drained)
 		v.Findings = append(v.Findings, jobs.Findings...)
 		v.Inconclusive = append(v.Inconclusive, jobs.Inconclusive...)
 	}
 	w.judge.inconclusive = v.Inconclusive
-	if w.model.beyond != nil {
-		v.Findings = w.model.unwaived(v.Findings)
-	}
-	w.Findings = append(w.Findings, v.Findings...)
+	return v.Findings
 }
 
 // drain waits until every client has finished and every group has settled all
@@ -270,27 +278,27 @@ func (w *world) addRecord(l *checker.Log, r *format.Record) {
 
 // completeHistory adds to the history what only the end of the run shows. The
 // final logs have the partitions of publishes whose outcome is unknown.
-func (w *world) completeHistory() {
+func (w *world) completeHistory(h *checker.History) {
 	type key struct {
 		topic   uint16
 		payload uint64
 	}
 	where := map[key]uint16{}
-	for i := range w.Rec.History.Logs {
-		l := &w.Rec.History.Logs[i]
+	for i := range h.Logs {
+		l := &h.Logs[i]
 		for j := range l.Records {
 			where[key{l.Partition.Topic, l.Records[j].Payload}] = l.Partition.Partition
 		}
 	}
-	for i := range w.Rec.History.Publishes {
-		p := &w.Rec.History.Publishes[i]
+	for i := range h.Publishes {
+		p := &h.Publishes[i]
 		if p.Outcome == checker.Unknown {
 			if part, ok := where[key{p.Partition.Topic, p.Payload}]; ok {
 				p.Partition.Partition = part
 			}
 		}
 	}
-	w.Rec.History.Drained, w.Rec.History.Detailed = true, true
-	w.Rec.History.PoisonGroups = w.Rec.PoisonGroups()
-	w.Rec.History.MaxAttempts = uint32(w.Plan.Knob("attempts"))
+	h.Detailed = true
+	h.PoisonGroups = w.Rec.PoisonGroups()
+	h.MaxAttempts = uint32(w.Plan.Knob("attempts"))
 }

@@ -93,6 +93,9 @@ func addQueues(p *Plan) *Plan {
 	if r := r.Fork("progress"); r.Bool(progressPermille) {
 		g.addProgress(r)
 	}
+	if r := r.Fork("cancelled"); r.Bool(cancelledPermille) {
+		g.cancelledQueue(r)
+	}
 	p.sort()
 	return p
 }

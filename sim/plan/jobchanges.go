@@ -49,3 +49,21 @@ func (g *queueGenerator) changeJobs(r *prng.Rand, queue Arg) {
 		}
 	}
 }
+
+// cancelledPermille of the plans with queues have a cancelledQueue.
+const cancelledPermille = 250
+
+const cancelledQueueNumber = 20
+
+// cancelledQueue adds a queue with long jobs. They are cancelled while they
+// run, often just before the faults of a peak.
+func (g *queueGenerator) cancelledQueue(r *prng.Rand) {
+	queue := num("queue", cancelledQueueNumber)
+	g.add(r, 0, "queue", queue, num("lease", pick(r, 2, 3, 30)*second))
+	g.add(r, early(r), "work", g.application(r), queue, num("slots", 8), num("think", 12*second), num("retry", 500))
+	for range 3 {
+		at := g.burstAt(r)
+		g.add(r, max(at-2*clock.Second, 0), "jobs", g.application(r), queue, num("n", 3), num("size", 16))
+		g.add(r, at, "cancel_jobs", queue, word("state", stateWords, "running"), num("max", pick(r, 2, 10)))
+	}
+}

@@ -233,6 +233,16 @@ func (o *operator) recordBreaks(j *job, next []uint64) {
 	}
 }
 
+// OpenBreaks returns the changes of groups that have no answer yet.
+func (w *Actors) OpenBreaks() (breaks []checker.Break) {
+	for _, j := range w.operator.jobs {
+		if j.query != 0 {
+			breaks = append(breaks, j.change.breaks...)
+		}
+	}
+	return breaks
+}
+
 // takeAnswer handles an answer of the node, if it is for a job.
 func (o *operator) takeAnswer(a *inspect.Answer) {
 	for _, j := range o.jobs {
