@@ -400,6 +400,8 @@ func (q *queueWatch) follow(v machine.View, g *queueGroup, o *op.Op, res *machin
 	switch o.Kind {
 	case op.KindAck:
 		g.topic.Acked[g.job(o.Partition, o.Sequence)] = uint64(o.Delivery)
+	case op.KindExpire:
+		g.topic.ExpiredAt[uint64(o.Delivery)] = q.w.Now
 	case op.KindDeal:
 		q.deal(v, g, o)
 	case op.KindCancel, op.KindRetry:
@@ -514,6 +516,7 @@ func (q *queueWatch) judge(drained bool) checker.Verdict {
 	for _, g := range h.Groups { // package checker leaves these out
 		w.Waived(checker.PropertyReceipts, "the history of a shared group has an order", waiver.When(g.WasReset, "the group has begun anew"))
 	}
+	w.actors.CheckLeases()
 	if drained && !w.Waived(PropertyHandlers, "applications have seen what the log has", w.IfQueuesLost()) {
 		w.actors.CheckApplications()
 	}

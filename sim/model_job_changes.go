@@ -103,9 +103,6 @@ func (q *queueWatch) endsCancelled(v machine.View, g *queueGroup, o *op.Op) bool
 		return false
 	}
 	q.w.Coverage.Reach("sim.running_job_cancelled")
-	if o.Kind == op.KindExpire {
-		g.topic.ExpiredAt[uint64(o.Delivery)] = q.w.Now
-	}
 	if o.Kind != op.KindDeadLetter {
 		m.spareBehind(i)
 	}

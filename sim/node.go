@@ -56,8 +56,7 @@ type simNode struct {
 	handover  handoverWatch
 	wallSteps wallSteps
 
-	servedEpoch op.Epoch        // the highest, of all incarnations
-	powerLosses []clock.Instant // since its last term began
+	servedEpoch op.Epoch // the highest, of all incarnations
 
 	// The incarnation.
 	incarnation     int
@@ -166,19 +165,7 @@ func (n *simNode) beginTerm(term int) {
 		n.w.leader, n.w.leases.revokes = n, nil
 	}
 	n.term = term
-
-	for _, at := range n.powerLosses {
-		if !n.w.clustered() || n.w.Now.Sub(at) < leadsSoon {
-			n.w.PowerLosses = append(n.w.PowerLosses, at)
-		}
-	}
-	n.powerLosses = nil
 }
-
-// leadsSoon is the client's response timeout less the grace of a new leader. If
-// a node leads that soon after a power loss, the grace ends before every worker
-// has noticed (queues.md, "The clock of leases").
-const leadsSoon = 10 * clock.Second
 
 // followEpoch begins a term when a single node begins another epoch without a
 // restart, because it had no ids left.

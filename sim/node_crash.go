@@ -146,9 +146,6 @@ func (n *simNode) crash(c crash) {
 		return
 	}
 	n.w.Record("crash "+c.why, uint64(c.kind))
-	if c.kind == simdisk.PowerLoss {
-		n.powerLosses = append(n.powerLosses, n.w.Now)
-	}
 	n.beforeEnd(nil)
 	n.endIncarnation(c)
 }

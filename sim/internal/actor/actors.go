@@ -11,6 +11,7 @@ import (
 	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/sim/internal/stage"
+	"github.com/mortarmq/mortarmq/sim/internal/waiver"
 	"github.com/mortarmq/mortarmq/sim/plan"
 	"github.com/mortarmq/mortarmq/sim/prng"
 	"github.com/mortarmq/mortarmq/sim/simnet"
@@ -269,8 +270,9 @@ type groupReaders struct {
 	shared    bool
 	hasCaller bool
 	// onlyPoisonFails is set while all are mortal workers that never fail a
-	// job, and can reach the broker.
+	// job.
 	onlyPoisonFails bool
+	clients         []int // of these workers
 }
 
 // addReader notes the consumer, worker or caller of an event.
@@ -285,8 +287,10 @@ func (w *Actors) addReader(e *plan.Event, group string) {
 		w.readers = append(w.readers, g)
 	}
 	g.hasCaller = g.hasCaller || e.Kind.Name == "caller" || e.Kind.Name == "receive"
-	g.onlyPoisonFails = g.onlyPoisonFails && e.Kind.Name == "work" && e.On("mortal") && e.Int("retry")+e.Int("reject") == 0 &&
-		!w.mayBeCutOff(int(e.Int("client")), 0, clock.Instant(w.Plan.End))
+	g.onlyPoisonFails = g.onlyPoisonFails && e.Kind.Name == "work" && e.On("mortal") && e.Int("retry")+e.Int("reject") == 0
+	if g.onlyPoisonFails {
+		g.clients = append(g.clients, int(e.Int("client")))
+	}
 }
 
 func (w *Actors) readersOf(topic, group string) *groupReaders {
@@ -310,8 +314,10 @@ func (w *Actors) SharedGroups() (groups []checker.JobGroup) {
 	for _, g := range w.readers {
 		if q := g.queue; g.shared {
 			attempts := w.fewestAttempts(q)
+			wasCutOff := func(l *life) bool { return slices.Contains(g.clients, l.client) && w.wasCutOff(l, 0, w.Now) }
 			// With one attempt, a job dies of the first death of its worker.
-			onlyPoisonDies := g.onlyPoisonFails && attempts != 1 && !w.handlers.missedPowerLoss(g)
+			onlyPoisonDies := g.onlyPoisonFails && attempts != 1 &&
+				!w.Waived(checker.PropertyInnocent, "only poison dies", waiver.When(slices.ContainsFunc(w.lives, wasCutOff), "a worker was cut off"))
 			groups = append(groups, checker.JobGroup{Topic: q.Name, Name: g.name, ByKey: q.On("by_key"),
 				Attempts: uint16(attempts), OnlyPoisonDies: onlyPoisonDies,
 				KeepsRuns: q.FirstVersion >= op.VersionFifth, LimitsRunning: w.limitsRunning(q), WasReset: q.WasReset[g.name]})

@@ -46,6 +46,16 @@ type life struct {
 	losses  []clock.Instant // of its connection
 	diedAt  clock.Instant   // Never while it lives
 	heardAt clock.Instant   // when bytes last came
+	health  *stage.Health
+	conn    openConn
+}
+
+// openConn is the connection that the library has reported. It is zero while
+// there is none.
+type openConn struct {
+	node        Node
+	incarnation int
+	since       clock.Instant
 }
 
 func newApplication(w *Actors, id int, e *plan.Event) actor {
@@ -60,9 +70,9 @@ func (a *application) start() {
 		return
 	}
 	a.lives++
-	a.life = &life{client: a.id, diedAt: clock.Never}
+	a.life = &life{client: a.id, diedAt: clock.Never, health: a.w.HealthOf(a.net)}
 	a.w.lives = append(a.w.lives, a.life)
-	a.attempts = newAttemptWatch(a.w, a.id)
+	a.attempts = newAttemptWatch(a.w, a.life)
 	p := a.w.Plan
 	a.core = core.New(core.Options{
 		Addrs: a.w.addrs(), LookoutAfter: core.UsualLookoutAfter, Seed: prng.Mix(a.spec.Seed, a.lives),
@@ -114,6 +124,11 @@ func (a *application) due() clock.Instant {
 }
 
 func (a *application) turn() {
+	for _, r := range a.readers {
+		for _, x := range r.running {
+			workerWatch{a.w}.check(x)
+		}
+	}
 	a.runCore()
 	a.refusals.observe(a.events)
 	a.attempts.observe(a.events, &a.out)
@@ -197,7 +212,14 @@ func (a *application) onEvent(e *core.Event) {
 	switch e.Kind {
 	case core.EventFailed:
 		a.w.Fail(PropertyProtocol, "client %d was refused for good: %s", a.id, e.Err.Message)
+	case core.EventConnected:
+		for _, n := range a.w.nodes {
+			if n.Addr() == e.Text {
+				a.life.conn = openConn{n, n.Incarnation(), a.w.Now}
+			}
+		}
 	case core.EventDisconnected:
+		a.life.conn = openConn{}
 		if strings.HasPrefix(e.Err.Message, "the broker sent") {
 			a.w.Fail(PropertyProtocol, "client %d: %s", a.id, e.Err.Message)
 		}

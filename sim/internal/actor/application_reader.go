@@ -84,7 +84,7 @@ func (r *reader) onEvent(e *core.Event) {
 	case core.EventJobLost, core.EventJobCancelled:
 		for _, x := range r.running {
 			if x.delivery == e.Ref {
-				r.app.w.handlers.onTold(x, e.Kind)
+				workerWatch{r.app.w}.onTold(x, e.Kind)
 			}
 		}
 	case core.EventIdle:
@@ -102,6 +102,7 @@ func (r *reader) run(d core.Delivery, receipt wire.Receipt) {
 	a, w, e := r.app, r.app.w, r.spec
 	w.Record("handler", uint64(a.id), uint64(d.Partition), d.Sequence, d.DeliveryID)
 	x := w.handlers.onStart(r, &d)
+	x.receipt = receipt
 	r.running, r.idleTold = append(r.running, x), false
 
 	think := clock.Duration(r.rand.Range(e.Int("think")/2, e.Int("think")))
@@ -132,6 +133,7 @@ func (r *reader) run(d core.Delivery, receipt wire.Receipt) {
 	}
 	a.after(think, func() {
 		x.end, x.result, r.busyAt = w.Now, result, w.Now
+		workerWatch{w}.onReturned(x)
 		r.running = slices.DeleteFunc(r.running, func(o *run) bool { return o == x })
 		in := core.Input{Kind: core.InputSettle, Handle: d.Consumer, Partition: d.Partition, Delivery: d.DeliveryID, Settle: result}
 		if result == core.SettleDrop {

@@ -20,14 +20,16 @@ import (
 //   - A receive that a lost connection has cut off is repeated, because the
 //     broker may hold jobs for it.
 type attemptWatch struct {
-	w      *Actors
-	client int
+	w    *Actors
+	life *life
 
 	conn     net.ConnID
 	in, out  wire.FrameReader
 	receives map[uint64]*sentReceive         // that have not ended, by id
 	unseen   map[wire.Receipt]unseenDelivery // by job: a delivery that only the library has, and has not named
 	asked    map[wire.Receipt]askedNacks     // by job
+	// renewedAt says when each job came, or was last renewed.
+	renewedAt map[wire.Receipt]clock.Instant
 }
 
 // sentReceive is the last sending of a receive.
@@ -45,8 +47,8 @@ type unseenDelivery struct {
 // askedNacks says which NACKs an application has asked for, by their reasons.
 type askedNacks [wire.NackRelease + 1]bool
 
-func newAttemptWatch(w *Actors, client int) attemptWatch {
-	return attemptWatch{w: w, client: client,
+func newAttemptWatch(w *Actors, l *life) attemptWatch {
+	return attemptWatch{w: w, life: l, renewedAt: map[wire.Receipt]clock.Instant{},
 		receives: map[uint64]*sentReceive{}, unseen: map[wire.Receipt]unseenDelivery{}, asked: map[wire.Receipt]askedNacks{}}
 }
 
@@ -155,14 +157,14 @@ func (t *attemptWatch) onAnswer(f wire.Frame) {
 func (t *attemptWatch) onArrived(d unseenDelivery) {
 	job := jobOfReceipt(d.Receipt)
 	if old, ok := t.unseen[job]; ok && t.w.Now.Sub(old.at) > old.lease*2/3 && !t.w.Waived(PropertyAttempts, "an unseen job does not expire",
-		waiver.When(t.w.mayBeCutOff(t.client, old.at.Add(noticeMax), t.w.Now), "the client was cut off"),
-		waiver.When(t.w.Plan.Knob("client_requests") != 0, "the client may have had no request left"),
+		waiver.When(t.w.wasCutOff(t.life, old.at, t.w.Now), "the client was cut off"),
 	) {
 		t.w.Note(PropertyAttempts, "client %d has neither handed out nor given back delivery %x of sequence %d, and gets the job again",
-			t.client, old.DeliveryID, old.Sequence)
+			t.life.client, old.DeliveryID, old.Sequence)
 	}
 	d.at = t.w.Now
 	t.unseen[job] = d
+	t.renewedAt[job] = t.w.Now
 }
 
 func (t *attemptWatch) onRequest(f wire.Frame) {
@@ -176,6 +178,9 @@ func (t *attemptWatch) onRequest(f wire.Frame) {
 		t.receives[receive.ID] = &sentReceive{conn: t.conn}
 	case f.Op == wire.OpAck && ack.Decode(f.Payload) == nil && ack.Flags&wire.FlagAckReceipt != 0:
 		t.onNamed(ack.Receipt())
+		if ack.Flags&wire.FlagAckPoll == 0 {
+			t.renewedAt[jobOfReceipt(ack.Receipt())] = t.w.Now
+		}
 	case f.Op == wire.OpNack && nack.Decode(f.Payload) == nil && nack.Flags&wire.FlagNackReceipt != 0:
 		t.onNamed(nack.Receipt())
 		t.checkNack(&nack)
@@ -198,7 +203,7 @@ func (t *attemptWatch) checkNack(m *wire.Nack) {
 	case m.Reason == wire.NackRetry && len(m.Text) > 0 && !bytes.HasPrefix(m.Text, []byte(errorPrefix)): // the broker has refused a result
 	case !t.asked[jobOfReceipt(r)][m.Reason]:
 		t.w.Note(PropertyAttempts, "client %d sends a NACK with the reason %v for delivery %x of sequence %d, and no handler or call has asked for that",
-			t.client, m.Reason, r.DeliveryID, r.Sequence)
+			t.life.client, m.Reason, r.DeliveryID, r.Sequence)
 	}
 }
 

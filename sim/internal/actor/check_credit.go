@@ -84,9 +84,6 @@ func (a *coreCredit) observeRequests(c *coreClient, r *net.Request) {
 			}
 		}
 		a.unanswered.Push(q)
-		if a.unanswered.Len() > undisturbedRequestsMax {
-			c.tap.duties.disturbedAt = c.w.Now
-		}
 	}
 }
 

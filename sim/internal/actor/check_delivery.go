@@ -113,9 +113,6 @@ type libraryWatch struct {
 	disturbedAt clock.Instant             // by something after which a renewal may be late or needless
 }
 
-// undisturbedRequestsMax is fewer unanswered requests than the library allows.
-const undisturbedRequestsMax = 16
-
 func newLibraryWatch(now clock.Instant) libraryWatch {
 	return libraryWatch{revoked: map[uint64]ownedPartition{}, leasedAt: map[uint64]clock.Instant{}, disturbedAt: now}
 }

@@ -9,7 +9,7 @@ import (
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/sim/internal/stage"
 	"github.com/mortarmq/mortarmq/sim/internal/waiver"
-	"github.com/mortarmq/mortarmq/sim/plan"
+	"github.com/mortarmq/mortarmq/wire"
 )
 
 // handlerWatch checks the guarantees of client/doc.go for consumers and
@@ -27,12 +27,15 @@ type run struct {
 	life       *life
 	job        checker.Job
 	delivery   uint64
+	receipt    wire.Receipt // of a worker's job
 	payload    uint64
 	suspect    bool
 	silence    clock.Duration // for which its process had heard nothing at the start
 	start, end clock.Instant  // end is Never unless it has returned
 	result     core.Settle
 	toldAt     clock.Instant // that its job is cancelled or lost; Never unless it was
+	lostAt     clock.Instant // that it is lost
+	dropped    bool          // an operator or retention had taken it by then
 }
 
 // until returns when the handler returned or its process died.
@@ -43,19 +46,12 @@ func (x *run) lease() clock.Duration {
 	return cmp.Or(x.reader.spec.Span("lease"), x.reader.queue.Lease)
 }
 
-// misses reports whether the client did not notice a power loss within a lease.
-// With nothing more to send, only its response timeout tells it.
-func (x *run) misses(powerLoss clock.Instant) bool {
-	inTime := func(loss clock.Instant) bool { return powerLoss <= loss && loss <= powerLoss.Add(x.lease()) }
-	return !slices.ContainsFunc(x.life.losses, inTime)
-}
-
 // onStart checks a handler that starts against those that its reader runs.
 func (h *handlerWatch) onStart(r *reader, d *core.Delivery) *run {
 	x := &run{
 		reader: r, life: r.app.life, job: checker.Job{Topic: r.queue.Name, Group: r.group, Partition: d.Partition, Sequence: d.Sequence},
 		delivery: d.DeliveryID, payload: stage.Identity(d.Key, d.Value), suspect: d.Suspect, start: h.w.Now, end: clock.Never,
-		toldAt:  clock.Never,
+		toldAt: clock.Never, lostAt: clock.Never,
 		silence: h.w.Now.Sub(r.app.life.heardAt),
 	}
 	if given := h.w.Jobs[x.payload].Priority; r.shared && d.Priority != given {
@@ -122,26 +118,10 @@ func (h *handlerWatch) onIdle(r *reader) {
 	}
 }
 
-// onTold checks that a worker loses a job only for a reason.
-func (h *handlerWatch) onTold(x *run, what core.EventKind) {
-	x.toldAt = min(x.toldAt, h.w.Now)
-	if what == core.EventJobCancelled {
-		h.w.Coverage.Reach("sim.cancel_told")
-		return
-	}
-	purged := x.reader.queue.GivenUp[x.job] && !slices.Contains(h.w.Rec.Jobs.Dead, x.job) && !slices.Contains(h.w.Rec.Jobs.Moved, x.job)
-	if !h.w.Waived(PropertyJobKept, "a worker that lives keeps its lease", h.ifCutOff(x.life, x.start, h.w.Now), h.ifLeaseTooShort(x, h.w.Now),
-		waiver.When(purged, "the job was dropped"), waiver.When(h.w.QueuesLost, "the log may have gone back"),
-	) {
-		h.w.Note(PropertyJobKept, "client %d runs %v since %s and could reach the broker, and has lost it", x.life.client, x.job, stage.FormatInstant(x.start))
-	}
-}
-
 // check runs at the end of the run.
 func (h *handlerWatch) check() {
 	for i, x := range h.runs {
 		h.checkContent(x)
-		h.checkCancel(x)
 		runs := h.byJob[x.job]
 		if k := slices.Index(runs, x); k > 0 {
 			h.checkRepeat(runs[k-1], x)
@@ -174,31 +154,6 @@ func (h *handlerWatch) checkContent(x *run) {
 	}
 }
 
-// cancelLateMax is how soon a handler must learn that its job is cancelled.
-const cancelLateMax = 2 * clock.Second
-
-// checkCancel checks that a handler is told of a cancel in time, and keeps its
-// lease until it returns.
-func (h *handlerWatch) checkCancel(x *run) {
-	q := x.reader.queue
-	at, cancelled := q.CancelledAt[x.delivery]
-	due := max(at, x.start).Add(cancelLateMax)
-	if cancelled && min(x.toldAt, x.until()) > due && !h.w.Waived(PropertyHandlers, "a handler learns of a cancel", h.ifFaultBy(due)) {
-		h.w.Note(PropertyHandlers, "client %d runs %v, which was cancelled at %s, and is not told in time", x.life.client, x.job, stage.FormatInstant(at))
-	}
-	if at, expired := q.ExpiredAt[x.delivery]; expired && at < x.until() && !h.w.Waived(PropertyJobKept, "a cancelled job keeps its lease", h.ifFaultBy(at)) {
-		h.w.Note(PropertyJobKept, "client %d runs the cancelled %v, and its lease expires at %s", x.life.client, x.job, stage.FormatInstant(at))
-	}
-}
-
-// ifFaultBy waives a check from the first fault on.
-func (h *handlerWatch) ifFaultBy(at clock.Instant) waiver.Reason {
-	disturbs := func(e plan.Event) bool {
-		return (e.Kind.Fault() || e.Kind.Name == "hostile") && clock.Instant(e.At) <= at
-	}
-	return waiver.When(slices.ContainsFunc(h.w.Plan.Events, disturbs), "there was a fault")
-}
-
 // checkRepeat checks that a message runs again only for a reason that the
 // documentation gives.
 func (h *handlerWatch) checkRepeat(before, x *run) {
@@ -207,10 +162,9 @@ func (h *handlerWatch) checkRepeat(before, x *run) {
 		return
 	}
 	if x.reader.shared {
-		if !h.w.Waived(PropertyJobKept, "a worker that lives keeps its job", ifDied(before.life, x.start), h.ifCutOff(before.life, before.start, x.start),
-			h.ifCameLate(before, x), h.ifLeaseTooShort(before, x.start), h.ifPowerLossMissed(before, x.start),
-			waiver.When(x.reader.queue.WasReset[x.job.Group], "the group was reset"),
-		) {
+		reasons := append(workerWatch{h.w}.ifLost(before, x.start), ifDied(before.life, x.start), h.ifCameLate(before, x),
+			waiver.When(x.reader.queue.WasReset[x.job.Group], "the group was reset"))
+		if !h.w.Waived(PropertyJobKept, "a worker that lives keeps its job", reasons...) {
 			h.w.Note(PropertyJobKept, "client %d ran %v at %s, and could reach the broker; client %d ran it again at %s",
 				before.life.client, x.job, stage.FormatInstant(before.start), x.life.client, stage.FormatInstant(x.start))
 		}
@@ -220,9 +174,6 @@ func (h *handlerWatch) checkRepeat(before, x *run) {
 	mayLackPlace := x.reader.queue.Int("dead_letters") >= 0 || h.w.Coverage.Count("node.low_space") > 0
 	reasons := append(h.ifLostPartition(before, x.start), h.ifFetchedBefore(x, before),
 		waiver.When(before.result == core.SettleReject && mayLackPlace, "its dead letter may have had no place"))
-	if returned && before.result == core.SettleReject {
-		reasons = append(reasons, h.ifNoRequestLeft(x.reader.queue.Lease, before.start, x.start))
-	}
 	if remembered || !h.w.Waived(PropertyHandledOnce, "a handler runs twice only for a reason", reasons...) {
 		h.w.Note(PropertyHandledOnce, "client %d ran %v at %s, with the outcome %v; client %d ran it again at %s",
 			before.life.client, x.job, stage.FormatInstant(before.start), before.result, x.life.client, stage.FormatInstant(x.start))
@@ -233,7 +184,7 @@ func (h *handlerWatch) checkRepeat(before, x *run) {
 // delivery, and cannot know that its lease has expired. After a silence of a
 // whole lease it can know.
 func (h *handlerWatch) ifCameLate(before, x *run) waiver.Reason {
-	late := x.delivery < before.delivery && x.silence <= x.lease() && h.w.mayBeCutOff(x.life.client, x.start, x.start)
+	late := x.delivery < before.delivery && x.silence <= x.lease() && h.w.mayBeCutOff(x.life, x.start, x.start)
 	return waiver.When(late, "an earlier delivery came late")
 }
 
@@ -241,57 +192,8 @@ func (h *handlerWatch) ifCameLate(before, x *run) waiver.Reason {
 // delivery that is older than that of another member's run. It has not noticed
 // yet that it has lost the partition.
 func (h *handlerWatch) ifFetchedBefore(x, other *run) waiver.Reason {
-	unaware := x.life != other.life && x.delivery < other.delivery && h.w.mayBeCutOff(x.life.client, x.start, x.start)
+	unaware := x.life != other.life && x.delivery < other.delivery && h.w.mayBeCutOff(x.life, x.start, x.start)
 	return waiver.When(unaware, "it goes on with what it fetched before it was cut off")
-}
-
-// ifPowerLossMissed waives a check if the leader lost its power by some
-// instant, and the client did not notice because it sent nothing. That is so
-// once the handler has returned, or earlier if all its few requests wait.
-func (h *handlerWatch) ifPowerLossMissed(x *run, by clock.Instant) waiver.Reason {
-	silent := x.end
-	if h.w.Plan.Knob("client_requests") != 0 {
-		silent = x.start
-	}
-	unnoticed := func(at clock.Instant) bool { return silent <= at && at <= by && x.misses(at) }
-	return waiver.When(slices.ContainsFunc(h.w.PowerLosses, unnoticed), "it has not noticed a power loss")
-}
-
-// missedPowerLoss reports whether a worker of a group did not notice a power
-// loss while it may have had a job.
-func (h *handlerWatch) missedPowerLoss(g *groupReaders) bool {
-	return slices.ContainsFunc(h.runs, func(x *run) bool {
-		unnoticed := func(at clock.Instant) bool { return x.start <= at && at < x.life.diedAt && x.misses(at) }
-		return x.reader.queue == g.queue && x.job.Group == g.name && slices.ContainsFunc(h.w.PowerLosses, unnoticed)
-	})
-}
-
-// ifLeaseTooShort waives a check if a commit, which waits for up to two syncs,
-// took far longer than a run's lease. Only a second of each sync counts against
-// a lease, so one of two seconds is never too short (queues.md). A read of the
-// job's record counts whole.
-func (h *handlerWatch) ifLeaseTooShort(x *run, to clock.Instant) waiver.Reason {
-	slow := 2*min(longestDelay(h.w.Plan, syncDelay, x.start, to), clock.Second) > x.lease()*4/3
-	// A client with few requests has none left for renewals while a reject
-	// waits for a read, because answers come in order.
-	readUntil := x.start
-	if h.w.Plan.Knob("client_requests") != 0 {
-		readUntil = to
-	}
-	readHung := slices.ContainsFunc(h.w.Plan.Events, func(e plan.Event) bool {
-		begins := clock.Instant(e.At)
-		overlaps := begins <= readUntil && x.start < begins.Add(e.Lasts()+x.lease())
-		return e.Kind.Name == "disk_stall" && e.Word("lane") == "read" && e.Lasts() > x.lease()/2 && overlaps
-	})
-	return cmp.Or(waiver.When(slow, "a commit took longer than the lease"), waiver.When(readHung, "a read hung for most of the lease"),
-		h.ifNoRequestLeft(x.lease(), x.start, to))
-}
-
-// ifNoRequestLeft waives a check if a client with few requests could send no
-// NACK or renewal within a lease, because all of them waited for slow commits.
-func (h *handlerWatch) ifNoRequestLeft(lease clock.Duration, from, to clock.Instant) waiver.Reason {
-	slow := 4*longestDelay(h.w.Plan, commitDelay, from, to) > lease // the commit under way, and the next
-	return waiver.When(slow && h.w.Plan.Knob("client_requests") != 0, "all requests of the client waited for slow commits")
 }
 
 // checkOwner checks that no other member still handles the partition.
@@ -340,9 +242,7 @@ func (h *handlerWatch) checkOvertaken(x, by *run) {
 		died := l.diedAt >= published-clock.Instant(noticeMax) && l.diedAt <= x.start
 		lost = lost || ifLost(l, published, x.start) != "" || died || h.ifCutOff(l, published, x.start) != ""
 	}
-	if !h.w.Waived(PropertyHandlers, "a partition is handled in order", waiver.When(lost, "a member may have lost it"),
-		h.ifNoRequestLeft(x.reader.queue.Lease, published, x.start),
-	) {
+	if !h.w.Waived(PropertyHandlers, "a partition is handled in order", waiver.When(lost, "a member may have lost it")) {
 		h.w.Note(PropertyHandlers, "%v runs for the first time at %s, after sequence %d", x.job, stage.FormatInstant(x.start), by.job.Sequence)
 	}
 }
@@ -375,65 +275,10 @@ func ifLost(l *life, from, to clock.Instant) waiver.Reason {
 // ifCutOff waives a check if a fault kept a client from the broker between two
 // instants, and the broker cannot have known.
 func (h *handlerWatch) ifCutOff(l *life, from, to clock.Instant) waiver.Reason {
-	return waiver.When(h.w.mayBeCutOff(l.client, from, to), "the client was cut off")
+	return waiver.When(h.w.mayBeCutOff(l, from, to), "the client was cut off")
 }
 
-func (w *Actors) mayBeCutOff(client int, from, to clock.Instant) bool {
-	// A short stall fits between two renewals, even on a fast clock.
-	harmless := 500 * clock.Millisecond
-	for _, q := range w.Queues {
-		harmless = min(harmless, q.Lease/6)
-	}
-	return slices.ContainsFunc(w.Plan.Events, func(e plan.Event) bool {
-		if e.Kind.Name == "client_stall" && e.Lasts() < harmless {
-			return false
-		}
-		switch e.Kind.Name {
-		case "half_open", "partition", "slow_link", "client_stall":
-			if e.Int("client") != int64(client) {
-				return false
-			}
-		case "silent_node", "old_conns":
-		default:
-			return false
-		}
-		begins := clock.Instant(e.At)
-		return begins <= to && from <= begins.Add(e.Lasts()+noticeMax)
-	})
+// mayBeCutOff is wasCutOff for a client that may take long to notice.
+func (w *Actors) mayBeCutOff(l *life, from, to clock.Instant) bool {
+	return w.wasCutOff(l, from.Add(-noticeMax), to)
 }
-
-// longestDelay returns the longest delay that a fault caused between two
-// instants.
-func longestDelay(p *plan.Plan, delayOf func(*plan.Event) clock.Duration, from, to clock.Instant) (most clock.Duration) {
-	for i := range p.Events {
-		e := &p.Events[i]
-		if begins, delay := clock.Instant(e.At), delayOf(e); delay > 0 && begins <= to && from <= begins.Add(e.Lasts()+2*delay) {
-			most = max(most, delay)
-		}
-	}
-	return most
-}
-
-// syncDelay returns by how much a fault slows each sync down.
-func syncDelay(e *plan.Event) clock.Duration {
-	if e.Kind.Name == "slow_sync" {
-		return e.Span("takes")
-	}
-	return 0
-}
-
-// commitDelay returns by how much a fault can slow a commit down.
-func commitDelay(e *plan.Event) clock.Duration {
-	switch {
-	case e.Kind.Name == "slow_peers":
-		return 2 * e.Span("delay")
-	case e.Kind.Name == "narrow_peers":
-		return clock.Duration(largestEntry/e.Int("rate")) * clock.Second
-	case e.Kind.Name == "disk_stall" && e.Word("lane") == "journal":
-		return e.Lasts()
-	}
-	return syncDelay(e)
-}
-
-// largestEntry is about the size of the largest entry that a plan writes.
-const largestEntry = 1 << 20

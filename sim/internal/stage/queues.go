@@ -26,7 +26,7 @@ type Queue struct {
 	Records               [][]QueueRecord          // by partition; Records[p][i] has sequence i+1
 	Acked                 map[checker.Job]uint64   // by which delivery, the last time
 	CancelledAt           map[uint64]clock.Instant // by the delivery that was in flight
-	ExpiredAt             map[uint64]clock.Instant // of those, the ones whose leases have expired
+	ExpiredAt             map[uint64]clock.Instant // by the delivery whose lease has expired
 	Terms                 map[uint64]Terms         // by delivery, if it was made in a log of format 6
 	// GivenUp has the messages that a group settled without an ACK,
 	// or that were gone before it began.

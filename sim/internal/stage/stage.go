@@ -52,9 +52,6 @@ type Stage struct {
 	// QueuesLost is set once the log of a single node has gone back. Queues no
 	// longer follow it then.
 	QueuesLost bool
-	// PowerLosses are those of a single node, and of a node of a cluster that
-	// leads soon after. No other node then tells a client to connect again.
-	PowerLosses []clock.Instant
 
 	Findings []checker.Finding
 	Noted    []checker.Finding // see Note

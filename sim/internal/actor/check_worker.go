@@ -1,0 +1,204 @@
+package actor
+
+import (
+	"slices"
+
+	"github.com/mortarmq/mortarmq/checker"
+	"github.com/mortarmq/mortarmq/client/core"
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/sim/internal/stage"
+	"github.com/mortarmq/mortarmq/sim/internal/waiver"
+)
+
+// workerWatch checks the promises of leases and cancels (delivery.md) for each
+// run of a worker's handler: the client renews in time, the broker honours
+// that, and the handler learns of a cancel.
+type workerWatch struct{ w *Actors }
+
+const (
+	// cancelLateMax is the healthy time in which a handler must learn that its
+	// job is cancelled.
+	cancelLateMax = 2 * clock.Second
+	// drainMax is how long the library sends nothing before it reports that it
+	// has given up a connection.
+	drainMax = 500*clock.Millisecond + stage.Rounding
+	// resendMax is how long packets take that a cut has held back.
+	resendMax = clock.Second
+	// reconnectMax adds an attempt to connect, and the longest backoff.
+	reconnectMax = resendMax + 7*clock.Second
+	// safeLease is the shortest lease that a slow broker cannot use up.
+	safeLease = 2 * clock.Second
+
+	linkTrouble    = stage.Cut | stage.SlowLink
+	serviceTrouble = stage.Down | stage.SlowCommit | stage.SlowRead | stage.SlowRound
+)
+
+// check judges a running handler. It is called before each turn of the library,
+// and when the handler returns.
+func (ww workerWatch) check(x *run) {
+	if x.reader.shared && x.lostAt == clock.Never && x.life.conn.node != nil {
+		ww.checkRenewed(x)
+		ww.checkTold(x)
+	}
+}
+
+// checkRenewed checks that a connected client sends a renewal in each third of
+// a lease, whatever the broker does. It has no waiver.
+func (ww workerWatch) checkRenewed(x *run) {
+	since := max(x.start, x.life.conn.since, x.life.health.Last(stage.Down), x.reader.app.attempts.renewedAt[jobOfReceipt(x.receipt)])
+	if gap := ww.w.Now.Sub(since); gap >= x.lease()/3 && !ww.w.Waived(PropertyRenewal, "a worker renews in time") && gap > x.lease()/3+drainMax {
+		ww.w.Fail(PropertyRenewal, "client %d runs %v with a lease of %d ms, and has not renewed it for %d ms",
+			x.life.client, x.job, x.lease().Millis(), gap.Millis())
+	}
+}
+
+// checkTold checks that the news of a cancel is not late. Its time begins anew
+// after each trouble, once the client is connected to the leader.
+func (ww workerWatch) checkTold(x *run) {
+	w, q, l := ww.w, x.reader.queue, x.life
+	at, cancelled := q.CancelledAt[x.delivery]
+	if !cancelled || x.toldAt != clock.Never || !w.reachesLeader(l) {
+		return
+	}
+	due := max(at, x.start, l.conn.since, w.Service.Last(serviceTrouble), l.health.Last(stage.Down|linkTrouble).Add(resendMax)).Add(cancelLateMax)
+	if q.GivenUp[x.job] || q.WasReset[x.job.Group] { // no poll names a job that has ended, so the next renewal tells
+		due = due.Add(x.lease() / 3)
+	}
+	if w.Now > due && !ww.waivesCancel() {
+		w.Fail(PropertyHandlers, "client %d runs %v, which was cancelled at %s, and is not told by %s",
+			l.client, x.job, stage.FormatInstant(at), stage.FormatInstant(due))
+	}
+}
+
+func (ww workerWatch) waivesCancel(more ...waiver.Reason) bool {
+	return ww.w.Waived(PropertyHandlers, "a handler learns of a cancel", append(more, ww.ifLogLost())...)
+}
+
+// onTold notes that a handler's job is cancelled or lost.
+func (ww workerWatch) onTold(x *run, what core.EventKind) {
+	w := ww.w
+	if _, cancelled := x.reader.queue.CancelledAt[x.delivery]; cancelled && x.toldAt == clock.Never {
+		ww.waivesCancel()
+	}
+	x.toldAt = min(x.toldAt, w.Now)
+	if what == core.EventJobCancelled {
+		w.Coverage.Reach("sim.cancel_told")
+		return
+	}
+	x.lostAt = w.Now
+	x.dropped = x.reader.queue.GivenUp[x.job] && !slices.Contains(w.Rec.Jobs.Dead, x.job) && !slices.Contains(w.Rec.Jobs.Moved, x.job)
+}
+
+// onReturned counts a handler that has run long enough to be told of its
+// cancel, but not in healthy time.
+func (ww workerWatch) onReturned(x *run) {
+	ww.check(x)
+	if at, cancelled := x.reader.queue.CancelledAt[x.delivery]; cancelled && x.toldAt == clock.Never && x.end.Sub(max(at, x.start)) > cancelLateMax {
+		ww.waivesCancel("the handler returned before the trouble was over")
+	}
+}
+
+// CheckLeases judges the broker's part, for all runs so far.
+func (w *Actors) CheckLeases() {
+	for _, x := range w.handlers.runs {
+		if x.reader.shared {
+			workerWatch{w}.checkHonoured(x)
+			workerWatch{w}.checkLost(x)
+		}
+	}
+}
+
+// checkHonoured checks that a lease does not expire between the start of its
+// handler and its result, unless the process dies.
+func (ww workerWatch) checkHonoured(x *run) {
+	w := ww.w
+	at, expired := x.reader.queue.ExpiredAt[x.delivery]
+	if expired = expired && x.start <= at && at < x.life.diedAt; !expired {
+		at = min(x.until(), w.Now)
+	}
+	isSlow := ww.isShort(x) && troubled(&w.Service, stage.Down|stage.SlowCommit, x.start.Add(-x.lease()), at) > 0
+	waived := w.Waived(PropertyJobKept, "the broker honours renewals", ww.ifLogLost(), ww.ifCutOff(x, at), ww.ifReadHung(x),
+		waiver.When(isSlow, "the lease is below 2 s, and the broker was slow"))
+	if expired && !waived {
+		w.Note(PropertyJobKept, "client %d runs %v as delivery %x since %s and could reach the broker, and its lease expires at %s",
+			x.life.client, x.job, x.delivery, stage.FormatInstant(x.start), stage.FormatInstant(at))
+	}
+}
+
+// checkLost checks that a handler is told of a lost job only for a reason.
+func (ww workerWatch) checkLost(x *run) {
+	if x.lostAt == clock.Never {
+		return
+	}
+	if !ww.w.Waived(PropertyJobKept, "a worker that lives keeps its lease", append(ww.ifLost(x, x.lostAt), waiver.When(x.dropped, "the job was dropped"))...) {
+		ww.w.Note(PropertyJobKept, "client %d runs %v since %s and could reach the broker, and has lost it", x.life.client, x.job, stage.FormatInstant(x.start))
+	}
+}
+
+// ifLost returns the reasons for which a worker may have lost its job by some
+// instant.
+func (ww workerWatch) ifLost(x *run, by clock.Instant) []waiver.Reason {
+	from := checker.Time(x.start.Add(-x.lease()))
+	tookLong := func(c checker.ReceiptCall) bool {
+		meets := c.Call <= checker.Time(by) && c.Return >= from && (c.Return != checker.Forever || c.Call >= from)
+		return meets && clock.Duration(c.Return-c.Call) > ww.worldLease(x)*4/3
+	}
+	isSlow := ww.isShort(x) && troubled(&ww.w.Service, stage.SlowCommit, clock.Instant(from), by) > 0 && slices.ContainsFunc(ww.w.Rec.Jobs.Calls, tookLong)
+	return []waiver.Reason{ww.ifLogLost(), ww.ifCutOff(x, by), ww.ifReadHung(x), waiver.When(isSlow, "a commit took longer than a lease below 2 s")}
+}
+
+// worldLease returns how long a run's lease takes on the fastest broker.
+func (ww workerWatch) worldLease(x *run) clock.Duration {
+	return x.lease() * 1000 / clock.Duration(ww.w.Rec.Jobs.ClockPermille)
+}
+
+func (ww workerWatch) isShort(x *run) bool { return ww.worldLease(x) < safeLease }
+
+func (ww workerWatch) ifLogLost() waiver.Reason {
+	return waiver.When(ww.w.QueuesLost, "the log may have gone back")
+}
+
+// ifReadHung waives a check if a job may have waited for its record, while its
+// lease was running.
+func (ww workerWatch) ifReadHung(x *run) waiver.Reason {
+	hung := troubled(&ww.w.Service, stage.SlowRead, x.start.Add(-2*x.lease()), x.start) > ww.worldLease(x)/2
+	return waiver.When(hung, "a read hung for most of the lease")
+}
+
+func (ww workerWatch) ifCutOff(x *run, by clock.Instant) waiver.Reason {
+	return waiver.When(ww.w.wasCutOff(x.life, x.start.Add(-x.lease()-reconnectMax), by), "the client was cut off")
+}
+
+// troubled returns how much time between two instants had some troubles.
+func troubled(h *stage.Health, t stage.Trouble, from, to clock.Instant) clock.Duration {
+	return to.Sub(from) - h.Healthy(t, from, to)
+}
+
+// wasCutOff reports whether something kept a client from the broker between two
+// instants, and the broker cannot have known.
+func (w *Actors) wasCutOff(l *life, from, to clock.Instant) bool {
+	// A short stall fits between two renewals, even on a fast clock.
+	harmless := 500 * clock.Millisecond
+	for _, q := range w.Queues {
+		harmless = min(harmless, q.Lease/6)
+	}
+	return troubled(l.health, stage.Down, from, to) >= harmless || troubled(l.health, linkTrouble, from, to) > 0 || w.wasSilenced(l, from, to)
+}
+
+// wasSilenced reports whether a connection that a client had between two
+// instants may have fallen silent. That lasts until the client gives it up.
+func (w *Actors) wasSilenced(l *life, from, to clock.Instant) bool {
+	dialed := from.Add(-noticeMax)
+	for _, at := range l.losses {
+		if at <= from {
+			dialed = max(dialed, at)
+		}
+	}
+	return troubled(l.health, stage.Silenced, dialed, to)+troubled(&w.Service, stage.Silenced, dialed, to) > 0
+}
+
+// reachesLeader reports whether a client's connection leads to the process that
+// leads now.
+func (w *Actors) reachesLeader(l *life) bool {
+	return l.conn.node == w.Leader() && l.conn.incarnation == l.conn.node.Incarnation() && !w.wasSilenced(l, w.Now, w.Now)
+}
