@@ -64,7 +64,8 @@ type Options struct {
 	BackoffMax time.Duration
 
 	// MaxInFlight is how many publishes may be unanswered. More wait in the
-	// buffer of their Producer. Default 896, at most 960.
+	// buffer of their Producer. Default 896, at most 960. While workers hold
+	// many jobs it may be as low as 500, to leave room for renewals.
 	MaxInFlight int
 
 	// OnConnection, if set, is called when a connection is made (err is nil) or
