@@ -52,7 +52,7 @@ var clusterStatesWanted = []string{
 var queueStatesWanted = []string{
 	"sim.priority_overtook", "sim.kinds_took_turns", "sim.jobs_reset",
 	"sim.job_moved", "sim.retry_id_deduplicated", "sim.worker_idle", "sim.job_on_probation",
-	"sim.result_read", "sim.result_expired", "sim.job_awaited", "sim.jobs_listed",
+	"sim.result_read", "sim.result_expired", "sim.job_awaited", "sim.jobs_listed", "sim.cancel_told",
 }
 
 // coverageSeeds are so many that each state is reached.
@@ -72,6 +72,7 @@ var askedAfterHarm = []string{
 	"no request lacks space", "the node does not end by itself", "the node names no damage", "a start waits for the disk alone",
 	"nobody campaigns against a leader", "a stop answers what it has accepted", "a worker that lives keeps its job",
 	"a receive ends empty only if nothing is ready", "no receive waits beside a job",
+	"a worker that lives keeps its lease", "a handler runs twice only for a reason",
 }
 
 // Goal: random plans reach every state worth reaching, each plan on the way

@@ -48,6 +48,9 @@ type life struct {
 	heardAt clock.Instant   // when bytes last came
 	health  *stage.Health
 	conn    openConn
+
+	// rejectRefusedAt is when a dead letter last had no place.
+	rejectRefusedAt clock.Instant
 }
 
 // openConn is the connection that the library has reported. It is zero while

@@ -148,6 +148,8 @@ func (t *attemptWatch) onAnswer(f wire.Frame) {
 				delete(t.receives, id)
 			}
 		}
+	case refusal.Code == wire.CodeDLQUnavailable:
+		t.life.rejectRefusedAt = t.w.Now
 	}
 }
 

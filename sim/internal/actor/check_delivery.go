@@ -160,6 +160,7 @@ func (l *libraryWatch) checkAtLeaseEnd(c *coreClient, id uint64) {
 		switch {
 		case !ok || !works || c.core == nil || c.life != life || c.w.Quiesced:
 		case last > began:
+			c.w.Waived(PropertyRenewal, "the library renews a lease") // counts the verdict
 			l.checkAtLeaseEnd(c, id)
 			return
 		case !c.w.Waived(PropertyRenewal, "the library renews a lease",

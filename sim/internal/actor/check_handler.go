@@ -171,9 +171,8 @@ func (h *handlerWatch) checkRepeat(before, x *run) {
 		return
 	}
 	remembered := before.life == x.life && returned && before.result == core.SettleAck
-	mayLackPlace := x.reader.queue.Int("dead_letters") >= 0 || h.w.Coverage.Count("node.low_space") > 0
 	reasons := append(h.ifLostPartition(before, x.start), h.ifFetchedBefore(x, before),
-		waiver.When(before.result == core.SettleReject && mayLackPlace, "its dead letter may have had no place"))
+		waiver.When(before.result == core.SettleReject && before.life.rejectRefusedAt >= before.end, "its reject was refused"))
 	if remembered || !h.w.Waived(PropertyHandledOnce, "a handler runs twice only for a reason", reasons...) {
 		h.w.Note(PropertyHandledOnce, "client %d ran %v at %s, with the outcome %v; client %d ran it again at %s",
 			before.life.client, x.job, stage.FormatInstant(before.start), before.result, x.life.client, stage.FormatInstant(x.start))

@@ -71,7 +71,7 @@ func (ww workerWatch) checkTold(x *run) {
 }
 
 func (ww workerWatch) waivesCancel(more ...waiver.Reason) bool {
-	return ww.w.Waived(PropertyHandlers, "a handler learns of a cancel", append(more, ww.ifLogLost())...)
+	return ww.w.Waived(PropertyHandlers, "a handler learns of a cancel", append(more, ww.w.IfQueuesLost())...)
 }
 
 // onTold notes that a handler's job is cancelled or lost.
@@ -117,7 +117,7 @@ func (ww workerWatch) checkHonoured(x *run) {
 		at = min(x.until(), w.Now)
 	}
 	isSlow := ww.isShort(x) && troubled(&w.Service, stage.Down|stage.SlowCommit, x.start.Add(-x.lease()), at) > 0
-	waived := w.Waived(PropertyJobKept, "the broker honours renewals", ww.ifLogLost(), ww.ifCutOff(x, at), ww.ifReadHung(x),
+	waived := w.Waived(PropertyJobKept, "the broker honours renewals", ww.w.IfQueuesLost(), ww.ifCutOff(x, at), ww.ifReadHung(x),
 		waiver.When(isSlow, "the lease is below 2 s, and the broker was slow"))
 	if expired && !waived {
 		w.Note(PropertyJobKept, "client %d runs %v as delivery %x since %s and could reach the broker, and its lease expires at %s",
@@ -144,7 +144,7 @@ func (ww workerWatch) ifLost(x *run, by clock.Instant) []waiver.Reason {
 		return meets && clock.Duration(c.Return-c.Call) > ww.worldLease(x)*4/3
 	}
 	isSlow := ww.isShort(x) && troubled(&ww.w.Service, stage.SlowCommit, clock.Instant(from), by) > 0 && slices.ContainsFunc(ww.w.Rec.Jobs.Calls, tookLong)
-	return []waiver.Reason{ww.ifLogLost(), ww.ifCutOff(x, by), ww.ifReadHung(x), waiver.When(isSlow, "a commit took longer than a lease below 2 s")}
+	return []waiver.Reason{ww.w.IfQueuesLost(), ww.ifCutOff(x, by), ww.ifReadHung(x), waiver.When(isSlow, "a commit took longer than a lease below 2 s")}
 }
 
 // worldLease returns how long a run's lease takes on the fastest broker.
@@ -153,10 +153,6 @@ func (ww workerWatch) worldLease(x *run) clock.Duration {
 }
 
 func (ww workerWatch) isShort(x *run) bool { return ww.worldLease(x) < safeLease }
-
-func (ww workerWatch) ifLogLost() waiver.Reason {
-	return waiver.When(ww.w.QueuesLost, "the log may have gone back")
-}
 
 // ifReadHung waives a check if a job may have waited for its record, while its
 // lease was running.
