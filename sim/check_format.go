@@ -82,7 +82,7 @@ func needsSixth(o *op.Op) bool {
 	if wire.Headers(o.Headers).HasOptions() {
 		return true
 	}
-	return o.Kind > op.KindRetime || o.Cause > op.CauseHoles || o.Reason >= op.NackDecline
+	return o.Kind > op.KindRetime || o.Cause > op.CauseHoles || o.Kind == op.KindNack && o.Reason >= op.NackDecline
 }
 
 // extensionTags returns the tags of the fields in an op's extension. It reads
