@@ -97,36 +97,16 @@ type indented struct{ io.Writer }
 
 func (i indented) Write(b []byte) (int, error) {
 	var out bytes.Buffer
-	if len(b) > indentMax || isDeep(b) || json.Indent(&out, b, "", "  ") != nil {
+	// The progress of a job must stay as it was reported. Indented, 1 KiB of
+	// nested lists would also take 500 KiB.
+	hasProgress := len(b) <= indentMax && bytes.Contains(b, []byte(`"progress":`))
+	if len(b) > indentMax || hasProgress || json.Indent(&out, b, "", "  ") != nil {
 		return i.Writer.Write(b)
 	}
 	if _, err := i.Writer.Write(out.Bytes()); err != nil {
 		return 0, fmt.Errorf("answer: %w", err)
 	}
 	return len(b), nil
-}
-
-// indentDepthMax is above the depth of all answers, apart from the progress of
-// jobs. Indented, 1 KiB of that could take 500 KiB.
-const indentDepthMax = 16
-
-// isDeep reports whether JSON is nested deeper than indentDepthMax.
-func isDeep(b []byte) bool {
-	depth, inString := 0, false
-	for i := 0; i < len(b) && depth <= indentDepthMax; i++ {
-		switch c := b[i]; {
-		case c == '\\':
-			i++
-		case c == '"':
-			inString = !inString
-		case inString:
-		case c == '[' || c == '{':
-			depth++
-		case c == ']' || c == '}':
-			depth--
-		}
-	}
-	return depth > indentDepthMax
 }
 
 // largeValues are the values of an answer that are encoded in pieces while they

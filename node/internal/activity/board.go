@@ -15,6 +15,11 @@ const (
 	tasksMax    = 256  // rows of a queue, beside Other
 	rowsMax     = 4096 // of all queues
 
+	// reservedRows are only for the firstRows of queues. So a few queues with
+	// countless task names leave room for more queues, also of their own user.
+	reservedRows = 1024
+	firstRows    = 4
+
 	// Where a row is lacking, a task gives way to another one of its queue
 	// after taskIdle. A queue gives way to anybody's, so it must outlast the
 	// pause between two nightly jobs.
@@ -64,7 +69,7 @@ type row struct {
 func (b *Board) Start(r *Run, now clock.Instant, topic op.TopicID, group op.GroupID, user string, task []byte) {
 	q := b.find(group)
 	if q == nil {
-		if !b.takeRow(user, now) {
+		if !b.takeRow(user, 0, now) {
 			return
 		}
 		q = b.addQueue(topic, group, user)
@@ -99,7 +104,7 @@ func (b *Board) rowOf(q *queue, task []byte, now clock.Instant) *row {
 	if t := q.byName[string(task)]; t != nil {
 		return t
 	}
-	if len(q.rows) <= tasksMax && b.takeRow(q.user, now) || q.dropIdleRow(now) {
+	if len(q.rows) <= tasksMax && b.takeRow(q.user, len(q.rows), now) || q.dropIdleRow(now) {
 		return q.addRow(string(task))
 	}
 	return q.rows[0]
@@ -107,8 +112,12 @@ func (b *Board) rowOf(q *queue, task []byte, now clock.Instant) *row {
 
 // takeRow counts a new row if the user's share allows it. Otherwise it checks
 // one queue for idleness, so that a later job may find room.
-func (b *Board) takeRow(user string, now clock.Instant) bool {
-	if withinShare(b.userRows[user]+1, b.rows+1, rowsMax) {
+func (b *Board) takeRow(user string, ofQueue int, now clock.Instant) bool {
+	budget := rowsMax
+	if ofQueue >= firstRows {
+		budget -= reservedRows
+	}
+	if withinShare(b.userRows[user]+1, b.rows+1, budget) {
 		if b.userRows == nil {
 			b.userRows = map[string]int{}
 		}

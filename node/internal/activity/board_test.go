@@ -40,7 +40,7 @@ func (l *leader) expect(t *testing.T, group op.GroupID, user, task, want string)
 }
 
 // Goal: beyond a queue's limits no attempt is lost, the newest jobs are listed,
-// and an idle task gives way.
+// and an idle task gives way. Many such queues leave room for another.
 func TestQueueAtItsLimits(t *testing.T) {
 	var l leader
 	for i := range tasksMax + 10 {
@@ -55,6 +55,11 @@ func TestQueueAtItsLimits(t *testing.T) {
 	l.expect(t, 1, "", "new", Other)
 	l.now = l.now.Add(taskIdle)
 	l.expect(t, 1, "", "new", "new")
+
+	for i := range rowsMax {
+		l.run(op.GroupID(2+i/tasksMax), "", fmt.Append(nil, i))
+	}
+	l.expect(t, 100, "", "mail", "mail")
 }
 
 // Goal: a user with many queues neither takes the rows of another nor keeps it
