@@ -49,12 +49,14 @@ describe("hosts", { concurrency: 3 }, () => {
     });
   }
 
-  test("NestJS logs a dead job, and at SIGTERM finishes a running one and ends", async (t) => {
+  test("NestJS makes a provider for a job, logs a dead job, and at SIGTERM finishes a running one and ends", async (t) => {
     await run(t, `${tsc} --module commonjs --skipLibCheck --experimentalDecorators --emitDecoratorMetadata --outDir out nest.ts`);
     const queue = broker.client().queue("nest");
     await queue.publish("bad");
-    const job = await queue.publish("good");
     const app = start(t, "node out/nest.js");
+    const scoped = await broker.client().queue("nest-tasks").publish({ user: "anna" }, { task: "who", attempts: 1 });
+    assert.equal((await scoped.result({ timeout: "3m" })).json(), `anna in ${scoped.id}`);
+    const job = await queue.publish("good");
     await printed(app, /^started/m);
     app.child.kill("SIGTERM");
     assert.equal(await app.exit, 143);

@@ -65,7 +65,12 @@ export class Sync {
 
   async settings(): Promise<void> {
     const { settings, order } = this.#declared;
-    const queue = await this.#transport.withQueue(this.#path, () => this.#call<WireSettings>("GET", "", "settings"), this.#signal);
+    let reads = 0;
+    const read = () => {
+      if (reads++ > 0 && this.#overwrite) this.#say("created the queue");
+      return this.#call<WireSettings>("GET", "", "settings");
+    };
+    const queue = await this.#transport.withQueue(this.#path, read, this.#signal);
     if (Object.keys(settings).length === 0 && !order) return;
     // Only the broker knows that "2m" is 120000. For a queue that exists, a PUT changes nothing and names what differs.
     const compared = await this.#call<WireSettings>("PUT", "", "settings", { queue: true, order, settings }).catch((error: unknown) => {

@@ -50,7 +50,7 @@ describe("mortarmq-worker", { concurrency: 3, timeout: 600_000 }, () => {
     const neighbour = await publish(queue, "healthy", { millis: 1e6 });
     const hung = await publish(queue, "hangs");
     const run = command(t, queue, app, "--queues", `${queue.name}=3`);
-    await until(() => run.output.match(/^pid/gm)?.length === 2);
+    await until(() => /^pid.*^pid/ms.test(run.output));
     await runHealthy(queue);
     assert.equal((await neighbour.cancel()).attempts, 1);
     assert.match((await hung.wait()).error!, /^timed out/);
@@ -102,7 +102,7 @@ describe("mortarmq-worker", { concurrency: 3, timeout: 600_000 }, () => {
       [[app, "--max-memory", "500"], 2, /such as 500MiB/],
       [[app, "--queues", "mial"], 1, /no queue "mial"/],
       [[program.replace(/worker.js$/, "index.js")], 1, /must export one App/],
-      [["sync", app, "--prune"], 0, /nothing differs/],
+      [["sync", app, "--prune"], 0, /created the queue/],
     ];
     for (const [args, status, message] of cases) {
       const run = command(t, newQueue(), ...args);

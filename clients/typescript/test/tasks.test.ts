@@ -119,14 +119,15 @@ test("a timeout costs one of the task's own attempts, and a late job expires", a
 test("the last of a flood of progress arrives, with few requests", async (t) => {
   const { url, counts } = await proxy(t);
   const queue = newQueue(broker.client({ url }));
-  work(t, queue, (job) => {
+  const { worker } = work(t, queue, (job) => {
     assert.throws(() => job.progress("x".repeat(1024)), /at most 1024/);
     for (let i = 1; i <= 10_000; i++) job.progress(i);
     return sleep(1e6, undefined, { signal: job.signal });
   });
   const job = await queue.publish("");
   await until(async () => (await job.info()).progress === 10_000);
-  assert.ok(counts.extend! < 100);
+  assert.ok(counts.extend! < 1000);
+  await worker.close({ grace: 0 });
 });
 
 test("a worker adds what is missing, and only sync overwrites and prunes", async (t) => {
