@@ -47,6 +47,18 @@ export type Notice =
   | { kind: "stopped"; error?: WireError & { status: number } }
   | { kind: "ended" };
 
+/** One end of the link between a Worker and its Leases. */
+export interface Port<Sent, Received> {
+  postMessage(message: Sent): void;
+  on(event: "message", listener: (message: Received) => void): void;
+}
+
+/** Where the Leases of workers run. It calls `fail` if they are all lost. */
+export interface LeaseHost {
+  open(options: LeaseOptions, fail: (error: Error) => void): Port<Command, Notice>;
+  close?(port: Port<Command, Notice>): Promise<void>;
+}
+
 interface Lease {
   job: string;
   since: number;
@@ -73,8 +85,8 @@ const suspectDelay = "5s";
 
 /**
  * The broker's side of a worker: it receives jobs, renews their leases and
- * settles them. It runs in another thread, so that a handler that blocks
- * the event loop loses no lease.
+ * settles them. It runs in another thread or in a supervisor, so that a handler
+ * that blocks the event loop loses no lease.
  */
 export class Leases implements Neighbour {
   readonly #options: LeaseOptions;
@@ -108,7 +120,7 @@ export class Leases implements Neighbour {
   /** It runs only while jobs are held, so an idle worker costs nothing. */
   #ticker: NodeJS.Timeout | undefined;
 
-  constructor(port: MessagePort, options: LeaseOptions, turn: Turn) {
+  constructor(port: Port<Notice, Command>, options: LeaseOptions, turn: Turn) {
     this.#options = options;
     this.#send = port.postMessage.bind(port);
     this.#transport = new Transport(options.client, {});

@@ -2,7 +2,7 @@ import { performance } from "node:perf_hooks";
 import { clearInterval, clearTimeout, setImmediate, setInterval, setTimeout } from "node:timers";
 import { invalid, MortarMQError } from "./errors.js";
 import { Decline, isLastAttempt, Job, labelOf, Reject, RetryLater, type Delivery, type JobLink } from "./job.js";
-import type { Outcome } from "./leases.js";
+import type { LeaseHost, Outcome } from "./leases.js";
 import { describe, isError, shorten, type Log } from "./log.js";
 import { encode, toJSON, type Encoded } from "./payload.js";
 
@@ -32,6 +32,8 @@ export interface Attempt {
 
 /** Runs attempts, and gives the outcome of each to its owner. */
 export interface Executor {
+  /** Default: the thread of all workers. */
+  readonly leaseHost?: LeaseHost;
   start(attempts: Attempt[]): void;
   /** Asks the handler to stop. */
   abort(attempt: Attempt, code: AbortCode, message: string): void;

@@ -1,5 +1,5 @@
 import { MessageChannel, Worker as NodeThread, type MessagePort } from "node:worker_threads";
-import type { LeaseOptions, Start } from "./leases.js";
+import type { LeaseHost, LeaseOptions, Start } from "./leases.js";
 
 /** thread-main.ts with its imports, from build.cjs. */
 declare const THREAD_PROGRAM: string;
@@ -10,7 +10,7 @@ const networkFlags = /--dns-result-order[= ][\w-]+|--(no-)?network-family-autose
 let current: Thread | undefined;
 
 /** The one thread of all workers. It starts with the first and ends with the last. */
-export class Thread {
+export class Thread implements LeaseHost {
   readonly #thread: NodeThread;
   /** For each worker, what to call if the thread fails. */
   readonly #workers = new Map<MessagePort, (error: Error) => void>();

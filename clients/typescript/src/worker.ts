@@ -4,7 +4,7 @@ import { inspect } from "node:util";
 import { millis, type Duration } from "./duration.js";
 import { fromWire, invalid } from "./errors.js";
 import { labelOf } from "./job.js";
-import type { Command, Notice, Outcome } from "./leases.js";
+import type { Command, LeaseHost, Notice, Outcome } from "./leases.js";
 import { Log, type Logger } from "./log.js";
 import { checkOptions } from "./options.js";
 import type { AbortCode, Attempt, Executor, Owner } from "./runner.js";
@@ -71,9 +71,9 @@ export class Worker {
 
     let end: (error?: Error) => void;
     const ended = new Promise<void>((resolve, reject) => (end = (error) => (error ? reject(error) : resolve())));
-    const thread = Thread.get();
+    const host: LeaseHost = this.#executor.leaseHost ?? Thread.get();
     const path = queuePath(queue);
-    const port = thread.open({ client: transport.options, path, queueSpec: transport.queueSpec(path), group, worker: name, concurrency, leaseMillis }, (error) => {
+    const port = host.open({ client: transport.options, path, queueSpec: transport.queueSpec(path), group, worker: name, concurrency, leaseMillis }, (error) => {
       for (const attempt of this.#attempts.values()) this.#abort(attempt, "LEASE_LOST", `the workers' thread has failed: ${error.message}`);
       end(error);
     });
@@ -81,7 +81,7 @@ export class Worker {
     this.#send = port.postMessage.bind(port);
     const ignoreSignals = signals ? closeOnSignals(this) : undefined;
     this.closed = ended.finally(async () => {
-      await thread.close(port);
+      await host.close?.(port);
       ignoreSignals?.();
     });
   }

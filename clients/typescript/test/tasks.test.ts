@@ -1,7 +1,11 @@
 import assert from "node:assert/strict";
+import { createHash } from "node:crypto";
+import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { tmpdir } from "node:os";
 import { test, type TestContext } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import { App, JobFailedError, Reject, type AppOptions } from "mortarmq";
+import { startBroker } from "mortarmq/testing";
 import * as v from "valibot";
 import { z } from "zod";
 import { broker, newQueue, proxy, until, work } from "./helpers.js";
@@ -155,6 +159,29 @@ test("a worker adds what is missing, and only sync overwrites and prunes", async
   await assert.rejects(version(undefined, "1h").sync({ prune: true }), /needs a name/);
   next.queue(queue.name, { max_rte: 1 });
   await assert.rejects(start(t, next).worker.closed, /max_rte/);
+});
+
+test("a worker without the right to operate warns and works, and one with a wrong token ends", async (t) => {
+  const dir = mkdtempSync(`${tmpdir()}/mortarmq-users-`);
+  t.after(() => rmSync(dir, { recursive: true }));
+  const users = ["publish", "consume"].map((right) => {
+    return { name: right, digests: [createHash("sha256").update(right).digest("hex")], [right]: [">"], create: right === "publish" ? [">"] : [] };
+  });
+  writeFileSync(`${dir}/users`, JSON.stringify({ users }), { mode: 0o600 });
+  const own = await startBroker({ args: ["--users-file", `${dir}/users`] });
+  t.after(() => own.stop());
+  const job = await own.client({ token: "publish" }).queue("default").publish({}, { task: "t" });
+  const startAs = (token: string) => {
+    const app = new App({ url: own.url, token });
+    app.queue("default", { max_running: 2 });
+    app.task("t", { every: "1d" }, () => {});
+    return start(t, app);
+  };
+  await assert.rejects(startAs("wrong").worker.closed, { code: "AUTH_FAILED" });
+  const { worker, warnings } = startAs("consume");
+  await job.result();
+  await worker.close();
+  assert.match(warnings.join(), /settings are not applied.*schedules are not applied/);
 });
 
 test("a test needs no broker", async () => {

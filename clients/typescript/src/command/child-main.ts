@@ -11,6 +11,7 @@ import { beatMillis, type Envelope, type Order, type Report } from "./messages.j
 // It ends this process and what its jobs have started. It is a thread, because a job may block the event loop for ever.
 const guard = `setInterval(() => process.ppid === require("node:worker_threads").workerData || process.kill(-process.pid, "SIGKILL"), 200)`;
 
+const [file, supervisor, measuresMemory] = process.argv.splice(2);
 const attempts = new Map<string, Attempt>();
 const unstarted = new Set<string>();
 const queues = new Map<string, { runner: Runner; owner: Owner }>();
@@ -21,7 +22,7 @@ function send(report: Report, then: () => void = () => {}): void {
 }
 
 function sendStatus(): void {
-  send({ kind: "status", outcomes: outcomes.splice(0), unstarted: [...unstarted], memoryBytes: process.memoryUsage.rss() });
+  send({ kind: "status", outcomes: outcomes.splice(0), unstarted: [...unstarted], memoryBytes: measuresMemory === "true" ? process.memoryUsage.rss() : 0 });
 }
 
 function ownerOf(queue: string): Owner {
@@ -72,10 +73,10 @@ async function serve({ registry, setup }: Loaded): Promise<void> {
   await flushTelemetry();
 }
 
-const [file, supervisor] = process.argv.splice(2);
 new NodeThread(guard, { eval: true, execArgv: [], env: {}, workerData: Number(supervisor) }).unref();
 // An init system may signal all processes. The supervisor decides when this one ends.
 for (const signal of ["SIGTERM", "SIGINT"]) process.on(signal, () => {});
+// A reader that has gone is no reason to drop jobs.
 for (const stream of [process.stdout, process.stderr]) stream.on("error", () => {});
 process.on("uncaughtExceptionMonitor", (error) => send({ kind: "dying", text: describe(error) }));
 

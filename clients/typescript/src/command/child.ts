@@ -47,11 +47,12 @@ export class Child {
   #killAt = startMillisMax;
   #lastWords = { text: "", at: 0 };
 
-  constructor(file: string, isSolitary: boolean, events: ChildEvents) {
+  constructor(plan: { file: string; maxMemoryBytes: number }, isSolitary: boolean, events: ChildEvents) {
     this.isSolitary = isSolitary;
     this.#events = events;
+    const args = [plan.file, process.pid, plan.maxMemoryBytes < Infinity].map(String);
     // In a group of its own it gets no Ctrl-C, and can be killed with all that it has started.
-    this.#process = fork(new URL("./worker-process.js", import.meta.url), [file, String(process.pid)], { detached: true, stdio: ["ignore", "inherit", "inherit", "ipc"] });
+    this.#process = fork(new URL("./worker-process.js", import.meta.url), args, { detached: true, stdio: ["ignore", "inherit", "inherit", "ipc"] });
     this.#process.on("message", (message: Envelope<Report> | null) => message?.mortarmq && this.#onReport(message.mortarmq));
     this.#process.on("error", (error) => this.pid === undefined && events.onExit(this, error.message));
     this.#process.on("exit", (status, signal) => {

@@ -12,6 +12,7 @@ import { Transport } from "../transport.js";
 import { parseFlags, usage, type Flags, type WorkFlags } from "./flags.js";
 import { explain, load } from "./load.js";
 import type { Manifest } from "./messages.js";
+import { stderr } from "./stderr.js";
 import { log, startBackoffMillis, Supervisor } from "./supervisor.js";
 
 /** Runs a supervisor with its workers, and new ones after a reload or when the app has stopped loading. */
@@ -63,7 +64,7 @@ class Work {
       createAsDeclared(transport, () => manifest.queues);
       const names = this.#queues(manifest);
       const slots = new Map(names.map((name) => [findQueue(manifest.queues, name), processes * concurrency(name)]));
-      worker = new AppWorker(transport, slots, () => supervisor, this.#flags.worker);
+      worker = new AppWorker(transport, slots, () => supervisor, { ...this.#flags.worker, logger: stderr });
       this.#hasWorked = true;
       log.warn(`working on ${names.map((name) => `${name}=${concurrency(name)}`).join(", ")} with --processes ${processes}`);
       if (untilEnd) ends.push(endOf(names.map((name) => new Queue(transport, name)), supervisor));
@@ -138,10 +139,9 @@ async function main(): Promise<number> {
   return 0;
 }
 
-// A reader that has gone is no reason to drop jobs.
-for (const stream of [process.stdout, process.stderr]) stream.on("error", () => {});
-
-process.exit(await main().catch((error) => {
-  console.error(`mortarmq-worker: ${printable(explain(error))}`);
+const status = await main().catch((error) => {
+  stderr.warn(`mortarmq-worker: ${printable(explain(error))}`);
   return 1;
-}));
+});
+await stderr.written;
+process.exit(status);

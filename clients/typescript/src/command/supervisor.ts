@@ -5,7 +5,9 @@ import { isLastAttempt, labelOf } from "../job.js";
 import { Log } from "../log.js";
 import { giveBack, timedOut, type AbortCode, type Attempt, type Executor } from "../runner.js";
 import { Child, type ChildEvents } from "./child.js";
+import { LocalLeases } from "./local-leases.js";
 import { beatMillis, type Manifest, type Order } from "./messages.js";
+import { stderr } from "./stderr.js";
 
 export interface Plan {
   file: string;
@@ -23,7 +25,7 @@ const culpritsMax = 1000;
 const failedStartsMax = 3;
 const blockedMillis = 30_000;
 
-export const log = new Log(console, "supervisor");
+export const log = new Log(stderr, "supervisor");
 
 export const startBackoffMillis = (failures: number): number => Math.min(250 * 2 ** failures, 30_000);
 
@@ -39,6 +41,7 @@ export class Supervisor implements Executor, ChildEvents {
   readonly ready: Promise<Manifest>;
   /** Rejects when no process serves, and none can be started. */
   readonly broken: Promise<never>;
+  readonly leaseHost = new LocalLeases();
   /** Counts the attempts. */
   started = 0;
   readonly #plan: Plan;
@@ -142,7 +145,7 @@ export class Supervisor implements Executor, ChildEvents {
 
   #charge({ delivery, owner }: Attempt, text: string): void {
     const { job: id, task = "", receipt } = delivery;
-    new Log(console, owner.queue).warn(`${labelOf(delivery)} has failed in attempt ${delivery.attempt}: ${text}`);
+    new Log(stderr, owner.queue).warn(`${labelOf(delivery)} has failed in attempt ${delivery.attempt}: ${text}`);
     if (isLastAttempt(delivery)) this.#failures.push({ kind: "failure", job: { id, task, queue: owner.queue }, text });
     if (this.#culprits.add(id).size > culpritsMax) this.#culprits.delete(this.#culprits.values().next().value!);
     owner.finish({ receipt, nack: { text } });
@@ -195,8 +198,8 @@ export class Supervisor implements Executor, ChildEvents {
     if (performance.now() < this.#startAt) return;
     const active = [...this.#children].filter(({ state }) => state === "starting" || state === "serving");
     const solitaries = active.filter((child) => child.isSolitary);
-    for (let count = active.length - solitaries.length; count < this.#plan.processes; count++) this.#children.add(new Child(this.#plan.file, false, this));
+    for (let count = active.length - solitaries.length; count < this.#plan.processes; count++) this.#children.add(new Child(this.#plan, false, this));
     const areBusy = solitaries.every(({ jobs, age }) => [...jobs.values()].some(({ since }) => age - since >= solitaryWaitMillis));
-    if (this.#suspects.length > 0 && areBusy && solitaries.length < solitariesMax) this.#children.add(new Child(this.#plan.file, true, this));
+    if (this.#suspects.length > 0 && areBusy && solitaries.length < solitariesMax) this.#children.add(new Child(this.#plan, true, this));
   }
 }
