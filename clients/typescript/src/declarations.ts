@@ -125,6 +125,10 @@ function differences(declared: Record<string, unknown>, present: WireSchedule): 
 
 function comparable(schedule: Record<string, unknown>): Record<string, unknown> {
   const { app, task, value, attempts, cron = "", tz = "UTC", priority = "normal" } = schedule;
+  // The broker moves a zone from either end of the line into tz.
+  const words = String(cron).trim().split(/\s+/);
+  if (words[0]!.includes("TZ=")) words.push(words.shift()!.split("=")[1]!);
+  const [zone = tz] = words.splice(words[0]!.startsWith("@") ? 1 : 5);
   const times = ["every", "backoff", "backoff_max", "expires"].map((field) => [field, schedule[field] && millis(field, String(schedule[field]), 0, Infinity)]);
-  return { app, task, value: value || "{}", attempts, cron: String(cron).trim().replace(/\s+/g, " "), tz, priority, ...Object.fromEntries(times) };
+  return { app, task, value: value || "{}", attempts, cron: words.join(" "), tz: zone, priority, ...Object.fromEntries(times) };
 }

@@ -13,6 +13,9 @@ export interface WaitOptions {
   signal?: AbortSignal;
 }
 
+/** A job of a broker, a test or an outbox. */
+export type JobRef = Omit<JobHandle, "result">;
+
 /** Returns the result of a job that has ended, or throws why it has none. */
 export function resultOf<R>(job: JobInfo<unknown, R>): Payload<R> {
   if (job.state !== "done") throw new JobFailedError(job);

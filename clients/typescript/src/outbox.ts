@@ -1,6 +1,6 @@
 import { isUtf8 } from "node:buffer";
 import { invalid } from "./errors.js";
-import type { JobRef } from "./task.js";
+import type { JobRef } from "./handle.js";
 
 /** A client of `pg`, or anything else that runs a statement with the parameters $1, $2 and so on. */
 export interface Outbox {

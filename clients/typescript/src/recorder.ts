@@ -1,5 +1,6 @@
 import { queueDefaults } from "./declarations.js";
 import { invalid, NotFoundError } from "./errors.js";
+import type { JobRef } from "./handle.js";
 import { decodeJob, type JobInfo, type JobState } from "./info.js";
 import type { Job } from "./job.js";
 import type { Outcome } from "./leases.js";
@@ -8,7 +9,7 @@ import { refuseUnknown } from "./options.js";
 import { encode, parseJSON, type WireContent } from "./payload.js";
 import type { Registry, StandIn } from "./registry.js";
 import { Runner } from "./runner.js";
-import type { JobRef, TaskCall } from "./task.js";
+import type { TaskCall } from "./task.js";
 
 export interface RecordedJob {
   id: string;

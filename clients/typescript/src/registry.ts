@@ -2,8 +2,8 @@ import { inspect } from "node:util";
 import { Client, transports } from "./client.js";
 import { appHeader, createAsDeclared, queueSpec, type Declared } from "./declarations.js";
 import { millis } from "./duration.js";
-import { invalid, withCallersStack } from "./errors.js";
-import { JobHandle } from "./handle.js";
+import { invalid, InvalidError, withCallersStack } from "./errors.js";
+import { JobHandle, type JobRef } from "./handle.js";
 import { Decline, type Job } from "./job.js";
 import type { Log, Logger } from "./log.js";
 import type { ClientOptions } from "./nodes.js";
@@ -14,7 +14,7 @@ import { Publisher, toItem } from "./publisher.js";
 import { Runner } from "./runner.js";
 import { encodeSchedule } from "./schedules.js";
 import { checkArguments, isPromise, type Checked, type Schema } from "./schema.js";
-import { TaskHandle, type Definition, type JobRef, type Middleware, type TaskCall, type TaskOptions } from "./task.js";
+import { TaskHandle, type Definition, type Middleware, type TaskCall, type TaskOptions } from "./task.js";
 import { withTelemetry } from "./telemetry.js";
 import { queuePath, type Transport } from "./transport.js";
 
@@ -69,10 +69,18 @@ export class Registry {
     if (typeof name !== "string" || name === "" || Buffer.byteLength(name) > 255) throw invalid(`the name of a task must have 1 to 255 bytes, not be ${inspect(name)}`);
     if (this.tasks.has(name)) throw invalid(`two tasks have the name ${name}`);
     refuseUnknown(`the task ${name}`, options, taskOptions);
+    try {
+      return this.#define(name, options);
+    } catch (error) {
+      throw error instanceof InvalidError ? invalid(`the task ${name}: ${error.message}`) : error;
+    }
+  }
+
+  #define(name: string, options: TaskOptions & { schema?: Schema }): Definition {
     const { queue = "default", schema, timeout, cron, tz, every, ...ofJobs } = options;
-    if (schema !== undefined && typeof schema?.["~standard"]?.validate !== "function") throw invalid(`the schema of ${name} must be a Standard Schema, such as z.object({...})`);
-    if (cron !== undefined && every !== undefined) throw invalid(`the task ${name} takes cron or every, not both`);
-    if (tz !== undefined && cron === undefined) throw invalid(`the task ${name} has tz without cron`);
+    if (schema !== undefined && typeof schema?.["~standard"]?.validate !== "function") throw invalid("schema must be a Standard Schema, such as z.object({...})");
+    if (cron !== undefined && every !== undefined) throw invalid("give it cron or every, not both");
+    if (tz !== undefined && cron === undefined) throw invalid("tz needs cron");
     checkPriority(ofJobs.priority);
     encodeMessage("", ofJobs); // checks the others
     if (timeout !== undefined) this.timeouts.set(name, millis("timeout", timeout, 1));
@@ -81,7 +89,7 @@ export class Registry {
     if (cron !== undefined || every !== undefined) {
       const checked = checkArguments(schema, {});
       if (isPromise(checked)) checked.catch(() => {}); // its jobs will show the error
-      else if (checked.problem !== undefined) throw invalid(`the schedule of ${name} runs it without arguments: ${checked.problem}`);
+      else if (checked.problem !== undefined) throw invalid(`its schedule runs it without arguments: ${checked.problem}`);
       declared.schedules.push(encodeSchedule({ ...ofJobs, task: name, cron, tz, every, value: {}, headers: this.name ? { [appHeader]: this.name } : {} }));
     }
     const definition = { name, schema, defaults: { queue, ...ofJobs } };

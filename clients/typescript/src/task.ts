@@ -1,6 +1,6 @@
 import type { Duration } from "./duration.js";
 import { invalid } from "./errors.js";
-import { resultOf, type JobHandle, type WaitOptions } from "./handle.js";
+import { resultOf, type JobHandle, type JobRef, type WaitOptions } from "./handle.js";
 import type { JobInfo } from "./info.js";
 import { Job } from "./job.js";
 import { refuseUnknown } from "./options.js";
@@ -55,9 +55,6 @@ export interface Definition {
   defaults: JobOptions & { queue: string; priority?: Priority };
   handler?: TaskHandler<unknown, unknown>;
 }
-
-/** A job of a broker or of a test. */
-export type JobRef = Omit<JobHandle, "result">;
 
 /** What a task needs of its app. */
 interface Backend {

@@ -28,5 +28,6 @@ app.task("segfaults", options, () => process.kill(process.pid, "SIGSEGV") && sle
 app.task("throws", options, () => new Promise(() => setImmediate(() => JSON.parse("stray"))));
 app.task("leaks", options, () => leaked.push(Buffer.alloc(300 << 20, 1)));
 app.task("fills", options, () => {
-  for (;;) leaked.push(Array.from({ length: 1 << 16 }));
+  const block = Array.from({ length: 1 << 16 }, Math.random);
+  for (;;) leaked.push(block.slice());
 });

@@ -61,7 +61,7 @@ test("the compiler and the app refuse mistakes", async () => {
   const result: string = await (await greet.publish({ user: "a" })).result();
   assert.equal(result, "1970-01-01T00:00:00.000Z");
   assert.throws(() => app.task("greet"), /two tasks/);
-  assert.throws(() => app.task("a", { backoff: "soon" }), /backoff must be/);
+  assert.throws(() => app.task("a", { backoff: "soon" }), /task a: backoff must be/);
   assert.throws(() => app.task("a", { every: "1h", schema: z.object({ user: z.string() }) }), /without arguments/);
   assert.throws(() => app.work({ mial: 1 }), /no queue "mial"/);
 });
@@ -141,6 +141,7 @@ test("a worker adds what is missing, and only sync overwrites and prunes", async
     const app = newApp({ name });
     app.queue(queue.name, { max_running: 5, delivery_lease_ms: "2m", max_rate: "6000/m" });
     app.task("nightly", { queue: queue.name, cron: "@yearly", tz: "Europe/Berlin", priority: "low" });
+    for (const [i, cron] of ["0 2 1 JAN * Asia/Tokyo", "CRON_TZ=Asia/Tokyo 0  2 1 1 *"].entries()) app.task(`zone${i}`, { queue: queue.name, cron, attempts: 0, backoff: 0 });
     for (const task of tasks) app.task(task, { queue: queue.name, every, attempts: 2, expires: "1h" }, () => "ran");
     return app;
   };
