@@ -72,7 +72,7 @@ var rooms = []room{
 	{path: "fault", det: true, may: []string{"github.com/pingcap/failpoint"}},
 	{path: "node/op", det: true, may: []string{"wire"}},
 	{path: "node/work", det: true},
-	{path: "node/format", det: true, may: []string{"node/op", "wire"}},
+	{path: "node/format", det: true, may: []string{"internal/joboption", "node/op", "wire"}},
 	{path: "node/internal/quorum", det: true},
 	{path: "node/internal/joberror", det: true, may: []string{"wire"}},
 	{path: "node/internal/activity", det: true, may: []string{"internal/container", "node/op", "wire", "clock"}},
@@ -88,7 +88,7 @@ var rooms = []room{
 	{path: "node/peer", det: true, may: []string{"wire/msgtrans", "clock", "net", "fault"}},
 	{path: "node/catchup", det: true, may: []string{"node/op", "node/format", "node/store/...", "disk", "clock", "fault"}},
 	{path: "node/retention", det: true, may: []string{
-		"internal/container", "internal/joboption", "node/op", "node/work", "node/format", "node/machine", "node/store/segment", "wire", "clock", "fault",
+		"internal/container", "node/op", "node/work", "node/format", "node/machine", "node/store/segment", "wire", "clock", "fault",
 	}},
 	{path: "node/internal/question", det: true, may: []string{"node/internal/activity", "clock", "node/machine", "node/op", "wire"}},
 	{path: "node/inspect", det: true, may: []string{

@@ -30,8 +30,8 @@ const (
 	// FlagReceiveFirstTime.
 	FlagMsgFirstTime uint16 = 1 << 12
 	// FlagMsgFailures means that the number of failed attempts follows. It is
-	// set in a MSG with FlagMsgShared if that is not attempt - 1, and the client
-	// has announced FlagConnectOptions.
+	// set in a MSG with FlagMsgShared if that is not attempt - 1, and the
+	// client has announced FlagConnectOptions.
 	FlagMsgFailures uint16 = 1 << 13
 )
 
