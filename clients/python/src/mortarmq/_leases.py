@@ -35,6 +35,8 @@ _PROGRESS_SECONDS = 0.5
 _SHARED_POLL_SECONDS = 1
 # A job that has found no slot for this long is left to other workers.
 _SLOT_SECONDS = 3
+# How long acks wait for those of the jobs that were fetched ahead.
+_GATHER_SECONDS = 0.02
 # In base64 this stays below 1 MiB, the default limit of nginx.
 _RESULTS_BYTES_MAX = 512 << 10
 # A cancel comes with the answer to a renewal, so even long leases are renewed this often.
@@ -458,6 +460,9 @@ class Leases:
             failures = failures + 1 if any(isinstance(e, UnavailableError) for e in errors) else 0
             if failures:
                 await back_off(failures)
+            elif self._slots.ahead:
+                # With few slots, each of the jobs fetched ahead would get a request of its own.
+                await self._until(lambda: not self.unstarted(), _GATHER_SECONDS)
         self._senders.remove(nack)
 
     def _next_batch(self, nack: Nack | None) -> list[_Lease]:
