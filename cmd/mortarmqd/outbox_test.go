@@ -138,10 +138,10 @@ func (s *outboxSite) crashes() {
 	c.healthy()
 	s.addrs = c.addrs()
 	// Deletes are slow, and some fail. So most faults fall between a
-	// publish and its delete.
+	// publish and its delete. The check at a relay's start must not fail.
 	s.Run(`CREATE FUNCTION slowly() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
 			PERFORM pg_sleep(0.05);
-			IF random() < 0.2 THEN RAISE 'this delete fails'; END IF;
+			IF random() < 0.2 AND current_query() LIKE '%message_id%' THEN RAISE 'this delete fails'; END IF;
 			RETURN NULL;
 		END $$;
 		CREATE TRIGGER slowly BEFORE DELETE ON mortarmq_outbox EXECUTE FUNCTION slowly()`)

@@ -32,7 +32,7 @@ test("a commit makes the job of a direct publish, and a rollback none", async ()
   command("relay", "--until-end", "--addr", BROKER_ADDR);
 
   const job = await (await queue.find("u")).info();
-  assert.deepEqual([job.task, job.state, job.key, job.priority, job.headers.a, job.value.json()], ["echo", "delayed", "k\0", "high", "b", { text }]);
+  assert.deepEqual([job.task, job.state, String(job.key), job.priority, job.headers.a, job.value.json()], ["echo", "delayed", "k\0", "high", "b", { text }]);
   const { settings } = await queue.info();
   assert.deepEqual([settings.max_running, settings.delivery_max_attempts], [3, 32]);
 });

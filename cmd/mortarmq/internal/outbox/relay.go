@@ -159,7 +159,9 @@ func (r *Relay) serve(ctx context.Context, l *lease) {
 	r.poll(serving, l)
 	l.end(nil)
 	keeper.Wait()
-	_, _ = r.Table.renewLease(r.grace, l.holder, 0) // or else it expires
+	release, cancelRelease := context.WithTimeout(r.grace, r.Lease)
+	defer cancelRelease()
+	_ = r.Table.releaseLease(release, l.holder) // or else it expires
 }
 
 func (r *Relay) renew(ctx context.Context, l *lease) (bool, error) {

@@ -222,6 +222,13 @@ func (t *Table) renewLease(ctx context.Context, holder string, d time.Duration) 
 	return len(rows) > 0, err
 }
 
+// releaseLease also removes the holder, so a renewal that is still under way
+// has no effect.
+func (t *Table) releaseLease(ctx context.Context, holder string) error {
+	_, err := query[struct{}](ctx, t.leasePool, `UPDATE mortarmq_outbox_lease SET holder = '', expires_at = now() WHERE holder = $1`, holder)
+	return err
+}
+
 // HasRelay reports whether a relay is active.
 func (t *Table) HasRelay(ctx context.Context) (bool, error) {
 	rows, err := query[struct{ One bool }](ctx, t.pool, `SELECT one FROM mortarmq_outbox_lease WHERE expires_at > clock_timestamp()`)
