@@ -260,7 +260,15 @@ func (r *receiveWatch) ifOnProbation(x *openReceive, job checker.Job) waiver.Rea
 		r.w.Coverage.Reach("sim.last_attempt_withheld")
 		return "a last attempt waits for another worker"
 	}
-	return waiver.When(x.worker != "" && said.NextJob > 0, "its worker is on probation")
+	// Probation ends when the last sound worker is gone. The node looks for that
+	// once a second.
+	now := r.n.health.Served
+	if said.OnProbation || r.n.process.Sessions().ExplainShared(g.ID).Barred == "" {
+		x.reviewAt = 0
+	} else if x.reviewAt == 0 && said.Failing {
+		x.reviewAt = now.Add(lateMax)
+	}
+	return waiver.When(x.worker != "" && said.NextJob > 0 || now < x.reviewAt, "its worker is on probation")
 }
 
 // hasLastAttempt reports whether a job has failed, and may do so once more.

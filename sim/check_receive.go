@@ -61,6 +61,8 @@ type openReceive struct {
 	deposed  bool // its node had a successor when it was read
 	brought  int  // MSGs
 
+	reviewAt clock.Instant // by when the node must notice that its probation is over, or 0
+
 	// If a job was ready when it was read: the job, and the count of its
 	// group's changes.
 	ready   checker.Job

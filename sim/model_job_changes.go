@@ -117,7 +117,8 @@ func (q *queueWatch) endsCancelled(v machine.View, g *queueGroup, o *op.Op) bool
 // Nothing else takes a job out of the built-in dead-letter topic of a queue.
 func (q *queueWatch) checkRetryScope(o *op.Op) {
 	g := q.groups[o.Origin.Group]
-	if g == nil || o.Kind != op.KindRedrive || o.Cause == op.CauseFailedGroup || q.w.QueuesLost {
+	if g == nil || o.Kind != op.KindRedrive || o.Cause == op.CauseFailedGroup ||
+		q.w.Waived(checker.PropertyJobEnds, "a retry is for one group", q.w.IfQueuesLost()) {
 		return
 	}
 	if slices.ContainsFunc(q.models, func(m *jobModel) bool { return m.group.topic == g.topic && m.group != g }) {

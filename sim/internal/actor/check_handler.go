@@ -85,7 +85,8 @@ func (h *handlerWatch) onStart(r *reader, d *core.Delivery) *run {
 // checkTerms checks that a handler can tell whether it has the last attempt.
 func (h *handlerWatch) checkTerms(r *reader, d *core.Job) {
 	got := stage.Terms{Failures: int64(d.Failures), MaxAttempts: int64(d.MaxAttempts)}
-	if want, ok := r.queue.Terms[d.DeliveryID]; ok && !h.w.QueuesLost && got != want {
+	if want, ok := r.queue.Terms[d.DeliveryID]; ok &&
+		!h.w.Waived(PropertyHandlers, "a handler is told the terms of its job", h.w.IfQueuesLost()) && got != want {
 		h.w.Note(PropertyAttempts, "client %d runs delivery %x with %+v, and the model has %+v", r.app.id, d.DeliveryID, got, want)
 	}
 }
@@ -111,7 +112,8 @@ func (h *handlerWatch) onIdle(r *reader) {
 	for p, records := range r.queue.Records {
 		for i := range records {
 			job := checker.Job{Topic: r.queue.Name, Group: r.group, Partition: uint16(p), Sequence: uint64(i + 1)}
-			if since, ready := r.queue.ReadySince[job]; ready && since < r.busyAt && !h.w.QueuesLost {
+			if since, ready := r.queue.ReadySince[job]; ready && since < r.busyAt &&
+				!h.w.Waived(PropertyWorkerIdle, "no worker is idle beside a job", h.w.IfQueuesLost()) {
 				h.w.Fail(PropertyWorkerIdle, "client %d is told that its worker is idle, and %v is ready since %s", r.app.id, job, stage.FormatInstant(since))
 			}
 		}
