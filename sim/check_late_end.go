@@ -162,7 +162,8 @@ func (l *lateWatch) checkHeld(v machine.View) {
 			h = l.held[i]
 		}
 		if l.isOver(l.health.Served.Sub(h.at), &h.turn) {
-			l.fail("the members of group %s wait for their partitions, %d ms after the node has waited for others to come back", g.Name, l.health.Served.Sub(h.at).Millis())
+			l.fail("the members of group %s wait for their partitions, %d ms after the node has waited for others to come back",
+				g.Name, l.health.Served.Sub(h.at).Millis())
 		}
 		held = append(held, h)
 	}

@@ -139,7 +139,8 @@ func (l *lateWatch) checkPull(c *lateConn, q *lateRequest) {
 }
 
 // checkPullServed checks that a PULL does not wait while a first delivery is
-// available. If the node may be at work on that, it has lateMax of healthy time.
+// available. If the node may be at work on that, it has lateMax of healthy
+// time.
 func (l *lateWatch) checkPullServed(c *lateConn, q *lateRequest) {
 	s, owed := c.sub(q.pull.sub), q.owed
 	q.owed = recordPlace{}
@@ -221,8 +222,9 @@ func (l *lateWatch) waitingPartition(s *lateSub, except *latePartition) (*latePa
 			size = l.w.log.largest
 		}
 
-		// An op on its way may pass the message: a Defer or a Skip. With ORDERED
-		// the message waits for all that are neither with the member nor settled.
+		// An op on its way may pass the message: a Defer or a Skip. With
+		// ORDERED the message waits for all that are neither with the member
+		// nor settled.
 		pending := l.node.process.Pending() > 0
 		delayed := l.w.delays.lastDelayed[stage.Partition(uint16(g.Topic), uint16(p.partition))] >= c.NextFirst
 		switch {
@@ -243,9 +245,9 @@ func (l *lateWatch) waivesUnsettled() bool {
 	return l.w.Waived(PropertyLate, "a message does not wait for unsettled ones", l.health.If(stage.LowMemory))
 }
 
-// mayHaveShare reports whether SHARE_CREDIT can hold back a message of a size. A
-// partition takes no more credit than stays free, less a reserve for the others:
-// up to a quarter of the count, and the bytes of one message.
+// mayHaveShare reports whether SHARE_CREDIT can hold back a message of a size.
+// A partition takes no more credit than stays free, less a reserve for the
+// others: up to a quarter of the count, and the bytes of one message.
 func (s *lateSub) mayHaveShare(x *session.Explain, size, largest uint64) bool {
 	if !s.shares || len(s.owned) == 1 {
 		return false

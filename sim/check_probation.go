@@ -260,8 +260,8 @@ func (r *receiveWatch) ifOnProbation(x *openReceive, job checker.Job) waiver.Rea
 		r.w.Coverage.Reach("sim.last_attempt_withheld")
 		return "a last attempt waits for another worker"
 	}
-	// Probation ends when the last sound worker is gone. The node looks for that
-	// once a second.
+	// Probation ends when the last sound worker is gone. The node looks for
+	// that once a second.
 	now := r.n.health.Served
 	if said.OnProbation || r.n.process.Sessions().ExplainShared(g.ID).Barred == "" {
 		x.reviewAt = 0

@@ -66,8 +66,8 @@ const (
 	judgedRunsMin = 20
 )
 
-// askedAfterHarm are checks that consult their waivers only when they have found
-// something. In a run that holds, each of their occasions is waived.
+// askedAfterHarm are checks that consult their waivers only when they have
+// found something. In a run that holds, each of their occasions is waived.
 var askedAfterHarm = []string{
 	"no request lacks space", "the node does not end by itself", "the node names no damage", "a start waits for the disk alone",
 	"nobody campaigns against a leader", "a stop answers what it has accepted", "a worker that lives keeps its job",

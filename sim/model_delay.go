@@ -163,7 +163,8 @@ func (d *delays) waitsAt(w *world, v machine.View, now op.LogMillis) bool {
 	return false
 }
 
-// LacksDueTimes reports whether a client's long delays could use max_delayed up.
+// LacksDueTimes reports whether a client's long delays could use max_delayed
+// up.
 func (d *delays) LacksDueTimes() bool { return d.maxDelayed < 1<<20 }
 
 // wallSteps are the forward steps of a node's wall clock since the node last

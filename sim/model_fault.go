@@ -103,7 +103,8 @@ func (m *faultModel) IfLoss() waiver.Reason {
 	return waiver.When(m.lieExposed && missed || m.lossWaived, "acknowledged data is lost")
 }
 
-// ifRolledBack waives a check if a single node has lost ops that it had applied.
+// ifRolledBack waives a check if a single node has lost ops that it had
+// applied.
 func (m *faultModel) ifRolledBack() waiver.Reason {
 	return waiver.When(m.beyond != nil && m.w.log.wentBack, "the log has gone back")
 }

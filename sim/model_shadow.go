@@ -308,7 +308,8 @@ func (s *shadow) checkMoves(v machine.View, id op.GroupID, joined op.MemberID) {
 	}
 }
 
-// The marks of all nodes are counted together, so each takes those of its turns.
+// The marks of all nodes are counted together, so each takes those of its
+// turns.
 func (s *shadow) beforeTurn(*simNode, clock.Reading) { s.checkpointsOfAll, s.pinsOfAll = s.marks() }
 
 func (s *shadow) afterTurn(*simNode) {
