@@ -386,12 +386,12 @@ func TestLargeValuesAreNotCopied(t *testing.T) {
 		}
 		w := changer{httptest.NewRecorder(), func() { a.Records[1].Value[900_000], a.Records[5].Value[100_000] = 'x', 'x' }}
 		Handler(stub{a}, Options{}).ServeHTTP(w, httptest.NewRequest(http.MethodGet, "http://localhost"+path, nil))
-		var body List[Content]
+		var body List[api.DeadLetter] // a record has its Content too
 		if err := json.Unmarshal(w.Body.Bytes(), &body); err != nil || len(body.Items) != len(a.Records) {
 			t.Fatal(path, w.Code, len(body.Items), err)
 		}
 		for i, r := range a.Records {
-			if !reflect.DeepEqual(body.Items[i], api.MakeContent(r.Key, r.Value)) {
+			if !reflect.DeepEqual(*body.Items[i].Content, api.MakeContent(r.Key, r.Value)) {
 				t.Errorf("%s: item %d differs", path, i)
 			}
 		}
