@@ -398,7 +398,7 @@ func TestTaskAndProgress(t *testing.T) {
 	p.wait(`document.getElementsByName("task")[0]?.value === %s && document.querySelectorAll(".rows tbody").length === 1`, task)
 	p.click(".states a", "Dead")
 	p.wait(`document.querySelector("button.letter")?.innerText.includes(%s)`, shownTask)
-	p.seeAsText()
+	p.seeAsText("1 dead letter")
 }
 
 // Goal: the jobs of one task are cancelled, and no others. fair is a switch.

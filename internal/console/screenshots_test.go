@@ -40,7 +40,7 @@ var shots = []shot{
 	{"readme", "", "", "light", 1280, 860},
 	{"queue", "queue?topic=invoices", "", "light", 1280, 800},
 	{"tasks", "queue?topic=emails&state=done", "", "light", 1280, 860},
-	{"progress", "queue?topic=exports&state=running", "", "light", 1280, 540},
+	{"progress", "queue?topic=exports&state=running", "", "light", 1280, 712},
 	{"job", "queue?topic=invoices", ".rows td a", "dark", 1280, 620},
 	{"workers", "workers", "", "light", 1280, 0},
 	{"schedules", "schedules", "", "light", 1280, 360},

@@ -2,7 +2,7 @@
 
 import { ApiError, get, queuePath } from "./api.js";
 import { h, update } from "./dom.js";
-import { counted, duration, number, rate, sentence } from "./format.js";
+import { counted, duration, number, sentence } from "./format.js";
 import { jobCell } from "./jobcells.js";
 import { card, figure, filterInput, isInUse, link, moment, note, table } from "./widgets.js";
 
@@ -61,7 +61,7 @@ export function taskTable(view, place) {
   const draw = () => update(place, tasks.some((t) => t.task || view.params.get("state") === "done") && card("",
     table([
       { title: "Task", kind: "grow", cell: name },
-      { title: "Rate", kind: "number wide", cell: (t) => figure(t.per_minute, (n) => (n < 60 ? `${n}/min` : rate(n / 60))) },
+      { title: "Rate", kind: "number wide", cell: (t) => figure(t.per_minute, (n) => `${number(n)}/min`) },
       { title: "Succeeded", kind: "number", cell: (t) => figure(t.successes) },
       { title: "Failed", kind: "number", cell: failures },
       { title: "Mean run", kind: "number", cell: (t) => runTime(t.run_mean_ms) },
@@ -72,7 +72,7 @@ export function taskTable(view, place) {
       h("button", { class: "small", onclick: toggle }, showsAll ? "Show fewer" : "Show all"))));
 
   return async () => {
-    if (isInUse(place)) return;
+    if (isInUse(view.root)) return; // a new task would push the jobs down
     tasks = (await read(view, "tasks")).items.toSorted((a, b) => b.failures - a.failures || b.successes - a.successes);
     draw();
   };

@@ -70,7 +70,7 @@ export function queuePage(view) {
   };
 
   const refresh = async () => {
-    const [overview, fresh, broker] = await Promise.all([getOverview({ topic }), get(path), get("v1/broker")]);
+    const [overview, fresh, broker] = await Promise.all([getOverview({ topic }), get(path), get("v1/broker"), refreshTasks()]);
     g = fresh;
     const t = overview.items[0];
     const known = t?.items.find((x) => x.group === group);
@@ -101,7 +101,7 @@ export function queuePage(view) {
       const rest = mine && blocking ? { ...mine, still: mine.still && mine.holds !== "blocked", failing: g.retrying > 1 ? mine.failing : 0 } : mine;
       update(reasons, rest && await troubles(t, rest, mayRead), blocking);
     };
-    await Promise.all([parts.refreshList(), refreshTasks(), drawReasons(), mayRead && side.isConnected && drawKeys()]);
+    await Promise.all([parts.refreshList(), drawReasons(), mayRead && side.isConnected && drawKeys()]);
   };
   return refresh;
 }
