@@ -414,10 +414,9 @@ func TestTaskFilterAndSwitch(t *testing.T) {
 	p.click("dialog button", "Cancel 2 ready jobs")
 	p.see("Ready 4", "No such job is ready.")
 
-	for _, want := range []string{"true", "false"} {
-		p.click("[role=switch]", "")
-		p.press("Enter", 13)
-		p.click("dialog button", "Change")
-		p.wait(`((s) => s.value === %s && s.value === String(s.checked))(document.querySelector("[role=switch]"))`, want)
-	}
+	p.click("[role=switch]", "")
+	p.click("button", "Save")
+	p.see("fair: false → true")
+	p.click("dialog button", "Change")
+	p.wait(`document.querySelector("[role=switch][value=true]")?.checked`)
 }

@@ -32,7 +32,7 @@ type Scrape struct {
 	Expiries   map[string]time.Time // of the certificates, by the keys of their files
 	LastBackup int64                // in seconds since 1970, or 0
 
-	withTasks []inspect.GroupStats // all groups, also if their other series are written as text
+	namedAsText bool // Serve writes the series of namedMetrics itself
 }
 
 // Serve writes the metrics of c and of others in the format that r asks for.
@@ -40,13 +40,12 @@ type Scrape struct {
 func (c Scrape) Serve(w http.ResponseWriter, r *http.Request, others ...prometheus.Gatherer) {
 	// Topics and groups may have a hundred thousand series. The library takes a
 	// second for those, so their text is written without it.
-	stats, text := *c.Stats, textSeries{}
+	text := textSeries{}
 	format := expfmt.NegotiateAccept(r.Header, expfmt.DefaultAcceptedFormats()...)
 	if format.FormatType() == expfmt.TypeTextPlain {
-		namedMetrics(text, &stats)
-		stats.Topics, stats.Groups = nil, nil
+		namedMetrics(text, c.Stats)
+		c.namedAsText = true
 	}
-	c.withTasks, c.Stats = c.Stats.Groups, &stats
 	one := prometheus.NewRegistry()
 	one.MustRegister(c)
 	writeMetrics(w, r, format, append(prometheus.Gatherers{one}, others...), text)
@@ -66,9 +65,11 @@ func (c Scrape) Collect(ch chan<- prometheus.Metric) {
 	for file, at := range c.Expiries {
 		e.put(tlsExpiry, float64(at.Unix()), file)
 	}
-	namedMetrics(e, c.Stats)
-	for i := range c.withTasks {
-		taskMetrics(e, &c.withTasks[i])
+	if !c.namedAsText {
+		namedMetrics(e, c.Stats)
+	}
+	for i := range c.Stats.Groups {
+		taskMetrics(e, &c.Stats.Groups[i])
 	}
 }
 

@@ -14,6 +14,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/internal/relay"
 	"github.com/mortarmq/mortarmq/node/inspect"
+	"github.com/mortarmq/mortarmq/node/internal/activity"
 )
 
 // Goal: docs/reference/metrics.md names exactly the metrics that exist.
@@ -26,7 +27,7 @@ func TestMetricsDocs(t *testing.T) {
 	one.MustRegister(Scrape{Stats: &inspect.Stats{
 		Topics: []inspect.TopicStats{{Name: "t", Delayed: 1, Named: 1, Results: 1, Schedules: &inspect.ScheduleStats{}, Partitions: []inspect.PartitionStats{{}}}},
 		Groups: []inspect.GroupStats{
-			{Name: "g", HasOldest: true, HasOldestDue: true, InFlight: 1, Delayed: 1},
+			{Name: "g", HasOldest: true, HasOldestDue: true, InFlight: 1, Delayed: 1, Tasks: []activity.Task{{Name: "t"}}},
 			{Name: "s", Shared: true, ByKey: true, HasOldestReady: true, Held: inspect.HoldPaused, Priorities: inspect.Priorities{{Waiting: 1, HasOldest: true}}},
 		},
 		Rejected: []inspect.CodeCount{{}}, LatencyCount: 1, Journal: inspect.JournalStats{CheckpointOp: 1},
