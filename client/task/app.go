@@ -20,7 +20,7 @@ type AppOptions struct {
 	// Name marks the app's schedules, so that Sync can prune them. No other
 	// application on the broker may have it.
 	Name string
-	// Queues declares settings by queue, such as {"mail": {"max_rate": "10/s"}}.
+	// Queues declares settings by the name of their queue.
 	Queues map[string]client.Settings
 	// Middleware wraps publishes and runs. The first is the outermost.
 	Middleware []Middleware
@@ -74,7 +74,7 @@ func (a *App) publisher(queue string) Publisher {
 			if again || !gone || errors.Is(err, client.ErrOutcomeUnknown) {
 				return stored, err
 			}
-			// The queue was deleted, and must come back with the app's settings.
+			// A deleted queue must come back with the settings of the app.
 			if a.producers.CompareAndDelete(queue, p) {
 				_ = p.Close(ctx) // its other publishes get their own errors
 			}

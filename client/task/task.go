@@ -200,7 +200,7 @@ func decodeArgs[Args any](value []byte) (args Args, err error) {
 		return args, err
 	}
 
-	// The decoder does not say how deep an unknown field is. Only one at the top
+	// The decoder does not say how deep an unknown field is. A top-level one
 	// is an argument, so each of those is tried alone.
 	var fields map[string]json.RawMessage
 	_ = json.Unmarshal(value, &fields) // its error comes again below
