@@ -21,48 +21,99 @@ const jobsPerMark = 16
 type library struct {
 	name          string
 	needs         string   // a file that install-peers has made
-	rivals        []string // those of ours have some, and the others use Redis
+	rivals        []string // to compare it with; nil for a peer, which uses Redis
 	publish, work []string // commands
 }
 
-func libraries(peers, drivers string) []library {
-	const bullMQ, python = "node/node_modules/bullmq", "venv/bin/python"
-	node := func(args ...string) []string {
-		return append([]string{"node", filepath.Join(drivers, "node.mjs")}, args...)
-	}
-	venv := func(program string, args ...string) []string {
-		return append([]string{filepath.Join(peers, "venv/bin", program)}, args...)
-	}
-	module := func(args ...string) []string { return venv("python", append([]string{"-m"}, args...)...) }
+// Files that install-peers makes.
+const bullMQ, python = "node/node_modules/bullmq", "venv/bin/python"
+
+// drivers makes the commands of libraries. Its directories are absolute.
+type drivers struct{ peers, sources string }
+
+func (d drivers) node(args ...string) []string {
+	return append([]string{"node", filepath.Join(d.sources, "node.mjs")}, args...)
+}
+
+func (d drivers) venv(program string, args ...string) []string {
+	return append([]string{filepath.Join(d.peers, "venv/bin", program)}, args...)
+}
+
+func (d drivers) module(args ...string) []string { return append(d.venv("python", "-m"), args...) }
+
+func (d drivers) celery(name, pool, concurrency string) library {
+	return library{name, python, nil, d.module("gevent.monkey", "--module", "with_celery"),
+		d.venv("celery", "-A", "with_celery", "worker", "-P", pool, "-c", concurrency, "--without-mingle", "--without-gossip", "--without-heartbeat")}
+}
+
+func (d drivers) bareClients() []library {
 	pythonRivals := []string{"Celery", "Dramatiq"}
 	return []library{
-		{"TypeScript", bullMQ, []string{"BullMQ"}, node("mortarmq", "publish"), node("mortarmq", "work")},
-		{"BullMQ", bullMQ, nil, node("bullmq", "publish"), node("bullmq", "work")},
-		{"Python, asyncio", python, pythonRivals, module("with_mortarmq", "publish_async"), module("with_mortarmq", "work_async")},
-		{"Python, threads", python, pythonRivals, module("with_mortarmq", "publish"), module("with_mortarmq", "work")},
-		{"Celery", python, nil, module("gevent.monkey", "--module", "with_celery"),
-			venv("celery", "-A", "with_celery", "worker", "-P", "gevent", "-c", "100", "--without-mingle", "--without-gossip", "--without-heartbeat")},
-		{"Dramatiq", python, nil, module("gevent.monkey", "--module", "with_dramatiq"), venv("dramatiq-gevent", "with_dramatiq", "-p", "1", "-t", "100")},
+		{"TypeScript", bullMQ, []string{"BullMQ"}, d.node("mortarmq", "publish"), d.node("mortarmq", "work")},
+		{"BullMQ", bullMQ, nil, d.node("bullmq", "publish"), d.node("bullmq", "work")},
+		{"Python, asyncio", python, pythonRivals, d.module("with_mortarmq", "publish_async"), d.module("with_mortarmq", "work_async")},
+		{"Python, threads", python, pythonRivals, d.module("with_mortarmq", "publish"), d.module("with_mortarmq", "work")},
+		d.celery("Celery", "gevent", "100"),
+		{"Dramatiq", python, nil, d.module("gevent.monkey", "--module", "with_dramatiq"), d.venv("dramatiq-gevent", "with_dramatiq", "-p", "1", "-t", "100")},
+	}
+}
+
+func (d drivers) taskLayers() []library {
+	supervised := func(name, task, processes, slots string, rivals ...string) library {
+		return library{name, python, append([]string{}, rivals...), d.module("with_tasks", task),
+			d.module("mortarmq", "worker", "with_tasks:app", "--processes", processes, "--concurrency", slots)}
+	}
+	return []library{
+		{"TypeScript, bare", bullMQ, []string{}, d.node("mortarmq", "publish"), d.node("mortarmq", "work")},
+		{"TypeScript, tasks", bullMQ, []string{"TypeScript, bare"}, d.node("tasks", "publish"), d.node("tasks", "work")},
+		{"Python, bare", python, []string{}, d.module("with_mortarmq", "publish"), d.module("with_mortarmq", "work")},
+		{"Python, tasks", python, []string{"Python, bare"}, d.module("with_tasks", "empty"), d.module("with_tasks", "work")},
+		supervised("Python, 1 x 100", "empty", "1", "100", "Python, bare"),
+		supervised("Python, 2 x 8", "empty", "2", "8", "Celery, 2 x 1"),
+		supervised("Python, 2 x 1", "empty", "2", "1", "Celery, 2 x 1"),
+		d.celery("Celery, 2 x 1", "prefork", "2"),
+		supervised("CPU, 1 x 1", "busy", "1", "1"),
+		supervised("CPU, 2 x 1", "busy", "2", "1", "CPU, 1 x 1"),
 	}
 }
 
 // clients measures the libraries for TypeScript and Python beside those of
 // other job queues.
 func (r *run) clients(ctx context.Context) error {
-	peers, err := filepath.Abs(r.peers)
+	rates, ratios, err := r.measureLibraries(ctx, drivers.bareClients)
 	if err != nil {
 		return err
 	}
-	here, err := os.Getwd()
+	ratios.print()
+	return r.report(rates)
+}
+
+// tasks measures what tasks and the worker command cost.
+func (r *run) tasks(ctx context.Context) error {
+	rates, ratios, err := r.measureLibraries(ctx, drivers.taskLayers)
 	if err != nil {
 		return err
+	}
+	rates.print()
+	return r.report(ratios)
+}
+
+// measureLibraries gives each library its turns, and prints their CPU time.
+func (r *run) measureLibraries(ctx context.Context, list func(drivers) []library) (rates, ratios *table, err error) {
+	peers, err := filepath.Abs(r.peers)
+	if err != nil {
+		return nil, nil, err
+	}
+	here, err := os.Getwd()
+	if err != nil {
+		return nil, nil, err
 	}
 	env := []string{
 		"BENCH_PEERS=" + peers, "BENCH_BUILD=" + r.dir,
 		"PYTHONPYCACHEPREFIX=" + filepath.Join(peers, "pycache"), "PYTHONDONTWRITEBYTECODE=", // for quick starts
 		"PYTHONPATH=" + filepath.Join(here, "clients") + ":" + filepath.Join(here, "../clients/python/src"),
 	}
-	all := slices.DeleteFunc(libraries(peers, filepath.Join(here, "clients")), func(l library) bool {
+	all := slices.DeleteFunc(list(drivers{peers, filepath.Join(here, "clients")}), func(l library) bool {
 		_, err := os.Stat(filepath.Join(peers, l.needs))
 		if err == nil && l.rivals == nil {
 			_, err = r.findProgram("redis-server")
@@ -72,30 +123,29 @@ func (r *run) clients(ctx context.Context) error {
 		}
 		return err != nil || !r.takesPart(l.name)
 	})
-	if len(all) > 0 && all[0].name == "TypeScript" {
+	if len(all) > 0 && all[0].needs == bullMQ {
 		if err := r.buildTypeScript(ctx, filepath.Join(peers, "node/node_modules")); err != nil {
-			return err
+			return nil, nil, err
 		}
 	}
 
-	rates := &table{title: "thousand jobs a second"}
+	rates = &table{title: "thousand jobs a second"}
 	costs := &table{title: "microseconds of CPU for a job"}
 	for range r.rounds {
 		for _, l := range all {
 			if err := r.libraryTurn(ctx, l, env, rates, costs); err != nil {
-				return fmt.Errorf("%s: %w", l.name, err)
+				return nil, nil, fmt.Errorf("%s: %w", l.name, err)
 			}
 		}
 	}
-	ratios := &table{title: "times as fast, round by round"}
+	ratios = &table{title: "times as fast, round by round"}
 	for _, l := range all {
 		for _, rival := range l.rivals {
 			ratios.addRatios(l.name+" to "+rival, rates, l.name, rival)
 		}
 	}
-	ratios.print()
 	costs.print()
-	return r.report(rates)
+	return rates, ratios, nil
 }
 
 // buildTypeScript compiles the client of this checkout into the run's

@@ -52,7 +52,7 @@ var measurements = []struct {
 	{"compare", (*run).compare}, {"http", (*run).http}, {"waiting", (*run).waiting},
 	{"keys", (*run).keys}, {"dispatch", (*run).dispatch}, {"tenants", (*run).tenants},
 	{"backlog", (*run).backlog}, {"flood", (*run).flood}, {"sizing", (*run).sizing},
-	{"clients", (*run).clients}, {"queues", (*run).queues},
+	{"clients", (*run).clients}, {"tasks", (*run).tasks}, {"queues", (*run).queues},
 }
 
 func main() {
@@ -76,7 +76,7 @@ func measure() error {
 	}
 	parent := pflag.String("dir", os.TempDir(), "where the data goes; it must be on a real disk")
 	pflag.StringVar(&r.chart, "chart", "", "file for an SVG chart of compare")
-	pflag.StringVar(&r.page, "page", "", "Markdown file in which to renew the tables of compare, http, clients and queues")
+	pflag.StringVar(&r.page, "page", "", "Markdown file in which to renew the tables of compare, http, clients, tasks and queues")
 	pflag.StringSliceVar(&r.shapes, "shapes", []string{"1x1", "16x1", "64x1", "64x16"}, "for compare: connections, and publishes under way on each")
 	pflag.BoolVar(&r.publishOnly, "publish-only", false, "for compare: leave out consuming and latency, and renew only the share of the bare log")
 	pflag.StringVar(&r.peers, "peers", "peers", "directory that install-peers has filled")

@@ -1,4 +1,4 @@
-// A driver for clients.go: node node.mjs mortarmq|bullmq publish|work
+// A driver for clients.go: node node.mjs mortarmq|tasks|bullmq publish|work
 import { openSync, writeSync } from "node:fs";
 import { createRequire } from "node:module";
 
@@ -25,6 +25,12 @@ if (library === "mortarmq") {
   const queue = new Client({ url: `http://${BENCH_ADDR}` }).queue("jobs");
   if (mode === "publish") await publishForEver(() => queue.publish(value));
   else queue.work(async (job) => count(job.text()), { concurrency });
+} else if (library === "tasks") {
+  const { App } = await import(`${BENCH_BUILD}/mortarmq/index.js`);
+  const app = new App({ url: `http://${BENCH_ADDR}` });
+  const empty = app.task("empty", { queue: "jobs" }, async (args) => count(args.value));
+  if (mode === "publish") await publishForEver(() => empty.publish({ value }));
+  else app.work({ jobs: concurrency });
 } else {
   const { Queue, Worker } = createRequire(`${BENCH_PEERS}/node/`)("bullmq");
   const [host, port] = BENCH_ADDR.split(":");

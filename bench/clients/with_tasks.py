@@ -1,0 +1,28 @@
+"""The application for our worker command. As a program it publishes a task, or works."""
+
+import sys
+
+import mortarmq
+from driver import ADDR, count, publish_for_ever
+
+app = mortarmq.App(f"http://{ADDR}")
+
+
+@app.task("empty", queue="jobs")
+def empty(value: str) -> None:
+    count(value)
+
+
+@app.task("busy", queue="jobs")
+def busy(value: str) -> None:
+    # A process reports every 16th count. That is too coarse for such jobs, so
+    # their rate is in sixteenths of a job.
+    for _ in range(16):
+        count(sum(range(100_000)))
+
+
+if __name__ == "__main__":
+    if sys.argv[1] == "work":
+        app.work(concurrency=100)
+    else:
+        publish_for_ever(globals()[sys.argv[1]].publish)
