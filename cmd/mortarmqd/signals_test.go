@@ -31,6 +31,7 @@ func TestSignalsFirst(t *testing.T) {
 			case strings.HasSuffix(name, "/internal/signals"):
 				return
 			case strings.HasSuffix(strings.TrimSpace(line), " 0 allocs"): // it sets a few variables
+			case strings.HasPrefix(name, "github.com/jackc/"): // only the tests link pgx
 			case strings.Contains(name, ".") || name == "net/http":
 				t.Fatalf("%s is initialized before signals are caught", name)
 			}

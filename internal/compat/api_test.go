@@ -238,7 +238,7 @@ func TestMachinerySaysSo(t *testing.T) {
 		const warning = "// Applications should not import it: it is machinery of MortarMQ.\n"
 		name := strings.TrimPrefix(p.PkgPath, module+"/")
 		warns := slices.ContainsFunc(p.GoFiles, func(file string) bool { return strings.Contains(string(read(t, file)), warning) })
-		if importable(p.PkgPath) && len(p.GoFiles) > 0 && warns == slices.Contains(forApplications, name) {
+		if importable(p.PkgPath) && p.Name != "main" && len(p.GoFiles) > 0 && warns == slices.Contains(forApplications, name) {
 			t.Errorf("%s: either list it in forApplications, or let its package comment say\n%s", name, warning)
 		}
 	}
