@@ -18,7 +18,14 @@ export function checkOptions<T extends object>(method: string, options: T, known
   }
 }
 
-/** The same for tasks, where an unknown option is an error. */
+/** Version 0.1.0 ignored BullMQ's object for `backoff`, so programs that still pass it must not fail. */
+export function withoutBackoffObject<T extends { backoff?: unknown }>(options: T): T {
+  if (typeof options.backoff !== "object") return options;
+  warnOnce('an object for backoff is ignored: write a duration, such as backoff: "1s"');
+  return { ...options, backoff: undefined };
+}
+
+/** Like `checkOptions` for tasks, where an unknown option is an error. */
 export function refuseUnknown<T extends object>(method: string, options: T, known: Record<keyof T, 1>): void {
   if (typeof options !== "object" || options === null) throw invalid(`${method} takes its options as an object, not ${inspect(options)}`);
   for (const name in options) {

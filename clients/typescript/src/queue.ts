@@ -1,7 +1,7 @@
 import { invalid, NotFoundError, withCallersStack } from "./errors.js";
 import { JobHandle } from "./handle.js";
 import { decodeJob, type JobInfo, type JobState, type WireJob } from "./info.js";
-import { checkOptions } from "./options.js";
+import { checkOptions, withoutBackoffObject } from "./options.js";
 import { Publisher, publishOptions, toItem, type PublishOptions } from "./publisher.js";
 import { Runner, type Handler } from "./runner.js";
 import { Schedules } from "./schedules.js";
@@ -79,7 +79,7 @@ export class Queue<T = unknown, R = unknown> {
   async publish(value: T, options: PublishOptions = {}): Promise<JobHandle<T, R>> {
     try {
       checkOptions("publish", options, publishOptions);
-      const stored = await this.#publisher.publish(toItem(value, options));
+      const stored = await this.#publisher.publish(toItem(value, withoutBackoffObject(options)));
       return new JobHandle(this.#transport, this.#path, stored.job ?? "", stored.deduplicated);
     } catch (error) {
       throw withCallersStack(error);

@@ -1,6 +1,6 @@
 import type { Duration } from "./duration.js";
 import { JobHandle } from "./handle.js";
-import { checkOptions } from "./options.js";
+import { checkOptions, withoutBackoffObject } from "./options.js";
 import { decodeHeaders, decodeKey, encodeDuration, encodeMessage, jobOptions, Payload, type MessageOptions, type Priority, type WireContent } from "./payload.js";
 import { segment, type Transport } from "./transport.js";
 
@@ -80,7 +80,7 @@ export class Schedules<T = unknown, R = unknown> {
   /** Makes or changes a schedule. An unchanged one keeps its next time, so call it at each start. */
   async set(name: string, options: ScheduleOptions<T>): Promise<Schedule<T>> {
     checkOptions("schedules.set", options, { cron: 1, tz: 1, every: 1, value: 1, missed: 1, overlap: 1, key: 1, priority: 1, headers: 1, task: 1, ...jobOptions });
-    const body = encodeSchedule(options);
+    const body = encodeSchedule(withoutBackoffObject(options));
     return decode(await this.#transport.withQueue(this.#queuePath, () => this.#transport.call("PUT", this.#path(name), { expect: "counts", body })));
   }
 

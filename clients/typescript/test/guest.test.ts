@@ -59,7 +59,7 @@ test("a misspelt option is named, once", async (t) => {
   const run = script(t, newQueue(), `
     new Client({ ulr: "" });
     await queue.create({ setings: {} });
-    await queue.publish("a", { dealy: 1 });
+    await queue.publish("a", { dealy: 1, backoff: { type: "fixed", delay: 1000 } });
     const job = await queue.publish("a", { dealy: 1 });
     const worker = queue.work(() => {}, { concurency: 2 });
     await job.result({ timeot: 1 });
@@ -68,6 +68,7 @@ test("a misspelt option is named, once", async (t) => {
     await queue.pause({ grop: "g" });`);
   assert.equal(await run.exit, 0);
   assert.deepEqual(run.output.match(/(?<=unknown option ")\w+/g), ["ulr", "setings", "dealy", "concurency", "timeot", "grase", "zone", "grop"]);
+  assert.match(run.output, /an object for backoff is ignored/);
 });
 
 test("a token file is read in the encodings of the command line", async (t) => {
