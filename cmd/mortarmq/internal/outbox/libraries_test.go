@@ -6,6 +6,7 @@ import (
 	"database/sql"
 	"fmt"
 	"os"
+	"os/exec"
 	"reflect"
 	"strings"
 	"testing"
@@ -21,6 +22,15 @@ import (
 func TestDjangoHasTheSchema(t *testing.T) {
 	if string(must(os.ReadFile("../../../../clients/python/src/mortarmq/django/outbox/migrations/0001_initial.sql"))) != Schema {
 		t.Error("it differs from schema.sql")
+	}
+}
+
+// Goal: neither the broker nor the client packages link pgx.
+func TestOnlyTheRelayLinksPgx(t *testing.T) {
+	list := exec.Command("go", "list", "-deps", "./cmd/mortarmqd", "./broker/...", "./client/...")
+	list.Dir = "../../../.."
+	if strings.Contains(string(must(list.Output())), "github.com/jackc/") {
+		t.Error("one of them does")
 	}
 }
 
