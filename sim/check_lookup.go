@@ -236,7 +236,10 @@ func (rw *resultWatch) checkWaits(n *simNode) {
 	late := uint64(0)
 	for id, q := range rw.open { // order-free: a maximum, and each on its own
 		switch {
-		case q.incarnation != q.node.incarnation || q.resets != q.model.resets || rw.w.QueuesLost:
+		case q.incarnation != q.node.incarnation || q.resets != q.model.resets:
+			delete(rw.open, id)
+		case rw.w.QueuesLost:
+			rw.w.Waived(PropertyResult, "a lookup has its result", rw.w.IfQueuesLost())
 			delete(rw.open, id)
 		case q.node != n || !q.waits || q.model.jobs[q.index].state != jobSettled:
 		case q.endedAt == 0:

@@ -94,6 +94,7 @@ func (q *queueWatch) opApplied(n *simNode, h *op.Header, o *op.Op, res *machine.
 	if o.Kind == op.KindConfigure {
 		q.addTopic(o, res.TopicID, v.Settings().Version)
 	}
+	q.noteRunningLimits(v, o)
 	upgraded := q.noteVersion(v.Settings().Version)
 	if q.w.Waived(PropertyJobCounts, "the model follows the log", q.w.model.ifRolledBack()) {
 		q.w.QueuesLost = true
@@ -134,6 +135,19 @@ func (q *queueWatch) opApplied(n *simNode, h *op.Header, o *op.Op, res *machine.
 		}
 	}
 	*v.Work() = meter // this is not the node's work
+}
+
+// noteRunningLimits notes the queues whose groups get a limit of running jobs.
+// It asks the node, because the checker also needs this when the model is lost.
+func (q *queueWatch) noteRunningLimits(v machine.View, o *op.Op) {
+	if o.Kind != op.KindSet && o.Kind != op.KindShare && o.Kind != op.KindConfigure {
+		return
+	}
+	for g, ok := v.NextGroup(0); ok; g, ok = v.NextGroup(g.ID) {
+		if t := q.topics[g.Topic]; t != nil && v.GroupSetting(g.ID, op.SettingMaxRunning, 0)+v.GroupSetting(g.ID, op.SettingMaxRunningPerKey, 0) > 0 {
+			t.HadRunningLimit = true
+		}
+	}
 }
 
 // noteVersion notes the format version of the log, and reports whether that has

@@ -13,7 +13,6 @@ import (
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/sim/internal/stage"
 	"github.com/mortarmq/mortarmq/sim/internal/waiver"
-	"github.com/mortarmq/mortarmq/sim/plan"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
@@ -487,7 +486,7 @@ func (r *retentionWatch) keptFile(dir string, first, last op.Sequence) string {
 		return list
 	}
 	// Segments of an older format version are removed together.
-	upgraded := slices.ContainsFunc(r.w.Plan.Events, func(e plan.Event) bool { return e.Kind.Name == "upgrade" })
+	upgraded := slices.ContainsFunc(r.w.nodes, func(n *simNode) bool { return n.upgraded })
 	needed := op.Sequence(0)
 	for _, base := range append(bases(r.w.leader), last+1) {
 		if base <= first && (base > last || !upgraded) {

@@ -320,7 +320,7 @@ func (w *Actors) SharedGroups() (groups []checker.JobGroup) {
 				!w.Waived(checker.PropertyInnocent, "only poison dies", waiver.When(slices.ContainsFunc(w.lives, wasCutOff), "a worker was cut off"))
 			groups = append(groups, checker.JobGroup{Topic: q.Name, Name: g.name, ByKey: q.On("by_key"),
 				Attempts: uint16(attempts), OnlyPoisonDies: onlyPoisonDies,
-				KeepsRuns: q.FirstVersion >= op.VersionFifth, LimitsRunning: w.limitsRunning(q), WasReset: q.WasReset[g.name]})
+				KeepsRuns: q.FirstVersion >= op.VersionFifth, LimitsRunning: q.HadRunningLimit, WasReset: q.WasReset[g.name]})
 		}
 	}
 	return groups

@@ -333,14 +333,6 @@ func (k *keeper) givesUp(c *queueChange) bool {
 	return k.w.Quiesced && (c.Kind == inspect.QueryGroupReset || c.Kind == inspect.QuerySet && pinned)
 }
 
-// limitsRunning reports whether the plan ever limits the running jobs of a
-// queue.
-func (w *Actors) limitsRunning(q *stage.Queue) bool {
-	return slices.ContainsFunc(w.Plan.Events, func(e plan.Event) bool {
-		return e.Kind.Name == "set_jobs" && w.QueueOf(&e) == q && e.Int("running")+e.Int("running_per_key") > 0
-	})
-}
-
 // retriedStates are the words of the event retry_jobs.
 var retriedStates = [...]wire.JobState{wire.JobRetrying, wire.JobDelayed, wire.JobDead}
 

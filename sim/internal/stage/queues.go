@@ -23,6 +23,7 @@ type Queue struct {
 	// What the ops in the log have done.
 	FirstVersion, Version uint8                    // of the log's format, when it was made and now
 	WasReset              map[string]bool          // by the name of the group
+	HadRunningLimit       bool                     // in any of its groups
 	Records               [][]QueueRecord          // by partition; Records[p][i] has sequence i+1
 	Acked                 map[checker.Job]uint64   // by which delivery, the last time
 	CancelledAt           map[uint64]clock.Instant // by the delivery that was in flight
