@@ -143,6 +143,8 @@ func (q *queueWatch) noteRunningLimits(v machine.View, o *op.Op) {
 	if o.Kind != op.KindSet && o.Kind != op.KindShare && o.Kind != op.KindConfigure {
 		return
 	}
+	meter := *v.Work()
+	defer func() { *v.Work() = meter }() // this is not the node's work
 	for g, ok := v.NextGroup(0); ok; g, ok = v.NextGroup(g.ID) {
 		if t := q.topics[g.Topic]; t != nil && v.GroupSetting(g.ID, op.SettingMaxRunning, 0)+v.GroupSetting(g.ID, op.SettingMaxRunningPerKey, 0) > 0 {
 			t.HadRunningLimit = true
