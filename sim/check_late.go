@@ -73,6 +73,7 @@ type lateWatch struct {
 
 	refusals                        uint64 // of ops for lack of room, by any node
 	commitWait, readWait, roundWait wait
+	awaitedRound                    uint64 // the one that roundWait times
 
 	dials   map[string]lastDial      // by address
 	renewed map[uint64]clock.Instant // by delivery: when a client last asked for that, on the lease clock
@@ -225,7 +226,11 @@ func (l *lateWatch) afterTurn(n *simNode) {
 	l.noteBudgets()
 	l.note(stage.Damaged, l.w.model.damageNamed && len(n.process.Damages()) > 0)
 	needed, confirmed := n.process.Rounds()
-	l.roundWait.update(l.w.Now, needed > confirmed, confirmed)
+	// Rounds overlap, so answers to earlier ones are no progress.
+	if confirmed >= l.awaitedRound || needed < l.awaitedRound {
+		l.awaitedRound = needed
+	}
+	l.roundWait.update(l.w.Now, needed > confirmed, l.awaitedRound)
 	l.commitWait.update(l.w.Now, l.pending, uint64(l.applied.number))
 	l.readWait.update(l.w.Now, l.reads > 0, 0)
 	if !l.served {

@@ -84,6 +84,9 @@ func (a *coreCredit) observeRequests(c *coreClient, r *net.Request) {
 			}
 		}
 		a.unanswered.Push(q)
+		if a.unanswered.Len() >= fullConnection {
+			c.tap.duties.fullAt = c.w.Now
+		}
 	}
 }
 

@@ -111,7 +111,12 @@ type libraryWatch struct {
 	revoked     map[uint64]ownedPartition // by the id of the NOTICE
 	leasedAt    map[uint64]clock.Instant  // by delivery: when it came, or was renewed last
 	disturbedAt clock.Instant             // by something after which a renewal may be late or needless
+	fullAt      clock.Instant             // when it last sent the last request that it may
 }
+
+// fullConnection is at how many unanswered requests the library sends no more
+// renewals (delivery.md, "Leases in a queue").
+const fullConnection = 1000
 
 func newLibraryWatch(now clock.Instant) libraryWatch {
 	return libraryWatch{revoked: map[uint64]ownedPartition{}, leasedAt: map[uint64]clock.Instant{}, disturbedAt: now}
@@ -165,6 +170,7 @@ func (l *libraryWatch) checkAtLeaseEnd(c *coreClient, id uint64) {
 			return
 		case !c.w.Waived(PropertyRenewal, "the library renews a lease",
 			waiver.When(l.disturbedAt >= began, "the connection was disturbed"), waiver.When(c.stalledUntil >= began, "the client has stalled"),
+			waiver.When(l.fullAt >= began, "the broker owed answers to all requests"),
 		):
 			c.w.Note(PropertyRenewal, "client %d has worked on delivery %x for a whole lease of %d ms, and has not renewed it", c.id, id, lease.Millis())
 		}
