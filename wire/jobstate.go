@@ -17,9 +17,10 @@ const (
 	JobDead                      // it has become a dead letter
 	JobCancelled                 // by an operator, a purge, forced retention or its expiry
 	JobForgotten                 // it has ended, and it is no longer known how
+	JobSuspended                 // a workflow that waits for its children, a signal or a time
 )
 
-var jobStateNames = [...]string{"", "delayed", "ready", "blocked", "running", "retrying", "done", "dead", "cancelled", "forgotten"}
+var jobStateNames = [...]string{"", "delayed", "ready", "blocked", "running", "retrying", "done", "dead", "cancelled", "forgotten", "suspended"}
 
 // String returns the name of a state, and "" for JobAny.
 func (s JobState) String() string {
@@ -36,7 +37,7 @@ func ParseJobState(name string) (JobState, bool) {
 }
 
 // Ended reports whether the state is an end.
-func (s JobState) Ended() bool { return s >= JobDone }
+func (s JobState) Ended() bool { return s >= JobDone && s != JobSuspended }
 
 // Selects reports whether a selection by s has the jobs in a state.
 func (s JobState) Selects(state JobState) bool { return s == state || s == JobAny && !state.Ended() }

@@ -37,6 +37,8 @@ const (
 	fieldReplace byte = 21 // Publish with a name: the byte 1
 
 	fieldResult byte = 24 // Ack: Timestamp 8, Value
+
+	fieldWorkflow byte = 28 // Publish, Workflow: a WorkflowChange
 )
 
 // HasExtension reports whether o has a field that needs version 5.
@@ -57,6 +59,9 @@ func (o *Op) fieldsSize() (n int) {
 	if o.hasDealTime() {
 		n += fieldFixed + 8
 	}
+	if len(o.Workflow) > 0 {
+		n += fieldFixed + len(o.Workflow)
+	}
 	return n + o.nameFieldsSize() + o.resultSize()
 }
 
@@ -76,7 +81,11 @@ func (o *Op) appendFields(b []byte) []byte {
 	if o.hasDealTime() {
 		b = binary.BigEndian.AppendUint64(beginField(b, fieldDealTime, 8), o.Timestamp)
 	}
-	return o.appendResult(o.appendNameFields(b))
+	b = o.appendResult(o.appendNameFields(b))
+	if len(o.Workflow) > 0 {
+		b = append(beginField(b, fieldWorkflow, len(o.Workflow)), o.Workflow...)
+	}
+	return b
 }
 
 // decodeField reads one field, and reports whether appendFields could have
@@ -103,6 +112,8 @@ func (o *Op) decodeField(tag byte, value []byte) bool {
 		return o.hasDealTime()
 	case fieldResult:
 		return o.decodeResult(value)
+	case fieldWorkflow:
+		return o.decodeWorkflow(value)
 	}
 	return false
 }

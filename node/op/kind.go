@@ -145,6 +145,10 @@ const (
 	// Topic.
 	KindRetime
 
+	// KindWorkflow changes a workflow (workflows.md): see WorkflowChange. A
+	// Publish spawns a child if it has Workflow. Since version 6.
+	KindWorkflow
+
 	kindEnd
 )
 
@@ -153,7 +157,7 @@ var kindNames = [...]string{
 	"deliver", "ack", "nack", "expire", "dead_letter", "forget_producer", "group_delete", "group_reset",
 	"redrive", "purge", "set", "defer", "tick", "trim", "drop", "downtime", "skip", "shrink_window",
 	"configure", "share", "deal", "extend", "pause", "move", "cancel", "retry",
-	"schedule", "retime",
+	"schedule", "retime", "workflow",
 }
 
 func (k Kind) String() string {

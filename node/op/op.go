@@ -101,4 +101,5 @@ type Op struct {
 	LongDelayMillis uint64 // Publish: a delay that DelayMillis has no room for
 	At              uint64 // Unix ms; Publish: the end of the delay; Retime: the leader's wall clock
 	Schedule        []byte // Publish, Schedule: a ScheduleChange
+	Workflow        []byte // Publish, Workflow: a WorkflowChange; since version 6
 }

@@ -1,0 +1,154 @@
+package op
+
+import (
+	"encoding/binary"
+	"math"
+	"strconv"
+
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// StepsPartition is where a topic has the steps and signals of its workflows,
+// and the outcomes of their children. Like ResultsPartition, no client can name
+// it. Since version 6.
+const StepsPartition = ResultsPartition + 1
+
+// WorkflowAction is what a WorkflowChange does.
+type WorkflowAction uint8
+
+// The actions. Their numbers are on disk. Those up to WorkflowWaitSignal are
+// fenced by Job and Delivery, and concern the step Name.
+const (
+	// WorkflowSave stores Value, unless the step has one.
+	WorkflowSave WorkflowAction = iota + 1
+	// WorkflowSpawn makes the job of its Publish child number Index of a set.
+	WorkflowSpawn
+	// WorkflowMark stores Value as the parent's note on the first Index
+	// children of a set.
+	WorkflowMark
+	// WorkflowWaitSet waits until all children of a sealed set have ended.
+	WorkflowWaitSet
+	// WorkflowWaitTime waits for Millis.
+	WorkflowWaitTime
+	// WorkflowWaitSignal waits for Signal, for at most Millis.
+	WorkflowWaitSignal
+	// WorkflowSignal gives Job the signal Name with Value, once for each ID.
+	WorkflowSignal
+	// WorkflowSkipFailed lets Job go on past its sets that have failed.
+	WorkflowSkipFailed
+	// WorkflowSweep does a bounded part of the work that ends have left: it
+	// cancels children and frees state.
+	WorkflowSweep
+
+	workflowActionEnd
+)
+
+var workflowActionNames = [...]string{"invalid", "save", "spawn", "mark", "wait_set", "wait_time", "wait_signal", "signal", "skip_failed", "sweep"}
+
+func (a WorkflowAction) String() string {
+	if a < workflowActionEnd {
+		return workflowActionNames[a]
+	}
+	return "action(" + strconv.Itoa(int(a)) + ")"
+}
+
+// Flags of a WorkflowChange.
+const (
+	WorkflowNoRoom        uint8 = 1 << iota // memory or disk is short: refuse it if it adds state
+	WorkflowSeal                            // Mark: the set gets no more children
+	WorkflowAllowFailures                   // WaitSet: failed children are outcomes like others
+	WorkflowEarly                           // Sweep: free finished workflows before their time
+	workflowFlagsEnd
+)
+
+// NoTimeout is the Millis of a wait for a signal that has no deadline.
+const NoTimeout uint64 = math.MaxUint64
+
+// WorkflowChange is the content of Op.Workflow. Its slices are borrowed, as
+// those of an Op are.
+//
+//	offset size field
+//	     0    1 action
+//	     1    1 flags
+//	     2   12 job
+//	    14    8 delivery
+//	    22    4 user
+//	    26    4 index
+//	    30    8 millis
+//	    38    8 id
+//	    46    8 timestamp
+//	    54    1 length of the name
+//	    55    1 length of the signal
+//	    56      name, signal, value
+type WorkflowChange struct {
+	Action    WorkflowAction
+	Flags     uint8
+	Job       Origin
+	Delivery  DeliveryID
+	User      uint32 // whose share of memory a new workflow takes
+	Index     uint32
+	Millis    uint64
+	ID        uint64 // a hash of the sender's id, or 0
+	Timestamp uint64 // Unix ms
+	Name      []byte
+	Signal    []byte
+	Value     []byte
+}
+
+const workflowFixed = 56
+
+// Valid reports whether c may be proposed. Any other does not decode.
+func (c *WorkflowChange) Valid() bool {
+	valueMax := 0
+	switch c.Action {
+	case WorkflowSave, WorkflowSignal:
+		valueMax = wire.MaxStepValue
+	case WorkflowMark:
+		valueMax = wire.MaxSetMark
+	}
+	isKnown := 0 < c.Action && c.Action < workflowActionEnd && c.Flags < workflowFlagsEnd
+	return isKnown && max(len(c.Name), len(c.Signal)) <= wire.MaxStepName && len(c.Value) <= valueMax
+}
+
+// Append appends the encoding of c, which is valid, to b.
+func (c *WorkflowChange) Append(b []byte) []byte {
+	be := binary.BigEndian
+	b = c.Job.append(append(b, byte(c.Action), c.Flags))
+	b = be.AppendUint64(b, uint64(c.Delivery))
+	b = be.AppendUint32(be.AppendUint32(b, c.User), c.Index)
+	b = be.AppendUint64(be.AppendUint64(b, c.Millis), c.ID)
+	b = be.AppendUint64(b, c.Timestamp)
+	b = append(b, byte(len(c.Name)), byte(len(c.Signal)))
+	return append(append(append(b, c.Name...), c.Signal...), c.Value...)
+}
+
+// WorkflowChange decodes o.Workflow. It returns the zero value if there is
+// none.
+func (o *Op) WorkflowChange() (c WorkflowChange) {
+	be, b := binary.BigEndian, o.Workflow
+	if len(b) < workflowFixed {
+		return c
+	}
+	nameEnd := workflowFixed + int(b[54])
+	signalEnd := nameEnd + int(b[55])
+	if signalEnd > len(b) {
+		return c
+	}
+	c.Action, c.Flags = WorkflowAction(b[0]), b[1]
+	c.Job.decode(b[2:14])
+	c.Delivery = DeliveryID(be.Uint64(b[14:]))
+	c.User, c.Index = be.Uint32(b[22:]), be.Uint32(b[26:])
+	c.Millis, c.ID, c.Timestamp = be.Uint64(b[30:]), be.Uint64(b[38:]), be.Uint64(b[46:])
+	c.Name, c.Signal, c.Value = b[workflowFixed:nameEnd:nameEnd], b[nameEnd:signalEnd:signalEnd], b[signalEnd:]
+	return c
+}
+
+// decodeWorkflow reads the field, and reports whether it fits the op's kind.
+func (o *Op) decodeWorkflow(value []byte) bool {
+	o.Workflow = value
+	c := o.WorkflowChange()
+	if c.Action == WorkflowSpawn {
+		return c.Valid() && o.Kind == KindPublish
+	}
+	return c.Valid() && o.Kind == KindWorkflow
+}

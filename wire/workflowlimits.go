@@ -1,0 +1,19 @@
+package wire
+
+// The limits of one workflow. Apply depends on them, so they never change.
+const (
+	// MaxWorkflowSteps bounds its steps, child sets, waits and waiting signals.
+	MaxWorkflowSteps = 1024
+	// MaxStepName bounds the name of a step or a signal, in bytes.
+	MaxStepName = 255
+	// MaxStepValue bounds the value of a step or a signal, in bytes.
+	MaxStepValue = 64 << 10
+	// MaxWorkflowBytes bounds all those values together.
+	MaxWorkflowBytes = 4 << 20
+	// MaxSetMark bounds the bytes in which a parent notes how far it has spawned.
+	MaxSetMark = 4096
+	// MaxWorkflowChildren bounds the children in all its sets.
+	MaxWorkflowChildren = 10_000_000
+	// MaxWorkflowDepth bounds the ancestors of a child.
+	MaxWorkflowDepth = 16
+)
