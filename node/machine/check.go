@@ -68,6 +68,9 @@ func (m *Machine) Check() error {
 	if err := m.checkTimetables(); err != nil {
 		return err
 	}
+	if err := m.checkWorkflows(); err != nil {
+		return err
+	}
 	return m.ids.check()
 }
 
@@ -430,7 +433,7 @@ func (r *recount) entries() string {
 			r.waits[levelOf(tag.priority)]++
 			if ordered && k.delivered {
 				r.found.blocked++
-			} else if r.found.waiting++; !r.waiting.Has(e.byTime()) {
+			} else if r.found.waiting++; !r.waiting.Has(e.byTime()) || r.suspended.Has(e.byTime()) != e.wasSuspended() {
 				return fmt.Sprintf("entry %d is not listed as waiting", e.seq)
 			}
 		case DeliveryDead:

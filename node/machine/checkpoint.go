@@ -13,7 +13,7 @@ type PieceKind uint8
 // The kinds of piece.
 const (
 	PieceLog    PieceKind = iota // the log file: partitions, dedup windows, due times, message ids
-	PieceCursor                  // the cursor file: cursors, ledger entries, deferred messages, indexes
+	PieceCursor                  // the cursor file: cursors, ledger entries, deferred messages, indexes, workflows
 	pieceKinds
 )
 
@@ -55,6 +55,7 @@ type checkpoint struct {
 	delays     *delayTable
 	ids        []idBlock         // message ids that are not encoded yet
 	timetables []frozenTimetable // likewise
+	workflows  []frozenTable     // likewise
 	tables     tableWriter       // empty between two cursors
 
 	header [64]byte // the log header record, encoded at BeginCheckpoint
@@ -93,6 +94,7 @@ func (m *Machine) BeginCheckpoint() {
 	c.delays = &m.delays
 	c.ids = m.ids.freeze()
 	c.timetables = m.timetables.freeze()
+	c.workflows = m.workflows.freeze()
 	c.active = [pieceKinds]bool{true, true}
 	c.windowAt, c.windowEnd = 1, m.dedup.windows.Top()
 	c.entryAt, c.entryEnd = 1, m.ledger.Top()
@@ -135,6 +137,8 @@ func (m *Machine) NextCheckpointPiece(kind PieceKind, b []byte, limit int) (out 
 		done = done && len(c.timetables) == 0
 	} else {
 		b, done = c.walkCursors(m, b, limit)
+		b = c.walkWorkflows(b, limit)
+		done = done && len(c.workflows) == 0
 	}
 	b = c.walkFrozen(kind, b, limit)
 	m.work.Visit(m.turnMax() - max(c.left, 0))
@@ -461,6 +465,9 @@ func (m *Machine) Digest() (d [16]byte) {
 	flush(0)
 	m.ids.digest(m.logTime, func(ids []byte) { h.Write(ids) })
 	m.timetables.digest(func(record []byte) { h.Write(record) })
+	for _, t := range m.workflows.stored() {
+		t.digest(h)
+	}
 	copy(d[:], h.Sum(nil))
 	return d
 }

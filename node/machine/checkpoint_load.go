@@ -111,6 +111,9 @@ func (m *Machine) LoadCursorPiece(data []byte) error {
 		case tagKeys:
 			l.got[PieceCursor][1]++
 			return l.keys(r)
+		case tagWorkflows:
+			l.got[PieceCursor][1]++
+			return l.workflows(r)
 		case tagCursorEnd:
 			l.want[PieceCursor], l.ended[PieceCursor] = [2]uint64{r.u64(), r.u64()}, true
 		default:
@@ -334,6 +337,7 @@ func (l *loader) finish() error {
 	}
 	l.finishIDs()
 	l.finishTimes()
+	l.finishWorkflows()
 	for _, g := range l.m.groups.byID {
 		if g == nil {
 			continue

@@ -31,6 +31,10 @@ func (m *Machine) logTimeOfDelay(t delayTime) op.LogMillis {
 // lacks the downtime from before format 6: until then they used log time.
 type retryTime uint64
 
+// forever is the deadline of a wait that has none. Unlike never, it fits into
+// the pair of a subqueue. Its value is in checkpoints.
+const forever retryTime = 1 << 55
+
 func (t retryTime) add(span op.LogMillis) retryTime { return t + retryTime(span) }
 
 func (m *Machine) retryTime() retryTime { return m.retryTimeAt(m.logTime) }
@@ -40,7 +44,7 @@ func (m *Machine) retryTimeAt(now op.LogMillis) retryTime { return retryTime(now
 // logTimeOfRetry returns the log time at a retry time, or 0 if that lies before
 // the log.
 func (m *Machine) logTimeOfRetry(t retryTime) op.LogMillis {
-	if t == never {
+	if t >= forever {
 		return never
 	}
 	return max(op.LogMillis(t), m.delays.credited) - m.delays.credited

@@ -12,7 +12,8 @@
 //
 // The files topic_* have what belongs to a topic, and group_* what belongs to a
 // group. For shared groups, queue_* order and lease the jobs, and job_* follow
-// single ones. checkpoint_* save and load the state, and view_* read it.
+// single ones. workflow* have their steps and children. checkpoint_* save and
+// load the state, and view_* read it.
 //
 // # The life of a message
 //
@@ -81,6 +82,10 @@
 // theirs (job_hold.go). job_end.go is where jobs end, and job_tables.go lists
 // what a group keeps about them.
 //
+// From version 6 on, a job of a default group may be a workflow (workflow.go).
+// While it is suspended its entry is Waiting, like that of a retry.
+// docs/design/workflows.md says how.
+//
 // # Memory
 //
 // A partition takes memory from its first record on, and a cursor from the
@@ -144,6 +149,8 @@
 //	    ended. At most one is in the ledger; then all others are on hold.
 //	M32 Each chain of results begins at a stored record, and belongs to one
 //	    block of jobs.
+//	M33 Workflows and children live exactly while their jobs do. A set counts
+//	    each end once, and no job stays suspended once its condition holds.
 //
 // # What it does not do
 //

@@ -244,7 +244,7 @@ func (m *Machine) findSkipping(o *op.Op, res *Result) *group {
 	switch g := m.groups.find(o.Group); {
 	case g == nil || uint16(o.Partition) >= g.partitions:
 		res.refuse(wire.CodeUnknownGroup, "no such group")
-	case len(g.members()) > 0 || o.Sequence > g.cursor(o.Partition).next || g.skipsName(o):
+	case len(g.members()) > 0 || o.Sequence > g.cursor(o.Partition).next || m.skipsTracked(g, o):
 		res.refuse(wire.CodeGroupMemberLimit, textResetCutShort)
 	default:
 		return g
@@ -252,11 +252,12 @@ func (m *Machine) findSkipping(o *op.Op, res *Result) *group {
 	return nil
 }
 
-// skipsName reports whether a Skip would pass a job that has a name. Its reset
-// would have taken that.
-func (g *group) skipsName(o *op.Op) bool {
-	named := g.names(o.Partition).next(g.cursor(o.Partition).next)
-	return named != 0 && named <= o.Cut
+// skipsTracked reports whether a Skip would pass a job that has a name, or is a
+// workflow or a child. Its reset would have ended that.
+func (m *Machine) skipsTracked(g *group, o *op.Op) bool {
+	next := g.cursor(o.Partition).next
+	tracked := lowest(g.names(o.Partition).next(next), m.nextInWorkflow(g, o.Partition, next))
+	return tracked != 0 && tracked <= o.Cut
 }
 
 // DeferredBelow returns how many messages below a sequence a group has

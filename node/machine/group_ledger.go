@@ -33,12 +33,13 @@ type ledgerEntry struct {
 
 // Marks of an entry. A checkpoint has them beside its state.
 const (
+	markSuspended uint8 = 1 << 2 // the last delivery ended because its workflow waits
 	markCancelled uint8 = 1 << 3 // it is in flight, and is not delivered again
 	markExpired   uint8 = 1 << 4 // the last delivery ended because its deadline passed
 	markSuspect   uint8 = 1 << 5 // the last failure was such an expiry
 	markRepeated  uint8 = 1 << 6 // the last delivery was also sent to a retry of its receive
 	markSpared    uint8 = 1 << 7 // the last delivery was behind a failed one of its key, so it cannot fail
-	marksAll            = markCancelled | markExpired | markSuspect | markRepeated | markSpared
+	marksAll            = markSuspended | markCancelled | markExpired | markSuspect | markRepeated | markSpared
 )
 
 // ownership returns the holder in a partitioned group, and receive that in a
@@ -69,6 +70,10 @@ func (e *ledgerEntry) isLeasedTo(id op.ReceiveID) bool {
 func (e *ledgerEntry) hasExpired() bool {
 	return e.state == DeliveryWaiting && e.marks&markExpired != 0
 }
+
+// wasSuspended reports whether the entry's last delivery has ended in a wait of
+// its workflow. It may be due again by now.
+func (e *ledgerEntry) wasSuspended() bool { return e.marks&markSuspended != 0 }
 
 // uncountFailure undoes the failure that an expired deadline counted: the
 // worker has answered after all.

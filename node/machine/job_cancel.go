@@ -26,6 +26,10 @@ func (m *Machine) changeJobs(o *op.Op, res *Result) {
 		seq := o.JobAt(i)
 		j, ok := m.View().Job(g.id, o.Partition, seq, m.logTime)
 		switch {
+		case j.State == wire.JobDead && o.Kind == op.KindCancel && o.OnlyState() == wire.JobAny:
+			if !m.cancelDeadWorkflow(g, o.Partition, seq) {
+				continue
+			}
 		case !ok || !o.OnlyState().Selects(j.State) || j.Cancelling:
 			continue
 		case o.Kind == op.KindCancel:
@@ -61,10 +65,11 @@ func (m *Machine) scatters(g *group, o *op.Op) bool {
 func (m *Machine) cancel(g *group, p op.PartitionID, seq op.Sequence, cause endCause) {
 	c := m.changeCursor(g, p)
 	if n := m.ledger.find(c, seq); n != 0 && m.ledger.At(n).state == DeliveryOut {
-		e := m.ledger.At(n)
-		m.checkpoint.saveEntry(e)
-		e.marks |= markCancelled
-		m.ledger.cancelled.Add(e.cancelPair())
+		if e := m.ledger.At(n); e.marks&markCancelled == 0 {
+			m.checkpoint.saveEntry(e)
+			e.marks |= markCancelled
+			m.ledger.cancelled.Add(e.cancelPair())
+		}
 		return
 	}
 	m.settleCancelled(g, p, seq, cause)

@@ -5,18 +5,23 @@ package machine
 // An op that settles jobs calls endJobs: an ack, a move, a cancel, a dead
 // letter, a purge, an expiry, or the skip of another group's job. A reset or a
 // deletion may end millions, too many to visit in one op. So those two tell
-// each jobTable once. The Skip ops of a reset to a time come after that.
+// each jobTable once, and leave workflows and children to sweeps. The Skip ops
+// of a reset to a time come after that.
 
 import "github.com/mortarmq/mortarmq/node/op"
 
 // endJobs ends the jobs from first to last, which the caller has just settled
 // and counted. No subqueue is open. It does nothing in a partitioned group.
+// Only the last of them may be a workflow or a child (nextInWorkflow).
 func (m *Machine) endJobs(g *group, p op.PartitionID, kind endSet, first, last op.Sequence, cause endCause) {
 	if m.names.Jobs > 0 {
 		m.freeNames(g, p, first, last)
 	}
 	if e := g.ends(p); e != nil && e.isException(kind, first) {
 		m.recordEnd(g, p, kind, first, last, cause)
+	}
+	if lane := m.workflows.laneOf(g, p); lane != 0 {
+		m.endInWorkflow(jobRef{lane, last}, kind, cause.reason())
 	}
 }
 
@@ -36,6 +41,7 @@ func (m *Machine) endDeadJob(g *group, o *op.Op, a *Append, d death) {
 // endJobsByReset ends all jobs of a partition whose cursor was reset. Those
 // from its next on begin again.
 func (m *Machine) endJobsByReset(g *group, p op.PartitionID) {
+	m.workflows.closeLane(g, p)
 	for _, t := range g.tables() {
 		if t.reset != nil {
 			t.reset(m, g, p)
@@ -46,6 +52,9 @@ func (m *Machine) endJobsByReset(g *group, p op.PartitionID) {
 // endJobsByDeletion ends all jobs of a group that is deleted, alone or with its
 // topic.
 func (m *Machine) endJobsByDeletion(g *group) {
+	for p := range op.PartitionID(g.partitions) {
+		m.workflows.closeLane(g, p)
+	}
 	for _, t := range g.tables() {
 		if t.remove != nil {
 			t.remove(m, g)

@@ -155,8 +155,13 @@ func (e *ends) add(kind endSet, r endRun, cause endCause) {
 // forget drops a run. Its jobs must not read as done afterwards, so the
 // watermark rises past it.
 func (e *ends) forget(kind endSet, r endRun) {
-	e.sets[kind].Remove(r.pair())
 	e.watermark = max(e.watermark, r.last)
+	e.remove(kind, r)
+}
+
+// remove removes a run with its details.
+func (e *ends) remove(kind endSet, r endRun) {
+	e.sets[kind].Remove(r.pair())
 	e.setCause(r.last, 0)
 	e.forgetName(r.last)
 	for set := detailLetter; set <= detailSuccessor; set++ {

@@ -294,11 +294,15 @@ func (m *Machine) recordRedriven(o *op.Op, res *Result) {
 		return
 	}
 	m.nameRetried(o, res)
+	isSuccessor := a.Topic == g.topic && a.Partition == from.Partition
+	if isSuccessor {
+		m.continueWorkflow(g, JobPlace{from.Partition, from.Sequence}, a.Sequence)
+	}
 	m.changeEnds(g, from.Partition, func(e *ends) {
 		e.sets[endDead].Remove(r.pair())
 		e.add(endBuried, endRun{r.first, r.last, m.delayTime()}, e.cause(r.last))
 		e.forgetName(r.last)
-		if a.Topic == g.topic && a.Partition == from.Partition {
+		if isSuccessor {
 			e.sets[detailSuccessor].Add(keyValue{uint64(from.Sequence), uint64(a.Sequence)})
 		}
 	})

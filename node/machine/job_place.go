@@ -23,6 +23,10 @@ func (m *Machine) unsettledJob(g *group, p op.PartitionID, seq op.Sequence, now 
 			j.State = wire.JobDead
 			j.Reason = m.causeOfDeath(g, m.ledger.At(m.ledger.find(&c, seq))).reason()
 			j.Expired = j.Reason == wire.JobReasonLeaseExpired
+		case d.Suspended && d.Due == never:
+			j.State = wire.JobSuspended
+		case d.Suspended && d.Due > now:
+			j.State, j.Due = wire.JobSuspended, d.Due
 		case d.Due > now:
 			j.State, j.Due = wire.JobRetrying, d.Due
 		}
@@ -47,7 +51,7 @@ func (m *Machine) delayOf(g *group, p op.PartitionID, c *cursor, seq op.Sequence
 	return c.deferred.dueTime(seq)
 }
 
-// makeDue ends the delay or the backoff of a job.
+// makeDue ends the delay, the backoff or the suspension of a job.
 func (m *Machine) makeDue(g *group, p op.PartitionID, seq op.Sequence) {
 	q := m.changeQueue(g, p)
 	if n := m.ledger.find(q.c, seq); n != 0 {
@@ -86,7 +90,7 @@ func (m *Machine) nextUnsettled(g *group, p op.PartitionID, state wire.JobState,
 	switch state {
 	case wire.JobDead:
 		return m.nextDying(c, from)
-	case wire.JobRetrying:
+	case wire.JobRetrying, wire.JobSuspended:
 		return m.nextEntry(g, p, c, from)
 	case wire.JobDelayed:
 		if c.deferred != nil {

@@ -46,6 +46,7 @@ type Machine struct {
 	names      NameCounts // of all groups
 	ids        idTable
 	timetables timetables
+	workflows  workflowTable
 	checkpoint checkpoint
 	snapshot   snapshotting
 	work       work.Meter
@@ -79,6 +80,8 @@ func (m *Machine) Reset() {
 	m.dedup.shares = make(map[uint32]uint64)
 	m.dedup.checkpoint, m.ledger.checkpoint = &m.checkpoint, &m.checkpoint
 	m.dedup.topics = &m.topics
+	m.workflows.open = make(map[uint64]laneID)
+	m.workflows.shares = make(map[uint32]uint64)
 	m.ends.limit, m.ends.chainsLimit = EndsMax, ResultChainsMax
 	m.ledger.texts.version = &m.settings.Version
 	m.settings = withDefaults(op.Settings{})
@@ -94,14 +97,20 @@ func (m *Machine) Apply(h *op.Header, o *op.Op, res *Result) {
 		panic("machine: Apply before FinishLoad")
 	}
 	*res = Result{}
+	m.workflows.affected = m.workflows.affected[:0]
 	m.enter(h)
 	switch o.Kind {
 	case op.KindPublish:
-		if len(o.Schedule) > 0 {
+		switch {
+		case len(o.Workflow) > 0:
+			m.changeWorkflow(o, res)
+		case len(o.Schedule) > 0:
 			m.changeSchedule(o, res)
-		} else {
+		default:
 			m.publish(o, res)
 		}
+	case op.KindWorkflow:
+		m.changeWorkflow(o, res)
 	case op.KindRetime:
 		m.retime(o)
 	case op.KindSchedule:

@@ -58,7 +58,7 @@ func (q queue) countOrder(s *subqueue, change func(*pairSet, keyValue), times in
 		}
 	} else if first := q.entry(op.Sequence(p.Value)); first.state == DeliveryWaiting {
 		blocked--
-		change(&q.waiting, first.byTime())
+		q.indexWaiting(first, change, times)
 	}
 	q.blocked += blocked * times
 	q.g.shared.tally.blocked += blocked * times
@@ -153,12 +153,23 @@ func (q queue) index(e *ledgerEntry, at listing, change func(*pairSet, keyValue)
 		s.retries += int32(times)
 		q.waits[levelOf(at.tag.priority)] += times
 		if !s.ordered {
-			change(&q.waiting, e.byTime())
+			q.indexWaiting(e, change, times)
 			change(&s.jobs, s.pair(sectionDelivered, at.tag.priority, e.due, e.seq))
 		}
 	case DeliveryDead:
 	}
 }
+
+func (q queue) indexWaiting(e *ledgerEntry, change func(*pairSet, keyValue), times int) {
+	change(&q.waiting, e.byTime())
+	if e.wasSuspended() {
+		change(&q.suspended, e.byTime())
+		q.m.shared.count(q.g, tally{suspended: 1}, times)
+	}
+}
+
+// unacked returns the entries that count for max_unsettled.
+func (q queue) unacked() int { return int(q.c.count) - q.suspended.Len() }
 
 func (q queue) indexLease(e *ledgerEntry, change func(*pairSet, keyValue), times int) {
 	change(&q.inFlight, e.byTime())

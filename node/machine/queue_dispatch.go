@@ -225,7 +225,7 @@ func (q queue) leaseAgain(e *ledgerEntry, s *op.Step, id op.DeliveryID) bool {
 		return false
 	}
 	at := q.unlist(e)
-	if e.attempts > 0 {
+	if e.attempts > 0 && !e.wasSuspended() {
 		q.c.retries++
 	}
 	q.beginLease(e, s, id)
@@ -332,16 +332,16 @@ func (q queue) uncountStart(key keyID, id op.DeliveryID) {
 }
 
 func (q queue) beginLease(e *ledgerEntry, s *op.Step, id op.DeliveryID) {
-	if e.attempts < math.MaxUint16 {
+	if e.attempts < math.MaxUint16 && !e.wasSuspended() {
 		e.attempts++
 	}
-	if e.attempts == 1 {
+	if e.attempts == 1 && !e.wasSuspended() {
 		e.first = q.m.shared.dealTime
 	}
 	e.delivery = id
 	e.holder = uint64(s.Receive)
 	e.leaseUntil(q.m.deadline(s.LeaseMillis))
-	e.marks &^= markExpired | markRepeated | markSpared
+	e.marks &^= markExpired | markRepeated | markSpared | markSuspended
 }
 
 // deadline returns the end of a lease that begins now. Log time is rounded

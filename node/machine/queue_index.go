@@ -22,6 +22,7 @@ type queueIndex struct {
 	inFlight  pairSet // deadline in lease time, sequence
 	byReceive pairSet // receive id, sequence
 	waiting   pairSet // due time, sequence
+	suspended pairSet // those of waiting that were suspended
 	tags      pairSet // sequence, jobTag
 	subqueues subqueues
 	notes     [noteKinds]pairSet // sequence, value; only of jobs that have an entry
@@ -72,6 +73,7 @@ type tally struct {
 	keyed     int // messages in keys
 	parked    int
 	notes     int
+	suspended int
 }
 
 // The bytes that are counted for a queueIndex: a little more than its real
@@ -104,6 +106,7 @@ func (t *tally) add(x tally, times int) {
 	t.keyed += x.keyed * times
 	t.parked += x.parked * times
 	t.notes += x.notes * times
+	t.suspended += x.suspended * times
 }
 
 // tally returns what one queueIndex holds.
@@ -111,7 +114,7 @@ func (l *queueIndex) tally() tally {
 	t := tally{
 		indexes: 1, leases: l.inFlight.Len(), runs: l.runs, tags: l.tags.Len(), tagged: l.tagged, blocked: l.blocked,
 		subqueues: len(l.subqueues.all), keyed: l.keys.bySeq.Len(), parked: l.parked,
-		notes: l.notes[noteRetries].Len() + l.notes[noteDeclines].Len(),
+		notes: l.notes[noteRetries].Len() + l.notes[noteDeclines].Len(), suspended: l.suspended.Len(),
 	}
 	if s := l.subqueues.special[keyNone]; s != nil {
 		t.keyless = int(s.running)

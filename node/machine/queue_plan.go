@@ -282,9 +282,9 @@ func (in *partitionPlan) begin(p *planning, lacksMemory bool) {
 	}
 
 	// Unless it is set, max_unsettled leaves out jobs that wait for a retry.
-	unacked := int(q.c.count)
+	unacked := q.unacked()
 	in.room = roomUnder(wire.MaxUnsettled, q.inFlight.Len())
-	in.firsts = min(roomUnder(p.policy.maxUnsettled, unacked), roomUnder(int(q.m.entriesMax(q.g)), unacked))
+	in.firsts = min(roomUnder(p.policy.maxUnsettled, unacked), roomUnder(int(q.m.entriesMax(q.g)), int(q.c.count)))
 	if lacksMemory {
 		in.firsts = roomUnder(1, unacked)
 	}

@@ -13,6 +13,8 @@ const (
 	textReceiptSettled = "the message of this receipt is settled, or was dropped: there is nothing left to do"
 	textReceiptStale   = "the message was delivered again, and has a newer receipt: drop this delivery"
 	textReceiptEnded   = "the delivery of this receipt has ended, and its lease cannot be extended: stop working on it"
+
+	textReceiptSuspended = "the job was suspended, which has made this receipt void: stop working on it"
 )
 
 // findReceipt returns the number of the entry whose last delivery the op names,
@@ -24,6 +26,8 @@ func (m *Machine) findReceipt(g *group, o *op.Op, res *Result) uint32 {
 		res.refuse(wire.CodeUnknownDelivery, textReceiptSettled)
 	case o.Delivery < m.ledger.At(n).delivery:
 		res.refuse(wire.CodeStaleOwner, textReceiptStale)
+	case m.ledger.At(n).wasSuspended():
+		res.refuse(wire.CodeUnknownDelivery, textReceiptSuspended)
 	default:
 		return n
 	}
@@ -73,7 +77,7 @@ func (m *Machine) nackShared(g *group, o *op.Op, res *Result) {
 	} else {
 		e.waitUntil(m.retryTime().add(delay))
 	}
-	if reason >= op.NackUnseen && e.attempts > e.failures {
+	if reason >= op.NackUnseen && e.attempts > e.failures && (e.attempts > 1 || !q.hasRun(e)) {
 		e.attempts--
 	}
 	m.ledger.texts.offer(g, e, o.Text)
@@ -82,6 +86,14 @@ func (m *Machine) nackShared(g *group, o *op.Op, res *Result) {
 		q.uncountStart(at.tag.key, e.delivery)
 	}
 	res.Due, res.Dead = m.logTimeOfRetry(e.retryAt()), e.state == DeliveryDead
+}
+
+// hasRun reports whether a handler has given a job a step. Such a job must not
+// look unstarted again, or it could expire or be replaced.
+func (q queue) hasRun(e *ledgerEntry) bool {
+	w, _ := q.m.View().workflow(op.Origin{Group: e.group, Partition: e.partition, Sequence: e.seq})
+	_, _, found := q.m.workflows.firstStep(&w, func(s step) bool { return s.kind != StepSignal })
+	return found
 }
 
 // The delays after declines double up to 64 s, and add up to about an hour.

@@ -37,6 +37,8 @@ import (
 //	Cancel, Retry Count: how many jobs it has changed
 //	Schedule      Created, with a set
 //	GroupReset    Sequence: what is delivered next
+//	Workflow      Workflow StepRecord Deduplicated Cancelled, also for a Publish
+//	              that spawns; Count: the rows of a sweep
 type Result struct {
 	Code    wire.Code // CodeOK, or the refusal: then the state is as before
 	Message string    // static text that goes with a refusal
@@ -74,6 +76,12 @@ type Result struct {
 	// because the job was behind another one of its key.
 	Spared bool
 
+	Workflow WorkflowResult
+	// StepRecord is a record for op.StepsPartition, beside any Append. It holds
+	// the op's WorkflowChange, or the result or error of the child that an Ack
+	// or a DeadLetter has ended.
+	StepRecord Append
+
 	Append Append
 	Cut    op.Sequence // the store gives up the segments up to here
 	Gap    op.Gap      // and these, unless it is the zero value
@@ -83,6 +91,25 @@ type Result struct {
 	GroupChanged     op.GroupID
 	AllGroupsChanged bool
 }
+
+// WorkflowResult is the outcome of a WorkflowChange.
+type WorkflowResult struct {
+	Step      int // the number of the op's step
+	State     StepState
+	Suspended bool // the delivery has ended; with Result.Cancelled the job has too
+	Refusal   WorkflowRefusal
+}
+
+// WorkflowRefusal tells apart the refusals that share a code.
+type WorkflowRefusal uint8
+
+// The refusals. 0 is any other.
+const (
+	WorkflowAtLimit   WorkflowRefusal = iota + 1 // a limit of this workflow: a repeat cannot succeed
+	WorkflowLacksRoom                            // op.WorkflowNoRoom
+	WorkflowHasEnded
+	WorkflowUnknownJob
+)
 
 // Append is a record that the node must append to the store. Key, value and
 // envelope are the op's.

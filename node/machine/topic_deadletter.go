@@ -60,6 +60,7 @@ func (m *Machine) deadLetter(o *op.Op, res *Result) {
 	c.dlq++
 	m.removeEntry(g, c, n)
 	m.endDeadJob(g, o, &res.Append, died)
+	m.keepOutcome(g, o, nil, res)
 }
 
 // findDead returns the number of the entry that a DeadLetter is about, 0 if it

@@ -9,7 +9,7 @@ import (
 
 // DropMax bounds the messages that one Drop settles one by one. Those that the
 // group has not reached cost nothing, and a run of an index counts as one,
-// unless they have names.
+// unless they have names, or are workflows or children.
 const DropMax = 1024
 
 // versionIdle is the format version from which on groups note when they became
@@ -90,6 +90,9 @@ func (m *Machine) holdTrim(o *op.Op, place int) {
 // trim moves the front of a partition, but past no group's floor.
 func (m *Machine) trim(o *op.Op, res *Result) {
 	m.finishGroups(o)
+	if o.Partition == op.StepsPartition {
+		m.holdValues(o)
+	}
 	held := m.trimHeld
 	m.trimHeld = 0
 	if o.Cause == op.CauseGap {
@@ -137,6 +140,7 @@ func (m *Machine) drop(o *op.Op, res *Result) {
 	m.dropped = m.dropped[:0]
 	for floor, steps := m.ledger.floor(c), 0; floor < to && steps < DropMax; floor, steps = m.ledger.floor(c), steps+1 {
 		last, most := floor+1, lowest(to, g.names(o.Partition).next(floor+1))
+		most = lowest(most, m.nextInWorkflow(g, o.Partition, floor+1))
 		switch m.work.Visit(1); {
 		case floor+1 == c.next:
 			last = most

@@ -20,7 +20,8 @@ type Counts struct {
 	// that was never delivered, or 0.
 	OldestReady, OldestBlocked op.Sequence
 
-	Retrying uint64 // of Delayed, those that wait for a backoff
+	Retrying  uint64 // of Delayed, those that wait for a backoff
+	Suspended uint64 // of Delayed, the workflows that wait
 }
 
 func (n *Counts) noteReady(seq op.Sequence) {
@@ -65,8 +66,9 @@ func (q *QueueView) countDelivered(n *Counts, now op.LogMillis) {
 	q.m.work.Visit(1 + len(l.waiting.Blocks())/container.BlockMax)
 	n.InFlight = uint64(l.inFlight.Len())
 	n.Dead = uint64(q.c.dead.count)
-	n.Retrying = uint64(l.waiting.CountFrom(uint64(q.m.retryTimeAt(now)) + 1))
-	n.Delayed = n.Retrying
+	n.Delayed = uint64(l.waiting.CountFrom(uint64(q.m.retryTimeAt(now)) + 1))
+	n.Suspended = uint64(l.suspended.CountFrom(uint64(q.m.retryTimeAt(now)) + 1))
+	n.Retrying = n.Delayed - n.Suspended
 	n.Blocked = uint64(l.blocked)
 	if q.g.shared.parks {
 		n.Blocked = uint64(q.c.count) - n.InFlight - n.Dead - uint64(l.waiting.Len())
@@ -238,7 +240,7 @@ func (d *demand) keyRoom(key keyID, running int) int {
 func (d *demand) ofPartition(view *QueueView) int {
 	q := view.queue()
 	retries := q.waiting.Len() - q.waiting.CountFrom(uint64(d.m.retryTimeAt(d.now))+1)
-	firsts := min(view.unsettled()-uint64(q.c.count), uint64(roomUnder(q.policy.maxUnsettled, int(q.c.count))))
+	firsts := min(view.unsettled()-uint64(q.c.count), uint64(roomUnder(q.policy.maxUnsettled, q.unacked())))
 	n := min(retries+int(firsts), roomUnder(wire.MaxUnsettled, q.inFlight.Len()))
 
 	// A job that the index is still to take may have any key.

@@ -96,6 +96,8 @@ type DeliveryView struct {
 	Receive op.ReceiveID
 	Suspect bool   // its last failure was an expired deadline
 	First   uint64 // Unix ms of its first delivery; 0 if that was before format 5
+
+	Suspended bool // its last delivery ended in a wait of its workflow
 }
 
 // MaxAttempts returns how many failures make a dead letter of a message that
@@ -164,10 +166,11 @@ func (v View) NextGroup(after op.GroupID) (GroupView, bool) {
 func (v View) Groups() int { return v.m.groups.live }
 
 // GroupBytes returns how much memory the groups take, with what was removed and
-// is not freed yet.
+// is not freed yet. Suspended jobs count as workflows instead.
 func (v View) GroupBytes() uint64 {
 	l := &v.m.ledger
-	return v.m.groups.memory + uint64(l.Len())*ledgerEntrySize + l.slots*indexSlotSize + v.m.shared.tally.bytes()
+	suspended := uint64(v.m.shared.tally.suspended) * (ledgerEntrySize + 2*indexSlotSize)
+	return v.m.groups.memory + uint64(l.Len())*ledgerEntrySize + l.slots*indexSlotSize - suspended + v.m.shared.tally.bytes()
 }
 
 // ResetBytes returns by how much a reset of all partitions of a group makes

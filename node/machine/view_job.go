@@ -25,7 +25,8 @@ func (t *topicTable) countShared(g *group, n int32) {
 // JobView is one job of a shared group.
 type JobView struct {
 	State wire.JobState
-	// Due is the log time at which its delay, its backoff or its lease ends.
+	// Due is the log time at which its delay, its backoff or its lease ends. A
+	// suspended job has its deadline, or 0.
 	Due op.LogMillis
 
 	// Of a job that has started and is not settled.

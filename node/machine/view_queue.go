@@ -41,8 +41,9 @@ func (q *QueueView) queue() queue { return queue{q.l, q.m, q.g, &q.c, q.m.policy
 // NextFirst returns the lowest sequence that the group has not reached.
 func (q *QueueView) NextFirst() op.Sequence { return q.c.next }
 
-// Handed returns the number of unacked messages: delivered, and not settled.
-func (q *QueueView) Handed() int { return int(q.c.count) }
+// Handed returns the number of unacked messages: delivered, and neither settled
+// nor suspended.
+func (q *QueueView) Handed() int { return int(q.c.count) - q.l.suspended.Len() }
 
 // Parked returns how many messages are in the index, and not delivered yet. In
 // a log of format 4 those are the ones that were passed over for their keys.
@@ -102,6 +103,7 @@ func (m *Machine) viewShared(e *ledgerEntry) DeliveryView {
 	d.Ownership = 0
 	d.Receive = e.receive()
 	d.Suspect = e.marks&markSuspect != 0
+	d.Suspended = e.wasSuspended()
 	if e.state == DeliveryOut {
 		d.Due = m.logTimeOfDeadline(e.deadline())
 	}

@@ -1,0 +1,334 @@
+package machine
+
+// This file stores, loads and checks the workflowTable. A checkpoint freezes
+// all its tables when it begins.
+
+import (
+	"fmt"
+	"io"
+
+	"github.com/mortarmq/mortarmq/internal/container"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// tagWorkflows is a record of the cursor file, since version 6. The cursor end
+// counts it as an entry. It has the number of a table (1), and then for each row
+// its key (16) and what the row's method append writes.
+const tagWorkflows byte = 130
+
+// stored returns the tables by their numbers, so a new one goes last.
+func (t *workflowTable) stored() []storedTable {
+	return []storedTable{&t.lanes, &t.workflows, &t.firstJobs, &t.steps, &t.sets, &t.children, &t.links, &t.values, &t.urgent, &t.dead, &t.ended}
+}
+
+// storedTable is a table with rows of any type.
+type storedTable interface {
+	Len() int
+	freeze(number byte) frozenTable
+	load(r *reader)
+	digest(w io.Writer)
+}
+
+// frozenTable appends a record with the next block of a table.
+type frozenTable func(b []byte) (out []byte, rows int, more bool)
+
+// row is the value of a table. read is the inverse of append.
+type row[T any] interface {
+	append(b []byte) []byte
+	read(r *reader) T
+}
+
+// table is an ordered map that a checkpoint can store.
+type table[T row[T]] struct{ container.Table[T] }
+
+// nextJob returns the first job of a lane, from one on, that is a key, or 0.
+func (t *table[T]) nextJob(from jobRef) op.Sequence {
+	if r, ok := t.Ceiling(from.key()); ok && refOf(r.Key).lane == from.lane {
+		return refOf(r.Key).seq
+	}
+	return 0
+}
+
+func (t *table[T]) freeze(number byte) frozenTable {
+	blocks := t.Freeze()
+	return func(b []byte) ([]byte, int, bool) {
+		rows := blocks[0]
+		blocks[0], blocks = nil, blocks[1:]
+		b, at := beginRecord(b, tagWorkflows)
+		b = append(b, number)
+		for _, r := range rows {
+			b = r.Value.append(putPair(b, r.Key))
+		}
+		return endRecord(b, at), len(rows), len(blocks) > 0
+	}
+}
+
+func (t *table[T]) load(r *reader) {
+	var value T
+	for len(r.b) > 0 && !r.bad {
+		before := t.Len()
+		t.Set(keyValue{r.u64(), r.u64()}, value.read(r))
+		r.bad = r.bad || t.Len() == before
+	}
+}
+
+func (t *table[T]) digest(w io.Writer) {
+	var b []byte
+	for key, value := range t.From(keyValue{}) {
+		b = value.append(putPair(b[:0], key))
+		w.Write(b)
+	}
+}
+
+func putPair(b []byte, x keyValue) []byte { return putU64(putU64(b, x.Key), x.Value) }
+
+func putBool(b []byte, v bool) []byte {
+	if v {
+		return append(b, 1)
+	}
+	return append(b, 0)
+}
+
+func (l lane) append(b []byte) []byte {
+	b = putU16(putU16(putU16(b, uint16(l.group)), uint16(l.topic)), uint16(l.partition))
+	return putU64(putBool(b, l.closed), l.serial)
+}
+
+func (lane) read(r *reader) lane {
+	return lane{op.GroupID(r.u16()), op.TopicID(r.u16()), op.PartitionID(r.u16()), r.u8() == 1, r.u64()}
+}
+
+func (w workflowRow) append(b []byte) []byte {
+	b = putU32(putU32(putU64(b, uint64(w.current)), w.valueBytes), w.children)
+	b = putU32(putU32(b, w.user), w.sweepAt)
+	b = putU16(putU16(putU16(b, w.steps), w.taken), w.waitsFor)
+	return append(b, w.depth, byte(w.state))
+}
+
+func (workflowRow) read(r *reader) workflowRow {
+	return workflowRow{
+		current: op.Sequence(r.u64()), valueBytes: r.u32(), children: r.u32(), user: r.u32(), sweepAt: r.u32(),
+		steps: r.u16(), taken: r.u16(), waitsFor: r.u16(), depth: r.u8(), state: WorkflowState(r.u8()),
+	}
+}
+
+func (s sequenceRow) append(b []byte) []byte { return putU64(b, uint64(s.seq)) }
+
+func (sequenceRow) read(r *reader) sequenceRow { return sequenceRow{op.Sequence(r.u64())} }
+
+func (s step) append(b []byte) []byte {
+	b = putU64(putU64(b, s.name), s.detail)
+	b = putU64(putU64(b, uint64(s.record)), uint64(s.at))
+	return append(putU16(b, s.signal), byte(s.kind), byte(s.state))
+}
+
+func (step) read(r *reader) step {
+	return step{r.u64(), r.u64(), op.Sequence(r.u64()), retryTime(r.u64()), r.u16(), StepKind(r.u8()), StepState(r.u8())}
+}
+
+func (s childSet) append(b []byte) []byte {
+	b = putU32(putU32(putU64(b, uint64(s.markRecord)), s.spawned), s.marked)
+	return putBool(putU32(putU32(b, s.done), s.failed), s.skipsFailed)
+}
+
+func (childSet) read(r *reader) childSet {
+	return childSet{markRecord: op.Sequence(r.u64()), spawned: r.u32(), marked: r.u32(), done: r.u32(), failed: r.u32(), skipsFailed: r.u8() == 1}
+}
+
+func (c child) append(b []byte) []byte {
+	b = putU64(putU64(b, uint64(c.seq)), uint64(c.record))
+	return append(putU32(b, uint32(c.lane)), byte(c.state), byte(c.reason))
+}
+
+func (child) read(r *reader) child {
+	return child{op.Sequence(r.u64()), op.Sequence(r.u64()), laneID(r.u32()), wire.JobState(r.u8()), wire.JobReason(r.u8())}
+}
+
+func (l link) append(b []byte) []byte { return putPair(putU64(b, uint64(l.first)), l.firstChild) }
+
+func (link) read(r *reader) link { return link{op.Sequence(r.u64()), keyValue{r.u64(), r.u64()}} }
+
+func (p progress) append(b []byte) []byte { return putU16(putU32(b, p.index), p.step) }
+
+func (progress) read(r *reader) progress { return progress{r.u32(), r.u16()} }
+
+func (t *workflowTable) freeze() (frozen []frozenTable) {
+	for number, rows := range t.stored() {
+		if rows.Len() > 0 {
+			frozen = append(frozen, rows.freeze(byte(number)))
+		}
+	}
+	return frozen
+}
+
+// walkWorkflows encodes the frozen tables, a record for each block.
+func (c *checkpoint) walkWorkflows(b []byte, limit int) []byte {
+	for len(c.workflows) > 0 && c.visit(b, limit) {
+		out, rows, more := c.workflows[0](b)
+		b = out
+		c.left -= rows
+		c.counts[PieceCursor][1]++
+		if !more {
+			c.workflows = c.workflows[1:]
+		}
+	}
+	return b
+}
+
+func (l *loader) workflows(r *reader) error {
+	tables, number := l.m.workflows.stored(), int(r.u8())
+	if number >= len(tables) {
+		return damaged("table %d of workflows", number)
+	}
+	tables[number].load(r)
+	return nil
+}
+
+// finishWorkflows derives what is not stored.
+func (l *loader) finishWorkflows() {
+	t := &l.m.workflows
+	for key, lane := range t.lanes.From(keyValue{}) {
+		if lane.closed {
+			t.closed.Add(key)
+		} else if g := l.m.groups.find(lane.group); g != nil {
+			t.open[endsKey(g, lane.partition)] = laneID(key.Key)
+		}
+	}
+	for _, w := range t.workflows.From(keyValue{}) {
+		t.count(&w, 1)
+	}
+}
+
+// workflowCheck counts the rows that the workflows lead to.
+type workflowCheck struct {
+	m     *Machine
+	t     *workflowTable
+	found rowCounts
+}
+
+type rowCounts struct{ firstJobs, onAgendas, steps, sets, children, linked, values int }
+
+// checkWorkflows verifies M33.
+func (m *Machine) checkWorkflows() error {
+	t := &m.workflows
+	c, memory := workflowCheck{m: m, t: t}, workflowTable{shares: map[uint32]uint64{}}
+	for key, r := range t.workflows.From(keyValue{}) {
+		w := workflow{refOf(key).jobRef, r}
+		if what := c.workflow(&w); what != "" {
+			return fmt.Errorf("machine: M33: workflow %+v: %s", w, what)
+		}
+		memory.count(&w.workflowRow, 1)
+	}
+
+	stored := rowCounts{
+		firstJobs: t.firstJobs.Len(), onAgendas: t.urgent.Len() + t.dead.Len() + t.ended.Len(),
+		steps: t.steps.Len(), sets: t.sets.Len(), children: t.children.Len(),
+	}
+	for key, l := range t.links.From(keyValue{}) {
+		stored.linked += int(refOf(key).seq-l.first) + 1
+	}
+	for key, first := range t.values.From(keyValue{}) {
+		stored.values += int(op.Sequence(key.Value)-first.seq) + 1
+	}
+	if stored != c.found || memory.bytes != t.bytes || len(t.open)+t.closed.Len() != t.lanes.Len() {
+		return fmt.Errorf("machine: M33: workflows have %+v and %d bytes, the tables %+v and %d", c.found, memory.bytes, stored, t.bytes)
+	}
+	return nil
+}
+
+// workflow returns what is wrong with a workflow, or "".
+func (c *workflowCheck) workflow(w *workflow) string {
+	if found, _ := c.t.find(w.job()); found.id != w.id || !c.fitsJob(w.job(), w.state == WorkflowLiving) {
+		return "it does not fit its job"
+	}
+	if w.current != w.id.seq {
+		c.found.firstJobs++
+	}
+	if w.state != WorkflowLiving {
+		if _, ok := c.t.agenda(w.state).Get(w.agendaKey()); !ok {
+			return "no sweep will come to it"
+		}
+		c.found.onAgendas++
+	}
+
+	before := c.found
+	for key, s := range c.t.steps.From(w.id.key()) {
+		ref := refOf(key).stepRef
+		if ref.jobRef != w.id {
+			break
+		}
+		c.found.steps++
+		if ref.step >= w.steps || !c.keeps(w, s.record) || s.kind == StepSet && !c.set(w, ref, &s) {
+			return fmt.Sprintf("step %d does not fit its records or its children", ref.step)
+		}
+	}
+	isWhole := c.found.steps-before.steps == int(w.steps) && c.found.children-before.children == int(w.children)
+	if !isWhole && w.state != workflowFreeing {
+		return "steps or children are missing"
+	}
+
+	if e := c.m.suspendedEntry(w); e != nil {
+		key := stepRef{w.id, w.waitsFor}.key()
+		s, _ := c.t.steps.Get(key)
+		if set, isSet := c.t.sets.Get(key); s.state != StepWaiting || s.at != e.retryAt() || isSet && set.living() == 0 {
+			return "it is suspended, and waits for nothing"
+		}
+	}
+	return ""
+}
+
+// set reports whether a set fits its children.
+func (c *workflowCheck) set(w *workflow, ref stepRef, s *step) bool {
+	set, _ := c.t.sets.Get(ref.key())
+	c.found.sets++
+	counted := set
+	counted.spawned, counted.done, counted.failed = 0, 0, 0
+	for key, child := range c.t.children.From(ref.key()) {
+		if refOf(key).stepRef != ref {
+			break
+		}
+		if !c.child(refOf(key), child) || !c.keeps(w, child.record) {
+			return false
+		}
+		counted.spawned++
+		if child.state == wire.JobDone {
+			counted.done++
+		} else if child.state != childLiving {
+			counted.failed++
+		}
+	}
+	return c.keeps(w, set.markRecord) && (counted == set || w.state == workflowFreeing) && (s.state != StepDone || set.living() == 0)
+}
+
+// child reports whether a child fits its job.
+func (c *workflowCheck) child(ref childRef, x child) bool {
+	c.found.children++
+	if x.lane == 0 {
+		return x.state != childLiving
+	}
+	c.found.linked++
+	as, ok := c.t.childOf(x.job())
+	return ok && as == ref && c.fitsJob(x.job(), x.state == childLiving)
+}
+
+// fitsJob reports whether a job lives or not, as a row says.
+func (c *workflowCheck) fitsJob(job jobRef, living bool) bool {
+	g, p := c.m.partitionOfLane(job.lane)
+	if g == nil {
+		return c.t.closed.Has(job.lane.key())
+	}
+	return c.m.View().Settled(g.id, p, job.seq) != living
+}
+
+// keeps reports whether a record of a workflow is safe from retention. seq may
+// be 0.
+func (c *workflowCheck) keeps(w *workflow, seq op.Sequence) bool {
+	if seq == 0 {
+		return true
+	}
+	c.found.values++
+	v, l := c.m.View(), c.t.lane(w.id.lane)
+	live, ok := v.NextLiveValues(l.topic, seq)
+	return l.closed || ok && live.First <= seq && v.NextKept(l.topic, op.StepsPartition, seq) == seq
+}

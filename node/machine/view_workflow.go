@@ -1,0 +1,239 @@
+package machine
+
+import (
+	"iter"
+
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// The methods of this file take the first or the current job of a workflow.
+
+// WorkflowView is a job that has steps, or that was redriven.
+type WorkflowView struct {
+	ID, Current op.Sequence // its first and its last job, in one partition
+	State       WorkflowState
+	Steps       int // with all its signals
+	WaitsFor    int // the step at which it is suspended, or -1
+	Depth       int // the number of its ancestors
+	User        uint32
+}
+
+func (v View) jobRef(job op.Origin) jobRef {
+	g := v.m.groups.find(job.Group)
+	if g == nil || job.Sequence > sequenceMask {
+		return jobRef{}
+	}
+	return jobRef{v.m.workflows.laneOf(g, job.Partition), job.Sequence}
+}
+
+// origin is the inverse of jobRef. It is zero unless the lane is open.
+func (v View) origin(job jobRef) op.Origin {
+	if g, p := v.m.partitionOfLane(job.lane); g != nil {
+		return op.Origin{Group: g.id, Partition: p, Sequence: job.seq}
+	}
+	return op.Origin{}
+}
+
+func (v View) workflow(job op.Origin) (workflow, bool) {
+	if ref := v.jobRef(job); ref.lane != 0 {
+		if w, ok := v.m.workflows.find(ref); ok && w.state != workflowFreeing {
+			return w, true
+		}
+	}
+	return workflow{}, false
+}
+
+// Workflow returns the workflow of a job.
+func (v View) Workflow(job op.Origin) (WorkflowView, bool) {
+	w, ok := v.workflow(job)
+	view := WorkflowView{ID: w.id.seq, Current: w.current, State: w.state, Steps: int(w.steps), WaitsFor: -1, Depth: int(w.depth), User: w.user}
+	if ok && v.m.suspendedEntry(&w) != nil {
+		view.WaitsFor = int(w.waitsFor)
+	}
+	return view, ok
+}
+
+// StepView is a step of a workflow. Its records are in op.StepsPartition of the
+// workflow's topic.
+type StepView struct {
+	Kind        StepKind
+	State       StepState
+	Record      op.Sequence  // has its name and time
+	ValueRecord op.Sequence  // has its value, or is 0; for a StepWait it is the signal's
+	Due         op.LogMillis // the deadline of a wait that is not final, or 0
+
+	// HasEndTime says that it became final EndedAgo ms before the applied log
+	// time.
+	HasEndTime bool
+	EndedAgo   op.LogMillis
+
+	Set SetView
+}
+
+// SetView counts the children of a set.
+type SetView struct {
+	Spawned, Done, Failed uint32
+	Marked                uint32      // how many of them the last mark covers
+	MarkRecord            op.Sequence // has that mark until the set is sealed, or is 0
+	Topic                 op.TopicID  // of its first child; 0 if that was reset or deleted
+}
+
+// Step returns a step by its number, which is below WorkflowView.Steps.
+func (v View) Step(job op.Origin, index int) (StepView, bool) {
+	w, _ := v.workflow(job)
+	if index < 0 || index >= int(w.steps) {
+		return StepView{}, false
+	}
+	t, ref := &v.m.workflows, stepRef{w.id, uint16(index)}
+	s, _ := t.steps.Get(ref.key())
+	view := StepView{Kind: s.kind, State: t.stateOf(ref, &s), Record: s.record}
+	if s.state >= StepDone {
+		view.HasEndTime, view.EndedAgo = true, op.LogMillis(v.m.retryTime()-s.at)
+	} else if s.at != forever {
+		view.Due = max(v.m.logTimeOfRetry(s.at), 1)
+	}
+
+	switch {
+	case s.kind == StepValue || s.kind == StepSignal:
+		view.ValueRecord = s.record
+	case s.kind == StepWait && s.state == StepDone:
+		signal, _ := t.steps.Get(stepRef{w.id, s.signal}.key())
+		view.ValueRecord = signal.record
+	case s.kind == StepSet:
+		set, _ := t.sets.Get(ref.key())
+		view.Set = SetView{Spawned: set.spawned, Done: set.done, Failed: set.failed, Marked: set.marked, MarkRecord: set.markRecord}
+		first, _ := t.children.Get(ref.key())
+		if g, _ := v.m.partitionOfLane(first.lane); g != nil {
+			view.Set.Topic = g.topic
+		}
+	}
+	return view, true
+}
+
+// FindStep returns the number of the step that has a name. It finds no
+// StepSignal.
+func (v View) FindStep(job op.Origin, name []byte) (int, bool) {
+	w, _ := v.workflow(job)
+	v.m.work.Visit(int(w.steps) / entriesPerVisit)
+	index, _, ok := v.m.workflows.stepNamed(&w, hashName(name))
+	return int(index), ok
+}
+
+// ChildView is a child in a set.
+type ChildView struct {
+	Index  uint32
+	Job    op.Origin     // zero if its queue was reset or deleted
+	State  wire.JobState // JobDone, JobDead or JobCancelled; JobAny while it lives
+	Reason wire.JobReason
+	Record op.Sequence // has its result or error, among the records of the parent's steps; or 0
+}
+
+// Children returns the children of a set, from a number on. The caller bounds
+// and counts the work.
+func (v View) Children(job op.Origin, step int, from uint32) iter.Seq[ChildView] {
+	return func(yield func(ChildView) bool) {
+		w, _ := v.workflow(job)
+		set := stepRef{w.id, uint16(step)}
+		for key, c := range v.m.workflows.children.From(childRef{set, from}.key()) {
+			if as := refOf(key); as.stepRef != set || !yield(ChildView{as.index, v.origin(c.job()), c.state, c.reason, c.record}) {
+				return
+			}
+		}
+	}
+}
+
+// ParentView says whose child a job is.
+type ParentView struct {
+	Job   op.Origin // the parent's current one
+	Step  int
+	Index uint32
+}
+
+// Parent returns the parent of a job, while that has its state.
+func (v View) Parent(job op.Origin) (ParentView, bool) {
+	t := &v.m.workflows
+	as, ok := t.childOf(v.jobRef(job))
+	if w, has := v.workflow(job); has && !ok {
+		as, ok = t.childOf(w.job())
+	}
+	if !ok {
+		return ParentView{}, false
+	}
+	parent, _ := t.find(as.jobRef)
+	view := ParentView{v.origin(parent.job()), int(as.step), as.index}
+	return view, view.Job.Sequence != 0 && parent.state != workflowFreeing
+}
+
+// AffectedJob is a job that an op has changed without naming it.
+type AffectedJob struct {
+	Job    op.Origin
+	Effect Effect
+}
+
+// Effect is what has happened to an AffectedJob.
+type Effect uint8
+
+// The effects.
+const (
+	EffectWoken     Effect = iota // it was suspended, and is due
+	EffectCancelled               // it has ended, because its parent is cancelled
+	EffectMarked                  // it is cancelled likewise, but still runs
+)
+
+func (m *Machine) noteAffected(job jobRef, effect Effect) {
+	m.workflows.affected = append(m.workflows.affected, AffectedJob{m.View().origin(job), effect})
+}
+
+// Affected returns the jobs of the op that was applied last, borrowed.
+func (v View) Affected() []AffectedJob { return v.m.workflows.affected }
+
+// NextWorkflowSweep returns the log time from which on a WorkflowSweep has
+// work.
+func (v View) NextWorkflowSweep() (op.LogMillis, bool) {
+	t := &v.m.workflows
+	if t.urgent.Len()+t.closed.Len() > 0 {
+		return 0, true
+	}
+	due := min(firstDue(&t.dead), firstDue(&t.ended))
+	return v.m.logTimeOfRetry(due), due != never
+}
+
+// NextLiveValues returns the first range of needed records in a topic's
+// op.StepsPartition that ends at from or above. Any other record is never
+// needed again.
+func (v View) NextLiveValues(id op.TopicID, from op.Sequence) (op.Gap, bool) {
+	topic, _ := v.m.topics.find(id)
+	if topic == nil {
+		return op.Gap{}, false
+	}
+	key := valuesKey(id, topic.serial)
+	if r, ok := v.m.workflows.values.Ceiling(keyValue{key, uint64(from)}); ok && r.Key.Key == key {
+		return op.Gap{First: r.Value.seq, Last: op.Sequence(r.Key.Value)}, true
+	}
+	return op.Gap{}, false
+}
+
+// WorkflowCounts sum up the workflows of all queues.
+type WorkflowCounts struct {
+	Living, Dead, Ended int
+	Steps, Children     int
+	Suspended           int // also those that are due again, until they start
+
+	Bytes      uint64 // the memory of the living and the dead ones
+	EndedBytes uint64 // that of the others
+}
+
+// Workflows returns the counts.
+func (v View) Workflows() WorkflowCounts {
+	t := &v.m.workflows
+	ended := t.ended.Len() + t.urgent.Len()
+	return WorkflowCounts{
+		Living: t.workflows.Len() - t.dead.Len() - ended, Dead: t.dead.Len(), Ended: ended,
+		Steps: t.steps.Len(), Children: t.children.Len(), Suspended: v.m.shared.tally.suspended,
+		Bytes: t.bytes[0], EndedBytes: t.bytes[1],
+	}
+}
+
+// WorkflowBytesOf returns a user's part of WorkflowCounts.Bytes.
+func (v View) WorkflowBytesOf(user uint32) uint64 { return v.m.workflows.shares[user] }

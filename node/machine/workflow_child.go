@@ -1,0 +1,338 @@
+package machine
+
+// This file has the children of workflows.
+
+import (
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// childSet is what a step has beside its row if it is a set.
+type childSet struct {
+	markRecord   op.Sequence // the parent's note on the first marked children, or 0
+	spawned      uint32
+	marked       uint32
+	done, failed uint32
+	skipsFailed  bool
+}
+
+func (s childSet) living() uint32 { return s.spawned - s.done - s.failed }
+
+// child is the job of a child, and its outcome.
+type child struct {
+	seq    op.Sequence
+	record op.Sequence // its result or its error, or 0
+	lane   laneID      // 0 once that is gone
+	state  wire.JobState
+	reason wire.JobReason
+}
+
+// childLiving is the state of a child that has no outcome.
+const childLiving = wire.JobAny
+
+func (c child) job() jobRef { return jobRef{c.lane, c.seq} }
+
+// link leads from consecutive jobs to consecutive children of one set.
+type link struct {
+	first      op.Sequence
+	firstChild keyValue // childRef.key
+}
+
+// at returns the child that a job of the range is.
+func (l link) at(seq op.Sequence) childRef {
+	as := refOf(l.firstChild)
+	as.index += uint32(seq - l.first)
+	return as
+}
+
+// Refusals of the ops about sets.
+const (
+	textChildNeedsQueue = "a child needs a queue, and the topic is no queue: make it one (mortarmq topics create NAME --queue)"
+	textChildByKey      = "a child cannot go to a queue with order=key, where it could wait for its parent: publish the job in a step"
+	textChildUnique     = "a child can have no name and no id: publish the job in a step"
+	textChildNumber     = "the set has another number of children than this request expects: read the set, and go on from there"
+	textSetNotSealed    = "the workflow has no sealed set with this name: spawn its children and seal it first"
+)
+
+// linkFrom returns the first range of a lane that ends at a job or above. last
+// is 0 if there is none.
+func (t *workflowTable) linkFrom(job jobRef) (_ link, last op.Sequence) {
+	if r, ok := t.links.Ceiling(job.key()); ok && refOf(r.Key).lane == job.lane {
+		return r.Value, refOf(r.Key).seq
+	}
+	return link{}, 0
+}
+
+// nextChild returns the first job of a lane, from one on, that is a child, or 0.
+func (t *workflowTable) nextChild(from jobRef) op.Sequence {
+	l, last := t.linkFrom(from)
+	return min(last, max(l.first, from.seq))
+}
+
+// childOf returns which child a job is.
+func (t *workflowTable) childOf(job jobRef) (childRef, bool) {
+	l, last := t.linkFrom(job)
+	return l.at(job.seq), last != 0 && l.first <= job.seq
+}
+
+// addChild makes the newest job of a lane a living child.
+func (t *workflowTable) addChild(job jobRef, as childRef) {
+	t.children.Set(as.key(), child{seq: job.seq, lane: job.lane})
+	before := jobRef{job.lane, job.seq - 1}.key()
+	if l, ok := t.links.Get(before); ok && l.at(job.seq) == as {
+		t.links.Set(job.key(), l)
+		t.links.Delete(before)
+		return
+	}
+	t.links.Set(job.key(), link{job.seq, as.key()})
+}
+
+// unlink cuts the job of a child out of its range.
+func (t *workflowTable) unlink(job jobRef) {
+	l, last := t.linkFrom(job)
+	if last == 0 { // its lane is gone
+		return
+	}
+	if l.first < job.seq {
+		t.links.Set(jobRef{job.lane, job.seq - 1}.key(), l)
+	}
+	if job.seq < last {
+		t.links.Set(jobRef{job.lane, last}.key(), link{job.seq + 1, l.at(job.seq + 1).key()})
+	} else {
+		t.links.Delete(job.key())
+	}
+}
+
+// stateOf returns the state of a step as others are told it.
+func (t *workflowTable) stateOf(ref stepRef, s *step) StepState {
+	if s.kind == StepSet && s.state == StepWaiting {
+		if set, _ := t.sets.Get(ref.key()); set.living() == 0 && set.failed > 0 && !set.skipsFailed {
+			return StepFailed
+		}
+	}
+	return s.state
+}
+
+// spawn publishes the next child of a set.
+func (x *workflowOp) spawn(o *op.Op) {
+	if !x.begin(StepSet) {
+		return
+	}
+	set, _ := x.t.sets.Get(x.ref().key())
+	if x.Index < set.spawned || x.step.state != StepSpawning {
+		x.res.Deduplicated = true
+		return
+	}
+	g := x.admitChild(o, &set)
+	if g == nil {
+		return
+	}
+	if x.m.publish(o, x.res); x.res.Code != wire.CodeOK {
+		return
+	}
+
+	x.w.children++
+	if x.exists {
+		x.t.put(&x.w)
+		x.resetFailures()
+	} else {
+		x.addStep(StepSpawning)
+	}
+	set.spawned++
+	x.t.sets.Set(x.ref().key(), set)
+	x.t.addChild(jobRef{x.m.ensureLane(g, o.Partition), x.res.Sequence}, childRef{x.ref(), x.Index})
+}
+
+// admitChild returns the group of a new child, or refuses.
+func (x *workflowOp) admitChild(o *op.Op, set *childSet) *group {
+	topic, _ := x.m.topics.find(o.Topic)
+	if topic == nil {
+		x.res.refuse(wire.CodeUnknownTopic, "no such topic: declare it first")
+		return nil
+	}
+	steps := 1
+	if x.exists {
+		steps = 0
+	}
+	switch g := x.m.defaultGroup(topic); {
+	case g == nil:
+		x.res.refuse(wire.CodeMalformedPayload, textChildNeedsQueue)
+	case g.shared.byKey:
+		x.res.refuse(wire.CodeMalformedPayload, textChildByKey)
+	case len(o.Name)+len(o.Schedule) > 0 || o.ProducerID != 0 || o.Flags&op.FlagID != 0:
+		x.res.refuse(wire.CodeMalformedPayload, textChildUnique)
+	case x.Index > set.spawned:
+		x.res.refuse(wire.CodeMalformedPayload, textChildNumber)
+	case x.w.depth >= wire.MaxWorkflowDepth:
+		x.refuse(WorkflowAtLimit, TextWorkflowDepth)
+	case x.w.children >= wire.MaxWorkflowChildren:
+		x.refuse(WorkflowAtLimit, TextWorkflowChildren)
+	case x.admits(steps, 0):
+		return g
+	}
+	return nil
+}
+
+// mark stores how far a parent has spawned, or seals the set. Each mark
+// replaces the last one, so it needs no room.
+func (x *workflowOp) mark() {
+	if !x.begin(StepSet) {
+		return
+	}
+	set, _ := x.t.sets.Get(x.ref().key())
+	seals := x.has(op.WorkflowSeal)
+	switch {
+	case x.step.state != StepSpawning, x.exists && !seals && x.Index <= set.marked:
+		x.res.Deduplicated = true
+		return
+	case x.Index > set.spawned, seals && x.Index < set.spawned:
+		x.res.refuse(wire.CodeMalformedPayload, textChildNumber)
+		return
+	case !x.exists && !x.admits(1, 0):
+		return
+	}
+
+	x.t.releaseValue(x.w.id.lane, set.markRecord)
+	set.marked, set.markRecord = x.Index, 0
+	if !x.exists {
+		x.addStep(StepSpawning)
+	} else if len(x.Value) > 0 && !seals {
+		set.markRecord = x.m.appendValue(x.w.id.lane, x.Timestamp, x.Value, x.res)
+	}
+	x.t.sets.Set(x.ref().key(), set)
+	if seals {
+		x.step.state = StepWaiting
+		x.t.steps.Set(x.ref().key(), x.step)
+	}
+}
+
+// waitForSet suspends the job, or fixes the outcomes that its handler is about
+// to be told.
+func (x *workflowOp) waitForSet() {
+	if !x.begin(StepSet) {
+		return
+	}
+	switch set, _ := x.t.sets.Get(x.ref().key()); {
+	case x.step.state == StepSpawning:
+		x.res.refuse(wire.CodeMalformedPayload, textSetNotSealed)
+	case set.living() > 0:
+		x.suspend()
+	case set.failed == 0 || set.skipsFailed || x.has(op.WorkflowAllowFailures):
+		x.finishStep(x.index, &x.step, StepDone)
+	}
+}
+
+// skipFailed lets the sets that have failed be told. Result.Count is their
+// number.
+func (x *workflowOp) skipFailed() {
+	x.m.work.Visit(int(x.w.steps) / pairsPerVisit)
+	for i := range x.w.steps {
+		ref := stepRef{x.w.id, i}
+		if s, _ := x.t.steps.Get(ref.key()); x.t.stateOf(ref, &s) == StepFailed {
+			set, _ := x.t.sets.Get(ref.key())
+			set.skipsFailed = true
+			x.t.sets.Set(ref.key(), set)
+			x.res.Count++
+		}
+	}
+}
+
+// endChild records the outcome of a living child, and wakes its parent if it
+// was the last one.
+func (m *Machine) endChild(as childRef, state wire.JobState, reason wire.JobReason) {
+	t := &m.workflows
+	c, _ := t.children.Get(as.key())
+	assert(c.state == childLiving, 33)
+	c.state, c.reason = state, reason
+	t.children.Set(as.key(), c)
+
+	set, _ := t.sets.Get(as.stepRef.key())
+	if state == wire.JobDone {
+		set.done++
+	} else {
+		set.failed++
+	}
+	t.sets.Set(as.stepRef.key(), set)
+	if set.living() == 0 {
+		parent, _ := t.find(as.jobRef)
+		m.wake(&parent, as.step)
+	}
+}
+
+// awaitedChild is childOf for a job whose outcome its parent may yet be told.
+func (t *workflowTable) awaitedChild(job jobRef) (childRef, bool) {
+	as, ok := t.childOf(job)
+	if !ok {
+		return as, false
+	}
+	parent, _ := t.find(as.jobRef)
+	s, _ := t.steps.Get(as.stepRef.key())
+	return as, parent.canGoOn() && !t.lane(as.lane).closed && s.state != StepDone
+}
+
+// keepOutcome gives the result or the error of a child that an op has ended a
+// record in the topic of its parent. The child's own topic may be gone first.
+func (m *Machine) keepOutcome(g *group, o *op.Op, result []byte, res *Result) {
+	t := &m.workflows
+	if as, ok := t.awaitedChild(jobRef{t.laneOf(g, o.Partition), o.Sequence}); ok {
+		c, _ := t.children.Get(as.key())
+		c.record = m.appendValue(as.lane, o.Timestamp, result, res)
+		t.children.Set(as.key(), c)
+	}
+}
+
+// reviveChild takes back the outcome of a dead job that was redriven.
+func (m *Machine) reviveChild(job jobRef, successor op.Sequence) {
+	t := &m.workflows
+	as, ok := t.awaitedChild(job)
+	if !ok {
+		return
+	}
+	c, _ := t.children.Get(as.key())
+	t.releaseValue(as.lane, c.record)
+	t.unlink(job)
+	t.addChild(jobRef{job.lane, successor}, as)
+
+	set, _ := t.sets.Get(as.stepRef.key())
+	set.failed--
+	t.sets.Set(as.stepRef.key(), set)
+}
+
+// loseChild parts a child from its job, whose lane is closed.
+func (m *Machine) loseChild(job jobRef) {
+	t := &m.workflows
+	as, _ := t.childOf(job)
+	c, _ := t.children.Get(as.key())
+	c.lane, c.seq = 0, 0
+	t.children.Set(as.key(), c)
+	t.unlink(job)
+	if c.state == childLiving {
+		m.endChild(as, wire.JobCancelled, wire.JobReasonPurged)
+	}
+}
+
+// cancelNextChild takes the cancel of a workflow one child further. The end of
+// that child puts its own children on the agenda.
+func (m *Machine) cancelNextChild(w *workflow, from progress) {
+	t := &m.workflows
+	r, ok := t.children.Ceiling(childRef{stepRef{w.id, from.step}, from.index}.key())
+	as, c := refOf(r.Key), r.Value
+	if !ok || as.jobRef != w.id {
+		m.setWorkflowState(w, WorkflowEnded)
+		return
+	}
+	t.urgent.Set(w.agendaKey(), progress{as.index + 1, as.step})
+
+	switch g, p := m.partitionOfLane(c.lane); {
+	case g == nil:
+	case c.state == childLiving:
+		m.cancel(g, p, c.seq, causeOf(wire.JobReasonCancelled))
+		if m.View().Settled(g.id, p, c.seq) {
+			m.noteAffected(c.job(), EffectCancelled)
+		} else {
+			m.noteAffected(c.job(), EffectMarked)
+		}
+	case c.state == wire.JobDead && m.cancelDeadWorkflow(g, p, c.seq):
+		m.noteAffected(c.job(), EffectCancelled)
+	}
+}
