@@ -12,6 +12,7 @@ import (
 // Names of rows and columns that the chart needs.
 const (
 	nameCeiling   = "bare log, fdatasync"
+	nameQueue     = "MortarMQ queue"
 	nameBefore    = "MortarMQ before"
 	columnCharted = "publish 64x16"
 	columnWork    = "receive and ack"
@@ -23,7 +24,7 @@ const backlogMin = 20_000
 
 var brokers = []contestant{
 	{nameCeiling, startCeiling},
-	{"MortarMQ queue", mortarWith(asQueue)},
+	{nameQueue, mortarWith(asQueue)},
 	{"MortarMQ partitioned group", mortarWith(asLog)},
 	{nameBefore, mortarWith(asBefore)},
 	{"JetStream, sync always", startJetStream},
@@ -62,6 +63,7 @@ func (r *run) compareOn(ctx context.Context, nodes int) error {
 			ratios.addRatios(row, rates, row, nameCeiling)
 		}
 	}
+	ratios.addRatios(nameQueue+", of before", rates, nameQueue, nameBefore)
 	if r.publishOnly { // its rates would replace a whole table by a part
 		rates.print()
 		return r.report(ratios)
@@ -96,8 +98,11 @@ func (r *run) turn(ctx context.Context, e entrant, rates, times *table) error {
 			return err
 		}
 	}
-	if !consumes || r.publishOnly {
+	if r.publishOnly {
 		return nil
+	}
+	if !consumes {
+		return r.latencyTurn(ctx, e, times)
 	}
 
 	err := withQueue(ctx, e, 16, func(all []connection) error {
@@ -117,9 +122,53 @@ func (r *run) turn(ctx context.Context, e entrant, rates, times *table) error {
 	if err != nil {
 		return err
 	}
+	return r.latencyTurn(ctx, e, times)
+}
+
+// latency measures the latencies of compare alone, on servers that no full load
+// has left with work to do.
+func (r *run) latency(ctx context.Context) error {
+	for _, nodes := range r.nodes {
+		if err := r.latencyOn(ctx, nodes); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (r *run) latencyOn(ctx context.Context, nodes int) error {
+	all, stop, err := r.startAll(ctx, nodes, brokers)
+	defer stop()
+	if err != nil {
+		return err
+	}
+	times := &table{title: nodesText(nodes) + ", ms at a steady load"}
+	for range r.rounds {
+		for _, e := range all {
+			if err := r.latencyTurn(ctx, e, times); err != nil {
+				return fmt.Errorf("%s on %s: %w", e.name, nodesText(nodes), err)
+			}
+		}
+	}
+	ratios := &table{title: nodesText(nodes) + ", a queue's time divided by that of"}
+	for _, row := range times.rows {
+		if row != nameQueue {
+			ratios.addRatios(row, times, nameQueue, row)
+		}
+	}
+	return r.report(times, ratios)
+}
+
+// latencyTurn measures the time from publish to handler. The bare log has no
+// consumers, so its time ends with the answer.
+func (r *run) latencyTurn(ctx context.Context, e entrant, times *table) error {
 	return withQueue(ctx, e, 1+16, func(all []connection) error {
 		l := &latencies{began: time.Now()}
-		stop := startWork(ctx, all[1:], 16, l.got)
+		workers := all[1:]
+		if _, consumes := all[0].(worker); !consumes {
+			workers, l.toAnswer = nil, true
+		}
+		stop := startWork(ctx, workers, 16, l.got)
 		time.Sleep(300 * time.Millisecond) // all workers wait
 		p50, p99, err := l.pace(ctx, all[0], r.duration)
 		times.add(e.name, "p50", p50)

@@ -62,7 +62,8 @@ func (r *run) dispatch(ctx context.Context) error {
 		{name: "fair, 1000 keys", keys: 1000, fair: true}, {name: "order=key, 1000 keys", keys: 1000, ordered: true},
 	}
 	if r.before != "" {
-		shapes = append(shapes, backlogShape{name: "plain, before", before: true}, backlogShape{name: "order=key, before", keys: 1000, ordered: true, before: true})
+		shapes = append(shapes, backlogShape{name: "plain, before", before: true},
+			backlogShape{name: "fair, before", keys: 1000, fair: true, before: true}, backlogShape{name: "order=key, before", keys: 1000, ordered: true, before: true})
 	}
 	if len(r.only) > 0 {
 		shapes = slices.DeleteFunc(shapes, func(s backlogShape) bool {
@@ -100,10 +101,17 @@ func (r *run) drainShape(ctx context.Context, s backlogShape) (rate float64, err
 		}
 		all, err := dialAll(ctx, m, "jobs", 16)
 		defer closeAll(all)
-		if err == nil {
-			rate, err = drain(ctx, all, 256, jobs, time.Minute)
+		if err != nil {
+			return err
 		}
-		return err
+		var failed failure
+		var wg sync.WaitGroup
+		for _, addr := range m.profilers {
+			wg.Go(func() { failed.note(r.saveProfile(ctx, addr, s.name+".pprof")) })
+		}
+		rate, err = drain(ctx, all, 256, jobs, time.Minute)
+		wg.Wait()
+		return errors.Join(err, failed.err())
 	})
 	return rate, err
 }

@@ -122,6 +122,8 @@ type latencies struct {
 	mu    sync.Mutex
 	began time.Time
 	all   []time.Duration
+
+	toAnswer bool // there is no handler: the time ends with the answer to the publish
 }
 
 const stampedSize = 256
@@ -147,7 +149,13 @@ func (l *latencies) pace(ctx context.Context, c connection, d time.Duration) (p5
 	n, began := int(d/time.Millisecond), time.Now()
 	for i := range n {
 		time.Sleep(time.Until(began.Add(time.Duration(i) * time.Millisecond)))
-		c.send(ctx, l.stamp(), failed.note)
+		value := l.stamp()
+		c.send(ctx, value, func(err error) {
+			failed.note(err)
+			if l.toAnswer {
+				l.got(value)
+			}
+		})
 	}
 	for end := time.Now().Add(time.Minute); failed.err() == nil && ctx.Err() == nil && time.Now().Before(end); time.Sleep(10 * time.Millisecond) {
 		l.mu.Lock()

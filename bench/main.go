@@ -49,7 +49,7 @@ var measurements = []struct {
 	name string
 	run  func(*run, context.Context) error
 }{
-	{"compare", (*run).compare}, {"http", (*run).http}, {"waiting", (*run).waiting},
+	{"compare", (*run).compare}, {"latency", (*run).latency}, {"http", (*run).http}, {"waiting", (*run).waiting},
 	{"keys", (*run).keys}, {"dispatch", (*run).dispatch}, {"tenants", (*run).tenants},
 	{"backlog", (*run).backlog}, {"flood", (*run).flood}, {"sizing", (*run).sizing},
 	{"clients", (*run).clients}, {"tasks", (*run).tasks}, {"queues", (*run).queues},
@@ -76,7 +76,7 @@ func measure() error {
 	}
 	parent := pflag.String("dir", os.TempDir(), "where the data goes; it must be on a real disk")
 	pflag.StringVar(&r.chart, "chart", "", "file for an SVG chart of compare")
-	pflag.StringVar(&r.page, "page", "", "Markdown file in which to renew the tables of compare, http, clients, tasks and queues")
+	pflag.StringVar(&r.page, "page", "", "Markdown file in which to renew the tables of compare, latency, http, clients, tasks and queues")
 	pflag.StringSliceVar(&r.shapes, "shapes", []string{"1x1", "16x1", "64x1", "64x16"}, "for compare: connections, and publishes under way on each")
 	pflag.BoolVar(&r.publishOnly, "publish-only", false, "for compare: leave out consuming and latency, and renew only the share of the bare log")
 	pflag.StringVar(&r.peers, "peers", "peers", "directory that install-peers has filled")
@@ -90,7 +90,7 @@ func measure() error {
 	pflag.StringSliceVar(&r.loads, "loads", []string{loadOne, "1000", "10000", loadNoWait}, "for queues: numbers of queues, or "+loadNoWait)
 	pflag.DurationVar(&r.warmUp, "warm-up", 2*time.Second, "for queues: time under load before a turn")
 	pflag.BoolVar(&r.noGrace, "no-grace", false, "for queues: set retention_grace_ms to 0")
-	pflag.StringVar(&r.profiles, "profile", "", "for queues: directory for a CPU profile of each node in each turn")
+	pflag.StringVar(&r.profiles, "profile", "", "for queues and dispatch: directory for a CPU profile of each node in each turn")
 	pflag.Usage = func() {
 		fmt.Fprintf(os.Stderr, "usage: go run . [FLAG...] [%s]...\n%s", strings.Join(names, "|"), pflag.CommandLine.FlagUsages())
 	}
