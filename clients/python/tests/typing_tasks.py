@@ -30,3 +30,33 @@ async def calls() -> None:
     plain.options(key="k").publish(None)  # type: ignore[arg-type]
     plain.options(priority=3)  # type: ignore[arg-type]
     await coroutine.apublish("1")  # type: ignore[arg-type]
+
+
+@app.task
+def pair(user: int, text: str = "") -> bytes:
+    return text.encode() * user
+
+
+def workflow() -> None:
+    job = mortarmq.current_job()
+    assert_type(job.step("a", plain, 1), str)
+    assert_type(job.call("b", coroutine, user=1), str)
+    assert_type(job.map("c", pair, [1, 2])[0], bytes)
+    assert_type(job.map("d", pair, [pair.arguments(1, "x")])[0], bytes)
+    assert_type(job.map("e", plain, range(2), allow_failures=True)[0].result, str | None)
+    assert_type(job.wait_for_signal("f", type=int), int)
+    assert_type(job.wait_for_signal("g", type=int, timeout="1d"), int | None)
+
+    job.step("h", plain, "1")  # type: ignore[arg-type]
+    job.call("i", plain)  # type: ignore[call-arg]
+    job.map("j", plain, ["1"])  # type: ignore[arg-type]
+
+
+async def async_workflow() -> None:
+    job = mortarmq.current_async_job()
+    assert_type(await job.step("a", plain, 1), str)
+    assert_type(await job.step("b", coroutine, 1), str)
+    assert_type(await job.call("c", plain, 1), str)
+    assert_type([text async for text in await job.map("d", plain, [1])], list[str])
+
+    job.wait("e", "1d")  # type: ignore[unused-coroutine]

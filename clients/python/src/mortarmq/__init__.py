@@ -17,15 +17,37 @@ from ._errors import (
 )
 from ._http import ClientOptions
 from ._info import JobInfo, QueueInfo, ScheduleInfo, State
-from ._job import Decline, Job, JobCancelled, Reject, RetryLater, current_job
+from ._job import (
+    AsyncJob,
+    Decline,
+    Job,
+    JobCancelled,
+    Reject,
+    RetryLater,
+    Suspended,
+    current_async_job,
+    current_job,
+)
+from ._results import Outcome, Results
 from ._sync import Client, JobHandle, Queue
-from ._task import AsyncTask, AsyncTaskHandle, Call, CallOptions, Task, TaskHandle, TaskOptions
+from ._task import (
+    Arguments,
+    AsyncTask,
+    AsyncTaskHandle,
+    Call,
+    CallOptions,
+    Task,
+    TaskHandle,
+    TaskOptions,
+)
 from ._values import Priority, PublishOptions, Value
 from ._worker import Worker, WorkerOptions
 
 __all__ = [
     "App",
+    "Arguments",
     "AsyncClient",
+    "AsyncJob",
     "AsyncJobHandle",
     "AsyncQueue",
     "AsyncTask",
@@ -45,14 +67,17 @@ __all__ = [
     "JobInfo",
     "MortarMQError",
     "NotFoundError",
+    "Outcome",
     "Priority",
     "PublishOptions",
     "Queue",
     "QueueInfo",
     "Reject",
+    "Results",
     "RetryLater",
     "ScheduleInfo",
     "State",
+    "Suspended",
     "Task",
     "TaskHandle",
     "TaskOptions",
@@ -60,5 +85,6 @@ __all__ = [
     "Value",
     "Worker",
     "WorkerOptions",
+    "current_async_job",
     "current_job",
 ]

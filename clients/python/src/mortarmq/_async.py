@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import json
+import os
 from collections.abc import AsyncIterator, Generator, Mapping, Sequence
 from datetime import timedelta
 from typing import Any, Literal
@@ -77,6 +79,14 @@ def _settings(settings: Mapping[str, object]) -> JSON:
     return {name: text(value) for name, value in settings.items()}
 
 
+def _signal(signal: str, value: object, id: str | None) -> JSON:
+    from ._signature import converter_of
+
+    data = converter_of(f"signal {signal!r}: value", Any).dump(value)
+    # With an id, the request is safe to repeat.
+    return {"signal": signal, "value": json.loads(data), "id": id or os.urandom(12).hex()}
+
+
 class AsyncQueue:
     """A queue. Get one from `AsyncClient.queue`."""
 
@@ -132,6 +142,12 @@ class AsyncQueue:
             if error.code not in ("UNKNOWN_JOB", "UNKNOWN_TOPIC"):
                 raise
             return None
+
+    async def signal(
+        self, name: str, signal: str, value: object = None, *, id: str | None = None
+    ) -> None:
+        """Send a signal to the job that has a name, which tasks call `unique`."""
+        await self._call("POST", "/jobs/signal", {"name": name}, _signal(signal, value, id))
 
     async def jobs(
         self, *, state: State | None = None, key: str | None = None, task: str | None = None
@@ -292,9 +308,17 @@ class AsyncJobHandle:
         """End the job if it waits, and tell its handler if it runs."""
         return await self._call("DELETE")
 
-    async def retry(self) -> JobInfo:
-        """Make a delayed or retrying job due now. A dead one gets a `successor`."""
-        return await self._call("POST", "/retry")
+    async def retry(self, *, skip_failed: bool = False) -> JobInfo:
+        """Make a delayed or retrying job due now. A dead one gets a `successor`.
+
+        A workflow's dead children are retried too. With `skip_failed` it goes on without them.
+        """
+        return await self._call("POST", "/retry", {"skip_failed": "true" if skip_failed else None})
+
+    async def signal(self, signal: str, value: object = None, *, id: str | None = None) -> None:
+        """Send a value to `wait_for_signal`. Of the signals with one `id`, the first counts."""
+        path = f"/jobs{segment(self._known_id())}/signal"
+        await self._queue._call("POST", path, None, _signal(signal, value, id))
 
     def __await__(self) -> Generator[Any, None, Value]:
         return self.result().__await__()

@@ -4,6 +4,7 @@ The supervisor sends        This process sends
   start NUMBER DELIVERY       ready TIMEOUTS
   cancel NUMBER REASON        done NUMBER OUTCOME
   exit                        progress NUMBER JSON
+                              waits NUMBER BOOL
                               stuck NUMBER ERROR
                               retire REASON
                               alive
@@ -68,7 +69,8 @@ class _Child:
         self._loop = asyncio.get_running_loop()
         self._home = home
         self._max_memory = max_memory
-        self._runner = LocalRunner(route_by_task(app), concurrency, self._loop, home, self._done)
+        cluster, route = app.client._async._cluster(), route_by_task(app)
+        self._runner = LocalRunner(cluster, route, concurrency, self._loop, home, self._done)
         self._link = Link(self._take, self._exit)
         self._jobs: dict[Job, _Reported] = {}
         self._answered = True
@@ -85,6 +87,7 @@ class _Child:
             match message:
                 case "start", number, item:
                     job = Job(item)
+                    job._tell_supervisor = self._tell_wait
                     self._jobs[job] = _Reported(number)
                     self._runner.start(job)
                 case "cancel", number, reason:
@@ -93,6 +96,13 @@ class _Child:
                             self._runner.cancel(job, reason)
                 case ("exit",):
                     self._exit()
+
+    def _tell_wait(self, job: Job, waits: bool) -> None:
+        def send() -> None:
+            if reported := self._jobs.get(job):
+                self._link.send("waits", reported.number, waits)
+
+        io_loop().call_soon_threadsafe(send)
 
     def _done(self, job: Job, outcome: Outcome) -> None:
         if self._max_memory and not self._measuring:

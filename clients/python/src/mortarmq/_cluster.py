@@ -12,6 +12,7 @@ from ._host import PerProcess
 from ._http import ClientOptions, Http, segment
 from ._loop import on_io_loop
 from ._publisher import Publisher
+from ._saves import Saves
 from ._values import JSON
 from ._waits import Waits
 
@@ -23,6 +24,7 @@ class Cluster:
         self._http = Http(url, options)
         self.timeout = self._http.timeout
         self._publishers: PerProcess[dict[str, Publisher]] = PerProcess(dict)
+        self._saves: PerProcess[dict[str, Saves]] = PerProcess(dict)
         self.waits = PerProcess(partial(Waits, self._http))
         #: Returns the body of the request that creates a missing queue.
         self.new_queue: Callable[[str], JSON] = lambda _: {"queue": True}
@@ -54,6 +56,12 @@ class Cluster:
         if queue not in publishers:
             publishers.setdefault(queue, Publisher(partial(self.call, queue, "POST"), self.timeout))
         return publishers[queue]
+
+    def saves(self, queue: str) -> Saves:
+        saves = self._saves.get()
+        if queue not in saves:
+            saves.setdefault(queue, Saves(partial(self.call, queue, "POST")))
+        return saves[queue]
 
     async def close(self) -> None:
         for publisher in list(self._publishers.get().values()):

@@ -12,6 +12,8 @@ if TYPE_CHECKING:
 class MortarMQError(Exception):
     """The base of all errors of a call."""
 
+    _reason = ""
+
     def __init__(self, message: str, code: str = "", status: int = 0) -> None:
         super().__init__(message)
         self.message = message
@@ -82,6 +84,12 @@ def _reason(body: dict[str, Any]) -> str:
 
 def error_of(body: dict[str, Any], status: int = 0) -> MortarMQError:
     """Return the error for an answer, or with status 0 for an item of one."""
+    error = _classify(body, status)
+    error._reason = _reason(body)
+    return error
+
+
+def _classify(body: dict[str, Any], status: int) -> MortarMQError:
     code, message = body.get("name", ""), body["message"]
     if code == "MALFORMED_PAYLOAD" and _NOT_UNDERSTOOD.match(message):
         if _NEWER_OPTION.search(message):

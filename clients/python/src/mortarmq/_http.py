@@ -30,7 +30,9 @@ T = TypeVar("T")
 R = TypeVar("R")
 
 # Each success of a broker has one of these fields, and each error all of those.
-_SUCCESS_FIELDS = frozenset(("items", "job", "topic_id", "paused", "deleted", "changed"))
+_SUCCESS_FIELDS = frozenset(
+    ("items", "job", "topic_id", "paused", "deleted", "changed", "step", "suspended")
+)
 _ERROR_FIELDS = ("code", "name", "message")
 # A node holds a request for up to 15 s, and then says why it cannot serve.
 _PATIENCE_SECONDS = 17

@@ -10,7 +10,16 @@ from ._errors import NEEDS_RELEASE, InvalidError
 from ._values import JSON, Priority, Value, read_bytes, read_headers, read_text, read_time
 
 State: TypeAlias = Literal[
-    "delayed", "ready", "blocked", "running", "retrying", "done", "dead", "cancelled", "forgotten"
+    "delayed",
+    "ready",
+    "blocked",
+    "running",
+    "retrying",
+    "done",
+    "dead",
+    "cancelled",
+    "forgotten",
+    "suspended",
 ]
 
 
@@ -65,6 +74,18 @@ class JobInfo:
         return self.raw.get("warning")
 
     @property
+    def waits_for(self) -> str | None:
+        """The name of the step at which it is suspended."""
+        name: str | None = self.raw.get("waits_for", {}).get("name")
+        return name
+
+    @property
+    def parent(self) -> str | None:
+        """The id of the job whose child it is."""
+        id: str | None = self.raw.get("parent", {}).get("job")
+        return id
+
+    @property
     def has_ended(self) -> bool:
         return self.state in ("done", "dead", "cancelled", "forgotten")
 
@@ -110,6 +131,11 @@ class QueueInfo:
     #: Numbers, and text such as "10/s" for a rate.
     settings: dict[str, int | str] = field(repr=False)
     raw: JSON = field(repr=False)
+
+    @property
+    def suspended(self) -> int:
+        """The workflows that wait. They are a part of `delayed`."""
+        return int(self.raw.get("suspended", 0))
 
     @classmethod
     def _read(cls, raw: JSON) -> QueueInfo:

@@ -3,13 +3,25 @@
 from __future__ import annotations
 
 import threading
+from collections.abc import AsyncIterable, Callable, Coroutine, Iterable
 from contextvars import ContextVar
 from datetime import datetime, timedelta, timezone
-from functools import cached_property
-from typing import Literal, TypeAlias
+from functools import cached_property, partial
+from typing import (
+    TYPE_CHECKING,
+    Any,
+    Concatenate,
+    Literal,
+    ParamSpec,
+    TypeAlias,
+    TypeVar,
+    cast,
+    overload,
+)
 
 from ._values import (
     JSON,
+    Duration,
     Priority,
     Value,
     duration,
@@ -20,12 +32,29 @@ from ._values import (
     to_json,
 )
 
+if TYPE_CHECKING:
+    from ._cluster import Cluster
+    from ._results import Outcome, Results
+    from ._task import Arguments, Task
+    from ._workflow import Workflow
+
+P = ParamSpec("P")
+R = TypeVar("R")
+T = TypeVar("T")
+
+_Awaited: TypeAlias = Coroutine[Any, Any, T]
+_Items: TypeAlias = "Iterable[T | Arguments] | AsyncIterable[T | Arguments]"
+_Source: TypeAlias = "_Items[T] | Callable[[Any], _Items[T]]"
+_Cursor: TypeAlias = Callable[[Any], object]
+_Limit: TypeAlias = Duration | datetime
 CancelReason: TypeAlias = Literal["cancelled", "lease lost", "shutdown", "timeout"]
 
 _PROGRESS_BYTES_MAX = 1024
 
 #: The job whose handler is running.
 running_job: ContextVar[Job | None] = ContextVar("mortarmq_job", default=None)
+#: The job and the name of the step whose function is running.
+running_step: ContextVar[tuple[Job, str] | None] = ContextVar("mortarmq_step", default=None)
 
 
 class Reject(Exception):
@@ -63,8 +92,24 @@ class JobCancelled(BaseException):
     """Ends a synchronous handler, as asyncio.CancelledError ends an asynchronous one."""
 
 
+class Suspended(BaseException):
+    """Ends the run of a workflow that has to wait. To catch it changes nothing."""
+
+
 class Job(Value):
-    """A job that a worker runs. Its value is in `bytes`, `text` and `json()`."""
+    """A job that a worker runs. Its value is in `bytes`, `text` and `json()`.
+
+    `step`, `call`, `map`, `wait` and `wait_for_signal` make it a workflow. After a wait or a
+    failure its handler runs again from the top, and they return what they have returned before.
+    Each needs a name of its own. In a coroutine they are awaited.
+    """
+
+    # These are set only when needed, so that other jobs pay nothing.
+    _cluster: Cluster | None = None
+    _workflow: Workflow | None = None
+    _may_suspend = False  # a wait is sent, so the broker may have voided the receipt
+    _tell_supervisor: Callable[[Job, bool], None] | None = None
+    _outer_task: object = None  # the asyncio task of a test that calls a plain handler
 
     def __init__(self, item: JSON) -> None:
         super().__init__(read_bytes(item, "value"))
@@ -128,6 +173,120 @@ class Job(Value):
         self._progress = text
 
     @property
+    def workflow_id(self) -> str:
+        """The id of the workflow's first job. Unlike `id`, it survives the retry of a dead job."""
+        return str(self._item.get("workflow", self.id))
+
+    @property
+    def step_key(self) -> str:
+        """An idempotency key, which is the same in each run of the step that asks for it."""
+        if not (name := self._step_name()):
+            raise RuntimeError("step_key exists only inside the function of a step")
+        return f"{self.workflow_id or self._item['time']}:{name}"
+
+    @property
+    def suspended(self) -> bool:
+        """Whether this run has ended in a wait. Middleware sees that as a normal return."""
+        return self._workflow is not None and isinstance(self._workflow.end, Suspended)
+
+    def step(self, name: str, function: Callable[P, R], /, *args: P.args, **kwargs: P.kwargs) -> R:
+        """Call a function unless it has succeeded before, and keep its value.
+
+        Its return annotation converts the value. Without one, that must be plain JSON.
+        The function runs again if the worker dies before the value is saved.
+        """
+        flow = self._open_workflow()
+        return cast(R, flow.perform(flow.step, name, partial(function, *args, **kwargs)))
+
+    def call(self, name: str, task: Task[P, R], /, *args: P.args, **kwargs: P.kwargs) -> R:
+        """Run a task as a child, and return its result. If the child fails, this job is dead."""
+        flow = self._open_workflow()
+        return cast(R, flow.perform(flow.call, name, task, args, kwargs))
+
+    @overload
+    def map(
+        self,
+        name: str,
+        task: Task[Concatenate[T, ...], R],
+        items: _Source[T],
+        *,
+        allow_failures: Literal[False] = False,
+        cursor: _Cursor | None = None,
+    ) -> Results[R]: ...
+    @overload
+    def map(
+        self,
+        name: str,
+        task: Task[Concatenate[T, ...], R],
+        items: _Source[T],
+        *,
+        allow_failures: Literal[True],
+        cursor: _Cursor | None = None,
+    ) -> Results[Outcome[R]]: ...
+    def map(
+        self, name: str, task: Any, items: Any, *, allow_failures: bool = False, cursor: Any = None
+    ) -> Any:
+        """Run a child for each item, and return their results when all have ended.
+
+        An item is the task's first argument, or comes from `task.arguments`. If a child fails,
+        this job is dead, unless `allow_failures` asks for an `Outcome` of each.
+
+        `cursor` is for items that may change. It gives an item's position, and `items` is then
+        a function that returns those after a position, or all for None.
+        """
+        flow = self._open_workflow()
+        return flow.perform(flow.map, name, task, items, cursor, allow_failures)
+
+    def wait(self, name: str, limit: _Limit, /) -> None:
+        """Wait for a duration or until a time, for up to 400 days, without holding a worker."""
+        flow = self._open_workflow()
+        return cast(None, flow.perform(flow.wait, name, limit))
+
+    @overload
+    def wait_for_signal(
+        self, signal: str, *, timeout: None = None, step: str | None = None, type: type[T]
+    ) -> T: ...
+    @overload
+    def wait_for_signal(
+        self, signal: str, *, timeout: _Limit, step: str | None = None, type: type[T]
+    ) -> T | None: ...
+    @overload
+    def wait_for_signal(
+        self,
+        signal: str,
+        *,
+        timeout: _Limit | None = None,
+        step: str | None = None,
+        type: Any = None,
+    ) -> Any: ...
+    def wait_for_signal(
+        self, signal: str, *, timeout: Any = None, step: str | None = None, type: Any = None
+    ) -> Any:
+        """Return the value of the next such signal: True if it has none, None after the timeout.
+
+        `step` names this wait, by default after the signal. `type` converts the value.
+        """
+        flow = self._open_workflow()
+        return flow.perform(flow.wait_for_signal, step or signal, signal, timeout, type)
+
+    def _open_workflow(self) -> Workflow:
+        if not self._workflow:
+            from ._workflow import Workflow  # it imports pydantic
+
+            vars(self).setdefault("_workflow", Workflow(self))  # threads may race
+        assert self._workflow
+        return self._workflow
+
+    def _step_name(self) -> str:
+        job, name = running_step.get() or (None, "")
+        return name if job is self else ""
+
+    def _set_may_suspend(self, may: bool) -> None:
+        self._may_suspend = may
+        if self._tell_supervisor:
+            self._tell_supervisor(self, may)
+
+    @property
     def _label(self) -> str:
         """Its name in a log."""
         task = self.task if self.task.isprintable() else repr(self.task)
@@ -145,6 +304,93 @@ class Job(Value):
         return f"<Job {self.id}, attempt {self.attempt}>"
 
 
+class AsyncJob(Job):
+    """The type of a job in a coroutine, where the calls of a workflow are awaited."""
+
+    if TYPE_CHECKING:
+
+        @overload  # type: ignore[override]
+        def step(
+            self,
+            name: str,
+            function: Callable[P, _Awaited[R]],
+            /,
+            *args: P.args,
+            **kwargs: P.kwargs,
+        ) -> _Awaited[R]: ...
+        @overload
+        def step(
+            self, name: str, function: Callable[P, R], /, *args: P.args, **kwargs: P.kwargs
+        ) -> _Awaited[R]: ...
+        def step(self, /, *args: Any, **kwargs: Any) -> Any: ...
+
+        def call(  # type: ignore[override]
+            self, name: str, task: Task[P, R], /, *args: P.args, **kwargs: P.kwargs
+        ) -> _Awaited[R]: ...
+
+        @overload  # type: ignore[override]
+        def map(
+            self,
+            name: str,
+            task: Task[Concatenate[T, ...], R],
+            items: _Source[T],
+            *,
+            allow_failures: Literal[False] = False,
+            cursor: _Cursor | None = None,
+        ) -> _Awaited[Results[R]]: ...
+        @overload
+        def map(
+            self,
+            name: str,
+            task: Task[Concatenate[T, ...], R],
+            items: _Source[T],
+            *,
+            allow_failures: Literal[True],
+            cursor: _Cursor | None = None,
+        ) -> _Awaited[Results[Outcome[R]]]: ...
+        def map(self, *args: Any, **kwargs: Any) -> Any: ...
+
+        def wait(self, name: str, limit: _Limit, /) -> _Awaited[None]: ...  # type: ignore[override]
+
+        @overload  # type: ignore[override]
+        def wait_for_signal(
+            self, signal: str, *, timeout: None = None, step: str | None = None, type: type[T]
+        ) -> _Awaited[T]: ...
+        @overload
+        def wait_for_signal(
+            self, signal: str, *, timeout: _Limit, step: str | None = None, type: type[T]
+        ) -> _Awaited[T | None]: ...
+        @overload
+        def wait_for_signal(
+            self,
+            signal: str,
+            *,
+            timeout: _Limit | None = None,
+            step: str | None = None,
+            type: Any = None,
+        ) -> _Awaited[Any]: ...
+        def wait_for_signal(self, *args: Any, **kwargs: Any) -> Any: ...
+
+
+class Ending:
+    """Surrounds a task's function, so that middleware sees how a workflow's run really ends."""
+
+    __slots__ = ("_job",)
+
+    def __init__(self, job: Job) -> None:
+        self._job = job
+
+    def __enter__(self) -> None:
+        pass
+
+    def __exit__(self, _kind: object, raised: BaseException | None, _frames: object) -> bool:
+        workflow = self._job._workflow
+        error = workflow.finish(raised) if workflow else raised
+        if error is not None and error is not raised:
+            raise error.with_traceback(raised.__traceback__ if raised else None) from None
+        return error is None
+
+
 def current_job() -> Job:
     """Return the job that this thread or asyncio task runs.
 
@@ -153,5 +399,12 @@ def current_job() -> Job:
     """
     if job := running_job.get():
         return job
+    if step := running_step.get():
+        return step[0]
     now = datetime.now(timezone.utc).isoformat()
     return Job({"job": "", "attempt": 1, "max_attempts": 1, "time": now})
+
+
+def current_async_job() -> AsyncJob:
+    """Return `current_job()`, typed so that a type checker expects `await job.step(...)`."""
+    return cast(AsyncJob, current_job())

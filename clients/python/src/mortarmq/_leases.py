@@ -20,7 +20,7 @@ from ._errors import MortarMQError, UnavailableError, error_of
 from ._http import back_off, in_halves
 from ._job import CancelReason, Job
 from ._loop import note, spawn
-from ._runner import RELEASE, Nack, Outcome
+from ._runner import RELEASE, SUSPENDED, Nack, Outcome
 from ._suspects import turns
 from ._values import JSON, duration
 
@@ -385,7 +385,7 @@ class Leases:
                 continue  # once the handler has ended, its own ack may be why a renewal fails
             elif error.code == "JOB_CANCELLED":
                 self._cancel(lease.job, "cancelled")
-            else:
+            elif not lease.job._may_suspend:  # or else the answer to its wait tells
                 note(WARNING, "job %s has lost its lease: %s", lease.job._label, error)
                 self._cancel(lease.job, "lease lost")
                 self._move(lease, _State.LOST if lease.state is _State.RUNNING else _State.GONE)
@@ -438,6 +438,9 @@ class Leases:
             self._settle(lease, outcome)
 
     def _settle(self, lease: _Lease, outcome: Outcome) -> None:
+        if outcome == SUSPENDED:
+            self._move(lease, _State.GONE)
+            return
         self._move(lease, _State.SETTLING)
         self._set_outcome(lease, outcome)
 

@@ -14,11 +14,15 @@ import traceback
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from functools import cached_property, partial
-from typing import Protocol, TypeAlias
+from typing import TYPE_CHECKING, Protocol, TypeAlias
 
+from ._errors import MortarMQError
 from ._job import CancelReason, Decline, Job, JobCancelled, Reject, RetryLater, running_job
-from ._loop import Mailbox, Post, io_loop, log, note
+from ._loop import Mailbox, Post, block_on, io_loop, log, note
 from ._values import current_trace, to_bytes
+
+if TYPE_CHECKING:
+    from ._cluster import Cluster
 
 Handler: TypeAlias = Callable[[Job], object]
 #: Returns a job's handler, whether that is a coroutine function, and its timeout in seconds.
@@ -27,6 +31,7 @@ Router: TypeAlias = Callable[[Job], tuple[Handler, bool, float | None]]
 _RESULT_BYTES_MAX = 64 << 10
 # The broker cuts an error to 4 KiB. This only keeps the request small.
 _ERROR_CHARS_MAX = 8192
+_LOOKUP_SECONDS = 10
 
 
 @dataclass(frozen=True, slots=True)
@@ -38,6 +43,8 @@ class Nack:
     reject: bool = False
     release: bool = False
     decline: bool = False
+    #: The broker has taken the job back already, so nothing is sent.
+    suspended: bool = False
 
 
 #: A nack, or an ack with or without a result.
@@ -45,6 +52,7 @@ Outcome: TypeAlias = Nack | bytes | None
 Done: TypeAlias = Callable[[Job, Outcome], None]
 
 RELEASE = Nack(release=True)
+SUSPENDED = Nack(suspended=True)
 
 
 def _error_text(text: str) -> str:
@@ -101,6 +109,30 @@ def log_failure(job: Job, error: BaseException, level: int = logging.WARNING) ->
         _log(level, job, error, "failed in attempt %d", attempt)
 
 
+def drop_result(job: Job, error: Exception) -> None:
+    """Give up a result that cannot be stored. Raise Reject if a parent waits for it."""
+    assert job._cluster
+    # A delivery does not name the parent, because only this rare case needs it.
+    with contextlib.suppress(MortarMQError):
+        lookup = job._cluster.call(job.queue, "GET", f"/jobs/{job.id}", timeout=_LOOKUP_SECONDS)
+        if "parent" in block_on(lookup):
+            raise Reject(f"its result cannot be given to its parent: {error}") from None
+    # The work is done. To fail the job would repeat it, with the same end.
+    _log(logging.ERROR, job, error, "is done, but its result is dropped: %s", error)
+
+
+def _outcome(run: _Run, value: object, error: BaseException | None = None) -> Outcome:
+    job = run.job
+    if job._workflow:
+        error = job._workflow.close(error)
+        if job.suspended:
+            return SUSPENDED
+    try:
+        return _succeeded(job, value) if error is None else _failed(job, error, run.timeout)
+    except Reject as rejection:
+        return _failed(job, rejection)
+
+
 def _succeeded(job: Job, value: object) -> Outcome:
     if value is None:
         return None
@@ -109,8 +141,7 @@ def _succeeded(job: Job, value: object) -> Outcome:
         if len(result) > _RESULT_BYTES_MAX:
             raise ValueError(f"it has {len(result)} bytes, and may have {_RESULT_BYTES_MAX}")
     except Exception as error:
-        # The work is done. To fail the job would repeat it, with the same end.
-        _log(logging.ERROR, job, error, "is done, but its result is dropped: %s", error)
+        drop_result(job, error)
         return None
     return result
 
@@ -202,12 +233,14 @@ class LocalRunner:
 
     def __init__(
         self,
+        cluster: Cluster,
         route: Router,
         concurrency: int,
         loop: asyncio.AbstractEventLoop,
         home: Post,
         done: Done,
     ) -> None:
+        self._cluster = cluster
         self._route = route
         self._concurrency = concurrency
         self._loop = loop
@@ -231,6 +264,7 @@ class LocalRunner:
         return self._concurrency - len(self._runs)
 
     def start(self, job: Job) -> None:
+        job._cluster = self._cluster
         try:
             handler, is_async, timeout = self._route(job)
         except Exception as error:
@@ -295,9 +329,9 @@ class LocalRunner:
                     self._new_tasks.put((run, value))
                     return
             except BaseException as error:  # sys.exit in a handler fails its job, too
-                self._ended.put((job, _failed(job, error, run.timeout)))
+                self._ended.put((job, _outcome(run, None, error)))
             else:
-                self._ended.put((job, _succeeded(job, value)))
+                self._ended.put((job, _outcome(run, value)))
 
     def _start_task(self, start: tuple[_Run, Awaitable[object] | None]) -> None:
         self._context.run(self._loop.create_task, self._await(*start))
@@ -312,11 +346,11 @@ class LocalRunner:
                 assert inspect.isawaitable(call)
                 value = await call
             except BaseException as error:
-                self._ended.put((job, _failed(job, error, run.timeout)))
+                self._ended.put((job, _outcome(run, None, error)))
                 if isinstance(error, KeyboardInterrupt):
                     raise
             else:
-                self._ended.put((job, _succeeded(job, value)))
+                self._ended.put((job, _outcome(run, value)))
 
     def _end(self, ended: tuple[Job, Outcome]) -> None:
         if timer := self._runs.pop(ended[0]).timer:

@@ -5,14 +5,18 @@ Only this module imports pydantic, and only the first task imports it.
 
 from __future__ import annotations
 
+import copy
+import functools
 import inspect
-from collections.abc import Callable, Mapping, Sequence
-from typing import Any, get_type_hints
+from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
+from types import SimpleNamespace
+from typing import Any, get_args, get_origin, get_type_hints
 
 import pydantic
 import pydantic_core
 
 from ._job import Decline
+from ._results import Results
 from ._values import JSON, to_json
 
 _CONFIG = pydantic.ConfigDict(ser_json_bytes="base64", val_json_bytes="base64", allow_inf_nan=False)
@@ -31,6 +35,8 @@ class Converter:
             raise TypeError(f"{subject}: {hint!r} cannot travel as JSON: {advice}") from error
 
     def dump(self, value: object) -> bytes:
+        if type(value) is Results:
+            value = list(value)
         try:
             checked = self._adapter.validate_python([value])
             data = self._adapter.dump_json(checked, by_alias=True, round_trip=True)
@@ -55,6 +61,40 @@ class Converter:
         kind = type(first["input"]).__name__
         advice = ": annotate its type" if first["type"] == "invalid-json-value" else ""
         return TypeError(f"{self._subject}{path}: {first['msg']} (got {kind}){advice}")
+
+
+@functools.lru_cache(maxsize=1024)
+def _shared_converter(hint: Any, _text: str) -> Converter:
+    # The text is a part of the key, because unions in another order are equal.
+    return Converter("", hint)
+
+
+def converter_of(subject: str, hint: Any) -> Converter:
+    """Return a converter for a step or a signal, without building one in each call."""
+    try:
+        converter = copy.copy(_shared_converter(hint, repr(hint)))
+    except TypeError:  # the annotation has no hash, or is refused
+        return Converter(subject, hint)
+    converter._subject = subject
+    return converter
+
+
+def return_type(function: Any) -> Any:
+    """Return the type of a function's value. Its other annotations need not exist at run time."""
+    while isinstance(function, functools.partial):
+        function = function.func
+    if isinstance(function, type):
+        return function
+    function = inspect.unwrap(function)
+    if callable(function) and not inspect.isroutine(function):
+        function = type(function).__call__
+    # Without an annotation, a UUID or a date would silently come back as text.
+    hint = getattr(function, "__annotations__", {}).get("return", pydantic.JsonValue)
+    if type(hint) is type or hint is pydantic.JsonValue:
+        return hint
+    only = SimpleNamespace(__annotations__={"return": hint})
+    hint = get_type_hints(only, getattr(function, "__globals__", {}), include_extras=True)["return"]
+    return get_args(hint)[-1] if get_origin(hint) in (Awaitable, Coroutine) else hint
 
 
 class Signature:

@@ -299,6 +299,8 @@ class Supervisor:
                     child.silent_ticks = 0
                 case "progress", number, text:
                     child.jobs[number]._progress = text
+                case "waits", number, waits:
+                    child.jobs[number]._may_suspend = waits
                 case "stuck", number, error:
                     child.stuck[number] = error
                     child.retire(WARNING, f"job {child.jobs[number]._label} does not stop")

@@ -148,6 +148,7 @@ class Queue:
         """Publish a schedule's job now. `deduplicated` means that the last one still waits."""
         return JobHandle(block_on(self._async.run_schedule(name)))
 
+    signal = _blocking(AsyncQueue.signal)
     cancel_jobs = _blocking(AsyncQueue.cancel_jobs)
     retry_jobs = _blocking(AsyncQueue.retry_jobs)
     create = _blocking(AsyncQueue.create)
@@ -181,6 +182,7 @@ class JobHandle:
     result = _blocking(AsyncJobHandle.result)
     cancel = _blocking(AsyncJobHandle.cancel)
     retry = _blocking(AsyncJobHandle.retry)
+    signal = _blocking(AsyncJobHandle.signal)
 
     def __repr__(self) -> str:
         return f"<JobHandle {self.id}>"

@@ -7,7 +7,6 @@ import contextvars
 import copy
 import functools
 import inspect
-import logging
 from collections.abc import Callable, Coroutine, Generator, Iterator, Mapping
 from dataclasses import dataclass
 from datetime import datetime
@@ -18,10 +17,10 @@ from typing_extensions import Self, Unpack
 from ._async import AsyncJobHandle
 from ._errors import NotFoundError
 from ._http import segment
-from ._job import Job
+from ._job import Ending, Job
 from ._loop import block_on
 from ._outbox import Database, Row, make_row
-from ._runner import _log
+from ._runner import drop_result
 from ._sync import JobHandle
 from ._values import (
     JSON,
@@ -122,6 +121,13 @@ class Call:
         return publish_line(self.value, cast(PublishOptions, options))
 
 
+class Arguments:
+    """The arguments of one child of `Job.map`. Get them from `Task.arguments`."""
+
+    def __init__(self, value: str) -> None:
+        self._value = value
+
+
 class Task(Generic[P, R]):
     """A function that a worker runs. Make one with `App.task`. Calling it runs it in place."""
 
@@ -176,6 +182,10 @@ class Task(Generic[P, R]):
         task = copy.copy(self)
         task._options = self._options | options
         return task
+
+    def arguments(self, /, *args: P.args, **kwargs: P.kwargs) -> Arguments:
+        """Return an item for `Job.map` that has several arguments."""
+        return Arguments(self._signature().dump(args, kwargs))
 
     def publish(self, /, *args: P.args, **kwargs: P.kwargs) -> TaskHandle[R]:
         """Publish a call, and return once it is durable. A wrong argument is a TypeError."""
@@ -244,7 +254,7 @@ class Task(Generic[P, R]):
         signature = self._signature()
         given = signature.parse(job.bytes)
         result = None  # if middleware swallows an error
-        with self._app._around_run.enter(job):
+        with self._app._around_run.enter(job), Ending(job):
             result = self._function(**signature.load(given))
             if inspect.iscoroutine(result):  # a plain decorator hides a coroutine function
                 result = self._app._finish(result)
@@ -254,18 +264,19 @@ class Task(Generic[P, R]):
         signature = self._signature()
         given = signature.parse(job.bytes)
         result = None
-        with self._app._around_run.enter(job):
+        with self._app._around_run.enter(job), Ending(job):
             result = await self._function(**signature.load(given))
         return self._dump_result(job, result)
 
     def _dump_result(self, job: Job, result: object) -> bytes | None:
+        if result is None or job.suspended:
+            return None
         try:
-            return None if result is None else self._signature().result.dump(result)
+            return self._signature().result.dump(result)
         except TypeError as error:
             if self._app.client._async._fake:
                 raise
-            # The work is done. To fail the job would repeat it, with the same end.
-            _log(logging.ERROR, job, error, "is done, but its result is dropped: %s", error)
+            drop_result(job, error)
             return None
 
     def _load_result(self, id: str, result: Value) -> R:

@@ -172,7 +172,8 @@ class Worker:
 
     def _make_runner(self, home: Post, slots: Slots) -> Runner:
         loop = asyncio.get_running_loop()
-        return LocalRunner(self._route, self._concurrency, loop, home, slots.on_outcome)
+        cluster = self._queues[0]._cluster()
+        return LocalRunner(cluster, self._route, self._concurrency, loop, home, slots.on_outcome)
 
 
 def route_to(handler: Handler) -> Router:

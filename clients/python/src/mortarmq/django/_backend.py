@@ -27,7 +27,7 @@ from django.utils.module_loading import autodiscover_modules
 
 from .._errors import AuthError, InvalidError, NotFoundError
 from .._info import JobInfo
-from .._job import Decline, Reject, RetryLater, current_job
+from .._job import Decline, Ending, Reject, RetryLater, current_job
 from .._runner import _RESULT_BYTES_MAX
 from .._task import check_values
 from .._values import JSON, JobOptions, Priority, read_time, to_json
@@ -46,7 +46,13 @@ else:
     BaseTaskBackend = import_module(f"{_PACKAGE}.backends.base").BaseTaskBackend
 
 _OPTIONS = frozenset(("attempts", "backoff", "backoff_max", "expires", "timeout"))
-_STATUSES = {"running": "RUNNING", "done": "SUCCESSFUL", "dead": "FAILED", "cancelled": "FAILED"}
+_STATUSES = {
+    "running": "RUNNING",
+    "suspended": "RUNNING",
+    "done": "SUCCESSFUL",
+    "dead": "FAILED",
+    "cancelled": "FAILED",
+}
 # Of a failure the broker keeps only the traceback, so a note in it carries the rest.
 _NOTE = re.compile(r"\(django\.tasks: (\S+) in the attempt of (\d{4}-[-\d]+T[-+:.\d]+)\)\n?")
 
@@ -125,7 +131,7 @@ class _Attempt:
     """One run of one of Django's tasks. Its methods send signals, so they may block."""
 
     def __init__(self, value: JSON) -> None:
-        job = self._job = current_job()
+        job = self.job = current_job()
         self._record = value | {
             "task": job.task,
             "attempts": job.failures + 1,
@@ -134,7 +140,7 @@ class _Attempt:
         }
 
     def _result(self, status: str) -> Any:
-        return _task_result(self._job.queue, self._job.id, status, self._record)
+        return _task_result(self.job.queue, self.job.id, status, self._record)
 
     def start(self) -> Callable[[], Any]:
         """Return the function with its arguments."""
@@ -145,7 +151,7 @@ class _Attempt:
         try:
             _signature(task).bind_partial(*call.args, **call.keywords)
         except TypeError as error:
-            raise Decline(f"unknown argument of task {self._job.task}: {error}") from None
+            raise Decline(f"unknown argument of task {self.job.task}: {error}") from None
         signals.task_started.send(type(task.get_backend()), task_result=result)
         return call
 
@@ -169,8 +175,8 @@ class _Attempt:
             error.add_note(f"(django.tasks: {path} in the attempt of {self._record['started']})")
 
         is_free = isinstance(error, RetryLater) and not error.count_attempt
-        is_given_back = is_free or self._job.cancel_reason in ("shutdown", "lease lost")
-        if isinstance(error, Reject) or (self._job.is_last_attempt and not is_given_back):
+        is_given_back = is_free or self.job.cancel_reason in ("shutdown", "lease lost")
+        if isinstance(error, Reject) or (self.job.is_last_attempt and not is_given_back):
             self._record["error"] = {"exception_class_path": path, "traceback": text}
             self._record["finished"] = _text(timezone.now())
             self._finish("FAILED")
@@ -186,21 +192,25 @@ def _signature(task: Any) -> inspect.Signature:
     return inspect.signature(task.func, follow_wrapped=False)
 
 
-def _run(**value: Any) -> JSON:
+def _run(**value: Any) -> JSON | None:
     attempt = _Attempt(value)
     call = attempt.start()
     try:
-        return attempt.succeed(call())
+        with Ending(attempt.job):
+            returned = call()
+        return None if attempt.job.suspended else attempt.succeed(returned)
     except BaseException as error:
         attempt.fail(error)
         raise
 
 
-async def _run_async(**value: Any) -> JSON:
+async def _run_async(**value: Any) -> JSON | None:
     attempt = _Attempt(value)
     call = await sync_to_async(attempt.start)()
     try:
-        return await sync_to_async(attempt.succeed)(await call())
+        with Ending(attempt.job):
+            returned = await call()
+        return None if attempt.job.suspended else await sync_to_async(attempt.succeed)(returned)
     except BaseException as error:
         await sync_to_async(attempt.fail)(error)
         raise
