@@ -73,6 +73,7 @@ NEEDS_RELEASE = "this client needs MortarMQ 0.4.0 or later"
 # These refusals come from a broker that is too old.
 _NOT_UNDERSTOOD = re.compile(r'(message \d+: )?unknown (field|parameter|path) "|this path takes ')
 _NEWER_OPTION = re.compile(r'"(task|attempts|backoff|backoff_max|expires)"')
+_OF_WORKFLOWS = re.compile(r'/(save|spawn|wait|signal)"|"skip_failed"')
 
 
 def _reason(body: dict[str, Any]) -> str:
@@ -92,7 +93,9 @@ def error_of(body: dict[str, Any], status: int = 0) -> MortarMQError:
 def _classify(body: dict[str, Any], status: int) -> MortarMQError:
     code, message = body.get("name", ""), body["message"]
     if code == "MALFORMED_PAYLOAD" and _NOT_UNDERSTOOD.match(message):
-        if _NEWER_OPTION.search(message):
+        if _OF_WORKFLOWS.search(message):
+            message = f"{message}; workflows need a broker newer than 0.4.0"
+        elif _NEWER_OPTION.search(message):
             message = f"{message}; tasks and their options need a broker newer than 0.4.0"
         else:
             message = f"{message}; {NEEDS_RELEASE}, at the address of its listen_http"

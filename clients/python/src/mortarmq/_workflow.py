@@ -18,7 +18,7 @@ from functools import partial
 from typing import Any, TypeVar
 
 from ._children import ChildSet
-from ._errors import InvalidError, MortarMQError, UnavailableError
+from ._errors import MortarMQError, UnavailableError
 from ._http import back_off, segment
 from ._job import Job, JobCancelled, Reject, RetryLater, Suspended, running_step
 from ._loop import block_on, on_io_loop
@@ -287,9 +287,6 @@ class Workflow:
         if error.code in ("UNKNOWN_DELIVERY", "JOB_CANCELLED"):
             self.job.cancel_reason = "cancelled" if error.code == "JOB_CANCELLED" else "lease lost"
             return JobCancelled(self.job.cancel_reason)
-        if error.status in (404, 405) and error.code in ("MALFORMED_PAYLOAD", "UNKNOWN_OP"):
-            text = "this broker has no workflows: they need one newer than 0.4.0"
-            return InvalidError(text, error.code, error.status)
         return None
 
     def stop(self, end: BaseException) -> BaseException:
