@@ -58,6 +58,7 @@ func (n *simNode) config() node.Config {
 		Store: store.Options{
 			NodeID:                  n.id,
 			JournalFileBytes:        p.Knob("journal_file_bytes"),
+			JournalFileBytesMin:     p.Knob("journal_file_min_bytes"),
 			JournalCapBytes:         max(p.Knob("journal_cap_bytes"), 2*p.Knob("journal_file_bytes")),
 			CheckpointBytes:         p.Knob("checkpoint_bytes"),
 			CheckpointEvery:         p.Span("checkpoint_every"),

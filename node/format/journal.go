@@ -17,8 +17,8 @@ import (
 // JournalBlock is the size of a block in bytes.
 const JournalBlock = 4096
 
-// JournalFileBytes is the size of a journal file, unless the store's options
-// say otherwise or a single write needs more.
+// JournalFileBytes is the full size of a journal file, unless the store's
+// options say otherwise or a single write needs more.
 const JournalFileBytes = 64 << 20
 
 // EntryBytesMax bounds an entry's body: the largest frame and 64 KiB
@@ -45,7 +45,8 @@ var ErrJournal = errors.New("format: no valid journal bytes")
 //	    16   16 cluster id
 //	    32    8 first entry S: in older files nothing counts from S on
 //	    40   16 hash of entry S-1
-//	    56      zeros
+//	    56    8 size of the file, or 0 for the full one (since version 6)
+//	    64      zeros
 //	  4092    4 CRC-32C of everything before
 type JournalHeader struct {
 	FormatVersion uint8 // Put takes 0 for Newest
@@ -53,6 +54,7 @@ type JournalHeader struct {
 	ClusterID     [16]byte
 	First         op.Number
 	PrevHash      op.Hash
+	Bytes         int64
 }
 
 // Put writes the header into b, JournalBlock bytes.
@@ -64,6 +66,7 @@ func (h *JournalHeader) Put(b []byte) {
 	copy(b[16:], h.ClusterID[:])
 	be.PutUint64(b[32:], uint64(h.First))
 	copy(b[40:], h.PrevHash[:])
+	be.PutUint64(b[56:], uint64(h.Bytes))
 	endHeader(b)
 }
 
@@ -74,14 +77,15 @@ func DecodeJournalHeader(b []byte) (h JournalHeader, err error) {
 	if h.FormatVersion, err = checkHeader(b, JournalBlock, JournalMagic, ErrJournal); err != nil {
 		return h, err
 	}
-	if !isZero(b[5:8]) || !isZero(b[56:JournalBlock-4]) {
+	if !isZero(b[5:8]) || !isZero(b[64:JournalBlock-4]) {
 		return h, ErrJournal
 	}
 	h.File = be.Uint64(b[8:])
 	copy(h.ClusterID[:], b[16:])
 	h.First = op.Number(be.Uint64(b[32:]))
 	copy(h.PrevHash[:], b[40:])
-	if h.File == 0 || h.First == 0 {
+	h.Bytes = int64(be.Uint64(b[56:]))
+	if h.File == 0 || h.First == 0 || h.Bytes < 0 || h.Bytes > 0 && h.FormatVersion < VersionSixth {
 		return h, ErrJournal
 	}
 	return h, nil

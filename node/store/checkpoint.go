@@ -36,6 +36,11 @@ func (s *Store) CheckpointDue(applied op.Number) bool {
 		return true
 	}
 	due := min(s.options.CheckpointBytes, s.freeSpace.journalCap()/4)
+	if k.bytes <= smallCheckpointBytes {
+		// It costs less than the zeros of further files, so small files are
+		// reused after as few as large ones.
+		due = min(due, s.options.CheckpointBytes/(s.options.JournalFileBytes/s.journal.FileBytes()))
+	}
 	if k.done == 0 && s.journalBytes() >= due {
 		return true // the journal that earlier processes left is already long enough
 	}

@@ -76,6 +76,7 @@ func (m *model) check(t *rapid.T, w *world) {
 func TestCrashes(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		w := newWorld(t, rapid.Uint64().Draw(t, "seed"))
+		w.opts.JournalFileBytesMin = rapid.SampledFrom([]int64{0, 16 << 10}).Draw(t, "smallest file")
 		m := &model{}
 		epoch := op.Epoch(0)
 		for range rapid.IntRange(2, 6).Draw(t, "lives") {

@@ -29,8 +29,8 @@ type freeSpace struct {
 	// taken: those that waited to be written when the disk was asked, and those
 	// appended since. nextDirty is the same for the query in flight.
 	dirty, nextDirty int64
-	// filled is how many new journal files the last answer counts as taken.
-	filled, nextFilled uint64
+	// filled is how much of Journal.Allocated the last answer counts as taken.
+	filled, nextFilled int64
 	// moved and nextMoved are Set.TakenBack at the time of those queries.
 	// Shared tails that were compacted since then will be written again.
 	moved, nextMoved int64
@@ -73,6 +73,16 @@ func (f *freeSpace) tight() bool {
 	return f.known && f.left()-file < f.wanted(file)
 }
 
+// crampedFiles is the free space, in journal files, that cramped means.
+const crampedFiles = 8
+
+// cramped reports whether the disk may be full soon. Small journal files would
+// then leave little time to settle and delete, and no room for a large entry.
+func (f *freeSpace) cramped() bool {
+	o := &f.store.options
+	return f.spare()-f.inJournal(0) < crampedFiles*o.JournalFileBytes
+}
+
 // makeWay frees a spare journal file, and perhaps the ballast, if a write that
 // a checkpoint needs was refused for lack of space. That happens when another
 // program has taken the reserved room.
@@ -99,7 +109,7 @@ func (f *freeSpace) tick() {
 	if s.now >= f.askAt && !f.requests.Busy() {
 		f.askAt = clock.Never
 		f.nextDirty = s.segments.DirtyBytes() + s.ballast.growth
-		f.nextFilled, _ = s.journal.Created()
+		f.nextFilled, _ = s.journal.Allocated()
 		f.nextMoved = s.segments.TakenBack()
 		f.requests.Submit(&s.queue, disk.Request{Kind: disk.KindSpace, Lane: disk.LaneRead})
 	}
@@ -144,8 +154,8 @@ func (f *freeSpace) inSegments(bytes int64) int64 {
 // left returns the free space, less what accepted work will still take.
 func (f *freeSpace) left() int64 {
 	dirty := f.inSegments(f.dirty + f.store.segments.TakenBack() - f.moved)
-	_, begun := f.store.journal.Created()
-	return f.free - dirty - int64(begun-f.filled)*f.store.options.JournalFileBytes
+	_, begun := f.store.journal.Allocated()
+	return f.free - dirty - (begun - f.filled)
 }
 
 // wanted returns how much must be left after publishes of so many bytes that
@@ -157,14 +167,11 @@ func (f *freeSpace) wanted(bytes int64) int64 {
 }
 
 // inJournal returns the space of the new files that the journal will begin for
-// entries of so many bytes, and after them.
+// entries of so many bytes, and after them. Small files may grow at any time.
 func (f *freeSpace) inJournal(bytes int64) int64 {
 	j := f.store.journal
 	files := journalAhead + j.FilesFor(bytes) - j.Ahead()
-	if files <= 0 {
-		return 0
-	}
-	return int64(files) * f.store.options.JournalFileBytes
+	return max(0, int64(files)*f.store.options.JournalFileBytes+j.Undersize())
 }
 
 // lacks reports whether publishes of so many bytes would touch the reserve.
@@ -214,7 +221,7 @@ func (s *Store) LeavesCheckpointRoom(bytes int64) bool {
 	f := &s.freeSpace
 	// The journal begins only the files that there is room for.
 	spare := f.spare()
-	journal := min(f.inJournal(bytes), max(0, spare-spare%s.options.JournalFileBytes))
+	journal := min(f.inJournal(bytes), max(0, spare-spare%s.options.JournalFileBytesMin))
 	return !f.known || f.inSegments(bytes)+journal <= spare
 }
 
@@ -234,7 +241,8 @@ func (f *freeSpace) update() {
 	s, o := f.store, &f.store.options
 	spare := f.spare()
 	s.segments.SetRoom(spare)
-	room := spare >= o.JournalFileBytes
+	s.journal.SetSpare(spare, f.cramped())
+	room := f.spare() >= o.JournalFileBytesMin
 	keep := min(o.CheckpointBytes, f.journalCap()/4) / o.JournalFileBytes
 	s.journal.SetHeadStart(f.fileHeadStart())
 	s.journal.SetRoom(room, int(max(1, keep)))

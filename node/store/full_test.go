@@ -170,7 +170,7 @@ func TestFailedSync(t *testing.T) {
 // Goal: appending and flushing allocates nothing once buffers have grown.
 func TestAppendAllocates(t *testing.T) {
 	w := newWorld(t, 9)
-	w.opts.JournalFileBytes, w.opts.JournalCapBytes = 8<<20, 64<<20
+	w.opts.JournalFileBytes, w.opts.JournalFileBytesMin, w.opts.JournalCapBytes = 8<<20, 8<<20, 64<<20
 	w.start()
 	w.recover()
 	w.promise(1)

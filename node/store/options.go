@@ -34,14 +34,18 @@ type Options struct {
 	// Coverage counts the states that a simulator run reaches, or is nil.
 	Coverage *fault.Coverage
 
-	// JournalFileBytes is the size of a journal file. The default is 64 MiB.
+	// JournalFileBytes is the full size of a journal file. The default is
+	// 64 MiB.
 	JournalFileBytes int64
+	// JournalFileBytesMin is its size under little load, if that is less, from
+	// format version 6 on. The default is 4 MiB.
+	JournalFileBytesMin int64
 	// JournalCapBytes is the size of the journal beyond which PUB gets
 	// BACKPRESSURE, see JournalFull. It is less on a small disk. The default is
 	// 1 GiB.
 	JournalCapBytes int64
 	// CheckpointBytes is how much journal makes a checkpoint due. It is less on
-	// a small disk. The default is 256 MiB.
+	// a small disk, and with small journal files. The default is 256 MiB.
 	CheckpointBytes int64
 	// CheckpointEvery is the time from the first append after a checkpoint
 	// until the next checkpoint is due, unless the checkpoint would be much
@@ -111,6 +115,10 @@ type Options struct {
 func (o Options) withDefaults() Options {
 	setDefault(&o.FormatVersion, format.Newest)
 	setDefault(&o.JournalFileBytes, format.JournalFileBytes)
+	setDefault(&o.JournalFileBytesMin, 4<<20)
+	if o.JournalFileBytesMin > o.JournalFileBytes || o.FormatVersion < format.VersionSixth {
+		o.JournalFileBytesMin = o.JournalFileBytes
+	}
 	setDefault(&o.JournalCapBytes, 1<<30)
 	setDefault(&o.CheckpointBytes, 256<<20)
 	setDefault(&o.CheckpointEvery, 30*clock.Second)
@@ -152,6 +160,8 @@ func (o Options) Validate() error {
 		return fmt.Errorf("store: FormatVersion %d must be from %d to %d", o.FormatVersion, format.OldestPinned, format.Newest)
 	case o.JournalFileBytes < 4*disk.Alignment || o.JournalFileBytes%disk.Alignment != 0:
 		return fmt.Errorf("store: JournalFileBytes %d must be a multiple of %d and at least four of them", o.JournalFileBytes, disk.Alignment)
+	case o.JournalFileBytesMin < 4*disk.Alignment || o.JournalFileBytesMin%disk.Alignment != 0:
+		return fmt.Errorf("store: JournalFileBytesMin %d must be a multiple of %d and at least four of them", o.JournalFileBytesMin, disk.Alignment)
 	case o.JournalCapBytes < 2*o.JournalFileBytes:
 		return fmt.Errorf("store: JournalCapBytes %d is below two journal files of %d", o.JournalCapBytes, o.JournalFileBytes)
 	case o.ReadChunkBytes < disk.Alignment || o.ReadChunkBytes%disk.Alignment != 0:

@@ -102,7 +102,7 @@ func New(o Options) *Store {
 	o = o.withDefaults()
 	s := &Store{options: o}
 	s.journal = journal.New(journal.Options{
-		FileBytes: o.JournalFileBytes, FreeFiles: int(max(1, o.CheckpointBytes/o.JournalFileBytes)),
+		FileBytes: o.JournalFileBytes, FileBytesMin: o.JournalFileBytesMin, FreeFiles: int(max(1, o.CheckpointBytes/o.JournalFileBytes)),
 		IdleWriteAfter: o.IdleWriteAfter, RetryEvery: o.RetryEvery, ReadChunkBytes: o.ReadChunkBytes,
 		Owner: ownerJournal, Handles: ownerJournal << 24, FormatVersion: o.FormatVersion,
 	})

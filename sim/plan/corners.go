@@ -83,6 +83,7 @@ func (g *generator) loneRawClient(r *prng.Rand) {
 // that the checkpoint is read.
 func (g *generator) longCheckpoint(r *prng.Rand, at clock.Duration) {
 	g.plan.setKnob("piece_bytes", 512)
+	g.plan.setKnob("journal_file_min_bytes", 1<<20)
 	g.plan.setKnob("journal_file_bytes", 1<<20) // the stall holds the next file up, too
 	g.plan.setKnob("checkpoint_every", 300*millisecond)
 	at = max(at-400*clock.Millisecond, 0)

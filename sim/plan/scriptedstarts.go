@@ -84,6 +84,7 @@ func (g *generator) learnerAlone(r *prng.Rand, at clock.Duration) clock.Duration
 func (g *generator) fewCheckpoints() {
 	g.plan.setKnob("checkpoint_every", 5*second)
 	g.plan.setKnob("checkpoint_bytes", 1<<20)
+	g.plan.setKnob("journal_file_min_bytes", 1<<20)
 	g.plan.setKnob("journal_file_bytes", 1<<20)
 }
 

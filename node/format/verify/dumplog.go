@@ -17,6 +17,9 @@ func (d *dumper) journal() {
 		return
 	}
 	d.line("0: journal format_version=%d file=%d first=%d previous_hash=%x cluster=%x", h.FormatVersion, h.File, h.First, h.PrevHash, h.ClusterID)
+	if h.Bytes > 0 {
+		d.line("56: size=%d", h.Bytes)
+	}
 	if number, ok := format.ParseJournalName(d.name); ok && number != h.File {
 		d.line("0: prepared under its name for file %d: what follows was retired with file %d", number, h.File)
 	}

@@ -84,7 +84,7 @@ func (j *journalCheck) addMissing(number uint64) bool {
 	return j.addDamage(format.JournalName(number), 0, j.tip+1, "the file is missing")
 }
 
-// findFiles lists the files. It reports whether all of them have their length.
+// findFiles lists the files. It reports whether the check can go on.
 func (j *journalCheck) findFiles() bool {
 	super := j.v.super
 	for _, e := range j.v.list(journalDir) {
@@ -101,14 +101,19 @@ func (j *journalCheck) findFiles() bool {
 	if len(j.files) == 0 {
 		return j.addMissing(super.JournalFirst)
 	}
-	// A file has its final length, durably, before anything is written to it,
-	// and the superblock names the newest one that was written to.
 	for i := range j.files {
-		if f := &j.files[i]; f.number <= super.JournalCurrent && f.size < j.v.options.JournalFileBytes {
-			return j.addDamage(f.path(), f.size, j.tip+1, "the file is cut short")
+		if !j.checkSize(&j.files[i], format.JournalBlock) {
+			return false
 		}
 	}
 	return true
+}
+
+// checkSize reports whether a file is long enough. It has its final length,
+// durably, before anything is written to it, and the superblock names the
+// newest one that was written to.
+func (j *journalCheck) checkSize(f *journalFile, least int64) bool {
+	return f.number > j.v.super.JournalCurrent || f.size >= least || j.addDamage(f.path(), f.size, j.tip+1, "the file is cut short")
 }
 
 // readHeaders reads the headers of all files, the newest first. It reports
@@ -129,6 +134,9 @@ func (j *journalCheck) readHeaders() bool {
 		case err == nil && !j.v.checkCluster(Damage, f.path(), h.ClusterID):
 			return false
 		case err == nil && h.File == f.number:
+			if !j.checkSize(f, cmp.Or(h.Bytes, j.v.options.JournalFileBytes)) {
+				return false
+			}
 			j.v.report.addVersion(format.JournalMagic, h.FormatVersion)
 			f.hasHeader, f.first, f.prevHash = true, h.First, h.PrevHash
 		case err != nil && err != format.ErrJournal:

@@ -99,7 +99,7 @@ func (k *checker) listed() {
 		number, ok := format.ParseJournalName(e.Name)
 		switch {
 		case !ok || e.Dir:
-		case number < k.expected.First && k.expected.KeepOlder && e.Size >= j.options.FileBytes && !e.Irregular:
+		case number < k.expected.First && k.expected.KeepOlder && e.Size >= j.options.FileBytesMin && !e.Irregular:
 			k.older = append(k.older, file{number: number, size: e.Size})
 		case number < k.expected.First:
 			j.retirer.add(number, e.Size)
@@ -118,16 +118,24 @@ func (k *checker) listed() {
 		k.missing(k.expected.First, next)
 		return
 	}
-	// A file has its full size, durably, before anything is written to it, and
-	// the superblock knows which files have been written to.
 	for i := range j.files {
-		if f := &j.files[i]; f.number <= k.expected.Newest && f.size < j.options.FileBytes {
-			j.damaged(f.path(), f.size, next, "the file is cut short")
+		if !k.checkSize(&j.files[i], format.JournalBlock) {
 			return
 		}
 	}
 	k.stage, k.at = checkHeaders, 0
 	k.cursor.open(j.files[0].number)
+}
+
+// checkSize aborts recovery, and returns false, if a file is cut short. A file
+// has its size, durably, before anything is written to it, and the superblock
+// knows which files have been written to.
+func (k *checker) checkSize(f *file, least int64) bool {
+	if f.number <= k.expected.Newest && f.size < least {
+		k.j.damaged(f.path(), f.size, k.expected.Checkpoint+1, "the file is cut short")
+		return false
+	}
+	return true
 }
 
 // missing aborts recovery because a file is missing. entry is the first entry
@@ -192,6 +200,10 @@ func (k *checker) readHeader(f *file) {
 		return
 	case err == nil && h.File == f.number:
 		f.hasHeader, f.version, f.first, f.prevHash = true, h.FormatVersion, h.First, h.PrevHash
+		f.declared = h.Bytes
+		if !k.checkSize(f, cmp.Or(h.Bytes, k.j.options.FileBytes)) {
+			return
+		}
 	}
 	k.cursor.close()
 }

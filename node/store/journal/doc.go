@@ -49,6 +49,13 @@
 // none, only retired files are prepared: what is left of the disk is for the
 // checkpoint that retires them.
 //
+// # The size of files
+//
+// A new file has the smallest size. While it waits for the writer, the resizer
+// lets it grow or shrink with the load. Its header names the size that it had
+// then, so a file that is cut short is still damage. A write waits until it
+// takes at most half of each prepared file, or these have the full size.
+//
 // # Which entries are valid
 //
 //   - An entry or a file "counts" if recovery accepts it as part of the log. A

@@ -9,6 +9,7 @@ import (
 type file struct {
 	number    uint64
 	size      int64
+	declared  int64 // the size that its header names, 0 for the full one
 	hasHeader bool  // the header is valid; for the current file, written or in flight
 	version   uint8 // format version of the header, 0 for this binary's
 	first     op.Number

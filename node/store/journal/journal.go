@@ -1,6 +1,9 @@
 package journal
 
 import (
+	"cmp"
+	"math"
+
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/disk"
 	"github.com/mortarmq/mortarmq/node/format"
@@ -8,10 +11,11 @@ import (
 	"github.com/mortarmq/mortarmq/node/store/inflight"
 )
 
-// Options are a journal's properties. All must be set.
+// Options are a journal's properties. All but FileBytesMin must be set.
 type Options struct {
-	FileBytes      int64          // size of a file
-	FreeFiles      int            // how many retired files are kept for reuse, until SetRoom
+	FileBytes      int64          // full size of a file
+	FileBytesMin   int64          // size of a file under little load; 0 for FileBytes
+	FreeFiles      int            // how many retired files of full size are kept for reuse, until SetRoom
 	IdleWriteAfter clock.Duration // from the last flush to the write that records it
 	RetryEvery     clock.Duration // pause before a request is repeated that a shortage refused
 	ReadChunkBytes int
@@ -53,6 +57,7 @@ const (
 	slotRead
 	slotRetire
 	slotSpare
+	slotResize
 )
 
 // Journal is the replicated log on disk. The package comment describes it.
@@ -82,9 +87,13 @@ type Journal struct {
 
 	writer   writer
 	preparer preparer
+	resizer  resizer
 	retirer  retirer
 	wiper    wiper
 	noRoom   bool // see SetRoom
+
+	sizes     map[uint64]int64 // by number, of the files that wait to be used or reused
+	allocated int64            // see Allocated
 
 	appendedBytes uint64 // in this process
 	unusedBytes   uint64 // that truncations left in files
@@ -93,13 +102,15 @@ type Journal struct {
 
 // New returns a journal that is not open yet: Check or Bootstrap opens it.
 func New(o Options) *Journal {
-	j := &Journal{options: o}
+	o.FileBytesMin = cmp.Or(o.FileBytesMin, o.FileBytes)
+	j := &Journal{options: o, sizes: map[uint64]int64{}}
 	requests := func(slot uint32) inflight.Requests { return inflight.Requests{Owner: o.Owner, Slot: slot} }
 	j.checker = checker{j: j, requests: requests(slotList), cursor: newCursor(j, slotCheck, o.Handles+handleCheck)}
 	j.rewriter = rewriter{j: j, requests: requests(slotRewrite)}
 	j.reader = reader{j: j, cursor: newCursor(j, slotRead, o.Handles+handleRead)}
 	j.writer = writer{j: j, requests: requests(slotWrite), headerBuf: disk.AlignedBuffer(format.JournalBlock), prefixBuf: disk.AlignedBuffer(format.JournalBlock)}
 	j.preparer = preparer{j: j, requests: requests(slotPrepare), zeros: disk.AlignedBuffer(format.JournalBlock)}
+	j.resizer = resizer{j: j, requests: requests(slotResize), target: o.FileBytesMin, spare: math.MaxInt64}
 	j.retirer = retirer{j: j, requests: requests(slotRetire), spare: requests(slotSpare)}
 	return j
 }
@@ -134,6 +145,10 @@ func (j *Journal) Complete(now clock.Instant, c *disk.Completion) {
 		if j.preparer.requests.Complete(c) {
 			j.preparer.completed()
 		}
+	case slotResize:
+		if j.resizer.requests.Complete(c) {
+			j.resizer.completed()
+		}
 	case slotList:
 		if j.checker.requests.Complete(c) {
 			j.checker.listed()
@@ -166,7 +181,7 @@ func (j *Journal) NextDeadline() clock.Instant {
 	if j.phase == phaseFailed {
 		return clock.Never
 	}
-	at := min(j.writer.retry.Deadline(), j.preparer.retry.Deadline(), j.rewriter.retry.Deadline(),
+	at := min(j.writer.retry.Deadline(), j.preparer.retry.Deadline(), j.rewriter.retry.Deadline(), j.resizer.pause.Deadline(), j.resizer.refused.Deadline(),
 		j.checker.retry.Deadline(), j.checker.cursor.retry.Deadline(), j.reader.cursor.retry.Deadline())
 	if j.CanAppend() && j.flushed > j.durableTo {
 		at = min(at, j.writer.idleSince.Add(j.options.IdleWriteAfter))
@@ -185,6 +200,7 @@ func (j *Journal) Tick(now clock.Instant) {
 	}
 	j.checker.cursor.tick(now)
 	j.reader.cursor.tick(now)
+	j.resizer.tick(now)
 	if j.writer.retry.Due(now) {
 		j.writer.submit()
 	}
@@ -221,5 +237,5 @@ func (j *Journal) Flushes() uint64 { return j.flushes }
 
 // Stalled reports whether a write waits for space.
 func (j *Journal) Stalled() bool {
-	return j.writer.retry.Pending() || j.writer.state == writeWaiting && j.preparer.short()
+	return j.writer.retry.Pending() || j.writer.state == writeWaiting && j.writer.lacksSpace()
 }

@@ -55,7 +55,7 @@ func (k *checker) keepOlder() bool {
 	j, n := k.j, len(k.older)-1
 	f := k.older[n]
 	h, err := format.DecodeJournalHeader(k.cursor.header)
-	if err != nil || h.ClusterID != j.clusterID || h.File != f.number {
+	if err != nil || h.ClusterID != j.clusterID || h.File != f.number || f.size < cmp.Or(h.Bytes, j.options.FileBytes) {
 		return false
 	}
 	limit := k.expected.Checkpoint + 1
@@ -65,7 +65,7 @@ func (k *checker) keepOlder() bool {
 		}
 	}
 	f.hasHeader, f.version, f.first, f.prevHash = true, h.FormatVersion, h.First, h.PrevHash
-	f.limit, f.countedBytes = limit, f.size
+	f.limit, f.countedBytes, f.declared = limit, f.size, h.Bytes
 	k.older, j.files = k.older[:n], slices.Insert(j.files, 0, f)
 	if f.counts() {
 		j.index.learn(ref{first: f.first, at: format.JournalBlock, file: f.number})

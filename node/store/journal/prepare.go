@@ -1,6 +1,8 @@
 package journal
 
 import (
+	"cmp"
+
 	"github.com/mortarmq/mortarmq/disk"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/store/inflight"
@@ -24,9 +26,8 @@ type preparer struct {
 
 	headStart int64 // see SetHeadStart
 
-	created  uint64 // new files of this process that are filled
-	filling  bool   // a new file takes its space
-	emptying bool   // the space of a new file that the disk refused is given back
+	filling  bool // a new file takes its space
+	emptying bool // the space of a new file that the disk refused is given back
 
 	ready     []uint64 // prepared files, open, under synced names, in order
 	leftovers []uint64 // files that an earlier process has prepared, in order
@@ -41,26 +42,53 @@ func (j *Journal) Prepared() int { return len(j.preparer.ready) }
 func (j *Journal) Ahead() int {
 	p := &j.preparer
 	n := len(p.ready) + len(p.leftovers) + len(j.retirer.free)
-	if p.active && (p.filling || p.retired > 0 || p.leftover) {
+	if p.hasSpace() {
 		n++
 	}
 	return n
 }
 
-// FilesFor returns how many files the writer will begin for entries of so many
-// bytes.
+// FilesFor returns how many files the writer would begin for entries of so many
+// bytes, if all had the full size.
 func (j *Journal) FilesFor(bytes int64) int {
 	return int((j.writer.offset + bytes) / j.options.FileBytes)
 }
 
-// Created returns how many new files this process has filled, and how many it
-// has begun.
-func (j *Journal) Created() (filled, begun uint64) {
-	p := &j.preparer
-	if p.filling {
-		return p.created, p.created + 1
+// Undersize returns how many bytes the current file, and those that Ahead
+// counts, lack of the full size.
+func (j *Journal) Undersize() int64 {
+	p, full := &j.preparer, j.options.FileBytes
+	bytes := full - cmp.Or(j.writer.file.size, full) - j.resizer.growth()
+	for _, numbers := range [...][]uint64{p.ready, p.leftovers, j.retirer.free} {
+		for _, number := range numbers {
+			bytes += full - j.sizes[number]
+		}
 	}
-	return p.created, p.created
+	if p.hasSpace() {
+		bytes += full - j.sizes[p.number]
+	}
+	return bytes
+}
+
+// hasSpace reports whether a file is being prepared that needs no more space.
+func (p *preparer) hasSpace() bool { return p.active && (p.filling || p.retired > 0 || p.leftover) }
+
+// Allocated returns how many bytes this process has added to files, and the
+// same with those that it is adding.
+func (j *Journal) Allocated() (filled, begun int64) {
+	begun = j.allocated + j.resizer.growth()
+	if p := &j.preparer; p.filling {
+		begun += j.sizes[p.number]
+	}
+	return j.allocated, begun
+}
+
+// Created is Allocated in files of full size.
+//
+// Deprecated: Use Allocated.
+func (j *Journal) Created() (filled, begun uint64) {
+	filledBytes, begunBytes := j.Allocated()
+	return uint64(filledBytes / j.options.FileBytes), uint64(begunBytes / j.options.FileBytes)
 }
 
 // SetRoom says whether there is room for a new file, and how many retired files
@@ -81,7 +109,7 @@ func (j *Journal) SetHeadStart(bytes int64) { j.preparer.headStart = bytes }
 // prepareNext begins to prepare the next file if one is wanted. One file is
 // kept ready, and a second one as soon as an eighth of the current file is
 // written, or a write waits, because only a newly prepared file resumes that
-// write.
+// write. A small file is full soon, so it always has two behind it.
 func (p *preparer) prepareNext() {
 	j, w := p.j, &p.j.writer
 	if p.active || p.requests.Busy() || j.phase != phaseRunning {
@@ -91,7 +119,7 @@ func (p *preparer) prepareNext() {
 	switch end, mark := w.offset+int64(len(w.buf)), j.options.FileBytes/8; {
 	case p.headStart > 0 && end+p.headStart > j.options.FileBytes+mark:
 		wanted = 3 // the second one of the next file
-	case end > mark || w.state == writeWaiting:
+	case end > mark || w.state == writeWaiting || w.file.size < j.options.FileBytes:
 		wanted = 2
 	}
 	switch {
@@ -135,6 +163,7 @@ func (p *preparer) repeat() {
 // prepare begins to prepare a file under number.
 func (p *preparer) prepare(number uint64) {
 	p.number = number
+	p.j.sizes[number] = p.j.validSize(p.j.sizes[number]) // it may exist
 	p.submit()
 }
 
@@ -157,6 +186,8 @@ func (p *preparer) submit() {
 			p.queue(disk.Request{Kind: disk.KindRemove, Path: format.JournalName(p.number)})
 		}
 		p.retired, p.opened, p.filled = (*free)[0], false, false
+		p.j.sizes[p.number] = p.j.sizes[p.retired]
+		delete(p.j.sizes, p.retired)
 		*free = (*free)[:copy(*free, (*free)[1:])]
 	}
 	if p.retired > 0 || p.leftover {
@@ -184,7 +215,7 @@ func (p *preparer) submitExisting() {
 	}
 	p.queueWipe()
 	if p.leftover {
-		p.queue(disk.Request{Kind: disk.KindWrite, Offset: p.j.options.FileBytes - format.JournalBlock, Buf: p.zeros})
+		p.queue(disk.Request{Kind: disk.KindWrite, Offset: p.j.sizes[p.number] - format.JournalBlock, Buf: p.zeros})
 		p.queue(disk.Request{Kind: disk.KindSync})
 	}
 }
@@ -196,7 +227,7 @@ func (p *preparer) submitNew() {
 	}
 	if !p.filled {
 		p.filling = true
-		p.queue(disk.Request{Kind: disk.KindZero, Length: p.j.options.FileBytes})
+		p.queue(disk.Request{Kind: disk.KindZero, Length: p.j.sizes[p.number]})
 		p.queue(disk.Request{Kind: disk.KindSync})
 	}
 	p.queue(disk.Request{Kind: disk.KindSyncDir, Path: "journal"})
@@ -242,7 +273,7 @@ func (p *preparer) completed() {
 		return
 	}
 	if p.filling {
-		p.created++
+		j.allocated += j.sizes[p.number]
 	}
 	j.wiper.onPrepared(p.number, p.filling || p.wiped)
 	p.wiped = false
@@ -253,6 +284,7 @@ func (p *preparer) completed() {
 		j.rewriter.filePrepared()
 		return
 	}
+	j.resizer.resizeNext()
 	if j.writer.state == writeWaiting {
 		j.writer.start()
 	}

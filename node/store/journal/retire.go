@@ -8,8 +8,8 @@ import (
 	"github.com/mortarmq/mortarmq/node/store/inflight"
 )
 
-// retirer takes the files that are no longer needed. Those of full size are
-// kept for the preparer, up to Options.FreeFiles, and the others are removed.
+// retirer takes the files that are no longer needed. They are kept for the
+// preparer, up to the bytes of Options.FreeFiles, and the others are removed.
 type retirer struct {
 	j        *Journal
 	requests inflight.Requests
@@ -50,7 +50,8 @@ func (j *Journal) RemoveSpare() {
 
 // add takes a file of size bytes.
 func (r *retirer) add(number uint64, size int64) {
-	if size == r.j.options.FileBytes {
+	if r.j.isReusable(size) {
+		r.j.sizes[number] = r.j.validSize(size)
 		r.free = append(r.free, number)
 	} else {
 		r.remove = append(r.remove, number)
@@ -82,14 +83,19 @@ func (r *retirer) retireSuperseded() {
 // removeSurplus removes the files that are not kept for reuse, as part of
 // requests. It reports whether there are any.
 func (r *retirer) removeSurplus(requests *inflight.Requests) bool {
-	if n := r.j.options.FreeFiles; len(r.free) > n {
-		r.remove = append(r.remove, r.free[n:]...)
-		r.free = r.free[:n]
+	room := int64(r.j.options.FreeFiles) * r.j.options.FileBytes
+	for n, number := range r.free {
+		if room -= r.j.sizes[number]; room < 0 {
+			r.remove = append(r.remove, r.free[n:]...)
+			r.free = r.free[:n]
+			break
+		}
 	}
 	if len(r.remove) == 0 {
 		return false
 	}
 	for _, number := range r.remove {
+		delete(r.j.sizes, number)
 		requests.Submit(&r.j.queue, disk.Request{Kind: disk.KindRemove, Lane: disk.LaneBackground, Path: format.JournalName(number)})
 	}
 	r.remove = r.remove[:0]

@@ -88,16 +88,24 @@ func (r *rewriter) chooseFile() {
 	for top > 0 && !j.files[top-1].hasHeader {
 		top--
 	}
+	j.resizer.since = j.now
+	if top > 0 { // the load may come back at once
+		j.resizer.target = j.validSize(j.files[top-1].size)
+	}
 	if top == len(j.files) {
+		j.sizes[j.nextNumber()] = j.resizer.target
 		r.stage = rewritePrepare
 		j.preparer.prepare(j.nextNumber())
 		return
 	}
-	intact := func(f *file) bool { return !f.hasWrites && f.size == j.options.FileBytes }
+	intact := func(f *file) bool { return !f.hasWrites && j.isReusable(f.size) }
 	next := top + 1
 	for next < len(j.files) && intact(&j.files[next]) {
 		j.preparer.leftovers = append(j.preparer.leftovers, j.files[next].number)
 		next++
+	}
+	for _, f := range j.files[top:next] {
+		j.sizes[f.number] = j.validSize(f.size)
 	}
 	for i := next; i < len(j.files); i++ {
 		r.unused = append(r.unused, j.files[i].number)
@@ -123,8 +131,8 @@ func (r *rewriter) removeUnused() {
 		r.j.preparer.takeOver(r.reused)
 		return
 	}
-	// The file has writes, or not its full size: it is filled with zeros again,
-	// or a retired file takes its place.
+	// The file has writes, or is too short: it is filled with zeros again, or a
+	// retired file takes its place.
 	r.j.preparer.prepare(r.reused)
 }
 
@@ -151,7 +159,7 @@ func (r *rewriter) filePrepared() {
 // above durableTo, and the newest files, whole, as long as what they hold fits
 // into half a file.
 func (r *rewriter) copyFrom() op.Number {
-	from, room := r.durableTo+1, r.j.options.FileBytes/2
+	from, room := r.durableTo+1, r.j.writer.file.size/2
 	for i := len(r.j.files) - 1; i >= 0; i-- {
 		f := &r.j.files[i]
 		if !f.counts() {

@@ -44,7 +44,7 @@ func (j *Journal) ContinueWipe() (covered op.Number, retires bool) {
 		j.wiper.last = w.file.number
 	}
 	switch {
-	case j.phase != phaseRunning || p.active || p.requests.Busy():
+	case j.phase != phaseRunning || p.active || p.requests.Busy() || j.resizer.number != 0:
 	case !j.readyAreZeros():
 		p.prepareAgain()
 	case j.leavesFile() && j.CanAppend(), !w.file.hasHeader && j.CanAppend():
@@ -135,7 +135,7 @@ func (p *preparer) queueWipe() {
 		n = p.j.usedBytes(p.retired)
 	}
 	if p.wiped && n > 0 {
-		p.queue(disk.Request{Kind: disk.KindZero, Length: n})
+		p.queue(disk.Request{Kind: disk.KindZero, Length: min(n, p.j.sizes[p.number])})
 		p.queue(disk.Request{Kind: disk.KindSync})
 	}
 }

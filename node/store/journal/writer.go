@@ -107,11 +107,13 @@ func (w *writer) recordDurableTo() {
 // files are prepared, the write waits, and the preparer calls start again.
 func (w *writer) start() {
 	j, p := w.j, &w.j.preparer
+	j.resizer.onWrite(int64(len(w.buf)))
 	next := w.offset+int64(len(w.buf)) > w.file.size && w.offset > format.JournalBlock
 	next = next || w.truncate && w.file.hasHeader || j.leavesFile()
 	if w.mustWait(next) {
 		w.state = writeWaiting
-		if p.prepareNext(); p.short() {
+		j.resizer.resizeNext()
+		if p.prepareNext(); w.lacksSpace() {
 			p.reportShortage()
 		}
 		return
@@ -145,13 +147,31 @@ func (w *writer) start() {
 func (w *writer) mustWait(next bool) bool {
 	p := &w.j.preparer
 	switch left := len(p.ready); {
+	case w.j.resizer.outgrown(), next && left > 0 && p.ready[0] == w.j.resizer.number:
+		return true
 	case next:
 		return left == 0 || left == 1 && p.short() && !w.emptiesFile()
-	case w.offset+int64(len(w.buf)) > w.j.options.FileBytes/2:
+	case w.offset+int64(len(w.buf)) > w.middle():
 		return left < 2
 	default:
 		return left == 0 && p.short()
 	}
+}
+
+// middle returns up to where a start would empty the current file. That copies
+// it into the next one, which may be smaller, or about to shrink.
+func (w *writer) middle() int64 {
+	size := w.j.options.FileBytesMin
+	if ready := w.j.preparer.ready; len(ready) > 0 {
+		size = min(w.file.size, w.j.sizes[ready[0]], w.j.resizer.target)
+	}
+	return size / 2
+}
+
+// lacksSpace reports whether a write that waits does so for a shortage.
+func (w *writer) lacksSpace() bool {
+	p, r := &w.j.preparer, &w.j.resizer
+	return p.short() || !p.active && r.number == 0 && r.outgrown()
 }
 
 // emptiesFile reports whether a truncation empties the current file, which can
@@ -165,6 +185,7 @@ func (w *writer) nextFile() {
 	w.file.size = max(w.file.size, w.offset)
 	j.files = append(j.files, w.file)
 	j.wiper.onClosed(w.file.number, w.offset)
+	j.resizer.onClosed(w.offset)
 	w.usePrepared()
 	j.preparer.prepareNext()
 }
@@ -172,7 +193,11 @@ func (w *writer) nextFile() {
 // usePrepared makes the first prepared file the current one.
 func (w *writer) usePrepared() {
 	number := w.j.preparer.takeReady()
-	w.file = file{number: number, size: w.j.options.FileBytes}
+	w.file = file{number: number, size: w.j.sizes[number]}
+	if w.file.size < w.j.options.FileBytes {
+		w.file.declared = w.file.size
+	}
+	delete(w.j.sizes, number)
 	w.handle = w.j.writeHandle(number)
 	w.seed = format.JournalSeed(w.j.clusterID, number)
 	w.offset = format.JournalBlock
@@ -186,7 +211,7 @@ func (j *Journal) writeHandle(number uint64) disk.Handle {
 // encodeHeader puts the header of f into headerBuf.
 func (w *writer) encodeHeader(f *file) {
 	h := format.JournalHeader{FormatVersion: cmp.Or(f.version, w.j.options.FormatVersion),
-		File: f.number, ClusterID: w.j.clusterID, First: f.first, PrevHash: f.prevHash}
+		File: f.number, ClusterID: w.j.clusterID, First: f.first, PrevHash: f.prevHash, Bytes: f.declared}
 	h.Put(w.headerBuf)
 }
 

@@ -1,0 +1,85 @@
+package store
+
+import (
+	"testing"
+
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/node/format"
+	"github.com/mortarmq/mortarmq/sim/simdisk"
+)
+
+const smallestFile, fullFile = 32 << 10, 256 << 10
+
+// newResizingWorld returns a running store whose journal files may have several
+// sizes.
+func newResizingWorld(t *testing.T, version uint8) *world {
+	w := newWorld(t, 1)
+	w.opts.JournalFileBytesMin, w.opts.JournalFileBytes, w.opts.FormatVersion = smallestFile, fullFile, version
+	w.start()
+	w.recover()
+	w.promise(1)
+	w.idle(clock.Second)
+	return w
+}
+
+func (w *world) idle(d clock.Duration) {
+	end := w.s.now.Add(d)
+	w.until("a pause", func() bool { return w.s.now >= end })
+}
+
+// Goal: files are small at first, grow under load, and shrink after it.
+func TestFilesFollowLoad(t *testing.T) {
+	w := newResizingWorld(t, format.Newest)
+	if filled, _ := w.s.journal.Allocated(); filled != 3*smallestFile {
+		t.Fatalf("an empty journal has %d bytes", filled)
+	}
+	for range 100 {
+		w.append(1, make([]byte, 7000))
+	}
+	w.idle(clock.Second)
+	if lack := w.s.journal.Undersize(); lack != 0 {
+		t.Fatalf("under load the files lack %d bytes", lack)
+	}
+	for range 80 {
+		w.append(1, make([]byte, 7000))
+		w.idle(10 * clock.Second)
+	}
+	if lack := w.s.journal.Undersize(); lack != 3*(fullFile-smallestFile) {
+		t.Fatalf("after the load the files lack %d bytes", lack)
+	}
+}
+
+// Goal: a node that is pinned to format 5 has only files of the full size,
+// because its release takes any other for damage.
+func TestPinnedFilesAreFull(t *testing.T) {
+	if lack := newResizingWorld(t, format.VersionFifth).s.journal.Undersize(); lack != 0 {
+		t.Fatalf("the files lack %d bytes", lack)
+	}
+}
+
+// Goal: starts on a full disk can copy a write that is larger than the files
+// were before it.
+func TestLargeWriteThenFullDisk(t *testing.T) {
+	w := newResizingWorld(t, format.Newest)
+	w.append(1, []byte("small"))
+	w.append(1, make([]byte, 3*smallestFile))
+	for range 3 {
+		w.crash(simdisk.CrashKind(0))
+		w.disk.SetCapacity(w.disk.Used())
+		w.start()
+		w.recover()
+		if w.recovered.Number != 2 {
+			t.Fatalf("recovered up to %d", w.recovered.Number)
+		}
+	}
+}
+
+// Goal: the prepared files get their full size before the disk is full.
+func TestFilesGrowOnCrampedDisk(t *testing.T) {
+	w := newResizingWorld(t, format.Newest)
+	w.disk.SetCapacity(w.disk.Used() + crampedFiles*fullFile)
+	w.idle(3 * clock.Second)
+	if lack := w.s.journal.Undersize(); lack != fullFile-smallestFile {
+		t.Fatalf("the files lack %d bytes", lack)
+	}
+}
