@@ -141,6 +141,9 @@ func (n *Node) reportResult(h *op.Header) {
 	n.retention.OnApplied(&n.op, &n.result)
 	n.queries.NoteApplied(&n.op)
 	n.sealing.onApplied(n)
+	if n.op.Kind == op.KindDeal {
+		n.meters.observeEarlyLeases(n, &n.op)
+	}
 	if n.result.Code == wire.CodeDLQPathOverflow {
 		n.logQuarantine()
 	}

@@ -48,6 +48,7 @@ func (b broker) Propose(o *op.Op, ref session.Ref) wire.Code {
 		return wire.CodeMetadataReadOnly
 	}
 	n.refs.Push(ref)
+	n.sessions.OnProposed(o)
 	n.retention.OnProposed(o.Kind)
 	if n.config.OnProposed != nil {
 		n.config.OnProposed(o, b.LogTime())

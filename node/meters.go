@@ -2,6 +2,7 @@ package node
 
 import (
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/internal/container"
 	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
@@ -22,6 +23,9 @@ type meters struct {
 
 	latency latencies         // publish to first delivery, over the last minute
 	e2e     inspect.Histogram // the same observations since the start, in milliseconds
+
+	// earlyLeases are proposed for jobs whose publishes were not applied yet.
+	earlyLeases container.FIFO[op.DeliveryID]
 
 	turnEntriesMax int // of the turns that began after recovery
 
@@ -98,6 +102,10 @@ func (m *meters) observeDispatch(n *Node, o *op.Op) {
 			partition = int(s.Partition)
 			queue = n.view.Queue(o.Group, s.Partition)
 		}
+		if s.Sequence > queue.Last {
+			m.earlyLeases.Push(o.Delivery + op.DeliveryID(i))
+			continue
+		}
 		if s.Sequence < queue.NextFirst() && !queue.IsQueued(s.Sequence) {
 			continue
 		}
@@ -110,6 +118,22 @@ func (m *meters) observeDispatch(n *Node, o *op.Op) {
 	if count > 0 {
 		m.observeLatency(n, g.Topic, first.Partition, first.Sequence, (count+1)/2)
 		m.observeLatency(n, g.Topic, last.Partition, last.Sequence, count/2)
+	}
+}
+
+// observeEarlyLeases measures the deliveries of an applied dispatch batch that
+// had no records when it was proposed.
+func (m *meters) observeEarlyLeases(n *Node, o *op.Op) {
+	for !m.earlyLeases.Empty() && *m.earlyLeases.First() < o.Delivery+op.DeliveryID(o.Steps()) {
+		id := m.earlyLeases.Pop()
+		if id < o.Delivery { // its batch was lost with an earlier epoch
+			continue
+		}
+		s := o.Step(int(id - o.Delivery))
+		if d, ok := n.view.Delivery(o.Group, s.Partition, s.Sequence); ok && d.Delivery == id {
+			g, _ := n.view.Group(o.Group)
+			m.observeLatency(n, g.Topic, s.Partition, s.Sequence, 1)
+		}
 	}
 }
 

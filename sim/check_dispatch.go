@@ -12,7 +12,7 @@ import (
 
 // dispatchWatch judges which job a leader chooses for a shared group, among
 // those that the model lets start. It sees a dispatch batch when that is
-// proposed: what is applied between then and its commit cannot have counted.
+// proposed. Of what is applied between then and its commit, only acks count.
 //
 // Whose turn it is, is not replicated. So its counts begin anew with each
 // leader epoch, and after a batch that has not started all its jobs.
@@ -50,6 +50,9 @@ func newDispatchWatch() dispatchWatch {
 func (q *queueWatch) opProposed(n *simNode, o *op.Op, now op.LogMillis) {
 	q.checkRetryScope(o)
 	g := q.groups[o.Group]
+	if o.Kind == op.KindAck && g != nil && g.models != nil {
+		g.noteAck(n, o)
+	}
 	if o.Kind != op.KindDeal || g == nil || g.topic.Version < op.VersionFifth {
 		return
 	}
@@ -64,8 +67,13 @@ func (q *queueWatch) opProposed(n *simNode, o *op.Op, now op.LogMillis) {
 	meter := *v.Work()
 	trial := g.clone()
 	trial.beginDeal(o)
+	trial.expectAcks(n)
 	for k := range o.Steps() {
-		if s := o.Step(k); s.Action == op.ActionLease {
+		if s := o.Step(k); g.isPending(&s) {
+			trial.judgePending(n, &s, now)
+			g.choices = newDispatchWatch()
+			break // only such steps follow
+		} else if s.Action == op.ActionLease {
 			chosen := trial.models[s.Partition].start(int(s.Sequence) - 1)
 			g.choices.judge(chosen, withoutWithheld(n, g.id, trial.rivals(v, chosen, now)), trial.running())
 			chosen.model.jobs[chosen.i].state = jobInFlight
@@ -80,19 +88,78 @@ func (q *queueWatch) opProposed(n *simNode, o *op.Op, now op.LogMillis) {
 	*v.Work() = meter // this is not the node's work
 }
 
+// lookAheadMax is how many ops may be pending for a leader to count on the acks
+// among them.
+const lookAheadMax = 64
+
+// proposedAck is an ack that a leader has proposed.
+type proposedAck struct {
+	epoch    op.Epoch
+	place    machine.JobPlace
+	delivery op.DeliveryID
+}
+
+func (g *queueGroup) noteAck(n *simNode, o *op.Op) {
+	_, epoch, _ := n.process.Machine().View().Applied()
+	// Twice as many, because a deposed leader may propose some too.
+	g.acks = append(g.acks[max(0, len(g.acks)-2*lookAheadMax):], proposedAck{epoch, machine.JobPlace{Partition: o.Partition, Sequence: o.Sequence}, o.Delivery})
+}
+
+// expectAcks ends, in a copy of a group, the leases whose acks are pending.
+// They free no name and no room in max_unsettled before they are applied.
+func (g *queueGroup) expectAcks(n *simNode) {
+	if n.process.Pending()-1 > lookAheadMax { // one is the batch itself
+		return
+	}
+	_, epoch, _ := n.process.Machine().View().Applied()
+	for _, a := range g.acks {
+		if a.epoch != epoch || int(a.place.Partition) >= len(g.models) {
+			continue
+		}
+		jobs, i := g.models[a.place.Partition].jobs, uint64(a.place.Sequence-1)
+		if i < uint64(len(jobs)) && jobs[i].state == jobInFlight && jobs[i].delivery == a.delivery {
+			jobs[i].state, jobs[i].acked = jobDying, true
+			if g.keyed {
+				n.w.Coverage.Reach("sim.lease_behind_ack")
+			}
+		}
+	}
+}
+
+// isPending reports whether a step names a job that is not published yet.
+func (g *queueGroup) isPending(s *op.Step) bool {
+	return int(s.Sequence) > len(g.models[s.Partition].jobs)
+}
+
+// judgePending checks that the job of a pending publish overtakes none.
+func (g *queueGroup) judgePending(n *simNode, s *op.Step, now op.LogMillis) {
+	n.w.Coverage.Reach("sim.lease_behind_publish")
+	v := n.process.Machine().View()
+	for _, r := range withoutWithheld(n, g.id, g.knownStartable(v, now)) {
+		r.model.fail(PropertyStarvation, r.i, "it could start, and job %d of partition %d does, which is not published yet", s.Sequence, s.Partition)
+	}
+}
+
 // rivals returns the jobs that could start in place of the chosen one.
 func (g *queueGroup) rivals(v machine.View, chosen jobStart, now op.LogMillis) (jobs []jobStart) {
 	ordered := chosen.model.key(chosen.i) != ""
 	if ordered && !chosen.model.isFirstOfKey(chosen.i) {
 		return nil // a key run takes no turn
 	}
+	return slices.DeleteFunc(g.knownStartable(v, now), func(s jobStart) bool {
+		return s.model == chosen.model && (s.i == chosen.i || ordered && s.key() == chosen.key())
+	})
+}
+
+// knownStartable returns the jobs that could start, and that the leader must
+// know of.
+func (g *queueGroup) knownStartable(v machine.View, now op.LogMillis) (jobs []jobStart) {
 	for _, m := range g.models {
 		if m.w.Waived(PropertyPriority, "the dispatcher knows all jobs", m.ifLags()) {
 			continue
 		}
 		for _, s := range m.startable(now, v.Downtime()) {
-			same := m == chosen.model && (s.i == chosen.i || ordered && s.key() == chosen.key())
-			if !same && m.ifCannotDefer(v, op.Sequence(s.i+1), now) == "" {
+			if m.ifCannotDefer(v, op.Sequence(s.i+1), now) == "" {
 				jobs = append(jobs, s)
 			}
 		}

@@ -67,6 +67,7 @@ type queueGroup struct {
 	starts, keyStarts rateModel
 	deal              op.DeliveryID // the first id of its last dispatch batch, from format 6 on
 	choices           dispatchWatch
+	acks              []proposedAck // the last ones
 }
 
 func newQueueWatch(w *world) queueWatch {
@@ -360,6 +361,9 @@ func (q *queueWatch) deal(v machine.View, g *queueGroup, o *op.Op) {
 	g.beginDeal(o)
 	for n := range o.Steps() {
 		s := o.Step(n)
+		if g.isPending(&s) { // its publish has stored nothing
+			continue
+		}
 		if s.Action == op.ActionSkip {
 			q.skipRetried(v, g.models[s.Partition], s.Sequence)
 		} else if s.Action == op.ActionTooLate {

@@ -14,7 +14,7 @@ var statesWanted = []string{
 	"node.torn_tail", "node.tail_carried", "node.tail_shared", "replica.epoch_started", "node.checkpoint", "node.segment_cut_back", "node.low_space", "node.drain",
 	"node.segment_or_checkpoint_stalled", "node.journal_without_descriptor", "node.segment_or_checkpoint_without_descriptor",
 	"sim.replay_compared", "sim.crash_in_turn", "sim.crash_in_recovery", "sim.exit_after_io_fault", "sim.refused",
-	"sim.headers_delivered", "sim.text_kept",
+	"sim.headers_delivered", "sim.text_kept", "sim.lease_behind_publish", "sim.lease_behind_ack",
 	"sim.dedup_over_restart", "sim.dead_letter", "sim.quarantined", "sim.revoked", "sim.move_waited",
 	"sim.resumed", "sim.resumed_too_late", "sim.left_group", "sim.redelivered",
 	"sim.backoff_over_restart", "sim.redriven", "sim.redrive_cut_off", "sim.purge", "sim.reset_group",

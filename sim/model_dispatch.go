@@ -134,7 +134,7 @@ func (m *jobModel) available(now, downtime op.LogMillis) (jobs []jobStart) {
 	ofKey := map[string][]int{}
 	for i := range m.jobs {
 		switch key, state := m.key(i), m.jobs[i].state; {
-		case state == jobSettled:
+		case state == jobSettled || m.jobs[i].acked:
 		case key != "":
 			if ofKey[key] == nil {
 				keys = append(keys, key)

@@ -30,6 +30,8 @@ type jobModel struct {
 }
 
 type modelJob struct {
+	acked bool // only in a trial: its ack is pending (expectAcks)
+
 	state    jobState
 	delivery op.DeliveryID
 	receive  op.ReceiveID

@@ -21,7 +21,7 @@ func (s jobStart) turn() nameTurn { return s.model.jobs[s.i].turn }
 
 // heldName returns the name of a job that has not ended, or "".
 func (j *modelJob) heldName() string {
-	if j.state >= jobDying {
+	if j.state >= jobDying && !j.acked {
 		return ""
 	}
 	return j.name

@@ -67,7 +67,7 @@ func (m *jobModel) checkOwnAttempts(i int, died, mustDie bool) {
 func (g *queueGroup) checkExpiry(o *op.Op) {
 	for k := range o.Steps() {
 		s := o.Step(k)
-		if s.Action != op.ActionLease && s.Action != op.ActionTooLate {
+		if s.Action != op.ActionLease && s.Action != op.ActionTooLate || g.isPending(&s) {
 			continue
 		}
 		m, i := g.models[s.Partition], int(s.Sequence)-1

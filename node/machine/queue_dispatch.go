@@ -168,12 +168,17 @@ func (q queue) lease(s *op.Step, id op.DeliveryID) bool {
 // groupRoom returns how many jobs a group may start at now. If its rate allows
 // none, next is when it does.
 func (m *Machine) groupRoom(g *group, now op.LogMillis) (n int, next op.LogMillis) {
+	return m.groupRoomWith(g, g.shared.tally.leases, now)
+}
+
+// groupRoomWith is groupRoom with so many running jobs.
+func (m *Machine) groupRoomWith(g *group, running int, now op.LogMillis) (n int, next op.LogMillis) {
 	p := m.policyOf(g)
 	if p.paused {
 		return 0, 0
 	}
 	n, next = m.rateRoom(g, limiterOfGroup, p.rate, 0, now)
-	return min(n, roomUnder(p.maxRunning, g.shared.tally.leases)), next
+	return min(n, roomUnder(p.maxRunning, running)), next
 }
 
 // entriesMax returns how many entries a cursor may have. From format 5 on those

@@ -21,6 +21,7 @@ type Plan struct {
 	partitions []partitionPlan // those that may have a job
 	byRank     container.Heap[*partitionPlan]
 	chosen     choice
+	acks       []expectedAck // for the next Begin
 }
 
 // planning is what the partitions of a Plan share.
@@ -50,6 +51,37 @@ type PlannedJob struct {
 	Unreached bool
 }
 
+// expectedAck is an ack that is applied before the batch of a Plan.
+type expectedAck struct {
+	JobPlace
+	delivery op.DeliveryID
+}
+
+// ExpectAck tells the next Begin of an ack that is proposed and not applied.
+// Its job then holds up neither its key nor a limit on running jobs.
+func (p *Plan) ExpectAck(job JobPlace, delivery op.DeliveryID) {
+	p.acks = append(p.acks, expectedAck{job, delivery})
+}
+
+// takeAcks returns the expected acks that will end a lease, each once and in
+// the order of the jobs. It returns none if they cannot change the plan.
+func (p *Plan) takeAcks(v View, id op.GroupID) []expectedAck {
+	acks := p.acks
+	p.acks = acks[:0]
+	if !p.policy.keyed && p.policy.maxRunning == 0 {
+		return nil
+	}
+	v.m.work.Visit(len(acks))
+	acks = slices.DeleteFunc(acks, func(a expectedAck) bool {
+		d, ok := v.Delivery(id, a.Partition, a.Sequence)
+		return !ok || d.Delivery != a.delivery || d.State != DeliveryOut
+	})
+	slices.SortFunc(acks, func(a, b expectedAck) int {
+		return cmp.Or(cmp.Compare(a.Partition, b.Partition), cmp.Compare(a.Sequence, b.Sequence))
+	})
+	return slices.Compact(acks)
+}
+
 // refreshMax bounds the subqueues that one Begin ranks again.
 const refreshMax = 1024
 
@@ -67,8 +99,9 @@ func (p *Plan) Begin(v View, id op.GroupID, now op.LogMillis, lacksMemory bool) 
 	}
 	p.planning = planning{policy: m.policyOf(g), now: now, wake: never, clock: g.shared.clock, visits: p.visits}
 	p.partitions, p.byRank = p.partitions[:0], p.byRank[:0]
+	acks := p.takeAcks(v, id)
 	var next op.LogMillis
-	if p.room, next = m.groupRoom(g, now); p.room == 0 {
+	if p.room, next = m.groupRoomWith(g, g.shared.tally.leases-len(acks), now); p.room == 0 {
 		p.wakeAt(next)
 		return true
 	}
@@ -89,7 +122,32 @@ func (p *Plan) Begin(v View, id op.GroupID, now op.LogMillis, lacksMemory bool) 
 		p.partitions[i].begin(&p.planning, lacksMemory)
 		p.byRank.Push(&p.partitions[i], partitionOrder{})
 	}
+	if p.policy.keyed && len(acks) > 0 {
+		p.countAcks(acks)
+	}
 	return true
+}
+
+// countAcks ends the leases of jobs in their visits. That lowers ranks, so the
+// visits are offered again, and it must come before the first Next.
+func (p *Plan) countAcks(acks []expectedAck) {
+	for _, a := range acks {
+		p.partition(a.Partition).countAck(a.Sequence)
+	}
+	for i := range p.partitions {
+		if in := &p.partitions[i]; in.keylessVisit != nil {
+			in.offer(in.keylessVisit)
+		}
+	}
+}
+
+// partition returns the plan of a partition, or nil if that has no job.
+func (p *Plan) partition(part op.PartitionID) *partitionPlan {
+	at, ok := slices.BinarySearchFunc(p.partitions, part, func(in partitionPlan, part op.PartitionID) int { return cmp.Compare(in.view.part, part) })
+	if !ok {
+		return nil
+	}
+	return &p.partitions[at]
 }
 
 // Next returns the job that starts next:
@@ -190,8 +248,29 @@ func (p *Plan) IsHeld() bool { return p.room == 0 }
 // TakesNew reports whether a job of a partition could have its first start, if
 // its key allowed that.
 func (p *Plan) TakesNew(part op.PartitionID) bool {
-	at, ok := slices.BinarySearchFunc(p.partitions, part, func(in partitionPlan, part op.PartitionID) int { return cmp.Compare(in.view.part, part) })
-	return ok && min(p.room, p.partitions[at].room, p.partitions[at].firsts) > 0
+	in := p.partition(part)
+	return in != nil && min(p.room, in.room, in.firsts) > 0
+}
+
+// TakePending may follow once Next has returned none. It starts a job whose
+// publish is not applied yet, behind so many such jobs of its partition, or
+// returns false. alone says that no other publish to the topic is pending: only
+// then is it certain which key the job has.
+func (p *Plan) TakePending(view *QueueView, before int, key op.KeyHash, alone bool) bool {
+	in, room := p.partition(view.part), roomUnder(p.policy.maxUnsettled, 0)
+	if in != nil {
+		room = min(in.room, in.firsts)
+	}
+	isNext := in == nil || in.unreached > view.Last
+	if p.policy.keyed {
+		s := view.l.subqueues.find(keyIDOf(cmp.Or(key, op.NoKey)))
+		isNext = alone && !view.LacksIndex() && (s == nil || s.waiting() == 0 && !s.ordered)
+	}
+	if !isNext || p.room == 0 || before >= room {
+		return false
+	}
+	p.room--
+	return true
 }
 
 // Wake returns the log time at which a job may be able to start that could not
@@ -224,6 +303,8 @@ type partitionPlan struct {
 	*planning
 	view  QueueView
 	queue queue
+
+	keylessVisit *visit // or nil
 
 	offers    [jobKinds]container.Heap[offer]
 	unvisited [jobKinds]keyValue // the first of subqueues.ready that is not in offers; the zero value: none
@@ -304,7 +385,8 @@ func (in *partitionPlan) seed() {
 		in.offer(in.visit(cmp.Or(q.subqueues.special[keyIgnored], &noJobs)))
 	}
 	if s := q.subqueues.special[keyNone]; s != nil {
-		in.offer(in.visit(s))
+		in.keylessVisit = in.visit(s)
+		in.offer(in.keylessVisit)
 	}
 	in.rewind()
 }
@@ -361,6 +443,29 @@ func (in *partitionPlan) visit(s *subqueue) *visit {
 	}
 	in.evaluate(v)
 	return v
+}
+
+// countAck counts the end of a lease, as Apply will.
+func (in *partitionPlan) countAck(seq op.Sequence) {
+	tag, _ := in.queue.tagOf(seq)
+	if tag.key < keyNone {
+		return
+	}
+	s, v := in.queue.subqueues.find(tag.key), in.keylessVisit
+	if tag.key != keyNone {
+		in.visitKey(tag.key)
+		v = in.visits[s.visit]
+	} else if v == nil { // this partition starts nothing, but the others share the key
+		v = in.visit(s)
+	}
+	v.share.running--
+	room, _ := in.queue.m.rateRoom(in.queue.g, limiterOfKeys, in.policy.ratePerKey, s.key, in.now)
+	v.share.room = min(room, roomUnder(in.policy.maxRunningPerKey, v.share.running))
+	if first, _ := s.next(sectionDelivered, v.at[sectionDelivered]); s.ordered && op.Sequence(first.Value) == seq {
+		v.at[sectionDelivered] = keyValue{first.Key, first.Value + 1}
+		in.evaluate(v)
+	}
+	in.offer(v)
 }
 
 // evaluate finds the best jobs of a visit.

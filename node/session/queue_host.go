@@ -27,6 +27,7 @@ func (h sharedHost) Propose(o *op.Op) wire.Code {
 	return h.broker.Propose(o, Ref{})
 }
 
+func (h sharedHost) Pending() int        { return h.broker.Pending() }
 func (h sharedHost) Refusing() wire.Code { return h.broker.Refusing() }
 
 func (h sharedHost) Record(t op.TopicID, p op.PartitionID, seq op.Sequence) (rec format.Record, ok, pending bool) {
@@ -58,6 +59,10 @@ func (h sharedHost) DeliveryIDs() (last op.DeliveryID, left uint64) {
 }
 
 func (h sharedHost) UseDeliveryIDs(n uint64) { h.ids.deliveries = min(h.ids.deliveries+n, idsMax) }
+
+// OnProposed is called for each op that joins the log's queue, whoever has
+// proposed it.
+func (s *Sessions) OnProposed(o *op.Op) { s.shared.OnProposed(o) }
 
 // SharedExplain is what the leader alone knows of a shared group.
 type SharedExplain struct {

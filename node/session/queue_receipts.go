@@ -48,9 +48,7 @@ func (rs *receipts) prepare(kind op.Kind, x wire.Receipt) *op.Op {
 func (rs *receipts) proposeFor(r request) {
 	if code := rs.propose(r.ref()); code != wire.CodeOK {
 		r.refuse(code, "")
-		return
 	}
-	rs.shared.OnReceiptProposed(&rs.proposal)
 }
 
 // ack executes an ACK with RECEIPT: ack, or extend. progress may be nil.

@@ -79,6 +79,7 @@ func (w *world) Propose(o *op.Op, ref Ref) wire.Code {
 		return wire.CodeInternal
 	}
 	w.queue = append(w.queue, queued{o.Append(nil), ref})
+	w.s.OnProposed(o)
 	kept := *o
 	kept.Key, kept.Value, kept.Name = bytes.Clone(o.Key), bytes.Clone(o.Value), bytes.Clone(o.Name)
 	w.proposed = append(w.proposed, kept)

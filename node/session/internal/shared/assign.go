@@ -15,6 +15,7 @@ type scan struct {
 
 	unreadable int  // records that could not be read
 	reading    bool // it waits for a record
+	pending    int  // leases of jobs that it does not have yet
 	format4Scan
 }
 
@@ -63,6 +64,7 @@ func (d *dispatch) assignJobs() (exhausted bool) {
 	if d.group.awaitsIndex || d.stepsMax == 0 || !d.hasTaker() {
 		return false
 	}
+	d.expectAcks()
 	if !d.plan.Begin(d.gs.view, d.group.id, d.now, d.lacksMemory) {
 		d.wait.add(nextTurn)
 		return false
@@ -72,6 +74,9 @@ func (d *dispatch) assignJobs() (exhausted bool) {
 		if !ok {
 			d.indexBeyondBudget()
 			d.waitForJobs()
+			if !d.mayFindMore() {
+				d.assignPending()
+			}
 			return d.plan.IsHeld() || !d.mayFindMore()
 		}
 		if !d.look() || !d.start(job) {
@@ -149,7 +154,7 @@ func (d *dispatch) start(job machine.PlannedJob) bool {
 		d.withhold()
 		return true
 	}
-	d.assign(r, s, job.Sequence, 0, &rec)
+	d.assign(r, s, job.Sequence, 0, contentOf(&rec))
 	d.plan.Take()
 	if r.KeyRuns {
 		d.fillFromKey(r, s)
@@ -303,7 +308,7 @@ func (d *dispatch) fillFromKey(r *receive, s *scan) {
 		if !ok || d.isForOthers(&rec) || d.isTooLate(s, job.Sequence, &rec) || !r.hasRoomFor(rec.ContentSize()) {
 			return
 		}
-		d.assign(r, s, job.Sequence, 0, &rec)
+		d.assign(r, s, job.Sequence, 0, contentOf(&rec))
 		d.plan.Take()
 	}
 }

@@ -16,7 +16,7 @@ import (
 
 // dispatch is one run of a group. It ends the leases that have run out, and
 // assigns ready jobs to waiting receives. No op of the group's last dispatch is
-// pending, so the applied state is all that it has to know.
+// pending, so the applied state shows every lease.
 type dispatch struct {
 	gs    *Groups
 	group *group
@@ -294,8 +294,18 @@ func (d *dispatch) nextTaker(size int) *receive {
 // jobsReserved is for how many jobs a receive gets memory with its first one.
 const jobsReserved = 64
 
+// jobContent is what a lease needs to know of a job's record.
+type jobContent struct {
+	bytes   int
+	retries joboption.Retries
+}
+
+func contentOf(rec *format.Record) jobContent {
+	return jobContent{rec.ContentSize(), joboption.RetriesIn(rec.Headers)}
+}
+
 // assign adds the step that leases a job to a receive.
-func (d *dispatch) assign(r *receive, s *scan, seq op.Sequence, key op.KeyHash, rec *format.Record) {
+func (d *dispatch) assign(r *receive, s *scan, seq op.Sequence, key op.KeyHash, content jobContent) {
 	if r.state == receiveWaiting {
 		r.bytes, r.jobs = 0, slices.Grow(r.jobs, min(int(r.MaxMsgs), jobsReserved))
 		r.moveTo(receiveAssigned)
@@ -303,12 +313,12 @@ func (d *dispatch) assign(r *receive, s *scan, seq op.Sequence, key op.KeyHash, 
 	// Step i of a batch has the i-th of the next delivery ids.
 	last, _ := d.gs.host.DeliveryIDs()
 	r.jobs = append(r.jobs, assignedJob{s.part, seq, last + 1 + op.DeliveryID(d.batch.Steps())})
-	r.bytes += rec.ContentSize()
+	r.bytes += content.bytes
 	d.leases++
 	d.shortestLease = min(d.shortestLease, d.leaseFor(r))
 	d.batch.AppendStep(op.Step{
 		Action: op.ActionLease, Partition: s.part, Sequence: seq, Receive: r.ID, LeaseMillis: d.leaseFor(r), Key: key,
-		Retries: uint64(joboption.RetriesIn(rec.Headers)),
+		Retries: uint64(content.retries),
 	})
 	d.group.nextPart = s.part + 1
 }

@@ -212,7 +212,7 @@ func (d *dispatch) offer(s *scan, rec *format.Record, first bool) bool {
 	if r == nil {
 		return false
 	}
-	d.assign(r, s, rec.Sequence, key, rec)
+	d.assign(r, s, rec.Sequence, key, contentOf(rec))
 	if first {
 		s.firsts++
 	}
@@ -238,7 +238,7 @@ func (d *dispatch) offer(s *scan, rec *format.Record, first bool) bool {
 func (d *dispatch) offerBehind(s *scan, rec *format.Record, key op.KeyHash, run keyRun) bool {
 	seq, size := rec.Sequence, rec.ContentSize()
 	if r := run.to; r != nil && r.owner != nil && seq > run.last && r.hasRoomFor(size) {
-		d.assign(r, s, seq, key, rec)
+		d.assign(r, s, seq, key, contentOf(rec))
 		s.firsts++
 		d.noteRun(s, key, keyRun{r, seq})
 		return true
@@ -277,7 +277,7 @@ func (d *dispatch) extendRun(r *receive, s *scan, seq op.Sequence, key op.KeyHas
 		if !ok || !r.hasRoomFor(rec.ContentSize()) {
 			break
 		}
-		d.assign(r, s, next, key, &rec)
+		d.assign(r, s, next, key, contentOf(&rec))
 		if !isRetry {
 			s.firsts++
 		}

@@ -30,6 +30,8 @@ type Groups struct {
 	workers  workers
 	held     heldJobs
 
+	proposals proposals
+
 	byID     []*group
 	byTopic  map[op.TopicID]*topicWaiters
 	notified container.FIFO[*topicWaiters]

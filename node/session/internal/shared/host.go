@@ -32,6 +32,8 @@ type Log interface {
 	// Propose queues an op, or refuses it. Groups.OnOutcome follows for an op
 	// that it has queued. o may change once it returns.
 	Propose(o *op.Op) wire.Code
+	// Pending returns how many ops of any proposer are not applied yet.
+	Pending() int
 	// Refusing returns why ops are refused at present, or CodeOK.
 	Refusing() wire.Code
 	// LedAt reports whether this node is known to have had no successor at a
