@@ -36,11 +36,12 @@ type Explanation struct {
 	Damage string `json:"damage"`
 
 	// These are as in Group. Leases are the messages in flight.
-	Kind     string `json:"kind,omitempty"`
-	Ready    uint64 `json:"ready"`
-	Blocked  uint64 `json:"blocked"`
-	Receives int    `json:"receives"`
-	Retrying uint64 `json:"retrying"`
+	Kind      string `json:"kind,omitempty"`
+	Ready     uint64 `json:"ready"`
+	Blocked   uint64 `json:"blocked"`
+	Receives  int    `json:"receives"`
+	Retrying  uint64 `json:"retrying"`
+	Suspended uint64 `json:"suspended,omitempty"`
 	// BlockedBy is the job that holds up the oldest blocked one, or 0.
 	BlockedBy Uint64 `json:"blocked_by"`
 	// BlockingJob is the id of that job.

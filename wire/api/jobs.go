@@ -25,6 +25,7 @@ const (
 	JobBlocked   = "blocked"   // it waits for an earlier job of its key or its name, or for its dead letter
 	JobRunning   = "running"   // a worker has its lease
 	JobRetrying  = "retrying"  // it was given back, and is not due again yet
+	JobSuspended = "suspended" // it is a workflow that waits for children, a signal or a time
 	JobDone      = "done"      // it was acknowledged
 	JobDead      = "dead"      // it has become a dead letter
 	JobCancelled = "cancelled" // by a cancel, a replace, a purge, forced retention or its expiry
@@ -47,7 +48,7 @@ type Job struct {
 	Name string `json:"name,omitempty"`
 
 	Published string `json:"published,omitempty"`
-	Due       string `json:"due,omitempty"`        // of a delayed or retrying job
+	Due       string `json:"due,omitempty"`        // of a delayed, retrying or suspended job
 	LeaseEnds string `json:"lease_ends,omitempty"` // of a running job
 	Ended     string `json:"ended,omitempty"`      // of a dead or cancelled job, and of one with a result
 
@@ -99,6 +100,12 @@ type Job struct {
 	// Preview is the start of the value, if that is text. It ends with an
 	// ellipsis if it is cut. Only a list has it.
 	Preview string `json:"preview,omitempty"`
+
+	// Workflow is the id of its workflow, if it has steps or signals. WaitsFor
+	// is the step at which it is suspended.
+	Workflow string  `json:"workflow,omitempty"`
+	WaitsFor *Step   `json:"waits_for,omitempty"`
+	Parent   *Parent `json:"parent,omitempty"`
 }
 
 // ResultBytes returns the result as the worker has given it, or nil if there is

@@ -17,6 +17,8 @@ type Counts struct {
 
 	// Retrying is the part of Delayed that waits for a backoff.
 	Retrying uint64 `json:"retrying"`
+	// Suspended is the part of Delayed that is workflows in a wait.
+	Suspended uint64 `json:"suspended,omitempty"`
 	// These are the parts of Ready and Blocked that wait in a queue which is
 	// the dead-letter topic of another one.
 	ReadyLetters   uint64 `json:"ready_letters"`

@@ -76,6 +76,8 @@ type Backlog struct {
 	Dead uint64 `json:"dead"`
 	// Retrying is the part of Delayed that waits for a backoff.
 	Retrying uint64 `json:"retrying"`
+	// Suspended is the part of Delayed that is workflows in a wait.
+	Suspended uint64 `json:"suspended,omitempty"`
 }
 
 // Queue is the body of /v1/queues/{name}: a topic with its default group. A

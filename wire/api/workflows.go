@@ -1,0 +1,113 @@
+package api
+
+import "encoding/json"
+
+// The kinds of a workflow's steps.
+const (
+	StepValue  = "step"   // a saved value
+	StepSet    = "set"    // a set of children
+	StepWait   = "wait"   // a wait for a time
+	StepSignal = "signal" // a wait for a signal
+)
+
+// The states of a step. The last two are final.
+const (
+	StepSpawning = "spawning" // its set is not sealed
+	StepWaiting  = "waiting"
+	StepFailed   = "failed" // all children have ended, some have failed, and a retry may replace those
+	StepDone     = "done"
+	StepTimedOut = "timed_out"
+)
+
+// Step is what a workflow has recorded under one name.
+type Step struct {
+	Name  string `json:"name"`
+	Kind  string `json:"kind"`
+	State string `json:"state"`
+	Time  string `json:"time,omitempty"`  // when it was first recorded
+	Until string `json:"until,omitempty"` // the deadline of a wait
+	Ended string `json:"ended,omitempty"` // of a set or a wait
+
+	// Signal is the name of the signal that it waits for.
+	Signal string `json:"signal,omitempty"`
+	// Value is the saved value, or that of the signal. With the parameter cut,
+	// Preview has the start of a longer one in its place.
+	Value   json.RawMessage `json:"value,omitempty"`
+	Preview string          `json:"preview,omitempty"`
+
+	// Only a set has these. While it is spawning, Mark is what its parent has
+	// noted after the first Marked children. The parent goes on from there.
+	Queue    string       `json:"queue,omitempty"`
+	Children *ChildCounts `json:"children,omitempty"`
+	Mark     string       `json:"mark,omitempty"`
+	Marked   uint32       `json:"marked,omitempty"`
+}
+
+// ChildCounts are those of a set. Its other children have not ended.
+type ChildCounts struct {
+	Spawned uint32 `json:"spawned"`
+	Done    uint32 `json:"done"`
+	Failed  uint32 `json:"failed"`
+}
+
+// Steps is a page of a workflow's steps, oldest first. Unless Next is empty, it
+// goes into the next request's after.
+type Steps struct {
+	Items   []Step          `json:"items"`
+	Signals []PendingSignal `json:"signals,omitempty"`
+	Next    string          `json:"next,omitempty"`
+}
+
+// PendingSignal is a signal that no wait has taken yet.
+type PendingSignal struct {
+	Name string `json:"name"`
+	Time string `json:"time"`
+}
+
+// ChildLiving is the state of a child that has not ended.
+const ChildLiving = "living"
+
+// Child is the outcome of one child of a set.
+type Child struct {
+	Index uint32 `json:"index"`
+	Job   string `json:"job,omitempty"` // unless its queue was reset or deleted
+	State string `json:"state"`         // ChildLiving, JobDone, JobDead or JobCancelled
+
+	// These are as in Job. Preview is as in Step.
+	Result         *string `json:"result,omitempty"`
+	ResultEncoding string  `json:"result_encoding,omitempty"`
+	ResultWithheld bool    `json:"result_withheld,omitempty"`
+	Preview        string  `json:"preview,omitempty"`
+	Reason         string  `json:"reason,omitempty"`
+	Error          string  `json:"error,omitempty"`
+}
+
+// Children is a page of a set. Unless Next is empty, it goes into the next
+// request's after. A page may be empty and not be the last.
+type Children struct {
+	Items []Child `json:"items"`
+	Next  string  `json:"next,omitempty"`
+}
+
+// Parent is the workflow that has spawned a job.
+type Parent struct {
+	Queue string `json:"queue"`
+	Job   string `json:"job"`
+	Set   string `json:"set,omitempty"`
+	Index uint32 `json:"index"`
+}
+
+// Signal is a value for a workflow, which takes it with a wait.
+type Signal struct {
+	Name  string          `json:"signal"`
+	Value json.RawMessage `json:"value,omitempty"`
+	// A second signal with this ID is dropped, so the request is safe to
+	// repeat.
+	ID string `json:"id,omitempty"`
+}
+
+// Signalled is the answer to a signal.
+type Signalled struct {
+	Job          string `json:"job"`
+	Deduplicated bool   `json:"deduplicated"`
+}
