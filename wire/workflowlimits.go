@@ -10,7 +10,7 @@ const (
 	MaxStepValue = 64 << 10
 	// MaxWorkflowBytes bounds all those values together.
 	MaxWorkflowBytes = 4 << 20
-	// MaxSetMark bounds the bytes in which a parent notes how far it has spawned.
+	// MaxSetMark bounds a parent's note on how far it has spawned, in bytes.
 	MaxSetMark = 4096
 	// MaxWorkflowChildren bounds the children in all its sets.
 	MaxWorkflowChildren = 10_000_000

@@ -13,8 +13,8 @@ import (
 )
 
 // tagWorkflows is a record of the cursor file, since version 6. The cursor end
-// counts it as an entry. It has the number of a table (1), and then for each row
-// its key (16) and what the row's method append writes.
+// counts it as an entry. It has the number of a table (1), and then for each
+// row its key (16) and what the row's method append writes.
 const tagWorkflows byte = 130
 
 // stored returns the tables by their numbers, so a new one goes last.

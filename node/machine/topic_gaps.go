@@ -125,8 +125,11 @@ func (m *Machine) unsettledIn(g *group, p op.PartitionID, c *cursor, x op.Gap) o
 	return m.entryIn(c, x)
 }
 
+const entriesBeforeLookups = 1024
+
 // entryIn returns a message of x that has an entry, or 0. It searches from both
-// ends of the list at once: most entries are new, or few are.
+// ends of the list at once: most entries are new, or few are. If the list is
+// long, as with many suspended jobs, it also looks up the sequences of x.
 func (m *Machine) entryIn(c *cursor, x op.Gap) (seq op.Sequence) {
 	l, steps := &m.ledger, 0
 	for low, high := c.head, c.tail; low != 0; steps++ {
@@ -135,6 +138,12 @@ func (m *Machine) entryIn(c *cursor, x op.Gap) (seq op.Sequence) {
 		}
 		if seq = l.At(high).seq; seq <= x.Last {
 			break
+		}
+		if steps >= entriesBeforeLookups {
+			seq = x.First + op.Sequence(steps-entriesBeforeLookups)
+			if seq > x.Last || l.find(c, seq) != 0 {
+				break
+			}
 		}
 		low, high = l.At(low).next, l.At(high).prev
 	}

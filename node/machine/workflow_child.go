@@ -63,7 +63,7 @@ func (t *workflowTable) linkFrom(job jobRef) (_ link, last op.Sequence) {
 	return link{}, 0
 }
 
-// nextChild returns the first job of a lane, from one on, that is a child, or 0.
+// nextChild returns the first child in a lane from a job on, or 0.
 func (t *workflowTable) nextChild(from jobRef) op.Sequence {
 	l, last := t.linkFrom(from)
 	return min(last, max(l.first, from.seq))

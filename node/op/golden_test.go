@@ -15,6 +15,23 @@ var rewrite = flag.Bool("rewrite", false, "write the golden bytes of the layouts
 
 const goldenOps = "testdata/ops.txt"
 
+var sampleChange = WorkflowChange{WorkflowSave, WorkflowNoRoom, Origin{3, 2, 4}, 5, 6, 7, 8, 9, 10, []byte("n"), []byte("s"), []byte("v")}
+
+// Goal: a WorkflowChange decodes to itself, but not in an op of another kind,
+// or if its names are cut short.
+func TestWorkflowChange(t *testing.T) {
+	whole := sampleChange.Append(nil)
+	o := Op{Workflow: whole}
+	if got := o.WorkflowChange(); !reflect.DeepEqual(got, sampleChange) {
+		t.Errorf("it decodes to %+v", got)
+	}
+	for _, bad := range []Op{{Kind: KindPublish, Workflow: whole}, {Kind: KindWorkflow, Workflow: whole[:workflowFixed+1]}} {
+		if _, err := o.Decode(bad.Append(nil)); err == nil {
+			t.Errorf("%+v decodes", bad)
+		}
+	}
+}
+
 // samples are one op of each kind, with a value in every field that it uses.
 func samples() []Op {
 	suspects := AppendSuspect(nil, Suspect{Partition: 1, Sequence: 5, Delivery: 7})
@@ -39,6 +56,7 @@ func samples() []Op {
 		{Kind: KindExtend, Group: 3, Partition: 2, DelayMillis: 1000, Sequence: 4, Delivery: 5},
 		(&ScheduleChange{Action: ScheduleSet, Name: "n", Next: 4, Spec: ScheduleSpec{"c", "z", 5, true, false, 1, "k", "h", "v"}}).Op(1),
 		{Kind: KindRetime, Topic: 1, Partition: 2, Sequence: 4, Cut: 5, At: 9},
+		{Kind: KindWorkflow, Workflow: sampleChange.Append(nil)},
 		{Kind: KindPause, DelayMillis: 10_000},
 		{Kind: KindEpochStart, Settings: Settings{1, 2, 3, 4, 5, 6, 0, 0}},
 		{Kind: KindEpochStart, Settings: Settings{1, 2, 3, 4, 5, 6, 7, 8}},
