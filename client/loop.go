@@ -22,14 +22,18 @@ type inbox struct {
 
 // post adds an input. It returns false if the loop has ended and will not see
 // it.
-func (b *inbox) post(in *core.Input) bool {
+func (b *inbox) post(in *core.Input) bool { return b.postAll(*in) }
+
+// postAll is post for inputs that one turn is to handle. So their requests
+// leave in one write, and can share a commit.
+func (b *inbox) postAll(inputs ...core.Input) bool {
 	b.mu.Lock()
 	if b.ended {
 		b.mu.Unlock()
 		return false
 	}
 	first := len(b.inputs) == 0
-	b.inputs = append(b.inputs, *in)
+	b.inputs = append(b.inputs, inputs...)
 	b.mu.Unlock()
 	if first {
 		b.wakeLoop()

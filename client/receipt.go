@@ -126,11 +126,9 @@ type settleCall struct {
 	done     chan struct{}
 }
 
-// settleAll posts the inputs of n entries, and waits for their answers.
-func (c *Client) settleAll(ctx context.Context, n int, entry func(int) (Receipt, core.Input)) []error {
-	if n == 0 {
-		return nil
-	}
+// settleAll posts the inputs of n entries, and waits for their answers. The
+// receives go to the broker with them.
+func (c *Client) settleAll(ctx context.Context, n int, entry func(int) (Receipt, core.Input), receives ...core.Input) []error {
 	call := &settleCall{errs: make([]error, n), open: n, done: make(chan struct{})}
 	c.mu.Lock()
 	call.firstRef = c.lastRef + 1
@@ -140,16 +138,27 @@ func (c *Client) settleAll(ctx context.Context, n int, entry func(int) (Receipt,
 	}
 	c.mu.Unlock()
 
+	inputs := make([]core.Input, 0, n+len(receives))
 	for i := range n {
 		text, in := entry(i)
 		receipt, err := wire.ParseReceipt(string(text))
 		in.Ref, in.Receipt = call.firstRef+uint64(i), &receipt
-		switch {
-		case err != nil:
+		if err != nil {
 			c.answer(in.Ref, &Error{Code: wire.CodeMalformedPayload, Op: wire.OpAck, Message: "bad receipt", cause: err})
-		case !c.inbox.post(&in):
-			c.answer(in.Ref, &Error{Op: wire.OpAck, cause: ErrClosed})
+			continue
 		}
+		inputs = append(inputs, in)
+	}
+	if !c.inbox.postAll(append(inputs, receives...)...) {
+		for i := range inputs {
+			c.answer(inputs[i].Ref, &Error{Op: wire.OpAck, cause: ErrClosed})
+		}
+		for i := range receives {
+			c.refuseReceive(receives[i].Ref)
+		}
+	}
+	if n == 0 {
+		return nil
 	}
 
 	select {

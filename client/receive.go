@@ -92,11 +92,46 @@ type ReceiveOptions struct {
 //
 // A waiting Receive costs little. Up to 8192 of a Client wait at the broker.
 func (c *Client) Receive(ctx context.Context, topic string, opt ReceiveOptions) ([]*Delivery, error) {
+	in, answer, err := c.newReceive(ctx, topic, opt)
+	if err != nil {
+		return nil, err
+	}
+	if !c.inbox.post(&in) {
+		c.refuseReceive(in.Ref)
+	}
+	return c.awaitReceive(ctx, &in, answer)
+}
+
+// nextWaitMax is how long the answer to an ack waits for that of its receive,
+// which the broker may keep refusing at a quota.
+const nextWaitMax = time.Second
+
+// AckAndReceive is AckResults and then Receive, in one round trip and usually
+// one commit. It takes only messages that are ready, so opt.Wait is ignored.
+//
+// Either part may fail alone: acks has an error or nil for each job, and err is
+// that of the receive. The receive is given up a second after the acks have
+// their answers.
+func (c *Client) AckAndReceive(ctx context.Context, jobs []Completion, topic string, opt ReceiveOptions) (acks []error, next []*Delivery, err error) {
+	opt.Wait = 0
+	in, answer, err := c.newReceive(ctx, topic, opt)
+	if err != nil {
+		return c.ackResults(ctx, jobs), nil, err
+	}
+	acks = c.ackResults(ctx, jobs, in)
+	ctx, cancel := context.WithTimeout(ctx, nextWaitMax)
+	defer cancel()
+	next, err = c.awaitReceive(ctx, &in, answer)
+	return acks, next, err
+}
+
+// newReceive returns the input of a receive, and where its outcome will arrive.
+func (c *Client) newReceive(ctx context.Context, topic string, opt ReceiveOptions) (core.Input, chan core.Received, error) {
 	if opt.Max < 0 || opt.MaxBytes < 0 {
-		return nil, &Error{Code: wire.CodeMalformedPayload, Op: wire.OpSub, Message: "Max or MaxBytes is negative"}
+		return core.Input{}, nil, &Error{Code: wire.CodeMalformedPayload, Op: wire.OpSub, Message: "Max or MaxBytes is negative"}
 	}
 	if ctx.Err() != nil {
-		return nil, &Error{Op: wire.OpSub, cause: context.Cause(ctx)}
+		return core.Input{}, nil, &Error{Op: wire.OpSub, cause: context.Cause(ctx)}
 	}
 	answer := make(chan core.Received, 1)
 	c.mu.Lock()
@@ -104,10 +139,15 @@ func (c *Client) Receive(ctx context.Context, topic string, opt ReceiveOptions) 
 	ref := c.lastRef
 	c.receives[ref] = answer
 	c.mu.Unlock()
-	if !c.inbox.post(&core.Input{Kind: core.InputReceive, Ref: ref, Topic: topic, Group: opt.Group, Receive: opt.core(topic)}) {
-		c.deliverReceived([]core.Received{{Ref: ref, Err: core.Err{Reason: core.ReasonClosed, Op: wire.OpSub}}})
-	}
+	return core.Input{Kind: core.InputReceive, Ref: ref, Topic: topic, Group: opt.Group, Receive: opt.core(topic)}, answer, nil
+}
 
+// refuseReceive answers a receive that came after the end of the loop.
+func (c *Client) refuseReceive(ref uint64) {
+	c.deliverReceived([]core.Received{{Ref: ref, Err: core.Err{Reason: core.ReasonClosed, Op: wire.OpSub}}})
+}
+
+func (c *Client) awaitReceive(ctx context.Context, in *core.Input, answer chan core.Received) ([]*Delivery, error) {
 	select {
 	case r := <-answer:
 		if ctx.Err() == nil {
@@ -115,11 +155,11 @@ func (c *Client) Receive(ctx context.Context, topic string, opt ReceiveOptions) 
 		}
 		answer <- r
 	case <-ctx.Done():
-		c.inbox.post(&core.Input{Kind: core.InputCancelReceive, Ref: ref})
+		c.inbox.post(&core.Input{Kind: core.InputCancelReceive, Ref: in.Ref})
 	}
 	r := <-answer // caused by the cancel, or by the end of the loop
 	for i := range r.Jobs {
-		c.inbox.post(&core.Input{Kind: core.InputReceipt, Receipt: &r.Jobs[i].Receipt, Settle: core.SettleDrop, UnlessRepeated: opt.ID != ""})
+		c.inbox.post(&core.Input{Kind: core.InputReceipt, Receipt: &r.Jobs[i].Receipt, Settle: core.SettleDrop, UnlessRepeated: in.Receive.ID != 0})
 	}
 	if !r.Err.Failed() {
 		r.Err = core.Err{Reason: core.ReasonCanceled, Op: wire.OpSub}

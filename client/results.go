@@ -60,10 +60,14 @@ func (c *Client) AckResult(ctx context.Context, r Receipt, result []byte) error 
 
 // AckResults is AckResult for many receipts, as AckAll.
 func (c *Client) AckResults(ctx context.Context, jobs []Completion) []error {
+	return c.ackResults(ctx, jobs)
+}
+
+func (c *Client) ackResults(ctx context.Context, jobs []Completion, receives ...core.Input) []error {
 	return c.settleAll(ctx, len(jobs), func(i int) (Receipt, core.Input) {
 		result := jobs[i].Result
 		return jobs[i].Receipt, core.Input{Kind: core.InputReceipt, Settle: core.SettleAck, HasResult: result != nil, Value: result}
-	})
+	}, receives...)
 }
 
 // These are the least times between two requests of a wait.

@@ -50,6 +50,42 @@ func TestResults(t *testing.T) {
 	}
 }
 
+// Goal: an ack brings the next job, a repeat of either kind brings the same
+// one, and an empty queue is answered at once.
+func TestAckAsksForNext(t *testing.T) {
+	c := start(t)
+	c.makeQueue("q")
+	id, receipt := c.started()
+	c.post("q/messages", "second")
+	c.post("q/messages", "third")
+
+	body := resultAck(receipt, `"r"`, `, "next": {"lease": "1h", "worker": "w"}`)
+	first := c.post("q/ack", body, "Idempotency-Key", "k")
+	receipt = first.has("failed", "0", "next.0.value", "second", "next.1.value", "").get("next.0.receipt")
+	c.job(id).has("state", "done", "result", "r")
+	c.post("q/ack", body, "Idempotency-Key", "k").has("items.0.error.name", "UNKNOWN_DELIVERY", "next.0.receipt", receipt)
+	c.post("q/receive", "", "Idempotency-Key", "k").has("items.0.receipt", receipt)
+
+	receipt = c.post("q/ack", resultAck(receipt, "null", `, "next": {"max": 5}`)).has("next.0.value", "third").get("next.0.receipt")
+	c.post("q/ack", resultAck(receipt, "null", `, "next": {}`)).has("failed", "0", "next", "[]")
+}
+
+// Goal: a malformed next settles nothing, and a refused one costs no ack.
+func TestAckWithRefusedNext(t *testing.T) {
+	c := start(t)
+	c.makeQueue("q")
+	id, receipt := c.started()
+	for next, words := range map[string]string{`{"max": 0}`: "next: max", `{"lease": "soon"}`: "next: lease", `{"wait": "1s"}`: "unknown field"} {
+		c.do("POST", "/v1/topics/q/ack", resultAck(receipt, "null", `, "next": `+next)).refused(400, "MALFORMED_PAYLOAD", words)
+	}
+	c.job(id).has("state", "running")
+
+	c.makeQueue("other")
+	c.post("other/receive?group=taken", "")
+	c.post("q/ack", resultAck(receipt, "null", `, "next": {"group": "taken"}`)).has("failed", "0", "next", "")
+	c.job(id).has("state", "done")
+}
+
 // Goal: a result that is refused settles nothing, and holds up no other job.
 func TestRefusedResults(t *testing.T) {
 	c := start(t)

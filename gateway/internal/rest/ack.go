@@ -3,7 +3,9 @@ package rest
 import (
 	"encoding/base64"
 	"maps"
+	"net/url"
 	"slices"
+	"strconv"
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/gateway/internal/service"
@@ -19,6 +21,29 @@ type ackBody struct {
 	receipts
 	Results  map[string]batchitem.Text `json:"results" max:"1024"` // by receipt
 	Encoding string                    `json:"results_encoding"`
+	Next     *nextReceive              `json:"next"`
+}
+
+// nextReceive has the parameters of a receive that does not wait.
+type nextReceive struct {
+	Group  string `json:"group,omitempty"`
+	Max    *int   `json:"max,omitempty"`
+	Lease  string `json:"lease,omitempty"`
+	Worker string `json:"worker,omitempty"`
+}
+
+func (n *nextReceive) query() url.Values {
+	query := url.Values{"group": {n.Group}, "lease": {n.Lease}, "worker": {n.Worker}}
+	if n.Max != nil {
+		query.Set("max", strconv.Itoa(*n.Max))
+	}
+	return query
+}
+
+// acked is the answer to an ack.
+type acked struct {
+	outcomes
+	Next []delivery `json:"next,omitzero"` // nil unless a receive has succeeded
 }
 
 func (r request) ack() error {
@@ -29,14 +54,34 @@ func (r request) ack() error {
 	if body.Receipts == nil {
 		return errNoReceipts
 	}
-	if len(body.Results) == 0 {
+	if len(body.Results) == 0 && body.Next == nil {
 		return r.replySettled(r.Caller.Ack(r.Context(), r.topic, body.Receipts))
 	}
 	jobs, err := body.completions()
 	if err != nil {
 		return err
 	}
-	return r.replySettled(r.Caller.AckResults(r.Context(), r.topic, jobs))
+	// A port that is short of memory still takes the acks.
+	if body.Next == nil || r.RoomForAnswer() != nil {
+		return r.replySettled(r.Caller.AckResults(r.Context(), r.topic, jobs))
+	}
+	return r.ackAndReceive(jobs, body.Next)
+}
+
+func (r request) ackAndReceive(jobs []client.Completion, next *nextReceive) error {
+	o, err := r.receiveOptions(next.query())
+	if err != nil {
+		return service.Invalid("next: %s; no job was acknowledged", service.FailureOf(err).Message)
+	}
+	errs, ds, err := r.Caller.AckAndReceive(r.Context(), r.topic, jobs, o)
+	if ds == nil || r.ReserveDeliveries(ds) != nil {
+		r.Caller.GiveBack(o, ds)
+		return r.replySettled(errs, err)
+	}
+	if !r.Deliver(jsonType, acked{settled(errs), deliveries(ds)}) {
+		r.Caller.GiveBack(o, ds)
+	}
+	return nil
 }
 
 // completions returns each receipt with its result. It refuses a result that

@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"maps"
 	"net/http"
+	"net/url"
 	"slices"
 	"strconv"
 	"time"
@@ -40,7 +41,7 @@ type terms struct {
 }
 
 func (r request) receive() error {
-	o, err := r.receiveOptions()
+	o, err := r.receiveOptions(r.query)
 	if err != nil {
 		return err
 	}
@@ -60,8 +61,14 @@ func (r request) receive() error {
 		r.Caller.GiveBack(o, ds)
 		return err
 	}
+	if !r.Deliver(jsonType, api.List[delivery]{Items: deliveries(ds)}) {
+		r.Caller.GiveBack(o, ds)
+	}
+	return nil
+}
 
-	answer := api.List[delivery]{Items: make([]delivery, len(ds))}
+func deliveries(ds []*client.Delivery) []delivery {
+	items := make([]delivery, len(ds))
 	for i, d := range ds {
 		content := api.MakeContent(d.Key, d.Value)
 		content.Priority = d.Priority.UnlessNormal()
@@ -70,16 +77,13 @@ func (r request) receive() error {
 			content.Headers = append(content.Headers, api.MakeHeader(h.Name, []byte(h.Value)))
 		}
 		t := terms{d.Lease.Milliseconds(), d.MaxAttempts, d.Failures(), d.Suspect}
-		answer.Items[i] = delivery{d.Receipt, d.Partition, api.Uint64(d.Sequence), d.Attempt, api.FormatTime(d.Time), d.JobID(), content, t}
+		items[i] = delivery{d.Receipt, d.Partition, api.Uint64(d.Sequence), d.Attempt, api.FormatTime(d.Time), d.JobID(), content, t}
 	}
-	if !r.Deliver(jsonType, answer) {
-		r.Caller.GiveBack(o, ds)
-	}
-	return nil
+	return items
 }
 
-func (r request) receiveOptions() (o client.ReceiveOptions, err error) {
-	o = client.ReceiveOptions{Group: r.query.Get("group"), Max: 1, ID: r.Header.Get(idHeader), Worker: r.query.Get("worker")}
+func (r request) receiveOptions(query url.Values) (o client.ReceiveOptions, err error) {
+	o = client.ReceiveOptions{Group: query.Get("group"), Max: 1, ID: r.Header.Get(idHeader), Worker: query.Get("worker")}
 	if wire.CheckWorkerName(o.Worker) != nil {
 		return o, service.Invalid("worker must have at most %d bytes of UTF-8, without control characters", wire.MaxWorkerLen)
 	}
@@ -88,15 +92,15 @@ func (r request) receiveOptions() (o client.ReceiveOptions, err error) {
 			return o, service.Invalid("group: %v", err)
 		}
 	}
-	if text := r.query.Get("max"); text != "" {
+	if text := query.Get("max"); text != "" {
 		if o.Max, err = strconv.Atoi(text); err != nil || o.Max < 1 || o.Max > wire.MaxReceiveMsgs {
 			return o, service.Invalid("max must be a number from 1 to %d", wire.MaxReceiveMsgs)
 		}
 	}
-	if o.Wait, err = duration("wait", r.query.Get("wait"), waitMax); err != nil {
+	if o.Wait, err = duration("wait", query.Get("wait"), waitMax); err != nil {
 		return o, err
 	}
-	o.Lease, err = parseLease(r.query.Get("lease"))
+	o.Lease, err = parseLease(query.Get("lease"))
 	return o, err
 }
 
@@ -194,9 +198,13 @@ func (r request) replySettled(errs []error, err error) error {
 	if err != nil {
 		return err
 	}
+	return r.reply(http.StatusOK, settled(errs))
+}
+
+func settled(errs []error) outcomes {
 	answer := outcomes{Items: make([]outcome, 0, len(errs))}
 	for _, err := range errs {
 		answer.add(nil, err)
 	}
-	return r.reply(http.StatusOK, answer)
+	return answer
 }

@@ -26,7 +26,7 @@ var handlers = map[*endpoint.Endpoint]handler{
 	endpoint.Publish.Endpoint: {serve: request.publish, answer: reflect.TypeFor[stored]()},
 	endpoint.Batch.Endpoint:   {serve: request.batch, answer: reflect.TypeFor[outcomes]()},
 	endpoint.Receive.Endpoint: {serve: request.receive, answer: reflect.TypeFor[api.List[delivery]]()},
-	endpoint.Ack.Endpoint:     {serve: request.ack, body: reflect.TypeFor[ackBody](), answer: reflect.TypeFor[outcomes]()},
+	endpoint.Ack.Endpoint:     {serve: request.ack, body: reflect.TypeFor[ackBody](), answer: reflect.TypeFor[acked]()},
 	endpoint.Nack.Endpoint:    {serve: request.nack, body: reflect.TypeFor[nackBody](), answer: reflect.TypeFor[outcomes]()},
 	endpoint.Extend.Endpoint:  {serve: request.extend, body: reflect.TypeFor[extendBody](), answer: reflect.TypeFor[outcomes]()},
 	endpoint.Events.Endpoint:  {serve: request.events},

@@ -54,6 +54,26 @@ func (c Caller) Ack(ctx context.Context, topic string, receipts []client.Receipt
 	return settle(ctx, c, topic, receipts, func(r client.Receipt) client.Receipt { return r }, (*client.Client).AckAll)
 }
 
+// AckAndReceive is AckResults, and leases messages that are ready. next is nil
+// if that receive has failed or was not made.
+func (c Caller) AckAndReceive(ctx context.Context, topic string, jobs []client.Completion, o client.ReceiveOptions,
+) (errs []error, next []*client.Delivery, err error) {
+	o.Anonymous = true // as in Receive
+	send := func(cl *client.Client, ctx context.Context, valid []client.Completion) []error {
+		acks, ds, err := cl.AckAndReceive(ctx, valid, topic, o)
+		if err == nil {
+			next = append([]*client.Delivery{}, ds...)
+		}
+		return acks
+	}
+	errs, err = settle(ctx, c, topic, jobs, func(j client.Completion) client.Receipt { return j.Receipt }, send)
+	if err != nil {
+		c.GiveBack(o, next)
+		return nil, nil, err
+	}
+	return errs, next, nil
+}
+
 // Nack gives messages back. Its results are those of Ack.
 func (c Caller) Nack(ctx context.Context, topic string, nacks []client.Nack) ([]error, error) {
 	return settle(ctx, c, topic, nacks, func(n client.Nack) client.Receipt { return n.Receipt }, (*client.Client).NackAll)
