@@ -164,6 +164,16 @@ func (s *Service) explain(p producer, err error) error {
 }
 
 func publishAll(ctx context.Context, p *client.Producer, messages []client.Message, served *progress) (_ []Outcome, answered bool) {
+	// The libraries send a lone publish as a batch. A callback would cost it
+	// one more switch between goroutines.
+	if len(messages) == 1 {
+		r, err := p.Publish(ctx, messages[0])
+		if err == nil {
+			served.note()
+		}
+		return []Outcome{{r, err}}, true
+	}
+
 	var mu sync.Mutex
 	outcomes := make([]Outcome, len(messages))
 	for i := range outcomes {
