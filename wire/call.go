@@ -58,6 +58,16 @@ func IsCall(p []byte) bool {
 	return len(p) >= declareFixed && be.Uint32(p) == 0 && be.Uint16(p[4:])&FlagDeclareCall != 0
 }
 
+// Fits reports whether m is within the limits of a call. With MethodWorkflow
+// its body may fill the frame.
+func (m *Call) Fits() bool {
+	bodyMax := MaxCallBody
+	if string(m.Method) == MethodWorkflow {
+		bodyMax = MaxFrameLen - 1 - callFixed - len(m.Method) - len(m.Target)
+	}
+	return len(m.Method) <= 0xFF && len(m.Target) <= MaxCallTarget && len(m.Body) <= bodyMax
+}
+
 // Decode reads a payload. After an error m is undefined.
 func (m *Call) Decode(p []byte) error {
 	if len(p) < callFixed || !IsCall(p) {
@@ -74,7 +84,7 @@ func (m *Call) Decode(p []byte) error {
 	m.ID = be.Uint64(p[declareFixed:])
 	m.Cancel = be.Uint16(p[4:])&FlagDeclareCancel != 0
 	m.Method, m.Target, m.Body = p[15:15+method:15+method], p[callFixed+method:body:body], p[body:len(p):len(p)]
-	if len(m.Target) > MaxCallTarget || len(m.Body) > MaxCallBody {
+	if !m.Fits() {
 		return errCallLong
 	}
 	return nil
@@ -82,7 +92,7 @@ func (m *Call) Decode(p []byte) error {
 
 // Append appends the whole frame.
 func (m *Call) Append(b []byte) []byte {
-	assert(len(m.Method) <= 0xFF && len(m.Target) <= MaxCallTarget && len(m.Body) <= MaxCallBody, "a call is too long")
+	assert(m.Fits(), "a call is too long")
 	flags := FlagDeclareCall
 	if m.Cancel {
 		flags |= FlagDeclareCancel

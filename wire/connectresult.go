@@ -28,7 +28,8 @@ const (
 	FeatureResults uint32 = 1 << 15 // RESULT in ACK
 	FeatureOptions uint32 = 1 << 16 // options among the headers of PUB
 
-	FeatureProgress uint32 = 1 << 20 // REPORT in ACK
+	FeatureProgress  uint32 = 1 << 20 // REPORT in ACK
+	FeatureWorkflows uint32 = 1 << 21 // calls with MethodWorkflow
 )
 
 var (

@@ -33,17 +33,24 @@ const (
 	// set in a MSG with FlagMsgShared if that is not attempt - 1, and the
 	// client has announced FlagConnectOptions.
 	FlagMsgFailures uint16 = 1 << 13
+	// FlagMsgWorkflow means that the sequence of the job's workflow id follows.
+	// It is set in a MSG with FlagMsgShared if the job has a workflow, and the
+	// client has announced FlagConnectOptions.
+	FlagMsgWorkflow uint16 = 1 << 14
 )
 
 const msgFlags = FlagMsgRedelivered | FlagMsgFromDLQ | FlagMsgTime | FlagMsgHeaders | FlagMsgSuspect | FlagMsgLease | FlagMsgAttempts | FlagMsgShared |
-	FlagMsgPriority | FlagMsgJob | FlagMsgFirstTime | FlagMsgFailures
+	FlagMsgPriority | FlagMsgJob | FlagMsgFirstTime | FlagMsgFailures | FlagMsgWorkflow
 
-const msgTimeSize = 8
+const (
+	msgTimeSize     = 8
+	msgWorkflowSize = 8
+)
 
 // MaxMsgOverhead is the largest size of a MSG frame without key, value and
 // headers, in bytes.
 const MaxMsgOverhead = frameHeaderSize + msgFixedSize + msgTimeSize + headersLenSize + msgLeaseSize + msgAttemptsSize + prioritySize +
-	jobTagSize + msgTimeSize + msgAttemptsSize
+	jobTagSize + msgTimeSize + msgAttemptsSize + msgWorkflowSize
 
 var (
 	errMsgShort     = malformed("MSG ends before its last field")
@@ -70,7 +77,7 @@ var (
 //	32      8     producer_id
 //	40      8     producer_seq
 //	48      2     flags: bit0 REDELIVERED, bit1 FROM_DLQ, bit2 MSG_TIME, bit3 HEADERS, bit4 SUSPECT, bit5 LEASE, bit6 ATTEMPTS, bit7 SHARED,
-//	              bit8 PRIORITY, bit9 JOB, bit12 FIRST_TIME, bit13 FAILURES
+//	              bit8 PRIORITY, bit9 JOB, bit12 FIRST_TIME, bit13 FAILURES, bit14 WORKFLOW
 //	50      2     key_len
 //	52      K     key
 //	52+K    4     value_len
@@ -83,6 +90,7 @@ var (
 //	        8     with JOB: job_tag
 //	        8     with FIRST_TIME: first_time, Unix ms
 //	        2     with FAILURES: failures
+//	        8     with WORKFLOW: workflow
 type Msg struct {
 	SubscriptionID uint16
 	TopicID        uint16
@@ -104,6 +112,7 @@ type Msg struct {
 	JobTag         JobTag   // with FlagMsgJob only
 	FirstTime      uint64   // Unix ms, with FlagMsgFirstTime only
 	Failures       uint16   // with FlagMsgFailures only
+	Workflow       uint64   // with FlagMsgWorkflow only
 }
 
 // CreditSize returns how many bytes of credit the delivery takes.
@@ -196,6 +205,13 @@ func (m *Msg) decodeTail(rest []byte) (err error) {
 		}
 		m.Failures, rest = be.Uint16(rest), rest[msgAttemptsSize:]
 	}
+	m.Workflow = 0
+	if m.Flags&FlagMsgWorkflow != 0 {
+		if len(rest) < msgWorkflowSize {
+			return errMsgShort
+		}
+		m.Workflow, rest = be.Uint64(rest), rest[msgWorkflowSize:]
+	}
 	if len(rest) > 0 && m.Flags&^msgFlags == 0 {
 		return errMsgTail
 	}
@@ -227,6 +243,9 @@ func (m *Msg) TailSize() (n int) {
 	if m.Flags&FlagMsgFailures != 0 {
 		n += msgAttemptsSize
 	}
+	if m.Flags&FlagMsgWorkflow != 0 {
+		n += msgWorkflowSize
+	}
 	return n + m.settingsSize()
 }
 
@@ -250,6 +269,9 @@ func (m *Msg) AppendTail(b []byte) []byte {
 	}
 	if m.Flags&FlagMsgFailures != 0 {
 		b = be.AppendUint16(b, m.Failures)
+	}
+	if m.Flags&FlagMsgWorkflow != 0 {
+		b = be.AppendUint64(b, m.Workflow)
 	}
 	return b
 }

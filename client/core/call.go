@@ -44,7 +44,9 @@ func (k *caller) execute(in *Input) {
 	switch {
 	case k.fatal.Failed():
 		k.finish(m.ID, k.fatal)
-	case len(m.Method) > 0xFF || len(m.Target) > wire.MaxCallTarget || len(m.Body) > wire.MaxCallBody:
+	case !m.Fits() && string(m.Method) == wire.MethodWorkflow:
+		k.finish(m.ID, Err{Reason: ReasonRefused, Code: wire.CodeMalformedPayload, Message: "a save or a spawn has at most 16 MiB"})
+	case !m.Fits():
 		k.finish(m.ID, Err{Reason: ReasonRefused, Code: wire.CodeMalformedPayload, Message: "a call has at most 16 KiB of path and 64 KiB of body"})
 	default:
 		k.waiting = append(k.waiting, &m)
@@ -79,9 +81,8 @@ func (k *caller) send() {
 			return
 		}
 		k.waiting[0], k.waiting = nil, k.waiting[1:]
-		if k.conn.server.features&wire.FeatureCalls == 0 {
-			k.finish(m.ID, Err{Reason: ReasonRefused, Code: wire.CodeUnsupportedVersion,
-				Message: "the broker serves this on its admin port at most: upgrade it, or use package client/admin"})
+		if lacking := k.lacksFor(m); lacking != "" {
+			k.finish(m.ID, Err{Reason: ReasonRefused, Code: wire.CodeUnsupportedVersion, Message: lacking})
 			continue
 		}
 		if !m.Cancel {
@@ -90,6 +91,17 @@ func (k *caller) send() {
 		k.conn.buf = m.Append(k.conn.buf)
 		k.conn.request(request{op: wire.OpDeclare, adminCall: m})
 	}
+}
+
+// lacksFor says why the broker is too old for a call, or returns "".
+func (k *caller) lacksFor(m *wire.Call) string {
+	switch features, ofWorkflow := k.conn.server.features, string(m.Method) == wire.MethodWorkflow; {
+	case ofWorkflow && features&wire.FeatureWorkflows == 0:
+		return "workflows need a broker with format version 6: upgrade it"
+	case !ofWorkflow && !m.Cancel && features&wire.FeatureCalls == 0:
+		return "the broker serves this on its admin port at most: upgrade it, or use package client/admin"
+	}
+	return ""
 }
 
 // deadline returns when a probe is due.

@@ -24,6 +24,7 @@ type Job struct {
 	Lease       clock.Duration // that the broker has granted
 	MaxAttempts uint16         // its own or the group's; 0 for attempts without end
 	Failures    uint16         // failed attempts so far
+	Workflow    uint64         // the sequence in its workflow id, or 0 if it has no workflow
 	FirstTime   uint64         // Unix ms of its first delivery, or 0: see ReceiveOptions
 	JobTag      wire.JobTag    // of its id; 0 if the broker has none
 }

@@ -130,7 +130,7 @@ func (rc *receiver) onMsg(f wire.Frame) error {
 	if r.jobs == nil {
 		r.jobs = make([]Job, 0, r.expected())
 	}
-	r.jobs = append(r.jobs, Job{Delivery: d, Receipt: m.Receipt(wire.ClusterTag(rc.directory.identity.cluster)),
+	r.jobs = append(r.jobs, Job{Delivery: d, Receipt: m.Receipt(wire.ClusterTag(rc.directory.identity.cluster)), Workflow: m.Workflow,
 		Lease: clock.Duration(m.LeaseMillis) * clock.Millisecond, MaxAttempts: m.MaxAttempts, Failures: failuresOf(&m), FirstTime: m.FirstTime, JobTag: m.JobTag})
 	r.uncertain = true
 	return nil

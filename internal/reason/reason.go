@@ -20,6 +20,10 @@ const (
 	AnswerTooLarge = "answer_too_large" // a repeat gets the same refusal
 	GroupsMemory   = "groups_memory"    // this quota frees itself as messages are settled
 	DeliveryEnded  = "delivery_ended"   // the message of the receipt still exists
+	WorkflowLimit  = "workflow_limit"   // a limit of this one job; a repeat gets the same refusal
+	WorkflowRoom   = "workflow_room"    // memory or disk is short for now
+	JobEnded       = "job_ended"        // the job takes no more signals
+	ChildrenFailed = "children_failed"  // a retry needs skip_failed
 )
 
 var phrases = []struct {
@@ -34,6 +38,10 @@ var phrases = []struct {
 	{AnswerTooLarge, wire.CodeBackpressure, "the answer is larger"},
 	{GroupsMemory, wire.CodeQuotaExceeded, "groups_max_bytes is used up"},
 	{DeliveryEnded, wire.CodeUnknownDelivery, "has ended"},
+	{WorkflowLimit, wire.CodeQuotaExceeded, "a workflow has at most"},
+	{WorkflowRoom, wire.CodeQuotaExceeded, "no room for more workflow state"},
+	{JobEnded, wire.CodeUnknownJob, "takes no signal"},
+	{ChildrenFailed, wire.CodeGroupExistsMismatch, "cannot be redriven"},
 }
 
 // Of returns the reason of a refusal, or "" if its code says all.

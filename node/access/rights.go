@@ -18,8 +18,11 @@ const (
 	Create
 	Delete
 	Operate
+	Signal
 
-	// Any is all of them. One is enough to learn that a topic exists.
+	// All is all of them. One is enough to learn that a topic exists.
+	All = Any | Signal
+	// Any is all but Signal.
 	Any = Publish | Consume | Create | Delete | Operate
 )
 

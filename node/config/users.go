@@ -21,6 +21,7 @@ type fileUser struct {
 	Create             oneOrMore  `json:"create"`
 	Delete             oneOrMore  `json:"delete"`
 	Operate            oneOrMore  `json:"operate"`
+	Signal             oneOrMore  `json:"signal"`
 	Monitor            bool       `json:"monitor"`
 	MaxConnections     int64      `json:"max_connections"`
 	PublishesPerSecond int64      `json:"publishes_per_second"`
@@ -125,6 +126,7 @@ func usersOf(file []fileUser) (*access.Users, error) {
 		give(access.Create, f.Create)
 		give(access.Delete, f.Delete)
 		give(access.Operate, f.Operate)
+		give(access.Signal, f.Signal)
 	}
 	return access.New(list)
 }

@@ -1,0 +1,148 @@
+package wire
+
+import (
+	"bytes"
+	"unicode"
+	"unicode/utf8"
+)
+
+// MethodWorkflow is the method of a Call whose body is a WorkflowRequest. It
+// needs FeatureWorkflows.
+const MethodWorkflow = "WORKFLOW"
+
+// WorkflowAction is what a WorkflowRequest does.
+type WorkflowAction uint8
+
+// The actions.
+const (
+	WorkflowSave WorkflowAction = iota
+	WorkflowSpawn
+	WorkflowWaitSet
+	WorkflowWaitTime
+	WorkflowWaitSignal
+)
+
+// Flags of a WorkflowRequest.
+const (
+	FlagWorkflowSeal          uint8 = 1 << iota // the set gets no more children
+	FlagWorkflowAllowFailures                   // failed children are outcomes like others
+	FlagWorkflowTimeout                         // Millis is the length of the wait
+	FlagWorkflowUntil                           // Millis is its end, in Unix ms
+	workflowFlagsEnd
+)
+
+// MaxSpawn bounds the children in one WorkflowRequest.
+const MaxSpawn = 1000
+
+const workflowFixed = 44
+
+var errWorkflowShort = malformed("the request of a workflow ends before its last field")
+
+// WorkflowRequest saves a step, spawns children or waits (protocol.md,
+// "Workflows"). It is fenced by its receipt, and safe to repeat.
+//
+//	offset  size  field
+//	0       1     action
+//	1       1     flags
+//	2       30    receipt: cluster, topic, group, partition, sequence, delivery
+//	32      8     millis
+//	40      4     first
+//	44      4+N   each with its length: name, signal, queue, value
+//	        rest  a PUB frame for each child
+type WorkflowRequest struct {
+	Action  WorkflowAction
+	Flags   uint8
+	Receipt Receipt
+	Millis  uint64
+	First   uint32 // the number of the first child
+
+	// These are borrowed from the payload.
+	Name     []byte // of the step
+	Signal   []byte // that it waits for; empty stands for Name
+	Queue    []byte // of the children
+	Value    []byte // of a save, or the mark of a spawn
+	Children []Pub  // their topics and partitions are ignored
+}
+
+// CheckStepName returns why a step or a signal cannot have a name, or nil.
+func CheckStepName(name []byte) error {
+	if len(name) == 0 || len(name) > MaxStepName || !utf8.Valid(name) || bytes.ContainsFunc(name, unicode.IsControl) {
+		return malformed("the name of a step or a signal is 1 to 255 bytes of UTF-8 without control characters")
+	}
+	return nil
+}
+
+// Check returns why a broker refuses m as malformed, or nil.
+func (m *WorkflowRequest) Check() error {
+	const both = FlagWorkflowTimeout | FlagWorkflowUntil
+	switch deadline := m.Flags & both; {
+	case m.Action > WorkflowWaitSignal || m.Flags >= workflowFlagsEnd:
+		return malformed("the request of a workflow has an unknown action or flag")
+	case deadline == both, deadline == 0 && m.Action == WorkflowWaitTime:
+		return malformed("a wait has either a timeout or a time until which it waits")
+	case m.Action == WorkflowSpawn && len(m.Value) > MaxSetMark:
+		return malformed("the mark of a spawn has at most 4096 bytes")
+	case len(m.Children) > MaxSpawn || m.First > MaxWorkflowChildren:
+		return malformed("a spawn has at most 1000 children, and begins at 10000000 at most")
+	case m.Action != WorkflowSpawn && len(m.Children) > 0, m.Action > WorkflowSpawn && len(m.Value) > 0:
+		return malformed("only a spawn has children, and a wait has no value")
+	}
+	if err := CheckStepName(m.Name); err != nil || len(m.Signal) == 0 {
+		return err
+	}
+	return CheckStepName(m.Signal)
+}
+
+// Decode reads the body of a call, and checks it. After an error m is
+// undefined.
+func (m *WorkflowRequest) Decode(p []byte) error {
+	if len(p) < workflowFixed {
+		return errWorkflowShort
+	}
+	*m = WorkflowRequest{Action: WorkflowAction(p[0]), Flags: p[1], Millis: be.Uint64(p[32:]), First: be.Uint32(p[40:])}
+	m.Receipt = Receipt{be.Uint64(p[2:]), be.Uint16(p[10:]), be.Uint16(p[12:]), be.Uint16(p[14:]), be.Uint64(p[16:]), be.Uint64(p[24:])}
+	p = p[workflowFixed:]
+	for _, field := range [...]*[]byte{&m.Name, &m.Signal, &m.Queue, &m.Value} {
+		*field, p = cutSized(p)
+		if *field == nil {
+			return errWorkflowShort
+		}
+	}
+	for len(p) > 0 && len(m.Children) <= MaxSpawn {
+		frame, rest := cutSized(p)
+		if len(frame) == 0 || Op(frame[0]) != OpPub {
+			return malformed("a child is no whole PUB frame")
+		}
+		var child Pub
+		if err := child.Decode(frame[1:]); err != nil {
+			return err
+		}
+		m.Children, p = append(m.Children, child), rest
+	}
+	return m.Check()
+}
+
+// cutSized takes a field that follows its length. It is nil if p is too short.
+func cutSized(p []byte) (field, rest []byte) {
+	if len(p) < 4 || uint64(be.Uint32(p)) > uint64(len(p)-4) {
+		return nil, nil
+	}
+	end := 4 + int(be.Uint32(p))
+	return p[4:end:end], p[end:]
+}
+
+// Append appends the body of the call.
+func (m *WorkflowRequest) Append(b []byte) []byte {
+	r := &m.Receipt
+	b = be.AppendUint64(append(b, byte(m.Action), m.Flags), r.Cluster)
+	b = be.AppendUint16(be.AppendUint16(be.AppendUint16(b, r.TopicID), r.GroupID), r.Partition)
+	b = be.AppendUint64(be.AppendUint64(b, r.Sequence), r.DeliveryID)
+	b = be.AppendUint32(be.AppendUint64(b, m.Millis), m.First)
+	for _, field := range [...][]byte{m.Name, m.Signal, m.Queue, m.Value} {
+		b = append(be.AppendUint32(b, uint32(len(field))), field...)
+	}
+	for i := range m.Children {
+		b = m.Children[i].Append(b)
+	}
+	return b
+}
