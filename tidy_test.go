@@ -80,7 +80,9 @@ var rooms = []room{
 	{path: "node/store", det: true, may: []string{"internal/container", "node/op", "node/format", "node/work", "disk", "clock", "fault"}},
 	{path: "node/machine", det: true, may: []string{"internal/container", "internal/joboption", "node/op", "node/work", "wire", "fault"}},
 	{path: "node/access", det: true, may: []string{"wire", "fault"}},
+	{path: "node/internal/steps", det: true, may: []string{"node/format", "node/machine", "node/op", "wire", "wire/api", "clock"}},
 	{path: "node/session", det: true, may: []string{
+		"internal/reason", "node/internal/steps", "wire/api",
 		"internal/joboption",
 		"node/internal/activity", "node/internal/joberror",
 		"internal/container", "node/access", "node/internal/quorum", "node/op", "node/work", "node/machine", "node/format", "wire", "clock", "net", "fault",
@@ -90,10 +92,12 @@ var rooms = []room{
 	{path: "node/retention", det: true, may: []string{
 		"internal/container", "node/op", "node/work", "node/format", "node/machine", "node/store/segment", "wire", "clock", "fault",
 	}},
-	{path: "node/internal/question", det: true, may: []string{"node/internal/activity", "clock", "node/machine", "node/op", "wire"}},
+	{path: "node/internal/question", det: true, may: []string{
+		"node/internal/activity", "node/internal/joberror", "node/internal/steps", "clock", "node/format", "node/machine", "node/op", "wire", "wire/api",
+	}},
 	{path: "node/inspect", det: true, may: []string{
 		"internal/joboption",
-		"node/internal/activity", "node/internal/question",
+		"node/internal/activity", "node/internal/question", "node/internal/steps", "wire/api",
 		"node/internal/joberror", "node/access", "node/op", "node/work", "node/format", "node/machine", "node/session", "wire", "clock", "fault",
 	}},
 	{path: "node/internal/host", det: true, may: []string{"node/machine", "node/op", "node/replica", "node/session", "node/store", "clock", "fault", "wire"}},
@@ -110,7 +114,7 @@ var rooms = []room{
 	{path: "node/internal/operator", det: true, may: []string{
 		"internal/joboption",
 		"internal/container", "node/internal/cluster", "node/internal/host", "node/catchup", "node/format", "node/inspect", "node/machine", "node/op",
-		"node/session", "node/store", "node/work", "clock", "disk", "fault", "wire", "node/internal/scheduler",
+		"node/session", "node/store", "node/work", "clock", "disk", "fault", "wire", "node/internal/scheduler", "node/internal/steps",
 	}},
 	{path: "node", det: true, may: []string{
 		"internal/container", "node/op", "node/format", "node/replica", "node/store/...", "node/work", "node/machine", "node/session",
@@ -163,7 +167,7 @@ var rooms = []room{
 
 // detStd lists the standard packages that deterministic packages may import.
 var detStd = []string{
-	"bytes", "cmp", "container/heap", "embed", "encoding/base32", "encoding/base64", "encoding/binary", "errors", "fmt", "hash/crc32",
+	"bytes", "cmp", "container/heap", "embed", "encoding/base32", "encoding/base64", "encoding/binary", "encoding/json", "errors", "fmt", "hash/crc32",
 	"crypto/sha256", "crypto/hmac", "crypto/subtle",
 	"io", "iter", "math", "math/bits", "slices", "sort", "strconv", "strings", "unsafe", "unicode", "unicode/utf8",
 }

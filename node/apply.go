@@ -3,6 +3,7 @@ package node
 import (
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/internal/host"
+	"github.com/mortarmq/mortarmq/node/internal/steps"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/work"
@@ -221,6 +222,9 @@ func (n *Node) storeResult(h *op.Header, encoded []byte) {
 			Value:       n.op.Value,
 		})
 	}
+	if n.result.StepRecord.Present {
+		n.storeStep(&n.result.StepRecord)
+	}
 	if n.op.Kind == op.KindTrim && n.result.Code == wire.CodeOK {
 		n.storeTrim()
 	}
@@ -232,6 +236,22 @@ func (n *Node) storeResult(h *op.Header, encoded []byte) {
 		n.dropStoredTopic()
 		n.onTopicMade(&n.result)
 	}
+}
+
+// storeStep appends the record of a workflow's step, or of a child's outcome.
+func (n *Node) storeStep(a *machine.Append) {
+	rec := format.Record{
+		Kind: format.RecordKind(a.Kind), First: a.First, SegmentMax: n.view.Settings().SegmentMaxBytes,
+		Sequence: a.Sequence, Timestamp: a.Timestamp, LeaderEpoch: a.LeaderEpoch,
+	}
+	rec.Key, rec.Value = steps.Content(&n.op)
+	if len(rec.Key) > 0 {
+		rec.Flags = format.RecordFlagKey
+	}
+	if a.Generation != 0 {
+		n.store.SetGeneration(a.Topic, a.Generation)
+	}
+	n.store.AppendRecord(a.Topic, a.Partition, &rec)
 }
 
 // storeTrim tells the store what a Trim has removed.

@@ -23,16 +23,9 @@ func (b broker) Propose(o *op.Op, ref session.Ref) wire.Code {
 	if code := b.Refusing(); code != wire.CodeOK {
 		return code
 	}
-	if needsRoom(o) && !b.hasRoom(o) {
-		if !o.HasResult {
-			n.config.Coverage.Reach("node.no_room")
-			return wire.CodeStorageHighWatermark
-		}
-		// Only acks drain a queue. If this one were refused, its job would run
-		// again, and become a dead letter in the end.
-		n.config.Coverage.Reach("node.result_dropped")
-		n.meters.resultsDropped++
-		o.HasResult, o.Value, o.Timestamp = false, nil, 0
+	if needsRoom(o) && !b.fitsDisk(o) {
+		n.config.Coverage.Reach("node.no_room")
+		return wire.CodeStorageHighWatermark
 	}
 	if needsRoom(o) {
 		if code := b.checkDamage(o); code != wire.CodeOK {
@@ -63,6 +56,60 @@ func (b broker) Propose(o *op.Op, ref session.Ref) wire.Code {
 	return wire.CodeOK
 }
 
+// borrowShare is the part of the reserve that children's results may take.
+const borrowShare = 8
+
+// fitsDisk reports whether o may be proposed with the space that is left. On a
+// full disk it changes those ops that can do without their record.
+func (b broker) fitsDisk(o *op.Op) bool {
+	switch n := b.n; {
+	case b.hasRoom(o):
+		n.space.borrowed = 0
+	case o.Kind == op.KindWorkflow:
+		// Only Apply knows whether it adds anything. Repeats and wake-ups do not.
+		c := o.WorkflowChange()
+		c.Flags |= op.WorkflowNoRoom
+		o.Workflow = c.Append(nil)
+	case !o.HasResult:
+		return false
+	case b.stepsTopic(o) != 0:
+		// A parent must not be told that its child had no result. That is
+		// stored twice, in the reserve, so that the tree can end.
+		borrowed := n.space.borrowed + 2*int64(format.RecordHeaderSize+o.ContentSize())
+		if borrowed > n.space.reserve/borrowShare {
+			return false
+		}
+		n.space.borrowed = borrowed
+	default:
+		// Only acks drain a queue. If this one were refused, its job would run
+		// again, and become a dead letter in the end.
+		n.config.Coverage.Reach("node.result_dropped")
+		n.meters.resultsDropped++
+		o.HasResult, o.Value, o.Timestamp = false, nil, 0
+	}
+	return true
+}
+
+// stepsTopic returns the topic to whose op.StepsPartition o may append, or 0.
+func (b broker) stepsTopic(o *op.Op) op.TopicID {
+	var job op.Origin
+	switch {
+	case len(o.Workflow) > 0:
+		job = o.WorkflowChange().Job
+	case o.HasResult || o.Kind == op.KindDeadLetter:
+		parent, _ := b.n.view.Parent(op.Origin{Group: o.Group, Partition: o.Partition, Sequence: o.Sequence})
+		job = parent.Job
+	}
+	if job.Group == 0 {
+		return 0
+	}
+	g, _ := b.n.view.Group(job.Group)
+	return g.Topic
+}
+
+// LacksRoom reports whether publishes are refused for lack of space.
+func (b broker) LacksRoom() bool { return b.n.space.low || !b.n.cluster.HasRoom(0) }
+
 // isBackedUp reports whether the log's queue, the journal or the segments must
 // catch up before they get o.
 func (b broker) isBackedUp(o *op.Op) bool {
@@ -84,20 +131,20 @@ func (b broker) isBackedUp(o *op.Op) bool {
 // backpressure.
 const resultBytesAheadMax = 8 << 20
 
-// admitsResult reports whether o is an ack whose result goes before the
-// publishes that wait. In a race with those it could lose until its lease has
-// ended, and the job would run again.
+// admitsResult reports whether o is an ack with a result or a workflow's step,
+// and goes before the publishes that wait. In a race with those it could lose
+// until its lease has ended, and the job would run again.
 func (b broker) admitsResult(o *op.Op) bool {
-	if !o.HasResult || b.n.resultBytesAhead >= resultBytesAheadMax {
+	if !o.HasResult && o.Kind != op.KindWorkflow || b.n.resultBytesAhead >= resultBytesAheadMax {
 		return false
 	}
-	b.n.resultBytesAhead += format.RecordHeaderSize + o.ContentSize()
+	b.n.resultBytesAhead += format.RecordHeaderSize + o.ContentSize() + len(o.Workflow)
 	return true
 }
 
 // hasRoom reports whether the disks take the content of o above their reserves.
 func (b broker) hasRoom(o *op.Op) bool {
-	bytes := int64(b.n.replica.Pending() + o.ContentSize())
+	bytes := int64(b.n.replica.Pending() + o.ContentSize() + len(o.Workflow))
 	return b.n.store.HasRoom(bytes) && b.n.cluster.HasRoom(bytes)
 }
 
@@ -107,6 +154,8 @@ func needsRoom(o *op.Op) bool {
 	switch o.Kind {
 	case op.KindPublish, op.KindDeadLetter, op.KindRedrive, op.KindMove, op.KindTick:
 		return true
+	case op.KindWorkflow:
+		return o.WorkflowChange().Action < op.WorkflowSkipFailed
 	default:
 		return o.HasResult
 	}
@@ -117,6 +166,12 @@ func needsRoom(o *op.Op) bool {
 // its destination.
 func (b broker) checkDamage(o *op.Op) wire.Code {
 	n := b.n
+	if t := b.stepsTopic(o); t != 0 && n.repairs.Damaged(t, op.StepsPartition) {
+		if o.Kind == op.KindDeadLetter {
+			return wire.CodeDLQUnavailable
+		}
+		return wire.CodeInternal
+	}
 	switch {
 	case o.Flags&op.FlagTarget != 0:
 		if n.repairs.Damaged(o.Target, o.TargetPartition) {

@@ -25,8 +25,10 @@ func (n *Node) Check() error {
 		}
 	}
 	for t, ok := n.view.NextTopic(0); ok; t, ok = n.view.NextTopic(t.ID) {
-		if n.view.LastSeq(t.ID, op.ResultsPartition) != 0 && !n.store.IsDoomed(t.ID) {
-			stored--
+		for _, p := range [...]op.PartitionID{op.ResultsPartition, op.StepsPartition} {
+			if n.view.LastSeq(t.ID, p) != 0 && !n.store.IsDoomed(t.ID) {
+				stored--
+			}
 		}
 		for p := range t.Partitions {
 			if n.view.LastSeq(t.ID, op.PartitionID(p)) != 0 && !n.store.IsDoomed(t.ID) {

@@ -41,6 +41,7 @@ type Config struct {
 	StorageReserve          Reserve
 	MaxTopics               uint16
 	MaxPartitions           int
+	WorkflowsMaxBytes       uint64
 	GroupsMaxBytes          uint64
 	MaxDelayed              int
 	MaxMessageIDs           int
@@ -132,6 +133,7 @@ func (c *Config) resolve(env environment) error {
 	c.MaxDelayed = int(num("max_delayed"))
 	c.MaxMessageIDs = int(num("max_message_ids"))
 	c.GroupsMaxBytes = uint64(num("groups_max_bytes"))
+	c.WorkflowsMaxBytes = uint64(num("workflows_max_bytes"))
 	c.PublishRateLimit = uint32(num("publish_rate_limit"))
 	c.MaxConnections = int(num("max_connections"))
 	c.AdminMaxConnections = int(num("admin_max_connections"))

@@ -58,6 +58,7 @@ func (i *Inspector) answerStats(q *Query, w *Wait, a *Answer) bool {
 	s.Sessions.Rejected = nil
 	slices.SortFunc(s.Rejected, func(a, b CodeCount) int { return cmp.Compare(a.Code, b.Code) })
 	s.Blocked = i.view.Parked()
+	s.Workflows = i.view.Workflows()
 	s.MessageIDs, _ = i.view.MessageIDs(0)
 	s.AttributeBytes = i.view.AttributeBytes()
 	s.JobEnds, s.CancelledAhead = i.view.Ends()
@@ -283,6 +284,7 @@ func (i *Inspector) addPartition(gs *GroupStats, g *machine.GroupView, p op.Part
 	gs.Delayed += n.Delayed
 	gs.Blocked += n.Blocked
 	gs.Retrying += n.Retrying
+	gs.Suspended += n.Suspended
 	if g.Shared {
 		for level, jobs := range i.byPriority(g, p) {
 			gs.Priorities[level].Waiting += jobs.count

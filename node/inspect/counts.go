@@ -7,12 +7,13 @@ import (
 
 // Counts split the unsettled messages of a group by what they wait for.
 type Counts struct {
-	Ready    uint64 // in a partitioned group also those that wait for a backoff
-	InFlight uint64
-	Delayed  uint64 // in a shared group also those that wait for a backoff
-	Blocked  uint64 // known to wait behind their key
-	Dead     uint64 // waiting for their dead letter
-	Retrying uint64 // of Delayed, those that wait for a backoff
+	Ready     uint64 // in a partitioned group also those that wait for a backoff
+	InFlight  uint64
+	Delayed   uint64 // in a shared group also those that wait for a backoff
+	Blocked   uint64 // known to wait behind their key
+	Dead      uint64 // waiting for their dead letter
+	Retrying  uint64 // of Delayed, those that wait for a backoff
+	Suspended uint64 // of Delayed, the workflows in a wait
 }
 
 func (c *Counts) add(other Counts) {
@@ -22,6 +23,7 @@ func (c *Counts) add(other Counts) {
 	c.Blocked += other.Blocked
 	c.Dead += other.Dead
 	c.Retrying += other.Retrying
+	c.Suspended += other.Suspended
 }
 
 // counts returns the counts of one partition of a group, whose cursor is c.
@@ -31,7 +33,7 @@ func (i *Inspector) counts(g *machine.GroupView, p op.PartitionID, c *machine.Cu
 	}
 	if g.Shared {
 		n := i.view.Counts(g.ID, p, i.source.LogTime())
-		return Counts{Ready: n.Ready, InFlight: n.InFlight, Delayed: n.Delayed, Blocked: n.Blocked, Dead: n.Dead, Retrying: n.Retrying}
+		return Counts{Ready: n.Ready, InFlight: n.InFlight, Delayed: n.Delayed, Blocked: n.Blocked, Dead: n.Dead, Retrying: n.Retrying, Suspended: n.Suspended}
 	}
 	n := Counts{InFlight: uint64(i.sessions.Explain(g.ID, p).Out), Delayed: i.backlog(g, p, c).Delayed, Dead: uint64(c.Dead)}
 	// The sessions still count a message that a Drop took from its consumer.

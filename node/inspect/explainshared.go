@@ -19,6 +19,7 @@ const (
 	HoldBlockedFull Hold = "blocked_full" // max_blocked keeps the group from going on to other keys
 	HoldGroupsFull  Hold = "groups_full"  // groups_max_bytes is used up
 	HoldProbation   Hold = "probation"    // messages are ready, and only failing workers ask for them
+	HoldSuspended   Hold = "suspended"    // workflows wait for children, signals or times
 
 	HoldNoDeadLetterTopic Hold = "no_dead_letter_topic" // the topic that is named for dead letters does not exist
 )
@@ -40,7 +41,7 @@ type sharedStall struct {
 func (i *Inspector) reasonShared(t machine.TopicView, g machine.GroupView, x *Explanation) (Hold, string) {
 	part := op.PartitionID(x.Partition)
 	s := sharedStall{i, x, g, part, i.view.Queue(g.ID, part), i.view.Counts(g.ID, part, i.source.LogTime())}
-	if d, ok := s.queue.NextRetry(machine.Delayed{Due: i.source.LogTime() + 1}); ok {
+	if d, ok := s.queue.NextRetry(machine.Delayed{Due: i.source.LogTime() + 1}); ok && i.hasDeadline(d.Due) {
 		due := i.wallAt(d.Due)
 		x.NextDue = min(due, cmp.Or(x.NextDue, due))
 	}
@@ -172,6 +173,8 @@ func (s *sharedStall) behind(part op.PartitionID, seq op.Sequence) string {
 		return text + "is in flight (attempt " + utoa(uint64(d.Attempts)) + ")"
 	case d.State == machine.DeliveryDead:
 		return text + "waits for its dead letter"
+	case d.Suspended:
+		return text + "is a suspended workflow"
 	default:
 		return text + "is retried in " + seconds(s.until(d.Due)) + " (" + counted(uint64(d.Charges), "attempt") + " failed)"
 	}
@@ -217,11 +220,21 @@ func (s *sharedStall) notDue() (Hold, string) {
 	delayed := s.x.Backlog.Next
 	if retry, ok := s.queue.NextRetry(machine.Delayed{}); ok {
 		d, _ := s.queue.Delivery(retry.Sequence)
+		if d.Suspended {
+			return HoldSuspended, "nothing is ready, with " + counted(s.counts.Suspended, "suspended workflow") + " such as " + s.message(retry.Sequence) +
+				": mortarmq jobs show says what one waits for"
+		}
 		return HoldBackoff, s.message(retry.Sequence) + " was given back or its lease expired (" + counted(uint64(d.Charges), "attempt") +
 			" failed); its next delivery is due in " + seconds(s.until(retry.Due))
 	}
 	return s.reasonIdle(HoldDelayed, "everything is settled but "+counted(s.counts.Delayed, "message")+" with a delay: "+
 		s.message(delayed.Sequence)+" is due in "+seconds(s.until(delayed.Due)))
+}
+
+// hasDeadline reports false for the due time of a workflow that may wait for
+// ever.
+func (i *Inspector) hasDeadline(due op.LogMillis) bool {
+	return due <= i.source.LogTime()+2*op.LogMillis(wire.MaxLongDelayMillis)
 }
 
 // until returns the time from now to a log time, or 0 if that has passed.

@@ -193,7 +193,7 @@ func (i *Inspector) Answer(q *Query, w *Wait, a *Answer) bool {
 	case QueryJob:
 		return i.answerJob(q, w, a)
 	case QueryTyped:
-		i.answerTyped(q, a)
+		return i.answerTyped(q, w, a)
 	case QueryJobs:
 		return i.answerJobs(q, w, a)
 	default:

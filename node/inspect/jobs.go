@@ -5,14 +5,17 @@ import (
 
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/internal/joboption"
+	"github.com/mortarmq/mortarmq/node/access"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/internal/activity"
 	"github.com/mortarmq/mortarmq/node/internal/joberror"
 	"github.com/mortarmq/mortarmq/node/internal/question"
+	"github.com/mortarmq/mortarmq/node/internal/steps"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/session"
 	"github.com/mortarmq/mortarmq/wire"
+	"github.com/mortarmq/mortarmq/wire/api"
 )
 
 const (
@@ -45,6 +48,10 @@ type JobQuery struct {
 	Brief bool
 	// Result asks QueryJob for the job's result, also with Brief.
 	Result bool
+	// SkipFailed lets a retried workflow go on without its failed children.
+	SkipFailed bool
+	// Signal is what a QuerySignal sends to the first job.
+	Signal *api.Signal
 }
 
 // needsRecord reports whether only its record tells if a job is selected.
@@ -82,6 +89,11 @@ type JobInfo struct {
 	Progress       []byte           // of a running job; it should be JSON, and is read-only
 	Preview        activity.Preview // in a list
 
+	// The names of steps in these come from records, so Brief leaves them out.
+	Workflow string // its id, if the job has one
+	WaitsFor *api.Step
+	Parent   *api.Parent
+
 	// HasRecord says that the following fields are set. Only the answer to
 	// QueryJob has the Value, and Headers other than options. The Timestamp is
 	// 0 if it is not known.
@@ -101,6 +113,16 @@ type jobSessions interface {
 type JobGroup struct {
 	machine.GroupView
 	Tag wire.JobTag
+}
+
+// Origin returns a job of the group as the machine names it.
+func (g *JobGroup) Origin(id wire.JobID) op.Origin {
+	return op.Origin{Group: g.ID, Partition: op.PartitionID(id.Partition), Sequence: op.Sequence(id.Sequence)}
+}
+
+// JobID is the inverse of Origin.
+func (g *JobGroup) JobID(job op.Origin) wire.JobID {
+	return wire.JobID{Tag: g.Tag, Partition: uint16(job.Partition), Sequence: uint64(job.Sequence)}
 }
 
 // FindJobs returns the group of a query about jobs, and checks that its topic
@@ -177,7 +199,48 @@ func (i *Inspector) Job(g *JobGroup, id wire.JobID) JobInfo {
 	}
 	letters, _ := i.view.Topic(view.Letter.Topic)
 	j.LetterTopic = letters.Name
+	i.addWorkflow(g, &j)
 	return j
+}
+
+// addWorkflow adds to a job its workflow and its parent.
+func (i *Inspector) addWorkflow(g *JobGroup, j *JobInfo) {
+	job := g.Origin(j.ID)
+	if w, ok := i.view.Workflow(job); ok {
+		j.Workflow = g.JobID(op.Origin{Partition: job.Partition, Sequence: w.ID}).String()
+		if step, waits := i.view.Step(job, w.WaitsFor); waits && j.State == wire.JobSuspended {
+			j.WaitsFor = new(steps.Describe(i.view, &step, i.source.LogTime(), i.source.Now().Wall))
+		}
+	}
+	if p, ok := i.view.Parent(job); ok {
+		group, _ := i.view.Group(p.Job.Group)
+		t, _ := i.view.Topic(group.Topic)
+		parents := JobGroup{group, i.sessions.(jobSessions).JobTag(t.ID)}
+		j.Parent = &api.Parent{Queue: t.Name, Job: parents.JobID(p.Job).String(), Index: p.Index}
+	}
+}
+
+// readStepNames adds the names to what addWorkflow has found. It reports false
+// while one is being read. One that cannot be read is left out.
+func (i *Inspector) readStepNames(g *JobGroup, j *JobInfo) bool {
+	job, isReading := g.Origin(j.ID), false
+	read := func(of op.Origin, index int) (format.Record, bool) {
+		group, _ := i.view.Group(of.Group)
+		step, _ := i.view.Step(of, index)
+		rec, found := i.source.Record(group.Topic, op.StepsPartition, step.Record)
+		isReading = isReading || found == session.LookupPending
+		return rec, found == session.LookupHit
+	}
+	if w, _ := i.view.Workflow(job); j.WaitsFor != nil {
+		if rec, ok := read(job, w.WaitsFor); ok {
+			steps.SetName(j.WaitsFor, &rec)
+		}
+	}
+	if p, ok := i.view.Parent(job); ok && j.Parent != nil {
+		rec, _ := read(p.Job, p.Step)
+		j.Parent.Set = string(rec.Key)
+	}
+	return !isReading
 }
 
 // Replacement returns the job that has replaced this one. Its Sequence is 0 for
@@ -208,6 +271,9 @@ func (i *Inspector) awaitsLetter(g *JobGroup, j machine.JobView, w *Wait) bool {
 // job it reads the dead letter, which also has attempts and error. What it adds
 // is borrowed until the turn ends.
 func (i *Inspector) readJob(g *JobGroup, j *JobInfo) session.Lookup {
+	if !i.readStepNames(g, j) {
+		return session.LookupPending
+	}
 	topic, part, seq := g.Topic, op.PartitionID(j.ID.Partition), op.Sequence(j.ID.Sequence)
 	if l := j.Letter; l.Sequence != 0 {
 		topic, part, seq = l.Topic, l.Partition, l.Sequence
@@ -245,6 +311,9 @@ func (i *Inspector) addJob(q *Query, j *JobInfo, a *Answer) bool {
 		rec.Value, rec.Headers = nil, joboption.Only(rec.Headers)
 	}
 	size := len(j.Error) + len(j.Name) + len(j.Result) + len(j.Progress) + contentSize(rec)
+	if j.WaitsFor != nil || j.Parent != nil {
+		size += jobSize
+	}
 	// The largest record leaves an answer no room for the longest error.
 	if !a.reserve(q, min(jobSize+size, AnswerBytesMax)) {
 		return false
@@ -293,16 +362,45 @@ func (i *Inspector) answerJob(q *Query, w *Wait, a *Answer) bool {
 }
 
 // answerTyped finds the group of a typed request, which answers itself.
-func (i *Inspector) answerTyped(q *Query, a *Answer) {
+func (i *Inspector) answerTyped(q *Query, w *Wait, a *Answer) bool {
 	g, ok := i.FindJobs(&Query{Topic: q.Topic, Group: q.Group, Jobs: &JobQuery{}}, a.Refuse)
 	if !ok {
-		return
+		return true
 	}
+	w.begin(a)
 	s := question.State{View: i.view, Now: i.source.LogTime(), Group: g.GroupView, Tag: g.Tag}
 	s.Activity, s.Instant = i.sessions.(jobSessions).Activity(), i.source.Now().Mono
 	s.Reserve = func(bytes int) bool { return a.reserve(q, bytes) }
 	s.TooLarge = a.refuseTooLarge
+	s.Refuse, s.Resumed = a.Refuse, w.part != nil
+	s.Wall, s.TagOf = i.source.Now().Wall, i.sessions.(jobSessions).JobTag
+	s.SeesResults = func(id op.TopicID) bool {
+		if q.Scope == nil || i.view.TopicOverrides(id).Value(op.SettingPrivateResults) == 0 {
+			return true
+		}
+		t, _ := i.view.Topic(id)
+		return q.Scope.User.May(access.Consume|access.Operate, t.Name)
+	}
+
+	waits := false
+	s.Yield = func() bool {
+		waits = i.yield(w, a)
+		return waits
+	}
+	s.ReadStep = func(seq op.Sequence) (format.Record, bool) {
+		if seq == 0 {
+			return format.Record{}, true
+		}
+		rec, found := i.source.Record(g.Topic, op.StepsPartition, seq)
+		if found == session.LookupPending {
+			waits = i.awaitRead(w, a)
+		} else if found != session.LookupHit {
+			a.Refuse(wire.CodeInternal, i.source.Unreadable(g.Topic, op.StepsPartition, seq))
+		}
+		return rec, found == session.LookupHit
+	}
 	a.Typed = q.Typed(&s)
+	return !waits
 }
 
 // jobList is the progress of a QueryJobs.

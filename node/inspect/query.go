@@ -69,6 +69,8 @@ const (
 
 	// QueryTyped stands for all requests of package question.
 	QueryTyped // Topic, Group, Typed -> Typed
+
+	QuerySignal // a change: Topic, Jobs, Login -> Changed, 0 for a repeat; Jobs
 )
 
 // IsChange reports whether queries of the kind put ops into the log or hand
@@ -78,7 +80,7 @@ func (k QueryKind) IsChange() bool {
 	case QueryGroupReset, QueryGroupDelete, QueryGroupPurge, QueryRedrive, QueryMove, QueryPurge,
 		QueryPublish, QuerySet, QueryConfigure, QueryBarrier, QueryTransfer, QueryCancel, QueryRetry:
 		return true
-	case QueryScheduleChange:
+	case QueryScheduleChange, QuerySignal:
 		return true
 	default:
 		return false

@@ -3,6 +3,7 @@ package inspect
 import (
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/node/internal/activity"
+	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/session"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -22,6 +23,8 @@ type Stats struct {
 	Sessions session.Stats // without Rejected
 	Rejected []CodeCount   // in rising order of code
 	Journal  JournalStats
+
+	Workflows machine.WorkflowCounts
 
 	// Latency is the 50th, 90th and 99th percentile of publish to first
 	// delivery in the last minute, in ms, over LatencyCount messages.
@@ -141,6 +144,7 @@ type GroupStats struct {
 	HasOldestReady    bool
 
 	Retrying   uint64     // of Delayed
+	Suspended  uint64     // likewise
 	Held       Hold       // as in GroupInfo
 	Priorities Priorities // of a shared group
 	Limited    bool       // it has a limit on its running jobs or their rate

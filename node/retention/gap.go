@@ -141,7 +141,7 @@ func (p *Planner) continueGaps(t *topic) {
 func (p *Planner) nextSegment(t *topic) {
 	r, v, w := &p.round, &p.round.visit, &p.round.visit.walk
 	next, ok := w.store.SegmentAbove(r.topic, v.part, w.segment.Last)
-	if !ok && t.settled {
+	if !ok && t.settled && !r.inValues {
 		p.sealCancelled()
 	}
 	if !ok || next.Last >= v.reached && !p.isSettledAheadFrom(next.First) {
@@ -167,7 +167,7 @@ func (p *Planner) nextSegment(t *topic) {
 // message. The group may be gone.
 func (p *Planner) isUnsettled(id op.GroupID, seq op.Sequence) bool {
 	g, ok := p.view.Group(id)
-	return ok && g.Topic == p.round.topic && !p.view.Settled(id, p.round.visit.part, seq)
+	return (p.round.inValues || ok && g.Topic == p.round.topic) && !p.isSettled(id, seq)
 }
 
 func (p *Planner) remember(m segmentMemory) {
@@ -179,14 +179,14 @@ func (p *Planner) remember(m segmentMemory) {
 }
 
 func (p *Planner) askNextGroup() {
-	v, w := &p.round.visit, &p.round.visit.walk
+	w := &p.round.visit.walk
 	group, ok := p.readerAfter(w.group)
 	if !ok {
 		w.step = gapRules
 		return
 	}
 	w.group = group
-	if seq := p.view.UnsettledIn(group, v.part, w.segment); seq != 0 {
+	if seq := p.unsettledIn(group, w.segment); seq != 0 {
 		p.remember(segmentMemory{group: group, unsettled: seq})
 		p.beginHoles(w.segment.First)
 	}

@@ -135,7 +135,7 @@ func (p *Planner) scanForHoles() {
 
 		group, more := p.readerAfter(h.group)
 		switch {
-		case delayed == h.seq, more && !p.view.Settled(group, v.part, h.seq):
+		case delayed == h.seq, more && !p.isSettled(group, h.seq):
 			p.endHole()
 			h.mayKeep--
 			h.seq, h.from, h.group = h.seq+1, h.seq+1, 0

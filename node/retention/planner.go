@@ -54,6 +54,7 @@ type Planner struct {
 
 	topics  map[op.TopicID]*topic // those with a rule
 	results map[op.TopicID]*topic // those that have had results
+	values  map[op.TopicID]*topic // those that have had workflows
 	nextAt  clock.Instant         // of the next round
 	round   round
 	prompt  prompt
@@ -74,6 +75,7 @@ type round struct {
 	left      uint16 // partitions of it
 	visit     visit
 	inResults bool // the partition is that of the topic's results
+	inValues  bool // or that of its workflows
 	inGroups  bool
 	group     op.GroupID
 }
@@ -86,6 +88,7 @@ func New(view machine.View, host Host, defaults op.Overrides) *Planner {
 // BeginEpoch is called when the node begins to serve.
 func (p *Planner) BeginEpoch() {
 	*p = Planner{view: p.view, host: p.host, defaults: p.defaults, memory: p.memory, topics: map[op.TopicID]*topic{}, results: map[op.TopicID]*topic{}}
+	p.values = map[op.TopicID]*topic{}
 	p.prompt.listed = map[partitionKey]bool{}
 }
 
@@ -106,6 +109,9 @@ func (p *Planner) count(k op.Kind, n int) {
 func (p *Planner) OnApplied(o *op.Op, res *machine.Result) {
 	p.count(o.Kind, -1)
 	p.notePrompt(o)
+	if res.StepRecord.Present {
+		p.nextAt = min(p.nextAt, p.now.Mono.Add(roundPause))
+	}
 	switch o.Kind {
 	case op.KindSet, op.KindTopicCreate, op.KindConfigure:
 		if id := max(o.Topic, res.TopicID); o.Kind == op.KindSet || p.view.TopicOverrides(id) != "" {
@@ -119,6 +125,7 @@ func (p *Planner) OnApplied(o *op.Op, res *machine.Result) {
 		if res.Created == machine.CreatedDeleted {
 			delete(p.topics, res.TopicID)
 			delete(p.topics, res.TopicID+1)
+			delete(p.values, res.TopicID)
 			delete(p.results, res.TopicID)
 			delete(p.results, res.TopicID+1)
 		}
@@ -171,7 +178,7 @@ func (p *Planner) Tick(now clock.Reading) {
 			*r, p.nextAt = round{active: true, ruled: p.defaults != ""}, clock.Never
 		case r.inGroups:
 			p.nextGroup()
-		case r.left == 0 && !p.beginResults():
+		case r.left == 0 && !p.beginResults() && !p.beginValues():
 			t, ok := p.view.NextTopic(r.topic)
 			r.topic, r.left, r.inGroups = t.ID, t.Partitions, !ok
 			r.ruled = r.ruled || p.setting(t.ID, op.SettingGroupIdle) > 0

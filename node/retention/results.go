@@ -9,7 +9,7 @@ import "github.com/mortarmq/mortarmq/node/op"
 // there are none, or if they were visited.
 func (p *Planner) beginResults() bool {
 	r := &p.round
-	r.inResults = !r.inResults && p.view.Results(r.topic) > 0
+	r.inResults = !r.inResults && !r.inValues && p.view.Results(r.topic) > 0
 	if r.inResults {
 		r.left = 1
 	}

@@ -87,6 +87,8 @@ func (p *Planner) continueTopic() {
 	known, current := p.topics, p.ruleOf(r.topic)
 	if r.inResults {
 		known, current = p.results, p.ruleOfResults(r.topic)
+	} else if r.inValues {
+		known, current = p.values, rule{settled: true}
 	}
 	t := known[r.topic]
 	if _, ok := p.view.Topic(r.topic); !ok || !current.removes() {
@@ -99,7 +101,7 @@ func (p *Planner) continueTopic() {
 		known[r.topic] = t
 	}
 	r.ruled = true
-	p.prompt.wanted = p.prompt.wanted || !r.inResults && t.isPrompt()
+	p.prompt.wanted = p.prompt.wanted || !r.inResults && !r.inValues && t.isPrompt()
 	switch {
 	case !v.begun:
 		p.beginVisit(t)
@@ -131,6 +133,8 @@ func (p *Planner) beginVisit(t *topic) {
 	part := op.PartitionID(r.left - 1)
 	if r.inResults {
 		part = op.ResultsPartition
+	} else if r.inValues {
+		part = op.StepsPartition
 	}
 	log, _ := p.view.Partition(r.topic, part)
 	trimmed := p.view.FirstSeq(r.topic, part) - 1
@@ -227,6 +231,9 @@ func timeOf(rec *format.Record) uint64 {
 
 // readerAfter returns the group of the round's topic that follows another one.
 func (p *Planner) readerAfter(group op.GroupID) (op.GroupID, bool) {
+	if p.round.inValues {
+		return valuesReader, group == 0
+	}
 	readers := p.view.Readers(p.round.topic)
 	at, found := slices.BinarySearch(readers, group)
 	if found {
@@ -246,6 +253,12 @@ func (p *Planner) nextReader(t *topic) bool {
 		return false
 	}
 	v.group = group
+	if r.inValues {
+		if live, ok := p.view.NextLiveValues(r.topic, 1); ok {
+			v.floor = min(v.floor, live.First-1)
+		}
+		return true
+	}
 	c, _ := p.view.Cursor(v.group, v.part)
 	if t.force && c.Floor < v.old && p.propose(op.Op{Kind: op.KindDrop, Topic: r.topic, Partition: v.part, Group: v.group, Sequence: v.old}) {
 		c.Floor = v.old
@@ -287,7 +300,7 @@ func (p *Planner) trim(t *topic) {
 	}
 	if o := p.newTrim(r.topic, v.part, to); to > trimmed || o.Cut > 0 {
 		p.propose(o)
-	} else if o.Cause == op.CauseSeal && !t.warned && p.isWorthWarning() {
+	} else if o.Cause == op.CauseSeal && !t.warned && !r.inValues && p.isWorthWarning() {
 		t.warned = p.host.WarnKept(r.topic)
 	}
 }

@@ -19,8 +19,10 @@ type Ref struct {
 
 // Kinds of Ref.
 const (
-	refNone    uint8 = iota
-	refRequest       // a request of a connection
+	refNone     uint8 = iota
+	refRequest        // a request of a connection
+	refWorkflow       // Arg is a key of workflows.byRef
+	refSweep          // a sweep of workflows
 )
 
 // Lookup is the outcome of Broker.Record.

@@ -51,6 +51,8 @@ type Config struct {
 	MaxPartitions int
 	// GroupsMaxBytes bounds the memory of all groups (quota.go). Default 1 GiB.
 	GroupsMaxBytes uint64
+	// WorkflowsMaxBytes bounds the memory of all workflows. Default 1 GiB.
+	WorkflowsMaxBytes uint64
 	// MaxDelayed bounds how many due times of delayed messages are kept
 	// (delay.go). Default 5 000 000.
 	MaxDelayed int
@@ -182,6 +184,9 @@ func (c Config) withDefaults() Config {
 	}
 	if c.MaxMessageIDs == 0 {
 		c.MaxMessageIDs = 2_000_000
+	}
+	if c.WorkflowsMaxBytes == 0 {
+		c.WorkflowsMaxBytes = 1 << 30
 	}
 	if c.GroupsMaxBytes == 0 {
 		c.GroupsMaxBytes = 1 << 30

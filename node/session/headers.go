@@ -100,6 +100,13 @@ func (e *env) setContent(m *wire.Msg, c *clientConn, rec *format.Record) {
 	if m.Flags&wire.FlagMsgShared != 0 && m.Failures != m.Attempt-1 && c.asksFor(wire.FlagConnectOptions) {
 		m.Flags |= wire.FlagMsgFailures
 	}
+	if m.Flags&wire.FlagMsgShared != 0 && c.asksFor(wire.FlagConnectOptions) {
+		job := op.Origin{Group: op.GroupID(m.SubscriptionID), Partition: op.PartitionID(m.Partition), Sequence: op.Sequence(m.Sequence)}
+		if w, ok := e.view.Workflow(job); ok {
+			m.Flags |= wire.FlagMsgWorkflow
+			m.Workflow = uint64(w.ID)
+		}
+	}
 	m.Headers = e.headersFor(c, rec)
 	if len(m.Headers) > 0 {
 		m.Flags |= wire.FlagMsgHeaders

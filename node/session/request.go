@@ -100,6 +100,7 @@ func (s *Sessions) OnApplied(now clock.Reading, h *op.Header, o *op.Op, res *mac
 		s.shared.Notify(res.Append.Topic)
 	}
 	s.onQuotaOutcome(o)
+	s.workflows.onOutcome(o, res, ref)
 	switch o.Kind {
 	case op.KindPublish:
 		s.onPublished(o, res, ref)

@@ -95,11 +95,7 @@ func (s *Sessions) execute(c *clientConn, f wire.Frame) {
 	case wire.OpControlAck:
 		s.groups.controlAck(r, f.Payload)
 	case wire.OpDeclare:
-		if s.cfg.Calls && wire.IsCall(f.Payload) {
-			s.conns.call(r, f.Payload)
-		} else {
-			s.topics.declare(r, f.Payload)
-		}
+		s.declare(r, f.Payload)
 	case wire.OpSub:
 		if wire.IsReceive(f.Payload) {
 			s.receives.receive(r, f.Payload)
@@ -108,6 +104,20 @@ func (s *Sessions) execute(c *clientConn, f wire.Frame) {
 		}
 	default:
 		panic("session: a frame op that the reader lets through has no handler")
+	}
+}
+
+// declare executes DECLARE, which also carries calls. Those of workflows need
+// no driver, and neither do the cancels with which a client probes meanwhile.
+func (s *Sessions) declare(r request, payload []byte) {
+	var m wire.Call
+	switch isCall := m.Decode(payload) == nil; {
+	case isCall && !m.Cancel && string(m.Method) == wire.MethodWorkflow:
+		s.workflows.execute(r, &m)
+	case isCall && m.Cancel, s.cfg.Calls && wire.IsCall(payload):
+		s.conns.call(r, payload)
+	default:
+		s.topics.declare(r, payload)
 	}
 }
 

@@ -30,6 +30,7 @@ type Sessions struct {
 	shared      *shared.Groups
 	receives    receives // SUB with RECEIVE
 	receipts    receipts // ACK and NACK with RECEIPT
+	workflows   workflows
 
 	sharedFirst bool   // see serve
 	round       uint64 // the last confirmed one that wakeConfirmed has seen
@@ -56,6 +57,7 @@ func New(cfg Config, m *machine.Machine, b Broker) *Sessions {
 	s.deadLetters = deadLetters{env: e, conns: &s.conns, groups: &s.groups, deliveries: &s.deliveries, shared: s.shared}
 	s.receives = receives{env: e, shared: s.shared}
 	s.receipts = receipts{env: e, shared: s.shared, conns: &s.conns, deadLetters: &s.deadLetters}
+	s.workflows = workflows{receipts: &s.receipts, topics: &s.topics, byRef: map[uint64]*workflowCall{}, perConn: map[net.ConnID]int{}}
 	s.leader.refusal = notLeading
 	s.beginEpoch(0)
 	if s.cfg.Quorum {
@@ -164,6 +166,9 @@ func (s *Sessions) OnRecords(now clock.Reading, t op.TopicID, part op.PartitionI
 	s.deadLetters.reading = false
 	s.topics.wake(t, part, partitionEvent{read: true})
 	s.shared.OnRecords(t)
+	if part == op.StepsPartition {
+		s.workflows.resumeAt = s.now
+	}
 }
 
 // OnGroupRemoved is called when a group is removed before the rest of its topic
@@ -214,7 +219,7 @@ func (s *Sessions) NextDeadline() clock.Instant {
 	if s.hasWork() {
 		return s.now
 	}
-	at := s.conns.pool.NextDeadline()
+	at := min(s.conns.pool.NextDeadline(), s.workflows.deadline())
 	if s.leader.leading {
 		at = min(at, s.leaseClock.nextTurn(s.nextLeaseDeadline()), s.groups.assignAt, s.groups.grace.endsAt, s.nextTick(), s.retryAt, s.shared.Deadline())
 		if s.now < s.deliveries.pausedUntil {
@@ -242,6 +247,7 @@ func (s *Sessions) nextLeaseDeadline() clock.Instant {
 // what connections send, close and pause: one Send per connection.
 func (s *Sessions) EndTurn(now clock.Reading, out []net.Request) []net.Request {
 	s.begin(now)
+	s.workflows.sendResults()
 	s.conns.continueUpdates()
 	if s.leader.leading {
 		s.proposeAgain()
@@ -251,6 +257,7 @@ func (s *Sessions) EndTurn(now clock.Reading, out []net.Request) []net.Request {
 		s.topics.continueWakes()
 		s.topics.forgetProducers()
 		s.topics.shrinkWindows()
+		s.workflows.sweepIfDue()
 		s.work.Step(work.Changeover, "change of owners")
 		s.deliveries.continueReassignment()
 	}

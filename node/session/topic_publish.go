@@ -54,7 +54,8 @@ func (ts *topics) publish(r request, payload []byte) {
 	}
 
 	if ts.admit(r, &m) {
-		ts.proposePublish(r, &m, part)
+		ts.preparePublish(r, &m, part)
+		ts.proposePublish(r, r.ref(), r.answer().Size)
 	}
 }
 
@@ -297,9 +298,8 @@ func (ts *topics) admitsRate(r request, id op.TopicID, topicRate uint64) bool {
 	return true
 }
 
-// proposePublish proposes the op of a PUB that was admitted. The node may still
-// refuse it.
-func (ts *topics) proposePublish(r request, m *wire.Pub, part op.PartitionID) {
+// preparePublish makes env.proposal the op of a PUB that was admitted.
+func (ts *topics) preparePublish(r request, m *wire.Pub, part op.PartitionID) *op.Op {
 	o := &ts.proposal
 	*o = op.Op{
 		Kind: op.KindPublish, Topic: op.TopicID(m.TopicID), Partition: part, Priority: m.Priority,
@@ -323,24 +323,30 @@ func (ts *topics) proposePublish(r request, m *wire.Pub, part op.PartitionID) {
 		ts.addID(o, r, m)
 	}
 	o.Unindexed = ts.indexIsFull() && ts.view.Settings().Version >= op.VersionFifth
+	return o
+}
 
-	if code := ts.propose(r.ref()); code != wire.CodeOK {
+// proposePublish proposes that op, and charges the user for bytes. If the node
+// refuses it, so is the request, and the result is false.
+func (ts *topics) proposePublish(r request, ref Ref, bytes uint32) bool {
+	o := &ts.proposal
+	if code := ts.propose(ref); code != wire.CodeOK {
 		text := ""
 		if code == wire.CodeInternal {
-			text = ts.broker.Unreadable(o.Topic, part, 0)
+			text = ts.broker.Unreadable(o.Topic, o.Partition, 0)
 		}
 		r.refuse(code, text)
-		return
+		return false
 	}
 
 	// The op counts against the limits from now on. The applied state would
 	// show it too late for the PUBs behind it.
 	r.c.conns.pool.OnProposed(len(o.Value))
-	if !r.c.consumes() { // else its acks and renewals would wait too
+	if !r.c.consumes() && len(o.Workflow) == 0 { // else its acks and renewals would wait too
 		r.c.HoldIfWindowFull()
 	}
 	if u := r.c.user; u != nil {
-		u.account.spend(ts.now, r.answer().Size)
+		u.account.spend(ts.now, bytes)
 	}
 	if o.Delay() > 0 {
 		ts.delays.proposed++
@@ -351,6 +357,7 @@ func (ts *topics) proposePublish(r request, m *wire.Pub, part op.PartitionID) {
 	if o.User != 0 {
 		ts.shares.proposed++
 	}
+	return true
 }
 
 const textNoReplace = "replacing a job cancels it, and this user lacks the right operate on this topic: ask the operator"

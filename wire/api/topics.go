@@ -88,3 +88,6 @@ type Tail struct {
 // FormatTime formats a time as all answers have it: RFC 3339 in UTC, to the
 // millisecond.
 func FormatTime(t time.Time) string { return t.UTC().Format("2006-01-02T15:04:05.000Z") }
+
+// FormatMillis is FormatTime for Unix milliseconds.
+func FormatMillis(ms uint64) string { return FormatTime(time.UnixMilli(int64(ms))) }

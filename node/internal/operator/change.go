@@ -136,6 +136,8 @@ func (c *change) begin(q *waitingQuery) {
 		c.proposeSet(&q.Query)
 	case inspect.QueryPublish:
 		c.proposePublish(&q.Query)
+	case inspect.QuerySignal:
+		c.proposeSignal(&q.Query)
 	case inspect.QueryConfigure:
 		c.proposeConfigure(&q.Query)
 	case inspect.QueryScheduleChange:
@@ -214,8 +216,12 @@ func (c *change) onApplied(o *op.Op, res *machine.Result) {
 		return
 	}
 	c.jobs.lostNames = c.jobs.lostNames || res.LostName
+	if o.Kind == op.KindWorkflow {
+		c.onWorkflowApplied(o, res)
+		return
+	}
 	if c.jobs.group.Tag != 0 {
-		c.onJobsApplied(res)
+		c.onJobsApplied(o, res)
 		return
 	}
 	if o.Kind == op.KindConfigure && c.onConfigured(o, res.Code, res.Created == machine.CreatedNew) {

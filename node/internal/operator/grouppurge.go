@@ -65,7 +65,9 @@ func (c *change) continueGroupPurge(q *waitingQuery) {
 			}
 			continue
 		}
-		drops := 1 + (int(cursor.Handed)+int(cursor.Deferred)+c.view.NamesOf(c.group).Jobs/len(x.until))/machine.DropMax
+		all := c.view.Workflows()
+		tracked := min(c.view.NamesOf(c.group).Jobs/len(x.until)+all.Children+all.Living, int(x.until[p]-cursor.Floor))
+		drops := 1 + (int(cursor.Handed)+int(cursor.Deferred)+tracked)/machine.DropMax
 		drop := op.Op{Kind: op.KindDrop, Topic: x.topic, Group: c.group, Partition: op.PartitionID(p), Sequence: x.until[p]}
 		if c.view.Settings().Version >= op.VersionSixth {
 			drop.Cause = op.CauseSelected

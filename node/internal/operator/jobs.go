@@ -2,6 +2,7 @@ package operator
 
 import (
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/internal/container"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/node/machine"
@@ -23,6 +24,9 @@ type jobChange struct {
 	next      int              // the ids below it are proposed
 	changed   uint64
 	lostNames bool // also in a redrive
+
+	tree     treeRetry                 // of the job at next
+	children container.FIFO[op.Origin] // their redrives are proposed, and do not count as changed
 }
 
 func (c *change) continueJobs(q *waitingQuery) {
@@ -48,11 +52,12 @@ func (c *change) continueJobs(q *waitingQuery) {
 		}
 		if j, isDead := c.deadToRetry(q, ids[c.jobs.next]); !isDead {
 			c.proposeJobs(q)
-		} else if c.redriveJob(q, ids[c.jobs.next], &j) {
+		} else if c.retryDead(q, ids[c.jobs.next], &j) {
 			c.jobs.next++
 		} else {
 			return
 		}
+		c.jobs.tree = treeRetry{}
 		if c.ended {
 			return
 		}
@@ -65,10 +70,14 @@ func (c *change) deadToRetry(q *waitingQuery, id wire.JobID) (machine.JobView, b
 	if q.Kind != inspect.QueryRetry || q.Jobs.State != wire.JobAny && q.Jobs.State != wire.JobDead {
 		return machine.JobView{}, false
 	}
-	now := c.node.Replica().LogTime(c.node.Now())
-	j, _ := c.view.Job(c.jobs.group.ID, op.PartitionID(id.Partition), op.Sequence(id.Sequence), now)
+	j := c.job(c.jobs.group.Origin(id))
 	c.work.Visit(1)
 	return j, j.State == wire.JobDead || q.Jobs.State == wire.JobDead
+}
+
+func (c *change) job(job op.Origin) machine.JobView {
+	j, _ := c.view.Job(job.Group, job.Partition, job.Sequence, c.node.Replica().LogTime(c.node.Now()))
+	return j
 }
 
 // proposeJobs proposes one op for the next ids of one partition.
@@ -92,7 +101,7 @@ func (c *change) proposeJobs(q *waitingQuery) {
 
 // redriveJob redrives the dead letter of a job, if that is live. It returns
 // false if it has to be called again in a later turn, or has ended the change.
-func (c *change) redriveJob(q *waitingQuery, id wire.JobID, j *machine.JobView) bool {
+func (c *change) redriveJob(q *waitingQuery, g *inspect.JobGroup, id wire.JobID, j *machine.JobView) bool {
 	if j.IsDying() && c.node.Now().Sub(q.Wait.Since) < letterWait {
 		q.Wait.Next = c.node.Now().Add(changePause)
 		return false
@@ -100,7 +109,7 @@ func (c *change) redriveJob(q *waitingQuery, id wire.JobID, j *machine.JobView) 
 	if !j.LetterLive {
 		return true
 	}
-	g, l := &c.jobs.group, j.Letter
+	l := j.Letter
 	c.walk.from = l.Topic
 	rec, ok := c.readDeadLetter(l.Partition, l.Sequence)
 	if !ok {
@@ -109,8 +118,8 @@ func (c *change) redriveJob(q *waitingQuery, id wire.JobID, j *machine.JobView) 
 
 	o := c.copyOp(op.KindRedrive, l.Partition, l.Sequence, &rec)
 	o.Cause = op.CauseSelected
-	o.Origin = op.Origin{Group: g.ID, Partition: op.PartitionID(id.Partition), Sequence: op.Sequence(id.Sequence)}
-	if !l.Topic.IsTwin() && !c.makeMove(&o) {
+	o.Origin = g.Origin(id)
+	if !l.Topic.IsTwin() && !c.makeMove(&o, g.Topic) {
 		return false
 	}
 	if len(c.view.Readers(g.Topic)) > 1 { // the others have not failed
@@ -125,7 +134,7 @@ func (c *change) redriveJob(q *waitingQuery, id wire.JobID, j *machine.JobView) 
 
 // makeMove turns the Redrive of a job into a Move out of a named dead-letter
 // topic, or ends the change.
-func (c *change) makeMove(o *op.Op) bool {
+func (c *change) makeMove(o *op.Op, to op.TopicID) bool {
 	letters, _ := c.view.Topic(o.Topic)
 	queue, isQueue := c.view.DefaultGroup(letters.Name)
 	if !isQueue {
@@ -134,7 +143,7 @@ func (c *change) makeMove(o *op.Op) bool {
 	}
 	o.Kind, o.Cause, o.Group = op.KindMove, 0, queue.ID
 	o.Flags |= op.FlagTarget
-	o.Target, o.TargetPartition = c.jobs.group.Topic, o.Origin.Partition
+	o.Target, o.TargetPartition = to, o.Origin.Partition
 	_, o.Headers = inspect.SplitOrigin(o.Headers)
 	return true
 }
@@ -158,11 +167,16 @@ func (c *change) groupOf(origin *inspect.Origin) op.GroupID {
 }
 
 // onJobsApplied records the result of an op of a QueryCancel or QueryRetry.
-func (c *change) onJobsApplied(res *machine.Result) {
+func (c *change) onJobsApplied(o *op.Op, res *machine.Result) {
+	ofChild := !c.jobs.children.Empty() && *c.jobs.children.First() == o.Origin
+	if ofChild {
+		c.jobs.children.Pop()
+	}
 	switch {
 	case res.Code == wire.CodeUnknownDelivery: // a purge or a worker has taken the dead letter
 	case res.Code != wire.CodeOK:
 		c.end(res.Code, res.Message)
+	case ofChild:
 	case res.Append.Present:
 		c.jobs.changed++
 	default:

@@ -3,12 +3,14 @@
 // in inspect.Query or inspect.Answer.
 //
 // The node has checked the caller's rights, that it still leads, and that the
-// group exists. A question is answered in one turn and reads no disk. So it
-// bounds its work and counts it, and a long list comes in pages.
+// group exists. A question bounds its work and counts it, and a long list comes
+// in pages. Most are answered in one turn. One that uses Yield or ReadStep
+// keeps its progress in itself.
 package question
 
 import (
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/internal/activity"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
@@ -41,6 +43,18 @@ type State struct {
 	// TooLarge gives up an answer that has no pages. The question is then asked
 	// again, with more room.
 	TooLarge func()
+	// Refuse ends the question with an error.
+	Refuse func(wire.Code, string)
+
+	// If Yield returns true or ReadStep false, Answer returns what it has. That
+	// is the answer, or else Answer is called again with Resumed.
+	Yield    func() bool
+	ReadStep func(op.Sequence) (format.Record, bool) // in op.StepsPartition; 0 gives an empty record
+	Resumed  bool
+
+	Wall        clock.WallMillis // Now, on the wall clock
+	TagOf       func(op.TopicID) wire.JobTag
+	SeesResults func(op.TopicID) bool // private_results does not hide them from the caller
 }
 
 // idSize is what the id of a job takes of an answer, rounded up.

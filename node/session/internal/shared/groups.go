@@ -338,6 +338,25 @@ func (gs *Groups) OnOutcome(o *op.Op, res *machine.Result) {
 	}
 }
 
+// OnSuspended is called when a wait has ended a delivery. To its worker that is
+// a release.
+func (gs *Groups) OnSuspended(o *op.Op, res *machine.Result) {
+	c := o.WorkflowChange()
+	release := op.Op{Kind: op.KindNack, Reason: op.NackRelease, Group: c.Job.Group, Partition: c.Job.Partition, Sequence: c.Job.Sequence, Delivery: c.Delivery}
+	gs.onReceipt(&release, res)
+	gs.OnJobChanged(c.Job.Group)
+}
+
+// OnJobChanged is called when an op has changed a job of a group that it does
+// not name.
+func (gs *Groups) OnJobChanged(id op.GroupID) {
+	if g := gs.find(id); g != nil {
+		gs.wake(g)
+	} else if id != 0 {
+		gs.wakeToIndex(id)
+	}
+}
+
 // queuesPerVisit is how many queues of the Activity count as one visit.
 const queuesPerVisit = 32
 

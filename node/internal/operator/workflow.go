@@ -1,0 +1,201 @@
+package operator
+
+import (
+	"crypto/sha256"
+	"encoding/binary"
+	"fmt"
+	"strings"
+
+	"github.com/mortarmq/mortarmq/node/format"
+	"github.com/mortarmq/mortarmq/node/inspect"
+	"github.com/mortarmq/mortarmq/node/internal/steps"
+	"github.com/mortarmq/mortarmq/node/machine"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/node/work"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+const (
+	signalIDMax = 128
+	// lostNamedMax is how many children the refusal of a retry names.
+	lostNamedMax = 5
+)
+
+// proposeSignal proposes the op of a QuerySignal.
+func (c *change) proposeSignal(q *inspect.Query) {
+	g, ok := c.node.Inspector().FindJobs(q, c.end)
+	s := q.Jobs.Signal
+	switch err := wire.CheckStepName([]byte(s.Name)); {
+	case !ok:
+	case c.view.Settings().Version < op.VersionSixth:
+		c.end(wire.CodeMetadataReadOnly, format.NeedsVersion("a signal", op.VersionSixth))
+	case err != nil || len(s.ID) > signalIDMax:
+		c.end(wire.CodeMalformedPayload, "a signal has a name of 1 to 255 bytes without control characters, and an id of at most 128")
+	case len(s.Value) > wire.MaxStepValue:
+		c.end(wire.CodeQuotaExceeded, steps.TextValue)
+	}
+	if c.ended {
+		return
+	}
+
+	x := op.WorkflowChange{Action: op.WorkflowSignal, Job: g.Origin(q.Jobs.IDs[0]), Name: []byte(s.Name), Value: s.Value, Timestamp: uint64(c.node.Wall())}
+	if s.ID != "" {
+		sum := sha256.Sum256([]byte(s.ID))
+		x.ID = max(binary.BigEndian.Uint64(sum[:]), 1)
+	}
+	if q.Login != nil {
+		x.User = c.node.Sessions().ShareID(q.Login.User)
+	}
+	c.node.Sessions().CheckWorkflowRoom(&x)
+	c.work.Copy(len(x.Value))
+	c.proposeWorkflow(&x)
+	c.ended = true
+}
+
+func (c *change) proposeWorkflow(x *op.WorkflowChange) bool {
+	return c.proposeOrEnd(&op.Op{Kind: op.KindWorkflow, Workflow: x.Append(nil)})
+}
+
+// onWorkflowApplied records the result of proposeWorkflow.
+func (c *change) onWorkflowApplied(o *op.Op, res *machine.Result) {
+	switch {
+	case res.Code == wire.CodeUnknownDelivery: // an operator has no receipt
+		c.end(wire.CodeUnknownJob, res.Message)
+	case res.Code != wire.CodeOK:
+		c.end(res.Code, res.Message)
+	case o.WorkflowChange().Action == op.WorkflowSignal && !res.Deduplicated:
+		c.jobs.changed++
+	}
+}
+
+// treeRetry is the progress of the retry of one dead job. It walks the job's
+// failed descendants twice: to see that all can be redriven, and to do that.
+// Children go before their parents, so an interrupted retry leaves the root
+// dead, and the next one completes it.
+type treeRetry struct {
+	stage retryStage
+	path  []treePlace // from the root down
+	lost  int         // children that cannot be redriven
+	named []string    // the first of them
+}
+
+type retryStage uint8
+
+const (
+	retryBegin retryStage = iota
+	retryCheck
+	retryChildren
+	retryRoot
+)
+
+// treePlace is a dead job, and the next of its children to look at.
+type treePlace struct {
+	group inspect.JobGroup
+	id    wire.JobID
+	step  int
+	child uint32
+}
+
+// retryDead redrives a dead job, after its dead children. Its result is that of
+// redriveJob.
+func (c *change) retryDead(q *waitingQuery, id wire.JobID, j *machine.JobView) bool {
+	t, g := &c.jobs.tree, &c.jobs.group
+	if w, _ := c.view.Workflow(g.Origin(id)); w.Steps == 0 || !j.LetterLive {
+		return c.redriveJob(q, g, id, j)
+	}
+	if t.stage == retryBegin && q.Jobs.SkipFailed {
+		t.stage = retryRoot
+		if !c.proposeWorkflow(&op.WorkflowChange{Action: op.WorkflowSkipFailed, Job: g.Origin(id)}) {
+			return false
+		}
+	}
+	for t.stage < retryRoot {
+		if !c.walkTree(q) {
+			return false
+		}
+		if t.lost > 0 {
+			return c.refuseRetry(q)
+		}
+		t.stage++
+		t.path = append(t.path, treePlace{group: *g, id: id})
+	}
+	return c.redriveJob(q, g, id, j)
+}
+
+// refuseRetry reports whether the query goes on. One of many jobs only stays
+// dead.
+func (c *change) refuseRetry(q *waitingQuery) bool {
+	if t := &c.jobs.tree; len(q.Jobs.IDs) == 1 && q.Jobs.State == wire.JobAny {
+		c.end(wire.CodeGroupExistsMismatch, fmt.Sprintf("%d of the job's failed children cannot be redriven, such as %s: "+
+			"retry with --skip-failed to go on without them", t.lost, strings.Join(t.named, ", ")))
+	}
+	return !c.ended
+}
+
+// walkTree reports whether the walk of the present stage is complete.
+func (c *change) walkTree(q *waitingQuery) bool {
+	for t := &c.jobs.tree; len(t.path) > 0; {
+		if c.inFlight >= redriveMax {
+			return false // an outcome is a turn
+		}
+		if c.work.Full(work.Queries) {
+			q.Wait.Next = c.node.Now()
+			return false
+		}
+		c.work.Visit(1)
+		at := &t.path[len(t.path)-1]
+		exists := c.node.Sessions().JobTag(at.group.Topic) == at.group.Tag
+		if step, ok := c.view.Step(at.group.Origin(at.id), at.step); ok && exists {
+			c.visitChild(at, &step)
+			continue
+		}
+		if exists && t.stage == retryChildren && len(t.path) > 1 && !c.redriveChild(q, at) {
+			return false
+		}
+		t.path = t.path[:len(t.path)-1]
+	}
+	return true
+}
+
+// visitChild looks at the next child of a step, or turns to the next step.
+func (c *change) visitChild(at *treePlace, step *machine.StepView) {
+	if step.State == machine.StepDone || step.Set.Failed == 0 || at.child >= step.Set.Spawned {
+		at.step, at.child = at.step+1, 0
+		return
+	}
+	var child machine.ChildView
+	for child = range c.view.Children(at.group.Origin(at.id), at.step, at.child) {
+		break
+	}
+	at.child++
+	if child.State != wire.JobDead && child.State != wire.JobCancelled {
+		return
+	}
+
+	t, what := &c.jobs.tree, "its queue was reset or deleted"
+	if g, ok := c.view.Group(child.Job.Group); ok {
+		group := inspect.JobGroup{GroupView: g, Tag: c.node.Sessions().JobTag(g.Topic)}
+		id := group.JobID(child.Job)
+		if c.job(child.Job).LetterLive {
+			t.path = append(t.path, treePlace{group: group, id: id})
+			return
+		}
+		what = "job " + id.String() + " is cancelled, or its dead letter is gone"
+	}
+	// The parent of any other set has died of something else.
+	if t.stage == retryCheck && step.State == machine.StepFailed {
+		t.lost++
+		if t.lost <= lostNamedMax {
+			t.named = append(t.named, fmt.Sprintf("number %d (%s)", child.Index, what))
+		}
+	}
+}
+
+func (c *change) redriveChild(q *waitingQuery, at *treePlace) bool {
+	job, before := at.group.Origin(at.id), c.inFlight
+	done := c.redriveJob(q, &at.group, at.id, new(c.job(job)))
+	if c.inFlight > before {
+		c.jobs.children.Push(job)
+	}
+	return done
+}

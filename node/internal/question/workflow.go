@@ -1,0 +1,196 @@
+package question
+
+import (
+	"cmp"
+	"strconv"
+	"strings"
+
+	"github.com/mortarmq/mortarmq/node/internal/joberror"
+	"github.com/mortarmq/mortarmq/node/internal/steps"
+	"github.com/mortarmq/mortarmq/node/machine"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/wire"
+	"github.com/mortarmq/mortarmq/wire/api"
+)
+
+const (
+	// pageBytes ends a page. The item that crosses it is the last.
+	pageBytes = 1 << 20
+	// itemSize is a step or a child without its strings, rounded up.
+	itemSize = 256
+	// childrenVisitedMax bounds the children that a page looks at.
+	childrenVisitedMax = 65_536
+)
+
+// page is the progress of a list that takes several turns.
+type page struct{ at, bytes int }
+
+// reserve counts an item, and reports whether the answer has room for it.
+func (p *page) reserve(s *State, bytes int) bool {
+	s.View.Work().Copy(bytes)
+	p.bytes += itemSize + bytes
+	if s.Reserve(itemSize + bytes) {
+		return true
+	}
+	s.TooLarge()
+	return false
+}
+
+// findJob returns a job as the machine names it, or refuses.
+func (s *State) findJob(id wire.JobID) (op.Origin, bool) {
+	job := op.Origin{Group: s.Group.ID, Partition: op.PartitionID(id.Partition), Sequence: op.Sequence(id.Sequence)}
+	exists := id.Tag == s.Tag && id.Partition < s.Group.Partitions && job.Sequence <= s.View.LastSeq(s.Group.Topic, job.Partition)
+	if !exists {
+		s.Refuse(wire.CodeUnknownJob, machine.TextWorkflowNoJob)
+	}
+	return job, exists
+}
+
+// preview returns the start of a value that is longer than cut, or else "". A
+// cut of 0 is none.
+func preview(value []byte, cut int) string {
+	if cut == 0 || len(value) <= cut {
+		return ""
+	}
+	return strings.ToValidUTF8(string(value[:cut]), "") + "…"
+}
+
+// Steps asks for at most Max steps of a workflow, from number After on.
+type Steps struct {
+	Job             wire.JobID
+	After, Max, Cut int
+
+	page   page
+	named  api.Step // the next one, once its own record was read
+	answer api.Steps
+}
+
+// Answer returns them in the order of recording.
+func (q *Steps) Answer(s *State) api.Steps {
+	if !s.Resumed {
+		q.page, q.named, q.answer = page{at: q.After}, api.Step{}, api.Steps{Items: []api.Step{}}
+	}
+	job, exists := s.findJob(q.Job)
+	for q.answer.Next = ""; exists; q.page.at++ {
+		step, ok := s.View.Step(job, q.page.at)
+		if !ok {
+			break
+		}
+		s.View.Work().Visit(1)
+		if len(q.answer.Items) >= q.Max || q.page.bytes >= pageBytes || s.Yield() || !q.add(s, &step) {
+			q.answer.Next = strconv.Itoa(q.page.at)
+			break
+		}
+		q.named = api.Step{}
+	}
+	return q.answer
+}
+
+// add adds a step to the page, and reports whether the next one may follow.
+func (q *Steps) add(s *State, view *machine.StepView) bool {
+	if view.Kind == machine.StepSignal && view.State == machine.StepDone {
+		return true // the wait that has taken it shows it
+	}
+	step := steps.Describe(s.View, view, s.Now, s.Wall)
+	// The name is kept, because the second read may push the first record out
+	// of the cache.
+	if q.named.Time == "" {
+		rec, ok := s.ReadStep(view.Record)
+		if !ok {
+			return false
+		}
+		q.named = step
+		steps.SetName(&q.named, &rec)
+	}
+	step.Name, step.Time, step.Signal = q.named.Name, q.named.Time, q.named.Signal
+	if view.Kind == machine.StepSignal {
+		q.answer.Signals = append(q.answer.Signals, api.PendingSignal{Name: step.Name, Time: step.Time})
+		return q.page.reserve(s, len(step.Name))
+	}
+
+	rec, ok := s.ReadStep(cmp.Or(view.ValueRecord, view.Set.MarkRecord))
+	switch start := preview(rec.Value, q.Cut); {
+	case !ok:
+		return false
+	case view.Kind == machine.StepSet:
+		step.Mark = string(rec.Value)
+	case start != "":
+		step.Preview = start
+	default:
+		step.Value = steps.Value(rec.Value)
+	}
+	q.answer.Items = append(q.answer.Items, step)
+	return q.page.reserve(s, len(step.Name)+len(step.Signal)+len(step.Mark)+len(step.Preview)+len(step.Value))
+}
+
+// Children asks for at most Max children of a set, from number After on.
+type Children struct {
+	Job             wire.JobID
+	Set             string
+	Failed          bool // only the dead and the cancelled ones
+	After, Max, Cut int
+
+	page   page
+	answer api.Children
+}
+
+// Answer returns them by their numbers.
+func (q *Children) Answer(s *State) api.Children {
+	if !s.Resumed {
+		q.page, q.answer = page{at: min(q.After, wire.MaxWorkflowChildren)}, api.Children{Items: []api.Child{}}
+	}
+	job, ok := s.findJob(q.Job)
+	if !ok {
+		return q.answer
+	}
+	index, ok := s.View.FindStep(job, []byte(q.Set))
+	if set, _ := s.View.Step(job, index); !ok || set.Kind != machine.StepSet {
+		s.Refuse(wire.CodeUnknownJob, "the job has no set of children with this name, or its state was freed")
+		return q.answer
+	}
+
+	q.answer.Next = ""
+	first := q.page.at // it never yields: FindStep alone may use up a turn's budget
+	for child := range s.View.Children(job, index, uint32(first)) {
+		s.View.Work().Visit(1)
+		q.page.at = int(child.Index)
+		isFull := len(q.answer.Items) >= q.Max || q.page.bytes >= pageBytes || q.page.at-q.After >= childrenVisitedMax
+		if isFull || q.page.at > first && s.Yield() || !q.add(s, &child) {
+			q.answer.Next = strconv.Itoa(q.page.at)
+			break
+		}
+	}
+	return q.answer
+}
+
+// add adds a child to the page if it is selected, and reports whether the next
+// one may follow.
+func (q *Children) add(s *State, view *machine.ChildView) bool {
+	hasFailed := view.State == wire.JobDead || view.State == wire.JobCancelled
+	if q.Failed && !hasFailed {
+		return true
+	}
+	child := api.Child{Index: view.Index, State: cmp.Or(view.State.String(), api.ChildLiving)}
+	if g, ok := s.View.Group(view.Job.Group); ok {
+		child.Job = wire.JobID{Tag: s.TagOf(g.Topic), Partition: uint16(view.Job.Partition), Sequence: uint64(view.Job.Sequence)}.String()
+		if view.Record != 0 && !s.SeesResults(g.Topic) {
+			child.ResultWithheld, view.Record = !hasFailed, 0
+		}
+	}
+
+	rec, ok := s.ReadStep(view.Record)
+	switch start := preview(rec.Value, q.Cut); {
+	case !ok:
+		return false
+	case hasFailed:
+		child.Reason = view.Reason.String()
+		child.Error = cmp.Or(string(rec.Value), string(joberror.Of(view.State, view.Reason, wire.JobID{})))
+	case start != "":
+		child.Preview = start
+	case view.Record != 0:
+		child.Result = new(string)
+		*child.Result, child.ResultEncoding = api.EncodeText(rec.Value)
+	}
+	q.answer.Items = append(q.answer.Items, child)
+	return q.page.reserve(s, cmp.Or(len(child.Preview), len(rec.Value)))
+}

@@ -1,0 +1,104 @@
+// Package steps tells clients of a workflow's steps. The machine knows their
+// states, and their records have the rest (formats.md, "Version 6"):
+//
+//	record of            key       value
+//	a step or a signal   its name  its value
+//	a wait for a signal  its name  the name of the signal
+//	a set, or its mark   its name  the mark, if any
+//	a child              none      its result or its error
+package steps
+
+import (
+	"bytes"
+	"encoding/json"
+	"unicode/utf8"
+
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/node/format"
+	"github.com/mortarmq/mortarmq/node/machine"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/wire"
+	"github.com/mortarmq/mortarmq/wire/api"
+)
+
+// TextValue refuses a value above wire.MaxStepValue.
+const TextValue = "a workflow has at most 64 KiB in one step or signal: store the value elsewhere, and keep its address"
+
+// Content returns the key and the value of an op's machine.Result.StepRecord.
+func Content(o *op.Op) (key, value []byte) {
+	switch c := o.WorkflowChange(); {
+	case o.Kind == op.KindAck:
+		return nil, o.Value
+	case o.Kind == op.KindDeadLetter:
+		return nil, errorOf(o)
+	case c.Action == op.WorkflowWaitSignal:
+		return c.Name, c.Signal
+	default:
+		return c.Name, c.Value
+	}
+}
+
+// errorOf returns the text of a dead letter. In a named dead-letter topic that
+// is a header.
+func errorOf(o *op.Op) (text []byte) {
+	if o.Flags&op.FlagTarget == 0 {
+		e, _ := format.DecodeEnvelope(o.Envelope) // without one the child's reason stands in
+		return e.Text
+	}
+	for name, value := range wire.Headers(o.Headers).All {
+		if string(name) == wire.HeaderText {
+			text = value
+		}
+	}
+	return text
+}
+
+var (
+	kinds = [...]string{
+		machine.StepValue: api.StepValue, machine.StepSet: api.StepSet, machine.StepTime: api.StepWait,
+		machine.StepWait: api.StepSignal, machine.StepSignal: api.StepSignal,
+	}
+	states = [...]string{
+		machine.StepSpawning: api.StepSpawning, machine.StepWaiting: api.StepWaiting, machine.StepFailed: api.StepFailed,
+		machine.StepDone: api.StepDone, machine.StepTimedOut: api.StepTimedOut,
+	}
+)
+
+// Describe returns a step without what its records tell. now and wall are the
+// same moment.
+func Describe(v machine.View, s *machine.StepView, now op.LogMillis, wall clock.WallMillis) api.Step {
+	timeOf := func(t op.LogMillis) string { return api.FormatMillis(uint64(wall) + uint64(t-now)) }
+	step := api.Step{Kind: kinds[s.Kind], State: states[s.State]}
+	if s.Due != 0 {
+		step.Until = timeOf(s.Due)
+	}
+	if _, _, applied := v.Applied(); s.HasEndTime && s.Kind != machine.StepValue {
+		step.Ended = timeOf(applied - s.EndedAgo)
+	}
+	if s.Kind == machine.StepSet {
+		t, _ := v.Topic(s.Set.Topic)
+		step.Queue, step.Children = t.Name, &api.ChildCounts{Spawned: s.Set.Spawned, Done: s.Set.Done, Failed: s.Set.Failed}
+	}
+	if s.State == machine.StepSpawning {
+		step.Marked = s.Set.Marked
+	}
+	return step
+}
+
+// SetName adds to a step the names and the time in its own record.
+func SetName(step *api.Step, rec *format.Record) {
+	step.Name, step.Time = string(rec.Key), api.FormatMillis(rec.Timestamp)
+	if step.Kind == api.StepSignal {
+		step.Signal = string(rec.Value)
+	}
+}
+
+// Value returns a copy of a value. One that is no JSON becomes a string, so
+// that a faulty client does not spoil a whole page.
+func Value(value []byte) json.RawMessage {
+	if len(value) == 0 || json.Valid(value) && utf8.Valid(value) {
+		return bytes.Clone(value)
+	}
+	text, _ := json.Marshal(string(value)) // a string cannot fail
+	return text
+}

@@ -1,0 +1,413 @@
+package session
+
+import (
+	"encoding/json"
+	"fmt"
+
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/internal/container"
+	"github.com/mortarmq/mortarmq/internal/reason"
+	"github.com/mortarmq/mortarmq/net"
+	"github.com/mortarmq/mortarmq/node/access"
+	"github.com/mortarmq/mortarmq/node/internal/steps"
+	"github.com/mortarmq/mortarmq/node/machine"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/node/work"
+	"github.com/mortarmq/mortarmq/wire"
+	"github.com/mortarmq/mortarmq/wire/api"
+)
+
+const (
+	// workflowCallsMax bounds the open calls of all connections.
+	workflowCallsMax = 32 * wire.MaxCallsPerConn
+	// workflowPause is how long a stalled result or a refused sweep waits. It
+	// also lets the workflows whose time is over gather for one sweep.
+	workflowPause = 100 * clock.Millisecond
+	// workflowOpBytes is about the memory that a proposed op will take.
+	workflowOpBytes = 128
+)
+
+// workflows executes the calls that save, spawn and wait, and proposes sweeps.
+// A call gets its OK when its ops are proposed, and its result when they are
+// applied. So no renewal waits behind it.
+//
+// Invariant 1: an open call is in byRef until its last op has an outcome, and
+// then in ready or stalled. perConn counts it until its result is sent.
+type workflows struct {
+	*receipts
+	topics *topics
+
+	byRef    map[uint64]*workflowCall
+	lastRef  uint64
+	perConn  map[net.ConnID]int
+	ready    container.FIFO[*workflowCall]
+	stalled  container.FIFO[*workflowCall] // wait for a record, or for room in the output
+	resumeAt clock.Instant                 // of stalled
+
+	proposed   int // ops without an outcome
+	sweeping   bool
+	sweepAfter clock.Instant
+	change     []byte // scratch
+}
+
+// workflowCall is a call without a result.
+type workflowCall struct {
+	conn  net.ConnID
+	id    uint64
+	topic op.TopicID
+	tag   wire.JobTag // tells the topic from a later one with its id
+	ops   int         // without an outcome
+
+	code    wire.Code // of the first refusal
+	message string
+	value   op.Sequence // the record that has the value of the result's step, or 0
+	result  struct {
+		Step      *api.Step `json:"step,omitempty"`
+		Suspended bool      `json:"suspended,omitempty"`
+	}
+}
+
+// workflowActions has the last op of each request. Children come before it.
+var workflowActions = [...]op.WorkflowAction{
+	wire.WorkflowSave: op.WorkflowSave, wire.WorkflowSpawn: op.WorkflowMark, wire.WorkflowWaitSet: op.WorkflowWaitSet,
+	wire.WorkflowWaitTime: op.WorkflowWaitTime, wire.WorkflowWaitSignal: op.WorkflowWaitSignal,
+}
+
+// execute executes a call with wire.MethodWorkflow.
+func (ws *workflows) execute(r request, call *wire.Call) {
+	var m wire.WorkflowRequest
+	if err := m.Decode(call.Body); err != nil {
+		r.refuseMalformed(err)
+		return
+	}
+	if !ws.admit(r, m.Receipt) || !r.hasVersion("a workflow", op.VersionSixth) {
+		return
+	}
+	topic, change := op.TopicID(m.Receipt.TopicID), ws.changeOf(r, &m)
+	switch {
+	case ws.perConn[r.c.ID()] >= wire.MaxCallsPerConn || len(ws.byRef)+ws.ready.Len()+ws.stalled.Len() >= workflowCallsMax:
+		r.refuse(wire.CodeBackpressure, "too many requests of workflows wait for their results: try again")
+	case len(m.Value) > wire.MaxStepValue:
+		r.refuse(wire.CodeQuotaExceeded, steps.TextValue)
+	case m.Flags&(wire.FlagWorkflowTimeout|wire.FlagWorkflowUntil) != 0 && change.Millis > wire.MaxLongDelayMillis:
+		r.refuse(wire.CodeQuotaExceeded, "a workflow has at most 400 days for one wait: wait several times")
+	case ws.broker.Damaged(topic, op.StepsPartition):
+		r.refuse(wire.CodeInternal, ws.broker.Unreadable(topic, op.StepsPartition, 0))
+	default:
+		ws.proposeCall(r, &workflowCall{conn: r.c.ID(), id: call.ID, topic: topic, tag: ws.conns.jobTag(topic)}, &m, &change)
+	}
+}
+
+// changeOf returns the last op of a request.
+func (ws *workflows) changeOf(r request, m *wire.WorkflowRequest) op.WorkflowChange {
+	x := m.Receipt
+	c := op.WorkflowChange{
+		Action: workflowActions[m.Action], Name: m.Name, Value: m.Value, Index: m.First + uint32(len(m.Children)),
+		Job:      op.Origin{Group: op.GroupID(x.GroupID), Partition: op.PartitionID(x.Partition), Sequence: op.Sequence(x.Sequence)},
+		Delivery: op.DeliveryID(x.DeliveryID), User: r.c.shareID(), Timestamp: uint64(ws.wall), Millis: op.NoTimeout,
+	}
+	if m.Flags&wire.FlagWorkflowTimeout != 0 {
+		c.Millis = m.Millis
+	} else if m.Flags&wire.FlagWorkflowUntil != 0 {
+		c.Millis = m.Millis - min(m.Millis, uint64(ws.wall))
+	}
+	if m.Flags&wire.FlagWorkflowSeal != 0 {
+		c.Flags |= op.WorkflowSeal
+	}
+	if m.Flags&wire.FlagWorkflowAllowFailures != 0 {
+		c.Flags |= op.WorkflowAllowFailures
+	}
+	if m.Action == wire.WorkflowWaitSignal {
+		c.Signal = m.Signal
+		if len(m.Signal) == 0 {
+			c.Signal = m.Name
+		}
+	}
+	ws.checkRoom(&c)
+	return c
+}
+
+// CheckWorkflowRoom sets op.WorkflowNoRoom in a change that exceeds the quota.
+func (s *Sessions) CheckWorkflowRoom(c *op.WorkflowChange) { s.workflows.checkRoom(c) }
+
+// checkRoom applies WorkflowsMaxBytes. New workflows stop first, so that begun
+// trees can end, and the signal to a suspended job stops last. A user may have
+// as much as is still free.
+func (ws *workflows) checkRoom(c *op.WorkflowChange) {
+	all, limit := ws.view.Workflows(), ws.cfg.WorkflowsMaxBytes
+	used := all.Bytes + uint64(ws.proposed)*workflowOpBytes
+	// Finished workflows give way, and count only if the sweeps fall behind.
+	sweepsLag := used+all.EndedBytes > limit+limit/8
+
+	w, _ := ws.view.Workflow(c.Job)
+	_, isChild := ws.view.Parent(c.Job)
+	switch {
+	case w.Steps == 0 && !isChild:
+		limit -= limit / 4
+	case c.Action != op.WorkflowSignal || w.WaitsFor < 0:
+		limit -= limit / 16
+	}
+	if w.Steps == 0 {
+		w.User = c.User
+	}
+	if w.User != 0 {
+		used += ws.view.WorkflowBytesOf(w.User)
+	}
+	if used >= limit || sweepsLag {
+		c.Flags |= op.WorkflowNoRoom
+	}
+}
+
+// proposeCall proposes the ops of a call, and answers its request. After a
+// refusal some children may be spawned: a repeat goes on behind them.
+func (ws *workflows) proposeCall(r request, call *workflowCall, m *wire.WorkflowRequest, change *op.WorkflowChange) {
+	ws.lastRef++
+	ref, before := Ref{Kind: refWorkflow, Arg: ws.lastRef}, ws.proposed
+	if len(m.Children) > 0 && !ws.spawn(r, m, *change, ref) {
+		return
+	}
+	if code := ws.proposeChange(change, ref); code != wire.CodeOK {
+		r.refuse(code, "")
+		return
+	}
+	ws.proposed++
+	call.ops = ws.proposed - before
+	ws.byRef[ref.Arg] = call
+	ws.perConn[call.conn]++
+	r.ok()
+}
+
+func (ws *workflows) proposeChange(c *op.WorkflowChange, ref Ref) wire.Code {
+	ws.change = c.Append(ws.change[:0])
+	ws.proposal = op.Op{Kind: op.KindWorkflow, Workflow: ws.change}
+	return ws.propose(ref)
+}
+
+// spawn proposes the children of a request, or refuses it and returns false.
+// Each is admitted as a PUB is.
+func (ws *workflows) spawn(r request, m *wire.WorkflowRequest, c op.WorkflowChange, ref Ref) bool {
+	var set machine.StepView
+	if index, ok := ws.view.FindStep(c.Job, c.Name); ok {
+		set, _ = ws.view.Step(c.Job, index)
+	}
+	t, ok := ws.childQueue(r, m.Queue, set.Set.Topic)
+	if !ok {
+		return false
+	}
+	// Neighbours in one partition share their link to the parent.
+	keyless := ws.topics.choosePartition(&wire.Pub{TopicID: uint16(t.ID)}, t.Partitions)
+	c.Action, c.Flags, c.Value = op.WorkflowSpawn, c.Flags&op.WorkflowNoRoom, nil
+	ws.work.Visit(len(m.Children))
+
+	// Repeats are left out. They could use up a rate limit again and again.
+	for c.Index = max(m.First, set.Set.Spawned); int(c.Index-m.First) < len(m.Children); c.Index++ {
+		child, part := &m.Children[c.Index-m.First], keyless
+		child.TopicID = uint16(t.ID)
+		if len(child.Key) > 0 {
+			part = wire.Partition(child.Key, t.Partitions)
+		}
+		if child.ProducerID != 0 || child.ProducerSeq != 0 || len(child.ID)+len(child.Name) > 0 {
+			r.refuse(wire.CodeMutationNotPackable, "a child can have no name and no id: publish the job in a step")
+			return false
+		}
+		if !ws.topics.admit(r, child) {
+			return false
+		}
+		ws.change = c.Append(ws.change[:0])
+		o := ws.topics.preparePublish(r, child, op.PartitionID(part))
+		o.Workflow = ws.change
+		if !ws.topics.proposePublish(r, ref, uint32(o.ContentSize())) {
+			return false
+		}
+		ws.proposed++
+	}
+	return true
+}
+
+// childQueue returns the queue of a spawn, or refuses. ofSet is that of the
+// set's earlier children, or 0.
+func (ws *workflows) childQueue(r request, name []byte, ofSet op.TopicID) (machine.TopicView, bool) {
+	switch t, exists := ws.view.TopicByName(name); {
+	case !r.c.may(access.Publish, name):
+		r.refuse(wire.CodeNotPermitted, "this user may not publish to the queue of the children: ask the operator")
+	case !exists:
+		ws.refuseUnknownAs(r, wire.CodeUnknownTopic, "the queue of the children does not exist: create it first")
+	case t.IsTwin:
+		r.refuse(wire.CodeInvalidTopic, "a dead-letter topic takes no children: name its source topic")
+	case ws.topicSetting(t.ID, op.SettingPrivateResults) != 0 && !r.c.may(access.Consume|access.Operate, name):
+		r.refuse(wire.CodeNotPermitted, "the queue of the children has private_results, and this user may not read them: ask the operator")
+	case ofSet != 0 && ofSet != t.ID:
+		r.refuse(wire.CodeMutationNotPackable, "the set has its children in another queue: give each queue a set of its own")
+	default:
+		return t, true
+	}
+	return machine.TopicView{}, false
+}
+
+// onOutcome is called with the outcome of every op.
+func (ws *workflows) onOutcome(o *op.Op, res *machine.Result, ref Ref) {
+	if res.Code == wire.CodeOK {
+		for _, affected := range ws.view.Affected() {
+			ws.shared.OnJobChanged(affected.Job.Group)
+		}
+	}
+	if res.Workflow.Suspended && !res.Deduplicated {
+		ws.shared.OnSuspended(o, res)
+	}
+	switch ref.Kind {
+	case refSweep:
+		ws.sweeping = false
+		if res.Count == 0 {
+			ws.sweepAfter = ws.now.Add(workflowPause)
+		}
+	case refWorkflow:
+		ws.proposed--
+		ws.onCallOutcome(ref.Arg, o, res)
+	}
+}
+
+func (ws *workflows) onCallOutcome(ref uint64, o *op.Op, res *machine.Result) {
+	call := ws.byRef[ref]
+	if call == nil { // a later op of its request was refused
+		return
+	}
+	if call.code == wire.CodeOK {
+		call.code, call.message = res.Code, res.Message
+	}
+	call.ops--
+	if call.ops > 0 {
+		return
+	}
+	delete(ws.byRef, ref)
+	ws.ready.Push(call)
+
+	switch c := o.WorkflowChange(); {
+	case call.code != wire.CodeOK:
+	case res.Workflow.Suspended:
+		call.result.Suspended = true
+	case res.Cancelled:
+		call.code = wire.CodeJobCancelled
+	case c.Action != op.WorkflowSave || res.Deduplicated:
+		view, _ := ws.view.Step(c.Job, res.Workflow.Step)
+		step := steps.Describe(ws.view, &view, ws.broker.LogTime(), ws.wall)
+		step.Name, step.Signal = string(c.Name), string(c.Signal)
+		call.result.Step, call.value = &step, view.ValueRecord
+	}
+}
+
+// sendResults sends as many results as this turn may.
+func (ws *workflows) sendResults() {
+	if ws.now >= ws.resumeAt {
+		ws.resumeAt = ws.now.Add(workflowPause)
+		for !ws.stalled.Empty() {
+			ws.ready.Push(ws.stalled.Pop())
+		}
+	}
+	for !ws.ready.Empty() && !ws.work.Full(work.Held) {
+		ws.work.Step(work.Held, "result of a workflow's call")
+		ws.work.Visit(1)
+		call := ws.ready.Pop()
+		if c := ws.conns.byID[call.conn]; c != nil && !ws.sendResult(c, call) {
+			ws.stalled.Push(call)
+			continue
+		}
+		ws.perConn[call.conn]--
+		if ws.perConn[call.conn] == 0 {
+			delete(ws.perConn, call.conn)
+		}
+	}
+}
+
+// The statuses of results, as in HTTP. The code in the body says more.
+const (
+	statusOK      = 200
+	statusRefused = 409
+)
+
+// sendResult returns false if the result has to wait.
+func (ws *workflows) sendResult(c *clientConn, call *workflowCall) bool {
+	if call.value != 0 && (c.OutputFull() || !ws.readValue(call)) {
+		return false
+	}
+	m := wire.CallResult{ID: call.id, Status: statusOK}
+	var body any = &call.result
+	if code, text := call.code, call.message; code != wire.CodeOK {
+		if text == "" {
+			text = ws.conns.refusalText(code)
+		}
+		m.Status = statusRefused
+		body = api.Error{Code: fmt.Sprintf("%04X", uint16(code)), Name: code.String(), Message: text, Reason: reason.Of(code, text)}
+	}
+	m.Body, _ = json.Marshal(body) // steps.Value has checked the only raw part
+	ws.work.Copy(len(m.Body))
+	c.SendCallResult(&m)
+	return true
+}
+
+// readValue returns false while the value of a result is being read.
+func (ws *workflows) readValue(call *workflowCall) bool {
+	if !ws.leader.leading {
+		call.code, call.message = ws.notServing()
+		return true
+	}
+	if ws.conns.jobTag(call.topic) != call.tag || ws.view.NextKept(call.topic, op.StepsPartition, call.value) != call.value {
+		call.code, call.message = wire.CodeUnknownDelivery, "the workflow of this receipt is gone"
+		return true
+	}
+	switch rec, found := ws.broker.Record(call.topic, op.StepsPartition, call.value); found {
+	case LookupPending:
+		return false
+	case LookupHit:
+		call.result.Step.Value = steps.Value(rec.Value)
+	default:
+		call.code, call.message = wire.CodeInternal, ws.broker.Unreadable(call.topic, op.StepsPartition, call.value)
+	}
+	return true
+}
+
+// diskSpace is the part of a Broker that knows whether a disk is full.
+type diskSpace interface{ LacksRoom() bool }
+
+// nextSweep returns when a sweep is due, and its flags.
+func (ws *workflows) nextSweep() (clock.Instant, uint8) {
+	if ws.sweeping || ws.stopping || !ws.leader.leading {
+		return clock.Never, 0
+	}
+	due, ok := ws.view.NextWorkflowSweep()
+	if !ok {
+		return clock.Never, 0
+	}
+	all := ws.view.Workflows()
+	disk, hasDisk := ws.broker.(diskSpace)
+	if all.Ended > 0 && (all.Bytes+all.EndedBytes > ws.cfg.WorkflowsMaxBytes || hasDisk && disk.LacksRoom()) {
+		return max(ws.now, ws.sweepAfter), op.WorkflowEarly
+	}
+	if due != 0 {
+		due += op.LogMillis(workflowPause.Millis())
+	}
+	return max(ws.instantOf(due), ws.sweepAfter), 0
+}
+
+// sweepIfDue proposes a sweep, which cancels trees and frees state.
+func (ws *workflows) sweepIfDue() {
+	at, flags := ws.nextSweep()
+	if at > ws.now {
+		return
+	}
+	ws.sweeping = ws.proposeChange(&op.WorkflowChange{Action: op.WorkflowSweep, Flags: flags}, Ref{Kind: refSweep}) == wire.CodeOK
+	if !ws.sweeping {
+		ws.sweepAfter = ws.now.Add(workflowPause)
+	}
+}
+
+// deadline returns when a turn is needed though nothing happens.
+func (ws *workflows) deadline() clock.Instant {
+	at, _ := ws.nextSweep()
+	switch {
+	case !ws.ready.Empty():
+		return ws.now
+	case !ws.stalled.Empty():
+		return min(at, max(ws.now, ws.resumeAt))
+	}
+	return at
+}
