@@ -117,7 +117,7 @@ func (d *dumper) op(o *op.Op) string {
 		}
 	}
 	s += queueFields(o) + priorityText(o.Priority)
-	s += d.timeFields(o)
+	s += d.timeFields(o) + d.workflowFields(o)
 	if o.Replace {
 		s += " replace=true"
 	}
@@ -180,6 +180,33 @@ func (d *dumper) op(o *op.Op) string {
 	}
 	if len(o.Text) > 0 {
 		s += " text=" + d.text(o.Text)
+	}
+	return s
+}
+
+// workflowFields prints what an op does to a workflow.
+func (d *dumper) workflowFields(o *op.Op) string {
+	if len(o.Workflow) == 0 {
+		return ""
+	}
+	c := o.WorkflowChange()
+	s := fmt.Sprintf(" workflow=%v workflow_flags=%d", c.Action, c.Flags)
+	if c.Action != op.WorkflowSweep {
+		s += fmt.Sprintf(" job=%d/%d/%d delivery=%d step=%s", c.Job.Group, c.Job.Partition, c.Job.Sequence, c.Delivery, d.text(c.Name))
+	}
+	switch c.Action {
+	case op.WorkflowSpawn, op.WorkflowMark:
+		s += fmt.Sprintf(" index=%d", c.Index)
+	case op.WorkflowWaitSignal:
+		s += " signal=" + d.text(c.Signal)
+	case op.WorkflowSignal:
+		s += fmt.Sprintf(" id=%x", c.ID)
+	}
+	if c.Millis != 0 && c.Millis != op.NoTimeout {
+		s += fmt.Sprintf(" wait_ms=%d", c.Millis)
+	}
+	if len(c.Value) > 0 {
+		s += " value=" + d.text(c.Value)
 	}
 	return s
 }

@@ -62,7 +62,7 @@ func (s *salvager) reportRecords() error {
 	s.findSegments(all)
 	s.findTails(all)
 	for _, key := range slices.SortedFunc(maps.Keys(all), partitionKey.compare) {
-		if key.partition == op.ResultsPartition { // published again, they would be jobs
+		if key.partition >= op.ResultsPartition { // published again, results and steps would be jobs
 			continue
 		}
 		slices.SortFunc(all[key], func(a, b run) int { return cmp.Compare(a.first, b.first) })
