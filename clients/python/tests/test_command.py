@@ -165,14 +165,14 @@ def test_replace(command: Command, limit: str) -> None:
 
 
 def test_slow_job_among_short_ones(command: Command) -> None:
-    """Goal: jobs that were fetched ahead do not stay behind a slow one, and lose no attempt."""
+    """Goal: even after many short jobs, none is fetched ahead to wait behind a slow one."""
     queue = chores.app.client.queue("default")
-    for n in range(1100):
-        last = queue.submit({}, task="chores.waits" if n == 1000 else "chores.pid")
+    for n in range(330):
+        last = queue.submit({}, task="chores.waits" if n == 300 else "chores.pid")
     last.result()
     worker = command("worker chores --until-end")
     until(Path("waiting").exists)
-    until(lambda: queue.info().in_flight == 1)
+    assert queue.info().ready == 29
     Path("go").touch()
     assert (worker.wait(), queue.info().dead_letters) == (0, 0)
 

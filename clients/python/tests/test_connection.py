@@ -30,6 +30,19 @@ def test_lost_answers(queue: Queue, mortarmq_broker: Broker) -> None:
     assert (attempts, proxy.lose) == ([1], set())
 
 
+@pytest.mark.parametrize("lose", [set(), {"ack"}])
+def test_ack_asks_for_next(queue: Queue, mortarmq_broker: Broker, lose: set[str]) -> None:
+    """Goal: a job of a backlog costs one request, and its lost answer costs no attempt."""
+    jobs = [queue.publish(n) for n in range(20)]
+    runs = []
+    with proxy_to(mortarmq_broker.url) as proxy, Client(proxy.url) as client:
+        proxy.lose = set(lose)
+        with client.queue("jobs").worker(lambda j: runs.append(j.json()) or j.attempt, lease="1h"):
+            assert [job.result().json() for job in jobs] == [1] * 20
+            assert lose or proxy.seen[:21] == ["receive"] + ["ack"] * 20
+    assert runs == list(range(20))
+
+
 def test_unrepeatable(queue: Queue, mortarmq_broker: Broker) -> None:
     """Goal: a call that is not safe to repeat reports its unknown outcome."""
     queue.set_schedule("s", every="1d", overlap="allow")

@@ -11,7 +11,7 @@ import os
 import re
 import time
 from base64 import b64encode
-from collections.abc import Awaitable, Callable, Coroutine
+from collections.abc import Awaitable, Callable, Coroutine, Iterable
 from dataclasses import asdict, dataclass, replace
 from logging import ERROR, INFO, WARNING
 from typing import TYPE_CHECKING, Any
@@ -35,8 +35,8 @@ _PROGRESS_SECONDS = 0.5
 _SHARED_POLL_SECONDS = 1
 # A job that has found no slot for this long is left to other workers.
 _SLOT_SECONDS = 3
-# How long acks wait for those of the jobs that were fetched ahead.
-_GATHER_SECONDS = 0.02
+# Acks and receives go apart for this long after a request for both has failed.
+_APART_SECONDS = 30
 # In base64 this stays below 1 MiB, the default limit of nginx.
 _RESULTS_BYTES_MAX = 512 << 10
 # A cancel comes with the answer to a renewal, so even long leases are renewed this often.
@@ -94,6 +94,9 @@ class Leases:
     A job is in `_held` from its receive until the broker has answered its ack or
     nack, and only `_move` changes its state. Only the broker says that a lease is
     lost, because leases stand still in an outage.
+
+    While `_receive` waits for a slot it keeps the acks, so that they ask for the next
+    jobs. It calls `_send_kept` before it waits for anything but such a request.
     """
 
     def __init__(
@@ -117,7 +120,9 @@ class Leases:
         self._receive_key = ""  # of a receive whose answer is outstanding
         self._watchers: list[tuple[Callable[[], object], asyncio.Future[None]]] = []
         self._may_create = True  # a queue that is deleted later stays deleted
-        self._backlog = False  # the last receive got all that it asked for
+        self._keeps_acks = False
+        self._kept: dict[_Lease, None] = {}  # also those under way; `_settle_all` skips them
+        self._apart_until = 0.0
         self._stops = 0
         self._failed = False
 
@@ -168,6 +173,7 @@ class Leases:
             await self._until(lambda: not self._may_receive())
             receiver.cancel()
             await asyncio.wait([receiver])
+            self._send_kept()
             for lease in self._in(_State.RECEIVED):
                 self._give_back(lease)
             if not self._stops:
@@ -234,22 +240,24 @@ class Leases:
 
     def _free_slots(self) -> int:
         # A slot is free before its ack is answered, but acks must not pile up.
-        piled = max(self._counts[_State.SETTLING] - self._concurrency - self._slots.ahead, 0)
-        return self._slots.free() + self._ahead() - piled
+        piled = max(self._counts[_State.SETTLING] - self._concurrency, 0)
+        return self._slots.free() - piled
 
-    def _ahead(self) -> int:
-        # Among several queues all get it, or else the one with a backlog would starve the rest.
-        return self._slots.ahead if self._backlog or self._slots.shared else 0
+    def _wants_jobs(self) -> bool:
+        return self._free_slots() > 0 and self._may_receive()
 
     async def _receive(self) -> None:
         wait = 0.0  # the first answer says at once that the queue exists
         while True:
             if self._slots.shared and self._free_slots() <= 0:
                 wait = 0  # jobs may pile up meanwhile
-            if not await self._until(lambda: self._free_slots() > 0 and self._may_receive()):
+            self._keeps_acks = time.monotonic() >= self._apart_until
+            await self._until(lambda: self._kept or self._wants_jobs())
+            if not self._wants_jobs():  # another queue has the slot, or its process has ended
+                self._send_kept()
                 continue
-            if self._backlog and self._slots.ahead:
-                wait = 0  # the jobs that come later may be slow ones
+            if self._kept:
+                wait = 0
             # With the same key, a repeat gets the jobs whose answer was lost.
             self._receive_key = self._receive_key or os.urandom(16).hex()
             asked = time.monotonic()
@@ -258,9 +266,9 @@ class Leases:
                     leases = await self._lease(most, wait)
             except UnavailableError:
                 continue
-            self._backlog = len(leases) >= min(most, _RECEIPTS_MAX)
             if leases and time.monotonic() - asked > self._lease_seconds:
                 # This process may have been suspended, and the jobs be with another worker.
+                self._send_kept()
                 await self._extend(leases)
             # A short poll ends before a lease that a frozen node has granted does.
             wait = min(self._lease_seconds / 3, 20)
@@ -273,6 +281,7 @@ class Leases:
                 self._give_back(lease)
             await self._start_all([lease for lease in leases if not lease.suspect])
             if suspects:
+                self._send_kept()
                 await self._run_alone(suspects[0])
 
     async def _start_all(self, leases: list[_Lease]) -> None:
@@ -281,6 +290,7 @@ class Leases:
         free = self._runner.free()
         for lease in leases:
             while free <= 0 and (left := deadline - time.monotonic()) > 0:
+                self._send_kept()
                 await self._until(lambda: self._runner.free() > 0, left)
                 free = self._runner.free()
             if lease.state is not _State.RECEIVED:
@@ -292,22 +302,26 @@ class Leases:
                 self._give_back(lease)
 
     async def _lease(self, most: int, wait: float, timeout: float | None = None) -> list[_Lease]:
-        query = {**self._query, "max": min(most, _RECEIPTS_MAX), "wait": duration(wait)}
-        answer = await self._post(
-            "/receive",
-            query,
-            key=self._receive_key,
-            wait=wait,
-            patience=self._patience(),
-            timeout=timeout,
-            items=range(_RECEIPTS_MAX + 1),
-            create=self._may_create and not self._stops,
-        )
+        query = {**self._query, "max": min(most, _RECEIPTS_MAX)}
+        items = await self._ack_and_receive(query) if self._kept else None
+        if items is None:
+            self._send_kept()
+            answer = await self._post(
+                "/receive",
+                {**query, "wait": duration(wait)},
+                key=self._receive_key,
+                wait=wait,
+                patience=self._patience(),
+                timeout=timeout,
+                items=range(_RECEIPTS_MAX + 1),
+                create=self._may_create and not self._stops,
+            )
+            items = answer["items"]
         self._receive_key = ""
         self._may_create = False
         now = time.monotonic()
         leases = []
-        for item in answer["items"]:
+        for item in items:
             self._lease_seconds = item["lease_ms"] / 1000
             item["topic"] = self._queue
             lease = _Lease(Job(item), item["receipt"], item.get("suspect", False), now)
@@ -316,6 +330,41 @@ class Leases:
         self._counts[_State.RECEIVED] += len(leases)
         self.changed()
         return leases
+
+    async def _ack_and_receive(self, query: JSON) -> list[JSON] | None:
+        """Send kept acks, and return the jobs that are ready. None asks for a plain receive.
+
+        It handles no failure. Plain requests repeat each part, and know what to do
+        about a lost answer, a proxy's limit or a broker that lacks `next`.
+        """
+        batch = _one_request(self._kept)
+        body = {"receipts": [lease.receipt for lease in batch], **_outcomes(batch), "next": query}
+        items: list[JSON] | None = None
+        with contextlib.suppress(MortarMQError):
+            answer = await self._post(
+                "/ack",
+                body=body,
+                key=self._receive_key,
+                timeout=self._patience(),
+                repeatable=False,
+                items=[len(batch)],
+            )
+            items = answer.get("next")
+            for lease, item in zip(batch, answer["items"], strict=True):
+                del self._kept[lease]
+                if "error" in item:
+                    self._set_outcome(lease, lease.outcome)
+                else:
+                    self._move(lease, _State.GONE)
+        if items is None:
+            self._apart_until = time.monotonic() + _APART_SECONDS
+        return items
+
+    def _send_kept(self) -> None:
+        """Let the kept acks, and later ones, go by themselves."""
+        kept, self._kept, self._keeps_acks = self._kept, {}, False
+        for lease in kept:
+            self._set_outcome(lease, lease.outcome)
 
     async def _recall(self) -> None:
         """Give back the jobs that were on their way when the last receive was abandoned."""
@@ -442,7 +491,11 @@ class Leases:
             self._move(lease, _State.GONE)
             return
         self._move(lease, _State.SETTLING)
-        self._set_outcome(lease, outcome)
+        if self._keeps_acks and not isinstance(outcome, Nack):
+            lease.outcome = outcome
+            self._kept[lease] = None
+        else:
+            self._set_outcome(lease, outcome)
 
     def _set_outcome(self, lease: _Lease, outcome: Outcome) -> None:
         lease.outcome = outcome
@@ -463,21 +516,11 @@ class Leases:
             failures = failures + 1 if any(isinstance(e, UnavailableError) for e in errors) else 0
             if failures:
                 await back_off(failures)
-            elif self._slots.ahead:
-                # With few slots, each of the jobs fetched ahead would get a request of its own.
-                await self._until(lambda: not self.unstarted(), _GATHER_SECONDS)
         self._senders.remove(nack)
 
     def _next_batch(self, nack: Nack | None) -> list[_Lease]:
-        batch: list[_Lease] = []
-        size = 0
-        for lease in self._in(_State.SETTLING):
-            if lease.nack == nack:
-                batch.append(lease)
-                size += len(lease.outcome) if isinstance(lease.outcome, bytes) else 0
-                if len(batch) == _RECEIPTS_MAX or size >= _RESULTS_BYTES_MAX:
-                    break
-        return batch
+        due = (lease for lease in self._in(_State.SETTLING) if lease not in self._kept)
+        return _one_request(lease for lease in due if lease.nack == nack)
 
     def _retries(self, lease: _Lease, error: MortarMQError) -> bool:
         """Decide whether an ack or nack that has failed is sent again, perhaps with less in it."""
@@ -503,6 +546,18 @@ class Leases:
         if error.code != "UNKNOWN_DELIVERY":
             note(WARNING, "job %s could not be settled: %s", id, error)
         return False
+
+
+def _one_request(leases: Iterable[_Lease]) -> list[_Lease]:
+    """Return the first jobs, as many as one ack or nack has room for."""
+    batch: list[_Lease] = []
+    size = 0
+    for lease in leases:
+        batch.append(lease)
+        size += len(lease.outcome) if isinstance(lease.outcome, bytes) else 0
+        if len(batch) == _RECEIPTS_MAX or size >= _RESULTS_BYTES_MAX:
+            break
+    return batch
 
 
 def _outcomes(leases: list[_Lease]) -> JSON:

@@ -2,7 +2,7 @@
 
 A queue that had jobs last time reserves all free slots, and receives without
 waiting. Such queues take turns. An empty queue reserves nothing, and waits for
-one job. So, `ahead` aside, only that job can arrive while all slots are taken.
+one job. So only that job can arrive while all slots are taken.
 """
 
 from __future__ import annotations
@@ -38,8 +38,6 @@ class Slots:
         self.concurrency = concurrency
         self.shared = len(posts) > 1
         self.stopping = False
-        #: How many jobs of a backlog may be received before they have a slot. The runner sets it.
-        self.ahead = 0
         self.runner = make_runner(self)
         # In the order of their turns.
         self._queues = {name: Leases(name, post, self, query) for name, post in posts.items()}

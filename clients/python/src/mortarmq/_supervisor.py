@@ -37,12 +37,6 @@ _RESTART_SECONDS_MAX = 30
 _ALONE_SECONDS = 10
 _ALONE_PROCESSES_MAX = 4
 _CULPRITS_MAX = 1024
-# With short jobs, children would mostly wait for the broker. So the supervisor fetches
-# ahead as many as they have lately finished in _AHEAD_SECONDS. Long jobs do not count,
-# because many of them may end at once.
-_SHORT_SECONDS = 0.05
-_AHEAD_SECONDS = 0.1
-_AHEAD_MAX = 200
 
 
 class ProcessError(Exception):
@@ -73,7 +67,6 @@ class _Child:
         self.jobs_left = plan.max_jobs or 1 << 62
         self.timeouts: dict[str, float] = {}
         self.jobs: dict[int, Job] = {}
-        self.began: dict[int, float] = {}
         self.deadlines: dict[int, float] = {}  # of a timeout, or the time of a cancel
         self.stuck: dict[int, str] = {}  # with the error that a timeout gets
         self.last_start = math.inf  # of a job
@@ -90,7 +83,7 @@ class _Child:
 
     def start(self, number: int, job: Job) -> None:
         self.jobs[number] = job
-        self.last_start = self.began[number] = time.monotonic()
+        self.last_start = time.monotonic()
         if timeout := self.timeouts.get(job.task):
             self.deadlines[number] = self.last_start + timeout
         self.link.send("start", number, job._item)
@@ -146,7 +139,6 @@ class Supervisor:
         self._children: list[_Child] = []
         self._suspects: deque[Job] = deque()  # they wait for a process of their own
         self._culprits: dict[tuple[str, str], None] = {}  # oldest first
-        self._finished = 0  # short jobs, in this tick
         self._start_failures = 0
         self._start_after = 0.0
         self._closing = False
@@ -206,8 +198,6 @@ class Supervisor:
                 self._family.reap()
                 for child in self._children:
                     child.tick()
-                ahead = int(self._finished * _AHEAD_SECONDS / TICK_SECONDS)
-                self._slots.ahead, self._finished = min(ahead, _AHEAD_MAX), 0
                 self._arrange()
                 await asyncio.sleep(TICK_SECONDS)
         except Exception as error:
@@ -284,14 +274,11 @@ class Supervisor:
         self._arrange()
 
     def _take(self, child: _Child, messages: list[Any]) -> None:
-        now = time.monotonic()
         for message in messages:
             match message:
                 case "done", number, plain:
                     child.deadlines.pop(number, None)
                     child.stuck.pop(number, None)
-                    if now - child.began.pop(number) < _SHORT_SECONDS:
-                        self._finished += 1
                     self._start_failures = 0
                     outcome: Outcome = Nack(*plain) if type(plain) is tuple else plain
                     self._slots.on_outcome(child.jobs.pop(number), outcome)
