@@ -82,11 +82,16 @@ const progressMillis = 500;
 const extendsMax = 200;
 const endMillisMax = 10_000;
 const suspectDelay = "5s";
+// Acks and receives go apart for this long after a request for both has failed.
+const apartMillis = 30_000;
 
 /**
  * The broker's side of a worker: it receives jobs, renews their leases and
  * settles them. It runs in another thread or in a supervisor, so that a handler
  * that blocks the event loop loses no lease.
+ *
+ * While `run` waits for a slot it keeps the acks, so that they ask for the next
+ * jobs. It calls #sendKept before it waits for anything but such a request.
  */
 export class Leases implements Neighbour {
   readonly #options: LeaseOptions;
@@ -113,6 +118,9 @@ export class Leases implements Neighbour {
   /** Jobs for which the Worker has not sent an outcome. */
   #running = 0;
   #outcomes: Outcome[] = [];
+  #keepsAcks = false;
+  #kept: Outcome[] = [];
+  #apartUntil = 0;
   #settling = false;
   #lastTrouble = "";
   /** Wakes the one caller of #until. */
@@ -158,9 +166,13 @@ export class Leases implements Neighbour {
     let served = false;
     let error: unknown;
     while (!error) {
-      await this.#until(() => this.#stopping || (this.#room() > 0 && !this.#turn.pauses(this)));
+      this.#keepsAcks = performance.now() >= this.#apartUntil;
+      await this.#until(() => this.#stopping || this.#kept.length > 0 || this.#wantsJobs());
       if (this.#stopping) break;
-      if (this.#turn.pauses(this)) continue;
+      if (!this.#wantsJobs()) {
+        this.#sendKept();
+        continue;
+      }
       if (this.#interrupt.signal.aborted) this.#interrupt = new AbortController();
       const { signal } = this.#interrupt;
       try {
@@ -182,7 +194,12 @@ export class Leases implements Neighbour {
         }
       }
     }
+    this.#sendKept();
     this.#send({ kind: "stopped", error: error ? toWire(error) : undefined });
+  }
+
+  #wantsJobs(): boolean {
+    return this.#room() > 0 && !this.#turn.pauses(this);
   }
 
   #room(): number {
@@ -210,9 +227,13 @@ export class Leases implements Neighbour {
     const { path, group, worker, leaseMillis } = this.#options;
     const request = (this.#request ??= { id: randomUUID(), since: performance.now() });
     const query = { group, worker, max: this.#room(), lease: leaseMillis && `${leaseMillis}ms` };
-    // The short timeout only brings an outage into the log soon.
-    const call = { expect: "items", query, idempotencyKey: request.id, waitMillis, timeoutMillis: 3000, answerMillis: waitMillis + pollAnswerMillis, signal };
-    const { items } = await this.#transport.call<{ items: Delivery[] }>("POST", `${path}/receive`, call);
+    let items = this.#kept.length > 0 ? await this.#ackAndReceive(query, request.id, signal) : undefined;
+    if (!items) {
+      this.#sendKept();
+      // The short timeout only brings an outage into the log soon.
+      const call = { expect: "items", query, idempotencyKey: request.id, waitMillis, timeoutMillis: 3000, answerMillis: waitMillis + pollAnswerMillis, signal };
+      ({ items } = await this.#transport.call<{ items: Delivery[] }>("POST", `${path}/receive`, call));
+    }
     this.#request = undefined;
     if (items.length === 0) return items;
     this.#ticker ??= setInterval(() => this.#tick(), 50);
@@ -225,8 +246,41 @@ export class Leases implements Neighbour {
     return since - request.since > this.#leaseMillis / 2 ? this.#confirm(items, signal) : items;
   }
 
+  /**
+   * Sends kept acks, and returns the jobs that are ready, or undefined to ask for a plain receive. It handles no failure.
+   * Plain requests repeat each part, and know what to do about a lost answer, a proxy's limit or a broker that lacks `next`.
+   */
+  async #ackAndReceive(next: object, idempotencyKey: string, signal: AbortSignal): Promise<Delivery[] | undefined> {
+    const [batch = [], ...others] = toBatches(this.#kept.splice(0));
+    this.#settleApart(others.flat());
+    const call = { expect: batch.length, body: { ...settleBody(batch), next }, idempotencyKey, timeoutMillis: 1, answerMillis: pollAnswerMillis, signal };
+    const answer = await this.#transport.call<Outcomes & { next?: Delivery[] }>("POST", `${this.#options.path}/ack`, call).catch(() => undefined);
+
+    const failed: Outcome[] = [];
+    for (const [i, outcome] of batch.entries()) {
+      if (!answer || answer.items[i]!.error) failed.push(outcome);
+      else this.#held.delete(outcome.receipt);
+    }
+    this.#settleApart(failed);
+    if (!answer?.next && !signal.aborted) this.#apartUntil = performance.now() + apartMillis;
+    return answer?.next;
+  }
+
+  /** Lets the kept acks, and later ones, go by themselves. */
+  #sendKept(): void {
+    this.#keepsAcks = false;
+    this.#settleApart(this.#kept.splice(0));
+  }
+
+  #settleApart(outcomes: Outcome[]): void {
+    if (outcomes.length === 0) return;
+    this.#outcomes = this.#outcomes.concat(outcomes);
+    void this.#settleAll();
+  }
+
   /** Renews leases before their jobs start, and returns the jobs that are still to run here. */
   async #confirm(deliveries: Delivery[], signal: AbortSignal): Promise<Delivery[]> {
+    this.#sendKept();
     const receipts = deliveries.map((d) => d.receipt);
     while (!signal.aborted && !(await this.#renew(receipts, signal))) await sleep(100);
     const isOurs = (d: Delivery) => this.#held.get(d.receipt)?.state === "running";
@@ -239,6 +293,7 @@ export class Leases implements Neighbour {
     const [suspect, ...further] = deliveries.filter((d) => d.suspect);
     if (deliveries.length > 0) this.#send({ kind: "jobs", deliveries: deliveries.filter((d) => !d.suspect) });
     if (!suspect) return;
+    this.#sendKept();
     this.#release(further);
     const lease = this.#held.get(suspect.receipt)!;
     const isOff = () => this.#stopping || lease.state !== "running" || this.#turn.isWithOther(this);
@@ -354,7 +409,7 @@ export class Leases implements Neighbour {
         this.#held.delete(outcome.receipt);
       } else {
         lease.state = "settling";
-        this.#outcomes.push(outcome);
+        (this.#keepsAcks && !outcome.nack ? this.#kept : this.#outcomes).push(outcome);
       }
     }
     void this.#settleAll();
@@ -401,11 +456,7 @@ export class Leases implements Neighbour {
     }
     this.#endTurnIfOver();
     this.#wake();
-    if (again.length === 0) return;
-    setTimeout(() => {
-      this.#outcomes = this.#outcomes.concat(again);
-      void this.#settleAll();
-    }, 200);
+    if (again.length > 0) setTimeout(() => this.#settleApart(again), 200);
   }
 
   /** Returns the error of each item. A batch that is too large for a proxy is sent in halves. */

@@ -3,8 +3,8 @@ import { once } from "node:events";
 import http from "node:http";
 import type { AddressInfo } from "node:net";
 import { test, type TestContext } from "node:test";
-import { Reject, type Job } from "mortarmq";
-import { broker, newQueue, until, work } from "./helpers.js";
+import { Reject, type Job, type Queue } from "mortarmq";
+import { broker, newQueue, proxy, until, work } from "./helpers.js";
 
 type Answer = [status: number, body: string];
 
@@ -81,6 +81,34 @@ test("a broker that is too old is told from a bad request", async (t) => {
   const { queue } = await gate(t, () => malformed(400, 'message 1: unknown field "retry_id"'));
   await assert.rejects(queue.publish("a"), /needs MortarMQ 0\.4\.0 or later/);
   await assert.rejects(newQueue().cancelJobs({ kye: "a" } as object), /unknown parameter "kye"[^;]*$/);
+});
+
+/** Checks that one slot runs each of 20 jobs once, in their order and in their first attempt. */
+async function workBacklog(t: TestContext, queue: Queue): Promise<void> {
+  const values = Array.from({ length: 20 }, (_, i) => i);
+  const jobs = await Promise.all(values.map((i) => queue.publish(i)));
+  const runs: unknown[] = [];
+  work(t, queue, (job) => runs.push(job.json()) && job.attempt, { lease: "1h" });
+  for (const job of jobs) assert.equal((await job.result()).json(), 1);
+  assert.deepEqual(runs, values);
+}
+
+test("an ack asks for the next job", async (t) => {
+  const { url, counts } = await proxy(t);
+  await workBacklog(t, newQueue(broker.client({ url })));
+  assert.ok(counts.ack === 20 && counts.receive! <= 2, JSON.stringify(counts));
+});
+
+test("the job in the lost answer to an ack loses no attempt", async (t) => {
+  const { url } = await proxy(t, (action, nth) => action === "ack" && nth === 3);
+  await workBacklog(t, newQueue(broker.client({ url })));
+});
+
+test("a broker whose acks bring no jobs gets plain requests", async (t) => {
+  let refused = 0;
+  const { queue } = await gate(t, ({ url, headers }) => url!.endsWith("/ack") && "idempotency-key" in headers && ++refused > 0 && malformed(400, 'unknown field "next"'));
+  await workBacklog(t, queue);
+  assert.ok(refused > 0 && refused < 10, `${refused} were refused`);
 });
 
 test("a result that is withheld is not taken for an empty one", async (t) => {
