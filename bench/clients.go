@@ -2,28 +2,39 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"log"
-	"math"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"slices"
-	"time"
+	"strconv"
+	"strings"
 )
-
-// jobsPerMark is how many jobs a driver in the directory clients does before it
-// appends a byte to the file of its progress. So one clock times all drivers.
-const jobsPerMark = 16
 
 // library is a client library with its broker.
 type library struct {
 	name          string
 	needs         string   // a file that install-peers has made
 	rivals        []string // to compare it with; nil for a peer, which uses Redis
-	publish, work []string // commands
+	publish, work command
 }
+
+// command returns the command line of a driver with n jobs under way. Our own
+// drivers read n from a variable.
+type command func(n int) []string
+
+func always(args []string) command { return func(int) []string { return args } }
+
+// clientLoad is a column of the results.
+type clientLoad struct {
+	name     string
+	works    bool // or else it publishes
+	underWay int
+}
+
+// fillLoad also makes the backlogs of workers.
+var fillLoad = clientLoad{"publish, 64", false, 64}
 
 // Files that install-peers makes.
 const bullMQ, python = "node/node_modules/bullmq", "venv/bin/python"
@@ -31,56 +42,81 @@ const bullMQ, python = "node/node_modules/bullmq", "venv/bin/python"
 // drivers makes the commands of libraries. Its directories are absolute.
 type drivers struct{ peers, sources string }
 
-func (d drivers) node(args ...string) []string {
-	return append([]string{"node", filepath.Join(d.sources, "node.mjs")}, args...)
+func (d drivers) node(args ...string) command {
+	return always(append([]string{"node", filepath.Join(d.sources, "node.mjs")}, args...))
 }
 
 func (d drivers) venv(program string, args ...string) []string {
 	return append([]string{filepath.Join(d.peers, "venv/bin", program)}, args...)
 }
 
-func (d drivers) module(args ...string) []string { return append(d.venv("python", "-m"), args...) }
-
-func (d drivers) celery(name, pool, concurrency string) library {
-	return library{name, python, nil, d.module("gevent.monkey", "--module", "with_celery"),
-		d.venv("celery", "-A", "with_celery", "worker", "-P", pool, "-c", concurrency, "--without-mingle", "--without-gossip", "--without-heartbeat")}
+func (d drivers) module(args ...string) command {
+	return always(append(d.venv("python", "-m"), args...))
 }
 
-func (d drivers) bareClients() []library {
-	pythonRivals := []string{"Celery", "Dramatiq"}
-	return []library{
-		{"TypeScript", bullMQ, []string{"BullMQ"}, d.node("mortarmq", "publish"), d.node("mortarmq", "work")},
-		{"BullMQ", bullMQ, nil, d.node("bullmq", "publish"), d.node("bullmq", "work")},
-		{"Python, asyncio", python, pythonRivals, d.module("with_mortarmq", "publish_async"), d.module("with_mortarmq", "work_async")},
-		{"Python, threads", python, pythonRivals, d.module("with_mortarmq", "publish"), d.module("with_mortarmq", "work")},
-		d.celery("Celery", "gevent", "100"),
-		{"Dramatiq", python, nil, d.module("gevent.monkey", "--module", "with_dramatiq"), d.venv("dramatiq-gevent", "with_dramatiq", "-p", "1", "-t", "100")},
+// unlessAlone spares a peer the cost of gevent when it has one job under way.
+func unlessAlone(n int, green, plain string) string {
+	if n == 1 {
+		return plain
+	}
+	return green
+}
+
+func (d drivers) peerPublisher(module string) command {
+	return func(n int) []string {
+		return d.venv("python", strings.Fields(unlessAlone(n, "-m gevent.monkey --module ", "-m ")+module)...)
 	}
 }
 
-func (d drivers) taskLayers() []library {
+func (d drivers) celery(pool string, n int) []string {
+	return d.venv("celery", "-A", "with_celery", "worker", "-P", pool, "-c", strconv.Itoa(n), "--without-mingle", "--without-gossip", "--without-heartbeat")
+}
+
+// bareClients returns groups of libraries that take turns with each other.
+func (d drivers) bareClients() [][]library {
+	pythonRivals := []string{"Celery", "Dramatiq"}
+	celery := func(n int) []string { return d.celery(unlessAlone(n, "gevent", "solo"), n) }
+	dramatiq := func(n int) []string {
+		return d.venv(unlessAlone(n, "dramatiq-gevent", "dramatiq"), "with_dramatiq", "-p", "1", "-t", strconv.Itoa(n))
+	}
+	return [][]library{{
+		{"TypeScript", bullMQ, []string{"BullMQ"}, d.node("mortarmq", "publish"), d.node("mortarmq", "work")},
+		{"BullMQ", bullMQ, nil, d.node("bullmq", "publish"), d.node("bullmq", "work")},
+	}, {
+		{"Python, asyncio", python, pythonRivals, d.module("with_mortarmq", "publish_async"), d.module("with_mortarmq", "work_async")},
+		{"Python, threads", python, pythonRivals, d.module("with_mortarmq", "publish"), d.module("with_mortarmq", "work")},
+		{"Celery", python, nil, d.peerPublisher("with_celery"), celery},
+		{"Dramatiq", python, nil, d.peerPublisher("with_dramatiq"), dramatiq},
+	}}
+}
+
+func (d drivers) taskLayers() [][]library {
 	supervised := func(name, task, processes, slots string, rivals ...string) library {
 		return library{name, python, append([]string{}, rivals...), d.module("with_tasks", task),
 			d.module("mortarmq", "worker", "with_tasks:app", "--processes", processes, "--concurrency", slots)}
 	}
-	return []library{
+	return [][]library{{
 		{"TypeScript, bare", bullMQ, []string{}, d.node("mortarmq", "publish"), d.node("mortarmq", "work")},
 		{"TypeScript, tasks", bullMQ, []string{"TypeScript, bare"}, d.node("tasks", "publish"), d.node("tasks", "work")},
+	}, {
 		{"Python, bare", python, []string{}, d.module("with_mortarmq", "publish"), d.module("with_mortarmq", "work")},
 		{"Python, tasks", python, []string{"Python, bare"}, d.module("with_tasks", "empty"), d.module("with_tasks", "work")},
 		supervised("Python, 1 x 100", "empty", "1", "100", "Python, bare"),
+	}, {
 		supervised("Python, 2 x 8", "empty", "2", "8", "Celery, 2 x 1"),
 		supervised("Python, 2 x 1", "empty", "2", "1", "Celery, 2 x 1"),
-		d.celery("Celery, 2 x 1", "prefork", "2"),
+		{"Celery, 2 x 1", python, nil, d.peerPublisher("with_celery"), always(d.celery("prefork", 2))},
+	}, {
 		supervised("CPU, 1 x 1", "busy", "1", "1"),
 		supervised("CPU, 2 x 1", "busy", "2", "1", "CPU, 1 x 1"),
-	}
+	}}
 }
 
 // clients measures the libraries for TypeScript and Python beside those of
 // other job queues.
 func (r *run) clients(ctx context.Context) error {
-	rates, ratios, err := r.measureLibraries(ctx, drivers.bareClients)
+	loads := []clientLoad{{"publish, 1", false, 1}, fillLoad, {"work, 1", true, 1}, {"work, 8", true, 8}, {"work, 100", true, 100}}
+	rates, ratios, err := r.measureLibraries(ctx, drivers.bareClients, loads)
 	if err != nil {
 		return err
 	}
@@ -90,7 +126,7 @@ func (r *run) clients(ctx context.Context) error {
 
 // tasks measures what tasks and the worker command cost.
 func (r *run) tasks(ctx context.Context) error {
-	rates, ratios, err := r.measureLibraries(ctx, drivers.taskLayers)
+	rates, ratios, err := r.measureLibraries(ctx, drivers.taskLayers, []clientLoad{{"publish", false, 64}, {"work", true, 100}})
 	if err != nil {
 		return err
 	}
@@ -99,7 +135,7 @@ func (r *run) tasks(ctx context.Context) error {
 }
 
 // measureLibraries gives each library its turns, and prints their CPU time.
-func (r *run) measureLibraries(ctx context.Context, list func(drivers) []library) (rates, ratios *table, err error) {
+func (r *run) measureLibraries(ctx context.Context, list func(drivers) [][]library, loads []clientLoad) (rates, ratios *table, err error) {
 	peers, err := filepath.Abs(r.peers)
 	if err != nil {
 		return nil, nil, err
@@ -113,7 +149,7 @@ func (r *run) measureLibraries(ctx context.Context, list func(drivers) []library
 		"PYTHONPYCACHEPREFIX=" + filepath.Join(peers, "pycache"), "PYTHONDONTWRITEBYTECODE=", // for quick starts
 		"PYTHONPATH=" + filepath.Join(here, "clients") + ":" + filepath.Join(here, "../clients/python/src"),
 	}
-	all := slices.DeleteFunc(list(drivers{peers, filepath.Join(here, "clients")}), func(l library) bool {
+	isLeftOut := func(l library) bool {
 		_, err := os.Stat(filepath.Join(peers, l.needs))
 		if err == nil && l.rivals == nil {
 			_, err = r.findProgram("redis-server")
@@ -122,26 +158,25 @@ func (r *run) measureLibraries(ctx context.Context, list func(drivers) []library
 			log.Printf("%s: %v: %v", l.name, errLeftOut, err)
 		}
 		return err != nil || !r.takesPart(l.name)
-	})
-	if len(all) > 0 && all[0].needs == bullMQ {
-		if err := r.buildTypeScript(ctx, filepath.Join(peers, "node/node_modules")); err != nil {
-			return nil, nil, err
-		}
 	}
 
 	rates = &table{title: "thousand jobs a second"}
+	ratios = &table{title: "times as fast, round by round"}
 	costs := &table{title: "microseconds of CPU for a job"}
-	for range r.rounds {
-		for _, l := range all {
-			if err := r.libraryTurn(ctx, l, env, rates, costs); err != nil {
-				return nil, nil, fmt.Errorf("%s: %w", l.name, err)
+	for _, group := range list(drivers{peers, filepath.Join(here, "clients")}) {
+		group = slices.DeleteFunc(group, isLeftOut)
+		if len(group) > 0 && group[0].needs == bullMQ {
+			if err := r.buildTypeScript(ctx, filepath.Join(peers, "node/node_modules")); err != nil {
+				return nil, nil, err
 			}
 		}
-	}
-	ratios = &table{title: "times as fast, round by round"}
-	for _, l := range all {
-		for _, rival := range l.rivals {
-			ratios.addRatios(l.name+" to "+rival, rates, l.name, rival)
+		if err := r.measureGroup(ctx, group, loads, env, rates, costs); err != nil {
+			return nil, nil, err
+		}
+		for _, l := range group {
+			for _, rival := range l.rivals {
+				ratios.addRatios(l.name+" to "+rival, rates, l.name, rival)
+			}
 		}
 	}
 	costs.print()
@@ -159,90 +194,38 @@ func (r *run) buildTypeScript(ctx context.Context, modules string) error {
 	return os.WriteFile(filepath.Join(r.dir, "mortarmq/package.json"), []byte(`{"type": "module"}`), 0o644)
 }
 
-// libraryTurn publishes to a new broker, and then works off that backlog.
-func (r *run) libraryTurn(ctx context.Context, l library, env []string, rates, costs *table) error {
-	broker, err := r.newProcesses()
-	if err != nil {
-		return err
+// measureGroup gives each library a new broker, and its turns at each load.
+func (r *run) measureGroup(ctx context.Context, group []library, loads []clientLoad, env []string, rates, costs *table) error {
+	var rigs []*rig
+	for _, l := range group {
+		g := &rig{library: l, run: r, env: env}
+		defer g.close()
+		if err := g.startBroker(ctx); err != nil {
+			return fmt.Errorf("%s: %w", l.name, err)
+		}
+		rigs = append(rigs, g)
 	}
-	defer broker.Close()
-	if l.rivals != nil {
-		m, err := r.startMortar(ctx, broker, 1, asQueue)
-		if err != nil {
-			return err
+	for _, load := range loads {
+		for round := range 1 + r.rounds {
+			for _, g := range rigs {
+				length := r.duration
+				if round == 0 {
+					length = r.warmUp
+				}
+				t, err := g.turn(ctx, load, length)
+				if err != nil {
+					return fmt.Errorf("%s, %s: %w", g.name, load.name, err)
+				}
+				if round > 0 {
+					rates.add(g.name, load.name, t.rate/1000)
+					costs.add(g.name+", client", load.name, t.clientMicros)
+					costs.add(g.name+", broker", load.name, t.brokerMicros)
+				}
+			}
 		}
-		defer m.Close()
-		env = append(env, "BENCH_ADDR="+m.http[0])
-	} else {
-		s, err := startRedis(r, ctx, broker, 1)
-		if err != nil {
-			return err
+		for _, g := range rigs {
+			g.endDrivers()
 		}
-		defer s.Close()
-		env = append(env, "BENCH_ADDR="+s.(*redisServer).admin.Options().Addr)
-	}
-
-	backlog := math.MaxFloat64
-	for i, column := range []string{"publish", "work"} {
-		from, to, err := r.drive(ctx, broker, env, [][]string{l.publish, l.work}[i], backlog)
-		if err != nil {
-			return fmt.Errorf("%s: %w", column, err)
-		}
-		jobs := to.jobs - from.jobs
-		rates.add(l.name, column, jobs/to.at.Sub(from.at).Seconds()/1000)
-		costs.add(l.name, column+", client", float64((to.client-from.client).Microseconds())/jobs)
-		costs.add(l.name, column+", broker", float64((to.broker-from.broker).Microseconds())/jobs)
-		backlog = to.jobs
 	}
 	return nil
-}
-
-// progress is what a driver has done until some time.
-type progress struct {
-	at             time.Time
-	jobs           float64
-	client, broker time.Duration // of CPU
-}
-
-// drive runs a driver, and returns its progress after a second of warm-up and
-// after a turn. Both come sooner if the backlog would run out.
-func (r *run) drive(ctx context.Context, broker *processes, env, command []string, backlog float64) (from, to progress, err error) {
-	p, err := r.newProcesses()
-	if err != nil {
-		return from, to, err
-	}
-	defer p.Close()
-	marks := p.path(0, "marks")
-	if err := p.start(append(env, "BENCH_MARKS="+marks), command[0], command[1:]...); err != nil {
-		return from, to, err
-	}
-	done := func() float64 {
-		info, err := os.Stat(marks)
-		if err != nil {
-			return 0
-		}
-		return float64(info.Size() * jobsPerMark)
-	}
-	// until waits for so many jobs, or for the first mark after a time.
-	until := func(jobs float64, after time.Duration) (progress, error) {
-		end, atEnd := time.Now().Add(after), done()
-		err := p.await(ctx, func() error {
-			if time.Now().Before(end) {
-				atEnd = done()
-			}
-			if n := done(); n < jobs && (n == atEnd || time.Now().Before(end)) {
-				return errors.New("the driver makes no progress")
-			}
-			return nil
-		})
-		return progress{time.Now(), done(), p.usage().cpu, broker.usage().cpu}, err
-	}
-	if _, err = until(1, 0); err != nil {
-		return from, to, err
-	}
-	if from, err = until(backlog/3, time.Second); err != nil {
-		return from, to, err
-	}
-	to, err = until(backlog*0.9, r.duration)
-	return from, to, err
 }

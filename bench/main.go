@@ -88,7 +88,7 @@ func measure() error {
 	pflag.IntSliceVar(&r.scales, "scales", []int{1, 10}, "multiples for backlog and sizing")
 	pflag.StringVar(&r.broker, "broker", "", "mortarmqd to measure, instead of one built from the checkout")
 	pflag.StringSliceVar(&r.loads, "loads", []string{loadOne, "1000", "10000", loadNoWait}, "for queues: numbers of queues, or "+loadNoWait)
-	pflag.DurationVar(&r.warmUp, "warm-up", 2*time.Second, "for queues: time under load before a turn")
+	pflag.DurationVar(&r.warmUp, "warm-up", 2*time.Second, "for queues, clients and tasks: time under load before it is measured")
 	pflag.BoolVar(&r.noGrace, "no-grace", false, "for queues: set retention_grace_ms to 0")
 	pflag.StringVar(&r.profiles, "profile", "", "for queues and dispatch: directory for a CPU profile of each node in each turn")
 	pflag.Usage = func() {

@@ -7,7 +7,7 @@ from collections.abc import Callable
 
 ADDR = os.environ["BENCH_ADDR"]
 VALUE = "x" * 256
-UNDER_WAY = 64
+UNDER_WAY = int(os.environ["BENCH_UNDER_WAY"])  # publishes or handlers
 
 _marks = os.open(os.environ["BENCH_MARKS"], os.O_WRONLY | os.O_CREAT | os.O_APPEND)
 _jobs = itertools.count(1)

@@ -5,7 +5,7 @@ import { createRequire } from "node:module";
 const { BENCH_ADDR, BENCH_BUILD, BENCH_MARKS, BENCH_PEERS } = process.env;
 const [library, mode] = process.argv.slice(2);
 const value = "x".repeat(256);
-const concurrency = 100;
+const concurrency = Number(process.env.BENCH_UNDER_WAY);
 
 const marks = openSync(BENCH_MARKS, "a");
 let jobs = 0;
@@ -17,7 +17,7 @@ function publishForEver(publish) {
   const loop = async () => {
     for (;;) count(await publish());
   };
-  return Promise.all(Array.from({ length: 64 }, loop));
+  return Promise.all(Array.from({ length: concurrency }, loop));
 }
 
 if (library === "mortarmq") {

@@ -15,7 +15,7 @@ def publish() -> None:
 
 def work() -> None:
     queue = mortarmq.Client(URL).queue("jobs")
-    queue.work(lambda job: count(job.text), concurrency=100)
+    queue.work(lambda job: count(job.text), concurrency=UNDER_WAY)
 
 
 async def publish_async() -> None:
@@ -32,7 +32,7 @@ async def work_async() -> None:
     async def handle(job: mortarmq.Job) -> None:
         count(job.text)
 
-    await mortarmq.AsyncClient(URL).queue("jobs").work(handle, concurrency=100)
+    await mortarmq.AsyncClient(URL).queue("jobs").work(handle, concurrency=UNDER_WAY)
 
 
 if coroutine := globals()[sys.argv[1]]():

@@ -3,7 +3,7 @@
 import sys
 
 import mortarmq
-from driver import ADDR, count, publish_for_ever
+from driver import ADDR, UNDER_WAY, count, publish_for_ever
 
 app = mortarmq.App(f"http://{ADDR}")
 
@@ -23,6 +23,6 @@ def busy(value: str) -> None:
 
 if __name__ == "__main__":
     if sys.argv[1] == "work":
-        app.work(concurrency=100)
+        app.work(concurrency=UNDER_WAY)
     else:
         publish_for_ever(globals()[sys.argv[1]].publish)

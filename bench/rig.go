@@ -1,0 +1,168 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"io"
+	"math"
+	"os"
+	"slices"
+	"strconv"
+	"syscall"
+	"time"
+)
+
+const (
+	// jobsPerMark is how many jobs a driver in the directory clients does
+	// before it appends a byte to the file of its progress. So one clock times
+	// all drivers.
+	jobsPerMark = 16
+	// spareJobs stay in a backlog. Workers that were killed hold some of them.
+	spareJobs = 1000
+)
+
+// rig is a library with its broker and its drivers. A driver is suspended
+// between its turns, so it starts and warms up only once.
+type rig struct {
+	library
+	run     *run
+	env     []string
+	broker  *processes
+	server  io.Closer
+	drivers map[clientLoad]*driver
+	backlog float64
+}
+
+func (g *rig) startBroker(ctx context.Context) (err error) {
+	if g.broker, err = g.run.newProcesses(); err != nil {
+		return err
+	}
+	var addr string
+	if g.rivals != nil {
+		m, err := g.run.startMortar(ctx, g.broker, 1, asQueue)
+		if err != nil {
+			return err
+		}
+		g.server, addr = m, m.http[0]
+	} else {
+		s, err := startRedis(g.run, ctx, g.broker, 1)
+		if err != nil {
+			return err
+		}
+		g.server, addr = s, s.(*redisServer).admin.Options().Addr
+	}
+	g.env = append(slices.Clip(g.env), "BENCH_ADDR="+addr)
+	g.drivers = map[clientLoad]*driver{}
+	return nil
+}
+
+// turnResult has the jobs a second of a turn, and the CPU time of one.
+type turnResult struct{ rate, clientMicros, brokerMicros float64 }
+
+// turn runs a load for a time. A worker first gets a backlog for its last rate,
+// and is cut short if that would run out.
+func (g *rig) turn(ctx context.Context, load clientLoad, length time.Duration) (turnResult, error) {
+	if !load.works {
+		return g.drive(ctx, load, math.Inf(1), length)
+	}
+	needed := float64(2 * spareJobs)
+	if d := g.drivers[load]; d != nil {
+		needed += d.lastRate * length.Seconds()
+	}
+	if g.backlog < needed {
+		if _, err := g.drive(ctx, fillLoad, needed-g.backlog, time.Minute); err != nil {
+			return turnResult{}, err
+		}
+	}
+	return g.drive(ctx, load, g.backlog-spareJobs, length)
+}
+
+// drive lets a driver run until it has done so many jobs, or a time is over.
+func (g *rig) drive(ctx context.Context, load clientLoad, jobs float64, length time.Duration) (t turnResult, err error) {
+	line, sign := g.publish, 1.0
+	if load.works {
+		line, sign = g.work, -1
+	}
+	d := g.drivers[load]
+	if d == nil {
+		d = &driver{}
+		if d.processes, err = g.run.newProcesses(); err != nil {
+			return t, err
+		}
+		g.drivers[load] = d
+		env := append(slices.Clip(g.env), "BENCH_MARKS="+d.path(0, "marks"), "BENCH_UNDER_WAY="+strconv.Itoa(load.underWay))
+		args := line(load.underWay)
+		if err := d.start(env, args[0], args[1:]...); err != nil {
+			return t, err
+		}
+	}
+
+	client, broker, before := d.usage(), g.broker.usage(), d.done()
+	if err := d.resume(ctx, before+jobs, length); err != nil {
+		return t, err
+	}
+	done := d.done() - before
+	g.backlog += sign * done
+	perJob := func(u usage) float64 { return float64(u.cpu.Microseconds()) / done }
+	return turnResult{d.lastRate, perJob(d.usage().since(client)), perJob(g.broker.usage().since(broker))}, nil
+}
+
+func (g *rig) endDrivers() {
+	for _, d := range g.drivers {
+		d.Close()
+	}
+	clear(g.drivers)
+}
+
+func (g *rig) close() {
+	g.endDrivers()
+	if g.server != nil {
+		g.server.Close()
+	}
+	g.broker.Close()
+}
+
+// driver is a program that publishes or works without end.
+type driver struct {
+	*processes
+	lastRate float64 // jobs a second
+}
+
+// done returns how many jobs it has reported.
+func (d *driver) done() float64 {
+	info, err := os.Stat(d.path(0, "marks"))
+	if err != nil {
+		return 0
+	}
+	return float64(info.Size() * jobsPerMark)
+}
+
+// resume lets it run until it has done a total of jobs, or a time is over. The
+// rate is taken from one mark to another.
+func (d *driver) resume(ctx context.Context, total float64, length time.Duration) error {
+	group := -d.cmds[0].Process.Pid
+	if err := syscall.Kill(group, syscall.SIGCONT); err != nil {
+		return err
+	}
+	if err := d.awaitMark(ctx); err != nil {
+		return err
+	}
+	began, first := time.Now(), d.done()
+	for over := false; !over; over = d.done() >= total || time.Since(began) >= length {
+		if err := d.awaitMark(ctx); err != nil {
+			return err
+		}
+	}
+	d.lastRate = (d.done() - first) / time.Since(began).Seconds()
+	return syscall.Kill(group, syscall.SIGSTOP)
+}
+
+func (d *driver) awaitMark(ctx context.Context) error {
+	before := d.done()
+	return d.await(ctx, func() error {
+		if d.done() == before {
+			return errors.New("the driver makes no progress")
+		}
+		return nil
+	})
+}
