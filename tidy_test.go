@@ -46,6 +46,7 @@ var rooms = []room{
 	{path: "internal/joboption/optiontext", may: []string{"internal/joboption", "client", "internal/units", "wire"}},
 	{path: "internal/batchitem", may: []string{"internal/boundedjson", "internal/joboption/...", "client", "wire", "wire/api"}},
 	{path: "internal/endpoint", may: []string{"internal/joboption", "node/access", "wire", "wire/api"}},
+	{path: "internal/workflow", may: []string{"wire", "wire/api"}},
 	{path: "internal/reason", det: true, may: []string{"wire"}},
 	{path: "internal/sqsid", may: []string{"wire"}},
 	{path: "internal/planted", det: true},
@@ -140,7 +141,7 @@ var rooms = []room{
 	{path: "client/internal/testnode", may: []string{"node/...", "sim/simdisk", "wire", "clock", "net"}},
 	{path: "client", may: []string{
 		"internal/joboption",
-		"internal/endpoint", "internal/reason",
+		"internal/endpoint", "internal/reason", "internal/workflow",
 		"client/core", "net", "net/tcp", "wire", "wire/api", "clock/...", "go.opentelemetry.io/otel/propagation",
 	}},
 	{path: "sim", det: true, may: []string{

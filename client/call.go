@@ -38,6 +38,12 @@ func (c *Client) Call(ctx context.Context, method, target string, body, answer a
 	return c.callInto(ctx, endpoint.Request{Method: method, Path: target, Body: body}, answer, nil)
 }
 
+// Send is Call for package task, and repeats a change that is safe to repeat.
+// Other programs use the methods that are named after the requests.
+func (c *Client) Send(ctx context.Context, r endpoint.Request, answer any) error {
+	return c.callInto(ctx, r, answer, nil)
+}
+
 // call sends r, and returns the body of the answer.
 func call[T any](ctx context.Context, c *Client, r endpoint.Call[T]) (answer T, err error) {
 	err = c.callInto(ctx, r.Request, &answer, nil)
@@ -57,15 +63,20 @@ func (c *Client) callInto(ctx context.Context, r endpoint.Request, answer any, w
 		}
 		m.Body = []byte(b.String())
 	}
+	return c.repeatCall(ctx, &m, r.Repeatable, answer, whenBusy)
+}
 
+// repeatCall sends m until it has an answer or a lasting refusal. It does so
+// after an unknown outcome only if m is repeatable.
+func (c *Client) repeatCall(ctx context.Context, m *wire.Call, repeatable bool, answer any, whenBusy error) error {
 	unknown := false
 	for pause := callPauseMin; ; pause = min(2*pause, callPauseMax) {
-		outcome := c.callOnce(ctx, &m)
+		outcome := c.callOnce(ctx, m)
 		if outcome.Status == http.StatusOK {
 			return decodeAnswer(outcome.Body, answer)
 		}
 		e := callError(&outcome)
-		unknown = r.Method != http.MethodGet && (unknown || e.Unknown)
+		unknown = string(m.Method) != http.MethodGet && (unknown || e.Unknown)
 		e.Unknown = unknown
 		if outcome.Err.Reason == core.ReasonCanceled {
 			return withContext(ctx, e)
@@ -74,7 +85,7 @@ func (c *Client) callInto(ctx context.Context, r endpoint.Request, answer any, w
 			return whenBusy
 		}
 		transient := outcome.Err.Reason == core.ReasonDisconnected || isPassing(e)
-		if !transient || unknown && !r.Repeatable {
+		if !transient || unknown && !repeatable {
 			return e
 		}
 		select {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/client/core"
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/internal/workflow"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
@@ -18,6 +19,7 @@ type job struct {
 	receipt  wire.Receipt
 	tag      wire.JobTag
 	failures uint16
+	workflow uint64                  // the sequence of its first job, or 0
 	worker   *Worker                 // nil if it came from Receive
 	index    int                     // in Worker.running
 	cancel   context.CancelCauseFunc // ends the context of the worker's handler
@@ -28,6 +30,7 @@ func (j *job) init(in *core.Job) {
 	j.receipt = in.Receipt
 	j.tag = in.JobTag
 	j.failures = in.Failures
+	j.workflow = in.Workflow
 	j.Delivery = Delivery{Partition: in.Partition, Sequence: in.Sequence, Attempt: int(in.Attempt), Redelivered: in.Redelivered,
 		FromDLQ: in.FromDLQ, Time: timeOf(in.Time), ProducerID: in.ProducerID, ProducerSeq: in.ProducerSeq, Key: in.Key, Value: in.Value,
 		Receipt: Receipt(in.Receipt.String()), Lease: time.Duration(in.Lease), MaxAttempts: int(in.MaxAttempts), Suspect: in.Suspect,
@@ -49,6 +52,15 @@ func (d *Delivery) JobID() string {
 // job ids.
 func (r Result) JobID() string {
 	return wire.JobID{Tag: r.jobTag, Partition: r.Partition, Sequence: r.Sequence}.String()
+}
+
+// Workflow returns the id of the job's workflow: that of its first job, before
+// any retry of a dead one. It is "" if the broker has nothing of it yet.
+func (d *Delivery) Workflow() string {
+	if d.job == nil || d.job.workflow == 0 {
+		return ""
+	}
+	return wire.JobID{Tag: d.job.tag, Partition: d.Partition, Sequence: d.job.workflow}.String()
 }
 
 // Failures returns how many attempts of the job have failed. This one is the
@@ -85,6 +97,12 @@ func (j *job) finish(err error) {
 		in.HasResult, in.Value, err = true, j.result.bytes, j.result.err
 	}
 	if err == nil {
+		return
+	}
+	if errors.Is(err, workflow.ErrSuspended) {
+		// The job may have woken already. The core has then taken that delivery
+		// for this one, and must give it back.
+		in.Settle = core.SettleDrop
 		return
 	}
 	in.Settle, in.Value = core.SettleRetry, jobError(errorText(err))

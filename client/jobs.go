@@ -18,6 +18,9 @@ type JobOptions struct {
 	// with ErrNotFound. If there are two, the answer is the newer one, and a
 	// cancel or a retry acts on both.
 	Name string
+	// SkipFailed is for RetryJob. A dead workflow goes on without its failed
+	// children, which are otherwise retried with it.
+	SkipFailed bool
 }
 
 // JobSelection selects the jobs that match all fields that are set.
@@ -65,12 +68,22 @@ func (c *Client) callJob(ctx context.Context, e endpoint.Of[api.Job], queue, id 
 	if err != nil {
 		return api.Job{}, badJob(err)
 	}
+	return call(ctx, c, r.With("skip_failed", endpoint.UnlessZero(opt.SkipFailed)))
+}
+
+// SignalJob sends a signal to a workflow, and waits until it is stored. The
+// signal is kept until the job waits for it. A done or cancelled job refuses.
+func (c *Client) SignalJob(ctx context.Context, queue, id string, s api.Signal, opt JobOptions) (api.Signalled, error) {
+	r, err := endpoint.SignalCall(queue, opt.Group, id, opt.Name, s)
+	if err != nil {
+		return api.Signalled{}, badJob(err)
+	}
 	return call(ctx, c, r)
 }
 
 // badJob returns the Error for a job that is named wrongly.
 func badJob(err error) error {
-	if errors.Is(err, endpoint.ErrIDAndName) {
+	if !errors.Is(err, wire.ErrJobID) {
 		return &Error{Code: wire.CodeMalformedPayload, Message: err.Error()}
 	}
 	return &Error{Code: wire.CodeMalformedPayload, Message: "bad job id", cause: err}

@@ -109,13 +109,7 @@ func (p *Producer) accept(ctx context.Context, m *Message, e publish) (ref uint6
 		}
 		in.Name, in.Replace = []byte(m.Name), m.Replace
 	}
-	if propagator := p.c.opt.Propagator; propagator != nil {
-		m.Headers = m.Headers.withTrace(ctx, propagator)
-	}
-	if err := m.Headers.Validate(); err != nil {
-		return 0, err
-	}
-	if m.Headers, err = m.Headers.withOptions(m.options()); err != nil {
+	if err := p.c.completeHeaders(ctx, m); err != nil {
 		return 0, err
 	}
 	if err := p.lockWithRoom(ctx, len(m.Key)+len(m.Value)+m.Headers.size()); err != nil {
@@ -137,6 +131,17 @@ func (p *Producer) accept(ctx context.Context, m *Message, e publish) (ref uint6
 		return 0, &Error{Op: wire.OpPub, cause: ErrClosed}
 	}
 	return in.Ref, nil
+}
+
+// completeHeaders checks the headers of m, and adds the trace and the options.
+func (c *Client) completeHeaders(ctx context.Context, m *Message) (err error) {
+	if propagator := c.opt.Propagator; propagator != nil {
+		m.Headers = m.Headers.withTrace(ctx, propagator)
+	}
+	if err = m.Headers.Validate(); err == nil {
+		m.Headers, err = m.Headers.withOptions(m.options())
+	}
+	return err
 }
 
 func (m *Message) checkName() error {

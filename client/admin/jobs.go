@@ -14,7 +14,7 @@ func (c *Client) callJob(ctx context.Context, e endpoint.Of[api.Job], queue, id 
 	if err != nil {
 		return api.Job{}, &client.Error{Code: wire.CodeMalformedPayload, Message: err.Error()}
 	}
-	return call(ctx, c, r)
+	return call(ctx, c, r.With("skip_failed", endpoint.UnlessZero(o.SkipFailed)))
 }
 
 // Job is [client.Client.Job].
@@ -30,6 +30,15 @@ func (c *Client) CancelJob(ctx context.Context, queue, id string, o client.JobOp
 // RetryJob is [client.Client.RetryJob].
 func (c *Client) RetryJob(ctx context.Context, queue, id string, o client.JobOptions) (api.Job, error) {
 	return c.callJob(ctx, endpoint.RetryJob, queue, id, o)
+}
+
+// SignalJob is [client.Client.SignalJob].
+func (c *Client) SignalJob(ctx context.Context, queue, id string, s api.Signal, o client.JobOptions) (api.Signalled, error) {
+	r, err := endpoint.SignalCall(queue, o.Group, id, o.Name, s)
+	if err != nil {
+		return api.Signalled{}, &client.Error{Code: wire.CodeMalformedPayload, Message: err.Error()}
+	}
+	return call(ctx, c, r)
 }
 
 func jobParams(s client.JobSelection, after string, most int) []string {

@@ -53,6 +53,7 @@ type Item struct {
 	MaxAttempts Ignored `json:"max_attempts"`
 	Failures    Ignored `json:"failures"`
 	Suspect     Ignored `json:"suspect"`
+	Workflow    Ignored `json:"workflow"`
 }
 
 // option returns the field of an option, and whether it is there.

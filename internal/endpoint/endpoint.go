@@ -74,7 +74,7 @@ const Reading = access.Consume | access.Operate
 var (
 	forProbes         = Permit{Monitor: true, Public: true}
 	forMonitors       = Permit{Monitor: true}
-	forAnyUser        = Permit{Monitor: true, Rights: access.Any}
+	forAnyUser        = Permit{Monitor: true, Rights: access.All}
 	forWatchers       = Permit{Monitor: true, Rights: Reading}
 	forReaders        = Permit{Rights: Reading, ShowsData: true}
 	forSubmitters     = Permit{Rights: access.Publish | Reading} // the handler shows messages only to readers
@@ -83,6 +83,7 @@ var (
 	forCreators       = Permit{Rights: access.Create, Change: true}
 	forDeleters       = Permit{Rights: access.Delete, Change: true}
 	forOperators      = Permit{Rights: access.Operate, Change: true}
+	forSignallers     = Permit{Rights: access.Signal | access.Operate, Change: true}
 	forAdministrators = Permit{Change: true} // those who operate all topics
 )
 

@@ -1,6 +1,8 @@
 package endpoint
 
 import (
+	"cmp"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"maps"
@@ -9,6 +11,7 @@ import (
 	"strings"
 
 	"github.com/mortarmq/mortarmq/wire"
+	"github.com/mortarmq/mortarmq/wire/api"
 )
 
 // Request is a request of the admin API, whichever way it is sent.
@@ -56,6 +59,21 @@ func (e Of[T]) AtJob(queue, group, id, name string) (Call[T], error) {
 	c.Repeatable = !e.Permit.Change // a repeat could hit a later job of that name
 	return c.With("group", group, "name", name), nil
 }
+
+// SignalCall returns the call that signals a job, which has an id or else a
+// name. It draws an id for a signal without one, so that it can be repeated.
+func SignalCall(queue, group, id, name string, s api.Signal) (Call[api.Signalled], error) {
+	c, err := Signal.AtJob(queue, "", id, name)
+	if group != "" {
+		err = ErrWorkflowGroup
+	}
+	s.ID = cmp.Or(s.ID, rand.Text())
+	c.Repeatable = name == ""
+	return c.WithBody(s), err
+}
+
+// ErrWorkflowGroup refuses a signal to a job of another group.
+var ErrWorkflowGroup = errors.New("only the default group of a queue has workflows")
 
 func (e Of[T]) call(path string, names ...string) Call[T] {
 	segments := strings.Split(path, "/")

@@ -136,8 +136,8 @@ var (
 	CancelJob = row[api.Job]("DELETE /v1/queues/{name}/jobs/{job}", forOperators, "group",
 		"cancel a job").
 		repeatable().onHTTP("cancel_job", "DELETE /jobs/{job}")
-	RetryJob = row[api.Job]("POST /v1/queues/{name}/jobs/{job}/retry", forOperators, "group",
-		"make a job due now, or redrive a dead one").
+	RetryJob = row[api.Job]("POST /v1/queues/{name}/jobs/{job}/retry", forOperators, "group skip_failed",
+		"make a job due now, or redrive a dead one; ?skip_failed=true: without its failed children").
 		onHTTP("retry_job", "POST /jobs/{job}/retry")
 	CancelJobs = row[api.JobsChanged]("DELETE /v1/queues/{name}/jobs", forOperators, jobSelection+" after name",
 		"?state=S&key=K&task=T&after=NEXT: cancel many jobs; ?name=N: those of a name").
@@ -149,6 +149,22 @@ var (
 		"?jobs=JOB,JOB&state=S: cancel some jobs")
 	RetrySelected = row[api.JobsChanged]("POST /v1/queues/{name}/jobs/retry/selected", forOperators, "group state jobs",
 		"?jobs=JOB,JOB&state=S: retry some jobs")
+)
+
+// Workflows. A signal is repeatable if it has an id: see SignalCall.
+var (
+	Steps = row[api.Steps]("GET /v1/queues/{name}/jobs/{job}/steps", forReaders, "after max cut",
+		"?after=NEXT&max=N&cut=BYTES: a page of a workflow's steps").
+		onHTTP("steps", "GET /jobs/{job}/steps")
+	Children = row[api.Children]("GET /v1/queues/{name}/jobs/{job}/children", forReaders, "set state after max cut",
+		"?set=S&state=failed&after=INDEX&max=N&cut=BYTES: a page of its children").
+		onHTTP("children", "GET /jobs/{job}/children")
+	Signal = row[api.Signalled]("POST /v1/queues/{name}/jobs/{job}/signal", forSignallers, "",
+		"send a job the signal in the body").
+		takes(api.Signal{}).onHTTP("signal", "POST /jobs/{job}/signal")
+	SignalNamed = row[api.Signalled]("POST /v1/queues/{name}/jobs/signal", forSignallers, "name",
+		"?name=N: the same for the job of a name").
+		takes(api.Signal{}).onHTTP("signal_named", "POST /jobs/signal")
 )
 
 // Schedules.
@@ -220,6 +236,9 @@ var (
 	Ack         = httpRow("ack", "POST /ack", forConsumers, "")
 	Nack        = httpRow("nack", "POST /nack", forConsumers, "")
 	Extend      = httpRow("extend", "POST /extend", forConsumers, "")
+	Save        = httpRow("save", "POST /save", forConsumers, "")
+	Spawn       = httpRow("spawn", "POST /spawn", forConsumers, "")
+	Wait        = httpRow("wait", "POST /wait", forConsumers, "")
 	Events      = httpRow("events", "GET /events", forReaders, "from")
 	DeleteTopic = httpRow("delete", "DELETE", forDeleters, "")
 )

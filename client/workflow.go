@@ -1,0 +1,97 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"time"
+
+	"github.com/mortarmq/mortarmq/internal/workflow"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// ChangeWorkflows saves steps, spawns children and waits, in one round trip and
+// in no order. It is for package task, which other programs use instead, and
+// for the broker's HTTP port. Requests are repeated until ctx ends.
+func (c *Client) ChangeWorkflows(ctx context.Context, requests []workflow.Request[Message]) []workflow.Outcome {
+	outcomes := make([]workflow.Outcome, len(requests))
+	var calls sync.WaitGroup
+	for i := range requests {
+		calls.Go(func() {
+			o := &outcomes[i]
+			body, err := c.encodeWorkflow(ctx, &requests[i])
+			if err == nil {
+				err = c.repeatCall(ctx, &wire.Call{Method: []byte(wire.MethodWorkflow), Body: body}, true, o, nil)
+			} else if _, hasCode := CodeOf(err); !hasCode {
+				err = &Error{Code: wire.CodeMalformedPayload, Message: err.Error()}
+			}
+			o.Err = err
+		})
+	}
+	calls.Wait()
+	return outcomes
+}
+
+func (c *Client) encodeWorkflow(ctx context.Context, r *workflow.Request[Message]) (_ []byte, err error) {
+	m := wire.WorkflowRequest{
+		Action: r.Action, Name: []byte(r.Name), Signal: []byte(r.Signal), Value: r.Value,
+		Queue: []byte(r.Queue), First: r.First, Children: make([]wire.Pub, len(r.Children)),
+	}
+	if m.Receipt, err = wire.ParseReceipt(r.Receipt); err != nil {
+		return nil, err
+	}
+	if r.Seal {
+		m.Flags |= wire.FlagWorkflowSeal
+	}
+	if r.AllowFailures {
+		m.Flags |= wire.FlagWorkflowAllowFailures
+	}
+	if r.Timeout != nil {
+		m.Flags |= wire.FlagWorkflowTimeout
+		m.Millis = millisUp(*r.Timeout)
+	}
+	if !r.Until.IsZero() {
+		m.Flags |= wire.FlagWorkflowUntil
+		m.Millis = millisUp(r.Until.Sub(time.Unix(0, 0)))
+	}
+	for i, child := range r.Children {
+		if m.Children[i], err = c.childFrame(ctx, child); err != nil {
+			return nil, err
+		}
+	}
+	return m.Append(nil), m.Check()
+}
+
+// millisUp rounds up, so that nothing is early.
+func millisUp(d time.Duration) uint64 {
+	return (uint64(max(d, 0)) + uint64(time.Millisecond) - 1) / uint64(time.Millisecond)
+}
+
+func (c *Client) childFrame(ctx context.Context, m Message) (wire.Pub, error) {
+	f := wire.Pub{Key: m.Key, Value: m.Value, Priority: m.Priority, LongDelayMillis: millisUp(m.Delay)}
+	if err := c.completeHeaders(ctx, &m); err != nil {
+		return f, err
+	}
+	switch {
+	case m.ID != "" || m.Name != "" || m.Replace:
+		return f, errors.New("a child has no id, name or replace: publish such a job in a step")
+	case len(m.Key) > wire.MaxKeyLen || len(m.Value)+m.Headers.size() > wire.MaxValueLen:
+		return f, errors.New("a key has at most 255 bytes, and a value with its headers at most 16776192")
+	case !m.Priority.Valid():
+		return f, errors.New("there is no such priority")
+	case f.LongDelayMillis > wire.MaxLongDelayMillis || m.Delay != 0 && !m.At.IsZero():
+		return f, errors.New("a child has a delay of at most 400 days, or else a time")
+	case m.Delay > 0:
+		f.Flags = wire.FlagPubLongDelay
+	case !m.At.IsZero():
+		f.Flags, f.At = wire.FlagPubAt, max(millisUp(m.At.Sub(time.Unix(0, 0))), 1)
+	}
+	if m.Priority != PriorityNormal {
+		f.Flags |= wire.FlagPubPriority
+	}
+	for _, h := range m.Headers {
+		f.Flags |= wire.FlagPubHeaders
+		f.Headers = wire.AppendHeader(f.Headers, h.Name, h.Value)
+	}
+	return f, nil
+}

@@ -1,0 +1,43 @@
+// Package workflow has the requests with which a worker changes the workflow of
+// its job. Package task and the HTTP port hand them to package client.
+package workflow
+
+import (
+	"errors"
+	"time"
+
+	"github.com/mortarmq/mortarmq/wire"
+	"github.com/mortarmq/mortarmq/wire/api"
+)
+
+// ErrSuspended tells a worker that its handler has suspended the job.
+var ErrSuspended = errors.New("mortarmq: the job is suspended, and its receipt is void")
+
+// Request is fenced by its receipt, and safe to repeat. Message is always
+// client.Message, which this package cannot import.
+type Request[Message any] struct {
+	Action  wire.WorkflowAction
+	Receipt string
+	Name    string // of the step
+	Value   []byte // of a save, or the mark of a spawn
+
+	// A spawn numbers its children from First on.
+	Queue    string
+	First    uint32
+	Children []Message
+	Seal     bool
+
+	// A wait has a Timeout or Until. One for a signal needs neither.
+	Signal        string
+	Timeout       *time.Duration
+	Until         time.Time
+	AllowFailures bool
+}
+
+// Outcome is the answer to a Request. At most one field is set, and none for a
+// save that was the first.
+type Outcome struct {
+	Step      *api.Step `json:"step,omitempty"`
+	Suspended bool      `json:"suspended,omitempty"`
+	Err       error     `json:"-"`
+}
