@@ -219,6 +219,7 @@ func explanationBody(x *inspect.Explanation) Explanation {
 	b.Blocked = x.Counts.Blocked
 	b.Receives = x.Receives
 	b.Retrying = x.Counts.Retrying
+	b.Suspended = x.Counts.Suspended
 	b.BlockedBy = Uint64(x.BlockedBy)
 	b.BlockingJob = x.BlockingJob
 	if x.Priorities != nil {

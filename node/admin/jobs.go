@@ -22,7 +22,7 @@ import (
 
 // The states that each request about many jobs takes. JobAny is the default.
 var (
-	cancelStates = []wire.JobState{wire.JobAny, wire.JobDelayed, wire.JobReady, wire.JobBlocked, wire.JobRunning, wire.JobRetrying}
+	cancelStates = []wire.JobState{wire.JobAny, wire.JobDelayed, wire.JobReady, wire.JobBlocked, wire.JobRunning, wire.JobRetrying, wire.JobSuspended}
 	retryStates  = []wire.JobState{wire.JobAny, wire.JobDelayed, wire.JobRetrying, wire.JobDead}
 	listStates   = append(slices.Clone(cancelStates), wire.JobDead, wire.JobCancelled)
 )
@@ -103,6 +103,7 @@ func jobBody(j *inspect.JobInfo, mayRead bool) api.Job {
 	}
 	b.Name, b.Worker, b.Error = j.Name, j.Worker, string(j.Error)
 	b.Progress, b.Preview = progressJSON(j.Progress), j.Preview.String()
+	b.Workflow, b.WaitsFor, b.Parent = j.Workflow, j.WaitsFor, j.Parent
 	if j.LetterLive {
 		b.DeadLetter = &api.Place{Topic: j.LetterTopic, Partition: uint16(j.Letter.Partition), Sequence: Uint64(j.Letter.Sequence)}
 	}
@@ -188,6 +189,10 @@ func (h *handler) changeJob(kind inspect.QueryKind) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		p := readParams(r)
 		q := jobQuery(r, p, kind)
+		q.Jobs.SkipFailed = p.Get("skip_failed") == "true"
+		if p.Has("skip_failed") && !q.Jobs.SkipFailed && p.Get("skip_failed") != "false" {
+			p.fail("skip_failed must be true or false")
+		}
 		h.resolveName(r, p, &q)
 		if p.failure != nil {
 			p.failure.reply(w)

@@ -276,7 +276,7 @@ func (c *snapshot) addOutcomes(last *snapshot, item *api.GroupOverview, g *inspe
 	if o.done > 0 || o.failed > 0 {
 		c.outcomes[g.Name] = o
 	}
-	item.Retrying, item.Limited = g.Retrying, g.Limited
+	item.Retrying, item.Suspended, item.Limited = g.Retrying, g.Suspended, g.Limited
 	item.DonePerSecond, item.FailedPerSecond = o.rates()
 	item.Workforce = api.Workforce{Workers: g.Workers, OnProbation: g.OnProbation, Failing: count(o.isFailing(g.Retrying))}
 }
@@ -299,6 +299,7 @@ func addCounts(sum, c *api.Counts) {
 	sum.InPerSecond += c.InPerSecond
 	sum.OutPerSecond += c.OutPerSecond
 	sum.Retrying += c.Retrying
+	sum.Suspended += c.Suspended
 	sum.ReadyLetters += c.ReadyLetters
 	sum.BlockedLetters += c.BlockedLetters
 	sum.DonePerSecond += c.DonePerSecond

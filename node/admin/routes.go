@@ -90,6 +90,11 @@ func (h *handler) handlers() map[*endpoint.Endpoint]http.HandlerFunc {
 		endpoint.CancelSelected.Endpoint: h.changeSelected(inspect.QueryCancel, cancelStates),
 		endpoint.RetrySelected.Endpoint:  h.changeSelected(inspect.QueryRetry, retryStates),
 
+		endpoint.Steps.Endpoint:       h.steps,
+		endpoint.Children.Endpoint:    h.children,
+		endpoint.Signal.Endpoint:      h.signal,
+		endpoint.SignalNamed.Endpoint: h.signal,
+
 		endpoint.Schedules.Endpoint:      h.schedules,
 		endpoint.Schedule.Endpoint:       h.schedule,
 		endpoint.SetSchedule.Endpoint:    h.scheduleSet,

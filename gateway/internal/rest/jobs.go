@@ -29,7 +29,7 @@ func (r request) answer(body any, err error) error {
 }
 
 func (r request) jobOptions() client.JobOptions {
-	return client.JobOptions{Group: r.query.Get("group"), Name: r.query.Get("name")}
+	return client.JobOptions{Group: r.query.Get("group"), Name: r.query.Get("name"), SkipFailed: r.query.Get("skip_failed") == "true"}
 }
 
 func (r request) showJob() error {
@@ -130,6 +130,9 @@ func (r request) collectEnded(ended *endedJobs, ids []string, wait time.Duration
 // changeJob returns the handler that cancels or retries one job.
 func changeJob(e endpoint.Of[api.Job]) func(request) error {
 	return func(r request) error {
+		if !slices.Contains([]string{"", "true", "false"}, r.query.Get("skip_failed")) {
+			return service.Invalid("skip_failed must be true or false")
+		}
 		return r.answer(r.Caller.OnJob(r.Context(), e, r.topic, r.item, r.jobOptions()))
 	}
 }
@@ -140,6 +143,11 @@ func (r request) listJobs() error {
 			return service.Invalid("max must be a number from 1 to 1000")
 		}
 	}
+	return r.forwardPage()
+}
+
+// forwardPage is forward for an answer that may be large.
+func (r request) forwardPage() error {
 	if err := r.RoomForAnswer(); err != nil {
 		return err
 	}

@@ -45,6 +45,7 @@ var schemaNames = map[reflect.Type]string{
 	reflect.TypeFor[api.Pause]():       "Pause",
 	reflect.TypeFor[api.Place]():       "Place",
 	reflect.TypeFor[api.ScheduleSet](): "Schedule",
+	reflect.TypeFor[api.Step]():        "Step",
 	reflect.TypeFor[api.Declared]():    "Topic",
 	reflect.TypeFor[delivery]():        "Delivery",
 	reflect.TypeFor[endedJobs]():       "EndedJobs",

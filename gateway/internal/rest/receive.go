@@ -34,10 +34,11 @@ type delivery struct {
 
 // terms tell a worker how to treat a delivery.
 type terms struct {
-	LeaseMillis int64 `json:"lease_ms"`
-	MaxAttempts int   `json:"max_attempts"`
-	Failures    int   `json:"failures"`
-	Suspect     bool  `json:"suspect,omitempty"`
+	LeaseMillis int64  `json:"lease_ms"`
+	MaxAttempts int    `json:"max_attempts"`
+	Failures    int    `json:"failures"`
+	Suspect     bool   `json:"suspect,omitempty"`
+	Workflow    string `json:"workflow,omitempty"`
 }
 
 func (r request) receive() error {
@@ -76,7 +77,7 @@ func deliveries(ds []*client.Delivery) []delivery {
 		for _, h := range d.Headers() {
 			content.Headers = append(content.Headers, api.MakeHeader(h.Name, []byte(h.Value)))
 		}
-		t := terms{d.Lease.Milliseconds(), d.MaxAttempts, d.Failures(), d.Suspect}
+		t := terms{d.Lease.Milliseconds(), d.MaxAttempts, d.Failures(), d.Suspect, d.Workflow()}
 		items[i] = delivery{d.Receipt, d.Partition, api.Uint64(d.Sequence), d.Attempt, api.FormatTime(d.Time), d.JobID(), content, t}
 	}
 	return items

@@ -129,7 +129,8 @@ func (a *API) serve(r *httpio.Request, rt *route, escapedName, escapedItem strin
 	}
 
 	f := service.FailureOf(err)
-	if f.Code == wire.CodeUnknownTopic && !f.Unknown {
+	// A spawn may lack the queue of its children instead.
+	if f.Code == wire.CodeUnknownTopic && !f.Unknown && rt.Endpoint != endpoint.Spawn.Endpoint {
 		f = f.WithStatus(f.Status)
 		path := topicsPath + url.PathEscape(req.topic)
 		f.Message = fmt.Sprintf(`there is no topic %q: make it with PUT %s, and the body {"queue": true} for a queue`, req.topic, path)

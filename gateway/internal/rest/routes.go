@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/mortarmq/mortarmq/internal/endpoint"
+	"github.com/mortarmq/mortarmq/internal/workflow"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
 
@@ -46,6 +47,14 @@ var handlers = map[*endpoint.Endpoint]handler{
 	endpoint.RetryJob.Endpoint:   {serve: changeJob(endpoint.RetryJob)},
 	endpoint.CancelJobs.Endpoint: {serve: orNamed(request.changeJobs, changeJob(endpoint.CancelJob))},
 	endpoint.RetryJobs.Endpoint:  {serve: orNamed(request.changeJobs, changeJob(endpoint.RetryJob))},
+
+	endpoint.Save.Endpoint:        {serve: request.save, body: reflect.TypeFor[saveBody](), answer: reflect.TypeFor[saved]()},
+	endpoint.Spawn.Endpoint:       {serve: request.spawn, body: reflect.TypeFor[spawnBody](), answer: reflect.TypeFor[workflow.Outcome]()},
+	endpoint.Wait.Endpoint:        {serve: request.wait, body: reflect.TypeFor[waitBody](), answer: reflect.TypeFor[workflow.Outcome]()},
+	endpoint.Steps.Endpoint:       {serve: request.forwardPage},
+	endpoint.Children.Endpoint:    {serve: request.forwardPage},
+	endpoint.Signal.Endpoint:      {serve: request.signal},
+	endpoint.SignalNamed.Endpoint: {serve: request.signal},
 }
 
 var routes = listRoutes()

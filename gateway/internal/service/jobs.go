@@ -7,6 +7,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/internal/endpoint"
+	"github.com/mortarmq/mortarmq/internal/workflow"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
 
@@ -16,7 +17,31 @@ func (c Caller) OnJob(ctx context.Context, e endpoint.Of[api.Job], topic, id str
 	if err != nil {
 		return api.Job{}, Invalid("%v", err)
 	}
-	return Call(ctx, c, r)
+	return Call(ctx, c, r.With("skip_failed", endpoint.UnlessZero(o.SkipFailed)))
+}
+
+// ChangeWorkflows returns an outcome for each request, or one error for all.
+func (c Caller) ChangeWorkflows(ctx context.Context, topic string, requests ...workflow.Request[client.Message]) ([]workflow.Outcome, error) {
+	var succeeded []workflow.Outcome
+	send := func(cl *client.Client, ctx context.Context, valid []workflow.Request[client.Message]) (errs []error) {
+		succeeded = nil
+		for _, o := range cl.ChangeWorkflows(ctx, valid) {
+			errs = append(errs, o.Err)
+			if o.Err == nil {
+				succeeded = append(succeeded, o)
+			}
+		}
+		return errs
+	}
+	errs, err := settle(ctx, c, topic, requests, func(r workflow.Request[client.Message]) client.Receipt { return client.Receipt(r.Receipt) }, send)
+	outcomes := make([]workflow.Outcome, len(errs))
+	for i, err := range errs {
+		outcomes[i].Err = err
+		if err == nil {
+			outcomes[i], succeeded = succeeded[0], succeeded[1:]
+		}
+	}
+	return outcomes, err
 }
 
 // ChangeJobs cancels or retries all jobs of a selection. Each step has a slot

@@ -71,6 +71,7 @@ var (
 	onProbation  = gauge("group_workers_on_probation", "Workers that get few jobs, because they fail while others succeed. Only for shared groups.",
 		"topic", "group")
 
+	suspended     = gauge("group_suspended", "The part of a queue's delayed jobs that is workflows in a wait.", "topic", "group")
 	retrying      = gauge("group_retrying", "The part of a shared group's delayed jobs that waits for a retry.", "topic", "group")
 	held          = gauge("group_held", "1 while a pause or a limit keeps all jobs of a shared group from starting. Absent otherwise.", "topic", "group", "reason")
 	waitingJobs   = gauge("group_waiting", "Jobs of a shared group that are ready, blocked or delayed. Absent if there are none.", "topic", "group", "priority")
@@ -83,6 +84,8 @@ var (
 	blockedUsed     = gauge("blocked_used", "Messages of all groups that were passed over because of their keys. max_blocked bounds those of one partition.")
 	messageIDs      = gauge("message_ids_used", "Message ids that are kept for deduplication.")
 	attributeBytes  = gauge("attributes_used_bytes", "How much of the 64 MiB for the attributes of all topics is used.")
+	workflows       = gauge("workflows", "Workflows whose state is kept: living, dead or ended.", "state")
+	workflowBytes   = gauge("workflows_used_bytes", "Memory of the living and the dead workflows.")
 	jobEnds         = gauge("job_ends_used", "Remembered ends of cancelled and dead jobs, in ranges. From 2,097,152 on the oldest are forgotten early.")
 	namesUsed       = gauge("job_names_used", "Jobs that have a name. From 4,000,000 on a publish with a new name is refused.")
 	namesBytes      = gauge("job_names_used_bytes", "Bytes of those names. From 128 MiB on a publish with a new name is refused.")

@@ -127,6 +127,10 @@ func (c Scrape) journal(e emitter) {
 	e.put(attributeBytes, float64(c.Stats.AttributeBytes))
 	e.put(namesUsed, float64(c.Stats.Names))
 	e.put(namesBytes, float64(c.Stats.NameBytes))
+	e.put(workflows, float64(c.Stats.Workflows.Living), "living")
+	e.put(workflows, float64(c.Stats.Workflows.Dead), "dead")
+	e.put(workflows, float64(c.Stats.Workflows.Ended), "ended")
+	e.put(workflowBytes, float64(c.Stats.Workflows.Bytes))
 	e.put(jobEnds, float64(c.Stats.JobEnds))
 	e.put(resultChains, float64(c.Stats.ResultChains))
 	e.put(resultsDropped, float64(c.Stats.ResultsDropped))
@@ -248,6 +252,9 @@ func groupMetrics(e seriesSink, g *inspect.GroupStats) {
 		put(tooLate, float64(g.TooLate))
 		put(groupWorkers, float64(g.Workers))
 		put(onProbation, float64(g.OnProbation))
+	}
+	if g.Suspended > 0 {
+		put(suspended, float64(g.Suspended))
 	}
 	if g.Held != "" {
 		e.put(held, 1, g.Topic, group, string(g.Held))

@@ -78,6 +78,7 @@ func limitGroupSeries(all []inspect.GroupStats) []inspect.GroupStats {
 		other.Runnable += g.Runnable
 		other.Blocked += g.Blocked
 		other.Retrying += g.Retrying
+		other.Suspended += g.Suspended
 		other.Priorities.Add(&g.Priorities)
 		other.Receives += g.Receives
 		other.Workers += g.Workers

@@ -1,0 +1,47 @@
+//go:build linux || darwin
+
+package gateway_test
+
+import "testing"
+
+// Goal: a worker without a library can run a workflow, and may repeat each
+// request.
+func TestWorkflowOverHTTP(t *testing.T) {
+	c := start(t)
+	c.makeQueue("q")
+	c.makeQueue("parts")
+	id := c.post("q/messages?name=order", "x").get("job")
+	receipt := c.post("q/receive", "").has("items.0.workflow", "").get("items.0.receipt")
+	body := func(fields string) string { return `{"receipt": "` + receipt + `", ` + fields + `}` }
+	save := func(value string) answer {
+		return c.post("q/save", `{"items": [{"receipt": "bad"}, `+body(`"name": "charge", "value": `+value)+`]}`)
+	}
+	save("1").has("failed", "1", "items.1.step", "")
+	save("2").has("items.1.step.value", "1")
+
+	c.post("q/spawn", body(`"name": "s", "queue": "none", "items": [{"value": 1}]`)).refused(404, "UNKNOWN_TOPIC", "")
+	c.post("q/spawn", body(`"name": "s", "queue": "parts", "items": [{"value": 1, "name": "n"}]`)).refused(400, "MALFORMED_PAYLOAD", "in a step")
+	c.post("q/wait", body(`"name": "w", "kind": "wait"`)).refused(400, "MALFORMED_PAYLOAD", "timeout")
+	for range 2 {
+		c.post("q/spawn", body(`"name": "s", "queue": "parts", "items": [{"value": 1}], "seal": true`)).has("step.children.spawned", "1")
+	}
+	for range 2 {
+		c.post("q/wait", body(`"name": "s", "kind": "set"`)).has("suspended", "true")
+	}
+	save("3").has("items.1.error.name", "UNKNOWN_DELIVERY")
+	c.job(id).has("state", "suspended", "workflow", id, "waits_for.name", "s")
+	c.do("GET", "/v1/topics/q", "").has("delayed", "1", "suspended", "1")
+	c.do("GET", "/v1/topics/q/jobs?state=suspended", "").has("items.0.job", id)
+	c.post("q/jobs/signal?name=order", `{"signal": "go", "value": "yes", "id": "a"}`).has("job", id, "deduplicated", "false")
+	c.post("q/jobs/"+id+"/signal", `{"signal": "go", "id": "a"}`).has("deduplicated", "true")
+	c.do("GET", "/v1/topics/q/jobs/"+id+"/steps", "").has("items.#", "2", "signals.0.name", "go")
+
+	child := c.post("parts/receive", "").get("items.0.receipt")
+	c.post("parts/ack", `{"receipts": ["`+child+`"], "results": {"`+child+`": 7}}`).has("failed", "0")
+	receipt = c.post("q/receive?wait=30s", "").has("items.0.workflow", id).get("items.0.receipt")
+	c.post("q/wait", body(`"name": "s", "kind": "set"`)).has("step.state", "done")
+	c.do("GET", "/v1/topics/q/jobs/"+id+"/children?set=s", "").has("items.0.result", "7")
+	c.post("q/wait", body(`"name": "go", "kind": "signal"`)).has("step.value", "yes")
+	c.post("q/ack", `{"receipts": ["`+receipt+`"]}`).has("failed", "0")
+	c.post("q/jobs/"+id+"/signal", `{"signal": "go"}`).refused(404, "UNKNOWN_JOB", "takes no signal")
+}

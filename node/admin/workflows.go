@@ -1,0 +1,73 @@
+package admin
+
+import (
+	"cmp"
+	"net/http"
+	"unicode/utf8"
+
+	"github.com/mortarmq/mortarmq/node/inspect"
+	"github.com/mortarmq/mortarmq/node/internal/question"
+	"github.com/mortarmq/mortarmq/wire"
+	"github.com/mortarmq/mortarmq/wire/api"
+)
+
+// workflowPage returns the parameters of a page of at most limit items.
+func workflowPage(r *http.Request, p *params, limit uint64) (job wire.JobID, after, most, cut int) {
+	job = p.jobIDs([]string{r.PathValue("job")})[0]
+	after = int(p.number("after", 0, 0, wire.MaxWorkflowChildren))
+	return job, after, int(p.number("max", limit, 1, limit)), int(p.number("cut", 0, 1, wire.MaxStepValue))
+}
+
+func (h *handler) steps(w http.ResponseWriter, r *http.Request) {
+	p, q := readParams(r), &question.Steps{}
+	q.Job, q.After, q.Max, q.Cut = workflowPage(r, p, wire.MaxWorkflowSteps)
+	page, f := askQueue(h, r, p, q)
+	if f != nil {
+		f.reply(w)
+		return
+	}
+	// It is not indented, so that values stay as they were saved.
+	beginJSON(w, http.StatusOK)
+	writeJSON(w, page)
+}
+
+func (h *handler) children(w http.ResponseWriter, r *http.Request) {
+	p := readParams(r)
+	q := &question.Children{Set: p.required("set"), Failed: p.Get("state") != ""}
+	q.Job, q.After, q.Max, q.Cut = workflowPage(r, p, inspect.JobsMax)
+	if q.Failed && p.Get("state") != "failed" {
+		p.fail("state must be failed, or be left out")
+	}
+	page, f := askQueue(h, r, p, q)
+	if f != nil {
+		f.reply(w)
+		return
+	}
+	reply(w, http.StatusOK, page)
+}
+
+func (h *handler) signal(w http.ResponseWriter, r *http.Request) {
+	p := readParams(r)
+	q := jobQuery(r, p, inspect.QuerySignal)
+	q.Login, q.Jobs.Signal = h.login(r), &api.Signal{}
+	p.failure = cmp.Or(p.failure, readBody(w, r, q.Jobs.Signal, `{"signal": "delivered", "value": 17}`))
+	if !utf8.Valid(q.Jobs.Signal.Value) {
+		p.fail("the value must be JSON in UTF-8")
+	}
+	h.resolveName(r, p, &q)
+	if len(q.Jobs.IDs) == 0 {
+		p.fail("name the job, by its id in the path or with the parameter name")
+	}
+	if p.failure != nil {
+		p.failure.reply(w)
+		return
+	}
+	// Of two jobs with one name the older has started, and holds up the other.
+	q.Jobs.IDs = q.Jobs.IDs[len(q.Jobs.IDs)-1:]
+	a, f := h.query(r.Context(), q, changeTimeout)
+	if f != nil {
+		f.reply(w)
+		return
+	}
+	reply(w, http.StatusOK, api.Signalled{Job: a.Jobs[0].ID.String(), Deduplicated: a.Changed == 0})
+}
