@@ -13,6 +13,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/client/core"
+	"github.com/mortarmq/mortarmq/internal/workflow"
 )
 
 // AppOptions configure an App. The zero value works.
@@ -42,11 +43,14 @@ type route struct {
 	Options
 	// bind returns the call of the task's function with these arguments. It
 	// fails only if one of them is unknown.
-	bind func(args []byte) (client.Handler, error)
+	bind func(args []byte) (function, error)
 }
 
+// function is that of a task, with its arguments. It returns JSON or nil.
+type function func(context.Context) ([]byte, error)
+
 // NewApp returns an App that uses c. That may be nil if the app only publishes
-// through an Outbox.
+// through an Outbox, or is for Task.Test.
 func NewApp(c *client.Client, opt AppOptions) *App {
 	return &App{c: c, opt: opt, routes: map[string]route{}}
 }
@@ -159,17 +163,22 @@ func (a *App) taskQueues() (queues []string) {
 // queue. Unlike Work, it declares nothing.
 func (a *App) Handler(queue string) client.Handler {
 	return func(ctx context.Context, d *client.Delivery) error {
-		run, err := a.route(d)
+		call, err := a.route(d.Task(), d.Value)
 		if err != nil {
 			a.log().WarnContext(ctx, "a job waits for a newer worker", "queue", queue, "task", d.Task(), "job", d.JobID(), "error", err)
 			return client.Decline(err)
 		}
+		r := &run{app: a, id: cmp.Or(d.Workflow(), d.JobID()), delivery: d, store: brokerStore{a, queue, d}}
+		handle := r.handler(call)
 		for _, m := range slices.Backward(a.opt.Middleware) {
 			if m.Run != nil {
-				run = m.Run(queue, run)
+				handle = m.Run(queue, handle)
 			}
 		}
-		err = run(context.WithValue(ctx, deliveryKey{}, d), d)
+		err = handle(context.WithValue(ctx, runKey{}, r), d)
+		if errors.Is(r.endWith(nil), ErrSuspended) {
+			return workflow.ErrSuspended
+		}
 		if err != nil {
 			a.logFailure(ctx, queue, d, err)
 		}
@@ -177,18 +186,18 @@ func (a *App) Handler(queue string) client.Handler {
 	}
 }
 
-func (a *App) route(d *client.Delivery) (client.Handler, error) {
-	r, ok := a.routes[d.Task()]
+func (a *App) route(task string, args []byte) (function, error) {
+	r, ok := a.routes[task]
 	if !ok {
-		return nil, fmt.Errorf("unknown task %q", d.Task())
+		return nil, fmt.Errorf("unknown task %q", task)
 	}
-	run, err := r.bind(d.Value)
-	return guard(run, r.Timeout), err
+	call, err := r.bind(args)
+	return guard(call, r.Timeout), err
 }
 
 // guard turns a panic and a timeout into errors, which middleware can see.
-func guard(run client.Handler, timeout time.Duration) client.Handler {
-	return func(ctx context.Context, d *client.Delivery) (err error) {
+func guard(call function, timeout time.Duration) function {
+	return func(ctx context.Context) (result []byte, err error) {
 		defer func() {
 			if v := recover(); v != nil {
 				p := &client.PanicError{Value: v, Stack: debug.Stack()}
@@ -196,15 +205,15 @@ func guard(run client.Handler, timeout time.Duration) client.Handler {
 			}
 		}()
 		if timeout == 0 {
-			return run(ctx, d)
+			return call(ctx)
 		}
 		limited, cancel := context.WithTimeout(ctx, timeout)
 		defer cancel()
-		err = run(limited, d)
+		result, err = call(limited)
 		if err != nil && limited.Err() == context.DeadlineExceeded {
-			return fmt.Errorf("timed out after %v: %w", timeout, err)
+			return nil, fmt.Errorf("timed out after %v: %w", timeout, err)
 		}
-		return err
+		return result, err
 	}
 }
 

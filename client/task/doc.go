@@ -24,8 +24,14 @@
 // Python and TypeScript can publish and run the same tasks. A job with an
 // unknown task or argument waits for a newer worker: see client.Decline.
 //
+// A function that uses Step, Wait, WaitForSignal, Task.Call or Task.Map is a
+// workflow. After a crash or a wait it runs again from the top, and what it has
+// saved returns at once. Each of these calls has a name of its own. Steps may
+// run in parallel, and the others run alone. See docs/reference/workflows.md.
+//
 // The package has no worker loop of its own: the guarantees of package client
 // hold, and its errors such as Reject and RetryAfter work in a task. It cannot
 // stop a function that ignores its context; client.WorkerOptions.HandlerMax
-// gives such a job to another worker. Tests use package broker/brokertest.
+// gives such a job to another worker. Tests use Task.Test, or package
+// broker/brokertest.
 package task

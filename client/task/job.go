@@ -29,22 +29,25 @@ func (j Job[Result]) Result(ctx context.Context) (result Result, err error) {
 		return result, errNoID
 	}
 	info, err := j.app.c.WaitJob(ctx, j.Queue, j.ID, client.JobOptions{})
-	switch {
-	case err != nil:
+	if err != nil {
 		return result, err
-	case info.State != api.JobDone:
-		return result, &JobError{info}
-	case info.ResultWithheld:
+	}
+	return resultOf[Result](&info)
+}
+
+// resultOf returns the result of a job that has ended.
+func resultOf[Result any](j *api.Job) (result Result, err error) {
+	switch {
+	case j.State != api.JobDone:
+		return result, &JobError{*j}
+	case j.ResultWithheld:
 		return result, fmt.Errorf("%w to see the result of job %s", client.ErrNotPermitted, j.ID)
 	}
-	value, err := info.ResultBytes()
-	if _, none := any(&result).(*None); none || err != nil || len(value) == 0 {
+	value, err := j.ResultBytes()
+	if err != nil {
 		return result, err
 	}
-	if err := json.Unmarshal(value, &result); err != nil {
-		return result, fmt.Errorf("mortarmq: the result of job %s: %w", j.ID, err)
-	}
-	return result, nil
+	return decodeValue[Result]("the result of job "+j.ID, value)
 }
 
 // Info returns the job's state, progress and last error.
@@ -63,6 +66,19 @@ func (j Job[Result]) Cancel(ctx context.Context) (api.Job, error) {
 	return j.app.c.CancelJob(ctx, j.Queue, j.ID, client.JobOptions{})
 }
 
+// Signal sends the job a value as JSON, which it takes with WaitForSignal. For
+// a signal with an id, or by the job's Unique, see client.Client.SignalJob.
+func (j Job[Result]) Signal(ctx context.Context, signal string, value any) error {
+	if j.ID == "" {
+		return errNoID
+	}
+	text, err := json.Marshal(value)
+	if err == nil {
+		_, err = j.app.c.SignalJob(ctx, j.Queue, j.ID, api.Signal{Name: signal, Value: text}, client.JobOptions{})
+	}
+	return err
+}
+
 // JobError says that a job is dead, cancelled or forgotten.
 type JobError struct{ Job api.Job }
 
@@ -75,13 +91,13 @@ func (e *JobError) Error() string {
 	return fmt.Sprintf("mortarmq: job %s is %s: %s", e.Job.ID, e.Job.State, cause)
 }
 
-type deliveryKey struct{}
-
 // Current returns the job that a task's function is running, or nil if the
 // function was called directly.
 func Current(ctx context.Context) *client.Delivery {
-	d, _ := ctx.Value(deliveryKey{}).(*client.Delivery)
-	return d
+	if r := runOf(ctx); r != nil {
+		return r.delivery
+	}
+	return nil
 }
 
 // Progress shows value, as up to 1 KiB of JSON, in lookups of the current job.

@@ -87,18 +87,9 @@ func (a *App) queueSpec(queue string) api.TopicSpec {
 	return api.TopicSpec{Queue: true, Settings: settings}
 }
 
-func (a *App) create(ctx context.Context, queue string) (api.Declared, error) {
-	return call(ctx, a.c, endpoint.CreateTopic.At(queue).WithBody(a.queueSpec(queue)))
-}
-
-// call sends a request that is safe to repeat.
-func call[T any](ctx context.Context, c *client.Client, r endpoint.Call[T]) (answer T, err error) {
-	for range 3 {
-		if err = c.Call(ctx, r.Method, r.Target(), r.Body, &answer); !errors.Is(err, client.ErrOutcomeUnknown) {
-			break
-		}
-	}
-	return answer, err
+func (a *App) create(ctx context.Context, queue string) (made api.Declared, err error) {
+	err = a.c.Send(ctx, endpoint.CreateTopic.At(queue).WithBody(a.queueSpec(queue)).Request, &made)
+	return made, err
 }
 
 func (a *App) declareSettings(ctx context.Context, queue string, overwrite bool) error {
@@ -165,8 +156,8 @@ func (o Options) matches(s api.Schedule) bool {
 // given up a queue with its last task.
 func (a *App) prune(ctx context.Context) error {
 	for after := ""; ; {
-		page, err := call(ctx, a.c, endpoint.Queues.At().With("after", after))
-		if err != nil {
+		var page api.Queues
+		if err := a.c.Send(ctx, endpoint.Queues.At().With("after", after).Request, &page); err != nil {
 			return err
 		}
 		for _, q := range page.Items {

@@ -13,6 +13,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/internal/joboption"
+	"github.com/mortarmq/mortarmq/wire"
 )
 
 // Options configure a task. The zero value works.
@@ -104,9 +105,26 @@ func (t *Task[Args, Result]) Name() string { return t.name }
 // Publish publishes a job, and waits until it is stored. It creates the queue
 // if need be. Its errors are as those of client.Producer.Publish.
 func (t *Task[Args, Result]) Publish(ctx context.Context, app *App, args Args, opt PublishOptions) (Job[Result], error) {
+	m, err := t.message(args, &opt)
+	if err != nil {
+		return Job[Result]{}, err
+	}
+	queue := cmp.Or(opt.Queue, t.opt.Queue)
+	publish := app.publisher(queue)
+	if opt.Outbox != nil {
+		publish = opt.Outbox.publisher(queue, app.queueSpec(queue))
+	}
+	stored, err := app.wrapPublish(queue, publish)(ctx, m)
+	if err != nil {
+		return Job[Result]{}, err
+	}
+	return Job[Result]{ID: stored.JobID(), Queue: queue, Deduplicated: stored.Deduplicated, app: app}, nil
+}
+
+func (t *Task[Args, Result]) message(args Args, opt *PublishOptions) (client.Message, error) {
 	value, err := encodeArgs(args)
 	if err != nil {
-		return Job[Result]{}, fmt.Errorf("mortarmq: the arguments of task %q: %w", t.name, err)
+		return client.Message{}, fmt.Errorf("mortarmq: the arguments of task %q: %w", t.name, err)
 	}
 	m := client.Message{
 		Task: t.name, Value: value, Key: []byte(opt.Key), Headers: slices.Clone(opt.Headers),
@@ -118,16 +136,7 @@ func (t *Task[Args, Result]) Publish(ctx context.Context, app *App, args Args, o
 		Expires:    cmp.Or(opt.Expires, t.opt.Expires),
 	}
 	m.Headers.Set(contentType.Name, contentType.Value)
-	queue := cmp.Or(opt.Queue, t.opt.Queue)
-	publish := app.publisher(queue)
-	if opt.Outbox != nil {
-		publish = opt.Outbox.publisher(queue, app.queueSpec(queue))
-	}
-	stored, err := app.wrapPublish(queue, publish)(ctx, m)
-	if err != nil {
-		return Job[Result]{}, err
-	}
-	return Job[Result]{ID: stored.JobID(), Queue: queue, Deduplicated: stored.Deduplicated, app: app}, nil
+	return m, nil
 }
 
 var contentType = client.Header{Name: "content-type", Value: "application/json"}
@@ -143,37 +152,37 @@ func (t *Task[Args, Result]) Handle(app *App, f func(context.Context, Args) (Res
 	if _, ok := app.routes[t.name]; ok {
 		panic(fmt.Sprintf("mortarmq: two tasks are named %q", t.name))
 	}
-	app.routes[t.name] = route{t.opt, func(value []byte) (client.Handler, error) {
+	app.routes[t.name] = route{t.opt, func(value []byte) (function, error) {
 		args, err := decodeArgs[Args](value)
 		if errors.Is(err, errUnknownArgument) {
 			return nil, err
 		}
-		return func(ctx context.Context, d *client.Delivery) error {
+		return func(ctx context.Context) ([]byte, error) {
 			if err != nil { // only now, so that middleware sees the failure
-				return fmt.Errorf("wrong arguments: %w", err)
+				return nil, fmt.Errorf("wrong arguments: %w", err)
 			}
 			result, err := f(ctx, args)
 			if err != nil {
-				return err
+				return nil, err
 			}
-			return setResult(d, result)
+			return encodeResult(result)
 		}, nil
 	}}
 }
 
-func setResult(d *client.Delivery, result any) error {
+func encodeResult(result any) ([]byte, error) {
 	if _, ok := result.(None); ok {
-		return nil
+		return nil, nil
 	}
 	value, err := json.Marshal(result)
-	if err == nil {
-		err = d.SetResult(value)
+	if len(value) > client.MaxJobResult {
+		err = errors.New(wire.ResultTooLarge(len(value)))
 	}
 	if err != nil {
 		// A retry would do the work again, and end in the same way.
-		return client.Reject(fmt.Errorf("the task has run, but its result cannot be stored: %w", err))
+		return nil, client.Reject(fmt.Errorf("the task has run, but its result cannot be stored: %w", err))
 	}
-	return nil
+	return value, nil
 }
 
 func encodeArgs[Args any](args Args) ([]byte, error) {

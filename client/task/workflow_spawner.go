@@ -1,0 +1,139 @@
+package task
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"encoding/json"
+	"fmt"
+
+	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/wire"
+	"github.com/mortarmq/mortarmq/wire/api"
+)
+
+const (
+	batchBytesMax = 512 << 10 // unless it has one child
+	cursorMax     = 1 << 10
+)
+
+// position is a place in the items of a set.
+type position struct {
+	Count  uint32 `json:"count"`
+	Hash   []byte `json:"hash,omitempty"` // a chain over the items so far
+	Cursor []byte `json:"cursor,omitempty"`
+}
+
+// mark is what a parent notes in a set after each batch. A failover can store
+// half a batch without its mark. So each mark announces the end of the next
+// batch, and a later run can compare those items too.
+type mark struct {
+	position
+	Next position `json:"next"`
+}
+
+// spawner stores the children of one set, in batches.
+type spawner struct {
+	run        *run
+	set, queue string
+	collect    Publisher // adds a child to filling, behind the middleware
+
+	resumed position // up to here, earlier runs have stored all children
+	check   position // the items must lead to this one
+	at      position // after the last item
+
+	full      []client.Message // the batch that is sent once the next is known
+	fullEnd   position
+	filling   []client.Message
+	fillBytes int
+}
+
+// newSpawner goes on after saved, which may be nil.
+func newSpawner(r *run, set, queue string, saved *api.Step) *spawner {
+	s := &spawner{run: r, set: set, queue: queue}
+	if saved != nil {
+		var m mark
+		_ = json.Unmarshal([]byte(saved.Mark), &m) // without one, the broker drops the repeats
+		s.resumed, s.check, s.fullEnd = m.position, m.position, m.position
+		if saved.Children.Spawned > m.Count {
+			s.check = m.Next
+		}
+		if len(m.Cursor) > 0 {
+			s.at = m.position
+		}
+		s.queue = cmp.Or(saved.Queue, queue) // a deploy may have moved the task
+	}
+	s.collect = r.app.wrapPublish(s.queue, func(_ context.Context, m client.Message) (client.Result, error) {
+		s.filling = append(s.filling, m)
+		return client.Result{}, nil
+	})
+	return s
+}
+
+func (s *spawner) add(ctx context.Context, m client.Message, cursor string) error {
+	if len(cursor) > cursorMax {
+		return fmt.Errorf("mortarmq: a cursor of %q has %d bytes, and may have %d", s.set, len(cursor), cursorMax)
+	}
+	size := len(m.Key) + len(m.Value)
+	for _, h := range m.Headers {
+		size += len(h.Name) + len(h.Value)
+	}
+	if len(s.filling) == wire.MaxSpawn || len(s.filling) > 0 && s.fillBytes+size > batchBytesMax {
+		if err := s.send(ctx, false); err != nil {
+			return err
+		}
+	}
+
+	h := sha256.New()
+	h.Write(s.at.Hash)
+	h.Write(m.Value)
+	s.at = position{s.at.Count + 1, h.Sum(nil), []byte(cursor)}
+	if s.at.Count == s.check.Count && !bytes.Equal(s.at.Hash, s.check.Hash) {
+		return s.itemsChanged()
+	}
+	if s.at.Count <= s.resumed.Count {
+		return nil
+	}
+	s.fillBytes += size
+	if _, err := s.collect(ctx, m); err != nil {
+		return err
+	}
+	if len(s.filling) != int(s.at.Count-s.fullEnd.Count) {
+		return fmt.Errorf("mortarmq: middleware must publish each child of %q once", s.set)
+	}
+	return nil
+}
+
+// seal sends the last two batches.
+func (s *spawner) seal(ctx context.Context) error {
+	if s.at.Count < s.check.Count {
+		return s.itemsChanged()
+	}
+	if s.at.Count <= 1 { // one child cannot be stored by half, and needs no announcement
+		s.full, s.fullEnd = s.filling, s.at
+	} else if err := s.send(ctx, false); err != nil {
+		return err
+	}
+	return s.send(ctx, true)
+}
+
+// send sends the full batch, which is empty at first, and announces the next.
+func (s *spawner) send(ctx context.Context, seal bool) error {
+	if err := context.Cause(ctx); err != nil {
+		return err
+	}
+	req := request{Action: wire.WorkflowSpawn, Name: s.set, Queue: s.queue, First: s.fullEnd.Count - uint32(len(s.full)), Children: s.full, Seal: seal}
+	if !seal {
+		req.Value, _ = json.Marshal(mark{s.fullEnd, s.at}) // it has only plain values
+	}
+	s.full, s.fullEnd = s.filling, s.at
+	s.filling, s.fillBytes = nil, 0
+	_, err := s.run.send(ctx, req)
+	return err
+}
+
+func (s *spawner) itemsChanged() error {
+	return s.run.endWith(client.Reject(fmt.Errorf("the items of %q have changed since an earlier run started some of its children: "+
+		"give them a fixed order, save them in a step, or use a cursor", s.set)))
+}
