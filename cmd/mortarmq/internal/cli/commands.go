@@ -58,12 +58,12 @@ func commands() []command {
 		{name: "topics workers", args: "NAME", summary: "list the workers of a queue", run: withAdmin(topicsWorkers),
 			columns: workerColumns, details: workersHelp},
 		{name: "topics list", summary: "list topics", run: withAdmin(topicsList),
-			columns: columnList("name partitions state created_epoch kind ready in_flight delayed dead blocked retrying"),
+			columns: columnList("name partitions state created_epoch kind ready in_flight delayed dead blocked retrying suspended"),
 			details: "state is active, paused, damaged or dlq_damaged. kind is log or queue.\n" +
-				"ready, in_flight, delayed, blocked and retrying (a part of delayed) are those of a queue's default group.\n" +
+				"ready, in_flight, delayed, blocked, retrying and suspended (both parts of delayed) are those of a queue's default group.\n" +
 				"dead counts the live dead letters."},
 		{name: "groups list", args: "[--topic T]", summary: "list consumer groups", run: withAdmin(groupsList), flags: groupsListFlags,
-			columns: columnList("group topic lag state kind ready in_flight delayed dead blocked retrying"),
+			columns: columnList("group topic lag state kind ready in_flight delayed dead blocked retrying suspended"),
 			details: "kind is partitioned, shared, or queue for the default group of a queue, which is shown as -.\n" +
 				"state is stable, rebalancing, empty or held, and for the other two kinds active, idle or paused.\n" +
 				"dead counts all messages that the group has given up, also those that were redriven."},
@@ -93,7 +93,8 @@ func commands() []command {
 			columns: workerColumns, details: workersHelp},
 		{name: "jobs show", args: "QUEUE [JOB]", summary: "show the state of a job, and its last error", run: withAdmin(jobsShow), flags: withNameFlag(jobFlags),
 			columns: jobFactColumns,
-			details: "state is delayed, ready, blocked, running, retrying, done, dead, cancelled or forgotten.\nEach line of the error has a row."},
+			details: "state is delayed, ready, blocked, running, retrying, suspended, done, dead, cancelled or forgotten.\n" +
+				"Each line of the error has a row, and so has each step of a workflow."},
 		{name: "jobs wait", args: "QUEUE [JOB]", summary: "wait until a job has ended, and show it", run: jobsWait, flags: jobsWaitFlags,
 			columns: jobFactColumns,
 			details: "The exit status is 0 only if the job is done. It uses --addr, and waits over restarts of the broker."},
@@ -107,11 +108,15 @@ func commands() []command {
 			columns: columnList("task successes failures per_minute run_mean_ms run_p95_ms run_max_ms"),
 			details: "It counts attempts. A new leader begins at zero."},
 		{name: "jobs cancel", args: "QUEUE [JOB]", summary: "cancel a job, or all that --state, --key and --task select",
-			run: withAdmin(jobsCancel), flags: withNameFlag(jobsFlags("delayed, ready, blocked, running or retrying")), destructive: true, columns: changedJobColumns,
+			run: withAdmin(jobsCancel), flags: withNameFlag(jobsFlags("delayed, ready, blocked, running, retrying or suspended")),
+			destructive: true, columns: changedJobColumns,
 			details: "With --state, --key or --task: changed.\nThe worker of a running job is told to stop it."},
 		{name: "jobs retry", args: "QUEUE [JOB]", summary: "run a delayed, retrying or dead job now, or all that --state, --key and --task select",
-			run: withAdmin(jobsRetry), flags: withNameFlag(jobsFlags("delayed, retrying or dead")), columns: changedJobColumns,
+			run: withAdmin(jobsRetry), flags: jobsRetryFlags, columns: changedJobColumns,
 			details: "With --state, --key or --task: changed.\nA dead job is published again, and successor is its new id."},
+		{name: "jobs signal", args: "QUEUE [JOB] SIGNAL [VALUE]", summary: "send a signal to a workflow", run: withAdmin(jobsSignal), flags: jobsSignalFlags,
+			columns: columnList("job deduplicated"),
+			details: "VALUE is JSON. The signal is kept until the job waits for it."},
 		{name: "explain", args: "TOPIC PARTITION [--group G]", summary: "explain what blocks a partition", run: withAdmin(explain), flags: explainFlags,
 			columns: columnList("key value")},
 		{name: "dlq list", args: "TOPIC", summary: "list dead letters with reason and origin", run: withAdmin(dlqList), flags: dlqListFlags,
@@ -209,7 +214,10 @@ func (c *command) argCount() int {
 // takes reports whether the command can run with n arguments.
 func (c *command) takes(n int) bool {
 	least := c.argCount()
-	return n == least || n > least && strings.HasSuffix(c.args, "...") || n == least+1 && strings.HasSuffix(c.args, "[JOB]")
+	if strings.Contains(c.args, "[JOB]") { // the command knows whether --name stands for it
+		return least <= n && n <= len(strings.Fields(c.args))
+	}
+	return n == least || n > least && strings.HasSuffix(c.args, "...")
 }
 
 // help returns the text that --help prints above the usage.

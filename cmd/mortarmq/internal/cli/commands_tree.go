@@ -208,9 +208,9 @@ func (c *call) addCompletion(cmd *cobra.Command, row *command) {
 	case "groups reset":
 		flags["to"] = flags["from"]
 	case "jobs list":
-		flags["state"] = words("delayed", "ready", "blocked", "running", "retrying", "dead", "cancelled")
+		flags["state"] = words("delayed", "ready", "blocked", "running", "retrying", "suspended", "dead", "cancelled")
 	case "jobs cancel":
-		flags["state"] = words("delayed", "ready", "blocked", "running", "retrying")
+		flags["state"] = words("delayed", "ready", "blocked", "running", "retrying", "suspended")
 	case "jobs retry":
 		flags["state"] = words("delayed", "retrying", "dead")
 	}

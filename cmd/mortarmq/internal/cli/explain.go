@@ -73,6 +73,9 @@ func explain(ctx context.Context, c *call, a *admin.Client) error {
 		t.row("receives", x.Receives)
 		t.row("retrying", x.Retrying)
 		t.row("blocked_by", x.BlockedBy)
+		if x.Suspended > 0 {
+			t.row("suspended", x.Suspended)
+		}
 		if x.BlockingJob != "" {
 			t.row("blocking_job", x.BlockingJob)
 		}

@@ -31,7 +31,7 @@ func groupsList(ctx context.Context, c *call, a *admin.Client) error {
 	t := c.table()
 	for _, g := range list {
 		t.row(groupCell(g.Group), g.Topic, g.Lag, g.State, cmp.Or(g.Kind, api.KindPartitioned),
-			g.Ready, g.InFlight, g.Delayed, g.GivenUp+g.Dead, g.Blocked, g.Retrying)
+			g.Ready, g.InFlight, g.Delayed, g.GivenUp+g.Dead, g.Blocked, g.Retrying, g.Suspended)
 	}
 	return t.print()
 }

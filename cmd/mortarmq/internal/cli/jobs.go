@@ -21,6 +21,9 @@ type jobsOptions struct {
 	client.JobSelection
 	name  string
 	limit uint64
+
+	skipFailed bool
+	signalID   string
 }
 
 // selects reports whether a flag selects many jobs.
@@ -44,7 +47,7 @@ func jobsFlags(states string) func(*pflag.FlagSet, *call) {
 }
 
 func jobsListFlags(f *pflag.FlagSet, c *call) {
-	jobsFlags("delayed, ready, blocked, running, retrying, dead or cancelled; by default all that have not ended")(f, c)
+	jobsFlags("delayed, ready, blocked, running, retrying, suspended, dead or cancelled; by default all that have not ended")(f, c)
 	f.Func("limit", "at most this `number`", setPositive(&c.values.(*jobsOptions).limit))
 }
 
@@ -58,10 +61,16 @@ func jobsShow(ctx context.Context, c *call, a *admin.Client) error {
 	if err != nil {
 		return err
 	}
-	return c.printJob(&j)
+	shown := shownJob{Job: j}
+	if j.Workflow != "" {
+		if err := shown.readSteps(ctx, c, a); err != nil {
+			return err
+		}
+	}
+	return c.printJob(&shown)
 }
 
-func (c *call) printJob(j *api.Job) error {
+func (c *call) printJob(j *shownJob) error {
 	if c.json {
 		return c.printJSON(j)
 	}
@@ -117,6 +126,7 @@ func (c *call) printJob(j *api.Job) error {
 	} else if result != nil {
 		t.row("result", bytesCell(result))
 	}
+	j.addWorkflowRows(add)
 	// A row for each line keeps a traceback readable.
 	for line := range strings.Lines(j.Error) {
 		t.row("error", strings.TrimRight(line, "\r\n"))
@@ -255,7 +265,15 @@ func jobsCancel(ctx context.Context, c *call, a *admin.Client) error {
 	return c.printChanged(&j)
 }
 
+func jobsRetryFlags(f *pflag.FlagSet, c *call) {
+	withNameFlag(jobsFlags("delayed, retrying or dead"))(f, c)
+	f.BoolVar(&c.values.(*jobsOptions).skipFailed, "skip-failed", false, "a dead workflow goes on without its failed children, instead of retrying them")
+}
+
 func jobsRetry(ctx context.Context, c *call, a *admin.Client) error {
+	if c.values.(*jobsOptions).skipFailed && len(c.args) < 2 {
+		return usagef("--skip-failed needs the id of a dead workflow")
+	}
 	if c.selectsMany() {
 		return c.changeJobs(ctx, a.RetryJobs)
 	}
@@ -353,7 +371,7 @@ func withNameFlag(flags func(*pflag.FlagSet, *call)) func(*pflag.FlagSet, *call)
 // id is "" if --name stands for it.
 func (c *call) oneJob() (string, client.JobOptions, error) {
 	o := c.values.(*jobsOptions)
-	opt := client.JobOptions{Group: o.Group, Name: o.name}
+	opt := client.JobOptions{Group: o.Group, Name: o.name, SkipFailed: o.skipFailed}
 	switch selects := o.selects(); {
 	case !selects && len(c.args) == 1 && o.name != "":
 		return "", opt, nil

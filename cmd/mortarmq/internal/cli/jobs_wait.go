@@ -81,7 +81,7 @@ func jobsWait(ctx context.Context, c *call) error {
 	}
 	j.Name = cmp.Or(j.Name, name)
 	if !o.result {
-		return errors.Join(c.printJob(&j), unlessDone(&j))
+		return errors.Join(c.printJob(&shownJob{Job: j}), unlessDone(&j))
 	}
 	result, err := j.ResultBytes()
 	if err == nil {

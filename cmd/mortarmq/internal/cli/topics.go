@@ -118,12 +118,12 @@ func topicsList(ctx context.Context, c *call, a *admin.Client) error {
 	t := c.table()
 	for _, topic := range list {
 		// Only a queue has counts of its own. A log has those of its groups.
-		var ready, inFlight, delayed, blocked, retrying any = emptyCell{}, emptyCell{}, emptyCell{}, emptyCell{}, emptyCell{}
+		var ready, inFlight, delayed, blocked, retrying, suspended any = emptyCell{}, emptyCell{}, emptyCell{}, emptyCell{}, emptyCell{}, emptyCell{}
 		if b := topic.Backlog; b != nil {
-			ready, inFlight, delayed, blocked, retrying = b.Ready, b.InFlight, b.Delayed, b.Blocked, b.Retrying
+			ready, inFlight, delayed, blocked, retrying, suspended = b.Ready, b.InFlight, b.Delayed, b.Blocked, b.Retrying, b.Suspended
 		}
 		t.row(topic.Name, topic.Partitions, topic.State, topic.CreatedEpoch, cmp.Or(topic.Kind, api.KindLog),
-			ready, inFlight, delayed, topic.DeadLetters, blocked, retrying)
+			ready, inFlight, delayed, topic.DeadLetters, blocked, retrying, suspended)
 	}
 	return t.print()
 }
@@ -197,7 +197,11 @@ func backlogText(b *api.Backlog) string {
 }
 
 func waitText(b *api.Backlog, held string) string {
-	return fmt.Sprintf(" retrying=%d held=%s", b.Retrying, cmp.Or(held, "no"))
+	text := fmt.Sprintf(" retrying=%d held=%s", b.Retrying, cmp.Or(held, "no"))
+	if b.Suspended > 0 {
+		text += fmt.Sprintf(" suspended=%d", b.Suspended)
+	}
+	return text
 }
 
 func priorityText(p api.PriorityCount) string {

@@ -1,0 +1,140 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+
+	"github.com/spf13/pflag"
+
+	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/client/admin"
+	"github.com/mortarmq/mortarmq/internal/endpoint"
+	"github.com/mortarmq/mortarmq/wire/api"
+)
+
+const (
+	stepValueMax      = "200" // bytes of a value in a table
+	failedChildrenMax = 10    // that are shown of a set
+)
+
+// shownJob is a job with the steps of its workflow.
+type shownJob struct {
+	api.Job
+	Steps   []shownStep         `json:"steps,omitempty"`
+	Signals []api.PendingSignal `json:"signals,omitempty"`
+}
+
+type shownStep struct {
+	api.Step
+	Failed []api.Child `json:"failed_children,omitempty"` // the first ones
+}
+
+func (j *shownJob) readSteps(ctx context.Context, c *call, a *admin.Client) error {
+	steps := endpoint.Steps.At(c.args[0], j.ID)
+	if !c.json {
+		steps = steps.With("cut", stepValueMax)
+	}
+	for after := "0"; after != ""; {
+		var page api.Steps
+		if err := a.Send(ctx, steps.With("after", after).Request, &page); err != nil {
+			return err
+		}
+		for _, step := range page.Items {
+			s := shownStep{Step: step}
+			if err := s.readFailed(ctx, a, endpoint.Children.At(c.args[0], j.ID)); err != nil {
+				return err
+			}
+			j.Steps = append(j.Steps, s)
+		}
+		j.Signals = append(j.Signals, page.Signals...)
+		after = page.Next
+	}
+	return nil
+}
+
+func (s *shownStep) readFailed(ctx context.Context, a *admin.Client, children endpoint.Call[api.Children]) error {
+	if s.Children == nil {
+		return nil
+	}
+	wanted := min(int(s.Children.Failed), failedChildrenMax)
+	for after := "0"; after != "" && len(s.Failed) < wanted; {
+		var page api.Children
+		r := children.With("set", s.Name, "state", "failed", "after", after, "max", fmt.Sprint(wanted-len(s.Failed)))
+		if err := a.Send(ctx, r.Request, &page); err != nil {
+			return err
+		}
+		s.Failed = append(s.Failed, page.Items...)
+		after = page.Next
+	}
+	return nil
+}
+
+// addWorkflowRows calls add, which skips an empty text.
+func (j *shownJob) addWorkflowRows(add func(name, text string)) {
+	add("workflow", j.Workflow)
+	if p := j.Parent; p != nil {
+		add("parent", "queue="+p.Queue+facts("job", p.Job, "set", p.Set, "index", fmt.Sprint(p.Index)))
+	}
+	if j.WaitsFor != nil {
+		add("waits_for", j.WaitsFor.Name)
+	}
+	for _, s := range j.Steps {
+		text := s.Name + facts("state", s.State, "time", s.Time, "until", s.Until, "signal", s.Signal, "queue", s.Queue)
+		if n := s.Children; n != nil {
+			text += fmt.Sprintf(" spawned=%d done=%d failed=%d", n.Spawned, n.Done, n.Failed)
+		}
+		add(s.Kind, text+facts("value", cmp.Or(s.Preview, string(s.Value))))
+		for _, child := range s.Failed {
+			add("failed_child", fmt.Sprintf("%s[%d]", s.Name, child.Index)+facts("job", child.Job, "state", child.State, "error", shortError(child.Error)))
+		}
+	}
+	for _, s := range j.Signals {
+		add("pending_signal", s.Name+facts("time", s.Time))
+	}
+}
+
+// facts returns " name=value" for each pair whose value is not empty.
+func facts(pairs ...string) (text string) {
+	for ; len(pairs) > 0; pairs = pairs[2:] {
+		if pairs[1] != "" {
+			text += " " + pairs[0] + "=" + pairs[1]
+		}
+	}
+	return text
+}
+
+func jobsSignalFlags(f *pflag.FlagSet, c *call) {
+	o := &jobsOptions{}
+	withNameFlag(func(*pflag.FlagSet, *call) { c.values = o })(f, c)
+	f.Func("id", "a second signal with this `id` is dropped, so the command is safe to repeat", setName(&o.signalID))
+}
+
+func jobsSignal(ctx context.Context, c *call, a *admin.Client) error {
+	o := c.values.(*jobsOptions)
+	id, rest := "", c.args[1:]
+	if o.name == "" && len(rest) > 0 {
+		id, rest = rest[0], rest[1:]
+	}
+	if len(rest) != 1 && len(rest) != 2 {
+		return usagef("name one job, by its id or with --name, and then the signal")
+	}
+	signal := api.Signal{Name: rest[0], ID: o.signalID}
+	if len(rest) == 2 {
+		signal.Value = json.RawMessage(rest[1])
+		if !json.Valid(signal.Value) {
+			return usagef(`the value must be JSON, such as 17, '"text"' or '{"by": "door"}'`)
+		}
+	}
+	sent, err := a.SignalJob(ctx, c.args[0], id, signal, client.JobOptions{Name: o.name})
+	if err != nil {
+		return err
+	}
+	if c.json {
+		return c.printJSON(sent)
+	}
+	t := c.table()
+	t.row(sent.Job, sent.Deduplicated)
+	return t.print()
+}
