@@ -259,32 +259,34 @@ func (m *Machine) endChild(as childRef, state wire.JobState, reason wire.JobReas
 	}
 }
 
-// awaitedChild is childOf for a job whose outcome its parent may yet be told.
-func (t *workflowTable) awaitedChild(job jobRef) (childRef, bool) {
+// awaitedChild is childOf for a job whose outcome is not final, and whose
+// parent is not beyond a state.
+func (t *workflowTable) awaitedChild(job jobRef, upTo WorkflowState) (childRef, bool) {
 	as, ok := t.childOf(job)
 	if !ok {
 		return as, false
 	}
 	parent, _ := t.find(as.jobRef)
 	s, _ := t.steps.Get(as.stepRef.key())
-	return as, parent.canGoOn() && !t.lane(as.lane).closed && s.state != StepDone
+	return as, parent.state <= upTo && s.state != StepDone
 }
 
 // keepOutcome gives the result or the error of a child that an op has ended a
 // record in the topic of its parent. The child's own topic may be gone first.
 func (m *Machine) keepOutcome(g *group, o *op.Op, result []byte, res *Result) {
 	t := &m.workflows
-	if as, ok := t.awaitedChild(jobRef{t.laneOf(g, o.Partition), o.Sequence}); ok {
+	if as, ok := t.awaitedChild(jobRef{t.laneOf(g, o.Partition), o.Sequence}, WorkflowDead); ok && !t.lane(as.lane).closed {
 		c, _ := t.children.Get(as.key())
 		c.record = m.appendValue(as.lane, o.Timestamp, result, res)
 		t.children.Set(as.key(), c)
 	}
 }
 
-// reviveChild takes back the outcome of a dead job that was redriven.
+// reviveChild takes back the outcome of a dead job that was redriven. It does
+// so during a cancel too, which would otherwise miss the new job.
 func (m *Machine) reviveChild(job jobRef, successor op.Sequence) {
 	t := &m.workflows
-	as, ok := t.awaitedChild(job)
+	as, ok := t.awaitedChild(job, WorkflowCancelling)
 	if !ok {
 		return
 	}

@@ -340,6 +340,11 @@ func (m *Machine) wake(w *workflow, index uint16) {
 	}
 }
 
+// smallSignalBytes bounds an awaited signal that needs no room. Without that,
+// jobs that wait for signals could use up the quota and never end. Apply
+// depends on it.
+const smallSignalBytes = 1024
+
 func (x *workflowOp) signal() {
 	m, name := x.m, hashName(x.Name)
 	if x.w.state == workflowFreeing {
@@ -364,6 +369,9 @@ func (x *workflowOp) signal() {
 	at, wait, isAwaited := x.t.firstStep(&x.w, func(s step) bool { return s.takes(&x.step) && s.at > m.retryTime() })
 	if isAwaited {
 		x.w.taken++
+	}
+	if isAwaited && len(x.Value) <= smallSignalBytes {
+		x.Flags &^= op.WorkflowNoRoom
 	}
 	if !x.admits(1, len(x.Value)) {
 		return

@@ -216,7 +216,9 @@ func TestWorkflowSignals(t *testing.T) {
 
 	wait("e", op.NoTimeout)
 	l.want("job", l.job(job), JobView{State: wire.JobSuspended, Attempts: 1})
-	signal(2)
+	noRoom := l.change(job, op.WorkflowSignal, "go", op.WorkflowChange{ID: 2, Flags: op.WorkflowNoRoom})
+	l.refused(wire.CodeQuotaExceeded, l.change(job, op.WorkflowSignal, "other", noRoom.WorkflowChange()))
+	l.must(noRoom)
 	l.want("affected", l.v.Affected()[0], AffectedJob{job, EffectWoken})
 	l.must(l.answer(op.KindAck, l.start(job)))
 	l.want("repeat", signal(2), op.Sequence(0))
@@ -300,6 +302,20 @@ func TestWorkflowCancelDead(t *testing.T) {
 	l.refused(wire.CodeUnknownDelivery, op.Op{Kind: op.KindRedrive, Topic: letter.Topic, Sequence: letter.Sequence})
 	l.must(l.change(op.Origin{}, op.WorkflowSweep, "", op.WorkflowChange{Flags: op.WorkflowEarly}))
 	l.want("left", l.v.Workflows(), WorkflowCounts{})
+}
+
+// Goal: a child that is redriven before the sweep does not escape a cancel.
+func TestWorkflowCancelMeetsRedrive(t *testing.T) {
+	for name, end := range jobEnds {
+		l := newWorkflowLog(t)
+		parent := l.start(l.add(l.parents))
+		child := l.start(l.fanOut(parent, 1)[0])
+		l.must(l.answer(op.KindDeadLetter, child))
+		l.must(end(l, parent))
+		child = l.redrive(child)
+		l.sweep(0)
+		l.want(name, l.job(child).State, wire.JobCancelled)
+	}
 }
 
 // Goal: a workflow reaches each of its limits, and is refused beyond it.
