@@ -66,7 +66,7 @@ func (b broker) fitsDisk(o *op.Op) bool {
 	case b.hasRoom(o):
 		n.space.borrowed = 0
 	case o.Kind == op.KindWorkflow:
-		// Only Apply knows whether it adds anything. Repeats and wake-ups do not.
+		// Only Apply knows whether it adds anything. A repeat does not.
 		c := o.WorkflowChange()
 		c.Flags |= op.WorkflowNoRoom
 		o.Workflow = c.Append(nil)

@@ -85,6 +85,9 @@ func within(t *rapid.T, m any) {
 		if m.Flags&FlagMsgFailures == 0 {
 			m.Failures = 0
 		}
+		if m.Flags&FlagMsgWorkflow == 0 {
+			m.Workflow = 0
+		}
 		m.Priority = priorityIf(m.Flags&FlagMsgPriority != 0, m.Priority)
 		m.Headers = headersIf(m.Flags&FlagMsgHeaders != 0, m.Headers)
 		m.Attempt = max(m.Attempt, 1)

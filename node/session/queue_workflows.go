@@ -131,8 +131,7 @@ func (ws *workflows) changeOf(r request, m *wire.WorkflowRequest) op.WorkflowCha
 func (s *Sessions) CheckWorkflowRoom(c *op.WorkflowChange) { s.workflows.checkRoom(c) }
 
 // checkRoom applies WorkflowsMaxBytes. New workflows stop first, so that begun
-// trees can end, and the signal to a suspended job stops last. A user may have
-// as much as is still free.
+// trees can end. A user may have as much as is still free.
 func (ws *workflows) checkRoom(c *op.WorkflowChange) {
 	all, limit := ws.view.Workflows(), ws.cfg.WorkflowsMaxBytes
 	used := all.Bytes + uint64(ws.proposed)*workflowOpBytes
@@ -141,11 +140,8 @@ func (ws *workflows) checkRoom(c *op.WorkflowChange) {
 
 	w, _ := ws.view.Workflow(c.Job)
 	_, isChild := ws.view.Parent(c.Job)
-	switch {
-	case w.Steps == 0 && !isChild:
+	if w.Steps == 0 && !isChild {
 		limit -= limit / 4
-	case c.Action != op.WorkflowSignal || w.WaitsFor < 0:
-		limit -= limit / 16
 	}
 	if w.Steps == 0 {
 		w.User = c.User

@@ -1,0 +1,188 @@
+package node
+
+import (
+	"encoding/json"
+	"slices"
+	"testing"
+
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/internal/reason"
+	"github.com/mortarmq/mortarmq/node/inspect"
+	"github.com/mortarmq/mortarmq/node/internal/question"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/wire"
+	"github.com/mortarmq/mortarmq/wire/api"
+)
+
+// flows is a node with the queues q and kids, and a worker of both.
+type flows struct {
+	*harness
+	p       *remote
+	cluster uint64
+	lastID  uint64
+}
+
+// flowJob is a delivery.
+type flowJob struct {
+	wire.Receipt
+	id       wire.JobID
+	workflow uint64
+}
+
+// flowResult is the result of a call, or its refusal.
+type flowResult struct {
+	api.Error
+	Step      *api.Step
+	Suspended bool
+}
+
+func newFlows(t *testing.T, change func(*Config)) *flows {
+	f := &flows{harness: newHarness(t, func(c *Config) {
+		c.Store.SegmentMaxBytes, c.Store.CheckpointEvery = 64<<10, clock.Second
+		if change != nil {
+			change(c)
+		}
+	})}
+	for _, name := range []string{"q", "kids"} {
+		f.mustAsk(inspect.Query{Kind: inspect.QueryConfigure, Topic: name, Configuration: &op.Configuration{Topic: name, Create: true, Queue: true}})
+	}
+	f.login("all")
+	return f
+}
+
+func (f *flows) login(token string) {
+	const flags = wire.FlagConnectServerInfo | wire.FlagConnectJobs | wire.FlagConnectHeaders | wire.FlagConnectOptions
+	f.p = f.open()
+	f.p.ok((&wire.Connect{ProtocolVersion: wire.Version, ClientFlags: flags, Token: []byte(token)}).Append(nil))
+	id, _, _ := f.node.store.Known()
+	f.cluster = wire.ClusterTag(id.ClusterID)
+}
+
+func (f *flows) set(queue string, s op.Setting, value uint64) {
+	f.mustAsk(inspect.Query{Kind: inspect.QuerySet, Topic: queue, Changes: op.Overrides("").With(s, value)})
+}
+
+// await sends a receive that waits for one job.
+func (f *flows) await(queue string) {
+	f.lastID++
+	f.p.ok((&wire.Receive{Topic: []byte(queue), MaxMsgs: 1, MaxBytes: 1 << 20, ID: f.lastID, LeaseMillis: 3_600_000, Flags: wire.FlagReceiveWait}).Append(nil))
+}
+
+// delivered returns the job of that receive.
+func (f *flows) delivered() flowJob {
+	f.t.Helper()
+	var m wire.Msg
+	f.p.check(m.Decode(f.p.take(wire.OpMsg)))
+	return flowJob{m.Receipt(f.cluster), wire.JobID{Tag: m.JobTag, Sequence: m.Sequence}, m.Workflow}
+}
+
+func (f *flows) receive(queue string) flowJob {
+	f.t.Helper()
+	f.await(queue)
+	return f.delivered()
+}
+
+// newJob publishes a job to q, and receives it.
+func (f *flows) newJob() flowJob {
+	f.t.Helper()
+	f.mustAsk(inspect.Query{Kind: inspect.QueryPublish, Topic: "q", Publish: &inspect.Publish{}})
+	return f.receive("q")
+}
+
+// try sends a request, and returns its ERR, or the zero value for an OK.
+func (f *flows) try(frame []byte) (e wire.Err) {
+	f.p.send(frame)
+	at := -1
+	f.until("an answer", func() bool {
+		at = slices.IndexFunc(f.p.frames, func(x wire.Frame) bool { return x.Op == wire.OpOK || x.Op == wire.OpErr })
+		return at >= 0
+	})
+	if kind := f.p.frames[at].Op; kind == wire.OpErr {
+		f.p.check(e.Decode(f.p.take(kind)))
+	} else {
+		f.p.take(kind)
+	}
+	return e
+}
+
+func (f *flows) call(j flowJob, name string, m wire.WorkflowRequest) (r flowResult) {
+	m.Receipt, m.Name = j.Receipt, []byte(name)
+	if e := f.try((&wire.Call{ID: 1, Method: []byte(wire.MethodWorkflow), Body: m.Append(nil)}).Append(nil)); e.Code != wire.CodeOK {
+		r.Name, r.Reason = e.Code.String(), reason.Of(e.Code, string(e.Message))
+		return r
+	}
+	for {
+		var result wire.CallResult
+		if result.Decode(f.p.take(wire.OpNotice)) == nil { // others end receives
+			f.p.check(json.Unmarshal(result.Body, &r))
+			return r
+		}
+	}
+}
+
+func (f *flows) save(j flowJob, name, value string) flowResult {
+	return f.call(j, name, wire.WorkflowRequest{Value: []byte(value)})
+}
+
+func (f *flows) spawn(j flowJob, children int) flowResult {
+	m := wire.WorkflowRequest{Action: wire.WorkflowSpawn, Flags: wire.FlagWorkflowSeal, Queue: []byte("kids"), Children: make([]wire.Pub, children)}
+	return f.call(j, "set", m)
+}
+
+func (f *flows) waitForSet(j flowJob) flowResult {
+	return f.call(j, "set", wire.WorkflowRequest{Action: wire.WorkflowWaitSet})
+}
+
+func (f *flows) waitForSignal(j flowJob) flowResult {
+	return f.call(j, "go", wire.WorkflowRequest{Action: wire.WorkflowWaitSignal})
+}
+
+// fanOut suspends a job until its new children have ended.
+func (f *flows) fanOut(j flowJob, children int) flowJob {
+	f.t.Helper()
+	f.equal(f.spawn(j, children).Error, api.Error{})
+	f.equal(f.waitForSet(j), flowResult{Suspended: true})
+	return j
+}
+
+func (f *flows) finish(j flowJob, result string) wire.Code {
+	return f.try((&wire.ResultAck{Ack: j.Ack(), Result: []byte(result)}).Append(nil)).Code
+}
+
+func (f *flows) reject(j flowJob) flowJob {
+	m := j.Nack(wire.NackReject)
+	m.Flags, m.Text = m.Flags|wire.FlagNackText, []byte("broken")
+	f.p.ok(m.Append(nil))
+	return j
+}
+
+func (f *flows) about(kind inspect.QueryKind, j flowJob, q inspect.JobQuery) inspect.Answer {
+	t, _ := f.node.view.Topic(op.TopicID(j.TopicID))
+	q.IDs = []wire.JobID{j.id}
+	return f.ask(inspect.Query{Kind: kind, Topic: t.Name, Jobs: &q})
+}
+
+func (f *flows) signal(j flowJob, id string) inspect.Answer {
+	return f.about(inspect.QuerySignal, j, inspect.JobQuery{Signal: &api.Signal{Name: "go", Value: []byte("7"), ID: id}})
+}
+
+func typedQuery[T any](q question.Of[T]) inspect.Query {
+	return inspect.Query{Kind: inspect.QueryTyped, Topic: "q", Typed: func(s *question.State) any { return q.Answer(s) }}
+}
+
+func (f *flows) steps(j flowJob) api.Steps {
+	f.t.Helper()
+	return f.mustAsk(typedQuery(&question.Steps{Job: j.id, Max: 1024})).Typed.(api.Steps)
+}
+
+func (f *flows) children(j flowJob, after int) api.Children {
+	f.t.Helper()
+	return f.mustAsk(typedQuery(&question.Children{Job: j.id, Set: "set", After: after, Max: 500})).Typed.(api.Children)
+}
+
+func (f *flows) equal(got, want any) {
+	f.t.Helper()
+	if got != want {
+		f.t.Fatalf("got %+v, want %+v", got, want)
+	}
+}

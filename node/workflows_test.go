@@ -1,0 +1,225 @@
+package node
+
+import (
+	"crypto/sha256"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/internal/reason"
+	"github.com/mortarmq/mortarmq/node/access"
+	"github.com/mortarmq/mortarmq/node/inspect"
+	"github.com/mortarmq/mortarmq/node/internal/question"
+	"github.com/mortarmq/mortarmq/node/machine"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/wire"
+	"github.com/mortarmq/mortarmq/wire/api"
+)
+
+// Goal: a step, a signal and a wait survive restarts, and downtime counts.
+func TestWorkflowStepsAndWaits(t *testing.T) {
+	f := newFlows(t, nil)
+	j := f.newJob()
+	f.equal(j.workflow, uint64(0))
+	f.equal(f.save(j, "a", "1"), flowResult{})
+	f.equal(f.waitForSignal(j).Suspended, true)
+	f.equal(f.save(j, "b", "1").Name, "UNKNOWN_DELIVERY")
+
+	f.restartCold()
+	f.equal(f.about(inspect.QueryJob, j, inspect.JobQuery{}).Jobs[0].WaitsFor.Signal, "go")
+	x := f.mustAsk(inspect.Query{Kind: inspect.QueryExplain, Topic: "q"}).Explained[0]
+	f.equal(x.Holds, inspect.HoldSuspended)
+	f.equal(x.NextDue, clock.WallMillis(0))
+
+	f.restartCold()
+	f.login("all")
+	f.await("q")
+	f.equal(f.signal(j, "x").Changed, uint64(1))
+	f.equal(f.signal(j, "x").Changed, uint64(0))
+	j = f.delivered()
+	f.equal(j.workflow, j.Sequence)
+	f.equal(string(f.save(j, "a", "2").Step.Value), "1")
+	f.equal(string(f.waitForSignal(j).Step.Value), "7")
+
+	day := wire.WorkflowRequest{Action: wire.WorkflowWaitTime, Flags: wire.FlagWorkflowTimeout, Millis: 86_400_000}
+	f.equal(f.call(j, "day", day).Suspended, true)
+	f.down(25 * clock.Hour)
+	f.login("all")
+	j = f.receive("q")
+	f.equal(f.call(j, "day", day).Step.State, api.StepDone)
+	f.signal(j, "y")
+	page := f.steps(j)
+	f.equal([2]int{len(page.Items), len(page.Signals)}, [2]int{3, 1})
+	f.finish(j, "")
+	a := f.signal(j, "z")
+	f.equal(reason.Of(a.Code, a.Message), reason.JobEnded)
+}
+
+// Goal: the last child wakes its parent, and results come in the order of the
+// children, also from a backup.
+func TestWorkflowChildren(t *testing.T) {
+	f := newFlows(t, nil)
+	f.fanOut(f.newJob(), 600)
+	var kids []flowJob
+	for range 600 {
+		kids = append(kids, f.receive("kids"))
+	}
+	f.equal(f.about(inspect.QueryJob, kids[3], inspect.JobQuery{}).Jobs[0].Parent.Set, "set")
+	f.await("q")
+	for i, kid := range slices.Backward(kids) {
+		f.finish(kid, strconv.Itoa(i))
+	}
+	j := f.delivered()
+	f.equal(*f.waitForSet(j).Step.Children, api.ChildCounts{Spawned: 600, Done: 600})
+
+	f.pass(10 * clock.Second)
+	dir := t.TempDir()
+	(&backupSource{ask: f.ask}).take(t, dir)
+	f.harness = restored(t, dir, asNewCluster, f.node.machine.Digest())
+	j.id.Tag = f.node.sessions.JobTag(1)
+	first, last := f.children(j, 0), f.children(j, 500)
+	f.equal([3]any{first.Next, last.Next, len(last.Items)}, [3]any{"500", "", 100})
+	for i, child := range append(first.Items, last.Items...) {
+		f.equal(*child.Result, strconv.Itoa(i))
+	}
+}
+
+// Goal: a retry redrives a tree's dead jobs, or names a child that is lost.
+func TestWorkflowRetry(t *testing.T) {
+	f := newFlows(t, nil)
+	f.fanOut(f.newJob(), 1)
+	f.fanOut(f.receive("kids"), 1)
+	f.reject(f.receive("kids"))
+	f.reject(f.receive("kids"))
+	root := f.reject(f.receive("q"))
+	f.equal(f.children(root, 0).Items[0].Error, "broken")
+	f.restartCold()
+	f.login("all")
+	f.equal(f.about(inspect.QueryRetry, root, inspect.JobQuery{}).Changed, uint64(1))
+
+	f.finish(f.receive("kids"), "1")
+	middle := f.receive("kids")
+	f.equal(f.waitForSet(middle).Step.State, api.StepDone)
+	f.about(inspect.QueryCancel, f.reject(middle), inspect.JobQuery{})
+	root = f.reject(f.receive("q"))
+	a := f.about(inspect.QueryRetry, root, inspect.JobQuery{})
+	f.equal(reason.Of(a.Code, a.Message), reason.ChildrenFailed)
+	f.equal(strings.Contains(a.Message, middle.id.String()), true)
+	f.equal(f.about(inspect.QueryRetry, root, inspect.JobQuery{SkipFailed: true}).Changed, uint64(1))
+	f.equal(f.waitForSet(f.receive("q")).Step.State, api.StepDone)
+}
+
+// Goal: retention leaves a sleeper its values, and takes those around them.
+func TestWorkflowValuesExpire(t *testing.T) {
+	f := newFlows(t, nil)
+	f.set("q", op.SettingKeepFinished, 5000)
+	value := strings.Repeat("1", 8000)
+	var sleepers []flowJob
+	for i := range 100 {
+		j := f.newJob()
+		f.save(j, "a", value)
+		if i%40 == 3 {
+			f.waitForSignal(j)
+			sleepers = append(sleepers, j)
+		} else {
+			f.finish(j, "")
+		}
+	}
+	f.pass(clock.Minute)
+	if n := f.node.store.Bytes(1, op.StepsPartition); n > 150_000 {
+		t.Errorf("%d of 800000 bytes are left", n)
+	}
+	f.restartCold()
+	for _, j := range sleepers {
+		f.equal(string(f.steps(j).Items[0].Value), value)
+		f.about(inspect.QueryCancel, j, inspect.JobQuery{})
+	}
+	f.pass(clock.Minute)
+	f.equal(f.node.view.Workflows(), machine.WorkflowCounts{})
+	f.equal(f.node.store.Bytes(1, op.StepsPartition), int64(0))
+	f.equal(f.node.Check(), nil)
+}
+
+// Goal: on a full disk nothing is dropped, and trees end or are cancelled.
+func TestWorkflowOnFullDisk(t *testing.T) {
+	f := newFlows(t, nil)
+	f.fanOut(f.newJob(), 1)
+	other := f.fanOut(f.newJob(), 700)
+	f.pass(2 * clock.Second)
+	f.disk.SetCapacity(f.disk.Used() + 1<<20)
+	f.until("low space", func() bool { return f.node.space.low })
+
+	f.equal(f.finish(f.receive("kids"), "kept"), wire.CodeOK)
+	j := f.receive("q")
+	f.equal(f.spawn(j, 1).Error, api.Error{})
+	f.equal(f.waitForSet(j).Step.State, api.StepDone)
+	f.equal(*f.children(j, 0).Items[0].Result, "kept")
+	f.equal(f.save(j, "a", "1").Reason, reason.WorkflowRoom)
+	f.finish(j, "")
+
+	f.node.space.borrowed = f.node.space.reserve
+	kid := f.receive("kids")
+	f.equal(f.finish(kid, "refused"), wire.CodeStorageHighWatermark)
+	f.about(inspect.QueryCancel, other, inspect.JobQuery{})
+	f.pass(clock.Second)
+	f.equal(f.node.view.Workflows(), machine.WorkflowCounts{})
+	f.equal(f.node.view.Counts(op.GroupID(kid.GroupID), 0, broker{f.node}.LogTime()).Ready, uint64(0))
+}
+
+// Goal: a job's own limits differ from the quota, at which new workflows stop
+// first. An older log says what it lacks.
+func TestWorkflowLimits(t *testing.T) {
+	f := newFlows(t, nil)
+	j, begun, late := f.newJob(), f.newJob(), f.newJob()
+	f.save(begun, "a", "1")
+	f.equal(f.save(j, "large", strings.Repeat("1", wire.MaxStepValue+1)).Reason, reason.WorkflowLimit)
+	f.equal(f.save(j, "large", strings.Repeat("1", wire.MaxStepValue)), flowResult{})
+	for i := range wire.MaxWorkflowSteps - 1 {
+		f.equal(f.save(j, strconv.Itoa(i), "no JSON"), flowResult{})
+	}
+	f.equal(f.save(j, "more", "1").Reason, reason.WorkflowLimit)
+	f.equal(string(f.steps(j).Items[1023].Value), `"no JSON"`)
+
+	f.config.Session.WorkflowsMaxBytes = f.node.view.Workflows().Bytes * 6 / 5
+	f.kill()
+	f.login("all")
+	f.equal(f.save(begun, "b", "1"), flowResult{})
+	f.equal(f.save(late, "a", "1").Reason, reason.WorkflowRoom)
+	f.finish(j, "")
+	f.equal(f.save(late, "a", "1"), flowResult{})
+
+	f = newFlows(t, func(c *Config) { c.Settings.Version = op.VersionFifth })
+	f.equal(f.save(f.newJob(), "a", "1").Reason, reason.FormatVersion)
+}
+
+// Goal: a spawn needs the rights to publish the children and to read their
+// results, and so does the list of those.
+func TestWorkflowRights(t *testing.T) {
+	user := func(name string, onKids access.Rights) access.User {
+		rules := []access.Rule{{Rights: access.Consume, Pattern: "q"}, {Rights: onKids, Pattern: "kids"}}
+		return access.User{Name: name, Digests: []access.Digest{sha256.Sum256([]byte(name))}, Rules: rules}
+	}
+	list := []access.User{user("all", access.All), user("publisher", access.Publish), user("reader", access.Consume)}
+	users, err := access.New(list)
+	if err != nil {
+		t.Fatal(err)
+	}
+	f := newFlows(t, func(c *Config) { c.Session.Users = users })
+	j := f.newJob()
+	f.login("reader")
+	f.equal(f.spawn(j, 1).Name, "NOT_PERMITTED")
+	f.login("publisher")
+	f.fanOut(j, 1)
+	f.set("kids", op.SettingPrivateResults, 1)
+	f.equal(f.spawn(f.newJob(), 1).Name, "NOT_PERMITTED")
+
+	f.login("all")
+	f.finish(f.receive("kids"), "secret")
+	for i := range list {
+		q := typedQuery(&question.Children{Job: j.id, Set: "set", Max: 1})
+		q.Scope = &access.Scope{User: &list[i], Rights: access.Consume}
+		f.equal(f.mustAsk(q).Typed.(api.Children).Items[0].Result == nil, list[i].Name == "publisher")
+	}
+}

@@ -1,0 +1,28 @@
+package wire
+
+import (
+	"bytes"
+	"testing"
+)
+
+// Goal: the request of a workflow decodes to what was sent, and no bytes make
+// its decoder panic.
+func FuzzWorkflowRequest(f *testing.F) {
+	sent := WorkflowRequest{
+		Action: WorkflowSpawn, Flags: FlagWorkflowSeal, Receipt: Receipt{1, 2, 3, 4, 5, 6}, Millis: 7, First: 8,
+		Name: []byte("set"), Queue: []byte("q"), Value: []byte("mark"), Children: []Pub{{Value: []byte("a")}, {Key: []byte("k")}},
+	}
+	whole := sent.Append(nil)
+	for n := range len(whole) + 1 {
+		f.Add(whole[:n])
+	}
+	f.Fuzz(func(t *testing.T, body []byte) {
+		var m WorkflowRequest
+		switch err := m.Decode(body); {
+		case err != nil && bytes.Equal(body, whole):
+			t.Fatal(err)
+		case err == nil && bytes.HasPrefix(whole, body) && !bytes.Equal(m.Append(nil), body):
+			t.Fatalf("%x decodes to %+v", body, m)
+		}
+	})
+}
