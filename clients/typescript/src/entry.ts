@@ -6,4 +6,7 @@ import { shared } from "./shared.js";
 /** A digest of the code, from build.cjs. */
 declare const BUILD_ID: string;
 
-export const { App, Client, Decline, Reject, RetryLater, MortarMQError, AuthError, ConflictError, InvalidError, JobFailedError, NotFoundError, UnavailableError } = shared(BUILD_ID, own);
+export const {
+  App, Client, Decline, Reject, RetryLater, Suspended,
+  MortarMQError, AuthError, ConflictError, InvalidError, JobFailedError, NotFoundError, UnavailableError,
+} = shared(BUILD_ID, own);

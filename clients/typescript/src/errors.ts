@@ -5,6 +5,8 @@ export class MortarMQError extends Error {
   readonly code: string;
   /** Of HTTP. It is 0 if there was no answer for this call alone. */
   readonly status: number;
+  /** Tells errors with one code apart, such as `job_ended`. */
+  declare reason?: string;
 
   constructor(code: string, message: string, status = 0) {
     super(message);
@@ -73,6 +75,7 @@ export function fromWire(wire: WireError, status = 0): MortarMQError {
     type = ConflictError; // it shares its code with a failover, but lasts
   }
   const error = new type(name, message, status);
+  if (wire.reason) error.reason = wire.reason;
   if (error instanceof UnavailableError && wire.outcome_unknown) error.outcomeUnknown = true;
   return error;
 }

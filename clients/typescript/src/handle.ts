@@ -1,11 +1,12 @@
 import { performance } from "node:perf_hooks";
 import { millis, type Duration } from "./duration.js";
-import { AuthError } from "./errors.js";
+import { AuthError, invalid } from "./errors.js";
 import { decodeJob, hasEnded, JobFailedError, type JobInfo } from "./info.js";
 import { checkOptions } from "./options.js";
 import { Payload } from "./payload.js";
 import type { Transport } from "./transport.js";
 import { jobPath, Waits, type JobAddress } from "./waits.js";
+import { encodeSignal } from "./workflow/store.js";
 
 export interface WaitOptions {
   /** Then the wait rejects with a `TimeoutError`, and the job goes on. Default: none. */
@@ -13,8 +14,19 @@ export interface WaitOptions {
   signal?: AbortSignal;
 }
 
+export interface RetryOptions {
+  /** A dead workflow goes on without its failed children, whose results are then undefined. */
+  skipFailed?: boolean;
+}
+
 /** A job of a broker, a test or an outbox. */
 export type JobRef = Omit<JobHandle, "result">;
+
+/** Stands for a job that has no id yet. All its methods reject with the message. */
+export function jobWithoutId(message: string): JobRef {
+  const refuse = () => Promise.reject(invalid(message));
+  return { id: "", deduplicated: false, info: refuse, wait: refuse, cancel: refuse, retry: refuse, signal: refuse };
+}
 
 /** Returns the result of a job that has ended, or throws why it has none. */
 export function resultOf<R>(job: JobInfo<unknown, R>): Payload<R> {
@@ -64,11 +76,18 @@ export class JobHandle<T = unknown, R = unknown> {
   }
 
   /** Makes a delayed or retrying job due now. A dead one gets a `successor`. */
-  retry(): Promise<JobInfo<T, R>> {
-    return this.#call("POST", "/retry");
+  retry(options: RetryOptions = {}): Promise<JobInfo<T, R>> {
+    checkOptions("retry", options, { skipFailed: 1 });
+    return this.#call("POST", "/retry", options.skipFailed ? { skip_failed: "true" } : {});
   }
 
-  async #call(method: string, action: string): Promise<JobInfo<T, R>> {
-    return decodeJob(await this.#transport.call(method, jobPath(this.#address) + action, { expect: "job", query: { group: this.#address.group } }));
+  /** Sends a value to the job's `waitForSignal`. Resolves to false if a signal with this `id` was sent before. */
+  async signal(signal: string, value?: unknown, options: { id?: string } = {}): Promise<boolean> {
+    const call = { expect: "job", body: encodeSignal(signal, value, options) };
+    return !(await this.#transport.call<{ deduplicated?: boolean }>("POST", `${jobPath(this.#address)}/signal`, call)).deduplicated;
+  }
+
+  async #call(method: string, action: string, query: Record<string, string> = {}): Promise<JobInfo<T, R>> {
+    return decodeJob(await this.#transport.call(method, jobPath(this.#address) + action, { expect: "job", query: { ...query, group: this.#address.group } }));
   }
 }

@@ -1,7 +1,7 @@
 import { MortarMQError } from "./errors.js";
 import { decodeHeaders, decodeKey, Payload, type Priority, type WireContent } from "./payload.js";
 
-export type JobState = "delayed" | "ready" | "blocked" | "running" | "retrying" | "done" | "dead" | "cancelled" | "forgotten";
+export type JobState = "delayed" | "ready" | "blocked" | "running" | "retrying" | "suspended" | "done" | "dead" | "cancelled" | "forgotten";
 
 /** A job at one moment. What does not apply, or is no longer stored, is undefined. */
 export interface JobInfo<T = unknown, R = unknown> {
@@ -36,6 +36,11 @@ export interface JobInfo<T = unknown, R = unknown> {
   cancelling: boolean;
   /** The id of the job that a retry has made of a dead one. */
   successor?: string;
+  /** The id of its workflow, if it has steps or signals. */
+  workflow?: string;
+  /** The step at which it is suspended. */
+  waitsFor?: { name: string; kind: string; signal?: string; children?: { spawned: number; done: number; failed: number } };
+  parent?: { queue: string; job: string; set: string; index: number };
   published?: Date;
   due?: Date;
   ended?: Date;
@@ -56,6 +61,9 @@ export interface WireJob extends Partial<WireContent>, Pick<JobInfo, "state" | "
   max_attempts?: number;
   job: string;
   replaced_by?: string;
+  workflow?: string;
+  waits_for?: JobInfo["waitsFor"];
+  parent?: JobInfo["parent"];
   cancelling?: boolean;
   result?: string;
   result_withheld?: boolean;
@@ -67,7 +75,7 @@ export interface WireJob extends Partial<WireContent>, Pick<JobInfo, "state" | "
 
 const ends = new Set<JobState>(["done", "dead", "cancelled", "forgotten"]);
 
-export const hasEnded = (job: WireJob): boolean => ends.has(job.state);
+export const hasEnded = (job: { state: JobState }): boolean => ends.has(job.state);
 
 const date = (text?: string) => (text === undefined ? undefined : new Date(text));
 
@@ -94,6 +102,9 @@ export function decodeJob<T, R>(job: WireJob): JobInfo<T, R> {
     worker: job.worker,
     cancelling: job.cancelling ?? false,
     successor: job.successor,
+    workflow: job.workflow,
+    waitsFor: job.waits_for,
+    parent: job.parent,
     published: date(job.published),
     due: date(job.due),
     ended: date(job.ended),

@@ -1,6 +1,7 @@
 import { millis, type Duration } from "./duration.js";
 import { invalid } from "./errors.js";
-import { decodeHeaders, decodeKey, Payload, toJSON, type Priority, type WireContent } from "./payload.js";
+import { decodeHeaders, decodeKey, Payload, toJSON, type Priority, type Returned, type WireContent } from "./payload.js";
+import type { ArgsOf, Calls, ChildOptions, ChildOutcome, ChildTask, Items, MapOptions, ResultOf, Results, SignalWaitOptions, StepFunction } from "./workflow/types.js";
 
 /** An item of the answer to a receive. */
 export interface Delivery extends WireContent {
@@ -13,6 +14,8 @@ export interface Delivery extends WireContent {
   /** A broker of 0.4.0 does not send it. */
   failures?: number;
   suspect?: boolean;
+  /** The id of its workflow, if there is state to read. */
+  workflow?: string;
 }
 
 /** A job's link to the worker that runs it. */
@@ -20,6 +23,11 @@ export interface JobLink {
   readonly queue: string;
   readonly controller: AbortController;
   report(progress: string): void;
+  /** Undefined until it is used. */
+  readonly workflow: Calls | undefined;
+  useWorkflow(): Calls;
+  /** Stops waiting for the handler. */
+  cutOff?: () => void;
 }
 
 const progressBytesMax = 1024;
@@ -31,6 +39,24 @@ export const isLastAttempt = (delivery: Delivery): boolean => delivery.max_attem
 
 /** Names a job in the log. */
 export const labelOf = ({ job, task }: Delivery): string => (task ? `job ${job} of ${task}` : `job ${job}`);
+
+let linkOf: (job: Job) => JobLink;
+
+/** Calls a handler. If it has used its workflow, that has the last word on how the run ends. */
+export async function concluding(job: Job, handler: () => unknown): Promise<unknown> {
+  const link = linkOf(job);
+  let value: unknown;
+  try {
+    value = await new Promise((resolve, reject) => {
+      link.cutOff = reject;
+      Promise.resolve(handler()).then(resolve, reject);
+    });
+  } catch (reason) {
+    if (!link.workflow) throw reason;
+    return link.workflow.conclude({ status: "rejected", reason });
+  }
+  return link.workflow ? link.workflow.conclude({ status: "fulfilled", value }) : value;
+}
 
 /** What a handler gets. `json()`, `text()` and `bytes()` read its value. */
 export class Job<T = unknown> extends Payload<T> {
@@ -51,7 +77,13 @@ export class Job<T = unknown> extends Payload<T> {
   readonly priority: Priority;
   readonly headers: Record<string, string>;
   readonly published: Date;
+  /** The id of the first job. It stays when the retry of a dead workflow makes a new one. */
+  readonly workflowId: string;
   readonly #link: JobLink;
+
+  static {
+    linkOf = (job) => job.#link;
+  }
 
   constructor(delivery: Delivery, link: JobLink) {
     super(delivery.value, delivery.value_encoding);
@@ -66,6 +98,7 @@ export class Job<T = unknown> extends Payload<T> {
     this.priority = delivery.priority ?? "normal";
     this.headers = decodeHeaders(delivery);
     this.published = new Date(delivery.time);
+    this.workflowId = delivery.workflow ?? delivery.job;
     this.#link = link;
   }
 
@@ -85,6 +118,51 @@ export class Job<T = unknown> extends Payload<T> {
     if (size > progressBytesMax) throw invalid(`the progress has ${size} bytes of JSON, and at most ${progressBytesMax} are allowed`);
     this.#link.report(json);
   }
+
+  /** This run is over, and the job waits without a worker. Middleware sees a normal return. */
+  get suspended(): boolean {
+    return this.#link.workflow?.isSuspended ?? false;
+  }
+
+  /** Calls `run` until it has succeeded once, and keeps its value: up to 64 KiB of JSON. Later runs get that at once. */
+  step<R>(name: string, run: StepFunction<R>): Promise<Returned<R>> {
+    return this.#link.useWorkflow().step(name, run) as Promise<Returned<R>>;
+  }
+
+  /** Runs a task as a child job, and resolves to its result. */
+  call<C extends ChildTask>(name: string, task: C, args: ArgsOf<C>, options: ChildOptions = {}): Promise<ResultOf<C>> {
+    return this.#link.useWorkflow().call(name, task, args, options) as Promise<ResultOf<C>>;
+  }
+
+  /** Runs a child job for each item, and resolves to their outcomes when all have ended. */
+  map<C extends ChildTask, Cursor = never>(
+    name: string, task: C, items: Items<ArgsOf<C>, Cursor>, options: MapOptions<ArgsOf<C>, Cursor> & { allowFailures: true },
+  ): Promise<Results<ChildOutcome<ResultOf<C>>>>;
+  /** Runs a child job for each item, and resolves to their results. If one has failed, this job is dead when all have ended. */
+  map<C extends ChildTask, Cursor = never>(
+    name: string, task: C, items: Items<ArgsOf<C>, Cursor>, options?: MapOptions<ArgsOf<C>, Cursor> & { allowFailures?: false },
+  ): Promise<Results<ResultOf<C>>>;
+  map(name: string, task: ChildTask, items: Items, options: MapOptions<never> = {}): Promise<Results<unknown>> {
+    return this.#link.useWorkflow().map(name, task, items, options as MapOptions);
+  }
+
+  /** Waits for up to 400 days, and holds no worker. */
+  wait(name: string, limit: Duration | Date): Promise<void> {
+    return this.#link.useWorkflow().wait(name, limit);
+  }
+
+  /** Resolves to the value of the next signal of a name, which is null if it has none. */
+  waitForSignal<V = unknown>(signal: string, options?: SignalWaitOptions<V> & { timeout?: undefined }): Promise<V>;
+  /** Resolves to the value of the next signal of a name, or to undefined after the timeout. */
+  waitForSignal<V = unknown>(signal: string, options: SignalWaitOptions<V>): Promise<V | undefined>;
+  waitForSignal(signal: string, options: SignalWaitOptions = {}): Promise<unknown> {
+    return this.#link.useWorkflow().waitForSignal(signal, options);
+  }
+}
+
+/** Unwinds the handler of a job that waits. The job is suspended even if it is caught. */
+export class Suspended extends Error {
+  override name = "Suspended";
 }
 
 /** Throw it to leave the job to a newer worker. It loses no attempt, until it has been declined for about an hour. */

@@ -32,6 +32,8 @@ export interface Start {
 export interface Outcome {
   receipt: string;
   result?: Encoded;
+  /** The job waits as a workflow. Its receipt is void, so nothing is sent. */
+  suspended?: true;
   nack?: { text?: string; delay?: string; reject?: true; release?: true; decline?: true };
 }
 
@@ -405,7 +407,7 @@ export class Leases implements Neighbour {
     this.#running -= outcomes.length;
     for (const outcome of outcomes) {
       const lease = this.#held.get(outcome.receipt)!;
-      if (lease.state === "lost") {
+      if (lease.state === "lost" || outcome.suspended) {
         this.#held.delete(outcome.receipt);
       } else {
         lease.state = "settling";

@@ -1,6 +1,6 @@
 import { isUtf8 } from "node:buffer";
 import { invalid } from "./errors.js";
-import type { JobRef } from "./handle.js";
+import { jobWithoutId } from "./handle.js";
 
 /** A client of `pg`, or anything else that runs a statement with the parameters $1, $2 and so on. */
 export interface Outbox {
@@ -32,6 +32,4 @@ function takeColumn(options: Record<string, unknown>, name: string): string | nu
   return bytes.toString(encoding);
 }
 
-const refuse = (): Promise<never> => Promise.reject(invalid("a job in the outbox has no id yet: find it later by its `unique`"));
-
-export const jobInOutbox: JobRef = { id: "", deduplicated: false, info: refuse, wait: refuse, cancel: refuse, retry: refuse };
+export const jobInOutbox = jobWithoutId("a job in the outbox has no id yet: find it later by its `unique`");

@@ -71,6 +71,10 @@ export class Payload<T = unknown> {
   }
 }
 
+/** A type after its way through JSON: a Date has become a string. */
+type FromJSON<T> = T extends { toJSON(): infer J } ? J : T extends bigint ? number | bigint : T extends object ? { [K in keyof T]: FromJSON<T[K]> } : T;
+export type Returned<T> = T extends void ? null : FromJSON<T>;
+
 // Node 20 can neither write nor read the digits of a JSON number. So a large
 // integer passes JSON as a string that begins with this mark.
 const mark = randomUUID();

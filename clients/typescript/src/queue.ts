@@ -7,6 +7,7 @@ import { Runner, type Handler } from "./runner.js";
 import { Schedules } from "./schedules.js";
 import { queuePath, type Transport } from "./transport.js";
 import { Worker, type WorkerOptions } from "./worker.js";
+import { BrokerStore, encodeSignal } from "./workflow/store.js";
 
 /** By the broker's names, such as `{ delivery_max_attempts: 3, max_rate: "10/s", fair: true }`. `"default"` removes one. */
 export type Settings = Record<string, string | number | boolean>;
@@ -21,9 +22,11 @@ export interface QueueOptions {
 export interface QueueInfo {
   ready: number;
   inFlight: number;
-  /** Includes `retrying`. */
+  /** Includes `retrying` and `suspended`. */
   delayed: number;
   retrying: number;
+  /** Workflows that wait. It is left out if there are none. */
+  suspended?: number;
   blocked: number;
   /** Jobs that run or could start. A broker of 0.4.0 does not count them. */
   runnable?: number;
@@ -42,7 +45,7 @@ export interface JobFilter {
   group?: string;
 }
 
-interface WireQueue extends Pick<QueueInfo, "ready" | "delayed" | "retrying" | "blocked" | "runnable" | "paused"> {
+interface WireQueue extends Pick<QueueInfo, "ready" | "delayed" | "retrying" | "suspended" | "blocked" | "runnable" | "paused"> {
   in_flight: number;
   dead_letters?: number;
   settings: { name: string; value: number }[];
@@ -51,7 +54,8 @@ interface WireQueue extends Pick<QueueInfo, "ready" | "delayed" | "retrying" | "
 
 function decode(q: WireQueue): QueueInfo {
   const { ready, in_flight: inFlight, delayed, retrying, blocked, runnable, dead_letters: deadLetters = 0, paused } = q;
-  return { ready, inFlight, delayed, retrying, blocked, runnable, deadLetters, paused, settings: Object.fromEntries(q.settings.map((s) => [s.name, s.value])) };
+  const settings = Object.fromEntries(q.settings.map((s) => [s.name, s.value]));
+  return { ready, inFlight, delayed, retrying, blocked, runnable, deadLetters, paused, settings, ...(q.suspended ? { suspended: q.suspended } : {}) };
 }
 
 function groupOf(method: string, options: { group?: string }): string | undefined {
@@ -89,7 +93,8 @@ export class Queue<T = unknown, R = unknown> {
   /** Starts a worker, which runs until it is closed or the process gets SIGTERM or SIGINT. */
   work(handler: Handler<T, R>, options: WorkerOptions = {}): Worker {
     if (typeof handler !== "function") throw invalid("the handler must be a function");
-    return new Worker(this.#transport, this.name, (log) => new Runner({ handler: handler as Handler }, log), options);
+    const store = new BrokerStore(this.#transport, this.name);
+    return new Worker(this.#transport, this.name, (log) => new Runner({ handler: handler as Handler, store: () => store }, log), options);
   }
 
   /** Refers to a job by its id, without a request. */
@@ -105,6 +110,12 @@ export class Queue<T = unknown, R = unknown> {
       if (error instanceof NotFoundError && error.code === "UNKNOWN_JOB") return undefined;
       throw error;
     }
+  }
+
+  /** Like `signal` of a handle, for the job that has a name. */
+  async signal(name: string, signal: string, value?: unknown, options: { id?: string } = {}): Promise<boolean> {
+    const call = { expect: "job", query: { name }, body: encodeSignal(signal, value, options) };
+    return !(await this.#transport.call<{ deduplicated?: boolean }>("POST", `${this.#path}/jobs/signal`, call)).deduplicated;
   }
 
   /** Lists the jobs that have not ended, or those of one state, without their values. */

@@ -1,8 +1,8 @@
 import { queueDefaults } from "./declarations.js";
-import { invalid, NotFoundError } from "./errors.js";
+import { fromWire, invalid, NotFoundError } from "./errors.js";
 import type { JobRef } from "./handle.js";
-import { decodeJob, type JobInfo, type JobState } from "./info.js";
-import type { Job } from "./job.js";
+import { decodeJob, hasEnded, type JobInfo, type JobState } from "./info.js";
+import { concluding, type Job } from "./job.js";
 import type { Outcome } from "./leases.js";
 import { Log } from "./log.js";
 import { refuseUnknown } from "./options.js";
@@ -10,6 +10,8 @@ import { encode, parseJSON, type WireContent } from "./payload.js";
 import type { Registry, StandIn } from "./registry.js";
 import { Runner } from "./runner.js";
 import type { TaskCall } from "./task.js";
+import { MemoryStore } from "./workflow/memory.js";
+import { encodeSignal, encodeValue } from "./workflow/store.js";
 
 export interface RecordedJob {
   id: string;
@@ -25,6 +27,10 @@ export interface RecordedJob {
   result?: unknown;
   /** What the last failed attempt has thrown. */
   error?: unknown;
+  /** The values of a workflow's steps and of the signals that it has taken, by name. */
+  steps?: Record<string, unknown>;
+  waitsFor?: JobInfo["waitsFor"];
+  parent?: JobInfo["parent"];
 }
 
 interface Entry {
@@ -32,6 +38,10 @@ interface Entry {
   content: WireContent;
   published: string;
   outcome?: Outcome;
+  failures: number;
+  /** The levels of parents above it. */
+  depth: number;
+  workflow?: MemoryStore;
 }
 
 const runsMax = 10_000;
@@ -45,6 +55,8 @@ export class Recorder {
   readonly #registry: Registry;
   readonly #entries = new Map<string, Entry>();
   readonly #standIn: StandIn = { publish: (call, json) => this.#publish(call, json), job: (id) => this.#refer(id, false) };
+  /** The time of waits. It moves only when one is skipped. */
+  #now = Date.now();
 
   constructor(registry: Registry) {
     this.#registry = registry;
@@ -54,18 +66,27 @@ export class Recorder {
   /**
    * Runs the jobs one by one, also those that they publish, and retries without a delay. It leaves
    * those whose task has no handler. It throws the error of a job that dies, unless `throws` is false.
+   *
+   * A workflow suspends and replays as with a worker. When nothing else can run, the wait with the
+   * earliest deadline ends, unless `skipWaits` is false.
    */
-  async drain(options: { throws?: boolean } = {}): Promise<void> {
-    refuseUnknown("drain", options, { throws: 1 });
+  async drain(options: { throws?: boolean; skipWaits?: boolean } = {}): Promise<void> {
+    refuseUnknown("drain", options, { throws: 1, skipWaits: 1 });
+    const mayRun = ({ job }: Entry) => isWaiting(job) && this.#registry.tasks.get(job.task)?.handler;
     let runs = -this.#entries.size;
-    for (const entry of this.#entries.values()) {
-      const { job } = entry;
-      while (isWaiting(job) && this.#registry.tasks.get(job.task)?.handler) {
-        if (++runs > runsMax) throw invalid(`drain stops after ${runsMax} further runs: ${job.task} is published or retried without end`);
-        await this.#run(entry);
-        if (job.state === "dead" && options.throws !== false) throw job.error;
+    do {
+      for (const entry of this.#entries.values()) {
+        const { job } = entry;
+        while (mayRun(entry)) {
+          // A large map is no endless loop, and the depth of children has its own limit.
+          if (!job.parent || entry.outcome) runs++;
+          if (runs > runsMax) throw invalid(`drain stops after ${runsMax} further runs: ${job.task} is published or retried without end`);
+          await this.#run(entry);
+          // The death of a child is for its parent to judge.
+          if (job.state === "dead" && !job.parent && options.throws !== false) throw job.error;
+        }
       }
-    }
+    } while (this.#wake() || (options.skipWaits !== false && this.#skipWait()));
   }
 
   /** Lets the app use its broker again. */
@@ -89,21 +110,23 @@ export class Recorder {
     const job: RecordedJob = { id: `test-${this.#entries.size + 1}`, task, queue, args, options, state: delay || at ? "delayed" : "ready", attempts: 0 };
     const key = encode(options.key ?? "");
     const headers = Object.entries(options.headers).map(([name, text]) => ({ name, value: text }));
-    this.#entries.set(job.id, { job, content: { task, value, priority, headers, key: key.value, key_encoding: key.value_encoding }, published: new Date().toISOString() });
+    const content = { task, value, priority, headers, key: key.value, key_encoding: key.value_encoding };
+    this.#entries.set(job.id, { job, content, published: new Date().toISOString(), failures: 0, depth: 0 });
     this.jobs.push(job);
     return this.#refer(job.id, false);
   }
 
   async #run(entry: Entry): Promise<void> {
-    const { job, content, published } = entry;
+    const { job, content, published, failures } = entry;
     const { queues, timeouts } = this.#registry;
     job.state = "running";
-    job.attempts++;
+    if (!entry.outcome?.suspended) job.attempts++;
+    const workflow = entry.workflow?.size ? job.id : undefined;
     const maxAttempts = job.options.attempts ?? queues.get(job.queue)?.settings.delivery_max_attempts ?? queueDefaults.delivery_max_attempts;
-    const delivery = { ...content, receipt: job.id, job: job.id, attempt: job.attempts, max_attempts: Number(maxAttempts), time: published, lease_ms: 0 };
+    const delivery = { ...content, receipt: job.id, job: job.id, attempt: job.attempts, max_attempts: Number(maxAttempts), time: published, lease_ms: 0, failures, workflow };
     const handler = async (running: Job) => {
       try {
-        return await this.#registry.run(running);
+        return await concluding(running, () => this.#registry.run(running));
       } catch (error) {
         job.error = error;
         throw error;
@@ -115,14 +138,20 @@ export class Recorder {
       job.error = cause;
       isFatal = true;
     };
-    const runner = new Runner({ handler, hasJSONResults: true, timeouts }, new Log({ warn() {}, error }, job.queue));
+    const runner = new Runner({ handler, store: () => this.#workflowOf(entry), hasJSONResults: true, timeouts }, new Log({ warn() {}, error }, job.queue));
     const report = (_receipt: string, json: string) => (job.progress = parseJSON(json));
     entry.outcome = await new Promise<Outcome>((finish) => {
       runner.start([{ delivery, aborted: false, owner: { queue: job.queue, mayStart: () => true, report, finish } }]);
     });
-    const { nack, result } = entry.outcome;
+    const { nack, result, suspended } = entry.outcome;
+    entry.failures = delivery.failures + (nack ? 1 : 0); // a new step has reset those of the delivery
+    if (entry.workflow) job.steps = entry.workflow.values();
     if (isFatal || nack?.decline) {
       job.state = "dead";
+    } else if (suspended) {
+      const { name, kind, signal } = entry.workflow!.waitsFor!;
+      job.state = "suspended";
+      job.waitsFor = { name, kind, ...(signal && { signal }) };
     } else if (nack) {
       job.state = "retrying";
     } else {
@@ -131,27 +160,92 @@ export class Recorder {
     }
   }
 
+  #workflowOf(entry: Entry): MemoryStore {
+    entry.workflow ??= new MemoryStore({
+      depth: () => entry.depth,
+      now: () => this.#now,
+      adopt: (id, set, index) => {
+        const child = this.#find(id);
+        child.depth = entry.depth + 1;
+        child.job.parent = { queue: entry.job.queue, job: entry.job.id, set, index };
+      },
+      outcomeOf: (id) => {
+        const { job: { state }, outcome } = this.#find(id);
+        return { state, result: outcome?.result?.value, error: state === "cancelled" ? "the job is cancelled" : outcome?.nack?.text };
+      },
+    });
+    return entry.workflow;
+  }
+
+  #suspended(): Entry[] {
+    return [...this.#entries.values()].filter(({ job }) => job.state === "suspended");
+  }
+
+  /** Makes the jobs ready whose wait is over, and reports whether there are any. */
+  #wake(): boolean {
+    const woken = this.#suspended().filter(({ workflow }) => workflow!.wakes());
+    for (const { job } of woken) {
+      job.state = "ready";
+      delete job.waitsFor;
+    }
+    return woken.length > 0;
+  }
+
+  #skipWait(): boolean {
+    const earliest = this.#suspended().reduce((time, { workflow }) => Math.min(time, workflow!.waitsFor!.until ?? Infinity), Infinity);
+    if (earliest === Infinity) return false;
+    this.#now = earliest;
+    return this.#wake();
+  }
+
+  #cancel({ job, workflow }: Entry): void {
+    const isIdleWorkflow = job.state === "suspended" || (job.state === "dead" && workflow?.size);
+    if (!isWaiting(job) && !isIdleWorkflow) return;
+    job.state = "cancelled";
+    delete job.waitsFor;
+    for (const id of workflow?.openChildren() ?? []) this.#cancel(this.#find(id));
+  }
+
+  #retry(entry: Entry, skipFailed: boolean): void {
+    const { job, workflow } = entry;
+    if (job.state === "dead") {
+      job.attempts = 0;
+      entry.failures = 0;
+      if (skipFailed) workflow?.skipFailed();
+      for (const id of workflow?.openChildren() ?? []) this.#retry(this.#find(id), false);
+    }
+    if (job.state === "dead" || isWaiting(job)) job.state = "ready";
+  }
+
+  #find(id: string): Entry {
+    const entry = this.#entries.get(id);
+    if (!entry) throw new NotFoundError("UNKNOWN_JOB", `the test has no job ${id}`);
+    return entry;
+  }
+
   #refer(id: string, deduplicated: boolean): JobRef {
-    const after = (change: (job: RecordedJob) => unknown) => async (): Promise<JobInfo> => {
-      const entry = this.#entries.get(id);
-      if (!entry) throw new NotFoundError("UNKNOWN_JOB", `the test has no job ${id}`);
-      await change(entry.job);
-      const { job: { state, attempts, progress, options }, content, published, outcome } = entry;
-      return decodeJob({ ...content, job: id, state, attempts, progress, published, name: options.unique, result: outcome?.result?.value, error: outcome?.nack?.text });
+    const after = async (change: (entry: Entry) => unknown): Promise<JobInfo> => {
+      const entry = this.#find(id);
+      await change(entry);
+      const { job: { state, attempts, progress, options, waitsFor, parent }, content, published, outcome } = entry;
+      const ofWorkflow = { workflow: entry.workflow?.size ? id : undefined, waits_for: waitsFor, parent };
+      return decodeJob({ ...content, ...ofWorkflow, job: id, state, attempts, progress, published, name: options.unique, result: outcome?.result?.value, error: outcome?.nack?.text });
     };
     return {
       id,
       deduplicated,
-      info: after(() => {}),
+      info: () => after(() => {}),
       // Nobody else would run the job.
-      wait: after((job) => isWaiting(job) && this.drain({ throws: false })),
-      cancel: after((job) => {
-        if (isWaiting(job)) job.state = "cancelled";
-      }),
-      retry: after((job) => {
-        if (job.state === "dead") job.attempts = 0;
-        if (job.state === "dead" || isWaiting(job)) job.state = "ready";
-      }),
+      wait: () => after(({ job }) => !hasEnded(job) && job.state !== "running" && this.drain({ throws: false })),
+      cancel: () => after((entry) => this.#cancel(entry)),
+      retry: ({ skipFailed = false } = {}) => after((entry) => this.#retry(entry, skipFailed)),
+      signal: async (signal, value, options = {}) => {
+        encodeSignal(signal, value, options); // checks them
+        const entry = this.#find(id);
+        const { state } = entry.job;
+        if (state === "done" || state === "cancelled") throw fromWire({ name: "UNKNOWN_JOB", reason: "job_ended", message: `job ${id} is ${state}, and takes no signal` });
+        return this.#workflowOf(entry).signal(signal, encodeValue(value), options.id);
+      },
     };
   }
 }

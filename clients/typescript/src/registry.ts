@@ -3,8 +3,8 @@ import { Client, transports } from "./client.js";
 import { appHeader, createAsDeclared, queueSpec, type Declared } from "./declarations.js";
 import { millis } from "./duration.js";
 import { invalid, InvalidError, withCallersStack } from "./errors.js";
-import { JobHandle, type JobRef } from "./handle.js";
-import { Decline, type Job } from "./job.js";
+import { JobHandle, jobWithoutId, type JobRef } from "./handle.js";
+import { concluding, Decline, type Job } from "./job.js";
 import type { Log, Logger } from "./log.js";
 import type { ClientOptions } from "./nodes.js";
 import { refuseUnknown } from "./options.js";
@@ -17,6 +17,7 @@ import { checkArguments, isPromise, type Checked, type Schema } from "./schema.j
 import { TaskHandle, type Definition, type Middleware, type TaskCall, type TaskOptions } from "./task.js";
 import { withTelemetry } from "./telemetry.js";
 import { queuePath, type Transport } from "./transport.js";
+import { BrokerStore, type NewChild } from "./workflow/store.js";
 
 /** Takes the broker's place in a test. */
 export interface StandIn {
@@ -25,6 +26,7 @@ export interface StandIn {
 }
 
 const taskOptions = { queue: 1, schema: 1, timeout: 1, priority: 1, cron: 1, tz: 1, every: 1, ...jobOptions } as const;
+const unbornChild = new TaskHandle(jobWithoutId("a child has no id while it passes the middleware"));
 const priorities = ["lowest", "low", "normal", "high", "highest"];
 
 /** The inside of an App: its tasks, and a job's way from a publish to the broker and from a worker to its handler. */
@@ -103,7 +105,19 @@ export class Registry {
   }
 
   publish(definition: Definition, call: TaskCall): Promise<TaskHandle> {
-    let next = () => this.#send(definition, call);
+    return this.#wrapPublish(call, () => this.#send(definition, call));
+  }
+
+  /** Takes a child as far as a publish goes before its request. */
+  async prepareChild(definition: Definition, call: TaskCall): Promise<NewChild> {
+    let child: NewChild | undefined;
+    await this.#wrapPublish(call, () => this.#send(definition, call, (made) => (child = made)));
+    if (!child) throw invalid(`middleware has dropped a child of the task ${call.task}`);
+    return child;
+  }
+
+  #wrapPublish(call: TaskCall, send: () => Promise<TaskHandle>): Promise<TaskHandle> {
+    let next = send;
     for (const each of withTelemetry(this.middleware).toReversed()) {
       const inner = next;
       if (each.publish) next = async () => each.publish!(call, inner);
@@ -111,7 +125,7 @@ export class Registry {
     return next();
   }
 
-  async #send({ name, schema }: Definition, call: TaskCall): Promise<TaskHandle> {
+  async #send({ name, schema }: Definition, call: TaskCall, takeChild?: (child: NewChild) => void): Promise<TaskHandle> {
     const { queue, unique, headers, priority, outbox } = call.options;
     checkPriority(priority);
     const json = toJSON(call.args);
@@ -125,6 +139,13 @@ export class Registry {
     item.task = name;
     item.name = unique;
     item.headers = { "content-type": "application/json", ...headers };
+    if (takeChild) {
+      if (unique || item.id || outbox) throw invalid("a child has no unique, id or outbox: publish such a job in a step");
+      if (this.queues.get(queue)?.order) throw invalid(`a child cannot go to ${queue}, which has order=key: publish such a job in a step`);
+      const { standIn } = this;
+      takeChild({ queue, json, item: JSON.stringify(item), record: standIn && (() => standIn.publish(call, json).id) });
+      return unbornChild;
+    }
     if (outbox !== undefined) {
       checkOutbox(outbox);
       if (this.standIn) this.standIn.publish(call, json);
@@ -147,8 +168,11 @@ export class Registry {
     return this.standIn?.job(id) ?? this.client.queue(queue).job(id);
   }
 
+  /** Returns a runner for one queue. */
   runner(log: Log): Runner {
-    return new Runner({ handler: (job) => this.run(job), hasJSONResults: true, timeouts: this.timeouts }, log);
+    let made: BrokerStore | undefined;
+    const store = (queue: string) => (made ??= new BrokerStore(this.transport, queue));
+    return new Runner({ handler: (job) => this.run(job), store, hasJSONResults: true, timeouts: this.timeouts }, log);
   }
 
   /** The handler of all the app's queues. */
@@ -173,8 +197,11 @@ export class Registry {
   }
 
   #wrap(job: Job, run: () => unknown): unknown {
-    let next = run;
-    for (const each of withTelemetry(this.middleware).toReversed()) {
+    const middleware = withTelemetry(this.middleware);
+    if (middleware.length === 0) return run();
+    // Middleware sees how a workflow's run really ends, so a suspension is no error.
+    let next = () => concluding(job, run);
+    for (const each of middleware.toReversed()) {
       const inner = next;
       if (each.run) next = () => each.run!(job, async () => inner());
     }

@@ -1,10 +1,12 @@
 import { performance } from "node:perf_hooks";
 import { clearInterval, clearTimeout, setImmediate, setInterval, setTimeout } from "node:timers";
 import { invalid, MortarMQError } from "./errors.js";
-import { Decline, isLastAttempt, Job, labelOf, Reject, RetryLater, type Delivery, type JobLink } from "./job.js";
+import { concluding, Decline, isLastAttempt, Job, labelOf, Reject, RetryLater, type Delivery, type JobLink } from "./job.js";
 import type { LeaseHost, Outcome } from "./leases.js";
 import { describe, isError, shorten, type Log } from "./log.js";
 import { encode, toJSON, type Encoded } from "./payload.js";
+import type { Store } from "./workflow/store.js";
+import { NoRoom, Workflow, type Host } from "./workflow/workflow.js";
 
 /** What it returns is the job's result. If it throws, the job is retried. */
 export type Handler<T = unknown, R = unknown> = (job: Job<T>) => R | Promise<R>;
@@ -44,6 +46,7 @@ export interface Executor {
 /** What a Runner runs. */
 export interface Program {
   handler: Handler;
+  store(queue: string): Store;
   /** Strings and bytes become JSON too. */
   hasJSONResults?: boolean;
   /** In milliseconds, by task. */
@@ -53,6 +56,7 @@ export interface Program {
 const resultBytesMax = 65_536;
 const blockedMillis = 1000;
 const progressMillis = 100;
+const noRoomDelay = "10s";
 
 export const timedOut = (timeoutMillis: number): string => `timed out after ${timeoutMillis / 1000} s`;
 
@@ -61,18 +65,36 @@ export function giveBack({ owner, delivery }: Attempt): void {
 }
 
 /** An attempt whose handler has been called. */
-class Run implements JobLink {
+class Run implements JobLink, Host {
+  readonly job: Job;
   readonly queue: string;
   readonly controller = new AbortController();
   /** As the controller's signal says, which is slow to read. */
   reason: MortarMQError | undefined;
+  workflow: Workflow | undefined;
   readonly #attempt: Attempt;
+  readonly #program: Program;
+  readonly #log: Log;
   #unsent: string | undefined;
   #reportAt = 0;
 
-  constructor(attempt: Attempt) {
+  constructor(attempt: Attempt, program: Program, log: Log) {
     this.queue = attempt.owner.queue;
     this.#attempt = attempt;
+    this.#program = program;
+    this.#log = log;
+    this.job = new Job(attempt.delivery, this);
+  }
+
+  useWorkflow(): Workflow {
+    this.workflow ??= new Workflow(this.#attempt.delivery, this.#program.store(this.queue), this);
+    return this.workflow;
+  }
+
+  onNewStep(): void {
+    const { delivery } = this.#attempt;
+    delivery.failures = 0;
+    Object.assign(this.job, { failures: 0, isLastAttempt: isLastAttempt(delivery) });
   }
 
   /** It reads the clock, because a handler that blocks the event loop lets no timer run. */
@@ -91,6 +113,10 @@ class Run implements JobLink {
   }
 
   abort(code: AbortCode, message: string): void {
+    if (code === "LEASE_LOST" && this.reason?.code !== code) {
+      if (this.job.suspended) return; // it has given up its lease
+      this.#log.warn(`${labelOf(this.#attempt.delivery)}: ${message}`);
+    }
     if (this.reason) return;
     this.reason = new MortarMQError(code, message);
     this.#attempt.owner.onAbort?.(this.#attempt.delivery.receipt, this.reason);
@@ -121,7 +147,10 @@ export class Runner implements Executor {
   }
 
   abort(attempt: Attempt, code: AbortCode, message: string): void {
-    this.#runs.get(attempt)?.abort(code, message);
+    const run = this.#runs.get(attempt);
+    // A renewal that is refused after a suspension can overtake the answer that tells of it.
+    if (code === "LEASE_LOST" && run?.workflow?.pendingWait) void run.workflow.pendingWait.then(() => run.abort(code, message));
+    else run?.abort(code, message);
   }
 
   abandon(attempts: Attempt[]): void {
@@ -152,13 +181,21 @@ export class Runner implements Executor {
     if (attempt.aborted || !owner.mayStart(attempt)) return giveBack(attempt);
     this.#watch ??= this.#watchEventLoop();
     const { handler, timeouts } = this.#program;
-    const run = new Run(attempt);
+    const run = new Run(attempt, this.#program, this.#log);
     this.#runs.set(attempt, run);
     const timeout = timeouts?.get(delivery.task ?? "");
     const timer = timeout === undefined ? undefined : setTimeout(() => this.#timeOut(delivery, run, timeout), timeout).unref();
     let outcome: Outcome;
     try {
-      outcome = { receipt, result: this.#encodeResult(delivery, await handler(new Job(delivery, run))) };
+      const value = await concluding(run.job, () => handler(run.job));
+      try {
+        outcome = run.job.suspended ? { receipt, suspended: true } : { receipt, result: this.#encodeResult(value) };
+      } catch (error) {
+        // The job has succeeded, so a result that cannot be stored must not repeat it. But a parent must not go on without it.
+        if (await run.useWorkflow().hasParent()) throw new Reject(`the result cannot be kept for the parent: ${(error as Error).message}`);
+        this.#log.error(`the result of ${labelOf(delivery)} is dropped`, error);
+        outcome = { receipt };
+      }
     } catch (error) {
       outcome = { receipt, nack: this.#onFailure(delivery, run, error) };
     }
@@ -181,6 +218,10 @@ export class Runner implements Executor {
       if (!isTheAbort) this.#log.warn(`${labelOf(delivery)} has failed after its signal aborted: ${text}`);
       return { release: true };
     }
+    if (error instanceof NoRoom) {
+      this.#log.warn(`${labelOf(delivery)} waits for room: ${error.message}`);
+      return { release: true, delay: noRoomDelay };
+    }
     if (error instanceof Decline && !reason) return this.#decline(delivery, shorten(error.message, 1000));
     const failed = `${labelOf(delivery)} has failed in attempt ${delivery.attempt}`;
     const isLast = error instanceof Reject || isLastAttempt(delivery);
@@ -200,18 +241,12 @@ export class Runner implements Executor {
     return { decline: true, text };
   }
 
-  /** The job has succeeded, so a result that cannot be stored must not repeat it. */
-  #encodeResult(delivery: Delivery, value: unknown): Encoded | undefined {
+  #encodeResult(value: unknown): Encoded | undefined {
     if (value === undefined || value === null) return undefined;
-    try {
-      const result = encode(this.#program.hasJSONResults ? toJSON(value) : value);
-      const size = Buffer.byteLength(result.value, result.value_encoding);
-      if (size > resultBytesMax) throw invalid(`it has ${size} bytes, and at most ${resultBytesMax} are kept`);
-      return result;
-    } catch (error) {
-      this.#log.error(`the result of ${labelOf(delivery)} is dropped`, error);
-      return undefined;
-    }
+    const result = encode(this.#program.hasJSONResults ? toJSON(value) : value);
+    const size = Buffer.byteLength(result.value, result.value_encoding);
+    if (size > resultBytesMax) throw invalid(`it has ${size} bytes, and at most ${resultBytesMax} are kept`);
+    return result;
   }
 
   #watchEventLoop(): NodeJS.Timeout {

@@ -92,7 +92,7 @@ function* tryOut(value: object): Questions<Validation | undefined> {
   }
 }
 
-function describeIssues({ issues = [] }: Validation): string {
+export function describeIssues({ issues = [] }: Validation): string {
   return issues.slice(0, issuesMax).map(({ message, path = [] }) => {
     const place = path.map((part) => String(typeof part === "object" ? part.key : part)).join(".");
     return place ? `${place}: ${message}` : message;

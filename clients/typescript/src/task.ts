@@ -1,13 +1,15 @@
 import type { Duration } from "./duration.js";
 import { invalid } from "./errors.js";
-import { resultOf, type JobHandle, type JobRef, type WaitOptions } from "./handle.js";
+import { resultOf, type JobHandle, type JobRef, type RetryOptions, type WaitOptions } from "./handle.js";
 import type { JobInfo } from "./info.js";
-import { Job } from "./job.js";
+import { concluding, Job } from "./job.js";
 import { refuseUnknown } from "./options.js";
 import type { Outbox } from "./outbox.js";
-import { jobOptions, parseJSON, toJSON, type JobOptions, type Priority } from "./payload.js";
+import { jobOptions, parseJSON, toJSON, type JobOptions, type Priority, type Returned } from "./payload.js";
 import type { PublishOptions } from "./publisher.js";
 import { checkArguments, type Schema } from "./schema.js";
+import type { NewChild } from "./workflow/store.js";
+import { preparers, Workflow } from "./workflow/workflow.js";
 
 export interface TaskOptions extends JobOptions {
   /** Default `default`. */
@@ -59,12 +61,9 @@ export interface Definition {
 /** What a task needs of its app. */
 interface Backend {
   publish(definition: Definition, call: TaskCall): Promise<TaskHandle>;
+  prepareChild(definition: Definition, call: TaskCall): Promise<NewChild>;
   job(queue: string, id: string): JobRef;
 }
-
-/** A type after its way through JSON: a Date has become a string. */
-type FromJSON<T> = T extends { toJSON(): infer J } ? J : T extends bigint ? number | bigint : T extends object ? { [K in keyof T]: FromJSON<T[K]> } : T;
-type Returned<T> = T extends void ? null : FromJSON<T>;
 
 /** Arguments can be left out if none is required. */
 type Given<Input> = {} extends Input ? Input | void : Input;
@@ -83,6 +82,7 @@ export class Task<Input, Result, Args = Input> {
     this.queue = definition.defaults.queue;
     this.#definition = definition;
     this.#backend = backend;
+    preparers.set(this, (args, options) => backend.prepareChild(definition, this.#callOf(args, options)));
   }
 
   /** States the type of the result, for a task that is declared without a handler. */
@@ -104,14 +104,18 @@ export class Task<Input, Result, Args = Input> {
   /** Checks the arguments, and resolves when the job is on disk. */
   async publish(args: Given<Input>, options: TaskPublishOptions = {}): Promise<TaskHandle<Returned<Result>>> {
     refuseUnknown("publish", options, publishOptions);
+    return (await this.#backend.publish(this.#definition, this.#callOf(args, options))) as TaskHandle<Returned<Result>>;
+  }
+
+  #callOf(args: unknown, options: TaskPublishOptions): TaskCall {
     const merged = { headers: { ...options.headers }, ...this.#definition.defaults };
     for (const [name, value] of Object.entries(options)) {
       if (value !== undefined && name !== "headers") Reflect.set(merged, name, value);
     }
-    return (await this.#backend.publish(this.#definition, { task: this.name, args: args ?? {}, options: merged })) as TaskHandle<Returned<Result>>;
+    return { task: this.name, args: args ?? {}, options: merged };
   }
 
-  /** Calls the handler in place, without broker, middleware, timeout or retries. */
+  /** Calls the handler in place, without broker, middleware, timeout or retries. Of a workflow it can only run steps. */
   async run(args: Given<Input>): Promise<Result> {
     const { schema, handler } = this.#definition;
     if (!handler) throw invalid(`the task ${this.name} has no handler`);
@@ -119,7 +123,9 @@ export class Task<Input, Result, Args = Input> {
     const checked = await checkArguments(schema, parseJSON(value));
     if (checked.problem !== undefined) throw invalid(`${this.name}: ${checked.problem}`);
     const delivery = { receipt: "", job: "", task: this.name, key: "", value, attempt: 1, max_attempts: 1, lease_ms: 0, time: new Date().toISOString() };
-    return handler(checked.args, new Job(delivery, { queue: this.queue, controller: new AbortController(), report() {} })) as Result;
+    const workflow = new Workflow(delivery);
+    const job = new Job(delivery, { queue: this.queue, controller: new AbortController(), report() {}, workflow, useWorkflow: () => workflow });
+    return (await concluding(job, () => handler(checked.args, job))) as Result;
   }
 
   /** Refers to a job by its id, without a request. */
@@ -161,7 +167,12 @@ export class TaskHandle<Result = unknown> {
     return this.#job.cancel();
   }
 
-  retry(): Promise<JobInfo<unknown, Result>> {
-    return this.#job.retry();
+  retry(options: RetryOptions = {}): Promise<JobInfo<unknown, Result>> {
+    return this.#job.retry(options);
+  }
+
+  /** Sends a value to the job's `waitForSignal`. Resolves to false if a signal with this `id` was sent before. */
+  signal(signal: string, value?: unknown, options: { id?: string } = {}): Promise<boolean> {
+    return this.#job.signal(signal, value, options);
   }
 }

@@ -4,6 +4,7 @@ import type { Attributes, ContextManager, Span, TextMapGetter, TextMapPropagator
 import { Decline, Reject, type Job } from "./job.js";
 import { isError } from "./log.js";
 import type { Middleware } from "./task.js";
+import { NoRoom } from "./workflow/workflow.js";
 
 interface OpenTelemetry {
   trace: TracerProvider;
@@ -93,7 +94,7 @@ const reporting: Middleware = {
     try {
       return await next();
     } catch (error) {
-      const goesBack = error instanceof Decline || (job.signal.aborted && job.signal.reason.code !== "TIMEOUT");
+      const goesBack = error instanceof Decline || error instanceof NoRoom || (job.signal.aborted && job.signal.reason.code !== "TIMEOUT");
       if (!goesBack && (job.isLastAttempt || error instanceof Reject)) sentry.getCurrentScope().captureException(error);
       throw error;
     }

@@ -6,11 +6,14 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { millis } from "./duration.js";
 import { AuthError, fromWire, invalid, MortarMQError, NotFoundError, unavailable, UnavailableError, withCallersStack, type WireError } from "./errors.js";
 import { Nodes, type ClientOptions, type Node } from "./nodes.js";
+import { parseJSON } from "./payload.js";
 import { redirects } from "./shared.js";
 
 export interface Call {
-  /** Tells the broker's answer from a proxy's 200: a field that it has, or the number of its items. */
-  expect: string | number;
+  /** Tells the broker's answer from a proxy's 200: a field that it has, one of several, or the number of its items. */
+  expect: string | string[] | number;
+  /** The answer has JSON of users, whose large integers must keep their digits. */
+  hasValues?: boolean;
   query?: Record<string, string | number | undefined>;
   /** JSON, or an object to write as JSON. */
   body?: string | object;
@@ -167,7 +170,7 @@ export class Transport {
         response.on("data", (chunk: Buffer) => chunks.push(chunk));
         response.on("end", () => {
           clearTimeout(timer);
-          const answer = parseAnswer(origin, response.statusCode!, Buffer.concat(chunks).toString(), call.expect);
+          const answer = parseAnswer(origin, response.statusCode!, Buffer.concat(chunks).toString(), call);
           if (answer instanceof MortarMQError) reject(answer);
           else resolve(answer);
         });
@@ -210,18 +213,20 @@ function networkError(origin: string, cause: NodeJS.ErrnoException, connected: b
 // How a broker before 0.4.0 refuses this client.
 const tooOld = /unknown (field "|path "\/v1\/topics\/|parameter "worker")/;
 const lacksTasks = /unknown (field|parameter) "(task|attempts|backoff|backoff_max|expires|decline)"/;
+const lacksWorkflows = /unknown (path "[^"]*\/(save|spawn|wait|signal)"|parameter "skip_failed")/;
 
 function withAdvice(message: string): string {
+  if (lacksWorkflows.test(message)) return `${message}; workflows need a broker newer than 0.4.0`;
   if (lacksTasks.test(message)) return `${message}; tasks and a job's own options need a broker newer than 0.4.0`;
   return tooOld.test(message) ? `${message}; this client needs MortarMQ 0.4.0 or later` : message;
 }
 
-function parseAnswer(origin: string, status: number, text: string, expect: Call["expect"]): object {
+function parseAnswer(origin: string, status: number, text: string, { expect, hasValues }: Call): object {
   try {
-    const answer = JSON.parse(text) as Record<string, unknown>;
+    const answer = (hasValues ? parseJSON(text) : JSON.parse(text)) as Record<string, unknown>;
     const { code, name, message, items } = answer;
     if (status < 300) {
-      if (typeof expect === "string" ? expect in answer : Array.isArray(items) && items.length === expect) return answer;
+      if (typeof expect === "number" ? Array.isArray(items) && items.length === expect : [expect].flat().some((field) => field in answer)) return answer;
     } else if (typeof code === "string" && /^[\dA-F]{4}$/.test(code) && typeof name === "string" && typeof message === "string") {
       return fromWire({ ...answer, name, message: withAdvice(message) }, status);
     }

@@ -3,7 +3,6 @@ import { setImmediate, setTimeout } from "node:timers";
 import { inspect } from "node:util";
 import { millis, type Duration } from "./duration.js";
 import { fromWire, invalid } from "./errors.js";
-import { labelOf } from "./job.js";
 import type { Command, LeaseHost, Notice, Outcome } from "./leases.js";
 import { Log, type Logger } from "./log.js";
 import { checkOptions } from "./options.js";
@@ -109,7 +108,6 @@ export class Worker {
       this.#executor.start(attempts);
     } else if (notice.kind === "abort") {
       const attempt = this.#attempts.get(notice.receipt);
-      if (attempt && notice.code === "LEASE_LOST") this.#log.warn(`${labelOf(attempt.delivery)}: ${notice.message}`);
       if (attempt) this.#abort(attempt, notice.code, notice.message);
     } else if (notice.kind === "warning") {
       this.#log.warn(notice.message);

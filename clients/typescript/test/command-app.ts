@@ -20,7 +20,12 @@ function spin(): never {
   for (;;);
 }
 
-app.task("healthy", options, ({ millis = 1 }: { millis?: number }, { signal }) => sleep(millis, process.pid, { signal }));
+const healthy = app.task("healthy", options, ({ millis = 1 }: { millis?: number }, { signal }) => sleep(millis, process.pid, { signal }));
+app.task("workflow", options, async (_, job) => {
+  await job.step("once", () => console.log("stepped"));
+  await job.wait("rest", 1);
+  return (await job.map("all", healthy, [{}, {}])).length;
+});
 app.task("hangs", { ...options, timeout: 100 }, () => new Promise(() => {}));
 app.task("loops", { ...options, timeout: 100 }, spin);
 app.task("spins", options, spin);

@@ -30,6 +30,15 @@ const publish = (queue: Queue, task: string, args = {}) => queue.publish(args, {
 const runHealthy = async (queue: Queue) => (await (await publish(queue, "healthy")).result()).json();
 
 describe("mortarmq-worker", { concurrency: 3, timeout: 600_000 }, () => {
+  test("a workflow and its children share one slot", async (t) => {
+    const queue = newQueue();
+    const run = command(t, queue, app, "--processes", "1", "--concurrency", "1");
+    assert.equal((await (await publish(queue, "workflow")).result()).json(), 2);
+    run.child.kill();
+    assert.equal(await run.exit, 0, run.output);
+    assert.deepEqual(run.output.match(/stepped|lost|failed/g), ["stepped"]);
+  });
+
   test("bad jobs among 1000 healthy ones harm none, and each has a true error", async (t) => {
     const queue = newQueue();
     const errors = { hangs: /^timed out after 0.1 s/, loops: /^timed out after 0.1 s/, segfaults: /^killed by SIGSEGV/, fills: /^killed by SIGABRT/, throws: /^exited with status 1: SyntaxError/ };
