@@ -41,6 +41,13 @@ def waits() -> int:
 
 
 @app.task
+def workflow() -> None:
+    mortarmq.current_job().step("once", os.mkdir, "fails the second time")
+    waits()
+    mortarmq.current_job().call("child", pid)
+
+
+@app.task
 def crashes() -> None:
     wait_for("waiting")
     resource.setrlimit(resource.RLIMIT_CORE, (0, 0))

@@ -85,6 +85,15 @@ def test_queues_share_slots(mortarmq_broker: Broker) -> None:
     assert set(order[:4]) == {"a", "b"}
 
 
+def test_workflow_beside_a_crash(command: Command) -> None:
+    """Goal: a job that runs again with the same delivery repeats no saved step."""
+    neighbour, _ = chores.workflow.publish(), chores.crashes.publish()
+    command("worker chores --concurrency 2")
+    until(lambda: "run again alone" in output())
+    Path("go").touch()
+    neighbour.result()
+
+
 def test_stuck(command: Command) -> None:
     """Goal: a new process takes over, the neighbour finishes, and only then the job goes back."""
     neighbour, stuck, later = chores.waits.publish(), chores.hangs.publish(), chores.pid.publish()

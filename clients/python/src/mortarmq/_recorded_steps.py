@@ -6,7 +6,7 @@ from collections.abc import Callable
 from datetime import datetime, timezone
 from typing import TYPE_CHECKING
 
-from ._errors import InvalidError, error_of
+from ._errors import error_of
 from ._values import JSON, read_time, seconds, to_json
 
 if TYPE_CHECKING:
@@ -16,7 +16,6 @@ if TYPE_CHECKING:
 _STEPS_MAX = 1024
 _BYTES_MAX = 4 << 20
 _DEPTH_MAX = 16
-_WAIT_DAYS_MAX = 400
 
 _PAGE_CHILDREN_MAX = 1000
 
@@ -74,8 +73,6 @@ class RecordedSteps:
             fields["due"] = now + seconds(body["timeout"])
         elif "until" in body:
             fields["due"] = (read_time(body["until"]) - datetime.now(timezone.utc)).total_seconds()
-        if (fields.get("due") or 0) - now > _WAIT_DAYS_MAX * 86400:
-            raise InvalidError(f"a wait may last {_WAIT_DAYS_MAX} days", "MALFORMED_PAYLOAD", 400)
         step = self.waiting = self._record(body["name"], body["kind"], "waiting", **fields)
         if not self.is_due(now):
             return {"suspended": True}

@@ -15,7 +15,7 @@ from functools import partial
 from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any
 
-from ._errors import ConflictError, InvalidError, NotFoundError
+from ._errors import InvalidError, NotFoundError
 from ._info import JobInfo, State
 from ._job import Decline, Ending, Job, Reject, RetryLater, running_job
 from ._loop import Reply
@@ -283,7 +283,7 @@ class FakeCluster:
 
     def _signal(self, job: RecordedJob, body: JSON) -> JSON:
         if job.state in ("done", "cancelled"):
-            raise ConflictError(f"job {job.id} is {job.state}, and takes no signal", status=409)
+            raise NotFoundError("the job has ended, and takes no signal", "UNKNOWN_JOB", 404)
         return {"job": job.id, "deduplicated": not job._steps.signal(body)}
 
     def _store_child(self, parent: RecordedJob, queue: str, line: JSON) -> RecordedJob:

@@ -315,7 +315,11 @@ class Supervisor:
                 self._slots.on_outcome(job, RELEASE)
             elif error := child.blame(number):
                 self._charge(job, error)
+            elif job._may_suspend:  # its receipt may be void, and another worker have the job
+                self._slots.on_outcome(job, RELEASE)
             else:
+                # It runs again with this delivery, and must read the steps that it has saved since.
+                job._item["workflow"] = job.workflow_id
                 suspects.append(job)
         if suspects:
             self._suspects += suspects

@@ -32,6 +32,7 @@ T = TypeVar("T")
 
 _NAME_BYTES_MAX = 255
 _VALUE_BYTES_MAX = 64 << 10
+_WAIT_DAYS_MAX = 400
 _FINAL = ("done", "timed_out")
 _NO_ROOM = ("QUOTA_EXCEEDED", "STORAGE_HIGH_WATERMARK", "BACKPRESSURE", "RATE_LIMITED")
 # How long a job that has found no room leaves its slot to others, which may free some.
@@ -41,11 +42,16 @@ _POLL_SECONDS = 0.01
 
 
 def _deadline(limit: Duration | datetime | None) -> JSON:
-    if not isinstance(limit, datetime):
-        return {} if limit is None else {"timeout": duration(seconds(limit))}
-    if limit.utcoffset() is None:
+    if limit is None:
+        return {}
+    if isinstance(limit, datetime) and limit.utcoffset() is None:
         raise ValueError("the end of a wait needs a time zone, as in datetime.now(timezone.utc)")
-    return {"until": limit.isoformat()}
+    length = limit.timestamp() - time.time() if isinstance(limit, datetime) else seconds(limit)
+    if length > _WAIT_DAYS_MAX * 86400:
+        raise ValueError(f"a wait may end {_WAIT_DAYS_MAX} days ahead at most, not {limit}")
+    if isinstance(limit, datetime):
+        return {"until": limit.isoformat()}
+    return {"timeout": duration(length)}
 
 
 class Workflow:

@@ -9,9 +9,9 @@ from django.db import transaction
 from django.utils import timezone
 
 from mortarmq.django import app
-from mortarmq.django._backend import exceptions
+from mortarmq.django._backend import exceptions, signals
 
-from .tasks import fail_once, lose_connection, repeat
+from .tasks import async_workflow, fail_once, lose_connection, repeat, workflow
 
 
 def check() -> None:
@@ -24,6 +24,14 @@ def check() -> None:
         t.drain()
         assert repeat.get_result(later.id).return_value == "aa"
 
+        ends = []
+        signals.task_finished.connect(lambda task_result, **_: ends.append(task_result), weak=False)
+        workflow.enqueue()
+        async_workflow.enqueue()
+        t.drain()
+        assert [result.return_value for result in ends] == [2, 6]  # a suspension is no end
+
+    flows = [workflow.enqueue(), async_workflow.enqueue()]
     lost = [lose_connection.publish() for _ in range(2)]
     done = repeat.using(priority=80, queue_name="other").enqueue("é", times=2)
     large, too_large = repeat.enqueue("x" * 70_000, 0), repeat.enqueue("x", 70_000)
@@ -36,6 +44,7 @@ def check() -> None:
     subprocess.check_call([sys.executable, "-m", "django", "mortarmq_worker", "--until-end"])
 
     assert [job.info().state for job in lost] == ["done", "done"]
+    assert [flow.task.get_result(flow.id).return_value for flow in flows] == [2, 6]
     found = repeat.get_result(done.id)
     assert (found.task, found.args, found.kwargs) == (done.task, ["é"], {"times": 2})
     for result in large, too_large, failed, retried:

@@ -3,6 +3,7 @@ from typing import Any
 import django
 from django.db import connection
 
+from mortarmq import current_job
 from mortarmq.django import app
 
 if django.VERSION < (6,):
@@ -27,3 +28,18 @@ def fail_once(context: Any) -> str:
     if context.attempt == 1:
         raise KeyError("first")
     return context.task_result.id
+
+
+@app.task
+def double(n: int) -> int:
+    return 2 * n
+
+
+@task
+def workflow() -> int:
+    return current_job().call("one", double, 1)
+
+
+@task
+async def async_workflow() -> int:
+    return sum(await current_job().map("all", double, [1, 2]))
