@@ -103,6 +103,9 @@ func (v View) Step(job op.Origin, index int) (StepView, bool) {
 	case s.kind == StepSet:
 		set, _ := t.sets.Get(ref.key())
 		view.Set = SetView{Spawned: set.spawned, Done: set.done, Failed: set.failed, Marked: set.marked, MarkRecord: set.markRecord}
+		if s.state == StepSpawning && set.marked == 0 && set.markRecord == 0 {
+			view.Set.MarkRecord = s.record // a mark may have made the set
+		}
 		first, _ := t.children.Get(ref.key())
 		if g, _ := v.m.partitionOfLane(first.lane); g != nil {
 			view.Set.Topic = g.topic

@@ -9,7 +9,7 @@ import (
 
 // childSet is what a step has beside its row if it is a set.
 type childSet struct {
-	markRecord   op.Sequence // the parent's note on the first marked children, or 0
+	markRecord   op.Sequence // the parent's note on the first marked children; 0 if the step's record has it
 	spawned      uint32
 	marked       uint32
 	done, failed uint32
@@ -174,7 +174,8 @@ func (x *workflowOp) admitChild(o *op.Op, set *childSet) *group {
 }
 
 // mark stores how far a parent has spawned, or seals the set. Each mark
-// replaces the last one, so it needs no room.
+// replaces the last one, so it needs no room. A mark may describe the children
+// that follow it, so it can be rewritten only until one of them is stored.
 func (x *workflowOp) mark() {
 	if !x.begin(StepSet) {
 		return
@@ -182,7 +183,7 @@ func (x *workflowOp) mark() {
 	set, _ := x.t.sets.Get(x.ref().key())
 	seals := x.has(op.WorkflowSeal)
 	switch {
-	case x.step.state != StepSpawning, x.exists && !seals && x.Index <= set.marked:
+	case x.step.state != StepSpawning, !seals && x.Index <= set.marked && x.Index < set.spawned:
 		x.res.Deduplicated = true
 		return
 	case x.Index > set.spawned, seals && x.Index < set.spawned:

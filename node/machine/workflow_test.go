@@ -225,6 +225,23 @@ func TestWorkflowSignals(t *testing.T) {
 	l.refused(wire.CodeUnknownDelivery, l.plain(job, op.WorkflowSignal, "go"))
 }
 
+// Goal: a set keeps its first mark too, and a mark can be rewritten until a
+// child follows it.
+func TestWorkflowMarks(t *testing.T) {
+	l := newWorkflowLog(t)
+	job := l.start(l.add(l.parents))
+	mark := func(index uint32) op.Sequence {
+		l.must(l.change(job, op.WorkflowMark, "set", op.WorkflowChange{Index: index, Value: []byte("mark")}))
+		s, _ := l.v.Step(job, 0)
+		return s.Set.MarkRecord
+	}
+	l.want("first", mark(0), op.Sequence(1))
+	l.want("rewritten", mark(0), op.Sequence(2))
+	l.must(l.plain(job, op.WorkflowSpawn, "set"))
+	l.want("repeat", mark(0), op.Sequence(2))
+	l.want("next", mark(1), op.Sequence(3))
+}
+
 // jobEnds are the ways to end a job that has not started, or is suspended.
 var jobEnds = map[string]func(l *workflowLog, job op.Origin) op.Op{
 	"cancel": (*workflowLog).cancel,
