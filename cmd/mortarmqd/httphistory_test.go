@@ -38,7 +38,7 @@ type httpRecorder struct {
 
 // httpAnswer is the answer to a receive, an ack, a nack or an extend.
 type httpAnswer struct {
-	Items []struct {
+	Items, Next []struct {
 		Receipt, Value string
 		Attempt        uint16
 		Error          *api.Error
@@ -115,7 +115,7 @@ func (r *httpRecorder) called(in *http.Request, body []byte) func(httpAnswer) {
 	case "receive":
 		return r.receive(in.Header.Get("Idempotency-Key"))
 	case "ack":
-		return r.settle(checker.ReceiptAck, 0, body)
+		return r.ack(in.Header.Get("Idempotency-Key"), body)
 	case "nack":
 		return r.settle(checker.ReceiptNack, 0, body)
 	case "extend":
@@ -141,6 +141,22 @@ func (r *httpRecorder) receive(key string) func(httpAnswer) {
 			l := checker.Lease{Receive: index, Receipt: r.receipt(item.Receipt), Attempt: item.Attempt, At: now}
 			fmt.Sscan(item.Value, &l.Payload)
 			h.Leases = append(h.Leases, l)
+		}
+	}
+}
+
+// ack also records the receive of an ack that asks for the next jobs.
+func (r *httpRecorder) ack(key string, body []byte) func(httpAnswer) {
+	settled := r.settle(checker.ReceiptAck, 0, body)
+	var request struct{ Next *struct{} }
+	if json.Unmarshal(body, &request) != nil || request.Next == nil {
+		return settled
+	}
+	received := r.receive(key)
+	return func(a httpAnswer) {
+		settled(a)
+		if a.Next != nil {
+			received(httpAnswer{Items: a.Next})
 		}
 	}
 }
