@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"log"
 	"math"
 	"os"
 	"slices"
@@ -19,6 +20,8 @@ const (
 	jobsPerMark = 16
 	// spareJobs stay in a backlog. Workers that were killed hold some of them.
 	spareJobs = 1000
+	// suspendedMax is below the time after which a driver's calls fail.
+	suspendedMax = 45 * time.Second
 )
 
 // rig is a library with its broker and its drivers. A driver is suspended
@@ -84,6 +87,11 @@ func (g *rig) drive(ctx context.Context, load clientLoad, jobs float64, length t
 		line, sign = g.work, -1
 	}
 	d := g.drivers[load]
+	if d != nil && time.Since(d.suspended) > suspendedMax {
+		log.Printf("%s, %s: the driver was suspended for too long, and starts again without a warm-up", g.name, load.name)
+		d.Close()
+		d = nil
+	}
 	if d == nil {
 		d = &driver{}
 		if d.processes, err = g.run.newProcesses(); err != nil {
@@ -125,7 +133,8 @@ func (g *rig) close() {
 // driver is a program that publishes or works without end.
 type driver struct {
 	*processes
-	lastRate float64 // jobs a second
+	lastRate  float64 // jobs a second
+	suspended time.Time
 }
 
 // done returns how many jobs it has reported.
@@ -154,6 +163,7 @@ func (d *driver) resume(ctx context.Context, total float64, length time.Duration
 		}
 	}
 	d.lastRate = (d.done() - first) / time.Since(began).Seconds()
+	d.suspended = time.Now()
 	return syscall.Kill(group, syscall.SIGSTOP)
 }
 
