@@ -28,7 +28,7 @@ interface Peer { node_id: number; client_addr: string; role: string; connected: 
 interface Broker { node_id: number; version: string; uptime_s: number; connections: number; level: string; reason?: string; role?: string; peers?: Peer[] }
 interface Counts {
   ready: number; in_flight: number; delayed: number; blocked: number; dead: number; in_per_second: number; out_per_second: number;
-  retrying: number; ready_letters: number; blocked_letters: number; done_per_second: number; failed_per_second: number
+  retrying: number; suspended: number; ready_letters: number; blocked_letters: number; done_per_second: number; failed_per_second: number
 }
 interface Workforce { workers: number; on_probation: number; failing: number }
 interface GroupOverview extends Counts, Workforce {
@@ -52,7 +52,7 @@ interface Backlog { ready: number; in_flight: number; delayed: number; blocked: 
 interface GroupPartition extends Backlog { partition: number; member: string; lag: number; floor: string; dead: number; oldest_delivery_ms: number }
 interface Group extends Backlog {
   topic: string; kind: string; order?: string; lag: number; receives: number; state: string; members: number; held?: string;
-  items: GroupPartition[]; settings: Setting[]; done?: number
+  items: GroupPartition[]; settings: Setting[]; done?: number; suspended?: number
 }
 interface Header { name: string; value: string; value_encoding?: string }
 interface Message {
@@ -71,8 +71,15 @@ interface Job {
   published?: string; due?: string; lease_ends?: string; ended?: string; worker?: string; cancelling?: boolean; error?: string;
   dead_letter?: { topic: string }; successor?: string; value?: string; value_encoding?: string; headers?: Header[];
   result?: string; result_encoding?: string; result_withheld?: boolean; dying?: boolean; reason?: string; replaced_by?: string;
-  preview?: string; progress?: unknown; max_attempts?: number; backoff?: string; backoff_max?: string; expires?: string
+  preview?: string; progress?: unknown; max_attempts?: number; backoff?: string; backoff_max?: string; expires?: string;
+  workflow?: string; waits_for?: WorkflowStep; parent?: { queue: string; job: string; set: string; index: number }
 }
+interface WorkflowStep {
+  name: string; kind: string; state: string; time: string; ended?: string; until?: string; signal?: string; value?: unknown; preview?: string;
+  queue?: string; children?: { spawned: number; done: number; failed: number };
+  failures?: { index: number; job: string; state: string; error: string }[] // the console adds them
+}
+interface Timeline { items: WorkflowStep[]; signals: { name: string }[] }
 interface FinishedJob extends Job { wait_ms: number; run_ms: number }
 interface Task { task: string; successes: number; failures: number; per_minute: number; run_mean_ms: number; run_p95_ms: number; run_max_ms: number }
 interface Step { changed: number; warning?: string }

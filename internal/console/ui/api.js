@@ -73,10 +73,10 @@ export const groupPath = (topic, group) => (group ? `v1/groups/${segment(group)}
 /**
  * @param {string} method
  * @param {string} path
- * @param {{node?: number, body?: unknown, seconds: number}} options
+ * @param {{node?: number, body?: unknown, seconds: number, reviver?: typeof keepDigits}} options
  * @returns {Promise<any>}
  */
-async function request(method, path, { node, body, seconds }) {
+async function request(method, path, { node, body, seconds, reviver }) {
   const headers = new Headers({ "Mortarmq-Relay": String(node ?? "leader") });
   const token = sessionStorage.getItem(tokenKey);
   // A header takes bytes, each as one character.
@@ -84,9 +84,9 @@ async function request(method, path, { node, body, seconds }) {
 
   let response, answer;
   try {
-    const options = { method, headers, body: JSON.stringify(body), signal: AbortSignal.timeout(seconds * 1000) };
+    const options = { method, headers, body: body instanceof Blob ? body : JSON.stringify(body), signal: AbortSignal.timeout(seconds * 1000) };
     response = await fetch(`../${path}`, { ...options, cache: "no-store" });
-    answer = await response.json();
+    answer = JSON.parse(await response.text(), reviver);
   } catch {
     // No answer, or that of a proxy.
     throw new ApiError(0, "", `the broker does not answer${method === "GET" ? "" : ": the change may have been made"}`);
@@ -106,10 +106,23 @@ export function get(path, params = {}, node = undefined) {
 }
 
 /**
+ * Lets JSON.stringify write a long number as it was read, in a browser that can.
+ * @type {(name: string, value: unknown, context?: {source?: string}) => unknown}
+ */
+const keepDigits = (_, value, context) =>
+  (Number.isInteger(value) && !Number.isSafeInteger(value) && context?.source ? Object(JSON).rawJSON(context.source) : value);
+
+/**
+ * Like get, for an answer that has JSON of users.
+ * @type {(path: string, params: Params) => Promise<any>}
+ */
+export const getValues = (path, params) => request("GET", path + query(params), { seconds: 10, reviver: keepDigits });
+
+/**
  * Asks for a change. It is never repeated here.
  * @param {string} path
  * @param {Params} params
- * @param {unknown} [body]
+ * @param {unknown} [body] a Blob is sent as it is
  */
 export function post(path, params, body) {
   return request("POST", path + query(params), { body, seconds: 600 });

@@ -118,7 +118,8 @@ export class Charts {
       ], rate),
       new Chart("Backlog", [
         { key: "ready", title: "Ready" }, { key: "blocked", title: "Blocked" }, { key: "in_flight", title: ofJobs ? "Running" : "In flight" },
-        { key: "retrying", title: "Retrying" }, { key: "delayed", title: "Delayed" }, { key: "dead", title: "Dead" },
+        { key: "retrying", title: "Retrying" }, { key: "delayed", title: "Delayed" }, { key: "suspended", title: "Suspended" },
+        { key: "dead", title: "Dead" },
       ], number),
     ];
     this.element = h("div", { class: "pair" }, this.charts.map((c) => c.element));

@@ -3,14 +3,15 @@
 import { get } from "./api.js";
 
 /**
- * Takes the retrying jobs out of the delayed ones, and moves what waits in a
- * dead-letter queue to the dead.
+ * Takes the retrying and suspended jobs out of the delayed ones, and moves what
+ * waits in a dead-letter queue to the dead.
  * @template {Counts} C
  * @param {C} c
  * @returns {C}
  */
 export const apart = (c) => ({
-  ...c, ready: c.ready - c.ready_letters, blocked: c.blocked - c.blocked_letters, delayed: c.delayed - c.retrying,
+  ...c, ready: c.ready - c.ready_letters, blocked: c.blocked - c.blocked_letters,
+  delayed: c.delayed - c.retrying - (c.suspended ?? 0), suspended: c.suspended ?? 0,
   dead: c.dead + c.ready_letters + c.blocked_letters,
 });
 

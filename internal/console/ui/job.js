@@ -1,4 +1,4 @@
-// One job: its times, its worker, its progress, its error, its result and its value.
+// One job: its times, its worker, its progress, its steps, its error, its result and its value.
 
 import { ApiError, get, queuePath, segment } from "./api.js";
 import { h, update } from "./dom.js";
@@ -7,6 +7,7 @@ import { progressBar } from "./jobcells.js";
 import { cancel, changeJobs, retry } from "./jobchanges.js";
 import { facts, shortened, shownBytes, value } from "./payload.js";
 import { action, badge, card, groupName, jobLink, link, moment, note, stateBadge } from "./widgets.js";
+import { cancelTree, readTimeline, resume, sendSignal, timelineCard, waitsFor } from "./workflow.js";
 
 // A job with a large value is read again only after so long.
 const largeRefreshMs = 30_000;
@@ -28,6 +29,7 @@ function meaning(j) {
   if (j.cancelling) return "It is cancelled, and its worker has not stopped yet.";
   if (j.dying) return "It will not start again, and waits for its dead letter. A late ack can still make it done.";
   if (j.state === "cancelled" && j.error) return sentence(j.error);
+  if (j.waits_for) return `It waits for ${waitsFor(j.waits_for)}, and holds no worker.`;
   return meanings[j.state] ?? sentence(j.state);
 }
 
@@ -48,11 +50,9 @@ export function jobPage({ root, topic, params, me }) {
       throw error instanceof ApiError && error.needsVersion ? new ApiError(400, "", error.message) : error;
     }
     nextAt = (j.value?.length ?? 0) > shownBytes ? Date.now() + largeRefreshMs : 0;
-    const changes = [retry, cancel]
-      .filter((c) => me.may.includes("operate") && c.states.includes(j.state) && !j.cancelling && !j.dying && (j.state !== "dead" || j.dead_letter));
-    const buttons = changes.map((c) => h("button", {
-      class: c.kind, onclick: action(async () => await changeJobs(c, { topic, group, state: j.state }, [j.job]) && load()),
-    }, c.verb));
+    const timeline = j.workflow ? await readTimeline(topic, j) : undefined;
+    const offered = me.may.includes("operate") ? changes(topic, group, j, timeline) : [];
+    const buttons = offered.map(([verb, kind, change]) => h("button", { class: kind, onclick: action(() => change().then(load)) }, verb));
     const body = j.value === undefined ? undefined : shortened(j.value, j.value_encoding);
     update(content,
       h("div", { class: "bar" },
@@ -63,6 +63,7 @@ export function jobPage({ root, topic, params, me }) {
         h("div", { class: "stack" },
           j.progress !== undefined && card("Progress", progressBar(j.progress), value(shortened(JSON.stringify(j.progress)))),
           j.error && j.state !== "cancelled" && card("Last error", h("pre", { class: "error", tabindex: 0 }, j.error)),
+          timeline && timelineCard(timeline),
           j.result_withheld && card("Result", "You may not see the result of this job."),
           j.result !== undefined && card("Result", value(shortened(j.result, j.result_encoding))),
           card(j.task ? "Arguments" : "Value", body ? value(body) : note("It is no longer stored."))),
@@ -71,6 +72,32 @@ export function jobPage({ root, topic, params, me }) {
   return async () => {
     if (Date.now() >= nextAt) await load();
   };
+}
+
+/** @typedef {[verb: string, kind: string, change: () => Promise<unknown>]} Offer */
+
+/**
+ * Returns what an operator can do to a job.
+ * @param {string} topic
+ * @param {string} group
+ * @param {Job} j
+ * @param {Timeline | undefined} timeline
+ * @returns {Offer[]}
+ */
+function changes(topic, group, j, timeline) {
+  const isDead = j.state === "dead";
+  if (j.cancelling || j.dying || (isDead && !j.dead_letter)) return [];
+  /** @type {(c: typeof retry) => Offer | false} */
+  const plain = (c) => c.states.includes(j.state) && [c.verb, c.kind, () => changeJobs(c, { topic, group, state: j.state }, [j.job])];
+  const isOpen = isDead ? !j.successor : cancel.states.includes(j.state);
+  /** @type {(Offer | false)[]} */
+  const all = timeline && isOpen ? [
+    ["Signal…", "", () => sendSignal(topic, j)],
+    isDead ? ["Retry", "", () => resume(topic, j, false)] : plain(retry),
+    isDead && timeline.items.some((s) => s.state === "failed") && ["Skip failed…", "", () => resume(topic, j, true)],
+    ["Cancel", "risky", () => cancelTree(topic, j)],
+  ] : [plain(retry), plain(cancel)];
+  return all.filter((offer) => offer !== false);
 }
 
 /**
@@ -86,6 +113,8 @@ function history(topic, group, j) {
   const all = [
     ["Name", j.name],
     ["Group", group && groupName(group)],
+    ["Parent", j.parent && link("job", { topic: j.parent.queue, job: j.parent.job }, `${j.parent.queue}: ${j.parent.set}, child ${j.parent.index}`)],
+    ["Began as", j.workflow && j.workflow !== j.job && jobLink(topic, group, j.workflow)],
     ["Published", at(j.published)],
     [j.state === "retrying" ? "Next attempt" : "Due", at(j.due)],
     ["Lease ends", at(j.lease_ends)],

@@ -15,10 +15,10 @@ const countedPagesMax = 10;
 
 /** @type {JobChange} */
 export const cancel = {
-  verb: "Cancel", past: "Cancelled", kind: "risky", states: ["ready", "blocked", "running", "retrying", "delayed"],
+  verb: "Cancel", past: "Cancelled", kind: "risky", states: ["ready", "blocked", "running", "retrying", "delayed", "suspended"],
   consequence: (state) => (state === "running"
     ? "The worker is told to stop. A job that succeeds all the same is done. Otherwise it never starts again."
-    : "A cancelled job never starts again. This cannot be undone."),
+    : `A cancelled job never starts again.${state === "suspended" ? " Its children are cancelled too." : ""} This cannot be undone.`),
 };
 
 /** @type {JobChange} */

@@ -8,6 +8,7 @@ import { jobCell, progressCell } from "./jobcells.js";
 import { cancel, changeAll, changeJobs, retry } from "./jobchanges.js";
 import { inline } from "./payload.js";
 import { action, card, figure, filterInput, isInUse, link, moment, note, table } from "./widgets.js";
+import { waitsFor } from "./workflow.js";
 
 const pageSize = 25;
 // A page that a filter leaves short is filled for so long.
@@ -15,7 +16,8 @@ const fillMs = 250;
 
 /** @type {Record<string, [string, "published" | "due" | "lease_ends" | "ended"]>} the time that matters in a state */
 const times = {
-  running: ["Lease ends", "lease_ends"], retrying: ["Next attempt", "due"], delayed: ["Due", "due"], dead: ["Died", "ended"], cancelled: ["Cancelled", "ended"],
+  running: ["Lease ends", "lease_ends"], retrying: ["Next attempt", "due"], delayed: ["Due", "due"], suspended: ["Waits until", "due"],
+  dead: ["Died", "ended"], cancelled: ["Cancelled", "ended"],
 };
 
 /**
@@ -89,6 +91,7 @@ export function jobList(view, place, most, refreshPage) {
     const all = [
       changes.length > 0 && { title: checkbox("Select all on this page", rows), kind: "check", cell: (j) => checkbox(`Select job ${j.job}`, [j]) },
       { title: "Job", kind: "grow", cell: (j) => jobCell(topic, group, j) },
+      state === "suspended" && { title: "Waits for", kind: "clip", cell: (j) => j.waits_for && waitsFor(j.waits_for) },
       hasProgress && { title: "Progress", kind: "clip", cell: (j) => (j.progress === undefined ? figure(0) : progressCell(j.progress)) },
       rows.some((j) => j.key) && { title: "Key", kind: hasProgress ? "clip wide" : "clip", cell: (j) => (j.key ? inline(j.key, j.key_encoding) : figure(0)) },
       rows.some((j) => j.priority !== "normal") && { title: "Priority", kind: "wide",

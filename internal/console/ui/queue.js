@@ -115,13 +115,14 @@ function statesOf(t, g) {
   const holdsLetters = t.dead_letter_topic_of && g.kind === "queue";
   // A job that waits for its dead letter is listed as blocked.
   const blocked = g.items.reduce((sum, p) => sum + p.dead, g.blocked);
-  const done = g.done ?? 0;
+  const { done = 0, suspended = 0 } = g;
   const tabs = [
     !holdsLetters && { state: "ready", title: "Ready", tone: "ready", count: g.ready },
     !holdsLetters && (Boolean(g.order) || blocked > 0) && { state: "blocked", title: "Blocked", tone: "blocked", count: blocked },
     { state: "running", title: "Running", tone: "in_flight", count: g.in_flight },
     { state: "retrying", title: "Retrying", tone: "retrying", count: g.retrying },
-    { state: "delayed", title: "Delayed", tone: "delayed", count: g.delayed - g.retrying },
+    { state: "delayed", title: "Delayed", tone: "delayed", count: g.delayed - g.retrying - suspended },
+    suspended > 0 && { state: "suspended", title: "Suspended", tone: "suspended", count: suspended },
     { state: "dead", title: "Dead", tone: "dead", count: t.dead + (t.letters_there ?? 0), text: deadCount(t) },
     { state: "cancelled", title: "Cancelled", tone: "plain" },
     { state: "done", title: "Done", tone: "good", count: done, text: done < 1e7 ? undefined : short(done) },
@@ -135,7 +136,7 @@ function statesOf(t, g) {
  * @param {GroupOverview | undefined} g
  */
 function firstState(states, g) {
-  const order = [...(g?.failing ? ["retrying", "dead"] : []), "ready", "running", "retrying", "blocked", "delayed", "dead"];
+  const order = [...(g?.failing ? ["retrying", "dead"] : []), "ready", "running", "retrying", "blocked", "suspended", "delayed", "dead"];
   const idle = states.at(-1)?.count ? "done" : "ready";
   return order.find((state) => states.some((s) => s.state === state && s.count)) ?? (states[0].state === "ready" ? idle : "dead");
 }

@@ -38,7 +38,7 @@ const deadCell = (t, page) => (t.dead || t.letters_there
  * @returns {SortColumn[]}
  */
 export function queueColumns(sums) {
-  /** @type {(sort: "ready" | "in_flight" | "retrying" | "delayed" | "blocked", title: string, kind: string) => SortColumn} */
+  /** @type {(sort: "ready" | "in_flight" | "retrying" | "delayed" | "suspended" | "blocked", title: string, kind: string) => SortColumn} */
   const state = (sort, title, kind) => ({
     sort, title, kind: `number ${kind}`,
     cell: (t) => figure(t[sort], (n) => link("queue", { topic: t.topic, state: title.toLowerCase() }, number(n))),
@@ -53,6 +53,7 @@ export function queueColumns(sums) {
     { sort: "attention", title: "State", kind: "wide", cell: badges },
     state("ready", "Ready", ""), ...(sums.blocked > 0 ? [state("blocked", "Blocked", "wide")] : []),
     state("in_flight", "Running", ""), state("retrying", "Retrying", ""), state("delayed", "Delayed", "wide"),
+    ...(sums.suspended > 0 ? [state("suspended", "Suspended", "wide")] : []),
     { sort: "letters", title: "Dead", kind: "number", cell: (t) => deadCell(t, "queue") },
     { sort: "oldest_due", title: "Oldest", kind: "number wide", cell: (t) => figure(t.oldest_due_ms, duration) },
     { sort: "done", title: "Done", kind: "number wide", cell: (t) => figure(t.done_per_second, rate) },

@@ -53,7 +53,7 @@ export const jobLink = (topic, group, job) =>
   link("job", { topic, group: group || undefined, job }, h("code", { class: "job" }, h("span", { class: "wide" }, job.slice(0, -8)), job.slice(-8)));
 
 /** @type {Record<string, string>} */
-const tones = { ready: "info", delayed: "info", blocked: "warn", running: "good", retrying: "warn", done: "good", dead: "bad" };
+const tones = { ready: "info", delayed: "info", suspended: "info", blocked: "warn", running: "good", retrying: "warn", done: "good", dead: "bad" };
 
 /** @param {string} state of a job */
 export const stateBadge = (state) => badge(tones[state] ?? "plain", state);
@@ -116,6 +116,7 @@ export function tiles(counts, deadAddress, ofJobs) {
     tile("in_flight", ofJobs ? "Running" : "In flight", counts.in_flight, "delivered, not settled"),
     (ofJobs || counts.retrying > 0) && tile("retrying", "Retrying", counts.retrying, "failed, and due again"),
     tile("delayed", "Delayed", counts.delayed, "not due yet"),
+    counts.suspended > 0 && tile("suspended", "Suspended", counts.suspended, "workflows that wait"),
     tile("dead", "Dead", counts.dead, deadAddress && counts.dead ? "see why they failed →" : "given up", deadAddress));
 }
 
