@@ -282,7 +282,7 @@ func (ws *workflows) onCallOutcome(ref uint64, o *op.Op, res *machine.Result) {
 	case res.Workflow.Suspended:
 		call.result.Suspended = true
 	case res.Cancelled:
-		call.code = wire.CodeJobCancelled
+		call.code, call.message = wire.CodeJobCancelled, "the job is cancelled: stop working on it and give it back"
 	case c.Action != op.WorkflowSave || res.Deduplicated:
 		view, _ := ws.view.Step(c.Job, res.Workflow.Step)
 		step := steps.Describe(ws.view, &view, ws.broker.LogTime(), ws.wall)
