@@ -97,7 +97,7 @@ func (l *leaseWatch) frameSent(n *simNode, conn net.ConnID, f wire.Frame) {
 	switch { // receiveWatch reads those of shared groups
 	case f.Op == wire.OpMsg && !wire.IsSharedMsg(f.Payload):
 		l.observeMsg(n, conn, f.Payload)
-	case f.Op == wire.OpNotice && !wire.IsReceiveEnd(f.Payload):
+	case f.Op == wire.OpNotice && !wire.IsReceiveEnd(f.Payload) && !wire.IsCallResult(f.Payload):
 		l.observeNotice(n, f.Payload)
 	}
 }

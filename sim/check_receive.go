@@ -10,6 +10,7 @@ import (
 	"github.com/mortarmq/mortarmq/net"
 	"github.com/mortarmq/mortarmq/node"
 	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/sim/internal/actor"
 	"github.com/mortarmq/mortarmq/sim/internal/stage"
 	"github.com/mortarmq/mortarmq/sim/internal/waiver"
 	"github.com/mortarmq/mortarmq/sim/queue"
@@ -88,6 +89,7 @@ func (r *receiveWatch) beforeTurn(n *simNode, _ clock.Reading) {
 	for i := range n.inputs {
 		switch e := &n.inputs[i].Net; {
 		case n.inputs[i].Kind != node.InputNet:
+		case e.Kind == net.EventOpened && strings.HasPrefix(e.Remote, actor.WorkflowHost): // it uses none of the plan's queues
 		case e.Kind == net.EventOpened && e.Plane == net.PlaneClient:
 			r.conns = append(r.conns, &jobConn{id: e.Conn, remote: e.Remote, reader: wire.FrameReader{FromClient: true}})
 		case e.Kind == net.EventClosed:

@@ -85,8 +85,8 @@ func (r *retentionWatch) onApplied(v machine.View, o *op.Op, res *machine.Result
 	if id, ok := reusedID(v, o, res); ok {
 		r.forgetTopic(id)
 	}
-	if o.Kind == op.KindTrim && o.Partition == op.ResultsPartition { // resultWatch sees what a lookup lacks
-		if res.Sequence > 0 {
+	if o.Kind == op.KindTrim && o.Partition >= op.ResultsPartition { // lookups and replays show what is lacking
+		if res.Sequence > 0 && o.Partition == op.ResultsPartition {
 			r.w.Coverage.Reach("sim.results_trimmed")
 		}
 		return
@@ -126,7 +126,7 @@ func (r *retentionWatch) onApplied(v machine.View, o *op.Op, res *machine.Result
 	if topic, to := givenUpTo(v, o, res); to > 0 {
 		r.freeDelaysTo(v, r.log(topic, o.Partition), to)
 	}
-	if o.Kind.Metadata() {
+	if o.Kind.Metadata() || o.Kind == op.KindWorkflow && (res.Cancelled || len(v.Affected()) > 0) {
 		r.noteGroups(v)
 	} else if o.Kind == op.KindDeal { // it may skip messages of any partition
 		g, _ := v.Group(o.Group)

@@ -76,6 +76,14 @@ const (
 	PropertyNames       = "names"           // a name had two unstarted or two started jobs, or a job lost or kept its name wrongly
 	PropertyOccurrences = "occurrence-once" // an occurrence of a schedule did not make exactly one job or count, or came at the wrong time
 
+	PropertyStepKept      = actor.PropertyStepKept      // a saved step changed, or a stale receipt had an effect
+	PropertyChildOnce     = actor.PropertyChildOnce     // a child was stored twice, or not at all
+	PropertyChildCounts   = actor.PropertyChildCounts   // the counts of a set differ from the ends of its children
+	PropertyWakeUp        = actor.PropertyWakeUp        // a job woke early, or stayed suspended though its condition held
+	PropertySignalOnce    = actor.PropertySignalOnce    // a signal was lost, or taken twice or out of order
+	PropertyTreeCancelled = actor.PropertyTreeCancelled // a cancel missed a child, or hit one of another parent
+	PropertyWorkflowFreed = actor.PropertyWorkflowFreed // state of a workflow was left in the end
+
 	PropertyRetention = "retention" // something was removed that had to stay
 	PropertySpace     = "space"     // data that retention may remove was kept
 	PropertyBackup    = "backup"    // a backup is not whole or lacks something, or its pin stays

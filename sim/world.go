@@ -68,6 +68,7 @@ type world struct {
 	requests  requestWatch
 	queues    queueWatch
 	schedules scheduleWatch
+	actorLog  firstApplied
 	backups   backups
 	audit     audit
 	results   resultWatch

@@ -5,6 +5,7 @@ import (
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/node"
 	"github.com/mortarmq/mortarmq/node/inspect"
+	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/sim/internal/actor"
 )
@@ -59,10 +60,22 @@ func (a actorNode) WantTurn()                    { a.n.wantTurn() }
 
 func (a actorNode) FillDisk(free int64, span clock.Duration) { a.n.fillDisk(free, span) }
 
-// actorChecks passes a node's admin answers to the actors that asked.
+// actorChecks passes a node's admin answers to the actors that asked, and the
+// log to their model of workflows.
 type actorChecks struct {
 	blindCheck
 	w *world
+}
+
+func (c actorChecks) started(n *simNode) { c.w.actorLog.restarted(n) }
+
+func (c actorChecks) opApplied(n *simNode, h *op.Header, o *op.Op, res *machine.Result) {
+	if c.w.actorLog.isNew(n, h) {
+		v := n.process.Machine().View()
+		meter := *v.Work()
+		c.w.actors.FollowWorkflows(v, o, res, c.w.model.ifRolledBack())
+		*v.Work() = meter // this is not the node's work
+	}
 }
 
 func (c actorChecks) answered(_ *simNode, a *inspect.Answer) {

@@ -20,7 +20,7 @@ func Draw(seed uint64) *Plan {
 	}
 	stretch := pick(prng.New(seed).Fork("stretch"), 1, 2, 3)
 	alone := slices.DeleteFunc(slices.Clone(kinds), func(k *Kind) bool { return k.About == Cluster })
-	return addHealing(addSchedules(addQueues(draw(seed, stretch, alone))))
+	return addHealing(addWorkflows(addSchedules(addQueues(draw(seed, stretch, alone)))))
 }
 
 // draw makes the random plan of a seed from some kinds of events. Their order
@@ -79,6 +79,16 @@ func (g *generator) addClient(r *prng.Rand, at clock.Duration, kind string, args
 	id := g.nextClient
 	g.nextClient++
 	g.add(r, at, kind, append([]Arg{num("id", id)}, args...)...)
+	return id
+}
+
+// firstFreeClient returns an id above those of all clients of the plan.
+func (p *Plan) firstFreeClient() (id int) {
+	for i := range p.Events {
+		if e := &p.Events[i]; e.Kind.startsClient() {
+			id = max(id, int(e.Int("id"))+1)
+		}
+	}
 	return id
 }
 

@@ -44,12 +44,7 @@ func addQueues(p *Plan) *Plan {
 	if !r.Bool(queuesPermille) {
 		return p
 	}
-	g := queueGenerator{generator: generator{plan: p, rand: r, kinds: kinds}}
-	for i := range p.Events {
-		if e := &p.Events[i]; e.Kind.startsClient() {
-			g.nextClient = max(g.nextClient, int(e.Int("id"))+1)
-		}
-	}
+	g := queueGenerator{generator: generator{plan: p, rand: r, kinds: kinds, nextClient: p.firstFreeClient()}}
 	for _, k := range queueKnobs {
 		if v, ok := k.draw(r.Fork(k.name)); ok {
 			p.setKnob(k.name, v)

@@ -102,6 +102,9 @@ type Actors struct {
 	handlers    handlerWatch
 	lastReceipt wire.Receipt // that any caller has got
 
+	workflowOperator workflowOperator
+	workflows        workflowWatch
+
 	hostileCount int
 	discardCount int
 	replaceCount int
@@ -127,6 +130,8 @@ func New(s *stage.Stage, outside World, leases Leases, delays Delays, faults Fau
 	w.keeper.w = w
 	w.timekeeper.w = w
 	w.lookups.w = w
+	w.workflowOperator.w = w
+	w.workflows = newWorkflowWatch(w)
 	w.publishes = publishWatch{w: w, index: map[uint64]int{}}
 	w.handlers = handlerWatch{w: w, byJob: map[checker.Job][]*run{}}
 	w.headers = newHeaderWatch(w)
@@ -207,6 +212,7 @@ func (w *Actors) TakeAnswer(a *inspect.Answer) {
 	w.keeper.takeAnswer(a)
 	w.lookups.takeAnswer(a)
 	w.timekeeper.takeAnswer(a)
+	w.workflowOperator.takeAnswer(a)
 }
 
 // CheckRecord compares a record of a final log with what the actors have sent.
@@ -231,7 +237,7 @@ func (w *Actors) Unfinished() string {
 			}
 		}
 	}
-	return cmp.Or(w.operator.unfinished(), w.keeper.unfinished(), w.timekeeper.unfinished())
+	return cmp.Or(w.operator.unfinished(), w.keeper.unfinished(), w.timekeeper.unfinished(), w.workflowOperator.unfinished())
 }
 
 // Disconnect lets every actor leave.

@@ -8,6 +8,7 @@
 //   - guest is a user whose rights keep changing.
 //   - admin declares topics. topicDiscarder and topicReplacer delete one in use.
 //   - operator and adminQueries use a node's admin side.
+//   - workflowWorker runs workflows, and workflowOperator interferes with them.
 //
 // An event of the plan starts an actor or gives it work (events.go). Type
 // Actors gives it turns until the run ends. An actor writes what it sees into

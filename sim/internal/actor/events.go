@@ -43,6 +43,10 @@ var Injectors = map[string]func(*Actors, *plan.Event){
 	"discard_topic": (*Actors).discardTopic,
 	"replace_topic": (*Actors).replaceTopic,
 
+	"workflow_worker":  func(w *Actors, e *plan.Event) { w.startClient(e, newWorkflowWorker) },
+	"workflows":        func(w *Actors, e *plan.Event) { w.workflowOperator.begin(e) },
+	"change_workflows": func(w *Actors, e *plan.Event) { w.workflowOperator.begin(e) },
+
 	"redrive":       beginJob,
 	"purge":         beginJob,
 	"reset_group":   beginJob,

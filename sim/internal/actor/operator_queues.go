@@ -235,8 +235,10 @@ func (k *keeper) checkRedriven(c *queueChange) {
 // IsPurging reports whether an operator is purging a group, which has the name
 // that it has inside the broker.
 func (w *Actors) IsPurging(group string) bool {
-	if own := w.timekeeper.changes; len(own) > 0 && own[0].Group == group {
-		return true
+	for _, own := range [...][]inspect.Query{w.timekeeper.changes, w.workflowOperator.changes} {
+		if len(own) > 0 && own[0].Group == group {
+			return true
+		}
 	}
 	return slices.ContainsFunc(w.keeper.changes, func(c *queueChange) bool { return c.Group == group && c.Jobs == nil })
 }

@@ -27,4 +27,11 @@ const (
 	PropertyWorkerIdle     = "worker-idle"
 	PropertyStaleTopicID   = "stale-topic-id"
 	PropertySuspectAlone   = "suspect-alone"
+	PropertyStepKept       = "step-kept"
+	PropertyChildOnce      = "child-once"
+	PropertyChildCounts    = "child-counts"
+	PropertyWakeUp         = "wake-up"
+	PropertySignalOnce     = "signal-once"
+	PropertyTreeCancelled  = "tree-cancelled"
+	PropertyWorkflowFreed  = "workflow-freed"
 )

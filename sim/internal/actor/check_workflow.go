@@ -1,0 +1,447 @@
+package actor
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	"github.com/mortarmq/mortarmq/node/machine"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/sim/internal/waiver"
+	"github.com/mortarmq/mortarmq/wire"
+	"github.com/mortarmq/mortarmq/wire/api"
+)
+
+// workflowWatch is a plain model of workflows, which judges the answers that
+// clients get and the state after each op. It takes the order of requests from
+// the log, and the deliveries and ends of single jobs from the node. Values,
+// counts, wake-ups and the fate of children follow from its own rules.
+type workflowWatch struct {
+	w    *Actors
+	lost waiver.Reason // why it no longer follows the log
+	now  op.LogMillis  // with all downtime
+
+	jobs      map[op.Origin]*workflowJob // by their first and their current job
+	open      []*workflowJob             // living, or dead with a dead letter; oldest first
+	runs      map[uint64]*workflowJob    // by the deliveries that have made a request
+	signalled map[string]bool            // the values of all stored signals
+}
+
+// workflowJob is a job and its successors.
+type workflowJob struct {
+	queue     string
+	tag       wire.JobTag
+	first, at op.Origin
+	value     string
+	end       wire.JobState // JobAny while it lives
+	vanished  bool          // a reset or a deletion has ended it, and a sweep must tell its parent
+
+	parent *workflowJob
+	in     *workflowStep // of the parent
+	spared bool          // it may outlive the cancel of its parent
+
+	steps   []*workflowStep
+	signals []*workflowSignal
+	waitsAt *workflowStep // while it is suspended
+	voided  op.DeliveryID // by its last suspension
+}
+
+type workflowStep struct {
+	name     string
+	state    string // as in api.Step; never StepFailed
+	value    string
+	signal   string
+	deadline op.LogMillis
+
+	isSet       bool
+	children    []*workflowJob
+	skipsFailed bool
+}
+
+type workflowSignal struct {
+	name, value string
+	taken       bool
+}
+
+const noDeadline op.LogMillis = 1 << 62
+
+func (j *workflowJob) id(job op.Origin) wire.JobID {
+	return wire.JobID{Tag: j.tag, Partition: uint16(job.Partition), Sequence: uint64(job.Sequence)}
+}
+
+func (j *workflowJob) canGoOn() bool { return j.end == wire.JobAny || j.end == wire.JobDead }
+
+func (j *workflowJob) step(name []byte) *workflowStep {
+	for _, s := range j.steps {
+		if s.name == string(name) {
+			return s
+		}
+	}
+	return nil
+}
+
+// counts returns those of a set, and how many of its failed children have
+// vanished.
+func (s *workflowStep) counts() (c api.ChildCounts, vanished uint32) {
+	for _, child := range s.children {
+		c.Spawned++
+		if child.end == wire.JobDone {
+			c.Done++
+		} else if child.end != wire.JobAny {
+			c.Failed++
+		}
+		if child.vanished {
+			vanished++
+		}
+	}
+	return c, vanished
+}
+
+// isOver reports whether a job need not wait at the step.
+func (s *workflowStep) isOver(now op.LogMillis) bool {
+	c, _ := s.counts()
+	return s.state != api.StepWaiting || s.deadline <= now || s.isSet && c.Done+c.Failed == c.Spawned
+}
+
+func newWorkflowWatch(w *Actors) workflowWatch {
+	return workflowWatch{w: w, jobs: map[op.Origin]*workflowJob{}, runs: map[uint64]*workflowJob{}, signalled: map[string]bool{}}
+}
+
+func (m *workflowWatch) judges(property, check string) bool {
+	return !m.w.Waived(property, check, m.lost)
+}
+
+func (m *workflowWatch) fail(property string, j *workflowJob, format string, args ...any) {
+	m.w.Fail(property, "%s partition %d sequence %d: %s", j.queue, j.at.Partition, j.at.Sequence, fmt.Sprintf(format, args...))
+}
+
+// FollowWorkflows must get each op of the log once. lost says why the log is no
+// longer the one of the earlier calls.
+func (w *Actors) FollowWorkflows(v machine.View, o *op.Op, res *machine.Result, lost waiver.Reason) {
+	m := &w.workflows
+	if !w.workflowOperator.ready {
+		return
+	}
+	m.lost = cmp.Or(m.lost, lost)
+	if !m.judges(PropertyChildCounts, "the model of workflows follows the log") {
+		return
+	}
+	_, _, now := v.Applied()
+	m.now = now + v.Downtime()
+	c := o.WorkflowChange()
+	if res.Code == wire.CodeOK {
+		m.follow(v, o, &c, res)
+	}
+	if g, _ := v.Group(o.Group); w.IsPlanned(g.Topic) || w.IsPlanned(o.Topic) { // most ops; they change no workflow
+		return
+	}
+	for _, j := range m.open {
+		m.observeEnd(v, j, o, c.Action == op.WorkflowSweep)
+	}
+	m.open = slices.DeleteFunc(m.open, func(j *workflowJob) bool { return !j.canGoOn() })
+	for _, j := range m.open {
+		if j.end == wire.JobAny {
+			m.checkLiving(v, j)
+		}
+	}
+}
+
+// job returns the model of a job, or nil if it is in no queue of workflows.
+func (m *workflowWatch) job(v machine.View, at op.Origin) *workflowJob {
+	g, _ := v.Group(at.Group)
+	if t, _ := v.Topic(g.Topic); m.jobs[at] == nil && slices.Contains(workflowQueues[:], t.Name) {
+		m.jobs[at] = &workflowJob{queue: t.Name, tag: v.JobTag(t.ID, wire.ClusterTag(m.w.ClusterID)), first: at, at: at}
+		m.open = append(m.open, m.jobs[at])
+	}
+	return m.jobs[at]
+}
+
+func (m *workflowWatch) follow(v machine.View, o *op.Op, c *op.WorkflowChange, res *machine.Result) {
+	var stored *workflowJob
+	switch a := &res.Append; {
+	case o.Kind == op.KindGroupReset || o.Kind == op.KindTopicDelete || o.Kind == op.KindGroupDelete:
+		m.forget(v, o)
+	case a.Present && o.Origin.Group != 0:
+		m.redrive(m.job(v, o.Origin), a.Sequence)
+	case a.Present && o.Kind == op.KindPublish && !m.w.IsPlanned(a.Topic):
+		t, _ := v.Topic(a.Topic)
+		g, _ := v.GroupByName([]byte(wire.DefaultGroupName(t.Name)))
+		if stored = m.job(v, op.Origin{Group: g.ID, Partition: a.Partition, Sequence: a.Sequence}); stored != nil {
+			stored.value = string(o.Value)
+		}
+	}
+
+	switch j := m.job(v, c.Job); {
+	case j == nil:
+	case c.Action == op.WorkflowSignal:
+		m.signal(j, c, res)
+	case c.Action == op.WorkflowSkipFailed:
+		for _, s := range j.steps {
+			s.skipsFailed = s.skipsFailed || s.state == api.StepWaiting && s.isOver(m.now)
+		}
+	default:
+		m.request(v, j, c, res, stored)
+	}
+}
+
+// forget ends the jobs of a partition that is reset or deleted. If they run
+// again, they are new ones.
+func (m *workflowWatch) forget(v machine.View, o *op.Op) {
+	for at, j := range m.jobs { // order-free: each on its own
+		isReset := o.Kind == op.KindGroupReset && o.Group == at.Group && o.Partition == at.Partition
+		if _, exists := v.Group(at.Group); exists && !isReset {
+			continue
+		}
+		delete(m.jobs, at)
+		if j.canGoOn() {
+			m.w.Coverage.Reach("sim.workflow_vanished")
+			j.end, j.vanished = wire.JobCancelled, j.end == wire.JobAny
+		}
+	}
+}
+
+// redrive lets a dead job, which may be nil, go on as its successor.
+func (m *workflowWatch) redrive(j *workflowJob, successor op.Sequence) {
+	if j == nil || !j.canGoOn() {
+		return
+	}
+	m.w.Coverage.Reach("sim.workflow_retried")
+	if j.parent != nil && j.in.state == api.StepDone { // its outcome is final
+		j.in.children[slices.Index(j.in.children, j)] = &workflowJob{value: j.value, end: wire.JobDead}
+		j.parent, j.in = nil, nil
+	}
+	// A cancel passes over a dead child without steps, and may have done so.
+	if j.parent != nil && !j.parent.canGoOn() && len(j.steps) == 0 {
+		j.spared = true
+	}
+	j.at.Sequence, j.end = successor, wire.JobAny
+	m.jobs[j.at] = j
+}
+
+// request follows an accepted op of a worker, which may have stored a child.
+func (m *workflowWatch) request(v machine.View, j *workflowJob, c *op.WorkflowChange, res *machine.Result, child *workflowJob) {
+	s := j.step(c.Name)
+	if c.Delivery == j.voided && res.Workflow.Suspended && s != nil { // the wait is repeated
+		return
+	}
+	d, unsettled := v.Delivery(j.at.Group, j.at.Partition, j.at.Sequence)
+	isStale := j.end != wire.JobAny || c.Delivery == j.voided || unsettled && d.Delivery != c.Delivery
+	if m.judges(PropertyStepKept, "a stale receipt changes nothing") && isStale {
+		m.fail(PropertyStepKept, j, "the stale delivery %x may %v at the step %s", c.Delivery, c.Action, c.Name)
+	}
+	m.runs[uint64(c.Delivery)] = j
+	if s == nil {
+		s = m.addStep(j, c)
+	}
+
+	switch c.Action {
+	case op.WorkflowSave:
+	case op.WorkflowSpawn:
+		isNew := s.state == api.StepSpawning && int(c.Index) == len(s.children)
+		if m.judges(PropertyChildOnce, "only the next child is stored") && isNew != (child != nil) {
+			m.fail(PropertyChildOnce, j, "the set %s is %s with %d children; child %d is stored: %t", s.name, s.state, len(s.children), c.Index, child != nil)
+		}
+		if child != nil {
+			child.parent, child.in = j, s
+			s.children = append(s.children, child)
+		}
+	case op.WorkflowMark:
+		if c.Flags&op.WorkflowSeal != 0 && s.state == api.StepSpawning {
+			s.state = api.StepWaiting
+		}
+	default:
+		m.wait(j, s, c, res)
+	}
+}
+
+func (m *workflowWatch) addStep(j *workflowJob, c *op.WorkflowChange) *workflowStep {
+	s := &workflowStep{name: string(c.Name), state: api.StepWaiting, deadline: noDeadline}
+	j.steps = append(j.steps, s)
+	switch {
+	case c.Action == op.WorkflowSave:
+		s.state, s.value = api.StepDone, string(c.Value)
+	case c.Action <= op.WorkflowWaitSet:
+		s.state, s.isSet = api.StepSpawning, true
+	case c.Millis != op.NoTimeout: // log time is rounded down, so a whole wait takes 1 ms more
+		s.deadline = m.now + op.LogMillis(c.Millis+min(c.Millis, 1))
+	}
+	if c.Action == op.WorkflowWaitSignal {
+		s.signal = string(c.Signal)
+		m.takeSignal(j, s)
+	}
+	return s
+}
+
+// wait follows a wait. checkLiving sees one that suspends without need.
+func (m *workflowWatch) wait(j *workflowJob, s *workflowStep, c *op.WorkflowChange, res *machine.Result) {
+	switch counts, _ := s.counts(); {
+	case res.Workflow.Suspended:
+		j.waitsAt, j.voided = s, c.Delivery
+	case !s.isOver(m.now):
+		m.fail(PropertyWakeUp, j, "it passes the step %s, whose condition does not hold", s.name)
+	case s.state != api.StepWaiting:
+	case s.signal != "":
+		s.state = api.StepTimedOut
+	case counts.Failed == 0, c.Flags&op.WorkflowAllowFailures != 0, s.skipsFailed && res.Workflow.State == machine.StepDone:
+		s.state = api.StepDone
+	}
+}
+
+func (m *workflowWatch) signal(j *workflowJob, c *op.WorkflowChange, res *machine.Result) {
+	isRepeat := slices.ContainsFunc(j.signals, func(s *workflowSignal) bool { return s.value == string(c.Value) })
+	if m.judges(PropertySignalOnce, "a signal is stored once") && isRepeat != res.Deduplicated {
+		m.fail(PropertySignalOnce, j, "the signal %s is a repeat: %t; it is dropped: %t", c.Value, isRepeat, res.Deduplicated)
+	}
+	if isRepeat {
+		return
+	}
+	if !j.canGoOn() {
+		m.fail(PropertySignalOnce, j, "it is %v, and accepts a signal", j.end)
+	}
+	m.signalled[string(c.Value)] = true
+	j.signals = append(j.signals, &workflowSignal{name: string(c.Name), value: string(c.Value)})
+	for _, s := range j.steps {
+		if !s.isOver(m.now) {
+			m.takeSignal(j, s)
+		}
+	}
+}
+
+// takeSignal gives a wait the oldest signal of its name, if there is one.
+func (m *workflowWatch) takeSignal(j *workflowJob, s *workflowStep) {
+	for _, signal := range j.signals {
+		if !signal.taken && signal.name == s.signal {
+			m.w.Coverage.Reach("sim.signal_taken")
+			signal.taken, s.state, s.value = true, api.StepDone, signal.value
+			return
+		}
+	}
+}
+
+func (j *workflowJob) view(v machine.View) machine.JobView {
+	_, _, now := v.Applied()
+	view, _ := v.Job(j.at.Group, j.at.Partition, j.at.Sequence, now)
+	return view
+}
+
+// observeEnd notes whether an op has ended a job.
+func (m *workflowWatch) observeEnd(v machine.View, j *workflowJob, o *op.Op, isSweep bool) {
+	// A lookup calls a job dead before its dead letter has settled it.
+	if !j.canGoOn() || !v.Settled(j.at.Group, j.at.Partition, j.at.Sequence) {
+		return
+	}
+	view := j.view(v)
+	j.end, j.waitsAt = view.State, nil
+	switch {
+	case j.end == wire.JobDead && !view.LetterLive:
+		j.end = wire.JobForgotten
+	case j.end == wire.JobDone && o.Delivery == j.voided:
+		m.fail(PropertyStepKept, j, "delivery %x acknowledges it after it was suspended", o.Delivery)
+	case j.end == wire.JobCancelled && isSweep: // its parent is older, so that end is known
+		m.w.Coverage.Reach("sim.child_cancelled")
+		if j.parent == nil || j.parent.canGoOn() || j.parent.end == wire.JobDone {
+			m.fail(PropertyTreeCancelled, j, "a sweep cancels it, and it has no parent that is cancelled")
+		}
+	}
+}
+
+// checkLiving compares a job that has not ended with the model.
+func (m *workflowWatch) checkLiving(v machine.View, j *workflowJob) {
+	view := j.view(v)
+	due, planned := v.NextWorkflowSweep()
+	sweeping := planned && due == 0
+	if j.parent != nil {
+		isOrphan := j.parent.end == wire.JobCancelled && !view.Cancelling && !j.spared
+		if m.judges(PropertyTreeCancelled, "no child outlives a cancel") && isOrphan && !sweeping {
+			m.fail(PropertyTreeCancelled, j, "it is %v, its parent is cancelled, and no sweep is due", view.State)
+		}
+	}
+	for _, s := range j.steps {
+		if s.isSet && m.judges(PropertyChildCounts, "a set counts each end once") {
+			m.checkCounts(v, j, s, sweeping)
+		}
+	}
+
+	s := j.waitsAt
+	if s == nil || !m.judges(PropertyWakeUp, "a job is suspended until its condition holds") {
+		return
+	}
+	_, vanished := s.counts()
+	switch suspended, over := view.State == wire.JobSuspended, s.isOver(m.now); {
+	case !suspended && over:
+		m.w.Coverage.Reach("sim.workflow_woken")
+		j.waitsAt = nil
+	case !suspended:
+		m.fail(PropertyWakeUp, j, "it is %v, and the condition of its step %s does not hold", view.State, s.name)
+	case over && (vanished == 0 || !sweeping):
+		m.fail(PropertyWakeUp, j, "it stays suspended, and the condition of its step %s holds", s.name)
+	}
+}
+
+func (m *workflowWatch) checkCounts(v machine.View, j *workflowJob, s *workflowStep, sweeping bool) {
+	index, _ := v.FindStep(j.at, []byte(s.name))
+	step, _ := v.Step(j.at, index)
+	got := api.ChildCounts{Spawned: step.Set.Spawned, Done: step.Set.Done, Failed: step.Set.Failed}
+	want, vanished := s.counts()
+	if sweeping && got.Failed < want.Failed {
+		want.Failed = max(got.Failed, want.Failed-vanished)
+	}
+	if got != want {
+		m.fail(PropertyChildCounts, j, "the set %s counts %+v, and its children are %+v", s.name, got, want)
+	}
+}
+
+// checkAnswer judges what a worker is told. The answer may be old, so only what
+// is final can be compared.
+func (m *workflowWatch) checkAnswer(q *wire.WorkflowRequest, a *workflowAnswer) {
+	property := [...]string{wire.WorkflowSave: PropertyStepKept, wire.WorkflowSpawn: PropertyChildOnce, wire.WorkflowWaitSet: PropertyChildCounts,
+		wire.WorkflowWaitTime: PropertyWakeUp, wire.WorkflowWaitSignal: PropertySignalOnce}[q.Action]
+	if !m.judges(property, "a worker is told what the model has") {
+		return
+	}
+	j := m.runs[q.Receipt.DeliveryID]
+	if j == nil || j.step(q.Name) == nil {
+		m.w.Fail(property, "delivery %x has an answer for the step %s, which is not in the log", q.Receipt.DeliveryID, q.Name)
+		return
+	}
+	s, told := j.step(q.Name), cmp.Or(a.Step, &api.Step{State: api.StepDone, Value: q.Value})
+	switch counts, _ := s.counts(); {
+	case q.Action == wire.WorkflowSpawn:
+		for i, child := range q.Children {
+			if at := int(q.First) + i; at >= len(s.children) || s.children[at].value != string(child.Value) {
+				m.fail(property, j, "the spawn of child %d of %s has succeeded, and the set lacks that job", at, s.name)
+			}
+		}
+	case a.Suspended, told.State == api.StepFailed && told.Children != nil && told.Children.Failed > 0:
+	case told.State != s.state || string(told.Value) != s.value:
+		m.fail(property, j, "it is told that the step %s is %s with %q, and that is %s with %q", s.name, told.State, told.Value, s.state, s.value)
+	case s.isSet && (told.Children == nil || *told.Children != counts):
+		m.fail(property, j, "it is told that the set %s has %+v, and that has %+v", s.name, told.Children, counts)
+	}
+}
+
+// checkSignalled judges a signal whose sender has got an OK.
+func (m *workflowWatch) checkSignalled(s *api.Signal) {
+	if m.judges(PropertySignalOnce, "an accepted signal is stored") && !m.signalled[string(s.Value)] {
+		m.w.Fail(PropertySignalOnce, "the signal %s is accepted, and is not in the log", s.Value)
+	}
+}
+
+// leftover describes state that a node still has of the workflows, or is "".
+func (m *workflowWatch) leftover(v machine.View) string {
+	if c := v.Workflows(); c.Steps+c.Children+c.Suspended > 0 {
+		return fmt.Sprintf("%+v", c)
+	}
+	for _, queue := range workflowQueues {
+		t, _ := v.TopicByName([]byte(queue))
+		if r, ok := v.NextLiveValues(t.ID, 0); ok {
+			return fmt.Sprintf("the values %d to %d of %s", r.First, r.Last, queue)
+		}
+	}
+	for at := range m.jobs { // order-free: the text names none
+		if _, ok := v.Workflow(at); ok {
+			return "a workflow without steps"
+		}
+	}
+	return ""
+}

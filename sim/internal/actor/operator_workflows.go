@@ -1,0 +1,242 @@
+package actor
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/mortarmq/mortarmq/client/core"
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/node/inspect"
+	"github.com/mortarmq/mortarmq/node/machine"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/sim/internal/waiver"
+	"github.com/mortarmq/mortarmq/sim/plan"
+	"github.com/mortarmq/mortarmq/sim/prng"
+	"github.com/mortarmq/mortarmq/wire"
+	"github.com/mortarmq/mortarmq/wire/api"
+)
+
+// workflowQueues have the plan's workflows, in one partition and in two. Unlike
+// the plan's queues they may be deleted.
+var workflowQueues = [...]string{"workflows0", "workflows1"}
+
+const (
+	workflowLease       = clock.Second
+	workflowKeep        = clock.Second // keep_finished_ms
+	workflowReceiveWait = 500 * clock.Millisecond
+	// workflowFreedWithin is how long state may outlast the last job and the
+	// last dead letter.
+	workflowFreedWithin = clock.Minute
+)
+
+// workflowOperator publishes the plan's workflows and interferes with them, one
+// change at a time. After the fault phase it sends the signals that they still
+// wait for, purges the dead ones, and waits until all state is freed.
+type workflowOperator struct {
+	w      *Actors
+	rand   *prng.Rand      // nil before the first event
+	worker *workflowWorker // the last one, or nil
+	ready  bool            // the queues have been made
+	ended  bool
+
+	changes  []inspect.Query
+	asked    inspect.Query // its ID is 0 once it has an answer
+	term     int           // of the node that was asked
+	refusals int           // counts those of the first change
+
+	signals   int
+	drainedAt clock.Instant
+}
+
+func (k *workflowOperator) begin(e *plan.Event) {
+	r, queue := prng.New(e.Seed), workflowQueues[e.Int("queue")]
+	if k.rand == nil {
+		k.rand = r.Fork("operator")
+		k.w.After(0, k.pursue)
+	}
+	for range e.Int("n") {
+		if e.Kind.Name == "change_workflows" {
+			k.change(r, queue, e.Word("do"))
+			continue
+		}
+		p := workflowProgram{Seed: r.Uint64(), First: e.Word("first"), Depth: int(e.Int("depth")), Children: int(e.Int("children"))}
+		k.add(inspect.Query{Kind: inspect.QueryPublish, Topic: queue, Publish: &inspect.Publish{Value: p.encode()}})
+	}
+	k.send()
+}
+
+func (k *workflowOperator) add(q inspect.Query) { k.changes = append(k.changes, q) }
+
+func (k *workflowOperator) change(r *prng.Rand, queue, do string) {
+	switch group := wire.DefaultGroupName(queue); do {
+	case "redrive":
+		k.add(inspect.Query{Kind: inspect.QueryRedrive, Topic: queue, Max: 100})
+	case "purge_dead":
+		k.add(inspect.Query{Kind: inspect.QueryPurge, Topic: queue})
+	case "purge":
+		k.add(inspect.Query{Kind: inspect.QueryGroupPurge, Group: group})
+	case "reset":
+		to := [...]inspect.ResetKind{inspect.ResetToEarliest, inspect.ResetToLatest}[r.Intn(2)]
+		k.add(inspect.Query{Kind: inspect.QueryGroupReset, Group: group, Reset: inspect.ResetTo{To: to}})
+	case "delete":
+		if k.worker != nil {
+			k.worker.send(core.Input{Kind: core.InputDelete, Topic: queue})
+		}
+	default:
+		k.changeJob(r, queue, do)
+	}
+}
+
+// changeJob signals, cancels or retries a random job.
+func (k *workflowOperator) changeJob(r *prng.Rand, queue, do string) {
+	jobs := slices.DeleteFunc(slices.Clone(k.w.workflows.open), func(j *workflowJob) bool {
+		return j.queue != queue || do != "signal" && do != "cancel" && j.end != wire.JobDead
+	})
+	if len(jobs) == 0 {
+		return
+	}
+	j := jobs[r.Intn(1+r.Intn(len(jobs)))] // the older ones are the parents
+	switch ids := []wire.JobID{j.id(j.at)}; do {
+	case "signal":
+		k.signal(j, workflowSignals[r.Weighted(3, 1)])
+	case "cancel":
+		k.add(inspect.Query{Kind: inspect.QueryCancel, Topic: queue, Jobs: &inspect.JobQuery{IDs: ids}})
+	default:
+		k.add(inspect.Query{Kind: inspect.QueryRetry, Topic: queue, Jobs: &inspect.JobQuery{IDs: ids, SkipFailed: do == "skip_failed"}})
+	}
+}
+
+// signal sends a signal once or twice. Its value is its id.
+func (k *workflowOperator) signal(j *workflowJob, name string) {
+	k.signals++
+	s := &api.Signal{Name: name, Value: fmt.Append(nil, k.signals), ID: fmt.Sprint(k.signals)}
+	for range 1 + k.rand.Intn(2) {
+		to := [...]op.Origin{j.first, j.at}[k.rand.Intn(2)]
+		k.add(inspect.Query{Kind: inspect.QuerySignal, Topic: j.queue, Jobs: &inspect.JobQuery{IDs: []wire.JobID{j.id(to)}, Signal: s}})
+	}
+}
+
+// wantsWorkers is false during a reset, which is refused beside workers.
+func (k *workflowOperator) wantsWorkers() bool {
+	return k.ready && !k.ended && (len(k.changes) == 0 || k.changes[0].Kind != inspect.QueryGroupReset)
+}
+
+func (k *workflowOperator) pursue() {
+	if k.ended {
+		return
+	}
+	k.w.After(keeperPause, k.pursue)
+	if n := k.w.Leader(); k.w.Quiesced && n.Serving() {
+		k.finish(n.Process().Machine().View())
+	}
+	k.send()
+}
+
+// send makes a queue that is missing, or else asks for the next change. It asks
+// again after a failover.
+func (k *workflowOperator) send() {
+	n := k.w.Leader()
+	if k.ended || !k.w.Ready || !n.Serving() || k.asked.ID != 0 && k.term == n.Term() {
+		return
+	}
+	v := n.Process().Machine().View()
+	if v.Settings().Version < op.VersionSixth {
+		return
+	}
+	for i, queue := range workflowQueues {
+		if _, ok := v.GroupByName([]byte(wire.DefaultGroupName(queue))); !ok {
+			c := &op.Configuration{Topic: queue, Create: true, Queue: true, Partitions: uint16(1 + i)}
+			c.Settings = c.Settings.With(op.SettingGroupIdle, 0).With(op.SettingAttempts, 3).With(op.SettingRetentionSettled, 0).
+				With(op.SettingBackoffBase, 50).With(op.SettingBackoffMax, 500).
+				With(op.SettingLease, uint64(workflowLease.Millis())).With(op.SettingKeepFinished, uint64(workflowKeep.Millis()))
+			k.ask(n, inspect.Query{Kind: inspect.QueryConfigure, Topic: queue, Configuration: c})
+			return
+		}
+	}
+	k.ready = true
+	if len(k.changes) > 0 {
+		k.ask(n, k.changes[0])
+	}
+}
+
+func (k *workflowOperator) ask(n Node, q inspect.Query) {
+	q.ID = n.Query(q)
+	k.asked, k.term = q, n.Term()
+}
+
+func (k *workflowOperator) takeAnswer(a *inspect.Answer) {
+	q := k.asked
+	if q.ID == 0 || a.ID != q.ID {
+		return
+	}
+	k.w.Trace("workflow: query %d of %s%s: %v %s", q.Kind, q.Topic, q.Group, a.Code, a.Message)
+	k.asked.ID = 0
+	if q.Kind == inspect.QueryConfigure {
+		return
+	}
+	if a.Code != wire.CodeOK && q.Jobs == nil && clock.Duration(k.refusals)*keeperPause < 2*workflowLease {
+		k.refusals++
+		return
+	}
+	if q.Kind == inspect.QuerySignal && a.Code == wire.CodeOK {
+		k.w.workflows.checkSignalled(q.Jobs.Signal)
+	}
+	k.changes, k.refusals = k.changes[1:], 0
+	k.w.After(0, k.send)
+}
+
+// finish takes the next step towards a broker without workflows.
+func (k *workflowOperator) finish(v machine.View) {
+	m := &k.w.workflows
+	old := waiver.When(v.Settings().Version < op.VersionSixth, "the log's format has no workflows")
+	if old != "" && !slices.ContainsFunc(k.w.nodes, func(n Node) bool { return n.BinaryVersion() < op.VersionSixth }) {
+		return // the log is about to be upgraded
+	}
+	idle := waiver.When(k.worker == nil, "no worker has started")
+	if m.lost != "" || old != "" || idle != "" {
+		k.ended = k.w.Waived(PropertyWorkflowFreed, "all state is freed", m.lost, old, idle)
+		return
+	}
+	if len(k.changes) > 0 {
+		return
+	}
+	for _, j := range m.open {
+		if s := j.waitsAt; s != nil && s.signal != "" && s.deadline == noDeadline {
+			k.signal(j, s.signal)
+		}
+	}
+	switch {
+	case k.busyQueue(v) != "":
+		k.drainedAt = 0
+	case k.drainedAt == 0:
+		k.drainedAt = k.w.Now
+		for _, queue := range workflowQueues {
+			k.change(k.rand, queue, "purge_dead")
+		}
+	case m.leftover(v) == "":
+		k.w.Judged(PropertyWorkflowFreed, "all state is freed")
+		k.ended = true
+	case k.w.Now.Sub(k.drainedAt) > workflowFreedWithin:
+		k.w.Fail(PropertyWorkflowFreed, "a minute after the end of the last job, the broker has %s", m.leftover(v))
+	}
+}
+
+// busyQueue returns a queue that has unsettled jobs, or "".
+func (k *workflowOperator) busyQueue(v machine.View) string {
+	for _, queue := range workflowQueues {
+		g, _ := v.GroupByName([]byte(wire.DefaultGroupName(queue)))
+		for p := range op.PartitionID(g.Partitions) {
+			if c, _ := v.Cursor(g.ID, p); c.Unsettled > 0 {
+				return queue
+			}
+		}
+	}
+	return ""
+}
+
+func (k *workflowOperator) unfinished() string {
+	if k.rand == nil || k.ended {
+		return ""
+	}
+	return fmt.Sprintf("%d workflows live or can be retried, and %d changes of them wait", len(k.w.workflows.open), len(k.changes))
+}

@@ -1,0 +1,306 @@
+package actor
+
+import (
+	"encoding/json"
+	"fmt"
+
+	"github.com/mortarmq/mortarmq/client/core"
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/net"
+	"github.com/mortarmq/mortarmq/sim/internal/stage"
+	"github.com/mortarmq/mortarmq/sim/plan"
+	"github.com/mortarmq/mortarmq/sim/prng"
+	"github.com/mortarmq/mortarmq/sim/simnet"
+	"github.com/mortarmq/mortarmq/wire"
+	"github.com/mortarmq/mortarmq/wire/api"
+)
+
+// WorkflowHost begins the name of each host that runs workflows.
+const WorkflowHost = "workflow"
+
+// workflowProgram is the value of a job. All its requests follow from it, so
+// that each run makes the same ones.
+type workflowProgram struct {
+	Seed            uint64
+	First           string
+	Depth, Children int
+}
+
+var workflowSignals = [...]string{"a", "b"}
+
+func (p workflowProgram) encode() []byte {
+	b, _ := json.Marshal(p)
+	return b
+}
+
+func (p workflowProgram) requests() (all []wire.WorkflowRequest) {
+	r := prng.New(p.Seed)
+	for i := range r.Intn(3) + min(p.Depth, 1) {
+		kind := [...]string{"save", "wait", "signal", "set"}[r.Weighted(3, 2, 2, 4*min(p.Depth, 1))]
+		if i == 0 && p.First != "any" {
+			kind = p.First
+		}
+		q := wire.WorkflowRequest{Name: fmt.Append(nil, kind, i)}
+		millis := [...]uint64{0, 5, 300, 2500}[r.Intn(4)]
+		switch kind {
+		case "wait":
+			q.Action, q.Flags, q.Millis = wire.WorkflowWaitTime, wire.FlagWorkflowTimeout, millis
+		case "signal":
+			q.Action, q.Signal = wire.WorkflowWaitSignal, []byte(workflowSignals[r.Weighted(3, 1)])
+			if r.Bool(700) {
+				q.Flags, q.Millis = wire.FlagWorkflowTimeout, millis
+			}
+		case "set":
+			all = append(all, p.spawns(r, q.Name)...)
+			q.Action = wire.WorkflowWaitSet
+			if r.Bool(400) {
+				q.Flags = wire.FlagWorkflowAllowFailures
+			}
+		}
+		all = append(all, q)
+	}
+	return all
+}
+
+// spawns returns the requests that fill a set and seal it.
+func (p workflowProgram) spawns(r *prng.Rand, name []byte) (all []wire.WorkflowRequest) {
+	q := wire.WorkflowRequest{Action: wire.WorkflowSpawn, Name: name, Queue: []byte(workflowQueues[r.Intn(2)]), Value: []byte("mark")}
+	for i := range p.Children {
+		program := workflowProgram{Seed: r.Uint64(), First: "any", Depth: p.Depth - 1, Children: r.Intn(4)}
+		child := wire.Pub{Partition: wire.PartitionAny, Value: program.encode()}
+		if r.Bool(100) {
+			child.Flags, child.Headers = wire.FlagPubHeaders, stage.JobOptions{ExpiresMillis: r.Range(1, 50)}.Headers()
+		}
+		q.Children = append(q.Children, child)
+		if r.Intn(min(p.Children, 100)) == 0 || len(q.Children) == wire.MaxSpawn {
+			all = append(all, q)
+			q.First, q.Children = uint32(i+1), nil
+		}
+	}
+	q.Flags = wire.FlagWorkflowSeal
+	return append(all, q)
+}
+
+// workflowAnswer is the body of the answer to a WorkflowRequest.
+type workflowAnswer struct {
+	Step      *api.Step
+	Suspended bool
+}
+
+// workflowWorker runs workflows with the core of the client library. It replays
+// one by repeating all its requests, so each run asks for all earlier answers
+// again. workflowWatch judges them.
+type workflowWorker struct {
+	absentClient
+	w    *Actors
+	spec *plan.Event
+	rand *prng.Rand
+	net  *simnet.Host
+
+	core   *core.Core // nil while the process is down
+	life   uint64
+	gone   bool
+	in     []core.Input
+	out    core.Effects
+	events []net.Event
+
+	turnAt, stalledUntil clock.Instant
+
+	lastRef  uint64
+	receives map[uint64]string             // their queues, by Ref
+	calls    map[uint64]func(*core.Called) // by Ref
+}
+
+func newWorkflowWorker(w *Actors, id int, e *plan.Event) actor {
+	k := &workflowWorker{w: w, spec: e, rand: prng.New(e.Seed), net: w.Net.Host(fmt.Sprint(WorkflowHost, id))}
+	w.workflowOperator.worker = k
+	k.start()
+	return k
+}
+
+func (k *workflowWorker) host() *simnet.Host        { return k.net }
+func (k *workflowWorker) stall(until clock.Instant) { k.stalledUntil = until }
+func (k *workflowWorker) quiesce()                  { k.stalledUntil = 0 }
+
+func (k *workflowWorker) start() {
+	if k.gone {
+		return
+	}
+	k.life++
+	k.core = core.New(core.Options{Addrs: k.w.addrs(), LookoutAfter: core.UsualLookoutAfter,
+		Seed: prng.Mix(k.spec.Seed, k.life), FirstConn: net.ConnID(k.life << 32), Token: k.w.clientToken()})
+	k.net.Restart()
+	k.in, k.turnAt = nil, k.w.Now
+	k.receives, k.calls = map[uint64]string{}, map[uint64]func(*core.Called){}
+	for _, queue := range workflowQueues {
+		k.receive(queue)
+	}
+}
+
+func (k *workflowWorker) crash(after clock.Duration) {
+	if k.core != nil {
+		k.core, k.stalledUntil = nil, 0
+		k.net.Crash(simnet.Kill)
+		k.w.After(after, k.start)
+	}
+}
+
+func (k *workflowWorker) disconnect() {
+	k.gone = true
+	k.crash(0)
+}
+
+// send gives the core an input, and returns its Ref.
+func (k *workflowWorker) send(in core.Input) uint64 {
+	k.lastRef++
+	in.Ref = k.lastRef
+	k.in, k.turnAt = append(k.in, in), k.w.Now
+	return in.Ref
+}
+
+// within calls f within a span, unless the process has died by then.
+func (k *workflowWorker) within(span clock.Duration, f func()) {
+	living := k.core
+	k.w.After(clock.Duration(k.rand.Range(1, int64(span))), func() {
+		if k.core == living {
+			f()
+		}
+	})
+}
+
+func (k *workflowWorker) due() clock.Instant {
+	switch {
+	case k.core == nil:
+		return clock.Never
+	case k.net.Pending():
+		return max(k.w.Now, k.stalledUntil)
+	}
+	return max(k.turnAt, k.stalledUntil)
+}
+
+func (k *workflowWorker) turn() {
+	k.events = k.net.Poll(k.events[:0], 64<<10)
+	for _, e := range k.events {
+		k.in = append(k.in, core.Input{Kind: core.InputNet, Net: e})
+	}
+	if !k.w.Guard(k.net.Name(), func() { k.core.Turn(k.w.Now, k.in, &k.out) }) {
+		return
+	}
+	k.in, k.turnAt = k.in[:0], k.out.Deadline
+	for _, r := range k.out.Requests {
+		k.w.RecordOf("workflow ", stage.NetKind(r.Kind), uint64(r.Conn), stage.Sum(r.Data))
+	}
+	k.net.Submit(k.out.Requests)
+	for i := range k.out.Received {
+		k.onReceived(&k.out.Received[i])
+	}
+	for _, c := range k.out.Called {
+		k.calls[c.Ref](&c)
+		delete(k.calls, c.Ref)
+	}
+}
+
+func (k *workflowWorker) receive(queue string) {
+	if !k.w.workflowOperator.wantsWorkers() {
+		k.within(200*clock.Millisecond, func() { k.receive(queue) })
+		return
+	}
+	options := &core.ReceiveOptions{Max: 1 + k.rand.Intn(8), Wait: workflowReceiveWait, MustExist: true, Anonymous: true}
+	k.receives[k.send(core.Input{Kind: core.InputReceive, Topic: queue, Receive: options})] = queue
+}
+
+func (k *workflowWorker) onReceived(r *core.Received) {
+	queue, pause := k.receives[r.Ref], 20*clock.Millisecond
+	delete(k.receives, r.Ref)
+	if r.Err.Failed() {
+		pause = clock.Second
+	}
+	k.within(pause, func() { k.receive(queue) })
+	for _, j := range r.Jobs {
+		var p workflowProgram
+		if err := json.Unmarshal(j.Value, &p); err != nil {
+			k.w.Fail(PropertyChildOnce, "%s delivers the job %q, which nobody has published", queue, j.Value)
+			return
+		}
+		k.run(j.Receipt, p.requests())
+	}
+}
+
+func (k *workflowWorker) draws(arg string) bool {
+	return !k.w.Quiesced && k.rand.Bool(int(k.spec.Int(arg)))
+}
+
+// run makes the remaining requests of a delivery, and then settles it.
+func (k *workflowWorker) run(receipt wire.Receipt, rest []wire.WorkflowRequest) {
+	if len(rest) == 0 {
+		how := core.SettleAck
+		if k.draws("fail") {
+			how = [...]core.Settle{core.SettleRetry, core.SettleReject}[k.rand.Intn(2)]
+		}
+		k.settle(receipt, how)
+		return
+	}
+	pause := 2 * clock.Millisecond
+	if k.draws("odd") {
+		switch k.rand.Intn(4) {
+		case 0: // the lease expires
+			return
+		case 1: // another run may overtake this one
+			pause = 3 * workflowLease
+		default:
+			k.call(receipt, rest[0], func(*workflowAnswer) {})
+		}
+	}
+	k.call(receipt, rest[0], func(a *workflowAnswer) {
+		switch {
+		case a == nil && k.rand.Bool(600):
+			k.within(300*clock.Millisecond, func() { k.run(receipt, rest) })
+		case a == nil:
+			k.settle(receipt, core.SettleRetry)
+		case a.Suspended:
+			if k.draws("odd") {
+				k.ignoreSuspension(receipt)
+			}
+		case rest[0].Action == wire.WorkflowWaitSet && a.Step.State == api.StepFailed:
+			k.settle(receipt, core.SettleReject)
+		default:
+			k.within(pause, func() { k.run(receipt, rest[1:]) })
+		}
+	})
+}
+
+// ignoreSuspension goes on like a handler that catches every exception.
+func (k *workflowWorker) ignoreSuspension(receipt wire.Receipt) {
+	k.call(receipt, wire.WorkflowRequest{Name: []byte("stale")}, func(a *workflowAnswer) {
+		if k.w.workflows.judges(PropertyStepKept, "a suspension voids the receipt") && a != nil {
+			k.w.Fail(PropertyStepKept, "delivery %x saves a step after it was suspended", receipt.DeliveryID)
+		}
+		k.settle(receipt, core.SettleAck)
+	})
+}
+
+// call sends a request. then gets its answer, or nil if it has failed.
+func (k *workflowWorker) call(receipt wire.Receipt, q wire.WorkflowRequest, then func(*workflowAnswer)) {
+	q.Receipt = receipt
+	if q.Action == wire.WorkflowSave { // no two saves have the same value
+		q.Value = fmt.Appendf(nil, `"%0*x"`, [...]int{1, 3000}[k.rand.Weighted(9, 1)], k.rand.Uint64())
+	}
+	ref := k.send(core.Input{Kind: core.InputCall, Call: &wire.Call{Method: []byte(wire.MethodWorkflow), Body: q.Append(nil)}})
+	k.calls[ref] = func(c *core.Called) {
+		k.w.Trace("workflow: delivery %x, step %s: %d %.200s%s", receipt.DeliveryID, q.Name, c.Status, c.Body, c.Err.Message)
+		var a workflowAnswer
+		switch {
+		case c.Err.Failed() || c.Status != 200:
+			then(nil)
+		case json.Unmarshal(c.Body, &a) != nil, a.Step == nil && !a.Suspended && q.Action != wire.WorkflowSave:
+			k.w.Fail(PropertyProtocol, "the step %s is answered with %.200q", q.Name, c.Body)
+		default:
+			k.w.workflows.checkAnswer(&q, &a)
+			then(&a)
+		}
+	}
+}
+
+func (k *workflowWorker) settle(receipt wire.Receipt, how core.Settle) {
+	k.send(core.Input{Kind: core.InputReceipt, Receipt: &receipt, Settle: how, HasResult: how == core.SettleAck, Value: fmt.Append(nil, receipt.DeliveryID)})
+}
