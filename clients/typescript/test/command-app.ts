@@ -23,6 +23,7 @@ function spin(): never {
 const healthy = app.task("healthy", options, ({ millis = 1 }: { millis?: number }, { signal }) => sleep(millis, process.pid, { signal }));
 app.task("workflow", options, async (_, job) => {
   await job.step("once", () => console.log("stepped"));
+  while (!existsSync("go")) await sleep(20);
   await job.wait("rest", 1);
   return (await job.map("all", healthy, [{}, {}])).length;
 });

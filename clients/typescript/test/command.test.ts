@@ -30,13 +30,18 @@ const publish = (queue: Queue, task: string, args = {}) => queue.publish(args, {
 const runHealthy = async (queue: Queue) => (await (await publish(queue, "healthy")).result()).json();
 
 describe("mortarmq-worker", { concurrency: 3, timeout: 600_000 }, () => {
-  test("a workflow and its children share one slot", async (t) => {
+  test("a workflow repeats no step when a neighbour ends its process", async (t) => {
     const queue = newQueue();
-    const run = command(t, queue, app, "--processes", "1", "--concurrency", "1");
-    assert.equal((await (await publish(queue, "workflow")).result()).json(), 2);
+    const run = command(t, queue, app, "--processes", "1", "--concurrency", "2");
+    const workflow = await publish(queue, "workflow");
+    await until(async () => (await workflow.info()).workflow);
+    await publish(queue, "segfaults");
+    await until(() => run.output.includes("SIGSEGV"));
+    writeFileSync(`${run.cwd}/go`, "");
+    assert.equal((await workflow.result()).json(), 2);
     run.child.kill();
     assert.equal(await run.exit, 0, run.output);
-    assert.deepEqual(run.output.match(/stepped|lost|failed/g), ["stepped"]);
+    assert.deepEqual(run.output.match(/stepped|lost|workflow has failed/g), ["stepped"]);
   });
 
   test("bad jobs among 1000 healthy ones harm none, and each has a true error", async (t) => {

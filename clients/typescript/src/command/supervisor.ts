@@ -124,6 +124,8 @@ export class Supervisor implements Executor, ChildEvents {
 
     const isAlone = child.jobs.size === 1;
     for (const { attempt, since, timeoutMillis, hasTimedOut } of child.jobs.values()) {
+      // It may have saved steps since its delivery, and a second run must read them.
+      attempt.delivery.workflow ??= attempt.delivery.job;
       const hasHung = isAlone && child.isKilled && child.age - since > timeoutMillis;
       if (hasTimedOut || hasHung) this.#charge(attempt, `${timedOut(timeoutMillis)}, and did not stop until its process ended`);
       else if (isAlone && !child.isKilled && !attempt.aborted) this.#charge(attempt, how);
