@@ -42,6 +42,24 @@ const bullMQ, python = "node/node_modules/bullmq", "venv/bin/python"
 // drivers makes the commands of libraries. Its directories are absolute.
 type drivers struct{ peers, sources string }
 
+// findDrivers also returns the variables that all drivers need.
+func (r *run) findDrivers() (drivers, []string, error) {
+	peers, err := filepath.Abs(r.peers)
+	if err != nil {
+		return drivers{}, nil, err
+	}
+	here, err := os.Getwd()
+	if err != nil {
+		return drivers{}, nil, err
+	}
+	env := []string{
+		"BENCH_PEERS=" + peers, "BENCH_BUILD=" + r.dir,
+		"PYTHONPYCACHEPREFIX=" + filepath.Join(peers, "pycache"), "PYTHONDONTWRITEBYTECODE=", // for quick starts
+		"PYTHONPATH=" + filepath.Join(here, "clients") + ":" + filepath.Join(here, "../clients/python/src"),
+	}
+	return drivers{peers, filepath.Join(here, "clients")}, env, nil
+}
+
 func (d drivers) node(args ...string) command {
 	return always(append([]string{"node", filepath.Join(d.sources, "node.mjs")}, args...))
 }
@@ -136,21 +154,12 @@ func (r *run) tasks(ctx context.Context) error {
 
 // measureLibraries gives each library its turns, and prints their CPU time.
 func (r *run) measureLibraries(ctx context.Context, list func(drivers) [][]library, loads []clientLoad) (rates, ratios *table, err error) {
-	peers, err := filepath.Abs(r.peers)
+	d, env, err := r.findDrivers()
 	if err != nil {
 		return nil, nil, err
-	}
-	here, err := os.Getwd()
-	if err != nil {
-		return nil, nil, err
-	}
-	env := []string{
-		"BENCH_PEERS=" + peers, "BENCH_BUILD=" + r.dir,
-		"PYTHONPYCACHEPREFIX=" + filepath.Join(peers, "pycache"), "PYTHONDONTWRITEBYTECODE=", // for quick starts
-		"PYTHONPATH=" + filepath.Join(here, "clients") + ":" + filepath.Join(here, "../clients/python/src"),
 	}
 	isLeftOut := func(l library) bool {
-		_, err := os.Stat(filepath.Join(peers, l.needs))
+		_, err := os.Stat(filepath.Join(d.peers, l.needs))
 		if err == nil && l.rivals == nil {
 			_, err = r.findProgram("redis-server")
 		}
@@ -163,10 +172,10 @@ func (r *run) measureLibraries(ctx context.Context, list func(drivers) [][]libra
 	rates = &table{title: "thousand jobs a second"}
 	ratios = &table{title: "times as fast, round by round"}
 	costs := &table{title: "microseconds of CPU for a job"}
-	for _, group := range list(drivers{peers, filepath.Join(here, "clients")}) {
+	for _, group := range list(d) {
 		group = slices.DeleteFunc(group, isLeftOut)
 		if len(group) > 0 && group[0].needs == bullMQ {
-			if err := r.buildTypeScript(ctx, filepath.Join(peers, "node/node_modules")); err != nil {
+			if err := r.buildTypeScript(ctx, filepath.Join(d.peers, "node/node_modules")); err != nil {
 				return nil, nil, err
 			}
 		}

@@ -40,6 +40,7 @@ type run struct {
 	page        string // a file, or ""
 	shapes      []string
 	publishOnly bool
+	fanIn       int
 
 	charted []*table
 }
@@ -52,21 +53,24 @@ var measurements = []struct {
 	{"compare", (*run).compare}, {"latency", (*run).latency}, {"http", (*run).http}, {"waiting", (*run).waiting},
 	{"keys", (*run).keys}, {"dispatch", (*run).dispatch}, {"tenants", (*run).tenants},
 	{"backlog", (*run).backlog}, {"flood", (*run).flood}, {"sizing", (*run).sizing},
-	{"clients", (*run).clients}, {"tasks", (*run).tasks}, {"queues", (*run).queues},
+	{"clients", (*run).clients}, {"tasks", (*run).tasks}, {"workflows", (*run).workflows}, {"queues", (*run).queues},
 }
 
 func main() {
 	log.SetFlags(0)
 	if len(os.Args) > 1 && roles[os.Args[1]] != nil {
-		log.Fatal(roles[os.Args[1]](os.Args[2:]))
+		if err := roles[os.Args[1]](os.Args[2:]); err != nil {
+			log.Fatal(err)
+		}
+		return
 	}
 	if err := measure(); err != nil {
 		log.Fatal("bench: ", err)
 	}
 }
 
-// roles are the helper servers for which this program re-executes itself.
-var roles = map[string]func(args []string) error{"serve-ceiling": serveCeiling, "serve-empty": serveEmpty}
+// roles are the helpers for which this program re-executes itself.
+var roles = map[string]func(args []string) error{"serve-ceiling": serveCeiling, "serve-empty": serveEmpty, "restate-turn": restateTurn}
 
 func measure() error {
 	var r run
@@ -76,7 +80,7 @@ func measure() error {
 	}
 	parent := pflag.String("dir", os.TempDir(), "where the data goes; it must be on a real disk")
 	pflag.StringVar(&r.chart, "chart", "", "file for an SVG chart of compare")
-	pflag.StringVar(&r.page, "page", "", "Markdown file in which to renew the tables of compare, latency, http, clients, tasks and queues")
+	pflag.StringVar(&r.page, "page", "", "Markdown file in which to renew the tables that have the same titles")
 	pflag.StringSliceVar(&r.shapes, "shapes", []string{"1x1", "16x1", "64x1", "64x16"}, "for compare: connections, and publishes under way on each")
 	pflag.BoolVar(&r.publishOnly, "publish-only", false, "for compare: leave out consuming and latency, and renew only the share of the bare log")
 	pflag.StringVar(&r.peers, "peers", "peers", "directory that install-peers has filled")
@@ -91,6 +95,7 @@ func measure() error {
 	pflag.DurationVar(&r.warmUp, "warm-up", 2*time.Second, "for queues, clients and tasks: time under load before it is measured")
 	pflag.BoolVar(&r.noGrace, "no-grace", false, "for queues: set retention_grace_ms to 0")
 	pflag.StringVar(&r.profiles, "profile", "", "for queues and dispatch: directory for a CPU profile of each node in each turn")
+	pflag.IntVar(&r.fanIn, "fan-in", 10_000, "for workflows: children of one parent; the other loads scale with it")
 	pflag.Usage = func() {
 		fmt.Fprintf(os.Stderr, "usage: go run . [FLAG...] [%s]...\n%s", strings.Join(names, "|"), pflag.CommandLine.FlagUsages())
 	}

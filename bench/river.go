@@ -30,45 +30,58 @@ type postgres struct {
 	working atomic.Bool // a River client is running
 }
 
-func startRiver(r *run, ctx context.Context, p *processes, nodes int) (server, error) {
-	if nodes > 1 {
-		return nil, fmt.Errorf("%w: PostgreSQL elects no leader", errLeftOut)
-	}
+// startPostgres returns the URL of a new server that syncs.
+func (r *run) startPostgres(ctx context.Context, p *processes) (string, error) {
 	program, err := r.findProgram("postgres")
 	if err == nil {
 		program, err = filepath.EvalSymlinks(program) // initdb is beside it
 	}
 	if err != nil {
-		return nil, err
+		return "", err
 	}
 	data, secret, password := p.path(0, "data"), p.path(0, "password"), rand.Text()
 	if err := errors.Join(os.Mkdir(data, 0o700), os.WriteFile(secret, []byte(password), 0o600)); err != nil {
-		return nil, err
+		return "", err
 	}
 	if os.Getuid() == 0 { // which PostgreSQL refuses
 		if err := p.runAs("postgres", data, secret); err != nil {
-			return nil, err
+			return "", err
 		}
 	}
 	initdb := p.command(nil, filepath.Join(filepath.Dir(program), "initdb"),
 		"-D", data, "-U", "bench", "--pwfile", secret, "-A", "scram-sha-256", "--no-locale", "-E", "UTF8")
 	if out, err := initdb.CombinedOutput(); err != nil {
-		return nil, fmt.Errorf("initdb: %w\n%s", err, out)
+		return "", fmt.Errorf("initdb: %w\n%s", err, out)
 	}
 	addr := freeAddrs(1)[0]
 	err = p.start(nil, program, "-D", data, "-h", "127.0.0.1", "-p", portOf(addr), "-k", "",
 		"--fsync=on", "--synchronous_commit=on", "--shared_buffers=1GB", "--max_wal_size=4GB")
 	if err != nil {
-		return nil, err
+		return "", err
 	}
-	url := "postgres://bench:" + password + "@" + addr + "/postgres?sslmode=disable"
-	if err := p.await(ctx, func() error {
+	url := "postgresql://bench:" + password + "@" + addr + "/postgres?sslmode=disable"
+	return url, p.await(ctx, func() error {
 		c, err := pgx.Connect(ctx, url)
 		if err != nil {
 			return err
 		}
 		return c.Close(ctx)
-	}); err != nil {
+	})
+}
+
+// stopPostgres lets it stop by itself: a kill would leave its shared memory.
+func stopPostgres(p *processes) {
+	_ = p.cmds[0].Process.Signal(syscall.SIGQUIT) // it may have ended
+	_, _ = p.cmds[0].Process.Wait()
+	p.cmds = nil
+}
+
+func startRiver(r *run, ctx context.Context, p *processes, nodes int) (server, error) {
+	if nodes > 1 {
+		return nil, fmt.Errorf("%w: PostgreSQL elects no leader", errLeftOut)
+	}
+	url, err := r.startPostgres(ctx, p)
+	if err != nil {
 		return nil, err
 	}
 	s := &postgres{processes: p}
@@ -85,12 +98,9 @@ func startRiver(r *run, ctx context.Context, p *processes, nodes int) (server, e
 	return s, err
 }
 
-// Close lets PostgreSQL stop by itself: a kill would leave its shared memory.
 func (s *postgres) Close() error {
 	s.pool.Close()
-	_ = s.cmds[0].Process.Signal(syscall.SIGQUIT) // it may have ended
-	_, _ = s.cmds[0].Process.Wait()
-	s.cmds = nil
+	stopPostgres(s.processes)
 	return s.processes.Close()
 }
 
