@@ -77,7 +77,7 @@ func Table() string {
 	var b strings.Builder
 	b.WriteString("| about | event | what happens | fault model |\n|---|---|---|---|\n")
 	for _, k := range kinds {
-		if k.draw == nil && !slices.Contains(queueKinds, k) && !slices.Contains(scheduleKinds, k) {
+		if k.draw == nil && !slices.Contains(slices.Concat(queueKinds, scheduleKinds, workflowKinds), k) {
 			continue
 		}
 		model := ""
