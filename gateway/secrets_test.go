@@ -54,7 +54,12 @@ func startMarked(t *testing.T, config map[string]string) *marked {
 	nack("q", `"text": "secret-error"`)
 	m.post("q/receive", "").has("items.#", "0")
 	m.jobs = append(m.jobs, publish("q", "running", ""))
-	write("POST", "q/extend", progressExtend(receive("q"), `"secret-progress"`))
+	running := receive("q")
+	write("POST", "q/extend", progressExtend(running, `"secret-progress"`))
+	write("POST", "q/save", `{"items": [{"receipt": "`+running+`", "name": "secret-step", "value": "secret-step-value"}]}`)
+	m.makeQueue("parts")
+	write("POST", "q/spawn", `{"receipt": "`+running+`", "name": "s", "queue": "parts", "items": [{"value": 1}], "mark": "secret-mark"}`)
+	write("POST", "parts/ack", resultAck(receive("parts"), `"secret-child-result"`, ""))
 	write("PUT", "q/schedules/s", `{"cron": "0 0 29 2 *", "key": "secret-stuck-key", "value": "secret-schedule", "headers": {"h": "secret-schedule-text"}}`)
 	m.jobs = append(m.jobs, m.post("q/schedules/s/run", "").get("job"))
 
@@ -88,7 +93,7 @@ func httpPort(c caller) port {
 // succeed for root, and checks that each route has one.
 func (m *marked) probes(routes []string, root port) (all []probe, shown string) {
 	queries := []string{
-		"", "state=dead", "name=secret-name", "wait=1ms", "values=true", "find=secret-name", "find=" + m.jobs[2], "queue=q", "group=g",
+		"", "state=dead", "name=secret-name", "wait=1ms", "values=true", "find=secret-name", "find=" + m.jobs[2], "queue=q", "group=g", "set=s",
 		"topic=q", "topic=q&back=9", "topic=q&values=true", "topic=q&partition=0", "topic=q&partition=0&sequence=3", "topic=letters&named=true",
 	}
 	for _, route := range routes {

@@ -19,9 +19,9 @@ func TestWorkflowOverHTTP(t *testing.T) {
 	save("1").has("failed", "1", "items.1.step", "")
 	save("2").has("items.1.step.value", "1")
 
-	c.post("q/spawn", body(`"name": "s", "queue": "none", "items": [{"value": 1}]`)).refused(404, "UNKNOWN_TOPIC", "")
-	c.post("q/spawn", body(`"name": "s", "queue": "parts", "items": [{"value": 1, "name": "n"}]`)).refused(400, "MALFORMED_PAYLOAD", "in a step")
-	c.post("q/wait", body(`"name": "w", "kind": "wait"`)).refused(400, "MALFORMED_PAYLOAD", "timeout")
+	c.do("POST", "/v1/topics/q/spawn", body(`"name": "s", "queue": "none", "items": [{"value": 1}]`)).refused(404, "UNKNOWN_TOPIC", "")
+	c.do("POST", "/v1/topics/q/spawn", body(`"name": "s", "queue": "parts", "items": [{"value": 1, "name": "n"}]`)).refused(400, "MALFORMED_PAYLOAD", "in a step")
+	c.do("POST", "/v1/topics/q/wait", body(`"name": "w", "kind": "wait"`)).refused(400, "MALFORMED_PAYLOAD", "timeout")
 	for range 2 {
 		c.post("q/spawn", body(`"name": "s", "queue": "parts", "items": [{"value": 1}], "seal": true`)).has("step.children.spawned", "1")
 	}
@@ -43,5 +43,5 @@ func TestWorkflowOverHTTP(t *testing.T) {
 	c.do("GET", "/v1/topics/q/jobs/"+id+"/children?set=s", "").has("items.0.result", "7")
 	c.post("q/wait", body(`"name": "go", "kind": "signal"`)).has("step.value", "yes")
 	c.post("q/ack", `{"receipts": ["`+receipt+`"]}`).has("failed", "0")
-	c.post("q/jobs/"+id+"/signal", `{"signal": "go"}`).refused(404, "UNKNOWN_JOB", "takes no signal")
+	c.do("POST", "/v1/topics/q/jobs/"+id+"/signal", `{"signal": "go"}`).refused(404, "UNKNOWN_JOB", "takes no signal")
 }

@@ -132,7 +132,7 @@ func (r *run) begin(ctx context.Context, name, kind string) (*api.Step, error) {
 	return saved, nil
 }
 
-// endWith decides how the run ends, unless that is decided, and returns that.
+// endWith decides how the run ends, and returns that. The first call wins.
 func (r *run) endWith(err error) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()

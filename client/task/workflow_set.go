@@ -19,7 +19,7 @@ type ChildOptions struct {
 	PublishOptions
 	// AllowFailures gives the parent a *JobError for a dead or cancelled child.
 	// By default the parent is dead once all have ended, and its retry runs the
-	// dead ones again. After client.JobOptions.SkipFailed their results are zero.
+	// dead ones again. After a retry with SkipFailed their results are zero.
 	AllowFailures bool
 }
 

@@ -22,6 +22,12 @@ func TestJobs(t *testing.T) {
 	}
 	b.steps([]step{
 		{"jobs show q " + ids[2], exitOK, "value\tunwanted"},
+		{"jobs signal q " + ids[2] + " go 17 --id a", exitOK, "\tfalse"},
+		{"jobs signal q " + ids[2] + " go 17 --id a", exitOK, "\ttrue"},
+		{"jobs signal q " + ids[2] + " go yes", exitUsage, "must be JSON"},
+		{"jobs signal q go", exitUsage, "name one job"},
+		{"jobs show q " + ids[2], exitOK, "pending_signal\tgo"},
+		{"jobs retry q --state dead --skip-failed", exitUsage, "needs the id"},
 		{"jobs cancel q " + ids[2], exitOK, "\tcancelled\t"},
 		{"jobs cancel q", exitUsage, "name one job"},
 		{"jobs cancel q " + ids[0] + " --state ready", exitUsage, "name one job"},

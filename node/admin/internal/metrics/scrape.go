@@ -248,13 +248,11 @@ func groupMetrics(e seriesSink, g *inspect.GroupStats) {
 		put(groupReceives, float64(g.Receives))
 		put(runnable, float64(g.Runnable))
 		put(retrying, float64(g.Retrying))
+		put(suspended, float64(g.Suspended))
 		put(cancelled, float64(g.Cancelled))
 		put(tooLate, float64(g.TooLate))
 		put(groupWorkers, float64(g.Workers))
 		put(onProbation, float64(g.OnProbation))
-	}
-	if g.Suspended > 0 {
-		put(suspended, float64(g.Suspended))
 	}
 	if g.Held != "" {
 		e.put(held, 1, g.Topic, group, string(g.Held))
