@@ -1,0 +1,355 @@
+"""Workflows. A test with `run` must hold both with a broker and in `app.testing()`."""
+
+import asyncio
+import contextlib
+import logging
+import uuid
+from collections.abc import AsyncIterator, Callable, Iterator
+from dataclasses import dataclass
+from datetime import date, datetime, timezone
+from decimal import Decimal
+from typing import Any
+from unittest.mock import Mock
+
+import pytest
+from conftest import until
+
+import mortarmq
+from mortarmq import _children, current_async_job, current_job
+from mortarmq._workflow import Workflow
+from mortarmq.testing import Broker
+
+Run = Callable[[mortarmq.TaskHandle[Any]], Any]
+
+
+@dataclass
+class Payment:
+    amount: Decimal
+    days: tuple[date, ...]
+
+
+@pytest.fixture
+def app() -> Iterator[mortarmq.App]:
+    app = mortarmq.App()
+    app.queue("default", retry_backoff_base_ms=0, delivery_max_attempts=2, max_running=1)
+    with app.client:
+        yield app
+
+
+@pytest.fixture
+def square(app: mortarmq.App) -> mortarmq.Task[..., int]:
+    @app.task(queue="parts", attempts=1)
+    def square(n: int, plus: int = 0) -> int:
+        if n < 0:
+            raise ValueError(f"{n} is negative")
+        return n * n + plus
+
+    return square
+
+
+@pytest.fixture(params=["broker", "testing"])
+def run(app: mortarmq.App, request: pytest.FixtureRequest) -> Iterator[Run]:
+    """Work with one slot until a job has ended, and return its result."""
+    if request.param == "testing":
+        with app.testing() as t:
+            yield lambda job: t.drain(raise_errors=False) or job.result()
+        return
+
+    def work(job: mortarmq.TaskHandle[Any]) -> Any:
+        with app.worker():
+            return job.result()
+
+    request.getfixturevalue("mortarmq_broker")
+    yield work
+
+
+def test_a_replay_is_told_the_same(app: mortarmq.App, square: Any, run: Run) -> None:
+    keys, seen = [], []
+
+    def charge() -> "Payment":
+        keys.append(current_job().step_key)
+        return {"amount": "9.90", "days": ["2030-01-02"]}
+
+    @app.task
+    def order() -> list[int]:
+        job = current_job()
+        told = [
+            job.step("charge", charge),
+            job.step("plain", lambda: {"z": 2**70, "a": [1.0, "<é😀>", None]}),
+            job.call("one", square, 3, plus=1),
+            job.wait_for_signal("paid", type=date),
+            job.wait_for_signal("paid", step="again"),
+            job.wait_for_signal("never", timeout=0.01),
+            list(job.map("none", square, [])),
+        ]
+        assert job.attempt == 1
+        seen.append(repr(told))
+        job.wait("past", datetime(2020, 1, 1, tzinfo=timezone.utc))
+        job.wait("pause", 0.05)
+        return job.map("many", square, [1, square.arguments(2, plus=1), 3])
+
+    job = order.publish()
+    for _ in range(2):
+        job.signal("paid", date(2030, 1, 3), id="first")
+    job.signal("paid")
+    assert run(job) == [1, 5, 9]
+    payment = Payment(Decimal("9.90"), (date(2030, 1, 2),))
+    plain = {"z": 2**70, "a": [1.0, "<é😀>", None]}
+    assert len(seen) > 1
+    assert set(seen) == {repr([payment, plain, 10, date(2030, 1, 3), True, None, []])}
+    assert keys == [f"{job.id}:charge"]
+    with pytest.raises(mortarmq.NotFoundError, match="has ended"):
+        job.signal("paid")
+
+
+def test_a_wait_lets_running_steps_finish(app: mortarmq.App, square: Any, run: Run) -> None:
+    starts = []
+
+    async def slow() -> tuple[int, int]:
+        starts.append(1)
+        await asyncio.sleep(0.1)
+        return [1, 2]
+
+    async def items() -> AsyncIterator[int]:
+        yield 4
+
+    @app.task
+    async def together() -> int:
+        job = current_async_job()
+        _, one, pair, many = await asyncio.gather(
+            job.wait("pause", 0.01),
+            job.call("one", square, 3),
+            job.step("slow", slow),
+            job.map("many", square, items()),
+        )
+        assert pair == (1, 2)
+        return one + sum([n async for n in many])
+
+    assert (run(together.publish()), starts) == (25, [1])
+
+
+def test_a_suspension_is_no_error_and_cannot_be_swallowed(
+    app: mortarmq.App, run: Run, caplog: pytest.LogCaptureFixture
+) -> None:
+    events = []
+
+    @app.around_run
+    def watch(job: mortarmq.Job) -> Iterator[None]:
+        yield
+        events.append(job.suspended)
+
+    @app.task
+    def careless() -> str:
+        with contextlib.suppress(BaseException):
+            current_job().wait("pause", 0.05)
+        with contextlib.suppress(BaseException):
+            current_job().step("after", events.append, "after")
+            return "whole"
+        return "half"
+
+    assert (run(careless.publish()), events) == ("whole", [True, "after", False])
+    assert not [
+        r for r in caplog.records if r.levelno >= logging.WARNING and "stopping" not in r.msg
+    ]
+
+
+def test_each_step_has_all_attempts(app: mortarmq.App, run: Run) -> None:
+    last = []
+
+    def flaky() -> None:
+        last.append(current_job().is_last_attempt)
+        assert last[-1]
+
+    @app.task
+    def three() -> None:
+        for name in "abc":
+            current_job().step(name, flaky)
+
+    run(three.publish())
+    assert last == [False, True] * 3
+
+
+def test_failed_children(app: mortarmq.App, square: Any, run: Run) -> None:
+    @app.task
+    def parent(allow: bool) -> Any:
+        with contextlib.suppress(BaseException):
+            outcomes = current_job().map("all", square, [2, -1], allow_failures=allow)
+            return [[o.ok, o.result, "negative" in (o.error or "")] for o in outcomes]
+
+    assert run(parent.publish(True)) == [[True, 4, False], [False, None, True]]
+    with pytest.raises(mortarmq.JobFailedError, match=r"1 of 2 .*\nchild 1.*-1 is negative"):
+        run(parent.publish(False))
+
+
+def test_a_half_spawned_set(
+    app: mortarmq.App, square: Any, run: Run, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(_children, "BATCH_ITEMS_MAX", 2)
+    begun = set()
+
+    @app.task
+    def parent(second: list[int], resume: bool = False) -> list[int]:
+        job = current_job()
+
+        def rows(after: int | None = None) -> Iterator[int]:
+            if job.id not in begun:
+                begun.add(job.id)
+                yield from [1, 2, 3, 4, 5]
+                raise ConnectionError
+            yield from (n for n in second if n > (after or 0))
+
+        if resume:
+            return job.map("rows", square, rows, cursor=lambda n: n)
+        return job.map("rows", square, rows())
+
+    assert run(parent.publish([1, 2, 7])) == [1, 4, 49]
+    assert run(parent.publish([2, 7], resume=True)) == [1, 4, 49]
+    for changed in [2, 1, 3], [1]:
+        with pytest.raises(mortarmq.JobFailedError, match="have changed"):
+            run(parent.publish(changed))
+
+
+@pytest.mark.parametrize(("second", "state"), [([1, 2, 3], "done"), ([9, 2, 3], "dead")])
+def test_children_that_were_stored_without_their_mark(
+    app: mortarmq.App,
+    square: Any,
+    mortarmq_broker: Broker,
+    monkeypatch: pytest.MonkeyPatch,
+    second: list[int],
+    state: str,
+) -> None:
+    find = Workflow._find
+
+    async def as_after_a_failover(*args: Any) -> Any:
+        step = await find(*args)
+        if step.get("state") == "spawning":
+            step["children"]["spawned"] += 1
+        return step
+
+    monkeypatch.setattr(Workflow, "_find", as_after_a_failover)
+    monkeypatch.setattr(_children, "BATCH_ITEMS_MAX", 2)
+
+    @app.task
+    def parent() -> None:
+        job = current_job()
+        job.map("rows", square, second if job.attempt > 1 else [1, 2, "fails the first run"])
+
+    with app.worker():
+        assert parent.publish().wait().state == state
+
+
+@pytest.mark.parametrize("code", ["QUOTA_EXCEEDED", "STORAGE_HIGH_WATERMARK"])
+def test_no_room_costs_no_attempt(
+    app: mortarmq.App, monkeypatch: pytest.MonkeyPatch, code: str
+) -> None:
+    refusal = mortarmq.MortarMQError("no room", code)
+    monkeypatch.setattr(
+        "mortarmq._recorded_steps.RecordedSteps.save", Mock(side_effect=[refusal, {}])
+    )
+    monkeypatch.setattr("mortarmq._workflow.TRY_SECONDS", 0)
+
+    @app.task(attempts=1)
+    def one() -> Any:
+        with contextlib.suppress(Exception):
+            return current_job().step("a", int, "7")
+
+    with app.testing() as t:
+        job = one.publish()
+        t.drain()
+        assert (job.result(), job.info().attempts) == (7, 2)
+
+
+def test_mistakes_are_named(app: mortarmq.App, square: Any, run: Run) -> None:
+    app.queue("ordered", order="key")
+
+    @app.task
+    def large() -> str:
+        return "x" * 70_000
+
+    mistakes = {
+        "used twice": lambda job: [job.step("a", int) for _ in range(2)],
+        "inside step": lambda job: job.step("a", job.wait, "b", 1),
+        "saved as a step": lambda job: job.wait("a", 1) if job.failures else 1 / job.step("a", int),
+        "annotate its type": lambda job: job.step("a", lambda: uuid.uuid4()),
+        "may have 65536": lambda job: job.step("a", large),
+        "child 0.*may have 65536": lambda job: job.call("a", large),
+        "MiB": lambda job: [job.step(f"{i}", str, "x" * 65_000) for i in range(70)],
+        "async def": lambda job: job.step("a", asyncio.sleep, 0),
+        "cannot have unique": lambda job: job.call("a", square.options(unique="u"), 1),
+        "order": lambda job: job.call("a", square.options(queue="ordered", key="k"), 1),
+        "400 days": lambda job: job.wait("a", "401d"),
+    }
+
+    @app.task
+    def wrong(text: str) -> None:
+        mistakes[text](current_job())
+
+    @app.task
+    async def forgetful() -> None:
+        current_async_job().wait("a", "1d").close()
+
+    jobs = {text: wrong.publish(text) for text in mistakes}
+    for text, job in (jobs | {"without awaiting": forgetful.publish()}).items():
+        with pytest.raises(mortarmq.JobFailedError, match=rf"(?m)^\S.*{text}|^{text}"):
+            run(job)
+
+
+def test_retry_and_cancel_with_a_broker(app: mortarmq.App, mortarmq_broker: Broker) -> None:
+    broken, starts = {1, 2}, []
+
+    @app.task(attempts=1)
+    def part(n: int) -> int:
+        starts.append(n)
+        assert n not in broken
+        return n
+
+    @app.task
+    def parent(depth: int = 0) -> Any:
+        job = current_job()
+        if depth:
+            return job.call("down", parent, depth - 1) if depth > 1 else job.wait("long", "1d")
+        return [job.workflow_id, *job.map("parts", part, range(3))]
+
+    queue = app.client.queue("default")
+    with app.worker():
+        first = parent.publish()
+        assert "2 of 3" in first.wait().error
+        broken.remove(1)
+        second = parent.job(first.retry().successor)
+        assert "1 of 3" in second.wait().error
+        third = parent.job(second.retry(skip_failed=True).successor)
+        assert (third.result(), sorted(starts)) == ([first.id, 0, 1, None], [0, 1, 1, 2, 2])
+
+        root = parent.publish(3)
+        until(lambda: queue.info().suspended == 3)
+        tree = list(queue.jobs(state="suspended"))
+        assert root.info().waits_for == "down"
+        root.cancel()
+        assert [queue.job(job.id).wait().state for job in tree] == ["cancelled"] * 3
+
+
+def test_testing_stops_at_waits(app: mortarmq.App, square: Any) -> None:
+    @app.task
+    def approve() -> int:
+        job = current_job()
+        count = job.wait_for_signal("count", timeout="14d")
+        results = job.map("all", square, range(count))
+        assert results[::-1] == [n * n for n in reversed(range(count))]
+        return job.wait_for_signal("end")
+
+    async def within_a_loop() -> None:
+        t.drain()
+
+    with app.testing() as t:
+        job = approve.options(unique="one").publish()
+        t.drain(skip_waits=False)
+        assert t.jobs[0].waits_for == "count"
+        app.client.queue("default").signal("one", "count", 2100)
+        asyncio.run(within_a_loop())
+        assert (t.jobs[0].waits_for, t.jobs[0].steps) == ("end", {"count": 2100})
+        assert t.jobs[-1].parent is t.jobs[0]
+        assert job.cancel().state == "cancelled"
+
+    assert current_job().step("in place", square, 2) == 4
+    with pytest.raises(RuntimeError, match="needs a job"):
+        approve()
