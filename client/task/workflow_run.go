@@ -152,7 +152,7 @@ func (r *run) send(ctx context.Context, req request) (*api.Step, error) {
 		case refusal != nil && refusal.Reason == reason.WorkflowLimit:
 			return nil, r.endWith(client.Reject(o.Err))
 		case errors.Is(o.Err, client.ErrReceiptGone):
-			// The worker may hold a later delivery by now, which has not failed.
+			// The worker may hold a later delivery, which has not failed.
 			return nil, r.endWith(client.Unseen(o.Err))
 		case errors.Is(o.Err, client.ErrCancelled):
 			return nil, r.endWith(o.Err)
