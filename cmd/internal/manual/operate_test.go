@@ -36,7 +36,7 @@ var operateSessions = []session{
 		printf 'anna paid twice\nbert paid\n' | mortarmq pub orders --key-separator ' '
 		{Logs and messages 1}`,
 		prints: []string{"paid twice\n"}},
-	{name: "operating queues", page: "docs/operate/operating-queues.md", needs: []string{"curl"}, script: `
+	{name: "operating queues", page: "docs/operate/operating-queues.md", script: `
 		mortarmqd & serving
 		{Make and change 1}
 		{Watch 1}
@@ -50,7 +50,7 @@ var operateSessions = []session{
 		{Purge 1}
 		{A named dead-letter topic 1}`,
 		prints: []string{"-\tjobs\t3\tidle\tqueue\t3\t0\t0\t0\t0\t0\n", "holds\tno_worker\n",
-			"0\t4\t", "\tanna\tpays\t", `"state": "backoff"`, "\n2\n"}},
+			"\tretrying\t1\tnormal\tanna\t", "\tblocked\t0\tnormal\tanna\t", "\n2\n"}},
 	{name: "upgrading", page: "docs/operate/upgrading.md", script: `
 		{One node 1} &
 		serving
