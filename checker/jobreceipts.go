@@ -3,6 +3,7 @@ package checker
 import (
 	"cmp"
 	"fmt"
+	"math"
 	"slices"
 	"strings"
 
@@ -49,6 +50,9 @@ type jobOp struct {
 	mayVanish bool // the job may be settled without an ack by the end of this
 	mayEnd    bool // the broker may have taken the delivery back for good
 	mayWait   bool // an extend may be refused now, and accepted later
+
+	chain int  // of equal renewals, from 1; 0 for none
+	rank  byte // how many of its chain come before it
 }
 
 func (o *jobOp) span() (call, ret int64) { return searchInterval(o.from, o.to, 0) }
@@ -58,7 +62,8 @@ func (o *jobOp) span() (call, ret int64) { return searchInterval(o.from, o.to, 0
 func receiptOrders(x *jobIndex, steps int) (found []Finding, undecided []Job) {
 	for _, life := range x.lives {
 		ops := x.jobOps(life)
-		switch ok, conclusive := findOrder(ops, jobState{}, steps, func(s jobState, o *jobOp) (bool, jobState) { return o.step(s) }); {
+		start := jobSearch{taken: string(make([]byte, chainRenewals(ops)))}
+		switch ok, conclusive := findOrder(ops, start, steps, jobSearch.step); {
 		case !conclusive:
 			undecided = append(undecided, life.Job)
 		case !ok:
@@ -99,6 +104,54 @@ func (x *jobIndex) jobOps(life *jobLife) (ops []jobOp) {
 	}
 	slices.SortStableFunc(ops, func(a, b jobOp) int { return cmp.Compare(a.from, b.from) })
 	return ops
+}
+
+// chainRenewals fixes the order of renewals that the model cannot tell apart,
+// and returns the number of chains. If one of two begins and ends no later than
+// the other, it can go first in any valid order. Without this, the search would
+// try each subset of the renewals that pile up in a stall.
+func chainRenewals(ops []jobOp) (chains int) {
+	type kind struct {
+		delivery                   uint64
+		code                       wire.Code
+		mayVanish, mayEnd, mayWait bool
+	}
+	last := map[kind]*jobOp{}
+	for i := range ops {
+		o := &ops[i]
+		if o.call == nil || !o.call.renews() {
+			continue
+		}
+		k := kind{o.delivery, o.call.Code, o.mayVanish, o.mayEnd, o.mayWait}
+		if before := last[k]; before != nil && o.from <= before.to && before.to <= o.to && before.rank < math.MaxUint8 {
+			if before.chain == 0 {
+				chains++
+				before.chain = chains
+			}
+			o.chain, o.rank = before.chain, before.rank+1
+		}
+		last[k] = o
+	}
+	return chains
+}
+
+// jobSearch is a state of the search. Porcupine compares states with ==.
+type jobSearch struct {
+	job   jobState
+	taken string // a byte for each chain: the rank of its next renewal
+}
+
+func (s jobSearch) step(o *jobOp) (ok bool, next jobSearch) {
+	if o.chain > 0 {
+		if s.taken[o.chain-1] != o.rank {
+			return false, s
+		}
+		taken := []byte(s.taken)
+		taken[o.chain-1]++
+		s.taken = string(taken)
+	}
+	ok, s.job = o.step(s.job)
+	return ok, s
 }
 
 func (c *ReceiptCall) renews() bool { return c.Kind == ReceiptExtend && c.Length > 0 }

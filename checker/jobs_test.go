@@ -156,3 +156,24 @@ func TestJobs(t *testing.T) {
 		t.Errorf("a search without steps is conclusive: %+v", v)
 	}
 }
+
+// Goal: renewals that pile up in a stall do not use up the steps of the search,
+// whether it finds an order or not.
+func TestRenewalsInStall(t *testing.T) {
+	for lastAt, wantFindings := range map[Time]int{200 * ms: 0, 900 * ms: 1} {
+		h := validJobs()
+		h.Receives, h.Leases, h.Calls = nil, nil, nil
+		h.lease(1, 1, 10*ms)
+		h.call(ReceiptAck, 1, 1, 20*ms, wire.CodeOK).Return = 500 * ms
+		for i := range Time(60) {
+			h.call(ReceiptExtend, 1, 1, (30+i)*ms, wire.CodeUnknownDelivery).Return = (501 + i) * ms
+		}
+		h.call(ReceiptExtend, 1, 1, lastAt, wire.CodeOK) // must come before the ack
+
+		v := CheckJobs(h, Options{})
+		found := slices.DeleteFunc(v.Findings, func(f Finding) bool { return f.Property != PropertyReceipts })
+		if len(found) != wantFindings || len(v.Inconclusive) > 0 {
+			t.Errorf("with a renewal at %d ms: %+v", lastAt/ms, v)
+		}
+	}
+}
