@@ -7,8 +7,9 @@ import (
 
 // drain is the time from InputStop to the exit.
 type drain struct {
-	active bool
-	until  clock.Instant // when the node exits at the latest
+	active    bool
+	hasServed bool          // the node has led at some time
+	until     clock.Instant // when the node exits at the latest
 }
 
 // begin begins the drain. A leader hands over meanwhile.
@@ -26,13 +27,12 @@ func (d *drain) begin(n *Node) {
 
 // done reports whether the drain has nothing left to wait for.
 func (d *drain) done(n *Node) bool {
-	handingOver, handedOver := n.cluster.Handover()
-	if handingOver {
+	if n.cluster.HandingOver() {
 		return false // the next leader may need this node's vote
 	}
 	if n.phase != host.Serving {
-		// The answers of a node that has handed over may not be written yet.
-		return !handedOver || n.sessions.Drained()
+		// A former leader may still owe answers, however its epoch has ended.
+		return !d.hasServed || n.sessions.Drained()
 	}
 	return n.sessions.Drained() && n.replica.Pending() == 0 && n.applying.left == 0
 }

@@ -30,6 +30,7 @@ func (n *Node) followRole() {
 // beginEpoch begins to serve. The EpochStart of this node has been applied.
 func (n *Node) beginEpoch() {
 	n.phase = host.Serving
+	n.drain.hasServed = true
 	n.epoch = n.replica.Epoch()
 	n.logf(LevelInfo, "serving: leader epoch %d", n.epoch)
 	n.downtime.propose(n)

@@ -56,9 +56,8 @@ type Cluster interface {
 
 	// HandOver begins to pass the lead to any follower, if that is possible.
 	HandOver()
-	// Handover reports whether a handover is under way, and whether one was
-	// ever begun.
-	Handover() (active, begun bool)
+	// HandingOver reports whether a handover is under way.
+	HandingOver() bool
 	// ShowLeader tells the sessions of a follower where the leader is.
 	ShowLeader()
 

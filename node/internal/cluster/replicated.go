@@ -336,7 +336,7 @@ func (c *replicated) EpochStart() op.Op                  { return c.config.epoch
 func (c *replicated) HasRoom(bytes int64) bool           { return c.fitness.followerHasRoom(c, bytes) }
 func (c *replicated) FollowerRoom() int64                { return c.fitness.followerRoom(c) }
 func (c *replicated) HandOver()                          { c.handover.begin(c, 0) }
-func (c *replicated) Handover() (active, begun bool)     { return c.handover.active, c.handover.epoch != 0 }
+func (c *replicated) HandingOver() bool                  { return c.handover.active }
 func (c *replicated) BeginRound()                        { c.readIndex.ask(c) }
 func (c *replicated) ConfirmRound(round uint64)          { c.readIndex.confirm(round) }
 func (c *replicated) Mark() quorum.Mark                  { return c.readIndex.mark(c) }

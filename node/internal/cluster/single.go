@@ -59,7 +59,7 @@ func (*single) FollowerRoom() int64 { return math.MaxInt64 }
 // No other node can lead, so its state is always current.
 
 func (*single) HandOver()                            {}
-func (*single) Handover() (active, begun bool)       { return false, false }
+func (*single) HandingOver() bool                    { return false }
 func (*single) ShowLeader()                          {}
 func (*single) Admit(*Request, *inspect.Answer) bool { return true }
 func (*single) Mark() quorum.Mark                    { return quorum.Mark{} }
