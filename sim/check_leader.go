@@ -150,31 +150,26 @@ func (d *deposedWatch) answered(n *simNode, a *inspect.Answer) {
 	}
 }
 
-// handoverMax is longer than a handover takes on the slowest clock.
-const handoverMax = 18 * clock.Second
-
 // handoverWatch checks the last handover that a node was asked for.
 type handoverWatch struct {
 	blindCheck
-	query   uint64
-	at      clock.Instant
-	won     int  // elections that had been won before the request
-	mayJoin bool // it may join a handover that is about to end
+	query uint64
+	at    clock.Instant
+	won   int // elections that had been won before the request
 }
 
 // answered checks the answer to the handover. Its election may take one leader
 // lease. The handover may fail sooner only if the wrong node wins.
 func (h *handoverWatch) answered(n *simNode, a *inspect.Answer) {
 	w := n.w
-	if a.ID != h.query || a.Code != wire.CodeElectionTimeout {
-		return
+	givenUp := a.Code == wire.CodeElectionTimeout
+	if a.ID != h.query || !givenUp && a.Code != wire.CodeOK {
+		return // it has not begun
 	}
-	if w.Waived(PropertyHandover, "a handover is not given up early",
-		waiver.When(h.mayJoin, "it may have joined another one"), waiver.When(h.won != w.promises.won, "a node has won"),
-	) {
-		return
-	}
-	if took := w.Now.Sub(h.at); took < clock.Second {
+	took := w.Now.Sub(h.at)
+	isEarly := givenUp && took < clock.Second
+	waived := w.Waived(PropertyHandover, "a handover is not given up early", waiver.When(isEarly && h.won != w.promises.won, "a node has won"))
+	if isEarly && !waived {
 		w.Note(PropertyHandover, "%s gives up a handover after %d ms, before any node has won", n.net.Name(), took.Millis())
 	}
 }

@@ -134,11 +134,7 @@ func injectHandover(n *simNode, _ *plan.Event) {
 	if n.process == nil {
 		return
 	}
-	w, before := n.w, n.handover
-	n.handover = handoverWatch{
-		query: n.query(inspect.Query{Kind: inspect.QueryTransfer}), at: w.Now, won: w.promises.won,
-		mayJoin: before.query != 0 && w.Now.Sub(before.at) < handoverMax || n.late.stop.begun,
-	}
+	n.handover = handoverWatch{query: n.query(inspect.Query{Kind: inspect.QueryTransfer}), at: n.w.Now, won: n.w.promises.won}
 }
 
 func injectUpgrade(n *simNode, e *plan.Event) {
