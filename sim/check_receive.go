@@ -460,11 +460,18 @@ func (r *receiveWatch) checkDeadlines() {
 			overdue := j.state == jobInFlight && max(j.until, j.grace)+op.LogMillis(lateMax.Millis()) < now
 			if overdue && !r.w.Waived(PropertyLate, "a lease of a shared group expires in time",
 				waiver.When(now < max(j.until, j.grace)+slowSlackMax, l.health.If(stage.SlowCommit)), l.health.If(stage.Scarce|stage.Refusing),
+				waiver.When(now < max(j.until, j.grace)+slowSlackMax+op.LogMillis(heldMax.Millis()), l.ifFramesHeld()),
 			) {
 				model.fail(PropertyLate, i, "its lease ended %d ms ago, and it is still in flight", now-j.until)
 			}
 		}
 	}
+}
+
+// ifFramesHeld waives a check if frames have just waited for a slow commit.
+func (l *lateWatch) ifFramesHeld() waiver.Reason {
+	wasHeld := func(c *lateConn) bool { return l.leaseNow.Sub(c.heldAt) < lateMax }
+	return waiver.When(l.health.If(stage.SlowCommit) != "" && slices.ContainsFunc(l.conns, wasHeld), "a renewal may have been held back")
 }
 
 // checkIndexes checks that an idle leader has indexed all jobs that its budget

@@ -96,7 +96,7 @@ func (m *jobModel) key(i int) string {
 // pause follows a Pause op of an entry with the log time now.
 func (m *jobModel) pause(now, span op.LogMillis) {
 	for i := range m.jobs {
-		m.jobs[i].grace = now + graceMillis // also if a late extend revives it
+		m.jobs[i].grace = max(m.jobs[i].grace, now+graceMillis) // also if a late extend revives it
 		if m.jobs[i].state == jobInFlight {
 			m.jobs[i].until += span
 			m.w.Coverage.Reach("sim.lease_paused")
@@ -343,6 +343,9 @@ func (m *jobModel) step(v machine.View, s *op.Step, id op.DeliveryID) (started b
 		m.group.noteStart(m.message(i).key, now)
 		*j = modelJob{state: jobInFlight, delivery: id, receive: s.Receive, until: until, failures: j.failures,
 			name: j.name, turn: j.turn, attempts: j.attempts + 1, errorText: j.errorText, declines: j.declines}
+		if sent := m.w.leader.late.leaderTime(v); sent > now+op.LogMillis(lateMax.Millis()) {
+			j.grace = sent + op.LogMillis(s.LeaseMillis/2) // its commit was slow
+		}
 		if m.group.topic.FirstVersion >= op.VersionSixth {
 			m.group.topic.Terms[uint64(id)] = stage.Terms{Failures: j.failures, MaxAttempts: m.maxAttempts(i)}
 		}

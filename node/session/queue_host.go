@@ -44,6 +44,11 @@ func (h sharedHost) SinceWritten() clock.Duration           { return h.sinceWrit
 func (h sharedHost) Stalls() bool                           { return h.leaseClock.stalls() }
 func (h sharedHost) ExpirySlack() clock.Duration            { return h.leaseClock.slack() }
 
+// MayHoldRenewal looks at all connections, because a receipt is valid on any.
+func (h sharedHost) MayHoldRenewal(overdue clock.Duration) bool {
+	return overdue < heldRenewalMax && h.conns.pool.HeldSince() <= h.now.Add(-overdue)
+}
+
 func (h sharedHost) TakeOutage() (refused, stalled clock.Duration) {
 	o := h.leaseClock.takeOutage()
 	return o.refused, o.stalled

@@ -1,6 +1,7 @@
 package conn
 
 import (
+	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/node/work"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -34,6 +35,7 @@ func (c *Conn) Receive(data []byte) bool {
 	// New bytes must not overtake those that wait.
 	if c.hold != 0 || len(c.pendingInput) > 0 {
 		c.addPending(data)
+		c.trackHold()
 		if len(c.pendingInput) > pausePendingBytes && !c.paused {
 			c.flushLater()
 		}
@@ -90,6 +92,7 @@ func (c *Conn) NextFrame(stage work.Stage) (wire.Frame, bool) {
 func (c *Conn) EndReceive() {
 	if rest := c.reader.Unread(); len(rest) > 0 && c.state == Ready {
 		c.addPending(rest)
+		c.trackHold()
 	}
 	if !c.Authenticated() {
 		c.pool.admission.limit(c)
@@ -133,7 +136,10 @@ func (c *Conn) EndResume() {
 	// These bytes are the connection's own, so they need no copy.
 	if rest := c.reader.Unread(); len(rest) > 0 && c.state == Ready {
 		c.pendingInput = rest
+	} else {
+		c.unlistHeld() // it has caught up, so a further wait is a new one
 	}
+	c.trackHold()
 	c.pool.input.limit(c)
 	c.Reschedule()
 	c.flushLater()
@@ -145,9 +151,37 @@ func (c *Conn) WaitsForCommit() bool {
 	return c.hold&holdWindow != 0 || c.hold&holdBarrier != 0 && len(c.pendingInput) > 0
 }
 
+// HeldSince returns when the longest wait of frames for a commit began, or
+// clock.Never.
+func (p *Pool) HeldSince() clock.Instant {
+	if c := p.held.Front(); c != nil {
+		return c.heldSince
+	}
+	return clock.Never
+}
+
+// trackHold keeps Pool.held up to date. A wait lasts until the frames have had
+// their turn, unless the client itself holds them up.
+func (c *Conn) trackHold() {
+	switch waits := c.state == Ready && c.WaitsForCommit(); {
+	case waits && !c.inHeld.Linked():
+		c.heldSince = c.pool.now
+		c.pool.held.PushBack(&c.inHeld, c)
+	case !waits && c.hold != holdTurn:
+		c.unlistHeld()
+	}
+}
+
+func (c *Conn) unlistHeld() {
+	if c.inHeld.Linked() {
+		c.pool.held.Remove(&c.inHeld)
+	}
+}
+
 // holdBack keeps the frames behind the current one for later.
 func (c *Conn) holdBack(reason holdReasons) {
 	c.hold |= reason
+	c.trackHold()
 	c.flushLater()
 }
 
@@ -158,6 +192,7 @@ func (c *Conn) endHold(reason holdReasons) {
 	if c.hold == 0 && c.state == Ready {
 		c.resumeLater()
 	}
+	c.trackHold()
 }
 
 // resumeLater schedules the pending input for the end of this turn or a later
@@ -183,6 +218,7 @@ func (c *Conn) shouldPause() bool {
 func (c *Conn) dropInput() {
 	c.pendingInput = nil
 	c.reader = wire.FrameReader{}
+	c.unlistHeld()
 	c.pool.input.drop(c)
 	c.pool.admission.count(c)
 }

@@ -39,6 +39,7 @@ type Pool struct {
 
 	toFlush    []*Conn               // something is to be sent, closed or paused
 	toResume   container.FIFO[*Conn] // pending input may be read
+	held       container.List[Conn]  // frames wait for a commit; the longest wait first
 	turnedAway []net.ConnID          // new connections beyond MaxConnections
 	shutOut    []net.ConnID          // new connections of a node that stops
 

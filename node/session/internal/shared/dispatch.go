@@ -167,7 +167,8 @@ func (d *dispatch) expire() {
 	for i := range d.scans {
 		s := &d.scans[i]
 		for lease := range s.view.Leases { // by deadline
-			if due := gs.pauses.deadlineOf(&lease) + slack; due > d.now {
+			due := gs.pauses.deadlineOf(&lease) + slack
+			if due > d.now {
 				d.retryAtLogTime(due)
 				break
 			}
@@ -176,10 +177,10 @@ func (d *dispatch) expire() {
 				return
 			}
 			gs.work.Visit(1)
-			if gs.pauses.inGrace(&lease, d.now) {
-				// A lease that began after the outage may be behind this one.
+			if until := d.sparedUntil(&lease, due); until > d.now {
+				// A lease that is not spared may be behind this one.
 				g.inGrace++
-				d.retryAtLogTime(gs.pauses.graceEnds)
+				d.retryAtLogTime(until)
 				continue
 			}
 			gs.proposal = op.Op{Kind: op.KindExpire, Group: g.id, Partition: s.part, Sequence: lease.Sequence, Delivery: lease.Delivery}
@@ -191,6 +192,20 @@ func (d *dispatch) expire() {
 			g.pending++
 		}
 	}
+}
+
+// sparedUntil returns until when an overdue lease stays, because the broker may
+// be the reason that it is not renewed.
+func (d *dispatch) sparedUntil(lease *machine.DeliveryView, due op.LogMillis) op.LogMillis {
+	gs := d.gs
+	due = max(due, gs.pauses.graceOf(lease))
+	if j := gs.held.running.find(lease.Delivery); j != nil {
+		due = max(due, j.sparedUntil)
+	}
+	if due <= d.now && gs.host.MayHoldRenewal(clock.Duration(d.now-due)*clock.Millisecond) {
+		return d.now + op.LogMillis(retryPause.Millis())
+	}
+	return due
 }
 
 // admitArrivals handles the receives that have come since the last dispatch. A

@@ -55,6 +55,8 @@ type heldJob struct {
 	failedBy streak   // the last failure of this or an earlier delivery
 	inSlot   *heldJob // the next of its slot in the deliveryTable
 
+	sparedUntil op.LogMillis // it does not expire before, unless it is extended
+
 	inWorker container.Link[heldJob] // while it runs
 	inList   container.Link[heldJob] // in group.running while it runs, otherwise in heldJobs.ended
 
@@ -69,9 +71,18 @@ type streak struct {
 
 func (j *heldJob) runs() bool { return j.inWorker.Linked() }
 
+// slowDeal is the commit latency beyond which ExpirySlack may be too little.
+const slowDeal = 2 * clock.Second
+
 // onLeased is called when a receive has got its jobs.
 func (gs *Groups) onLeased(r *receive) {
 	held := &gs.held
+	// A commit can wait through many stalls, and a second of each counts
+	// against the lease. The worker still needs time for its first renewal.
+	var sparedUntil op.LogMillis
+	if gs.host.SinceWritten() >= slowDeal {
+		sparedUntil = gs.host.LogTime() + op.LogMillis(gs.LeaseOf(r.group.id, r.Lease)/2)
+	}
 	for _, a := range r.jobs {
 		key := jobKey{a.seq, r.group.id, a.part}
 		if held.running.find(a.delivery) != nil {
@@ -94,7 +105,7 @@ func (gs *Groups) onLeased(r *receive) {
 		} else {
 			j = &heldJob{}
 		}
-		*j = heldJob{key: key, delivery: a.delivery, worker: r.worker, began: gs.host.Now(), failedBy: failedBy}
+		*j = heldJob{key: key, delivery: a.delivery, worker: r.worker, began: gs.host.Now(), failedBy: failedBy, sparedUntil: sparedUntil}
 		gs.listRunning(j)
 	}
 }
@@ -140,6 +151,7 @@ func (gs *Groups) onReceipt(o *op.Op, res *machine.Result) {
 		gs.forgetJob(j)
 		return
 	case o.Kind == op.KindExtend:
+		j.sparedUntil = 0
 		if !j.runs() && w.roster != nil { // its lease had expired
 			gs.held.unlistEnded(j)
 			gs.listRunning(j)

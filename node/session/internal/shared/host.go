@@ -62,6 +62,9 @@ type Clock interface {
 	Stalls() bool
 	// ExpirySlack returns how long after its deadline a lease expires.
 	ExpirySlack() clock.Duration
+	// MayHoldRenewal reports whether a lease that has been overdue for some
+	// time may have a punctual renewal among the frames that wait in this node.
+	MayHoldRenewal(overdue clock.Duration) bool
 }
 
 // Budget is what shared groups use up together with partitioned ones.

@@ -58,9 +58,12 @@ func (p *pauses) holds() bool {
 // no Pause covers yet. So the check in Apply alone would not protect the lease.
 func (p *pauses) deadlineOf(d *machine.DeliveryView) op.LogMillis { return d.Due + p.proposed }
 
-// inGrace reports whether the worker of a delivery may still be reconnecting.
-func (p *pauses) inGrace(d *machine.DeliveryView, now op.LogMillis) bool {
-	return now < p.graceEnds && d.Delivery <= p.graceUpTo
+// graceOf returns until when the worker of a delivery may be reconnecting.
+func (p *pauses) graceOf(d *machine.DeliveryView) op.LogMillis {
+	if d.Delivery > p.graceUpTo {
+		return 0
+	}
+	return p.graceEnds
 }
 
 // cover adds the outage since the last call to what is owed. Once the outage
