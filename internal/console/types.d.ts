@@ -68,7 +68,7 @@ interface LetterError { error: string; count: number; last: string }
 interface MessageState { group: string; state: string; attempts: number; member?: string; deadline?: string }
 interface Job {
   job: string; state: string; attempts: number; name?: string; task?: string; priority?: string; key?: string; key_encoding?: string;
-  published?: string; due?: string; lease_ends?: string; ended?: string; worker?: string; cancelling?: boolean; error?: string;
+  published?: string; due?: string; lease_ends?: string; ended?: string; worker?: string; cancelling?: boolean; suspended?: boolean; error?: string;
   dead_letter?: { topic: string }; successor?: string; value?: string; value_encoding?: string; headers?: Header[];
   result?: string; result_encoding?: string; result_withheld?: boolean; dying?: boolean; reason?: string; replaced_by?: string;
   preview?: string; progress?: unknown; max_attempts?: number; backoff?: string; backoff_max?: string; expires?: string;

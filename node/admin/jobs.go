@@ -98,6 +98,9 @@ func jobBody(j *inspect.JobInfo, mayRead bool) api.Job {
 	if j.State == wire.JobRunning {
 		b.Due, b.LeaseEnds = "", b.Due
 	}
+	if j.State == wire.JobSuspended { // released programs rely on knowing every state
+		b.State, b.Suspended = api.JobDelayed, true
+	}
 	if !mayRead {
 		return b
 	}

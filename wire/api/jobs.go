@@ -20,17 +20,20 @@ type JobIDs struct {
 
 // The states of a job. The last four are its ends.
 const (
-	JobDelayed   = "delayed"   // it has not started, and its delay has not ended
+	JobDelayed   = "delayed"   // its delay has not ended, or it is suspended
 	JobReady     = "ready"     // it waits for a worker, or for a limit
 	JobBlocked   = "blocked"   // it waits for an earlier job of its key or its name, or for its dead letter
 	JobRunning   = "running"   // a worker has its lease
 	JobRetrying  = "retrying"  // it was given back, and is not due again yet
-	JobSuspended = "suspended" // it is a workflow that waits for children, a signal or a time
 	JobDone      = "done"      // it was acknowledged
 	JobDead      = "dead"      // it has become a dead letter
 	JobCancelled = "cancelled" // by a cancel, a replace, a purge, forced retention or its expiry
 	JobForgotten = "forgotten" // it has ended, and it is no longer known how
 )
+
+// JobSuspended selects the workflows that wait, which JobDelayed leaves out. It
+// is never the State of a Job: see Job.Suspended.
+const JobSuspended = "suspended"
 
 // Job is a job of a queue, or of another shared group. What does not apply to
 // its state, or is no longer stored, is left out.
@@ -56,6 +59,9 @@ type Job struct {
 	// Cancelling says that a running job is cancelled, and its worker has not
 	// stopped yet.
 	Cancelling bool `json:"cancelling,omitempty"`
+	// Suspended says that a delayed job is a workflow that waits for children, a
+	// signal or a time.
+	Suspended bool `json:"suspended,omitempty"`
 	// Dying says that a blocked job starts no more, and waits for its dead
 	// letter. Until that is written, a late ack can make it done.
 	Dying bool `json:"dying,omitempty"`

@@ -1,7 +1,7 @@
 import { MortarMQError } from "./errors.js";
 import { decodeHeaders, decodeKey, Payload, type Priority, type WireContent } from "./payload.js";
 
-export type JobState = "delayed" | "ready" | "blocked" | "running" | "retrying" | "suspended" | "done" | "dead" | "cancelled" | "forgotten";
+export type JobState = "delayed" | "ready" | "blocked" | "running" | "retrying" | "done" | "dead" | "cancelled" | "forgotten";
 
 /** A job at one moment. What does not apply, or is no longer stored, is undefined. */
 export interface JobInfo<T = unknown, R = unknown> {
@@ -38,6 +38,8 @@ export interface JobInfo<T = unknown, R = unknown> {
   successor?: string;
   /** The id of its workflow, if it has steps or signals. */
   workflow?: string;
+  /** It is a workflow that waits. Its state is `delayed`. */
+  suspended?: boolean;
   /** The step at which it is suspended. */
   waitsFor?: { name: string; kind: string; signal?: string; children?: { spawned: number; done: number; failed: number } };
   parent?: { queue: string; job: string; set: string; index: number };
@@ -62,6 +64,7 @@ export interface WireJob extends Partial<WireContent>, Pick<JobInfo, "state" | "
   job: string;
   replaced_by?: string;
   workflow?: string;
+  suspended?: boolean;
   waits_for?: JobInfo["waitsFor"];
   parent?: JobInfo["parent"];
   cancelling?: boolean;
@@ -103,6 +106,7 @@ export function decodeJob<T, R>(job: WireJob): JobInfo<T, R> {
     cancelling: job.cancelling ?? false,
     successor: job.successor,
     workflow: job.workflow,
+    suspended: job.suspended,
     waitsFor: job.waits_for,
     parent: job.parent,
     published: date(job.published),

@@ -45,6 +45,9 @@ export interface JobFilter {
   group?: string;
 }
 
+/** Selects the workflows that wait, which the state `delayed` leaves out. */
+type SuspendedFilter = Omit<JobFilter, "state"> & { state: "suspended" };
+
 interface WireQueue extends Pick<QueueInfo, "ready" | "delayed" | "retrying" | "suspended" | "blocked" | "runnable" | "paused"> {
   in_flight: number;
   dead_letters?: number;
@@ -119,7 +122,7 @@ export class Queue<T = unknown, R = unknown> {
   }
 
   /** Lists the jobs that have not ended, or those of one state, without their values. */
-  async *jobs(filter: JobFilter = {}): AsyncGenerator<JobInfo<T, R>> {
+  async *jobs(filter: JobFilter | SuspendedFilter = {}): AsyncGenerator<JobInfo<T, R>> {
     let after: string | undefined;
     do {
       const page = await this.#transport.call<{ items: WireJob[]; next?: string }>("GET", `${this.#path}/jobs`, { expect: "items", query: { ...filter, after } });
@@ -129,7 +132,7 @@ export class Queue<T = unknown, R = unknown> {
   }
 
   /** Cancels the jobs of a state, key or task, and counts them. */
-  async cancelJobs(filter: JobFilter): Promise<number> {
+  async cancelJobs(filter: JobFilter | SuspendedFilter): Promise<number> {
     return (await this.#transport.call<{ changed: number }>("DELETE", `${this.#path}/jobs`, { expect: "changed", query: { ...filter } })).changed;
   }
 

@@ -1,7 +1,7 @@
 import { queueDefaults } from "./declarations.js";
 import { fromWire, invalid, NotFoundError } from "./errors.js";
 import type { JobRef } from "./handle.js";
-import { decodeJob, hasEnded, type JobInfo, type JobState } from "./info.js";
+import { decodeJob, type JobInfo, type JobState } from "./info.js";
 import { concluding, type Job } from "./job.js";
 import type { Outcome } from "./leases.js";
 import { Log } from "./log.js";
@@ -20,7 +20,7 @@ export interface RecordedJob {
   /** As JSON has them, so a Date is a string. */
   args: Record<string, unknown>;
   options: TaskCall["options"];
-  state: JobState;
+  state: JobState | "suspended";
   attempts: number;
   /** The last one. */
   progress?: unknown;
@@ -227,8 +227,9 @@ export class Recorder {
     const after = async (change: (entry: Entry) => unknown): Promise<JobInfo> => {
       const entry = this.#find(id);
       await change(entry);
-      const { job: { state, attempts, progress, options, waitsFor, parent }, content, published, outcome } = entry;
-      const ofWorkflow = { workflow: entry.workflow?.size ? id : undefined, waits_for: waitsFor, parent };
+      const { job: { attempts, progress, options, waitsFor, parent }, content, published, outcome } = entry;
+      const state = entry.job.state === "suspended" ? "delayed" : entry.job.state;
+      const ofWorkflow = { workflow: entry.workflow?.size ? id : undefined, suspended: waitsFor && true, waits_for: waitsFor, parent };
       return decodeJob({ ...content, ...ofWorkflow, job: id, state, attempts, progress, published, name: options.unique, result: outcome?.result?.value, error: outcome?.nack?.text });
     };
     return {
@@ -236,7 +237,7 @@ export class Recorder {
       deduplicated,
       info: () => after(() => {}),
       // Nobody else would run the job.
-      wait: () => after(({ job }) => !hasEnded(job) && job.state !== "running" && this.drain({ throws: false })),
+      wait: () => after(({ job }) => (isWaiting(job) || job.state === "suspended") && this.drain({ throws: false })),
       cancel: () => after((entry) => this.#cancel(entry)),
       retry: ({ skipFailed = false } = {}) => after((entry) => this.#retry(entry, skipFailed)),
       signal: async (signal, value, options = {}) => {

@@ -32,7 +32,7 @@ function setUp(t: TestContext, isRecorded: boolean, { url = broker.url, concurre
     const handle = await task.publish();
     return Object.assign(handle, {
       resume: async (skipFailed = false) => task.job((await handle.retry({ skipFailed })).successor ?? handle.id).result(),
-      suspension: () => recorder?.drain({ skipWaits: false }) ?? until(async () => (await handle.info()).state === "suspended"),
+      suspension: () => recorder?.drain({ skipWaits: false }) ?? until(async () => (await handle.info()).suspended),
     });
   }
   return { app, options, recorder, warnings, double, doubled, broken, start };

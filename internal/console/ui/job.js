@@ -49,6 +49,7 @@ export function jobPage({ root, topic, params, me }) {
     } catch (error) {
       throw error instanceof ApiError && error.needsVersion ? new ApiError(400, "", error.message) : error;
     }
+    if (j.suspended) j.state = "suspended";
     nextAt = (j.value?.length ?? 0) > shownBytes ? Date.now() + largeRefreshMs : 0;
     const timeline = j.workflow ? await readTimeline(topic, j) : undefined;
     const offered = me.may.includes("operate") ? changes(topic, group, j, timeline) : [];

@@ -204,7 +204,7 @@ async function blockingJob(topic, group, g, wanted) {
   return h("p", { class: "why" }, blocker(topic, group, job.job), job.key && [" The key is ", inline(job.key, job.key_encoding), "."],
     job.error
       ? [` Its attempt ${job.attempts - Number(job.state === "running")} has failed: `, h("code", { class: "alarm" }, errorLine(job.error))]
-      : " It is delayed.");
+      : ` It is ${job.suspended ? "suspended" : "delayed"}.`);
 }
 
 /**
@@ -219,7 +219,8 @@ function keyCounter(topic, group) {
     /** @type {{items: Job[]}} */
     const { items } = await get(`${queuePath(topic)}/jobs`, { group: group || undefined, max: keySample });
     const keys = [...Map.groupBy(items.filter((j) => j.state !== "running"), (j) => `${j.key_encoding} ${j.key}`).values()].map((jobs) => ({
-      key: jobs[0].key ?? "", key_encoding: jobs[0].key_encoding, waiting: jobs.length, running: 0, sampled: items.length, state: jobs[0].state,
+      key: jobs[0].key ?? "", key_encoding: jobs[0].key_encoding, waiting: jobs.length, running: 0, sampled: items.length,
+      state: jobs[0].suspended ? "suspended" : jobs[0].state,
     }));
     return keys.toSorted((a, b) => b.waiting - a.waiting).slice(0, keysShown);
   };

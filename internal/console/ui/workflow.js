@@ -84,7 +84,10 @@ function children({ children: counts, queue: topic, failures = [] }) {
   return [
     progressBar({ done: done + failed, total: spawned }),
     h("small", {}, `${number(done)} done, ${number(failed)} failed`, topic && [" in ", link("queue", { topic }, topic)]),
-    failures.map((c) => link("job", { topic, job: c.job }, h("code", { class: "alarm line" }, `Child ${c.index} is ${c.state}: ${errorLine(c.error)}`))),
+    failures.map((c) => {
+      const line = h("code", { class: "alarm line" }, `Child ${c.index} is ${c.state}: ${errorLine(c.error)}`);
+      return c.job ? link("job", { topic, job: c.job }, line) : line; // its queue may be deleted
+    }),
     failed > failures.length && h("small", {}, `Failed and not shown: ${number(failed - failures.length)}`),
   ];
 }

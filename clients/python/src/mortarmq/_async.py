@@ -14,7 +14,7 @@ from typing_extensions import Self, Unpack
 from ._cluster import Cluster, Redirect
 from ._errors import AuthError, JobFailedError, NotFoundError
 from ._http import ClientOptions, segment
-from ._info import JobInfo, QueueInfo, ScheduleInfo, State
+from ._info import JobInfo, QueueInfo, ScheduleInfo, State, StateOrSuspended
 from ._loop import Reply, on_io_loop
 from ._publisher import Publisher
 from ._runner import Handler
@@ -150,14 +150,22 @@ class AsyncQueue:
         await self._call("POST", "/jobs/signal", {"name": name}, _signal(signal, value, id))
 
     async def jobs(
-        self, *, state: State | None = None, key: str | None = None, task: str | None = None
+        self,
+        *,
+        state: StateOrSuspended | None = None,
+        key: str | None = None,
+        task: str | None = None,
     ) -> AsyncIterator[JobInfo]:
         """List the jobs in a state, or all that have not ended."""
         async for item in self._pages("/jobs", {"state": state, "key": key, "task": task}):
             yield JobInfo._read(item)
 
     async def cancel_jobs(
-        self, *, state: State | None = None, key: str | None = None, task: str | None = None
+        self,
+        *,
+        state: StateOrSuspended | None = None,
+        key: str | None = None,
+        task: str | None = None,
     ) -> int:
         """Cancel the jobs that state, key and task select. Return their number."""
         return await self._change_jobs(

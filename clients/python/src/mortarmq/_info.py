@@ -10,17 +10,10 @@ from ._errors import NEEDS_RELEASE, InvalidError
 from ._values import JSON, Priority, Value, read_bytes, read_headers, read_text, read_time
 
 State: TypeAlias = Literal[
-    "delayed",
-    "ready",
-    "blocked",
-    "running",
-    "retrying",
-    "done",
-    "dead",
-    "cancelled",
-    "forgotten",
-    "suspended",
+    "delayed", "ready", "blocked", "running", "retrying", "done", "dead", "cancelled", "forgotten"
 ]
+#: `State` must not grow, because programs match on all of its members.
+StateOrSuspended: TypeAlias = State | Literal["suspended"]
 
 
 @dataclass(frozen=True)
@@ -72,6 +65,11 @@ class JobInfo:
     def warning(self) -> str | None:
         """What the broker has to say about a retry, in the answer to one."""
         return self.raw.get("warning")
+
+    @property
+    def suspended(self) -> bool:
+        """Whether it is a workflow that waits. Its state is then `delayed`."""
+        return bool(self.raw.get("suspended"))
 
     @property
     def waits_for(self) -> str | None:

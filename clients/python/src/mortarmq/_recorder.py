@@ -16,7 +16,7 @@ from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any
 
 from ._errors import InvalidError, NotFoundError
-from ._info import JobInfo, State
+from ._info import JobInfo, StateOrSuspended
 from ._job import Decline, Ending, Job, Reject, RetryLater, running_job
 from ._loop import Reply
 from ._recorded_steps import RecordedSteps
@@ -46,7 +46,7 @@ class RecordedJob:
         self.delay = timedelta(seconds=seconds(line.get("delay_ms", 0)))
         if "at" in line:
             self.delay = max(read_time(line["at"]) - now, timedelta())
-        self.state: State = "delayed" if self.delay else "ready"
+        self.state: StateOrSuspended = "delayed" if self.delay else "ready"
         #: How often it has started. To go on after a wait is no new start.
         self.attempts = 0
         #: What its last attempt has raised.
@@ -105,7 +105,7 @@ class RecordedJob:
         if self.state == "running":
             raw["progress"] = self.progress
         if self.waits_for:
-            raw["waits_for"] = {"name": self.waits_for}
+            raw |= {"state": "delayed", "suspended": True, "waits_for": {"name": self.waits_for}}
         if self.parent:
             raw["parent"] = {"job": self.parent.id}
         if self._result:

@@ -13,7 +13,7 @@ from typing_extensions import Self, Unpack
 from ._async import AsyncClient, AsyncJobHandle, AsyncQueue
 from ._host import PerProcess, forks_unsafely
 from ._http import ClientOptions
-from ._info import JobInfo, State
+from ._info import JobInfo, StateOrSuspended
 from ._loop import Reply, block_on, log, to_application, wait_for_courier
 from ._runner import Handler
 from ._values import JSON, PublishOptions, publish_line
@@ -130,7 +130,11 @@ class Queue:
         return JobHandle(job) if job else None
 
     def jobs(
-        self, *, state: State | None = None, key: str | None = None, task: str | None = None
+        self,
+        *,
+        state: StateOrSuspended | None = None,
+        key: str | None = None,
+        task: str | None = None,
     ) -> Iterator[JobInfo]:
         """List the jobs in a state, or all that have not ended."""
         jobs = self._async.jobs(state=state, key=key, task=task)

@@ -85,7 +85,7 @@ func (c *call) printJob(j *shownJob) error {
 		}
 	}
 	add("job", j.ID)
-	add("state", j.State)
+	add("state", shownState(&j.Job))
 	if j.Cancelling {
 		add("cancelling", "true")
 	}
@@ -195,7 +195,7 @@ func addJobRows(t *table, jobs []api.Job) error {
 		if err != nil {
 			return fmt.Errorf("job %s: %w", j.ID, err)
 		}
-		t.row(j.ID, j.State, j.Attempts, textCell(j.Priority), textCell(string(key)), textCell(j.Published), textCell(j.Due),
+		t.row(j.ID, shownState(j), j.Attempts, textCell(j.Priority), textCell(string(key)), textCell(j.Published), textCell(j.Due),
 			textCell(j.Worker), textCell(shortError(j.Error)), textCell(j.Name), textCell(j.Task), textCell(string(j.Progress)))
 	}
 	return t.stream()
@@ -309,7 +309,7 @@ func (c *call) printChanged(j *api.Job) error {
 		return c.printJSON(j)
 	}
 	t := c.table()
-	t.row(j.ID, j.State, textCell(j.Successor))
+	t.row(j.ID, shownState(j), textCell(j.Successor))
 	return t.print()
 }
 

@@ -110,7 +110,7 @@ func unlessDone(j *api.Job) error {
 	case j.Dying:
 		return fmt.Errorf("timeout: job %s still waits for its dead letter: %q", j.ID, shortError(j.Error))
 	case !j.HasEnded():
-		return fmt.Errorf("timeout: job %s is still %s", j.ID, j.State)
+		return fmt.Errorf("timeout: job %s is still %s", j.ID, shownState(j))
 	case j.Error != "":
 		return fmt.Errorf("job %s is %s: %q", j.ID, j.State, shortError(j.Error))
 	}

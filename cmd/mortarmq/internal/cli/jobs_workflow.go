@@ -31,6 +31,14 @@ type shownStep struct {
 	Failed []api.Child `json:"failed_children,omitempty"` // the first ones
 }
 
+// shownState returns the word by which --state selects the job.
+func shownState(j *api.Job) string {
+	if j.Suspended {
+		return api.JobSuspended
+	}
+	return j.State
+}
+
 func (j *shownJob) readSteps(ctx context.Context, c *call, a *admin.Client) error {
 	steps := endpoint.Steps.At(c.args[0], j.ID)
 	if !c.json {

@@ -48,7 +48,6 @@ else:
 _OPTIONS = frozenset(("attempts", "backoff", "backoff_max", "expires", "timeout"))
 _STATUSES = {
     "running": "RUNNING",
-    "suspended": "RUNNING",
     "done": "SUCCESSFUL",
     "dead": "FAILED",
     "cancelled": "FAILED",
@@ -281,4 +280,5 @@ class Backend(BaseTaskBackend):
             autodiscover_modules("tasks")  # only a worker has surely done so
         if name not in _tasks or info.state == "forgotten":
             raise exceptions.TaskResultDoesNotExist(result_id)
-        return _task_result(queue, id, _STATUSES.get(info.state, "READY"), record)
+        status = "RUNNING" if info.suspended else _STATUSES.get(info.state, "READY")
+        return _task_result(queue, id, status, record)
