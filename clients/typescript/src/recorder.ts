@@ -48,6 +48,8 @@ const runsMax = 10_000;
 
 const isWaiting = ({ state }: RecordedJob): boolean => state === "ready" || state === "delayed" || state === "retrying";
 
+const reportedState = ({ state }: RecordedJob): JobState => (state === "suspended" ? "delayed" : state);
+
 /** Takes the broker's place for the tasks of an app. */
 export class Recorder {
   /** All that were published, in order. */
@@ -170,7 +172,8 @@ export class Recorder {
         child.job.parent = { queue: entry.job.queue, job: entry.job.id, set, index };
       },
       outcomeOf: (id) => {
-        const { job: { state }, outcome } = this.#find(id);
+        const { job, outcome } = this.#find(id);
+        const state = reportedState(job);
         return { state, result: outcome?.result?.value, error: state === "cancelled" ? "the job is cancelled" : outcome?.nack?.text };
       },
     });
@@ -228,7 +231,7 @@ export class Recorder {
       const entry = this.#find(id);
       await change(entry);
       const { job: { attempts, progress, options, waitsFor, parent }, content, published, outcome } = entry;
-      const state = entry.job.state === "suspended" ? "delayed" : entry.job.state;
+      const state = reportedState(entry.job);
       const ofWorkflow = { workflow: entry.workflow?.size ? id : undefined, suspended: waitsFor && true, waits_for: waitsFor, parent };
       return decodeJob({ ...content, ...ofWorkflow, job: id, state, attempts, progress, published, name: options.unique, result: outcome?.result?.value, error: outcome?.nack?.text });
     };

@@ -20,6 +20,8 @@ export interface Owner {
   mayStart(attempt: Attempt): boolean;
   report(receipt: string, progress: string): void;
   finish(outcome: Outcome): void;
+  /** The job is about to send a wait, which may void its receipt. */
+  onWait?(receipt: string): void;
   /** The job's signal has aborted. */
   onAbort?(receipt: string, reason: MortarMQError): void;
 }
@@ -95,6 +97,10 @@ class Run implements JobLink, Host {
     const { delivery } = this.#attempt;
     delivery.failures = 0;
     Object.assign(this.job, { failures: 0, isLastAttempt: isLastAttempt(delivery) });
+  }
+
+  onWait(): void {
+    this.#attempt.owner.onWait?.(this.#attempt.delivery.receipt);
   }
 
   /** It reads the clock, because a handler that blocks the event loop lets no timer run. */

@@ -27,6 +27,11 @@ app.task("workflow", options, async (_, job) => {
   await job.wait("rest", 1);
   return (await job.map("all", healthy, [{}, {}])).length;
 });
+app.task("lingers", options, (_, job) => {
+  console.log("began");
+  // The supervisor has not got the outcome of this run when the process ends.
+  return job.waitForSignal("go").catch(() => (console.log("lingering"), new Promise(() => {})));
+});
 app.task("hangs", { ...options, timeout: 100 }, () => new Promise(() => {}));
 app.task("loops", { ...options, timeout: 100 }, spin);
 app.task("spins", options, spin);

@@ -44,6 +44,19 @@ describe("mortarmq-worker", { concurrency: 3, timeout: 600_000 }, () => {
     assert.deepEqual(run.output.match(/stepped|lost|workflow has failed/g), ["stepped"]);
   });
 
+  test("a suspended workflow does not run again when a neighbour ends its process", async (t) => {
+    const queue = newQueue();
+    const run = command(t, queue, app, "--processes", "1", "--concurrency", "2");
+    const workflow = await publish(queue, "lingers");
+    await until(() => run.output.includes("lingering"));
+    await (await publish(queue, "segfaults")).wait();
+    await workflow.signal("go", 7);
+    assert.equal((await workflow.result()).json(), 7);
+    run.child.kill();
+    assert.equal(await run.exit, 0, run.output);
+    assert.deepEqual(run.output.match(/began/g), ["began", "began"]);
+  });
+
   test("bad jobs among 1000 healthy ones harm none, and each has a true error", async (t) => {
     const queue = newQueue();
     const errors = { hangs: /^timed out after 0.1 s/, loops: /^timed out after 0.1 s/, segfaults: /^killed by SIGSEGV/, fills: /^killed by SIGABRT/, throws: /^exited with status 1: SyntaxError/ };

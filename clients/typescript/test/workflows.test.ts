@@ -233,6 +233,13 @@ test("children of half a request are compared with the list too", async (t) => {
   await assert.rejects((await startWith(numbers(5).slice(1))).result(), /have changed since an earlier run started 2 /);
 });
 
+test("a result that is withheld is not taken for null", async (t) => {
+  const withheld = { items: [{ index: 0, state: "done", result_withheld: true }] };
+  const url = await meddler(t, async (action, body, forward) => (action.startsWith("children") ? Response.json(withheld) : forward(body)));
+  const { start, double } = setUp(t, false, { url });
+  await assert.rejects((await start((job) => job.call("one", double, { n: 1 }))).result(), /may not read the results/);
+});
+
 test("a recorder skips waits in the order of their ends", async (t) => {
   const { start, recorder } = setUp(t, true);
   let woken = 0;

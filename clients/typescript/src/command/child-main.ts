@@ -30,6 +30,7 @@ function ownerOf(queue: string): Owner {
     queue,
     mayStart: ({ delivery }) => unstarted.delete(delivery.receipt),
     report: (receipt, json) => send({ kind: "progress", receipt, json }),
+    onWait: (receipt) => send({ kind: "wait", receipt }),
     onAbort(receipt, { code }) {
       if (code === "TIMEOUT") send({ kind: "timeout", receipt });
     },

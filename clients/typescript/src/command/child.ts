@@ -12,6 +12,8 @@ export interface Placed {
   askedAt: number;
   /** The process has said so. Without that, another job may have kept this one from running. */
   hasTimedOut: boolean;
+  /** It has sent a wait. So its receipt may be void, and another worker may have the job. */
+  hasWaited?: true;
 }
 
 export interface ChildEvents {
@@ -166,6 +168,9 @@ export class Child {
       if (!job) return;
       job.hasTimedOut = true;
       job.askedAt = Math.min(job.askedAt, this.age);
+    } else if (report.kind === "wait") {
+      const job = this.jobs.get(report.receipt);
+      if (job) job.hasWaited = true;
     } else if (report.kind === "dying") {
       this.#lastWords = { text: report.text, at: this.age };
     }

@@ -27,6 +27,7 @@ export type Report =
   | { kind: "status"; outcomes: Outcome[]; unstarted: string[]; memoryBytes: number }
   | { kind: "progress"; receipt: string; json: string }
   | { kind: "timeout"; receipt: string }
+  | { kind: "wait"; receipt: string }
   | { kind: "dying"; text: string };
 
 /** The app may use the channel too, as some do to tell a process manager that they are ready. */

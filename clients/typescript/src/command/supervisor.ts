@@ -35,6 +35,7 @@ export const startBackoffMillis = (failures: number): number => Math.min(250 * 2
  * 1. A job is given back only when no process runs it.
  * 2. The end of a process costs a job an attempt only if that ran alone, or had timed out before.
  *    Other jobs become suspects: they keep their leases, and each runs again in a solitary process.
+ *    A workflow that may be suspended is given back instead.
  */
 export class Supervisor implements Executor, ChildEvents {
   /** Resolves when the first process has loaded the app. */
@@ -123,12 +124,13 @@ export class Supervisor implements Executor, ChildEvents {
     if (child.state === "serving" && child.jobsTaken === 0) this.#startAt = performance.now() + 1000;
 
     const isAlone = child.jobs.size === 1;
-    for (const { attempt, since, timeoutMillis, hasTimedOut } of child.jobs.values()) {
+    for (const { attempt, since, timeoutMillis, hasTimedOut, hasWaited } of child.jobs.values()) {
       // It may have saved steps since its delivery, and a second run must read them.
       attempt.delivery.workflow ??= attempt.delivery.job;
       const hasHung = isAlone && child.isKilled && child.age - since > timeoutMillis;
       if (hasTimedOut || hasHung) this.#charge(attempt, `${timedOut(timeoutMillis)}, and did not stop until its process ended`);
       else if (isAlone && !child.isKilled && !attempt.aborted) this.#charge(attempt, how);
+      else if (hasWaited) giveBack(attempt);
       else this.#suspects.push(attempt);
     }
     child.jobs.clear();

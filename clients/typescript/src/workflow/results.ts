@@ -1,4 +1,4 @@
-import { MortarMQError } from "../errors.js";
+import { AuthError, MortarMQError } from "../errors.js";
 import { parseJSON, Payload } from "../payload.js";
 import type { Page, Step, WireChild } from "./store.js";
 import type { Results } from "./types.js";
@@ -29,7 +29,8 @@ export class PagedResults implements Results<unknown> {
       child = this.#page[0];
     }
     if (child?.index !== index) throw new MortarMQError("INTERNAL", `the broker has no outcome of child ${index}`);
-    const { job, state, error } = child;
+    const { job = "", state, error } = child;
+    if (child.result_withheld) throw new AuthError("NOT_PERMITTED", `child ${index} is done, but this worker may not read the results of its queue`);
     if (state !== "done") return this.#asOutcomes ? { index, job, state, ok: false, error } : undefined;
     const result = parseJSON(new Payload(child.result ?? "", child.result_encoding).text() || "null");
     return this.#asOutcomes ? { index, job, state, ok: true, result } : result;
@@ -58,7 +59,7 @@ export async function describeFailures({ name, children }: Step, read: Read): Pr
   let after: string | undefined;
   do {
     const page = await read({ state: "failed", after, max: failuresNamed - lines.length });
-    lines.push(...page.items.map(({ index, job, state, error = "" }) => `child ${index}, job ${job}, is ${state}: ${errorLine(error)}`));
+    lines.push(...page.items.map(({ index, job, state, error = "" }) => `child ${index}${job ? `, job ${job},` : ""} is ${state}: ${errorLine(error)}`));
     after = page.next;
   } while (after && lines.length < Math.min(failed, failuresNamed));
   return [`${failed} of ${spawned} children of "${name}" failed:`, ...lines, "Retry this job to run them again, or retry it with --skip-failed."].join("\n");

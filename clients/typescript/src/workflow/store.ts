@@ -20,10 +20,12 @@ export interface Step {
 
 export interface WireChild {
   index: number;
-  job: string;
+  /** It is missing once the child's queue was deleted or reset. */
+  job?: string;
   state: string;
   result?: string;
   result_encoding?: "base64";
+  result_withheld?: boolean;
   error?: string;
 }
 

@@ -19,6 +19,8 @@ export interface Host {
   abort(code: "JOB_CANCELLED" | "LEASE_LOST", message: string): void;
   /** The broker has recorded a new step, which resets the job's failures. */
   onNewStep(): void;
+  /** A wait is about to be sent, which may void the receipt. */
+  onWait(): void;
   /** Stops waiting for the handler. */
   cutOff?: () => void;
 }
@@ -241,6 +243,7 @@ export class Workflow implements Calls {
     // In that turn, other branches of a Promise.all begin their next step, or fail the handler.
     for (await nextTurn(); this.#working.size > 0 || this.pendingWait; await nextTurn()) await Promise.allSettled([...this.#working, this.pendingWait]);
     this.#throwIfEnded();
+    this.#host?.onWait();
     let onAnswer!: () => void;
     this.pendingWait = new Promise((resolve) => (onAnswer = resolve));
     try {
