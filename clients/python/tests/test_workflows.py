@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from datetime import date, datetime, timezone
 from decimal import Decimal
 from typing import Any
-from unittest.mock import Mock
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 from conftest import until
@@ -85,6 +85,7 @@ def test_a_replay_is_told_the_same(app: mortarmq.App, square: Any, run: Run) -> 
         assert job.attempt == 1
         seen.append(repr(told))
         job.wait("past", datetime(2020, 1, 1, tzinfo=timezone.utc))
+        job.wait("long\u00a0ago", date(2020, 1, 1) - date(2021, 1, 1))
         job.wait("pause", 0.05)
         return job.map("many", square, [1, square.arguments(2, plus=1), 3])
 
@@ -126,6 +127,31 @@ def test_a_wait_lets_running_steps_finish(app: mortarmq.App, square: Any, run: R
         return one + sum([n async for n in many])
 
     assert (run(together.publish()), starts) == (25, [1])
+
+
+def test_a_failure_lets_running_steps_finish(app: mortarmq.App, run: Run) -> None:
+    starts = []
+
+    async def slow() -> None:
+        starts.append(1)
+        await asyncio.sleep(0.3)
+
+    @app.task
+    async def together() -> None:
+        job = current_async_job()
+        await asyncio.gather(job.step("slow", slow), job.step("flaky", divide, job.attempt - 1))
+
+    def divide(n: int) -> float:
+        return 1 / n
+
+    assert (run(together.publish()), starts) == (None, [1])
+
+
+def test_a_withheld_result_is_not_taken_for_none() -> None:
+    step = {"name": "all", "children": {"spawned": 1, "failed": 0}}
+    page = {"items": [{"index": 0, "state": "done", "result_withheld": True}]}
+    with pytest.raises(mortarmq.AuthError, match="may not read"):
+        list(mortarmq.Results(Mock(read=AsyncMock(return_value=page)), step, Mock(), False))
 
 
 def test_a_suspension_is_no_error_and_cannot_be_swallowed(
@@ -269,6 +295,7 @@ def test_mistakes_are_named(app: mortarmq.App, square: Any, run: Run) -> None:
     mistakes = {
         "used twice": lambda job: [job.step("a", int) for _ in range(2)],
         "inside step": lambda job: job.step("a", job.wait, "b", 1),
+        "inside step 'items'": lambda job: job.map("items", square, map(job.wait, "b", [1])),
         "saved as a step": lambda job: job.wait("a", 1) if job.failures else 1 / job.step("a", int),
         "annotate its type": lambda job: job.step("a", lambda: uuid.uuid4()),
         "may have 65536": lambda job: job.step("a", large),

@@ -390,6 +390,14 @@ class Ending:
             raise error.with_traceback(raised.__traceback__ if raised else None) from None
         return error is None
 
+    async def __aenter__(self) -> None:
+        pass
+
+    async def __aexit__(self, kind: object, raised: BaseException | None, frames: object) -> bool:
+        if self._job._workflow and isinstance(raised, Exception) and not self._job.cancelled:
+            await self._job._workflow.let_steps_end()
+        return self.__exit__(kind, raised, frames)
+
 
 def current_job() -> Job:
     """Return the job that this thread or asyncio task runs.

@@ -6,6 +6,7 @@ from collections.abc import AsyncIterator, Iterator, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Generic, Literal, TypeVar, cast, overload
 
+from ._errors import AuthError
 from ._loop import block_on
 from ._values import JSON, Value, read_bytes
 
@@ -92,6 +93,9 @@ class Results(Sequence[R]):
 
     def _load(self, child: JSON) -> R:
         id, result = child.get("job", ""), None
+        if child.get("result_withheld"):
+            text = "is done, but this worker may not read the results of its queue"
+            raise AuthError(f"child {child['index']} {text}", "NOT_PERMITTED")
         if child["state"] == "done":
             result = self._task._load_result(id, Value(read_bytes(child, "result")))
         if self._as_outcomes:

@@ -16,7 +16,7 @@ from dataclasses import dataclass
 from functools import cached_property, partial
 from typing import TYPE_CHECKING, Protocol, TypeAlias
 
-from ._errors import MortarMQError
+from ._errors import MortarMQError, UnavailableError
 from ._job import CancelReason, Decline, Job, JobCancelled, Reject, RetryLater, running_job
 from ._loop import Mailbox, Post, block_on, io_loop, log, note
 from ._values import current_trace, to_bytes
@@ -113,10 +113,13 @@ def drop_result(job: Job, error: Exception) -> None:
     """Give up a result that cannot be stored. Raise Reject if a parent waits for it."""
     assert job._cluster
     # A delivery does not name the parent, because only this rare case needs it.
-    with contextlib.suppress(MortarMQError):
-        lookup = job._cluster.call(job.queue, "GET", f"/jobs/{job.id}", timeout=_LOOKUP_SECONDS)
+    lookup = job._cluster.call(job.queue, "GET", f"/jobs/{job.id}", timeout=_LOOKUP_SECONDS)
+    try:
         if "parent" in block_on(lookup):
             raise Reject(f"its result cannot be given to its parent: {error}") from None
+    except MortarMQError as failure:
+        if job.task and isinstance(failure, UnavailableError):
+            raise Reject(f"its result cannot be stored, and it may be a child: {error}") from None
     # The work is done. To fail the job would repeat it, with the same end.
     _log(logging.ERROR, job, error, "is done, but its result is dropped: %s", error)
 

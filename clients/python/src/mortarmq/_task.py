@@ -264,8 +264,9 @@ class Task(Generic[P, R]):
         signature = self._signature()
         given = signature.parse(job.bytes)
         result = None
-        with self._app._around_run.enter(job), Ending(job):
-            result = await self._function(**signature.load(given))
+        with self._app._around_run.enter(job):
+            async with Ending(job):
+                result = await self._function(**signature.load(given))
         return self._dump_result(job, result)
 
     def _dump_result(self, job: Job, result: object) -> bytes | None:

@@ -11,9 +11,10 @@ import contextlib
 import inspect
 import json
 import logging
+import re
 import time
 from collections.abc import Awaitable, Callable, Coroutine, Iterator
-from datetime import datetime
+from datetime import datetime, timedelta
 from functools import partial
 from typing import Any, TypeVar
 
@@ -30,6 +31,7 @@ from ._values import JSON, Duration, duration, seconds, to_json
 
 T = TypeVar("T")
 
+_NOT_IN_A_NAME = re.compile(r"[\x00-\x1f\x7f-\x9f\ud800-\udfff]")
 _NAME_BYTES_MAX = 255
 _VALUE_BYTES_MAX = 64 << 10
 _WAIT_DAYS_MAX = 400
@@ -46,6 +48,10 @@ def _deadline(limit: Duration | datetime | None) -> JSON:
         return {}
     if isinstance(limit, datetime) and limit.utcoffset() is None:
         raise ValueError("the end of a wait needs a time zone, as in datetime.now(timezone.utc)")
+    if isinstance(limit, timedelta):
+        limit = limit.total_seconds()
+    if isinstance(limit, (int, float)):
+        limit = max(limit, 0)  # one that is computed from the clock is negative in a replay
     length = limit.timestamp() - time.time() if isinstance(limit, datetime) else seconds(limit)
     if length > _WAIT_DAYS_MAX * 86400:
         raise ValueError(f"a wait may end {_WAIT_DAYS_MAX} days ahead at most, not {limit}")
@@ -69,10 +75,11 @@ class Workflow:
         self._names: set[str] = set()  # used in this run
         self._unfinished: set[str] = set()
         self._working: set[str] = set()
+        self._has_failed = False
 
     def perform(self, operation: Callable[..., Awaitable[object]], name: str, *args: Any) -> Any:
         """Return the value of an operation, or a coroutine of it if the caller can await one."""
-        is_text = isinstance(name, str) and name.isprintable()
+        is_text = isinstance(name, str) and not _NOT_IN_A_NAME.search(name)
         if not (is_text and 0 < len(name.encode()) <= _NAME_BYTES_MAX):
             raise ValueError(f"a step's name is 1 to {_NAME_BYTES_MAX} bytes of text: {name!r}")
         self._raise_if_ended()
@@ -110,7 +117,8 @@ class Workflow:
         with await self._work(name):
             if saved := await self._find(name, "step"):
                 return converter.load(_value(saved))
-            value = await self._execute(name, function)
+            with self._inside(name):
+                value = await self._execute(name, function)
             # A retry would only repeat the step's effect, with the same end.
             try:
                 data = converter.dump(value)
@@ -130,7 +138,6 @@ class Workflow:
             return converter.load(data)
 
     async def _execute(self, name: str, function: Callable[[], object]) -> object:
-        token = running_step.set((self.job, name))
         try:
             value = function()
             if not inspect.isawaitable(value):
@@ -143,6 +150,12 @@ class Workflow:
         except BaseException:
             self._names.remove(name)  # the handler may try it again
             raise
+
+    @contextlib.contextmanager
+    def _inside(self, name: str) -> Iterator[None]:
+        token = running_step.set((self.job, name))
+        try:
+            yield
         finally:
             running_step.reset(token)
 
@@ -165,7 +178,8 @@ class Workflow:
         with await self._work(name):
             saved = await self._find(name, "set")
             if not saved or saved["state"] == "spawning":
-                await spawn(saved)
+                with self._inside(name):  # a replay skips the items, as it does a step
+                    await spawn(saved)
             if not saved:
                 self._reset_failures()
         step = await self._wait(name, "set", {"allow_failures": allow})
@@ -290,7 +304,7 @@ class Workflow:
             return Reject(error.message)
         if error.code in _NO_ROOM and waited >= TRY_SECONDS:
             return RetryLater(_NO_ROOM_SECONDS, error.message, count_attempt=False)
-        if error.code in ("UNKNOWN_DELIVERY", "JOB_CANCELLED"):
+        if error.code in ("UNKNOWN_DELIVERY", "STALE_OWNER", "JOB_CANCELLED"):
             self.job.cancel_reason = "cancelled" if error.code == "JOB_CANCELLED" else "lease lost"
             return JobCancelled(self.job.cancel_reason)
         return None
@@ -303,6 +317,14 @@ class Workflow:
     def _raise_if_ended(self) -> None:
         if self.end:
             raise self.stop(self.end)
+        if self._has_failed:
+            raise JobCancelled("the run has ended")
+
+    async def let_steps_end(self) -> None:
+        """After a failure, wait for the other steps of a `gather`, or a retry would repeat them."""
+        while self._working:
+            self._has_failed = True
+            await asyncio.sleep(_POLL_SECONDS)
 
     def finish(self, error: BaseException | None) -> BaseException | None:
         """Return the error of a run whose handler has raised `error`. A suspension is none."""

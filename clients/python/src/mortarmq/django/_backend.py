@@ -207,7 +207,7 @@ async def _run_async(**value: Any) -> JSON | None:
     attempt = _Attempt(value)
     call = await sync_to_async(attempt.start)()
     try:
-        with Ending(attempt.job):
+        async with Ending(attempt.job):
             returned = await call()
         return None if attempt.job.suspended else await sync_to_async(attempt.succeed)(returned)
     except BaseException as error:
