@@ -74,7 +74,7 @@ func (r *run) dispatch(ctx context.Context) error {
 	for range r.rounds {
 		var first float64
 		for _, s := range shapes {
-			rate, err := r.drainShape(ctx, s)
+			rate, cpu, err := r.drainShape(ctx, s)
 			if err != nil {
 				return fmt.Errorf("%s: %w", s.name, err)
 			}
@@ -83,13 +83,15 @@ func (r *run) dispatch(ctx context.Context) error {
 			}
 			t.add(s.name, "thousand jobs a second", rate/1000)
 			t.add(s.name, "of the first", rate/first)
+			t.add(s.name, "broker µs a job", cpu.Seconds()*1e6)
 		}
 	}
 	t.print()
 	return nil
 }
 
-func (r *run) drainShape(ctx context.Context, s backlogShape) (rate float64, err error) {
+// drainShape returns the jobs a second, and the broker's CPU time for each.
+func (r *run) drainShape(ctx context.Context, s backlogShape) (rate float64, cpu time.Duration, err error) {
 	const jobs = 400_000
 	with := *r
 	if s.before {
@@ -109,11 +111,13 @@ func (r *run) drainShape(ctx context.Context, s backlogShape) (rate float64, err
 		for _, addr := range m.profilers {
 			wg.Go(func() { failed.note(r.saveProfile(ctx, addr, s.name+".pprof")) })
 		}
+		before := m.usage()
 		rate, err = drain(ctx, all, 256, jobs, time.Minute)
+		cpu = m.usage().since(before).cpu / jobs
 		wg.Wait()
 		return errors.Join(err, failed.err())
 	})
-	return rate, err
+	return rate, cpu, err
 }
 
 // tenants measures how two keys with jobs of 10 ms and of 1 s share the time of
