@@ -22,12 +22,16 @@ func lessBit(a, b Pair) int {
 // BlockMax is the most pairs of a block.
 const BlockMax = 256
 
-// frontMax is how many pairs a search reads from the front: a cache line.
-const frontMax = 4
+// shiftMax is how many pairs the last block moves to keep its room, when its
+// first one is removed.
+const shiftMax = 32
 
 // PairSet is an ordered set: a B-tree of two levels. A change moves a part of
 // one block, and now and then the list of blocks. The blocks have no pointers,
 // and a set is freed by forgetting it. The zero value is empty.
+//
+// Most of a search's time is cache misses, so it begins where the last one has
+// ended. Even readers must therefore not share a set that has pairs.
 //
 // Invariants:
 //
@@ -35,12 +39,14 @@ const frontMax = 4
 //  2. A block that is frozen is copied before it changes.
 type PairSet struct {
 	blocks []PairBlock
-	count  int
+	count  uint32
+	finger uint32 // the place that search has last found; it may be gone
 }
 
 // PairBlock is consecutive pairs of a set.
 type PairBlock struct {
 	Pairs  []Pair
+	last   Pair // a copy, so that a search passes a block without reading it
 	frozen bool
 }
 
@@ -48,7 +54,7 @@ type PairBlock struct {
 func (b *PairBlock) Last() Pair { return b.Pairs[len(b.Pairs)-1] }
 
 // Len returns the number of pairs.
-func (s *PairSet) Len() int { return s.count }
+func (s *PairSet) Len() int { return int(s.count) }
 
 // Blocks returns the blocks, borrowed until the set changes.
 func (s *PairSet) Blocks() []PairBlock { return s.blocks }
@@ -56,35 +62,49 @@ func (s *PairSet) Blocks() []PairBlock { return s.blocks }
 // search returns the place of the first pair that is not less than p. If there
 // is none, block is the number of blocks.
 func (s *PairSet) search(p Pair) (block, at int) {
-	// Most sets are used as queues, so look at both ends first.
-	last := len(s.blocks) - 1
-	if last < 0 {
-		return 0, 0
+	// Many sets are used as queues, so they grow at the end.
+	if len(s.blocks) == 0 || less(s.blocks[len(s.blocks)-1].last, p) {
+		return len(s.blocks), 0
 	}
-	for at, front := range s.blocks[0].Pairs[:min(frontMax, len(s.blocks[0].Pairs))] {
-		if !less(front, p) {
-			return 0, at
-		}
+	block, at = int(s.finger/BlockMax), int(s.finger%BlockMax)
+	if block >= len(s.blocks) || less(s.blocks[block].last, p) || block > 0 && !less(s.blocks[block-1].last, p) {
+		block, at = s.searchBlock(p), 0
 	}
-	if less(s.blocks[last].Last(), p) {
-		return last + 1, 0
-	}
-	if less(s.blocks[0].Last(), p) {
-		for high := last; block < high; {
-			if middle := (block + high) / 2; less(s.blocks[middle].Last(), p) {
-				block = middle + 1
-			} else {
-				high = middle
-			}
-		}
-	}
+	at = searchPairs(s.blocks[block].Pairs, at, p)
+	s.finger = uint32(block*BlockMax + at)
+	return block, at
+}
 
+// searchBlock returns the first block that does not end below p. There is one.
+func (s *PairSet) searchBlock(p Pair) (block int) {
+	if !less(s.blocks[0].last, p) {
+		return 0
+	}
+	for n := len(s.blocks); n > 1; n -= n / 2 {
+		block += n / 2 & -lessBit(s.blocks[block+n/2-1].last, p)
+	}
+	return block
+}
+
+// searchPairs returns the place of the first pair that is not less than p.
+// There is one. It tries guess and the place behind that first.
+func searchPairs(pairs []Pair, guess int, p Pair) (at int) {
+	switch {
+	case guess >= len(pairs):
+	case less(pairs[guess], p):
+		if !less(pairs[guess+1], p) {
+			return guess + 1
+		}
+	case guess == 0 || less(pairs[guess-1], p):
+		return guess
+	case !less(pairs[0], p):
+		return 0
+	}
 	// This has no branch for the processor to guess wrongly.
-	pairs := s.blocks[block].Pairs
 	for n := len(pairs); n > 1; n -= n / 2 {
 		at += n / 2 & -lessBit(pairs[at+n/2-1], p)
 	}
-	return block, at
+	return at
 }
 
 // First returns the least pair of a set that is not empty.
@@ -136,7 +156,7 @@ func (s *PairSet) CountFrom(key uint64) int {
 	for i := range block {
 		below += len(s.blocks[i].Pairs)
 	}
-	return s.count - below
+	return s.Len() - below
 }
 
 // Gap returns the lowest key from key on that no pair has. No key may be in the
@@ -159,7 +179,7 @@ func (s *PairSet) Gap(key uint64) uint64 {
 func (s *PairSet) change(block int) *PairBlock {
 	b := &s.blocks[block]
 	if b.frozen {
-		*b = PairBlock{Pairs: slices.Clone(b.Pairs)}
+		b.Pairs, b.frozen = slices.Clone(b.Pairs), false
 	}
 	return b
 }
@@ -176,15 +196,20 @@ func (s *PairSet) Add(p Pair) {
 		s.blocks = append(s.blocks, PairBlock{Pairs: make([]Pair, 0, BlockMax)})
 	case len(s.blocks[block].Pairs) == BlockMax:
 		b := &s.blocks[block]
-		upper := PairBlock{Pairs: slices.Clone(b.Pairs[BlockMax/2:])}
+		upper := PairBlock{Pairs: slices.Clone(b.Pairs[BlockMax/2:]), last: b.last}
 		b.Pairs = b.Pairs[:BlockMax/2]
+		b.last = b.Last()
 		s.blocks = slices.Insert(s.blocks, block+1, upper)
 		if at > BlockMax/2 {
 			block, at = block+1, at-BlockMax/2
 		}
 	}
 	b := s.change(block)
-	b.Pairs = slices.Insert(b.Pairs, at, p)
+	if at == len(b.Pairs) {
+		b.Pairs, b.last = append(b.Pairs, p), p
+	} else {
+		b.Pairs = slices.Insert(b.Pairs, at, p)
+	}
 	s.count++
 }
 
@@ -195,10 +220,13 @@ func (s *PairSet) Remove(p Pair) {
 		return
 	}
 	b := s.change(block)
-	if at == 0 && block+1 < len(s.blocks) { // no pair is appended to it, so it needs no room
+	if at == 0 && (block+1 < len(s.blocks) || len(b.Pairs) > shiftMax) {
 		b.Pairs = b.Pairs[1:]
 	} else {
-		b.Pairs = slices.Delete(b.Pairs, at, at+1)
+		b.Pairs = append(b.Pairs[:at], b.Pairs[at+1:]...)
+	}
+	if at > 0 && at == len(b.Pairs) {
+		b.last = b.Last()
 	}
 	s.count--
 	switch {
@@ -222,7 +250,7 @@ func (s *PairSet) CutTo(key uint64) []PairBlock {
 		cut, b.Pairs = append(cut, PairBlock{Pairs: b.Pairs[:at]}), b.Pairs[at:]
 	}
 	for _, b := range cut {
-		s.count -= len(b.Pairs)
+		s.count -= uint32(len(b.Pairs))
 	}
 	return cut
 }
@@ -230,7 +258,11 @@ func (s *PairSet) CutTo(key uint64) []PairBlock {
 // Replace replaces a pair of the set by one that has the same place in it.
 func (s *PairSet) Replace(old, p Pair) {
 	block, at := s.search(old)
-	s.change(block).Pairs[at] = p
+	b := s.change(block)
+	b.Pairs[at] = p
+	if b.last == old {
+		b.last = p
+	}
 }
 
 // merge makes one block of a block and the next, if they are small. So the
@@ -239,7 +271,8 @@ func (s *PairSet) merge(block int) bool {
 	if block < 0 || block+1 == len(s.blocks) || len(s.blocks[block].Pairs)+len(s.blocks[block+1].Pairs) > BlockMax/2 {
 		return false
 	}
-	s.blocks[block] = PairBlock{Pairs: slices.Concat(s.blocks[block].Pairs, s.blocks[block+1].Pairs)}
+	b, next := s.change(block), &s.blocks[block+1]
+	b.Pairs, b.last = append(b.Pairs, next.Pairs...), next.last
 	s.removeBlock(block + 1)
 	return true
 }

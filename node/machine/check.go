@@ -487,6 +487,9 @@ func (r *recount) subqueue(s *subqueue) string {
 	if (keyRecount{s.running, s.retries, s.delayed, s.queued, s.jobs.Len(), k.delivered}) != *k {
 		return fmt.Sprintf("does not have %+v", *k)
 	}
+	if first, ok := s.next(sectionQueued, keyValue{}); ok && first != s.firstRun {
+		return "has a wrong copy of its first run"
+	}
 	if s.ordered && (k.delivered || r.firstIsOnHold(s)) {
 		r.found.blocked += s.queued
 	} else if s.ordered {

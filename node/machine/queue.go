@@ -180,12 +180,14 @@ func (q queue) indexLease(e *ledgerEntry, change func(*pairSet, keyValue), times
 
 func (q queue) addTag(seq op.Sequence, tag jobTag) {
 	q.tags.Add(keyValue{uint64(seq), tag.pack()})
-	q.m.shared.count(q.g, tally{tags: 1}, 1)
+	q.g.shared.tally.tags++
+	q.m.shared.tally.tags++
 }
 
 func (q queue) removeTag(seq op.Sequence, tag jobTag) {
 	q.tags.Remove(keyValue{uint64(seq), tag.pack()})
-	q.m.shared.count(q.g, tally{tags: 1}, -1)
+	q.g.shared.tally.tags--
+	q.m.shared.tally.tags--
 }
 
 // setNote changes a note of a job. 0 removes it.
@@ -281,6 +283,7 @@ func (q queue) addRun(s *subqueue, r jobRun) {
 func (q queue) resizeRun(s *subqueue, old, r jobRun) {
 	q.c.deferred.runs.pairs.Replace(old.pair(), r.pair())
 	s.jobs.Replace(s.runPair(old), s.runPair(r))
+	s.onRunChanged(s.runPair(old))
 	q.countQueued(s, r.tag, r.len()-old.len())
 }
 
@@ -308,6 +311,7 @@ func (q queue) cutRun(s *subqueue, r jobRun, first, last op.Sequence) {
 // times is 1 or -1 accordingly.
 func (q queue) indexRun(s *subqueue, r jobRun, change func(*pairSet, keyValue), times int) {
 	change(&s.jobs, s.runPair(r))
+	s.onRunChanged(s.runPair(r))
 	q.countQueued(s, r.tag, r.len()*times)
 	q.runs += times
 	q.g.shared.tally.runs += times

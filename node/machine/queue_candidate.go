@@ -141,11 +141,8 @@ func (q queue) dueCandidate(in section, p keyValue, due delayTime) candidate {
 }
 
 func (q queue) nextQueued(s *subqueue, at *position) candidate {
-	if s.queued == 0 {
-		return candidate{}
-	}
 	from := at[sectionQueued]
-	p, ok := s.next(sectionQueued, from)
+	p, ok := s.nextRun(from)
 	if !ok {
 		return candidate{}
 	}

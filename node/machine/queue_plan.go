@@ -336,6 +336,7 @@ type visit struct {
 	best     [jobKinds]candidate
 	dueTurn  turns
 	closed   bool // it offers no more
+	spent    bool // best has started, so its priority is only a bound for the next job's
 }
 
 // offer is a visit in the order of its rank.
@@ -473,9 +474,14 @@ func (in *partitionPlan) evaluate(v *visit) {
 	if in.firsts == 0 {
 		v.at.skipFirsts()
 	}
-	var wake op.LogMillis
-	v.best, wake = in.queue.candidates(v.subqueue, &v.at, in.now)
-	in.wakeAt(wake)
+	v.spent = false
+	if v.subqueue.hasOnlyRuns() {
+		v.best[kindNew] = in.queue.nextQueued(v.subqueue, &v.at)
+	} else {
+		var wake op.LogMillis
+		v.best, wake = in.queue.candidates(v.subqueue, &v.at, in.now)
+		in.wakeAt(wake)
+	}
 
 	// A plain backlog continues the new jobs of the normal priority.
 	hasBacklog := v.subqueue.key == keyIgnored && in.firsts > 0 && in.unreached != 0 && in.unreached <= in.view.Last
@@ -539,7 +545,10 @@ func (in *partitionPlan) bestOf(kind jobKind) (rank, *visit) {
 		}
 		switch rank := in.ranksOf(first.visit)[kind]; rank {
 		case first.rank:
-			return rank, first.visit
+			if !first.visit.spent {
+				return rank, first.visit
+			}
+			in.evaluate(first.visit)
 		case 0:
 			offers.Remove(0, offerOrder{})
 		default:
@@ -580,9 +589,12 @@ func (in *partitionPlan) take(v *visit, job *candidate) {
 			in.rewind()
 		}
 	}
-	if v.subqueue.ordered {
+	switch {
+	case v.subqueue.ordered:
 		v.closed = true // but for NextOfKey
-	} else {
+	case in.policy.fair && v.subqueue.hasOnlyRuns():
+		v.spent = true // among many keys, few get a second turn in one batch
+	default:
 		in.evaluate(v)
 	}
 }

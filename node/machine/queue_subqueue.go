@@ -14,7 +14,10 @@ type subqueue struct {
 	// comes first, then the earliest due time, then the lowest sequence. An
 	// ordered subqueue leaves the priority out: nothing overtakes in it.
 	jobs pairSet
-	key  keyID
+	// firstRun is a copy of the first pair of sectionQueued, if there is one.
+	// Ranks need only that, and with many keys jobs is in no processor cache.
+	firstRun keyValue
+	key      keyID
 
 	running int32 // jobs in flight
 	retries int32 // jobs that wait for their next attempt
@@ -90,6 +93,29 @@ func (s *subqueue) next(in section, from keyValue) (keyValue, bool) {
 	p, ok := s.jobs.Ceiling(from)
 	return p, ok && section(p.Key>>sectionShift) == in
 }
+
+// nextRun is next for sectionQueued.
+func (s *subqueue) nextRun(from keyValue) (keyValue, bool) {
+	if s.queued == 0 || from == (keyValue{}) {
+		return s.firstRun, s.queued > 0
+	}
+	return s.next(sectionQueued, from)
+}
+
+// onRunChanged follows each change of a pair of sectionQueued.
+func (s *subqueue) onRunChanged(p keyValue) {
+	if s.firstRun.Key == 0 || p.Key <= s.firstRun.Key {
+		first, ok := s.next(sectionQueued, keyValue{})
+		if !ok {
+			first = keyValue{}
+		}
+		s.firstRun = first
+	}
+}
+
+// hasOnlyRuns reports whether the first run has the next job, whatever the time
+// is.
+func (s *subqueue) hasOnlyRuns() bool { return !s.ordered && s.retries == 0 && s.delayed == 0 }
 
 // nextDue is next among the jobs that are due at now. wake is the earliest due
 // time of those with a higher priority, or never.
@@ -277,6 +303,10 @@ func (q queue) ranksAt(s *subqueue, now op.LogMillis) (ranks [readySets]rank, ti
 		return ranks, 0
 	}
 	room, wake := q.keyRoom(s, now)
+	if room > 0 && q.policy.fair && s.hasOnlyRuns() { // most starts and acks come this way
+		ranks[0] = fairRank(s.runAt(s.firstRun).tag.priority, int(s.running), s.served)
+		return ranks, 0
+	}
 	if room > 0 {
 		var at position
 		var best [jobKinds]candidate

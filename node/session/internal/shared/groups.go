@@ -333,9 +333,14 @@ func (gs *Groups) OnOutcome(o *op.Op, res *machine.Result) {
 	// Leases make room in the index, also for jobs that came after their batch
 	// was planned.
 	mayIndex := o.Kind == op.KindDeal && gs.view.LacksIndex(g.id)
-	if state, _ := gs.view.Group(g.id); failed || mayIndex || g.runsAgain || g.hasDemand() || state.Leases == 0 {
+	if failed || mayIndex || g.runsAgain || g.hasDemand() || !gs.hasLeases(g) {
 		gs.wake(g)
 	}
+}
+
+func (gs *Groups) hasLeases(g *group) bool {
+	state, _ := gs.view.Group(g.id)
+	return state.Leases > 0
 }
 
 // OnSuspended is called when a wait has ended a delivery. To its worker that is
