@@ -225,7 +225,8 @@ def test_a_half_spawned_set(
             yield from (n for n in second if n > (after or 0))
 
         if resume:
-            return job.map("rows", square, rows, cursor=lambda n: n)
+            moved = square.options(queue="default") if job.id in begun else square
+            return job.map("rows", moved, rows, cursor=lambda n: n)
         return job.map("rows", square, rows())
 
     assert run(parent.publish([1, 2, 7])) == [1, 4, 49]

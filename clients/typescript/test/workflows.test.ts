@@ -240,6 +240,11 @@ test("a result that is withheld is not taken for null", async (t) => {
   await assert.rejects((await start((job) => job.call("one", double, { n: 1 }))).result(), /may not read the results/);
 });
 
+test("each call in place has its own idempotency keys", async () => {
+  const task = new App().task("pay", {}, (_, job) => job.step("charge", ({ key }) => key));
+  assert.notEqual(await task.run(), await task.run());
+});
+
 test("a recorder skips waits in the order of their ends", async (t) => {
   const { start, recorder } = setUp(t, true);
   let woken = 0;

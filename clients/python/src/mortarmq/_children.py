@@ -51,6 +51,7 @@ class ChildSet:
         self.name = name
         self.task = task
         self._workflow = workflow
+        self._queue = task.queue
         self._items: Any = None
         self._is_async = False
 
@@ -60,6 +61,7 @@ class ChildSet:
     async def spawn(self, items: Any, cursor: Callable[[Any], object] | None, saved: JSON) -> None:
         first, mark = saved.get("marked", 0), json.loads(saved.get("mark", "{}"))
         spawned = saved["children"]["spawned"] if saved else 0
+        self._queue = saved.get("queue", self._queue)  # a deploy may have moved the task
         running = hashlib.sha256()
         if cursor:
             if not callable(items):
@@ -137,7 +139,7 @@ class ChildSet:
         return self._workflow.stop(Reject(text))
 
     async def _send(self, first: int, lines: list[bytes], fields: JSON) -> None:
-        workflow, queue = self._workflow, self.task.queue
+        workflow, queue = self._workflow, self._queue
         workflow.job.raise_if_cancelled()
         fields = {"name": self.name, "queue": queue, "first": first, **fields}
         body = workflow.body(fields, items=b"[%b]" % b",".join(lines))

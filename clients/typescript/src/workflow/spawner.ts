@@ -90,7 +90,8 @@ export class Spawner {
       if (children.length > 0) cursor = children.at(-1)!.cursor;
       if (Buffer.byteLength(toJSON(cursor ?? null)) > cursorBytesMax) throw invalid(`a cursor of "${name}" may have ${cursorBytesMax} bytes of JSON`);
       const mark: Mark = { hash: add(this.#hash, children).copy().digest("hex"), cursor, ahead: ahead.length, ahead_hash: digestOf(ahead) };
-      await send({ name, queue, first, children, mark: toJSON(mark), seal: ahead.length === 0 });
+      // A set keeps its queue, also if a deploy has moved the task.
+      await send({ name, queue: this.#saved?.queue ?? queue, first, children, mark: toJSON(mark), seal: ahead.length === 0 });
       first += children.length;
       children = ahead;
     } while (children.length > 0);

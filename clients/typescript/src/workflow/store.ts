@@ -12,6 +12,7 @@ export interface Step {
   kind: "step" | "set" | "wait" | "signal";
   state: "spawning" | "waiting" | "failed" | "done" | "timed_out";
   value?: unknown;
+  queue?: string;
   mark?: string;
   /** The children that the mark covers. */
   marked?: number;

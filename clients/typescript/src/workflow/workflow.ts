@@ -1,4 +1,5 @@
 import { AsyncLocalStorage } from "node:async_hooks";
+import { randomUUID } from "node:crypto";
 import { performance } from "node:perf_hooks";
 import { setImmediate as nextTurn, setTimeout as sleep } from "node:timers/promises";
 import { millis, type Duration } from "../duration.js";
@@ -58,6 +59,8 @@ export class Workflow implements Calls {
   #saved: Promise<Map<string, Step>> | undefined;
   #end: Error | undefined;
   #callsAfterEnd = 0;
+  /** Two calls in place must not share their idempotency keys. */
+  #idInPlace: string | undefined;
   /** The handler has ended, so calls that it has left behind go no further. */
   #isOver = false;
 
@@ -126,9 +129,9 @@ export class Workflow implements Calls {
     });
   }
 
-  /** Reports whether a parent waits for the job's result. */
+  /** Reports whether a parent may wait for the job's result. One may if a task is stopped before the broker has answered. */
   hasParent(): Promise<boolean> {
-    return this.#request((store) => store.hasParent(this.#delivery.job)).catch(() => false);
+    return this.#request((store) => store.hasParent(this.#delivery.job)).catch(() => Boolean(this.#end && this.#delivery.task));
   }
 
   /** Returns or throws the outcome of a run whose handler has ended. A suspension returns undefined. */
@@ -193,7 +196,7 @@ export class Workflow implements Calls {
     const { receipt, job, workflow = job } = this.#delivery;
     let value: unknown;
     try {
-      value = await runningStep.run({ workflow: this, name }, run, { key: `${workflow}:${name}` });
+      value = await runningStep.run({ workflow: this, name }, run, { key: `${workflow || (this.#idInPlace ??= randomUUID())}:${name}` });
     } catch (error) {
       this.#names.delete(name); // the handler may try it again
       throw error;
