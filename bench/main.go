@@ -70,7 +70,7 @@ func main() {
 }
 
 // roles are the helpers for which this program re-executes itself.
-var roles = map[string]func(args []string) error{"serve-ceiling": serveCeiling, "serve-empty": serveEmpty, "restate-turn": restateTurn}
+var roles = map[string]func(args []string) error{"serve-ceiling": serveCeiling, "serve-empty": serveEmpty, "serve-restate": serveRestate}
 
 func measure() error {
 	var r run
@@ -95,7 +95,7 @@ func measure() error {
 	pflag.DurationVar(&r.warmUp, "warm-up", 2*time.Second, "for queues, clients and tasks: time under load before it is measured")
 	pflag.BoolVar(&r.noGrace, "no-grace", false, "for queues: set retention_grace_ms to 0")
 	pflag.StringVar(&r.profiles, "profile", "", "for queues and dispatch: directory for a CPU profile of each node in each turn")
-	pflag.IntVar(&r.fanIn, "fan-in", 10_000, "for workflows: children of one parent; the other loads scale with it")
+	pflag.IntVar(&r.fanIn, "fan-in", 10_000, "for workflows: children of one parent")
 	pflag.Usage = func() {
 		fmt.Fprintf(os.Stderr, "usage: go run . [FLAG...] [%s]...\n%s", strings.Join(names, "|"), pflag.CommandLine.FlagUsages())
 	}

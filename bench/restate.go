@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"syscall"
 
@@ -17,20 +18,21 @@ const restateServer = "node/node_modules/@restatedev/restate-server-linux-*/bin/
 // onRestate runs Restate and its driver in a network namespace of their own,
 // because Restate calls out at its start, even with telemetry off. Where the
 // system allows no namespace, Restate is left out.
-func onRestate(ctx context.Context, p *processes, env, driver []string) (float64, error) {
-	cmd := p.command(env, "/proc/self/exe", append([]string{"restate-turn"}, driver...)...)
-	attributes := cmd.SysProcAttr
+func onRestate(_ context.Context, _ *processes, driver *exec.Cmd) (func(), error) {
+	driver.Path = "/proc/self/exe"
+	driver.Args = append([]string{driver.Path, "serve-restate"}, driver.Args...)
+	attributes := driver.SysProcAttr
 	attributes.Cloneflags = syscall.CLONE_NEWNET
 	if os.Getuid() != 0 {
 		attributes.Cloneflags |= syscall.CLONE_NEWUSER
 		attributes.UidMappings = []syscall.SysProcIDMap{{HostID: os.Getuid(), Size: 1}}
 		attributes.GidMappings = []syscall.SysProcIDMap{{HostID: os.Getgid(), Size: 1}}
 	}
-	return figureOf(ctx, cmd)
+	return nil, nil
 }
 
-// restateTurn runs inside the namespace, and prints the driver's figure.
-func restateTurn(driver []string) error {
+// serveRestate runs Restate and its driver inside the namespace.
+func serveRestate(driver []string) error {
 	if err := raiseLoopback(); err != nil {
 		return err
 	}
@@ -54,9 +56,9 @@ func restateTurn(driver []string) error {
 			return err
 		}
 	}
-	value, err := runDriver(ctx, p, []string{"BENCH_ADDR=" + addrs[0], "BENCH_ADMIN=" + addrs[1], "RESTATE_LOGGING=ERROR"}, driver)
-	fmt.Println(value)
-	return err
+	cmd := p.command([]string{"BENCH_ADDR=" + addrs[0], "BENCH_ADMIN=" + addrs[1], "RESTATE_LOGGING=ERROR"}, driver[0], driver[1:]...)
+	cmd.Stdin, cmd.Stdout, cmd.Stderr = os.Stdin, os.Stdout, os.Stderr
+	return cmd.Run()
 }
 
 // raiseLoopback brings loopback up. It fails unless the namespace is new, in

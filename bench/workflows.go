@@ -4,32 +4,43 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"log"
 	"os"
 	"os/exec"
 	"path/filepath"
-	"slices"
-	"strconv"
-	"strings"
+	"syscall"
 	"time"
 )
 
-// workflowLoad is a column of the table, and the last arguments of a driver.
+const (
+	// rateCountMin is the fewest workflows of a turn: four for each caller.
+	rateCountMin = 256
+	aloneCount   = 21
+	// engineTurnMax ends a driver that hangs.
+	engineTurnMax = 10 * time.Minute
+)
+
+// workflowLoad is a column of the table.
 type workflowLoad struct {
 	column, mode string
-	count        int
+	count        int // 0: as many as fill a turn
 }
 
-// engine runs workflows.
+// engine is a server and a driver that run workflows. The driver reads a mode
+// and a count from each line of its input, and prints a figure.
 type engine struct {
 	name   string
 	needs  string // a pattern of files that install-peers has made
 	rivals []string
 	loads  []workflowLoad
 	driver []string
-	// turn starts a server, and returns the figure of a driver.
-	turn func(ctx context.Context, p *processes, env, driver []string) (float64, error)
+	serve  serveFunc
+	polls  bool // so its driver is suspended between its turns
 }
+
+// serveFunc starts a server, and points a driver at it. stop may be nil.
+type serveFunc func(ctx context.Context, p *processes, driver *exec.Cmd) (stop func(), err error)
 
 func (r *run) engines(d drivers) []engine {
 	node := func(library string) []string {
@@ -37,18 +48,18 @@ func (r *run) engines(d drivers) []engine {
 	}
 	module := func(name string) []string { return []string{filepath.Join(d.peers, python), "-m", name} }
 	all := []workflowLoad{
-		{"three steps, a second", "rate", r.fanIn / 5},
-		{"one alone, ms", "alone", r.fanIn / 100},
-		{"fan-in, children a second", "fan-in", r.fanIn},
+		{"three steps, a second", "rate", 0},
+		{"one alone, ms", "alone", aloneCount},
+		{"fan-in, children a second", "fan-in", max(r.fanIn, 1)},
 	}
 	steps, fanIn := all[:2], all[2:]
 	return []engine{
-		{"TypeScript", bullMQ, []string{"Restate", "Restate, service", "BullMQ"}, all, node("mortarmq"), r.onMortar},
-		{"Restate", restateServer, nil, steps, node("restate"), onRestate},
-		{"Restate, service", restateServer, nil, steps, node("restate-service"), onRestate},
-		{"BullMQ", bullMQ, nil, fanIn, node("bullmq"), r.onRedis},
-		{"Python", python, []string{"DBOS"}, steps, module("with_workflows"), r.onMortar},
-		{"DBOS", "venv/bin/dbos", nil, steps, module("with_dbos"), r.onPostgres},
+		{name: "Restate", needs: restateServer, loads: steps, driver: node("restate"), serve: onRestate},
+		{name: "Restate, service", needs: restateServer, loads: steps, driver: node("restate-service"), serve: onRestate},
+		{name: "TypeScript", needs: bullMQ, loads: all, driver: node("mortarmq"), serve: r.onMortar, rivals: []string{"Restate", "Restate, service", "BullMQ"}},
+		{name: "BullMQ", needs: bullMQ, loads: fanIn, driver: node("bullmq"), serve: r.onRedis},
+		{name: "Python", needs: python, loads: steps, driver: module("with_workflows"), serve: r.onMortar, rivals: []string{"DBOS"}},
+		{name: "DBOS", needs: "venv/bin/dbos", loads: steps, driver: module("with_dbos"), serve: r.onPostgres, polls: true},
 	}
 }
 
@@ -58,99 +69,149 @@ func (r *run) workflows(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	engines := slices.DeleteFunc(r.engines(d), func(e engine) bool {
-		found, _ := filepath.Glob(filepath.Join(d.peers, e.needs))
-		if found == nil {
-			log.Printf("%s: %v: it is not installed", e.name, errLeftOut)
+	var started []*startedEngine
+	for _, e := range r.engines(d) {
+		if !r.takesPart(e.name) {
+			continue
 		}
-		return found == nil || !r.takesPart(e.name)
-	})
-	if len(engines) > 0 && engines[0].name == "TypeScript" {
-		if err := r.buildTypeScript(ctx, filepath.Join(d.peers, "node/node_modules")); err != nil {
-			return err
+		s := &startedEngine{engine: e, run: r}
+		defer s.close()
+		if err := s.start(ctx, d, env); errors.Is(err, errLeftOut) {
+			log.Printf("%s: %v", e.name, err)
+		} else if err != nil {
+			return fmt.Errorf("%s: %w", e.name, err)
+		} else {
+			started = append(started, s)
 		}
 	}
 
 	figures := &table{title: "workflows"}
 	for range r.rounds {
-		for _, e := range engines {
-			if err := r.engineTurns(ctx, e, env, figures); errors.Is(err, errLeftOut) {
-				log.Printf("%s: %v", e.name, err)
-			} else if err != nil {
-				return fmt.Errorf("%s: %w", e.name, err)
+		for _, s := range started {
+			if err := s.turn(ctx, figures); err != nil {
+				return fmt.Errorf("%s: %w", s.name, err)
 			}
 		}
 	}
-	ratios := &table{title: "ours divided by theirs, round by round"}
-	for _, e := range engines {
-		for _, rival := range e.rivals {
-			ratios.addRatios(e.name+" to "+rival, figures, e.name, rival)
+	ratios := &table{title: "workflows: ours divided by theirs"}
+	for _, s := range started {
+		for _, rival := range s.rivals {
+			ratios.addRatios(s.name+" to "+rival, figures, s.name, rival)
 		}
 	}
 	return r.report(figures, ratios)
 }
 
-// engineTurns runs each load on a new server.
-func (r *run) engineTurns(ctx context.Context, e engine, env []string, figures *table) error {
-	for _, l := range e.loads {
-		p, err := r.newProcesses()
-		if err != nil {
+// startedEngine is an engine with its processes, which last for all rounds.
+type startedEngine struct {
+	engine
+	run      *run
+	server   *processes
+	stop     func()
+	cmd      *exec.Cmd
+	orders   io.Writer
+	figures  io.Reader
+	lastRate float64
+}
+
+// start ends with a turn that only warms up.
+func (s *startedEngine) start(ctx context.Context, d drivers, env []string) (err error) {
+	if found, _ := filepath.Glob(filepath.Join(d.peers, s.needs)); found == nil {
+		return fmt.Errorf("%w: it is not installed", errLeftOut)
+	}
+	if s.name == "TypeScript" {
+		if err := s.run.buildTypeScript(ctx, filepath.Join(d.peers, "node/node_modules")); err != nil {
 			return err
 		}
-		value, err := e.turn(ctx, p, env, append(e.driver, l.mode, strconv.Itoa(max(l.count, 1))))
-		if err := errors.Join(err, p.Close()); err != nil {
-			return err
+	}
+	if s.server, err = s.run.newProcesses(); err != nil {
+		return err
+	}
+	cmd := s.server.command(env, s.driver[0], s.driver[1:]...)
+	cmd.Stderr = os.Stderr
+	if s.stop, err = s.serve(ctx, s.server, cmd); err != nil {
+		return err
+	}
+	if s.orders, err = cmd.StdinPipe(); err != nil {
+		return err
+	}
+	if s.figures, err = cmd.StdoutPipe(); err != nil {
+		return err
+	}
+	if err := cmd.Start(); err != nil {
+		return fmt.Errorf("%w: %w", errLeftOut, err)
+	}
+	s.cmd = cmd
+	return s.turn(ctx, &table{})
+}
+
+// turn runs each load once.
+func (s *startedEngine) turn(ctx context.Context, figures *table) error {
+	ctx, cancel := context.WithTimeout(ctx, engineTurnMax)
+	defer cancel()
+	defer context.AfterFunc(ctx, func() { s.signal(syscall.SIGKILL) })()
+	if s.polls {
+		s.signal(syscall.SIGCONT)
+		defer s.signal(syscall.SIGSTOP)
+	}
+	for _, l := range s.loads {
+		count := l.count
+		if l.count == 0 {
+			count = max(int(s.lastRate*s.run.duration.Seconds()), rateCountMin)
 		}
-		figures.add(e.name, l.column, value)
+		var value float64
+		fmt.Fprintln(s.orders, l.mode, count) // if this fails, so does the read
+		if _, err := fmt.Fscanln(s.figures, &value); err != nil {
+			return fmt.Errorf("the driver gave no figure: %w", errors.Join(err, ctx.Err()))
+		}
+		if l.count == 0 {
+			s.lastRate = value
+		}
+		figures.add(s.name, l.column, value)
 	}
 	return nil
 }
 
-func (r *run) onMortar(ctx context.Context, p *processes, env, driver []string) (float64, error) {
+func (s *startedEngine) signal(signal syscall.Signal) {
+	_ = s.cmd.Process.Signal(signal) // it may have ended
+}
+
+func (s *startedEngine) close() {
+	if s.cmd != nil {
+		s.signal(syscall.SIGKILL)
+		_ = s.cmd.Wait() // it reports the kill
+	}
+	if s.stop != nil {
+		s.stop()
+	}
+	if s.server != nil {
+		s.server.Close()
+	}
+}
+
+func (r *run) onMortar(ctx context.Context, p *processes, driver *exec.Cmd) (func(), error) {
 	m, err := r.startMortar(ctx, p, 1, asQueue)
 	if err != nil {
-		return 0, err
+		return nil, err
 	}
-	defer m.Close()
-	return runDriver(ctx, p, append(env, "BENCH_ADDR="+m.http[0]), driver)
+	driver.Env = append(driver.Env, "BENCH_ADDR="+m.http[0])
+	return func() { m.Close() }, nil
 }
 
-func (r *run) onRedis(ctx context.Context, p *processes, env, driver []string) (float64, error) {
+func (r *run) onRedis(ctx context.Context, p *processes, driver *exec.Cmd) (func(), error) {
 	s, err := startRedis(r, ctx, p, 1)
 	if err != nil {
-		return 0, err
+		return nil, err
 	}
-	defer s.Close()
-	return runDriver(ctx, p, append(env, "BENCH_ADDR="+s.(*redisServer).admin.Options().Addr), driver)
+	driver.Env = append(driver.Env, "BENCH_ADDR="+s.(*redisServer).admin.Options().Addr)
+	return func() { s.Close() }, nil
 }
 
-func (r *run) onPostgres(ctx context.Context, p *processes, env, driver []string) (float64, error) {
+func (r *run) onPostgres(ctx context.Context, p *processes, driver *exec.Cmd) (func(), error) {
 	url, err := r.startPostgres(ctx, p)
 	if err != nil {
-		return 0, err
+		return nil, err
 	}
-	defer stopPostgres(p)
-	return runDriver(ctx, p, append(env, "BENCH_ADDR="+url), driver)
-}
-
-func runDriver(ctx context.Context, p *processes, env, driver []string) (float64, error) {
-	cmd := p.command(env, driver[0], driver[1:]...)
-	cmd.SysProcAttr.Credential = nil // only the server runs as another user
-	return figureOf(ctx, cmd)
-}
-
-// figureOf runs a command that prints one number.
-func figureOf(ctx context.Context, cmd *exec.Cmd) (float64, error) {
-	var out strings.Builder
-	cmd.Stdout, cmd.Stderr = &out, os.Stderr
-	if err := cmd.Start(); err != nil {
-		return 0, fmt.Errorf("%w: %w", errLeftOut, err)
-	}
-	ctx, cancel := context.WithTimeout(ctx, 10*time.Minute)
-	defer cancel()
-	context.AfterFunc(ctx, func() { _ = cmd.Process.Kill() }) // it may have ended
-	if err := cmd.Wait(); err != nil {
-		return 0, errors.Join(err, ctx.Err())
-	}
-	return strconv.ParseFloat(strings.TrimSpace(out.String()), 64)
+	driver.Env = append(driver.Env, "BENCH_ADDR="+url)
+	return func() { stopPostgres(p) }, nil
 }

@@ -1,7 +1,6 @@
 """The workflows of DBOS, through its queue. BENCH_ADDR is the URL of a PostgreSQL."""
 
 import os
-import sys
 from functools import partial
 
 from dbos import DBOS
@@ -9,8 +8,7 @@ from workflows import UNDER_WAY, measure
 
 # DBOS polls once a second by default, which is all that one would measure.
 QUEUE_POLL_SECONDS = 0.01
-# Many callers that poll often would take the database from the workflows.
-RESULT_POLL_SECONDS = 0.25 if sys.argv[1] == "rate" else 0.005
+RESULT_POLL_SECONDS = 0.005
 
 URL = os.environ["BENCH_ADDR"]
 DBOS(config={"name": "bench", "system_database_url": URL, "log_level": "WARNING"})

@@ -1,15 +1,16 @@
-// A driver for workflows.go: node workflows.mjs LIBRARY rate|alone|fan-in COUNT
-// It prints workflows a second, the median milliseconds of one alone, or children a second.
+// A driver for workflows.go: node workflows.mjs LIBRARY
+// For each line `rate|alone|fan-in COUNT` it prints workflows a second, the median milliseconds of one alone, or children a second.
 import assert from "node:assert/strict";
 import { randomUUID } from "node:crypto";
 import { once } from "node:events";
 import http from "node:http";
 import http2 from "node:http2";
 import { createRequire } from "node:module";
+import { createInterface } from "node:readline";
 import { text } from "node:stream/consumers";
 
 const { BENCH_ADDR, BENCH_ADMIN, BENCH_BUILD, BENCH_PEERS } = process.env;
-const [library, mode, count] = process.argv.slice(2);
+const library = process.argv[2];
 const peer = createRequire(`${BENCH_PEERS}/node/`);
 const concurrency = 64;
 
@@ -28,7 +29,7 @@ async function mortarmq() {
   const child = app.task("child", {}, ({ n }) => n + 1);
   const parent = app.task("parent", {}, async ({ n }, job) => sum(await (await job.map("all", child, numbers(n))).toArray()));
   app.work(undefined, { concurrency });
-  return async (n) => (await (mode === "fan-in" ? parent : steps).publish({ n })).result();
+  return async (n, mode) => (await (mode === "fan-in" ? parent : steps).publish({ n })).result();
 }
 
 // Our library uses node:http, so Restate is called with it too.
@@ -72,23 +73,25 @@ async function bullmq() {
 
 const run = await { mortarmq, bullmq, restate: () => restate("workflow"), "restate-service": () => restate("service") }[library]();
 
-async function millis(size) {
+async function millis(mode, size) {
   const began = performance.now();
   let next = 0;
   const caller = async () => {
     for (let n = next++; n < size; n = next++) assert.equal(await run(n), n + 3);
   };
-  if (mode === "fan-in") assert.equal(await run(size), (size * (size + 1)) / 2);
+  if (mode === "fan-in") assert.equal(await run(size, mode), (size * (size + 1)) / 2);
   else await Promise.all(Array.from({ length: Math.min(size, concurrency) }, caller));
   return performance.now() - began;
 }
 
-await millis(Math.min(5 * Number(count), 500)); // opens connections and warms the compiler
-if (mode === "alone") {
-  const times = [];
-  while (times.length < Number(count)) times.push(await millis(1));
-  console.log(times.toSorted((a, b) => a - b)[times.length >> 1]);
-} else {
-  console.log((1000 * Number(count)) / (await millis(Number(count))));
+for await (const line of createInterface(process.stdin)) {
+  const [mode, count] = line.split(" ");
+  if (mode === "alone") {
+    const times = [];
+    while (times.length < Number(count)) times.push(await millis(mode, 1));
+    console.log(times.toSorted((a, b) => a - b)[times.length >> 1]);
+  } else {
+    console.log((1000 * Number(count)) / (await millis(mode, Number(count))));
+  }
 }
 process.exit(0);
