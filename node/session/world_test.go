@@ -25,10 +25,11 @@ type world struct {
 	settings op.Settings
 
 	queue      []queued
-	manual     bool      // ops wait for apply
-	refuse     wire.Code // Propose refuses with it
-	refuseKind op.Kind   // only this kind, 0: all
-	refusing   wire.Code // what Refusing returns
+	manual     bool         // ops wait for apply
+	entryAge   op.LogMillis // from the write of an op to its apply
+	refuse     wire.Code    // Propose refuses with it
+	refuseKind op.Kind      // only this kind, 0: all
+	refusing   wire.Code    // what Refusing returns
 
 	records  map[recordKey]format.Record
 	uncached bool // records must be read first
@@ -124,7 +125,7 @@ func (w *world) LogTime() op.LogMillis {
 
 func (w *world) header() op.Header {
 	w.number++
-	return op.Header{Number: w.number, Epoch: w.epoch, LogTime: w.LogTime(), Ops: 1}
+	return op.Header{Number: w.number, Epoch: w.epoch, LogTime: w.LogTime() - w.entryAge, Ops: 1}
 }
 
 // lead begins a leader epoch.

@@ -68,9 +68,6 @@ type Conn struct {
 	// Before CONNECT in admission.unauthenticated, afterwards in input.waiting.
 	link container.Link[Conn]
 
-	inHeld    container.Link[Conn] // in Pool.held
-	heldSince clock.Instant
-
 	// The connection's share of each limit of the pool.
 	admission connAdmission
 	input     connInput

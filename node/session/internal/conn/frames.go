@@ -137,7 +137,7 @@ func (c *Conn) EndResume() {
 	if rest := c.reader.Unread(); len(rest) > 0 && c.state == Ready {
 		c.pendingInput = rest
 	} else {
-		c.unlistHeld() // it has caught up, so a further wait is a new one
+		c.pool.held.Remove(c.slot) // it has caught up, so a further wait is a new one
 	}
 	c.trackHold()
 	c.pool.input.limit(c)
@@ -153,28 +153,15 @@ func (c *Conn) WaitsForCommit() bool {
 
 // HeldSince returns when the longest wait of frames for a commit began, or
 // clock.Never.
-func (p *Pool) HeldSince() clock.Instant {
-	if c := p.held.Front(); c != nil {
-		return c.heldSince
-	}
-	return clock.Never
-}
+func (p *Pool) HeldSince() clock.Instant { return p.held.Earliest() }
 
 // trackHold keeps Pool.held up to date. A wait lasts until the frames have had
 // their turn, unless the client itself holds them up.
 func (c *Conn) trackHold() {
-	switch waits := c.state == Ready && c.WaitsForCommit(); {
-	case waits && !c.inHeld.Linked():
-		c.heldSince = c.pool.now
-		c.pool.held.PushBack(&c.inHeld, c)
-	case !waits && c.hold != holdTurn:
-		c.unlistHeld()
-	}
-}
-
-func (c *Conn) unlistHeld() {
-	if c.inHeld.Linked() {
-		c.pool.held.Remove(&c.inHeld)
+	if c.state == Ready && c.WaitsForCommit() {
+		c.pool.held.Lower(c.slot, c.pool.now)
+	} else if c.hold != holdTurn {
+		c.pool.held.Remove(c.slot)
 	}
 }
 
@@ -218,7 +205,7 @@ func (c *Conn) shouldPause() bool {
 func (c *Conn) dropInput() {
 	c.pendingInput = nil
 	c.reader = wire.FrameReader{}
-	c.unlistHeld()
+	c.pool.held.Remove(c.slot)
 	c.pool.input.drop(c)
 	c.pool.admission.count(c)
 }

@@ -39,7 +39,7 @@ type Pool struct {
 
 	toFlush    []*Conn               // something is to be sent, closed or paused
 	toResume   container.FIFO[*Conn] // pending input may be read
-	held       container.List[Conn]  // frames wait for a commit; the longest wait first
+	held       container.Deadlines   // by slot: since when frames wait for a commit
 	turnedAway []net.ConnID          // new connections beyond MaxConnections
 	shutOut    []net.ConnID          // new connections of a node that stops
 
