@@ -49,7 +49,7 @@ var operateSessions = []session{
 		{A key is stuck 1}
 		{Purge 1}
 		{A named dead-letter topic 1}`,
-		prints: []string{"-\tjobs\t3\tidle\tqueue\t3\t0\t0\t0\t0\t0\n", "holds\tno_worker\n",
+		prints: []string{"-\tjobs\t3\tidle\tqueue\t3\t0\t0\t0\t0\t0\t0\n", "holds\tno_worker\n",
 			"\tretrying\t1\tnormal\tanna\t", "\tblocked\t0\tnormal\tanna\t", "\n2\n"}},
 	{name: "upgrading", page: "docs/operate/upgrading.md", script: `
 		{One node 1} &
