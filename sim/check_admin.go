@@ -41,8 +41,9 @@ func (a *audit) ask(n *simNode) {
 	v, id := n.process.Machine().View(), sortedKeys(s.groups)[r.Intn(len(s.groups))]
 	g, _ := v.Group(id)
 	t, _ := v.Topic(g.Topic)
-	kind := [...]inspect.QueryKind{inspect.QueryStats, inspect.QueryGroup, inspect.QueryExplain}[r.Intn(3)]
-	a.open[n.query(inspect.Query{Kind: kind, Topic: t.Name, Group: g.Name, Partition: uint16(r.Intn(int(g.Partitions)))})] = question{s.groups[id], s.ops}
+	for _, kind := range []inspect.QueryKind{inspect.QueryStats, inspect.QueryGroup, inspect.QueryExplain} {
+		a.open[n.query(inspect.Query{Kind: kind, Topic: t.Name, Group: g.Name, Partition: uint16(r.Intn(int(g.Partitions)))})] = question{s.groups[id], s.ops}
+	}
 	n.wantTurn()
 }
 

@@ -135,7 +135,7 @@ func (g *generator) guests(r *prng.Rand) {
 	}
 	quotas := g.rand.Fork("quotas")
 	for range 1 + r.Intn(2) {
-		g.add(r, g.anytime(r)/2, "guest", forMillis(r, 2000, 6000), num("rate", pick(quotas, 0, 0, 1, 3)), num("bytes", pick(quotas, 0, 0, 20, 100)))
+		g.add(r, g.anytime(r)/2, "guest", forMillis(r, 3000, 7000), num("rate", pick(quotas, 0, 0, 1, 3)), num("bytes", pick(quotas, 0, 0, 20, 100)))
 	}
 }
 

@@ -228,7 +228,7 @@ func (m *randomRole) onMarked(delivery uint64) {
 func (m *randomRole) onJoined(r *rawClient) {
 	c := &r.member.credit
 	c.usesSet = r.rand.Bool(400)
-	if r.rand.Bool(500) {
+	if r.rand.Bool(750) {
 		c.narrow(r.rand)
 	}
 }
