@@ -20,6 +20,7 @@ type job struct {
 	tag      wire.JobTag
 	failures uint16
 	workflow uint64                  // the sequence of its first job, or 0
+	firstTag wire.JobTag             // of that job
 	worker   *Worker                 // nil if it came from Receive
 	index    int                     // in Worker.running
 	cancel   context.CancelCauseFunc // ends the context of the worker's handler
@@ -30,7 +31,7 @@ func (j *job) init(in *core.Job) {
 	j.receipt = in.Receipt
 	j.tag = in.JobTag
 	j.failures = in.Failures
-	j.workflow = in.Workflow
+	j.workflow, j.firstTag = in.Workflow, in.WorkflowTag
 	j.Delivery = Delivery{Partition: in.Partition, Sequence: in.Sequence, Attempt: int(in.Attempt), Redelivered: in.Redelivered,
 		FromDLQ: in.FromDLQ, Time: timeOf(in.Time), ProducerID: in.ProducerID, ProducerSeq: in.ProducerSeq, Key: in.Key, Value: in.Value,
 		Receipt: Receipt(in.Receipt.String()), Lease: time.Duration(in.Lease), MaxAttempts: int(in.MaxAttempts), Suspect: in.Suspect,
@@ -55,12 +56,12 @@ func (r Result) JobID() string {
 }
 
 // Workflow returns the id of the job's workflow: that of its first job, before
-// any retry of a dead one. It is "" if the broker has nothing of it yet.
+// any retry or restore. It is "" if the broker has nothing of it yet.
 func (d *Delivery) Workflow() string {
 	if d.job == nil || d.job.workflow == 0 {
 		return ""
 	}
-	return wire.JobID{Tag: d.job.tag, Partition: d.Partition, Sequence: d.job.workflow}.String()
+	return wire.JobID{Tag: d.job.firstTag, Partition: d.Partition, Sequence: d.job.workflow}.String()
 }
 
 // Failures returns how many attempts of the job have failed. This one is the

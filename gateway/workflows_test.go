@@ -45,3 +45,19 @@ func TestWorkflowOverHTTP(t *testing.T) {
 	c.post("q/ack", `{"receipts": ["`+receipt+`"]}`).has("failed", "0")
 	c.do("POST", "/v1/topics/q/jobs/"+id+"/signal", `{"signal": "go"}`).refused(404, "UNKNOWN_JOB", "takes no signal")
 }
+
+// Goal: a signal needs the right signal or operate, and signal gives no other.
+func TestRightToSignal(t *testing.T) {
+	c := start(t, "users_file="+usersFile(t, user("root", allRights...), user("hook", "signal"), user("worker", without("operate")...)))
+	c.as("root").makeQueue("q")
+	job := "q/jobs/" + c.as("root").post("q/messages?name=order", "x").get("job")
+	for _, path := range []string{job + "/signal", "q/jobs/signal?name=order"} {
+		c.as("worker").do("POST", "/v1/topics/"+path, `{"signal": "go"}`).refused(403, "NOT_PERMITTED", "signal")
+		c.as("hook").post(path, `{"signal": "go"}`)
+		c.as("root").post(path, `{"signal": "go"}`)
+	}
+	c.as("worker").do("GET", "/v1/topics/"+job+"/steps", "").has("signals.#", "4")
+	for _, request := range []string{"GET " + job + "/steps", "DELETE " + job, "POST q/messages", "POST q/receive"} {
+		use{request: request}.send(c.as("hook")).refused(403, "NOT_PERMITTED", "")
+	}
+}

@@ -67,6 +67,9 @@ func (l *backupSource) take(t *testing.T, dir string) backup.Result {
 	return r
 }
 
+// restoreWall is the wall clock at which a restored node starts.
+const restoreWall = 1_800_000_000_000
+
 // restored runs a single node on the backup in dir. That must have the state
 // with the digest, and every record of it.
 func restored(t *testing.T, dir string, o backup.RestoreOptions, digest any) *harness {
@@ -77,7 +80,7 @@ func restored(t *testing.T, dir string, o backup.RestoreOptions, digest any) *ha
 	}
 	h := newSingle(t, smallFiles)
 	h.config.NewClusterID, h.config.Store.Membership, h.config.Settings = [16]byte{9}, store.MembershipSingle, op.Settings{}
-	h.disk, h.now.Wall = loadDisk(t, os.DirFS(data)), 1_800_000_000_000
+	h.disk, h.now.Wall = loadDisk(t, os.DirFS(data)), restoreWall
 	if found := damageOn(h.disk); found != "" {
 		t.Fatal(found)
 	}

@@ -19,11 +19,12 @@ import (
 // time stands still. A follower appends an entry after it was made, so it may
 // measure too little, and never too much.
 type downtime struct {
-	known   bool
-	origin  int64    // of the last entry, in ms of the monotonic clock
-	epoch   op.Epoch // the last one that this node has begun
-	millis  int64    // before that epoch
-	unknown bool     // no entry told how long that was
+	known    bool
+	origin   int64    // of the last entry, in ms of the monotonic clock
+	epoch    op.Epoch // the last one that this node has begun
+	millis   int64    // before that epoch
+	unknown  bool     // no entry told how long that was
+	restored bool     // the node has started on a backup, and not on a copy from a peer
 }
 
 // downtimeRounding is what the four readings of a measurement lose, in ms.
@@ -36,6 +37,8 @@ func monoMillis(now clock.Reading) int64 { return now.Mono.Sub(0).Millis() }
 func (d *downtime) load(n *Node) {
 	wall := int64(n.store.Origin())
 	d.known = wall != 0
+	id, _, _ := n.store.Known()
+	d.restored = !d.known && (n.config.single() || id.Lineage.Growing())
 	d.origin = monoMillis(n.now) - (int64(n.now.Wall) - wall)
 }
 
@@ -61,6 +64,26 @@ func (d *downtime) measure(n *Node, h *op.Header) {
 	d.origin = origin
 	if n.view.Settings().Version >= format.VersionFourth {
 		n.store.SetOrigin(uint64(max(0, int64(n.now.Wall)-int64(logTime))))
+	}
+}
+
+// stampLag is how long an op may take from its timestamp into the log, in ms.
+const stampLag = 1000
+
+// proposeRestore tells the workflows of a restored backup its age and its new
+// cluster. Like propose, it comes before any publish of the epoch.
+func (d *downtime) proposeRestore(n *Node) {
+	id, _, _ := n.store.Known()
+	c := op.WorkflowChange{Action: op.WorkflowRestore, Cluster: wire.ClusterTag(id.ClusterID), Timestamp: uint64(n.now.Wall)}
+	cluster, counted, hasSteps := n.view.WorkflowStamp(n.replica.LogTime(n.now.Mono))
+	if !hasSteps || cluster == c.Cluster && !(d.restored && d.unknown) {
+		return
+	}
+	// If this is not the first epoch since, propose has counted a part.
+	counted += uint64(max(d.millis, 0)) + stampLag
+	c.Millis = c.Timestamp - min(c.Timestamp, counted)
+	if n.replica.Propose(&op.Op{Kind: op.KindWorkflow, Workflow: c.Append(nil)}) {
+		n.refs.Push(noRef)
 	}
 }
 

@@ -34,6 +34,7 @@ func (n *Node) beginEpoch() {
 	n.epoch = n.replica.Epoch()
 	n.logf(LevelInfo, "serving: leader epoch %d", n.epoch)
 	n.downtime.propose(n)
+	n.downtime.proposeRestore(n)
 	deleteDoomed(n)
 	n.retention.BeginEpoch()
 	n.scheduler.BeginEpoch()

@@ -7,6 +7,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/internal/reason"
+	"github.com/mortarmq/mortarmq/node/backup"
 	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/node/internal/question"
 	"github.com/mortarmq/mortarmq/node/op"
@@ -26,7 +27,7 @@ type flows struct {
 type flowJob struct {
 	wire.Receipt
 	id       wire.JobID
-	workflow uint64
+	workflow wire.JobID
 }
 
 // flowResult is the result of a call, or its refusal.
@@ -58,6 +59,15 @@ func (f *flows) login(token string) {
 	f.cluster = wire.ClusterTag(id.ClusterID)
 }
 
+// restore goes on with a backup, at restoreWall.
+func (f *flows) restore(t *testing.T, o backup.RestoreOptions) {
+	f.pass(10 * clock.Second)
+	dir := t.TempDir()
+	(&backupSource{ask: f.ask}).take(t, dir)
+	f.harness = restored(t, dir, o, f.node.machine.Digest())
+	f.login("all")
+}
+
 func (f *flows) set(queue string, s op.Setting, value uint64) {
 	f.mustAsk(inspect.Query{Kind: inspect.QuerySet, Topic: queue, Changes: op.Overrides("").With(s, value)})
 }
@@ -73,7 +83,7 @@ func (f *flows) delivered() flowJob {
 	f.t.Helper()
 	var m wire.Msg
 	f.p.check(m.Decode(f.p.take(wire.OpMsg)))
-	return flowJob{m.Receipt(f.cluster), wire.JobID{Tag: m.JobTag, Sequence: m.Sequence}, m.Workflow}
+	return flowJob{m.Receipt(f.cluster), wire.JobID{Tag: m.JobTag, Sequence: m.Sequence}, wire.JobID{Tag: m.WorkflowTag, Sequence: m.Workflow}}
 }
 
 func (f *flows) receive(queue string) flowJob {

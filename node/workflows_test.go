@@ -8,8 +8,10 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/internal/joboption"
 	"github.com/mortarmq/mortarmq/internal/reason"
 	"github.com/mortarmq/mortarmq/node/access"
+	"github.com/mortarmq/mortarmq/node/backup"
 	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/node/internal/question"
 	"github.com/mortarmq/mortarmq/node/machine"
@@ -22,7 +24,7 @@ import (
 func TestWorkflowStepsAndWaits(t *testing.T) {
 	f := newFlows(t, nil)
 	j := f.newJob()
-	f.equal(j.workflow, uint64(0))
+	f.equal(j.workflow, wire.JobID{})
 	f.equal(f.save(j, "a", "1"), flowResult{})
 	f.equal(f.waitForSignal(j).Suspended, true)
 	f.equal(f.save(j, "b", "1").Name, "UNKNOWN_DELIVERY")
@@ -39,7 +41,7 @@ func TestWorkflowStepsAndWaits(t *testing.T) {
 	f.equal(f.signal(j, "x").Changed, uint64(1))
 	f.equal(f.signal(j, "x").Changed, uint64(0))
 	j = f.delivered()
-	f.equal(j.workflow, j.Sequence)
+	f.equal(j.workflow, j.id)
 	f.equal(string(f.save(j, "a", "2").Step.Value), "1")
 	f.equal(string(f.waitForSignal(j).Step.Value), "7")
 
@@ -74,16 +76,131 @@ func TestWorkflowChildren(t *testing.T) {
 	j := f.delivered()
 	f.equal(*f.waitForSet(j).Step.Children, api.ChildCounts{Spawned: 600, Done: 600})
 
-	f.pass(10 * clock.Second)
-	dir := t.TempDir()
-	(&backupSource{ask: f.ask}).take(t, dir)
-	f.harness = restored(t, dir, asNewCluster, f.node.machine.Digest())
-	j.id.Tag = f.node.sessions.JobTag(1)
+	f.restore(t, asNewCluster)
 	first, last := f.children(j, 0), f.children(j, 500)
 	f.equal([3]any{first.Next, last.Next, len(last.Items)}, [3]any{"500", "", 100})
 	for i, child := range append(first.Items, last.Items...) {
 		f.equal(*child.Result, strconv.Itoa(i))
 	}
+}
+
+// Goal: restores keep the id of a workflow, also of one without a step so far.
+// The id of a job that the backup lacks names no other job.
+func TestWorkflowIDsSurviveRestores(t *testing.T) {
+	f := newFlows(t, nil)
+	sleeper, fresh := f.newJob(), f.newJob()
+	f.waitForSignal(sleeper)
+	f.reject(fresh)
+	f.restore(t, asNewCluster)
+	lost := f.newJob()
+	f.equal(lost.workflow, wire.JobID{})
+	f.waitForSignal(lost)
+	between := lost
+	lost.id.Tag = sleeper.id.Tag
+	f.restore(t, asNewCluster)
+
+	f.equal(f.signal(lost, "").Code, wire.CodeUnknownJob)
+	for _, j := range []flowJob{sleeper, between} {
+		f.equal(f.signal(j, "").Jobs[0].Workflow, j.id.String())
+		f.equal(f.receive("q").workflow, j.id)
+	}
+	f.about(inspect.QueryRetry, fresh, inspect.JobQuery{})
+	f.equal(f.receive("q").workflow, fresh.id)
+}
+
+// Goal: a wait counts the age of a backup.
+func TestWorkflowWaitCountsBackupAge(t *testing.T) {
+	for _, o := range []backup.RestoreOptions{asNewCluster, {SameCluster: true}} {
+		f := newFlows(t, nil)
+		f.now.Wall = restoreWall - 86_400_000
+		wait := wire.WorkflowRequest{Action: wire.WorkflowWaitTime, Flags: wire.FlagWorkflowUntil, Millis: restoreWall + 3_600_000}
+		j := f.newJob()
+		f.call(j, "nap", wait)
+		f.restore(t, o)
+		f.restartCold()
+		f.pass(clock.Second) // for the downtime to be counted
+		if late := uint64(f.about(inspect.QueryJob, j, inspect.JobQuery{}).Jobs[0].DueAt) - wait.Millis; late > 2*stampLag {
+			t.Errorf("the wait ends %d ms late", int64(late))
+		}
+	}
+}
+
+// Goal: children expire without a worker, unless they have started.
+func TestWorkflowChildrenExpire(t *testing.T) {
+	f := newFlows(t, nil)
+	headers, _ := joboption.Encode(api.Options{Expires: "5s"})
+	j, expiring := f.newJob(), wire.Pub{Flags: wire.FlagPubHeaders, Headers: headers}
+	children := []wire.Pub{expiring, {}, expiring}
+	f.call(j, "set", wire.WorkflowRequest{Action: wire.WorkflowSpawn, Flags: wire.FlagWorkflowSeal, Queue: []byte("kids"), Children: children})
+	f.waitForSet(j)
+	f.receive("kids")
+	f.pass(4 * clock.Second)
+	f.equal(f.steps(j).Items[0].Children.Failed, uint32(0))
+	f.down(3 * clock.Second)
+	f.pass(clock.Second)
+	f.equal(f.steps(j).Items[0].Children.Failed, uint32(1))
+	f.equal(f.children(j, 2).Items[0].Reason, "too_late")
+}
+
+// Goal: a workflow is no old backlog while it sleeps, and is due since it woke.
+// It hides no job that is stuck.
+func TestWorkflowAges(t *testing.T) {
+	f := newFlows(t, nil)
+	after10s := func(wantSeconds uint64) {
+		t.Helper()
+		f.pass(10*clock.Second + 100*clock.Millisecond)
+		f.equal(f.mustAsk(inspect.Query{Kind: inspect.QueryStats}).Stats.Groups[0].OldestDueMillis/1000, wantSeconds)
+	}
+	j := f.newJob()
+	f.waitForSignal(j)
+	after10s(0)
+	f.signal(j, "")
+	after10s(10)
+	j = f.receive("q")
+	after10s(20)
+	f.fanOut(j, 1)
+	after10s(0)
+
+	stuck := f.newJob()
+	after10s(10)
+	release := stuck.Nack(wire.NackRelease)
+	f.p.ok(release.Append(nil))
+	after10s(20)
+}
+
+// Goal: the cancel of a dead workflow takes its letter out of a named queue.
+func TestWorkflowCancelTakesNamedLetter(t *testing.T) {
+	f := newFlows(t, nil)
+	f.mustAsk(inspect.Query{Kind: inspect.QueryConfigure, Topic: "q", Configuration: &op.Configuration{Topic: "q", SetDeadLetterTopic: true, DeadLetterTopic: "kids"}})
+	j := f.newJob()
+	f.save(j, "a", "1")
+	f.reject(j)
+	letters, _ := f.node.view.DefaultGroup("kids")
+	f.equal(f.node.view.Counts(letters.ID, 0, 0).Ready, uint64(1))
+	f.about(inspect.QueryCancel, j, inspect.JobQuery{})
+	f.equal(f.node.view.Counts(letters.ID, 0, 0).Ready, uint64(0))
+}
+
+func flowUser(name string, onKids access.Rights) access.User {
+	rules := []access.Rule{{Rights: access.Consume, Pattern: "q"}, {Rights: onKids, Pattern: "kids"}}
+	return access.User{Name: name, Digests: []access.Digest{sha256.Sum256([]byte(name))}, Rules: rules}
+}
+
+// Goal: a user who fills its share of the quota leaves room for another.
+func TestWorkflowShares(t *testing.T) {
+	f := newFlows(t, func(c *Config) {
+		c.Session.Users, _ = access.New([]access.User{flowUser("all", access.All), flowUser("other", access.All)})
+		c.Session.WorkflowsMaxBytes = 10_000
+	})
+	j, steps := f.newJob(), 0
+	for f.save(j, strconv.Itoa(steps), "1").Name == "" {
+		steps++
+	}
+	f.equal(f.node.view.Workflows().Bytes/1000, uint64(5))
+	f.restartCold()
+	f.login("other")
+	f.equal(f.save(j, "more", "1").Reason, reason.WorkflowRoom)
+	f.equal(f.save(f.newJob(), "a", "1"), flowResult{})
 }
 
 // Goal: a retry redrives a tree's dead jobs, or names a child that is lost.
@@ -197,11 +314,7 @@ func TestWorkflowLimits(t *testing.T) {
 // Goal: a spawn needs the rights to publish the children and to read their
 // results, and so does the list of those.
 func TestWorkflowRights(t *testing.T) {
-	user := func(name string, onKids access.Rights) access.User {
-		rules := []access.Rule{{Rights: access.Consume, Pattern: "q"}, {Rights: onKids, Pattern: "kids"}}
-		return access.User{Name: name, Digests: []access.Digest{sha256.Sum256([]byte(name))}, Rules: rules}
-	}
-	list := []access.User{user("all", access.All), user("publisher", access.Publish), user("reader", access.Consume)}
+	list := []access.User{flowUser("all", access.All), flowUser("publisher", access.Publish), flowUser("reader", access.Consume)}
 	users, err := access.New(list)
 	if err != nil {
 		t.Fatal(err)

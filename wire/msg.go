@@ -33,7 +33,7 @@ const (
 	// set in a MSG with FlagMsgShared if that is not attempt - 1, and the
 	// client has announced FlagConnectOptions.
 	FlagMsgFailures uint16 = 1 << 13
-	// FlagMsgWorkflow means that the sequence of the job's workflow id follows.
+	// FlagMsgWorkflow means that the job's workflow id follows.
 	// It is set in a MSG with FlagMsgShared if the job has a workflow, and the
 	// client has announced FlagConnectOptions.
 	FlagMsgWorkflow uint16 = 1 << 14
@@ -44,7 +44,7 @@ const msgFlags = FlagMsgRedelivered | FlagMsgFromDLQ | FlagMsgTime | FlagMsgHead
 
 const (
 	msgTimeSize     = 8
-	msgWorkflowSize = 8
+	msgWorkflowSize = 8 + jobTagSize
 )
 
 // MaxMsgOverhead is the largest size of a MSG frame without key, value and
@@ -90,7 +90,7 @@ var (
 //	        8     with JOB: job_tag
 //	        8     with FIRST_TIME: first_time, Unix ms
 //	        2     with FAILURES: failures
-//	        8     with WORKFLOW: workflow
+//	        16    with WORKFLOW: workflow, workflow_tag
 type Msg struct {
 	SubscriptionID uint16
 	TopicID        uint16
@@ -112,7 +112,8 @@ type Msg struct {
 	JobTag         JobTag   // with FlagMsgJob only
 	FirstTime      uint64   // Unix ms, with FlagMsgFirstTime only
 	Failures       uint16   // with FlagMsgFailures only
-	Workflow       uint64   // with FlagMsgWorkflow only
+	Workflow       uint64   // with FlagMsgWorkflow only: the sequence in the workflow id
+	WorkflowTag    JobTag   // and its tag, which differs from JobTag after a restore
 }
 
 // CreditSize returns how many bytes of credit the delivery takes.
@@ -205,12 +206,12 @@ func (m *Msg) decodeTail(rest []byte) (err error) {
 		}
 		m.Failures, rest = be.Uint16(rest), rest[msgAttemptsSize:]
 	}
-	m.Workflow = 0
+	m.Workflow, m.WorkflowTag = 0, 0
 	if m.Flags&FlagMsgWorkflow != 0 {
 		if len(rest) < msgWorkflowSize {
 			return errMsgShort
 		}
-		m.Workflow, rest = be.Uint64(rest), rest[msgWorkflowSize:]
+		m.Workflow, m.WorkflowTag, rest = be.Uint64(rest), JobTag(be.Uint64(rest[8:])), rest[msgWorkflowSize:]
 	}
 	if len(rest) > 0 && m.Flags&^msgFlags == 0 {
 		return errMsgTail
@@ -271,7 +272,7 @@ func (m *Msg) AppendTail(b []byte) []byte {
 		b = be.AppendUint16(b, m.Failures)
 	}
 	if m.Flags&FlagMsgWorkflow != 0 {
-		b = be.AppendUint64(b, m.Workflow)
+		b = be.AppendUint64(be.AppendUint64(b, m.Workflow), uint64(m.WorkflowTag))
 	}
 	return b
 }

@@ -25,6 +25,7 @@ type Job struct {
 	MaxAttempts uint16         // its own or the group's; 0 for attempts without end
 	Failures    uint16         // failed attempts so far
 	Workflow    uint64         // the sequence in its workflow id, or 0 if it has no workflow
+	WorkflowTag wire.JobTag    // the tag in that id
 	FirstTime   uint64         // Unix ms of its first delivery, or 0: see ReceiveOptions
 	JobTag      wire.JobTag    // of its id; 0 if the broker has none
 }

@@ -155,7 +155,7 @@ func (i *Inspector) FindJobs(q *Query, refuse func(wire.Code, string)) (JobGroup
 
 func (i *Inspector) hasJobs(g *JobGroup, ids []wire.JobID, refuse func(wire.Code, string)) bool {
 	for _, id := range ids {
-		if id.Tag != g.Tag {
+		if id.Tag != g.Tag && !i.view.IsFirstID(g.ID, id) {
 			refuse(wire.CodeUnknownJob, "this is the id of a job of another topic: of another name, deleted since, in another cluster, or from before a restore")
 			return false
 		}
@@ -171,6 +171,7 @@ func (i *Inspector) hasJobs(g *JobGroup, ids []wire.JobID, refuse func(wire.Code
 func (i *Inspector) Job(g *JobGroup, id wire.JobID) JobInfo {
 	part, seq := op.PartitionID(id.Partition), op.Sequence(id.Sequence)
 	view, _ := i.view.Job(g.ID, part, seq, i.source.LogTime())
+	id.Tag = g.Tag // it may be from before a restore
 	j := JobInfo{ID: id, JobView: view}
 	if name := i.view.JobName(g.ID, part, seq); !wire.IsScheduleJobName(name) {
 		j.Name = name
@@ -207,7 +208,7 @@ func (i *Inspector) Job(g *JobGroup, id wire.JobID) JobInfo {
 func (i *Inspector) addWorkflow(g *JobGroup, j *JobInfo) {
 	job := g.Origin(j.ID)
 	if w, ok := i.view.Workflow(job); ok {
-		j.Workflow = g.JobID(op.Origin{Partition: job.Partition, Sequence: w.ID}).String()
+		j.Workflow = i.view.WorkflowID(job, g.Tag).String()
 		if step, waits := i.view.Step(job, w.WaitsFor); waits && j.State == wire.JobSuspended {
 			j.WaitsFor = new(steps.Describe(i.view, &step, i.source.LogTime(), i.source.Now().Wall))
 		}

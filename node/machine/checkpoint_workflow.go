@@ -19,7 +19,10 @@ const tagWorkflows byte = 130
 
 // stored returns the tables by their numbers, so a new one goes last.
 func (t *workflowTable) stored() []storedTable {
-	return []storedTable{&t.lanes, &t.workflows, &t.firstJobs, &t.steps, &t.sets, &t.children, &t.links, &t.values, &t.urgent, &t.dead, &t.ended}
+	return []storedTable{
+		&t.lanes, &t.workflows, &t.firstJobs, &t.steps, &t.sets, &t.children, &t.links, &t.values, &t.urgent, &t.dead, &t.ended,
+		&t.expiring, &t.stamps, &t.eras,
+	}
 }
 
 // storedTable is a table with rows of any type.
@@ -129,20 +132,23 @@ func (step) read(r *reader) step {
 
 func (s childSet) append(b []byte) []byte {
 	b = putU32(putU32(putU64(b, uint64(s.markRecord)), s.spawned), s.marked)
-	return putBool(putU32(putU32(b, s.done), s.failed), s.skipsFailed)
+	return putBool(putU32(putU32(putU32(b, s.done), s.failed), s.expiresAt), s.skipsFailed)
 }
 
 func (childSet) read(r *reader) childSet {
-	return childSet{markRecord: op.Sequence(r.u64()), spawned: r.u32(), marked: r.u32(), done: r.u32(), failed: r.u32(), skipsFailed: r.u8() == 1}
+	return childSet{
+		markRecord: op.Sequence(r.u64()), spawned: r.u32(), marked: r.u32(), done: r.u32(), failed: r.u32(),
+		expiresAt: r.u32(), skipsFailed: r.u8() == 1,
+	}
 }
 
 func (c child) append(b []byte) []byte {
 	b = putU64(putU64(b, uint64(c.seq)), uint64(c.record))
-	return append(putU32(b, uint32(c.lane)), byte(c.state), byte(c.reason))
+	return putBool(append(putU32(b, uint32(c.lane)), byte(c.state), byte(c.reason)), c.expires)
 }
 
 func (child) read(r *reader) child {
-	return child{op.Sequence(r.u64()), op.Sequence(r.u64()), laneID(r.u32()), wire.JobState(r.u8()), wire.JobReason(r.u8())}
+	return child{op.Sequence(r.u64()), op.Sequence(r.u64()), laneID(r.u32()), wire.JobState(r.u8()), wire.JobReason(r.u8()), r.u8() == 1}
 }
 
 func (l link) append(b []byte) []byte { return putPair(putU64(b, uint64(l.first)), l.firstChild) }
@@ -152,6 +158,16 @@ func (link) read(r *reader) link { return link{op.Sequence(r.u64()), keyValue{r.
 func (p progress) append(b []byte) []byte { return putU16(putU32(b, p.index), p.step) }
 
 func (progress) read(r *reader) progress { return progress{r.u32(), r.u16()} }
+
+func (s stamp) append(b []byte) []byte {
+	return putU64(putU64(putU64(b, s.cluster), s.wall), uint64(s.at))
+}
+
+func (stamp) read(r *reader) stamp { return stamp{r.u64(), r.u64(), retryTime(r.u64())} }
+
+func (e era) append(b []byte) []byte { return putU64(b, e.cluster) }
+
+func (era) read(r *reader) era { return era{r.u64()} }
 
 func (t *workflowTable) freeze() (frozen []frozenTable) {
 	for number, rows := range t.stored() {
@@ -222,7 +238,7 @@ func (m *Machine) checkWorkflows() error {
 	}
 
 	stored := rowCounts{
-		firstJobs: t.firstJobs.Len(), onAgendas: t.urgent.Len() + t.dead.Len() + t.ended.Len(),
+		firstJobs: t.firstJobs.Len(), onAgendas: t.urgent.Len() + t.dead.Len() + t.ended.Len() + t.expiring.Len(),
 		steps: t.steps.Len(), sets: t.sets.Len(), children: t.children.Len(),
 	}
 	for key, l := range t.links.From(keyValue{}) {
@@ -282,6 +298,9 @@ func (c *workflowCheck) workflow(w *workflow) string {
 func (c *workflowCheck) set(w *workflow, ref stepRef, s *step) bool {
 	set, _ := c.t.sets.Get(ref.key())
 	c.found.sets++
+	if _, ok := c.t.expiring.Get(set.expiryKey(ref)); ok {
+		c.found.onAgendas++
+	}
 	counted := set
 	counted.spawned, counted.done, counted.failed = 0, 0, 0
 	for key, child := range c.t.children.From(ref.key()) {

@@ -29,6 +29,7 @@ func (m *Machine) logTimeOfDelay(t delayTime) op.LogMillis {
 
 // retryTime is the time of backoffs and rates. It advances with delay time, but
 // lacks the downtime from before format 6: until then they used log time.
+// Waits use it too, so it gains the age of a restored backup with workflows.
 type retryTime uint64
 
 // forever is the deadline of a wait that has none. Unlike never, it fits into
@@ -50,8 +51,9 @@ func (m *Machine) logTimeOfRetry(t retryTime) op.LogMillis {
 	return max(op.LogMillis(t), m.delays.credited) - m.delays.credited
 }
 
+// delayTimeOfRetry is logTimeOfRetry for delay time.
 func (m *Machine) delayTimeOfRetry(t retryTime) delayTime {
-	return delayTime(t).add(m.delays.downtime - m.delays.credited)
+	return delayTime(max(op.LogMillis(t)+m.delays.downtime, m.delays.credited) - m.delays.credited)
 }
 
 // addDowntime applies a Downtime op.

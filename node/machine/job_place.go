@@ -90,7 +90,10 @@ func (m *Machine) nextUnsettled(g *group, p op.PartitionID, state wire.JobState,
 	switch state {
 	case wire.JobDead:
 		return m.nextDying(c, from)
-	case wire.JobRetrying, wire.JobSuspended:
+	case wire.JobRetrying:
+		first, _ := q.l.returned.Ceiling(keyValue{Key: uint64(from)})
+		return op.Sequence(first.Key)
+	case wire.JobSuspended:
 		return m.nextEntry(g, p, c, from)
 	case wire.JobDelayed:
 		if c.deferred != nil {

@@ -152,6 +152,9 @@ func (q queue) index(e *ledgerEntry, at listing, change func(*pairSet, keyValue)
 	case DeliveryWaiting:
 		s.retries += int32(times)
 		q.waits[levelOf(at.tag.priority)] += times
+		if !e.wasSuspended() {
+			change(&q.returned, keyValue{Key: uint64(e.seq)})
+		}
 		if !s.ordered {
 			q.indexWaiting(e, change, times)
 			change(&s.jobs, s.pair(sectionDelivered, at.tag.priority, e.due, e.seq))

@@ -23,6 +23,7 @@ type queueIndex struct {
 	byReceive pairSet // receive id, sequence
 	waiting   pairSet // due time, sequence
 	suspended pairSet // those of waiting that were suspended
+	returned  pairSet // sequence, 0: the entries that wait, and were not suspended
 	tags      pairSet // sequence, jobTag
 	subqueues subqueues
 	notes     [noteKinds]pairSet // sequence, value; only of jobs that have an entry

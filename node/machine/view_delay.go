@@ -140,15 +140,60 @@ func (v View) Backlog(id op.GroupID, p op.PartitionID, now op.LogMillis) (b Back
 			b.Oldest = min(d.earliest().Sequence, cmp.Or(b.Oldest, c.next))
 		}
 	}
-	if c.head != 0 {
+	if v.m.workflows.laneOf(g, p) != 0 {
+		oldest, _ := v.oldestAwake(g, p)
+		b.Oldest = cmp.Or(oldest, b.Oldest)
+	} else if c.head != 0 {
 		b.Oldest = v.m.ledger.At(c.head).seq
 	}
 	b.Next = Delayed{first.Sequence, v.logTimeOf(first.Due)}
 	return b
 }
 
+// awakeSeenMax bounds the workflows that oldestAwake passes in each set.
+const awakeSeenMax = 256
+
+// oldestAwake looks at the entries of a partition with workflows, of which
+// millions may sleep. It returns the lowest that was never suspended, or 0, and
+// the first time at which one of the others has woken or will wake.
+func (v View) oldestAwake(g *group, p op.PartitionID) (oldest op.Sequence, woke retryTime) {
+	q, t, seen := v.Queue(g.id, p), &v.m.workflows, 0
+	lane, woke := t.laneOf(g, p), forever
+	note := func(seq op.Sequence) {
+		seen++
+		if at, hasSlept := t.wokeAt(lane, q.queue().entry(seq)); hasSlept {
+			woke = min(woke, at)
+		} else {
+			oldest = lowest(oldest, seq)
+		}
+	}
+
+	for _, n := range [...]uint32{q.c.head, q.c.dead.head} {
+		if n != 0 {
+			note(v.m.ledger.At(n).seq)
+		}
+	}
+	if first, ok := q.l.suspended.Ceiling(keyValue{}); ok {
+		note(op.Sequence(first.Value))
+	}
+	// A job behind oldest was published later, so it has woken later too.
+	for x := range q.l.returned.From(0) {
+		if seen >= awakeSeenMax || oldest != 0 && op.Sequence(x.Key) >= oldest {
+			break
+		}
+		note(op.Sequence(x.Key))
+	}
+	for x := range q.l.inFlight.From(0) {
+		if seen < 2*awakeSeenMax && (oldest == 0 || op.Sequence(x.Value) < oldest) {
+			note(op.Sequence(x.Value))
+		}
+	}
+	v.m.work.Visit(seen/entriesPerVisit + q.l.inFlight.Len()/container.BlockMax)
+	return oldest, woke
+}
+
 // Overdue tells which unsettled message of a partition has been due longest:
-// either one that had a delay, or the oldest that had none.
+// either one that had a delay or a wait, or the oldest that had none.
 type Overdue struct {
 	Delayed   bool         // one that had a delay is due
 	Millis    op.LogMillis // since the first of those came due
@@ -158,20 +203,29 @@ type Overdue struct {
 // overdueWalkMax bounds the messages that Overdue looks at in each list.
 const overdueWalkMax = 64
 
-// Overdue returns false if the partition knows of no delays. Every message is
-// then due since its publish.
+// Overdue returns false if the partition knows of no delays and no workflows.
+// Every message is then due since its publish.
 func (v View) Overdue(id op.GroupID, p op.PartitionID, now op.LogMillis) (Overdue, bool) {
 	g := v.m.groups.find(id)
 	key, c := partitionKey{g.topic, p}, g.cursor(p)
 	w := overdueWalk{pending: v.m.delays.pending[key], past: v.m.delays.history.of(key), now: v.m.delayTimeAt(now)}
-	if w.pending == nil && w.past == nil {
+	head, lane := c.head, v.m.workflows.laneOf(g, p)
+	if lane != 0 {
+		oldest, woke := v.oldestAwake(g, p)
+		if at := v.m.retryTimeAt(now); woke <= at {
+			w.Delayed, w.Millis = true, op.LogMillis(at-woke)
+		}
+		head = v.m.ledger.find(&c, oldest)
+	} else if w.pending == nil && w.past == nil {
 		return Overdue{}, false
 	}
 
 	// The delivered and the unreached messages are in the order of their
 	// publishes. So none behind an undelayed one has been due longer than that.
-	for n := c.head; n != 0 && w.seen < overdueWalkMax; n = v.m.ledger.At(n).next {
-		if !w.note(v.m.ledger.At(n).seq) {
+	for n := head; n != 0 && w.seen < overdueWalkMax; n = v.m.ledger.At(n).next {
+		if _, hasSlept := v.m.workflows.wokeAt(lane, v.m.ledger.At(n)); hasSlept {
+			w.seen++
+		} else if !w.note(v.m.ledger.At(n).seq) {
 			break
 		}
 	}

@@ -180,7 +180,7 @@ type Effect uint8
 // The effects.
 const (
 	EffectWoken     Effect = iota // it was suspended, and is due
-	EffectCancelled               // it has ended, because its parent is cancelled
+	EffectCancelled               // it has expired, or ended with a cancelled workflow
 	EffectMarked                  // it is cancelled likewise, but still runs
 )
 
@@ -198,7 +198,7 @@ func (v View) NextWorkflowSweep() (op.LogMillis, bool) {
 	if t.urgent.Len()+t.closed.Len() > 0 {
 		return 0, true
 	}
-	due := min(firstDue(&t.dead), firstDue(&t.ended))
+	due := min(firstDue(&t.dead), firstDue(&t.ended), firstDue(&t.expiring))
 	return v.m.logTimeOfRetry(due), due != never
 }
 

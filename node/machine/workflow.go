@@ -32,11 +32,15 @@ type workflowTable struct {
 	children  table[child]       // by childRef
 	links     table[link]        // by the last job of a range
 	values    table[sequenceRow] // by valuesKey and the last record of a range: its first
+	stamps    table[stamp]       // one row, from the first step on
+	eras      table[era]         // by the last job of a lane before a restore
 
 	// The agendas have the workflows that a sweep must come to, by agendaKey.
 	urgent table[progress] // cancelling, or being freed
 	dead   table[progress]
 	ended  table[progress]
+
+	expiring table[progress] // the sealed sets with children that expire, by expiryKey
 
 	// The rest is derived from the tables.
 
@@ -117,10 +121,13 @@ type workflowRow struct {
 	sweepAt    uint32 // in its agenda: seconds of retry time
 	steps      uint16
 	taken      uint16 // of steps, the signals that a wait has taken
-	waitsFor   uint16 // the step at which it was suspended last
+	waitsFor   uint16 // the step at which it was suspended last, or noStep
 	depth      uint8
 	state      WorkflowState
 }
+
+// noStep is the waitsFor of a job that was never suspended.
+const noStep = 1<<16 - 1
 
 // The bytes that are counted for the parts of a workflow.
 const (
@@ -143,7 +150,8 @@ func (w *workflow) agendaKey() keyValue {
 	return keyValue{uint64(w.sweepAt)<<32 | uint64(w.id.lane), uint64(w.id.seq)}
 }
 
-// progress is the child with which the cancel of a workflow goes on.
+// progress is the child with which the cancel of a workflow, or the expiry of
+// a set, goes on.
 type progress struct {
 	index uint32
 	step  uint16
@@ -215,7 +223,7 @@ func (t *workflowTable) find(job jobRef) (workflow, bool) {
 func (t *workflowTable) findOrNew(job jobRef) workflow {
 	w, ok := t.find(job)
 	if !ok {
-		w.current = job.seq
+		w.current, w.waitsFor = job.seq, noStep
 		if as, isChild := t.childOf(job); isChild {
 			parent, _ := t.find(as.jobRef)
 			w.depth = parent.depth + 1
@@ -275,6 +283,11 @@ func (t *workflowTable) leaveAgenda(w *workflow) {
 // its dead letter. Letters go in too many ways for each of them to tell.
 const deadCheckMillis = 300_000
 
+// sweepTime returns the first whole second of retry time after a wait.
+func (m *Machine) sweepTime(wait op.LogMillis) uint32 {
+	return uint32(m.retryTime().add(wait)/1000 + 1)
+}
+
 // setWorkflowState stores a workflow with a state, and plans its next sweep.
 func (m *Machine) setWorkflowState(w *workflow, state WorkflowState) {
 	t := &m.workflows
@@ -285,7 +298,7 @@ func (m *Machine) setWorkflowState(w *workflow, state WorkflowState) {
 		if state == WorkflowDead {
 			wait = min(wait, deadCheckMillis)
 		}
-		w.sweepAt = uint32(m.retryTime().add(wait)/1000 + 1)
+		w.sweepAt = m.sweepTime(wait)
 	}
 	if state != WorkflowLiving {
 		t.agenda(state).Set(w.agendaKey(), progress{})
@@ -351,7 +364,7 @@ func (m *Machine) continueWorkflow(g *group, dead JobPlace, successor op.Sequenc
 	w := t.findOrNew(job)
 	if w.state == WorkflowDead || w.state == WorkflowLiving && t.firstJobs.Len() < redrivenMax {
 		t.firstJobs.Delete(job.key())
-		w.current = successor
+		w.current, w.waitsFor = successor, noStep
 		t.firstJobs.Set(w.job().key(), sequenceRow{w.id.seq})
 		m.setWorkflowState(&w, WorkflowLiving)
 	}
@@ -359,21 +372,40 @@ func (m *Machine) continueWorkflow(g *group, dead JobPlace, successor op.Sequenc
 }
 
 // cancelDeadWorkflow cancels a dead job if it has steps, and reports whether it
-// has. Its dead letter would begin anew and repeat them, so that is purged.
+// has. Its dead letter would begin anew and repeat them, so that goes too.
 func (m *Machine) cancelDeadWorkflow(g *group, p op.PartitionID, seq op.Sequence) bool {
 	w, ok := m.workflows.find(jobRef{m.workflows.laneOf(g, p), seq})
 	if !ok || w.state != WorkflowDead || w.current != seq || w.steps == 0 {
 		return false
 	}
 	if kind, r, found := g.ends(p).find(seq); found && kind == endDead {
-		if l := g.ends(p).letter(seq); l.Topic.IsTwin() {
-			m.purgeSelected(&op.Op{Cause: op.CauseSelected, Topic: l.Topic, Partition: l.Partition, Sequence: l.Sequence}, &Result{})
-		}
+		m.discardLetter(g.ends(p).letter(seq))
 		m.changeEnds(g, p, func(e *ends) { e.remove(endDead, r) })
 		m.recordEnd(g, p, endCancelled, seq, seq, causeOf(wire.JobReasonCancelled))
 	}
 	m.endWorkflow(&w, wire.JobCancelled)
 	return true
+}
+
+// discardLetter purges a dead letter, or cancels it in a named queue.
+func (m *Machine) discardLetter(l Letter) {
+	switch t, _ := m.topics.find(l.Topic); {
+	case !m.isLive(l):
+	case l.Topic.IsTwin():
+		m.purgeSelected(&op.Op{Cause: op.CauseSelected, Topic: l.Topic, Partition: l.Partition, Sequence: l.Sequence}, &Result{})
+	case m.defaultGroup(t) != nil:
+		m.cancelAffected(m.defaultGroup(t), l.Partition, l.Sequence, wire.JobReasonCancelled)
+	}
+}
+
+// cancelAffected cancels an unsettled job that the op does not name.
+func (m *Machine) cancelAffected(g *group, p op.PartitionID, seq op.Sequence, why wire.JobReason) {
+	m.cancel(g, p, seq, causeOf(why))
+	job := AffectedJob{op.Origin{Group: g.id, Partition: p, Sequence: seq}, EffectMarked}
+	if m.View().Settled(g.id, p, seq) {
+		job.Effect = EffectCancelled
+	}
+	m.workflows.affected = append(m.workflows.affected, job)
 }
 
 // sweepRowsMax bounds the rows that one sweep handles. Apply depends on it.
@@ -400,6 +432,8 @@ func (m *Machine) sweepRow(early bool) bool {
 		}
 	case t.closed.Len() > 0:
 		m.sweepLane(laneID(t.closed.First().Key))
+	case firstDue(&t.expiring) <= m.retryTime():
+		m.expireNextChild()
 	case firstDue(&t.dead) <= m.retryTime():
 		w, _ := t.firstOn(&t.dead)
 		g, p := m.partitionOfLane(w.id.lane)
@@ -439,6 +473,10 @@ func (m *Machine) sweepLane(id laneID) {
 		m.loseChild(jobRef{id, seq})
 		return
 	}
+	if seq := t.eras.nextJob(jobRef{lane: id}); seq != 0 {
+		t.eras.Delete(jobRef{id, seq}.key())
+		return
+	}
 	switch w, ok := t.find(jobRef{id, t.workflows.nextJob(jobRef{lane: id})}); {
 	case !ok:
 		t.lanes.Delete(id.key())
@@ -462,6 +500,7 @@ func (t *workflowTable) freeRow(w *workflow) {
 		set, _ := t.sets.Get(r.Key)
 		t.releaseValue(w.id.lane, set.markRecord)
 		t.releaseValue(w.id.lane, r.Value.record)
+		t.expiring.Delete(set.expiryKey(refOf(r.Key).stepRef))
 		t.sets.Delete(r.Key)
 		t.steps.Delete(r.Key)
 		return

@@ -13,18 +13,24 @@ type childSet struct {
 	spawned      uint32
 	marked       uint32
 	done, failed uint32
+	expiresAt    uint32 // when the last of its children expires, as a sweepTime; or 0
 	skipsFailed  bool
 }
 
 func (s childSet) living() uint32 { return s.spawned - s.done - s.failed }
 
+func (s childSet) expiryKey(ref stepRef) keyValue {
+	return keyValue{uint64(s.expiresAt)<<32 | uint64(ref.lane), uint64(ref.seq)<<16 | uint64(ref.step)}
+}
+
 // child is the job of a child, and its outcome.
 type child struct {
-	seq    op.Sequence
-	record op.Sequence // its result or its error, or 0
-	lane   laneID      // 0 once that is gone
-	state  wire.JobState
-	reason wire.JobReason
+	seq     op.Sequence
+	record  op.Sequence // its result or its error, or 0
+	lane    laneID      // 0 once that is gone
+	state   wire.JobState
+	reason  wire.JobReason
+	expires bool
 }
 
 // childLiving is the state of a child that has no outcome.
@@ -76,8 +82,8 @@ func (t *workflowTable) childOf(job jobRef) (childRef, bool) {
 }
 
 // addChild makes the newest job of a lane a living child.
-func (t *workflowTable) addChild(job jobRef, as childRef) {
-	t.children.Set(as.key(), child{seq: job.seq, lane: job.lane})
+func (t *workflowTable) addChild(job jobRef, as childRef, expires bool) {
+	t.children.Set(as.key(), child{seq: job.seq, lane: job.lane, expires: expires})
 	before := jobRef{job.lane, job.seq - 1}.key()
 	if l, ok := t.links.Get(before); ok && l.at(job.seq) == as {
 		t.links.Set(job.key(), l)
@@ -139,8 +145,11 @@ func (x *workflowOp) spawn(o *op.Op) {
 		x.addStep(StepSpawning)
 	}
 	set.spawned++
+	if x.Millis != 0 {
+		set.expiresAt = max(set.expiresAt, x.m.sweepTime(op.LogMillis(x.Millis)))
+	}
 	x.t.sets.Set(x.ref().key(), set)
-	x.t.addChild(jobRef{x.m.ensureLane(g, o.Partition), x.res.Sequence}, childRef{x.ref(), x.Index})
+	x.t.addChild(jobRef{x.m.ensureLane(g, o.Partition), x.res.Sequence}, childRef{x.ref(), x.Index}, x.Millis != 0)
 }
 
 // admitChild returns the group of a new child, or refuses.
@@ -204,6 +213,9 @@ func (x *workflowOp) mark() {
 	if seals {
 		x.step.state = StepWaiting
 		x.t.steps.Set(x.ref().key(), x.step)
+	}
+	if seals && set.expiresAt != 0 {
+		x.t.expiring.Set(set.expiryKey(x.ref()), progress{})
 	}
 }
 
@@ -294,7 +306,7 @@ func (m *Machine) reviveChild(job jobRef, successor op.Sequence) {
 	c, _ := t.children.Get(as.key())
 	t.releaseValue(as.lane, c.record)
 	t.unlink(job)
-	t.addChild(jobRef{job.lane, successor}, as)
+	t.addChild(jobRef{job.lane, successor}, as, false)
 
 	set, _ := t.sets.Get(as.stepRef.key())
 	set.failed--
@@ -314,6 +326,30 @@ func (m *Machine) loseChild(job jobRef) {
 	}
 }
 
+// expireNextChild takes the expiry of the first set one child further. Other
+// jobs expire when a worker comes to them, but a parent must not wait for that.
+// It waits for all its children, so one timer for the set is enough.
+func (m *Machine) expireNextChild() {
+	t := &m.workflows
+	r, _ := t.expiring.Ceiling(keyValue{})
+	ref := stepRef{jobRef{laneID(r.Key.Key), op.Sequence(r.Key.Value >> 16)}, uint16(r.Key.Value)}
+	c, ok := t.children.Get(childRef{ref, r.Value.index}.key())
+	if set, _ := t.sets.Get(ref.key()); !ok || set.living() == 0 {
+		t.expiring.Delete(r.Key)
+		return
+	}
+	t.expiring.Set(r.Key, progress{index: r.Value.index + 1})
+
+	g, p := m.partitionOfLane(c.lane)
+	if g == nil || c.state != childLiving || !c.expires {
+		return
+	}
+	if d, _ := m.View().Delivery(g.id, p, c.seq); d.Attempts == 0 {
+		m.cancelAffected(g, p, c.seq, wire.JobReasonTooLate)
+		g.ends(p).tooLate++
+	}
+}
+
 // cancelNextChild takes the cancel of a workflow one child further. The end of
 // that child puts its own children on the agenda.
 func (m *Machine) cancelNextChild(w *workflow, from progress) {
@@ -329,12 +365,7 @@ func (m *Machine) cancelNextChild(w *workflow, from progress) {
 	switch g, p := m.partitionOfLane(c.lane); {
 	case g == nil:
 	case c.state == childLiving:
-		m.cancel(g, p, c.seq, causeOf(wire.JobReasonCancelled))
-		if m.View().Settled(g.id, p, c.seq) {
-			m.noteAffected(c.job(), EffectCancelled)
-		} else {
-			m.noteAffected(c.job(), EffectMarked)
-		}
+		m.cancelAffected(g, p, c.seq, wire.JobReasonCancelled)
 	case c.state == wire.JobDead && m.cancelDeadWorkflow(g, p, c.seq):
 		m.noteAffected(c.job(), EffectCancelled)
 	}

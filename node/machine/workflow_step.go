@@ -80,6 +80,10 @@ func (m *Machine) changeWorkflow(o *op.Op, res *Result) {
 		m.sweepWorkflows(x.has(op.WorkflowEarly), res)
 		return
 	}
+	if x.Action == op.WorkflowRestore {
+		m.restoreWorkflows(&x.WorkflowChange)
+		return
+	}
 	if !x.findWorkflow() {
 		return
 	}
@@ -208,6 +212,7 @@ func (x *workflowOp) addStep(state StepState) {
 	if w.steps == 0 {
 		w.id.lane, w.user = x.m.ensureLane(x.g, x.Job.Partition), x.User
 	}
+	x.m.setStamp(&x.WorkflowChange)
 	x.step.state = state
 	x.step.record = x.m.appendValue(w.id.lane, x.Timestamp, x.Value, x.res)
 	x.t.steps.Set(x.ref().key(), x.step)
@@ -330,6 +335,18 @@ func (m *Machine) suspendedEntry(w *workflow) *ledgerEntry {
 		return nil
 	}
 	return m.ledger.At(n)
+}
+
+// wokeAt returns when a job of a lane came due after its last suspension, if it
+// has had one. That lies ahead while it sleeps, and may do so until its handler
+// has repeated the wait.
+func (t *workflowTable) wokeAt(id laneID, e *ledgerEntry) (retryTime, bool) {
+	if e.wasSuspended() {
+		return e.retryAt(), true
+	}
+	w, exists := t.find(jobRef{id, e.seq})
+	s, hasWaited := t.steps.Get(stepRef{w.id, w.waitsFor}.key())
+	return s.at, exists && hasWaited
 }
 
 // wake makes a workflow due, if it is suspended at a step. No subqueue is open.

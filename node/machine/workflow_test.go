@@ -376,9 +376,10 @@ func (l *workflowLog) randomOp(t *rapid.T) {
 		l.add(g)
 		return
 	case n < 20:
-		action := op.WorkflowAction(1 + pick(int(op.WorkflowSweep)))
-		name := []string{"", "a", "set", "set", "set", "nap", strconv.Itoa(pick(3)), "go", "", ""}[action]
+		action := op.WorkflowAction(1 + pick(int(op.WorkflowRestore)))
+		name := []string{"", "a", "set", "set", "set", "nap", strconv.Itoa(pick(3)), "go", "", "", ""}[action]
 		c := op.WorkflowChange{Flags: uint8(pick(16) &^ pick(2)), Index: uint32(pick(2)), Millis: uint64(pick(2)) * 50_000, Value: []byte("v")}
+		c.Cluster = uint64(pick(2))
 		o = l.change(job, action, name, c)
 	case n < 24:
 		w, _ := l.v.Workflow(job)

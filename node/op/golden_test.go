@@ -15,7 +15,7 @@ var rewrite = flag.Bool("rewrite", false, "write the golden bytes of the layouts
 
 const goldenOps = "testdata/ops.txt"
 
-var sampleChange = WorkflowChange{WorkflowSave, WorkflowNoRoom, Origin{3, 2, 4}, 5, 6, 7, 8, 9, 10, []byte("n"), []byte("s"), []byte("v")}
+var sampleChange = WorkflowChange{WorkflowSave, WorkflowNoRoom, Origin{3, 2, 4}, 5, 6, 7, 8, 9, 10, 11, []byte("n"), []byte("s"), []byte("v")}
 
 // Goal: a WorkflowChange decodes to itself, but not in an op of another kind,
 // or if its names are cut short.

@@ -22,6 +22,7 @@ const (
 	// WorkflowSave stores Value, unless the step has one.
 	WorkflowSave WorkflowAction = iota + 1
 	// WorkflowSpawn makes the job of its Publish child number Index of a set.
+	// Unless Millis is 0, the child expires that much later.
 	WorkflowSpawn
 	// WorkflowMark stores Value as the parent's note on the first Index
 	// children of a set.
@@ -39,11 +40,14 @@ const (
 	// WorkflowSweep does a bounded part of the work that ends have left: it
 	// cancels children and frees state.
 	WorkflowSweep
+	// WorkflowRestore says that the state comes from a backup. Waits lose
+	// Millis, its age, and workflows keep their ids under the new Cluster.
+	WorkflowRestore
 
 	workflowActionEnd
 )
 
-var workflowActionNames = [...]string{"invalid", "save", "spawn", "mark", "wait_set", "wait_time", "wait_signal", "signal", "skip_failed", "sweep"}
+var workflowActionNames = [...]string{"invalid", "save", "spawn", "mark", "wait_set", "wait_time", "wait_signal", "signal", "skip_failed", "sweep", "restore"}
 
 func (a WorkflowAction) String() string {
 	if a < workflowActionEnd {
@@ -77,9 +81,10 @@ const NoTimeout uint64 = math.MaxUint64
 //	    30    8 millis
 //	    38    8 id
 //	    46    8 timestamp
-//	    54    1 length of the name
-//	    55    1 length of the signal
-//	    56      name, signal, value
+//	    54    8 cluster
+//	    62    1 length of the name
+//	    63    1 length of the signal
+//	    64      name, signal, value
 type WorkflowChange struct {
 	Action    WorkflowAction
 	Flags     uint8
@@ -90,12 +95,13 @@ type WorkflowChange struct {
 	Millis    uint64
 	ID        uint64 // a hash of the sender's id, or 0
 	Timestamp uint64 // Unix ms
+	Cluster   uint64 // wire.ClusterTag
 	Name      []byte
 	Signal    []byte
 	Value     []byte
 }
 
-const workflowFixed = 56
+const workflowFixed = 64
 
 // Valid reports whether c may be proposed. Any other does not decode.
 func (c *WorkflowChange) Valid() bool {
@@ -117,7 +123,7 @@ func (c *WorkflowChange) Append(b []byte) []byte {
 	b = be.AppendUint64(b, uint64(c.Delivery))
 	b = be.AppendUint32(be.AppendUint32(b, c.User), c.Index)
 	b = be.AppendUint64(be.AppendUint64(b, c.Millis), c.ID)
-	b = be.AppendUint64(b, c.Timestamp)
+	b = be.AppendUint64(be.AppendUint64(b, c.Timestamp), c.Cluster)
 	b = append(b, byte(len(c.Name)), byte(len(c.Signal)))
 	return append(append(append(b, c.Name...), c.Signal...), c.Value...)
 }
@@ -129,8 +135,8 @@ func (o *Op) WorkflowChange() (c WorkflowChange) {
 	if len(b) < workflowFixed {
 		return c
 	}
-	nameEnd := workflowFixed + int(b[54])
-	signalEnd := nameEnd + int(b[55])
+	nameEnd := workflowFixed + int(b[62])
+	signalEnd := nameEnd + int(b[63])
 	if signalEnd > len(b) {
 		return c
 	}
@@ -139,6 +145,7 @@ func (o *Op) WorkflowChange() (c WorkflowChange) {
 	c.Delivery = DeliveryID(be.Uint64(b[14:]))
 	c.User, c.Index = be.Uint32(b[22:]), be.Uint32(b[26:])
 	c.Millis, c.ID, c.Timestamp = be.Uint64(b[30:]), be.Uint64(b[38:]), be.Uint64(b[46:])
+	c.Cluster = be.Uint64(b[54:])
 	c.Name, c.Signal, c.Value = b[workflowFixed:nameEnd:nameEnd], b[nameEnd:signalEnd:signalEnd], b[signalEnd:]
 	return c
 }

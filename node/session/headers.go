@@ -102,9 +102,9 @@ func (e *env) setContent(m *wire.Msg, c *clientConn, rec *format.Record) {
 	}
 	if m.Flags&wire.FlagMsgShared != 0 && c.asksFor(wire.FlagConnectOptions) {
 		job := op.Origin{Group: op.GroupID(m.SubscriptionID), Partition: op.PartitionID(m.Partition), Sequence: op.Sequence(m.Sequence)}
-		if w, ok := e.view.Workflow(job); ok {
+		if id := e.view.WorkflowID(job, m.JobTag); id.Sequence != 0 {
 			m.Flags |= wire.FlagMsgWorkflow
-			m.Workflow = uint64(w.ID)
+			m.Workflow, m.WorkflowTag = id.Sequence, id.Tag
 		}
 	}
 	m.Headers = e.headersFor(c, rec)

@@ -6,6 +6,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/internal/container"
+	"github.com/mortarmq/mortarmq/internal/joboption"
 	"github.com/mortarmq/mortarmq/internal/reason"
 	"github.com/mortarmq/mortarmq/net"
 	"github.com/mortarmq/mortarmq/node/access"
@@ -123,12 +124,18 @@ func (ws *workflows) changeOf(r request, m *wire.WorkflowRequest) op.WorkflowCha
 			c.Signal = m.Name
 		}
 	}
-	ws.checkRoom(&c)
+	ws.complete(&c)
 	return c
 }
 
-// CheckWorkflowRoom sets op.WorkflowNoRoom in a change that exceeds the quota.
-func (s *Sessions) CheckWorkflowRoom(c *op.WorkflowChange) { s.workflows.checkRoom(c) }
+// CompleteWorkflowChange sets the cluster of a change, and op.WorkflowNoRoom if
+// it exceeds the quota.
+func (s *Sessions) CompleteWorkflowChange(c *op.WorkflowChange) { s.workflows.complete(c) }
+
+func (ws *workflows) complete(c *op.WorkflowChange) {
+	c.Cluster = wire.ClusterTag(ws.conns.cluster)
+	ws.checkRoom(c)
+}
 
 // checkRoom applies WorkflowsMaxBytes. New workflows stop first, so that begun
 // trees can end. A user may have as much as is still free.
@@ -209,6 +216,8 @@ func (ws *workflows) spawn(r request, m *wire.WorkflowRequest, c op.WorkflowChan
 		if !ws.topics.admit(r, child) {
 			return false
 		}
+		latest, _ := joboption.LatestStart(child.Headers, c.Timestamp)
+		c.Millis = latest - min(latest, c.Timestamp)
 		ws.change = c.Append(ws.change[:0])
 		o := ws.topics.preparePublish(r, child, op.PartitionID(part))
 		o.Workflow = ws.change
@@ -249,6 +258,9 @@ func (ws *workflows) onOutcome(o *op.Op, res *machine.Result, ref Ref) {
 	}
 	if res.Workflow.Suspended && !res.Deduplicated {
 		ws.shared.OnSuspended(o, res)
+	}
+	if o.Kind == op.KindWorkflow && o.WorkflowChange().Action == op.WorkflowRestore {
+		ws.shared.OnTimeSkipped()
 	}
 	switch ref.Kind {
 	case refSweep:

@@ -191,7 +191,7 @@ func (d *dumper) workflowFields(o *op.Op) string {
 	}
 	c := o.WorkflowChange()
 	s := fmt.Sprintf(" workflow=%v workflow_flags=%d", c.Action, c.Flags)
-	if c.Action != op.WorkflowSweep {
+	if c.Action < op.WorkflowSweep {
 		s += fmt.Sprintf(" job=%d/%d/%d delivery=%d step=%s", c.Job.Group, c.Job.Partition, c.Job.Sequence, c.Delivery, d.text(c.Name))
 	}
 	switch c.Action {

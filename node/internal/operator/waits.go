@@ -63,6 +63,7 @@ type awaited struct {
 type wait struct {
 	query uint64
 	group op.GroupID
+	tag   wire.JobTag
 	ids   []wire.JobID // nil once it has ended
 	jobs  []*awaited   // those that it is linked to
 }
@@ -86,7 +87,7 @@ func (ws *waits) add(q *inspect.Query) {
 		a.Refuse(wire.CodeBackpressure, "50000 jobs are awaited: try again, or look the job up without wait")
 	default:
 		if g, ok := ws.node.Inspector().FindJobs(q, a.Refuse); ok {
-			w := &wait{query: q.ID, group: g.ID, ids: q.Jobs.IDs}
+			w := &wait{query: q.ID, group: g.ID, tag: g.Tag, ids: q.Jobs.IDs}
 			ws.byQuery[q.ID] = w
 			ws.ids += len(w.ids)
 			ws.changed.Push(w)
@@ -101,7 +102,7 @@ func (ws *waits) link(w *wait) bool {
 	for _, id := range w.ids {
 		ws.node.Work().Visit(1)
 		key := jobKey{w.group, op.PartitionID(id.Partition), op.Sequence(id.Sequence)}
-		if ws.isOver(key, id.Tag) {
+		if ws.isOver(key, w.tag) {
 			return false
 		}
 		j := ws.byKey[key]
@@ -110,7 +111,7 @@ func (ws *waits) link(w *wait) bool {
 			ws.byKey[key] = j
 			ws.all.Push(j)
 		}
-		j.tag = id.Tag
+		j.tag = w.tag
 		j.waits = append(j.waits, w)
 		w.jobs = append(w.jobs, j)
 	}

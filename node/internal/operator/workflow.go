@@ -46,7 +46,7 @@ func (c *change) proposeSignal(q *inspect.Query) {
 	if q.Login != nil {
 		x.User = c.node.Sessions().ShareID(q.Login.User)
 	}
-	c.node.Sessions().CheckWorkflowRoom(&x)
+	c.node.Sessions().CompleteWorkflowChange(&x)
 	c.work.Copy(len(x.Value))
 	c.proposeWorkflow(&x)
 	c.ended = true

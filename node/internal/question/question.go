@@ -57,6 +57,11 @@ type State struct {
 	SeesResults func(op.TopicID) bool // private_results does not hide them from the caller
 }
 
+// isOwn reports whether an id is of a partition of the group.
+func (s *State) isOwn(id wire.JobID) bool {
+	return id.Partition < s.Group.Partitions && (id.Tag == s.Tag || s.View.IsFirstID(s.Group.ID, id))
+}
+
 // idSize is what the id of a job takes of an answer, rounded up.
 const idSize = 64
 
@@ -67,7 +72,7 @@ type Ended struct{ Jobs []wire.JobID }
 func (q Ended) Answer(s *State) (ended []wire.JobID) {
 	s.View.Work().Visit(len(q.Jobs))
 	for _, id := range q.Jobs {
-		if id.Tag == s.Tag && id.Partition < s.Group.Partitions {
+		if s.isOwn(id) {
 			j, exists := s.View.Job(s.Group.ID, op.PartitionID(id.Partition), op.Sequence(id.Sequence), s.Now)
 			if exists && !j.HasFinalEnd() {
 				continue

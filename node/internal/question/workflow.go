@@ -39,7 +39,7 @@ func (p *page) reserve(s *State, bytes int) bool {
 // findJob returns a job as the machine names it, or refuses.
 func (s *State) findJob(id wire.JobID) (op.Origin, bool) {
 	job := op.Origin{Group: s.Group.ID, Partition: op.PartitionID(id.Partition), Sequence: op.Sequence(id.Sequence)}
-	exists := id.Tag == s.Tag && id.Partition < s.Group.Partitions && job.Sequence <= s.View.LastSeq(s.Group.Topic, job.Partition)
+	exists := s.isOwn(id) && job.Sequence <= s.View.LastSeq(s.Group.Topic, job.Partition)
 	if !exists {
 		s.Refuse(wire.CodeUnknownJob, machine.TextWorkflowNoJob)
 	}

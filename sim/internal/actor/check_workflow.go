@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/mortarmq/mortarmq/internal/joboption"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/sim/internal/waiver"
@@ -38,6 +39,7 @@ type workflowJob struct {
 
 	parent *workflowJob
 	in     *workflowStep // of the parent
+	expiry op.LogMillis  // it may not expire before; 0 if it never does
 	spared bool          // it may outlive the cancel of its parent
 
 	steps   []*workflowStep
@@ -168,6 +170,9 @@ func (m *workflowWatch) follow(v machine.View, o *op.Op, c *op.WorkflowChange, r
 		g, _ := v.GroupByName([]byte(wire.DefaultGroupName(t.Name)))
 		if stored = m.job(v, op.Origin{Group: g.ID, Partition: a.Partition, Sequence: a.Sequence}); stored != nil {
 			stored.value = string(o.Value)
+			if latest, expires := joboption.LatestStart(o.Headers, o.Timestamp); expires {
+				stored.expiry = m.now + op.LogMillis(latest-o.Timestamp)
+			}
 		}
 	}
 
@@ -337,6 +342,10 @@ func (m *workflowWatch) observeEnd(v machine.View, j *workflowJob, o *op.Op, isS
 		j.end = wire.JobForgotten
 	case j.end == wire.JobDone && o.Delivery == j.voided:
 		m.fail(PropertyStepKept, j, "delivery %x acknowledges it after it was suspended", o.Delivery)
+	case view.Reason == wire.JobReasonTooLate && isSweep:
+		if j.expiry == 0 || m.now < j.expiry || len(j.steps) > 0 {
+			m.fail(PropertyChildCounts, j, "a sweep ends it as too late, and it has started or has not expired")
+		}
 	case j.end == wire.JobCancelled && isSweep: // its parent is older, so that end is known
 		m.w.Coverage.Reach("sim.child_cancelled")
 		if j.parent == nil || j.parent.canGoOn() || j.parent.end == wire.JobDone {

@@ -294,10 +294,7 @@ func (gs *Groups) OnOutcome(o *op.Op, res *machine.Result) {
 			gs.Notify(topic.Twin())
 		}
 	case op.KindDowntime:
-		// Delayed jobs are due earlier now. A receive needs no op, so one may
-		// already wait for such a job.
-		gs.scanning = gs.scanning || gs.receives > 0
-		gs.scanned = 0
+		gs.OnTimeSkipped()
 	case op.KindPause:
 		gs.pauses.onOutcome(o, res)
 	case op.KindExtend:
@@ -350,6 +347,13 @@ func (gs *Groups) OnSuspended(o *op.Op, res *machine.Result) {
 	release := op.Op{Kind: op.KindNack, Reason: op.NackRelease, Group: c.Job.Group, Partition: c.Job.Partition, Sequence: c.Job.Sequence, Delivery: c.Delivery}
 	gs.onReceipt(&release, res)
 	gs.OnJobChanged(c.Job.Group)
+}
+
+// OnTimeSkipped is called when jobs have come due earlier. A receive needs no
+// op, so one may already wait for such a job.
+func (gs *Groups) OnTimeSkipped() {
+	gs.scanning = gs.scanning || gs.receives > 0
+	gs.scanned = 0
 }
 
 // OnJobChanged is called when an op has changed a job of a group that it does
