@@ -63,8 +63,14 @@ var (
 		"?topic=T&partition=P&sequence=S: a message's state in each group")
 	PublishAsOperator = row[api.PartitionSeq]("POST /v1/topics/{name}/messages", forOperators, "",
 		"publish the message in the body").
-		takes(api.Content{})
+		takes(NewMessage{})
 )
+
+// NewMessage is the body of PublishAsOperator.
+type NewMessage struct {
+	api.Content
+	api.Options
+}
 
 // Groups.
 var (

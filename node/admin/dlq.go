@@ -6,6 +6,7 @@ import (
 	"net/url"
 	"strconv"
 
+	"github.com/mortarmq/mortarmq/internal/joboption"
 	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/node/op"
 )
@@ -93,8 +94,8 @@ func deadLetterBody(d *inspect.DeadLetter, values bool, large *largeValues) Dead
 		ProducerID: Uint64(d.Record.ProducerID), ProducerSeq: Uint64(d.Record.ProducerSeq),
 	}
 	if values {
-		c := large.record(&d.Record)
-		b.Content, b.MaxAttempts = &c, c.Attempts
+		b.Content, b.Options = new(large.record(&d.Record)), joboption.Decode(d.Record.Headers)
+		b.MaxAttempts = b.Options.Attempts
 	}
 	b.SourceTopic = d.SourceTopic
 	if d.Unreadable {

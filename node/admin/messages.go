@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/mortarmq/mortarmq/internal/endpoint"
 	"github.com/mortarmq/mortarmq/internal/joboption"
 	"github.com/mortarmq/mortarmq/node/access"
 	"github.com/mortarmq/mortarmq/node/format"
@@ -39,7 +40,7 @@ func (h *handler) message(w http.ResponseWriter, r *http.Request) {
 	reply(w, http.StatusOK, list)
 }
 
-// publish takes one message, as a Content in the request's body.
+// publish takes one message, from the request's body.
 func (h *handler) publish(w http.ResponseWriter, r *http.Request) {
 	// This message bypasses publish_max_rate, so it needs the right to operate
 	// as well as that to publish. The same holds for a redrive to a topic.
@@ -61,15 +62,15 @@ func (h *handler) publish(w http.ResponseWriter, r *http.Request) {
 }
 
 func readMessage(w http.ResponseWriter, r *http.Request) (*inspect.Publish, *failure) {
-	var c Content
+	var c endpoint.NewMessage
 	if f := readBody(w, r, &c, `{"key": "anna", "value": "paid"}`); f != nil {
 		return nil, f
 	}
-	return messageOf(&c)
+	return messageOf(&c.Content, c.Options)
 }
 
 // messageOf decodes a message, and checks it against the limits of a PUB.
-func messageOf(c *Content) (*inspect.Publish, *failure) {
+func messageOf(c *Content, options api.Options) (*inspect.Publish, *failure) {
 	key, value, err := c.Bytes()
 	if err != nil {
 		return nil, badRequest("%v", err)
@@ -84,7 +85,7 @@ func messageOf(c *Content) (*inspect.Publish, *failure) {
 			return nil, badRequest("%v", err)
 		}
 	}
-	if m.Headers, err = joboption.Encode(c.Options); err != nil {
+	if m.Headers, err = joboption.Encode(options); err != nil {
 		return nil, badRequest("%v", err)
 	}
 	for _, header := range c.Headers {
@@ -169,7 +170,7 @@ func sequences(list, name string) ([]uint64, error) {
 func recordBody(partition uint16, r *format.Record, large *largeValues) Record {
 	return Record{
 		Partition: partition, Sequence: Uint64(r.Sequence), Time: timeOf(r.Timestamp),
-		ProducerID: Uint64(r.ProducerID), ProducerSeq: Uint64(r.ProducerSeq), Content: large.record(r),
+		ProducerID: Uint64(r.ProducerID), ProducerSeq: Uint64(r.ProducerSeq), Content: large.record(r), Options: joboption.Decode(r.Headers),
 	}
 }
 

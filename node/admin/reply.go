@@ -10,7 +10,6 @@ import (
 	"net/http"
 	"unicode/utf8"
 
-	"github.com/mortarmq/mortarmq/internal/joboption"
 	"github.com/mortarmq/mortarmq/internal/reason"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/wire"
@@ -142,11 +141,10 @@ func (l *largeValues) content(key, value []byte) Content {
 	return c
 }
 
-// record is content with the headers, priority and options of the record.
+// record is content with the headers and the priority of the record.
 func (l *largeValues) record(r *format.Record) Content {
 	c := l.content(r.Key, r.Value)
 	c.Priority = r.Priority.UnlessNormal()
-	c.Options = joboption.Decode(r.Headers)
 	for name, value := range wire.Headers(r.Headers).All {
 		c.Headers = append(c.Headers, api.MakeHeader(string(name), value))
 		l.values = append(l.values, largeValue{text: true})

@@ -108,7 +108,8 @@ func (h *handler) allSchedules(w http.ResponseWriter, r *http.Request) {
 		}
 		for _, s := range a.Schedules.Items {
 			item := api.QueueSchedule{Topic: t.Topic, Schedule: scheduleBody(a.Schedules.JobTag, s)}
-			item.Content, item.LastState = api.Content{}, h.stateOf(r, t.Topic, item.LastJob)
+			item.Content, item.Options = api.Content{}, api.Options{}
+			item.LastState = h.stateOf(r, t.Topic, item.LastJob)
 			body.Items = append(body.Items, item)
 			if a.Schedules.More {
 				body.Next = t.Topic + "\n" + s.Name
@@ -244,7 +245,7 @@ func readSchedule(w http.ResponseWriter, r *http.Request) (spec op.ScheduleSpec,
 	if len(name) > wire.MaxScheduleNameLen || wire.CheckGroupName([]byte(name)) != nil {
 		return spec, badRequest("the name of a schedule has 1 to %d bytes of UTF-8, and no control character", wire.MaxScheduleNameLen)
 	}
-	if err := cmp.Or(parseTimes(&body, &spec), parseRules(&body, &spec), parseJob(&body.Content, name, &spec)); err != nil {
+	if err := cmp.Or(parseTimes(&body, &spec), parseRules(&body, &spec), parseJob(&body, name, &spec)); err != nil {
 		return spec, badRequest("%.1500v", err)
 	}
 	auditBody(w, fmt.Sprintf(" cron=%q tz=%q every_ms=%d", spec.Cron, spec.Zone, spec.EveryMillis))
@@ -290,8 +291,8 @@ func parseRules(body *api.ScheduleSpec, spec *op.ScheduleSpec) (err error) {
 	return err
 }
 
-func parseJob(c *api.Content, name string, spec *op.ScheduleSpec) error {
-	m, f := messageOf(c)
+func parseJob(c *api.ScheduleSpec, name string, spec *op.ScheduleSpec) error {
+	m, f := messageOf(&c.Content, c.Options)
 	if f != nil {
 		return errors.New(f.Message)
 	}

@@ -18,11 +18,13 @@ type Content struct {
 	Headers       []Header `json:"headers,omitempty"`
 	// Priority is lowest, low, high or highest. It is empty for normal.
 	Priority string `json:"priority,omitempty"`
-	Options
 }
 
 // Options stay with a job, also through its dead letter and a redrive. An empty
 // field means that the job lacks that option.
+//
+// They are no part of Content, because the JSON of a dead letter can be decoded
+// into a Content, and its attempts are a count.
 type Options struct {
 	// Task says what a worker is to run.
 	Task string `json:"task,omitempty"`

@@ -63,3 +63,12 @@ func TestContent(t *testing.T) {
 		}
 	}
 }
+
+// Goal: the count of a dead letter's attempts does not become an option when
+// its content is published again.
+func TestContentOfDeadLetter(t *testing.T) {
+	var c Content
+	if err := json.Unmarshal([]byte(`{"attempts":3,"value":"x"}`), &c); err != nil || strings.Contains(encode(c), "attempts") {
+		t.Errorf("%s, %v", encode(c), err)
+	}
+}

@@ -4,7 +4,7 @@ import "encoding/json"
 
 // DeadLetter is an item of /v1/dlq. Partition and Sequence are its position in
 // the dead-letter topic. The fields from SourcePartition to Time are from its
-// envelope. Content is set only for values=true.
+// envelope. Content and Options are set only for values=true.
 type DeadLetter struct {
 	Partition       uint16 `json:"partition"`
 	Sequence        Uint64 `json:"sequence"`
@@ -26,6 +26,7 @@ type DeadLetter struct {
 	// stay, and nil outside a named dead-letter topic or from an older broker.
 	RedriveTo *string `json:"redrive_to,omitempty"`
 	*Content
+	Options
 	// MaxAttempts is the job's option attempts, if it has that.
 	MaxAttempts json.Number `json:"max_attempts,omitempty"`
 }

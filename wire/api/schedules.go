@@ -20,6 +20,7 @@ type ScheduleSpec struct {
 	Overlap  string `json:"overlap,omitempty"`
 	Priority string `json:"priority,omitempty"`
 	Content         // of each job
+	Options
 }
 
 // Schedule is a schedule of a queue, with all defaults filled in.

@@ -74,6 +74,7 @@ type Record struct {
 	ProducerID  Uint64 `json:"producer_id"`
 	ProducerSeq Uint64 `json:"producer_seq"`
 	Content
+	Options
 }
 
 // Tail is the body of /v1/tail. Next goes into the next request's from.

@@ -29,6 +29,7 @@ type delivery struct {
 	Time      string         `json:"time"`
 	Job       string         `json:"job"`
 	api.Content
+	api.Options
 	terms
 }
 
@@ -73,12 +74,11 @@ func deliveries(ds []*client.Delivery) []delivery {
 	for i, d := range ds {
 		content := api.MakeContent(d.Key, d.Value)
 		content.Priority = d.Priority.UnlessNormal()
-		content.Options = d.Options()
 		for _, h := range d.Headers() {
 			content.Headers = append(content.Headers, api.MakeHeader(h.Name, []byte(h.Value)))
 		}
 		t := terms{d.Lease.Milliseconds(), d.MaxAttempts, d.Failures(), d.Suspect, d.Workflow()}
-		items[i] = delivery{d.Receipt, d.Partition, api.Uint64(d.Sequence), d.Attempt, api.FormatTime(d.Time), d.JobID(), content, t}
+		items[i] = delivery{d.Receipt, d.Partition, api.Uint64(d.Sequence), d.Attempt, api.FormatTime(d.Time), d.JobID(), content, d.Options(), t}
 	}
 	return items
 }

@@ -72,11 +72,10 @@ func FuzzBatch(f *testing.F) {
 		}
 		for _, m := range messages {
 			content := api.MakeContent(m.Key, m.Value)
-			content.Task = m.Task
 			for _, h := range m.Headers {
 				content.Headers = append(content.Headers, api.MakeHeader(h.Name, []byte(h.Value)))
 			}
-			written, _ := json.Marshal(api.List[delivery]{Items: []delivery{{Content: content}}})
+			written, _ := json.Marshal(api.List[delivery]{Items: []delivery{{Content: content, Options: api.Options{Task: m.Task}}}})
 			again, err := parseBatch(written, free)
 			m.ID, m.Delay, m.At, m.Name, m.Replace = "", 0, time.Time{}, "", false
 			if err != nil || !reflect.DeepEqual(again[0], m) {

@@ -35,7 +35,8 @@ func (r request) setSchedule() error {
 		return err
 	}
 	spec := api.ScheduleSpec{Cron: b.Cron, TZ: b.TZ, Every: b.Every, Missed: b.Missed, Overlap: b.Overlap, Priority: b.Priority}
-	spec.Content = api.Content{Key: b.Key.Content, KeyEncoding: b.KeyEncoding, Value: b.Value.Content, ValueEncoding: b.ValueEncoding, Options: b.Options}
+	spec.Content = api.Content{Key: b.Key.Content, KeyEncoding: b.KeyEncoding, Value: b.Value.Content, ValueEncoding: b.ValueEncoding}
+	spec.Options = b.Options
 	if len(spec.Value) > 2*wire.MaxScheduleJobBytes-1024 { // the admin port would refuse the body unread
 		return service.Invalid("key, headers and value of a schedule may have %d bytes together", wire.MaxScheduleJobBytes)
 	}

@@ -136,6 +136,7 @@ type message struct {
 	ProducerID  api.Uint64 `json:"producer_id"`
 	ProducerSeq api.Uint64 `json:"producer_seq"`
 	api.Content
+	api.Options
 	key, value []byte
 	headers    headersCell
 	priority   string // "" for normal

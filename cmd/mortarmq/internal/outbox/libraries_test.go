@@ -68,9 +68,10 @@ func TestGoTask(t *testing.T) {
 	check(tx.Commit(ctx))
 	s.drain()
 
-	want := s.records("direct")[0].Content
+	want := s.records("direct")[0]
 	for _, queue := range []string{"sql", "pgx"} {
-		if got := s.records(queue); len(got) != 1 || !reflect.DeepEqual(got[0].Content, want) || must(s.client.Queue(ctx, queue)).Delayed != 1 {
+		got := s.records(queue)
+		if len(got) != 1 || !reflect.DeepEqual(got[0].Content, want.Content) || got[0].Options != want.Options || must(s.client.Queue(ctx, queue)).Delayed != 1 {
 			t.Errorf("%s has %+v, want %+v with a delay", queue, got, want)
 		}
 	}
