@@ -54,6 +54,81 @@ type Item struct {
 	Failures    Ignored `json:"failures"`
 	Suspect     Ignored `json:"suspect"`
 	Workflow    Ignored `json:"workflow"`
+
+	headers client.Headers // from readPlain, in place of Headers
+}
+
+// readPlain reads an item in the forms that the libraries write. Package json
+// would take a third of the broker's time for a batch. If it reports false, the
+// item is to be discarded.
+func (it *Item) readPlain(data []byte) bool {
+	hasHeaders := false
+	return boundedjson.Fields(data, func(quoted, text []byte) bool {
+		switch string(quoted) {
+		case `"headers"`:
+			if hasHeaders || len(text) > headersJSONMax {
+				return false
+			}
+			hasHeaders = true
+			return boundedjson.Fields(text, it.addPlainHeader) || boundedjson.Items(text, it.addListedHeader)
+		case `"attempts"`:
+			it.Attempts = json.Number(text)
+			return json.Valid(text) && '0' <= text[0] && text[0] <= '9'
+		}
+		content, ok := boundedjson.PlainString(text)
+		return ok && it.setString(quoted, content)
+	})
+}
+
+// addPlainHeader takes only headers that ParseHeaders would not have to sort.
+func (it *Item) addPlainHeader(quoted, text []byte) bool {
+	name, ok := boundedjson.PlainString(quoted)
+	if n := len(it.headers); !ok || n > 0 && name <= it.headers[n-1].Name {
+		return false
+	}
+	value, ok := boundedjson.PlainString(text)
+	it.headers = append(it.headers, client.Header{Name: name, Value: value})
+	return ok
+}
+
+// addListedHeader takes only a header whose value is text.
+func (it *Item) addListedHeader(object []byte) bool {
+	it.headers = append(it.headers, client.Header{})
+	h := &it.headers[len(it.headers)-1]
+	return boundedjson.Fields(object, func(quoted, text []byte) (ok bool) {
+		switch string(quoted) {
+		case `"name"`:
+			h.Name, ok = boundedjson.PlainString(text)
+		case `"value"`:
+			h.Value, ok = boundedjson.PlainString(text)
+		}
+		return ok
+	})
+}
+
+// setString sets a field, if it is among the common ones.
+func (it *Item) setString(quoted []byte, content string) bool {
+	switch text := (Text{content, true}); string(quoted) {
+	case `"value"`:
+		it.Value = text
+	case `"value_encoding"`:
+		it.ValueEncoding = content
+	case `"key"`:
+		it.Key = text
+	case `"id"`:
+		it.ID = text
+	case `"retry_id"`:
+		it.RetryID = text
+	case `"priority"`:
+		it.Priority = text
+	case `"task"`:
+		it.Task = content
+	case `"backoff"`:
+		it.Backoff = content
+	default:
+		return false
+	}
+	return true
 }
 
 // option returns the field of an option, and whether it is there.
@@ -93,6 +168,10 @@ func (t *Text) UnmarshalJSON(b []byte) error {
 		t.Content = string(b)
 		return nil
 	}
+	if content, ok := boundedjson.PlainString(b); ok {
+		t.Content = content
+		return nil
+	}
 	return json.Unmarshal(b, &t.Content)
 }
 
@@ -105,6 +184,10 @@ func (*Ignored) UnmarshalJSON([]byte) error { return nil }
 // Parse returns the message that an item describes.
 func Parse(data []byte) (m client.Message, err error) {
 	var it Item
+	if it.readPlain(data) {
+		return it.Message()
+	}
+	it = Item{}
 	if err := boundedjson.Decode(data, &it); err != nil {
 		return m, err
 	}
@@ -130,8 +213,11 @@ func (it *Item) Message() (m client.Message, err error) {
 	if err := ReadOptions(&m, optiontext.Batch, it.option); err != nil {
 		return m, err
 	}
-	if m.Headers, err = ParseHeaders(it.Headers); err != nil {
-		return m, err
+	m.Headers = it.headers
+	if m.Headers == nil {
+		if m.Headers, err = ParseHeaders(it.Headers); err != nil {
+			return m, err
+		}
 	}
 	return m, Check(&m)
 }
