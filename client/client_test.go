@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/http"
 	"net/http/httptest"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -135,6 +136,24 @@ func TestPublishCut(t *testing.T) {
 		if r.Value != fmt.Sprint(i) {
 			t.Fatalf("%d: %s", i, r.Value)
 		}
+	}
+}
+
+// Goal: a batch that is larger than the buffer is stored in order, and its bad
+// message fails alone.
+func TestPublishAllAsync(t *testing.T) {
+	p := producer(t, dial(t, serve(t), Options{}), "orders", ProducerOptions{MaxBufferedMessages: 2})
+	messages := slices.Repeat([]Message{{Key: []byte("k")}}, 8)
+	messages[0].Replace = true
+	var outcomes atomic.Int64
+	p.PublishAllAsync(t.Context(), messages, func(i int, r Result, err error) {
+		if (err != nil) != (i == 0) || r.Sequence != uint64(i) {
+			t.Errorf("message %d: %+v, %v", i, r, err)
+		}
+		outcomes.Add(1)
+	})
+	if err := p.Flush(t.Context()); err != nil || outcomes.Load() != 8 {
+		t.Errorf("%d outcomes, %v", outcomes.Load(), err)
 	}
 }
 

@@ -10,12 +10,12 @@ import (
 	"github.com/mortarmq/mortarmq/net/tcp"
 )
 
-// inbox passes inputs from goroutines of the application to the loop. Only an
-// input that finds it empty wakes the loop, so a burst costs one wake-up and
-// one turn.
+// inbox passes inputs from goroutines of the application to the loop. It wakes
+// the loop once between two swaps, so a burst costs one wake-up and one turn.
 type inbox struct {
 	mu     sync.Mutex
 	inputs []core.Input
+	woken  bool // since the last swap
 	ended  bool
 	wake   chan struct{} // holds one
 }
@@ -26,20 +26,28 @@ func (b *inbox) post(in *core.Input) bool { return b.postAll(*in) }
 
 // postAll is post for inputs that one turn is to handle. So their requests
 // leave in one write, and can share a commit.
-func (b *inbox) postAll(inputs ...core.Input) bool {
+func (b *inbox) postAll(inputs ...core.Input) bool { return b.add(true, inputs...) }
+
+// add is postAll if wakes is set. Otherwise the caller must call flush before
+// it returns or waits.
+func (b *inbox) add(wakes bool, inputs ...core.Input) bool {
 	b.mu.Lock()
 	if b.ended {
 		b.mu.Unlock()
 		return false
 	}
-	first := len(b.inputs) == 0
 	b.inputs = append(b.inputs, inputs...)
+	first := wakes && !b.woken && len(b.inputs) > 0
+	b.woken = b.woken || first
 	b.mu.Unlock()
 	if first {
 		b.wakeLoop()
 	}
 	return true
 }
+
+// flush wakes the loop if it does not know of some inputs.
+func (b *inbox) flush() { b.add(true) }
 
 // wakeLoop wakes the loop. It never blocks.
 func (b *inbox) wakeLoop() {
@@ -54,7 +62,7 @@ func (b *inbox) swap(spare []core.Input) []core.Input {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	in := b.inputs
-	b.inputs = spare[:0]
+	b.inputs, b.woken = spare[:0], false
 	return in
 }
 

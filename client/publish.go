@@ -41,7 +41,7 @@ var publishWaiters = sync.Pool{New: func() any { return &publishWaiter{done: mak
 // ends.
 func (p *Producer) Publish(ctx context.Context, m Message) (Result, error) {
 	w := publishWaiters.Get().(*publishWaiter)
-	ref, err := p.accept(ctx, &m, publish{waiter: w})
+	ref, err := p.accept(ctx, &m, publish{waiter: w}, true)
 	if err != nil {
 		publishWaiters.Put(w)
 		return Result{}, err
@@ -72,13 +72,30 @@ func (p *Producer) Publish(ctx context.Context, m Message) (Result, error) {
 // should be quick. Outcomes that wait for their callback take memory, which
 // MaxBufferedMessages does not bound.
 func (p *Producer) PublishAsync(ctx context.Context, m Message, callback func(Result, error)) error {
-	_, err := p.accept(ctx, &m, publish{callback: callback})
+	_, err := p.accept(ctx, &m, publish{callback: callback}, true)
 	return err
 }
 
+// PublishAllAsync is PublishAsync for messages that should share a commit. In a
+// loop of PublishAsync the first ones often leave alone, and the others wait
+// for their sync.
+//
+// callback must not be nil. It is called once with the index of each message.
+// The errors that PublishAsync would return reach it on the caller's goroutine.
+func (p *Producer) PublishAllAsync(ctx context.Context, messages []Message, callback func(int, Result, error)) {
+	defer p.c.inbox.flush()
+	for i, m := range messages {
+		e := publish{callback: func(r Result, err error) { callback(i, r, err) }}
+		if _, err := p.accept(ctx, &m, e, false); err != nil {
+			p.c.inbox.flush() // the callback may wait for an earlier one
+			callback(i, Result{}, err)
+		}
+	}
+}
+
 // accept waits for room in the buffer, copies the message and posts it to the
-// loop.
-func (p *Producer) accept(ctx context.Context, m *Message, e publish) (ref uint64, err error) {
+// loop. wakes is as in inbox.add.
+func (p *Producer) accept(ctx context.Context, m *Message, e publish, wakes bool) (ref uint64, err error) {
 	in := core.Input{Kind: core.InputPublish, Handle: p.handle, Partition: core.AnyPartition, Delay: clock.Duration(m.Delay), Priority: m.Priority}
 	if m.Partition != AnyPartition {
 		if int(m.Partition) > p.Partitions() {
@@ -118,7 +135,7 @@ func (p *Producer) accept(ctx context.Context, m *Message, e publish) (ref uint6
 	e.chunk, in.Key, in.Value, in.Headers = p.buffer.add(m.Key, m.Value, m.Headers)
 	in.Ref = p.begin(e)
 	// Posting under the mutex keeps the order in which messages were accepted.
-	posted := p.c.inbox.post(&in)
+	posted := p.c.inbox.add(wakes, in)
 	if !posted {
 		p.finish(in.Ref)
 	}
@@ -160,6 +177,7 @@ func (p *Producer) lockWithRoom(ctx context.Context, n int) error {
 	p.mu.Lock()
 	for !p.closed && !p.hasRoom(n) {
 		p.mu.Unlock()
+		p.c.inbox.flush() // the loop may not know yet of the messages that fill the buffer
 		select {
 		case <-p.room:
 		case <-ctx.Done():

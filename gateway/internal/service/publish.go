@@ -182,22 +182,17 @@ func publishAll(ctx context.Context, p *client.Producer, messages []client.Messa
 	open := len(messages)
 	done := make(chan struct{})
 
-	for i, m := range messages {
-		record := func(r client.Result, err error) {
-			mu.Lock()
-			defer mu.Unlock()
-			outcomes[i] = Outcome{r, err}
-			if err == nil {
-				served.note()
-			}
-			if open--; open == 0 {
-				close(done)
-			}
+	p.PublishAllAsync(ctx, messages, func(i int, r client.Result, err error) {
+		mu.Lock()
+		defer mu.Unlock()
+		outcomes[i] = Outcome{r, err}
+		if err == nil {
+			served.note()
 		}
-		if err := p.PublishAsync(ctx, m, record); err != nil {
-			record(client.Result{}, err)
+		if open--; open == 0 {
+			close(done)
 		}
-	}
+	})
 	if len(messages) == 0 || wait(ctx, done) {
 		return outcomes, true
 	}
