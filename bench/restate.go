@@ -8,6 +8,8 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"runtime"
+	"strconv"
 	"syscall"
 
 	"golang.org/x/sys/unix"
@@ -42,11 +44,12 @@ func serveRestate(driver []string) error {
 	}
 	ctx, p, addrs := context.Background(), &processes{dir: "."}, freeAddrs(3)
 	defer p.kill()
-	// Its log syncs by default.
+	// Its log syncs by default. Its default of 24 partitions would slow it down on few cores.
 	err := p.start([]string{
 		"RESTATE_INGRESS__BIND_ADDRESS=" + addrs[0], "RESTATE_ADMIN__BIND_ADDRESS=" + addrs[1],
 		"RESTATE_BIND_ADDRESS=" + addrs[2], "RESTATE_ADVERTISED_ADDRESS=http://" + addrs[2],
 		"RESTATE_LISTEN_MODE=tcp", "RESTATE_DISABLE_TELEMETRY=true", "RESTATE_LOG_FILTER=warn",
+		"RESTATE_DEFAULT_NUM_PARTITIONS=" + strconv.Itoa(runtime.NumCPU()),
 	}, programs[0])
 	if err != nil {
 		return err
