@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/disk"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/sim/simdisk"
 )
@@ -46,6 +47,34 @@ func TestFilesFollowLoad(t *testing.T) {
 	}
 	if lack := w.s.journal.Undersize(); lack != 3*(fullFile-smallestFile) {
 		t.Fatalf("after the load the files lack %d bytes", lack)
+	}
+}
+
+// Goal: under a light load no commit waits behind the zeros of a whole file,
+// and a file is filled again if the disk refuses one of its pieces.
+func TestNewFilesAreFilledInPieces(t *testing.T) {
+	w := newWorld(t, 1)
+	w.opts.JournalFileBytesMin, w.opts.JournalFileBytes = 2*smallestFile, fullFile
+	w.start()
+	w.recover()
+	w.promise(1)
+	w.idle(clock.Second)
+
+	var offsets []int64
+	w.refuse = func(r *disk.Request) bool {
+		if r.Kind != disk.KindZero || r.Length != format.JournalBlock {
+			return false
+		}
+		offsets = append(offsets, r.Offset/format.JournalBlock)
+		return len(offsets) == 3
+	}
+	for len(offsets) == 0 && w.flushed < 20 {
+		w.append(1, []byte("small"))
+		w.idle(clock.Second)
+	}
+	w.idle(5 * clock.Second)
+	if len(offsets) != 3+16 || offsets[3] != 0 || w.s.journal.Prepared() != 2 {
+		t.Fatalf("blocks %v were filled, and %d files are prepared", offsets, w.s.journal.Prepared())
 	}
 }
 

@@ -182,7 +182,7 @@ func (j *Journal) NextDeadline() clock.Instant {
 		return clock.Never
 	}
 	at := min(j.writer.retry.Deadline(), j.preparer.retry.Deadline(), j.rewriter.retry.Deadline(), j.resizer.pause.Deadline(), j.resizer.refused.Deadline(),
-		j.checker.retry.Deadline(), j.checker.cursor.retry.Deadline(), j.reader.cursor.retry.Deadline())
+		j.preparer.pause.Deadline(), j.checker.retry.Deadline(), j.checker.cursor.retry.Deadline(), j.reader.cursor.retry.Deadline())
 	if j.CanAppend() && j.flushed > j.durableTo {
 		at = min(at, j.writer.idleSince.Add(j.options.IdleWriteAfter))
 	}
@@ -201,6 +201,9 @@ func (j *Journal) Tick(now clock.Instant) {
 	j.checker.cursor.tick(now)
 	j.reader.cursor.tick(now)
 	j.resizer.tick(now)
+	if j.preparer.pause.Due(now) {
+		j.preparer.submitNew()
+	}
 	if j.writer.retry.Due(now) {
 		j.writer.submit()
 	}

@@ -15,6 +15,7 @@ type preparer struct {
 	j        *Journal
 	requests inflight.Requests
 	retry    inflight.Retry
+	pause    inflight.Retry // before the next piece of a new file
 
 	active   bool   // a file is being prepared
 	number   uint64 // its number
@@ -26,8 +27,9 @@ type preparer struct {
 
 	headStart int64 // see SetHeadStart
 
-	filling  bool // a new file takes its space
-	emptying bool // the space of a new file that the disk refused is given back
+	zeroed   int64 // so much of a new file is filled, or is being filled
+	filling  bool  // a new file takes its space
+	emptying bool  // the space of a new file that the disk refused is given back
 
 	ready     []uint64 // prepared files, open, under synced names, in order
 	leftovers []uint64 // files that an earlier process has prepared, in order
@@ -109,9 +111,14 @@ func (j *Journal) SetHeadStart(bytes int64) { j.preparer.headStart = bytes }
 // prepareNext begins to prepare the next file if one is wanted. One file is
 // kept ready, and a second one as soon as an eighth of the current file is
 // written, or a write waits, because only a newly prepared file resumes that
-// write. A small file is full soon, so it always has two behind it.
+// write. A small file is full soon, so it always has two behind it. It also
+// ends a pause for which there is no time.
 func (p *preparer) prepareNext() {
 	j, w := p.j, &p.j.writer
+	if p.pause.Pending() && j.phase == phaseRunning && !p.hasTime() {
+		p.pause.Cancel()
+		p.submitNew()
+	}
 	if p.active || p.requests.Busy() || j.phase != phaseRunning {
 		return
 	}
@@ -220,14 +227,32 @@ func (p *preparer) submitExisting() {
 	}
 }
 
-// submitNew queues the requests for a new file.
+// hasTime reports whether a new file may be filled in pieces. The writer needs
+// it from the middle of the current file on.
+func (p *preparer) hasTime() bool {
+	j, w := p.j, &p.j.writer
+	if j.phase != phaseRunning || j.options.FileBytesMin == j.options.FileBytes || j.resizer.cramped || j.Wiping() {
+		return false
+	}
+	return len(p.ready) > 0 && w.state != writeWaiting && w.offset < w.middle()/2
+}
+
+// submitNew queues the requests for a new file, or for its next piece.
 func (p *preparer) submitNew() {
 	if !p.opened {
 		p.queue(disk.Request{Kind: disk.KindOpen, Flags: disk.FlagCreate | disk.FlagDirect, Path: format.JournalName(p.number)})
 	}
 	if !p.filled {
 		p.filling = true
-		p.queue(disk.Request{Kind: disk.KindZero, Length: p.j.sizes[p.number]})
+		step := p.j.sizes[p.number] - p.zeroed
+		if p.hasTime() {
+			step = min(step, p.j.pieceBytes())
+		}
+		p.queue(disk.Request{Kind: disk.KindZero, Offset: p.zeroed, Length: step})
+		p.zeroed += step
+		if p.zeroed < p.j.sizes[p.number] {
+			return
+		}
 		p.queue(disk.Request{Kind: disk.KindSync})
 	}
 	p.queue(disk.Request{Kind: disk.KindSyncDir, Path: "journal"})
@@ -246,7 +271,7 @@ func (p *preparer) recordProgress(c *disk.Completion) {
 	case disk.KindOpen:
 		p.opened = true
 	case disk.KindZero:
-		p.filled = p.filling
+		p.filled = p.filling && p.zeroed == p.j.sizes[p.number]
 	}
 }
 
@@ -271,12 +296,16 @@ func (p *preparer) completed() {
 	case p.requests.Err != disk.OK:
 		j.fail(p.requests.Err, format.JournalName(p.number))
 		return
+	case p.filling && !p.filled:
+		p.pause.Schedule(j.now.Add(piecePause))
+		p.prepareNext()
+		return
 	}
 	if p.filling {
 		j.allocated += j.sizes[p.number]
 	}
 	j.wiper.onPrepared(p.number, p.filling || p.wiped)
-	p.wiped = false
+	p.wiped, p.zeroed = false, 0
 	p.active, p.filling, p.retired, p.leftover = false, false, 0, false
 	p.renamed, p.opened, p.filled = false, false, false
 	p.ready = append(p.ready, p.number)
@@ -294,7 +323,7 @@ func (p *preparer) completed() {
 // waitForSpace schedules the repetition of what failed for a shortage.
 func (p *preparer) waitForSpace() {
 	j := p.j
-	p.filling = p.filled
+	p.filling, p.zeroed = p.filled, 0
 	p.retry.Schedule(j.now.Add(j.options.RetryEvery))
 	if j.writer.state == writeWaiting || j.phase != phaseRunning {
 		p.reportShortage()

@@ -23,6 +23,8 @@ const (
 	piecePause    = 5 * clock.Millisecond
 )
 
+func (j *Journal) pieceBytes() int64 { return roundToBlock(j.options.FileBytes / piecesPerFile) }
+
 // resizer gives the prepared files the size that the load needs. They stay
 // prepared meanwhile: a start can use one at any of its sizes.
 type resizer struct {
@@ -150,7 +152,7 @@ func (r *resizer) submitPiece() {
 	step := r.goal - r.reached
 	neededSoon := w.state == writeWaiting || r.number == j.preparer.ready[0] && w.offset > w.file.size/2
 	if !neededSoon && !r.cramped {
-		step = min(step, roundToBlock(j.options.FileBytes/piecesPerFile))
+		step = min(step, j.pieceBytes())
 	}
 	if step > 0 {
 		r.queue(disk.Request{Kind: disk.KindZero, Offset: r.reached, Length: step})
