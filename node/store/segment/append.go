@@ -1,6 +1,8 @@
 package segment
 
 import (
+	"slices"
+
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/op"
 )
@@ -38,6 +40,7 @@ func (s *Set) Append(topic op.TopicID, part op.PartitionID, rec *format.Record) 
 	if format.IndexDue(active.indexed, at) {
 		if len(c.entries) == 0 {
 			c.entryFirst = active.entries
+			c.entries = slices.Grow(c.entries, cap(c.buf)/max(n, format.IndexInterval))
 		}
 		c.entries = append(c.entries, format.IndexEntry{Sequence: rec.Sequence, Timestamp: rec.Timestamp, Offset: at, Length: uint32(n)})
 		active.indexed = at

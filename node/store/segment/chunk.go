@@ -1,6 +1,7 @@
 package segment
 
 import (
+	"slices"
 	"sort"
 
 	"github.com/mortarmq/mortarmq/internal/container"
@@ -62,7 +63,7 @@ func (c *chunk) startOf(seq op.Sequence) int {
 		return c.searchStart(seq)
 	}
 	if len(c.starts) == 0 {
-		c.starts = append(c.starts, uint32(c.head))
+		c.starts = append(slices.Grow(c.starts, int(c.last-c.first)+1), uint32(c.head))
 	}
 	for at := c.starts[len(c.starts)-1]; len(c.starts) <= int(seq-c.first); {
 		n, err := format.RecordSize(c.buf[at:])
