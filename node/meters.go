@@ -92,6 +92,7 @@ func (m *meters) observeDispatch(n *Node, o *op.Op) {
 	}
 	var first, last op.Step
 	var queue machine.QueueView // of partition
+	var mayHaveWaited bool      // for a backoff or a delay; otherwise no job needs a lookup
 	partition, count := -1, uint32(0)
 	for i := range o.Steps() {
 		s := o.Step(i)
@@ -101,12 +102,15 @@ func (m *meters) observeDispatch(n *Node, o *op.Op) {
 		if int(s.Partition) != partition {
 			partition = int(s.Partition)
 			queue = n.view.Queue(o.Group, s.Partition)
+			_, hasRetries := queue.NextRetry(machine.Delayed{})
+			_, hasDelayed := queue.NextDeferred(machine.Delayed{})
+			mayHaveWaited = hasRetries || hasDelayed
 		}
 		if s.Sequence > queue.Last {
 			m.earlyLeases.Push(o.Delivery + op.DeliveryID(i))
 			continue
 		}
-		if s.Sequence < queue.NextFirst() && !queue.IsQueued(s.Sequence) {
+		if mayHaveWaited && s.Sequence < queue.NextFirst() && !queue.IsQueued(s.Sequence) {
 			continue
 		}
 		if count == 0 {
