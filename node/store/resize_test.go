@@ -78,6 +78,25 @@ func TestNewFilesAreFilledInPieces(t *testing.T) {
 	}
 }
 
+// Goal: after a burst the large files are reused, and need no further zeros.
+func TestLargestFileIsReused(t *testing.T) {
+	w := newResizingWorld(t, format.Newest)
+	fill := func(writes int) int64 {
+		for range writes {
+			w.append(1, make([]byte, 7000))
+		}
+		w.idle(300 * clock.Millisecond)
+		filled, _ := w.s.journal.Allocated()
+		return filled
+	}
+	before := fill(100)
+	number, hash := w.s.Last()
+	w.checkpointAt(storedEntry{number: number, hash: hash})
+	if after := fill(32); after != before {
+		t.Fatalf("%d more bytes were filled", after-before)
+	}
+}
+
 // Goal: a node that is pinned to format 5 has only files of the full size,
 // because its release takes any other for damage.
 func TestPinnedFilesAreFull(t *testing.T) {

@@ -17,13 +17,13 @@ const (
 )
 
 // A file grows in pieces with pauses between them, so that a commit waits
-// behind few zeros. With files of the usual size that is up to 50 MiB a second.
+// behind few zeros. The pieces grow with the load, as the commits do.
 const (
-	piecesPerFile = 256 // of the full size
+	piecesPerFile = 16 // of the size that the load needs
 	piecePause    = 5 * clock.Millisecond
 )
 
-func (j *Journal) pieceBytes() int64 { return roundToBlock(j.options.FileBytes / piecesPerFile) }
+func (j *Journal) pieceBytes() int64 { return roundToBlock(j.resizer.target / piecesPerFile) }
 
 // resizer gives the prepared files the size that the load needs. They stay
 // prepared meanwhile: a start can use one at any of its sizes.
@@ -84,6 +84,8 @@ func (r *resizer) onClosed(written int64) {
 	j := r.j
 	millis := j.now.Sub(r.since).Millis() * (r.target / format.JournalBlock) / (written / format.JournalBlock)
 	switch {
+	case millis < fileLastsMin.Millis()/4:
+		r.target = j.validSize(4 * r.target)
 	case millis < fileLastsMin.Millis():
 		r.target = j.validSize(2 * r.target)
 	case millis > fileLastsMax.Millis():

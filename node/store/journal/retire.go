@@ -1,6 +1,7 @@
 package journal
 
 import (
+	"cmp"
 	"slices"
 
 	"github.com/mortarmq/mortarmq/disk"
@@ -14,7 +15,7 @@ type retirer struct {
 	j        *Journal
 	requests inflight.Requests
 	spare    inflight.Requests // of RemoveSpare and retireSuperseded
-	free     []uint64          // to be reused, in order
+	free     []uint64          // to be reused, the largest first: a small one may have to grow
 	remove   []uint64
 }
 
@@ -53,6 +54,7 @@ func (r *retirer) add(number uint64, size int64) {
 	if r.j.isReusable(size) {
 		r.j.sizes[number] = r.j.validSize(size)
 		r.free = append(r.free, number)
+		slices.SortStableFunc(r.free, func(a, b uint64) int { return cmp.Compare(r.j.sizes[b], r.j.sizes[a]) })
 	} else {
 		r.remove = append(r.remove, number)
 	}
