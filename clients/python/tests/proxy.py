@@ -21,6 +21,8 @@ class Proxy(ThreadingHTTPServer):
         self.delay: dict[str, float] = {}  # seconds until each of these reaches the broker
         self.abandoned: list[str] = []  # given up during their delay
         self.foreign: dict[str, tuple[int, bytes]] = {}  # given in place of the broker
+        self.cut = b""  # is removed from the broker's answers
+        self.bodies: list[bytes] = []  # of the requests
         self.closing = threading.Event()
 
     def handle_error(self, *_: object) -> None:
@@ -34,6 +36,7 @@ class Relay(BaseHTTPRequestHandler):
         action = self.path.partition("?")[0].rpartition("/")[2]
         self.server.seen.append(action)
         body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
+        self.server.bodies.append(body)
         if foreign := self.server.foreign.get(action):
             self.answer(*foreign)
             return
@@ -45,7 +48,7 @@ class Relay(BaseHTTPRequestHandler):
         with contextlib.closing(http.client.HTTPConnection(self.server.target)) as broker:
             broker.request(self.command, self.path, body, headers)
             response = broker.getresponse()
-            answer = response.read()
+            answer = response.read().replace(self.server.cut, b"")
         if action in self.server.hold:
             self.server.hold.remove(action)
             self.server.closing.wait()

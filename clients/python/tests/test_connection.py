@@ -43,6 +43,16 @@ def test_ack_asks_for_next(queue: Queue, mortarmq_broker: Broker, lose: set[str]
     assert runs == list(range(20))
 
 
+def test_old_broker_gets_plain_acks(queue: Queue, mortarmq_broker: Broker) -> None:
+    """Goal: a broker that delivers as 0.4.0 does gets no ack that it would refuse."""
+    jobs = [queue.publish(n) for n in range(3)]
+    with proxy_to(mortarmq_broker.url) as proxy, Client(proxy.url) as client:
+        proxy.cut = b',"failures":0'
+        with client.queue("jobs").worker(lambda _: None):
+            jobs[-1].result()
+    assert not any(b'"next"' in body for body in proxy.bodies)
+
+
 def test_unrepeatable(queue: Queue, mortarmq_broker: Broker) -> None:
     """Goal: a call that is not safe to repeat reports its unknown outcome."""
     queue.set_schedule("s", every="1d", overlap="allow")

@@ -75,7 +75,7 @@ class _Child:
         self._jobs: dict[Job, _Reported] = {}
         self._answered = True
         self._measuring = False
-        self.ended: Reply[None] = Reply(self._loop.create_future())
+        self.ended: asyncio.Future[None] = self._loop.create_future()
 
     async def open(self, fd: int, timeouts: dict[str, float]) -> None:
         await self._link.open(socket.socket(fileno=fd))
@@ -144,7 +144,7 @@ class _Child:
         self._answered = True
 
     def _exit(self) -> None:
-        self.ended.send(None)
+        Reply(self.ended).send(None)
 
 
 def _set_up_signals() -> None:
@@ -182,7 +182,7 @@ def main(fd: int, target: str, concurrency: int, max_memory: int | None, level: 
     async def serve() -> None:
         child = _Child(app, concurrency, max_memory, home)
         await on_io_loop(child.open(fd, app._timeouts()))
-        await wait_awake(asyncio.wrap_future(child.ended.future))
+        await wait_awake(child.ended)
 
     def run() -> None:
         # asyncio.run would wait for a handler that does not stop.

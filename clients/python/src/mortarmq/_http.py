@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import functools
 import io
 import json
 import logging
@@ -54,6 +55,7 @@ class ClientOptions(TypedDict, total=False):
     timeout: float
 
 
+@functools.lru_cache(maxsize=256)
 def segment(name: str) -> str:
     """Escape a name for a path."""
     # A proxy would resolve the dots, and a cancel could become the delete of a queue.

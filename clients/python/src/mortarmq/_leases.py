@@ -123,6 +123,7 @@ class Leases:
         self._keeps_acks = False
         self._kept: dict[_Lease, None] = {}  # also those under way; `_settle_all` skips them
         self._apart_until = 0.0
+        self._has_next = False  # the broker of the last delivery lets an ack ask for jobs
         self._stops = 0
         self._failed = False
 
@@ -221,7 +222,10 @@ class Leases:
             watcher = (holds, asyncio.get_running_loop().create_future())
             self._watchers.append(watcher)
             try:
-                await asyncio.wait([watcher[1]], timeout=None if timeout == math.inf else timeout)
+                if timeout in (None, math.inf):
+                    await watcher[1]  # it resumes a round of the loop sooner than asyncio.wait
+                else:
+                    await asyncio.wait([watcher[1]], timeout=timeout)
             finally:
                 self._watchers.remove(watcher)
         return bool(holds())
@@ -251,7 +255,7 @@ class Leases:
         while True:
             if self._slots.shared and self._free_slots() <= 0:
                 wait = 0  # jobs may pile up meanwhile
-            self._keeps_acks = time.monotonic() >= self._apart_until
+            self._keeps_acks = self._has_next and time.monotonic() >= self._apart_until
             await self._until(lambda: self._kept or self._wants_jobs())
             if not self._wants_jobs():  # another queue has the slot, or its process has ended
                 self._send_kept()
@@ -323,6 +327,7 @@ class Leases:
         leases = []
         for item in items:
             self._lease_seconds = item["lease_ms"] / 1000
+            self._has_next = "failures" in item  # 0.4.0 has neither
             item["topic"] = self._queue
             lease = _Lease(Job(item), item["receipt"], item.get("suspect", False), now)
             self._held[lease.job] = lease

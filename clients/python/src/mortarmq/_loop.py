@@ -39,6 +39,8 @@ log = logging.getLogger("mortarmq")
 
 # While so many calls wait for the courier, lines of the log are dropped.
 _COURIER_CALLS_MAX = 10_000
+# asyncio allocates 256 KiB for each read, which glibc maps and unmaps each time.
+_READ_BYTES_MAX = 64 << 10
 
 #: The longest sleep of the main thread. Python runs a signal's handler only there, and does not
 #: wake it for a signal that came just before it fell asleep, or that went to another thread.
@@ -70,6 +72,12 @@ class _Loop(_BaseLoop):
     async def getaddrinfo(self, host: Any, port: Any, **hints: Any) -> Any:
         resolve = partial(unpatched("socket", "getaddrinfo"), host, port, **hints)
         return await self.run_in_executor(None, resolve)
+
+    def _make_socket_transport(self, *args: Any, **options: Any) -> Any:
+        # If asyncio renames either name, only speed is lost.
+        transport = super()._make_socket_transport(*args, **options)  # type: ignore[misc]
+        transport.max_size = _READ_BYTES_MAX
+        return transport
 
 
 class _Threads:
@@ -177,21 +185,58 @@ def wait_for_courier() -> None:
         reply.wait()
 
 
+class _Latch(Generic[T]):
+    """A future for one wait of one thread. It is far cheaper than a real one."""
+
+    __slots__ = ("_lock", "_outcome")
+
+    def __init__(self) -> None:
+        self._lock = threading.Lock()
+        self._lock.acquire()
+
+    def set_result(self, outcome: T | BaseException) -> None:
+        self._outcome = outcome
+        self._lock.release()
+
+    set_exception = set_result
+
+    def result(self) -> T:
+        timeout = SIGNAL_CHECK_SECONDS if _is_main_thread() else -1
+        while not self._lock.acquire(timeout=timeout):
+            pass
+        if isinstance(self._outcome, BaseException):
+            raise self._outcome
+        return self._outcome
+
+
+def _is_main_thread() -> bool:
+    return threading.current_thread() is threading.main_thread()
+
+
 class Reply(Generic[T]):
     """Carries a value or an exception from another thread to a future. Its caller makes it."""
 
     __slots__ = ("abandoned", "future", "post")
 
-    def __init__(self, future: asyncio.Future[T] | Future[T], post: Post | None = None) -> None:
+    def __init__(
+        self, future: asyncio.Future[T] | Future[T] | _Latch[T], post: Post | None = None
+    ) -> None:
         self.future = future
         self.abandoned = False  # the caller has stopped waiting
-        if isinstance(future, Future):
+        if isinstance(future, _Latch):
+            post = directly
+        elif isinstance(future, Future):
             post = post or to_caller()
             if isinstance(post, Hub):
                 post.expect(future)
         else:
             post = future.get_loop().call_soon_threadsafe
         self.post: Post = post
+
+    @classmethod
+    def for_one_wait(cls) -> Reply[T]:
+        """Return a reply whose `wait` this thread or greenlet calls once."""
+        return cls(Future() if is_green() else _Latch())
 
     def send(self, outcome: T | BaseException) -> None:
         send_all([(self, outcome)])
@@ -206,9 +251,9 @@ class Reply(Generic[T]):
             self.send(value)
 
     def wait(self) -> T:
-        assert isinstance(self.future, Future)
+        assert not isinstance(self.future, asyncio.Future)
         try:
-            while threading.current_thread() is threading.main_thread() and not self.future.done():
+            while isinstance(self.future, Future) and _is_main_thread() and not self.future.done():
                 with contextlib.suppress(FutureTimeoutError):
                     self.future.exception(SIGNAL_CHECK_SECONDS)
             return self.future.result()
@@ -218,7 +263,7 @@ class Reply(Generic[T]):
                 _let_threads_sleep()
 
     async def wait_async(self) -> T:
-        assert not isinstance(self.future, Future)
+        assert not isinstance(self.future, (Future, _Latch))
         try:
             return await self.future
         finally:
@@ -274,7 +319,7 @@ def start(call: Coroutine[Any, Any, T], reply: Reply[T]) -> Callable[[], object]
 
 def block_on(call: Coroutine[Any, Any, T]) -> T:
     """Run a coroutine on the I/O loop, and wait for it. Ctrl-C cancels it."""
-    reply: Reply[T] = Reply(Future())
+    reply: Reply[T] = Reply.for_one_wait()
     cancel = start(call, reply)
     try:
         return reply.wait()

@@ -19,7 +19,7 @@ from typing import Any
 from ._errors import ConflictError, UnavailableError, error_of
 from ._host import PerProcess, at_exit
 from ._http import back_off, in_halves
-from ._loop import Mailbox, Reply, block_on, io_loop, is_running, send_all, spawn, wait_for_courier
+from ._loop import Mailbox, Reply, block_on, io_loop, is_running, kept, send_all, wait_for_courier
 from ._values import JSON, to_json
 
 _BATCH_JOBS_MAX = 1000
@@ -78,7 +78,9 @@ class Publisher:
         self._waiting.append(publish)
         if self._task is None:
             self.outbox.busy.add(self)
-            self._task = spawn(self._run())
+            # Not `spawn`: its callback would compete for the GIL with the answered caller.
+            self._task = asyncio.create_task(self._run())
+            kept.add(self._task)
 
     def _deadline(self, publish: _Publish) -> float:
         # Waiting behind a flood that the broker is storing is no failure.
@@ -94,6 +96,7 @@ class Publisher:
             failures = failures + 1 if again else 0
             if again:
                 await back_off(failures, self._deadline(again[0]))
+        kept.discard(self._task)
         self._task, self._batch = None, []
         self.outbox.busy.discard(self)
 

@@ -106,6 +106,7 @@ class Signature:
         self._named: dict[str, Converter] = {}
         self._others: Converter | None = None  # of **kwargs
         self._required: set[str] = set()
+        self._last_shape: tuple[object, ...] = ()  # of a call that fits, because `bind` is slow
         try:
             hints = get_type_hints(function, include_extras=True)
         except NameError as error:
@@ -132,10 +133,13 @@ class Signature:
 
     def dump(self, args: Sequence[object], kwargs: Mapping[str, object]) -> str:
         """Return a job's value. Defaults stay out of it, so that older workers can run the job."""
-        try:
-            self._signature.bind(*args, **kwargs)
-        except TypeError as error:
-            raise TypeError(f"task {self._task}: {error}") from None
+        shape = (len(args), *kwargs)
+        if shape != self._last_shape:
+            try:
+                self._signature.bind(*args, **kwargs)
+            except TypeError as error:
+                raise TypeError(f"task {self._task}: {error}") from None
+            self._last_shape = shape
         given = [*zip(self._named, args, strict=False), *kwargs.items()]
         fields = (f"{to_json(n)}:{self._converter(n).dump(value).decode()}" for n, value in given)
         return "{" + ",".join(fields) + "}"

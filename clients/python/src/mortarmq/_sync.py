@@ -82,7 +82,7 @@ class Queue:
         return self._send(publish_line(value, options))
 
     def _send(self, line: JSON) -> JobHandle:
-        reply: Reply[JobHandle] = Reply(Future())
+        reply: Reply[JobHandle] = Reply.for_one_wait()
         self._async._publisher().add(line, reply, self._published)
         return reply.wait()
 
