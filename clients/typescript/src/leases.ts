@@ -123,6 +123,8 @@ export class Leases implements Neighbour {
   #keepsAcks = false;
   #kept: Outcome[] = [];
   #apartUntil = 0;
+  /** The broker of the last delivery lets an ack ask for jobs. */
+  #hasNext = false;
   #settling = false;
   #lastTrouble = "";
   /** Wakes the one caller of #until. */
@@ -168,7 +170,7 @@ export class Leases implements Neighbour {
     let served = false;
     let error: unknown;
     while (!error) {
-      this.#keepsAcks = performance.now() >= this.#apartUntil;
+      this.#keepsAcks = this.#hasNext && performance.now() >= this.#apartUntil;
       await this.#until(() => this.#stopping || this.#kept.length > 0 || this.#wantsJobs());
       if (this.#stopping) break;
       if (!this.#wantsJobs()) {
@@ -241,6 +243,7 @@ export class Leases implements Neighbour {
     this.#ticker ??= setInterval(() => this.#tick(), 50);
     const since = performance.now();
     this.#leaseMillis = items[0]!.lease_ms;
+    this.#hasNext = items[0]!.failures !== undefined; // 0.4.0 has neither
     this.#renewAt = Math.min(this.#held.size > 0 ? this.#renewAt : Infinity, since + this.#renewMillis());
     this.#running += items.length;
     for (const d of items) this.#held.set(d.receipt, { job: d.job, since, state: "running" });
@@ -254,8 +257,8 @@ export class Leases implements Neighbour {
    */
   async #ackAndReceive(next: object, idempotencyKey: string, signal: AbortSignal): Promise<Delivery[] | undefined> {
     const [batch = [], ...others] = toBatches(this.#kept.splice(0));
-    this.#settleApart(others.flat());
-    const call = { expect: batch.length, body: { ...settleBody(batch), next }, idempotencyKey, timeoutMillis: 1, answerMillis: pollAnswerMillis, signal };
+    if (others.length > 0) this.#settleApart(others.flat());
+    const call = { expect: batch.length, body: settleBody(batch, next), idempotencyKey, timeoutMillis: 1, answerMillis: pollAnswerMillis, signal };
     const answer = await this.#transport.call<Outcomes & { next?: Delivery[] }>("POST", `${this.#options.path}/ack`, call).catch(() => undefined);
 
     const failed: Outcome[] = [];
@@ -505,10 +508,10 @@ export class Leases implements Neighbour {
   }
 }
 
-function settleBody(batch: Outcome[]): object {
+function settleBody(batch: Outcome[], next?: object): object {
   const { nack, result } = batch[0]!;
   const results = result && Object.fromEntries(batch.map((o) => [o.receipt, o.result!.value]));
-  return { receipts: batch.map((o) => o.receipt), ...nack, results, results_encoding: result?.value_encoding };
+  return { receipts: batch.map((o) => o.receipt), results, results_encoding: result?.value_encoding, next, ...nack };
 }
 
 /** Groups outcomes into requests. One request has one set of options. */

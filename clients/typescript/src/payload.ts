@@ -88,15 +88,24 @@ export function parseJSON(text: string): unknown {
   return JSON.parse(exact, (_, v: unknown) => (typeof v === "string" && v.startsWith(mark) ? BigInt(v.slice(mark.length)) : v));
 }
 
+function stringify(value: unknown): string | undefined {
+  try {
+    return JSON.stringify(value);
+  } catch {
+    // A replacer is slow, so only a value that may have a bigint gets one.
+    return JSON.stringify(value, (_, v: unknown) => (typeof v === "bigint" ? mark + v : v)).replace(marked, "$1");
+  }
+}
+
 export function toJSON(value: unknown): string {
   let text: string | undefined;
   try {
-    text = JSON.stringify(value, (_, v: unknown) => (typeof v === "bigint" ? mark + v : v));
+    text = stringify(value);
   } catch (error) {
     throw invalid(`the value cannot be written as JSON: ${String(error)}`);
   }
   if (text === undefined) throw invalid(`a value must be bytes, text or JSON, not ${typeof value}`);
-  return text.replace(marked, "$1");
+  return text;
 }
 
 function isBytes(value: unknown): value is ArrayBufferView | ArrayBufferLike {

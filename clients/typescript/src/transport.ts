@@ -139,19 +139,28 @@ export class Transport {
   }
 
   #send(node: Node, token: string, method: string, path: string, body: string | undefined, call: Call, limitMillis: number): Promise<unknown> {
-    const { origin, prefix, target, agent } = node;
+    const { origin, prefix, target: { protocol, hostname, port }, agent } = node;
+    const { signal } = call;
     const headers: http.OutgoingHttpHeaders = { "content-type": "application/json", "content-length": Buffer.byteLength(body ?? "") };
     if (token) headers.authorization = `Bearer ${token}`;
     if (call.idempotencyKey) headers["idempotency-key"] = call.idempotencyKey;
 
     return new Promise((resolve, reject) => {
-      const request = (target.protocol === "https:" ? https : http).request({ ...target, agent, method, path: prefix + path, headers, signal: call.signal });
+      signal?.throwIfAborted();
+      const request = (protocol === "https:" ? https : http).request({ protocol, hostname, port, agent, method, path: prefix + path, headers });
+      // Node's own option for a signal takes several times as long.
+      const abort = () => request.destroy(new Error("the call is aborted"));
+      signal?.addEventListener("abort", abort);
       let connected = false;
       // After a blocked event loop, timers run before the sockets are read.
       const giveUp = () => setImmediate(() => request.destroy(new Error("no answer in time")));
       const timer = setTimeout(giveUp, limitMillis);
-      const fail = (cause: NodeJS.ErrnoException) => {
+      const end = () => {
         clearTimeout(timer);
+        signal?.removeEventListener("abort", abort);
+      };
+      const fail = (cause: NodeJS.ErrnoException) => {
+        end();
         reject(networkError(origin, cause, connected));
       };
       request.on("error", fail);
@@ -169,7 +178,7 @@ export class Transport {
         response.on("error", fail);
         response.on("data", (chunk: Buffer) => chunks.push(chunk));
         response.on("end", () => {
-          clearTimeout(timer);
+          end();
           const answer = parseAnswer(origin, response.statusCode!, Buffer.concat(chunks).toString(), call);
           if (answer instanceof MortarMQError) reject(answer);
           else resolve(answer);
@@ -196,7 +205,8 @@ export function queuePath(name: string): string {
   return `/v1/topics/${segment("the name of a queue", name)}`;
 }
 
-function withQuery(path: string, query: Call["query"] = {}): string {
+function withQuery(path: string, query: Call["query"]): string {
+  if (!query) return path;
   const pairs = Object.entries(query).flatMap(([name, value]) => (value === undefined ? [] : `${name}=${encodeURIComponent(value)}`));
   return pairs.length > 0 ? `${path}?${pairs.join("&")}` : path;
 }

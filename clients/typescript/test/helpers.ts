@@ -39,8 +39,8 @@ export function script(t: TestContext, queue: Queue, code: string, url = broker.
   return run;
 }
 
-/** Stands before the broker. `lose` picks the requests whose answer is lost. One that is given up during `delay` has no effect. */
-export async function proxy(t: TestContext, lose: (action: string, nth: number) => boolean = () => false, delay = 0) {
+/** Stands before the broker. `lose` picks the requests whose answer is lost. One that is given up during `delay` has no effect. `cut` is removed from answers. */
+export async function proxy(t: TestContext, lose: (action: string, nth: number) => boolean = () => false, delay = 0, cut = "") {
   const counts: Record<string, number> = {};
   const server = http.createServer(async (request, response) => {
     const action = request.url!.split("?")[0]!.split("/").at(-1)!;
@@ -50,7 +50,7 @@ export async function proxy(t: TestContext, lose: (action: string, nth: number) 
     const forward = http.request(broker.url + request.url, { method: request.method, headers: request.headers, agent: false }, async (answer) => {
       const body = await buffer(answer).catch(() => undefined);
       if (!body || lose(action, nth)) response.destroy();
-      else response.writeHead(answer.statusCode!).end(body);
+      else response.writeHead(answer.statusCode!).end(cut ? String(body).replaceAll(cut, "") : body);
     });
     forward.on("error", () => response.destroy());
     response.on("close", () => forward.destroy());

@@ -104,6 +104,12 @@ test("the job in the lost answer to an ack loses no attempt", async (t) => {
   await workBacklog(t, newQueue(broker.client({ url })));
 });
 
+test("a broker that delivers as 0.4.0 does gets no ack that it would refuse", async (t) => {
+  const { url, counts } = await proxy(t, undefined, 0, ',"failures":0');
+  await workBacklog(t, newQueue(broker.client({ url })));
+  assert.ok(counts.receive! >= 20, JSON.stringify(counts));
+});
+
 test("a broker whose acks bring no jobs gets plain requests", async (t) => {
   let refused = 0;
   const { queue } = await gate(t, ({ url, headers }) => url!.endsWith("/ack") && "idempotency-key" in headers && ++refused > 0 && malformed(400, 'unknown field "next"'));
