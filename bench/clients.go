@@ -33,6 +33,10 @@ type clientLoad struct {
 	underWay int
 }
 
+// busyLoad has jobs that compute for tens of milliseconds. Its rates are not in
+// thousands, and its drivers mark every job.
+var busyLoad = clientLoad{"work, CPU-bound", true, 1}
+
 // fillLoad also makes the backlogs of workers.
 var fillLoad = clientLoad{"publish, 64", false, 64}
 
@@ -108,26 +112,29 @@ func (d drivers) bareClients() [][]library {
 	}}
 }
 
+// supervised is Python's worker command, with so many slots in each process.
+func (d drivers) supervised(task, processes, slots string, rivals ...string) library {
+	return library{"Python, " + processes + " x " + slots, python, append([]string{}, rivals...), d.module("with_tasks", task),
+		d.module("mortarmq", "worker", "with_tasks:app", "--processes", processes, "--concurrency", slots)}
+}
+
 func (d drivers) taskLayers() [][]library {
-	supervised := func(name, task, processes, slots string, rivals ...string) library {
-		return library{name, python, append([]string{}, rivals...), d.module("with_tasks", task),
-			d.module("mortarmq", "worker", "with_tasks:app", "--processes", processes, "--concurrency", slots)}
-	}
 	return [][]library{{
 		{"TypeScript, bare", bullMQ, []string{}, d.node("mortarmq", "publish"), d.node("mortarmq", "work")},
 		{"TypeScript, tasks", bullMQ, []string{"TypeScript, bare"}, d.node("tasks", "publish"), d.node("tasks", "work")},
 	}, {
 		{"Python, bare", python, []string{}, d.module("with_mortarmq", "publish"), d.module("with_mortarmq", "work")},
 		{"Python, tasks", python, []string{"Python, bare"}, d.module("with_tasks", "empty"), d.module("with_tasks", "work")},
-		supervised("Python, 1 x 100", "empty", "1", "100", "Python, bare"),
+		d.supervised("empty", "1", "100", "Python, bare"),
 	}, {
-		supervised("Python, 2 x 8", "empty", "2", "8", "Celery, 2 x 1"),
-		supervised("Python, 2 x 1", "empty", "2", "1", "Celery, 2 x 1"),
+		d.supervised("empty", "2", "8", "Celery, 2 x 1"),
+		d.supervised("empty", "2", "1", "Celery, 2 x 1"),
 		{"Celery, 2 x 1", python, nil, d.peerPublisher("with_celery"), always(d.celery("prefork", 2))},
-	}, {
-		supervised("CPU, 1 x 1", "busy", "1", "1"),
-		supervised("CPU, 2 x 1", "busy", "2", "1", "CPU, 1 x 1"),
 	}}
+}
+
+func (d drivers) busyWorkers() [][]library {
+	return [][]library{{d.supervised("busy", "1", "1"), d.supervised("busy", "2", "1", "Python, 1 x 1")}}
 }
 
 // clients measures the libraries for TypeScript and Python beside those of
@@ -138,8 +145,7 @@ func (r *run) clients(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	ratios.print()
-	return r.report(rates)
+	return r.report(rates, ratios)
 }
 
 // tasks measures what tasks and the worker command cost.
@@ -148,8 +154,14 @@ func (r *run) tasks(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	rates.print()
-	return r.report(ratios)
+	busyRates, busyRatios, err := r.measureLibraries(ctx, drivers.busyWorkers, []clientLoad{busyLoad})
+	if err != nil {
+		return err
+	}
+	rates.title, ratios.title = "thousand tasks a second", "tasks, times as fast"
+	busyRates.title = "tasks a second"
+	busyRatios.print()
+	return r.report(rates, ratios, busyRates)
 }
 
 // measureLibraries gives each library its turns, and prints their CPU time.
@@ -225,8 +237,11 @@ func (r *run) measureGroup(ctx context.Context, group []library, loads []clientL
 				if err != nil {
 					return fmt.Errorf("%s, %s: %w", g.name, load.name, err)
 				}
+				if load != busyLoad {
+					t.rate /= 1000
+				}
 				if round > 0 {
-					rates.add(g.name, load.name, t.rate/1000)
+					rates.add(g.name, load.name, t.rate)
 					costs.add(g.name+", client", load.name, t.clientMicros)
 					costs.add(g.name+", broker", load.name, t.brokerMicros)
 				}

@@ -93,7 +93,10 @@ func (g *rig) drive(ctx context.Context, load clientLoad, jobs float64, length t
 		d = nil
 	}
 	if d == nil {
-		d = &driver{}
+		d = &driver{perMark: jobsPerMark}
+		if load == busyLoad {
+			d.perMark = 1
+		}
 		if d.processes, err = g.run.newProcesses(); err != nil {
 			return t, err
 		}
@@ -133,6 +136,7 @@ func (g *rig) close() {
 // driver is a program that publishes or works without end.
 type driver struct {
 	*processes
+	perMark   int64   // jobs
 	lastRate  float64 // jobs a second
 	suspended time.Time
 }
@@ -143,7 +147,7 @@ func (d *driver) done() float64 {
 	if err != nil {
 		return 0
 	}
-	return float64(info.Size() * jobsPerMark)
+	return float64(info.Size() * d.perMark)
 }
 
 // resume lets it run until it has done a total of jobs, or a time is over. The

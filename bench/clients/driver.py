@@ -13,8 +13,8 @@ _marks = os.open(os.environ["BENCH_MARKS"], os.O_WRONLY | os.O_CREAT | os.O_APPE
 _jobs = itertools.count(1)
 
 
-def count(_: object) -> None:
-    if next(_jobs) % 16 == 0:
+def count(_: object, per_mark: int = 16) -> None:
+    if next(_jobs) % per_mark == 0:
         os.write(_marks, b".")
 
 

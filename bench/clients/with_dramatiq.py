@@ -4,7 +4,8 @@ import dramatiq
 from dramatiq.brokers.redis import RedisBroker
 from driver import ADDR, count, publish_for_ever
 
-dramatiq.set_broker(RedisBroker(url=f"redis://{ADDR}"))
+# With the default pool, a worker with 100 slots fails and pauses for seconds.
+dramatiq.set_broker(RedisBroker(url=f"redis://{ADDR}?max_connections=1000"))
 
 
 @dramatiq.actor

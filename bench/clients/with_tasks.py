@@ -15,10 +15,7 @@ def empty(value: str) -> None:
 
 @app.task("busy", queue="jobs")
 def busy(value: str) -> None:
-    # A process reports every 16th count. That is too coarse for such jobs, so
-    # their rate is in sixteenths of a job.
-    for _ in range(16):
-        count(sum(range(100_000)))
+    count(sum(range(1_600_000)), per_mark=1)
 
 
 if __name__ == "__main__":
