@@ -134,6 +134,21 @@ func TestRights(t *testing.T) {
 	c.as("consume").sqs("ListQueues", "", nil).has("QueueUrls.#", "3")
 }
 
+// Goal: a refusal names the right and the topic, whether or not that exists.
+func TestRefusalNamesTheRight(t *testing.T) {
+	c := start(t, "users_file="+usersFile(t, user("root", allRights...), user("none")))
+	c.as("root").makeQueue("q")
+	for _, topic := range []string{"q", "missing"} {
+		for request, words := range map[string]string{
+			"GET " + topic:             "has no right",
+			"GET " + topic + "/jobs":   "lacks the right consume or operate",
+			"POST " + topic + "/batch": "lacks the right publish",
+		} {
+			use{request: request}.send(c.as("none")).refused(403, "NOT_PERMITTED", words+` on "`+topic+`"`)
+		}
+	}
+}
+
 // Goal: a request that lacks its right is refused before its body is decoded.
 func TestRightsComeFirst(t *testing.T) {
 	c := start(t, "users_file="+usersFile(t, user("root", allRights...), user("none", "delete")))

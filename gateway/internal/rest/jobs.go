@@ -70,9 +70,9 @@ func (e *endedJobs) fail(id string, err error) {
 }
 
 func (r request) waitJobs() error {
-	if !r.Caller.May(access.Publish|access.Consume|access.Operate, r.topic) {
+	if rights := access.Publish | access.Consume | access.Operate; !r.Caller.May(rights, r.topic) {
 		r.SkipBody()
-		return service.Forbidden("this user has none of the rights publish, consume and operate on this topic: ask the operator")
+		return r.lacks(rights)
 	}
 	wait, err := duration("wait", r.query.Get("wait"), api.JobWaitMax)
 	if err != nil {

@@ -45,9 +45,27 @@ type request struct {
 	query    url.Values
 }
 
-// rightNames are the rights that this port checks itself, before it reads a
-// body. The names are as in users_file.
-var rightNames = map[access.Rights]string{access.Publish: "publish", access.Consume: "consume", access.Create: "create", access.Operate: "operate"}
+// rightNames are as in users_file.
+var rightNames = map[access.Rights]string{
+	access.Publish: "publish", access.Consume: "consume", access.Create: "create",
+	access.Delete: "delete", access.Operate: "operate", access.Signal: "signal",
+}
+
+// lacks returns the refusal of a user who has none of some rights. It names the
+// topic, because a program's log often does not.
+func (r request) lacks(rights access.Rights) error {
+	if rights == access.All {
+		return service.Forbidden("this user has no right on %q: ask the operator", r.topic)
+	}
+	var names []string
+	for right, name := range rightNames {
+		if rights&right != 0 {
+			names = append(names, name)
+		}
+	}
+	slices.Sort(names)
+	return service.Forbidden("this user lacks the right %s on %q: ask the operator", strings.Join(names, " or "), r.topic)
+}
 
 // Name returns the API's name in the metrics.
 func (*API) Name() string { return "mortarmq" }
@@ -120,15 +138,19 @@ func (a *API) serve(r *httpio.Request, rt *route, escapedName, escapedItem strin
 	if req.query, err = parseQuery(r.URL.RawQuery, rt.HTTP.Params); err != nil {
 		return err
 	}
-	if right, ok := rightNames[rt.Permit.Rights]; ok && !r.Caller.May(rt.Permit.Rights, req.topic) {
+	// A single right is checked before the body is read. The broker checks a delete, which has none.
+	if _, single := rightNames[rt.Permit.Rights]; single && rt.Permit.Rights != access.Delete && !r.Caller.May(rt.Permit.Rights, req.topic) {
 		r.SkipBody()
-		return service.Forbidden("this user lacks the right %s on this topic: ask the operator", right)
+		return req.lacks(rt.Permit.Rights)
 	}
 	if err = rt.serve(req); err == nil {
 		return nil
 	}
 
 	f := service.FailureOf(err)
+	if rights := rt.Permit.Rights; f.Code == wire.CodeNotPermitted && rights != 0 && !r.Caller.May(rights, req.topic) {
+		return req.lacks(rights)
+	}
 	// A spawn may lack the queue of its children instead.
 	if f.Code == wire.CodeUnknownTopic && !f.Unknown && rt.Endpoint != endpoint.Spawn.Endpoint {
 		f = f.WithStatus(f.Status)
