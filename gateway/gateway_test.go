@@ -434,3 +434,18 @@ func TestLimitsAreNamed(t *testing.T) {
 		return strings.Contains(n.do("POST", "/v1/topics/q/messages?delay=1h", "x").get("message"), "max_delayed")
 	})
 }
+
+// Goal: a caller who prefers a short wait learns why its publish is held, and
+// is told to try again.
+func TestPreferredWait(t *testing.T) {
+	n := startNode(t, server.Options{HTTPHold: time.Hour}, map[string]string{"max_delayed": "1"})
+	n.http.Timeout = time.Minute
+	n.makeQueue("q")
+	n.do("POST", "/v1/topics/q/messages?delay=1h", "x", "Prefer", "wait=soon").ok()
+	for path, body := range map[string]string{"messages?delay=1h": "x", "batch": strings.Repeat(`{"value": 1, "delay_ms": "1h"}`+"\n", 2)} {
+		eventually(t, "a refusal names max_delayed", func() bool {
+			a := n.do("POST", "/v1/topics/q/"+path, body, "Prefer", "handling=lenient, wait=2")
+			return a.status == 503 && a.get("name") == "BACKPRESSURE" && strings.Contains(a.get("message"), "max_delayed")
+		})
+	}
+}

@@ -1,11 +1,13 @@
 package rest
 
 import (
+	"context"
 	"errors"
 	"net/http"
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/gateway/internal/service"
@@ -43,11 +45,28 @@ func (r request) publish() (err error) {
 	if err := checkMessage(&m); err != nil {
 		return err
 	}
-	result, err := r.Caller.Publish(r.Context(), r.topic, m)
+	ctx, cancel := r.preferredWait()
+	defer cancel()
+	result, err := r.Caller.Publish(ctx, r.topic, m)
 	if err != nil {
 		return err
 	}
 	return r.reply(http.StatusOK, storedAt(result))
+}
+
+// preferredWait returns a context that ends after the seconds of "Prefer:
+// wait=N" (RFC 7240). Without it, a caller with a short timeout would never
+// learn why its publish is held. A malformed preference is ignored.
+func (r request) preferredWait() (context.Context, context.CancelFunc) {
+	for preference := range strings.SplitSeq(r.Header.Get("Prefer"), ",") {
+		if text, ok := strings.CutPrefix(strings.TrimSpace(preference), "wait="); ok {
+			seconds, _ := strconv.ParseUint(text, 10, 16)
+			if wait := time.Duration(seconds) * time.Second; wait > 0 && wait < r.Caller.Timeout() {
+				return context.WithTimeoutCause(r.Context(), wait, service.ErrShortWait)
+			}
+		}
+	}
+	return r.Context(), func() {}
 }
 
 // parameter returns one of the query, and whether it is there.
@@ -128,7 +147,9 @@ func (r request) batch() error {
 		}
 	}
 
-	results, err := r.Caller.PublishAll(r.Context(), r.topic, messages)
+	ctx, cancel := r.preferredWait()
+	defer cancel()
+	results, err := r.Caller.PublishAll(ctx, r.topic, messages)
 	if err != nil {
 		return err
 	}

@@ -3,6 +3,7 @@ package service
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"strings"
 	"sync"
@@ -104,7 +105,7 @@ func (c Caller) Publish(ctx context.Context, topic string, m client.Message) (r 
 		if r, err = e.value.Publish(ctx, m); err == nil {
 			c.publishes.note()
 		}
-		return c.explain(e.value, err)
+		return c.explain(ctx, e.value, err)
 	})
 	return r, err
 }
@@ -130,17 +131,21 @@ func (c Caller) PublishAll(ctx context.Context, topic string, messages []client.
 			c.producers.drop(e) // or it would go on trying for ever
 		}
 		for i := range outcomes {
-			outcomes[i].Err = c.explain(e.value, outcomes[i].Err)
+			outcomes[i].Err = c.explain(ctx, e.value, outcomes[i].Err)
 		}
 		return commonError(len(outcomes), func(i int) error { return outcomes[i].Err })
 	})
 	return outcomes, err
 }
 
+// ErrShortWait is the cause of a context's end if the caller has asked to wait
+// less than the service would.
+var ErrShortWait = fmt.Errorf("the caller's wait is over: %w", context.DeadlineExceeded)
+
 // explain returns the reason for a publish that has timed out, and any other
 // outcome as it is. Only the oldest message of a partition is refused with the
 // reason, such as a rate limit or a full disk. Those behind it just wait.
-func (s *Service) explain(p producer, err error) error {
+func (s *Service) explain(ctx context.Context, p producer, err error) error {
 	if err != error(errUnanswered) && !errors.Is(err, context.DeadlineExceeded) {
 		return err
 	}
@@ -155,7 +160,12 @@ func (s *Service) explain(p producer, err error) error {
 	}
 	unknown := errors.Is(err, client.ErrOutcomeUnknown)
 	if last := p.refusal.Load(); last != nil && time.Since(last.at) < 2*s.options.Timeout {
-		return &client.Error{Code: last.code, Message: last.message, Unknown: unknown}
+		e := &client.Error{Code: last.code, Message: last.message, Unknown: unknown}
+		// Callers give up at a quota's refusal, but the full wait might have found room.
+		if e.Code == wire.CodeQuotaExceeded && errors.Is(context.Cause(ctx), ErrShortWait) {
+			e.Code = wire.CodeBackpressure
+		}
+		return e
 	}
 	if s.publishes.isRecent(s.options.Timeout) {
 		return Overloaded(unknown)
