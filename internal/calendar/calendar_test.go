@@ -124,7 +124,7 @@ func TestRefusals(t *testing.T) {
 		{"0 0 31 apr,jun *", "", "never fires"},
 		{"", "", "write minute, hour"},
 		{"0 2 * *", "", "write minute, hour"},
-		{"0 0 2 * * *", "", "write minute, hour"},
+		{"0 0 2 * * *", "", "leave out the seconds"},
 		{"60 * * * *", "", "60"},
 		{"*/0 * * * *", "", "step"},
 		{"0 0 * * 1#6", "", "1-5"},
