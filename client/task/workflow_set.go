@@ -137,6 +137,7 @@ func children(ctx context.Context, set, state string) iter.Seq2[api.Child, error
 // namedFailuresMax is how many failed children their parent's error names.
 const namedFailuresMax = 10
 
+// failedChildren indents all lines but the first, so that lists show that one.
 func failedChildren(ctx context.Context, set *api.Step) error {
 	text := fmt.Sprintf("%d of %d children of %q failed:\n", set.Children.Failed, set.Children.Spawned, set.Name)
 	left := min(set.Children.Failed, namedFailuresMax)
@@ -144,10 +145,10 @@ func failedChildren(ctx context.Context, set *api.Step) error {
 		if err != nil {
 			return err
 		}
-		text += fmt.Sprintf("child %d, job %s, is %s: %.200s\n", child.Index, cmp.Or(child.Job, "unknown"), child.State, errorline.Find(child.Error))
+		text += fmt.Sprintf("  child %d, job %s, is %s: %.200s\n", child.Index, cmp.Or(child.Job, "unknown"), child.State, errorline.Find(child.Error))
 		if left--; left == 0 {
 			break
 		}
 	}
-	return errors.New(text + "Retry this job to run them again, or retry it with --skip-failed.")
+	return errors.New(text + "  Retry this job to run them again, or retry it with --skip-failed.")
 }

@@ -112,7 +112,7 @@ func TestFailedChild(t *testing.T) {
 		})
 		wantText(t, fmt.Sprint(flow.Test(ctx, app, task.None{})), `1 of 2 children of "parts" failed`)
 		job := startFlow(t, app)
-		wantText(t, fmt.Sprint(job.Result(ctx)), "is dead: no paper")
+		wantText(t, fmt.Sprint(job.Result(ctx)), "is dead: no paper\n  Retry")
 
 		mended.Store(true)
 		retried := must(c.RetryJob(ctx, job.Queue, job.ID, client.JobOptions{SkipFailed: skip}))

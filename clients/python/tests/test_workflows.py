@@ -203,7 +203,7 @@ def test_failed_children(app: mortarmq.App, square: Any, run: Run) -> None:
             return [[o.ok, o.result, "negative" in (o.error or "")] for o in outcomes]
 
     assert run(parent.publish(True)) == [[True, 4, False], [False, None, True]]
-    with pytest.raises(mortarmq.JobFailedError, match=r"1 of 2 .*\nchild 1.*-1 is negative"):
+    with pytest.raises(mortarmq.JobFailedError, match=r"1 of 2 .*\n  child 1.*negative\n  Retry"):
         run(parent.publish(False))
 
 

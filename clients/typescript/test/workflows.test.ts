@@ -110,7 +110,7 @@ for (const isRecorded of [true, false]) describe(isRecorded ? "workflows in a re
     assert.deepEqual(await allowed.result(), [0, "dead", 4]);
     for (const skips of [true, false]) {
       const flow = await start((job) => job.map("all", double, numbers(3)).then((all) => all.toArray(), () => "swallowed"));
-      await assert.rejects(flow.result(), /1 of 3 children of "all" failed:\nchild 1, job \S+, is dead: Error: no double of 1/);
+      await assert.rejects(flow.result(), /1 of 3 children of "all" failed:\n  child 1, job \S+, is dead: Error: no double of 1\n  Retry/);
       if (!skips) broken.clear();
       assert.deepEqual(await flow.resume(skips), [0, skips ? null : 2, 4]);
     }
@@ -208,6 +208,22 @@ test("a lack of room, a lost answer and an overtaken suspension repeat nothing",
   const flow = await start(async (job) => job.call("one", double, { n: await job.step("count", () => ++n) }));
   assert.equal(await flow.result(), 2);
   assert.deepEqual([n, doubled, warnings], [1, [1], []]);
+});
+
+test("a handler that passes Suspended on takes a lasting lack of room for no failure", async (t) => {
+  const now = performance.now.bind(performance);
+  let skipped = 0;
+  t.mock.method(performance, "now", () => now() + skipped);
+  const url = await meddler(t, async (action, body, forward) => {
+    if (action !== "save") return forward(body);
+    skipped = 10_000;
+    return refusal(409, "QUOTA_EXCEEDED");
+  });
+  const { start, warnings } = setUp(t, false, { url });
+  let caught: unknown;
+  await start((job) => job.step("one", () => 1).catch((error: unknown) => void (caught = error)));
+  await until(() => warnings.some((warning) => warning.includes("waits for room")));
+  assert.ok(caught instanceof Suspended);
 });
 
 test("children of half a request are compared with the list too", async (t) => {

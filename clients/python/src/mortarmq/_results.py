@@ -110,11 +110,12 @@ class Results(Sequence[R]):
             page = await self._workflow.io(self._workflow.read("/children", query))
             failed += page["items"]
             query["after"] = page.get("next")
+        # Lists of jobs show the last line that is not indented.
         lines = [f"{self.failed} of {len(self)} children of {self._name!r} failed:"]
         for child in failed[:named]:
             job = f", job {child['job']}," if child.get("job") else ""
-            lines.append(f"child {child['index']}{job} is {child['state']}: {_gist(child)}")
-        lines.append("Retry this job to run them again, or retry it with --skip-failed.")
+            lines.append(f"  child {child['index']}{job} is {child['state']}: {_gist(child)}")
+        lines.append("  Retry this job to run them again, or retry it with --skip-failed.")
         return "\n".join(lines)
 
     def __repr__(self) -> str:

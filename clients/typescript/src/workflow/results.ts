@@ -52,7 +52,7 @@ export class PagedResults implements Results<unknown> {
   }
 }
 
-/** Returns the error of a parent whose children have failed. */
+/** Returns the error of a parent whose children have failed. Lists of jobs show the last line that is not indented. */
 export async function describeFailures({ name, children }: Step, read: Read): Promise<string> {
   const { failed, spawned } = children!;
   const lines: string[] = [];
@@ -62,7 +62,7 @@ export async function describeFailures({ name, children }: Step, read: Read): Pr
     lines.push(...page.items.map(({ index, job, state, error = "" }) => `child ${index}${job ? `, job ${job},` : ""} is ${state}: ${errorLine(error)}`));
     after = page.next;
   } while (after && lines.length < Math.min(failed, failuresNamed));
-  return [`${failed} of ${spawned} children of "${name}" failed:`, ...lines, "Retry this job to run them again, or retry it with --skip-failed."].join("\n");
+  return [`${failed} of ${spawned} children of "${name}" failed:`, ...lines, "Retry this job to run them again, or retry it with --skip-failed."].join("\n  ");
 }
 
 /** A traceback of Python ends with its message, and others begin with it. */

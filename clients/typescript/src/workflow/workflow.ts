@@ -26,8 +26,8 @@ export interface Host {
   cutOff?: () => void;
 }
 
-/** Ends a run for which the broker has no room. The job is given back, and loses no attempt. */
-export class NoRoom extends Error {
+/** Ends a run for which the broker has no room. The job is given back, and loses no attempt. To its handler that is one more wait. */
+export class NoRoom extends Suspended {
   override name = "NoRoom";
 }
 
@@ -71,7 +71,7 @@ export class Workflow implements Calls {
   }
 
   get isSuspended(): boolean {
-    return this.#end instanceof Suspended;
+    return this.#end instanceof Suspended && !(this.#end instanceof NoRoom);
   }
 
   step(name: string, run: StepFunction<unknown>): Promise<unknown> {
