@@ -235,3 +235,22 @@ def test_sync_and_mistakes(command: Command) -> None:
     ]:
         assert command(line).wait() == status
         assert text in output() and "Traceback" not in output()
+
+
+def test_each_record_is_printed_once(command: Command) -> None:
+    """Goal: that also holds if only some loggers of the application have a handler."""
+    Path("loud.py").write_text("""
+import logging, mortarmq
+app, handler = mortarmq.App(), logging.StreamHandler()
+handler.setLevel("WARNING")
+logging.getLogger("shop").addHandler(handler)
+
+@app.task("speak")
+def speak():
+    logging.getLogger("shop.mail").warning("<own>")
+    logging.getLogger("shop.mail").info("<below>")
+    logging.getLogger("library").info("<other>")
+""")
+    mortarmq.Client().queue("default").publish({}, task="speak")
+    assert command("worker loud:app --until-end").wait() == 0
+    assert [output().count(word) for word in ("<own>", "<below>", "<other>")] == [1, 1, 1]

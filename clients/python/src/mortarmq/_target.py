@@ -5,6 +5,7 @@ from __future__ import annotations
 import importlib
 import logging
 import os
+import sys
 import traceback
 
 from ._app import App
@@ -52,6 +53,20 @@ def set_up_logging(level: str | None) -> None:
     """Log to stderr, unless the application has set up its logging."""
     if not log.hasHandlers():
         form = "%(asctime)s %(levelname)s [%(process)d] %(name)s: %(message)s"
-        logging.basicConfig(level=(level or "info").upper(), format=form)
+        handler = logging.StreamHandler()
+        handler.addFilter(lambda record: not _is_printed(record))
+        logging.basicConfig(level=(level or "info").upper(), format=form, handlers=[handler])
     elif level:
         log.setLevel(level.upper())
+
+
+def _is_printed(record: logging.LogRecord) -> bool:
+    """Report whether a logger of the application, below the root, prints the record itself."""
+    logger = logging.getLogger(record.name)
+    while logger.parent:
+        for handler in logger.handlers:
+            prints = getattr(handler, "stream", None) in (sys.stdout, sys.stderr)
+            if prints and record.levelno >= handler.level and handler.filter(record):
+                return True
+        logger = logger.parent
+    return False
