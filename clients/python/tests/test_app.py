@@ -141,3 +141,10 @@ def test_prune_spares_the_schedules_of_others() -> None:
     assert shop.sync() == []
     assert shop.sync(prune=True) == ["queue default: removed the schedule shop.tidy"]
     assert {s.name for s in shop.client.queue("default").schedules()} == {"blog.tidy", "None.tidy"}
+
+
+def test_a_schedule_that_is_switched_off_may_keep_its_zone() -> None:
+    app = App()
+    app.task("off", cron=None, tz="Europe/Berlin")(lambda: 1)
+    app.sync()
+    assert not list(app.client.queue("default").schedules())

@@ -3,15 +3,25 @@ import { invalid } from "./errors.js";
 import { jobWithoutId } from "./handle.js";
 
 /** A client of `pg`, or anything else that runs a statement with the parameters $1, $2 and so on. */
-export interface Outbox {
+interface Connection {
   query(sql: string, parameters: (string | null)[]): PromiseLike<unknown>;
 }
+
+interface PrismaTransaction {
+  $executeRawUnsafe(sql: string, ...parameters: (string | null)[]): PromiseLike<unknown>;
+}
+
+/** What has the application's transaction. */
+export type Outbox = Connection | PrismaTransaction;
+
+const isPrisma = (outbox: Outbox): outbox is PrismaTransaction => typeof (outbox as PrismaTransaction)?.$executeRawUnsafe === "function";
 
 // All parameters are text, so no driver encodes the JSON a second time.
 const insert = "INSERT INTO mortarmq_outbox (queue, key, value, options, new_queue) VALUES ($1, $2, $3, $4::text::jsonb, $5::text::jsonb)";
 
 export function checkOutbox(outbox: Outbox): void {
-  if (typeof outbox?.query !== "function") throw invalid("outbox takes the client of pg that has the transaction, or an object with its method query");
+  if (isPrisma(outbox) || typeof outbox?.query === "function") return;
+  throw invalid("outbox takes the client of pg that has the transaction, an object with its method query, or a transaction of Prisma");
 }
 
 /** Inserts an item of toItem. It never begins or ends a transaction. */
@@ -19,7 +29,9 @@ export async function insertJob(outbox: Outbox, queue: string, item: Record<stri
   const options = { ...item };
   const key = takeColumn(options, "key");
   const value = takeColumn(options, "value");
-  await outbox.query(insert, [queue, key, value, JSON.stringify(options), JSON.stringify(newQueue)]);
+  const parameters = [queue, key, value, JSON.stringify(options), JSON.stringify(newQueue)];
+  // Prisma calls it unsafe because the statement is a string. The parameters are still bound.
+  await (isPrisma(outbox) ? outbox.$executeRawUnsafe(insert, ...parameters) : outbox.query(insert, parameters));
 }
 
 /** Uses base64 only for what a column of text cannot hold. So a key has one spelling in all languages, by which the relay keeps its order. */

@@ -82,7 +82,8 @@ export class Registry {
     const { queue = "default", schema, timeout, cron, tz, every, ...ofJobs } = options;
     if (schema !== undefined && typeof schema?.["~standard"]?.validate !== "function") throw invalid("schema must be a Standard Schema, such as z.object({...})");
     if (cron !== undefined && every !== undefined) throw invalid("give it cron or every, not both");
-    if (tz !== undefined && cron === undefined) throw invalid("tz needs cron");
+    // `cron: undefined` switches a schedule off, whatever its zone.
+    if (tz !== undefined && cron === undefined && (every !== undefined || !("cron" in options))) throw invalid("tz needs cron");
     checkPriority(ofJobs.priority);
     encodeMessage("", ofJobs); // checks the others
     if (timeout !== undefined) this.timeouts.set(name, millis("timeout", timeout, 1));

@@ -203,3 +203,20 @@ test("a test needs no broker", async () => {
   assert.deepEqual([recorder.jobs[0]!.progress, recorder.jobs[0]!.result], [2, "ok"]);
   await assert.rejects((await bad.publish()).result(), JobFailedError);
 });
+
+test("a schedule that is switched off may keep its zone", async () => {
+  const app = newApp();
+  const { name: queue } = newQueue();
+  app.task("off", { queue, cron: undefined, tz: "Europe/Berlin" });
+  assert.throws(() => app.task("forgotten", { tz: "Europe/Berlin" }), /tz needs cron/);
+  await app.sync();
+  await assert.rejects(app.client.queue(queue).schedules.get("off"), { name: "NotFoundError" });
+});
+
+test("the outbox gives a transaction of Prisma the same statement as pg", async () => {
+  const task = newApp().task<{ n: number }, void>("count");
+  const statements: unknown[] = [];
+  await task.publish({ n: 1 }, { outbox: { query: async (sql, parameters) => statements.push([sql, ...parameters]) } });
+  await task.publish({ n: 1 }, { outbox: { $executeRawUnsafe: async (...statement) => statements.push(statement) } });
+  assert.deepEqual(statements, [statements[0], statements[0]]);
+});

@@ -158,7 +158,9 @@ class Task(Generic[P, R]):
     def _check(self) -> None:
         """Raise what would otherwise fail each job."""
         cron, every = self._declared.get("cron"), self._declared.get("every")
-        if (cron and every) or (self._declared.get("tz") and not cron):
+        # `cron=None` switches a schedule off, whatever its zone.
+        stray_zone = self._declared.get("tz") and (every or "cron" not in self._declared)
+        if (cron and every) or stray_zone:
             raise ValueError(f"task {self.name}: a schedule has either cron and tz, or every")
         signature = self._signature()
         if cron or every:
