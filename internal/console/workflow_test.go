@@ -63,6 +63,10 @@ func TestWorkflow(t *testing.T) {
 
 	call("POST", "labels/ack", object{"receipts": []string{receive("labels")}})
 	reject("orders", receive("orders"), "a child has failed")
+	p.click(".bar button", "Retry")
+	p.see("Began as", "1 done, 0 failed")
+	reject("labels", receive("labels"), "still out of paper")
+	reject("orders", receive("orders"), "a child has failed again")
 	p.click(".bar button", "Skip failed")
 	p.click("dialog button", "Skip them")
 	receipt = receive("orders")
