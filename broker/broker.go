@@ -18,7 +18,7 @@ var ErrClosed = errors.New("mortarmq: the broker has ended")
 
 // Broker is a broker that runs. Its methods may be called from any goroutine.
 type Broker struct {
-	server *server.Server
+	server running
 	nodes  []string // the client addresses of a cluster
 	done   chan struct{}
 	err    error // why it has ended; set before done is closed
@@ -29,6 +29,19 @@ type Broker struct {
 
 	mu     sync.Mutex
 	client *client.Client
+}
+
+// running is a *server.Server. With that type in Broker, each importer would
+// compile all generic containers of the core again, which takes seconds.
+type running interface {
+	Run(context.Context) error
+	Ready() <-chan struct{}
+	Pipes() *pipe.Network
+	ClientAddr() string
+	AdminAddr() string
+	HTTPAddr() string
+	Stop()
+	Close()
 }
 
 // Open starts a broker. A single node serves when Open returns. For a node of a
