@@ -217,8 +217,24 @@ var loadOnce = sync.OnceValues(func() ([]*packages.Package, error) {
 	return packages.Load(&packages.Config{
 		Mode: packages.NeedName | packages.NeedFiles | packages.NeedSyntax | packages.NeedTypes | packages.NeedTypesInfo | packages.NeedImports |
 			packages.NeedDeps, // from source: otherwise it compiles all, while `go test` does the same
+		ParseFile: parseOwnBodies,
 	}, "./...")
 })
+
+// parseOwnBodies drops the bodies of functions outside this module. Checking
+// their types would take most of the time.
+func parseOwnBodies(files *token.FileSet, name string, text []byte) (*ast.File, error) {
+	f, err := parser.ParseFile(files, name, text, parser.ParseComments|parser.SkipObjectResolution)
+	if root, _ := os.Getwd(); err != nil || strings.HasPrefix(name, root) {
+		return f, err
+	}
+	for _, d := range f.Decls {
+		if function, ok := d.(*ast.FuncDecl); ok {
+			function.Body = nil
+		}
+	}
+	return f, nil
+}
 
 func load(t *testing.T) []*packages.Package {
 	t.Helper()

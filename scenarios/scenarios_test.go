@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/mortarmq/mortarmq/internal/testtime"
 	"github.com/mortarmq/mortarmq/sim"
 	"github.com/mortarmq/mortarmq/sim/plan"
 )
@@ -15,6 +16,7 @@ import (
 // Goal: every scenario ends as it expects, reaches what it is about, has a
 // title and a comment, and is a plan of the present version.
 func TestScenarios(t *testing.T) {
+	testtime.CollectLess(t)
 	files, err := filepath.Glob("*.txt")
 	if err != nil || len(files) == 0 {
 		t.Fatal("no scenarios: ", err)

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/mortarmq/mortarmq/internal/testtime"
 	"github.com/mortarmq/mortarmq/node/format"
 )
 
@@ -62,6 +63,7 @@ func recordStored(t *testing.T, r release, p programs) {
 // that release found there. It goes on where the release stopped, and still has
 // everything after a kill.
 func TestStored(t *testing.T) {
+	testtime.Slow(t, "it starts six brokers for each release")
 	now := currentPrograms(t)
 	t.Parallel()
 	forReleases(t, func(t *testing.T, r release) {

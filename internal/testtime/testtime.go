@@ -4,6 +4,7 @@ import (
 	"flag"
 	"os"
 	"runtime"
+	"runtime/debug"
 	"strconv"
 	"testing"
 )
@@ -67,4 +68,11 @@ func Overlap() {
 	if err := flag.Set("test.parallel", strconv.Itoa(max(overlapMin, runtime.GOMAXPROCS(0)))); err != nil {
 		panic(err)
 	}
+}
+
+// CollectLess trades memory for time until a test ends. It is for tests that
+// run alone, keep little and make much garbage.
+func CollectLess(t testing.TB) {
+	before := debug.SetGCPercent(600)
+	t.Cleanup(func() { debug.SetGCPercent(before) })
 }

@@ -48,9 +48,6 @@ var reference = regexp.MustCompile(`\{([A-Z][^{}]* \d+)\}`)
 // Goal: the commands of the manual work as they stand.
 func TestCommands(t *testing.T) {
 	testtime.Slow(t, "it runs the commands of the manual")
-	if testing.Short() {
-		t.Skip("it builds the programs and starts clusters")
-	}
 	for _, s := range sessions {
 		t.Run(s.name, func(t *testing.T) {
 			t.Parallel()

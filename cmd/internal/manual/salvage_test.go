@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/internal/compat"
+	"github.com/mortarmq/mortarmq/internal/testtime"
 )
 
 // sameAsBroker compares what dump finds in ./data with what a broker serves
@@ -29,9 +30,7 @@ test -s all
 // Goal: the salvage step of RB-2 finds each message once, wherever it lies, in
 // the directories of every release.
 func TestSalvage(t *testing.T) {
-	if testing.Short() {
-		t.Skip("it builds the programs")
-	}
+	testtime.Slow(t, "it builds the programs")
 	archives, _ := filepath.Glob(root + "/cmd/mortarmqd/testdata/v*.tar.gz")
 	released, _ := filepath.Glob(root + "/internal/compat/testdata/stored/*/data.tar.gz")
 	if len(archives) == 0 || len(released) == 0 {
@@ -52,9 +51,7 @@ func TestSalvage(t *testing.T) {
 // Goal: damage in a segment costs one message, unless the journal has it, and a
 // repeated publish is printed once. A topic without a name is found by its id.
 func TestSalvageDamaged(t *testing.T) {
-	if testing.Short() {
-		t.Skip("it builds the programs")
-	}
+	testtime.Slow(t, "it builds the programs")
 	t.Parallel()
 	out := bash(t, `
 mortarmqd & serving
