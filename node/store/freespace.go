@@ -176,7 +176,11 @@ func (f *freeSpace) inJournal(bytes int64) int64 {
 
 // lacks reports whether publishes of so many bytes would touch the reserve.
 func (f *freeSpace) lacks(bytes int64) bool {
-	return f.left()-f.inSegments(bytes) < f.wanted(bytes)
+	s, left := f.store, f.left()-f.inSegments(bytes)
+	// Each publish asks, and wanted visits the journal's files. This bound does
+	// not.
+	most := s.Overhead(f.total) + int64(s.journal.FilesFor(bytes))*s.options.JournalFileBytes
+	return left < most && left < f.wanted(bytes)
 }
 
 // HasRoom reports whether publishes of so many bytes are accepted, which are

@@ -41,7 +41,8 @@ type proposal struct {
 func (gs *Groups) OnProposed(o *op.Op) {
 	p := &gs.proposals.ring[gs.proposals.count%lookAheadMax]
 	gs.proposals.count++
-	*p = proposal{kind: o.Kind, topic: o.Topic, group: o.Group, place: machine.JobPlace{Partition: o.Partition, Sequence: o.Sequence}, delivery: o.Delivery}
+	p.kind, p.topic, p.group, p.ordinary = o.Kind, o.Topic, o.Group, false
+	p.place.Partition, p.place.Sequence, p.delivery = o.Partition, o.Sequence, o.Delivery
 	if g := gs.find(o.Group); g != nil && isSettle(o) {
 		g.settles.proposed++
 	}
