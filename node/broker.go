@@ -68,7 +68,7 @@ func (b broker) fitsDisk(o *op.Op) bool {
 	case o.Kind == op.KindWorkflow:
 		// Only Apply knows whether it adds anything. A repeat does not.
 		c := o.WorkflowChange()
-		c.Flags |= op.WorkflowNoRoom
+		c.Flags |= op.WorkflowNoRoom | op.WorkflowDiskFull
 		o.Workflow = c.Append(nil)
 	case !o.HasResult:
 		return false

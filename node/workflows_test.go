@@ -274,6 +274,7 @@ func TestWorkflowOnFullDisk(t *testing.T) {
 	f.equal(f.waitForSet(j).Step.State, api.StepDone)
 	f.equal(*f.children(j, 0).Items[0].Result, "kept")
 	f.equal(f.save(j, "a", "1").Reason, reason.WorkflowRoom)
+	f.equal(strings.Contains(f.save(j, "a", "1").Message, "disk"), true)
 	f.finish(j, "")
 
 	f.node.space.borrowed = f.node.space.reserve

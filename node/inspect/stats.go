@@ -87,6 +87,7 @@ type TopicStats struct {
 
 	Results     uint64 // of its jobs, ever
 	ResultBytes uint64 // on disk now
+	StepBytes   uint64 // of its workflows, likewise
 
 	Schedules *ScheduleStats // nil if it has never had any
 

@@ -48,12 +48,13 @@ const (
 	TextWorkflowBytes    = "a workflow has at most 4 MiB of values in its steps and signals: store large ones elsewhere"
 	TextWorkflowChildren = "a workflow has at most 10000000 children: let each child do more, or have children of its own"
 	TextWorkflowDepth    = "a workflow has at most 16 levels of children: publish this job in a step instead"
-	TextWorkflowRoom     = "the broker has no room for more workflow state now: try again when workflows have ended"
+	TextWorkflowRoom     = "the broker has no room for more workflow state: workflows_max_bytes, or this user's share of it, is used up"
 	TextWorkflowEnded    = "the job has ended, and takes no signal"
 	TextWorkflowNoJob    = "the queue has no such job"
 	TextWorkflowGroup    = "only the default group of a queue has workflows"
 
-	textStepKind = "the workflow has a step of another kind with this name: give each step its own name"
+	textWorkflowDisk = "the broker has no room for more workflow state: a disk is nearly full"
+	textStepKind     = "the workflow has a step of another kind with this name: give each step its own name"
 )
 
 // workflowOp is a WorkflowChange while it is applied. Its methods check all
@@ -198,6 +199,8 @@ func (x *workflowOp) admits(steps, bytes int) bool {
 		x.refuse(WorkflowAtLimit, TextWorkflowSteps)
 	case int(w.valueBytes)+bytes > wire.MaxWorkflowBytes:
 		x.refuse(WorkflowAtLimit, TextWorkflowBytes)
+	case x.has(op.WorkflowNoRoom) && x.has(op.WorkflowDiskFull):
+		x.refuse(WorkflowLacksRoom, textWorkflowDisk)
 	case x.has(op.WorkflowNoRoom):
 		x.refuse(WorkflowLacksRoom, TextWorkflowRoom)
 	default:
@@ -317,6 +320,9 @@ func (x *workflowOp) suspend() {
 	e.waitUntil(x.step.at)
 	e.marks = e.marks&^markSuspect | markSuspended
 	q.setNote(noteDeclines, e.seq, 0)
+	if texts := &m.ledger.texts; e.failures == 0 && q.c.texts > 0 { // it has got past its last error
+		texts.count(q.c, e.group, -texts.free(e))
+	}
 	q.listFailed(e, at)
 	x.res.Workflow.Suspended = true
 	if e.marks&markCancelled != 0 {

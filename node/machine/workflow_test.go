@@ -189,6 +189,18 @@ func TestWorkflowWait(t *testing.T) {
 	}
 }
 
+// Goal: a job that sleeps after a new step shows no error from before it.
+func TestWorkflowForgetsError(t *testing.T) {
+	l := newWorkflowLog(t)
+	job := l.start(l.add(l.parents))
+	nack := l.answer(op.KindNack, job)
+	nack.Text = []byte("broken")
+	l.must(nack)
+	l.want("error", string(l.v.NackText(job.Group, 0, job.Sequence)), "broken")
+	l.fanOut(l.start(job), 1)
+	l.want("error", string(l.v.NackText(job.Group, 0, job.Sequence)), "")
+}
+
 // Goal: signals are taken once and in order, and a late one stays for the next
 // wait.
 func TestWorkflowSignals(t *testing.T) {

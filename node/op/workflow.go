@@ -62,6 +62,7 @@ const (
 	WorkflowSeal                            // Mark: the set gets no more children
 	WorkflowAllowFailures                   // WaitSet: failed children are outcomes like others
 	WorkflowEarly                           // Sweep: free finished workflows before their time
+	WorkflowDiskFull                        // with WorkflowNoRoom: it is the disk
 	workflowFlagsEnd
 )
 

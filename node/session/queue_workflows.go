@@ -232,15 +232,16 @@ func (ws *workflows) spawn(r request, m *wire.WorkflowRequest, c op.WorkflowChan
 // childQueue returns the queue of a spawn, or refuses. ofSet is that of the
 // set's earlier children, or 0.
 func (ws *workflows) childQueue(r request, name []byte, ofSet op.TopicID) (machine.TopicView, bool) {
+	queue := fmt.Sprintf("%.64q", name)
 	switch t, exists := ws.view.TopicByName(name); {
 	case !r.c.may(access.Publish, name):
-		r.refuse(wire.CodeNotPermitted, "this user may not publish to the queue of the children: ask the operator")
+		r.refuse(wire.CodeNotPermitted, "this user may not publish children to "+queue+": ask the operator")
 	case !exists:
-		ws.refuseUnknownAs(r, wire.CodeUnknownTopic, "the queue of the children does not exist: create it first")
+		ws.refuseUnknownAs(r, wire.CodeUnknownTopic, "the children's queue "+queue+" does not exist: create it first")
 	case t.IsTwin:
 		r.refuse(wire.CodeInvalidTopic, "a dead-letter topic takes no children: name its source topic")
 	case ws.topicSetting(t.ID, op.SettingPrivateResults) != 0 && !r.c.may(access.Consume|access.Operate, name):
-		r.refuse(wire.CodeNotPermitted, "the queue of the children has private_results, and this user may not read them: ask the operator")
+		r.refuse(wire.CodeNotPermitted, "the children's queue "+queue+" has private_results, and this user may not read them: ask the operator")
 	case ofSet != 0 && ofSet != t.ID:
 		r.refuse(wire.CodeMutationNotPackable, "the set has its children in another queue: give each queue a set of its own")
 	default:

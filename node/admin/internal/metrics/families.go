@@ -92,6 +92,7 @@ var (
 	topicNamed      = gauge("topic_named_jobs", "Jobs of a queue that have a name and have not ended. Absent while there are none.", "topic")
 	results         = counter("topic_results_total", "Results of jobs that were stored.", "topic")
 	resultBytes     = gauge("topic_result_bytes", "Bytes of results on disk.", "topic")
+	stepBytes       = gauge("topic_workflow_bytes", "Bytes of steps, signals and children's results on disk.", "topic")
 	resultsDropped  = counter("results_dropped_total", "Results that were not stored with their acks, because the disk was nearly full.")
 	resultChains    = gauge("result_chains_used", "Blocks of 64 jobs that have results. From 2,097,152 on the oldest results are forgotten early.")
 	jobWaits        = gauge("job_waits", "Requests that wait for the end of a job. The limit is 10,000, or lower under a memory limit.")

@@ -197,6 +197,9 @@ func topicMetrics(e seriesSink, t *topicSeries) {
 		e.put(results, float64(t.Results), t.Name)
 		e.put(resultBytes, float64(t.ResultBytes), t.Name)
 	}
+	if t.StepBytes > 0 {
+		e.put(stepBytes, float64(t.StepBytes), t.Name)
+	}
 	if t.Delayed > 0 {
 		e.put(topicDelayed, float64(t.Delayed), t.Name)
 	}
