@@ -121,10 +121,10 @@ func (p *processes) residentBytes() int64 {
 	return resident * int64(os.Getpagesize())
 }
 
-// usage returns the sum of all servers, with their process groups.
+// usage returns the sum of all servers, with their children and process groups.
 func (p *processes) usage() usage {
-	return usageOf(func(_, group int) bool {
-		return slices.ContainsFunc(p.cmds, func(cmd *exec.Cmd) bool { return cmd.Process.Pid == group })
+	return usageOf(func(_, parent, group int) bool {
+		return slices.ContainsFunc(p.cmds, func(cmd *exec.Cmd) bool { return cmd.Process.Pid == parent || cmd.Process.Pid == group })
 	})
 }
 

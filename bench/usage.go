@@ -16,12 +16,12 @@ type usage struct {
 }
 
 // usageOf returns the sum of the running processes that are wanted.
-func usageOf(wanted func(pid, group int) bool) (sum usage) {
+func usageOf(wanted func(pid, parent, group int) bool) (sum usage) {
 	dirs, _ := filepath.Glob("/proc/[0-9]*")
 	for _, dir := range dirs {
 		stat, _ := os.ReadFile(dir + "/stat") // empty if the process has ended
 		fields := strings.Fields(string(stat[bytes.LastIndexByte(stat, ')')+1:]))
-		if len(fields) < 13 || !wanted(number(filepath.Base(dir)), number(fields[2])) {
+		if len(fields) < 13 || !wanted(number(filepath.Base(dir)), number(fields[1]), number(fields[2])) {
 			continue
 		}
 		sum.cpu += time.Duration(number(fields[11])+number(fields[12])) * 10 * time.Millisecond // utime and stime, in ticks
@@ -33,7 +33,7 @@ func usageOf(wanted func(pid, group int) bool) (sum usage) {
 	return sum
 }
 
-func ownUsage() usage { return usageOf(func(pid, _ int) bool { return pid == os.Getpid() }) }
+func ownUsage() usage { return usageOf(func(pid, _, _ int) bool { return pid == os.Getpid() }) }
 
 // number returns 0 for a text that is none.
 func number(text string) int {
