@@ -286,6 +286,9 @@ func jobsRetry(ctx context.Context, c *call, a *admin.Client) error {
 		return err
 	}
 	c.relayWarning(j.Warning)
+	if j.Suspended {
+		c.notef("a retry does not end the wait of a workflow: mortarmq jobs show says what it waits for")
+	}
 	if err := c.printChanged(&j); err != nil || !j.HasEnded() && !j.Dying || j.Successor != "" {
 		return err
 	}
