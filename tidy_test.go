@@ -155,7 +155,7 @@ var rooms = []room{
 	}},
 	{path: "sim/internal/actor", det: true, may: []string{
 		"sim/internal/...", "sim/plan", "sim/prng", "sim/queue", "sim/simnet", "node/...", "client/core", "wire", "clock", "net",
-		"checker", "wire/api",
+		"checker", "wire/api", "internal/joboption",
 	}},
 	{path: "sim/simtrans", det: true, may: []string{"wire/msgtrans", "clock", "net", "sim/simnet", "sim/prng"}},
 	{path: "sim/report", may: []string{"sim/...", "checker", "node/op", "node/format", "node/replica", "wire", "clock", "disk"}},

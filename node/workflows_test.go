@@ -171,7 +171,8 @@ func TestWorkflowAges(t *testing.T) {
 // Goal: the cancel of a dead workflow takes its letter out of a named queue.
 func TestWorkflowCancelTakesNamedLetter(t *testing.T) {
 	f := newFlows(t, nil)
-	f.mustAsk(inspect.Query{Kind: inspect.QueryConfigure, Topic: "q", Configuration: &op.Configuration{Topic: "q", SetDeadLetterTopic: true, DeadLetterTopic: "kids"}})
+	named := &op.Configuration{Topic: "q", SetDeadLetterTopic: true, DeadLetterTopic: "kids"}
+	f.mustAsk(inspect.Query{Kind: inspect.QueryConfigure, Topic: "q", Configuration: named})
 	j := f.newJob()
 	f.save(j, "a", "1")
 	f.reject(j)
