@@ -40,7 +40,7 @@ func TestEntryBehindIndexedBacklog(t *testing.T) {
 	lease(before + backlog + 1)
 
 	work := *d.v.Work()
-	next := d.v.NextJob(d.group, 0, wire.JobRetrying, JobPosition{Sequence: backlog}, d.h.LogTime)
+	next := d.v.NextJob(d.group, 0, wire.JobSuspended, JobPosition{Sequence: backlog}, d.h.LogTime)
 	if next.Sequence != before+backlog+1 || *d.v.Work() != work {
 		t.Errorf("found job %d, and the work rose from %v to %v", next.Sequence, work, *d.v.Work())
 	}
