@@ -263,3 +263,17 @@ def test_old_broker(mortarmq_broker: Broker) -> None:
         for call in (lambda: client.queue("jobs").publish("x"), client.queue("jobs").info):
             with pytest.raises(mortarmq.InvalidError, match=r"needs MortarMQ 0\.4\.0"):
                 call()
+
+
+def test_a_short_timeout_names_the_cause() -> None:
+    """Goal: a publish that the broker holds does not end as if no broker had answered."""
+    with Broker("--max-delayed", "1") as broker, Client(broker.url, timeout=4) as hasty:
+        with Client(broker.url) as client:
+            client.queue("jobs").publish("x", delay="1h")
+
+        def refusal() -> str:
+            with pytest.raises(mortarmq.UnavailableError) as raised:
+                hasty.queue("jobs").publish("x", delay="1h")
+            return raised.value.message
+
+        until(lambda: "max_delayed" in refusal())

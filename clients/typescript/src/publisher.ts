@@ -4,7 +4,7 @@ import { setImmediate as nextTurn, setTimeout as sleep } from "node:timers/promi
 import { millis, type Duration } from "./duration.js";
 import { fromWire, invalid, InvalidError, unavailable, UnavailableError } from "./errors.js";
 import { encodeMessage, jobOptions, type MessageOptions } from "./payload.js";
-import type { Outcomes, Transport } from "./transport.js";
+import { tryMillisMin, type Outcomes, type Transport } from "./transport.js";
 
 export interface PublishOptions extends MessageOptions {
   /** The job starts no sooner than this, up to 400 days. */
@@ -164,7 +164,7 @@ export class Publisher {
     }
     const timeLeft = this.#timeLeft(entry);
     entry.outcomeUnknown ||= error.outcomeUnknown;
-    if (timeLeft > 0) return true;
+    if (timeLeft > tryMillisMin) return true;
     entry.reject(unavailable(error, entry.outcomeUnknown));
     return false;
   }

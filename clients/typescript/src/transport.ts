@@ -37,6 +37,8 @@ export interface Outcomes<T = object> {
 }
 
 const connectMillis = 3000;
+/** With less time left, another try is futile. */
+export const tryMillisMin = 50;
 // A node holds a request for up to 15 s during an election.
 const answerMillis = 20_000;
 
@@ -77,6 +79,7 @@ export class Transport {
     const waitUntil = performance.now() + (call.waitMillis ?? 0);
     let deadline = Math.min(waitUntil + timeout, call.deadline ?? Infinity);
     let outcomeUnknown = false;
+    let refusal: UnavailableError | undefined; // the last one by a broker
     const untrusted = new Set<Node>();
     const nodes = this.#nodes;
 
@@ -105,6 +108,7 @@ export class Transport {
         if (error instanceof UnavailableError) {
           outcomeUnknown ||= error.outcomeUnknown;
           error.outcomeUnknown = outcomeUnknown;
+          if (error.status > 0 && !isForeign(error)) refusal = error;
         } else if (!oneBadNode) {
           throw withCallersStack(error);
         }
@@ -114,7 +118,10 @@ export class Transport {
         if (attempt === 1) deadline = Math.min(deadline, performance.now() + timeout);
         const rounds = attempt / nodes.all.length;
         const pause = Number.isInteger(rounds) ? Math.min(25 * 2 ** rounds, 1000) * (0.5 + Math.random() / 2) : 0;
-        if ((call.unsafe && outcomeUnknown) || performance.now() + pause + 50 >= deadline) throw withCallersStack(error);
+        if ((call.unsafe && outcomeUnknown) || performance.now() + pause + tryMillisMin >= deadline) {
+          // The last try is cut short, so an earlier answer says more.
+          throw withCallersStack(refusal && error.code === "UNREACHABLE" ? unavailable(refusal, outcomeUnknown) : error);
+        }
         await sleep(pause, undefined, { signal: call.signal }).catch(() => call.signal?.throwIfAborted());
       }
     }
@@ -144,6 +151,9 @@ export class Transport {
     const headers: http.OutgoingHttpHeaders = { "content-type": "application/json", "content-length": Buffer.byteLength(body ?? "") };
     if (token) headers.authorization = `Bearer ${token}`;
     if (call.idempotencyKey) headers["idempotency-key"] = call.idempotencyKey;
+    // The broker holds a publish for 15 s. Ask it to say why before this call gives up, unless whole seconds would cost too much of the time.
+    const hold = Math.floor(limitMillis / 1000 - 0.5);
+    if (hold >= 3 && hold < 15 && path.endsWith("/batch")) headers.prefer = `wait=${hold}`;
 
     return new Promise((resolve, reject) => {
       signal?.throwIfAborted();

@@ -144,3 +144,10 @@ for (const old of [false, true]) {
     assert.ok(requests.most < 120, `${requests.most} requests at once`);
   });
 }
+
+test("a publish with a short timeout names the cause for which the broker holds it", async (t) => {
+  const full: Answer = [503, JSON.stringify({ code: "4004", name: "STORAGE_HIGH_WATERMARK", message: "the disk is nearly full" })];
+  let tries = 0;
+  const { url } = await gate(t, ({ headers }) => (++tries === 1 && /^wait=[34]$/.test(String(headers.prefer)) ? full : "hang"));
+  await assert.rejects(newQueue(broker.client({ url, timeout: "5s" })).publish("a"), { name: "UnavailableError", code: "STORAGE_HIGH_WATERMARK", outcomeUnknown: true });
+});

@@ -307,6 +307,11 @@ class Http:
             headers["Authorization"] = "Bearer " + self._token
         if key:
             headers["Idempotency-Key"] = key
+        # The broker holds a publish for 15 s. Ask it to say why before this call gives up,
+        # unless whole seconds would cost too much of the time.
+        hold = (limits.total or 0) - 0.5
+        if 3 <= hold < 15 and path.endswith("/batch"):
+            headers["Prefer"] = f"wait={int(hold)}"
         try:
             async with self._open().session.request(
                 method,
