@@ -44,7 +44,8 @@ func serveRestate(driver []string) error {
 	}
 	ctx, p, addrs := context.Background(), &processes{dir: "."}, freeAddrs(3)
 	defer p.kill()
-	// Its log syncs by default. Its default of 24 partitions would slow it down on few cores.
+	// Its log syncs by default. Its default of 24 partitions would slow it down
+	// on few cores.
 	err := p.start([]string{
 		"RESTATE_INGRESS__BIND_ADDRESS=" + addrs[0], "RESTATE_ADMIN__BIND_ADDRESS=" + addrs[1],
 		"RESTATE_BIND_ADDRESS=" + addrs[2], "RESTATE_ADVERTISED_ADDRESS=http://" + addrs[2],

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/mortarmq/mortarmq/client/core"
@@ -18,7 +19,7 @@ type job struct {
 	c        *Client
 	receipt  wire.Receipt
 	tag      wire.JobTag
-	failures uint16
+	failures atomic.Uint32
 	workflow uint64                  // the sequence of its first job, or 0
 	firstTag wire.JobTag             // of that job
 	worker   *Worker                 // nil if it came from Receive
@@ -30,7 +31,7 @@ type job struct {
 func (j *job) init(in *core.Job) {
 	j.receipt = in.Receipt
 	j.tag = in.JobTag
-	j.failures = in.Failures
+	j.failures.Store(uint32(in.Failures))
 	j.workflow, j.firstTag = in.Workflow, in.WorkflowTag
 	j.Delivery = Delivery{Partition: in.Partition, Sequence: in.Sequence, Attempt: int(in.Attempt), Redelivered: in.Redelivered,
 		FromDLQ: in.FromDLQ, Time: timeOf(in.Time), ProducerID: in.ProducerID, ProducerSeq: in.ProducerSeq, Key: in.Key, Value: in.Value,
@@ -67,12 +68,16 @@ func (d *Delivery) Workflow() string {
 // Failures returns how many attempts of the job have failed. This one is the
 // last if MaxAttempts is not 0, and Failures + 1 has reached it. In a
 // partitioned group, and from an older broker, it is Attempt - 1, which also
-// counts releases.
+// counts releases. A new step of a workflow resets it.
 func (d *Delivery) Failures() int {
 	if d.job == nil {
 		return max(d.Attempt-1, 0)
 	}
-	return int(d.job.failures)
+	return int(d.job.failures.Load())
+}
+
+func init() {
+	workflow.ResetFailures = func(d any) { d.(*Delivery).job.failures.Store(0) }
 }
 
 // jobError returns the text for the NACK of a job.

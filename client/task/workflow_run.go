@@ -95,7 +95,11 @@ func (r *run) step(ctx context.Context, name, kind string, take func(*run, *api.
 	if saved != nil && (saved.State == api.StepDone || saved.State == api.StepTimedOut) {
 		return saved, nil
 	}
-	return take(r, saved)
+	step, err = take(r, saved)
+	if err == nil && saved == nil && r.delivery != nil {
+		workflow.ResetFailures(r.delivery)
+	}
+	return step, err
 }
 
 func (r *run) begin(ctx context.Context, name, kind string) (*api.Step, error) {

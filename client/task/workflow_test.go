@@ -120,6 +120,29 @@ func TestFailedChild(t *testing.T) {
 	}
 }
 
+// Goal: each step has all attempts, and the function can tell its last one.
+func TestStepResetsFailures(t *testing.T) {
+	var tries atomic.Int32
+	app := flowApp(brokertest.Start(t).Client(), func(ctx context.Context) (any, error) {
+		for _, name := range []string{"a", "b"} {
+			_, err := task.Step(ctx, name, func(ctx context.Context) (bool, error) {
+				tries.Add(1)
+				if task.Current(ctx).Failures() == 0 {
+					return false, client.RetryAfter(time.Millisecond, errors.New("not yet"))
+				}
+				return true, nil
+			})
+			if err != nil {
+				return nil, err
+			}
+		}
+		return fmt.Sprint(tries.Load(), " tries"), nil
+	})
+	work(t, app)
+	job := must(flow.Publish(t.Context(), app, task.None{}, task.PublishOptions{Attempts: 2}))
+	wantText(t, fmt.Sprint(job.Result(t.Context())), "4 tries")
+}
+
 // Goal: a half-spawned set goes on with the same items or from its cursor, and
 // refuses other items.
 func TestHalfSpawnedSet(t *testing.T) {

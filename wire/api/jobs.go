@@ -59,8 +59,8 @@ type Job struct {
 	// Cancelling says that a running job is cancelled, and its worker has not
 	// stopped yet.
 	Cancelling bool `json:"cancelling,omitempty"`
-	// Suspended says that a delayed job is a workflow that waits for children, a
-	// signal or a time.
+	// Suspended says that a delayed job is a workflow that waits for children,
+	// a signal or a time.
 	Suspended bool `json:"suspended,omitempty"`
 	// Dying says that a blocked job starts no more, and waits for its dead
 	// letter. Until that is written, a late ack can make it done.
