@@ -300,7 +300,7 @@ def test_mistakes_are_named(app: mortarmq.App, square: Any, run: Run) -> None:
         "saved as a step": lambda job: job.wait("a", 1) if job.failures else 1 / job.step("a", int),
         "annotate its type": lambda job: job.step("a", lambda: uuid.uuid4()),
         "may have 65536": lambda job: job.step("a", large),
-        "child 0.*may have 65536": lambda job: job.call("a", large),
+        "  child 0.*may have 65536": lambda job: job.call("a", large),
         "MiB": lambda job: [job.step(f"{i}", str, "x" * 65_000) for i in range(70)],
         "async def": lambda job: job.step("a", asyncio.sleep, 0),
         "cannot have unique": lambda job: job.call("a", square.options(unique="u"), 1),
