@@ -86,7 +86,7 @@ func within(t *rapid.T, m any) {
 			m.Failures = 0
 		}
 		if m.Flags&FlagMsgWorkflow == 0 {
-			m.Workflow = 0
+			m.Workflow, m.WorkflowTag = 0, 0
 		}
 		m.Priority = priorityIf(m.Flags&FlagMsgPriority != 0, m.Priority)
 		m.Headers = headersIf(m.Flags&FlagMsgHeaders != 0, m.Headers)
