@@ -25,7 +25,9 @@ func TestMetricsDocs(t *testing.T) {
 	}
 	one := prometheus.NewRegistry()
 	one.MustRegister(Scrape{Stats: &inspect.Stats{
-		Topics: []inspect.TopicStats{{Name: "t", Delayed: 1, Named: 1, Results: 1, StepBytes: 1, Schedules: &inspect.ScheduleStats{}, Partitions: []inspect.PartitionStats{{}}}},
+		Topics: []inspect.TopicStats{{
+			Name: "t", Delayed: 1, Named: 1, Results: 1, StepBytes: 1, Schedules: &inspect.ScheduleStats{}, Partitions: []inspect.PartitionStats{{}},
+		}},
 		Groups: []inspect.GroupStats{
 			{Name: "g", HasOldest: true, HasOldestDue: true, InFlight: 1, Delayed: 1, Tasks: []activity.Task{{Name: "t"}}},
 			{Name: "s", Shared: true, ByKey: true, HasOldestReady: true, Held: inspect.HoldPaused, Priorities: inspect.Priorities{{Waiting: 1, HasOldest: true}}},
@@ -56,7 +58,8 @@ func TestMetricsDocs(t *testing.T) {
 func TestMetricsText(t *testing.T) {
 	stats := &inspect.Stats{
 		Topics: []inspect.TopicStats{{
-			Name: "t", Produced: 1 << 40, Delayed: 1, Named: 1, Results: 1, Schedules: &inspect.ScheduleStats{}, Partitions: make([]inspect.PartitionStats, 2),
+			Name: "t", Produced: 1 << 40, Delayed: 1, Named: 1, Results: 1, StepBytes: 1,
+			Schedules: &inspect.ScheduleStats{}, Partitions: make([]inspect.PartitionStats, 2),
 		}},
 		Groups: []inspect.GroupStats{
 			{Name: "a\"b\\c\nü", Topic: "t", Start: -3, HasOldest: true, OldestMillis: 1234, InFlight: 1, Delayed: 1},
