@@ -59,7 +59,8 @@ func Parse(line, zone string) (Rule, error) {
 	if bad, ok := errors.AsType[*strconv.NumError](err); ok {
 		return Rule{}, fmt.Errorf("cron %q: %q is no number or name that its field takes; %s", line, bad.Num, forms)
 	}
-	// Dropping a field would be a guess: other dialects end with the second or the year.
+	// Dropping a field would be a guess: other dialects end with the second
+	// or the year.
 	if err != nil && len(strings.Fields(line)) == fieldCount+1 {
 		return Rule{}, fmt.Errorf("cron %q: %w; leave out the seconds, or give a short interval as every; %s", line, err, forms)
 	}

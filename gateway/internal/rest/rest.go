@@ -138,7 +138,8 @@ func (a *API) serve(r *httpio.Request, rt *route, escapedName, escapedItem strin
 	if req.query, err = parseQuery(r.URL.RawQuery, rt.HTTP.Params); err != nil {
 		return err
 	}
-	// A single right is checked before the body is read. The broker checks a delete, which has none.
+	// A single right is checked before the body is read. The broker checks a
+	// delete, which has none.
 	if _, single := rightNames[rt.Permit.Rights]; single && rt.Permit.Rights != access.Delete && !r.Caller.May(rt.Permit.Rights, req.topic) {
 		r.SkipBody()
 		return req.lacks(rt.Permit.Rights)

@@ -161,7 +161,8 @@ func (s *Service) explain(ctx context.Context, p producer, err error) error {
 	unknown := errors.Is(err, client.ErrOutcomeUnknown)
 	if last := p.refusal.Load(); last != nil && time.Since(last.at) < 2*s.options.Timeout {
 		e := &client.Error{Code: last.code, Message: last.message, Unknown: unknown}
-		// Callers give up at a quota's refusal, but the full wait might have found room.
+		// Callers give up at a quota's refusal, but the full wait might have
+		// found room.
 		if e.Code == wire.CodeQuotaExceeded && errors.Is(context.Cause(ctx), ErrShortWait) {
 			e.Code = wire.CodeBackpressure
 		}
