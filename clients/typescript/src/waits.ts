@@ -45,6 +45,7 @@ export class Waits {
   #openLookups = 0;
   /** When to try a Watch again, since the broker may have been upgraded. */
   #watchAt = 0;
+  #answeredAt = 0;
 
   static of(transport: Transport): Waits {
     if (!byTransport.has(transport)) byTransport.set(transport, new Waits(transport));
@@ -72,9 +73,11 @@ export class Waits {
         try {
           state ??= await this.#lookUp(job);
           outageAt = Infinity;
+          this.#answeredAt = performance.now();
           if (hasEnded(state) || performance.now() >= deadline) return state;
         } catch (error) {
-          outageAt = Math.min(outageAt, performance.now() - lookupMillis);
+          // One slow lookup fails all that are queued. That is no outage while others get answers.
+          outageAt = Math.max(Math.min(outageAt, performance.now() - lookupMillis), this.#answeredAt);
           const isOver = performance.now() + lookupMillis >= deadline || performance.now() - outageAt >= this.#transport.timeoutMillis;
           if (isOver || !(error instanceof UnavailableError)) throw withCallersStack(error);
         }
