@@ -47,18 +47,18 @@ type lateRequest struct {
 	ordered bool // a SUB with ORDERED
 	finish  bool // a SUB with FINISH
 
-	sub         uint16 // of a HEARTBEAT or PROGRESS
-	renews      renewal
-	readAt      clock.Instant // by the node's own clock
-	exists      op.TopicID    // the topic that a LOOKUP names, if the newest leader had it then
-	rejects     uint64        // the delivery that a NACK makes a dead letter
-	pull        pullLimits
-	pub         readPub
-	oldestAt    clock.Instant // since when it is the oldest; until then, when it was read
-	owed        recordPlace   // the first delivery that a PULL could have
-	owedAt      clock.Instant // since when
-	overdueAt   clock.Instant // since when a PULL has been owed a redelivery, or 0
-	overdueTurn int           // the first turn more than lateMax after that, or 0
+	sub             uint16 // of a HEARTBEAT, ACK or NACK
+	renews, settles namedDelivery
+	readAt          clock.Instant // by the node's own clock
+	exists          op.TopicID    // the topic that a LOOKUP names, if the newest leader had it then
+	rejects         uint64        // the delivery that a NACK makes a dead letter
+	pull            pullLimits
+	pub             readPub
+	oldestAt        clock.Instant // since when it is the oldest; until then, when it was read
+	owed            recordPlace   // the first delivery that a PULL could have
+	owedAt          clock.Instant // since when
+	overdueAt       clock.Instant // since when a PULL has been owed a redelivery, or 0
+	overdueTurn     int           // the first turn more than lateMax after that, or 0
 }
 
 // mayHoldBack reports whether later requests may wait for this one's commit.
@@ -150,6 +150,7 @@ func (l *lateWatch) observeFrame(c *lateConn, f wire.Frame) {
 		if q.slow {
 			q.rejects = m.DeliveryID
 		}
+		q.sub, q.settles = m.SubscriptionID, namedDelivery{m.DeliveryID, op.PartitionID(m.Partition)}
 		c.onFinishSettle(m.SubscriptionID, m.DeliveryID)
 	case wire.OpAck:
 		var m wire.Ack
@@ -160,8 +161,9 @@ func (l *lateWatch) observeFrame(c *lateConn, f wire.Frame) {
 		if err == nil && m.Flags&(wire.FlagAckProgress|wire.FlagAckWorking) != 0 {
 			l.renewed[m.DeliveryID] = l.leaseNow
 			q.sub = m.SubscriptionID
-			q.renews = renewal{m.DeliveryID, op.PartitionID(m.Partition)}
+			q.renews = namedDelivery{m.DeliveryID, op.PartitionID(m.Partition)}
 		} else {
+			q.sub, q.settles = m.SubscriptionID, namedDelivery{m.DeliveryID, op.PartitionID(m.Partition)}
 			c.onFinishSettle(m.SubscriptionID, m.DeliveryID)
 			l.markLeaseEnd(m.DeliveryID)
 		}
@@ -246,6 +248,7 @@ func (l *lateWatch) onAnswer(c *lateConn, to wire.Op, result []byte) {
 	}
 	q := c.requests.Pop()
 	c.heardAt, c.silentTurn = l.leaseNow, 0
+	l.onFinishAnswer(c, &q)
 	if q.mayHoldBack() {
 		c.heldAt = l.leaseNow
 	}

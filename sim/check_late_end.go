@@ -251,8 +251,8 @@ type unbrokenLease struct {
 	until     clock.Instant // at least; by mono
 }
 
-// renewal is the delivery that a PROGRESS names.
-type renewal struct {
+// namedDelivery is the delivery that an ACK or NACK names.
+type namedDelivery struct {
 	delivery  uint64
 	partition op.PartitionID
 }
@@ -294,6 +294,15 @@ func (l *lateWatch) onFinishOK(c *lateConn, q *lateRequest) {
 	if u, ok := f.unbroken[q.renews.delivery]; ok && l.mono < u.until {
 		u.until = q.readAt.Add(u.length)
 		f.unbroken[q.renews.delivery] = u
+	}
+}
+
+// onFinishAnswer runs for any answer. A delivery of an earlier leader gets a
+// lease when its member names it, even in a request that is then refused.
+func (l *lateWatch) onFinishAnswer(c *lateConn, q *lateRequest) {
+	s, id := c.sub(q.sub), q.settles.delivery
+	if id != 0 && s != nil && s.finish != nil && id < op.MakeID(s.epoch, 1) {
+		s.finish.mayRunUntil[q.settles.partition] = l.leaseNow.Add(s.finish.longest)
 	}
 }
 
