@@ -104,7 +104,7 @@ func (l *hookList) learn(n *simNode, hook func(check)) {
 // state it reads.
 func checksOf(n *simNode) []check {
 	w := n.w
-	checks := []check{&w.model, &w.log, &n.wallSteps, &failedSyncs{}}
+	checks := []check{&w.model, &w.log, &n.wallSteps, &failedSyncs{}, &unsyncedZeros{}}
 	if w.retained != nil {
 		checks = append(checks, w.retained)
 	}

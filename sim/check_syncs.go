@@ -35,3 +35,26 @@ func (f *failedSyncs) afterTurn(n *simNode) {
 		}
 	}
 }
+
+// unsyncedZeros tracks the open files that have got zeros and no sync since.
+// Recovery trusts the size and the zeros of a file that has writes. A loss
+// would show only if the power failed during the first of them.
+type unsyncedZeros struct {
+	blindCheck
+	files map[disk.Handle]bool
+}
+
+func (z *unsyncedZeros) started(*simNode) { z.files = map[disk.Handle]bool{} }
+
+func (z *unsyncedZeros) afterTurn(n *simNode) {
+	for i := range n.out.Disk {
+		switch r := &n.out.Disk[i]; {
+		case r.Kind == disk.KindZero:
+			z.files[r.Handle] = true
+		case r.Kind == disk.KindSync || r.Kind == disk.KindClose:
+			delete(z.files, r.Handle)
+		case r.Kind == disk.KindWrite && z.files[r.Handle]:
+			n.w.Note(PropertyDurable, "%s has not synced the zeros of a file: %s", n.net.Name(), n.disk.Describe(r))
+		}
+	}
+}

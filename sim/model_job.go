@@ -270,9 +270,9 @@ func (m *jobModel) giveBack(i int, o *op.Op, res *machine.Result, now op.LogMill
 	j, property := &m.jobs[i], PropertyDueTime
 	least := op.LogMillis(o.DelayMillis)
 	most := least
-	if o.Reason == op.NackDecline { // no worker declines a job until the delays reach their limit
+	if o.Reason == op.NackDecline { // no worker declines a job so often that it fails
 		m.w.Coverage.Reach("sim.job_declined")
-		least, most = 750<<j.declines, 1000<<j.declines
+		least, most = 750<<min(j.declines, 6), 1000<<min(j.declines, 6)
 		j.declines++
 	} else if o.Kind == op.KindNack && o.Reason == op.NackRetry {
 		j.declines = 0

@@ -1,13 +1,19 @@
 package sim
 
 import (
+	"slices"
+	"strings"
+
 	"github.com/mortarmq/mortarmq/checker"
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/node"
+	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/sim/internal/actor"
+	"github.com/mortarmq/mortarmq/sim/internal/stage"
+	"github.com/mortarmq/mortarmq/sim/internal/waiver"
 )
 
 // This file defines everything that actors can see of the world and its nodes.
@@ -60,6 +66,17 @@ func (a actorNode) WantTurn()                    { a.n.wantTurn() }
 
 func (a actorNode) FillDisk(free int64, span clock.Duration) { a.n.fillDisk(free, span) }
 
+func (a actorNode) Segments(t op.TopicID, g op.Generation, p op.PartitionID) (starts []op.Sequence) {
+	dir := format.PartitionDirOf(t, g, p) + "/"
+	for _, file := range a.n.files(dir) {
+		if base, _, ok := format.ParseSegmentName(strings.TrimPrefix(file, dir)); ok {
+			starts = append(starts, base)
+		}
+	}
+	slices.Sort(starts)
+	return slices.Compact(starts)
+}
+
 // actorChecks passes a node's admin answers to the actors that asked, and the
 // log to their model of workflows.
 type actorChecks struct {
@@ -75,6 +92,23 @@ func (c actorChecks) opApplied(n *simNode, h *op.Header, o *op.Op, res *machine.
 		meter := *v.Work()
 		c.w.actors.FollowWorkflows(v, o, res, c.w.model.ifRolledBack())
 		*v.Work() = meter // this is not the node's work
+	}
+}
+
+// afterTurn checks that an idle leader lets no receive wait beside a workflow
+// that was woken. The next receive would hide that.
+func (c actorChecks) afterTurn(n *simNode) {
+	l := &n.late
+	if n != c.w.leader || !l.served || l.unfinished || l.stop.begun || n.process.Pending() > 0 || n.process.Applied() != c.w.actorLog.seen.entry {
+		return
+	}
+	isFull := func(conn *lateConn) bool { return l.ifUnread(conn, stage.Resume) != "" }
+	for _, job := range c.w.actors.WokenWorkflows(n.process.Machine().View()) {
+		full := waiver.When(slices.ContainsFunc(l.conns, isFull), "a client had much to read")
+		waived := c.w.Waived(PropertyReceiverWaits, "an idle leader owes its workflows nothing", n.health.If(holdsJobsBack), l.ifReading(), full)
+		if !waived && n.process.Sessions().ExplainShared(job.Group).Waiting > 0 {
+			c.w.Fail(PropertyReceiverWaits, "a receive waits, and the workflow %+v is woken", job)
+		}
 	}
 }
 

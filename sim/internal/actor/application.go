@@ -131,6 +131,11 @@ func (a *application) turn() {
 		for _, x := range r.running {
 			workerWatch{a.w}.check(x)
 		}
+		for _, x := range r.settling {
+			if x.life.conn.node != nil {
+				workerWatch{a.w}.checkRenewed(x)
+			}
+		}
 	}
 	a.runCore()
 	a.refusals.observe(a.events)
@@ -166,8 +171,13 @@ func (a *application) turn() {
 // onOutcomes passes those of receives and receipts to their callers.
 func (a *application) onOutcomes() {
 	for _, s := range a.out.Settled {
-		if r := a.reader(s.Consumer); r != nil && r.shared && s.Settle == core.SettleAck {
-			job := checker.Job{Topic: r.queue.Name, Group: r.group, Partition: s.Partition, Sequence: s.Sequence}
+		r := a.reader(s.Consumer)
+		if r == nil || !r.shared {
+			continue
+		}
+		job := checker.Job{Topic: r.queue.Name, Group: r.group, Partition: s.Partition, Sequence: s.Sequence}
+		r.settling = slices.DeleteFunc(r.settling, func(x *run) bool { return x.job == job })
+		if s.Settle == core.SettleAck {
 			a.checkAck(r.queue, job, s.DeliveryID, s.Code != wire.CodeOK, s.Lost)
 		}
 	}

@@ -26,6 +26,7 @@ type reader struct {
 	stopping bool
 	resumeAt clock.Instant // the end of its pause after a stop
 	running  []*run
+	settling []*run // of a worker; they have returned, and their results have no answer
 
 	busyAt   clock.Instant // when it began, or its last handler returned
 	idleTold bool          // and no handler has started since
@@ -82,6 +83,7 @@ func (r *reader) onEvent(e *core.Event) {
 		r.resumeAt = r.app.w.Now.Add(clock.Second)
 		r.forget()
 	case core.EventJobLost, core.EventJobCancelled:
+		r.settling = slices.DeleteFunc(r.settling, func(x *run) bool { return x.delivery == e.Ref })
 		for _, x := range r.running {
 			if x.delivery == e.Ref {
 				workerWatch{r.app.w}.onTold(x, e.Kind)
@@ -141,6 +143,9 @@ func (r *reader) run(d core.Delivery, receipt wire.Receipt) {
 		}
 		if r.shared {
 			a.attempts.onSettle(receipt, result)
+			if x.lostAt == clock.Never && r.handle == d.Consumer {
+				r.settling = append(r.settling, x)
+			}
 			addResult(&in, r.queue, d.Partition, d.Sequence)
 		}
 		a.queueInput(in)
@@ -153,16 +158,13 @@ func (r *reader) report(d *core.Delivery, digit byte) {
 	r.app.queueInput(core.Input{Kind: core.InputProgress, Handle: d.Consumer, Delivery: d.DeliveryID, Value: progress})
 }
 
-const (
-	// declinedRunsMax keeps the growing delays short enough for a run to end.
-	declinedRunsMax = 3
-	// declineDelay is for an older log, and below what a newer one chooses.
-	declineDelay = 500 * clock.Millisecond
-)
+// declineDelay is for an older log, and below what a newer one chooses.
+const declineDelay = 500 * clock.Millisecond
 
 // declines reports whether a handler declines its job.
 func (r *reader) declines(x *run) bool {
-	return r.shared && len(r.app.w.handlers.byJob[x.job]) <= declinedRunsMax && r.rand.ForkN("decline", x.delivery).Bool(int(r.spec.Int("decline")))
+	return r.shared && len(r.app.w.handlers.byJob[x.job]) <= int(r.spec.Int("decline_runs")) &&
+		r.rand.ForkN("decline", x.delivery).Bool(int(r.spec.Int("decline")))
 }
 
 func (r *reader) drawResult() core.Settle {
@@ -184,7 +186,9 @@ func (r *reader) stop(span clock.Duration) {
 }
 
 // forget runs when the consumer or worker has ended, or its process.
-func (r *reader) forget() { r.handle, r.joined, r.stopping, r.running = 0, false, false, nil }
+func (r *reader) forget() {
+	r.handle, r.joined, r.stopping, r.running, r.settling = 0, false, false, nil, nil
+}
 
 func (r *reader) unfinished() string {
 	switch {

@@ -36,6 +36,8 @@ type workflowJob struct {
 	value     string
 	end       wire.JobState // JobAny while it lives
 	vanished  bool          // a reset or a deletion has ended it, and a sweep must tell its parent
+	failures  int           // at most, since its last new step or child
+	outcome   op.Sequence   // the record that its end has given its parent
 
 	parent *workflowJob
 	in     *workflowStep // of the parent
@@ -46,6 +48,7 @@ type workflowJob struct {
 	signals []*workflowSignal
 	waitsAt *workflowStep // while it is suspended
 	voided  op.DeliveryID // by its last suspension
+	woken   bool          // an op has ended that suspension before its deadline
 }
 
 type workflowStep struct {
@@ -54,6 +57,8 @@ type workflowStep struct {
 	value    string
 	signal   string
 	deadline op.LogMillis
+	index    int
+	record   op.Sequence // has the value
 
 	isSet       bool
 	children    []*workflowJob
@@ -63,6 +68,7 @@ type workflowStep struct {
 type workflowSignal struct {
 	name, value string
 	taken       bool
+	record      op.Sequence
 }
 
 const noDeadline op.LogMillis = 1 << 62
@@ -138,13 +144,11 @@ func (w *Actors) FollowWorkflows(v machine.View, o *op.Op, res *machine.Result, 
 		return
 	}
 	for _, j := range m.open {
-		m.observeEnd(v, j, o, c.Action == op.WorkflowSweep)
+		m.observeEnd(v, j, o, res, c.Action == op.WorkflowSweep)
 	}
 	m.open = slices.DeleteFunc(m.open, func(j *workflowJob) bool { return !j.canGoOn() })
 	for _, j := range m.open {
-		if j.end == wire.JobAny {
-			m.checkLiving(v, j)
-		}
+		m.checkOpen(v, j)
 	}
 }
 
@@ -163,8 +167,15 @@ func (m *workflowWatch) follow(v machine.View, o *op.Op, c *op.WorkflowChange, r
 	switch a := &res.Append; {
 	case o.Kind == op.KindGroupReset || o.Kind == op.KindTopicDelete || o.Kind == op.KindGroupDelete:
 		m.forget(v, o)
+	case o.Kind == op.KindExpire || o.Kind == op.KindNack && o.Reason == op.NackRetry:
+		if j := m.jobs[op.Origin{Group: o.Group, Partition: o.Partition, Sequence: o.Sequence}]; j != nil {
+			j.failures++
+		}
 	case a.Present && o.Origin.Group != 0:
-		m.redrive(m.job(v, o.Origin), a.Sequence)
+		// After a reset, an old dead letter makes a new job.
+		if j := m.job(v, o.Origin); j != nil && j.view(v).Successor == a.Sequence {
+			m.redrive(j, a.Sequence)
+		}
 	case a.Present && o.Kind == op.KindPublish && !m.w.IsPlanned(a.Topic):
 		t, _ := v.Topic(a.Topic)
 		g, _ := v.GroupByName([]byte(wire.DefaultGroupName(t.Name)))
@@ -205,21 +216,21 @@ func (m *workflowWatch) forget(v machine.View, o *op.Op) {
 	}
 }
 
-// redrive lets a dead job, which may be nil, go on as its successor.
+// redrive lets a dead job go on as its successor.
 func (m *workflowWatch) redrive(j *workflowJob, successor op.Sequence) {
-	if j == nil || !j.canGoOn() {
+	if !j.canGoOn() {
 		return
 	}
 	m.w.Coverage.Reach("sim.workflow_retried")
 	if j.parent != nil && j.in.state == api.StepDone { // its outcome is final
-		j.in.children[slices.Index(j.in.children, j)] = &workflowJob{value: j.value, end: wire.JobDead}
+		j.in.children[slices.Index(j.in.children, j)] = &workflowJob{value: j.value, end: wire.JobDead, outcome: j.outcome}
 		j.parent, j.in = nil, nil
 	}
 	// A cancel passes over a dead child without steps, and may have done so.
 	if j.parent != nil && !j.parent.canGoOn() && len(j.steps) == 0 {
 		j.spared = true
 	}
-	j.at.Sequence, j.end = successor, wire.JobAny
+	j.at.Sequence, j.end, j.failures, j.outcome = successor, wire.JobAny, 0, 0
 	m.jobs[j.at] = j
 }
 
@@ -235,8 +246,14 @@ func (m *workflowWatch) request(v machine.View, j *workflowJob, c *op.WorkflowCh
 		m.fail(PropertyStepKept, j, "the stale delivery %x may %v at the step %s", c.Delivery, c.Action, c.Name)
 	}
 	m.runs[uint64(c.Delivery)] = j
+	if s == nil || child != nil {
+		j.failures = 0
+		if d.State != machine.DeliveryOut && !res.Workflow.Suspended { // its lease has expired, and that still counts
+			j.failures = 1
+		}
+	}
 	if s == nil {
-		s = m.addStep(j, c)
+		s = m.addStep(j, c, res)
 	}
 
 	switch c.Action {
@@ -259,12 +276,12 @@ func (m *workflowWatch) request(v machine.View, j *workflowJob, c *op.WorkflowCh
 	}
 }
 
-func (m *workflowWatch) addStep(j *workflowJob, c *op.WorkflowChange) *workflowStep {
-	s := &workflowStep{name: string(c.Name), state: api.StepWaiting, deadline: noDeadline}
+func (m *workflowWatch) addStep(j *workflowJob, c *op.WorkflowChange, res *machine.Result) *workflowStep {
+	s := &workflowStep{name: string(c.Name), state: api.StepWaiting, deadline: noDeadline, index: res.Workflow.Step}
 	j.steps = append(j.steps, s)
 	switch {
 	case c.Action == op.WorkflowSave:
-		s.state, s.value = api.StepDone, string(c.Value)
+		s.state, s.value, s.record = api.StepDone, string(c.Value), res.StepRecord.Sequence
 	case c.Action <= op.WorkflowWaitSet:
 		s.state, s.isSet = api.StepSpawning, true
 	case c.Millis != op.NoTimeout: // log time is rounded down, so a whole wait takes 1 ms more
@@ -277,11 +294,11 @@ func (m *workflowWatch) addStep(j *workflowJob, c *op.WorkflowChange) *workflowS
 	return s
 }
 
-// wait follows a wait. checkLiving sees one that suspends without need.
+// wait follows a wait. checkSuspension sees one that suspends without need.
 func (m *workflowWatch) wait(j *workflowJob, s *workflowStep, c *op.WorkflowChange, res *machine.Result) {
 	switch counts, _ := s.counts(); {
 	case res.Workflow.Suspended:
-		j.waitsAt, j.voided = s, c.Delivery
+		j.waitsAt, j.voided, j.woken = s, c.Delivery, false
 	case !s.isOver(m.now):
 		m.fail(PropertyWakeUp, j, "it passes the step %s, whose condition does not hold", s.name)
 	case s.state != api.StepWaiting:
@@ -304,7 +321,7 @@ func (m *workflowWatch) signal(j *workflowJob, c *op.WorkflowChange, res *machin
 		m.fail(PropertySignalOnce, j, "it is %v, and accepts a signal", j.end)
 	}
 	m.signalled[string(c.Value)] = true
-	j.signals = append(j.signals, &workflowSignal{name: string(c.Name), value: string(c.Value)})
+	j.signals = append(j.signals, &workflowSignal{name: string(c.Name), value: string(c.Value), record: res.StepRecord.Sequence})
 	for _, s := range j.steps {
 		if !s.isOver(m.now) {
 			m.takeSignal(j, s)
@@ -317,7 +334,7 @@ func (m *workflowWatch) takeSignal(j *workflowJob, s *workflowStep) {
 	for _, signal := range j.signals {
 		if !signal.taken && signal.name == s.signal {
 			m.w.Coverage.Reach("sim.signal_taken")
-			signal.taken, s.state, s.value = true, api.StepDone, signal.value
+			signal.taken, s.state, s.value, s.record = true, api.StepDone, signal.value, signal.record
 			return
 		}
 	}
@@ -330,12 +347,18 @@ func (j *workflowJob) view(v machine.View) machine.JobView {
 }
 
 // observeEnd notes whether an op has ended a job.
-func (m *workflowWatch) observeEnd(v machine.View, j *workflowJob, o *op.Op, isSweep bool) {
+func (m *workflowWatch) observeEnd(v machine.View, j *workflowJob, o *op.Op, res *machine.Result, isSweep bool) {
 	// A lookup calls a job dead before its dead letter has settled it.
 	if !j.canGoOn() || !v.Settled(j.at.Group, j.at.Partition, j.at.Sequence) {
 		return
 	}
 	view := j.view(v)
+	if j.end == wire.JobAny && (o.HasResult || o.Kind == op.KindDeadLetter) {
+		j.outcome = res.StepRecord.Sequence
+		if j.parent != nil && j.parent.canGoOn() && m.judges(PropertyChildCounts, "a parent gets each result") && j.outcome == 0 {
+			m.fail(PropertyChildCounts, j, "it is %v, and its parent does not get the result or the error", view.State)
+		}
+	}
 	j.end, j.waitsAt = view.State, nil
 	switch {
 	case j.end == wire.JobDead && !view.LetterLive:
@@ -354,23 +377,36 @@ func (m *workflowWatch) observeEnd(v machine.View, j *workflowJob, o *op.Op, isS
 	}
 }
 
-// checkLiving compares a job that has not ended with the model.
-func (m *workflowWatch) checkLiving(v machine.View, j *workflowJob) {
+// checkOpen compares a living or a dead job with the model.
+func (m *workflowWatch) checkOpen(v machine.View, j *workflowJob) {
 	view := j.view(v)
 	due, planned := v.NextWorkflowSweep()
 	sweeping := planned && due == 0
-	if j.parent != nil {
+	if j.parent != nil && (j.end == wire.JobAny || len(j.steps) > 0) {
 		isOrphan := j.parent.end == wire.JobCancelled && !view.Cancelling && !j.spared
 		if m.judges(PropertyTreeCancelled, "no child outlives a cancel") && isOrphan && !sweeping {
 			m.fail(PropertyTreeCancelled, j, "it is %v, its parent is cancelled, and no sweep is due", view.State)
 		}
 	}
+	if w, _ := v.Workflow(j.at); j.at != j.first && m.judges(PropertyStepKept, "a redrive keeps the workflow's id") && w.ID != j.first.Sequence {
+		m.fail(PropertyStepKept, j, "it began as sequence %d, and its workflow id has %d", j.first.Sequence, w.ID)
+	}
+	d, _ := v.Delivery(j.at.Group, j.at.Partition, j.at.Sequence)
+	if m.judges(PropertyAttempts, "progress gives the attempts back") && int(d.Charges) > j.failures {
+		m.fail(PropertyAttempts, j, "it has %d charges, and has failed %d times since its last new step or child", d.Charges, j.failures)
+	}
 	for _, s := range j.steps {
-		if s.isSet && m.judges(PropertyChildCounts, "a set counts each end once") {
-			m.checkCounts(v, j, s, sweeping)
+		switch step, _ := v.Step(j.at, s.index); {
+		case step.ValueRecord != s.record:
+			m.fail(PropertyStepKept, j, "the step %s has the value of record %d, and not of %d", s.name, step.ValueRecord, s.record)
+		case s.isSet && m.judges(PropertyChildCounts, "a set counts each end once"):
+			m.checkSet(v, j, s, &step, sweeping)
 		}
 	}
+	m.checkSuspension(j, &view, sweeping)
+}
 
+func (m *workflowWatch) checkSuspension(j *workflowJob, view *machine.JobView, sweeping bool) {
 	s := j.waitsAt
 	if s == nil || !m.judges(PropertyWakeUp, "a job is suspended until its condition holds") {
 		return
@@ -379,7 +415,7 @@ func (m *workflowWatch) checkLiving(v machine.View, j *workflowJob) {
 	switch suspended, over := view.State == wire.JobSuspended, s.isOver(m.now); {
 	case !suspended && over:
 		m.w.Coverage.Reach("sim.workflow_woken")
-		j.waitsAt = nil
+		j.waitsAt, j.woken = nil, m.now < s.deadline
 	case !suspended:
 		m.fail(PropertyWakeUp, j, "it is %v, and the condition of its step %s does not hold", view.State, s.name)
 	case over && (vanished == 0 || !sweeping):
@@ -387,9 +423,7 @@ func (m *workflowWatch) checkLiving(v machine.View, j *workflowJob) {
 	}
 }
 
-func (m *workflowWatch) checkCounts(v machine.View, j *workflowJob, s *workflowStep, sweeping bool) {
-	index, _ := v.FindStep(j.at, []byte(s.name))
-	step, _ := v.Step(j.at, index)
+func (m *workflowWatch) checkSet(v machine.View, j *workflowJob, s *workflowStep, step *machine.StepView, sweeping bool) {
 	got := api.ChildCounts{Spawned: step.Set.Spawned, Done: step.Set.Done, Failed: step.Set.Failed}
 	want, vanished := s.counts()
 	if sweeping && got.Failed < want.Failed {
@@ -397,6 +431,54 @@ func (m *workflowWatch) checkCounts(v machine.View, j *workflowJob, s *workflowS
 	}
 	if got != want {
 		m.fail(PropertyChildCounts, j, "the set %s counts %+v, and its children are %+v", s.name, got, want)
+		return
+	}
+	for child := range v.Children(j.at, s.index, 0) {
+		if outcome := s.children[child.Index].outcome; child.Record != outcome {
+			m.fail(PropertyChildCounts, j, "child %d of %s has the outcome of record %d, and not of %d", child.Index, s.name, child.Record, outcome)
+		}
+	}
+}
+
+// WokenWorkflows returns the jobs that a child or a signal has woken, and that
+// have not started again.
+func (w *Actors) WokenWorkflows(v machine.View) (jobs []op.Origin) {
+	for _, j := range w.workflows.open {
+		if !j.woken || w.workflows.lost != "" {
+			continue
+		}
+		if d, _ := v.Delivery(j.at.Group, j.at.Partition, j.at.Sequence); d.Delivery == j.voided {
+			jobs = append(jobs, j.at)
+		}
+	}
+	return jobs
+}
+
+// deadChild is a child that the retry of its parent must redrive. The origins
+// are from before that retry.
+type deadChild struct {
+	job, parent  *workflowJob
+	at, parentAt op.Origin
+}
+
+// deadTree returns the descendants that the retry of a dead job must redrive.
+func (j *workflowJob) deadTree() (tree []deadChild) {
+	for _, s := range j.steps {
+		for _, child := range s.children {
+			if child.end == wire.JobDead && s.state != api.StepDone {
+				tree = append(append(tree, child.deadTree()...), deadChild{child, j, child.at, j.at})
+			}
+		}
+	}
+	return tree
+}
+
+// checkRetried judges a retry whose operator has got an OK.
+func (m *workflowWatch) checkRetried(tree []deadChild) {
+	for _, c := range tree {
+		if c.parent.at != c.parentAt && m.judges(PropertyTreeRetried, "a retry reaches all dead children") && c.job.at == c.at && c.job.end == wire.JobDead {
+			m.fail(PropertyTreeRetried, c.job, "it stays dead, and its parent is retried")
+		}
 	}
 }
 
@@ -434,6 +516,22 @@ func (m *workflowWatch) checkSignalled(s *api.Signal) {
 	if m.judges(PropertySignalOnce, "an accepted signal is stored") && !m.signalled[string(s.Value)] {
 		m.w.Fail(PropertySignalOnce, "the signal %s is accepted, and is not in the log", s.Value)
 	}
+}
+
+// unneededSegment describes a full segment of values that no workflow needs and
+// that retention has not taken, or is "".
+func (m *workflowWatch) unneededSegment(v machine.View) string {
+	for _, queue := range workflowQueues {
+		t, _ := v.TopicByName([]byte(queue))
+		starts := m.w.Leader().Segments(t.ID, t.Generation, op.StepsPartition)
+		for i := 1; i < len(starts); i++ {
+			live, ok := v.NextLiveValues(t.ID, starts[i-1])
+			if (!ok || live.First >= starts[i]) && v.NextKept(t.ID, op.StepsPartition, starts[i-1]) < starts[i] {
+				return fmt.Sprintf("the values %d to %d of %s", starts[i-1], starts[i]-1, queue)
+			}
+		}
+	}
+	return ""
 }
 
 // leftover describes state that a node still has of the workflows, or is "".

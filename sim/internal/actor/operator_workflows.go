@@ -43,9 +43,12 @@ type workflowOperator struct {
 	asked    inspect.Query // its ID is 0 once it has an answer
 	term     int           // of the node that was asked
 	refusals int           // counts those of the first change
+	tree     []deadChild   // that asked must redrive
+	unsure   bool          // a change has failed, and may still be applied
 
 	signals   int
 	drainedAt clock.Instant
+	keptSince clock.Instant // of a segment that nobody needs, or 0
 }
 
 func (k *workflowOperator) begin(e *plan.Event) {
@@ -160,6 +163,14 @@ func (k *workflowOperator) send() {
 }
 
 func (k *workflowOperator) ask(n Node, q inspect.Query) {
+	k.tree, k.unsure = nil, k.unsure && n.Process().Pending() > 0
+	if q.Kind == inspect.QueryRetry && !q.Jobs.SkipFailed && !k.unsure {
+		for _, j := range k.w.workflows.open {
+			if j.id(j.at) == q.Jobs.IDs[0] && j.end == wire.JobDead {
+				k.tree = j.deadTree()
+			}
+		}
+	}
 	q.ID = n.Query(q)
 	k.asked, k.term = q, n.Term()
 }
@@ -171,6 +182,11 @@ func (k *workflowOperator) takeAnswer(a *inspect.Answer) {
 	}
 	k.w.Trace("workflow: query %d of %s%s: %v %s", q.Kind, q.Topic, q.Group, a.Code, a.Message)
 	k.asked.ID = 0
+	if a.Code == wire.CodeOK {
+		k.w.workflows.checkRetried(k.tree)
+	} else {
+		k.unsure = true
+	}
 	if q.Kind == inspect.QueryConfigure {
 		return
 	}
@@ -197,7 +213,7 @@ func (k *workflowOperator) finish(v machine.View) {
 		k.ended = k.w.Waived(PropertyWorkflowFreed, "all state is freed", m.lost, old, idle)
 		return
 	}
-	if len(k.changes) > 0 {
+	if len(k.changes) > 0 || k.awaitsRetention(v) {
 		return
 	}
 	for _, j := range m.open {
@@ -219,6 +235,21 @@ func (k *workflowOperator) finish(v machine.View) {
 	case k.w.Now.Sub(k.drainedAt) > workflowFreedWithin:
 		k.w.Fail(PropertyWorkflowFreed, "a minute after the end of the last job, the broker has %s", m.leftover(v))
 	}
+}
+
+// awaitsRetention reports whether retention has values to remove. The sleeping
+// and the dead workflows stay meanwhile: they must pin only their own.
+func (k *workflowOperator) awaitsRetention(v machine.View) bool {
+	kept := k.w.workflows.unneededSegment(v)
+	switch {
+	case k.w.Waived(PropertyWorkflowFreed, "retention takes unneeded values", waiver.When(kept != "", k.w.faults.IfDamage())) || kept == "":
+		k.keptSince = 0
+	case k.keptSince == 0:
+		k.keptSince = k.w.Now
+	case k.w.Now.Sub(k.keptSince) > workflowFreedWithin:
+		k.w.Fail(PropertyWorkflowFreed, "the broker keeps %s for a minute, and no workflow needs them", kept)
+	}
+	return k.keptSince != 0
 }
 
 // busyQueue returns a queue that has unsettled jobs, or "".

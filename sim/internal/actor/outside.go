@@ -48,6 +48,8 @@ type Node interface {
 	WantTurn()
 	// FillDisk takes all space but free bytes, for a span.
 	FillDisk(free int64, span clock.Duration)
+	// Segments returns where the files of a partition begin, in order.
+	Segments(op.TopicID, op.Generation, op.PartitionID) []op.Sequence
 }
 
 // Leases is the check of leases and backoffs. It learns here what clients do

@@ -33,5 +33,6 @@ const (
 	PropertyWakeUp         = "wake-up"
 	PropertySignalOnce     = "signal-once"
 	PropertyTreeCancelled  = "tree-cancelled"
+	PropertyTreeRetried    = "tree-retried"
 	PropertyWorkflowFreed  = "workflow-freed"
 )
