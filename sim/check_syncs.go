@@ -53,6 +53,8 @@ func (z *unsyncedZeros) afterTurn(n *simNode) {
 			z.files[r.Handle] = true
 		case r.Kind == disk.KindSync || r.Kind == disk.KindClose:
 			delete(z.files, r.Handle)
+		case r.Kind == disk.KindOpen: // zeros behind an open that failed have reached no file
+			delete(z.files, r.Handle)
 		case r.Kind == disk.KindWrite && z.files[r.Handle]:
 			n.w.Note(PropertyDurable, "%s has not synced the zeros of a file: %s", n.net.Name(), n.disk.Describe(r))
 		}
