@@ -54,7 +54,7 @@ func TestBenchRemovesItsTopic(t *testing.T) {
 			t.Errorf("%s: exit %d: %s", c.line, code, errs.String())
 		}
 		cancel()
-		if out, _ := b.run("topics list"); out != "mine\t2\tactive\t1\tlog\t-\t-\t-\t0\t-\t-\n" {
+		if out, _ := b.run("topics list"); out != "mine\t2\tactive\t1\tlog\t-\t-\t-\t0\t-\t-\t-\n" {
 			t.Errorf("after %s the topics are %q", c.line, out)
 		}
 	}
