@@ -172,8 +172,12 @@ func (m *workflowWatch) follow(v machine.View, o *op.Op, c *op.WorkflowChange, r
 			j.failures++
 		}
 	case a.Present && o.Origin.Group != 0:
-		// After a reset, an old dead letter makes a new job.
-		if j := m.job(v, o.Origin); j != nil && j.view(v).Successor == a.Sequence {
+		// After a reset, an old dead letter makes a new job. The job at its
+		// origin may have ended unseen since, so it must not join the model.
+		if origin := (workflowJob{at: o.Origin}); origin.view(v).Successor != a.Sequence {
+			break
+		}
+		if j := m.job(v, o.Origin); j != nil {
 			m.redrive(j, a.Sequence)
 		}
 	case a.Present && o.Kind == op.KindPublish && !m.w.IsPlanned(a.Topic):
