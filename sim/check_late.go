@@ -224,7 +224,6 @@ func (l *lateWatch) afterTurn(n *simNode) {
 		l.applied.turn = l.turn
 	}
 	l.noteBudgets()
-	l.note(stage.Damaged, l.w.model.damageNamed && len(n.process.Damages()) > 0)
 	needed, confirmed := n.process.Rounds()
 	// Rounds overlap, so answers to earlier ones are no progress.
 	if confirmed >= l.awaitedRound || needed < l.awaitedRound {
@@ -359,6 +358,8 @@ func (a *appliedTurns) endTurn(turn int, idle bool) {
 
 // beforeEffects notes what the turn has applied, and what it writes.
 func (l *lateWatch) beforeEffects(n *simNode, reqs []net.Request, _ []disk.Request) {
+	// The answers of this turn may already lack a damaged record.
+	l.note(stage.Damaged, l.w.model.damageNamed && len(n.process.Damages()) > 0)
 	l.noteOutput(reqs)
 	l.w.delays.onTurn(l.node.process.Machine().View())
 	number := l.node.process.Applied()
