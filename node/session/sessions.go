@@ -178,6 +178,7 @@ func (s *Sessions) OnGroupRemoved(now clock.Reading, id op.GroupID) {
 		s.begin(now)
 		s.members.loseGroup(g)
 	}
+	s.shared.Activity.DropGroup(id)
 }
 
 // Tick does what is due now.
