@@ -17,7 +17,7 @@ func LockShared(root string) (unlock func(), err error) {
 	var held []int
 	unlock = func() {
 		for _, fd := range held {
-			unix.Close(fd)
+			_ = closeLocked(fd)
 		}
 	}
 	for _, path := range []string{root, filepath.Join(root, lockName)} {
@@ -70,6 +70,13 @@ func lock(rootFD int, root string) (int, error) {
 func flock(fd, how int) error {
 	_, err := retry(func() (int, error) { return 0, unix.Flock(fd, how|unix.LOCK_NB) })
 	return err
+}
+
+// closeLocked unlocks and closes fd. To close it is not enough: a process that
+// is just being started has a copy, which would keep the lock.
+func closeLocked(fd int) error {
+	_ = flock(fd, unix.LOCK_UN) // fails where the file system has no locks
+	return unix.Close(fd)
 }
 
 func inUseError(root string) error {

@@ -128,3 +128,21 @@ func TestLockFileHeld(t *testing.T) {
 		t.Fatal(err)
 	}
 }
+
+// Goal: a closed directory opens at once, also while a process that the program
+// is starting still has copies of all descriptors.
+func TestCloseUnlocksCopies(t *testing.T) {
+	root := t.TempDir()
+	first, _ := openDisk(t, root)
+	for _, fd := range []int{first.rootFD, first.lockFD} {
+		inherited, err := unix.Dup(fd)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer unix.Close(inherited)
+	}
+	if err := first.Close(); err != nil {
+		t.Fatal(err)
+	}
+	openDisk(t, root)
+}

@@ -83,7 +83,7 @@ func Open(root string, wake func()) (*Disk, error) {
 	}
 	lockFD, err := lock(rootFD, absolute)
 	if err != nil {
-		unix.Close(rootFD)
+		_ = closeLocked(rootFD)
 		return nil, err
 	}
 	d := &Disk{root: absolute, rootFD: rootFD, lockFD: lockFD, wake: wake}
@@ -204,5 +204,5 @@ func (d *Disk) Close() error {
 	d.journalBusy.Lock() // waits for a RunInline under way
 	defer d.journalBusy.Unlock()
 	d.handles.closeAll()
-	return errors.Join(unix.Close(d.rootFD), unix.Close(d.lockFD))
+	return errors.Join(closeLocked(d.lockFD), closeLocked(d.rootFD))
 }
