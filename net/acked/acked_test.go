@@ -153,3 +153,25 @@ func TestWaitWithoutTCP(t *testing.T) {
 		t.Error("a pipe")
 	}
 }
+
+// Goal: the last acknowledgement closes the socket, which is no reset, at
+// whatever moment it arrives.
+func TestWaitAtTheLastAcknowledgement(t *testing.T) {
+	for range 300 {
+		own, peer := pair(t)
+		raw, err := own.SyscallConn()
+		if err != nil {
+			t.Fatal(err)
+		}
+		_ = peer.CloseWrite()
+		ended := make(chan error, 1)
+		go func() { ended <- own.CloseWrite() }()
+		for len(ended) == 0 {
+			if _, broken := unacked(raw); broken {
+				t.Fatal("an orderly end was taken for a reset")
+			}
+			runtime.Gosched()
+		}
+		_, _ = own.Close(), peer.Close()
+	}
+}

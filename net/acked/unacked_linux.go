@@ -19,6 +19,10 @@ const tcpClose = 7
 // stream.
 func unacked(raw syscall.RawConn) (left int, broken bool) {
 	_ = raw.Control(func(fd uintptr) {
+		// The state is read first, because the last acknowledgement closes the
+		// socket too: an older count would make that look like a reset.
+		info, err := unix.GetsockoptTCPInfo(int(fd), unix.IPPROTO_TCP, unix.TCP_INFO)
+		closed := err == nil && info.State == tcpClose
 		n, err := unix.IoctlGetUint32(int(fd), unix.TIOCOUTQ)
 		if err != nil {
 			return // not a stream socket
@@ -33,8 +37,7 @@ func unacked(raw syscall.RawConn) (left int, broken bool) {
 		}
 		// A reader or writer may have consumed the error. What is
 		// unacknowledged then stays so.
-		info, err := unix.GetsockoptTCPInfo(int(fd), unix.IPPROTO_TCP, unix.TCP_INFO)
-		broken = err == nil && info.State == tcpClose && left > 0
+		broken = closed && left > 0
 	})
 	return left, broken
 }
