@@ -1,13 +1,15 @@
 // Builds the package as ESM and as CommonJS: node build.cjs [DIRECTORY]
 // tsc adds the declarations, in DIRECTORY/types.
 const { createHash } = require("node:crypto");
-const { mkdirSync, writeFileSync } = require("node:fs");
+const { copyFileSync, mkdirSync, writeFileSync } = require("node:fs");
 const { join, resolve } = require("node:path");
 const { buildSync } = require("esbuild");
 
 const outdir = resolve(process.argv[2] ?? join(__dirname, "dist"));
+// The parser is bundled, because the thread's program cannot find packages.
+const parser = require.resolve("http-parser-js");
 /** @type {import("esbuild").BuildOptions} */
-const common = { absWorkingDir: __dirname, bundle: true, platform: "node", target: "node20", packages: "external" };
+const common = { absWorkingDir: __dirname, bundle: true, platform: "node", target: "node20", packages: "external", alias: { "http-parser-js": parser } };
 
 /** @type {(file: string) => string} */
 const bundle = (file) => buildSync({ ...common, entryPoints: [file], write: false }).outputFiles.map(({ text }) => text).join("");
@@ -22,6 +24,7 @@ buildSync({ ...common, entryPoints, define, outdir, format: "esm" });
 buildSync({ ...common, entryPoints, define, outdir, format: "cjs", outExtension: { ".js": ".cjs" } });
 const command = { worker: "src/command/main.ts", "worker-process": "src/command/child-main.ts" };
 buildSync({ ...common, entryPoints: command, define, outdir, format: "esm" });
+copyFileSync(join(parser, "../LICENSE.md"), join(outdir, "LICENSE.http-parser-js.md"));
 
 // Both formats share their declarations, or a Client of one would not be a Client of the other.
 mkdirSync(join(outdir, "types"), { recursive: true });

@@ -1,8 +1,6 @@
-import { Agent, type RequestOptions } from "node:http";
-import https from "node:https";
-import { urlToHttpOptions } from "node:url";
 import type { Duration } from "./duration.js";
 import { invalid } from "./errors.js";
+import { Pool } from "./pool.js";
 import { readText } from "./textfile.js";
 
 export interface ClientOptions {
@@ -27,8 +25,7 @@ export interface ClientOptions {
 export interface Node {
   origin: string;
   prefix: string;
-  target: RequestOptions;
-  agent: Agent;
+  pool: Pool;
 }
 
 /** The addresses of a broker or a cluster, with their connections and credentials. */
@@ -51,8 +48,6 @@ export class Nodes {
     // A value that is not understood must not send the token in clear.
     const wantsTLS = !/^(|0|f|false)$/i.test(env.MORTARMQ_TLS ?? "");
     const scheme = wantsTLS || caFile || certFile || serverName ? "https" : "http";
-    // An idle socket does not keep the process alive.
-    const pool = { keepAlive: true, timeout: 60_000 };
     const urls: string[] = [];
     this.all = String(url).split(",").map((text) => {
       const full = text.includes("://") ? text : `${scheme}://${text.trim()}`;
@@ -61,9 +56,7 @@ export class Nodes {
       if (!parsed || !/^https?:$/.test(parsed.protocol)) {
         throw invalid(`url must be the broker's HTTP port, such as http://127.0.0.1:7180, not ${JSON.stringify(text)}`);
       }
-      const { protocol, hostname, port } = urlToHttpOptions(parsed);
-      const agent = protocol === "https:" ? new https.Agent({ ...pool, ...tls }) : new Agent(pool);
-      return { origin: parsed.origin, prefix: parsed.pathname.replace(/\/$/, ""), target: { protocol, hostname, port }, agent };
+      return { origin: parsed.origin, prefix: parsed.pathname.replace(/\/$/, ""), pool: new Pool(parsed, tls) };
     });
     this.options = { url: urls, token, tokenFile, caFile, certFile, keyFile, serverName };
     this.token = this.#readToken();
@@ -88,6 +81,6 @@ export class Nodes {
   }
 
   close(): void {
-    for (const node of this.all) node.agent.destroy();
+    for (const node of this.all) node.pool.close();
   }
 }

@@ -1,5 +1,3 @@
-import http from "node:http";
-import https from "node:https";
 import { performance } from "node:perf_hooks";
 import { clearTimeout, setImmediate, setTimeout } from "node:timers";
 import { setTimeout as sleep } from "node:timers/promises";
@@ -7,6 +5,7 @@ import { millis } from "./duration.js";
 import { AuthError, fromWire, invalid, MortarMQError, NotFoundError, unavailable, UnavailableError, withCallersStack, type WireError } from "./errors.js";
 import { Nodes, type ClientOptions, type Node } from "./nodes.js";
 import { parseJSON } from "./payload.js";
+import type { Request } from "./pool.js";
 import { redirects } from "./shared.js";
 
 export interface Call {
@@ -74,7 +73,7 @@ export class Transport {
 
   /** Retries on all nodes until one serves the call, or the timeout ends. */
   async call<T>(method: string, path: string, call: Call): Promise<T> {
-    const body = typeof call.body === "object" ? JSON.stringify(call.body) : call.body;
+    const body = typeof call.body === "object" ? JSON.stringify(call.body) : (call.body ?? "");
     const timeout = call.timeoutMillis ?? this.timeoutMillis;
     const waitUntil = performance.now() + (call.waitMillis ?? 0);
     let deadline = Math.min(waitUntil + timeout, call.deadline ?? Infinity);
@@ -145,10 +144,10 @@ export class Transport {
     }
   }
 
-  #send(node: Node, token: string, method: string, path: string, body: string | undefined, call: Call, limitMillis: number): Promise<unknown> {
-    const { origin, prefix, target: { protocol, hostname, port }, agent } = node;
+  #send(node: Node, token: string, method: string, path: string, body: string, call: Call, limitMillis: number): Promise<unknown> {
+    const { origin, prefix, pool } = node;
     const { signal } = call;
-    const headers: http.OutgoingHttpHeaders = { "content-type": "application/json", "content-length": Buffer.byteLength(body ?? "") };
+    const headers: Request["headers"] = { "content-type": "application/json", "content-length": Buffer.byteLength(body) };
     if (token) headers.authorization = `Bearer ${token}`;
     if (call.idempotencyKey) headers["idempotency-key"] = call.idempotencyKey;
     // The broker holds a publish for 15 s. Ask it to say why before this call gives up, unless whole seconds would cost too much of the time.
@@ -157,44 +156,31 @@ export class Transport {
 
     return new Promise((resolve, reject) => {
       signal?.throwIfAborted();
-      const request = (protocol === "https:" ? https : http).request({ protocol, hostname, port, agent, method, path: prefix + path, headers });
-      // Node's own option for a signal takes several times as long.
-      const abort = () => request.destroy(new Error("the call is aborted"));
-      signal?.addEventListener("abort", abort);
-      let connected = false;
-      // After a blocked event loop, timers run before the sockets are read.
-      const giveUp = () => setImmediate(() => request.destroy(new Error("no answer in time")));
-      const timer = setTimeout(giveUp, limitMillis);
-      const end = () => {
-        clearTimeout(timer);
-        signal?.removeEventListener("abort", abort);
-      };
-      const fail = (cause: NodeJS.ErrnoException) => {
-        end();
-        reject(networkError(origin, cause, connected));
-      };
-      request.on("error", fail);
-      request.on("socket", (socket) => {
-        connected = !socket.connecting;
-        if (connected) return;
-        const connectTimer = setTimeout(() => setImmediate(() => connected || giveUp()), connectMillis).unref();
-        socket.once("connect", () => {
-          connected = true;
-          clearTimeout(connectTimer);
-        });
-      });
-      request.on("response", (response) => {
-        const chunks: Buffer[] = [];
-        response.on("error", fail);
-        response.on("data", (chunk: Buffer) => chunks.push(chunk));
-        response.on("end", () => {
+      const exchange = pool.send({ method, path: prefix + path, headers, body }, {
+        onAnswer(status, text) {
           end();
-          const answer = parseAnswer(origin, response.statusCode!, Buffer.concat(chunks).toString(), call);
+          const answer = parseAnswer(origin, status, text, call);
           if (answer instanceof MortarMQError) reject(answer);
           else resolve(answer);
-        });
+        },
+        onError(cause) {
+          end();
+          reject(networkError(origin, cause, exchange.connected));
+        },
       });
-      request.end(body);
+      let ended = false;
+      const abort = () => exchange.abort(new Error("the call is aborted"));
+      signal?.addEventListener("abort", abort);
+      // After a blocked event loop, timers run before the sockets are read.
+      const giveUp = () => setImmediate(() => ended || exchange.abort(new Error("no answer in time")));
+      const timer = setTimeout(giveUp, limitMillis);
+      const connectTimer = exchange.connected ? undefined : setTimeout(() => setImmediate(() => exchange.connected || giveUp()), connectMillis);
+      const end = () => {
+        ended = true;
+        clearTimeout(timer);
+        clearTimeout(connectTimer);
+        signal?.removeEventListener("abort", abort);
+      };
     });
   }
 

@@ -1,0 +1,93 @@
+import http from "node:http";
+import https from "node:https";
+import net from "node:net";
+import tls from "node:tls";
+import { Connection, idleMillis, type Exchange, type Listener } from "./connection.js";
+
+/** Its path is escaped, and its headers are lines of ASCII. */
+export interface Request {
+  method: string;
+  path: string;
+  headers: Record<string, string | number>;
+  body: string;
+}
+
+/**
+ * The connections to one node. They are plain sockets, because node:http takes
+ * longer for a lone publish than all the rest of the library.
+ */
+export class Pool {
+  readonly #authority: string;
+  readonly #address: { host: string; port: number };
+  readonly #tls: tls.ConnectionOptions | undefined;
+  readonly #sockets = new Set<net.Socket>();
+  readonly #idle: Connection[] = [];
+  #agent: http.Agent | undefined;
+
+  constructor(url: URL, tlsOptions: tls.ConnectionOptions) {
+    const host = url.hostname.replace(/^\[|\]$/g, "");
+    this.#authority = url.host;
+    this.#tls = url.protocol === "https:" ? { ...(!net.isIP(host) && { servername: host }), ...tlsOptions } : undefined;
+    this.#address = { host, port: Number(url.port || (this.#tls ? 443 : 80)) };
+  }
+
+  send(request: Request, listener: Listener): Exchange {
+    if (!isNodesOwn((this.#tls ? https : http).request)) return this.#sendWithAgent(request, listener);
+    let head = `${request.method} ${request.path} HTTP/1.1\r\nhost: ${this.#authority}\r\n`;
+    for (const name of Object.keys(request.headers)) head += `${name}: ${request.headers[name]}\r\n`;
+    const connection = this.#idle.pop() ?? new Connection((onread) => this.#connect(onread), this.#idle);
+    connection.send(`${head}\r\n${request.body}`, listener);
+    return connection;
+  }
+
+  #connect(onread: net.OnReadOpts): net.Socket {
+    const options = { ...this.#address, onread };
+    const socket: net.Socket = this.#tls ? tls.connect({ ...this.#tls, ...options }) : net.connect(options);
+    this.#sockets.add(socket);
+    return socket.on("close", () => this.#sockets.delete(socket));
+  }
+
+  #sendWithAgent({ body, ...options }: Request, listener: Listener): Exchange {
+    const module = this.#tls ? https : http;
+    this.#agent ??= new module.Agent({ keepAlive: true, timeout: idleMillis, ...this.#tls });
+    const { host: hostname, port } = this.#address;
+    const request = module.request({ ...options, protocol: this.#tls ? "https:" : "http:", hostname, port, agent: this.#agent });
+    const exchange = { connected: false, abort: (error: Error) => request.destroy(error) };
+    request.on("error", listener.onError);
+    request.on("socket", (socket) => {
+      exchange.connected = !socket.connecting;
+      if (socket.connecting) socket.once("connect", () => (exchange.connected = true));
+    });
+    request.on("response", (response) => {
+      const chunks: Buffer[] = [];
+      response.on("error", listener.onError);
+      response.on("data", (chunk: Buffer) => chunks.push(chunk));
+      response.on("end", () => listener.onAnswer(response.statusCode!, Buffer.concat(chunks).toString()));
+    });
+    request.end(body);
+    return exchange;
+  }
+
+  /** Requests under way fail. Later ones connect again. */
+  close(): void {
+    this.#idle.length = 0;
+    for (const socket of this.#sockets) socket.destroy();
+    this.#agent?.destroy();
+  }
+}
+
+const verdicts = new WeakMap<object, boolean>();
+
+/**
+ * Mocks, tracers and agents for proxies replace `request`, and must see ours.
+ * Other runtimes have their own, and sockets that differ. If Node rewrites the
+ * function, only speed is lost.
+ */
+function isNodesOwn(request: object): boolean {
+  if (!verdicts.has(request)) {
+    const isNode = Boolean(process.versions.llhttp) && !process.versions.bun && !process.versions.deno;
+    const source = Function.prototype.toString.call(request);
+    verdicts.set(request, isNode && /^function request\(.*(new |ReflectConstruct\()ClientRequest\b/s.test(source));
+  }
+  return verdicts.get(request)!;
+}
