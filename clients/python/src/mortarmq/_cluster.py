@@ -54,7 +54,9 @@ class Cluster:
     def publisher(self, queue: str) -> Publisher:
         publishers = self._publishers.get()
         if queue not in publishers:
-            publishers.setdefault(queue, Publisher(partial(self.call, queue, "POST"), self.timeout))
+            post = partial(self.call, queue, "POST")
+            post_directly = partial(self._http.post_directly, segment(queue) + "/batch")
+            publishers.setdefault(queue, Publisher(post, post_directly, self.timeout))
         return publishers[queue]
 
     def saves(self, queue: str) -> Saves:

@@ -14,13 +14,14 @@ import ssl
 import time
 import weakref
 from collections.abc import Awaitable, Callable, Container, Mapping, Sequence
-from typing import TypedDict, TypeVar
+from typing import NamedTuple, TypedDict, TypeVar
 from urllib.parse import quote, urlencode
 
 import aiohttp
 from aiohttp.http import HttpProcessingError
 from yarl import URL
 
+from ._direct import Broken, Connector, Direct
 from ._errors import AuthError, InvalidError, MortarMQError, UnavailableError, error_of
 from ._files import load_tls, read_token
 from ._host import forks_unsafely
@@ -127,6 +128,14 @@ def _parse_url(text: str, scheme: str) -> str:
     return str(url).rstrip("/")
 
 
+class Try(NamedTuple):
+    """The first try of a request, which its caller has made."""
+
+    address: int  # the index of the URL
+    token: str | None
+    outcome: tuple[int, bytes] | UnavailableError
+
+
 class _Pool:
     """The connections of a client in one process."""
 
@@ -134,11 +143,26 @@ class _Pool:
         self.loop = io_loop()
         # With a limit on connections, long polls could starve renewals.
         # An idle connection has a timer, which would wake the thread.
-        connector = aiohttp.TCPConnector(limit=0, ssl=tls, force_close=forks_unsafely())
+        connector = Connector(limit=0, ssl=tls, force_close=forks_unsafely())
         self.session = aiohttp.ClientSession(connector=connector)
+        #: Has the direct connection while no thread uses it.
+        self.direct = [Direct(connector)]
+        self.closed = False
         kept.add(self)
 
+    def take_direct(self) -> Direct | None:
+        try:
+            return self.direct.pop()
+        except IndexError:
+            return None
+
+    def close_direct(self) -> None:
+        if direct := self.take_direct():
+            direct.close()
+
     async def close(self) -> None:
+        self.closed = True
+        self.close_direct()
         await self.session.close()
         kept.discard(self)
 
@@ -204,6 +228,29 @@ class Http:
         if pool and is_current(pool.loop):
             await on_io_loop(pool.close())
 
+    def post_directly(self, path: str, body: bytes) -> Try | None:
+        """Make the first try of a repeatable request on this thread, if there is a way."""
+        pool = self._pool
+        if not (pool and self._served and not self._down and is_current(pool.loop)):
+            return None
+        index, token = self._current, self._token
+        url, deadline = self._urls[index], time.monotonic() + min(self.timeout, _PATIENCE_SECONDS)
+        if not (direct := pool.take_direct()):
+            return None
+        try:
+            if not direct.open(url, deadline):
+                return None
+            headers = self._headers(path, "", self.timeout)
+            return Try(index, token, direct.post("/v1/topics" + path, headers, body, deadline))
+        except Broken as error:
+            failure = UnavailableError(f"{url}: {error}")
+            failure.outcome_unknown = True
+            return Try(index, token, failure)
+        finally:
+            pool.direct.append(direct)
+            if pool.closed:
+                pool.close_direct()
+
     async def request(
         self,
         method: str,
@@ -218,12 +265,14 @@ class Http:
         repeatable: bool = True,
         move_on: bool = False,
         items: Container[int] | None = None,
+        tried: list[Try] | None = None,
     ) -> JSON:
         """Send a request until a broker serves or refuses it.
 
         `key` is its Idempotency-Key, and `wait` the time for which the broker may hold it.
         After `patience` more seconds of silence the next address is tried, and with
         `move_on` at once. `items` has the numbers of items that the answer may have.
+        A try in `tried` is taken out, and counts as the first.
         """
         if given := {name: v for name, v in (query or {}).items() if v is not None}:
             path += "?" + urlencode(given, errors="surrogateescape")
@@ -237,7 +286,7 @@ class Http:
             reason: UnavailableError | None = None
             untrusted: set[int] = set()
             while True:
-                index, token = self._current, self._token
+                index, token, outcome = tried.pop() if tried else (self._current, self._token, None)
                 left = max(deadline - time.monotonic(), 0.1)
                 # A broker that is only slow gets more time in each round.
                 silence = patience * 2 ** min(failures // len(self._urls), 2)
@@ -249,7 +298,9 @@ class Http:
                 )
                 try:
                     url = self._urls[index]
-                    status, text = await self._try(method, url, path, data, key, limits)
+                    if isinstance(outcome, UnavailableError):
+                        raise outcome
+                    status, text = outcome or await self._try(method, url, path, data, key, limits)
                     answer = _read_answer(url, status, text, items, self._served)
                     self._note_served(url)
                     return answer
@@ -293,6 +344,19 @@ class Http:
             self._down = True
             note(logging.WARNING, "no broker serves, still trying: %s", error)
 
+    def _headers(self, path: str, key: str, seconds: float) -> dict[str, str]:
+        headers = {"Content-Type": "application/json"}
+        if self._token:
+            headers["Authorization"] = "Bearer " + self._token
+        if key:
+            headers["Idempotency-Key"] = key
+        # The broker holds a publish for 15 s. Ask it to say why before this call gives up,
+        # unless whole seconds would cost too much of the time.
+        hold = seconds - 0.5
+        if 3 <= hold < 15 and path.endswith("/batch"):
+            headers["Prefer"] = f"wait={int(hold)}"
+        return headers
+
     async def _try(
         self,
         method: str,
@@ -302,22 +366,12 @@ class Http:
         key: str,
         limits: aiohttp.ClientTimeout,
     ) -> tuple[int, bytes]:
-        headers = {"Content-Type": "application/json"}
-        if self._token:
-            headers["Authorization"] = "Bearer " + self._token
-        if key:
-            headers["Idempotency-Key"] = key
-        # The broker holds a publish for 15 s. Ask it to say why before this call gives up,
-        # unless whole seconds would cost too much of the time.
-        hold = (limits.total or 0) - 0.5
-        if 3 <= hold < 15 and path.endswith("/batch"):
-            headers["Prefer"] = f"wait={int(hold)}"
         try:
             async with self._open().session.request(
                 method,
                 URL(f"{url}/v1/topics{path}", encoded=True),
                 data=io.BytesIO(data) if data and len(data) > _WRITE_BYTES_MAX else data,
-                headers=headers,
+                headers=self._headers(path, key, limits.total or 0),
                 timeout=limits,
                 allow_redirects=False,
                 server_hostname=self._server_name if url.startswith("https") else None,

@@ -2,6 +2,7 @@
 
 A queue has one batch under way. What is published meanwhile forms the next
 one. So a lone publish waits for no timer, and publishes keep their order.
+A blocked caller whose publish is the only one of its process sends it itself.
 """
 
 from __future__ import annotations
@@ -9,28 +10,34 @@ from __future__ import annotations
 import asyncio
 import atexit
 import itertools
+import json
 import os
+import threading
 import time
 from collections import deque
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, TypeVar
 
 from ._errors import ConflictError, UnavailableError, error_of
 from ._host import PerProcess, at_exit
-from ._http import back_off, in_halves
+from ._http import Try, back_off, in_halves
 from ._loop import Mailbox, Reply, block_on, io_loop, is_running, kept, send_all, wait_for_courier
 from ._values import JSON, to_json
 
+T = TypeVar("T")
+
 _BATCH_JOBS_MAX = 1000
 _BATCH_BYTES_MAX = 1 << 20
+# A proxy may refuse a larger job while it is being sent, and aiohttp reads meanwhile.
+_DIRECT_BYTES_MAX = 16 << 10
 # The broker keeps a retry_id for 2 minutes. Longer retries need a real id.
 _RETRY_ID_SECONDS = 90
 # A job that a quota refuses fails the rest of its batch, so plain jobs travel apart.
 _QUOTA_FIELDS = frozenset(("delay_ms", "at", "name", "id"))
 
 
-@dataclass(slots=True)
+@dataclass(slots=True, eq=False)
 class _Publish:
     line: bytes
     reply: Reply[Any]
@@ -38,25 +45,77 @@ class _Publish:
     began: float
     uses_quota: bool
     unknown: bool = False  # an earlier try may have stored it
+    sender: threading.Thread | None = None  # while its caller sends it
+    tried: Try | None = None  # by its caller, without success
+
+    def is_awaited(self) -> bool:
+        """Report whether a flush waits for it."""
+        # The main thread would wait for itself if the flush is by a signal's handler.
+        return not self.reply.abandoned and self.sender is not threading.main_thread()
+
+
+def _stored(tried: Try | None) -> JSON | None:
+    """Return the item of an answer which says that a lone job is stored."""
+    if not tried or isinstance(tried.outcome, Exception) or tried.outcome[0] >= 300:
+        return None
+    try:
+        [item] = json.loads(tried.outcome[1].decode())["items"]
+    except (ValueError, KeyError, TypeError):
+        return None
+    return item if isinstance(item, dict) and "error" not in item else None
 
 
 class Publisher:
-    """Publishes to one queue. `add` is for any thread; all else runs on the I/O loop."""
+    """Publishes to one queue. All but `add` and `publish` runs on the I/O loop."""
 
-    def __init__(self, post: Callable[..., Awaitable[JSON]], timeout: float) -> None:
+    def __init__(
+        self,
+        post: Callable[..., Awaitable[JSON]],
+        post_directly: Callable[[bytes], Try | None],
+        timeout: float,
+    ) -> None:
         self.outbox = _outboxes.get()
         self._post = post
+        self._post_directly = post_directly
         self._timeout = timeout
         self._id_field = "retry_id" if timeout <= _RETRY_ID_SECONDS else "id"
         self._id_prefix = os.urandom(12).hex()
         self._numbers = itertools.count()
         self._mailbox = Mailbox(io_loop(), self._take)
         self._waiting: deque[_Publish] = deque()
-        self._batch: list[_Publish] = []  # under way
         self._task: asyncio.Task[None] | None = None
         self._served = 0.0  # when the broker last stored a job
 
     def add(self, line: JSON, reply: Reply[Any], handle: Callable[[JSON], object]) -> None:
+        publish = self._prepare(line, reply, handle)
+        try:
+            self.outbox.open[publish] = self
+            self._mailbox.put(publish)
+        except BaseException:  # Ctrl-C
+            self.outbox.open.pop(publish, None)
+            raise
+
+    def publish(self, line: JSON, handle: Callable[[JSON], T]) -> T:
+        """Like `add`, and wait for the outcome."""
+        reply: Reply[T] = Reply.for_one_wait()
+        publish = self._prepare(line, reply, handle)
+        is_queued = False
+        try:
+            self.outbox.open[publish] = self
+            if len(self.outbox.open) == 1 and len(publish.line) <= _DIRECT_BYTES_MAX:
+                publish.sender = threading.current_thread()
+                publish.tried = self._post_directly(publish.line)
+                if item := _stored(publish.tried):
+                    return handle(item)
+                publish.sender = None
+            self._mailbox.put(publish)
+            is_queued = True
+        finally:
+            if not is_queued:
+                self.outbox.open.pop(publish, None)
+        return reply.wait()
+
+    def _prepare(self, line: JSON, reply: Reply[Any], handle: Callable[[JSON], object]) -> _Publish:
         if "id" not in line:
             line[self._id_field] = f"{self._id_prefix}{next(self._numbers):x}"
         try:
@@ -65,50 +124,51 @@ class Publisher:
             reply.send(None)  # gevent expects an answer to each
             raise
         uses_quota = not _QUOTA_FIELDS.isdisjoint(line)
-        self._mailbox.put(_Publish(data, reply, handle, time.monotonic(), uses_quota))
+        return _Publish(data, reply, handle, time.monotonic(), uses_quota)
 
     async def flush(self) -> None:
         """Wait for all publishes but those that were cancelled, as by Ctrl-C."""
-        while self._task and not all(
-            publish.reply.abandoned for publish in itertools.chain(self._batch, self._waiting)
-        ):
-            await asyncio.wait([self._task], timeout=0.1)
+        while any(to is self and each.is_awaited() for each, to in self.outbox.open.copy().items()):
+            await (asyncio.wait([self._task], timeout=0.1) if self._task else asyncio.sleep(0.01))
 
     def _take(self, publish: _Publish) -> None:
-        self._waiting.append(publish)
+        if publish.tried:  # it is the oldest, and has the least time left
+            self._waiting.appendleft(publish)
+        else:
+            self._waiting.append(publish)
         if self._task is None:
-            self.outbox.busy.add(self)
             # Not `spawn`: its callback would compete for the GIL with the answered caller.
             self._task = asyncio.create_task(self._run())
             kept.add(self._task)
 
     def _deadline(self, publish: _Publish) -> float:
         # Waiting behind a flood that the broker is storing is no failure.
-        began = publish.began if publish.unknown else max(publish.began, self._served)
+        may_be_stored = publish.unknown or publish.tried
+        began = publish.began if may_be_stored else max(publish.began, self._served)
         return began + self._timeout
 
     async def _run(self) -> None:
         failures = 0
         while self._waiting:
-            self._batch = self._next_batch()
-            again = await self._send(self._batch)
+            again = await self._send(self._next_batch())
             self._waiting.extendleft(reversed(again))
             failures = failures + 1 if again else 0
             if again:
                 await back_off(failures, self._deadline(again[0]))
         kept.discard(self._task)
-        self._task, self._batch = None, []
-        self.outbox.busy.discard(self)
+        self._task = None
 
     def _next_batch(self) -> list[_Publish]:
         batch: list[_Publish] = []
         size = 0
         while self._waiting and len(batch) < _BATCH_JOBS_MAX:
             size += len(self._waiting[0].line) + 1
-            if batch and size > _BATCH_BYTES_MAX:
+            # A try is of a request with that job alone.
+            if batch and (size > _BATCH_BYTES_MAX or batch[0].tried or self._waiting[0].tried):
                 break
             publish = self._waiting.popleft()
             if publish.reply.abandoned:
+                self.outbox.open.pop(publish, None)
                 publish.reply.send(None)
             else:
                 batch.append(publish)
@@ -117,8 +177,9 @@ class Publisher:
     async def _post_batch(self, batch: list[_Publish]) -> list[JSON | Exception]:
         body = b"\n".join(publish.line for publish in batch)
         left = self._deadline(batch[0]) - time.monotonic()
+        tried, batch[0].tried = [batch[0].tried] if batch[0].tried else [], None
         answer = await self._post(
-            "/batch", body=body, timeout=left, items=[len(batch)], create=True
+            "/batch", body=body, timeout=left, items=[len(batch)], create=True, tried=tried
         )
         if answer["failed"] < len(batch):
             self._served = time.monotonic()
@@ -152,6 +213,7 @@ class Publisher:
                     continue
                 outcome.outcome_unknown |= publish.unknown
             result = outcome if isinstance(outcome, Exception) else publish.handle(outcome)
+            self.outbox.open.pop(publish, None)
             ended.append((publish.reply, result))
         send_all(ended)
         return again
@@ -161,13 +223,13 @@ class Outbox:
     """The publishes under way in one process, which a normal exit waits for."""
 
     def __init__(self) -> None:
-        self.busy: set[Publisher] = set()
+        self.open: dict[_Publish, Publisher] = {}
         self.exiting = False
         at_exit(_flush_at_exit)
 
     def flush(self) -> None:
         async def flush() -> None:
-            for publisher in list(self.busy):
+            for publisher in set(self.open.copy().values()):
                 await publisher.flush()
 
         if is_running():

@@ -220,10 +220,13 @@ class FakeCluster:
         self.waits = SimpleNamespace(get=lambda: self)
 
     def publisher(self, queue: str) -> object:
-        def add(line: JSON, reply: Reply[Any], handle: Callable[[JSON], object]) -> None:
-            reply.send(handle(self._store(RecordedJob(self._recorder._app, queue, line))))
+        def publish(line: JSON, handle: Callable[[JSON], object]) -> object:
+            return handle(self._store(RecordedJob(self._recorder._app, queue, line)))
 
-        return SimpleNamespace(add=add, outbox=SimpleNamespace(exiting=False))
+        def add(line: JSON, reply: Reply[Any], handle: Callable[[JSON], object]) -> None:
+            reply.send(publish(line, handle))
+
+        return SimpleNamespace(add=add, publish=publish, outbox=SimpleNamespace(exiting=False))
 
     def _store(self, new: RecordedJob) -> JSON:
         id = new._line.get("id")

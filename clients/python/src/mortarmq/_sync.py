@@ -82,9 +82,7 @@ class Queue:
         return self._send(publish_line(value, options))
 
     def _send(self, line: JSON) -> JobHandle:
-        reply: Reply[JobHandle] = Reply.for_one_wait()
-        self._async._publisher().add(line, reply, self._published)
-        return reply.wait()
+        return self._async._publisher().publish(line, self._published)
 
     def submit(self, value: object, **options: Unpack[PublishOptions]) -> Future[JobHandle]:
         """Publish without waiting, so that one thread fills batches.

@@ -1,0 +1,150 @@
+"""Publishes that their caller sends itself. Each test has published once before."""
+
+import contextlib
+import signal
+import socket
+import threading
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+import trustme
+from conftest import until
+from proxy import proxy_to
+
+import mortarmq
+from mortarmq import Client
+from mortarmq._loop import io_loop
+from mortarmq.testing import Broker
+
+STORED = b'{"items":[{"job":"7","deduplicated":false}],"failed":0}'
+SIZED = b"HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n%s" % (len(STORED), STORED)
+
+
+@contextlib.contextmanager
+def without_io_thread():
+    release, released = threading.Event(), []
+    io_loop().call_soon_threadsafe(lambda: released.append(release.wait(60)))
+    try:
+        yield
+    finally:
+        release.set()
+    until(lambda: released)
+    assert released == [True]
+
+
+@pytest.fixture
+def proxied(queue, mortarmq_broker):
+    with proxy_to(mortarmq_broker.url) as proxy, Client(proxy.url) as client:
+        client.queue("jobs").publish("first")
+        proxy.seen.clear()
+        yield proxy, client
+
+
+def test_tls_and_restart(tmp_path):
+    """Goal: it needs no other thread, also with certificates, and outlasts a restart."""
+    authority = trustme.CA()
+    ca, both = str(tmp_path / "ca"), tmp_path / "both"
+    authority.cert_pem.write_to_path(ca)
+    authority.issue_cert("broker.test").private_key_and_cert_chain_pem.write_to_path(both)
+    both.chmod(0o600)
+    flags = ["--tls-cert-file", str(both), "--tls-key-file", str(both), "--tls-client-ca-file", ca]
+    tls = {"server_name": "broker.test", "cert_file": both, "ca_file": ca}
+    with Broker(*flags) as broker, Client(broker.url, **tls) as client:
+        queue = client.queue("jobs")
+        queue.publish("first")
+        with without_io_thread():
+            jobs = [queue.publish("é" * 1000) for _ in range(3)]
+        assert len({job.id for job in jobs}) == 3
+        broker.kill()
+        broker.start()
+        assert not queue.publish("x").deduplicated
+        assert queue.info().ready == 5
+
+
+@pytest.mark.parametrize(
+    "answer",
+    [
+        b"HTTP/1.1 100 Continue\r\n\r\n" + SIZED,
+        b"HTTP/1.0 200 OK\r\n\r\n" + STORED,
+        b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n%x\r\n%s\r\n0\r\n\r\n"
+        % (len(STORED), STORED),
+    ],
+)
+def test_framing(answer):
+    """Goal: an answer is read however a proxy frames it."""
+
+    def serve(text):
+        with server.accept()[0] as connection:
+            while not connection.recv(4096).endswith(b"}"):
+                pass
+            for byte in text:
+                connection.send(bytes([byte]))
+
+    with socket.create_server(("127.0.0.1", 0)) as server, ThreadPoolExecutor(1) as pool:
+        pool.map(serve, [SIZED, answer])
+        with Client(f"127.0.0.1:{server.getsockname()[1]}") as client:
+            client.queue("jobs").publish("first")
+            with without_io_thread():
+                assert client.queue("jobs").publish("x").id == "7"
+
+
+def test_failures(queue, proxied):
+    """Goal: a lost answer is asked for again, a refusal is not, and a missing queue is made."""
+    proxy, client = proxied
+    proxy.lose = {"batch"}
+    client.queue("jobs").publish("x")
+    assert (queue.info().ready, proxy.seen) == (2, ["batch"] * 2)
+    client.queue("new").publish("x")
+    assert proxy.seen[2:] == ["batch", "new", "batch"]
+    proxy.foreign["batch"] = (413, b"")
+    with pytest.raises(mortarmq.InvalidError):
+        client.queue("jobs").publish("x")
+    assert proxy.seen[5:] == ["batch"]
+
+
+def test_order(queue, proxied):
+    """Goal: a publish does not overtake what its thread has submitted."""
+    _, client = proxied
+    for n in range(0, 20, 2):
+        client.queue("jobs").submit(n)
+        last = client.queue("jobs").publish(n + 1)
+    runs = []
+    with queue.worker(lambda job: runs.append(job.text)):
+        last.result()
+    assert runs[1:] == [str(n) for n in range(20)]
+
+
+def test_close_waits(queue, proxied):
+    """Goal: close waits for the publish of another thread."""
+    proxy, client = proxied
+    proxy.delay["batch"] = 0.3
+    with ThreadPoolExecutor(1) as pool:
+        pool.submit(client.queue("jobs").publish, "x")
+        until(lambda: proxy.seen)
+        client.close()
+        assert queue.info().ready == 2
+
+
+def test_signal_handler(queue, proxied):
+    """Goal: a signal's handler may publish, close and raise while its thread publishes."""
+    proxy, client = proxied
+    proxy.hold = {"batch"}
+
+    def handle(*_):
+        client.queue("jobs").publish("from the handler")
+        client.close()
+        raise TimeoutError
+
+    def interrupt():
+        until(lambda: not proxy.hold)
+        signal.raise_signal(signal.SIGUSR1)
+
+    before = signal.signal(signal.SIGUSR1, handle)
+    try:
+        threading.Thread(target=interrupt).start()
+        with pytest.raises(TimeoutError):
+            client.queue("jobs").publish("held")
+    finally:
+        signal.signal(signal.SIGUSR1, before)
+    client.queue("jobs").publish("last")
+    assert queue.info().ready == 4
