@@ -100,8 +100,14 @@ func searchPairs(pairs []Pair, guess int, p Pair) (at int) {
 	case !less(pairs[0], p):
 		return 0
 	}
-	// This has no branch for the processor to guess wrongly.
-	for n := len(pairs); n > 1; n -= n / 2 {
+	// This has no branch for the processor to guess wrongly. The three reads of
+	// a step do not depend on each other, so their cache misses overlap.
+	n := len(pairs)
+	for ; n >= 4; n -= n / 4 * 3 {
+		quarter := n / 4
+		at += quarter * (lessBit(pairs[at+quarter-1], p) + lessBit(pairs[at+2*quarter-1], p) + lessBit(pairs[at+3*quarter-1], p))
+	}
+	for ; n > 1; n -= n / 2 {
 		at += n / 2 & -lessBit(pairs[at+n/2-1], p)
 	}
 	return at
