@@ -15,6 +15,9 @@ const (
 	// for one batch. A disk of the same speed can take six times as long: for a
 	// new journal file, and for what is in its queue.
 	hungFactor = 8
+	// After hungTimeouts disk timeouts slowFactor is enough. A follower's time
+	// includes the link, so a large batch could excuse a dead disk for minutes.
+	hungTimeouts = 10
 	// A leader is slow if both followers are slowFactor times as fast for
 	// slowBatches batches in a row.
 	slowFactor  = 4
@@ -102,12 +105,17 @@ func (r *Replica) stepDownIfDiskHangs(now clock.Instant) {
 		return
 	}
 
+	factor := clock.Duration(hungFactor)
+	if waited >= hungTimeouts*r.config.DiskTimeout {
+		factor = slowFactor
+	}
+
 	best := nobody
 	for i := range r.others().All() {
 		if !r.peers[i].mayLead() {
 			continue
 		}
-		faster := c.took[i] != 0 && c.took[i]*hungFactor <= waited
+		faster := c.took[i] != 0 && c.took[i]*factor <= waited
 		if (faster || r.truncating) && (best == nobody || c.took[i] < c.took[best]) {
 			best = i
 		}
