@@ -16,7 +16,8 @@ import (
 type library struct {
 	name          string
 	needs         string   // a file that install-peers has made
-	rivals        []string // to compare it with; nil for a peer, which uses Redis
+	onRedis       bool     // or else on MortarMQ
+	rivals        []string // to compare it with
 	publish, work command
 }
 
@@ -102,34 +103,34 @@ func (d drivers) bareClients() [][]library {
 		return d.venv(unlessAlone(n, "dramatiq-gevent", "dramatiq"), "with_dramatiq", "-p", "1", "-t", strconv.Itoa(n))
 	}
 	return [][]library{{
-		{"TypeScript", bullMQ, []string{"BullMQ"}, d.node("mortarmq", "publish"), d.node("mortarmq", "work")},
-		{"BullMQ", bullMQ, nil, d.node("bullmq", "publish"), d.node("bullmq", "work")},
+		{"TypeScript", bullMQ, false, []string{"BullMQ"}, d.node("mortarmq", "publish"), d.node("mortarmq", "work")},
+		{"BullMQ", bullMQ, true, nil, d.node("bullmq", "publish"), d.node("bullmq", "work")},
 	}, {
-		{"Python, asyncio", python, pythonRivals, d.module("with_mortarmq", "publish_async"), d.module("with_mortarmq", "work_async")},
-		{"Python, threads", python, pythonRivals, d.module("with_mortarmq", "publish"), d.module("with_mortarmq", "work")},
-		{"Celery", python, nil, d.peerPublisher("with_celery"), celery},
-		{"Dramatiq", python, nil, d.peerPublisher("with_dramatiq"), dramatiq},
+		{"Python, asyncio", python, false, pythonRivals, d.module("with_mortarmq", "publish_async"), d.module("with_mortarmq", "work_async")},
+		{"Python, threads", python, false, pythonRivals, d.module("with_mortarmq", "publish"), d.module("with_mortarmq", "work")},
+		{"Celery", python, true, nil, d.peerPublisher("with_celery"), celery},
+		{"Dramatiq", python, true, nil, d.peerPublisher("with_dramatiq"), dramatiq},
 	}}
 }
 
 // supervised is Python's worker command, with so many slots in each process.
 func (d drivers) supervised(task, processes, slots string, rivals ...string) library {
-	return library{"Python, " + processes + " x " + slots, python, append([]string{}, rivals...), d.module("with_tasks", task),
+	return library{"Python, " + processes + " x " + slots, python, false, rivals, d.module("with_tasks", task),
 		d.module("mortarmq", "worker", "with_tasks:app", "--processes", processes, "--concurrency", slots)}
 }
 
 func (d drivers) taskLayers() [][]library {
 	return [][]library{{
-		{"TypeScript, bare", bullMQ, []string{}, d.node("mortarmq", "publish"), d.node("mortarmq", "work")},
-		{"TypeScript, tasks", bullMQ, []string{"TypeScript, bare"}, d.node("tasks", "publish"), d.node("tasks", "work")},
+		{"TypeScript, bare", bullMQ, false, nil, d.node("mortarmq", "publish"), d.node("mortarmq", "work")},
+		{"TypeScript, tasks", bullMQ, false, []string{"TypeScript, bare"}, d.node("tasks", "publish"), d.node("tasks", "work")},
 	}, {
-		{"Python, bare", python, []string{}, d.module("with_mortarmq", "publish"), d.module("with_mortarmq", "work")},
-		{"Python, tasks", python, []string{"Python, bare"}, d.module("with_tasks", "empty"), d.module("with_tasks", "work")},
+		{"Python, bare", python, false, nil, d.module("with_mortarmq", "publish"), d.module("with_mortarmq", "work")},
+		{"Python, tasks", python, false, []string{"Python, bare"}, d.module("with_tasks", "empty"), d.module("with_tasks", "work")},
 		d.supervised("empty", "1", "100", "Python, bare"),
 	}, {
 		d.supervised("empty", "2", "8", "Celery, 2 x 1"),
 		d.supervised("empty", "2", "1", "Celery, 2 x 1"),
-		{"Celery, 2 x 1", python, nil, d.peerPublisher("with_celery"), always(d.celery("prefork", 2))},
+		{"Celery, 2 x 1", python, true, nil, d.peerPublisher("with_celery"), always(d.celery("prefork", 2))},
 	}}
 }
 
@@ -172,7 +173,7 @@ func (r *run) measureLibraries(ctx context.Context, list func(drivers) [][]libra
 	}
 	isLeftOut := func(l library) bool {
 		_, err := os.Stat(filepath.Join(d.peers, l.needs))
-		if err == nil && l.rivals == nil {
+		if err == nil && l.onRedis {
 			_, err = r.findProgram("redis-server")
 		}
 		if err != nil {

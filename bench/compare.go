@@ -34,9 +34,11 @@ var brokers = []contestant{
 }
 
 // compare measures publishing, consuming and latency of all brokers.
-func (r *run) compare(ctx context.Context) error {
+func (r *run) compare(ctx context.Context) error { return r.onEachSize(ctx, r.compareOn) }
+
+func (r *run) onEachSize(ctx context.Context, measure func(ctx context.Context, nodes int) error) error {
 	for _, nodes := range r.nodes {
-		if err := r.compareOn(ctx, nodes); err != nil {
+		if err := measure(ctx, nodes); err != nil {
 			return err
 		}
 	}
@@ -127,14 +129,7 @@ func (r *run) turn(ctx context.Context, e entrant, rates, times *table) error {
 
 // latency measures the latencies of compare alone, on servers that no full load
 // has left with work to do.
-func (r *run) latency(ctx context.Context) error {
-	for _, nodes := range r.nodes {
-		if err := r.latencyOn(ctx, nodes); err != nil {
-			return err
-		}
-	}
-	return nil
-}
+func (r *run) latency(ctx context.Context) error { return r.onEachSize(ctx, r.latencyOn) }
 
 func (r *run) latencyOn(ctx context.Context, nodes int) error {
 	all, stop, err := r.startAll(ctx, nodes, brokers)

@@ -41,7 +41,7 @@ func (g *rig) startBroker(ctx context.Context) (err error) {
 		return err
 	}
 	var addr string
-	if g.rivals != nil {
+	if !g.onRedis {
 		m, err := g.run.startMortar(ctx, g.broker, 1, asQueue)
 		if err != nil {
 			return err
