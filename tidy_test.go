@@ -47,6 +47,7 @@ var rooms = []room{
 	{path: "internal/batchitem", may: []string{"internal/boundedjson", "internal/joboption/...", "client", "wire", "wire/api"}},
 	{path: "internal/endpoint", may: []string{"internal/joboption", "node/access", "wire", "wire/api"}},
 	{path: "internal/workflow", may: []string{"wire", "wire/api"}},
+	{path: "internal/hooks", may: []string{"internal/endpoint", "internal/workflow"}},
 	{path: "internal/reason", det: true, may: []string{"wire"}},
 	{path: "internal/sqsid", may: []string{"wire"}},
 	{path: "internal/planted", det: true},
@@ -127,7 +128,7 @@ var rooms = []room{
 		"github.com/klauspost/compress/gzip",
 	}},
 	{path: "node/driver", may: []string{"internal/...", "wire", "clock/...", "disk/...", "net/...", "node/..."}},
-	{path: "client/admin", may: []string{"internal/endpoint", "internal/reason", "client", "wire", "wire/api"}},
+	{path: "client/admin", may: []string{"internal/endpoint", "internal/hooks", "internal/reason", "client", "wire", "wire/api"}},
 	{path: "node/backup", may: []string{"wire/api", "node/op", "node/format", "node/machine", "node/catchup"}},
 	{path: "gateway", may: []string{
 		"client", "client/admin", "wire", "wire/api", "node/access", "internal/...",
@@ -141,7 +142,7 @@ var rooms = []room{
 	{path: "client/internal/testnode", may: []string{"node/...", "sim/simdisk", "wire", "clock", "net"}},
 	{path: "client", may: []string{
 		"internal/joboption",
-		"internal/endpoint", "internal/reason", "internal/workflow",
+		"internal/endpoint", "internal/hooks", "internal/reason", "internal/workflow",
 		"client/core", "net", "net/tcp", "wire", "wire/api", "clock/...", "go.opentelemetry.io/otel/propagation",
 	}},
 	{path: "sim", det: true, may: []string{

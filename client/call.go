@@ -14,6 +14,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/client/core"
 	"github.com/mortarmq/mortarmq/internal/endpoint"
+	"github.com/mortarmq/mortarmq/internal/hooks"
 	"github.com/mortarmq/mortarmq/internal/reason"
 	"github.com/mortarmq/mortarmq/wire"
 	"github.com/mortarmq/mortarmq/wire/api"
@@ -38,10 +39,10 @@ func (c *Client) Call(ctx context.Context, method, target string, body, answer a
 	return c.callInto(ctx, endpoint.Request{Method: method, Path: target, Body: body}, answer, nil)
 }
 
-// Send is Call for package task, and repeats a change that is safe to repeat.
-// Other programs use the methods that are named after the requests.
-func (c *Client) Send(ctx context.Context, r endpoint.Request, answer any) error {
-	return c.callInto(ctx, r, answer, nil)
+func init() {
+	hooks.Send = func(ctx context.Context, c any, r endpoint.Request, answer any) error {
+		return c.(*Client).callInto(ctx, r, answer, nil)
+	}
 }
 
 // call sends r, and returns the body of the answer.

@@ -76,10 +76,6 @@ func (d *Delivery) Failures() int {
 	return int(d.job.failures.Load())
 }
 
-func init() {
-	workflow.ResetFailures = func(d any) { d.(*Delivery).job.failures.Store(0) }
-}
-
 // jobError returns the text for the NACK of a job.
 func jobError(text string) []byte {
 	return wire.ShortenText([]byte(strings.ToValidUTF8(text, "")), wire.MaxJobError)

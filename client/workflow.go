@@ -6,14 +6,21 @@ import (
 	"sync"
 	"time"
 
+	"github.com/mortarmq/mortarmq/internal/hooks"
 	"github.com/mortarmq/mortarmq/internal/workflow"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
-// ChangeWorkflows saves steps, spawns children and waits, in one round trip and
-// in no order. It is for package task, which other programs use instead, and
-// for the broker's HTTP port. Requests are repeated until ctx ends.
-func (c *Client) ChangeWorkflows(ctx context.Context, requests []workflow.Request[Message]) []workflow.Outcome {
+func init() {
+	hooks.ResetFailures = func(d any) { d.(*Delivery).job.failures.Store(0) }
+	hooks.ChangeWorkflows = func(ctx context.Context, c, requests any) []workflow.Outcome {
+		return c.(*Client).changeWorkflows(ctx, requests.([]workflow.Request[Message]))
+	}
+}
+
+// changeWorkflows saves steps, spawns children and waits, in one round trip and
+// in no order. Requests are repeated until ctx ends.
+func (c *Client) changeWorkflows(ctx context.Context, requests []workflow.Request[Message]) []workflow.Outcome {
 	outcomes := make([]workflow.Outcome, len(requests))
 	var calls sync.WaitGroup
 	for i := range requests {

@@ -24,6 +24,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/internal/endpoint"
+	"github.com/mortarmq/mortarmq/internal/hooks"
 	"github.com/mortarmq/mortarmq/internal/reason"
 	"github.com/mortarmq/mortarmq/wire"
 	"github.com/mortarmq/mortarmq/wire/api"
@@ -104,13 +105,18 @@ func Through(c *client.Client) *Client { return &Client{through: c} }
 
 // call sends a request, and returns the body of the answer.
 func call[T any](ctx context.Context, c *Client, r endpoint.Call[T]) (answer T, err error) {
-	err = c.Send(ctx, r.Request, &answer)
+	err = c.callInto(ctx, r.Request, &answer)
 	return answer, err
 }
 
-// Send sends any request, and decodes its answer. It is for the broker's HTTP
-// port. Other programs use the methods that are named after the requests.
-func (c *Client) Send(ctx context.Context, r endpoint.Request, answer any) error {
+func init() {
+	hooks.AdminSend = func(ctx context.Context, c any, r endpoint.Request, answer any) error {
+		return c.(*Client).callInto(ctx, r, answer)
+	}
+}
+
+// callInto sends any request, and decodes its answer.
+func (c *Client) callInto(ctx context.Context, r endpoint.Request, answer any) error {
 	if r.Long {
 		return c.do(ctx, request{Request: r}, answer)
 	}

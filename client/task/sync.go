@@ -12,6 +12,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/internal/endpoint"
+	"github.com/mortarmq/mortarmq/internal/hooks"
 	"github.com/mortarmq/mortarmq/internal/units"
 	"github.com/mortarmq/mortarmq/wire"
 	"github.com/mortarmq/mortarmq/wire/api"
@@ -88,7 +89,7 @@ func (a *App) queueSpec(queue string) api.TopicSpec {
 }
 
 func (a *App) create(ctx context.Context, queue string) (made api.Declared, err error) {
-	err = a.c.Send(ctx, endpoint.CreateTopic.At(queue).WithBody(a.queueSpec(queue)).Request, &made)
+	err = hooks.Send(ctx, a.c, endpoint.CreateTopic.At(queue).WithBody(a.queueSpec(queue)).Request, &made)
 	return made, err
 }
 
@@ -157,7 +158,7 @@ func (o Options) matches(s api.Schedule) bool {
 func (a *App) prune(ctx context.Context) error {
 	for after := ""; ; {
 		var page api.Queues
-		if err := a.c.Send(ctx, endpoint.Queues.At().With("after", after).Request, &page); err != nil {
+		if err := hooks.Send(ctx, a.c, endpoint.Queues.At().With("after", after).Request, &page); err != nil {
 			return err
 		}
 		for _, q := range page.Items {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/internal/endpoint"
+	"github.com/mortarmq/mortarmq/internal/hooks"
 	"github.com/mortarmq/mortarmq/internal/reason"
 	"github.com/mortarmq/mortarmq/internal/workflow"
 	"github.com/mortarmq/mortarmq/wire"
@@ -97,7 +98,7 @@ func (r *run) step(ctx context.Context, name, kind string, take func(*run, *api.
 	}
 	step, err = take(r, saved)
 	if err == nil && saved == nil && r.delivery != nil {
-		workflow.ResetFailures(r.delivery)
+		hooks.ResetFailures(r.delivery)
 	}
 	return step, err
 }
@@ -185,14 +186,14 @@ func (b brokerStore) change(running context.Context, req request) workflow.Outco
 	defer context.AfterFunc(running, func() { time.AfterFunc(sendGrace, cancel) })()
 
 	req.Receipt = string(b.job.Receipt)
-	o := b.app.c.ChangeWorkflows(ctx, []request{req})[0]
+	o := hooks.ChangeWorkflows(ctx, b.app.c, []request{req})[0]
 	if code, _ := client.CodeOf(o.Err); code != wire.CodeUnknownTopic || req.Action != wire.WorkflowSpawn {
 		return o
 	}
 	if _, err := b.app.create(ctx, req.Queue); err != nil {
 		return workflow.Outcome{Err: err}
 	}
-	return b.app.c.ChangeWorkflows(ctx, []request{req})[0]
+	return hooks.ChangeWorkflows(ctx, b.app.c, []request{req})[0]
 }
 
 func (b brokerStore) steps(ctx context.Context) (steps []api.Step, err error) {
@@ -201,13 +202,13 @@ func (b brokerStore) steps(ctx context.Context) (steps []api.Step, err error) {
 	}
 	for after := "0"; after != "" && err == nil; {
 		var page api.Steps
-		err = b.app.c.Send(ctx, endpoint.Steps.At(b.queue, b.job.JobID()).With("after", after).Request, &page)
+		err = hooks.Send(ctx, b.app.c, endpoint.Steps.At(b.queue, b.job.JobID()).With("after", after).Request, &page)
 		steps, after = append(steps, page.Items...), page.Next
 	}
 	return steps, err
 }
 
 func (b brokerStore) children(ctx context.Context, set, state, after string) (page api.Children, err error) {
-	err = b.app.c.Send(ctx, endpoint.Children.At(b.queue, b.job.JobID()).With("set", set, "state", state, "after", after).Request, &page)
+	err = hooks.Send(ctx, b.app.c, endpoint.Children.At(b.queue, b.job.JobID()).With("set", set, "state", state, "after", after).Request, &page)
 	return page, err
 }

@@ -13,10 +13,6 @@ import (
 // ErrSuspended tells a worker that its handler has suspended the job.
 var ErrSuspended = errors.New("mortarmq: the job is suspended, and its receipt is void")
 
-// ResetFailures makes a *client.Delivery follow the broker, which does so for
-// each new step. Package client sets it, and so need not export it.
-var ResetFailures func(delivery any)
-
 // Request is fenced by its receipt, and safe to repeat. Message is always
 // client.Message, which this package cannot import.
 type Request[Message any] struct {

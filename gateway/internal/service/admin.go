@@ -12,6 +12,7 @@ import (
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/client/admin"
 	"github.com/mortarmq/mortarmq/internal/endpoint"
+	"github.com/mortarmq/mortarmq/internal/hooks"
 	"github.com/mortarmq/mortarmq/internal/reason"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -47,7 +48,9 @@ func (s *slots) take(ctx context.Context) bool {
 
 // Send sends a request to the admin handler, and decodes its answer.
 func (c Caller) Send(ctx context.Context, r endpoint.Request, answer any) error {
-	_, err := ask(ctx, c, r.Repeatable, func(ctx context.Context, a *admin.Client) (any, error) { return nil, a.Send(ctx, r, answer) })
+	_, err := ask(ctx, c, r.Repeatable, func(ctx context.Context, a *admin.Client) (any, error) {
+		return nil, hooks.AdminSend(ctx, a, r, answer)
+	})
 	return err
 }
 

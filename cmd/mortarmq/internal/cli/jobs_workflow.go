@@ -11,6 +11,7 @@ import (
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/client/admin"
 	"github.com/mortarmq/mortarmq/internal/endpoint"
+	"github.com/mortarmq/mortarmq/internal/hooks"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
 
@@ -46,7 +47,7 @@ func (j *shownJob) readSteps(ctx context.Context, c *call, a *admin.Client) erro
 	}
 	for after := "0"; after != ""; {
 		var page api.Steps
-		if err := a.Send(ctx, steps.With("after", after).Request, &page); err != nil {
+		if err := hooks.AdminSend(ctx, a, steps.With("after", after).Request, &page); err != nil {
 			return err
 		}
 		for _, step := range page.Items {
@@ -70,7 +71,7 @@ func (s *shownStep) readFailed(ctx context.Context, a *admin.Client, children en
 	for after := "0"; after != "" && len(s.Failed) < wanted; {
 		var page api.Children
 		r := children.With("set", s.Name, "state", "failed", "after", after, "max", fmt.Sprint(wanted-len(s.Failed)))
-		if err := a.Send(ctx, r.Request, &page); err != nil {
+		if err := hooks.AdminSend(ctx, a, r.Request, &page); err != nil {
 			return err
 		}
 		s.Failed = append(s.Failed, page.Items...)

@@ -1,0 +1,29 @@
+// Package hooks gives MortarMQ's own packages what client and client/admin do
+// not export, because an exported name is promised for ever. Those two set the
+// variables at their start. They import this package, so their types are any
+// here.
+package hooks
+
+import (
+	"context"
+
+	"github.com/mortarmq/mortarmq/internal/endpoint"
+	"github.com/mortarmq/mortarmq/internal/workflow"
+)
+
+var (
+	// Send sends any request through a *client.Client, and decodes its answer.
+	// It repeats a change that is safe to repeat.
+	Send func(ctx context.Context, client any, r endpoint.Request, answer any) error
+
+	// AdminSend is Send for an *admin.Client.
+	AdminSend func(ctx context.Context, client any, r endpoint.Request, answer any) error
+
+	// ChangeWorkflows sends a []workflow.Request[client.Message] through a
+	// *client.Client.
+	ChangeWorkflows func(ctx context.Context, client, requests any) []workflow.Outcome
+
+	// ResetFailures makes a *client.Delivery follow the broker, which does so
+	// for each new step.
+	ResetFailures func(delivery any)
+)
