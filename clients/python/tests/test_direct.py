@@ -6,6 +6,7 @@ import socket
 import threading
 from concurrent.futures import ThreadPoolExecutor
 
+import aiohttp
 import pytest
 import trustme
 from conftest import until
@@ -114,15 +115,54 @@ def test_order(queue, proxied):
     assert runs[1:] == [str(n) for n in range(20)]
 
 
+def test_order_of_threads(proxied):
+    """Goal: a later publish of another thread waits for a slow one, and for its retry."""
+    proxy, client = proxied
+    proxy.delay["batch"], proxy.lose = 0.3, {"batch"}
+    with ThreadPoolExecutor(1) as pool:
+        pool.submit(client.queue("jobs").publish, "early")
+        until(lambda: proxy.seen)
+        client.queue("jobs").publish("late")
+    assert b"early" in proxy.bodies[2]
+    assert b"late" in proxy.bodies[-1]
+
+
 def test_close_waits(queue, proxied):
     """Goal: close waits for the publish of another thread."""
     proxy, client = proxied
     proxy.delay["batch"] = 0.3
-    with ThreadPoolExecutor(1) as pool:
-        pool.submit(client.queue("jobs").publish, "x")
+
+    def close():
         until(lambda: proxy.seen)
         client.close()
-        assert queue.info().ready == 2
+        return queue.info().ready
+
+    with ThreadPoolExecutor(1) as pool:
+        ready = pool.submit(close)
+        client.queue("jobs").publish("x")
+    assert ready.result() == 2
+
+
+def test_exit_beside_a_publisher(queue, spawn):
+    """Goal: a daemon thread that never stops publishing does not keep the process alive."""
+    process = spawn(
+        "import threading\n"
+        "def flood():\n"
+        "    while True: queue.publish('x')\n"
+        "threading.Thread(target=flood, daemon=True).start()\n"
+        "sys.stdin.read()"
+    )
+    until(lambda: queue.info().ready > 10)
+    process.stdin.close()
+    assert process.wait(60) == 0
+
+
+def test_mock_of_aiohttp(queue, monkeypatch):
+    """Goal: no publish gets past a mock."""
+    queue.publish("first")
+    monkeypatch.setattr(aiohttp.ClientSession, "_request", lambda *_, **__: 1 / 0)
+    with pytest.raises(ZeroDivisionError):
+        queue.publish("x")
 
 
 def test_signal_handler(queue, proxied):

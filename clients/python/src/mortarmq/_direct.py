@@ -83,9 +83,10 @@ class Direct:
         self._used = 0.0
         self._rest_until = 0.0
 
-    def open(self, url: str, deadline: float) -> bool:
+    def open(self, url: str, deadline: float, on_poll: Callable[[], None]) -> bool:
         """Report whether `post` can reach this address now."""
-        # Greenlets publish in a fixed order, which only the batches keep.
+        self._on_poll = on_poll
+        # A green socket belongs to the thread that has made it.
         if is_green() or socket.socket.__module__ != "socket" or not hasattr(select, "poll"):
             return False
         now = time.monotonic()
@@ -193,7 +194,9 @@ class Direct:
 
     def _wait(self, event: int, deadline: float) -> None:
         while not self._poll(event, min(deadline - time.monotonic(), SIGNAL_CHECK_SECONDS)):
-            if time.monotonic() >= deadline:
+            self._on_poll()
+            # A poll does not look again after a signal's handler has used up its time.
+            if time.monotonic() >= deadline and not self._poll(event, 0):
                 raise Broken("no answer in time")
 
     def _poll(self, event: int, seconds: float) -> bool:

@@ -14,6 +14,7 @@ import ssl
 import time
 import weakref
 from collections.abc import Awaitable, Callable, Container, Mapping, Sequence
+from types import FunctionType
 from typing import NamedTuple, TypedDict, TypeVar
 from urllib.parse import quote, urlencode
 
@@ -148,7 +149,14 @@ class _Pool:
         #: Has the direct connection while no thread uses it.
         self.direct = [Direct(connector)]
         self.closed = False
+        self.has_cookies = False
         kept.add(self)
+
+    def needs_aiohttp(self) -> bool:
+        """Report whether a mock or a tracer must see each request, or a proxy its cookie."""
+        request = getattr(aiohttp.ClientSession, "_request", None)
+        is_own = type(request) is FunctionType and request.__globals__ is vars(aiohttp.client)
+        return not is_own or self.has_cookies or bool(self.session.trace_configs)
 
     def take_direct(self) -> Direct | None:
         try:
@@ -228,17 +236,20 @@ class Http:
         if pool and is_current(pool.loop):
             await on_io_loop(pool.close())
 
-    def post_directly(self, path: str, body: bytes) -> Try | None:
-        """Make the first try of a repeatable request on this thread, if there is a way."""
+    def post_directly(self, path: str, body: bytes, on_poll: Callable[[], None]) -> Try | None:
+        """Make the first try of a repeatable request on this thread, if there is a way.
+
+        `on_poll` is called several times a second while it waits.
+        """
         pool = self._pool
         if not (pool and self._served and not self._down and is_current(pool.loop)):
             return None
         index, token = self._current, self._token
         url, deadline = self._urls[index], time.monotonic() + min(self.timeout, _PATIENCE_SECONDS)
-        if not (direct := pool.take_direct()):
+        if pool.needs_aiohttp() or not (direct := pool.take_direct()):
             return None
         try:
-            if not direct.open(url, deadline):
+            if not direct.open(url, deadline, on_poll):
                 return None
             headers = self._headers(path, "", self.timeout)
             return Try(index, token, direct.post("/v1/topics" + path, headers, body, deadline))
@@ -367,7 +378,8 @@ class Http:
         limits: aiohttp.ClientTimeout,
     ) -> tuple[int, bytes]:
         try:
-            async with self._open().session.request(
+            pool = self._open()
+            async with pool.session.request(
                 method,
                 URL(f"{url}/v1/topics{path}", encoded=True),
                 data=io.BytesIO(data) if data and len(data) > _WRITE_BYTES_MAX else data,
@@ -376,6 +388,7 @@ class Http:
                 allow_redirects=False,
                 server_hostname=self._server_name if url.startswith("https") else None,
             ) as response:
+                pool.has_cookies |= "Set-Cookie" in response.headers
                 return response.status, await response.read()
         except aiohttp.ClientConnectorCertificateError as error:
             advice = "see ca_file and server_name"

@@ -2,7 +2,8 @@
 
 A queue has one batch under way. What is published meanwhile forms the next
 one. So a lone publish waits for no timer, and publishes keep their order.
-A blocked caller whose publish is the only one of its process sends it itself.
+A blocked caller whose publish is the only one of its process sends it itself,
+and that counts as the batch under way.
 """
 
 from __future__ import annotations
@@ -12,7 +13,6 @@ import atexit
 import itertools
 import json
 import os
-import threading
 import time
 from collections import deque
 from collections.abc import Awaitable, Callable, Sequence
@@ -31,6 +31,8 @@ _BATCH_JOBS_MAX = 1000
 _BATCH_BYTES_MAX = 1 << 20
 # A proxy may refuse a larger job while it is being sent, and aiohttp reads meanwhile.
 _DIRECT_BYTES_MAX = 16 << 10
+# A caller that leaves its socket alone for so long is stuck, as in the handler of a signal.
+_STUCK_SECONDS = 1
 # The broker keeps a retry_id for 2 minutes. Longer retries need a real id.
 _RETRY_ID_SECONDS = 90
 # A job that a quota refuses fails the rest of its batch, so plain jobs travel apart.
@@ -45,13 +47,12 @@ class _Publish:
     began: float
     uses_quota: bool
     unknown: bool = False  # an earlier try may have stored it
-    sender: threading.Thread | None = None  # while its caller sends it
-    tried: Try | None = None  # by its caller, without success
+    with_caller: bool = False  # which is sending it
+    polled: float = 0  # when the caller last looked for the answer
+    tried: Try | None = None  # by the caller, without success
 
-    def is_awaited(self) -> bool:
-        """Report whether a flush waits for it."""
-        # The main thread would wait for itself if the flush is by a signal's handler.
-        return not self.reply.abandoned and self.sender is not threading.main_thread()
+    def note_poll(self) -> None:
+        self.polled = time.monotonic()
 
 
 def _stored(tried: Try | None) -> JSON | None:
@@ -71,7 +72,7 @@ class Publisher:
     def __init__(
         self,
         post: Callable[..., Awaitable[JSON]],
-        post_directly: Callable[[bytes], Try | None],
+        post_directly: Callable[[bytes, Callable[[], None]], Try | None],
         timeout: float,
     ) -> None:
         self.outbox = _outboxes.get()
@@ -84,6 +85,8 @@ class Publisher:
         self._mailbox = Mailbox(io_loop(), self._take)
         self._waiting: deque[_Publish] = deque()
         self._task: asyncio.Task[None] | None = None
+        self._direct: _Publish | None = None  # the last one that its caller has sent
+        self._direct_ended = asyncio.Event()
         self._served = 0.0  # when the broker last stored a job
 
     def add(self, line: JSON, reply: Reply[Any], handle: Callable[[JSON], object]) -> None:
@@ -102,17 +105,21 @@ class Publisher:
         is_queued = False
         try:
             self.outbox.open[publish] = self
-            if len(self.outbox.open) == 1 and len(publish.line) <= _DIRECT_BYTES_MAX:
-                publish.sender = threading.current_thread()
-                publish.tried = self._post_directly(publish.line)
-                if item := _stored(publish.tried):
+            if len(self.outbox.open) > 1 or len(publish.line) > _DIRECT_BYTES_MAX:
+                self._mailbox.put(publish)
+            else:
+                publish.with_caller, publish.polled, self._direct = True, publish.began, publish
+                tried = self._post_directly(publish.line, publish.note_poll)
+                if item := _stored(tried):
                     return handle(item)
-                publish.sender = None
-            self._mailbox.put(publish)
+                io_loop().call_soon_threadsafe(self._take_over, publish, tried)
             is_queued = True
         finally:
             if not is_queued:
+                publish.with_caller, reply.abandoned = False, True
                 self.outbox.open.pop(publish, None)
+                if self._task:
+                    io_loop().call_soon_threadsafe(self._direct_ended.set)
         return reply.wait()
 
     def _prepare(self, line: JSON, reply: Reply[Any], handle: Callable[[JSON], object]) -> _Publish:
@@ -128,14 +135,39 @@ class Publisher:
 
     async def flush(self) -> None:
         """Wait for all publishes but those that were cancelled, as by Ctrl-C."""
-        while any(to is self and each.is_awaited() for each, to in self.outbox.open.copy().items()):
-            await (asyncio.wait([self._task], timeout=0.1) if self._task else asyncio.sleep(0.01))
+        await self._await_direct()
+        while self._task and any(
+            publisher is self and not publish.reply.abandoned
+            for publish, publisher in self.outbox.open.copy().items()
+        ):
+            await asyncio.wait([self._task], timeout=0.1)
+
+    async def _await_direct(self) -> None:
+        """Wait until the publish that a caller is sending now has ended, or is in the queue."""
+        publish = self._direct
+        while publish and publish.with_caller:
+            # A signal's handler may in turn be waiting for a later publish, or for a flush.
+            if time.monotonic() - publish.polled > _STUCK_SECONDS:
+                publish.unknown = True
+                self._take_over(publish, None)
+                return
+            self._direct_ended.clear()
+            timer = io_loop().call_later(0.05, self._direct_ended.set)
+            await self._direct_ended.wait()
+            timer.cancel()
+
+    def _take_over(self, publish: _Publish, tried: Try | None) -> None:
+        if publish.with_caller:
+            publish.with_caller, publish.tried = False, tried
+            self._waiting.appendleft(publish)
+            self._direct_ended.set()
+            self._start()
 
     def _take(self, publish: _Publish) -> None:
-        if publish.tried:  # it is the oldest, and has the least time left
-            self._waiting.appendleft(publish)
-        else:
-            self._waiting.append(publish)
+        self._waiting.append(publish)
+        self._start()
+
+    def _start(self) -> None:
         if self._task is None:
             # Not `spawn`: its callback would compete for the GIL with the answered caller.
             self._task = asyncio.create_task(self._run())
@@ -143,13 +175,13 @@ class Publisher:
 
     def _deadline(self, publish: _Publish) -> float:
         # Waiting behind a flood that the broker is storing is no failure.
-        may_be_stored = publish.unknown or publish.tried
-        began = publish.began if may_be_stored else max(publish.began, self._served)
+        began = publish.began if publish.unknown else max(publish.began, self._served)
         return began + self._timeout
 
     async def _run(self) -> None:
         failures = 0
         while self._waiting:
+            await self._await_direct()
             again = await self._send(self._next_batch())
             self._waiting.extendleft(reversed(again))
             failures = failures + 1 if again else 0
