@@ -32,7 +32,7 @@ async function mortarmq() {
   return async (n, mode) => (await (mode === "fan-in" ? parent : steps).publish({ n })).result();
 }
 
-// Our library uses node:http, so Restate is called with it too.
+// Restate is called with node:http, which costs less than the fetch of its own client.
 async function post(url, body) {
   const request = http.request(url, { method: "POST", headers: { "content-type": "application/json" } });
   const [response] = await once(request.end(JSON.stringify(body)), "response");

@@ -33,7 +33,7 @@ export class Pool {
 
   send(request: Request, listener: Listener): Exchange {
     if (!isNodesOwn((this.#tls ? https : http).request)) return this.#sendWithAgent(request, listener);
-    let head = `${request.method} ${request.path} HTTP/1.1\r\nhost: ${this.#authority}\r\n`;
+    let head = `${request.method} ${request.path} HTTP/1.1\r\nhost: ${this.#authority}\r\nconnection: keep-alive\r\n`;
     for (const name of Object.keys(request.headers)) head += `${name}: ${request.headers[name]}\r\n`;
     const connection = this.#idle.pop() ?? new Connection((onread) => this.#connect(onread), this.#idle);
     connection.send(`${head}\r\n${request.body}`, listener);
