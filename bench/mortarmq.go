@@ -8,7 +8,6 @@ import (
 	"strings"
 
 	"github.com/mortarmq/mortarmq/client"
-	"github.com/mortarmq/mortarmq/wire"
 )
 
 // use is how a benchmark uses MortarMQ.
@@ -17,7 +16,7 @@ type use int
 const (
 	asQueue  use = iota
 	asLog        // 16 partitions, and a partitioned group
-	asBefore     // the same, with the program of --before
+	asBefore     // a queue, with the program of --before
 )
 
 // mortar is a MortarMQ cluster.
@@ -57,9 +56,7 @@ func (r *run) startMortar(ctx context.Context, p *processes, nodes int, u use, f
 	}
 	for i := range nodes {
 		args := append([]string{"--data-dir", p.path(i, "data"), "--listen-client", m.addrs[i], "--listen-admin", m.admins[i]}, flags...)
-		if u != asBefore {
-			args = append(args, "--listen-http", m.http[i])
-		}
+		args = append(args, "--listen-http", m.http[i])
 		if nodes > 1 {
 			config := fmt.Sprintf(`{"listen_peer": %q, "peers": [%s], "cluster_secret_file": %q}`, peers[i], strings.Join(list, ","), p.path(i, "secret"))
 			if err := os.WriteFile(p.path(i, "config.json"), []byte(config), 0o600); err != nil {
@@ -120,7 +117,7 @@ func (m *mortar) connect(ctx context.Context) (*client.Client, error) {
 }
 
 func (m *mortar) makeQueue(ctx context.Context, name string) (remove func(), err error) {
-	if m.use == asQueue {
+	if m.use != asLog {
 		_, err = m.admin.DeclareQueue(ctx, name, client.QueueOptions{})
 	} else {
 		_, err = m.admin.Declare(ctx, name, 16)
@@ -159,7 +156,7 @@ func (c *mortarConn) work(ctx context.Context, slots int, got func([]byte)) erro
 		got(d.Value)
 		return nil
 	}
-	if c.use == asQueue {
+	if c.use != asLog {
 		w, err := c.Worker(ctx, topic, client.WorkerOptions{Slots: slots})
 		if err != nil {
 			return err
@@ -167,9 +164,6 @@ func (c *mortarConn) work(ctx context.Context, slots int, got func([]byte)) erro
 		return w.Run(ctx, handle)
 	}
 	member, err := c.Consumer(ctx, topic, topic, client.ConsumerOptions{})
-	if code, _ := client.CodeOf(err); c.use == asBefore && code == wire.CodeGroupMemberLimit {
-		return nil // the first ten members of a released broker do the work
-	}
 	if err != nil {
 		return err
 	}
