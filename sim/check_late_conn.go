@@ -31,6 +31,7 @@ type lateConn struct {
 	readAt     clock.Instant // of the last frame, by mono
 	heardAt    clock.Instant // on the lease clock: the last frame or answer, or when a PULL last waited
 	heldAt     clock.Instant // on the lease clock: the last answer that may have held back a renewal
+	floodAt    clock.Instant // the same, for one while the node did not read on
 	silentTurn int           // the first turn in which its members had been silent for too long, or 0
 
 	unwritten int           // bytes of output
@@ -251,6 +252,9 @@ func (l *lateWatch) onAnswer(c *lateConn, to wire.Op, result []byte) {
 	l.onFinishAnswer(c, &q)
 	if q.mayHoldBack() {
 		c.heldAt = l.leaseNow
+		if c.paused {
+			c.floodAt = l.leaseNow
+		}
 	}
 	if q.rejects != 0 { // its lease could not end meanwhile, and may go on now
 		l.renewed[q.rejects] = l.leaseNow

@@ -468,10 +468,14 @@ func (r *receiveWatch) checkDeadlines() {
 	}
 }
 
-// ifFramesHeld waives a check if frames have just waited for a slow commit.
+// ifFramesHeld waives a check if frames have just waited for a slow commit, or
+// behind a flood of publishes.
 func (l *lateWatch) ifFramesHeld() waiver.Reason {
-	wasHeld := func(c *lateConn) bool { return l.leaseNow.Sub(c.heldAt) < lateMax }
-	return waiver.When(l.health.If(stage.SlowCommit) != "" && slices.ContainsFunc(l.conns, wasHeld), "a renewal may have been held back")
+	isSlow := l.health.If(stage.SlowCommit) != ""
+	wasHeld := func(c *lateConn) bool {
+		return isSlow && l.leaseNow.Sub(c.heldAt) < lateMax || l.leaseNow.Sub(c.floodAt) < lateMax
+	}
+	return waiver.When(slices.ContainsFunc(l.conns, wasHeld), "a renewal may have been held back")
 }
 
 // checkIndexes checks that an idle leader has indexed all jobs that its budget

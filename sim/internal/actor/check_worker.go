@@ -8,6 +8,7 @@ import (
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/sim/internal/stage"
 	"github.com/mortarmq/mortarmq/sim/internal/waiver"
+	"github.com/mortarmq/mortarmq/wire"
 )
 
 // workerWatch checks the promises of leases and cancels (delivery.md) for each
@@ -118,7 +119,7 @@ func (ww workerWatch) checkHonoured(x *run) {
 	}
 	isSlow := ww.isShort(x) && troubled(&w.Service, stage.Down|stage.SlowCommit, x.start.Add(-x.lease()), at) > 0
 	waived := w.Waived(PropertyJobKept, "the broker honours renewals", ww.w.IfQueuesLost(), ww.ifCutOff(x, at), ww.ifReadHung(x),
-		waiver.When(isSlow, "the lease is below 2 s, and the broker was slow"))
+		ww.ifResultMetDamage(x), waiver.When(isSlow, "the lease is below 2 s, and the broker was slow"))
 	if expired && !waived {
 		w.Note(PropertyJobKept, "client %d runs %v as delivery %x since %s and could reach the broker, and its lease expires at %s",
 			x.life.client, x.job, x.delivery, stage.FormatInstant(x.start), stage.FormatInstant(at))
@@ -144,7 +145,21 @@ func (ww workerWatch) ifLost(x *run, by clock.Instant) []waiver.Reason {
 		return meets && clock.Duration(c.Return-c.Call) > ww.worldLease(x)*4/3
 	}
 	isSlow := ww.isShort(x) && troubled(&ww.w.Service, stage.SlowCommit, clock.Instant(from), by) > 0 && slices.ContainsFunc(ww.w.Rec.Jobs.Calls, tookLong)
-	return []waiver.Reason{ww.w.IfQueuesLost(), ww.ifCutOff(x, by), ww.ifReadHung(x), waiver.When(isSlow, "a commit took longer than a lease below 2 s")}
+	return []waiver.Reason{
+		ww.w.IfQueuesLost(), ww.ifCutOff(x, by), ww.ifReadHung(x), ww.ifResultMetDamage(x),
+		waiver.When(isSlow, "a commit took longer than a lease below 2 s"),
+	}
+}
+
+// ifResultMetDamage waives a check if the run's ack was refused for damage. Its
+// job then comes again when the lease ends (jobs.md).
+func (ww workerWatch) ifResultMetDamage(x *run) waiver.Reason {
+	isRefusal := func(c checker.ReceiptCall) bool {
+		return c.Receipt.DeliveryID == x.delivery && c.Code == wire.CodeInternal
+	}
+	_, expired := x.reader.queue.ExpiredAt[x.delivery]
+	damage := ww.w.faults.IfDamage()
+	return waiver.When(expired && damage != "" && slices.ContainsFunc(ww.w.Rec.Jobs.Calls, isRefusal), damage)
 }
 
 // worldLease returns how long a run's lease takes on the fastest broker.
