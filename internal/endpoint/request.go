@@ -30,16 +30,19 @@ func (r Request) Target() string {
 	return r.Path + "?" + r.Query.Encode()
 }
 
-// Call is a Request whose answer is a T.
+// Call is a Request whose answer is a T. Its methods, and those of Of, leave
+// the work to plain functions: each importer compiles them for each T.
 type Call[T any] struct{ Request }
 
 // At returns a call with names in place of the path's wildcards. The name of a
 // group may be a wire.DefaultGroupName.
-func (e Of[T]) At(names ...string) Call[T] {
+func (e Of[T]) At(names ...string) Call[T] { return Call[T]{requestAt(e.Endpoint, names...)} }
+
+func requestAt(e *Endpoint, names ...string) Request {
 	if e.ofQueue != nil && wire.IsDefaultGroup(names[0]) {
-		return Of[T]{e.ofQueue}.At(strings.TrimPrefix(names[0], wire.DefaultGroupName("")))
+		return requestAt(e.ofQueue, strings.TrimPrefix(names[0], wire.DefaultGroupName("")))
 	}
-	return e.call(e.Admin.Path, names...)
+	return newRequest(e, e.Admin.Path, names...)
 }
 
 // ErrIDAndName refuses a call that names its job twice.
@@ -48,16 +51,21 @@ var ErrIDAndName = errors.New("a job is meant by its id or by its name, not by b
 // AtJob is At for an endpoint of one job, which has an id or else a name. It
 // refuses a malformed id, because an empty one would mean all jobs.
 func (e Of[T]) AtJob(queue, group, id, name string) (Call[T], error) {
+	r, err := requestAtJob(e.Endpoint, queue, group, id, name)
+	return Call[T]{r}, err
+}
+
+func requestAtJob(e *Endpoint, queue, group, id, name string) (Request, error) {
 	if name == "" {
 		_, err := wire.ParseJobID(id)
-		return e.At(queue, id).With("group", group), err
+		return withParams(requestAt(e, queue, id), "group", group), err
 	}
 	if id != "" {
-		return Call[T]{}, ErrIDAndName
+		return Request{}, ErrIDAndName
 	}
-	c := e.call(strings.Replace(e.Admin.Path, "/{job}", "", 1), queue)
-	c.Repeatable = !e.Permit.Change // a repeat could hit a later job of that name
-	return c.With("group", group, "name", name), nil
+	r := newRequest(e, strings.Replace(e.Admin.Path, "/{job}", "", 1), queue)
+	r.Repeatable = !e.Permit.Change // a repeat could hit a later job of that name
+	return withParams(r, "group", group, "name", name), nil
 }
 
 // SignalCall returns the call that signals a job, which has an id or else a
@@ -75,14 +83,14 @@ func SignalCall(queue, group, id, name string, s api.Signal) (Call[api.Signalled
 // ErrWorkflowGroup refuses a signal to a job of another group.
 var ErrWorkflowGroup = errors.New("only the default group of a queue has workflows")
 
-func (e Of[T]) call(path string, names ...string) Call[T] {
+func newRequest(e *Endpoint, path string, names ...string) Request {
 	segments := strings.Split(path, "/")
 	for i, s := range segments {
 		if strings.HasPrefix(s, "{") {
 			segments[i], names = escapeSegment(names[0]), names[1:]
 		}
 	}
-	return Call[T]{Request{Method: e.Admin.Method, Path: strings.Join(segments, "/"), Repeatable: e.Repeatable, Long: e.Long}}
+	return Request{Method: e.Admin.Method, Path: strings.Join(segments, "/"), Repeatable: e.Repeatable, Long: e.Long}
 }
 
 // escapeSegment returns any name as one segment of a path. It also escapes "."
@@ -96,16 +104,18 @@ func escapeSegment(name string) string {
 
 // With returns the call with further parameters, as pairs of name and value.
 // Those whose value is empty are left out.
-func (c Call[T]) With(pairs ...string) Call[T] {
+func (c Call[T]) With(pairs ...string) Call[T] { return Call[T]{withParams(c.Request, pairs...)} }
+
+func withParams(r Request, pairs ...string) Request {
 	query := url.Values{}
-	maps.Copy(query, c.Query)
+	maps.Copy(query, r.Query)
 	for pair := range slices.Chunk(pairs, 2) {
 		if pair[1] != "" {
 			query.Set(pair[0], pair[1])
 		}
 	}
-	c.Query = query
-	return c
+	r.Query = query
+	return r
 }
 
 // WithSettings returns the call with settings as its parameters. An empty value

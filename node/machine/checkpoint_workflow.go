@@ -193,7 +193,7 @@ func (c *checkpoint) walkWorkflows(b []byte, limit int) []byte {
 }
 
 func (l *loader) workflows(r *reader) error {
-	tables, number := l.m.workflows.stored(), int(r.u8())
+	tables, number := workflowsOf(l.m).stored(), int(r.u8())
 	if number >= len(tables) {
 		return damaged("table %d of workflows", number)
 	}
@@ -203,7 +203,7 @@ func (l *loader) workflows(r *reader) error {
 
 // finishWorkflows derives what is not stored.
 func (l *loader) finishWorkflows() {
-	t := &l.m.workflows
+	t := workflowsOf(l.m)
 	for key, lane := range t.lanes.From(keyValue{}) {
 		if lane.closed {
 			t.closed.Add(key)
@@ -227,7 +227,7 @@ type rowCounts struct{ firstJobs, onAgendas, steps, sets, children, linked, valu
 
 // checkWorkflows verifies M33.
 func (m *Machine) checkWorkflows() error {
-	t := &m.workflows
+	t := workflowsOf(m)
 	c, memory := workflowCheck{m: m, t: t}, workflowTable{shares: map[uint32]uint64{}}
 	for key, r := range t.workflows.From(keyValue{}) {
 		w := workflow{refOf(key).jobRef, r}

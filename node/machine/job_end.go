@@ -20,7 +20,7 @@ func (m *Machine) endJobs(g *group, p op.PartitionID, kind endSet, first, last o
 	if e := g.ends(p); e != nil && e.isException(kind, first) {
 		m.recordEnd(g, p, kind, first, last, cause)
 	}
-	if lane := m.workflows.laneOf(g, p); lane != 0 {
+	if lane := workflowsOf(m).laneOf(g, p); lane != 0 {
 		m.endInWorkflow(jobRef{lane, last}, kind, cause.reason())
 	}
 }
@@ -41,7 +41,7 @@ func (m *Machine) endDeadJob(g *group, o *op.Op, a *Append, d death) {
 // endJobsByReset ends all jobs of a partition whose cursor was reset. Those
 // from its next on begin again.
 func (m *Machine) endJobsByReset(g *group, p op.PartitionID) {
-	m.workflows.closeLane(g, p)
+	workflowsOf(m).closeLane(g, p)
 	for _, t := range g.tables() {
 		if t.reset != nil {
 			t.reset(m, g, p)
@@ -53,7 +53,7 @@ func (m *Machine) endJobsByReset(g *group, p op.PartitionID) {
 // topic.
 func (m *Machine) endJobsByDeletion(g *group) {
 	for p := range op.PartitionID(g.partitions) {
-		m.workflows.closeLane(g, p)
+		workflowsOf(m).closeLane(g, p)
 	}
 	for _, t := range g.tables() {
 		if t.remove != nil {

@@ -46,10 +46,13 @@ type Machine struct {
 	names      NameCounts // of all groups
 	ids        idTable
 	timetables timetables
-	workflows  workflowTable
 	checkpoint checkpoint
 	snapshot   snapshotting
 	work       work.Meter
+
+	// workflowTable is a *workflowTable. With that type, each package that uses
+	// a View would compile its ten generic tables again: a minute in all.
+	workflowTable any
 
 	// metadataOnly is set while ApplyMetadata runs: cursors are left alone.
 	metadataOnly bool
@@ -80,12 +83,14 @@ func (m *Machine) Reset() {
 	m.dedup.shares = make(map[uint32]uint64)
 	m.dedup.checkpoint, m.ledger.checkpoint = &m.checkpoint, &m.checkpoint
 	m.dedup.topics = &m.topics
-	m.workflows.open = make(map[uint64]laneID)
-	m.workflows.shares = make(map[uint32]uint64)
+	m.workflowTable = &workflowTable{open: map[uint64]laneID{}, shares: map[uint32]uint64{}}
 	m.ends.limit, m.ends.chainsLimit = EndsMax, ResultChainsMax
 	m.ledger.texts.version = &m.settings.Version
 	m.settings = withDefaults(op.Settings{})
 }
+
+// workflowsOf is no method, because importers would see the type of its result.
+func workflowsOf(m *Machine) *workflowTable { return m.workflowTable.(*workflowTable) }
 
 // Work returns the meter of the node's turns.
 func (m *Machine) Work() *work.Meter { return &m.work }
@@ -97,7 +102,7 @@ func (m *Machine) Apply(h *op.Header, o *op.Op, res *Result) {
 		panic("machine: Apply before FinishLoad")
 	}
 	*res = Result{}
-	m.workflows.affected = m.workflows.affected[:0]
+	workflowsOf(m).affected = workflowsOf(m).affected[:0]
 	m.enter(h)
 	switch o.Kind {
 	case op.KindPublish:

@@ -92,7 +92,7 @@ func (m *Machine) nackShared(g *group, o *op.Op, res *Result) {
 // look unstarted again, or it could expire or be replaced.
 func (q queue) hasRun(e *ledgerEntry) bool {
 	w, _ := q.m.View().workflow(op.Origin{Group: e.group, Partition: e.partition, Sequence: e.seq})
-	_, _, found := q.m.workflows.firstStep(&w, func(s step) bool { return s.kind != StepSignal })
+	_, _, found := workflowsOf(q.m).firstStep(&w, func(s step) bool { return s.kind != StepSignal })
 	return found
 }
 

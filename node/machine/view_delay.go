@@ -17,7 +17,7 @@ func (v View) Delays() (delayed, deferred int) {
 // HasDueTimes reports whether any due time is kept, also one that has passed.
 // From format 6 on, deliveries and rates count too.
 func (v View) HasDueTimes() bool {
-	if v.m.settings.Version >= op.VersionSixth && (v.m.ledger.Len() > 0 || v.m.shared.tally.tats > 0 || v.m.workflows.workflows.Len() > 0) {
+	if v.m.settings.Version >= op.VersionSixth && (v.m.ledger.Len() > 0 || v.m.shared.tally.tats > 0 || workflowsOf(v.m).workflows.Len() > 0) {
 		return true
 	}
 	t := &v.m.delays
@@ -140,7 +140,7 @@ func (v View) Backlog(id op.GroupID, p op.PartitionID, now op.LogMillis) (b Back
 			b.Oldest = min(d.earliest().Sequence, cmp.Or(b.Oldest, c.next))
 		}
 	}
-	if v.m.workflows.laneOf(g, p) != 0 {
+	if workflowsOf(v.m).laneOf(g, p) != 0 {
 		oldest, _ := v.oldestAwake(g, p)
 		b.Oldest = cmp.Or(oldest, b.Oldest)
 	} else if c.head != 0 {
@@ -157,7 +157,7 @@ const awakeSeenMax = 256
 // millions may sleep. It returns the lowest that was never suspended, or 0, and
 // the first time at which one of the others has woken or will wake.
 func (v View) oldestAwake(g *group, p op.PartitionID) (oldest op.Sequence, woke retryTime) {
-	q, t, seen := v.Queue(g.id, p), &v.m.workflows, 0
+	q, t, seen := v.Queue(g.id, p), workflowsOf(v.m), 0
 	lane, woke := t.laneOf(g, p), forever
 	note := func(seq op.Sequence) {
 		seen++
@@ -209,7 +209,7 @@ func (v View) Overdue(id op.GroupID, p op.PartitionID, now op.LogMillis) (Overdu
 	g := v.m.groups.find(id)
 	key, c := partitionKey{g.topic, p}, g.cursor(p)
 	w := overdueWalk{pending: v.m.delays.pending[key], past: v.m.delays.history.of(key), now: v.m.delayTimeAt(now)}
-	head, lane := c.head, v.m.workflows.laneOf(g, p)
+	head, lane := c.head, workflowsOf(v.m).laneOf(g, p)
 	if lane != 0 {
 		oldest, woke := v.oldestAwake(g, p)
 		if at := v.m.retryTimeAt(now); woke <= at {
@@ -223,7 +223,7 @@ func (v View) Overdue(id op.GroupID, p op.PartitionID, now op.LogMillis) (Overdu
 	// The delivered and the unreached messages are in the order of their
 	// publishes. So none behind an undelayed one has been due longer than that.
 	for n := head; n != 0 && w.seen < overdueWalkMax; n = v.m.ledger.At(n).next {
-		if _, hasSlept := v.m.workflows.wokeAt(lane, v.m.ledger.At(n)); hasSlept {
+		if _, hasSlept := workflowsOf(v.m).wokeAt(lane, v.m.ledger.At(n)); hasSlept {
 			w.seen++
 		} else if !w.note(v.m.ledger.At(n).seq) {
 			break

@@ -24,7 +24,7 @@ func (v View) jobRef(job op.Origin) jobRef {
 	if g == nil || job.Sequence > sequenceMask {
 		return jobRef{}
 	}
-	return jobRef{v.m.workflows.laneOf(g, job.Partition), job.Sequence}
+	return jobRef{workflowsOf(v.m).laneOf(g, job.Partition), job.Sequence}
 }
 
 // origin is the inverse of jobRef. It is zero unless the lane is open.
@@ -37,7 +37,7 @@ func (v View) origin(job jobRef) op.Origin {
 
 func (v View) workflow(job op.Origin) (workflow, bool) {
 	if ref := v.jobRef(job); ref.lane != 0 {
-		if w, ok := v.m.workflows.find(ref); ok && w.state != workflowFreeing {
+		if w, ok := workflowsOf(v.m).find(ref); ok && w.state != workflowFreeing {
 			return w, true
 		}
 	}
@@ -85,7 +85,7 @@ func (v View) Step(job op.Origin, index int) (StepView, bool) {
 	if index < 0 || index >= int(w.steps) {
 		return StepView{}, false
 	}
-	t, ref := &v.m.workflows, stepRef{w.id, uint16(index)}
+	t, ref := workflowsOf(v.m), stepRef{w.id, uint16(index)}
 	s, _ := t.steps.Get(ref.key())
 	view := StepView{Kind: s.kind, State: t.stateOf(ref, &s), Record: s.record}
 	if s.state >= StepDone {
@@ -119,7 +119,7 @@ func (v View) Step(job op.Origin, index int) (StepView, bool) {
 func (v View) FindStep(job op.Origin, name []byte) (int, bool) {
 	w, _ := v.workflow(job)
 	v.m.work.Visit(int(w.steps) / entriesPerVisit)
-	index, _, ok := v.m.workflows.stepNamed(&w, hashName(name))
+	index, _, ok := workflowsOf(v.m).stepNamed(&w, hashName(name))
 	return int(index), ok
 }
 
@@ -138,7 +138,7 @@ func (v View) Children(job op.Origin, step int, from uint32) iter.Seq[ChildView]
 	return func(yield func(ChildView) bool) {
 		w, _ := v.workflow(job)
 		set := stepRef{w.id, uint16(step)}
-		for key, c := range v.m.workflows.children.From(childRef{set, from}.key()) {
+		for key, c := range workflowsOf(v.m).children.From(childRef{set, from}.key()) {
 			if as := refOf(key); as.stepRef != set || !yield(ChildView{as.index, v.origin(c.job()), c.state, c.reason, c.record}) {
 				return
 			}
@@ -155,7 +155,7 @@ type ParentView struct {
 
 // Parent returns the parent of a job, while that has its state.
 func (v View) Parent(job op.Origin) (ParentView, bool) {
-	t := &v.m.workflows
+	t := workflowsOf(v.m)
 	as, ok := t.childOf(v.jobRef(job))
 	if w, has := v.workflow(job); has && !ok {
 		as, ok = t.childOf(w.job())
@@ -185,16 +185,16 @@ const (
 )
 
 func (m *Machine) noteAffected(job jobRef, effect Effect) {
-	m.workflows.affected = append(m.workflows.affected, AffectedJob{m.View().origin(job), effect})
+	workflowsOf(m).affected = append(workflowsOf(m).affected, AffectedJob{m.View().origin(job), effect})
 }
 
 // Affected returns the jobs of the op that was applied last, borrowed.
-func (v View) Affected() []AffectedJob { return v.m.workflows.affected }
+func (v View) Affected() []AffectedJob { return workflowsOf(v.m).affected }
 
 // NextWorkflowSweep returns the log time from which on a WorkflowSweep has
 // work.
 func (v View) NextWorkflowSweep() (op.LogMillis, bool) {
-	t := &v.m.workflows
+	t := workflowsOf(v.m)
 	if t.urgent.Len()+t.closed.Len() > 0 {
 		return 0, true
 	}
@@ -211,7 +211,7 @@ func (v View) NextLiveValues(id op.TopicID, from op.Sequence) (op.Gap, bool) {
 		return op.Gap{}, false
 	}
 	key := valuesKey(id, topic.serial)
-	if r, ok := v.m.workflows.values.Ceiling(keyValue{key, uint64(from)}); ok && r.Key.Key == key {
+	if r, ok := workflowsOf(v.m).values.Ceiling(keyValue{key, uint64(from)}); ok && r.Key.Key == key {
 		return op.Gap{First: r.Value.seq, Last: op.Sequence(r.Key.Value)}, true
 	}
 	return op.Gap{}, false
@@ -229,7 +229,7 @@ type WorkflowCounts struct {
 
 // Workflows returns the counts.
 func (v View) Workflows() WorkflowCounts {
-	t := &v.m.workflows
+	t := workflowsOf(v.m)
 	ended := t.ended.Len() + t.urgent.Len()
 	return WorkflowCounts{
 		Living: t.workflows.Len() - t.dead.Len() - ended, Dead: t.dead.Len(), Ended: ended,
@@ -239,4 +239,4 @@ func (v View) Workflows() WorkflowCounts {
 }
 
 // WorkflowBytesOf returns a user's part of WorkflowCounts.Bytes.
-func (v View) WorkflowBytesOf(user uint32) uint64 { return v.m.workflows.shares[user] }
+func (v View) WorkflowBytesOf(user uint32) uint64 { return workflowsOf(v.m).shares[user] }

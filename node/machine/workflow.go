@@ -180,7 +180,7 @@ func (t *workflowTable) lane(id laneID) lane {
 
 // ensureLane is laneOf for a partition that is about to get a row.
 func (m *Machine) ensureLane(g *group, p op.PartitionID) laneID {
-	t := &m.workflows
+	t := workflowsOf(m)
 	id := t.laneOf(g, p)
 	if id == 0 {
 		topic, _ := m.topics.find(g.topic)
@@ -204,7 +204,7 @@ func (t *workflowTable) closeLane(g *group, p op.PartitionID) {
 // partitionOfLane returns the partition of an open lane. For any other the
 // group is nil.
 func (m *Machine) partitionOfLane(id laneID) (*group, op.PartitionID) {
-	if l := m.workflows.lane(id); !l.closed {
+	if l := workflowsOf(m).lane(id); !l.closed {
 		return m.groups.find(l.group), l.partition
 	}
 	return nil, 0
@@ -290,7 +290,7 @@ func (m *Machine) sweepTime(wait op.LogMillis) uint32 {
 
 // setWorkflowState stores a workflow with a state, and plans its next sweep.
 func (m *Machine) setWorkflowState(w *workflow, state WorkflowState) {
-	t := &m.workflows
+	t := workflowsOf(m)
 	t.leaveAgenda(w)
 	w.state, w.sweepAt = state, 0
 	if g, _ := m.partitionOfLane(w.id.lane); g != nil && (state == WorkflowDead || state == WorkflowEnded) {
@@ -309,7 +309,7 @@ func (m *Machine) setWorkflowState(w *workflow, state WorkflowState) {
 // nextInWorkflow returns the first job from a sequence on that is a workflow or
 // a child, or 0. An op that ends a range of jobs must stop there.
 func (m *Machine) nextInWorkflow(g *group, p op.PartitionID, from op.Sequence) op.Sequence {
-	t := &m.workflows
+	t := workflowsOf(m)
 	job := jobRef{t.laneOf(g, p), from}
 	if job.lane == 0 {
 		return 0
@@ -327,10 +327,10 @@ func (m *Machine) endInWorkflow(job jobRef, kind endSet, reason wire.JobReason) 
 		state = wire.JobDead
 	}
 	m.work.Visit(1)
-	if as, ok := m.workflows.childOf(job); ok {
+	if as, ok := workflowsOf(m).childOf(job); ok {
 		m.endChild(as, state, reason)
 	}
-	if w, ok := m.workflows.find(job); ok {
+	if w, ok := workflowsOf(m).find(job); ok {
 		m.endWorkflow(&w, state)
 	}
 }
@@ -341,7 +341,7 @@ func (m *Machine) endWorkflow(w *workflow, how wire.JobState) {
 	case how == wire.JobDead:
 		m.setWorkflowState(w, WorkflowDead)
 	case w.steps == 0:
-		m.workflows.remove(w)
+		workflowsOf(m).remove(w)
 	case how == wire.JobCancelled && w.children > 0:
 		m.setWorkflowState(w, WorkflowCancelling)
 	default:
@@ -360,7 +360,7 @@ func (m *Machine) continueWorkflow(g *group, dead JobPlace, successor op.Sequenc
 	if !m.hasWorkflows(g) {
 		return
 	}
-	t, job := &m.workflows, jobRef{m.ensureLane(g, dead.Partition), dead.Sequence}
+	t, job := workflowsOf(m), jobRef{m.ensureLane(g, dead.Partition), dead.Sequence}
 	w := t.findOrNew(job)
 	if w.state == WorkflowDead || w.state == WorkflowLiving && t.firstJobs.Len() < redrivenMax {
 		t.firstJobs.Delete(job.key())
@@ -374,7 +374,7 @@ func (m *Machine) continueWorkflow(g *group, dead JobPlace, successor op.Sequenc
 // cancelDeadWorkflow cancels a dead job if it has steps, and reports whether it
 // has. Its dead letter would begin anew and repeat them, so that goes too.
 func (m *Machine) cancelDeadWorkflow(g *group, p op.PartitionID, seq op.Sequence) bool {
-	w, ok := m.workflows.find(jobRef{m.workflows.laneOf(g, p), seq})
+	w, ok := workflowsOf(m).find(jobRef{workflowsOf(m).laneOf(g, p), seq})
 	if !ok || w.state != WorkflowDead || w.current != seq || w.steps == 0 {
 		return false
 	}
@@ -405,7 +405,7 @@ func (m *Machine) cancelAffected(g *group, p op.PartitionID, seq op.Sequence, wh
 	if m.View().Settled(g.id, p, seq) {
 		job.Effect = EffectCancelled
 	}
-	m.workflows.affected = append(m.workflows.affected, job)
+	workflowsOf(m).affected = append(workflowsOf(m).affected, job)
 }
 
 // sweepRowsMax bounds the rows that one sweep handles. Apply depends on it.
@@ -422,7 +422,7 @@ func (m *Machine) sweepWorkflows(early bool, res *Result) {
 // sweepRow does the most urgent piece of work, and reports whether there was
 // one.
 func (m *Machine) sweepRow(early bool) bool {
-	t := &m.workflows
+	t := workflowsOf(m)
 	switch {
 	case t.urgent.Len() > 0:
 		if w, at := t.firstOn(&t.urgent); w.state == WorkflowCancelling {
@@ -468,7 +468,7 @@ func (t *workflowTable) firstOn(agenda *table[progress]) (workflow, progress) {
 
 // sweepLane ends one child or workflow of a closed lane, or removes the lane.
 func (m *Machine) sweepLane(id laneID) {
-	t := &m.workflows
+	t := workflowsOf(m)
 	if seq := t.nextChild(jobRef{lane: id}); seq != 0 {
 		m.loseChild(jobRef{id, seq})
 		return
@@ -515,7 +515,7 @@ func valuesKey(id op.TopicID, serial uint64) uint64 { return serial<<16 | uint64
 
 // appendValue gives the op a record in the topic of an open lane.
 func (m *Machine) appendValue(id laneID, timestamp uint64, value []byte, res *Result) op.Sequence {
-	t, l := &m.workflows, m.workflows.lane(id)
+	t, l := workflowsOf(m), workflowsOf(m).lane(id)
 	topic, _ := m.topics.find(l.topic)
 	key := partitionKey{l.topic, op.StepsPartition}
 	var appended Result

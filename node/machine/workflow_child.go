@@ -253,7 +253,7 @@ func (x *workflowOp) skipFailed() {
 // endChild records the outcome of a living child, and wakes its parent if it
 // was the last one.
 func (m *Machine) endChild(as childRef, state wire.JobState, reason wire.JobReason) {
-	t := &m.workflows
+	t := workflowsOf(m)
 	c, _ := t.children.Get(as.key())
 	assert(c.state == childLiving, 33)
 	c.state, c.reason = state, reason
@@ -287,7 +287,7 @@ func (t *workflowTable) awaitedChild(job jobRef, upTo WorkflowState) (childRef, 
 // keepOutcome gives the result or the error of a child that an op has ended a
 // record in the topic of its parent. The child's own topic may be gone first.
 func (m *Machine) keepOutcome(g *group, o *op.Op, result []byte, res *Result) {
-	t := &m.workflows
+	t := workflowsOf(m)
 	if as, ok := t.awaitedChild(jobRef{t.laneOf(g, o.Partition), o.Sequence}, WorkflowDead); ok && !t.lane(as.lane).closed {
 		c, _ := t.children.Get(as.key())
 		c.record = m.appendValue(as.lane, o.Timestamp, result, res)
@@ -298,7 +298,7 @@ func (m *Machine) keepOutcome(g *group, o *op.Op, result []byte, res *Result) {
 // reviveChild takes back the outcome of a dead job that was redriven. It does
 // so during a cancel too, which would otherwise miss the new job.
 func (m *Machine) reviveChild(job jobRef, successor op.Sequence) {
-	t := &m.workflows
+	t := workflowsOf(m)
 	as, ok := t.awaitedChild(job, WorkflowCancelling)
 	if !ok {
 		return
@@ -315,7 +315,7 @@ func (m *Machine) reviveChild(job jobRef, successor op.Sequence) {
 
 // loseChild parts a child from its job, whose lane is closed.
 func (m *Machine) loseChild(job jobRef) {
-	t := &m.workflows
+	t := workflowsOf(m)
 	as, _ := t.childOf(job)
 	c, _ := t.children.Get(as.key())
 	c.lane, c.seq = 0, 0
@@ -330,7 +330,7 @@ func (m *Machine) loseChild(job jobRef) {
 // jobs expire when a worker comes to them, but a parent must not wait for that.
 // It waits for all its children, so one timer for the set is enough.
 func (m *Machine) expireNextChild() {
-	t := &m.workflows
+	t := workflowsOf(m)
 	r, _ := t.expiring.Ceiling(keyValue{})
 	ref := stepRef{jobRef{laneID(r.Key.Key), op.Sequence(r.Key.Value >> 16)}, uint16(r.Key.Value)}
 	c, ok := t.children.Get(childRef{ref, r.Value.index}.key())
@@ -353,7 +353,7 @@ func (m *Machine) expireNextChild() {
 // cancelNextChild takes the cancel of a workflow one child further. The end of
 // that child puts its own children on the agenda.
 func (m *Machine) cancelNextChild(w *workflow, from progress) {
-	t := &m.workflows
+	t := workflowsOf(m)
 	r, ok := t.children.Ceiling(childRef{stepRef{w.id, from.step}, from.index}.key())
 	as, c := refOf(r.Key), r.Value
 	if !ok || as.jobRef != w.id {

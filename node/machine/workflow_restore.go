@@ -24,7 +24,7 @@ type era struct{ cluster uint64 }
 // setStamp notes the cluster and the time of a change. Another cluster ends an
 // era in each lane. That happens once, at the first start after a restore.
 func (m *Machine) setStamp(c *op.WorkflowChange) {
-	t := &m.workflows
+	t := workflowsOf(m)
 	if old, ok := t.stamps.Get(keyValue{}); ok && old.cluster != c.Cluster {
 		m.work.Visit(t.lanes.Len() / entriesPerVisit)
 		for key, l := range t.lanes.From(keyValue{}) {
@@ -59,7 +59,7 @@ func (m *Machine) restoreWorkflows(c *op.WorkflowChange) {
 // WorkflowStamp returns the cluster in which the newest step was stored. wall
 // is the Unix ms at the log time now, if all time since then was counted.
 func (v View) WorkflowStamp(now op.LogMillis) (cluster, wall uint64, ok bool) {
-	s, ok := v.m.workflows.stamps.Get(keyValue{})
+	s, ok := workflowsOf(v.m).stamps.Get(keyValue{})
 	return s.cluster, s.wall + uint64(v.m.retryTimeAt(now)-s.at), ok
 }
 
@@ -81,7 +81,7 @@ func (t *workflowTable) firstTag(job jobRef) wire.JobTag {
 // partitions that have had workflows know that.
 func (v View) IsFirstID(group op.GroupID, id wire.JobID) bool {
 	job := v.jobRef(op.Origin{Group: group, Partition: op.PartitionID(id.Partition), Sequence: op.Sequence(id.Sequence)})
-	return id.Tag != 0 && id.Tag == v.m.workflows.firstTag(job)
+	return id.Tag != 0 && id.Tag == workflowsOf(v.m).firstTag(job)
 }
 
 // WorkflowID returns the workflow id of a job whose id has a tag today. It is
@@ -95,7 +95,7 @@ func (v View) WorkflowID(job op.Origin, tag wire.JobTag) wire.JobID {
 	if exists {
 		first = w.id
 	}
-	id := wire.JobID{Tag: cmp.Or(v.m.workflows.firstTag(first), tag), Partition: uint16(job.Partition), Sequence: uint64(first.seq)}
+	id := wire.JobID{Tag: cmp.Or(workflowsOf(v.m).firstTag(first), tag), Partition: uint16(job.Partition), Sequence: uint64(first.seq)}
 	if !exists && id.Tag == tag {
 		return wire.JobID{}
 	}

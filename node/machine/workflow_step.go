@@ -76,7 +76,7 @@ type workflowOp struct {
 
 // changeWorkflow applies a Workflow, or a Publish that spawns a child.
 func (m *Machine) changeWorkflow(o *op.Op, res *Result) {
-	x := workflowOp{WorkflowChange: o.WorkflowChange(), m: m, t: &m.workflows, res: res}
+	x := workflowOp{WorkflowChange: o.WorkflowChange(), m: m, t: workflowsOf(m), res: res}
 	if x.Action == op.WorkflowSweep {
 		m.sweepWorkflows(x.has(op.WorkflowEarly), res)
 		return
