@@ -25,6 +25,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/internal/testkit"
+	"github.com/mortarmq/mortarmq/internal/testtime"
 	"github.com/mortarmq/mortarmq/node/config"
 	"github.com/mortarmq/mortarmq/node/server"
 )
@@ -76,6 +77,7 @@ func (n *node) awaitMetric(line string) {
 // Goal: a client that is slow or vanishes within its request stores nothing,
 // and keeps neither its connection nor memory.
 func TestSlowAndVanishedSenders(t *testing.T) {
+	testtime.Waits(t)
 	t.Parallel()
 	n := startNode(t, server.Options{HTTPTimeout: shortTimeout}, nil)
 	n.makeQueue("q")
@@ -94,6 +96,7 @@ func TestSlowAndVanishedSenders(t *testing.T) {
 
 // Goal: a message whose answer breaks off goes back without an attempt.
 func TestVanishedWithinAnswer(t *testing.T) {
+	testtime.Waits(t)
 	t.Parallel()
 	n := startNode(t, server.Options{}, nil)
 	n.makeQueue("q")
@@ -267,6 +270,7 @@ func TestQuota(t *testing.T) {
 // Goal: publishes that time out behind a rate limit are told so, and not that
 // the leader is lost.
 func TestRateLimitIsNoLostQuorum(t *testing.T) {
+	testtime.Waits(t)
 	t.Parallel()
 	n := startNode(t, server.Options{HTTPHold: 4 * time.Second}, nil)
 	eventually(t, "a queue", func() bool {
@@ -412,6 +416,7 @@ func TestAddressInUse(t *testing.T) {
 // Goal: a limit is refused by its name, without a wait if only an operator can
 // lift it. However often the port tries, the request has one line of audit.
 func TestLimitsAreNamed(t *testing.T) {
+	testtime.Waits(t)
 	t.Parallel()
 	audited := func(n *node, action string, want int) {
 		t.Helper()
@@ -438,6 +443,7 @@ func TestLimitsAreNamed(t *testing.T) {
 // Goal: a caller who prefers a short wait learns why its publish is held, and
 // is told to try again.
 func TestPreferredWait(t *testing.T) {
+	testtime.Waits(t)
 	n := startNode(t, server.Options{HTTPHold: time.Hour}, map[string]string{"max_delayed": "1"})
 	n.http.Timeout = time.Minute
 	n.makeQueue("q")

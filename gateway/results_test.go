@@ -13,6 +13,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/internal/testbroker"
+	"github.com/mortarmq/mortarmq/internal/testtime"
 	"github.com/mortarmq/mortarmq/node/server"
 )
 
@@ -240,6 +241,7 @@ func TestRightsOnResults(t *testing.T) {
 // Goal: more waits than a follower has relays outlast the leader, and so does a
 // result.
 func TestWaitsOverFailover(t *testing.T) {
+	testtime.Waits(t)
 	t.Parallel()
 	nodes := startCluster(t, server.Options{}, nil)
 	newCaller(t, "http://"+nodes[0].HTTPAddr()).makeQueue("q")

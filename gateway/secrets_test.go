@@ -16,6 +16,7 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/internal/testbroker"
+	"github.com/mortarmq/mortarmq/internal/testtime"
 	"github.com/mortarmq/mortarmq/node/admin"
 	"github.com/mortarmq/mortarmq/node/server"
 )
@@ -179,6 +180,7 @@ func checkSeen(t *testing.T, who string, send port, probes []probe, secrets *reg
 // Goal: no route of any port shows user data to a user who may not read the
 // topic. A publisher sees results and progress, unless they are private.
 func TestSecretsOfUsers(t *testing.T) {
+	testtime.Waits(t)
 	t.Parallel()
 	root, monitor, neighbour := user("root", allRights...), user("monitor"), user("neighbour")
 	root["operate"], monitor["monitor"] = ">", true
@@ -221,6 +223,7 @@ func TestSecretsOfUsers(t *testing.T) {
 // Goal: with token_digest_file, no route shows user data or the id of a job
 // to a caller on another machine who has no token.
 func TestSecretsWithoutToken(t *testing.T) {
+	testtime.Waits(t)
 	t.Parallel()
 	digest := sha256.Sum256([]byte("root"))
 	m := startMarked(t, map[string]string{"token_digest_file": writeFile(t, fmt.Sprintf("%x\n", digest))})

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/internal/testtime"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
@@ -13,7 +14,7 @@ import (
 // the growth of all tables included.
 func TestTurnAllocations(t *testing.T) {
 	publishes := 1_000_000
-	if testing.Short() {
+	if !testtime.IsSlow() {
 		publishes = 100_000
 	}
 	const batch = 250

@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/mortarmq/mortarmq/internal/testtime"
 	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/sim/simdisk"
@@ -91,6 +92,7 @@ func TestDeadLetters(t *testing.T) {
 // Goal: a redrive that is interrupted at any point, by a kill or a power loss,
 // and begun again redrives each dead letter exactly once.
 func TestRedriveKilled(t *testing.T) {
+	testtime.CollectLess(t)
 	const deadLetters = 60
 	halves := 0
 	for at := range 40 {

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/internal/testtime"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/internal/repair"
 	"github.com/mortarmq/mortarmq/node/op"
@@ -135,6 +136,7 @@ func TestDropDuringStart(t *testing.T) {
 // Goal: a power loss at any time after the permit leaves no damage, and no
 // lower promise. The node comes back.
 func TestDropInterrupted(t *testing.T) {
+	testtime.CollectLess(t)
 	for steps := 0; steps < 1500; steps += 2 + steps/2 {
 		c := newStuck(t, 2, nil)
 		promised := c.nodes[c.late].node.replica.Epoch()

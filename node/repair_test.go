@@ -10,6 +10,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/disk"
+	"github.com/mortarmq/mortarmq/internal/testtime"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/internal/repair"
 	"github.com/mortarmq/mortarmq/node/op"
@@ -161,6 +162,7 @@ func TestRepairLostFiles(t *testing.T) {
 
 // Goal: a crash anywhere in a repair, with publishes meanwhile, only delays it.
 func TestRepairCrashes(t *testing.T) {
+	testtime.CollectLess(t)
 	for _, kind := range []simdisk.CrashKind{simdisk.Kill, simdisk.PowerLoss} {
 		for steps, done := int(kind), false; !done; steps += 17 {
 			c := newStored(t)

@@ -4,6 +4,7 @@ import (
 	"os"
 	"testing"
 
+	"github.com/mortarmq/mortarmq/internal/testtime"
 	"github.com/mortarmq/mortarmq/sim"
 	"github.com/mortarmq/mortarmq/sim/plan"
 )
@@ -24,6 +25,7 @@ func load(t *testing.T, name string) *plan.Plan {
 // Goal: the extreme states at every effect of a short plan hold, and the
 // effects lie in every window. .ci/run tries more states and plans.
 func TestEnumerate(t *testing.T) {
+	testtime.CollectLess(t)
 	e := sim.Enumerate(load(t, "short_failed_syncs"), sim.Bounds{Effects: 1000, States: 2})
 	if e.Plan != nil {
 		t.Fatal(sim.Scenario(e.Plan, e.Result))

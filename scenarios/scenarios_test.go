@@ -41,6 +41,9 @@ func TestScenarios(t *testing.T) {
 			if again, err := plan.Parse(p.String()); err != nil || again.String() != p.String() {
 				t.Errorf("it changes when it is written and read: %v\n%s", err, p)
 			}
+			if p.Knob("nodes") > 1 {
+				testtime.Slow(t, "the scenarios of clusters take half a minute")
+			}
 			r := sim.Run(p, sim.Options{})
 			if sim.Failed(p, r) {
 				t.Errorf("%v, expected %s: %s at %d: %s (refused: %q)", r.Status, p.Expect, r.Property, r.At, r.What, r.Refused)

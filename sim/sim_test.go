@@ -5,13 +5,19 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/internal/testtime"
 	"github.com/mortarmq/mortarmq/sim/plan"
 )
 
 // Goal: seeds hold, and a run follows from its plan alone, also when the plan
 // was written and read back.
 func TestSeeds(t *testing.T) {
-	for seed := uint64(1); seed <= 5; seed++ {
+	testtime.CollectLess(t)
+	last := uint64(2)
+	if testtime.IsSlow() {
+		last = 5
+	}
+	for seed := uint64(1); seed <= last; seed++ {
 		p := plan.Draw(seed)
 		a := Run(p, Options{})
 		if a.Status != Held {

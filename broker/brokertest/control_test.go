@@ -14,6 +14,7 @@ import (
 	"github.com/mortarmq/mortarmq/broker/brokertest"
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/client/admin"
+	"github.com/mortarmq/mortarmq/internal/testtime"
 )
 
 // queueWith makes a queue with a job for each letter of keys, which is its key.
@@ -117,6 +118,7 @@ func TestWaitingJobs(t *testing.T) {
 
 // Goal: a worker is idle only when no job is held back any more.
 func TestIdleNotWhileHeld(t *testing.T) {
+	testtime.Waits(t)
 	for setting, value := range map[string]string{"paused": "true", "max_rate": "1/h", "max_rate_per_key": "1/h"} {
 		c := brokertest.Start(t).Client()
 		ctx, stop := context.WithCancel(t.Context())

@@ -11,6 +11,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/internal/testkit"
+	"github.com/mortarmq/mortarmq/internal/testtime"
 )
 
 // declared makes topics on a broker, in this order.
@@ -114,6 +115,7 @@ func TestTopicsSwapped(t *testing.T) {
 // to the new one, which can be consumed. Between the two a publish fails and
 // does not make the topic.
 func TestTopicMadeAnew(t *testing.T) {
+	testtime.Slow(t, "it runs real processes for seconds")
 	t.Parallel()
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
 	defer cancel()

@@ -13,6 +13,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/client/admin"
+	"github.com/mortarmq/mortarmq/internal/testtime"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
@@ -20,6 +21,7 @@ import (
 // at once, after a failover, and after a restart of all nodes. With the
 // broker's own values no message here would ever become a dead letter.
 func TestSettingsSurvive(t *testing.T) {
+	testtime.Slow(t, "it runs real processes for seconds")
 	t.Parallel()
 	if testing.Short() {
 		t.Skip("three processes")

@@ -16,6 +16,8 @@ import (
 	"golang.org/x/exp/apidiff"
 	"golang.org/x/tools/go/packages"
 	"golang.org/x/tools/txtar"
+
+	"github.com/mortarmq/mortarmq/internal/testtime"
 )
 
 const module = "github.com/mortarmq/mortarmq"
@@ -172,6 +174,7 @@ func checkExports(t *testing.T, names []string) {
 // Goal: a program that compiled against a release compiles against this tree,
 // and its constants mean the same. Machinery exports no new name unnoticed.
 func TestGoAPI(t *testing.T) {
+	testtime.Slow(t, "it checks the types of every release")
 	records := map[release]*recordedAPI{}
 	var foreign []string
 	for _, r := range releases(t) {

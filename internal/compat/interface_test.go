@@ -11,10 +11,13 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/mortarmq/mortarmq/internal/testtime"
 )
 
 // Goal: all that a script could rely on with a release still holds.
 func TestInterface(t *testing.T) {
+	testtime.Slow(t, "it builds and runs all programs")
 	now := currentPrograms(t)
 	t.Parallel()
 	f := interfaceOf(t, root, now)

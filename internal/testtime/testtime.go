@@ -30,10 +30,9 @@ func isSet(variable string) bool {
 
 // IsSlow reports whether the slow tests are switched on, as they are in CI, or
 // -run has chosen the tests. -short switches them off in any case.
-func IsSlow() bool {
-	if testing.Short() {
-		return false
-	}
+func IsSlow() bool { return !testing.Short() && isAskedFor() }
+
+func isAskedFor() bool {
 	return isSet(slowVariable) || IsLong() || flag.Lookup("test.run").Value.String() != ""
 }
 
@@ -42,6 +41,15 @@ func Slow(t testing.TB, cost string) {
 	t.Helper()
 	if !IsSlow() {
 		t.Skipf("%s: set %s=1, and leave out -short", cost, slowVariable)
+	}
+}
+
+// Waits is Slow for a test that waits for real timeouts. It ignores -short,
+// with which CI runs the race detector.
+func Waits(t testing.TB) {
+	t.Helper()
+	if !isAskedFor() {
+		t.Skipf("it waits for timeouts: set %s=1", slowVariable)
 	}
 }
 

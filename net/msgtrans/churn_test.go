@@ -15,6 +15,7 @@ import (
 // ended in four ways: with Shutdown, with Close, by the server, and during the
 // handshake.
 func TestNothingIsLeftOfConnections(t *testing.T) {
+	testtime.Waits(t)
 	for _, tr := range allTransports {
 		t.Run(string(tr), func(t *testing.T) {
 			total := testtime.Size(200, 1000)

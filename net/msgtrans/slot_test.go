@@ -10,6 +10,8 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"github.com/mortarmq/mortarmq/internal/testtime"
 )
 
 // Goal: a connection occupies its slot until its last handler has returned, on
@@ -55,6 +57,7 @@ func TestHandlersOfEndedConnectionsCount(t *testing.T) {
 // Goal: whatever an HTTP client sends or does not send, it occupies its slot
 // for HandshakeTimeout at most, and the failure is reported.
 func TestHTTPClientsAreBounded(t *testing.T) {
+	testtime.Waits(t)
 	const upgrade = "Connection: Upgrade\r\nUpgrade: websocket\r\nSec-WebSocket-Version: 13\r\nSec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\n"
 	for name, request := range map[string]string{
 		"nothing":                        "",

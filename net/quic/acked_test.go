@@ -7,6 +7,8 @@ import (
 	"time"
 
 	quicgo "github.com/quic-go/quic-go"
+
+	"github.com/mortarmq/mortarmq/internal/testtime"
 )
 
 // Goal: the library has the private fields that acked.go reads. If this fails
@@ -90,6 +92,7 @@ func multiStreamPair(t *testing.T, clientIsOurs bool, window uint64) (*Conn, *qu
 // even if it never ends its direction. Nothing counts as taken while a rest
 // waits for the peer to read, or after the peer stopped reading.
 func TestWaitAcked(t *testing.T) {
+	testtime.Waits(t)
 	const window = 2000
 	for _, clientIsOurs := range []bool{true, false} {
 		for _, c := range []struct {

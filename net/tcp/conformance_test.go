@@ -3,6 +3,7 @@ package tcp
 import (
 	"testing"
 
+	"github.com/mortarmq/mortarmq/internal/testtime"
 	"github.com/mortarmq/mortarmq/net"
 	"github.com/mortarmq/mortarmq/net/nettest"
 )
@@ -17,6 +18,7 @@ func TestConformance(t *testing.T) {
 
 // Goal: it does so with a budget that is smaller than any read.
 func TestConformanceSmallBudget(t *testing.T) {
+	testtime.Waits(t)
 	nettest.Run(t, func(t *testing.T) nettest.Harness {
 		n, addr, woken := opened(t, Options{BudgetBytes: 1})
 		return nettest.Harness{Server: n, Client: n, Addr: addr, Nowhere: nowhere(t), Step: func() { <-woken }}
@@ -26,6 +28,7 @@ func TestConformanceSmallBudget(t *testing.T) {
 // Goal: it does so if Arrived always returns false and another goroutine reads
 // on.
 func TestConformanceHandedOver(t *testing.T) {
+	testtime.Waits(t)
 	nettest.Run(t, func(t *testing.T) nettest.Harness {
 		woken, wake := waker()
 		n := New(Options{Wake: wake, Arrived: func(rest func()) bool {

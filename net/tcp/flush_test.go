@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/mortarmq/mortarmq/internal/testtime"
 	"github.com/mortarmq/mortarmq/net"
 )
 
@@ -34,6 +35,7 @@ func closedBehind(t *testing.T, size int) (n *Network, woken chan struct{}, sock
 // Goal, invariant 5 of the contract: Close flushes for as long as the peer
 // takes some bytes now and then, however long that is in total.
 func TestCloseFlushesToASlowReader(t *testing.T) {
+	testtime.Waits(t)
 	const size = 16 << 20
 	n, woken, socket, pass := closedBehind(t, size)
 	got := 0

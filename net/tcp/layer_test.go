@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/mortarmq/mortarmq/internal/testtime"
 	"github.com/mortarmq/mortarmq/net"
 	"github.com/mortarmq/mortarmq/net/nettest"
 )
@@ -52,6 +53,7 @@ func TestConformanceTLS(t *testing.T) {
 // Goal: it does so for unauthenticated connections too, with a budget below any
 // read.
 func TestConformanceTLSUnauthenticated(t *testing.T) {
+	testtime.Waits(t)
 	nettest.Run(t, func(t *testing.T) nettest.Harness {
 		n, addr, woken := opened(t, Options{PeerLayer: tlsLayer(t), ClientLayer: tlsLayer(t), StrangerBytes: 1})
 		return nettest.Harness{Server: n, Client: n, Addr: addr, Queues: true, Nowhere: nowhere(t), Step: func() { <-woken }}
@@ -89,6 +91,7 @@ func TestSilentLayerPassesItsTurnOn(t *testing.T) {
 // Goal: the oldest unauthenticated connection with a layer makes room, and no
 // admitted one does.
 func TestUnauthenticatedLayersAreBounded(t *testing.T) {
+	testtime.Waits(t)
 	n, addr, woken := opened(t, Options{ClientLayer: plainLayer, StrangerBytes: 1 << 20})
 	n.layered.mu.Lock()
 	n.layered.max = 2

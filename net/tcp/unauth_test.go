@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/mortarmq/mortarmq/internal/testtime"
 	"github.com/mortarmq/mortarmq/net"
 	"github.com/mortarmq/mortarmq/net/nettest"
 )
@@ -16,6 +17,7 @@ import (
 // unauthenticated connections, even with a budget that is smaller than any
 // read.
 func TestConformanceUnauthenticated(t *testing.T) {
+	testtime.Waits(t)
 	for _, unauth := range []int{1, 1 << 20} {
 		nettest.Run(t, func(t *testing.T) nettest.Harness {
 			n, addr, woken := opened(t, Options{StrangerBytes: unauth})

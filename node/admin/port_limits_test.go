@@ -19,6 +19,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/mortarmq/mortarmq/internal/testtime"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/wire"
@@ -260,6 +261,7 @@ func (q *gate) Query(ctx context.Context, x inspect.Query) (inspect.Answer, erro
 // Goal: connections that send nothing, or half a request, make room for one
 // that sends a whole request, however many there are.
 func TestSilentConnectionsMakeRoom(t *testing.T) {
+	testtime.Waits(t)
 	_, addr := patientPort(t, stub{inspect.Answer{Broker: inspect.BrokerInfo{Serving: true}}}, Options{MaxConnections: 3}, 0, time.Minute)
 	for range 4 {
 		for i := range 3 {

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/internal/connlimit"
+	"github.com/mortarmq/mortarmq/internal/testtime"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/inspect"
 )
@@ -42,6 +43,7 @@ func (shelf) Query(_ context.Context, q inspect.Query) (inspect.Answer, error) {
 // they lose their connection keep nobody out. Small answers are sent whatever
 // they hold, and of records at least some.
 func TestReadersOfNothingMakeRoom(t *testing.T) {
+	testtime.Waits(t)
 	const connections = 4
 	s, addr := patientPort(t, shelf{}, Options{MaxConnections: connections}, 0, time.Minute)
 	var tasks sync.WaitGroup
@@ -106,6 +108,7 @@ func TestNewConnectionWaitsForWork(t *testing.T) {
 // Goal: clients that have an answer, and keep back a part of their request's
 // body or would ask again, keep nobody out and soon lose their connection.
 func TestAnsweredConnectionsMakeRoom(t *testing.T) {
+	testtime.Waits(t)
 	for name, request := range map[string]string{
 		"body":  "POST /v1/dlq/t/purge HTTP/1.1\r\nHost: localhost\r\nContent-Length: 9\r\n\r\n12345678",
 		"again": "GET /healthz HTTP/1.1\r\nHost: localhost\r\n\r\n",

@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"testing"
 
+	"github.com/mortarmq/mortarmq/internal/testtime"
 	"github.com/mortarmq/mortarmq/node"
 	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/node/session"
@@ -19,6 +20,7 @@ import (
 // are counted, also when there is a socket for one of them only and they do not
 // close it.
 func TestBeyondMaxConnections(t *testing.T) {
+	testtime.Waits(t)
 	d, err := Open(Options{
 		DataDir: t.TempDir(), ListenClient: "127.0.0.1:0", Log: slog.New(slog.DiscardHandler), AcceptedMax: 2,
 		Node: node.Config{

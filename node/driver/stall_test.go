@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/disk"
+	"github.com/mortarmq/mortarmq/internal/testtime"
 	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -144,6 +145,7 @@ func TestStalledDisk(t *testing.T) {
 // the loop and read the connection: clients are answered, and the end of the
 // reader's own connection is noticed.
 func TestStalledReader(t *testing.T) {
+	testtime.Waits(t)
 	for {
 		d, s := openStalling(t)
 		b := runDriver(t, d)
@@ -176,6 +178,7 @@ func TestStalledReader(t *testing.T) {
 
 // Goal: some time after a stall journal writes are inline again.
 func TestInlineAgain(t *testing.T) {
+	testtime.Waits(t)
 	d, s := openStalling(t)
 	b := runDriver(t, d)
 	p := b.declared()

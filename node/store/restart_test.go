@@ -52,6 +52,7 @@ func (m *model) startWithoutApp(w *world) {
 // that was not appended. They can append on a full disk too, because a start
 // takes no more space than it frees.
 func TestQuickRestarts(t *testing.T) {
+	testtime.CollectLess(t)
 	rapid.Check(t, func(t *rapid.T) {
 		w := newWorld(t, rapid.Uint64().Draw(t, "seed"))
 		w.opts.JournalFileBytes, w.opts.ReadChunkBytes = 512<<10, 256<<10
@@ -162,6 +163,8 @@ func TestStartCopiesHalfAFile(t *testing.T) {
 // power loss. Nothing that was flushed is lost, and the next start can append,
 // on a full disk too.
 func TestStartCutOff(t *testing.T) {
+	testtime.Slow(t, "it starts a store at each step of another start")
+	testtime.CollectLess(t)
 	for _, entries := range []int{1, 3, 21, 40} { // one small file with one or two prepared after it; full files before a small one
 		for _, full := range []bool{false, true} {
 			for _, kind := range []simdisk.CrashKind{simdisk.Kill, simdisk.PowerLoss} {
@@ -189,6 +192,7 @@ func TestStartCutOff(t *testing.T) {
 // not have, a header for example. The next start does not rely on it when it
 // removes a file: a power loss at any point of that start loses nothing.
 func TestStartAfterFailedSync(t *testing.T) {
+	testtime.CollectLess(t)
 	failures := 0
 	for _, entries := range []int{1, 3, 21} {
 		for fail := 1; fail <= 4; fail++ {

@@ -6,6 +6,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/disk"
+	"github.com/mortarmq/mortarmq/internal/testtime"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/sim/simdisk"
 )
@@ -108,6 +109,7 @@ func TestNothingGoesBeforeBothSlots(t *testing.T) {
 // failed reads back as valid, with a higher version. A power loss at any point
 // of the start that chooses it leaves a slot to start from.
 func TestFailedSlotIsTaken(t *testing.T) {
+	testtime.CollectLess(t)
 	const rounds = 2000
 	taken := 0
 	for seed := range uint64(rounds) {

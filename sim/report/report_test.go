@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/checker"
+	"github.com/mortarmq/mortarmq/internal/testtime"
 	"github.com/mortarmq/mortarmq/sim/plan"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -36,6 +37,7 @@ func html(t *testing.T, r *Report) string {
 // Goal: watching changes no run (OfPlan compares), and a history that the
 // checker accepts has a whole linearization.
 func TestRandomPlans(t *testing.T) {
+	testtime.Slow(t, "it draws two whole runs")
 	for _, p := range []*plan.Plan{plan.Draw(1), plan.DrawCluster(3)} {
 		r := must(OfPlan(p, 0))
 		for _, o := range r.orders {

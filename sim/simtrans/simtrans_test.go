@@ -25,6 +25,7 @@ var wanted = []string{
 // Goal: wire/msgtrans keeps every property over 120 seeds, and these together
 // reach every state in wanted.
 func TestSeeds(t *testing.T) {
+	testtime.CollectLess(t)
 	if *oneSeed != 0 {
 		r := Run(Options{Seed: *oneSeed})
 		t.Log(r.String(), r.Reached)

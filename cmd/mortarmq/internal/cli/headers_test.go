@@ -16,6 +16,7 @@ import (
 
 	embedded "github.com/mortarmq/mortarmq/broker"
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/testtime"
 )
 
 const traceparent = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"
@@ -112,6 +113,7 @@ func startRestartable(t *testing.T) (*broker, func()) {
 
 // Goal: headers and texts outlast the leader that took them.
 func TestHeadersOverFailover(t *testing.T) {
+	testtime.Waits(t)
 	t.Parallel()
 	all, nodes := startCluster(t)
 	all.eventually("leader get", "healthy")

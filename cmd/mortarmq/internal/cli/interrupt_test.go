@@ -15,6 +15,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/mortarmq/mortarmq/internal/testtime"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
@@ -186,6 +187,7 @@ func (b *blockedBuffer) Write(p []byte) (int, error) {
 
 // Goal: an interrupted command ends with 130 also if nobody reads its output.
 func TestBlockedOutput(t *testing.T) {
+	testtime.Waits(t)
 	t.Parallel()
 	b := newBroker(t, nil)
 	b.makeDeadLetters("orders", "g", "one")

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/testtime"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/session"
 )
@@ -168,6 +169,7 @@ func TestDelayOverRestart(t *testing.T) {
 
 // Goal: delays outlast the leader that took them.
 func TestDelayOverFailover(t *testing.T) {
+	testtime.Waits(t)
 	t.Parallel()
 	all, nodes := startCluster(t)
 	all.eventually("leader get", "healthy")

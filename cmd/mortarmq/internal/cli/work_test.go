@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/internal/testkit"
+	"github.com/mortarmq/mortarmq/internal/testtime"
 	"github.com/mortarmq/mortarmq/wire"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
@@ -58,6 +59,7 @@ func (b *broker) expectDeadLetter(topic, text string) {
 
 // Goal: --timeout ends a command with its children, and counts as a failure.
 func TestWorkTimeout(t *testing.T) {
+	testtime.Waits(t)
 	t.Parallel()
 	b := newBroker(t, nil)
 	// On a loaded machine the time may be over before the child is ready.

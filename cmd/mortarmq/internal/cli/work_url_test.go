@@ -21,6 +21,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/internal/testkit"
+	"github.com/mortarmq/mortarmq/internal/testtime"
 )
 
 // serveJobs starts an endpoint, and returns its URL.
@@ -97,6 +98,7 @@ func (b *broker) publishJobs(queue string, messages ...client.Message) {
 // Goal: each way in which an endpoint fails a job ends in a dead letter that
 // says so, and the endpoint's text reaches no terminal as it is.
 func TestWorkURLFailures(t *testing.T) {
+	testtime.Waits(t)
 	t.Parallel()
 	b := newBroker(t, nil)
 	endpoint := serveJobs(t, func(w http.ResponseWriter, r *http.Request, job string) {
@@ -224,6 +226,7 @@ func TestWorkURLPassesHeadersOn(t *testing.T) {
 // Goal: while no connection can be made, a job loses no attempt and its number
 // stays 1. The worker says so once, and goes on when the endpoint is back.
 func TestWorkURLUnreachable(t *testing.T) {
+	testtime.Waits(t)
 	t.Parallel()
 	b := newBroker(t, nil) // two attempts
 	b.exec("job\n", "pub jobs --queue")
