@@ -29,7 +29,7 @@ planted: ## each planted bug once
 	go test -tags faults -overlay "$$(go run ./internal/planted/mkoverlay)" ./sim ./node ./node/replica -run Planted -short
 
 scenarios: ## the regressions
-	go test ./scenarios
+	go test ./scenarios -run .
 
 ci: ## everything that must hold before a change lands
 	bash .ci/run

@@ -1,5 +1,4 @@
-// Package testtime keeps `go test ./...` within five minutes on two cores. Only
-// tests import it.
+// Package testtime keeps `go test ./...` short. Only tests import it.
 //
 // Tests that mostly wait overlap. Those that take many seconds need the
 // variable MORTARMQ_SLOW_TESTS, which CI sets, and never run with -short. Work
