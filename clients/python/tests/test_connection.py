@@ -7,8 +7,7 @@ import socket
 from pathlib import Path
 
 import pytest
-import trustme
-from conftest import Spawn, until
+from conftest import Spawn, mutual_tls, until
 from proxy import proxy_to
 
 import mortarmq
@@ -147,12 +146,7 @@ def test_tokens(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 
 def test_tls(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, mortarmq_broker: Broker) -> None:
     """Goal: a private authority, a server name and a client certificate are used and checked."""
-    authority = trustme.CA()
-    ca, both = str(tmp_path / "ca"), tmp_path / "both"
-    authority.cert_pem.write_to_path(ca)
-    authority.issue_cert("broker.test").private_key_and_cert_chain_pem.write_to_path(both)
-    both.chmod(0o600)
-    flags = ["--tls-cert-file", str(both), "--tls-key-file", str(both), "--tls-client-ca-file", ca]
+    ca, both, flags = mutual_tls(tmp_path)
     with Broker(*flags) as broker:
         with pytest.raises(mortarmq.AuthError, match="ca_file"):
             Client(broker.url).queue("jobs").publish("x")

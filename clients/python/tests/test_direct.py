@@ -8,8 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import aiohttp
 import pytest
-import trustme
-from conftest import until
+from conftest import mutual_tls, until
 from proxy import proxy_to
 
 import mortarmq
@@ -43,12 +42,7 @@ def proxied(queue, mortarmq_broker):
 
 def test_tls_and_restart(tmp_path):
     """Goal: it needs no other thread, also with certificates, and outlasts a restart."""
-    authority = trustme.CA()
-    ca, both = str(tmp_path / "ca"), tmp_path / "both"
-    authority.cert_pem.write_to_path(ca)
-    authority.issue_cert("broker.test").private_key_and_cert_chain_pem.write_to_path(both)
-    both.chmod(0o600)
-    flags = ["--tls-cert-file", str(both), "--tls-key-file", str(both), "--tls-client-ca-file", ca]
+    ca, both, flags = mutual_tls(tmp_path)
     tls = {"server_name": "broker.test", "cert_file": both, "ca_file": ca}
     with Broker(*flags) as broker, Client(broker.url, **tls) as client:
         queue = client.queue("jobs")

@@ -1,7 +1,7 @@
 import http from "node:http";
 import https from "node:https";
 import net from "node:net";
-import tls from "node:tls";
+import tls, { type ConnectionOptions } from "node:tls";
 import { Connection, idleMillis, type Exchange, type Listener } from "./connection.js";
 
 /** Its path is escaped, and its headers are lines of ASCII. */
@@ -19,12 +19,12 @@ export interface Request {
 export class Pool {
   readonly #authority: string;
   readonly #address: { host: string; port: number };
-  readonly #tls: tls.ConnectionOptions | undefined;
+  readonly #tls: ConnectionOptions | undefined;
   readonly #sockets = new Set<net.Socket>();
   readonly #idle: Connection[] = [];
   #agent: http.Agent | undefined;
 
-  constructor(url: URL, tlsOptions: tls.ConnectionOptions) {
+  constructor(url: URL, tlsOptions: ConnectionOptions) {
     const host = url.hostname.replace(/^\[|\]$/g, "");
     this.#authority = url.host;
     this.#tls = url.protocol === "https:" ? { ...(!net.isIP(host) && { servername: host }), ...tlsOptions } : undefined;
