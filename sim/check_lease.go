@@ -451,6 +451,9 @@ type resumeWatch struct {
 	// resumed says for a delivery in which leader epoch its owner last resumed
 	// while it was in flight.
 	resumed map[uint64]op.Epoch
+	// expired has deliveries of such groups whose leases have ended. In a later
+	// epoch the ledger does not tell them from those that were in flight.
+	expired map[uint64]bool
 }
 
 // graceMillis is how long a member may resume.
@@ -469,8 +472,8 @@ func (r *resumeWatch) isNew(n *simNode, h *op.Header) bool {
 
 func newResumeWatch() resumeWatch {
 	return resumeWatch{
-		resumable: map[op.MemberID]bool{},
-		owners:    map[op.GroupID][]machine.OwnerView{}, resumed: map[uint64]op.Epoch{},
+		resumable: map[op.MemberID]bool{}, expired: map[uint64]bool{},
+		owners: map[op.GroupID][]machine.OwnerView{}, resumed: map[uint64]op.Epoch{},
 	}
 }
 
@@ -480,6 +483,9 @@ func (l *leaseWatch) started(n *simNode) { l.resumes.log.restarted(n) }
 // opApplied follows the ops that change owners.
 func (l *leaseWatch) opApplied(n *simNode, h *op.Header, o *op.Op, res *machine.Result) {
 	r := &l.resumes
+	if o.Kind == op.KindExpire && res.Code == wire.CodeOK && r.owners[o.Group] != nil {
+		r.expired[uint64(o.Delivery)] = true
+	}
 	if !r.isNew(n, h) || !o.Kind.Metadata() || res.Code != wire.CodeOK {
 		return
 	}
@@ -534,13 +540,13 @@ func (r *resumeWatch) judge(w *world, v machine.View, h *op.Header, o *op.Op, c 
 		fail("drops an owner that may resume")
 	case !c.before.Away || o.Kind == op.KindGroupReset:
 	case o.Kind == op.KindJoin && o.Member == c.before.Member && stays:
-		for _, id := range c.deliveriesOut(v) {
+		for _, id := range r.deliveriesOut(v, c) {
 			r.resumed[id] = h.Epoch
 			w.Coverage.Reach("sim.resumed")
 		}
-	case !stays && since < graceMillis*clock.Millisecond-stage.Rounding && len(c.deliveriesOut(v)) > 0:
+	case !stays && since < graceMillis*clock.Millisecond-stage.Rounding && len(r.deliveriesOut(v, c)) > 0:
 		fail("takes deliveries away before the grace is over")
-	case !stays && len(c.deliveriesOut(v)) > 0:
+	case !stays && len(r.deliveriesOut(v, c)) > 0:
 		w.Coverage.Reach("sim.resumed_too_late")
 	case stays && o.Kind == op.KindAssign && o.Group == c.group:
 		if cursor, _ := v.Cursor(c.group, c.partition); cursor.Handed == 0 {
@@ -551,9 +557,9 @@ func (r *resumeWatch) judge(w *world, v machine.View, h *op.Header, o *op.Op, c 
 
 // deliveriesOut returns the deliveries that were in flight before the op. Under
 // a new ownership epoch these are due at once, and have no due time.
-func (c *ownerChange) deliveriesOut(v machine.View) (ids []uint64) {
+func (r *resumeWatch) deliveriesOut(v machine.View, c ownerChange) (ids []uint64) {
 	for d, ok := v.NextDelivery(c.group, c.partition, 0); ok; d, ok = v.NextDelivery(c.group, c.partition, d.Sequence) {
-		isOut := d.State == machine.DeliveryOut || d.State == machine.DeliveryWaiting && d.Due == 0
+		isOut := d.State == machine.DeliveryOut || d.State == machine.DeliveryWaiting && d.Due == 0 && !r.expired[uint64(d.Delivery)]
 		if isOut && d.Ownership == c.before.Epoch {
 			ids = append(ids, uint64(d.Delivery))
 		}

@@ -502,8 +502,20 @@ func (r *recount) subqueue(s *subqueue) string {
 	}
 	ranks, _ := r.ranksAt(s, r.m.logTime)
 	timerRanOut := s.timer != 0 && s.timer <= r.m.delayTime()
-	if s.isEmpty() || ranks != [readySets]rank{} && s.ranks == [readySets]rank{} && !timerRanOut {
+	if s.isEmpty() || ranks != [readySets]rank{} && s.ranks == [readySets]rank{} && !timerRanOut && !r.mayBeHeldUpLater(s) {
 		return "is empty, or has a job that could start and no rank"
 	}
 	return ""
+}
+
+// mayBeHeldUpLater reports whether an ordered subqueue has a delayed job that
+// is on hold. It holds up its key once it is due, and a leader ranks by a time
+// that is ahead of the log's.
+func (r *recount) mayBeHeldUpLater(s *subqueue) bool {
+	for p := range s.jobs.From(uint64(sectionHolding) << sectionShift) {
+		if s.ordered && r.holds().has(op.Sequence(p.Value)) {
+			return true
+		}
+	}
+	return false
 }
