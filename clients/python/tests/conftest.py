@@ -4,25 +4,12 @@ import subprocess
 import sys
 import time
 from collections.abc import Callable, Iterator
-from pathlib import Path
 
 import pytest
-import trustme
 
 import mortarmq
 
 Spawn = Callable[[str], subprocess.Popen[str]]
-
-
-def mutual_tls(tmp_path: Path) -> tuple[str, Path, list[str]]:
-    """Return an authority, a certificate with its key, and the flags of a broker with both."""
-    authority = trustme.CA()
-    ca, both = str(tmp_path / "ca"), tmp_path / "both"
-    authority.cert_pem.write_to_path(ca)
-    authority.issue_cert("broker.test").private_key_and_cert_chain_pem.write_to_path(both)
-    both.chmod(0o600)
-    flags = ["--tls-cert-file", str(both), "--tls-key-file", str(both), "--tls-client-ca-file", ca]
-    return ca, both, flags
 
 
 def until(holds: Callable[[], object]) -> None:

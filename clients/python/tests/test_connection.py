@@ -7,7 +7,8 @@ import socket
 from pathlib import Path
 
 import pytest
-from conftest import Spawn, mutual_tls, until
+from certificates import mutual_tls
+from conftest import Spawn, until
 from proxy import proxy_to
 
 import mortarmq

@@ -8,7 +8,8 @@ from concurrent.futures import ThreadPoolExecutor
 
 import aiohttp
 import pytest
-from conftest import mutual_tls, until
+from certificates import mutual_tls
+from conftest import until
 from proxy import proxy_to
 
 import mortarmq
