@@ -70,7 +70,11 @@ func (x *jobIndex) deadlineChanges(g *grant) (changes []deadlineChange) {
 	for _, c := range g.calls {
 		if c.Kind != ReceiptAck && c.Outcome != Refused {
 			givesBack := c.Kind != ReceiptExtend || c.Length == 0
-			changes = append(changes, deadlineChange{call: c.Call, ret: c.Return, until: c.Call + x.atLeast(c.Length), certain: c.Outcome == OK, final: givesBack})
+			length := c.Length
+			if givesBack { // downtime counts for a delay, and not for a lease
+				length = max(length-x.h.ClockSteps, 0)
+			}
+			changes = append(changes, deadlineChange{call: c.Call, ret: c.Return, until: c.Call + x.atLeast(length), certain: c.Outcome == OK, final: givesBack})
 		}
 	}
 	return changes
