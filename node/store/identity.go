@@ -15,9 +15,9 @@ type Identity struct {
 // Known returns the identity, and an epoch that this node has durably promised.
 // Later starts see that epoch or a higher one, unless the sync of that promise
 // has failed and the power is then lost. ok is false until the superblock was
-// read and converted, or written by Bootstrap.
+// read and converted and its slots agree, or it was written by Bootstrap.
 func (s *Store) Known() (id Identity, promised op.Epoch, ok bool) {
 	sb := &s.superblock.durable
 	id = Identity{ClusterID: sb.ClusterID, NodeID: sb.NodeID, Lineage: sb.Lineage}
-	return id, s.superblock.known, sb.ClusterID != [16]byte{} && s.converted(*sb) == *sb
+	return id, s.superblock.known, sb.ClusterID != [16]byte{} && s.converted(*sb) == *sb && !s.superblock.inDoubt
 }

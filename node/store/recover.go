@@ -109,9 +109,9 @@ func (r *recoverer) chooseSlot(b []byte) {
 	}
 	s.superblock.wanted, s.superblock.durable = sb, sb
 	s.superblock.known = sb.Promised
-	if other := 1 - chosen; valid[other] {
-		s.superblock.known = slots[other].Promised
-	}
+	// Neither of two promises may be told yet: the newer one may not be synced,
+	// and an earlier start may have told it.
+	s.superblock.inDoubt = valid[1-chosen] && slots[1-chosen].Promised != sb.Promised
 	s.superblock.firstSlot = uint8(chosen) // superblock invariant 3
 	s.identity = Identity{ClusterID: sb.ClusterID, NodeID: s.options.NodeID}
 	if sb.Dropped || s.dropping {

@@ -43,7 +43,8 @@ type superblockWriter struct {
 	wanted    format.Superblock
 	writing   format.Superblock // in the current round
 	durable   format.Superblock
-	known     op.Epoch // the promise that a start read in the older slot: the newer one may not be synced
+	known     op.Epoch // the promise that a start has read
+	inDoubt   bool     // the slots have different promises, until recovery has written both
 	firstSlot uint8    // the slot that a round writes first
 	buf       []byte
 
@@ -178,6 +179,7 @@ func (b *superblockWriter) finishRound() {
 	s := b.store
 	b.stage, b.firstSlot, b.durable = superblockIdle, 0, b.writing
 	if s.state == stateRecovering {
+		b.inDoubt = false
 		if b.durable.FormatVersion < s.options.FormatVersion || s.converted(b.durable) != b.durable {
 			b.upgrade()
 		} else if b.durable.Dropped {
