@@ -258,7 +258,7 @@ func (s *slowWatch) checkSlowLeader(n *simNode) {
 	}
 	takes := n.disk.SyncDelay()
 	alone := n.serving() && takes >= slowSync && !w.Waived(PropertySlowLeader, "a slow leader goes",
-		waiver.When(!s.allWellFor(clock.Second), "a node was in trouble"))
+		waiver.When(!s.allWellFor(clock.Second), "a node was in trouble"), s.ifLinkLags(n))
 	for _, other := range w.nodes {
 		alone = alone && (other == n || other.disk.SyncDelay() == 0)
 	}
@@ -271,6 +271,16 @@ func (s *slowWatch) checkSlowLeader(n *simNode) {
 		w.Fail(PropertySlowLeader, "%s leads since %s with syncs of %d ms, beside two followers with fast disks",
 			n.net.Name(), stage.FormatInstant(s.slowLeaderSince), takes.Millis())
 	}
+}
+
+// ifLinkLags waives a check while a follower behind a narrow link lacks entries
+// that are committed. Without the leader's disk, commits would wait for it.
+func (s *slowWatch) ifLinkLags(leader *simNode) waiver.Reason {
+	w := s.w
+	lags := func(n *simNode) bool {
+		return n != leader && int(w.promises.nodes[n.slot].flushed) < len(w.replicas.log)-1
+	}
+	return waiver.When(w.Now < s.narrowEnd && slices.ContainsFunc(w.nodes, lags), "a follower lags behind a narrow link")
 }
 
 // onSent checks a message that a node sends.

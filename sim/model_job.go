@@ -22,6 +22,7 @@ type jobModel struct {
 	first     op.Sequence // the job that it has in Queue.ReadySince, or 0
 
 	next       op.Sequence // the first job that the group has not moved past
+	keyedFrom  op.Sequence // the jobs before it were indexed without their keys
 	lacksIndex bool        // as the machine says
 	mayLag     bool        // something has happened that lets the index be behind
 	looksUp    bool        // it has had a cancel, a retry, a name or a reset, so lookups are compared
@@ -417,6 +418,11 @@ func (m *jobModel) observe(v machine.View, after *op.Op) {
 	actual := v.Queue(m.group.id, m.partition)
 	m.next, m.lacksIndex = actual.NextFirst(), actual.LacksIndex()
 	m.mayLag = m.mayLag && m.lacksIndex
+	if !m.group.needsKeys() {
+		m.keyedFrom = m.next
+	} else if !m.lacksIndex {
+		m.keyedFrom = 0
+	}
 	for i := range m.jobs {
 		switch j := &m.jobs[i]; j.state {
 		case jobFresh:
@@ -502,7 +508,13 @@ func (m *jobModel) blocked() func(i int) bool {
 func (m *jobModel) mayBeBlocked(now, downtime op.LogMillis) (n uint64) {
 	for i, j := range m.jobs {
 		lateInKey := j.state == jobFresh && m.key(i) != "" && m.message(i).due != 0 && !j.deferred && !j.passed
-		if (lateInKey || m.awaitsName(i)) && m.isDue(i, now, downtime) {
+		if !m.isDue(i, now, downtime) {
+			continue
+		}
+		if lateInKey {
+			n++
+		}
+		if m.awaitsName(i) { // as the first of its key it is blocked, and blocks the next
 			n++
 		}
 	}
@@ -555,9 +567,12 @@ func (m *jobModel) firstOf(jobs func(now, downtime op.LogMillis) []jobStart, now
 
 // freshAhead returns how many jobs that were never delivered may be indexed
 // before one. That goes by the log, but a group that begins to need keys reads
-// those of its indexed jobs by priority.
+// those of its indexed jobs by priority, and all of them take room meanwhile.
 func (m *jobModel) freshAhead(s jobStart) int64 {
-	return m.countFresh(func(i int) bool { return i < s.i || m.message(i).priority > s.priority() })
+	keyed := m.group.needsKeys()
+	return m.countFresh(func(i int) bool {
+		return i < s.i || m.message(i).priority > s.priority() || keyed && op.Sequence(i+1) < m.keyedFrom
+	})
 }
 
 // isOverBudget reports whether the index may have reached max_blocked.

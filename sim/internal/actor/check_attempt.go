@@ -30,6 +30,18 @@ type attemptWatch struct {
 	asked    map[wire.Receipt]askedNacks     // by job
 	// renewedAt says when each job came, or was last renewed.
 	renewedAt map[wire.Receipt]clock.Instant
+	acksOwed  int           // ACKs of the connection that have no answer
+	fullAt    clock.Instant // when these were last as many as renewalsMax
+}
+
+// renewalsMax is at how many unanswered renewals the library repeats none
+// (delivery.md, "Leases in a queue").
+const renewalsMax = fullConnection / 2
+
+// ifFull waives a check if the library could not repeat renewals at some time
+// since then.
+func (t *attemptWatch) ifFull(since clock.Instant) waiver.Reason {
+	return waiver.When(t.acksOwed >= renewalsMax || t.fullAt > since, "the broker owed answers to all renewals")
 }
 
 // sentReceive is the last sending of a receive.
@@ -81,6 +93,7 @@ func (t *attemptWatch) observe(events []net.Event, out *core.Effects) {
 		switch e := &events[i]; {
 		case e.Kind == net.EventOpened && e.Conn&core.LookoutConn == 0:
 			t.conn, t.in, t.out = e.Conn, wire.FrameReader{}, wire.FrameReader{FromClient: true}
+			t.acksOwed = 0
 		case e.Kind == net.EventBytes && e.Conn == t.conn:
 			eachFrame(&t.in, e.Data, t.onAnswer)
 		}
@@ -128,7 +141,15 @@ func (t *attemptWatch) onAnswer(f wire.Frame) {
 		msg     wire.Msg
 		end     wire.ReceiveEnd
 		refusal wire.Err
+		ok      wire.OK
 	)
+	refused := f.Op == wire.OpErr && refusal.DecodeTailed(f.Payload) == nil
+	if refused && refusal.RequestOp == wire.OpAck || f.Op == wire.OpOK && ok.Decode(f.Payload) == nil && ok.RequestOp == wire.OpAck {
+		if t.acksOwed >= renewalsMax {
+			t.fullAt = t.w.Now
+		}
+		t.acksOwed--
+	}
 	switch {
 	case f.Op == wire.OpMsg && wire.IsSharedMsg(f.Payload) && msg.Decode(f.Payload) == nil:
 		if r := t.receives[msg.OwnershipEpoch]; r != nil {
@@ -142,7 +163,7 @@ func (t *attemptWatch) onAnswer(f wire.Frame) {
 			}
 		}
 		delete(t.receives, end.ID)
-	case f.Op == wire.OpErr && refusal.DecodeTailed(f.Payload) == nil && refusal.RequestOp == wire.OpSub:
+	case refused && refusal.RequestOp == wire.OpSub:
 		for id, r := range t.receives { // order-free: an ERR does not say which receive it ends
 			if r.conn == t.conn {
 				delete(t.receives, id)
@@ -175,6 +196,9 @@ func (t *attemptWatch) onRequest(f wire.Frame) {
 		ack     wire.Ack
 		nack    wire.Nack
 	)
+	if f.Op == wire.OpAck {
+		t.acksOwed++
+	}
 	switch {
 	case f.Op == wire.OpSub && receive.Decode(f.Payload) == nil && receive.Flags&wire.FlagReceiveCancel == 0:
 		t.receives[receive.ID] = &sentReceive{conn: t.conn}

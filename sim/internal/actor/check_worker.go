@@ -44,10 +44,11 @@ func (ww workerWatch) check(x *run) {
 }
 
 // checkRenewed checks that a connected client sends a renewal in each third of
-// a lease, whatever the broker does. It has no waiver.
+// a lease, without waiting for the answer to the last one.
 func (ww workerWatch) checkRenewed(x *run) {
-	since := max(x.start, x.life.conn.since, x.life.health.Last(stage.Down), x.reader.app.attempts.renewedAt[jobOfReceipt(x.receipt)])
-	if gap := ww.w.Now.Sub(since); gap >= x.lease()/3 && !ww.w.Waived(PropertyRenewal, "a worker renews in time") && gap > x.lease()/3+drainMax {
+	sent := &x.reader.app.attempts
+	since := max(x.start, x.life.conn.since, x.life.health.Last(stage.Down), sent.renewedAt[jobOfReceipt(x.receipt)])
+	if gap := ww.w.Now.Sub(since); gap >= x.lease()/3 && !ww.w.Waived(PropertyRenewal, "a worker renews in time", sent.ifFull(since)) && gap > x.lease()/3+drainMax {
 		ww.w.Fail(PropertyRenewal, "client %d runs %v with a lease of %d ms, and has not renewed it for %d ms",
 			x.life.client, x.job, x.lease().Millis(), gap.Millis())
 	}

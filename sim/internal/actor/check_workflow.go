@@ -357,7 +357,8 @@ func (m *workflowWatch) observeEnd(v machine.View, j *workflowJob, o *op.Op, res
 		return
 	}
 	view := j.view(v)
-	if j.end == wire.JobAny && (o.HasResult || o.Kind == op.KindDeadLetter) {
+	// The reject of a job that was cancelled while it ran makes no dead letter.
+	if j.end == wire.JobAny && (o.HasResult || o.Kind == op.KindDeadLetter && view.State != wire.JobCancelled) {
 		j.outcome = res.StepRecord.Sequence
 		if j.parent != nil && j.parent.canGoOn() && m.judges(PropertyChildCounts, "a parent gets each result") && j.outcome == 0 {
 			m.fail(PropertyChildCounts, j, "it is %v, and its parent does not get the result or the error", view.State)
