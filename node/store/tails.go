@@ -47,6 +47,9 @@ func (l *loader) addKept(payload []byte) {
 	}
 	slices.Sort(kept.Partitions) // for Has
 	l.kept = kept
+	// No other node can copy such a checkpoint. If this start follows a repair,
+	// the cluster may commit nothing until one has a copy.
+	l.store.WantCheckpoint(l.store.CheckpointOp() + 1)
 	l.files = append(l.files, loadFile{kind: loadKept, path: format.LogCheckpointName(kept.Number)})
 }
 
