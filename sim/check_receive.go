@@ -405,7 +405,11 @@ func (r *receiveWatch) readyFor(x *openReceive) (checker.Job, int) {
 	at += op.LogMillis(max(r.n.late.mono.Sub(r.n.late.appliedAt)-lateMax, 0).Millis())
 	for _, model := range g.models {
 		seq := model.ready(at, v.Downtime())
-		if seq != 0 && !r.w.Waived(PropertyReceiverWaits, "a delayed job holds no other back", model.ifCannotDefer(v, seq, at)) {
+		// A job that is due by now may wait for its name, and hold up the key.
+		if seq == 0 || model.ready(max(at, r.n.late.leaderTime(v))+1, v.Downtime()) == 0 {
+			continue
+		}
+		if !r.w.Waived(PropertyReceiverWaits, "a delayed job holds no other back", model.ifCannotDefer(v, seq, at)) {
 			return g.job(model.partition, seq), g.changes
 		}
 	}

@@ -123,7 +123,7 @@ func (t *journalTracker) collect() {
 	if t.node.w.model.liesTo(t.node) {
 		t.writes.Keep(0)
 	}
-	if t.synced {
+	if t.synced || t.node.slot == twinSlot { // a cloned disk reports no sync
 		t.synced = false
 		t.firstNotDurable(math.MaxUint64)
 	}

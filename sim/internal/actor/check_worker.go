@@ -29,6 +29,8 @@ const (
 	reconnectMax = resendMax + 7*clock.Second
 	// safeLease is the shortest lease that a slow broker cannot use up.
 	safeLease = 2 * clock.Second
+	// heldFramesMax is how long an expiry waits for frames that are held back.
+	heldFramesMax = 5 * clock.Second
 
 	linkTrouble    = stage.Cut | stage.SlowLink
 	serviceTrouble = stage.Down | stage.SlowCommit | stage.SlowRead | stage.SlowRound
@@ -48,7 +50,8 @@ func (ww workerWatch) check(x *run) {
 func (ww workerWatch) checkRenewed(x *run) {
 	sent := &x.reader.app.attempts
 	since := max(x.start, x.life.conn.since, x.life.health.Last(stage.Down), sent.renewedAt[jobOfReceipt(x.receipt)])
-	if gap := ww.w.Now.Sub(since); gap >= x.lease()/3 && !ww.w.Waived(PropertyRenewal, "a worker renews in time", sent.ifFull(since)) && gap > x.lease()/3+drainMax {
+	gap := ww.w.Now.Sub(since)
+	if gap >= x.lease()/3 && !ww.w.Waived(PropertyRenewal, "a worker renews in time", sent.ifFull(since)) && gap > x.lease()/3+drainMax {
 		ww.w.Fail(PropertyRenewal, "client %d runs %v with a lease of %d ms, and has not renewed it for %d ms",
 			x.life.client, x.job, x.lease().Millis(), gap.Millis())
 	}
@@ -120,7 +123,7 @@ func (ww workerWatch) checkHonoured(x *run) {
 	}
 	isSlow := ww.isShort(x) && troubled(&w.Service, stage.Down|stage.SlowCommit, x.start.Add(-x.lease()), at) > 0
 	waived := w.Waived(PropertyJobKept, "the broker honours renewals", ww.w.IfQueuesLost(), ww.ifCutOff(x, at), ww.ifReadHung(x),
-		ww.ifResultMetDamage(x), waiver.When(isSlow, "the lease is below 2 s, and the broker was slow"))
+		ww.ifResultMetDamage(x), ww.ifBehindDeclares(x), waiver.When(isSlow, "the lease is below 2 s, and the broker was slow"))
 	if expired && !waived {
 		w.Note(PropertyJobKept, "client %d runs %v as delivery %x since %s and could reach the broker, and its lease expires at %s",
 			x.life.client, x.job, x.delivery, stage.FormatInstant(x.start), stage.FormatInstant(at))
@@ -147,7 +150,7 @@ func (ww workerWatch) ifLost(x *run, by clock.Instant) []waiver.Reason {
 	}
 	isSlow := ww.isShort(x) && troubled(&ww.w.Service, stage.SlowCommit, clock.Instant(from), by) > 0 && slices.ContainsFunc(ww.w.Rec.Jobs.Calls, tookLong)
 	return []waiver.Reason{
-		ww.w.IfQueuesLost(), ww.ifCutOff(x, by), ww.ifReadHung(x), ww.ifResultMetDamage(x),
+		ww.w.IfQueuesLost(), ww.ifCutOff(x, by), ww.ifReadHung(x), ww.ifResultMetDamage(x), ww.ifBehindDeclares(x),
 		waiver.When(isSlow, "a commit took longer than a lease below 2 s"),
 	}
 }
@@ -161,6 +164,15 @@ func (ww workerWatch) ifResultMetDamage(x *run) waiver.Reason {
 	_, expired := x.reader.queue.ExpiredAt[x.delivery]
 	damage := ww.w.faults.IfDamage()
 	return waiver.When(expired && damage != "" && slices.ContainsFunc(ww.w.Rec.Jobs.Calls, isRefusal), damage)
+}
+
+// ifBehindDeclares waives a check if the client's own DECLAREs, on a broker
+// with slow commits, held up its renewals for longer than an expiry waits
+// (delivery.md, "Leases in a queue").
+func (ww workerWatch) ifBehindDeclares(x *run) waiver.Reason {
+	at, expired := x.reader.queue.ExpiredAt[x.delivery]
+	held := expired && troubled(x.life.health, stage.Declaring, x.start, at) > ww.worldLease(x)*2/3+heldFramesMax
+	return waiver.When(held && troubled(&ww.w.Service, stage.SlowCommit, x.start, at) > 0, "renewals waited behind slow DECLAREs")
 }
 
 // worldLease returns how long a run's lease takes on the fastest broker.

@@ -440,7 +440,9 @@ func (r *rawClient) onAnswer(op wire.Op, result []byte, code wire.Code) {
 		return
 	}
 	q := r.unanswered.Pop()
-	if q.step == nil && !q.allows(code) && !r.w.Waived(PropertyProtocol, "no code is unexpected", waiver.When(code == wire.CodeInternal, r.w.faults.IfDamage())) {
+	if q.step == nil && !q.allows(code) && !r.w.Waived(PropertyProtocol, "no code is unexpected",
+		waiver.When(code == wire.CodeInternal, r.w.faults.IfDamage()), waiver.When(code == wire.CodeUnknownTopic, r.w.faults.IfLoss()),
+	) {
 		r.w.Fail(PropertyProtocol, "raw client %d: %v was answered with %v, wanted %v or %v", r.id, op, code, q.wantCode, q.alsoCode)
 		return
 	}
