@@ -156,7 +156,9 @@ func (w *Actors) FollowWorkflows(v machine.View, o *op.Op, res *machine.Result, 
 func (m *workflowWatch) job(v machine.View, at op.Origin) *workflowJob {
 	g, _ := v.Group(at.Group)
 	if t, _ := v.Topic(g.Topic); m.jobs[at] == nil && slices.Contains(workflowQueues[:], t.Name) {
-		m.jobs[at] = &workflowJob{queue: t.Name, tag: v.JobTag(t.ID, wire.ClusterTag(m.w.ClusterID)), first: at, at: at}
+		// It may have failed before its first signal or step.
+		d, _ := v.Delivery(at.Group, at.Partition, at.Sequence)
+		m.jobs[at] = &workflowJob{queue: t.Name, tag: v.JobTag(t.ID, wire.ClusterTag(m.w.ClusterID)), first: at, at: at, failures: int(d.Charges)}
 		m.open = append(m.open, m.jobs[at])
 	}
 	return m.jobs[at]
