@@ -45,9 +45,9 @@ func init() {
 	}
 }
 
-// call sends r, and returns the body of the answer.
-func call[T any](ctx context.Context, c *Client, r endpoint.Call[T]) (answer T, err error) {
-	err = c.callInto(ctx, r.Request, &answer, nil)
+// call sends a request, and returns the body of the answer.
+func call[T any](ctx context.Context, c *Client, e endpoint.Of[T], args endpoint.Args) (answer T, err error) {
+	err = c.callInto(ctx, endpoint.NewRequest(e, args), &answer, nil)
 	return answer, err
 }
 

@@ -9,12 +9,12 @@ import (
 
 // Queue describes a queue: its counts, settings and attributes.
 func (c *Client) Queue(ctx context.Context, name string) (api.Queue, error) {
-	return call(ctx, c, endpoint.Queue.At(name))
+	return call(ctx, c, endpoint.Queue, endpoint.At(name))
 }
 
 // Group describes a group: its counts, settings and partitions.
 func (c *Client) Group(ctx context.Context, name string) (api.Group, error) {
-	return call(ctx, c, endpoint.Group.At(name))
+	return call(ctx, c, endpoint.Group, endpoint.At(name))
 }
 
 // Settings are new values of settings by their names, such as {"max_rate":
@@ -25,13 +25,13 @@ type Settings map[string]string
 // SetTopic changes settings of a topic or queue: all of them, or none. They
 // take effect while workers run. It needs the right operate.
 func (c *Client) SetTopic(ctx context.Context, topic string, settings Settings) error {
-	_, err := call(ctx, c, endpoint.SetTopic.At(topic).WithSettings(settings))
+	_, err := call(ctx, c, endpoint.SetTopic, endpoint.At(topic).WithSettings(settings))
 	return err
 }
 
 // SetGroup is SetTopic for one group, whose values take precedence.
 func (c *Client) SetGroup(ctx context.Context, name string, settings Settings) error {
-	_, err := call(ctx, c, endpoint.SetGroup.At(name).WithSettings(settings))
+	_, err := call(ctx, c, endpoint.SetGroup, endpoint.At(name).WithSettings(settings))
 	return err
 }
 
@@ -39,30 +39,30 @@ func (c *Client) SetGroup(ctx context.Context, name string, settings Settings) e
 // for all workers, until Resume. Running jobs finish, and publishes are stored.
 // It needs the right operate.
 func (c *Client) Pause(ctx context.Context, topic string) error {
-	_, err := call(ctx, c, endpoint.Pause.At(topic))
+	_, err := call(ctx, c, endpoint.Pause, endpoint.At(topic))
 	return err
 }
 
 // Resume undoes Pause. The result names groups that have a pause of their own.
 func (c *Client) Resume(ctx context.Context, topic string) (api.Pause, error) {
-	return call(ctx, c, endpoint.Resume.At(topic))
+	return call(ctx, c, endpoint.Resume, endpoint.At(topic))
 }
 
 // PauseGroup is Pause for one shared group.
 func (c *Client) PauseGroup(ctx context.Context, name string) error {
-	_, err := call(ctx, c, endpoint.PauseGroup.At(name))
+	_, err := call(ctx, c, endpoint.PauseGroup, endpoint.At(name))
 	return err
 }
 
 // ResumeGroup undoes PauseGroup. The result says whether the group stays paused
 // because its topic is.
 func (c *Client) ResumeGroup(ctx context.Context, name string) (api.Pause, error) {
-	return call(ctx, c, endpoint.ResumeGroup.At(name))
+	return call(ctx, c, endpoint.ResumeGroup, endpoint.At(name))
 }
 
 // Keys lists the keys of a queue that have the most waiting jobs. group is a
 // shared group, or "" for the default group. most is up to 100, and 0 stands
 // for 20. The group needs fair, order=key or a limit per key.
 func (c *Client) Keys(ctx context.Context, queue, group string, most int) (api.Keys, error) {
-	return call(ctx, c, endpoint.Keys.At(groupOf(queue, group)).With("max", endpoint.UnlessZero(most)))
+	return call(ctx, c, endpoint.Keys, endpoint.At(groupOf(queue, group)).With("max", endpoint.UnlessZero(most)))
 }

@@ -74,7 +74,7 @@ func (ps *endPolls) send(c *Client, of queueGroup, p *endPoll) {
 
 	ctx, cancel := context.WithTimeout(context.Background(), endPollTimeout)
 	defer cancel()
-	ended, err := call(ctx, c, endpoint.JobEnds.At(of.queue).With("group", of.group).WithBody(api.JobIDs{Jobs: p.jobs}))
+	ended, err := call(ctx, c, endpoint.JobEnds, endpoint.At(of.queue).With("group", of.group).WithBody(api.JobIDs{Jobs: p.jobs}))
 	if err != nil {
 		return // an older broker lacks the path, and a lookup meets any other cause
 	}

@@ -64,21 +64,21 @@ func (c *Client) RetryJob(ctx context.Context, queue, id string, opt JobOptions)
 }
 
 func (c *Client) callJob(ctx context.Context, e endpoint.Of[api.Job], queue, id string, opt JobOptions) (api.Job, error) {
-	r, err := e.AtJob(queue, opt.Group, id, opt.Name)
+	args, err := endpoint.AtJob(queue, opt.Group, id, opt.Name)
 	if err != nil {
 		return api.Job{}, badJob(err)
 	}
-	return call(ctx, c, r.With("skip_failed", endpoint.UnlessZero(opt.SkipFailed)))
+	return call(ctx, c, e, args.With("skip_failed", endpoint.UnlessZero(opt.SkipFailed)))
 }
 
 // SignalJob sends a signal to a workflow, and waits until it is stored. The
 // signal is kept until the job waits for it. A done or cancelled job refuses.
 func (c *Client) SignalJob(ctx context.Context, queue, id string, s api.Signal, opt JobOptions) (api.Signalled, error) {
-	r, err := endpoint.SignalCall(queue, opt.Group, id, opt.Name, s)
+	args, err := endpoint.SignalArgs(queue, opt.Group, id, opt.Name, s)
 	if err != nil {
 		return api.Signalled{}, badJob(err)
 	}
-	return call(ctx, c, r)
+	return call(ctx, c, endpoint.Signal, args)
 }
 
 // badJob returns the Error for a job that is named wrongly.
@@ -94,26 +94,26 @@ func badJob(err error) error {
 // then Next of the page before, until that is "". A page takes a bounded time,
 // so it may be short or empty and not be the last.
 func (c *Client) Jobs(ctx context.Context, queue string, s JobSelection, after string, most int) (api.Jobs, error) {
-	return call(ctx, c, endpoint.Jobs.At(queue).With(s.params(after)...).With("max", endpoint.UnlessZero(most)))
+	return call(ctx, c, endpoint.Jobs, endpoint.At(queue).With(s.params(after)...).With("max", endpoint.UnlessZero(most)))
 }
 
 // CancelJobs is CancelJob for all jobs of a selection, which must have a State,
 // a Key or a Task. It works in steps, and returns how many jobs it has
 // cancelled, also after an error. The same call then does the rest.
 func (c *Client) CancelJobs(ctx context.Context, queue string, s JobSelection) (uint64, error) {
-	return c.changeJobs(ctx, endpoint.CancelJobs.At(queue), s)
+	return c.changeJobs(ctx, endpoint.CancelJobs, queue, s)
 }
 
 // RetryJobs is RetryJob for many jobs, as CancelJobs is. It retries dead jobs
 // only if that is the State. Those of one name or schedule can then run at
 // once, unless the queue has the setting retry_keeps_name.
 func (c *Client) RetryJobs(ctx context.Context, queue string, s JobSelection) (uint64, error) {
-	return c.changeJobs(ctx, endpoint.RetryJobs.At(queue), s)
+	return c.changeJobs(ctx, endpoint.RetryJobs, queue, s)
 }
 
-func (c *Client) changeJobs(ctx context.Context, r endpoint.Call[api.JobsChanged], s JobSelection) (changed uint64, err error) {
+func (c *Client) changeJobs(ctx context.Context, e endpoint.Of[api.JobsChanged], queue string, s JobSelection) (changed uint64, err error) {
 	for step := (api.JobsChanged{}); ; {
-		step, err = call(ctx, c, r.With(s.params(step.Next)...))
+		step, err = call(ctx, c, e, endpoint.At(queue).With(s.params(step.Next)...))
 		changed += step.Changed
 		if err != nil || step.Next == "" {
 			return changed, err
@@ -124,11 +124,11 @@ func (c *Client) changeJobs(ctx context.Context, r endpoint.Call[api.JobsChanged
 // FinishedJobs lists the last 100 jobs of a queue that have run and ended under
 // its present leader. group is a shared group, or "" for the default group.
 func (c *Client) FinishedJobs(ctx context.Context, queue, group string) (api.FinishedJobs, error) {
-	return call(ctx, c, endpoint.FinishedJobs.At(queue).With("group", group))
+	return call(ctx, c, endpoint.FinishedJobs, endpoint.At(queue).With("group", group))
 }
 
 // Tasks returns the successes, failures and run times of a queue's tasks under
 // its present leader. group is as for FinishedJobs.
 func (c *Client) Tasks(ctx context.Context, queue, group string) (api.Tasks, error) {
-	return call(ctx, c, endpoint.Tasks.At(queue).With("group", group))
+	return call(ctx, c, endpoint.Tasks, endpoint.At(queue).With("group", group))
 }

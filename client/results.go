@@ -120,11 +120,11 @@ func (c *Client) longPoll(ctx context.Context, queue, id string, opt JobOptions)
 	if c.waits.Add(1) > MaxWaits {
 		return api.Job{}, errNoRoomToWait
 	}
-	r, err := endpoint.Job.AtJob(queue, opt.Group, id, opt.Name)
+	args, err := endpoint.AtJob(queue, opt.Group, id, opt.Name)
 	if err != nil {
 		return api.Job{}, badJob(err)
 	}
 	var j api.Job
-	err = c.callInto(ctx, r.With("wait", api.JobWaitMax.String()).Request, &j, errNoRoomToWait)
+	err = c.callInto(ctx, endpoint.NewRequest(endpoint.Job, args.With("wait", api.JobWaitMax.String())), &j, errNoRoomToWait)
 	return j, err
 }

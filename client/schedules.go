@@ -75,19 +75,19 @@ func (c *Client) SetSchedule(ctx context.Context, queue, name string, s Schedule
 	if _, err := joboption.Encode(s.options()); err != nil {
 		return api.ScheduleSet{}, &Error{Code: wire.CodeMalformedPayload, Message: err.Error()}
 	}
-	return call(ctx, c, endpoint.SetSchedule.At(queue, name).WithBody(s.spec()))
+	return call(ctx, c, endpoint.SetSchedule, endpoint.At(queue, name).WithBody(s.spec()))
 }
 
 // Schedule describes a schedule, with its next five times and its last job. If
 // there is none, the error has the code UNKNOWN_SCHEDULE.
 func (c *Client) Schedule(ctx context.Context, queue, name string) (api.Schedule, error) {
-	return call(ctx, c, endpoint.Schedule.At(queue, name))
+	return call(ctx, c, endpoint.Schedule, endpoint.At(queue, name))
 }
 
 // Schedules returns all schedules of a queue, by name.
 func (c *Client) Schedules(ctx context.Context, queue string) (all []api.Schedule, err error) {
 	for after := ""; ; {
-		page, err := call(ctx, c, endpoint.Schedules.At(queue).With("after", after))
+		page, err := call(ctx, c, endpoint.Schedules, endpoint.At(queue).With("after", after))
 		if err != nil {
 			return nil, err
 		}
@@ -100,23 +100,23 @@ func (c *Client) Schedules(ctx context.Context, queue string) (all []api.Schedul
 
 // PauseSchedule ends the occurrences of a schedule until it is resumed.
 func (c *Client) PauseSchedule(ctx context.Context, queue, name string) (api.Schedule, error) {
-	return call(ctx, c, endpoint.PauseSchedule.At(queue, name))
+	return call(ctx, c, endpoint.PauseSchedule, endpoint.At(queue, name))
 }
 
 // ResumeSchedule lets a paused schedule go on with its next time from now.
 func (c *Client) ResumeSchedule(ctx context.Context, queue, name string) (api.Schedule, error) {
-	return call(ctx, c, endpoint.ResumeSchedule.At(queue, name))
+	return call(ctx, c, endpoint.ResumeSchedule, endpoint.At(queue, name))
 }
 
 // RunSchedule makes a job of a schedule now, even of a paused one. Its next
 // time stays. If the answer is lost, the error is ErrOutcomeUnknown.
 func (c *Client) RunSchedule(ctx context.Context, queue, name string) (api.ScheduleRun, error) {
-	return call(ctx, c, endpoint.RunSchedule.At(queue, name))
+	return call(ctx, c, endpoint.RunSchedule, endpoint.At(queue, name))
 }
 
 // DeleteSchedule deletes a schedule, and reports whether there was one. Its
 // jobs stay.
 func (c *Client) DeleteSchedule(ctx context.Context, queue, name string) (deleted bool, err error) {
-	answer, err := call(ctx, c, endpoint.DeleteSchedule.At(queue, name))
+	answer, err := call(ctx, c, endpoint.DeleteSchedule, endpoint.At(queue, name))
 	return answer.Deleted, err
 }

@@ -10,5 +10,5 @@ import (
 // Workers lists the workers of a queue as the leader knows them, those on
 // probation first. group is a shared group, or "" for the default group.
 func (c *Client) Workers(ctx context.Context, queue, group string) (api.Workers, error) {
-	return call(ctx, c, endpoint.Workers.At(groupOf(queue, group)))
+	return call(ctx, c, endpoint.Workers, endpoint.At(groupOf(queue, group)))
 }

@@ -34,7 +34,7 @@ func (c *Client) Backup() *Backup { return &Backup{client: c} }
 func (b *Backup) Begin(ctx context.Context) (body api.Backup, err error) {
 	ctx, cancel := context.WithTimeout(ctx, backupTimeout)
 	defer cancel()
-	err = b.client.do(ctx, request{Request: endpoint.BeginBackup.At().Request, answerer: &b.node}, &body)
+	err = b.client.do(ctx, request{Request: endpoint.NewRequest(endpoint.BeginBackup, endpoint.At()), answerer: &b.node}, &body)
 	b.id = fmt.Sprint(uint64(body.ID))
 	return body, err
 }
@@ -43,11 +43,11 @@ func (b *Backup) Begin(ctx context.Context) (body api.Backup, err error) {
 // api.BackupReadBytesMax bytes. Read asks the node that began the backup, even
 // if that no longer leads. It retries for Options.RetryTimeout.
 func (b *Backup) Read(ctx context.Context, path string, offset int64, into []byte) (n int, size int64, err error) {
-	read := endpoint.ReadBackup.At(b.id).With("path", path, "offset", fmt.Sprint(offset), "max", fmt.Sprint(len(into)))
+	read := endpoint.NewRequest(endpoint.ReadBackup, endpoint.At(b.id).With("path", path, "offset", fmt.Sprint(offset), "max", fmt.Sprint(len(into))))
 	for until := (time.Time{}); ; time.Sleep(retryPause) {
 		part := filePart{data: into}
 		limited, cancel := context.WithTimeout(ctx, changeTimeout)
-		err := b.client.exchange(limited, b.node.addr, request{Request: read.Request, relay: b.node.relay}, &part)
+		err := b.client.exchange(limited, b.node.addr, request{Request: read, relay: b.node.relay}, &part)
 		cancel()
 		if err == nil {
 			return len(part.data), part.size, nil
@@ -65,13 +65,15 @@ func (b *Backup) Read(ctx context.Context, path string, offset int64, into []byt
 
 // End releases the pin, so the broker may remove the files.
 func (b *Backup) End(ctx context.Context) error {
-	return b.client.exchange(ctx, b.node.addr, request{Request: endpoint.EndBackup.At(b.id).Request, relay: b.node.relay}, &struct{}{})
+	r := endpoint.NewRequest(endpoint.EndBackup, endpoint.At(b.id))
+	return b.client.exchange(ctx, b.node.addr, request{Request: r, relay: b.node.relay}, &struct{}{})
 }
 
 // Completed tells the node that began the backup that it is whole and synced.
 // The node has the time in its metrics.
 func (b *Backup) Completed(ctx context.Context) error {
-	return b.client.exchange(ctx, b.node.addr, request{Request: endpoint.CompleteBackup.At().Request, relay: b.node.relay}, &struct{}{})
+	r := endpoint.NewRequest(endpoint.CompleteBackup, endpoint.At())
+	return b.client.exchange(ctx, b.node.addr, request{Request: r, relay: b.node.relay}, &struct{}{})
 }
 
 // filePart is the body of an answer that is not JSON.

@@ -10,17 +10,17 @@ import (
 // Broker returns the state of the broker and of its peers. With one address it
 // asks the node at that address, even if that is a follower.
 func (c *Client) Broker(ctx context.Context) (api.Broker, error) {
-	return call(ctx, c, endpoint.Broker.At())
+	return call(ctx, c, endpoint.Broker, endpoint.At())
 }
 
 // Leader returns the current leader.
 func (c *Client) Leader(ctx context.Context) (api.Leader, error) {
-	return call(ctx, c, endpoint.Leader.At())
+	return call(ctx, c, endpoint.Leader, endpoint.At())
 }
 
 // TransferLeader hands the lead over to a node, or for 0 to any follower that
 // has every entry.
 func (c *Client) TransferLeader(ctx context.Context, node uint16) (api.Leader, error) {
 	defer c.leader.Store(nil)
-	return call(ctx, c, endpoint.TransferLeader.At().With("to", endpoint.UnlessZero(node)))
+	return call(ctx, c, endpoint.TransferLeader, endpoint.At().With("to", endpoint.UnlessZero(node)))
 }

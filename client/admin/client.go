@@ -104,8 +104,8 @@ func New(o Options) (*Client, error) {
 func Through(c *client.Client) *Client { return &Client{through: c} }
 
 // call sends a request, and returns the body of the answer.
-func call[T any](ctx context.Context, c *Client, r endpoint.Call[T]) (answer T, err error) {
-	err = c.callInto(ctx, r.Request, &answer)
+func call[T any](ctx context.Context, c *Client, e endpoint.Of[T], args endpoint.Args) (answer T, err error) {
+	err = c.callInto(ctx, endpoint.NewRequest(e, args), &answer)
 	return answer, err
 }
 
@@ -205,7 +205,7 @@ func (c *Client) findLeader(ctx context.Context, addrs []string) (string, error)
 	for _, addr := range addrs {
 		go func() {
 			a := answer{addr: addr}
-			a.err = c.exchange(ctx, addr, request{Request: endpoint.Broker.At().Request}, &a.body)
+			a.err = c.exchange(ctx, addr, request{Request: endpoint.NewRequest(endpoint.Broker, endpoint.At())}, &a.body)
 			answers <- a
 		}()
 	}

@@ -25,11 +25,11 @@ type DeadLetterOptions struct {
 // DeadLetters reads one page of a topic's dead letters. A page may be empty
 // although it is not the last.
 func (c *Client) DeadLetters(ctx context.Context, topic string, o DeadLetterOptions) (api.DeadLetters, error) {
-	r := endpoint.DeadLetters.At().With("topic", topic)
+	e, args := endpoint.DeadLetters, endpoint.At().With("topic", topic)
 	if o.Named {
-		r = endpoint.NamedDeadLetters.At(topic)
+		e, args = endpoint.NamedDeadLetters, endpoint.At(topic)
 	}
-	return call(ctx, c, r.With("state", o.State, "values", endpoint.UnlessZero(o.Values), "from", commaList(o.From), "max", endpoint.UnlessZero(o.Max)))
+	return call(ctx, c, e, args.With("state", o.State, "values", endpoint.UnlessZero(o.Values), "from", commaList(o.From), "max", endpoint.UnlessZero(o.Max)))
 }
 
 // Selection says which live dead letters are meant: those that match every
@@ -49,11 +49,11 @@ type Selection struct {
 // orSelected returns a change to all, or with any parameter to some only. An
 // older broker does not know the second path, so it cannot ignore the selection
 // and change all.
-func orSelected[T any](all, some endpoint.Of[T], name string, params ...string) endpoint.Call[T] {
-	if r := some.At(name).With(params...); len(r.Query) > 0 {
-		return r
+func orSelected[T any](all, some endpoint.Of[T], selection endpoint.Args) endpoint.Of[T] {
+	if len(selection.Query) > 0 {
+		return some
 	}
-	return all.At(name)
+	return all
 }
 
 func (s Selection) params(more ...string) []string {
@@ -71,16 +71,18 @@ func (c *Client) Redrive(ctx context.Context, topic string, s Selection) (api.Re
 
 // RedriveTo is like Redrive, but publishes to another topic, which must exist.
 func (c *Client) RedriveTo(ctx context.Context, topic, to string, s Selection) (r api.Redriven, err error) {
-	return call(ctx, c, orSelected(endpoint.Redrive, endpoint.RedriveSelected, topic, s.params("to", to)...))
+	args := endpoint.At(topic).With(s.params("to", to)...)
+	return call(ctx, c, orSelected(endpoint.Redrive, endpoint.RedriveSelected, args), args)
 }
 
 // RedriveToFailedGroup is like Redrive, but each message goes only to the group
 // that gave it up. The other groups of the topic skip it.
 func (c *Client) RedriveToFailedGroup(ctx context.Context, topic string, s Selection) (r api.Redriven, err error) {
-	return call(ctx, c, endpoint.RedriveSelected.At(topic).With(s.params("only_failed_group", "true")...))
+	return call(ctx, c, endpoint.RedriveSelected, endpoint.At(topic).With(s.params("only_failed_group", "true")...))
 }
 
 // Purge discards dead letters. Time and errors are as for Redrive.
 func (c *Client) Purge(ctx context.Context, topic string, s Selection) (p api.Purged, err error) {
-	return call(ctx, c, orSelected(endpoint.Purge, endpoint.PurgeSelected, topic, s.params()...))
+	args := endpoint.At(topic).With(s.params()...)
+	return call(ctx, c, orSelected(endpoint.Purge, endpoint.PurgeSelected, args), args)
 }

@@ -24,13 +24,13 @@ func splitGroup(name string) (group, queue string) {
 
 // Groups lists the groups of a topic, or for "" all groups.
 func (c *Client) Groups(ctx context.Context, topic string) ([]api.Group, error) {
-	list, err := call(ctx, c, endpoint.Groups.At().With("topic", topic))
+	list, err := call(ctx, c, endpoint.Groups, endpoint.At().With("topic", topic))
 	return list.Items, err
 }
 
 // Group describes one group, with an item for each partition.
 func (c *Client) Group(ctx context.Context, name string) (api.Group, error) {
-	return call(ctx, c, endpoint.Group.At(name))
+	return call(ctx, c, endpoint.Group, endpoint.At(name))
 }
 
 // ResetOptions say where ResetGroup moves a group.
@@ -47,26 +47,26 @@ type ResetOptions struct {
 // ResetGroup moves a group that has no members. It returns the sequences that
 // are delivered next.
 func (c *Client) ResetGroup(ctx context.Context, name string, o ResetOptions) (api.GroupReset, error) {
-	r := orSelected(endpoint.ResetGroup, endpoint.ResetSelected, name, "partition", commaList(o.Partitions), "dry_run", endpoint.UnlessZero(o.DryRun))
-	return call(ctx, c, r.With("to", o.To))
+	args := endpoint.At(name).With("partition", commaList(o.Partitions), "dry_run", endpoint.UnlessZero(o.DryRun))
+	return call(ctx, c, orSelected(endpoint.ResetGroup, endpoint.ResetSelected, args), args.With("to", o.To))
 }
 
 // DeleteGroup deletes a group that has no members.
 func (c *Client) DeleteGroup(ctx context.Context, name string) error {
-	_, err := call(ctx, c, endpoint.DeleteGroup.At(name))
+	_, err := call(ctx, c, endpoint.DeleteGroup, endpoint.At(name))
 	return err
 }
 
 // PurgeGroup drops all that a group has not settled, also what is in flight or
 // delayed. Its consumers may run meanwhile.
 func (c *Client) PurgeGroup(ctx context.Context, name string) (api.Purged, error) {
-	return call(ctx, c, endpoint.PurgeGroup.At(name))
+	return call(ctx, c, endpoint.PurgeGroup, endpoint.At(name))
 }
 
 // Explain says why a group is stalled on a partition. With the group "" it
 // answers for every group.
 func (c *Client) Explain(ctx context.Context, topic string, partition uint16, group string) ([]api.Explanation, error) {
 	group, queue := splitGroup(group)
-	list, err := call(ctx, c, endpoint.Explain.At().With("topic", topic, "partition", fmt.Sprint(partition), "group", group, "queue", queue))
+	list, err := call(ctx, c, endpoint.Explain, endpoint.At().With("topic", topic, "partition", fmt.Sprint(partition), "group", group, "queue", queue))
 	return list.Items, err
 }

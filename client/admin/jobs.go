@@ -10,11 +10,11 @@ import (
 )
 
 func (c *Client) callJob(ctx context.Context, e endpoint.Of[api.Job], queue, id string, o client.JobOptions) (api.Job, error) {
-	r, err := e.AtJob(queue, o.Group, id, o.Name)
+	args, err := endpoint.AtJob(queue, o.Group, id, o.Name)
 	if err != nil {
 		return api.Job{}, &client.Error{Code: wire.CodeMalformedPayload, Message: err.Error()}
 	}
-	return call(ctx, c, r.With("skip_failed", endpoint.UnlessZero(o.SkipFailed)))
+	return call(ctx, c, e, args.With("skip_failed", endpoint.UnlessZero(o.SkipFailed)))
 }
 
 // Job is [client.Client.Job].
@@ -34,11 +34,11 @@ func (c *Client) RetryJob(ctx context.Context, queue, id string, o client.JobOpt
 
 // SignalJob is [client.Client.SignalJob].
 func (c *Client) SignalJob(ctx context.Context, queue, id string, s api.Signal, o client.JobOptions) (api.Signalled, error) {
-	r, err := endpoint.SignalCall(queue, o.Group, id, o.Name, s)
+	args, err := endpoint.SignalArgs(queue, o.Group, id, o.Name, s)
 	if err != nil {
 		return api.Signalled{}, &client.Error{Code: wire.CodeMalformedPayload, Message: err.Error()}
 	}
-	return call(ctx, c, r)
+	return call(ctx, c, endpoint.Signal, args)
 }
 
 func jobParams(s client.JobSelection, after string, most int) []string {
@@ -47,28 +47,28 @@ func jobParams(s client.JobSelection, after string, most int) []string {
 
 // Jobs is [client.Client.Jobs].
 func (c *Client) Jobs(ctx context.Context, queue string, s client.JobSelection, after string, most int) (api.Jobs, error) {
-	return call(ctx, c, endpoint.Jobs.At(queue).With(jobParams(s, after, most)...))
+	return call(ctx, c, endpoint.Jobs, endpoint.At(queue).With(jobParams(s, after, most)...))
 }
 
 // CancelJobs is one step of [client.Client.CancelJobs]. after is "" for the
 // first, and then Next of the step before, until that is "".
 func (c *Client) CancelJobs(ctx context.Context, queue string, s client.JobSelection, after string) (api.JobsChanged, error) {
-	return call(ctx, c, endpoint.CancelJobs.At(queue).With(jobParams(s, after, 0)...))
+	return call(ctx, c, endpoint.CancelJobs, endpoint.At(queue).With(jobParams(s, after, 0)...))
 }
 
 // RetryJobs is one step of [client.Client.RetryJobs], as CancelJobs is.
 func (c *Client) RetryJobs(ctx context.Context, queue string, s client.JobSelection, after string) (api.JobsChanged, error) {
-	return call(ctx, c, endpoint.RetryJobs.At(queue).With(jobParams(s, after, 0)...))
+	return call(ctx, c, endpoint.RetryJobs, endpoint.At(queue).With(jobParams(s, after, 0)...))
 }
 
 // FinishedJobs lists the last 100 jobs of a queue that have run and ended under
 // its present leader. group is a shared group, or "" for the default group.
 func (c *Client) FinishedJobs(ctx context.Context, queue, group string) (api.FinishedJobs, error) {
-	return call(ctx, c, endpoint.FinishedJobs.At(queue).With("group", group))
+	return call(ctx, c, endpoint.FinishedJobs, endpoint.At(queue).With("group", group))
 }
 
 // Tasks returns the successes, failures and run times of a queue's tasks under
 // its present leader. group is as for FinishedJobs.
 func (c *Client) Tasks(ctx context.Context, queue, group string) (api.Tasks, error) {
-	return call(ctx, c, endpoint.Tasks.At(queue).With("group", group))
+	return call(ctx, c, endpoint.Tasks, endpoint.At(queue).With("group", group))
 }

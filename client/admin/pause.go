@@ -10,20 +10,20 @@ import (
 // Pause lets no further job of a topic start: in the named shared group, or for
 // "" in all of them. Running jobs finish, and publishes are stored.
 func (c *Client) Pause(ctx context.Context, topic, group string) (api.Pause, error) {
-	return call(ctx, c, endpoint.Pause.At(topic).With("group", group))
+	return call(ctx, c, endpoint.Pause, endpoint.At(topic).With("group", group))
 }
 
 // Resume undoes a Pause with the same arguments.
 func (c *Client) Resume(ctx context.Context, topic, group string) (api.Pause, error) {
-	return call(ctx, c, endpoint.Resume.At(topic).With("group", group))
+	return call(ctx, c, endpoint.Resume, endpoint.At(topic).With("group", group))
 }
 
 // PauseGroup is Pause for a group whose topic the caller does not know.
 func (c *Client) PauseGroup(ctx context.Context, name string) (api.Pause, error) {
-	return call(ctx, c, endpoint.PauseGroup.At(name))
+	return call(ctx, c, endpoint.PauseGroup, endpoint.At(name))
 }
 
 // ResumeGroup undoes PauseGroup.
 func (c *Client) ResumeGroup(ctx context.Context, name string) (api.Pause, error) {
-	return call(ctx, c, endpoint.ResumeGroup.At(name))
+	return call(ctx, c, endpoint.ResumeGroup, endpoint.At(name))
 }

@@ -11,19 +11,19 @@ import (
 // topic that exists keeps its configuration, and only gets its default group if
 // spec asks for a queue.
 func (c *Client) CreateTopic(ctx context.Context, name string, spec api.TopicSpec) (api.Declared, error) {
-	return call(ctx, c, endpoint.CreateTopic.At(name).WithBody(spec))
+	return call(ctx, c, endpoint.CreateTopic, endpoint.At(name).WithBody(spec))
 }
 
 // ChangeTopic changes settings, attributes and dead-letter topic: all of them,
 // or none.
 func (c *Client) ChangeTopic(ctx context.Context, name string, change api.TopicChange) (api.Queue, error) {
-	return call(ctx, c, endpoint.ChangeTopic.At(name).WithBody(change))
+	return call(ctx, c, endpoint.ChangeTopic, endpoint.At(name).WithBody(change))
 }
 
 // Queue describes a topic and its default group. It reads no message, and sees
 // every change that was acknowledged before the call.
 func (c *Client) Queue(ctx context.Context, name string) (api.Queue, error) {
-	return call(ctx, c, endpoint.Queue.At(name))
+	return call(ctx, c, endpoint.Queue, endpoint.At(name))
 }
 
 // QueuesOptions say which queues are listed.
@@ -40,7 +40,7 @@ type QueuesOptions struct {
 
 // Queues reads one page of the queues on which the caller has a right.
 func (c *Client) Queues(ctx context.Context, o QueuesOptions) (api.Queues, error) {
-	return call(ctx, c, endpoint.Queues.At().
+	return call(ctx, c, endpoint.Queues, endpoint.At().
 		With("prefix", o.Prefix, "dead_letter_topic", o.DeadLetterTopic, "after", o.After, "max", endpoint.UnlessZero(o.Max)))
 }
 
@@ -60,6 +60,6 @@ type MoveOptions struct {
 // default group has neither settled nor in flight. Each is published and
 // settled in one step. Only ctx limits the time.
 func (c *Client) RedriveQueue(ctx context.Context, name string, o MoveOptions) (m api.Moved, err error) {
-	return call(ctx, c, endpoint.RedriveQueue.At(name).
+	return call(ctx, c, endpoint.RedriveQueue, endpoint.At(name).
 		With("to", o.To, "limit", endpoint.UnlessZero(o.Limit), "from", commaList(o.From), "until", commaList(o.Until)))
 }

@@ -30,15 +30,15 @@ type SearchOptions struct {
 // Search reads one page of the messages of a topic that match. Its work is
 // bounded, so a page may be empty though it is not Done.
 func (c *Client) Search(ctx context.Context, topic string, o SearchOptions) (api.Search, error) {
-	r := endpoint.Search.At().With("topic", topic, "from", commaList(o.From), "key", o.Key, "text", o.Text, "max", endpoint.UnlessZero(o.Max))
+	args := endpoint.At().With("topic", topic, "from", commaList(o.From), "key", o.Key, "text", o.Text, "max", endpoint.UnlessZero(o.Max))
 	if o.Back != nil {
-		r.Query.Set("back", strconv.FormatUint(*o.Back, 10))
+		args.Query.Set("back", strconv.FormatUint(*o.Back, 10))
 	}
 	if !o.Since.IsZero() {
-		r.Query.Set("time", api.FormatTime(o.Since))
+		args.Query.Set("time", api.FormatTime(o.Since))
 	}
 	for _, h := range o.Headers {
-		r.Query.Add("header", h)
+		args.Query.Add("header", h)
 	}
-	return call(ctx, c, r)
+	return call(ctx, c, endpoint.Search, args)
 }

@@ -9,13 +9,13 @@ import (
 
 // Topics lists the topics.
 func (c *Client) Topics(ctx context.Context) ([]api.Topic, error) {
-	list, err := call(ctx, c, endpoint.Topics.At())
+	list, err := call(ctx, c, endpoint.Topics, endpoint.At())
 	return list.Items, err
 }
 
 // Topic describes one topic.
 func (c *Client) Topic(ctx context.Context, name string) (api.Topic, error) {
-	return call(ctx, c, endpoint.Topic.At(name))
+	return call(ctx, c, endpoint.Topic, endpoint.At(name))
 }
 
 // TailOptions say which messages Tail reads.
@@ -30,6 +30,6 @@ type TailOptions struct {
 
 // Tail reads one page of a topic. It needs no group and settles nothing.
 func (c *Client) Tail(ctx context.Context, topic string, o TailOptions) (api.Tail, error) {
-	return call(ctx, c, endpoint.Tail.At().
+	return call(ctx, c, endpoint.Tail, endpoint.At().
 		With("topic", topic, "from", commaList(o.From), "back", endpoint.UnlessZero(o.Back), "max", endpoint.UnlessZero(o.Max)))
 }

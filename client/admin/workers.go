@@ -9,5 +9,5 @@ import (
 
 // Workers lists the workers of a shared group, or of a DefaultGroup.
 func (c *Client) Workers(ctx context.Context, group string) (api.Workers, error) {
-	return call(ctx, c, endpoint.Workers.At(group))
+	return call(ctx, c, endpoint.Workers, endpoint.At(group))
 }

@@ -89,7 +89,7 @@ func (a *App) queueSpec(queue string) api.TopicSpec {
 }
 
 func (a *App) create(ctx context.Context, queue string) (made api.Declared, err error) {
-	err = hooks.Send(ctx, a.c, endpoint.CreateTopic.At(queue).WithBody(a.queueSpec(queue)).Request, &made)
+	err = hooks.Send(ctx, a.c, endpoint.NewRequest(endpoint.CreateTopic, endpoint.At(queue).WithBody(a.queueSpec(queue))), &made)
 	return made, err
 }
 
@@ -158,7 +158,7 @@ func (o Options) matches(s api.Schedule) bool {
 func (a *App) prune(ctx context.Context) error {
 	for after := ""; ; {
 		var page api.Queues
-		if err := hooks.Send(ctx, a.c, endpoint.Queues.At().With("after", after).Request, &page); err != nil {
+		if err := hooks.Send(ctx, a.c, endpoint.NewRequest(endpoint.Queues, endpoint.At().With("after", after)), &page); err != nil {
 			return err
 		}
 		for _, q := range page.Items {

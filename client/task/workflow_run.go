@@ -202,13 +202,14 @@ func (b brokerStore) steps(ctx context.Context) (steps []api.Step, err error) {
 	}
 	for after := "0"; after != "" && err == nil; {
 		var page api.Steps
-		err = hooks.Send(ctx, b.app.c, endpoint.Steps.At(b.queue, b.job.JobID()).With("after", after).Request, &page)
+		err = hooks.Send(ctx, b.app.c, endpoint.NewRequest(endpoint.Steps, endpoint.At(b.queue, b.job.JobID()).With("after", after)), &page)
 		steps, after = append(steps, page.Items...), page.Next
 	}
 	return steps, err
 }
 
 func (b brokerStore) children(ctx context.Context, set, state, after string) (page api.Children, err error) {
-	err = hooks.Send(ctx, b.app.c, endpoint.Children.At(b.queue, b.job.JobID()).With("set", set, "state", state, "after", after).Request, &page)
+	args := endpoint.At(b.queue, b.job.JobID()).With("set", set, "state", state, "after", after)
+	err = hooks.Send(ctx, b.app.c, endpoint.NewRequest(endpoint.Children, args), &page)
 	return page, err
 }

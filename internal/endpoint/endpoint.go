@@ -96,57 +96,61 @@ func (p Permit) except(params string) Permit {
 var All []*Endpoint
 
 // Of is an endpoint whose answer is a T. That is any if package api has no type
-// for it.
-type Of[T any] struct{ *Endpoint }
+// for it. It has no methods, because each importer would compile all of them
+// for each T.
+type Of[T any] *Endpoint
 
 // row adds an endpoint of the admin port. params has spaces between the names.
-func row[T any](pattern string, p Permit, params, about string) Of[T] {
-	e := &Endpoint{Admin: route(pattern, params), Permit: p, About: about, Answer: reflect.TypeFor[T]()}
+func row[T any](pattern string, p Permit, params, about string, options ...option) Of[T] {
+	return add(reflect.TypeFor[T](), pattern, p, params, about, options)
+}
+
+func add(answer reflect.Type, pattern string, p Permit, params, about string, options []option) *Endpoint {
+	e := &Endpoint{Admin: route(pattern, params), Permit: p, About: about, Answer: answer}
 	e.Repeatable = e.Admin.Method == "GET"
+	for _, set := range options {
+		set(e)
+	}
 	All = append(All, e)
-	return Of[T]{e}
+	return e
 }
 
 // httpRow adds an endpoint that only the HTTP port has. Package rest has the
 // types of its bodies.
 func httpRow(action, pattern string, p Permit, params string) Of[any] {
-	return row[any]("", p, "", "").onHTTP(action, pattern).httpParams(params)
+	return row[any]("", p, "", "", onHTTP(action, pattern), httpParams(params))
 }
 
 // queueRow adds the endpoint of a group once more, for the default group of a
 // queue. That group has no name that a path could hold.
-func queueRow[T any](group Of[T], about string) *Endpoint {
-	e := *group.Endpoint
+func queueRow(group *Endpoint, about string) *Endpoint {
+	e := *group
 	e.Admin.Path = strings.Replace(e.Admin.Path, "/v1/groups/{name}", "/v1/queues/{name}/group", 1)
 	e.HTTP, e.Action, e.About = Route{}, "", about
-	e.OfGroup, group.ofQueue = group.Endpoint, &e
+	e.OfGroup, group.ofQueue = group, &e
 	All = append(All, &e)
 	return &e
 }
 
+// option sets a field that only some rows need.
+type option func(*Endpoint)
+
 // onHTTP lets the HTTP port serve the endpoint, with the same parameters.
-func (e Of[T]) onHTTP(action, pattern string) Of[T] {
-	e.Action, e.HTTP = action, route(pattern, "")
-	e.HTTP.Params = e.Admin.Params
-	return e
+func onHTTP(action, pattern string) option {
+	return func(e *Endpoint) {
+		e.Action, e.HTTP = action, route(pattern, "")
+		e.HTTP.Params = e.Admin.Params
+	}
 }
 
-func (e Of[T]) httpParams(params string) Of[T] {
-	e.HTTP.Params = strings.Fields(params)
-	return e
+func httpParams(params string) option {
+	return func(e *Endpoint) { e.HTTP.Params = strings.Fields(params) }
 }
 
-func (e Of[T]) takes(body any) Of[T] {
-	e.Body = reflect.TypeOf(body)
-	return e
+func takes(body any) option {
+	return func(e *Endpoint) { e.Body = reflect.TypeOf(body) }
 }
 
-func (e Of[T]) repeatable() Of[T] {
-	e.Repeatable = true
-	return e
-}
+func repeatable(e *Endpoint) { e.Repeatable = true }
 
-func (e Of[T]) long() Of[T] {
-	e.Long = true
-	return e
-}
+func long(e *Endpoint) { e.Long = true }

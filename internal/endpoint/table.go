@@ -41,20 +41,20 @@ var (
 	Topics      = row[api.List[api.Topic]]("GET /v1/topics", forAnyUser, "", "all topics")
 	Topic       = row[api.Topic]("GET /v1/topics/{name...}", forAnyUser, "", "one topic")
 	CreateTopic = row[api.Declared]("PUT /v1/topics/{name}", forCreators, "",
-		"make a topic or queue as the body says, unless it exists").
-		repeatable().takes(api.TopicSpec{}).onHTTP("create", "PUT")
+		"make a topic or queue as the body says, unless it exists",
+		repeatable, takes(api.TopicSpec{}), onHTTP("create", "PUT"))
 	ChangeTopic = row[api.Queue]("PATCH /v1/topics/{name}", forOperators, "",
-		"change settings, attributes and dead-letter topic as the body says").
-		repeatable().takes(api.TopicChange{}).onHTTP("change", "PATCH")
+		"change settings, attributes and dead-letter topic as the body says",
+		repeatable, takes(api.TopicChange{}), onHTTP("change", "PATCH"))
 	SetTopic = row[api.List[api.Setting]]("POST /v1/topics/{name}/settings", forOperators, AnySetting,
-		"?KEY=VALUE&KEY=default: change settings of a topic").
-		repeatable()
+		"?KEY=VALUE&KEY=default: change settings of a topic",
+		repeatable)
 	Pause = row[api.Pause]("POST /v1/topics/{name}/pause", forOperators, "group",
-		"?group=G: start no job, in all shared groups or in one").
-		repeatable().onHTTP("pause", "POST /pause")
+		"?group=G: start no job, in all shared groups or in one",
+		repeatable, onHTTP("pause", "POST /pause"))
 	Resume = row[api.Pause]("POST /v1/topics/{name}/resume", forOperators, "group",
-		"?group=G: undo that").
-		repeatable().onHTTP("resume", "POST /resume")
+		"?group=G: undo that",
+		repeatable, onHTTP("resume", "POST /resume"))
 	Tail = row[api.Tail]("GET /v1/tail", forReaders, "topic from back max",
 		"?topic=T&back=N or &from=1,1, &max=N: a topic's records, without a consumer group")
 	Search = row[api.Search]("GET /v1/search", forReaders, "topic partition from back time key header text max cut",
@@ -62,8 +62,8 @@ var (
 	Message = row[api.List[api.MessageState]]("GET /v1/message", forWatchers, "topic partition sequence",
 		"?topic=T&partition=P&sequence=S: a message's state in each group")
 	PublishAsOperator = row[api.PartitionSeq]("POST /v1/topics/{name}/messages", forOperators, "",
-		"publish the message in the body").
-		takes(NewMessage{})
+		"publish the message in the body",
+		takes(NewMessage{}))
 )
 
 // NewMessage is the body of PublishAsOperator.
@@ -79,17 +79,17 @@ var (
 	Workers = row[api.Workers]("GET /v1/groups/{name}/workers", forWatchers, "",
 		"the workers of a shared group, those on probation first")
 	Keys = row[api.Keys]("GET /v1/groups/{name}/keys", forReaders, "max",
-		"?max=N: the keys with the most waiting jobs").
-		onHTTP("keys", "GET /keys").httpParams("group max")
+		"?max=N: the keys with the most waiting jobs",
+		onHTTP("keys", "GET /keys"), httpParams("group max"))
 	SetGroup = row[api.List[api.Setting]]("POST /v1/groups/{name}/settings", forOperators, AnySetting,
-		"?KEY=VALUE&KEY=default: change settings of a group").
-		repeatable()
+		"?KEY=VALUE&KEY=default: change settings of a group",
+		repeatable)
 	PauseGroup = row[api.Pause]("POST /v1/groups/{name}/pause", forOperators, "",
-		"start no job in a shared group").
-		repeatable()
+		"start no job in a shared group",
+		repeatable)
 	ResumeGroup = row[api.Pause]("POST /v1/groups/{name}/resume", forOperators, "",
-		"undo that").
-		repeatable()
+		"undo that",
+		repeatable)
 	ResetGroup = row[api.GroupReset]("POST /v1/groups/{name}/reset", forOperators.except("partition dry_run"), resetParams,
 		"?to=earliest|latest|SEQ|TIME: set the position of a group that has no members")
 	ResetSelected = row[api.GroupReset]("POST /v1/groups/{name}/reset/selected", forOperators, resetParams,
@@ -103,8 +103,8 @@ var (
 	Queues = row[api.Queues]("GET /v1/queues", forAnyUser, "prefix dead_letter_topic after max",
 		"?prefix=P&dead_letter_topic=T&after=NAME&max=N: queues, by name")
 	Queue = row[api.Queue]("GET /v1/queues/{name}", forAnyUser, "",
-		"one queue: its counts, settings and attributes").
-		onHTTP("describe", "GET")
+		"one queue: its counts, settings and attributes",
+		onHTTP("describe", "GET"))
 	_                = queueRow(Group, "a queue's default group, as /v1/groups/{name}")
 	_                = queueRow(Workers, "as for a group")
 	_                = queueRow(Keys, "as for a group")
@@ -118,84 +118,84 @@ var (
 	NamedDeadLetters = row[api.DeadLetters]("GET /v1/queues/{name}/letters", forReaders, "state from max values",
 		"?state=live: the messages of a named dead-letter topic, as /v1/dlq")
 	RedriveQueue = row[api.Moved]("POST /v1/queues/{name}/redrive", forOperators, "to limit from until",
-		"?to=TOPIC&limit=N: move the messages of a named dead-letter topic back").
-		repeatable().long()
+		"?to=TOPIC&limit=N: move the messages of a named dead-letter topic back",
+		repeatable, long)
 )
 
 // Jobs. A retry is not repeatable: it could skip a later attempt's backoff.
 var (
 	Jobs = row[api.Jobs]("GET /v1/queues/{name}/jobs", forReaders, jobSelection+" after max name wait",
-		"?state=S&key=K&task=T&after=NEXT&max=N: a page of jobs; ?name=N&wait=30s: one job").
-		onHTTP("list_jobs", "GET /jobs")
+		"?state=S&key=K&task=T&after=NEXT&max=N: a page of jobs; ?name=N&wait=30s: one job",
+		onHTTP("list_jobs", "GET /jobs"))
 	Job = row[api.Job]("GET /v1/queues/{name}/jobs/{job}", forSubmitters, "group wait",
-		"?wait=30s: one job, at once or when it has ended").
-		onHTTP("show_job", "GET /jobs/{job}").httpParams("wait group")
+		"?wait=30s: one job, at once or when it has ended",
+		onHTTP("show_job", "GET /jobs/{job}"), httpParams("wait group"))
 	JobEnds = row[api.JobIDs]("GET /v1/queues/{name}/ends", forSubmitters, "group wait",
-		"?wait=30s: which of the jobs in the body have ended").
-		takes(api.JobIDs{}).onHTTP("wait_jobs", "POST /jobs/wait").httpParams("wait group")
+		"?wait=30s: which of the jobs in the body have ended",
+		takes(api.JobIDs{}), onHTTP("wait_jobs", "POST /jobs/wait"), httpParams("wait group"))
 	FinishedJobs = row[api.FinishedJobs]("GET /v1/queues/{name}/finished", forReaders, "group",
-		"the last jobs that have run and ended").
-		onHTTP("finished_jobs", "GET /finished")
+		"the last jobs that have run and ended",
+		onHTTP("finished_jobs", "GET /finished"))
 	Tasks = row[api.Tasks]("GET /v1/queues/{name}/tasks", forWatchers, "group",
-		"successes, failures and run times of each task").
-		onHTTP("tasks", "GET /tasks")
+		"successes, failures and run times of each task",
+		onHTTP("tasks", "GET /tasks"))
 	CancelJob = row[api.Job]("DELETE /v1/queues/{name}/jobs/{job}", forOperators, "group",
-		"cancel a job").
-		repeatable().onHTTP("cancel_job", "DELETE /jobs/{job}")
+		"cancel a job",
+		repeatable, onHTTP("cancel_job", "DELETE /jobs/{job}"))
 	RetryJob = row[api.Job]("POST /v1/queues/{name}/jobs/{job}/retry", forOperators, "group skip_failed",
-		"make a job due now, or redrive a dead one; ?skip_failed=true: without its failed children").
-		onHTTP("retry_job", "POST /jobs/{job}/retry")
+		"make a job due now, or redrive a dead one; ?skip_failed=true: without its failed children",
+		onHTTP("retry_job", "POST /jobs/{job}/retry"))
 	CancelJobs = row[api.JobsChanged]("DELETE /v1/queues/{name}/jobs", forOperators, jobSelection+" after name",
-		"?state=S&key=K&task=T&after=NEXT: cancel many jobs; ?name=N: those of a name").
-		repeatable().onHTTP("cancel_jobs", "DELETE /jobs").httpParams(jobSelection + " name")
+		"?state=S&key=K&task=T&after=NEXT: cancel many jobs; ?name=N: those of a name",
+		repeatable, onHTTP("cancel_jobs", "DELETE /jobs"), httpParams(jobSelection+" name"))
 	RetryJobs = row[api.JobsChanged]("POST /v1/queues/{name}/jobs/retry", forOperators, jobSelection+" after name",
-		"?state=S&key=K&task=T&after=NEXT: retry many jobs; ?name=N: those of a name").
-		onHTTP("retry_jobs", "POST /jobs/retry").httpParams(jobSelection + " name")
+		"?state=S&key=K&task=T&after=NEXT: retry many jobs; ?name=N: those of a name",
+		onHTTP("retry_jobs", "POST /jobs/retry"), httpParams(jobSelection+" name"))
 	CancelSelected = row[api.JobsChanged]("POST /v1/queues/{name}/jobs/cancel/selected", forOperators, "group state jobs",
 		"?jobs=JOB,JOB&state=S: cancel some jobs")
 	RetrySelected = row[api.JobsChanged]("POST /v1/queues/{name}/jobs/retry/selected", forOperators, "group state jobs",
 		"?jobs=JOB,JOB&state=S: retry some jobs")
 )
 
-// Workflows. A signal is repeatable if it has an id: see SignalCall.
+// Workflows. A signal is repeatable if it has an id: see SignalArgs.
 var (
 	Steps = row[api.Steps]("GET /v1/queues/{name}/jobs/{job}/steps", forReaders, "after max cut",
-		"?after=NEXT&max=N&cut=BYTES: a page of a workflow's steps").
-		onHTTP("steps", "GET /jobs/{job}/steps")
+		"?after=NEXT&max=N&cut=BYTES: a page of a workflow's steps",
+		onHTTP("steps", "GET /jobs/{job}/steps"))
 	Children = row[api.Children]("GET /v1/queues/{name}/jobs/{job}/children", forReaders, "set state after max cut",
-		"?set=S&state=failed&after=INDEX&max=N&cut=BYTES: a page of its children").
-		onHTTP("children", "GET /jobs/{job}/children")
+		"?set=S&state=failed&after=INDEX&max=N&cut=BYTES: a page of its children",
+		onHTTP("children", "GET /jobs/{job}/children"))
 	Signal = row[api.Signalled]("POST /v1/queues/{name}/jobs/{job}/signal", forSignallers, "",
-		"send a job the signal in the body").
-		takes(api.Signal{}).onHTTP("signal", "POST /jobs/{job}/signal")
+		"send a job the signal in the body",
+		takes(api.Signal{}), onHTTP("signal", "POST /jobs/{job}/signal"))
 	SignalNamed = row[api.Signalled]("POST /v1/queues/{name}/jobs/signal", forSignallers, "name",
-		"?name=N: the same for the job of a name").
-		takes(api.Signal{}).onHTTP("signal_named", "POST /jobs/signal")
+		"?name=N: the same for the job of a name",
+		takes(api.Signal{}), onHTTP("signal_named", "POST /jobs/signal"))
 )
 
 // Schedules.
 var (
 	Schedules = row[api.Schedules]("GET /v1/queues/{name}/schedules", forReaders, "after max",
-		"?after=NAME&max=N: a queue's schedules, by name").
-		onHTTP("list_schedules", "GET /schedules")
+		"?after=NAME&max=N: a queue's schedules, by name",
+		onHTTP("list_schedules", "GET /schedules"))
 	Schedule = row[api.Schedule]("GET /v1/queues/{name}/schedules/{schedule}", forReaders, "",
-		"one schedule, with its next times").
-		onHTTP("show_schedule", "GET /schedules/{schedule}")
+		"one schedule, with its next times",
+		onHTTP("show_schedule", "GET /schedules/{schedule}"))
 	SetSchedule = row[api.ScheduleSet]("PUT /v1/queues/{name}/schedules/{schedule}", forOperators, "",
-		"make or change a schedule as the body says").
-		repeatable().takes(api.ScheduleSpec{}).onHTTP("set_schedule", "PUT /schedules/{schedule}")
+		"make or change a schedule as the body says",
+		repeatable, takes(api.ScheduleSpec{}), onHTTP("set_schedule", "PUT /schedules/{schedule}"))
 	DeleteSchedule = row[api.ScheduleDeleted]("DELETE /v1/queues/{name}/schedules/{schedule}", forOperators, "",
-		"delete a schedule; its jobs stay").
-		repeatable().onHTTP("delete_schedule", "DELETE /schedules/{schedule}")
+		"delete a schedule; its jobs stay",
+		repeatable, onHTTP("delete_schedule", "DELETE /schedules/{schedule}"))
 	PauseSchedule = row[api.Schedule]("POST /v1/queues/{name}/schedules/{schedule}/pause", forOperators, "",
-		"make no jobs until it is resumed").
-		repeatable().onHTTP("pause_schedule", "POST /schedules/{schedule}/pause")
+		"make no jobs until it is resumed",
+		repeatable, onHTTP("pause_schedule", "POST /schedules/{schedule}/pause"))
 	ResumeSchedule = row[api.Schedule]("POST /v1/queues/{name}/schedules/{schedule}/resume", forOperators, "",
-		"go on with its next time from now").
-		repeatable().onHTTP("resume_schedule", "POST /schedules/{schedule}/resume")
+		"go on with its next time from now",
+		repeatable, onHTTP("resume_schedule", "POST /schedules/{schedule}/resume"))
 	RunSchedule = row[api.ScheduleRun]("POST /v1/queues/{name}/schedules/{schedule}/run", forOperators, "",
-		"make a job of it now").
-		onHTTP("run_schedule", "POST /schedules/{schedule}/run")
+		"make a job of it now",
+		onHTTP("run_schedule", "POST /schedules/{schedule}/run"))
 )
 
 // Dead letters.
@@ -206,24 +206,24 @@ var (
 	DeadLetterErrors = row[api.DeadLetterErrors]("GET /v1/dlq/errors", forReaders, "topic named source group from key header text",
 		"?topic=T&from=1,1: count dead letters by their error")
 	Redrive = row[api.Redriven]("POST /v1/dlq/{name}/redrive", forOperators.except(redriveParams), redriveParams,
-		"publish each dead letter back to its topic, once").
-		long()
+		"publish each dead letter back to its topic, once",
+		long)
 	RedriveSelected = row[api.Redriven]("POST /v1/dlq/{name}/redrive/selected", forOperators, redriveParams,
-		"?group=G&partition=P&first=S&last=S&limit=N&to=TOPIC: redrive some").
-		long()
+		"?group=G&partition=P&first=S&last=S&limit=N&to=TOPIC: redrive some",
+		long)
 	Purge = row[api.Purged]("POST /v1/dlq/{name}/purge", forOperators.except(purgeParams), purgeParams,
-		"discard the dead letters").
-		long()
+		"discard the dead letters",
+		long)
 	PurgeSelected = row[api.Purged]("POST /v1/dlq/{name}/purge/selected", forOperators, purgeParams,
-		"?group=G&partition=P&first=S&last=S&limit=N: purge some").
-		long()
+		"?group=G&partition=P&first=S&last=S&limit=N: purge some",
+		long)
 )
 
 // Backups and diagnosis.
 var (
 	BeginBackup = row[api.Backup]("POST /v1/backups", forAdministrators, "",
-		"begin a backup: keep a checkpoint with all that is acknowledged").
-		long()
+		"begin a backup: keep a checkpoint with all that is acknowledged",
+		long)
 	ReadBackup = row[any]("GET /v1/backups/{id}", forAdministrators, "path offset max",
 		"?path=P&offset=N&max=N: bytes of one of its files")
 	EndBackup      = row[any]("DELETE /v1/backups/{id}", forAdministrators, "", "end the backup")

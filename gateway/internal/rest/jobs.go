@@ -160,5 +160,5 @@ func (r request) changeJobs() error {
 	if r.query.Has("state") && r.query.Get("state") == "" || r.query.Has("key") && r.query.Get("key") == "" {
 		return service.Invalid("state and key must not be empty: leave out what does not select")
 	}
-	return r.answer(r.Caller.ChangeJobs(r.Context(), adminCall[api.JobsChanged](r)))
+	return r.answer(r.Caller.ChangeJobs(r.Context(), r.endpoint, r.adminArgs()))
 }

@@ -153,7 +153,7 @@ func (a *API) serve(r *httpio.Request, rt *route, escapedName, escapedItem strin
 		return req.lacks(rights)
 	}
 	// A spawn may lack the queue of its children instead.
-	if f.Code == wire.CodeUnknownTopic && !f.Unknown && rt.Endpoint != endpoint.Spawn.Endpoint {
+	if f.Code == wire.CodeUnknownTopic && !f.Unknown && rt.Endpoint != endpoint.Spawn {
 		f = f.WithStatus(f.Status)
 		path := topicsPath + url.PathEscape(req.topic)
 		f.Message = fmt.Sprintf(`there is no topic %q: make it with PUT %s, and the body {"queue": true} for a queue`, req.topic, path)

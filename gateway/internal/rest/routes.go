@@ -24,37 +24,37 @@ type handler struct {
 
 // handlers has the endpoints for which this port does more than forward.
 var handlers = map[*endpoint.Endpoint]handler{
-	endpoint.Publish.Endpoint: {serve: request.publish, answer: reflect.TypeFor[stored]()},
-	endpoint.Batch.Endpoint:   {serve: request.batch, answer: reflect.TypeFor[outcomes]()},
-	endpoint.Receive.Endpoint: {serve: request.receive, answer: reflect.TypeFor[api.List[delivery]]()},
-	endpoint.Ack.Endpoint:     {serve: request.ack, body: reflect.TypeFor[ackBody](), answer: reflect.TypeFor[acked]()},
-	endpoint.Nack.Endpoint:    {serve: request.nack, body: reflect.TypeFor[nackBody](), answer: reflect.TypeFor[outcomes]()},
-	endpoint.Extend.Endpoint:  {serve: request.extend, body: reflect.TypeFor[extendBody](), answer: reflect.TypeFor[outcomes]()},
-	endpoint.Events.Endpoint:  {serve: request.events},
+	endpoint.Publish: {serve: request.publish, answer: reflect.TypeFor[stored]()},
+	endpoint.Batch:   {serve: request.batch, answer: reflect.TypeFor[outcomes]()},
+	endpoint.Receive: {serve: request.receive, answer: reflect.TypeFor[api.List[delivery]]()},
+	endpoint.Ack:     {serve: request.ack, body: reflect.TypeFor[ackBody](), answer: reflect.TypeFor[acked]()},
+	endpoint.Nack:    {serve: request.nack, body: reflect.TypeFor[nackBody](), answer: reflect.TypeFor[outcomes]()},
+	endpoint.Extend:  {serve: request.extend, body: reflect.TypeFor[extendBody](), answer: reflect.TypeFor[outcomes]()},
+	endpoint.Events:  {serve: request.events},
 
-	endpoint.CreateTopic.Endpoint: {serve: request.create},
-	endpoint.ChangeTopic.Endpoint: {serve: request.change},
-	endpoint.DeleteTopic.Endpoint: {serve: request.delete, answer: reflect.TypeFor[deletion]()},
-	endpoint.Pause.Endpoint:       {serve: request.setPaused},
-	endpoint.Resume.Endpoint:      {serve: request.setPaused},
-	endpoint.Keys.Endpoint:        {serve: request.keys},
-	endpoint.SetSchedule.Endpoint: {serve: request.setSchedule, body: reflect.TypeFor[scheduleBody]()},
+	endpoint.CreateTopic: {serve: request.create},
+	endpoint.ChangeTopic: {serve: request.change},
+	endpoint.DeleteTopic: {serve: request.delete, answer: reflect.TypeFor[deletion]()},
+	endpoint.Pause:       {serve: request.setPaused},
+	endpoint.Resume:      {serve: request.setPaused},
+	endpoint.Keys:        {serve: request.keys},
+	endpoint.SetSchedule: {serve: request.setSchedule, body: reflect.TypeFor[scheduleBody]()},
 
-	endpoint.Jobs.Endpoint:       {serve: orNamed(request.listJobs, request.showJob)},
-	endpoint.Job.Endpoint:        {serve: request.showJob},
-	endpoint.JobEnds.Endpoint:    {serve: request.waitJobs, answer: reflect.TypeFor[endedJobs]()},
-	endpoint.CancelJob.Endpoint:  {serve: changeJob(endpoint.CancelJob)},
-	endpoint.RetryJob.Endpoint:   {serve: changeJob(endpoint.RetryJob)},
-	endpoint.CancelJobs.Endpoint: {serve: orNamed(request.changeJobs, changeJob(endpoint.CancelJob))},
-	endpoint.RetryJobs.Endpoint:  {serve: orNamed(request.changeJobs, changeJob(endpoint.RetryJob))},
+	endpoint.Jobs:       {serve: orNamed(request.listJobs, request.showJob)},
+	endpoint.Job:        {serve: request.showJob},
+	endpoint.JobEnds:    {serve: request.waitJobs, answer: reflect.TypeFor[endedJobs]()},
+	endpoint.CancelJob:  {serve: changeJob(endpoint.CancelJob)},
+	endpoint.RetryJob:   {serve: changeJob(endpoint.RetryJob)},
+	endpoint.CancelJobs: {serve: orNamed(request.changeJobs, changeJob(endpoint.CancelJob))},
+	endpoint.RetryJobs:  {serve: orNamed(request.changeJobs, changeJob(endpoint.RetryJob))},
 
-	endpoint.Save.Endpoint:        {serve: request.save, body: reflect.TypeFor[saveBody](), answer: reflect.TypeFor[saved]()},
-	endpoint.Spawn.Endpoint:       {serve: request.spawn, body: reflect.TypeFor[spawnBody](), answer: reflect.TypeFor[workflow.Outcome]()},
-	endpoint.Wait.Endpoint:        {serve: request.wait, body: reflect.TypeFor[waitBody](), answer: reflect.TypeFor[workflow.Outcome]()},
-	endpoint.Steps.Endpoint:       {serve: request.forwardPage},
-	endpoint.Children.Endpoint:    {serve: request.forwardPage},
-	endpoint.Signal.Endpoint:      {serve: request.signal},
-	endpoint.SignalNamed.Endpoint: {serve: request.signal},
+	endpoint.Save:        {serve: request.save, body: reflect.TypeFor[saveBody](), answer: reflect.TypeFor[saved]()},
+	endpoint.Spawn:       {serve: request.spawn, body: reflect.TypeFor[spawnBody](), answer: reflect.TypeFor[workflow.Outcome]()},
+	endpoint.Wait:        {serve: request.wait, body: reflect.TypeFor[waitBody](), answer: reflect.TypeFor[workflow.Outcome]()},
+	endpoint.Steps:       {serve: request.forwardPage},
+	endpoint.Children:    {serve: request.forwardPage},
+	endpoint.Signal:      {serve: request.signal},
+	endpoint.SignalNamed: {serve: request.signal},
 }
 
 var routes = listRoutes()
@@ -90,7 +90,7 @@ func (rt *route) match(tail string) (item string, ok bool) {
 
 // forward passes a request on to the admin handler, which checks its values.
 func (r request) forward() error {
-	call := adminCall[any](r)
+	call := endpoint.NewRequest(r.endpoint, r.adminArgs())
 	if r.endpoint.Body != nil {
 		call.Body = reflect.New(r.endpoint.Body).Interface()
 		if err := r.decode(call.Body); err != nil {
@@ -98,12 +98,12 @@ func (r request) forward() error {
 		}
 	}
 	answer := reflect.New(r.endpoint.Answer).Interface()
-	return r.answer(answer, r.Caller.Send(r.Context(), call.Request, answer))
+	return r.answer(answer, r.Caller.Send(r.Context(), call, answer))
 }
 
-// adminCall returns a request as the admin handler takes it, without its body.
-func adminCall[T any](r request) endpoint.Call[T] {
-	call := endpoint.Of[T]{Endpoint: r.endpoint}.At(r.topic, r.item)
-	call.Query = r.query
-	return call
+// adminArgs returns a request as the admin handler takes it, without its body.
+func (r request) adminArgs() endpoint.Args {
+	args := endpoint.At(r.topic, r.item)
+	args.Query = r.query
+	return args
 }

@@ -48,7 +48,7 @@ func (r request) setSchedule() error {
 		spec.Headers = append(spec.Headers, api.MakeHeader(h.Name, []byte(h.Value)))
 	}
 
-	s, err := service.Call(r.Context(), r.Caller, endpoint.SetSchedule.At(r.topic, r.item).WithBody(spec))
+	s, err := service.Call(r.Context(), r.Caller, endpoint.SetSchedule, endpoint.At(r.topic, r.item).WithBody(spec))
 	if err != nil {
 		return err
 	}

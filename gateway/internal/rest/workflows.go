@@ -148,9 +148,9 @@ func (r request) signal() error {
 	if err := r.decode(&body); err != nil {
 		return err
 	}
-	call, err := endpoint.SignalCall(r.topic, "", r.item, r.query.Get("name"), body)
+	args, err := endpoint.SignalArgs(r.topic, "", r.item, r.query.Get("name"), body)
 	if err != nil {
 		return service.Invalid("%v", err)
 	}
-	return r.answer(service.Call(r.Context(), r.Caller, call))
+	return r.answer(service.Call(r.Context(), r.Caller, endpoint.Signal, args))
 }

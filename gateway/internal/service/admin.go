@@ -55,8 +55,8 @@ func (c Caller) Send(ctx context.Context, r endpoint.Request, answer any) error 
 }
 
 // Call is Send for an answer whose type is known.
-func Call[T any](ctx context.Context, c Caller, r endpoint.Call[T]) (answer T, err error) {
-	err = c.Send(ctx, r.Request, &answer)
+func Call[T any](ctx context.Context, c Caller, e endpoint.Of[T], args endpoint.Args) (answer T, err error) {
+	err = c.Send(ctx, endpoint.NewRequest(e, args), &answer)
 	return answer, err
 }
 

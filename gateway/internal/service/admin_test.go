@@ -99,7 +99,7 @@ func TestDeadlineKeepsReason(t *testing.T) {
 			_, _ = io.WriteString(w, body)
 		})})
 		defer s.Close()
-		_, err := Call(t.Context(), Caller{Service: s}, endpoint.RunSchedule.At("q", "s"))
+		_, err := Call(t.Context(), Caller{Service: s}, endpoint.RunSchedule, endpoint.At("q", "s"))
 		if f := FailureOf(err); f.Code != wire.CodeRateLimited || !f.Unknown || !strings.Contains(f.Message, "publishes_per_second") {
 			t.Errorf("%+v", f)
 		}

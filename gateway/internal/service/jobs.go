@@ -14,11 +14,11 @@ import (
 
 // OnJob looks a job up, cancels it or retries it.
 func (c Caller) OnJob(ctx context.Context, e endpoint.Of[api.Job], topic, id string, o client.JobOptions) (api.Job, error) {
-	r, err := e.AtJob(topic, o.Group, id, o.Name)
+	args, err := endpoint.AtJob(topic, o.Group, id, o.Name)
 	if err != nil {
 		return api.Job{}, Invalid("%v", err)
 	}
-	return Call(ctx, c, r.With("skip_failed", endpoint.UnlessZero(o.SkipFailed)))
+	return Call(ctx, c, e, args.With("skip_failed", endpoint.UnlessZero(o.SkipFailed)))
 }
 
 // ChangeWorkflows returns an outcome for each request, or one error for all.
@@ -47,10 +47,10 @@ func (c Caller) ChangeWorkflows(ctx context.Context, topic string, requests ...w
 
 // ChangeJobs cancels or retries all jobs of a selection. Each step has a slot
 // and a timeout of its own.
-func (c Caller) ChangeJobs(ctx context.Context, step endpoint.Call[api.JobsChanged]) (api.JobsChanged, error) {
+func (c Caller) ChangeJobs(ctx context.Context, e endpoint.Of[api.JobsChanged], selection endpoint.Args) (api.JobsChanged, error) {
 	var sum api.JobsChanged
 	for {
-		done, err := Call(ctx, c, step.With("after", sum.Next))
+		done, err := Call(ctx, c, e, selection.With("after", sum.Next))
 		if err != nil && sum.Changed > 0 {
 			f := *FailureOf(err)
 			f.Message += fmt.Sprintf("; at least %d jobs were changed before that", sum.Changed)

@@ -42,10 +42,10 @@ func (c Caller) WaitJob(ctx context.Context, topic, id string, o client.JobOptio
 // WaitJob does. Then it looks up each such job, and passes the outcome to add
 // until that returns false.
 func (c Caller) WaitJobs(ctx context.Context, topic, group string, ids []string, wait time.Duration, add func(string, api.Job, error) bool) error {
-	r := endpoint.JobEnds.At(topic).With("group", group)
+	r := endpoint.NewRequest(endpoint.JobEnds, endpoint.At(topic).With("group", group, "wait", api.JobWaitMax.String()))
 	var ended api.JobIDs
 	expired, err := c.longPoll(ctx, wait, func(ctx context.Context, cl *client.Client) error {
-		return cl.Call(ctx, r.Method, r.With("wait", api.JobWaitMax.String()).Target(), api.JobIDs{Jobs: ids}, &ended)
+		return cl.Call(ctx, r.Method, r.Target(), api.JobIDs{Jobs: ids}, &ended)
 	})
 	if err != nil {
 		return err

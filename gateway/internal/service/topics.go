@@ -14,13 +14,13 @@ import (
 // Create makes a topic or queue, or finds it.
 func (c Caller) Create(ctx context.Context, topic string, spec api.TopicSpec) (api.Declared, error) {
 	defer c.forget(topic)
-	return Call(ctx, c, endpoint.CreateTopic.At(topic).WithBody(spec))
+	return Call(ctx, c, endpoint.CreateTopic, endpoint.At(topic).WithBody(spec))
 }
 
 // Change changes settings, attributes and the dead-letter topic.
 func (c Caller) Change(ctx context.Context, topic string, change api.TopicChange) (api.Queue, error) {
 	defer c.forget(topic)
-	return Call(ctx, c, endpoint.ChangeTopic.At(topic).WithBody(change))
+	return Call(ctx, c, endpoint.ChangeTopic, endpoint.At(topic).WithBody(change))
 }
 
 // Delete deletes a topic. It reports whether there was one.
@@ -44,7 +44,7 @@ func (c Caller) Delete(ctx context.Context, topic string) (deleted bool, err err
 
 // Describe returns a topic as it is now, with the counts of its default group.
 func (c Caller) Describe(ctx context.Context, topic string) (api.Queue, error) {
-	return Call(ctx, c, endpoint.Queue.At(topic))
+	return Call(ctx, c, endpoint.Queue, endpoint.At(topic))
 }
 
 // Keys returns the keys with the most waiting jobs, of a shared group of a
@@ -73,7 +73,7 @@ func (c Caller) List(ctx context.Context, o admin.QueuesOptions) (api.Queues, er
 
 // Purge drops all that the default group has not settled.
 func (c Caller) Purge(ctx context.Context, topic string) (api.Purged, error) {
-	return Call(ctx, c, endpoint.PurgeGroup.At(wire.DefaultGroupName(topic)))
+	return Call(ctx, c, endpoint.PurgeGroup, endpoint.At(wire.DefaultGroupName(topic)))
 }
 
 // Redrive moves messages out of a dead-letter queue, each exactly once.
@@ -85,5 +85,5 @@ func (c Caller) Redrive(ctx context.Context, topic string, o admin.MoveOptions) 
 
 // Positions returns a topic with the last sequence of each partition.
 func (c Caller) Positions(ctx context.Context, topic string) (api.Topic, error) {
-	return Call(ctx, c, endpoint.Topic.At(topic))
+	return Call(ctx, c, endpoint.Topic, endpoint.At(topic))
 }

@@ -41,18 +41,18 @@ func shownState(j *api.Job) string {
 }
 
 func (j *shownJob) readSteps(ctx context.Context, c *call, a *admin.Client) error {
-	steps := endpoint.Steps.At(c.args[0], j.ID)
+	steps := endpoint.At(c.args[0], j.ID)
 	if !c.json {
 		steps = steps.With("cut", stepValueMax)
 	}
 	for after := "0"; after != ""; {
 		var page api.Steps
-		if err := hooks.AdminSend(ctx, a, steps.With("after", after).Request, &page); err != nil {
+		if err := hooks.AdminSend(ctx, a, endpoint.NewRequest(endpoint.Steps, steps.With("after", after)), &page); err != nil {
 			return err
 		}
 		for _, step := range page.Items {
 			s := shownStep{Step: step}
-			if err := s.readFailed(ctx, a, endpoint.Children.At(c.args[0], j.ID)); err != nil {
+			if err := s.readFailed(ctx, a, endpoint.At(c.args[0], j.ID)); err != nil {
 				return err
 			}
 			j.Steps = append(j.Steps, s)
@@ -63,15 +63,15 @@ func (j *shownJob) readSteps(ctx context.Context, c *call, a *admin.Client) erro
 	return nil
 }
 
-func (s *shownStep) readFailed(ctx context.Context, a *admin.Client, children endpoint.Call[api.Children]) error {
+func (s *shownStep) readFailed(ctx context.Context, a *admin.Client, job endpoint.Args) error {
 	if s.Children == nil {
 		return nil
 	}
 	wanted := min(int(s.Children.Failed), failedChildrenMax)
 	for after := "0"; after != "" && len(s.Failed) < wanted; {
 		var page api.Children
-		r := children.With("set", s.Name, "state", "failed", "after", after, "max", fmt.Sprint(wanted-len(s.Failed)))
-		if err := hooks.AdminSend(ctx, a, r.Request, &page); err != nil {
+		args := job.With("set", s.Name, "state", "failed", "after", after, "max", fmt.Sprint(wanted-len(s.Failed)))
+		if err := hooks.AdminSend(ctx, a, endpoint.NewRequest(endpoint.Children, args), &page); err != nil {
 			return err
 		}
 		s.Failed = append(s.Failed, page.Items...)

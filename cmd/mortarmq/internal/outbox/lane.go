@@ -157,7 +157,7 @@ func (l *lane) create(ctx context.Context, specJSON string) (api.Queue, error) {
 		return api.Queue{}, badRowError{fmt.Errorf("new_queue: %w", err)}
 	}
 	var answer api.Declared
-	request := endpoint.CreateTopic.At(l.queue)
+	request := endpoint.NewRequest(endpoint.CreateTopic, endpoint.At(l.queue))
 	err := l.relay.broker.Call(ctx, request.Method, request.Target(), spec, &answer)
 	if answer.Created {
 		l.relay.Log.Info("created a queue", "queue", l.queue)

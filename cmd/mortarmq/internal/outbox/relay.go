@@ -100,7 +100,7 @@ func (r *Relay) noteFailure(ctx context.Context, err error) {
 
 // watchBroker keeps brokerAway up to date.
 func (r *Relay) watchBroker(ctx context.Context) {
-	request := endpoint.Queues.At().With("max", "1")
+	request := endpoint.NewRequest(endpoint.Queues, endpoint.At().With("max", "1"))
 	for sleep(ctx, time.Second) {
 		probe, cancel := context.WithTimeout(ctx, r.Lease)
 		err := r.broker.Call(probe, request.Method, request.Target(), nil, nil)
