@@ -15,7 +15,7 @@ const common = { absWorkingDir: __dirname, bundle: true, platform: "node", targe
 const bundle = (file) => buildSync({ ...common, entryPoints: [file], write: false }).outputFiles.map(({ text }) => text).join("");
 
 // The thread's program is a string, because an application's bundler would leave a file behind.
-const program = bundle("src/thread-main.ts");
+const program = bundle("src/worker/thread-main.ts");
 const id = createHash("sha256").update(program).update(bundle("src/index.ts")).digest("hex");
 const define = { THREAD_PROGRAM: JSON.stringify(program), BUILD_ID: JSON.stringify(id) };
 

@@ -1,17 +1,17 @@
-import { AppWorker } from "./app-worker.js";
-import { clientOptions, type Client } from "./client.js";
-import { appHeader, findQueue, Sync } from "./declarations.js";
-import { invalid } from "./errors.js";
-import type { Logger } from "./log.js";
-import type { ClientOptions } from "./nodes.js";
-import { refuseUnknown } from "./options.js";
-import type { Settings } from "./queue.js";
-import { Recorder } from "./recorder.js";
-import { Registry } from "./registry.js";
-import type { Schema } from "./schema.js";
-import { command, registries } from "./shared.js";
-import { Task, type Middleware, type TaskHandler, type TaskOptions } from "./task.js";
-import { workerOptions, type WorkerOptions } from "./worker.js";
+import { invalid } from "./common/errors.js";
+import type { Logger } from "./common/log.js";
+import { refuseUnknown } from "./common/options.js";
+import type { Schema } from "./common/schema.js";
+import { command, registries } from "./common/shared.js";
+import { clientOptions, type Client } from "./queues/client.js";
+import type { Settings } from "./queues/queue.js";
+import { AppWorker } from "./tasks/app-worker.js";
+import { appHeader, findQueue, Sync } from "./tasks/declarations.js";
+import { Registry } from "./tasks/registry.js";
+import { Task, type Middleware, type TaskHandler, type TaskOptions } from "./tasks/task.js";
+import { Recorder } from "./testing/recorder.js";
+import type { ClientOptions } from "./transport/nodes.js";
+import { workerOptions, type WorkerOptions } from "./worker/worker.js";
 
 export interface AppOptions extends ClientOptions {
   /** Marks the app's schedules, so that `sync` can prune them. No other app on the broker may have it. */

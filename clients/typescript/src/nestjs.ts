@@ -1,14 +1,14 @@
 // The entry point mortarmq/nestjs. Only it needs NestJS.
 import { Logger, type DynamicModule } from "@nestjs/common";
 import { ContextIdFactory, ModuleRef, ModulesContainer } from "@nestjs/core";
-import type { AppWorker } from "./app-worker.js";
 import type { App } from "./app.js";
-import type { Job } from "./job.js";
-import { refuseUnknown } from "./options.js";
-import type { Registry } from "./registry.js";
-import { registries, shared } from "./shared.js";
-import type { Task, TaskHandler } from "./task.js";
-import type { WorkerOptions } from "./worker.js";
+import { refuseUnknown } from "./common/options.js";
+import { registries, shared } from "./common/shared.js";
+import type { AppWorker } from "./tasks/app-worker.js";
+import type { Registry } from "./tasks/registry.js";
+import type { Task, TaskHandler } from "./tasks/task.js";
+import type { Job } from "./worker/job.js";
+import type { WorkerOptions } from "./worker/worker.js";
 
 export interface TasksModuleOptions extends Omit<WorkerOptions, "signals"> {
   /** The concurrency of each queue, or false for an application that only publishes. Default: all queues that have handlers. */

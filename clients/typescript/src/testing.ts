@@ -5,11 +5,11 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { createInterface } from "node:readline";
 import { setTimeout } from "node:timers";
-import type { Client } from "./client.js";
+import { checkOptions } from "./common/options.js";
+import { redirects } from "./common/shared.js";
 import * as mortarmq from "./entry.js";
-import type { ClientOptions } from "./nodes.js";
-import { checkOptions } from "./options.js";
-import { redirects } from "./shared.js";
+import type { Client } from "./queues/client.js";
+import type { ClientOptions } from "./transport/nodes.js";
 
 export interface BrokerOptions {
   /** Default: `mortarmqd` in the directory `MORTARMQ_BIN`, or else on the PATH. */

@@ -1,10 +1,10 @@
 // The program of a supervised process. It loads the app, and runs the jobs that the supervisor sends.
 import { setImmediate, setInterval } from "node:timers";
 import { Worker as NodeThread } from "node:worker_threads";
-import type { Outcome } from "../leases.js";
-import { describe, Log } from "../log.js";
-import type { Attempt, Owner, Runner } from "../runner.js";
-import { flushTelemetry, reportFailure } from "../telemetry.js";
+import { describe, Log } from "../common/log.js";
+import { flushTelemetry, reportFailure } from "../tasks/telemetry.js";
+import type { Outcome } from "../worker/leases.js";
+import type { Attempt, Owner, Runner } from "../worker/runner.js";
 import { explain, load, type Loaded } from "./load.js";
 import { beatMillis, type Envelope, type Order, type Report } from "./messages.js";
 

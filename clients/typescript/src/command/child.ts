@@ -1,6 +1,6 @@
 import { fork, type ChildProcess } from "node:child_process";
 import { setImmediate } from "node:timers";
-import type { Attempt } from "../runner.js";
+import type { Attempt } from "../worker/runner.js";
 import { beatMillis, type Envelope, type Manifest, type Order, type Report } from "./messages.js";
 
 /** A job in a process. Times are those of `Child.age`. */

@@ -1,5 +1,5 @@
 import { parseArgs } from "node:util";
-import { workerLimits, type WorkerOptions } from "../worker.js";
+import { workerLimits, type WorkerOptions } from "../worker/worker.js";
 import type { Plan } from "./supervisor.js";
 
 export const usage = `usage: mortarmq-worker FILE [flags]         runs the tasks of the App that FILE exports

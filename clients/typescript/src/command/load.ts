@@ -1,10 +1,10 @@
 import { existsSync } from "node:fs";
 import { pathToFileURL } from "node:url";
 import type { App } from "../app.js";
-import { invalid } from "../errors.js";
-import { describe, isError } from "../log.js";
-import type { Registry } from "../registry.js";
-import { command, registries } from "../shared.js";
+import { invalid } from "../common/errors.js";
+import { describe, isError } from "../common/log.js";
+import { command, registries } from "../common/shared.js";
+import type { Registry } from "../tasks/registry.js";
 
 export interface Loaded {
   app: App;

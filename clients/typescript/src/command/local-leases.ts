@@ -1,5 +1,5 @@
-import { Leases, type Command, type LeaseHost, type LeaseOptions, type Notice, type Port } from "../leases.js";
-import { Turn } from "../turn.js";
+import { Leases, type Command, type LeaseHost, type LeaseOptions, type Notice, type Port } from "../worker/leases.js";
+import { Turn } from "../worker/turn.js";
 
 /** Holds leases on the supervisor's own event loop, which no handler can block. A thread would cost a copy of each job. */
 export class LocalLeases implements LeaseHost {

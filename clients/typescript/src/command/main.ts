@@ -3,12 +3,12 @@
 import { readdir, stat } from "node:fs/promises";
 import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
-import { AppWorker } from "../app-worker.js";
-import { createAsDeclared, findQueue } from "../declarations.js";
-import { invalid, NotFoundError, UnavailableError } from "../errors.js";
-import { printable } from "../log.js";
-import { Queue } from "../queue.js";
-import { Transport } from "../transport.js";
+import { invalid, NotFoundError, UnavailableError } from "../common/errors.js";
+import { printable } from "../common/log.js";
+import { Queue } from "../queues/queue.js";
+import { AppWorker } from "../tasks/app-worker.js";
+import { createAsDeclared, findQueue } from "../tasks/declarations.js";
+import { Transport } from "../transport/transport.js";
 import { parseFlags, usage, type Flags, type WorkFlags } from "./flags.js";
 import { explain, load } from "./load.js";
 import type { Manifest } from "./messages.js";

@@ -1,9 +1,9 @@
 // What a supervisor and its processes say to each other.
-import type { Declared } from "../declarations.js";
-import type { Delivery } from "../job.js";
-import type { Outcome } from "../leases.js";
-import type { ClientOptions } from "../nodes.js";
-import type { AbortCode } from "../runner.js";
+import type { Delivery } from "../common/delivery.js";
+import type { Declared } from "../tasks/declarations.js";
+import type { ClientOptions } from "../transport/nodes.js";
+import type { Outcome } from "../worker/leases.js";
+import type { AbortCode } from "../worker/runner.js";
 
 /** All that a supervisor knows of the app. It loads none of the app's code. */
 export interface Manifest {

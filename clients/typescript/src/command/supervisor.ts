@@ -1,9 +1,9 @@
 import { performance } from "node:perf_hooks";
 import { clearInterval, setInterval } from "node:timers";
-import { invalid } from "../errors.js";
-import { isLastAttempt, labelOf } from "../job.js";
-import { Log } from "../log.js";
-import { giveBack, timedOut, type AbortCode, type Attempt, type Executor } from "../runner.js";
+import { isLastAttempt, labelOf } from "../common/delivery.js";
+import { invalid } from "../common/errors.js";
+import { Log } from "../common/log.js";
+import { giveBack, timedOut, type AbortCode, type Attempt, type Executor } from "../worker/runner.js";
 import { Child, type ChildEvents } from "./child.js";
 import { LocalLeases } from "./local-leases.js";
 import { beatMillis, type Manifest, type Order } from "./messages.js";

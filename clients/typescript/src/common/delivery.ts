@@ -1,0 +1,24 @@
+import type { WireContent } from "./payload.js";
+
+/** An item of the answer to a receive. */
+export interface Delivery extends WireContent {
+  receipt: string;
+  job: string;
+  attempt: number;
+  time: string;
+  lease_ms: number;
+  max_attempts: number;
+  /** A broker of 0.4.0 does not send it. */
+  failures?: number;
+  suspect?: boolean;
+  /** The id of its workflow, if there is state to read. */
+  workflow?: string;
+}
+
+// `attempt` also counts deliveries that were given back, so that guess can be too high, but never too low.
+export const failuresOf = (delivery: Delivery): number => delivery.failures ?? delivery.attempt - 1;
+
+export const isLastAttempt = (delivery: Delivery): boolean => delivery.max_attempts > 0 && failuresOf(delivery) + 1 >= delivery.max_attempts;
+
+/** Names a job in the log. */
+export const labelOf = ({ job, task }: Delivery): string => (task ? `job ${job} of ${task}` : `job ${job}`);

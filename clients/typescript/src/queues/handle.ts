@@ -1,0 +1,93 @@
+import { performance } from "node:perf_hooks";
+import { millis, type Duration } from "../common/duration.js";
+import { AuthError, invalid } from "../common/errors.js";
+import { decodeJob, hasEnded, JobFailedError, type JobInfo } from "../common/info.js";
+import { checkOptions } from "../common/options.js";
+import { Payload } from "../common/payload.js";
+import type { Transport } from "../transport/transport.js";
+import { encodeSignal } from "../workflows/store.js";
+import { jobPath, Waits, type JobAddress } from "./waits.js";
+
+export interface WaitOptions {
+  /** Then the wait rejects with a `TimeoutError`, and the job goes on. Default: none. */
+  timeout?: Duration;
+  signal?: AbortSignal;
+}
+
+export interface RetryOptions {
+  /** A dead workflow goes on without its failed children, whose results are then undefined. */
+  skipFailed?: boolean;
+}
+
+/** A job of a broker, a test or an outbox. */
+export type JobRef = Omit<JobHandle, "result">;
+
+/** Stands for a job that has no id yet. All its methods reject with the message. */
+export function jobWithoutId(message: string): JobRef {
+  const refuse = () => Promise.reject(invalid(message));
+  return { id: "", deduplicated: false, info: refuse, wait: refuse, cancel: refuse, retry: refuse, signal: refuse };
+}
+
+/** Returns the result of a job that has ended, or throws why it has none. */
+export function resultOf<R>(job: JobInfo<unknown, R>): Payload<R> {
+  if (job.state !== "done") throw new JobFailedError(job);
+  if (job.resultWithheld) throw new AuthError("NOT_PERMITTED", `job ${job.id} is done, but its result needs the right consume or operate: the queue has private_results`);
+  return job.result ?? new Payload("");
+}
+
+/** Refers to a job, from any process. */
+export class JobHandle<T = unknown, R = unknown> {
+  /** Empty if the topic is no queue. */
+  readonly id: string;
+  /** The publish has stored nothing new: its id or its name had a job already. */
+  readonly deduplicated: boolean;
+  readonly #transport: Transport;
+  readonly #address: JobAddress;
+
+  constructor(transport: Transport, path: string, id: string, deduplicated = false, group?: string) {
+    this.id = id;
+    this.deduplicated = deduplicated;
+    this.#transport = transport;
+    this.#address = { path, id, group };
+  }
+
+  info(): Promise<JobInfo<T, R>> {
+    return this.#call("GET", "");
+  }
+
+  /** Resolves when the job has ended, in whichever way. */
+  async wait(options: WaitOptions = {}): Promise<JobInfo<T, R>> {
+    checkOptions("a wait for a job", options, { timeout: 1, signal: 1 });
+    const { timeout, signal } = options;
+    const deadline = timeout === undefined ? Infinity : performance.now() + millis("timeout", timeout, 0, "400d");
+    const job = await Waits.of(this.#transport).wait(this.#address, deadline, signal);
+    if (!hasEnded(job)) throw new DOMException(`job ${this.id} is still ${job.state}`, "TimeoutError");
+    return decodeJob(job);
+  }
+
+  /** Waits for the handler's return value, which is empty if it had none. Rejects with a JobFailedError unless the job is done. */
+  async result(options?: WaitOptions): Promise<Payload<R>> {
+    return resultOf(await this.wait(options));
+  }
+
+  /** Ends a job that waits. A running job's signal aborts, and it is done if it succeeds all the same. */
+  cancel(): Promise<JobInfo<T, R>> {
+    return this.#call("DELETE", "");
+  }
+
+  /** Makes a delayed or retrying job due now. A dead one gets a `successor`. */
+  retry(options: RetryOptions = {}): Promise<JobInfo<T, R>> {
+    checkOptions("retry", options, { skipFailed: 1 });
+    return this.#call("POST", "/retry", options.skipFailed ? { skip_failed: "true" } : {});
+  }
+
+  /** Sends a value to the job's `waitForSignal`. Resolves to false if a signal with this `id` was sent before. */
+  async signal(signal: string, value?: unknown, options: { id?: string } = {}): Promise<boolean> {
+    const call = { expect: "job", body: encodeSignal(signal, value, options) };
+    return !(await this.#transport.call<{ deduplicated?: boolean }>("POST", `${jobPath(this.#address)}/signal`, call)).deduplicated;
+  }
+
+  async #call(method: string, action: string, query: Record<string, string> = {}): Promise<JobInfo<T, R>> {
+    return decodeJob(await this.#transport.call(method, jobPath(this.#address) + action, { expect: "job", query: { ...query, group: this.#address.group } }));
+  }
+}

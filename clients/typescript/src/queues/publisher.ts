@@ -1,0 +1,178 @@
+import { randomUUID } from "node:crypto";
+import { performance } from "node:perf_hooks";
+import { setImmediate as nextTurn, setTimeout as sleep } from "node:timers/promises";
+import { millis, type Duration } from "../common/duration.js";
+import { fromWire, invalid, InvalidError, unavailable, UnavailableError } from "../common/errors.js";
+import { encodeMessage, jobOptions, type MessageOptions } from "../common/payload.js";
+import { tryMillisMin, type Outcomes, type Transport } from "../transport/transport.js";
+
+export interface PublishOptions extends MessageOptions {
+  /** The job starts no sooner than this, up to 400 days. */
+  delay?: Duration;
+  /** The same as a time, by the broker's clock. */
+  at?: Date;
+  /** If a job with this name has not started, the publish returns that one. */
+  name?: string;
+  /** Cancels that job instead, and stores this one. */
+  replace?: boolean;
+  /** A second publish with this id is not stored within the queue's `dedup_window_ms`. */
+  id?: string;
+  /** The W3C trace context, which the handler gets as `job.traceparent`. */
+  traceparent?: string;
+}
+
+interface Stored {
+  job?: string;
+  deduplicated: boolean;
+}
+
+interface Entry {
+  line: string;
+  usesQuota: boolean;
+  since: number;
+  outcomeUnknown: boolean;
+  resolve(stored: Stored): void;
+  reject(error: unknown): void;
+}
+
+export const publishOptions = { key: 1, priority: 1, headers: 1, delay: 1, at: 1, name: 1, replace: 1, id: 1, traceparent: 1, task: 1, ...jobOptions } as const;
+const batchMessagesMax = 1000;
+const batchCharsMax = 1 << 20;
+
+/** The publishes of the process that have no answer yet. */
+let unanswered = 0;
+
+/** A program that ends by itself waits for them, but process.exit cannot. */
+function warnAtExit(): void {
+  console.warn(`mortarmq: the process exits before ${unanswered} publishes are confirmed, so their jobs may be lost: await them first`);
+}
+
+/** Returns a job as an item of a batch. */
+export function toItem(value: unknown, options: PublishOptions): Record<string, unknown> {
+  const { delay, at, name, replace, id, traceparent } = options;
+  if (at !== undefined && !Number.isFinite(at.getTime?.())) throw invalid("at must be a valid Date");
+  const item = encodeMessage(value, traceparent ? { ...options, headers: { ...options.headers, traceparent } } : options);
+  item.delay_ms = delay === undefined ? undefined : millis("delay", delay, 0, "400d");
+  item.at = at;
+  item.name = name;
+  item.replace = replace;
+  item.id = id || undefined;
+  return item;
+}
+
+/**
+ * Sends the publishes of one queue. One batch is under way at a time, so jobs
+ * are stored in the order of the calls, and later calls gather meanwhile.
+ */
+export class Publisher {
+  readonly #transport: Transport;
+  readonly #path: string;
+  readonly #idPrefix = randomUUID();
+  #count = 0;
+  #waiting: Entry[] = [];
+  #sending = false;
+  // A publish does not time out behind others that the broker is storing.
+  #lastProgress = 0;
+
+  constructor(transport: Transport, path: string) {
+    this.#transport = transport;
+    this.#path = path;
+  }
+
+  /** Takes over an item of toItem. */
+  async publish(item: Record<string, unknown>): Promise<Stored> {
+    const { delay_ms: delay, at, name, id } = item;
+    // Either makes a retry safe. A retry_id needs no quota, but is kept for only 2 minutes.
+    const field = id || this.#transport.timeoutMillis > 90_000 ? "id" : "retry_id";
+    item[field] = id || `${this.#idPrefix}.${this.#count++}`;
+    const line = JSON.stringify(item);
+    const usesQuota = field === "id" || delay !== undefined || at !== undefined || name !== undefined;
+
+    if (unanswered++ === 0) process.on("exit", warnAtExit);
+    try {
+      return await new Promise((resolve, reject) => {
+        this.#waiting.push({ line, usesQuota, since: performance.now(), outcomeUnknown: false, resolve, reject });
+        if (!this.#sending) void this.#sendAll();
+      });
+    } finally {
+      if (--unanswered === 0) process.off("exit", warnAtExit);
+    }
+  }
+
+  async #sendAll(): Promise<void> {
+    this.#sending = true;
+    // Callers that were just answered get a turn to publish again.
+    for (await nextTurn(); this.#waiting.length > 0; await nextTurn()) {
+      let count = 1;
+      let chars = this.#waiting[0]!.line.length;
+      for (; count < Math.min(this.#waiting.length, batchMessagesMax); count++) {
+        chars += this.#waiting[count]!.line.length;
+        if (chars > batchCharsMax) break;
+      }
+      await this.#send(this.#waiting.splice(0, count));
+    }
+    this.#sending = false;
+  }
+
+  #timeLeft(entry: Entry): number {
+    // The retries of a publish that may be stored must not outlast its id.
+    if (!entry.outcomeUnknown) entry.since = Math.max(entry.since, this.#lastProgress);
+    return entry.since + this.#transport.timeoutMillis - performance.now();
+  }
+
+  /** Settles every entry of the batch. */
+  async #send(batch: Entry[]): Promise<void> {
+    while (batch.length > 0) {
+      const body = batch.map((entry) => entry.line).join("\n");
+      const timeoutMillis = Math.max(this.#timeLeft(batch[0]!), 1000);
+      let answer: Outcomes<Stored>;
+      try {
+        answer = await this.#transport.withQueue(this.#path, () => this.#transport.call("POST", `${this.#path}/batch`, { expect: batch.length, body, timeoutMillis }));
+      } catch (error) {
+        if (error instanceof InvalidError && batch.length > 1) {
+          // The batch is too large for a proxy, or one malformed message refuses all. Only its own caller is to fail.
+          await this.#send(batch.slice(0, batch.length >> 1));
+          return this.#send(batch.slice(batch.length >> 1));
+        }
+        batch = batch.filter((entry) => this.#retries(entry, error));
+        this.#expireWaiting(error);
+        continue;
+      }
+
+      let behindQuota = false;
+      batch = batch.filter((entry, i) => {
+        const item = answer.items[i]!;
+        // A job that a quota refuses fails those behind it, also if they need none.
+        if (item.error?.name === "QUOTA_EXCEEDED") {
+          behindQuota ||= entry.usesQuota;
+          if (behindQuota && !entry.usesQuota) return true;
+        }
+        if (item.error) return this.#retries(entry, fromWire(item.error));
+        this.#lastProgress = performance.now();
+        entry.resolve(item);
+        return false;
+      });
+      if (batch.length > 0) await sleep(200);
+    }
+  }
+
+  /** Reports whether a failed entry is sent again. Otherwise it rejects it. */
+  #retries(entry: Entry, error: unknown): boolean {
+    if (!(error instanceof UnavailableError)) {
+      entry.reject(error);
+      return false;
+    }
+    const timeLeft = this.#timeLeft(entry);
+    entry.outcomeUnknown ||= error.outcomeUnknown;
+    if (timeLeft > tryMillisMin) return true;
+    entry.reject(unavailable(error, entry.outcomeUnknown));
+    return false;
+  }
+
+  /** Fails the unsent entries whose time is up, so that an outage piles up none. */
+  #expireWaiting(error: unknown): void {
+    if (!(error instanceof UnavailableError)) return;
+    const unsent = unavailable(error, false);
+    this.#waiting = this.#waiting.filter((entry) => this.#retries(entry, unsent));
+  }
+}

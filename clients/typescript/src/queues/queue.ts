@@ -1,0 +1,176 @@
+import { invalid, NotFoundError, withCallersStack } from "../common/errors.js";
+import { decodeJob, type JobInfo, type JobState, type WireJob } from "../common/info.js";
+import { checkOptions, withoutBackoffObject } from "../common/options.js";
+import { queuePath, type Transport } from "../transport/transport.js";
+import { Runner, type Handler } from "../worker/runner.js";
+import { Worker, type WorkerOptions } from "../worker/worker.js";
+import { BrokerStore, encodeSignal } from "../workflows/store.js";
+import { JobHandle } from "./handle.js";
+import { Publisher, publishOptions, toItem, type PublishOptions } from "./publisher.js";
+import { Schedules } from "./schedules.js";
+
+/** By the broker's names, such as `{ delivery_max_attempts: 3, max_rate: "10/s", fair: true }`. `"default"` removes one. */
+export type Settings = Record<string, string | number | boolean>;
+
+export interface QueueOptions {
+  /** Jobs of one key run one at a time, in order. It cannot be changed later. */
+  order?: "key";
+  settings?: Settings;
+  deadLetterTopic?: string;
+}
+
+export interface QueueInfo {
+  ready: number;
+  inFlight: number;
+  /** Includes `retrying` and `suspended`. */
+  delayed: number;
+  retrying: number;
+  /** Workflows that wait. It is left out if there are none. */
+  suspended?: number;
+  blocked: number;
+  /** Jobs that run or could start. A broker of 0.4.0 does not count them. */
+  runnable?: number;
+  /** Those that wait in the queue's own dead-letter topic. */
+  deadLetters: number;
+  paused: boolean;
+  /** Times are in milliseconds, rates per hour, and true is 1. */
+  settings: Record<string, number>;
+}
+
+export interface JobFilter {
+  state?: JobState;
+  key?: string;
+  task?: string;
+  /** A shared group other than the queue's default one. */
+  group?: string;
+}
+
+/** Selects the workflows that wait, which the state `delayed` leaves out. */
+type SuspendedFilter = Omit<JobFilter, "state"> & { state: "suspended" };
+
+interface WireQueue extends Pick<QueueInfo, "ready" | "delayed" | "retrying" | "suspended" | "blocked" | "runnable" | "paused"> {
+  in_flight: number;
+  dead_letters?: number;
+  settings: { name: string; value: number }[];
+  ignored?: string[];
+}
+
+function decode(q: WireQueue): QueueInfo {
+  const { ready, in_flight: inFlight, delayed, retrying, blocked, runnable, dead_letters: deadLetters = 0, paused } = q;
+  const settings = Object.fromEntries(q.settings.map((s) => [s.name, s.value]));
+  return { ready, inFlight, delayed, retrying, blocked, runnable, deadLetters, paused, settings, ...(q.suspended ? { suspended: q.suspended } : {}) };
+}
+
+function groupOf(method: string, options: { group?: string }): string | undefined {
+  checkOptions(method, options, { group: 1 });
+  return options.group;
+}
+
+/** A queue. Publishing, working and setting a schedule create it if it is missing. */
+export class Queue<T = unknown, R = unknown> {
+  readonly name: string;
+  readonly schedules: Schedules<T, R>;
+  readonly #transport: Transport;
+  readonly #path: string;
+  readonly #publisher: Publisher;
+
+  constructor(transport: Transport, name: string) {
+    this.name = name;
+    this.#transport = transport;
+    this.#path = queuePath(name);
+    this.#publisher = new Publisher(transport, this.#path);
+    this.schedules = new Schedules(transport, this.#path);
+  }
+
+  /** Publishes bytes or a string as they are, and anything else as JSON. Resolves when the job is on disk. */
+  async publish(value: T, options: PublishOptions = {}): Promise<JobHandle<T, R>> {
+    try {
+      checkOptions("publish", options, publishOptions);
+      const stored = await this.#publisher.publish(toItem(value, withoutBackoffObject(options)));
+      return new JobHandle(this.#transport, this.#path, stored.job ?? "", stored.deduplicated);
+    } catch (error) {
+      throw withCallersStack(error);
+    }
+  }
+
+  /** Starts a worker, which runs until it is closed or the process gets SIGTERM or SIGINT. */
+  work(handler: Handler<T, R>, options: WorkerOptions = {}): Worker {
+    if (typeof handler !== "function") throw invalid("the handler must be a function");
+    const store = new BrokerStore(this.#transport, this.name);
+    return new Worker(this.#transport, this.name, (log) => new Runner({ handler: handler as Handler, store: () => store }, log), options);
+  }
+
+  /** Refers to a job by its id, without a request. */
+  job(id: string, options: { group?: string } = {}): JobHandle<T, R> {
+    return new JobHandle(this.#transport, this.#path, id, false, groupOf("job", options));
+  }
+
+  /** Finds the newest job that has a name. A job gives up its name when it ends. */
+  async find(name: string): Promise<JobHandle<T, R> | undefined> {
+    try {
+      return this.job((await this.#transport.call<WireJob>("GET", `${this.#path}/jobs`, { expect: "job", query: { name } })).job);
+    } catch (error) {
+      if (error instanceof NotFoundError && error.code === "UNKNOWN_JOB") return undefined;
+      throw error;
+    }
+  }
+
+  /** Like `signal` of a handle, for the job that has a name. */
+  async signal(name: string, signal: string, value?: unknown, options: { id?: string } = {}): Promise<boolean> {
+    const call = { expect: "job", query: { name }, body: encodeSignal(signal, value, options) };
+    return !(await this.#transport.call<{ deduplicated?: boolean }>("POST", `${this.#path}/jobs/signal`, call)).deduplicated;
+  }
+
+  /** Lists the jobs that have not ended, or those of one state, without their values. */
+  async *jobs(filter: JobFilter | SuspendedFilter = {}): AsyncGenerator<JobInfo<T, R>> {
+    let after: string | undefined;
+    do {
+      const page = await this.#transport.call<{ items: WireJob[]; next?: string }>("GET", `${this.#path}/jobs`, { expect: "items", query: { ...filter, after } });
+      yield* page.items.map(decodeJob<T, R>);
+      after = page.next;
+    } while (after);
+  }
+
+  /** Cancels the jobs of a state, key or task, and counts them. */
+  async cancelJobs(filter: JobFilter | SuspendedFilter): Promise<number> {
+    return (await this.#transport.call<{ changed: number }>("DELETE", `${this.#path}/jobs`, { expect: "changed", query: { ...filter } })).changed;
+  }
+
+  /** Retries the jobs of a state, key or task, and counts them. */
+  async retryJobs(filter: JobFilter): Promise<number> {
+    return (await this.#transport.call<{ changed: number }>("POST", `${this.#path}/jobs/retry`, { expect: "changed", query: { ...filter } })).changed;
+  }
+
+  /** Creates the queue. One that exists stays as it is, and `ignored` names what differs. */
+  async create(options: QueueOptions = {}): Promise<QueueInfo & { ignored: string[] }> {
+    checkOptions("create", options, { order: 1, settings: 1, deadLetterTopic: 1 });
+    const { order, settings, deadLetterTopic } = options;
+    const body = { queue: true, order, settings, dead_letter_topic: deadLetterTopic };
+    const queue = await this.#transport.call<WireQueue>("PUT", this.#path, { expect: "settings", body });
+    return { ...decode(queue), ignored: queue.ignored ?? [] };
+  }
+
+  /** Changes settings, also for running workers. It creates a missing queue. */
+  async configure(settings: Settings): Promise<QueueInfo> {
+    return decode(await this.#transport.withQueue(this.#path, () => this.#transport.call("PATCH", this.#path, { expect: "settings", body: { settings } })));
+  }
+
+  /** Returns the exact counts and the settings. */
+  async info(): Promise<QueueInfo> {
+    return decode(await this.#transport.call("GET", this.#path, { expect: "settings" }));
+  }
+
+  /** No further job starts, on any worker. Running jobs finish, and publishes go on. */
+  async pause(options: { group?: string } = {}): Promise<void> {
+    await this.#transport.call("POST", `${this.#path}/pause`, { expect: "paused", query: { group: groupOf("pause", options) } });
+  }
+
+  async resume(options: { group?: string } = {}): Promise<void> {
+    await this.#transport.call("POST", `${this.#path}/resume`, { expect: "paused", query: { group: groupOf("resume", options) } });
+  }
+
+  /** Deletes the queue with its jobs. Resolves to whether it existed. */
+  async delete(): Promise<boolean> {
+    return (await this.#transport.call<{ deleted: boolean }>("DELETE", this.#path, { expect: "deleted" })).deleted;
+  }
+}

@@ -1,0 +1,122 @@
+import type { Duration } from "../common/duration.js";
+import { checkOptions, withoutBackoffObject } from "../common/options.js";
+import { decodeHeaders, decodeKey, encodeDuration, encodeMessage, jobOptions, Payload, type MessageOptions, type Priority, type WireContent } from "../common/payload.js";
+import { segment, type Transport } from "../transport/transport.js";
+import { JobHandle } from "./handle.js";
+
+/** A schedule has `cron` or `every`. */
+export interface ScheduleOptions<T = unknown> extends MessageOptions {
+  /** Five fields, or `@daily` and the like. */
+  cron?: string;
+  /** The zone of `cron`, such as `Europe/Berlin`. Default UTC. */
+  tz?: string;
+  every?: Duration;
+  /** The value of its jobs. Default: empty. */
+  value?: T;
+  /** Whether one job stands for the occurrences that an outage has missed (the default), or none. */
+  missed?: "once" | "skip";
+  /** By default an occurrence is skipped until the last job has ended. */
+  overlap?: "skip" | "allow";
+}
+
+export interface Schedule<T = unknown> {
+  name: string;
+  cron?: string;
+  tz?: string;
+  every?: string;
+  missed: "once" | "skip";
+  overlap: "skip" | "allow";
+  value: Payload<T>;
+  key: string | Buffer;
+  priority: Priority;
+  headers: Record<string, string>;
+  task?: string;
+  attempts?: number;
+  backoff?: string;
+  backoffMax?: string;
+  expires?: string;
+  paused: boolean;
+  /** The next five times. */
+  next: Date[];
+  lastJob?: { id: string; time: Date };
+  counts: { jobs: number; skipped: number; missed: number };
+  /** What may surprise about this schedule, for people. */
+  warnings?: string[];
+}
+
+export interface WireSchedule extends WireContent, Pick<Schedule, "name" | "cron" | "tz" | "every" | "missed" | "overlap" | "paused" | "counts" | "warnings" | "attempts" | "backoff" | "expires"> {
+  backoff_max?: string;
+  next: string[];
+  last_job?: { job: string; time: string };
+}
+
+export function encodeSchedule(options: ScheduleOptions): Record<string, unknown> {
+  const { cron, tz, missed, overlap, value = "" } = options;
+  return { ...encodeMessage(value, options), cron, tz, every: encodeDuration("every", options.every, "1s", "400d"), missed, overlap };
+}
+
+function decode<T>(s: WireSchedule): Schedule<T> {
+  const { name, cron, tz, every, missed, overlap, paused, counts, warnings, priority = "normal", task, attempts, backoff, backoff_max: backoffMax, expires } = s;
+  return {
+    name, cron, tz, every, missed, overlap, paused, counts, warnings, priority, task, attempts, backoff, backoffMax, expires,
+    value: new Payload(s.value, s.value_encoding),
+    key: decodeKey(s),
+    headers: decodeHeaders(s),
+    next: s.next.map((time) => new Date(time)),
+    lastJob: s.last_job && { id: s.last_job.job, time: new Date(s.last_job.time) },
+  };
+}
+
+/** The schedules of one queue. The broker keeps and fires them. */
+export class Schedules<T = unknown, R = unknown> {
+  readonly #transport: Transport;
+  readonly #queuePath: string;
+
+  constructor(transport: Transport, queuePath: string) {
+    this.#transport = transport;
+    this.#queuePath = queuePath;
+  }
+
+  /** Makes or changes a schedule. An unchanged one keeps its next time, so call it at each start. */
+  async set(name: string, options: ScheduleOptions<T>): Promise<Schedule<T>> {
+    checkOptions("schedules.set", options, { cron: 1, tz: 1, every: 1, value: 1, missed: 1, overlap: 1, key: 1, priority: 1, headers: 1, task: 1, ...jobOptions });
+    const body = encodeSchedule(withoutBackoffObject(options));
+    return decode(await this.#transport.withQueue(this.#queuePath, () => this.#transport.call("PUT", this.#path(name), { expect: "counts", body })));
+  }
+
+  async get(name: string): Promise<Schedule<T>> {
+    return decode(await this.#transport.call("GET", this.#path(name), { expect: "counts" }));
+  }
+
+  async *list(): AsyncGenerator<Schedule<T>> {
+    let after: string | undefined;
+    do {
+      const page = await this.#transport.call<{ items: WireSchedule[]; next?: string }>("GET", `${this.#queuePath}/schedules`, { expect: "items", query: { after } });
+      yield* page.items.map(decode<T>);
+      after = page.next;
+    } while (after);
+  }
+
+  async pause(name: string): Promise<Schedule<T>> {
+    return decode(await this.#transport.call("POST", `${this.#path(name)}/pause`, { expect: "counts" }));
+  }
+
+  async resume(name: string): Promise<Schedule<T>> {
+    return decode(await this.#transport.call("POST", `${this.#path(name)}/resume`, { expect: "counts" }));
+  }
+
+  /** Publishes its job now. Resolves to undefined if `overlap` skips the run. */
+  async run(name: string): Promise<JobHandle<T, R> | undefined> {
+    const run = await this.#transport.call<{ job: string; skipped: boolean }>("POST", `${this.#path(name)}/run`, { expect: "skipped", unsafe: true });
+    return run.skipped ? undefined : new JobHandle(this.#transport, this.#queuePath, run.job);
+  }
+
+  /** Resolves to whether it existed. */
+  async delete(name: string): Promise<boolean> {
+    return (await this.#transport.call<{ deleted: boolean }>("DELETE", this.#path(name), { expect: "deleted" })).deleted;
+  }
+
+  #path(name: string): string {
+    return `${this.#queuePath}/schedules/${segment("the name of a schedule", name)}`;
+  }
+}

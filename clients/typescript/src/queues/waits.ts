@@ -1,0 +1,150 @@
+import { performance } from "node:perf_hooks";
+import { setTimeout as sleep } from "node:timers/promises";
+import { InvalidError, UnavailableError, withCallersStack } from "../common/errors.js";
+import { hasEnded, type WireJob } from "../common/info.js";
+import { segment, type Call, type Transport } from "../transport/transport.js";
+import { Watch, type Poll } from "./watch.js";
+
+/** `path` is that of the queue. */
+export interface JobAddress {
+  path: string;
+  id: string;
+  group: string | undefined;
+}
+
+interface Lookup {
+  job: JobAddress;
+  resolve(job: WireJob): void;
+  reject(error: unknown): void;
+}
+
+const pollMillis = 20_000;
+const pollsMax = 64;
+const lookupsMax = 16;
+// Also how far a broker that hangs can prolong a wait.
+const lookupMillis = 2000;
+const probeMillis = 60_000;
+
+const byTransport = new WeakMap<Transport, Waits>();
+
+export function jobPath({ path, id }: JobAddress): string {
+  return `${path}/jobs/${segment("the id of a job", id)}`;
+}
+
+/**
+ * The waits of a client, on a bounded number of connections. The first ones get
+ * a long poll each, which is the fastest. Further ones share the requests of a
+ * Watch. A broker of 0.4.0 cannot serve that, so there they repeat a lookup.
+ */
+export class Waits {
+  readonly #transport: Transport;
+  readonly #watches = new Map<string, Watch>();
+  readonly #lookups: Lookup[] = [];
+  #waits = 0;
+  #polls = 0;
+  #openLookups = 0;
+  /** When to try a Watch again, since the broker may have been upgraded. */
+  #watchAt = 0;
+  #answeredAt = 0;
+
+  static of(transport: Transport): Waits {
+    if (!byTransport.has(transport)) byTransport.set(transport, new Waits(transport));
+    return byTransport.get(transport)!;
+  }
+
+  private constructor(transport: Transport) {
+    this.#transport = transport;
+  }
+
+  /** Returns the job when it has ended, or as it is at the deadline. */
+  async wait(job: JobAddress, deadline: number, signal: AbortSignal | undefined): Promise<WireJob> {
+    jobPath(job); // an id that is no string must not fail a shared request
+    const began = performance.now();
+    let outageAt = Infinity;
+    this.#waits++;
+    try {
+      for (let isFirst = true; ; isFirst = false) {
+        signal?.throwIfAborted();
+        let state: WireJob | undefined;
+        if (this.#polls < pollsMax) state = await this.#poll(job, deadline, signal);
+        else if (performance.now() >= this.#watchAt) state = await this.#watch(job, deadline, signal);
+        else if (!isFirst) await this.#pause(began, deadline, signal);
+        signal?.throwIfAborted();
+        try {
+          state ??= await this.#lookUp(job);
+          outageAt = Infinity;
+          this.#answeredAt = performance.now();
+          if (hasEnded(state) || performance.now() >= deadline) return state;
+        } catch (error) {
+          // One slow lookup fails all that are queued. That is no outage while others get answers.
+          outageAt = Math.max(Math.min(outageAt, performance.now() - lookupMillis), this.#answeredAt);
+          const isOver = performance.now() + lookupMillis >= deadline || performance.now() - outageAt >= this.#transport.timeoutMillis;
+          if (isOver || !(error instanceof UnavailableError)) throw withCallersStack(error);
+        }
+      }
+    } finally {
+      if (--this.#waits === 0) this.#watches.clear();
+    }
+  }
+
+  async #poll(job: JobAddress, deadline: number, signal: AbortSignal | undefined): Promise<WireJob> {
+    const left = Math.max(0, deadline - performance.now());
+    const timeoutMillis = Math.min(Math.max(left, lookupMillis), this.#transport.timeoutMillis);
+    this.#polls++;
+    try {
+      return await this.#get(job, { waitMillis: Math.min(left, pollMillis), timeoutMillis, deadline: deadline + lookupMillis, signal });
+    } finally {
+      this.#polls--;
+    }
+  }
+
+  /** Resolves to undefined if a lookup must tell the job's state, or the error for this one id. */
+  async #watch({ path, id, group }: JobAddress, deadline: number, signal: AbortSignal | undefined): Promise<WireJob | undefined> {
+    const poll: Poll = (jobs, abandoned) =>
+      this.#transport.call("POST", `${path}/jobs/wait`, { expect: "failed", query: { group }, body: { jobs }, waitMillis: pollMillis, signal: abandoned });
+    const key = JSON.stringify([path, group]);
+    const watch = this.#watches.get(key) ?? new Watch(poll);
+    this.#watches.set(key, watch);
+    try {
+      return await watch.wait(id, Math.max(0, deadline - performance.now()) + 1, signal);
+    } catch (error) {
+      if (!(error instanceof InvalidError)) throw withCallersStack(error);
+      this.#watchAt = performance.now() + probeMillis;
+      return undefined;
+    }
+  }
+
+  /** A young wait asks often. The old ones together ask at most 500 times a second. */
+  async #pause(began: number, deadline: number, signal: AbortSignal | undefined): Promise<void> {
+    const now = performance.now();
+    const pause = Math.min((now - began) / 2 + 5, Math.max(1000, 2 * this.#waits), Math.max(0, deadline - now));
+    await sleep(pause, undefined, { signal }).catch(() => {});
+  }
+
+  #lookUp(job: JobAddress): Promise<WireJob> {
+    return new Promise((resolve, reject) => {
+      this.#lookups.push({ job, resolve, reject });
+      if (this.#openLookups < lookupsMax) void this.#sendLookups();
+    });
+  }
+
+  async #sendLookups(): Promise<void> {
+    this.#openLookups++;
+    // From both ends in turn, so that a new wait overtakes a crowd, and none starves.
+    for (let newest = true; this.#lookups.length > 0; newest = !newest) {
+      const lookup = (newest ? this.#lookups.pop() : this.#lookups.shift())!;
+      try {
+        lookup.resolve(await this.#get(lookup.job, { timeoutMillis: lookupMillis }));
+      } catch (error) {
+        lookup.reject(error);
+        // If each found the outage for itself, the last would be far beyond its deadline.
+        if (error instanceof UnavailableError) for (const queued of this.#lookups.splice(0)) queued.reject(error);
+      }
+    }
+    this.#openLookups--;
+  }
+
+  #get(job: JobAddress, call: Partial<Call>): Promise<WireJob> {
+    return this.#transport.call("GET", jobPath(job), { ...call, expect: "job", query: { group: job.group } });
+  }
+}

@@ -1,0 +1,178 @@
+import type { Duration } from "../common/duration.js";
+import { invalid } from "../common/errors.js";
+import type { JobInfo } from "../common/info.js";
+import { refuseUnknown } from "../common/options.js";
+import { jobOptions, parseJSON, toJSON, type JobOptions, type Priority, type Returned } from "../common/payload.js";
+import { checkArguments, type Schema } from "../common/schema.js";
+import { resultOf, type JobHandle, type JobRef, type RetryOptions, type WaitOptions } from "../queues/handle.js";
+import type { PublishOptions } from "../queues/publisher.js";
+import { concluding, Job } from "../worker/job.js";
+import type { NewChild } from "../workflows/store.js";
+import { preparers, Workflow } from "../workflows/workflow.js";
+import type { Outbox } from "./outbox.js";
+
+export interface TaskOptions extends JobOptions {
+  /** Default `default`. */
+  queue?: string;
+  priority?: Priority;
+  /** Then the job's signal aborts. Only `mortarmq-worker` can end a handler that ignores it. */
+  timeout?: Duration;
+  /** Runs the task without arguments: five fields, or `@daily` and the like. */
+  cron?: string;
+  /** The zone of `cron`. Default UTC. */
+  tz?: string;
+  /** In place of `cron`. */
+  every?: Duration;
+}
+
+export interface TaskPublishOptions extends Omit<PublishOptions, "name" | "task" | "traceparent"> {
+  /** In place of the task's queue. */
+  queue?: string;
+  /** If a job with this text has not started, the publish returns that one. */
+  unique?: string;
+  /** Inserts the job in this client's transaction of PostgreSQL, for a relay to publish. Its handle has no id. */
+  outbox?: Outbox;
+}
+
+export type TaskHandler<Args, Result> = (args: Args, job: Job) => Result | Promise<Result>;
+
+/** A publish on its way through the middleware, which may change `args` and `options`. */
+export interface TaskCall {
+  readonly task: string;
+  args: unknown;
+  /** With those of the task filled in. */
+  options: TaskPublishOptions & { queue: string; headers: Record<string, string> };
+}
+
+/** Each method calls `next` once, and returns what that returns. */
+export interface Middleware {
+  publish?(call: TaskCall, next: () => Promise<TaskHandle>): Promise<TaskHandle>;
+  run?(job: Job, next: () => Promise<unknown>): Promise<unknown>;
+}
+
+/** A task as its app keeps it. */
+export interface Definition {
+  name: string;
+  schema: Schema | undefined;
+  defaults: JobOptions & { queue: string; priority?: Priority };
+  handler?: TaskHandler<unknown, unknown>;
+}
+
+/** What a task needs of its app. */
+interface Backend {
+  publish(definition: Definition, call: TaskCall): Promise<TaskHandle>;
+  prepareChild(definition: Definition, call: TaskCall): Promise<NewChild>;
+  job(queue: string, id: string): JobRef;
+}
+
+/** Arguments can be left out if none is required. */
+type Given<Input> = {} extends Input ? Input | void : Input;
+
+const publishOptions = { queue: 1, delay: 1, at: 1, key: 1, priority: 1, unique: 1, replace: 1, id: 1, headers: 1, outbox: 1, ...jobOptions } as const;
+
+/** A named function that runs in a worker. Callers give `Input`, which the schema turns into the handler's `Args`. */
+export class Task<Input, Result, Args = Input> {
+  readonly name: string;
+  readonly queue: string;
+  readonly #definition: Definition;
+  readonly #backend: Backend;
+
+  constructor(definition: Definition, backend: Backend) {
+    this.name = definition.name;
+    this.queue = definition.defaults.queue;
+    this.#definition = definition;
+    this.#backend = backend;
+    preparers.set(this, (args, options) => backend.prepareChild(definition, this.#callOf(args, options)));
+  }
+
+  /** States the type of the result, for a task that is declared without a handler. */
+  returns<R>(): Task<Input, R, Args> {
+    return new Task(this.#definition, this.#backend);
+  }
+
+  /** Gives a declared task its handler. Returns a function that removes it again. */
+  handle(handler: TaskHandler<Args, Result>): () => void {
+    const definition = this.#definition;
+    if (typeof handler !== "function") throw invalid(`the handler of ${this.name} must be a function`);
+    if (definition.handler) throw invalid(`the task ${this.name} has a handler already`);
+    definition.handler = handler as Definition["handler"];
+    return () => {
+      if (definition.handler === handler) definition.handler = undefined;
+    };
+  }
+
+  /** Checks the arguments, and resolves when the job is on disk. */
+  async publish(args: Given<Input>, options: TaskPublishOptions = {}): Promise<TaskHandle<Returned<Result>>> {
+    refuseUnknown("publish", options, publishOptions);
+    return (await this.#backend.publish(this.#definition, this.#callOf(args, options))) as TaskHandle<Returned<Result>>;
+  }
+
+  #callOf(args: unknown, options: TaskPublishOptions): TaskCall {
+    const merged = { headers: { ...options.headers }, ...this.#definition.defaults };
+    for (const [name, value] of Object.entries(options)) {
+      if (value !== undefined && name !== "headers") Reflect.set(merged, name, value);
+    }
+    return { task: this.name, args: args ?? {}, options: merged };
+  }
+
+  /** Calls the handler in place, without broker, middleware, timeout or retries. Of a workflow it can only run steps. */
+  async run(args: Given<Input>): Promise<Result> {
+    const { schema, handler } = this.#definition;
+    if (!handler) throw invalid(`the task ${this.name} has no handler`);
+    const value = toJSON(args ?? {});
+    const checked = await checkArguments(schema, parseJSON(value));
+    if (checked.problem !== undefined) throw invalid(`${this.name}: ${checked.problem}`);
+    const delivery = { receipt: "", job: "", task: this.name, key: "", value, attempt: 1, max_attempts: 1, lease_ms: 0, time: new Date().toISOString() };
+    const workflow = new Workflow(delivery);
+    const job = new Job(delivery, { queue: this.queue, controller: new AbortController(), report() {}, workflow, useWorkflow: () => workflow });
+    return (await concluding(job, () => handler(checked.args, job))) as Result;
+  }
+
+  /** Refers to a job by its id, without a request. */
+  job(id: string, options: { queue?: string } = {}): TaskHandle<Returned<Result>> {
+    refuseUnknown("job", options, { queue: 1 });
+    return new TaskHandle(this.#backend.job(options.queue ?? this.queue, id));
+  }
+}
+
+/** Refers to a job of a task. It is a JobHandle whose result is parsed. */
+export class TaskHandle<Result = unknown> {
+  readonly id: string;
+  /** The publish has stored nothing new: its `id` or `unique` had a job already. */
+  readonly deduplicated: boolean;
+  readonly #job: Omit<JobHandle<unknown, Result>, "result">;
+
+  constructor(job: JobRef) {
+    this.id = job.id;
+    this.deduplicated = job.deduplicated;
+    this.#job = job as JobHandle<unknown, Result>;
+  }
+
+  info(): Promise<JobInfo<unknown, Result>> {
+    return this.#job.info();
+  }
+
+  /** Resolves when the job has ended, in whichever way. */
+  async wait(options: WaitOptions = {}): Promise<JobInfo<unknown, Result>> {
+    refuseUnknown("a wait for a job", options, { timeout: 1, signal: 1 });
+    return this.#job.wait(options);
+  }
+
+  /** Waits for the handler's return value, which is null if it had none. Rejects with a JobFailedError unless the job is done. */
+  async result(options?: WaitOptions): Promise<Result> {
+    return parseJSON(resultOf(await this.wait(options)).text() || "null") as Result;
+  }
+
+  cancel(): Promise<JobInfo<unknown, Result>> {
+    return this.#job.cancel();
+  }
+
+  retry(options: RetryOptions = {}): Promise<JobInfo<unknown, Result>> {
+    return this.#job.retry(options);
+  }
+
+  /** Sends a value to the job's `waitForSignal`. Resolves to false if a signal with this `id` was sent before. */
+  signal(signal: string, value?: unknown, options: { id?: string } = {}): Promise<boolean> {
+    return this.#job.signal(signal, value, options);
+  }
+}

@@ -1,0 +1,86 @@
+import type { Duration } from "../common/duration.js";
+import { invalid } from "../common/errors.js";
+import { Pool } from "./pool.js";
+import { readText } from "./textfile.js";
+
+export interface ClientOptions {
+  /** The HTTP ports of the nodes. Default: `MORTARMQ_URL`, with commas between addresses, or `http://127.0.0.1:7180`. */
+  url?: string | string[];
+  /** Default: `MORTARMQ_TOKEN`. */
+  token?: string;
+  /** Is read again when the broker refuses its token. Default: `MORTARMQ_TOKEN_FILE`. */
+  tokenFile?: string;
+  /** The authorities to trust in place of Node's, in PEM. Default: `MORTARMQ_TLS_CA_FILE`. */
+  caFile?: string;
+  /** A client certificate. Default: `MORTARMQ_TLS_CERT_FILE`. */
+  certFile?: string;
+  /** Its key. Default: `MORTARMQ_TLS_KEY_FILE`. */
+  keyFile?: string;
+  /** The name that the broker's certificate must have, if not the host. Default: `MORTARMQ_TLS_SERVER_NAME`. */
+  serverName?: string;
+  /** How long a call is retried while no broker serves it. Default 60 s. */
+  timeout?: Duration;
+}
+
+export interface Node {
+  origin: string;
+  prefix: string;
+  pool: Pool;
+}
+
+/** The addresses of a broker or a cluster, with their connections and credentials. */
+export class Nodes {
+  /** With the variables filled in, so that another thread can make its own. */
+  readonly options: ClientOptions;
+  readonly all: Node[];
+  token: string;
+  /** A broker has answered, so the options are right. */
+  served = false;
+  #current = 0;
+
+  constructor(options: ClientOptions, env: Record<string, string | undefined>) {
+    const { caFile = env.MORTARMQ_TLS_CA_FILE, certFile = env.MORTARMQ_TLS_CERT_FILE, keyFile = env.MORTARMQ_TLS_KEY_FILE } = options;
+    const { url = env.MORTARMQ_URL || "127.0.0.1:7180", serverName = env.MORTARMQ_TLS_SERVER_NAME } = options;
+    const hasToken = options.token !== undefined || options.tokenFile !== undefined;
+    const { token, tokenFile } = hasToken ? options : { token: env.MORTARMQ_TOKEN, tokenFile: env.MORTARMQ_TOKEN_FILE };
+
+    const tls = { ca: readText("caFile", caFile), cert: readText("certFile", certFile), key: readText("keyFile", keyFile), ...(serverName && { servername: serverName }) };
+    // A value that is not understood must not send the token in clear.
+    const wantsTLS = !/^(|0|f|false)$/i.test(env.MORTARMQ_TLS ?? "");
+    const scheme = wantsTLS || caFile || certFile || serverName ? "https" : "http";
+    const urls: string[] = [];
+    this.all = String(url).split(",").map((text) => {
+      const full = text.includes("://") ? text : `${scheme}://${text.trim()}`;
+      urls.push(full);
+      const parsed = URL.canParse(full) ? new URL(full) : undefined;
+      if (!parsed || !/^https?:$/.test(parsed.protocol)) {
+        throw invalid(`url must be the broker's HTTP port, such as http://127.0.0.1:7180, not ${JSON.stringify(text)}`);
+      }
+      return { origin: parsed.origin, prefix: parsed.pathname.replace(/\/$/, ""), pool: new Pool(parsed, tls) };
+    });
+    this.options = { url: urls, token, tokenFile, caFile, certFile, keyFile, serverName };
+    this.token = this.#readToken();
+  }
+
+  get current(): Node {
+    return this.all[this.#current]!;
+  }
+
+  moveOn(): void {
+    this.#current = (this.#current + 1) % this.all.length;
+  }
+
+  refreshToken(): void {
+    this.token = this.#readToken();
+  }
+
+  #readToken(): string {
+    const token = (this.options.token || readText("tokenFile", this.options.tokenFile) || "").trim();
+    if (/[^ -~]/.test(token)) throw invalid("the token must be one line of ASCII");
+    return token;
+  }
+
+  close(): void {
+    for (const node of this.all) node.pool.close();
+  }
+}

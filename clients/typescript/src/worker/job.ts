@@ -1,0 +1,140 @@
+import { failuresOf, isLastAttempt, type Delivery } from "../common/delivery.js";
+import type { Duration } from "../common/duration.js";
+import { invalid } from "../common/errors.js";
+import { decodeHeaders, decodeKey, Payload, toJSON, type Priority, type Returned } from "../common/payload.js";
+import type { ArgsOf, Calls, ChildOptions, ChildOutcome, ChildTask, Items, MapOptions, ResultOf, Results, SignalWaitOptions, StepFunction } from "../workflows/types.js";
+
+/** A job's link to the worker that runs it. */
+export interface JobLink {
+  readonly queue: string;
+  readonly controller: AbortController;
+  report(progress: string): void;
+  /** Undefined until it is used. */
+  readonly workflow: Calls | undefined;
+  useWorkflow(): Calls;
+  /** Stops waiting for the handler. */
+  cutOff?: () => void;
+}
+
+const progressBytesMax = 1024;
+
+let linkOf: (job: Job) => JobLink;
+
+/** Calls a handler. If it has used its workflow, that has the last word on how the run ends. */
+export async function concluding(job: Job, handler: () => unknown): Promise<unknown> {
+  const link = linkOf(job);
+  let value: unknown;
+  try {
+    value = await new Promise((resolve, reject) => {
+      link.cutOff = reject;
+      Promise.resolve(handler()).then(resolve, reject);
+    });
+  } catch (reason) {
+    if (!link.workflow) throw reason;
+    return link.workflow.conclude({ status: "rejected", reason });
+  }
+  return link.workflow ? link.workflow.conclude({ status: "fulfilled", value }) : value;
+}
+
+/** What a handler gets. `json()`, `text()` and `bytes()` read its value. */
+export class Job<T = unknown> extends Payload<T> {
+  readonly id: string;
+  readonly queue: string;
+  /** Empty if the job has none. */
+  readonly task: string;
+  /** Counts the deliveries from 1, also those that were given back. */
+  readonly attempt: number;
+  /** The failed attempts that make a dead letter, or 0 for no limit. */
+  readonly maxAttempts: number;
+  /** The attempts that have failed so far. */
+  readonly failures: number;
+  /** If this attempt fails, the job is a dead letter. */
+  readonly isLastAttempt: boolean;
+  /** A Buffer only if it is not UTF-8. */
+  readonly key: string | Buffer;
+  readonly priority: Priority;
+  readonly headers: Record<string, string>;
+  readonly published: Date;
+  /** The id of the first job. It stays when the retry of a dead workflow makes a new one. */
+  readonly workflowId: string;
+  readonly #link: JobLink;
+
+  static {
+    linkOf = (job) => job.#link;
+  }
+
+  constructor(delivery: Delivery, link: JobLink) {
+    super(delivery.value, delivery.value_encoding);
+    this.id = delivery.job;
+    this.queue = link.queue;
+    this.task = delivery.task ?? "";
+    this.attempt = delivery.attempt;
+    this.maxAttempts = delivery.max_attempts;
+    this.failures = failuresOf(delivery);
+    this.isLastAttempt = isLastAttempt(delivery);
+    this.key = decodeKey(delivery);
+    this.priority = delivery.priority ?? "normal";
+    this.headers = decodeHeaders(delivery);
+    this.published = new Date(delivery.time);
+    this.workflowId = delivery.workflow ?? delivery.job;
+    this.#link = link;
+  }
+
+  /** Aborts with a MortarMQError whose code is `JOB_CANCELLED`, `LEASE_LOST`, `SHUTDOWN` or `TIMEOUT`. */
+  get signal(): AbortSignal {
+    return this.#link.controller.signal; // Node makes it on first use, which is slow
+  }
+
+  get traceparent(): string | undefined {
+    return this.headers.traceparent;
+  }
+
+  /** Shows up to 1 KiB of JSON in the job's `info()`, while it runs. Call it as often as you like. */
+  progress(value: unknown): void {
+    const json = toJSON(value);
+    const size = Buffer.byteLength(json);
+    if (size > progressBytesMax) throw invalid(`the progress has ${size} bytes of JSON, and at most ${progressBytesMax} are allowed`);
+    this.#link.report(json);
+  }
+
+  /** This run is over, and the job waits without a worker. Middleware sees a normal return. */
+  get suspended(): boolean {
+    return this.#link.workflow?.isSuspended ?? false;
+  }
+
+  /** Calls `run` until it has succeeded once, and keeps its value: up to 64 KiB of JSON. Later runs get that at once. */
+  step<R>(name: string, run: StepFunction<R>): Promise<Returned<R>> {
+    return this.#link.useWorkflow().step(name, run) as Promise<Returned<R>>;
+  }
+
+  /** Runs a task as a child job, and resolves to its result. */
+  call<C extends ChildTask>(name: string, task: C, args: ArgsOf<C>, options: ChildOptions = {}): Promise<ResultOf<C>> {
+    return this.#link.useWorkflow().call(name, task, args, options) as Promise<ResultOf<C>>;
+  }
+
+  /** Runs a child job for each item, and resolves to their outcomes when all have ended. */
+  map<C extends ChildTask, Cursor = never>(
+    name: string, task: C, items: Items<ArgsOf<C>, Cursor>, options: MapOptions<ArgsOf<C>, Cursor> & { allowFailures: true },
+  ): Promise<Results<ChildOutcome<ResultOf<C>>>>;
+  /** Runs a child job for each item, and resolves to their results. If one has failed, this job is dead when all have ended. */
+  map<C extends ChildTask, Cursor = never>(
+    name: string, task: C, items: Items<ArgsOf<C>, Cursor>, options?: MapOptions<ArgsOf<C>, Cursor> & { allowFailures?: false },
+  ): Promise<Results<ResultOf<C>>>;
+  map(name: string, task: ChildTask, items: Items, options: MapOptions<never> = {}): Promise<Results<unknown>> {
+    return this.#link.useWorkflow().map(name, task, items, options as MapOptions);
+  }
+
+  /** Waits for up to 400 days, and holds no worker. */
+  wait(name: string, limit: Duration | Date): Promise<void> {
+    return this.#link.useWorkflow().wait(name, limit);
+  }
+
+  /** Resolves to the value of the next signal of a name, which is null if it has none. */
+  waitForSignal<V = unknown>(signal: string, options?: SignalWaitOptions<V> & { timeout?: undefined }): Promise<V>;
+  /** Resolves to the value of the next signal of a name, or to undefined after the timeout. */
+  waitForSignal<V = unknown>(signal: string, options: SignalWaitOptions<V>): Promise<V | undefined>;
+  waitForSignal(signal: string, options: SignalWaitOptions = {}): Promise<unknown> {
+    return this.#link.useWorkflow().waitForSignal(signal, options);
+  }
+}
+

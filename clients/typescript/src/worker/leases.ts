@@ -1,0 +1,533 @@
+import { randomUUID } from "node:crypto";
+import { setMaxListeners } from "node:events";
+import { performance } from "node:perf_hooks";
+import { clearInterval, clearTimeout, setInterval, setTimeout } from "node:timers";
+import { setTimeout as sleep } from "node:timers/promises";
+import type { MessagePort } from "node:worker_threads";
+import type { Delivery } from "../common/delivery.js";
+import { fromWire, MortarMQError, NotFoundError, toWire, UnavailableError, type WireError } from "../common/errors.js";
+import { shorten } from "../common/log.js";
+import type { Encoded } from "../common/payload.js";
+import type { ClientOptions } from "../transport/nodes.js";
+import { isForeign, Transport, type Call, type Outcomes } from "../transport/transport.js";
+import type { Neighbour, Turn } from "./turn.js";
+
+export interface LeaseOptions {
+  client: ClientOptions;
+  path: string;
+  queueSpec: object;
+  group: string | undefined;
+  worker: string;
+  concurrency: number;
+  leaseMillis: number | undefined;
+}
+
+/** The message that adds a worker to the thread. */
+export interface Start {
+  port: MessagePort;
+  options: LeaseOptions;
+}
+
+/** How a job has ended here. Without `nack` it is acknowledged. */
+export interface Outcome {
+  receipt: string;
+  result?: Encoded;
+  /** The job waits as a workflow. Its receipt is void, so nothing is sent. */
+  suspended?: true;
+  nack?: { text?: string; delay?: string; reject?: true; release?: true; decline?: true };
+}
+
+/** From the Worker. It sends one outcome for each job, and `end` after the last. */
+export type Command = { kind: "settle"; outcomes: Outcome[] } | { kind: "progress"; receipt: string; json: string } | { kind: "stop" } | { kind: "end" };
+
+/** To the Worker. No jobs follow `stopped`, and nothing follows `ended`. */
+export type Notice =
+  | { kind: "jobs"; deliveries: Delivery[] }
+  | { kind: "abort"; receipt: string; code: "JOB_CANCELLED" | "LEASE_LOST"; message: string }
+  | { kind: "warning"; message: string }
+  | { kind: "error"; message: string; error: WireError & { status: number } }
+  | { kind: "stopped"; error?: WireError & { status: number } }
+  | { kind: "ended" };
+
+/** One end of the link between a Worker and its Leases. */
+export interface Port<Sent, Received> {
+  postMessage(message: Sent): void;
+  on(event: "message", listener: (message: Received) => void): void;
+}
+
+/** Where the Leases of workers run. It calls `fail` if they are all lost. */
+export interface LeaseHost {
+  open(options: LeaseOptions, fail: (error: Error) => void): Port<Command, Notice>;
+  close?(port: Port<Command, Notice>): Promise<void>;
+}
+
+interface Lease {
+  job: string;
+  since: number;
+  state: "running" | "cancelled" | "lost" | "settling";
+  /** The latest progress, and whether it is still to be sent. */
+  progress?: { json: string; isDue: boolean };
+}
+
+const receiptsMax = 1024;
+// An ack then usually passes a proxy that takes 1 MiB.
+const resultCharsMax = 1 << 19;
+const shortErrorChars = 400;
+const settlesAtOnce = 16;
+// Together they stay below the default lease, so jobs that a node grants before it falls silent are fetched from the next in time.
+const pollMillis = 10_000;
+const pollAnswerMillis = 10_000;
+// A cancel arrives with a renewal, so even a long lease is renewed this often.
+const renewMillisMax = 2000;
+const progressMillis = 500;
+// A broker that is short of memory still takes a renewal of this size. With progress, it fits the limit of a request.
+const extendsMax = 200;
+const endMillisMax = 10_000;
+const suspectDelay = "5s";
+// Acks and receives go apart for this long after a request for both has failed.
+const apartMillis = 30_000;
+
+/**
+ * The broker's side of a worker: it receives jobs, renews their leases and
+ * settles them. It runs in another thread or in a supervisor, so that a handler
+ * that blocks the event loop loses no lease.
+ *
+ * While `run` waits for a slot it keeps the acks, so that they ask for the next
+ * jobs. It calls #sendKept before it waits for anything but such a request.
+ */
+export class Leases implements Neighbour {
+  readonly #options: LeaseOptions;
+  readonly #send: (notice: Notice) => void;
+  readonly #transport: Transport;
+  readonly #held = new Map<string, Lease>();
+  readonly #turn: Turn;
+  readonly #ending = new AbortController();
+  #stopping = false;
+  /** Aborts the open receive, at a stop or a pause. */
+  #interrupt = new AbortController();
+  #receiving = false;
+  /** A repeat with the same id gets the jobs of an answer that was lost. */
+  #request: { id: string; since: number } | undefined;
+  /** The receipt of the suspect that runs with the turn. */
+  #suspect: string | undefined;
+  /** That of the latest delivery. It follows the queue's setting. */
+  #leaseMillis = 0;
+  #renewAt = Infinity;
+  #reportAt = 0;
+  #lastRenewal = { pending: false };
+  /** Counts the renewals that a broker has answered. */
+  #renewals = 0;
+  /** Jobs for which the Worker has not sent an outcome. */
+  #running = 0;
+  #outcomes: Outcome[] = [];
+  #keepsAcks = false;
+  #kept: Outcome[] = [];
+  #apartUntil = 0;
+  /** The broker of the last delivery lets an ack ask for jobs. */
+  #hasNext = false;
+  #settling = false;
+  #lastTrouble = "";
+  /** Wakes the one caller of #until. */
+  #wake = () => {};
+  /** It runs only while jobs are held, so an idle worker costs nothing. */
+  #ticker: NodeJS.Timeout | undefined;
+
+  constructor(port: Port<Notice, Command>, options: LeaseOptions, turn: Turn) {
+    this.#options = options;
+    this.#send = port.postMessage.bind(port);
+    this.#transport = new Transport(options.client, {});
+    this.#transport.queueSpec = () => options.queueSpec;
+    this.#turn = turn;
+    turn.workers.add(this);
+    setMaxListeners(0, this.#ending.signal);
+    port.on("message", (command: Command) => {
+      if (command.kind === "settle") {
+        this.#accept(command.outcomes);
+      } else if (command.kind === "progress") {
+        const lease = this.#held.get(command.receipt);
+        if (lease) lease.progress = { json: command.json, isDue: true };
+      } else if (command.kind === "stop") {
+        this.#stopping = true;
+        this.#interrupt.abort();
+      } else {
+        void this.#end();
+      }
+      this.#wake();
+    });
+  }
+
+  isQuiet(ageMillis: number): boolean {
+    return !this.#receiving && [...this.#held.values()].every((lease) => lease.state !== "settling" && performance.now() - lease.since >= ageMillis);
+  }
+
+  onPause(): void {
+    if (this.#turn.pauses(this)) this.#interrupt.abort();
+    this.#wake();
+  }
+
+  /** Receives until the Worker stops it, or the broker refuses for good. */
+  async run(): Promise<void> {
+    let served = false;
+    let error: unknown;
+    while (!error) {
+      this.#keepsAcks = this.#hasNext && performance.now() >= this.#apartUntil;
+      await this.#until(() => this.#stopping || this.#kept.length > 0 || this.#wantsJobs());
+      if (this.#stopping) break;
+      if (!this.#wantsJobs()) {
+        this.#sendKept();
+        continue;
+      }
+      if (this.#interrupt.signal.aborted) this.#interrupt = new AbortController();
+      const { signal } = this.#interrupt;
+      try {
+        const deliveries = await this.#poll(served, signal);
+        if (signal.aborted) {
+          this.#release(deliveries);
+          continue;
+        }
+        served = true;
+        this.#trouble("");
+        await this.#dispatch(deliveries);
+      } catch (cause) {
+        if (cause instanceof UnavailableError || (cause instanceof NotFoundError && served)) {
+          // A queue that an operator has deleted is awaited, not made again.
+          this.#trouble(cause.code, cause.message);
+          await sleep(cause instanceof NotFoundError ? 1000 : 100, undefined, { signal }).catch(() => {});
+        } else {
+          error = cause;
+        }
+      }
+    }
+    this.#sendKept();
+    this.#send({ kind: "stopped", error: error ? toWire(error) : undefined });
+  }
+
+  #wantsJobs(): boolean {
+    return this.#room() > 0 && !this.#turn.pauses(this);
+  }
+
+  #room(): number {
+    const { concurrency } = this.#options;
+    // Unsettled jobs count too, or a worker whose acks fail would take ever more.
+    return Math.min(concurrency - this.#running, 2 * concurrency - this.#held.size, receiptsMax);
+  }
+
+  async #poll(served: boolean, signal: AbortSignal): Promise<Delivery[]> {
+    // At the start and after an outage, a poll that returns at once shows that the broker serves.
+    const receive = () => this.#receive(served && !this.#lastTrouble ? pollMillis : 0, signal);
+    this.#receiving = true;
+    try {
+      return await (served ? receive() : this.#transport.withQueue(this.#options.path, receive, signal));
+    } catch (error) {
+      if (!signal.aborted) throw error;
+      // The aborted receive may have leased jobs. Its repeat gets them.
+      return await this.#receive(0, AbortSignal.timeout(1000)).catch(() => []);
+    } finally {
+      this.#receiving = false;
+    }
+  }
+
+  async #receive(waitMillis: number, signal: AbortSignal): Promise<Delivery[]> {
+    const { path, group, worker, leaseMillis } = this.#options;
+    const request = (this.#request ??= { id: randomUUID(), since: performance.now() });
+    const query = { group, worker, max: this.#room(), lease: leaseMillis && `${leaseMillis}ms` };
+    let items = this.#kept.length > 0 ? await this.#ackAndReceive(query, request.id, signal) : undefined;
+    if (!items) {
+      this.#sendKept();
+      // The short timeout only brings an outage into the log soon.
+      const call = { expect: "items", query, idempotencyKey: request.id, waitMillis, timeoutMillis: 3000, answerMillis: waitMillis + pollAnswerMillis, signal };
+      ({ items } = await this.#transport.call<{ items: Delivery[] }>("POST", `${path}/receive`, call));
+    }
+    this.#request = undefined;
+    if (items.length === 0) return items;
+    this.#ticker ??= setInterval(() => this.#tick(), 50);
+    const since = performance.now();
+    this.#leaseMillis = items[0]!.lease_ms;
+    this.#hasNext = items[0]!.failures !== undefined; // 0.4.0 has neither
+    this.#renewAt = Math.min(this.#held.size > 0 ? this.#renewAt : Infinity, since + this.#renewMillis());
+    this.#running += items.length;
+    for (const d of items) this.#held.set(d.receipt, { job: d.job, since, state: "running" });
+    // The answer may have been under way for so long that another worker has the jobs.
+    return since - request.since > this.#leaseMillis / 2 ? this.#confirm(items, signal) : items;
+  }
+
+  /**
+   * Sends kept acks, and returns the jobs that are ready, or undefined to ask for a plain receive. It handles no failure.
+   * Plain requests repeat each part, and know what to do about a lost answer, a proxy's limit or a broker that lacks `next`.
+   */
+  async #ackAndReceive(next: object, idempotencyKey: string, signal: AbortSignal): Promise<Delivery[] | undefined> {
+    const [batch = [], ...others] = toBatches(this.#kept.splice(0));
+    if (others.length > 0) this.#settleApart(others.flat());
+    const call = { expect: batch.length, body: settleBody(batch, next), idempotencyKey, timeoutMillis: 1, answerMillis: pollAnswerMillis, signal };
+    const answer = await this.#transport.call<Outcomes & { next?: Delivery[] }>("POST", `${this.#options.path}/ack`, call).catch(() => undefined);
+
+    const failed: Outcome[] = [];
+    for (const [i, outcome] of batch.entries()) {
+      if (!answer || answer.items[i]!.error) failed.push(outcome);
+      else this.#held.delete(outcome.receipt);
+    }
+    this.#settleApart(failed);
+    if (!answer?.next && !signal.aborted) this.#apartUntil = performance.now() + apartMillis;
+    return answer?.next;
+  }
+
+  /** Lets the kept acks, and later ones, go by themselves. */
+  #sendKept(): void {
+    this.#keepsAcks = false;
+    this.#settleApart(this.#kept.splice(0));
+  }
+
+  #settleApart(outcomes: Outcome[]): void {
+    if (outcomes.length === 0) return;
+    this.#outcomes = this.#outcomes.concat(outcomes);
+    void this.#settleAll();
+  }
+
+  /** Renews leases before their jobs start, and returns the jobs that are still to run here. */
+  async #confirm(deliveries: Delivery[], signal: AbortSignal): Promise<Delivery[]> {
+    this.#sendKept();
+    const receipts = deliveries.map((d) => d.receipt);
+    while (!signal.aborted && !(await this.#renew(receipts, signal))) await sleep(100);
+    const isOurs = (d: Delivery) => this.#held.get(d.receipt)?.state === "running";
+    this.#release(deliveries.filter((d) => !isOurs(d)));
+    return deliveries.filter(isOurs);
+  }
+
+  /** A suspect may have killed its last workers. It runs alone, so that no other job loses an attempt. */
+  async #dispatch(deliveries: Delivery[]): Promise<void> {
+    const [suspect, ...further] = deliveries.filter((d) => d.suspect);
+    if (deliveries.length > 0) this.#send({ kind: "jobs", deliveries: deliveries.filter((d) => !d.suspect) });
+    if (!suspect) return;
+    this.#sendKept();
+    this.#release(further);
+    const lease = this.#held.get(suspect.receipt)!;
+    const isOff = () => this.#stopping || lease.state !== "running" || this.#turn.isWithOther(this);
+    await this.#until(() => isOff() || [...this.#held.values()].every((other) => other === lease || this.#isStuck(other)));
+    if (isOff()) return this.#release([suspect]);
+
+    this.#turn.take(this);
+    await this.#until(() => isOff() || this.#turn.isClear());
+    if (isOff()) {
+      this.#turn.end();
+      return this.#release([suspect]);
+    }
+    lease.since = performance.now();
+    this.#suspect = suspect.receipt;
+    this.#send({ kind: "jobs", deliveries: [suspect] });
+    await this.#until(() => this.#stopping || this.#suspect === undefined);
+  }
+
+  #isStuck(lease: Lease): boolean {
+    return performance.now() - lease.since > 10 * this.#leaseMillis;
+  }
+
+  #endTurnIfOver(): void {
+    if (this.#suspect === undefined) return;
+    const lease = this.#held.get(this.#suspect);
+    if (lease && lease.state !== "lost" && !this.#isStuck(lease)) return;
+    this.#suspect = undefined;
+    this.#turn.end();
+  }
+
+  #release(deliveries: Delivery[]): void {
+    // Held here, a suspect would lose an attempt if another worker's crashes the process. The delay keeps it away.
+    const delay = this.#turn.isWithOther(this) ? suspectDelay : undefined;
+    this.#accept(deliveries.map(({ receipt, suspect }) => ({ receipt, nack: { release: true, delay: suspect ? delay : undefined } })));
+  }
+
+  #renewMillis(): number {
+    return Math.min(this.#leaseMillis / 4, renewMillisMax);
+  }
+
+  #tick(): void {
+    this.#endTurnIfOver();
+    this.#turn.tick();
+    this.#wake();
+    if (this.#held.size === 0) {
+      clearInterval(this.#ticker);
+      this.#ticker = undefined;
+      return;
+    }
+    if (performance.now() >= this.#reportAt) void this.#reportProgress();
+    if (performance.now() < this.#renewAt) return;
+    // A new leader knows no progress, so it is repeated.
+    for (const { progress } of this.#held.values()) if (progress) progress.isDue = true;
+    this.#renewAt = performance.now() + this.#renewMillis();
+    const receipts = [...this.#held].filter(([, lease]) => lease.state !== "lost").map(([receipt]) => receipt);
+    // The node may hang, so this renewal goes to the next one. Or it may be
+    // slow, so the last one stays open: a broker drops what its caller gives up.
+    if (this.#lastRenewal.pending) this.#transport.moveOn();
+    const renewal = { pending: true };
+    this.#lastRenewal = renewal;
+    const requests = [];
+    while (receipts.length > 0) requests.push(this.#renew(receipts.splice(0, extendsMax)));
+    void Promise.all(requests).then(() => (renewal.pending = false));
+  }
+
+  /** Progress has requests of its own, so that a broker or firewall that refuses it costs no lease. */
+  async #reportProgress(): Promise<void> {
+    const due: [receipt: string, json: string][] = [];
+    for (const [receipt, { state, progress }] of this.#held) {
+      if (!progress?.isDue || state === "lost" || state === "settling") continue;
+      progress.isDue = false;
+      due.push([receipt, progress.json]);
+    }
+    if (due.length === 0) return;
+    this.#reportAt = Infinity;
+    const toBody = (part: typeof due) => {
+      const progress = Object.fromEntries(part.map(([receipt, json]) => [receipt, JSON.parse(json)]));
+      return { receipts: Object.keys(progress), lease: `${this.#leaseMillis}ms`, progress };
+    };
+    while (due.length > 0) await this.#post("extend", due.splice(0, extendsMax), toBody, { timeoutMillis: 1, answerMillis: 8000 });
+    this.#reportAt = performance.now() + progressMillis;
+  }
+
+  /** Reports whether a broker has answered for every receipt. */
+  async #renew(receipts: string[], signal: AbortSignal = this.#ending.signal): Promise<boolean> {
+    const toBody = (part: string[]) => ({ receipts: part, lease: `${this.#leaseMillis}ms` });
+    const errors = await this.#post("extend", receipts, toBody, { timeoutMillis: this.#renewMillis(), answerMillis: 8000, signal });
+    if (signal.aborted) return false;
+    if (errors.includes(undefined)) this.#renewals++;
+    for (const [i, receipt] of receipts.entries()) {
+      const lease = this.#held.get(receipt);
+      const error = errors[i];
+      if (!error || (lease?.state !== "running" && lease?.state !== "cancelled")) continue;
+      if (error.code === "JOB_CANCELLED") {
+        if (lease.state === "running") this.#send({ kind: "abort", receipt, code: "JOB_CANCELLED", message: "the job is cancelled" });
+        lease.state = "cancelled";
+      } else if (error instanceof UnavailableError) {
+        // Leases outlast an outage, so only the broker can say that one is lost.
+        this.#trouble(error.code, error.message);
+      } else {
+        lease.state = "lost";
+        this.#send({ kind: "abort", receipt, code: "LEASE_LOST", message: `the lease is lost: ${error.message}` });
+      }
+    }
+    return !errors.some((error) => error instanceof UnavailableError);
+  }
+
+  #accept(outcomes: Outcome[]): void {
+    this.#running -= outcomes.length;
+    for (const outcome of outcomes) {
+      const lease = this.#held.get(outcome.receipt)!;
+      if (lease.state === "lost" || outcome.suspended) {
+        this.#held.delete(outcome.receipt);
+      } else {
+        lease.state = "settling";
+        (this.#keepsAcks && !outcome.nack ? this.#kept : this.#outcomes).push(outcome);
+      }
+    }
+    void this.#settleAll();
+  }
+
+  /** Outcomes gather while a round of requests is under way. */
+  async #settleAll(): Promise<void> {
+    if (this.#settling) return;
+    this.#settling = true;
+    while (this.#outcomes.length > 0 && !this.#ending.signal.aborted) {
+      const batches = toBatches(this.#outcomes.splice(0));
+      while (batches.length > 0) await Promise.all(batches.splice(0, settlesAtOnce).map((batch) => this.#settle(batch)));
+    }
+    this.#settling = false;
+  }
+
+  async #settle(batch: Outcome[]): Promise<void> {
+    const { nack, result } = batch[0]!;
+    const renewals = this.#renewals;
+    const errors = await this.#post(nack ? "nack" : "ack", batch, settleBody, { timeoutMillis: 20_000 });
+    // A firewall that objects to this body lets renewals pass, so the jobs would be held for ever.
+    const isFiltered = (error: MortarMQError) => isForeign(error) && [400, 403, 406].includes(error.status) && this.#renewals - renewals >= 5;
+
+    const again: Outcome[] = [];
+    for (const [i, outcome] of batch.entries()) {
+      const error = errors[i];
+      const { job } = this.#held.get(outcome.receipt)!;
+      // UNKNOWN_DELIVERY is the answer to a repeat whose first try has counted.
+      if (!error || error.code === "UNKNOWN_DELIVERY") {
+        this.#held.delete(outcome.receipt);
+      } else if (error instanceof UnavailableError && !isFiltered(error)) {
+        again.push(outcome);
+      } else if (result && error.code !== "STALE_OWNER") {
+        this.#send({ kind: "error", message: `the result of job ${job} is dropped`, error: toWire(error) });
+        again.push({ receipt: outcome.receipt });
+      } else if (nack?.text && isForeign(error)) {
+        // The log has the whole error. The broker gets its ends, or else none of it.
+        const text = nack.text.length > 2 * shortErrorChars ? shorten(nack.text, shortErrorChars) : undefined;
+        again.push({ receipt: outcome.receipt, nack: { ...nack, text } });
+      } else {
+        this.#send({ kind: "warning", message: `job ${job} could not be settled, and may run again: ${error.message}` });
+        this.#held.delete(outcome.receipt);
+      }
+    }
+    this.#endTurnIfOver();
+    this.#wake();
+    if (again.length > 0) setTimeout(() => this.#settleApart(again), 200);
+  }
+
+  /** Returns the error of each item. A batch that is too large for a proxy is sent in halves. */
+  async #post<T>(action: string, batch: T[], toBody: (part: T[]) => object, patience: Partial<Call>): Promise<(MortarMQError | undefined)[]> {
+    const call = { signal: this.#ending.signal, ...patience, expect: batch.length, body: toBody(batch) };
+    try {
+      const { items } = await this.#transport.call<Outcomes>("POST", `${this.#options.path}/${action}`, call);
+      return items.map((item) => item.error && fromWire(item.error));
+    } catch (cause) {
+      if (cause instanceof MortarMQError && cause.status === 413 && batch.length > 1) {
+        const halves = [batch.slice(0, batch.length >> 1), batch.slice(batch.length >> 1)];
+        return (await Promise.all(halves.map((half) => this.#post(action, half, toBody, patience)))).flat();
+      }
+      return batch.map(() => (cause instanceof MortarMQError ? cause : new UnavailableError("UNREACHABLE", String(cause))));
+    }
+  }
+
+  async #end(): Promise<void> {
+    const timer = setTimeout(() => {
+      this.#ending.abort();
+      this.#wake();
+    }, endMillisMax);
+    await this.#until(() => this.#held.size === 0 || this.#ending.signal.aborted);
+    clearTimeout(timer);
+    clearInterval(this.#ticker);
+    if (this.#held.size > 0) this.#send({ kind: "warning", message: `no broker has taken the outcome of ${this.#held.size} jobs: they may run again` });
+    this.#ending.abort();
+    this.#turn.workers.delete(this);
+    if (this.#suspect !== undefined) this.#turn.end();
+    this.#suspect = undefined;
+    this.#transport.close();
+    this.#send({ kind: "ended" });
+  }
+
+  async #until(condition: () => boolean): Promise<void> {
+    while (!condition()) await new Promise<void>((resolve) => (this.#wake = resolve));
+  }
+
+  /** Reports each kind of trouble once, and its end, which is the code "". */
+  #trouble(code: string, message?: string): void {
+    if (code === this.#lastTrouble || this.#ending.signal.aborted) return;
+    this.#lastTrouble = code;
+    this.#send({ kind: "warning", message: code ? `${message}; the worker keeps trying` : "the broker serves again" });
+  }
+}
+
+function settleBody(batch: Outcome[], next?: object): object {
+  const { nack, result } = batch[0]!;
+  const results = result && Object.fromEntries(batch.map((o) => [o.receipt, o.result!.value]));
+  return { receipts: batch.map((o) => o.receipt), results, results_encoding: result?.value_encoding, next, ...nack };
+}
+
+/** Groups outcomes into requests. One request has one set of options. */
+function toBatches(outcomes: Outcome[]): Outcome[][] {
+  const batches: Outcome[][] = [];
+  const open = new Map<string, { batch: Outcome[]; chars: number }>();
+  for (const outcome of outcomes) {
+    const kind = outcome.nack ? JSON.stringify(outcome.nack) : outcome.result ? (outcome.result.value_encoding ?? "text") : "";
+    let request = open.get(kind);
+    if (!request || request.batch.length === receiptsMax || request.chars > resultCharsMax) {
+      request = { batch: [], chars: 0 };
+      open.set(kind, request);
+      batches.push(request.batch);
+    }
+    request.batch.push(outcome);
+    request.chars += outcome.result?.value.length ?? 0;
+  }
+  return batches;
+}

@@ -1,0 +1,142 @@
+import { hostname } from "node:os";
+import { setImmediate, setTimeout } from "node:timers";
+import { inspect } from "node:util";
+import { millis, type Duration } from "../common/duration.js";
+import { fromWire, invalid } from "../common/errors.js";
+import { Log, type Logger } from "../common/log.js";
+import { checkOptions } from "../common/options.js";
+import { queuePath, type Transport } from "../transport/transport.js";
+import type { Command, LeaseHost, Notice, Outcome } from "./leases.js";
+import type { AbortCode, Attempt, Executor, Owner } from "./runner.js";
+import { closeOnSignals } from "./signals.js";
+import { Thread } from "./thread.js";
+
+export interface WorkerOptions {
+  /** Jobs that run at once. Default 1. */
+  concurrency?: number;
+  /** How long a job stays with a worker that has died. Default: the queue's `delivery_lease_ms`. */
+  lease?: Duration;
+  /** How long running jobs may take to finish when the worker closes. Default 30 s. */
+  grace?: Duration;
+  /** A shared group other than the queue's default one. */
+  group?: string;
+  /** As operators see it. Default: host and process id. */
+  name?: string;
+  /** Whether SIGTERM and SIGINT close the worker. Default true. */
+  signals?: boolean;
+  /** Gets failed jobs, outages and a blocked event loop. Default: `console`. */
+  logger?: Logger | Pick<Logger, "warn">;
+}
+
+// A handler gets this long to react to its signal, when the grace has ended.
+const abortMillis = 1000;
+
+export const workerOptions = { concurrency: 1, lease: 1, grace: 1, group: 1, name: 1, signals: 1, logger: 1 } as const;
+
+/** Checks the numbers among a worker's options, and fills in their defaults. */
+export function workerLimits({ concurrency = 1, lease, grace = "30s" }: WorkerOptions): { concurrency: number; leaseMillis: number | undefined; graceMillis: number } {
+  if (!Number.isInteger(concurrency) || concurrency < 1) throw invalid(`concurrency must be a whole number from 1, not ${inspect(concurrency)}`);
+  return { concurrency, leaseMillis: lease === undefined ? undefined : millis("lease", lease, "500ms", "12h"), graceMillis: millis("grace", grace) };
+}
+
+/** Works the jobs of a queue. Leases makes its requests, and an Executor runs the jobs. */
+export class Worker {
+  /** Resolves when the worker has closed. Rejects if the broker refuses it for good, as for a wrong token. */
+  readonly closed: Promise<void>;
+  readonly #executor: Executor;
+  readonly #owner: Owner;
+  readonly #log: Log;
+  readonly #graceMillis: number;
+  readonly #send: (command: Command) => void;
+  /** By receipt: the jobs that have no outcome yet. */
+  readonly #attempts = new Map<string, Attempt>();
+  #outcomes: Outcome[] = [];
+  #state: "working" | "stopping" | "stopped" | "ending" = "working";
+  #error: Error | undefined;
+
+  constructor(transport: Transport, queue: string, executor: (log: Log) => Executor, options: WorkerOptions) {
+    const { group, name = `${hostname()}-${process.pid}`, signals = true, logger = console } = options;
+    const { concurrency, leaseMillis, graceMillis } = workerLimits(options);
+    this.#log = new Log(logger, queue);
+    checkOptions("work", options, workerOptions, (message) => this.#log.warn(message));
+    this.#graceMillis = graceMillis;
+    this.#executor = executor(this.#log);
+    this.#owner = {
+      queue,
+      mayStart: () => this.#state === "working",
+      report: (receipt, json) => this.#send({ kind: "progress", receipt, json }),
+      finish: (outcome) => this.#finish(outcome),
+    };
+
+    let end: (error?: Error) => void;
+    const ended = new Promise<void>((resolve, reject) => (end = (error) => (error ? reject(error) : resolve())));
+    const host: LeaseHost = this.#executor.leaseHost ?? Thread.get();
+    const path = queuePath(queue);
+    const port = host.open({ client: transport.options, path, queueSpec: transport.queueSpec(path), group, worker: name, concurrency, leaseMillis }, (error) => {
+      for (const attempt of this.#attempts.values()) this.#abort(attempt, "LEASE_LOST", `the workers' thread has failed: ${error.message}`);
+      end(error);
+    });
+    port.on("message", (notice: Notice) => (notice.kind === "ended" ? end(this.#error) : this.#onNotice(notice)));
+    this.#send = port.postMessage.bind(port);
+    const ignoreSignals = signals ? closeOnSignals(this) : undefined;
+    this.closed = ended.finally(async () => {
+      await host.close?.(port);
+      ignoreSignals?.();
+    });
+  }
+
+  /** Takes no more jobs, and lets running ones finish. After the grace it aborts their signals and gives them back. */
+  close(options: { grace?: Duration } = {}): Promise<void> {
+    checkOptions("close", options, { grace: 1 });
+    const graceMillis = millis("grace", options.grace ?? this.#graceMillis);
+    if (this.#state === "working") {
+      this.#state = "stopping";
+      this.#send({ kind: "stop" });
+      if (this.#attempts.size > 0 && graceMillis > 0) this.#log.warn(`closing: ${this.#attempts.size} jobs get up to ${graceMillis / 1000} s to finish`);
+    }
+    setTimeout(() => {
+      for (const attempt of this.#attempts.values()) this.#abort(attempt, "SHUTDOWN", "the worker is closing");
+      setTimeout(() => this.#executor.abandon([...this.#attempts.values()]), abortMillis).unref();
+    }, graceMillis).unref();
+    return this.closed;
+  }
+
+  #onNotice(notice: Notice): void {
+    if (notice.kind === "jobs") {
+      const attempts = notice.deliveries.map((delivery) => ({ delivery, owner: this.#owner, aborted: false }));
+      for (const attempt of attempts) this.#attempts.set(attempt.delivery.receipt, attempt);
+      this.#executor.start(attempts);
+    } else if (notice.kind === "abort") {
+      const attempt = this.#attempts.get(notice.receipt);
+      if (attempt) this.#abort(attempt, notice.code, notice.message);
+    } else if (notice.kind === "warning") {
+      this.#log.warn(notice.message);
+    } else if (notice.kind === "error") {
+      this.#log.error(notice.message, fromWire(notice.error, notice.error.status));
+    } else if (notice.kind === "stopped") {
+      this.#error = notice.error && fromWire(notice.error, notice.error.status);
+      if (this.#state === "working") void this.close();
+      this.#state = "stopped";
+      this.#flush();
+    }
+  }
+
+  #abort(attempt: Attempt, code: AbortCode, message: string): void {
+    attempt.aborted = true;
+    this.#executor.abort(attempt, code, message);
+  }
+
+  #finish(outcome: Outcome): void {
+    if (!this.#attempts.delete(outcome.receipt)) return; // it was given back
+    if (this.#outcomes.push(outcome) === 1) setImmediate(() => this.#flush());
+  }
+
+  #flush(): void {
+    if (this.#outcomes.length > 0) this.#send({ kind: "settle", outcomes: this.#outcomes });
+    this.#outcomes = [];
+    if (this.#state === "stopped" && this.#attempts.size === 0) {
+      this.#state = "ending";
+      this.#send({ kind: "end" });
+    }
+  }
+}

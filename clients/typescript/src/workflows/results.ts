@@ -1,0 +1,69 @@
+import { AuthError, MortarMQError } from "../common/errors.js";
+import { parseJSON, Payload } from "../common/payload.js";
+import type { Page, Step, WireChild } from "./store.js";
+import type { Results } from "./types.js";
+
+type Read = (query: { after?: string; state?: "failed"; max?: number }) => Promise<Page<WireChild>>;
+
+const failuresNamed = 10;
+
+/** The results or the outcomes of a set that has ended. */
+export class PagedResults implements Results<unknown> {
+  readonly length: number;
+  readonly #read: Read;
+  readonly #asOutcomes: boolean;
+  #page: WireChild[] = [];
+
+  constructor(set: Step, read: Read, asOutcomes: boolean) {
+    this.length = set.children!.spawned;
+    this.#read = read;
+    this.#asOutcomes = asOutcomes;
+  }
+
+  async at(position: number): Promise<unknown> {
+    const index = position < 0 ? position + this.length : position;
+    if (!Number.isInteger(index) || index < 0 || index >= this.length) return undefined;
+    let child = this.#page[index - (this.#page[0]?.index ?? 0)];
+    if (!child) {
+      this.#page = (await this.#read({ after: String(index) })).items;
+      child = this.#page[0];
+    }
+    if (child?.index !== index) throw new MortarMQError("INTERNAL", `the broker has no outcome of child ${index}`);
+    const { job = "", state, error } = child;
+    if (child.result_withheld) throw new AuthError("NOT_PERMITTED", `child ${index} is done, but this worker may not read the results of its queue`);
+    if (state !== "done") return this.#asOutcomes ? { index, job, state, ok: false, error } : undefined;
+    const result = parseJSON(new Payload(child.result ?? "", child.result_encoding).text() || "null");
+    return this.#asOutcomes ? { index, job, state, ok: true, result } : result;
+  }
+
+  async *[Symbol.asyncIterator](): AsyncGenerator<unknown> {
+    for (let index = 0; index < this.length; index++) yield this.at(index);
+  }
+
+  async toArray(): Promise<unknown[]> {
+    const all = [];
+    while (all.length < this.length) all.push(await this.at(all.length));
+    return all;
+  }
+
+  /** A handler that returns them would otherwise store only their length. */
+  toJSON(): never {
+    throw new TypeError("the results of a map are read in pages: use await results.toArray()");
+  }
+}
+
+/** Returns the error of a parent whose children have failed. Lists of jobs show the last line that is not indented. */
+export async function describeFailures({ name, children }: Step, read: Read): Promise<string> {
+  const { failed, spawned } = children!;
+  const lines: string[] = [];
+  let after: string | undefined;
+  do {
+    const page = await read({ state: "failed", after, max: failuresNamed - lines.length });
+    lines.push(...page.items.map(({ index, job, state, error = "" }) => `child ${index}${job ? `, job ${job},` : ""} is ${state}: ${errorLine(error)}`));
+    after = page.next;
+  } while (after && lines.length < Math.min(failed, failuresNamed));
+  return [`${failed} of ${spawned} children of "${name}" failed:`, ...lines, "Retry this job to run them again, or retry it with --skip-failed."].join("\n  ");
+}
+
+/** A traceback of Python ends with its message, and others begin with it. */
+const errorLine = (error: string): string => error.trim().split("\n").at(error.startsWith("Traceback") ? -1 : 0)!.slice(0, 200).toWellFormed();

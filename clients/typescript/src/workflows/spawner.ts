@@ -1,0 +1,117 @@
+import { createHash, type Hash } from "node:crypto";
+import { invalid } from "../common/errors.js";
+import { parseJSON, toJSON } from "../common/payload.js";
+import { requestBytesMax, requestItemsMax, type NewChild, type Spawn, type Step } from "./store.js";
+import type { Items } from "./types.js";
+
+/**
+ * It is stored with each request, so that a later run can tell whether its list is the same. A failover can
+ * store half a request, which no `hash` covers. So each mark also announces the next request.
+ */
+interface Mark {
+  hash: string;
+  cursor?: unknown;
+  ahead: number;
+  ahead_hash: string;
+}
+
+export interface Plan {
+  name: string;
+  /** That of an empty set. Middleware may send children elsewhere. */
+  queue: string;
+  items: Items;
+  cursor: ((item: unknown) => unknown) | undefined;
+  prepare(item: unknown): Promise<NewChild>;
+  send(spawn: Spawn): Promise<void>;
+}
+
+type Listed = NewChild & { cursor: unknown };
+
+const cursorBytesMax = 1024;
+
+const add = (hash: Hash, children: NewChild[]): Hash => hash.update(children.map(({ json }) => `${json}\n`).join(""));
+const digestOf = (children: NewChild[]): string => add(createHash("sha256"), children).digest("hex");
+
+/** Starts the children of a map, with two requests' worth of them in memory. */
+export class Spawner {
+  readonly #plan: Plan;
+  readonly #saved: Step | undefined;
+  readonly #mark: Mark | undefined;
+  readonly #source: AsyncGenerator<Listed, undefined>;
+  readonly #hash = createHash("sha256");
+  /** It is read, and did not fit the last batch. */
+  #leftOver: Listed | undefined;
+
+  constructor(plan: Plan, saved: Step | undefined) {
+    this.#plan = plan;
+    this.#saved = saved;
+    this.#mark = saved?.mark ? (parseJSON(saved.mark) as Mark) : undefined;
+    this.#source = this.#list();
+  }
+
+  /** Starts the missing children, and seals the set. Returns false, and starts none, if the list has changed. */
+  async run(): Promise<boolean> {
+    try {
+      const batch = await this.#resume();
+      if (batch) await this.#sendFrom(batch);
+      return batch !== undefined;
+    } finally {
+      await this.#source.return(undefined); // closes the caller's file or query
+    }
+  }
+
+  /** Passes the children that an earlier run has marked, and returns those of the first request. */
+  async #resume(): Promise<Listed[] | undefined> {
+    if (!this.#mark) return [];
+    const { marked = 0, children } = this.#saved!;
+    // The mark decides, because a deploy may have added or removed the cursor.
+    if (!this.#plan.cursor || this.#mark.cursor === undefined) {
+      for (let left = marked; left > 0; ) {
+        const batch = await this.#take(Math.min(left, requestItemsMax), requestBytesMax);
+        if (batch.length === 0) return undefined;
+        add(this.#hash, batch);
+        left -= batch.length;
+      }
+      if (this.#hash.copy().digest("hex") !== this.#mark.hash) return undefined;
+    }
+    if (children!.spawned === marked) return [];
+    const halfStored = await this.#take(this.#mark.ahead, Infinity);
+    return digestOf(halfStored) === this.#mark.ahead_hash ? halfStored : undefined;
+  }
+
+  async #sendFrom(children: Listed[]): Promise<void> {
+    const { name, send } = this.#plan;
+    let first = this.#saved?.marked ?? 0;
+    let cursor = this.#mark?.cursor;
+    do {
+      const ahead = await this.#take(requestItemsMax, requestBytesMax);
+      const { queue } = children[0] ?? ahead[0] ?? this.#plan;
+      if (ahead.some((child) => child.queue !== queue)) throw invalid(`all children of "${name}" must go to one queue`);
+      if (children.length > 0) cursor = children.at(-1)!.cursor;
+      if (Buffer.byteLength(toJSON(cursor ?? null)) > cursorBytesMax) throw invalid(`a cursor of "${name}" may have ${cursorBytesMax} bytes of JSON`);
+      const mark: Mark = { hash: add(this.#hash, children).copy().digest("hex"), cursor, ahead: ahead.length, ahead_hash: digestOf(ahead) };
+      // A set keeps its queue, also if a deploy has moved the task.
+      await send({ name, queue: this.#saved?.queue ?? queue, first, children, mark: toJSON(mark), seal: ahead.length === 0 });
+      first += children.length;
+      children = ahead;
+    } while (children.length > 0);
+  }
+
+  async #take(count: number, bytesMax: number): Promise<Listed[]> {
+    const batch: Listed[] = [];
+    for (let bytes = 0; batch.length < count; this.#leftOver = undefined) {
+      this.#leftOver ??= (await this.#source.next()).value;
+      if (!this.#leftOver) break;
+      bytes += Buffer.byteLength(this.#leftOver.item);
+      if (bytes > bytesMax && batch.length > 0) break;
+      batch.push(this.#leftOver);
+    }
+    return batch;
+  }
+
+  async *#list(): AsyncGenerator<Listed, undefined> {
+    const { items, cursor, prepare } = this.#plan;
+    const list = typeof items === "function" ? await items(cursor && this.#mark?.cursor) : items;
+    for await (const item of list) yield { cursor: cursor?.(item), ...(await prepare(item)) };
+  }
+}

@@ -1,0 +1,198 @@
+import { randomUUID } from "node:crypto";
+import { setImmediate as nextTurn } from "node:timers/promises";
+import { fromWire, invalid, InvalidError, MortarMQError } from "../common/errors.js";
+import type { WireJob } from "../common/info.js";
+import { refuseUnknown } from "../common/options.js";
+import { toJSON } from "../common/payload.js";
+import { isForeign, queuePath, segment, type Call, type Outcomes, type Transport } from "../transport/transport.js";
+
+/** What is recorded under a name of a workflow. */
+export interface Step {
+  name: string;
+  kind: "step" | "set" | "wait" | "signal";
+  state: "spawning" | "waiting" | "failed" | "done" | "timed_out";
+  value?: unknown;
+  queue?: string;
+  mark?: string;
+  /** The children that the mark covers. */
+  marked?: number;
+  children?: { spawned: number; done: number; failed: number };
+}
+
+export interface WireChild {
+  index: number;
+  /** It is missing once the child's queue was deleted or reset. */
+  job?: string;
+  state: string;
+  result?: string;
+  result_encoding?: "base64";
+  result_withheld?: boolean;
+  error?: string;
+}
+
+/** A child that has passed the schema and the middleware. */
+export interface NewChild {
+  queue: string;
+  /** Its arguments. */
+  json: string;
+  /** As an item of a batch, in JSON. */
+  item: string;
+  /** Gives it to the test that stands in for the broker, and returns its id. */
+  record?: () => string;
+}
+
+export interface Spawn {
+  name: string;
+  queue: string;
+  first: number;
+  children: NewChild[];
+  mark?: string;
+  seal: boolean;
+}
+
+export interface Wait {
+  name: string;
+  kind: Exclude<Step["kind"], "step">;
+  signal?: string;
+  timeout?: string;
+  until?: Date;
+  allow_failures?: boolean;
+}
+
+export interface Page<T> {
+  items: T[];
+  next?: string;
+}
+
+/** Keeps the state of workflows: a queue of a broker, or a test. Every call is safe to repeat. */
+export interface Store {
+  steps(job: string, after: string | undefined): Promise<Page<Step>>;
+  children(job: string, query: { set: string; after?: string; state?: "failed"; max?: number }): Promise<Page<WireChild>>;
+  hasParent(job: string): Promise<boolean>;
+  /** Returns the step if the name had a value already. */
+  save(receipt: string, name: string, json: string): Promise<Step | undefined>;
+  spawn(receipt: string, spawn: Spawn): Promise<void>;
+  /** Returns undefined if the job is now suspended. */
+  wait(receipt: string, wait: Wait): Promise<Step | undefined>;
+}
+
+interface Save {
+  item: string;
+  resolve(step: Step | undefined): void;
+  reject(error: unknown): void;
+}
+
+export const stepsMax = 1024;
+const valueBytesMax = 65_536;
+export const requestItemsMax = 1000;
+/** A request then passes a proxy that takes 1 MiB. */
+export const requestBytesMax = 1 << 19;
+/** How long one call of a BrokerStore keeps trying. */
+export const tryMillis = 10_000;
+
+export function checkName(what: string, name: string): void {
+  const isText = typeof name === "string" && /^[^\p{Cc}\p{Cs}]+$/u.test(name);
+  if (!isText || Buffer.byteLength(name) > 255) throw invalid(`the name of ${what} must be 1 to 255 bytes of text, not ${JSON.stringify(name)}`);
+}
+
+/** Returns the JSON of a step's or a signal's value. */
+export function encodeValue(value: unknown): string {
+  const json = toJSON(value ?? null);
+  const size = Buffer.byteLength(json);
+  if (size > valueBytesMax) throw invalid(`the value has ${size} bytes of JSON, and at most ${valueBytesMax} are allowed`);
+  return json;
+}
+
+/** Returns the body of a signal. It always has an id, which makes a retry safe. */
+export function encodeSignal(signal: string, value: unknown, options: { id?: string }): string {
+  refuseUnknown("signal", options, { id: 1 });
+  checkName("a signal", signal);
+  return withField({ signal, id: options.id || randomUUID() }, "value", encodeValue(value));
+}
+
+/** Writes an object, with one more field that is JSON already. */
+const withField = (fields: object, name: string, json: string): string => `${JSON.stringify(fields).slice(0, -1)},"${name}":${json}}`;
+
+/** The workflows of one queue. One batch of saves is under way at a time, and those of other jobs gather meanwhile. */
+export class BrokerStore implements Store {
+  readonly #transport: Transport;
+  readonly #path: string;
+  readonly #saves: Save[] = [];
+  #isSaving = false;
+
+  constructor(transport: Transport, queue: string) {
+    this.#transport = transport;
+    this.#path = queuePath(queue);
+  }
+
+  steps(job: string, after: string | undefined): Promise<Page<Step>> {
+    return this.#read(job, "/steps", { expect: "items", query: { after } });
+  }
+
+  children(job: string, query: Call["query"]): Promise<Page<WireChild>> {
+    return this.#read(job, "/children", { expect: "items", query });
+  }
+
+  async hasParent(job: string): Promise<boolean> {
+    try {
+      return (await this.#read<WireJob>(job, "", { expect: "job" })).parent !== undefined;
+    } catch (error) {
+      // A firewall that lets a worker look up no job must not hold that job for ever.
+      if (error instanceof MortarMQError && isForeign(error) && error.status < 500) return false;
+      throw error;
+    }
+  }
+
+  save(receipt: string, name: string, json: string): Promise<Step | undefined> {
+    return new Promise((resolve, reject) => {
+      this.#saves.push({ item: withField({ receipt, name }, "value", json), resolve, reject });
+      if (!this.#isSaving) void this.#saveAll();
+    });
+  }
+
+  async spawn(receipt: string, { children, ...fields }: Spawn): Promise<void> {
+    const body = withField({ receipt, ...fields }, "items", `[${children.map(({ item }) => item).join()}]`);
+    await this.#transport.withQueue(queuePath(fields.queue), () => this.#call("POST", "/spawn", { expect: "step", body }));
+  }
+
+  async wait(receipt: string, wait: Wait): Promise<Step | undefined> {
+    return (await this.#call<{ step?: Step }>("POST", "/wait", { expect: ["step", "suspended"], body: { receipt, ...wait } })).step;
+  }
+
+  async #saveAll(): Promise<void> {
+    this.#isSaving = true;
+    // Jobs that were just answered get a turn to run their next step.
+    for (await nextTurn(); this.#saves.length > 0; await nextTurn()) {
+      let bytes = 0;
+      const end = this.#saves.findIndex(({ item }, i) => i === requestItemsMax || (bytes += Buffer.byteLength(item)) > requestBytesMax);
+      await this.#saveBatch(this.#saves.splice(0, end < 0 ? Infinity : end));
+    }
+    this.#isSaving = false;
+  }
+
+  async #saveBatch(batch: Save[]): Promise<void> {
+    try {
+      const body = `{"items":[${batch.map(({ item }) => item).join()}]}`;
+      const { items } = await this.#call<Outcomes<{ step?: Step }>>("POST", "/save", { expect: batch.length, body });
+      for (const [i, { error, step }] of items.entries()) {
+        if (error) batch[i]!.reject(fromWire(error));
+        else batch[i]!.resolve(step);
+      }
+    } catch (error) {
+      if (error instanceof InvalidError && batch.length > 1) {
+        // One job's value, or a proxy's limit, must not fail the others.
+        await Promise.all([batch.slice(0, batch.length >> 1), batch.slice(batch.length >> 1)].map((half) => this.#saveBatch(half)));
+      } else {
+        for (const save of batch) save.reject(error);
+      }
+    }
+  }
+
+  #read<T>(job: string, tail: string, call: Call): Promise<T> {
+    return this.#call("GET", `/jobs/${segment("the id of a job", job)}${tail}`, call);
+  }
+
+  #call<T>(method: string, tail: string, call: Call): Promise<T> {
+    return this.#transport.call(method, this.#path + tail, { ...call, timeoutMillis: tryMillis, hasValues: true });
+  }
+}
