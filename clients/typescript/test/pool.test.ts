@@ -6,7 +6,7 @@ import { createServer, type AddressInfo, type Socket } from "node:net";
 import { test, type TestContext } from "node:test";
 import { setImmediate as nextTurn } from "node:timers/promises";
 import { Client } from "mortarmq";
-import { newQueue, until } from "./helpers.js";
+import { broker, newQueue, until } from "./helpers.js";
 
 const stored = '{"items":[{"job":"é7","deduplicated":false}],"failed":0}';
 const size = Buffer.byteLength(stored);
@@ -71,4 +71,19 @@ test("requests pass node:http only while a mock or a tracer has replaced it", as
   const replaced = t.mock.method(http, "request");
   await queue.publish("b");
   assert.deepEqual([requests, replaced.mock.callCount()], [1, 1]);
+});
+
+test("fastTransport overrules the detection", async (t) => {
+  let requests = 0;
+  const count = () => requests++;
+  subscribe("http.client.request.start", count);
+  t.after(() => unsubscribe("http.client.request.start", count));
+  const { name } = newQueue();
+  await broker.client({ fastTransport: false }).queue(name).create();
+  assert.equal(requests, 1);
+  t.mock.method(http, "request");
+  await broker.client({ fastTransport: true }).queue(name).publish("a");
+  assert.equal(requests, 1);
+  // @ts-expect-error the text of a variable
+  assert.throws(() => new Client({ fastTransport: "false" }), /must be true or false/);
 });

@@ -3,7 +3,7 @@ import type { ClientOptions } from "../transport/nodes.js";
 import { Transport } from "../transport/transport.js";
 import { Queue } from "./queue.js";
 
-export const clientOptions = { url: 1, token: 1, tokenFile: 1, caFile: 1, certFile: 1, keyFile: 1, serverName: 1, timeout: 1 } as const;
+export const clientOptions = { url: 1, token: 1, tokenFile: 1, caFile: 1, certFile: 1, keyFile: 1, serverName: 1, timeout: 1, fastTransport: 1 } as const;
 
 /** Lets an App share the connections of its client. */
 export const transports = new WeakMap<Client, Transport>();

@@ -20,6 +20,8 @@ export interface ClientOptions {
   serverName?: string;
   /** How long a call is retried while no broker serves it. Default 60 s. */
   timeout?: Duration;
+  /** True uses plain sockets, and false `node:http`. Default: sockets, unless a mock or tracer has replaced `http.request`, or the runtime is not Node. */
+  fastTransport?: boolean;
 }
 
 export interface Node {
@@ -41,6 +43,10 @@ export class Nodes {
   constructor(options: ClientOptions, env: Record<string, string | undefined>) {
     const { caFile = env.MORTARMQ_TLS_CA_FILE, certFile = env.MORTARMQ_TLS_CERT_FILE, keyFile = env.MORTARMQ_TLS_KEY_FILE } = options;
     const { url = env.MORTARMQ_URL || "127.0.0.1:7180", serverName = env.MORTARMQ_TLS_SERVER_NAME } = options;
+    const { fastTransport } = options;
+    if (fastTransport !== undefined && typeof fastTransport !== "boolean") {
+      throw invalid(`fastTransport must be true or false, not ${JSON.stringify(fastTransport)}`);
+    }
     const hasToken = options.token !== undefined || options.tokenFile !== undefined;
     const { token, tokenFile } = hasToken ? options : { token: env.MORTARMQ_TOKEN, tokenFile: env.MORTARMQ_TOKEN_FILE };
 
@@ -56,9 +62,9 @@ export class Nodes {
       if (!parsed || !/^https?:$/.test(parsed.protocol)) {
         throw invalid(`url must be the broker's HTTP port, such as http://127.0.0.1:7180, not ${JSON.stringify(text)}`);
       }
-      return { origin: parsed.origin, prefix: parsed.pathname.replace(/\/$/, ""), pool: new Pool(parsed, tls) };
+      return { origin: parsed.origin, prefix: parsed.pathname.replace(/\/$/, ""), pool: new Pool(parsed, tls, fastTransport) };
     });
-    this.options = { url: urls, token, tokenFile, caFile, certFile, keyFile, serverName };
+    this.options = { url: urls, token, tokenFile, caFile, certFile, keyFile, serverName, fastTransport };
     this.token = this.#readToken();
   }
 

@@ -20,11 +20,14 @@ export class Pool {
   readonly #authority: string;
   readonly #address: { host: string; port: number };
   readonly #tls: ConnectionOptions | undefined;
+  /** Undefined decides at each request, because a mock may come and go. */
+  readonly #isFast: boolean | undefined;
   readonly #sockets = new Set<net.Socket>();
   readonly #idle: Connection[] = [];
   #agent: http.Agent | undefined;
 
-  constructor(url: URL, tlsOptions: ConnectionOptions) {
+  constructor(url: URL, tlsOptions: ConnectionOptions, isFast: boolean | undefined) {
+    this.#isFast = isFast;
     const host = url.hostname.replace(/^\[|\]$/g, "");
     this.#authority = url.host;
     this.#tls = url.protocol === "https:" ? { ...(!net.isIP(host) && { servername: host }), ...tlsOptions } : undefined;
@@ -32,7 +35,8 @@ export class Pool {
   }
 
   send(request: Request, listener: Listener): Exchange {
-    if (!isNodesOwn((this.#tls ? https : http).request)) return this.#sendWithAgent(request, listener);
+    const isFast = this.#isFast ?? isNodesOwn((this.#tls ? https : http).request);
+    if (!isFast) return this.#sendWithAgent(request, listener);
     let head = `${request.method} ${request.path} HTTP/1.1\r\nhost: ${this.#authority}\r\nconnection: keep-alive\r\n`;
     for (const name of Object.keys(request.headers)) head += `${name}: ${request.headers[name]}\r\n`;
     const connection = this.#idle.pop() ?? new Connection((onread) => this.#connect(onread), this.#idle);

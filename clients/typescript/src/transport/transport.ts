@@ -61,7 +61,8 @@ export class Transport {
     if (this.#followsRedirects && this.#redirect !== redirects.at(-1)) {
       this.#redirect = redirects.at(-1);
       // The credentials of a real deployment are not for a test's broker.
-      this.#target = new Nodes({ url: this.#redirect }, {});
+      const { fastTransport } = this.#target.options;
+      this.#target = new Nodes({ url: this.#redirect, fastTransport }, {});
     }
     return this.#target;
   }
