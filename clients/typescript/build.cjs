@@ -9,10 +9,20 @@ const outdir = resolve(process.argv[2] ?? join(__dirname, "dist"));
 // The parser is bundled, because the thread's program cannot find packages.
 const parser = require.resolve("http-parser-js");
 /** @type {import("esbuild").BuildOptions} */
-const common = { absWorkingDir: __dirname, bundle: true, platform: "node", target: "node20", packages: "external", alias: { "http-parser-js": parser } };
+const common = {
+  absWorkingDir: __dirname,
+  bundle: true,
+  platform: "node",
+  target: "node20",
+  packages: "external",
+  alias: { "http-parser-js": parser },
+};
 
 /** @type {(file: string) => string} */
-const bundle = (file) => buildSync({ ...common, entryPoints: [file], write: false }).outputFiles.map(({ text }) => text).join("");
+const bundle = (file) =>
+  buildSync({ ...common, entryPoints: [file], write: false })
+    .outputFiles.map(({ text }) => text)
+    .join("");
 
 // The thread's program is a string, because an application's bundler would leave a file behind.
 const program = bundle("src/worker/thread-main.ts");
@@ -21,7 +31,14 @@ const define = { THREAD_PROGRAM: JSON.stringify(program), BUILD_ID: JSON.stringi
 
 const entryPoints = { index: "src/entry.ts", testing: "src/testing.ts", nestjs: "src/nestjs.ts" };
 buildSync({ ...common, entryPoints, define, outdir, format: "esm" });
-buildSync({ ...common, entryPoints, define, outdir, format: "cjs", outExtension: { ".js": ".cjs" } });
+buildSync({
+  ...common,
+  entryPoints,
+  define,
+  outdir,
+  format: "cjs",
+  outExtension: { ".js": ".cjs" },
+});
 const command = { worker: "src/command/main.ts", "worker-process": "src/command/child-main.ts" };
 buildSync({ ...common, entryPoints: command, define, outdir, format: "esm" });
 copyFileSync(join(parser, "../LICENSE.md"), join(outdir, "LICENSE.http-parser-js.md"));
@@ -29,4 +46,6 @@ copyFileSync(join(parser, "../LICENSE.md"), join(outdir, "LICENSE.http-parser-js
 // Both formats share their declarations, or a Client of one would not be a Client of the other.
 mkdirSync(join(outdir, "types"), { recursive: true });
 writeFileSync(join(outdir, "types/package.json"), '{ "type": "commonjs" }\n');
-for (const name of Object.keys(entryPoints)) writeFileSync(join(outdir, `${name}.d.ts`), `export * from "./types/${name}.js";\n`);
+for (const name of Object.keys(entryPoints)) {
+  writeFileSync(join(outdir, `${name}.d.ts`), `export * from "./types/${name}.js";\n`);
+}

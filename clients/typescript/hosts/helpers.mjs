@@ -8,14 +8,30 @@ import { startBroker } from "mortarmq/testing";
 export const broker = await startBroker();
 after(() => broker.stop());
 
-const env = { ...process.env, MORTARMQ_URL: broker.url, NEXT_TELEMETRY_DISABLED: "1", DO_NOT_TRACK: "1", NO_COLOR: "1" };
+const env = {
+  ...process.env,
+  MORTARMQ_URL: broker.url,
+  NEXT_TELEMETRY_DISABLED: "1",
+  DO_NOT_TRACK: "1",
+  NO_COLOR: "1",
+};
 
 /** Starts a program that ends with the test. */
 export function start(t, command, ...args) {
   const [program, ...words] = command.split(" ");
-  const child = spawn(program, [...words, ...args], { env, timeout: 180_000, killSignal: "SIGKILL" });
-  const host = { child, output: "", exit: once(child, "close").then(([code, signal]) => code ?? signal) };
-  for (const stream of [child.stdout, child.stderr]) stream.on("data", (text) => (host.output += text));
+  const child = spawn(program, [...words, ...args], {
+    env,
+    timeout: 180_000,
+    killSignal: "SIGKILL",
+  });
+  const host = {
+    child,
+    output: "",
+    exit: once(child, "close").then(([code, signal]) => code ?? signal),
+  };
+  for (const stream of [child.stdout, child.stderr]) {
+    stream.on("data", (text) => (host.output += text));
+  }
   t.after(() => child.kill("SIGKILL"));
   return host;
 }

@@ -22,12 +22,21 @@ async function nginx(t, settings = "") {
   await once(probe, "listening");
   const url = `127.0.0.1:${probe.address().port}`;
   await once(probe.close(), "close");
-  const paths = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"].map((kind) => `${kind}_temp_path ${dir}/${kind};`).join(" ");
-  writeFileSync(`${dir}/conf`, `daemon off; master_process off; pid ${dir}/pid; events { worker_connections 400; }
+  const paths = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"]
+    .map((kind) => `${kind}_temp_path ${dir}/${kind};`)
+    .join(" ");
+  writeFileSync(
+    `${dir}/conf`,
+    `daemon off; master_process off; pid ${dir}/pid; events { worker_connections 400; }
     http { access_log off; ${paths} ${settings}
-      server { listen ${url}; location / { if (-f ${dir}/down) { return 404; } proxy_pass ${broker.url}; } } }`);
+      server { listen ${url}; location / { if (-f ${dir}/down) { return 404; } proxy_pass ${broker.url}; } } }`,
+  );
   const host = start(t, "nginx -e stderr -c", `${dir}/conf`);
-  return { host, queue: broker.client({ url }).queue(`nginx-${host.child.pid}`), down: `${dir}/down` };
+  return {
+    host,
+    queue: broker.client({ url }).queue(`nginx-${host.child.pid}`),
+    down: `${dir}/down`,
+  };
 }
 
 describe("hosts", { concurrency: 3 }, () => {
@@ -41,20 +50,33 @@ describe("hosts", { concurrency: 3 }, () => {
     });
   }
 
-  for (const [format, file] of [["cjs", "app.cjs"], ["esm", "app.mjs"]]) {
+  for (const [format, file] of [
+    ["cjs", "app.cjs"],
+    ["esm", "app.mjs"],
+  ]) {
     test(`a bundle in ${format} keeps the lease of a handler that blocks`, async (t) => {
       const bundle = `${scratch(t)}/${file}`;
-      await run(t, `esbuild blocking.mjs --bundle --minify --platform=node --format=${format}`, `--outfile=${bundle}`);
+      await run(
+        t,
+        `esbuild blocking.mjs --bundle --minify --platform=node --format=${format}`,
+        `--outfile=${bundle}`,
+      );
       assert.match(await run(t, "node", bundle), /the job is done/);
     });
   }
 
   test("NestJS makes a provider for a job, logs a dead job, and at SIGTERM finishes a running one and ends", async (t) => {
-    await run(t, `${tsc} --module commonjs --skipLibCheck --experimentalDecorators --emitDecoratorMetadata --outDir out nest.ts`);
+    await run(
+      t,
+      `${tsc} --module commonjs --skipLibCheck --experimentalDecorators --emitDecoratorMetadata --outDir out nest.ts`,
+    );
     const queue = broker.client().queue("nest");
     await queue.publish("bad");
     const app = start(t, "node out/nest.js");
-    const scoped = await broker.client().queue("nest-tasks").publish({ user: "anna" }, { task: "who", attempts: 1 });
+    const scoped = await broker
+      .client()
+      .queue("nest-tasks")
+      .publish({ user: "anna" }, { task: "who", attempts: 1 });
     assert.equal((await scoped.result({ timeout: "3m" })).json(), `anna in ${scoped.id}`);
     const job = await queue.publish("good");
     await printed(app, /^started/m);
@@ -69,15 +91,22 @@ describe("hosts", { concurrency: 3 }, () => {
     await queue.publish({}, { task: "crashes", attempts: 1 });
     await queue.publish({}, { task: "fails", attempts: 2, backoff: 0 });
     const output = await run(t, "node node_modules/mortarmq/dist/worker.js sentry.mjs --until-end");
-    assert.deepEqual(output.match(/^event.*/gm).toSorted(), ["event of crashes: killed by SIGKILL", "event of fails: failure 2"]);
+    assert.deepEqual(output.match(/^event.*/gm).toSorted(), [
+      "event of crashes: killed by SIGKILL",
+      "event of fails: failure 2",
+    ]);
   });
 
   test("SIGTERM ends a process with signal-exit and a timer", async (t) => {
-    const app = start(t, "node -e", `
+    const app = start(
+      t,
+      "node -e",
+      `
       require("signal-exit").onExit(() => console.log("hook 4"));
       require("signal-exit-3")(() => console.log("hook 3"));
       setInterval(() => {}, 1000);
-      import("mortarmq").then(({ Client }) => console.log("started", new Client().queue("signals").work(() => {})));`);
+      import("mortarmq").then(({ Client }) => console.log("started", new Client().queue("signals").work(() => {})));`,
+    );
     await printed(app, /started/);
     app.child.kill("SIGTERM");
     assert.equal(await app.exit, 143);
@@ -87,9 +116,12 @@ describe("hosts", { concurrency: 3 }, () => {
   for (const limit of ["1m", "128k"]) {
     test(`nginx with a limit of ${limit} loses none of 40 large results`, async (t) => {
       const { queue } = await nginx(t, `client_max_body_size ${limit};`);
-      const jobs = await Promise.all(Array.from({ length: 40 }, () => queue.publish("x".repeat(50_000))));
+      const jobs = await Promise.all(
+        Array.from({ length: 40 }, () => queue.publish("x".repeat(50_000))),
+      );
       const running = [];
-      const together = () => new Promise((go) => running.push(go) >= 40 && running.forEach((each) => each()));
+      const together = () =>
+        new Promise((go) => running.push(go) >= 40 && running.forEach((each) => each()));
       const worker = queue.work((job) => together().then(() => job.text()), { concurrency: 40 });
       const ended = await Promise.all(jobs.map((job) => job.wait())).finally(() => worker.close());
       assert.equal(ended.filter((job) => job.result?.text().length === 50_000).length, 40);
@@ -111,11 +143,16 @@ describe("hosts", { concurrency: 3 }, () => {
 
   test("500 waits leave nginx its connections", async (t) => {
     const { queue, host } = await nginx(t);
-    const parked = await Promise.all(Array.from({ length: 500 }, () => queue.publish("a", { delay: "1h" })));
+    const parked = await Promise.all(
+      Array.from({ length: 500 }, () => queue.publish("a", { delay: "1h" })),
+    );
     const waits = Promise.all(parked.map((job) => job.wait()));
     await assert.rejects(parked[0].wait({ timeout: "2s" }), { name: "TimeoutError" });
     const worker = queue.work(() => "ok");
-    assert.equal((await (await queue.publish("b")).result().finally(() => worker.close())).text(), "ok");
+    assert.equal(
+      (await (await queue.publish("b")).result().finally(() => worker.close())).text(),
+      "ok",
+    );
     await queue.cancelJobs({ state: "delayed" });
     assert.ok((await waits).every((job) => job.state === "cancelled"));
     assert.doesNotMatch(host.output, /worker_connections are not enough/);

@@ -17,7 +17,9 @@ test("a client of a module reaches the test's broker, with fake timers", async (
   try {
     const job = await queue.publish("missing.txt");
     await expect(job.result()).rejects.toThrow(JobFailedError);
-    expect((await broker.client().queue("jest").job(job.id).info()).error).toMatch("Caused by: Error: ENOENT");
+    expect((await broker.client().queue("jest").job(job.id).info()).error).toMatch(
+      "Caused by: Error: ENOENT",
+    );
   } finally {
     await worker.close();
     await broker.stop();

@@ -47,7 +47,10 @@ export class Mistaken {
   }
 }
 
-@Module({ imports: [TasksModule.forRoot(tasks)], providers: [Mail, PerJob, { provide: Client, useValue: new Client() }] })
+@Module({
+  imports: [TasksModule.forRoot(tasks)],
+  providers: [Mail, PerJob, { provide: Client, useValue: new Client() }],
+})
 class App {}
 
 void NestFactory.createApplicationContext(App).then((app) => app.enableShutdownHooks());

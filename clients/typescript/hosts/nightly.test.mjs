@@ -8,8 +8,12 @@ test("Bun keeps the lease of a handler that blocks, and exits", async (t) => {
 
 test("Bun finishes a job at SIGTERM", async (t) => {
   const job = await broker.client().queue("bun").publish("a");
-  const app = start(t, "bun --no-install -e", `import { Client } from "mortarmq";
-    new Client().queue("bun").work(() => { console.log("started"); return Bun.sleep(1000); }, { concurrency: 2 });`);
+  const app = start(
+    t,
+    "bun --no-install -e",
+    `import { Client } from "mortarmq";
+    new Client().queue("bun").work(() => { console.log("started"); return Bun.sleep(1000); }, { concurrency: 2 });`,
+  );
   await printed(app, /^started/m);
   app.child.kill("SIGTERM");
   assert.deepEqual([await app.exit, (await job.info()).state], [0, "done"]);
@@ -17,7 +21,10 @@ test("Bun finishes a job at SIGTERM", async (t) => {
 
 test("Next.js publishes in a route, works in its process, and finishes a job at SIGTERM", async (t) => {
   await run(t, "next build nightly");
-  const app = start(t, "env NEXT_MANUAL_SIG_HANDLE=true next start nightly --hostname 127.0.0.1 --port 0");
+  const app = start(
+    t,
+    "env NEXT_MANUAL_SIG_HANDLE=true next start nightly --hostname 127.0.0.1 --port 0",
+  );
   const [, url] = await printed(app, /(http:\/\/127\S+).*Ready/s);
   const answer = await fetch(`${url}/shout`, { method: "POST", body: "hello" });
   assert.equal(await answer.text(), '{"result":"HELLO","sameClasses":true}');

@@ -6,7 +6,8 @@ import { App } from "mortarmq";
 import pg from "pg";
 
 const { MORTARMQ_BIN, BROKER_ADDR, BROKER_URL } = process.env;
-const command = (...args) => execFileSync(`${MORTARMQ_BIN}/mortarmq`, ["outbox", ...args], { encoding: "utf8" });
+const command = (...args) =>
+  execFileSync(`${MORTARMQ_BIN}/mortarmq`, ["outbox", ...args], { encoding: "utf8" });
 
 const outbox = new pg.Client();
 await outbox.connect();
@@ -23,7 +24,10 @@ test("a commit makes the job of a direct publish, and a rollback none", async ()
   await outbox.query("BEGIN");
   await echo.publish({ text: "rolled back" }, { outbox });
   await outbox.query("ROLLBACK; BEGIN");
-  const handle = await echo.publish({ text }, { outbox, key: "k\0", unique: "u", delay: "1h", priority: "high", headers: { a: "b" } });
+  const handle = await echo.publish(
+    { text },
+    { outbox, key: "k\0", unique: "u", delay: "1h", priority: "high", headers: { a: "b" } },
+  );
   await outbox.query("COMMIT");
   await assert.rejects(handle.result(), /no id yet/);
   assert.equal(await countRows(), 1);
@@ -32,7 +36,10 @@ test("a commit makes the job of a direct publish, and a rollback none", async ()
   command("relay", "--until-end", "--addr", BROKER_ADDR);
 
   const job = await (await queue.find("u")).info();
-  assert.deepEqual([job.task, job.state, String(job.key), job.priority, job.headers.a, job.value.json()], ["echo", "delayed", "k\0", "high", "b", { text }]);
+  assert.deepEqual(
+    [job.task, job.state, String(job.key), job.priority, job.headers.a, job.value.json()],
+    ["echo", "delayed", "k\0", "high", "b", { text }],
+  );
   const { settings } = await queue.info();
   assert.deepEqual([settings.max_running, settings.delivery_max_attempts], [3, 32]);
 });

@@ -12,5 +12,7 @@ Sentry.init({
 });
 
 export const app = new App();
-app.task("fails", { queue: "sentry" }, (_, job) => Promise.reject(new Error(`failure ${job.failures + 1}`)));
+app.task("fails", { queue: "sentry" }, (_, job) =>
+  Promise.reject(new Error(`failure ${job.failures + 1}`)),
+);
 app.task("crashes", { queue: "sentry" }, () => process.kill(process.pid, "SIGKILL"));

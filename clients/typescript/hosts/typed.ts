@@ -12,4 +12,7 @@ export const loggers: WorkerOptions["logger"][] = [
   })(),
 ];
 
-new Client().queue("missing").info().catch((error) => console.log(error instanceof NotFoundError));
+new Client()
+  .queue("missing")
+  .info()
+  .catch((error) => console.log(error instanceof NotFoundError));

@@ -14,7 +14,10 @@ import type { ClientOptions } from "./transport/nodes.js";
 import { workerOptions, type WorkerOptions } from "./worker/worker.js";
 
 export interface AppOptions extends ClientOptions {
-  /** Marks the app's schedules, so that `sync` can prune them. No other app on the broker may have it. */
+  /**
+   * Marks the app's schedules, so that `sync` can prune them. No other app on the broker may have
+   * it.
+   */
   name?: string;
   /** Gets failed jobs and outages. Default: `console`. */
   logger?: Logger;
@@ -38,20 +41,35 @@ export class App {
     return this.#registry.client;
   }
 
-  /** Defines a task whose arguments a Standard Schema checks. Without a handler it is only declared. */
-  task<Input, Args, Result = unknown>(name: string, options: TaskOptions & { schema: Schema<Input, Args> }, handler?: TaskHandler<Args, Result>): Task<Input, Result, Args>;
+  /**
+   * Defines a task whose arguments a Standard Schema checks. Without a handler it is only declared.
+   */
+  task<Input, Args, Result = unknown>(
+    name: string,
+    options: TaskOptions & { schema: Schema<Input, Args> },
+    handler?: TaskHandler<Args, Result>,
+  ): Task<Input, Result, Args>;
   /** Defines a task whose arguments only the compiler checks. */
-  task<Args extends object = NoArguments, Result = unknown>(name: string, options?: TaskOptions & { schema?: undefined }, handler?: TaskHandler<Args, Result>): Task<Args, Result>;
+  task<Args extends object = NoArguments, Result = unknown>(
+    name: string,
+    options?: TaskOptions & { schema?: undefined },
+    handler?: TaskHandler<Args, Result>,
+  ): Task<Args, Result>;
   task(name: string, options: TaskOptions = {}, handler?: TaskHandler<never, unknown>): unknown {
     const task = new Task<never, unknown>(this.#registry.define(name, options), this.#registry);
     if (handler !== undefined) task.handle(handler);
     return task;
   }
 
-  /** Declares settings of a queue, by the broker's names. `order: "key"` applies only when the queue is created. */
+  /**
+   * Declares settings of a queue, by the broker's names. `order: "key"` applies only when the queue
+   * is created.
+   */
   queue(name: string, settings: Settings = {}): void {
     const { order, ...others } = settings;
-    if (order !== undefined && order !== "key") throw invalid(`order can only be "key", not ${JSON.stringify(order)}`);
+    if (order !== undefined && order !== "key") {
+      throw invalid(`order can only be "key", not ${JSON.stringify(order)}`);
+    }
     const declared = this.#registry.declared(name);
     declared.order ??= order;
     Object.assign(declared.settings, others);
@@ -59,28 +77,55 @@ export class App {
 
   /** Wraps publishes, runs or both. The first middleware is the outermost. */
   use(middleware: Middleware): void {
-    if (typeof (middleware?.publish ?? middleware?.run) !== "function") throw invalid("middleware is an object with the method publish, run or both");
+    if (typeof (middleware?.publish ?? middleware?.run) !== "function") {
+      throw invalid("middleware is an object with the method publish, run or both");
+    }
     this.#registry.middleware.push(middleware);
   }
 
-  /** Runs jobs in this process. `queues` has the concurrency of each; the default is all that have handlers. */
+  /**
+   * Runs jobs in this process. `queues` has the concurrency of each; the default is all that have
+   * handlers.
+   */
   work(queues?: Record<string, number>, options: WorkerOptions = {}): AppWorker {
     const registry = this.#registry;
     refuseUnknown("work", options, workerOptions);
-    if (queues !== undefined && (typeof queues !== "object" || Array.isArray(queues))) throw invalid("work takes the concurrency of each queue, such as { mail: 8 }");
-    const slots = queues ? Object.entries(queues) : registry.workedQueues().map((queue) => [queue, options.concurrency ?? 1] as const);
-    if (slots.length === 0) throw invalid("there is no queue to work: define the tasks and their handlers first");
-    const declared = new Map(slots.map(([queue, concurrency]) => [findQueue([...registry.queues.values()], queue), concurrency]));
+    if (queues !== undefined && (typeof queues !== "object" || Array.isArray(queues))) {
+      throw invalid("work takes the concurrency of each queue, such as { mail: 8 }");
+    }
+    const slots = queues
+      ? Object.entries(queues)
+      : registry.workedQueues().map((queue) => [queue, options.concurrency ?? 1] as const);
+    if (slots.length === 0) {
+      throw invalid("there is no queue to work: define the tasks and their handlers first");
+    }
+    const declared = new Map(
+      slots.map(([queue, concurrency]) => [
+        findQueue([...registry.queues.values()], queue),
+        concurrency,
+      ]),
+    );
     // There the jobs come from `drain`, or from the supervisor.
     if (registry.standIn || command.isRunning) declared.clear();
-    return new AppWorker(registry.transport, declared, (log) => registry.runner(log), { ...options, logger: options.logger ?? registry.logger });
+    return new AppWorker(registry.transport, declared, (log) => registry.runner(log), {
+      ...options,
+      logger: options.logger ?? registry.logger,
+    });
   }
 
-  /** Overwrites the declared settings and schedules, and returns a line for each change. `prune` removes the app's other schedules. */
+  /**
+   * Overwrites the declared settings and schedules, and returns a line for each change. `prune`
+   * removes the app's other schedules.
+   */
   async sync(options: { prune?: boolean } = {}): Promise<string[]> {
     refuseUnknown("sync", options, { prune: 1 });
     const { name, queues, transport } = this.#registry;
-    if (options.prune && !name) throw invalid('to prune, the app needs a name that tells its schedules from those of others: new App({ name: "shop" })');
+    if (options.prune && !name) {
+      throw invalid(
+        "to prune, the app needs a name that tells its schedules from those of others: " +
+          'new App({ name: "shop" })',
+      );
+    }
     const lines: string[] = [];
     for (const declared of queues.values()) {
       const say = (line: string) => lines.push(`${declared.queue}: ${line}`);
@@ -90,7 +135,12 @@ export class App {
       if (!options.prune) continue;
       const { schedules } = this.client.queue(declared.queue);
       for await (const schedule of schedules.list()) {
-        if (schedule.headers[appHeader] !== name || declared.schedules.some(({ task }) => task === schedule.name)) continue;
+        if (
+          schedule.headers[appHeader] !== name ||
+          declared.schedules.some(({ task }) => task === schedule.name)
+        ) {
+          continue;
+        }
         await schedules.delete(schedule.name);
         say(`removed the schedule ${schedule.name}`);
       }

@@ -7,6 +7,17 @@ import * as own from "./index.js";
 declare const BUILD_ID: string;
 
 export const {
-  App, Client, Decline, Reject, RetryLater, Suspended,
-  MortarMQError, AuthError, ConflictError, InvalidError, JobFailedError, NotFoundError, UnavailableError,
+  App,
+  Client,
+  Decline,
+  Reject,
+  RetryLater,
+  Suspended,
+  MortarMQError,
+  AuthError,
+  ConflictError,
+  InvalidError,
+  JobFailedError,
+  NotFoundError,
+  UnavailableError,
 } = shared(BUILD_ID, own);

@@ -13,10 +13,24 @@ export type { JobFilter, Queue, QueueInfo, QueueOptions, Settings } from "./queu
 export type { Schedule, ScheduleOptions, Schedules } from "./queues/schedules.js";
 export type { AppWorker } from "./tasks/app-worker.js";
 export type { Outbox } from "./tasks/outbox.js";
-export type { Middleware, Task, TaskCall, TaskHandle, TaskHandler, TaskOptions, TaskPublishOptions } from "./tasks/task.js";
+export type {
+  Middleware,
+  Task,
+  TaskCall,
+  TaskHandle,
+  TaskHandler,
+  TaskOptions,
+  TaskPublishOptions,
+} from "./tasks/task.js";
 export type { RecordedJob, Recorder } from "./testing/recorder.js";
 export type { ClientOptions } from "./transport/nodes.js";
 export type { Job } from "./worker/job.js";
 export type { Handler } from "./worker/runner.js";
 export type { Worker, WorkerOptions } from "./worker/worker.js";
-export type { ChildOptions, ChildOutcome, MapOptions, Results, SignalWaitOptions } from "./workflows/types.js";
+export type {
+  ChildOptions,
+  ChildOutcome,
+  MapOptions,
+  Results,
+  SignalWaitOptions,
+} from "./workflows/types.js";

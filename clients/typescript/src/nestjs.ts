@@ -11,7 +11,10 @@ import type { Job } from "./worker/job.js";
 import type { WorkerOptions } from "./worker/worker.js";
 
 export interface TasksModuleOptions extends Omit<WorkerOptions, "signals"> {
-  /** The concurrency of each queue, or false for an application that only publishes. Default: all queues that have handlers. */
+  /**
+   * The concurrency of each queue, or false for an application that only publishes. Default: all
+   * queues that have handlers.
+   */
   work?: Record<string, number> | boolean;
 }
 
@@ -25,9 +28,20 @@ type Provider = Record<string | symbol, TaskHandler<unknown, unknown>>;
 
 const marks = shared<Mark[]>("nestjs handlers", []);
 
-/** Makes a provider's method the handler of a declared task. The compiler checks its argument and result. */
-export function Handles<Input, Result, Args>(task: Task<Input, Result, Args>): (prototype: object, method: string | symbol, descriptor: { value?: TaskHandler<Args, Result> }) => void {
-  if (typeof task?.handle !== "function") throw new TypeError(`@Handles needs a task, not ${String(task)}: is there a circular import?`);
+/**
+ * Makes a provider's method the handler of a declared task. The compiler checks its argument and
+ * result.
+ */
+export function Handles<Input, Result, Args>(
+  task: Task<Input, Result, Args>,
+): (
+  prototype: object,
+  method: string | symbol,
+  descriptor: { value?: TaskHandler<Args, Result> },
+) => void {
+  if (typeof task?.handle !== "function") {
+    throw new TypeError(`@Handles needs a task, not ${String(task)}: is there a circular import?`);
+  }
   return (prototype, method) => void marks.push({ task: task as Mark["task"], prototype, method });
 }
 
@@ -35,9 +49,20 @@ export function Handles<Input, Result, Args>(task: Task<Input, Result, Args>): (
 // oxlint-disable-next-line no-extraneous-class -- a module of NestJS is a class
 export class TasksModule {
   static forRoot(app: App, options: TasksModuleOptions = {}): DynamicModule {
-    refuseUnknown("TasksModule", options, { work: 1, concurrency: 1, lease: 1, grace: 1, group: 1, name: 1, logger: 1 });
+    refuseUnknown("TasksModule", options, {
+      work: 1,
+      concurrency: 1,
+      lease: 1,
+      grace: 1,
+      group: 1,
+      name: 1,
+      logger: 1,
+    });
     const useFactory = (modules: ModulesContainer) => new Lifecycle(app, options, modules);
-    return { module: TasksModule, providers: [{ provide: Lifecycle, inject: [ModulesContainer], useFactory }] };
+    return {
+      module: TasksModule,
+      providers: [{ provide: Lifecycle, inject: [ModulesContainer], useFactory }],
+    };
   }
 }
 
@@ -54,8 +79,11 @@ class Lifecycle {
     this.#registry = registries.get(app) as Registry;
     this.#options = options;
     this.#modules = modules;
-    // Nest starts the module nearest to the root last, and stops it first. So no job runs while a service is closed.
-    for (const module of modules.values()) if (module.metatype === TasksModule) module.distance = -1;
+    // Nest starts the module nearest to the root last, and stops it first. So no job runs while a
+    // service is closed.
+    for (const module of modules.values()) {
+      if (module.metatype === TasksModule) module.distance = -1;
+    }
   }
 
   onApplicationBootstrap(): void {
@@ -66,9 +94,14 @@ class Lifecycle {
     const { work = true, ...options } = this.#options;
     const nest = new Logger("MortarMQ");
     // Nest would print all properties of an exception, which may hold secrets.
-    this.#registry.logger ??= options.logger ?? { warn: (message) => nest.warn(message), error: (message) => nest.error(message) };
+    this.#registry.logger ??= options.logger ?? {
+      warn: (message) => nest.warn(message),
+      error: (message) => nest.error(message),
+    };
     const hasWork = work === true ? this.#registry.workedQueues().length > 0 : work;
-    if (hasWork) this.#worker = this.#app.work(typeof work === "object" ? work : undefined, options);
+    if (hasWork) {
+      this.#worker = this.#app.work(typeof work === "object" ? work : undefined, options);
+    }
   }
 
   async onModuleDestroy(): Promise<void> {
@@ -80,14 +113,24 @@ class Lifecycle {
     for (const module of this.#modules.values()) {
       for (const wrapper of [...module.providers.values(), ...module.controllers.values()]) {
         // A test may have put a mock in the place of the class.
-        if (wrapper.token !== prototype.constructor && !Object.prototype.isPrototypeOf.call(prototype, wrapper.instance as object)) continue;
-        if (wrapper.isDependencyTreeStatic() && !wrapper.isTransient) return (args, job) => (wrapper.instance as Provider)[method]!(args, job);
+        if (
+          wrapper.token !== prototype.constructor &&
+          !Object.prototype.isPrototypeOf.call(prototype, wrapper.instance as object)
+        ) {
+          continue;
+        }
+        if (wrapper.isDependencyTreeStatic() && !wrapper.isTransient) {
+          return (args, job) => (wrapper.instance as Provider)[method]!(args, job);
+        }
         const moduleRef = module.getProviderByKey<ModuleRef>(ModuleRef).instance;
         // A provider with the scope of a request is made for each job, which is its REQUEST.
         return async (args: unknown, job: Job) => {
           const context = ContextIdFactory.create();
           moduleRef.registerRequestByContextId(job, context);
-          return (await moduleRef.resolve<unknown, Provider>(wrapper.token, context))[method]!(args, job);
+          return (await moduleRef.resolve<unknown, Provider>(wrapper.token, context))[method]!(
+            args,
+            job,
+          );
         };
       }
     }

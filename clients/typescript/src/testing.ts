@@ -16,7 +16,10 @@ export interface BrokerOptions {
   program?: string;
   /** Further flags. They win over the fixture's own. */
   args?: string[];
-  /** Every client without a `url` uses this broker, also one that a module has made already. Default false. */
+  /**
+   * Every client without a `url` uses this broker, also one that a module has made already. Default
+   * false.
+   */
   redirect?: boolean;
 }
 
@@ -32,11 +35,20 @@ export interface TestBroker {
 /** Starts an empty broker for a test, on free ports of 127.0.0.1. */
 export async function startBroker(options: BrokerOptions = {}): Promise<TestBroker> {
   checkOptions("startBroker", options, { program: 1, args: 1, redirect: 1 });
-  const { program = join(process.env.MORTARMQ_BIN ?? "", "mortarmqd"), args = [], redirect = false } = options;
+  const {
+    program = join(process.env.MORTARMQ_BIN ?? "", "mortarmqd"),
+    args = [],
+    redirect = false,
+  } = options;
   const dir = await mkdtemp(join(tmpdir(), "mortarmq-"));
   const ports = ["client", "admin", "http"].flatMap((port) => [`--listen-${port}`, "127.0.0.1:0"]);
-  const env = Object.fromEntries(Object.entries(process.env).filter(([name]) => !name.startsWith("MORTARMQ")));
-  const child = spawn(program, ["--data-dir", dir, "--storage-reserve", "0%", ...ports, ...args], { env, stdio: ["ignore", "ignore", "pipe"] });
+  const env = Object.fromEntries(
+    Object.entries(process.env).filter(([name]) => !name.startsWith("MORTARMQ")),
+  );
+  const child = spawn(program, ["--data-dir", dir, "--storage-reserve", "0%", ...ports, ...args], {
+    env,
+    stdio: ["ignore", "ignore", "pipe"],
+  });
   const closed = new Promise((resolve) => child.on("close", resolve));
   const cleanUp = () => {
     child.kill("SIGKILL");
@@ -54,9 +66,19 @@ export async function startBroker(options: BrokerOptions = {}): Promise<TestBrok
   const lines = createInterface(child.stderr);
   try {
     await new Promise<void>((resolve, reject) => {
-      child.on("error", (cause) => reject(new Error(`cannot start ${program}: put it on the PATH, or set MORTARMQ_BIN to its directory`, { cause })));
+      child.on("error", (cause) =>
+        reject(
+          new Error(
+            `cannot start ${program}: put it on the PATH, or set MORTARMQ_BIN to its directory`,
+            { cause },
+          ),
+        ),
+      );
       child.on("close", () => reject(new Error(`${program} has ended:\n${log}`)));
-      setTimeout(() => reject(new Error(`${program} has not logged that it is ready:\n${log}`)), 60_000).unref();
+      setTimeout(
+        () => reject(new Error(`${program} has not logged that it is ready:\n${log}`)),
+        60_000,
+      ).unref();
       lines.on("line", (line) => {
         log += `${line}\n`;
         if (line.includes(" msg=ready")) resolve();
@@ -72,9 +94,19 @@ export async function startBroker(options: BrokerOptions = {}): Promise<TestBrok
   const url = `${scheme}://${/ http=(\S+)/.exec(log)?.[1]}`;
   if (redirect) {
     redirects.push(url);
-    // An outer test's broker takes over again. Without one, a late publish fails, and reaches no real broker.
+    // An outer test's broker takes over again. Without one, a late publish fails, and reaches no
+    // real broker.
     child.on("exit", () => redirects.unshift(...redirects.splice(redirects.lastIndexOf(url), 1)));
   }
-  const client = (own?: ClientOptions) => new mortarmq.Client({ url, token: "", caFile: "", certFile: "", keyFile: "", serverName: "", ...own });
+  const client = (own?: ClientOptions) =>
+    new mortarmq.Client({
+      url,
+      token: "",
+      caFile: "",
+      certFile: "",
+      keyFile: "",
+      serverName: "",
+      ...own,
+    });
   return { url, pid: child.pid!, client, stop };
 }

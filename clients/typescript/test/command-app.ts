@@ -20,7 +20,9 @@ function spin(): never {
   for (;;);
 }
 
-const healthy = app.task("healthy", options, ({ millis = 1 }: { millis?: number }, { signal }) => sleep(millis, process.pid, { signal }));
+const healthy = app.task("healthy", options, ({ millis = 1 }: { millis?: number }, { signal }) =>
+  sleep(millis, process.pid, { signal }),
+);
 app.task("workflow", options, async (_, job) => {
   await job.step("once", () => console.log("stepped"));
   while (!existsSync("go")) await sleep(20);

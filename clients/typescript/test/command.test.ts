@@ -8,15 +8,33 @@ import { fileURLToPath } from "node:url";
 import type { Queue } from "mortarmq";
 import { broker, newQueue, until } from "./helpers.js";
 
-const [program, app] = ["../dist/worker.js", "./command-app.js"].map((path) => fileURLToPath(new URL(path, import.meta.url))) as [string, string];
+const [program, app] = ["../dist/worker.js", "./command-app.js"].map((path) =>
+  fileURLToPath(new URL(path, import.meta.url)),
+) as [string, string];
 
 /** All processes of the command share its pipes. So `exit` resolves only when none is left. */
 function command(t: TestContext, queue: Queue, ...args: string[]) {
   const cwd = mkdtempSync(`${tmpdir()}/mortarmq-command-`);
-  const env = { PATH: process.env.PATH, MORTARMQ_URL: broker.url, QUEUE: queue.name, NODE_OPTIONS: "--max-old-space-size=64" };
-  const child = spawn("sh", ["-c", 'ulimit -c 0; exec "$@"', "sh", process.execPath, program, ...args], { cwd, env });
-  const run = { child, cwd, output: "", exit: once(child, "close").then(([code, signal]) => code ?? signal) };
-  for (const stream of [child.stdout, child.stderr]) stream.on("data", (text) => (run.output += text));
+  const env = {
+    PATH: process.env.PATH,
+    MORTARMQ_URL: broker.url,
+    QUEUE: queue.name,
+    NODE_OPTIONS: "--max-old-space-size=64",
+  };
+  const child = spawn(
+    "sh",
+    ["-c", 'ulimit -c 0; exec "$@"', "sh", process.execPath, program, ...args],
+    { cwd, env },
+  );
+  const run = {
+    child,
+    cwd,
+    output: "",
+    exit: once(child, "close").then(([code, signal]) => code ?? signal),
+  };
+  for (const stream of [child.stdout, child.stderr]) {
+    stream.on("data", (text) => (run.output += text));
+  }
   t.after(() => {
     child.kill("SIGKILL");
     rmSync(cwd, { recursive: true });
@@ -25,9 +43,11 @@ function command(t: TestContext, queue: Queue, ...args: string[]) {
 }
 
 /** One failed attempt makes the job a dead letter. */
-const publish = (queue: Queue, task: string, args = {}) => queue.publish(args, { task, attempts: 1 });
+const publish = (queue: Queue, task: string, args = {}) =>
+  queue.publish(args, { task, attempts: 1 });
 
-const runHealthy = async (queue: Queue) => (await (await publish(queue, "healthy")).result()).json();
+const runHealthy = async (queue: Queue) =>
+  (await (await publish(queue, "healthy")).result()).json();
 
 describe("mortarmq-worker", { concurrency: 3, timeout: 600_000 }, () => {
   test("a workflow repeats no step when a neighbour ends its process", async (t) => {
@@ -59,12 +79,20 @@ describe("mortarmq-worker", { concurrency: 3, timeout: 600_000 }, () => {
 
   test("bad jobs among 1000 healthy ones harm none, and each has a true error", async (t) => {
     const queue = newQueue();
-    const errors = { hangs: /^timed out after 0.1 s/, loops: /^timed out after 0.1 s/, segfaults: /^killed by SIGSEGV/, fills: /^killed by SIGABRT/, throws: /^exited with status 1: SyntaxError/ };
+    const errors = {
+      hangs: /^timed out after 0.1 s/,
+      loops: /^timed out after 0.1 s/,
+      segfaults: /^killed by SIGSEGV/,
+      fills: /^killed by SIGABRT/,
+      throws: /^exited with status 1: SyntaxError/,
+    };
     const healthy = [];
     const bad = [];
     for (const [task, error] of Object.entries(errors)) {
       bad.push({ job: await publish(queue, task), error });
-      healthy.push(...(await Promise.all(Array.from({ length: 200 }, () => publish(queue, "healthy")))));
+      healthy.push(
+        ...(await Promise.all(Array.from({ length: 200 }, () => publish(queue, "healthy")))),
+      );
     }
     const run = command(t, queue, app, "--processes", "2", "--concurrency", "8", "--until-end");
     assert.equal(await run.exit, 0, run.output);
@@ -109,7 +137,10 @@ describe("mortarmq-worker", { concurrency: 3, timeout: 600_000 }, () => {
     await until(() => (run.output.match(/the database is down/g)?.length ?? 0) >= 3);
     rmSync(`${run.cwd}/down`);
     for (let i = 0; i < 4; i++) pids.push(await runHealthy(queue));
-    assert.deepEqual(pids.map((pid) => pids.indexOf(pid)), [0, 1, 1, 1, 4]);
+    assert.deepEqual(
+      pids.map((pid) => pids.indexOf(pid)),
+      [0, 1, 1, 1, 4],
+    );
     assert.match(run.output, /MiB after 2 jobs, and is replaced/);
     await until(() => run.output.includes("closed"));
   });

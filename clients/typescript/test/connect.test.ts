@@ -41,7 +41,8 @@ test("a broker that answers slower than the worker renews costs no lease", async
   const { url, counts } = await proxy(t, undefined, 1200);
   const queue = newQueue();
   const job = await queue.publish("a");
-  const handler = ({ attempt }: { attempt: number }) => until(() => counts.extend! >= 8).then(() => attempt);
+  const handler = ({ attempt }: { attempt: number }) =>
+    until(() => counts.extend! >= 8).then(() => attempt);
   work(t, broker.client({ url }).queue(queue.name), handler, { lease: "4s" });
   await until(async () => (await job.info()).state === "running");
   work(t, queue, () => 2);
@@ -51,10 +52,18 @@ test("a broker that answers slower than the worker renews costs no lease", async
 test("without a broker a call fails, and says whether it may have had an effect", async (t) => {
   const address = await freeAddress();
   const queue = newQueue(broker.client({ url: address, timeout: 300 }));
-  const expected = { name: "UnavailableError", outcomeUnknown: false, message: new RegExp(`${address}.*ECONNREFUSED`) };
-  await Promise.all(Array.from({ length: 5000 }, () => assert.rejects(queue.publish("a"), expected)));
+  const expected = {
+    name: "UnavailableError",
+    outcomeUnknown: false,
+    message: new RegExp(`${address}.*ECONNREFUSED`),
+  };
+  await Promise.all(
+    Array.from({ length: 5000 }, () => assert.rejects(queue.publish("a"), expected)),
+  );
   const { url } = await proxy(t, () => true);
-  await assert.rejects(newQueue(broker.client({ url, timeout: 300 })).publish("a"), { outcomeUnknown: true });
+  await assert.rejects(newQueue(broker.client({ url, timeout: 300 })).publish("a"), {
+    outcomeUnknown: true,
+  });
 
   const run = script(t, queue, `queue.work(() => {})`, address);
   await until(() => run.output.includes("keeps trying"));
@@ -82,22 +91,50 @@ test("a worker and a publish outlast a broker that is killed", async (t) => {
 });
 
 test("tokens, and TLS with a private authority", async (t) => {
-  const [caFile, key, digests, tokenFile] = ["crt", "key", "digests", "token"].map((name) => join(dir, name)) as [string, string, string, string];
-  const request = "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=mq -addext subjectAltName=DNS:mq.test";
-  execFileSync("openssl", [...request.split(" "), "-keyout", key, "-out", caFile], { stdio: "pipe" });
+  const [caFile, key, digests, tokenFile] = ["crt", "key", "digests", "token"].map((name) =>
+    join(dir, name),
+  ) as [string, string, string, string];
+  const request =
+    "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=mq -addext subjectAltName=DNS:mq.test";
+  execFileSync("openssl", [...request.split(" "), "-keyout", key, "-out", caFile], {
+    stdio: "pipe",
+  });
   const token = "a-token-of-this-test";
   writeFileSync(digests, `${createHash("sha256").update(token).digest("hex")}\n`);
-  const own = await startBroker({ args: ["--tls-cert-file", caFile, "--tls-key-file", key, "--tls-client-ca-file", caFile, "--token-digest-file", digests] });
+  const own = await startBroker({
+    args: [
+      "--tls-cert-file",
+      caFile,
+      "--tls-key-file",
+      key,
+      "--tls-client-ca-file",
+      caFile,
+      "--token-digest-file",
+      digests,
+    ],
+  });
   t.after(() => own.stop());
   const tls = { caFile, certFile: caFile, keyFile: key, serverName: "mq.test" };
 
-  await assert.rejects(newQueue(own.client({ token })).publish("a"), { name: "AuthError", message: /MORTARMQ_TLS_CA_FILE/ });
-  await assert.rejects(newQueue(own.client({ ...tls, token, serverName: "" })).publish("a"), { code: "TLS" });
-  await assert.rejects(newQueue(own.client({ url: own.url.replace("https", "http") })).publish("a"), /HTTPS/);
+  await assert.rejects(newQueue(own.client({ token })).publish("a"), {
+    name: "AuthError",
+    message: /MORTARMQ_TLS_CA_FILE/,
+  });
+  await assert.rejects(newQueue(own.client({ ...tls, token, serverName: "" })).publish("a"), {
+    code: "TLS",
+  });
+  await assert.rejects(
+    newQueue(own.client({ url: own.url.replace("https", "http") })).publish("a"),
+    /HTTPS/,
+  );
   const flaky = await proxy(t, (_, nth) => nth === 1);
   await newQueue(own.client({ url: [own.url, flaky.url] })).publish("passes the bad node twice");
   const refused = newQueue(own.client({ ...tls, token: "wrong" }));
-  await assert.rejects(refused.publish("a"), { name: "AuthError", code: "AUTH_FAILED", status: 401 });
+  await assert.rejects(refused.publish("a"), {
+    name: "AuthError",
+    code: "AUTH_FAILED",
+    status: 401,
+  });
   await assert.rejects(work(t, refused, () => {}).worker.closed, AuthError);
 
   writeFileSync(tokenFile, "the old one\n");

@@ -17,32 +17,42 @@ after(() => rmSync(dir, { recursive: true }));
 test("import and require give the same classes, and all that are declared", () => {
   assert.deepEqual({ ...createRequire(import.meta.url)("mortarmq") }, { ...mortarmq });
   const lists = readFileSync("dist/types/index.d.ts", "utf8").match(/(?<=^export { ).*(?= })/gm)!;
-  const declared = lists.flatMap((list) => list.split(", ")).filter((name) => !name.startsWith("type "));
+  const declared = lists
+    .flatMap((list) => list.split(", "))
+    .filter((name) => !name.startsWith("type "));
   assert.deepEqual(Object.keys(mortarmq), declared.toSorted());
 });
 
 test("40 workers share one thread, which runs no preload", async (t) => {
   const preload = join(dir, "preload.cjs");
   writeFileSync(preload, `require("node:fs").writeSync(1, "preloaded")`);
-  const run = script(t, newQueue(), `
+  const run = script(
+    t,
+    newQueue(),
+    `
     process.env.NODE_OPTIONS = ${JSON.stringify(`--require ${preload} --dns-result-order ipv4first`)};
     process.on("worker", () => console.log("thread"));
     const workers = Array.from({ length: 40 }, () => queue.work(() => {}));
     await (await queue.publish("a")).result();
-    await Promise.all(workers.map((worker) => worker.close()));`);
+    await Promise.all(workers.map((worker) => worker.close()));`,
+  );
   assert.deepEqual([await run.exit, run.output], [0, "thread\n"]);
 });
 
 test("each worker keeps its async context, and outlives one that cannot start", async (t) => {
   const context = new AsyncLocalStorage<string>();
   const queues = [newQueue(), newQueue()];
-  for (const queue of queues) context.run(queue.name, () => work(t, queue, () => context.getStore()));
+  for (const queue of queues) {
+    context.run(queue.name, () => work(t, queue, () => context.getStore()));
+  }
   const tokenFile = join(dir, "gone");
   writeFileSync(tokenFile, "token");
   const broken = newQueue(broker.client({ tokenFile }));
   rmSync(tokenFile);
   await assert.rejects(work(t, broken, () => {}).worker.closed, /tokenFile: ENOENT/);
-  for (const queue of queues) assert.equal((await (await queue.publish("a")).result()).text(), queue.name);
+  for (const queue of queues) {
+    assert.equal((await (await queue.publish("a")).result()).text(), queue.name);
+  }
 });
 
 test("a normal exit waits for publishes, and process.exit says what it loses", async (t) => {
@@ -56,7 +66,10 @@ test("a normal exit waits for publishes, and process.exit says what it loses", a
 });
 
 test("a misspelt option is named, once", async (t) => {
-  const run = script(t, newQueue(), `
+  const run = script(
+    t,
+    newQueue(),
+    `
     new Client({ ulr: "" });
     await queue.create({ setings: {} });
     await queue.publish("a", { dealy: 1, backoff: { type: "fixed", delay: 1000 } });
@@ -65,9 +78,19 @@ test("a misspelt option is named, once", async (t) => {
     await job.result({ timeot: 1 });
     await worker.close({ grase: 1 });
     await queue.schedules.set("s", { every: "1h", zone: "UTC" });
-    await queue.pause({ grop: "g" });`);
+    await queue.pause({ grop: "g" });`,
+  );
   assert.equal(await run.exit, 0);
-  assert.deepEqual(run.output.match(/(?<=unknown option ")\w+/g), ["ulr", "setings", "dealy", "concurency", "timeot", "grase", "zone", "grop"]);
+  assert.deepEqual(run.output.match(/(?<=unknown option ")\w+/g), [
+    "ulr",
+    "setings",
+    "dealy",
+    "concurency",
+    "timeot",
+    "grase",
+    "zone",
+    "grop",
+  ]);
   assert.match(run.output, /an object for backoff is ignored/);
 });
 
@@ -77,7 +100,10 @@ test("a token file is read in the encodings of the command line", async (t) => {
   const own = await startBroker({ args: ["--token-digest-file", digests] });
   t.after(() => own.stop());
   const text = "\uFEFFthe-token\r\n";
-  const utf16 = [text, text.slice(1)].flatMap((each) => [Buffer.from(each, "utf16le"), Buffer.from(each, "utf16le").swap16()]);
+  const utf16 = [text, text.slice(1)].flatMap((each) => [
+    Buffer.from(each, "utf16le"),
+    Buffer.from(each, "utf16le").swap16(),
+  ]);
   const utf32 = Buffer.from(Uint32Array.from(text, (char) => char.charCodeAt(0)).buffer);
   for (const content of [text, ...utf16, utf32, Buffer.from(utf32).swap32()]) {
     writeFileSync(tokenFile, content);
@@ -105,21 +131,38 @@ test("the last failure is an error with its exception, even if the logger throws
   t.mock.method(process, "emitWarning", () => {});
   const queue = newQueue();
   await queue.configure({ delivery_max_attempts: 2, retry_backoff_base_ms: 0 });
-  const thrown = [new AggregateError([new Error("first"), new Error("second")]), new mortarmq.Reject("no"), new mortarmq.RetryLater(0)];
+  const thrown = [
+    new AggregateError([new Error("first"), new Error("second")]),
+    new mortarmq.Reject("no"),
+    new mortarmq.RetryLater(0),
+  ];
   const log: unknown[] = [];
-  const logger = { warn: () => log.push("warn"), error: (_: string, error: unknown) => assert.fail(`${log.push(error)}`) };
+  const logger = {
+    warn: () => log.push("warn"),
+    error: (_: string, error: unknown) => assert.fail(`${log.push(error)}`),
+  };
   work(t, queue, (job) => Promise.reject(thrown[job.json() as number]), { logger });
-  for (const [i, text] of [/first.*second/s, /Reject: no/, /RetryLater/].entries()) await assert.rejects((await queue.publish(i)).result(), text);
+  for (const [i, text] of [/first.*second/s, /Reject: no/, /RetryLater/].entries()) {
+    await assert.rejects((await queue.publish(i)).result(), text);
+  }
   assert.deepEqual(log, ["warn", ...thrown]);
 });
 
 test("the console gets an exception without its properties", async (t) => {
   const { mock } = t.mock.method(console, "error", () => {});
   const queue = newQueue();
-  work(t, queue, () => Promise.reject(Object.assign(new mortarmq.Reject("no \x1b"), { password: "secret" })), { logger: undefined });
+  work(
+    t,
+    queue,
+    () => Promise.reject(Object.assign(new mortarmq.Reject("no \x1b"), { password: "secret" })),
+    { logger: undefined },
+  );
   await (await queue.publish("a")).wait();
   const error = mock.calls[0]!.arguments[1];
-  assert.deepEqual([error instanceof Error, error.name, error.message, error.password], [true, "Reject", "no \uFFFD", undefined]);
+  assert.deepEqual(
+    [error instanceof Error, error.name, error.message, error.password],
+    [true, "Reject", "no \uFFFD", undefined],
+  );
 });
 
 test("a failure after an abort is logged", async (t) => {
@@ -139,12 +182,16 @@ test("a failure after an abort is logged", async (t) => {
 
 test("a suspect shares its process with no job of another queue", async (t) => {
   const [busy, ...queues] = [newQueue(), newQueue(), newQueue()];
-  const suspects = await Promise.all(queues.map(async (queue) => {
-    await queue.configure({ retry_backoff_base_ms: 0 });
-    const job = await queue.publish("suspect");
-    for (let i = 0; i < 2; i++) await script(t, queue, `queue.work(() => process.exit(1), { lease: "500ms" })`).exit;
-    return job;
-  }));
+  const suspects = await Promise.all(
+    queues.map(async (queue) => {
+      await queue.configure({ retry_backoff_base_ms: 0 });
+      const job = await queue.publish("suspect");
+      for (let i = 0; i < 2; i++) {
+        await script(t, queue, `queue.work(() => process.exit(1), { lease: "500ms" })`).exit;
+      }
+      return job;
+    }),
+  );
   const events: string[] = [];
   const handler = async (job: mortarmq.Job) => {
     events.push(`start ${job.text()}`);
@@ -154,6 +201,9 @@ test("a suspect shares its process with no job of another queue", async (t) => {
   await Promise.all(Array.from({ length: 300 }, () => busy.publish("plain")));
   for (const queue of [busy, ...queues]) work(t, queue, handler, { concurrency: 2 });
   await Promise.all(suspects.map((job) => job.result()));
-  assert.deepEqual(events.filter((_, i) => events[i - 1] === "start suspect"), ["end suspect", "end suspect"]);
+  assert.deepEqual(
+    events.filter((_, i) => events[i - 1] === "start suspect"),
+    ["end suspect", "end suspect"],
+  );
   await until(() => events.at(-1) === "start plain");
 });

@@ -24,7 +24,11 @@ export async function until(condition: () => unknown): Promise<void> {
 /** Starts a worker that ends with the test, and collects its warnings. */
 export function work(t: TestContext, queue: Queue, handler: Handler, options: WorkerOptions = {}) {
   const warnings: string[] = [];
-  const worker = queue.work(handler, { signals: false, logger: { warn: (text) => warnings.push(text) }, ...options });
+  const worker = queue.work(handler, {
+    signals: false,
+    logger: { warn: (text) => warnings.push(text) },
+    ...options,
+  });
   t.after(() => worker.close({ grace: 0 }).catch(() => {}));
   return { worker, warnings };
 }
@@ -32,26 +36,49 @@ export function work(t: TestContext, queue: Queue, handler: Handler, options: Wo
 /** Runs a program in which `queue` is the given one. */
 export function script(t: TestContext, queue: Queue, code: string, url = broker.url) {
   const program = `import { Client } from "mortarmq"; const queue = new Client().queue("${queue.name}"); ${code}`;
-  const child = spawn(process.execPath, ["--input-type=module", "-e", program], { env: { MORTARMQ_URL: url } });
-  const run = { child, output: "", exit: once(child, "close").then(([code, signal]) => code ?? signal) };
-  for (const stream of [child.stdout, child.stderr]) stream.on("data", (text) => (run.output += text));
+  const child = spawn(process.execPath, ["--input-type=module", "-e", program], {
+    env: { MORTARMQ_URL: url },
+  });
+  const run = {
+    child,
+    output: "",
+    exit: once(child, "close").then(([code, signal]) => code ?? signal),
+  };
+  for (const stream of [child.stdout, child.stderr]) {
+    stream.on("data", (text) => (run.output += text));
+  }
   t.after(() => child.kill("SIGKILL"));
   return run;
 }
 
-/** Stands before the broker. `lose` picks the requests whose answer is lost. One that is given up during `delay` has no effect. `cut` is removed from answers. */
-export async function proxy(t: TestContext, lose: (action: string, nth: number) => boolean = () => false, delay = 0, cut = "") {
+/**
+ * Stands before the broker. `lose` picks the requests whose answer is lost. One that is given up
+ * during `delay` has no effect. `cut` is removed from answers.
+ */
+export async function proxy(
+  t: TestContext,
+  lose: (action: string, nth: number) => boolean = () => false,
+  delay = 0,
+  cut = "",
+) {
   const counts: Record<string, number> = {};
   const server = http.createServer(async (request, response) => {
     const action = request.url!.split("?")[0]!.split("/").at(-1)!;
     const nth = (counts[action] = (counts[action] ?? 0) + 1);
     if (delay > 0) await sleep(delay);
     if (request.socket.destroyed) return;
-    const forward = http.request(broker.url + request.url, { method: request.method, headers: request.headers, agent: false }, async (answer) => {
-      const body = await buffer(answer).catch(() => undefined);
-      if (!body || lose(action, nth)) response.destroy();
-      else response.writeHead(answer.statusCode!).end(cut ? String(body).replaceAll(cut, "") : body);
-    });
+    const forward = http.request(
+      broker.url + request.url,
+      { method: request.method, headers: request.headers, agent: false },
+      async (answer) => {
+        const body = await buffer(answer).catch(() => undefined);
+        if (!body || lose(action, nth)) {
+          response.destroy();
+        } else {
+          response.writeHead(answer.statusCode!).end(cut ? String(body).replaceAll(cut, "") : body);
+        }
+      },
+    );
     forward.on("error", () => response.destroy());
     response.on("close", () => forward.destroy());
     request.pipe(forward);
@@ -61,7 +88,10 @@ export async function proxy(t: TestContext, lose: (action: string, nth: number) 
   return { url: `http://127.0.0.1:${(server.address() as AddressInfo).port}`, counts };
 }
 
-/** Returns an address where nothing listens. Its port is below those that the system hands out, so no other test's broker gets it. */
+/**
+ * Returns an address where nothing listens. Its port is below those that the system hands out, so
+ * no other test's broker gets it.
+ */
 export async function freeAddress(): Promise<string> {
   const server = http.createServer();
   const port = 10_000 + Math.floor(Math.random() * 20_000);

@@ -30,11 +30,19 @@ async function diary(job) {
 if (mode === "diary") {
   queue.work(diary, { concurrency: Number(concurrency), lease: Number(lease) });
 } else if (mode === "echo") {
-  queue.work((job) => (job.headers["content-type"] === "application/json" ? job.json() : job.bytes()));
+  queue.work((job) =>
+    job.headers["content-type"] === "application/json" ? job.json() : job.bytes(),
+  );
 } else if (mode === "publish") {
-  const numbers = { max: 18446744073709551615n, min: -9223372036854775808n, odd: 9007199254740993n };
+  const numbers = {
+    max: 18446744073709551615n,
+    min: -9223372036854775808n,
+    odd: 9007199254740993n,
+  };
   for (const value of [Uint8Array.from({ length: 256 }, (_, i) => i), "grüße 🧱", numbers]) {
-    console.log((await queue.publish(value, { key: "k", priority: "high", headers: { tenant: "a" } })).id);
+    console.log(
+      (await queue.publish(value, { key: "k", priority: "high", headers: { tenant: "a" } })).id,
+    );
   }
 } else {
   throw new Error("the mode must be diary, echo or publish");

@@ -10,7 +10,8 @@ import { broker, newQueue, until } from "./helpers.js";
 
 const stored = '{"items":[{"job":"é7","deduplicated":false}],"failed":0}';
 const size = Buffer.byteLength(stored);
-const sized = (header = "") => `HTTP/1.1 200 OK\r\n${header}Content-Length: ${size}\r\n\r\n${stored}`;
+const sized = (header = "") =>
+  `HTTP/1.1 200 OK\r\n${header}Content-Length: ${size}\r\n\r\n${stored}`;
 const chunked = "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n";
 
 /** Gives the first request this answer, byte by byte, and later ones a plain one. */
@@ -30,7 +31,10 @@ async function serve(t: TestContext, first: string, thenEnds = false) {
     server.close();
     for (const socket of seen.sockets) socket.destroy();
   });
-  return { seen, queue: new Client({ url: `127.0.0.1:${(server.address() as AddressInfo).port}` }).queue("jobs") };
+  return {
+    seen,
+    queue: new Client({ url: `127.0.0.1:${(server.address() as AddressInfo).port}` }).queue("jobs"),
+  };
 }
 
 for (const [name, answer, ends, requests, sockets] of [

@@ -9,7 +9,10 @@ import { broker, newQueue, proxy, until, work } from "./helpers.js";
 type Answer = [status: number, body: string];
 
 /** Stands before the broker, and gives the answers of `own` in its place. */
-async function gate(t: TestContext, own: (request: http.IncomingMessage) => Answer | "hang" | false | undefined) {
+async function gate(
+  t: TestContext,
+  own: (request: http.IncomingMessage) => Answer | "hang" | false | undefined,
+) {
   const requests = { open: 0, most: 0 };
   const server = http.createServer((request, response) => {
     requests.most = Math.max(requests.most, ++requests.open);
@@ -17,7 +20,11 @@ async function gate(t: TestContext, own: (request: http.IncomingMessage) => Answ
     const answer = own(request);
     if (answer === "hang") return;
     if (answer) return void response.writeHead(answer[0]).end(answer[1]);
-    const forward = http.request(broker.url + request.url, { method: request.method, headers: request.headers }, (real) => real.pipe(response.writeHead(real.statusCode!)));
+    const forward = http.request(
+      broker.url + request.url,
+      { method: request.method, headers: request.headers },
+      (real) => real.pipe(response.writeHead(real.statusCode!)),
+    );
     request.pipe(forward).on("error", () => response.destroy());
     response.on("close", () => forward.destroy());
   });
@@ -27,29 +34,44 @@ async function gate(t: TestContext, own: (request: http.IncomingMessage) => Answ
   return { url, requests, queue: newQueue(broker.client({ url })) };
 }
 
-const malformed = (status: number, message: string): Answer => [status, JSON.stringify({ code: "0003", name: "MALFORMED_PAYLOAD", message })];
+const malformed = (status: number, message: string): Answer => [
+  status,
+  JSON.stringify({ code: "0003", name: "MALFORMED_PAYLOAD", message }),
+];
 
 test("an answer that is not the broker's is an outage", async (t) => {
-  const answers: Answer[] = [[200, "<html>"], [200, "{}"], [200, "null"], [204, ""], [302, ""], [400, ""], [401, ""], [403, ""], [404, '{"name":"NotFound","message":"no"}']];
-  await Promise.all(answers.map(async (answer) => {
-    // Once the job runs, the first request for each path gets this answer.
-    let seen: Set<string> | undefined;
-    const { queue } = await gate(t, ({ url }) => {
-      const path = url!.split("?")[0]!;
-      return seen && !seen.has(path) && seen.add(path) && answer;
-    });
-    const handler = async (job: Job) => {
-      seen ??= new Set();
-      await until(() => [...seen!].some((url) => url.endsWith("/extend")));
-      return [job.attempt, job.signal.aborted];
-    };
-    const first = await queue.publish("a");
-    const { worker } = work(t, queue, handler);
-    assert.deepEqual((await first.result()).json(), [1, false]);
-    assert.deepEqual((await (await queue.publish("b")).result()).json(), [1, false]);
-    assert.equal((await queue.info()).ready, 0);
-    await worker.close();
-  }));
+  const answers: Answer[] = [
+    [200, "<html>"],
+    [200, "{}"],
+    [200, "null"],
+    [204, ""],
+    [302, ""],
+    [400, ""],
+    [401, ""],
+    [403, ""],
+    [404, '{"name":"NotFound","message":"no"}'],
+  ];
+  await Promise.all(
+    answers.map(async (answer) => {
+      // Once the job runs, the first request for each path gets this answer.
+      let seen: Set<string> | undefined;
+      const { queue } = await gate(t, ({ url }) => {
+        const path = url!.split("?")[0]!;
+        return seen && !seen.has(path) && seen.add(path) && answer;
+      });
+      const handler = async (job: Job) => {
+        seen ??= new Set();
+        await until(() => [...seen!].some((url) => url.endsWith("/extend")));
+        return [job.attempt, job.signal.aborted];
+      };
+      const first = await queue.publish("a");
+      const { worker } = work(t, queue, handler);
+      assert.deepEqual((await first.result()).json(), [1, false]);
+      assert.deepEqual((await (await queue.publish("b")).result()).json(), [1, false]);
+      assert.equal((await queue.info()).ready, 0);
+      await worker.close();
+    }),
+  );
 });
 
 test("a proxy that refuses the first contact is reported at once", async (t) => {
@@ -80,7 +102,10 @@ test("every kind of batch is split on 413, and a lone result or error is cut", a
 test("a broker that is too old is told from a bad request", async (t) => {
   const { queue } = await gate(t, () => malformed(400, 'message 1: unknown field "retry_id"'));
   await assert.rejects(queue.publish("a"), /needs MortarMQ 0\.4\.0 or later/);
-  await assert.rejects(newQueue().cancelJobs({ kye: "a" } as object), /unknown parameter "kye"[^;]*$/);
+  await assert.rejects(
+    newQueue().cancelJobs({ kye: "a" } as object),
+    /unknown parameter "kye"[^;]*$/,
+  );
 });
 
 /** Checks that one slot runs each of 20 jobs once, in their order and in their first attempt. */
@@ -112,29 +137,52 @@ test("a broker that delivers as 0.4.0 does gets no ack that it would refuse", as
 
 test("a broker whose acks bring no jobs gets plain requests", async (t) => {
   let refused = 0;
-  const { queue } = await gate(t, ({ url, headers }) => url!.endsWith("/ack") && "idempotency-key" in headers && ++refused > 0 && malformed(400, 'unknown field "next"'));
+  const { queue } = await gate(
+    t,
+    ({ url, headers }) =>
+      url!.endsWith("/ack") &&
+      "idempotency-key" in headers &&
+      ++refused > 0 &&
+      malformed(400, 'unknown field "next"'),
+  );
   await workBacklog(t, queue);
   assert.ok(refused > 0 && refused < 10, `${refused} were refused`);
 });
 
 test("a result that is withheld is not taken for an empty one", async (t) => {
-  const { queue } = await gate(t, () => [200, '{"job": "j", "state": "done", "result_withheld": true}']);
+  const { queue } = await gate(t, () => [
+    200,
+    '{"job": "j", "state": "done", "result_withheld": true}',
+  ]);
   await assert.rejects(queue.job("j").result(), { name: "AuthError", message: /private_results/ });
 });
 
 for (const old of [false, true]) {
   test(`many waits take few connections and hold up nothing${old ? ", with a broker that has no route for them" : ""}`, async (t) => {
     let hangs = false;
-    const { queue, requests } = await gate(t, ({ url, method }) => (hangs && method === "GET" ? "hang" : old && url!.includes("/jobs/wait") && malformed(405, "this path takes GET, DELETE")));
-    const parked = await Promise.all(Array.from({ length: 1200 }, () => queue.publish("a", { delay: "1h" })));
+    const { queue, requests } = await gate(t, ({ url, method }) =>
+      hangs && method === "GET"
+        ? "hang"
+        : old && url!.includes("/jobs/wait") && malformed(405, "this path takes GET, DELETE"),
+    );
+    const parked = await Promise.all(
+      Array.from({ length: 1200 }, () => queue.publish("a", { delay: "1h" })),
+    );
     const waits = Promise.all([...parked, parked.at(-1)!].map((job) => job.wait()));
     const { worker } = work(t, queue, () => "ok");
-    for (let i = 0; i < 10; i++) assert.equal((await (await queue.publish("b")).result()).text(), "ok");
+    for (let i = 0; i < 10; i++) {
+      assert.equal((await (await queue.publish("b")).result()).text(), "ok");
+    }
     await worker.close();
 
     await assert.rejects(queue.job("no-id").wait(), { name: /Invalid|NotFound/ });
-    await assert.rejects(parked[0]!.wait({ timeout: 50 }), { name: "TimeoutError", message: /still delayed/ });
-    await assert.rejects(parked[0]!.wait({ signal: AbortSignal.timeout(50) }), { name: "TimeoutError" });
+    await assert.rejects(parked[0]!.wait({ timeout: 50 }), {
+      name: "TimeoutError",
+      message: /still delayed/,
+    });
+    await assert.rejects(parked[0]!.wait({ signal: AbortSignal.timeout(50) }), {
+      name: "TimeoutError",
+    });
     hangs = true;
     await assert.rejects(parked[0]!.wait({ timeout: 50 }), { name: "UnavailableError" });
     hangs = false;
@@ -146,8 +194,21 @@ for (const old of [false, true]) {
 }
 
 test("a publish with a short timeout names the cause for which the broker holds it", async (t) => {
-  const full: Answer = [503, JSON.stringify({ code: "4004", name: "STORAGE_HIGH_WATERMARK", message: "the disk is nearly full" })];
+  const full: Answer = [
+    503,
+    JSON.stringify({
+      code: "4004",
+      name: "STORAGE_HIGH_WATERMARK",
+      message: "the disk is nearly full",
+    }),
+  ];
   let tries = 0;
-  const { url } = await gate(t, ({ headers }) => (++tries === 1 && /^wait=[34]$/.test(String(headers.prefer)) ? full : "hang"));
-  await assert.rejects(newQueue(broker.client({ url, timeout: "5s" })).publish("a"), { name: "UnavailableError", code: "STORAGE_HIGH_WATERMARK", outcomeUnknown: true });
+  const { url } = await gate(t, ({ headers }) =>
+    ++tries === 1 && /^wait=[34]$/.test(String(headers.prefer)) ? full : "hang",
+  );
+  await assert.rejects(newQueue(broker.client({ url, timeout: "5s" })).publish("a"), {
+    name: "UnavailableError",
+    code: "STORAGE_HIGH_WATERMARK",
+    outcomeUnknown: true,
+  });
 });

@@ -9,13 +9,24 @@ test("bytes, text and JSON arrive unchanged, with 64-bit numbers", async () => {
   const stored = async (value: unknown) => (await (await queue.publish(value)).info()).value!;
   const bytes = Buffer.from(Array.from({ length: 256 }, (_, i) => i));
   assert.deepEqual((await stored(bytes)).bytes(), bytes);
-  assert.deepEqual((await stored(new Uint8Array(bytes).subarray(200, 202))).bytes(), bytes.subarray(200, 202));
+  assert.deepEqual(
+    (await stored(new Uint8Array(bytes).subarray(200, 202))).bytes(),
+    bytes.subarray(200, 202),
+  );
   await assert.rejects(async () => (await stored(bytes)).text(), TypeError);
-  for (const text of ["", "\uFEFFgrüße 🧱\n\0", '"quoted"']) assert.equal((await stored(text)).text(), text);
+  for (const text of ["", "\uFEFFgrüße 🧱\n\0", '"quoted"']) {
+    assert.equal((await stored(text)).text(), text);
+  }
   assert.equal((await stored("\0".repeat(6 << 20))).bytes().length, 6 << 20);
   assert.equal((await stored(null)).json(), null);
 
-  const numbers = { max: 2n ** 64n - 1n, min: -(2n ** 63n), safe: 2 ** 53 - 1, text: '\\" 12345678901234567890', real: 0.1234567890123456 };
+  const numbers = {
+    max: 2n ** 64n - 1n,
+    min: -(2n ** 63n),
+    safe: 2 ** 53 - 1,
+    text: '\\" 12345678901234567890',
+    real: 0.1234567890123456,
+  };
   const value = await stored(numbers);
   assert.match(value.text(), /^{"max":18446744073709551615,"min":-9223372036854775808,/);
   assert.deepEqual(value.json(), numbers);
@@ -25,7 +36,12 @@ test("the options of a publish reach the job", async () => {
   const queue = newQueue();
   const at = new Date(Date.now() + 3_600_000);
   const traceparent = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01";
-  const job = await (await queue.publish({}, { key: "anna", priority: "high", at, headers: { tenant: "ü" }, traceparent })).info();
+  const job = await (
+    await queue.publish(
+      {},
+      { key: "anna", priority: "high", at, headers: { tenant: "ü" }, traceparent },
+    )
+  ).info();
   assert.deepEqual([job.state, job.key, job.priority], ["delayed", "anna", "high"]);
   assert.deepEqual(job.headers, { "content-type": "application/json", tenant: "ü", traceparent });
   assert.ok(Math.abs(job.due!.getTime() - at.getTime()) < 60_000);
@@ -58,7 +74,10 @@ test("a flood travels in batches, in order, and lost answers store nothing twice
   assert.ok(counts.batch! <= 10, `${counts.batch} requests`);
   const listed = [];
   for await (const job of queue.jobs()) listed.push(job.id);
-  assert.deepEqual(listed, jobs.map((job) => job.id));
+  assert.deepEqual(
+    listed,
+    jobs.map((job) => job.id),
+  );
 });
 
 test("a bad publish fails alone", async () => {
@@ -100,26 +119,44 @@ test("settings, pause, counts and changes of many jobs", async () => {
   assert.deepEqual([settings.delivery_lease_ms, settings.max_running], [60_000, 5]);
   await assert.rejects(queue.configure({ max_runing: 5 }), /max_runing/);
 
-  await Promise.all([queue.publish("a", { key: "k" }), queue.publish("b", { delay: "1d" }), queue.pause()]);
+  await Promise.all([
+    queue.publish("a", { key: "k" }),
+    queue.publish("b", { delay: "1d" }),
+    queue.pause(),
+  ]);
   const { ready, delayed, inFlight, paused } = await queue.info();
   assert.deepEqual([ready, delayed, inFlight, paused], [1, 1, 0, true]);
   await queue.resume();
   assert.equal((await queue.info()).paused, false);
   await assert.rejects(queue.cancelJobs({}), InvalidError);
   await assert.rejects(queue.job("").cancel(), InvalidError);
-  assert.deepEqual([await queue.retryJobs({ state: "delayed" }), await queue.cancelJobs({ key: "k" }), await queue.delete()], [1, 1, true]);
+  assert.deepEqual(
+    [
+      await queue.retryJobs({ state: "delayed" }),
+      await queue.cancelJobs({ key: "k" }),
+      await queue.delete(),
+    ],
+    [1, 1, true],
+  );
 });
 
 test("schedules", async () => {
   const { schedules } = newQueue();
-  const nightly = await schedules.set("nightly", { cron: "0 2 * * *", tz: "Europe/Berlin", value: { kind: "sales" } });
+  const nightly = await schedules.set("nightly", {
+    cron: "0 2 * * *",
+    tz: "Europe/Berlin",
+    value: { kind: "sales" },
+  });
   assert.deepEqual([nightly.next.length, nightly.value.json()], [5, { kind: "sales" }]);
   await schedules.set("often", { every: "1h" });
   await assert.rejects(schedules.set("never", { cron: "0 0 30 2 *" }), InvalidError);
   const job = await schedules.run("nightly");
   assert.equal(await schedules.run("nightly"), undefined);
   assert.equal((await schedules.get("nightly")).lastJob?.id, job!.id);
-  assert.deepEqual([(await schedules.pause("often")).paused, (await schedules.resume("often")).paused], [true, false]);
+  assert.deepEqual(
+    [(await schedules.pause("often")).paused, (await schedules.resume("often")).paused],
+    [true, false],
+  );
   assert.equal(await schedules.delete("often"), true);
   const names = [];
   for await (const schedule of schedules.list()) names.push(schedule.name);
@@ -132,7 +169,11 @@ test("a job that a quota refuses fails alone, and is not retried", async (t) => 
   const queue = newQueue(own.client());
   const delayed = () => queue.publish("x", { delay: "1h" });
   await delayed();
-  await Promise.all([queue.publish("first"), assert.rejects(delayed(), { name: "ConflictError", code: "QUOTA_EXCEEDED" }), queue.publish("last")]);
+  await Promise.all([
+    queue.publish("first"),
+    assert.rejects(delayed(), { name: "ConflictError", code: "QUOTA_EXCEEDED" }),
+    queue.publish("last"),
+  ]);
   assert.equal((await queue.info()).ready, 2);
 });
 

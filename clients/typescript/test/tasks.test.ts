@@ -11,11 +11,16 @@ import { z } from "zod";
 import { broker, newQueue, proxy, until, work } from "./helpers.js";
 
 const newApp = (options: AppOptions = {}) => new App({ url: broker.url, ...options });
-const upper = (json: object) => Object.fromEntries(Object.entries(json).map(([name, value]) => [name.toUpperCase(), value]));
+const upper = (json: object) =>
+  Object.fromEntries(Object.entries(json).map(([name, value]) => [name.toUpperCase(), value]));
 
 function start(t: TestContext, app: App) {
   const warnings: string[] = [];
-  const worker = app.work(undefined, { concurrency: 4, signals: false, logger: { warn: (text) => warnings.push(text) } });
+  const worker = app.work(undefined, {
+    concurrency: 4,
+    signals: false,
+    logger: { warn: (text) => warnings.push(text) },
+  });
   t.after(() => worker.close({ grace: 0 }).catch(() => {}));
   return { worker, warnings };
 }
@@ -24,13 +29,21 @@ test("arguments and results are JSON, and pass the middleware", async (t) => {
   const app = newApp();
   const seen: string[] = [];
   app.use({ publish: (call, next) => ((call.options.headers.tenant = "anna"), next()) });
-  for (const name of ["outer", "inner"]) app.use({ run: (job, next) => (seen.push(`${name} ${job.task} ${job.headers.tenant}`), next()) });
-  const year = app.task("year", { schema: z.object({ day: z.coerce.date<Date>() }) }, ({ day }) => day.getUTCFullYear());
+  for (const name of ["outer", "inner"]) {
+    app.use({
+      run: (job, next) => (seen.push(`${name} ${job.task} ${job.headers.tenant}`), next()),
+    });
+  }
+  const year = app.task("year", { schema: z.object({ day: z.coerce.date<Date>() }) }, ({ day }) =>
+    day.getUTCFullYear(),
+  );
   const echo = app.task("echo", {}, ({ value }: { value?: unknown }) => value);
   start(t, app);
   assert.equal(await (await year.publish({ day: new Date(0) })).result(), 1970);
   assert.deepEqual(seen, ["outer year anna", "inner year anna"]);
-  for (const value of ["", "17", null, false, 2n ** 60n, { a: [1] }]) assert.deepEqual(await (await echo.publish({ value })).result(), value);
+  for (const value of ["", "17", null, false, 2n ** 60n, { a: [1] }]) {
+    assert.deepEqual(await (await echo.publish({ value })).result(), value);
+  }
   const empty = await app.client.queue("default").publish("", { task: "echo" });
   assert.equal(await echo.job(empty.id).result(), null);
   assert.equal(await year.run({ day: new Date(0) }), 1970);
@@ -62,7 +75,10 @@ test("the compiler and the app refuse mistakes", async () => {
   assert.equal(result, "1970-01-01T00:00:00.000Z");
   assert.throws(() => app.task("greet"), /two tasks/);
   assert.throws(() => app.task("a", { backoff: "soon" }), /task a: backoff must be/);
-  assert.throws(() => app.task("a", { every: "1h", schema: z.object({ user: z.string() }) }), /without arguments/);
+  assert.throws(
+    () => app.task("a", { every: "1h", schema: z.object({ user: z.string() }) }),
+    /without arguments/,
+  );
   assert.throws(() => app.work({ mial: 1 }), /no queue "mial"/);
 });
 
@@ -77,11 +93,21 @@ test("an unknown argument is told from a wrong or renamed one", async () => {
     v.object({ a: v.optional(v.string()) }),
     v.strictObject({ a: v.optional(v.string()) }),
   ];
-  const open = [z.looseObject(shape), z.record(z.string(), z.string()), v.looseObject({ a: v.string() })];
+  const open = [
+    z.looseObject(shape),
+    z.record(z.string(), z.string()),
+    v.looseObject({ a: v.string() }),
+  ];
   for (const [i, schema] of [...closed, ...open].entries()) {
     const task = new App().task<unknown, unknown>("t", { schema }, () => "ran");
-    const verdicts = [{ a: "x" }, { a: 1 }, { a: "x", b: "y" }].map((args) => task.run(args).catch(({ message }) => /unknown argument "\w"/.exec(message)?.[0] ?? "wrong"));
-    assert.deepEqual(await Promise.all(verdicts), ["ran", "wrong", i < closed.length ? 'unknown argument "b"' : "ran"], `schema ${i}`);
+    const verdicts = [{ a: "x" }, { a: 1 }, { a: "x", b: "y" }].map((args) =>
+      task.run(args).catch(({ message }) => /unknown argument "\w"/.exec(message)?.[0] ?? "wrong"),
+    );
+    assert.deepEqual(
+      await Promise.all(verdicts),
+      ["ran", "wrong", i < closed.length ? 'unknown argument "b"' : "ran"],
+      `schema ${i}`,
+    );
   }
 });
 
@@ -90,34 +116,60 @@ test("a rolling deploy that adds a task and an optional argument makes no dead l
   const options = { queue: queue.name, attempts: 1 };
   const [before, after] = [newApp(), newApp()];
   before.task("greet", { ...options, schema: z.object({ user: z.string() }) }, () => "old");
-  const greet = after.task("greet", { ...options, schema: z.object({ user: z.string(), lang: z.string().default("en") }) }, ({ lang }) => lang);
+  const greet = after.task(
+    "greet",
+    { ...options, schema: z.object({ user: z.string(), lang: z.string().default("en") }) },
+    ({ lang }) => lang,
+  );
   const added = after.task("added", options, (_, job) => job.failures);
   const { worker } = start(t, before);
   assert.equal(await (await greet.publish({ user: "a" })).result(), "old");
-  const jobs = await Promise.all(Array.from({ length: 20 }, (_, i) => (i % 2 ? added.publish() : greet.publish({ user: "a", lang: "de" }))));
-  for (const [i, job] of jobs.entries()) await until(async () => (await job.info()).error?.includes(i % 2 ? "unknown task added" : 'unknown argument "lang"'));
+  const jobs = await Promise.all(
+    Array.from({ length: 20 }, (_, i) =>
+      i % 2 ? added.publish() : greet.publish({ user: "a", lang: "de" }),
+    ),
+  );
+  for (const [i, job] of jobs.entries()) {
+    await until(async () =>
+      (await job.info()).error?.includes(i % 2 ? "unknown task added" : 'unknown argument "lang"'),
+    );
+  }
   start(t, after);
   await worker.close();
   for (const [i, job] of jobs.entries()) assert.equal(await job.result(), i % 2 ? 0 : "de");
   assert.equal((await queue.info()).deadLetters, 0);
-  for (const value of [{ user: 1 }, "{"]) await assert.rejects((await queue.publish(value, { task: "greet", attempts: 1 })).result(), /is dead.*greet refuses its arguments/);
+  for (const value of [{ user: 1 }, "{"]) {
+    await assert.rejects(
+      (await queue.publish(value, { task: "greet", attempts: 1 })).result(),
+      /is dead.*greet refuses its arguments/,
+    );
+  }
 });
 
 test("a timeout costs one of the task's own attempts, and a late job expires", async (t) => {
   const app = newApp();
   const seen: unknown[] = [];
-  const slow = app.task("slow", { queue: newQueue().name, attempts: 2, backoff: 0, timeout: 20 }, (_, { failures, isLastAttempt, signal }) => {
-    seen.push([failures, isLastAttempt]);
-    return sleep(1e6, undefined, { signal });
-  });
+  const slow = app.task(
+    "slow",
+    { queue: newQueue().name, attempts: 2, backoff: 0, timeout: 20 },
+    (_, { failures, isLastAttempt, signal }) => {
+      seen.push([failures, isLastAttempt]);
+      return sleep(1e6, undefined, { signal });
+    },
+  );
   const late = await slow.publish({}, { expires: 1 });
   await sleep(20);
   const { warnings } = start(t, app);
   const job = await slow.publish({}, { attempts: undefined });
   assert.match((await job.wait()).error!, /^timed out after 0.02 s/);
-  assert.deepEqual(seen, [[0, false], [1, true]]);
+  assert.deepEqual(seen, [
+    [0, false],
+    [1, true],
+  ]);
   assert.equal((await late.wait()).reason, "too_late");
-  assert.ok(warnings.some((line) => line.includes(`job ${job.id} of slow has failed in attempt 2`)));
+  assert.ok(
+    warnings.some((line) => line.includes(`job ${job.id} of slow has failed in attempt 2`)),
+  );
 });
 
 test("the last of a flood of progress arrives, with few requests", async (t) => {
@@ -140,22 +192,46 @@ test("a worker adds what is missing, and only sync overwrites and prunes", async
   const version = (name: string | undefined, every: string, ...tasks: string[]) => {
     const app = newApp({ name });
     app.queue(queue.name, { max_running: 5, delivery_lease_ms: "2m", max_rate: "6000/m" });
-    app.task("nightly", { queue: queue.name, cron: "@yearly", tz: "Europe/Berlin", priority: "low" });
-    for (const [i, cron] of ["0 2 1 JAN * Asia/Tokyo", "CRON_TZ=Asia/Tokyo 0  2 1 1 *"].entries()) app.task(`zone${i}`, { queue: queue.name, cron, attempts: 0, backoff: 0 });
-    for (const task of tasks) app.task(task, { queue: queue.name, every, attempts: 2, expires: "1h" }, () => "ran");
+    app.task("nightly", {
+      queue: queue.name,
+      cron: "@yearly",
+      tz: "Europe/Berlin",
+      priority: "low",
+    });
+    for (const [i, cron] of ["0 2 1 JAN * Asia/Tokyo", "CRON_TZ=Asia/Tokyo 0  2 1 1 *"].entries()) {
+      app.task(`zone${i}`, { queue: queue.name, cron, attempts: 0, backoff: 0 });
+    }
+    for (const task of tasks) {
+      app.task(task, { queue: queue.name, every, attempts: 2, expires: "1h" }, () => "ran");
+    }
     return app;
   };
   await queue.schedules.set("kept", { every: "300d", task: "kept" });
   const { warnings } = start(t, version("shop", "200d", "kept", "gone"));
   assert.equal((await (await queue.schedules.run("kept"))!.result()).json(), "ran");
-  assert.match(warnings.join("\n"), /max_running is 1, and the app declares 5.*\n.*kept differs.*every/);
+  assert.match(
+    warnings.join("\n"),
+    /max_running is 1, and the app declares 5.*\n.*kept differs.*every/,
+  );
   const { settings } = await queue.info();
-  assert.deepEqual([settings.max_running, settings.delivery_lease_ms, (await queue.schedules.get("gone")).attempts], [1, 120_000, 2]);
+  assert.deepEqual(
+    [
+      settings.max_running,
+      settings.delivery_lease_ms,
+      (await queue.schedules.get("gone")).attempts,
+    ],
+    [1, 120_000, 2],
+  );
 
   await queue.schedules.set("foreign", { every: "300d", headers: { "mortarmq-app": "blog" } });
   await queue.schedules.set("manual", { every: "300d" });
   const next = version("shop", "90m", "kept");
-  assert.deepEqual(await next.sync({ prune: true }), ["set max_running=5", "set the schedule kept", "removed the schedule gone"].map((line) => `${queue.name}: ${line}`));
+  assert.deepEqual(
+    await next.sync({ prune: true }),
+    ["set max_running=5", "set the schedule kept", "removed the schedule gone"].map(
+      (line) => `${queue.name}: ${line}`,
+    ),
+  );
   assert.deepEqual(await next.sync({ prune: true }), []);
   await assert.rejects(version(undefined, "1h").sync({ prune: true }), /needs a name/);
   next.queue(queue.name, { max_rte: 1 });
@@ -166,7 +242,12 @@ test("a worker without the right to operate warns and works, and one with a wron
   const dir = mkdtempSync(`${tmpdir()}/mortarmq-users-`);
   t.after(() => rmSync(dir, { recursive: true }));
   const users = ["publish", "consume"].map((right) => {
-    return { name: right, digests: [createHash("sha256").update(right).digest("hex")], [right]: [">"], create: right === "publish" ? [">"] : [] };
+    return {
+      name: right,
+      digests: [createHash("sha256").update(right).digest("hex")],
+      [right]: [">"],
+      create: right === "publish" ? [">"] : [],
+    };
   });
   writeFileSync(`${dir}/users`, JSON.stringify({ users }), { mode: 0o600 });
   const own = await startBroker({ args: ["--users-file", `${dir}/users`] });
@@ -196,10 +277,21 @@ test("a test needs no broker", async () => {
     await Promise.all([elsewhere.publish(), bad.publish()]);
     return "ok";
   });
-  for (const deduplicated of [false, true]) assert.equal((await flaky.publish({ day: new Date(0) }, { delay: "1d", unique: "a" })).deduplicated, deduplicated);
-  assert.deepEqual(recorder.jobs.map((job) => job.args), [{ day: "1970-01-01T00:00:00.000Z" }]);
+  for (const deduplicated of [false, true]) {
+    assert.equal(
+      (await flaky.publish({ day: new Date(0) }, { delay: "1d", unique: "a" })).deduplicated,
+      deduplicated,
+    );
+  }
+  assert.deepEqual(
+    recorder.jobs.map((job) => job.args),
+    [{ day: "1970-01-01T00:00:00.000Z" }],
+  );
   await assert.rejects(recorder.drain(), Reject);
-  assert.deepEqual(recorder.jobs.map((job) => `${job.task} ${job.state} ${job.attempts}`), ["flaky done 3", "elsewhere ready 0", "bad dead 1"]);
+  assert.deepEqual(
+    recorder.jobs.map((job) => `${job.task} ${job.state} ${job.attempts}`),
+    ["flaky done 3", "elsewhere ready 0", "bad dead 1"],
+  );
   assert.deepEqual([recorder.jobs[0]!.progress, recorder.jobs[0]!.result], [2, "ok"]);
   await assert.rejects((await bad.publish()).result(), JobFailedError);
 });
@@ -216,7 +308,13 @@ test("a schedule that is switched off may keep its zone", async () => {
 test("the outbox gives a transaction of Prisma the same statement as pg", async () => {
   const task = newApp().task<{ n: number }, void>("count");
   const statements: unknown[] = [];
-  await task.publish({ n: 1 }, { outbox: { query: async (sql, parameters) => statements.push([sql, ...parameters]) } });
-  await task.publish({ n: 1 }, { outbox: { $executeRawUnsafe: async (...statement) => statements.push(statement) } });
+  await task.publish(
+    { n: 1 },
+    { outbox: { query: async (sql, parameters) => statements.push([sql, ...parameters]) } },
+  );
+  await task.publish(
+    { n: 1 },
+    { outbox: { $executeRawUnsafe: async (...statement) => statements.push(statement) } },
+  );
   assert.deepEqual(statements, [statements[0], statements[0]]);
 });

@@ -5,7 +5,8 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { Reject, RetryLater, type Job, type JobHandle } from "mortarmq";
 import { broker, newQueue, proxy, script, until, work } from "./helpers.js";
 
-const inState = (job: JobHandle, state: string) => until(async () => (await job.info()).state === state);
+const inState = (job: JobHandle, state: string) =>
+  until(async () => (await job.info()).state === state);
 
 async function untilAborted(job: Job): Promise<never> {
   await once(job.signal, "abort");
@@ -16,17 +17,30 @@ test("the return value is the result", async (t) => {
   const queue = newQueue();
   const circle: unknown[] = [];
   circle.push(circle);
-  const results = [{ n: 2n ** 63n }, "text", Buffer.from([255, 0]), undefined, circle, "x".repeat(65_537)];
+  const results = [
+    { n: 2n ** 63n },
+    "text",
+    Buffer.from([255, 0]),
+    undefined,
+    circle,
+    "x".repeat(65_537),
+  ];
   const jobs = await Promise.all(results.map((_, i) => queue.publish(i)));
   const { warnings } = work(t, queue, (job) => results[job.json() as number], { concurrency: 10 });
   const [json, text, bytes, ...none] = await Promise.all(jobs.map((job) => job.result()));
   assert.deepEqual([json!.json(), text!.text(), bytes!.bytes()], results.slice(0, 3));
-  assert.deepEqual(none.map((result) => result.text()), ["", "", ""]);
+  assert.deepEqual(
+    none.map((result) => result.text()),
+    ["", "", ""],
+  );
   assert.equal(warnings.filter((warning) => warning.includes("is dropped")).length, 2);
 });
 
 test("a flood runs once, within the concurrency, and is acknowledged in batches", async (t) => {
-  const { url, counts } = await proxy(t, (action, nth) => (action === "receive" || action === "ack") && nth % 7 === 0);
+  const { url, counts } = await proxy(
+    t,
+    (action, nth) => (action === "receive" || action === "ack") && nth % 7 === 0,
+  );
   const queue = newQueue(broker.client({ url }));
   await Promise.all(Array.from({ length: 3000 }, (_, i) => queue.publish(i)));
   const seen: unknown[] = [];
@@ -42,7 +56,10 @@ test("a flood runs once, within the concurrency, and is acknowledged in batches"
   await until(() => seen.length >= 3000);
   await worker.close();
   const { ready, inFlight } = await queue.info();
-  assert.deepEqual([new Set(seen).size, seen.length, seen.includes("again"), ready, inFlight], [3000, 3000, false, 0, 0]);
+  assert.deepEqual(
+    [new Set(seen).size, seen.length, seen.includes("again"), ready, inFlight],
+    [3000, 3000, false, 0, 0],
+  );
   assert.ok(most > 1 && most <= 100 && counts.ack! < 1000, `${most} at once, ${counts.ack} acks`);
 });
 
@@ -56,7 +73,9 @@ test("an error is retried and kept with its stack, and a handler can reject or p
     odd: undefined,
   };
   const { warnings } = work(t, queue, (job) => Promise.reject(errors[job.text()]));
-  const [error, reject, later, odd] = await Promise.all(Object.keys(errors).map((kind) => queue.publish(kind)));
+  const [error, reject, later, odd] = await Promise.all(
+    Object.keys(errors).map((kind) => queue.publish(kind)),
+  );
   const dead = await error!.wait();
   assert.deepEqual([dead.state, dead.attempts], ["dead", 2]);
   assert.match(dead.error!, /^Error: no .*Caused by: Error: the root\n +at /s);
@@ -83,11 +102,16 @@ test("a handler that blocks the event loop keeps its lease, and is warned", asyn
 test("a cancel aborts the signal", async (t) => {
   const queue = newQueue();
   let reason: unknown;
-  const { warnings } = work(t, queue, (job) => untilAborted(job).finally(() => (reason = job.signal.reason.code)));
+  const { warnings } = work(t, queue, (job) =>
+    untilAborted(job).finally(() => (reason = job.signal.reason.code)),
+  );
   const job = await queue.publish("a");
   await inState(job, "running");
   await job.cancel();
-  assert.deepEqual([(await job.wait()).state, reason, warnings], ["cancelled", "JOB_CANCELLED", []]);
+  assert.deepEqual(
+    [(await job.wait()).state, reason, warnings],
+    ["cancelled", "JOB_CANCELLED", []],
+  );
 });
 
 test("a lost lease aborts the signal", async (t) => {
@@ -107,7 +131,11 @@ for (const signal of ["SIGTERM", "SIGINT"] as const) {
   test(`${signal} lets a running job finish, and starts no other`, async (t) => {
     const queue = newQueue();
     const [first, second] = await Promise.all([queue.publish("a"), queue.publish("b")]);
-    const run = script(t, queue, `await queue.work(() => new Promise((done) => { process.once("${signal}", () => setTimeout(done, 300)); console.log("started"); })).closed`);
+    const run = script(
+      t,
+      queue,
+      `await queue.work(() => new Promise((done) => { process.once("${signal}", () => setTimeout(done, 300)); console.log("started"); })).closed`,
+    );
     await until(() => run.output.includes("started"));
     run.child.kill(signal);
     assert.equal(await run.exit, 0);
@@ -120,9 +148,16 @@ test("a second signal ends the grace, and a handler that hangs does not keep the
   const queue = newQueue();
   await queue.create({ settings: { delivery_max_attempts: 1 } });
   const job = await queue.publish("a");
-  const run = script(t, queue, `queue.work(() => new Promise(() => { console.log("started"); setInterval(() => {}, 1000); }), { grace: "1h" })`);
+  const run = script(
+    t,
+    queue,
+    `queue.work(() => new Promise(() => { console.log("started"); setInterval(() => {}, 1000); }), { grace: "1h" })`,
+  );
   await until(() => run.output.includes("started"));
-  const again = setInterval(() => run.output.includes("given back") || run.child.kill("SIGINT"), 600);
+  const again = setInterval(
+    () => run.output.includes("given back") || run.child.kill("SIGINT"),
+    600,
+  );
   assert.ok([130, "SIGINT"].includes(await run.exit));
   clearInterval(again);
   assert.equal((await job.info()).state, "ready");
@@ -145,7 +180,9 @@ test("a job that has killed its workers runs alone", async (t) => {
   const queue = newQueue();
   await queue.create({ settings: { retry_backoff_base_ms: 0 } });
   const poison = await queue.publish("poison");
-  for (let i = 0; i < 2; i++) await script(t, queue, `queue.work(() => process.exit(1), { lease: "1s" })`).exit;
+  for (let i = 0; i < 2; i++) {
+    await script(t, queue, `queue.work(() => process.exit(1), { lease: "1s" })`).exit;
+  }
   await until(async () => (await poison.info()).state !== "running");
   const others = await Promise.all(["a", "b", "c"].map((value) => queue.publish(value)));
   let running = 0;

@@ -11,7 +11,10 @@ import { broker, newQueue, until } from "./helpers.js";
 
 const numbers = (length: number) => Array.from({ length }, (_, n) => ({ n }));
 
-/** Returns an app with a worker, or with a recorder. Its task `double` fails for the numbers in `broken`. */
+/**
+ * Returns an app with a worker, or with a recorder. Its task `double` fails for the numbers in
+ * `broken`.
+ */
 function setUp(t: TestContext, isRecorded: boolean, { url = broker.url, concurrency = 1 } = {}) {
   const warnings: string[] = [];
   const app = new App({ url });
@@ -24,157 +27,253 @@ function setUp(t: TestContext, isRecorded: boolean, { url = broker.url, concurre
     doubled.push(n);
     return 2 * n;
   });
-  const worker = app.work(undefined, { concurrency, signals: false, logger: { warn: (text) => text.includes("event loop") || warnings.push(text) } });
+  const worker = app.work(undefined, {
+    concurrency,
+    signals: false,
+    logger: { warn: (text) => text.includes("event loop") || warnings.push(text) },
+  });
   t.after(() => worker.close({ grace: 0 }));
   let tasks = 0;
   async function start<R>(handler: (job: Job) => Promise<R>, attempts = 1) {
     const task = app.task(`flow${++tasks}`, { ...options, attempts }, (_, job) => handler(job));
     const handle = await task.publish();
     return Object.assign(handle, {
-      resume: async (skipFailed = false) => task.job((await handle.retry({ skipFailed })).successor ?? handle.id).result(),
-      suspension: () => recorder?.drain({ skipWaits: false }) ?? until(async () => (await handle.info()).suspended),
+      resume: async (skipFailed = false) =>
+        task.job((await handle.retry({ skipFailed })).successor ?? handle.id).result(),
+      suspension: () =>
+        recorder?.drain({ skipWaits: false }) ?? until(async () => (await handle.info()).suspended),
     });
   }
   return { app, options, recorder, warnings, double, doubled, broken, start };
 }
 
 // The recorder must behave as a broker does, so both pass the same tests.
-for (const isRecorded of [true, false]) describe(isRecorded ? "workflows in a recorder" : "workflows on a broker", { timeout: 600_000 }, () => {
-  test("a replay gets the same answers, and a suspension is no error", async (t) => {
-    const { app, start, double, warnings } = setUp(t, isRecorded);
-    const seen = new Set<string>();
-    app.use({
-      publish: (call, next) => ((call.options.headers.tenant = "anna"), next()),
-      run: (job, next) => next().then((value) => (seen.add(`${job.task} ${job.headers.tenant} ${job.suspended}`), value), () => seen.add("error")),
-    });
-    const keys: string[] = [];
-    const flow = await start(async (job) => {
-      const paid: { at: string; id: number | bigint } = await job.step("charge", ({ key }) => (keys.push(key), { at: new Date(0), id: 2n ** 60n + 1n }));
-      const all: number[] = await (await job.map("all", double, numbers(3))).toArray();
-      const none = await job.map("none", double, []);
-      const one: number = await job.call("one", double, { n: 21 });
-      await job.wait("rest", 1);
-      const late = await job.waitForSignal("late", { timeout: 1 });
-      const { by } = await job.waitForSignal("delivered", { schema: z.object({ by: z.string() }) });
-      return [paid.at.slice(0, 4), paid.id, all, none.length, one, late === undefined, by, await job.waitForSignal("delivered", { step: "again" })];
-    });
-    for (const isNew of [true, false]) assert.equal(await flow.signal("delivered", { by: "door" }, { id: "a" }), isNew);
-    await flow.signal("delivered");
-    assert.deepEqual(await flow.result(), ["1970", 2n ** 60n + 1n, [0, 2, 4], 0, 42, true, "door", null]);
-    assert.deepEqual(keys, [`${flow.id}:charge`]);
-    assert.deepEqual([...seen], ["flow1 anna true", "double anna false", "flow1 anna false"]);
-    assert.deepEqual(warnings, []);
-    await assert.rejects(flow.signal("delivered"), { reason: "job_ended" });
-  });
+for (const isRecorded of [true, false]) {
+  describe(
+    isRecorded ? "workflows in a recorder" : "workflows on a broker",
+    { timeout: 600_000 },
+    () => {
+      test("a replay gets the same answers, and a suspension is no error", async (t) => {
+        const { app, start, double, warnings } = setUp(t, isRecorded);
+        const seen = new Set<string>();
+        app.use({
+          publish: (call, next) => ((call.options.headers.tenant = "anna"), next()),
+          run: (job, next) =>
+            next().then(
+              (value) => (seen.add(`${job.task} ${job.headers.tenant} ${job.suspended}`), value),
+              () => seen.add("error"),
+            ),
+        });
+        const keys: string[] = [];
+        const flow = await start(async (job) => {
+          const paid: { at: string; id: number | bigint } = await job.step(
+            "charge",
+            ({ key }) => (keys.push(key), { at: new Date(0), id: 2n ** 60n + 1n }),
+          );
+          const all: number[] = await (await job.map("all", double, numbers(3))).toArray();
+          const none = await job.map("none", double, []);
+          const one: number = await job.call("one", double, { n: 21 });
+          await job.wait("rest", 1);
+          const late = await job.waitForSignal("late", { timeout: 1 });
+          const { by } = await job.waitForSignal("delivered", {
+            schema: z.object({ by: z.string() }),
+          });
+          return [
+            paid.at.slice(0, 4),
+            paid.id,
+            all,
+            none.length,
+            one,
+            late === undefined,
+            by,
+            await job.waitForSignal("delivered", { step: "again" }),
+          ];
+        });
+        for (const isNew of [true, false]) {
+          assert.equal(await flow.signal("delivered", { by: "door" }, { id: "a" }), isNew);
+        }
+        await flow.signal("delivered");
+        assert.deepEqual(await flow.result(), [
+          "1970",
+          2n ** 60n + 1n,
+          [0, 2, 4],
+          0,
+          42,
+          true,
+          "door",
+          null,
+        ]);
+        assert.deepEqual(keys, [`${flow.id}:charge`]);
+        assert.deepEqual([...seen], ["flow1 anna true", "double anna false", "flow1 anna false"]);
+        assert.deepEqual(warnings, []);
+        await assert.rejects(flow.signal("delivered"), { reason: "job_ended" });
+      });
 
-  test("a swallowed suspension runs no step and ends no job", async (t) => {
-    const { start } = setUp(t, isRecorded);
-    const events: unknown[] = [];
-    const flow = await start(async (job) => {
-      const answer = await job.waitForSignal("go").catch((error) => events.push(error instanceof Suspended));
-      await job.step("ship", () => events.push("shipped")).catch(() => {});
-      return answer;
-    });
-    await flow.suspension();
-    assert.equal((await flow.info()).waitsFor?.name, "go");
-    await flow.signal("go", "yes");
-    assert.equal(await flow.result(), "yes");
-    assert.deepEqual(events, [true, "shipped"]);
-  });
+      test("a swallowed suspension runs no step and ends no job", async (t) => {
+        const { start } = setUp(t, isRecorded);
+        const events: unknown[] = [];
+        const flow = await start(async (job) => {
+          const answer = await job
+            .waitForSignal("go")
+            .catch((error) => events.push(error instanceof Suspended));
+          await job.step("ship", () => events.push("shipped")).catch(() => {});
+          return answer;
+        });
+        await flow.suspension();
+        assert.equal((await flow.info()).waitsFor?.name, "go");
+        await flow.signal("go", "yes");
+        assert.equal(await flow.result(), "yes");
+        assert.deepEqual(events, [true, "shipped"]);
+      });
 
-  test("a loop that catches everything gives up its slot", async (t) => {
-    const { start, double } = setUp(t, isRecorded);
-    const flow = await start(async (job) => {
-      for (;;) if (await job.call("one", double, { n: 1 }).catch(() => false)) return "left";
-    });
-    assert.equal(await flow.result(), "left");
-  });
+      test("a loop that catches everything gives up its slot", async (t) => {
+        const { start, double } = setUp(t, isRecorded);
+        const flow = await start(async (job) => {
+          for (;;) if (await job.call("one", double, { n: 1 }).catch(() => false)) return "left";
+        });
+        assert.equal(await flow.result(), "left");
+      });
 
-  test("neither a wait nor a failure repeats a step that runs beside it", async (t) => {
-    const { start, double } = setUp(t, isRecorded);
-    const runs = { a: 0, b: 0, flaky: 0 };
-    const flow = await start(async (job) => {
-      const [first, second] = [job.call("first", double, { n: 1 }), job.call("second", double, { n: 2 })];
-      await Promise.all([first, job.step("a", () => sleep(50, runs.a++))]);
-      await Promise.all([job.step("flaky", () => assert.ok(runs.flaky++)), job.step("b", () => sleep(50, runs.b++))]);
-      return (await first) + (await second);
-    }, 2);
-    assert.equal(await flow.result(), 6);
-    assert.deepEqual(runs, { a: 1, b: 1, flaky: 2 });
-  });
+      test("neither a wait nor a failure repeats a step that runs beside it", async (t) => {
+        const { start, double } = setUp(t, isRecorded);
+        const runs = { a: 0, b: 0, flaky: 0 };
+        const flow = await start(async (job) => {
+          const [first, second] = [
+            job.call("first", double, { n: 1 }),
+            job.call("second", double, { n: 2 }),
+          ];
+          await Promise.all([first, job.step("a", () => sleep(50, runs.a++))]);
+          await Promise.all([
+            job.step("flaky", () => assert.ok(runs.flaky++)),
+            job.step("b", () => sleep(50, runs.b++)),
+          ]);
+          return (await first) + (await second);
+        }, 2);
+        assert.equal(await flow.result(), 6);
+        assert.deepEqual(runs, { a: 1, b: 1, flaky: 2 });
+      });
 
-  test("failed children are named, and then allowed, skipped or retried", async (t) => {
-    const { start, double, broken } = setUp(t, isRecorded);
-    broken.add(1);
-    const allowed = await start(async (job) => (await (await job.map("all", double, numbers(3), { allowFailures: true })).toArray()).map((o) => (o.ok ? o.result : o.state)));
-    assert.deepEqual(await allowed.result(), [0, "dead", 4]);
-    for (const skips of [true, false]) {
-      const flow = await start((job) => job.map("all", double, numbers(3)).then((all) => all.toArray(), () => "swallowed"));
-      await assert.rejects(flow.result(), /1 of 3 children of "all" failed:\n  child 1, job \S+, is dead: Error: no double of 1\n  Retry/);
-      if (!skips) broken.clear();
-      assert.deepEqual(await flow.resume(skips), [0, skips ? null : 2, 4]);
-    }
-  });
+      test("failed children are named, and then allowed, skipped or retried", async (t) => {
+        const { start, double, broken } = setUp(t, isRecorded);
+        broken.add(1);
+        const allowed = await start(async (job) =>
+          (await (await job.map("all", double, numbers(3), { allowFailures: true })).toArray()).map(
+            (o) => (o.ok ? o.result : o.state),
+          ),
+        );
+        assert.deepEqual(await allowed.result(), [0, "dead", 4]);
+        for (const skips of [true, false]) {
+          const flow = await start((job) =>
+            job.map("all", double, numbers(3)).then(
+              (all) => all.toArray(),
+              () => "swallowed",
+            ),
+          );
+          await assert.rejects(
+            flow.result(),
+            /1 of 3 children of "all" failed:\n  child 1, job \S+, is dead: Error: no double of 1\n  Retry/,
+          );
+          if (!skips) broken.clear();
+          assert.deepEqual(await flow.resume(skips), [0, skips ? null : 2, 4]);
+        }
+      });
 
-  test("a half-spawned map goes on with the same list or from a cursor", async (t) => {
-    const { start, double, doubled } = setUp(t, isRecorded, { concurrency: 500 });
-    for (const kind of ["same", "cursor", "changed"]) {
-      const cursors: unknown[] = [];
-      function* items(after: number = -1) {
-        const isFirst = cursors.push(after) === 1;
-        // The first run has sent one request, and has read ahead for the second.
-        yield* numbers(isFirst ? 2001 : 1002).slice(!isFirst && kind === "changed" ? 1 : after + 1);
-        if (isFirst) throw new Error("the database is gone");
-      }
-      const flow = await start(async (job) => {
-        let sum = 0;
-        for await (const n of await job.map("all", double, items, { cursor: kind === "cursor" ? (item) => item.n : undefined })) sum += n;
-        return sum;
-      }, 2);
-      if (kind === "changed") return assert.rejects(flow.result(), /have changed since an earlier run started 1000 /);
-      assert.equal(await flow.result(), 1001 * 1002);
-      assert.equal(doubled.splice(0).length, 1002);
-      assert.deepEqual(cursors, [-1, kind === "cursor" ? 999 : -1]);
-    }
-  });
+      test("a half-spawned map goes on with the same list or from a cursor", async (t) => {
+        const { start, double, doubled } = setUp(t, isRecorded, { concurrency: 500 });
+        for (const kind of ["same", "cursor", "changed"]) {
+          const cursors: unknown[] = [];
+          function* items(after: number = -1) {
+            const isFirst = cursors.push(after) === 1;
+            // The first run has sent one request, and has read ahead for the second.
+            yield* numbers(isFirst ? 2001 : 1002).slice(
+              !isFirst && kind === "changed" ? 1 : after + 1,
+            );
+            if (isFirst) throw new Error("the database is gone");
+          }
+          const flow = await start(async (job) => {
+            let sum = 0;
+            for await (const n of await job.map("all", double, items, {
+              cursor: kind === "cursor" ? (item) => item.n : undefined,
+            })) {
+              sum += n;
+            }
+            return sum;
+          }, 2);
+          if (kind === "changed") {
+            return assert.rejects(flow.result(), /have changed since an earlier run started 1000 /);
+          }
+          assert.equal(await flow.result(), 1001 * 1002);
+          assert.equal(doubled.splice(0).length, 1002);
+          assert.deepEqual(cursors, [-1, kind === "cursor" ? 999 : -1]);
+        }
+      });
 
-  test("a cancel goes down the tree", async (t) => {
-    const { app, options, start } = setUp(t, isRecorded);
-    let child = "";
-    const sleeper = app.task("sleeper", options, (_, job) => ((child = job.id), job.wait("long", "300d")));
-    const flow = await start((job) => job.call("child", sleeper, {}));
-    await flow.suspension();
-    await until(() => child);
-    assert.equal((await sleeper.job(child).info()).parent?.job, flow.id);
-    await flow.cancel();
-    assert.equal((await sleeper.job(child).wait()).state, "cancelled");
-  });
+      test("a cancel goes down the tree", async (t) => {
+        const { app, options, start } = setUp(t, isRecorded);
+        let child = "";
+        const sleeper = app.task(
+          "sleeper",
+          options,
+          (_, job) => ((child = job.id), job.wait("long", "300d")),
+        );
+        const flow = await start((job) => job.call("child", sleeper, {}));
+        await flow.suspension();
+        await until(() => child);
+        assert.equal((await sleeper.job(child).info()).parent?.job, flow.id);
+        await flow.cancel();
+        assert.equal((await sleeper.job(child).wait()).state, "cancelled");
+      });
 
-  test("a mistake names its cause", async (t) => {
-    const { app, options, start, double } = setUp(t, isRecorded);
-    const large = app.task("large", options, () => "x".repeat(70_000));
-    const mistakes: [RegExp, (job: Job) => Promise<unknown>][] = [
-      [/"a" is used twice/, (job) => job.step("a", () => 1).then(() => job.wait("a", 1))],
-      [/"b" is inside "a"/, (job) => job.step("a", () => sleep(1).then(() => job.wait("b", 1)))],
-      [/without awaiting "a"/, async (job) => void job.wait("a", "1h")],
-      [/step "a": the value has 70002 bytes/, (job) => job.step("a", () => "x".repeat(70_000)).catch(() => {})],
-      [/cannot be kept for the parent/, (job) => job.call("a", large, {})],
-      [/1 to 255 bytes/, (job) => job.wait("a\n", 1)],
-      // @ts-expect-error
-      [/no option "unique"/, (job) => job.call("a", double, { n: 1 }, { unique: "u" })],
-      // @ts-expect-error
-      [/must be a JSON object/, (job) => job.map("a", double, [1])],
-    ];
-    for (const [error, handler] of mistakes) await assert.rejects((await start(handler)).result(), error);
-  });
-});
+      test("a mistake names its cause", async (t) => {
+        const { app, options, start, double } = setUp(t, isRecorded);
+        const large = app.task("large", options, () => "x".repeat(70_000));
+        const mistakes: [RegExp, (job: Job) => Promise<unknown>][] = [
+          [/"a" is used twice/, (job) => job.step("a", () => 1).then(() => job.wait("a", 1))],
+          [
+            /"b" is inside "a"/,
+            (job) => job.step("a", () => sleep(1).then(() => job.wait("b", 1))),
+          ],
+          [/without awaiting "a"/, async (job) => void job.wait("a", "1h")],
+          [
+            /step "a": the value has 70002 bytes/,
+            (job) => job.step("a", () => "x".repeat(70_000)).catch(() => {}),
+          ],
+          [/cannot be kept for the parent/, (job) => job.call("a", large, {})],
+          [/1 to 255 bytes/, (job) => job.wait("a\n", 1)],
+          // @ts-expect-error
+          [/no option "unique"/, (job) => job.call("a", double, { n: 1 }, { unique: "u" })],
+          // @ts-expect-error
+          [/must be a JSON object/, (job) => job.map("a", double, [1])],
+        ];
+        for (const [error, handler] of mistakes) {
+          await assert.rejects((await start(handler)).result(), error);
+        }
+      });
+    },
+  );
+}
 
-/** Returns the address of a proxy. `meddle` returns the answer to a request, or undefined to lose it. */
-async function meddler(t: TestContext, meddle: (action: string, body: string, forward: (body: string) => Promise<Response>) => Promise<Response | undefined>) {
+/**
+ * Returns the address of a proxy. `meddle` returns the answer to a request, or undefined to lose
+ * it.
+ */
+async function meddler(
+  t: TestContext,
+  meddle: (
+    action: string,
+    body: string,
+    forward: (body: string) => Promise<Response>,
+  ) => Promise<Response | undefined>,
+) {
   const server = http.createServer(async (request, response) => {
     const gone = new AbortController();
     response.on("close", () => gone.abort());
-    const forward = (body: string) => fetch(broker.url + request.url, { method: request.method, ...(body && { body }), signal: gone.signal });
+    const forward = (body: string) =>
+      fetch(broker.url + request.url, {
+        method: request.method,
+        ...(body && { body }),
+        signal: gone.signal,
+      });
     try {
       const answer = await meddle(request.url!.split("/").at(-1)!, await textOf(request), forward);
       if (answer) response.writeHead(answer.status).end(await answer.text());
@@ -188,7 +287,8 @@ async function meddler(t: TestContext, meddle: (action: string, body: string, fo
   return `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
 }
 
-const refusal = (status: number, name: string) => new Response(JSON.stringify({ code: "0000", name, message: "refused" }), { status });
+const refusal = (status: number, name: string) =>
+  new Response(JSON.stringify({ code: "0000", name, message: "refused" }), { status });
 
 test("a lack of room, a lost answer and an overtaken suspension repeat nothing", async (t) => {
   const counts: Record<string, number> = { save: 0, spawn: 0, wait: 0, extend: 0 };
@@ -205,7 +305,9 @@ test("a lack of room, a lost answer and an overtaken suspension repeat nothing",
   });
   const { start, double, doubled, warnings } = setUp(t, false, { url });
   let n = 0;
-  const flow = await start(async (job) => job.call("one", double, { n: await job.step("count", () => ++n) }));
+  const flow = await start(async (job) =>
+    job.call("one", double, { n: await job.step("count", () => ++n) }),
+  );
   assert.equal(await flow.result(), 2);
   assert.deepEqual([n, doubled, warnings], [1, [1], []]);
 });
@@ -231,7 +333,9 @@ test("children of half a request are compared with the list too", async (t) => {
   let mark = "";
   // A failover leaves two children beyond the last mark.
   const url = await meddler(t, async (action, body, forward) => {
-    if (action === "steps") return new Response((await (await forward(body)).text()).replace('"marked":2', '"marked":0'));
+    if (action === "steps") {
+      return new Response((await (await forward(body)).text()).replace('"marked":2', '"marked":0'));
+    }
     if (action !== "spawn" || !cuts) return forward(body);
     const spawn = JSON.parse(body);
     if (!spawn.seal) {
@@ -243,17 +347,28 @@ test("children of half a request are compared with the list too", async (t) => {
     return refusal(400, "MALFORMED_PAYLOAD");
   });
   const { start, double, doubled } = setUp(t, false, { url });
-  const startWith = (later: { n: number }[]) => ((cuts = true), start(async (job) => (await job.map("all", double, cuts ? numbers(4) : later)).toArray(), 2));
+  const startWith = (later: { n: number }[]) => (
+    (cuts = true),
+    start(async (job) => (await job.map("all", double, cuts ? numbers(4) : later)).toArray(), 2)
+  );
   assert.deepEqual(await (await startWith(numbers(4))).result(), [0, 2, 4, 6]);
   assert.equal(doubled.length, 4);
-  await assert.rejects((await startWith(numbers(5).slice(1))).result(), /have changed since an earlier run started 2 /);
+  await assert.rejects(
+    (await startWith(numbers(5).slice(1))).result(),
+    /have changed since an earlier run started 2 /,
+  );
 });
 
 test("a result that is withheld is not taken for null", async (t) => {
   const withheld = { items: [{ index: 0, state: "done", result_withheld: true }] };
-  const url = await meddler(t, async (action, body, forward) => (action.startsWith("children") ? Response.json(withheld) : forward(body)));
+  const url = await meddler(t, async (action, body, forward) =>
+    action.startsWith("children") ? Response.json(withheld) : forward(body),
+  );
   const { start, double } = setUp(t, false, { url });
-  await assert.rejects((await start((job) => job.call("one", double, { n: 1 }))).result(), /may not read the results/);
+  await assert.rejects(
+    (await start((job) => job.call("one", double, { n: 1 }))).result(),
+    /may not read the results/,
+  );
 });
 
 test("each call in place has its own idempotency keys", async () => {
@@ -264,8 +379,17 @@ test("each call in place has its own idempotency keys", async () => {
 test("a recorder skips waits in the order of their ends", async (t) => {
   const { start, recorder } = setUp(t, true);
   let woken = 0;
-  for (const days of ["30d", "2d"]) await start((job) => job.wait("rest", days).then(() => job.step("rank", () => ++woken)));
+  for (const days of ["30d", "2d"]) {
+    await start((job) => job.wait("rest", days).then(() => job.step("rank", () => ++woken)));
+  }
   await start((job) => job.waitForSignal("never"));
   await recorder!.drain();
-  assert.deepEqual(recorder!.jobs.map(({ state, steps, attempts }) => [state, steps, attempts]), [["done", { rank: 2 }, 1], ["done", { rank: 1 }, 1], ["suspended", {}, 1]]);
+  assert.deepEqual(
+    recorder!.jobs.map(({ state, steps, attempts }) => [state, steps, attempts]),
+    [
+      ["done", { rank: 2 }, 1],
+      ["done", { rank: 1 }, 1],
+      ["suspended", {}, 1],
+    ],
+  );
 });

@@ -1,4 +1,5 @@
-// The program of a supervised process. It loads the app, and runs the jobs that the supervisor sends.
+// The program of a supervised process. It loads the app, and runs the jobs that the supervisor
+// sends.
 import { setImmediate, setInterval } from "node:timers";
 import { Worker as NodeThread } from "node:worker_threads";
 import { describe, Log } from "../common/log.js";
@@ -8,8 +9,11 @@ import type { Attempt, Owner, Runner } from "../worker/runner.js";
 import { explain, load, type Loaded } from "./load.js";
 import { beatMillis, type Envelope, type Order, type Report } from "./messages.js";
 
-// It ends this process and what its jobs have started. It is a thread, because a job may block the event loop for ever.
-const guard = `setInterval(() => process.ppid === require("node:worker_threads").workerData || process.kill(-process.pid, "SIGKILL"), 200)`;
+// It ends this process and what its jobs have started. It is a thread, because a job may block the
+// event loop for ever.
+const guard =
+  `setInterval(() => process.ppid === require("node:worker_threads").workerData || ` +
+  `process.kill(-process.pid, "SIGKILL"), 200)`;
 
 const [file, supervisor, measuresMemory] = process.argv.splice(2);
 const attempts = new Map<string, Attempt>();
@@ -22,7 +26,12 @@ function send(report: Report, then: () => void = () => {}): void {
 }
 
 function sendStatus(): void {
-  send({ kind: "status", outcomes: outcomes.splice(0), unstarted: [...unstarted], memoryBytes: measuresMemory === "true" ? process.memoryUsage.rss() : 0 });
+  send({
+    kind: "status",
+    outcomes: outcomes.splice(0),
+    unstarted: [...unstarted],
+    memoryBytes: measuresMemory === "true" ? process.memoryUsage.rss() : 0,
+  });
 }
 
 function ownerOf(queue: string): Owner {
@@ -44,29 +53,41 @@ function ownerOf(queue: string): Owner {
 
 async function serve({ registry, setup }: Loaded): Promise<void> {
   const resources = await setup?.();
-  const exit = new Promise<void>((resolve) => process.on("message", ({ mortarmq: order }: Envelope<Order>) => {
-    if (order?.kind === "jobs") {
-      const { queue, deliveries } = order;
-      if (!queues.has(queue)) queues.set(queue, { runner: registry.runner(new Log(registry.logger ?? console, queue)), owner: ownerOf(queue) });
-      const { runner, owner } = queues.get(queue)!;
-      const batch = deliveries.map((delivery) => ({ delivery, owner, aborted: false }));
-      for (const attempt of batch) {
-        attempts.set(attempt.delivery.receipt, attempt);
-        unstarted.add(attempt.delivery.receipt);
+  const exit = new Promise<void>((resolve) =>
+    process.on("message", ({ mortarmq: order }: Envelope<Order>) => {
+      if (order?.kind === "jobs") {
+        const { queue, deliveries } = order;
+        if (!queues.has(queue)) {
+          queues.set(queue, {
+            runner: registry.runner(new Log(registry.logger ?? console, queue)),
+            owner: ownerOf(queue),
+          });
+        }
+        const { runner, owner } = queues.get(queue)!;
+        const batch = deliveries.map((delivery) => ({ delivery, owner, aborted: false }));
+        for (const attempt of batch) {
+          attempts.set(attempt.delivery.receipt, attempt);
+          unstarted.add(attempt.delivery.receipt);
+        }
+        runner.start(batch);
+      } else if (order?.kind === "abort") {
+        const attempt = attempts.get(order.receipt);
+        if (!attempt) return;
+        attempt.aborted = true;
+        queues.get(attempt.owner.queue)!.runner.abort(attempt, order.code, order.message);
+      } else if (order?.kind === "failure") {
+        reportFailure(order.job, new Error(order.text));
+      } else if (order?.kind === "exit") {
+        resolve();
       }
-      runner.start(batch);
-    } else if (order?.kind === "abort") {
-      const attempt = attempts.get(order.receipt);
-      if (!attempt) return;
-      attempt.aborted = true;
-      queues.get(attempt.owner.queue)!.runner.abort(attempt, order.code, order.message);
-    } else if (order?.kind === "failure") {
-      reportFailure(order.job, new Error(order.text));
-    } else if (order?.kind === "exit") {
-      resolve();
-    }
-  }));
-  const manifest = { client: registry.transport.options, queues: [...registry.queues.values()], worked: registry.workedQueues(), timeouts: [...registry.timeouts] };
+    }),
+  );
+  const manifest = {
+    client: registry.transport.options,
+    queues: [...registry.queues.values()],
+    worked: registry.workedQueues(),
+    timeouts: [...registry.timeouts],
+  };
   send({ kind: "ready", manifest });
   setInterval(sendStatus, beatMillis);
   await exit;
@@ -74,15 +95,25 @@ async function serve({ registry, setup }: Loaded): Promise<void> {
   await flushTelemetry();
 }
 
-new NodeThread(guard, { eval: true, execArgv: [], env: {}, workerData: Number(supervisor) }).unref();
+new NodeThread(guard, {
+  eval: true,
+  execArgv: [],
+  env: {},
+  workerData: Number(supervisor),
+}).unref();
 // An init system may signal all processes. The supervisor decides when this one ends.
 for (const signal of ["SIGTERM", "SIGINT"]) process.on(signal, () => {});
 // A reader that has gone is no reason to drop jobs.
 for (const stream of [process.stdout, process.stderr]) stream.on("error", () => {});
 process.on("uncaughtExceptionMonitor", (error) => send({ kind: "dying", text: describe(error) }));
 
-load(file!).then(serve).then(() => process.exit(0), (error) => {
-  // Only Node's own report shows the place of a syntax error.
-  if (error instanceof SyntaxError) throw error;
-  send({ kind: "dying", text: explain(error) }, () => process.exit(1));
-});
+load(file!)
+  .then(serve)
+  .then(
+    () => process.exit(0),
+    (error) => {
+      // Only Node's own report shows the place of a syntax error.
+      if (error instanceof SyntaxError) throw error;
+      send({ kind: "dying", text: explain(error) }, () => process.exit(1));
+    },
+  );

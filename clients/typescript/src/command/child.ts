@@ -49,18 +49,33 @@ export class Child {
   #killAt = startMillisMax;
   #lastWords = { text: "", at: 0 };
 
-  constructor(plan: { file: string; maxMemoryBytes: number }, isSolitary: boolean, events: ChildEvents) {
+  constructor(
+    plan: { file: string; maxMemoryBytes: number },
+    isSolitary: boolean,
+    events: ChildEvents,
+  ) {
     this.isSolitary = isSolitary;
     this.#events = events;
     const args = [plan.file, process.pid, plan.maxMemoryBytes < Infinity].map(String);
     // In a group of its own it gets no Ctrl-C, and can be killed with all that it has started.
-    this.#process = fork(new URL("./worker-process.js", import.meta.url), args, { detached: true, stdio: ["ignore", "inherit", "inherit", "ipc"] });
-    this.#process.on("message", (message: Envelope<Report> | null) => message?.mortarmq && this.#onReport(message.mortarmq));
-    this.#process.on("error", (error) => this.pid === undefined && events.onExit(this, error.message));
+    this.#process = fork(new URL("./worker-process.js", import.meta.url), args, {
+      detached: true,
+      stdio: ["ignore", "inherit", "inherit", "ipc"],
+    });
+    this.#process.on(
+      "message",
+      (message: Envelope<Report> | null) => message?.mortarmq && this.#onReport(message.mortarmq),
+    );
+    this.#process.on(
+      "error",
+      (error) => this.pid === undefined && events.onExit(this, error.message),
+    );
     this.#process.on("exit", (status, signal) => {
       this.#killGroup();
       // Its last messages are read first.
-      setImmediate(() => setImmediate(() => events.onExit(this, this.#describeEnd(status, signal))));
+      setImmediate(() =>
+        setImmediate(() => events.onExit(this, this.#describeEnd(status, signal))),
+      );
     });
   }
 
@@ -83,9 +98,18 @@ export class Child {
 
   /** The job leaves with the next flush. */
   take(attempt: Attempt): void {
-    const { delivery, owner: { queue } } = attempt;
+    const {
+      delivery,
+      owner: { queue },
+    } = attempt;
     const timeoutMillis = this.#timeouts.get(delivery.task ?? "") ?? Infinity;
-    this.jobs.set(delivery.receipt, { attempt, since: this.age, timeoutMillis, askedAt: Infinity, hasTimedOut: false });
+    this.jobs.set(delivery.receipt, {
+      attempt,
+      since: this.age,
+      timeoutMillis,
+      askedAt: Infinity,
+      hasTimedOut: false,
+    });
     this.#jobsByQueue.set(queue, this.jobsOf(queue) + 1);
     this.jobsTaken++;
     if (this.#unsent?.queue !== queue) this.flush();
@@ -103,13 +127,18 @@ export class Child {
     this.#process.send({ mortarmq: order } satisfies Envelope<Order>, () => {});
   }
 
-  /** Passes one beat. Retires the process if a job does not stop, and kills it when that harms no other job. */
+  /**
+   * Passes one beat. Retires the process if a job does not stop, and kills it when that harms no
+   * other job.
+   */
   tick(): void {
     this.age += beatMillis;
     if (this.age > this.#killAt) return this.kill();
     const isSilent = this.silentMillis >= stopMillis;
     // A process that answers tells of its timeouts itself.
-    const isStuck = (job: Placed) => this.age - stopMillis > Math.min(job.askedAt, isSilent ? job.since + job.timeoutMillis : Infinity);
+    const isStuck = (job: Placed) =>
+      this.age - stopMillis >
+      Math.min(job.askedAt, isSilent ? job.since + job.timeoutMillis : Infinity);
     const stuck = [...this.jobs.values()].filter(isStuck).length;
     if (stuck === 0) return;
     this.state = "retiring";
@@ -177,7 +206,9 @@ export class Child {
   }
 
   #describeEnd(status: number | null, signal: NodeJS.Signals | null): string {
-    if (this.isKilled && this.state === "starting") return `not ready after ${startMillisMax / 1000} s`;
+    if (this.isKilled && this.state === "starting") {
+      return `not ready after ${startMillisMax / 1000} s`;
+    }
     if (signal === "SIGABRT") return "killed by SIGABRT, as when Node's heap is full";
     if (signal) return `killed by ${signal}`;
     const { text, at } = this.#lastWords;

@@ -33,22 +33,41 @@ const toggle = { type: "boolean", default: false } as const;
 export function parseFlags(args: string[]): Flags {
   if (args.includes("--help") || args.includes("-h")) return { kind: "help" };
   if (args[0] === "sync") {
-    const { values, positionals } = parseArgs({ args: args.slice(1), allowPositionals: true, options: { prune: toggle } });
+    const { values, positionals } = parseArgs({
+      args: args.slice(1),
+      allowPositionals: true,
+      options: { prune: toggle },
+    });
     return { kind: "sync", file: oneFile(positionals), prune: values.prune };
   }
   const { values, positionals } = parseArgs({
     args,
     allowPositionals: true,
-    options: { queues: { ...text, multiple: true }, processes: text, concurrency: text, "max-memory": text, "max-jobs": text, grace: text, lease: text, name: text, reload: toggle, "until-end": toggle },
+    options: {
+      queues: { ...text, multiple: true },
+      processes: text,
+      concurrency: text,
+      "max-memory": text,
+      "max-jobs": text,
+      grace: text,
+      lease: text,
+      name: text,
+      reload: toggle,
+      "until-end": toggle,
+    },
   });
   const { grace, lease, name, reload, "until-end": untilEnd } = values;
   if (reload && untilEnd) throw new Error("--reload and --until-end exclude each other");
   workerLimits({ grace, lease });
   const concurrency = count("--concurrency", values.concurrency) ?? 1;
-  const queues = new Map(values.queues?.flatMap((list) => list.split(",")).map((entry) => {
-    const [queue, slots] = entry.trim().split("=");
-    return [queue!, count(`the concurrency of ${queue}`, slots)];
-  }));
+  const queues = new Map(
+    values.queues
+      ?.flatMap((list) => list.split(","))
+      .map((entry) => {
+        const [queue, slots] = entry.trim().split("=");
+        return [queue!, count(`the concurrency of ${queue}`, slots)];
+      }),
+  );
   return {
     kind: "work",
     file: oneFile(positionals),
@@ -70,13 +89,20 @@ function oneFile(positionals: string[]): string {
 
 function count(what: string, value: string | undefined): number | undefined {
   if (value === undefined) return undefined;
-  if (!/^[1-9]\d*$/.test(value)) throw new Error(`${what} must be a whole number from 1, not ${JSON.stringify(value)}`);
+  if (!/^[1-9]\d*$/.test(value)) {
+    throw new Error(`${what} must be a whole number from 1, not ${JSON.stringify(value)}`);
+  }
   return Number(value);
 }
 
 /** A number needs its unit, because tools differ in what they assume. */
 function bytes(size: string): number {
-  const [, number, prefix = "", binary] = /^(\d+(?:\.\d+)?) ?([kmg])(i?)b?$/.exec(size.toLowerCase()) ?? [];
-  if (!Number(number)) throw new Error(`--max-memory must be a size such as 500MiB or 2GB, not ${JSON.stringify(size)}`);
+  const [, number, prefix = "", binary] =
+    /^(\d+(?:\.\d+)?) ?([kmg])(i?)b?$/.exec(size.toLowerCase()) ?? [];
+  if (!Number(number)) {
+    throw new Error(
+      `--max-memory must be a size such as 500MiB or 2GB, not ${JSON.stringify(size)}`,
+    );
+  }
   return Number(number) * (binary ? 1024 : 1000) ** " kmg".indexOf(prefix);
 }

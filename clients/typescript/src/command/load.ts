@@ -18,14 +18,25 @@ export async function load(file: string): Promise<Loaded> {
   if (!existsSync(file)) throw invalid(`there is no file ${file}`);
   command.isRunning = true;
   const module = await import(pathToFileURL(file).href).catch((error: NodeJS.ErrnoException) => {
-    if (error?.code === "ERR_UNKNOWN_FILE_EXTENSION") throw invalid(`this Node cannot load ${file}: compile it, or set NODE_OPTIONS="--import tsx"`);
+    if (error?.code === "ERR_UNKNOWN_FILE_EXTENSION") {
+      throw invalid(
+        `this Node cannot load ${file}: compile it, or set NODE_OPTIONS="--import tsx"`,
+      );
+    }
     throw error;
   });
   // The exports of CommonJS are under `default`.
-  const all: object[] = [...Object.values<object>(module), ...Object.values<object>(module.default ?? {})];
+  const all: object[] = [
+    ...Object.values<object>(module),
+    ...Object.values<object>(module.default ?? {}),
+  ];
   const apps = [...new Set(all.filter((value) => registries.has(value)))];
   if (apps.length !== 1) throw invalid(`${file} must export one App, and exports ${apps.length}`);
-  return { app: apps[0] as App, registry: registries.get(apps[0]!) as Registry, setup: module.setup ?? module.default?.setup };
+  return {
+    app: apps[0] as App,
+    registry: registries.get(apps[0]!) as Registry,
+    setup: module.setup ?? module.default?.setup,
+  };
 }
 
 /** Our own errors say what to do. For others the reader needs the stack. */

@@ -1,14 +1,28 @@
-import { Leases, type Command, type LeaseHost, type LeaseOptions, type Notice, type Port } from "../worker/leases.js";
+import {
+  Leases,
+  type Command,
+  type LeaseHost,
+  type LeaseOptions,
+  type Notice,
+  type Port,
+} from "../worker/leases.js";
 import { Turn } from "../worker/turn.js";
 
-/** Holds leases on the supervisor's own event loop, which no handler can block. A thread would cost a copy of each job. */
+/**
+ * Holds leases on the supervisor's own event loop, which no handler can block. A thread would cost
+ * a copy of each job.
+ */
 export class LocalLeases implements LeaseHost {
   readonly #turn = new Turn();
 
   open(options: LeaseOptions): Port<Command, Notice> {
     const commands = channel<Command>();
     const notices = channel<Notice>();
-    void new Leases({ postMessage: notices.postMessage, on: commands.on }, options, this.#turn).run();
+    void new Leases(
+      { postMessage: notices.postMessage, on: commands.on },
+      options,
+      this.#turn,
+    ).run();
     return { postMessage: commands.postMessage, on: notices.on };
   }
 }
@@ -16,5 +30,8 @@ export class LocalLeases implements LeaseHost {
 /** As with a MessagePort, the sender finishes its step before the listener runs. */
 function channel<T>(): Port<T, T> {
   let receive: (message: T) => void;
-  return { postMessage: (message) => queueMicrotask(() => receive(message)), on: (_, listener) => (receive = listener) };
+  return {
+    postMessage: (message) => queueMicrotask(() => receive(message)),
+    on: (_, listener) => (receive = listener),
+  };
 }

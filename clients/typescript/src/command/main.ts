@@ -15,7 +15,10 @@ import type { Manifest } from "./messages.js";
 import { stderr } from "./stderr.js";
 import { log, startBackoffMillis, Supervisor } from "./supervisor.js";
 
-/** Runs a supervisor with its workers, and new ones after a reload or when the app has stopped loading. */
+/**
+ * Runs a supervisor with its workers, and new ones after a reload or when the app has stopped
+ * loading.
+ */
 class Work {
   readonly #flags: WorkFlags;
   readonly #signalled: Promise<void>;
@@ -25,10 +28,12 @@ class Work {
   constructor(flags: WorkFlags) {
     this.#flags = flags;
     this.#signalled = new Promise((resolve) => {
-      for (const signal of ["SIGTERM", "SIGINT"]) process.on(signal, () => {
-        this.#isSignalled = true;
-        resolve();
-      });
+      for (const signal of ["SIGTERM", "SIGINT"]) {
+        process.on(signal, () => {
+          this.#isSignalled = true;
+          resolve();
+        });
+      }
     });
   }
 
@@ -36,14 +41,19 @@ class Work {
   async run(): Promise<number> {
     const { reload, untilEnd } = this.#flags;
     for (let round = 1; !this.#isSignalled; round++) {
-      const interrupted = Promise.race(reload ? [this.#signalled, changeOf(await scriptTimes("."))] : [this.#signalled]);
+      const interrupted = Promise.race(
+        reload ? [this.#signalled, changeOf(await scriptTimes("."))] : [this.#signalled],
+      );
       const loadError = await this.#supervise(interrupted);
       if (loadError) {
-        // The cause may pass, such as a database that restarts. Meanwhile other workers get the jobs.
+        // The cause may pass, such as a database that restarts. Meanwhile other workers get the
+        // jobs.
         const triesAgain = reload || (this.#hasWorked && !untilEnd);
         if (!triesAgain) throw loadError;
         log.warn(loadError.message);
-        await Promise.race(reload ? [interrupted] : [interrupted, sleep(startBackoffMillis(round))]);
+        await Promise.race(
+          reload ? [interrupted] : [interrupted, sleep(startBackoffMillis(round))],
+        );
       } else if (!reload) {
         break;
       }
@@ -51,7 +61,10 @@ class Work {
     return untilEnd && this.#isSignalled ? 130 : 0;
   }
 
-  /** Works until there is a reason to stop. Returns an error if the reason is that the app cannot be loaded. */
+  /**
+   * Works until there is a reason to stop. Returns an error if the reason is that the app cannot be
+   * loaded.
+   */
   async #supervise(interrupted: Promise<void>): Promise<Error | void> {
     const supervisor = new Supervisor(this.#flags);
     const ends = [interrupted, supervisor.broken.catch((error: Error) => error)];
@@ -63,11 +76,26 @@ class Work {
       const transport = new Transport(manifest.client, {});
       createAsDeclared(transport, () => manifest.queues);
       const names = this.#queues(manifest);
-      const slots = new Map(names.map((name) => [findQueue(manifest.queues, name), processes * concurrency(name)]));
-      worker = new AppWorker(transport, slots, () => supervisor, { ...this.#flags.worker, logger: stderr });
+      const slots = new Map(
+        names.map((name) => [findQueue(manifest.queues, name), processes * concurrency(name)]),
+      );
+      worker = new AppWorker(transport, slots, () => supervisor, {
+        ...this.#flags.worker,
+        logger: stderr,
+      });
       this.#hasWorked = true;
-      log.warn(`working on ${names.map((name) => `${name}=${concurrency(name)}`).join(", ")} with --processes ${processes}`);
-      if (untilEnd) ends.push(endOf(names.map((name) => new Queue(transport, name)), supervisor));
+      log.warn(
+        `working on ${names.map((name) => `${name}=${concurrency(name)}`).join(", ")} with ` +
+          `--processes ${processes}`,
+      );
+      if (untilEnd) {
+        ends.push(
+          endOf(
+            names.map((name) => new Queue(transport, name)),
+            supervisor,
+          ),
+        );
+      }
       return await Promise.race([...ends, worker.closed]);
     } finally {
       await worker?.close().catch(() => {});
@@ -77,14 +105,19 @@ class Work {
 
   #queues({ worked }: Manifest): string[] {
     const { file, queues } = this.#flags;
-    if (worked.length === 0) throw invalid(`no task of ${file} has a handler: import the modules that define them`);
+    if (worked.length === 0) {
+      throw invalid(`no task of ${file} has a handler: import the modules that define them`);
+    }
     return queues.length > 0 ? queues : worked;
   }
 }
 
-/** A job may publish to a queue that was just found empty. So the end takes two rounds in which no job starts. */
+/**
+ * A job may publish to a queue that was just found empty. So the end takes two rounds in which no
+ * job starts.
+ */
 async function endOf(queues: Queue[], supervisor: Supervisor): Promise<void> {
-  for (let rounds = 0; rounds < 2; ) {
+  for (let rounds = 0; rounds < 2;) {
     const { started } = supervisor;
     await sleep(100);
     const areEmpty = (await Promise.all(queues.map(isEmpty))).every(Boolean);
@@ -97,7 +130,8 @@ async function isEmpty(queue: Queue): Promise<boolean> {
     const { ready, inFlight, delayed, blocked, paused } = await queue.info();
     return ready + inFlight + delayed + blocked === 0 && !paused;
   } catch (error) {
-    if (error instanceof NotFoundError || error instanceof UnavailableError) return false; // the worker reports these
+    // The worker reports these.
+    if (error instanceof NotFoundError || error instanceof UnavailableError) return false;
     throw error;
   }
 }
@@ -110,11 +144,18 @@ async function changeOf(before: string): Promise<void> {
 
 async function scriptTimes(dir: string): Promise<string> {
   const entries = await readdir(dir, { withFileTypes: true }).catch(() => []);
-  const times = entries.filter(({ name }) => name !== "node_modules" && !name.startsWith(".")).map((entry) => {
-    const path = join(dir, entry.name);
-    if (entry.isDirectory()) return scriptTimes(path);
-    return /\.[cm]?[jt]sx?$/.test(path) ? stat(path).then(({ mtimeMs }) => `${path} ${mtimeMs}\n`, () => "") : "";
-  });
+  const times = entries
+    .filter(({ name }) => name !== "node_modules" && !name.startsWith("."))
+    .map((entry) => {
+      const path = join(dir, entry.name);
+      if (entry.isDirectory()) return scriptTimes(path);
+      return /\.[cm]?[jt]sx?$/.test(path)
+        ? stat(path).then(
+            ({ mtimeMs }) => `${path} ${mtimeMs}\n`,
+            () => "",
+          )
+        : "";
+    });
   return (await Promise.all(times)).join("");
 }
 
@@ -127,12 +168,16 @@ async function main(): Promise<number> {
     return 2;
   }
   if (flags.kind === "work") {
-    if (process.platform === "win32") throw invalid("the supervisor needs Linux or macOS; here, call app.work()");
+    if (process.platform === "win32") {
+      throw invalid("the supervisor needs Linux or macOS; here, call app.work()");
+    }
     return new Work(flags).run();
   }
   if (flags.kind === "sync") {
     const { app } = await load(flags.file);
-    console.log(printable((await app.sync({ prune: flags.prune })).join("\n")) || "nothing differs");
+    console.log(
+      printable((await app.sync({ prune: flags.prune })).join("\n")) || "nothing differs",
+    );
   } else {
     console.log(usage);
   }

@@ -21,7 +21,9 @@ export type Order =
   | { kind: "failure"; job: { id: string; task: string; queue: string }; text: string }
   | { kind: "exit" };
 
-/** From a process. It sends a status at least every `beatMillis`, unless its event loop is blocked. */
+/**
+ * From a process. It sends a status at least every `beatMillis`, unless its event loop is blocked.
+ */
 export type Report =
   | { kind: "ready"; manifest: Manifest }
   | { kind: "status"; outcomes: Outcome[]; unstarted: string[]; memoryBytes: number }

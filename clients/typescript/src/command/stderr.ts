@@ -4,7 +4,10 @@ import { promisify } from "node:util";
 
 const backlogMax = 1000;
 
-/** The supervisor's logger. `console` would block on a full pipe or a stopped terminal, and so stop the renewal of leases. */
+/**
+ * The supervisor's logger. `console` would block on a full pipe or a stopped terminal, and so stop
+ * the renewal of leases.
+ */
 class Stderr {
   /** Resolves when the lines so far have left. */
   written = Promise.resolve();
@@ -17,7 +20,7 @@ class Stderr {
   }
 
   async #write(line: Buffer): Promise<void> {
-    for (let offset = 0; offset < line.length; ) {
+    for (let offset = 0; offset < line.length;) {
       try {
         offset += (await promisify(write)(2, line, offset)).bytesWritten;
       } catch (error) {

@@ -3,7 +3,13 @@ import { clearInterval, setInterval } from "node:timers";
 import { isLastAttempt, labelOf } from "../common/delivery.js";
 import { invalid } from "../common/errors.js";
 import { Log } from "../common/log.js";
-import { giveBack, timedOut, type AbortCode, type Attempt, type Executor } from "../worker/runner.js";
+import {
+  giveBack,
+  timedOut,
+  type AbortCode,
+  type Attempt,
+  type Executor,
+} from "../worker/runner.js";
 import { Child, type ChildEvents } from "./child.js";
 import { LocalLeases } from "./local-leases.js";
 import { beatMillis, type Manifest, type Order } from "./messages.js";
@@ -27,7 +33,8 @@ const blockedMillis = 30_000;
 
 export const log = new Log(stderr, "supervisor");
 
-export const startBackoffMillis = (failures: number): number => Math.min(250 * 2 ** failures, 30_000);
+export const startBackoffMillis = (failures: number): number =>
+  Math.min(250 * 2 ** failures, 30_000);
 
 /**
  * Runs the attempts of Workers in child processes, and replaces those that hang, crash or grow.
@@ -71,7 +78,9 @@ export class Supervisor implements Executor, ChildEvents {
 
   start(attempts: Attempt[]): void {
     this.started += attempts.length;
-    for (const attempt of attempts) (this.#culprits.has(attempt.delivery.job) ? this.#suspects : this.#waiting).push(attempt);
+    for (const attempt of attempts) {
+      (this.#culprits.has(attempt.delivery.job) ? this.#suspects : this.#waiting).push(attempt);
+    }
     this.#adjust();
   }
 
@@ -108,8 +117,15 @@ export class Supervisor implements Executor, ChildEvents {
 
   onStatus(child: Child, memoryBytes: number): void {
     // A process that is too large from its start must still do some work.
-    if (memoryBytes > this.#plan.maxMemoryBytes && child.state === "serving" && child.jobsTaken > 0) {
-      log.warn(`process ${child.pid} has ${Math.ceil(memoryBytes / 2 ** 20)} MiB after ${child.jobsTaken} jobs, and is replaced`);
+    if (
+      memoryBytes > this.#plan.maxMemoryBytes &&
+      child.state === "serving" &&
+      child.jobsTaken > 0
+    ) {
+      log.warn(
+        `process ${child.pid} has ${Math.ceil(memoryBytes / 2 ** 20)} MiB after ` +
+          `${child.jobsTaken} jobs, and is replaced`,
+      );
       child.state = "retiring";
     }
     this.#adjust();
@@ -117,21 +133,35 @@ export class Supervisor implements Executor, ChildEvents {
 
   onExit(child: Child, how: string): void {
     this.#children.delete(child);
-    if (child.state === "starting") this.#onFailedStart(how);
-    else if (child.isKilled && child.jobs.size > 0) log.warn(`process ${child.pid} was killed, because a job did not stop`);
-    else if (child.state !== "exiting" || (!child.isKilled && how !== "exited with status 0")) log.warn(`process ${child.pid} has ended: ${how}`);
+    if (child.state === "starting") {
+      this.#onFailedStart(how);
+    } else if (child.isKilled && child.jobs.size > 0) {
+      log.warn(`process ${child.pid} was killed, because a job did not stop`);
+    } else if (child.state !== "exiting" || (!child.isKilled && how !== "exited with status 0")) {
+      log.warn(`process ${child.pid} has ended: ${how}`);
+    }
     // A process that dies without work would be started in a tight loop.
-    if (child.state === "serving" && child.jobsTaken === 0) this.#startAt = performance.now() + 1000;
+    if (child.state === "serving" && child.jobsTaken === 0) {
+      this.#startAt = performance.now() + 1000;
+    }
 
     const isAlone = child.jobs.size === 1;
     for (const { attempt, since, timeoutMillis, hasTimedOut, hasWaited } of child.jobs.values()) {
       // It may have saved steps since its delivery, and a second run must read them.
       attempt.delivery.workflow ??= attempt.delivery.job;
       const hasHung = isAlone && child.isKilled && child.age - since > timeoutMillis;
-      if (hasTimedOut || hasHung) this.#charge(attempt, `${timedOut(timeoutMillis)}, and did not stop until its process ended`);
-      else if (isAlone && !child.isKilled && !attempt.aborted) this.#charge(attempt, how);
-      else if (hasWaited) giveBack(attempt);
-      else this.#suspects.push(attempt);
+      if (hasTimedOut || hasHung) {
+        this.#charge(
+          attempt,
+          `${timedOut(timeoutMillis)}, and did not stop until its process ended`,
+        );
+      } else if (isAlone && !child.isKilled && !attempt.aborted) {
+        this.#charge(attempt, how);
+      } else if (hasWaited) {
+        giveBack(attempt);
+      } else {
+        this.#suspects.push(attempt);
+      }
     }
     child.jobs.clear();
     this.#adjust();
@@ -140,7 +170,9 @@ export class Supervisor implements Executor, ChildEvents {
   #onFailedStart(how: string): void {
     const message = `cannot load ${this.#plan.file}: ${how}`;
     this.#startAt = performance.now() + startBackoffMillis(++this.#failedStarts);
-    const isHopeless = this.#failedStarts >= failedStartsMax && ![...this.#children].some((child) => child.state === "serving" && !child.isSolitary);
+    const isHopeless =
+      this.#failedStarts >= failedStartsMax &&
+      ![...this.#children].some((child) => child.state === "serving" && !child.isSolitary);
     if (!this.#hasServed || isHopeless) this.#onBroken(invalid(message));
     else log.warn(message);
     // Another worker may be able to run them.
@@ -149,9 +181,15 @@ export class Supervisor implements Executor, ChildEvents {
 
   #charge({ delivery, owner }: Attempt, text: string): void {
     const { job: id, task = "", receipt } = delivery;
-    new Log(stderr, owner.queue).warn(`${labelOf(delivery)} has failed in attempt ${delivery.attempt}: ${text}`);
-    if (isLastAttempt(delivery)) this.#failures.push({ kind: "failure", job: { id, task, queue: owner.queue }, text });
-    if (this.#culprits.add(id).size > culpritsMax) this.#culprits.delete(this.#culprits.values().next().value!);
+    new Log(stderr, owner.queue).warn(
+      `${labelOf(delivery)} has failed in attempt ${delivery.attempt}: ${text}`,
+    );
+    if (isLastAttempt(delivery)) {
+      this.#failures.push({ kind: "failure", job: { id, task, queue: owner.queue }, text });
+    }
+    if (this.#culprits.add(id).size > culpritsMax) {
+      this.#culprits.delete(this.#culprits.values().next().value!);
+    }
     owner.finish({ receipt, nack: { text } });
   }
 
@@ -159,8 +197,13 @@ export class Supervisor implements Executor, ChildEvents {
     for (const child of this.#children) {
       child.tick();
       if (child.silentMillis !== blockedMillis || child.state === "starting") continue;
-      const labels = [...child.jobs.values()].slice(0, 10).map(({ attempt }) => labelOf(attempt.delivery));
-      log.warn(`the event loop of process ${child.pid} has been blocked for ${blockedMillis / 1000} s: ${labels.join(", ") || "it has no job, and is killed"}`);
+      const labels = [...child.jobs.values()]
+        .slice(0, 10)
+        .map(({ attempt }) => labelOf(attempt.delivery));
+      log.warn(
+        `the event loop of process ${child.pid} has been blocked for ${blockedMillis / 1000} ` +
+          `s: ${labels.join(", ") || "it has no job, and is killed"}`,
+      );
       if (labels.length === 0) child.kill();
     }
     this.#adjust();
@@ -173,7 +216,8 @@ export class Supervisor implements Executor, ChildEvents {
     for (const child of this.#children) {
       child.flush();
       if (child.takesJobs) for (const failure of this.#failures.splice(0)) child.send(failure);
-      const isSpare = child.state === "retiring" || (child.isSolitary && this.#suspects.length === 0);
+      const isSpare =
+        child.state === "retiring" || (child.isSolitary && this.#suspects.length === 0);
       if (this.#onClosed || (isSpare && child.jobs.size === 0)) child.dismiss();
     }
     if (!this.#onClosed) this.#startProcesses();
@@ -190,7 +234,9 @@ export class Supervisor implements Executor, ChildEvents {
     let best: Child | undefined;
     for (const child of this.#children) {
       if (!child.takesJobs || child.isSolitary !== isSuspect) continue;
-      const hasRoom = isSuspect ? child.jobs.size === 0 : child.jobsOf(owner.queue) < this.#plan.concurrency(owner.queue);
+      const hasRoom = isSuspect
+        ? child.jobs.size === 0
+        : child.jobsOf(owner.queue) < this.#plan.concurrency(owner.queue);
       if (hasRoom && (!best || child.jobs.size < best.jobs.size)) best = child;
     }
     best?.take(attempt);
@@ -200,10 +246,18 @@ export class Supervisor implements Executor, ChildEvents {
 
   #startProcesses(): void {
     if (performance.now() < this.#startAt) return;
-    const active = [...this.#children].filter(({ state }) => state === "starting" || state === "serving");
+    const active = [...this.#children].filter(
+      ({ state }) => state === "starting" || state === "serving",
+    );
     const solitaries = active.filter((child) => child.isSolitary);
-    for (let count = active.length - solitaries.length; count < this.#plan.processes; count++) this.#children.add(new Child(this.#plan, false, this));
-    const areBusy = solitaries.every(({ jobs, age }) => [...jobs.values()].some(({ since }) => age - since >= solitaryWaitMillis));
-    if (this.#suspects.length > 0 && areBusy && solitaries.length < solitariesMax) this.#children.add(new Child(this.#plan, true, this));
+    for (let count = active.length - solitaries.length; count < this.#plan.processes; count++) {
+      this.#children.add(new Child(this.#plan, false, this));
+    }
+    const areBusy = solitaries.every(({ jobs, age }) =>
+      [...jobs.values()].some(({ since }) => age - since >= solitaryWaitMillis),
+    );
+    if (this.#suspects.length > 0 && areBusy && solitaries.length < solitariesMax) {
+      this.#children.add(new Child(this.#plan, true, this));
+    }
   }
 }

@@ -6,7 +6,10 @@ export class Suspended extends Error {
   override name = "Suspended";
 }
 
-/** Throw it to leave the job to a newer worker. It loses no attempt, until it has been declined for about an hour. */
+/**
+ * Throw it to leave the job to a newer worker. It loses no attempt, until it has been declined for
+ * about an hour.
+ */
 export class Decline extends Error {
   override name = "Decline";
 }
@@ -16,12 +19,19 @@ export class Reject extends Error {
   override name = "Reject";
 }
 
-/** Throw it to run the job again after `delay`, in place of the queue's backoff. It uses up an attempt. */
+/**
+ * Throw it to run the job again after `delay`, in place of the queue's backoff. It uses up an
+ * attempt.
+ */
 export class RetryLater extends Error {
   override name = "RetryLater";
   readonly delayMillis: number;
 
-  constructor(delay: Duration, message = "the handler has asked for a retry", options?: { cause?: unknown }) {
+  constructor(
+    delay: Duration,
+    message = "the handler has asked for a retry",
+    options?: { cause?: unknown },
+  ) {
     super(message, options);
     this.delayMillis = millis("the delay of RetryLater", delay, 0, "24h");
   }

@@ -15,10 +15,13 @@ export interface Delivery extends WireContent {
   workflow?: string;
 }
 
-// `attempt` also counts deliveries that were given back, so that guess can be too high, but never too low.
+// `attempt` also counts deliveries that were given back, so that guess can be too high, but never
+// too low.
 export const failuresOf = (delivery: Delivery): number => delivery.failures ?? delivery.attempt - 1;
 
-export const isLastAttempt = (delivery: Delivery): boolean => delivery.max_attempts > 0 && failuresOf(delivery) + 1 >= delivery.max_attempts;
+export const isLastAttempt = (delivery: Delivery): boolean =>
+  delivery.max_attempts > 0 && failuresOf(delivery) + 1 >= delivery.max_attempts;
 
 /** Names a job in the log. */
-export const labelOf = ({ job, task }: Delivery): string => (task ? `job ${job} of ${task}` : `job ${job}`);
+export const labelOf = ({ job, task }: Delivery): string =>
+  task ? `job ${job} of ${task}` : `job ${job}`;

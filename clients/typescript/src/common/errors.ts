@@ -58,17 +58,25 @@ function reasonOf({ name, message, reason }: WireError): string {
 
 // An item of a batch has no status, so the name decides. HTTP_* is from a proxy.
 const classes: [RegExp, typeof MortarMQError][] = [
-  [/^(MALFORMED_PAYLOAD|INVALID_TOPIC|MUTATION_NOT_PACKABLE|MESSAGE_TOO_LARGE|HTTP_400|HTTP_413)$/, InvalidError],
+  [
+    /^(MALFORMED_PAYLOAD|INVALID_TOPIC|MUTATION_NOT_PACKABLE|MESSAGE_TOO_LARGE|HTTP_400|HTTP_413)$/,
+    InvalidError,
+  ],
   [/^(AUTH_FAILED|NOT_AUTHENTICATED|NOT_PERMITTED|TLS|HTTP_401|HTTP_403)$/, AuthError],
   [/^UNKNOWN_(TOPIC|PARTITION|GROUP|JOB|SCHEDULE)$/, NotFoundError],
-  [/_MISMATCH$|^(STALE_OWNER|UNKNOWN_DELIVERY|JOB_CANCELLED|DLQ_PATH_OVERFLOW|QUOTA_EXCEEDED)$/, ConflictError],
+  [
+    /_MISMATCH$|^(STALE_OWNER|UNKNOWN_DELIVERY|JOB_CANCELLED|DLQ_PATH_OVERFLOW|QUOTA_EXCEEDED)$/,
+    ConflictError,
+  ],
 ];
 
 /** Gives an error its class. Only an UnavailableError is worth a retry. */
 export function fromWire(wire: WireError, status = 0): MortarMQError {
   const { name, message } = wire;
   const transient = status === 0 || status === 408 || status === 429 || status >= 500;
-  let type = classes.find(([names]) => names.test(name))?.[1] ?? (transient ? UnavailableError : MortarMQError);
+  let type =
+    classes.find(([names]) => names.test(name))?.[1] ??
+    (transient ? UnavailableError : MortarMQError);
   if (status === 408) {
     type = UnavailableError;
   } else if (reasonOf(wire) === "format_version") {
@@ -82,14 +90,23 @@ export function fromWire(wire: WireError, status = 0): MortarMQError {
 
 /** Lets an error cross to another thread, where fromWire restores it. */
 export function toWire(error: unknown): WireError & { status: number } {
-  if (error instanceof MortarMQError) return { name: error.code, message: error.message, status: error.status };
-  return { name: "INTERNAL", message: (error instanceof Error && error.stack) || String(error), status: 200 };
+  if (error instanceof MortarMQError) {
+    return { name: error.code, message: error.message, status: error.status };
+  }
+  return {
+    name: "INTERNAL",
+    message: (error instanceof Error && error.stack) || String(error),
+    status: 200,
+  };
 }
 
 /** Copies an error that arose in a callback, so that its stack shows the caller who awaits it. */
 export function withCallersStack(error: unknown): unknown {
   if (!(error instanceof MortarMQError)) return error;
-  return Object.assign(new (error.constructor as typeof MortarMQError)(error.code, error.message), error);
+  return Object.assign(
+    new (error.constructor as typeof MortarMQError)(error.code, error.message),
+    error,
+  );
 }
 
 /** Returns the error for an argument that is refused before it is sent. */
@@ -100,5 +117,9 @@ export function invalid(message: string): InvalidError {
 /** Copies an error as an outage. */
 export function unavailable(error: MortarMQError, outcomeUnknown: boolean): UnavailableError {
   const { code, message, status, cause } = error;
-  return Object.assign(new UnavailableError(code, message, status), { outcomeUnknown }, cause === undefined ? {} : { cause });
+  return Object.assign(
+    new UnavailableError(code, message, status),
+    { outcomeUnknown },
+    cause === undefined ? {} : { cause },
+  );
 }

@@ -1,7 +1,16 @@
 import { MortarMQError } from "./errors.js";
 import { decodeHeaders, decodeKey, Payload, type Priority, type WireContent } from "./payload.js";
 
-export type JobState = "delayed" | "ready" | "blocked" | "running" | "retrying" | "done" | "dead" | "cancelled" | "forgotten";
+export type JobState =
+  | "delayed"
+  | "ready"
+  | "blocked"
+  | "running"
+  | "retrying"
+  | "done"
+  | "dead"
+  | "cancelled"
+  | "forgotten";
 
 /** A job at one moment. What does not apply, or is no longer stored, is undefined. */
 export interface JobInfo<T = unknown, R = unknown> {
@@ -41,7 +50,12 @@ export interface JobInfo<T = unknown, R = unknown> {
   /** It is a workflow that waits. Its state is `delayed`. */
   suspended?: boolean;
   /** The step at which it is suspended. */
-  waitsFor?: { name: string; kind: string; signal?: string; children?: { spawned: number; done: number; failed: number } };
+  waitsFor?: {
+    name: string;
+    kind: string;
+    signal?: string;
+    children?: { spawned: number; done: number; failed: number };
+  };
   parent?: { queue: string; job: string; set: string; index: number };
   published?: Date;
   due?: Date;
@@ -59,7 +73,22 @@ export class JobFailedError extends MortarMQError {
   }
 }
 
-export interface WireJob extends Partial<WireContent>, Pick<JobInfo, "state" | "attempts" | "name" | "error" | "reason" | "dying" | "warning" | "worker" | "successor" | "progress"> {
+export interface WireJob
+  extends
+    Partial<WireContent>,
+    Pick<
+      JobInfo,
+      | "state"
+      | "attempts"
+      | "name"
+      | "error"
+      | "reason"
+      | "dying"
+      | "warning"
+      | "worker"
+      | "successor"
+      | "progress"
+    > {
   max_attempts?: number;
   job: string;
   replaced_by?: string;

@@ -28,9 +28,15 @@ export class Log {
   error(message: string, error: unknown): void {
     // Some loggers ignore their second argument.
     const full = `${message}: ${describe(error)}`;
-    if (this.#logger === console) this.#write(message, (line) => console.error(`${line}:`.replaceAll("%", "%%"), forConsole(error)));
-    else if (typeof this.#logger.error === "function") this.#write(full, (line) => this.#logger.error!(line, error));
-    else this.warn(full);
+    if (this.#logger === console) {
+      this.#write(message, (line) =>
+        console.error(`${line}:`.replaceAll("%", "%%"), forConsole(error)),
+      );
+    } else if (typeof this.#logger.error === "function") {
+      this.#write(full, (line) => this.#logger.error!(line, error));
+    } else {
+      this.warn(full);
+    }
   }
 
   #write(message: string, write: (line: string) => void): void {
@@ -39,7 +45,10 @@ export class Log {
       write(line);
     } catch (error) {
       // The job must still be settled.
-      process.emitWarning(`${line}\nThe logger has failed: ${printable(describe(error))}`, "MortarMQWarning");
+      process.emitWarning(
+        `${line}\nThe logger has failed: ${printable(describe(error))}`,
+        "MortarMQWarning",
+      );
     }
   }
 }
@@ -54,7 +63,9 @@ function forConsole(error: unknown): Error {
   const stack = printable(describe(error));
   const copy = new Error(isError(error) ? printable(String(error.message)) : stack);
   copy.stack = stack;
-  return Object.defineProperty(copy, "name", { value: isError(error) ? printable(String(error.name)) : "Error" });
+  return Object.defineProperty(copy, "name", {
+    value: isError(error) ? printable(String(error.name)) : "Error",
+  });
 }
 
 /** In a sandbox such as Jest's, Node's own errors are no instances of Error. */
@@ -89,12 +100,16 @@ function describeOne(error: unknown): string {
 function causesOf(error: unknown): unknown[] {
   if (!isError(error)) return [];
   const causes = [error.cause];
-  if (error.name === "AggregateError") causes.push(...(error as AggregateError).errors.slice(0, causesMax));
+  if (error.name === "AggregateError") {
+    causes.push(...(error as AggregateError).errors.slice(0, causesMax));
+  }
   if ("suppressed" in error && "error" in error) causes.push(error.error, error.suppressed);
   return causes.filter((cause) => cause !== undefined);
 }
 
 /** Keeps both ends of a text, because an error's root cause comes last. */
 export function shorten(text: string, chars: number): string {
-  return (text.length > chars ? `${text.slice(0, chars / 2)}\n[...]\n${text.slice(-chars / 2)}` : text).toWellFormed();
+  return (
+    text.length > chars ? `${text.slice(0, chars / 2)}\n[...]\n${text.slice(-chars / 2)}` : text
+  ).toWellFormed();
 }

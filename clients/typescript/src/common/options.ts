@@ -10,15 +10,33 @@ function warnOnce(message: string): void {
   process.emitWarning(message, "MortarMQWarning");
 }
 
-/** Warns of options that `method` does not have. The compiler holds `known` to the type of the options. */
-export function checkOptions<T extends object>(method: string, options: T, known: Record<keyof T, 1>, warn: (message: string) => void = warnOnce): void {
-  if (typeof options !== "object") return warn(`${method} ignores this ${typeof options}: it takes its options as an object`);
+/**
+ * Warns of options that `method` does not have. The compiler holds `known` to the type of the
+ * options.
+ */
+export function checkOptions<T extends object>(
+  method: string,
+  options: T,
+  known: Record<keyof T, 1>,
+  warn: (message: string) => void = warnOnce,
+): void {
+  if (typeof options !== "object") {
+    return warn(`${method} ignores this ${typeof options}: it takes its options as an object`);
+  }
   for (const name of Object.keys(options)) {
-    if (!Object.hasOwn(known, name)) warn(`${method} ignores the unknown option ${JSON.stringify(name)}: it takes ${Object.keys(known).join(", ")}`);
+    if (!Object.hasOwn(known, name)) {
+      warn(
+        `${method} ignores the unknown option ${JSON.stringify(name)}: ` +
+          `it takes ${Object.keys(known).join(", ")}`,
+      );
+    }
   }
 }
 
-/** Version 0.1.0 ignored BullMQ's object for `backoff`, so programs that still pass it must not fail. */
+/**
+ * Version 0.1.0 ignored BullMQ's object for `backoff`, so programs that still pass it must not
+ * fail.
+ */
 export function withoutBackoffObject<T extends { backoff?: unknown }>(options: T): T {
   if (typeof options.backoff !== "object") return options;
   warnOnce('an object for backoff is ignored: write a duration, such as backoff: "1s"');
@@ -26,9 +44,20 @@ export function withoutBackoffObject<T extends { backoff?: unknown }>(options: T
 }
 
 /** Like `checkOptions` for tasks, where an unknown option is an error. */
-export function refuseUnknown<T extends object>(method: string, options: T, known: Record<keyof T, 1>): void {
-  if (typeof options !== "object" || options === null) throw invalid(`${method} takes its options as an object, not ${inspect(options)}`);
+export function refuseUnknown<T extends object>(
+  method: string,
+  options: T,
+  known: Record<keyof T, 1>,
+): void {
+  if (typeof options !== "object" || options === null) {
+    throw invalid(`${method} takes its options as an object, not ${inspect(options)}`);
+  }
   for (const name in options) {
-    if (!Object.hasOwn(known, name)) throw invalid(`${method} has no option ${JSON.stringify(name)}: it takes ${Object.keys(known).join(", ")}`);
+    if (!Object.hasOwn(known, name)) {
+      throw invalid(
+        `${method} has no option ${JSON.stringify(name)}: ` +
+          `it takes ${Object.keys(known).join(", ")}`,
+      );
+    }
   }
 }

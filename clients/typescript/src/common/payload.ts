@@ -62,7 +62,9 @@ export class Payload<T = unknown> {
 
   /** Throws if the bytes are not UTF-8. */
   text(): string {
-    return this.#encoding ? new TextDecoder("utf-8", { fatal: true }).decode(this.bytes()) : this.#content;
+    return this.#encoding
+      ? new TextDecoder("utf-8", { fatal: true }).decode(this.bytes())
+      : this.#content;
   }
 
   /** An integer beyond `Number.MAX_SAFE_INTEGER` becomes a `bigint`. */
@@ -72,7 +74,13 @@ export class Payload<T = unknown> {
 }
 
 /** A type after its way through JSON: a Date has become a string. */
-type FromJSON<T> = T extends { toJSON(): infer J } ? J : T extends bigint ? number | bigint : T extends object ? { [K in keyof T]: FromJSON<T[K]> } : T;
+type FromJSON<T> = T extends { toJSON(): infer J }
+  ? J
+  : T extends bigint
+    ? number | bigint
+    : T extends object
+      ? { [K in keyof T]: FromJSON<T[K]> }
+      : T;
 export type Returned<T> = T extends void ? null : FromJSON<T>;
 
 // Node 20 can neither write nor read the digits of a JSON number. So a large
@@ -84,8 +92,12 @@ const stringOrNumber = /"[^"\\]*(?:\\.[^"\\]*)*"|-?\d[\d.eE+-]*/g;
 export function parseJSON(text: string): unknown {
   const value: unknown = JSON.parse(text);
   if (!/\d{16}/.test(text)) return value;
-  const exact = text.replace(stringOrNumber, (token) => (/^-?\d+$/.test(token) && !Number.isSafeInteger(Number(token)) ? `"${mark}${token}"` : token));
-  return JSON.parse(exact, (_, v: unknown) => (typeof v === "string" && v.startsWith(mark) ? BigInt(v.slice(mark.length)) : v));
+  const exact = text.replace(stringOrNumber, (token) =>
+    /^-?\d+$/.test(token) && !Number.isSafeInteger(Number(token)) ? `"${mark}${token}"` : token,
+  );
+  return JSON.parse(exact, (_, v: unknown) =>
+    typeof v === "string" && v.startsWith(mark) ? BigInt(v.slice(mark.length)) : v,
+  );
 }
 
 function stringify(value: unknown): string | undefined {
@@ -93,7 +105,10 @@ function stringify(value: unknown): string | undefined {
     return JSON.stringify(value);
   } catch {
     // A replacer is slow, so only a value that may have a bigint gets one.
-    return JSON.stringify(value, (_, v: unknown) => (typeof v === "bigint" ? mark + v : v)).replace(marked, "$1");
+    return JSON.stringify(value, (_, v: unknown) => (typeof v === "bigint" ? mark + v : v)).replace(
+      marked,
+      "$1",
+    );
   }
 }
 
@@ -116,8 +131,12 @@ function isBytes(value: unknown): value is ArrayBufferView | ArrayBufferLike {
 export function encode(value: unknown): Encoded {
   if (typeof value === "string") return { value: value.toWellFormed() };
   if (!isBytes(value)) return { value: toJSON(value) };
-  const bytes = ArrayBuffer.isView(value) ? Buffer.from(value.buffer, value.byteOffset, value.byteLength) : Buffer.from(value);
-  return isUtf8(bytes) ? { value: bytes.toString() } : { value: bytes.toString("base64"), value_encoding: "base64" };
+  const bytes = ArrayBuffer.isView(value)
+    ? Buffer.from(value.buffer, value.byteOffset, value.byteLength)
+    : Buffer.from(value);
+  return isUtf8(bytes)
+    ? { value: bytes.toString() }
+    : { value: bytes.toString("base64"), value_encoding: "base64" };
 }
 
 const valueBytesMax = 16 * 1024 * 1024 - 1024;
@@ -125,13 +144,22 @@ const valueBytesMax = 16 * 1024 * 1024 - 1024;
 /** Returns the fields that a publish and a schedule have in common. */
 export function encodeMessage(value: unknown, options: MessageOptions): Record<string, unknown> {
   const { key, priority, headers, task, attempts, backoff, backoffMax, expires } = options;
-  const isCount = attempts === undefined || (Number.isInteger(attempts) && attempts >= 0 && attempts <= 1000);
-  if (!isCount) throw invalid(`attempts must be a whole number up to 1000, or 0 for no limit, not ${inspect(attempts)}`);
+  const isCount =
+    attempts === undefined || (Number.isInteger(attempts) && attempts >= 0 && attempts <= 1000);
+  if (!isCount) {
+    throw invalid(
+      `attempts must be a whole number up to 1000, or 0 for no limit, not ${inspect(attempts)}`,
+    );
+  }
   let content = encode(value);
   if (content.value.length > 1 << 20) {
     const bytes = Buffer.from(content.value, content.value_encoding);
     // The broker would hang up on a far larger one, which looks like an outage.
-    if (bytes.length > valueBytesMax) throw invalid(`the value has ${bytes.length} bytes, and at most ${valueBytesMax} are allowed`);
+    if (bytes.length > valueBytesMax) {
+      throw invalid(
+        `the value has ${bytes.length} bytes, and at most ${valueBytesMax} are allowed`,
+      );
+    }
     // As a JSON string it could grow sixfold, beyond the size of a batch.
     content = { value: bytes.toString("base64"), value_encoding: "base64" };
   }
@@ -152,7 +180,12 @@ export function encodeMessage(value: unknown, options: MessageOptions): Record<s
   };
 }
 
-export function encodeDuration(option: string, duration: Duration | undefined, min: Duration, max: Duration): string | undefined {
+export function encodeDuration(
+  option: string,
+  duration: Duration | undefined,
+  min: Duration,
+  max: Duration,
+): string | undefined {
   return duration === undefined ? undefined : `${millis(option, duration, min, max)}ms`;
 }
 
@@ -163,5 +196,10 @@ export function decodeKey({ key = "", key_encoding }: Partial<WireContent>): str
 
 /** Of several headers with one name the last wins. */
 export function decodeHeaders({ headers = [] }: Partial<WireContent>): Record<string, string> {
-  return Object.fromEntries(headers.map((h) => [h.name, h.value_encoding ? Buffer.from(h.value, h.value_encoding).toString() : h.value]));
+  return Object.fromEntries(
+    headers.map((h) => [
+      h.name,
+      h.value_encoding ? Buffer.from(h.value, h.value_encoding).toString() : h.value,
+    ]),
+  );
 }

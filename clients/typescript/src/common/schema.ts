@@ -10,7 +10,12 @@ export interface Schema<Input = unknown, Output = Input> {
 
 interface Validation<Output = unknown> {
   readonly value?: Output;
-  readonly issues?: readonly { readonly message: string; readonly path?: readonly (PropertyKey | { readonly key: PropertyKey })[] | undefined }[] | undefined;
+  readonly issues?:
+    | readonly {
+        readonly message: string;
+        readonly path?: readonly (PropertyKey | { readonly key: PropertyKey })[] | undefined;
+      }[]
+    | undefined;
 }
 
 export interface Checked {
@@ -28,12 +33,20 @@ const probesMax = 100;
 const issuesMax = 10;
 const probe = Symbol("mortarmq probe");
 
-export const isPromise = <T>(value: T | Promise<T>): value is Promise<T> => typeof (value as Partial<Promise<T>>).then === "function";
+export const isPromise = <T>(value: T | Promise<T>): value is Promise<T> =>
+  typeof (value as Partial<Promise<T>>).then === "function";
 
-const isObject = (value: unknown): value is object => typeof value === "object" && value !== null && !Array.isArray(value);
+const isObject = (value: unknown): value is object =>
+  typeof value === "object" && value !== null && !Array.isArray(value);
 
-/** Checks the parsed JSON of a job. It returns a promise only if the schema does, which keeps publishes in their order. */
-export function checkArguments(schema: Schema | undefined, json: unknown): Checked | Promise<Checked> {
+/**
+ * Checks the parsed JSON of a job. It returns a promise only if the schema does, which keeps
+ * publishes in their order.
+ */
+export function checkArguments(
+  schema: Schema | undefined,
+  json: unknown,
+): Checked | Promise<Checked> {
   if (!isObject(json)) return { problem: "the arguments must be a JSON object" };
   if (!schema) return { args: json };
   const questions = check(json);
@@ -45,7 +58,14 @@ export function checkArguments(schema: Schema | undefined, json: unknown): Check
     } catch (error) {
       return answer(questions.throw(error));
     }
-    return isPromise(result) ? result.then((late) => questions.next(late), (error) => questions.throw(error)).then(answer) : answer(questions.next(result));
+    return isPromise(result)
+      ? result
+          .then(
+            (late) => questions.next(late),
+            (error) => questions.throw(error),
+          )
+          .then(answer)
+      : answer(questions.next(result));
   };
   return answer(questions.next());
 }
@@ -54,11 +74,15 @@ function* check(json: object): Questions<Checked> {
   const names = Object.keys(json);
   const result = yield json;
   const { value, issues } = result;
-  const missing = issues || !isObject(value) ? names : names.filter((name) => !Object.hasOwn(value, name));
+  const missing =
+    issues || !isObject(value) ? names : names.filter((name) => !Object.hasOwn(value, name));
   const unknown = missing.length > 0 ? yield* findUnknown(json, missing, result) : undefined;
   const problem = issues && describeIssues(result);
   if (unknown === undefined) return { args: value, problem };
-  return { problem: `unknown argument ${JSON.stringify(unknown)}${problem ? ` (${problem})` : ""}`, isUnknown: true };
+  return {
+    problem: `unknown argument ${JSON.stringify(unknown)}${problem ? ` (${problem})` : ""}`,
+    isUnknown: true,
+  };
 }
 
 /**
@@ -66,15 +90,24 @@ function* check(json: object): Questions<Checked> {
  * may just be renamed or of a wrong type. So an argument is unknown if the schema
  * does not ask for it by name, and its value makes no difference.
  */
-function* findUnknown(json: object, names: string[], original: Validation): Questions<string | undefined> {
+function* findUnknown(
+  json: object,
+  names: string[],
+  original: Validation,
+): Questions<string | undefined> {
   const asked = new Set<PropertyKey>();
-  yield* tryOut(new Proxy({ ...json }, {
-    ownKeys: () => [],
-    get(target, name) {
-      asked.add(name);
-      return Reflect.get(target, name);
-    },
-  }));
+  yield* tryOut(
+    new Proxy(
+      { ...json },
+      {
+        ownKeys: () => [],
+        get(target, name) {
+          asked.add(name);
+          return Reflect.get(target, name);
+        },
+      },
+    ),
+  );
   for (const name of names.filter((each) => !asked.has(each)).slice(0, probesMax)) {
     const result = yield* tryOut({ ...json, [name]: probe });
     if (!result || describeIssues(result) !== describeIssues(original)) continue;
@@ -93,8 +126,13 @@ function* tryOut(value: object): Questions<Validation | undefined> {
 }
 
 export function describeIssues({ issues = [] }: Validation): string {
-  return issues.slice(0, issuesMax).map(({ message, path = [] }) => {
-    const place = path.map((part) => String(typeof part === "object" ? part.key : part)).join(".");
-    return place ? `${place}: ${message}` : message;
-  }).join("; ");
+  return issues
+    .slice(0, issuesMax)
+    .map(({ message, path = [] }) => {
+      const place = path
+        .map((part) => String(typeof part === "object" ? part.key : part))
+        .join(".");
+      return place ? `${place}: ${message}` : message;
+    })
+    .join("; ");
 }

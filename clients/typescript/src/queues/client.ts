@@ -3,7 +3,17 @@ import type { ClientOptions } from "../transport/nodes.js";
 import { Transport } from "../transport/transport.js";
 import { Queue } from "./queue.js";
 
-export const clientOptions = { url: 1, token: 1, tokenFile: 1, caFile: 1, certFile: 1, keyFile: 1, serverName: 1, timeout: 1, fastTransport: 1 } as const;
+export const clientOptions = {
+  url: 1,
+  token: 1,
+  tokenFile: 1,
+  caFile: 1,
+  certFile: 1,
+  keyFile: 1,
+  serverName: 1,
+  timeout: 1,
+  fastTransport: 1,
+} as const;
 
 /** Lets an App share the connections of its client. */
 export const transports = new WeakMap<Client, Transport>();
@@ -20,7 +30,9 @@ export class Client {
     transports.set(this, this.#transport);
   }
 
-  /** Names a queue, without a request. `T` is the type of its values and `R` that of its results. */
+  /**
+   * Names a queue, without a request. `T` is the type of its values and `R` that of its results.
+   */
   queue<T = unknown, R = unknown>(name: string): Queue<T, R> {
     const queue = this.#queues.get(name) ?? new Queue(this.#transport, name);
     this.#queues.set(name, queue);

@@ -25,13 +25,27 @@ export type JobRef = Omit<JobHandle, "result">;
 /** Stands for a job that has no id yet. All its methods reject with the message. */
 export function jobWithoutId(message: string): JobRef {
   const refuse = () => Promise.reject(invalid(message));
-  return { id: "", deduplicated: false, info: refuse, wait: refuse, cancel: refuse, retry: refuse, signal: refuse };
+  return {
+    id: "",
+    deduplicated: false,
+    info: refuse,
+    wait: refuse,
+    cancel: refuse,
+    retry: refuse,
+    signal: refuse,
+  };
 }
 
 /** Returns the result of a job that has ended, or throws why it has none. */
 export function resultOf<R>(job: JobInfo<unknown, R>): Payload<R> {
   if (job.state !== "done") throw new JobFailedError(job);
-  if (job.resultWithheld) throw new AuthError("NOT_PERMITTED", `job ${job.id} is done, but its result needs the right consume or operate: the queue has private_results`);
+  if (job.resultWithheld) {
+    throw new AuthError(
+      "NOT_PERMITTED",
+      `job ${job.id} is done, but its result needs the right consume or operate: ` +
+        `the queue has private_results`,
+    );
+  }
   return job.result ?? new Payload("");
 }
 
@@ -44,7 +58,13 @@ export class JobHandle<T = unknown, R = unknown> {
   readonly #transport: Transport;
   readonly #address: JobAddress;
 
-  constructor(transport: Transport, path: string, id: string, deduplicated = false, group?: string) {
+  constructor(
+    transport: Transport,
+    path: string,
+    id: string,
+    deduplicated = false,
+    group?: string,
+  ) {
     this.id = id;
     this.deduplicated = deduplicated;
     this.#transport = transport;
@@ -59,18 +79,27 @@ export class JobHandle<T = unknown, R = unknown> {
   async wait(options: WaitOptions = {}): Promise<JobInfo<T, R>> {
     checkOptions("a wait for a job", options, { timeout: 1, signal: 1 });
     const { timeout, signal } = options;
-    const deadline = timeout === undefined ? Infinity : performance.now() + millis("timeout", timeout, 0, "400d");
+    const deadline =
+      timeout === undefined ? Infinity : performance.now() + millis("timeout", timeout, 0, "400d");
     const job = await Waits.of(this.#transport).wait(this.#address, deadline, signal);
-    if (!hasEnded(job)) throw new DOMException(`job ${this.id} is still ${job.state}`, "TimeoutError");
+    if (!hasEnded(job)) {
+      throw new DOMException(`job ${this.id} is still ${job.state}`, "TimeoutError");
+    }
     return decodeJob(job);
   }
 
-  /** Waits for the handler's return value, which is empty if it had none. Rejects with a JobFailedError unless the job is done. */
+  /**
+   * Waits for the handler's return value, which is empty if it had none. Rejects with a
+   * JobFailedError unless the job is done.
+   */
   async result(options?: WaitOptions): Promise<Payload<R>> {
     return resultOf(await this.wait(options));
   }
 
-  /** Ends a job that waits. A running job's signal aborts, and it is done if it succeeds all the same. */
+  /**
+   * Ends a job that waits. A running job's signal aborts, and it is done if it succeeds all the
+   * same.
+   */
   cancel(): Promise<JobInfo<T, R>> {
     return this.#call("DELETE", "");
   }
@@ -81,13 +110,31 @@ export class JobHandle<T = unknown, R = unknown> {
     return this.#call("POST", "/retry", options.skipFailed ? { skip_failed: "true" } : {});
   }
 
-  /** Sends a value to the job's `waitForSignal`. Resolves to false if a signal with this `id` was sent before. */
+  /**
+   * Sends a value to the job's `waitForSignal`. Resolves to false if a signal with this `id` was
+   * sent before.
+   */
   async signal(signal: string, value?: unknown, options: { id?: string } = {}): Promise<boolean> {
     const call = { expect: "job", body: encodeSignal(signal, value, options) };
-    return !(await this.#transport.call<{ deduplicated?: boolean }>("POST", `${jobPath(this.#address)}/signal`, call)).deduplicated;
+    return !(
+      await this.#transport.call<{ deduplicated?: boolean }>(
+        "POST",
+        `${jobPath(this.#address)}/signal`,
+        call,
+      )
+    ).deduplicated;
   }
 
-  async #call(method: string, action: string, query: Record<string, string> = {}): Promise<JobInfo<T, R>> {
-    return decodeJob(await this.#transport.call(method, jobPath(this.#address) + action, { expect: "job", query: { ...query, group: this.#address.group } }));
+  async #call(
+    method: string,
+    action: string,
+    query: Record<string, string> = {},
+  ): Promise<JobInfo<T, R>> {
+    return decodeJob(
+      await this.#transport.call(method, jobPath(this.#address) + action, {
+        expect: "job",
+        query: { ...query, group: this.#address.group },
+      }),
+    );
   }
 }

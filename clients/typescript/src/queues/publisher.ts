@@ -2,7 +2,13 @@ import { randomUUID } from "node:crypto";
 import { performance } from "node:perf_hooks";
 import { setImmediate as nextTurn, setTimeout as sleep } from "node:timers/promises";
 import { millis, type Duration } from "../common/duration.js";
-import { fromWire, invalid, InvalidError, unavailable, UnavailableError } from "../common/errors.js";
+import {
+  fromWire,
+  invalid,
+  InvalidError,
+  unavailable,
+  UnavailableError,
+} from "../common/errors.js";
 import { encodeMessage, jobOptions, type MessageOptions } from "../common/payload.js";
 import { tryMillisMin, type Outcomes, type Transport } from "../transport/transport.js";
 
@@ -35,7 +41,19 @@ interface Entry {
   reject(error: unknown): void;
 }
 
-export const publishOptions = { key: 1, priority: 1, headers: 1, delay: 1, at: 1, name: 1, replace: 1, id: 1, traceparent: 1, task: 1, ...jobOptions } as const;
+export const publishOptions = {
+  key: 1,
+  priority: 1,
+  headers: 1,
+  delay: 1,
+  at: 1,
+  name: 1,
+  replace: 1,
+  id: 1,
+  traceparent: 1,
+  task: 1,
+  ...jobOptions,
+} as const;
 const batchMessagesMax = 1000;
 const batchCharsMax = 1 << 20;
 
@@ -44,14 +62,22 @@ let unanswered = 0;
 
 /** A program that ends by itself waits for them, but process.exit cannot. */
 function warnAtExit(): void {
-  console.warn(`mortarmq: the process exits before ${unanswered} publishes are confirmed, so their jobs may be lost: await them first`);
+  console.warn(
+    `mortarmq: the process exits before ${unanswered} publishes are confirmed, ` +
+      `so their jobs may be lost: await them first`,
+  );
 }
 
 /** Returns a job as an item of a batch. */
 export function toItem(value: unknown, options: PublishOptions): Record<string, unknown> {
   const { delay, at, name, replace, id, traceparent } = options;
-  if (at !== undefined && !Number.isFinite(at.getTime?.())) throw invalid("at must be a valid Date");
-  const item = encodeMessage(value, traceparent ? { ...options, headers: { ...options.headers, traceparent } } : options);
+  if (at !== undefined && !Number.isFinite(at.getTime?.())) {
+    throw invalid("at must be a valid Date");
+  }
+  const item = encodeMessage(
+    value,
+    traceparent ? { ...options, headers: { ...options.headers, traceparent } } : options,
+  );
   item.delay_ms = delay === undefined ? undefined : millis("delay", delay, 0, "400d");
   item.at = at;
   item.name = name;
@@ -86,12 +112,20 @@ export class Publisher {
     const field = id || this.#transport.timeoutMillis > 90_000 ? "id" : "retry_id";
     item[field] = id || `${this.#idPrefix}.${this.#count++}`;
     const line = JSON.stringify(item);
-    const usesQuota = field === "id" || delay !== undefined || at !== undefined || name !== undefined;
+    const usesQuota =
+      field === "id" || delay !== undefined || at !== undefined || name !== undefined;
 
     if (unanswered++ === 0) process.on("exit", warnAtExit);
     try {
       return await new Promise((resolve, reject) => {
-        this.#waiting.push({ line, usesQuota, since: performance.now(), outcomeUnknown: false, resolve, reject });
+        this.#waiting.push({
+          line,
+          usesQuota,
+          since: performance.now(),
+          outcomeUnknown: false,
+          resolve,
+          reject,
+        });
         if (!this.#sending) void this.#sendAll();
       });
     } finally {
@@ -127,10 +161,17 @@ export class Publisher {
       const timeoutMillis = Math.max(this.#timeLeft(batch[0]!), 1000);
       let answer: Outcomes<Stored>;
       try {
-        answer = await this.#transport.withQueue(this.#path, () => this.#transport.call("POST", `${this.#path}/batch`, { expect: batch.length, body, timeoutMillis }));
+        answer = await this.#transport.withQueue(this.#path, () =>
+          this.#transport.call("POST", `${this.#path}/batch`, {
+            expect: batch.length,
+            body,
+            timeoutMillis,
+          }),
+        );
       } catch (error) {
         if (error instanceof InvalidError && batch.length > 1) {
-          // The batch is too large for a proxy, or one malformed message refuses all. Only its own caller is to fail.
+          // The batch is too large for a proxy, or one malformed message refuses all. Only its own
+          // caller is to fail.
           await this.#send(batch.slice(0, batch.length >> 1));
           return this.#send(batch.slice(batch.length >> 1));
         }

@@ -9,7 +9,10 @@ import { JobHandle } from "./handle.js";
 import { Publisher, publishOptions, toItem, type PublishOptions } from "./publisher.js";
 import { Schedules } from "./schedules.js";
 
-/** By the broker's names, such as `{ delivery_max_attempts: 3, max_rate: "10/s", fair: true }`. `"default"` removes one. */
+/**
+ * By the broker's names, such as `{ delivery_max_attempts: 3, max_rate: "10/s", fair: true }`.
+ * `"default"` removes one.
+ */
 export type Settings = Record<string, string | number | boolean>;
 
 export interface QueueOptions {
@@ -48,7 +51,10 @@ export interface JobFilter {
 /** Selects the workflows that wait, which the state `delayed` leaves out. */
 type SuspendedFilter = Omit<JobFilter, "state"> & { state: "suspended" };
 
-interface WireQueue extends Pick<QueueInfo, "ready" | "delayed" | "retrying" | "suspended" | "blocked" | "runnable" | "paused"> {
+interface WireQueue extends Pick<
+  QueueInfo,
+  "ready" | "delayed" | "retrying" | "suspended" | "blocked" | "runnable" | "paused"
+> {
   in_flight: number;
   dead_letters?: number;
   settings: { name: string; value: number }[];
@@ -56,9 +62,29 @@ interface WireQueue extends Pick<QueueInfo, "ready" | "delayed" | "retrying" | "
 }
 
 function decode(q: WireQueue): QueueInfo {
-  const { ready, in_flight: inFlight, delayed, retrying, blocked, runnable, dead_letters: deadLetters = 0, paused } = q;
+  const {
+    ready,
+    in_flight: inFlight,
+    delayed,
+    retrying,
+    blocked,
+    runnable,
+    dead_letters: deadLetters = 0,
+    paused,
+  } = q;
   const settings = Object.fromEntries(q.settings.map((s) => [s.name, s.value]));
-  return { ready, inFlight, delayed, retrying, blocked, runnable, deadLetters, paused, settings, ...(q.suspended ? { suspended: q.suspended } : {}) };
+  return {
+    ready,
+    inFlight,
+    delayed,
+    retrying,
+    blocked,
+    runnable,
+    deadLetters,
+    paused,
+    settings,
+    ...(q.suspended ? { suspended: q.suspended } : {}),
+  };
 }
 
 function groupOf(method: string, options: { group?: string }): string | undefined {
@@ -82,7 +108,10 @@ export class Queue<T = unknown, R = unknown> {
     this.schedules = new Schedules(transport, this.#path);
   }
 
-  /** Publishes bytes or a string as they are, and anything else as JSON. Resolves when the job is on disk. */
+  /**
+   * Publishes bytes or a string as they are, and anything else as JSON. Resolves when the job is on
+   * disk.
+   */
   async publish(value: T, options: PublishOptions = {}): Promise<JobHandle<T, R>> {
     try {
       checkOptions("publish", options, publishOptions);
@@ -97,7 +126,12 @@ export class Queue<T = unknown, R = unknown> {
   work(handler: Handler<T, R>, options: WorkerOptions = {}): Worker {
     if (typeof handler !== "function") throw invalid("the handler must be a function");
     const store = new BrokerStore(this.#transport, this.name);
-    return new Worker(this.#transport, this.name, (log) => new Runner({ handler: handler as Handler, store: () => store }, log), options);
+    return new Worker(
+      this.#transport,
+      this.name,
+      (log) => new Runner({ handler: handler as Handler, store: () => store }, log),
+      options,
+    );
   }
 
   /** Refers to a job by its id, without a request. */
@@ -108,7 +142,14 @@ export class Queue<T = unknown, R = unknown> {
   /** Finds the newest job that has a name. A job gives up its name when it ends. */
   async find(name: string): Promise<JobHandle<T, R> | undefined> {
     try {
-      return this.job((await this.#transport.call<WireJob>("GET", `${this.#path}/jobs`, { expect: "job", query: { name } })).job);
+      return this.job(
+        (
+          await this.#transport.call<WireJob>("GET", `${this.#path}/jobs`, {
+            expect: "job",
+            query: { name },
+          })
+        ).job,
+      );
     } catch (error) {
       if (error instanceof NotFoundError && error.code === "UNKNOWN_JOB") return undefined;
       throw error;
@@ -116,16 +157,31 @@ export class Queue<T = unknown, R = unknown> {
   }
 
   /** Like `signal` of a handle, for the job that has a name. */
-  async signal(name: string, signal: string, value?: unknown, options: { id?: string } = {}): Promise<boolean> {
+  async signal(
+    name: string,
+    signal: string,
+    value?: unknown,
+    options: { id?: string } = {},
+  ): Promise<boolean> {
     const call = { expect: "job", query: { name }, body: encodeSignal(signal, value, options) };
-    return !(await this.#transport.call<{ deduplicated?: boolean }>("POST", `${this.#path}/jobs/signal`, call)).deduplicated;
+    return !(
+      await this.#transport.call<{ deduplicated?: boolean }>(
+        "POST",
+        `${this.#path}/jobs/signal`,
+        call,
+      )
+    ).deduplicated;
   }
 
   /** Lists the jobs that have not ended, or those of one state, without their values. */
   async *jobs(filter: JobFilter | SuspendedFilter = {}): AsyncGenerator<JobInfo<T, R>> {
     let after: string | undefined;
     do {
-      const page = await this.#transport.call<{ items: WireJob[]; next?: string }>("GET", `${this.#path}/jobs`, { expect: "items", query: { ...filter, after } });
+      const page = await this.#transport.call<{ items: WireJob[]; next?: string }>(
+        "GET",
+        `${this.#path}/jobs`,
+        { expect: "items", query: { ...filter, after } },
+      );
       yield* page.items.map(decodeJob<T, R>);
       after = page.next;
     } while (after);
@@ -133,12 +189,22 @@ export class Queue<T = unknown, R = unknown> {
 
   /** Cancels the jobs of a state, key or task, and counts them. */
   async cancelJobs(filter: JobFilter | SuspendedFilter): Promise<number> {
-    return (await this.#transport.call<{ changed: number }>("DELETE", `${this.#path}/jobs`, { expect: "changed", query: { ...filter } })).changed;
+    return (
+      await this.#transport.call<{ changed: number }>("DELETE", `${this.#path}/jobs`, {
+        expect: "changed",
+        query: { ...filter },
+      })
+    ).changed;
   }
 
   /** Retries the jobs of a state, key or task, and counts them. */
   async retryJobs(filter: JobFilter): Promise<number> {
-    return (await this.#transport.call<{ changed: number }>("POST", `${this.#path}/jobs/retry`, { expect: "changed", query: { ...filter } })).changed;
+    return (
+      await this.#transport.call<{ changed: number }>("POST", `${this.#path}/jobs/retry`, {
+        expect: "changed",
+        query: { ...filter },
+      })
+    ).changed;
   }
 
   /** Creates the queue. One that exists stays as it is, and `ignored` names what differs. */
@@ -146,13 +212,20 @@ export class Queue<T = unknown, R = unknown> {
     checkOptions("create", options, { order: 1, settings: 1, deadLetterTopic: 1 });
     const { order, settings, deadLetterTopic } = options;
     const body = { queue: true, order, settings, dead_letter_topic: deadLetterTopic };
-    const queue = await this.#transport.call<WireQueue>("PUT", this.#path, { expect: "settings", body });
+    const queue = await this.#transport.call<WireQueue>("PUT", this.#path, {
+      expect: "settings",
+      body,
+    });
     return { ...decode(queue), ignored: queue.ignored ?? [] };
   }
 
   /** Changes settings, also for running workers. It creates a missing queue. */
   async configure(settings: Settings): Promise<QueueInfo> {
-    return decode(await this.#transport.withQueue(this.#path, () => this.#transport.call("PATCH", this.#path, { expect: "settings", body: { settings } })));
+    return decode(
+      await this.#transport.withQueue(this.#path, () =>
+        this.#transport.call("PATCH", this.#path, { expect: "settings", body: { settings } }),
+      ),
+    );
   }
 
   /** Returns the exact counts and the settings. */
@@ -162,15 +235,23 @@ export class Queue<T = unknown, R = unknown> {
 
   /** No further job starts, on any worker. Running jobs finish, and publishes go on. */
   async pause(options: { group?: string } = {}): Promise<void> {
-    await this.#transport.call("POST", `${this.#path}/pause`, { expect: "paused", query: { group: groupOf("pause", options) } });
+    await this.#transport.call("POST", `${this.#path}/pause`, {
+      expect: "paused",
+      query: { group: groupOf("pause", options) },
+    });
   }
 
   async resume(options: { group?: string } = {}): Promise<void> {
-    await this.#transport.call("POST", `${this.#path}/resume`, { expect: "paused", query: { group: groupOf("resume", options) } });
+    await this.#transport.call("POST", `${this.#path}/resume`, {
+      expect: "paused",
+      query: { group: groupOf("resume", options) },
+    });
   }
 
   /** Deletes the queue with its jobs. Resolves to whether it existed. */
   async delete(): Promise<boolean> {
-    return (await this.#transport.call<{ deleted: boolean }>("DELETE", this.#path, { expect: "deleted" })).deleted;
+    return (
+      await this.#transport.call<{ deleted: boolean }>("DELETE", this.#path, { expect: "deleted" })
+    ).deleted;
   }
 }

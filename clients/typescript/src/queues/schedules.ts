@@ -1,6 +1,16 @@
 import type { Duration } from "../common/duration.js";
 import { checkOptions, withoutBackoffObject } from "../common/options.js";
-import { decodeHeaders, decodeKey, encodeDuration, encodeMessage, jobOptions, Payload, type MessageOptions, type Priority, type WireContent } from "../common/payload.js";
+import {
+  decodeHeaders,
+  decodeKey,
+  encodeDuration,
+  encodeMessage,
+  jobOptions,
+  Payload,
+  type MessageOptions,
+  type Priority,
+  type WireContent,
+} from "../common/payload.js";
 import { segment, type Transport } from "../transport/transport.js";
 import { JobHandle } from "./handle.js";
 
@@ -13,7 +23,9 @@ export interface ScheduleOptions<T = unknown> extends MessageOptions {
   every?: Duration;
   /** The value of its jobs. Default: empty. */
   value?: T;
-  /** Whether one job stands for the occurrences that an outage has missed (the default), or none. */
+  /**
+   * Whether one job stands for the occurrences that an outage has missed (the default), or none.
+   */
   missed?: "once" | "skip";
   /** By default an occurrence is skipped until the last job has ended. */
   overlap?: "skip" | "allow";
@@ -44,7 +56,24 @@ export interface Schedule<T = unknown> {
   warnings?: string[];
 }
 
-export interface WireSchedule extends WireContent, Pick<Schedule, "name" | "cron" | "tz" | "every" | "missed" | "overlap" | "paused" | "counts" | "warnings" | "attempts" | "backoff" | "expires"> {
+export interface WireSchedule
+  extends
+    WireContent,
+    Pick<
+      Schedule,
+      | "name"
+      | "cron"
+      | "tz"
+      | "every"
+      | "missed"
+      | "overlap"
+      | "paused"
+      | "counts"
+      | "warnings"
+      | "attempts"
+      | "backoff"
+      | "expires"
+    > {
   backoff_max?: string;
   next: string[];
   last_job?: { job: string; time: string };
@@ -52,13 +81,50 @@ export interface WireSchedule extends WireContent, Pick<Schedule, "name" | "cron
 
 export function encodeSchedule(options: ScheduleOptions): Record<string, unknown> {
   const { cron, tz, missed, overlap, value = "" } = options;
-  return { ...encodeMessage(value, options), cron, tz, every: encodeDuration("every", options.every, "1s", "400d"), missed, overlap };
+  return {
+    ...encodeMessage(value, options),
+    cron,
+    tz,
+    every: encodeDuration("every", options.every, "1s", "400d"),
+    missed,
+    overlap,
+  };
 }
 
 function decode<T>(s: WireSchedule): Schedule<T> {
-  const { name, cron, tz, every, missed, overlap, paused, counts, warnings, priority = "normal", task, attempts, backoff, backoff_max: backoffMax, expires } = s;
+  const {
+    name,
+    cron,
+    tz,
+    every,
+    missed,
+    overlap,
+    paused,
+    counts,
+    warnings,
+    priority = "normal",
+    task,
+    attempts,
+    backoff,
+    backoff_max: backoffMax,
+    expires,
+  } = s;
   return {
-    name, cron, tz, every, missed, overlap, paused, counts, warnings, priority, task, attempts, backoff, backoffMax, expires,
+    name,
+    cron,
+    tz,
+    every,
+    missed,
+    overlap,
+    paused,
+    counts,
+    warnings,
+    priority,
+    task,
+    attempts,
+    backoff,
+    backoffMax,
+    expires,
     value: new Payload(s.value, s.value_encoding),
     key: decodeKey(s),
     headers: decodeHeaders(s),
@@ -77,11 +143,29 @@ export class Schedules<T = unknown, R = unknown> {
     this.#queuePath = queuePath;
   }
 
-  /** Makes or changes a schedule. An unchanged one keeps its next time, so call it at each start. */
+  /**
+   * Makes or changes a schedule. An unchanged one keeps its next time, so call it at each start.
+   */
   async set(name: string, options: ScheduleOptions<T>): Promise<Schedule<T>> {
-    checkOptions("schedules.set", options, { cron: 1, tz: 1, every: 1, value: 1, missed: 1, overlap: 1, key: 1, priority: 1, headers: 1, task: 1, ...jobOptions });
+    checkOptions("schedules.set", options, {
+      cron: 1,
+      tz: 1,
+      every: 1,
+      value: 1,
+      missed: 1,
+      overlap: 1,
+      key: 1,
+      priority: 1,
+      headers: 1,
+      task: 1,
+      ...jobOptions,
+    });
     const body = encodeSchedule(withoutBackoffObject(options));
-    return decode(await this.#transport.withQueue(this.#queuePath, () => this.#transport.call("PUT", this.#path(name), { expect: "counts", body })));
+    return decode(
+      await this.#transport.withQueue(this.#queuePath, () =>
+        this.#transport.call("PUT", this.#path(name), { expect: "counts", body }),
+      ),
+    );
   }
 
   async get(name: string): Promise<Schedule<T>> {
@@ -91,29 +175,45 @@ export class Schedules<T = unknown, R = unknown> {
   async *list(): AsyncGenerator<Schedule<T>> {
     let after: string | undefined;
     do {
-      const page = await this.#transport.call<{ items: WireSchedule[]; next?: string }>("GET", `${this.#queuePath}/schedules`, { expect: "items", query: { after } });
+      const page = await this.#transport.call<{ items: WireSchedule[]; next?: string }>(
+        "GET",
+        `${this.#queuePath}/schedules`,
+        { expect: "items", query: { after } },
+      );
       yield* page.items.map(decode<T>);
       after = page.next;
     } while (after);
   }
 
   async pause(name: string): Promise<Schedule<T>> {
-    return decode(await this.#transport.call("POST", `${this.#path(name)}/pause`, { expect: "counts" }));
+    return decode(
+      await this.#transport.call("POST", `${this.#path(name)}/pause`, { expect: "counts" }),
+    );
   }
 
   async resume(name: string): Promise<Schedule<T>> {
-    return decode(await this.#transport.call("POST", `${this.#path(name)}/resume`, { expect: "counts" }));
+    return decode(
+      await this.#transport.call("POST", `${this.#path(name)}/resume`, { expect: "counts" }),
+    );
   }
 
   /** Publishes its job now. Resolves to undefined if `overlap` skips the run. */
   async run(name: string): Promise<JobHandle<T, R> | undefined> {
-    const run = await this.#transport.call<{ job: string; skipped: boolean }>("POST", `${this.#path(name)}/run`, { expect: "skipped", unsafe: true });
+    const run = await this.#transport.call<{ job: string; skipped: boolean }>(
+      "POST",
+      `${this.#path(name)}/run`,
+      { expect: "skipped", unsafe: true },
+    );
     return run.skipped ? undefined : new JobHandle(this.#transport, this.#queuePath, run.job);
   }
 
   /** Resolves to whether it existed. */
   async delete(name: string): Promise<boolean> {
-    return (await this.#transport.call<{ deleted: boolean }>("DELETE", this.#path(name), { expect: "deleted" })).deleted;
+    return (
+      await this.#transport.call<{ deleted: boolean }>("DELETE", this.#path(name), {
+        expect: "deleted",
+      })
+    ).deleted;
   }
 
   #path(name: string): string {

@@ -66,9 +66,13 @@ export class Waits {
       for (let isFirst = true; ; isFirst = false) {
         signal?.throwIfAborted();
         let state: WireJob | undefined;
-        if (this.#polls < pollsMax) state = await this.#poll(job, deadline, signal);
-        else if (performance.now() >= this.#watchAt) state = await this.#watch(job, deadline, signal);
-        else if (!isFirst) await this.#pause(began, deadline, signal);
+        if (this.#polls < pollsMax) {
+          state = await this.#poll(job, deadline, signal);
+        } else if (performance.now() >= this.#watchAt) {
+          state = await this.#watch(job, deadline, signal);
+        } else if (!isFirst) {
+          await this.#pause(began, deadline, signal);
+        }
         signal?.throwIfAborted();
         try {
           state ??= await this.#lookUp(job);
@@ -77,8 +81,13 @@ export class Waits {
           if (hasEnded(state) || performance.now() >= deadline) return state;
         } catch (error) {
           // One slow lookup fails all that are queued. That is no outage while others get answers.
-          outageAt = Math.max(Math.min(outageAt, performance.now() - lookupMillis), this.#answeredAt);
-          const isOver = performance.now() + lookupMillis >= deadline || performance.now() - outageAt >= this.#transport.timeoutMillis;
+          outageAt = Math.max(
+            Math.min(outageAt, performance.now() - lookupMillis),
+            this.#answeredAt,
+          );
+          const isOver =
+            performance.now() + lookupMillis >= deadline ||
+            performance.now() - outageAt >= this.#transport.timeoutMillis;
           if (isOver || !(error instanceof UnavailableError)) throw withCallersStack(error);
         }
       }
@@ -87,21 +96,40 @@ export class Waits {
     }
   }
 
-  async #poll(job: JobAddress, deadline: number, signal: AbortSignal | undefined): Promise<WireJob> {
+  async #poll(
+    job: JobAddress,
+    deadline: number,
+    signal: AbortSignal | undefined,
+  ): Promise<WireJob> {
     const left = Math.max(0, deadline - performance.now());
     const timeoutMillis = Math.min(Math.max(left, lookupMillis), this.#transport.timeoutMillis);
     this.#polls++;
     try {
-      return await this.#get(job, { waitMillis: Math.min(left, pollMillis), timeoutMillis, deadline: deadline + lookupMillis, signal });
+      return await this.#get(job, {
+        waitMillis: Math.min(left, pollMillis),
+        timeoutMillis,
+        deadline: deadline + lookupMillis,
+        signal,
+      });
     } finally {
       this.#polls--;
     }
   }
 
   /** Resolves to undefined if a lookup must tell the job's state, or the error for this one id. */
-  async #watch({ path, id, group }: JobAddress, deadline: number, signal: AbortSignal | undefined): Promise<WireJob | undefined> {
+  async #watch(
+    { path, id, group }: JobAddress,
+    deadline: number,
+    signal: AbortSignal | undefined,
+  ): Promise<WireJob | undefined> {
     const poll: Poll = (jobs, abandoned) =>
-      this.#transport.call("POST", `${path}/jobs/wait`, { expect: "failed", query: { group }, body: { jobs }, waitMillis: pollMillis, signal: abandoned });
+      this.#transport.call("POST", `${path}/jobs/wait`, {
+        expect: "failed",
+        query: { group },
+        body: { jobs },
+        waitMillis: pollMillis,
+        signal: abandoned,
+      });
     const key = JSON.stringify([path, group]);
     const watch = this.#watches.get(key) ?? new Watch(poll);
     this.#watches.set(key, watch);
@@ -117,7 +145,11 @@ export class Waits {
   /** A young wait asks often. The old ones together ask at most 500 times a second. */
   async #pause(began: number, deadline: number, signal: AbortSignal | undefined): Promise<void> {
     const now = performance.now();
-    const pause = Math.min((now - began) / 2 + 5, Math.max(1000, 2 * this.#waits), Math.max(0, deadline - now));
+    const pause = Math.min(
+      (now - began) / 2 + 5,
+      Math.max(1000, 2 * this.#waits),
+      Math.max(0, deadline - now),
+    );
     await sleep(pause, undefined, { signal }).catch(() => {});
   }
 
@@ -138,13 +170,19 @@ export class Waits {
       } catch (error) {
         lookup.reject(error);
         // If each found the outage for itself, the last would be far beyond its deadline.
-        if (error instanceof UnavailableError) for (const queued of this.#lookups.splice(0)) queued.reject(error);
+        if (error instanceof UnavailableError) {
+          for (const queued of this.#lookups.splice(0)) queued.reject(error);
+        }
       }
     }
     this.#openLookups--;
   }
 
   #get(job: JobAddress, call: Partial<Call>): Promise<WireJob> {
-    return this.#transport.call("GET", jobPath(job), { ...call, expect: "job", query: { group: job.group } });
+    return this.#transport.call("GET", jobPath(job), {
+      ...call,
+      expect: "job",
+      query: { group: job.group },
+    });
   }
 }

@@ -3,7 +3,10 @@ import { MortarMQError } from "../common/errors.js";
 import type { WireJob } from "../common/info.js";
 
 /** A long poll. It returns jobs that have ended, and those that cannot be looked up. */
-export type Poll = (ids: string[], signal: AbortSignal) => Promise<{ items: WireJob[]; failed: { job: string }[] }>;
+export type Poll = (
+  ids: string[],
+  signal: AbortSignal,
+) => Promise<{ items: WireJob[]; failed: { job: string }[] }>;
 
 interface Waiter {
   id: string;
@@ -30,10 +33,19 @@ export class Watch {
     this.#poll = poll;
   }
 
-  /** Resolves to the job when it has ended. Resolves to undefined if the time is up, the signal aborts or the id is refused. */
-  async wait(id: string, waitMillis: number, signal: AbortSignal | undefined): Promise<WireJob | undefined> {
+  /**
+   * Resolves to the job when it has ended. Resolves to undefined if the time is up, the signal
+   * aborts or the id is refused.
+   */
+  async wait(
+    id: string,
+    waitMillis: number,
+    signal: AbortSignal | undefined,
+  ): Promise<WireJob | undefined> {
     let waiter!: Waiter;
-    const ended = new Promise<WireJob | undefined>((resolve, reject) => (waiter = { id, resolve, reject }));
+    const ended = new Promise<WireJob | undefined>(
+      (resolve, reject) => (waiter = { id, resolve, reject }),
+    );
     const giveUp = () => waiter.resolve(undefined);
     const timer = setTimeout(giveUp, Math.min(waitMillis, 2 ** 31 - 1));
     signal?.addEventListener("abort", giveUp);
@@ -45,7 +57,9 @@ export class Watch {
       signal?.removeEventListener("abort", giveUp);
       this.#unsent.delete(waiter);
       // A request that nobody awaits would keep the process alive.
-      if (waiter.request?.waiters.delete(waiter) && waiter.request.waiters.size === 0) this.#abandon(waiter.request);
+      if (waiter.request?.waiters.delete(waiter) && waiter.request.waiters.size === 0) {
+        this.#abandon(waiter.request);
+      }
     }
   }
 
@@ -59,7 +73,13 @@ export class Watch {
     // about its size, which keeps them few and repeats each id only a few times.
     for (const request of [...this.#requests].toSorted((a, b) => a.waiters.size - b.waiters.size)) {
       const { size } = request.waiters;
-      if (this.#requests.size < 4 || size > 2 * this.#unsent.size || size + this.#unsent.size > this.#batchMax) break;
+      if (
+        this.#requests.size < 4 ||
+        size > 2 * this.#unsent.size ||
+        size + this.#unsent.size > this.#batchMax
+      ) {
+        break;
+      }
       for (const waiter of request.waiters) this.#unsent.add(waiter);
       this.#abandon(request);
     }
@@ -77,7 +97,8 @@ export class Watch {
       const { items, failed } = await this.#poll([...ids], request.controller.signal);
       const answers = new Map<string, WireJob | undefined>(items.map((item) => [item.job, item]));
       for (const { job } of failed) answers.set(job, undefined);
-      // The broker may spell an id otherwise than its caller. Only a lookup of each then tells whose it is.
+      // The broker may spell an id otherwise than its caller. Only a lookup of each then tells
+      // whose it is.
       const isUnclear = items.some((item) => !ids.has(item.job));
       for (const waiter of request.waiters) {
         if (isUnclear || answers.has(waiter.id)) waiter.resolve(answers.get(waiter.id));

@@ -12,13 +12,21 @@ import { Sync, type Declared } from "./declarations.js";
 
 /** The workers of an app's queues. Each starts once the broker has its queue's declarations. */
 export class AppWorker {
-  /** Resolves when all have closed. Rejects if the broker refuses one for good, as for a wrong token or setting. */
+  /**
+   * Resolves when all have closed. Rejects if the broker refuses one for good, as for a wrong token
+   * or setting.
+   */
   readonly closed: Promise<void>;
   readonly #workers: Worker[] = [];
   readonly #closing = new AbortController();
 
   /** `queues` has the concurrency of each. */
-  constructor(transport: Transport, queues: Map<Declared, number>, executor: (log: Log) => Executor, options: WorkerOptions) {
+  constructor(
+    transport: Transport,
+    queues: Map<Declared, number>,
+    executor: (log: Log) => Executor,
+    options: WorkerOptions,
+  ) {
     const { signals = true, logger = console } = options;
     for (const concurrency of queues.values()) workerLimits({ ...options, concurrency });
     setMaxListeners(0, this.#closing.signal);
@@ -26,18 +34,27 @@ export class AppWorker {
     const all = [...queues].map(async ([declared, concurrency]) => {
       await this.#prepare(transport, declared, new Log(logger, declared.queue));
       if (this.#closing.signal.aborted) return;
-      const worker = new Worker(transport, declared.queue, executor, { ...options, concurrency, signals: false });
+      const worker = new Worker(transport, declared.queue, executor, {
+        ...options,
+        concurrency,
+        signals: false,
+      });
       this.#workers.push(worker);
       await worker.closed;
     });
-    this.closed = Promise.all(all).then(() => {}).finally(async () => {
-      void this.close();
-      await Promise.allSettled(all);
-      ignoreSignals?.();
-    });
+    this.closed = Promise.all(all)
+      .then(() => {})
+      .finally(async () => {
+        void this.close();
+        await Promise.allSettled(all);
+        ignoreSignals?.();
+      });
   }
 
-  /** Takes no more jobs, and lets running ones finish. After the grace it aborts their signals and gives them back. */
+  /**
+   * Takes no more jobs, and lets running ones finish. After the grace it aborts their signals and
+   * gives them back.
+   */
   close(options: { grace?: Duration } = {}): Promise<void> {
     refuseUnknown("close", options, { grace: 1 });
     this.#closing.abort();
@@ -60,7 +77,10 @@ export class AppWorker {
           if (!hasWarned) log.warn(`${error.message}; the worker keeps trying`);
           hasWarned = true;
           await sleep(100);
-        } else if (error instanceof ConflictError || (error instanceof AuthError && error.code === "NOT_PERMITTED")) {
+        } else if (
+          error instanceof ConflictError ||
+          (error instanceof AuthError && error.code === "NOT_PERMITTED")
+        ) {
           log.warn(`the declared ${parts.shift()} are not applied: ${error.message}`);
         } else {
           throw error;

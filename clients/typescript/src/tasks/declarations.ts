@@ -23,25 +23,41 @@ interface WireSettings {
 export const appHeader = "mortarmq-app";
 
 /** These retry for about a day. */
-export const queueDefaults = { delivery_max_attempts: 32, retry_backoff_base_ms: 2000, retry_backoff_max_ms: 4_500_000, retry_jitter_percent: 20, retry_keeps_name: 1 };
+export const queueDefaults = {
+  delivery_max_attempts: 32,
+  retry_backoff_base_ms: 2000,
+  retry_backoff_max_ms: 4_500_000,
+  retry_jitter_percent: 20,
+  retry_keeps_name: 1,
+};
 
 const advice = "`mortarmq-worker sync` overwrites it";
 
 /** A misspelt queue would be created, and its worker would idle. */
 export function findQueue(all: Declared[], name: string): Declared {
   const declared = all.find(({ queue }) => queue === name);
-  if (!declared) throw invalid(`the app has no queue ${JSON.stringify(name)}, only ${all.map(({ queue }) => queue).join(", ")}: app.queue(name) declares a further one`);
+  if (!declared) {
+    throw invalid(
+      `the app has no queue ${JSON.stringify(name)}, only ` +
+        `${all.map(({ queue }) => queue).join(", ")}: app.queue(name) declares a further one`,
+    );
+  }
   return declared;
 }
 
 /** Makes a transport create missing queues as an app does. */
 export function createAsDeclared(transport: Transport, all: () => Iterable<Declared>): void {
-  transport.queueSpec = (path) => queueSpec([...all()].find(({ queue }) => queuePath(queue) === path));
+  transport.queueSpec = (path) =>
+    queueSpec([...all()].find(({ queue }) => queuePath(queue) === path));
 }
 
 /** Returns the body of the request that creates a queue. */
 export function queueSpec(declared: Declared | undefined): object {
-  return { queue: true, order: declared?.order, settings: { ...queueDefaults, ...declared?.settings } };
+  return {
+    queue: true,
+    order: declared?.order,
+    settings: { ...queueDefaults, ...declared?.settings },
+  };
 }
 
 /** Brings the declarations of one queue to the broker. */
@@ -53,8 +69,17 @@ export class Sync {
   readonly #say: (line: string) => void;
   readonly #signal: AbortSignal | undefined;
 
-  /** With `overwrite`, `say` gets the changes. Otherwise only what is missing is added, and `say` gets what differs. */
-  constructor(transport: Transport, declared: Declared, overwrite: boolean, say: (line: string) => void, signal?: AbortSignal) {
+  /**
+   * With `overwrite`, `say` gets the changes. Otherwise only what is missing is added, and `say`
+   * gets what differs.
+   */
+  constructor(
+    transport: Transport,
+    declared: Declared,
+    overwrite: boolean,
+    say: (line: string) => void,
+    signal?: AbortSignal,
+  ) {
     this.#transport = transport;
     this.#declared = declared;
     this.#path = queuePath(declared.queue);
@@ -72,38 +97,60 @@ export class Sync {
     };
     const queue = await this.#transport.withQueue(this.#path, read, this.#signal);
     if (Object.keys(settings).length === 0 && !order) return;
-    // Only the broker knows that "2m" is 120000. For a queue that exists, a PUT changes nothing and names what differs.
-    const compared = await this.#call<WireSettings>("PUT", "", "settings", { queue: true, order, settings }).catch((error: unknown) => {
+    // Only the broker knows that "2m" is 120000. For a queue that exists, a PUT changes nothing and
+    // names what differs.
+    const compared = await this.#call<WireSettings>("PUT", "", "settings", {
+      queue: true,
+      order,
+      settings,
+    }).catch((error: unknown) => {
       if (!(error instanceof AuthError)) throw error;
     });
     const changes: Settings = {};
     for (const [name, value] of Object.entries(settings)) {
       const has = queue.settings.find((setting) => setting.name === name);
       const present = String(has?.text ?? has?.value);
-      const differs = compared ? compared.ignored?.includes(`settings.${name}`) : present !== String(typeof value === "boolean" ? Number(value) : value);
+      const differs = compared
+        ? compared.ignored?.includes(`settings.${name}`)
+        : present !== String(typeof value === "boolean" ? Number(value) : value);
       if (!differs) continue;
       if (this.#overwrite || !has || has.source === "default") changes[name] = value;
       else this.#say(`${name} is ${present}, and the app declares ${value}: ${advice}`);
     }
-    if (Object.keys(changes).length > 0) await this.#call("PATCH", "", "settings", { settings: changes });
-    if (this.#overwrite) for (const [name, value] of Object.entries(changes)) this.#say(`set ${name}=${value}`);
+    if (Object.keys(changes).length > 0) {
+      await this.#call("PATCH", "", "settings", { settings: changes });
+    }
+    if (this.#overwrite) {
+      for (const [name, value] of Object.entries(changes)) this.#say(`set ${name}=${value}`);
+    }
   }
 
   async schedules(): Promise<void> {
     for (const schedule of this.#declared.schedules) {
       const name = String(schedule.task);
       const path = `/schedules/${segment("the name of a task", name)}`;
-      const present = await this.#call<WireSchedule>("GET", path, "counts").catch((error: unknown) => {
-        if (!(error instanceof NotFoundError)) throw error;
-      });
+      const present = await this.#call<WireSchedule>("GET", path, "counts").catch(
+        (error: unknown) => {
+          if (!(error instanceof NotFoundError)) throw error;
+        },
+      );
       const differing = present && differences(schedule, present);
       if (differing?.length === 0) continue;
       if (differing && !this.#overwrite) {
-        this.#say(`the schedule ${name} differs from the app's in ${differing.join(", ")}: ${advice}`);
+        this.#say(
+          `the schedule ${name} differs from the app's in ${differing.join(", ")}: ${advice}`,
+        );
         continue;
       }
-      const { warnings = [] } = await this.#call<WireSchedule>("PUT", path, "counts", schedule).catch((error: Error) => {
-        throw this.#signal?.aborted ? error : Object.assign(error, { message: `the schedule ${name}: ${error.message}` });
+      const { warnings = [] } = await this.#call<WireSchedule>(
+        "PUT",
+        path,
+        "counts",
+        schedule,
+      ).catch((error: Error) => {
+        throw this.#signal?.aborted
+          ? error
+          : Object.assign(error, { message: `the schedule ${name}: ${error.message}` });
       });
       if (this.#overwrite) this.#say(`set the schedule ${name}`);
       for (const warning of warnings) this.#say(`the schedule ${name}: ${warning}`);
@@ -113,12 +160,20 @@ export class Sync {
   #call<T>(method: string, path: string, expect: string, body?: object): Promise<T> {
     // A worker tries again, and the short timeout brings an outage into its log soon.
     const patience = this.#overwrite ? {} : { timeoutMillis: 3000, answerMillis: 20_000 };
-    return this.#transport.call(method, this.#path + path, { expect, body, signal: this.#signal, ...patience });
+    return this.#transport.call(method, this.#path + path, {
+      expect,
+      body,
+      signal: this.#signal,
+      ...patience,
+    });
   }
 }
 
 function differences(declared: Record<string, unknown>, present: WireSchedule): string[] {
-  const ours = comparable({ ...declared, app: (declared.headers as Record<string, string>)[appHeader] });
+  const ours = comparable({
+    ...declared,
+    app: (declared.headers as Record<string, string>)[appHeader],
+  });
   const theirs = comparable({ ...present, app: decodeHeaders(present)[appHeader] });
   return Object.keys(ours).filter((field) => ours[field] !== theirs[field]);
 }
@@ -129,6 +184,18 @@ function comparable(schedule: Record<string, unknown>): Record<string, unknown> 
   const words = String(cron).trim().split(/\s+/);
   if (words[0]!.includes("TZ=")) words.push(words.shift()!.split("=")[1]!);
   const [zone = tz] = words.splice(words[0]!.startsWith("@") ? 1 : 5);
-  const times = ["every", "backoff", "backoff_max", "expires"].map((field) => [field, schedule[field] && millis(field, String(schedule[field]), 0, Infinity)]);
-  return { app, task, value: value || "{}", attempts, cron: words.join(" "), tz: zone, priority, ...Object.fromEntries(times) };
+  const times = ["every", "backoff", "backoff_max", "expires"].map((field) => [
+    field,
+    schedule[field] && millis(field, String(schedule[field]), 0, Infinity),
+  ]);
+  return {
+    app,
+    task,
+    value: value || "{}",
+    attempts,
+    cron: words.join(" "),
+    tz: zone,
+    priority,
+    ...Object.fromEntries(times),
+  };
 }

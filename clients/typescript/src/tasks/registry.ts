@@ -17,7 +17,13 @@ import { Runner } from "../worker/runner.js";
 import { BrokerStore, type NewChild } from "../workflows/store.js";
 import { appHeader, createAsDeclared, queueSpec, type Declared } from "./declarations.js";
 import { checkOutbox, insertJob, jobInOutbox } from "./outbox.js";
-import { TaskHandle, type Definition, type Middleware, type TaskCall, type TaskOptions } from "./task.js";
+import {
+  TaskHandle,
+  type Definition,
+  type Middleware,
+  type TaskCall,
+  type TaskOptions,
+} from "./task.js";
 import { withTelemetry } from "./telemetry.js";
 
 /** Takes the broker's place in a test. */
@@ -26,11 +32,25 @@ export interface StandIn {
   job(id: string): JobRef;
 }
 
-const taskOptions = { queue: 1, schema: 1, timeout: 1, priority: 1, cron: 1, tz: 1, every: 1, ...jobOptions } as const;
-const unbornChild = new TaskHandle(jobWithoutId("a child has no id while it passes the middleware"));
+const taskOptions = {
+  queue: 1,
+  schema: 1,
+  timeout: 1,
+  priority: 1,
+  cron: 1,
+  tz: 1,
+  every: 1,
+  ...jobOptions,
+} as const;
+const unbornChild = new TaskHandle(
+  jobWithoutId("a child has no id while it passes the middleware"),
+);
 const priorities = ["lowest", "low", "normal", "high", "highest"];
 
-/** The inside of an App: its tasks, and a job's way from a publish to the broker and from a worker to its handler. */
+/**
+ * The inside of an App: its tasks, and a job's way from a publish to the broker and from a worker
+ * to its handler.
+ */
 export class Registry {
   readonly name: string | undefined;
   readonly tasks = new Map<string, Definition>();
@@ -69,7 +89,9 @@ export class Registry {
   }
 
   define(name: string, options: TaskOptions & { schema?: Schema }): Definition {
-    if (typeof name !== "string" || name === "" || Buffer.byteLength(name) > 255) throw invalid(`the name of a task must have 1 to 255 bytes, not be ${inspect(name)}`);
+    if (typeof name !== "string" || name === "" || Buffer.byteLength(name) > 255) {
+      throw invalid(`the name of a task must have 1 to 255 bytes, not be ${inspect(name)}`);
+    }
     if (this.tasks.has(name)) throw invalid(`two tasks have the name ${name}`);
     refuseUnknown(`the task ${name}`, options, taskOptions);
     try {
@@ -81,10 +103,14 @@ export class Registry {
 
   #define(name: string, options: TaskOptions & { schema?: Schema }): Definition {
     const { queue = "default", schema, timeout, cron, tz, every, ...ofJobs } = options;
-    if (schema !== undefined && typeof schema?.["~standard"]?.validate !== "function") throw invalid("schema must be a Standard Schema, such as z.object({...})");
+    if (schema !== undefined && typeof schema?.["~standard"]?.validate !== "function") {
+      throw invalid("schema must be a Standard Schema, such as z.object({...})");
+    }
     if (cron !== undefined && every !== undefined) throw invalid("give it cron or every, not both");
     // `cron: undefined` switches a schedule off, whatever its zone.
-    if (tz !== undefined && cron === undefined && (every !== undefined || !("cron" in options))) throw invalid("tz needs cron");
+    if (tz !== undefined && cron === undefined && (every !== undefined || !("cron" in options))) {
+      throw invalid("tz needs cron");
+    }
     checkPriority(ofJobs.priority);
     encodeMessage("", ofJobs); // checks the others
     if (timeout !== undefined) this.timeouts.set(name, millis("timeout", timeout, 1));
@@ -92,9 +118,23 @@ export class Registry {
     const declared = this.declared(queue);
     if (cron !== undefined || every !== undefined) {
       const checked = checkArguments(schema, {});
-      if (isPromise(checked)) checked.catch(() => {}); // its jobs will show the error
-      else if (checked.problem !== undefined) throw invalid(`its schedule runs it without arguments: ${checked.problem}`);
-      declared.schedules.push(encodeSchedule({ ...ofJobs, task: name, cron, tz, every, value: {}, headers: this.name ? { [appHeader]: this.name } : {} }));
+      if (isPromise(checked)) {
+        checked.catch(() => {});
+      } // its jobs will show the error
+      else if (checked.problem !== undefined) {
+        throw invalid(`its schedule runs it without arguments: ${checked.problem}`);
+      }
+      declared.schedules.push(
+        encodeSchedule({
+          ...ofJobs,
+          task: name,
+          cron,
+          tz,
+          every,
+          value: {},
+          headers: this.name ? { [appHeader]: this.name } : {},
+        }),
+      );
     }
     const definition = { name, schema, defaults: { queue, ...ofJobs } };
     this.tasks.set(name, definition);
@@ -103,7 +143,11 @@ export class Registry {
 
   /** Returns the queues of the tasks that have a handler. */
   workedQueues(): string[] {
-    return [...new Set([...this.tasks.values()].filter((task) => task.handler).map((task) => task.defaults.queue))];
+    return [
+      ...new Set(
+        [...this.tasks.values()].filter((task) => task.handler).map((task) => task.defaults.queue),
+      ),
+    ];
   }
 
   publish(definition: Definition, call: TaskCall): Promise<TaskHandle> {
@@ -127,7 +171,11 @@ export class Registry {
     return next();
   }
 
-  async #send({ name, schema }: Definition, call: TaskCall, takeChild?: (child: NewChild) => void): Promise<TaskHandle> {
+  async #send(
+    { name, schema }: Definition,
+    call: TaskCall,
+    takeChild?: (child: NewChild) => void,
+  ): Promise<TaskHandle> {
     const { queue, unique, headers, priority, outbox } = call.options;
     checkPriority(priority);
     const json = toJSON(call.args);
@@ -135,17 +183,30 @@ export class Registry {
       // The schema sees what the worker will see.
       const checked = checkArguments(schema, parseJSON(json));
       const { problem } = isPromise(checked) ? await checked : checked;
-      if (problem !== undefined) throw invalid(`${name} refuses the JSON of its arguments: ${problem}`);
+      if (problem !== undefined) {
+        throw invalid(`${name} refuses the JSON of its arguments: ${problem}`);
+      }
     }
     const item = toItem(json, call.options);
     item.task = name;
     item.name = unique;
     item.headers = { "content-type": "application/json", ...headers };
     if (takeChild) {
-      if (unique || item.id || outbox) throw invalid("a child has no unique, id or outbox: publish such a job in a step");
-      if (this.queues.get(queue)?.order) throw invalid(`a child cannot go to ${queue}, which has order=key: publish such a job in a step`);
+      if (unique || item.id || outbox) {
+        throw invalid("a child has no unique, id or outbox: publish such a job in a step");
+      }
+      if (this.queues.get(queue)?.order) {
+        throw invalid(
+          `a child cannot go to ${queue}, which has order=key: publish such a job in a step`,
+        );
+      }
       const { standIn } = this;
-      takeChild({ queue, json, item: JSON.stringify(item), record: standIn && (() => standIn.publish(call, json).id) });
+      takeChild({
+        queue,
+        json,
+        item: JSON.stringify(item),
+        record: standIn && (() => standIn.publish(call, json).id),
+      });
       return unbornChild;
     }
     if (outbox !== undefined) {
@@ -156,7 +217,12 @@ export class Registry {
     }
     if (this.standIn) return new TaskHandle(this.standIn.publish(call, json));
 
-    if (!this.#publishers.has(queue)) this.#publishers.set(queue, { publisher: new Publisher(this.transport, queuePath(queue)), path: queuePath(queue) });
+    if (!this.#publishers.has(queue)) {
+      this.#publishers.set(queue, {
+        publisher: new Publisher(this.transport, queuePath(queue)),
+        path: queuePath(queue),
+      });
+    }
     const { publisher, path } = this.#publishers.get(queue)!;
     try {
       const { job = "", deduplicated } = await publisher.publish(item);
@@ -174,7 +240,10 @@ export class Registry {
   runner(log: Log): Runner {
     let made: BrokerStore | undefined;
     const store = (queue: string) => (made ??= new BrokerStore(this.transport, queue));
-    return new Runner({ handler: (job) => this.run(job), store, hasJSONResults: true, timeouts: this.timeouts }, log);
+    return new Runner(
+      { handler: (job) => this.run(job), store, hasJSONResults: true, timeouts: this.timeouts },
+      log,
+    );
   }
 
   /** The handler of all the app's queues. */
@@ -195,7 +264,9 @@ export class Registry {
     } catch (error) {
       checked = { problem: String(error) };
     }
-    return isPromise(checked) ? checked.then(proceed, (error) => proceed({ problem: String(error) })) : proceed(checked);
+    return isPromise(checked)
+      ? checked.then(proceed, (error) => proceed({ problem: String(error) }))
+      : proceed(checked);
   }
 
   #wrap(job: Job, run: () => unknown): unknown {
@@ -212,5 +283,7 @@ export class Registry {
 }
 
 function checkPriority(priority: string | undefined): void {
-  if (priority !== undefined && !priorities.includes(priority)) throw invalid(`priority must be one of ${priorities.join(", ")}, not ${inspect(priority)}`);
+  if (priority !== undefined && !priorities.includes(priority)) {
+    throw invalid(`priority must be one of ${priorities.join(", ")}, not ${inspect(priority)}`);
+  }
 }

@@ -2,9 +2,22 @@ import type { Duration } from "../common/duration.js";
 import { invalid } from "../common/errors.js";
 import type { JobInfo } from "../common/info.js";
 import { refuseUnknown } from "../common/options.js";
-import { jobOptions, parseJSON, toJSON, type JobOptions, type Priority, type Returned } from "../common/payload.js";
+import {
+  jobOptions,
+  parseJSON,
+  toJSON,
+  type JobOptions,
+  type Priority,
+  type Returned,
+} from "../common/payload.js";
 import { checkArguments, type Schema } from "../common/schema.js";
-import { resultOf, type JobHandle, type JobRef, type RetryOptions, type WaitOptions } from "../queues/handle.js";
+import {
+  resultOf,
+  type JobHandle,
+  type JobRef,
+  type RetryOptions,
+  type WaitOptions,
+} from "../queues/handle.js";
 import type { PublishOptions } from "../queues/publisher.js";
 import { concluding, Job } from "../worker/job.js";
 import type { NewChild } from "../workflows/store.js";
@@ -30,7 +43,10 @@ export interface TaskPublishOptions extends Omit<PublishOptions, "name" | "task"
   queue?: string;
   /** If a job with this text has not started, the publish returns that one. */
   unique?: string;
-  /** Inserts the job in this client's transaction of PostgreSQL, for a relay to publish. Its handle has no id. */
+  /**
+   * Inserts the job in this client's transaction of PostgreSQL, for a relay to publish. Its handle
+   * has no id.
+   */
   outbox?: Outbox;
 }
 
@@ -68,9 +84,24 @@ interface Backend {
 /** Arguments can be left out if none is required. */
 type Given<Input> = {} extends Input ? Input | void : Input;
 
-const publishOptions = { queue: 1, delay: 1, at: 1, key: 1, priority: 1, unique: 1, replace: 1, id: 1, headers: 1, outbox: 1, ...jobOptions } as const;
+const publishOptions = {
+  queue: 1,
+  delay: 1,
+  at: 1,
+  key: 1,
+  priority: 1,
+  unique: 1,
+  replace: 1,
+  id: 1,
+  headers: 1,
+  outbox: 1,
+  ...jobOptions,
+} as const;
 
-/** A named function that runs in a worker. Callers give `Input`, which the schema turns into the handler's `Args`. */
+/**
+ * A named function that runs in a worker. Callers give `Input`, which the schema turns into the
+ * handler's `Args`.
+ */
 export class Task<Input, Result, Args = Input> {
   readonly name: string;
   readonly queue: string;
@@ -82,7 +113,9 @@ export class Task<Input, Result, Args = Input> {
     this.queue = definition.defaults.queue;
     this.#definition = definition;
     this.#backend = backend;
-    preparers.set(this, (args, options) => backend.prepareChild(definition, this.#callOf(args, options)));
+    preparers.set(this, (args, options) =>
+      backend.prepareChild(definition, this.#callOf(args, options)),
+    );
   }
 
   /** States the type of the result, for a task that is declared without a handler. */
@@ -93,7 +126,9 @@ export class Task<Input, Result, Args = Input> {
   /** Gives a declared task its handler. Returns a function that removes it again. */
   handle(handler: TaskHandler<Args, Result>): () => void {
     const definition = this.#definition;
-    if (typeof handler !== "function") throw invalid(`the handler of ${this.name} must be a function`);
+    if (typeof handler !== "function") {
+      throw invalid(`the handler of ${this.name} must be a function`);
+    }
     if (definition.handler) throw invalid(`the task ${this.name} has a handler already`);
     definition.handler = handler as Definition["handler"];
     return () => {
@@ -102,9 +137,15 @@ export class Task<Input, Result, Args = Input> {
   }
 
   /** Checks the arguments, and resolves when the job is on disk. */
-  async publish(args: Given<Input>, options: TaskPublishOptions = {}): Promise<TaskHandle<Returned<Result>>> {
+  async publish(
+    args: Given<Input>,
+    options: TaskPublishOptions = {},
+  ): Promise<TaskHandle<Returned<Result>>> {
     refuseUnknown("publish", options, publishOptions);
-    return (await this.#backend.publish(this.#definition, this.#callOf(args, options))) as TaskHandle<Returned<Result>>;
+    return (await this.#backend.publish(
+      this.#definition,
+      this.#callOf(args, options),
+    )) as TaskHandle<Returned<Result>>;
   }
 
   #callOf(args: unknown, options: TaskPublishOptions): TaskCall {
@@ -115,16 +156,35 @@ export class Task<Input, Result, Args = Input> {
     return { task: this.name, args: args ?? {}, options: merged };
   }
 
-  /** Calls the handler in place, without broker, middleware, timeout or retries. Of a workflow it can only run steps. */
+  /**
+   * Calls the handler in place, without broker, middleware, timeout or retries. Of a workflow it
+   * can only run steps.
+   */
   async run(args: Given<Input>): Promise<Result> {
     const { schema, handler } = this.#definition;
     if (!handler) throw invalid(`the task ${this.name} has no handler`);
     const value = toJSON(args ?? {});
     const checked = await checkArguments(schema, parseJSON(value));
     if (checked.problem !== undefined) throw invalid(`${this.name}: ${checked.problem}`);
-    const delivery = { receipt: "", job: "", task: this.name, key: "", value, attempt: 1, max_attempts: 1, lease_ms: 0, time: new Date().toISOString() };
+    const delivery = {
+      receipt: "",
+      job: "",
+      task: this.name,
+      key: "",
+      value,
+      attempt: 1,
+      max_attempts: 1,
+      lease_ms: 0,
+      time: new Date().toISOString(),
+    };
     const workflow = new Workflow(delivery);
-    const job = new Job(delivery, { queue: this.queue, controller: new AbortController(), report() {}, workflow, useWorkflow: () => workflow });
+    const job = new Job(delivery, {
+      queue: this.queue,
+      controller: new AbortController(),
+      report() {},
+      workflow,
+      useWorkflow: () => workflow,
+    });
     return (await concluding(job, () => handler(checked.args, job))) as Result;
   }
 
@@ -158,7 +218,10 @@ export class TaskHandle<Result = unknown> {
     return this.#job.wait(options);
   }
 
-  /** Waits for the handler's return value, which is null if it had none. Rejects with a JobFailedError unless the job is done. */
+  /**
+   * Waits for the handler's return value, which is null if it had none. Rejects with a
+   * JobFailedError unless the job is done.
+   */
   async result(options?: WaitOptions): Promise<Result> {
     return parseJSON(resultOf(await this.wait(options)).text() || "null") as Result;
   }
@@ -171,7 +234,10 @@ export class TaskHandle<Result = unknown> {
     return this.#job.retry(options);
   }
 
-  /** Sends a value to the job's `waitForSignal`. Resolves to false if a signal with this `id` was sent before. */
+  /**
+   * Sends a value to the job's `waitForSignal`. Resolves to false if a signal with this `id` was
+   * sent before.
+   */
   signal(signal: string, value?: unknown, options: { id?: string } = {}): Promise<boolean> {
     return this.#job.signal(signal, value, options);
   }

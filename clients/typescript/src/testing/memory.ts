@@ -1,7 +1,16 @@
 import { fromWire, invalid } from "../common/errors.js";
 import { hasEnded, type JobInfo } from "../common/info.js";
 import { parseJSON } from "../common/payload.js";
-import { requestItemsMax, stepsMax, type Page, type Spawn, type Step, type Store, type Wait, type WireChild } from "../workflows/store.js";
+import {
+  requestItemsMax,
+  stepsMax,
+  type Page,
+  type Spawn,
+  type Step,
+  type Store,
+  type Wait,
+  type WireChild,
+} from "../workflows/store.js";
 
 type Outcome = Pick<JobInfo, "state" | "error"> & { result?: string };
 
@@ -27,7 +36,12 @@ interface Kept extends Omit<Step, "value" | "children"> {
 const bytesMax = 4 << 20;
 const depthMax = 16;
 
-const beyondLimit = (what: string): Error => fromWire({ name: "QUOTA_EXCEEDED", reason: "workflow_limit", message: `a workflow may have ${what}` });
+const beyondLimit = (what: string): Error =>
+  fromWire({
+    name: "QUOTA_EXCEEDED",
+    reason: "workflow_limit",
+    message: `a workflow may have ${what}`,
+  });
 
 /** The state of one workflow in a test, by the broker's rules. */
 export class MemoryStore implements Store {
@@ -49,7 +63,11 @@ export class MemoryStore implements Store {
 
   /** Of steps and of signals that were taken, by name. */
   values(): Record<string, unknown> {
-    return Object.fromEntries([...this.#steps].flatMap(([name, { json }]) => (json === undefined ? [] : [[name, parseJSON(json)]])));
+    return Object.fromEntries(
+      [...this.#steps].flatMap(([name, { json }]) =>
+        json === undefined ? [] : [[name, parseJSON(json)]],
+      ),
+    );
   }
 
   /** Returns the children whose outcomes the handler has not been told. */
@@ -79,8 +97,13 @@ export class MemoryStore implements Store {
     return { items: [...this.#steps.values()].map((step) => this.#show(step)) };
   }
 
-  async children(_job: string, { set, after = "0", state, max = requestItemsMax }: Parameters<Store["children"]>[1]): Promise<Page<WireChild>> {
-    const rest = this.#outcomes(this.#steps.get(set)!).slice(Number(after)).filter((child) => !state || child.state !== "done");
+  async children(
+    _job: string,
+    { set, after = "0", state, max = requestItemsMax }: Parameters<Store["children"]>[1],
+  ): Promise<Page<WireChild>> {
+    const rest = this.#outcomes(this.#steps.get(set)!)
+      .slice(Number(after))
+      .filter((child) => !state || child.state !== "done");
     return { items: rest.slice(0, max), next: rest[max]?.index.toString() };
   }
 
@@ -97,7 +120,9 @@ export class MemoryStore implements Store {
     const set = this.#keep({ name, kind: "set", state: "spawning", jobs: [] });
     const jobs = set.jobs!;
     for (const { record } of children) {
-      if (!record) throw invalid(`the task of "${name}" belongs to another app than the one under test`);
+      if (!record) {
+        throw invalid(`the task of "${name}" belongs to another app than the one under test`);
+      }
       const child = record();
       this.#test.adopt(child, name, jobs.length);
       jobs.push(child);
@@ -105,8 +130,17 @@ export class MemoryStore implements Store {
     Object.assign(set, { mark, marked: jobs.length, state: seal ? "waiting" : "spawning" });
   }
 
-  async wait(_receipt: string, { name, kind, signal, timeout, until, allow_failures: allowFailures = false }: Wait): Promise<Step | undefined> {
-    const step = this.#keep({ name, kind, signal, state: "waiting", until: timeout ? this.#test.now() + Number.parseInt(timeout) : until?.getTime() });
+  async wait(
+    _receipt: string,
+    { name, kind, signal, timeout, until, allow_failures: allowFailures = false }: Wait,
+  ): Promise<Step | undefined> {
+    const step = this.#keep({
+      name,
+      kind,
+      signal,
+      state: "waiting",
+      until: timeout ? this.#test.now() + Number.parseInt(timeout) : until?.getTime(),
+    });
     if (this.#decide(step, allowFailures)) return this.#show(step);
     this.waitsFor = step;
     return undefined;
@@ -123,7 +157,9 @@ export class MemoryStore implements Store {
 
   #makeRoom(json: string): void {
     const bytes = this.#bytes + Buffer.byteLength(json);
-    if (this.#steps.size + this.#signals.length >= stepsMax) throw beyondLimit(`${stepsMax} steps, sets and waiting signals`);
+    if (this.#steps.size + this.#signals.length >= stepsMax) {
+      throw beyondLimit(`${stepsMax} steps, sets and waiting signals`);
+    }
     if (bytes > bytesMax) throw beyondLimit(`${bytesMax} bytes of values`);
     this.#bytes = bytes;
   }
@@ -154,6 +190,10 @@ export class MemoryStore implements Store {
   #show(step: Kept): Step {
     const states = this.#outcomes(step).map(({ state }) => state);
     const count = (...wanted: string[]) => states.filter((state) => wanted.includes(state)).length;
-    return { ...step, value: parseJSON(step.json ?? "null"), children: { spawned: states.length, done: count("done"), failed: count("dead", "cancelled") } };
+    return {
+      ...step,
+      value: parseJSON(step.json ?? "null"),
+      children: { spawned: states.length, done: count("done"), failed: count("dead", "cancelled") },
+    };
   }
 }

@@ -46,9 +46,11 @@ interface Entry {
 
 const runsMax = 10_000;
 
-const isWaiting = ({ state }: RecordedJob): boolean => state === "ready" || state === "delayed" || state === "retrying";
+const isWaiting = ({ state }: RecordedJob): boolean =>
+  state === "ready" || state === "delayed" || state === "retrying";
 
-const reportedState = ({ state }: RecordedJob): JobState => (state === "suspended" ? "delayed" : state);
+const reportedState = ({ state }: RecordedJob): JobState =>
+  state === "suspended" ? "delayed" : state;
 
 /** Takes the broker's place for the tasks of an app. */
 export class Recorder {
@@ -56,7 +58,10 @@ export class Recorder {
   readonly jobs: RecordedJob[] = [];
   readonly #registry: Registry;
   readonly #entries = new Map<string, Entry>();
-  readonly #standIn: StandIn = { publish: (call, json) => this.#publish(call, json), job: (id) => this.#refer(id, false) };
+  readonly #standIn: StandIn = {
+    publish: (call, json) => this.#publish(call, json),
+    job: (id) => this.#refer(id, false),
+  };
   /** The time of waits. It moves only when one is skipped. */
   #now = Date.now();
 
@@ -67,14 +72,16 @@ export class Recorder {
 
   /**
    * Runs the jobs one by one, also those that they publish, and retries without a delay. It leaves
-   * those whose task has no handler. It throws the error of a job that dies, unless `throws` is false.
+   * those whose task has no handler. It throws the error of a job that dies, unless `throws` is
+   * false.
    *
    * A workflow suspends and replays as with a worker. When nothing else can run, the wait with the
    * earliest deadline ends, unless `skipWaits` is false.
    */
   async drain(options: { throws?: boolean; skipWaits?: boolean } = {}): Promise<void> {
     refuseUnknown("drain", options, { throws: 1, skipWaits: 1 });
-    const mayRun = ({ job }: Entry) => isWaiting(job) && this.#registry.tasks.get(job.task)?.handler;
+    const mayRun = ({ job }: Entry) =>
+      isWaiting(job) && this.#registry.tasks.get(job.task)?.handler;
     let runs = -this.#entries.size;
     do {
       for (const entry of this.#entries.values()) {
@@ -82,7 +89,12 @@ export class Recorder {
         while (mayRun(entry)) {
           // A large map is no endless loop, and the depth of children has its own limit.
           if (!job.parent || entry.outcome) runs++;
-          if (runs > runsMax) throw invalid(`drain stops after ${runsMax} further runs: ${job.task} is published or retried without end`);
+          if (runs > runsMax) {
+            throw invalid(
+              `drain stops after ${runsMax} further runs: ` +
+                `${job.task} is published or retried without end`,
+            );
+          }
           await this.#run(entry);
           // The death of a child is for its parent to judge.
           if (job.state === "dead" && !job.parent && options.throws !== false) throw job.error;
@@ -104,16 +116,45 @@ export class Recorder {
     const { queue, id, unique, replace, delay, at, priority } = options;
     const repeated = id && this.jobs.find((job) => job.queue === queue && job.options.id === id);
     if (repeated) return this.#refer(repeated.id, true);
-    const unstarted = unique && this.jobs.find((job) => job.queue === queue && job.options.unique === unique && job.attempts === 0 && isWaiting(job));
+    const unstarted =
+      unique &&
+      this.jobs.find(
+        (job) =>
+          job.queue === queue &&
+          job.options.unique === unique &&
+          job.attempts === 0 &&
+          isWaiting(job),
+      );
     if (unstarted && !replace) return this.#refer(unstarted.id, true);
     if (unstarted) unstarted.state = "cancelled";
 
     const args = parseJSON(value) as RecordedJob["args"];
-    const job: RecordedJob = { id: `test-${this.#entries.size + 1}`, task, queue, args, options, state: delay || at ? "delayed" : "ready", attempts: 0 };
+    const job: RecordedJob = {
+      id: `test-${this.#entries.size + 1}`,
+      task,
+      queue,
+      args,
+      options,
+      state: delay || at ? "delayed" : "ready",
+      attempts: 0,
+    };
     const key = encode(options.key ?? "");
     const headers = Object.entries(options.headers).map(([name, text]) => ({ name, value: text }));
-    const content = { task, value, priority, headers, key: key.value, key_encoding: key.value_encoding };
-    this.#entries.set(job.id, { job, content, published: new Date().toISOString(), failures: 0, depth: 0 });
+    const content = {
+      task,
+      value,
+      priority,
+      headers,
+      key: key.value,
+      key_encoding: key.value_encoding,
+    };
+    this.#entries.set(job.id, {
+      job,
+      content,
+      published: new Date().toISOString(),
+      failures: 0,
+      depth: 0,
+    });
     this.jobs.push(job);
     return this.#refer(job.id, false);
   }
@@ -124,8 +165,21 @@ export class Recorder {
     job.state = "running";
     if (!entry.outcome?.suspended) job.attempts++;
     const workflow = entry.workflow?.size ? job.id : undefined;
-    const maxAttempts = job.options.attempts ?? queues.get(job.queue)?.settings.delivery_max_attempts ?? queueDefaults.delivery_max_attempts;
-    const delivery = { ...content, receipt: job.id, job: job.id, attempt: job.attempts, max_attempts: Number(maxAttempts), time: published, lease_ms: 0, failures, workflow };
+    const maxAttempts =
+      job.options.attempts ??
+      queues.get(job.queue)?.settings.delivery_max_attempts ??
+      queueDefaults.delivery_max_attempts;
+    const delivery = {
+      ...content,
+      receipt: job.id,
+      job: job.id,
+      attempt: job.attempts,
+      max_attempts: Number(maxAttempts),
+      time: published,
+      lease_ms: 0,
+      failures,
+      workflow,
+    };
     const handler = async (running: Job) => {
       try {
         return await concluding(running, () => this.#registry.run(running));
@@ -140,13 +194,23 @@ export class Recorder {
       job.error = cause;
       isFatal = true;
     };
-    const runner = new Runner({ handler, store: () => this.#workflowOf(entry), hasJSONResults: true, timeouts }, new Log({ warn() {}, error }, job.queue));
+    const runner = new Runner(
+      { handler, store: () => this.#workflowOf(entry), hasJSONResults: true, timeouts },
+      new Log({ warn() {}, error }, job.queue),
+    );
     const report = (_receipt: string, json: string) => (job.progress = parseJSON(json));
     entry.outcome = await new Promise<Outcome>((finish) => {
-      runner.start([{ delivery, aborted: false, owner: { queue: job.queue, mayStart: () => true, report, finish } }]);
+      runner.start([
+        {
+          delivery,
+          aborted: false,
+          owner: { queue: job.queue, mayStart: () => true, report, finish },
+        },
+      ]);
     });
     const { nack, result, suspended } = entry.outcome;
-    entry.failures = delivery.failures + (nack ? 1 : 0); // a new step has reset those of the delivery
+    // A new step has reset the failures of the delivery.
+    entry.failures = delivery.failures + (nack ? 1 : 0);
     if (entry.workflow) job.steps = entry.workflow.values();
     if (isFatal || nack?.decline) {
       job.state = "dead";
@@ -174,7 +238,11 @@ export class Recorder {
       outcomeOf: (id) => {
         const { job, outcome } = this.#find(id);
         const state = reportedState(job);
-        return { state, result: outcome?.result?.value, error: state === "cancelled" ? "the job is cancelled" : outcome?.nack?.text };
+        return {
+          state,
+          result: outcome?.result?.value,
+          error: state === "cancelled" ? "the job is cancelled" : outcome?.nack?.text,
+        };
       },
     });
     return entry.workflow;
@@ -195,7 +263,10 @@ export class Recorder {
   }
 
   #skipWait(): boolean {
-    const earliest = this.#suspended().reduce((time, { workflow }) => Math.min(time, workflow!.waitsFor!.until ?? Infinity), Infinity);
+    const earliest = this.#suspended().reduce(
+      (time, { workflow }) => Math.min(time, workflow!.waitsFor!.until ?? Infinity),
+      Infinity,
+    );
     if (earliest === Infinity) return false;
     this.#now = earliest;
     return this.#wake();
@@ -230,24 +301,55 @@ export class Recorder {
     const after = async (change: (entry: Entry) => unknown): Promise<JobInfo> => {
       const entry = this.#find(id);
       await change(entry);
-      const { job: { attempts, progress, options, waitsFor, parent }, content, published, outcome } = entry;
+      const {
+        job: { attempts, progress, options, waitsFor, parent },
+        content,
+        published,
+        outcome,
+      } = entry;
       const state = reportedState(entry.job);
-      const ofWorkflow = { workflow: entry.workflow?.size ? id : undefined, suspended: waitsFor && true, waits_for: waitsFor, parent };
-      return decodeJob({ ...content, ...ofWorkflow, job: id, state, attempts, progress, published, name: options.unique, result: outcome?.result?.value, error: outcome?.nack?.text });
+      const ofWorkflow = {
+        workflow: entry.workflow?.size ? id : undefined,
+        suspended: waitsFor && true,
+        waits_for: waitsFor,
+        parent,
+      };
+      return decodeJob({
+        ...content,
+        ...ofWorkflow,
+        job: id,
+        state,
+        attempts,
+        progress,
+        published,
+        name: options.unique,
+        result: outcome?.result?.value,
+        error: outcome?.nack?.text,
+      });
     };
     return {
       id,
       deduplicated,
       info: () => after(() => {}),
       // Nobody else would run the job.
-      wait: () => after(({ job }) => (isWaiting(job) || job.state === "suspended") && this.drain({ throws: false })),
+      wait: () =>
+        after(
+          ({ job }) =>
+            (isWaiting(job) || job.state === "suspended") && this.drain({ throws: false }),
+        ),
       cancel: () => after((entry) => this.#cancel(entry)),
       retry: ({ skipFailed = false } = {}) => after((entry) => this.#retry(entry, skipFailed)),
       signal: async (signal, value, options = {}) => {
         encodeSignal(signal, value, options); // checks them
         const entry = this.#find(id);
         const { state } = entry.job;
-        if (state === "done" || state === "cancelled") throw fromWire({ name: "UNKNOWN_JOB", reason: "job_ended", message: `job ${id} is ${state}, and takes no signal` });
+        if (state === "done" || state === "cancelled") {
+          throw fromWire({
+            name: "UNKNOWN_JOB",
+            reason: "job_ended",
+            message: `job ${id} is ${state}, and takes no signal`,
+          });
+        }
         return this.#workflowOf(entry).signal(signal, encodeValue(value), options.id);
       },
     };

@@ -46,14 +46,17 @@ export class Connection implements Exchange {
       this.#body.push(Buffer.from(part));
     };
     // The real answer follows one of 1xx.
-    this.#parser[HTTPParser.kOnMessageComplete] = () => void (this.#isComplete = this.#status >= 200);
+    this.#parser[HTTPParser.kOnMessageComplete] = () =>
+      void (this.#isComplete = this.#status >= 200);
 
     this.#socket = connect({ buffer: readBuffer, callback: (size) => this.#read(size) });
     this.#socket.setNoDelay().setKeepAlive(true, 1000);
     this.#socket.on("connect", () => (this.connected = true));
     this.#socket.on("timeout", () => this.#listener || this.#close());
     this.#socket.on("error", (error) => this.abort(error));
-    this.#socket.on("close", () => this.abort(Object.assign(new Error("socket hang up"), { code: "ECONNRESET" })));
+    this.#socket.on("close", () =>
+      this.abort(Object.assign(new Error("socket hang up"), { code: "ECONNRESET" })),
+    );
     this.#socket.on("end", () => {
       this.#parser.finish(); // an answer without a length ends here
       if (this.#isComplete) this.#complete();
@@ -89,7 +92,11 @@ export class Connection implements Exchange {
     this.#body = [];
     this.#isComplete = false;
     // A refusal may come before the whole request has left.
-    if (this.#keepMillis > 0 && this.#socket.writableLength === 0 && this.#idle.length < idleConnectionsMax) {
+    if (
+      this.#keepMillis > 0 &&
+      this.#socket.writableLength === 0 &&
+      this.#idle.length < idleConnectionsMax
+    ) {
       if (this.#socket.timeout !== this.#keepMillis) this.#socket.setTimeout(this.#keepMillis);
       this.#socket.unref(); // it does not keep the process alive
       this.#idle.push(this);

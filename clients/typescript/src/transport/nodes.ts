@@ -4,7 +4,10 @@ import { Pool } from "./pool.js";
 import { readText } from "./textfile.js";
 
 export interface ClientOptions {
-  /** The HTTP ports of the nodes. Default: `MORTARMQ_URL`, with commas between addresses, or `http://127.0.0.1:7180`. */
+  /**
+   * The HTTP ports of the nodes. Default: `MORTARMQ_URL`, with commas between addresses, or
+   * `http://127.0.0.1:7180`.
+   */
   url?: string | string[];
   /** Default: `MORTARMQ_TOKEN`. */
   token?: string;
@@ -16,11 +19,17 @@ export interface ClientOptions {
   certFile?: string;
   /** Its key. Default: `MORTARMQ_TLS_KEY_FILE`. */
   keyFile?: string;
-  /** The name that the broker's certificate must have, if not the host. Default: `MORTARMQ_TLS_SERVER_NAME`. */
+  /**
+   * The name that the broker's certificate must have, if not the host. Default:
+   * `MORTARMQ_TLS_SERVER_NAME`.
+   */
   serverName?: string;
   /** How long a call is retried while no broker serves it. Default 60 s. */
   timeout?: Duration;
-  /** True uses plain sockets, and false `node:http`. Default: sockets, unless a mock or tracer has replaced `http.request`, or the runtime is not Node. */
+  /**
+   * True uses plain sockets, and false `node:http`. Default: sockets, unless a mock or tracer has
+   * replaced `http.request`, or the runtime is not Node.
+   */
   fastTransport?: boolean;
 }
 
@@ -41,30 +50,62 @@ export class Nodes {
   #current = 0;
 
   constructor(options: ClientOptions, env: Record<string, string | undefined>) {
-    const { caFile = env.MORTARMQ_TLS_CA_FILE, certFile = env.MORTARMQ_TLS_CERT_FILE, keyFile = env.MORTARMQ_TLS_KEY_FILE } = options;
-    const { url = env.MORTARMQ_URL || "127.0.0.1:7180", serverName = env.MORTARMQ_TLS_SERVER_NAME } = options;
+    const {
+      caFile = env.MORTARMQ_TLS_CA_FILE,
+      certFile = env.MORTARMQ_TLS_CERT_FILE,
+      keyFile = env.MORTARMQ_TLS_KEY_FILE,
+    } = options;
+    const {
+      url = env.MORTARMQ_URL || "127.0.0.1:7180",
+      serverName = env.MORTARMQ_TLS_SERVER_NAME,
+    } = options;
     const { fastTransport } = options;
     if (fastTransport !== undefined && typeof fastTransport !== "boolean") {
       throw invalid(`fastTransport must be true or false, not ${JSON.stringify(fastTransport)}`);
     }
     const hasToken = options.token !== undefined || options.tokenFile !== undefined;
-    const { token, tokenFile } = hasToken ? options : { token: env.MORTARMQ_TOKEN, tokenFile: env.MORTARMQ_TOKEN_FILE };
+    const { token, tokenFile } = hasToken
+      ? options
+      : { token: env.MORTARMQ_TOKEN, tokenFile: env.MORTARMQ_TOKEN_FILE };
 
-    const tls = { ca: readText("caFile", caFile), cert: readText("certFile", certFile), key: readText("keyFile", keyFile), ...(serverName && { servername: serverName }) };
+    const tls = {
+      ca: readText("caFile", caFile),
+      cert: readText("certFile", certFile),
+      key: readText("keyFile", keyFile),
+      ...(serverName && { servername: serverName }),
+    };
     // A value that is not understood must not send the token in clear.
     const wantsTLS = !/^(|0|f|false)$/i.test(env.MORTARMQ_TLS ?? "");
     const scheme = wantsTLS || caFile || certFile || serverName ? "https" : "http";
     const urls: string[] = [];
-    this.all = String(url).split(",").map((text) => {
-      const full = text.includes("://") ? text : `${scheme}://${text.trim()}`;
-      urls.push(full);
-      const parsed = URL.canParse(full) ? new URL(full) : undefined;
-      if (!parsed || !/^https?:$/.test(parsed.protocol)) {
-        throw invalid(`url must be the broker's HTTP port, such as http://127.0.0.1:7180, not ${JSON.stringify(text)}`);
-      }
-      return { origin: parsed.origin, prefix: parsed.pathname.replace(/\/$/, ""), pool: new Pool(parsed, tls, fastTransport) };
-    });
-    this.options = { url: urls, token, tokenFile, caFile, certFile, keyFile, serverName, fastTransport };
+    this.all = String(url)
+      .split(",")
+      .map((text) => {
+        const full = text.includes("://") ? text : `${scheme}://${text.trim()}`;
+        urls.push(full);
+        const parsed = URL.canParse(full) ? new URL(full) : undefined;
+        if (!parsed || !/^https?:$/.test(parsed.protocol)) {
+          throw invalid(
+            `url must be the broker's HTTP port, such as http://127.0.0.1:7180, ` +
+              `not ${JSON.stringify(text)}`,
+          );
+        }
+        return {
+          origin: parsed.origin,
+          prefix: parsed.pathname.replace(/\/$/, ""),
+          pool: new Pool(parsed, tls, fastTransport),
+        };
+      });
+    this.options = {
+      url: urls,
+      token,
+      tokenFile,
+      caFile,
+      certFile,
+      keyFile,
+      serverName,
+      fastTransport,
+    };
     this.token = this.#readToken();
   }
 
@@ -81,7 +122,11 @@ export class Nodes {
   }
 
   #readToken(): string {
-    const token = (this.options.token || readText("tokenFile", this.options.tokenFile) || "").trim();
+    const token = (
+      this.options.token ||
+      readText("tokenFile", this.options.tokenFile) ||
+      ""
+    ).trim();
     if (/[^ -~]/.test(token)) throw invalid("the token must be one line of ASCII");
     return token;
   }

@@ -30,23 +30,32 @@ export class Pool {
     this.#isFast = isFast;
     const host = url.hostname.replace(/^\[|\]$/g, "");
     this.#authority = url.host;
-    this.#tls = url.protocol === "https:" ? { ...(!net.isIP(host) && { servername: host }), ...tlsOptions } : undefined;
+    this.#tls =
+      url.protocol === "https:"
+        ? { ...(!net.isIP(host) && { servername: host }), ...tlsOptions }
+        : undefined;
     this.#address = { host, port: Number(url.port || (this.#tls ? 443 : 80)) };
   }
 
   send(request: Request, listener: Listener): Exchange {
     const isFast = this.#isFast ?? isNodesOwn((this.#tls ? https : http).request);
     if (!isFast) return this.#sendWithAgent(request, listener);
-    let head = `${request.method} ${request.path} HTTP/1.1\r\nhost: ${this.#authority}\r\nconnection: keep-alive\r\n`;
-    for (const name of Object.keys(request.headers)) head += `${name}: ${request.headers[name]}\r\n`;
-    const connection = this.#idle.pop() ?? new Connection((onread) => this.#connect(onread), this.#idle);
+    let head = `${request.method} ${request.path} HTTP/1.1\r\n`;
+    head += `host: ${this.#authority}\r\nconnection: keep-alive\r\n`;
+    for (const name of Object.keys(request.headers)) {
+      head += `${name}: ${request.headers[name]}\r\n`;
+    }
+    const connection =
+      this.#idle.pop() ?? new Connection((onread) => this.#connect(onread), this.#idle);
     connection.send(`${head}\r\n${request.body}`, listener);
     return connection;
   }
 
   #connect(onread: net.OnReadOpts): net.Socket {
     const options = { ...this.#address, onread };
-    const socket: net.Socket = this.#tls ? tls.connect({ ...this.#tls, ...options }) : net.connect(options);
+    const socket: net.Socket = this.#tls
+      ? tls.connect({ ...this.#tls, ...options })
+      : net.connect(options);
     this.#sockets.add(socket);
     return socket.on("close", () => this.#sockets.delete(socket));
   }
@@ -55,7 +64,13 @@ export class Pool {
     const module = this.#tls ? https : http;
     this.#agent ??= new module.Agent({ keepAlive: true, timeout: idleMillis, ...this.#tls });
     const { host: hostname, port } = this.#address;
-    const request = module.request({ ...options, protocol: this.#tls ? "https:" : "http:", hostname, port, agent: this.#agent });
+    const request = module.request({
+      ...options,
+      protocol: this.#tls ? "https:" : "http:",
+      hostname,
+      port,
+      agent: this.#agent,
+    });
     const exchange = { connected: false, abort: (error: Error) => request.destroy(error) };
     request.on("error", listener.onError);
     request.on("socket", (socket) => {
@@ -66,7 +81,9 @@ export class Pool {
       const chunks: Buffer[] = [];
       response.on("error", listener.onError);
       response.on("data", (chunk: Buffer) => chunks.push(chunk));
-      response.on("end", () => listener.onAnswer(response.statusCode!, Buffer.concat(chunks).toString()));
+      response.on("end", () =>
+        listener.onAnswer(response.statusCode!, Buffer.concat(chunks).toString()),
+      );
     });
     request.end(body);
     return exchange;
@@ -89,9 +106,13 @@ const verdicts = new WeakMap<object, boolean>();
  */
 function isNodesOwn(request: object): boolean {
   if (!verdicts.has(request)) {
-    const isNode = Boolean(process.versions.llhttp) && !process.versions.bun && !process.versions.deno;
+    const isNode =
+      Boolean(process.versions.llhttp) && !process.versions.bun && !process.versions.deno;
     const source = Function.prototype.toString.call(request);
-    verdicts.set(request, isNode && /^function request\(.*(new |ReflectConstruct\()ClientRequest\b/s.test(source));
+    verdicts.set(
+      request,
+      isNode && /^function request\(.*(new |ReflectConstruct\()ClientRequest\b/s.test(source),
+    );
   }
   return verdicts.get(request)!;
 }

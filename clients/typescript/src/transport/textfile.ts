@@ -2,14 +2,20 @@ import { existsSync, readFileSync } from "node:fs";
 import { homedir } from "node:os";
 import { invalid } from "../common/errors.js";
 
-/** Reads a token or PEM as the command line does: in UTF-8, UTF-16 or UTF-32, without white space around its lines. */
+/**
+ * Reads a token or PEM as the command line does: in UTF-8, UTF-16 or UTF-32, without white space
+ * around its lines.
+ */
 export function readText(option: string, file: string | undefined): string | undefined {
   if (!file) return undefined;
   try {
     const isInHome = /^~[/\\]/.test(file) && !existsSync(file);
     const lines = decode(readFileSync(isInHome ? homedir() + file.slice(1) : file)).split(/[\r\n]/);
     // trim also removes byte order marks.
-    return lines.map((line) => line.trim()).filter(Boolean).join("\n");
+    return lines
+      .map((line) => line.trim())
+      .filter(Boolean)
+      .join("\n");
   } catch (error) {
     throw invalid(`${option}: ${(error as Error).message}`);
   }
@@ -18,7 +24,11 @@ export function readText(option: string, file: string | undefined): string | und
 function decode(bytes: Buffer): string {
   const head = bytes.toString("hex", 0, 4);
   if (head === "0000feff") return decode(bytes.swap32());
-  if (head === "fffe0000") return Array.from({ length: bytes.length / 4 }, (_, i) => String.fromCodePoint(bytes.readUInt32LE(4 * i))).join("");
+  if (head === "fffe0000") {
+    return Array.from({ length: bytes.length / 4 }, (_, i) =>
+      String.fromCodePoint(bytes.readUInt32LE(4 * i)),
+    ).join("");
+  }
   // Without a mark, UTF-16 shows in the zeros of its first two characters.
   if (/^(fffe|..00..00)/.test(head)) return bytes.toString("utf16le");
   if (/^(feff|00..00..)/.test(head)) return bytes.swap16().toString("utf16le");

@@ -2,14 +2,27 @@ import { performance } from "node:perf_hooks";
 import { clearTimeout, setImmediate, setTimeout } from "node:timers";
 import { setTimeout as sleep } from "node:timers/promises";
 import { millis } from "../common/duration.js";
-import { AuthError, fromWire, invalid, MortarMQError, NotFoundError, unavailable, UnavailableError, withCallersStack, type WireError } from "../common/errors.js";
+import {
+  AuthError,
+  fromWire,
+  invalid,
+  MortarMQError,
+  NotFoundError,
+  unavailable,
+  UnavailableError,
+  withCallersStack,
+  type WireError,
+} from "../common/errors.js";
 import { parseJSON } from "../common/payload.js";
 import { redirects } from "../common/shared.js";
 import { Nodes, type ClientOptions, type Node } from "./nodes.js";
 import type { Request } from "./pool.js";
 
 export interface Call {
-  /** Tells the broker's answer from a proxy's 200: a field that it has, one of several, or the number of its items. */
+  /**
+   * Tells the broker's answer from a proxy's 200: a field that it has, one of several, or the
+   * number of its items.
+   */
   expect: string | string[] | number;
   /** The answer has JSON of users, whose large integers must keep their digits. */
   hasValues?: boolean;
@@ -87,7 +100,9 @@ export class Transport {
       const { current: node, token } = nodes;
       const began = performance.now();
       // A retry that waited beyond the deadline would look like an outage.
-      const wait = Math.ceil(Math.max(0, Math.min(waitUntil - began, attempt === 1 ? Infinity : (deadline - began) / 2)));
+      const wait = Math.ceil(
+        Math.max(0, Math.min(waitUntil - began, attempt === 1 ? Infinity : (deadline - began) / 2)),
+      );
       const target = withQuery(path, wait > 0 ? { ...call.query, wait: `${wait}ms` } : call.query);
       const limit = call.answerMillis ?? Math.min(deadline - began, wait + answerMillis);
       try {
@@ -117,12 +132,21 @@ export class Transport {
         // The time for a poll does not prolong retries that fail at once.
         if (attempt === 1) deadline = Math.min(deadline, performance.now() + timeout);
         const rounds = attempt / nodes.all.length;
-        const pause = Number.isInteger(rounds) ? Math.min(25 * 2 ** rounds, 1000) * (0.5 + Math.random() / 2) : 0;
-        if ((call.unsafe && outcomeUnknown) || performance.now() + pause + tryMillisMin >= deadline) {
+        const pause = Number.isInteger(rounds)
+          ? Math.min(25 * 2 ** rounds, 1000) * (0.5 + Math.random() / 2)
+          : 0;
+        if (
+          (call.unsafe && outcomeUnknown) ||
+          performance.now() + pause + tryMillisMin >= deadline
+        ) {
           // The last try is cut short, so an earlier answer says more.
-          throw withCallersStack(refusal && error.code === "UNREACHABLE" ? unavailable(refusal, outcomeUnknown) : error);
+          throw withCallersStack(
+            refusal && error.code === "UNREACHABLE" ? unavailable(refusal, outcomeUnknown) : error,
+          );
         }
-        await sleep(pause, undefined, { signal: call.signal }).catch(() => call.signal?.throwIfAborted());
+        await sleep(pause, undefined, { signal: call.signal }).catch(() =>
+          call.signal?.throwIfAborted(),
+        );
       }
     }
   }
@@ -138,44 +162,66 @@ export class Transport {
       return await use();
     } catch (error) {
       if (!(error instanceof NotFoundError && error.code === "UNKNOWN_TOPIC")) throw error;
-      await this.call("PUT", path, { expect: "settings", body: this.queueSpec(path), signal }).catch((refusal: unknown) => {
+      await this.call("PUT", path, {
+        expect: "settings",
+        body: this.queueSpec(path),
+        signal,
+      }).catch((refusal: unknown) => {
         throw refusal instanceof AuthError ? error : refusal;
       });
       return use();
     }
   }
 
-  #send(node: Node, token: string, method: string, path: string, body: string, call: Call, limitMillis: number): Promise<unknown> {
+  #send(
+    node: Node,
+    token: string,
+    method: string,
+    path: string,
+    body: string,
+    call: Call,
+    limitMillis: number,
+  ): Promise<unknown> {
     const { origin, prefix, pool } = node;
     const { signal } = call;
-    const headers: Request["headers"] = { "content-type": "application/json", "content-length": Buffer.byteLength(body) };
+    const headers: Request["headers"] = {
+      "content-type": "application/json",
+      "content-length": Buffer.byteLength(body),
+    };
     if (token) headers.authorization = `Bearer ${token}`;
     if (call.idempotencyKey) headers["idempotency-key"] = call.idempotencyKey;
-    // The broker holds a publish for 15 s. Ask it to say why before this call gives up, unless whole seconds would cost too much of the time.
+    // The broker holds a publish for 15 s. Ask it to say why before this call gives up, unless
+    // whole seconds would cost too much of the time.
     const hold = Math.floor(limitMillis / 1000 - 0.5);
     if (hold >= 3 && hold < 15 && path.endsWith("/batch")) headers.prefer = `wait=${hold}`;
 
     return new Promise((resolve, reject) => {
       signal?.throwIfAborted();
-      const exchange = pool.send({ method, path: prefix + path, headers, body }, {
-        onAnswer(status, text) {
-          end();
-          const answer = parseAnswer(origin, status, text, call);
-          if (answer instanceof MortarMQError) reject(answer);
-          else resolve(answer);
+      const exchange = pool.send(
+        { method, path: prefix + path, headers, body },
+        {
+          onAnswer(status, text) {
+            end();
+            const answer = parseAnswer(origin, status, text, call);
+            if (answer instanceof MortarMQError) reject(answer);
+            else resolve(answer);
+          },
+          onError(cause) {
+            end();
+            reject(networkError(origin, cause, exchange.connected));
+          },
         },
-        onError(cause) {
-          end();
-          reject(networkError(origin, cause, exchange.connected));
-        },
-      });
+      );
       let ended = false;
       const abort = () => exchange.abort(new Error("the call is aborted"));
       signal?.addEventListener("abort", abort);
       // After a blocked event loop, timers run before the sockets are read.
-      const giveUp = () => setImmediate(() => ended || exchange.abort(new Error("no answer in time")));
+      const giveUp = () =>
+        setImmediate(() => ended || exchange.abort(new Error("no answer in time")));
       const timer = setTimeout(giveUp, limitMillis);
-      const connectTimer = exchange.connected ? undefined : setTimeout(() => setImmediate(() => exchange.connected || giveUp()), connectMillis);
+      const connectTimer = exchange.connected
+        ? undefined
+        : setTimeout(() => setImmediate(() => exchange.connected || giveUp()), connectMillis);
       const end = () => {
         ended = true;
         clearTimeout(timer);
@@ -192,7 +238,9 @@ export class Transport {
 
 /** Escapes a name for a path. An empty one would address its collection. */
 export function segment(what: string, name: string): string {
-  if (typeof name !== "string" || name === "") throw invalid(`${what} must be a string that is not empty`);
+  if (typeof name !== "string" || name === "") {
+    throw invalid(`${what} must be a string that is not empty`);
+  }
   // A proxy would resolve the dots, even escaped, and a cancel could become the delete of a queue.
   if (name === "." || name === "..") throw invalid(`${what} cannot be "${name}"`);
   return encodeURIComponent(name);
@@ -204,43 +252,76 @@ export function queuePath(name: string): string {
 
 function withQuery(path: string, query: Call["query"]): string {
   if (!query) return path;
-  const pairs = Object.entries(query).flatMap(([name, value]) => (value === undefined ? [] : `${name}=${encodeURIComponent(value)}`));
+  const pairs = Object.entries(query).flatMap(([name, value]) =>
+    value === undefined ? [] : `${name}=${encodeURIComponent(value)}`,
+  );
   return pairs.length > 0 ? `${path}?${pairs.join("&")}` : path;
 }
 
-function networkError(origin: string, cause: NodeJS.ErrnoException, connected: boolean): MortarMQError {
+function networkError(
+  origin: string,
+  cause: NodeJS.ErrnoException,
+  connected: boolean,
+): MortarMQError {
   const reason = cause.message.trim() || cause.code;
   if (/CERT|SSL|TLS|EPROTO|SIGNATURE|ISSUER/.test(cause.code ?? "")) {
     const advice = "for a private authority, set caFile or MORTARMQ_TLS_CA_FILE";
-    return Object.assign(new AuthError("TLS", `TLS with ${origin} has failed: ${reason} (${advice})`), { cause });
+    return Object.assign(
+      new AuthError("TLS", `TLS with ${origin} has failed: ${reason} (${advice})`),
+      { cause },
+    );
   }
-  return Object.assign(new UnavailableError("UNREACHABLE", `no broker answers at ${origin}: ${reason}`), { cause, outcomeUnknown: connected });
+  return Object.assign(
+    new UnavailableError("UNREACHABLE", `no broker answers at ${origin}: ${reason}`),
+    { cause, outcomeUnknown: connected },
+  );
 }
 
 // How a broker before 0.4.0 refuses this client.
 const tooOld = /unknown (field "|path "\/v1\/topics\/|parameter "worker")/;
-const lacksTasks = /unknown (field|parameter) "(task|attempts|backoff|backoff_max|expires|decline)"/;
+const lacksTasks =
+  /unknown (field|parameter) "(task|attempts|backoff|backoff_max|expires|decline)"/;
 const lacksWorkflows = /unknown (path "[^"]*\/(save|spawn|wait|signal)"|parameter "skip_failed")/;
 
 function withAdvice(message: string): string {
   if (lacksWorkflows.test(message)) return `${message}; workflows need a broker newer than 0.4.0`;
-  if (lacksTasks.test(message)) return `${message}; tasks and a job's own options need a broker newer than 0.4.0`;
+  if (lacksTasks.test(message)) {
+    return `${message}; tasks and a job's own options need a broker newer than 0.4.0`;
+  }
   return tooOld.test(message) ? `${message}; this client needs MortarMQ 0.4.0 or later` : message;
 }
 
-function parseAnswer(origin: string, status: number, text: string, { expect, hasValues }: Call): object {
+function parseAnswer(
+  origin: string,
+  status: number,
+  text: string,
+  { expect, hasValues }: Call,
+): object {
   try {
     const answer = (hasValues ? parseJSON(text) : JSON.parse(text)) as Record<string, unknown>;
     const { code, name, message, items } = answer;
     if (status < 300) {
-      if (typeof expect === "number" ? Array.isArray(items) && items.length === expect : [expect].flat().some((field) => field in answer)) return answer;
-    } else if (typeof code === "string" && /^[\dA-F]{4}$/.test(code) && typeof name === "string" && typeof message === "string") {
+      if (
+        typeof expect === "number"
+          ? Array.isArray(items) && items.length === expect
+          : [expect].flat().some((field) => field in answer)
+      ) {
+        return answer;
+      }
+    } else if (
+      typeof code === "string" &&
+      /^[\dA-F]{4}$/.test(code) &&
+      typeof name === "string" &&
+      typeof message === "string"
+    ) {
       return fromWire({ ...answer, name, message: withAdvice(message) }, status);
     }
   } catch {
     // It is no object of JSON.
   }
-  const message = `${origin} has answered ${status} ${JSON.stringify(text.trim().slice(0, 200))}, which is not a broker's answer`;
+  const message =
+    `${origin} has answered ${status} ` +
+    `${JSON.stringify(text.trim().slice(0, 200))}, which is not a broker's answer`;
   return fromWire({ name: `HTTP_${status}`, message }, status);
 }
 
@@ -249,7 +330,9 @@ export function isForeign(error: MortarMQError): boolean {
   return error.code.startsWith("HTTP_");
 }
 
-/** Returns an UnavailableError for a refusal that is not the broker's, unless a retry is pointless. */
+/**
+ * Returns an UnavailableError for a refusal that is not the broker's, unless a retry is pointless.
+ */
 function asOutage(error: MortarMQError, served: boolean): UnavailableError | undefined {
   if (!isForeign(error) && error.code !== "TLS") return undefined;
   const isTooLarge = [413, 414, 431].includes(error.status);

@@ -1,8 +1,27 @@
 import { failuresOf, isLastAttempt, type Delivery } from "../common/delivery.js";
 import type { Duration } from "../common/duration.js";
 import { invalid } from "../common/errors.js";
-import { decodeHeaders, decodeKey, Payload, toJSON, type Priority, type Returned } from "../common/payload.js";
-import type { ArgsOf, Calls, ChildOptions, ChildOutcome, ChildTask, Items, MapOptions, ResultOf, Results, SignalWaitOptions, StepFunction } from "../workflows/types.js";
+import {
+  decodeHeaders,
+  decodeKey,
+  Payload,
+  toJSON,
+  type Priority,
+  type Returned,
+} from "../common/payload.js";
+import type {
+  ArgsOf,
+  Calls,
+  ChildOptions,
+  ChildOutcome,
+  ChildTask,
+  Items,
+  MapOptions,
+  ResultOf,
+  Results,
+  SignalWaitOptions,
+  StepFunction,
+} from "../workflows/types.js";
 
 /** A job's link to the worker that runs it. */
 export interface JobLink {
@@ -80,7 +99,10 @@ export class Job<T = unknown> extends Payload<T> {
     this.#link = link;
   }
 
-  /** Aborts with a MortarMQError whose code is `JOB_CANCELLED`, `LEASE_LOST`, `SHUTDOWN` or `TIMEOUT`. */
+  /**
+   * Aborts with a MortarMQError whose code is `JOB_CANCELLED`, `LEASE_LOST`, `SHUTDOWN` or
+   * `TIMEOUT`.
+   */
   get signal(): AbortSignal {
     return this.#link.controller.signal; // Node makes it on first use, which is slow
   }
@@ -89,11 +111,17 @@ export class Job<T = unknown> extends Payload<T> {
     return this.headers.traceparent;
   }
 
-  /** Shows up to 1 KiB of JSON in the job's `info()`, while it runs. Call it as often as you like. */
+  /**
+   * Shows up to 1 KiB of JSON in the job's `info()`, while it runs. Call it as often as you like.
+   */
   progress(value: unknown): void {
     const json = toJSON(value);
     const size = Buffer.byteLength(json);
-    if (size > progressBytesMax) throw invalid(`the progress has ${size} bytes of JSON, and at most ${progressBytesMax} are allowed`);
+    if (size > progressBytesMax) {
+      throw invalid(
+        `the progress has ${size} bytes of JSON, and at most ${progressBytesMax} are allowed`,
+      );
+    }
     this.#link.report(json);
   }
 
@@ -102,25 +130,47 @@ export class Job<T = unknown> extends Payload<T> {
     return this.#link.workflow?.isSuspended ?? false;
   }
 
-  /** Calls `run` until it has succeeded once, and keeps its value: up to 64 KiB of JSON. Later runs get that at once. */
+  /**
+   * Calls `run` until it has succeeded once, and keeps its value: up to 64 KiB of JSON. Later runs
+   * get that at once.
+   */
   step<R>(name: string, run: StepFunction<R>): Promise<Returned<R>> {
     return this.#link.useWorkflow().step(name, run) as Promise<Returned<R>>;
   }
 
   /** Runs a task as a child job, and resolves to its result. */
-  call<C extends ChildTask>(name: string, task: C, args: ArgsOf<C>, options: ChildOptions = {}): Promise<ResultOf<C>> {
+  call<C extends ChildTask>(
+    name: string,
+    task: C,
+    args: ArgsOf<C>,
+    options: ChildOptions = {},
+  ): Promise<ResultOf<C>> {
     return this.#link.useWorkflow().call(name, task, args, options) as Promise<ResultOf<C>>;
   }
 
   /** Runs a child job for each item, and resolves to their outcomes when all have ended. */
   map<C extends ChildTask, Cursor = never>(
-    name: string, task: C, items: Items<ArgsOf<C>, Cursor>, options: MapOptions<ArgsOf<C>, Cursor> & { allowFailures: true },
+    name: string,
+    task: C,
+    items: Items<ArgsOf<C>, Cursor>,
+    options: MapOptions<ArgsOf<C>, Cursor> & { allowFailures: true },
   ): Promise<Results<ChildOutcome<ResultOf<C>>>>;
-  /** Runs a child job for each item, and resolves to their results. If one has failed, this job is dead when all have ended. */
+  /**
+   * Runs a child job for each item, and resolves to their results. If one has failed, this job is
+   * dead when all have ended.
+   */
   map<C extends ChildTask, Cursor = never>(
-    name: string, task: C, items: Items<ArgsOf<C>, Cursor>, options?: MapOptions<ArgsOf<C>, Cursor> & { allowFailures?: false },
+    name: string,
+    task: C,
+    items: Items<ArgsOf<C>, Cursor>,
+    options?: MapOptions<ArgsOf<C>, Cursor> & { allowFailures?: false },
   ): Promise<Results<ResultOf<C>>>;
-  map(name: string, task: ChildTask, items: Items, options: MapOptions<never> = {}): Promise<Results<unknown>> {
+  map(
+    name: string,
+    task: ChildTask,
+    items: Items,
+    options: MapOptions<never> = {},
+  ): Promise<Results<unknown>> {
     return this.#link.useWorkflow().map(name, task, items, options as MapOptions);
   }
 
@@ -130,11 +180,13 @@ export class Job<T = unknown> extends Payload<T> {
   }
 
   /** Resolves to the value of the next signal of a name, which is null if it has none. */
-  waitForSignal<V = unknown>(signal: string, options?: SignalWaitOptions<V> & { timeout?: undefined }): Promise<V>;
+  waitForSignal<V = unknown>(
+    signal: string,
+    options?: SignalWaitOptions<V> & { timeout?: undefined },
+  ): Promise<V>;
   /** Resolves to the value of the next signal of a name, or to undefined after the timeout. */
   waitForSignal<V = unknown>(signal: string, options: SignalWaitOptions<V>): Promise<V | undefined>;
   waitForSignal(signal: string, options: SignalWaitOptions = {}): Promise<unknown> {
     return this.#link.useWorkflow().waitForSignal(signal, options);
   }
 }
-

@@ -5,7 +5,14 @@ import { clearInterval, clearTimeout, setInterval, setTimeout } from "node:timer
 import { setTimeout as sleep } from "node:timers/promises";
 import type { MessagePort } from "node:worker_threads";
 import type { Delivery } from "../common/delivery.js";
-import { fromWire, MortarMQError, NotFoundError, toWire, UnavailableError, type WireError } from "../common/errors.js";
+import {
+  fromWire,
+  MortarMQError,
+  NotFoundError,
+  toWire,
+  UnavailableError,
+  type WireError,
+} from "../common/errors.js";
 import { shorten } from "../common/log.js";
 import type { Encoded } from "../common/payload.js";
 import type { ClientOptions } from "../transport/nodes.js";
@@ -38,7 +45,11 @@ export interface Outcome {
 }
 
 /** From the Worker. It sends one outcome for each job, and `end` after the last. */
-export type Command = { kind: "settle"; outcomes: Outcome[] } | { kind: "progress"; receipt: string; json: string } | { kind: "stop" } | { kind: "end" };
+export type Command =
+  | { kind: "settle"; outcomes: Outcome[] }
+  | { kind: "progress"; receipt: string; json: string }
+  | { kind: "stop" }
+  | { kind: "end" };
 
 /** To the Worker. No jobs follow `stopped`, and nothing follows `ended`. */
 export type Notice =
@@ -74,13 +85,15 @@ const receiptsMax = 1024;
 const resultCharsMax = 1 << 19;
 const shortErrorChars = 400;
 const settlesAtOnce = 16;
-// Together they stay below the default lease, so jobs that a node grants before it falls silent are fetched from the next in time.
+// Together they stay below the default lease, so jobs that a node grants before it falls silent are
+// fetched from the next in time.
 const pollMillis = 10_000;
 const pollAnswerMillis = 10_000;
 // A cancel arrives with a renewal, so even a long lease is renewed this often.
 const renewMillisMax = 2000;
 const progressMillis = 500;
-// A broker that is short of memory still takes a renewal of this size. With progress, it fits the limit of a request.
+// A broker that is short of memory still takes a renewal of this size. With progress, it fits the
+// limit of a request.
 const extendsMax = 200;
 const endMillisMax = 10_000;
 const suspectDelay = "5s";
@@ -157,7 +170,12 @@ export class Leases implements Neighbour {
   }
 
   isQuiet(ageMillis: number): boolean {
-    return !this.#receiving && [...this.#held.values()].every((lease) => lease.state !== "settling" && performance.now() - lease.since >= ageMillis);
+    return (
+      !this.#receiving &&
+      [...this.#held.values()].every(
+        (lease) => lease.state !== "settling" && performance.now() - lease.since >= ageMillis,
+      )
+    );
   }
 
   onPause(): void {
@@ -192,7 +210,9 @@ export class Leases implements Neighbour {
         if (cause instanceof UnavailableError || (cause instanceof NotFoundError && served)) {
           // A queue that an operator has deleted is awaited, not made again.
           this.#trouble(cause.code, cause.message);
-          await sleep(cause instanceof NotFoundError ? 1000 : 100, undefined, { signal }).catch(() => {});
+          await sleep(cause instanceof NotFoundError ? 1000 : 100, undefined, { signal }).catch(
+            () => {},
+          );
         } else {
           error = cause;
         }
@@ -217,7 +237,9 @@ export class Leases implements Neighbour {
     const receive = () => this.#receive(served && !this.#lastTrouble ? pollMillis : 0, signal);
     this.#receiving = true;
     try {
-      return await (served ? receive() : this.#transport.withQueue(this.#options.path, receive, signal));
+      return await (served
+        ? receive()
+        : this.#transport.withQueue(this.#options.path, receive, signal));
     } catch (error) {
       if (!signal.aborted) throw error;
       // The aborted receive may have leased jobs. Its repeat gets them.
@@ -231,12 +253,25 @@ export class Leases implements Neighbour {
     const { path, group, worker, leaseMillis } = this.#options;
     const request = (this.#request ??= { id: randomUUID(), since: performance.now() });
     const query = { group, worker, max: this.#room(), lease: leaseMillis && `${leaseMillis}ms` };
-    let items = this.#kept.length > 0 ? await this.#ackAndReceive(query, request.id, signal) : undefined;
+    let items =
+      this.#kept.length > 0 ? await this.#ackAndReceive(query, request.id, signal) : undefined;
     if (!items) {
       this.#sendKept();
       // The short timeout only brings an outage into the log soon.
-      const call = { expect: "items", query, idempotencyKey: request.id, waitMillis, timeoutMillis: 3000, answerMillis: waitMillis + pollAnswerMillis, signal };
-      ({ items } = await this.#transport.call<{ items: Delivery[] }>("POST", `${path}/receive`, call));
+      const call = {
+        expect: "items",
+        query,
+        idempotencyKey: request.id,
+        waitMillis,
+        timeoutMillis: 3000,
+        answerMillis: waitMillis + pollAnswerMillis,
+        signal,
+      };
+      ({ items } = await this.#transport.call<{ items: Delivery[] }>(
+        "POST",
+        `${path}/receive`,
+        call,
+      ));
     }
     this.#request = undefined;
     if (items.length === 0) return items;
@@ -244,7 +279,10 @@ export class Leases implements Neighbour {
     const since = performance.now();
     this.#leaseMillis = items[0]!.lease_ms;
     this.#hasNext = items[0]!.failures !== undefined; // 0.4.0 has neither
-    this.#renewAt = Math.min(this.#held.size > 0 ? this.#renewAt : Infinity, since + this.#renewMillis());
+    this.#renewAt = Math.min(
+      this.#held.size > 0 ? this.#renewAt : Infinity,
+      since + this.#renewMillis(),
+    );
     this.#running += items.length;
     for (const d of items) this.#held.set(d.receipt, { job: d.job, since, state: "running" });
     // The answer may have been under way for so long that another worker has the jobs.
@@ -252,14 +290,28 @@ export class Leases implements Neighbour {
   }
 
   /**
-   * Sends kept acks, and returns the jobs that are ready, or undefined to ask for a plain receive. It handles no failure.
-   * Plain requests repeat each part, and know what to do about a lost answer, a proxy's limit or a broker that lacks `next`.
+   * Sends kept acks, and returns the jobs that are ready, or undefined to ask for a plain receive.
+   * It handles no failure. Plain requests repeat each part, and know what to do about a lost
+   * answer, a proxy's limit or a broker that lacks `next`.
    */
-  async #ackAndReceive(next: object, idempotencyKey: string, signal: AbortSignal): Promise<Delivery[] | undefined> {
+  async #ackAndReceive(
+    next: object,
+    idempotencyKey: string,
+    signal: AbortSignal,
+  ): Promise<Delivery[] | undefined> {
     const [batch = [], ...others] = toBatches(this.#kept.splice(0));
     if (others.length > 0) this.#settleApart(others.flat());
-    const call = { expect: batch.length, body: settleBody(batch, next), idempotencyKey, timeoutMillis: 1, answerMillis: pollAnswerMillis, signal };
-    const answer = await this.#transport.call<Outcomes & { next?: Delivery[] }>("POST", `${this.#options.path}/ack`, call).catch(() => undefined);
+    const call = {
+      expect: batch.length,
+      body: settleBody(batch, next),
+      idempotencyKey,
+      timeoutMillis: 1,
+      answerMillis: pollAnswerMillis,
+      signal,
+    };
+    const answer = await this.#transport
+      .call<Outcomes & { next?: Delivery[] }>("POST", `${this.#options.path}/ack`, call)
+      .catch(() => undefined);
 
     const failed: Outcome[] = [];
     for (const [i, outcome] of batch.entries()) {
@@ -293,16 +345,25 @@ export class Leases implements Neighbour {
     return deliveries.filter(isOurs);
   }
 
-  /** A suspect may have killed its last workers. It runs alone, so that no other job loses an attempt. */
+  /**
+   * A suspect may have killed its last workers. It runs alone, so that no other job loses an
+   * attempt.
+   */
   async #dispatch(deliveries: Delivery[]): Promise<void> {
     const [suspect, ...further] = deliveries.filter((d) => d.suspect);
-    if (deliveries.length > 0) this.#send({ kind: "jobs", deliveries: deliveries.filter((d) => !d.suspect) });
+    if (deliveries.length > 0) {
+      this.#send({ kind: "jobs", deliveries: deliveries.filter((d) => !d.suspect) });
+    }
     if (!suspect) return;
     this.#sendKept();
     this.#release(further);
     const lease = this.#held.get(suspect.receipt)!;
     const isOff = () => this.#stopping || lease.state !== "running" || this.#turn.isWithOther(this);
-    await this.#until(() => isOff() || [...this.#held.values()].every((other) => other === lease || this.#isStuck(other)));
+    await this.#until(
+      () =>
+        isOff() ||
+        [...this.#held.values()].every((other) => other === lease || this.#isStuck(other)),
+    );
     if (isOff()) return this.#release([suspect]);
 
     this.#turn.take(this);
@@ -330,9 +391,15 @@ export class Leases implements Neighbour {
   }
 
   #release(deliveries: Delivery[]): void {
-    // Held here, a suspect would lose an attempt if another worker's crashes the process. The delay keeps it away.
+    // Held here, a suspect would lose an attempt if another worker's crashes the process. The delay
+    // keeps it away.
     const delay = this.#turn.isWithOther(this) ? suspectDelay : undefined;
-    this.#accept(deliveries.map(({ receipt, suspect }) => ({ receipt, nack: { release: true, delay: suspect ? delay : undefined } })));
+    this.#accept(
+      deliveries.map(({ receipt, suspect }) => ({
+        receipt,
+        nack: { release: true, delay: suspect ? delay : undefined },
+      })),
+    );
   }
 
   #renewMillis(): number {
@@ -353,7 +420,9 @@ export class Leases implements Neighbour {
     // A new leader knows no progress, so it is repeated.
     for (const { progress } of this.#held.values()) if (progress) progress.isDue = true;
     this.#renewAt = performance.now() + this.#renewMillis();
-    const receipts = [...this.#held].filter(([, lease]) => lease.state !== "lost").map(([receipt]) => receipt);
+    const receipts = [...this.#held]
+      .filter(([, lease]) => lease.state !== "lost")
+      .map(([receipt]) => receipt);
     // The node may hang, so this renewal goes to the next one. Or it may be
     // slow, so the last one stays open: a broker drops what its caller gives up.
     if (this.#lastRenewal.pending) this.#transport.moveOn();
@@ -364,7 +433,9 @@ export class Leases implements Neighbour {
     void Promise.all(requests).then(() => (renewal.pending = false));
   }
 
-  /** Progress has requests of its own, so that a broker or firewall that refuses it costs no lease. */
+  /**
+   * Progress has requests of its own, so that a broker or firewall that refuses it costs no lease.
+   */
   async #reportProgress(): Promise<void> {
     const due: [receipt: string, json: string][] = [];
     for (const [receipt, { state, progress }] of this.#held) {
@@ -375,17 +446,28 @@ export class Leases implements Neighbour {
     if (due.length === 0) return;
     this.#reportAt = Infinity;
     const toBody = (part: typeof due) => {
-      const progress = Object.fromEntries(part.map(([receipt, json]) => [receipt, JSON.parse(json)]));
+      const progress = Object.fromEntries(
+        part.map(([receipt, json]) => [receipt, JSON.parse(json)]),
+      );
       return { receipts: Object.keys(progress), lease: `${this.#leaseMillis}ms`, progress };
     };
-    while (due.length > 0) await this.#post("extend", due.splice(0, extendsMax), toBody, { timeoutMillis: 1, answerMillis: 8000 });
+    while (due.length > 0) {
+      await this.#post("extend", due.splice(0, extendsMax), toBody, {
+        timeoutMillis: 1,
+        answerMillis: 8000,
+      });
+    }
     this.#reportAt = performance.now() + progressMillis;
   }
 
   /** Reports whether a broker has answered for every receipt. */
   async #renew(receipts: string[], signal: AbortSignal = this.#ending.signal): Promise<boolean> {
     const toBody = (part: string[]) => ({ receipts: part, lease: `${this.#leaseMillis}ms` });
-    const errors = await this.#post("extend", receipts, toBody, { timeoutMillis: this.#renewMillis(), answerMillis: 8000, signal });
+    const errors = await this.#post("extend", receipts, toBody, {
+      timeoutMillis: this.#renewMillis(),
+      answerMillis: 8000,
+      signal,
+    });
     if (signal.aborted) return false;
     if (errors.includes(undefined)) this.#renewals++;
     for (const [i, receipt] of receipts.entries()) {
@@ -393,14 +475,26 @@ export class Leases implements Neighbour {
       const error = errors[i];
       if (!error || (lease?.state !== "running" && lease?.state !== "cancelled")) continue;
       if (error.code === "JOB_CANCELLED") {
-        if (lease.state === "running") this.#send({ kind: "abort", receipt, code: "JOB_CANCELLED", message: "the job is cancelled" });
+        if (lease.state === "running") {
+          this.#send({
+            kind: "abort",
+            receipt,
+            code: "JOB_CANCELLED",
+            message: "the job is cancelled",
+          });
+        }
         lease.state = "cancelled";
       } else if (error instanceof UnavailableError) {
         // Leases outlast an outage, so only the broker can say that one is lost.
         this.#trouble(error.code, error.message);
       } else {
         lease.state = "lost";
-        this.#send({ kind: "abort", receipt, code: "LEASE_LOST", message: `the lease is lost: ${error.message}` });
+        this.#send({
+          kind: "abort",
+          receipt,
+          code: "LEASE_LOST",
+          message: `the lease is lost: ${error.message}`,
+        });
       }
     }
     return !errors.some((error) => error instanceof UnavailableError);
@@ -426,7 +520,9 @@ export class Leases implements Neighbour {
     this.#settling = true;
     while (this.#outcomes.length > 0 && !this.#ending.signal.aborted) {
       const batches = toBatches(this.#outcomes.splice(0));
-      while (batches.length > 0) await Promise.all(batches.splice(0, settlesAtOnce).map((batch) => this.#settle(batch)));
+      while (batches.length > 0) {
+        await Promise.all(batches.splice(0, settlesAtOnce).map((batch) => this.#settle(batch)));
+      }
     }
     this.#settling = false;
   }
@@ -434,9 +530,12 @@ export class Leases implements Neighbour {
   async #settle(batch: Outcome[]): Promise<void> {
     const { nack, result } = batch[0]!;
     const renewals = this.#renewals;
-    const errors = await this.#post(nack ? "nack" : "ack", batch, settleBody, { timeoutMillis: 20_000 });
+    const errors = await this.#post(nack ? "nack" : "ack", batch, settleBody, {
+      timeoutMillis: 20_000,
+    });
     // A firewall that objects to this body lets renewals pass, so the jobs would be held for ever.
-    const isFiltered = (error: MortarMQError) => isForeign(error) && [400, 403, 406].includes(error.status) && this.#renewals - renewals >= 5;
+    const isFiltered = (error: MortarMQError) =>
+      isForeign(error) && [400, 403, 406].includes(error.status) && this.#renewals - renewals >= 5;
 
     const again: Outcome[] = [];
     for (const [i, outcome] of batch.entries()) {
@@ -448,14 +547,22 @@ export class Leases implements Neighbour {
       } else if (error instanceof UnavailableError && !isFiltered(error)) {
         again.push(outcome);
       } else if (result && error.code !== "STALE_OWNER") {
-        this.#send({ kind: "error", message: `the result of job ${job} is dropped`, error: toWire(error) });
+        this.#send({
+          kind: "error",
+          message: `the result of job ${job} is dropped`,
+          error: toWire(error),
+        });
         again.push({ receipt: outcome.receipt });
       } else if (nack?.text && isForeign(error)) {
         // The log has the whole error. The broker gets its ends, or else none of it.
-        const text = nack.text.length > 2 * shortErrorChars ? shorten(nack.text, shortErrorChars) : undefined;
+        const text =
+          nack.text.length > 2 * shortErrorChars ? shorten(nack.text, shortErrorChars) : undefined;
         again.push({ receipt: outcome.receipt, nack: { ...nack, text } });
       } else {
-        this.#send({ kind: "warning", message: `job ${job} could not be settled, and may run again: ${error.message}` });
+        this.#send({
+          kind: "warning",
+          message: `job ${job} could not be settled, and may run again: ${error.message}`,
+        });
         this.#held.delete(outcome.receipt);
       }
     }
@@ -465,17 +572,35 @@ export class Leases implements Neighbour {
   }
 
   /** Returns the error of each item. A batch that is too large for a proxy is sent in halves. */
-  async #post<T>(action: string, batch: T[], toBody: (part: T[]) => object, patience: Partial<Call>): Promise<(MortarMQError | undefined)[]> {
-    const call = { signal: this.#ending.signal, ...patience, expect: batch.length, body: toBody(batch) };
+  async #post<T>(
+    action: string,
+    batch: T[],
+    toBody: (part: T[]) => object,
+    patience: Partial<Call>,
+  ): Promise<(MortarMQError | undefined)[]> {
+    const call = {
+      signal: this.#ending.signal,
+      ...patience,
+      expect: batch.length,
+      body: toBody(batch),
+    };
     try {
-      const { items } = await this.#transport.call<Outcomes>("POST", `${this.#options.path}/${action}`, call);
+      const { items } = await this.#transport.call<Outcomes>(
+        "POST",
+        `${this.#options.path}/${action}`,
+        call,
+      );
       return items.map((item) => item.error && fromWire(item.error));
     } catch (cause) {
       if (cause instanceof MortarMQError && cause.status === 413 && batch.length > 1) {
         const halves = [batch.slice(0, batch.length >> 1), batch.slice(batch.length >> 1)];
-        return (await Promise.all(halves.map((half) => this.#post(action, half, toBody, patience)))).flat();
+        return (
+          await Promise.all(halves.map((half) => this.#post(action, half, toBody, patience)))
+        ).flat();
       }
-      return batch.map(() => (cause instanceof MortarMQError ? cause : new UnavailableError("UNREACHABLE", String(cause))));
+      return batch.map(() =>
+        cause instanceof MortarMQError ? cause : new UnavailableError("UNREACHABLE", String(cause)),
+      );
     }
   }
 
@@ -487,7 +612,12 @@ export class Leases implements Neighbour {
     await this.#until(() => this.#held.size === 0 || this.#ending.signal.aborted);
     clearTimeout(timer);
     clearInterval(this.#ticker);
-    if (this.#held.size > 0) this.#send({ kind: "warning", message: `no broker has taken the outcome of ${this.#held.size} jobs: they may run again` });
+    if (this.#held.size > 0) {
+      this.#send({
+        kind: "warning",
+        message: `no broker has taken the outcome of ${this.#held.size} jobs: they may run again`,
+      });
+    }
     this.#ending.abort();
     this.#turn.workers.delete(this);
     if (this.#suspect !== undefined) this.#turn.end();
@@ -504,14 +634,23 @@ export class Leases implements Neighbour {
   #trouble(code: string, message?: string): void {
     if (code === this.#lastTrouble || this.#ending.signal.aborted) return;
     this.#lastTrouble = code;
-    this.#send({ kind: "warning", message: code ? `${message}; the worker keeps trying` : "the broker serves again" });
+    this.#send({
+      kind: "warning",
+      message: code ? `${message}; the worker keeps trying` : "the broker serves again",
+    });
   }
 }
 
 function settleBody(batch: Outcome[], next?: object): object {
   const { nack, result } = batch[0]!;
   const results = result && Object.fromEntries(batch.map((o) => [o.receipt, o.result!.value]));
-  return { receipts: batch.map((o) => o.receipt), results, results_encoding: result?.value_encoding, next, ...nack };
+  return {
+    receipts: batch.map((o) => o.receipt),
+    results,
+    results_encoding: result?.value_encoding,
+    next,
+    ...nack,
+  };
 }
 
 /** Groups outcomes into requests. One request has one set of options. */
@@ -519,7 +658,11 @@ function toBatches(outcomes: Outcome[]): Outcome[][] {
   const batches: Outcome[][] = [];
   const open = new Map<string, { batch: Outcome[]; chars: number }>();
   for (const outcome of outcomes) {
-    const kind = outcome.nack ? JSON.stringify(outcome.nack) : outcome.result ? (outcome.result.value_encoding ?? "text") : "";
+    const kind = outcome.nack
+      ? JSON.stringify(outcome.nack)
+      : outcome.result
+        ? (outcome.result.value_encoding ?? "text")
+        : "";
     let request = open.get(kind);
     if (!request || request.batch.length === receiptsMax || request.chars > resultCharsMax) {
       request = { batch: [], chars: 0 };

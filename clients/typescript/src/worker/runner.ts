@@ -62,7 +62,8 @@ const blockedMillis = 1000;
 const progressMillis = 100;
 const noRoomDelay = "10s";
 
-export const timedOut = (timeoutMillis: number): string => `timed out after ${timeoutMillis / 1000} s`;
+export const timedOut = (timeoutMillis: number): string =>
+  `timed out after ${timeoutMillis / 1000} s`;
 
 export function giveBack({ owner, delivery }: Attempt): void {
   owner.finish({ receipt: delivery.receipt, nack: { release: true } });
@@ -157,23 +158,33 @@ export class Runner implements Executor {
   abort(attempt: Attempt, code: AbortCode, message: string): void {
     const run = this.#runs.get(attempt);
     // A renewal that is refused after a suspension can overtake the answer that tells of it.
-    if (code === "LEASE_LOST" && run?.workflow?.pendingWait) void run.workflow.pendingWait.then(() => run.abort(code, message));
-    else run?.abort(code, message);
+    if (code === "LEASE_LOST" && run?.workflow?.pendingWait) {
+      void run.workflow.pendingWait.then(() => run.abort(code, message));
+    } else {
+      run?.abort(code, message);
+    }
   }
 
   abandon(attempts: Attempt[]): void {
-    if (attempts.length > 0) this.#log.warn(`${attempts.length} jobs ignore their signal, and are given back while they run`);
+    if (attempts.length > 0) {
+      this.#log.warn(
+        `${attempts.length} jobs ignore their signal, and are given back while they run`,
+      );
+    }
     for (const attempt of attempts) {
       const reason = this.#runs.get(attempt)?.reason;
       this.#runs.delete(attempt);
-      if (reason?.code === "TIMEOUT") attempt.owner.finish({ receipt: attempt.delivery.receipt, nack: { text: reason.message } });
-      else giveBack(attempt);
+      if (reason?.code === "TIMEOUT") {
+        attempt.owner.finish({ receipt: attempt.delivery.receipt, nack: { text: reason.message } });
+      } else {
+        giveBack(attempt);
+      }
     }
   }
 
   #startAll(): void {
     // Between handlers that block, outcomes must leave and signals arrive.
-    for (const began = performance.now(); this.#unstarted.length > 0; ) {
+    for (const began = performance.now(); this.#unstarted.length > 0;) {
       if (performance.now() - began > 20) {
         // The owner sends outcomes in the first round of immediates.
         setTimeout(() => setImmediate(() => setImmediate(() => this.#startAll())));
@@ -192,15 +203,23 @@ export class Runner implements Executor {
     const run = new Run(attempt, this.#program, this.#log);
     this.#runs.set(attempt, run);
     const timeout = timeouts?.get(delivery.task ?? "");
-    const timer = timeout === undefined ? undefined : setTimeout(() => this.#timeOut(delivery, run, timeout), timeout).unref();
+    const timer =
+      timeout === undefined
+        ? undefined
+        : setTimeout(() => this.#timeOut(delivery, run, timeout), timeout).unref();
     let outcome: Outcome;
     try {
       const value = await concluding(run.job, () => handler(run.job));
       try {
-        outcome = run.job.suspended ? { receipt, suspended: true } : { receipt, result: this.#encodeResult(value) };
+        outcome = run.job.suspended
+          ? { receipt, suspended: true }
+          : { receipt, result: this.#encodeResult(value) };
       } catch (error) {
-        // The job has succeeded, so a result that cannot be stored must not repeat it. But a parent must not go on without it.
-        if (await run.useWorkflow().hasParent()) throw new Reject(`the result cannot be kept for the parent: ${(error as Error).message}`);
+        // The job has succeeded, so a result that cannot be stored must not repeat it. But a parent
+        // must not go on without it.
+        if (await run.useWorkflow().hasParent()) {
+          throw new Reject(`the result cannot be kept for the parent: ${(error as Error).message}`);
+        }
         this.#log.error(`the result of ${labelOf(delivery)} is dropped`, error);
         outcome = { receipt };
       }
@@ -223,14 +242,18 @@ export class Runner implements Executor {
     const text = describe(error);
     if (reason && reason.code !== "TIMEOUT") {
       const isTheAbort = error === reason || (isError(error) && error.name === "AbortError");
-      if (!isTheAbort) this.#log.warn(`${labelOf(delivery)} has failed after its signal aborted: ${text}`);
+      if (!isTheAbort) {
+        this.#log.warn(`${labelOf(delivery)} has failed after its signal aborted: ${text}`);
+      }
       return { release: true };
     }
     if (error instanceof NoRoom) {
       this.#log.warn(`${labelOf(delivery)} waits for room: ${error.message}`);
       return { release: true, delay: noRoomDelay };
     }
-    if (error instanceof Decline && !reason) return this.#decline(delivery, shorten(error.message, 1000));
+    if (error instanceof Decline && !reason) {
+      return this.#decline(delivery, shorten(error.message, 1000));
+    }
     const failed = `${labelOf(delivery)} has failed in attempt ${delivery.attempt}`;
     const isLast = error instanceof Reject || isLastAttempt(delivery);
     if (isLast) this.#log.error(failed, error);
@@ -253,7 +276,9 @@ export class Runner implements Executor {
     if (value === undefined || value === null) return undefined;
     const result = encode(this.#program.hasJSONResults ? toJSON(value) : value);
     const size = Buffer.byteLength(result.value, result.value_encoding);
-    if (size > resultBytesMax) throw invalid(`it has ${size} bytes, and at most ${resultBytesMax} are kept`);
+    if (size > resultBytesMax) {
+      throw invalid(`it has ${size} bytes, and at most ${resultBytesMax} are kept`);
+    }
     return result;
   }
 
@@ -265,7 +290,10 @@ export class Runner implements Executor {
       const late = now - last - interval;
       if (late > blockedMillis && now > this.#warnOfBlockAt) {
         this.#warnOfBlockAt = now + 60_000;
-        this.#log.warn(`the event loop was blocked for ${(late / 1000).toFixed(1)} s, which held up other jobs, cancels and signals: move heavy work to a thread`);
+        this.#log.warn(
+          `the event loop was blocked for ${(late / 1000).toFixed(1)} s, ` +
+            `which held up other jobs, cancels and signals: move heavy work to a thread`,
+        );
       }
       last = now;
       if (this.#runs.size > 0) return;

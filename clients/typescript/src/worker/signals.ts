@@ -38,7 +38,9 @@ export const closeOnSignals = shared("signals", (worker: Closable): (() => void)
 function onSignal(signal: NodeJS.Signals): void {
   const listeners = process.listenerCount(signal) - 1 - signalExitListeners();
   if (!shutdown) {
-    const onceListeners = process.rawListeners(signal).filter((listener) => "listener" in listener).length;
+    const onceListeners = process
+      .rawListeners(signal)
+      .filter((listener) => "listener" in listener).length;
     const closed = Promise.allSettled([...workers].map((worker) => worker.close()));
     shutdown = { since: performance.now(), closed, hadListener: listeners > onceListeners };
     if (listeners <= 0) exitAfter(closed, signal);
@@ -52,13 +54,24 @@ function onSignal(signal: NodeJS.Signals): void {
   }
 }
 
-/** Without our listener the signal would have ended the process. An open server or pool must not keep it alive now. */
+/**
+ * Without our listener the signal would have ended the process. An open server or pool must not
+ * keep it alive now.
+ */
 function exitAfter(closed: Promise<unknown>, signal: NodeJS.Signals): void {
-  void closed.then(() => setTimeout(() => process.exit(128 + constants.signals[signal]), 1000).unref());
+  void closed.then(() =>
+    setTimeout(() => process.exit(128 + constants.signals[signal]), 1000).unref(),
+  );
 }
 
-/** The package signal-exit, which many others load, leaves the exit to any other listener. Its versions 3 and 4 count their own here. */
+/**
+ * The package signal-exit, which many others load, leaves the exit to any other listener. Its
+ * versions 3 and 4 count their own here.
+ */
 function signalExitListeners(): number {
-  const emitters: ({ count?: number } | undefined)[] = [Reflect.get(process, "__signal_exit_emitter__"), Reflect.get(globalThis, Symbol.for("signal-exit emitter"))];
+  const emitters: ({ count?: number } | undefined)[] = [
+    Reflect.get(process, "__signal_exit_emitter__"),
+    Reflect.get(globalThis, Symbol.for("signal-exit emitter")),
+  ];
   return emitters.reduce((sum, emitter) => sum + (emitter?.count ?? 0), 0);
 }

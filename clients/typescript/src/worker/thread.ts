@@ -5,7 +5,8 @@ import type { LeaseHost, LeaseOptions, Start } from "./leases.js";
 declare const THREAD_PROGRAM: string;
 
 // Of NODE_OPTIONS the thread gets only these. Loaders and preloads are for the application's code.
-const networkFlags = /--dns-result-order[= ][\w-]+|--(no-)?network-family-autoselection(-attempt-timeout[= ]\d+)?|--tls-m(in|ax)-v[\d.]+/g;
+const networkFlags =
+  /--dns-result-order[= ][\w-]+|--(no-)?network-family-autoselection(-attempt-timeout[= ]\d+)?|--tls-m(in|ax)-v[\d.]+/g;
 
 let current: Thread | undefined;
 
@@ -20,14 +21,20 @@ export class Thread implements LeaseHost {
   }
 
   private constructor() {
-    const env = { ...process.env, NODE_OPTIONS: process.env.NODE_OPTIONS?.match(networkFlags)?.join(" ") ?? "" };
+    const env = {
+      ...process.env,
+      NODE_OPTIONS: process.env.NODE_OPTIONS?.match(networkFlags)?.join(" ") ?? "",
+    };
     this.#thread = new NodeThread(THREAD_PROGRAM, { eval: true, execArgv: [], env });
     this.#thread.on("error", (error) => {
       for (const fail of this.#workers.values()) fail(error);
     });
   }
 
-  /** Starts the Leases of a worker. A port of its own keeps its handlers in the async context of this call. */
+  /**
+   * Starts the Leases of a worker. A port of its own keeps its handlers in the async context of
+   * this call.
+   */
   open(options: LeaseOptions, fail: (error: Error) => void): MessagePort {
     const { port1, port2 } = new MessageChannel();
     this.#workers.set(port1, fail);

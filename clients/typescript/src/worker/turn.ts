@@ -52,7 +52,9 @@ export class Turn {
   isClear(): boolean {
     if (this.#pause === "due") return false;
     if (performance.now() - this.#pausedAt >= drainMillis) return true;
-    return [...this.workers].every((worker) => worker === this.#holder || worker.isQuiet(drainMillis));
+    return [...this.workers].every(
+      (worker) => worker === this.#holder || worker.isQuiet(drainMillis),
+    );
   }
 
   end(): void {
@@ -61,7 +63,8 @@ export class Turn {
   }
 
   #setPause(pause: "on" | "over"): void {
-    // The others work for as long as they have paused, so many suspects take at most half of their time.
+    // The others work for as long as they have paused, so many suspects take at most half of their
+    // time.
     const now = performance.now();
     if (this.#pause === "on") this.#restUntil = now + (now - this.#pausedAt);
     this.#pause = pause;

@@ -31,17 +31,38 @@ export interface WorkerOptions {
 // A handler gets this long to react to its signal, when the grace has ended.
 const abortMillis = 1000;
 
-export const workerOptions = { concurrency: 1, lease: 1, grace: 1, group: 1, name: 1, signals: 1, logger: 1 } as const;
+export const workerOptions = {
+  concurrency: 1,
+  lease: 1,
+  grace: 1,
+  group: 1,
+  name: 1,
+  signals: 1,
+  logger: 1,
+} as const;
 
 /** Checks the numbers among a worker's options, and fills in their defaults. */
-export function workerLimits({ concurrency = 1, lease, grace = "30s" }: WorkerOptions): { concurrency: number; leaseMillis: number | undefined; graceMillis: number } {
-  if (!Number.isInteger(concurrency) || concurrency < 1) throw invalid(`concurrency must be a whole number from 1, not ${inspect(concurrency)}`);
-  return { concurrency, leaseMillis: lease === undefined ? undefined : millis("lease", lease, "500ms", "12h"), graceMillis: millis("grace", grace) };
+export function workerLimits({ concurrency = 1, lease, grace = "30s" }: WorkerOptions): {
+  concurrency: number;
+  leaseMillis: number | undefined;
+  graceMillis: number;
+} {
+  if (!Number.isInteger(concurrency) || concurrency < 1) {
+    throw invalid(`concurrency must be a whole number from 1, not ${inspect(concurrency)}`);
+  }
+  return {
+    concurrency,
+    leaseMillis: lease === undefined ? undefined : millis("lease", lease, "500ms", "12h"),
+    graceMillis: millis("grace", grace),
+  };
 }
 
 /** Works the jobs of a queue. Leases makes its requests, and an Executor runs the jobs. */
 export class Worker {
-  /** Resolves when the worker has closed. Rejects if the broker refuses it for good, as for a wrong token. */
+  /**
+   * Resolves when the worker has closed. Rejects if the broker refuses it for good, as for a wrong
+   * token.
+   */
   readonly closed: Promise<void>;
   readonly #executor: Executor;
   readonly #owner: Owner;
@@ -54,8 +75,18 @@ export class Worker {
   #state: "working" | "stopping" | "stopped" | "ending" = "working";
   #error: Error | undefined;
 
-  constructor(transport: Transport, queue: string, executor: (log: Log) => Executor, options: WorkerOptions) {
-    const { group, name = `${hostname()}-${process.pid}`, signals = true, logger = console } = options;
+  constructor(
+    transport: Transport,
+    queue: string,
+    executor: (log: Log) => Executor,
+    options: WorkerOptions,
+  ) {
+    const {
+      group,
+      name = `${hostname()}-${process.pid}`,
+      signals = true,
+      logger = console,
+    } = options;
     const { concurrency, leaseMillis, graceMillis } = workerLimits(options);
     this.#log = new Log(logger, queue);
     checkOptions("work", options, workerOptions, (message) => this.#log.warn(message));
@@ -69,14 +100,31 @@ export class Worker {
     };
 
     let end: (error?: Error) => void;
-    const ended = new Promise<void>((resolve, reject) => (end = (error) => (error ? reject(error) : resolve())));
+    const ended = new Promise<void>(
+      (resolve, reject) => (end = (error) => (error ? reject(error) : resolve())),
+    );
     const host: LeaseHost = this.#executor.leaseHost ?? Thread.get();
     const path = queuePath(queue);
-    const port = host.open({ client: transport.options, path, queueSpec: transport.queueSpec(path), group, worker: name, concurrency, leaseMillis }, (error) => {
-      for (const attempt of this.#attempts.values()) this.#abort(attempt, "LEASE_LOST", `the workers' thread has failed: ${error.message}`);
-      end(error);
-    });
-    port.on("message", (notice: Notice) => (notice.kind === "ended" ? end(this.#error) : this.#onNotice(notice)));
+    const port = host.open(
+      {
+        client: transport.options,
+        path,
+        queueSpec: transport.queueSpec(path),
+        group,
+        worker: name,
+        concurrency,
+        leaseMillis,
+      },
+      (error) => {
+        for (const attempt of this.#attempts.values()) {
+          this.#abort(attempt, "LEASE_LOST", `the workers' thread has failed: ${error.message}`);
+        }
+        end(error);
+      },
+    );
+    port.on("message", (notice: Notice) =>
+      notice.kind === "ended" ? end(this.#error) : this.#onNotice(notice),
+    );
     this.#send = port.postMessage.bind(port);
     const ignoreSignals = signals ? closeOnSignals(this) : undefined;
     this.closed = ended.finally(async () => {
@@ -85,17 +133,26 @@ export class Worker {
     });
   }
 
-  /** Takes no more jobs, and lets running ones finish. After the grace it aborts their signals and gives them back. */
+  /**
+   * Takes no more jobs, and lets running ones finish. After the grace it aborts their signals and
+   * gives them back.
+   */
   close(options: { grace?: Duration } = {}): Promise<void> {
     checkOptions("close", options, { grace: 1 });
     const graceMillis = millis("grace", options.grace ?? this.#graceMillis);
     if (this.#state === "working") {
       this.#state = "stopping";
       this.#send({ kind: "stop" });
-      if (this.#attempts.size > 0 && graceMillis > 0) this.#log.warn(`closing: ${this.#attempts.size} jobs get up to ${graceMillis / 1000} s to finish`);
+      if (this.#attempts.size > 0 && graceMillis > 0) {
+        this.#log.warn(
+          `closing: ${this.#attempts.size} jobs get up to ${graceMillis / 1000} s to finish`,
+        );
+      }
     }
     setTimeout(() => {
-      for (const attempt of this.#attempts.values()) this.#abort(attempt, "SHUTDOWN", "the worker is closing");
+      for (const attempt of this.#attempts.values()) {
+        this.#abort(attempt, "SHUTDOWN", "the worker is closing");
+      }
       setTimeout(() => this.#executor.abandon([...this.#attempts.values()]), abortMillis).unref();
     }, graceMillis).unref();
     return this.closed;
@@ -103,7 +160,11 @@ export class Worker {
 
   #onNotice(notice: Notice): void {
     if (notice.kind === "jobs") {
-      const attempts = notice.deliveries.map((delivery) => ({ delivery, owner: this.#owner, aborted: false }));
+      const attempts = notice.deliveries.map((delivery) => ({
+        delivery,
+        owner: this.#owner,
+        aborted: false,
+      }));
       for (const attempt of attempts) this.#attempts.set(attempt.delivery.receipt, attempt);
       this.#executor.start(attempts);
     } else if (notice.kind === "abort") {

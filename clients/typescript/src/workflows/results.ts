@@ -28,11 +28,22 @@ export class PagedResults implements Results<unknown> {
       this.#page = (await this.#read({ after: String(index) })).items;
       child = this.#page[0];
     }
-    if (child?.index !== index) throw new MortarMQError("INTERNAL", `the broker has no outcome of child ${index}`);
+    if (child?.index !== index) {
+      throw new MortarMQError("INTERNAL", `the broker has no outcome of child ${index}`);
+    }
     const { job = "", state, error } = child;
-    if (child.result_withheld) throw new AuthError("NOT_PERMITTED", `child ${index} is done, but this worker may not read the results of its queue`);
-    if (state !== "done") return this.#asOutcomes ? { index, job, state, ok: false, error } : undefined;
-    const result = parseJSON(new Payload(child.result ?? "", child.result_encoding).text() || "null");
+    if (child.result_withheld) {
+      throw new AuthError(
+        "NOT_PERMITTED",
+        `child ${index} is done, but this worker may not read the results of its queue`,
+      );
+    }
+    if (state !== "done") {
+      return this.#asOutcomes ? { index, job, state, ok: false, error } : undefined;
+    }
+    const result = parseJSON(
+      new Payload(child.result ?? "", child.result_encoding).text() || "null",
+    );
     return this.#asOutcomes ? { index, job, state, ok: true, result } : result;
   }
 
@@ -52,18 +63,36 @@ export class PagedResults implements Results<unknown> {
   }
 }
 
-/** Returns the error of a parent whose children have failed. Lists of jobs show the last line that is not indented. */
+/**
+ * Returns the error of a parent whose children have failed. Lists of jobs show the last line that
+ * is not indented.
+ */
 export async function describeFailures({ name, children }: Step, read: Read): Promise<string> {
   const { failed, spawned } = children!;
   const lines: string[] = [];
   let after: string | undefined;
   do {
     const page = await read({ state: "failed", after, max: failuresNamed - lines.length });
-    lines.push(...page.items.map(({ index, job, state, error = "" }) => `child ${index}${job ? `, job ${job},` : ""} is ${state}: ${errorLine(error)}`));
+    lines.push(
+      ...page.items.map(
+        ({ index, job, state, error = "" }) =>
+          `child ${index}${job ? `, job ${job},` : ""} is ${state}: ${errorLine(error)}`,
+      ),
+    );
     after = page.next;
   } while (after && lines.length < Math.min(failed, failuresNamed));
-  return [`${failed} of ${spawned} children of "${name}" failed:`, ...lines, "Retry this job to run them again, or retry it with --skip-failed."].join("\n  ");
+  return [
+    `${failed} of ${spawned} children of "${name}" failed:`,
+    ...lines,
+    "Retry this job to run them again, or retry it with --skip-failed.",
+  ].join("\n  ");
 }
 
 /** A traceback of Python ends with its message, and others begin with it. */
-const errorLine = (error: string): string => error.trim().split("\n").at(error.startsWith("Traceback") ? -1 : 0)!.slice(0, 200).toWellFormed();
+const errorLine = (error: string): string =>
+  error
+    .trim()
+    .split("\n")
+    .at(error.startsWith("Traceback") ? -1 : 0)!
+    .slice(0, 200)
+    .toWellFormed();

@@ -5,8 +5,9 @@ import { requestBytesMax, requestItemsMax, type NewChild, type Spawn, type Step 
 import type { Items } from "./types.js";
 
 /**
- * It is stored with each request, so that a later run can tell whether its list is the same. A failover can
- * store half a request, which no `hash` covers. So each mark also announces the next request.
+ * It is stored with each request, so that a later run can tell whether its list is the same. A
+ * failover can store half a request, which no `hash` covers. So each mark also announces the next
+ * request.
  */
 interface Mark {
   hash: string;
@@ -29,8 +30,10 @@ type Listed = NewChild & { cursor: unknown };
 
 const cursorBytesMax = 1024;
 
-const add = (hash: Hash, children: NewChild[]): Hash => hash.update(children.map(({ json }) => `${json}\n`).join(""));
-const digestOf = (children: NewChild[]): string => add(createHash("sha256"), children).digest("hex");
+const add = (hash: Hash, children: NewChild[]): Hash =>
+  hash.update(children.map(({ json }) => `${json}\n`).join(""));
+const digestOf = (children: NewChild[]): string =>
+  add(createHash("sha256"), children).digest("hex");
 
 /** Starts the children of a map, with two requests' worth of them in memory. */
 export class Spawner {
@@ -49,7 +52,10 @@ export class Spawner {
     this.#source = this.#list();
   }
 
-  /** Starts the missing children, and seals the set. Returns false, and starts none, if the list has changed. */
+  /**
+   * Starts the missing children, and seals the set. Returns false, and starts none, if the list has
+   * changed.
+   */
   async run(): Promise<boolean> {
     try {
       const batch = await this.#resume();
@@ -66,7 +72,7 @@ export class Spawner {
     const { marked = 0, children } = this.#saved!;
     // The mark decides, because a deploy may have added or removed the cursor.
     if (!this.#plan.cursor || this.#mark.cursor === undefined) {
-      for (let left = marked; left > 0; ) {
+      for (let left = marked; left > 0;) {
         const batch = await this.#take(Math.min(left, requestItemsMax), requestBytesMax);
         if (batch.length === 0) return undefined;
         add(this.#hash, batch);
@@ -86,12 +92,28 @@ export class Spawner {
     do {
       const ahead = await this.#take(requestItemsMax, requestBytesMax);
       const { queue } = children[0] ?? ahead[0] ?? this.#plan;
-      if (ahead.some((child) => child.queue !== queue)) throw invalid(`all children of "${name}" must go to one queue`);
+      if (ahead.some((child) => child.queue !== queue)) {
+        throw invalid(`all children of "${name}" must go to one queue`);
+      }
       if (children.length > 0) cursor = children.at(-1)!.cursor;
-      if (Buffer.byteLength(toJSON(cursor ?? null)) > cursorBytesMax) throw invalid(`a cursor of "${name}" may have ${cursorBytesMax} bytes of JSON`);
-      const mark: Mark = { hash: add(this.#hash, children).copy().digest("hex"), cursor, ahead: ahead.length, ahead_hash: digestOf(ahead) };
+      if (Buffer.byteLength(toJSON(cursor ?? null)) > cursorBytesMax) {
+        throw invalid(`a cursor of "${name}" may have ${cursorBytesMax} bytes of JSON`);
+      }
+      const mark: Mark = {
+        hash: add(this.#hash, children).copy().digest("hex"),
+        cursor,
+        ahead: ahead.length,
+        ahead_hash: digestOf(ahead),
+      };
       // A set keeps its queue, also if a deploy has moved the task.
-      await send({ name, queue: this.#saved?.queue ?? queue, first, children, mark: toJSON(mark), seal: ahead.length === 0 });
+      await send({
+        name,
+        queue: this.#saved?.queue ?? queue,
+        first,
+        children,
+        mark: toJSON(mark),
+        seal: ahead.length === 0,
+      });
       first += children.length;
       children = ahead;
     } while (children.length > 0);

@@ -4,7 +4,14 @@ import { fromWire, invalid, InvalidError, MortarMQError } from "../common/errors
 import type { WireJob } from "../common/info.js";
 import { refuseUnknown } from "../common/options.js";
 import { toJSON } from "../common/payload.js";
-import { isForeign, queuePath, segment, type Call, type Outcomes, type Transport } from "../transport/transport.js";
+import {
+  isForeign,
+  queuePath,
+  segment,
+  type Call,
+  type Outcomes,
+  type Transport,
+} from "../transport/transport.js";
 
 /** What is recorded under a name of a workflow. */
 export interface Step {
@@ -67,7 +74,10 @@ export interface Page<T> {
 /** Keeps the state of workflows: a queue of a broker, or a test. Every call is safe to repeat. */
 export interface Store {
   steps(job: string, after: string | undefined): Promise<Page<Step>>;
-  children(job: string, query: { set: string; after?: string; state?: "failed"; max?: number }): Promise<Page<WireChild>>;
+  children(
+    job: string,
+    query: { set: string; after?: string; state?: "failed"; max?: number },
+  ): Promise<Page<WireChild>>;
   hasParent(job: string): Promise<boolean>;
   /** Returns the step if the name had a value already. */
   save(receipt: string, name: string, json: string): Promise<Step | undefined>;
@@ -92,14 +102,20 @@ export const tryMillis = 10_000;
 
 export function checkName(what: string, name: string): void {
   const isText = typeof name === "string" && /^[^\p{Cc}\p{Cs}]+$/u.test(name);
-  if (!isText || Buffer.byteLength(name) > 255) throw invalid(`the name of ${what} must be 1 to 255 bytes of text, not ${JSON.stringify(name)}`);
+  if (!isText || Buffer.byteLength(name) > 255) {
+    throw invalid(
+      `the name of ${what} must be 1 to 255 bytes of text, not ${JSON.stringify(name)}`,
+    );
+  }
 }
 
 /** Returns the JSON of a step's or a signal's value. */
 export function encodeValue(value: unknown): string {
   const json = toJSON(value ?? null);
   const size = Buffer.byteLength(json);
-  if (size > valueBytesMax) throw invalid(`the value has ${size} bytes of JSON, and at most ${valueBytesMax} are allowed`);
+  if (size > valueBytesMax) {
+    throw invalid(`the value has ${size} bytes of JSON, and at most ${valueBytesMax} are allowed`);
+  }
   return json;
 }
 
@@ -111,9 +127,13 @@ export function encodeSignal(signal: string, value: unknown, options: { id?: str
 }
 
 /** Writes an object, with one more field that is JSON already. */
-const withField = (fields: object, name: string, json: string): string => `${JSON.stringify(fields).slice(0, -1)},"${name}":${json}}`;
+const withField = (fields: object, name: string, json: string): string =>
+  `${JSON.stringify(fields).slice(0, -1)},"${name}":${json}}`;
 
-/** The workflows of one queue. One batch of saves is under way at a time, and those of other jobs gather meanwhile. */
+/**
+ * The workflows of one queue. One batch of saves is under way at a time, and those of other jobs
+ * gather meanwhile.
+ */
 export class BrokerStore implements Store {
   readonly #transport: Transport;
   readonly #path: string;
@@ -151,12 +171,23 @@ export class BrokerStore implements Store {
   }
 
   async spawn(receipt: string, { children, ...fields }: Spawn): Promise<void> {
-    const body = withField({ receipt, ...fields }, "items", `[${children.map(({ item }) => item).join()}]`);
-    await this.#transport.withQueue(queuePath(fields.queue), () => this.#call("POST", "/spawn", { expect: "step", body }));
+    const body = withField(
+      { receipt, ...fields },
+      "items",
+      `[${children.map(({ item }) => item).join()}]`,
+    );
+    await this.#transport.withQueue(queuePath(fields.queue), () =>
+      this.#call("POST", "/spawn", { expect: "step", body }),
+    );
   }
 
   async wait(receipt: string, wait: Wait): Promise<Step | undefined> {
-    return (await this.#call<{ step?: Step }>("POST", "/wait", { expect: ["step", "suspended"], body: { receipt, ...wait } })).step;
+    return (
+      await this.#call<{ step?: Step }>("POST", "/wait", {
+        expect: ["step", "suspended"],
+        body: { receipt, ...wait },
+      })
+    ).step;
   }
 
   async #saveAll(): Promise<void> {
@@ -164,7 +195,10 @@ export class BrokerStore implements Store {
     // Jobs that were just answered get a turn to run their next step.
     for (await nextTurn(); this.#saves.length > 0; await nextTurn()) {
       let bytes = 0;
-      const end = this.#saves.findIndex(({ item }, i) => i === requestItemsMax || (bytes += Buffer.byteLength(item)) > requestBytesMax);
+      const end = this.#saves.findIndex(
+        ({ item }, i) =>
+          i === requestItemsMax || (bytes += Buffer.byteLength(item)) > requestBytesMax,
+      );
       await this.#saveBatch(this.#saves.splice(0, end < 0 ? Infinity : end));
     }
     this.#isSaving = false;
@@ -173,7 +207,10 @@ export class BrokerStore implements Store {
   async #saveBatch(batch: Save[]): Promise<void> {
     try {
       const body = `{"items":[${batch.map(({ item }) => item).join()}]}`;
-      const { items } = await this.#call<Outcomes<{ step?: Step }>>("POST", "/save", { expect: batch.length, body });
+      const { items } = await this.#call<Outcomes<{ step?: Step }>>("POST", "/save", {
+        expect: batch.length,
+        body,
+      });
       for (const [i, { error, step }] of items.entries()) {
         if (error) batch[i]!.reject(fromWire(error));
         else batch[i]!.resolve(step);
@@ -181,7 +218,11 @@ export class BrokerStore implements Store {
     } catch (error) {
       if (error instanceof InvalidError && batch.length > 1) {
         // One job's value, or a proxy's limit, must not fail the others.
-        await Promise.all([batch.slice(0, batch.length >> 1), batch.slice(batch.length >> 1)].map((half) => this.#saveBatch(half)));
+        await Promise.all(
+          [batch.slice(0, batch.length >> 1), batch.slice(batch.length >> 1)].map((half) =>
+            this.#saveBatch(half),
+          ),
+        );
       } else {
         for (const save of batch) save.reject(error);
       }
@@ -193,6 +234,10 @@ export class BrokerStore implements Store {
   }
 
   #call<T>(method: string, tail: string, call: Call): Promise<T> {
-    return this.#transport.call(method, this.#path + tail, { ...call, timeoutMillis: tryMillis, hasValues: true });
+    return this.#transport.call(method, this.#path + tail, {
+      ...call,
+      timeoutMillis: tryMillis,
+      hasValues: true,
+    });
   }
 }

@@ -11,7 +11,9 @@ export interface ChildTask {
 }
 
 export type ArgsOf<T extends ChildTask> = Parameters<T["publish"]>[0];
-export type ResultOf<T extends ChildTask> = Awaited<ReturnType<Awaited<ReturnType<T["publish"]>>["result"]>>;
+export type ResultOf<T extends ChildTask> = Awaited<
+  ReturnType<Awaited<ReturnType<T["publish"]>>["result"]>
+>;
 
 /** `key` is the same in every run of this step, so it can serve as an idempotency key. */
 export type StepFunction<R> = (step: { key: string }) => R | PromiseLike<R>;
@@ -25,14 +27,18 @@ export interface ChildOptions extends Omit<MessageOptions, "task"> {
 export interface MapOptions<Args = unknown, Cursor = unknown> extends ChildOptions {
   /** The handler gets each child's outcome, and does not die if one has failed. */
   allowFailures?: boolean;
-  /** Returns an item's position, as up to 1 KiB of JSON. After a crash, `items` is called with the last one. */
+  /**
+   * Returns an item's position, as up to 1 KiB of JSON. After a crash, `items` is called with the
+   * last one.
+   */
   cursor?: (item: Args) => Cursor;
 }
 
 type List<T> = Iterable<T> | AsyncIterable<T>;
 
 /** A function is called only while children are still to be started. */
-export type Items<Args = unknown, Cursor = unknown> = List<Args> | ((after: Cursor | undefined) => List<Args> | PromiseLike<List<Args>>);
+export type Items<Args = unknown, Cursor = unknown> =
+  List<Args> | ((after: Cursor | undefined) => List<Args> | PromiseLike<List<Args>>);
 
 /** In the order of the items. One page is in memory at a time. */
 export interface Results<T> extends AsyncIterable<T> {
@@ -41,7 +47,9 @@ export interface Results<T> extends AsyncIterable<T> {
   toArray(): Promise<T[]>;
 }
 
-export type ChildOutcome<R> = { index: number; job: string } & ({ ok: true; state: "done"; result: R } | { ok: false; state: "dead" | "cancelled"; error: string });
+export type ChildOutcome<R> = { index: number; job: string } & (
+  { ok: true; state: "done"; result: R } | { ok: false; state: "dead" | "cancelled"; error: string }
+);
 
 export interface SignalWaitOptions<V = unknown> {
   /** Up to 400 days. Default: none. */

@@ -11,8 +11,27 @@ import { jobOptions, parseJSON } from "../common/payload.js";
 import { describeIssues } from "../common/schema.js";
 import { describeFailures, PagedResults } from "./results.js";
 import { Spawner } from "./spawner.js";
-import { checkName, encodeValue, stepsMax, tryMillis, type NewChild, type Spawn, type Step, type Store, type Wait } from "./store.js";
-import type { Calls, ChildOptions, ChildTask, Items, MapOptions, Results, SignalWaitOptions, StepFunction } from "./types.js";
+import {
+  checkName,
+  encodeValue,
+  stepsMax,
+  tryMillis,
+  type NewChild,
+  type Spawn,
+  type Step,
+  type Store,
+  type Wait,
+} from "./store.js";
+import type {
+  Calls,
+  ChildOptions,
+  ChildTask,
+  Items,
+  MapOptions,
+  Results,
+  SignalWaitOptions,
+  StepFunction,
+} from "./types.js";
 
 /** What a workflow needs of the attempt that runs it. */
 export interface Host {
@@ -27,7 +46,10 @@ export interface Host {
   cutOff?: () => void;
 }
 
-/** Ends a run for which the broker has no room. The job is given back, and loses no attempt. To its handler that is one more wait. */
+/**
+ * Ends a run for which the broker has no room. The job is given back, and loses no attempt. To its
+ * handler that is one more wait.
+ */
 export class NoRoom extends Suspended {
   override name = "NoRoom";
 }
@@ -37,15 +59,28 @@ type Prepare = (args: unknown, options: ChildOptions) => Promise<NewChild>;
 /** How each Task makes a child. */
 export const preparers = new WeakMap<object, Prepare>();
 
-const childOptions = { queue: 1, delay: 1, key: 1, priority: 1, headers: 1, ...jobOptions } as const;
-const noRoomCodes = new Set(["QUOTA_EXCEEDED", "STORAGE_HIGH_WATERMARK", "BACKPRESSURE", "RATE_LIMITED"]);
+const childOptions = {
+  queue: 1,
+  delay: 1,
+  key: 1,
+  priority: 1,
+  headers: 1,
+  ...jobOptions,
+} as const;
+const noRoomCodes = new Set([
+  "QUOTA_EXCEEDED",
+  "STORAGE_HIGH_WATERMARK",
+  "BACKPRESSURE",
+  "RATE_LIMITED",
+]);
 const runningStep = new AsyncLocalStorage<{ workflow: Workflow; name: string }>();
 
 /**
  * One run of a workflow. It is made at the handler's first call.
  *
  * 1. Once `#end` is set it is the outcome of the run, whatever the handler catches.
- * 2. A wait may void the receipt. So none is under way together with a step, a spawn or another wait.
+ * 2. A wait may void the receipt. So none is under way together with a step, a spawn or another
+ *    wait.
  */
 export class Workflow implements Calls {
   /** Resolves when the wait that is under way has its answer. */
@@ -77,7 +112,9 @@ export class Workflow implements Calls {
 
   step(name: string, run: StepFunction<unknown>): Promise<unknown> {
     return this.#perform(name, "step", async (saved) => {
-      if (typeof run !== "function") throw invalid(`step "${name}" takes a function, so that a replay can skip it`);
+      if (typeof run !== "function") {
+        throw invalid(`step "${name}" takes a function, so that a replay can skip it`);
+      }
       return saved ? (saved.value ?? null) : this.#work(() => this.#runStep(name, run));
     });
   }
@@ -97,15 +134,34 @@ export class Workflow implements Calls {
     return this.#perform(name, "set", (saved) => {
       refuseUnknown("map", options, { allowFailures: 1, cursor: 1, ...childOptions });
       const { allowFailures = false, cursor, ...ofChildren } = options;
-      if (cursor && typeof items !== "function") throw invalid(`with a cursor, the items of "${name}" must be a function of the last cursor`);
+      if (cursor && typeof items !== "function") {
+        throw invalid(
+          `with a cursor, the items of "${name}" must be a function of the last cursor`,
+        );
+      }
       const prepare = preparerOf(task);
       return this.#join(name, saved, allowFailures, async () => {
         const queue = options.queue ?? task.queue;
-        const spawner = new Spawner({ name, queue, items, cursor, prepare: (item) => prepare(item, ofChildren), send: (spawn) => this.#spawn(spawn) }, saved);
+        const spawner = new Spawner(
+          {
+            name,
+            queue,
+            items,
+            cursor,
+            prepare: (item) => prepare(item, ofChildren),
+            send: (spawn) => this.#spawn(spawn),
+          },
+          saved,
+        );
         // A replay skips the list, as it does a step.
         if (await runningStep.run({ workflow: this, name }, () => spawner.run())) return;
         const advice = "give them a fixed order, save them in a step, or use a cursor";
-        throw this.#stop(new Reject(`the items of "${name}" have changed since an earlier run started ${saved!.children!.spawned} of its children: ${advice}`));
+        throw this.#stop(
+          new Reject(
+            `the items of "${name}" have changed since an earlier run started ` +
+              `${saved!.children!.spawned} of its children: ${advice}`,
+          ),
+        );
       });
     });
   }
@@ -121,37 +177,61 @@ export class Workflow implements Calls {
     return this.#perform(name, "signal", async (saved) => {
       refuseUnknown("waitForSignal", options, { timeout: 1, step: 1, schema: 1 });
       checkName("a signal", signal);
-      const { state, value = null } = await this.#wait(saved, { name, kind: "signal", signal, ...(timeout !== undefined && deadlineOf(timeout)) });
+      const { state, value = null } = await this.#wait(saved, {
+        name,
+        kind: "signal",
+        signal,
+        ...(timeout !== undefined && deadlineOf(timeout)),
+      });
       if (state === "timed_out") return undefined;
       if (!schema) return value;
       const checked = await schema["~standard"].validate(value);
-      if (checked.issues) throw invalid(`the value of the signal "${signal}" is refused: ${describeIssues(checked)}`);
+      if (checked.issues) {
+        throw invalid(`the value of the signal "${signal}" is refused: ${describeIssues(checked)}`);
+      }
       return checked.value;
     });
   }
 
-  /** Reports whether a parent may wait for the job's result. One may if a task is stopped before the broker has answered. */
+  /**
+   * Reports whether a parent may wait for the job's result. One may if a task is stopped before the
+   * broker has answered.
+   */
   hasParent(): Promise<boolean> {
-    return this.#request((store) => store.hasParent(this.#delivery.job)).catch(() => Boolean(this.#end && this.#delivery.task));
+    return this.#request((store) => store.hasParent(this.#delivery.job)).catch(() =>
+      Boolean(this.#end && this.#delivery.task),
+    );
   }
 
-  /** Returns or throws the outcome of a run whose handler has ended. A suspension returns undefined. */
+  /**
+   * Returns or throws the outcome of a run whose handler has ended. A suspension returns undefined.
+   */
   async conclude(handler: PromiseSettledResult<unknown>): Promise<unknown> {
     const [unawaited] = this.#isOver ? [] : this.#unfinished;
     this.#isOver = true;
-    // Promise.all rejects at the first failure. The other steps have their effects, so they must still be saved.
+    // Promise.all rejects at the first failure. The other steps have their effects, so they must
+    // still be saved.
     await Promise.allSettled([...this.#working, this.pendingWait]);
     if (this.isSuspended) return undefined;
     if (this.#end) throw this.#end;
     if (handler.status === "rejected") throw handler.reason;
-    if (unawaited) throw this.#stop(invalid(`the handler has returned without awaiting "${unawaited}"`));
+    if (unawaited) {
+      throw this.#stop(invalid(`the handler has returned without awaiting "${unawaited}"`));
+    }
     return handler.value;
   }
 
-  /** Takes a name for this run, and calls `operation` with what earlier runs have recorded under it. */
-  #perform<T>(name: string, kind: Step["kind"], operation: (saved: Step | undefined) => Promise<T>): Promise<T> {
+  /**
+   * Takes a name for this run, and calls `operation` with what earlier runs have recorded under it.
+   */
+  #perform<T>(
+    name: string,
+    kind: Step["kind"],
+    operation: (saved: Step | undefined) => Promise<T>,
+  ): Promise<T> {
     if (this.#end && ++this.#callsAfterEnd > stepsMax) {
-      // No workflow has so many steps. This is a loop that catches everything, and would hold its slot for ever.
+      // No workflow has so many steps. This is a loop that catches everything, and would hold its
+      // slot for ever.
       this.#host?.cutOff?.();
       return new Promise(() => {});
     }
@@ -159,22 +239,34 @@ export class Workflow implements Calls {
       this.#throwIfEnded();
       checkName("a step", name);
       const outer = runningStep.getStore();
-      if (outer?.workflow === this) throw invalid(`"${name}" is inside "${outer.name}", which a replay would skip`);
-      if (this.#names.has(name)) throw invalid(`the name "${name}" is used twice in this workflow: in a loop, add a number to it, or give waitForSignal a step`);
-      if (kind !== "step" && !this.#store) throw invalid(`"${name}" needs a job: publish the task, or use app.testing()`);
+      if (outer?.workflow === this) {
+        throw invalid(`"${name}" is inside "${outer.name}", which a replay would skip`);
+      }
+      if (this.#names.has(name)) {
+        throw invalid(
+          `the name "${name}" is used twice in this workflow: in a loop, add a number to it, ` +
+            `or give waitForSignal a step`,
+        );
+      }
+      if (kind !== "step" && !this.#store) {
+        throw invalid(`"${name}" needs a job: publish the task, or use app.testing()`);
+      }
       this.#names.add(name);
       this.#unfinished.add(name);
       try {
         this.#saved ??= this.#readSteps();
         const saved = (await this.#saved).get(name);
-        if (saved && saved.kind !== kind) throw invalid(`"${name}" was saved as a ${saved.kind}: give this ${kind} a new name`);
+        if (saved && saved.kind !== kind) {
+          throw invalid(`"${name}" was saved as a ${saved.kind}: give this ${kind} a new name`);
+        }
         return await operation(saved);
       } finally {
         this.#unfinished.delete(name);
       }
     };
     const call: Promise<T> = perform().catch((error: unknown) => {
-      // The end of a run rejects all its calls. One that nobody awaits any more must not end the process.
+      // The end of a run rejects all its calls. One that nobody awaits any more must not end the
+      // process.
       if (this.#end || this.#isOver) call.catch(() => {});
       throw error;
     });
@@ -197,7 +289,9 @@ export class Workflow implements Calls {
     const { receipt, job, workflow = job } = this.#delivery;
     let value: unknown;
     try {
-      value = await runningStep.run({ workflow: this, name }, run, { key: `${workflow || (this.#idInPlace ??= randomUUID())}:${name}` });
+      value = await runningStep.run({ workflow: this, name }, run, {
+        key: `${workflow || (this.#idInPlace ??= randomUUID())}:${name}`,
+      });
     } catch (error) {
       this.#names.delete(name); // the handler may try it again
       throw error;
@@ -209,18 +303,29 @@ export class Workflow implements Calls {
       // A retry would only repeat the step's effect, with the same end.
       throw this.#stop(new Reject(`step "${name}": ${(error as Error).message}`));
     }
-    const earlier = this.#store && (await this.#request((store) => store.save(receipt, name, json)));
+    const earlier =
+      this.#store && (await this.#request((store) => store.save(receipt, name, json)));
     this.#host?.onNewStep();
     // The first run gets the value as a replay will.
     return earlier ? (earlier.value ?? null) : parseJSON(json);
   }
 
-  async #join(name: string, saved: Step | undefined, allowFailures: boolean, spawn: () => Promise<void>): Promise<Results<unknown>> {
+  async #join(
+    name: string,
+    saved: Step | undefined,
+    allowFailures: boolean,
+    spawn: () => Promise<void>,
+  ): Promise<Results<unknown>> {
     if (!saved || saved.state === "spawning") await this.#work(spawn);
     const set = await this.#wait(saved, { name, kind: "set", allow_failures: allowFailures });
-    const read = (query: object) => this.#request((store) => store.children(this.#delivery.job, { set: name, ...query }));
+    const read = (query: object) =>
+      this.#request((store) => store.children(this.#delivery.job, { set: name, ...query }));
     // A retry may change these outcomes, so the handler must not act on them.
-    if (set.state === "failed") await this.#work(async () => Promise.reject(this.#stop(new Reject(await describeFailures(set, read)))));
+    if (set.state === "failed") {
+      await this.#work(async () =>
+        Promise.reject(this.#stop(new Reject(await describeFailures(set, read)))),
+      );
+    }
     return new PagedResults(set, read, allowFailures);
   }
 
@@ -245,7 +350,11 @@ export class Workflow implements Calls {
   async #wait(saved: Step | undefined, wait: Wait): Promise<Step> {
     if (saved?.state === "done" || saved?.state === "timed_out") return saved;
     // In that turn, other branches of a Promise.all begin their next step, or fail the handler.
-    for (await nextTurn(); this.#working.size > 0 || this.pendingWait; await nextTurn()) await Promise.allSettled([...this.#working, this.pendingWait]);
+    await nextTurn();
+    while (this.#working.size > 0 || this.pendingWait) {
+      await Promise.allSettled([...this.#working, this.pendingWait]);
+      await nextTurn();
+    }
     this.#throwIfEnded();
     this.#host?.onWait();
     let onAnswer!: () => void;
@@ -305,7 +414,12 @@ function preparerOf(task: ChildTask): Prepare {
 
 function deadlineOf(limit: Duration | Date): Pick<Wait, "timeout" | "until"> {
   // A duration that is computed from the clock is negative when the job wakes.
-  if (typeof limit !== "object") return { timeout: `${millis("a wait", typeof limit === "number" ? Math.max(limit, 0) : limit, 0, "400d")}ms` };
-  if (!Number.isFinite(limit?.getTime?.())) throw invalid("the end of a wait must be a duration or a valid Date");
+  if (typeof limit !== "object") {
+    const duration = typeof limit === "number" ? Math.max(limit, 0) : limit;
+    return { timeout: `${millis("a wait", duration, 0, "400d")}ms` };
+  }
+  if (!Number.isFinite(limit?.getTime?.())) {
+    throw invalid("the end of a wait must be a duration or a valid Date");
+  }
   return { until: limit };
 }

@@ -5,6 +5,12 @@ const queue = new Client().queue("next");
 export async function POST(request) {
   const job = await queue.publish(await request.text());
   // This client is from another copy of the package, in the bundle of instrumentation.js.
-  const error = await globalThis.client.queue("missing").info().catch((refusal) => refusal);
-  return Response.json({ result: (await job.result()).text(), sameClasses: error instanceof NotFoundError });
+  const error = await globalThis.client
+    .queue("missing")
+    .info()
+    .catch((refusal) => refusal);
+  return Response.json({
+    result: (await job.result()).text(),
+    sameClasses: error instanceof NotFoundError,
+  });
 }
