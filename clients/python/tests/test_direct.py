@@ -160,6 +160,27 @@ def test_mock_of_aiohttp(queue, monkeypatch):
         queue.publish("x")
 
 
+@pytest.mark.parametrize(("fast", "connects"), [(None, 1), (False, 2)])
+def test_switched_off(queue, monkeypatch, fast, connects):
+    """Goal: a tracer that the client cannot detect sees each publish if it is told to."""
+    connect, seen = aiohttp.TCPConnector.connect, []
+    monkeypatch.setattr(
+        aiohttp.TCPConnector, "connect", lambda *a, **k: seen.append(1) or connect(*a, **k)
+    )
+    with Client(fast_transport=fast) as client:
+        for value in "first", "second":
+            client.queue("jobs").publish(value)
+    assert len(seen) == connects
+
+
+def test_switched_on(queue, monkeypatch):
+    """Goal: a mock that is meant for other requests does not see the publish."""
+    with Client(fast_transport=True) as client:
+        client.queue("jobs").publish("first")
+        monkeypatch.setattr(aiohttp.ClientSession, "_request", lambda *_, **__: 1 / 0)
+        assert client.queue("jobs").publish("second").id
+
+
 def test_signal_handler(queue, proxied):
     """Goal: a signal's handler may publish, close and raise while its thread publishes."""
     proxy, client = proxied

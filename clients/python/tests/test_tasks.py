@@ -147,7 +147,7 @@ def test_drain_runs_all_on_this_thread(app: App, t: Recorder) -> None:
 
     count.publish(-1)
     with pytest.raises(RuntimeError, match="without end"), pytest.MonkeyPatch.context() as patch:
-        patch.setattr("mortarmq._recorder._RUNS_MAX", 3)
+        patch.setattr("mortarmq._testing.recorder._RUNS_MAX", 3)
         t.drain()
 
 

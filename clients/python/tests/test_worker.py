@@ -317,7 +317,7 @@ def test_pause_ends(
     queue: Queue, mortarmq_client: Client, spawn: Spawn, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Goal: a suspect that runs for long does not keep the other workers paused."""
-    monkeypatch.setattr("mortarmq._suspects._PAUSE_SECONDS", 0.5)
+    monkeypatch.setattr("mortarmq._worker.suspects._PAUSE_SECONDS", 0.5)
     queue.configure(delivery_max_attempts=5)
     queue.publish("suspect")
     for _ in range(2):

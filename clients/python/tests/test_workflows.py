@@ -15,8 +15,9 @@ import pytest
 from conftest import until
 
 import mortarmq
-from mortarmq import _children, current_async_job, current_job
-from mortarmq._workflow import Workflow
+from mortarmq import current_async_job, current_job
+from mortarmq._workflows import children
+from mortarmq._workflows.workflow import Workflow
 from mortarmq.testing import Broker
 
 Run = Callable[[mortarmq.TaskHandle[Any]], Any]
@@ -210,7 +211,7 @@ def test_failed_children(app: mortarmq.App, square: Any, run: Run) -> None:
 def test_a_half_spawned_set(
     app: mortarmq.App, square: Any, run: Run, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(_children, "BATCH_ITEMS_MAX", 2)
+    monkeypatch.setattr(children, "BATCH_ITEMS_MAX", 2)
     begun = set()
 
     @app.task
@@ -245,7 +246,7 @@ def test_children_that_were_stored_without_their_mark(
     second: list[int],
     state: str,
 ) -> None:
-    find = Workflow._find
+    find = Workflow._find  # noqa: SLF001
 
     async def as_after_a_failover(*args: Any) -> Any:
         step = await find(*args)
@@ -254,7 +255,7 @@ def test_children_that_were_stored_without_their_mark(
         return step
 
     monkeypatch.setattr(Workflow, "_find", as_after_a_failover)
-    monkeypatch.setattr(_children, "BATCH_ITEMS_MAX", 2)
+    monkeypatch.setattr(children, "BATCH_ITEMS_MAX", 2)
 
     @app.task
     def parent() -> None:
@@ -271,9 +272,9 @@ def test_no_room_costs_no_attempt(
 ) -> None:
     refusal = mortarmq.MortarMQError("no room", code)
     monkeypatch.setattr(
-        "mortarmq._recorded_steps.RecordedSteps.save", Mock(side_effect=[refusal, {}])
+        "mortarmq._testing.steps.RecordedSteps.save", Mock(side_effect=[refusal, {}])
     )
-    monkeypatch.setattr("mortarmq._workflow.TRY_SECONDS", 0)
+    monkeypatch.setattr("mortarmq._workflows.run.TRY_SECONDS", 0)
 
     @app.task(attempts=1)
     def one() -> Any:

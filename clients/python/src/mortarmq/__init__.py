@@ -5,7 +5,7 @@ have the queues below them, whose jobs are bytes.
 """
 
 from ._app import App
-from ._async import AsyncClient, AsyncJobHandle, AsyncQueue
+from ._async import AsyncClient, AsyncQueue
 from ._errors import (
     AuthError,
     ConflictError,
@@ -15,33 +15,18 @@ from ._errors import (
     NotFoundError,
     UnavailableError,
 )
-from ._http import ClientOptions
 from ._info import JobInfo, QueueInfo, ScheduleInfo, State
-from ._job import (
-    AsyncJob,
-    Decline,
-    Job,
-    JobCancelled,
-    Reject,
-    RetryLater,
-    Suspended,
-    current_async_job,
-    current_job,
-)
-from ._results import Outcome, Results
-from ._sync import Client, JobHandle, Queue
-from ._task import (
-    Arguments,
-    AsyncTask,
-    AsyncTaskHandle,
-    Call,
-    CallOptions,
-    Task,
-    TaskHandle,
-    TaskOptions,
-)
+from ._job import Decline, JobCancelled, Reject, RetryLater, Suspended
+from ._queues.handles import AsyncJobHandle, JobHandle
+from ._sync import Client, Queue
+from ._tasks.call import Call
+from ._tasks.options import CallOptions, TaskOptions
+from ._tasks.task import Arguments, AsyncTask, AsyncTaskHandle, Task, TaskHandle
+from ._transport.http import ClientOptions
 from ._values import Priority, PublishOptions, Value
-from ._worker import Worker, WorkerOptions
+from ._worker.worker import Worker, WorkerOptions
+from ._workflows.job import AsyncJob, Job, current_async_job, current_job
+from ._workflows.results import Outcome, Results
 
 __all__ = [
     "App",

@@ -2,58 +2,38 @@
 
 from __future__ import annotations
 
-import asyncio
-import json
-import os
-from collections.abc import AsyncIterator, Generator, Mapping, Sequence
-from datetime import timedelta
+from collections.abc import AsyncIterator
+from functools import partial
 from typing import Any, Literal
 
 from typing_extensions import Self, Unpack
 
-from ._cluster import Cluster, Redirect
-from ._errors import AuthError, JobFailedError, NotFoundError
-from ._http import ClientOptions, segment
+from ._durations import Duration, duration
+from ._errors import NotFoundError
 from ._info import JobInfo, QueueInfo, ScheduleInfo, State, StateOrSuspended
-from ._loop import Reply, on_io_loop
-from ._publisher import Publisher
-from ._runner import Handler
+from ._queues.answers import read_job, read_queue, read_schedule
+from ._queues.connection import BaseClient, connection_of
+from ._queues.handles import AsyncJobHandle, JobRef, signal_body
+from ._transport.http import segment
 from ._values import (
     JSON,
-    Duration,
     MessageOptions,
     PublishOptions,
-    Value,
     check_options,
-    duration,
     message,
     publish_line,
+    settings_body,
 )
-from ._worker import Worker, WorkerOptions, route_to
+from ._worker.runner import Handler
+from ._worker.worker import Worker, WorkerOptions, route_to
 
 
-class AsyncClient:
+class AsyncClient(BaseClient):
     """A client for asyncio. It connects at its first call, and works on any event loop.
 
     `url` is the HTTP address of a node, or several in a list or with commas
     between them. The default is MORTARMQ_URL, or else http://127.0.0.1:7180.
     """
-
-    def __init__(
-        self, url: str | Sequence[str] | None = None, **options: Unpack[ClientOptions]
-    ) -> None:
-        self._own = Cluster(url, options)
-        self._has_url = bool(url)
-        self._made_during = Redirect.current
-        self._fake: Cluster | None = None  # during App.testing
-
-    def _cluster(self) -> Cluster:
-        if self._fake:
-            return self._fake
-        redirect = Redirect.current
-        if redirect is None or self._has_url or redirect is self._made_during:
-            return self._own
-        return redirect.stand_in(self._own)
 
     def queue(self, name: str) -> AsyncQueue:
         """Name a queue. A publish, a worker or a schedule creates it if it is missing."""
@@ -61,7 +41,7 @@ class AsyncClient:
 
     async def close(self) -> None:
         """Wait for the publishes under way, and close the connections."""
-        await self._cluster().close()
+        await self._connection.backend().close()
 
     async def __aenter__(self) -> Self:
         return self
@@ -70,36 +50,16 @@ class AsyncClient:
         await self.close()
 
 
-def _settings(settings: Mapping[str, object]) -> JSON:
-    def text(value: object) -> object:
-        if value is None:
-            return "default"
-        return duration(value) if isinstance(value, timedelta) else value
-
-    return {name: text(value) for name, value in settings.items()}
-
-
-def _signal(signal: str, value: object, id: str | None) -> JSON:
-    from ._signature import converter_of
-
-    data = converter_of(f"signal {signal!r}: value", Any).dump(value)
-    # With an id, the request is safe to repeat.
-    return {"signal": signal, "value": json.loads(data), "id": id or os.urandom(12).hex()}
-
-
 class AsyncQueue:
     """A queue. Get one from `AsyncClient.queue`."""
 
-    def __init__(self, client: AsyncClient, name: str) -> None:
+    def __init__(self, client: BaseClient, name: str) -> None:
         segment(name)  # refuses a bad name now, and not at the first call
         self.name = name
-        self._cluster = client._cluster
-
-    def _publisher(self) -> Publisher:
-        return self._cluster().publisher(self.name)
+        self._connection = connection_of(client)
 
     async def _call(self, *args: Any, **options: Any) -> JSON:
-        return await self._cluster().call(self.name, *args, **options)
+        return await self._connection.backend().call(self.name, *args, **options)
 
     async def _pages(self, tail: str, query: JSON) -> AsyncIterator[JSON]:
         after = None
@@ -110,21 +70,15 @@ class AsyncQueue:
             if not (after := page.get("next")):
                 return
 
-    def _published(self, item: JSON) -> AsyncJobHandle:
-        return AsyncJobHandle(self, item.get("job", ""), item["deduplicated"])
-
     async def publish(self, value: object, **options: Unpack[PublishOptions]) -> AsyncJobHandle:
         """Publish bytes, text, or anything else as JSON. It returns once the job is durable."""
-        return await self._send(publish_line(value, options))
-
-    async def _send(self, line: JSON) -> AsyncJobHandle:
-        reply: Reply[AsyncJobHandle] = Reply(asyncio.get_running_loop().create_future())
-        self._publisher().add(line, reply, self._published)
-        return await reply.wait_async()
+        published = partial(JobRef.published, self._connection, self.name)
+        line = publish_line(value, options)
+        return AsyncJobHandle(await self._connection.apublish(self.name, line, published))
 
     def worker(self, handler: Handler, **options: Unpack[WorkerOptions]) -> Worker:
         """Make a worker that does not run yet. `handler` is a function or a coroutine function."""
-        return Worker([self], route_to(handler), options)
+        return Worker(self._connection, [self.name], route_to(handler), options)
 
     async def work(self, handler: Handler, **options: Unpack[WorkerOptions]) -> None:
         """Run a handler for each job, until SIGTERM, Ctrl-C or a cancel of this task."""
@@ -132,7 +86,7 @@ class AsyncQueue:
 
     def job(self, id: str) -> AsyncJobHandle:
         """Refer to a job by its id."""
-        return AsyncJobHandle(self, id)
+        return AsyncJobHandle(JobRef(self._connection, self.name, id))
 
     async def find(self, name: str) -> AsyncJobHandle | None:
         """Return the job that has a name. A job gives up its name when it ends."""
@@ -147,7 +101,7 @@ class AsyncQueue:
         self, name: str, signal: str, value: object = None, *, id: str | None = None
     ) -> None:
         """Send a signal to the job that has a name, which tasks call `unique`."""
-        await self._call("POST", "/jobs/signal", {"name": name}, _signal(signal, value, id))
+        await self._call("POST", "/jobs/signal", {"name": name}, signal_body(signal, value, id))
 
     async def jobs(
         self,
@@ -158,7 +112,7 @@ class AsyncQueue:
     ) -> AsyncIterator[JobInfo]:
         """List the jobs in a state, or all that have not ended."""
         async for item in self._pages("/jobs", {"state": state, "key": key, "task": task}):
-            yield JobInfo._read(item)
+            yield read_job(item)
 
     async def cancel_jobs(
         self,
@@ -181,7 +135,7 @@ class AsyncQueue:
         )
 
     async def _change_jobs(self, method: str, tail: str, query: JSON) -> int:
-        answer = await self._call(method, tail, query, patience=self._cluster().timeout)
+        answer = await self._call(method, tail, query, patience=self._connection.backend().timeout)
         return int(answer["changed"])
 
     async def create(
@@ -194,20 +148,20 @@ class AsyncQueue:
     ) -> QueueInfo:
         """Create the queue with these settings. An existing one keeps its own."""
         spec = {"order": order, "dead_letter_topic": dead_letter_topic}
-        body = {"queue": True, "settings": _settings(settings), **spec}
-        return QueueInfo._read(await self._call("PUT", body=body))
+        body = {"queue": True, "settings": settings_body(settings), **spec}
+        return read_queue(await self._call("PUT", body=body))
 
     async def configure(self, /, **settings: object) -> QueueInfo:
         """Change settings, as in `configure(max_rate="10/s")`. None restores the default."""
         body: JSON = {}
         if "dead_letter_topic" in settings:
             body["dead_letter_topic"] = settings.pop("dead_letter_topic") or ""
-        body["settings"] = _settings(settings)
-        return QueueInfo._read(await self._call("PATCH", body=body, create=True))
+        body["settings"] = settings_body(settings)
+        return read_queue(await self._call("PATCH", body=body, create=True))
 
     async def info(self) -> QueueInfo:
         """Return the counts and the settings."""
-        return QueueInfo._read(await self._call("GET"))
+        return read_queue(await self._call("GET"))
 
     async def pause(self) -> None:
         """Start no further job. Running jobs finish, and publishes go on."""
@@ -239,15 +193,15 @@ class AsyncQueue:
         body |= {"cron": cron, "tz": tz, "missed": missed, "overlap": overlap}
         body["every"] = None if every is None else duration(every)
         answer = await self._call("PUT", "/schedules" + segment(name), body=body, create=True)
-        return ScheduleInfo._read(answer)
+        return read_schedule(answer)
 
     async def schedule(self, name: str) -> ScheduleInfo:
         """Look up a schedule."""
-        return ScheduleInfo._read(await self._call("GET", "/schedules" + segment(name)))
+        return read_schedule(await self._call("GET", "/schedules" + segment(name)))
 
     async def schedules(self) -> list[ScheduleInfo]:
         """List the schedules."""
-        return [ScheduleInfo._read(item) async for item in self._pages("/schedules", {})]
+        return [read_schedule(item) async for item in self._pages("/schedules", {})]
 
     async def pause_schedule(self, name: str) -> None:
         """Let a schedule make no jobs."""
@@ -260,7 +214,7 @@ class AsyncQueue:
     async def run_schedule(self, name: str) -> AsyncJobHandle:
         """Publish a schedule's job now. `deduplicated` means that the last one still waits."""
         answer = await self._call("POST", f"/schedules{segment(name)}/run", repeatable=False)
-        return AsyncJobHandle(self, answer["job"], answer["skipped"])
+        return AsyncJobHandle(JobRef(self._connection, self.name, answer["job"], answer["skipped"]))
 
     async def delete_schedule(self, name: str) -> bool:
         """Delete a schedule, and report whether it existed."""
@@ -268,68 +222,3 @@ class AsyncQueue:
 
     def __repr__(self) -> str:
         return f"<AsyncQueue {self.name}>"
-
-
-class AsyncJobHandle:
-    """Refers to a published job. `await job` is short for `await job.result()`."""
-
-    _is_in_outbox = False
-
-    def __init__(self, queue: AsyncQueue, id: str, deduplicated: bool = False) -> None:
-        self._queue = queue
-        self.id = id
-        #: The job was there already: by its id or name, or from a try whose answer was lost.
-        self.deduplicated = deduplicated
-
-    def _known_id(self) -> str:
-        if self._is_in_outbox:
-            raise ValueError("a job in the outbox has no id yet: find it later by its `unique`")
-        return self.id
-
-    async def _call(self, method: str, tail: str = "", *args: Any, **options: Any) -> JobInfo:
-        path = "/jobs" + segment(self._known_id()) + tail
-        return JobInfo._read(await self._queue._call(method, path, *args, **options))
-
-    async def info(self) -> JobInfo:
-        """Look the job up."""
-        return await self._call("GET")
-
-    async def wait(self, timeout: float | None = None) -> JobInfo:
-        """Wait until the job has ended, in any way. Raise TimeoutError after `timeout` seconds."""
-        waits = self._queue._cluster().waits.get()
-        return await on_io_loop(waits.wait(self._queue.name, self._known_id(), timeout))
-
-    async def result(self, timeout: float | None = None) -> Value:
-        """Wait for what the handler returns; None is empty. Raise JobFailedError unless done."""
-        info = await self.wait(timeout)
-        if info.state != "done":
-            reason = f": {info.error}" if info.error else ""
-            error = JobFailedError(f"job {self.id} is {info.state}{reason}")
-            error.info = info
-            raise error
-        if info.raw.get("result_withheld"):
-            text = f"job {self.id} is done, but its queue has private_results"
-            raise AuthError(f"{text}: reading one needs the right consume", "NOT_PERMITTED")
-        return info.result or Value(b"")
-
-    async def cancel(self) -> JobInfo:
-        """End the job if it waits, and tell its handler if it runs."""
-        return await self._call("DELETE")
-
-    async def retry(self, *, skip_failed: bool = False) -> JobInfo:
-        """Make a delayed or retrying job due now. A dead one gets a `successor`.
-
-        A workflow's dead children are retried too. With `skip_failed` it goes on without them.
-        """
-        return await self._call("POST", "/retry", {"skip_failed": "true" if skip_failed else None})
-
-    async def signal(self, signal: str, value: object = None, *, id: str | None = None) -> None:
-        """Send a value to `wait_for_signal`. Of the signals with one `id`, the first counts."""
-        path = f"/jobs{segment(self._known_id())}/signal"
-        await self._queue._call("POST", path, None, _signal(signal, value, id))
-
-    def __await__(self) -> Generator[Any, None, Value]:
-        return self.result().__await__()
-
-    def __repr__(self) -> str:
-        return f"<AsyncJobHandle {self.id}>"

@@ -4,13 +4,16 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Awaitable, Callable
+from typing import Any
 
-from ._async import AsyncQueue, _settings
+from ._async import AsyncQueue
+from ._durations import seconds
 from ._errors import AuthError, ConflictError, MortarMQError, NotFoundError, UnavailableError
-from ._http import back_off
 from ._loop import note
-from ._task import TaskOptions
-from ._values import JSON, read_headers, seconds
+from ._queues.connection import BaseClient, connection_of
+from ._tasks.options import TaskOptions
+from ._transport.http import back_off
+from ._values import JSON, read_headers, settings_body
 
 _APP_HEADER = "mortarmq-app"
 
@@ -44,15 +47,16 @@ def _comparable(schedule: JSON) -> JSON:
 class DeclaredQueue:
     """A queue as an App wants it. The coroutines are for the I/O loop."""
 
-    def __init__(self, queue: AsyncQueue, app: str | None) -> None:
-        self._queue = queue
+    def __init__(self, client: BaseClient, name: str, app: str | None) -> None:
+        self._queue = AsyncQueue(client, name)
+        self._connection = connection_of(client)
         self._app = app
         self._schedules: dict[str, JSON] = {}
         #: As `Queue.create` takes them, so also `order` and `dead_letter_topic`.
         self.settings: JSON = {}
 
     def add_schedule(self, task: str, options: TaskOptions) -> None:
-        schedule = {n: v for n, v in options.items() if n not in ("queue", "timeout")}
+        schedule = {n: v for n, v in options.items() if n not in ("queue", "timeout", "strict")}
         headers = {_APP_HEADER: self._app} if self._app else {}
         self._schedules[task] = schedule | {"task": task, "headers": headers}
 
@@ -60,7 +64,7 @@ class DeclaredQueue:
         """Return the body of the request that creates the queue."""
         settings = _NEW_QUEUE_SETTINGS | self.settings
         apart = {name: settings.pop(name, None) for name in ("order", "dead_letter_topic")}
-        return {"queue": True, "settings": _settings(settings), **apart}
+        return {"queue": True, "settings": settings_body(settings), **apart}
 
     async def prepare(self) -> None:
         """Add what is missing, and warn of what differs."""
@@ -79,13 +83,16 @@ class DeclaredQueue:
                 text = "queue %s: cannot check or add the declared %s: %s"
                 return note(logging.WARNING, text, self._queue.name, what, error)
 
+    async def _call(self, method: str, **options: Any) -> JSON:
+        return await self._connection.backend().call(self._queue.name, method, **options)
+
     def _warn(self, what: str) -> None:
         text = "queue %s: %s differs from its declaration, and stays so until a sync"
         note(logging.WARNING, text, self._queue.name, what)
 
     async def _stored_settings(self) -> JSON:
         """Return those that somebody has set. It creates the queue if need be."""
-        raw = await self._queue._call("GET", create=True)
+        raw = await self._call("GET", create=True)
         own = (setting for setting in raw["settings"] if setting["source"] != "default")
         stored = {setting["name"]: setting.get("text", setting["value"]) for setting in own}
         if topic := raw.get("dead_letter_topic"):
@@ -104,13 +111,13 @@ class DeclaredQueue:
             await self._queue.configure(**missing)
         if unsure := [n for n, v in wanted.items() if stored.get(n, v) != v]:
             # Only the broker knows that "600/m" is "10/s". A second create changes nothing.
-            ignored = (await self._queue._call("PUT", body=self.spec())).get("ignored", ())
+            ignored = (await self._call("PUT", body=self.spec())).get("ignored", ())
             for name in unsure:
                 if name in ignored or f"settings.{name}" in ignored:
                     self._warn(f"{name}={stored[name]}")
 
     async def _stored_schedules(self) -> dict[str, JSON]:
-        await self._queue._call("GET", create=True)
+        await self._call("GET", create=True)
         return {schedule.name: schedule.raw for schedule in await self._queue.schedules()}
 
     async def _set_schedule(self, name: str) -> JSON:

@@ -3,10 +3,9 @@
 from __future__ import annotations
 
 import re
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
-if TYPE_CHECKING:
-    from ._info import JobInfo
+from ._info import JobInfo
 
 
 class MortarMQError(Exception):
@@ -86,8 +85,13 @@ def _reason(body: dict[str, Any]) -> str:
 def error_of(body: dict[str, Any], status: int = 0) -> MortarMQError:
     """Return the error for an answer, or with status 0 for an item of one."""
     error = _classify(body, status)
-    error._reason = _reason(body)
+    error._reason = _reason(body)  # noqa: SLF001
     return error
+
+
+def reason_of(error: MortarMQError) -> str:
+    """Return the broker's reason, which is no part of the public API."""
+    return error._reason  # noqa: SLF001
 
 
 def _classify(body: dict[str, Any], status: int) -> MortarMQError:

@@ -6,8 +6,7 @@ from dataclasses import dataclass, field
 from datetime import datetime
 from typing import Any, Literal, TypeAlias
 
-from ._errors import NEEDS_RELEASE, InvalidError
-from ._values import JSON, Priority, Value, read_bytes, read_headers, read_text, read_time
+from ._values import JSON, Priority, Value
 
 State: TypeAlias = Literal[
     "delayed", "ready", "blocked", "running", "retrying", "done", "dead", "cancelled", "forgotten"
@@ -87,33 +86,6 @@ class JobInfo:
     def has_ended(self) -> bool:
         return self.state in ("done", "dead", "cancelled", "forgotten")
 
-    @classmethod
-    def _read(cls, raw: JSON) -> JobInfo:
-        def value(name: str) -> Value | None:
-            return Value(read_bytes(raw, name)) if name in raw else None
-
-        def time(name: str) -> datetime | None:
-            return read_time(raw[name]) if name in raw else None
-
-        return cls(
-            id=raw["job"],
-            state=raw["state"],
-            attempts=raw["attempts"],
-            priority=raw.get("priority", "normal"),
-            key=read_text(raw, "key"),
-            name=raw.get("name"),
-            headers=read_headers(raw),
-            value=value("value"),
-            result=value("result"),
-            error=raw.get("error"),
-            worker=raw.get("worker"),
-            successor=raw.get("successor"),
-            published=time("published"),
-            due=time("due"),
-            ended=time("ended"),
-            raw=raw,
-        )
-
 
 @dataclass(frozen=True)
 class QueueInfo:
@@ -135,14 +107,6 @@ class QueueInfo:
         """The workflows that wait. They are a part of `delayed`."""
         return int(self.raw.get("suspended", 0))
 
-    @classmethod
-    def _read(cls, raw: JSON) -> QueueInfo:
-        if "paused" not in raw:
-            raise InvalidError(f"the broker is too old: {NEEDS_RELEASE}")
-        names = ("ready", "in_flight", "delayed", "retrying", "blocked", "dead_letters", "paused")
-        settings = {s["name"]: s.get("text", s["value"]) for s in raw.get("settings", ())}
-        return cls(**{name: raw[name] for name in names}, settings=settings, raw=raw)
-
 
 @dataclass(frozen=True)
 class ScheduleInfo:
@@ -157,17 +121,3 @@ class ScheduleInfo:
     last_job: str | None
     counts: dict[str, int]
     raw: JSON = field(repr=False)
-
-    @classmethod
-    def _read(cls, raw: JSON) -> ScheduleInfo:
-        return cls(
-            name=raw["name"],
-            cron=raw.get("cron"),
-            tz=raw.get("tz"),
-            every=raw.get("every"),
-            paused=raw["paused"],
-            next=[read_time(text) for text in raw["next"] or ()],
-            last_job=raw.get("last_job", {}).get("job"),
-            counts=raw["counts"],
-            raw=raw,
-        )

@@ -4,16 +4,14 @@ from __future__ import annotations
 
 import builtins
 import json
-import math
-import re
 from base64 import b64decode, b64encode
 from collections.abc import Mapping
 from contextvars import ContextVar
 from datetime import datetime, timedelta
 from typing import Any, Literal, TypeAlias, TypedDict, cast
 
-#: Seconds, a timedelta, or text as on the command line, such as "90s".
-Duration: TypeAlias = float | timedelta | str
+from ._durations import Duration, duration
+
 Priority: TypeAlias = Literal["lowest", "low", "normal", "high", "highest"]
 JSON: TypeAlias = dict[str, Any]
 
@@ -22,20 +20,6 @@ current_trace: ContextVar[Mapping[str, str] | None] = ContextVar("mortarmq_trace
 
 # NaN is refused, because it is no JSON and other languages could not read it.
 to_json = json.JSONEncoder(separators=(",", ":"), ensure_ascii=False, allow_nan=False).encode
-
-_SECONDS = {
-    name: length
-    for length, names in {
-        0.001: "ms millisecond milliseconds",
-        1: "s sec secs second seconds",
-        60: "m min mins minute minutes",
-        3600: "h hr hrs hour hours",
-        86400: "d day days",
-        604800: "w week weeks",
-    }.items()
-    for name in names.split()
-}
-_DURATION_PART = re.compile(r"(\d+(?:\.\d+)?) *([a-z]+) *")
 
 
 class JobOptions(TypedDict, total=False):
@@ -94,6 +78,10 @@ class Value:
         return f"Value({self.bytes!r})"
 
 
+class Paged:
+    """A sequence that reads its items from the broker. It travels as a list."""
+
+
 def to_bytes(value: object) -> bytes:
     """Return bytes as they are, text as UTF-8, and anything else as JSON."""
     if isinstance(value, (bytes, bytearray, memoryview)):
@@ -127,24 +115,6 @@ def _field(name: str, value: object) -> JSON:
     if not isinstance(value, (bytes, bytearray, memoryview)):
         raise TypeError(f"a {name} must be str or bytes, not {type(value).__name__}")
     return {name: b64encode(value).decode(), name + "_encoding": "base64"}
-
-
-def duration(value: Duration) -> str:
-    if isinstance(value, str):
-        return value
-    seconds = value.total_seconds() if isinstance(value, timedelta) else value
-    if not 0 <= seconds < math.inf:
-        raise ValueError(f"a duration must be finite and not negative: {value!r}")
-    return f"{math.ceil(round(seconds * 1000, 3))}ms"
-
-
-def seconds(value: Duration) -> float:
-    """Return the length of a duration, for those that the client itself acts on."""
-    text = duration(value)
-    parts = _DURATION_PART.findall(text)
-    if not parts or _DURATION_PART.sub("", text) or any(u not in _SECONDS for _, u in parts):
-        raise ValueError(f'{value!r} is no duration: write it as "500ms", "90s" or "1h30m"')
-    return round(sum(float(number) * _SECONDS[unit] for number, unit in parts), 3)
 
 
 def check_options(options: Mapping[str, object], known: frozenset[str]) -> None:
@@ -195,3 +165,12 @@ def publish_line(value: object, options: PublishOptions) -> JSON:
     if id := options.get("id"):
         line["id"] = id
     return line
+
+
+def settings_body(settings: Mapping[str, object]) -> JSON:
+    def text(value: object) -> object:
+        if value is None:
+            return "default"
+        return duration(value) if isinstance(value, timedelta) else value
+
+    return {name: text(value) for name, value in settings.items()}

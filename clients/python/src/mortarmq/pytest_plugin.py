@@ -5,8 +5,8 @@ from collections.abc import Iterator
 import pytest
 
 from . import Client
-from ._cluster import Redirect
 from ._loop import block_on
+from ._queues.connection import Redirect
 from .testing import Broker
 
 

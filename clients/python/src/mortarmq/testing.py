@@ -12,7 +12,8 @@ from pathlib import Path
 
 from typing_extensions import Self
 
-from ._recorder import RecordedJob, Recorder
+from ._testing.job import RecordedJob
+from ._testing.recorder import Recorder
 
 __all__ = ["Broker", "RecordedJob", "Recorder"]
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import inspect
 from collections.abc import Callable, Coroutine
 from functools import partial
 from typing import Any, TypeVar
@@ -12,8 +11,10 @@ from django import db
 from django.conf import settings
 from django.core.exceptions import ImproperlyConfigured
 
-from .._app import App, Route
-from .._job import Job
+from .._app import App
+from .._queues.held import HeldJob
+from .._registry import Registry, Route
+from .._workflows.job import Job
 
 R = TypeVar("R")
 
@@ -37,27 +38,31 @@ async def _run_async(handler: Callable[[Job], Coroutine[Any, Any, R]], job: Job)
             await sync_to_async(db.connections.close_all)()
 
 
-class DjangoApp(App):
-    def _route(self, job: Job) -> Route:
+class _DjangoRegistry(Registry):
+    def route(self, job: HeldJob) -> Route:
         # Only workers come here. In a test, a close would end the test's transaction.
-        handler, timeout = super()._route(job)
-        run = _run_async if inspect.iscoroutinefunction(handler) else _run
-        return Route(partial(run, handler), timeout)
+        handler, is_async, timeout = super().route(job)
+        run = _run_async if is_async else _run
+        return Route(partial(run, handler), is_async, timeout)
 
     # With asgiref, queries run on the test's thread, and so in its transaction.
 
-    def _finish(self, call: Coroutine[Any, Any, R]) -> R:
+    def finish(self, call: Coroutine[Any, Any, R]) -> R:
         async def finish() -> R:
             return await call
 
         return async_to_sync(finish)()
 
-    async def _in_thread(self, handler: Callable[[Job], R], job: Job) -> R:
+    async def in_thread(self, handler: Callable[[Job], R], job: Job) -> R:
         return await sync_to_async(handler)(job)
+
+
+class DjangoApp(App):
+    _registry_class = _DjangoRegistry
 
 
 try:
     app: App = DjangoApp(**getattr(settings, "MORTARMQ", {}))
 except (TypeError, ValueError) as error:
-    advice = "it has url, name and the options of mortarmq.Client, in lower case"
+    advice = "it has url, name, strict and the options of mortarmq.Client, in lower case"
     raise ImproperlyConfigured(f"the setting MORTARMQ is wrong ({advice}): {error}") from error

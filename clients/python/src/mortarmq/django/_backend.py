@@ -27,10 +27,12 @@ from django.utils.module_loading import autodiscover_modules
 
 from .._errors import AuthError, InvalidError, NotFoundError
 from .._info import JobInfo
-from .._job import Decline, Ending, Reject, RetryLater, current_job
-from .._runner import _RESULT_BYTES_MAX
-from .._task import check_values
+from .._job import Decline, Reject, RetryLater
+from .._tasks.options import check_values
+from .._tasks.task import Task, sender_of
 from .._values import JSON, JobOptions, Priority, read_time, to_json
+from .._worker.runner import RESULT_BYTES_MAX
+from .._workflows.job import Ending, current_job
 from ._app import app
 
 _IS_BACKPORT = django.VERSION < (6,) or any(
@@ -57,6 +59,7 @@ _NOTE = re.compile(r"\(django\.tasks: (\S+) in the attempt of (\d{4}-[-\d]+T[-+:
 
 #: Django's tasks by name. Only these run: a name in a job is never imported.
 _tasks: dict[str, Any] = {}
+_twins: dict[str, Task[..., Any]] = {}
 
 
 def _priority(number: int) -> Priority:
@@ -159,10 +162,10 @@ class _Attempt:
         self._record["finished"] = _text(timezone.now())
         record = self._record | {"returned": base.normalize_json(returned)}
         kept = record
-        if len(to_json(kept).encode()) > _RESULT_BYTES_MAX:
+        if len(to_json(kept).encode()) > RESULT_BYTES_MAX:
             kept = record | {"args": [], "kwargs": {}}
-            if len(to_json(kept).encode()) > _RESULT_BYTES_MAX:
-                raise Reject(f"the return value does not fit into {_RESULT_BYTES_MAX} bytes")
+            if len(to_json(kept).encode()) > RESULT_BYTES_MAX:
+                raise Reject(f"the return value does not fit into {RESULT_BYTES_MAX} bytes")
         self._record = record
         self._finish("SUCCESSFUL")
         return kept
@@ -241,7 +244,8 @@ class Backend(BaseTaskBackend):
         super().validate_task(task)
         if task.module_path not in _tasks:
             run: Any = _run_async if inspect.iscoroutinefunction(task.func) else _run
-            app.task(task.module_path, queue=task.queue_name, timeout=self._timeout)(run)
+            define = app.task(task.module_path, queue=task.queue_name, timeout=self._timeout)
+            _twins[task.module_path] = define(run)
             _tasks[task.module_path] = task
 
     def enqueue(self, task: Any, args: Any, kwargs: Any) -> Any:
@@ -255,10 +259,10 @@ class Backend(BaseTaskBackend):
             "using": {"backend": self.alias, "priority": task.priority, "run_after": run_after},
             "enqueued": _text(timezone.now()),
         }
-        twin = app._tasks[task.module_path].options(**self._job_options)
+        twin = _twins[task.module_path].options(**self._job_options)
         at = read_time(run_after) if run_after else None
         twin = twin.options(queue=task.queue_name, priority=_priority(task.priority), at=at)
-        job = twin._send(to_json(value))
+        job = sender_of(twin).send(to_json(value))
         result = _task_result(task.queue_name, job.id, "READY", value | {"task": twin.name})
         signals.task_enqueued.send(type(self), task_result=result)
         return result

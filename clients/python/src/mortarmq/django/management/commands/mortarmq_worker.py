@@ -4,7 +4,7 @@ from typing import Any
 
 from django.core.management import BaseCommand
 
-from ...._command import add_worker_arguments, run_worker
+from ...._command.main import add_worker_arguments, run_worker
 
 
 class Command(BaseCommand):

@@ -1,0 +1,1 @@
+"""`python -m mortarmq`: a worker whose handlers run in supervised processes, and `sync`."""

@@ -1,0 +1,197 @@
+"""A process that runs the jobs of a supervisor. It knows nothing of leases.
+
+The supervisor sends        This process sends
+  start NUMBER DELIVERY       ready TIMEOUTS
+  cancel NUMBER REASON        done NUMBER OUTCOME
+  exit                        progress NUMBER JSON
+                              waits NUMBER BOOL
+                              stuck NUMBER ERROR
+                              retire REASON
+                              alive
+"""
+
+from __future__ import annotations
+
+import asyncio
+import faulthandler
+import io
+import os
+import signal
+import socket
+import sys
+from concurrent.futures import Future
+from dataclasses import astuple, dataclass
+from typing import Any
+
+from .._host import is_green, start_thread
+from .._loop import Post, Reply, io_loop, log, on_io_loop, to_caller, wait_for_courier
+from .._queues.held import HeldJob
+from .._registry import Registry
+from .._worker.runner import LocalRunner, Nack, Outcome
+from .._worker.worker import wait_awake
+from .process import Link
+from .target import load_or_exit, set_up_logging
+
+#: Both sides count their patience in ticks, which stand still while a process is suspended.
+TICK_SECONDS = 0.25
+#: The time for a handler to stop, and for a process to answer.
+STOP_TICKS = 12
+
+
+def _memory() -> int:
+    """Return the resident bytes of this process, or their peak where there is no /proc."""
+    try:
+        with open("/proc/self/statm", "rb", buffering=0) as file:
+            return int(file.read(128).split()[1]) * os.sysconf("SC_PAGE_SIZE")
+    except OSError:
+        import resource  # Windows lacks it, and imports this module for `sync`
+
+        peak = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss
+        return peak if sys.platform == "darwin" else peak << 10
+
+
+@dataclass(slots=True)
+class _Reported:
+    number: int
+    progress: str | None = None
+    ticks_cancelled: int = 0
+
+
+class _Child:
+    """It is made on the loop of the handlers, and works on the I/O loop."""
+
+    #: This process has had a SIGTERM or SIGINT of its own.
+    signalled = False
+
+    def __init__(self, app: Registry, concurrency: int, max_memory: int | None, home: Post) -> None:
+        self._loop = asyncio.get_running_loop()
+        self._home = home
+        self._max_memory = max_memory
+        backend = app.connection.backend()
+        self._runner = LocalRunner(backend, app.route, concurrency, self._loop, home, self._done)
+        self._link = Link(self._take, self._exit)
+        self._jobs: dict[HeldJob, _Reported] = {}
+        self._answered = True
+        self._measuring = False
+        self.ended: asyncio.Future[None] = self._loop.create_future()
+
+    async def open(self, fd: int, timeouts: dict[str, float]) -> None:
+        await self._link.open(socket.socket(fileno=fd))
+        self._link.send("ready", {str(name): float(limit) for name, limit in timeouts.items()})
+        self._tick()
+
+    def _take(self, messages: list[Any]) -> None:
+        for message in messages:
+            match message:
+                case "start", number, item:
+                    job = HeldJob(item)
+                    job.tell_supervisor = self._tell_wait
+                    self._jobs[job] = _Reported(number)
+                    self._runner.start(job)
+                case "cancel", number, reason:
+                    for job, reported in self._jobs.items():
+                        if reported.number == number and not job.cancelled:
+                            self._runner.cancel(job, reason)
+                case ("exit",):
+                    self._exit()
+
+    def _tell_wait(self, job: HeldJob, waits: bool) -> None:
+        def send() -> None:
+            if reported := self._jobs.get(job):
+                self._link.send("waits", reported.number, waits)
+
+        io_loop().call_soon_threadsafe(send)
+
+    def _done(self, job: HeldJob, outcome: Outcome) -> None:
+        if self._max_memory and not self._measuring:
+            # Once for a batch, and in its frame, so that no further job is sent here.
+            self._measuring = True
+            io_loop().call_soon(self._check_memory)
+        plain = astuple(outcome) if isinstance(outcome, Nack) else outcome
+        self._link.send("done", self._jobs.pop(job).number, plain)
+
+    def _check_memory(self) -> None:
+        self._measuring = False
+        if self._max_memory and (used := _memory()) > self._max_memory:
+            self._link.send("retire", f"it uses {used >> 20} MiB, which is above --max-memory")
+
+    def _tick(self) -> None:
+        io_loop().call_later(TICK_SECONDS, self._tick)
+        if self.signalled:
+            self._link.send("retire", "it has received a signal")
+        if not self._jobs:
+            return
+        self._check_memory()
+        for job, reported in self._jobs.items():
+            if job.progress != reported.progress:
+                reported.progress = job.progress
+                self._link.send("progress", reported.number, reported.progress)
+
+        # While one handler blocks the event loop or gevent's hub, others cannot stop.
+        if not self._answered:
+            return
+        self._answered = False
+        self._home(self._loop.call_soon_threadsafe, self._answer)
+        self._link.send("alive")
+        for job, reported in self._jobs.items():
+            reported.ticks_cancelled += job.cancelled
+            if reported.ticks_cancelled == STOP_TICKS:
+                self._link.send("stuck", reported.number, self._runner.describe_stuck(job))
+
+    def _answer(self) -> None:
+        self._answered = True
+
+    def _exit(self) -> None:
+        Reply(self.ended).send(None)
+
+
+def _set_up_signals() -> None:
+    def on_signal(*_: object) -> None:
+        _Child.signalled = True
+
+    def after_fork() -> None:
+        for number in numbers:
+            if signal.getsignal(number) is on_signal:
+                signal.signal(number, signal.SIG_DFL)
+
+    # systemd signals all processes of a service, and that must not end their jobs.
+    # Unlike SIG_IGN, a handler is not inherited by the programs that a job starts.
+    numbers = (signal.SIGINT, signal.SIGTERM)
+    for number in numbers:
+        signal.signal(number, on_signal)
+    os.register_at_fork(after_in_child=after_fork)
+    signal.pthread_sigmask(signal.SIG_UNBLOCK, numbers)
+    if sys.stderr:
+        faulthandler.enable()
+        faulthandler.register(signal.SIGUSR2)
+
+
+def main(fd: int, target: str, concurrency: int, max_memory: int | None, level: str | None) -> None:
+    os.set_inheritable(fd, False)
+    _set_up_signals()
+    if isinstance(sys.stdout, io.TextIOWrapper):
+        sys.stdout.reconfigure(line_buffering=True)  # a kill must not lose what was printed
+    app = load_or_exit(target)
+    set_up_logging(level)
+    if max_memory and (used := _memory()) > max_memory:
+        log.warning("--max-memory is too low: a process needs %d MiB without a job", used >> 20)
+    home = to_caller()
+
+    async def serve() -> None:
+        child = _Child(app, concurrency, max_memory, home)
+        await on_io_loop(child.open(fd, app.timeouts()))
+        await wait_awake(child.ended)
+
+    def run() -> None:
+        # asyncio.run would wait for a handler that does not stop.
+        loop = asyncio.new_event_loop()
+        asyncio.set_event_loop(loop)
+        loop.run_until_complete(serve())
+
+    if is_green():
+        ended: Reply[None] = Reply(Future())
+        start_thread("mortarmq-worker", lambda: ended.send_outcome(run))
+        ended.wait()
+    else:
+        run()
+    wait_for_courier()

@@ -1,0 +1,177 @@
+"""Starts processes, talks to them, and makes sure that none outlives its supervisor.
+
+It uses only POSIX calls that Linux and macOS share. Nothing is forked: a fork
+copies the locks of other threads, and the application's connections.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import marshal
+import os
+import signal
+import socket
+import subprocess
+import sys
+from collections.abc import Callable
+from typing import Any
+
+from .._host import unpatched
+
+# A child that holds the GIL cannot notice that its supervisor is gone. So a process of its
+# own reads the list of children, and kills those of the last line when its input ends.
+_GUARD = """
+os.set_blocking(fd, True)
+line = ""
+for line in open(fd): pass
+for pid in line.split():
+    for target in (int(pid), -int(pid)):
+        try: os.kill(target, 9)
+        except OSError: pass
+"""
+
+
+class Process:
+    """An interpreter that runs `code`, in which `fd` is the other end of `socket`.
+
+    It has a session of its own. So Ctrl-C does not reach it, and the processes
+    that it starts can be killed with it. It begins with SIGINT and SIGTERM blocked.
+    """
+
+    def __init__(self, title: str, flags: list[str], code: str) -> None:
+        self.socket, theirs = socket.socketpair()
+        #: How it has ended. It is empty while it runs.
+        self.end = ""
+        with theirs:
+            fd = 4 if theirs.fileno() == 3 else 3  # a copy onto itself may be closed at exec
+            # The code is in the environment, to keep the line in `ps` short.
+            program = f"import os; exec(os.environ.pop('_MORTARMQ')) # {title}"
+            self.pid: int = unpatched("os", "posix_spawn")(
+                sys.executable,
+                [sys.executable, *flags, "-c", program],
+                {**os.environ, "_MORTARMQ": f"os.setsid(); fd = {fd}\n{code}"},
+                file_actions=[(os.POSIX_SPAWN_DUP2, theirs.fileno(), fd)],
+                setsigmask=(signal.SIGINT, signal.SIGTERM),
+            )
+
+    def send_signal(self, number: int) -> None:
+        if not self.end:
+            with contextlib.suppress(ProcessLookupError):
+                os.kill(self.pid, number)
+
+
+def _describe_end(status: int) -> str:
+    code = os.waitstatus_to_exitcode(status)
+    if code >= 0:
+        return f"exited with status {code}"
+    if code == -signal.SIGKILL:
+        return "killed by SIGKILL, perhaps for lack of memory"
+    names = {number.value: number.name for number in signal.Signals}
+    return f"killed by {names.get(-code, f'signal {-code}')}"
+
+
+class Family:
+    """The processes of one supervisor."""
+
+    def __init__(self) -> None:
+        self._living: dict[int, Process] = {}
+        self._guard: Process | None = None
+
+    def start(self, code: str) -> Process:
+        """Start an interpreter with the flags, path and arguments of this one."""
+        flags = subprocess._args_from_interpreter_flags()  # type: ignore[attr-defined]
+        path = [str(entry) for entry in sys.path]
+        head = f"import sys; sys.path[:] = {path!a}; sys.argv[:] = {sys.argv!a}\n"
+        process = Process("mortarmq child", flags, head + code)
+        self._living[process.pid] = process
+        self._tell_guard()
+        return process
+
+    def _tell_guard(self) -> None:
+        with contextlib.suppress(OSError):  # `reap` tries again
+            if not self._guard:
+                self._guard = Process("mortarmq guard", ["-I", "-S"], _GUARD)
+                self._living[self._guard.pid] = self._guard
+            pids = [str(pid) for pid in self._living if pid != self._guard.pid]
+            self._guard.socket.sendall(f"{' '.join(pids)}\n".encode())
+
+    def reap(self) -> None:
+        """Find the processes that have ended, and kill what they have left behind."""
+        waitpid, before = unpatched("os", "waitpid"), len(self._living)
+        if os.getpid() == 1:  # it inherits all orphans of a container
+            with contextlib.suppress(ChildProcessError):
+                while (found := waitpid(-1, os.WNOHANG))[0]:
+                    self._ended(found[0], _describe_end(found[1]))
+        for pid in list(self._living):
+            try:
+                if (found := waitpid(pid, os.WNOHANG))[0]:
+                    self._ended(pid, _describe_end(found[1]))
+            except ChildProcessError:  # the application reaps children, too
+                self._ended(pid, "ended with an unknown status")
+        if self._living and (len(self._living) < before or not self._guard):
+            self._tell_guard()
+
+    def _ended(self, pid: int, how: str) -> None:
+        if process := self._living.pop(pid, None):
+            process.end = how
+            # macOS refuses to signal a group of zombies.
+            with contextlib.suppress(ProcessLookupError, PermissionError):
+                os.killpg(pid, signal.SIGKILL)
+            if process is self._guard:
+                process.socket.close()
+                self._guard = None
+
+    async def close(self) -> None:
+        while self._living:
+            for process in self._living.values():
+                process.send_signal(signal.SIGKILL)
+            await asyncio.sleep(0.01)
+            self.reap()
+
+
+class Link(asyncio.Protocol):
+    """Carries tuples of plain values. Those of one turn of the loop share a write.
+
+    A frame is four bytes of length and a marshalled list.
+    """
+
+    def __init__(self, take: Callable[[list[Any]], None], lost: Callable[[], None]) -> None:
+        self._take = take
+        self._lost = lost
+        self._input = bytearray()
+        self._output: list[tuple[object, ...]] = []
+        self._transport: Any = None
+        self.is_lost = False
+
+    async def open(self, sock: socket.socket) -> None:
+        await asyncio.get_running_loop().create_connection(lambda: self, sock=sock)
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        self._transport = transport
+
+    def send(self, *message: object) -> None:
+        if not self._output:
+            asyncio.get_running_loop().call_soon(self.flush)
+        self._output.append(message)
+
+    def flush(self) -> None:
+        messages, self._output = self._output, []
+        if messages and not self._transport.is_closing():
+            frame = marshal.dumps(messages)
+            self._transport.write(len(frame).to_bytes(4, "big") + frame)
+
+    def data_received(self, data: bytes) -> None:
+        self._input += data
+        while len(self._input) >= (end := 4 + int.from_bytes(self._input[:4], "big")):
+            messages = marshal.loads(self._input[4:end])
+            del self._input[:end]
+            self._take(messages)
+
+    def close(self) -> None:
+        if self._transport and not self._transport.is_closing():
+            self._transport.abort()
+
+    def connection_lost(self, _: Exception | None) -> None:
+        self.is_lost = True
+        self._lost()

@@ -1,0 +1,344 @@
+"""A runner whose handlers are in child processes. It runs on the I/O loop.
+
+1. A job is reported only when its handler has ended, or its process has.
+2. The end of a process costs a job an attempt only if that job was alone in it,
+   or was seen to ignore its timeout. The others run again, each alone.
+3. Only a process that has imported the application has slots.
+4. Each job takes a slot, in whichever process, unless it is stuck. A process that is
+   being replaced lives only for such a job, which bounds the number of processes.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import math
+import signal
+import time
+from collections import deque
+from dataclasses import dataclass
+from functools import partial
+from logging import DEBUG, ERROR, INFO, WARNING
+from typing import Any
+
+from .._loop import log, note, post_log, spawn
+from .._queues.held import CancelReason, HeldJob
+from .._worker.runner import RELEASE, Nack, Outcome, log_failure, tell_sentry, timed_out
+from .._worker.slots import Slots
+from .child import STOP_TICKS, TICK_SECONDS
+from .process import Family, Link, Process
+from .target import CommandError
+
+# The time for a process to flush its publishes and error reports at its exit.
+_EXIT_SECONDS = 5
+_SLOW_START_TICKS = 240
+_RESTART_SECONDS_MAX = 30
+# Suspects take turns in one extra process. If that is busy for long, they get further ones.
+_ALONE_SECONDS = 10
+_ALONE_PROCESSES_MAX = 4
+_CULPRITS_MAX = 1024
+
+
+class ProcessError(Exception):
+    """Stands for the end of a process in logs and error trackers."""
+
+
+@dataclass(frozen=True)
+class Plan:
+    """What a supervisor runs."""
+
+    target: str
+    processes: int
+    concurrency: int
+    max_jobs: int | None
+    max_memory: int | None
+    log_level: str | None
+
+
+class _Child:
+    """A process, as its supervisor sees it."""
+
+    link: Link
+
+    def __init__(self, process: Process, plan: Plan, alone: bool) -> None:
+        self.process = process
+        self.alone = alone  # it is for suspects
+        self.slots = 1 if alone else plan.concurrency
+        self.jobs_left = plan.max_jobs or 1 << 62
+        self.timeouts: dict[str, float] = {}
+        self.jobs: dict[int, HeldJob] = {}
+        self.deadlines: dict[int, float] = {}  # of a timeout, or the time of a cancel
+        self.stuck: dict[int, str] = {}  # with the error that a timeout gets
+        self.last_start = math.inf  # of a job
+        self.silent_ticks = 0
+        self.ready = False
+        self.retired = False  # it gets no more jobs, and another one takes its place
+        self.frozen = False  # it is killed because it does not answer
+        self.kill_at = math.inf
+
+    def room(self) -> int:
+        if not self.ready or self.retired or self.link.is_lost or self.silent_ticks >= STOP_TICKS:
+            return 0
+        return min(self.slots - len(self.jobs), self.jobs_left)
+
+    def start(self, number: int, job: HeldJob) -> None:
+        self.jobs[number] = job
+        self.last_start = time.monotonic()
+        if timeout := self.timeouts.get(job.task):
+            self.deadlines[number] = self.last_start + timeout
+        self.link.send("start", number, job.item)
+        self.jobs_left -= 1
+        if not self.jobs_left:
+            self.retire(INFO, "it has reached --max-jobs")
+
+    def retire(self, level: int, reason: str) -> None:
+        if not self.retired:
+            note(level, "process %d takes no more jobs: %s", self.process.pid, reason)
+        self.retired = True
+
+    def tick(self) -> None:
+        pid, now = self.process.pid, time.monotonic()
+        self.silent_ticks = self.silent_ticks + 1 if self.jobs or not self.ready else 0
+        if not self.ready and self.silent_ticks == _SLOW_START_TICKS:
+            note(WARNING, "process %d is still importing the application", pid)
+        overdue = min(self.deadlines.values(), default=math.inf) + STOP_TICKS * TICK_SECONDS < now
+        if self.kill_at <= now:
+            self.process.send_signal(signal.SIGKILL)
+        elif overdue and self.silent_ticks >= STOP_TICKS and not self.frozen:
+            note(WARNING, "process %d does not answer, and is killed", pid)
+            self.process.send_signal(signal.SIGUSR2)  # it prints its stacks, also without the GIL
+            self.retired = self.frozen = True
+            self.kill_at = now
+
+    def exit_if_drained(self) -> None:
+        if self.retired and self.kill_at == math.inf and len(self.jobs) == len(self.stuck):
+            self.link.send("exit")
+            self.kill_at = time.monotonic() + _EXIT_SECONDS
+
+    def blame(self, number: int) -> str | None:
+        """After the end of the process, return the error of a job, if it is known to have one."""
+        if number in self.stuck:
+            return self.stuck[number]
+        if len(self.jobs) > 1:
+            return None
+        if not self.frozen:
+            return self.process.end
+        if self.deadlines.get(number, math.inf) < time.monotonic():
+            timeout = self.timeouts[self.jobs[number].task]
+            return f"{timed_out(timeout)}, and blocked its process"
+        return None
+
+
+class Supervisor:
+    """Keeps `plan.processes` children at work, and answers for the jobs of those that end."""
+
+    def __init__(self, plan: Plan, slots: Slots) -> None:
+        self._plan = plan
+        self._slots = slots
+        self._family = Family()
+        self._children: list[_Child] = []
+        self._suspects: deque[HeldJob] = deque()  # they wait for a process of their own
+        self._culprits: dict[tuple[str, str], None] = {}  # oldest first
+        self._start_failures = 0
+        self._start_after = 0.0
+        self._closing = False
+        #: Some child has imported the application.
+        self.has_worked = False
+        #: Counts the starts of jobs, and so gives each a number.
+        self.starts = 0
+
+    def open(self) -> None:
+        self._watcher = spawn(self._watch())
+
+    def free(self) -> int:
+        room, taken = 0, len(self._suspects)
+        for child in self._children:
+            room += 0 if child.alone else child.room()
+            taken += len(child.jobs) - len(child.stuck)
+        return min(room, self._slots.concurrency - taken)
+
+    def start(self, job: HeldJob) -> None:
+        best, most = None, 0
+        for child in self._children:
+            if not child.alone and (room := child.room()) > most:
+                best, most = child, room
+        if job.cancel_reason:
+            asyncio.get_running_loop().call_soon(self._slots.on_outcome, job, RELEASE)
+        elif best and (job.queue, job.id) not in self._culprits:
+            self.starts += 1
+            best.start(self.starts, job)
+        else:
+            self._suspects.append(job)
+
+    def cancel(self, job: HeldJob, reason: CancelReason) -> None:
+        job.cancel_reason = reason
+        for child in self._children:
+            for number, running in child.jobs.items():
+                if running is job:
+                    child.link.send("cancel", number, reason)
+                    deadline = child.deadlines.get(number, math.inf)
+                    child.deadlines[number] = min(deadline, time.monotonic())
+
+    async def close(self) -> None:
+        self._closing = True
+        for child in self._children:
+            child.retired = True
+            if child.jobs or not child.ready:
+                child.kill_at = 0
+                child.process.send_signal(signal.SIGKILL)
+            for job in child.jobs.values():
+                job.cancel_reason = job.cancel_reason or "shutdown"
+                note(WARNING, "job %s has not stopped, so its process is killed", job.label)
+        self._arrange()
+        await self._watcher
+
+    async def _watch(self) -> None:
+        try:
+            while self._children or not self._closing:
+                self._family.reap()
+                for child in self._children:
+                    child.tick()
+                self._arrange()
+                await asyncio.sleep(TICK_SECONDS)
+        except Exception as error:
+            self._slots.fail(error)
+        finally:
+            await self._family.close()
+
+    def _arrange(self) -> None:
+        """Start and end processes as needed, and place the suspects."""
+        now = time.monotonic()
+        may_start = not self._closing and now >= self._start_after
+        alone = [child for child in self._children if child.alone and not child.retired]
+        for job in list(self._suspects):
+            if job.cancelled or not (may_start or alone):
+                self._suspects.remove(job)
+                self._slots.on_outcome(job, RELEASE)
+        for child in alone:
+            if child.room() and self._suspects:
+                self.starts += 1
+                child.start(self.starts, self._suspects.popleft())
+            elif child.room():
+                child.retire(DEBUG, "no job is left to run alone")
+        for child in self._children:
+            child.exit_if_drained()
+
+        all_slow = all(child.last_start < now - _ALONE_SECONDS for child in alone)
+        if may_start and self._suspects and all_slow and len(alone) < _ALONE_PROCESSES_MAX:
+            self._start_child(alone=True)
+        if may_start and not self._slots.stopping:
+            working = sum(not child.alone and not child.retired for child in self._children)
+            for _ in range(self._plan.processes - working):
+                self._start_child(alone=False)
+        self._slots.changed()
+
+    def _start_child(self, alone: bool) -> None:
+        plan = self._plan
+        args = (plan.target, plan.concurrency, plan.max_memory, plan.log_level)
+        code = f"from mortarmq._command.child import main; main(fd, *{args!a})"
+        try:
+            process = self._family.start(code)
+        except OSError as error:
+            self._start_failed(f"a process could not start: {error}")
+            return
+        child = _Child(process, plan, alone)
+        self._children.append(child)
+        spawn(self._follow(child))
+
+    def _start_failed(self, text: str) -> None:
+        if not self.has_worked:
+            self._slots.fail(CommandError(text))
+            return
+        pause = min(2 ** min(self._start_failures, 10), _RESTART_SECONDS_MAX)
+        self._start_failures += 1
+        self._start_after = time.monotonic() + pause
+        _report(ProcessError(text), f"the next process starts in {pause} s")
+
+    async def _follow(self, child: _Child) -> None:
+        """Stay with a child until it has ended, and all that it has sent is read."""
+        lost: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        child.link = Link(partial(self._take, child), partial(lost.set_result, None))
+        with contextlib.suppress(OSError):
+            await child.link.open(child.process.socket)
+            # The link alone does not tell: a process that a job has forked keeps it open.
+            while not lost.done() and not child.process.end:
+                await asyncio.wait([lost], timeout=TICK_SECONDS)
+            child.link.is_lost = True
+            await asyncio.wait([lost], timeout=1)
+        child.link.close()
+        child.kill_at = min(child.kill_at, time.monotonic() + _EXIT_SECONDS)
+        while not child.process.end:
+            await asyncio.sleep(0.01)
+            self._family.reap()
+        self._children.remove(child)
+        self._on_end(child)
+        self._arrange()
+
+    def _take(self, child: _Child, messages: list[Any]) -> None:
+        for message in messages:
+            match message:
+                case "done", number, plain:
+                    child.deadlines.pop(number, None)
+                    child.stuck.pop(number, None)
+                    self._start_failures = 0
+                    outcome: Outcome = Nack(*plain) if type(plain) is tuple else plain
+                    self._slots.on_outcome(child.jobs.pop(number), outcome)
+                case ("alive",):
+                    child.silent_ticks = 0
+                case "progress", number, text:
+                    child.jobs[number].progress = text
+                case "waits", number, waits:
+                    child.jobs[number].may_suspend = waits
+                case "stuck", number, error:
+                    child.stuck[number] = error
+                    child.retire(WARNING, f"job {child.jobs[number].label} does not stop")
+                case "retire", reason:
+                    child.retire(INFO, reason)
+                case "ready", timeouts:
+                    child.timeouts, child.silent_ticks = timeouts, 0
+                    child.ready = self.has_worked = True
+                    note(DEBUG if child.alone else INFO, "process %d is ready", child.process.pid)
+                    self._slots.changed()
+        if not child.jobs:
+            child.silent_ticks = 0
+        if child.retired or child.alone:
+            self._arrange()
+
+    def _on_end(self, child: _Child) -> None:
+        end = child.process.end
+        if not child.jobs and not child.retired and not self._slots.stopping:
+            what = "an idle process has ended" if child.ready else "a process could not start"
+            self._start_failed(f"{what}: {end}")
+
+        suspects = []
+        for number, job in child.jobs.items():
+            if job.cancelled:
+                self._slots.on_outcome(job, RELEASE)
+            elif error := child.blame(number):
+                self._charge(job, error)
+            elif job.may_suspend:  # its receipt may be void, and another worker have the job
+                self._slots.on_outcome(job, RELEASE)
+            else:
+                # It runs again with this delivery, and must read the steps that it has saved since.
+                job.item["workflow"] = job.workflow_id
+                suspects.append(job)
+        if suspects:
+            self._suspects += suspects
+            how = "killed because it did not answer" if child.frozen else end
+            names = ", ".join(job.label for job in suspects)
+            _report(
+                ProcessError(f"a process has ended: {how}"), f"these jobs run again alone: {names}"
+            )
+
+    def _charge(self, job: HeldJob, error: str) -> None:
+        if self._plan.concurrency > 1:  # its retries shall not take other jobs along
+            self._culprits[job.queue, job.id] = None
+            if len(self._culprits) > _CULPRITS_MAX:
+                del self._culprits[next(iter(self._culprits))]
+        post_log(partial(log_failure, job, ProcessError(error), ERROR))
+        self._slots.on_outcome(job, Nack(error))
+
+
+def _report(error: ProcessError, consequence: str) -> None:
+    post_log(partial(tell_sentry, error, {}))
+    post_log(partial(log.error, "%s; %s", error, consequence, exc_info=error))

@@ -1,0 +1,73 @@
+"""Loads the application that a command names, in the supervisor and in its children."""
+
+from __future__ import annotations
+
+import importlib
+import logging
+import os
+import sys
+import traceback
+
+from .._app import App, registry_of
+from .._loop import log
+from .._registry import Registry
+
+
+class CommandError(Exception):
+    """Ends a command. Its text says all that the user needs."""
+
+
+def load_app(target: str) -> App:
+    """Import "module:attribute". The attribute is `app` if it is left out."""
+    name, _, attribute = target.partition(":")
+    attribute = attribute or "app"
+    if not name or name.startswith(".") or name.endswith(".py") or os.sep in name:
+        raise CommandError(f"expected a module and its App, as in shop.tasks:app, not {target!r}")
+    try:
+        module = importlib.import_module(name)
+    except Exception as error:
+        if isinstance(error, ModuleNotFoundError) and f"{name}.".startswith(f"{error.name}."):
+            place = f"{os.getcwd()} or on Python's path"
+            raise CommandError(f"there is no module {error.name!r} in {place}") from None
+        raise CommandError(f"cannot import {name}:\n{traceback.format_exc().rstrip()}") from None
+
+    app = getattr(module, attribute, None)
+    if not isinstance(app, App):
+        apps = [f"{name}:{key}" for key, value in vars(module).items() if type(value) is App]
+        advice = f"; try {' or '.join(apps)}" if apps else ""
+        raise CommandError(f"{name} has no mortarmq.App named {attribute!r}{advice}")
+    try:
+        registry_of(app).check()
+    except (NameError, TypeError, ValueError) as error:
+        raise CommandError(str(error)) from None
+    return app
+
+
+def load_or_exit(target: str) -> Registry:
+    try:
+        return registry_of(load_app(target))
+    except CommandError as error:
+        raise SystemExit(f"mortarmq: {error}") from None
+
+
+def set_up_logging(level: str | None) -> None:
+    """Log to stderr, unless the application has set up its logging."""
+    if not log.hasHandlers():
+        form = "%(asctime)s %(levelname)s [%(process)d] %(name)s: %(message)s"
+        handler = logging.StreamHandler()
+        handler.addFilter(lambda record: not _is_printed(record))
+        logging.basicConfig(level=(level or "info").upper(), format=form, handlers=[handler])
+    elif level:
+        log.setLevel(level.upper())
+
+
+def _is_printed(record: logging.LogRecord) -> bool:
+    """Report whether a logger of the application, below the root, prints the record itself."""
+    logger = logging.getLogger(record.name)
+    while logger.parent:
+        for handler in logger.handlers:
+            prints = getattr(handler, "stream", None) in (sys.stdout, sys.stderr)
+            if prints and record.levelno >= handler.level and handler.filter(record):
+                return True
+        logger = logger.parent
+    return False

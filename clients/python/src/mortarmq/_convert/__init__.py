@@ -1,0 +1,1 @@
+"""Turns typed values into JSON and back. It needs pydantic, so it is imported at first use."""

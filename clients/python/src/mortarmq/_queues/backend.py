@@ -1,0 +1,47 @@
+"""What the library asks of a broker."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any, Protocol, TypeVar
+
+from .._info import JobInfo
+from .._loop import Reply
+from .._values import JSON
+
+T = TypeVar("T")
+
+
+class Backend(Protocol):
+    """A cluster, or the fake of `App.testing`. Requests and answers are those of the HTTP API."""
+
+    #: Seconds for which a call is retried.
+    timeout: float
+    #: A fake has no relay for the outbox, and raises what a worker would only log.
+    is_fake: bool
+
+    def publish(self, queue: str, line: JSON, handle: Callable[[JSON], T]) -> T:
+        """Store a job, and return what `handle` makes of the answer. It blocks."""
+
+    def submit(self, queue: str, line: JSON, reply: Reply[T], handle: Callable[[JSON], T]) -> None:
+        """Like `publish`, but return at once, and send the outcome to `reply`."""
+
+    async def call(
+        self,
+        queue: str,
+        method: str,
+        tail: str = "",
+        query: JSON | None = None,
+        body: JSON | bytes | None = None,
+        **options: Any,
+    ) -> JSON:
+        """Send a request about a queue. `tail` follows the queue's name in the path."""
+
+    async def save(self, queue: str, item: bytes) -> JSON:
+        """Save the value of a step. It is for the I/O loop."""
+
+    async def wait(self, queue: str, id: str, timeout: float | None) -> JobInfo:
+        """Wait until a job has ended. It is for the I/O loop."""
+
+    async def close(self) -> None:
+        """Wait for the publishes under way, and close the connections."""

@@ -1,0 +1,93 @@
+"""The cluster that a client talks to."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Sequence
+from functools import partial
+from typing import Any, TypeVar
+
+from .._errors import NotFoundError
+from .._host import PerProcess
+from .._info import JobInfo
+from .._loop import Reply, on_io_loop
+from .._transport.http import ClientOptions, Http, segment
+from .._values import JSON
+from .backend import Backend
+from .publisher import Publisher
+from .saves import Saves
+from .waits import Waits
+
+T = TypeVar("T")
+
+
+class Cluster(Backend):
+    """The requests about queues, and each process's batches of publishes and of waits."""
+
+    is_fake = False
+
+    def __init__(
+        self,
+        url: str | Sequence[str] | None,
+        options: ClientOptions,
+        new_queue: Callable[[str], JSON],
+    ) -> None:
+        self._http = Http(url, options)
+        self.timeout = self._http.timeout
+        self.fast_transport = self._http.fast_transport
+        self._publishers: PerProcess[dict[str, Publisher]] = PerProcess(dict)
+        self._saves: PerProcess[dict[str, Saves]] = PerProcess(dict)
+        self._waits = PerProcess(partial(Waits, self._http))
+        self.new_queue = new_queue
+
+    async def call(
+        self,
+        queue: str,
+        method: str,
+        tail: str = "",
+        query: JSON | None = None,
+        body: JSON | bytes | None = None,
+        *,
+        create: bool = False,
+        timeout: float | None = None,
+        **options: Any,
+    ) -> JSON:
+        """Send a request. With `create`, make the queue if it is missing, in the same timeout."""
+        deadline = time.monotonic() + (self.timeout if timeout is None else timeout)
+        request = partial(self._http.request, method, segment(queue) + tail, query, body, **options)
+        try:
+            return await request(timeout=timeout)
+        except NotFoundError as error:
+            if not create or error.code != "UNKNOWN_TOPIC":
+                raise
+        spec = self.new_queue(queue)
+        await self.call(queue, "PUT", body=spec, timeout=deadline - time.monotonic())
+        return await request(timeout=deadline - time.monotonic())
+
+    def publish(self, queue: str, line: JSON, handle: Callable[[JSON], T]) -> T:
+        return self._publisher(queue).publish(line, handle)
+
+    def submit(self, queue: str, line: JSON, reply: Reply[T], handle: Callable[[JSON], T]) -> None:
+        self._publisher(queue).add(line, reply, handle)
+
+    def _publisher(self, queue: str) -> Publisher:
+        publishers = self._publishers.get()
+        if queue not in publishers:
+            post = partial(self.call, queue, "POST")
+            post_directly = partial(self._http.post_directly, segment(queue) + "/batch")
+            publishers.setdefault(queue, Publisher(post, post_directly, self.timeout))
+        return publishers[queue]
+
+    async def save(self, queue: str, item: bytes) -> JSON:
+        saves = self._saves.get()
+        if queue not in saves:
+            saves.setdefault(queue, Saves(partial(self.call, queue, "POST")))
+        return await saves[queue].save(item)
+
+    async def wait(self, queue: str, id: str, timeout: float | None) -> JobInfo:
+        return await self._waits.get().wait(queue, id, timeout)
+
+    async def close(self) -> None:
+        for publisher in list(self._publishers.get().values()):
+            await on_io_loop(publisher.flush())
+        await self._http.close()

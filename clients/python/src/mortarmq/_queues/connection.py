@@ -1,0 +1,91 @@
+"""Chooses the backend of a client: its own cluster, or that of a test."""
+
+from __future__ import annotations
+
+import asyncio
+import threading
+from collections.abc import Callable, Sequence
+from typing import TypeVar
+
+from typing_extensions import Unpack
+
+from .._host import PerProcess
+from .._loop import Reply
+from .._strict import Strictness
+from .._transport.http import ClientOptions
+from .._values import JSON
+from .backend import Backend
+from .cluster import Cluster
+
+T = TypeVar("T")
+
+_SUBMITS_MAX = 10_000
+
+
+class Connection:
+    """What the queues, tasks and handles of one client share."""
+
+    def __init__(self, url: str | Sequence[str] | None, options: ClientOptions) -> None:
+        self._own = Cluster(url, options, lambda _: {"queue": True})
+        self._has_url = bool(url)
+        self._made_during = Redirect.current
+        #: It is set during `App.testing`.
+        self.fake: Backend | None = None
+        #: Limits the publishes of `Queue.submit` that are under way.
+        self.submits = PerProcess(lambda: threading.Semaphore(_SUBMITS_MAX))
+        #: For what belongs to no task, such as a signal that is sent by name.
+        self.strictness = Strictness()
+
+    def backend(self) -> Backend:
+        if self.fake:
+            return self.fake
+        redirect = Redirect.current
+        if redirect is None or self._has_url or redirect is self._made_during:
+            return self._own
+        return redirect.stand_in(self._own)
+
+    def new_queue(self, name: str) -> JSON:
+        """Return the body of the request that creates a missing queue."""
+        return self._own.new_queue(name)
+
+    def create_queues_with(self, new_queue: Callable[[str], JSON]) -> None:
+        self._own.new_queue = new_queue
+
+    async def apublish(self, queue: str, line: JSON, handle: Callable[[JSON], T]) -> T:
+        reply: Reply[T] = Reply(asyncio.get_running_loop().create_future())
+        self.backend().submit(queue, line, reply, handle)
+        return await reply.wait_async()
+
+
+class BaseClient:
+    """What the blocking client and that for asyncio have in common."""
+
+    def __init__(
+        self, url: str | Sequence[str] | None = None, **options: Unpack[ClientOptions]
+    ) -> None:
+        self._connection = Connection(url, options)
+
+
+def connection_of(client: BaseClient) -> Connection:
+    return client._connection  # noqa: SLF001
+
+
+class Redirect:
+    """Sends the clients that were made earlier, and without a URL, to the broker of a test.
+
+    What is under way stays with the cluster where it began. So a test's job or
+    worker never reaches the real broker, not even after the test.
+    """
+
+    current: Redirect | None = None
+
+    def __init__(self, url: str) -> None:
+        self._url = url
+        self.stand_ins: dict[Cluster, Cluster] = {}
+
+    def stand_in(self, real: Cluster) -> Cluster:
+        if real not in self.stand_ins:
+            options = ClientOptions(timeout=real.timeout, fast_transport=real.fast_transport)
+            cluster = Cluster(self._url, options, real.new_queue)
+            self.stand_ins.setdefault(real, cluster)
+        return self.stand_ins[real]

@@ -1,0 +1,139 @@
+"""The handles of published jobs."""
+
+from __future__ import annotations
+
+import functools
+import json
+import os
+from collections.abc import Callable, Coroutine, Generator
+from typing import Any, Concatenate, NamedTuple, ParamSpec, TypeVar
+
+from .._errors import AuthError, JobFailedError
+from .._info import JobInfo
+from .._loop import block_on, on_io_loop
+from .._transport.http import segment
+from .._values import JSON, Value
+from .answers import read_job
+from .connection import Connection
+
+P = ParamSpec("P")
+T = TypeVar("T")
+
+
+def blocking(
+    method: Callable[Concatenate[Any, P], Coroutine[Any, Any, T]],
+) -> Callable[Concatenate[Any, P], T]:
+    """Turn a method of the asynchronous twin, which is in `_async`, into one that blocks."""
+
+    @functools.wraps(method)
+    def call(self: Any, /, *args: P.args, **kwargs: P.kwargs) -> T:
+        return block_on(method(self._async, *args, **kwargs))
+
+    return call
+
+
+def signal_body(signal: str, value: object, id: str | None) -> JSON:
+    from .._convert.converter import converter_of
+
+    data = converter_of(f"signal {signal!r}: value", Any).dump(value)
+    # With an id, the request is safe to repeat.
+    return {"signal": signal, "value": json.loads(data), "id": id or os.urandom(12).hex()}
+
+
+class JobRef(NamedTuple):
+    """Where a job is."""
+
+    connection: Connection
+    queue: str
+    id: str
+    deduplicated: bool = False
+    is_in_outbox: bool = False
+
+    @classmethod
+    def published(cls, connection: Connection, queue: str, item: JSON) -> JobRef:
+        return cls(connection, queue, item.get("job", ""), item["deduplicated"])
+
+
+class AsyncJobHandle:
+    """Refers to a published job. `await job` is short for `await job.result()`."""
+
+    def __init__(self, job: JobRef) -> None:
+        self._job = job
+        self.id = job.id
+        #: The job was there already: by its id or name, or from a try whose answer was lost.
+        self.deduplicated = job.deduplicated
+
+    def _known_id(self) -> str:
+        if self._job.is_in_outbox:
+            raise ValueError("a job in the outbox has no id yet: find it later by its `unique`")
+        return self.id
+
+    async def _call(self, method: str, tail: str = "", *args: Any) -> JobInfo:
+        return read_job(await self._request(method, tail, *args))
+
+    async def _request(self, method: str, tail: str, *args: Any) -> JSON:
+        path = "/jobs" + segment(self._known_id()) + tail
+        return await self._job.connection.backend().call(self._job.queue, method, path, *args)
+
+    async def info(self) -> JobInfo:
+        """Look the job up."""
+        return await self._call("GET")
+
+    async def wait(self, timeout: float | None = None) -> JobInfo:
+        """Wait until the job has ended, in any way. Raise TimeoutError after `timeout` seconds."""
+        backend = self._job.connection.backend()
+        return await on_io_loop(backend.wait(self._job.queue, self._known_id(), timeout))
+
+    async def result(self, timeout: float | None = None) -> Value:
+        """Wait for what the handler returns; None is empty. Raise JobFailedError unless done."""
+        info = await self.wait(timeout)
+        if info.state != "done":
+            reason = f": {info.error}" if info.error else ""
+            error = JobFailedError(f"job {self.id} is {info.state}{reason}")
+            error.info = info
+            raise error
+        if info.raw.get("result_withheld"):
+            text = f"job {self.id} is done, but its queue has private_results"
+            raise AuthError(f"{text}: reading one needs the right consume", "NOT_PERMITTED")
+        return info.result or Value(b"")
+
+    async def cancel(self) -> JobInfo:
+        """End the job if it waits, and tell its handler if it runs."""
+        return await self._call("DELETE")
+
+    async def retry(self, *, skip_failed: bool = False) -> JobInfo:
+        """Make a delayed or retrying job due now. A dead one gets a `successor`.
+
+        A workflow's dead children are retried too. With `skip_failed` it goes on without them.
+        """
+        return await self._call("POST", "/retry", {"skip_failed": "true" if skip_failed else None})
+
+    async def signal(self, signal: str, value: object = None, *, id: str | None = None) -> None:
+        """Send a value to `wait_for_signal`. Of the signals with one `id`, the first counts."""
+        await self._request("POST", "/signal", None, signal_body(signal, value, id))
+
+    def __await__(self) -> Generator[Any, None, Value]:
+        return self.result().__await__()
+
+    def __repr__(self) -> str:
+        return f"<AsyncJobHandle {self.id}>"
+
+
+class JobHandle:
+    """Refers to a published job."""
+
+    def __init__(self, job: AsyncJobHandle) -> None:
+        self._async = job
+        self.id = job.id
+        #: The job was there already: by its id or name, or from a try whose answer was lost.
+        self.deduplicated = job.deduplicated
+
+    info = blocking(AsyncJobHandle.info)
+    wait = blocking(AsyncJobHandle.wait)
+    result = blocking(AsyncJobHandle.result)
+    cancel = blocking(AsyncJobHandle.cancel)
+    retry = blocking(AsyncJobHandle.retry)
+    signal = blocking(AsyncJobHandle.signal)
+
+    def __repr__(self) -> str:
+        return f"<JobHandle {self.id}>"

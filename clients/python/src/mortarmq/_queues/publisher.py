@@ -1,0 +1,286 @@
+"""Batches of publishes.
+
+A queue has one batch under way. What is published meanwhile forms the next
+one. So a lone publish waits for no timer, and publishes keep their order.
+A blocked caller whose publish is the only one of its process sends it itself,
+and that counts as the batch under way.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import atexit
+import itertools
+import json
+import os
+import time
+from collections import deque
+from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import dataclass
+from typing import Any, TypeVar
+
+from .._errors import ConflictError, UnavailableError, error_of
+from .._host import PerProcess, at_exit, forks_unsafely
+from .._loop import Mailbox, Reply, block_on, io_loop, is_running, kept, send_all, wait_for_courier
+from .._transport.http import Try, back_off, in_halves
+from .._values import JSON, to_json
+
+T = TypeVar("T")
+
+_BATCH_JOBS_MAX = 1000
+_BATCH_BYTES_MAX = 1 << 20
+# A proxy may refuse a larger job while it is being sent, and aiohttp reads meanwhile.
+_DIRECT_BYTES_MAX = 16 << 10
+# A caller that leaves its socket alone for so long is stuck, as in the handler of a signal.
+_STUCK_SECONDS = 1
+# The broker keeps a retry_id for 2 minutes. Longer retries need a real id.
+_RETRY_ID_SECONDS = 90
+# A job that a quota refuses fails the rest of its batch, so plain jobs travel apart.
+_QUOTA_FIELDS = frozenset(("delay_ms", "at", "name", "id"))
+
+
+@dataclass(slots=True, eq=False)
+class _Publish:
+    line: bytes
+    reply: Reply[Any]
+    handle: Callable[[JSON], object]  # makes the reply of the answer
+    began: float
+    uses_quota: bool
+    unknown: bool = False  # an earlier try may have stored it
+    with_caller: bool = False  # which is sending it
+    polled: float = 0  # when the caller last looked for the answer
+    tried: Try | None = None  # by the caller, without success
+
+    def note_poll(self) -> None:
+        self.polled = time.monotonic()
+
+
+def _stored(tried: Try | None) -> JSON | None:
+    """Return the item of an answer which says that a lone job is stored."""
+    if not tried or isinstance(tried.outcome, Exception) or tried.outcome[0] >= 300:
+        return None
+    try:
+        [item] = json.loads(tried.outcome[1].decode())["items"]
+    except (ValueError, KeyError, TypeError):
+        return None
+    return item if isinstance(item, dict) and "error" not in item else None
+
+
+class Publisher:
+    """Publishes to one queue. All but `add` and `publish` runs on the I/O loop."""
+
+    def __init__(
+        self,
+        post: Callable[..., Awaitable[JSON]],
+        post_directly: Callable[[bytes, Callable[[], None]], Try | None],
+        timeout: float,
+    ) -> None:
+        self.outbox = _outboxes.get()
+        self._post = post
+        self._post_directly = post_directly
+        self._timeout = timeout
+        self._id_field = "retry_id" if timeout <= _RETRY_ID_SECONDS else "id"
+        self._id_prefix = os.urandom(12).hex()
+        self._numbers = itertools.count()
+        self._mailbox = Mailbox(io_loop(), self._take)
+        self._waiting: deque[_Publish] = deque()
+        self._task: asyncio.Task[None] | None = None
+        self._direct: _Publish | None = None  # the last one that its caller has sent
+        self._direct_ended = asyncio.Event()
+        self._served = 0.0  # when the broker last stored a job
+
+    def add(self, line: JSON, reply: Reply[Any], handle: Callable[[JSON], object]) -> None:
+        publish = self._prepare(line, reply, handle)
+        try:
+            self.outbox.open[publish] = self
+            self._mailbox.put(publish)
+        except BaseException:  # Ctrl-C
+            self.outbox.open.pop(publish, None)
+            raise
+
+    def publish(self, line: JSON, handle: Callable[[JSON], T]) -> T:
+        """Like `add`, and wait for the outcome."""
+        reply: Reply[T] = Reply.for_one_wait()
+        publish = self._prepare(line, reply, handle)
+        is_queued = False
+        try:
+            self.outbox.open[publish] = self
+            if len(self.outbox.open) > 1 or len(publish.line) > _DIRECT_BYTES_MAX:
+                self._mailbox.put(publish)
+            else:
+                publish.with_caller, publish.polled, self._direct = True, publish.began, publish
+                tried = self._post_directly(publish.line, publish.note_poll)
+                if item := _stored(tried):
+                    return handle(item)
+                io_loop().call_soon_threadsafe(self._take_over, publish, tried)
+            is_queued = True
+        finally:
+            if not is_queued:
+                publish.with_caller, reply.abandoned = False, True
+                self.outbox.open.pop(publish, None)
+                if self._task:
+                    io_loop().call_soon_threadsafe(self._direct_ended.set)
+        return reply.wait()
+
+    def _prepare(self, line: JSON, reply: Reply[Any], handle: Callable[[JSON], object]) -> _Publish:
+        if "id" not in line:
+            line[self._id_field] = f"{self._id_prefix}{next(self._numbers):x}"
+        try:
+            data = to_json(line).encode()
+        except Exception:
+            reply.send(None)  # gevent expects an answer to each
+            raise
+        uses_quota = not _QUOTA_FIELDS.isdisjoint(line)
+        return _Publish(data, reply, handle, time.monotonic(), uses_quota)
+
+    async def flush(self) -> None:
+        """Wait for all publishes but those that were cancelled, as by Ctrl-C."""
+        await self._await_direct()
+        while self._task and any(
+            publisher is self and not publish.reply.abandoned
+            for publish, publisher in self.outbox.open.copy().items()
+        ):
+            await asyncio.wait([self._task], timeout=0.1)
+
+    async def _await_direct(self) -> None:
+        """Wait until the publish that a caller is sending now has ended, or is in the queue."""
+        publish = self._direct
+        while publish and publish.with_caller:
+            # A signal's handler may in turn be waiting for a later publish, or for a flush.
+            if time.monotonic() - publish.polled > _STUCK_SECONDS:
+                publish.unknown = True
+                self._take_over(publish, None)
+                return
+            self._direct_ended.clear()
+            timer = io_loop().call_later(0.05, self._direct_ended.set)
+            await self._direct_ended.wait()
+            timer.cancel()
+
+    def _take_over(self, publish: _Publish, tried: Try | None) -> None:
+        if publish.with_caller:
+            publish.with_caller, publish.tried = False, tried
+            self._waiting.appendleft(publish)
+            self._direct_ended.set()
+            self._start()
+
+    def _take(self, publish: _Publish) -> None:
+        self._waiting.append(publish)
+        self._start()
+
+    def _start(self) -> None:
+        if self._task is None:
+            # Not `spawn`: its callback would compete for the GIL with the answered caller.
+            self._task = asyncio.create_task(self._run())
+            kept.add(self._task)
+
+    def _deadline(self, publish: _Publish) -> float:
+        # Waiting behind a flood that the broker is storing is no failure.
+        began = publish.began if publish.unknown else max(publish.began, self._served)
+        return began + self._timeout
+
+    async def _run(self) -> None:
+        failures = 0
+        while self._waiting:
+            await self._await_direct()
+            again = await self._send(self._next_batch())
+            self._waiting.extendleft(reversed(again))
+            failures = failures + 1 if again else 0
+            if again:
+                await back_off(failures, self._deadline(again[0]))
+        kept.discard(self._task)
+        self._task = None
+
+    def _next_batch(self) -> list[_Publish]:
+        batch: list[_Publish] = []
+        size = 0
+        while self._waiting and len(batch) < _BATCH_JOBS_MAX:
+            size += len(self._waiting[0].line) + 1
+            # A try is of a request with that job alone.
+            if batch and (size > _BATCH_BYTES_MAX or batch[0].tried or self._waiting[0].tried):
+                break
+            publish = self._waiting.popleft()
+            if publish.reply.abandoned:
+                self.outbox.open.pop(publish, None)
+                publish.reply.send(None)
+            else:
+                batch.append(publish)
+        return batch
+
+    async def _post_batch(self, batch: list[_Publish]) -> list[JSON | Exception]:
+        body = b"\n".join(publish.line for publish in batch)
+        left = self._deadline(batch[0]) - time.monotonic()
+        tried, batch[0].tried = [batch[0].tried] if batch[0].tried else [], None
+        answer = await self._post(
+            "/batch", body=body, timeout=left, items=[len(batch)], create=True, tried=tried
+        )
+        if answer["failed"] < len(batch):
+            self._served = time.monotonic()
+        return [error_of(item["error"]) if "error" in item else item for item in answer["items"]]
+
+    async def _send(self, batch: list[_Publish]) -> list[_Publish]:
+        """Send a batch, and return the publishes that are to be sent again."""
+        if not batch:
+            return []
+        outcomes: Sequence[JSON | Exception]
+        try:
+            outcomes = await in_halves(batch, self._post_batch)
+        except Exception as error:
+            outcomes = [error] * len(batch)
+
+        again = []
+        ended = []
+        behind_quota = False
+        for publish, outcome in zip(batch, outcomes, strict=True):
+            # A job that a quota refuses fails those behind it, also if they need none.
+            if isinstance(outcome, ConflictError) and outcome.code == "QUOTA_EXCEEDED":
+                behind_quota |= publish.uses_quota
+                if behind_quota and not publish.uses_quota:
+                    again.append(publish)
+                    continue
+            if isinstance(outcome, UnavailableError):
+                if outcome.outcome_unknown and not publish.unknown:
+                    publish.unknown, publish.began = True, max(publish.began, self._served)
+                if time.monotonic() < self._deadline(publish):
+                    again.append(publish)
+                    continue
+                outcome.outcome_unknown |= publish.unknown
+            result = outcome if isinstance(outcome, Exception) else publish.handle(outcome)
+            self.outbox.open.pop(publish, None)
+            ended.append((publish.reply, result))
+        send_all(ended)
+        return again
+
+
+class Outbox:
+    """The publishes under way in one process, which a normal exit waits for."""
+
+    def __init__(self) -> None:
+        self.open: dict[_Publish, Publisher] = {}
+        self.exiting = False
+        at_exit(_flush_at_exit)
+
+    def flush(self) -> None:
+        async def flush() -> None:
+            for publisher in set(self.open.copy().values()):
+                await publisher.flush()
+
+        if is_running():
+            block_on(flush())
+            wait_for_courier()
+
+
+_outboxes = PerProcess(Outbox)
+
+
+def flush_if_last_chance() -> None:
+    """Wait for the publishes under way, if the I/O thread may not run later."""
+    outbox = _outboxes.get()
+    if outbox.exiting or forks_unsafely():
+        outbox.flush()
+
+
+@atexit.register  # also here, in case the first publish comes from another such function
+def _flush_at_exit() -> None:
+    outbox = _outboxes.get()
+    outbox.exiting = True
+    outbox.flush()

@@ -1,0 +1,182 @@
+"""Waits for the ends of jobs, on the I/O loop. No wait stands in line behind a long poll.
+
+A few waits get a long poll each, which is fastest. Further ones share requests.
+A broker of 0.4.0 cannot do that, so there they look their jobs up now and then.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import math
+import time
+from collections.abc import Callable, Coroutine
+from typing import Any
+
+from .._durations import duration
+from .._errors import MortarMQError, UnavailableError
+from .._info import JobInfo
+from .._loop import spawn
+from .._transport.http import Http, segment
+from .._values import JSON
+from .answers import read_job
+
+_WAIT_SECONDS = 20
+# Connections of a client: long polls for one job, the same with 0.4.0, and lookups.
+_POLLS_MAX = 16
+_POLLS_UNSHARED_MAX = 128
+_LOOKUPS_MAX = 32
+_LOOKUPS_PER_SECOND = 250
+_YOUNG_SECONDS = 0.3
+_ROUND_JOBS_MAX = 1000
+# A younger round is not merged into another, because its answer may be on its way.
+_ROUND_SECONDS_MIN = 1
+# The broker may have been upgraded after this time.
+_UNSHARED_SECONDS = 60
+
+#: By id: a job that has ended, or None for one that needs a lookup of its own.
+_News = dict[str, JSON | None]
+
+
+class _Round:
+    """One request for many jobs of a queue. Waits join it until it is sent."""
+
+    def __init__(self, ask: Callable[[_Round], Coroutine[Any, Any, _News]]) -> None:
+        self.ids: set[str] = set()
+        self.waits = 0
+        self.sent = math.inf
+        self.task = spawn(ask(self))
+
+
+class Waits:
+    """The waits of one client in one process."""
+
+    def __init__(self, http: Http) -> None:
+        self._http = http
+        self._open: dict[asyncio.Future[JobInfo], float] = {}  # since when
+        self._polls = 0
+        self._lookups = asyncio.Semaphore(_LOOKUPS_MAX)
+        self._old_lookups = asyncio.Semaphore(_LOOKUPS_MAX // 8)
+        self._rounds: dict[str, list[_Round]] = {}  # by queue, the newest last
+        self._round_jobs_max = _ROUND_JOBS_MAX
+        self._unshared_until = 0.0
+
+    async def wait(self, queue: str, id: str, timeout: float | None) -> JobInfo:
+        if timeout is None or timeout > 0:
+            outage: asyncio.Future[JobInfo] = asyncio.get_running_loop().create_future()
+            self._open[outage] = time.monotonic()
+            task = spawn(self._until_end(queue, id))
+            try:
+                await asyncio.wait([task, outage], timeout=timeout, return_when="FIRST_COMPLETED")
+            finally:
+                del self._open[outage]
+                task.cancel()
+                outage.cancel()
+            if task.done() or not outage.cancelled():
+                return (task if task.done() else outage).result()
+
+        try:
+            info = await asyncio.wait_for(self._look_up(queue, id, timeout=1), 2)
+        except (UnavailableError, asyncio.TimeoutError) as error:
+            why = str(error) or "no answer in time"
+            raise TimeoutError(f"the state of job {id} is unknown: {why}") from error
+        if not info.has_ended:
+            raise TimeoutError(f"job {id} is still {info.state}")
+        return info
+
+    async def _until_end(self, queue: str, id: str) -> JobInfo:
+        began = time.monotonic()
+        while True:
+            shares = time.monotonic() >= self._unshared_until
+            info: JobInfo | None
+            if self._polls < (_POLLS_MAX if shares else _POLLS_UNSHARED_MAX):
+                info = await self._poll(queue, id)
+            elif shares:
+                info = await self._share(queue, id)
+            else:
+                info = await self._look_up_later(queue, id, time.monotonic() - began)
+            if info and info.has_ended:
+                return info
+
+    async def _request(self, method: str, queue: str, tail: str, **options: Any) -> JSON:
+        asked = time.monotonic()
+        query = {"wait": duration(options["wait"])} if "wait" in options else None
+        path = f"{segment(queue)}/jobs{segment(tail)}"
+        try:
+            return await self._http.request(method, path, query, **options)
+        except UnavailableError as error:
+            # The client's timeout holds for the waits without a request of their own, too.
+            if not error.code and "timeout" not in options:
+                for outage, began in self._open.items():
+                    if began <= asked and not outage.done():
+                        outage.set_exception(error)
+            raise
+
+    async def _look_up(self, queue: str, id: str, **options: float) -> JobInfo:
+        async with self._lookups:
+            return read_job(await self._request("GET", queue, id, **options))
+
+    async def _look_up_later(self, queue: str, id: str, age: float) -> JobInfo:
+        # Most jobs end soon. So a young wait asks more often, and old ones leave it room.
+        longest = max(len(self._open) / _LOOKUPS_PER_SECOND, 1)
+        await asyncio.sleep(min(age + longest / 20, longest))
+        async with self._old_lookups if age > _YOUNG_SECONDS else contextlib.nullcontext():
+            return await self._look_up(queue, id)
+
+    async def _poll(self, queue: str, id: str) -> JobInfo:
+        self._polls += 1
+        try:
+            return read_job(await self._request("GET", queue, id, wait=_WAIT_SECONDS))
+        finally:
+            self._polls -= 1
+
+    async def _share(self, queue: str, id: str) -> JobInfo | None:
+        """Take part in one round."""
+        segment(id)  # an id that cannot be sent must fail alone
+        rounds = self._rounds.setdefault(queue, [])
+        if not rounds or rounds[-1].sent < math.inf or len(rounds[-1].ids) >= self._round_jobs_max:
+            rounds.append(_Round(lambda round: self._ask(queue, round)))
+        round = rounds[-1]
+        round.ids.add(id)
+        round.waits += 1
+        try:
+            await asyncio.wait([round.task])
+        finally:
+            round.waits -= 1
+            if not round.waits:
+                round.task.cancel()
+                rounds.remove(round)
+                if not rounds:
+                    del self._rounds[queue]
+        news = {} if round.task.cancelled() else round.task.result()
+        if id not in news:
+            return None
+        item = news[id]
+        return read_job(item) if item else await self._look_up(queue, id)
+
+    async def _ask(self, queue: str, round: _Round) -> _News:
+        small = [r for r in self._rounds[queue] if len(r.ids) < self._round_jobs_max / 2]
+        for other in small:
+            if other.sent < time.monotonic() - _ROUND_SECONDS_MIN:
+                other.task.cancel()  # its waits join this one
+        # The pause bounds the connections, and how often a long list of ids is sent again.
+        await asyncio.sleep(0.001 * 2 ** min(len(small), 7) + 0.00005 * len(round.ids))
+        round.sent = time.monotonic()
+
+        body, items = {"jobs": list(round.ids)}, range(len(round.ids) + 1)
+        try:
+            answer = await self._request(
+                "POST", queue, "wait", body=body, wait=_WAIT_SECONDS, items=items
+            )
+        except MortarMQError as error:
+            if error.status == 413 and len(round.ids) > 1:
+                self._round_jobs_max = min(self._round_jobs_max, len(round.ids) // 2)
+            elif error.status in (405, 413):
+                self._unshared_until = time.monotonic() + _UNSHARED_SECONDS
+            else:
+                raise
+            return {}
+        news: _News = {item["job"]: None for item in answer.get("failed", ())}
+        news |= {item["job"]: item for item in answer["items"]}
+        # The broker may spell an id otherwise than its caller did.
+        return news if news.keys() <= round.ids else dict.fromkeys(round.ids) | news

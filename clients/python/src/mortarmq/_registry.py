@@ -1,0 +1,119 @@
+"""What an App has collected, as its workers, commands and tests need it."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Coroutine, Sequence
+from typing import Any, NamedTuple, Protocol, TypeVar, cast
+
+from ._declared import DeclaredQueue
+from ._durations import seconds
+from ._job import Decline
+from ._queues.connection import Connection, connection_of
+from ._queues.held import HeldJob
+from ._sync import Client
+from ._tasks.definition import Definition
+from ._tasks.middleware import Chain, send_span
+from ._tasks.options import CallOptions
+from ._tasks.sender import Sender
+from ._values import JSON
+from ._worker.handler import TaskHandler, process_span
+from ._workflows.job import Job
+
+R = TypeVar("R")
+
+
+class Route(NamedTuple):
+    """How a worker runs the jobs of one task."""
+
+    #: It returns the result's JSON, or None.
+    handler: Callable[[Job], Any]
+    is_async: bool
+    #: In seconds.
+    timeout: float | None
+
+
+class _App(Protocol):
+    """The attributes of an App that a program may assign."""
+
+    name: str | None
+    client: Client
+
+
+class Registry:
+    """The tasks, settings and middleware of one App."""
+
+    def __init__(self, app: _App) -> None:
+        self._app = app
+        self.connection.create_queues_with(lambda queue: self.declared(queue).spec())
+        self.tasks: dict[str, Definition] = {}
+        #: Of the tasks that have a body.
+        self.routes: dict[str, Route] = {}
+        self.settings: dict[str, JSON] = {}
+        self.around_publish = Chain(send_span)
+        self.around_run = Chain(process_span)
+
+    @property
+    def name(self) -> str | None:
+        return self._app.name
+
+    @property
+    def client(self) -> Client:
+        return self._app.client
+
+    @property
+    def connection(self) -> Connection:
+        return connection_of(self._app.client)
+
+    def add(self, task: Definition) -> Sender:
+        self.tasks[task.name] = task
+        if task.has_body:
+            timeout = task.declared.get("timeout")
+            handler = TaskHandler(task, self.around_run, self.finish)
+            run = handler.run_async if task.is_async else handler.run
+            self.routes[task.name] = Route(
+                run, task.is_async, seconds(timeout) if timeout else None
+            )
+        inherited = {n: v for n, v in task.declared.items() if n in CallOptions.__optional_keys__}
+        return Sender(
+            task, cast(CallOptions, inherited), lambda: self.connection, self.around_publish
+        )
+
+    def declared(self, name: str) -> DeclaredQueue:
+        queue = DeclaredQueue(self.client, name, self.name)
+        queue.settings = self.settings.get(name, {})
+        for task in list(self.tasks.values()):
+            if task.queue == name and (task.declared.get("cron") or task.declared.get("every")):
+                queue.add_schedule(task.name, task.declared)
+        return queue
+
+    def check(self) -> None:
+        for task in self.tasks.values():
+            task.check()
+
+    def queues(self) -> list[str]:
+        """Return the queues of a worker: all but those whose tasks only other programs run."""
+        own = {task.queue for task in self.tasks.values() if task.has_body}
+        foreign = {task.queue for task in self.tasks.values()} - own
+        return sorted(own | (self.settings.keys() - foreign))
+
+    def timeouts(self) -> dict[str, float]:
+        return {name: route.timeout for name, route in self.routes.items() if route.timeout}
+
+    async def prepare(self, queues: Sequence[str]) -> None:
+        """Add the missing settings and schedules for a worker that starts, on the I/O loop."""
+        for name in queues:
+            await self.declared(name).prepare()
+
+    def route(self, job: HeldJob) -> Route:
+        if route := self.routes.get(job.task):
+            return route
+        raise Decline(f"unknown task {job.task}" if job.task else "the job has no task")
+
+    def finish(self, call: Coroutine[Any, Any, R]) -> R:
+        """Run a task's coroutine from a thread that has no event loop."""
+        return asyncio.run(call)
+
+    async def in_thread(self, handler: Callable[[Job], R], job: Job) -> R:
+        """Run a task's function from the event loop of a test."""
+        return await asyncio.to_thread(handler, job)

@@ -1,0 +1,46 @@
+"""Tells an application of a silent mistake: a strict task refuses it, and any other warns."""
+
+from __future__ import annotations
+
+import re
+
+from ._loop import log
+
+_PLACES_MAX = 1024
+_NUMBER = re.compile(r"\d+")
+
+
+class Strictness:
+    """How one task is told. Without the name of a task, it is that of a client or a plain job."""
+
+    def __init__(self, task: str = "", is_strict: bool = False) -> None:
+        if not isinstance(is_strict, bool):
+            raise TypeError(f"strict is True or False, not {is_strict!r}")
+        self.is_strict = is_strict
+        self._prefix = f"task {task}: " if task else ""
+        self._warned: dict[str, object] = {}
+
+    def tell(
+        self,
+        place: str,
+        problem: str,
+        cure: str,
+        *,
+        path: str = "",
+        error: type[Exception] = TypeError,
+    ) -> None:
+        """Raise `error`, or else warn. A place is such as "argument x", and `path` is within it."""
+        if self.is_strict:
+            raise error(self._text(place + path, problem, cure))
+        self.warn(place, problem, f"{cure} (a strict task refuses this)", path=path)
+
+    def warn(self, place: str, problem: str, cure: str, *, path: str = "") -> None:
+        """Log the first warning about a place. It runs the log's handlers on this thread."""
+        # The steps of a loop differ only in their numbers.
+        key = _NUMBER.sub("", place) if place.startswith(("step ", "signal ")) else place
+        mine = object()  # of threads that race, only one finds its own
+        if len(self._warned) < _PLACES_MAX and self._warned.setdefault(key, mine) is mine:
+            log.warning("%s", self._text(place + path, problem, cure))
+
+    def _text(self, place: str, problem: str, cure: str) -> str:
+        return f"{self._prefix}{place}: {problem}: {cure}"

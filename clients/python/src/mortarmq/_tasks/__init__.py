@@ -1,0 +1,1 @@
+"""Typed functions, and how a call of one becomes a job."""

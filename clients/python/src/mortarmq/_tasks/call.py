@@ -1,0 +1,34 @@
+"""A call of a task, as middleware sees it."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import cast
+
+from .._values import JSON, PublishOptions, publish_line
+from .options import CallOptions
+
+
+@dataclass
+class Call:
+    """A call of a task on its way to the broker. Middleware may change headers and options."""
+
+    task: str
+    queue: str
+    #: The arguments by name, as the text of a JSON object.
+    value: str
+    headers: dict[str, str]
+    options: CallOptions
+    #: The job's id, once it is published.
+    id: str = ""
+
+
+def line_of(call: Call) -> JSON:
+    """Describe the job as an item of a batch."""
+    if call.options.get("replace") and not call.options.get("unique"):
+        raise ValueError("replace needs unique, which says what job to replace")
+    options = {n: v for n, v in call.options.items() if n in PublishOptions.__optional_keys__}
+    options["task"] = call.task
+    options["name"] = call.options.get("unique")
+    options["headers"] = {"content-type": "application/json", **call.headers}
+    return publish_line(call.value, cast(PublishOptions, options))

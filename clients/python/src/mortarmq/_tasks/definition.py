@@ -1,0 +1,75 @@
+"""What an application has declared about a task."""
+
+from __future__ import annotations
+
+import functools
+import inspect
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Any
+
+from .._errors import NotFoundError
+from .._strict import Strictness
+from .._values import Value
+from .options import TaskOptions, check_values
+
+if TYPE_CHECKING:
+    from .signature import Signature
+
+_NAME_BYTES_MAX = 255
+
+
+class Definition:
+    """A task's name, function and options. The copies that `Task.options` makes share it."""
+
+    def __init__(
+        self,
+        name: str,
+        function: Callable[..., Any],
+        options: TaskOptions,
+        *,
+        has_body: bool,
+        is_app_strict: bool,
+    ) -> None:
+        check_values(options, TaskOptions.__optional_keys__)
+        if not (name.isprintable() and 0 < len(name.encode()) <= _NAME_BYTES_MAX):
+            raise ValueError(f"a task's name is 1 to {_NAME_BYTES_MAX} bytes of text: {name!r}")
+        if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
+            raise TypeError(f"task {name}: a generator cannot be a task")
+        self.name = name
+        self.function = function
+        self.declared = options
+        self.queue = options.get("queue", "default")
+        #: It is false if another program runs the task.
+        self.has_body = has_body
+        self.is_async = inspect.iscoroutinefunction(function)
+        strict = options.get("strict")
+        self.strictness = Strictness(name, is_app_strict if strict is None else strict)
+        self.signature = functools.cache(self._read_signature)
+
+    def _read_signature(self) -> Signature:
+        from .signature import Signature
+
+        return Signature(self.name, self.function)
+
+    def check(self) -> None:
+        """Raise what would otherwise fail each job."""
+        cron, every = self.declared.get("cron"), self.declared.get("every")
+        # `cron=None` switches a schedule off, whatever its zone.
+        stray_zone = self.declared.get("tz") and (every or "cron" not in self.declared)
+        if (cron and every) or stray_zone:
+            raise ValueError(f"task {self.name}: a schedule has either cron and tz, or every")
+        signature = self.signature()
+        if cron or every:
+            try:
+                signature.load({})
+            except TypeError as error:
+                raise TypeError(f"{error}: a schedule gives none, so it needs a default") from None
+
+    def load_result(self, id: str, result: Value) -> Any:
+        try:
+            return self.signature().result.load(result.bytes or b"null")
+        except TypeError:
+            if result.bytes:
+                raise
+            text = f"job {id} is done without a result: it was None, was dropped, or has expired"
+            raise NotFoundError(text) from None

@@ -1,0 +1,63 @@
+"""The options of tasks and of their calls."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from datetime import datetime
+from typing import Any, get_args
+
+from .._durations import Duration, seconds
+from .._transport.http import segment
+from .._values import JobOptions, Priority, check_options
+
+_ATTEMPTS_MAX = 1000
+
+
+class TaskOptions(JobOptions, total=False):
+    """The options of a task."""
+
+    #: The default is "default".
+    queue: str
+    #: How long one attempt may run.
+    timeout: Duration | None
+    cron: str | None
+    tz: str | None
+    every: Duration | None
+    #: Whether it refuses what other tasks only warn of. The default is that of the App.
+    strict: bool | None
+
+
+class CallOptions(JobOptions, total=False):
+    """The options of one publish. They replace those of the task."""
+
+    queue: str
+    delay: Duration | None
+    at: datetime | None
+    key: str | bytes | None
+    #: The broker's `name`: of the jobs with one such text, only one waits.
+    unique: str | None
+    replace: bool
+    id: str | None
+    headers: Mapping[str, str] | None
+    #: The alias of the Django database whose commit `publish_on_commit` waits for.
+    using: str | None
+    #: A connection or session of PostgreSQL, in whose transaction the job is inserted.
+    outbox: object
+
+
+def check_values(options: Mapping[str, Any], known: frozenset[str]) -> None:
+    """Refuse bad options where they are written, and not at some later publish."""
+    check_options(options, known)
+    for name, value in options.items():
+        if name == "queue":
+            segment(value or "")
+        elif value is None:
+            continue
+        elif name == "priority" and value not in get_args(Priority):
+            raise ValueError(f"priority is one of {', '.join(get_args(Priority))}, not {value!r}")
+        elif name == "attempts" and not (type(value) is int and 0 <= value <= _ATTEMPTS_MAX):
+            raise ValueError(f"attempts is 1 to {_ATTEMPTS_MAX}, or 0 for no end, not {value!r}")
+        elif name in ("delay", "backoff"):
+            seconds(value)
+        elif name in ("timeout", "every", "expires", "backoff_max") and not seconds(value):
+            raise ValueError(f"{name} must be longer than 0, or None")

@@ -1,0 +1,98 @@
+"""Sends the calls of a task to the broker, or into the outbox."""
+
+from __future__ import annotations
+
+import contextlib
+import contextvars
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
+from functools import partial
+
+from .._queues.connection import Connection
+from .._queues.handles import JobRef
+from .._transport.http import segment
+from .._values import JSON
+from .call import Call, line_of
+from .definition import Definition
+from .middleware import Chain
+from .options import CallOptions, check_values
+from .outbox import Database, Row, make_row
+
+
+@dataclass(frozen=True)
+class Sender:
+    """A task with the options of its publishes. A `value` is the JSON of a call's arguments."""
+
+    task: Definition
+    options: CallOptions
+    get_connection: Callable[[], Connection]
+    middleware: Chain[Call]
+
+    @property
+    def connection(self) -> Connection:
+        return self.get_connection()
+
+    @property
+    def queue(self) -> str:
+        return self.options.get("queue", "default")
+
+    def with_options(self, options: CallOptions) -> Sender:
+        check_values(options, CallOptions.__optional_keys__)
+        return Sender(self.task, self.options | options, self.get_connection, self.middleware)
+
+    def send(self, value: str) -> JobRef:
+        with self.publishing(value) as call:
+            database, backend = self._database(call), self.connection.backend()
+            if database and not backend.is_fake:
+                database.insert(self._row(call))
+            else:
+                job = backend.publish(call.queue, line_of(call), self._published(call))
+                call.id = job.id
+        return self._job_in_outbox() if database else job
+
+    async def asend(self, value: str) -> JobRef:
+        with self.publishing(value) as call:
+            database = self._database(call)
+            if database and not self.connection.backend().is_fake:
+                await database.ainsert(self._row(call))
+            else:
+                published = self._published(call)
+                job = await self.connection.apublish(call.queue, line_of(call), published)
+                call.id = job.id
+        return self._job_in_outbox() if database else job
+
+    def send_on_commit(self, value: str) -> None:
+        from django.db import transaction
+
+        if self.options.get("outbox") is not None:  # a later insert would miss the transaction
+            self.send(value)
+            return
+        # Middleware must see the caller's span or tenant, which may be gone at the commit.
+        context = contextvars.copy_context()
+        transaction.on_commit(lambda: context.run(self.send, value), self.options.get("using"))
+
+    @contextlib.contextmanager
+    def publishing(self, value: str) -> Iterator[Call]:
+        options = self.options.copy()
+        queue = options.pop("queue", "default")
+        call = Call(self.task.name, queue, value, dict(options.pop("headers", None) or ()), options)
+        with self.middleware.enter(call):
+            yield call
+            return
+        raise RuntimeError(
+            f"a publish of {self.task.name} has failed, and middleware hid the error"
+        )
+
+    def _published(self, call: Call) -> Callable[[JSON], JobRef]:
+        segment(call.queue)  # middleware may have changed it
+        return partial(JobRef.published, self.connection, call.queue)
+
+    def _database(self, call: Call) -> Database | None:
+        given = call.options.get("outbox")
+        return None if given is None else Database(given)
+
+    def _row(self, call: Call) -> Row:
+        return make_row(call.queue, line_of(call), self.connection.new_queue(call.queue))
+
+    def _job_in_outbox(self) -> JobRef:
+        return JobRef(self.connection, self.queue, "", is_in_outbox=True)

@@ -1,0 +1,85 @@
+"""Converts a task's arguments and result to JSON and back, by their annotations.
+
+It needs pydantic, so only the first task imports it.
+"""
+
+from __future__ import annotations
+
+import inspect
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any, get_type_hints
+
+import pydantic
+import pydantic_core
+
+from .._convert.converter import Converter
+from .._job import Decline
+from .._values import JSON, to_json
+
+
+class Signature:
+    """The parameters and the result of a task. It raises NameError for an undefined annotation."""
+
+    def __init__(self, task: str, function: Callable[..., Any]) -> None:
+        self._task = task
+        self._signature = inspect.signature(function)
+        self._named: dict[str, Converter] = {}
+        self._others: Converter | None = None  # of **kwargs
+        self._required: set[str] = set()
+        self._last_shape: tuple[object, ...] = ()  # of a call that fits, because `bind` is slow
+        try:
+            hints = get_type_hints(function, include_extras=True)
+        except NameError as error:
+            raise NameError(f"task {task}: {error}: annotations must exist at run time") from None
+
+        for name, p in self._signature.parameters.items():
+            if p.kind in (p.POSITIONAL_ONLY, p.VAR_POSITIONAL):
+                raise TypeError(f"task {task}: arguments travel by name, and {name} has none")
+            # Without an annotation, a UUID or a date would silently arrive as text.
+            hint = hints.get(name, pydantic.JsonValue)
+            converter = Converter(f"task {task}: argument {name}", hint)
+            if p.kind is p.VAR_KEYWORD:
+                self._others = converter
+                continue
+            self._named[name] = converter
+            if p.default is p.empty:
+                self._required.add(name)
+        self.result = Converter(f"task {task}: result", hints.get("return", Any))
+
+    def _converter(self, name: str) -> Converter:
+        converter = self._named.get(name, self._others)
+        assert converter
+        return converter
+
+    def dump(self, args: Sequence[object], kwargs: Mapping[str, object]) -> str:
+        """Return a job's value. Defaults stay out of it, so that older workers can run the job."""
+        shape = (len(args), *kwargs)
+        if shape != self._last_shape:
+            try:
+                self._signature.bind(*args, **kwargs)
+            except TypeError as error:
+                raise TypeError(f"task {self._task}: {error}") from None
+            self._last_shape = shape
+        given = [*zip(self._named, args, strict=False), *kwargs.items()]
+        fields = (f"{to_json(n)}:{self._converter(n).dump(value).decode()}" for n, value in given)
+        return "{" + ",".join(fields) + "}"
+
+    def parse(self, value: bytes) -> JSON:
+        """Return the arguments in a job's value, still as JSON. Decline an unknown one."""
+        try:
+            given = pydantic_core.from_json(value or b"{}")
+        except ValueError as error:
+            raise TypeError(f"task {self._task}: the value is not JSON: {error}") from None
+        if not isinstance(given, dict):
+            raise TypeError(f"task {self._task}: the value must be a JSON object of the arguments")
+        if not self._others and not given.keys() <= self._named.keys():
+            unknown = min(given.keys() - self._named.keys())
+            raise Decline(f"unknown argument {unknown[:255]!r} of task {self._task}")
+        return given
+
+    def load(self, given: JSON) -> JSON:
+        """Convert what `parse` has returned."""
+        if missing := self._required.difference(given):
+            raise TypeError(f"task {self._task}: missing a required argument: {min(missing)!r}")
+        # By way of JSON, because a strict model takes text for a date only from there.
+        return {n: self._converter(n).load(pydantic_core.to_json(v)) for n, v in given.items()}

@@ -1,0 +1,126 @@
+"""A task as its callers see it, and the handles of its jobs."""
+
+from __future__ import annotations
+
+import copy
+import functools
+from collections.abc import Coroutine, Generator, Mapping, Sequence
+from typing import TYPE_CHECKING, Any, Generic, ParamSpec, TypeVar, cast
+
+from typing_extensions import Self, Unpack
+
+from .._loop import block_on
+from .._queues.handles import AsyncJobHandle, JobHandle, JobRef
+from .definition import Definition
+from .options import CallOptions
+from .sender import Sender
+
+P = ParamSpec("P")
+R = TypeVar("R")
+
+
+class Arguments:
+    """The arguments of one child of `Job.map`. Get them from `Task.arguments`."""
+
+    def __init__(self, value: str) -> None:
+        self._value = value
+
+
+def value_of(arguments: Arguments) -> str:
+    return arguments._value  # noqa: SLF001
+
+
+class Task(Generic[P, R]):
+    """A function that a worker runs. Make one with `App.task`. Calling it runs it in place."""
+
+    def __init__(self, sender: Sender) -> None:
+        functools.update_wrapper(self, sender.task.function, updated=())
+        self.name = sender.task.name
+        self._definition = sender.task
+        self._sender = sender
+
+    @property
+    def queue(self) -> str:
+        return self._sender.queue
+
+    def __call__(self, /, *args: P.args, **kwargs: P.kwargs) -> R:
+        if not self._definition.has_body:
+            raise TypeError(f"task {self.name} is only declared here: publish it")
+        return cast(R, self._definition.function(*args, **kwargs))
+
+    def options(self, **options: Unpack[CallOptions]) -> Self:
+        """Return a copy that publishes with these options."""
+        task: Self = copy.copy(self)
+        task._sender = self._sender.with_options(options)
+        return task
+
+    def arguments(self, /, *args: P.args, **kwargs: P.kwargs) -> Arguments:
+        """Return an item for `Job.map` that has several arguments."""
+        return Arguments(self._dump(args, kwargs))
+
+    def publish(self, /, *args: P.args, **kwargs: P.kwargs) -> TaskHandle[R]:
+        """Publish a call, and return once it is durable. A wrong argument is a TypeError."""
+        return TaskHandle(self._sender.send(self._dump(args, kwargs)), self._definition)
+
+    async def apublish(self, /, *args: P.args, **kwargs: P.kwargs) -> AsyncTaskHandle[R]:
+        """Like `publish`, for asyncio."""
+        job = await self._sender.asend(self._dump(args, kwargs))
+        return AsyncTaskHandle(job, self._definition)
+
+    def publish_on_commit(self, /, *args: P.args, **kwargs: P.kwargs) -> None:
+        """Check the arguments now, and publish when Django's transaction has committed."""
+        self._sender.send_on_commit(self._dump(args, kwargs))
+
+    def _dump(self, args: Sequence[object], kwargs: Mapping[str, object]) -> str:
+        return self._definition.signature().dump(args, kwargs)
+
+    def job(self, id: str) -> TaskHandle[R]:
+        """Refer to a job of this task by its id."""
+        return TaskHandle(JobRef(self._sender.connection, self.queue, id), self._definition)
+
+    def ajob(self, id: str) -> AsyncTaskHandle[R]:
+        """Like `job`, with methods that are awaited."""
+        return AsyncTaskHandle(JobRef(self._sender.connection, self.queue, id), self._definition)
+
+    def __repr__(self) -> str:
+        return f"<Task {self.name}>"
+
+
+def sender_of(task: Task[..., Any]) -> Sender:
+    return task._sender  # noqa: SLF001
+
+
+class AsyncTask(Task[P, R]):
+    """A task whose function is a coroutine function."""
+
+    if TYPE_CHECKING:
+
+        def __call__(self, /, *args: P.args, **kwargs: P.kwargs) -> Coroutine[Any, Any, R]: ...  # type: ignore[override]
+
+
+class TaskHandle(JobHandle, Generic[R]):
+    """Refers to a job of a task."""
+
+    def __init__(self, job: JobRef, task: Definition) -> None:
+        super().__init__(AsyncJobHandle(job))
+        self._task = task
+
+    def result(self, timeout: float | None = None) -> R:  # type: ignore[override]
+        """Wait for what the function returns. Raise JobFailedError unless the job is done."""
+        value = block_on(self._async.result(timeout))
+        return cast(R, self._task.load_result(self.id, value))
+
+
+class AsyncTaskHandle(AsyncJobHandle, Generic[R]):
+    """Refers to a job of a task. `await job` is short for `await job.result()`."""
+
+    def __init__(self, job: JobRef, task: Definition) -> None:
+        super().__init__(job)
+        self._task = task
+
+    async def result(self, timeout: float | None = None) -> R:  # type: ignore[override]
+        """Wait for what the function returns. Raise JobFailedError unless the job is done."""
+        return cast(R, self._task.load_result(self.id, await super().result(timeout)))
+
+    def __await__(self) -> Generator[Any, None, R]:  # type: ignore[override]
+        return self.result().__await__()

@@ -1,0 +1,1 @@
+"""What stands in for the broker and the worker during `App.testing`."""

@@ -1,0 +1,84 @@
+"""The worker during `App.testing`."""
+
+from __future__ import annotations
+
+import asyncio
+import contextvars
+from collections.abc import Iterator
+from functools import partial
+from typing import cast
+
+from .._registry import Registry
+from .broker import FakeBroker
+from .job import FakeJob, RecordedJob
+
+_RUNS_MAX = 10_000
+
+
+class Recorder:
+    """The jobs of a test. Get one from `App.testing`."""
+
+    def __init__(self, app: Registry, broker: FakeBroker) -> None:
+        self._app = app
+        self._broker = broker
+
+    @property
+    def jobs(self) -> list[RecordedJob]:
+        """In the order of their publishes, also those that have ended."""
+        # It is the broker's own list, because tests clear it.
+        return cast(list[RecordedJob], self._broker.jobs)
+
+    @jobs.setter
+    def jobs(self, jobs: list[RecordedJob]) -> None:
+        self._broker.jobs = cast(list[FakeJob], jobs)
+
+    def drain(self, *, raise_errors: bool = True, skip_waits: bool = True) -> None:
+        """Run the jobs on this thread until none waits, without waiting for delays.
+
+        The first exception of a task is raised here. Without `raise_errors`, a
+        job is retried until it is done or dead.
+
+        A workflow runs again from the top after each wait, as in a worker. When nothing
+        else can run, the wait with the first deadline ends, unless `skip_waits` is false.
+        """
+        for recorded in self._waiting(skip_waits):
+            handler, is_async, _ = self._app.routes[recorded.task]
+            if is_async and asyncio._get_running_loop():
+                raise RuntimeError("within an event loop, use await adrain()")
+            with recorded.attempt(raise_errors) as job:
+                result = contextvars.copy_context().run(handler, job)
+                recorded.keep_result(self._app.finish(result) if is_async else result)
+
+    async def adrain(self, *, raise_errors: bool = True, skip_waits: bool = True) -> None:
+        """Like `drain`, with coroutine functions on this event loop, and others in a thread."""
+        for recorded in self._waiting(skip_waits):
+            handler, is_async, _ = self._app.routes[recorded.task]
+            if not is_async:
+                handler = partial(self._app.in_thread, handler)
+            with recorded.attempt(raise_errors) as job:
+                recorded.keep_result(await asyncio.create_task(handler(job)))
+
+    def _waiting(self, skip_waits: bool) -> Iterator[FakeJob]:
+        """Yield the next job, again and again. Those that other programs run stay as they are."""
+        left = len(self._broker.jobs) + _RUNS_MAX
+        while jobs := self._runnable(skip_waits):
+            for job in sorted(jobs, key=lambda job: job.delay):
+                left -= bool(job.attempts or not job.parent)  # a set may be of any size
+                if left < 0:
+                    raise RuntimeError(f"task {job.task} is published or retried without end")
+                if job.waits():  # an earlier one may have cancelled it
+                    yield job
+
+    def _runnable(self, skip_waits: bool) -> list[FakeJob]:
+        suspended = [job for job in self._broker.jobs if job.state == "suspended"]
+        for job in suspended:
+            if job.workflow.is_due(self._broker.skipped):
+                job.state, job.is_woken = "ready", True
+        jobs = [job for job in self._broker.jobs if job.waits() and job.task in self._app.routes]
+        deadlines = [
+            job.workflow.waiting["due"] for job in suspended if "due" in job.workflow.waiting
+        ]
+        if jobs or not (skip_waits and deadlines):
+            return jobs
+        self._broker.skipped = min(deadlines)
+        return self._runnable(False)

@@ -1,0 +1,1 @@
+"""Requests over HTTP: addresses, credentials, failover and retries. It knows no jobs."""

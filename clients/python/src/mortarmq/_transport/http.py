@@ -1,0 +1,414 @@
+"""Requests to a cluster: its addresses, credentials, failover and retries."""
+
+from __future__ import annotations
+
+import asyncio
+import functools
+import io
+import json
+import logging
+import math
+import os
+import random
+import ssl
+import time
+import weakref
+from collections.abc import Awaitable, Callable, Container, Mapping, Sequence
+from types import FunctionType
+from typing import NamedTuple, TypedDict, TypeVar
+from urllib.parse import quote, urlencode
+
+import aiohttp
+from aiohttp.http import HttpProcessingError
+from yarl import URL
+
+from .._errors import AuthError, InvalidError, MortarMQError, UnavailableError, error_of
+from .._host import forks_unsafely
+from .._loop import io_loop, is_current, kept, note, on_io_loop, spawn
+from .._values import JSON, check_options, to_json
+from .direct import Broken, Connector, Direct
+from .files import load_tls, read_token
+
+T = TypeVar("T")
+R = TypeVar("R")
+
+# Each success of a broker has one of these fields, and each error all of those.
+_SUCCESS_FIELDS = frozenset(
+    ("items", "job", "topic_id", "paused", "deleted", "changed", "step", "suspended")
+)
+_ERROR_FIELDS = ("code", "name", "message")
+# A node holds a request for up to 15 s, and then says why it cannot serve.
+_PATIENCE_SECONDS = 17
+_CONNECT_SECONDS = 5
+# A larger body is written in pieces.
+_WRITE_BYTES_MAX = 1 << 20
+
+
+class ClientOptions(TypedDict, total=False):
+    """What is left out, or None, is read from the variable that is named here."""
+
+    token: str | None  # MORTARMQ_TOKEN
+    token_file: str | os.PathLike[str] | None  # MORTARMQ_TOKEN_FILE
+    ca_file: str | os.PathLike[str] | None  # MORTARMQ_TLS_CA_FILE
+    cert_file: str | os.PathLike[str] | None  # MORTARMQ_TLS_CERT_FILE
+    key_file: str | os.PathLike[str] | None  # MORTARMQ_TLS_KEY_FILE
+    server_name: str | None  # MORTARMQ_TLS_SERVER_NAME
+    #: Seconds for which a call is retried. The default is 60.
+    timeout: float
+    #: Whether a lone publish may bypass aiohttp. By default it does, unless that is instrumented.
+    fast_transport: bool | None
+
+
+@functools.lru_cache(maxsize=256)
+def segment(name: str) -> str:
+    """Escape a name for a path."""
+    # A proxy would resolve the dots, and a cancel could become the delete of a queue.
+    if name in ("", ".", ".."):
+        raise InvalidError(f"{name!r} cannot be a name or an id")
+    return "/" + quote(name, safe="")
+
+
+async def back_off(failures: int, deadline: float = math.inf) -> None:
+    """Pause before a retry. It stays far below the 10 s that a new leader waits for workers."""
+    pause = min(0.05 * 2 ** min(failures, 5), 1) * random.uniform(0.5, 1)
+    await asyncio.sleep(min(pause, deadline - time.monotonic()))
+
+
+async def in_halves(
+    batch: list[T], send: Callable[[list[T]], Awaitable[Sequence[R]]]
+) -> list[R | MortarMQError]:
+    """Send a batch, in parts if it is refused as a whole. Return the outcome of each item.
+
+    A proxy refuses a batch that is too large, and the broker one with a malformed item.
+    """
+    try:
+        return list(await send(batch))
+    except MortarMQError as error:
+        if len(batch) == 1 or not isinstance(error, InvalidError):
+            return [error] * len(batch)
+    half = len(batch) // 2
+    first = await in_halves(batch[:half], send)
+    if isinstance(first[-1], UnavailableError):  # the rest must not overtake it
+        return first + [first[-1]] * (len(batch) - half)
+    return first + await in_halves(batch[half:], send)
+
+
+def _read_answer(
+    url: str, status: int, text: bytes, items: Container[int] | None, served: bool
+) -> JSON:
+    """Return a broker's success, or raise its error. Any other answer is an outage."""
+    try:
+        answer = json.loads(text)
+    except ValueError:
+        answer = None
+    if isinstance(answer, dict):
+        if status >= 300:
+            if all(isinstance(answer.get(field), str) for field in _ERROR_FIELDS):
+                raise error_of(answer, status)
+        elif items is None:
+            if not _SUCCESS_FIELDS.isdisjoint(answer):
+                return answer
+        elif isinstance(answer.get("items"), list) and len(answer["items"]) in items:
+            return answer
+
+    if status == 413:
+        advice = "raise the proxy's limit, which in nginx is client_max_body_size"
+        raise InvalidError(f"{url} answers 413, the request is too large: {advice}", "", status)
+    message = f"{url} answers {status}, but not as a broker does: {text[:200]!r}"
+    if status in (400, 401, 403) and not served:
+        # More likely a wrong scheme, or a wrong token for a gateway. Waiting would only hide it.
+        raise error_of({"message": message}, status)
+    error = UnavailableError(message, "", status)
+    error.outcome_unknown = True
+    raise error
+
+
+def _parse_url(text: str, scheme: str) -> str:
+    url = URL(text if "://" in text else f"{scheme}://{text}")
+    if url.scheme not in ("http", "https") or not url.host or url.user or url.query_string:
+        shown = url.with_user(None) if url.host else text
+        raise ValueError(f"{shown}: expected http://HOST:PORT or https://HOST:PORT, and no more")
+    return str(url).rstrip("/")
+
+
+class Try(NamedTuple):
+    """The first try of a request, which its caller has made."""
+
+    address: int  # the index of the URL
+    token: str | None
+    outcome: tuple[int, bytes] | UnavailableError
+
+
+class _Pool:
+    """The connections of a client in one process."""
+
+    def __init__(self, tls: ssl.SSLContext | bool) -> None:
+        self.loop = io_loop()
+        # With a limit on connections, long polls could starve renewals.
+        # An idle connection has a timer, which would wake the thread.
+        connector = Connector(limit=0, ssl=tls, force_close=forks_unsafely())
+        self.session = aiohttp.ClientSession(connector=connector)
+        #: Has the direct connection while no thread uses it.
+        self.direct = [Direct(connector)]
+        self.closed = False
+        self.has_cookies = False
+        kept.add(self)
+
+    def is_instrumented(self) -> bool:
+        """Report whether a mock or a tracer wants to see each request."""
+        request = getattr(aiohttp.ClientSession, "_request", None)
+        is_own = type(request) is FunctionType and request.__globals__ is vars(aiohttp.client)
+        return not is_own or bool(self.session.trace_configs)
+
+    def take_direct(self) -> Direct | None:
+        try:
+            return self.direct.pop()
+        except IndexError:
+            return None
+
+    def close_direct(self) -> None:
+        if direct := self.take_direct():
+            direct.close()
+
+    async def close(self) -> None:
+        self.closed = True
+        self.close_direct()
+        await self.session.close()
+        kept.discard(self)
+
+    def close_soon(self) -> None:
+        if is_current(self.loop):
+            self.loop.call_soon_threadsafe(lambda: spawn(self.close()))
+
+
+class Http:
+    """Sends each request to the address that last worked, and tries the others in turn."""
+
+    def __init__(self, url: str | Sequence[str] | None, options: ClientOptions) -> None:
+        check_options(options, ClientOptions.__optional_keys__)
+
+        def option(name: str, prefix: str = "MORTARMQ_TLS_") -> str | None:
+            return str(options.get(name) or os.environ.get(prefix + name.upper(), "")) or None
+
+        self.timeout = options.get("timeout", 60.0)
+        if not self.timeout > 0:
+            raise ValueError("timeout must be a positive number of seconds")
+
+        self.fast_transport = options.get("fast_transport")
+        if not isinstance(self.fast_transport, bool | None):
+            raise TypeError(f"fast_transport is True, False or None, not {self.fast_transport!r}")
+
+        self._token, self._token_file = options.get("token"), None
+        if not self._token and not options.get("token_file"):
+            self._token = option("token", "MORTARMQ_")
+        if not self._token:
+            self._token_file = option("token_file", "MORTARMQ_")
+        self._read_token()
+
+        ca_file, cert_file = option("ca_file"), option("cert_file")
+        self._server_name = option("server_name")
+        # A value that is not understood must not send the token in clear.
+        tls = os.environ.get("MORTARMQ_TLS", "").lower() not in ("", "0", "f", "false")
+        scheme = "https" if tls or ca_file or cert_file or self._server_name else "http"
+        url = url or os.environ.get("MORTARMQ_URL") or "127.0.0.1:7180"
+        urls = url.split(",") if isinstance(url, str) else url
+        self._urls = [_parse_url(text.strip(), scheme) for text in urls]
+        self._current = 0
+        self._tls: ssl.SSLContext | bool = True
+        if ca_file or cert_file:
+            self._tls = load_tls(ca_file, cert_file, option("key_file"))
+
+        self._pool: _Pool | None = None
+        self._down = False
+        self._served = False  # ever, which proves that the client is set up right
+
+    def _read_token(self) -> None:
+        """Read the token's file, if there is one."""
+        if self._token_file:
+            self._token = read_token(self._token_file)
+        self._token = (self._token or "").strip()
+        if not self._token.isprintable():
+            raise ValueError("a token must be one line of text")
+
+    def _open(self) -> _Pool:
+        if self._pool is None or not is_current(self._pool.loop):
+            self._pool = _Pool(self._tls)
+            weakref.finalize(self, self._pool.close_soon).atexit = False
+        return self._pool
+
+    async def close(self) -> None:
+        """Close the connections. A later request opens new ones."""
+        pool, self._pool = self._pool, None
+        if pool and is_current(pool.loop):
+            await on_io_loop(pool.close())
+
+    def _needs_aiohttp(self, pool: _Pool) -> bool:
+        if pool.has_cookies:  # a proxy expects them back, and only aiohttp keeps them
+            return True
+        return pool.is_instrumented() if self.fast_transport is None else not self.fast_transport
+
+    def post_directly(self, path: str, body: bytes, on_poll: Callable[[], None]) -> Try | None:
+        """Make the first try of a repeatable request on this thread, if there is a way.
+
+        `on_poll` is called several times a second while it waits.
+        """
+        pool = self._pool
+        if not (pool and self._served and not self._down and is_current(pool.loop)):
+            return None
+        index, token = self._current, self._token
+        url, deadline = self._urls[index], time.monotonic() + min(self.timeout, _PATIENCE_SECONDS)
+        if self._needs_aiohttp(pool) or not (direct := pool.take_direct()):
+            return None
+        try:
+            if not direct.open(url, deadline, on_poll):
+                return None
+            headers = self._headers(path, "", self.timeout)
+            return Try(index, token, direct.post("/v1/topics" + path, headers, body, deadline))
+        except Broken as error:
+            failure = UnavailableError(f"{url}: {error}")
+            failure.outcome_unknown = True
+            return Try(index, token, failure)
+        finally:
+            pool.direct.append(direct)
+            if pool.closed:
+                pool.close_direct()
+
+    async def request(
+        self,
+        method: str,
+        path: str,
+        query: Mapping[str, object] | None = None,
+        body: JSON | bytes | None = None,
+        *,
+        key: str = "",
+        wait: float = 0,
+        patience: float = _PATIENCE_SECONDS,
+        timeout: float | None = None,
+        repeatable: bool = True,
+        move_on: bool = False,
+        items: Container[int] | None = None,
+        tried: list[Try] | None = None,
+    ) -> JSON:
+        """Send a request until a broker serves or refuses it.
+
+        `key` is its Idempotency-Key, and `wait` the time for which the broker may hold it.
+        After `patience` more seconds of silence the next address is tried, and with
+        `move_on` at once. `items` has the numbers of items that the answer may have.
+        A try in `tried` is taken out, and counts as the first.
+        """
+        if given := {name: v for name, v in (query or {}).items() if v is not None}:
+            path += "?" + urlencode(given, errors="surrogateescape")
+        data = to_json(body).encode() if isinstance(body, dict) else body
+        timeout = (self.timeout if timeout is None else timeout) + wait
+
+        async def send() -> JSON:
+            deadline = time.monotonic() + timeout
+            self._current = (self._current + move_on) % len(self._urls)
+            unknown, failures = False, 0
+            reason: UnavailableError | None = None
+            untrusted: set[int] = set()
+            while True:
+                index, token, outcome = tried.pop() if tried else (self._current, self._token, None)
+                left = max(deadline - time.monotonic(), 0.1)
+                # A broker that is only slow gets more time in each round.
+                silence = patience * 2 ** min(failures // len(self._urls), 2)
+                limits = aiohttp.ClientTimeout(
+                    total=left,
+                    sock_connect=min(silence, _CONNECT_SECONDS),
+                    sock_read=wait + silence if repeatable else None,
+                    ceil_threshold=math.inf,
+                )
+                try:
+                    url = self._urls[index]
+                    if isinstance(outcome, UnavailableError):
+                        raise outcome
+                    status, text = outcome or await self._try(method, url, path, data, key, limits)
+                    answer = _read_answer(url, status, text, items, self._served)
+                    self._note_served(url)
+                    return answer
+                except AuthError as error:
+                    if error.status != 401:
+                        raise
+                    self._read_token()
+                    if self._token == token:  # another request may have read the new one
+                        raise
+                except UnavailableError as error:
+                    if isinstance(error.__cause__, aiohttp.ClientConnectorCertificateError):
+                        untrusted.add(index)
+                        if len(untrusted) == len(self._urls) and not self._served:
+                            raise AuthError(error.message) from error.__cause__
+                    unknown |= error.outcome_unknown
+                    failures += 1
+                    if self._current == index:  # or another request has moved on already
+                        self._current = (index + 1) % len(self._urls)
+                    # The last try is cut short, so an earlier answer says more.
+                    if not reason or error.status or not reason.status:
+                        reason = error
+                    reason.outcome_unknown = unknown
+                    if unknown and not repeatable:
+                        raise
+                    if failures % len(self._urls) == 0:
+                        self._note_outage(error, failures // len(self._urls))
+                        await back_off(failures // len(self._urls), deadline)
+                    if time.monotonic() >= deadline:
+                        raise reason from reason.__cause__
+
+        return await on_io_loop(send())
+
+    def _note_served(self, url: str) -> None:
+        self._served = True
+        if self._down:
+            self._down = False
+            note(logging.WARNING, "%s serves again", url)
+
+    def _note_outage(self, error: MortarMQError, rounds: int) -> None:
+        if rounds > 1 and not self._down:
+            self._down = True
+            note(logging.WARNING, "no broker serves, still trying: %s", error)
+
+    def _headers(self, path: str, key: str, seconds: float) -> dict[str, str]:
+        headers = {"Content-Type": "application/json"}
+        if self._token:
+            headers["Authorization"] = "Bearer " + self._token
+        if key:
+            headers["Idempotency-Key"] = key
+        # The broker holds a publish for 15 s. Ask it to say why before this call gives up,
+        # unless whole seconds would cost too much of the time.
+        hold = seconds - 0.5
+        if 3 <= hold < 15 and path.endswith("/batch"):
+            headers["Prefer"] = f"wait={int(hold)}"
+        return headers
+
+    async def _try(
+        self,
+        method: str,
+        url: str,
+        path: str,
+        data: bytes | None,
+        key: str,
+        limits: aiohttp.ClientTimeout,
+    ) -> tuple[int, bytes]:
+        try:
+            pool = self._open()
+            async with pool.session.request(
+                method,
+                URL(f"{url}/v1/topics{path}", encoded=True),
+                data=io.BytesIO(data) if data and len(data) > _WRITE_BYTES_MAX else data,
+                headers=self._headers(path, key, limits.total or 0),
+                timeout=limits,
+                allow_redirects=False,
+                server_hostname=self._server_name if url.startswith("https") else None,
+            ) as response:
+                pool.has_cookies |= "Set-Cookie" in response.headers
+                return response.status, await response.read()
+        except aiohttp.ClientConnectorCertificateError as error:
+            advice = "see ca_file and server_name"
+            raise UnavailableError(f"{url}: {error.certificate_error}: {advice}") from error
+        except (aiohttp.ClientError, HttpProcessingError, OSError, asyncio.TimeoutError) as error:
+            if isinstance(error, aiohttp.ClientResponseError) and not self._served:
+                advice = "use the broker's listen_http, by default port 7180"
+                raise InvalidError(f"{url} does not speak HTTP: {advice}") from error
+            failure = UnavailableError(f"{url}: {str(error) or 'no answer in time'}")
+            unsent = (aiohttp.ClientConnectorError, aiohttp.ConnectionTimeoutError)
+            failure.outcome_unknown = not isinstance(error, unsent)
+            raise failure from error

@@ -1,0 +1,590 @@
+"""A worker's side of the protocol: receive, renew, settle. It runs on the I/O loop."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import enum
+import json
+import math
+import os
+import re
+import time
+from base64 import b64encode
+from collections.abc import Awaitable, Callable, Coroutine, Iterable
+from dataclasses import asdict, dataclass, replace
+from logging import ERROR, INFO, WARNING
+from typing import Any, Protocol
+
+from .._durations import duration
+from .._errors import MortarMQError, UnavailableError, error_of
+from .._loop import note, spawn
+from .._queues.held import CancelReason, HeldJob
+from .._transport.http import back_off, in_halves
+from .._values import JSON
+from .runner import RELEASE, SUSPENDED, Nack, Outcome, Runner
+from .suspects import turns
+
+_RECEIPTS_MAX = 1024
+# This keeps a renewal below 16 KiB, which a broker accepts even when it is short of memory.
+_RENEWALS_MAX = 200
+_PROGRESS_SECONDS = 0.5
+# The long poll of a queue that shares its slots. It may outlast the last free one.
+_SHARED_POLL_SECONDS = 1
+# A job that has found no slot for this long is left to other workers.
+_SLOT_SECONDS = 3
+# Acks and receives go apart for this long after a request for both has failed.
+_APART_SECONDS = 30
+# In base64 this stays below 1 MiB, the default limit of nginx.
+_RESULTS_BYTES_MAX = 512 << 10
+# A cancel comes with the answer to a renewal, so even long leases are renewed this often.
+_RENEWAL_SECONDS_MAX = 2
+_RENEWAL_TIMEOUT_SECONDS = 8
+# Nobody waits for a handler to end, on behalf of a suspect, for longer than so many leases.
+_STUCK_LEASES = 10
+# At a stop: the time for cancelled handlers to end, and then for the last answers.
+_CLEANUP_SECONDS = 2
+_SETTLE_SECONDS = 5
+# If so many renewals pass a proxy that refuses an ack or nack, that is no outage.
+_RENEWALS_BESIDE_REFUSAL = 10
+# For a suspect, while another one has the turn, and for a decline that the broker refuses.
+_POSTPONE = Nack(delay="5s", release=True)
+# How a broker refuses what its release or its format does not have.
+_TOO_OLD = ("MALFORMED_PAYLOAD", "UNSUPPORTED_VERSION", "METADATA_READ_ONLY")
+
+
+class SharedSlots(Protocol):
+    """A worker's slots, as each of its queues sees them."""
+
+    concurrency: int
+    shared: bool
+    runner: Runner
+
+    def free(self) -> int: ...
+    def claim(
+        self, queue: str, free: int, wait: float
+    ) -> contextlib.AbstractContextManager[int]: ...
+    def changed(self) -> None: ...
+    def fail(self, error: BaseException) -> None: ...
+
+
+class _State(enum.IntEnum):
+    """Where a job is. It only moves down this list, and may skip steps."""
+
+    RECEIVED = 0  # its handler has not begun
+    RUNNING = 1
+    LOST = 2  # its handler still runs, but its lease is gone
+    SETTLING = 3  # its ack or nack is on its way
+    GONE = 4
+
+
+@dataclass(slots=True, eq=False)
+class _Lease:
+    job: HeldJob
+    receipt: str
+    suspect: bool
+    began: float
+    state: _State = _State.RECEIVED
+    renewals: int = 0  # in this state
+    outcome: Outcome = None  # from SETTLING on
+    progress: str | None = None  # as last sent
+    progress_sent: float = 0
+
+    @property
+    def nack(self) -> Nack | None:
+        return self.outcome if isinstance(self.outcome, Nack) else None
+
+
+def _lease_asked(text: str | None) -> float:
+    """Return the seconds of a lease in a simple form, or else of the broker's default."""
+    simple = re.fullmatch(r"(\d+)(m?)s", text or "")
+    return int(simple[1]) / (1000 if simple[2] else 1) if simple else 30
+
+
+class Leases:
+    """The jobs that one worker holds of one queue.
+
+    A job is in `_held` from its receive until the broker has answered its ack or
+    nack, and only `_move` changes its state. Only the broker says that a lease is
+    lost, because leases stand still in an outage.
+
+    While `_receive` waits for a slot it keeps the acks, so that they ask for the next
+    jobs. It calls `_send_kept` before it waits for anything but such a request.
+    """
+
+    def __init__(
+        self,
+        queue: str,
+        post: Callable[..., Awaitable[JSON]],
+        slots: SharedSlots,
+        query: dict[str, str | None],
+    ) -> None:
+        self._queue = queue
+        self._post = post
+        self._slots = slots
+        self._concurrency = slots.concurrency
+        self._query = query
+        self._runner = slots.runner
+        self._turn = turns.get()
+        self._held: dict[HeldJob, _Lease] = {}
+        self._counts = [0] * len(_State)
+        self._senders: set[Nack | None] = set()  # the kinds for which `_settle_all` runs
+        self._lease_seconds = _lease_asked(query["lease"])  # until a delivery tells
+        self._receive_key = ""  # of a receive whose answer is outstanding
+        self._watchers: list[tuple[Callable[[], object], asyncio.Future[None]]] = []
+        self._may_create = True  # a queue that is deleted later stays deleted
+        self._keeps_acks = False
+        self._kept: dict[_Lease, None] = {}  # also those under way; `_settle_all` skips them
+        self._apart_until = 0.0
+        self._has_next = False  # the broker of the last delivery lets an ack ask for jobs
+        self._stops = 0
+        self._failed = False
+
+    def stop(self, now: bool) -> None:
+        """Take no more jobs. With `now`, do not wait for the running ones."""
+        self._stops = max(self._stops, 2 if now else 1)
+        self.changed()
+
+    async def run(self, grace: float) -> None:
+        """Work until `stop`, or until the broker refuses this worker."""
+        self._turn.members.add(self)
+        renewer = self._spawn(self._renew())
+        reporter = self._spawn(self._report_progress())
+        try:
+            await self._work()
+            recall = self._spawn(self._recall())
+            if self._handlers():
+                note(WARNING, "stopping: waiting up to %g s for running jobs", grace)
+
+            await self._until(lambda: not self._handlers() or self._stops > 1, grace)
+            for lease in self._in(_State.RUNNING):
+                self._cancel(lease.job, "shutdown")
+            await self._until(lambda: not self._handlers(), _CLEANUP_SECONDS)
+            if self._handlers():
+                await self._runner.close()  # a supervisor kills them
+            for lease in self._in(_State.RUNNING, _State.LOST):
+                note(
+                    WARNING,
+                    "job %s is given back, but its handler has not stopped",
+                    lease.job.label,
+                )
+                self._settle(lease, RELEASE)
+
+            await asyncio.wait([recall])
+            if not await self._until(lambda: not self._held, _SETTLE_SECONDS):
+                note(WARNING, "%d jobs are not settled, and will run again", len(self._held))
+        finally:
+            self._turn.members.remove(self)
+            for lease in self._in(*_State):
+                self._move(lease, _State.GONE)  # this ends the retries of acks and nacks
+            renewer.cancel()
+            reporter.cancel()
+
+    async def _work(self) -> None:
+        """Receive until a stop, except while another worker's suspect needs the process."""
+        while not self._stops:
+            receiver = self._spawn(self._receive())
+            await self._until(lambda: not self._may_receive())
+            receiver.cancel()
+            await asyncio.wait([receiver])
+            self._send_kept()
+            for lease in self._in(_State.RECEIVED):
+                self._give_back(lease)
+            if not self._stops:
+                await asyncio.wait([self._spawn(self._recall())])
+                await self._until(lambda: self._stops or self._may_receive())
+
+    def _may_receive(self) -> bool:
+        return not self._stops and not self._turn.pauses(self)
+
+    def _move(self, lease: _Lease, state: _State) -> None:
+        assert state > lease.state
+        self._counts[lease.state] -= 1
+        self._counts[state] += 1
+        lease.state, lease.renewals = state, 0
+        if state is _State.GONE:
+            del self._held[lease.job]
+        if lease.suspect and state in (_State.LOST, _State.GONE):
+            self._turn.end(lease)
+
+    def _in(self, *states: _State) -> list[_Lease]:
+        return [lease for lease in self._held.values() if lease.state in states]
+
+    def _handlers(self) -> int:
+        return self._counts[_State.RUNNING] + self._counts[_State.LOST]
+
+    def is_quiet(self, since: float) -> bool:
+        if self._receive_key or len(self._held) > self._handlers():
+            return False
+        return all(lease.began < since for lease in self._in(_State.RUNNING))
+
+    def _spawn(self, call: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
+        """Start a task whose failure stops the worker."""
+
+        def check(task: asyncio.Task[None]) -> None:
+            if not task.cancelled() and (error := task.exception()):
+                self._failed = True
+                self._slots.fail(error)
+
+        task = spawn(call)
+        task.add_done_callback(check)
+        return task
+
+    async def _until(self, holds: Callable[[], object], timeout: float | None = None) -> bool:
+        if not holds():
+            watcher = (holds, asyncio.get_running_loop().create_future())
+            self._watchers.append(watcher)
+            try:
+                if timeout in (None, math.inf):
+                    await watcher[1]  # it resumes a round of the loop sooner than asyncio.wait
+                else:
+                    await asyncio.wait([watcher[1]], timeout=timeout)
+            finally:
+                self._watchers.remove(watcher)
+        return bool(holds())
+
+    def changed(self) -> None:
+        for holds, future in self._watchers:
+            if not future.done() and holds():
+                future.set_result(None)
+
+    def _patience(self) -> float:
+        """How long a node may be silent, so that another one can still save the lease."""
+        return min(max(self._lease_seconds / 2, 1), 10)
+
+    def unstarted(self) -> int:
+        return self._counts[_State.RECEIVED]
+
+    def _free_slots(self) -> int:
+        # A slot is free before its ack is answered, but acks must not pile up.
+        piled = max(self._counts[_State.SETTLING] - self._concurrency, 0)
+        return self._slots.free() - piled
+
+    def _wants_jobs(self) -> bool:
+        return self._free_slots() > 0 and self._may_receive()
+
+    async def _receive(self) -> None:
+        wait = 0.0  # the first answer says at once that the queue exists
+        while True:
+            if self._slots.shared and self._free_slots() <= 0:
+                wait = 0  # jobs may pile up meanwhile
+            self._keeps_acks = self._has_next and time.monotonic() >= self._apart_until
+            await self._until(lambda: self._kept or self._wants_jobs())
+            if not self._wants_jobs():  # another queue has the slot, or its process has ended
+                self._send_kept()
+                continue
+            if self._kept:
+                wait = 0
+            # With the same key, a repeat gets the jobs whose answer was lost.
+            self._receive_key = self._receive_key or os.urandom(16).hex()
+            asked = time.monotonic()
+            try:
+                with self._slots.claim(self._queue, self._free_slots(), wait) as most:
+                    leases = await self._lease(most, wait)
+            except UnavailableError:
+                continue
+            if leases and time.monotonic() - asked > self._lease_seconds:
+                # This process may have been suspended, and the jobs be with another worker.
+                self._send_kept()
+                await self._extend(leases)
+            # A short poll ends before a lease that a frozen node has granted does.
+            wait = min(self._lease_seconds / 3, 20)
+            if self._slots.shared:
+                wait = 0 if leases else min(wait, _SHARED_POLL_SECONDS)
+
+            leases = [lease for lease in leases if lease.state is _State.RECEIVED]
+            suspects = [lease for lease in leases if lease.suspect]
+            for lease in suspects[1:]:
+                self._give_back(lease)
+            await self._start_all([lease for lease in leases if not lease.suspect])
+            if suspects:
+                self._send_kept()
+                await self._run_alone(suspects[0])
+
+    async def _start_all(self, leases: list[_Lease]) -> None:
+        """Start jobs as slots come free. Another queue or a crash may have taken theirs."""
+        deadline = time.monotonic() + _SLOT_SECONDS
+        free = self._runner.free()
+        for lease in leases:
+            while free <= 0 and (left := deadline - time.monotonic()) > 0:
+                self._send_kept()
+                await self._until(lambda: self._runner.free() > 0, left)
+                free = self._runner.free()
+            if lease.state is not _State.RECEIVED:
+                continue
+            if free > 0:
+                self._start(lease)
+                free -= 1
+            else:
+                self._give_back(lease)
+
+    async def _lease(self, most: int, wait: float, timeout: float | None = None) -> list[_Lease]:
+        query = {**self._query, "max": min(most, _RECEIPTS_MAX)}
+        items = await self._ack_and_receive(query) if self._kept else None
+        if items is None:
+            self._send_kept()
+            answer = await self._post(
+                "/receive",
+                {**query, "wait": duration(wait)},
+                key=self._receive_key,
+                wait=wait,
+                patience=self._patience(),
+                timeout=timeout,
+                items=range(_RECEIPTS_MAX + 1),
+                create=self._may_create and not self._stops,
+            )
+            items = answer["items"]
+        self._receive_key = ""
+        self._may_create = False
+        now = time.monotonic()
+        leases = []
+        for item in items:
+            self._lease_seconds = item["lease_ms"] / 1000
+            self._has_next = "failures" in item  # 0.4.0 has neither
+            item["topic"] = self._queue
+            lease = _Lease(HeldJob(item), item["receipt"], item.get("suspect", False), now)
+            self._held[lease.job] = lease
+            leases.append(lease)
+        self._counts[_State.RECEIVED] += len(leases)
+        self.changed()
+        return leases
+
+    async def _ack_and_receive(self, query: JSON) -> list[JSON] | None:
+        """Send kept acks, and return the jobs that are ready. None asks for a plain receive.
+
+        It handles no failure. Plain requests repeat each part, and know what to do
+        about a lost answer, a proxy's limit or a broker that lacks `next`.
+        """
+        batch = _one_request(self._kept)
+        body = {"receipts": [lease.receipt for lease in batch], **_outcomes(batch), "next": query}
+        items: list[JSON] | None = None
+        with contextlib.suppress(MortarMQError):
+            answer = await self._post(
+                "/ack",
+                body=body,
+                key=self._receive_key,
+                timeout=self._patience(),
+                repeatable=False,
+                items=[len(batch)],
+            )
+            items = answer.get("next")
+            for lease, item in zip(batch, answer["items"], strict=True):
+                del self._kept[lease]
+                if "error" in item:
+                    self._set_outcome(lease, lease.outcome)
+                else:
+                    self._move(lease, _State.GONE)
+        if items is None:
+            self._apart_until = time.monotonic() + _APART_SECONDS
+        return items
+
+    def _send_kept(self) -> None:
+        """Let the kept acks, and later ones, go by themselves."""
+        kept, self._kept, self._keeps_acks = self._kept, {}, False
+        for lease in kept:
+            self._set_outcome(lease, lease.outcome)
+
+    async def _recall(self) -> None:
+        """Give back the jobs that were on their way when the last receive was abandoned."""
+        if self._receive_key and not self._failed:
+            with contextlib.suppress(MortarMQError):
+                for lease in await self._lease(self._concurrency, 0, _CLEANUP_SECONDS):
+                    self._give_back(lease)
+
+    def _give_back(self, lease: _Lease) -> None:
+        # Without a delay, a suspect would come straight back while the turn is taken.
+        postpone = lease.suspect and self._turn.owner and not self._stops
+        self._settle(lease, _POSTPONE if postpone else RELEASE)
+        self._slots.changed()
+
+    async def _run_alone(self, suspect: _Lease) -> None:
+        """Run a job that may kill the process, so that it costs no other job an attempt."""
+        stuck, turn = _STUCK_LEASES * self._lease_seconds, self._turn
+        await self._until(lambda: turn.owner or len(self._held) <= 1, stuck)
+        await self._until(lambda: turn.owner or self._runner.free() > 0)
+        # Its lease may be lost during each of these waits.
+        if suspect.state is _State.RECEIVED and turn.owner:
+            self._give_back(suspect)
+        if suspect.state is _State.RECEIVED:
+            await turn.take(self, suspect, stuck)
+        if suspect.state is _State.RECEIVED:
+            self._start(suspect)
+            await self._until(lambda: suspect.state is _State.GONE, stuck)
+
+    def _start(self, lease: _Lease) -> None:
+        self._runner.start(lease.job)
+        self._move(lease, _State.RUNNING)
+
+    def _cancel(self, job: HeldJob, reason: CancelReason) -> None:
+        if not job.cancelled:
+            note(INFO, "job %s is to stop: %s", job.label, reason)
+            self._runner.cancel(job, reason)
+
+    async def _renew(self) -> None:
+        """Renew all leases in each period.
+
+        A renewal that is late is not given up, because the broker may only be
+        slow. But the next one goes to another address.
+        """
+        last: list[asyncio.Task[None]] = []
+        while True:
+            await self._until(lambda: self._held)
+            period = min(self._lease_seconds / 4, _RENEWAL_SECONDS_MAX)
+            await asyncio.sleep(period)
+            old = time.monotonic() - period / 4
+            renewed = self._in(_State.RECEIVED, _State.RUNNING, _State.SETTLING)
+            due = [lease for lease in renewed if lease.began < old]
+            move_on = not all(task.done() for task in last)
+            last = [
+                self._spawn(self._extend(due[i : i + _RENEWALS_MAX], move_on and i == 0))
+                for i in range(0, len(due), _RENEWALS_MAX)
+            ]
+
+    async def _extend(self, leases: list[_Lease], move_on: bool = False) -> None:
+        fields = {"lease": duration(self._lease_seconds)}
+        errors = await self._post_receipts(
+            "/extend", leases, lambda _: fields, timeout=_RENEWAL_TIMEOUT_SECONDS, move_on=move_on
+        )
+        for lease, error in zip(leases, errors, strict=True):
+            if error is None:
+                lease.renewals += 1
+            elif isinstance(error, UnavailableError) or lease.state > _State.RUNNING:
+                continue  # once the handler has ended, its own ack may be why a renewal fails
+            elif error.code == "JOB_CANCELLED":
+                self._cancel(lease.job, "cancelled")
+            elif not lease.job.may_suspend:  # or else the answer to its wait tells
+                note(WARNING, "job %s has lost its lease: %s", lease.job.label, error)
+                self._cancel(lease.job, "lease lost")
+                self._move(lease, _State.LOST if lease.state is _State.RUNNING else _State.GONE)
+                self._slots.changed()
+
+    async def _report_progress(self) -> None:
+        """Send progress that has changed, and repeat the rest for a new leader.
+
+        It has requests of its own, so that no refusal of it can cost a lease.
+        """
+        while True:
+            await self._until(lambda: self._held)
+            await asyncio.sleep(_PROGRESS_SECONDS)
+            now = time.monotonic()
+            due = []
+            for lease in self._in(_State.RUNNING):
+                text, stale = lease.job.progress, lease.progress_sent < now - _RENEWAL_SECONDS_MAX
+                if text and (stale or text != lease.progress):
+                    lease.progress, lease.progress_sent = text, now
+                    due.append((lease.receipt, json.loads(text)))
+            for i in range(0, len(due), _RENEWALS_MAX):
+                part = dict(due[i : i + _RENEWALS_MAX])
+                body = {
+                    "receipts": [*part],
+                    "lease": duration(self._lease_seconds),
+                    "progress": part,
+                }
+                with contextlib.suppress(MortarMQError):
+                    await self._post("/extend", body=body, timeout=_RENEWAL_TIMEOUT_SECONDS)
+
+    async def _post_receipts(
+        self,
+        path: str,
+        leases: list[_Lease],
+        fields: Callable[[list[_Lease]], JSON],
+        **options: object,
+    ) -> list[MortarMQError | None]:
+        """Return the error of each receipt. `fields` makes the rest of a request's body."""
+
+        async def post(part: list[_Lease]) -> list[MortarMQError | None]:
+            body = {"receipts": [lease.receipt for lease in part], **fields(part)}
+            answer = await self._post(path, body=body, items=[len(part)], **options)
+            return [error_of(i["error"]) if "error" in i else None for i in answer["items"]]
+
+        return await in_halves(leases, post)
+
+    def on_outcome(self, job: HeldJob, outcome: Outcome) -> None:
+        lease = self._held.get(job)
+        if lease and lease.state < _State.SETTLING:  # or else it was given back at a stop
+            self._settle(lease, outcome)
+
+    def _settle(self, lease: _Lease, outcome: Outcome) -> None:
+        if outcome == SUSPENDED:
+            self._move(lease, _State.GONE)
+            return
+        self._move(lease, _State.SETTLING)
+        if self._keeps_acks and not isinstance(outcome, Nack):
+            lease.outcome = outcome
+            self._kept[lease] = None
+        else:
+            self._set_outcome(lease, outcome)
+
+    def _set_outcome(self, lease: _Lease, outcome: Outcome) -> None:
+        lease.outcome = outcome
+        if lease.nack not in self._senders:
+            self._senders.add(lease.nack)
+            self._spawn(self._settle_all(lease.nack))
+
+    async def _settle_all(self, nack: Nack | None) -> None:
+        """Send the acks, or the nacks of one kind. Those that come meanwhile go together."""
+        path = "/nack" if nack else "/ack"
+        failures = 0
+        while batch := self._next_batch(nack):
+            errors = await self._post_receipts(path, batch, _outcomes, patience=self._patience())
+            for lease, error in zip(batch, errors, strict=True):
+                if lease.state is _State.SETTLING and not (error and self._retries(lease, error)):
+                    self._move(lease, _State.GONE)
+            self.changed()
+            failures = failures + 1 if any(isinstance(e, UnavailableError) for e in errors) else 0
+            if failures:
+                await back_off(failures)
+        self._senders.remove(nack)
+
+    def _next_batch(self, nack: Nack | None) -> list[_Lease]:
+        due = (lease for lease in self._in(_State.SETTLING) if lease not in self._kept)
+        return _one_request(lease for lease in due if lease.nack == nack)
+
+    def _retries(self, lease: _Lease, error: MortarMQError) -> bool:
+        """Decide whether an ack or nack that has failed is sent again, perhaps with less in it."""
+        id, nack = lease.job.label, lease.nack
+        if isinstance(error, UnavailableError):
+            # A firewall may refuse this one text for ever, and the job would stay running.
+            refused = not error.code and error.status in (400, 403, 406)
+            if not refused or lease.renewals < _RENEWALS_BESIDE_REFUSAL:
+                return True
+        too_large = error.status == 413
+        if isinstance(lease.outcome, bytes) and (too_large or error.code == "METADATA_READ_ONLY"):
+            note(ERROR, "job %s is done, but its result is dropped: %s", id, error, cause=error)
+            self._set_outcome(lease, None)
+            return True
+        if nack and nack.text and too_large:
+            # The end of a traceback names the exception.
+            self._set_outcome(lease, replace(nack, text=nack.text[len(nack.text) // 2 + 1 :]))
+            return True
+        if nack and nack.decline and error.code in _TOO_OLD:
+            self._set_outcome(lease, replace(_POSTPONE, text=nack.text))
+            return True
+        # UNKNOWN_DELIVERY is also the answer to the repeat of an ack that counted.
+        if error.code != "UNKNOWN_DELIVERY":
+            note(WARNING, "job %s could not be settled: %s", id, error)
+        return False
+
+
+def _one_request(leases: Iterable[_Lease]) -> list[_Lease]:
+    """Return the first jobs, as many as one ack or nack has room for."""
+    batch: list[_Lease] = []
+    size = 0
+    for lease in leases:
+        batch.append(lease)
+        size += len(lease.outcome) if isinstance(lease.outcome, bytes) else 0
+        if len(batch) == _RECEIPTS_MAX or size >= _RESULTS_BYTES_MAX:
+            break
+    return batch
+
+
+def _outcomes(leases: list[_Lease]) -> JSON:
+    """Return the fields of an ack, or of a nack that these jobs share."""
+    if nack := leases[0].nack:
+        return {name: value for name, value in asdict(nack).items() if value}
+    results = {
+        lease.receipt: b64encode(lease.outcome).decode()
+        for lease in leases
+        if isinstance(lease.outcome, bytes)
+    }
+    return {"results": results, "results_encoding": "base64"} if results else {}

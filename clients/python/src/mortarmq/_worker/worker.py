@@ -1,0 +1,257 @@
+"""The ways to run and to stop a worker."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import contextvars
+import inspect
+import os
+import signal
+import socket
+import threading
+from collections.abc import Callable, Coroutine, Iterator, Sequence
+from concurrent.futures import Future
+from functools import partial
+from typing import Any, TypedDict
+
+from typing_extensions import Self
+
+from .._durations import Duration, duration
+from .._host import is_green, start_thread
+from .._loop import (
+    SIGNAL_CHECK_SECONDS,
+    Post,
+    Reply,
+    io_loop,
+    is_current,
+    log,
+    start,
+    to_caller,
+    wait_for_courier,
+)
+from .._queues.connection import Connection
+from .._transport.http import segment
+from .._values import check_options
+from .runner import Handler, LocalRunner, Router, Runner
+from .slots import Prepare, Slots
+
+
+class WorkerOptions(TypedDict, total=False):
+    """The options of a worker."""
+
+    #: Jobs that run at once. The default is 1.
+    concurrency: int
+    #: How long a dead worker keeps its jobs. The default is the queue's delivery_lease_ms.
+    lease: Duration | None
+    #: Seconds that running jobs get at a stop. The default is 30.
+    grace: float
+    #: A further shared group, in place of the queue's own.
+    group: str | None
+    #: For operators. The default is host and process id.
+    name: str | None
+
+
+class Worker:
+    """Runs a handler for each job of a queue. Make one with `queue.worker`.
+
+    `run` and `run_async` work until a signal or `stop`. `with` and `async with`
+    work in the background until the block ends, and leave signals alone.
+    """
+
+    def __init__(
+        self,
+        connection: Connection,
+        queues: Sequence[str],
+        route: Router,
+        options: WorkerOptions,
+        prepare: Prepare | None = None,
+    ) -> None:
+        check_options(options, WorkerOptions.__optional_keys__)
+        for queue in queues:
+            segment(queue)  # refuses a bad name now, and not at the first receive
+        self._connection = connection
+        self._queues = queues
+        self._route = route
+        self._prepare = prepare
+        self._concurrency = options.get("concurrency", 1)
+        self._grace = options.get("grace", 30.0)
+        if not isinstance(self._concurrency, int) or self._concurrency < 1 or not self._grace >= 0:
+            raise ValueError("concurrency must be an integer from 1, and grace not negative")
+        lease = options.get("lease")
+        self._query = {
+            "lease": duration(lease) if lease else None,
+            "group": options.get("group"),
+            "worker": options.get("name"),
+        }
+        self._slots: Slots | None = None
+        self._stopped = False
+
+    def run(self) -> None:
+        """Work until SIGTERM, Ctrl-C or `stop`. Raise if the broker refuses the worker."""
+        with _signals.stopping(self, lambda: self._stopped):
+            # All greenlets would see a loop on this thread, and Jupyter has one there already.
+            if is_green() or asyncio._get_running_loop():
+                self._start_thread(self._run(to_caller()), contextvars.copy_context())
+                self._join()
+            else:
+                asyncio.run(self._run(to_caller()))
+        wait_for_courier()
+
+    async def run_async(self) -> None:
+        """Like `run`, with asynchronous handlers on this loop. Cancelling it is a `stop`."""
+        with _signals.stopping(self, lambda: self._stopped, shared=True):
+            await self._run(to_caller())
+
+    def stop(self, *, now: bool = False) -> None:
+        """Take no more jobs, from any thread. With `now`, running jobs get no grace."""
+        self._stopped = True
+        if self._slots and is_current(self._io_loop):
+            self._io_loop.call_soon_threadsafe(self._slots.stop, now)
+
+    def __enter__(self) -> Self:
+        self._start_thread(self._run_in_background(to_caller()), contextvars.Context())
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        if is_current(self._io_loop):  # a forked child has no worker to wait for
+            self.stop()
+            self._join()
+            wait_for_courier()
+
+    def _start_thread(self, run: Coroutine[Any, Any, None], context: contextvars.Context) -> None:
+        self._io_loop = io_loop()
+        self._ended: Reply[None] = Reply(Future())
+        work = partial(context.run, asyncio.run, run)
+        start_thread("mortarmq-worker", partial(self._ended.send_outcome, work))
+
+    def _join(self) -> None:
+        try:
+            self._ended.wait()
+        except BaseException:  # also Ctrl-C, or the kill of a greenlet
+            self.stop(now=True)
+            self._ended.wait()
+            raise
+
+    async def __aenter__(self) -> Self:
+        self._task = asyncio.create_task(self._run_in_background(to_caller()))
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        self.stop()
+        await self._task
+
+    async def _run_in_background(self, home: Post) -> None:
+        try:
+            await self._run(home)
+        except Exception as error:
+            # It is raised when the block ends, which may be days later.
+            log.error("the worker has stopped: %s", error, exc_info=error)
+            raise
+
+    async def _run(self, home: Post) -> None:
+        if self._slots:
+            raise RuntimeError("a worker runs once: make another with queue.worker")
+        name = self._query["worker"] or f"{socket.gethostname()}:{os.getpid()}"
+        query = self._query | {"worker": name}
+        self._io_loop = io_loop()
+        loop = asyncio.get_running_loop()
+        backend = self._connection.backend()
+        posts = {queue: partial(backend.call, queue, "POST") for queue in self._queues}
+        self._slots = Slots(posts, partial(self._make_runner, home), self._concurrency, query)
+        if self._stopped:
+            return
+        ended: asyncio.Future[None] = loop.create_future()
+        start(self._slots.run(self._grace, self._prepare), Reply(ended))
+        try:
+            await wait_awake(ended)
+        except asyncio.CancelledError:
+            self.stop()
+            try:
+                await wait_awake(ended)
+            finally:
+                self.stop(now=True)
+            raise
+
+    def _make_runner(self, home: Post, slots: Slots) -> Runner:
+        loop = asyncio.get_running_loop()
+        backend = self._connection.backend()
+        return LocalRunner(backend, self._route, self._concurrency, loop, home, slots.on_outcome)
+
+
+def route_to(handler: Handler) -> Router:
+    if not callable(handler):
+        raise TypeError(f"a handler must be a function of one job, not {handler!r}")
+    route = (handler, inspect.iscoroutinefunction(handler), None)
+    return lambda _: route
+
+
+async def wait_awake(future: asyncio.Future[None]) -> None:
+    """Wait without cancelling the future, and without sleeping through a signal."""
+    while not future.done():
+        await asyncio.wait([future], timeout=SIGNAL_CHECK_SECONDS)
+    future.result()
+
+
+class _Signals:
+    """Stops all workers of the main thread, which may begin and end in any order.
+
+    The first signal stops, the second ends the grace, and the third kills.
+    """
+
+    def __init__(self) -> None:
+        self._pid = 0
+        self._workers: list[tuple[Worker, Callable[[], bool]]] = []
+        # The application's own answer to SIGTERM. It may exit, so it waits for the jobs.
+        self._owed: Callable[[], object] | None = None
+
+    @contextlib.contextmanager
+    def stopping(
+        self, worker: Worker, is_stopped: Callable[[], bool], shared: bool = False
+    ) -> Iterator[None]:
+        """With `shared` the thread has other work, such as a server's, which must stop too."""
+        if threading.current_thread() is not threading.main_thread():
+            yield
+            return
+
+        if self._pid != os.getpid():
+            self._pid, self._workers = os.getpid(), []
+        workers = self._workers
+        workers.append((worker, is_stopped))
+        if len(workers) == 1:
+            self._shared, self._owed = shared, None
+            self._before = {n: signal.signal(n, self._on) for n in (signal.SIGINT, signal.SIGTERM)}
+        try:
+            yield
+        finally:
+            workers.remove((worker, is_stopped))
+            if not workers:
+                for number, handler in self._before.items():
+                    signal.signal(number, signal.SIG_DFL if handler is None else handler)
+                if self._owed:
+                    self._owed()
+
+    def after_fork(self) -> None:
+        # A handler in Python misses a signal that comes just before the child blocks.
+        if signal.getsignal(signal.SIGTERM) == self._on:
+            signal.signal(signal.SIGTERM, signal.SIG_DFL)
+
+    def _on(self, number: int, _: object) -> None:
+        if os.getpid() != self._pid:  # a handler has forked, as multiprocessing does
+            if number == signal.SIGTERM:
+                signal.signal(number, signal.SIG_DFL)
+                signal.raise_signal(number)
+            return  # Ctrl-C reaches the whole group, and is meant to let jobs finish
+        again = all(is_stopped() for _, is_stopped in self._workers)
+        for worker, _ in self._workers:
+            worker.stop(now=again)
+        if again:
+            signal.signal(number, signal.SIG_DFL)
+        before = self._before[signal.SIGTERM]
+        if self._shared and number == signal.SIGTERM and callable(before):
+            self._owed = partial(before, number, None)
+
+
+_signals = _Signals()
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_signals.after_fork)

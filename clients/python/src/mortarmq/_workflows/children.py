@@ -1,0 +1,156 @@
+"""Spawns a set of children, and goes on where an earlier run has stopped.
+
+The broker stores a mark with each request. It has a hash of all items so far,
+the caller's cursor, and a hash of the next request's items. The last is needed
+because a failover can store half a request, without its mark.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import json
+from collections.abc import AsyncIterable, Callable, Iterable, Mapping, Sequence
+from dataclasses import dataclass, field
+from functools import partial
+from typing import Any
+
+from .._convert.converter import converter_of, return_type
+from .._errors import NotFoundError
+from .._job import Reject
+from .._queues.saves import BATCH_BYTES_MAX, BATCH_ITEMS_MAX
+from .._tasks.call import line_of
+from .._tasks.task import Arguments, Task, sender_of, value_of
+from .._values import JSON, to_json
+from .run import Run
+
+_CURSOR_BYTES_MAX = 1024
+_END = object()
+
+
+@dataclass
+class _Batch:
+    lines: list[bytes] = field(default_factory=list)
+    values: list[bytes] = field(default_factory=list)
+    last_item: object = None
+
+    def hash(self) -> str:
+        return hashlib.sha256(b"".join(self.values)).hexdigest()
+
+
+class ChildSet:
+    """The children that a job has under one name."""
+
+    def __init__(self, run: Run, name: str, task: Task[..., Any]) -> None:
+        if not isinstance(task, Task):
+            raise TypeError(f"{name!r} needs a task, not {task!r}: a function goes into a step")
+        self._sender = sender_of(task)
+        for option in ("unique", "id", "outbox"):
+            if self._sender.options.get(option) is not None:
+                advice = "publish such a job in a step"
+                raise ValueError(f"a child of {name!r} cannot have {option}: {advice}")
+        self.name = name
+        self.task = self._sender.task
+        self._run = run
+        self._queue = task.queue
+        self._items: Any = None
+        self._is_async = False
+
+    async def spawn_one(self, args: Sequence[object], kwargs: Mapping[str, Any], _: JSON) -> None:
+        await self._send(0, [self._line(self.task.signature().dump(args, kwargs))], {"seal": True})
+
+    async def spawn(self, items: Any, cursor: Callable[[Any], object] | None, saved: JSON) -> None:
+        first, mark = saved.get("marked", 0), json.loads(saved.get("mark", "{}"))
+        spawned = saved["children"]["spawned"] if saved else 0
+        self._queue = saved.get("queue", self._queue)  # a deploy may have moved the task
+        running = hashlib.sha256()
+        if cursor:
+            if not callable(items):
+                raise TypeError(f"with a cursor, the items of {self.name!r} are a function of it")
+            cursors = converter_of(f"{self.name!r}: cursor", return_type(cursor))
+            items = items(cursors.load(mark["cursor"].encode()) if "cursor" in mark else None)
+        self._open(items)
+
+        if first and not (cursor and "cursor" in mark):
+            for _ in range(first):
+                if (item := await self._next()) is not _END:
+                    running.update(f"{self._value(item)}\n".encode())
+            if running.hexdigest() != mark.get("hash"):
+                raise self._changed(spawned)
+        batch = _Batch()  # the first request only announces the second
+        if spawned > first:
+            batch = await self._next_batch(mark.get("ahead", 0), float("inf"))
+            if batch.hash() != mark.get("ahead_hash"):
+                raise self._changed(spawned)
+
+        while (ahead := await self._next_batch(BATCH_ITEMS_MAX, BATCH_BYTES_MAX)).lines:
+            running.update(b"".join(batch.values))
+            mark["hash"] = running.hexdigest()
+            mark["ahead"], mark["ahead_hash"] = len(ahead.lines), ahead.hash()
+            if cursor and batch.lines:
+                mark["cursor"] = self._check_cursor(cursors.dump(cursor(batch.last_item)))
+            elif cursor:  # a bad cursor shall fail with few items too, as in a test
+                self._check_cursor(cursors.dump(cursor(ahead.last_item)))
+            await self._send(first, batch.lines, {"mark": to_json(mark)})
+            first += len(batch.lines)
+            batch = ahead
+        await self._send(first, batch.lines, {"seal": True})
+
+    def _open(self, items: Iterable[object] | AsyncIterable[object]) -> None:
+        # A QuerySet of Django is both, and only one way works in each kind of handler.
+        if isinstance(items, AsyncIterable) and self._run.is_awaited():
+            self._items, self._is_async = aiter(items), True
+        else:
+            self._items = iter(items)  # type: ignore[arg-type]
+
+    async def _next(self) -> object:
+        return await anext(self._items, _END) if self._is_async else next(self._items, _END)
+
+    async def _next_batch(self, items_max: int, bytes_max: float) -> _Batch:
+        batch, size = _Batch(), 0
+        while len(batch.lines) < items_max and size < bytes_max:
+            if (item := await self._next()) is _END:
+                break
+            value = self._value(item)
+            batch.lines.append(self._line(value))
+            batch.values.append(f"{value}\n".encode())
+            batch.last_item = item
+            size += len(batch.lines[-1])
+        return batch
+
+    def _value(self, item: object) -> str:
+        if isinstance(item, Arguments):
+            return value_of(item)
+        return self.task.signature().dump([item], {})
+
+    def _line(self, value: str) -> bytes:
+        with self._sender.publishing(value) as call:
+            return to_json(line_of(call)).encode()
+
+    def _check_cursor(self, data: bytes) -> str:
+        if len(data) > _CURSOR_BYTES_MAX:
+            raise ValueError(f"a cursor may have {_CURSOR_BYTES_MAX} bytes, not {len(data)}")
+        return data.decode()
+
+    def _changed(self, spawned: int) -> BaseException:
+        text = (
+            f"the items of {self.name!r} have changed since an earlier run started {spawned} of its"
+            " children: give them a fixed order, save them in a step, or use a cursor"
+        )
+        return self._run.stop(Reject(text))
+
+    async def _send(self, first: int, lines: list[bytes], fields: JSON) -> None:
+        run, queue = self._run, self._queue
+        run.job.raise_if_cancelled()
+        fields = {"name": self.name, "queue": queue, "first": first, **fields}
+        body = run.body(fields, items=b"[%b]" % b",".join(lines))
+        try:
+            await run.io(run.request("POST", "/spawn", body=body))
+        except NotFoundError as error:
+            # A worker's own queue that was deleted stays deleted.
+            if error.code != "UNKNOWN_TOPIC" or queue == run.job.queue:
+                raise
+            assert run.job.backend
+            spec = self._sender.connection.new_queue(queue)
+            create = partial(run.job.backend.call, queue, "PUT", body=spec)
+            await run.io(run.persist(create))
+            await run.io(run.request("POST", "/spawn", body=body))

@@ -1,0 +1,354 @@
+"""A job as its handler sees it."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterable, Callable, Coroutine, Iterable
+from contextvars import ContextVar
+from datetime import datetime, timezone
+from functools import cached_property, partial
+from typing import (
+    TYPE_CHECKING,
+    Any,
+    Concatenate,
+    Literal,
+    ParamSpec,
+    TypeAlias,
+    TypeVar,
+    cast,
+    overload,
+)
+
+from .._durations import Duration
+from .._queues.held import CancelReason, HeldJob
+from .._tasks.task import Arguments, Task
+from .._values import JSON, Priority, Value, read_bytes, read_headers, read_text, read_time, to_json
+from .results import Outcome, Results
+from .run import running_step, step_name
+
+if TYPE_CHECKING:
+    from .workflow import Workflow
+
+P = ParamSpec("P")
+R = TypeVar("R")
+T = TypeVar("T")
+
+_Awaited: TypeAlias = Coroutine[Any, Any, T]
+_Items: TypeAlias = "Iterable[T | Arguments] | AsyncIterable[T | Arguments]"
+_Source: TypeAlias = "_Items[T] | Callable[[Any], _Items[T]]"
+_Cursor: TypeAlias = Callable[[Any], object]
+_Limit: TypeAlias = Duration | datetime
+
+
+_PROGRESS_BYTES_MAX = 1024
+
+#: The job whose handler is running.
+running_job: ContextVar[Job | None] = ContextVar("mortarmq_job", default=None)
+
+
+class Job(Value):
+    """A job that a worker runs. Its value is in `bytes`, `text` and `json()`.
+
+    `step`, `call`, `map`, `wait` and `wait_for_signal` make it a workflow. After a wait or a
+    failure its handler runs again from the top, and they return what they have returned before.
+    Each needs a name of its own. In a coroutine they are awaited.
+    """
+
+    _workflow: Workflow | None = None  # it is made when needed, so that other jobs pay nothing
+
+    def __init__(self, item: JSON, held: HeldJob | None = None) -> None:
+        super().__init__(read_bytes(item, "value"))
+        self._item = item
+        self._held = held or HeldJob(item)
+        self.id: str = self._held.id
+        self.queue: str = self._held.queue
+        #: The name of its task. It is empty if the job has none.
+        self.task: str = self._held.task
+        self.key = read_text(item, "key")
+        self.headers = read_headers(item)
+        self.priority: Priority = item.get("priority", "normal")
+        #: Counts the starts of the job from 1, also those that did not fail.
+        self.attempt: int = item["attempt"]
+        #: The failures that make a dead letter. 0 means attempts without end.
+        self.max_attempts: int = item["max_attempts"]
+
+    @property
+    def cancel_reason(self) -> CancelReason | None:
+        """Why the handler should stop, or None."""
+        return self._held.cancel_reason
+
+    @cancel_reason.setter
+    def cancel_reason(self, reason: CancelReason | None) -> None:
+        self._held.cancel_reason = reason
+
+    @cached_property
+    def published(self) -> datetime:
+        return read_time(self._item["time"])
+
+    @property
+    def failures(self) -> int:
+        """The attempts that have failed. With a broker of 0.4.0, all earlier starts count."""
+        return int(self._item.get("failures", self.attempt - 1))
+
+    @property
+    def is_last_attempt(self) -> bool:
+        """Whether a failure now makes the job a dead letter."""
+        return 0 < self.max_attempts <= self.failures + 1
+
+    @property
+    def traceparent(self) -> str | None:
+        return self.headers.get("traceparent")
+
+    @property
+    def cancelled(self) -> bool:
+        """Whether the handler should stop. It stops by raising: a return means done."""
+        return self.cancel_reason is not None
+
+    def raise_if_cancelled(self) -> None:
+        self._held.raise_if_cancelled()
+
+    def sleep(self, seconds: float) -> None:
+        """Like time.sleep, but raise JobCancelled as soon as the handler should stop."""
+        self._held.sleep(seconds)
+
+    def progress(self, value: object) -> None:
+        """Show up to 1 KiB of JSON in the job's lookup. It never blocks, so call it at will."""
+        text = to_json(value)
+        if (size := len(text.encode())) > _PROGRESS_BYTES_MAX:
+            raise ValueError(f"progress may have {_PROGRESS_BYTES_MAX} bytes of JSON, not {size}")
+        self._held.progress = text
+
+    @property
+    def workflow_id(self) -> str:
+        """The id of the workflow's first job. Unlike `id`, it survives the retry of a dead job."""
+        return self._held.workflow_id
+
+    @property
+    def step_key(self) -> str:
+        """An idempotency key, which is the same in each run of the step that asks for it."""
+        if not (name := step_name(self)):
+            raise RuntimeError("step_key exists only inside the function of a step")
+        return f"{self.workflow_id or self._item['time']}:{name}"
+
+    @property
+    def suspended(self) -> bool:
+        """Whether this run has ended in a wait. Middleware sees that as a normal return."""
+        return self._workflow is not None and self._workflow.is_suspended
+
+    def step(self, name: str, function: Callable[P, R], /, *args: P.args, **kwargs: P.kwargs) -> R:
+        """Call a function unless it has succeeded before, and keep its value.
+
+        Its return annotation converts the value. Without one, that must be plain JSON.
+        The function runs again if the worker dies before the value is saved.
+        """
+        flow = self._open_workflow()
+        return cast(R, flow.perform(flow.step, name, partial(function, *args, **kwargs)))
+
+    def call(self, name: str, task: Task[P, R], /, *args: P.args, **kwargs: P.kwargs) -> R:
+        """Run a task as a child, and return its result. If the child fails, this job is dead."""
+        flow = self._open_workflow()
+        return cast(R, flow.perform(flow.call, name, task, args, kwargs))
+
+    @overload
+    def map(
+        self,
+        name: str,
+        task: Task[Concatenate[T, ...], R],
+        items: _Source[T],
+        *,
+        allow_failures: Literal[False] = False,
+        cursor: _Cursor | None = None,
+    ) -> Results[R]: ...
+    @overload
+    def map(
+        self,
+        name: str,
+        task: Task[Concatenate[T, ...], R],
+        items: _Source[T],
+        *,
+        allow_failures: Literal[True],
+        cursor: _Cursor | None = None,
+    ) -> Results[Outcome[R]]: ...
+    def map(
+        self, name: str, task: Any, items: Any, *, allow_failures: bool = False, cursor: Any = None
+    ) -> Any:
+        """Run a child for each item, and return their results when all have ended.
+
+        An item is the task's first argument, or comes from `task.arguments`. If a child fails,
+        this job is dead, unless `allow_failures` asks for an `Outcome` of each.
+
+        `cursor` is for items that may change. It gives an item's position, and `items` is then
+        a function that returns those after a position, or all for None.
+        """
+        flow = self._open_workflow()
+        return flow.perform(flow.map, name, task, items, cursor, allow_failures)
+
+    def wait(self, name: str, limit: _Limit, /) -> None:
+        """Wait for a duration or until a time, for up to 400 days, without holding a worker."""
+        flow = self._open_workflow()
+        return cast(None, flow.perform(flow.wait, name, limit))
+
+    @overload
+    def wait_for_signal(
+        self, signal: str, *, timeout: None = None, step: str | None = None, type: type[T]
+    ) -> T: ...
+    @overload
+    def wait_for_signal(
+        self, signal: str, *, timeout: _Limit, step: str | None = None, type: type[T]
+    ) -> T | None: ...
+    @overload
+    def wait_for_signal(
+        self,
+        signal: str,
+        *,
+        timeout: _Limit | None = None,
+        step: str | None = None,
+        type: Any = None,
+    ) -> Any: ...
+    def wait_for_signal(
+        self, signal: str, *, timeout: Any = None, step: str | None = None, type: Any = None
+    ) -> Any:
+        """Return the value of the next such signal: True if it has none, None after the timeout.
+
+        `step` names this wait, by default after the signal. `type` converts the value.
+        """
+        flow = self._open_workflow()
+        return flow.perform(flow.wait_for_signal, step or signal, signal, timeout, type)
+
+    def _open_workflow(self) -> Workflow:
+        if not self._workflow:
+            from .workflow import Workflow  # it imports pydantic
+
+            vars(self).setdefault("_workflow", Workflow(self._held, self))  # threads may race
+        assert self._workflow
+        return self._workflow
+
+    def __hash__(self) -> int:
+        # Jobs may have equal values, and a handler may change `bytes`.
+        return object.__hash__(self)
+
+    def __repr__(self) -> str:
+        return f"<Job {self.id}, attempt {self.attempt}>"
+
+
+class AsyncJob(Job):
+    """The type of a job in a coroutine, where the calls of a workflow are awaited."""
+
+    if TYPE_CHECKING:
+
+        @overload  # type: ignore[override]
+        def step(
+            self,
+            name: str,
+            function: Callable[P, _Awaited[R]],
+            /,
+            *args: P.args,
+            **kwargs: P.kwargs,
+        ) -> _Awaited[R]: ...
+        @overload
+        def step(
+            self, name: str, function: Callable[P, R], /, *args: P.args, **kwargs: P.kwargs
+        ) -> _Awaited[R]: ...
+        def step(self, /, *args: Any, **kwargs: Any) -> Any: ...
+
+        def call(  # type: ignore[override]
+            self, name: str, task: Task[P, R], /, *args: P.args, **kwargs: P.kwargs
+        ) -> _Awaited[R]: ...
+
+        @overload  # type: ignore[override]
+        def map(
+            self,
+            name: str,
+            task: Task[Concatenate[T, ...], R],
+            items: _Source[T],
+            *,
+            allow_failures: Literal[False] = False,
+            cursor: _Cursor | None = None,
+        ) -> _Awaited[Results[R]]: ...
+        @overload
+        def map(
+            self,
+            name: str,
+            task: Task[Concatenate[T, ...], R],
+            items: _Source[T],
+            *,
+            allow_failures: Literal[True],
+            cursor: _Cursor | None = None,
+        ) -> _Awaited[Results[Outcome[R]]]: ...
+        def map(self, *args: Any, **kwargs: Any) -> Any: ...
+
+        def wait(self, name: str, limit: _Limit, /) -> _Awaited[None]: ...  # type: ignore[override]
+
+        @overload  # type: ignore[override]
+        def wait_for_signal(
+            self, signal: str, *, timeout: None = None, step: str | None = None, type: type[T]
+        ) -> _Awaited[T]: ...
+        @overload
+        def wait_for_signal(
+            self, signal: str, *, timeout: _Limit, step: str | None = None, type: type[T]
+        ) -> _Awaited[T | None]: ...
+        @overload
+        def wait_for_signal(
+            self,
+            signal: str,
+            *,
+            timeout: _Limit | None = None,
+            step: str | None = None,
+            type: Any = None,
+        ) -> _Awaited[Any]: ...
+        def wait_for_signal(self, *args: Any, **kwargs: Any) -> Any: ...
+
+
+def held_of(job: Job) -> HeldJob:
+    return job._held  # noqa: SLF001
+
+
+def workflow_of(job: Job) -> Workflow | None:
+    """Return None unless the handler has used a step, a child or a wait."""
+    return job._workflow  # noqa: SLF001
+
+
+class Ending:
+    """Surrounds a task's function, so that middleware sees how a workflow's run really ends."""
+
+    __slots__ = ("_job",)
+
+    def __init__(self, job: Job) -> None:
+        self._job = job
+
+    def __enter__(self) -> None:
+        pass
+
+    def __exit__(self, _kind: object, raised: BaseException | None, _frames: object) -> bool:
+        workflow = workflow_of(self._job)
+        error = workflow.finish(raised) if workflow else raised
+        if error is not None and error is not raised:
+            raise error.with_traceback(raised.__traceback__ if raised else None) from None
+        return error is None
+
+    async def __aenter__(self) -> None:
+        pass
+
+    async def __aexit__(self, kind: object, raised: BaseException | None, frames: object) -> bool:
+        workflow = workflow_of(self._job)
+        if workflow and isinstance(raised, Exception) and not self._job.cancelled:
+            await workflow.let_steps_end()
+        return self.__exit__(kind, raised, frames)
+
+
+def current_job() -> Job:
+    """Return the job that this thread or asyncio task runs.
+
+    Elsewhere, as in a task that is called in place, it returns a stand-in with
+    an empty `id`, which has one attempt and is never cancelled.
+    """
+    if job := running_job.get():
+        return job
+    if step := running_step.get():
+        return cast(Job, step[0])
+    now = datetime.now(timezone.utc).isoformat()
+    return Job({"job": "", "attempt": 1, "max_attempts": 1, "time": now})
+
+
+def current_async_job() -> AsyncJob:
+    """Return `current_job()`, typed so that a type checker expects `await job.step(...)`."""
+    return cast(AsyncJob, current_job())

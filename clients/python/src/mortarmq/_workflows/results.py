@@ -1,0 +1,130 @@
+"""How the children of a set have ended."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import AsyncGenerator, AsyncIterator, Iterator, Sequence
+from dataclasses import dataclass
+from typing import Generic, Literal, TypeVar, cast, overload
+
+from .._errors import AuthError
+from .._loop import block_on
+from .._tasks.definition import Definition
+from .._values import JSON, Paged, Value, read_bytes
+from .run import Run
+
+R = TypeVar("R")
+
+_PAGE_CHILDREN_MAX = 1000
+_NAMED_FAILURES_MAX = 10
+_FAILURE_CHARS_MAX = 200
+
+
+@dataclass(frozen=True)
+class Outcome(Generic[R]):
+    """The end of one child, from `map` with `allow_failures`."""
+
+    #: The position of its item, from 0.
+    index: int
+    #: The child's id.
+    job: str
+    state: Literal["done", "dead", "cancelled"]
+    result: R | None
+    error: str | None
+
+    @property
+    def ok(self) -> bool:
+        return self.state == "done"
+
+
+class Results(Sequence[R], Paged):
+    """What `map` returns, in the order of its items. One page of it is in memory at a time.
+
+    In a coroutine use `async for`: other reads block the event loop for each further page.
+    """
+
+    def __init__(self, run: Run, step: JSON, task: Definition, as_outcomes: bool) -> None:
+        self._run = run
+        self._name: str = step["name"]
+        self._indexes = range(step["children"]["spawned"])
+        self._task = task
+        self._as_outcomes = as_outcomes
+        self._page: dict[int, JSON] = {}
+        #: How many children are dead or cancelled.
+        self.failed: int = step["children"]["failed"]
+
+    def __len__(self) -> int:
+        return len(self._indexes)
+
+    @overload
+    def __getitem__(self, index: int) -> R: ...
+    @overload
+    def __getitem__(self, index: slice) -> list[R]: ...
+    def __getitem__(self, index: int | slice) -> R | list[R]:
+        if isinstance(index, slice):
+            return [self[i] for i in self._indexes[index]]
+        index = self._indexes[index]
+        return self._load(self._page.get(index) or block_on(self._read(index)))
+
+    def __iter__(self) -> Iterator[R]:
+        return map(self.__getitem__, self._indexes)
+
+    async def __aiter__(self) -> AsyncIterator[R]:
+        for index in self._indexes:
+            yield self._load(self._page.get(index) or await self._run.io(self._read(index)))
+
+    async def _read(self, index: int) -> JSON:
+        """Replace the page by one that has this child."""
+        # A reader that goes backwards gets the page that ends here.
+        back = min(len(self._page), _PAGE_CHILDREN_MAX) - 1 if index + 1 in self._page else 0
+        after = max(index - back, 0)
+        while True:
+            page = await self._run.read("/children", {"set": self._name, "after": after})
+            self._page = {child["index"]: child for child in page["items"]}
+            if index in self._page:
+                return self._page[index]
+            after = page["next"]
+
+    def _load(self, child: JSON) -> R:
+        id, result = child.get("job", ""), None
+        if child.get("result_withheld"):
+            text = "is done, but this worker may not read the results of its queue"
+            raise AuthError(f"child {child['index']} {text}", "NOT_PERMITTED")
+        if child["state"] == "done":
+            result = self._task.load_result(id, Value(read_bytes(child, "result")))
+        if self._as_outcomes:
+            result = Outcome(child["index"], id, child["state"], result, child.get("error"))
+        return cast(R, result)
+
+    def __repr__(self) -> str:
+        return f"<Results of {self._name!r}: {len(self)} children, {self.failed} failed>"
+
+
+async def first_of(results: Results[R]) -> R:
+    """Read the first result, and with it the first page, without blocking an event loop."""
+    async with contextlib.aclosing(cast(AsyncGenerator[R, None], aiter(results))) as each:
+        return await anext(each)
+
+
+async def describe_failures(run: Run, step: JSON) -> str:
+    name, counts = step["name"], step["children"]
+    named = min(counts["failed"], _NAMED_FAILURES_MAX)
+    failed: list[JSON] = []
+    query = {"set": name, "state": "failed", "max": named, "after": "0"}
+    while query["after"] and len(failed) < named:
+        page = await run.io(run.read("/children", query))
+        failed += page["items"]
+        query["after"] = page.get("next")
+    # Lists of jobs show the last line that is not indented.
+    lines = [f"{counts['failed']} of {counts['spawned']} children of {name!r} failed:"]
+    for child in failed[:named]:
+        job = f", job {child['job']}," if child.get("job") else ""
+        lines.append(f"  child {child['index']}{job} is {child['state']}: {_gist(child)}")
+    lines.append("  Retry this job to run them again, or retry it with --skip-failed.")
+    return "\n".join(lines)
+
+
+def _gist(child: JSON) -> str:
+    """Return the line of a child's error that names it. A traceback of Python has it last."""
+    lines: list[str] = child.get("error", "").strip().split("\n")
+    return lines[-1 if lines[0].startswith("Traceback") else 0][:_FAILURE_CHARS_MAX]
