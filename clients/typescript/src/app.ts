@@ -19,7 +19,12 @@ export interface AppOptions extends ClientOptions {
    * it.
    */
   name?: string;
-  /** Gets failed jobs and outages. Default: `console`. */
+  /**
+   * Tasks refuse what would otherwise go wrong with only a warning, such as a value that JSON
+   * changes. Default false.
+   */
+  strict?: boolean;
+  /** Gets failed jobs, outages and the warnings of tasks. Default: `console`. */
   logger?: Logger;
 }
 
@@ -30,9 +35,9 @@ export class App {
   readonly #registry: Registry;
 
   constructor(options: AppOptions = {}) {
-    refuseUnknown("App", options, { name: 1, logger: 1, ...clientOptions });
-    const { name, logger, ...ofClient } = options;
-    this.#registry = new Registry(name, logger, ofClient);
+    refuseUnknown("App", options, { name: 1, strict: 1, logger: 1, ...clientOptions });
+    const { name, strict, logger, ...ofClient } = options;
+    this.#registry = new Registry(name, strict, logger, ofClient);
     registries.set(this, this.#registry);
   }
 

@@ -4,6 +4,7 @@ import { AuthError, invalid } from "../common/errors.js";
 import { decodeJob, hasEnded, JobFailedError, type JobInfo } from "../common/info.js";
 import { checkOptions } from "../common/options.js";
 import { Payload } from "../common/payload.js";
+import type { Strictness } from "../common/strictness.js";
 import type { Transport } from "../transport/transport.js";
 import { encodeSignal } from "../workflows/store.js";
 import { jobPath, Waits, type JobAddress } from "./waits.js";
@@ -17,6 +18,13 @@ export interface WaitOptions {
 export interface RetryOptions {
   /** A dead workflow goes on without its failed children, whose results are then undefined. */
   skipFailed?: boolean;
+}
+
+interface HandleOptions {
+  deduplicated?: boolean;
+  group?: string;
+  /** That of the job's task. */
+  strictness?: Strictness;
 }
 
 /** A job of a broker, a test or an outbox. */
@@ -56,18 +64,19 @@ export class JobHandle<T = unknown, R = unknown> {
   /** The publish has stored nothing new: its id or its name had a job already. */
   readonly deduplicated: boolean;
   readonly #transport: Transport;
+  readonly #strictness: Strictness;
   readonly #address: JobAddress;
 
   constructor(
     transport: Transport,
     path: string,
     id: string,
-    deduplicated = false,
-    group?: string,
+    { deduplicated = false, group, strictness = transport.strictness }: HandleOptions = {},
   ) {
     this.id = id;
     this.deduplicated = deduplicated;
     this.#transport = transport;
+    this.#strictness = strictness;
     this.#address = { path, id, group };
   }
 
@@ -115,7 +124,7 @@ export class JobHandle<T = unknown, R = unknown> {
    * sent before.
    */
   async signal(signal: string, value?: unknown, options: { id?: string } = {}): Promise<boolean> {
-    const call = { expect: "job", body: encodeSignal(signal, value, options) };
+    const call = { expect: "job", body: encodeSignal(signal, value, options, this.#strictness) };
     return !(
       await this.#transport.call<{ deduplicated?: boolean }>(
         "POST",

@@ -1,6 +1,7 @@
 import { invalid, NotFoundError, withCallersStack } from "../common/errors.js";
 import { decodeJob, type JobInfo, type JobState, type WireJob } from "../common/info.js";
 import { checkOptions, withoutBackoffObject } from "../common/options.js";
+import { Strictness } from "../common/strictness.js";
 import { queuePath, type Transport } from "../transport/transport.js";
 import { Runner, type Handler } from "../worker/runner.js";
 import { Worker, type WorkerOptions } from "../worker/worker.js";
@@ -115,8 +116,10 @@ export class Queue<T = unknown, R = unknown> {
   async publish(value: T, options: PublishOptions = {}): Promise<JobHandle<T, R>> {
     try {
       checkOptions("publish", options, publishOptions);
-      const stored = await this.#publisher.publish(toItem(value, withoutBackoffObject(options)));
-      return new JobHandle(this.#transport, this.#path, stored.job ?? "", stored.deduplicated);
+      const { job = "", deduplicated } = await this.#publisher.publish(
+        toItem(value, withoutBackoffObject(options)),
+      );
+      return new JobHandle(this.#transport, this.#path, job, { deduplicated });
     } catch (error) {
       throw withCallersStack(error);
     }
@@ -126,17 +129,18 @@ export class Queue<T = unknown, R = unknown> {
   work(handler: Handler<T, R>, options: WorkerOptions = {}): Worker {
     if (typeof handler !== "function") throw invalid("the handler must be a function");
     const store = new BrokerStore(this.#transport, this.name);
-    return new Worker(
-      this.#transport,
-      this.name,
-      (log) => new Runner({ handler: handler as Handler, store: () => store }, log),
-      options,
-    );
+    const strictness = new Strictness(this.name, false, () => options.logger);
+    const program = {
+      handler: handler as Handler,
+      store: () => store,
+      strictness: () => strictness,
+    };
+    return new Worker(this.#transport, this.name, (log) => new Runner(program, log), options);
   }
 
   /** Refers to a job by its id, without a request. */
   job(id: string, options: { group?: string } = {}): JobHandle<T, R> {
-    return new JobHandle(this.#transport, this.#path, id, false, groupOf("job", options));
+    return new JobHandle(this.#transport, this.#path, id, { group: groupOf("job", options) });
   }
 
   /** Finds the newest job that has a name. A job gives up its name when it ends. */
@@ -163,7 +167,11 @@ export class Queue<T = unknown, R = unknown> {
     value?: unknown,
     options: { id?: string } = {},
   ): Promise<boolean> {
-    const call = { expect: "job", query: { name }, body: encodeSignal(signal, value, options) };
+    const call = {
+      expect: "job",
+      query: { name },
+      body: encodeSignal(signal, value, options, this.#transport.strictness),
+    };
     return !(
       await this.#transport.call<{ deduplicated?: boolean }>(
         "POST",

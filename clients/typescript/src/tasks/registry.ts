@@ -5,16 +5,18 @@ import { invalid, InvalidError, withCallersStack } from "../common/errors.js";
 import type { Log, Logger } from "../common/log.js";
 import { refuseUnknown } from "../common/options.js";
 import { encodeMessage, jobOptions, parseJSON, toJSON } from "../common/payload.js";
-import { checkArguments, isPromise, type Checked, type Schema } from "../common/schema.js";
+import { isPromise, type Schema } from "../common/schema.js";
+import { Strictness, type Finding } from "../common/strictness.js";
 import { Client, transports } from "../queues/client.js";
 import { JobHandle, jobWithoutId, type JobRef } from "../queues/handle.js";
 import { Publisher, toItem } from "../queues/publisher.js";
 import { encodeSchedule } from "../queues/schedules.js";
 import type { ClientOptions } from "../transport/nodes.js";
 import { queuePath, type Transport } from "../transport/transport.js";
-import { concluding, type Job } from "../worker/job.js";
+import { concluding, hasBegun, type Job } from "../worker/job.js";
 import { Runner } from "../worker/runner.js";
 import { BrokerStore, type NewChild } from "../workflows/store.js";
+import { checkArguments, checkSent, type Checked } from "./arguments.js";
 import { appHeader, createAsDeclared, queueSpec, type Declared } from "./declarations.js";
 import { checkOutbox, insertJob, jobInOutbox } from "./outbox.js";
 import {
@@ -35,6 +37,7 @@ export interface StandIn {
 const taskOptions = {
   queue: 1,
   schema: 1,
+  strict: 1,
   timeout: 1,
   priority: 1,
   cron: 1,
@@ -59,13 +62,20 @@ export class Registry {
   readonly middleware: Middleware[] = [];
   logger: Logger | undefined;
   standIn: StandIn | undefined;
+  readonly #strictness: Strictness;
   readonly #options: ClientOptions;
   readonly #publishers = new Map<string, { publisher: Publisher; path: string }>();
   #client: Client | undefined;
 
-  constructor(name: string | undefined, logger: Logger | undefined, options: ClientOptions) {
+  constructor(
+    name: string | undefined,
+    strict: boolean | undefined,
+    logger: Logger | undefined,
+    options: ClientOptions,
+  ) {
     this.name = name;
     this.logger = logger;
+    this.#strictness = new Strictness("app", strict, () => this.logger);
     this.#options = options;
   }
 
@@ -73,6 +83,7 @@ export class Registry {
   get client(): Client {
     if (!this.#client) {
       this.#client = new Client(this.#options);
+      this.transport.strictness = this.#strictness;
       createAsDeclared(this.transport, () => this.queues.values());
     }
     return this.#client;
@@ -102,7 +113,9 @@ export class Registry {
   }
 
   #define(name: string, options: TaskOptions & { schema?: Schema }): Definition {
-    const { queue = "default", schema, timeout, cron, tz, every, ...ofJobs } = options;
+    const { queue = "default", schema, strict, timeout, cron, tz, every, ...ofJobs } = options;
+    const isStrict = strict ?? this.#strictness.isStrict;
+    const strictness = new Strictness(`task ${name}`, isStrict, () => this.logger);
     if (schema !== undefined && typeof schema?.["~standard"]?.validate !== "function") {
       throw invalid("schema must be a Standard Schema, such as z.object({...})");
     }
@@ -136,7 +149,7 @@ export class Registry {
         }),
       );
     }
-    const definition = { name, schema, defaults: { queue, ...ofJobs } };
+    const definition = { name, schema, strictness, defaults: { queue, ...ofJobs } };
     this.tasks.set(name, definition);
     return definition;
   }
@@ -172,21 +185,19 @@ export class Registry {
   }
 
   async #send(
-    { name, schema }: Definition,
+    { name, schema, strictness }: Definition,
     call: TaskCall,
     takeChild?: (child: NewChild) => void,
   ): Promise<TaskHandle> {
     const { queue, unique, headers, priority, outbox } = call.options;
     checkPriority(priority);
     const json = toJSON(call.args);
-    if (schema || !json.startsWith("{")) {
-      // The schema sees what the worker will see.
-      const checked = checkArguments(schema, parseJSON(json));
-      const { problem } = isPromise(checked) ? await checked : checked;
-      if (problem !== undefined) {
-        throw invalid(`${name} refuses the JSON of its arguments: ${problem}`);
-      }
+    const checked = checkSent(schema, call.args, json);
+    const { problem, findings = [] } = isPromise(checked) ? await checked : checked;
+    if (problem !== undefined) {
+      throw invalid(`${name} refuses the JSON of its arguments: ${problem}`);
     }
+    for (const finding of findings) strictness.tell(finding);
     const item = toItem(json, call.options);
     item.task = name;
     item.name = unique;
@@ -226,14 +237,20 @@ export class Registry {
     const { publisher, path } = this.#publishers.get(queue)!;
     try {
       const { job = "", deduplicated } = await publisher.publish(item);
-      return new TaskHandle(new JobHandle(this.transport, path, job, deduplicated));
+      return new TaskHandle(new JobHandle(this.transport, path, job, { deduplicated, strictness }));
     } catch (error) {
       throw withCallersStack(error);
     }
   }
 
-  job(queue: string, id: string): JobRef {
-    return this.standIn?.job(id) ?? this.client.queue(queue).job(id);
+  job({ strictness }: Definition, queue: string, id: string): JobRef {
+    return (
+      this.standIn?.job(id) ?? new JobHandle(this.transport, queuePath(queue), id, { strictness })
+    );
+  }
+
+  strictnessOf(task: string): Strictness {
+    return this.tasks.get(task)?.strictness ?? this.#strictness;
   }
 
   /** Returns a runner for one queue. */
@@ -241,7 +258,13 @@ export class Registry {
     let made: BrokerStore | undefined;
     const store = (queue: string) => (made ??= new BrokerStore(this.transport, queue));
     return new Runner(
-      { handler: (job) => this.run(job), store, hasJSONResults: true, timeouts: this.timeouts },
+      {
+        handler: (job) => this.run(job),
+        store,
+        strictness: (task) => this.strictnessOf(task),
+        hasJSONResults: true,
+        timeouts: this.timeouts,
+      },
       log,
     );
   }
@@ -250,8 +273,11 @@ export class Registry {
   run(job: Job): unknown {
     const { schema, handler } = this.tasks.get(job.task) ?? {};
     if (!handler) throw new Decline(job.task ? `unknown task ${job.task}` : "the job has no task");
-    const proceed = ({ args, problem, isUnknown }: Checked) => {
+    const proceed = ({ args, problem, isUnknown, findings }: Checked): unknown => {
       if (isUnknown) throw new Decline(`${job.task}: ${problem}`);
+      if (findings?.[0]) {
+        return this.#onDroppedField(job, findings[0]).then(() => proceed({ args }));
+      }
       // Middleware sees a failure, but no job that is declined.
       return this.#wrap(job, () => {
         if (problem !== undefined) throw invalid(`${job.task} refuses its arguments: ${problem}`);
@@ -267,6 +293,15 @@ export class Registry {
     return isPromise(checked)
       ? checked.then(proceed, (error) => proceed({ problem: String(error) }))
       : proceed(checked);
+  }
+
+  async #onDroppedField(job: Job, finding: Finding): Promise<void> {
+    const strictness = this.strictnessOf(job.task);
+    // A deploy may have removed the field since the workflow began. Then no worker would finish it.
+    if (strictness.isStrict && !(await hasBegun(job))) {
+      throw new Decline(strictness.describe(finding));
+    }
+    strictness.warn(finding);
   }
 
   #wrap(job: Job, run: () => unknown): unknown {

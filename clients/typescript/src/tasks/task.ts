@@ -10,7 +10,8 @@ import {
   type Priority,
   type Returned,
 } from "../common/payload.js";
-import { checkArguments, type Schema } from "../common/schema.js";
+import type { Schema } from "../common/schema.js";
+import type { Strictness } from "../common/strictness.js";
 import {
   resultOf,
   type JobHandle,
@@ -22,9 +23,12 @@ import type { PublishOptions } from "../queues/publisher.js";
 import { concluding, Job } from "../worker/job.js";
 import type { NewChild } from "../workflows/store.js";
 import { preparers, Workflow } from "../workflows/workflow.js";
+import { checkSent } from "./arguments.js";
 import type { Outbox } from "./outbox.js";
 
 export interface TaskOptions extends JobOptions {
+  /** In place of the app's `strict`. */
+  strict?: boolean;
   /** Default `default`. */
   queue?: string;
   priority?: Priority;
@@ -70,6 +74,7 @@ export interface Middleware {
 export interface Definition {
   name: string;
   schema: Schema | undefined;
+  strictness: Strictness;
   defaults: JobOptions & { queue: string; priority?: Priority };
   handler?: TaskHandler<unknown, unknown>;
 }
@@ -78,7 +83,7 @@ export interface Definition {
 interface Backend {
   publish(definition: Definition, call: TaskCall): Promise<TaskHandle>;
   prepareChild(definition: Definition, call: TaskCall): Promise<NewChild>;
-  job(queue: string, id: string): JobRef;
+  job(definition: Definition, queue: string, id: string): JobRef;
 }
 
 /** Arguments can be left out if none is required. */
@@ -161,11 +166,13 @@ export class Task<Input, Result, Args = Input> {
    * can only run steps.
    */
   async run(args: Given<Input>): Promise<Result> {
-    const { schema, handler } = this.#definition;
+    const { schema, strictness, handler } = this.#definition;
     if (!handler) throw invalid(`the task ${this.name} has no handler`);
     const value = toJSON(args ?? {});
-    const checked = await checkArguments(schema, parseJSON(value));
+    const checked = await checkSent(schema, args ?? {}, value);
     if (checked.problem !== undefined) throw invalid(`${this.name}: ${checked.problem}`);
+    for (const finding of checked.findings ?? []) strictness.tell(finding);
+    const arrived = schema ? checked.args : parseJSON(value);
     const delivery = {
       receipt: "",
       job: "",
@@ -177,7 +184,7 @@ export class Task<Input, Result, Args = Input> {
       lease_ms: 0,
       time: new Date().toISOString(),
     };
-    const workflow = new Workflow(delivery);
+    const workflow = new Workflow(delivery, strictness);
     const job = new Job(delivery, {
       queue: this.queue,
       controller: new AbortController(),
@@ -185,13 +192,13 @@ export class Task<Input, Result, Args = Input> {
       workflow,
       useWorkflow: () => workflow,
     });
-    return (await concluding(job, () => handler(checked.args, job))) as Result;
+    return (await concluding(job, () => handler(arrived, job))) as Result;
   }
 
   /** Refers to a job by its id, without a request. */
   job(id: string, options: { queue?: string } = {}): TaskHandle<Returned<Result>> {
     refuseUnknown("job", options, { queue: 1 });
-    return new TaskHandle(this.#backend.job(options.queue ?? this.queue, id));
+    return new TaskHandle(this.#backend.job(this.#definition, options.queue ?? this.queue, id));
   }
 }
 

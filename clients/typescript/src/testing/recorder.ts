@@ -195,7 +195,13 @@ export class Recorder {
       isFatal = true;
     };
     const runner = new Runner(
-      { handler, store: () => this.#workflowOf(entry), hasJSONResults: true, timeouts },
+      {
+        handler,
+        store: () => this.#workflowOf(entry),
+        strictness: (task) => this.#registry.strictnessOf(task),
+        hasJSONResults: true,
+        timeouts,
+      },
       new Log({ warn() {}, error }, job.queue),
     );
     const report = (_receipt: string, json: string) => (job.progress = parseJSON(json));
@@ -340,8 +346,9 @@ export class Recorder {
       cancel: () => after((entry) => this.#cancel(entry)),
       retry: ({ skipFailed = false } = {}) => after((entry) => this.#retry(entry, skipFailed)),
       signal: async (signal, value, options = {}) => {
-        encodeSignal(signal, value, options); // checks them
         const entry = this.#find(id);
+        const strictness = this.#registry.strictnessOf(entry.job.task);
+        encodeSignal(signal, value, options, strictness); // checks them
         const { state } = entry.job;
         if (state === "done" || state === "cancelled") {
           throw fromWire({

@@ -15,6 +15,7 @@ import {
 } from "../common/errors.js";
 import { parseJSON } from "../common/payload.js";
 import { redirects } from "../common/shared.js";
+import { Strictness } from "../common/strictness.js";
 import { Nodes, type ClientOptions, type Node } from "./nodes.js";
 import type { Request } from "./pool.js";
 
@@ -59,6 +60,8 @@ export class Transport {
   readonly timeoutMillis: number;
   /** Returns the body of the request that creates a missing queue. */
   queueSpec: (path: string) => object = () => ({ queue: true });
+  /** For the signals that are sent without a task. An app sets its own. */
+  strictness = new Strictness("client");
   readonly #followsRedirects: boolean;
   #redirect: string | undefined;
   #target: Nodes;

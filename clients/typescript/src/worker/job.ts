@@ -55,6 +55,11 @@ export async function concluding(job: Job, handler: () => unknown): Promise<unkn
   return link.workflow ? link.workflow.conclude({ status: "fulfilled", value }) : value;
 }
 
+/** Reports whether an earlier run of the job has saved a step, started a child or waited. */
+export function hasBegun(job: Job): Promise<boolean> {
+  return linkOf(job).useWorkflow().hasBegun();
+}
+
 /** What a handler gets. `json()`, `text()` and `bytes()` read its value. */
 export class Job<T = unknown> extends Payload<T> {
   readonly id: string;

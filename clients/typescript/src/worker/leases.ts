@@ -39,6 +39,8 @@ export interface Start {
 export interface Outcome {
   receipt: string;
   result?: Encoded;
+  /** If the broker or a proxy refuses the result, the job is dead and not done. */
+  needsResult?: boolean;
   /** The job waits as a workflow. Its receipt is void, so nothing is sent. */
   suspended?: true;
   nack?: { text?: string; delay?: string; reject?: true; release?: true; decline?: true };
@@ -99,6 +101,9 @@ const endMillisMax = 10_000;
 const suspectDelay = "5s";
 // Acks and receives go apart for this long after a request for both has failed.
 const apartMillis = 30_000;
+
+export const resultRefused = (cause: Error): string =>
+  `the task has run, but its result is refused: ${cause.message}`;
 
 /**
  * The broker's side of a worker: it receives jobs, renews their leases and
@@ -552,7 +557,8 @@ export class Leases implements Neighbour {
           message: `the result of job ${job} is dropped`,
           error: toWire(error),
         });
-        again.push({ receipt: outcome.receipt });
+        const rejection = { reject: true, text: resultRefused(error) } as const;
+        again.push({ receipt: outcome.receipt, nack: outcome.needsResult ? rejection : undefined });
       } else if (nack?.text && isForeign(error)) {
         // The log has the whole error. The broker gets its ends, or else none of it.
         const text =

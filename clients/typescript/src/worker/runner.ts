@@ -4,11 +4,13 @@ import { Decline, Reject, RetryLater } from "../common/control.js";
 import { isLastAttempt, labelOf, type Delivery } from "../common/delivery.js";
 import { invalid, MortarMQError } from "../common/errors.js";
 import { describe, isError, shorten, type Log } from "../common/log.js";
-import { encode, toJSON, type Encoded } from "../common/payload.js";
+import { tellOfLoss } from "../common/losses.js";
+import { encode, toJSON } from "../common/payload.js";
+import type { Strictness } from "../common/strictness.js";
 import type { Store } from "../workflows/store.js";
 import { NoRoom, Workflow, type Host } from "../workflows/workflow.js";
 import { concluding, Job, type JobLink } from "./job.js";
-import type { LeaseHost, Outcome } from "./leases.js";
+import { resultRefused, type LeaseHost, type Outcome } from "./leases.js";
 
 /** What it returns is the job's result. If it throws, the job is retried. */
 export type Handler<T = unknown, R = unknown> = (job: Job<T>) => R | Promise<R>;
@@ -51,6 +53,7 @@ export interface Executor {
 export interface Program {
   handler: Handler;
   store(queue: string): Store;
+  strictness(task: string): Strictness;
   /** Strings and bytes become JSON too. */
   hasJSONResults?: boolean;
   /** In milliseconds, by task. */
@@ -91,8 +94,17 @@ class Run implements JobLink, Host {
     this.job = new Job(attempt.delivery, this);
   }
 
+  get strictness(): Strictness {
+    return this.#program.strictness(this.job.task);
+  }
+
   useWorkflow(): Workflow {
-    this.workflow ??= new Workflow(this.#attempt.delivery, this.#program.store(this.queue), this);
+    this.workflow ??= new Workflow(
+      this.#attempt.delivery,
+      this.strictness,
+      this.#program.store(this.queue),
+      this,
+    );
     return this.workflow;
   }
 
@@ -213,15 +225,9 @@ export class Runner implements Executor {
       try {
         outcome = run.job.suspended
           ? { receipt, suspended: true }
-          : { receipt, result: this.#encodeResult(value) };
+          : this.#onResult(receipt, run, value);
       } catch (error) {
-        // The job has succeeded, so a result that cannot be stored must not repeat it. But a parent
-        // must not go on without it.
-        if (await run.useWorkflow().hasParent()) {
-          throw new Reject(`the result cannot be kept for the parent: ${(error as Error).message}`);
-        }
-        this.#log.error(`the result of ${labelOf(delivery)} is dropped`, error);
-        outcome = { receipt };
+        outcome = { receipt, nack: await this.#onBadResult(delivery, run, error as Error) };
       }
     } catch (error) {
       outcome = { receipt, nack: this.#onFailure(delivery, run, error) };
@@ -272,14 +278,30 @@ export class Runner implements Executor {
     return { decline: true, text };
   }
 
-  #encodeResult(value: unknown): Encoded | undefined {
-    if (value === undefined || value === null) return undefined;
+  #onResult(receipt: string, { strictness }: Run, value: unknown): Outcome {
+    if (value === undefined || value === null) return { receipt };
     const result = encode(this.#program.hasJSONResults ? toJSON(value) : value);
     const size = Buffer.byteLength(result.value, result.value_encoding);
     if (size > resultBytesMax) {
       throw invalid(`it has ${size} bytes, and at most ${resultBytesMax} are kept`);
     }
-    return result;
+    if (this.#program.hasJSONResults) tellOfLoss(strictness, "result", value);
+    return { receipt, result, needsResult: strictness.isStrict };
+  }
+
+  /** The handler has had its effect, so its result never leads to a retry. */
+  async #onBadResult(delivery: Delivery, run: Run, error: Error): Promise<Outcome["nack"]> {
+    if (run.strictness.isStrict) {
+      const refusal = new Reject(resultRefused(error));
+      this.#log.error(`${labelOf(delivery)} is dead`, refusal);
+      return { text: describe(refusal), reject: true };
+    }
+    // A parent must not go on without it.
+    if (await run.useWorkflow().hasParent()) {
+      throw new Reject(`the result cannot be kept for the parent: ${error.message}`);
+    }
+    this.#log.error(`the result of ${labelOf(delivery)} is dropped`, error);
+    return undefined;
   }
 
   #watchEventLoop(): NodeJS.Timeout {

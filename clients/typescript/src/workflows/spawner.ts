@@ -1,6 +1,8 @@
 import { createHash, type Hash } from "node:crypto";
 import { invalid } from "../common/errors.js";
+import { tellOfLoss } from "../common/losses.js";
 import { parseJSON, toJSON } from "../common/payload.js";
+import type { Strictness } from "../common/strictness.js";
 import { requestBytesMax, requestItemsMax, type NewChild, type Spawn, type Step } from "./store.js";
 import type { Items } from "./types.js";
 
@@ -22,6 +24,7 @@ export interface Plan {
   queue: string;
   items: Items;
   cursor: ((item: unknown) => unknown) | undefined;
+  strictness: Strictness;
   prepare(item: unknown): Promise<NewChild>;
   send(spawn: Spawn): Promise<void>;
 }
@@ -86,7 +89,7 @@ export class Spawner {
   }
 
   async #sendFrom(children: Listed[]): Promise<void> {
-    const { name, send } = this.#plan;
+    const { name, send, strictness } = this.#plan;
     let first = this.#saved?.marked ?? 0;
     let cursor = this.#mark?.cursor;
     do {
@@ -99,6 +102,7 @@ export class Spawner {
       if (Buffer.byteLength(toJSON(cursor ?? null)) > cursorBytesMax) {
         throw invalid(`a cursor of "${name}" may have ${cursorBytesMax} bytes of JSON`);
       }
+      tellOfLoss(strictness, `cursor of "${name}"`, cursor);
       const mark: Mark = {
         hash: add(this.#hash, children).copy().digest("hex"),
         cursor,

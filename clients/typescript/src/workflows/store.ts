@@ -2,8 +2,10 @@ import { randomUUID } from "node:crypto";
 import { setImmediate as nextTurn } from "node:timers/promises";
 import { fromWire, invalid, InvalidError, MortarMQError } from "../common/errors.js";
 import type { WireJob } from "../common/info.js";
+import { tellOfLoss } from "../common/losses.js";
 import { refuseUnknown } from "../common/options.js";
 import { toJSON } from "../common/payload.js";
+import type { Strictness } from "../common/strictness.js";
 import {
   isForeign,
   queuePath,
@@ -120,10 +122,17 @@ export function encodeValue(value: unknown): string {
 }
 
 /** Returns the body of a signal. It always has an id, which makes a retry safe. */
-export function encodeSignal(signal: string, value: unknown, options: { id?: string }): string {
+export function encodeSignal(
+  signal: string,
+  value: unknown,
+  options: { id?: string },
+  strictness: Strictness,
+): string {
   refuseUnknown("signal", options, { id: 1 });
   checkName("a signal", signal);
-  return withField({ signal, id: options.id || randomUUID() }, "value", encodeValue(value));
+  const json = encodeValue(value);
+  tellOfLoss(strictness, `signal "${signal}"`, value);
+  return withField({ signal, id: options.id || randomUUID() }, "value", json);
 }
 
 /** Writes an object, with one more field that is JSON already. */

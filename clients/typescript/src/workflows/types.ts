@@ -68,5 +68,6 @@ export interface Calls {
   map(name: string, task: ChildTask, items: Items, options: MapOptions): Promise<Results<unknown>>;
   wait(name: string, limit: Duration | Date): Promise<void>;
   waitForSignal(signal: string, options: SignalWaitOptions): Promise<unknown>;
+  hasBegun(): Promise<boolean>;
   conclude(handler: PromiseSettledResult<unknown>): Promise<unknown>;
 }

@@ -4,11 +4,15 @@ import { performance } from "node:perf_hooks";
 import { setImmediate as nextTurn, setTimeout as sleep } from "node:timers/promises";
 import { Reject, Suspended } from "../common/control.js";
 import type { Delivery } from "../common/delivery.js";
+import { droppedField, findDropped } from "../common/dropped.js";
 import { millis, type Duration } from "../common/duration.js";
 import { invalid, MortarMQError, UnavailableError } from "../common/errors.js";
+import { tellOfLoss } from "../common/losses.js";
 import { refuseUnknown } from "../common/options.js";
+import { formatPath } from "../common/path.js";
 import { jobOptions, parseJSON } from "../common/payload.js";
-import { describeIssues } from "../common/schema.js";
+import { ask, describeIssues } from "../common/schema.js";
+import type { Strictness } from "../common/strictness.js";
 import { describeFailures, PagedResults } from "./results.js";
 import { Spawner } from "./spawner.js";
 import {
@@ -86,6 +90,7 @@ export class Workflow implements Calls {
   /** Resolves when the wait that is under way has its answer. */
   pendingWait: Promise<void> | undefined;
   readonly #delivery: Delivery;
+  readonly #strictness: Strictness;
   /** A task that is called in place has neither. */
   readonly #store: Store | undefined;
   readonly #host: Host | undefined;
@@ -100,8 +105,9 @@ export class Workflow implements Calls {
   /** The handler has ended, so calls that it has left behind go no further. */
   #isOver = false;
 
-  constructor(delivery: Delivery, store?: Store, host?: Host) {
+  constructor(delivery: Delivery, strictness: Strictness, store?: Store, host?: Host) {
     this.#delivery = delivery;
+    this.#strictness = strictness;
     this.#store = store;
     this.#host = host;
   }
@@ -148,6 +154,7 @@ export class Workflow implements Calls {
             queue,
             items,
             cursor,
+            strictness: this.#strictness,
             prepare: (item) => prepare(item, ofChildren),
             send: (spawn) => this.#spawn(spawn),
           },
@@ -189,8 +196,21 @@ export class Workflow implements Calls {
       if (checked.issues) {
         throw invalid(`the value of the signal "${signal}" is refused: ${describeIssues(checked)}`);
       }
+      const dropped = await ask(schema, findDropped(value, checked.value));
+      if (dropped) {
+        this.#strictness.warn({
+          place: `signal "${signal}"`,
+          path: formatPath(dropped),
+          ...droppedField,
+        });
+      }
       return checked.value;
     });
+  }
+
+  async hasBegun(): Promise<boolean> {
+    this.#saved ??= this.#readSteps();
+    return (await this.#saved).size > 0;
   }
 
   /**
@@ -296,12 +316,14 @@ export class Workflow implements Calls {
       this.#names.delete(name); // the handler may try it again
       throw error;
     }
-    let json: string;
+    let json: string | undefined;
     try {
       json = encodeValue(value);
+      tellOfLoss(this.#strictness, `step "${name}"`, value);
     } catch (error) {
+      const { message } = error as Error;
       // A retry would only repeat the step's effect, with the same end.
-      throw this.#stop(new Reject(`step "${name}": ${(error as Error).message}`));
+      throw this.#stop(new Reject(json ? message : `step "${name}": ${message}`));
     }
     const earlier =
       this.#store && (await this.#request((store) => store.save(receipt, name, json)));

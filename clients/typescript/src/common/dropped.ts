@@ -1,0 +1,89 @@
+// Finds the fields that a schema drops, at any depth. Standard Schema cannot list its fields, and
+// one that the output lacks may just be renamed, so the schema is tried out.
+import { isDeepStrictEqual } from "node:util";
+import { isMap, isSet } from "node:util/types";
+import { isContainer, isPlain, keysOf, mapParts, valueAt, withParts, type Path } from "./path.js";
+import { probe, tryOut, type Questions } from "./schema.js";
+
+export const droppedField = {
+  problem: "this field is unknown here, and is dropped",
+  cure: "deploy the newer code, leave the field out, or allow extra fields, as z.looseObject does",
+};
+
+/** Returns the first field of parsed JSON that has no effect on the schema's output. */
+export function* findDropped(json: unknown, output: unknown): Questions<Path | undefined> {
+  const missing: Path[] = [];
+  collectMissing(json, output, [], missing);
+  if (missing.length === 0) return undefined;
+  const unread = yield* findUnread(json, missing);
+  if (unread) return unread;
+  // One member of a union may read a field and fail, and the next one drop it.
+  for (const value of [undefined, probe]) {
+    const result = yield* tryOut(
+      withParts(
+        json,
+        missing.map((path) => ({ path, value })),
+      ),
+    );
+    if (!result || result.issues || !isDeepStrictEqual(result.value, output)) return undefined;
+  }
+  // A schema that turns null into a missing field loses nothing.
+  return missing.find((path) => valueAt(json, path) !== null);
+}
+
+function collectMissing(json: unknown, output: unknown, path: Path, missing: Path[]): void {
+  if (!isContainer(json) || json === output) return;
+  for (const key of keysOf(json)) {
+    const isKept = isContainer(output) && Object.hasOwn(output, key);
+    if (!isKept && typeof key === "string") missing.push([...path, key]);
+    if (!isContainer(json[key])) continue;
+    path.push(key);
+    collectMissing(json[key], isKept ? output[key] : undefined, path, missing);
+    path.pop();
+  }
+}
+
+/** Returns a field that the schema neither reads nor passes on, though it looks into its object. */
+function* findUnread(json: unknown, fields: Path[]): Questions<Path | undefined> {
+  const reads = new Map<unknown, Set<PropertyKey>>();
+  const result = yield* tryOut(watched(json, reads));
+  if (!result || result.issues) return undefined;
+  readAll(result.value);
+  return fields.find((path) => {
+    const read = reads.get(valueAt(json, path.slice(0, -1)));
+    return read !== undefined && !read.has(path.at(-1)!);
+  });
+}
+
+/** Returns a copy that records, under each original object, the names that are asked of it. */
+function watched(json: unknown, reads: Map<unknown, Set<PropertyKey>>): unknown {
+  if (!isPlain(json)) return json;
+  const copy = mapParts(json, (part) => watched(part, reads));
+  if (Array.isArray(copy)) return copy;
+  const record = (name: PropertyKey) => {
+    // Every await asks for `then`.
+    if (name !== "then" || name in copy) reads.set(json, (reads.get(json) ?? new Set()).add(name));
+  };
+  return new Proxy(copy, {
+    get(target, name) {
+      record(name);
+      return Reflect.get(target, name);
+    },
+    has(target, name) {
+      record(name);
+      return name in target;
+    },
+  });
+}
+
+/** Reads all that a handler could reach. */
+function readAll(output: unknown): void {
+  // The loop also visits what it adds.
+  const parts = new Set([output]);
+  for (const part of parts) {
+    if (!isContainer(part)) continue;
+    for (const inner of isMap(part) || isSet(part) ? part.values() : Object.values(part)) {
+      parts.add(inner);
+    }
+  }
+}

@@ -1,0 +1,112 @@
+// Finds the parts of a value that JSON would change.
+import { formatPath, isContainer, isPlain, type Container, type Path } from "./path.js";
+import { parseJSON, toJSON } from "./payload.js";
+import type { Finding, Strictness } from "./strictness.js";
+
+/** A part that would not arrive equal. */
+export interface Loss {
+  path: Path;
+  value: unknown;
+}
+
+const cures: Record<string, string> = {
+  Date: "send date.toISOString()",
+  Set: "send [...set]",
+  Map: "send [...map] or Object.fromEntries(map)",
+  Buffer: 'send buffer.toString("base64")',
+  Promise: "await it",
+  bigint: "send it as a string",
+  "unsafe integer": "send it as a string",
+  undefined: "send null",
+};
+
+/**
+ * Call it after toJSON, which refuses a cycle. A property that is undefined is no loss, because it
+ * reads the same when it is missing.
+ */
+export function findLosses(value: unknown): Loss[] {
+  const losses: Loss[] = [];
+  if (!isKeptScalar(value)) collect(value, [], losses);
+  return losses;
+}
+
+// Every publish passes through here, so plain JSON allocates next to nothing.
+function collect(value: unknown, path: Path, losses: Loss[]): void {
+  if (!isPlain(value) || typeof value.toJSON === "function") {
+    losses.push({ path: [...path], value });
+  } else if (Array.isArray(value)) {
+    for (let index = 0; index < value.length; index++) {
+      if (isKeptScalar(value[index])) continue;
+      path.push(index);
+      collect(value[index], path, losses);
+      path.pop();
+    }
+  } else {
+    for (const key in value) {
+      const part = value[key];
+      if (part === undefined || isKeptScalar(part) || !Object.hasOwn(value, key)) continue;
+      path.push(key);
+      collect(part, path, losses);
+      path.pop();
+    }
+  }
+}
+
+function isKeptScalar(value: unknown): boolean {
+  if (typeof value === "string" || typeof value === "boolean" || value === null) return true;
+  if (typeof value === "number" && Math.abs(value) <= Number.MAX_SAFE_INTEGER) return true;
+  // The size of an integer decides whether it is read as a number or as a bigint.
+  return (typeof value === "number" || typeof value === "bigint") && throughJSON(value) === value;
+}
+
+function throughJSON(value: unknown): unknown {
+  return (parseJSON(toJSON([value])) as unknown[])[0];
+}
+
+/**
+ * Reports whether the JSON of a lost part still has its content, so a schema may ask for that form.
+ * A Date's has, and a Set's has not.
+ */
+export function keepsContent({ value }: Loss): boolean {
+  if (throughJSON(value) === null) return false;
+  if (!isContainer(value) || typeof value.toJSON === "function") return true;
+  return Array.isArray(value) || Object.prototype.toString.call(value) === "[object Object]";
+}
+
+/** Names the type of a value, for people. */
+export function kindOf(value: unknown): string {
+  if (value === null) return "null";
+  if (typeof value === "number") {
+    if (!Number.isFinite(value)) return String(value);
+    return isKeptScalar(value) ? "number" : "unsafe integer";
+  }
+  if (typeof value !== "object") return typeof value;
+  if (!isPlain(value)) return (value as Container).constructor?.name || "class instance";
+  if (typeof value.toJSON === "function") return "object with toJSON";
+  return Array.isArray(value) ? "array" : "plain object";
+}
+
+export function explainLoss({ value }: Loss): Pick<Finding, "problem" | "cure"> {
+  const kind = kindOf(value);
+  const cure =
+    cures[kind] ?? "send only plain objects, arrays, strings, finite numbers, booleans and null";
+  if (kind === "function" || kind === "symbol") {
+    return { problem: `a ${kind} would be left out`, cure };
+  }
+  const arrival = toJSON([value]) === "[{}]" ? "{}" : kindOf(throughJSON(value));
+  return { problem: `${kind} would arrive as ${arrival}`, cure };
+}
+
+/** Tells of the first loss in a value that no schema restores, such as a result. */
+export function tellOfLoss(strictness: Strictness, place: string, value: unknown): void {
+  if (isNothing(value)) return;
+  const [loss] = findLosses(value);
+  if (loss) strictness.tell({ place, path: formatPath(loss.path), ...explainLoss(loss) });
+}
+
+/**
+ * No value arrives as null by design. That includes a Promise.all of functions that return none.
+ */
+function isNothing(value: unknown): boolean {
+  return value === undefined || (Array.isArray(value) && value.every((item) => item === undefined));
+}

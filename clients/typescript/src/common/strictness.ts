@@ -1,0 +1,55 @@
+import { invalid } from "./errors.js";
+import { Log, printable, type Logger } from "./log.js";
+
+/** Something that would go wrong without an error. Its texts name types and keys, but no value. */
+export interface Finding {
+  /** Such as `argument order`, `result` or `step "charge"`. */
+  place: string;
+  /** Within the value at that place, such as `.lines[2]`. */
+  path?: string;
+  problem: string;
+  cure: string;
+}
+
+const placesMax = 1024;
+
+/** Tells a program of findings: a strict task refuses, and any other warns once for each place. */
+export class Strictness {
+  readonly isStrict: boolean;
+  readonly #subject: string;
+  readonly #logger: () => Logger | undefined;
+  readonly #warned = new Set<string>();
+
+  /** `subject` is, for example, `task bill`. A framework may set the logger later. */
+  constructor(subject: string, isStrict = false, logger: () => Logger | undefined = () => console) {
+    if (typeof isStrict !== "boolean") {
+      throw invalid(`strict must be true or false, not ${JSON.stringify(isStrict)}`);
+    }
+    this.isStrict = isStrict;
+    this.#subject = subject;
+    this.#logger = logger;
+  }
+
+  /** Throws an InvalidError, or warns. */
+  tell(finding: Finding): void {
+    if (this.isStrict) throw invalid(this.describe(finding));
+    this.warn({ ...finding, cure: `${finding.cure} (a strict task refuses this)` });
+  }
+
+  /** For what even a strict task cannot refuse, such as a value that is already stored. */
+  warn(finding: Finding): void {
+    // The numbered steps and signals of a loop are one place.
+    const place = finding.place.replace(/".*"/, (name) => name.replace(/\d+/g, ""));
+    if (this.#warned.has(place) || this.#warned.size === placesMax) return;
+    this.#warned.add(place);
+    new Log(this.#logger() ?? console, this.#subject).warn(textOf(finding));
+  }
+
+  describe(finding: Finding): string {
+    return printable(`${this.#subject}: ${textOf(finding)}`);
+  }
+}
+
+function textOf({ place, path = "", problem, cure }: Finding): string {
+  return `${place}${path}: ${problem}: ${cure}`;
+}
