@@ -5,7 +5,7 @@ from decimal import Decimal
 
 import mortarmq
 
-app = mortarmq.App()
+app = mortarmq.App(strict=True)
 
 
 @dataclass
