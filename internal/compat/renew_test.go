@@ -9,6 +9,7 @@ import (
 	"flag"
 	"fmt"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -20,6 +21,9 @@ var (
 	renew   = flag.String("release", "", "with -run Renew: add the records of this commit")
 	shipped = flag.String("programs", "", "with -release: the directory with its programs; by default they are built")
 )
+
+// fleeting matches facts that depend on when retention has last run.
+var fleeting = regexp.MustCompile(`\.held_by\.|: field 1 is retention$`)
 
 // TestRenew is no test. It adds the records of a release, from the tree and the
 // programs of its commit. Those of earlier releases stay.
@@ -40,7 +44,7 @@ func TestRenew(t *testing.T) {
 
 	write(t, r.record(apiRecord), recordAPI(t, tree))
 	r.format = r.constant(t, "Newest uint8")
-	writeLines(t, r.record(interfaceRecord), interfaceOf(t, tree, p).lines())
+	writeLines(t, r.record(interfaceRecord), slices.DeleteFunc(interfaceOf(t, tree, p).lines(), fleeting.MatchString))
 	write(t, r.record(plansRecord), recordPlans(t, tree, p))
 	recordStored(t, r, p)
 	writeLines(t, frozenRecord, recordFrozen(t, tree))

@@ -100,6 +100,20 @@ schedules set reports wrong --cron never
 schedules show reports missing
 `
 
+// taskSession follows jobSession on a broker that knows tasks and workflows.
+const taskSession = `
+*pub tasks --name first --task resize --attempts 3 --backoff 1s --backoff-max 1m --expires 1d
+*jobs signal tasks --name first approved 17 --id once
+*jobs show tasks --name first
+*jobs list tasks --task resize
+jobs list tasks --state suspended
+work tasks --until-end -- true
+*jobs tasks tasks
+jobs finished tasks --json
+jobs signal tasks --name missing approved
+pub tasks --attempts 5000
+`
+
 // offline is commands that use files. They work in the directory DIR.
 const offline = `
 *backup DIR/backup
@@ -140,6 +154,7 @@ GET /v1/queues
 GET /v1/queues/jobs
 GET /v1/queues/reports/jobs
 GET /v1/queues/reports/schedules
+GET /v1/queues/tasks/tasks
 GET /v1/schedules
 GET /no-such-path
 `
@@ -152,6 +167,9 @@ func (f facts) addSessions(o operator, version uint8) {
 	}
 	if version >= format.VersionFifth {
 		f.addSession(o, sessionPrefix, jobSession)
+	}
+	if version >= format.VersionSixth {
+		f.addSession(o, sessionPrefix, taskSession)
 	}
 }
 
@@ -227,6 +245,10 @@ PUT /v1/topics/web/schedules/yearly {"cron": "@yearly", "value": "tick"}
 POST /v1/topics/web/schedules/yearly/run
 GET /v1/topics/web/schedules
 DELETE /v1/topics/web/schedules/yearly
+POST /v1/topics/web/messages?name=flow&task=fulfil&attempts=3&backoff=1s&backoff_max=1m&expires=1d {}
+POST /v1/topics/web/jobs/signal?name=flow {"signal": "approved", "value": 17, "id": "once"}
+GET /v1/topics/web/jobs?name=flow
+POST /v1/topics/web/save {"items": [{"receipt": "none", "name": "charge", "value": 1}]}
 DELETE /v1/topics/web
 `
 

@@ -72,6 +72,9 @@ func (o operator) fill(tag string, version uint8) {
 	if version >= format.VersionFifth {
 		o.fillJobs(tag)
 	}
+	if version >= format.VersionSixth {
+		o.fillWorkflows(tag)
+	}
 }
 
 // finish publishes to and consumes from all that fill has left.
@@ -86,6 +89,9 @@ func (o operator) finish(version uint8) {
 		o.finishQueues(m[1])
 		if version >= format.VersionFifth {
 			o.finishJobs(m[1])
+		}
+		if version >= format.VersionSixth {
+			o.finishWorkflows(m[1])
 		}
 	}
 }
@@ -125,7 +131,7 @@ func (o operator) state() (lines []string) {
 		if strings.HasPrefix(topic[0], "reports") {
 			add("", "jobs list "+topic[0], 10)
 		}
-		if strings.HasPrefix(topic[0], "exports") || strings.HasPrefix(topic[0], "tenants") {
+		if withListedJobs.MatchString(topic[0]) {
 			add("", "jobs list "+topic[0], 6)
 			add("", "jobs list "+topic[0]+" --state dead", 5)
 		}
@@ -143,6 +149,9 @@ func (o operator) state() (lines []string) {
 	slices.Sort(lines)
 	return lines
 }
+
+// withListedJobs matches the queues whose living and dead jobs are in a state.
+var withListedJobs = regexp.MustCompile(`^(exports|tenants|flows|parts)`)
 
 // ownSetting matches an attribute, or a setting whose source is its topic or
 // group.
