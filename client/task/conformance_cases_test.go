@@ -1,0 +1,247 @@
+//go:build linux || darwin
+
+package task_test
+
+import (
+	"bytes"
+	"cmp"
+	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"go.yaml.in/yaml/v3"
+
+	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/client/task"
+	"github.com/mortarmq/mortarmq/internal/units"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// suiteDir has the cases, and a README that explains their words.
+const suiteDir = "../../clients/conformance"
+
+// These have the words that may go with each verb.
+var (
+	statementWords = map[string]string{
+		"list": "", "together": "", "repeat": "do", "catch": "", "value": "", "effect": "", "sleep": "",
+		"fail": "", "reject": "", "decline": "", "retry_later": "",
+		"step": "do", "call": "task args options", "map": "task items args options allow_failures cursor do",
+		"wait": "duration", "wait_for_signal": "timeout name",
+	}
+	eventWords = map[string]string{
+		"publish": "args options label deduplicated", "publish_json": "json", "signal": "value id job unique", "cancel": "", "retry": "skip_failed",
+		"expect": "job waits_for result error", "effects": "", "counts": "", "stored": "job", "settings": "", "logged": "times",
+	}
+)
+
+type conformanceCase struct {
+	Needs      []string
+	Queues     map[string]client.Settings
+	Large      bool
+	Middleware bool
+	Tasks      map[string]caseTask
+	Events     []caseEvent
+}
+
+type caseTask struct {
+	Options caseOptions `yaml:",inline"`
+	Timeout string
+	Do      []statement
+}
+
+// caseOptions are those of a task, a publish or a child.
+type caseOptions struct {
+	Queue, Priority, Backoff, Expires, Delay, Key, Unique, ID string
+
+	BackoffMax string `yaml:"backoff_max"`
+	Attempts   *int
+	Replace    bool
+	Headers    map[string]string
+}
+
+// ofPublish puts the prefix before the name of a queue.
+func (o caseOptions) ofPublish(prefix string) task.PublishOptions {
+	opt := task.PublishOptions{
+		Key: o.Key, Unique: o.Unique, Replace: o.Replace, ID: o.ID,
+		Delay: caseDuration(o.Delay), BackoffMax: caseDuration(o.BackoffMax), Expires: caseDuration(o.Expires),
+	}
+	if o.Queue != "" {
+		opt.Queue = prefix + o.Queue
+	}
+	if o.Priority != "" {
+		opt.Priority = new(must(wire.ParsePriority(o.Priority)))
+	}
+	if o.Attempts != nil {
+		opt.Attempts = cmp.Or(*o.Attempts, client.UnlimitedAttempts)
+	}
+	if o.Backoff != "" {
+		opt.Backoff = cmp.Or(caseDuration(o.Backoff), client.NoBackoff)
+	}
+	for name, value := range o.Headers {
+		opt.Headers.Set(name, value)
+	}
+	return opt
+}
+
+func (o caseOptions) ofTask(prefix string) task.Options {
+	p := o.ofPublish(prefix)
+	return task.Options{
+		Queue: cmp.Or(p.Queue, prefix+"main"), Priority: *cmp.Or(p.Priority, new(client.PriorityNormal)),
+		Attempts: p.Attempts, Backoff: p.Backoff, BackoffMax: p.BackoffMax, Expires: p.Expires,
+	}
+}
+
+func caseDuration(text string) time.Duration { return must(units.Duration(cmp.Or(text, "0"))) }
+
+// caseLine is the first word of a statement or an event, with its value.
+type caseLine struct {
+	verb    string
+	subject any
+	text    string // the subject, if it is a scalar
+	number  int    // in its file
+}
+
+// read decodes the line's other words into rest.
+func (l *caseLine) read(n *yaml.Node, verbs map[string]string, common string, rest any) error {
+	if n.Kind != yaml.MappingNode || len(n.Content) == 0 {
+		return fmt.Errorf("line %d has no verb", n.Line)
+	}
+	l.verb, l.text, l.number = n.Content[0].Value, n.Content[1].Value, n.Line
+	words, ok := verbs[l.verb]
+	if !ok {
+		return fmt.Errorf("line %d: unknown verb %q", n.Line, l.verb)
+	}
+	for pair := range slices.Chunk(n.Content[2:], 2) {
+		word := pair[0].Value
+		if !slices.Contains(strings.Fields(words+" "+common), word) {
+			return fmt.Errorf("line %d: %s does not take %q", n.Line, l.verb, word)
+		}
+		if word != "options" {
+			continue
+		}
+		// A Node's Decode would ignore an unknown option.
+		if err := decodeKnown(must(yaml.Marshal(pair[1])), new(caseOptions)); err != nil {
+			return fmt.Errorf("the options in line %d: %w", n.Line, err)
+		}
+	}
+	return cmp.Or(n.Content[1].Decode(&l.subject), n.Decode(rest))
+}
+
+type statement struct {
+	caseLine `yaml:"-"`
+
+	Do, List, Together, Catch     []statement
+	Task, Duration, Timeout, Name string
+	If, Args                      map[string]any
+	Options                       caseOptions
+	Items                         any
+	Cursor                        bool
+	AllowFailures                 bool `yaml:"allow_failures"`
+}
+
+func (s *statement) UnmarshalYAML(n *yaml.Node) error {
+	type fields statement
+	return s.read(n, statementWords, "if", (*fields)(s))
+}
+
+type caseEvent struct {
+	caseLine `yaml:"-"`
+
+	Refused, Label, JSON, Job, ID, Unique, Error string
+
+	Only, Except places
+	Args         map[string]any
+	Options      caseOptions
+	Value        any
+	Result       yaml.Node // which tells null from none
+	Times        int
+	Deduplicated bool
+	SkipFailed   bool   `yaml:"skip_failed"`
+	WaitsFor     string `yaml:"waits_for"`
+}
+
+func (e *caseEvent) UnmarshalYAML(n *yaml.Node) error {
+	type fields caseEvent
+	return e.read(n, eventWords, "only except refused", (*fields)(e))
+}
+
+type places []string
+
+var placePattern = regexp.MustCompile(`^((go|python|typescript)( broker| fake)?|broker|fake)$`)
+
+func (p *places) UnmarshalYAML(n *yaml.Node) error {
+	for _, place := range n.Content {
+		if !placePattern.MatchString(place.Value) {
+			return fmt.Errorf("line %d: unknown place %q", n.Line, place.Value)
+		}
+	}
+	return n.Decode((*[]string)(p))
+}
+
+func (p places) include(backend string) bool {
+	return slices.Contains(p, "go") || slices.Contains(p, backend) || slices.Contains(p, "go "+backend)
+}
+
+func decodeKnown(text []byte, into any) error {
+	d := yaml.NewDecoder(bytes.NewReader(text))
+	d.KnownFields(true)
+	return d.Decode(into)
+}
+
+func readSuite[T any](t *testing.T, file string) (byName map[string]T) {
+	if err := decodeKnown(must(os.ReadFile(filepath.Join(suiteDir, file))), &byName); err != nil {
+		t.Fatalf("%s: %v", file, err)
+	}
+	return byName
+}
+
+var wholeVariable = regexp.MustCompile(`^\$([a-z_]+)(\d*)$`)
+
+// expand replaces each $name. A text that is only that gets the variable's
+// type. An event has no variables of its own, and passes nil.
+func expand(value any, variable func(string) any) any {
+	if fields, ok := value.(map[string]any); ok {
+		expanded := map[string]any{}
+		for name, field := range fields {
+			expanded[name] = expand(field, variable)
+		}
+		return expanded
+	}
+	text, ok := value.(string)
+	if !ok {
+		return value
+	}
+	switch whole := wholeVariable.FindStringSubmatch(text); {
+	case whole == nil:
+		return os.Expand(text, func(name string) string { return fmt.Sprint(variable(name)) })
+	case whole[1] == "bytes":
+		return strings.Repeat("x", must(strconv.Atoi(whole[2]))-2)
+	case whole[1] == "range":
+		var numbers []any
+		for n := range must(strconv.Atoi(whole[2])) {
+			numbers = append(numbers, n)
+		}
+		return numbers
+	}
+	return variable(text[1:])
+}
+
+// Goal: a misspelt or misplaced word cannot make a case check less.
+func TestConformanceRefusesUnknownWords(t *testing.T) {
+	for word, text := range map[string]string{
+		"evnts":   `evnts: []`,
+		"atempts": `tasks: {a: {atempts: 1}}`,
+		"efect":   `tasks: {a: {do: [catch: [efect: b]]}}`,
+		"result":  `events: [{publish: a, result: 1}]`,
+		"uniqe":   `events: [{publish: a, options: {uniqe: b}}]`,
+		"pyton":   `events: [{publish: a, only: [pyton]}]`,
+	} {
+		wantText(t, decodeKnown([]byte(text), new(conformanceCase)), word)
+	}
+}

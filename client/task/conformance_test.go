@@ -1,0 +1,389 @@
+//go:build linux || darwin
+
+package task_test
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"log/slog"
+	"os"
+	"regexp"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/mortarmq/mortarmq/broker/brokertest"
+	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/client/task"
+	"github.com/mortarmq/mortarmq/wire/api"
+)
+
+const casePatience = time.Minute
+
+// Goal: the library follows the rules that all languages share, with a broker
+// and in Task.Test.
+func TestConformance(t *testing.T) {
+	features := readSuite[places](t, "features.yaml")
+	clients := map[string]*client.Client{"broker": brokertest.Start(t).Client(), "fake": nil}
+	number := 0
+	for _, file := range must(os.ReadDir(suiteDir + "/cases")) {
+		for name, given := range readSuite[conformanceCase](t, "cases/"+file.Name()) {
+			number++
+			prefix := fmt.Sprintf("case%d-", number)
+			for backend, c := range clients {
+				t.Run(fmt.Sprintf("%s: %s/%s", strings.TrimSuffix(file.Name(), ".yaml"), name, backend), func(t *testing.T) {
+					for _, need := range given.Needs {
+						if lacking, ok := features[need]; !ok {
+							t.Fatalf("unknown feature %q", need)
+						} else if lacking.include(backend) {
+							t.Skip("it lacks", need)
+						}
+					}
+					t.Parallel()
+					newWorld(t, &given, c, prefix).play(backend)
+				})
+			}
+		}
+	}
+}
+
+// world is the app of one case, and what has happened in it.
+type world struct {
+	t      *testing.T
+	given  *conformanceCase
+	c      *client.Client // nil for the fake
+	prefix string         // of its queues
+	app    *task.App
+	tasks  map[string]*task.Task[caseArgs, any]
+	log    lines
+	line   int        // of the present event
+	stop   func()     // ends the worker, once there is one
+	tested []*caseJob // the jobs of the fake
+
+	mu      sync.Mutex
+	effects []string
+	runs    map[string]int
+	jobs    map[string]*caseJob // by label; "" is the last one published
+	labels  map[string]string   // by id
+}
+
+// caseJob is a job of the broker, or else a call of Task.Test.
+type caseJob struct {
+	task.Job[any]
+
+	test    func() (any, error)
+	signals []api.Signal
+	result  any
+	err     error
+}
+
+func newWorld(t *testing.T, given *conformanceCase, c *client.Client, prefix string) *world {
+	w := &world{
+		t: t, given: given, c: c, prefix: prefix, tasks: map[string]*task.Task[caseArgs, any]{},
+		effects: []string{}, runs: map[string]int{}, jobs: map[string]*caseJob{}, labels: map[string]string{},
+	}
+	opt := task.AppOptions{
+		Logger: slog.New(slog.NewTextHandler(&w.log, nil)),
+		Queues: map[string]client.Settings{prefix + "main": {"delivery_max_attempts": "1", "retry_backoff_base_ms": "0"}},
+	}
+	for name, settings := range given.Queues {
+		opt.Queues[prefix+name] = settings
+	}
+	if given.Middleware {
+		opt.Middleware = []task.Middleware{{Publish: sendTenant, Run: w.watchRun}}
+	}
+	w.app = task.NewApp(c, opt)
+	for name, declared := range given.Tasks {
+		w.tasks[name] = w.define(name, declared.Options)
+		w.tasks[name].Handle(w.app, func(ctx context.Context, args caseArgs) (any, error) {
+			return w.beginRun(ctx, name, args).script(declared.Do)
+		})
+	}
+	return w
+}
+
+func (w *world) define(name string, options caseOptions) *task.Task[caseArgs, any] {
+	opt := options.ofTask(w.prefix)
+	opt.Timeout = caseDuration(w.given.Tasks[name].Timeout)
+	return task.Define[caseArgs, any](name, opt)
+}
+
+func sendTenant(_ string, next task.Publisher) task.Publisher {
+	return func(ctx context.Context, m client.Message) (client.Result, error) {
+		m.Headers.Set("tenant", "acme")
+		return next(ctx, m)
+	}
+}
+
+func (w *world) watchRun(_ string, next client.Handler) client.Handler {
+	return func(ctx context.Context, d *client.Delivery) error {
+		if err := next(ctx, d); err != nil {
+			w.addEffect(d.Task() + " failed")
+			return err
+		}
+		w.addEffect(d.Task() + " returned")
+		return nil
+	}
+}
+
+func (w *world) beginRun(ctx context.Context, name string, args caseArgs) scriptRun {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	label := fmt.Sprint(name, " ", args.N)
+	w.runs[label]++
+	if d := task.Current(ctx); d != nil {
+		w.jobs[label] = &caseJob{Job: w.tasks[name].Job(w.app, d.JobID())}
+	}
+	return scriptRun{world: w, ctx: ctx, args: args, run: w.runs[label]}
+}
+
+func (w *world) addEffect(text string) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.effects = append(w.effects, text)
+}
+
+func (w *world) job(label string) *caseJob {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.jobs[label]
+}
+
+func (w *world) remember(label string, job *caseJob) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.jobs[label], w.jobs[""] = job, job
+	w.labels[job.ID] = cmp.Or(w.labels[job.ID], label)
+}
+
+func (w *world) play(backend string) {
+	for _, e := range w.given.Events {
+		if e.Only != nil && !e.Only.include(backend) || e.Except.include(backend) {
+			continue
+		}
+		w.line = e.number
+		err := w.happen(&e)
+		if e.Refused != "" {
+			w.wantMatch(fmt.Sprint(err), e.Refused)
+		} else if err != nil {
+			w.t.Fatalf("line %d: %v", w.line, err)
+		}
+	}
+}
+
+func (w *world) happen(e *caseEvent) error {
+	switch e.verb {
+	case "expect":
+		w.expect(e)
+	case "effects":
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		w.wantEqual(w.effects, e.subject)
+	case "counts":
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		counts := map[string]int{}
+		for _, effect := range w.effects {
+			counts[effect]++
+		}
+		w.wantEqual(counts, e.subject)
+	case "logged":
+		if w.stop != nil {
+			w.stop()
+		}
+		log := w.log.String()
+		if found := regexp.MustCompile(".*("+e.text+").*").FindAllString(log, -1); len(found) != e.Times {
+			return fmt.Errorf("the log has it %d times:\n%s", len(found), log)
+		}
+	default:
+		if w.c == nil {
+			return w.happenInFake(e)
+		}
+		return w.happenAtBroker(e)
+	}
+	return nil
+}
+
+func (w *world) happenAtBroker(e *caseEvent) (err error) {
+	ctx, main := w.t.Context(), w.prefix+"main"
+	switch e.verb {
+	case "publish":
+		job, err := w.tasks[e.text].Publish(ctx, w.app, caseArgsOf(e.Args, nil), e.Options.ofPublish(w.prefix))
+		if err != nil {
+			return err
+		}
+		w.wantEqual(job.Deduplicated, e.Deduplicated)
+		w.remember(cmp.Or(e.Label, e.text), &caseJob{Job: job})
+	case "publish_json":
+		if err := w.app.Sync(ctx, task.SyncOptions{}); err != nil {
+			return err
+		}
+		producer := must(w.c.Producer(ctx, main, client.ProducerOptions{}))
+		stored := must(producer.Publish(ctx, client.Message{Task: e.text, Value: []byte(e.JSON)}))
+		w.remember(e.text, &caseJob{Job: w.define(e.text, caseOptions{}).Job(w.app, stored.JobID())})
+		return producer.Close(ctx)
+	case "signal":
+		switch job := w.job(e.Job); {
+		case e.Unique != "":
+			_, err = w.c.SignalJob(ctx, main, "", signalOf(e), client.JobOptions{Name: e.Unique})
+		case e.ID != "":
+			_, err = w.c.SignalJob(ctx, job.Queue, job.ID, signalOf(e), client.JobOptions{})
+		default:
+			err = job.Signal(ctx, e.text, expand(e.Value, nil))
+		}
+	case "cancel":
+		_, err = w.job(e.text).Cancel(ctx)
+	case "retry":
+		job := w.job(e.text)
+		info, err := w.c.RetryJob(ctx, job.Queue, job.ID, client.JobOptions{SkipFailed: e.SkipFailed})
+		job.ID = cmp.Or(info.Successor, job.ID)
+		return err
+	case "stored":
+		var fields map[string]any
+		err = json.Unmarshal(must(json.Marshal(must(w.job(e.Job).Info(ctx)))), &fields)
+		w.wantFields(fields, e.subject)
+	case "settings":
+		settings := map[string]any{}
+		for _, s := range must(w.c.Queue(ctx, main)).Settings {
+			settings[s.Name] = s.Value
+		}
+		w.wantFields(settings, e.subject)
+	default:
+		w.t.Fatalf("line %d: %s is not implemented", w.line, e.verb)
+	}
+	return err
+}
+
+func signalOf(e *caseEvent) api.Signal {
+	return api.Signal{Name: e.text, ID: e.ID, Value: must(json.Marshal(expand(e.Value, nil)))}
+}
+
+func (w *world) happenInFake(e *caseEvent) error {
+	switch e.verb {
+	case "publish":
+		job := &caseJob{Job: task.Job[any]{ID: "test"}}
+		// Test takes no options, so a second definition of the task has them.
+		defined := w.define(e.text, e.Options)
+		job.test = func() (any, error) {
+			return defined.Test(w.t.Context(), w.app, caseArgsOf(e.Args, nil), job.signals...)
+		}
+		if e.Refused != "" {
+			_, err := job.test()
+			return err
+		}
+		w.tested = append(w.tested, job)
+		w.remember(cmp.Or(e.Label, e.text), job)
+	case "signal":
+		job := w.job(e.Job)
+		job.signals = append(job.signals, signalOf(e))
+		if e.Refused != "" {
+			_, err := job.test()
+			job.signals = job.signals[:len(job.signals)-1]
+			return err
+		}
+	case "stored", "settings":
+	default:
+		w.t.Fatalf("line %d: the fake cannot %s: say what the case needs", w.line, e.verb)
+	}
+	return nil
+}
+
+func (w *world) expect(e *caseEvent) {
+	outcome := w.workUntil
+	if w.c == nil {
+		outcome = w.testAll
+	}
+	state, result, cause := outcome(e)
+	if state != e.text {
+		w.t.Fatalf("line %d: the job is %s, not %s: %s", w.line, state, e.text, cause)
+	}
+	w.wantMatch(cause, e.Error)
+	if !e.Result.IsZero() {
+		var want any
+		if err := e.Result.Decode(&want); err != nil {
+			w.t.Fatal(err)
+		}
+		w.wantEqual(result, expand(want, nil))
+	}
+}
+
+// testAll begins the case anew with all jobs and signals so far, because
+// Task.Test keeps no job that could go on.
+func (w *world) testAll(e *caseEvent) (state string, result any, cause string) {
+	w.effects, w.runs = []string{}, map[string]int{}
+	for _, job := range w.tested {
+		job.result, job.err = job.test()
+	}
+	switch job := w.job(e.Job); {
+	case job.err == nil:
+		return api.JobDone, job.result, ""
+	case errors.Is(job.err, task.ErrSuspended):
+		return api.JobSuspended, nil, ""
+	default:
+		return api.JobDead, nil, job.err.Error()
+	}
+}
+
+// workUntil returns when the job is as expected, or has ended.
+func (w *world) workUntil(e *caseEvent) (state string, result any, cause string) {
+	var info api.Job
+	for began := time.Now(); time.Since(began) < casePatience; time.Sleep(time.Millisecond + time.Since(began)/10) {
+		job := w.job(e.Job)
+		if job != nil {
+			info = must(job.Info(w.t.Context()))
+		}
+		state = info.State
+		if info.Suspended && info.WaitsFor.Name == e.WaitsFor {
+			state = api.JobSuspended
+		}
+		if state == api.JobDone {
+			result = must(job.Result(w.t.Context()))
+		}
+		if state == e.text || info.HasEnded() {
+			break
+		}
+		if w.stop == nil {
+			w.startWorker()
+		}
+	}
+	return state, result, info.Error
+}
+
+func (w *world) startWorker() {
+	ctx, cancel := context.WithCancel(w.t.Context())
+	slots := 1
+	if w.given.Large {
+		slots = 50
+	}
+	ended := make(chan error, 1)
+	go func() { ended <- w.app.Work(ctx, client.WorkerOptions{Slots: slots}) }()
+	w.stop = sync.OnceFunc(func() {
+		cancel()
+		wantText(w.t, <-ended, "context canceled")
+	})
+	w.t.Cleanup(w.stop)
+}
+
+func (w *world) wantEqual(got, want any) {
+	if got, want := string(must(json.Marshal(got))), string(must(json.Marshal(want))); got != want {
+		w.t.Fatalf("line %d: got %.500s, want %.500s", w.line, got, want)
+	}
+}
+
+func (w *world) wantFields(all map[string]any, want any) {
+	got := map[string]any{}
+	for name := range want.(map[string]any) {
+		got[name] = all[name]
+	}
+	w.wantEqual(got, want)
+}
+
+func (w *world) wantMatch(got, pattern string) {
+	if !regexp.MustCompile(pattern).MatchString(got) {
+		w.t.Fatalf("line %d: got the error %q, want %q in it", w.line, got, pattern)
+	}
+}

@@ -1,0 +1,211 @@
+# The rules for steps, of docs/guide/workflows.md and docs/reference/workflows.md.
+
+a replay repeats only what is outside a step:
+  tasks:
+    order:
+      do:
+        - effect: top
+        - list:
+            - {step: charge, do: [effect: charge, value: $run]}
+            - {wait: pause, duration: 10ms}
+            - {step: ship, do: [effect: ship, value: $run]}
+  events:
+    - publish: order
+    - {expect: done, result: [1, null, 2]}
+    - effects: [top, charge, top, ship]
+
+an empty value is saved too:
+  tasks:
+    order:
+      do:
+        - list:
+            - {step: a, do: [effect: a]}
+            - {step: b, do: [effect: b, value: 0]}
+            - {step: c, do: [effect: c, value: false]}
+            - {step: d, do: [effect: d, value: ""]}
+            - {wait: pause, duration: 10ms}
+  events:
+    - publish: order
+    - {expect: done, result: [null, 0, false, "", null]}
+    - effects: [a, b, c, d]
+
+a step that fails runs again with the same key:
+  needs: [retries]
+  tasks:
+    order:
+      attempts: 2
+      do:
+        - {step: charge, do: [effect: $step_key]}
+        - {step: ship, do: [effect: $step_key, {fail: no van, if: {run: 1}}]}
+  events:
+    - publish: order
+    - expect: done
+    - effects: ["order:charge", "order:ship", "order:ship"]
+
+each step has all attempts:
+  needs: [retries]
+  tasks:
+    order:
+      attempts: 2
+      do:
+        - {step: a, do: [effect: a after $failures, {fail: not yet, if: {run: 1}}]}
+        - {step: b, do: [effect: b after $failures, fail: never]}
+  events:
+    - publish: order
+    - {expect: dead, error: never}
+    - effects: [a after 0, a after 1, b after 0, b after 1]
+
+a failure that is caught outside its step is not saved:
+  tasks:
+    order:
+      do:
+        - catch: [{step: charge, do: [effect: charge, fail: declined]}]
+        - {wait: pause, duration: 10ms}
+  events:
+    - publish: order
+    - expect: done
+    - effects: [charge, charge]
+
+a run may try a failed step again:
+  tasks:
+    order:
+      do:
+        - catch: [{step: charge, do: [fail: declined]}]
+        - {step: charge, do: [value: paid]}
+  events:
+    - publish: order
+    - {expect: done, result: paid}
+
+a retried workflow keeps its id and its steps:
+  needs: [retry of a dead job]
+  tasks:
+    order:
+      do:
+        - {step: charge, do: [effect: charge]}
+        - {step: ship, do: [effect: $step_key, {reject: no van, if: {run: 1}}, value: $workflow]}
+  events:
+    - publish: order
+    - {expect: dead, error: no van}
+    - retry: order
+    - {expect: done, result: order}
+    - effects: [charge, "order:ship", "order:ship"]
+
+steps match by name, so a deploy may add, remove and reorder them:
+  tasks:
+    order:
+      do:
+        - list:
+            - {step: a, do: [value: old a]}
+            - {step: b, do: [value: old b]}
+            - {step: c, do: [value: old c]}
+            - {wait: pause, duration: 10ms}
+          if: {run: 1}
+        - list:
+            - {step: d, do: [value: new d]}
+            - {step: c, do: [value: new c]}
+            - {step: a, do: [value: new a]}
+  events:
+    - publish: order
+    - {expect: done, result: [new d, old c, old a]}
+
+a name keeps its kind:
+  tasks:
+    order:
+      do:
+        - {wait: a, duration: 10ms, if: {run: 1}}
+        - step: a
+  events:
+    - publish: order
+    - {expect: dead, error: was saved as a wait}
+
+a name may be used once:
+  tasks:
+    order: {do: [{repeat: 2, do: [{step: charge, do: [effect: charge]}]}]}
+  events:
+    - publish: order
+    - {expect: dead, error: charge. is used twice}
+    - effects: [charge]
+
+a name is 1 to 255 bytes of text:
+  tasks:
+    longest: {do: [step: $bytes257]} # with its quotes
+    long: {do: [{step: $bytes258, do: [effect: ran]}]}
+    empty: {do: [{step: "", do: [effect: ran]}]}
+    control: {do: [{step: "a\n", do: [effect: ran]}]}
+  events:
+    - publish: longest
+    - expect: done
+    - publish: long
+    - {expect: dead, error: "255"}
+    - publish: empty
+    - {expect: dead, error: "255"}
+    - publish: control
+    - {expect: dead, error: "255"}
+    - effects: []
+
+no call may be inside a step:
+  tasks:
+    stepping: {do: [{step: outer, do: [step: inner]}]}
+    waiting: {do: [{step: outer, do: [{wait: inner, duration: 1h}]}]}
+  events:
+    - publish: stepping
+    - {expect: dead, error: inner. is inside .*outer}
+    - publish: waiting
+    - {expect: dead, error: inner. is inside .*outer}
+
+a failure does not repeat a step that runs beside it:
+  needs: [retries]
+  tasks:
+    order:
+      attempts: 2
+      do:
+        - together:
+            - {step: slow, do: [effect: slow, sleep: 50, value: 1]}
+            - {step: flaky, do: [effect: flaky, {fail: not yet, if: {run: 1}}, value: 2]}
+  events:
+    - publish: order
+    - {expect: done, result: [1, 2]}
+    - counts: {slow: 1, flaky: 2}
+
+a value may have 64 KiB:
+  tasks:
+    order: {do: [{step: report, do: [value: $bytes65536]}]}
+  events:
+    - publish: order
+    - {expect: done, result: $bytes65536}
+
+a larger value ends the job, even if the error is caught:
+  tasks:
+    order:
+      attempts: 3
+      do:
+        - catch: [{step: report, do: [effect: report, value: $bytes65537]}]
+        - catch: [{step: send, do: [effect: send]}]
+  events:
+    - publish: order
+    - {expect: dead, error: report.* 65537 bytes}
+    - effects: [report]
+
+all values may have 4 MiB:
+  needs: [limits of workflows]
+  large: true
+  tasks:
+    order: {attempts: 3, do: [{repeat: 70, do: [{step: page $i, do: [effect: page, value: $bytes65000]}]}]}
+  events:
+    - publish: order
+    - {expect: dead, error: 4 MiB|4194304}
+    - counts: {page: 65}
+
+a workflow may have 1024 steps:
+  large: true
+  tasks:
+    order:
+      attempts: 3
+      do:
+        - {repeat: 1023, do: [{step: month $i, do: [effect: month]}]}
+        - {wait: pause, duration: 10ms}
+        - {step: too many, do: [effect: too many]}
+  events:
+    - publish: order
+    - {expect: dead, error: "1024"}
+    - counts: {month: 1023, too many: 1}

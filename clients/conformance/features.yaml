@@ -1,0 +1,30 @@
+# What a case may need, and the places that lack it. They skip the case.
+
+# Go's Task.Test runs one attempt of one job, and skips all its waits.
+retries: [go fake]
+# It takes no options of a publish, and has no job to look up, cancel or read in a handler.
+handles: [go fake]
+middleware: [go fake]
+
+retry of a dead job: [go fake, python fake]
+timeouts: [python fake]
+# app.testing() of TypeScript stands in for tasks, and not for app.client.
+plain queues: [go fake, typescript fake]
+# A fake runs a job to its end, whatever its delay, expiry or priority.
+scheduling: [fake]
+
+# In Go only steps may overlap, and an app cannot declare order=key.
+parallel waits: [go]
+declared order: [go]
+# Go has time.Duration.
+durations as text: [go]
+
+# Here a fake gives another result than the broker.
+limits of workflows: [go fake]
+ids of signals: [go fake]
+waiting children: [go fake]
+ranges: [go fake, python fake]
+final outcomes: [python fake]
+limit of results: [python fake]
+blocked jobs: [python fake, typescript fake]
+check of replace: [typescript fake]

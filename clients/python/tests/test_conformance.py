@@ -1,0 +1,438 @@
+"""Interprets the cases of clients/conformance, whose README explains their words.
+
+Each verb is a method, and its parameters are the words that may go with it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import itertools
+import re
+import time
+from collections import Counter
+from collections.abc import AsyncIterator, Callable, Coroutine, Iterator, Sequence
+from dataclasses import dataclass, field
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+import pydantic
+import pytest
+import yaml
+
+import mortarmq
+from mortarmq.testing import Broker
+
+Words = dict[str, Any]
+Script = Sequence[Words]
+
+SUITE = Path(__file__).parents[2] / "conformance"
+PLACE = re.compile(r"(go|python|typescript)( broker| fake)?|broker|fake")
+PATIENCE_SECONDS = 60
+ABSENT: Any = object()
+
+case_numbers = itertools.count()
+
+
+@dataclass
+class Case:
+    tasks: dict[str, Words]
+    events: list[Words]
+    needs: Sequence[str] = ()
+    queues: dict[str, Words] = field(default_factory=dict)
+    large: bool = False
+    middleware: bool = False
+
+
+class Order(pydantic.BaseModel):
+    id: int
+
+
+def read(path: Path) -> Words:
+    return yaml.load(path.read_bytes(), getattr(yaml, "CSafeLoader", yaml.SafeLoader))
+
+
+def is_among(places: Sequence[str], backend: str) -> bool:
+    assert all(map(PLACE.fullmatch, places)), f"an unknown place in {places}"
+    return bool({"python", backend, f"python {backend}"} & set(places))
+
+
+def bind(interpreter: Any, line: Words, *common: str) -> Callable[[], Any]:
+    """Return the call of a line's verb, which is its first word. Raise for an unknown word."""
+    (verb, subject), *rest = line.items()
+    words = {word: value for word, value in rest if word not in common}
+    method = getattr(interpreter, f"do_{verb}")
+    if unknown := words.keys() - method.__annotations__.keys():
+        raise TypeError(f"{verb} does not take {unknown}")
+    return partial(method, subject, **words)
+
+
+def check_script(script: Script) -> None:
+    for statement in script:
+        bind(Run, statement, "if")
+        for word in "do", "list", "together", "catch":
+            check_script(statement.get(word, ()))
+
+
+def expand(value: Any, variables: Callable[[str], Any] = {}.__getitem__) -> Any:
+    """Replace each $name. A text that is only that gets the variable's type."""
+    if isinstance(value, dict):
+        return {name: expand(item, variables) for name, item in value.items()}
+    if not isinstance(value, str):
+        return value
+    if size := re.fullmatch(r"\$bytes(\d+)", value):
+        return "x" * (int(size[1]) - 2)
+    if size := re.fullmatch(r"\$range(\d+)", value):
+        return list(range(int(size[1])))
+    if re.fullmatch(r"\$\w+", value):
+        return variables(value[1:])
+    return re.sub(r"\$(\w+)", lambda name: str(variables(name[1])), value)
+
+
+def finish(script: Coroutine[Any, Any, Any]) -> Any:
+    """Run a script in a plain function. There the library blocks, so nothing yields."""
+    try:
+        script.send(None)
+    except StopIteration as stop:
+        return stop.value
+    raise AssertionError("a call has yielded outside an event loop")
+
+
+class Run:
+    """One call of a task's function."""
+
+    def __init__(self, world: World, task: str, arguments: Words) -> None:
+        self.world = world
+        self.job = job = mortarmq.current_job()
+        label = f"{task} {arguments['n']}"
+        world.runs[label] += 1
+        world.jobs[label] = world.tasks[task].options(queue=job.queue).job(job.id)
+        self.variables = arguments | {"run": world.runs[label]}
+
+    def variable(self, name: str) -> Any:
+        job, labels = self.job, self.world.labels
+        match name:
+            case "failures" | "max_attempts" | "key" | "priority":
+                return getattr(job, name)
+            case "tenant":
+                return job.headers.get("tenant", "")
+            case "workflow":
+                return labels[job.workflow_id]
+            case "step_key":
+                return job.step_key.replace(job.workflow_id, labels[job.workflow_id])
+        if name not in self.variables:
+            self.world.unknown.add(name)  # an exception would only fail the job
+        return self.variables[name]
+
+    def expand(self, value: Any) -> Any:
+        return expand(value, self.variable)
+
+    async def outcome(self, call: Any) -> Any:
+        return await call if self.world.is_async else call
+
+    async def script(self, script: Script) -> Any:
+        values = await self.do_list(script)
+        return values[-1] if values else None
+
+    async def do_list(self, script: Script) -> list[Any]:
+        return [
+            await bind(self, statement, "if")()
+            for statement in script
+            if all(self.variable(name) == value for name, value in statement.get("if", {}).items())
+        ]
+
+    async def do_together(self, script: Script) -> list[Any]:
+        if not self.world.is_async:
+            return await self.do_list(script)
+        return await asyncio.gather(*(self.script([statement]) for statement in script))
+
+    async def do_repeat(self, times: int, do: Script) -> None:
+        for i in range(times):
+            self.variables["i"] = i
+            await self.script(do)
+
+    async def do_catch(self, script: Script) -> Any:
+        try:
+            return await self.script(script)
+        except BaseException:
+            return "caught"
+
+    async def do_value(self, value: Any) -> Any:
+        return self.expand(value)
+
+    async def do_effect(self, text: str) -> None:
+        self.world.effects.append(str(self.expand(text)))
+
+    async def do_sleep(self, millis: int) -> None:
+        sleep = asyncio.sleep if self.world.is_async else self.job.sleep
+        await self.outcome(sleep(millis / 1000))
+
+    async def do_fail(self, text: str) -> None:
+        raise RuntimeError(text)
+
+    async def do_reject(self, text: str) -> None:
+        raise mortarmq.Reject(text)
+
+    async def do_decline(self, text: str) -> None:
+        raise mortarmq.Decline(text)
+
+    async def do_retry_later(self, delay: str) -> None:
+        raise mortarmq.RetryLater(delay)
+
+    async def do_step(self, name: str, do: Script = ()) -> Any:
+        def plain() -> Any:
+            return finish(self.script(do))
+
+        async def coroutine() -> Any:
+            return await self.script(do)
+
+        function = coroutine if self.world.is_async else plain
+        return await self.outcome(self.job.step(self.expand(name), function))
+
+    async def do_call(
+        self, name: str, task: str, args: Words | None = None, options: Words | None = None
+    ) -> Any:
+        child = self.world.task(task, options)
+        return await self.outcome(self.job.call(name, child, **self.expand(args or {})))
+
+    async def do_map(
+        self,
+        name: str,
+        task: str,
+        items: list[int] | str,
+        args: Words | None = None,
+        options: Words | None = None,
+        allow_failures: bool = False,
+        cursor: bool = False,
+        do: Script = (),
+    ) -> list[Any]:
+        child = self.world.task(task, options)
+        numbers = {child.arguments(n, **self.expand(args or {})): n for n in expand(items)}
+
+        def rest(after: int | None) -> list[mortarmq.Arguments]:
+            return [item for item, n in numbers.items() if after is None or n > after]
+
+        def plain(after: int | None) -> Iterator[mortarmq.Arguments]:
+            yield from rest(after)
+            finish(self.script(do))
+
+        async def coroutine(after: int | None) -> AsyncIterator[mortarmq.Arguments]:
+            for item in rest(after):
+                yield item
+            await self.script(do)
+
+        source = coroutine if self.world.is_async else plain
+        start = partial(self.job.map, name, child, allow_failures=allow_failures)
+        call = start(source, cursor=lambda item: numbers[item]) if cursor else start(source(None))
+        results = [result async for result in await call] if self.world.is_async else list(call)
+        return [o.result if o.ok else o.state for o in results] if allow_failures else results
+
+    async def do_wait(self, name: str, duration: str) -> None:
+        await self.outcome(self.job.wait(self.expand(name), duration))
+
+    async def do_wait_for_signal(
+        self, signal: str, timeout: str | None = None, name: str | None = None
+    ) -> Any:
+        value = await self.outcome(self.job.wait_for_signal(signal, timeout=timeout, step=name))
+        return "timed out" if value is None else value
+
+
+class World(contextlib.ExitStack):
+    """The app of one case, with a worker or a fake, and what has happened in it."""
+
+    def __init__(
+        self, case: Case, url: str, backend: str, is_async: bool, log: pytest.LogCaptureFixture
+    ) -> None:
+        super().__init__()
+        self.case, self.is_async, self.log = case, is_async, log
+        self.effects: list[str] = []
+        self.runs: Counter[str] = Counter()
+        self.unknown: set[str] = set()
+        self.jobs: dict[str, Any] = {}  # by label; "" is the last one published
+        self.labels: dict[str, str] = {}  # by id
+        self.prefix = f"case{next(case_numbers)}-"
+        self.app = mortarmq.App(url)
+        main = {"delivery_max_attempts": 1, "retry_backoff_base_ms": 0}
+        for name, settings in ({"main": main} | case.queues).items():
+            self.app.queue(self.prefix + name, **settings)
+        self.tasks = {name: self.define(name, **words) for name, words in case.tasks.items()}
+        if case.middleware:
+            self.app.around_publish(self.send_tenant)
+            self.app.around_run(self.watch_run)
+        self.enter_context(self.app.client)
+        self.fake = self.enter_context(self.app.testing()) if backend == "fake" else None
+        self.working = self.enter_context(contextlib.ExitStack())
+        self.worker: mortarmq.Worker | None = None
+
+    def define(self, name: str, do: Script = (), queue: str = "main", **options: Any) -> Any:
+        async def coroutine(
+            n: int = 0, data: dict[str, Any] | None = None, order: Order | None = None
+        ) -> Any:
+            arguments = {"n": n, "data": data, "order": order and order.model_dump()}
+            return await Run(self, name, arguments).script(do)
+
+        def plain(
+            n: int = 0, data: dict[str, Any] | None = None, order: Order | None = None
+        ) -> Any:
+            return finish(coroutine(n, data, order))
+
+        check_script(do)
+        function = coroutine if self.is_async else plain
+        return self.app.task(name, queue=self.prefix + queue, **options)(function)
+
+    def task(self, name: str, options: Words | None) -> mortarmq.Task[..., Any]:
+        options = dict(options or {})
+        if "queue" in options:
+            options["queue"] = self.prefix + options["queue"]
+        return self.tasks[name].options(**options)
+
+    def send_tenant(self, call: mortarmq.Call) -> Iterator[None]:
+        call.headers["tenant"] = "acme"
+        yield
+
+    def watch_run(self, job: mortarmq.Job) -> Iterator[None]:
+        try:
+            yield
+        except BaseException:
+            self.effects.append(f"{job.task} failed")
+            raise
+        self.effects.append(f"{job.task} returned")
+
+    def work_until(self, holds: Callable[[], bool]) -> None:
+        if self.fake:
+            for skip_waits in False, True:
+                if not holds():
+                    self.fake.drain(raise_errors=False, skip_waits=skip_waits)
+            return
+        began = time.monotonic()
+        while not holds() and (waited := time.monotonic() - began) < PATIENCE_SECONDS:
+            if not self.worker:
+                self.worker = self.app.worker(concurrency=50 if self.case.large else 1, grace=0)
+                self.working.enter_context(self.worker)
+            time.sleep(0.01 + waited / 10)
+
+    def remember(self, label: str, job: mortarmq.JobHandle) -> None:
+        self.jobs[label] = self.jobs[""] = job
+        self.labels.setdefault(job.id, label)
+
+    def do_publish(
+        self,
+        task: str,
+        args: Words | None = None,
+        options: Words | None = None,
+        label: str = "",
+        deduplicated: bool = False,
+    ) -> None:
+        job = self.task(task, options).publish(**expand(args or {}))
+        assert job.deduplicated == deduplicated
+        self.remember(label or task, job)
+
+    def do_publish_json(self, task: str, json: str) -> None:
+        self.remember(task, self.app.client.queue(self.prefix + "main").publish(json, task=task))
+
+    def do_signal(
+        self, signal: str, value: Any = None, id: str | None = None, job: str = "", unique: str = ""
+    ) -> None:
+        if unique:
+            self.app.client.queue(self.prefix + "main").signal(unique, signal, expand(value), id=id)
+        else:
+            self.jobs[job].signal(signal, expand(value), id=id)
+
+    def do_cancel(self, job: str) -> None:
+        self.jobs[job].cancel()
+
+    def do_retry(self, job: str, skip_failed: bool = False) -> None:
+        if successor := self.jobs[job].retry(skip_failed=skip_failed).successor:
+            self.jobs[job] = self.jobs[""] = self.tasks[job].job(successor)
+
+    def do_expect(
+        self,
+        state: str,
+        job: str = "",
+        waits_for: str | None = None,
+        result: Any = ABSENT,
+        error: str = "",
+    ) -> None:
+        def seen(info: mortarmq.JobInfo) -> tuple[str, str | None]:
+            return "suspended" if info.suspended else info.state, info.waits_for
+
+        def is_decided() -> bool:
+            nonlocal info
+            info = self.jobs[job].info() if job in self.jobs else None
+            return info is not None and (info.has_ended or seen(info) == (state, waits_for))
+
+        info = None
+        self.work_until(is_decided)
+        if self.fake:
+            is_decided()
+        assert info, f"the job {job!r} has never run"
+        assert seen(info) == (state, waits_for), info.error
+        # A traceback quotes source, which must not pass for the message.
+        assert re.search(error, re.sub(r"(?m)^    .*\n", "", info.error or "")), info.error
+        if result is not ABSENT:
+            assert (info.result.json() if info.result else None) == expand(result)
+
+    def do_effects(self, effects: list[str]) -> None:
+        assert self.effects == effects
+
+    def do_counts(self, counts: dict[str, int]) -> None:
+        assert Counter(self.effects) == counts
+
+    def do_stored(self, fields: Words, job: str = "") -> None:
+        if not self.fake:
+            stored = self.jobs[job].info().raw
+            assert {name: stored.get(name) for name in fields} == fields
+
+    def do_settings(self, settings: Words) -> None:
+        if not self.fake:
+            stored = self.app.client.queue(self.prefix + "main").info().settings
+            assert {name: stored[name] for name in settings} == settings
+
+    def do_logged(self, pattern: str, times: int) -> None:
+        # Another thread writes the log, and these wait for it.
+        self.working.close()
+        self.app.client.close()
+        lines = [line for line in self.log.messages if re.search(pattern, line)]
+        assert len(lines) == times, self.log.messages
+
+
+FEATURES = read(SUITE / "features.yaml")
+CASES = {
+    f"{path.stem}: {name}": Case(**words)
+    for path in sorted(SUITE.glob("cases/*.yaml"))
+    for name, words in read(path).items()
+}
+
+
+@pytest.fixture(scope="module")
+def broker() -> Iterator[Broker]:
+    with Broker() as broker:
+        yield broker
+
+
+@pytest.mark.parametrize("kind", ["function", "coroutine"])
+@pytest.mark.parametrize("backend", ["broker", "fake"])
+@pytest.mark.parametrize("name", CASES)
+def test_conformance(
+    name: str, backend: str, kind: str, broker: Broker, caplog: pytest.LogCaptureFixture
+) -> None:
+    case = CASES[name]
+    if lacking := [need for need in case.needs if is_among(FEATURES[need], backend)]:
+        pytest.skip(f"the {backend} lacks {lacking}")
+    if case.large and (backend, kind) in [("broker", "function"), ("fake", "coroutine")]:
+        pytest.skip("a large case runs once with each backend, and once with each kind")
+    with World(case, broker.url, backend, kind == "coroutine", caplog) as world:
+        for event in case.events:
+            happen = bind(world, event, "only", "except", "refused")
+            is_meant = is_among(event.get("only", ["python"]), backend)
+            if not is_meant or is_among(event.get("except", ()), backend):
+                continue
+            print(event)  # pytest shows it after a failure
+            if "refused" in event:
+                refusals = (mortarmq.MortarMQError, TypeError, ValueError)
+                with pytest.raises(refusals, match=event["refused"]):
+                    happen()
+            else:
+                happen()
+    assert not world.unknown

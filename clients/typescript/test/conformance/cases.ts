@@ -1,0 +1,139 @@
+// Reads the cases of clients/conformance, whose README explains their words. An unknown word is an error.
+import { readdirSync, readFileSync } from "node:fs";
+import { basename } from "node:path";
+import { parse } from "yaml";
+import { z } from "zod";
+
+const text = z.string();
+const words = z.record(text, z.unknown());
+const flag = z.boolean().default(false);
+const places = z.array(text.regex(/^((go|python|typescript)( broker| fake)?|broker|fake)$/));
+
+/** Returns the schema of the lines that begin with a verb. */
+function line<Verb extends string, Subject extends z.ZodType, Rest extends z.ZodRawShape>(
+  verb: Verb,
+  subject: Subject,
+  rest: Rest,
+) {
+  return z.strictObject({ verb: z.literal(verb), subject }).extend(rest);
+}
+
+function splitVerb(written: unknown): unknown {
+  const [[verb, subject] = [], ...rest] = Object.entries(written as object);
+  return { verb, subject, ...Object.fromEntries(rest) };
+}
+
+/** Its items are Statements. A type that is inferred cannot refer to itself. */
+export type Script = unknown[];
+const script: z.ZodType<Script> = z.lazy(() => z.array(z.preprocess(splitVerb, statement)));
+const body = script.default([]);
+const guard = { if: words.default({}) };
+const ofJob = { args: words.default({}), options: words.default({}) };
+
+const statement = z.discriminatedUnion("verb", [
+  line("list", script, guard),
+  line("together", script, guard),
+  line("repeat", z.number(), { ...guard, do: body }),
+  line("catch", script, guard),
+  line("value", z.unknown(), guard),
+  line("effect", text, guard),
+  line("sleep", z.number(), guard),
+  line("fail", text, guard),
+  line("reject", text, guard),
+  line("decline", text, guard),
+  line("retry_later", text, guard),
+  line("step", text, { ...guard, do: body }),
+  line("call", text, { ...guard, ...ofJob, task: text }),
+  line("map", text, {
+    ...guard,
+    ...ofJob,
+    task: text,
+    items: z.unknown(),
+    allow_failures: flag,
+    cursor: flag,
+    do: body,
+  }),
+  line("wait", text, { ...guard, duration: text }),
+  line("wait_for_signal", text, { ...guard, timeout: text.optional(), name: text.optional() }),
+]);
+
+const common = {
+  only: places.default(["typescript"]),
+  except: places.default([]),
+  refused: text.optional(),
+};
+const job = text.default("");
+
+const event = z.discriminatedUnion("verb", [
+  line("publish", text, { ...common, ...ofJob, label: text.optional(), deduplicated: flag }),
+  line("publish_json", text, { ...common, json: text }),
+  line("signal", text, {
+    ...common,
+    job,
+    value: z.unknown().optional(),
+    id: text.optional(),
+    unique: text.optional(),
+  }),
+  line("cancel", text, common),
+  line("retry", text, { ...common, skip_failed: flag }),
+  line("expect", text, {
+    ...common,
+    job,
+    waits_for: text.optional(),
+    result: z.unknown().optional(),
+    error: text.default(""),
+  }),
+  line("effects", z.array(text), common),
+  line("counts", words, common),
+  line("stored", words, { ...common, job }),
+  line("settings", words, common),
+  line("logged", text, { ...common, times: z.number() }),
+]);
+
+const suite = new URL("../../../conformance/", import.meta.url);
+
+function read<T>(file: string, schema: z.ZodType<T>): Record<string, T> {
+  return z.record(text, schema).parse(parse(readFileSync(new URL(file, suite), "utf8")));
+}
+
+/** The places that lack each. */
+export const features = read("features.yaml", places);
+
+const oneCase = z.strictObject({
+  needs: z.array(z.enum(Object.keys(features))).default([]),
+  queues: z.record(text, z.record(text, text.or(z.number()))).default({}),
+  large: flag,
+  middleware: flag,
+  tasks: z.record(text, z.looseObject({ do: body })), // the library refuses an unknown option
+  events: z.array(z.preprocess(splitVerb, event)),
+});
+
+export type Statement = z.infer<typeof statement>;
+export type Event = z.infer<typeof event>;
+export type Case = z.infer<typeof oneCase>;
+export type Words = z.infer<typeof words>;
+
+export const cases = new Map<string, Case>();
+for (const file of readdirSync(new URL("cases", suite))) {
+  for (const [name, each] of Object.entries(read(`cases/${file}`, oneCase)))
+    cases.set(`${basename(file, ".yaml")}: ${name}`, each);
+}
+
+function noVariable(name: string): never {
+  throw new Error(`an event cannot use $${name}`);
+}
+
+/** Replaces each $name. A text that is only that gets the variable's type. */
+export function expand(value: unknown, variable: (name: string) => unknown = noVariable): unknown {
+  if (value?.constructor === Object) {
+    return Object.fromEntries(
+      Object.entries(value).map(([name, item]) => [name, expand(item, variable)]),
+    );
+  }
+  if (typeof value !== "string") return value;
+  const [, name, size] = /^\$([a-z_]+)(\d*)$/.exec(value) ?? [];
+  if (name === "bytes") return "x".repeat(Number(size) - 2);
+  if (name === "range") return Array.from({ length: Number(size) }, (_, n) => n);
+  if (name) return variable(value.slice(1));
+  return value.replaceAll(/\$(\w+)/g, (_, inner: string) => String(variable(inner)));
+}

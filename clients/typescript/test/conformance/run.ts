@@ -1,0 +1,142 @@
+import { setTimeout as sleep } from "node:timers/promises";
+import { Decline, Reject, RetryLater, type Job, type Task } from "mortarmq";
+import { expand, type Script, type Statement, type Words } from "./cases.js";
+
+/** What a script needs of its case. */
+export interface Surroundings {
+  readonly tasks: Map<string, Task<Words, unknown>>;
+  readonly effects: string[];
+  /** Of the published jobs, by id. */
+  readonly labels: Map<string, string>;
+  /** The variables that do not exist. An exception would only fail the job. */
+  readonly unknown: string[];
+  options(written: Words): object;
+}
+
+/** One call of a task's handler. */
+export class Run {
+  readonly #world: Surroundings;
+  readonly #job: Job;
+  readonly #variables: Words;
+
+  constructor(world: Surroundings, job: Job, variables: Words) {
+    this.#world = world;
+    this.#job = job;
+    const { key, priority, maxAttempts, headers, workflowId } = job;
+    const workflow = world.labels.get(workflowId);
+    this.#variables = {
+      ...variables,
+      key,
+      priority,
+      workflow,
+      max_attempts: maxAttempts,
+      tenant: headers.tenant ?? "",
+    };
+  }
+
+  async script(script: Script): Promise<unknown> {
+    return (await this.#list(script)).at(-1);
+  }
+
+  #variable(name: string): unknown {
+    if (name === "failures") return this.#job.failures;
+    if (!(name in this.#variables)) this.#world.unknown.push(name);
+    return this.#variables[name];
+  }
+
+  #expand<T>(value: T): T {
+    return expand(value, (name) => this.#variable(name)) as T;
+  }
+
+  async #list(script: Script): Promise<unknown[]> {
+    const values = [];
+    for (const statement of script as Statement[]) {
+      const applies = Object.entries(statement.if).every(
+        ([name, value]) => this.#variable(name) === value,
+      );
+      if (applies) values.push((await this.#perform(statement)) ?? null);
+    }
+    return values;
+  }
+
+  async #perform(s: Statement): Promise<unknown> {
+    const job = this.#job;
+    const world = this.#world;
+    switch (s.verb) {
+      case "list":
+        return this.#list(s.subject);
+      case "together":
+        return Promise.all(s.subject.map((each) => this.script([each])));
+      case "repeat":
+        for (let i = 0; i < s.subject; i++) {
+          this.#variables.i = i;
+          await this.script(s.do);
+        }
+        return null;
+      case "catch":
+        return this.script(s.subject).catch(() => "caught");
+      case "value":
+        return this.#expand(s.subject);
+      case "effect":
+        world.effects.push(String(this.#expand(s.subject)));
+        return null;
+      case "sleep":
+        return sleep(s.subject, null, { signal: job.signal });
+      case "fail":
+        throw new Error(s.subject);
+      case "reject":
+        throw new Reject(s.subject);
+      case "decline":
+        throw new Decline(s.subject);
+      case "retry_later":
+        throw new RetryLater(s.subject);
+      case "step":
+        return job.step(this.#expand(s.subject), ({ key }) => {
+          this.#variables.step_key = key.replace(job.workflowId, String(this.#variables.workflow));
+          return this.script(s.do);
+        });
+      case "call":
+        return job.call(
+          s.subject,
+          world.tasks.get(s.task)!,
+          this.#expand(s.args),
+          world.options(s.options),
+        );
+      case "map":
+        return this.#map(s);
+      case "wait":
+        return job.wait(this.#expand(s.subject), s.duration);
+      case "wait_for_signal": {
+        const value = await job.waitForSignal(s.subject, { timeout: s.timeout, step: s.name });
+        return value === undefined ? "timed out" : value;
+      }
+      default:
+        return s satisfies never;
+    }
+  }
+
+  async #map(s: Statement & { verb: "map" }): Promise<unknown[]> {
+    const task = this.#world.tasks.get(s.task)!;
+    const items = (after?: number) => this.#items(s, after);
+    const cursor = s.cursor ? (item: Words | void) => Number(item?.n) : undefined;
+    const options = { ...this.#world.options(s.options), cursor };
+    if (!s.allow_failures) {
+      const results = await this.#job.map(s.subject, task, items, options);
+      return (await results.toArray()).map((result) => result ?? null);
+    }
+    const outcomes = await this.#job.map(s.subject, task, items, {
+      ...options,
+      allowFailures: true,
+    });
+    return (await outcomes.toArray()).map((outcome) =>
+      outcome.ok ? outcome.result : outcome.state,
+    );
+  }
+
+  async *#items(s: Statement & { verb: "map" }, after = -1): AsyncGenerator<Words> {
+    for (const n of expand(s.items) as number[]) {
+      if (n > after) yield { n, ...this.#expand(s.args) };
+    }
+    await this.script(s.do);
+  }
+}
