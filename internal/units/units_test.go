@@ -36,7 +36,7 @@ func TestSize(t *testing.T) {
 // Goal: durations have their exact value, which is Go's where Go has one.
 func TestDuration(t *testing.T) {
 	cases := map[string]time.Duration{"1w": 7 * day, "1d12h": 36 * time.Hour, "-1.5d": -36 * time.Hour,
-		"7 Days": 7 * day, "1h 30min": 90 * time.Minute, "30S": 30 * time.Second}
+		"7 Days": 7 * day, "1h 30min": 90 * time.Minute, "30S": 30 * time.Second, "2 hrs 5 mins": 125 * time.Minute}
 	for _, text := range strings.Fields("0 -0 +5s .5s 5.s 010s 1h30m -1h30m 1.5ms 3µs 3μs 7ns 2562047h") {
 		cases[text], _ = time.ParseDuration(text)
 	}
