@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	"runtime/debug"
 	"slices"
 	"sync"
@@ -27,6 +28,10 @@ type AppOptions struct {
 	Middleware []Middleware
 	// Logger gets failures and warnings. Default slog.Default().
 	Logger *slog.Logger
+	// Strict refuses an argument, a result, a step's value or a signal that
+	// would not arrive equal. Without it, the app sends such a value and warns
+	// once. New programs should set it. See docs/guide/values.md.
+	Strict bool
 }
 
 // App publishes jobs, and routes them to the functions of their tasks. Its
@@ -36,14 +41,15 @@ type App struct {
 	opt       AppOptions
 	routes    map[string]route // by task
 	producers sync.Map         // *client.Producer by queue
+	warned    warnedPlaces
 }
 
 // route is a task that an App handles.
 type route struct {
 	Options
 	// bind returns the call of the task's function with these arguments. It
-	// fails only if one of them is unknown.
-	bind func(args []byte) (function, error)
+	// fails only if one of them, or a field in one, is unknown.
+	bind func(args []byte, hasBegun bool) (function, error)
 }
 
 // function is that of a task, with its arguments. It returns JSON or nil.
@@ -52,10 +58,13 @@ type function func(context.Context) ([]byte, error)
 // NewApp returns an App that uses c. That may be nil if the app only publishes
 // through an Outbox, or is for Task.Test.
 func NewApp(c *client.Client, opt AppOptions) *App {
-	return &App{c: c, opt: opt, routes: map[string]route{}}
+	return &App{c: c, opt: opt, routes: map[string]route{}, warned: warnedPlaces{byTask: map[string]map[string]bool{}}}
 }
 
 func (a *App) log() *slog.Logger { return cmp.Or(a.opt.Logger, slog.Default()) }
+
+// strictness returns that of a task that the app handles.
+func (a *App) strictness(task string) strictness { return strictness{a, task, a.routes[task].Strict} }
 
 func (a *App) wrapPublish(queue string, p Publisher) Publisher {
 	for _, m := range slices.Backward(a.opt.Middleware) {
@@ -116,6 +125,8 @@ func (a *App) producer(ctx context.Context, queue string) (*client.Producer, err
 //
 // First it adds the declared queues, settings and schedules that are missing.
 // It only warns of those that differ, and of a right that it lacks: see Sync.
+// It also warns of a schedule that is no longer declared, and of a queue that
+// lacks the retries that an app would have given it.
 func (a *App) Work(ctx context.Context, opt client.WorkerOptions, queues ...string) error {
 	if len(a.routes) == 0 {
 		return errors.New("mortarmq: the app handles no task: call Handle of a task first")
@@ -128,6 +139,7 @@ func (a *App) Work(ctx context.Context, opt client.WorkerOptions, queues ...stri
 			return err
 		}
 	}
+	a.warnOfLeftovers(ctx, queues)
 
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
@@ -159,16 +171,23 @@ func (a *App) taskQueues() (queues []string) {
 	return slices.Compact(queues)
 }
 
+// knownQueues returns those of the app's tasks and settings.
+func (a *App) knownQueues() []string {
+	queues := slices.AppendSeq(a.taskQueues(), maps.Keys(a.opt.Queues))
+	slices.Sort(queues)
+	return slices.Compact(queues)
+}
+
 // Handler returns the mux of all the app's tasks, for a client.Worker of that
 // queue. Unlike Work, it declares nothing.
 func (a *App) Handler(queue string) client.Handler {
 	return func(ctx context.Context, d *client.Delivery) error {
-		call, err := a.route(d.Task(), d.Value)
+		call, err := a.route(d.Task(), d.Value, d.Workflow() != "")
 		if err != nil {
 			a.log().WarnContext(ctx, "a job waits for a newer worker", "queue", queue, "task", d.Task(), "job", d.JobID(), "error", err)
 			return client.Decline(err)
 		}
-		r := &run{app: a, id: cmp.Or(d.Workflow(), d.JobID()), delivery: d, store: brokerStore{a, queue, d}}
+		r := &run{strictness: a.strictness(d.Task()), id: cmp.Or(d.Workflow(), d.JobID()), delivery: d, store: brokerStore{a, queue, d}}
 		handle := r.handler(call)
 		for _, m := range slices.Backward(a.opt.Middleware) {
 			if m.Run != nil {
@@ -186,12 +205,12 @@ func (a *App) Handler(queue string) client.Handler {
 	}
 }
 
-func (a *App) route(task string, args []byte) (function, error) {
+func (a *App) route(task string, args []byte, hasBegun bool) (function, error) {
 	r, ok := a.routes[task]
 	if !ok {
 		return nil, fmt.Errorf("unknown task %q", task)
 	}
-	call, err := r.bind(args)
+	call, err := r.bind(args, hasBegun)
 	return guard(call, r.Timeout), err
 }
 

@@ -9,7 +9,7 @@
 //
 // A program that only publishes needs no more than that definition:
 //
-//	app := task.NewApp(c, task.AppOptions{})
+//	app := task.NewApp(c, task.AppOptions{Strict: true})
 //	job, err := Welcome.Publish(ctx, app, Mail{"anna"}, task.PublishOptions{})
 //	answer, err := job.Result(ctx)
 //
@@ -23,6 +23,7 @@
 // Arguments are a JSON object, and a result is any JSON. So the libraries for
 // Python and TypeScript can publish and run the same tasks. A job with an
 // unknown task or argument waits for a newer worker: see client.Decline.
+// A strict app refuses a value that JSON would change: see AppOptions.Strict.
 //
 // A function that uses Step, Wait, WaitForSignal, Task.Call or Task.Map is a
 // workflow. After a crash or a wait it runs again from the top, and what it has

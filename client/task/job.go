@@ -16,7 +16,7 @@ type Job[Result any] struct {
 	// Deduplicated says that it is an earlier job with the same Unique or ID.
 	Deduplicated bool
 
-	app *App
+	strictness
 }
 
 var errNoID = errors.New("mortarmq: the job has no id; one from an outbox can be found later by its Unique")
@@ -32,11 +32,11 @@ func (j Job[Result]) Result(ctx context.Context) (result Result, err error) {
 	if err != nil {
 		return result, err
 	}
-	return resultOf[Result](&info)
+	return resultOf[Result](j.strictness, &info)
 }
 
 // resultOf returns the result of a job that has ended.
-func resultOf[Result any](j *api.Job) (result Result, err error) {
+func resultOf[Result any](s strictness, j *api.Job) (result Result, err error) {
 	switch {
 	case j.State != api.JobDone:
 		return result, &JobError{*j}
@@ -47,7 +47,7 @@ func resultOf[Result any](j *api.Job) (result Result, err error) {
 	if err != nil {
 		return result, err
 	}
-	return decodeValue[Result]("the result of job "+j.ID, value)
+	return decodeValue[Result](s, resultPlace, "the result of job "+j.ID, value)
 }
 
 // Info returns the job's state, progress and last error.
@@ -72,7 +72,7 @@ func (j Job[Result]) Signal(ctx context.Context, signal string, value any) error
 	if j.ID == "" {
 		return errNoID
 	}
-	text, err := json.Marshal(value)
+	text, err := encodeSignal(j.strictness, signal, value)
 	if err == nil {
 		_, err = j.app.c.SignalJob(ctx, j.Queue, j.ID, api.Signal{Name: signal, Value: text}, client.JobOptions{})
 	}
@@ -104,8 +104,9 @@ func Current(ctx context.Context) *client.Delivery {
 // It does not wait, and does nothing without a job.
 func Progress(ctx context.Context, value any) error {
 	text, err := json.Marshal(value)
-	if d := Current(ctx); d != nil && err == nil {
-		return d.SetProgress(text)
+	r := runOf(ctx)
+	if r == nil || err != nil {
+		return err
 	}
-	return err
+	return r.store.setProgress(text)
 }

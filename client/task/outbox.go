@@ -40,13 +40,12 @@ func (o Outbox) publisher(queue string, spec api.TopicSpec) Publisher {
 }
 
 func (o Outbox) insert(ctx context.Context, queue string, spec api.TopicSpec, m *client.Message) error {
-	options := optiontext.Fields(m)
-	lookUp := func(name string) (string, bool) { return fmt.Sprint(options[name]), options[name] != nil }
 	// An error now is better than a parked row later.
-	if err := cmp.Or(batchitem.Check(m), batchitem.ReadOptions(new(client.Message), optiontext.Batch, lookUp)); err != nil {
+	if err := checkMessage(m); err != nil {
 		return err
 	}
 
+	options := optiontext.Fields(m)
 	var headers []api.Header
 	for _, h := range m.Headers {
 		text, encoding := sqlText([]byte(h.Value))
@@ -67,6 +66,13 @@ func (o Outbox) insert(ctx context.Context, queue string, spec api.TopicSpec, m 
 	optionsJSON, _ := json.Marshal(options) // both have only plain values
 	specJSON, _ := json.Marshal(spec)
 	return o(ctx, insertRow, queue, key, value, string(optionsJSON), string(specJSON))
+}
+
+// checkMessage returns why any broker would refuse m, or nil.
+func checkMessage(m *client.Message) error {
+	options := optiontext.Fields(m)
+	lookUp := func(name string) (string, bool) { return fmt.Sprint(options[name]), options[name] != nil }
+	return cmp.Or(batchitem.Check(m), batchitem.ReadOptions(new(client.Message), optiontext.Batch, lookUp))
 }
 
 // sqlText uses base64 only for what PostgreSQL's text cannot hold. So a key has

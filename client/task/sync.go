@@ -35,9 +35,7 @@ func (a *App) Sync(ctx context.Context, opt SyncOptions) error {
 	if opt.Prune && a.opt.Name == "" {
 		return errors.New("mortarmq: Prune needs AppOptions.Name, to tell this app's schedules from others")
 	}
-	queues := slices.AppendSeq(a.taskQueues(), maps.Keys(a.opt.Queues))
-	slices.Sort(queues)
-	for _, queue := range slices.Compact(queues) {
+	for _, queue := range a.knownQueues() {
 		if err := a.declare(ctx, queue, true); err != nil {
 			return err
 		}

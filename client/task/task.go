@@ -1,10 +1,8 @@
 package task
 
 import (
-	"bytes"
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"reflect"
@@ -13,8 +11,9 @@ import (
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/internal/joboption"
-	"github.com/mortarmq/mortarmq/wire"
 )
+
+const defaultQueue = "default"
 
 // Options configure a task. The zero value works.
 type Options struct {
@@ -34,6 +33,9 @@ type Options struct {
 	// as in client.Schedule. The App that handles the task makes the schedule.
 	Cron, TZ string
 	Every    time.Duration
+
+	// Strict, such as new(false), overrides AppOptions.Strict for this task.
+	Strict *bool
 }
 
 // Validate returns an error if Define would refuse the options.
@@ -95,7 +97,7 @@ func Define[Args, Result any](name string, opt Options) *Task[Args, Result] {
 	if err := cmp.Or(err, opt.Validate()); err != nil {
 		panic(fmt.Sprintf("mortarmq: task %q: %v", name, err))
 	}
-	opt.Queue = cmp.Or(opt.Queue, "default")
+	opt.Queue = cmp.Or(opt.Queue, defaultQueue)
 	return &Task[Args, Result]{name, opt}
 }
 
@@ -105,7 +107,7 @@ func (t *Task[Args, Result]) Name() string { return t.name }
 // Publish publishes a job, and waits until it is stored. It creates the queue
 // if need be. Its errors are as those of client.Producer.Publish.
 func (t *Task[Args, Result]) Publish(ctx context.Context, app *App, args Args, opt PublishOptions) (Job[Result], error) {
-	m, err := t.message(args, &opt)
+	m, err := t.message(app, args, &opt)
 	if err != nil {
 		return Job[Result]{}, err
 	}
@@ -118,13 +120,17 @@ func (t *Task[Args, Result]) Publish(ctx context.Context, app *App, args Args, o
 	if err != nil {
 		return Job[Result]{}, err
 	}
-	return Job[Result]{ID: stored.JobID(), Queue: queue, Deduplicated: stored.Deduplicated, app: app}, nil
+	return Job[Result]{ID: stored.JobID(), Queue: queue, Deduplicated: stored.Deduplicated, strictness: t.strictness(app)}, nil
 }
 
-func (t *Task[Args, Result]) message(args Args, opt *PublishOptions) (client.Message, error) {
-	value, err := encodeArgs(args)
+func (t *Task[Args, Result]) strictness(app *App) strictness {
+	return strictness{app, t.name, t.opt.Strict}
+}
+
+func (t *Task[Args, Result]) message(app *App, args Args, opt *PublishOptions) (client.Message, error) {
+	value, err := encodeArgs(t.strictness(app), args)
 	if err != nil {
-		return client.Message{}, fmt.Errorf("mortarmq: the arguments of task %q: %w", t.name, err)
+		return client.Message{}, err
 	}
 	m := client.Message{
 		Task: t.name, Value: value, Key: []byte(opt.Key), Headers: slices.Clone(opt.Headers),
@@ -143,7 +149,7 @@ var contentType = client.Header{Name: "content-type", Value: "application/json"}
 
 // Job returns the job with an id that was kept, in the task's queue.
 func (t *Task[Args, Result]) Job(app *App, id string) Job[Result] {
-	return Job[Result]{ID: id, Queue: t.opt.Queue, app: app}
+	return Job[Result]{ID: id, Queue: t.opt.Queue, strictness: t.strictness(app)}
 }
 
 // Handle makes app run f for the task's jobs. Call it before the app works. It
@@ -152,9 +158,9 @@ func (t *Task[Args, Result]) Handle(app *App, f func(context.Context, Args) (Res
 	if _, ok := app.routes[t.name]; ok {
 		panic(fmt.Sprintf("mortarmq: two tasks are named %q", t.name))
 	}
-	app.routes[t.name] = route{t.opt, func(value []byte) (function, error) {
-		args, err := decodeArgs[Args](value)
-		if errors.Is(err, errUnknownArgument) {
+	app.routes[t.name] = route{t.opt, func(value []byte, hasBegun bool) (function, error) {
+		args, err := decodeArgs[Args](t.strictness(app), value, hasBegun)
+		if _, isUnknown := err.(unknownError); isUnknown {
 			return nil, err
 		}
 		return func(ctx context.Context) ([]byte, error) {
@@ -165,75 +171,7 @@ func (t *Task[Args, Result]) Handle(app *App, f func(context.Context, Args) (Res
 			if err != nil {
 				return nil, err
 			}
-			return encodeResult(result)
+			return encodeResult(t.strictness(app), result)
 		}, nil
 	}}
-}
-
-func encodeResult(result any) ([]byte, error) {
-	if _, ok := result.(None); ok {
-		return nil, nil
-	}
-	value, err := json.Marshal(result)
-	if len(value) > client.MaxJobResult {
-		err = errors.New(wire.ResultTooLarge(len(value)))
-	}
-	if err != nil {
-		// A retry would do the work again, and end in the same way.
-		return nil, client.Reject(fmt.Errorf("the task has run, but its result cannot be stored: %w", err))
-	}
-	return value, nil
-}
-
-func encodeArgs[Args any](args Args) ([]byte, error) {
-	if err := validate(&args); err != nil {
-		return nil, err
-	}
-	value, err := json.Marshal(&args)
-	switch {
-	case err != nil:
-		return nil, err
-	case string(value) == "null": // a nil map
-		return []byte("{}"), nil
-	case value[0] != '{':
-		return nil, errors.New("they are no object in JSON")
-	}
-	return value, nil
-}
-
-var errUnknownArgument = errors.New("unknown argument")
-
-func decodeArgs[Args any](value []byte) (args Args, err error) {
-	if len(value) == 0 || decodesStrictly(value, &args) {
-		err = validate(&args)
-		return args, err
-	}
-
-	// The decoder does not say how deep an unknown field is. A top-level one
-	// is an argument, so each of those is tried alone.
-	var fields map[string]json.RawMessage
-	_ = json.Unmarshal(value, &fields) // its error comes again below
-	for name := range fields {
-		alone, _ := json.Marshal(map[string]any{name: nil})
-		if !decodesStrictly(alone, new(Args)) && json.Unmarshal(alone, new(Args)) == nil {
-			return args, fmt.Errorf("%w %q", errUnknownArgument, name)
-		}
-	}
-	if err = json.Unmarshal(value, &args); err == nil {
-		err = validate(&args)
-	}
-	return args, err
-}
-
-func decodesStrictly(value []byte, into any) bool {
-	d := json.NewDecoder(bytes.NewReader(value))
-	d.DisallowUnknownFields()
-	return d.Decode(into) == nil && d.InputOffset() == int64(len(value))
-}
-
-func validate(args any) error {
-	if v, ok := args.(interface{ Validate() error }); ok {
-		return v.Validate()
-	}
-	return nil
 }

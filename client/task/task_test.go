@@ -110,8 +110,11 @@ func TestFailures(t *testing.T) {
 		attempts int
 		run      func(context.Context) (any, error)
 	}{
-		"no ink":                  {2, func(context.Context) (any, error) { return nil, errors.New("no ink") }},
-		"no paper":                {1, func(context.Context) (any, error) { return nil, client.Reject(errors.New("no paper")) }},
+		"no ink":   {2, func(context.Context) (any, error) { return nil, errors.New("no ink") }},
+		"no paper": {1, func(context.Context) (any, error) { return nil, client.Reject(errors.New("no paper")) }},
+		"tray 2: empty": {1, func(context.Context) (any, error) {
+			return nil, errors.Join(errors.New("no ink"), fmt.Errorf("tray 2: %w", client.Reject(errors.New("empty"))))
+		}},
 		"panicked: jam":           {2, func(context.Context) (any, error) { panic("jam") }},
 		"timed out after 50ms":    {2, func(ctx context.Context) (any, error) { <-ctx.Done(); return nil, ctx.Err() }},
 		"result cannot be stored": {1, func(context.Context) (any, error) { return make([]byte, client.MaxJobResult), nil }},
@@ -246,6 +249,49 @@ func TestDeclarations(t *testing.T) {
 	app, _ = newApp(c, task.AppOptions{Queues: map[string]client.Settings{"default": {"max_runing": "1"}}})
 	wantText(t, app.Work(ctx, client.WorkerOptions{}), "max_runing")
 	wantText(t, app.Sync(ctx, task.SyncOptions{Prune: true}), "needs AppOptions.Name")
+}
+
+// Goal: a worker warns of a queue with the broker's few attempts, unless
+// somebody has chosen them.
+func TestQueueOfAnotherMaker(t *testing.T) {
+	ctx, c := t.Context(), brokertest.Start(t).Client()
+	must(c.Producer(ctx, "mail", client.ProducerOptions{Queue: true}))
+	start := func(attempts int) string {
+		app, log := newApp(c, task.AppOptions{})
+		task.Define[sum, int]("send", task.Options{Queue: "mail", Attempts: attempts}).Handle(app, addUp)
+		work(t, app)()
+		return "<" + log.String() + ">"
+	}
+	wantText(t, start(0), "queue mail was not created by an app, so a job is dead after 5 attempts")
+	wantText(t, start(3), "<>")
+	wantText(t, c.SetTopic(ctx, "mail", client.Settings{"delivery_max_attempts": "5"}), "<nil>")
+	wantText(t, start(0), "<>")
+}
+
+// Goal: a worker warns of its app's schedule when the task has lost it, has
+// moved or has a new name.
+func TestStaleSchedule(t *testing.T) {
+	for _, name := range []string{"", "shop"} {
+		c := brokertest.Start(t).Client()
+		start := func(appName, taskName string, opt task.Options) string {
+			app, log := newApp(c, task.AppOptions{Name: appName})
+			task.Define[sum, int](taskName, opt).Handle(app, addUp)
+			work(t, app)()
+			return "<" + log.String() + ">"
+		}
+		const cure = "mortarmq schedules delete default 'a report'"
+		wantText(t, start(name, "a report", task.Options{Every: time.Hour}), "<>")
+		wantText(t, start(name, "a report", task.Options{}), cure)
+		wantText(t, start(name, "a report", task.Options{Every: time.Hour, Queue: "night"}), cure)
+		wantText(t, start(name, "renamed", task.Options{}), cure)
+		wantText(t, start("blog", "a report", task.Options{}), "<>")
+		must(c.PauseSchedule(t.Context(), "default", "a report"))
+		wantText(t, start(name, "renamed", task.Options{}), "<>")
+		// The list of all schedules follows a change with a delay.
+		for name != "" && !strings.Contains(start(name, "a report", task.Options{}), "delete night") {
+			time.Sleep(50 * time.Millisecond)
+		}
+	}
 }
 
 // Goal: a wrong definition stops the program at its start, with the cause.

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/internal/workflow"
@@ -20,17 +21,56 @@ import (
 // again from the top as it does in a worker. The job has got signals; a wait
 // for another one times out, or fails if it has no timeout. A job has one
 // attempt, Middleware.Run is not called, and Current is nil.
+//
+// An option, a wait, a signal or a progress beyond the broker's limits fails the
+// test of a strict task. Any other task gets a warning.
 func (t *Task[Args, Result]) Test(ctx context.Context, app *App, args Args, signals ...api.Signal) (result Result, err error) {
-	m, err := t.message(args, &PublishOptions{})
+	m, err := t.message(app, args, &PublishOptions{})
 	if err != nil {
 		return result, err
+	}
+	s := t.strictness(app)
+	if err := s.tell("options", cmp.Or(checkJobs(t.opt.Queue, m), checkEvery(t.opt.Every))); err != nil {
+		return result, err
+	}
+	for _, signal := range signals {
+		if err := s.tell(signalPlace(signal.Name), checkSignal(signal)); err != nil {
+			return result, err
+		}
 	}
 	job := testJob{app: app, id: "test", signals: slices.Clone(signals)}
 	value, err := job.finish(ctx, &m)
 	if err != nil {
 		return result, err
 	}
-	return decodeValue[Result]("the result", value)
+	return decodeValue[Result](s, resultPlace, "the result", value)
+}
+
+func checkJobs(queue string, jobs ...client.Message) error {
+	for i := range jobs {
+		if err := cmp.Or(wire.CheckTopicName([]byte(queue)), checkMessage(&jobs[i])); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func checkEvery(every time.Duration) error {
+	if every != 0 && (every.Milliseconds() < wire.MinEveryMillis || every > client.MaxDelay) {
+		return errors.New("every must be a time from 1s to 400d")
+	}
+	return nil
+}
+
+func checkSignal(s api.Signal) error {
+	return cmp.Or(wire.CheckStepName([]byte(s.Name)), checkSize(s.Value, wire.MaxStepValue))
+}
+
+func checkRequest(req *request) error {
+	if req.Timeout != nil && *req.Timeout > client.MaxDelay {
+		return errors.New("a workflow has at most 400 days for one wait: wait several times")
+	}
+	return checkJobs(req.Queue, req.Children...)
 }
 
 // testJob is the store of a job in Task.Test.
@@ -51,11 +91,11 @@ type testJob struct {
 func (j *testJob) finish(ctx context.Context, m *client.Message) ([]byte, error) {
 	j.sets = map[string][]api.Child{}
 	for {
-		call, err := j.app.route(m.Task, m.Value)
+		call, err := j.app.route(m.Task, m.Value, len(j.saved) > 0)
 		if err != nil {
 			return nil, err
 		}
-		j.run = &run{app: j.app, id: j.id, store: j}
+		j.run = &run{strictness: j.app.strictness(m.Task), id: j.id, store: j}
 		result, err := call(context.WithValue(ctx, runKey{}, j.run))
 		if end := j.run.endWith(nil); !errors.Is(end, ErrSuspended) {
 			return result, cmp.Or(end, err)
@@ -109,6 +149,9 @@ func (j *testJob) runChildren(ctx context.Context, set string) *api.ChildCounts 
 }
 
 func (j *testJob) change(_ context.Context, req request) (o workflow.Outcome) {
+	if err := j.run.tell(stepPlace(req.Name), checkRequest(&req)); err != nil {
+		return workflow.Outcome{Err: j.run.endWith(err)}
+	}
 	j.run.mu.Lock()
 	defer j.run.mu.Unlock()
 	switch o.Step = j.run.saved[req.Name]; {
@@ -135,4 +178,8 @@ func (j *testJob) children(_ context.Context, set, state, _ string) (page api.Ch
 		}
 	}
 	return page, nil
+}
+
+func (j *testJob) setProgress(text []byte) error {
+	return j.run.tell("progress", checkSize(text, client.MaxJobProgress))
 }

@@ -3,12 +3,12 @@ package task
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/client/task/internal/roundtrip"
 	"github.com/mortarmq/mortarmq/wire"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
@@ -38,10 +38,8 @@ func Step[T any](ctx context.Context, name string, f func(context.Context) (T, e
 		if err != nil {
 			return nil, err
 		}
-		text, err := json.Marshal(&made)
-		if len(text) > wire.MaxStepValue {
-			err = fmt.Errorf("it has %d bytes, and may have %d", len(text), wire.MaxStepValue)
-		}
+		text, err := encode(r.strictness, stepPlace(name), roundtrip.Marshal, &made)
+		err = cmp.Or(err, checkSize(text, wire.MaxStepValue))
 		if err != nil { // a retry would only repeat the step's effect
 			return nil, r.endWith(client.Reject(fmt.Errorf("step %q has run, but its value cannot be saved: %w", name, err)))
 		}
@@ -51,7 +49,7 @@ func Step[T any](ctx context.Context, name string, f func(context.Context) (T, e
 	if err != nil {
 		return value, err
 	}
-	return decodeValue[T]("the value of step "+name, step.Value)
+	return decodeValue[T](runOf(ctx).strictness, stepPlace(name), "the value of step "+name, step.Value)
 }
 
 // Wait suspends the job until d has passed since its first call, which may be
@@ -82,16 +80,6 @@ func WaitForSignal[T any](ctx context.Context, signal string, opt SignalOptions)
 	if err != nil || step.State == api.StepTimedOut {
 		return value, false, err
 	}
-	value, err = decodeValue[T]("the value of signal "+signal, step.Value)
+	value, err = decodeValue[T](runOf(ctx).strictness, signalPlace(signal), "the value of signal "+signal, step.Value)
 	return value, err == nil, err
-}
-
-func decodeValue[T any](what string, text []byte) (value T, err error) {
-	if _, none := any(&value).(*None); none || len(text) == 0 {
-		return value, nil
-	}
-	if err := json.Unmarshal(text, &value); err != nil {
-		return value, fmt.Errorf("mortarmq: %s: %w", what, err)
-	}
-	return value, nil
 }

@@ -33,11 +33,12 @@ type store interface {
 	change(context.Context, request) workflow.Outcome
 	steps(context.Context) ([]api.Step, error)
 	children(ctx context.Context, set, state, after string) (api.Children, error)
+	setProgress(text []byte) error
 }
 
 // run is one call of a task's function.
 type run struct {
-	app      *App
+	strictness
 	id       string           // of the workflow
 	delivery *client.Delivery // nil in Task.Test
 	store    store
@@ -213,3 +214,5 @@ func (b brokerStore) children(ctx context.Context, set, state, after string) (pa
 	err = hooks.Send(ctx, b.app.c, endpoint.NewRequest(endpoint.Children, args), &page)
 	return page, err
 }
+
+func (b brokerStore) setProgress(text []byte) error { return b.job.SetProgress(text) }

@@ -69,7 +69,7 @@ func (t *Task[Args, Result]) MapFrom(ctx context.Context, name string, list func
 			s := newSpawner(r, name, cmp.Or(opt.Queue, t.opt.Queue), saved)
 			var failed error // list may ignore it, and the set must not be sealed then
 			err := list(string(s.resumed.Cursor), func(args Args, cursor string) error {
-				m, err := t.message(args, &opt.PublishOptions)
+				m, err := t.message(r.app, args, &opt.PublishOptions)
 				if failed = cmp.Or(failed, err); failed == nil {
 					failed = s.add(ctx, m, cursor)
 				}
@@ -91,10 +91,10 @@ func (t *Task[Args, Result]) MapFrom(ctx context.Context, name string, list func
 	if err != nil {
 		return nil, err
 	}
-	return results[Result](ctx, name, opt.AllowFailures), nil
+	return results[Result](ctx, t.strictness(runOf(ctx).app), name, opt.AllowFailures), nil
 }
 
-func results[Result any](ctx context.Context, set string, allowFailures bool) iter.Seq2[Result, error] {
+func results[Result any](ctx context.Context, s strictness, set string, allowFailures bool) iter.Seq2[Result, error] {
 	return func(yield func(Result, error) bool) {
 		for child, err := range children(ctx, set, "") {
 			job := api.Job{
@@ -103,7 +103,7 @@ func results[Result any](ctx context.Context, set string, allowFailures bool) it
 			}
 			var result Result
 			if err == nil && (job.State == api.JobDone || allowFailures) {
-				result, err = resultOf[Result](&job)
+				result, err = resultOf[Result](s, &job)
 			}
 			_, isOutcome := err.(*JobError)
 			if !yield(result, err) || err != nil && !isOutcome {

@@ -1,0 +1,152 @@
+// Package roundtrip wraps encoding/json, and reports what that loses silently.
+//
+// Marshal decodes its own output and compares it with the original. So it needs
+// no list of the ways in which encoding/json changes a value. A quick walk
+// spares plain values that work. Unmarshal finds what only a reader can see:
+// that the writer had another type.
+//
+// Two values are equal if they have the same content. So nil equals an empty
+// slice or map, and in an interface int(7) equals float64(7). A field with the
+// tag `json:"-"` is left out on purpose.
+package roundtrip
+
+import (
+	"bytes"
+	"encoding/json"
+	"fmt"
+	"reflect"
+	"strings"
+)
+
+// Loss is the first difference between a value and what its reader gets.
+type Loss struct {
+	// Path leads to the difference, such as .Lines[3].Price.
+	Path string
+	// Problem says what happens, and what to do about it.
+	Problem string
+	// IsUnknownField says that the reader's type lacks a field of the JSON.
+	IsUnknownField bool
+}
+
+func lossf(format string, args ...any) *Loss {
+	return &Loss{Problem: fmt.Sprintf(format, args...)}
+}
+
+// Error returns the path and the problem.
+func (l *Loss) Error() string {
+	if l.Path == "" {
+		return l.Problem
+	}
+	return strings.TrimPrefix(l.Path, ".") + ": " + l.Problem
+}
+
+func (l *Loss) inside(path string) *Loss {
+	l.Path = path + l.Path
+	return l
+}
+
+// Marshal is json.Marshal of a pointer. The Loss is nil if a reader with the
+// same type gets an equal value.
+func Marshal(pointer any) ([]byte, *Loss, error) {
+	text, err := json.Marshal(pointer)
+	if err != nil {
+		return nil, nil, err
+	}
+	return text, check(reflect.ValueOf(pointer).Elem(), text), nil
+}
+
+// MarshalValue is Marshal for a copy of the value. encoding/json skips a copy's
+// methods that have a pointer receiver, and readers may rely on that JSON. So
+// those methods are used only if they prevent a loss, as for a big.Int.
+func MarshalValue(pointer any) ([]byte, *Loss, error) {
+	value := reflect.ValueOf(pointer).Elem()
+	text, err := json.Marshal(value.Interface())
+	if err != nil {
+		return nil, nil, err
+	}
+	loss := check(value, text)
+	if loss == nil {
+		return text, nil, nil
+	}
+	better, remaining, err := Marshal(pointer)
+	switch {
+	case err != nil:
+		return text, loss, nil
+	case remaining != nil:
+		return text, remaining, nil
+	}
+	return better, nil, nil
+}
+
+func check(sent reflect.Value, text []byte) (loss *Loss) {
+	if isPlain(sent, shapeOf(sent.Type())) {
+		return nil
+	}
+	// A program that only writes a type may never have run its UnmarshalJSON.
+	defer func() {
+		if cause := recover(); cause != nil {
+			loss = unreadable(cause)
+		}
+	}()
+	got := reflect.New(sent.Type())
+	if err := json.Unmarshal(text, got.Interface()); err != nil {
+		return unreadable(err)
+	}
+	return compare(sent, got.Elem())
+}
+
+func unreadable(cause any) *Loss {
+	return lossf("its type cannot read its own JSON (%.200q): use a concrete type in place of an interface, "+
+		"pointers as the values of a map, or add a method UnmarshalJSON", fmt.Sprint(cause))
+}
+
+// Unmarshal is json.Unmarshal. It also returns an unknown field and a rounded
+// integer, in that order, if the text has them.
+func Unmarshal[T any](text []byte) (value T, losses []*Loss, err error) {
+	decoder := json.NewDecoder(bytes.NewReader(text))
+	decoder.DisallowUnknownFields()
+	refusal := decoder.Decode(&value)
+	if refusal != nil || decoder.InputOffset() != int64(len(text)) {
+		value = *new(T)
+		if err := json.Unmarshal(text, &value); err != nil {
+			return value, nil, err
+		}
+	}
+	if refusal != nil { // the two decoders differ in nothing else
+		loss := lossf("%.100s: this field is unknown here, and is dropped: deploy the newer code, or add the field",
+			strings.TrimPrefix(refusal.Error(), "json: unknown field "))
+		loss.IsUnknownField = true
+		losses = append(losses, loss)
+	}
+	if loss := findRounded(text, reflect.ValueOf(&value).Elem()); loss != nil {
+		losses = append(losses, loss)
+	}
+	return value, losses, nil
+}
+
+// findRounded compares got with a copy whose interfaces hold exact numbers.
+func findRounded(text []byte, got reflect.Value) *Loss {
+	if !shapeOf(got.Type()).holdsInterface || !hasLongInteger(text) {
+		return nil
+	}
+	exact := reflect.New(got.Type())
+	decoder := json.NewDecoder(bytes.NewReader(text))
+	decoder.UseNumber()
+	_ = decoder.Decode(exact.Interface()) // the same text has been decoded before
+	return compare(exact.Elem(), got)
+}
+
+// hasLongInteger reports whether text may have an integer above 2^53.
+func hasLongInteger(text []byte) bool {
+	digits := 0
+	for _, c := range text {
+		digits++
+		if c < '0' || c > '9' {
+			digits = 0
+		}
+		if digits == len("9007199254740992") {
+			return true
+		}
+	}
+	return false
+}

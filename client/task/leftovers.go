@@ -1,0 +1,91 @@
+package task
+
+import (
+	"context"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/mortarmq/mortarmq/internal/endpoint"
+	"github.com/mortarmq/mortarmq/internal/hooks"
+	"github.com/mortarmq/mortarmq/wire/api"
+)
+
+// warnOfLeftovers warns a worker of these queues of what the broker has, though
+// the app does not expect it. It is only advice, so it ignores failures.
+func (a *App) warnOfLeftovers(ctx context.Context, served []string) {
+	for _, queue := range served {
+		a.warnOfFewAttempts(ctx, queue)
+	}
+	for _, queue := range a.queuesWithSchedules(ctx, served) {
+		schedules, _ := a.c.Schedules(ctx, queue)
+		for _, s := range schedules {
+			// Another program of the app may have a task that this one lacks. But
+			// not in a queue of this worker, which would decline its jobs.
+			r, isKnown := a.routes[s.Name]
+			isOurConcern := isKnown || slices.Contains(served, queue)
+			if isOurConcern && a.hasMade(&s) && !s.Paused && !r.isScheduledIn(queue) {
+				a.log().WarnContext(ctx, fmt.Sprintf("queue %[1]s: the schedule %[2]s is no longer declared, but still publishes jobs. "+
+					"To remove it, run: mortarmq schedules delete %[1]s %[2]s", shellWord(queue), shellWord(s.Name)))
+			}
+		}
+	}
+}
+
+func (a *App) warnOfFewAttempts(ctx context.Context, queue string) {
+	const setting = "delivery_max_attempts"
+	isUsed := false
+	for _, r := range a.routes {
+		isUsed = isUsed || r.Queue == queue && r.Attempts == 0
+	}
+	if _, isDeclared := a.opt.Queues[queue][setting]; isDeclared || !isUsed {
+		return
+	}
+	found, _ := a.c.Queue(ctx, queue)
+	for _, s := range found.Settings {
+		if s.Name == setting && s.Source == "default" {
+			a.log().WarnContext(ctx, fmt.Sprintf("queue %[1]s was not created by an app, so a job is dead after %[2]d attempts, and is not retried for a day. "+
+				"To change that, run: mortarmq topics set %[1]s delivery_max_attempts=32 retry_backoff_base_ms=2s retry_backoff_max_ms=75m",
+				shellWord(queue), s.Value))
+		}
+	}
+}
+
+// queuesWithSchedules returns the queues in which the app may have made one.
+func (a *App) queuesWithSchedules(ctx context.Context, served []string) []string {
+	queues := slices.Concat(a.knownQueues(), served, []string{defaultQueue})
+	// Elsewhere only a name tells the app's schedules from those of others. One
+	// page keeps a worker's start quick.
+	var page api.AllSchedules
+	if a.opt.Name != "" {
+		_ = hooks.Send(ctx, a.c, endpoint.AllSchedules.At().Request, &page)
+	}
+	for _, s := range page.Items {
+		if _, ok := a.routes[s.Name]; ok {
+			queues = append(queues, s.Topic)
+		}
+	}
+	slices.Sort(queues)
+	return slices.Compact(queues)
+}
+
+// hasMade reports whether s looks as declareSchedule leaves it.
+func (a *App) hasMade(s *api.Schedule) bool {
+	owner := ""
+	for _, h := range s.Headers {
+		if h.Name == appHeader {
+			owner = h.Value
+		}
+	}
+	return owner == a.opt.Name && s.Name == s.Task && s.Value == "{}"
+}
+
+var safeInShell = regexp.MustCompile(`^[\w./:-]+$`)
+
+func shellWord(text string) string {
+	if safeInShell.MatchString(text) {
+		return text
+	}
+	return "'" + strings.ReplaceAll(text, "'", `'\''`) + "'"
+}

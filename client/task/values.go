@@ -1,0 +1,155 @@
+package task
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"reflect"
+
+	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/client/task/internal/roundtrip"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// The places of values, as messages name them.
+const (
+	argumentsPlace = "arguments"
+	resultPlace    = "result"
+)
+
+func stepPlace(name string) string   { return fmt.Sprintf("step %q", name) }
+func signalPlace(name string) string { return fmt.Sprintf("signal %q", name) }
+
+func encode(s strictness, place string, marshal func(any) ([]byte, *roundtrip.Loss, error), pointer any) ([]byte, error) {
+	text, loss, err := marshal(pointer)
+	if loss != nil {
+		err = s.tell(place, loss)
+	}
+	return text, err
+}
+
+func checkSize(text []byte, limit int) error {
+	if len(text) > limit {
+		return fmt.Errorf("it has %d bytes, and may have %d", len(text), limit)
+	}
+	return nil
+}
+
+func encodeArgs[Args any](s strictness, args Args) ([]byte, error) {
+	wrong := func(err error) error { return fmt.Errorf("mortarmq: the arguments of task %q: %w", s.task, err) }
+	if err := validate(&args); err != nil {
+		return nil, wrong(err)
+	}
+	value, loss, err := roundtrip.Marshal(&args)
+	switch {
+	case err != nil:
+		return nil, wrong(err)
+	case string(value) == "null": // a nil map
+		return []byte("{}"), nil
+	case value[0] != '{':
+		return nil, wrong(errors.New("they are no object in JSON"))
+	case loss != nil:
+		return value, s.tell(argumentsPlace, loss)
+	}
+	return value, nil
+}
+
+func encodeResult[Result any](s strictness, result Result) ([]byte, error) {
+	if _, ok := any(result).(None); ok {
+		return nil, nil
+	}
+	// Each failure is a Reject: a retry would do the work again, and end alike.
+	value, loss, err := roundtrip.MarshalValue(&result)
+	if len(value) > client.MaxJobResult {
+		err = errors.New(wire.ResultTooLarge(len(value)))
+	}
+	if err != nil {
+		return nil, client.Reject(fmt.Errorf("the task has run, but its result cannot be stored: %w", err))
+	}
+	if loss == nil {
+		return value, nil
+	}
+	if err := s.tell(resultPlace, loss); err != nil {
+		return nil, client.Reject(fmt.Errorf("the task has run, but its result is refused: %w", err))
+	}
+	return value, nil
+}
+
+// encodeSignal assumes that the job reads the value with the type that it has
+// here. The job itself warns of what another type loses.
+func encodeSignal(s strictness, signal string, value any) ([]byte, error) {
+	if value == nil {
+		return []byte("null"), nil
+	}
+	typed := reflect.New(reflect.TypeOf(value))
+	typed.Elem().Set(reflect.ValueOf(value))
+	return encode(s, signalPlace(signal), roundtrip.MarshalValue, typed.Interface())
+}
+
+// unknownError says that a newer worker may understand a job's arguments.
+type unknownError struct{ error }
+
+// decodeArgs refuses no loss once the workflow has begun, because that would
+// leave its work half done.
+func decodeArgs[Args any](s strictness, value []byte, hasBegun bool) (args Args, err error) {
+	var losses []*roundtrip.Loss
+	if len(value) > 0 {
+		args, losses, err = roundtrip.Unmarshal[Args](value)
+	}
+	if err != nil || len(losses) > 0 {
+		if name, ok := findUnknownArgument[Args](value); ok {
+			return args, unknownError{fmt.Errorf("unknown argument %q", name)}
+		}
+	}
+	for _, loss := range losses {
+		switch {
+		case hasBegun || !s.isStrict():
+			s.warn(argumentsPlace, loss)
+		case loss.IsUnknownField:
+			return args, unknownError{s.describe(argumentsPlace, loss)}
+		default:
+			return args, s.describe(argumentsPlace, loss)
+		}
+	}
+	if err == nil {
+		err = validate(&args)
+	}
+	return args, err
+}
+
+// findUnknownArgument tries each top-level field alone, because the decoder
+// does not say how deep an unknown field is.
+func findUnknownArgument[Args any](value []byte) (name string, ok bool) {
+	var fields map[string]json.RawMessage
+	_ = json.Unmarshal(value, &fields) // the caller has that error
+	for name := range fields {
+		alone, _ := json.Marshal(map[string]any{name: nil})
+		if _, losses, _ := roundtrip.Unmarshal[Args](alone); len(losses) > 0 {
+			return name, true
+		}
+	}
+	return "", false
+}
+
+func validate(args any) error {
+	if v, ok := args.(interface{ Validate() error }); ok {
+		return v.Validate()
+	}
+	return nil
+}
+
+// decodeValue only warns of a loss, because a stored value cannot be sent
+// again. what names the value in an error.
+func decodeValue[T any](s strictness, place, what string, text []byte) (value T, err error) {
+	if _, none := any(&value).(*None); none || len(text) == 0 {
+		return value, nil
+	}
+	value, losses, err := roundtrip.Unmarshal[T](text)
+	if err != nil {
+		return value, fmt.Errorf("mortarmq: %s: %w", what, err)
+	}
+	for _, loss := range losses {
+		s.warn(place, loss)
+	}
+	return value, nil
+}

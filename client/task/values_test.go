@@ -1,0 +1,155 @@
+//go:build linux || darwin
+
+package task_test
+
+import (
+	"context"
+	"fmt"
+	"math/big"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/mortarmq/mortarmq/broker/brokertest"
+	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/client/task"
+	"github.com/mortarmq/mortarmq/wire/api"
+)
+
+type object = map[string]any
+
+// wantTold checks for a refusal if strict, and otherwise for one warning.
+func wantTold(t *testing.T, strict bool, err error, log *lines, text string) {
+	t.Helper()
+	if strict {
+		wantText(t, err, text)
+	} else if err != nil || strings.Count(log.String(), text) != 1 {
+		t.Errorf("got %v and the log %q, want one warning with %q", err, log, text)
+	}
+}
+
+// Goal: a value that would change is refused or warned of once, in each place,
+// and no refusal repeats an effect. A task overrides its app.
+func TestChangedValues(t *testing.T) {
+	type price struct{ cents int }
+	for _, strict := range []bool{false, true} {
+		for _, place := range []string{"arguments", "result", "step", "signal"} {
+			t.Run(fmt.Sprint(place, strict), func(t *testing.T) {
+				ctx, at := t.Context(), map[string]price{place: {990}}
+				app, log := newApp(brokertest.Start(t).Client(), task.AppOptions{Strict: !strict})
+				bill := task.Define[price, price]("bill", task.Options{Strict: &strict, Attempts: 3, Backoff: client.NoBackoff})
+				var runs atomic.Int32
+				bill.Handle(app, func(ctx context.Context, _ price) (price, error) {
+					_, _ = task.Step(ctx, fmt.Sprint("charge", runs.Add(1)), func(context.Context) (price, error) { return at["step"], nil })
+					return at["result"], nil
+				})
+				work(t, app)
+				for range 2 {
+					job, err := bill.Publish(ctx, app, at["arguments"], task.PublishOptions{})
+					if err == nil {
+						_, err = job.Result(ctx)
+					}
+					if err == nil {
+						err = must(bill.Publish(ctx, app, price{}, task.PublishOptions{Delay: time.Hour})).Signal(ctx, "paid", at["signal"])
+					}
+					wantTold(t, strict, err, log, "task bill: "+place)
+				}
+				if runs.Load() > 2 {
+					t.Errorf("2 jobs had %d runs", runs.Load())
+				}
+			})
+		}
+	}
+}
+
+// Goal: a big.Int is equal after each place.
+func TestBigInt(t *testing.T) {
+	type amount struct{ Wei big.Int }
+	for _, strict := range []bool{false, true} {
+		app, log := newApp(brokertest.Start(t).Client(), task.AppOptions{Strict: strict})
+		pay := task.Define[amount, amount]("pay", task.Options{Attempts: 1})
+		pay.Handle(app, func(ctx context.Context, a amount) (amount, error) {
+			saved, _ := task.Step(ctx, "save", func(context.Context) (amount, error) { return a, nil })
+			tip, _, err := task.WaitForSignal[amount](ctx, "tip", task.SignalOptions{})
+			return amount{*new(big.Int).Add(&saved.Wei, &tip.Wei)}, err
+		})
+		work(t, app)
+		large := amount{*new(big.Int).Lsh(big.NewInt(1), 70)}
+		job := must(pay.Publish(t.Context(), app, large, task.PublishOptions{}))
+		wantText(t, job.Signal(t.Context(), "tip", large), "<nil>")
+		if total, err := job.Result(t.Context()); total.Wei.String() != "2361183241434822606848" || log.String() != "" {
+			t.Errorf("got %v, %v, and the log %q", &total.Wei, err, log)
+		}
+	}
+}
+
+// Goal: a strict worker declines a new field of an argument, unless the workflow
+// has begun. Each other reader warns.
+func TestUnknownFields(t *testing.T) {
+	newer, older := task.Define[object, sum]("refund", task.Options{}), task.Define[sum, object]("refund", task.Options{})
+	ctx, c := t.Context(), brokertest.Start(t).Client()
+	deploy := func(strict bool) (task.Job[sum], *lines, func()) {
+		app, log := newApp(c, task.AppOptions{Strict: strict})
+		older.Handle(app, func(ctx context.Context, _ sum) (object, error) {
+			_, _, err := task.WaitForSignal[sum](ctx, "go", task.SignalOptions{})
+			return object{"Fee": 1}, err
+		})
+		stop := work(t, app)
+		return must(newer.Publish(ctx, app, object{"Unit": object{"Percent": 10}}, task.PublishOptions{})), log, stop
+	}
+	rests := func(j api.Job) bool { return j.Suspended || j.Error != "" }
+	begun, lax, stop := deploy(false)
+	await(t, begun, rests)
+	wantText(t, lax, `msg="task refund: arguments: \"Percent\": this field is unknown`)
+	stop()
+
+	declined, strict, _ := deploy(true)
+	wantText(t, await(t, declined, rests).Error, `"Percent": this field is unknown`)
+	wantText(t, strict, "waits for a newer worker")
+	wantText(t, begun.Signal(ctx, "go", object{"By": "anna"}), "<nil>")
+	must(begun.Result(ctx))
+	wantText(t, strict, `msg="task refund: arguments: \"Percent\"`)
+	wantText(t, strict, `signal \"go\": \"By\"`)
+	wantText(t, lax, `result: \"Fee\"`)
+}
+
+// Goal: a worker sees that its own type rounds what the publisher has kept.
+func TestRoundedArgument(t *testing.T) {
+	for _, strict := range []bool{false, true} {
+		app, log := newApp(nil, task.AppOptions{Strict: strict})
+		task.Define[object, int]("ban", task.Options{}).Handle(app, func(context.Context, object) (int, error) { return 0, nil })
+		_, err := task.Define[map[string]int64, int]("ban", task.Options{}).Test(t.Context(), app, map[string]int64{"id": 1<<53 + 1})
+		wantTold(t, strict, err, log, "would be rounded")
+	}
+}
+
+// Goal: Task.Test tells of what a broker would refuse.
+func TestLimitsInTest(t *testing.T) {
+	const day = 24 * time.Hour
+	for want, c := range map[string]struct {
+		opt                      task.Options
+		child                    task.PublishOptions
+		wait                     time.Duration
+		progressSize, signalSize int
+	}{
+		"backoff_max must be":   {opt: task.Options{BackoffMax: 2 * day}},
+		"every must be":         {opt: task.Options{Every: time.Millisecond}},
+		"attempts must be":      {child: task.PublishOptions{Attempts: 1001}},
+		"400 days for one wait": {wait: 401 * day},
+		"may have 1024":         {progressSize: 1024},
+		"may have 65536":        {signalSize: 65537},
+	} {
+		for _, strict := range []bool{false, true} {
+			app, log := newApp(nil, task.AppOptions{Strict: strict})
+			report := task.Define[task.None, int]("report", c.opt)
+			report.Handle(app, func(ctx context.Context, _ task.None) (int, error) {
+				_ = task.Wait(ctx, "pause", c.wait)
+				_, _ = add.Call(ctx, "add", sum{}, task.ChildOptions{PublishOptions: c.child})
+				return 0, task.Progress(ctx, strings.Repeat("x", c.progressSize))
+			})
+			_, err := report.Test(t.Context(), app, task.None{}, api.Signal{Name: "go", Value: []byte(strings.Repeat("1", c.signalSize))})
+			wantTold(t, strict, err, log, want)
+		}
+	}
+}
