@@ -59,7 +59,7 @@ func (a *App) queuesWithSchedules(ctx context.Context, served []string) []string
 	// page keeps a worker's start quick.
 	var page api.AllSchedules
 	if a.opt.Name != "" {
-		_ = hooks.Send(ctx, a.c, endpoint.AllSchedules.At().Request, &page)
+		_ = hooks.Send(ctx, a.c, endpoint.NewRequest(endpoint.AllSchedules, endpoint.At()), &page)
 	}
 	for _, s := range page.Items {
 		if _, ok := a.routes[s.Name]; ok {
