@@ -21,8 +21,8 @@ func (a *App) warnOfLeftovers(ctx context.Context, served []string) {
 	for _, queue := range a.queuesWithSchedules(ctx, served) {
 		schedules, _ := a.c.Schedules(ctx, queue)
 		for _, s := range schedules {
-			// Another program of the app may have a task that this one lacks. But
-			// not in a queue of this worker, which would decline its jobs.
+			// Another program of the app may have a task that this one lacks.
+			// But not in a queue of this worker, which would decline its jobs.
 			r, isKnown := a.routes[s.Name]
 			isOurConcern := isKnown || slices.Contains(served, queue)
 			if isOurConcern && a.hasMade(&s) && !s.Paused && !r.isScheduledIn(queue) {

@@ -22,8 +22,8 @@ import (
 // for another one times out, or fails if it has no timeout. A job has one
 // attempt, Middleware.Run is not called, and Current is nil.
 //
-// An option, a wait, a signal or a progress beyond the broker's limits fails the
-// test of a strict task. Any other task gets a warning.
+// An option, a wait, a signal or a progress beyond the broker's limits fails
+// the test of a strict task. Any other task gets a warning.
 func (t *Task[Args, Result]) Test(ctx context.Context, app *App, args Args, signals ...api.Signal) (result Result, err error) {
 	m, err := t.message(app, args, &PublishOptions{})
 	if err != nil {

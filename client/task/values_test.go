@@ -84,8 +84,8 @@ func TestBigInt(t *testing.T) {
 	}
 }
 
-// Goal: a strict worker declines a new field of an argument, unless the workflow
-// has begun. Each other reader warns.
+// Goal: a strict worker declines a new field of an argument, unless the
+// workflow has begun. Each other reader warns.
 func TestUnknownFields(t *testing.T) {
 	newer, older := task.Define[object, sum]("refund", task.Options{}), task.Define[sum, object]("refund", task.Options{})
 	ctx, c := t.Context(), brokertest.Start(t).Client()
