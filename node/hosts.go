@@ -7,6 +7,7 @@ import (
 	"github.com/mortarmq/mortarmq/net"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/inspect"
+	"github.com/mortarmq/mortarmq/node/internal/cluster"
 	"github.com/mortarmq/mortarmq/node/internal/host"
 	"github.com/mortarmq/mortarmq/node/internal/scheduler"
 	"github.com/mortarmq/mortarmq/node/machine"
@@ -51,6 +52,8 @@ func (h nodeHost) Identify() bool {
 
 // clusterHost is the node as cluster.Host.
 type clusterHost struct{ nodeHost }
+
+func (h clusterHost) Sessions() cluster.Sessions { return h.sessions }
 
 func (h clusterHost) Applying() bool                    { return h.applying.left > 0 }
 func (h clusterHost) ApplyCommitted()                   { h.applyCommitted() }
@@ -98,6 +101,8 @@ func (h repairHost) FailFile(path string, err disk.Errno) {
 
 // operatorHost is the node as operator.Host and scheduler.Host.
 type operatorHost struct{ nodeHost }
+
+func (h operatorHost) IndexIsFull() bool { return h.sessions.IndexIsFull() }
 
 func (h operatorHost) Inspector() *inspect.Inspector { return h.inspector }
 func (h operatorHost) Stopping() bool                { return h.drain.active }

@@ -5,7 +5,6 @@ import (
 	"math"
 
 	"github.com/mortarmq/mortarmq/clock"
-	"github.com/mortarmq/mortarmq/disk"
 	"github.com/mortarmq/mortarmq/sim/internal/stage"
 	"github.com/mortarmq/mortarmq/sim/plan"
 	"github.com/mortarmq/mortarmq/sim/simdisk"
@@ -78,12 +77,14 @@ func (e *Enumeration) survey(p *plan.Plan, limit int) (points []CrashPoint) {
 		count := 0
 		q := p.WithPowerLoss(id, math.MaxInt32, 0)
 		q.Expect = plan.ExpectHeld
-		r := Run(q, Options{beforeEffect: func(n *simNode, r *disk.Request) {
-			if n.slot != id-1 {
+		r := Run(q, Options{beforeEffect: func(node int, point func() CrashPoint) {
+			if node != id {
 				return
 			}
 			if count++; count <= limit {
-				points = append(points, CrashPoint{Node: id, Effect: count, At: n.w.Now, What: n.disk.Describe(r), Window: n.window(), disk: n.disk.Clone()})
+				next := point()
+				next.Effect = count
+				points = append(points, next)
 			}
 		}})
 		if e.Effects += count; !e.holds(q, r) {

@@ -309,7 +309,9 @@ func (n *simNode) advanceDisk() {
 // countDown counts an effect, and reports whether the node crashed before it.
 func (n *simNode) countDown(r *disk.Request) bool {
 	if f := n.w.options.beforeEffect; f != nil {
-		f(n, r)
+		f(n.slot+1, func() CrashPoint {
+			return CrashPoint{Node: n.slot + 1, At: n.w.Now, What: n.disk.Describe(r), Window: n.window(), disk: n.disk.Clone()}
+		})
 	}
 	window, list, due := n.window(), n.crashes.countdowns, -1
 	for i := range list {

@@ -4,7 +4,6 @@ import (
 	"slices"
 
 	"github.com/mortarmq/mortarmq/clock"
-	"github.com/mortarmq/mortarmq/disk"
 	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
@@ -27,8 +26,9 @@ type Options struct {
 	// instead of reporting it as a broken property.
 	Panics bool
 
-	// beforeEffect sees each effect on a disk while a countdown runs.
-	beforeEffect func(*simNode, *disk.Request)
+	// beforeEffect sees each effect on a disk while a countdown runs. It
+	// gets no simNode, or importers would compile the containers of all nodes.
+	beforeEffect func(node int, point func() CrashPoint)
 }
 
 // world is one run: the nodes, their clients, the network between them, and

@@ -6,7 +6,6 @@ import (
 
 	"github.com/mortarmq/mortarmq/checker"
 	"github.com/mortarmq/mortarmq/clock"
-	"github.com/mortarmq/mortarmq/node"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/node/machine"
@@ -53,7 +52,6 @@ type actorNode struct{ n *simNode }
 
 func (a actorNode) Name() string                 { return a.n.net.Name() }
 func (a actorNode) Addr() string                 { return a.n.addr() }
-func (a actorNode) Process() *node.Node          { return a.n.process }
 func (a actorNode) Serving() bool                { return a.n.serving() }
 func (a actorNode) Stopping() bool               { return a.n.stopping }
 func (a actorNode) Incarnation() int             { return a.n.incarnation }
@@ -63,6 +61,13 @@ func (a actorNode) Uptime() clock.Instant        { return a.n.uptime() }
 func (a actorNode) Wall() clock.WallMillis       { return a.n.clock.Read().Wall }
 func (a actorNode) Query(q inspect.Query) uint64 { return a.n.query(q) }
 func (a actorNode) WantTurn()                    { a.n.wantTurn() }
+
+func (a actorNode) Process() actor.Process {
+	if a.n.process == nil {
+		return nil // and not an interface that holds a nil pointer
+	}
+	return a.n.process
+}
 
 func (a actorNode) FillDisk(free int64, span clock.Duration) { a.n.fillDisk(free, span) }
 

@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/clock/osclock"
 	"github.com/mortarmq/mortarmq/disk"
 	"github.com/mortarmq/mortarmq/internal/calendar"
@@ -87,7 +88,7 @@ type Driver struct {
 	serving  chan struct{}
 	peers    *tcp.Listener // nil for a single node
 	relay    *relay.Relay  // likewise
-	node     *node.Node
+	node     core
 	queries  queryInbox
 	calls    calls
 	token    loopToken
@@ -97,6 +98,14 @@ type Driver struct {
 	opened   time.Time
 
 	users atomic.Pointer[access.Users] // that the node has not got yet
+}
+
+// core is the part of a node.Node that the driver uses. With the type itself in
+// Driver, each importer would compile all of the node's generic containers.
+type core interface {
+	Turn(now clock.Reading, in []node.Input, out *node.Effects)
+	Ready() bool
+	Routes() node.Routes
 }
 
 // Open takes the port and then the data directory, which it makes if it is

@@ -11,7 +11,6 @@ import (
 	"github.com/mortarmq/mortarmq/node/internal/repair"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/replica"
-	"github.com/mortarmq/mortarmq/node/session"
 	"github.com/mortarmq/mortarmq/node/store"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -89,11 +88,17 @@ type Cluster interface {
 	Routes() Routes
 }
 
+// Sessions is the part of session.Sessions that a cluster uses.
+type Sessions interface {
+	SetLeader(id uint16, epoch op.Epoch, addr string) (changed bool)
+	ReadOnlyText() string
+}
+
 // Host is the node as its cluster needs it.
 type Host interface {
 	host.Node
 	host.Proposer
-	Sessions() *session.Sessions
+	Sessions() Sessions
 	// Accepts reports whether the node serves and accepts changes.
 	Accepts() bool
 	// Pending returns how many ops the node has proposed and not applied.

@@ -97,7 +97,7 @@ func (s *Scheduler) Op(topic machine.TopicView, of *machine.Schedule, c *op.Sche
 	if !of.AllowOverlap {
 		o.Name = []byte(wire.ScheduleJobName(of.Name))
 	}
-	o.Unindexed = s.node.Sessions().IndexIsFull()
+	o.Unindexed = s.node.IndexIsFull()
 	if s.node.NeedsQuorum() {
 		o.Flags |= op.FlagQuorum
 	}

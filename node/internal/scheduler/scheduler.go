@@ -38,7 +38,7 @@ type Host interface {
 	host.Proposer
 	// Accepts reports whether the node leads, and its log takes ops.
 	Accepts() bool
-	Sessions() *session.Sessions
+	IndexIsFull() bool
 	// Stopping reports whether the drain has begun.
 	Stopping() bool
 	// NeedsQuorum reports whether messages get op.FlagQuorum.

@@ -3,8 +3,8 @@ package actor
 import (
 	"github.com/mortarmq/mortarmq/checker"
 	"github.com/mortarmq/mortarmq/clock"
-	"github.com/mortarmq/mortarmq/node"
 	"github.com/mortarmq/mortarmq/node/inspect"
+	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/sim/internal/waiver"
 )
@@ -29,12 +29,18 @@ type World interface {
 	CheckKept(group op.GroupID, breaks []checker.Break, alone bool)
 }
 
+// Process is what actors read of a running node.Node.
+type Process interface {
+	Machine() *machine.Machine
+	Pending() int
+}
+
 // Node is a machine that runs the broker. Two are equal if they are the same
 // machine.
 type Node interface {
-	Name() string        // of its host
-	Addr() string        // for clients
-	Process() *node.Node // nil while it is down
+	Name() string     // of its host
+	Addr() string     // for clients
+	Process() Process // nil while it is down
 	Serving() bool
 	Stopping() bool // for the end of the run
 	Incarnation() int
