@@ -1,5 +1,5 @@
 # The things that one types. `make` alone lists them.
-.PHONY: help build run test short race lint sim planted scenarios ci nightly
+.PHONY: help build run test short race lint sim planted scenarios ci full nightly
 
 help: ## list these
 	@grep -E '^[a-z]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | sort
@@ -19,8 +19,8 @@ short: ## the tests that take seconds, and style
 race: ## the tests of what has goroutines, under the race detector
 	go test -race -short ./disk/... ./net/... ./client/... ./broker/... ./node/driver/... ./node/admin/... ./cmd/mortarmq/...
 
-lint: ## vet and staticcheck
-	bash .ci/run lint
+lint: ## format, style, types and linters
+	bash .ci/run quick
 
 sim: ## 100 seeds of the simulator
 	go run ./cmd/sim --seeds 1..100
@@ -34,6 +34,9 @@ scenarios: ## the regressions
 ci: ## everything that must hold before a change lands
 	bash .ci/run
 
-nightly: ## the same, with fresh seeds, fuzzing and long property tests
+full: ## that, and the slow tests, frameworks and planted bugs
+	bash .ci/run full
+
+nightly: ## all of that, with fresh seeds, fuzzing and long property tests
 	bash .ci/run nightly
 	bash .ci/seeds

@@ -10,12 +10,42 @@ concurrency:
   group: check-${{ github.ref }}
   cancel-in-progress: true
 jobs:
-  everything:
+  plan:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 5
+    outputs:
+      steps: ${{ steps.list.outputs.steps }}
+    steps:
+      - uses: actions/checkout@v4
+      # A pull request gets the steps of every change, and main gets all.
+      - id: list
+        shell: bash
+        env:
+          LEVEL: ${{ github.event_name == 'push' && 'full' || '' }}
+        run: .ci/run --list "$LEVEL" | jq -Rnr '"steps=\([inputs])"' >>"$GITHUB_OUTPUT"
+  step:
+    needs: plan
+    strategy:
+      fail-fast: false
+      matrix:
+        step: ${{ fromJSON(needs.plan.outputs.steps) }}
     runs-on: ubuntu-24.04
     timeout-minutes: 40
+    env:
+      MORTARMQ_SLOW_TESTS: ${{ github.event_name == 'push' && '1' || '' }}
     steps:
       - uses: actions/checkout@v4
         with:
           fetch-depth: 0 # internal/compat builds the last release
       - uses: ./.github/actions/prepare
-      - run: bash .ci/run
+      - run: bash .ci/run ${{ matrix.step }}
+  # The one check that a protected branch has to require.
+  everything:
+    needs: step
+    if: always()
+    runs-on: ubuntu-24.04
+    timeout-minutes: 5
+    steps:
+      - env:
+          RESULT: ${{ needs.step.result }}
+        run: test "$RESULT" = success

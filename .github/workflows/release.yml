@@ -8,13 +8,13 @@ permissions:
 jobs:
   release:
     runs-on: ubuntu-24.04
-    timeout-minutes: 60
+    timeout-minutes: 120
     steps:
       - uses: actions/checkout@v4
         with:
           fetch-depth: 0 # the version that the programs tell comes from the tag
       - uses: ./.github/actions/prepare
-      - run: bash .ci/run
+      - run: bash .ci/run full
       - uses: azure/setup-helm@v4
       - uses: goreleaser/goreleaser-action@v6
         with:

@@ -1,7 +1,7 @@
 // Package testtime keeps `go test ./...` short. Only tests import it.
 //
 // Tests that mostly wait overlap. Those that take many seconds need the
-// variable MORTARMQ_SLOW_TESTS, which CI sets, and never run with -short
-// unless they only wait. Work that seldom finds more needs MORTARMQ_LONG_TESTS,
-// which is set every night.
+// variable MORTARMQ_SLOW_TESTS, which `.ci/run full` sets, and never run with
+// -short unless they only wait. Work that seldom finds more needs
+// MORTARMQ_LONG_TESTS, which is set every night.
 package testtime

@@ -28,8 +28,8 @@ func isSet(variable string) bool {
 	return on
 }
 
-// IsSlow reports whether the slow tests are switched on, as they are in CI, or
-// -run has chosen the tests. -short switches them off in any case.
+// IsSlow reports whether the slow tests are switched on, or -run has chosen the
+// tests. -short switches them off in any case.
 func IsSlow() bool { return !testing.Short() && isAskedFor() }
 
 func isAskedFor() bool {

@@ -1,0 +1,203 @@
+# The steps of .ci/run, which says what level has which. Each can run alone.
+# A step fails if any of its commands does, but the remaining ones still run.
+# shellcheck shell=bash disable=SC2154 # .ci/run sets tmp and draw
+
+out=sim-failures/$(git rev-parse --short=8 HEAD 2>/dev/null || echo unknown)
+staticcheck=honnef.co/go/tools/cmd/staticcheck@v0.8.2
+
+# from_apt PROGRAM installs the package of that name unless the program is there.
+from_apt() {
+  command -v "$1" >/dev/null || { apt-get update -qq && apt-get install -y -qq --no-install-recommends "$1"; } >/dev/null
+}
+
+# compile ARGUMENT... fills the build cache with packages and their tests. The
+# compiler is faster with a high GOGC, which the tests must not inherit.
+compile() { GOGC=400 go list -export -test "$@" >/dev/null; }
+
+# tagged TAG prints the packages that have files for a build tag.
+tagged() { grep -rlE "^//go:build.*$1" --include='*.go' --exclude-dir=bin . | xargs -n1 dirname | sort -u; }
+
+vet_for() {
+  echo "$1"
+  GOOS=${1%/*} GOARCH=${1#*/} CGO_ENABLED=0 go vet ./...
+}
+
+# `go run` keeps the program in the build cache.
+sim() { go run ./cmd/sim --out "$out" "$@"; }
+
+# fresh_seeds FIRST LAST runs a part of the thousand seeds that were drawn.
+fresh_seeds() {
+  local base=$((draw % 1000000 * 1000))
+  echo "seeds $((base + $1))..$((base + $2))"
+  sim --workers 2 --seeds "$((base + $1))..$((base + $2))"
+}
+
+# enumerate STATES tries that many states of the disk at each effect of the short plans.
+enumerate() {
+  for plan in scenarios/short_*.txt; do
+    echo "$plan"
+    sim --replay "$plan" --enumerate --states "$1" --workers 2 | grep -v '^cut short'
+  done
+}
+
+# Without the overlay, each test binary would build itself a second time.
+test_planted() { go test -tags faults -overlay "$(go run ./internal/planted/mkoverlay)" "$@"; }
+
+# race PACKAGE... includes the slow tests that only wait.
+race() {
+  compile -race "$@"
+  MORTARMQ_SLOW_TESTS=1 go test -race -short "$@"
+}
+
+## quick
+
+step_compile() { compile ./...; }
+
+step_format() { diff /dev/null <(gofmt -l . 2>&1); }
+
+step_style() {
+  go test . ./internal/planted/...
+  go test ./internal/compat -run GoAPI -count=1
+}
+
+step_lint_go() {
+  go vet ./...
+  go run $staticcheck ./...
+  go -C bench vet .
+  go -C bench run $staticcheck .
+}
+
+step_lint_scripts() {
+  from_apt shellcheck
+  shellcheck .ci/* bench/install-peers
+
+  go run github.com/rhysd/actionlint/cmd/actionlint@v1.7.12 .github/workflows/*.yml docs/design/ci/farm-workflow.yml
+  go run github.com/google/yamlfmt/cmd/yamlfmt@v0.17.2 -dry -quiet docs/design/ci/farm-job.yml # fails unless it is YAML
+
+  from_apt npm
+  local js=${XDG_CACHE_HOME:-$HOME/.cache}/mortarmq-console
+  npm install --silent --prefix "$js" --prefer-offline --ignore-scripts --no-audit --no-fund typescript@5.9.3 oxlint@1.20.0
+  "$js/node_modules/.bin/tsc" -p internal/console
+  "$js/node_modules/.bin/oxlint" -D correctness -D suspicious -D eqeqeq -D no-eval internal/console/ui
+}
+
+step_lint_libraries() {
+  .ci/clients python_lint
+  .ci/clients typescript_lint
+  .ci/examples lint
+}
+
+## every change
+
+step_tests() {
+  if [ -n "${MORTARMQ_SLOW_TESTS:-}" ]; then
+    from_apt chromium || echo "chromium cannot be installed, so the tests of pages will be skipped"
+  fi
+  go test ./...
+}
+
+step_race() { race ./client ./client/admin ./client/task ./broker/... ./node/driver/... ./disk/... ./net/tcp; }
+
+step_crash() { go test ./cmd/mortarmqd -run TestKill -count=1 -crash.kills 8 -crash.messages 100000 -crash.seed "$draw"; }
+
+step_libraries() { .ci/clients libraries; }
+
+step_determinism() {
+  sim --check-determinism --seeds 1..20 | grep -v ^deterministic
+  sim --check-determinism --seeds 1..10 --cluster | grep -v ^deterministic
+}
+
+step_seeds() { fresh_seeds 0 99; }
+
+## full
+
+# The network of the systems whose poller net/tcp does not use.
+step_portable() { go test -tags portable ./net/tcp ./client; }
+
+# The cache has the results of the step race. client/core starts no goroutine.
+step_race_more() {
+  # shellcheck disable=SC2046 # a list
+  race $(go list ./client/... | grep -v /client/core) ./node/admin/... ./gateway/... ./net/... ./cmd/mortarmq/...
+  # The daemon's other tests weigh memory or count scrapes, which the race detector changes.
+  go test -race -short ./cmd/mortarmqd -run 'TestKill|TestStopsClean|TestGroupKilled'
+}
+
+step_unsettled() { go test ./cmd/mortarmqd -run TestUnsettled -count=1 -v -unsettled.messages 1000000; }
+
+step_outbox() { .ci/outbox; }
+
+step_http() { .ci/http; }
+
+step_examples() { .ci/examples; }
+
+step_frameworks() { .ci/clients frameworks; }
+
+step_deploy() { .ci/deploy; }
+
+step_lint_variants() {
+  tagged faults | xargs go vet -tags faults
+  tagged nextformat | xargs go vet -tags nextformat
+  vet_for windows/amd64
+}
+
+step_power_loss() { enumerate 4; }
+
+step_more_seeds() { fresh_seeds 100 199; }
+
+step_coverage() { MORTARMQ_LONG_TESTS=1 go test ./sim -run '^TestCoverage$' -timeout 1h; }
+
+step_planted() {
+  # A bug that its noted seeds no longer catch is searched for in up to a thousand.
+  test_planted ./sim ./node ./node/replica -run Planted -short -timeout 1h
+  test_planted ./scenarios -run ScenariosSee -timeout 1h
+}
+
+step_next_format() {
+  go test -tags nextformat ./node/op ./node/format/... -timeout 1h
+  go test -tags nextformat ./scenarios -run Scenarios/cluster_rolling_upgrade -timeout 1h
+}
+
+## nightly
+
+step_nightly_vet() {
+  go vet -tags faults ./...
+  go vet -tags nextformat ./...
+  for platform in darwin/arm64 linux/arm64 linux/386; do vet_for "$platform"; done
+}
+
+step_nightly_tests() {
+  race ./client/core
+  MORTARMQ_LONG_TESTS=1 go test ./... -timeout 1h
+}
+
+step_nightly_clients() {
+  .ci/http nightly
+  .ci/examples nightly
+  .ci/clients nightly
+  .ci/sqs-suites
+  .ci/deploy nightly
+  .ci/outbox nightly
+}
+
+step_nightly_models() {
+  # A start that destroys both slots of the superblock takes 4000 checks to find.
+  go test ./node/store ./node/store/segment -count=1 -timeout 2h -rapid.checks=4000
+  local models
+  models=$(grep -rlE '^[[:space:]]"pgregory.net/rapid"$' --include='*_test.go' . | xargs -n1 dirname | sort -u | grep -v '^./node/store')
+  # shellcheck disable=SC2086 # a list
+  go test $models -count=1 -timeout 2h -rapid.checks=1000
+}
+
+step_nightly_fuzz() {
+  grep -roE '^func Fuzz[A-Za-z0-9_]+' --include='*_test.go' . | while IFS=: read -r file name; do
+    go test "$(dirname "$file")" -run '^$' -fuzz "^${name#func }\$" -fuzztime 20s -fuzzminimizetime 0
+  done
+}
+
+step_nightly_simulator() {
+  test_planted ./sim ./node ./node/replica -run Planted -timeout 3h # each bug from five starts
+  enumerate 1024
+  go build -race -o "$tmp/sim-race" ./cmd/sim
+  sim --check-determinism --other-program "$tmp/sim-race" --seeds 1..200
+  sim --check-determinism --other-program "$tmp/sim-race" --seeds 1..100 --cluster
+}
