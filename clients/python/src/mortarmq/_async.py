@@ -98,10 +98,17 @@ class AsyncQueue:
             return None
 
     async def signal(
-        self, name: str, signal: str, value: object = None, *, id: str | None = None
+        self,
+        name: str,
+        signal: str,
+        value: object = None,
+        *,
+        id: str | None = None,
+        type: Any = None,
     ) -> None:
         """Send a signal to the job that has a name, which tasks call `unique`."""
-        await self._call("POST", "/jobs/signal", {"name": name}, signal_body(signal, value, id))
+        body = signal_body(self._connection.strictness, signal, value, id, type)
+        await self._call("POST", "/jobs/signal", {"name": name}, body)
 
     async def jobs(
         self,

@@ -31,7 +31,7 @@ class Strictness:
     ) -> None:
         """Raise `error`, or else warn. A place is such as "argument x", and `path` is within it."""
         if self.is_strict:
-            raise error(self._text(place + path, problem, cure))
+            raise error(self.text(place + path, problem, cure))
         self.warn(place, problem, f"{cure} (a strict task refuses this)", path=path)
 
     def warn(self, place: str, problem: str, cure: str, *, path: str = "") -> None:
@@ -40,7 +40,8 @@ class Strictness:
         key = _NUMBER.sub("", place) if place.startswith(("step ", "signal ")) else place
         mine = object()  # of threads that race, only one finds its own
         if len(self._warned) < _PLACES_MAX and self._warned.setdefault(key, mine) is mine:
-            log.warning("%s", self._text(place + path, problem, cure))
+            log.warning("%s", self.text(place + path, problem, cure))
 
-    def _text(self, place: str, problem: str, cure: str) -> str:
-        return f"{self._prefix}{place}: {problem}: {cure}"
+    def text(self, *parts: str) -> str:
+        """Join a place, its problem and the cure, behind the name of the task."""
+        return self._prefix + ": ".join(parts)

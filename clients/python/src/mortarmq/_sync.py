@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from concurrent.futures import Future
+from typing import Any
 
 from typing_extensions import Self, Unpack
 
@@ -11,7 +12,7 @@ from ._async import AsyncQueue
 from ._info import JobInfo, StateOrSuspended
 from ._loop import Reply, block_on, log, to_application, wait_for_courier
 from ._queues.connection import BaseClient, connection_of
-from ._queues.handles import AsyncJobHandle, JobHandle, JobRef, blocking
+from ._queues.handles import JobHandle, JobRef, blocking, signal_body
 from ._queues.publisher import flush_if_last_chance
 from ._values import JSON, PublishOptions, publish_line
 from ._worker.runner import Handler
@@ -51,7 +52,7 @@ class Queue:
         self._submits = self._connection.submits
 
     def _published(self, item: JSON) -> JobHandle:
-        return JobHandle(AsyncJobHandle(JobRef.published(self._connection, self.name, item)))
+        return JobHandle(JobRef.published(self._connection, self.name, item))
 
     def publish(self, value: object, **options: Unpack[PublishOptions]) -> JobHandle:
         """Publish bytes, text, or anything else as JSON. It returns once the job is durable."""
@@ -93,12 +94,12 @@ class Queue:
 
     def job(self, id: str) -> JobHandle:
         """Refer to a job by its id."""
-        return JobHandle(self._async.job(id))
+        return JobHandle(JobRef(self._connection, self.name, id))
 
     def find(self, name: str) -> JobHandle | None:
         """Return the job that has a name. A job gives up its name when it ends."""
         job = block_on(self._async.find(name))
-        return JobHandle(job) if job else None
+        return self.job(job.id) if job else None
 
     def jobs(
         self,
@@ -121,9 +122,22 @@ class Queue:
 
     def run_schedule(self, name: str) -> JobHandle:
         """Publish a schedule's job now. `deduplicated` means that the last one still waits."""
-        return JobHandle(block_on(self._async.run_schedule(name)))
+        job = block_on(self._async.run_schedule(name))
+        return JobHandle(JobRef(self._connection, self.name, job.id, job.deduplicated))
 
-    signal = blocking(AsyncQueue.signal)
+    def signal(
+        self,
+        name: str,
+        signal: str,
+        value: object = None,
+        *,
+        id: str | None = None,
+        type: Any = None,
+    ) -> None:
+        """Send a signal to the job that has a name, which tasks call `unique`."""
+        body = signal_body(self._connection.strictness, signal, value, id, type)
+        block_on(self._async.signal(name, **body))
+
     cancel_jobs = blocking(AsyncQueue.cancel_jobs)
     retry_jobs = blocking(AsyncQueue.retry_jobs)
     create = blocking(AsyncQueue.create)

@@ -8,3 +8,4 @@ TASKS = {
     "default": {"BACKEND": "mortarmq.django.Backend", "QUEUES": ["default", "other"]},
     "retried": {"BACKEND": "mortarmq.django.Backend", "OPTIONS": {"attempts": 2, "backoff": 0}},
 }
+MORTARMQ = {"strict": True}

@@ -1,1 +1,12 @@
 """Turns typed values into JSON and back. It needs pydantic, so it is imported at first use."""
+
+import re
+
+import pydantic
+
+# The package can be installed beside any pydantic, because plain queues do not use it.
+if [int(number) for number in re.findall(r"\d+", str(pydantic.VERSION))] < [2, 9]:
+    raise ImportError(
+        f"tasks, steps and signals need pydantic 2.9 or later, not {pydantic.VERSION}:"
+        " upgrade it, or use plain queues"
+    )

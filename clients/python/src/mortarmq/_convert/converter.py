@@ -1,91 +1,175 @@
-"""Converts the values of one annotation."""
+"""Converts values by their annotation, and tells of those that would not arrive equal."""
 
 from __future__ import annotations
 
-import copy
+import contextlib
 import functools
-import inspect
-from collections.abc import Awaitable, Coroutine, Iterable
-from types import SimpleNamespace
-from typing import Any, cast, get_args, get_origin, get_type_hints
+import marshal
+import sys
+from collections.abc import Iterable
+from typing import Any, cast
 
 import pydantic
+import pydantic_core
 
+from .._job import Decline
+from .._strict import Strictness
 from .._values import Paged
+from .compare import Loss, find_loss, is_equal
+from .hints import return_type
+from .parts import SCALARS, path_text, rebuild
+from .schema import Schema, schema_of
+from .unknown import find_unknown
+from .unset import mark_needed_fields
 
-_CONFIG = pydantic.ConfigDict(ser_json_bytes="base64", val_json_bytes="base64", allow_inf_nan=False)
+parse_json = pydantic_core.from_json
+write_json = pydantic_core.to_json
+
+_UNKNOWN = "this field is unknown here, and is dropped"
+_DEPLOY = "deploy the newer code, or let the model ignore extras"
+_TUPLE = "mortarmq.tuple"
 
 
 class Converter:
-    """Converts the values of one annotation. Each refusal is a TypeError that names `subject`."""
+    """Converts the values of one place, such as "argument x". Each refusal is a TypeError."""
 
-    def __init__(self, subject: str, hint: Any) -> None:
-        self.subject = subject
+    def __init__(self, strictness: Strictness, place: str, hint: Any) -> None:
+        self._strictness = strictness
+        self._place = place
+        self._hint = hint
         try:
-            # Values are wrapped in a list, because pydantic takes no config for a bare model.
-            self._adapter = pydantic.TypeAdapter(list[hint], config=_CONFIG)
+            # A field may name a class that is defined later. Then the first use tries again.
+            with contextlib.suppress(NameError):
+                self._schema = schema_of(hint)
         except pydantic.PydanticSchemaGenerationError as error:
-            advice = "use an id, a dataclass or a pydantic model"
-            raise TypeError(f"{subject}: {hint!r} cannot travel as JSON: {advice}") from error
+            problem = f"{hint!r} cannot travel as JSON: use an id, a dataclass or a pydantic model"
+            raise TypeError(strictness.text(place, problem)) from error
+
+    @functools.cached_property
+    def _schema(self) -> Schema:
+        return schema_of(self._hint)
 
     def dump(self, value: object) -> bytes:
+        schema = self._schema
+        try:
+            if type(value) not in SCALARS:
+                value = self._prepare(value)
+            checked = schema.validate(value)
+            if schema.has_models and self._strictness.is_strict:
+                data = schema.write(mark_needed_fields(schema, checked), exclude_unset=True)
+            else:
+                data = schema.write(checked)
+            if schema.is_plain and is_equal(value, parse_json(data)):
+                return data
+            arrived = schema.read(data)
+        except (ValueError, RecursionError) as error:
+            raise self._refusal(error) from None
+
+        if schema.compares_all_fields and is_equal(value, arrived):
+            return data
+        if loss := self._dropped_key(value, checked) or self._find_loss(checked, data, arrived):
+            self._strictness.tell(self._place, loss.problem, loss.cure, path=path_text(loss.path))
+        return data
+
+    def load(self, data: bytes, may_decline: bool = False) -> Any:
+        """With `may_decline`, a strict task declines a value with an unknown field."""
+        schema = self._schema
+        declines = may_decline and self._strictness.is_strict
+        try:
+            value = schema.read(data)
+        except ValueError as error:
+            if declines and _has_forbidden_field(error):
+                raise Decline(str(self._refusal(error))) from None
+            raise self._refusal(error) from None
+
+        if not (schema.classes or schema.typed_dicts):
+            return value
+        if path := find_unknown(schema, parse_json(data), value, self._read_parsed):
+            if declines:
+                place = self._place + path_text(path)
+                raise Decline(self._strictness.text(place, _UNKNOWN, _DEPLOY))
+            self._strictness.warn(self._place, _UNKNOWN, _DEPLOY, path=path_text(path))
+        return value
+
+    def _read_parsed(self, parsed: object) -> object:
+        return self._schema.read(write_json(parsed))
+
+    def _prepare(self, value: object) -> object:
         if isinstance(value, Paged):
-            value = list(cast(Iterable[object], value))
-        try:
-            checked = self._adapter.validate_python([value])
-            data = self._adapter.dump_json(checked, by_alias=True, round_trip=True)
-            # Some models cannot read what they write. Better to learn that here than in a worker.
-            self._adapter.validate_json(data)
-        except ValueError as error:
-            raise self._refusal(error) from None
-        return data[1:-1]
+            return list(cast(Iterable[object], value))
+        lazy = getattr(sys.modules.get("django.utils.functional"), "Promise", None)
+        if lazy is None or _is_built_in(value):
+            return value
+        return rebuild(value, lambda part: _evaluate(part) if isinstance(part, lazy) else part)
 
-    def load(self, data: bytes) -> Any:
-        try:
-            return self._adapter.validate_json(b"[%b]" % data)[0]
-        except ValueError as error:
-            raise self._refusal(error) from None
+    def _dropped_key(self, value: object, checked: object) -> Loss | None:
+        if path := find_unknown(self._schema, value, checked, self._schema.validate):
+            return Loss(_UNKNOWN, "declare it, or let the model ignore extras", path)
+        return None
 
-    def _refusal(self, error: ValueError) -> TypeError:
+    def _find_loss(self, sent: object, data: bytes, arrived: object) -> Loss | None:
+        try:
+            return find_loss(self._schema, sent, arrived)
+        except RecursionError:  # both have a link to a parent, which a validator has restored
+            return None
+
+    def _refusal(self, error: Exception) -> TypeError:
         if not isinstance(error, pydantic.ValidationError):
-            return TypeError(f"{self.subject}: {error}")
+            return TypeError(self._strictness.text(self._place, str(error)))
         # The value is left out, because it may be a secret and errors are logged.
         first = error.errors()[0]
-        path = "".join(f"[{step!r}]" for step in first["loc"][1:])
-        kind = type(first["input"]).__name__
         advice = ": annotate its type" if first["type"] == "invalid-json-value" else ""
-        return TypeError(f"{self.subject}{path}: {first['msg']} (got {kind}){advice}")
+        problem = f"{first['msg']} (got {type(first['input']).__name__}){advice}"
+        return TypeError(self._strictness.text(self._place + path_text(first["loc"][1:]), problem))
 
 
-@functools.lru_cache(maxsize=1024)
-def _shared_converter(hint: Any, _text: str) -> Converter:
-    # The text is a part of the key, because unions in another order are equal.
-    return Converter("", hint)
+class StepConverter(Converter):
+    """Converts what a function returns, for a later run of the same code.
+
+    No other language reads it. So without an annotation a tuple can be marked, and stays one.
+    """
+
+    def __init__(self, strictness: Strictness, place: str, function: object) -> None:
+        super().__init__(strictness, place, return_type(function))
+
+    def _prepare(self, value: object) -> object:
+        value = super()._prepare(value)
+        return rebuild(value, _mark_tuple) if self._hint is pydantic.JsonValue else value
+
+    def load(self, data: bytes, may_decline: bool = False) -> Any:
+        value = super().load(data, may_decline)
+        has_marks = self._hint is pydantic.JsonValue and _TUPLE.encode() in data
+        return rebuild(value, _restore_tuple) if has_marks else value
 
 
-def converter_of(subject: str, hint: Any) -> Converter:
-    """Return a converter for a step or a signal, without building one in each call."""
+def _mark_tuple(part: object) -> object:
+    if _restore_tuple(part) is not part:
+        raise ValueError(f"the key {_TUPLE!r} is reserved")
+    return {_TUPLE: list(part)} if type(part) is tuple else part
+
+
+def _restore_tuple(part: object) -> object:
+    if isinstance(part, dict) and part.keys() == {_TUPLE}:
+        return tuple(part[_TUPLE])
+    return part
+
+
+def _is_built_in(value: Any) -> bool:
+    """Report whether all of its parts have built-in types, far faster than a walk could."""
     try:
-        converter = copy.copy(_shared_converter(hint, repr(hint)))
-    except TypeError:  # the annotation has no hash, or is refused
-        return Converter(subject, hint)
-    converter.subject = subject
-    return converter
+        marshal.dumps(value, 2)  # this version does not look for shared parts
+    except ValueError:
+        return False
+    return True
 
 
-def return_type(function: Any) -> Any:
-    """Return the type of a function's value. Its other annotations need not exist at run time."""
-    while isinstance(function, functools.partial):
-        function = function.func
-    if isinstance(function, type):
-        return function
-    function = inspect.unwrap(function)
-    if callable(function) and not inspect.isroutine(function):
-        function = type(function).__call__
-    # Without an annotation, a UUID or a date would silently come back as text.
-    hint = getattr(function, "__annotations__", {}).get("return", pydantic.JsonValue)
-    if type(hint) is type or hint is pydantic.JsonValue:
-        return hint
-    only = SimpleNamespace(__annotations__={"return": hint})
-    hint = get_type_hints(only, getattr(function, "__globals__", {}), include_extras=True)["return"]
-    return get_args(hint)[-1] if get_origin(hint) in (Awaitable, Coroutine) else hint
+def _evaluate(lazy: Any) -> object:
+    """Return Django's lazy text as text. Other lazy values stay as they are."""
+    return str(lazy) if hasattr(lazy, "casefold") else lazy
+
+
+def _has_forbidden_field(error: ValueError) -> bool:
+    if not isinstance(error, pydantic.ValidationError):
+        return False
+    kinds = {detail["type"] for detail in error.errors()}
+    return kinds <= {"extra_forbidden", "unexpected_keyword_argument"}

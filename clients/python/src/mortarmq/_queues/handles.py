@@ -11,6 +11,7 @@ from typing import Any, Concatenate, NamedTuple, ParamSpec, TypeVar
 from .._errors import AuthError, JobFailedError
 from .._info import JobInfo
 from .._loop import block_on, on_io_loop
+from .._strict import Strictness
 from .._transport.http import segment
 from .._values import JSON, Value
 from .answers import read_job
@@ -32,10 +33,13 @@ def blocking(
     return call
 
 
-def signal_body(signal: str, value: object, id: str | None) -> JSON:
-    from .._convert.converter import converter_of
+def signal_body(
+    strictness: Strictness, signal: str, value: object, id: str | None, hint: Any
+) -> JSON:
+    """It is for the caller's thread, because it runs validators and the handlers of the log."""
+    from .._convert.signals import dump_signal
 
-    data = converter_of(f"signal {signal!r}: value", Any).dump(value)
+    data = dump_signal(strictness, signal, value, hint)
     # With an id, the request is safe to repeat.
     return {"signal": signal, "value": json.loads(data), "id": id or os.urandom(12).hex()}
 
@@ -57,8 +61,9 @@ class JobRef(NamedTuple):
 class AsyncJobHandle:
     """Refers to a published job. `await job` is short for `await job.result()`."""
 
-    def __init__(self, job: JobRef) -> None:
+    def __init__(self, job: JobRef, strictness: Strictness | None = None) -> None:
         self._job = job
+        self._strictness = strictness or job.connection.strictness
         self.id = job.id
         #: The job was there already: by its id or name, or from a try whose answer was lost.
         self.deduplicated = job.deduplicated
@@ -108,9 +113,15 @@ class AsyncJobHandle:
         """
         return await self._call("POST", "/retry", {"skip_failed": "true" if skip_failed else None})
 
-    async def signal(self, signal: str, value: object = None, *, id: str | None = None) -> None:
-        """Send a value to `wait_for_signal`. Of the signals with one `id`, the first counts."""
-        await self._request("POST", "/signal", None, signal_body(signal, value, id))
+    async def signal(
+        self, signal: str, value: object = None, *, id: str | None = None, type: Any = None
+    ) -> None:
+        """Send a value to `wait_for_signal`. Of the signals with one `id`, the first counts.
+
+        `type` converts the value, as an annotation does an argument.
+        """
+        body = signal_body(self._strictness, signal, value, id, type)
+        await self._request("POST", "/signal", None, body)
 
     def __await__(self) -> Generator[Any, None, Value]:
         return self.result().__await__()
@@ -122,8 +133,9 @@ class AsyncJobHandle:
 class JobHandle:
     """Refers to a published job."""
 
-    def __init__(self, job: AsyncJobHandle) -> None:
-        self._async = job
+    def __init__(self, job: JobRef, strictness: Strictness | None = None) -> None:
+        self._async = AsyncJobHandle(job, strictness)
+        self._strictness = strictness or job.connection.strictness
         self.id = job.id
         #: The job was there already: by its id or name, or from a try whose answer was lost.
         self.deduplicated = job.deduplicated
@@ -133,7 +145,16 @@ class JobHandle:
     result = blocking(AsyncJobHandle.result)
     cancel = blocking(AsyncJobHandle.cancel)
     retry = blocking(AsyncJobHandle.retry)
-    signal = blocking(AsyncJobHandle.signal)
+
+    def signal(
+        self, signal: str, value: object = None, *, id: str | None = None, type: Any = None
+    ) -> None:
+        """Send a value to `wait_for_signal`. Of the signals with one `id`, the first counts.
+
+        `type` converts the value, as an annotation does an argument.
+        """
+        body = signal_body(self._strictness, signal, value, id, type)
+        block_on(self._async.signal(**body))
 
     def __repr__(self) -> str:
         return f"<JobHandle {self.id}>"

@@ -49,7 +49,7 @@ class Definition:
     def _read_signature(self) -> Signature:
         from .signature import Signature
 
-        return Signature(self.name, self.function)
+        return Signature(self.name, self.function, self.strictness)
 
     def check(self) -> None:
         """Raise what would otherwise fail each job."""

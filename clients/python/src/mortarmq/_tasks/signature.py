@@ -5,24 +5,24 @@ It needs pydantic, so only the first task imports it.
 
 from __future__ import annotations
 
-import inspect
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, get_type_hints
 
 import pydantic
-import pydantic_core
 
-from .._convert.converter import Converter
+from .._convert.converter import Converter, parse_json, write_json
+from .._convert.hints import signature_of
 from .._job import Decline
+from .._strict import Strictness
 from .._values import JSON, to_json
 
 
 class Signature:
     """The parameters and the result of a task. It raises NameError for an undefined annotation."""
 
-    def __init__(self, task: str, function: Callable[..., Any]) -> None:
+    def __init__(self, task: str, function: Callable[..., Any], strictness: Strictness) -> None:
         self._task = task
-        self._signature = inspect.signature(function)
+        self._signature = signature_of(function)
         self._named: dict[str, Converter] = {}
         self._others: Converter | None = None  # of **kwargs
         self._required: set[str] = set()
@@ -37,14 +37,14 @@ class Signature:
                 raise TypeError(f"task {task}: arguments travel by name, and {name} has none")
             # Without an annotation, a UUID or a date would silently arrive as text.
             hint = hints.get(name, pydantic.JsonValue)
-            converter = Converter(f"task {task}: argument {name}", hint)
+            converter = Converter(strictness, f"argument {name}", hint)
             if p.kind is p.VAR_KEYWORD:
                 self._others = converter
                 continue
             self._named[name] = converter
             if p.default is p.empty:
                 self._required.add(name)
-        self.result = Converter(f"task {task}: result", hints.get("return", Any))
+        self.result = Converter(strictness, "result", hints.get("return", Any))
 
     def _converter(self, name: str) -> Converter:
         converter = self._named.get(name, self._others)
@@ -67,7 +67,7 @@ class Signature:
     def parse(self, value: bytes) -> JSON:
         """Return the arguments in a job's value, still as JSON. Decline an unknown one."""
         try:
-            given = pydantic_core.from_json(value or b"{}")
+            given = parse_json(value or b"{}")
         except ValueError as error:
             raise TypeError(f"task {self._task}: the value is not JSON: {error}") from None
         if not isinstance(given, dict):
@@ -77,9 +77,9 @@ class Signature:
             raise Decline(f"unknown argument {unknown[:255]!r} of task {self._task}")
         return given
 
-    def load(self, given: JSON) -> JSON:
+    def load(self, given: JSON, may_decline: bool = False) -> JSON:
         """Convert what `parse` has returned."""
         if missing := self._required.difference(given):
             raise TypeError(f"task {self._task}: missing a required argument: {min(missing)!r}")
         # By way of JSON, because a strict model takes text for a date only from there.
-        return {n: self._converter(n).load(pydantic_core.to_json(v)) for n, v in given.items()}
+        return {n: self._converter(n).load(write_json(v), may_decline) for n, v in given.items()}

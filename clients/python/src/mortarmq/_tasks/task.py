@@ -102,7 +102,7 @@ class TaskHandle(JobHandle, Generic[R]):
     """Refers to a job of a task."""
 
     def __init__(self, job: JobRef, task: Definition) -> None:
-        super().__init__(AsyncJobHandle(job))
+        super().__init__(job, task.strictness)
         self._task = task
 
     def result(self, timeout: float | None = None) -> R:  # type: ignore[override]
@@ -115,7 +115,7 @@ class AsyncTaskHandle(AsyncJobHandle, Generic[R]):
     """Refers to a job of a task. `await job` is short for `await job.result()`."""
 
     def __init__(self, job: JobRef, task: Definition) -> None:
-        super().__init__(job)
+        super().__init__(job, task.strictness)
         self._task = task
 
     async def result(self, timeout: float | None = None) -> R:  # type: ignore[override]

@@ -31,7 +31,7 @@ class TaskHandler:
         given = self._begin(job)
         result = None  # if middleware swallows an error
         with self._middleware.enter(job), Ending(job):
-            result = self._task.function(**self._task.signature().load(given))
+            result = self._task.function(**self._load(job, given))
             if inspect.iscoroutine(result):  # a plain decorator hides a coroutine function
                 result = self._finish(result)
         return self._dump_result(job, result)
@@ -41,12 +41,17 @@ class TaskHandler:
         result = None
         with self._middleware.enter(job):
             async with Ending(job):
-                result = await self._task.function(**self._task.signature().load(given))
+                result = await self._task.function(**self._load(job, given))
         return self._dump_result(job, result)
 
     def _begin(self, job: Job) -> JSON:
         held_of(job).strictness = self._task.strictness
         return self._task.signature().parse(job.bytes)
+
+    def _load(self, job: Job, given: JSON) -> JSON:
+        # Once a workflow has had effects, it must go on, also after a rollback of its code.
+        has_begun = "workflow" in held_of(job).item
+        return self._task.signature().load(given, may_decline=not has_begun)
 
     def _dump_result(self, job: Job, result: object) -> bytes | None:
         if result is None or job.suspended:

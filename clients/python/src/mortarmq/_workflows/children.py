@@ -14,7 +14,7 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Any
 
-from .._convert.converter import converter_of, return_type
+from .._convert.converter import StepConverter
 from .._errors import NotFoundError
 from .._job import Reject
 from .._queues.saves import BATCH_BYTES_MAX, BATCH_ITEMS_MAX
@@ -66,7 +66,7 @@ class ChildSet:
         if cursor:
             if not callable(items):
                 raise TypeError(f"with a cursor, the items of {self.name!r} are a function of it")
-            cursors = converter_of(f"{self.name!r}: cursor", return_type(cursor))
+            cursors = StepConverter(self._run.job.strictness, f"step {self.name!r}: cursor", cursor)
             items = items(cursors.load(mark["cursor"].encode()) if "cursor" in mark else None)
         self._open(items)
 

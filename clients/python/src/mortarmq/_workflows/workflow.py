@@ -17,7 +17,7 @@ from datetime import datetime, timedelta
 from functools import partial
 from typing import Any
 
-from .._convert.converter import converter_of, return_type
+from .._convert.converter import Converter, StepConverter
 from .._durations import Duration, duration, seconds
 from .._job import JobCancelled, Reject, Suspended
 from .._queues.held import HeldJob
@@ -98,7 +98,7 @@ class Workflow(Run):
         raise AssertionError("an operation has yielded outside an event loop")
 
     async def step(self, name: str, function: Callable[[], object]) -> object:
-        converter = converter_of(f"step {name!r}: value", return_type(function))
+        converter = StepConverter(self.job.strictness, f"step {name!r}", function)
         with await self._work(name):
             if saved := await self._find(name, "step"):
                 return converter.load(_value(saved))
@@ -109,6 +109,8 @@ class Workflow(Run):
                 data = converter.dump(value)
             except TypeError as error:
                 raise self.stop(Reject(str(error))) from None
+            except Exception as error:  # of a validator
+                raise self.stop(Reject(f"step {name!r}: its value is refused: {error!r}")) from None
             if len(data) > _VALUE_BYTES_MAX:
                 size = f"its value has {len(data)} bytes, and may have {_VALUE_BYTES_MAX}"
                 raise self.stop(Reject(f"step {name!r}: {size}"))
@@ -180,7 +182,7 @@ class Workflow(Run):
     async def wait_for_signal(
         self, name: str, signal: str, limit: Duration | datetime | None, hint: Any
     ) -> object:
-        converter = converter_of(f"signal {signal!r}: value", hint or Any)
+        converter = Converter(self.job.strictness, f"signal {signal!r}", hint or Any)
         step = await self._wait(name, "signal", {"signal": signal, **_deadline(limit)})
         if step["state"] == "timed_out":
             return None

@@ -25,6 +25,7 @@ from django.core.exceptions import ImproperlyConfigured
 from django.utils import timezone
 from django.utils.module_loading import autodiscover_modules
 
+from .._convert.hints import signature_of
 from .._errors import AuthError, InvalidError, NotFoundError
 from .._info import JobInfo
 from .._job import Decline, Reject, RetryLater
@@ -161,6 +162,7 @@ class _Attempt:
         """Return the job's result."""
         self._record["finished"] = _text(timezone.now())
         record = self._record | {"returned": base.normalize_json(returned)}
+        _check_keys(self.job.task, "result", record["returned"], Reject)
         kept = record
         if len(to_json(kept).encode()) > RESULT_BYTES_MAX:
             kept = record | {"args": [], "kwargs": {}}
@@ -189,9 +191,19 @@ class _Attempt:
         signals.task_finished.send_robust(type(result.task.get_backend()), task_result=result)
 
 
+def _check_keys(task: str, place: str, value: object, error: type[Exception]) -> None:
+    """Tell of a key such as 7, which Django's `normalize_json` lets pass."""
+    if isinstance(value, dict) and not all(isinstance(key, str) for key in value):
+        strictness = sender_of(_twins[task]).task.strictness
+        strictness.tell(place, "a key would arrive as str", "use text as keys", error=error)
+    elif isinstance(value, (dict, list)):
+        for part in value.values() if isinstance(value, dict) else value:
+            _check_keys(task, place, part, error)
+
+
 def _signature(task: Any) -> inspect.Signature:
     # A decorator may supply some arguments of the function that it wraps.
-    return inspect.signature(task.func, follow_wrapped=False)
+    return signature_of(task.func, follow_wrapped=False)
 
 
 def _run(**value: Any) -> JSON | None:
@@ -259,6 +271,7 @@ class Backend(BaseTaskBackend):
             "using": {"backend": self.alias, "priority": task.priority, "run_after": run_after},
             "enqueued": _text(timezone.now()),
         }
+        _check_keys(task.module_path, "arguments", [value["args"], value["kwargs"]], TypeError)
         twin = _twins[task.module_path].options(**self._job_options)
         at = read_time(run_after) if run_after else None
         twin = twin.options(queue=task.queue_name, priority=_priority(task.priority), at=at)

@@ -40,6 +40,8 @@ def check() -> None:
     assert [job.priority for job in app.client.queue("other").jobs()] == ["highest"]
     with pytest.raises(TypeError, match="typo"):
         repeat.enqueue("x", 1, typo=1)
+    with pytest.raises(TypeError, match="use text as keys"):
+        repeat.enqueue([{7: "x"}], 1)
 
     subprocess.check_call([sys.executable, "-m", "django", "mortarmq_worker", "--until-end"])
 

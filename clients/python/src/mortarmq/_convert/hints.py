@@ -1,0 +1,47 @@
+"""Reads annotations, and evaluates only those that are needed."""
+
+from __future__ import annotations
+
+import inspect
+import sys
+from collections.abc import Awaitable, Coroutine, Mapping
+from functools import partial
+from types import SimpleNamespace
+from typing import Any, get_args, get_origin, get_type_hints
+
+import pydantic
+
+
+def signature_of(function: Any, follow_wrapped: bool = True) -> inspect.Signature:
+    read = partial(inspect.signature, function, follow_wrapped=follow_wrapped)
+    if sys.version_info >= (3, 14):
+        from annotationlib import Format
+
+        return read(annotation_format=Format.FORWARDREF)
+    return read()
+
+
+def _annotations(function: Any) -> Mapping[str, Any]:
+    if sys.version_info >= (3, 14):
+        from annotationlib import Format, get_annotations
+
+        return get_annotations(function, format=Format.FORWARDREF)
+    return getattr(function, "__annotations__", {})
+
+
+def return_type(function: Any) -> Any:
+    """Return the type of a function's value. Its other annotations need not exist at run time."""
+    while isinstance(function, partial):
+        function = function.func
+    if isinstance(function, type):
+        return function
+    function = inspect.unwrap(function)
+    if callable(function) and not inspect.isroutine(function):
+        function = type(function).__call__
+    # Without an annotation, a UUID or a date would silently come back as text.
+    hint = _annotations(function).get("return", pydantic.JsonValue)
+    if type(hint) is type or hint is pydantic.JsonValue:
+        return hint
+    only = SimpleNamespace(__annotations__={"return": hint})
+    hint = get_type_hints(only, getattr(function, "__globals__", {}), include_extras=True)["return"]
+    return get_args(hint)[-1] if get_origin(hint) in (Awaitable, Coroutine) else hint

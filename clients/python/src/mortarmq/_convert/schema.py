@@ -1,0 +1,165 @@
+"""pydantic's schema of an annotation, and what the checks of values need to know of it."""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import inspect
+import sys
+import threading
+import typing
+from collections.abc import Iterator, Sequence
+from functools import partial
+from typing import Any, NamedTuple
+
+import pydantic
+
+from .._values import JSON
+
+_CONFIG = pydantic.ConfigDict(ser_json_bytes="base64", val_json_bytes="base64", allow_inf_nan=False)
+
+# Kinds of nodes. JSON that fits these is read as it is.
+_PLAIN = {"any", "none", "bool", "int", "float", "str", "list", "dict", "nullable", "typed-dict"}
+# These give the input to the application's code, which may use keys that are no fields.
+_READERS = {"function-before", "function-wrap", "function-plain"}
+# These keys of a node may hold the application's data, or say nothing about reading.
+_NOT_SCHEMAS = {"default", "expected", "members", "metadata", "serialization", "config", "fields"}
+
+_typed_dict_lock = threading.RLock()
+
+
+class Record(NamedTuple):
+    """A model, a dataclass or a TypedDict."""
+
+    #: The name of the field for each key that it knows. It is empty for one that holds no field.
+    fields: dict[str, str]
+    #: Its config says what to do with other keys.
+    expects_extras: bool
+
+
+class Schema:
+    """Reads and writes the values of one annotation."""
+
+    def __init__(self, hint: Any) -> None:
+        adapter = _adapter(hint)
+        self._validator, self._serializer = adapter.validator, adapter.serializer
+        nodes = list(_nodes(adapter.core_schema))
+        kinds = {node["type"] for node in nodes}
+        self.is_plain = hint is pydantic.JsonValue or kinds <= _PLAIN
+        self.has_models = "model" in kinds
+        self.has_readers = bool(kinds & _READERS) or any(n.get("custom_init") for n in nodes)
+        #: Somewhere it asks only for a Sequence, which a list is as much as a tuple.
+        self.has_sequence = any(node.get("cls") in (Sequence, typing.Sequence) for node in nodes)
+        #: The fields by which unions tell their members apart.
+        self.tags = {tag for node in nodes for tag in _first_keys(node.get("discriminator"))}
+        self.classes = {n["cls"]: _record(n) for n in nodes if n["type"] in ("model", "dataclass")}
+        self.typed_dicts = [_record(node) for node in nodes if node["type"] == "typed-dict"]
+        #: No class has an `==` of its own, which might look only at an id.
+        self.compares_all_fields = all(map(_has_standard_eq, self.classes))
+
+    def validate(self, value: object) -> Any:
+        return self._validator.validate_python([value])[0]
+
+    def write(self, value: object, exclude_unset: bool = False) -> bytes:
+        return self._serializer.to_json(
+            [value], by_alias=True, round_trip=True, exclude_unset=exclude_unset
+        )[1:-1]
+
+    def read(self, data: bytes) -> Any:
+        return self._validator.validate_json(b"[%b]" % data)[0]
+
+
+def schema_of(hint: Any) -> Schema:
+    """Return a schema without building one for each step or signal."""
+    try:
+        hash(hint)
+    except TypeError:
+        return Schema(hint)
+    return _shared_schema(hint, repr(hint))
+
+
+@functools.lru_cache(maxsize=1024)
+def _shared_schema(hint: Any, _text: str) -> Schema:
+    # The text is a part of the key, because unions in another order are equal.
+    return Schema(hint)
+
+
+def _adapter(hint: Any) -> pydantic.TypeAdapter[Any]:
+    # Values are wrapped in a list, because pydantic takes no config for a bare model.
+    build = partial(pydantic.TypeAdapter, list[hint], config=_CONFIG)
+    try:
+        adapter = build()
+    except pydantic.PydanticUserError as error:
+        if error.code != "typed-dict-version":
+            raise
+        with _standard_typed_dicts():
+            adapter = build()
+    if isinstance(adapter.core_schema, dict):  # or else it is a placeholder
+        return adapter
+    raise NameError(f"{hint!r} has a field whose type is not defined")
+
+
+@contextlib.contextmanager
+def _standard_typed_dicts() -> Iterator[None]:
+    """Let pydantic take `typing.TypedDict` before Python 3.12, however deep it is nested.
+
+    It refuses one only because that cannot inherit a config. If pydantic renames
+    this switch, its own advice to use typing_extensions is raised again.
+    """
+    names = vars(sys.modules["pydantic._internal._generate_schema"])
+    with _typed_dict_lock:
+        before = names.get("_SUPPORTS_TYPEDDICT")
+        names["_SUPPORTS_TYPEDDICT"] = True
+        try:
+            yield
+        finally:
+            names["_SUPPORTS_TYPEDDICT"] = before
+
+
+def _nodes(part: object) -> Iterator[JSON]:
+    if isinstance(part, dict) and isinstance(part.get("type"), str):
+        yield part
+        yield from _nodes([field["schema"] for field in _fields(part).values()])
+        yield from _nodes([inner for key, inner in part.items() if key not in _NOT_SCHEMAS])
+    elif isinstance(part, (dict, list, tuple)):
+        for inner in part.values() if isinstance(part, dict) else part:
+            yield from _nodes(inner)
+
+
+def _fields(node: JSON) -> dict[str, JSON]:
+    if node["type"] == "dataclass":  # it has only their names
+        return {}
+    fields = node.get("fields", {})
+    return fields if isinstance(fields, dict) else {field["name"]: field for field in fields}
+
+
+def _record(node: JSON) -> Record:
+    expects_extras = bool(node.get("config", {}).get("extra_fields_behavior"))
+    while node["type"] not in ("model-fields", "dataclass-args", "typed-dict") and "schema" in node:
+        node = node["schema"]
+    keys = {f.get("alias") or f["property_name"]: "" for f in node.get("computed_fields", ())}
+    for name, field in _fields(node).items():
+        alias = field.get("validation_alias")
+        keys |= dict.fromkeys(_first_keys(alias), "")
+        keys |= {path[0]: name for path in _paths(alias) if len(path) == 1}
+        keys.setdefault(field.get("serialization_alias") or name, name)
+        keys.setdefault(name, name)
+    return Record(keys, expects_extras)
+
+
+def _paths(alias: object) -> list[list[str]]:
+    """An alias is a key, a path, or a choice of paths."""
+    if isinstance(alias, list):
+        return alias if isinstance(alias[0], list) else [alias]
+    return [[alias]] if isinstance(alias, str) else []
+
+
+def _first_keys(alias: object) -> list[str]:
+    return [path[0] for path in _paths(alias)]
+
+
+def _has_standard_eq(cls: Any) -> bool:
+    if issubclass(cls, pydantic.BaseModel):
+        return getattr(cls.__eq__, "__module__", "").startswith("pydantic.")
+    # The method that `dataclass` has generated is in no file.
+    return inspect.isfunction(cls.__eq__) and cls.__eq__.__code__.co_filename == "<string>"

@@ -1,0 +1,43 @@
+"""Converts the value of a signal, whose sender does not know the receiver's type."""
+
+from __future__ import annotations
+
+import contextlib
+from types import GenericAlias
+from typing import Any
+
+import pydantic
+
+from .._strict import Strictness
+from .compare import ANNOTATE, Loss, find_loss
+from .converter import Converter
+from .parts import fields_of
+from .schema import schema_of
+
+_GIVE_TYPE = "give its type to signal and to wait_for_signal"
+
+
+def dump_signal(strictness: Strictness, signal: str, value: object, hint: Any) -> bytes:
+    place = f"signal {signal!r}"
+    if hint is None and strictness.is_strict and fields_of(value) is not None:
+        hint = type(value)
+    if hint is None:
+        return _Untyped(strictness, place, Any).dump(value)
+    return Converter(strictness, place, hint).dump(value)
+
+
+class _Untyped(Converter):
+    def _find_loss(self, sent: object, data: bytes, arrived: object) -> Loss | None:
+        loss = super()._find_loss(sent, data, arrived)
+        if loss and not self._strictness.is_strict:
+            # The receiver of a date most likely asks for one, and a warning would be false.
+            with contextlib.suppress(NameError, ValueError, pydantic.PydanticUserError):
+                schema = schema_of(_likely_type(sent))
+                loss = find_loss(schema, sent, schema.read(data))
+        if loss and loss.cure.endswith(ANNOTATE):
+            return Loss(loss.problem, f"{_GIVE_TYPE}, for a dict a TypedDict or a model", loss.path)
+        return loss
+
+
+def _likely_type(value: object) -> Any:
+    return GenericAlias(list, type(value[0])) if type(value) is list and value else type(value)

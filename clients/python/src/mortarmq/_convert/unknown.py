@@ -1,0 +1,95 @@
+"""Finds the keys that a model, a dataclass or a TypedDict has silently dropped."""
+
+from __future__ import annotations
+
+import itertools
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from typing import Any
+
+import pydantic
+
+from .._values import JSON
+from .parts import SCALARS, SEQUENCES, KeyPath, fields_of
+from .schema import Record, Schema
+
+# Each probe converts the whole value again.
+_PROBES_MAX = 32
+_NESTED = (dict, list, tuple, pydantic.BaseModel)
+
+
+def find_unknown(
+    schema: Schema, given: Any, made: Any, convert: Callable[[Any], object]
+) -> KeyPath | None:
+    """Return the path of such a key. `made` is what `convert` has returned for `given`."""
+    if not (schema.classes or schema.typed_dicts) or not isinstance(given, _NESTED):
+        return None
+    used: set[object] = set()
+    for path in _undeclared(schema, given, made, ()):
+        if not schema.has_readers:
+            return path
+        if path[-1] in used:
+            continue
+        if not _is_used(schema, _without(given, path), made, convert):
+            return path
+        used.add(path[-1])
+        if len(used) == _PROBES_MAX:  # these keys are data to some validator
+            break
+    return None
+
+
+def _undeclared(schema: Schema, given: Any, made: Any, path: KeyPath) -> Iterator[KeyPath]:
+    if isinstance(given, pydantic.BaseModel):
+        # With revalidate_instances, an instance of a subclass is cut down like a dict.
+        if type(given) is type(made) or not isinstance(given, type(made)):
+            return
+        given = dict(given)
+    if isinstance(made, pydantic.RootModel):
+        made = made.root
+    parts: Iterable[tuple[object, object, object]] = ()
+    if not isinstance(given, dict):
+        if isinstance(made, (*SEQUENCES, set, frozenset)) and len(given) == len(made):
+            parts = zip(itertools.count(), given, made)
+            # Its members have lost their order, so they match only if they are all alike.
+            if isinstance(made, (set, frozenset)) and len(set(map(type, made))) > 1:
+                return
+    elif record := _record_of(schema, given, made):
+        if not record.expects_extras:
+            yield from ((*path, key) for key in given if key not in record.fields)
+        fields = made if isinstance(made, dict) else fields_of(made) or {}
+        parts = ((key, part, fields.get(record.fields.get(key, ""))) for key, part in given.items())
+    elif isinstance(made, Mapping) and given.keys() == made.keys():
+        parts = ((key, part, made[key]) for key, part in given.items())
+    elif isinstance(made, Mapping) and len(given) == len(made):  # its keys were converted
+        parts = zip(given, given.values(), made.values(), strict=True)
+    for key, part, made_part in parts:
+        if type(part) not in SCALARS and isinstance(part, _NESTED):
+            yield from _undeclared(schema, part, made_part, (*path, key))
+
+
+def _record_of(schema: Schema, given: JSON, made: object) -> Record | None:
+    if not isinstance(made, dict):
+        return schema.classes.get(type(made))
+    if len(made) >= len(given):
+        return None
+    # A dict does not say which TypedDict has made it, so take one that would have kept these keys.
+    for record in schema.typed_dicts:
+        if {record.fields[key] for key in given if key in record.fields} == made.keys():
+            return record
+    return None
+
+
+def _is_used(schema: Schema, rest: object, made: object, convert: Callable[[Any], object]) -> bool:
+    """Report whether the key that `rest` lacks matters, as an old name may to a validator."""
+    try:
+        return schema.write(convert(rest), True) != schema.write(made, True)
+    except Exception:
+        return True
+
+
+def _without(value: Any, path: KeyPath) -> object:
+    value = list(value) if isinstance(value, (list, tuple)) else dict(value)
+    if len(path) == 1:
+        del value[path[0]]
+    else:
+        value[path[0]] = _without(value[path[0]], path[1:])
+    return value
