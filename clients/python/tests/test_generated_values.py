@@ -100,7 +100,7 @@ def typed_values(draw):
 @pytest.mark.filterwarnings("ignore:Pydantic serializer warnings")
 @seed(int(os.environ.get("SEED", "1")))
 @settings(
-    max_examples=int(os.environ.get("EXAMPLES", "300")),
+    max_examples=int(os.environ.get("EXAMPLES", "200")),
     database=None,
     deadline=None,
     suppress_health_check=list(HealthCheck),

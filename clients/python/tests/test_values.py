@@ -222,16 +222,20 @@ def test_what_is_stored_is_not_declined(caplog, place):
     assert "['percent']: this field is unknown" in caplog.text
 
 
-def test_a_rollback_declines_only_jobs_that_have_not_begun(mortarmq_broker, caplog):
+@pytest.mark.parametrize("is_async", [False, True])
+def test_a_rollback_declines_only_jobs_that_have_not_begun(mortarmq_broker, caplog, is_async):
     def deploy(model):
         app = App(strict=True)
 
-        @app.task("refund", attempts=1)
+        async def refund_async(x: model) -> str:
+            await current_job().wait_for_signal("go")
+            return type(x).__name__
+
         def refund(x: model) -> str:
             current_job().wait_for_signal("go")
             return type(x).__name__
 
-        return app, refund
+        return app, app.task("refund", attempts=1)(refund_async if is_async else refund)
 
     (old, _), (new, refund) = deploy(Create), deploy(Partial)
     with old.client, new.client:

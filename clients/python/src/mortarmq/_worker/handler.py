@@ -7,10 +7,14 @@ import inspect
 from collections.abc import Callable, Coroutine, Iterator
 from typing import Any
 
+from .._job import Decline
+from .._loop import block_on
+from .._queues.held import HeldJob
 from .._tasks.definition import Definition
 from .._tasks.middleware import Chain, open_span
 from .._values import JSON
 from .._workflows.job import Ending, Job, held_of
+from .._workflows.run import Run
 from .runner import drop_result
 
 
@@ -41,7 +45,7 @@ class TaskHandler:
         result = None
         with self._middleware.enter(job):
             async with Ending(job):
-                result = await self._task.function(**self._load(job, given))
+                result = await self._task.function(**await self._load_async(job, given))
         return self._dump_result(job, result)
 
     def _begin(self, job: Job) -> JSON:
@@ -49,9 +53,20 @@ class TaskHandler:
         return self._task.signature().parse(job.bytes)
 
     def _load(self, job: Job, given: JSON) -> JSON:
-        # Once a workflow has had effects, it must go on, also after a rollback of its code.
-        has_begun = "workflow" in held_of(job).item
-        return self._task.signature().load(given, may_decline=not has_begun)
+        try:
+            return self._task.signature().load(given, may_decline=True)
+        except Decline:
+            if not block_on(_has_begun(held_of(job))):
+                raise
+        return self._task.signature().load(given)
+
+    async def _load_async(self, job: Job, given: JSON) -> JSON:
+        try:
+            return self._task.signature().load(given, may_decline=True)
+        except Decline:
+            if not await _has_begun(held_of(job)):
+                raise
+        return self._task.signature().load(given)
 
     def _dump_result(self, job: Job, result: object) -> bytes | None:
         if result is None or job.suspended:
@@ -64,6 +79,12 @@ class TaskHandler:
                 raise
             drop_result(held, error)
             return None
+
+
+async def _has_begun(job: HeldJob) -> bool:
+    """Report whether it has had effects. Then it must go on, also after a rollback of its code."""
+    # A signal that has come early makes a job a workflow too, so the field alone does not tell.
+    return "workflow" in job.item and bool((await Run(job).read("/steps", {"max": 1}))["items"])
 
 
 @contextlib.contextmanager
