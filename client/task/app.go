@@ -49,7 +49,7 @@ type route struct {
 	Options
 	// bind returns the call of the task's function with these arguments. It
 	// fails only if one of them, or a field in one, is unknown.
-	bind func(args []byte, hasBegun bool) (function, error)
+	bind func(args []byte, hasBegun func() bool) (function, error)
 }
 
 // function is that of a task, with its arguments. It returns JSON or nil.
@@ -182,12 +182,18 @@ func (a *App) knownQueues() []string {
 // queue. Unlike Work, it declares nothing.
 func (a *App) Handler(queue string) client.Handler {
 	return func(ctx context.Context, d *client.Delivery) error {
-		call, err := a.route(d.Task(), d.Value, d.Workflow() != "")
+		store := brokerStore{a, queue, d}
+		call, err := a.route(d.Task(), d.Value, func() bool {
+			// An early signal gives a job its workflow id too, so only a step
+			// tells. If none can be read, it is safer not to run the job.
+			steps, _ := store.steps(ctx)
+			return len(steps) > 0
+		})
 		if err != nil {
 			a.log().WarnContext(ctx, "a job waits for a newer worker", "queue", queue, "task", d.Task(), "job", d.JobID(), "error", err)
 			return client.Decline(err)
 		}
-		r := &run{strictness: a.strictness(d.Task()), id: cmp.Or(d.Workflow(), d.JobID()), delivery: d, store: brokerStore{a, queue, d}}
+		r := &run{strictness: a.strictness(d.Task()), id: cmp.Or(d.Workflow(), d.JobID()), delivery: d, store: store}
 		handle := r.handler(call)
 		for _, m := range slices.Backward(a.opt.Middleware) {
 			if m.Run != nil {
@@ -205,7 +211,7 @@ func (a *App) Handler(queue string) client.Handler {
 	}
 }
 
-func (a *App) route(task string, args []byte, hasBegun bool) (function, error) {
+func (a *App) route(task string, args []byte, hasBegun func() bool) (function, error) {
 	r, ok := a.routes[task]
 	if !ok {
 		return nil, fmt.Errorf("unknown task %q", task)

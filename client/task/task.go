@@ -158,7 +158,7 @@ func (t *Task[Args, Result]) Handle(app *App, f func(context.Context, Args) (Res
 	if _, ok := app.routes[t.name]; ok {
 		panic(fmt.Sprintf("mortarmq: two tasks are named %q", t.name))
 	}
-	app.routes[t.name] = route{t.opt, func(value []byte, hasBegun bool) (function, error) {
+	app.routes[t.name] = route{t.opt, func(value []byte, hasBegun func() bool) (function, error) {
 		args, err := decodeArgs[Args](t.strictness(app), value, hasBegun)
 		if _, isUnknown := err.(unknownError); isUnknown {
 			return nil, err

@@ -22,8 +22,9 @@ import (
 // for another one times out, or fails if it has no timeout. A job has one
 // attempt, Middleware.Run is not called, and Current is nil.
 //
-// An option, a wait, a signal or a progress beyond the broker's limits fails
-// the test of a strict task. Any other task gets a warning.
+// An option, a wait, a signal, a progress or a sum of saved values beyond the
+// broker's limits fails the test of a strict task. Any other task gets a
+// warning.
 func (t *Task[Args, Result]) Test(ctx context.Context, app *App, args Args, signals ...api.Signal) (result Result, err error) {
 	m, err := t.message(app, args, &PublishOptions{})
 	if err != nil {
@@ -33,12 +34,15 @@ func (t *Task[Args, Result]) Test(ctx context.Context, app *App, args Args, sign
 	if err := s.tell("options", cmp.Or(checkJobs(t.opt.Queue, m), checkEvery(t.opt.Every))); err != nil {
 		return result, err
 	}
+	job := testJob{app: app, id: "test"}
 	for _, signal := range signals {
 		if err := s.tell(signalPlace(signal.Name), checkSignal(signal)); err != nil {
 			return result, err
 		}
+		if signal.ID == "" || !slices.ContainsFunc(job.signals, func(earlier api.Signal) bool { return earlier.ID == signal.ID }) {
+			job.signals = append(job.signals, signal)
+		}
 	}
-	job := testJob{app: app, id: "test", signals: slices.Clone(signals)}
 	value, err := job.finish(ctx, &m)
 	if err != nil {
 		return result, err
@@ -91,7 +95,7 @@ type testJob struct {
 func (j *testJob) finish(ctx context.Context, m *client.Message) ([]byte, error) {
 	j.sets = map[string][]api.Child{}
 	for {
-		call, err := j.app.route(m.Task, m.Value, len(j.saved) > 0)
+		call, err := j.app.route(m.Task, m.Value, func() bool { return len(j.saved) > 0 })
 		if err != nil {
 			return nil, err
 		}
@@ -112,7 +116,11 @@ func (j *testJob) endWait(ctx context.Context) (api.Step, error) {
 	step := api.Step{Name: j.waits.Name, Kind: api.StepWait, State: api.StepDone}
 	switch j.waits.Action {
 	case wire.WorkflowWaitSet:
-		step.Kind, step.Children = api.StepSet, j.runChildren(ctx, step.Name)
+		counts, err := j.runChildren(ctx, step.Name)
+		if err != nil {
+			return step, err
+		}
+		step.Kind, step.Children = api.StepSet, counts
 		if step.Children.Failed > 0 && !j.waits.AllowFailures {
 			step.State = api.StepFailed
 		}
@@ -130,26 +138,30 @@ func (j *testJob) endWait(ctx context.Context) (api.Step, error) {
 	return step, nil
 }
 
-func (j *testJob) runChildren(ctx context.Context, set string) *api.ChildCounts {
+// runChildren fails if a child waits for ever, because then its parent does.
+func (j *testJob) runChildren(ctx context.Context, set string) (_ *api.ChildCounts, waiting error) {
 	var n api.ChildCounts
 	for _, m := range j.spawned {
 		job := testJob{app: j.app, id: fmt.Sprintf("%s/%s/%d", j.id, set, n.Spawned), depth: j.depth + 1}
 		child := api.Child{Index: n.Spawned, Job: job.id, State: api.JobDone}
-		if result, err := job.finish(ctx, &m); err != nil {
+		switch result, err := job.finish(ctx, &m); {
+		case errors.Is(err, ErrSuspended):
+			waiting = cmp.Or(waiting, fmt.Errorf("child %d of %q: %w", child.Index, set, err))
+		case err != nil:
 			child.State, child.Error = api.JobDead, err.Error()
 			n.Failed++
-		} else {
+		default:
 			child.Result = new(string(result))
 			n.Done++
 		}
 		j.sets[set] = append(j.sets[set], child)
 		n.Spawned++
 	}
-	return &n
+	return &n, waiting
 }
 
 func (j *testJob) change(_ context.Context, req request) (o workflow.Outcome) {
-	if err := j.run.tell(stepPlace(req.Name), checkRequest(&req)); err != nil {
+	if err := j.run.tell(stepPlace(req.Name), cmp.Or(checkRequest(&req), j.checkRoom(&req))); err != nil {
 		return workflow.Outcome{Err: j.run.endWith(err)}
 	}
 	j.run.mu.Lock()
@@ -167,6 +179,19 @@ func (j *testJob) change(_ context.Context, req request) (o workflow.Outcome) {
 		j.waits, o.Suspended = req, true
 	}
 	return o
+}
+
+func (j *testJob) checkRoom(req *request) error {
+	j.run.mu.Lock()
+	defer j.run.mu.Unlock()
+	size := len(req.Value)
+	for i := range j.saved {
+		size += len(j.saved[i].Value)
+	}
+	if req.Action == wire.WorkflowSave && size > wire.MaxWorkflowBytes {
+		return fmt.Errorf("a workflow may have %d MiB of values", wire.MaxWorkflowBytes>>20)
+	}
+	return nil
 }
 
 func (j *testJob) steps(context.Context) ([]api.Step, error) { return j.saved, nil }

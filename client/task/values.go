@@ -91,7 +91,7 @@ type unknownError struct{ error }
 
 // decodeArgs refuses no loss once the workflow has begun, because that would
 // leave its work half done.
-func decodeArgs[Args any](s strictness, value []byte, hasBegun bool) (args Args, err error) {
+func decodeArgs[Args any](s strictness, value []byte, hasBegun func() bool) (args Args, err error) {
 	var losses []*roundtrip.Loss
 	if len(value) > 0 {
 		args, losses, err = roundtrip.Unmarshal[Args](value)
@@ -101,9 +101,10 @@ func decodeArgs[Args any](s strictness, value []byte, hasBegun bool) (args Args,
 			return args, unknownError{fmt.Errorf("unknown argument %q", name)}
 		}
 	}
+	refuses := len(losses) > 0 && s.isStrict() && !hasBegun()
 	for _, loss := range losses {
 		switch {
-		case hasBegun || !s.isStrict():
+		case !refuses:
 			s.warn(argumentsPlace, loss)
 		case loss.IsUnknownField:
 			return args, unknownError{s.describe(argumentsPlace, loss)}

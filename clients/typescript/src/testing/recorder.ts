@@ -81,7 +81,8 @@ export class Recorder {
   async drain(options: { throws?: boolean; skipWaits?: boolean } = {}): Promise<void> {
     refuseUnknown("drain", options, { throws: 1, skipWaits: 1 });
     const mayRun = ({ job }: Entry) =>
-      isWaiting(job) && this.#registry.tasks.get(job.task)?.handler;
+      isWaiting(job) && this.#registry.tasks.get(job.task)?.handler && !this.#isBlocked(job);
+    const hasWork = () => this.#wake() || [...this.#entries.values()].some(mayRun);
     let runs = -this.#entries.size;
     do {
       for (const entry of this.#entries.values()) {
@@ -100,7 +101,7 @@ export class Recorder {
           if (job.state === "dead" && !job.parent && options.throws !== false) throw job.error;
         }
       }
-    } while (this.#wake() || (options.skipWaits !== false && this.#skipWait()));
+    } while (hasWork() || (options.skipWaits !== false && this.#skipWait()));
   }
 
   /** Lets the app use its broker again. */
@@ -110,6 +111,14 @@ export class Recorder {
 
   [Symbol.dispose](): void {
     this.close();
+  }
+
+  /** A job that has started keeps its `unique`, and the next one waits for its end. */
+  #isBlocked({ queue, attempts, options: { unique } }: RecordedJob): boolean {
+    if (!unique || attempts > 0) return false;
+    return this.jobs
+      .filter((job) => job.queue === queue && job.options.unique === unique)
+      .some((job) => job.attempts > 0 && (isWaiting(job) || job.state === "suspended"));
   }
 
   #publish({ task, options }: TaskCall, value: string): JobRef {

@@ -75,6 +75,9 @@ class Recorder:
             if job.workflow.is_due(self._broker.skipped):
                 job.state, job.is_woken = "ready", True
         jobs = [job for job in self._broker.jobs if job.waits() and job.task in self._app.routes]
+        # A job that has started keeps its name, and blocks the next one that has it.
+        held = {(job.queue, job.unique) for job in jobs + suspended if job.unique and job.attempts}
+        jobs = [job for job in jobs if job.attempts or (job.queue, job.unique) not in held]
         deadlines = [
             job.workflow.waiting["due"] for job in suspended if "due" in job.workflow.waiting
         ]

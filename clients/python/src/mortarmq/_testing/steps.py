@@ -45,6 +45,7 @@ class RecordedSteps(Generic[Child]):
         #: How many ancestors its job has.
         self.depth = 0
         self._bytes = 0
+        self._outcomes: dict[str, list[JSON]] = {}  # of the sets that have ended
         self._signals: list[JSON] = []
         self._signal_ids: set[str] = set()
 
@@ -89,6 +90,8 @@ class RecordedSteps(Generic[Child]):
         step["state"] = "done"
         if step["kind"] == "set":
             children = self.children[step["name"]]
+            # What the parent is told never changes, though a dead child may still be cancelled.
+            self._outcomes[step["name"]] = [child.lookup() for child in children]
             failed = sum(child.state != "done" for child in children)
             step["children"] |= {"done": len(children) - failed, "failed": failed}
             if failed and not body["allow_failures"]:
@@ -117,12 +120,12 @@ class RecordedSteps(Generic[Child]):
         return True
 
     def list_children(self, query: JSON) -> JSON:
-        children, first = self.children[query["set"]], int(query["after"])
+        children, first = self._outcomes[query["set"]], int(query["after"])
         end = first + _PAGE_CHILDREN_MAX
         items = [
-            child.lookup() | {"index": index}
+            child | {"index": index}
             for index, child in enumerate(children[first:end], first)
-            if "state" not in query or child.state != "done"
+            if "state" not in query or child["state"] != "done"
         ]
         for item in items:
             if item["state"] == "cancelled":
