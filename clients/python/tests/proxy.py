@@ -21,6 +21,7 @@ class Proxy(ThreadingHTTPServer):
         self.delay: dict[str, float] = {}  # seconds until each of these reaches the broker
         self.abandoned: list[str] = []  # given up during their delay
         self.foreign: dict[str, tuple[int, bytes]] = {}  # given in place of the broker
+        self.location = ""  # is a header of each answer
         self.cut = b""  # is removed from the broker's answers
         self.bodies: list[bytes] = []  # of the requests
         self.closing = threading.Event()
@@ -60,6 +61,8 @@ class Relay(BaseHTTPRequestHandler):
     def answer(self, status: int, body: bytes) -> None:
         self.send_response(status)
         self.send_header("Content-Length", str(len(body)))
+        if self.server.location:
+            self.send_header("Location", self.server.location)
         self.end_headers()
         self.wfile.write(body)
 

@@ -23,8 +23,9 @@ Command = Callable[[str], subprocess.Popen[bytes]]
 def command(
     mortarmq_broker: Broker, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> Iterator[Command]:
-    """Run `python -m mortarmq` beside a copy of chores.py."""
+    """Run `python -m mortarmq` beside copies of chores.py and habits.py."""
     shutil.copy(chores.__file__, tmp_path)
+    shutil.copy(Path(__file__).with_name("habits.py"), tmp_path)
     monkeypatch.chdir(tmp_path)
     processes = []
 
@@ -116,6 +117,50 @@ def test_blocked_loop(command: Command) -> None:
     Path("go").touch()
     assert neighbour.wait().state == "done"
     assert stuck.wait().error == "timed out after 1s, and blocked its process"
+
+
+def habit(task: str, attempts: int = 1, **arguments: str) -> mortarmq.JobHandle:
+    queue = chores.app.client.queue("default")
+    return queue.publish(arguments, task=f"habits.{task}", attempts=attempts)
+
+
+def test_main_thread(command: Command) -> None:
+    """Goal: with one slot, functions and coroutines share the main thread of one process."""
+    jobs = [habit(task) for task in ["needs_main_thread", "shares_its_loop"] * 3]
+    # A timeout that leaves only an idle pool behind does not cost the process.
+    timed_out = habit("leaves_nothing")
+    jobs.append(habit("needs_main_thread"))
+    command("worker habits")
+    assert len({job.result().json() for job in jobs}) == 1
+    assert timed_out.wait().error.startswith("timed out after 1s\nTraceback")
+
+
+@pytest.mark.parametrize(("how", "end"), [("sleeps", "did not stop"), ("spins", "blocked its")])
+def test_finally_after_timeout(command: Command, how: str, end: str) -> None:
+    """Goal: `finally` runs before a kill, and a function that only sleeps is no silent process."""
+    job = habit("cleans_up", how=how)
+    command("worker habits")
+    assert job.wait().error.startswith(f"timed out after 1s, and {end}")
+    assert Path("clean").exists()
+
+
+def test_finally_after_grace(command: Command) -> None:
+    """Goal: it also runs at a stop, and the job loses no attempt."""
+    job = habit("cleans_up", how="sleeps")
+    worker = command("worker habits --grace 0")
+    until(Path("waiting").exists)
+    worker.terminate()
+    assert (worker.wait(), Path("clean").exists()) == (0, True)
+    assert job.info().state in ("ready", "retrying")
+
+
+def test_no_retry_beside_offspring(command: Command) -> None:
+    """Goal: after a timeout, the retry waits for the end of all that the job has started."""
+    kinds = ("to_thread", "pool", "thread", "subprocess", "multiprocessing", "task")
+    jobs = {kind: habit("leaves", attempts=2, what=kind) for kind in kinds}
+    command(f"worker habits --concurrency {len(kinds)}")
+    assert {kind: job.wait().state for kind, job in jobs.items()} == dict.fromkeys(kinds, "done")
+    until(lambda: "and a subprocess that it started did not stop" in output())
 
 
 def test_crash(command: Command) -> None:

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Awaitable, Callable
+import shlex
+from collections.abc import Awaitable, Callable, Container
 from typing import Any
 
 from ._async import AsyncQueue
@@ -44,6 +45,10 @@ def _comparable(schedule: JSON) -> JSON:
     return fields
 
 
+def _shell_word(text: str) -> str:
+    return shlex.quote(text) if text.isprintable() else repr(text)
+
+
 class DeclaredQueue:
     """A queue as an App wants it. The coroutines are for the I/O loop."""
 
@@ -72,6 +77,40 @@ class DeclaredQueue:
             await self._if_allowed("settings", self._add_settings)
         if self._schedules:
             await self._if_allowed("schedules", self._add_schedules)
+
+    async def warn_of_few_attempts(self) -> None:
+        """Warn if the queue has the broker's default, which nobody has chosen for it."""
+        if "delivery_max_attempts" in self.settings:
+            return
+        text = (
+            "queue %s was not created by an app, so a job is dead after %d attempts, and is not"
+            " retried for a day. To change that, run: mortarmq topics set %s"
+            " delivery_max_attempts=32 retry_backoff_base_ms=2s retry_backoff_max_ms=75m"
+        )
+        queue = _shell_word(self._queue.name)
+        for setting in (await self._call("GET"))["settings"]:
+            if (setting["name"], setting["source"]) == ("delivery_max_attempts", "default"):
+                note(logging.WARNING, text, queue, setting["value"], queue)
+
+    async def warn_of_stale_schedules(self, tasks: Container[str], is_served: bool) -> None:
+        """Warn of each schedule that this app has made here, and no longer declares."""
+        text = (
+            "queue %s: the schedule %s is no longer declared, but still publishes jobs."
+            " To remove it, run: mortarmq schedules delete %s %s"
+        )
+        for schedule in await self._queue.schedules():
+            name, raw = schedule.name, schedule.raw
+            if name in self._schedules or raw.get("paused") or not self._has_made(raw):
+                continue
+            # Another program of the app may have a task that this one lacks. But not
+            # in a queue of this worker, which would decline its jobs.
+            if name in tasks or is_served:
+                words = _shell_word(self._queue.name), _shell_word(name)
+                note(logging.WARNING, text, *words, *words)
+
+    def _has_made(self, schedule: JSON) -> bool:
+        is_of_task = schedule.get("task") == schedule["name"] and schedule.get("value") == "{}"
+        return is_of_task and read_headers(schedule).get(_APP_HEADER, "") == (self._app or "")
 
     async def _if_allowed(self, what: str, step: Callable[[], Awaitable[None]]) -> None:
         while True:

@@ -1,7 +1,8 @@
-"""The ways to write a duration."""
+"""The ways to write a duration. Text is spelled as for the broker and the command line."""
 
 from __future__ import annotations
 
+import functools
 import math
 import re
 from datetime import timedelta
@@ -13,6 +14,8 @@ Duration: TypeAlias = float | timedelta | str
 _SECONDS = {
     name: length
     for length, names in {
+        1e-9: "ns",
+        1e-6: "us \N{MICRO SIGN}s \N{GREEK SMALL LETTER MU}s",
         0.001: "ms millisecond milliseconds",
         1: "s sec secs second seconds",
         60: "m min mins minute minutes",
@@ -22,22 +25,51 @@ _SECONDS = {
     }.items()
     for name in names.split()
 }
-_DURATION_PART = re.compile(r"(\d+(?:\.\d+)?) *([a-z]+) *")
+_TERM = re.compile(r"(\d+(?:\.\d*)?|\.\d+)\s*([^\W\d]+)\s*")
+
+
+@functools.lru_cache(maxsize=256)
+def _parse(text: str) -> float | None:
+    rest = text.strip().removeprefix("+")
+    if rest == "0":  # the only number that needs no unit
+        return 0
+    total = 0.0
+    while term := _TERM.match(rest):
+        number, unit = term.groups()
+        if unit == "M" or unit.lower() not in _SECONDS:  # M could mean months
+            return None
+        total += float(number) * _SECONDS[unit.lower()]
+        rest = rest[term.end() :]
+        if not rest:
+            return total
+    return None
+
+
+def _millis(value: Duration) -> int:
+    """Round up, so that nothing is early."""
+    length = value.total_seconds() if isinstance(value, timedelta) else value
+    parsed = _parse(length) if isinstance(length, str) else length
+    if parsed is None:
+        raise ValueError(f'{value!r} is no duration: write it as "500ms", "90s" or "1h30m"')
+    if not 0 <= parsed < math.inf:
+        raise ValueError(f"a duration must be finite and not negative: {value!r}")
+    return math.ceil(round(parsed * 1000, 3))
 
 
 def duration(value: Duration) -> str:
-    if isinstance(value, str):
+    """Return a duration as each broker reads it. Other text is left for the broker to refuse."""
+    if isinstance(value, str) and _parse(value) is None:
         return value
-    seconds = value.total_seconds() if isinstance(value, timedelta) else value
-    if not 0 <= seconds < math.inf:
-        raise ValueError(f"a duration must be finite and not negative: {value!r}")
-    return f"{math.ceil(round(seconds * 1000, 3))}ms"
+    return f"{_millis(value)}ms"
 
 
 def seconds(value: Duration) -> float:
     """Return the length of a duration, for those that the client itself acts on."""
-    text = duration(value)
-    parts = _DURATION_PART.findall(text)
-    if not parts or _DURATION_PART.sub("", text) or any(u not in _SECONDS for _, u in parts):
-        raise ValueError(f'{value!r} is no duration: write it as "500ms", "90s" or "1h30m"')
-    return round(sum(float(number) * _SECONDS[unit] for number, unit in parts), 3)
+    return _millis(value) / 1000
+
+
+def any_seconds(value: Duration) -> float:
+    """Like `seconds`, but a number may also be infinite or negative."""
+    if isinstance(value, timedelta):
+        return value.total_seconds()
+    return seconds(value) if isinstance(value, str) else value

@@ -5,9 +5,9 @@ The name of this module is stored with failed jobs, and in pickles.
 
 from __future__ import annotations
 
-from datetime import timedelta
+from collections.abc import Iterator
 
-from ._durations import duration
+from ._durations import Duration, any_seconds, duration
 
 
 class Reject(Exception):
@@ -17,15 +17,13 @@ class Reject(Exception):
 class RetryLater(Exception):
     """Raise it in a handler to run the job again after `delay`, up to 24 hours.
 
-    `delay` is seconds or a timedelta. This counts as a failed attempt, unless
+    `delay` is seconds, a timedelta or text such as "5m". This counts as a failed attempt, unless
     `count_attempt` is false.
     """
 
-    def __init__(
-        self, delay: float | timedelta, reason: str = "", *, count_attempt: bool = True
-    ) -> None:
+    def __init__(self, delay: Duration, reason: str = "", *, count_attempt: bool = True) -> None:
         super().__init__(delay, reason)
-        seconds = delay.total_seconds() if isinstance(delay, timedelta) else delay
+        seconds = any_seconds(delay)
         if not 0 <= seconds <= 24 * 3600:
             raise ValueError(f"the delay of a retry must be from 0 to 24 hours, not {delay!r}")
         self.delay = duration(seconds)
@@ -47,3 +45,36 @@ class JobCancelled(BaseException):
 
 class Suspended(BaseException):
     """Ends the run of a workflow that has to wait. To catch it changes nothing."""
+
+
+def deciding_error(error: BaseException) -> BaseException:
+    """Return the Reject, RetryLater or Decline that an exception group stands for, or `error`."""
+    leaves = list(_leaves(error))
+    if len(leaves) == 1:
+        return leaves[0] if isinstance(leaves[0], (Reject, RetryLater, Decline)) else error
+
+    rejections = [leaf for leaf in leaves if isinstance(leaf, Reject)]
+    retries = [leaf for leaf in leaves if isinstance(leaf, RetryLater)]
+    decision: Exception
+    if rejections:
+        decision = Reject(*rejections[0].args)
+    elif retries:
+        latest = max(retries, key=lambda retry: any_seconds(retry.delay))
+        # Otherwise a bug beside a free retry would be repeated for ever.
+        counts = len(retries) < len(leaves) or any(retry.count_attempt for retry in retries)
+        decision = RetryLater(latest.delay, latest.reason, count_attempt=counts)
+    elif all(isinstance(leaf, Decline) for leaf in leaves):
+        decision = Decline(*leaves[0].args)
+    else:
+        return error
+    decision.__cause__ = error  # so that the job's error shows them all
+    return decision
+
+
+def _leaves(error: BaseException) -> Iterator[BaseException]:
+    # By name, because on Python 3.10 the class comes from a package.
+    if any(kind.__name__ == "BaseExceptionGroup" for kind in type(error).__mro__):
+        for member in getattr(error, "exceptions", ()):
+            yield from _leaves(member)
+    else:
+        yield error

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 from collections.abc import Callable, Coroutine, Sequence
 from typing import Any, NamedTuple, Protocol, TypeVar, cast
 
@@ -19,8 +20,12 @@ from ._tasks.sender import Sender
 from ._values import JSON
 from ._worker.handler import TaskHandler, process_span
 from ._workflows.job import Job
+from ._workflows.strays import note_task
 
 R = TypeVar("R")
+
+# The longest that a worker's start waits for what only leads to warnings.
+_ADVICE_SECONDS = 5
 
 
 class Route(NamedTuple):
@@ -68,6 +73,7 @@ class Registry:
     def add(self, task: Definition) -> Sender:
         self.tasks[task.name] = task
         if task.has_body:
+            note_task(task.function)
             timeout = task.declared.get("timeout")
             handler = TaskHandler(task, self.around_run, self.finish)
             run = handler.run_async if task.is_async else handler.run
@@ -104,6 +110,18 @@ class Registry:
         """Add the missing settings and schedules for a worker that starts, on the I/O loop."""
         for name in queues:
             await self.declared(name).prepare()
+        with contextlib.suppress(asyncio.TimeoutError):
+            await asyncio.wait_for(self._warn_of_leftovers(queues), _ADVICE_SECONDS)
+
+    async def _warn_of_leftovers(self, served: Sequence[str]) -> None:
+        tasks = list(self.tasks.values())
+        relied_on = {t.queue for t in tasks if t.has_body and t.declared.get("attempts") is None}
+        checks = [self.declared(name).warn_of_few_attempts() for name in relied_on & set(served)]
+        # The HTTP port cannot list queues, and most tasks begin their life in "default".
+        for name in {"default", *served, *self.settings, *(task.queue for task in tasks)}:
+            checks.append(self.declared(name).warn_of_stale_schedules(self.routes, name in served))
+        # A missing queue or right is no reason to stop, or to warn.
+        await asyncio.gather(*checks, return_exceptions=True)
 
     def route(self, job: HeldJob) -> Route:
         if route := self.routes.get(job.task):

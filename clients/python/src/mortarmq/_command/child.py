@@ -1,7 +1,7 @@
 """A process that runs the jobs of a supervisor. It knows nothing of leases.
 
 The supervisor sends        This process sends
-  start NUMBER DELIVERY       ready TIMEOUTS
+  start NUMBER DELIVERY       ready TIMEOUTS CAN_INTERRUPT
   cancel NUMBER REASON        done NUMBER OUTCOME
   exit                        progress NUMBER JSON
                               waits NUMBER BOOL
@@ -27,8 +27,10 @@ from .._host import is_green, start_thread
 from .._loop import Post, Reply, io_loop, log, on_io_loop, to_caller, wait_for_courier
 from .._queues.held import HeldJob
 from .._registry import Registry
-from .._worker.runner import LocalRunner, Nack, Outcome
+from .._worker.runner import LocalRunner, Nack, Outcome, timed_out
 from .._worker.worker import wait_awake
+from .main_thread import MainThread
+from .offspring import Offspring, watch
 from .process import Link
 from .target import load_or_exit, set_up_logging
 
@@ -53,8 +55,11 @@ def _memory() -> int:
 @dataclass(slots=True)
 class _Reported:
     number: int
+    offspring: Offspring
     progress: str | None = None
     ticks_cancelled: int = 0
+    #: The outcome of a cancelled handler, while something that it has started still runs.
+    withheld: Nack | None = None
 
 
 class _Child:
@@ -63,21 +68,34 @@ class _Child:
     #: This process has had a SIGTERM or SIGINT of its own.
     signalled = False
 
-    def __init__(self, app: Registry, concurrency: int, max_memory: int | None, home: Post) -> None:
+    def __init__(
+        self,
+        app: Registry,
+        concurrency: int,
+        max_memory: int | None,
+        home: Post,
+        main: MainThread | None,
+    ) -> None:
         self._loop = asyncio.get_running_loop()
         self._home = home
         self._max_memory = max_memory
         backend = app.connection.backend()
-        self._runner = LocalRunner(backend, app.route, concurrency, self._loop, home, self._done)
+        self._main = main
+        self._timeouts = {str(name): float(limit) for name, limit in app.timeouts().items()}
+        route, in_thread = (main.route, main.post) if main else (app.route, None)
+        self._runner = LocalRunner(
+            backend, route, concurrency, self._loop, home, self._done, in_thread
+        )
         self._link = Link(self._take, self._exit)
         self._jobs: dict[HeldJob, _Reported] = {}
         self._answered = True
         self._measuring = False
         self.ended: asyncio.Future[None] = self._loop.create_future()
+        watch(self._loop, self._find_offspring)
 
-    async def open(self, fd: int, timeouts: dict[str, float]) -> None:
+    async def open(self, fd: int) -> None:
         await self._link.open(socket.socket(fileno=fd))
-        self._link.send("ready", {str(name): float(limit) for name, limit in timeouts.items()})
+        self._link.send("ready", self._timeouts, bool(self._main))
         self._tick()
 
     def _take(self, messages: list[Any]) -> None:
@@ -86,7 +104,7 @@ class _Child:
                 case "start", number, item:
                     job = HeldJob(item)
                     job.tell_supervisor = self._tell_wait
-                    self._jobs[job] = _Reported(number)
+                    self._jobs[job] = _Reported(number, Offspring(job))
                     self._runner.start(job)
                 case "cancel", number, reason:
                     for job, reported in self._jobs.items():
@@ -102,7 +120,18 @@ class _Child:
 
         io_loop().call_soon_threadsafe(send)
 
+    def _find_offspring(self, job: HeldJob) -> Offspring | None:
+        reported = self._jobs.get(job)
+        # Logging the outcome may start a thread, as Sentry does, and that is not the job's.
+        return reported.offspring if reported and not job.has_run else None
+
     def _done(self, job: HeldJob, outcome: Outcome) -> None:
+        reported = self._jobs[job]
+        if job.cancelled and isinstance(outcome, Nack):
+            comes_again = not (outcome.reject or outcome.suspended)
+            if comes_again and reported.offspring.find_running():
+                reported.withheld = outcome
+                return
         if self._max_memory and not self._measuring:
             # Once for a batch, and in its frame, so that no further job is sent here.
             self._measuring = True
@@ -119,6 +148,9 @@ class _Child:
         io_loop().call_later(TICK_SECONDS, self._tick)
         if self.signalled:
             self._link.send("retire", "it has received a signal")
+        for job, reported in list(self._jobs.items()):
+            if reported.withheld:
+                self._done(job, reported.withheld)
         if not self._jobs:
             return
         self._check_memory()
@@ -127,16 +159,31 @@ class _Child:
                 reported.progress = job.progress
                 self._link.send("progress", reported.number, reported.progress)
 
-        # While one handler blocks the event loop or gevent's hub, others cannot stop.
-        if not self._answered:
+        if not self._is_responsive():
             return
-        self._answered = False
-        self._home(self._loop.call_soon_threadsafe, self._answer)
         self._link.send("alive")
         for job, reported in self._jobs.items():
             reported.ticks_cancelled += job.cancelled
             if reported.ticks_cancelled == STOP_TICKS:
-                self._link.send("stuck", reported.number, self._runner.describe_stuck(job))
+                self._link.send("stuck", reported.number, self._describe_stuck(job, reported))
+
+    def _describe_stuck(self, job: HeldJob, reported: _Reported) -> str:
+        if not reported.withheld:
+            return self._runner.describe_stuck(job)
+        what = reported.offspring.find_running() or "something"
+        head = (
+            f"{timed_out(self._timeouts.get(job.task, 0))}, and {what} that it started did not stop"
+        )
+        return "\n".join([head, *reported.withheld.text.splitlines()[1:]])
+
+    def _is_responsive(self) -> bool:
+        """While one handler blocks the event loop or gevent's hub, others cannot stop."""
+        if not self._answered:
+            # A function on the main thread keeps the loop waiting, but has no neighbour.
+            return bool(self._main and self._main.job)
+        self._answered = False
+        self._home(self._loop.call_soon_threadsafe, self._answer)
+        return True
 
     def _answer(self) -> None:
         self._answered = True
@@ -177,16 +224,20 @@ def main(fd: int, target: str, concurrency: int, max_memory: int | None, level: 
         log.warning("--max-memory is too low: a process needs %d MiB without a job", used >> 20)
     home = to_caller()
 
-    async def serve() -> None:
-        child = _Child(app, concurrency, max_memory, home)
-        await on_io_loop(child.open(fd, app.timeouts()))
+    async def serve(main: MainThread | None) -> None:
+        child = _Child(app, concurrency, max_memory, home, main)
+        await on_io_loop(child.open(fd))
         await wait_awake(child.ended)
 
     def run() -> None:
         # asyncio.run would wait for a handler that does not stop.
         loop = asyncio.new_event_loop()
+        main = MainThread(loop, app.route) if concurrency == 1 and not is_green() else None
         asyncio.set_event_loop(loop)
-        loop.run_until_complete(serve())
+        if main:
+            main.run_until(loop.create_task(serve(main)))
+        else:
+            loop.run_until_complete(serve(None))
 
     if is_green():
         ended: Reply[None] = Reply(Future())

@@ -1,6 +1,7 @@
 """A runner whose handlers are in child processes. It runs on the I/O loop.
 
-1. A job is reported only when its handler has ended, or its process has.
+1. A job is reported only when its handler has ended, or its process has. After a cancel,
+   the same holds for the threads and subprocesses that it has started.
 2. The end of a process costs a job an attempt only if that job was alone in it,
    or was seen to ignore its timeout. The others run again, each alone.
 3. Only a process that has imported the application has slots.
@@ -26,11 +27,14 @@ from .._queues.held import CancelReason, HeldJob
 from .._worker.runner import RELEASE, Nack, Outcome, log_failure, tell_sentry, timed_out
 from .._worker.slots import Slots
 from .child import STOP_TICKS, TICK_SECONDS
+from .main_thread import INTERRUPT
 from .process import Family, Link, Process
 from .target import CommandError
 
 # The time for a process to flush its publishes and error reports at its exit.
 _EXIT_SECONDS = 5
+# The time for a function's `finally` blocks when its process is to be killed.
+_INTERRUPT_SECONDS = 3
 _SLOW_START_TICKS = 240
 _RESTART_SECONDS_MAX = 30
 # Suspects take turns in one extra process. If that is busy for long, they get further ones.
@@ -72,6 +76,7 @@ class _Child:
         self.last_start = math.inf  # of a job
         self.silent_ticks = 0
         self.ready = False
+        self.can_interrupt = False  # it runs functions on its main thread
         self.retired = False  # it gets no more jobs, and another one takes its place
         self.frozen = False  # it is killed because it does not answer
         self.kill_at = math.inf
@@ -108,12 +113,24 @@ class _Child:
             note(WARNING, "process %d does not answer, and is killed", pid)
             self.process.send_signal(signal.SIGUSR2)  # it prints its stacks, also without the GIL
             self.retired = self.frozen = True
-            self.kill_at = now
+            self.kill_soon()
+
+    def kill_soon(self) -> None:
+        """Leave only the time that a function on the main thread needs to clean up."""
+        if self.can_interrupt:
+            self._exit_within(_INTERRUPT_SECONDS)
+        else:
+            self.kill_at = 0
 
     def exit_if_drained(self) -> None:
         if self.retired and self.kill_at == math.inf and len(self.jobs) == len(self.stuck):
-            self.link.send("exit")
-            self.kill_at = time.monotonic() + _EXIT_SECONDS
+            self._exit_within(_EXIT_SECONDS)
+
+    def _exit_within(self, seconds: float) -> None:
+        self.link.send("exit")
+        if self.can_interrupt and self.jobs:
+            self.process.send_signal(INTERRUPT)
+        self.kill_at = min(self.kill_at, time.monotonic() + seconds)
 
     def blame(self, number: int) -> str | None:
         """After the end of the process, return the error of a job, if it is known to have one."""
@@ -184,8 +201,7 @@ class Supervisor:
         for child in self._children:
             child.retired = True
             if child.jobs or not child.ready:
-                child.kill_at = 0
-                child.process.send_signal(signal.SIGKILL)
+                child.kill_soon()
             for job in child.jobs.values():
                 job.cancel_reason = job.cancel_reason or "shutdown"
                 note(WARNING, "job %s has not stopped, so its process is killed", job.label)
@@ -294,7 +310,8 @@ class Supervisor:
                     child.retire(WARNING, f"job {child.jobs[number].label} does not stop")
                 case "retire", reason:
                     child.retire(INFO, reason)
-                case "ready", timeouts:
+                case "ready", timeouts, can_interrupt:
+                    child.can_interrupt = can_interrupt
                     child.timeouts, child.silent_ticks = timeouts, 0
                     child.ready = self.has_worked = True
                     note(DEBUG if child.alone else INFO, "process %d is ready", child.process.pid)

@@ -27,6 +27,8 @@ class HeldJob:
     tell_supervisor: Callable[[HeldJob, bool], None] | None = None
     #: The asyncio task of a test that calls a plain handler.
     outer_task: object = None
+    #: Its function has ended, and only the outcome is left to work out.
+    has_run = False
     #: As JSON. The worker polls it.
     progress: str | None = None
     cancel_reason: CancelReason | None = None

@@ -9,6 +9,7 @@ from typing import Any, TypeVar
 
 from .._errors import InvalidError, NotFoundError
 from .._info import JobInfo
+from .._limits import find_refusal
 from .._loop import Reply
 from .._queues.answers import read_job
 from .._queues.backend import Backend
@@ -30,8 +31,20 @@ class FakeBroker(Backend):
         self.jobs: list[FakeJob] = []
         #: The seconds of waits that the test has skipped.
         self.skipped = 0.0
+        for task in app.tasks.values():
+            # No test publishes a schedule, yet its refusal would stop each worker at its start.
+            if task.declared.get("cron") or task.declared.get("every"):
+                self._check_limits({**task.declared, "task": task.name})
+
+    def _check_limits(self, line: JSON) -> None:
+        task = self._app.tasks.get(line.get("task", ""))
+        if refusal := find_refusal(line):
+            strictness = task.strictness if task else self._app.connection.strictness
+            cure = "change it, or a broker refuses the job"
+            strictness.tell("options", refusal, cure, error=InvalidError)
 
     def publish(self, queue: str, line: JSON, handle: Callable[[JSON], T]) -> T:
+        self._check_limits(line)
         return handle(self._store(FakeJob(self._app, queue, line)))
 
     def submit(self, queue: str, line: JSON, reply: Reply[T], handle: Callable[[JSON], T]) -> None:
@@ -98,6 +111,7 @@ class FakeBroker(Backend):
     def _store_child(self, parent: FakeJob, queue: str, line: JSON) -> FakeJob:
         if self._app.settings.get(queue, {}).get("order"):
             raise InvalidError(f"a child cannot go to {queue}, which has order=key", status=400)
+        self._check_limits(line)
         child = FakeJob(self._app, queue, line)
         child.parent = parent
         child.workflow.depth = parent.workflow.depth + 1

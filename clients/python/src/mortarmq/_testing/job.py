@@ -13,11 +13,12 @@ from typing import Any
 
 from .._durations import seconds
 from .._info import StateOrSuspended
-from .._job import Decline, Reject, RetryLater
+from .._job import Decline, Reject, RetryLater, deciding_error
 from .._queues.held import HeldJob
 from .._registry import Registry
 from .._values import JSON, read_bytes, read_headers, read_text, read_time
 from .._worker.runner import RESULT_BYTES_MAX
+from .._workflows import strays
 from .._workflows.job import Ending, Job, running_job
 from .steps import RecordedSteps
 
@@ -136,25 +137,39 @@ class FakeJob(RecordedJob):
         held.outer_task = asyncio._get_running_loop() and asyncio.current_task()
         job = Job(item, held)
         token = running_job.set(job)
+        strays.running.add(held)
         try:
             with Ending(job):
                 yield job
-            if self.parent and len(self._result or b"") > RESULT_BYTES_MAX:
-                self._result = None
-                raise Reject(f"the result of a child may have {RESULT_BYTES_MAX} bytes")
+            self._check_result(held)
         except Exception as error:
-            is_free = isinstance(error, RetryLater) and not error.count_attempt
-            is_dead = isinstance(error, (Reject, Decline)) or (job.is_last_attempt and not is_free)
+            decision = deciding_error(error)
+            is_free = isinstance(decision, RetryLater) and not decision.count_attempt
+            is_final = held.has_run or isinstance(decision, (Reject, Decline))
+            is_dead = is_final or (job.is_last_attempt and not is_free)
             self._failures = job.failures + (not is_free)
             self.state = "dead" if is_dead else "retrying"
             self.error = error
-            if raise_errors and (is_dead or not isinstance(error, RetryLater)):
+            if raise_errors and (is_dead or not isinstance(decision, RetryLater)):
                 raise
         else:
             self._failures = job.failures
             self.state = "suspended" if job.suspended else "done"
         finally:
+            strays.running.discard(held)
             running_job.reset(token)
+
+    def _check_result(self, held: HeldJob) -> None:
+        size = len(self._result or b"")
+        if size <= RESULT_BYTES_MAX:
+            return
+        result, self._result = self._result, None
+        if self.parent:
+            raise Reject(f"the result of a child may have {RESULT_BYTES_MAX} bytes")
+        problem = f"it has {size} bytes, and may have {RESULT_BYTES_MAX}"
+        cure = "a worker cannot store it, so keep it elsewhere and return its address"
+        held.strictness.tell("result", problem, cure, error=Reject)
+        self._result = result
 
     def keep_result(self, result: bytes | None) -> None:
         self._result = result

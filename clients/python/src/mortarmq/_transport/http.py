@@ -10,6 +10,7 @@ import logging
 import math
 import os
 import random
+import re
 import ssl
 import time
 import weakref
@@ -22,6 +23,7 @@ import aiohttp
 from aiohttp.http import HttpProcessingError
 from yarl import URL
 
+from .._durations import Duration, any_seconds
 from .._errors import AuthError, InvalidError, MortarMQError, UnavailableError, error_of
 from .._host import forks_unsafely
 from .._loop import io_loop, is_current, kept, note, on_io_loop, spawn
@@ -37,6 +39,9 @@ _SUCCESS_FIELDS = frozenset(
     ("items", "job", "topic_id", "paused", "deleted", "changed", "step", "suspended")
 )
 _ERROR_FIELDS = ("code", "name", "message")
+# A temporary redirect, as to a page about maintenance, is an outage like any other.
+_MOVED = (301, 308)
+_SECRETS_OF_URL = re.compile(r"(?<=//)[^/]*@|[?#].*")
 # A node holds a request for up to 15 s, and then says why it cannot serve.
 _PATIENCE_SECONDS = 17
 _CONNECT_SECONDS = 5
@@ -53,8 +58,8 @@ class ClientOptions(TypedDict, total=False):
     cert_file: str | os.PathLike[str] | None  # MORTARMQ_TLS_CERT_FILE
     key_file: str | os.PathLike[str] | None  # MORTARMQ_TLS_KEY_FILE
     server_name: str | None  # MORTARMQ_TLS_SERVER_NAME
-    #: Seconds for which a call is retried. The default is 60.
-    timeout: float
+    #: How long a call is retried. The default is 60 seconds.
+    timeout: Duration
     #: Whether a lone publish may bypass aiohttp. By default it does, unless that is instrumented.
     fast_transport: bool | None
 
@@ -121,6 +126,17 @@ def _read_answer(
     error = UnavailableError(message, "", status)
     error.outcome_unknown = True
     raise error
+
+
+def _redirect_error(url: str, status: int, location: str) -> UnavailableError:
+    """A redirect is not followed, because the token and the jobs would go to another host."""
+    shown = _SECRETS_OF_URL.sub("", location)[:200]
+    advice = "if the broker is there, give the client that address"
+    error = UnavailableError(
+        f"{url} answers {status} with Location {shown!r}: {advice}", "", status
+    )
+    error.outcome_unknown = True
+    return error
 
 
 def _parse_url(text: str, scheme: str) -> str:
@@ -190,7 +206,7 @@ class Http:
         def option(name: str, prefix: str = "MORTARMQ_TLS_") -> str | None:
             return str(options.get(name) or os.environ.get(prefix + name.upper(), "")) or None
 
-        self.timeout = options.get("timeout", 60.0)
+        self.timeout = any_seconds(options.get("timeout", 60.0))
         if not self.timeout > 0:
             raise ValueError("timeout must be a positive number of seconds")
 
@@ -307,6 +323,7 @@ class Http:
             unknown, failures = False, 0
             reason: UnavailableError | None = None
             untrusted: set[int] = set()
+            moved: set[int] = set()
             while True:
                 index, token, outcome = tried.pop() if tried else (self._current, self._token, None)
                 left = max(deadline - time.monotonic(), 0.1)
@@ -337,6 +354,10 @@ class Http:
                         untrusted.add(index)
                         if len(untrusted) == len(self._urls) and not self._served:
                             raise AuthError(error.message) from error.__cause__
+                    if error.status in _MOVED and not self._served:
+                        moved.add(index)
+                        if len(moved) == len(self._urls):
+                            raise InvalidError(error.message, "", error.status) from None
                     unknown |= error.outcome_unknown
                     failures += 1
                     if self._current == index:  # or another request has moved on already
@@ -400,6 +421,8 @@ class Http:
                 server_hostname=self._server_name if url.startswith("https") else None,
             ) as response:
                 pool.has_cookies |= "Set-Cookie" in response.headers
+                if 300 <= response.status < 400 and "Location" in response.headers:
+                    raise _redirect_error(url, response.status, response.headers["Location"])
                 return response.status, await response.read()
         except aiohttp.ClientConnectorCertificateError as error:
             advice = "see ca_file and server_name"

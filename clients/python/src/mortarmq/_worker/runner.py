@@ -17,11 +17,12 @@ from functools import cached_property, partial
 from typing import Protocol, TypeAlias
 
 from .._errors import MortarMQError, UnavailableError
-from .._job import Decline, JobCancelled, Reject, RetryLater
+from .._job import Decline, JobCancelled, Reject, RetryLater, deciding_error
 from .._loop import Mailbox, Post, block_on, io_loop, log, note
 from .._queues.backend import Backend
 from .._queues.held import CancelReason, HeldJob
 from .._values import current_trace, to_bytes
+from .._workflows import strays
 from .._workflows.job import Job, running_job, workflow_of
 
 Handler: TypeAlias = Callable[[Job], object]
@@ -53,6 +54,10 @@ Done: TypeAlias = Callable[[HeldJob, Outcome], None]
 
 RELEASE = Nack(release=True)
 SUSPENDED = Nack(suspended=True)
+
+
+class Abandoned(BaseException):
+    """Ends a function whose process is about to exit. The supervisor settles its job."""
 
 
 def _error_text(text: str) -> str:
@@ -128,6 +133,7 @@ def drop_result(job: HeldJob, error: Exception) -> None:
 
 def _outcome(run: _Run, value: object, error: BaseException | None = None) -> Outcome:
     job = run.job
+    job.has_run = True
     if workflow := workflow_of(run.view):
         error = workflow.close(error)
         if isinstance(workflow.end, RetryLater):
@@ -165,6 +171,7 @@ def _describe(error: BaseException, reason: object = None) -> str:
 
 
 def _failed(job: HeldJob, error: BaseException, timeout: float | None = None) -> Outcome:
+    error = deciding_error(error)
     if isinstance(error, Reject):
         _log(logging.ERROR, job, error, "is rejected: %s", error)
         return Nack(_describe(error, error), reject=True)
@@ -237,6 +244,7 @@ class LocalRunner:
 
     Under gevent the threads are greenlets, which only `home` may start and wake.
     It is made where the handlers shall get their context from.
+    With `in_thread`, it starts no threads, and posts each function there.
     """
 
     def __init__(
@@ -247,6 +255,7 @@ class LocalRunner:
         loop: asyncio.AbstractEventLoop,
         home: Post,
         done: Done,
+        in_thread: Post | None = None,
     ) -> None:
         self._backend = backend
         self._route = route
@@ -254,6 +263,7 @@ class LocalRunner:
         self._loop = loop
         self._home = home
         self._done = done
+        self._in_thread = in_thread
         self._context = contextvars.copy_context()
         self._runs: dict[HeldJob, _Run] = {}
         self._new_tasks = Mailbox(loop, self._start_task)
@@ -278,10 +288,13 @@ class LocalRunner:
         except Exception as error:
             handler, is_async, timeout = partial(_raise, error), False, None
         run = self._runs[job] = _Run(job, Job(job.item, job), handler, timeout)
+        strays.running.add(job)
         if timeout:
             run.timer = io_loop().call_later(timeout, self._time_out, job, timeout)
         if is_async:
             self._new_tasks.put((run, None))
+        elif self._in_thread:
+            self._in_thread(partial(self._call_here, run))
         else:
             self._home(self._start_in_thread, run, len(self._runs))
 
@@ -310,12 +323,13 @@ class LocalRunner:
         lines = [timed_out(run.timeout or 0), ", and did not stop\n"]
         if not run.task and (frame := sys._current_frames().get(run.thread)):
             stack = traceback.extract_stack(frame)
-            own = (__file__, threading.__file__)
-            lines += traceback.format_list([entry for entry in stack if entry.filename not in own])
+            own = [index for index, entry in enumerate(stack) if entry.filename == __file__]
+            lines += traceback.format_list(stack[max(own, default=-1) + 1 :])
         return _error_text("".join(lines).rstrip())
 
     async def close(self) -> None:
         for run in self._runs.values():
+            strays.running.discard(run.job)
             if run.timer:
                 run.timer.cancel()
         for _ in range(self._threads):
@@ -324,8 +338,11 @@ class LocalRunner:
 
     def _serve(self) -> None:
         while run := self._jobs.get():
-            run.thread = threading.get_ident()
-            self._context.copy().run(self._call, run)
+            self._call_here(run)
+
+    def _call_here(self, run: _Run) -> None:
+        run.thread = threading.get_ident()
+        self._context.copy().run(self._call, run)
 
     def _call(self, run: _Run) -> None:
         job = run.job
@@ -336,6 +353,8 @@ class LocalRunner:
                 if value is not None and inspect.isawaitable(value):  # from a lambda or a decorator
                     self._new_tasks.put((run, value))
                     return
+            except Abandoned:
+                raise
             except BaseException as error:  # sys.exit in a handler fails its job, too
                 self._ended.put((job, _outcome(run, None, error)))
             else:
@@ -361,6 +380,7 @@ class LocalRunner:
                 self._ended.put((job, _outcome(run, value)))
 
     def _end(self, ended: tuple[HeldJob, Outcome]) -> None:
+        strays.running.discard(ended[0])
         if timer := self._runs.pop(ended[0]).timer:
             timer.cancel()
         self._done(*ended)

@@ -17,7 +17,7 @@ from typing import Any, TypedDict
 
 from typing_extensions import Self
 
-from .._durations import Duration, duration
+from .._durations import Duration, any_seconds, duration
 from .._host import is_green, start_thread
 from .._loop import (
     SIGNAL_CHECK_SECONDS,
@@ -44,8 +44,8 @@ class WorkerOptions(TypedDict, total=False):
     concurrency: int
     #: How long a dead worker keeps its jobs. The default is the queue's delivery_lease_ms.
     lease: Duration | None
-    #: Seconds that running jobs get at a stop. The default is 30.
-    grace: float
+    #: How long running jobs get at a stop. The default is 30 seconds.
+    grace: Duration
     #: A further shared group, in place of the queue's own.
     group: str | None
     #: For operators. The default is host and process id.
@@ -75,7 +75,7 @@ class Worker:
         self._route = route
         self._prepare = prepare
         self._concurrency = options.get("concurrency", 1)
-        self._grace = options.get("grace", 30.0)
+        self._grace = any_seconds(options.get("grace", 30.0))
         if not isinstance(self._concurrency, int) or self._concurrency < 1 or not self._grace >= 0:
             raise ValueError("concurrency must be an integer from 1, and grace not negative")
         lease = options.get("lease")

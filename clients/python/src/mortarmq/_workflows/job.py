@@ -18,10 +18,12 @@ from typing import (
     overload,
 )
 
-from .._durations import Duration
+from .._durations import Duration, any_seconds
 from .._queues.held import CancelReason, HeldJob
+from .._strict import Strictness
 from .._tasks.task import Arguments, Task
 from .._values import JSON, Priority, Value, read_bytes, read_headers, read_text, read_time, to_json
+from . import strays
 from .results import Outcome, Results
 from .run import running_step, step_name
 
@@ -54,6 +56,7 @@ class Job(Value):
     """
 
     _workflow: Workflow | None = None  # it is made when needed, so that other jobs pay nothing
+    _stray_of: Strictness | None = None  # of a stand-in on a thread that works for a real job
 
     def __init__(self, item: JSON, held: HeldJob | None = None) -> None:
         super().__init__(read_bytes(item, "value"))
@@ -106,16 +109,23 @@ class Job(Value):
     def raise_if_cancelled(self) -> None:
         self._held.raise_if_cancelled()
 
-    def sleep(self, seconds: float) -> None:
+    def sleep(self, seconds: Duration) -> None:
         """Like time.sleep, but raise JobCancelled as soon as the handler should stop."""
-        self._held.sleep(seconds)
+        self._held.sleep(any_seconds(seconds))
 
     def progress(self, value: object) -> None:
         """Show up to 1 KiB of JSON in the job's lookup. It never blocks, so call it at will."""
         text = to_json(value)
         if (size := len(text.encode())) > _PROGRESS_BYTES_MAX:
             raise ValueError(f"progress may have {_PROGRESS_BYTES_MAX} bytes of JSON, not {size}")
+        self._tell_if_stray("progress")
         self._held.progress = text
+
+    def _tell_if_stray(self, place: str) -> None:
+        if self._stray_of:
+            problem = "current_job() does not know the job on this thread, so this is not saved"
+            cure = "call current_job() in the task itself, and pass that job to the thread"
+            self._stray_of.tell(place, problem, cure, error=RuntimeError)
 
     @property
     def workflow_id(self) -> str:
@@ -140,6 +150,7 @@ class Job(Value):
         Its return annotation converts the value. Without one, that must be plain JSON.
         The function runs again if the worker dies before the value is saved.
         """
+        self._tell_if_stray(f"step {name!r}")
         flow = self._open_workflow()
         return cast(R, flow.perform(flow.step, name, partial(function, *args, **kwargs)))
 
@@ -346,7 +357,9 @@ def current_job() -> Job:
     if step := running_step.get():
         return cast(Job, step[0])
     now = datetime.now(timezone.utc).isoformat()
-    return Job({"job": "", "attempt": 1, "max_attempts": 1, "time": now})
+    stand_in = Job({"job": "", "attempt": 1, "max_attempts": 1, "time": now})
+    stand_in._stray_of = strays.find_owner()  # noqa: SLF001
+    return stand_in
 
 
 def current_async_job() -> AsyncJob:

@@ -1,0 +1,121 @@
+"""Runs the functions of a process with one slot on its main thread.
+
+Only there can they set signal handlers, or use a SQLite connection from the import. And only
+there can a signal raise an exception in them. Between functions it runs the coroutines' loop.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import signal
+import threading
+from collections import deque
+from collections.abc import Callable, Iterator
+from functools import partial
+
+from .._job import JobCancelled
+from .._queues.held import HeldJob
+from .._worker.runner import Abandoned, Handler, Router
+from .._workflows.job import Job
+
+#: Raises in the running function. Applications use SIGUSR1, but macOS has no real-time signals.
+#: Windows has neither, and imports this module for `sync`.
+INTERRUPT: int = getattr(signal, "SIGRTMAX", 0) or getattr(signal, "SIGUSR1", 0)
+
+
+def _current_loop() -> asyncio.AbstractEventLoop | None:
+    with contextlib.suppress(RuntimeError, DeprecationWarning):
+        return asyncio.get_event_loop()
+    return None
+
+
+class MainThread:
+    """It is made on the main thread, after the application's import and before `loop` is set."""
+
+    def __init__(self, loop: asyncio.AbstractEventLoop, route: Router) -> None:
+        self._loop = loop
+        self._route = route
+        # What a function gets from get_event_loop(). It may run or close that one.
+        self._function_loop = _current_loop()
+        self._calls: deque[Callable[[], None]] = deque()
+        self._has_coroutines = False
+        self._is_interrupted = False
+        #: The job whose function is running. Meanwhile the loop may stand still.
+        self.job: Job | None = None
+        signal.signal(INTERRUPT, self._interrupt)
+        numbers = (INTERRUPT, signal.SIGINT, signal.SIGTERM)
+        self._handlers = {number: signal.getsignal(number) for number in numbers}
+
+    def route(self, job: HeldJob) -> tuple[Handler, bool, float | None]:
+        handler, is_async, timeout = self._route(job)
+        self._has_coroutines |= is_async
+        return handler if is_async else partial(self._call, handler), is_async, timeout
+
+    def post(self, call: Callable[[], None]) -> None:
+        """Have a function called on the main thread, outside the loop."""
+        self._calls.append(call)
+        self._loop.call_soon_threadsafe(self._loop.stop)
+
+    def run_until(self, end: asyncio.Future[None]) -> None:
+        end.add_done_callback(lambda _: self._loop.stop())
+        while not end.done():
+            self._loop.run_forever()
+            while self._calls:
+                with contextlib.suppress(Abandoned):
+                    self._calls.popleft()()
+        end.result()
+
+    def _call(self, handler: Handler, job: Job) -> object:
+        with self._without_loop():
+            try:
+                self.job = job
+                return handler(job)
+            finally:
+                self.job = None
+                self._restore_handlers()
+                # A function that has swallowed the exception has not done its work.
+                if self._is_interrupted:
+                    raise Abandoned
+
+    def _restore_handlers(self) -> None:
+        """A library that takes over SIGTERM for one job must not let it kill the next."""
+        for number, handler in self._handlers.items():
+            if handler is not None and signal.getsignal(number) is not handler:
+                signal.signal(number, handler)
+
+    def _interrupt(self, *_: object) -> None:
+        # Only once, or the function's cleanup would be cut short.
+        if self.job and not self._is_interrupted:
+            self._is_interrupted = True
+            raise JobCancelled(self.job.cancel_reason or "timeout")
+
+    @contextlib.contextmanager
+    def _without_loop(self) -> Iterator[None]:
+        if not self._function_loop or self._function_loop.is_closed():
+            self._function_loop = asyncio.new_event_loop()
+        asyncio.set_event_loop(self._function_loop)
+        try:
+            with self._loop_in_thread() if self._has_coroutines else contextlib.nullcontext():
+                yield
+        finally:
+            self._function_loop = _current_loop() or self._function_loop
+            asyncio.set_event_loop(self._loop)
+
+    @contextlib.contextmanager
+    def _loop_in_thread(self) -> Iterator[None]:
+        """Keep running what earlier coroutines have left, such as a connection's heartbeat."""
+        has_returned = False
+
+        def run() -> None:
+            while not has_returned:
+                self._loop.run_forever()
+
+        thread = threading.Thread(target=run, name="mortarmq-worker", daemon=True)
+        thread.start()
+        try:
+            yield
+        finally:
+            has_returned = True
+            self._loop.call_soon_threadsafe(self._loop.stop)
+            thread.join()

@@ -1,0 +1,128 @@
+"""Knows the threads, processes and asyncio tasks that each job has started.
+
+They outlive a cancelled handler, and would run beside the job's retry. Python has no hook
+that names them, so a child of the worker command wraps the methods that start them.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import functools
+import os
+import subprocess
+import sys
+import threading
+import traceback
+import weakref
+from collections.abc import Callable
+from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor
+from contextvars import Context
+from multiprocessing.process import BaseProcess
+from typing import Any, TypeAlias
+
+from .._queues.held import HeldJob
+from .._workflows.job import held_of, running_job
+
+#: Reports whether something still runs. It keeps neither that nor its result alive.
+_Probe: TypeAlias = Callable[[], bool]
+
+_PRUNE_FROM = 64
+
+
+class Offspring:
+    """What one job has started. Any thread may add to it."""
+
+    def __init__(self, job: HeldJob) -> None:
+        self._job = job
+        self._kinds: dict[_Probe, str] = {}
+        self._prune_at = _PRUNE_FROM
+
+    def add(self, kind: str, probe: _Probe) -> None:
+        self._kinds[probe] = kind
+        if len(self._kinds) >= self._prune_at:
+            self._prune()
+
+    def _prune(self) -> None:
+        for probe in self._kinds.copy():
+            if not probe():
+                self._kinds.pop(probe, None)
+        self._prune_at = max(2 * len(self._kinds), _PRUNE_FROM)
+
+    def find_running(self) -> str | None:
+        """Name one that has not ended, such as "a thread"."""
+        self._prune()
+        if _runs_in_anyio(self._job):
+            return "a thread"
+        return next(iter(self._kinds.copy().values()), None)
+
+
+def _runs_in_anyio(job: HeldJob) -> bool:
+    """anyio, and so Starlette, has a pool of its own, whose threads hold the caller's context."""
+    for top in sys._current_frames().values():
+        for frame, _ in traceback.walk_stack(top):
+            if frame.f_globals.get("__name__") != "anyio._backends._asyncio":
+                continue
+            context = frame.f_locals.get("context")
+            owner = context.get(running_job) if isinstance(context, Context) else None
+            if owner and held_of(owner) is job:
+                return True
+    return False
+
+
+def _probe_future(_: object, future: Any) -> _Probe:
+    reference = weakref.ref(future)
+    return lambda: (found := reference()) is not None and not found.done()
+
+
+def _probe_thread(thread: threading.Thread, _: object) -> _Probe:
+    reference = weakref.ref(thread)
+    return lambda: (found := reference()) is not None and found.is_alive()
+
+
+def _probe_process(process: Any, _: object) -> _Probe:
+    return functools.partial(_is_running, process.pid)
+
+
+def _is_running(pid: int) -> bool:
+    try:
+        if os.getpgid(pid) != os.getpgrp():
+            return False  # it is meant to outlive this process
+        # WNOWAIT leaves the exit status to the application. macOS has it from Python 3.13.
+        flags = os.WEXITED | os.WNOHANG | os.WNOWAIT
+        return not (hasattr(os, "waitid") and os.waitid(os.P_PID, pid, flags))
+    except ChildProcessError:
+        return True  # a fork server has started it
+    except OSError:
+        return False
+
+
+def watch(loop: asyncio.AbstractEventLoop, find: Callable[[HeldJob], Offspring | None]) -> None:
+    """From now on, add what a job starts to the `Offspring` that `find` returns for it."""
+    this_thread = threading.local()
+
+    def wrap(owner: object, name: str, kind: str, probe: Callable[[Any, Any], _Probe]) -> None:
+        start = getattr(owner, name)
+
+        @functools.wraps(start)
+        def start_and_add(*args: Any, **kwargs: Any) -> Any:
+            job = running_job.get()
+            offspring = find(held_of(job)) if job else None
+            # The threads and processes that a pool starts for a call belong to the pool.
+            if not offspring or getattr(this_thread, "is_starting", False):
+                return start(*args, **kwargs)
+            try:
+                this_thread.is_starting = owner is not loop  # an eager task runs the job's code
+                started = start(*args, **kwargs)
+            finally:
+                this_thread.is_starting = False
+            offspring.add(kind, probe(args[0] if args else None, started))
+            return started
+
+        setattr(owner, name, start_and_add)
+
+    wrap(threading.Thread, "start", "a thread", _probe_thread)
+    wrap(ThreadPoolExecutor, "submit", "a thread", _probe_future)
+    wrap(subprocess.Popen, "__init__", "a subprocess", _probe_process)
+    wrap(BaseProcess, "start", "a subprocess", _probe_process)
+    wrap(ProcessPoolExecutor, "submit", "a subprocess", _probe_future)
+    wrap(loop, "create_task", "an asyncio task", _probe_future)

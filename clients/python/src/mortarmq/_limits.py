@@ -1,0 +1,62 @@
+"""The limits of every broker, for a job that meets none: in a test, or on its way to an outbox."""
+
+from __future__ import annotations
+
+import re
+import time
+from collections.abc import Iterator
+
+from ._durations import seconds
+from ._values import JSON, read_bytes, read_time
+
+_DELAY_MAX = "400d"
+_RANGES = {
+    "backoff": ("0ms", "1d"),
+    "backoff_max": ("1ms", "1d"),
+    "expires": ("1ms", _DELAY_MAX),
+    "delay_ms": ("0ms", _DELAY_MAX),
+    "every": ("1s", _DELAY_MAX),
+}
+_BYTES_MAX = {"key": 255, "name": 255, "id": 256}
+_HEADERS_MAX = 256
+_HEADER_BYTES_MAX = 16 << 10
+_HEADER_OVERHEAD_BYTES = 3
+_MESSAGE_BYTES_MAX = (16 << 20) - 1024
+_HEADER_NAME = re.compile(r"[!-~]{1,255}")
+_CONTROL = re.compile(r"[\x00-\x1f\x7f-\x9f]")
+
+
+def find_refusal(line: JSON) -> str | None:
+    """Return why a broker would refuse a task's schedule, or its item of a batch."""
+    return next(_wrong_times(line), None) or next(_wrong_sizes(line), None)
+
+
+def _wrong_times(line: JSON) -> Iterator[str]:
+    for name, (least, most) in _RANGES.items():
+        given = line.get(name)
+        if given is not None and not seconds(least) <= seconds(given) <= seconds(most):
+            yield f"{name.removesuffix('_ms')} must be a time from {least} to {most}"
+    if "at" not in line:
+        return
+    if seconds(line.get("delay_ms", 0)):
+        yield "a job has a delay or at, not both"
+    if read_time(line["at"]).timestamp() > time.time() + seconds(_DELAY_MAX):
+        yield f"at must be at most {_DELAY_MAX} from now"
+
+
+def _wrong_sizes(line: JSON) -> Iterator[str]:
+    for name, most in _BYTES_MAX.items():
+        if isinstance(line.get(name), str) and len(read_bytes(line, name)) > most:
+            yield f"{'unique' if name == 'name' else name} may have {most} bytes"
+    if _CONTROL.search(str(line.get("name"))):
+        yield "unique may have no control characters"
+
+    headers, size = line.get("headers", ()), 0
+    for header in headers:
+        if not _HEADER_NAME.fullmatch(header["name"]):
+            yield "the name of a header must be 1 to 255 visible ASCII characters"
+        size += _HEADER_OVERHEAD_BYTES + len(header["name"]) + len(read_bytes(header, "value"))
+    if len(headers) > _HEADERS_MAX or size > _HEADER_BYTES_MAX:
+        yield f"a job may have {_HEADERS_MAX} headers, with {_HEADER_BYTES_MAX} bytes together"
+    if size + len(read_bytes(line, "value")) > _MESSAGE_BYTES_MAX:
+        yield f"a job's value and headers may have {_MESSAGE_BYTES_MAX} bytes"

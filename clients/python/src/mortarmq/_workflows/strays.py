@@ -1,0 +1,55 @@
+"""Finds code that works for a job, but on a thread that lacks the job's context.
+
+There `current_job` returns a stand-in, whose steps are not saved. That is right for a
+task that a web request calls in place, and wrong in the thread pool of a handler.
+"""
+
+from __future__ import annotations
+
+import inspect
+import threading
+import traceback
+from collections.abc import Callable
+from types import CodeType
+from weakref import WeakSet
+
+from .._queues.held import HeldJob
+from .._strict import Strictness
+
+#: The jobs whose handlers run in this process.
+running: set[HeldJob] = set()
+
+_task_code: WeakSet[CodeType] = WeakSet()
+_of_unknown_task = {is_strict: Strictness("", is_strict) for is_strict in (False, True)}
+
+
+def note_task(function: Callable[..., object]) -> None:
+    if code := getattr(inspect.unwrap(function), "__code__", None):
+        _task_code.add(code)
+
+
+def find_owner() -> Strictness | None:
+    """Return how to tell the task for which this thread probably works, if there is one."""
+    jobs = running.copy()
+    if not jobs:
+        return None
+    if not any(map(_has_process_to_itself, jobs)) and _may_be_the_host():
+        return None
+    tasks = {job.strictness for job in jobs}
+    if len(tasks) == 1:
+        return tasks.pop()
+    # It could be any of them, and one that is not strict must not be refused.
+    return _of_unknown_task[all(task.is_strict for task in tasks)]
+
+
+def _has_process_to_itself(job: HeldJob) -> bool:
+    """Report whether only jobs run here, as under the worker command or in `drain`."""
+    return bool(job.tell_supervisor or (job.backend and job.backend.is_fake))
+
+
+def _may_be_the_host() -> bool:
+    """Report whether the program that embeds the worker may be calling a task in place."""
+    if threading.current_thread() is threading.main_thread():
+        return True
+    frames = traceback.walk_stack(inspect.currentframe())
+    return any(frame.f_code in _task_code for frame, _ in frames)

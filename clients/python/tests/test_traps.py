@@ -1,0 +1,236 @@
+"""Ordinary code that a worker must run as it is meant, or else say why not."""
+
+import asyncio
+import sys
+import threading
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from datetime import timedelta
+from typing import Any
+
+import pytest
+from proxy import proxy_to
+
+import mortarmq
+from mortarmq import Reject, RetryLater
+from mortarmq.testing import Broker
+
+#: Runs one job of a task to its end.
+Finish = Callable[[Any], mortarmq.JobInfo]
+Log = pytest.LogCaptureFixture
+
+
+@pytest.fixture(params=[False, True], ids=["lax", "strict"])
+def strict(request: pytest.FixtureRequest) -> bool:
+    return request.param
+
+
+@pytest.fixture
+def app(strict: bool, mortarmq_broker: Broker) -> Iterator[mortarmq.App]:
+    app = mortarmq.App(strict=strict)
+    with app.client:
+        yield app
+
+
+@pytest.fixture(params=["fake", "broker"])
+def finish(request: pytest.FixtureRequest, app: mortarmq.App) -> Finish:
+    def run(task: Any) -> mortarmq.JobInfo:
+        if request.param == "broker":
+            with app.worker():
+                return task.publish().wait()
+        with app.testing() as recorder:
+            job = task.publish()
+            recorder.drain(raise_errors=False)
+            return job.info()
+
+    return run
+
+
+def test_step_in_a_pool(app: mortarmq.App, finish: Finish, strict: bool, caplog: Log) -> None:
+    """Goal: a step that would not be saved is told before its effect, and the cure works."""
+    charges: list[int] = []
+
+    def charge_all(get_job: Callable[[], mortarmq.Job]) -> None:
+        with ThreadPoolExecutor() as pool:
+            list(pool.map(lambda n: get_job().step(f"charge {n}", charges.append, n), range(3)))
+        get_job().wait("first", "100ms")
+        get_job().wait("second", "100ms")
+
+    @app.task("wrong", attempts=1)
+    def wrong() -> None:
+        charge_all(mortarmq.current_job)
+
+    @app.task(attempts=1)
+    def right() -> None:
+        job = mortarmq.current_job()
+        charge_all(lambda: job)
+
+    assert (finish(right).state, len(charges), caplog.text) == ("done", 3, "")
+    info, told = finish(wrong), "task wrong: step 'charge"
+    if strict:
+        assert told in info.error and len(charges) == 3
+    else:
+        assert (info.state, caplog.text.count(told)) == ("done", 1)
+
+
+def test_call_in_place_beside_a_worker(app: mortarmq.App, caplog: Log) -> None:
+    """Goal: a server's thread may call a workflow in place while its own worker runs a job."""
+    meeting = threading.Barrier(2)
+
+    @app.task
+    def busy() -> None:
+        meeting.wait()
+        meeting.wait()
+
+    @app.task
+    def flow() -> int:
+        return mortarmq.current_job().step("one", lambda: 1)
+
+    busy.publish()
+    with app.worker(), ThreadPoolExecutor() as server:
+        meeting.wait()
+        error = server.submit(flow).exception()
+        meeting.wait()
+    assert error is None and "current_job" not in caplog.text
+
+
+@pytest.mark.skipif(sys.version_info < (3, 11), reason="it has no TaskGroup")
+def test_task_group(app: mortarmq.App, finish: Finish) -> None:
+    """Goal: Reject and RetryLater count in nested groups, and hide no other error."""
+    errors: list[Exception] = []
+
+    async def fail(error: Exception) -> None:
+        raise error
+
+    @app.task(backoff=0)
+    async def fans_out() -> None:
+        async with asyncio.TaskGroup(), asyncio.TaskGroup() as group:
+            while errors:
+                group.create_task(fail(errors.pop()))
+
+    for raised, attempts, state, text in [
+        ([Reject("no card")], 2, "dead", "no card"),
+        ([RetryLater(0), Reject("no card"), OSError("no ink")], 2, "dead", "no ink"),
+        ([RetryLater(0, count_attempt=False)], 1, "done", ""),
+        ([RetryLater(0, count_attempt=False), OSError("no ink")], 1, "dead", "no ink"),
+    ]:
+        errors += raised
+        info = finish(fans_out.options(attempts=attempts))
+        assert info.state == state and text in (info.error or "")
+
+
+def test_large_result(app: mortarmq.App, finish: Finish, strict: bool, caplog: Log) -> None:
+    """Goal: a test is told of a result that a worker cannot store, and the task runs once."""
+    runs: list[None] = []
+
+    @app.task
+    def report() -> str:
+        runs.append(None)
+        return "x" * 65535
+
+    info = finish(report)
+    assert (info.state, len(runs)) == ("dead" if strict else "done", 1)
+    assert "may have 65536" in (info.error if strict else caplog.text)
+
+
+def test_options_out_of_range(app: mortarmq.App, strict: bool, caplog: Log) -> None:
+    """Goal: a test is told of an option exactly if the broker refuses it."""
+    for name, most, too_much in [
+        ("backoff", "24h", 86400.001),
+        ("backoff_max", "1d", "2d"),
+        ("expires", "400d", "401d"),
+        ("delay", "400d", "58w"),
+        ("key", "k" * 255, "é" * 128),
+        ("unique", "u" * 255, "a\nb"),
+        ("id", "i" * 256, "i" * 257),
+        ("headers", {"a-b": "c"}, {"a b": "c"}),
+    ]:
+        task = app.task(name)(lambda: None)
+        good, bad = task.options(**{name: most}), task.options(**{name: too_much})
+        good.publish()
+        with pytest.raises(mortarmq.InvalidError):
+            bad.publish()
+        with app.testing():
+            good.publish()
+            told = f"task {name}: options:"
+            assert told not in caplog.text
+            if strict:
+                with pytest.raises(mortarmq.InvalidError, match=told):
+                    bad.publish()
+            else:
+                bad.publish()
+                assert told in caplog.text
+
+
+def test_schedule_out_of_range() -> None:
+    """Goal: a test is told of a schedule that would stop each worker."""
+    app = mortarmq.App(strict=True)
+    app.task("poll", every="500ms")(lambda: None)
+    with pytest.raises(mortarmq.InvalidError, match="every must be"), app.testing():
+        pass
+
+
+def test_durations(app: mortarmq.App) -> None:
+    """Goal: each place takes the same spellings."""
+    spellings = {"5m": 300, "1h 30m": 5400, "1.5H": 5400, " 5 Min ": 300, "2 hrs": 7200, "0": 0}
+    for text, seconds in spellings.items():
+        assert RetryLater(text).delay == RetryLater(timedelta(seconds=seconds)).delay
+    for text in ("1M", "5", "-1s", "1 month", "1,5s", ""):
+        with pytest.raises(ValueError, match="no duration"):
+            RetryLater(text)
+
+    @app.task(timeout="2 Mins", backoff="2 hrs", expires="7 days")
+    def nap() -> None:
+        mortarmq.current_job().sleep("1 ms")
+        mortarmq.current_job().wait("nap", ".01 secs")
+
+    with app.worker(grace="1 min", lease="30 secs"):
+        assert nap.publish().wait().state == "done"
+
+
+def warnings_at_start(caplog: Log, app_name: str | None, task: str, **options: Any) -> str:
+    caplog.clear()
+    app = mortarmq.App(name=app_name)
+    declared = app.task(task, **options)(lambda: None)
+    with app.client, app.worker():
+        declared.publish().result()
+    return caplog.text
+
+
+def test_queue_of_another_maker(mortarmq_client: mortarmq.Client, caplog: Log) -> None:
+    """Goal: a worker warns of the broker's few attempts, unless somebody has chosen them."""
+    mortarmq_client.queue("default").create()
+    assert "so a job is dead after 5 attempts" in warnings_at_start(caplog, None, "send")
+    assert not warnings_at_start(caplog, None, "send", attempts=3)
+    assert not warnings_at_start(caplog, None, "send", queue="new")
+    mortarmq_client.queue("default").configure(delivery_max_attempts=5)
+    assert not warnings_at_start(caplog, None, "send")
+
+
+@pytest.mark.parametrize("name", [None, "shop"])
+def test_stale_schedule(mortarmq_client: mortarmq.Client, caplog: Log, name: str | None) -> None:
+    """Goal: a worker warns of its app's schedule when the task has lost it, or has moved."""
+    cure = "mortarmq schedules delete default 'a report'"
+    assert not warnings_at_start(caplog, name, "a report", every="1h")
+    assert cure in warnings_at_start(caplog, name, "a report", cron=None)
+    assert cure in warnings_at_start(caplog, name, "a report", every="1h", queue="night")
+    assert cure in warnings_at_start(caplog, name, "renamed")
+    mortarmq_client.queue("default").set_schedule("by hand", {}, task="a report", every="1h")
+    assert not warnings_at_start(caplog, name, "a report", every="1h")
+    assert not warnings_at_start(caplog, "blog", "a report")
+
+
+def test_redirect(queue: mortarmq.Queue, mortarmq_broker: Broker) -> None:
+    """Goal: the error names the Location. Only a client that was never served gives up at once."""
+    named = "308 with Location 'https://mq.example/v1'"
+    with proxy_to(mortarmq_broker.url) as proxy, mortarmq.Client(proxy.url, timeout=3) as client:
+        proxy.foreign = {"batch": (308, b"")}
+        proxy.location = "https://anna:secret@mq.example/v1?token=secret"
+        with pytest.raises(mortarmq.InvalidError, match=named):
+            client.queue("jobs").publish("x")
+        assert proxy.seen == ["batch"]
+        with mortarmq.Client([proxy.url, mortarmq_broker.url]) as with_spare:
+            with_spare.queue("jobs").publish("x")
+        assert client.queue("jobs").info().ready == 1
+        with pytest.raises(mortarmq.UnavailableError, match=named):
+            client.queue("jobs").publish("x")
