@@ -18,6 +18,7 @@ import (
 
 type outboxOptions struct {
 	database string
+	access   outbox.Access
 	queue    string
 	metrics  string
 	lease    time.Duration
@@ -35,12 +36,15 @@ func outboxFlags(f *pflag.FlagSet, c *call) {
 
 func outboxRetryFlags(f *pflag.FlagSet, c *call) {
 	outboxFlags(f, c)
-	f.StringVar(&c.values.(*outboxOptions).queue, "queue", "", "release only the rows of this queue")
+	o := c.values.(*outboxOptions)
+	o.access = outbox.ReadWrite
+	f.StringVar(&o.queue, "queue", "", "release only the rows of this queue")
 }
 
 func outboxRelayFlags(f *pflag.FlagSet, c *call) {
 	outboxFlags(f, c)
 	o := c.values.(*outboxOptions)
+	o.access = outbox.ReadWrite
 	f.StringVar(&o.metrics, "listen-metrics", "", "serve /metrics at this `HOST:PORT`, without a token")
 	f.Var((*units.DurationFlag)(&o.lease), "lease", "how long the other relays wait for this one if it dies")
 	f.Var((*units.DurationFlag)(&o.poll), "poll", "the pause between two looks at the table")
@@ -50,7 +54,8 @@ func outboxRelayFlags(f *pflag.FlagSet, c *call) {
 // withOutbox turns a function that uses the database into a command.
 func withOutbox(run func(context.Context, *call, *outbox.Table) error) func(context.Context, *call) error {
 	return func(ctx context.Context, c *call) error {
-		t, err := outbox.Open(cmp.Or(c.values.(*outboxOptions).database, c.Getenv("MORTARMQ_DATABASE")))
+		o := c.values.(*outboxOptions)
+		t, err := outbox.Open(cmp.Or(o.database, c.Getenv("MORTARMQ_DATABASE")), o.access)
 		if err != nil {
 			return usagef("%v", err)
 		}

@@ -22,7 +22,9 @@ func TestOutboxHidesPasswords(t *testing.T) {
 		"postgres://u:%secret@ADDR/d":                    exitUsage,
 		"postgres://ADDR/secret@ADDR/d":                  exitUsage,
 		"postgres://ADDR/d?password=secret&sslmode=some": exitUsage,
-		"postgresql+psycopg://u:secret@ADDR/d?a=b":       exitUsage,
+		"postgresql+psycopg://u:secret@ADDR/d?a=b":       exitRefused,
+		"postgresql+asyncpg://ADDR/secret@ADDR/d":        exitUsage,
+		"mysql+pymysql://u:secret@ADDR/d?a=b":            exitUsage,
 	} {
 		b := &broker{t: t, env: map[string]string{"MORTARMQ_DATABASE": strings.ReplaceAll(database, "ADDR", addr)}}
 		o := b.runWith(t.Context(), "outbox status", nil, &bytes.Buffer{})

@@ -20,6 +20,8 @@
 //     So Retry ends the lease, and only its holder can read or park rows.
 //  5. Each transaction of a relay is one round trip, and leaves nothing in the
 //     session.
+//  6. A relay believes no read-only server. A former primary answers each poll
+//     without an error, and may never get the new rows.
 //
 // The lease does not prevent duplicates: the message ids do. It keeps a relay
 // from publishing rows that it has read so long ago that the broker may have

@@ -41,7 +41,7 @@ type lane struct {
 	producer *client.Producer // nil at first, and after a failure
 	ordered  bool             // a parked row holds up its key
 
-	waits, parks rarelog.Warning
+	waits, stalls, parks rarelog.Warning
 }
 
 // offer replaces the span that the lane will drain next.
@@ -91,22 +91,33 @@ func (l *lane) noteWait(err error) {
 // drain publishes a span. It never goes on behind a row that still waits.
 func (l *lane) drain(ctx context.Context, s span) error {
 	for s.First <= s.Last {
-		rows, err := l.relay.Table.batch(ctx, l.lease.holder, s)
+		rows, err := l.publishBatch(ctx, s)
 		if err != nil || len(rows) == 0 {
-			return err
-		}
-		if l.producer == nil {
-			if err := l.open(ctx, rows); err != nil {
-				return err
-			}
-		}
-		if err := l.collect(ctx, l.send(ctx, rows), len(rows)); err != nil {
-			l.closeProducer(ctx)
 			return err
 		}
 		s.First = rows[len(rows)-1].ID + 1
 	}
 	return nil
+}
+
+// publishBatch publishes the first rows of a span, and returns them.
+func (l *lane) publishBatch(ctx context.Context, s span) ([]row, error) {
+	stop := l.relay.ifStalled(func() { l.stalls.Log(l.relay.Log, "a batch is waiting for the broker or PostgreSQL", "queue", l.queue) })
+	defer stop()
+	rows, err := l.relay.Table.batch(ctx, l.lease.holder, s)
+	if err != nil || len(rows) == 0 {
+		return nil, err
+	}
+	if l.producer == nil {
+		if err := l.open(ctx, rows); err != nil {
+			return nil, err
+		}
+	}
+	if err := l.collect(ctx, l.send(ctx, rows), len(rows)); err != nil {
+		l.closeProducer(ctx)
+		return nil, err
+	}
+	return rows, nil
 }
 
 // open makes the producer. If the broker refuses that for good, it parks the

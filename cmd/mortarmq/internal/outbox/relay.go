@@ -20,6 +20,8 @@ const (
 	retryPause = 500 * time.Millisecond
 	// stopGrace is how long a relay that stops waits for its last batches.
 	stopGrace = 5 * time.Second
+	// rowSecurityEvery is the pause between two checks that rows are visible.
+	rowSecurityEvery = time.Minute
 )
 
 // errDrained ends a relay with UntilEnd.
@@ -42,7 +44,8 @@ type Relay struct {
 	brokerAway atomic.Bool
 	crowded    atomic.Bool // a queue waits for a lane
 	published  atomic.Uint64
-	failures   rarelog.Warning
+
+	failures, switchovers, slowPolls, brokerOutages rarelog.Warning
 }
 
 // Run relays until ctx ends, and then returns nil. It waits through outages,
@@ -61,6 +64,7 @@ func (r *Relay) Run(parent context.Context) error {
 		defer r.broker.Close()
 		var watcher sync.WaitGroup
 		watcher.Go(func() { r.watchBroker(ctx) })
+		watcher.Go(func() { r.watchRowSecurity(ctx) })
 		r.compete(ctx)
 		watcher.Wait()
 	}
@@ -93,7 +97,11 @@ func (r *Relay) connect(ctx context.Context) (err error) {
 }
 
 func (r *Relay) noteFailure(ctx context.Context, err error) {
-	if err != nil && ctx.Err() == nil {
+	switch {
+	case err == nil || ctx.Err() != nil:
+	case errors.Is(err, errReadOnly): // the error of the shutdown before must not hide it
+		r.switchovers.Log(r.Log, "waiting for the primary", "error", err)
+	default:
 		r.failures.Log(r.Log, "trying again", "error", err)
 	}
 }
@@ -106,10 +114,29 @@ func (r *Relay) watchBroker(ctx context.Context) {
 		err := r.broker.Call(probe, request.Method, request.Target(), nil, nil)
 		r.brokerAway.Store(err != nil && probe.Err() != nil)
 		cancel()
+		if r.brokerAway.Load() && ctx.Err() == nil {
+			r.brokerOutages.Log(r.Log, "the broker does not answer", "error", err)
+		}
 		if errors.Is(err, client.ErrUnauthorized) {
 			r.stop(err)
 		}
 	}
+}
+
+// watchRowSecurity warns if the table only seems to be empty.
+func (r *Relay) watchRowSecurity(ctx context.Context) {
+	for pause := time.Duration(0); sleep(ctx, pause); pause = rowSecurityEvery {
+		hides, err := r.Table.hidesRows(ctx)
+		r.noteFailure(ctx, err)
+		if hides {
+			r.Log.Warn("row-level security hides all rows of mortarmq_outbox: give the relay's role a policy for all commands")
+		}
+	}
+}
+
+// ifStalled calls warn after half a lease, unless stop was called by then.
+func (r *Relay) ifStalled(warn func()) (stop func() bool) {
+	return time.AfterFunc(r.Lease/2, warn).Stop
 }
 
 // compete takes the lease whenever it is free, and serves while it lasts.
@@ -172,7 +199,7 @@ func (r *Relay) renew(ctx context.Context, l *lease) (bool, error) {
 		d = 0
 	}
 	held, err := r.Table.renewLease(ctx, l.holder, d)
-	r.noteFailure(ctx, err)
+	r.noteFailure(l.ctx, err) // ctx has ended if the server is silent
 	return held, err
 }
 
@@ -214,7 +241,9 @@ func (r *Relay) poll(ctx context.Context, held *lease) {
 
 // findSpans polls once. With UntilEnd it stops the relay if no row waits.
 func (r *Relay) findSpans(ctx context.Context, after string) []span {
+	stop := r.ifStalled(func() { r.slowPolls.Log(r.Log, "PostgreSQL is slow to answer a poll") })
 	spans, err := r.Table.spans(ctx, after, lanesMax+1)
+	stop()
 	if err != nil {
 		r.noteFailure(ctx, err)
 		sleep(ctx, retryPause)

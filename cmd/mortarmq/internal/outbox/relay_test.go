@@ -31,7 +31,7 @@ type site struct {
 func newSite(t *testing.T, config ...string) *site {
 	s := &site{Database: testpostgres.New(t, testpostgres.Direct), t: t, broker: brokertest.Start(t, config...)}
 	s.Run(Schema + Schema) // it may be run again
-	s.table = must(Open(s.URL))
+	s.table = must(Open(s.URL, ReadWrite))
 	t.Cleanup(s.table.Close)
 	s.client = s.broker.Client()
 	return s

@@ -1,8 +1,12 @@
 package outbox
 
 import (
+	"encoding/json"
 	"errors"
 	"fmt"
+	"math"
+	"regexp"
+	"strconv"
 	"strings"
 	"time"
 
@@ -40,6 +44,8 @@ func (r *row) message(now time.Time) (m client.Message, err error) {
 	if item.Key.Given || item.Value.Given {
 		return m, errors.New("options: key and value have columns of their own")
 	}
+	item.Delay.Content = roundUp(item.Delay.Content)
+	item.Attempts = json.Number(zeroFraction.ReplaceAllString(string(item.Attempts), ""))
 	item.Key.Content = r.Key
 	item.Value = batchitem.Text{Content: r.Value, Given: true}
 	if m, err = item.Message(); err != nil {
@@ -67,6 +73,22 @@ func (r *row) message(now time.Time) (m client.Message, err error) {
 		return m, errors.New("it is due in more than 400 days")
 	}
 	return m, nil
+}
+
+// Arithmetic in SQL gives numbers such as 3600000.000000, and jsonb keeps their
+// digits.
+var (
+	zeroFraction = regexp.MustCompile(`\.0+$`)
+	decimal      = regexp.MustCompile(`^\d+\.\d+$`)
+)
+
+// roundUp makes a decimal number whole, and leaves any other text as it is.
+func roundUp(text string) string {
+	if !decimal.MatchString(text) {
+		return text
+	}
+	n, _ := strconv.ParseFloat(text, 64) // infinity is refused later, as out of range
+	return strconv.FormatFloat(math.Ceil(n), 'f', 0, 64)
 }
 
 // errorText returns the row's error in a form that a column of text takes,

@@ -1,20 +1,13 @@
 package outbox
 
 import (
-	"cmp"
 	"context"
 	_ "embed"
-	"errors"
-	"fmt"
-	"io/fs"
-	"regexp"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
-	"github.com/jackc/pgx/v5/pgxpool"
 )
 
 // Schema creates the tables, unless they exist.
@@ -23,110 +16,42 @@ import (
 var Schema string
 
 const (
-	connectionsMax   = 4 // and one for the lease
-	connectTimeout   = 10 * time.Second
-	statementTimeout = time.Minute
-
 	batchRowsMax = 1000
 	// A batch ends with the row that fills this.
 	batchBytes = 1 << 20
 )
 
 // Table is the outbox of one database.
-type Table struct {
-	pool *pgxpool.Pool
-	// leasePool keeps a renewal from waiting behind the lanes.
-	leasePool *pgxpool.Pool
-}
-
-// strayAt matches a URL whose password may have an unescaped delimiter. A part
-// of it would be taken for the host or the database, which errors name.
-var strayAt = regexp.MustCompile(`^\w+://.*[/?#@].*@`)
+type Table struct{ db *database }
 
 // Open takes a URL or keywords as libpq does, and what they lack from the PG*
 // variables. It does not connect yet.
-func Open(database string) (*Table, error) {
-	// pgx would take another scheme for a keyword, which the server echoes.
-	scheme, _, isURL := strings.Cut(database, "://")
-	otherScheme := isURL && !strings.Contains(scheme, "=") && scheme != "postgres" && scheme != "postgresql"
-	config, err := pgxpool.ParseConfig(database)
-	if file, ok := errors.AsType[*fs.PathError](err); ok {
-		return nil, file
-	}
-	if err != nil || otherScheme || strayAt.MatchString(database) {
-		// pgx cannot hide a password in text that it cannot parse.
-		return nil, errors.New("the database's URL or a PG* variable is malformed: write postgresql://USER:PASSWORD@HOST:PORT/NAME, " +
-			"and percent-encode any of @ / ? # % in its parts")
-	}
-
-	conn := config.ConnConfig
-	conn.DefaultQueryExecMode = pgx.QueryExecModeExec // invariant 5
-	conn.ConnectTimeout = cmp.Or(conn.ConnectTimeout, connectTimeout)
-	conn.RuntimeParams["client_encoding"] = "UTF8"
-	conn.RuntimeParams["application_name"] = cmp.Or(conn.RuntimeParams["application_name"], "mortarmq outbox")
-	config.MaxConns = connectionsMax
-	t := &Table{}
-	if t.pool, err = pgxpool.NewWithConfig(context.Background(), config.Copy()); err != nil {
+func Open(url string, access Access) (*Table, error) {
+	db, err := openDatabase(url, access)
+	if err != nil {
 		return nil, err
 	}
-	config.MaxConns = 1
-	if t.leasePool, err = pgxpool.NewWithConfig(context.Background(), config); err != nil {
-		t.pool.Close()
-		return nil, err
-	}
-	return t, nil
+	return &Table{db}, nil
 }
 
 // Close closes the connections.
-func (t *Table) Close() {
-	t.pool.Close()
-	t.leasePool.Close()
-}
-
-// useIndexes begins each transaction. The table's statistics mostly say that it
-// is empty, and then the planner would sort a whole backlog for each batch.
-const useIndexes = `
-	SELECT set_config('enable_seqscan', 'off', true), set_config('enable_bitmapscan', 'off', true),
-		set_config('enable_sort', 'off', true), set_config('jit', 'off', true), set_config('lock_timeout', '2s', true)`
-
-// query runs one statement. The fields of T are its columns.
-func query[T any](ctx context.Context, pool *pgxpool.Pool, sql string, args ...any) (all []T, err error) {
-	ctx, cancel := context.WithTimeout(ctx, statementTimeout)
-	defer cancel()
-	var b pgx.Batch
-	b.Queue(useIndexes)
-	b.Queue(sql, args...).Query(func(rows pgx.Rows) (err error) {
-		all, err = pgx.CollectRows(rows, pgx.RowToStructByPos[T])
-		return err
-	})
-	if err := pool.SendBatch(ctx, &b).Close(); err != nil {
-		return nil, explain(err)
-	}
-	return all, nil
-}
-
-// explain says where an error is from, and what to do about a missing table.
-func explain(err error) error {
-	const undefinedTable = "42P01"
-	if e, ok := errors.AsType[*pgconn.PgError](err); ok && e.Code == undefinedTable {
-		return fmt.Errorf("PostgreSQL: %w; to create the tables, run: mortarmq outbox schema | psql", err)
-	}
-	return fmt.Errorf("PostgreSQL: %w", err)
-}
-
-// isMisconfigured reports whether the password, the database's name, a table or
-// a privilege is wrong.
-func isMisconfigured(err error) bool {
-	e, ok := errors.AsType[*pgconn.PgError](err)
-	return ok && (strings.HasPrefix(e.Code, "28") || strings.HasPrefix(e.Code, "3D") || strings.HasPrefix(e.Code, "42"))
-}
+func (t *Table) Close() { t.db.connections().close() }
 
 // check tries each privilege that a relay needs on the rows. One that could
 // publish but not delete would publish the same rows after each restart.
 func (t *Table) check(ctx context.Context) error {
-	_, err := query[struct{}](ctx, t.pool, `
+	_, err := query[struct{}](ctx, t.db, forRows, `
 		WITH parked AS (UPDATE mortarmq_outbox SET error = error WHERE false) DELETE FROM mortarmq_outbox WHERE false`)
 	return err
+}
+
+// hidesRows reports whether row-level security lets a relay see no row.
+func (t *Table) hidesRows(ctx context.Context) (bool, error) {
+	rows, err := query[struct{ Hides bool }](ctx, t.db, forRows, `
+		SELECT true WHERE row_security_active('mortarmq_outbox') AND NOT EXISTS (
+			SELECT FROM pg_policy, unnest(polroles) grantee
+			WHERE polrelid = 'mortarmq_outbox'::regclass AND polcmd IN ('r', '*') AND (grantee = 0 OR pg_has_role(grantee, 'USAGE')))`)
+	return len(rows) > 0, err
 }
 
 // span has the ids of a queue's first and last waiting row at one moment.
@@ -138,7 +63,7 @@ type span struct {
 // spans returns those of the first queues behind the name after. It jumps from
 // queue to queue in the index, so a backlog costs nothing.
 func (t *Table) spans(ctx context.Context, after string, most int) ([]span, error) {
-	return query[span](ctx, t.pool, `
+	return query[span](ctx, t.db, forRows, `
 		WITH RECURSIVE head AS (
 			(SELECT queue, id FROM mortarmq_outbox WHERE error IS NULL AND queue > $1 ORDER BY queue, id LIMIT 1)
 			UNION ALL
@@ -151,7 +76,7 @@ func (t *Table) spans(ctx context.Context, after string, most int) ([]span, erro
 
 // batch returns the first waiting rows of a span, if holder has the lease.
 func (t *Table) batch(ctx context.Context, holder string, s span) ([]row, error) {
-	return query[row](ctx, t.pool, `
+	return query[row](ctx, t.db, forRows, `
 		SELECT id, message_id::text, coalesce(key, ''), value, coalesce(options, '{}'), coalesce(new_queue, ''),
 			ceil(extract(epoch FROM created_at) * 1000)::bigint,
 			key IS NOT NULL AND coalesce(id > (
@@ -181,7 +106,7 @@ func identify(rows []*row) (ids []int64, messageIDs []string) {
 
 func (t *Table) delete(ctx context.Context, queue string, rows []*row) error {
 	ids, messageIDs := identify(rows)
-	_, err := query[struct{}](ctx, t.pool, `
+	_, err := query[struct{}](ctx, t.db, forRows, `
 		DELETE FROM mortarmq_outbox WHERE queue = $1 AND id BETWEEN $2 AND $3 AND message_id = ANY($4::uuid[])
 			AND id + 0 = ANY($5::bigint[]) -- a filter: one pass over the range beats a search for each id`,
 		queue, slices.Min(ids), slices.Max(ids), messageIDs, ids)
@@ -196,7 +121,7 @@ func (t *Table) park(ctx context.Context, holder, queue string, rows []*row) err
 	for _, r := range rows {
 		texts = append(texts, r.errorText())
 	}
-	_, err := query[struct{}](ctx, t.pool, `
+	_, err := query[struct{}](ctx, t.db, forRows, `
 		UPDATE mortarmq_outbox SET error = ($6::text[])[array_position($5::bigint[], id)]
 		WHERE queue = $1 AND id BETWEEN $2 AND $3 AND message_id = ANY($4::uuid[]) AND error IS NULL
 			AND EXISTS (SELECT FROM mortarmq_outbox_lease WHERE holder = $7 FOR SHARE)`,
@@ -206,7 +131,7 @@ func (t *Table) park(ctx context.Context, holder, queue string, rows []*row) err
 
 // takeLease reports whether holder has got the lease.
 func (t *Table) takeLease(ctx context.Context, holder string, d time.Duration) (bool, error) {
-	rows, err := query[struct{ One bool }](ctx, t.leasePool, `
+	rows, err := query[struct{ One bool }](ctx, t.db, forLease, `
 		INSERT INTO mortarmq_outbox_lease AS lease (holder, expires_at) VALUES ($1, clock_timestamp() + $2 * interval '1 ms')
 		ON CONFLICT (one) DO UPDATE SET holder = excluded.holder, expires_at = excluded.expires_at
 		WHERE lease.expires_at <= clock_timestamp() RETURNING one`, holder, d.Milliseconds())
@@ -216,7 +141,7 @@ func (t *Table) takeLease(ctx context.Context, holder string, d time.Duration) (
 // renewLease lets the lease expire d from now. It reports whether holder still
 // has it.
 func (t *Table) renewLease(ctx context.Context, holder string, d time.Duration) (bool, error) {
-	rows, err := query[struct{ One bool }](ctx, t.leasePool, `
+	rows, err := query[struct{ One bool }](ctx, t.db, forLease, `
 		UPDATE mortarmq_outbox_lease SET expires_at = clock_timestamp() + $2 * interval '1 ms' WHERE holder = $1 RETURNING one`,
 		holder, d.Milliseconds())
 	return len(rows) > 0, err
@@ -225,13 +150,13 @@ func (t *Table) renewLease(ctx context.Context, holder string, d time.Duration) 
 // releaseLease also removes the holder, so a renewal that is still under way
 // has no effect.
 func (t *Table) releaseLease(ctx context.Context, holder string) error {
-	_, err := query[struct{}](ctx, t.leasePool, `UPDATE mortarmq_outbox_lease SET holder = '', expires_at = now() WHERE holder = $1`, holder)
+	_, err := query[struct{}](ctx, t.db, forLease, `UPDATE mortarmq_outbox_lease SET holder = '', expires_at = now() WHERE holder = $1`, holder)
 	return err
 }
 
 // HasRelay reports whether a relay is active.
 func (t *Table) HasRelay(ctx context.Context) (bool, error) {
-	rows, err := query[struct{ One bool }](ctx, t.pool, `SELECT one FROM mortarmq_outbox_lease WHERE expires_at > clock_timestamp()`)
+	rows, err := query[struct{ One bool }](ctx, t.db, forRows, `SELECT one FROM mortarmq_outbox_lease WHERE expires_at > clock_timestamp()`)
 	return len(rows) > 0, err
 }
 
@@ -245,7 +170,7 @@ type Status struct {
 
 // Status returns one for each queue that has rows, by name.
 func (t *Table) Status(ctx context.Context) ([]Status, error) {
-	return query[Status](ctx, t.pool, `
+	return query[Status](ctx, t.db, forRows, `
 		SELECT queue, waiting, parked, greatest(0, extract(epoch FROM clock_timestamp() - oldest) * 1000)::bigint,
 			coalesce((SELECT error FROM mortarmq_outbox WHERE queue = counts.queue AND id = first_parked), '')
 		FROM (
@@ -260,14 +185,15 @@ func (t *Table) Retry(ctx context.Context, queue string) (released int64, err er
 	var b pgx.Batch
 	// The second update must see what was parked while the first one waited.
 	b.Queue(`BEGIN ISOLATION LEVEL READ COMMITTED`)
+	t.db.begin(&b)
 	b.Queue(`UPDATE mortarmq_outbox_lease SET holder = '', expires_at = now()`) // invariant 4
 	b.Queue(`UPDATE mortarmq_outbox SET error = NULL WHERE error IS NOT NULL AND $1 IN ('', queue)`, queue).Exec(func(tag pgconn.CommandTag) error {
 		released = tag.RowsAffected()
 		return nil
 	})
 	b.Queue(`COMMIT`)
-	if err := t.pool.SendBatch(ctx, &b).Close(); err != nil {
-		return 0, explain(err)
+	if err := t.db.send(ctx, forRows, &b); err != nil {
+		return 0, err
 	}
 	return released, nil
 }
