@@ -12,16 +12,19 @@
 //	records/COMMIT/plans.txt.gz   plans of the simulator
 //	records/COMMIT/python.txt     the public API of each library, as the
 //	records/COMMIT/typescript.txt scripts in the directory libraries print it
-//	stored/COMMIT/                a data directory and a backup
+//	stored/COMMIT/                a data directory and a backup; and the
+//	                              workflows and outbox rows of orders/
+//	orders/                       an application in each language
 //	frozen.txt                    the hashes of all stored data in the tree
 //	exports.txt                   what machinery exports since the last release
 //
 // No record is edited by hand. These commands add those of a new release:
 //
 //	go test ./internal/compat -run Renew -release COMMIT
-//	bash .ci/clients record_api
+//	bash .ci/clients record_api record_stored
 //
-// The libraries are checked by `.ci/clients api`, so these tests need only Go.
+// The libraries are checked by `.ci/clients api stored`, so the other tests
+// need only Go.
 //
 // Some tests run the programs of the releases. They build them from the history
 // of git, and are skipped without it, and with -short. The programs are kept in

@@ -1,0 +1,164 @@
+//go:build linux || darwin
+
+package compat
+
+import (
+	"flag"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/mortarmq/mortarmq/node/format"
+	"github.com/mortarmq/mortarmq/wire/api"
+)
+
+var (
+	python     = flag.String("python", "", "with -run Libraries: the command that runs testdata/orders/orders.py")
+	typescript = flag.String("typescript", "", "with -run Libraries: the command that runs testdata/orders/orders.mjs")
+	freeze     = flag.Bool("freeze", false, "with -run FreezeLibraries: both commands use the last release's libraries")
+)
+
+const ordersPackage = "./internal/compat/testdata/orders"
+
+// shop is a broker and an empty database for the applications in
+// testdata/orders.
+type shop struct {
+	operator
+	broker   *broker
+	commands map[string]string // by queue
+}
+
+// newShop builds the Go application with the library of tree.
+func newShop(t *testing.T, p programs, tree, dir, database string) shop {
+	b := p.start(t, dir, "--listen-http", "127.0.0.1:0").ready()
+	inGo := filepath.Join(string(build(t, tree, t.TempDir(), ordersPackage)), "orders")
+	s := shop{p.against(b), b, map[string]string{"go": inGo, "python": *python, "typescript": *typescript}}
+	s.env = append(append(os.Environ(), s.env...), "MORTARMQ_URL=http://"+b.http, "PGDATABASE="+database)
+	s.run("", "createdb")
+	return s
+}
+
+func (s shop) command(line string) *exec.Cmd {
+	words := strings.Fields(line)
+	cmd := exec.CommandContext(s.t.Context(), words[0], words[1:]...)
+	cmd.Env, cmd.Stderr = s.env, s.t.Output()
+	return cmd
+}
+
+// run runs a program of PostgreSQL.
+func (s shop) run(input, line string) []byte {
+	cmd := s.command(line)
+	cmd.Stdin = strings.NewReader(input)
+	out, err := cmd.Output()
+	if err != nil {
+		s.t.Fatal(line, err)
+	}
+	return out
+}
+
+// work runs the application of a queue until the test ends.
+func (s shop) work(queue, stage string) {
+	cmd := s.command(s.commands[queue] + " " + stage)
+	if err := cmd.Start(); err != nil {
+		s.t.Fatal(err)
+	}
+	s.t.Cleanup(func() { _ = cmd.Wait() }) // it was killed
+}
+
+// workflows returns the ids of those in a queue that the flags select.
+func (s shop) workflows(queue, flags string) []string {
+	listed := s.programs.run(s.t, s.env, "", "mortarmq jobs list "+queue+" --task fulfil "+flags) // the queue may be missing
+	return regexp.MustCompile(`(?m)^\w+`).FindAllString(listed.out, -1)
+}
+
+const psql = "psql -q -v ON_ERROR_STOP=1"
+
+// TestFreezeLibraries is no test. It adds what the last release's libraries
+// store in its broker and its outbox.
+func TestFreezeLibraries(t *testing.T) {
+	all := releases(t)
+	r := all[len(all)-1]
+	if _, err := os.Stat(r.stored("orders.tar.gz")); err == nil || !*freeze {
+		t.Skip("only once, with .ci/clients record_stored")
+	}
+	tree, dir := t.TempDir(), t.TempDir()
+	checkOut(t, r.commit, tree)
+	write(t, filepath.Join(tree, ordersPackage, "main.go"), read(t, "testdata/orders/main.go"))
+	s := newShop(t, r.programs(t), tree, dir, "freeze")
+	s.run(s.do("", "outbox schema"), psql)
+	w := s.worker("")
+	defer w.Close()
+	for queue := range s.commands {
+		s.work(queue, "before")
+		eventually(t, "a standstill in "+queue, func() bool {
+			count := func(state string) int { return len(s.workflows(queue, "--state "+state)) }
+			return count("dead") == 1 && count("retrying") == 2 && count("suspended") == 1 && strings.Count(s.do("", "jobs list %s", queue), "\n") == 3
+		})
+		for _, job := range s.workflows(queue, "--state retrying") {
+			if set := w.steps(queue, job)[1]; set.State != api.StepSpawning || set.Marked == 0 {
+				t.Fatalf("%s has not spawned half of %+v", queue, set)
+			}
+		}
+	}
+
+	// The relay parks this row, and does not see the others.
+	s.run(`CREATE TABLE waiting AS TABLE mortarmq_outbox; DELETE FROM mortarmq_outbox;
+		INSERT INTO mortarmq_outbox (queue, value, new_queue) VALUES ('small', 'parked', '{"settings": {"message_max_bytes": 1}}')`, psql)
+	s.do("", "outbox relay --until-end")
+	s.run("INSERT INTO mortarmq_outbox OVERRIDING SYSTEM VALUE TABLE waiting; DROP TABLE waiting", psql)
+	s.broker.kill()
+
+	// Comments and settings depend on the version of PostgreSQL.
+	incidental := regexp.MustCompile(`(?m)^(--.*|SET .*|\\(un)?restrict .*|)\n`)
+	write(t, r.stored("outbox.sql"), incidental.ReplaceAll(s.run("", "pg_dump --no-owner"), nil))
+	if err := Pack(dir, r.stored("orders.tar.gz")); err != nil {
+		t.Fatal(err)
+	}
+	writeLines(t, frozenRecord, recordFrozen(t, tree))
+}
+
+// Goal: this tree's broker, relay and libraries finish the workflows and the
+// outbox rows that those of a release have left. No saved step runs again.
+func TestStoredByLibraries(t *testing.T) {
+	if *python == "" {
+		t.Skip("it needs the libraries and PostgreSQL: run .ci/clients stored")
+	}
+	forReleases(t, func(t *testing.T, r release) {
+		if r.format < format.VersionSixth {
+			t.Skip("it has no workflows")
+		}
+		dir := t.TempDir()
+		unpack(t, r.stored("orders.tar.gz"), dir)
+		s := newShop(t, programs(os.Getenv("MORTARMQ_BIN")), root, dir, "release_"+r.name())
+		s.run(string(read(t, r.stored("outbox.sql"))), psql)
+		s.do("", "topics set small message_max_bytes=default")
+		says(t, s.do("", "outbox retry"), "1")
+		s.do("", "outbox relay --until-end")
+		says(t, s.do("", "tail small --from earliest --follow=false"), "parked")
+		for queue := range s.commands {
+			s.finishOrders(queue)
+		}
+	})
+}
+
+func (s shop) finishOrders(queue string) {
+	s.do("", "jobs retry %s --task fulfil --state dead", queue)
+	s.do("", "jobs retry %s --task fulfil --state retrying", queue)
+	fromOutbox := strings.Fields(s.do("", `jobs signal %s --name outbox note "late"`, queue))[0]
+	jobs := s.workflows(queue, "")
+	if len(jobs) != 5 {
+		s.t.Fatalf("%s has the workflows %v", queue, jobs)
+	}
+	s.work(queue, "after")
+	for _, job := range jobs {
+		want := "before 9.90 2030 123456789 yes early"
+		if job == fromOutbox {
+			want = "after 9.90 2030 123456789 yes late"
+		}
+		s.do("", `jobs signal %s %s approved "yes"`, queue, job)
+		says(s.t, s.do("", "jobs wait %s %s", queue, job), want)
+	}
+}

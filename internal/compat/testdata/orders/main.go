@@ -1,0 +1,143 @@
+// Command orders is an application that is upgraded while its workflows are
+// under way. Those of the other languages in this directory do the same.
+//
+// With the argument "before" it publishes its jobs, and some of them fail. With
+// "after" it only works. Its tasks must stay as they are, because frozen data
+// has their jobs.
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log"
+	"os"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/client/task"
+)
+
+type order struct {
+	Kind  string    `json:"kind"`
+	Total string    `json:"total"`
+	Day   time.Time `json:"day"`
+}
+
+type payment struct {
+	Stage string
+	Order order
+}
+
+type parcel struct {
+	N       int
+	Order   order
+	Padding string // so that a few children need several requests
+}
+
+var (
+	stage  = os.Args[1]
+	fulfil = task.Define[order, string]("fulfil", task.Options{Queue: "go", Backoff: 24 * time.Hour, BackoffMax: 24 * time.Hour})
+	label  = task.Define[parcel, int]("label", task.Options{Queue: "go"})
+)
+
+func runLabel(_ context.Context, p parcel) (int, error) {
+	if stage == "before" && p.Order.Kind == "dead" && p.N == 1 {
+		return 0, client.Reject(errors.New("no paper"))
+	}
+	return p.N, nil
+}
+
+func (o order) parcels(after string, spawn func(parcel, string) error) error {
+	last, _ := strconv.Atoi(after) // 0 without a cursor
+	for n := last + 1; n <= 9; n++ {
+		p, cursor := parcel{N: n, Order: o}, ""
+		if strings.HasPrefix(o.Kind, "half") {
+			if stage == "before" && n == 9 {
+				return errors.New("the list broke off")
+			}
+			p.Padding = strings.Repeat("x", 300_000)
+		}
+		if o.Kind == "half-cursor" {
+			cursor = strconv.Itoa(n)
+		}
+		if err := spawn(p, cursor); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func runFulfil(ctx context.Context, o order) (string, error) {
+	paid, err := task.Step(ctx, "charge", func(context.Context) (payment, error) { return payment{stage, o}, nil })
+	if err != nil {
+		return "", err
+	}
+	labels, err := label.MapFrom(ctx, "labels", o.parcels, task.ChildOptions{})
+	if err != nil {
+		return "", err
+	}
+	text := fmt.Sprintf("%s %s %d ", paid.Stage, paid.Order.Total, paid.Order.Day.Year())
+	for n, err := range labels {
+		if err != nil {
+			return "", err
+		}
+		text += strconv.Itoa(n)
+	}
+	for _, signal := range []string{"approved", "note"} {
+		value, _, err := task.WaitForSignal[string](ctx, signal, task.SignalOptions{})
+		if err != nil {
+			return "", err
+		}
+		text += " " + value
+	}
+	return text, nil
+}
+
+func publish(ctx context.Context, app *task.App) error {
+	day := time.Date(2030, 5, 17, 0, 0, 0, 0, time.UTC)
+	db, err := pgx.Connect(ctx, "")
+	if err != nil {
+		return err
+	}
+	defer db.Close(ctx)
+	err = pgx.BeginFunc(ctx, db, func(tx pgx.Tx) error {
+		opt := task.PublishOptions{Outbox: task.InTx(tx.Exec), Unique: "outbox", Key: "k\x00", Delay: time.Millisecond, Attempts: 3}
+		_, err := fulfil.Publish(ctx, app, order{"outbox", "9.90", day}, opt)
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	for _, kind := range []string{"suspended", "dead", "half", "half-cursor"} {
+		job, err := fulfil.Publish(ctx, app, order{kind, "9.90", day}, task.PublishOptions{Unique: kind})
+		if err != nil {
+			return err
+		}
+		if err := job.Signal(ctx, "note", "early"); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func main() {
+	ctx := context.Background()
+	c, err := client.Dial(ctx, client.Options{Addrs: []string{os.Getenv("MORTARMQ_ADDR")}})
+	if err != nil {
+		log.Fatal(err)
+	}
+	app := task.NewApp(c, task.AppOptions{})
+	fulfil.Handle(app, runFulfil)
+	label.Handle(app, runLabel)
+	if stage == "before" {
+		if err := publish(ctx, app); err != nil {
+			log.Fatal(err)
+		}
+	}
+	log.Fatal(app.Work(ctx, client.WorkerOptions{}))
+}

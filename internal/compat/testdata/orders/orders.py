@@ -1,0 +1,73 @@
+"""The application of main.go, in the queue "python"."""
+
+import sys
+from collections.abc import Iterator
+from datetime import date
+from decimal import Decimal
+
+import psycopg
+from pydantic import BaseModel
+
+import mortarmq
+
+sys.tracebacklimit = 0  # the errors are frozen, and shall name no paths
+STAGE = sys.argv[1]
+app = mortarmq.App()
+
+
+class Payment(BaseModel):
+    stage: str
+    total: Decimal
+    day: date
+    currency: str = "EUR"
+
+
+class Parcel(BaseModel):
+    n: int
+    kind: str
+    payment: Payment
+    padding: str = ""
+    fragile: bool = False
+
+
+def charge(total: Decimal, day: date) -> Payment:
+    return Payment(stage=STAGE, total=total, day=day)
+
+
+@app.task("label", queue="python")
+def label(parcel: Parcel) -> int:
+    if (STAGE, parcel.kind, parcel.n) == ("before", "dead", 1):
+        raise mortarmq.Reject("no paper")
+    return parcel.n
+
+
+@app.task("fulfil", queue="python", backoff="1d", backoff_max="1d")
+def fulfil(kind: str, total: Decimal, day: date) -> str:
+    job = mortarmq.current_job()
+    paid = job.step("charge", charge, total, day)
+
+    def parcels(after: int | None) -> Iterator[Parcel]:
+        is_half = kind.startswith("half")
+        for n in range((after or 0) + 1, 10):
+            if is_half and (STAGE, n) == ("before", 9):
+                raise OSError("the list broke off")
+            yield Parcel(n=n, kind=kind, payment=paid, padding="x" * 300_000 * is_half)
+
+    if kind == "half-cursor":
+        labels = job.map("labels", label, parcels, cursor=lambda parcel: parcel.n)
+    else:
+        labels = job.map("labels", label, parcels(None))
+    digits = "".join(map(str, labels))
+    approved = job.wait_for_signal("approved", type=str)
+    note = job.wait_for_signal("note", type=str)
+    return f"{paid.stage} {paid.total:.2f} {paid.day.year} {digits} {approved} {note}"
+
+
+if STAGE == "before":
+    order = Decimal("9.90"), date(2030, 5, 17)
+    with psycopg.connect() as db:
+        call = fulfil.options(outbox=db, unique="outbox", key="k\0", delay="1ms", attempts=3)
+        call.publish("outbox", *order)
+    for name in ("suspended", "dead", "half", "half-cursor"):
+        fulfil.options(unique=name).publish(name, *order).signal("note", "early")
+app.work()
