@@ -6,12 +6,17 @@ import (
 	"context"
 	"encoding/base64"
 	"encoding/json"
+	"errors"
 	"fmt"
+	"reflect"
+	"regexp"
+	"runtime"
 	"unicode/utf8"
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/internal/batchitem"
 	"github.com/mortarmq/mortarmq/internal/joboption/optiontext"
+	"github.com/mortarmq/mortarmq/wire"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
 
@@ -21,18 +26,62 @@ type Outbox func(ctx context.Context, sql string, args ...any) error
 
 // InTx returns the Outbox of a transaction: InTx(tx.ExecContext) with
 // database/sql, and InTx(tx.Exec) with pgx.
+//
+// A pool, such as a *sql.DB, would commit the job at once. A strict task
+// refuses that, and any other warns.
 func InTx[Result any](exec func(context.Context, string, ...any) (Result, error)) Outbox {
 	return func(ctx context.Context, sql string, args ...any) error {
+		if s, ok := ctx.Value(strictnessKey{}).(strictness); ok {
+			if err := checkTransaction(ctx, s, exec); err != nil {
+				return err
+			}
+		}
 		_, err := exec(ctx, sql, args...)
 		return err
 	}
 }
 
+// strictnessKey carries the task's strictness to InTx, because an Outbox has no
+// parameter for it.
+type strictnessKey struct{}
+
+// The name of a method value is all that it shows of its receiver.
+var (
+	methodOfTx   = regexp.MustCompile(`^(database/sql|github.com/jackc/pgx/.*)\.(Tx|\(\*Tx\))\.Exec`)
+	methodOfPool = regexp.MustCompile(`^(database/sql|github.com/jackc/pgx/.*)\.\(\*(DB|Pool)\)\.Exec`)
+)
+
+var errNoTransaction = errors.New("this pool or connection is in no transaction, so a rollback would not remove the job: " +
+	"give InTx the method of your transaction")
+
+// checkTransaction tells the task if exec commits each statement at once.
+func checkTransaction[Result any](ctx context.Context, s strictness, exec func(context.Context, string, ...any) (Result, error)) error {
+	method := runtime.FuncForPC(reflect.ValueOf(exec).Pointer()).Name()
+	if methodOfPool.MatchString(method) {
+		return s.tell("outbox", errNoTransaction)
+	}
+	// Only a strict task asks the server. Any other may have an exec that
+	// expects one statement, such as a mock.
+	if !s.isStrict() || methodOfTx.MatchString(method) {
+		return nil
+	}
+
+	// The insert takes this lock anyway, but outside a transaction PostgreSQL
+	// refuses the statement.
+	const noActiveTransaction = "25P01"
+	_, err := exec(ctx, "LOCK TABLE mortarmq_outbox IN ROW EXCLUSIVE MODE")
+	var refusal interface{ SQLState() string }
+	if errors.As(err, &refusal) && refusal.SQLState() == noActiveTransaction {
+		return s.tell("outbox", errNoTransaction)
+	}
+	return err
+}
+
 const insertRow = "INSERT INTO mortarmq_outbox (queue, key, value, options, new_queue) VALUES ($1, nullif($2, ''), $3, $4::text::jsonb, $5::text::jsonb)"
 
-func (o Outbox) publisher(queue string, spec api.TopicSpec) Publisher {
+func (o Outbox) publisher(s strictness, queue string, spec api.TopicSpec) Publisher {
 	return func(ctx context.Context, m client.Message) (client.Result, error) {
-		if err := o.insert(ctx, queue, spec, &m); err != nil {
+		if err := o.insert(context.WithValue(ctx, strictnessKey{}, s), queue, spec, &m); err != nil {
 			return client.Result{}, fmt.Errorf("mortarmq: the outbox: %w", err)
 		}
 		return client.Result{}, nil
@@ -41,7 +90,7 @@ func (o Outbox) publisher(queue string, spec api.TopicSpec) Publisher {
 
 func (o Outbox) insert(ctx context.Context, queue string, spec api.TopicSpec, m *client.Message) error {
 	// An error now is better than a parked row later.
-	if err := checkMessage(m); err != nil {
+	if err := cmp.Or(wire.CheckTopicName([]byte(queue)), checkMessage(m)); err != nil {
 		return err
 	}
 

@@ -114,7 +114,7 @@ func (t *Task[Args, Result]) Publish(ctx context.Context, app *App, args Args, o
 	queue := cmp.Or(opt.Queue, t.opt.Queue)
 	publish := app.publisher(queue)
 	if opt.Outbox != nil {
-		publish = opt.Outbox.publisher(queue, app.queueSpec(queue))
+		publish = opt.Outbox.publisher(t.strictness(app), queue, app.queueSpec(queue))
 	}
 	stored, err := app.wrapPublish(queue, publish)(ctx, m)
 	if err != nil {

@@ -3,8 +3,10 @@
 package outbox
 
 import (
+	"context"
 	"database/sql"
 	"fmt"
+	"log/slog"
 	"os"
 	"os/exec"
 	"reflect"
@@ -60,7 +62,7 @@ func TestGoTask(t *testing.T) {
 	if _, err := publish(app, "pgx", task.InTx(tx.Exec)).Result(ctx); !strings.Contains(fmt.Sprint(err), "outbox") {
 		t.Error(err)
 	}
-	for _, bad := range []task.PublishOptions{{}, {Outbox: task.InTx(tx.Exec), Attempts: 5000}} {
+	for _, bad := range []task.PublishOptions{{}, {Outbox: task.InTx(tx.Exec), Attempts: 5000}, {Outbox: task.InTx(tx.Exec), Queue: "a b"}} {
 		if _, err := echo.Publish(ctx, app, nil, bad); err == nil {
 			t.Errorf("%+v was published", bad)
 		}
@@ -77,5 +79,55 @@ func TestGoTask(t *testing.T) {
 	}
 	if s.setting("sql", "max_running") != 3 || s.setting("pgx", "delivery_max_attempts") != 32 {
 		t.Error("a queue lacks the app's settings")
+	}
+}
+
+// Goal: a strict task refuses whatever is in no transaction. Another task warns
+// once of a pool, and inserts its rows.
+func TestGoTaskWithoutTransaction(t *testing.T) {
+	s, ctx := newSite(t), t.Context()
+	echo := task.Define[task.None, task.None]("echo", task.Options{})
+	db := must(sql.Open("pgx", s.URL))
+	defer db.Close()
+	tx := must(db.Begin())
+	defer tx.Rollback()
+	conn := must(s.Acquire(ctx))
+	defer conn.Release()
+	// Code from sqlc has such an interface.
+	type execer interface {
+		ExecContext(context.Context, string, ...any) (sql.Result, error)
+	}
+
+	// An application has no other privilege.
+	role := s.Config().ConnConfig.Database
+	must(tx.Exec(fmt.Sprintf("CREATE ROLE %s; GRANT INSERT ON mortarmq_outbox TO %[1]s; SET LOCAL ROLE %[1]s", role)))
+
+	for name, c := range map[string]struct {
+		outbox              task.Outbox
+		committed, warnings int
+	}{
+		"sql.DB":              {task.InTx(db.ExecContext), 2, 1},
+		"pgxpool.Pool":        {task.InTx(s.Pool.Exec), 2, 1},
+		"a connection":        {task.InTx(conn.Exec), 2, 0},
+		"sql.DB as interface": {task.InTx(execer(db).ExecContext), 2, 0},
+		"sql.Tx":              {task.InTx(tx.ExecContext), 0, 0},
+		"sql.Tx as interface": {task.InTx(execer(tx).ExecContext), 0, 0},
+		"pgx.Tx":              {task.InTx(s.Transaction("SELECT").Exec), 0, 0},
+	} {
+		opt := task.PublishOptions{Outbox: c.outbox}
+		_, err := echo.Publish(ctx, task.NewApp(nil, task.AppOptions{Strict: true}), task.None{}, opt)
+		if c.committed == 0 && err != nil || c.committed > 0 && !strings.Contains(fmt.Sprint(err), "in no transaction") {
+			t.Errorf("%s, strict: %v", name, err)
+		}
+
+		var log strings.Builder
+		lax := task.NewApp(nil, task.AppOptions{Logger: slog.New(slog.NewTextHandler(&log, nil))})
+		for range 2 {
+			must(echo.Publish(ctx, lax, task.None{}, opt))
+		}
+		rows := s.Column("DELETE FROM mortarmq_outbox RETURNING queue")
+		if len(rows) != c.committed || strings.Count(log.String(), "in no transaction") != c.warnings {
+			t.Errorf("%s: %d rows, and the log %q", name, len(rows), &log)
+		}
 	}
 }
