@@ -133,6 +133,13 @@ def test_large_result(app: mortarmq.App, finish: Finish, strict: bool, caplog: L
     assert "may have 65536" in (info.error if strict else caplog.text)
 
 
+def test_result_without_json(app: mortarmq.App, finish: Finish) -> None:
+    """Goal: a task is not repeated because its result cannot be encoded."""
+    runs: list[None] = []
+    finish(app.task("odd", backoff=0)(lambda: runs.append(None) or object()))
+    assert len(runs) == 1
+
+
 def test_options_out_of_range(app: mortarmq.App, strict: bool, caplog: Log) -> None:
     """Goal: a test is told of an option exactly if the broker refuses it."""
     for name, most, too_much in [
@@ -185,7 +192,7 @@ def test_durations(app: mortarmq.App) -> None:
         mortarmq.current_job().wait("nap", ".01 secs")
 
     with app.worker(grace="1 min", lease="30 secs"):
-        assert nap.publish().wait().state == "done"
+        assert nap.publish().wait("1 minute").state == "done"
 
 
 def warnings_at_start(caplog: Log, app_name: str | None, task: str, **options: Any) -> str:

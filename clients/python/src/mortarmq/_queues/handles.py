@@ -8,6 +8,7 @@ import os
 from collections.abc import Callable, Coroutine, Generator
 from typing import Any, Concatenate, NamedTuple, ParamSpec, TypeVar
 
+from .._durations import Duration, any_seconds
 from .._errors import AuthError, JobFailedError
 from .._info import JobInfo
 from .._loop import block_on, on_io_loop
@@ -84,12 +85,13 @@ class AsyncJobHandle:
         """Look the job up."""
         return await self._call("GET")
 
-    async def wait(self, timeout: float | None = None) -> JobInfo:
-        """Wait until the job has ended, in any way. Raise TimeoutError after `timeout` seconds."""
+    async def wait(self, timeout: Duration | None = None) -> JobInfo:
+        """Wait until the job has ended, in any way. Raise TimeoutError after `timeout`."""
         backend = self._job.connection.backend()
-        return await on_io_loop(backend.wait(self._job.queue, self._known_id(), timeout))
+        limit = None if timeout is None else any_seconds(timeout)
+        return await on_io_loop(backend.wait(self._job.queue, self._known_id(), limit))
 
-    async def result(self, timeout: float | None = None) -> Value:
+    async def result(self, timeout: Duration | None = None) -> Value:
         """Wait for what the handler returns; None is empty. Raise JobFailedError unless done."""
         info = await self.wait(timeout)
         if info.state != "done":

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any, Generic, ParamSpec, TypeVar, cast
 
 from typing_extensions import Self, Unpack
 
+from .._durations import Duration
 from .._loop import block_on
 from .._queues.handles import AsyncJobHandle, JobHandle, JobRef
 from .definition import Definition
@@ -105,7 +106,7 @@ class TaskHandle(JobHandle, Generic[R]):
         super().__init__(job, task.strictness)
         self._task = task
 
-    def result(self, timeout: float | None = None) -> R:  # type: ignore[override]
+    def result(self, timeout: Duration | None = None) -> R:  # type: ignore[override]
         """Wait for what the function returns. Raise JobFailedError unless the job is done."""
         value = block_on(self._async.result(timeout))
         return cast(R, self._task.load_result(self.id, value))
@@ -118,7 +119,7 @@ class AsyncTaskHandle(AsyncJobHandle, Generic[R]):
         super().__init__(job, task.strictness)
         self._task = task
 
-    async def result(self, timeout: float | None = None) -> R:  # type: ignore[override]
+    async def result(self, timeout: Duration | None = None) -> R:  # type: ignore[override]
         """Wait for what the function returns. Raise JobFailedError unless the job is done."""
         return cast(R, self._task.load_result(self.id, await super().result(timeout)))
 

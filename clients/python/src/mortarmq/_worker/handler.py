@@ -76,6 +76,7 @@ class TaskHandler:
         except Exception as error:  # a validator may raise anything
             held = held_of(job)
             if held.backend and held.backend.is_fake and not held.strictness.is_strict:
+                held.has_run = True  # so the test sees the error, but no retry
                 raise
             drop_result(held, error)
             return None

@@ -28,7 +28,7 @@ from django.utils.module_loading import autodiscover_modules
 from .._convert.hints import signature_of
 from .._errors import AuthError, InvalidError, NotFoundError
 from .._info import JobInfo
-from .._job import Decline, Reject, RetryLater
+from .._job import Decline, Reject, RetryLater, deciding_error
 from .._tasks.options import check_values
 from .._tasks.task import Task, sender_of
 from .._values import JSON, JobOptions, Priority, read_time, to_json
@@ -178,9 +178,10 @@ class _Attempt:
         if sys.version_info >= (3, 11):
             error.add_note(f"(django.tasks: {path} in the attempt of {self._record['started']})")
 
-        is_free = isinstance(error, RetryLater) and not error.count_attempt
+        decision = deciding_error(error)
+        is_free = isinstance(decision, RetryLater) and not decision.count_attempt
         is_given_back = is_free or self.job.cancel_reason in ("shutdown", "lease lost")
-        if isinstance(error, Reject) or (self.job.is_last_attempt and not is_given_back):
+        if isinstance(decision, Reject) or (self.job.is_last_attempt and not is_given_back):
             self._record["error"] = {"exception_class_path": path, "traceback": text}
             self._record["finished"] = _text(timezone.now())
             self._finish("FAILED")
