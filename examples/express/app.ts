@@ -5,13 +5,17 @@ import { setTimeout as sleep } from "node:timers/promises";
 import express, { type ErrorRequestHandler } from "express";
 import { App, InvalidError, NotFoundError, Reject, UnavailableError } from "mortarmq";
 
-const tasks = new App();
+const tasks = new App({ strict: true });
 
-const render = tasks.task("reports.render", { queue: "pdfs", attempts: 5, timeout: "1m" }, async ({ customer }: { customer: string }, job) => {
-  if (customer === "nobody") throw new Reject("no such customer");
-  await sleep(1000, undefined, { signal: job.signal }); // stands for the slow work
-  return { url: `/files/${encodeURIComponent(customer)}.pdf` };
-});
+const render = tasks.task(
+  "reports.render",
+  { queue: "pdfs", attempts: 5, timeout: "1m" },
+  async ({ customer }: { customer: string }, job) => {
+    if (customer === "nobody") throw new Reject("no such customer");
+    await sleep(1000, undefined, { signal: job.signal }); // stands for the slow work
+    return { url: `/files/${encodeURIComponent(customer)}.pdf` };
+  },
+);
 
 const app = express();
 

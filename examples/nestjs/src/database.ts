@@ -7,7 +7,9 @@ export class Database {
   private readonly pool = new Pool().on("error", (error) => Logger.warn(error.message));
 
   async onModuleInit(): Promise<void> {
-    await this.pool.query("CREATE TABLE IF NOT EXISTS orders (id uuid PRIMARY KEY, email text NOT NULL, total numeric CHECK (total > 0))");
+    await this.pool.query(
+      "CREATE TABLE IF NOT EXISTS orders (id uuid PRIMARY KEY, email text NOT NULL, total numeric CHECK (total > 0))",
+    );
   }
 
   onModuleDestroy(): Promise<void> {
@@ -24,6 +26,7 @@ export class Database {
   }
 
   async sales(): Promise<string> {
-    return (await this.pool.query("SELECT coalesce(sum(total), 0) AS sales FROM orders")).rows[0].sales;
+    return (await this.pool.query("SELECT coalesce(sum(total), 0) AS sales FROM orders")).rows[0]
+      .sales;
   }
 }

@@ -13,7 +13,10 @@ let tasks: Recorder;
 
 beforeEach(async () => {
   tasks = app.testing();
-  shop = await Test.createTestingModule({ imports: [ShopModule] }).overrideProvider(Database).useValue(database).compile();
+  shop = await Test.createTestingModule({ imports: [ShopModule] })
+    .overrideProvider(Database)
+    .useValue(database)
+    .compile();
   await shop.init();
 });
 
@@ -23,7 +26,9 @@ test("an order gets its receipt", async () => {
   await shop.get(OrdersController).order(form);
   expect(tasks.jobs).toMatchObject([{ task: "receipts.send", args: { total: "19.90" } }]);
   await tasks.drain();
-  expect(tasks.jobs).toMatchObject([{ progress: { done: 2 }, result: "To anna@example.com: 19.90 EUR, arriving 2030-05-17" }]);
+  expect(tasks.jobs).toMatchObject([
+    { progress: { done: 2 }, result: "To anna@example.com: 19.90 EUR, arriving 2030-05-17" },
+  ]);
 });
 
 test("an order that is not committed gets none", async () => {

@@ -1,7 +1,7 @@
 import { App } from "mortarmq";
 import { z } from "zod";
 
-export const app = new App({ name: "shop" });
+export const app = new App({ name: "shop", strict: true });
 app.queue("mail", { max_rate: "10/s" });
 
 export const Order = z.object({
@@ -13,5 +13,9 @@ export const Order = z.object({
 });
 export type Order = z.output<typeof Order>;
 
-export const sendReceipt = app.task("receipts.send", { queue: "mail", schema: Order, attempts: 8, timeout: "5m" }).returns<string>();
-export const sumUp = app.task("sales.nightly", { cron: "0 2 * * *", tz: "Europe/Berlin" }).returns<string>();
+export const sendReceipt = app
+  .task("receipts.send", { queue: "mail", schema: Order, attempts: 8, timeout: "5m" })
+  .returns<string>();
+export const sumUp = app
+  .task("sales.nightly", { cron: "0 2 * * *", tz: "Europe/Berlin" })
+  .returns<string>();

@@ -5,4 +5,5 @@ import { NestFactory } from "@nestjs/core";
 import { ShopModule } from "./shop.module";
 
 export { app } from "./tasks";
-export const setup = (): Promise<INestApplicationContext> => NestFactory.createApplicationContext(ShopModule);
+export const setup = (): Promise<INestApplicationContext> =>
+  NestFactory.createApplicationContext(ShopModule);
