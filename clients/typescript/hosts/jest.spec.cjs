@@ -1,5 +1,5 @@
 const { readFileSync } = require("node:fs");
-const { Client, JobFailedError, Reject } = require("mortarmq");
+const { App, Client, JobFailedError, Reject } = require("mortarmq");
 const { startBroker } = require("mortarmq/testing");
 
 const queue = new Client().queue("jest");
@@ -24,4 +24,19 @@ test("a client of a module reaches the test's broker, with fake timers", async (
     await worker.close();
     await broker.stop();
   }
+}, 60_000);
+
+test("a strict workflow may have two promises that wait", async () => {
+  const app = new App({ strict: true });
+  app.testing();
+  const task = app.task("both", {}, async (args, job) => {
+    const wait = async (name) => job.wait(name, "1h");
+    const [a, b] = [wait("a"), wait("b")];
+    await a;
+    await b;
+    return args;
+  });
+  // structuredClone makes its objects outside the sandbox.
+  const job = await task.publish(structuredClone({ list: [{}] }));
+  expect(await job.result()).toEqual({ list: [{}] });
 }, 60_000);

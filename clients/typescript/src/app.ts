@@ -112,10 +112,16 @@ export class App {
     );
     // There the jobs come from `drain`, or from the supervisor.
     if (registry.standIn || command.isRunning) declared.clear();
-    return new AppWorker(registry.transport, declared, (log) => registry.runner(log), {
-      ...options,
-      logger: options.logger ?? registry.logger,
-    });
+    return new AppWorker(
+      registry.transport,
+      registry.declarations,
+      declared,
+      (log) => registry.runner(log),
+      {
+        ...options,
+        logger: options.logger ?? registry.logger,
+      },
+    );
   }
 
   /**

@@ -1,7 +1,10 @@
 // The app that command.test.ts runs.
-import { spawn } from "node:child_process";
+import { exec, spawn } from "node:child_process";
+import { once } from "node:events";
 import { existsSync } from "node:fs";
+import { url as inspectorUrl } from "node:inspector";
 import { setTimeout as sleep } from "node:timers/promises";
+import { Worker } from "node:worker_threads";
 import { App } from "mortarmq";
 
 export const app = new App({ name: "test" });
@@ -44,3 +47,22 @@ app.task("fills", options, () => {
   const block = Array.from({ length: 1 << 16 }, Math.random);
   for (;;) leaked.push(block.slice());
 });
+app.task("inspector", options, () => inspectorUrl());
+
+// Each writes the number of its attempt, again and again.
+const writers = {
+  shell: (attempt: number, signal: AbortSignal) =>
+    exec(`(while echo ${attempt} >>shell; do sleep 0.1; done); true`, { signal }),
+  thread: (attempt: number) =>
+    new Worker(`setInterval(() => require("fs").appendFileSync("thread", "${attempt}\\n"), 100)`, {
+      eval: true,
+    }),
+};
+for (const [name, start] of Object.entries(writers)) {
+  app.task(name, { ...options, timeout: "1s" }, (_, { attempt, signal }) =>
+    once(start(attempt, signal), "exit", { signal }),
+  );
+}
+app.task("obeys", { ...options, timeout: 100 }, (_, { signal }) =>
+  once(spawn("sleep", ["600"], { signal }), "exit"),
+);

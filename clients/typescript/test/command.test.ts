@@ -1,12 +1,12 @@
 import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
 import { once } from "node:events";
-import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { describe, test, type TestContext } from "node:test";
 import { fileURLToPath } from "node:url";
 import type { Queue } from "mortarmq";
-import { broker, newQueue, until } from "./helpers.js";
+import { broker, freeAddress, newQueue, until } from "./helpers.js";
 
 const [program, app] = ["../dist/worker.js", "./command-app.js"].map((path) =>
   fileURLToPath(new URL(path, import.meta.url)),
@@ -14,12 +14,16 @@ const [program, app] = ["../dist/worker.js", "./command-app.js"].map((path) =>
 
 /** All processes of the command share its pipes. So `exit` resolves only when none is left. */
 function command(t: TestContext, queue: Queue, ...args: string[]) {
+  return commandUnder("--max-old-space-size=64", t, queue, args);
+}
+
+function commandUnder(nodeOptions: string, t: TestContext, queue: Queue, args: string[]) {
   const cwd = mkdtempSync(`${tmpdir()}/mortarmq-command-`);
   const env = {
     PATH: process.env.PATH,
     MORTARMQ_URL: broker.url,
     QUEUE: queue.name,
-    NODE_OPTIONS: "--max-old-space-size=64",
+    NODE_OPTIONS: nodeOptions,
   };
   const child = spawn(
     "sh",
@@ -62,6 +66,40 @@ describe("mortarmq-worker", { concurrency: 3, timeout: 600_000 }, () => {
     run.child.kill();
     assert.equal(await run.exit, 0, run.output);
     assert.deepEqual(run.output.match(/stepped|lost|workflow has failed/g), ["stepped"]);
+  });
+
+  for (const task of ["shell", "thread"]) {
+    test(`the ${task} of a job that times out never runs beside the retry`, async (t) => {
+      const queue = newQueue();
+      const job = await queue.publish({}, { task, attempts: 2, backoff: 0 });
+      const run = command(t, queue, app, "--until-end");
+      assert.equal(await run.exit, 0, run.output);
+      assert.match((await job.info()).error!, /^timed out after 1 s/);
+      assert.match(readFileSync(`${run.cwd}/${task}`, "utf8").replaceAll("\n", ""), /^1*2+$/);
+    });
+  }
+
+  test(
+    "a subprocess that stops at the timeout costs no process",
+    { skip: process.platform !== "linux" },
+    async (t) => {
+      const queue = newQueue();
+      command(t, queue, app);
+      const pid = await runHealthy(queue);
+      await (await publish(queue, "obeys")).wait();
+      assert.equal(await runHealthy(queue), pid);
+    },
+  );
+
+  test("the port of the inspector goes to the handlers, also after a crash", async (t) => {
+    const queue = newQueue();
+    const address = await freeAddress();
+    commandUnder(`--inspect=${address}`, t, queue, [app]);
+    for (const before of ["healthy", "segfaults"]) {
+      await (await publish(queue, before)).wait();
+      const url = await (await publish(queue, "inspector")).result();
+      assert.match(url.text(), new RegExp(`ws://${address}/`));
+    }
   });
 
   test("a suspended workflow does not run again when a neighbour ends its process", async (t) => {

@@ -3,10 +3,10 @@ import { once } from "node:events";
 import http from "node:http";
 import type { AddressInfo } from "node:net";
 import { test, type TestContext } from "node:test";
-import { Reject, type Job, type Queue } from "mortarmq";
+import { App, Reject, type Job, type Queue } from "mortarmq";
 import { broker, newQueue, proxy, until, work } from "./helpers.js";
 
-type Answer = [status: number, body: string];
+type Answer = [status: number, body: string, headers?: Record<string, string>];
 
 /** Stands before the broker, and gives the answers of `own` in its place. */
 async function gate(
@@ -19,7 +19,7 @@ async function gate(
     response.on("close", () => requests.open--);
     const answer = own(request);
     if (answer === "hang") return;
-    if (answer) return void response.writeHead(answer[0]).end(answer[1]);
+    if (answer) return void response.writeHead(answer[0], answer[2]).end(answer[1]);
     const forward = http.request(
       broker.url + request.url,
       { method: request.method, headers: request.headers },
@@ -211,4 +211,40 @@ test("a publish with a short timeout names the cause for which the broker holds 
     code: "STORAGE_HIGH_WATERMARK",
     outcomeUnknown: true,
   });
+});
+
+test("a redirect names its Location, and only a new client gives up at a permanent one", async (t) => {
+  let redirects = Infinity;
+  const location = "https://anna:secret@mq.example/v1?token=secret";
+  const { url, queue } = await gate(t, () => redirects-- > 0 && [308, "", { location }]);
+  for (const fastTransport of [true, false]) {
+    await assert.rejects(
+      newQueue(broker.client({ url, fastTransport, timeout: "5s" })).publish("a"),
+      { name: "MortarMQError", message: /308 with the Location "https:..mq.example.v1":/ },
+    );
+  }
+  await newQueue(broker.client({ url: [url, broker.url] })).publish("a");
+  for (redirects of [0, 2]) await queue.publish("a");
+});
+
+test("a strict task whose result or step a proxy refuses is dead, and has run once", async (t) => {
+  const { url, queue } = await gate(
+    t,
+    ({ headers }) => Number(headers["content-length"]) > 5000 && [413, ""],
+  );
+  const app = new App({ url, strict: true, logger: { warn() {} } });
+  const large = "x".repeat(6000);
+  const task = app.task(
+    "large",
+    { queue: queue.name, backoff: 0 },
+    ({ place }: { place: string }, job) =>
+      place === "step" ? job.step("large", () => large) : large,
+  );
+  const worker = app.work(undefined, { signals: false });
+  t.after(() => worker.close());
+  for (const place of ["result", "step"]) {
+    const { state, attempts, error } = await (await task.publish({ place })).wait();
+    assert.deepEqual([state, attempts], ["dead", 1]);
+    assert.match(error!, new RegExp(`${place}.* 413 `));
+  }
 });

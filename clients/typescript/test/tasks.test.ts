@@ -266,6 +266,66 @@ test("a worker without the right to operate warns and works, and one with a wron
   assert.match(warnings.join(), /settings are not applied.*schedules are not applied/);
 });
 
+test("a worker warns of a queue that lacks an app's retries", async (t) => {
+  const app = newApp();
+  const [plain, chosen, own, made] = [newQueue(), newQueue(), newQueue(), newQueue()];
+  await Promise.all([plain.create(), own.create(), chosen.configure({ delivery_max_attempts: 5 })]);
+  const tasks = [plain, chosen, own, made].map(({ name }) =>
+    app.task(name, { queue: name, attempts: name === own.name ? 3 : undefined }, () => {}),
+  );
+  const { warnings } = start(t, app);
+  for (const task of tasks) await (await task.publish()).result();
+  const warned = warnings
+    .join("\n")
+    .match(/\w+(?=: the queue was not created by an app.* 5 attempts)/g);
+  assert.deepEqual(warned, [plain.name]);
+});
+
+test("a worker warns of its app's schedules that are no longer declared", async (t) => {
+  const [old, queue] = [newQueue().name, newQueue().name];
+  const [before, after, other] = [newApp({ name: "shop" }), newApp({ name: "shop" }), newApp()];
+  const every = "300d";
+  for (const name of ["off", "kept", "gone"]) before.task(name, { queue, every });
+  before.task("moved", { queue: old, every });
+  other.task("foreign", { queue, every });
+  await Promise.all([before.sync(), other.sync()]);
+  after.queue(old);
+  for (const name of ["kept", "moved"]) after.task(name, { queue, every });
+  const off = after.task("off", { queue, cron: undefined }, () => {});
+  const { warnings } = start(t, after);
+  await (await off.publish()).result();
+  const stale = warnings.join("\n").match(/(?<=schedules delete ).*/g);
+  assert.deepEqual(new Set(stale), new Set([`${queue} off`, `${queue} gone`, `${old} moved`]));
+});
+
+test("a test and an outbox refuse the options that a broker refuses", async () => {
+  const [real, recorded] = [newApp(), newApp({ strict: true })];
+  recorded.testing();
+  const onBroker = real.task("t", { queue: newQueue().name });
+  const inTest = recorded.task("t");
+  const outbox = { query: async () => ({ rows: [] }) };
+  const at = new Date();
+  const sized = [0, 255, 256, 257, 16_400]
+    .map((size) => "x".repeat(size))
+    .flatMap((text) => [
+      { key: text },
+      { id: text },
+      { unique: text },
+      { headers: { [text]: "" } },
+      { headers: { text } },
+    ]);
+  const queues = ["a b", "a..b", "$a", "a*", "a:b"].map((queue) => ({ queue }));
+  const times = [{ at, delay: 0 }, { at, delay: 1 }, { at: new Date(1e13) }, { backoffMax: "2d" }];
+  for (const options of [...sized, ...queues, ...times, { replace: true }, { unique: "a\n" }]) {
+    const ends = await Promise.allSettled([
+      onBroker.publish({}, options),
+      inTest.publish({}, options),
+      onBroker.publish({}, { ...options, outbox }),
+    ]);
+    assert.equal(new Set(ends.map(({ status }) => status)).size, 1, JSON.stringify(options));
+  }
+});
+
 test("a test needs no broker", async () => {
   const app = new App();
   const recorder = app.testing();

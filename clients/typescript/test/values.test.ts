@@ -97,12 +97,25 @@ for (const isRecorded of [true, false]) {
       assert.deepEqual(places, ["argument x", "result[3]", 'signal "go"', 'step "page 1"']);
     });
 
+    test("a workflow may return the results of a map whose failed child was skipped", async (t) => {
+      const { app, options } = setUp(t, true, isRecorded);
+      const child = app.task("child", options, ({ n }: { n: number }) => n || assert.fail());
+      const task = app.task("t", options, async (_, job) =>
+        (await job.map("all", child, [{ n: 0 }, { n: 1 }])).toArray(),
+      );
+      const job = await task.publish();
+      await job.wait();
+      const { successor = job.id } = await job.retry({ skipFailed: true });
+      assert.deepEqual(await task.job(successor).result(), [null, 1]);
+    });
+
     test("a child's values, a cursor and a large result are refused too", async (t) => {
       const { app, options } = setUp(t, true, isRecorded);
       const price = app.task("price", options, (_: { day?: Date }) => new Money());
       const cases: [RegExp, (job: Job) => unknown][] = [
         [/task price: result: Money/, (job) => job.call("c", price, {})],
         [/task price: argument day: Date/, (job) => job.call("c", price, { day })],
+        [/Reject: step "s": .*surrogate/, (job) => job.step("s", () => "😀".slice(1))],
         [/cursor of "m": Date/, (job) => job.map("m", price, () => [{}], { cursor: () => day })],
         [/has run, but its result is refused: it has 70002 bytes/, () => "x".repeat(70_000)],
       ];
@@ -143,7 +156,11 @@ test("a schema may restore, convert and rename, but not lose", async () => {
     [z.record(z.string(), z.number()), new Map([["a", 1]]), /Map/],
     [z.union([z.string(), date]), day, /Date would arrive as string/],
     [z.tuple([z.string(), z.any()]), [day, day], /x\[1\]: Date/],
-    [z.object({ balance: z.number().optional() }), new Account(), /x.balance: /],
+    [
+      z.object({ balance: z.number().optional() }),
+      new Account(),
+      /x.balance: number would arrive as undefined/,
+    ],
     [z.array(id), [{ id: 1, percent: 10 }], /x\[0\].percent: this field is unknown/],
     [z.union([id, id.extend({ why: z.string() })]), { id: 1, why: "" }, /x.why: this field/],
     [z.union([id.extend({ why: z.string() }), id]), { id: 1, why: 7 }, /x.why: this field/],

@@ -195,3 +195,38 @@ test("a job that has killed its workers runs alone", async (t) => {
   assert.equal((await poison.result()).json(), 1);
   await Promise.all(others.map((job) => job.result()));
 });
+
+test("Reject and RetryLater count inside an AggregateError", async (t) => {
+  const queue = newQueue();
+  const groups = {
+    rejects: [new RetryLater(0), new AggregateError([new Error("down"), new Reject("no")])],
+    waits: [new Error("down"), new RetryLater(0), new RetryLater("2 hours")],
+  };
+  work(t, queue, ({ task }) =>
+    Promise.any(groups[task as keyof typeof groups].map((error) => Promise.reject(error))),
+  );
+  const rejected = await (await queue.publish("", { task: "rejects", backoff: 0 })).wait();
+  assert.deepEqual([rejected.reason, rejected.attempts], ["rejected", 1]);
+  const job = await queue.publish("", { task: "waits" });
+  await until(async () => (await job.info()).state === "retrying");
+  const { due, published } = await job.info();
+  assert.ok(due!.getTime() - published!.getTime() > 3_600_000);
+});
+
+test("a duration is spelt as at the broker", () => {
+  const good = {
+    "1 day": 86_400_000,
+    "1h 30m": 5_400_000,
+    "1.5H": 5_400_000,
+    " 5 Min ": 300_000,
+    "+.5s": 500,
+    "1µs": 1,
+    "0": 0,
+  };
+  for (const [text, millis] of Object.entries(good)) {
+    assert.equal(new RetryLater(text).delayMillis, millis, text);
+  }
+  for (const text of ["", "1M", "5", "-1s", "1 month", "1,5s", "1s x"]) {
+    assert.throws(() => new RetryLater(text), /must be from/, text);
+  }
+});

@@ -7,7 +7,7 @@ import { describe, test, type TestContext } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import { App, Suspended, type Job } from "mortarmq";
 import { z } from "zod";
-import { broker, newQueue, until } from "./helpers.js";
+import { broker, newQueue, script, until } from "./helpers.js";
 
 const numbers = (length: number) => Array.from({ length }, (_, n) => ({ n }));
 
@@ -124,6 +124,20 @@ for (const isRecorded of [true, false]) {
         await flow.signal("go", "yes");
         assert.equal(await flow.result(), "yes");
         assert.deepEqual(events, [true, "shipped"]);
+      });
+
+      test("the handler's own promises may wait side by side", async (t) => {
+        const { start, double, warnings } = setUp(t, isRecorded);
+        const flow = await start(async (job) => {
+          const plusOne = async (n: number) => 1 + (await job.call(`call ${n}`, double, { n }));
+          const a = plusOne(1);
+          const b = plusOne(2);
+          const wrapped = plusOne(3).catch((cause) =>
+            Promise.reject(new Error("wrapped", { cause })),
+          );
+          return [await a, await b, await wrapped];
+        });
+        assert.deepEqual([await flow.result(), warnings], [[3, 5, 7], []]);
       });
 
       test("a loop that catches everything gives up its slot", async (t) => {
@@ -392,4 +406,36 @@ test("a recorder skips waits in the order of their ends", async (t) => {
       ["suspended", {}, 1],
     ],
   );
+});
+
+test("after a suspension, any other unhandled rejection still ends the process", async (t) => {
+  const run = script(
+    t,
+    newQueue(),
+    `
+    queue.work(async (job) => {
+      const wait = async (name) => job.wait(name, 300);
+      const a = wait("a"), b = wait("b");
+      await a;
+      await b;
+    });
+    await (await queue.publish("")).result();
+    Promise.reject(new Error("stray"));`,
+  );
+  assert.equal(await run.exit, 1);
+  assert.match(run.output, /Error: stray/);
+});
+
+test("a step that the handler has left behind is reported", async () => {
+  const warnings: string[] = [];
+  const app = new App({ logger: { warn: (text) => warnings.push(text) } });
+  app.testing();
+  let late!: () => Promise<unknown>;
+  const task = app.task("t", {}, async (_, job) => {
+    await job.step("first", () => {});
+    late = () => job.step("late", () => {});
+  });
+  await (await task.publish()).result();
+  await assert.rejects(late(), /has ended/);
+  assert.match(warnings.join(), /step "late": it is called after the handler has returned/);
 });

@@ -8,6 +8,7 @@ import type { Outcome } from "../worker/leases.js";
 import type { Attempt, Owner, Runner } from "../worker/runner.js";
 import { explain, load, type Loaded } from "./load.js";
 import { beatMillis, type Envelope, type Order, type Report } from "./messages.js";
+import { Subprocesses } from "./subprocesses.js";
 
 // It ends this process and what its jobs have started. It is a thread, because a job may block the
 // event loop for ever.
@@ -19,6 +20,8 @@ const [file, supervisor, measuresMemory] = process.argv.splice(2);
 const attempts = new Map<string, Attempt>();
 const unstarted = new Set<string>();
 const queues = new Map<string, { runner: Runner; owner: Owner }>();
+/** By receipt, for the jobs that have a timeout. */
+const timed = new Map<string, { subprocesses: Subprocesses; hasTimedOut: boolean }>();
 const outcomes: Outcome[] = [];
 
 function send(report: Report, then: () => void = () => {}): void {
@@ -41,9 +44,21 @@ function ownerOf(queue: string): Owner {
     report: (receipt, json) => send({ kind: "progress", receipt, json }),
     onWait: (receipt) => send({ kind: "wait", receipt }),
     onAbort(receipt, { code }) {
-      if (code === "TIMEOUT") send({ kind: "timeout", receipt });
+      if (code !== "TIMEOUT") return;
+      timed.get(receipt)!.hasTimedOut = true;
+      send({ kind: "timeout", receipt });
     },
-    finish(outcome) {
+    callTimed(receipt, handler) {
+      const subprocesses = new Subprocesses();
+      timed.set(receipt, { subprocesses, hasTimedOut: false });
+      return subprocesses.track(handler);
+    },
+    async finish(outcome) {
+      const job = timed.get(outcome.receipt);
+      timed.delete(outcome.receipt);
+      // Its retry must not run beside them. If they go on, the supervisor sees a job that does not
+      // stop, and ends this process with them.
+      if (job?.hasTimedOut && outcome.nack && !outcome.nack.reject) await job.subprocesses.ended();
       attempts.delete(outcome.receipt);
       unstarted.delete(outcome.receipt);
       if (outcomes.push(outcome) === 1) setImmediate(sendStatus);
@@ -84,7 +99,7 @@ async function serve({ registry, setup }: Loaded): Promise<void> {
   );
   const manifest = {
     client: registry.transport.options,
-    queues: [...registry.queues.values()],
+    ...registry.declarations,
     worked: registry.workedQueues(),
     timeouts: [...registry.timeouts],
   };

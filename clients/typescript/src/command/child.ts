@@ -1,6 +1,7 @@
 import { fork, type ChildProcess } from "node:child_process";
 import { setImmediate } from "node:timers";
 import type { Attempt } from "../worker/runner.js";
+import { reserveInspectorPort } from "./inspector.js";
 import { beatMillis, type Envelope, type Manifest, type Order, type Report } from "./messages.js";
 
 /** A job in a process. Times are those of `Child.age`. */
@@ -57,9 +58,11 @@ export class Child {
     this.isSolitary = isSolitary;
     this.#events = events;
     const args = [plan.file, process.pid, plan.maxMemoryBytes < Infinity].map(String);
+    const { execArgv, release } = reserveInspectorPort();
     // In a group of its own it gets no Ctrl-C, and can be killed with all that it has started.
     this.#process = fork(new URL("./worker-process.js", import.meta.url), args, {
       detached: true,
+      execArgv,
       stdio: ["ignore", "inherit", "inherit", "ipc"],
     });
     this.#process.on(
@@ -72,6 +75,7 @@ export class Child {
     );
     this.#process.on("exit", (status, signal) => {
       this.#killGroup();
+      release();
       // Its last messages are read first.
       setImmediate(() =>
         setImmediate(() => events.onExit(this, this.#describeEnd(status, signal))),

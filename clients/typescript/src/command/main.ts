@@ -10,6 +10,7 @@ import { AppWorker } from "../tasks/app-worker.js";
 import { createAsDeclared, findQueue } from "../tasks/declarations.js";
 import { Transport } from "../transport/transport.js";
 import { parseFlags, usage, type Flags, type WorkFlags } from "./flags.js";
+import { leaveInspectorToChildren } from "./inspector.js";
 import { explain, load } from "./load.js";
 import type { Manifest } from "./messages.js";
 import { stderr } from "./stderr.js";
@@ -79,7 +80,7 @@ class Work {
       const slots = new Map(
         names.map((name) => [findQueue(manifest.queues, name), processes * concurrency(name)]),
       );
-      worker = new AppWorker(transport, slots, () => supervisor, {
+      worker = new AppWorker(transport, manifest, slots, () => supervisor, {
         ...this.#flags.worker,
         logger: stderr,
       });
@@ -171,6 +172,7 @@ async function main(): Promise<number> {
     if (process.platform === "win32") {
       throw invalid("the supervisor needs Linux or macOS; here, call app.work()");
     }
+    await leaveInspectorToChildren();
     return new Work(flags).run();
   }
   if (flags.kind === "sync") {

@@ -1,14 +1,13 @@
 // What a supervisor and its processes say to each other.
 import type { Delivery } from "../common/delivery.js";
-import type { Declared } from "../tasks/declarations.js";
+import type { Declarations } from "../tasks/declarations.js";
 import type { ClientOptions } from "../transport/nodes.js";
 import type { Outcome } from "../worker/leases.js";
 import type { AbortCode } from "../worker/runner.js";
 
 /** All that a supervisor knows of the app. It loads none of the app's code. */
-export interface Manifest {
+export interface Manifest extends Declarations {
   client: ClientOptions;
-  queues: Declared[];
   /** The queues that have handlers. */
   worked: string[];
   timeouts: [task: string, millis: number][];

@@ -1,5 +1,8 @@
 // The exceptions that decide what becomes of a job.
 import { millis, type Duration } from "./duration.js";
+import { chainOf, membersOf } from "./log.js";
+
+const membersMax = 10_000;
 
 /** Unwinds the handler of a job that waits. The job is suspended even if it is caught. */
 export class Suspended extends Error {
@@ -35,4 +38,18 @@ export class RetryLater extends Error {
     super(message, options);
     this.delayMillis = millis("the delay of RetryLater", delay, 0, "24h");
   }
+}
+
+/**
+ * Returns the exception that decides about a job, also from inside an AggregateError: a Reject, or
+ * else the longest RetryLater. A Decline counts only if nothing else has failed.
+ */
+export function decisiveOf(error: unknown): unknown {
+  const members = chainOf(error, membersOf, membersMax);
+  const [longest] = members
+    .filter((each) => each instanceof RetryLater)
+    .toSorted((a, b) => b.delayMillis - a.delayMillis);
+  const leaves = members.filter((each) => chainOf(each, membersOf).length === 1);
+  const decline = leaves.every((each) => each instanceof Decline) ? leaves[0] : undefined;
+  return members.find((each) => each instanceof Reject) ?? longest ?? decline ?? error;
 }

@@ -27,8 +27,7 @@ export function* findDropped(json: unknown, output: unknown): Questions<Path | u
     );
     if (!result || result.issues || !isDeepStrictEqual(result.value, output)) return undefined;
   }
-  // A schema that turns null into a missing field loses nothing.
-  return missing.find((path) => valueAt(json, path) !== null);
+  return missing[0];
 }
 
 function collectMissing(json: unknown, output: unknown, path: Path, missing: Path[]): void {

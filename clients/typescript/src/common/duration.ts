@@ -1,18 +1,22 @@
 import { inspect } from "node:util";
 import { invalid } from "./errors.js";
 
-/** Milliseconds, or text with units: `"500ms"`, `"90s"`, `"1h30m"`, `"7d"`. */
+/** Milliseconds, or text with units: `"500ms"`, `"90s"`, `"1h30m"`, `"7 days"`. */
 export type Duration = number | string;
 
-const units: Record<string, number> = {
-  ms: 1,
-  s: 1000,
-  m: 60_000,
-  h: 3_600_000,
-  d: 86_400_000,
-  w: 604_800_000,
-};
-const term = /(\d+(?:\.\d+)?)(ms|[smhdw])/g;
+// The broker's spellings. A capital M alone is refused, because it could mean a month.
+const units: [RegExp, number][] = [
+  [/^ns$/i, 1e-6],
+  [/^[uµμ]s$/i, 1e-3],
+  [/^(ms|milliseconds?)$/i, 1],
+  [/^(s|secs?|seconds?)$/i, 1000],
+  [/^m$/, 60_000],
+  [/^(mins?|minutes?)$/i, 60_000],
+  [/^(h|hrs?|hours?)$/i, 3_600_000],
+  [/^(d|days?)$/i, 86_400_000],
+  [/^(w|weeks?)$/i, 604_800_000],
+];
+const term = /(\d+(?:\.\d*)?|\.\d+)\s*(\p{L}+)\s*/guy;
 
 /** Returns whole milliseconds. The default limit is that of Node's timers. */
 export function millis(
@@ -33,11 +37,13 @@ export function millis(
 
 function parse(duration: Duration): number {
   if (typeof duration === "number") return duration;
-  if (typeof duration !== "string" || duration === "" || duration.replace(term, "") !== "") {
-    return NaN;
+  if (typeof duration !== "string") return NaN;
+  const text = duration.trim().replace(/^\+/, "");
+  if (text === "0") return 0;
+  if (text === "" || text.replace(term, "") !== "") return NaN;
+  let sum = 0;
+  for (const [, count, unit] of text.matchAll(term)) {
+    sum += Number(count) * (units.find(([spelling]) => spelling.test(unit!))?.[1] ?? NaN);
   }
-  return [...duration.matchAll(term)].reduce(
-    (sum, [, count, unit]) => sum + Number(count) * units[unit!]!,
-    0,
-  );
+  return sum;
 }

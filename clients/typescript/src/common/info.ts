@@ -111,8 +111,23 @@ export const hasEnded = (job: { state: JobState }): boolean => ends.has(job.stat
 
 const date = (text?: string) => (text === undefined ? undefined : new Date(text));
 
+/** The count of attempts of each JobInfo, under an object that a copy of it shares. */
+const counts = new WeakMap<object, number>();
+
+/**
+ * A program may pass a JobInfo as options, to copy a job. Its `attempts` is a count, which as a
+ * limit would mean "for ever" for a job that has not run. So the job's own limit takes its place,
+ * unless the program has changed it, as in `{ ...info, attempts: 5 }`.
+ */
+export function withoutCountOfAttempts<T extends { attempts?: number }>(options: T): T {
+  const { cancelling, attempts, maxAttempts, published, headers } = options as Partial<JobInfo>;
+  if (cancelling === undefined) return options;
+  const count = counts.get(published ?? headers!) ?? attempts;
+  return attempts === count ? { ...options, attempts: maxAttempts } : options;
+}
+
 export function decodeJob<T, R>(job: WireJob): JobInfo<T, R> {
-  return {
+  const info: JobInfo<T, R> = {
     id: job.job,
     state: job.state,
     attempts: job.attempts,
@@ -142,4 +157,6 @@ export function decodeJob<T, R>(job: WireJob): JobInfo<T, R> {
     due: date(job.due),
     ended: date(job.ended),
   };
+  counts.set(info.published ?? info.headers, info.attempts);
+  return info;
 }

@@ -75,18 +75,13 @@ export function isError(value: unknown): value is Error {
 
 /** Returns the stack of an error and its causes. Other properties may hold secrets. */
 export function describe(error: unknown): string {
-  const texts: string[] = [];
-  // The loop also visits what it adds.
-  const chain = new Set([error]);
-  for (const link of chain) {
-    if (texts.length > causesMax) break;
+  const texts = chainOf(error).map((link) => {
     try {
-      texts.push(shorten(describeOne(link), errorCharsMax));
-      for (const cause of causesOf(link)) chain.add(cause);
+      return shorten(describeOne(link), errorCharsMax);
     } catch {
-      texts.push("an error whose properties cannot be read");
+      return "an error whose properties cannot be read";
     }
-  }
+  });
   return shorten(texts.join("\nCaused by: "), errorCharsMax);
 }
 
@@ -97,14 +92,33 @@ function describeOne(error: unknown): string {
   return stack.includes(error.message) ? stack : `${String(error)}\n${stack}`;
 }
 
+/** Returns an error and the first of its causes, at any depth. */
+export function chainOf(error: unknown, linksOf = causesOf, max = 1 + causesMax): unknown[] {
+  // The loop also visits what it adds.
+  const chain = new Set([error]);
+  for (const link of chain) {
+    if (chain.size >= max) break;
+    try {
+      for (const next of linksOf(link)) chain.add(next);
+    } catch {
+      // Its properties cannot be read.
+    }
+  }
+  return [...chain].slice(0, max);
+}
+
 function causesOf(error: unknown): unknown[] {
   if (!isError(error)) return [];
-  const causes = [error.cause];
-  if (error.name === "AggregateError") {
-    causes.push(...(error as AggregateError).errors.slice(0, causesMax));
+  return [error.cause, ...membersOf(error)].filter((cause) => cause !== undefined);
+}
+
+/** Returns the errors in an AggregateError, or in the SuppressedError of `using`. */
+export function membersOf(error: unknown): unknown[] {
+  if (!isError(error)) return [];
+  if (error instanceof AggregateError || error.name === "AggregateError") {
+    return (error as AggregateError).errors;
   }
-  if ("suppressed" in error && "error" in error) causes.push(error.error, error.suppressed);
-  return causes.filter((cause) => cause !== undefined);
+  return "suppressed" in error && "error" in error ? [error.error, error.suppressed] : [];
 }
 
 /** Keeps both ends of a text, because an error's root cause comes last. */

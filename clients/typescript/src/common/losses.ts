@@ -7,7 +7,15 @@ import type { Finding, Strictness } from "./strictness.js";
 export interface Loss {
   path: Path;
   value: unknown;
+  /** The type that a schema makes of it. Default: that of its JSON. */
+  arrival?: string;
 }
+
+/**
+ * The results of maps. An operator who skips a failed child leaves undefined in one, which must not
+ * kill the workflow again.
+ */
+export const listsWithGaps = new WeakSet<object>();
 
 const cures: Record<string, string> = {
   Date: "send date.toISOString()",
@@ -37,6 +45,7 @@ function collect(value: unknown, path: Path, losses: Loss[]): void {
   } else if (Array.isArray(value)) {
     for (let index = 0; index < value.length; index++) {
       if (isKeptScalar(value[index])) continue;
+      if (value[index] === undefined && listsWithGaps.has(value)) continue;
       path.push(index);
       collect(value[index], path, losses);
       path.pop();
@@ -86,15 +95,15 @@ export function kindOf(value: unknown): string {
   return Array.isArray(value) ? "array" : "plain object";
 }
 
-export function explainLoss({ value }: Loss): Pick<Finding, "problem" | "cure"> {
+export function explainLoss({ value, arrival }: Loss): Pick<Finding, "problem" | "cure"> {
   const kind = kindOf(value);
   const cure =
     cures[kind] ?? "send only plain objects, arrays, strings, finite numbers, booleans and null";
   if (kind === "function" || kind === "symbol") {
     return { problem: `a ${kind} would be left out`, cure };
   }
-  const arrival = toJSON([value]) === "[{}]" ? "{}" : kindOf(throughJSON(value));
-  return { problem: `${kind} would arrive as ${arrival}`, cure };
+  const ofJSON = toJSON([value]) === "[{}]" ? "{}" : kindOf(throughJSON(value));
+  return { problem: `${kind} would arrive as ${arrival ?? ofJSON}`, cure };
 }
 
 /** Tells of the first loss in a value that no schema restores, such as a result. */

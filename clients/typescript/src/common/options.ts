@@ -1,5 +1,6 @@
 import { inspect } from "node:util";
 import { invalid } from "./errors.js";
+import { withoutCountOfAttempts } from "./info.js";
 
 const warned = new Set<string>();
 const warnedMax = 100;
@@ -34,10 +35,11 @@ export function checkOptions<T extends object>(
 }
 
 /**
- * Version 0.1.0 ignored BullMQ's object for `backoff`, so programs that still pass it must not
- * fail.
+ * Version 0.1.0 ignored `attempts` and `backoff`, so its programs may pass a JobInfo, or BullMQ's
+ * object for `backoff`. They must keep working.
  */
-export function withoutBackoffObject<T extends { backoff?: unknown }>(options: T): T {
+export function withoutLookalikes<T extends { attempts?: number; backoff?: unknown }>(given: T): T {
+  const options = withoutCountOfAttempts(given);
   if (typeof options.backoff !== "object") return options;
   warnOnce('an object for backoff is ignored: write a duration, such as backoff: "1s"');
   return { ...options, backoff: undefined };

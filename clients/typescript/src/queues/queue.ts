@@ -1,6 +1,6 @@
 import { invalid, NotFoundError, withCallersStack } from "../common/errors.js";
 import { decodeJob, type JobInfo, type JobState, type WireJob } from "../common/info.js";
-import { checkOptions, withoutBackoffObject } from "../common/options.js";
+import { checkOptions, withoutLookalikes } from "../common/options.js";
 import { Strictness } from "../common/strictness.js";
 import { queuePath, type Transport } from "../transport/transport.js";
 import { Runner, type Handler } from "../worker/runner.js";
@@ -117,7 +117,7 @@ export class Queue<T = unknown, R = unknown> {
     try {
       checkOptions("publish", options, publishOptions);
       const { job = "", deduplicated } = await this.#publisher.publish(
-        toItem(value, withoutBackoffObject(options)),
+        toItem(value, withoutLookalikes(options)),
       );
       return new JobHandle(this.#transport, this.#path, job, { deduplicated });
     } catch (error) {

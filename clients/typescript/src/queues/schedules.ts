@@ -1,5 +1,5 @@
 import type { Duration } from "../common/duration.js";
-import { checkOptions, withoutBackoffObject } from "../common/options.js";
+import { checkOptions, withoutLookalikes } from "../common/options.js";
 import {
   decodeHeaders,
   decodeKey,
@@ -160,7 +160,7 @@ export class Schedules<T = unknown, R = unknown> {
       task: 1,
       ...jobOptions,
     });
-    const body = encodeSchedule(withoutBackoffObject(options));
+    const body = encodeSchedule(withoutLookalikes(options));
     return decode(
       await this.#transport.withQueue(this.#queuePath, () =>
         this.#transport.call("PUT", this.#path(name), { expect: "counts", body }),

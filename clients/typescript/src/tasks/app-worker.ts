@@ -8,7 +8,8 @@ import type { Transport } from "../transport/transport.js";
 import type { Executor } from "../worker/runner.js";
 import { closeOnSignals } from "../worker/signals.js";
 import { Worker, workerLimits, type WorkerOptions } from "../worker/worker.js";
-import { Sync, type Declared } from "./declarations.js";
+import { Sync, type Declarations, type Declared } from "./declarations.js";
+import { Review } from "./review.js";
 
 /** The workers of an app's queues. Each starts once the broker has its queue's declarations. */
 export class AppWorker {
@@ -23,6 +24,7 @@ export class AppWorker {
   /** `queues` has the concurrency of each. */
   constructor(
     transport: Transport,
+    app: Declarations,
     queues: Map<Declared, number>,
     executor: (log: Log) => Executor,
     options: WorkerOptions,
@@ -31,8 +33,13 @@ export class AppWorker {
     for (const concurrency of queues.values()) workerLimits({ ...options, concurrency });
     setMaxListeners(0, this.#closing.signal);
     const ignoreSignals = signals ? closeOnSignals(this) : undefined;
+    const review = new Review(transport, app, logger, this.#closing.signal);
+    let ofOthers: Promise<void> | undefined;
     const all = [...queues].map(async ([declared, concurrency]) => {
       await this.#prepare(transport, declared, new Log(logger, declared.queue));
+      // Only now is it certain that a broker answers.
+      ofOthers ??= review.ofOthers([...queues.keys()]);
+      await Promise.all([review.ofServed(declared), ofOthers]);
       if (this.#closing.signal.aborted) return;
       const worker = new Worker(transport, declared.queue, executor, {
         ...options,

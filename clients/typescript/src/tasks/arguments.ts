@@ -140,7 +140,7 @@ function* findUnrestored(json: object, output: unknown, all: Loss[]): Questions<
 
 /** It compares only types, because a default such as the time differs with each validation. */
 function findDifference(value: unknown, arrived: unknown, path: Path): Loss | undefined {
-  if (kindOf(value) !== kindOf(arrived)) return { path, value };
+  if (kindOf(value) !== kindOf(arrived)) return { path, value, arrival: kindOf(arrived) };
   if (!isPlain(value) || isDeepStrictEqual(value, arrived)) return undefined;
   for (const key of keysOf(value)) {
     const difference = findDifference(value[key], valueAt(arrived, [key]), [...path, key]);

@@ -12,9 +12,16 @@ export interface Declared {
   settings: Settings;
   /** The bodies of their requests. Each is named like its task. */
   schedules: Record<string, unknown>[];
+  tasks: { name: string; hasAttempts: boolean }[];
 }
 
-interface WireSettings {
+/** All that an app declares. */
+export interface Declarations {
+  name: string | undefined;
+  queues: Declared[];
+}
+
+export interface WireSettings {
   settings: { name: string; value: number; source: string; text?: string }[];
   ignored?: string[];
 }

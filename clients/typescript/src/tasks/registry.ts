@@ -17,7 +17,14 @@ import { concluding, hasBegun, type Job } from "../worker/job.js";
 import { Runner } from "../worker/runner.js";
 import { BrokerStore, type NewChild } from "../workflows/store.js";
 import { checkArguments, checkSent, type Checked } from "./arguments.js";
-import { appHeader, createAsDeclared, queueSpec, type Declared } from "./declarations.js";
+import {
+  appHeader,
+  createAsDeclared,
+  queueSpec,
+  type Declarations,
+  type Declared,
+} from "./declarations.js";
+import { brokenRule } from "./limits.js";
 import { checkOutbox, insertJob, jobInOutbox } from "./outbox.js";
 import {
   TaskHandle,
@@ -95,7 +102,9 @@ export class Registry {
 
   declared(queue: string): Declared {
     queuePath(queue); // checks the name
-    if (!this.queues.has(queue)) this.queues.set(queue, { queue, settings: {}, schedules: [] });
+    if (!this.queues.has(queue)) {
+      this.queues.set(queue, { queue, settings: {}, schedules: [], tasks: [] });
+    }
     return this.queues.get(queue)!;
   }
 
@@ -151,7 +160,12 @@ export class Registry {
     }
     const definition = { name, schema, strictness, defaults: { queue, ...ofJobs } };
     this.tasks.set(name, definition);
+    declared.tasks.push({ name, hasAttempts: ofJobs.attempts !== undefined });
     return definition;
+  }
+
+  get declarations(): Declarations {
+    return { name: this.name, queues: [...this.queues.values()] };
   }
 
   /** Returns the queues of the tasks that have a handler. */
@@ -202,6 +216,9 @@ export class Registry {
     item.task = name;
     item.name = unique;
     item.headers = { "content-type": "application/json", ...headers };
+    const rule = (this.standIn || outbox) && brokenRule(queue, item);
+    if (rule && !this.standIn) throw invalid(rule);
+    if (rule) strictness.tell({ place: "options", problem: "a broker refuses them", cure: rule });
     if (takeChild) {
       if (unique || item.id || outbox) {
         throw invalid("a child has no unique, id or outbox: publish such a job in a step");

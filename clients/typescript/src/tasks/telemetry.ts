@@ -9,7 +9,7 @@ import type {
   TextMapSetter,
   TracerProvider,
 } from "@opentelemetry/api";
-import { Decline, Reject } from "../common/control.js";
+import { decisiveOf, Decline, Reject } from "../common/control.js";
 import { isError } from "../common/log.js";
 import type { Job } from "../worker/job.js";
 import { NoRoom } from "../workflows/workflow.js";
@@ -128,11 +128,12 @@ const reporting: Middleware = {
       try {
         return await next();
       } catch (error) {
+        const decisive = decisiveOf(error);
         const goesBack =
-          error instanceof Decline ||
+          decisive instanceof Decline ||
           error instanceof NoRoom ||
           (job.signal.aborted && job.signal.reason.code !== "TIMEOUT");
-        if (!goesBack && (job.isLastAttempt || error instanceof Reject)) {
+        if (!goesBack && (job.isLastAttempt || decisive instanceof Reject)) {
           sentry.getCurrentScope().captureException(error);
         }
         throw error;

@@ -3,7 +3,7 @@ import { HTTPParser } from "http-parser-js";
 
 /** Gets the one outcome of a request. */
 export interface Listener {
-  onAnswer(status: number, text: string): void;
+  onAnswer(status: number, text: string, location: string | undefined): void;
   onError(error: Error): void;
 }
 
@@ -28,6 +28,7 @@ export class Connection implements Exchange {
   readonly #parser = new HTTPParser(HTTPParser.RESPONSE);
   #listener: Listener | undefined;
   #status = 0;
+  #location: string | undefined;
   #body: Buffer[] = [];
   #isComplete = false;
   #keepMillis = 0;
@@ -38,6 +39,7 @@ export class Connection implements Exchange {
     this.#parser[HTTPParser.kOnHeadersComplete] = ({ statusCode, shouldKeepAlive, headers }) => {
       if (this.#isComplete) throw new Error("there are two answers to one request");
       this.#status = statusCode;
+      this.#location = statusCode >= 300 ? headerOf(headers, "location") : undefined;
       this.#keepMillis = shouldKeepAlive ? keepMillis(headers) : 0;
     };
     this.#parser[HTTPParser.kOnBody] = (part, _, length) => {
@@ -103,7 +105,7 @@ export class Connection implements Exchange {
     } else {
       this.#close();
     }
-    this.#takeListener()?.onAnswer(this.#status, text);
+    this.#takeListener()?.onAnswer(this.#status, text, this.#location);
   }
 
   #takeListener(): Listener | undefined {
@@ -121,9 +123,14 @@ export class Connection implements Exchange {
 
 /** Returns how long a connection may be idle: a second less than the server has announced. */
 function keepMillis(headers: string[]): number {
+  const announced = /timeout=(\d+)/.exec(headerOf(headers, "keep-alive") ?? "");
+  return announced ? Math.min((Number(announced[1]) - 1) * 1000, idleMillis) : idleMillis;
+}
+
+/** `headers` has names and values in turn. */
+function headerOf(headers: string[], name: string): string | undefined {
   for (let i = 0; i < headers.length; i += 2) {
-    const announced = /^keep-alive$/i.test(headers[i]!) && /timeout=(\d+)/.exec(headers[i + 1]!);
-    if (announced) return Math.min((Number(announced[1]) - 1) * 1000, idleMillis);
+    if (headers[i]!.toLowerCase() === name) return headers[i + 1];
   }
-  return idleMillis;
+  return undefined;
 }

@@ -82,7 +82,11 @@ export class Pool {
       response.on("error", listener.onError);
       response.on("data", (chunk: Buffer) => chunks.push(chunk));
       response.on("end", () =>
-        listener.onAnswer(response.statusCode!, Buffer.concat(chunks).toString()),
+        listener.onAnswer(
+          response.statusCode!,
+          Buffer.concat(chunks).toString(),
+          response.headers.location,
+        ),
       );
     });
     request.end(body);

@@ -13,6 +13,7 @@ import {
   withCallersStack,
   type WireError,
 } from "../common/errors.js";
+import { printable } from "../common/log.js";
 import { parseJSON } from "../common/payload.js";
 import { redirects } from "../common/shared.js";
 import { Strictness } from "../common/strictness.js";
@@ -96,7 +97,7 @@ export class Transport {
     let deadline = Math.min(waitUntil + timeout, call.deadline ?? Infinity);
     let outcomeUnknown = false;
     let refusal: UnavailableError | undefined; // the last one by a broker
-    const untrusted = new Set<Node>();
+    const unusable = new Set<Node>();
     const nodes = this.#nodes;
 
     for (let attempt = 1; ; attempt++) {
@@ -121,8 +122,9 @@ export class Transport {
         }
         nodes.served ||= cause.status > 0 && !isForeign(cause);
         const error = asOutage(cause, nodes.served) ?? cause;
-        // One node's bad certificate is no reason to give up the others.
-        const oneBadNode = error.code === "TLS" && untrusted.add(node).size < nodes.all.length;
+        // One node's bad certificate or old address is no reason to give up the others.
+        const isOfNode = error.code === "TLS" || hasMoved(error);
+        const oneBadNode = isOfNode && unusable.add(node).size < nodes.all.length;
         if (error instanceof UnavailableError) {
           outcomeUnknown ||= error.outcomeUnknown;
           error.outcomeUnknown = outcomeUnknown;
@@ -203,9 +205,12 @@ export class Transport {
       const exchange = pool.send(
         { method, path: prefix + path, headers, body },
         {
-          onAnswer(status, text) {
+          onAnswer(status, text, location) {
             end();
-            const answer = parseAnswer(origin, status, text, call);
+            const answer =
+              location && status >= 300 && status < 400
+                ? redirectError(origin, status, location)
+                : parseAnswer(origin, status, text, call);
             if (answer instanceof MortarMQError) reject(answer);
             else resolve(answer);
           },
@@ -280,6 +285,24 @@ function networkError(
   );
 }
 
+/** A redirect is not followed, because the token would go along. */
+function redirectError(origin: string, status: number, location: string): MortarMQError {
+  // Its user, password and query may be secrets.
+  const target = location
+    .replace(/[?#].*/s, "")
+    .replace(/\/\/[^/]*@/, "//")
+    .slice(0, 200);
+  const message =
+    `${origin} has answered ${status} with the Location ${printable(JSON.stringify(target))}: ` +
+    "redirects are not followed, so set url to the address that serves the broker";
+  return new MortarMQError(`HTTP_${status}`, message, status);
+}
+
+/** A temporary redirect, as to a page about maintenance, is an outage like any other. */
+function hasMoved({ status }: MortarMQError): boolean {
+  return status === 301 || status === 308;
+}
+
 // How a broker before 0.4.0 refuses this client.
 const tooOld = /unknown (field "|path "\/v1\/topics\/|parameter "worker")/;
 const lacksTasks =
@@ -340,7 +363,8 @@ function asOutage(error: MortarMQError, served: boolean): UnavailableError | und
   if (!isForeign(error) && error.code !== "TLS") return undefined;
   const isTooLarge = [413, 414, 431].includes(error.status);
   // At the first contact these point to a wrong scheme, token or authority.
-  const isMisconfigured = !served && (error instanceof AuthError || error.status === 400);
+  const isMisconfigured =
+    !served && (error instanceof AuthError || error.status === 400 || hasMoved(error));
   if (isTooLarge || isMisconfigured) return undefined;
   return unavailable(error, isForeign(error));
 }

@@ -1,6 +1,6 @@
 import { performance } from "node:perf_hooks";
 import { clearInterval, clearTimeout, setImmediate, setInterval, setTimeout } from "node:timers";
-import { Decline, Reject, RetryLater } from "../common/control.js";
+import { decisiveOf, Decline, Reject, RetryLater } from "../common/control.js";
 import { isLastAttempt, labelOf, type Delivery } from "../common/delivery.js";
 import { invalid, MortarMQError } from "../common/errors.js";
 import { describe, isError, shorten, type Log } from "../common/log.js";
@@ -24,6 +24,8 @@ export interface Owner {
   mayStart(attempt: Attempt): boolean;
   report(receipt: string, progress: string): void;
   finish(outcome: Outcome): void;
+  /** Calls the handler of a job that has a timeout. */
+  callTimed?(receipt: string, handler: () => unknown): unknown;
   /** The job is about to send a wait, which may void its receipt. */
   onWait?(receipt: string): void;
   /** The job's signal has aborted. */
@@ -80,6 +82,7 @@ class Run implements JobLink, Host {
   /** As the controller's signal says, which is slow to read. */
   reason: MortarMQError | undefined;
   workflow: Workflow | undefined;
+  isDone = false;
   readonly #attempt: Attempt;
   readonly #program: Program;
   readonly #log: Log;
@@ -221,7 +224,10 @@ export class Runner implements Executor {
         : setTimeout(() => this.#timeOut(delivery, run, timeout), timeout).unref();
     let outcome: Outcome;
     try {
-      const value = await concluding(run.job, () => handler(run.job));
+      const call = () => handler(run.job);
+      const value = await concluding(run.job, () =>
+        timer && owner.callTimed ? owner.callTimed(receipt, call) : call(),
+      );
       try {
         outcome = run.job.suspended
           ? { receipt, suspended: true }
@@ -232,6 +238,7 @@ export class Runner implements Executor {
     } catch (error) {
       outcome = { receipt, nack: this.#onFailure(delivery, run, error) };
     }
+    run.isDone = !outcome.nack && !outcome.suspended;
     clearTimeout(timer);
     run.sendProgress();
     this.#runs.delete(attempt);
@@ -257,16 +264,17 @@ export class Runner implements Executor {
       this.#log.warn(`${labelOf(delivery)} waits for room: ${error.message}`);
       return { release: true, delay: noRoomDelay };
     }
-    if (error instanceof Decline && !reason) {
-      return this.#decline(delivery, shorten(error.message, 1000));
+    const decisive = decisiveOf(error);
+    if (decisive instanceof Decline && !reason) {
+      return this.#decline(delivery, shorten(decisive.message, 1000));
     }
     const failed = `${labelOf(delivery)} has failed in attempt ${delivery.attempt}`;
-    const isLast = error instanceof Reject || isLastAttempt(delivery);
+    const isLast = decisive instanceof Reject || isLastAttempt(delivery);
     if (isLast) this.#log.error(failed, error);
     const full = reason ? `${reason.message}\n${text}` : text;
-    if (error instanceof RetryLater) return { text: full, delay: `${error.delayMillis}ms` };
+    if (decisive instanceof RetryLater) return { text: full, delay: `${decisive.delayMillis}ms` };
     if (!isLast) this.#log.warn(`${failed}: ${text}`);
-    return { text: full, reject: error instanceof Reject || undefined };
+    return { text: full, reject: decisive instanceof Reject || undefined };
   }
 
   #decline(delivery: Delivery, text: string): Outcome["nack"] {

@@ -1,4 +1,5 @@
 import { AuthError, MortarMQError } from "../common/errors.js";
+import { listsWithGaps } from "../common/losses.js";
 import { parseJSON, Payload } from "../common/payload.js";
 import type { Page, Step, WireChild } from "./store.js";
 import type { Results } from "./types.js";
@@ -54,6 +55,7 @@ export class PagedResults implements Results<unknown> {
   async toArray(): Promise<unknown[]> {
     const all = [];
     while (all.length < this.length) all.push(await this.at(all.length));
+    listsWithGaps.add(all);
     return all;
   }
 

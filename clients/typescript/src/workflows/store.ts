@@ -96,6 +96,8 @@ interface Save {
 
 export const stepsMax = 1024;
 const valueBytesMax = 65_536;
+/** JSON.stringify escapes a surrogate only if it lacks its other half. */
+const loneSurrogate = /(?<!\\)(?:\\\\)*\\ud[89a-f]/;
 export const requestItemsMax = 1000;
 /** A request then passes a proxy that takes 1 MiB. */
 export const requestBytesMax = 1 << 19;
@@ -117,6 +119,13 @@ export function encodeValue(value: unknown): string {
   const size = Buffer.byteLength(json);
   if (size > valueBytesMax) {
     throw invalid(`the value has ${size} bytes of JSON, and at most ${valueBytesMax} are allowed`);
+  }
+  // The broker refuses it in these values.
+  if (loneSurrogate.test(json)) {
+    throw invalid(
+      "the value has half of a surrogate pair, as when slice cuts an emoji: " +
+        "call toWellFormed() on the text",
+    );
   }
   return json;
 }

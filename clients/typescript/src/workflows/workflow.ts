@@ -36,11 +36,14 @@ import type {
   SignalWaitOptions,
   StepFunction,
 } from "./types.js";
+import { allowUnhandled } from "./unawaited.js";
 
 /** What a workflow needs of the attempt that runs it. */
 export interface Host {
   /** Why the job's signal has aborted. */
   readonly reason: MortarMQError | undefined;
+  /** The handler has returned, and the job is done. */
+  readonly isDone: boolean;
   abort(code: "JOB_CANCELLED" | "LEASE_LOST", message: string): void;
   /** The broker has recorded a new step, which resets the job's failures. */
   onNewStep(): void;
@@ -255,6 +258,14 @@ export class Workflow implements Calls {
       this.#host?.cutOff?.();
       return new Promise(() => {});
     }
+    if (this.#host?.isDone) {
+      // The job is done, so there is nothing left to refuse.
+      this.#strictness.warn({
+        place: `${kind} "${name}"`,
+        problem: "it is called after the handler has returned, and is not saved",
+        cure: "await it; forEach and setTimeout do not await their callbacks",
+      });
+    }
     const perform = async () => {
       this.#throwIfEnded();
       checkName("a step", name);
@@ -287,7 +298,10 @@ export class Workflow implements Calls {
     const call: Promise<T> = perform().catch((error: unknown) => {
       // The end of a run rejects all its calls. One that nobody awaits any more must not end the
       // process.
-      if (this.#end || this.#isOver) call.catch(() => {});
+      if (this.#end || this.#isOver) {
+        call.catch(() => {});
+        allowUnhandled(error);
+      }
       throw error;
     });
     return call;
@@ -306,7 +320,7 @@ export class Workflow implements Calls {
   }
 
   async #runStep(name: string, run: StepFunction<unknown>): Promise<unknown> {
-    const { receipt, job, workflow = job } = this.#delivery;
+    const { job, workflow = job } = this.#delivery;
     let value: unknown;
     try {
       value = await runningStep.run({ workflow: this, name }, run, {
@@ -325,11 +339,20 @@ export class Workflow implements Calls {
       // A retry would only repeat the step's effect, with the same end.
       throw this.#stop(new Reject(json ? message : `step "${name}": ${message}`));
     }
-    const earlier =
-      this.#store && (await this.#request((store) => store.save(receipt, name, json)));
+    const earlier = this.#store && (await this.#save(name, json));
     this.#host?.onNewStep();
     // The first run gets the value as a replay will.
     return earlier ? (earlier.value ?? null) : parseJSON(json);
+  }
+
+  async #save(name: string, json: string): Promise<Step | undefined> {
+    try {
+      return await this.#request((store) => store.save(this.#delivery.receipt, name, json));
+    } catch (error) {
+      // A proxy would refuse it at each retry, after the step's effect.
+      const isTooLarge = error instanceof MortarMQError && error.status === 413;
+      throw isTooLarge ? this.#stop(new Reject(`step "${name}": ${error.message}`)) : error;
+    }
   }
 
   async #join(
@@ -418,6 +441,7 @@ export class Workflow implements Calls {
 
   #stop(end: Error): Error {
     this.#end ??= end;
+    allowUnhandled(this.#end);
     return this.#end;
   }
 

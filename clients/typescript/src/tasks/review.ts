@@ -1,0 +1,99 @@
+import { MortarMQError } from "../common/errors.js";
+import { Log, type Logger } from "../common/log.js";
+import { decodeHeaders } from "../common/payload.js";
+import type { WireSchedule } from "../queues/schedules.js";
+import { queuePath, type Call, type Transport } from "../transport/transport.js";
+import type { Page } from "../workflows/store.js";
+import { appHeader, type Declarations, type Declared, type WireSettings } from "./declarations.js";
+
+const retriesForADay = "delivery_max_attempts=32 retry_backoff_base_ms=2s retry_backoff_max_ms=75m";
+
+/**
+ * Warns at a worker's start where the broker does not do what the app's code suggests. It changes
+ * nothing.
+ */
+export class Review {
+  readonly #transport: Transport;
+  readonly #app: Declarations;
+  readonly #logger: Logger;
+  readonly #signal: AbortSignal;
+
+  constructor(transport: Transport, app: Declarations, logger: Logger, signal: AbortSignal) {
+    this.#transport = transport;
+    this.#app = app;
+    this.#logger = logger;
+    this.#signal = signal;
+  }
+
+  /** Call it after the queue has got its declarations. */
+  async ofServed(declared: Declared): Promise<void> {
+    await Promise.all([this.#retries(declared), this.#schedules(declared.queue, true)]);
+  }
+
+  /** Looks into the queues that a task may have left. */
+  async ofOthers(served: Declared[]): Promise<void> {
+    const others = new Set(["default", ...this.#app.queues.map(({ queue }) => queue)]);
+    for (const { queue } of served) others.delete(queue);
+    await Promise.all([...others].map((queue) => this.#schedules(queue, false)));
+  }
+
+  async #retries({ queue, settings, tasks }: Declared): Promise<void> {
+    if ("delivery_max_attempts" in settings || tasks.every((task) => task.hasAttempts)) return;
+    const present = await this.#get<WireSettings>(queuePath(queue), { expect: "settings" });
+    const attempts = present?.settings.find(({ name }) => name === "delivery_max_attempts");
+    // Any value that somebody has set is a choice.
+    if (attempts?.source !== "default") return;
+    new Log(this.#logger, queue).warn(
+      `the queue was not created by an app, so a job is dead after ${attempts.value} attempts, ` +
+        "and is not retried for a day. To change that, run: " +
+        `mortarmq topics set ${forShell(queue)} ${retriesForADay}`,
+    );
+  }
+
+  async #schedules(queue: string, isServed: boolean): Promise<void> {
+    let after: string | undefined;
+    do {
+      const call = { expect: "items", query: { after } };
+      const page = await this.#get<Page<WireSchedule>>(`${queuePath(queue)}/schedules`, call);
+      for (const schedule of page?.items ?? []) {
+        if (!this.#isStale(queue, schedule, isServed)) continue;
+        const name = forShell(schedule.name);
+        new Log(this.#logger, queue).warn(
+          `the schedule ${name} is no longer declared, but still publishes jobs. ` +
+            `To remove it, run: mortarmq schedules delete ${forShell(queue)} ${name}`,
+        );
+      }
+      after = page?.next;
+    } while (after);
+  }
+
+  #isStale(queue: string, schedule: WireSchedule, isServed: boolean): boolean {
+    const { name, task, value, paused } = schedule;
+    const { name: app = "", queues } = this.#app;
+    const isOurs =
+      name === task && value === "{}" && (decodeHeaders(schedule)[appHeader] ?? "") === app;
+    if (!isOurs || paused) return false;
+    const declared = queues.find((each) => each.queue === queue);
+    if (declared?.schedules.some((each) => each.task === name)) return false;
+    // In another queue, an unknown task may be in a module that this worker has not loaded.
+    return isServed || queues.some(({ tasks }) => tasks.some((each) => each.name === name));
+  }
+
+  /** Returns undefined for a missing right, queue or broker: advice must not stop a worker. */
+  async #get<T>(path: string, call: Call): Promise<T | undefined> {
+    try {
+      return await this.#transport.call<T>("GET", path, {
+        ...call,
+        timeoutMillis: 3000,
+        signal: this.#signal,
+      });
+    } catch (error) {
+      if (error instanceof MortarMQError || this.#signal.aborted) return undefined;
+      throw error;
+    }
+  }
+}
+
+function forShell(word: string): string {
+  return /^[\w.:/@-]+$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`;
+}

@@ -1,0 +1,53 @@
+// Keeps the end of a workflow's run from ending the process.
+//
+// In `const a = f(), b = f(); await a; await b`, a suspension rejects both promises, and nobody
+// awaits `b` any more. That promise is the application's own, so we cannot give it a handler. A
+// listener for unhandledRejection would not do either: it changes what Node does with all other
+// rejections, and the application's own listeners would still exit. So the event is filtered where
+// it is emitted.
+import { runInThisContext } from "node:vm";
+import { chainOf } from "../common/log.js";
+import { isContainer } from "../common/path.js";
+
+type Emit = (event: string | symbol, ...args: unknown[]) => boolean;
+
+/** The errors that need no handler, and the promises that they have rejected. */
+const harmless = new WeakSet<object>();
+/** An event that only the filter answers. */
+const ping = Symbol("mortarmq");
+let realProcess: { emit: Emit } | undefined;
+
+/** Lets promises reject with this error, or one that it has caused, though nobody awaits them. */
+export function allowUnhandled(error: unknown): void {
+  if (!isContainer(error)) return;
+  harmless.add(error);
+  // Jest's sandbox has only a copy of `process`.
+  realProcess ??= runInThisContext("process") as { emit: Emit };
+  // Others wrap `emit` too, and signal-exit later puts the original back. So ask if ours is there.
+  if (realProcess.emit(ping)) return;
+  const { emit } = realProcess;
+  realProcess.emit = function (event, ...args) {
+    return isSwallowed(event, args) || emit.call(this, event, ...args);
+  };
+}
+
+function isSwallowed(event: string | symbol, [first, second]: unknown[]): boolean {
+  switch (event) {
+    case "unhandledRejection":
+      if (!isHarmless(first)) return false;
+      if (isContainer(second)) harmless.add(second);
+      return true;
+    case "rejectionHandled":
+      return harmless.has(first as object);
+    // These come first under --unhandled-rejections=strict.
+    case "uncaughtExceptionMonitor":
+    case "uncaughtException":
+      return second === "unhandledRejection" && isHarmless(first);
+    default:
+      return event === ping;
+  }
+}
+
+function isHarmless(error: unknown): boolean {
+  return chainOf(error).some((link) => harmless.has(link as object));
+}
