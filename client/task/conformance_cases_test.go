@@ -32,10 +32,11 @@ var (
 		"list": "", "together": "", "repeat": "do", "catch": "", "value": "", "effect": "", "sleep": "",
 		"fail": "", "reject": "", "decline": "", "retry_later": "",
 		"step": "do", "call": "task args options", "map": "task items args options allow_failures cursor do",
-		"wait": "duration", "wait_for_signal": "timeout name",
+		"wait": "duration unawaited", "wait_for_signal": "timeout name",
 	}
 	eventWords = map[string]string{
 		"publish": "args options label deduplicated", "publish_json": "json", "signal": "value id job unique", "cancel": "", "retry": "skip_failed",
+		"call_in_place": "", "create": "", "schedule": "task", "sync": "", "deploy": "",
 		"expect": "job waits_for result error", "effects": "", "counts": "", "stored": "job", "settings": "", "logged": "times",
 	}
 )
@@ -45,14 +46,16 @@ type conformanceCase struct {
 	Queues     map[string]client.Settings
 	Large      bool
 	Middleware bool
+	Strict     bool
 	Tasks      map[string]caseTask
 	Events     []caseEvent
 }
 
 type caseTask struct {
-	Options caseOptions `yaml:",inline"`
-	Timeout string
-	Do      []statement
+	Options        caseOptions `yaml:",inline"`
+	Timeout, Every string
+	Strict         *bool
+	Do             []statement
 }
 
 // caseOptions are those of a task, a publish or a child.
@@ -153,8 +156,10 @@ func (s *statement) UnmarshalYAML(n *yaml.Node) error {
 type caseEvent struct {
 	caseLine `yaml:"-"`
 
-	Refused, Label, JSON, Job, ID, Unique, Error string
+	Refused, Label, JSON, Job, ID, Unique, Task, Error string
 
+	Deploy       map[string]caseTask
+	Create       client.Settings
 	Only, Except places
 	Args         map[string]any
 	Options      caseOptions
@@ -168,7 +173,10 @@ type caseEvent struct {
 
 func (e *caseEvent) UnmarshalYAML(n *yaml.Node) error {
 	type fields caseEvent
-	return e.read(n, eventWords, "only except refused", (*fields)(e))
+	if err := e.read(n, eventWords, "only except refused", (*fields)(e)); err != nil || e.verb != "deploy" {
+		return err
+	}
+	return decodeKnown(must(yaml.Marshal(n.Content[1])), &e.Deploy)
 }
 
 type places []string
@@ -220,6 +228,8 @@ func expand(value any, variable func(string) any) any {
 	switch whole := wholeVariable.FindStringSubmatch(text); {
 	case whole == nil:
 		return os.Expand(text, func(name string) string { return fmt.Sprint(variable(name)) })
+	case text == "$lossy":
+		return map[string]any{"pdf": []byte("%PDF")}
 	case whole[1] == "bytes":
 		return strings.Repeat("x", must(strconv.Atoi(whole[2]))-2)
 	case whole[1] == "range":

@@ -56,8 +56,11 @@ func (r scriptRun) variable(name string) any {
 	workflow := r.world.labels[task.WorkflowID(r.ctx)]
 	r.world.mu.Unlock()
 	variables := map[string]any{
-		"n": r.args.N, "data": r.args.Data, "order": r.args.Order, "run": r.run, "i": r.i,
+		"n": r.args.N, "data": r.args.Data, "run": r.run, "i": r.i,
 		"workflow": workflow, "step_key": workflow + ":" + r.step,
+	}
+	if r.args.Order != nil {
+		variables["order"] = map[string]any{"id": r.args.Order.ID}
 	}
 	if d := task.Current(r.ctx); d != nil {
 		variables["failures"], variables["max_attempts"] = d.Failures(), d.MaxAttempts

@@ -53,16 +53,17 @@ func TestConformance(t *testing.T) {
 
 // world is the app of one case, and what has happened in it.
 type world struct {
-	t      *testing.T
-	given  *conformanceCase
-	c      *client.Client // nil for the fake
-	prefix string         // of its queues
-	app    *task.App
-	tasks  map[string]*task.Task[caseArgs, any]
-	log    lines
-	line   int        // of the present event
-	stop   func()     // ends the worker, once there is one
-	tested []*caseJob // the jobs of the fake
+	t        *testing.T
+	given    *conformanceCase
+	c        *client.Client // nil for the fake
+	prefix   string         // of its queues
+	app      *task.App
+	declared map[string]caseTask
+	tasks    map[string]*task.Task[caseArgs, any]
+	log      lines
+	line     int        // of the present event
+	stop     func()     // ends the worker, once there is one
+	tested   []*caseJob // the jobs of the fake
 
 	mu      sync.Mutex
 	effects []string
@@ -86,7 +87,19 @@ func newWorld(t *testing.T, given *conformanceCase, c *client.Client, prefix str
 		t: t, given: given, c: c, prefix: prefix, tasks: map[string]*task.Task[caseArgs, any]{},
 		effects: []string{}, runs: map[string]int{}, jobs: map[string]*caseJob{}, labels: map[string]string{},
 	}
+	w.deploy(given.Tasks)
+	return w
+}
+
+// deploy stops the worker, and makes a new app.
+func (w *world) deploy(tasks map[string]caseTask) {
+	if w.stop != nil {
+		w.stop()
+	}
+	w.stop, w.declared = nil, tasks
+	given, prefix := w.given, w.prefix
 	opt := task.AppOptions{
+		Strict: given.Strict,
 		Logger: slog.New(slog.NewTextHandler(&w.log, nil)),
 		Queues: map[string]client.Settings{prefix + "main": {"delivery_max_attempts": "1", "retry_backoff_base_ms": "0"}},
 	}
@@ -96,19 +109,19 @@ func newWorld(t *testing.T, given *conformanceCase, c *client.Client, prefix str
 	if given.Middleware {
 		opt.Middleware = []task.Middleware{{Publish: sendTenant, Run: w.watchRun}}
 	}
-	w.app = task.NewApp(c, opt)
-	for name, declared := range given.Tasks {
+	w.app = task.NewApp(w.c, opt)
+	for name, declared := range tasks {
 		w.tasks[name] = w.define(name, declared.Options)
 		w.tasks[name].Handle(w.app, func(ctx context.Context, args caseArgs) (any, error) {
 			return w.beginRun(ctx, name, args).script(declared.Do)
 		})
 	}
-	return w
 }
 
 func (w *world) define(name string, options caseOptions) *task.Task[caseArgs, any] {
 	opt := options.ofTask(w.prefix)
-	opt.Timeout = caseDuration(w.given.Tasks[name].Timeout)
+	declared := w.declared[name]
+	opt.Timeout, opt.Every, opt.Strict = caseDuration(declared.Timeout), caseDuration(declared.Every), declared.Strict
 	return task.Define[caseArgs, any](name, opt)
 }
 
@@ -179,6 +192,9 @@ func (w *world) happen(e *caseEvent) error {
 	switch e.verb {
 	case "expect":
 		w.expect(e)
+	case "call_in_place":
+		_, err := w.beginRun(w.t.Context(), e.text, caseArgs{}).script(w.declared[e.text].Do)
+		return err
 	case "effects":
 		w.mu.Lock()
 		defer w.mu.Unlock()
@@ -242,6 +258,17 @@ func (w *world) happenAtBroker(e *caseEvent) (err error) {
 		info, err := w.c.RetryJob(ctx, job.Queue, job.ID, client.JobOptions{SkipFailed: e.SkipFailed})
 		job.ID = cmp.Or(info.Successor, job.ID)
 		return err
+	case "create":
+		must(w.c.DeclareQueue(ctx, main, client.QueueOptions{}))
+		if len(e.Create) > 0 {
+			err = w.c.SetTopic(ctx, main, e.Create)
+		}
+	case "schedule":
+		_, err = w.c.SetSchedule(ctx, main, e.text, client.Schedule{Every: caseDuration("300d"), Task: e.Task, Value: []byte("{}")})
+	case "deploy":
+		w.deploy(e.Deploy)
+	case "sync":
+		err = w.app.Sync(ctx, task.SyncOptions{})
 	case "stored":
 		var fields map[string]any
 		err = json.Unmarshal(must(json.Marshal(must(w.job(e.Job).Info(ctx)))), &fields)

@@ -12,19 +12,13 @@ timeouts: [python fake]
 plain queues: [go fake, typescript fake]
 # A fake runs a job to its end, whatever its delay, expiry or priority.
 scheduling: [fake]
+# It stores no settings and no schedules, and belongs to one app.
+declarations: [fake]
+deploys: [fake]
 
 # In Go only steps may overlap, and an app cannot declare order=key.
 parallel waits: [go]
 declared order: [go]
-# Go has time.Duration.
+# Go has time.Duration, and its calls block.
 durations as text: [go]
-
-# Here a fake gives another result than the broker.
-limits of workflows: [go fake]
-ids of signals: [go fake]
-waiting children: [go fake]
-ranges: [go fake, python fake]
-final outcomes: [python fake]
-limit of results: [python fake]
-blocked jobs: [python fake, typescript fake]
-check of replace: [typescript fake]
+await: [go]

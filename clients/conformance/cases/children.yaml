@@ -52,6 +52,15 @@ a set may be larger than a page:
     - publish: order
     - {expect: done, result: $range1001}
 
+an item may be larger than a batch:
+  large: true
+  tasks:
+    part: *part
+    order: {do: [{map: all, task: part, items: [1, 2], args: {data: {text: $bytes600000}}}]}
+  events:
+    - publish: order
+    - {expect: done, result: [1, 2]}
+
 a failed child ends its parent after the others, even if the error is caught:
   tasks: &failing
     part: &flaky {do: [effect: part $n, {fail: no paper, if: {n: 2, run: 1}}, value: $n]}
@@ -101,7 +110,7 @@ allow_failures gives each outcome:
     - {expect: done, result: [1, dead, 3]}
 
 an outcome that the parent was told never changes:
-  needs: [final outcomes, handles]
+  needs: [handles]
   tasks:
     part: {do: [step: begin, fail: no paper]}
     order: {do: [list: [{map: all, task: part, items: [1], allow_failures: true}, wait_for_signal: go]]}
@@ -124,7 +133,6 @@ a cancelled child is a failed one:
     - {expect: dead, error: child 0.* is cancelled}
 
 a parent waits as long as its child:
-  needs: [waiting children]
   tasks:
     part: {do: [wait_for_signal: never]}
     order: {do: [{map: all, task: part, items: [1], allow_failures: true}]}

@@ -1,7 +1,7 @@
 # Generated from internal/joboption by: go test ./internal/joboption -rewrite
 
 attempts must be a whole number from 0 to 1000:
-  needs: [ranges]
+  strict: true
   tasks: {plain: {}, own: {attempts: 1000}}
   events:
     - publish: plain
@@ -15,7 +15,7 @@ attempts must be a whole number from 0 to 1000:
     - {publish: plain, options: {attempts: -1}, refused: attempts|duration, except: [go]}
 
 backoff must be a time from 0ms to 1d, such as 90s:
-  needs: [ranges]
+  strict: true
   tasks: {plain: {}, own: {backoff: 86400000ms}}
   events:
     - publish: plain
@@ -29,7 +29,7 @@ backoff must be a time from 0ms to 1d, such as 90s:
     - {publish: plain, options: {backoff: "-1ms"}, refused: backoff|duration, except: [go]}
 
 backoff_max must be a time from 1ms to 1d, such as 90s:
-  needs: [ranges]
+  strict: true
   tasks: {plain: {}, own: {backoff_max: 86400000ms}}
   events:
     - publish: plain
@@ -43,7 +43,7 @@ backoff_max must be a time from 1ms to 1d, such as 90s:
     - {publish: plain, options: {backoff_max: "0ms"}, refused: backoff|duration, except: [go]}
 
 expires must be a time from 1ms to 400d, such as 90s:
-  needs: [ranges]
+  strict: true
   tasks: {plain: {}, own: {expires: 34560000000ms}}
   events:
     - publish: plain
@@ -58,16 +58,27 @@ expires must be a time from 1ms to 400d, such as 90s:
 
 durations have the broker's spelling:
   needs: [durations as text]
+  strict: true
   tasks: {plain: {}}
   events:
     - {publish: plain, options: {expires: "90s"}}
     - stored: {expires: 90000ms}
     - {publish: plain, options: {expires: "1h30m"}}
     - stored: {expires: 5400000ms}
-    - {publish: plain, options: {expires: "1.5h"}}
-    - stored: {expires: 5400000ms}
     - {publish: plain, options: {expires: "1w"}}
     - stored: {expires: 604800000ms}
+    - {publish: plain, options: {expires: "7 days"}}
+    - stored: {expires: 604800000ms}
+    - {publish: plain, options: {expires: "1h 30m"}}
+    - stored: {expires: 5400000ms}
+    - {publish: plain, options: {expires: "1.5H"}}
+    - stored: {expires: 5400000ms}
+    - {publish: plain, options: {expires: " 5 Min "}}
+    - stored: {expires: 300000ms}
+    - {publish: plain, options: {expires: ".5s"}}
+    - stored: {expires: 500ms}
+    - {publish: plain, options: {expires: "2 hrs"}}
+    - stored: {expires: 7200000ms}
     - {publish: plain, options: {expires: "1M"}, refused: expires|duration}
     - {publish: plain, options: {expires: "5"}, refused: expires|duration}
     - {publish: plain, options: {expires: "-1s"}, refused: expires|duration}

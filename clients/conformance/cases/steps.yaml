@@ -55,6 +55,25 @@ each step has all attempts:
     - {expect: dead, error: never}
     - effects: [a after 0, a after 1, b after 0, b after 1]
 
+a new wait or set resets the failures, and a replayed one does not:
+  needs: [retries]
+  tasks:
+    part: {}
+    order:
+      attempts: 2
+      do:
+        - {fail: not yet, if: {run: 1}}
+        - wait_for_signal: paid
+        - effect: signal $failures
+        - {fail: not yet, if: {run: 2}}
+        - {map: none, task: part, items: []}
+        - effect: set $failures
+  events:
+    - publish: order
+    - signal: paid
+    - expect: done
+    - effects: [signal 0, signal 1, set 0]
+
 a failure that is caught outside its step is not saved:
   tasks:
     order:
@@ -146,7 +165,7 @@ a name is 1 to 255 bytes of text:
 no call may be inside a step:
   tasks:
     stepping: {do: [{step: outer, do: [step: inner]}]}
-    waiting: {do: [{step: outer, do: [{wait: inner, duration: 1h}]}]}
+    waiting: {do: [{step: outer, do: [sleep: 1, {wait: inner, duration: 1h}]}]}
   events:
     - publish: stepping
     - {expect: dead, error: inner. is inside .*outer}
@@ -167,6 +186,17 @@ a failure does not repeat a step that runs beside it:
     - {expect: done, result: [1, 2]}
     - counts: {slow: 1, flaky: 2}
 
+a function that is called in place has no job to suspend:
+  tasks:
+    stepping: {do: [{step: charge, do: [effect: charge]}]}
+    waiting: {do: [{wait: pause, duration: 1h}]}
+  events:
+    - {call_in_place: waiting, refused: needs .*a job}
+    # Go's steps need a job too, so a test uses Task.Test.
+    - {call_in_place: stepping, refused: needs .*a job, only: [go]}
+    - {call_in_place: stepping, except: [go]}
+    - {effects: [charge], except: [go]}
+
 a value may have 64 KiB:
   tasks:
     order: {do: [{step: report, do: [value: $bytes65536]}]}
@@ -186,11 +216,17 @@ a larger value ends the job, even if the error is caught:
     - {expect: dead, error: report.* 65537 bytes}
     - effects: [report]
 
-all values may have 4 MiB:
-  needs: [limits of workflows]
+all values may have 4 MiB, and a replay finds each:
+  strict: true
   large: true
   tasks:
-    order: {attempts: 3, do: [{repeat: 70, do: [{step: page $i, do: [effect: page, value: $bytes65000]}]}]}
+    order:
+      attempts: 3
+      do:
+        - repeat: 70
+          do:
+            - {step: page $i, do: [effect: page, value: $bytes65000]}
+            - {wait: pause, duration: 10ms, if: {i: 60}}
   events:
     - publish: order
     - {expect: dead, error: 4 MiB|4194304}

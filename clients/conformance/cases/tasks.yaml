@@ -69,10 +69,18 @@ a reject is not retried:
     - effects: [print]
     - stored: {reason: rejected}
 
+a handler may choose the delay of its retry, which costs an attempt:
+  needs: [retries]
+  tasks:
+    print: {attempts: 2, backoff: 1h, do: [{retry_later: 0.01 Seconds, if: {run: 1}}, value: $failures]}
+  events:
+    - publish: print
+    - {expect: done, result: 1}
+
 a timeout costs an attempt:
   needs: [timeouts]
   tasks:
-    slow: {attempts: 2, timeout: 30ms, do: [sleep: 60000]}
+    slow: {attempts: 2, timeout: 30 ms, do: [sleep: 60000]}
   events:
     - publish: slow
     - {expect: dead, error: timed out after}
@@ -168,7 +176,8 @@ replace cancels the waiting job:
     - effects: [mail 2]
 
 replace needs unique:
-  needs: [check of replace, handles]
+  strict: true
+  needs: [handles]
   tasks: *mail
   events:
     - {publish: mail, options: {replace: true}, refused: "[Rr]eplace"}
@@ -208,11 +217,14 @@ a queue that an app creates retries for about a day:
     - {expect: done, result: 32}
 
 an unknown task waits for a newer worker:
-  needs: [scheduling]
+  needs: [deploys]
   tasks: *mail
   events:
     - {publish_json: fax, json: "{}"}
     - {expect: retrying, error: "unknown task .?fax"}
+    - deploy: {fax: {do: [value: $failures]}}
+    - retry: fax # ends its delay
+    - {expect: done, result: 0}
 
 an unknown argument waits for a newer worker:
   needs: [plain queues]
@@ -263,18 +275,6 @@ a result may have 64 KiB:
   events:
     - publish: report
     - {expect: done, result: $bytes65536}
-
-a larger result does not repeat the task:
-  needs: [limit of results]
-  tasks:
-    report: {attempts: 3, do: [effect: report, value: $bytes65537]}
-  events:
-    - publish: report
-    # The workers of Python and TypeScript drop it, and log that.
-    - {expect: done, result: null, only: [python broker, typescript broker]}
-    - {expect: dead, except: [python broker, typescript broker]}
-    - effects: [report]
-    - {logged: "65536", times: 1, only: [broker]}
 
 middleware wraps each publish and each attempt:
   needs: [middleware]

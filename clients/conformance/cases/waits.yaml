@@ -28,7 +28,6 @@ early signals of a name are taken in order, one by each wait:
     - {expect: done, result: ["", 2, timed out, false]}
 
 of signals with one id the first counts:
-  needs: [ids of signals]
   tasks:
     order: {do: [list: [wait_for_signal: paid, {wait_for_signal: paid, name: again}]]}
   events:
@@ -60,7 +59,7 @@ a signal without a value:
     - {expect: done, result: null, except: [python]}
 
 a signal may have 64 KiB:
-  needs: [ranges]
+  strict: true
   tasks:
     order: {do: [wait_for_signal: paid, value: taken]}
   events:
@@ -106,7 +105,7 @@ a signal by unique goes to the older job:
     - {expect: suspended, waits_for: paid}
 
 a waiting job keeps its unique, and holds no slot:
-  needs: [blocked jobs, handles]
+  needs: [handles]
   queues: {main: {max_running: 1}}
   tasks:
     order: {do: [{wait_for_signal: paid, if: {n: 1}}, effect: order $n]}
@@ -172,8 +171,27 @@ a wait does not repeat a step that runs beside it:
     - {expect: done, result: [null, 1, 2, [3]]}
     - counts: {slow: 1, part 1: 1, part 3: 1}
 
+a wait that is not awaited fails the job:
+  needs: [await]
+  tasks:
+    order: {do: [{wait: pause, duration: 1h, unawaited: true}]}
+  events:
+    - publish: order
+    - {expect: dead, error: without awaiting .pause}
+
+waits spell durations as options do:
+  needs: [durations as text]
+  tasks:
+    order: {do: [{wait: pause, duration: .01 Secs}, {wait_for_signal: paid, timeout: 0 days 5 ms}]}
+    ambiguous: {do: [{wait: pause, duration: 1M}]}
+  events:
+    - publish: order
+    - {expect: done, result: timed out}
+    - publish: ambiguous
+    - {expect: dead, error: 1M}
+
 a wait may last 400 days:
-  needs: [limits of workflows]
+  strict: true
   tasks:
     order: {do: [{wait: pause, duration: 400d}]}
     longer: {do: [{wait: pause, duration: 401d}]}

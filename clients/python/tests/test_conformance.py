@@ -43,6 +43,7 @@ class Case:
     queues: dict[str, Words] = field(default_factory=dict)
     large: bool = False
     middleware: bool = False
+    strict: bool = False
 
 
 class Order(pydantic.BaseModel):
@@ -81,6 +82,8 @@ def expand(value: Any, variables: Callable[[str], Any] = {}.__getitem__) -> Any:
         return {name: expand(item, variables) for name, item in value.items()}
     if not isinstance(value, str):
         return value
+    if value == "$lossy":
+        return {"pdf": b"%PDF"}
     if size := re.fullmatch(r"\$bytes(\d+)", value):
         return "x" * (int(size[1]) - 2)
     if size := re.fullmatch(r"\$range(\d+)", value):
@@ -107,7 +110,8 @@ class Run:
         self.job = job = mortarmq.current_job()
         label = f"{task} {arguments['n']}"
         world.runs[label] += 1
-        world.jobs[label] = world.tasks[task].options(queue=job.queue).job(job.id)
+        if job.id:  # or it is called in place
+            world.jobs[label] = world.tasks[task].options(queue=job.queue).job(job.id)
         self.variables = arguments | {"run": world.runs[label]}
 
     def variable(self, name: str) -> Any:
@@ -228,8 +232,12 @@ class Run:
         results = [result async for result in await call] if self.world.is_async else list(call)
         return [o.result if o.ok else o.state for o in results] if allow_failures else results
 
-    async def do_wait(self, name: str, duration: str) -> None:
-        await self.outcome(self.job.wait(self.expand(name), duration))
+    async def do_wait(self, name: str, duration: str, unawaited: bool = False) -> None:
+        call = self.job.wait(self.expand(name), duration)
+        if unawaited:
+            call.close()  # or Python itself would warn
+        else:
+            await self.outcome(call)
 
     async def do_wait_for_signal(
         self, signal: str, timeout: str | None = None, name: str | None = None
@@ -245,25 +253,31 @@ class World(contextlib.ExitStack):
         self, case: Case, url: str, backend: str, is_async: bool, log: pytest.LogCaptureFixture
     ) -> None:
         super().__init__()
-        self.case, self.is_async, self.log = case, is_async, log
+        self.case, self.url, self.is_async, self.log = case, url, is_async, log
         self.effects: list[str] = []
         self.runs: Counter[str] = Counter()
         self.unknown: set[str] = set()
         self.jobs: dict[str, Any] = {}  # by label; "" is the last one published
         self.labels: dict[str, str] = {}  # by id
         self.prefix = f"case{next(case_numbers)}-"
-        self.app = mortarmq.App(url)
+        self.working = contextlib.ExitStack()
+        self.do_deploy(case.tasks)
+        self.fake = self.enter_context(self.app.testing()) if backend == "fake" else None
+
+    def do_deploy(self, tasks: dict[str, Words]) -> None:
+        self.working.close()
+        self.worker: mortarmq.Worker | None = None
+        self.app = mortarmq.App(self.url, **({"strict": True} if self.case.strict else {}))
+        self.enter_context(self.app.client)
+        self.push(self.working)  # the worker ends before its client
+        self.main = self.app.client.queue(self.prefix + "main")
         main = {"delivery_max_attempts": 1, "retry_backoff_base_ms": 0}
-        for name, settings in ({"main": main} | case.queues).items():
+        for name, settings in ({"main": main} | self.case.queues).items():
             self.app.queue(self.prefix + name, **settings)
-        self.tasks = {name: self.define(name, **words) for name, words in case.tasks.items()}
-        if case.middleware:
+        self.tasks = {name: self.define(name, **words) for name, words in tasks.items()}
+        if self.case.middleware:
             self.app.around_publish(self.send_tenant)
             self.app.around_run(self.watch_run)
-        self.enter_context(self.app.client)
-        self.fake = self.enter_context(self.app.testing()) if backend == "fake" else None
-        self.working = self.enter_context(contextlib.ExitStack())
-        self.worker: mortarmq.Worker | None = None
 
     def define(self, name: str, do: Script = (), queue: str = "main", **options: Any) -> Any:
         async def coroutine(
@@ -329,13 +343,28 @@ class World(contextlib.ExitStack):
         self.remember(label or task, job)
 
     def do_publish_json(self, task: str, json: str) -> None:
-        self.remember(task, self.app.client.queue(self.prefix + "main").publish(json, task=task))
+        self.remember(task, self.main.publish(json, task=task))
+
+    def do_call_in_place(self, task: str) -> None:
+        call = self.tasks[task]()
+        if self.is_async:
+            asyncio.run(call)
+
+    def do_create(self, settings: Words) -> None:
+        with mortarmq.Client(self.url) as operator:
+            operator.queue(self.main.name).create(**settings)
+
+    def do_schedule(self, name: str, task: str) -> None:
+        self.main.set_schedule(name, {}, every="300d", task=task)
+
+    def do_sync(self, _: None) -> None:
+        self.app.sync()
 
     def do_signal(
         self, signal: str, value: Any = None, id: str | None = None, job: str = "", unique: str = ""
     ) -> None:
         if unique:
-            self.app.client.queue(self.prefix + "main").signal(unique, signal, expand(value), id=id)
+            self.main.signal(unique, signal, expand(value), id=id)
         else:
             self.jobs[job].signal(signal, expand(value), id=id)
 
@@ -386,7 +415,7 @@ class World(contextlib.ExitStack):
 
     def do_settings(self, settings: Words) -> None:
         if not self.fake:
-            stored = self.app.client.queue(self.prefix + "main").info().settings
+            stored = self.main.info().settings
             assert {name: stored[name] for name in settings} == settings
 
     def do_logged(self, pattern: str, times: int) -> None:
@@ -420,6 +449,8 @@ def test_conformance(
     case = CASES[name]
     if lacking := [need for need in case.needs if is_among(FEATURES[need], backend)]:
         pytest.skip(f"the {backend} lacks {lacking}")
+    if "await" in case.needs and kind == "function":
+        pytest.skip("a plain function awaits nothing")
     if case.large and (backend, kind) in [("broker", "function"), ("fake", "coroutine")]:
         pytest.skip("a large case runs once with each backend, and once with each kind")
     with World(case, broker.url, backend, kind == "coroutine", caplog) as world:
@@ -430,7 +461,7 @@ def test_conformance(
                 continue
             print(event)  # pytest shows it after a failure
             if "refused" in event:
-                refusals = (mortarmq.MortarMQError, TypeError, ValueError)
+                refusals = (mortarmq.MortarMQError, RuntimeError, TypeError, ValueError)
                 with pytest.raises(refusals, match=event["refused"]):
                     happen()
             else:

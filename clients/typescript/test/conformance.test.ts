@@ -56,23 +56,14 @@ class World implements Surroundings {
   readonly #log: string[] = [];
   readonly #prefix = `${newQueue().name}-`;
   readonly #case: Case;
-  readonly #app: App;
+  #app!: App;
   readonly #main: Queue;
   readonly #fake: Recorder | undefined;
   #worker: AppWorker | undefined;
 
   constructor(given: Case, backend: string) {
     this.#case = given;
-    this.#app = new App({ url: broker.url, logger: { warn: (line) => this.#log.push(line) } });
-    const queues = {
-      main: { delivery_max_attempts: 1, retry_backoff_base_ms: 0 },
-      ...given.queues,
-    };
-    for (const [name, settings] of Object.entries(queues))
-      this.#app.queue(this.#prefix + name, settings);
-    for (const [name, { do: script, ...options }] of Object.entries(given.tasks))
-      this.#define(name, script, options);
-    if (given.middleware) this.#useMiddleware();
+    this.#deploy(given.tasks);
     if (backend === "fake") this.#fake = this.#app.testing();
     this.#main = this.#app.client.queue(`${this.#prefix}main`);
   }
@@ -99,12 +90,22 @@ class World implements Surroundings {
       case "signal":
         if (e.unique) return this.#main.signal(e.unique, e.subject, expand(e.value), { id: e.id });
         return this.#jobs.get(e.job)!.signal(e.subject, expand(e.value), { id: e.id });
+      case "call_in_place":
+        return this.tasks.get(e.subject)!.run({});
+      case "create":
+        return broker.client().queue(this.#main.name).create({ settings: e.subject });
+      case "schedule":
+        return this.#main.schedules.set(e.subject, { every: "300d", task: e.task, value: {} });
+      case "deploy":
+        await this.close();
+        return this.#deploy(e.subject);
+      case "sync":
+        return this.#app.sync();
       case "cancel":
         return this.#jobs.get(e.subject)!.cancel();
       case "retry": {
-        const { id, successor = id } = await this.#jobs
-          .get(e.subject)!
-          .retry({ skipFailed: e.skip_failed });
+        const { successor } = await this.#jobs.get(e.subject)!.retry({ skipFailed: e.skip_failed });
+        if (!successor) return;
         const job = this.tasks.get(e.subject)!.job(successor);
         return this.#jobs.set(e.subject, job).set("", job);
       }
@@ -142,6 +143,21 @@ class World implements Surroundings {
 
   async close(): Promise<void> {
     await this.#worker?.close({ grace: 0 });
+  }
+
+  #deploy(tasks: Case["tasks"]): void {
+    const { strict, queues, middleware } = this.#case;
+    const logger = { warn: (line: string) => this.#log.push(line) };
+    this.#app = new App({ url: broker.url, strict, logger });
+    this.#worker = undefined;
+    const main = { delivery_max_attempts: 1, retry_backoff_base_ms: 0 };
+    for (const [name, settings] of Object.entries({ main, ...queues })) {
+      this.#app.queue(this.#prefix + name, settings);
+    }
+    for (const [name, { do: script, ...options }] of Object.entries(tasks)) {
+      this.#define(name, script, options);
+    }
+    if (middleware) this.#useMiddleware();
   }
 
   #define(name: string, script: Script, options: Words): void {

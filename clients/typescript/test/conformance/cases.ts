@@ -6,6 +6,7 @@ import { z } from "zod";
 
 const text = z.string();
 const words = z.record(text, z.unknown());
+const settings = z.record(text, text.or(z.number()));
 const flag = z.boolean().default(false);
 const places = z.array(text.regex(/^((go|python|typescript)( broker| fake)?|broker|fake)$/));
 
@@ -53,7 +54,7 @@ const statement = z.discriminatedUnion("verb", [
     cursor: flag,
     do: body,
   }),
-  line("wait", text, { ...guard, duration: text }),
+  line("wait", text, { ...guard, duration: text, unawaited: flag }),
   line("wait_for_signal", text, { ...guard, timeout: text.optional(), name: text.optional() }),
 ]);
 
@@ -62,6 +63,8 @@ const common = {
   except: places.default([]),
   refused: text.optional(),
 };
+// The library refuses an unknown option.
+const tasks = z.record(text, z.looseObject({ do: body }));
 const job = text.default("");
 
 const event = z.discriminatedUnion("verb", [
@@ -74,6 +77,11 @@ const event = z.discriminatedUnion("verb", [
     id: text.optional(),
     unique: text.optional(),
   }),
+  line("call_in_place", text, common),
+  line("create", settings, common),
+  line("schedule", text, { ...common, task: text }),
+  line("deploy", tasks, common),
+  line("sync", z.null(), common),
   line("cancel", text, common),
   line("retry", text, { ...common, skip_failed: flag }),
   line("expect", text, {
@@ -101,10 +109,11 @@ export const features = read("features.yaml", places);
 
 const oneCase = z.strictObject({
   needs: z.array(z.enum(Object.keys(features))).default([]),
-  queues: z.record(text, z.record(text, text.or(z.number()))).default({}),
+  queues: z.record(text, settings).default({}),
   large: flag,
   middleware: flag,
-  tasks: z.record(text, z.looseObject({ do: body })), // the library refuses an unknown option
+  strict: z.boolean().optional(),
+  tasks,
   events: z.array(z.preprocess(splitVerb, event)),
 });
 
@@ -132,6 +141,7 @@ export function expand(value: unknown, variable: (name: string) => unknown = noV
   }
   if (typeof value !== "string") return value;
   const [, name, size] = /^\$([a-z_]+)(\d*)$/.exec(value) ?? [];
+  if (name === "lossy") return { pdf: new Set([1]) };
   if (name === "bytes") return "x".repeat(Number(size) - 2);
   if (name === "range") return Array.from({ length: Number(size) }, (_, n) => n);
   if (name) return variable(value.slice(1));

@@ -104,8 +104,10 @@ export class Run {
         );
       case "map":
         return this.#map(s);
-      case "wait":
-        return job.wait(this.#expand(s.subject), s.duration);
+      case "wait": {
+        const wait = job.wait(this.#expand(s.subject), s.duration);
+        return s.unawaited ? null : wait;
+      }
       case "wait_for_signal": {
         const value = await job.waitForSignal(s.subject, { timeout: s.timeout, step: s.name });
         return value === undefined ? "timed out" : value;

@@ -14,10 +14,13 @@ from .._loop import Reply
 from .._queues.answers import read_job
 from .._queues.backend import Backend
 from .._registry import Registry
-from .._values import JSON
+from .._strict import Strictness
+from .._values import JSON, to_json
 from .job import FakeJob
 
 T = TypeVar("T")
+
+_SIGNAL_BYTES_MAX = 64 << 10  # of its whole body
 
 
 class FakeBroker(Backend):
@@ -36,10 +39,13 @@ class FakeBroker(Backend):
             if task.declared.get("cron") or task.declared.get("every"):
                 self._check_limits({**task.declared, "task": task.name})
 
+    def _strictness(self, name: str) -> Strictness:
+        task = self._app.tasks.get(name)
+        return task.strictness if task else self._app.connection.strictness
+
     def _check_limits(self, line: JSON) -> None:
-        task = self._app.tasks.get(line.get("task", ""))
         if refusal := find_refusal(line):
-            strictness = task.strictness if task else self._app.connection.strictness
+            strictness = self._strictness(line.get("task", ""))
             cure = "change it, or a broker refuses the job"
             strictness.tell("options", refusal, cure, error=InvalidError)
 
@@ -106,6 +112,11 @@ class FakeBroker(Backend):
     def _signal(self, job: FakeJob, body: JSON) -> JSON:
         if job.state in ("done", "cancelled"):
             raise NotFoundError("the job has ended, and takes no signal", "UNKNOWN_JOB", 404)
+        if (size := len(to_json(body).encode())) > _SIGNAL_BYTES_MAX:
+            place = f"signal {body['signal']!r}"
+            problem = f"it has {size} bytes, and may have {_SIGNAL_BYTES_MAX}"
+            cure = "a broker refuses it, so keep its value elsewhere and send the address"
+            self._strictness(job.task).tell(place, problem, cure, error=InvalidError)
         return {"job": job.id, "deduplicated": not job.workflow.signal(body)}
 
     def _store_child(self, parent: FakeJob, queue: str, line: JSON) -> FakeJob:
