@@ -7,19 +7,23 @@ import socket
 import subprocess
 import sys
 import uuid
-from contextlib import closing
+from contextlib import AsyncExitStack, closing
 from pathlib import Path
 from typing import Any
 
 import asyncpg
 import psycopg
 import psycopg2
+import psycopg_pool
 import pytest
 import sqlalchemy
+from alembic import autogenerate, migration, operations
+from sqlalchemy.dialects import postgresql
 from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
 from sqlalchemy.orm import Session, scoped_session, sessionmaker
 
 import mortarmq
+from mortarmq.sqlalchemy import add_outbox_tables
 
 SERVER = os.environ.get("MORTARMQ_TEST_POSTGRES", "")
 pytestmark = pytest.mark.skipif(not SERVER, reason="it needs PostgreSQL")
@@ -30,7 +34,7 @@ reserved = socket.socket()
 reserved.bind(("127.0.0.1", 0))
 atexit.register(reserved.close)
 NO_BROKER = f"http://127.0.0.1:{reserved.getsockname()[1]}"
-app = mortarmq.App(NO_BROKER)
+app = mortarmq.App(NO_BROKER, strict=True)
 
 
 @app.task("echo", queue="mail", attempts=8)
@@ -63,8 +67,8 @@ def rows() -> list[str]:
         return [value["text"] for value, options in found if options["task"] == "echo"]
 
 
-def engine(driver: str, create: Any = sqlalchemy.create_engine) -> Any:
-    return create(f"postgresql+{driver}://", poolclass=sqlalchemy.NullPool)
+def engine(driver: str, create: Any = sqlalchemy.create_engine, **options: Any) -> Any:
+    return create(f"postgresql+{driver}://", poolclass=sqlalchemy.NullPool, **options)
 
 
 CONNECT = {
@@ -107,6 +111,110 @@ def test_async_drivers(table: None) -> None:
     assert rows() == [TEXT] * 4
 
 
+AUTOCOMMIT = {"isolation_level": "AUTOCOMMIT"}
+
+
+def psycopg2_with_autocommit() -> Any:
+    connection = psycopg2.connect("")
+    connection.autocommit = True
+    return connection
+
+
+async def without_transactions(stack: AsyncExitStack) -> list[Any]:
+    enter, aenter = stack.enter_context, stack.enter_async_context
+    pool = await aenter(asyncpg.create_pool(min_size=1))
+    connection = enter(psycopg.connect(autocommit=True))
+    return [
+        pool,
+        await aenter(pool.acquire()),
+        connection,
+        connection.cursor(),
+        await aenter(await psycopg.AsyncConnection.connect(autocommit=True)),
+        enter(closing(psycopg2_with_autocommit())),
+        enter(engine("psycopg", **AUTOCOMMIT).begin()),
+        enter(Session(engine("psycopg2", **AUTOCOMMIT))),
+        await aenter(engine("psycopg", create_async_engine, **AUTOCOMMIT).begin()),
+        await aenter(AsyncSession(engine("asyncpg", create_async_engine, **AUTOCOMMIT))),
+    ]
+
+
+def test_a_missing_transaction_is_told(table: None, caplog: pytest.LogCaptureFixture) -> None:
+    async def main() -> None:
+        async with AsyncExitStack() as stack:
+            for count, db in enumerate(await without_transactions(stack), 1):
+                with pytest.raises(TypeError, match=r"task echo: outbox: .* a rollback would not"):
+                    await echo.options(outbox=db).apublish("refused")
+
+                @mortarmq.App(NO_BROKER).task("echo")
+                def lax(text: str) -> None: ...
+
+                for _ in range(2):
+                    await lax.options(outbox=db).apublish("warned")
+                assert caplog.text.count("a strict task refuses this") == count
+                assert rows() == ["warned"] * 2 * count
+
+    asyncio.run(main())
+    with Session(engine("psycopg", **AUTOCOMMIT)) as db, pytest.raises(TypeError, match="AUTOC"):
+        echo.options(outbox=db).publish("refused")
+
+
+def test_a_transaction_on_a_connection_with_autocommit(table: None) -> None:
+    with psycopg_pool.ConnectionPool(min_size=1, kwargs={"autocommit": True}) as pool:
+        with pytest.raises(TypeError, match="not ConnectionPool: pass the one"):
+            echo.options(outbox=pool).publish("refused")
+        with pool.connection() as db, db.transaction():
+            echo.options(outbox=db).publish("a")
+    with closing(psycopg2_with_autocommit()) as db, db:
+        echo.options(outbox=db).publish("b")
+        assert rows() == ["a"]
+    assert rows() == ["a", "b"]
+
+
+def test_what_the_relay_would_park_is_refused(table: None) -> None:
+    with psycopg.connect() as db:
+        for name, value in {
+            "attempts": 5000,
+            "backoff": "2d",
+            "backoff_max": "2d",
+            "expires": "401d",
+            "delay": "401d",
+            "priority": "top",
+            "key": "k" * 256,
+            "id": "i" * 257,
+            "unique": "u" * 256,
+            "headers": {"": "a"},
+            "queue": "a b",
+        }.items():
+            with pytest.raises((ValueError, mortarmq.InvalidError)):
+                echo.options(outbox=db, **{name: value}).publish(name)
+        echo.options(outbox=db).publish("the transaction goes on")
+    assert rows() == ["the transaction goes on"]
+
+
+def dump_schema() -> list[str]:
+    lines = subprocess.check_output(["pg_dump", "--schema-only"], text=True).splitlines()
+    return [line for line in lines if "restrict " not in line]
+
+
+def test_alembic_keeps_the_tables_or_makes_the_same(table: None) -> None:
+    convention = {"pk": "pk_%(table_name)s", "ck": "ck_%(constraint_name)s"}
+    metadata = sqlalchemy.MetaData(naming_convention=convention)
+    add_outbox_tables(metadata)
+    expected = dump_schema()
+    with engine("psycopg").begin() as db:
+        options = {"compare_server_default": True, "target_metadata": metadata}
+        context = migration.MigrationContext.configure(db, opts=options)
+        assert autogenerate.compare_metadata(context, metadata) == []
+
+        metadata.drop_all(db)
+        changes = autogenerate.produce_migrations(context, metadata).upgrade_ops
+        code = autogenerate.render_python_code(changes, migration_context=context)
+        names = {"op": operations.Operations(context), "sa": sqlalchemy, "postgresql": postgresql}
+        exec(f"if True:\n{code}", names)  # noqa: S102
+    assert dump_schema() == expected
+    metadata.create_all(sqlalchemy.create_engine("sqlite://", poolclass=sqlalchemy.NullPool))
+
+
 def test_the_job_is_that_of_a_direct_publish(table: None) -> None:
     """The broker is that of the script, because the relay needs its client port."""
     name = uuid.uuid4().hex
@@ -140,15 +248,16 @@ def run_django(backend: str, name: str, apps: list[str], program: str) -> None:
 import asyncio, contextlib, django, pytest
 from django.conf import settings
 from django.core.management import call_command
-from django.db import connection, transaction
+from django.db import connection, connections, transaction
+database = dict(ENGINE="django.db.backends.{backend}", NAME="{name}")
 settings.configure(
     INSTALLED_APPS=["mortarmq.django", *{apps}],
-    DATABASES=dict(default=dict(ENGINE="django.db.backends.{backend}", NAME="{name}")),
+    DATABASES=dict(default=database, orders=dict(database)),
     MORTARMQ=dict(url="{NO_BROKER}"),
 )
 django.setup()
 from mortarmq.django import app
-@app.task("echo")
+@app.task("echo", strict=True)
 def echo(text: str) -> None: ...
 echo = echo.options(outbox=connection)
 call_command("migrate")
@@ -171,9 +280,29 @@ with transaction.atomic():
         raise KeyError
     echo.publish("50%")
 asyncio.run(echo.apublish("async"))
+
+from asgiref.sync import async_to_sync
+from django.test import TestCase
+@app.task("lax")
+def lax() -> None: ...
+with transaction.atomic(using="orders"):
+    with_cursor = echo.options(outbox=connection.cursor())
+    for publish in (echo.publish, with_cursor.publish, async_to_sync(echo.apublish)):
+        with pytest.raises(TypeError, match="pass django.db.connections..orders"):
+            publish("refused")
+    with TestCase().assertLogs("mortarmq", "WARNING"):
+        lax.options(outbox=connection).publish()
+    echo.options(outbox=connections["orders"]).publish("orders")
+
+TestCase.databases = "__all__"
+TestCase.setUpClass()
+with app.testing():
+    echo.publish("recorded")
+    with transaction.atomic(using="orders"), pytest.raises(TypeError, match="'orders'"):
+        echo.publish("refused")
 """
     run_django("postgresql", name, ["mortarmq.django.outbox"], program)
-    assert rows() == ["first", "50%", "async"]
+    assert rows() == ["first", "50%", "async", "orders"]
 
 
 def test_django_without_postgresql() -> None:

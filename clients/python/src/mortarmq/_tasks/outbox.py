@@ -5,10 +5,15 @@ from __future__ import annotations
 import base64
 import contextlib
 import inspect
+import re
 from importlib import import_module
 from typing import Any
 
+from .._errors import InvalidError
+from .._limits import find_refusal
+from .._strict import Strictness
 from .._values import JSON, read_bytes, to_json
+from .transactions import Mistake, check_driver, check_sqlalchemy, packages_of
 
 # All parameters are text, so no adapter for JSON encodes them a second time.
 _INSERT = (
@@ -16,16 +21,30 @@ _INSERT = (
     " VALUES ({}, {}, {}, CAST({} AS text)::jsonb, CAST({} AS text)::jsonb)"
 )
 _NUMBERS = range(1, 6)
+_QUEUE_BYTES_MAX = 255
+_WRONG_IN_QUEUE = re.compile(r"^[$.]|\.\.|\.(dlq)?$|[*>#+\s\x00-\x1f\x7f-\x9f]")
 
 Row = tuple[str, str | None, str, str, str]
 
 
 def make_row(queue: str, item: JSON, new_queue: JSON) -> Row:
     """Turn an item of a batch into the parameters of the insert."""
+    # An error now is better than a parked row later.
+    if refusal := _wrong_name(queue) or find_refusal(item):
+        raise InvalidError(refusal)
     options = dict(item)
     key = _take_column(options, "key") if "key" in item else None
     value = _take_column(options, "value")
     return queue, key, value, to_json(options), to_json(new_queue)
+
+
+def _wrong_name(queue: str) -> str | None:
+    if 0 < len(queue.encode()) <= _QUEUE_BYTES_MAX and not _WRONG_IN_QUEUE.search(queue):
+        return None
+    return (
+        f"{queue!r:.100} cannot name a queue: use up to {_QUEUE_BYTES_MAX} bytes without spaces or"
+        " any of * > # +, with dots only between words, no $ at the start and no .dlq at the end"
+    )
 
 
 def _take_column(options: JSON, name: str) -> str:
@@ -46,27 +65,59 @@ def _take_column(options: JSON, name: str) -> str:
 class Database:
     """The value of the option `outbox`. It never begins or ends a transaction."""
 
-    def __init__(self, given: Any) -> None:
+    def __init__(self, given: Any, strictness: Strictness) -> None:
         self._given = given
-        self._packages = {cls.__module__.partition(".")[0] for cls in given.__class__.__mro__}
+        self._strictness = strictness
+        self._packages = packages_of(given)
         self._is_django = "django" in self._packages
-        name = type(given).__name__
         if not (hasattr(given, "execute") or hasattr(given, "cursor")):
-            raise TypeError(f"outbox takes a connection, cursor or session, not {name}")
+            raise TypeError(
+                f"outbox takes a connection, cursor or session, not {type(given).__name__}:"
+                " pass the one that has your transaction"
+            )
+        # This connects to nothing, so a test with the fake is told too.
+        self._tell(check_driver(given))
 
     def insert(self, row: Row) -> None:
-        if inspect.iscoroutine(pending := self._execute(row)):
-            pending.close()
-            raise TypeError("with an async connection as the outbox, use await apublish()")
+        if connection := _refuse_coroutine(self._sqlalchemy_connection()):
+            self._tell(check_sqlalchemy(connection))
+        _refuse_coroutine(self._execute(row))
+
+    async def ainsert(self, row: Row) -> None:
+        if self._is_django:
+            from asgiref.sync import sync_to_async
+
+            # Its connections, and so its transactions, belong to that other thread.
+            self._tell(await sync_to_async(check_driver)(self._given))
+            await sync_to_async(self.insert)(row)
+            return
+        connection = self._sqlalchemy_connection()
+        if inspect.iscoroutine(connection):
+            connection = await connection
+        if connection:
+            self._tell(check_sqlalchemy(connection))
+        if inspect.isawaitable(pending := self._execute(row)):
+            await pending
+
+    def _tell(self, mistake: Mistake | None) -> None:
+        if mistake:
+            self._strictness.tell("outbox", *mistake)
+
+    def _sqlalchemy_connection(self) -> Any:
+        """Return the one that will run the insert, a coroutine for it, or None."""
+        given = self._given
+        if "sqlalchemy" not in self._packages:
+            return None
+        if hasattr(given, "get_bind"):  # a session, which may choose by the statement
+            is_sharded = hasattr(given, "shard_chooser")  # that one chooses only as it executes
+            return None if is_sharded else given.connection(bind_arguments={"clause": _clause()})
+        return given if hasattr(given, "in_transaction") else None
 
     def _execute(self, row: Row) -> Any:
         """Return what an async driver wants awaited."""
         given = self._given
         if "sqlalchemy" in self._packages:
-            statement = import_module("sqlalchemy").text(
-                _INSERT.format(*(f":p{n}" for n in _NUMBERS))
-            )
-            return given.execute(statement, {f"p{n}": row[n - 1] for n in _NUMBERS})
+            return given.execute(_clause(), {f"p{n}": row[n - 1] for n in _NUMBERS})
         if "asyncpg" in self._packages:
             return given.execute(_INSERT.format(*(f"${n}" for n in _NUMBERS)), *row)
 
@@ -78,10 +129,13 @@ class Database:
         with given.cursor() as cursor:
             return cursor.execute(sql, row)
 
-    async def ainsert(self, row: Row) -> None:
-        if self._is_django:
-            from asgiref.sync import sync_to_async
 
-            await sync_to_async(self.insert)(row)
-        elif inspect.isawaitable(pending := self._execute(row)):
-            await pending
+def _clause() -> Any:
+    return import_module("sqlalchemy").text(_INSERT.format(*(f":p{n}" for n in _NUMBERS)))
+
+
+def _refuse_coroutine(result: Any) -> Any:
+    if inspect.iscoroutine(result):
+        result.close()
+        raise TypeError("with an async connection as the outbox, use await apublish()")
+    return result

@@ -89,7 +89,7 @@ class Sender:
 
     def _database(self, call: Call) -> Database | None:
         given = call.options.get("outbox")
-        return None if given is None else Database(given)
+        return None if given is None else Database(given, self.task.strictness)
 
     def _row(self, call: Call) -> Row:
         return make_row(call.queue, line_of(call), self.connection.new_queue(call.queue))
