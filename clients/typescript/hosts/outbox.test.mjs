@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
 import { after, test } from "node:test";
-import { App } from "mortarmq";
+import { App, InvalidError } from "mortarmq";
 import pg from "pg";
 
 const { MORTARMQ_BIN, BROKER_ADDR, BROKER_URL } = process.env;
@@ -15,7 +15,7 @@ after(() => outbox.end());
 await outbox.query(command("schema"));
 const countRows = async () => (await outbox.query("SELECT FROM mortarmq_outbox")).rowCount;
 
-const app = new App({ url: BROKER_URL });
+const app = new App({ url: BROKER_URL, strict: true });
 app.queue("node", { max_running: 3 });
 const echo = app.task("echo", { queue: "node", attempts: 8 }, ({ text }) => text);
 
@@ -44,8 +44,37 @@ test("a commit makes the job of a direct publish, and a rollback none", async ()
   assert.deepEqual([settings.max_running, settings.delivery_max_attempts], [3, 32]);
 });
 
+test("what the relay would park is refused, and the transaction goes on", async () => {
+  await outbox.query("BEGIN");
+  const long = "x".repeat(257);
+  const wrong = {
+    attempts: 5000,
+    backoff: "2d",
+    backoffMax: "2d",
+    expires: "401d",
+    delay: "401d",
+    priority: "top",
+    key: long,
+    id: long,
+    unique: long,
+    headers: { "": "a" },
+    queue: "a b",
+  };
+  for (const [name, value] of Object.entries(wrong)) {
+    await assert.rejects(
+      echo.publish({ text: name }, { outbox, [name]: value }),
+      InvalidError,
+      name,
+    );
+  }
+  assert.equal(await countRows(), 0);
+  await outbox.query("ROLLBACK");
+});
+
 test("testing() records the job, and inserts nothing", async () => {
   const t = app.testing();
+  await assert.rejects(echo.publish({ text: "a" }, { outbox }), /in no transaction/);
+  await outbox.query("BEGIN");
   await echo.publish({ text: "a" }, { outbox });
   await assert.rejects(echo.publish({ text: "b" }, { outbox: null }), /outbox takes/);
   await t.drain();

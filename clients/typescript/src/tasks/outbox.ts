@@ -1,52 +1,61 @@
 import { isUtf8 } from "node:buffer";
-import { invalid } from "../common/errors.js";
+import { inspect } from "node:util";
+import type { Finding, Strictness } from "../common/strictness.js";
 import { jobWithoutId } from "../queues/handle.js";
+import { driverOf, type Driver, type Outbox } from "./outbox-drivers.js";
 
-/**
- * A client of `pg`, or anything else that runs a statement with the parameters $1, $2 and so on.
- */
-interface Connection {
-  query(sql: string, parameters: (string | null)[]): PromiseLike<unknown>;
-}
-
-interface PrismaTransaction {
-  $executeRawUnsafe(sql: string, ...parameters: (string | null)[]): PromiseLike<unknown>;
-}
-
-/** What has the application's transaction. */
-export type Outbox = Connection | PrismaTransaction;
-
-const isPrisma = (outbox: Outbox): outbox is PrismaTransaction =>
-  typeof (outbox as PrismaTransaction)?.$executeRawUnsafe === "function";
+export type { Outbox };
 
 // All parameters are text, so no driver encodes the JSON a second time.
 const insert =
   "INSERT INTO mortarmq_outbox (queue, key, value, options, new_queue) VALUES ($1, $2, $3, " +
   "$4::text::jsonb, $5::text::jsonb)";
 
-export function checkOutbox(outbox: Outbox): void {
-  if (isPrisma(outbox) || typeof outbox?.query === "function") return;
-  throw invalid(
-    "outbox takes the client of pg that has the transaction, an object with its method query, " +
-      "or a transaction of Prisma",
-  );
+// The insert takes this lock anyway, but outside a transaction PostgreSQL refuses the statement.
+const probe = "LOCK TABLE mortarmq_outbox IN ROW EXCLUSIVE MODE";
+const noActiveTransaction = "25P01";
+
+const missedTransaction: Finding = {
+  place: "outbox",
+  problem: "this pool or client is in no transaction, so a rollback would not remove the job",
+  cure: "pass the transaction, or the client that ran BEGIN",
+};
+
+/** Checks what it can without the database. */
+export function checkOutbox(outbox: Outbox, strictness: Strictness): void {
+  if (driverOf(outbox).inTransaction === false) strictness.tell(missedTransaction);
 }
 
 /** Inserts an item of toItem. It never begins or ends a transaction. */
 export async function insertJob(
   outbox: Outbox,
+  strictness: Strictness,
   queue: string,
   item: Record<string, unknown>,
   newQueue: object,
 ): Promise<void> {
+  const driver = driverOf(outbox);
+  let { inTransaction } = driver;
+  // Only a strict task asks the server. Any other may have an outbox that expects one statement.
+  if (strictness.isStrict) inTransaction ||= await askServer(driver);
+  if (inTransaction === false) strictness.tell(missedTransaction);
+
   const options = { ...item };
   const key = takeColumn(options, "key");
   const value = takeColumn(options, "value");
-  const parameters = [queue, key, value, JSON.stringify(options), JSON.stringify(newQueue)];
-  // Prisma calls it unsafe because the statement is a string. The parameters are still bound.
-  await (isPrisma(outbox)
-    ? outbox.$executeRawUnsafe(insert, ...parameters)
-    : outbox.query(insert, parameters));
+  await driver.run(insert, [queue, key, value, JSON.stringify(options), JSON.stringify(newQueue)]);
+}
+
+/** Returns whether the driver's statements run in a transaction. */
+async function askServer(driver: Driver): Promise<boolean> {
+  try {
+    await driver.run(probe, []);
+    return true;
+  } catch (error) {
+    // Each library has the code in another place: a field, a cause or the message.
+    if (inspect(error, { depth: 4 }).includes(noActiveTransaction)) return false;
+    throw error;
+  }
 }
 
 /**

@@ -238,9 +238,12 @@ export class Registry {
       return unbornChild;
     }
     if (outbox !== undefined) {
-      checkOutbox(outbox);
-      if (this.standIn) this.standIn.publish(call, json);
-      else await insertJob(outbox, queue, item, queueSpec(this.queues.get(queue)));
+      if (this.standIn) {
+        checkOutbox(outbox, strictness);
+        this.standIn.publish(call, json);
+      } else {
+        await insertJob(outbox, strictness, queue, item, queueSpec(this.queues.get(queue)));
+      }
       return new TaskHandle(jobInOutbox);
     }
     if (this.standIn) return new TaskHandle(this.standIn.publish(call, json));
