@@ -5,7 +5,7 @@ import sys
 import uuid
 from collections.abc import Sequence
 from dataclasses import dataclass
-from datetime import date, datetime
+from datetime import date, datetime, timedelta
 from decimal import Decimal
 from typing import Annotated, Any, Generic, Literal, TypedDict, TypeVar
 from zoneinfo import ZoneInfo
@@ -85,6 +85,10 @@ class Invoice:
     row: Row | None = None
 
 
+def at(offset):
+    return datetime.fromisoformat(f"1930-01-01T00:00:00{offset}")
+
+
 @each_place
 @pytest.mark.parametrize(
     ("hint", "value", "arrives", "text"),
@@ -96,6 +100,8 @@ class Invoice:
         (Any, Decimal("9.90"), "9.90", "annotate its type"),
         (Create | Delete, Delete(id=1), Create(id=1), "Delete would arrive as Create"),
         (bytes | str, "test", b"\xb5\xeb-", "its union"),
+        (str | timedelta, timedelta(days=1), "P1D", "its union"),
+        (datetime, at("+00:19:32"), at("+00:19"), "convert it to UTC"),
         (Create, Partial(id=1, percent=10), Create(id=1), "name the subclass"),
         (Checked, CheckedPart(id=1, percent=10), Checked(id=1), "['percent']"),
         (pydantic.SecretStr, "hunter2", pydantic.SecretStr("*" * 10), "asterisks"),

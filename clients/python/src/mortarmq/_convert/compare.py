@@ -51,7 +51,7 @@ def find_loss(schema: Schema, sent: Any, arrived: Any) -> Loss | None:
         return _in_mapping(schema, dict(enumerate(sent)), dict(enumerate(arrived)))
     if isinstance(sent, (set, frozenset)) and isinstance(arrived, (set, frozenset)):
         return _in_set(schema, sent, arrived)
-    return None if _is_same_leaf(sent, arrived) else _describe(sent, arrived)
+    return None if _is_same_leaf(sent, arrived) else _describe(schema, sent, arrived)
 
 
 def _are_like_sequences(schema: Schema, sent: Any, arrived: Any) -> bool:
@@ -68,7 +68,7 @@ def _in_mapping(schema: Schema, sent: Mapping[Any, Any], arrived: Mapping[Any, A
             return Loss(problem, f"use text as keys, or {ANNOTATE}")
         if loss := find_loss(schema, part, arrived[key]):
             return loss.within(key)
-    return None if len(sent) == len(arrived) else _describe(sent, arrived)
+    return None if len(sent) == len(arrived) else _describe(schema, sent, arrived)
 
 
 def _in_set(schema: Schema, sent: Any, arrived: Any) -> Loss | None:
@@ -83,7 +83,7 @@ def _in_set(schema: Schema, sent: Any, arrived: Any) -> Loss | None:
 
 def _in_record(schema: Schema, sent: Any, arrived: Any, fields: JSON) -> Loss | None:
     if _class(sent) is not _class(arrived):
-        return _describe(sent, arrived)
+        return _describe(schema, sent, arrived)
     for name, part in fields.items():
         other = getattr(arrived, name, None)
         loss = find_loss(schema, part, other)
@@ -130,18 +130,20 @@ def _is_same_leaf(sent: Any, arrived: Any) -> bool:
     return has_no_eq or not (is_equal(sent, sent) or is_equal(arrived, arrived))
 
 
-def _describe(sent: object, arrived: object) -> Loss:
+def _describe(schema: Schema, sent: object, arrived: object) -> Loss:
     name = type(sent).__name__
     if isinstance(sent, _SECRETS):
         return Loss(f"{name} would arrive as asterisks", "pass the id of the secret")
     if isinstance(sent, float) and not math.isfinite(sent):
         return Loss("JSON has no infinity and no NaN", "send None or text")
+    if isinstance(sent, datetime) and (offset := sent.utcoffset()) and offset.seconds % 60:
+        return Loss("its offset from UTC would lose its seconds", "convert it to UTC")
     if type(sent) is type(arrived) or arrived is None:
         return Loss(f"this {name} would arrive changed", _ROUND_TRIP)
 
     problem = f"{name} would arrive as {type(arrived).__name__}"
     if isinstance(sent, type(arrived)):
         return Loss(problem, "name the subclass in the annotation")
-    if type(arrived) in (*SCALARS, list, dict):
+    if type(arrived) in (*SCALARS, list, dict) and (schema.has_any or not schema.has_unions):
         return Loss(problem, ANNOTATE)
     return Loss(problem, _TAG)

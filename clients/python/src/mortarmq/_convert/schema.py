@@ -47,6 +47,8 @@ class Schema:
         kinds = {node["type"] for node in nodes}
         self.is_plain = hint is pydantic.JsonValue or kinds <= _PLAIN
         self.has_models = "model" in kinds
+        self.has_any = "any" in kinds
+        self.has_unions = "union" in kinds
         self.has_readers = bool(kinds & _READERS) or any(n.get("custom_init") for n in nodes)
         #: Somewhere it asks only for a Sequence, which a list is as much as a tuple.
         self.has_sequence = any(node.get("cls") in (Sequence, typing.Sequence) for node in nodes)

@@ -1,0 +1,33 @@
+"""A plugin of pytest, with which the tests of release 0.5.0 run against today's package."""
+
+import sys
+from collections.abc import Iterator
+from unittest.mock import NonCallableMock
+
+import pytest
+
+# These patch private modules that have moved. Today's tests have them with the new names.
+USE_PRIVATE_NAMES = {
+    "test_a_half_spawned_set",
+    "test_children_that_were_stored_without_their_mark",
+    "test_drain_runs_all_on_this_thread",
+    "test_no_room_costs_no_attempt",
+    "test_pause_ends",
+}
+
+# test_workflows.py imports these, but most of its tests use neither.
+sys.modules["mortarmq._children"] = NonCallableMock(spec=[])
+sys.modules["mortarmq._workflow"] = NonCallableMock(spec=[], Workflow=None)
+
+
+@pytest.fixture(autouse=True)
+def released_test(
+    request: pytest.FixtureRequest, caplog: pytest.LogCaptureFixture
+) -> Iterator[None]:
+    if request.function.__name__ in USE_PRIVATE_NAMES:
+        pytest.skip("it uses private names")
+    yield
+    # These programs are right, so such a warning would be false.
+    for record in caplog.get_records("call"):
+        assert "a strict task refuses this" not in record.getMessage()
+        assert "this field is unknown here" not in record.getMessage()
