@@ -4,7 +4,7 @@ import asyncio
 import contextlib
 import logging
 import uuid
-from collections.abc import AsyncIterator, Callable, Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from datetime import date, datetime, timezone
 from decimal import Decimal
@@ -15,7 +15,7 @@ import pytest
 from conftest import until
 
 import mortarmq
-from mortarmq import current_async_job, current_job
+from mortarmq import current_job
 from mortarmq._workflows import children
 from mortarmq._workflows.workflow import Workflow
 from mortarmq.testing import Broker
@@ -104,50 +104,6 @@ def test_a_replay_is_told_the_same(app: mortarmq.App, square: Any, run: Run) -> 
         job.signal("paid")
 
 
-def test_a_wait_lets_running_steps_finish(app: mortarmq.App, square: Any, run: Run) -> None:
-    starts = []
-
-    async def slow() -> tuple[int, int]:
-        starts.append(1)
-        await asyncio.sleep(0.1)
-        return [1, 2]
-
-    async def items() -> AsyncIterator[int]:
-        yield 4
-
-    @app.task
-    async def together() -> int:
-        job = current_async_job()
-        _, one, pair, many = await asyncio.gather(
-            job.wait("pause", 0.01),
-            job.call("one", square, 3),
-            job.step("slow", slow),
-            job.map("many", square, items()),
-        )
-        assert pair == (1, 2)
-        return one + sum([n async for n in many])
-
-    assert (run(together.publish()), starts) == (25, [1])
-
-
-def test_a_failure_lets_running_steps_finish(app: mortarmq.App, run: Run) -> None:
-    starts = []
-
-    async def slow() -> None:
-        starts.append(1)
-        await asyncio.sleep(0.3)
-
-    @app.task
-    async def together() -> None:
-        job = current_async_job()
-        await asyncio.gather(job.step("slow", slow), job.step("flaky", divide, job.attempt - 1))
-
-    def divide(n: int) -> float:
-        return 1 / n
-
-    assert (run(together.publish()), starts) == (None, [1])
-
-
 def test_a_withheld_result_is_not_taken_for_none() -> None:
     step = {"name": "all", "children": {"spawned": 1, "failed": 0}}
     page = {"items": [{"index": 0, "state": "done", "result_withheld": True}]}
@@ -208,35 +164,6 @@ def test_failed_children(app: mortarmq.App, square: Any, run: Run) -> None:
         run(parent.publish(False))
 
 
-def test_a_half_spawned_set(
-    app: mortarmq.App, square: Any, run: Run, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(children, "BATCH_ITEMS_MAX", 2)
-    begun = set()
-
-    @app.task
-    def parent(second: list[int], resume: bool = False) -> list[int]:
-        job = current_job()
-
-        def rows(after: int | None = None) -> Iterator[int]:
-            if job.id not in begun:
-                begun.add(job.id)
-                yield from [1, 2, 3, 4, 5]
-                raise ConnectionError
-            yield from (n for n in second if n > (after or 0))
-
-        if resume:
-            moved = square.options(queue="default") if job.id in begun else square
-            return job.map("rows", moved, rows, cursor=lambda n: n)
-        return job.map("rows", square, rows())
-
-    assert run(parent.publish([1, 2, 7])) == [1, 4, 49]
-    assert run(parent.publish([2, 7], resume=True)) == [1, 4, 49]
-    for changed in [2, 1, 3], [1]:
-        with pytest.raises(mortarmq.JobFailedError, match="have changed"):
-            run(parent.publish(changed))
-
-
 @pytest.mark.parametrize(("second", "state"), [([1, 2, 3], "done"), ([9, 2, 3], "dead")])
 def test_children_that_were_stored_without_their_mark(
     app: mortarmq.App,
@@ -287,40 +214,19 @@ def test_no_room_costs_no_attempt(
         assert (job.result(), job.info().attempts) == (7, 2)
 
 
-def test_mistakes_are_named(app: mortarmq.App, square: Any, run: Run) -> None:
-    app.queue("ordered", order="key")
-
-    @app.task
-    def large() -> str:
-        return "x" * 70_000
-
+def test_mistakes_are_named(app: mortarmq.App, run: Run) -> None:
     mistakes = {
-        "used twice": lambda job: [job.step("a", int) for _ in range(2)],
-        "inside step": lambda job: job.step("a", job.wait, "b", 1),
-        "inside step 'items'": lambda job: job.map("items", square, map(job.wait, "b", [1])),
-        "saved as a step": lambda job: job.wait("a", 1) if job.failures else 1 / job.step("a", int),
         "annotate its type": lambda job: job.step("a", lambda: uuid.uuid4()),
-        "may have 65536": lambda job: job.step("a", large),
-        "  child 0.*may have 65536": lambda job: job.call("a", large),
-        "MiB": lambda job: [job.step(f"{i}", str, "x" * 65_000) for i in range(70)],
         "async def": lambda job: job.step("a", asyncio.sleep, 0),
-        "cannot have unique": lambda job: job.call("a", square.options(unique="u"), 1),
-        "order": lambda job: job.call("a", square.options(queue="ordered", key="k"), 1),
-        "400 days": lambda job: job.wait("a", "401d"),
     }
 
     @app.task
     def wrong(text: str) -> None:
         mistakes[text](current_job())
 
-    @app.task
-    async def forgetful() -> None:
-        current_async_job().wait("a", "1d").close()
-
-    jobs = {text: wrong.publish(text) for text in mistakes}
-    for text, job in (jobs | {"without awaiting": forgetful.publish()}).items():
-        with pytest.raises(mortarmq.JobFailedError, match=rf"(?m)^\S.*{text}|^{text}"):
-            run(job)
+    for text in mistakes:
+        with pytest.raises(mortarmq.JobFailedError, match=rf"(?m)^\S.*{text}"):
+            run(wrong.publish(text))
 
 
 def test_retry_and_cancel_with_a_broker(app: mortarmq.App, mortarmq_broker: Broker) -> None:

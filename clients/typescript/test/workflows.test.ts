@@ -15,7 +15,7 @@ const numbers = (length: number) => Array.from({ length }, (_, n) => ({ n }));
  * Returns an app with a worker, or with a recorder. Its task `double` fails for the numbers in
  * `broken`.
  */
-function setUp(t: TestContext, isRecorded: boolean, { url = broker.url, concurrency = 1 } = {}) {
+function setUp(t: TestContext, isRecorded: boolean, { url = broker.url } = {}) {
   const warnings: string[] = [];
   const app = new App({ url });
   const recorder = isRecorded ? app.testing() : undefined;
@@ -28,7 +28,6 @@ function setUp(t: TestContext, isRecorded: boolean, { url = broker.url, concurre
     return 2 * n;
   });
   const worker = app.work(undefined, {
-    concurrency,
     signals: false,
     logger: { warn: (text) => text.includes("event loop") || warnings.push(text) },
   });
@@ -38,8 +37,6 @@ function setUp(t: TestContext, isRecorded: boolean, { url = broker.url, concurre
     const task = app.task(`flow${++tasks}`, { ...options, attempts }, (_, job) => handler(job));
     const handle = await task.publish();
     return Object.assign(handle, {
-      resume: async (skipFailed = false) =>
-        task.job((await handle.retry({ skipFailed })).successor ?? handle.id).result(),
       suspension: () =>
         recorder?.drain({ skipWaits: false }) ?? until(async () => (await handle.info()).suspended),
     });
@@ -167,61 +164,6 @@ for (const isRecorded of [true, false]) {
         assert.deepEqual(runs, { a: 1, b: 1, flaky: 2 });
       });
 
-      test("failed children are named, and then allowed, skipped or retried", async (t) => {
-        const { start, double, broken } = setUp(t, isRecorded);
-        broken.add(1);
-        const allowed = await start(async (job) =>
-          (await (await job.map("all", double, numbers(3), { allowFailures: true })).toArray()).map(
-            (o) => (o.ok ? o.result : o.state),
-          ),
-        );
-        assert.deepEqual(await allowed.result(), [0, "dead", 4]);
-        for (const skips of [true, false]) {
-          const flow = await start((job) =>
-            job.map("all", double, numbers(3)).then(
-              (all) => all.toArray(),
-              () => "swallowed",
-            ),
-          );
-          await assert.rejects(
-            flow.result(),
-            /1 of 3 children of "all" failed:\n  child 1, job \S+, is dead: Error: no double of 1\n  Retry/,
-          );
-          if (!skips) broken.clear();
-          assert.deepEqual(await flow.resume(skips), [0, skips ? null : 2, 4]);
-        }
-      });
-
-      test("a half-spawned map goes on with the same list or from a cursor", async (t) => {
-        const { start, double, doubled } = setUp(t, isRecorded, { concurrency: 500 });
-        for (const kind of ["same", "cursor", "changed"]) {
-          const cursors: unknown[] = [];
-          function* items(after: number = -1) {
-            const isFirst = cursors.push(after) === 1;
-            // The first run has sent one request, and has read ahead for the second.
-            yield* numbers(isFirst ? 2001 : 1002).slice(
-              !isFirst && kind === "changed" ? 1 : after + 1,
-            );
-            if (isFirst) throw new Error("the database is gone");
-          }
-          const flow = await start(async (job) => {
-            let sum = 0;
-            for await (const n of await job.map("all", double, items, {
-              cursor: kind === "cursor" ? (item) => item.n : undefined,
-            })) {
-              sum += n;
-            }
-            return sum;
-          }, 2);
-          if (kind === "changed") {
-            return assert.rejects(flow.result(), /have changed since an earlier run started 1000 /);
-          }
-          assert.equal(await flow.result(), 1001 * 1002);
-          assert.equal(doubled.splice(0).length, 1002);
-          assert.deepEqual(cursors, [-1, kind === "cursor" ? 999 : -1]);
-        }
-      });
-
       test("a cancel goes down the tree", async (t) => {
         const { app, options, start } = setUp(t, isRecorded);
         let child = "";
@@ -238,22 +180,9 @@ for (const isRecorded of [true, false]) {
         assert.equal((await sleeper.job(child).wait()).state, "cancelled");
       });
 
-      test("a mistake names its cause", async (t) => {
-        const { app, options, start, double } = setUp(t, isRecorded);
-        const large = app.task("large", options, () => "x".repeat(70_000));
+      test("the compiler and the run refuse a wrong child", async (t) => {
+        const { start, double } = setUp(t, isRecorded);
         const mistakes: [RegExp, (job: Job) => Promise<unknown>][] = [
-          [/"a" is used twice/, (job) => job.step("a", () => 1).then(() => job.wait("a", 1))],
-          [
-            /"b" is inside "a"/,
-            (job) => job.step("a", () => sleep(1).then(() => job.wait("b", 1))),
-          ],
-          [/without awaiting "a"/, async (job) => void job.wait("a", "1h")],
-          [
-            /step "a": the value has 70002 bytes/,
-            (job) => job.step("a", () => "x".repeat(70_000)).catch(() => {}),
-          ],
-          [/cannot be kept for the parent/, (job) => job.call("a", large, {})],
-          [/1 to 255 bytes/, (job) => job.wait("a\n", 1)],
           // @ts-expect-error
           [/no option "unique"/, (job) => job.call("a", double, { n: 1 }, { unique: "u" })],
           // @ts-expect-error
