@@ -96,8 +96,8 @@ export class Transport {
     const waitUntil = performance.now() + (call.waitMillis ?? 0);
     let deadline = Math.min(waitUntil + timeout, call.deadline ?? Infinity);
     let outcomeUnknown = false;
-    let refusal: UnavailableError | undefined; // the last one by a broker
-    const unusable = new Set<Node>();
+    let refusal: UnavailableError | undefined; // the last one by a broker, or a redirect
+    const untrusted = new Set<Node>();
     const nodes = this.#nodes;
 
     for (let attempt = 1; ; attempt++) {
@@ -122,13 +122,12 @@ export class Transport {
         }
         nodes.served ||= cause.status > 0 && !isForeign(cause);
         const error = asOutage(cause, nodes.served) ?? cause;
-        // One node's bad certificate or old address is no reason to give up the others.
-        const isOfNode = error.code === "TLS" || hasMoved(error);
-        const oneBadNode = isOfNode && unusable.add(node).size < nodes.all.length;
+        // One node's bad certificate is no reason to give up the others.
+        const oneBadNode = error.code === "TLS" && untrusted.add(node).size < nodes.all.length;
         if (error instanceof UnavailableError) {
           outcomeUnknown ||= error.outcomeUnknown;
           error.outcomeUnknown = outcomeUnknown;
-          if (error.status > 0 && !isForeign(error)) refusal = error;
+          if (isRedirect(error.status) || (error.status > 0 && !isForeign(error))) refusal = error;
         } else if (!oneBadNode) {
           throw withCallersStack(error);
         }
@@ -208,7 +207,7 @@ export class Transport {
           onAnswer(status, text, location) {
             end();
             const answer =
-              location && status >= 300 && status < 400
+              location && isRedirect(status)
                 ? redirectError(origin, status, location)
                 : parseAnswer(origin, status, text, call);
             if (answer instanceof MortarMQError) reject(answer);
@@ -285,6 +284,10 @@ function networkError(
   );
 }
 
+function isRedirect(status: number): boolean {
+  return status >= 300 && status < 400;
+}
+
 /** A redirect is not followed, because the token would go along. */
 function redirectError(origin: string, status: number, location: string): MortarMQError {
   // Its user, password and query may be secrets.
@@ -296,11 +299,6 @@ function redirectError(origin: string, status: number, location: string): Mortar
     `${origin} has answered ${status} with the Location ${printable(JSON.stringify(target))}: ` +
     "redirects are not followed, so set url to the address that serves the broker";
   return new MortarMQError(`HTTP_${status}`, message, status);
-}
-
-/** A temporary redirect, as to a page about maintenance, is an outage like any other. */
-function hasMoved({ status }: MortarMQError): boolean {
-  return status === 301 || status === 308;
 }
 
 // How a broker before 0.4.0 refuses this client.
@@ -363,8 +361,7 @@ function asOutage(error: MortarMQError, served: boolean): UnavailableError | und
   if (!isForeign(error) && error.code !== "TLS") return undefined;
   const isTooLarge = [413, 414, 431].includes(error.status);
   // At the first contact these point to a wrong scheme, token or authority.
-  const isMisconfigured =
-    !served && (error instanceof AuthError || error.status === 400 || hasMoved(error));
+  const isMisconfigured = !served && (error instanceof AuthError || error.status === 400);
   if (isTooLarge || isMisconfigured) return undefined;
   return unavailable(error, isForeign(error));
 }

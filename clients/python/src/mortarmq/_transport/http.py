@@ -39,8 +39,6 @@ _SUCCESS_FIELDS = frozenset(
     ("items", "job", "topic_id", "paused", "deleted", "changed", "step", "suspended")
 )
 _ERROR_FIELDS = ("code", "name", "message")
-# A temporary redirect, as to a page about maintenance, is an outage like any other.
-_MOVED = (301, 308)
 _SECRETS_OF_URL = re.compile(r"(?<=//)[^/]*@|[?#].*")
 # A node holds a request for up to 15 s, and then says why it cannot serve.
 _PATIENCE_SECONDS = 17
@@ -323,7 +321,6 @@ class Http:
             unknown, failures = False, 0
             reason: UnavailableError | None = None
             untrusted: set[int] = set()
-            moved: set[int] = set()
             while True:
                 index, token, outcome = tried.pop() if tried else (self._current, self._token, None)
                 left = max(deadline - time.monotonic(), 0.1)
@@ -354,10 +351,6 @@ class Http:
                         untrusted.add(index)
                         if len(untrusted) == len(self._urls) and not self._served:
                             raise AuthError(error.message) from error.__cause__
-                    if error.status in _MOVED and not self._served:
-                        moved.add(index)
-                        if len(moved) == len(self._urls):
-                            raise InvalidError(error.message, "", error.status) from None
                     unknown |= error.outcome_unknown
                     failures += 1
                     if self._current == index:  # or another request has moved on already
