@@ -37,6 +37,9 @@ func checkVersion(w *world, e *op.Entry) {
 		if needsSixth(&o) {
 			version = max(version, format.VersionSixth)
 		}
+		if needsSeventh(&o) {
+			version = max(version, format.VersionSeventh)
+		}
 		if s, ok := settingsOf(&o).NewerThan(lowest); ok {
 			version = max(version, s.Info().Since)
 		}
@@ -83,6 +86,28 @@ func needsSixth(o *op.Op) bool {
 		return true
 	}
 	return o.Kind > op.KindRetime || o.Cause > op.CauseHoles || o.Kind == op.KindNack && o.Reason >= op.NackDecline
+}
+
+// fieldsOfSixth are the tags that an op's extension may have in version 6.
+var fieldsOfSixth = append([]byte{28}, fieldsOfFifth...)
+
+// needsSeventh reports whether an op has a kind, cause, field, step or change
+// of a workflow that version 6 lacks.
+func needsSeventh(o *op.Op) bool {
+	for i := 0; o.Kind == op.KindDeal && i < o.Steps(); i++ {
+		if o.Step(i).Action > op.ActionTooLate {
+			return true
+		}
+	}
+	for _, tag := range extensionTags(o) {
+		if !slices.Contains(fieldsOfSixth, tag) {
+			return true
+		}
+	}
+	if len(o.Workflow) > 0 && o.WorkflowChange().Action > op.WorkflowRestore {
+		return true
+	}
+	return o.Kind > op.KindWorkflow || o.Cause > op.CauseHoles || o.Kind == op.KindNack && o.Reason > op.NackDecline
 }
 
 // extensionTags returns the tags of the fields in an op's extension. It reads

@@ -29,9 +29,11 @@ const (
 	VersionFifth = op.VersionFifth
 	// VersionSixth has the layouts that formats.md lists under "Version 6".
 	VersionSixth = op.VersionSixth
+	// VersionSeventh has the layouts that formats.md lists under "Version 7".
+	VersionSeventh = op.VersionSeventh
 
 	// versionLast is the latest version of this list.
-	versionLast = VersionSixth
+	versionLast = VersionSeventh
 )
 
 const (

@@ -13,3 +13,6 @@ const VersionFifth uint8 = 5
 
 // VersionSixth is format.VersionSixth, likewise.
 const VersionSixth uint8 = 6
+
+// VersionSeventh is format.VersionSeventh, likewise.
+const VersionSeventh uint8 = 7

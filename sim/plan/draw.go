@@ -20,7 +20,7 @@ func Draw(seed uint64) *Plan {
 	}
 	stretch := pick(prng.New(seed).Fork("stretch"), 1, 2, 3)
 	alone := slices.DeleteFunc(slices.Clone(kinds), func(k *Kind) bool { return k.About == Cluster })
-	return addHealing(addWorkflows(addSchedules(addQueues(draw(seed, stretch, alone)))))
+	return addHealing(pinToSixth(addWorkflows(addSchedules(addQueues(draw(seed, stretch, alone))))))
 }
 
 // draw makes the random plan of a seed from some kinds of events. Their order

@@ -51,9 +51,25 @@ func (g *queueGenerator) dieOnReceive(r *prng.Rand) {
 	}
 }
 
+// sixthPermille of the plans that have no older format begin with version 6.
+const sixthPermille = 100
+
+// pinToSixth lets some complete plans begin with format version 6, which has
+// all that they need. It has randomness of its own.
+func pinToSixth(p *Plan) *Plan {
+	// A plan with an upgrade and no pin begins with the oldest format.
+	if slices.Contains(p.Shape(), "upgrade") {
+		return p
+	}
+	g := generator{plan: p, rand: prng.New(p.Seed).Fork("format 6"), kinds: kinds}
+	g.pin(g.rand, 6, sixthPermille)
+	p.sort()
+	return p
+}
+
 // pin lets some plans begin with a released format version, unless they have an
 // older one. Most of them upgrade.
-func (g *queueGenerator) pin(r *prng.Rand, version int64, permille int) bool {
+func (g *generator) pin(r *prng.Rand, version int64, permille int) bool {
 	if !r.Bool(permille) || g.plan.Knob("format_version") != 0 {
 		return false
 	}
