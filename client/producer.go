@@ -138,13 +138,17 @@ type Producer struct {
 	ready      chan struct{} // closed when the topic is resolved, or cannot be
 	readyErr   error
 	partitions atomic.Int32
+	toldOfRoom atomic.Bool // OnWait knows that publishes lack room
+
+	life    context.Context // until abort
+	endLife context.CancelFunc
 
 	mu          sync.Mutex
 	buffer      publishBuffer
 	publishes   []publish // by index, see publishRef
 	free        []uint32  // indices that are not in use
 	unfinished  int       // publishes without an outcome
-	inCallbacks int       // outcomes whose callbacks have not returned
+	inCallbacks int       // outcomes whose callbacks have not returned, and calls of awaitRoom
 	closed      bool
 	room        chan struct{} // holds one: an accept that waits for room may try again
 	idle        chan struct{} // closed when unfinished and inCallbacks are 0; nil while nothing waits for that
@@ -161,6 +165,7 @@ func (c *Client) Producer(ctx context.Context, topic string, opt ProducerOptions
 	}
 	p := &Producer{c: c, opt: opt.withDefaults(), handle: c.newHandle(), topic: topic,
 		ready: make(chan struct{}), room: make(chan struct{}, 1), waitCallbacks: callbackQueue{limit: 1}}
+	p.life, p.endLife = context.WithCancel(context.Background())
 	c.mu.Lock()
 	c.producers[p.handle] = p
 	c.mu.Unlock()
@@ -187,9 +192,7 @@ func (c *Client) Producer(ctx context.Context, topic string, opt ProducerOptions
 // onEvent handles an event of the core. The loop calls it.
 func (p *Producer) onEvent(e *core.Event) {
 	if e.Kind == core.EventProducerWaits {
-		if err := fromCore(&e.Err); p.opt.OnWait != nil {
-			p.waitCallbacks.add(func() { p.opt.OnWait(err) })
-		}
+		p.reportWait(fromCore(&e.Err))
 		return
 	}
 	if e.Kind == core.EventProducerMoved {
@@ -202,6 +205,12 @@ func (p *Producer) onEvent(e *core.Event) {
 		p.readyErr = fromCore(&e.Err)
 		p.partitions.Store(int32(e.Partitions))
 		close(p.ready)
+	}
+}
+
+func (p *Producer) reportWait(reason error) {
+	if p.opt.OnWait != nil {
+		p.waitCallbacks.add(func() { p.opt.OnWait(reason) })
 	}
 }
 
@@ -274,6 +283,7 @@ const closeGrace = time.Second
 
 // abort ends the producer. Unfinished publishes fail.
 func (p *Producer) abort() {
+	p.endLife()
 	p.mu.Lock()
 	p.closed = true
 	p.mu.Unlock()

@@ -1,12 +1,17 @@
 package client
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"sync"
 	"time"
 
 	"github.com/mortarmq/mortarmq/client/core"
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/internal/hooks"
+	"github.com/mortarmq/mortarmq/internal/reason"
+	"github.com/mortarmq/mortarmq/internal/roomwait"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
@@ -17,6 +22,7 @@ type publish struct {
 	chunk      *chunk // holds key and value
 	waiter     *publishWaiter
 	callback   func(Result, error)
+	batch      *core.Batch // nil if it keeps its place while it lacks room
 }
 
 // publishRef returns the core's name for a publish. The generation keeps it
@@ -28,9 +34,20 @@ type publishWaiter struct {
 	done   chan struct{} // holds one
 	result Result
 	err    error
+	batch  core.Batch
+
+	// repeats says that the caller repeats a publish that lacks room. Once
+	// there is such an outcome, isRepeating is set, and the call counts in
+	// Producer.inCallbacks.
+	repeats, isRepeating bool
 }
 
 var publishWaiters = sync.Pool{New: func() any { return &publishWaiter{done: make(chan struct{}, 1)} }}
+
+func (w *publishWaiter) release() {
+	*w = publishWaiter{done: w.done}
+	publishWaiters.Put(w)
+}
 
 // Publish publishes a message and waits until it is stored.
 //
@@ -39,11 +56,66 @@ var publishWaiters = sync.Pool{New: func() any { return &publishWaiter{done: mak
 // ErrOutcomeUnknown, and certainly is not if it is not. Publish repeats what
 // can be repeated, so there is nothing to gain from calling it again before ctx
 // ends.
+//
+// At a limit of the broker, such as max_delayed, it waits for room. The
+// publishes of other goroutines go on meanwhile, unless the Producer has an ID.
 func (p *Producer) Publish(ctx context.Context, m Message) (Result, error) {
 	w := publishWaiters.Get().(*publishWaiter)
-	ref, err := p.accept(ctx, &m, publish{waiter: w}, true)
+	defer w.release()
+	w.repeats = true
+	res, err := p.try(ctx, m, w)
+	if !w.isRepeating {
+		return res, err
+	}
+	defer p.callbacksReturned(1)
+	return p.awaitRoom(ctx, m, w, err)
+}
+
+// lacksRoom reports whether a publish was refused at a limit that only some
+// messages count against.
+func lacksRoom(err error) bool {
+	e, ok := errors.AsType[*Error](err)
+	return ok && reason.IsRoom(e.Reason)
+}
+
+// quietRepeats is how often a publish lacks room before OnWait is told.
+const quietRepeats = 5
+
+// awaitRoom repeats a publish for as long as it lacks room. Between its tries
+// it takes no place in a queue or in the buffer.
+func (p *Producer) awaitRoom(ctx context.Context, m Message, w *publishWaiter, refusal error) (Result, error) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	go func() {
+		select {
+		case <-ctx.Done():
+		case <-p.life.Done():
+		case <-p.c.done:
+		}
+		cancel(ErrClosed)
+	}()
+
+	backoff := roomwait.Backoff{Next: cmp.Or(p.c.opt.BackoffBase, 20*time.Millisecond), Max: cmp.Or(p.c.opt.BackoffMax, 2*time.Second)}
+	for repeats := 1; backoff.Pause(ctx); repeats++ {
+		res, err := p.try(ctx, m, w)
+		if !lacksRoom(err) {
+			p.toldOfRoom.Store(false)
+			return res, err
+		}
+		if repeats == quietRepeats && !p.toldOfRoom.Swap(true) {
+			p.reportWait(refusal)
+		}
+		refusal = err
+	}
+	return Result{}, withContext(ctx, refusal)
+}
+
+// try publishes a message and waits for its outcome, which may be that it lacks
+// room.
+func (p *Producer) try(ctx context.Context, m Message, w *publishWaiter) (Result, error) {
+	w.batch = core.Batch{}
+	ref, err := p.accept(ctx, &m, publish{waiter: w, batch: &w.batch}, true)
 	if err != nil {
-		publishWaiters.Put(w)
 		return Result{}, err
 	}
 	var canceled bool
@@ -54,8 +126,6 @@ func (p *Producer) Publish(ctx context.Context, m Message) (Result, error) {
 		<-w.done // caused by the cancel, or by the end of the loop
 	}
 	res, err := w.result, w.err
-	*w = publishWaiter{done: w.done}
-	publishWaiters.Put(w)
 	if canceled && err != nil {
 		err = withContext(ctx, err)
 	}
@@ -71,6 +141,10 @@ func (p *Producer) Publish(ctx context.Context, m Message) (Result, error) {
 // order of the messages. All callbacks of a Client share one goroutine, so they
 // should be quick. Outcomes that wait for their callback take memory, which
 // MaxBufferedMessages does not bound.
+//
+// The order holds at a limit of the broker too: a message that waits for room
+// holds up the later ones of its partition. To avoid that, give messages with a
+// delay, a name or an ID a Producer of their own.
 func (p *Producer) PublishAsync(ctx context.Context, m Message, callback func(Result, error)) error {
 	_, err := p.accept(ctx, &m, publish{callback: callback}, true)
 	return err
@@ -83,9 +157,45 @@ func (p *Producer) PublishAsync(ctx context.Context, m Message, callback func(Re
 // callback must not be nil. It is called once with the index of each message.
 // The errors that PublishAsync would return reach it on the caller's goroutine.
 func (p *Producer) PublishAllAsync(ctx context.Context, messages []Message, callback func(int, Result, error)) {
+	p.acceptAll(ctx, messages, nil, callback)
+}
+
+func init() {
+	hooks.PublishBatch = func(ctx context.Context, p, messages, report any) {
+		p.(*Producer).publishBatch(ctx, messages.([]Message), report.(func(int, Result, error)))
+	}
+}
+
+// publishBatch is hooks.PublishBatch.
+func (p *Producer) publishBatch(ctx context.Context, messages []Message, report func(int, Result, error)) {
+	// A callback would cost a lone publish one more switch between goroutines.
+	if len(messages) == 1 {
+		w := publishWaiters.Get().(*publishWaiter)
+		defer w.release()
+		res, err := p.try(ctx, messages[0], w)
+		report(0, res, err)
+		return
+	}
+
+	var batch core.Batch
+	var open sync.WaitGroup
+	open.Add(len(messages))
+	p.acceptAll(ctx, messages, &batch, func(i int, res Result, err error) {
+		if err != nil && ctx.Err() != nil {
+			err = withContext(ctx, err)
+		}
+		report(i, res, err)
+		open.Done()
+	})
+	stop := context.AfterFunc(ctx, func() { p.c.inbox.post(&core.Input{Kind: core.InputCancel, Handle: p.handle, Batch: &batch}) })
+	defer stop()
+	open.Wait()
+}
+
+func (p *Producer) acceptAll(ctx context.Context, messages []Message, batch *core.Batch, callback func(int, Result, error)) {
 	defer p.c.inbox.flush()
 	for i, m := range messages {
-		e := publish{callback: func(r Result, err error) { callback(i, r, err) }}
+		e := publish{batch: batch, callback: func(r Result, err error) { callback(i, r, err) }}
 		if _, err := p.accept(ctx, &m, e, false); err != nil {
 			p.c.inbox.flush() // the callback may wait for an earlier one
 			callback(i, Result{}, err)
@@ -97,6 +207,7 @@ func (p *Producer) PublishAllAsync(ctx context.Context, messages []Message, call
 // loop. wakes is as in inbox.add.
 func (p *Producer) accept(ctx context.Context, m *Message, e publish, wakes bool) (ref uint64, err error) {
 	in := core.Input{Kind: core.InputPublish, Handle: p.handle, Partition: core.AnyPartition, Delay: clock.Duration(m.Delay), Priority: m.Priority}
+	in.Batch = e.batch
 	if m.Partition != AnyPartition {
 		if int(m.Partition) > p.Partitions() {
 			return 0, &Error{Code: wire.CodeUnknownPartition, Op: wire.OpPub, Message: "the topic does not have that partition"}
@@ -129,7 +240,8 @@ func (p *Producer) accept(ctx context.Context, m *Message, e publish, wakes bool
 	if err := p.c.completeHeaders(ctx, m); err != nil {
 		return 0, err
 	}
-	if err := p.lockWithRoom(ctx, len(m.Key)+len(m.Value)+m.Headers.size()); err != nil {
+	isRepeat := e.waiter != nil && e.waiter.isRepeating
+	if err := p.lockWithRoom(ctx, len(m.Key)+len(m.Value)+m.Headers.size(), isRepeat); err != nil {
 		return 0, err
 	}
 	e.chunk, in.Key, in.Value, in.Headers = p.buffer.add(m.Key, m.Value, m.Headers)
@@ -173,9 +285,11 @@ func (m *Message) checkName() error {
 
 // lockWithRoom locks the producer's mutex when there is room for n bytes. It
 // does not if it returns an error.
-func (p *Producer) lockWithRoom(ctx context.Context, n int) error {
+func (p *Producer) lockWithRoom(ctx context.Context, n int, isRepeat bool) error {
+	// Close waits for a publish that was accepted once.
+	isClosed := func() bool { return p.closed && (!isRepeat || p.life.Err() != nil) }
 	p.mu.Lock()
-	for !p.closed && !p.hasRoom(n) {
+	for !isClosed() && !p.hasRoom(n) {
 		p.mu.Unlock()
 		p.c.inbox.flush() // the loop may not know yet of the messages that fill the buffer
 		select {
@@ -186,7 +300,7 @@ func (p *Producer) lockWithRoom(ctx context.Context, n int) error {
 		}
 		p.mu.Lock()
 	}
-	if p.closed {
+	if isClosed() {
 		p.mu.Unlock()
 		p.signalRoom()
 		return &Error{Op: wire.OpPub, cause: ErrClosed}
@@ -261,6 +375,10 @@ func (p *Producer) published(all []core.Published) {
 		switch {
 		case e.waiter != nil:
 			e.waiter.result, e.waiter.err = resultOf(o), fromCore(&o.Err)
+			if e.waiter.repeats && !e.waiter.isRepeating && lacksRoom(e.waiter.err) {
+				e.waiter.isRepeating = true
+				p.inCallbacks++
+			}
 			e.waiter.done <- struct{}{}
 		case e.callback != nil:
 			p.inCallbacks++

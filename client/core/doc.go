@@ -50,6 +50,8 @@
 //   - A refusal for good is an outcome. Its sequence will never be used, so the
 //     queue continues under a new producer_id. Messages behind it get new
 //     sequences once the broker has said that it has none of them.
+//   - So is a refusal for lack of room, such as at max_delayed, if the message
+//     has a Batch. It gives way to those behind it.
 //
 // # The life of a topic name
 //
@@ -133,8 +135,8 @@
 //
 //	C1  Every accepted publish has exactly one outcome.
 //	C2  In a producerPartition, the sequences of one producer_id are first
-//	    sent in rising order without holes, and a sequence never carries two
-//	    messages.
+//	    sent in rising order without holes, and a sequence carries a second
+//	    message only if the broker has refused every sending of the first.
 //	C3  A message that may have been committed is never sent under another
 //	    producer_id or sequence.
 //	C4  An outcome without an error was answered OK. One with an error that is

@@ -33,11 +33,12 @@ const (
 	InputProducer
 	// InputPublish publishes a message with a producer that is ready. Key and
 	// Value are borrowed until the outcome. Fields: Handle, Ref, Partition,
-	// Key, Value, Headers, Delay, At, ID, RetryID, Priority. Answer:
+	// Key, Value, Headers, Delay, At, ID, RetryID, Priority, Batch. Answer:
 	// Effects.Published.
 	InputPublish
 	// InputCancel ends a publish in the same turn, if it has not ended yet.
-	// Fields: Handle, Ref. Answer: Effects.Published.
+	// With a Batch it ends all of that. Fields: Handle, Ref or Batch. Answer:
+	// Effects.Published.
 	InputCancel
 	// InputCloseProducer ends a producer. What it has not published fails.
 	// Fields: Handle. Answer: Effects.Published for each of its messages.
@@ -170,5 +171,6 @@ type Input struct {
 	Receive        *ReceiveOptions  // nil for the defaults; read during the turn only
 	Receipt        *wire.Receipt    // read during the turn only
 	Call           *wire.Call
+	Batch          *Batch
 	Net            net.Event
 }

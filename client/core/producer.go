@@ -108,6 +108,9 @@ func (p *producer) publish(in *Input) {
 	m.id, m.retryID = in.ID, in.RetryID
 	m.name, m.replace = in.Name, in.Replace
 	m.priority = in.Priority
+	if !p.keepID {
+		m.batch = in.Batch
+	}
 	m.at = uint64(in.At)
 	if in.Delay > 0 {
 		m.delayMillis = uint64((in.Delay + clock.Millisecond - 1).Millis())
@@ -163,36 +166,24 @@ func (p *producer) eachMessage(f func(*message)) {
 	}
 }
 
-// cancel ends the publish with the given ref, if it has no outcome yet. A
-// message that certainly was not committed leaves its queue. Any other is
-// reported as Unknown, and stays because its sequence has to be resolved before
-// those behind it.
-func (p *producer) cancel(ref uint64) {
-	pub := p.publisher
+// cancel ends the publishes of a batch that have no outcome yet, or without a
+// batch the one with the given ref.
+func (p *producer) cancel(ref uint64, batch *Batch) {
 	for _, pp := range p.partitions {
 		if pp == nil {
 			continue
 		}
-		for i := pp.head; i != none; i = pub.messages.at(i).next {
-			m := pub.messages.at(i)
-			if m.ref != ref || m.has(abandoned) {
-				continue
-			}
-			err := Err{Reason: ReasonCanceled, Op: wire.OpPub, Code: m.lastCode}
-			if m.has(inFlight | uncertain) {
-				err.Unknown = true
-				pp.reportFailure(m, err)
-				m.flags |= abandoned
-				m.key, m.value = append([]byte(nil), m.key...), append([]byte(nil), m.value...) // no longer borrowed
-				m.headers = append([]byte(nil), m.headers...)
-				m.id, m.name = append([]byte(nil), m.id...), append([]byte(nil), m.name...)
+		for i := pp.head; i != none; {
+			m := p.publisher.messages.at(i)
+			next := m.next
+			if batch == nil && m.ref == ref && !m.has(abandoned) {
+				pp.cancel(i)
 				return
 			}
-			pp.reportFailure(m, err)
-			pp.skipSequence(i, true)
-			pp.remove(i)
-			pp.restartIfIdle()
-			return
+			if batch != nil && m.batch == batch {
+				pp.cancel(i)
+			}
+			i = next
 		}
 	}
 }

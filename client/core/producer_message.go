@@ -17,8 +17,9 @@ type message struct {
 	producerID  uint64
 	producerSeq uint64
 	partition   *producerPartition
-	prev, next  int32 // neighbours in the partition's queue
-	bytes       int32 // on the wire, while in flight
+	batch       *Batch // nil without one, and after the outcome
+	prev, next  int32  // neighbours in the partition's queue
+	bytes       int32  // on the wire, while in flight
 	delayMillis uint64
 	at          uint64    // Unix ms, or 0; delayMillis stands in for it if the broker lacks FeatureAt
 	lastCode    wire.Code // of the last refusal
@@ -47,6 +48,9 @@ const (
 	// uncommittable: it is in flight behind a sequence that will never be used,
 	// so the broker cannot commit it.
 	uncommittable
+	// withdrawn: it is abandoned, and had a Batch. It is not repeated once it
+	// is certain that it was not committed.
+	withdrawn
 )
 
 func (m *message) has(f messageFlags) bool { return m.flags&f != 0 }
@@ -59,6 +63,18 @@ func (m *message) maybeCommitted() bool { return m.has(uncertain) && !m.has(unco
 func (m *message) clearSequence() {
 	m.producerID, m.producerSeq = 0, 0
 	m.flags &^= uncertain | uncommittable
+}
+
+// abandon keeps a message beyond its outcome, so it may borrow nothing more.
+func (m *message) abandon() {
+	m.flags |= abandoned
+	if m.batch != nil {
+		m.flags |= withdrawn
+		m.batch = nil
+	}
+	for _, b := range [...]*[]byte{&m.key, &m.value, &m.headers, &m.id, &m.name} {
+		*b = append([]byte(nil), *b...)
+	}
 }
 
 // size returns the length of the message's PUB frame.

@@ -20,6 +20,7 @@ type publishModel struct {
 	ready        []Handle
 	producers    Handle
 	owner        map[uint64]Handle // by ref
+	batch        map[uint64]*Batch // by ref; may be nil
 }
 
 // orderKey names messages that keep their order: those of one producer in one
@@ -42,7 +43,7 @@ func TestPublishProperties(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		opt := Options{Addrs: []string{"a:1", "b:1"}[:rapid.IntRange(1, 2).Draw(t, "addrs")], Seed: rapid.Uint64().Draw(t, "seed"),
 			MaxInFlight: rapid.SampledFrom([]int{1, 3, 0}).Draw(t, "inflight")}
-		m := &publishModel{w: newWorld(t, opt), value: map[uint64]string{}, owner: map[uint64]Handle{}}
+		m := &publishModel{w: newWorld(t, opt), value: map[uint64]string{}, owner: map[uint64]Handle{}, batch: map[uint64]*Batch{}}
 		m.w.onEvent = func(e Event) {
 			if e.Kind == EventProducerReady {
 				m.ready = append(m.ready, e.Handle)
@@ -66,7 +67,13 @@ func TestPublishProperties(t *testing.T) {
 func (m *publishModel) step(t *rapid.T) {
 	w := m.w
 	n := rapid.SampledFrom([]int{1, 7, 60, 1 << 20})
-	switch rapid.IntRange(0, 16).Draw(t, "step") {
+	switch rapid.IntRange(0, 18).Draw(t, "step") {
+	case 17, 18:
+		refuse := refuseEverySecond(wire.OpPub, wire.CodeQuotaExceeded, rapid.IntRange(1, 3).Draw(t, "times"))
+		w.broker.Refuse = func(op wire.Op) (wire.Code, string) {
+			code, _ := refuse(op)
+			return code, textNoRoom
+		}
 	case 16: // others use the same name
 		if m.producers++; m.producers > 6 {
 			return
@@ -84,12 +91,20 @@ func (m *publishModel) step(t *rapid.T) {
 		w.exchange()
 	case 0, 1, 2, 3:
 		in := make([]Input, rapid.IntRange(1, 4).Draw(t, "burst"))
+		batches := map[Handle]*Batch{}
+		if rapid.Bool().Draw(t, "batch") {
+			for _, producer := range m.ready {
+				batches[producer] = &Batch{}
+			}
+		}
 		for i := range in {
 			m.refs++
 			value := fmt.Sprint("m", m.refs)
 			m.value[m.refs] = value
 			m.owner[m.refs] = rapid.SampledFrom(m.ready).Draw(t, "by")
 			in[i] = Input{Kind: InputPublish, Handle: m.owner[m.refs], Ref: m.refs, Partition: uint16(rapid.IntRange(0, 1).Draw(t, "partition")), Value: []byte(value)}
+			in[i].Batch = batches[in[i].Handle]
+			m.batch[m.refs] = in[i].Batch
 		}
 		w.turn(in...)
 	case 4, 5, 6:
@@ -115,7 +130,7 @@ func (m *publishModel) step(t *rapid.T) {
 	case 10:
 		if m.refs > 0 {
 			ref := rapid.Uint64Range(1, m.refs).Draw(t, "cancel")
-			w.turn(Input{Kind: InputCancel, Handle: m.owner[ref], Ref: ref})
+			w.turn(Input{Kind: InputCancel, Handle: m.owner[ref], Ref: ref, Batch: m.batch[ref]})
 		}
 	case 11:
 		for _, l := range w.links { // an old connection comes alive again

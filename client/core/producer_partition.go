@@ -17,7 +17,10 @@ import (
 // A message gets producerID and nextSeq when it is first sent. The broker
 // accepts sequences without holes only. So when a message is refused for good,
 // and its sequence will never be used, the queue continues under a new
-// producerID (skipSequence).
+// producerID (skipSequence). Each producer_id costs the broker a window, and
+// messages may give way thousands of times a second. So after those the queue
+// goes back to the skipped sequence, if every sending from that one on was
+// refused.
 //
 // Invariants: the sequences of one producerID are first sent in rising order
 // without holes (C2). All messages in flight have the same producer_id, which
@@ -29,9 +32,10 @@ type producerPartition struct {
 
 	producerID uint64 // for messages that have none yet
 	nextSeq    uint64
-	head       int32 // index of the oldest message
-	tail       int32 // index of the newest message
-	unsent     int32 // index of the next message to send
+	reusable   sequence // where to go back to once nothing is in flight, or zero
+	head       int32    // index of the oldest message
+	tail       int32    // index of the newest message
+	unsent     int32    // index of the next message to send
 
 	inFlight      int
 	inFlightID    uint64
@@ -45,6 +49,9 @@ type producerPartition struct {
 	backingOff bool // it is in publisher.backingOff
 	closed     bool // its producer has ended, or has replaced it
 }
+
+// sequence is a producer_id with a producer_seq.
+type sequence struct{ id, seq uint64 }
 
 // enqueue appends a message.
 func (pp *producerPartition) enqueue(i int32) {
@@ -117,6 +124,9 @@ const copyMax = 32 << 10
 
 // send sends the next message.
 func (pp *producerPartition) send() {
+	if pp.dropUnsent() {
+		return
+	}
 	pub := pp.publisher
 	i := pp.unsent
 	m := pub.messages.at(i)
@@ -168,6 +178,22 @@ func (pp *producerPartition) refuseUnsent(i int32, why string) {
 	pp.restartIfIdle()
 }
 
+// cancel ends a publish. A message that certainly was not committed leaves the
+// queue. Any other is reported as Unknown, and stays because its sequence has
+// to be resolved before those behind it.
+func (pp *producerPartition) cancel(i int32) {
+	m := pp.publisher.messages.at(i)
+	err := Err{Reason: ReasonCanceled, Op: wire.OpPub, Code: m.lastCode, Unknown: m.has(inFlight | uncertain)}
+	pp.reportFailure(m, err)
+	if err.Unknown {
+		m.abandon()
+		return
+	}
+	pp.skipSequence(i, true)
+	pp.remove(i)
+	pp.restartIfIdle()
+}
+
 // restart makes the queue repeat its messages after a backoff.
 func (pp *producerPartition) restart() {
 	if pp.restarting {
@@ -187,6 +213,10 @@ func (pp *producerPartition) restartIfIdle() {
 	}
 	pp.restarting = false
 	pp.unsent = pp.head
+	if pp.reusable.seq != 0 {
+		pp.producerID, pp.nextSeq = pp.reusable.id, pp.reusable.seq
+		pp.reusable = sequence{}
+	}
 	if pp.resumeAt > pp.publisher.now && !pp.backingOff {
 		pp.backingOff = true
 		pp.publisher.backingOff = append(pp.publisher.backingOff, pp)
@@ -205,6 +235,7 @@ func (pp *producerPartition) skipSequence(i int32, notCommitted bool) {
 	if m.producerSeq == 0 || m.has(uncommittable) || pp.producer.keepID {
 		return
 	}
+	pp.reusable = sequence{}
 	id := m.producerID
 	if pp.producerID == id {
 		pp.producerID, pp.nextSeq = pp.publisher.rng.producerID(), 1

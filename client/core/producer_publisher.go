@@ -77,7 +77,7 @@ func (pub *publisher) refuse(in *Input, err Err) {
 // cancel executes InputCancel.
 func (pub *publisher) cancel(in *Input) {
 	if p := pub.byHandle[in.Handle]; p != nil {
-		p.cancel(in.Ref)
+		p.cancel(in.Ref, in.Batch)
 	}
 }
 
@@ -214,10 +214,15 @@ func (pub *publisher) publishRefused(i int32, err Err) {
 		repeat = false
 	}
 	unclear := !known || info.Outcome == wire.OutcomeUnknown
+	if unclear {
+		pp.reusable = sequence{}
+	}
 	m.lastCode = err.Code
 	switch {
 	case pp.closed:
 		pp.remove(i)
+	case !unclear && m.givesWay(&err):
+		pp.giveWay(i, err)
 	case m.has(uncommittable) && (repeat || sequenceMissing(err.Code)):
 		m.clearSequence()
 		pp.restarting = true
@@ -282,6 +287,7 @@ func (pp *producerPartition) refusedForEarlier(m *message, code wire.Code) bool 
 // publishLost handles a PUB whose connection ended before the answer.
 func (pub *publisher) publishLost(i int32) {
 	pp, m := pub.takeAnswered(i)
+	pp.reusable = sequence{} // the PUB may still arrive
 	switch {
 	case pp.closed:
 		pp.remove(i)
@@ -302,6 +308,7 @@ func (pub *publisher) publishLost(i int32) {
 // look-up of the topic decides what becomes of the message.
 func (pub *publisher) topicUnknown(i int32) {
 	pp, m := pub.takeAnswered(i)
+	pp.reusable = sequence{} // the message keeps its sequence
 	m.lastCode = wire.CodeUnknownTopic
 	if pp.closed {
 		pp.remove(i)

@@ -16,6 +16,12 @@ var (
 	// It repeats a change that is safe to repeat.
 	Send func(ctx context.Context, client any, r endpoint.Request, answer any) error
 
+	// PublishBatch publishes a []client.Message through a *client.Producer, as
+	// one core.Batch: it does not wait for room. It returns when it has called
+	// report, a func(int, client.Result, error), for each message. The calls
+	// come from several goroutines. The end of ctx cancels the publishes.
+	PublishBatch func(ctx context.Context, producer, messages, report any)
+
 	// AdminSend is Send for an *admin.Client.
 	AdminSend func(ctx context.Context, client any, r endpoint.Request, answer any) error
 

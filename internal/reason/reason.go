@@ -26,6 +26,24 @@ const (
 	ChildrenFailed = "children_failed"  // a retry needs skip_failed
 )
 
+// The reasons for which one publish may lack room while others are stored.
+const (
+	DelayedRoom    = "delayed_room"     // max_delayed
+	DelayedKeyRoom = "delayed_key_room" // the same, and later jobs of its key must not overtake it
+	IDRoom         = "id_room"          // max_message_ids
+	NameRoom       = "name_room"        // the names of jobs
+	CancelRoom     = "cancel_room"      // the ranges of cancelled jobs, which a replace adds to
+)
+
+// IsRoom reports whether a reason is one of those.
+func IsRoom(reason string) bool {
+	switch reason {
+	case DelayedRoom, DelayedKeyRoom, IDRoom, NameRoom, CancelRoom:
+		return true
+	}
+	return false
+}
+
 var phrases = []struct {
 	reason string
 	code   wire.Code
@@ -36,6 +54,11 @@ var phrases = []struct {
 	{Starting, wire.CodeMetadataReadOnly, "starting"},
 	{OtherLeader, wire.CodeStaleLeaderEpoch, "leader="},
 	{AnswerTooLarge, wire.CodeBackpressure, "the answer is larger"},
+	{DelayedKeyRoom, wire.CodeQuotaExceeded, "delay_holds_key"}, // its message has the next phrase too
+	{DelayedRoom, wire.CodeQuotaExceeded, "max_delayed is reached"},
+	{IDRoom, wire.CodeQuotaExceeded, "raise max_message_ids"},
+	{NameRoom, wire.CodeQuotaExceeded, "jobs with a name"},
+	{CancelRoom, wire.CodeQuotaExceeded, "scattered jobs are cancelled"},
 	{GroupsMemory, wire.CodeQuotaExceeded, "groups_max_bytes is used up"},
 	{DeliveryEnded, wire.CodeUnknownDelivery, "has ended"},
 	{WorkflowLimit, wire.CodeQuotaExceeded, "a workflow has at most"},

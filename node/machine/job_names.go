@@ -7,6 +7,7 @@ import (
 	"iter"
 	"math"
 
+	"github.com/mortarmq/mortarmq/node/internal/limits"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -282,7 +283,7 @@ func (v View) JobsNamed(id op.GroupID, name string) NamedJobs {
 // Refusals of a Publish with a name.
 const (
 	textNamesNeedQueue = "only a job of a queue can have a name, and the topic is no queue: make it one (mortarmq topics create NAME --queue)"
-	textNamesMax       = "all queues together have 4000000 jobs with a name, or 128 MiB of names, which is the limit: let such jobs end, or cancel some"
+	textNamesMax       = limits.TextNames
 )
 
 // defaultGroup returns the default group of a topic, or nil.

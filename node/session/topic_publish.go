@@ -5,6 +5,7 @@ import (
 	"github.com/mortarmq/mortarmq/internal/joboption"
 	"github.com/mortarmq/mortarmq/node/access"
 	"github.com/mortarmq/mortarmq/node/format"
+	"github.com/mortarmq/mortarmq/node/internal/limits"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
@@ -161,10 +162,10 @@ func (ts *topics) admit(r request, m *wire.Pub) bool {
 	if len(m.Headers) > 0 && !ts.admitsOptions(r, m.Headers) {
 		return false
 	}
-	if len(m.Name) > 0 && !r.admitsName(m) {
+	if len(m.Name) > 0 && !ts.admitsName(r, m) {
 		return false
 	}
-	if delay := ts.delayOf(m); delay > 0 && !ts.admitsDelay(r, delay) {
+	if delay := ts.delayOf(m); delay > 0 && !ts.admitsDelay(r, m, delay) {
 		return false
 	}
 	if !ts.stampDue(r, m) {
@@ -245,7 +246,7 @@ func (ts *topics) stampDue(r request, m *wire.Pub) bool {
 }
 
 // admitsDelay reports whether a PUB may have a delay, or else refuses it.
-func (ts *topics) admitsDelay(r request, millis uint64) bool {
+func (ts *topics) admitsDelay(r request, m *wire.Pub, millis uint64) bool {
 	if millis > wire.MaxLongDelayMillis {
 		r.refuse(wire.CodeMutationNotPackable, "the message's time is more than 400 days ahead of the leader's clock")
 		return false
@@ -258,10 +259,24 @@ func (ts *topics) admitsDelay(r request, millis uint64) bool {
 		return false
 	}
 	if ts.dueTimes() >= ts.cfg.MaxDelayed {
-		r.refuse(wire.CodeQuotaExceeded, textDelayedMax)
+		r.refuse(wire.CodeQuotaExceeded, ts.delayRefusal(op.TopicID(m.TopicID)))
 		return false
 	}
 	return true
+}
+
+// delayRefusal returns the text for a PUB beyond max_delayed. It tells the
+// client if later jobs of the key must not overtake this one.
+func (ts *topics) delayRefusal(id op.TopicID) string {
+	const readersPerVisit = 16
+	readers := ts.view.Readers(id)
+	ts.work.Visit(len(readers) / readersPerVisit)
+	for _, g := range readers {
+		if ts.view.GroupSetting(g, op.SettingDelayHoldsKey, 0) != 0 {
+			return textDelayedMax + "; with delay_holds_key, later jobs of its key wait too"
+		}
+	}
+	return textDelayedMax
 }
 
 // admitsSize refuses a PUB that is too large for its topic.
@@ -362,13 +377,31 @@ func (ts *topics) proposePublish(r request, ref Ref, bytes uint32) bool {
 
 const textNoReplace = "replacing a job cancels it, and this user lacks the right operate on this topic: ask the operator"
 
-// admitsName reports whether a PUB may have its name, or else refuses it. The
-// rest depends on the name's jobs, so Apply decides it.
-func (r request) admitsName(m *wire.Pub) bool {
+// admitsName reports whether a PUB may have its name, or else refuses it.
+func (ts *topics) admitsName(r request, m *wire.Pub) bool {
 	if m.Flags&wire.FlagPubReplace != 0 && !r.permit(access.Operate, op.TopicID(m.TopicID), textNoReplace) {
 		return false
 	}
+	if ts.lacksRoomForName(m) {
+		r.refuse(wire.CodeQuotaExceeded, limits.TextNames)
+		return false
+	}
 	return r.hasVersion("a job's name", op.VersionFifth)
+}
+
+// lacksRoomForName reports whether a PUB would add a name beyond the limit.
+// Apply checks that too. But it can refuse only one PUB of a producer in each
+// commit, because the others are then out of sequence.
+func (ts *topics) lacksRoomForName(m *wire.Pub) bool {
+	if used := ts.view.Names(); used.Jobs < wire.MaxNamedJobs && used.Bytes+len(m.Name) <= wire.MaxJobNamesBytes {
+		return false
+	}
+	if _, isRepeat := ts.view.Stored(ts.messageID(m), ts.broker.LogTime()); isRepeat {
+		return false
+	}
+	t, _ := ts.view.Topic(op.TopicID(m.TopicID))
+	queue, isQueue := ts.view.DefaultGroup(t.Name)
+	return isQueue && ts.view.JobsNamed(queue.ID, string(m.Name)).Unstarted.Sequence == 0
 }
 
 // keptJob returns the answer to a repeated PUB with a name, if that was a job

@@ -47,7 +47,7 @@ func (r request) publish() (err error) {
 	}
 	ctx, cancel := r.preferredWait()
 	defer cancel()
-	result, err := r.Caller.Publish(ctx, r.topic, m)
+	result, err := r.publisher().Publish(ctx, r.topic, m)
 	if err != nil {
 		return err
 	}
@@ -58,15 +58,30 @@ func (r request) publish() (err error) {
 // wait=N" (RFC 7240). Without it, a caller with a short timeout would never
 // learn why its publish is held. A malformed preference is ignored.
 func (r request) preferredWait() (context.Context, context.CancelFunc) {
-	for preference := range strings.SplitSeq(r.Header.Get("Prefer"), ",") {
-		if text, ok := strings.CutPrefix(strings.TrimSpace(preference), "wait="); ok {
-			seconds, _ := strconv.ParseUint(text, 10, 16)
-			if wait := time.Duration(seconds) * time.Second; wait > 0 && wait < r.Caller.Timeout() {
-				return context.WithTimeoutCause(r.Context(), wait, service.ErrShortWait)
+	seconds, _ := strconv.ParseUint(r.preference("wait="), 10, 16)
+	if wait := time.Duration(seconds) * time.Second; wait > 0 && wait < r.Caller.Timeout() {
+		return context.WithTimeoutCause(r.Context(), wait, service.ErrShortWait)
+	}
+	return r.Context(), func() {}
+}
+
+// publisher returns the Caller of a publish.
+func (r request) publisher() service.Caller {
+	c := r.Caller
+	c.RefuseAtQuota = r.preference("quota=") == "refuse"
+	return c
+}
+
+// preference returns what follows a prefix in the header Prefer, or "".
+func (r request) preference(prefix string) string {
+	for _, header := range r.Header.Values("Prefer") {
+		for preference := range strings.SplitSeq(header, ",") {
+			if text, ok := strings.CutPrefix(strings.TrimSpace(preference), prefix); ok {
+				return text
 			}
 		}
 	}
-	return r.Context(), func() {}
+	return ""
 }
 
 // parameter returns one of the query, and whether it is there.
@@ -149,7 +164,7 @@ func (r request) batch() error {
 
 	ctx, cancel := r.preferredWait()
 	defer cancel()
-	results, err := r.Caller.PublishAll(ctx, r.topic, messages)
+	results, err := r.publisher().PublishAll(ctx, r.topic, messages)
 	if err != nil {
 		return err
 	}

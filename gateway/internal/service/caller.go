@@ -13,6 +13,8 @@ type Caller struct {
 	User   *access.User // nil if the broker has no users
 	Addr   string       // for the audit log
 	Stream bool         // the request is a stream of events
+
+	RefuseAtQuota bool // a publish that lacks room is refused at once
 }
 
 // May reports whether the caller may have a right on a topic. It lets the port

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -64,8 +63,8 @@ func (s *Service) closeProducer(p producer) {
 
 // quotaSuffix ends the cache key of a topic's second producer. That one sends
 // the messages that count towards max_delayed, max_message_ids or the limit of
-// names. A producer keeps the order, so a message that waits for such a quota
-// would block all others. No topic's name has this character.
+// names. Each refusal makes a producer send the messages behind it again, which
+// the others are spared. No topic's name has this character.
 const quotaSuffix = "\x00"
 
 func usesQuota(m client.Message) bool {
@@ -98,16 +97,12 @@ func (c Caller) withProducer(ctx context.Context, topic string, needsQuota bool,
 }
 
 // Publish stores a message in a topic that exists.
-func (c Caller) Publish(ctx context.Context, topic string, m client.Message) (r client.Result, err error) {
-	ctx, cancel := c.withTimeout(ctx)
-	defer cancel()
-	err = c.withProducer(ctx, topic, usesQuota(m), func(e *entry[producer]) (err error) {
-		if r, err = e.value.Publish(ctx, m); err == nil {
-			c.publishes.note()
-		}
-		return c.explain(ctx, e.value, err)
-	})
-	return r, err
+func (c Caller) Publish(ctx context.Context, topic string, m client.Message) (client.Result, error) {
+	outcomes, err := c.PublishAll(ctx, topic, []client.Message{m})
+	if err != nil {
+		return client.Result{}, err
+	}
+	return outcomes[0].Result, outcomes[0].Err
 }
 
 // Outcome is what became of one message of several.
@@ -116,20 +111,15 @@ type Outcome struct {
 	Err error
 }
 
-// errUnanswered is the outcome of a message until it has one.
-var errUnanswered = &client.Error{Message: "the broker has not answered in time", Unknown: true}
-
-// PublishAll stores messages in their order, and returns an outcome for each.
-// It returns an error instead if all have failed for one reason that is not
-// their own.
+// PublishAll stores messages in their order, except that some may overtake one
+// that waits for room. It returns an outcome for each, or an error if all have
+// failed for one reason that is not their own.
 func (c Caller) PublishAll(ctx context.Context, topic string, messages []client.Message) (outcomes []Outcome, err error) {
 	ctx, cancel := c.withTimeout(ctx)
 	defer cancel()
 	err = c.withProducer(ctx, topic, slices.ContainsFunc(messages, usesQuota), func(e *entry[producer]) error {
-		var answered bool
-		if outcomes, answered = publishAll(ctx, e.value.Producer, messages, &c.publishes); !answered {
-			c.producers.drop(e) // or it would go on trying for ever
-		}
+		b := batch{producer: e.value.Producer, served: &c.publishes, messages: messages}
+		outcomes = b.publish(ctx, !c.RefuseAtQuota)
 		for i := range outcomes {
 			outcomes[i].Err = c.explain(ctx, e.value, outcomes[i].Err)
 		}
@@ -146,7 +136,10 @@ var ErrShortWait = fmt.Errorf("the caller's wait is over: %w", context.DeadlineE
 // outcome as it is. Only the oldest message of a partition is refused with the
 // reason, such as a rate limit or a full disk. Those behind it just wait.
 func (s *Service) explain(ctx context.Context, p producer, err error) error {
-	if err != error(errUnanswered) && !errors.Is(err, context.DeadlineExceeded) {
+	if e := roomRefusal(err); e != nil {
+		return afterWait(ctx, *e)
+	}
+	if !errors.Is(err, context.DeadlineExceeded) {
 		return err
 	}
 	code, refused := client.CodeOf(err)
@@ -160,13 +153,7 @@ func (s *Service) explain(ctx context.Context, p producer, err error) error {
 	}
 	unknown := errors.Is(err, client.ErrOutcomeUnknown)
 	if last := p.refusal.Load(); last != nil && time.Since(last.at) < 2*s.options.Timeout {
-		e := &client.Error{Code: last.code, Message: last.message, Unknown: unknown}
-		// Callers give up at a quota's refusal, but the full wait might have
-		// found room.
-		if e.Code == wire.CodeQuotaExceeded && errors.Is(context.Cause(ctx), ErrShortWait) {
-			e.Code = wire.CodeBackpressure
-		}
-		return e
+		return afterWait(ctx, client.Error{Code: last.code, Message: last.message, Unknown: unknown})
 	}
 	if s.publishes.isRecent(s.options.Timeout) {
 		return Overloaded(unknown)
@@ -174,40 +161,12 @@ func (s *Service) explain(ctx context.Context, p producer, err error) error {
 	return err
 }
 
-func publishAll(ctx context.Context, p *client.Producer, messages []client.Message, served *progress) (_ []Outcome, answered bool) {
-	// The libraries send a lone publish as a batch. A callback would cost it
-	// one more switch between goroutines.
-	if len(messages) == 1 {
-		r, err := p.Publish(ctx, messages[0])
-		if err == nil {
-			served.note()
-		}
-		return []Outcome{{r, err}}, true
+// afterWait returns a refusal as the caller gets it. Callers give up at that of
+// a quota, but after a short wait the full one might have found room.
+func afterWait(ctx context.Context, e client.Error) error {
+	if e.Code == wire.CodeQuotaExceeded && errors.Is(context.Cause(ctx), ErrShortWait) {
+		e.Code = wire.CodeBackpressure
+		e.Reason = ""
 	}
-
-	var mu sync.Mutex
-	outcomes := make([]Outcome, len(messages))
-	for i := range outcomes {
-		outcomes[i].Err = errUnanswered
-	}
-	open := len(messages)
-	done := make(chan struct{})
-
-	p.PublishAllAsync(ctx, messages, func(i int, r client.Result, err error) {
-		mu.Lock()
-		defer mu.Unlock()
-		outcomes[i] = Outcome{r, err}
-		if err == nil {
-			served.note()
-		}
-		if open--; open == 0 {
-			close(done)
-		}
-	})
-	if len(messages) == 0 || wait(ctx, done) {
-		return outcomes, true
-	}
-	mu.Lock()
-	defer mu.Unlock()
-	return append([]Outcome(nil), outcomes...), false
+	return &e
 }

@@ -1,0 +1,32 @@
+// Package limits describes how much of the broker's limits is used, for the
+// metrics, the probes and the log (limits.md, "Watching the limits").
+// Sessions.Limits has the table.
+package limits
+
+import "fmt"
+
+// TextNames refuses a job at the limit of names.
+const TextNames = "all queues together have 4000000 jobs with a name, or 128 MiB of names, which is the limit: let such jobs end, or cancel some"
+
+// warnPercent is the use from which on an operator is warned.
+const warnPercent = 80
+
+// Use is the use of one limit.
+type Use struct {
+	Name      string // the key of the configuration, if it has one
+	Used, Max uint64
+	Beyond    string // what happens at the limit
+}
+
+// Of returns a Use.
+func Of[N int | uint64](name string, used, most N, beyond string) Use {
+	return Use{name, uint64(used), uint64(most), beyond}
+}
+
+// IsHigh reports whether the use deserves a warning.
+func (u Use) IsHigh() bool { return u.Max > 0 && u.Used*100 >= u.Max*warnPercent }
+
+// Warning returns the sentence for a use that is high.
+func (u Use) Warning() string {
+	return fmt.Sprintf("%d%% of the limit %s is used (%d of %d): at the limit, %s", u.Used*100/u.Max, u.Name, u.Used, u.Max, u.Beyond)
+}
