@@ -18,6 +18,7 @@ import (
 	"net/http"
 	"os"
 	"regexp"
+	"slices"
 	"strings"
 	"sync"
 	"syscall"
@@ -195,6 +196,52 @@ func TestFullBudgetHoldsUpNoOther(t *testing.T) {
 			if giveUp(); <-ended == nil {
 				t.Error("the others have passed only when the wait was over")
 			}
+		})
+	}
+}
+
+// Goal: in a batch, a message that lacks room is overtaken by all whose order
+// is not promised. The refused ones name the limit, and are not stored.
+func TestBatchAtALimit(t *testing.T) {
+	const delayed = `"delay_ms": "1h"`
+	for why, c := range map[string]struct {
+		limit, settings, filler string
+		batch                   []string
+		stored                  []int
+	}{
+		"delayed_room": {
+			"max_delayed", "", delayed,
+			[]string{`"key": "a"`, delayed + `, "key": "a", "name": "n"`, `"key": "a"`, `"name": "n", "key": "b"`, `"key": "b"`, `"name": "m"`, delayed},
+			[]int{0, 2, 5},
+		},
+		"delayed_key_room": {"max_delayed", `"delay_holds_key": 1`, delayed, []string{delayed + `, "key": "a"`, `"key": "a"`, `"key": "b"`}, []int{2}},
+		"id_room":          {"max_message_ids", "", `"id": "0"`, []string{`"id": "1", "key": "a"`, `"key": "a"`, `"retry_id": "2"`, delayed}, []int{2, 3}},
+	} {
+		t.Run(why, func(t *testing.T) {
+			t.Parallel()
+			n := startNode(t, server.Options{HTTPHold: time.Hour}, map[string]string{c.limit: "1"})
+			n.http.Timeout = time.Minute
+			n.do("PUT", "/v1/topics/q", `{"queue": true, "order": "key", "settings": {`+c.settings+`}}`)
+			n.post("q/batch", `{"value": 0, `+c.filler+`}`).has("failed", "0")
+
+			body := `{"value": 0, ` + strings.Join(c.batch, `} {"value": 0, `) + `}`
+			answer := n.do("POST", "/v1/topics/q/batch", body, "Prefer", "quota=refuse")
+			for i := range c.batch {
+				if place := slices.Index(c.stored, i); place >= 0 {
+					answer.has(fmt.Sprintf("items.%d.sequence", i), fmt.Sprint(place+2))
+				} else {
+					answer.has(fmt.Sprintf("items.%d.error.reason", i), why)
+				}
+			}
+			n.post("q/messages?name=last", "x").has("sequence", fmt.Sprint(len(c.stored)+2))
+
+			if want := `mortarmq_limit_max{limit="` + c.limit + `"} 1`; !strings.Contains(n.metrics(), want+"\n") {
+				t.Errorf("the metrics lack %s", want)
+			}
+			eventually(t, "a warning", func() bool {
+				n.post("q/messages", "x")
+				return strings.Contains(n.log.String(), "% of the limit "+c.limit+" is used")
+			})
 		})
 	}
 }

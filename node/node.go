@@ -66,6 +66,7 @@ type Node struct {
 	space       diskSpace
 	stalls      stalls
 	producerLog producerLog
+	limitLog    limitLog
 	meters      meters
 }
 
@@ -233,6 +234,7 @@ func (n *Node) endTurn() {
 	n.space.report(n)
 	n.disk.Report(nodeHost{n})
 	n.producerLog.report(n)
+	n.limitLog.report(n)
 	if n.phase == host.Serving && n.sessions.IDsUsedUp() {
 		n.logf(LevelInfo, "leader epoch %d has used up its ids: starting the next one", n.replica.Epoch())
 		n.config.Coverage.Reach("node.ids_used_up")

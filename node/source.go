@@ -63,6 +63,9 @@ func (s source) Broker() inspect.BrokerInfo {
 	if info.Serving {
 		info.LeaderID, info.Quorum = info.NodeID, inspect.QuorumHealthy
 	}
+	if n.Ready() {
+		info.Limits = n.sessions.Limits(nil)
+	}
 	n.cluster.Describe(&info)
 	return info
 }

@@ -146,6 +146,16 @@ groups:
           summary: "{{ $labels.topic }}{{ with $labels.group }} (group {{ . }}){{ end }} has new dead letters: {{ $value }}."
           runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/operate/runbooks.md#rb-8-dead-letters
 
+      - alert: MortarMQLimitNear
+        expr: |
+          max by (job, limit) (mortarmq_limit_used{job=~".*mortarmq.*"} / mortarmq_limit_max) >= 0.8
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $value | humanizePercentage }} of the limit {{ $labels.limit }} is used."
+          runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/operate/runbooks.md#rb-10-a-limit-is-reached
+
       - alert: MortarMQLimitReached
         expr: |
           increase(mortarmq_connections_refused_total{job=~".*mortarmq.*"}[10m]) > 0

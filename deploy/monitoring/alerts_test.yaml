@@ -240,6 +240,21 @@ tests:
               runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/operate/runbooks.md#rb-8-dead-letters
       - {eval_time: 40m, alertname: MortarMQDeadLetters, exp_alerts: []}
 
+  - name: a limit fills up
+    interval: 1m
+    input_series:
+      - {series: 'mortarmq_limit_used{job="mortarmq",instance="a",limit="max_delayed"}', values: 79x10 80x10}
+      - {series: 'mortarmq_limit_max{job="mortarmq",instance="a",limit="max_delayed"}', values: 100x21}
+    alert_rule_test:
+      - {eval_time: 10m, alertname: MortarMQLimitNear, exp_alerts: []}
+      - eval_time: 18m
+        alertname: MortarMQLimitNear
+        exp_alerts:
+          - exp_labels: {severity: warning, job: mortarmq, limit: max_delayed}
+            exp_annotations:
+              summary: "80% of the limit max_delayed is used."
+              runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/operate/runbooks.md#rb-10-a-limit-is-reached
+
   - name: limits refuse clients
     interval: 1m
     input_series:

@@ -25,7 +25,7 @@ interface Column<T> {
 
 interface Identity { login: string; user?: string; may: string[] }
 interface Peer { node_id: number; client_addr: string; role: string; connected: boolean; lag: number | null; lagging: boolean }
-interface Broker { node_id: number; version: string; uptime_s: number; connections: number; level: string; reason?: string; role?: string; peers?: Peer[] }
+interface Broker { node_id: number; version: string; uptime_s: number; connections: number; level: string; reason?: string; warnings?: string[]; role?: string; peers?: Peer[] }
 interface Counts {
   ready: number; in_flight: number; delayed: number; blocked: number; dead: number; in_per_second: number; out_per_second: number;
   retrying: number; suspended: number; ready_letters: number; blocked_letters: number; done_per_second: number; failed_per_second: number

@@ -18,6 +18,11 @@ func brokerBody(b *inspect.BrokerInfo) Broker {
 		Serving: b.Serving && !b.Stopping, LeaderEpoch: b.LeaderEpoch, LastOp: Uint64(b.LastOp), FreeBytes: b.FreeBytes, LowSpace: b.LowSpace,
 	}
 	body.Damaged = damageBodies(b.Damaged)
+	for _, use := range b.Limits {
+		if use.IsHigh() {
+			body.Warnings = append(body.Warnings, use.Warning())
+		}
+	}
 	if len(b.Peers) > 0 { // a follower serves clients by naming the leader
 		body.Role, body.Peers = b.Role.String(), peerBodies(b.Peers)
 		body.Serving = b.Role >= inspect.RoleFollower && b.Quorum != inspect.QuorumReadOnly && !b.Stopping

@@ -1,6 +1,9 @@
 package inspect
 
-import "github.com/mortarmq/mortarmq/clock"
+import (
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/node/internal/limits"
+)
 
 // BrokerInfo is the state of the node in short.
 type BrokerInfo struct {
@@ -22,6 +25,8 @@ type BrokerInfo struct {
 	Disk         DiskInfo
 	// Damaged are the damaged partitions, by topic and number.
 	Damaged []DamageInfo
+	// Limits is empty while the node recovers.
+	Limits []limits.Use
 
 	// Only in a cluster of three: this node's role, all three nodes, and why
 	// Quorum is not healthy.

@@ -506,3 +506,6 @@ func (v View) NextSchedule(topic op.TopicID, after *Schedule) *Schedule {
 
 // ScheduleBytes returns how much of wire.MaxSchedulesBytes is used.
 func (v View) ScheduleBytes() int { return v.m.timetables.bytes }
+
+// AllSchedules returns how many schedules all topics have.
+func (v View) AllSchedules() int { return v.m.timetables.count }

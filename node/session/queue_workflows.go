@@ -148,7 +148,7 @@ func (ws *workflows) checkRoom(c *op.WorkflowChange) {
 	w, _ := ws.view.Workflow(c.Job)
 	_, isChild := ws.view.Parent(c.Job)
 	if w.Steps == 0 && !isChild {
-		limit -= limit / 4
+		limit = newWorkflowsMax(limit)
 	}
 	if w.Steps == 0 {
 		w.User = c.User
@@ -160,6 +160,10 @@ func (ws *workflows) checkRoom(c *op.WorkflowChange) {
 		c.Flags |= op.WorkflowNoRoom
 	}
 }
+
+// newWorkflowsMax returns the part of WorkflowsMaxBytes from which on no
+// workflow begins.
+func newWorkflowsMax(limit uint64) uint64 { return limit - limit/4 }
 
 // proposeCall proposes the ops of a call, and answers its request. After a
 // refusal some children may be spawned: a repeat goes on behind them.

@@ -3,6 +3,8 @@ package session
 import (
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/node/internal/activity"
+	"github.com/mortarmq/mortarmq/node/internal/limits"
+	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -49,6 +51,34 @@ func (s *Sessions) Stats() Stats {
 	out.GroupBytes = s.groupBytes()
 	out.DueTimes = s.dueTimes()
 	return out
+}
+
+// Limits appends the use of the limits that all clients share, always in the
+// same order. The memory for deduplication is left out: it is freed only when
+// it is nearly full, so a high use is normal.
+func (s *Sessions) Limits(to []limits.Use) []limits.Use {
+	v, c := s.view, &s.cfg
+	ids, _ := v.MessageIDs(0)
+	ends, ahead := v.Ends()
+	return append(to,
+		limits.Of("max_delayed", s.dueTimes(), c.MaxDelayed, "publishes with a delay are refused"),
+		limits.Of("max_message_ids", ids, c.MaxMessageIDs, "publishes with a new id are refused"),
+		limits.Of("job_names", v.Names().Jobs, wire.MaxNamedJobs, "jobs with a new name are refused"),
+		limits.Of("job_names_bytes", v.Names().Bytes, wire.MaxJobNamesBytes, "jobs with a new name are refused"),
+		limits.Of("cancelled_ahead", ahead, machine.AheadMax, "cancels and replaces are refused"),
+		limits.Of("workflows_max_bytes", v.Workflows().Bytes, newWorkflowsMax(c.WorkflowsMaxBytes), "new workflows wait"),
+		limits.Of("groups_max_bytes", s.groupBytes(), c.GroupsMaxBytes, "new groups are refused, and deliveries slow down"),
+		limits.Of("index_bytes", v.IndexBytes(), c.GroupsMaxBytes/2, "further jobs wait in the order of the log"),
+		limits.Of("max_connections", s.Connections(), c.MaxConnections, "new connections are refused"),
+		limits.Of("max_topics", v.Topics(), int(v.Settings().MaxTopics), "new topics are refused"),
+		limits.Of("max_partitions", v.Partitions(), c.MaxPartitions, "new topics are refused"),
+		limits.Of("groups", v.Groups(), machine.MaxGroups, "new groups are refused"),
+		limits.Of("schedules", v.AllSchedules(), wire.MaxSchedules, "new schedules are refused"),
+		limits.Of("schedules_bytes", v.ScheduleBytes(), wire.MaxSchedulesBytes, "new schedules are refused"),
+		limits.Of("attributes_bytes", v.AttributeBytes(), machine.AllAttributesBytesMax, "new attributes are refused"),
+		limits.Of("job_ends", ends, machine.EndsMax, "the ends of jobs are forgotten early"),
+		limits.Of("result_chains", v.ResultChains(), machine.ResultChainsMax, "results are forgotten early"),
+	)
 }
 
 // Explain says what a partition of a group waits for.

@@ -17,6 +17,9 @@ type Broker struct {
 	Level   string   `json:"level"`
 	Reason  string   `json:"reason,omitempty"`
 	Damaged []Damage `json:"damaged,omitempty"`
+	// Warnings name the limits of which at least 80% is used. They do not
+	// change Level.
+	Warnings []string `json:"warnings,omitempty"`
 	// HTTPAddr is where the node's HTTP port listens, if it has one.
 	HTTPAddr string `json:"http_addr,omitempty"`
 	// A single node has neither of these.

@@ -76,7 +76,12 @@ export function overviewPage({ root, me }) {
  */
 function healthLine(broker, sums) {
   const [tone, words] = levels[broker.level] ?? ["warn", `The broker is ${broker.level}`];
-  const wrong = [sums?.failing && "jobs are failing", sums?.still && "work stands still", sums?.on_probation && "a worker is on probation"].filter(Boolean);
+  const wrong = [
+    broker.warnings && "a limit is nearly used up",
+    sums?.failing && "jobs are failing",
+    sums?.still && "work stands still",
+    sums?.on_probation && "a worker is on probation",
+  ].filter(Boolean);
   const but = tone === "good" && wrong.length > 0 ? `, but ${wrong.slice(0, 2).join(" and ")}` : "";
   const facts = [
     sums?.queues && `${counted(sums.queues, "queue")} · ${counted(sums.workers, "worker")}`,
@@ -86,6 +91,7 @@ function healthLine(broker, sums) {
   return h("div", { class: `health ${but ? "warn" : tone}` },
     h("h1", {}, words + but),
     broker.reason && h("p", {}, sentence(broker.reason)),
+    ...(broker.warnings ?? []).map((warning) => h("p", {}, sentence(warning))),
     h("p", { class: "facts" }, facts.filter(Boolean).join(" · ")));
 }
 

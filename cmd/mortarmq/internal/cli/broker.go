@@ -31,6 +31,9 @@ func brokerStatus(ctx context.Context, c *call, a *admin.Client) error {
 	if b.Reason != "" {
 		c.sayf("%s: %s", b.Level, b.Reason)
 	}
+	for _, w := range b.Warnings {
+		c.sayf("warning: %s", w)
+	}
 	for _, d := range b.Damaged {
 		c.sayf("partition %d of %s: %s", d.Partition, d.Topic, d)
 	}

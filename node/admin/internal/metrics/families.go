@@ -52,6 +52,9 @@ var (
 		"The part of a group's lag that is not due yet, in a shared group also after a failure. Absent if a partitioned group has none.", "topic", "group")
 	delayedUsed = gauge("delayed_used", "How much of max_delayed is used.")
 
+	limitUsed = gauge("limit_used", "How much of a limit is used.", "limit")
+	limitMax  = gauge("limit_max", "The use at which a limit is reached.", "limit")
+
 	oldestDelivery = gauge("group_oldest_delivery_seconds",
 		"How long a consumer of a group has had the unsettled message that was delivered first. Absent if there is none.", "topic", "group")
 	oldest       = gauge("group_oldest_unsettled_seconds", "Age of the oldest message that a group has not settled. Absent if there is none.", "topic", "group")

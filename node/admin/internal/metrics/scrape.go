@@ -94,6 +94,10 @@ func (c Scrape) node(e emitter) {
 	e.put(silenced, float64(s.Silenced))
 	e.put(unreadable, float64(s.Unreadable))
 	e.put(damaged, float64(len(b.Damaged)))
+	for _, use := range b.Limits {
+		e.put(limitUsed, float64(use.Used), use.Name)
+		e.put(limitMax, float64(use.Max), use.Name)
+	}
 	for _, r := range c.Stats.Rejected {
 		e.put(rejected, float64(r.Count), r.Code.String())
 	}
