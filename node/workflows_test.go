@@ -283,6 +283,8 @@ func TestWorkflowOnFullDisk(t *testing.T) {
 	f.equal(f.finish(kid, "refused"), wire.CodeStorageHighWatermark)
 	f.about(inspect.QueryCancel, other, inspect.JobQuery{})
 	f.pass(clock.Second)
+	f.equal(f.node.view.Workflows().Children, 0)
+	f.reject(kid)
 	f.equal(f.node.view.Workflows(), machine.WorkflowCounts{})
 	f.equal(f.node.view.Counts(op.GroupID(kid.GroupID), 0, broker{f.node}.LogTime()).Ready, uint64(0))
 }

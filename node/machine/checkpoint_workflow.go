@@ -21,7 +21,7 @@ const tagWorkflows byte = 130
 func (t *workflowTable) stored() []storedTable {
 	return []storedTable{
 		&t.lanes, &t.workflows, &t.firstJobs, &t.steps, &t.sets, &t.children, &t.links, &t.values, &t.urgent, &t.dead, &t.ended,
-		&t.expiring, &t.stamps, &t.eras,
+		&t.expiring, &t.stamps, &t.eras, &t.notes, &t.toldIDs,
 	}
 }
 
@@ -169,6 +169,18 @@ func (e era) append(b []byte) []byte { return putU64(b, e.cluster) }
 
 func (era) read(r *reader) era { return era{r.u64()} }
 
+func (n workflowNote) append(b []byte) []byte { return append(putU64(b, n.name), byte(n.flags)) }
+
+func (workflowNote) read(r *reader) workflowNote { return workflowNote{r.u64(), workflowFlag(r.u8())} }
+
+func (id toldID) append(b []byte) []byte {
+	return putU64(putU16(putU64(b, uint64(id.Tag)), id.Partition), id.Sequence)
+}
+
+func (toldID) read(r *reader) toldID {
+	return toldID{Tag: wire.JobTag(r.u64()), Partition: r.u16(), Sequence: r.u64()}
+}
+
 func (t *workflowTable) freeze() (frozen []frozenTable) {
 	for number, rows := range t.stored() {
 		if rows.Len() > 0 {
@@ -211,8 +223,8 @@ func (l *loader) finishWorkflows() {
 			t.open[endsKey(g, lane.partition)] = laneID(key.Key)
 		}
 	}
-	for _, w := range t.workflows.From(keyValue{}) {
-		t.count(&w, 1)
+	for key, row := range t.workflows.From(keyValue{}) {
+		t.count(&workflow{refOf(key).jobRef, row}, 1)
 	}
 }
 
@@ -223,23 +235,24 @@ type workflowCheck struct {
 	found rowCounts
 }
 
-type rowCounts struct{ firstJobs, onAgendas, steps, sets, children, linked, values int }
+type rowCounts struct{ firstJobs, onAgendas, steps, sets, children, linked, values, notes, formerNames, toldIDs int }
 
 // checkWorkflows verifies M33.
 func (m *Machine) checkWorkflows() error {
 	t := workflowsOf(m)
-	c, memory := workflowCheck{m: m, t: t}, workflowTable{shares: map[uint32]uint64{}}
+	c, memory := workflowCheck{m: m, t: t}, newWorkflowTable()
 	for key, r := range t.workflows.From(keyValue{}) {
 		w := workflow{refOf(key).jobRef, r}
 		if what := c.workflow(&w); what != "" {
 			return fmt.Errorf("machine: M33: workflow %+v: %s", w, what)
 		}
-		memory.count(&w.workflowRow, 1)
+		memory.count(&w, 1)
 	}
 
 	stored := rowCounts{
 		firstJobs: t.firstJobs.Len(), onAgendas: t.urgent.Len() + t.dead.Len() + t.ended.Len() + t.expiring.Len(),
 		steps: t.steps.Len(), sets: t.sets.Len(), children: t.children.Len(),
+		notes: t.notes.Len(), formerNames: t.byFormerName.Len(), toldIDs: t.toldIDs.Len(),
 	}
 	for key, l := range t.links.From(keyValue{}) {
 		stored.linked += int(refOf(key).seq-l.first) + 1
@@ -260,6 +273,12 @@ func (c *workflowCheck) workflow(w *workflow) string {
 	}
 	if w.current != w.id.seq {
 		c.found.firstJobs++
+	}
+	if note, ok := c.t.notes.Get(w.id.key()); ok {
+		c.found.notes++
+		if note.name != 0 && w.canGoOn() {
+			c.found.formerNames++
+		}
 	}
 	if w.state != WorkflowLiving {
 		if _, ok := c.t.agenda(w.state).Get(w.agendaKey()); !ok {
@@ -323,6 +342,9 @@ func (c *workflowCheck) set(w *workflow, ref stepRef, s *step) bool {
 // child reports whether a child fits its job.
 func (c *workflowCheck) child(ref childRef, x child) bool {
 	c.found.children++
+	if _, ok := c.t.toldIDs.Get(ref.key()); ok {
+		c.found.toldIDs++
+	}
 	if x.lane == 0 {
 		return x.state != childLiving
 	}

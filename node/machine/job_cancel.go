@@ -24,6 +24,9 @@ func (m *Machine) changeJobs(o *op.Op, res *Result) {
 	m.work.Visit(jobVisits * o.Jobs())
 	for i := range o.Jobs() {
 		seq := o.JobAt(i)
+		if o.Kind == op.KindCancel && o.OnlyState() == wire.JobAny {
+			seq = m.jobToCancel(g, o.Partition, seq)
+		}
 		j, ok := m.View().Job(g.id, o.Partition, seq, m.logTime)
 		switch {
 		case j.State == wire.JobDead && o.Kind == op.KindCancel && o.OnlyState() == wire.JobAny:

@@ -33,6 +33,7 @@ func (m *Machine) endDeadJob(g *group, o *op.Op, a *Append, d death) {
 	} else if m.keepsEnds(g) {
 		m.endJobs(g, o.Partition, endDead, o.Sequence, o.Sequence, d.cause)
 		m.keepDeadName(g, JobPlace{o.Partition, o.Sequence}, d.name)
+		m.noteFormerName(g, JobPlace{o.Partition, o.Sequence}, d.name)
 		t, _ := m.topics.find(a.Topic)
 		g.ends(o.Partition).setLetter(o.Sequence, Letter{a.Topic, a.Partition, a.Sequence, t.serial})
 	}

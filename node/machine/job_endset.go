@@ -191,6 +191,12 @@ func (e *ends) detail(set endSet, seq op.Sequence) uint64 {
 // cause returns why the run that ends with a job has ended, or 0.
 func (e *ends) cause(last op.Sequence) endCause { return endCause(e.detail(detailCause, last)) }
 
+// isCancelledDead reports whether a job of endDead was cancelled after its
+// death, and its dead letter could not be removed. Since version 7.
+func (e *ends) isCancelledDead(seq op.Sequence) bool {
+	return e.cause(seq).reason() == wire.JobReasonCancelled
+}
+
 func (e *ends) setCause(last op.Sequence, cause endCause) {
 	if old := e.cause(last); old != 0 {
 		e.sets[detailCause].Remove(keyValue{uint64(last), uint64(old)})

@@ -156,7 +156,7 @@ func (m *Machine) sweepEnds() {
 			}
 			e.sweepFrom = r.last + 1
 			switch {
-			case m.isKnown(e, e.sweepKind, r, keep, now):
+			case m.isKnown(g, p, e.sweepKind, r, keep, now):
 			case r.last <= e.watermark:
 				e.forget(e.sweepKind, r)
 			default:
@@ -171,8 +171,15 @@ func (m *Machine) keepFinished(g *group) op.LogMillis {
 }
 
 // isKnown reports whether the end of a run is still to be told at a delay time.
-func (m *Machine) isKnown(e *ends, kind endSet, r endRun, keep op.LogMillis, now delayTime) bool {
-	return now < r.at.add(keep) || kind == endDead && m.isLive(e.letter(r.last))
+func (m *Machine) isKnown(g *group, p op.PartitionID, kind endSet, r endRun, keep op.LogMillis, now delayTime) bool {
+	switch {
+	case now < r.at.add(keep):
+		return true
+	case kind == endDead:
+		return m.isLive(g.ends(p).letter(r.last))
+	}
+	// Its publisher knows a retried workflow by no other job.
+	return kind == endBuried && m.settings.Version >= op.VersionSeventh && m.isWorkflowID(g, p, r.last)
 }
 
 // isStored reports whether the record of a dead letter still exists.

@@ -83,7 +83,7 @@ func (m *Machine) Reset() {
 	m.dedup.shares = make(map[uint32]uint64)
 	m.dedup.checkpoint, m.ledger.checkpoint = &m.checkpoint, &m.checkpoint
 	m.dedup.topics = &m.topics
-	m.workflowTable = &workflowTable{open: map[uint64]laneID{}, shares: map[uint32]uint64{}}
+	m.workflowTable = newWorkflowTable()
 	m.ends.limit, m.ends.chainsLimit = EndsMax, ResultChainsMax
 	m.ledger.texts.version = &m.settings.Version
 	m.settings = withDefaults(op.Settings{})

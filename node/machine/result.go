@@ -25,6 +25,7 @@ import (
 //	Nack, Expire  Due, or Dead; Leave sets Dead if a message is dead by it
 //	DeadLetter    Append (absent where it settles as quarantined), Sequence
 //	Redrive       Append Sequence, or Deduplicated where it was redriven before
+//	              or its job is cancelled
 //	Purge         Count: how many became purged
 //	ShrinkWindow  Count: how many sequences it dropped
 //	Trim          Sequence: the last record that is gone; Cut or Gap
@@ -33,7 +34,7 @@ import (
 //	Share         Group
 //	Deal          Count: how many steps took effect; Dead if a message is dead by it
 //	Extend        Due: the deadline
-//	Move          Append Sequence
+//	Move          Append Sequence, or Deduplicated where its job is cancelled
 //	Cancel, Retry Count: how many jobs it has changed
 //	Schedule      Created, with a set
 //	GroupReset    Sequence: what is delivered next

@@ -100,6 +100,14 @@ func (m *Machine) redrive(o *op.Op, res *Result) {
 		res.Deduplicated = true
 		return
 	}
+	if m.stopsRedrive(o) {
+		res.Deduplicated = true
+		// A letter that stayed live would split the ranges of redriven ones.
+		if m.topics.deadLetterState(key, o.Sequence) == DeadLetterLive {
+			m.mark(m.topics.redriven, o, &Result{})
+		}
+		return
+	}
 	var to partitionKey
 	to.topic, to.partition = o.Destination()
 	t := m.topics.findDestination(to, res)
@@ -190,6 +198,9 @@ func (m *Machine) move(o *op.Op, res *Result) {
 		return
 	case overtakes && m.ends.ahead >= AheadMax:
 		res.refuse(wire.CodeQuotaExceeded, textAheadMax)
+		return
+	case m.stopsRedrive(o):
+		res.Deduplicated = true
 		return
 	case !m.admitsRetried(o, to.topic, res):
 		return

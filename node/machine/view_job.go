@@ -94,11 +94,11 @@ func (m *Machine) endedJob(g *group, p op.PartitionID, seq op.Sequence, now dela
 	switch {
 	case !isException && seq > e.watermark:
 		return JobView{State: wire.JobDone}
-	case !isException || kind == endSkipped || !m.isKnown(e, kind, r, m.keepFinished(g), now):
+	case !isException || kind == endSkipped || !m.isKnown(g, p, kind, r, m.keepFinished(g), now):
 		return JobView{State: wire.JobForgotten}
 	case kind == endDone:
 		return JobView{State: wire.JobDone}
-	case kind == endCancelled:
+	case kind == endCancelled || e.isCancelledDead(seq):
 		cause := e.cause(r.last)
 		return JobView{State: wire.JobCancelled, HasEndTime: true, EndedAgo: now.since(r.at), Reason: cause.reason(), ReplacedBy: cause.replacement(seq)}
 	}

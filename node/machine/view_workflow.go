@@ -54,6 +54,23 @@ func (v View) Workflow(job op.Origin) (WorkflowView, bool) {
 	return view, ok
 }
 
+// CurrentJob returns the last job that retries have made of a job, or else that
+// job. isWorkflow says whether it has begun a step. The group exists.
+func (v View) CurrentJob(job op.Origin) (_ op.Origin, isWorkflow bool) {
+	w, ok := v.m.workflowOfAnyJob(v.m.groups.find(job.Group), job.Partition, job.Sequence)
+	if !ok {
+		return job, false
+	}
+	job.Sequence = w.current
+	return job, workflowsOf(v.m).hasBegun(&w)
+}
+
+// WorkflowsIn counts the living and the dead workflows of a partition that have
+// steps.
+func (v View) WorkflowsIn(group op.GroupID, p op.PartitionID) int {
+	return workflowsOf(v.m).withSteps[v.jobRef(op.Origin{Group: group, Partition: p}).lane]
+}
+
 // StepView is a step of a workflow. Its records are in op.StepsPartition of the
 // workflow's topic.
 type StepView struct {
@@ -130,6 +147,7 @@ type ChildView struct {
 	State  wire.JobState // JobDone, JobDead or JobCancelled; JobAny while it lives
 	Reason wire.JobReason
 	Record op.Sequence // has its result or error, among the records of the parent's steps; or 0
+	ToldID wire.JobID  // its id once the set is final, which then never changes; or zero
 }
 
 // Children returns the children of a set, from a number on. The caller bounds
@@ -137,9 +155,9 @@ type ChildView struct {
 func (v View) Children(job op.Origin, step int, from uint32) iter.Seq[ChildView] {
 	return func(yield func(ChildView) bool) {
 		w, _ := v.workflow(job)
-		set := stepRef{w.id, uint16(step)}
-		for key, c := range workflowsOf(v.m).children.From(childRef{set, from}.key()) {
-			if as := refOf(key); as.stepRef != set || !yield(ChildView{as.index, v.origin(c.job()), c.state, c.reason, c.record}) {
+		t, set := workflowsOf(v.m), stepRef{w.id, uint16(step)}
+		for key, c := range t.children.From(childRef{set, from}.key()) {
+			if as := refOf(key); as.stepRef != set || !yield(ChildView{as.index, v.origin(c.job()), c.state, c.reason, c.record, t.toldID(as, c)}) {
 				return
 			}
 		}

@@ -23,6 +23,7 @@ import (
 //  4. A suspended job waits for a step whose condition does not hold.
 //  5. values has exactly the records that steps, sets and children name, and
 //     retention has taken none of them.
+//  6. Each note belongs to a workflow, and each told id to a child.
 type workflowTable struct {
 	lanes     table[lane]        // by laneID.key
 	workflows table[workflowRow] // by the first job
@@ -42,6 +43,10 @@ type workflowTable struct {
 
 	expiring table[progress] // the sealed sets with children that expire, by expiryKey
 
+	// These are of version 7.
+	notes   table[workflowNote] // by the first job
+	toldIDs table[toldID]       // by childRef
+
 	// The rest is derived from the tables.
 
 	open     map[uint64]laneID // by endsKey
@@ -49,6 +54,13 @@ type workflowTable struct {
 	bytes    [2]uint64         // of those that can go on, and of the others
 	shares   map[uint32]uint64 // bytes[0] by user
 	affected []AffectedJob     // by the op that was applied last
+
+	withSteps    map[laneID]int // how many that can go on have steps
+	byFormerName pairSet        // formerNameKey, current job
+}
+
+func newWorkflowTable() *workflowTable {
+	return &workflowTable{open: map[uint64]laneID{}, shares: map[uint32]uint64{}, withSteps: map[laneID]int{}}
 }
 
 // lane is a partition of a default group, from its first workflow or child
@@ -219,6 +231,34 @@ func (t *workflowTable) find(job jobRef) (workflow, bool) {
 	return workflow{job, row}, ok
 }
 
+// successorsMax bounds the retries across which a job is followed that is
+// neither the first nor the current one of its workflow. Apply depends on it.
+const successorsMax = 16
+
+// workflowOfAnyJob is find, also for the jobs between the first and the current
+// one while their ends are known.
+func (m *Machine) workflowOfAnyJob(g *group, p op.PartitionID, seq op.Sequence) (workflow, bool) {
+	t := workflowsOf(m)
+	job := jobRef{t.laneOf(g, p), seq}
+	if job.lane == 0 || g.ends(p) == nil {
+		return workflow{}, false
+	}
+	for i := 0; i <= successorsMax && job.seq != 0; i++ {
+		if w, ok := t.find(job); ok {
+			return w, w.state != workflowFreeing
+		}
+		job.seq = op.Sequence(g.ends(p).detail(detailSuccessor, job.seq))
+	}
+	return workflow{}, false
+}
+
+// isWorkflowID reports whether a job is the first of a workflow.
+func (m *Machine) isWorkflowID(g *group, p op.PartitionID, seq op.Sequence) bool {
+	t := workflowsOf(m)
+	_, ok := t.workflows.Get(jobRef{t.laneOf(g, p), seq}.key())
+	return ok
+}
+
 // findOrNew is find, or else a workflow without steps that is not stored yet.
 func (t *workflowTable) findOrNew(job jobRef) workflow {
 	w, ok := t.find(job)
@@ -234,32 +274,37 @@ func (t *workflowTable) findOrNew(job jobRef) workflow {
 
 func (t *workflowTable) put(w *workflow) {
 	if old, ok := t.workflows.Get(w.id.key()); ok {
-		t.count(&old, -1)
+		t.count(&workflow{w.id, old}, -1)
 	}
 	t.workflows.Set(w.id.key(), w.workflowRow)
-	t.count(&w.workflowRow, 1)
+	t.count(w, 1)
 }
 
 // remove removes a stored workflow that has no steps left.
 func (t *workflowTable) remove(w *workflow) {
 	t.leaveAgenda(w)
-	t.count(&w.workflowRow, -1)
+	t.count(w, -1)
+	t.notes.Delete(w.id.key())
 	t.firstJobs.Delete(w.job().key())
 	t.workflows.Delete(w.id.key())
 }
 
-// count adds the memory of a workflow, or with times -1 subtracts it.
-func (t *workflowTable) count(r *workflowRow, times int) {
-	bytes := uint64(times * (workflowSize + int(r.steps)*stepSize + int(r.children)*childSize))
-	if !r.canGoOn() {
+// count adds a workflow to what is derived, or with times -1 subtracts it.
+func (t *workflowTable) count(w *workflow, times int) {
+	bytes := uint64(times * (workflowSize + int(w.steps)*stepSize + int(w.children)*childSize))
+	if !w.canGoOn() {
 		t.bytes[1] += bytes
 		return
 	}
 	t.bytes[0] += bytes
-	t.shares[r.user] += bytes
-	if t.shares[r.user] == 0 {
-		delete(t.shares, r.user)
+	t.shares[w.user] += bytes
+	if t.shares[w.user] == 0 {
+		delete(t.shares, w.user)
 	}
+	if w.steps > 0 {
+		t.withSteps[w.id.lane] += times
+	}
+	t.indexName(w, times)
 }
 
 // agenda returns that of a state other than WorkflowLiving.
@@ -337,15 +382,17 @@ func (m *Machine) endInWorkflow(job jobRef, kind endSet, reason wire.JobReason) 
 
 // endWorkflow follows the end of a workflow's job.
 func (m *Machine) endWorkflow(w *workflow, how wire.JobState) {
+	cancelled := how == wire.JobCancelled || workflowsOf(m).hasFlag(w, flagInCancelledTree)
 	switch {
 	case how == wire.JobDead:
 		m.setWorkflowState(w, WorkflowDead)
-	case w.steps == 0:
+	case !workflowsOf(m).hasBegun(w):
 		workflowsOf(m).remove(w)
-	case how == wire.JobCancelled && w.children > 0:
+	case cancelled && w.children > 0:
 		m.setWorkflowState(w, WorkflowCancelling)
 	default:
 		m.setWorkflowState(w, WorkflowEnded)
+		m.flagUnfinished(w)
 	}
 }
 
@@ -362,50 +409,19 @@ func (m *Machine) continueWorkflow(g *group, dead JobPlace, successor op.Sequenc
 	}
 	t, job := workflowsOf(m), jobRef{m.ensureLane(g, dead.Partition), dead.Sequence}
 	w := t.findOrNew(job)
-	if w.state == WorkflowDead || w.state == WorkflowLiving && t.firstJobs.Len() < redrivenMax {
+	// A cancel finds a child by its row, and the quota has bounded children.
+	hasRoom := t.firstJobs.Len() < redrivenMax || w.depth > 0 && m.cancelsWholeTrees()
+	if w.state == WorkflowDead || w.state == WorkflowLiving && hasRoom {
 		t.firstJobs.Delete(job.key())
 		w.current, w.waitsFor = successor, noStep
 		t.firstJobs.Set(w.job().key(), sequenceRow{w.id.seq})
 		m.setWorkflowState(&w, WorkflowLiving)
 	}
-	m.reviveChild(job, successor)
-}
-
-// cancelDeadWorkflow cancels a dead job if it has steps, and reports whether it
-// has. Its dead letter would begin anew and repeat them, so that goes too.
-func (m *Machine) cancelDeadWorkflow(g *group, p op.PartitionID, seq op.Sequence) bool {
-	w, ok := workflowsOf(m).find(jobRef{workflowsOf(m).laneOf(g, p), seq})
-	if !ok || w.state != WorkflowDead || w.current != seq || w.steps == 0 {
-		return false
+	var name nameBuffer
+	m.noteFormerName(g, JobPlace{dead.Partition, successor}, g.ends(dead.Partition).deadName(dead.Sequence, &name))
+	if !m.reviveChild(job, successor) && m.cancelsWholeTrees() {
+		t.linkFirstJob(job, w.id)
 	}
-	if kind, r, found := g.ends(p).find(seq); found && kind == endDead {
-		m.discardLetter(g.ends(p).letter(seq))
-		m.changeEnds(g, p, func(e *ends) { e.remove(endDead, r) })
-		m.recordEnd(g, p, endCancelled, seq, seq, causeOf(wire.JobReasonCancelled))
-	}
-	m.endWorkflow(&w, wire.JobCancelled)
-	return true
-}
-
-// discardLetter purges a dead letter, or cancels it in a named queue.
-func (m *Machine) discardLetter(l Letter) {
-	switch t, _ := m.topics.find(l.Topic); {
-	case !m.isLive(l):
-	case l.Topic.IsTwin():
-		m.purgeSelected(&op.Op{Cause: op.CauseSelected, Topic: l.Topic, Partition: l.Partition, Sequence: l.Sequence}, &Result{})
-	case m.defaultGroup(t) != nil:
-		m.cancelAffected(m.defaultGroup(t), l.Partition, l.Sequence, wire.JobReasonCancelled)
-	}
-}
-
-// cancelAffected cancels an unsettled job that the op does not name.
-func (m *Machine) cancelAffected(g *group, p op.PartitionID, seq op.Sequence, why wire.JobReason) {
-	m.cancel(g, p, seq, causeOf(why))
-	job := AffectedJob{op.Origin{Group: g.id, Partition: p, Sequence: seq}, EffectMarked}
-	if m.View().Settled(g.id, p, seq) {
-		job.Effect = EffectCancelled
-	}
-	workflowsOf(m).affected = append(workflowsOf(m).affected, job)
 }
 
 // sweepRowsMax bounds the rows that one sweep handles. Apply depends on it.
@@ -444,7 +460,11 @@ func (m *Machine) sweepRow(early bool) bool {
 		}
 	case firstDue(&t.ended) <= m.retryTime() || early && t.ended.Len() > 0:
 		w, _ := t.firstOn(&t.ended)
-		m.setWorkflowState(&w, workflowFreeing)
+		if !early && t.isNeededForCancel(&w) {
+			m.setWorkflowState(&w, WorkflowEnded)
+		} else {
+			m.setWorkflowState(&w, workflowFreeing)
+		}
 	default:
 		return false
 	}
@@ -481,6 +501,7 @@ func (m *Machine) sweepLane(id laneID) {
 	case !ok:
 		t.lanes.Delete(id.key())
 		t.closed.Remove(id.key())
+		delete(t.withSteps, id)
 	case w.canGoOn():
 		m.endWorkflow(&w, wire.JobCancelled)
 	default:
@@ -493,6 +514,7 @@ func (t *workflowTable) freeRow(w *workflow) {
 	if r, ok := t.children.Ceiling(w.id.key()); ok && refOf(r.Key).jobRef == w.id {
 		t.unlink(r.Value.job())
 		t.releaseValue(w.id.lane, r.Value.record)
+		t.toldIDs.Delete(r.Key)
 		t.children.Delete(r.Key)
 		return
 	}

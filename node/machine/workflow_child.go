@@ -3,6 +3,8 @@ package machine
 // This file has the children of workflows.
 
 import (
+	"iter"
+
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -37,6 +39,10 @@ type child struct {
 const childLiving = wire.JobAny
 
 func (c child) job() jobRef { return jobRef{c.lane, c.seq} }
+
+// toldID is the id in the final outcome of a child whose row no longer names
+// that job. A handler may have named a step after it.
+type toldID wire.JobID
 
 // link leads from consecutive jobs to consecutive children of one set.
 type link struct {
@@ -79,6 +85,25 @@ func (t *workflowTable) nextChild(from jobRef) op.Sequence {
 func (t *workflowTable) childOf(job jobRef) (childRef, bool) {
 	l, last := t.linkFrom(job)
 	return l.at(job.seq), last != 0 && l.first <= job.seq
+}
+
+// ancestors returns the workflows above a job, from its parent up.
+func (t *workflowTable) ancestors(job jobRef) iter.Seq[workflow] {
+	return func(yield func(workflow) bool) {
+		for w := t.findOrNew(job); ; {
+			as, ok := t.childOf(w.job())
+			if !ok {
+				as, ok = t.childOf(w.id) // see linkFirstJob
+			}
+			if !ok {
+				return
+			}
+			w, _ = t.find(as.jobRef)
+			if !yield(w) {
+				return
+			}
+		}
+	}
 }
 
 // addChild makes the newest job of a lane a living child.
@@ -295,13 +320,14 @@ func (m *Machine) keepOutcome(g *group, o *op.Op, result []byte, res *Result) {
 	}
 }
 
-// reviveChild takes back the outcome of a dead job that was redriven. It does
-// so during a cancel too, which would otherwise miss the new job.
-func (m *Machine) reviveChild(job jobRef, successor op.Sequence) {
+// reviveChild takes back the outcome of a dead job that was redriven, and
+// reports whether it could. In version 6 that happens during a cancel too,
+// which would otherwise miss the new job.
+func (m *Machine) reviveChild(job jobRef, successor op.Sequence) bool {
 	t := workflowsOf(m)
 	as, ok := t.awaitedChild(job, WorkflowCancelling)
 	if !ok {
-		return
+		return false
 	}
 	c, _ := t.children.Get(as.key())
 	t.releaseValue(as.lane, c.record)
@@ -311,6 +337,40 @@ func (m *Machine) reviveChild(job jobRef, successor op.Sequence) {
 	set, _ := t.sets.Get(as.stepRef.key())
 	set.failed--
 	t.sets.Set(as.stepRef.key(), set)
+	return true
+}
+
+// linkFirstJob keeps a redriven child in its tree though its outcome is final.
+// Its first job never ends again, and leads to each later one.
+func (t *workflowTable) linkFirstJob(dead, first jobRef) {
+	as, ok := t.childOf(dead)
+	if !ok || dead == first {
+		return
+	}
+	c, _ := t.children.Get(as.key())
+	t.keepToldID(as, c)
+	c.seq = first.seq
+	t.children.Set(as.key(), c)
+	t.unlink(dead)
+	t.links.Set(first.key(), link{first.seq, as.key()})
+}
+
+// toldID returns the id in a child's outcome. It is zero until that is final.
+func (t *workflowTable) toldID(as childRef, c child) wire.JobID {
+	if id, ok := t.toldIDs.Get(as.key()); ok {
+		return wire.JobID(id)
+	}
+	if s, _ := t.steps.Get(as.stepRef.key()); s.state != StepDone || c.lane == 0 {
+		return wire.JobID{}
+	}
+	return wire.JobID{Tag: t.firstTag(c.job()), Partition: uint16(t.lane(c.lane).partition), Sequence: uint64(c.seq)}
+}
+
+// keepToldID comes before a change of the job in a child's row.
+func (t *workflowTable) keepToldID(as childRef, c child) {
+	if id := t.toldID(as, c); id.Sequence != 0 {
+		t.toldIDs.Set(as.key(), toldID(id))
+	}
 }
 
 // loseChild parts a child from its job, whose lane is closed.
@@ -318,6 +378,9 @@ func (m *Machine) loseChild(job jobRef) {
 	t := workflowsOf(m)
 	as, _ := t.childOf(job)
 	c, _ := t.children.Get(as.key())
+	if m.settings.Version >= op.VersionSeventh {
+		t.keepToldID(as, c)
+	}
 	c.lane, c.seq = 0, 0
 	t.children.Set(as.key(), c)
 	t.unlink(job)
@@ -347,26 +410,5 @@ func (m *Machine) expireNextChild() {
 	if d, _ := m.View().Delivery(g.id, p, c.seq); d.Attempts == 0 {
 		m.cancelAffected(g, p, c.seq, wire.JobReasonTooLate)
 		g.ends(p).tooLate++
-	}
-}
-
-// cancelNextChild takes the cancel of a workflow one child further. The end of
-// that child puts its own children on the agenda.
-func (m *Machine) cancelNextChild(w *workflow, from progress) {
-	t := workflowsOf(m)
-	r, ok := t.children.Ceiling(childRef{stepRef{w.id, from.step}, from.index}.key())
-	as, c := refOf(r.Key), r.Value
-	if !ok || as.jobRef != w.id {
-		m.setWorkflowState(w, WorkflowEnded)
-		return
-	}
-	t.urgent.Set(w.agendaKey(), progress{as.index + 1, as.step})
-
-	switch g, p := m.partitionOfLane(c.lane); {
-	case g == nil:
-	case c.state == childLiving:
-		m.cancelAffected(g, p, c.seq, wire.JobReasonCancelled)
-	case c.state == wire.JobDead && m.cancelDeadWorkflow(g, p, c.seq):
-		m.noteAffected(c.job(), EffectCancelled)
 	}
 }

@@ -105,6 +105,8 @@ func (m *Machine) changeWorkflow(o *op.Op, res *Result) {
 		x.signal()
 	case op.WorkflowSkipFailed:
 		x.skipFailed()
+	case op.WorkflowBegin:
+		x.noteStepBegan()
 	}
 	if res.Code == wire.CodeOK {
 		res.Workflow.Step, res.Workflow.State = int(x.index), x.t.stateOf(x.ref(), &x.step)
@@ -242,6 +244,18 @@ func (x *workflowOp) resetFailures() {
 func (x *workflowOp) finishStep(index uint16, s *step, state StepState) {
 	s.state, s.at = state, min(s.at, x.m.retryTime())
 	x.t.steps.Set(stepRef{x.w.id, index}.key(), *s)
+}
+
+// noteStepBegan makes a workflow of a job that has failed in its first step.
+func (x *workflowOp) noteStepBegan() {
+	w := &x.w
+	if !x.begin(StepValue) || x.t.hasBegun(w) || !x.admits(0, 0) {
+		return
+	}
+	w.id.lane, w.user = x.m.ensureLane(x.g, x.Job.Partition), x.User
+	x.m.setStamp(&x.WorkflowChange)
+	x.t.put(w)
+	x.t.addFlag(w, flagStepBegan)
 }
 
 func (x *workflowOp) save() {

@@ -18,8 +18,10 @@ type workflowLog struct {
 	parents, children op.GroupID
 }
 
-func newWorkflowLog(t testing.TB) *workflowLog {
-	l := &workflowLog{log: newLog(t, op.Settings{Version: op.VersionSixth})}
+func newWorkflowLog(t testing.TB) *workflowLog { return newWorkflowLogOf(t, op.VersionSeventh) }
+
+func newWorkflowLogOf(t testing.TB, version uint8) *workflowLog {
+	l := &workflowLog{log: newLog(t, op.Settings{Version: version})}
 	l.h.LogTime = 1
 	l.parents, l.children = l.queue("parents"), l.queue("children")
 	return l
@@ -312,7 +314,8 @@ func TestWorkflowFailedChild(t *testing.T) {
 
 	l.must(l.answer(op.KindAck, l.start(l.redrive(children[1]))))
 	outcomes := slices.Collect(l.v.Children(parent, 0, 0))
-	l.want("first", outcomes[0], ChildView{Job: retried, State: wire.JobDone, Record: result})
+	told := wire.JobID{Tag: l.v.JobTag(l.topicOf(l.children), 0), Sequence: uint64(retried.Sequence)}
+	l.want("first", outcomes[0], ChildView{Job: retried, State: wire.JobDone, Record: result, ToldID: told})
 	l.want("second", outcomes[1].State, wire.JobDead)
 }
 
@@ -333,10 +336,10 @@ func TestWorkflowCancelDead(t *testing.T) {
 	l.want("left", l.v.Workflows(), WorkflowCounts{})
 }
 
-// Goal: a child that is redriven before the sweep does not escape a cancel.
+// Goal: in version 6, the sweep cancels a child that was redriven before it.
 func TestWorkflowCancelMeetsRedrive(t *testing.T) {
 	for name, end := range jobEnds {
-		l := newWorkflowLog(t)
+		l := newWorkflowLogOf(t, op.VersionSixth)
 		parent := l.start(l.add(l.parents))
 		child := l.start(l.fanOut(parent, 1)[0])
 		l.must(l.answer(op.KindDeadLetter, child))
@@ -388,8 +391,8 @@ func (l *workflowLog) randomOp(t *rapid.T) {
 		l.add(g)
 		return
 	case n < 20:
-		action := op.WorkflowAction(1 + pick(int(op.WorkflowRestore)))
-		name := []string{"", "a", "set", "set", "set", "nap", strconv.Itoa(pick(3)), "go", "", "", ""}[action]
+		action := op.WorkflowAction(1 + pick(int(op.WorkflowBegin)))
+		name := []string{"", "a", "set", "set", "set", "nap", strconv.Itoa(pick(3)), "go", "", "", "", ""}[action]
 		c := op.WorkflowChange{Flags: uint8(pick(16) &^ pick(2)), Index: uint32(pick(2)), Millis: uint64(pick(2)) * 50_000, Value: []byte("v")}
 		c.Cluster = uint64(pick(2))
 		o = l.change(job, action, name, c)
@@ -423,7 +426,7 @@ func (l *workflowLog) randomOp(t *rapid.T) {
 // the end all state is freed.
 func TestWorkflowsAtRandom(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
-		l := newWorkflowLog(rapidTB{t, rt})
+		l := newWorkflowLogOf(rapidTB{t, rt}, rapid.SampledFrom([]uint8{op.VersionSeventh, op.VersionSixth}).Draw(rt, "version"))
 		for range 5 {
 			for range 40 {
 				l.randomOp(rt)

@@ -43,11 +43,16 @@ const (
 	// WorkflowRestore says that the state comes from a backup. Waits lose
 	// Millis, its age, and workflows keep their ids under the new Cluster.
 	WorkflowRestore
+	// WorkflowBegin says that a step of Job has begun, though none is saved. It
+	// is fenced by Delivery. Since version 7.
+	WorkflowBegin
 
 	workflowActionEnd
 )
 
-var workflowActionNames = [...]string{"invalid", "save", "spawn", "mark", "wait_set", "wait_time", "wait_signal", "signal", "skip_failed", "sweep", "restore"}
+var workflowActionNames = [...]string{
+	"invalid", "save", "spawn", "mark", "wait_set", "wait_time", "wait_signal", "signal", "skip_failed", "sweep", "restore", "begin",
+}
 
 func (a WorkflowAction) String() string {
 	if a < workflowActionEnd {

@@ -1,0 +1,86 @@
+package machine
+
+import "github.com/mortarmq/mortarmq/node/op"
+
+// workflowNote is what a workflow has beside its row after a failure or a
+// cancel. Most have none. Since version 7.
+type workflowNote struct {
+	name  uint64 // hashName of the name that it had when it died, or 0
+	flags workflowFlag
+}
+
+type workflowFlag uint8
+
+// The flags. Their numbers are in checkpoints.
+const (
+	flagStepBegan       workflowFlag = 1 << iota // a nack has said so, before any step was saved
+	flagInCancelledTree                          // the cancel of an ancestor has found it running
+	flagUnfinishedBelow                          // it or a descendant has ended with children that were not done
+)
+
+func (t *workflowTable) hasFlag(w *workflow, flag workflowFlag) bool {
+	note, _ := t.notes.Get(w.id.key())
+	return note.flags&flag != 0
+}
+
+// addFlag sets a flag of a stored workflow.
+func (t *workflowTable) addFlag(w *workflow, flag workflowFlag) {
+	note, _ := t.notes.Get(w.id.key())
+	note.flags |= flag
+	t.notes.Set(w.id.key(), note)
+}
+
+// hasBegun tells a workflow from a plain job, which has a row once it is
+// redriven.
+func (t *workflowTable) hasBegun(w *workflow) bool {
+	return w.steps > 0 || t.hasFlag(w, flagStepBegan)
+}
+
+// noteFormerName lets a workflow be found by the name that its dead job had.
+func (m *Machine) noteFormerName(g *group, job JobPlace, name []byte) {
+	t := workflowsOf(m)
+	w, ok := t.find(jobRef{t.laneOf(g, job.Partition), job.Sequence})
+	if !ok || len(name) == 0 || m.settings.Version < op.VersionSeventh {
+		return
+	}
+	if note, _ := t.notes.Get(w.id.key()); note.name == 0 {
+		note.name = hashName(name)
+		t.notes.Set(w.id.key(), note)
+		t.indexName(&w, 1)
+	}
+}
+
+// formerNameKey is the key in workflowTable.byFormerName. It has the state, so
+// that many dead workflows of a name do not hide a living one.
+func formerNameKey(name uint64, id laneID, state WorkflowState) uint64 {
+	return name ^ uint64(id)<<8 ^ uint64(state)
+}
+
+// indexName adds a workflow to byFormerName, or with times -1 removes it.
+func (t *workflowTable) indexName(w *workflow, times int) {
+	note, _ := t.notes.Get(w.id.key())
+	if note.name == 0 || !w.canGoOn() {
+		return
+	}
+	x := keyValue{formerNameKey(note.name, w.id.lane, w.state), uint64(w.current)}
+	if times > 0 {
+		t.byFormerName.Add(x)
+	} else {
+		t.byFormerName.Remove(x)
+	}
+}
+
+// FormerlyNamed returns the current job of a living or a dead workflow that has
+// lost a name by a death. Of several in a partition it returns the newest job.
+// The group exists.
+func (v View) FormerlyNamed(id op.GroupID, name string, state WorkflowState) (op.Origin, bool) {
+	t, g, hash := workflowsOf(v.m), v.m.groups.find(id), hashName([]byte(name))
+	v.m.work.Visit(1 + int(g.partitions)/pairsPerVisit)
+	for p := range op.PartitionID(g.partitions) {
+		key := formerNameKey(hash, t.laneOf(g, p), state)
+		if x, ok := t.byFormerName.Below(keyValue{key, sequenceMask + 1}); ok && x.Key == key {
+			return op.Origin{Group: id, Partition: p, Sequence: op.Sequence(x.Value)}, true
+		}
+	}
+	return op.Origin{}, false
+}
