@@ -20,6 +20,7 @@ type job struct {
 	receipt  wire.Receipt
 	tag      wire.JobTag
 	failures atomic.Uint32
+	hasStep  atomic.Bool             // its handler has begun one
 	workflow uint64                  // the sequence of its first job, or 0
 	firstTag wire.JobTag             // of that job
 	worker   *Worker                 // nil if it came from Receive
@@ -108,6 +109,7 @@ func (j *job) finish(err error) {
 		return
 	}
 	in.Settle, in.Value = core.SettleRetry, jobError(errorText(err))
+	in.StepBegan = j.hasStep.Load()
 	var e *settleError
 	switch {
 	case errors.As(err, &e) && e.unseen:

@@ -34,6 +34,8 @@ type JobSelection struct {
 	Key string
 	// Task is their Message.Task. A broker that is too old for it refuses.
 	Task string
+	// SkipFailed is for RetryJobs with the State api.JobDead, as in JobOptions.
+	SkipFailed bool
 }
 
 func (s JobSelection) params(after string) []string {
@@ -51,14 +53,17 @@ func (c *Client) Job(ctx context.Context, queue, id string, opt JobOptions) (api
 // CancelJob cancels a job, and returns its state. A job that is not running
 // ends at once. A running one is marked as Cancelling, and the context of its
 // handler ends with ErrCancelled. It is done if the handler succeeds all the
-// same, and otherwise cancelled. A job that has ended stays as it is.
+// same, and otherwise cancelled. A job that has ended stays as it is, except
+// for a dead workflow. The id of a retried workflow stands for its current job,
+// which is then the answer.
 func (c *Client) CancelJob(ctx context.Context, queue, id string, opt JobOptions) (api.Job, error) {
 	return c.callJob(ctx, endpoint.CancelJob, queue, id, opt)
 }
 
 // RetryJob makes a delayed or retrying job due now, and returns its state. A
 // dead job is published again, once, and names the new job as its Successor.
-// Any other job stays as it is.
+// Any other job stays as it is. The id of a retried workflow stands for its
+// current job.
 func (c *Client) RetryJob(ctx context.Context, queue, id string, opt JobOptions) (api.Job, error) {
 	return c.callJob(ctx, endpoint.RetryJob, queue, id, opt)
 }
@@ -108,7 +113,7 @@ func (c *Client) CancelJobs(ctx context.Context, queue string, s JobSelection) (
 // only if that is the State. Those of one name or schedule can then run at
 // once, unless the queue has the setting retry_keeps_name.
 func (c *Client) RetryJobs(ctx context.Context, queue string, s JobSelection) (uint64, error) {
-	return c.changeJobs(ctx, endpoint.RetryJobs.At(queue), s)
+	return c.changeJobs(ctx, endpoint.RetryJobs.At(queue).With("skip_failed", endpoint.UnlessZero(s.SkipFailed)), s)
 }
 
 func (c *Client) changeJobs(ctx context.Context, r endpoint.Call[api.JobsChanged], s JobSelection) (changed uint64, err error) {

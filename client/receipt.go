@@ -38,6 +38,9 @@ type NackOptions struct {
 	Text string
 	// Decline does what the function Decline describes. Delay is ignored.
 	Decline bool
+	// StepBegan says that the handler has begun a step of a workflow. The job
+	// can then be cancelled after its death, even if it has saved no step.
+	StepBegan bool
 }
 
 // Ack settles a message, and waits until that is stored.
@@ -101,7 +104,7 @@ func (c *Client) ExtendAll(ctx context.Context, extensions []Extension) []error 
 
 func (o *NackOptions) input() core.Input {
 	in := core.Input{Kind: core.InputReceipt, Settle: core.SettleRetry, HasDelay: o.HasDelay || o.Delay > 0, Delay: clock.Duration(o.Delay),
-		Value: jobError(o.Text)}
+		Value: jobError(o.Text), StepBegan: o.StepBegan}
 	switch {
 	case o.Reject:
 		in.Settle = core.SettleReject

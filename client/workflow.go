@@ -13,6 +13,11 @@ import (
 
 func init() {
 	hooks.ResetFailures = func(d any) { d.(*Delivery).job.failures.Store(0) }
+	hooks.StepBegan = func(d any) {
+		if j := d.(*Delivery).job; j != nil {
+			j.hasStep.Store(true)
+		}
+	}
 	hooks.ChangeWorkflows = func(ctx context.Context, c, requests any) []workflow.Outcome {
 		return c.(*Client).changeWorkflows(ctx, requests.([]workflow.Request[Message]))
 	}

@@ -46,6 +46,32 @@ func TestWorkflowOverHTTP(t *testing.T) {
 	c.do("POST", "/v1/topics/q/jobs/"+id+"/signal", `{"signal": "go"}`).refused(404, "UNKNOWN_JOB", "takes no signal")
 }
 
+// Goal: a workflow that dies in its first step is retried, signalled by its
+// name and cancelled by its id. A plain dead job is refused with a reason.
+func TestWorkflowAfterDeath(t *testing.T) {
+	c := start(t)
+	c.makeQueue("q")
+	reject := func(stepBegan string) {
+		receipt := c.post("q/receive?wait=30s", "").get("items.0.receipt")
+		c.post("q/nack", `{"receipts": ["`+receipt+`"], "reject": true, "step_began": `+stepBegan+`}`).has("failed", "0")
+	}
+	id := c.post("q/messages?name=order", "x").get("job")
+	reject("true")
+	c.do("POST", "/v1/topics/q/jobs/signal?name=order", `{"signal": "go"}`).refused(404, "UNKNOWN_JOB", id)
+	c.do("POST", "/v1/topics/q/jobs/retry?state=delayed&skip_failed=true", "").refused(400, "MALFORMED_PAYLOAD", "the state dead")
+	c.post("q/jobs/retry?state=dead&skip_failed=true", "").has("changed", "1")
+	current := c.job(id).has("state", "dead").get("current")
+	c.post("q/jobs/signal?name=order", `{"signal": "go"}`).has("job", current)
+	c.do("DELETE", "/v1/topics/q/jobs/"+id, "").has("job", current, "state", "cancelled")
+
+	plain := c.post("q/messages", "x").get("job")
+	reject("false")
+	why := "job " + plain + ": it is dead and is not a workflow, so a cancel does not keep it from being retried; " +
+		"to discard it, run: mortarmq dlq purge q --partition 0 --sequence 2"
+	c.do("DELETE", "/v1/topics/q/jobs/"+plain, "").has("state", "dead", "warning", why)
+	c.do("DELETE", "/v1/topics/q/jobs?state=dead", "").has("changed", "0", "refused", "1", "refusal", why)
+}
+
 // Goal: a signal needs the right signal or operate, and signal gives no other.
 func TestRightToSignal(t *testing.T) {
 	c := start(t, "users_file="+usersFile(t, user("root", allRights...), user("hook", "signal"), user("worker", without("operate")...)))

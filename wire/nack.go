@@ -26,7 +26,13 @@ const FlagNackLongText uint16 = 1 << 5
 // or pinned ignores the flag, so a client also sends a delay.
 const FlagNackDecline uint16 = 1 << 6
 
-const nackFlags = FlagNackDelay | FlagNackText | FlagNackReceipt | FlagNackUnseen | FlagNackUnlessRepeated | FlagNackLongText | FlagNackDecline
+// FlagNackStepBegan says, with a receipt, that the handler has begun a step. So
+// the job is a workflow, though it may have saved nothing. A broker that is
+// older or pinned ignores the flag.
+const FlagNackStepBegan uint16 = 1 << 7
+
+const nackFlags = FlagNackDelay | FlagNackText | FlagNackReceipt | FlagNackUnseen | FlagNackUnlessRepeated | FlagNackLongText | FlagNackDecline |
+	FlagNackStepBegan
 
 // NackReason is why a delivery is returned (protocol.md, "ACK, NACK").
 type NackReason uint8
@@ -65,7 +71,7 @@ var (
 //	14      8     delivery_id
 //	22      8     ownership_epoch, echoed from the MSG
 //	30      1     reason
-//	31      2     flags: bit0 DELAY, bit1 TEXT, bit2 RECEIPT, bit3 UNSEEN, bit4 UNLESS_REPEATED, bit5 LONG_TEXT, bit6 DECLINE
+//	31      2     flags: bit0 DELAY, bit1 TEXT, bit2 RECEIPT, bit3 UNSEEN, bit4 UNLESS_REPEATED, bit5 LONG_TEXT, bit6 DECLINE, bit7 STEP_BEGAN
 //	33      4     delay_ms, only with DELAY
 //	        1+T   text_len, text, only with TEXT; with LONG_TEXT too, text_len has 2 bytes
 type Nack struct {

@@ -58,7 +58,7 @@ func (c *Client) CancelJobs(ctx context.Context, queue string, s client.JobSelec
 
 // RetryJobs is one step of [client.Client.RetryJobs], as CancelJobs is.
 func (c *Client) RetryJobs(ctx context.Context, queue string, s client.JobSelection, after string) (api.JobsChanged, error) {
-	return call(ctx, c, endpoint.RetryJobs.At(queue).With(jobParams(s, after, 0)...))
+	return call(ctx, c, endpoint.RetryJobs.At(queue).With("skip_failed", endpoint.UnlessZero(s.SkipFailed)).With(jobParams(s, after, 0)...))
 }
 
 // FinishedJobs lists the last 100 jobs of a queue that have run and ended under

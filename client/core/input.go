@@ -145,6 +145,7 @@ type Input struct {
 	HasDelay       bool
 	UnlessRepeated bool // SettleDrop leaves a delivery alone whose receive was repeated
 	Decline        bool // SettleDrop of a job: with wire.FlagNackDecline
+	StepBegan      bool // any nack of a job: with wire.FlagNackStepBegan
 	HasResult      bool // SettleAck of a job: Value is its result
 	Queue          bool
 	ByKey          bool

@@ -22,6 +22,7 @@ type settlement struct {
 	hasResult      bool // of SettleAck
 	unlessRepeated bool // of SettleDrop
 	decline        bool // likewise
+	stepBegan      bool // of any nack
 
 	// At most one of these is set. It gets the outcome.
 	ref     uint64
@@ -54,6 +55,7 @@ func (s *settlement) how(in *Input) {
 		return
 	}
 	s.unlessRepeated, s.decline = in.UnlessRepeated, in.Decline
+	s.stepBegan = in.StepBegan
 	s.text = wire.ShortenText(in.Value, wire.MaxJobError)
 	if in.HasDelay && in.Settle != SettleAck && in.Settle != SettleReject {
 		s.delayed = true
@@ -89,6 +91,9 @@ func (s *settlement) appendFrame(b []byte, server *serverInfo) []byte {
 		if s.unlessRepeated {
 			m.Flags |= wire.FlagNackUnlessRepeated
 		}
+	}
+	if s.stepBegan {
+		m.Flags |= wire.FlagNackStepBegan
 	}
 	if s.delayed {
 		m.Flags |= wire.FlagNackDelay

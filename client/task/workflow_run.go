@@ -96,6 +96,9 @@ func (r *run) step(ctx context.Context, name, kind string, take func(*run, *api.
 	if saved != nil && (saved.State == api.StepDone || saved.State == api.StepTimedOut) {
 		return saved, nil
 	}
+	if r.delivery != nil {
+		hooks.StepBegan(r.delivery)
+	}
 	step, err = take(r, saved)
 	if err == nil && saved == nil && r.delivery != nil {
 		hooks.ResetFailures(r.delivery)

@@ -69,7 +69,7 @@ interface MessageState { group: string; state: string; attempts: number; member?
 interface Job {
   job: string; state: string; attempts: number; name?: string; task?: string; priority?: string; key?: string; key_encoding?: string;
   published?: string; due?: string; lease_ends?: string; ended?: string; worker?: string; cancelling?: boolean; suspended?: boolean; error?: string;
-  dead_letter?: { topic: string }; successor?: string; value?: string; value_encoding?: string; headers?: Header[];
+  dead_letter?: { topic: string }; successor?: string; current?: string; value?: string; value_encoding?: string; headers?: Header[];
   result?: string; result_encoding?: string; result_withheld?: boolean; dying?: boolean; reason?: string; replaced_by?: string;
   preview?: string; progress?: unknown; max_attempts?: number; backoff?: string; backoff_max?: string; expires?: string;
   workflow?: string; waits_for?: WorkflowStep; parent?: { queue: string; job: string; set: string; index: number }
@@ -82,7 +82,7 @@ interface WorkflowStep {
 interface Timeline { items: WorkflowStep[]; signals: { name: string }[] }
 interface FinishedJob extends Job { wait_ms: number; run_ms: number }
 interface Task { task: string; successes: number; failures: number; per_minute: number; run_mean_ms: number; run_p95_ms: number; run_max_ms: number }
-interface Step { changed: number; warning?: string }
+interface Step { changed: number; warning?: string; refused?: number; refusal?: string }
 interface QueueWorker {
   topic: string; group: string; name: string; probation: boolean; next_job_ms: number; running: number; oldest_running_ms: number;
   receives: number; last_receive_ms: number; successes: number; failures: number

@@ -148,12 +148,12 @@ var (
 	CancelJobs = row[api.JobsChanged]("DELETE /v1/queues/{name}/jobs", forOperators, jobSelection+" after name",
 		"?state=S&key=K&task=T&after=NEXT: cancel many jobs; ?name=N: those of a name").
 		repeatable().onHTTP("cancel_jobs", "DELETE /jobs").httpParams(jobSelection + " name")
-	RetryJobs = row[api.JobsChanged]("POST /v1/queues/{name}/jobs/retry", forOperators, jobSelection+" after name",
+	RetryJobs = row[api.JobsChanged]("POST /v1/queues/{name}/jobs/retry", forOperators, jobSelection+" after name skip_failed",
 		"?state=S&key=K&task=T&after=NEXT: retry many jobs; ?name=N: those of a name").
-		onHTTP("retry_jobs", "POST /jobs/retry").httpParams(jobSelection + " name")
+		onHTTP("retry_jobs", "POST /jobs/retry").httpParams(jobSelection + " name skip_failed")
 	CancelSelected = row[api.JobsChanged]("POST /v1/queues/{name}/jobs/cancel/selected", forOperators, "group state jobs",
 		"?jobs=JOB,JOB&state=S: cancel some jobs")
-	RetrySelected = row[api.JobsChanged]("POST /v1/queues/{name}/jobs/retry/selected", forOperators, "group state jobs",
+	RetrySelected = row[api.JobsChanged]("POST /v1/queues/{name}/jobs/retry/selected", forOperators, "group state jobs skip_failed",
 		"?jobs=JOB,JOB&state=S: retry some jobs")
 )
 

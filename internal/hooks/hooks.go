@@ -32,4 +32,7 @@ var (
 	// ResetFailures makes a *client.Delivery follow the broker, which does so
 	// for each new step.
 	ResetFailures func(delivery any)
+
+	// StepBegan makes the nack of a *client.Delivery say that a step has begun.
+	StepBegan func(delivery any)
 )

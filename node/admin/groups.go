@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"fmt"
 	"net/http"
 	"net/url"
 	"strconv"
@@ -68,7 +69,11 @@ func (h *handler) groupReset(w http.ResponseWriter, r *http.Request) {
 		f.reply(w)
 		return
 	}
-	body := GroupReset{Group: shownGroup(pathName(r)), Items: []PartitionSeq{}}
+	body := GroupReset{Group: shownGroup(pathName(r)), Items: []PartitionSeq{}, Workflows: a.Workflows}
+	if a.Workflows > 0 {
+		body.Warning = fmt.Sprintf("this reset discards the saved steps of unfinished workflows (%d), and cancels their children; "+
+			"those that are delivered again repeat all their steps", a.Workflows)
+	}
 	for p, seq := range a.Sequences {
 		if !to.Partitions.Has(uint16(p)) {
 			continue

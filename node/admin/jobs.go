@@ -22,9 +22,11 @@ import (
 
 // The states that each request about many jobs takes. JobAny is the default.
 var (
-	cancelStates = []wire.JobState{wire.JobAny, wire.JobDelayed, wire.JobReady, wire.JobBlocked, wire.JobRunning, wire.JobRetrying, wire.JobSuspended}
-	retryStates  = []wire.JobState{wire.JobAny, wire.JobDelayed, wire.JobRetrying, wire.JobDead}
-	listStates   = append(slices.Clone(cancelStates), wire.JobDead, wire.JobCancelled)
+	cancelStates = []wire.JobState{
+		wire.JobAny, wire.JobDelayed, wire.JobReady, wire.JobBlocked, wire.JobRunning, wire.JobRetrying, wire.JobSuspended, wire.JobDead,
+	}
+	retryStates = []wire.JobState{wire.JobAny, wire.JobDelayed, wire.JobRetrying, wire.JobDead}
+	listStates  = append(slices.Clone(cancelStates), wire.JobCancelled)
 )
 
 // jobQuery returns a query about the jobs of the queue in the path, and about
@@ -92,6 +94,7 @@ func jobBody(j *inspect.JobInfo, mayRead bool) api.Job {
 		Successor: wire.JobID{Tag: j.ID.Tag, Partition: j.ID.Partition, Sequence: uint64(j.Successor)}.String(),
 		Dying:     j.IsDying(), ReplacedBy: j.Replacement().String(),
 	}
+	b.Current = j.Current
 	if j.HasFinalEnd() && j.State != wire.JobDone {
 		b.Reason = j.Reason.String()
 	}
@@ -141,6 +144,10 @@ func selectJobs(r *http.Request, p *params, states []wire.JobState) inspect.Quer
 	if len(q.Jobs.Key) > wire.MaxKeyLen {
 		p.fail("a key has at most %d bytes", wire.MaxKeyLen)
 	}
+	q.Jobs.SkipFailed = skipsFailed(p)
+	if q.Jobs.SkipFailed && state != wire.JobDead {
+		p.fail("skip_failed is for dead workflows: select the state dead")
+	}
 	q.Jobs.Task = p.Get("task")
 	if _, err := joboption.Task.Parse(q.Jobs.Task); err != nil && q.Jobs.Task != "" {
 		p.fail("%v", err)
@@ -187,15 +194,20 @@ func (h *handler) jobs(w http.ResponseWriter, r *http.Request) {
 	reply(w, http.StatusOK, body)
 }
 
+func skipsFailed(p *params) bool {
+	text := p.Get("skip_failed")
+	if p.Has("skip_failed") && text != "true" && text != "false" {
+		p.fail("skip_failed must be true or false")
+	}
+	return text == "true"
+}
+
 // changeJob returns the handler that cancels or retries one job.
 func (h *handler) changeJob(kind inspect.QueryKind) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		p := readParams(r)
 		q := jobQuery(r, p, kind)
-		q.Jobs.SkipFailed = p.Get("skip_failed") == "true"
-		if p.Has("skip_failed") && !q.Jobs.SkipFailed && p.Get("skip_failed") != "false" {
-			p.fail("skip_failed must be true or false")
-		}
+		q.Jobs.SkipFailed = skipsFailed(p)
 		h.resolveName(r, p, &q)
 		if p.failure != nil {
 			p.failure.reply(w)
@@ -208,6 +220,7 @@ func (h *handler) changeJob(kind inspect.QueryKind) http.HandlerFunc {
 		}
 		a.Jobs[0].Name = cmp.Or(a.Jobs[0].Name, p.Get("name"))
 		body := jobBody(&a.Jobs[0], true)
+		body.Warning = a.Refusal
 		noteLostNames(&a, &body.Warning)
 		reply(w, http.StatusOK, body)
 	}
@@ -259,14 +272,19 @@ func (h *handler) changePage(r *http.Request, kind inspect.QueryKind, list *insp
 	if len(jobs) == 0 {
 		return nil
 	}
-	q := inspect.Query{Kind: kind, Topic: list.Topic, Group: list.Group, Jobs: &inspect.JobQuery{State: list.Jobs.State}}
+	q := inspect.Query{Kind: kind, Topic: list.Topic, Group: list.Group, Jobs: &inspect.JobQuery{State: list.Jobs.State, SkipFailed: list.Jobs.SkipFailed}}
 	for i := range jobs {
 		q.Jobs.IDs = append(q.Jobs.IDs, jobs[i].ID)
 	}
 	a, f := h.query(r.Context(), q, changeTimeout)
-	sum.Changed += a.Changed
-	noteLostNames(&a, &sum.Warning)
+	sum.Add(changedBody(&a))
 	return f
+}
+
+func changedBody(a *inspect.Answer) api.JobsChanged {
+	body := api.JobsChanged{Changed: a.Changed, Refused: a.Refused, Refusal: a.Refusal}
+	noteLostNames(a, &body.Warning)
+	return body
 }
 
 // selectedMax bounds the parameter jobs. So many ids fit into the URI of a
@@ -294,9 +312,7 @@ func (h *handler) changeSelected(kind inspect.QueryKind, states []wire.JobState)
 			f.reply(w)
 			return
 		}
-		body := api.JobsChanged{Changed: a.Changed}
-		noteLostNames(&a, &body.Warning)
-		reply(w, http.StatusOK, body)
+		reply(w, http.StatusOK, changedBody(&a))
 	}
 }
 
@@ -333,7 +349,8 @@ func (h *handler) resolveName(r *http.Request, p *params, q *inspect.Query) {
 		return
 	}
 	var a inspect.Answer
-	a, p.failure = h.query(r.Context(), inspect.Query{Kind: inspect.QueryJob, Topic: q.Topic, Jobs: &inspect.JobQuery{Name: p.Get("name")}}, queryTimeout)
+	named := &inspect.JobQuery{Name: p.Get("name"), Signal: q.Jobs.Signal}
+	a, p.failure = h.query(r.Context(), inspect.Query{Kind: inspect.QueryJob, Topic: q.Topic, Jobs: named}, queryTimeout)
 	for i := range a.Jobs {
 		q.Jobs.IDs = append(q.Jobs.IDs, a.Jobs[i].ID)
 	}

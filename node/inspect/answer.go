@@ -73,8 +73,9 @@ type Answer struct {
 
 	Sequences []uint64 // QueryGroupReset: per partition the sequence that is delivered next
 	SkippedIn []uint64 // and how many unsettled messages the group will not get
+	Workflows int      // and how many workflows lose their steps
 	Redriven  uint64
-	Skipped   uint64 // dead letters that an earlier redrive has published back
+	Skipped   uint64 // dead letters that an earlier redrive has published back, or of cancelled jobs
 	Purged    uint64
 	Removed   uint64 // QueryTail: records from Query.From on that retention has taken
 	// Done means that QueryDeadLetters or QueryRedrive reached the end of every
@@ -88,6 +89,8 @@ type Answer struct {
 	NextJobs  JobPage // where the next page begins, unless Done is set
 	Changed   uint64  // jobs that were cancelled or retried
 	LostNames bool    // a retry or a redrive has put jobs back without their names
+	Refused   uint64  // dead jobs that a cancel or a retry could not change
+	Refusal   string  // why, for the first of them
 
 	Schedules *ScheduleAnswer
 

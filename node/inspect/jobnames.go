@@ -19,8 +19,27 @@ func (i *Inspector) answerNamed(q *Query, g *JobGroup, a *Answer) {
 		}
 	}
 	if len(a.Jobs) == 0 {
-		a.Refuse(wire.CodeUnknownJob, "no job of the queue has this name now: a job gives up its name when it ends, and is then found by its id")
+		i.answerFormerName(q, g, a)
 	}
+}
+
+// answerFormerName answers for a name that no job has. A signal still reaches a
+// workflow that was retried without it. Other requests are refused, because
+// programs take that to mean that the name is free.
+func (i *Inspector) answerFormerName(q *Query, g *JobGroup, a *Answer) {
+	retried, isRetried := i.view.FormerlyNamed(g.ID, q.Jobs.Name, machine.WorkflowLiving)
+	dead, isDead := i.view.FormerlyNamed(g.ID, q.Jobs.Name, machine.WorkflowDead)
+	why := "a job gives up its name when it ends, and is then found by its id"
+	switch {
+	case isRetried && q.Jobs.Signal != nil:
+		a.Jobs = append(a.Jobs, i.Job(g, g.JobID(retried)))
+		return
+	case isRetried:
+		why = "the job that had it has died, and goes on without it as " + g.JobID(retried).String() + ": use that id"
+	case isDead:
+		why = "the job that had it is dead: use its id, " + g.JobID(dead).String()
+	}
+	a.Refuse(wire.CodeUnknownJob, "no job of the queue has this name now: "+why)
 }
 
 // predecessor returns the job of its name that a job waits for.

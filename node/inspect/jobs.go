@@ -50,7 +50,8 @@ type JobQuery struct {
 	Result bool
 	// SkipFailed lets a retried workflow go on without its failed children.
 	SkipFailed bool
-	// Signal is what a QuerySignal sends to the first job.
+	// Signal is what a QuerySignal sends to the first job. With Name, it lets
+	// a QueryJob find a workflow that was retried without that name.
 	Signal *api.Signal
 }
 
@@ -91,6 +92,7 @@ type JobInfo struct {
 
 	// The names of steps in these come from records, so Brief leaves them out.
 	Workflow string // its id, if the job has one
+	Current  string // the last job that retries have made of it
 	WaitsFor *api.Step
 	Parent   *api.Parent
 
@@ -207,6 +209,9 @@ func (i *Inspector) Job(g *JobGroup, id wire.JobID) JobInfo {
 // addWorkflow adds to a job its workflow and its parent.
 func (i *Inspector) addWorkflow(g *JobGroup, j *JobInfo) {
 	job := g.Origin(j.ID)
+	if current, _ := i.view.CurrentJob(job); current != job {
+		j.Current = g.JobID(current).String()
+	}
 	if w, ok := i.view.Workflow(job); ok {
 		j.Workflow = i.view.WorkflowID(job, g.Tag).String()
 		if step, waits := i.view.Step(job, w.WaitsFor); waits && j.State == wire.JobSuspended {

@@ -14,6 +14,7 @@ type receipts struct {
 	shared      *shared.Groups
 	conns       *connections
 	deadLetters *deadLetters
+	workflows   *workflows
 }
 
 const textNoReceipt = "the queue or group of this receipt does not exist: it was deleted, or the receipt is not from a MSG"
@@ -129,6 +130,9 @@ func (rs *receipts) nack(r request, m *wire.Nack) {
 	x := m.Receipt()
 	if !rs.admit(r, x) {
 		return
+	}
+	if m.Flags&wire.FlagNackStepBegan != 0 {
+		rs.workflows.noteStepBegan(r, x)
 	}
 	m.Text = rs.errorText(m.Text)
 	o := rs.prepare(op.KindNack, x)

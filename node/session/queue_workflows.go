@@ -104,7 +104,7 @@ func (ws *workflows) changeOf(r request, m *wire.WorkflowRequest) op.WorkflowCha
 	x := m.Receipt
 	c := op.WorkflowChange{
 		Action: workflowActions[m.Action], Name: m.Name, Value: m.Value, Index: m.First + uint32(len(m.Children)),
-		Job:      op.Origin{Group: op.GroupID(x.GroupID), Partition: op.PartitionID(x.Partition), Sequence: op.Sequence(x.Sequence)},
+		Job:      jobOf(x),
 		Delivery: op.DeliveryID(x.DeliveryID), User: r.c.shareID(), Timestamp: uint64(ws.wall), Millis: op.NoTimeout,
 	}
 	if m.Flags&wire.FlagWorkflowTimeout != 0 {
@@ -126,6 +126,21 @@ func (ws *workflows) changeOf(r request, m *wire.WorkflowRequest) op.WorkflowCha
 	}
 	ws.complete(&c)
 	return c
+}
+
+func jobOf(x wire.Receipt) op.Origin {
+	return op.Origin{Group: op.GroupID(x.GroupID), Partition: op.PartitionID(x.Partition), Sequence: op.Sequence(x.Sequence)}
+}
+
+// noteStepBegan comes before the op of a NACK with wire.FlagNackStepBegan. The
+// NACK does not depend on it: without room, the job fails as a plain one.
+func (ws *workflows) noteStepBegan(r request, x wire.Receipt) {
+	if w, _ := ws.view.Workflow(jobOf(x)); w.Steps > 0 || ws.view.Settings().Version < op.VersionSeventh {
+		return
+	}
+	c := op.WorkflowChange{Action: op.WorkflowBegin, Job: jobOf(x), Delivery: op.DeliveryID(x.DeliveryID), User: r.c.shareID(), Timestamp: uint64(ws.wall)}
+	ws.complete(&c)
+	ws.proposeChange(&c, Ref{})
 }
 
 // CompleteWorkflowChange sets the cluster of a change, and op.WorkflowNoRoom if

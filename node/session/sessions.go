@@ -56,7 +56,7 @@ func New(cfg Config, m *machine.Machine, b Broker) *Sessions {
 	s.shared = shared.New(sharedHost{e, &s.conns}, shared.Config{LeaseMillis: millis(s.cfg.DeliveryLease), Defaults: s.cfg.Defaults}, m)
 	s.deadLetters = deadLetters{env: e, conns: &s.conns, groups: &s.groups, deliveries: &s.deliveries, shared: s.shared}
 	s.receives = receives{env: e, shared: s.shared}
-	s.receipts = receipts{env: e, shared: s.shared, conns: &s.conns, deadLetters: &s.deadLetters}
+	s.receipts = receipts{env: e, shared: s.shared, conns: &s.conns, deadLetters: &s.deadLetters, workflows: &s.workflows}
 	s.workflows = workflows{receipts: &s.receipts, topics: &s.topics, byRef: map[uint64]*workflowCall{}, perConn: map[net.ConnID]int{}}
 	s.leader.refusal = notLeading
 	s.beginEpoch(0)

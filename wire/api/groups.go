@@ -108,6 +108,10 @@ type GroupPartition struct {
 type GroupReset struct {
 	Group string         `json:"group"`
 	Items []PartitionSeq `json:"items"`
+	// Workflows counts the unfinished workflows that lose their saved steps.
+	// Warning says what follows from that.
+	Workflows int    `json:"workflows,omitempty"`
+	Warning   string `json:"warning,omitempty"`
 }
 
 // PartitionSeq is a sequence in a partition.

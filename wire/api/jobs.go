@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"time"
@@ -78,7 +79,11 @@ type Job struct {
 	// job that a retry or a redrive has made of it.
 	DeadLetter *Place `json:"dead_letter,omitempty"`
 	Successor  string `json:"successor,omitempty"`
-	// Warning says, in the answer to a retry, that Successor lacks the name.
+	// Current is the last job that retries have made of it, at least while that
+	// lives or can be retried.
+	Current string `json:"current,omitempty"`
+	// Warning says, in the answer to a retry, that Successor lacks the name. It
+	// also says why a cancel or a retry has left a dead job as it is.
 	Warning string `json:"warning,omitempty"`
 
 	// These are encoded as in Content. Only the lookup of one job has Value and
@@ -166,4 +171,17 @@ type JobsChanged struct {
 	Next    string `json:"next,omitempty"`
 	// Warning says that jobs have come back without their names.
 	Warning string `json:"warning,omitempty"`
+	// Refused counts the selected dead jobs that stay dead. Refusal names the
+	// first of them, and says why.
+	Refused uint64 `json:"refused,omitempty"`
+	Refusal string `json:"refusal,omitempty"`
+}
+
+// Add adds the next step to a sum, and takes over its Next.
+func (c *JobsChanged) Add(step JobsChanged) {
+	c.Changed += step.Changed
+	c.Refused += step.Refused
+	c.Next = step.Next
+	c.Warning = cmp.Or(c.Warning, step.Warning)
+	c.Refusal = cmp.Or(c.Refusal, step.Refusal)
 }

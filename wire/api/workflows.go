@@ -70,7 +70,7 @@ const ChildLiving = "living"
 // Child is the outcome of one child of a set.
 type Child struct {
 	Index uint32 `json:"index"`
-	Job   string `json:"job,omitempty"` // unless its queue was reset or deleted
+	Job   string `json:"job,omitempty"` // unless its queue was reset or deleted before the set was final
 	State string `json:"state"`         // ChildLiving, JobDone, JobDead or JobCancelled
 
 	// These are as in Job. Preview is as in Step.

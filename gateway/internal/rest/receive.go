@@ -139,6 +139,8 @@ type nackBody struct {
 	Release bool   `json:"release"`
 	Decline bool   `json:"decline"`
 	Text    string `json:"text"`
+
+	StepBegan bool `json:"step_began"`
 }
 
 func (r request) nack() (err error) {
@@ -146,7 +148,9 @@ func (r request) nack() (err error) {
 	if err := r.decodeReceipts(jsonBytesMax, &body, &body.receipts); err != nil {
 		return err
 	}
-	o := client.NackOptions{HasDelay: body.Delay != "", Reject: body.Reject, Release: body.Release, Decline: body.Decline, Text: body.Text}
+	o := client.NackOptions{
+		HasDelay: body.Delay != "", Reject: body.Reject, Release: body.Release, Decline: body.Decline, Text: body.Text, StepBegan: body.StepBegan,
+	}
 	if o.Decline && (o.Reject || o.Release || o.HasDelay) {
 		return service.Invalid("decline lets the broker choose the delay: leave reject, release and delay out")
 	}

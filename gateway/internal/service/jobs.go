@@ -1,7 +1,6 @@
 package service
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 
@@ -56,7 +55,7 @@ func (c Caller) ChangeJobs(ctx context.Context, step endpoint.Call[api.JobsChang
 			f.Message += fmt.Sprintf("; at least %d jobs were changed before that", sum.Changed)
 			return sum, &f
 		}
-		sum = api.JobsChanged{Changed: sum.Changed + done.Changed, Next: done.Next, Warning: cmp.Or(sum.Warning, done.Warning)}
+		sum.Add(done)
 		if err != nil || sum.Next == "" {
 			return sum, err
 		}

@@ -129,6 +129,7 @@ function history(topic, group, j) {
     ["Must start within", span(j.expires)],
     [j.state === "running" ? "Worker" : "Last worker", j.worker && link("workers", { topic }, j.worker)],
     ["Retried as", j.successor && jobLink(topic, group, j.successor)],
+    ["Current job", j.current && j.current !== j.successor && jobLink(topic, group, j.current)],
     ["Dead letter in", j.dead_letter && link("dead", { topic }, j.dead_letter.topic)],
   ];
   return all.filter(([, fact]) => fact);

@@ -60,13 +60,19 @@ export function reportEnd(warning, text) {
 async function report(what, steps, expected = 0) {
   let done = 0;
   let warning = "";
+  let refused = 0;
+  let refusal = "";
   try {
     for await (const step of steps) {
       done += step.changed;
       warning ||= step.warning ?? "";
+      refused += step.refused ?? 0;
+      refusal ||= step.refusal ?? "";
       toast(`${what.past}: ${number(done)}… Keep this tab open.`, "info");
     }
-    reportEnd(warning, `${what.past}: ${counted(done, "job")}.${done < expected ? ` ${done > 0 ? "The others have" : "The state has"} changed meanwhile.` : ""}`);
+    const changed = `${what.past}: ${counted(done, "job")}.`;
+    if (refused > 0) toast(`${changed} Refused: ${number(refused)}. ${sentence(refusal)} ${warning && sentence(warning)}`, "info");
+    else reportEnd(warning, `${changed}${done < expected ? ` ${done > 0 ? "The others have" : "The state has"} changed meanwhile.` : ""}`);
   } catch (error) {
     toast(`${describe(error)}${done > 0 ? ` ${what.past} before that: ${number(done)}.` : ""}`, "bad");
   }

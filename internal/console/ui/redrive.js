@@ -123,10 +123,12 @@ export async function change(what, store, chosen) {
 
   let done = 0;
   let warning = "";
+  let refusal = "";
   try {
     for await (const step of steps(what, store, chosen)) {
       done += step.changed;
       warning ||= step.warning ?? "";
+      refusal ||= step.refusal ?? "";
       toast(`${past}: ${number(done)} of ${number(count)}…`, "info");
     }
   } catch (error) {
@@ -135,6 +137,6 @@ export async function change(what, store, chosen) {
     return true;
   }
   const others = store.named && what !== purge ? " The others stay: their origin is not known, or is closed to you." : " The others were gone already.";
-  reportEnd(warning, `${past}: ${counted(done, "dead letter")}.${done < count ? others : ""}`);
+  reportEnd(refusal || warning, `${past}: ${counted(done, "dead letter")}.${done < count && !refusal ? others : ""}`);
   return true;
 }

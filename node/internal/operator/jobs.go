@@ -1,6 +1,9 @@
 package operator
 
 import (
+	"fmt"
+	"strings"
+
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/internal/container"
 	"github.com/mortarmq/mortarmq/node/format"
@@ -24,6 +27,9 @@ type jobChange struct {
 	next      int              // the ids below it are proposed
 	changed   uint64
 	lostNames bool // also in a redrive
+	refused   uint64
+	refusal   string    // of the first of them
+	retried   op.Origin // the dead job that the first id of a retry stood for
 
 	tree     treeRetry                 // of the job at next
 	children container.FIFO[op.Origin] // their redrives are proposed, and do not count as changed
@@ -50,11 +56,7 @@ func (c *change) continueJobs(q *waitingQuery) {
 			q.Wait.Next = c.node.Now()
 			return
 		}
-		if j, isDead := c.deadToRetry(q, ids[c.jobs.next]); !isDead {
-			c.proposeJobs(q)
-		} else if c.retryDead(q, ids[c.jobs.next], &j) {
-			c.jobs.next++
-		} else {
+		if !c.changeNext(q) {
 			return
 		}
 		c.jobs.tree = treeRetry{}
@@ -65,14 +67,92 @@ func (c *change) continueJobs(q *waitingQuery) {
 	c.ended = true
 }
 
-// deadToRetry returns a job if it is dead and the query retries such jobs.
-func (c *change) deadToRetry(q *waitingQuery, id wire.JobID) (machine.JobView, bool) {
-	if q.Kind != inspect.QueryRetry || q.Jobs.State != wire.JobAny && q.Jobs.State != wire.JobDead {
-		return machine.JobView{}, false
+// changeNext proposes the change of one or more of the next jobs. Its result is
+// that of redriveJob.
+func (c *change) changeNext(q *waitingQuery) bool {
+	// A retry may take several turns, and keeps to the job with which it began.
+	root := &c.jobs.tree.root
+	if root.Sequence == 0 {
+		*root = c.target(q.Jobs, q.Jobs.IDs[c.jobs.next])
 	}
-	j := c.job(c.jobs.group.Origin(id))
+	j := c.job(*root)
 	c.work.Visit(1)
-	return j, j.State == wire.JobDead || q.Jobs.State == wire.JobDead
+	isDead := q.Jobs.State == wire.JobDead || q.Jobs.State == wire.JobAny && j.State == wire.JobDead
+	switch {
+	case !isDead:
+		c.proposeJobs(q)
+		return true
+	case q.Kind == inspect.QueryCancel:
+		c.cancelDead(q, *root, &j)
+	case !c.retryDead(q, c.jobs.group.JobID(*root), &j):
+		return false
+	case c.jobs.next == 0:
+		c.jobs.retried = *root
+	}
+	c.jobs.next++
+	return true
+}
+
+// target returns the job that an id stands for: the current one of a workflow.
+// The ids of a selection by state stand for themselves.
+func (c *change) target(q *inspect.JobQuery, id wire.JobID) op.Origin {
+	job := c.jobs.group.Origin(id)
+	if current, isWorkflow := c.view.CurrentJob(job); isWorkflow && q.State == wire.JobAny {
+		return current
+	}
+	return job
+}
+
+// cancelDead proposes the cancel of a dead workflow. Of a plain job it says why
+// that stays.
+func (c *change) cancelDead(q *waitingQuery, job op.Origin, j *machine.JobView) {
+	g := &c.jobs.group
+	current, isWorkflow := c.view.CurrentJob(job)
+	switch {
+	case j.State != wire.JobDead || q.Jobs.State == wire.JobDead && current != job: // it has left the selection
+		return
+	case isWorkflow:
+	case current != job:
+		c.refuseJob(job, "it is dead, and was retried as "+g.JobID(current).String()+": cancel that job")
+	case j.LetterLive:
+		c.refuseJob(job, "it is dead and is not a workflow, so a cancel does not keep it from being retried; to discard it, run: "+c.discardCommand(j.Letter))
+	}
+	// The commit also proves that the answer about a single job is not stale.
+	if isWorkflow || q.Jobs.State == wire.JobAny {
+		o := op.NewJobsOp(op.KindCancel, g.Topic, g.ID, job.Partition, wire.JobAny)
+		o.AppendJob(job.Sequence)
+		c.proposeOrEnd(&o)
+	}
+}
+
+// discardCommand returns the command that removes a dead letter.
+func (c *change) discardCommand(l machine.Letter) string {
+	t, _ := c.view.Topic(l.Topic.Source())
+	if l.Topic.IsTwin() {
+		return fmt.Sprintf("mortarmq dlq purge %s --partition %d --sequence %d", shellWord(t.Name), l.Partition, l.Sequence)
+	}
+	queue, isQueue := c.view.DefaultGroup(t.Name)
+	if !isQueue {
+		return "mortarmq topics create " + shellWord(t.Name) + " --queue, and then this cancel again"
+	}
+	letters := inspect.JobGroup{GroupView: queue, Tag: c.node.Sessions().JobTag(t.ID)}
+	return fmt.Sprintf("mortarmq jobs cancel %s %v", shellWord(t.Name), letters.JobID(op.Origin{Group: queue.ID, Partition: l.Partition, Sequence: l.Sequence}))
+}
+
+// shellWord quotes a topic's name if a shell would act on it.
+func shellWord(name string) string {
+	if !strings.ContainsAny(name, "!\"$&'();<=?[\\]^`{|}~") {
+		return name
+	}
+	return "'" + strings.ReplaceAll(name, "'", `'\''`) + "'"
+}
+
+// refuseJob counts a dead job that stays as it is, and keeps the first reason.
+func (c *change) refuseJob(job op.Origin, why string) {
+	if c.jobs.refused == 0 {
+		c.jobs.refusal = "job " + c.jobs.group.JobID(job).String() + ": " + why
+	}
+	c.jobs.refused++
 }
 
 func (c *change) job(job op.Origin) machine.JobView {
@@ -92,7 +172,7 @@ func (c *change) proposeJobs(q *waitingQuery) {
 		if id.Partition != ids[0].Partition {
 			break
 		}
-		o.AppendJob(op.Sequence(id.Sequence))
+		o.AppendJob(c.target(q.Jobs, id).Sequence)
 	}
 	c.work.Visit(1)
 	c.jobs.next += o.Jobs()
@@ -188,10 +268,22 @@ func (c *change) onJobsApplied(o *op.Op, res *machine.Result) {
 // with the first of its jobs.
 func (c *change) reportJobs(q *inspect.Query, a *inspect.Answer) {
 	a.Changed, a.LostNames = c.jobs.changed, c.jobs.lostNames
+	a.Refused, a.Refusal = c.jobs.refused, c.jobs.refusal
 	if a.Code != wire.CodeOK || q.Jobs == nil || len(q.Jobs.IDs) == 0 {
 		return
 	}
-	if g, ok := c.node.Inspector().FindJobs(q, a.Refuse); ok {
-		a.Jobs = append(a.Jobs, c.node.Inspector().Job(&g, q.Jobs.IDs[0]))
+	g, ok := c.node.Inspector().FindJobs(q, a.Refuse)
+	if !ok {
+		return
 	}
+	// Callers look for the state after a cancel, and the successor after a
+	// retry.
+	id := q.Jobs.IDs[0]
+	if q.Kind == inspect.QueryCancel {
+		c.jobs.group = g // it may have been replaced since the last op
+		id = g.JobID(c.target(q.Jobs, id))
+	} else if c.jobs.retried.Sequence != 0 {
+		id = g.JobID(c.jobs.retried)
+	}
+	a.Jobs = append(a.Jobs, c.node.Inspector().Job(&g, id))
 }

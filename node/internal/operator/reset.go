@@ -108,6 +108,7 @@ func (c *change) proposeReset(q *waitingQuery, g machine.GroupView) {
 		plan := &c.reset.partitions[p]
 		o.Partition = op.PartitionID(p)
 		o.Sequence = plan.target
+		c.reset.workflows += c.view.WorkflowsIn(g.ID, o.Partition)
 		// In these cases no op reports where the partition ends up.
 		if q.Reset.DryRun || len(plan.kept) > 0 {
 			c.sequences[p] = uint64(c.view.ResetSequence(g.Topic, o.Partition, o.Sequence))

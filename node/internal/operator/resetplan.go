@@ -24,6 +24,7 @@ type resetPlan struct {
 	planned    int // of the partitions
 	freed      int // deferred messages that the reset forgets
 	reserved   int // kept messages that are in no Skip yet
+	workflows  int // that lose their steps
 	begun      bool
 }
 
@@ -156,6 +157,7 @@ func (c *change) proposeSkips() {
 // reportReset adds to the answer how many messages each partition skips.
 func (c *change) reportReset(a *inspect.Answer) {
 	c.node.Sessions().ReserveKept(-c.reset.reserved, 0)
+	a.Workflows = c.reset.workflows
 	for p := range c.reset.partitions {
 		a.SkippedIn = append(a.SkippedIn, c.reset.partitions[p].skipped(op.Sequence(c.sequences[p])))
 	}

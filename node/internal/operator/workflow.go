@@ -38,7 +38,12 @@ func (c *change) proposeSignal(q *inspect.Query) {
 		return
 	}
 
-	x := op.WorkflowChange{Action: op.WorkflowSignal, Job: g.Origin(q.Jobs.IDs[0]), Name: []byte(s.Name), Value: s.Value, Timestamp: uint64(c.node.Wall())}
+	// The first job leads to the workflow whatever retries come in between.
+	job, _ := c.view.CurrentJob(g.Origin(q.Jobs.IDs[0]))
+	if w, ok := c.view.Workflow(job); ok {
+		job.Sequence = w.ID
+	}
+	x := op.WorkflowChange{Action: op.WorkflowSignal, Job: job, Name: []byte(s.Name), Value: s.Value, Timestamp: uint64(c.node.Wall())}
 	if s.ID != "" {
 		sum := sha256.Sum256([]byte(s.ID))
 		x.ID = max(binary.BigEndian.Uint64(sum[:]), 1)
@@ -73,6 +78,7 @@ func (c *change) onWorkflowApplied(o *op.Op, res *machine.Result) {
 // Children go before their parents, so an interrupted retry leaves the root
 // dead, and the next one completes it.
 type treeRetry struct {
+	root  op.Origin
 	stage retryStage
 	path  []treePlace // from the root down
 	lost  int         // children that cannot be redriven
@@ -100,6 +106,9 @@ type treePlace struct {
 // redriveJob.
 func (c *change) retryDead(q *waitingQuery, id wire.JobID, j *machine.JobView) bool {
 	t, g := &c.jobs.tree, &c.jobs.group
+	if current, _ := c.view.CurrentJob(t.root); current != t.root && q.Jobs.State == wire.JobAny && c.job(current).LetterLive {
+		c.refuseJob(t.root, "it was retried before, and has died again as "+g.JobID(current).String()+": retry that job")
+	}
 	if w, _ := c.view.Workflow(g.Origin(id)); w.Steps == 0 || !j.LetterLive {
 		return c.redriveJob(q, g, id, j)
 	}
@@ -125,9 +134,13 @@ func (c *change) retryDead(q *waitingQuery, id wire.JobID, j *machine.JobView) b
 // refuseRetry reports whether the query goes on. One of many jobs only stays
 // dead.
 func (c *change) refuseRetry(q *waitingQuery) bool {
-	if t := &c.jobs.tree; len(q.Jobs.IDs) == 1 && q.Jobs.State == wire.JobAny {
-		c.end(wire.CodeGroupExistsMismatch, fmt.Sprintf("%d of the job's failed children cannot be redriven, such as %s: "+
-			"retry with --skip-failed to go on without them", t.lost, strings.Join(t.named, ", ")))
+	t := &c.jobs.tree
+	why := fmt.Sprintf("%d of the job's failed children cannot be redriven, such as %s: "+
+		"retry with --skip-failed to go on without them", t.lost, strings.Join(t.named, ", "))
+	if len(q.Jobs.IDs) == 1 && q.Jobs.State == wire.JobAny {
+		c.end(wire.CodeGroupExistsMismatch, why)
+	} else {
+		c.refuseJob(t.root, why)
 	}
 	return !c.ended
 }

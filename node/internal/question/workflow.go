@@ -177,6 +177,9 @@ func (q *Children) add(s *State, view *machine.ChildView) bool {
 			child.ResultWithheld, view.Record = !hasFailed, 0
 		}
 	}
+	if view.ToldID.Sequence != 0 {
+		child.Job = view.ToldID.String()
+	}
 
 	rec, ok := s.ReadStep(view.Record)
 	switch start := preview(rec.Value, q.Cut); {

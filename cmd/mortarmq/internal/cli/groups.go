@@ -79,7 +79,9 @@ func groupsReset(ctx context.Context, c *call, a *admin.Client) error {
 		return usagef("--to is missing: earliest, latest, a sequence or a time")
 	}
 	c.resolveResetTo(ctx, a, o)
+	warned := ""
 	if !o.DryRun {
+		warned = c.warnBeforeReset(ctx, a, *o)
 		if err := c.confirm(ctx, "Move %s at %s to %s in %s?", c.groupText(), c.admin, o.To, partitionsText(o.Partitions)); err != nil {
 			return err
 		}
@@ -88,11 +90,26 @@ func groupsReset(ctx context.Context, c *call, a *admin.Client) error {
 	if err != nil {
 		return err
 	}
+	if r.Warning != warned {
+		c.relayWarning(r.Warning)
+	}
 	t := c.table()
 	for _, p := range r.Items {
 		t.row(p.Partition, p.Sequence, p.Skipped)
 	}
 	return t.print()
+}
+
+// warnBeforeReset prints and returns the warning of a dry run, if the user will
+// be asked. The reset itself reports any error.
+func (c *call) warnBeforeReset(ctx context.Context, a *admin.Client, o admin.ResetOptions) string {
+	if !c.asksFirst() {
+		return ""
+	}
+	o.DryRun = true
+	r, _ := a.ResetGroup(ctx, c.group(), o)
+	c.relayWarning(r.Warning)
+	return r.Warning
 }
 
 func groupsDelete(ctx context.Context, c *call, a *admin.Client) error {

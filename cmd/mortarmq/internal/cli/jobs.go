@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -22,8 +21,7 @@ type jobsOptions struct {
 	name  string
 	limit uint64
 
-	skipFailed bool
-	signalID   string
+	signalID string
 }
 
 // selects reports whether a flag selects many jobs.
@@ -110,6 +108,7 @@ func (c *call) printJob(j *shownJob) error {
 		add("dead_letter", fmt.Sprintf("topic=%s partition=%d sequence=%d", l.Topic, l.Partition, l.Sequence))
 	}
 	add("successor", j.Successor)
+	add("current", j.Current)
 	add("reason", j.Reason)
 	add("replaced_by", j.ReplacedBy)
 	for _, h := range j.Headers {
@@ -262,17 +261,18 @@ func jobsCancel(ctx context.Context, c *call, a *admin.Client) error {
 	} else if j.State != api.JobCancelled {
 		c.notef("the job had ended, and is not cancelled")
 	}
+	c.relayWarning(j.Warning)
 	return c.printChanged(&j)
 }
 
 func jobsRetryFlags(f *pflag.FlagSet, c *call) {
 	withNameFlag(jobsFlags("delayed, retrying or dead"))(f, c)
-	f.BoolVar(&c.values.(*jobsOptions).skipFailed, "skip-failed", false, "a dead workflow goes on without its failed children, instead of retrying them")
+	f.BoolVar(&c.values.(*jobsOptions).SkipFailed, "skip-failed", false, "a dead workflow goes on without its failed children, instead of retrying them")
 }
 
 func jobsRetry(ctx context.Context, c *call, a *admin.Client) error {
-	if c.values.(*jobsOptions).skipFailed && len(c.args) < 2 {
-		return usagef("--skip-failed needs the id of a dead workflow")
+	if o := c.values.(*jobsOptions); o.SkipFailed && len(c.args) < 2 && o.State != api.JobDead {
+		return usagef("--skip-failed needs the id of a dead workflow, or --state dead")
 	}
 	if c.selectsMany() {
 		return c.changeJobs(ctx, a.RetryJobs)
@@ -289,7 +289,7 @@ func jobsRetry(ctx context.Context, c *call, a *admin.Client) error {
 	if j.Suspended {
 		c.notef("a retry does not end the wait of a workflow: mortarmq jobs show says what it waits for")
 	}
-	if err := c.printChanged(&j); err != nil || !j.HasEnded() && !j.Dying || j.Successor != "" {
+	if err := c.printChanged(&j); err != nil || !j.HasEnded() && !j.Dying || j.Successor != "" || j.Current != "" {
 		return err
 	}
 	if j.State == api.JobDead || j.Dying {
@@ -342,12 +342,15 @@ func (c *call) changeJobs(ctx context.Context, step func(context.Context, string
 		if err != nil {
 			return err
 		}
-		sum = api.JobsChanged{Changed: sum.Changed + done.Changed, Next: done.Next, Warning: cmp.Or(sum.Warning, done.Warning)}
+		sum.Add(done)
 		if sum.Next == "" {
 			break
 		}
 	}
 	c.relayWarning(sum.Warning)
+	if sum.Refused > 0 {
+		c.notef("warning: refused %s; the first is %s", plural(sum.Refused, "job"), sum.Refusal)
+	}
 	if c.json {
 		return c.printJSON(sum)
 	}
@@ -374,7 +377,7 @@ func withNameFlag(flags func(*pflag.FlagSet, *call)) func(*pflag.FlagSet, *call)
 // id is "" if --name stands for it.
 func (c *call) oneJob() (string, client.JobOptions, error) {
 	o := c.values.(*jobsOptions)
-	opt := client.JobOptions{Group: o.Group, Name: o.name, SkipFailed: o.skipFailed}
+	opt := client.JobOptions{Group: o.Group, Name: o.name, SkipFailed: o.SkipFailed}
 	switch selects := o.selects(); {
 	case !selects && len(c.args) == 1 && o.name != "":
 		return "", opt, nil

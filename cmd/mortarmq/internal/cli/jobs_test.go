@@ -27,7 +27,7 @@ func TestJobs(t *testing.T) {
 		{"jobs signal q " + ids[2] + " go yes", exitUsage, "must be JSON"},
 		{"jobs signal q go", exitUsage, "name one job"},
 		{"jobs show q " + ids[2], exitOK, "pending_signal\tgo"},
-		{"jobs retry q --state dead --skip-failed", exitUsage, "needs the id"},
+		{"jobs retry q --state delayed --skip-failed", exitUsage, "needs the id"},
 		{"jobs cancel q " + ids[2], exitOK, "\tcancelled\t"},
 		{"jobs cancel q", exitUsage, "name one job"},
 		{"jobs cancel q " + ids[0] + " --state ready", exitUsage, "name one job"},
@@ -41,7 +41,8 @@ func TestJobs(t *testing.T) {
 		{"jobs show q " + ids[0], exitOK, "state\tdone"},
 		{"jobs show q " + ids[1], exitOK, "error\tTraceback\nerror\t  line 1\nerror\tKeyError"},
 		{"jobs retry q " + ids[0], exitRefused, "cannot be retried"},
-		{"jobs retry q --state dead", exitOK, "1"},
+		{"jobs cancel q --state dead", exitOK, "refused 1 job"},
+		{"jobs retry q --state dead --skip-failed", exitOK, "1"},
 		{"jobs show q " + ids[1], exitOK, "successor"},
 		{"jobs cancel q --key b", exitOK, "1"},
 	})

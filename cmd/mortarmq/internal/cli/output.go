@@ -88,7 +88,7 @@ var errNotConfirmed = errors.New("not confirmed: nothing was changed")
 // confirm asks before something is destroyed, if a person can read the question
 // and answer it. It returns an error unless the command may go on.
 func (c *call) confirm(ctx context.Context, format string, args ...any) error {
-	if c.yes || !terminal.Is(c.Stdin) || !terminal.Is(c.Stderr) {
+	if !c.asksFirst() {
 		return nil
 	}
 	fmt.Fprintf(c.Stderr, format+" [y/N] ", args...)
@@ -101,6 +101,9 @@ func (c *call) confirm(ctx context.Context, format string, args ...any) error {
 	}
 	return errNotConfirmed
 }
+
+// asksFirst reports whether confirm asks the user.
+func (c *call) asksFirst() bool { return !c.yes && terminal.Is(c.Stdin) && terminal.Is(c.Stderr) }
 
 // printer prints messages in one of the formats of sub and tail.
 type printer struct {
