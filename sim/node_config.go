@@ -47,13 +47,16 @@ func (n *simNode) config() node.Config {
 			OutputBytes:      int(p.Knob("output_bytes")),
 			AnswerBytes:      int(p.Knob("answer_bytes")),
 			DeadLetterBytes:  int(p.Knob("dead_letter_bytes")),
-			GroupsMaxBytes:   uint64(p.Knob("groups_bytes")),
-			MaxDelayed:       int(p.Knob("max_delayed")),
-			MaxMessageIDs:    int(p.Knob("max_message_ids")),
-			MaxReceives:      int(p.Knob("max_receives")),
-			FirstEpochIDs:    uint64(p.Knob("epoch_ids")),
-			DeliveryLease:    p.Span("lease"),
-			PollMaxWait:      pollMaxWait(p.Span("poll_wait_max")),
+
+			WorkflowsMaxBytes: uint64(p.Knob("workflows_max_bytes")),
+
+			GroupsMaxBytes: uint64(p.Knob("groups_bytes")),
+			MaxDelayed:     int(p.Knob("max_delayed")),
+			MaxMessageIDs:  int(p.Knob("max_message_ids")),
+			MaxReceives:    int(p.Knob("max_receives")),
+			FirstEpochIDs:  uint64(p.Knob("epoch_ids")),
+			DeliveryLease:  p.Span("lease"),
+			PollMaxWait:    pollMaxWait(p.Span("poll_wait_max")),
 		},
 		Store: store.Options{
 			NodeID:                  n.id,

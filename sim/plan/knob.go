@@ -67,6 +67,7 @@ var knobs = []*Knob{
 	{Param{Name: "journal_file_min_bytes", Unit: Bytes, Min: 16 << 10, Max: 1 << 30, Default: 1 << 30, What: "its size under little load, if that is less"},
 		sometimes(500, 16<<10, 16<<10, 64<<10)},
 	{Param{Name: "journal_cap_bytes", Unit: Bytes, Min: 1, Max: 1 << 40, Default: 16 << 20, What: "size of the journal beyond which publishes are refused"}, nil},
+	{Param{Name: "workflows_max_bytes", Unit: Bytes, Min: 1, Max: 1 << 40, Default: 1 << 30, What: "memory for the state of workflows"}, nil},
 	{Param{Name: "checkpoint_bytes", Unit: Bytes, Min: 1, Max: 1 << 40, Default: 512 << 10, What: "how much journal makes a checkpoint due"},
 		oneOf(64<<10, 256<<10, 1<<20)},
 	{Param{Name: "checkpoint_every", Unit: Time, Min: 1, Max: 24 * hour, Default: 5 * second, What: "how much time makes a checkpoint due"},

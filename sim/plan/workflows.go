@@ -11,9 +11,13 @@ import (
 // workflows. That is about a quarter of all.
 const workflowsPermille = 320
 
+// deadTreesPermille of those have trees that die, and half of these have little
+// room for workflows.
+const deadTreesPermille = 350
+
 var (
 	workflowSteps   = []string{"any", "save", "wait", "signal", "set"}
-	workflowChanges = []string{"signal", "cancel", "retry", "skip_failed", "redrive", "purge_dead", "purge", "reset", "delete"}
+	workflowChanges = []string{"signal", "cancel", "retry", "skip_failed", "redrive", "purge_dead", "purge", "reset", "delete", "cancel_tree", "retry_tree"}
 
 	workflowQueue = Param{Name: "queue", Unit: Index, Max: 1, What: "which of the two queues of workflows"}
 )
@@ -23,7 +27,8 @@ var workflowKinds = []*Kind{
 		What: "A client starts that runs workflows. It also repeats requests, abandons jobs and uses stale receipts.",
 		Args: []Param{id,
 			permille("odd", "requests at which it does so"),
-			permille("fail", "runs that fail at their end")}},
+			permille("fail", "runs that fail at their end"),
+			permille("fail_step", "runs that are rejected in a step that is not saved")}},
 	{Name: "workflows", About: Load,
 		What: "Jobs are published that save steps, wait, take signals and have children. They have two queues of their own.",
 		Args: []Param{workflowQueue,
@@ -67,6 +72,31 @@ func addWorkflows(p *Plan) *Plan {
 		at := starts[r.Intn(len(starts))] + clock.Duration(r.Range(0, pick(r, 50, 500, 4000)*millisecond))
 		g.add(r, min(at, p.End-1), "change_workflows", num("queue", r.Intn(2)), num("do", change), num("n", times))
 	}
+	g.addDeadTrees()
 	p.sort()
 	return p
+}
+
+// addDeadTrees adds trees with many failures, and operators who cancel, retry
+// and redrive them. It has randomness of its own.
+func (g *generator) addDeadTrees() {
+	r := prng.New(g.plan.Seed).ForkN("dead trees", 1113303) // this stream spares the plans of the seeds in sim/planted
+	if !r.Bool(deadTreesPermille) {
+		return
+	}
+	if r.Bool(500) {
+		g.plan.setKnob("workflows_max_bytes", pick(r, 2<<10, 8<<10, 32<<10))
+	}
+	for range 2 {
+		g.addClient(r, early(r), "workflow_worker", num("fail", pick(r, 400, 800)), num("fail_step", pick(r, 0, 100, 200)))
+	}
+	for range 2 + r.Intn(3) {
+		at, queue := g.anytime(r), num("queue", r.Intn(2))
+		g.add(r, at, "workflows", queue, num("n", pick(r, 2, 4)), num("first", slices.Index(workflowSteps, "set")), num("depth", pick(r, 1, 2, 3)))
+		for range 3 + r.Intn(5) {
+			at += clock.Duration(r.Range(0, pick(r, 200, 1500)*millisecond))
+			do := [...]string{"cancel_tree", "retry_tree", "redrive", "skip_failed"}[r.Weighted(4, 3, 1, 1)]
+			g.add(r, min(at, g.plan.End-1), "change_workflows", queue, num("do", slices.Index(workflowChanges, do)))
+		}
+	}
 }

@@ -44,6 +44,11 @@ type workflowJob struct {
 	expiry op.LogMillis  // it may not expire before; 0 if it never does
 	spared bool          // it may outlive the cancel of its parent
 
+	spawner   *workflowJob // its parent, also after a redrive that leaves its outcome as it is
+	cutOff    bool         // no cancel need pass through it
+	letter    op.Sequence  // of its last death
+	stepBegan bool         // a nack has said so
+
 	steps   []*workflowStep
 	signals []*workflowSignal
 	waitsAt *workflowStep // while it is suspended
@@ -140,6 +145,9 @@ func (w *Actors) FollowWorkflows(v machine.View, o *op.Op, res *machine.Result, 
 	if res.Code == wire.CodeOK {
 		m.follow(v, o, &c, res)
 	}
+	if res.Workflow.Refusal == machine.WorkflowLacksRoom {
+		w.Coverage.Reach("sim.workflow_lacks_room")
+	}
 	if g, _ := v.Group(o.Group); w.IsPlanned(g.Topic) || w.IsPlanned(o.Topic) { // most ops; they change no workflow
 		return
 	}
@@ -149,6 +157,7 @@ func (w *Actors) FollowWorkflows(v machine.View, o *op.Op, res *machine.Result, 
 	m.open = slices.DeleteFunc(m.open, func(j *workflowJob) bool { return !j.canGoOn() })
 	for _, j := range m.open {
 		m.checkOpen(v, j)
+		m.checkUncancelled(v, j, o, res)
 	}
 }
 
@@ -173,7 +182,12 @@ func (m *workflowWatch) follow(v machine.View, o *op.Op, c *op.WorkflowChange, r
 		if j := m.jobs[op.Origin{Group: o.Group, Partition: o.Partition, Sequence: o.Sequence}]; j != nil {
 			j.failures++
 		}
+	case c.Action == op.WorkflowSweep && c.Flags&op.WorkflowEarly != 0:
+		for _, j := range m.jobs { // order-free: each on its own
+			j.loseState()
+		}
 	case a.Present && o.Origin.Group != 0:
+		m.checkRedriven(o)
 		// After a reset, an old dead letter makes a new job. The job at its
 		// origin may have ended unseen since, so it must not join the model.
 		if origin := (workflowJob{at: o.Origin}); origin.view(v).Successor != a.Sequence {
@@ -181,6 +195,7 @@ func (m *workflowWatch) follow(v machine.View, o *op.Op, c *op.WorkflowChange, r
 		}
 		if j := m.job(v, o.Origin); j != nil {
 			m.redrive(j, a.Sequence)
+			j.cutOff = j.cutOff || j.spawner != nil && !cancelsWholeTrees(v)
 		}
 	case a.Present && o.Kind == op.KindPublish && !m.w.IsPlanned(a.Topic):
 		t, _ := v.Topic(a.Topic)
@@ -197,6 +212,9 @@ func (m *workflowWatch) follow(v machine.View, o *op.Op, c *op.WorkflowChange, r
 	case j == nil:
 	case c.Action == op.WorkflowSignal:
 		m.signal(j, c, res)
+	case c.Action == op.WorkflowBegin:
+		m.w.Coverage.Reach("sim.first_step_failed")
+		j.stepBegan = true
 	case c.Action == op.WorkflowSkipFailed:
 		for _, s := range j.steps {
 			s.skipsFailed = s.skipsFailed || s.state == api.StepWaiting && s.isOver(m.now)
@@ -215,6 +233,8 @@ func (m *workflowWatch) forget(v machine.View, o *op.Op) {
 			continue
 		}
 		delete(m.jobs, at)
+		j.loseState()
+		j.cutOff = j.cutOff || !cancelsWholeTrees(v)
 		if j.canGoOn() {
 			m.w.Coverage.Reach("sim.workflow_vanished")
 			j.end, j.vanished = wire.JobCancelled, j.end == wire.JobAny
@@ -232,7 +252,7 @@ func (m *workflowWatch) redrive(j *workflowJob, successor op.Sequence) {
 		j.in.children[slices.Index(j.in.children, j)] = &workflowJob{value: j.value, end: wire.JobDead, outcome: j.outcome}
 		j.parent, j.in = nil, nil
 	}
-	// A cancel passes over a dead child without steps, and may have done so.
+	// In version 6 a cancel passes over a dead child without steps.
 	if j.parent != nil && !j.parent.canGoOn() && len(j.steps) == 0 {
 		j.spared = true
 	}
@@ -270,7 +290,7 @@ func (m *workflowWatch) request(v machine.View, j *workflowJob, c *op.WorkflowCh
 			m.fail(PropertyChildOnce, j, "the set %s is %s with %d children; child %d is stored: %t", s.name, s.state, len(s.children), c.Index, child != nil)
 		}
 		if child != nil {
-			child.parent, child.in = j, s
+			child.spawner, child.parent, child.in = j, j, s
 			s.children = append(s.children, child)
 		}
 	case op.WorkflowMark:
@@ -366,7 +386,12 @@ func (m *workflowWatch) observeEnd(v machine.View, j *workflowJob, o *op.Op, res
 			m.fail(PropertyChildCounts, j, "it is %v, and its parent does not get the result or the error", view.State)
 		}
 	}
+	if j.end == wire.JobDead && view.State == wire.JobCancelled && isSweep {
+		m.w.Coverage.Reach("sim.dead_member_cancelled")
+	}
 	j.end, j.waitsAt = view.State, nil
+	j.letter = cmp.Or(view.Letter.Sequence, j.letter)
+	j.cutOff = j.cutOff || !view.LetterLive && !cancelsWholeTrees(v)
 	switch {
 	case j.end == wire.JobDead && !view.LetterLive:
 		j.end = wire.JobForgotten
@@ -378,8 +403,8 @@ func (m *workflowWatch) observeEnd(v machine.View, j *workflowJob, o *op.Op, res
 		}
 	case j.end == wire.JobCancelled && isSweep: // its parent is older, so that end is known
 		m.w.Coverage.Reach("sim.child_cancelled")
-		if j.parent == nil || j.parent.canGoOn() || j.parent.end == wire.JobDone {
-			m.fail(PropertyTreeCancelled, j, "a sweep cancels it, and it has no parent that is cancelled")
+		if !j.mayBeSwept() {
+			m.fail(PropertyTreeCancelled, j, "a sweep cancels it, and it has no ancestor that is cancelled")
 		}
 	}
 }
@@ -387,8 +412,7 @@ func (m *workflowWatch) observeEnd(v machine.View, j *workflowJob, o *op.Op, res
 // checkOpen compares a living or a dead job with the model.
 func (m *workflowWatch) checkOpen(v machine.View, j *workflowJob) {
 	view := j.view(v)
-	due, planned := v.NextWorkflowSweep()
-	sweeping := planned && due == 0
+	sweeping := isSweeping(v)
 	if j.parent != nil && (j.end == wire.JobAny || len(j.steps) > 0) {
 		isOrphan := j.parent.end == wire.JobCancelled && !view.Cancelling && !j.spared
 		if m.judges(PropertyTreeCancelled, "no child outlives a cancel") && isOrphan && !sweeping {

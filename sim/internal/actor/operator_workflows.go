@@ -45,6 +45,7 @@ type workflowOperator struct {
 	refusals int           // counts those of the first change
 	tree     []deadChild   // that asked must redrive
 	unsure   bool          // a change has failed, and may still be applied
+	hasRival bool          // another operator may have redriven a parent without its children
 
 	signals   int
 	drainedAt clock.Instant
@@ -85,6 +86,8 @@ func (k *workflowOperator) change(r *prng.Rand, queue, do string) {
 		if k.worker != nil {
 			k.worker.send(core.Input{Kind: core.InputDelete, Topic: queue})
 		}
+	case "cancel_tree", "retry_tree":
+		k.changeTree(r, queue, do == "cancel_tree")
 	default:
 		k.changeJob(r, queue, do)
 	}
@@ -107,6 +110,35 @@ func (k *workflowOperator) changeJob(r *prng.Rand, queue, do string) {
 	default:
 		k.add(inspect.Query{Kind: inspect.QueryRetry, Topic: queue, Jobs: &inspect.JobQuery{IDs: ids, SkipFailed: do == "skip_failed"}})
 	}
+}
+
+// changeTree cancels or retries a tree that has had a death, by the first job
+// of its root. Some cancels race with a second operator, who redrives.
+func (k *workflowOperator) changeTree(r *prng.Rand, queue string, cancels bool) {
+	roots := slices.DeleteFunc(slices.Clone(k.w.workflows.open), func(j *workflowJob) bool {
+		return j.queue != queue || j.spawner != nil || j.letter == 0 && len(j.deadTree()) == 0
+	})
+	if len(roots) == 0 {
+		return
+	}
+	j := roots[r.Intn(len(roots))]
+	q := inspect.Query{Kind: inspect.QueryRetry, Topic: queue, Jobs: &inspect.JobQuery{IDs: []wire.JobID{j.id(j.first)}}}
+	if cancels {
+		q.Kind = inspect.QueryCancel
+	}
+	n := k.w.Leader()
+	if !cancels || !n.Serving() || r.Bool(400) {
+		k.add(q)
+		return
+	}
+	race := []inspect.Query{q}
+	for _, name := range workflowQueues {
+		race = slices.Insert(race, r.Weighted(1, 3), inspect.Query{Kind: inspect.QueryRedrive, Topic: name, Max: 100})
+	}
+	for _, q := range race {
+		n.Query(q)
+	}
+	k.hasRival, k.tree = true, nil
 }
 
 // signal sends a signal once or twice. Its value is its id.
@@ -164,7 +196,7 @@ func (k *workflowOperator) send() {
 
 func (k *workflowOperator) ask(n Node, q inspect.Query) {
 	k.tree, k.unsure = nil, k.unsure && n.Process().Pending() > 0
-	if q.Kind == inspect.QueryRetry && !q.Jobs.SkipFailed && !k.unsure {
+	if q.Kind == inspect.QueryRetry && !q.Jobs.SkipFailed && !k.unsure && !k.hasRival {
 		for _, j := range k.w.workflows.open {
 			if j.id(j.at) == q.Jobs.IDs[0] && j.end == wire.JobDead {
 				k.tree = j.deadTree()

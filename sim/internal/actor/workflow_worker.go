@@ -222,6 +222,10 @@ func (k *workflowWorker) onReceived(r *core.Received) {
 			k.w.Fail(PropertyChildOnce, "%s delivers the job %q, which nobody has published", queue, j.Value)
 			return
 		}
+		if !k.w.Quiesced && prng.New(k.spec.Seed).ForkN("step", j.Receipt.DeliveryID).Bool(int(k.spec.Int("fail_step"))) {
+			k.send(core.Input{Kind: core.InputReceipt, Receipt: &j.Receipt, Settle: core.SettleReject, StepBegan: true})
+			continue
+		}
 		k.run(j.Receipt, p.requests())
 	}
 }

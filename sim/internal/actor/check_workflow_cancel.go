@@ -1,0 +1,77 @@
+package actor
+
+// This file has the part of workflowWatch that judges cancels since version 7.
+
+import (
+	"github.com/mortarmq/mortarmq/node/machine"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+func cancelsWholeTrees(v machine.View) bool { return v.Settings().Version >= op.VersionSeventh }
+
+// inCancelledTree reports whether the cancel of an ancestor must reach a job.
+// isHeldUp says that a job between the two has not ended yet.
+func (j *workflowJob) inCancelledTree() (cancelled, isHeldUp bool) {
+	for ; j.spawner != nil && !j.cutOff; j = j.spawner {
+		if j.spawner.end == wire.JobCancelled && !j.spawner.cutOff {
+			return true, isHeldUp
+		}
+		isHeldUp = isHeldUp || j.spawner.end == wire.JobAny
+	}
+	return false, false
+}
+
+// mayBeSwept reports whether a cancel may have reached an ancestor. The model
+// does not see that of one whose dead letter was purged.
+func (j *workflowJob) mayBeSwept() bool {
+	for above := j.spawner; above != nil; above = above.spawner {
+		if !above.canGoOn() && above.end != wire.JobDone {
+			return true
+		}
+	}
+	return false
+}
+
+// loseState follows an op that may free the state of a job before its time. A
+// cancel is complete by then.
+func (j *workflowJob) loseState() {
+	j.cutOff = j.cutOff || !j.canGoOn() && j.end != wire.JobCancelled
+}
+
+// checkRedriven judges a Redrive that has stored a job.
+func (m *workflowWatch) checkRedriven(o *op.Op) {
+	j := m.jobs[o.Origin]
+	if j == nil || j.letter != o.Sequence { // the letter is from before a reset
+		return
+	}
+	cancelled, _ := j.inCancelledTree()
+	if m.judges(PropertyCancelFinal, "no redrive starts a member of a cancelled tree") && (cancelled || j.end == wire.JobCancelled) {
+		m.fail(PropertyCancelFinal, j, "it is a member of a cancelled tree, and a redrive starts it again")
+	}
+}
+
+// checkUncancelled judges a job that is living or dead after an op.
+func (m *workflowWatch) checkUncancelled(v machine.View, j *workflowJob, o *op.Op, res *machine.Result) {
+	view := j.view(v)
+	if !cancelsWholeTrees(v) || view.Cancelling || !m.judges(PropertyTreeCancelled, "a cancel reaches every member") {
+		return
+	}
+	if cancelled, isHeldUp := j.inCancelledTree(); cancelled && !isHeldUp && !isSweeping(v) {
+		m.fail(PropertyTreeCancelled, j, "it is %v, an ancestor is cancelled, and no sweep is due", view.State)
+	}
+	if o.Kind != op.KindCancel || res.Code != wire.CodeOK || len(j.steps) == 0 && !j.stepBegan {
+		return
+	}
+	for i := range o.Jobs() {
+		named := op.Origin{Group: o.Group, Partition: o.Partition, Sequence: o.JobAt(i)}
+		if named == j.first || named == j.at {
+			m.fail(PropertyTreeCancelled, j, "it has begun a step, and is %v after its cancel", view.State)
+		}
+	}
+}
+
+func isSweeping(v machine.View) bool {
+	due, planned := v.NextWorkflowSweep()
+	return planned && due == 0
+}
