@@ -6,11 +6,12 @@ import { createServer, type AddressInfo, type Socket } from "node:net";
 import { test, type TestContext } from "node:test";
 import { setImmediate as nextTurn } from "node:timers/promises";
 import { Client } from "mortarmq";
-import { newQueue, until } from "./helpers.js";
+import { broker, newQueue, until } from "./helpers.js";
 
 const stored = '{"items":[{"job":"é7","deduplicated":false}],"failed":0}';
 const size = Buffer.byteLength(stored);
-const sized = (header = "") => `HTTP/1.1 200 OK\r\n${header}Content-Length: ${size}\r\n\r\n${stored}`;
+const sized = (header = "") =>
+  `HTTP/1.1 200 OK\r\n${header}Content-Length: ${size}\r\n\r\n${stored}`;
 const chunked = "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n";
 
 /** Gives the first request this answer, byte by byte, and later ones a plain one. */
@@ -30,7 +31,10 @@ async function serve(t: TestContext, first: string, thenEnds = false) {
     server.close();
     for (const socket of seen.sockets) socket.destroy();
   });
-  return { seen, queue: new Client({ url: `127.0.0.1:${(server.address() as AddressInfo).port}` }).queue("jobs") };
+  return {
+    seen,
+    queue: new Client({ url: `127.0.0.1:${(server.address() as AddressInfo).port}` }).queue("jobs"),
+  };
 }
 
 for (const [name, answer, ends, requests, sockets] of [
@@ -71,4 +75,19 @@ test("requests pass node:http only while a mock or a tracer has replaced it", as
   const replaced = t.mock.method(http, "request");
   await queue.publish("b");
   assert.deepEqual([requests, replaced.mock.callCount()], [1, 1]);
+});
+
+test("fastTransport overrules the detection", async (t) => {
+  let requests = 0;
+  const count = () => requests++;
+  subscribe("http.client.request.start", count);
+  t.after(() => unsubscribe("http.client.request.start", count));
+  const { name } = newQueue();
+  await broker.client({ fastTransport: false }).queue(name).create();
+  assert.equal(requests, 1);
+  t.mock.method(http, "request");
+  await broker.client({ fastTransport: true }).queue(name).publish("a");
+  assert.equal(requests, 1);
+  // @ts-expect-error the text of a variable
+  assert.throws(() => new Client({ fastTransport: "false" }), /must be true or false/);
 });

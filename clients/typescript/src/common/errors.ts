@@ -1,0 +1,125 @@
+/** The base of all errors. The message is the broker's, if it has answered. */
+export class MortarMQError extends Error {
+  override name = "MortarMQError";
+  /** The broker's name for the error, such as `UNKNOWN_JOB`. */
+  readonly code: string;
+  /** Of HTTP. It is 0 if there was no answer for this call alone. */
+  readonly status: number;
+  /** Tells errors with one code apart, such as `job_ended`. */
+  declare reason?: string;
+
+  constructor(code: string, message: string, status = 0) {
+    super(message);
+    this.code = code;
+    this.status = status;
+  }
+}
+
+/** The request is malformed or too large. */
+export class InvalidError extends MortarMQError {
+  override name = "InvalidError";
+}
+
+/** The token is wrong or lacks a right, or TLS has failed. */
+export class AuthError extends MortarMQError {
+  override name = "AuthError";
+}
+
+/** There is no such queue, group, job or schedule. */
+export class NotFoundError extends MortarMQError {
+  override name = "NotFoundError";
+}
+
+/** The request does not fit the queue, the job or the broker's format, or a quota is used up. */
+export class ConflictError extends MortarMQError {
+  override name = "ConflictError";
+}
+
+/** No broker has served the request within the client's timeout. */
+export class UnavailableError extends MortarMQError {
+  override name = "UnavailableError";
+  /** The request may have had its effect. */
+  outcomeUnknown = this.message.includes("outcome is unknown");
+}
+
+/** An error as the broker writes it. */
+export interface WireError {
+  name: string;
+  message: string;
+  reason?: string;
+  outcome_unknown?: boolean;
+}
+
+/** Returns what tells errors with one name apart. Brokers up to 0.4.0 say it only in words. */
+function reasonOf({ name, message, reason }: WireError): string {
+  const mayBeOld = name === "METADATA_READ_ONLY" || name === "UNSUPPORTED_VERSION";
+  return reason ?? (mayBeOld && message.includes("format version") ? "format_version" : "");
+}
+
+// An item of a batch has no status, so the name decides. HTTP_* is from a proxy.
+const classes: [RegExp, typeof MortarMQError][] = [
+  [
+    /^(MALFORMED_PAYLOAD|INVALID_TOPIC|MUTATION_NOT_PACKABLE|MESSAGE_TOO_LARGE|HTTP_400|HTTP_413)$/,
+    InvalidError,
+  ],
+  [/^(AUTH_FAILED|NOT_AUTHENTICATED|NOT_PERMITTED|TLS|HTTP_401|HTTP_403)$/, AuthError],
+  [/^UNKNOWN_(TOPIC|PARTITION|GROUP|JOB|SCHEDULE)$/, NotFoundError],
+  [
+    /_MISMATCH$|^(STALE_OWNER|UNKNOWN_DELIVERY|JOB_CANCELLED|DLQ_PATH_OVERFLOW|QUOTA_EXCEEDED)$/,
+    ConflictError,
+  ],
+];
+
+/** Gives an error its class. Only an UnavailableError is worth a retry. */
+export function fromWire(wire: WireError, status = 0): MortarMQError {
+  const { name, message } = wire;
+  const transient = status === 0 || status === 408 || status === 429 || status >= 500;
+  let type =
+    classes.find(([names]) => names.test(name))?.[1] ??
+    (transient ? UnavailableError : MortarMQError);
+  if (status === 408) {
+    type = UnavailableError;
+  } else if (reasonOf(wire) === "format_version") {
+    type = ConflictError; // it shares its code with a failover, but lasts
+  }
+  const error = new type(name, message, status);
+  if (wire.reason) error.reason = wire.reason;
+  if (error instanceof UnavailableError && wire.outcome_unknown) error.outcomeUnknown = true;
+  return error;
+}
+
+/** Lets an error cross to another thread, where fromWire restores it. */
+export function toWire(error: unknown): WireError & { status: number } {
+  if (error instanceof MortarMQError) {
+    return { name: error.code, message: error.message, status: error.status };
+  }
+  return {
+    name: "INTERNAL",
+    message: (error instanceof Error && error.stack) || String(error),
+    status: 200,
+  };
+}
+
+/** Copies an error that arose in a callback, so that its stack shows the caller who awaits it. */
+export function withCallersStack(error: unknown): unknown {
+  if (!(error instanceof MortarMQError)) return error;
+  return Object.assign(
+    new (error.constructor as typeof MortarMQError)(error.code, error.message),
+    error,
+  );
+}
+
+/** Returns the error for an argument that is refused before it is sent. */
+export function invalid(message: string): InvalidError {
+  return new InvalidError("MALFORMED_PAYLOAD", message);
+}
+
+/** Copies an error as an outage. */
+export function unavailable(error: MortarMQError, outcomeUnknown: boolean): UnavailableError {
+  const { code, message, status, cause } = error;
+  return Object.assign(
+    new UnavailableError(code, message, status),
+    { outcomeUnknown },
+    cause === undefined ? {} : { cause },
+  );
+}
