@@ -25,9 +25,10 @@ from django.core.exceptions import ImproperlyConfigured
 from django.utils import timezone
 from django.utils.module_loading import autodiscover_modules
 
+from .._convert.hints import signature_of
 from .._errors import AuthError, InvalidError, NotFoundError
 from .._info import JobInfo
-from .._job import Decline, Reject, RetryLater
+from .._job import Decline, Reject, RetryLater, deciding_error
 from .._tasks.options import check_values
 from .._tasks.task import Task, sender_of
 from .._values import JSON, JobOptions, Priority, read_time, to_json
@@ -161,6 +162,7 @@ class _Attempt:
         """Return the job's result."""
         self._record["finished"] = _text(timezone.now())
         record = self._record | {"returned": base.normalize_json(returned)}
+        _check_keys(self.job.task, "result", record["returned"], Reject)
         kept = record
         if len(to_json(kept).encode()) > RESULT_BYTES_MAX:
             kept = record | {"args": [], "kwargs": {}}
@@ -176,9 +178,10 @@ class _Attempt:
         if sys.version_info >= (3, 11):
             error.add_note(f"(django.tasks: {path} in the attempt of {self._record['started']})")
 
-        is_free = isinstance(error, RetryLater) and not error.count_attempt
+        decision = deciding_error(error)
+        is_free = isinstance(decision, RetryLater) and not decision.count_attempt
         is_given_back = is_free or self.job.cancel_reason in ("shutdown", "lease lost")
-        if isinstance(error, Reject) or (self.job.is_last_attempt and not is_given_back):
+        if isinstance(decision, Reject) or (self.job.is_last_attempt and not is_given_back):
             self._record["error"] = {"exception_class_path": path, "traceback": text}
             self._record["finished"] = _text(timezone.now())
             self._finish("FAILED")
@@ -189,9 +192,19 @@ class _Attempt:
         signals.task_finished.send_robust(type(result.task.get_backend()), task_result=result)
 
 
+def _check_keys(task: str, place: str, value: object, error: type[Exception]) -> None:
+    """Tell of a key such as 7, which Django's `normalize_json` lets pass."""
+    if isinstance(value, dict) and not all(isinstance(key, str) for key in value):
+        strictness = sender_of(_twins[task]).task.strictness
+        strictness.tell(place, "a key would arrive as str", "use text as keys", error=error)
+    elif isinstance(value, (dict, list)):
+        for part in value.values() if isinstance(value, dict) else value:
+            _check_keys(task, place, part, error)
+
+
 def _signature(task: Any) -> inspect.Signature:
     # A decorator may supply some arguments of the function that it wraps.
-    return inspect.signature(task.func, follow_wrapped=False)
+    return signature_of(task.func, follow_wrapped=False)
 
 
 def _run(**value: Any) -> JSON | None:
@@ -259,6 +272,7 @@ class Backend(BaseTaskBackend):
             "using": {"backend": self.alias, "priority": task.priority, "run_after": run_after},
             "enqueued": _text(timezone.now()),
         }
+        _check_keys(task.module_path, "arguments", [value["args"], value["kwargs"]], TypeError)
         twin = _twins[task.module_path].options(**self._job_options)
         at = read_time(run_after) if run_after else None
         twin = twin.options(queue=task.queue_name, priority=_priority(task.priority), at=at)
