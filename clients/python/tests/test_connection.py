@@ -260,6 +260,21 @@ def test_old_broker(mortarmq_broker: Broker) -> None:
                 call()
 
 
+def test_broker_without_step_began(mortarmq_broker: Broker) -> None:
+    """Goal: when 0.5.0 refuses that field, the nack is sent again without it."""
+    message = 'unknown field "step_began"'
+    refusal = json.dumps({"code": "0003", "name": "MALFORMED_PAYLOAD", "message": message})
+    with proxy_to(mortarmq_broker.url) as proxy, Client(proxy.url) as client:
+        proxy.foreign = {"nack": (400, refusal.encode())}
+        client.queue("jobs").publish("x")
+
+        def nacks() -> list[bool]:
+            return [b"step_began" in body for body in proxy.bodies if b"ZeroDivision" in body]
+
+        with client.queue("jobs").worker(lambda job: job.step("divide", lambda: 1 / 0)):
+            until(lambda: nacks()[:2] == [True, False])
+
+
 def test_a_short_timeout_names_the_cause() -> None:
     """Goal: a publish that the broker holds does not end as if no broker had answered."""
     with Broker("--max-delayed", "1") as broker, Client(broker.url, timeout=4) as hasty:

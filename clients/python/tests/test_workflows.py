@@ -383,3 +383,29 @@ def test_testing_stops_at_waits(app: mortarmq.App, square: Any) -> None:
     assert current_job().step("in place", square, 2) == 4
     with pytest.raises(RuntimeError, match="needs a job"):
         approve()
+
+
+def test_after_a_death(
+    mortarmq_broker: Broker,
+    app: mortarmq.App,
+    square: mortarmq.Task[..., int],
+    caplog: pytest.LogCaptureFixture,
+) -> None:
+    """Goal: the first handle follows a retry, and the log says why a dead job is left alone."""
+
+    @app.task
+    def flow() -> None:
+        current_job().call("one", square, -1)
+
+    plain, job = square.publish(-1), flow.publish()
+    with app.worker():
+        assert (plain.wait().state, job.wait().state) == ("dead", "dead")
+    assert plain.cancel().state == "dead"
+    until(lambda: "mortarmq dlq purge parts" in caplog.text)
+    assert app.client.queue("parts").cancel_jobs(state="dead") == 0
+    until(lambda: "refused 2 of the jobs" in caplog.text)
+
+    assert app.client.queue("default").retry_jobs(state="dead", skip_failed=True) == 1
+    assert app.client.queue("parts").info().ready == 0
+    cancelled = job.cancel()
+    assert (cancelled.id, cancelled.state) == (job.info().current, "cancelled")

@@ -248,3 +248,16 @@ test("a strict task whose result or step a proxy refuses is dead, and has run on
     assert.match(error!, new RegExp(`${place}.* 413 `));
   }
 });
+
+test("a broker that does not know step_began still gets the failure of a step", async (t) => {
+  let nacks = 0;
+  const { queue } = await gate(
+    t,
+    ({ url }) =>
+      url!.endsWith("/nack") && ++nacks === 1 && malformed(400, 'unknown field "step_began"'),
+  );
+  const handle = await queue.publish("x");
+  work(t, queue, (job: Job) => job.step("charge", () => Promise.reject(new Reject("declined"))));
+  const { state, attempts, workflow } = await handle.wait();
+  assert.deepEqual([state, attempts, workflow], ["dead", 1, undefined]);
+});

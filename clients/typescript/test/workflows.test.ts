@@ -439,3 +439,28 @@ test("a step that the handler has left behind is reported", async () => {
   await assert.rejects(late(), /has ended/);
   assert.match(warnings.join(), /step "late": it is called after the handler has returned/);
 });
+
+test("the first handle follows a retry, and a dead job that is left alone is reported", async (t) => {
+  const { app, options, double, broken, start } = setUp(t, false);
+  const warn = t.mock.method(process, "emitWarning", () => {});
+  const lastWarning = () => String(warn.mock.calls.at(-1)?.arguments[0]);
+  const queue = app.client.queue(options.queue);
+  broken.add(1);
+  const plain = await double.publish({ n: 1 });
+  await plain.wait();
+  assert.equal((await plain.cancel()).state, "dead");
+  assert.match(lastWarning(), /mortarmq dlq purge/);
+  assert.equal(await queue.cancelJobs({ state: "dead" }), 0);
+  assert.match(lastWarning(), /refused 1 of the jobs/);
+
+  const handle = await start(async (job) => {
+    await job.call("one", double, { n: 1 });
+    await job.waitForSignal("never");
+  });
+  await handle.wait();
+  assert.equal(await queue.retryJobs({ state: "dead", task: "flow1", skipFailed: true }), 1);
+  const current = queue.job((await handle.info()).current!);
+  await until(async () => (await current.info()).waitsFor?.name === "never");
+  const { id, state } = await handle.cancel();
+  assert.deepEqual([id, state], [current.id, "cancelled"]);
+});

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 from collections.abc import AsyncIterator
 from functools import partial
 from typing import Any, Literal
@@ -11,6 +12,7 @@ from typing_extensions import Self, Unpack
 from ._durations import Duration, duration
 from ._errors import NotFoundError
 from ._info import JobInfo, QueueInfo, ScheduleInfo, State, StateOrSuspended
+from ._loop import note
 from ._queues.answers import read_job, read_queue, read_schedule
 from ._queues.connection import BaseClient, connection_of
 from ._queues.handles import AsyncJobHandle, JobRef, signal_body
@@ -134,15 +136,27 @@ class AsyncQueue:
         )
 
     async def retry_jobs(
-        self, *, state: State | None = None, key: str | None = None, task: str | None = None
+        self,
+        *,
+        state: State | None = None,
+        key: str | None = None,
+        task: str | None = None,
+        skip_failed: bool = False,
     ) -> int:
-        """Retry the jobs that state, key and task select. Return their number."""
-        return await self._change_jobs(
-            "POST", "/jobs/retry", {"state": state, "key": key, "task": task}
-        )
+        """Retry the jobs that state, key and task select. Return their number.
+
+        With `skip_failed`, dead workflows go on without their failed children.
+        """
+        query: JSON = {"state": state, "key": key, "task": task}
+        if skip_failed:
+            query["skip_failed"] = "true"
+        return await self._change_jobs("POST", "/jobs/retry", query)
 
     async def _change_jobs(self, method: str, tail: str, query: JSON) -> int:
         answer = await self._call(method, tail, query, patience=self._connection.backend().timeout)
+        if refused := answer.get("refused"):
+            text = "queue %s: refused %d of the jobs; the first is %s"
+            note(logging.WARNING, text, self.name, refused, answer["refusal"])
         return int(answer["changed"])
 
     async def create(

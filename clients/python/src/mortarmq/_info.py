@@ -56,13 +56,18 @@ class JobInfo:
         return self.raw.get("replaced_by")
 
     @property
+    def current(self) -> str | None:
+        """The id of the newest job that retries have made of it."""
+        return self.raw.get("current")
+
+    @property
     def dying(self) -> bool:
         """Whether it is out of attempts, and `blocked` until its dead letter is written."""
         return bool(self.raw.get("dying"))
 
     @property
     def warning(self) -> str | None:
-        """What the broker has to say about a retry, in the answer to one."""
+        """What the broker has to say about a cancel or a retry, in the answer to one."""
         return self.raw.get("warning")
 
     @property

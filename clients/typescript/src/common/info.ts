@@ -38,13 +38,15 @@ export interface JobInfo<T = unknown, R = unknown> {
   replacedBy?: string;
   /** It is out of attempts, and `blocked` until its dead letter is written. */
   dying?: boolean;
-  /** In the answer to a retry. */
+  /** In the answer to a cancel or a retry. */
   warning?: string;
   worker?: string;
   /** It is cancelled, and its worker has not stopped yet. */
   cancelling: boolean;
   /** The id of the job that a retry has made of a dead one. */
   successor?: string;
+  /** The id of the newest job that retries have made of it. */
+  current?: string;
   /** The id of its workflow, if it has steps or signals. */
   workflow?: string;
   /** It is a workflow that waits. Its state is `delayed`. */
@@ -87,6 +89,7 @@ export interface WireJob
       | "warning"
       | "worker"
       | "successor"
+      | "current"
       | "progress"
     > {
   max_attempts?: number;
@@ -149,6 +152,7 @@ export function decodeJob<T, R>(job: WireJob): JobInfo<T, R> {
     worker: job.worker,
     cancelling: job.cancelling ?? false,
     successor: job.successor,
+    current: job.current,
     workflow: job.workflow,
     suspended: job.suspended,
     waitsFor: job.waits_for,

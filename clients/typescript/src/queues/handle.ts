@@ -139,11 +139,14 @@ export class JobHandle<T = unknown, R = unknown> {
     action: string,
     query: Record<string, string> = {},
   ): Promise<JobInfo<T, R>> {
-    return decodeJob(
+    const job = decodeJob<T, R>(
       await this.#transport.call(method, jobPath(this.#address) + action, {
         expect: "job",
         query: { ...query, group: this.#address.group },
       }),
     );
+    // Few callers read the answer to a cancel or a retry.
+    if (job.warning) process.emitWarning(job.warning, "MortarMQWarning");
+    return job;
   }
 }

@@ -6,7 +6,7 @@ import { queuePath, type Transport } from "../transport/transport.js";
 import { Runner, type Handler } from "../worker/runner.js";
 import { Worker, type WorkerOptions } from "../worker/worker.js";
 import { BrokerStore, encodeSignal } from "../workflows/store.js";
-import { JobHandle } from "./handle.js";
+import { JobHandle, type RetryOptions } from "./handle.js";
 import { Publisher, publishOptions, toItem, type PublishOptions } from "./publisher.js";
 import { Schedules } from "./schedules.js";
 
@@ -197,22 +197,31 @@ export class Queue<T = unknown, R = unknown> {
 
   /** Cancels the jobs of a state, key or task, and counts them. */
   async cancelJobs(filter: JobFilter | SuspendedFilter): Promise<number> {
-    return (
-      await this.#transport.call<{ changed: number }>("DELETE", `${this.#path}/jobs`, {
-        expect: "changed",
-        query: { ...filter },
-      })
-    ).changed;
+    return this.#changeJobs("DELETE", "/jobs", filter);
   }
 
   /** Retries the jobs of a state, key or task, and counts them. */
-  async retryJobs(filter: JobFilter): Promise<number> {
-    return (
-      await this.#transport.call<{ changed: number }>("POST", `${this.#path}/jobs/retry`, {
-        expect: "changed",
-        query: { ...filter },
-      })
-    ).changed;
+  async retryJobs(filter: JobFilter & RetryOptions): Promise<number> {
+    const { skipFailed, ...selection } = { ...filter };
+    return this.#changeJobs("POST", "/jobs/retry", {
+      ...selection,
+      ...(skipFailed && { skip_failed: "true" }),
+    });
+  }
+
+  async #changeJobs(method: string, action: string, query: object): Promise<number> {
+    const { changed, refused, refusal } = await this.#transport.call<{
+      changed: number;
+      refused?: number;
+      refusal?: string;
+    }>(method, this.#path + action, { expect: "changed", query: { ...query } });
+    if (refused) {
+      process.emitWarning(
+        `refused ${refused} of the jobs; the first is ${refusal}`,
+        "MortarMQWarning",
+      );
+    }
+    return changed;
   }
 
   /** Creates the queue. One that exists stays as it is, and `ignored` names what differs. */

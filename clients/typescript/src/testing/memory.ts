@@ -75,6 +75,10 @@ export class MemoryStore implements Store {
     return [...this.#steps.values()].flatMap(({ jobs = [], told }) => (told ? [] : jobs));
   }
 
+  allChildren(): string[] {
+    return [...this.#steps.values()].flatMap(({ jobs = [] }) => jobs);
+  }
+
   skipFailed(): void {
     for (const step of this.#steps.values()) if (step.state === "failed") this.#decide(step, true);
   }

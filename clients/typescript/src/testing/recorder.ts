@@ -39,6 +39,7 @@ interface Entry {
   published: string;
   outcome?: Outcome;
   failures: number;
+  stepBegan?: boolean;
   /** The levels of parents above it. */
   depth: number;
   workflow?: MemoryStore;
@@ -224,6 +225,7 @@ export class Recorder {
       ]);
     });
     const { nack, result, suspended } = entry.outcome;
+    entry.stepBegan ||= nack?.step_began;
     // A new step has reset the failures of the delivery.
     entry.failures = delivery.failures + (nack ? 1 : 0);
     if (entry.workflow) job.steps = entry.workflow.values();
@@ -287,12 +289,16 @@ export class Recorder {
     return this.#wake();
   }
 
-  #cancel({ job, workflow }: Entry): void {
-    const isIdleWorkflow = job.state === "suspended" || (job.state === "dead" && workflow?.size);
-    if (!isWaiting(job) && !isIdleWorkflow) return;
-    job.state = "cancelled";
+  #cancel(entry: Entry): void {
+    const { job, workflow, stepBegan } = entry;
+    const isDeadWorkflow = job.state === "dead" && (stepBegan || workflow?.size);
+    if (isWaiting(job) || job.state === "suspended" || isDeadWorkflow) this.#cancelTree(entry);
+  }
+
+  #cancelTree({ job, workflow }: Entry): void {
+    if (job.state !== "running" && job.state !== "done") job.state = "cancelled";
     delete job.waitsFor;
-    for (const id of workflow?.openChildren() ?? []) this.#cancel(this.#find(id));
+    for (const id of workflow?.allChildren() ?? []) this.#cancelTree(this.#find(id));
   }
 
   #retry(entry: Entry, skipFailed: boolean): void {

@@ -43,7 +43,15 @@ export interface Outcome {
   needsResult?: boolean;
   /** The job waits as a workflow. Its receipt is void, so nothing is sent. */
   suspended?: true;
-  nack?: { text?: string; delay?: string; reject?: true; release?: true; decline?: true };
+  nack?: {
+    text?: string;
+    delay?: string;
+    reject?: true;
+    release?: true;
+    decline?: true;
+    /** The job is a workflow, even if it has saved no step. */
+    step_began?: true;
+  };
 }
 
 /** From the Worker. It sends one outcome for each job, and `end` after the last. */
@@ -559,6 +567,9 @@ export class Leases implements Neighbour {
         });
         const rejection = { reject: true, text: resultRefused(error) } as const;
         again.push({ receipt: outcome.receipt, nack: outcome.needsResult ? rejection : undefined });
+      } else if (nack?.step_began && error.code === "MALFORMED_PAYLOAD") {
+        // A broker up to 0.5.0 does not know that field.
+        again.push({ receipt: outcome.receipt, nack: { ...nack, step_began: undefined } });
       } else if (nack?.text && isForeign(error)) {
         // The log has the whole error. The broker gets its ends, or else none of it.
         const text =

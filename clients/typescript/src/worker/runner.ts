@@ -238,6 +238,9 @@ export class Runner implements Executor {
     } catch (error) {
       outcome = { receipt, nack: this.#onFailure(delivery, run, error) };
     }
+    if (run.workflow?.stepBegan && outcome.nack && !outcome.nack.release) {
+      outcome.nack.step_began = true;
+    }
     run.isDone = !outcome.nack && !outcome.suspended;
     clearTimeout(timer);
     run.sendProgress();

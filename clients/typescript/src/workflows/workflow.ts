@@ -92,6 +92,8 @@ const runningStep = new AsyncLocalStorage<{ workflow: Workflow; name: string }>(
 export class Workflow implements Calls {
   /** Resolves when the wait that is under way has its answer. */
   pendingWait: Promise<void> | undefined;
+  /** The handler has begun a step, a child or a wait in this run. */
+  stepBegan = false;
   readonly #delivery: Delivery;
   readonly #strictness: Strictness;
   /** A task that is called in place has neither. */
@@ -282,6 +284,7 @@ export class Workflow implements Calls {
       if (kind !== "step" && !this.#store) {
         throw invalid(`"${name}" needs a job: publish the task, or use app.testing()`);
       }
+      this.stepBegan = true;
       this.#names.add(name);
       this.#unfinished.add(name);
       try {

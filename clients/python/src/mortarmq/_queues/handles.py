@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import functools
 import json
+import logging
 import os
 from collections.abc import Callable, Coroutine, Generator
 from typing import Any, Concatenate, NamedTuple, ParamSpec, TypeVar
@@ -11,7 +12,7 @@ from typing import Any, Concatenate, NamedTuple, ParamSpec, TypeVar
 from .._durations import Duration, any_seconds
 from .._errors import AuthError, JobFailedError
 from .._info import JobInfo
-from .._loop import block_on, on_io_loop
+from .._loop import block_on, note, on_io_loop
 from .._strict import Strictness
 from .._transport.http import segment
 from .._values import JSON, Value
@@ -75,7 +76,10 @@ class AsyncJobHandle:
         return self.id
 
     async def _call(self, method: str, tail: str = "", *args: Any) -> JobInfo:
-        return read_job(await self._request(method, tail, *args))
+        info = read_job(await self._request(method, tail, *args))
+        if info.warning:  # few callers read the answer to a cancel or a retry
+            note(logging.WARNING, "queue %s: %s", self._job.queue, info.warning)
+        return info
 
     async def _request(self, method: str, tail: str, *args: Any) -> JSON:
         path = "/jobs" + segment(self._known_id()) + tail
@@ -105,7 +109,10 @@ class AsyncJobHandle:
         return info.result or Value(b"")
 
     async def cancel(self) -> JobInfo:
-        """End the job if it waits, and tell its handler if it runs."""
+        """End the job if it waits, and tell its handler if it runs.
+
+        A workflow is cancelled with all jobs below it, also if it is dead or was retried.
+        """
         return await self._call("DELETE")
 
     async def retry(self, *, skip_failed: bool = False) -> JobInfo:

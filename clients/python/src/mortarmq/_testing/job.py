@@ -19,7 +19,7 @@ from .._registry import Registry
 from .._values import JSON, read_bytes, read_headers, read_text, read_time
 from .._worker.runner import RESULT_BYTES_MAX
 from .._workflows import strays
-from .._workflows.job import Ending, Job, running_job
+from .._workflows.job import Ending, Job, running_job, workflow_of
 from .steps import RecordedSteps
 
 _numbers = itertools.count(1)
@@ -93,15 +93,20 @@ class FakeJob(RecordedJob):
         self.workflow = self._steps
         self.is_woken = False
         self._failures = 0
+        self._step_began = False
 
     def has_ended(self) -> bool:
         return self.state in ("done", "dead", "cancelled")
 
     def cancel(self) -> None:
-        if self.waits() or (self.state in ("suspended", "dead") and self._steps.steps):
+        if self.waits() or (self.state in ("suspended", "dead") and self._step_began):
+            self.cancel_tree()
+
+    def cancel_tree(self) -> None:
+        if self.state not in ("running", "done"):
             self.state = "cancelled"
-            for child in itertools.chain(*self._steps.children.values()):
-                child.cancel()
+        for child in itertools.chain(*self._steps.children.values()):
+            child.cancel_tree()
 
     def waits(self) -> bool:
         return self.state in ("ready", "delayed", "retrying")
@@ -156,6 +161,7 @@ class FakeJob(RecordedJob):
             self._failures = job.failures
             self.state = "suspended" if job.suspended else "done"
         finally:
+            self._step_began |= workflow_of(job) is not None
             strays.running.discard(held)
             running_job.reset(token)
 

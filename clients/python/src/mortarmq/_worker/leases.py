@@ -557,6 +557,9 @@ class Leases:
             # The end of a traceback names the exception.
             self._set_outcome(lease, replace(nack, text=nack.text[len(nack.text) // 2 + 1 :]))
             return True
+        if nack and nack.step_began and error.code in _TOO_OLD:
+            self._set_outcome(lease, replace(nack, step_began=False))
+            return True
         if nack and nack.decline and error.code in _TOO_OLD:
             self._set_outcome(lease, replace(_POSTPONE, text=nack.text))
             return True

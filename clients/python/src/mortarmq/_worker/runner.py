@@ -12,7 +12,7 @@ import sys
 import threading
 import traceback
 from collections.abc import Awaitable, Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import cached_property, partial
 from typing import Protocol, TypeAlias
 
@@ -46,6 +46,8 @@ class Nack:
     decline: bool = False
     #: The broker has taken the job back already, so nothing is sent.
     suspended: bool = False
+    #: The job is a workflow, even if it has saved no step.
+    step_began: bool = False
 
 
 #: A nack, or an ack with or without a result.
@@ -141,9 +143,12 @@ def _outcome(run: _Run, value: object, error: BaseException | None = None) -> Ou
         if workflow.is_suspended:
             return SUSPENDED
     try:
-        return _succeeded(job, value) if error is None else _failed(job, error, run.timeout)
+        outcome = _succeeded(job, value) if error is None else _failed(job, error, run.timeout)
     except Reject as rejection:
-        return _failed(job, rejection)
+        outcome = _failed(job, rejection)
+    if workflow and isinstance(outcome, Nack) and not outcome.release:
+        return replace(outcome, step_began=True)
+    return outcome
 
 
 def _succeeded(job: HeldJob, value: object) -> Outcome:
