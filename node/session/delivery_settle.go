@@ -67,9 +67,7 @@ func (ds *deliveries) ack(r request, m *wire.Ack) {
 // renew executes PROGRESS and WORKING: the lease restarts. WORKING marks the
 // message as one that its member works on, until the delivery ends.
 func (ds *deliveries) renew(r request, i uint32, working bool) {
-	msg, gp := ds.at(i)
-	ending := msg.flags&msgEnding != 0
-	if msg.state != msgLeased || ending || gp.revokeConfirmed {
+	if !ds.isRenewable(i) {
 		r.refuse(wire.CodeUnknownDelivery, textNoDelivery)
 		return
 	}
@@ -78,6 +76,11 @@ func (ds *deliveries) renew(r request, i uint32, working bool) {
 		ds.markWorking(i)
 	}
 	r.ok()
+}
+
+func (ds *deliveries) isRenewable(i uint32) bool {
+	msg, gp := ds.at(i)
+	return msg.state == msgLeased && msg.flags&msgEnding == 0 && !gp.revokeConfirmed
 }
 
 // nack executes NACK.

@@ -38,7 +38,7 @@
 // that names the connection and the request. Answers are written in the order
 // of the requests, whatever the order of the outcomes. DECLARE, SUB and LEAVE
 // hold back the frames behind them until their outcome, so that these frames
-// see it.
+// see it. A renewal among them keeps its lease meanwhile (request_renewals.go).
 //
 // # The life of a subscription
 //

@@ -37,10 +37,19 @@ func TestLeaseAfterSlowDeal(t *testing.T) {
 	w.expectExpiry(true)
 }
 
-// Goal: an expiry waits for a renewal behind DECLAREs, also on another
-// connection, but not for ever.
+// Goal: a renewal keeps its lease behind any number of DECLAREs, also on
+// another connection. One with a wrong receipt delays the expiry only briefly.
 func TestRenewalBehindDeclares(t *testing.T) {
-	for declares, expires := range map[int]bool{10: false, 20: true} {
+	for _, c := range []struct {
+		declares int
+		spoil    func(*wire.Receipt)
+	}{
+		{10, nil}, {100, nil},
+		{20, func(r *wire.Receipt) { r.Cluster++ }},
+		{20, func(r *wire.Receipt) { r.GroupID++ }},
+		{20, func(r *wire.Receipt) { r.Partition++ }},
+		{20, func(r *wire.Receipt) { r.DeliveryID++ }},
+	} {
 		w, p := newCommitWorld(t, op.Configuration{})
 		w.publish("a")
 		w.receive(p, 1, 1, wire.FlagReceiveWait)
@@ -50,16 +59,26 @@ func TestRenewalBehindDeclares(t *testing.T) {
 		must(job.Decode(frames[slices.IndexFunc(frames, func(f wire.Frame) bool { return f.Op == wire.OpMsg })].Payload))
 
 		other := w.worker(2)
-		for i := range declares {
-			w.send(other, (&wire.Declare{Topic: []byte{'a' + byte(i)}}).Append(nil))
+		for range c.declares {
+			w.send(other, (&wire.Declare{Topic: []byte("other")}).Append(nil))
 		}
-		renewal := job.Receipt(wire.ClusterTag(w.s.conns.cluster)).Extend(2000)
+		receipt := job.Receipt(wire.ClusterTag(w.s.conns.cluster))
+		if c.spoil != nil {
+			c.spoil(&receipt)
+		}
+		renewal := receipt.Extend(2000)
 		w.send(other, renewal.Append(nil))
-		for range declares + 3 {
+		for range c.declares + 3 {
 			w.pass(400 * clock.Millisecond)
 			w.commit()
 		}
-		w.expectExpiry(expires)
+		expired := slices.ContainsFunc(w.proposed, func(o op.Op) bool { return o.Kind == op.KindExpire })
+		if expired != (c.spoil != nil) {
+			t.Fatalf("behind %d DECLAREs, with %+v, the lease has expired: %t", c.declares, receipt, expired)
+		}
+		if expired {
+			continue
+		}
 
 		w.proposed = nil
 		w.pass(2 * clock.Second)

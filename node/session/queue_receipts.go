@@ -52,12 +52,20 @@ func (rs *receipts) proposeFor(r request) {
 	}
 }
 
+// flagsOfExtend are those of which each makes an ACK with RECEIPT an extend.
+const flagsOfExtend = wire.FlagAckProgress | wire.FlagAckWorking | wire.FlagAckLease
+
+// leaseOf returns the lease that an extend asks for.
+func leaseOf(m *wire.Ack) uint32 {
+	if m.Flags&wire.FlagAckLease != 0 {
+		return m.LeaseMillis
+	}
+	return wire.LeaseOfGroup
+}
+
 // ack executes an ACK with RECEIPT: ack, or extend. progress may be nil.
 func (rs *receipts) ack(r request, m *wire.Ack, progress []byte) {
-	x, lease := m.Receipt(), wire.LeaseOfGroup
-	if m.Flags&wire.FlagAckLease != 0 {
-		lease = m.LeaseMillis
-	}
+	x, lease := m.Receipt(), leaseOf(m)
 	if !r.takesLease(lease) || !rs.admit(r, x) {
 		return
 	}
@@ -65,7 +73,7 @@ func (rs *receipts) ack(r request, m *wire.Ack, progress []byte) {
 	case m.Flags&wire.FlagAckPoll != 0:
 		rs.poll(r, m)
 		return
-	case m.Flags&(wire.FlagAckProgress|wire.FlagAckWorking|wire.FlagAckLease) == 0:
+	case m.Flags&flagsOfExtend == 0:
 		rs.prepare(op.KindAck, x)
 	case lease == 0: // the deadline passes now
 		rs.prepare(op.KindNack, x).Flags = op.FlagDelay
@@ -205,9 +213,14 @@ const deliveriesPerVisit = 8
 // refusesCancelled refuses to extend a cancelled job for a client that does not
 // know JOB_CANCELLED. It then stops the job as one that it has lost.
 func (rs *receipts) refusesCancelled(r request, x wire.Receipt) bool {
-	if r.c.asksFor(wire.FlagConnectJobs) || !rs.view.IsCancelled(op.GroupID(x.GroupID), op.DeliveryID(x.DeliveryID)) {
+	if !rs.hidesCancel(r.c, x) {
 		return false
 	}
 	r.refuse(wire.CodeUnknownDelivery, "the job is cancelled: stop working on it")
 	return true
+}
+
+// hidesCancel reports whether refusesCancelled would refuse.
+func (rs *receipts) hidesCancel(c *clientConn, x wire.Receipt) bool {
+	return !c.asksFor(wire.FlagConnectJobs) && rs.view.IsCancelled(op.GroupID(x.GroupID), op.DeliveryID(x.DeliveryID))
 }

@@ -49,9 +49,11 @@ func (r request) hasVersion(feature string, version uint8) bool {
 	return false
 }
 
+func isLease(millis uint32) bool { return millis <= wire.MaxLeaseMillis || millis == wire.LeaseOfGroup }
+
 // takesLease reports whether a lease is in range, or else refuses the request.
 func (r request) takesLease(millis uint32) bool {
-	if millis > wire.MaxLeaseMillis && millis != wire.LeaseOfGroup {
+	if !isLease(millis) {
 		r.refuse(wire.CodeMutationNotPackable, textLeaseMax)
 		return false
 	}

@@ -253,6 +253,7 @@ func (s *Sessions) EndTurn(now clock.Reading, out []net.Request) []net.Request {
 	if s.leader.leading {
 		s.proposeAgain()
 		s.shared.CoverOutage()
+		s.passRenewals()
 		s.wakeConfirmed()
 		s.shared.WakeDue()
 		s.topics.continueWakes()

@@ -7,7 +7,6 @@ import (
 	"github.com/mortarmq/mortarmq/client/core"
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/net"
-	"github.com/mortarmq/mortarmq/sim/internal/stage"
 	"github.com/mortarmq/mortarmq/sim/internal/waiver"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -33,9 +32,6 @@ type attemptWatch struct {
 	renewedAt map[wire.Receipt]clock.Instant
 	acksOwed  int           // ACKs of the connection that have no answer
 	fullAt    clock.Instant // when these were last as many as renewalsMax
-	// declares says when each unanswered DECLARE was sent. It has Never for a
-	// call, which holds nothing back.
-	declares []clock.Instant
 }
 
 // renewalsMax is at how many unanswered renewals the library repeats none
@@ -97,7 +93,7 @@ func (t *attemptWatch) observe(events []net.Event, out *core.Effects) {
 		switch e := &events[i]; {
 		case e.Kind == net.EventOpened && e.Conn&core.LookoutConn == 0:
 			t.conn, t.in, t.out = e.Conn, wire.FrameReader{}, wire.FrameReader{FromClient: true}
-			t.acksOwed, t.declares = 0, nil
+			t.acksOwed = 0
 		case e.Kind == net.EventBytes && e.Conn == t.conn:
 			eachFrame(&t.in, e.Data, t.onAnswer)
 		}
@@ -179,17 +175,11 @@ func (t *attemptWatch) onAnswer(f wire.Frame) {
 
 // onAnswerTo notes that the oldest request with an op is answered.
 func (t *attemptWatch) onAnswerTo(request wire.Op) {
-	switch {
-	case request == wire.OpAck:
+	if request == wire.OpAck {
 		if t.acksOwed >= renewalsMax {
 			t.fullAt = t.w.Now
 		}
 		t.acksOwed--
-	case request == wire.OpDeclare && len(t.declares) > 0:
-		if sent := t.declares[0]; sent != clock.Never {
-			t.life.health.Note(stage.Declaring, sent, t.w.Now)
-		}
-		t.declares = t.declares[1:]
 	}
 }
 
@@ -219,10 +209,6 @@ func (t *attemptWatch) onRequest(f wire.Frame) {
 		t.acksOwed++
 	}
 	switch {
-	case f.Op == wire.OpDeclare && wire.IsCall(f.Payload):
-		t.declares = append(t.declares, clock.Never)
-	case f.Op == wire.OpDeclare:
-		t.declares = append(t.declares, t.w.Now)
 	case f.Op == wire.OpSub && receive.Decode(f.Payload) == nil && receive.Flags&wire.FlagReceiveCancel == 0:
 		t.receives[receive.ID] = &sentReceive{conn: t.conn}
 	case f.Op == wire.OpAck && ack.Decode(f.Payload) == nil && ack.Flags&wire.FlagAckReceipt != 0:

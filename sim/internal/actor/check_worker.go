@@ -29,8 +29,6 @@ const (
 	reconnectMax = resendMax + 7*clock.Second
 	// safeLease is the shortest lease that a slow broker cannot use up.
 	safeLease = 2 * clock.Second
-	// heldFramesMax is how long an expiry waits for frames that are held back.
-	heldFramesMax = 5 * clock.Second
 
 	linkTrouble    = stage.Cut | stage.SlowLink
 	serviceTrouble = stage.Down | stage.SlowCommit | stage.SlowRead | stage.SlowRound
@@ -123,7 +121,7 @@ func (ww workerWatch) checkHonoured(x *run) {
 	}
 	isSlow := ww.isShort(x) && troubled(&w.Service, stage.Down|stage.SlowCommit, x.start.Add(-x.lease()), at) > 0
 	waived := w.Waived(PropertyJobKept, "the broker honours renewals", ww.w.IfQueuesLost(), ww.ifCutOff(x, at), ww.ifReadHung(x),
-		ww.ifResultMetDamage(x), ww.ifBehindDeclares(x), waiver.When(isSlow, "the lease is below 2 s, and the broker was slow"))
+		ww.ifResultMetDamage(x), waiver.When(isSlow, "the lease is below 2 s, and the broker was slow"))
 	if expired && !waived {
 		w.Note(PropertyJobKept, "client %d runs %v as delivery %x since %s and could reach the broker, and its lease expires at %s",
 			x.life.client, x.job, x.delivery, stage.FormatInstant(x.start), stage.FormatInstant(at))
@@ -150,7 +148,7 @@ func (ww workerWatch) ifLost(x *run, by clock.Instant) []waiver.Reason {
 	}
 	isSlow := ww.isShort(x) && troubled(&ww.w.Service, stage.SlowCommit, clock.Instant(from), by) > 0 && slices.ContainsFunc(ww.w.Rec.Jobs.Calls, tookLong)
 	return []waiver.Reason{
-		ww.w.IfQueuesLost(), ww.ifCutOff(x, by), ww.ifReadHung(x), ww.ifResultMetDamage(x), ww.ifBehindDeclares(x),
+		ww.w.IfQueuesLost(), ww.ifCutOff(x, by), ww.ifReadHung(x), ww.ifResultMetDamage(x),
 		waiver.When(isSlow, "a commit took longer than a lease below 2 s"),
 	}
 }
@@ -164,15 +162,6 @@ func (ww workerWatch) ifResultMetDamage(x *run) waiver.Reason {
 	_, expired := x.reader.queue.ExpiredAt[x.delivery]
 	damage := ww.w.faults.IfDamage()
 	return waiver.When(expired && damage != "" && slices.ContainsFunc(ww.w.Rec.Jobs.Calls, isRefusal), damage)
-}
-
-// ifBehindDeclares waives a check if the client's own DECLAREs, on a broker
-// with slow commits, held up its renewals for longer than an expiry waits
-// (delivery.md, "Leases in a queue").
-func (ww workerWatch) ifBehindDeclares(x *run) waiver.Reason {
-	at, expired := x.reader.queue.ExpiredAt[x.delivery]
-	held := expired && troubled(x.life.health, stage.Declaring, x.start, at) > ww.worldLease(x)*2/3+heldFramesMax
-	return waiver.When(held && troubled(&ww.w.Service, stage.SlowCommit, x.start, at) > 0, "renewals waited behind slow DECLAREs")
 }
 
 // worldLease returns how long a run's lease takes on the fastest broker.

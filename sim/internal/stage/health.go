@@ -30,7 +30,6 @@ const (
 	LowMemory
 	LowOutput
 	LowDueTimes
-	Declaring // a client waits for a DECLARE, and its later requests wait behind that
 
 	Scarce     = DiskError | LowSpace // writes may wait
 	Unreadable = DiskError | Damaged  // reads may fail
@@ -61,7 +60,6 @@ var troubles = [...]struct {
 	{"groups had used up their memory", clock.Second + Resume},
 	{"output had used up its memory", Resume},
 	{"max_delayed was used up", clock.Second + Resume},
-	{"a DECLARE was unanswered", 0},
 }
 
 // Health is the clock of healthy time of one machine. It records when the

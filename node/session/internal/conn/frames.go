@@ -137,7 +137,7 @@ func (c *Conn) EndResume() {
 	if rest := c.reader.Unread(); len(rest) > 0 && c.state == Ready {
 		c.pendingInput = rest
 	} else {
-		c.pool.held.Remove(c.slot) // it has caught up, so a further wait is a new one
+		c.endWait() // it has caught up, so a further wait is a new one
 	}
 	c.trackHold()
 	c.pool.input.limit(c)
@@ -160,8 +160,48 @@ func (p *Pool) HeldSince() clock.Instant { return p.held.Earliest() }
 func (c *Conn) trackHold() {
 	if c.state == Ready && c.WaitsForCommit() {
 		c.pool.held.Lower(c.slot, c.pool.now)
+		c.pool.previews.Lower(c.slot, c.pool.now.Add(previewPeriod))
 	} else if c.hold != holdTurn {
-		c.pool.held.Remove(c.slot)
+		c.endWait()
+	}
+}
+
+// endWait notes that no frames wait for a commit.
+func (c *Conn) endWait() {
+	c.pool.held.Remove(c.slot)
+	c.pool.previews.Remove(c.slot)
+}
+
+// previewPeriod is how often frames are previewed while they wait for a commit.
+// A usual commit is over long before.
+const previewPeriod = 500 * clock.Millisecond
+
+// previewFramesMax bounds the work of a preview. A client within the protocol's
+// limits has no more requests unanswered.
+const previewFramesMax = wire.MaxUnansweredRequests
+
+// NextToPreview returns a connection whose Preview is due. None asks for a
+// turn.
+func (p *Pool) NextToPreview() (slot uint32, ok bool) {
+	if slot, ok = p.previews.Due(p.now); ok {
+		p.previews.Lower(slot, p.now.Add(previewPeriod))
+	}
+	return slot, ok
+}
+
+// Preview yields the frames that are held back, borrowed. They are still
+// executed in their turn.
+func (c *Conn) Preview(yield func(wire.Frame) bool) {
+	if c.state != Ready || c.reader.Partial() > 0 {
+		return
+	}
+	reader := wire.FrameReader{FromClient: true}
+	reader.Feed(c.pendingInput)
+	for range previewFramesMax {
+		// A bad frame is refused in its turn.
+		if f, ok, _ := reader.Next(); !ok || !yield(f) {
+			return
+		}
 	}
 }
 
@@ -205,7 +245,7 @@ func (c *Conn) shouldPause() bool {
 func (c *Conn) dropInput() {
 	c.pendingInput = nil
 	c.reader = wire.FrameReader{}
-	c.pool.held.Remove(c.slot)
+	c.endWait()
 	c.pool.input.drop(c)
 	c.pool.admission.count(c)
 }

@@ -40,6 +40,7 @@ type Pool struct {
 	toFlush    []*Conn               // something is to be sent, closed or paused
 	toResume   container.FIFO[*Conn] // pending input may be read
 	held       container.Deadlines   // by slot: since when frames wait for a commit
+	previews   container.Deadlines   // by slot: when the owner looks at those frames next
 	turnedAway []net.ConnID          // new connections beyond MaxConnections
 	shutOut    []net.ConnID          // new connections of a node that stops
 

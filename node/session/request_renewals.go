@@ -1,0 +1,91 @@
+package session
+
+// This file lets renewals pass the requests that hold back their connection's
+// frames (queues.md, "The clock of leases"). Such a renewal keeps its lease for
+// as long as it waits. It is still executed and answered in its turn, so
+// nothing is refused here.
+
+import (
+	"github.com/mortarmq/mortarmq/node/access"
+	"github.com/mortarmq/mortarmq/node/machine"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/node/work"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// passRenewals looks for renewals among the frames that are held back, as far
+// as this turn may. An expiry waits for such frames long enough
+// (heldRenewalMax), and causes the turns for it.
+func (s *Sessions) passRenewals() {
+	for !s.stopping && !s.work.Full(work.Held) {
+		slot, ok := s.conns.pool.NextToPreview()
+		if !ok {
+			return
+		}
+		c := s.conns.slots.at(slot)
+		c.Update() // its user may have lost rights
+		s.passRenewalsOf(c)
+	}
+}
+
+// framesPerVisit is how many frames are previewed in the time of one visit.
+const framesPerVisit = 16
+
+func (s *Sessions) passRenewalsOf(c *clientConn) {
+	s.work.Step(work.Held, "renewals that are held back")
+	frames, seen := 0, map[uint64]bool{}
+	for f := range c.Preview {
+		frames++
+		var m wire.Ack
+		if f.Op != wire.OpAck || m.Decode(f.Payload) != nil || !isRenewal(&m) || seen[m.DeliveryID] {
+			continue
+		}
+		seen[m.DeliveryID] = true
+		if m.Flags&wire.FlagAckReceipt != 0 {
+			s.passExtend(c, &m)
+		} else {
+			s.passProgress(c, &m)
+		}
+	}
+	s.work.Visit(1 + frames/framesPerVisit)
+}
+
+func isRenewal(m *wire.Ack) bool {
+	if m.Flags&wire.FlagAckReceipt == 0 {
+		return m.Flags&(wire.FlagAckProgress|wire.FlagAckWorking) != 0
+	}
+	lease := leaseOf(m)
+	return m.Flags&flagsOfExtend != 0 && m.Flags&(wire.FlagAckPoll|wire.FlagAckResult) == 0 && lease != 0 && isLease(lease)
+}
+
+// passExtend extends the lease of a job once that is about to end. So it costs
+// no op without need, and never shortens a lease.
+func (s *Sessions) passExtend(c *clientConn, m *wire.Ack) {
+	x := m.Receipt()
+	g, _ := s.view.Group(op.GroupID(x.GroupID))
+	isOfGroup := x.Cluster == wire.ClusterTag(s.conns.cluster) && g.Shared && g.Topic == op.TopicID(x.TopicID) && x.Partition < g.Partitions
+	if !isOfGroup || !c.mayByID(access.Consume, g.Topic) || s.receipts.hidesCancel(c, x) {
+		return
+	}
+	d, ok := s.view.Delivery(g.ID, op.PartitionID(x.Partition), op.Sequence(x.Sequence))
+	isLeased := ok && d.Delivery == op.DeliveryID(x.DeliveryID) && d.State == machine.DeliveryOut
+	lease := s.shared.LeaseOf(g.ID, leaseOf(m))
+	if isLeased && d.Due <= s.broker.LogTime()+op.LogMillis(lease/3) {
+		s.receipts.prepare(op.KindExtend, x).DelayMillis = lease
+		s.propose(Ref{}) // if that is refused, the next preview tries again
+	}
+}
+
+// passProgress restarts the lease of a subscription's message.
+func (s *Sessions) passProgress(c *clientConn, m *wire.Ack) {
+	owner := c.member(m.SubscriptionID)
+	if owner == nil || owner.group == nil || int(m.Partition) >= len(owner.group.partitions) {
+		return
+	}
+	ds, gp := &s.deliveries, owner.group.partitions[m.Partition]
+	i := ds.find(gp, op.Sequence(m.Seq))
+	if gp.owner == owner && i != none && ds.messages.at(i).delivery == op.DeliveryID(m.DeliveryID) && ds.isRenewable(i) {
+		ds.renewLease(i)
+		owner.recordActivity()
+	}
+}
