@@ -27,6 +27,7 @@ func topicBody(t *inspect.TopicInfo) Topic {
 	body.Order = orderName(t.ByKey)
 	body.DeadLetterTopic = t.DeadLetterTopic
 	body.DeadLetters = t.DeadLetters
+	body.Disk = t.Disk
 	if t.Queue {
 		body.Backlog = new(api.Backlog(t.Counts))
 	}

@@ -4,6 +4,7 @@ import (
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
+	"github.com/mortarmq/mortarmq/wire/api"
 )
 
 // TopicInfo is a line of `topics list`. LastSeqs has one element per partition.
@@ -18,6 +19,7 @@ type TopicInfo struct {
 	Damaged, DeadLettersDamaged []DamageInfo
 	// Held has one element per partition, in the answer to QueryTopic.
 	Held []Held
+	Disk []api.DiskUse
 
 	DeadLetterTopic string
 	DeadLetters     uint64        // that are live in its .dlq topic
@@ -100,10 +102,40 @@ func (i *Inspector) answerTopics(q *Query, w *Wait, a *Answer) bool {
 
 func (i *Inspector) topicInfo(t machine.TopicView) TopicInfo {
 	info := i.queueInfo(t) // it counts the visits of the partitions
+	info.Disk = i.diskUse(t)
 	info.Damaged = i.source.Damage(t.ID)
 	info.DeadLettersDamaged = i.source.Damage(t.ID + 1)
 	for p := range t.Partitions {
 		info.LastSeqs = append(info.LastSeqs, uint64(i.view.LastSeq(t.ID, op.PartitionID(p))))
 	}
 	return info
+}
+
+// The settings that free each kind of data.
+var (
+	freeMessages    = []string{"retention_settled", "retention_ms", "retention_bytes"}
+	freeFinished    = []string{"keep_finished_ms"}
+	freeDeadLetters = []string{"dlq_retention_ms"}
+)
+
+// diskUse accounts for all segments of a topic and of its .dlq topic.
+func (i *Inspector) diskUse(t machine.TopicView) (uses []api.DiskUse) {
+	add := func(kind string, freedBy []string, id op.TopicID, first op.PartitionID, partitions uint16) {
+		use := api.DiskUse{Kind: kind, FreedBy: freedBy}
+		for p := range op.PartitionID(partitions) {
+			use.Bytes += uint64(i.source.StoredBytes(id, first+p))
+		}
+		if use.Bytes > 0 {
+			uses = append(uses, use)
+		}
+	}
+	if !t.IsTwin {
+		add("messages", freeMessages, t.ID, 0, t.Partitions)
+		add("results", freeFinished, t.ID, op.ResultsPartition, 1)
+		add("steps", freeFinished, t.ID, op.StepsPartition, 1)
+	}
+	dlq := t.ID.Source().Twin()
+	add("dead_letters", freeDeadLetters, dlq, 0, t.Partitions)
+	add("dead_letter_results", freeFinished, dlq, op.ResultsPartition, 1)
+	return uses
 }

@@ -39,10 +39,22 @@ type Topic struct {
 	DeadLetters     uint64   `json:"dead_letters"`
 	Backlog         *Backlog `json:"backlog,omitempty"`
 
+	// Disk has the kinds of data that take any space.
+	Disk []DiskUse `json:"disk,omitempty"`
+
 	// These are not in a list of topics.
 	Attributes map[string]string `json:"attributes,omitempty"`
 	Settings   []Setting         `json:"settings,omitempty"`
 	Items      []TopicPartition  `json:"items,omitempty"`
+}
+
+// DiskUse is the space that one kind of a topic's data takes on the leader.
+type DiskUse struct {
+	// Kind is messages, results, steps, dead_letters or dead_letter_results.
+	Kind  string `json:"kind"`
+	Bytes uint64 `json:"bytes"`
+	// FreedBy names the settings that bound it.
+	FreedBy []string `json:"freed_by"`
 }
 
 // TopicPartition is what a partition holds. FirstSeq is above LastSeq if that

@@ -1,0 +1,39 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"strings"
+
+	"github.com/mortarmq/mortarmq/client/admin"
+	"github.com/mortarmq/mortarmq/wire/api"
+)
+
+// topicsDisk prints a line for each kind of data of each topic.
+func topicsDisk(ctx context.Context, c *call, a *admin.Client) error {
+	topics, err := a.Topics(ctx)
+	if err != nil {
+		return err
+	}
+	type line struct {
+		topic string
+		api.DiskUse
+	}
+	var lines []line
+	for _, topic := range topics {
+		for _, use := range topic.Disk {
+			lines = append(lines, line{topic.Name, use})
+		}
+	}
+	if len(lines) == 0 && len(topics) > 0 {
+		c.notef("no topic takes space, or the broker is too old to tell")
+	}
+
+	slices.SortStableFunc(lines, func(a, b line) int { return cmp.Compare(b.Bytes, a.Bytes) })
+	t := c.table()
+	for _, l := range lines {
+		t.row(l.topic, l.Kind, l.Bytes, strings.Join(l.FreedBy, ","))
+	}
+	return t.print()
+}
