@@ -18,7 +18,7 @@ import (
 	"github.com/mortarmq/mortarmq/internal/testbroker"
 	"github.com/mortarmq/mortarmq/node/driver"
 	"github.com/mortarmq/mortarmq/node/inspect"
-	"github.com/mortarmq/mortarmq/node/internal/limits"
+	usage "github.com/mortarmq/mortarmq/node/internal/limits"
 	"github.com/mortarmq/mortarmq/node/op"
 )
 
@@ -137,7 +137,7 @@ func (b *broker) scrape() map[string]float64 {
 // Goal: a limit gets a warning from 80% on, and fails no probe.
 func TestLimitWarnings(t *testing.T) {
 	for used, want := range map[int]string{79: "[]", 80: "[80% of the limit l is used (80 of 100): at the limit, it refuses]"} {
-		body, ready := Readiness(&inspect.BrokerInfo{Serving: true, Limits: []limits.Use{limits.Of("l", used, 100, "it refuses")}})
+		body, ready := Readiness(&inspect.BrokerInfo{Serving: true, Limits: []usage.Use{usage.Of("l", used, 100, "it refuses")}})
 		if fmt.Sprint(body.Warnings) != want || !ready {
 			t.Errorf("at %d: %+v", used, body)
 		}
