@@ -368,7 +368,7 @@ func (m *Machine) configure(o *op.Op, res *Result) {
 	if changes {
 		t, _ := m.topics.find(res.TopicID)
 		m.snapshot.saveTopic(int(res.TopicID/2), t)
-		t.overrides = t.overrides.Changed(c.Settings)
+		m.changeOverrides(m.defaultGroup(t), &t.overrides, t.overrides.Changed(c.Settings))
 		m.topics.attributeBytes += len(attributes) - len(t.attributes)
 		t.attributes = attributes
 		if c.SetDeadLetterTopic {

@@ -213,7 +213,7 @@ func (v View) Affected() []AffectedJob { return workflowsOf(v.m).affected }
 // work.
 func (v View) NextWorkflowSweep() (op.LogMillis, bool) {
 	t := workflowsOf(v.m)
-	if t.urgent.Len()+t.closed.Len() > 0 {
+	if t.urgent.Len()+t.closed.Len()+t.replans.Len() > 0 {
 		return 0, true
 	}
 	due := min(firstDue(&t.dead), firstDue(&t.ended), firstDue(&t.expiring))

@@ -44,6 +44,7 @@ type workflowTable struct {
 	expiring table[progress] // the sealed sets with children that expire, by expiryKey
 
 	// These are of version 7.
+	replans table[sequenceRow]  // by laneID.key: where its walk goes on (workflow_keep.go)
 	notes   table[workflowNote] // by the first job
 	toldIDs table[toldID]       // by childRef
 
@@ -163,7 +164,7 @@ func (w *workflow) agendaKey() keyValue {
 }
 
 // progress is the child with which the cancel of a workflow, or the expiry of
-// a set, goes on.
+// a set, goes on. For an ended workflow, see endedNow.
 type progress struct {
 	index uint32
 	step  uint16
@@ -345,7 +346,9 @@ func (m *Machine) setWorkflowState(w *workflow, state WorkflowState) {
 		}
 		w.sweepAt = m.sweepTime(wait)
 	}
-	if state != WorkflowLiving {
+	if state == WorkflowEnded {
+		t.ended.Set(w.agendaKey(), m.endedNow())
+	} else if state != WorkflowLiving {
 		t.agenda(state).Set(w.agendaKey(), progress{})
 	}
 	t.put(w)
@@ -458,6 +461,8 @@ func (m *Machine) sweepRow(early bool) bool {
 		} else {
 			m.endWorkflow(&w, wire.JobForgotten)
 		}
+	case t.replans.Len() > 0:
+		m.replanNext()
 	case firstDue(&t.ended) <= m.retryTime() || early && t.ended.Len() > 0:
 		w, _ := t.firstOn(&t.ended)
 		if !early && t.isNeededForCancel(&w) {

@@ -386,7 +386,9 @@ func (l *workflowLog) randomOp(t *rapid.T) {
 	}
 
 	var o op.Op
-	switch n := pick(40); {
+	switch n := pick(41); {
+	case n == 40:
+		o = keepFor(names[pick(3)], uint64(1+pick(4))*testKeepMillis/4)
 	case n < 2 || l.cursor(g, 0).Unsettled == 0 && n < 20:
 		l.add(g)
 		return
