@@ -80,7 +80,8 @@ func (ds *deliveries) renew(r request, i uint32, working bool) {
 
 func (ds *deliveries) isRenewable(i uint32) bool {
 	msg, gp := ds.at(i)
-	return msg.state == msgLeased && msg.flags&msgEnding == 0 && !gp.revokeConfirmed
+	ending := msg.flags&msgEnding != 0
+	return msg.state == msgLeased && !ending && !gp.revokeConfirmed
 }
 
 // nack executes NACK.
