@@ -111,7 +111,7 @@ func commands() []command {
 			columns: columnList("task successes failures per_minute run_mean_ms run_p95_ms run_max_ms"),
 			details: "It counts attempts. A new leader begins at zero."},
 		{name: "jobs cancel", args: "QUEUE [JOB]", summary: "cancel a job, or all that --state, --key and --task select",
-			run: withAdmin(jobsCancel), flags: withNameFlag(jobsFlags("delayed, ready, blocked, running, retrying or suspended")),
+			run: withAdmin(jobsCancel), flags: withNameFlag(jobsFlags("delayed, ready, blocked, running, retrying, suspended, or dead for workflows")),
 			destructive: true, columns: changedJobColumns,
 			details: "With --state, --key or --task: changed.\nThe worker of a running job is told to stop it."},
 		{name: "jobs retry", args: "QUEUE [JOB]", summary: "run a delayed, retrying or dead job now, or all that --state, --key and --task select",
