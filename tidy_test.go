@@ -79,10 +79,13 @@ var rooms = []room{
 	{path: "node/internal/quorum", det: true},
 	{path: "node/internal/limits", det: true},
 	{path: "node/internal/joberror", det: true, may: []string{"wire"}},
+	{path: "node/internal/jobid", det: true, may: []string{"node/op", "wire"}},
 	{path: "node/internal/activity", det: true, may: []string{"internal/container", "node/op", "wire", "clock"}},
 	{path: "node/replica", det: true, may: []string{"node/internal/quorum", "node/op", "clock", "fault"}},
 	{path: "node/store", det: true, may: []string{"internal/container", "node/op", "node/format", "node/work", "disk", "clock", "fault"}},
-	{path: "node/machine", det: true, may: []string{"internal/container", "internal/joboption", "node/internal/limits", "node/op", "node/work", "wire", "fault"}},
+	{path: "node/machine", det: true, may: []string{
+		"internal/container", "internal/joboption", "node/internal/jobid", "node/internal/limits", "node/op", "node/work", "wire", "fault",
+	}},
 	{path: "node/access", det: true, may: []string{"wire", "fault"}},
 	{path: "node/internal/steps", det: true, may: []string{"node/format", "node/machine", "node/op", "wire", "wire/api", "clock"}},
 	{path: "node/session", det: true, may: []string{
@@ -97,11 +100,12 @@ var rooms = []room{
 		"internal/container", "node/op", "node/work", "node/format", "node/machine", "node/store/segment", "wire", "clock", "fault",
 	}},
 	{path: "node/internal/question", det: true, may: []string{
+		"node/internal/jobid",
 		"node/internal/activity", "node/internal/joberror", "node/internal/steps", "clock", "node/format", "node/machine", "node/op", "wire", "wire/api",
 	}},
 	{path: "node/inspect", det: true, may: []string{
 		"internal/joboption",
-		"node/internal/activity", "node/internal/limits", "node/internal/question", "node/internal/steps", "wire/api",
+		"node/internal/activity", "node/internal/jobid", "node/internal/limits", "node/internal/question", "node/internal/steps", "wire/api",
 		"node/internal/joberror", "node/access", "node/op", "node/work", "node/format", "node/machine", "node/session", "wire", "clock", "fault",
 	}},
 	{path: "node/internal/host", det: true, may: []string{"node/machine", "node/op", "node/replica", "node/session", "node/store", "clock", "fault", "wire"}},

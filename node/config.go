@@ -75,6 +75,7 @@ func (c *Config) setDefaults() {
 	s := &c.Settings
 	s.Version = cmp.Or(s.Version, format.Newest)
 	c.Store.FormatVersion = max(s.Version, format.OldestPinned)
+	c.Store.Draw = [8]byte(c.NewClusterID[:])
 	s.SegmentMaxBytes = uint32(cmp.Or(c.Store.SegmentMaxBytes, 64<<20)) &^ (format.SegmentMaxUnit - 1)
 	c.PendingBytesMax, c.Store.Coverage = cmp.Or(c.PendingBytesMax, replica.PendingBytesMax), c.Coverage
 	c.TopicIDs = cmp.Or(c.TopicIDs, wire.MaxTopicPairs)

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"encoding/binary"
 	"fmt"
 
 	"github.com/mortarmq/mortarmq/node/format"
@@ -39,6 +40,11 @@ func (n *Node) beginEpoch() {
 	n.retention.BeginEpoch()
 	n.scheduler.BeginEpoch()
 	n.sealing = sealing{}
+	id, _, _ := n.store.Known()
+	n.sessions.SetLineage(binary.BigEndian.Uint64(id.Lineage.Draw[:]))
+	if id.Lineage.Draw != [8]byte{} && n.config.single() && n.view.Settings().Version < format.VersionSeventh {
+		n.logf(LevelWarn, "this node was restored or shrunk, and may give new jobs the ids of lost ones: remove the key format_version to prevent that")
+	}
 	n.sessions.OnEpoch(n.now, n.epoch, true)
 }
 

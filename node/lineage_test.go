@@ -5,8 +5,12 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/node/backup"
+	"github.com/mortarmq/mortarmq/node/format"
+	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/node/store"
 	"github.com/mortarmq/mortarmq/sim/simdisk"
+	"github.com/mortarmq/mortarmq/wire"
 )
 
 // runAlone starts a node without peers, creates topics, and kills it. No other
@@ -157,4 +161,49 @@ func TestEmptyNodesBesideDamagedOne(t *testing.T) {
 		t.Error("a node serves")
 	}
 	c.want("catchup.switched", 0)
+}
+
+// Goal: a shrink draws a lineage, once, though its flag stays.
+func TestShrinkDrawsLineage(t *testing.T) {
+	c := newShrunk(t)
+	lineage := func() format.Lineage {
+		sb, err := format.DecodeSuperblock(c.nodes[0].disk.ReadFile(format.SuperblockName)[:format.SuperblockSlotSize], 0)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return sb.Lineage
+	}
+	drawn := lineage()
+	c.runAlone(0, "again")
+	if drawn == (format.Lineage{}) || lineage() != drawn {
+		t.Errorf("the lineage is %x, and then %x", drawn, lineage())
+	}
+}
+
+// Goal: two brokers on one backup know its jobs by their ids. Neither takes an
+// id or a receipt of the other for one of its own.
+func TestTwoRestoresShareNoID(t *testing.T) {
+	original, dir := newFlows(t, nil), t.TempDir()
+	survivor := original.newJob()
+	original.pass(10 * clock.Second)
+	(&backupSource{ask: original.ask}).take(t, dir)
+
+	var brokers [2]flows
+	var jobs [2]flowJob
+	for i := range brokers {
+		f := &brokers[i]
+		f.harness = restored(t, dir, backup.RestoreOptions{SameCluster: true}, original.node.machine.Digest())
+		f.pass(clock.Duration(i) * clock.Second)
+		f.login("all")
+		f.equal(f.finish(survivor, ""), wire.CodeOK)
+		jobs[i] = f.newJob()
+	}
+	for i := range brokers {
+		f, own, other := &brokers[i], jobs[i], jobs[1-i]
+		f.equal(own.id.Sequence, other.id.Sequence)
+		f.equal(f.about(inspect.QueryJob, survivor, inspect.JobQuery{}).Jobs[0].ID, survivor.id)
+		f.equal(f.about(inspect.QueryCancel, other, inspect.JobQuery{}).Code, wire.CodeUnknownJob)
+		f.finish(other, "")
+		f.equal(f.about(inspect.QueryJob, own, inspect.JobQuery{}).Jobs[0].State, wire.JobRunning)
+	}
 }

@@ -266,11 +266,12 @@ func awaitBackups(w *world) bool {
 // single node that runs on it. They have their own clock, and the world is
 // paused meanwhile.
 type restored struct {
-	of      *backupRun
+	of      *backupRun // nil for the copy of a directory
 	disk    *simdisk.Disk
 	process *node.Node
 	now     clock.Reading
 	out     node.Effects
+	history otherHistory
 }
 
 // logPosition is the position of a message in a log.
@@ -307,7 +308,7 @@ func (r *restored) write(name string, data []byte) {
 
 // start finishes the directory as `mortarmq restore --same-cluster` does,
 // verifies it, and runs the node until it has recovered.
-func (r *restored) start() (err error) {
+func (r *restored) start() error {
 	sb, slots, journalBytes := r.of.offer, make([]byte, format.SuperblockSize), r.of.w.Plan.Knob("journal_file_bytes")
 	sb.NodeID, sb.Clustered, sb.Learner, sb.Lineage, sb.JournalFirst, sb.JournalCurrent = 1, false, false, format.Lineage{}, 1, 0
 	sb.Put(slots, 0)
@@ -320,7 +321,15 @@ func (r *restored) start() (err error) {
 			return fmt.Errorf("it does not verify: %s", f.String())
 		}
 	}
-	if r.process, err = node.New(node.Config{NewClusterID: sb.ClusterID, Store: store.Options{NodeID: 1, JournalFileBytes: journalBytes}}); err != nil {
+	return r.run(r.of.w, store.Options{NodeID: 1})
+}
+
+// run starts a node on the disk, and runs it until it has recovered.
+func (r *restored) run(w *world, o store.Options) (err error) {
+	o.JournalFileBytes = w.Plan.Knob("journal_file_bytes")
+	r.history = otherHistory{w: w, node: r}
+	r.process, err = node.New(node.Config{NewClusterID: w.ClusterID, Store: o, OnApplied: r.history.opApplied})
+	if err != nil {
 		return err
 	}
 	return r.until(r.process.Following)
@@ -369,6 +378,9 @@ func (r *restored) check() error {
 	}
 	for i := 0; i < len(w.Plan.Topics) && err == nil; i++ {
 		err = r.compare(i, wanted)
+	}
+	if err == nil {
+		err = r.history.goOn()
 	}
 	return err
 }

@@ -359,7 +359,7 @@ func (m *jobModel) agrees(v machine.View, i int, got *machine.JobView) bool {
 // idOf returns the id of a job.
 func (m *jobModel) idOf(v machine.View, i int) wire.JobID {
 	g, _ := v.Group(m.group.id)
-	return wire.JobID{Tag: v.JobTag(g.Topic, wire.ClusterTag(m.w.ClusterID)), Partition: uint16(m.partition), Sequence: uint64(i + 1)}
+	return v.JobID(v.JobTag(g.Topic, wire.ClusterTag(m.w.ClusterID)), g.Topic, m.partition, op.Sequence(i+1))
 }
 
 // checkJob compares the fields of a lookup with the model.

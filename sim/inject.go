@@ -58,9 +58,10 @@ var injectors = withActorEvents(map[string]injector{
 	"old_copy":     onNodes(injectOldCopy),
 	"twin":         onNodes(injectTwin),
 
-	"set":    func(w *world, e *plan.Event) { w.settings.begin(e) },
-	"backup": startBackup,
-	"heal":   injectHeal,
+	"set":     func(w *world, e *plan.Event) { w.settings.begin(e) },
+	"backup":  startBackup,
+	"restore": onNodes(injectRestore),
+	"heal":    injectHeal,
 
 	"expect_counters": expectCounters,
 })

@@ -89,6 +89,7 @@ const (
 	PropertyRetention = "retention" // something was removed that had to stay
 	PropertySpace     = "space"     // data that retention may remove was kept
 	PropertyBackup    = "backup"    // a backup is not whole or lacks something, or its pin stays
+	PropertyJobID     = "job-id"    // an id names two jobs, or a restore has changed the id of a job
 
 	PropertyAgreement  = "agreement"      // two nodes applied different entries, or derived different states from the same ones
 	PropertyPromise    = "promise"        // a node voted, led or committed against a rule of replication

@@ -70,6 +70,7 @@ type world struct {
 	schedules scheduleWatch
 	actorLog  firstApplied
 	backups   backups
+	jobIDs    jobIDs
 	audit     audit
 	results   resultWatch
 	lookups   lookupWatch

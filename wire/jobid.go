@@ -9,7 +9,8 @@ import (
 )
 
 // JobTag tells a topic from every other one: from those that had its name or id
-// before, and from those of other clusters. It is never 0.
+// before, and from those of other clusters. It is never 0. In the id of a job
+// its lower half also tells apart the histories of that topic.
 type JobTag uint64
 
 const jobTagSize = 8

@@ -12,6 +12,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/internal/errorline"
 	"github.com/mortarmq/mortarmq/node/inspect"
+	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
@@ -127,29 +128,28 @@ func (h *handler) deadLetterSearch(w http.ResponseWriter, r *http.Request) {
 		d := &found.list[i]
 		item := api.DeadLetterMatch{DeadLetter: deadLetterBody(&d.DeadLetter, true, &large), Bytes: d.bytes}
 		if c != nil {
-			c.nameJobs(r.Context(), &s.page, d.Job, &item)
+			c.nameJobs(r.Context(), &s.page, &d.DeadLetter, &item)
 		}
 		body.Items = append(body.Items, item)
 	}
 	large.reply(w, body)
 }
 
-// nameJobs adds the ids of jobs to a dead letter that q has found. died is
-// its inspect.DeadLetter.Job.
-func (c *snapshot) nameJobs(ctx context.Context, q *inspect.Query, died wire.JobID, d *api.DeadLetterMatch) {
+// nameJobs adds the ids of jobs to the body of a dead letter that q has found.
+func (c *snapshot) nameJobs(ctx context.Context, q *inspect.Query, letter *inspect.DeadLetter, d *api.DeadLetterMatch) {
 	source := q.Topic
 	if q.Named {
 		source = d.SourceTopic
-		d.LetterJob = wire.JobID{Tag: c.jobTags[q.Topic], Partition: d.Partition, Sequence: uint64(d.Sequence)}.String()
+		d.LetterJob = letter.Salts.ID(c.jobTags[q.Topic], op.PartitionID(d.Partition), op.Sequence(d.Sequence)).String()
 	}
 	t, scope := c.topic(source), scopeOf(ctx)
 	if t == nil || scope != nil && !scope.Has(source) {
 		return
 	}
 	if q.Named {
-		d.Job = died.String()
+		d.Job = letter.Job.String()
 	} else if slices.ContainsFunc(t.Items, func(g api.GroupOverview) bool { return g.Group == d.Group && g.Kind != api.KindPartitioned }) {
-		d.Job = wire.JobID{Tag: c.jobTags[source], Partition: d.SourcePartition, Sequence: uint64(d.SourceSequence)}.String()
+		d.Job = letter.Salts.ID(c.jobTags[source], op.PartitionID(d.SourcePartition), op.Sequence(d.SourceSequence)).String()
 	}
 }
 

@@ -91,7 +91,7 @@ func jobBody(j *inspect.JobInfo, mayRead bool) api.Job {
 	b := api.Job{
 		ID: j.ID.String(), State: j.Reported().String(), Partition: j.ID.Partition, Sequence: Uint64(j.ID.Sequence),
 		Attempts: j.Attempts, Due: wall(j.DueAt), Ended: wall(j.EndedAt), Cancelling: j.Cancelling,
-		Successor: wire.JobID{Tag: j.ID.Tag, Partition: j.ID.Partition, Sequence: uint64(j.Successor)}.String(),
+		Successor: j.SuccessorID.String(),
 		Dying:     j.IsDying(), ReplacedBy: j.Replacement().String(),
 	}
 	b.Current = j.Current

@@ -7,7 +7,6 @@ import (
 
 	"github.com/mortarmq/mortarmq/node/internal/activity"
 	"github.com/mortarmq/mortarmq/node/internal/question"
-	"github.com/mortarmq/mortarmq/wire"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
 
@@ -38,7 +37,7 @@ func (h *handler) finishedJobs(w http.ResponseWriter, r *http.Request) {
 	body := api.FinishedJobs{Items: []api.FinishedJob{}}
 	for i := range rows.Items {
 		j := &rows.Items[i]
-		id := wire.JobID{Tag: rows.Tag, Partition: uint16(j.Partition), Sequence: uint64(j.Sequence)}
+		id := rows.Salts.ID(rows.Tag, j.Partition, j.Sequence)
 		body.Items = append(body.Items, api.FinishedJob{
 			ID: id.String(), State: j.State.String(), Task: j.Task, Preview: j.Preview.String(), Worker: j.Worker,
 			Attempts: j.Attempt, Ended: timeOf(uint64(j.Ended)), WaitMs: j.WaitMillis, RunMs: j.Took.Millis(),

@@ -11,6 +11,8 @@ import (
 
 	"github.com/mortarmq/mortarmq/internal/sqsid"
 	"github.com/mortarmq/mortarmq/node/inspect"
+	"github.com/mortarmq/mortarmq/node/internal/jobid"
+	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
@@ -65,7 +67,7 @@ func (h *handler) findJobs(w http.ResponseWriter, r *http.Request) {
 // findID adds the job as each shared group of its topic has it.
 func (s *jobSearch) findID(topics []*api.TopicOverview, id wire.JobID) {
 	for _, t := range topics {
-		if s.snapshot.jobTags[t.Topic] != id.Tag {
+		if !jobid.IsOfTopic(s.snapshot.jobTags[t.Topic], id) {
 			continue
 		}
 		for _, g := range t.Items {
@@ -123,7 +125,7 @@ func (s *jobSearch) findMessageID(ctx context.Context, t *api.TopicOverview, fro
 		for i, r := range a.Records {
 			header := func(name string) string { return string(wire.Headers(r.Headers).Get(name)) }
 			if sqsid.Of(t.Topic, a.Partitions[i], uint64(r.Sequence), uint64(r.ProducerID), header) == want {
-				id := wire.JobID{Tag: s.snapshot.jobTags[t.Topic], Partition: a.Partitions[i], Sequence: uint64(r.Sequence)}
+				id := a.Salts.ID(s.snapshot.jobTags[t.Topic], op.PartitionID(a.Partitions[i]), r.Sequence)
 				s.body.Items = append(s.body.Items, api.FoundJob{Topic: t.Topic, Job: id.String()})
 				return nil
 			}

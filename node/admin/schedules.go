@@ -22,11 +22,11 @@ import (
 // nextTimesShown is how many times a schedule has in an answer.
 const nextTimesShown = 5
 
-func scheduleBody(tag wire.JobTag, s *machine.Schedule) api.Schedule {
+func scheduleBody(a *inspect.ScheduleAnswer, s *machine.Schedule) api.Schedule {
 	body := api.Schedule{Name: s.Name, ScheduleSpec: specBody(s.ScheduleSpec), Paused: s.Next == 0, Next: nextTimes(s), Counts: api.ScheduleCounts(s.Counts)}
 	body.Warnings = calendar.Warnings(s.Cron)
 	if last := s.LastJob; last.Sequence != 0 {
-		body.LastJob = &api.ScheduledJob{Job: scheduledJobID(tag, last), Time: timeOf(last.Time)}
+		body.LastJob = &api.ScheduledJob{Job: scheduledJobID(a, last), Time: timeOf(last.Time)}
 	}
 	return body
 }
@@ -64,7 +64,7 @@ func (h *handler) schedules(w http.ResponseWriter, r *http.Request) {
 	}
 	body := api.Schedules{Items: []api.Schedule{}}
 	for _, s := range a.Schedules.Items {
-		body.Items = append(body.Items, scheduleBody(a.Schedules.JobTag, s))
+		body.Items = append(body.Items, scheduleBody(a.Schedules, s))
 		if a.Schedules.More {
 			body.Next = s.Name
 		}
@@ -107,7 +107,7 @@ func (h *handler) allSchedules(w http.ResponseWriter, r *http.Request) {
 			return
 		}
 		for _, s := range a.Schedules.Items {
-			item := api.QueueSchedule{Topic: t.Topic, Schedule: scheduleBody(a.Schedules.JobTag, s)}
+			item := api.QueueSchedule{Topic: t.Topic, Schedule: scheduleBody(a.Schedules, s)}
 			item.Content, item.Options = api.Content{}, api.Options{}
 			item.LastState = h.stateOf(r, t.Topic, item.LastJob)
 			body.Items = append(body.Items, item)
@@ -136,7 +136,7 @@ func (h *handler) stateOf(r *http.Request, queue string, job *api.ScheduledJob) 
 func (h *handler) schedule(w http.ResponseWriter, r *http.Request) {
 	q := inspect.Query{Kind: inspect.QuerySchedule, Topic: pathName(r), Schedule: &inspect.ScheduleQuery{Name: pathSegment(r, "schedule")}}
 	if a, ok := h.queryOrReply(w, r, q); ok {
-		reply(w, http.StatusOK, scheduleBody(a.Schedules.JobTag, a.Schedules.Items[0]))
+		reply(w, http.StatusOK, scheduleBody(a.Schedules, a.Schedules.Items[0]))
 	}
 }
 
@@ -162,7 +162,7 @@ func (h *handler) scheduleSet(w http.ResponseWriter, r *http.Request) {
 		f.reply(w)
 		return
 	}
-	body := api.ScheduleSet{Schedule: scheduleBody(a.JobTag, a.Items[0]), Created: a.Created}
+	body := api.ScheduleSet{Schedule: scheduleBody(a, a.Items[0]), Created: a.Created}
 	if warning := h.outdatedJobs(r, a); warning != "" {
 		body.Warnings = append(body.Warnings, warning)
 	}
@@ -177,7 +177,7 @@ func (h *handler) outdatedJobs(r *http.Request, changed *inspect.ScheduleAnswer)
 		if at.Sequence == 0 {
 			continue
 		}
-		id := wire.JobID{Tag: changed.JobTag, Partition: uint16(at.Partition), Sequence: uint64(at.Sequence)}
+		id := changed.Salts.ID(changed.JobTag, at.Partition, at.Sequence)
 		q := inspect.Query{Kind: inspect.QueryJob, Topic: pathName(r), Jobs: &inspect.JobQuery{IDs: []wire.JobID{id}}}
 		// The change is made, so a failure here only costs the warning.
 		if a, f := h.query(r.Context(), q, queryTimeout); f == nil && isOutdated(&a.Jobs[0], changed.Items[0]) {
@@ -218,7 +218,7 @@ func (h *handler) scheduleSwitch(action op.ScheduleAction) http.HandlerFunc {
 			f.reply(w)
 			return
 		}
-		reply(w, http.StatusOK, scheduleBody(a.JobTag, a.Items[0]))
+		reply(w, http.StatusOK, scheduleBody(a, a.Items[0]))
 	}
 }
 
@@ -228,11 +228,11 @@ func (h *handler) scheduleRun(w http.ResponseWriter, r *http.Request) {
 		f.reply(w)
 		return
 	}
-	reply(w, http.StatusOK, api.ScheduleRun{Job: scheduledJobID(a.JobTag, a.Items[0].LastJob), Skipped: a.Skipped, Warning: h.outdatedJobs(r, a)})
+	reply(w, http.StatusOK, api.ScheduleRun{Job: scheduledJobID(a, a.Items[0].LastJob), Skipped: a.Skipped, Warning: h.outdatedJobs(r, a)})
 }
 
-func scheduledJobID(tag wire.JobTag, job machine.ScheduledJob) string {
-	return wire.JobID{Tag: tag, Partition: uint16(job.Partition), Sequence: uint64(job.Sequence)}.String()
+func scheduledJobID(a *inspect.ScheduleAnswer, job machine.ScheduledJob) string {
+	return a.Salts.ID(a.JobTag, job.Partition, job.Sequence).String()
 }
 
 // readSchedule checks the name in the path, and reads the schedule in the body.

@@ -10,7 +10,7 @@ import (
 // Lineage tells apart histories that have one cluster id (cluster.md, "From one
 // node to three"). It is zero for a single node, and for a cluster that began
 // with empty directories. But a backup that was restored under its old cluster
-// id has a Draw.
+// id has a Draw, and so has a node that a cluster has shrunk to.
 type Lineage struct {
 	// Origin names the state of the single node that the cluster grew from.
 	Origin [16]byte

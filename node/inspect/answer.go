@@ -2,6 +2,7 @@ package inspect
 
 import (
 	"github.com/mortarmq/mortarmq/node/format"
+	"github.com/mortarmq/mortarmq/node/internal/jobid"
 	"github.com/mortarmq/mortarmq/node/work"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -59,6 +60,7 @@ type Answer struct {
 	Workers    Workers
 
 	Records     []format.Record
+	Salts       *jobid.Salts // of the topic of Records
 	DeadLetters []DeadLetter
 	// Partitions is the partition of each of Records. Next is, per partition,
 	// the sequence to go on from; Until goes into the next QueryRedrive.

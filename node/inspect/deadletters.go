@@ -2,6 +2,7 @@ package inspect
 
 import (
 	"github.com/mortarmq/mortarmq/node/format"
+	"github.com/mortarmq/mortarmq/node/internal/jobid"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/session"
@@ -32,6 +33,8 @@ type DeadLetter struct {
 	Record      format.Record // Key and Value only if the query asked for them
 	// Job is set in a named topic, if the job that has died is still known.
 	Job wire.JobID
+	// Salts are those of the source topic, or in a named topic its own.
+	Salts *jobid.Salts
 }
 
 // has reports whether the query asked for dead letters in state s.
@@ -87,6 +90,10 @@ func (i *Inspector) answerDeadLetters(q *Query, w *Wait, a *Answer) bool {
 		a.Refuse(wire.CodeUnknownTopic, TextNoTopic)
 		return true
 	}
+	salts := i.view.Salts(t.ID)
+	if !q.Named {
+		salts = i.view.Salts(t.ID - 1)
+	}
 	queue, _ := i.view.DefaultGroup(t.Name)
 	limit := min(max(q.Max, 1), recordsMax)
 	valueBytes, visited := 0, 0
@@ -119,6 +126,7 @@ func (i *Inspector) answerDeadLetters(q *Query, w *Wait, a *Answer) bool {
 			}
 			valueBytes += contentSize(&rec)
 			d := makeDeadLetter(p, state, &rec, q.Values)
+			d.Salts = salts
 			if !t.IsTwin {
 				origin := d.readOrigin(&rec)
 				_, d.Redrivable = q.RedriveTarget(i.view, &origin)
@@ -159,7 +167,7 @@ func (i *Inspector) jobOfLetter(origin *Origin, t op.TopicID, p op.PartitionID, 
 	if l := j.Letter; l.Topic != t || l.Partition != p || l.Sequence != seq {
 		return wire.JobID{}
 	}
-	return wire.JobID{Tag: jobs.JobTag(g.Topic), Partition: uint16(origin.Partition), Sequence: uint64(origin.Sequence)}
+	return i.view.JobID(jobs.JobTag(g.Topic), g.Topic, origin.Partition, origin.Sequence)
 }
 
 // deadLetterState returns the state of a dead letter. In a named dead-letter

@@ -51,7 +51,7 @@ func (i *Inspector) reasonShared(t machine.TopicView, g machine.GroupView, x *Ex
 	}
 	hold, why := s.reason(t)
 	if jobs, ok := i.sessions.(jobSessions); ok && x.BlockedBy != 0 {
-		x.BlockingJob = wire.JobID{Tag: jobs.JobTag(t.ID), Partition: x.Partition, Sequence: x.BlockedBy}.String()
+		x.BlockingJob = i.view.JobID(jobs.JobTag(t.ID), t.ID, op.PartitionID(x.Partition), op.Sequence(x.BlockedBy)).String()
 	}
 	return hold, why + s.burstNote() + s.indexNote()
 }

@@ -15,7 +15,7 @@ func (i *Inspector) answerNamed(q *Query, g *JobGroup, a *Answer) {
 	retried := i.view.JobsRetried(g.ID, q.Jobs.Name, retriedMax)
 	for _, at := range append([]machine.JobPlace{jobs.Unstarted, jobs.Started}, retried...) {
 		if at.Sequence != 0 {
-			a.Jobs = append(a.Jobs, i.Job(g, wire.JobID{Tag: g.Tag, Partition: uint16(at.Partition), Sequence: uint64(at.Sequence)}))
+			a.Jobs = append(a.Jobs, i.Job(g, i.view.JobID(g.Tag, g.Topic, at.Partition, at.Sequence)))
 		}
 	}
 	if len(a.Jobs) == 0 {

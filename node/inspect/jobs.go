@@ -9,6 +9,7 @@ import (
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/internal/activity"
 	"github.com/mortarmq/mortarmq/node/internal/joberror"
+	"github.com/mortarmq/mortarmq/node/internal/jobid"
 	"github.com/mortarmq/mortarmq/node/internal/question"
 	"github.com/mortarmq/mortarmq/node/internal/steps"
 	"github.com/mortarmq/mortarmq/node/machine"
@@ -90,6 +91,9 @@ type JobInfo struct {
 	Progress       []byte           // of a running job; it should be JSON, and is read-only
 	Preview        activity.Preview // in a list
 
+	SuccessorID wire.JobID // its Sequence is 0 for none
+	replacement wire.JobID
+
 	// The names of steps in these come from records, so Brief leaves them out.
 	Workflow string // its id, if the job has one
 	Current  string // the last job that retries have made of it
@@ -114,7 +118,13 @@ type jobSessions interface {
 // JobGroup is the shared group of a query about jobs.
 type JobGroup struct {
 	machine.GroupView
-	Tag wire.JobTag
+	Tag  wire.JobTag // of its topic
+	view machine.View
+}
+
+// JobGroupOf returns a shared group as a JobGroup.
+func (i *Inspector) JobGroupOf(g machine.GroupView) JobGroup {
+	return JobGroup{g, i.sessions.(jobSessions).JobTag(g.Topic), i.view}
 }
 
 // Origin returns a job of the group as the machine names it.
@@ -124,7 +134,7 @@ func (g *JobGroup) Origin(id wire.JobID) op.Origin {
 
 // JobID is the inverse of Origin.
 func (g *JobGroup) JobID(job op.Origin) wire.JobID {
-	return wire.JobID{Tag: g.Tag, Partition: uint16(job.Partition), Sequence: uint64(job.Sequence)}
+	return g.view.JobID(g.Tag, g.Topic, job.Partition, job.Sequence)
 }
 
 // FindJobs returns the group of a query about jobs, and checks that its topic
@@ -149,7 +159,7 @@ func (i *Inspector) FindJobs(q *Query, refuse func(wire.Code, string)) (JobGroup
 	case !g.Shared:
 		refuse(wire.CodeGroupExistsMismatch, "the group is partitioned, and only a shared group has jobs")
 	default:
-		found := JobGroup{g, i.sessions.(jobSessions).JobTag(t.ID)}
+		found := i.JobGroupOf(g)
 		return found, i.hasJobs(&found, q.Jobs.IDs, refuse)
 	}
 	return JobGroup{}, false
@@ -157,12 +167,17 @@ func (i *Inspector) FindJobs(q *Query, refuse func(wire.Code, string)) (JobGroup
 
 func (i *Inspector) hasJobs(g *JobGroup, ids []wire.JobID, refuse func(wire.Code, string)) bool {
 	for _, id := range ids {
-		if id.Tag != g.Tag && !i.view.IsFirstID(g.ID, id) {
+		matches := i.view.Salts(g.Topic).Matches(g.Tag, id) || i.view.IsFirstID(g.ID, id)
+		if !matches && !jobid.IsOfTopic(g.Tag, id) {
 			refuse(wire.CodeUnknownJob, "this is the id of a job of another topic: of another name, deleted since, in another cluster, or from before a restore")
 			return false
 		}
 		if id.Partition >= g.Partitions || id.Sequence == 0 || op.Sequence(id.Sequence) > i.view.LastSeq(g.Topic, op.PartitionID(id.Partition)) {
 			refuse(wire.CodeUnknownJob, "the topic has never had this job")
+			return false
+		}
+		if !matches {
+			refuse(wire.CodeUnknownJob, "this job is of another history of the topic: it was lost in a restore or a shrink, or another broker has it")
 			return false
 		}
 	}
@@ -173,8 +188,13 @@ func (i *Inspector) hasJobs(g *JobGroup, ids []wire.JobID, refuse func(wire.Code
 func (i *Inspector) Job(g *JobGroup, id wire.JobID) JobInfo {
 	part, seq := op.PartitionID(id.Partition), op.Sequence(id.Sequence)
 	view, _ := i.view.Job(g.ID, part, seq, i.source.LogTime())
-	id.Tag = g.Tag // it may be from before a restore
+	salts := i.view.Salts(g.Topic)
+	if !salts.Matches(g.Tag, id) { // it is from before a restore
+		id = salts.ID(g.Tag, part, seq)
+	}
 	j := JobInfo{ID: id, JobView: view}
+	j.SuccessorID = salts.ID(g.Tag, part, view.Successor)
+	j.replacement = salts.ID(g.Tag, view.ReplacedBy.Partition, view.ReplacedBy.Sequence)
 	if name := i.view.JobName(g.ID, part, seq); !wire.IsScheduleJobName(name) {
 		j.Name = name
 	}
@@ -221,7 +241,7 @@ func (i *Inspector) addWorkflow(g *JobGroup, j *JobInfo) {
 	if p, ok := i.view.Parent(job); ok {
 		group, _ := i.view.Group(p.Job.Group)
 		t, _ := i.view.Topic(group.Topic)
-		parents := JobGroup{group, i.sessions.(jobSessions).JobTag(t.ID)}
+		parents := i.JobGroupOf(group)
 		j.Parent = &api.Parent{Queue: t.Name, Job: parents.JobID(p.Job).String(), Index: p.Index}
 	}
 }
@@ -251,9 +271,7 @@ func (i *Inspector) readStepNames(g *JobGroup, j *JobInfo) bool {
 
 // Replacement returns the job that has replaced this one. Its Sequence is 0 for
 // none.
-func (j *JobInfo) Replacement() wire.JobID {
-	return wire.JobID{Tag: j.ID.Tag, Partition: uint16(j.ReplacedBy.Partition), Sequence: uint64(j.ReplacedBy.Sequence)}
-}
+func (j *JobInfo) Replacement() wire.JobID { return j.replacement }
 
 // letterWait is how long a lookup or a page waits for a dead letter.
 const letterWait = 500 * clock.Millisecond
@@ -475,7 +493,7 @@ func (i *Inspector) listJob(q *Query, g *JobGroup, w *Wait, a *Answer) (goesOn, 
 		return true, false
 	}
 
-	j := i.Job(g, wire.JobID{Tag: g.Tag, Partition: uint16(at.Partition), Sequence: uint64(at.Sequence)})
+	j := i.Job(g, i.view.JobID(g.Tag, g.Topic, at.Partition, at.Sequence))
 	if !want.Brief || want.needsRecord() {
 		switch found := i.readJob(g, &j); {
 		case found == session.LookupPending:

@@ -1,6 +1,7 @@
 package inspect
 
 import (
+	"github.com/mortarmq/mortarmq/node/internal/jobid"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
@@ -26,6 +27,7 @@ type ScheduleQuery struct {
 // ScheduleAnswer has schedules of a queue.
 type ScheduleAnswer struct {
 	JobTag  wire.JobTag
+	Salts   *jobid.Salts
 	Items   []*machine.Schedule // by name; none after a delete
 	More    bool                // further ones follow
 	Created bool                // a set has made it
@@ -37,7 +39,7 @@ type ScheduleAnswer struct {
 
 // DescribeSchedule returns the answer with one schedule, or with nil none.
 func (i *Inspector) DescribeSchedule(topic op.TopicID, s *machine.Schedule) *ScheduleAnswer {
-	a := &ScheduleAnswer{JobTag: i.sessions.(jobSessions).JobTag(topic)}
+	a := &ScheduleAnswer{JobTag: i.sessions.(jobSessions).JobTag(topic), Salts: i.view.Salts(topic)}
 	if s != nil {
 		a.Items = append(a.Items, s)
 	}

@@ -51,6 +51,7 @@ func (i *Inspector) answerTail(q *Query, w *Wait, a *Answer) bool {
 		}
 		a.Next = append(a.Next, uint64(next))
 	}
+	a.Salts = i.view.Salts(t.ID)
 	i.view.Work().Visit(len(a.Records))
 	i.view.Work().Copy(a.Bytes)
 	if full && len(a.Records) == 0 {

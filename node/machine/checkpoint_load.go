@@ -7,6 +7,7 @@ import (
 	"math"
 	"slices"
 
+	"github.com/mortarmq/mortarmq/node/internal/jobid"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -63,7 +64,7 @@ func (m *Machine) LoadLogPiece(data []byte) error {
 				m.delays.credited = op.LogMillis(r.u64())
 			}
 			l.hasHeader = true
-		case tagPartition, tagTrimmed, tagGaps, tagManyGaps, tagPrioritized:
+		case tagPartition, tagTrimmed, tagGaps, tagManyGaps, tagPrioritized, tagSalted:
 			l.got[PieceLog][0]++
 			return l.partition(tag, r)
 		case tagDedupWindow, tagDedupWindowUser:
@@ -151,6 +152,10 @@ func (l *loader) partition(tag byte, r *reader) error {
 	var prioritized op.Sequence
 	var gaps op.Gaps
 	var f front
+	var salts jobid.Partition
+	if tag == tagSalted {
+		salts, tag = readSalts(r), r.u8()
+	}
 	if tag == tagPrioritized {
 		prioritized, tag = op.Sequence(r.u64()), r.u8()
 	}
@@ -189,6 +194,12 @@ func (l *loader) partition(tag byte, r *reader) error {
 	}
 	if !topics.loadGaps(key, gaps, f, part.last) {
 		return damaged("gaps of partition %d of topic %d", p, id)
+	}
+	if n := len(salts.Salts); n > 0 {
+		if salts.Salts[n-1].First > part.last {
+			return damaged("salts of partition %d of topic %d", p, id)
+		}
+		t.salts[dlq] = t.salts[dlq].With(p, salts)
 	}
 	if f != (front{}) {
 		topics.setFront(key, f)

@@ -146,8 +146,13 @@ func (m *Machine) appendHeader(b []byte) []byte {
 func (t *topicTable) appendPartition(b []byte, key partitionKey, p *partition) []byte {
 	b, at := beginRecord(b, tagPartition)
 	tagAt := at
+	if known := t.saltsOf(key.topic).Of(key.partition); len(known.Salts) > 0 {
+		b[tagAt] = tagSalted
+		b = append(appendSalts(b, known), tagPartition)
+		tagAt = len(b) - 1
+	}
 	if p.prioritized != 0 {
-		b[at] = tagPrioritized
+		b[tagAt] = tagPrioritized
 		b = append(putU64(b, uint64(p.prioritized)), tagPartition)
 		tagAt = len(b) - 1
 	}

@@ -21,7 +21,7 @@ const tagWorkflows byte = 130
 func (t *workflowTable) stored() []storedTable {
 	return []storedTable{
 		&t.lanes, &t.workflows, &t.firstJobs, &t.steps, &t.sets, &t.children, &t.links, &t.values, &t.urgent, &t.dead, &t.ended,
-		&t.expiring, &t.stamps, &t.eras, &t.notes, &t.toldIDs, &t.replans,
+		&t.expiring, &t.stamps, &t.eras, &t.notes, &t.toldIDs, &t.replans, &t.salts,
 	}
 }
 

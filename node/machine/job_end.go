@@ -42,6 +42,7 @@ func (m *Machine) endDeadJob(g *group, o *op.Op, a *Append, d death) {
 // endJobsByReset ends all jobs of a partition whose cursor was reset. Those
 // from its next on begin again.
 func (m *Machine) endJobsByReset(g *group, p op.PartitionID) {
+	m.keepLaneSalts(g, p)
 	workflowsOf(m).closeLane(g, p)
 	for _, t := range g.tables() {
 		if t.reset != nil {
@@ -54,6 +55,7 @@ func (m *Machine) endJobsByReset(g *group, p op.PartitionID) {
 // topic.
 func (m *Machine) endJobsByDeletion(g *group) {
 	for p := range op.PartitionID(g.partitions) {
+		m.keepLaneSalts(g, p)
 		workflowsOf(m).closeLane(g, p)
 	}
 	for _, t := range g.tables() {

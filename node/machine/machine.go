@@ -164,6 +164,7 @@ func (m *Machine) Apply(h *op.Header, o *op.Op, res *Result) {
 		m.applyMetadata(o, res)
 	}
 	if res.Append.Present && res.Append.Partition != op.ResultsPartition {
+		m.saltAppended(h, &res.Append)
 		m.indexAppended(o, &res.Append)
 		if len(o.Name) > 0 && o.Kind == op.KindPublish || o.Origin.Sequence != 0 {
 			m.setAsideAppended(o, &res.Append)

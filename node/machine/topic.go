@@ -5,6 +5,7 @@ import (
 	"hash/crc32"
 
 	"github.com/mortarmq/mortarmq/internal/container"
+	"github.com/mortarmq/mortarmq/node/internal/jobid"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -28,6 +29,7 @@ type topic struct {
 	partitions      [2]container.Paged[op.PartitionID, partition] // of source and dead-letter topic
 	fronts          [2]container.Paged[op.PartitionID, front]     // likewise
 	readers         [2][]op.GroupID                               // likewise
+	salts           [2]*jobid.Salts                               // likewise
 	sharedReaders   [2]int32                                      // how many of readers are shared groups
 }
 

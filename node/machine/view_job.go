@@ -5,7 +5,7 @@ import (
 	"github.com/mortarmq/mortarmq/wire"
 )
 
-// JobTag returns the part that the job ids of a topic have in common, or 0 if
+// JobTag returns the tag from which JobID makes the job ids of a topic, or 0 if
 // the topic has no shared group. cluster is the wire.ClusterTag.
 func (v View) JobTag(id op.TopicID, cluster uint64) wire.JobTag {
 	t, dlq := v.m.topics.find(id)

@@ -157,7 +157,7 @@ func (v View) Children(job op.Origin, step int, from uint32) iter.Seq[ChildView]
 		w, _ := v.workflow(job)
 		t, set := workflowsOf(v.m), stepRef{w.id, uint16(step)}
 		for key, c := range t.children.From(childRef{set, from}.key()) {
-			if as := refOf(key); as.stepRef != set || !yield(ChildView{as.index, v.origin(c.job()), c.state, c.reason, c.record, t.toldID(as, c)}) {
+			if as := refOf(key); as.stepRef != set || !yield(ChildView{as.index, v.origin(c.job()), c.state, c.reason, c.record, v.m.toldID(as, c)}) {
 				return
 			}
 		}

@@ -35,6 +35,7 @@ type workflowTable struct {
 	values    table[sequenceRow] // by valuesKey and the last record of a range: its first
 	stamps    table[stamp]       // one row, from the first step on
 	eras      table[era]         // by the last job of a lane before a restore
+	salts     table[saltRow]     // of closed lanes, by the last job with each
 
 	// The agendas have the workflows that a sweep must come to, by agendaKey.
 	urgent table[progress] // cancelling, or being freed
@@ -423,7 +424,7 @@ func (m *Machine) continueWorkflow(g *group, dead JobPlace, successor op.Sequenc
 	var name nameBuffer
 	m.noteFormerName(g, JobPlace{dead.Partition, successor}, g.ends(dead.Partition).deadName(dead.Sequence, &name))
 	if !m.reviveChild(job, successor) && m.cancelsWholeTrees() {
-		t.linkFirstJob(job, w.id)
+		m.linkFirstJob(job, w.id)
 	}
 }
 
@@ -500,6 +501,10 @@ func (m *Machine) sweepLane(id laneID) {
 	}
 	if seq := t.eras.nextJob(jobRef{lane: id}); seq != 0 {
 		t.eras.Delete(jobRef{id, seq}.key())
+		return
+	}
+	if seq := t.salts.nextJob(jobRef{lane: id}); seq != 0 {
+		t.salts.Delete(jobRef{id, seq}.key())
 		return
 	}
 	switch w, ok := t.find(jobRef{id, t.workflows.nextJob(jobRef{lane: id})}); {

@@ -342,13 +342,14 @@ func (m *Machine) reviveChild(job jobRef, successor op.Sequence) bool {
 
 // linkFirstJob keeps a redriven child in its tree though its outcome is final.
 // Its first job never ends again, and leads to each later one.
-func (t *workflowTable) linkFirstJob(dead, first jobRef) {
+func (m *Machine) linkFirstJob(dead, first jobRef) {
+	t := workflowsOf(m)
 	as, ok := t.childOf(dead)
 	if !ok || dead == first {
 		return
 	}
 	c, _ := t.children.Get(as.key())
-	t.keepToldID(as, c)
+	m.keepToldID(as, c)
 	c.seq = first.seq
 	t.children.Set(as.key(), c)
 	t.unlink(dead)
@@ -356,20 +357,21 @@ func (t *workflowTable) linkFirstJob(dead, first jobRef) {
 }
 
 // toldID returns the id in a child's outcome. It is zero until that is final.
-func (t *workflowTable) toldID(as childRef, c child) wire.JobID {
+func (m *Machine) toldID(as childRef, c child) wire.JobID {
+	t := workflowsOf(m)
 	if id, ok := t.toldIDs.Get(as.key()); ok {
 		return wire.JobID(id)
 	}
 	if s, _ := t.steps.Get(as.stepRef.key()); s.state != StepDone || c.lane == 0 {
 		return wire.JobID{}
 	}
-	return wire.JobID{Tag: t.firstTag(c.job()), Partition: uint16(t.lane(c.lane).partition), Sequence: uint64(c.seq)}
+	return m.idInLane(t.firstTag(c.job()), c.job())
 }
 
 // keepToldID comes before a change of the job in a child's row.
-func (t *workflowTable) keepToldID(as childRef, c child) {
-	if id := t.toldID(as, c); id.Sequence != 0 {
-		t.toldIDs.Set(as.key(), toldID(id))
+func (m *Machine) keepToldID(as childRef, c child) {
+	if id := m.toldID(as, c); id.Sequence != 0 {
+		workflowsOf(m).toldIDs.Set(as.key(), toldID(id))
 	}
 }
 
@@ -379,7 +381,7 @@ func (m *Machine) loseChild(job jobRef) {
 	as, _ := t.childOf(job)
 	c, _ := t.children.Get(as.key())
 	if m.settings.Version >= op.VersionSeventh {
-		t.keepToldID(as, c)
+		m.keepToldID(as, c)
 	}
 	c.lane, c.seq = 0, 0
 	t.children.Set(as.key(), c)

@@ -63,8 +63,8 @@ func (v View) WorkflowStamp(now op.LogMillis) (cluster, wall uint64, ok bool) {
 	return s.cluster, s.wall + uint64(v.m.retryTimeAt(now)-s.at), ok
 }
 
-// firstTag returns the tag under which a job was published, or 0 if that is not
-// known.
+// firstTag returns the tag that a job's topic had at its publish, or 0 if that
+// is not known.
 func (t *workflowTable) firstTag(job jobRef) wire.JobTag {
 	s, ok := t.stamps.Get(keyValue{})
 	if !ok || job.lane == 0 {
@@ -81,11 +81,12 @@ func (t *workflowTable) firstTag(job jobRef) wire.JobTag {
 // partitions that have had workflows know that.
 func (v View) IsFirstID(group op.GroupID, id wire.JobID) bool {
 	job := v.jobRef(op.Origin{Group: group, Partition: op.PartitionID(id.Partition), Sequence: op.Sequence(id.Sequence)})
-	return id.Tag != 0 && id.Tag == workflowsOf(v.m).firstTag(job)
+	t := workflowsOf(v.m)
+	return v.Salts(t.lane(job.lane).topic).Matches(t.firstTag(job), id)
 }
 
-// WorkflowID returns the workflow id of a job whose id has a tag today. It is
-// zero if the job has no workflow, and would begin one under its own id.
+// WorkflowID returns the workflow id of a job whose topic has a tag today. It
+// is zero if the job has no workflow, and would begin one under its own id.
 func (v View) WorkflowID(job op.Origin, tag wire.JobTag) wire.JobID {
 	first := v.jobRef(job)
 	if first.lane == 0 {
@@ -95,9 +96,9 @@ func (v View) WorkflowID(job op.Origin, tag wire.JobTag) wire.JobID {
 	if exists {
 		first = w.id
 	}
-	id := wire.JobID{Tag: cmp.Or(workflowsOf(v.m).firstTag(first), tag), Partition: uint16(job.Partition), Sequence: uint64(first.seq)}
-	if !exists && id.Tag == tag {
+	firstTag := cmp.Or(workflowsOf(v.m).firstTag(first), tag)
+	if !exists && firstTag == tag {
 		return wire.JobID{}
 	}
-	return id
+	return v.m.idInLane(firstTag, first)
 }

@@ -314,7 +314,7 @@ func TestWorkflowFailedChild(t *testing.T) {
 
 	l.must(l.answer(op.KindAck, l.start(l.redrive(children[1]))))
 	outcomes := slices.Collect(l.v.Children(parent, 0, 0))
-	told := wire.JobID{Tag: l.v.JobTag(l.topicOf(l.children), 0), Sequence: uint64(retried.Sequence)}
+	told := l.idOf(retried)
 	l.want("first", outcomes[0], ChildView{Job: retried, State: wire.JobDone, Record: result, ToldID: told})
 	l.want("second", outcomes[1].State, wire.JobDead)
 }

@@ -93,16 +93,18 @@ func (e *env) setContent(m *wire.Msg, c *clientConn, rec *format.Record) {
 		m.Flags |= wire.FlagMsgPriority
 		m.Priority = rec.Priority
 	}
+	var topicTag wire.JobTag
 	if m.Flags&wire.FlagMsgShared != 0 && c.asksFor(wire.FlagConnectJobs) {
 		m.Flags |= wire.FlagMsgJob
-		m.JobTag = c.jobTag(op.TopicID(m.TopicID))
+		topicTag = c.jobTag(op.TopicID(m.TopicID))
+		m.JobTag = e.view.JobID(topicTag, op.TopicID(m.TopicID), op.PartitionID(m.Partition), op.Sequence(m.Sequence)).Tag
 	}
 	if m.Flags&wire.FlagMsgShared != 0 && m.Failures != m.Attempt-1 && c.asksFor(wire.FlagConnectOptions) {
 		m.Flags |= wire.FlagMsgFailures
 	}
 	if m.Flags&wire.FlagMsgShared != 0 && c.asksFor(wire.FlagConnectOptions) {
 		job := op.Origin{Group: op.GroupID(m.SubscriptionID), Partition: op.PartitionID(m.Partition), Sequence: op.Sequence(m.Sequence)}
-		if id := e.view.WorkflowID(job, m.JobTag); id.Sequence != 0 {
+		if id := e.view.WorkflowID(job, topicTag); id.Sequence != 0 {
 			m.Flags |= wire.FlagMsgWorkflow
 			m.Workflow, m.WorkflowTag = id.Sequence, id.Tag
 		}

@@ -193,18 +193,19 @@ func (s *Sessions) onPublished(o *op.Op, res *machine.Result, ref Ref) {
 		if res.Deduplicated {
 			r.answer().ID = uint16(res.Partition)
 		}
-		r.answerPublished(res)
+		r.answerPublished(o.Topic, res)
 	}
 }
 
 // answerPublished answers a PUB with the outcome of its op. Every message takes
 // this path.
-func (r request) answerPublished(res *machine.Result) {
+func (r request) answerPublished(topic op.TopicID, res *machine.Result) {
 	if res.Code != wire.CodeOK {
 		r.refuse(res.Code, res.Message)
 		return
 	}
 	r.answer().setPublished(res.Sequence, res.LeaderEpoch, res.CommitSeq, res.Deduplicated)
+	r.answer().setJob(r.c.conns.view, topic)
 	r.decided()
 }
 

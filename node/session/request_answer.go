@@ -3,6 +3,7 @@ package session
 import (
 	"math"
 
+	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/session/internal/conn"
 	"github.com/mortarmq/mortarmq/wire"
@@ -52,6 +53,14 @@ func (a *answer) setPublished(seq op.Sequence, epoch op.Epoch, last op.Sequence,
 	a.C = uint64(last)
 	if deduplicated {
 		a.Flags |= flagDeduplicated
+	}
+}
+
+// setJob follows setPublished. It turns the topic's tag, which is in a.D
+// already, into that of the job.
+func (a *answer) setJob(v machine.View, topic op.TopicID) {
+	if a.D != 0 {
+		a.D = uint64(v.JobID(wire.JobTag(a.D), topic, op.PartitionID(a.ID), op.Sequence(a.A)).Tag)
 	}
 }
 
@@ -169,7 +178,7 @@ func (c *clientConn) appendCredit(b []byte, a *answer) []byte {
 	return r.AppendOK(b)
 }
 
-// JobTag returns the part that the job ids of a topic have in common, or 0 if
+// JobTag returns the tag from which the job ids of a topic are made, or 0 if
 // the topic has no shared group.
 func (s *Sessions) JobTag(topic op.TopicID) wire.JobTag { return s.conns.jobTag(topic) }
 

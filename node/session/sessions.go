@@ -34,6 +34,8 @@ type Sessions struct {
 
 	sharedFirst bool   // see serve
 	round       uint64 // the last confirmed one that wakeConfirmed has seen
+
+	firstDelivery uint64 // where each epoch begins to count its deliveries
 }
 
 // New returns sessions over m that lead no epoch yet. It panics on a
@@ -106,6 +108,11 @@ func (s *Sessions) OnEvent(now clock.Reading, ev *net.Event) {
 	}
 }
 
+// SetLineage takes the random part of the node's lineage, before OnEpoch. Two
+// histories may have the same epochs. So each counts its deliveries from
+// another number, and a receipt of one settles no job of the other.
+func (s *Sessions) SetLineage(draw uint64) { s.firstDelivery = draw % (idsMax / 2) }
+
 // OnEpoch is called when this node begins to lead an epoch, after its
 // EpochStart is applied, or when it ceases to lead. All volatile state is
 // rebuilt from the applied state. The node has called OnApplied with a refusal
@@ -123,6 +130,7 @@ func (s *Sessions) OnEpoch(now clock.Reading, epoch op.Epoch, leading bool) {
 		s.SetLeader(s.cfg.NodeID, epoch, s.cfg.AdvertisedAddr)
 		s.deadLetters.scanning = true
 		s.shared.BeginEpoch()
+		s.ids.deliveries = s.firstDelivery
 		if left := s.cfg.FirstEpochIDs; left > 0 && first {
 			s.ids.members = idsMax - left
 			s.ids.deliveries = idsMax - left

@@ -134,6 +134,7 @@ func (ts *topics) answerRepeat(r request, m *wire.Pub, part op.PartitionID) bool
 			}
 		}
 		r.answer().setPublished(d.Sequence, d.Epoch, ts.view.LastSeq(id, part), true)
+		r.answer().setJob(ts.view, id)
 		r.decided()
 		return true
 	case machine.VerdictExpired:

@@ -33,7 +33,7 @@ func (s *Store) converted(sb format.Superblock) format.Superblock {
 	case o.Membership == MembershipGrow && (!sb.Clustered || sb.Lineage.Growing()):
 		sb.Clustered, sb.NodeID, sb.Lineage = true, o.NodeID, format.NewLineage(sb.Promised, s.recoverer.hash)
 	case o.Membership == MembershipShrink && sb.Clustered:
-		sb.Clustered, sb.Learner, sb.Lineage = false, false, format.Lineage{}
+		sb.Clustered, sb.Learner, sb.Lineage = false, false, format.Lineage{Draw: o.Draw}
 	}
 	return sb
 }

@@ -1,6 +1,10 @@
 package plan
 
-import "github.com/mortarmq/mortarmq/sim/prng"
+import (
+	"slices"
+
+	"github.com/mortarmq/mortarmq/sim/prng"
+)
 
 var backupKind = &Kind{Name: "backup", About: Operator, draw: (*generator).backups,
 	What: "A backup is taken from the leader. If it completes, it is restored and compared.",
@@ -17,4 +21,30 @@ func (g *generator) backups(r *prng.Rand) {
 		g.add(r, g.anytime(r), "backup", num("chunk", pick(r, 5000, 40_000, 256<<10)),
 			num("gap", pick(r, 0, 5, 50, 400)*millisecond), num("vanish", pick(r, 0, 0, 0, 0, 1, 6)))
 	}
+}
+
+var restoreKind = &Kind{Name: "restore", About: Operator, Args: []Param{nodeParam},
+	What: "A copy of a node's directory runs alone and gets new jobs, as after a restore or a shrink. The original goes on."}
+
+// restoresPermille of the plans with jobs have restores.
+const restoresPermille = 300
+
+// addRestores adds restores to a plan that is complete. It has randomness of
+// its own.
+func addRestores(p *Plan) *Plan {
+	r := prng.New(p.Seed).Fork("restores")
+	hasJobs := slices.ContainsFunc(p.Events, func(e Event) bool { return e.Kind.Name == "jobs" || e.Kind.Name == "workflows" })
+	if !hasJobs || !r.Bool(restoresPermille) {
+		return p
+	}
+	g := generator{plan: p, rand: r, kinds: kinds}
+	for range 1 + r.Intn(3) {
+		node := "leader"
+		if p.Knob("nodes") > 1 && r.Bool(500) {
+			node = "follower"
+		}
+		g.add(r, g.anytime(r), "restore", word("node", nodeWords, node))
+	}
+	p.sort()
+	return p
 }

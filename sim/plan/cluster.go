@@ -79,7 +79,7 @@ func DrawCluster(seed uint64) *Plan {
 	}
 	p := draw(seed)
 	p.setKnob("election_timeout", timeout*millisecond)
-	return addHealing(pinToSixth(addWorkflows(addSchedules(addQueues(p)))))
+	return complete(p)
 }
 
 // drawMixed makes a plan for three nodes with every kind of event.

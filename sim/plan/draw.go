@@ -20,7 +20,16 @@ func Draw(seed uint64) *Plan {
 	}
 	stretch := pick(prng.New(seed).Fork("stretch"), 1, 2, 3)
 	alone := slices.DeleteFunc(slices.Clone(kinds), func(k *Kind) bool { return k.About == Cluster })
-	return addHealing(pinToSixth(addWorkflows(addSchedules(addQueues(draw(seed, stretch, alone))))))
+	return complete(draw(seed, stretch, alone))
+}
+
+// complete adds the parts of a plan that have randomness of their own. A new
+// part comes late, so that it changes the earlier ones of no seed.
+func complete(p *Plan) *Plan {
+	for _, add := range []func(*Plan) *Plan{addQueues, addSchedules, addWorkflows, pinToSixth, addRestores, addHealing} {
+		p = add(p)
+	}
+	return p
 }
 
 // draw makes the random plan of a seed from some kinds of events. Their order

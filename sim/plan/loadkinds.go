@@ -151,6 +151,7 @@ var operatorKinds = []*Kind{
 		What: "A group is deleted."},
 	setKind,
 	backupKind,
+	restoreKind,
 	{Name: "admin_queries", About: Operator, draw: (*generator).adminQueries,
 		What: "The admin side is asked for more than an answer may hold.",
 		Args: []Param{times("how many questions"),

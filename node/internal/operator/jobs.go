@@ -135,7 +135,7 @@ func (c *change) discardCommand(l machine.Letter) string {
 	if !isQueue {
 		return "mortarmq topics create " + shellWord(t.Name) + " --queue, and then this cancel again"
 	}
-	letters := inspect.JobGroup{GroupView: queue, Tag: c.node.Sessions().JobTag(t.ID)}
+	letters := c.node.Inspector().JobGroupOf(queue)
 	return fmt.Sprintf("mortarmq jobs cancel %s %v", shellWord(t.Name), letters.JobID(op.Origin{Group: queue.ID, Partition: l.Partition, Sequence: l.Sequence}))
 }
 

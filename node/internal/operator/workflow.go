@@ -187,7 +187,7 @@ func (c *change) visitChild(at *treePlace, step *machine.StepView) {
 
 	t, what := &c.jobs.tree, "its queue was reset or deleted"
 	if g, ok := c.view.Group(child.Job.Group); ok {
-		group := inspect.JobGroup{GroupView: g, Tag: c.node.Sessions().JobTag(g.Topic)}
+		group := c.node.Inspector().JobGroupOf(g)
 		id := group.JobID(child.Job)
 		if c.job(child.Job).LetterLive {
 			t.path = append(t.path, treePlace{group: group, id: id})

@@ -12,6 +12,7 @@ import (
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/internal/activity"
+	"github.com/mortarmq/mortarmq/node/internal/jobid"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
@@ -32,7 +33,7 @@ type State struct {
 	View  machine.View
 	Now   op.LogMillis
 	Group machine.GroupView
-	Tag   wire.JobTag // of the group's jobs
+	Tag   wire.JobTag // of the group's topic
 
 	Activity *activity.Board
 	Instant  clock.Instant // Now, on the clock of Activity
@@ -59,7 +60,7 @@ type State struct {
 
 // isOwn reports whether an id is of a partition of the group.
 func (s *State) isOwn(id wire.JobID) bool {
-	return id.Partition < s.Group.Partitions && (id.Tag == s.Tag || s.View.IsFirstID(s.Group.ID, id))
+	return id.Partition < s.Group.Partitions && (s.View.Salts(s.Group.Topic).Matches(s.Tag, id) || s.View.IsFirstID(s.Group.ID, id))
 }
 
 // idSize is what the id of a job takes of an answer, rounded up.
@@ -97,6 +98,7 @@ const rowSize = 768
 type Rows[T any] struct {
 	Items []T
 	Tag   wire.JobTag
+	Salts *jobid.Salts
 	At    clock.Instant
 }
 
@@ -106,7 +108,7 @@ func rowsOf[T any](s *State, items []T) Rows[T] {
 		s.TooLarge()
 		return Rows[T]{}
 	}
-	return Rows[T]{items, s.Tag, s.Instant}
+	return Rows[T]{items, s.Tag, s.View.Salts(s.Group.Topic), s.Instant}
 }
 
 // Tasks asks for the counts of the group's tasks.

@@ -172,7 +172,7 @@ func (q *Children) add(s *State, view *machine.ChildView) bool {
 	}
 	child := api.Child{Index: view.Index, State: cmp.Or(view.State.String(), api.ChildLiving)}
 	if g, ok := s.View.Group(view.Job.Group); ok {
-		child.Job = wire.JobID{Tag: s.TagOf(g.Topic), Partition: uint16(view.Job.Partition), Sequence: uint64(view.Job.Sequence)}.String()
+		child.Job = s.View.JobID(s.TagOf(g.Topic), g.Topic, view.Job.Partition, view.Job.Sequence).String()
 		if view.Record != 0 && !s.SeesResults(g.Topic) {
 			child.ResultWithheld, view.Record = !hasFailed, 0
 		}

@@ -31,7 +31,7 @@ type workflowWatch struct {
 // workflowJob is a job and its successors.
 type workflowJob struct {
 	queue     string
-	tag       wire.JobTag
+	ids       map[op.Origin]wire.JobID
 	first, at op.Origin
 	value     string
 	end       wire.JobState // JobAny while it lives
@@ -78,9 +78,7 @@ type workflowSignal struct {
 
 const noDeadline op.LogMillis = 1 << 62
 
-func (j *workflowJob) id(job op.Origin) wire.JobID {
-	return wire.JobID{Tag: j.tag, Partition: uint16(job.Partition), Sequence: uint64(job.Sequence)}
-}
+func (j *workflowJob) id(job op.Origin) wire.JobID { return j.ids[job] }
 
 func (j *workflowJob) canGoOn() bool { return j.end == wire.JobAny || j.end == wire.JobDead }
 
@@ -167,10 +165,15 @@ func (m *workflowWatch) job(v machine.View, at op.Origin) *workflowJob {
 	if t, _ := v.Topic(g.Topic); m.jobs[at] == nil && slices.Contains(workflowQueues[:], t.Name) {
 		// It may have failed before its first signal or step.
 		d, _ := v.Delivery(at.Group, at.Partition, at.Sequence)
-		m.jobs[at] = &workflowJob{queue: t.Name, tag: v.JobTag(t.ID, wire.ClusterTag(m.w.ClusterID)), first: at, at: at, failures: int(d.Charges)}
+		m.jobs[at] = &workflowJob{queue: t.Name, ids: map[op.Origin]wire.JobID{at: m.idOf(v, at)}, first: at, at: at, failures: int(d.Charges)}
 		m.open = append(m.open, m.jobs[at])
 	}
 	return m.jobs[at]
+}
+
+func (m *workflowWatch) idOf(v machine.View, job op.Origin) wire.JobID {
+	g, _ := v.Group(job.Group)
+	return v.JobID(v.JobTag(g.Topic, wire.ClusterTag(m.w.ClusterID)), g.Topic, job.Partition, job.Sequence)
 }
 
 func (m *workflowWatch) follow(v machine.View, o *op.Op, c *op.WorkflowChange, res *machine.Result) {
@@ -196,6 +199,7 @@ func (m *workflowWatch) follow(v machine.View, o *op.Op, c *op.WorkflowChange, r
 		if j := m.job(v, o.Origin); j != nil {
 			m.redrive(j, a.Sequence)
 			j.cutOff = j.cutOff || j.spawner != nil && !cancelsWholeTrees(v)
+			j.ids[j.at] = m.idOf(v, j.at)
 		}
 	case a.Present && o.Kind == op.KindPublish && !m.w.IsPlanned(a.Topic):
 		t, _ := v.Topic(a.Topic)

@@ -1,0 +1,166 @@
+package machine
+
+// This file adds, forgets and stores the salts of job ids (package jobid).
+// Since version 7.
+
+import (
+	"crypto/sha256"
+	"encoding/binary"
+	"slices"
+
+	"github.com/mortarmq/mortarmq/node/internal/jobid"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+const (
+	// saltsKept is how many salts a partition keeps though their jobs are gone.
+	saltsKept = 256
+	// saltsMax bounds the salts of a partition. Further epochs share the last.
+	saltsMax = 4096
+)
+
+// tagSalted is a record of the log file. It has whether salts were forgotten
+// (1), their number (2), then first sequence (8), epoch (4) and value (4) of
+// each, and then the tag and the content of any other record of a partition.
+const tagSalted byte = 210
+
+// Salts returns the salts of a topic's job ids.
+func (v View) Salts(id op.TopicID) *jobid.Salts { return v.m.topics.saltsOf(id) }
+
+// JobID returns the id of a job. tag is the JobTag of its topic.
+func (v View) JobID(tag wire.JobTag, topic op.TopicID, p op.PartitionID, seq op.Sequence) wire.JobID {
+	return v.Salts(topic).ID(tag, p, seq)
+}
+
+func (t *topicTable) saltsOf(id op.TopicID) *jobid.Salts {
+	pair, dlq := t.find(id)
+	if pair == nil {
+		return nil
+	}
+	return pair.salts[dlq]
+}
+
+// saltAppended begins a salt if a record is its partition's first job in this
+// epoch. The append has saved the partition for a checkpoint under way.
+func (m *Machine) saltAppended(h *op.Header, a *Append) {
+	t, dlq := m.topics.find(a.Topic)
+	if t.sharedReaders[dlq] == 0 || m.settings.Version < op.VersionSeventh {
+		return
+	}
+	known := t.salts[dlq].Of(a.Partition)
+	if n := len(known.Salts); n > 0 && known.Salts[n-1].Epoch == h.Epoch {
+		return
+	}
+	if len(known.Salts) >= saltsKept {
+		oldest := m.oldestWithID(t.readers[dlq], partitionKey{a.Topic, a.Partition})
+		for len(known.Salts) >= saltsKept && known.Salts[1].First <= oldest {
+			known.Salts = known.Salts[1:]
+			known.HasForgotten = true
+		}
+	}
+	if len(known.Salts) == saltsMax {
+		return
+	}
+
+	// Two histories may have the same epoch and entry number. But the header
+	// also covers the log before it, and the job's content and timestamp.
+	var header [op.HeaderSize]byte
+	h.Put(header[:])
+	sum := sha256.Sum256(header[:])
+	salt := jobid.Salt{First: a.Sequence, Epoch: h.Epoch, Value: binary.BigEndian.Uint32(sum[:])}
+	known.Salts = slices.Concat(known.Salts, []jobid.Salt{salt})
+	t.salts[dlq] = t.salts[dlq].With(a.Partition, known)
+}
+
+// oldestWithID returns the first job of a partition whose id a handler may yet
+// be told. Dead jobs, workflows and children outlive their records.
+func (m *Machine) oldestWithID(readers []op.GroupID, key partitionKey) op.Sequence {
+	oldest := m.View().FirstSeq(key.topic, key.partition)
+	t := workflowsOf(m)
+	m.work.Visit(len(readers) / entriesPerVisit)
+	for _, id := range readers {
+		g := m.groups.find(id)
+		if e := g.ends(key.partition); e != nil {
+			if dead, ok := e.runFrom(endDead, 0); ok {
+				oldest = min(oldest, dead.first)
+			}
+		}
+		lane := t.laneOf(g, key.partition)
+		if first := t.workflows.nextJob(jobRef{lane: lane}); first != 0 {
+			oldest = min(oldest, first)
+		}
+		if first := t.nextChild(jobRef{lane: lane}); first != 0 {
+			oldest = min(oldest, first)
+		}
+	}
+	return oldest
+}
+
+// saltRow is the salt of some jobs of a closed lane.
+type saltRow struct{ salt jobid.Salt }
+
+func (s saltRow) append(b []byte) []byte { return putSalt(b, s.salt) }
+
+func (saltRow) read(r *reader) saltRow { return saltRow{readSalt(r)} }
+
+// keepLaneSalts comes before a lane is closed. Its topic may be deleted before
+// the sweep comes to its children, whose parents still need their ids.
+func (m *Machine) keepLaneSalts(g *group, p op.PartitionID) {
+	t := workflowsOf(m)
+	lane := t.laneOf(g, p)
+	if lane == 0 {
+		return
+	}
+	first, last := t.nextChild(jobRef{lane: lane}), m.topics.lastSeq(g.topic, p)
+	for _, s := range slices.Backward(m.topics.saltsOf(g.topic).Of(p).Salts) {
+		if first == 0 || last < first {
+			return
+		}
+		t.salts.Set(jobRef{lane, last}.key(), saltRow{s})
+		last = s.First - 1
+	}
+}
+
+// idInLane returns the id of a job of an open lane, or of a child of any lane.
+// tag is that of its topic.
+func (m *Machine) idInLane(tag wire.JobTag, job jobRef) wire.JobID {
+	t := workflowsOf(m)
+	l := t.lane(job.lane)
+	if !l.closed {
+		return m.View().JobID(tag, l.topic, l.partition, job.seq)
+	}
+	if r, ok := t.salts.Ceiling(job.key()); ok && refOf(r.Key).lane == job.lane && r.Value.salt.First <= job.seq {
+		tag = r.Value.salt.Mix(tag)
+	}
+	return wire.JobID{Tag: tag, Partition: uint16(l.partition), Sequence: uint64(job.seq)}
+}
+
+func putSalt(b []byte, s jobid.Salt) []byte {
+	return putU32(putU32(putU64(b, uint64(s.First)), uint32(s.Epoch)), s.Value)
+}
+
+func readSalt(r *reader) jobid.Salt {
+	return jobid.Salt{First: op.Sequence(r.u64()), Epoch: op.Epoch(r.u32()), Value: r.u32()}
+}
+
+func appendSalts(b []byte, known jobid.Partition) []byte {
+	b = putU16(putBool(b, known.HasForgotten), uint16(len(known.Salts)))
+	for _, s := range known.Salts {
+		b = putSalt(b, s)
+	}
+	return b
+}
+
+func readSalts(r *reader) (known jobid.Partition) {
+	known.HasForgotten = r.u8() == 1
+	var previous op.Sequence
+	for range r.u16() {
+		s := readSalt(r)
+		r.bad = r.bad || s.First <= previous
+		previous = s.First
+		known.Salts = append(known.Salts, s)
+	}
+	r.bad = r.bad || len(known.Salts) == 0 || len(known.Salts) > saltsMax
+	return known
+}

@@ -1,0 +1,83 @@
+package machine
+
+import (
+	"testing"
+
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// nextEpoch begins an epoch of format 7.
+func (l *workflowLog) nextEpoch() {
+	l.h.Epoch++
+	l.must(op.Op{Kind: op.KindEpochStart, Settings: op.Settings{Version: op.VersionSeventh}})
+}
+
+func (l *workflowLog) idOf(job op.Origin) wire.JobID {
+	topic := l.topicOf(job.Group)
+	return l.v.JobID(l.v.JobTag(topic, 0), topic, job.Partition, job.Sequence)
+}
+
+func (l *workflowLog) hasID(g op.GroupID, id wire.JobID) bool {
+	topic := l.topicOf(g)
+	return l.v.Salts(topic).Matches(l.v.JobTag(topic, 0), id)
+}
+
+// Goal: two histories keep the ids that format 6 gave out, and share no later
+// one, though they have the same epochs and sequences.
+func TestIDsOfTwoHistories(t *testing.T) {
+	logs := [2]*workflowLog{newWorkflowLogOf(t, op.VersionSixth), newWorkflowLogOf(t, op.VersionSixth)}
+	var ids [2]wire.JobID
+	for i, l := range logs {
+		old := l.add(l.parents)
+		released := wire.JobID{Tag: l.v.JobTag(l.topicOf(l.parents), 0), Sequence: 1}
+		l.nextEpoch()
+		l.h.BodyCRC = uint32(i)
+		ids[i] = l.idOf(l.add(l.parents))
+		l.want("the old id", l.idOf(old), released)
+	}
+	for i, l := range logs {
+		l.want("its own id", l.hasID(l.parents, ids[i]), true)
+		l.want("the other id", l.hasID(l.parents, ids[1-i]), false)
+	}
+}
+
+// Goal: salts are bounded. They stay while their jobs do, and an id is valid
+// even after that.
+func TestSaltsAreBounded(t *testing.T) {
+	l := newWorkflowLog(t)
+	topic := l.topicOf(l.parents)
+	count := func() int { return len(l.v.Salts(topic).Of(0).Salts) }
+	l.nextEpoch()
+	first := l.add(l.parents)
+	id, last := l.idOf(first), first
+	l.must(l.cancel(first))
+	for range saltsMax {
+		l.h.Epoch++
+		last = l.add(l.parents)
+		l.must(l.cancel(last))
+	}
+	l.want("salts of stored jobs", count(), saltsMax)
+	l.want("the first id", l.idOf(first), id)
+
+	l.must(op.Op{Kind: op.KindTrim, Topic: topic, Sequence: last.Sequence})
+	l.nextEpoch()
+	l.add(l.parents)
+	l.want("salts after a trim", count(), saltsKept)
+	l.want("the first id is valid", l.hasID(l.parents, id), true)
+	l.want("that of another queue", l.hasID(l.parents, l.idOf(l.add(l.children))), false)
+}
+
+// Goal: a child keeps its id between the deletion of its queue and the sweep.
+func TestIDInClosedLane(t *testing.T) {
+	l := newWorkflowLog(t)
+	l.nextEpoch()
+	child := l.fanOut(l.start(l.add(l.parents)), 1)[0]
+	l.nextEpoch()
+	l.add(l.children)
+	id, ref, tag := l.idOf(child), l.v.jobRef(child), l.v.JobTag(l.topicOf(l.children), 0)
+	l.must(op.Op{Kind: op.KindTopicDelete, Name: []byte("children")})
+	l.want("its id", l.m.idInLane(tag, ref), id)
+	l.sweep(0)
+	l.want("salts after the sweep", workflowsOf(l.m).salts.Len(), 0)
+}

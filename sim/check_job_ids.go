@@ -1,0 +1,139 @@
+package sim
+
+import (
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/node"
+	"github.com/mortarmq/mortarmq/node/inspect"
+	"github.com/mortarmq/mortarmq/node/machine"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/node/store"
+	"github.com/mortarmq/mortarmq/sim/internal/waiver"
+	"github.com/mortarmq/mortarmq/sim/plan"
+	"github.com/mortarmq/mortarmq/sim/simdisk"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// jobIDs checks that no id names two jobs, in the history of the run and in all
+// that restores begin beside it.
+type jobIDs struct {
+	blindCheck
+	byID  map[wire.JobID]*storedJob
+	ofRun []*storedJob // the jobs that the nodes of the run have stored
+}
+
+// storedJob is a job, as it was when it got its id.
+type storedJob struct {
+	id      wire.JobID
+	topic   op.TopicID
+	tag     wire.JobTag // of the topic
+	entry   op.Header   // tells it from other jobs at its place
+	version uint8       // of the log
+}
+
+func (c *jobIDs) opApplied(n *simNode, h *op.Header, _ *op.Op, res *machine.Result) {
+	if j, isNew := c.add(n.w, n.process.Machine().View(), h, &res.Append); isNew {
+		c.ofRun = append(c.ofRun, j)
+	}
+}
+
+// add checks the id of an appended record. It returns nil if that is no job.
+func (c *jobIDs) add(w *world, v machine.View, h *op.Header, a *machine.Append) (j *storedJob, isNew bool) {
+	tag := v.JobTag(a.Topic, wire.ClusterTag(w.ClusterID))
+	if !a.Present || tag == 0 || a.Partition >= op.ResultsPartition {
+		return nil, false
+	}
+	j = &storedJob{v.JobID(tag, a.Topic, a.Partition, a.Sequence), a.Topic, tag, *h, v.Settings().Version}
+	other := c.byID[j.id]
+	if other == nil {
+		if c.byID == nil {
+			c.byID = map[wire.JobID]*storedJob{}
+		}
+		c.byID[j.id] = j
+		return j, true
+	}
+	// Older formats do not promise this.
+	if other.entry != j.entry && max(other.version, j.version) >= op.VersionSeventh {
+		w.Fail(PropertyJobID, "%v names a job of entry %d in epoch %d, and another of entry %d in epoch %d",
+			j.id, other.entry.Number, other.entry.Epoch, h.Number, h.Epoch)
+	}
+	return j, false
+}
+
+// otherHistory follows the jobs of a restored node.
+type otherHistory struct {
+	w       *world
+	node    *restored
+	started bool
+	jobs    []*storedJob // those that it must have
+}
+
+func (o *otherHistory) opApplied(h *op.Header, _ *op.Op, res *machine.Result) {
+	if !o.started {
+		// Its checkpoint has all that comes before the first entry.
+		o.started = true
+		for _, j := range o.w.jobIDs.ofRun {
+			if j.entry.Number < h.Number {
+				o.jobs = append(o.jobs, j)
+			}
+		}
+	}
+	if j, _ := o.w.jobIDs.add(o.w, o.node.process.Machine().View(), h, &res.Append); j != nil {
+		o.jobs = append(o.jobs, j)
+	}
+}
+
+// goOn gives each queue of the serving node a new job, and checks that the
+// surviving jobs have kept their ids.
+func (o *otherHistory) goOn() error {
+	w, r := o.w, o.node
+	v, cluster := r.process.Machine().View(), wire.ClusterTag(w.ClusterID)
+	for t, ok := v.NextTopic(0); ok; t, ok = v.NextTopic(t.ID) {
+		if v.JobTag(t.ID, cluster) == 0 {
+			continue
+		}
+		q := inspect.Query{ID: 1, Kind: inspect.QueryPublish, Topic: t.Name, Publish: &inspect.Publish{Value: []byte("new")}}
+		if err := r.until(func() bool { return len(r.out.Answers) > 0 }, node.Input{Kind: node.InputQuery, Query: q}); err != nil {
+			return err
+		}
+		if r.out.Answers[0].Code == wire.CodeOK {
+			w.Coverage.Reach("sim.job_after_restore")
+		}
+	}
+	for _, j := range o.jobs {
+		if v.JobTag(j.topic, cluster) != j.tag { // its queue was deleted
+			continue
+		}
+		id := v.JobID(j.tag, j.topic, op.PartitionID(j.id.Partition), op.Sequence(j.id.Sequence))
+		if id != j.id && !w.Waived(PropertyJobID, "a job keeps its id", w.model.IfLoss(), w.model.ifRolledBack()) {
+			w.Fail(PropertyJobID, "job %v has the id %v after a restore", j.id, id)
+			break
+		}
+	}
+	return nil
+}
+
+// injectRestore starts a copy of a node's directory as a single node. In a
+// cluster that is a shrink, which also commits what the others may overwrite.
+func injectRestore(n *simNode, _ *plan.Event) {
+	w := n.w
+	if n.process == nil || !n.process.Votes() {
+		return
+	}
+	r := &restored{disk: n.disk.Clone(), now: clock.Reading{Mono: w.Now, Wall: 1}}
+	r.disk.Crash(simdisk.Kill)
+	r.disk.ClearFaults()
+	r.disk.SetCapacity(4 * largeDisk)
+	r.disk.Restart()
+
+	err := r.run(w, store.Options{NodeID: n.id, Membership: store.MembershipShrink})
+	if err == nil {
+		err = r.until(r.process.Serving)
+	}
+	if err == nil {
+		err = r.history.goOn()
+	}
+	rotten := waiver.When(len(w.rot) > 0, "a bit of a segment has flipped")
+	if err != nil && !w.Waived(PropertyBackup, "a copy of a directory runs alone", w.model.ifSpoiled(n), rotten) {
+		w.Fail(PropertyBackup, "a copy of the directory of %s: %v", n.net.Name(), err)
+	}
+}
