@@ -96,6 +96,7 @@ type member struct {
 	unackedPartitions int
 	sent              credit // in total
 	creditEpoch       uint64
+	lastCredit        uint64 // the request number of its last CREDIT, plus 1
 }
 
 const (

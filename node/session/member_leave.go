@@ -134,6 +134,7 @@ func (ms *members) remove(m *member) {
 		at := slices.Index(c.subs, m)
 		assert(at >= 0, "member invariant 4: a member is not listed at its connection")
 		c.subs = slices.Delete(c.subs, at, at+1)
+		c.finishCredits(m)
 		c.refusePulls(m.subID, wire.CodeUnknownMember, textNoMember)
 	}
 	i := m.index

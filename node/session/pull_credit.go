@@ -140,6 +140,7 @@ func (ps *pulls) credit(r request, payload []byte) {
 	m.creditWindow = window
 	m.taken = taken
 	m.creditEpoch++
+	m.lastCredit = r.n + 1
 	r.answer().setCredit(m)
 	r.decided()
 }

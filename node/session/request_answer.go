@@ -13,13 +13,14 @@ import (
 // fields ID and A to D hold. In a MESSAGE_EXCEEDS_CREDIT, A is the credit that
 // the message needs, in bytes.
 const (
-	answerOK      = conn.KindOwner + iota // an OK without a result
-	answerConnect                         // what the client flags ask for
-	answerDeclare                         // ID: topic, A: partitions, B: created
-	answerPub                             // ID: partition, A: sequence, B: leader epoch, C: last sequence, D: job tag
-	answerSub                             // ID: subscription, A: member, B: lease and membership epoch, C: attempts and assignment epoch
-	answerCredit                          // ID: subscription, A and B: balance plus what was ever sent, C: credit epoch
-	answerPoll                            // ID: group, A and B: the first and the last delivery
+	answerOK          = conn.KindOwner + iota // an OK without a result
+	answerConnect                             // what the client flags ask for
+	answerDeclare                             // ID: topic, A: partitions, B: created
+	answerPub                                 // ID: partition, A: sequence, B: leader epoch, C: last sequence, D: job tag
+	answerSub                                 // ID: subscription, A: member, B: lease and membership epoch, C: attempts and assignment epoch
+	answerCredit                              // ID: subscription, A and B: balance plus what was ever sent, C: credit epoch
+	answerFinalCredit                         // of a member that is gone. A and B: balance, C: credit epoch
+	answerPoll                                // ID: group, A and B: the first and the last delivery
 )
 
 // Flags of an answer.
@@ -125,6 +126,9 @@ func (c *clientConn) appendAnswer(b []byte, a *answer) []byte {
 		return m.AppendOK(b)
 	case answerCredit:
 		return c.appendCredit(b, a)
+	case answerFinalCredit:
+		m := wire.CreditResult{GrantedCount: uint16(a.A), GrantedBytes: uint32(a.B), CreditEpoch: a.C}
+		return m.AppendOK(b)
 	case answerPoll:
 		return c.appendPolled(b, a)
 	case answerConnect:
@@ -176,6 +180,18 @@ func (c *clientConn) appendCredit(b []byte, a *answer) []byte {
 		r.OutstandingBytes = uint32(min(m.inFlight.bytes, math.MaxUint32))
 	}
 	return r.AppendOK(b)
+}
+
+// finishCredits works out the balances of a member's CREDITs whose answers wait
+// behind an undecided request. The member is about to be forgotten.
+func (c *clientConn) finishCredits(m *member) {
+	for n, waits := c.Oldest(); waits && n < m.lastCredit; n++ {
+		if a := (*answer)(c.Answer(n)); a.Kind == answerCredit && a.ID == m.subID {
+			a.Kind = answerFinalCredit
+			a.A -= min(a.A, m.sent.count)
+			a.B -= min(a.B, m.sent.bytes)
+		}
+	}
 }
 
 // JobTag returns the tag from which the job ids of a topic are made, or 0 if
