@@ -3,6 +3,7 @@ package session
 import (
 	"math"
 
+	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/session/internal/conn"
 	"github.com/mortarmq/mortarmq/wire"
@@ -12,13 +13,14 @@ import (
 // fields ID and A to D hold. In a MESSAGE_EXCEEDS_CREDIT, A is the credit that
 // the message needs, in bytes.
 const (
-	answerOK      = conn.KindOwner + iota // an OK without a result
-	answerConnect                         // what the client flags ask for
-	answerDeclare                         // ID: topic, A: partitions, B: created
-	answerPub                             // ID: partition, A: sequence, B: leader epoch, C: last sequence, D: job tag
-	answerSub                             // ID: subscription, A: member, B: lease and membership epoch, C: attempts and assignment epoch
-	answerCredit                          // ID: subscription, A and B: balance plus what was ever sent, C: credit epoch
-	answerPoll                            // ID: group, A and B: the first and the last delivery
+	answerOK          = conn.KindOwner + iota // an OK without a result
+	answerConnect                             // what the client flags ask for
+	answerDeclare                             // ID: topic, A: partitions, B: created
+	answerPub                                 // ID: partition, A: sequence, B: leader epoch, C: last sequence, D: job tag
+	answerSub                                 // ID: subscription, A: member, B: lease and membership epoch, C: attempts and assignment epoch
+	answerCredit                              // ID: subscription, A and B: balance plus what was ever sent, C: credit epoch
+	answerFinalCredit                         // of a member that is gone. A and B: balance, C: credit epoch
+	answerPoll                                // ID: group, A and B: the first and the last delivery
 )
 
 // Flags of an answer.
@@ -52,6 +54,14 @@ func (a *answer) setPublished(seq op.Sequence, epoch op.Epoch, last op.Sequence,
 	a.C = uint64(last)
 	if deduplicated {
 		a.Flags |= flagDeduplicated
+	}
+}
+
+// setJob follows setPublished. It turns the topic's tag, which is in a.D
+// already, into that of the job.
+func (a *answer) setJob(v machine.View, topic op.TopicID) {
+	if a.D != 0 {
+		a.D = uint64(v.JobID(wire.JobTag(a.D), topic, op.PartitionID(a.ID), op.Sequence(a.A)).Tag)
 	}
 }
 
@@ -116,6 +126,9 @@ func (c *clientConn) appendAnswer(b []byte, a *answer) []byte {
 		return m.AppendOK(b)
 	case answerCredit:
 		return c.appendCredit(b, a)
+	case answerFinalCredit:
+		m := wire.CreditResult{GrantedCount: uint16(a.A), GrantedBytes: uint32(a.B), CreditEpoch: a.C}
+		return m.AppendOK(b)
 	case answerPoll:
 		return c.appendPolled(b, a)
 	case answerConnect:
@@ -169,7 +182,19 @@ func (c *clientConn) appendCredit(b []byte, a *answer) []byte {
 	return r.AppendOK(b)
 }
 
-// JobTag returns the part that the job ids of a topic have in common, or 0 if
+// finishCredits works out the balances of a member's CREDITs whose answers wait
+// behind an undecided request. The member is about to be forgotten.
+func (c *clientConn) finishCredits(m *member) {
+	for n, waits := c.Oldest(); waits && n < m.lastCredit; n++ {
+		if a := (*answer)(c.Answer(n)); a.Kind == answerCredit && a.ID == m.subID {
+			a.Kind = answerFinalCredit
+			a.A -= min(a.A, m.sent.count)
+			a.B -= min(a.B, m.sent.bytes)
+		}
+	}
+}
+
+// JobTag returns the tag from which the job ids of a topic are made, or 0 if
 // the topic has no shared group.
 func (s *Sessions) JobTag(topic op.TopicID) wire.JobTag { return s.conns.jobTag(topic) }
 
