@@ -74,6 +74,28 @@ func TestWorkflowOrPlainDeath(t *testing.T) {
 	}
 }
 
+// Goal: no move out of a named dead-letter queue starts a child of a cancelled
+// workflow, even while that still runs. The advice for a plain job is safe to
+// paste into a shell.
+func TestWorkflowCancelStopsMove(t *testing.T) {
+	f := newFlows(t, nil)
+	const letters = "dead;jobs"
+	for _, c := range []op.Configuration{{Topic: letters, Create: true, Queue: true}, {Topic: "kids", SetDeadLetterTopic: true, DeadLetterTopic: letters}} {
+		f.mustAsk(inspect.Query{Kind: inspect.QueryConfigure, Topic: c.Topic, Configuration: &c})
+	}
+	root := f.newJob()
+	f.spawn(root, 1)
+	child := f.reject(f.receive("kids"))
+	letter := f.mustAsk(inspect.Query{Kind: inspect.QueryJobs, Topic: letters, Jobs: &inspect.JobQuery{}}).Jobs[0]
+	f.contains(f.cancel(child).Refusal, "mortarmq jobs cancel 'dead;jobs' "+letter.ID.String())
+
+	f.equal(f.cancel(root).Jobs[0].Cancelling, true)
+	a := f.mustAsk(inspect.Query{Kind: inspect.QueryMove, Topic: letters, Max: 9, Letters: inspect.Letters{To: "kids"}})
+	f.equal([2]uint64{a.Redriven, a.Skipped}, [2]uint64{0, 1})
+	f.equal(f.retry(child).Jobs[0].State, wire.JobCancelled)
+	f.equal(f.node.Check(), nil)
+}
+
 // Goal: a change of many dead jobs counts those that it refuses.
 func TestWorkflowBulkChanges(t *testing.T) {
 	f := newFlows(t, nil)
