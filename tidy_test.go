@@ -33,6 +33,7 @@ var rooms = []room{
 	{path: "internal/units"},
 	{path: "internal/errorline"},
 	{path: "internal/rarelog"},
+	{path: "internal/roomwait"},
 	{path: "internal/boundedjson"},
 	{path: "internal/rebinding"},
 	{path: "internal/connlimit"},
@@ -76,15 +77,19 @@ var rooms = []room{
 	{path: "node/work", det: true},
 	{path: "node/format", det: true, may: []string{"internal/joboption", "node/op", "wire"}},
 	{path: "node/internal/quorum", det: true},
+	{path: "node/internal/limits", det: true},
 	{path: "node/internal/joberror", det: true, may: []string{"wire"}},
+	{path: "node/internal/jobid", det: true, may: []string{"node/op", "wire"}},
 	{path: "node/internal/activity", det: true, may: []string{"internal/container", "node/op", "wire", "clock"}},
 	{path: "node/replica", det: true, may: []string{"node/internal/quorum", "node/op", "clock", "fault"}},
 	{path: "node/store", det: true, may: []string{"internal/container", "node/op", "node/format", "node/work", "disk", "clock", "fault"}},
-	{path: "node/machine", det: true, may: []string{"internal/container", "internal/joboption", "node/op", "node/work", "wire", "fault"}},
+	{path: "node/machine", det: true, may: []string{
+		"internal/container", "internal/joboption", "node/internal/jobid", "node/internal/limits", "node/op", "node/work", "wire", "fault",
+	}},
 	{path: "node/access", det: true, may: []string{"wire", "fault"}},
 	{path: "node/internal/steps", det: true, may: []string{"node/format", "node/machine", "node/op", "wire", "wire/api", "clock"}},
 	{path: "node/session", det: true, may: []string{
-		"internal/reason", "node/internal/steps", "wire/api",
+		"internal/reason", "node/internal/limits", "node/internal/steps", "wire/api",
 		"internal/joboption",
 		"node/internal/activity", "node/internal/joberror",
 		"internal/container", "node/access", "node/internal/quorum", "node/op", "node/work", "node/machine", "node/format", "wire", "clock", "net", "fault",
@@ -95,11 +100,12 @@ var rooms = []room{
 		"internal/container", "node/op", "node/work", "node/format", "node/machine", "node/store/segment", "wire", "clock", "fault",
 	}},
 	{path: "node/internal/question", det: true, may: []string{
+		"node/internal/jobid",
 		"node/internal/activity", "node/internal/joberror", "node/internal/steps", "clock", "node/format", "node/machine", "node/op", "wire", "wire/api",
 	}},
 	{path: "node/inspect", det: true, may: []string{
 		"internal/joboption",
-		"node/internal/activity", "node/internal/question", "node/internal/steps", "wire/api",
+		"node/internal/activity", "node/internal/jobid", "node/internal/limits", "node/internal/question", "node/internal/steps", "wire/api",
 		"node/internal/joberror", "node/access", "node/op", "node/work", "node/format", "node/machine", "node/session", "wire", "clock", "fault",
 	}},
 	{path: "node/internal/host", det: true, may: []string{"node/machine", "node/op", "node/replica", "node/session", "node/store", "clock", "fault", "wire"}},
@@ -142,7 +148,7 @@ var rooms = []room{
 	{path: "client/internal/testnode", may: []string{"node/...", "sim/simdisk", "wire", "clock", "net"}},
 	{path: "client", may: []string{
 		"internal/joboption",
-		"internal/endpoint", "internal/hooks", "internal/reason", "internal/workflow",
+		"internal/endpoint", "internal/hooks", "internal/reason", "internal/roomwait", "internal/workflow",
 		"client/core", "net", "net/tcp", "wire", "wire/api", "clock/...", "go.opentelemetry.io/otel/propagation",
 	}},
 	{path: "sim", det: true, may: []string{

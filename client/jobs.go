@@ -34,6 +34,8 @@ type JobSelection struct {
 	Key string
 	// Task is their Message.Task. A broker that is too old for it refuses.
 	Task string
+	// SkipFailed is for RetryJobs with the State api.JobDead, as in JobOptions.
+	SkipFailed bool
 }
 
 func (s JobSelection) params(after string) []string {
@@ -51,14 +53,17 @@ func (c *Client) Job(ctx context.Context, queue, id string, opt JobOptions) (api
 // CancelJob cancels a job, and returns its state. A job that is not running
 // ends at once. A running one is marked as Cancelling, and the context of its
 // handler ends with ErrCancelled. It is done if the handler succeeds all the
-// same, and otherwise cancelled. A job that has ended stays as it is.
+// same, and otherwise cancelled. A job that has ended stays as it is, except
+// for a dead workflow. The id of a retried workflow stands for its current job,
+// which is then the answer.
 func (c *Client) CancelJob(ctx context.Context, queue, id string, opt JobOptions) (api.Job, error) {
 	return c.callJob(ctx, endpoint.CancelJob, queue, id, opt)
 }
 
 // RetryJob makes a delayed or retrying job due now, and returns its state. A
 // dead job is published again, once, and names the new job as its Successor.
-// Any other job stays as it is.
+// Any other job stays as it is. The id of a retried workflow stands for its
+// current job.
 func (c *Client) RetryJob(ctx context.Context, queue, id string, opt JobOptions) (api.Job, error) {
 	return c.callJob(ctx, endpoint.RetryJob, queue, id, opt)
 }
@@ -113,7 +118,7 @@ func (c *Client) RetryJobs(ctx context.Context, queue string, s JobSelection) (u
 
 func (c *Client) changeJobs(ctx context.Context, e endpoint.Of[api.JobsChanged], queue string, s JobSelection) (changed uint64, err error) {
 	for step := (api.JobsChanged{}); ; {
-		step, err = call(ctx, c, e, endpoint.At(queue).With(s.params(step.Next)...))
+		step, err = call(ctx, c, e, endpoint.At(queue).With(s.params(step.Next)...).With("skip_failed", endpoint.UnlessZero(s.SkipFailed)))
 		changed += step.Changed
 		if err != nil || step.Next == "" {
 			return changed, err

@@ -33,6 +33,7 @@ var statesWanted = []string{
 	"checkpoint.dead_letter", "checkpoint.defer", "checkpoint.join", "checkpoint.leave",
 	"sim.occurrence_fired", "sim.occurrence_missed", "sim.occurrence_skipped",
 	"sim.workflow_woken", "sim.workflow_retried", "sim.workflow_vanished", "sim.signal_taken", "sim.child_cancelled",
+	"sim.dead_member_cancelled", "sim.first_step_failed", "sim.workflow_lacks_room",
 	"sim.receives_full", "sim.receive_canceled", "code.GROUP_EXISTS_MISMATCH", "code.MUTATION_NOT_PACKABLE",
 	"code.SEQ_GAP", "code.SEQ_EXPIRED", "code.PRODUCER_SEQ_INVALID", "code.UNKNOWN_TOPIC", "code.UNKNOWN_PARTITION", "code.INVALID_TOPIC",
 	"code.TOPIC_EXISTS_MISMATCH", "code.STALE_OWNER", "code.UNKNOWN_DELIVERY", "code.UNKNOWN_MEMBER", "code.STALE_GENERATION",
@@ -51,7 +52,7 @@ var clusterStatesWanted = []string{
 
 // queueStatesWanted must be reached on one node and on three.
 var queueStatesWanted = []string{
-	"sim.priority_overtook", "sim.kinds_took_turns", "sim.jobs_reset",
+	"sim.priority_overtook", "sim.kinds_took_turns", "sim.jobs_reset", "sim.job_after_restore",
 	"sim.job_moved", "sim.retry_id_deduplicated", "sim.worker_idle", "sim.job_on_probation",
 	"sim.result_read", "sim.result_expired", "sim.job_awaited", "sim.jobs_listed", "sim.cancel_told",
 }

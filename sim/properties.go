@@ -82,12 +82,14 @@ const (
 	PropertyWakeUp        = actor.PropertyWakeUp        // a job woke early, or stayed suspended though its condition held
 	PropertySignalOnce    = actor.PropertySignalOnce    // a signal was lost, or taken twice or out of order
 	PropertyTreeCancelled = actor.PropertyTreeCancelled // a cancel missed a child, or hit one of another parent
+	PropertyCancelFinal   = actor.PropertyCancelFinal   // a retry or a redrive started a member of a cancelled tree
 	PropertyTreeRetried   = actor.PropertyTreeRetried   // the retry of a workflow missed a dead child
 	PropertyWorkflowFreed = actor.PropertyWorkflowFreed // state of a workflow was left in the end
 
 	PropertyRetention = "retention" // something was removed that had to stay
 	PropertySpace     = "space"     // data that retention may remove was kept
 	PropertyBackup    = "backup"    // a backup is not whole or lacks something, or its pin stays
+	PropertyJobID     = "job-id"    // an id names two jobs, or a restore has changed the id of a job
 
 	PropertyAgreement  = "agreement"      // two nodes applied different entries, or derived different states from the same ones
 	PropertyPromise    = "promise"        // a node voted, led or committed against a rule of replication

@@ -2,6 +2,7 @@ package inspect
 
 import (
 	"github.com/mortarmq/mortarmq/node/format"
+	"github.com/mortarmq/mortarmq/node/internal/jobid"
 	"github.com/mortarmq/mortarmq/node/work"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -59,6 +60,7 @@ type Answer struct {
 	Workers    Workers
 
 	Records     []format.Record
+	Salts       *jobid.Salts // of the topic of Records
 	DeadLetters []DeadLetter
 	// Partitions is the partition of each of Records. Next is, per partition,
 	// the sequence to go on from; Until goes into the next QueryRedrive.
@@ -73,8 +75,9 @@ type Answer struct {
 
 	Sequences []uint64 // QueryGroupReset: per partition the sequence that is delivered next
 	SkippedIn []uint64 // and how many unsettled messages the group will not get
+	Workflows int      // and how many workflows lose their steps
 	Redriven  uint64
-	Skipped   uint64 // dead letters that an earlier redrive has published back
+	Skipped   uint64 // dead letters that an earlier redrive has published back, or of cancelled jobs
 	Purged    uint64
 	Removed   uint64 // QueryTail: records from Query.From on that retention has taken
 	// Done means that QueryDeadLetters or QueryRedrive reached the end of every
@@ -88,6 +91,8 @@ type Answer struct {
 	NextJobs  JobPage // where the next page begins, unless Done is set
 	Changed   uint64  // jobs that were cancelled or retried
 	LostNames bool    // a retry or a redrive has put jobs back without their names
+	Refused   uint64  // dead jobs that a cancel or a retry could not change
+	Refusal   string  // why, for the first of them
 
 	Schedules *ScheduleAnswer
 

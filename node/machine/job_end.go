@@ -33,6 +33,7 @@ func (m *Machine) endDeadJob(g *group, o *op.Op, a *Append, d death) {
 	} else if m.keepsEnds(g) {
 		m.endJobs(g, o.Partition, endDead, o.Sequence, o.Sequence, d.cause)
 		m.keepDeadName(g, JobPlace{o.Partition, o.Sequence}, d.name)
+		m.noteFormerName(g, JobPlace{o.Partition, o.Sequence}, d.name)
 		t, _ := m.topics.find(a.Topic)
 		g.ends(o.Partition).setLetter(o.Sequence, Letter{a.Topic, a.Partition, a.Sequence, t.serial})
 	}
@@ -41,6 +42,7 @@ func (m *Machine) endDeadJob(g *group, o *op.Op, a *Append, d death) {
 // endJobsByReset ends all jobs of a partition whose cursor was reset. Those
 // from its next on begin again.
 func (m *Machine) endJobsByReset(g *group, p op.PartitionID) {
+	m.keepLaneSalts(g, p)
 	workflowsOf(m).closeLane(g, p)
 	for _, t := range g.tables() {
 		if t.reset != nil {
@@ -53,6 +55,7 @@ func (m *Machine) endJobsByReset(g *group, p op.PartitionID) {
 // topic.
 func (m *Machine) endJobsByDeletion(g *group) {
 	for p := range op.PartitionID(g.partitions) {
+		m.keepLaneSalts(g, p)
 		workflowsOf(m).closeLane(g, p)
 	}
 	for _, t := range g.tables() {

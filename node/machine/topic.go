@@ -5,6 +5,7 @@ import (
 	"hash/crc32"
 
 	"github.com/mortarmq/mortarmq/internal/container"
+	"github.com/mortarmq/mortarmq/node/internal/jobid"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -28,6 +29,7 @@ type topic struct {
 	partitions      [2]container.Paged[op.PartitionID, partition] // of source and dead-letter topic
 	fronts          [2]container.Paged[op.PartitionID, front]     // likewise
 	readers         [2][]op.GroupID                               // likewise
+	salts           [2]*jobid.Salts                               // likewise
 	sharedReaders   [2]int32                                      // how many of readers are shared groups
 }
 
@@ -368,7 +370,7 @@ func (m *Machine) configure(o *op.Op, res *Result) {
 	if changes {
 		t, _ := m.topics.find(res.TopicID)
 		m.snapshot.saveTopic(int(res.TopicID/2), t)
-		t.overrides = t.overrides.Changed(c.Settings)
+		m.changeOverrides(m.defaultGroup(t), &t.overrides, t.overrides.Changed(c.Settings))
 		m.topics.attributeBytes += len(attributes) - len(t.attributes)
 		t.attributes = attributes
 		if c.SetDeadLetterTopic {

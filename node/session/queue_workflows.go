@@ -104,7 +104,7 @@ func (ws *workflows) changeOf(r request, m *wire.WorkflowRequest) op.WorkflowCha
 	x := m.Receipt
 	c := op.WorkflowChange{
 		Action: workflowActions[m.Action], Name: m.Name, Value: m.Value, Index: m.First + uint32(len(m.Children)),
-		Job:      op.Origin{Group: op.GroupID(x.GroupID), Partition: op.PartitionID(x.Partition), Sequence: op.Sequence(x.Sequence)},
+		Job:      jobOf(x),
 		Delivery: op.DeliveryID(x.DeliveryID), User: r.c.shareID(), Timestamp: uint64(ws.wall), Millis: op.NoTimeout,
 	}
 	if m.Flags&wire.FlagWorkflowTimeout != 0 {
@@ -128,6 +128,21 @@ func (ws *workflows) changeOf(r request, m *wire.WorkflowRequest) op.WorkflowCha
 	return c
 }
 
+func jobOf(x wire.Receipt) op.Origin {
+	return op.Origin{Group: op.GroupID(x.GroupID), Partition: op.PartitionID(x.Partition), Sequence: op.Sequence(x.Sequence)}
+}
+
+// noteStepBegan comes before the op of a NACK with wire.FlagNackStepBegan. The
+// NACK does not depend on it: without room, the job fails as a plain one.
+func (ws *workflows) noteStepBegan(r request, x wire.Receipt) {
+	if w, _ := ws.view.Workflow(jobOf(x)); w.Steps > 0 || ws.view.Settings().Version < op.VersionSeventh {
+		return
+	}
+	c := op.WorkflowChange{Action: op.WorkflowBegin, Job: jobOf(x), Delivery: op.DeliveryID(x.DeliveryID), User: r.c.shareID(), Timestamp: uint64(ws.wall)}
+	ws.complete(&c)
+	ws.proposeChange(&c, Ref{})
+}
+
 // CompleteWorkflowChange sets the cluster of a change, and op.WorkflowNoRoom if
 // it exceeds the quota.
 func (s *Sessions) CompleteWorkflowChange(c *op.WorkflowChange) { s.workflows.complete(c) }
@@ -148,7 +163,7 @@ func (ws *workflows) checkRoom(c *op.WorkflowChange) {
 	w, _ := ws.view.Workflow(c.Job)
 	_, isChild := ws.view.Parent(c.Job)
 	if w.Steps == 0 && !isChild {
-		limit -= limit / 4
+		limit = newWorkflowsMax(limit)
 	}
 	if w.Steps == 0 {
 		w.User = c.User
@@ -160,6 +175,10 @@ func (ws *workflows) checkRoom(c *op.WorkflowChange) {
 		c.Flags |= op.WorkflowNoRoom
 	}
 }
+
+// newWorkflowsMax returns the part of WorkflowsMaxBytes from which on no
+// workflow begins.
+func newWorkflowsMax(limit uint64) uint64 { return limit - limit/4 }
 
 // proposeCall proposes the ops of a call, and answers its request. After a
 // refusal some children may be spawned: a repeat goes on behind them.

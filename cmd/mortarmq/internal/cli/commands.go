@@ -62,6 +62,9 @@ func commands() []command {
 			details: "state is active, paused, damaged or dlq_damaged. kind is log or queue.\n" +
 				"ready, in_flight, delayed, blocked, retrying and suspended (both parts of delayed) are those of a queue's default group.\n" +
 				"dead counts the live dead letters."},
+		{name: "topics disk", summary: "show what takes disk space, the largest first", run: withAdmin(topicsDisk),
+			columns: columnList("name kind bytes freed_by"),
+			details: "kind is messages, results, steps, dead_letters or dead_letter_results. freed_by names the settings that bound it."},
 		{name: "groups list", args: "[--topic T]", summary: "list consumer groups", run: withAdmin(groupsList), flags: groupsListFlags,
 			columns: columnList("group topic lag state kind ready in_flight delayed dead blocked retrying suspended"),
 			details: "kind is partitioned, shared, or queue for the default group of a queue, which is shown as -.\n" +
@@ -108,7 +111,7 @@ func commands() []command {
 			columns: columnList("task successes failures per_minute run_mean_ms run_p95_ms run_max_ms"),
 			details: "It counts attempts. A new leader begins at zero."},
 		{name: "jobs cancel", args: "QUEUE [JOB]", summary: "cancel a job, or all that --state, --key and --task select",
-			run: withAdmin(jobsCancel), flags: withNameFlag(jobsFlags("delayed, ready, blocked, running, retrying or suspended")),
+			run: withAdmin(jobsCancel), flags: withNameFlag(jobsFlags("delayed, ready, blocked, running, retrying, suspended, or dead for workflows")),
 			destructive: true, columns: changedJobColumns,
 			details: "With --state, --key or --task: changed.\nThe worker of a running job is told to stop it."},
 		{name: "jobs retry", args: "QUEUE [JOB]", summary: "run a delayed, retrying or dead job now, or all that --state, --key and --task select",
