@@ -19,6 +19,23 @@ test("Bun finishes a job at SIGTERM", async (t) => {
   assert.deepEqual([await app.exit, (await job.info()).state], [0, "done"]);
 });
 
+test("Bun survives a suspension of two promises, but no other rejection", async (t) => {
+  const app = start(
+    t,
+    "bun --no-install -e",
+    `import { App } from "mortarmq";
+    const app = new App();
+    app.testing();
+    const task = app.task("both", {}, async (_, job) => {
+      for (const wait of ["a", "b"].map(async (name) => job.wait(name, 1))) await wait;
+    });
+    await (await task.publish()).result();
+    Promise.reject(new Error("stray"));`,
+  );
+  assert.equal(await app.exit, 1);
+  assert.deepEqual(app.output.match(/^(Suspended|error): .*/gm), ["error: stray"]);
+});
+
 test("Next.js publishes in a route, works in its process, and finishes a job at SIGTERM", async (t) => {
   await run(t, "next build nightly");
   const app = start(

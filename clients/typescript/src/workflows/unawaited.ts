@@ -21,6 +21,11 @@ let realProcess: { emit: Emit } | undefined;
 export function allowUnhandled(error: unknown): void {
   if (!isContainer(error)) return;
   harmless.add(error);
+  if (process.versions.bun) {
+    // Bun calls the listeners without `emit`.
+    process.off("unhandledRejection", onUnhandled).on("unhandledRejection", onUnhandled);
+    return;
+  }
   // Jest's sandbox has only a copy of `process`.
   realProcess ??= runInThisContext("process") as { emit: Emit };
   // Others wrap `emit` too, and signal-exit later puts the original back. So ask if ours is there.
@@ -46,6 +51,11 @@ function isSwallowed(event: string | symbol, [first, second]: unknown[]): boolea
     default:
       return event === ping;
   }
+}
+
+/** Any listener switches off the runtime's own reaction, so this one stands in for it. */
+function onUnhandled(error: unknown): void {
+  if (!isHarmless(error) && process.listenerCount("unhandledRejection") === 1) throw error;
 }
 
 function isHarmless(error: unknown): boolean {
