@@ -2,13 +2,38 @@
 // one that the output lacks may just be renamed, so the schema is tried out.
 import { isDeepStrictEqual } from "node:util";
 import { isMap, isSet } from "node:util/types";
-import { isContainer, isPlain, keysOf, mapParts, valueAt, withParts, type Path } from "./path.js";
+import {
+  isContainer,
+  isPlain,
+  keysOf,
+  mapParts,
+  valueAt,
+  withParts,
+  type Container,
+  type Path,
+} from "./path.js";
 import { probe, tryOut, type Questions } from "./schema.js";
 
 export const droppedField = {
   problem: "this field is unknown here, and is dropped",
   cure: "deploy the newer code, leave the field out, or allow extra fields, as z.looseObject does",
 };
+
+/** The quick check for the usual job: the output has every field at its place. */
+export function keepsAllFields(json: Container, output: unknown): boolean {
+  if (json === output) return true;
+  if (!isContainer(output)) return false;
+  if (Array.isArray(json)) {
+    return json.every((item, i) => !isContainer(item) || keepsAllFields(item, output[i]));
+  }
+  for (const key in json) {
+    const part = json[key];
+    if (part === output[key]) continue;
+    if (!Object.hasOwn(output, key)) return false;
+    if (isContainer(part) && !keepsAllFields(part, output[key])) return false;
+  }
+  return true;
+}
 
 /** Returns the first field of parsed JSON that has no effect on the schema's output. */
 export function* findDropped(json: unknown, output: unknown): Questions<Path | undefined> {

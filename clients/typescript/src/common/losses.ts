@@ -61,6 +61,20 @@ function collect(value: unknown, path: Path, losses: Loss[]): void {
   }
 }
 
+/** Returns what the JSON of a value without losses would be read as, faster than a parser. */
+export function copyLossless(value: unknown): unknown {
+  if (!isContainer(value)) return value === 0 ? 0 : (value ?? null); // JSON has no -0
+  if (Array.isArray(value)) return value.map(copyLossless);
+  const copy: Container = {};
+  for (const key of Object.keys(value)) {
+    // An assignment would set the prototype.
+    if (key === "__proto__") return throughJSON(value);
+    const part = value[key];
+    if (part !== undefined) copy[key] = copyLossless(part);
+  }
+  return copy;
+}
+
 function isKeptScalar(value: unknown): boolean {
   if (typeof value === "string" || typeof value === "boolean" || value === null) return true;
   if (typeof value === "number" && Math.abs(value) <= Number.MAX_SAFE_INTEGER) return true;

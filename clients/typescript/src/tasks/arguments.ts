@@ -1,7 +1,14 @@
 // Checks the arguments of a task, for its publisher and for its worker.
 import { inspect, isDeepStrictEqual } from "node:util";
-import { droppedField, findDropped } from "../common/dropped.js";
-import { explainLoss, findLosses, keepsContent, kindOf, type Loss } from "../common/losses.js";
+import { droppedField, findDropped, keepsAllFields } from "../common/dropped.js";
+import {
+  copyLossless,
+  explainLoss,
+  findLosses,
+  keepsContent,
+  kindOf,
+  type Loss,
+} from "../common/losses.js";
 import {
   formatPath,
   isContainer,
@@ -9,12 +16,14 @@ import {
   keysOf,
   valueAt,
   withParts,
+  type Container,
   type Path,
 } from "../common/path.js";
 import { parseJSON } from "../common/payload.js";
 import {
   ask,
   describeIssues,
+  isPromise,
   placeOf,
   probe,
   tryOut,
@@ -36,7 +45,8 @@ export interface Checked {
 
 const probesMax = 100;
 
-const isObject = (value: unknown): value is object => isContainer(value) && !Array.isArray(value);
+const isObject = (value: unknown): value is Container =>
+  isContainer(value) && !Array.isArray(value);
 
 /** Checks what a publisher has given, and its JSON. Without a schema it returns no `args`. */
 export function checkSent(
@@ -45,9 +55,12 @@ export function checkSent(
   text: string,
 ): Checked | Promise<Checked> {
   const losses = findLosses(given);
-  if (!schema && text.startsWith("{")) return { findings: describeLosses(losses) };
+  if (!schema && text.startsWith("{")) {
+    return losses.length === 0 ? {} : { findings: describeLosses(losses) };
+  }
   // The schema sees what the worker will see.
-  return checkArguments(schema, parseJSON(text), losses);
+  const json = losses.length === 0 ? copyLossless(given) : parseJSON(text);
+  return checkArguments(schema, json, losses);
 }
 
 /**
@@ -60,12 +73,24 @@ export function checkArguments(
   losses: Loss[] = [],
 ): Checked | Promise<Checked> {
   if (!isObject(json)) return { problem: "the arguments must be a JSON object" };
-  return schema ? ask(schema, check(json, losses)) : { args: json };
+  if (!schema) return { args: json };
+  const names = Object.keys(json); // the schema may change its input
+  const judge = (result: Validation) => {
+    const { value, issues } = result;
+    const hasAll = !issues && isObject(value) && names.every((name) => Object.hasOwn(value, name));
+    if (hasAll && losses.length === 0 && keepsAllFields(json, value)) return { args: value };
+    return ask(schema, examine(json, names, result, losses));
+  };
+  const result = schema["~standard"].validate(json);
+  return isPromise(result) ? result.then(judge) : judge(result);
 }
 
-function* check(json: object, losses: Loss[]): Questions<Checked> {
-  const names = Object.keys(json);
-  const result = yield json;
+function* examine(
+  json: object,
+  names: string[],
+  result: Validation,
+  losses: Loss[],
+): Questions<Checked> {
   const { value, issues } = result;
   const missing =
     issues || !isObject(value) ? names : names.filter((name) => !Object.hasOwn(value, name));
