@@ -213,14 +213,14 @@ test("a publish with a short timeout names the cause for which the broker holds 
   });
 });
 
-test("a redirect names its Location, and only a new client gives up at a permanent one", async (t) => {
+test("a redirect names its Location, and is retried like an outage", async (t) => {
   let redirects = Infinity;
   const location = "https://anna:secret@mq.example/v1?token=secret";
   const { url, queue } = await gate(t, () => redirects-- > 0 && [308, "", { location }]);
   for (const fastTransport of [true, false]) {
     await assert.rejects(
-      newQueue(broker.client({ url, fastTransport, timeout: "5s" })).publish("a"),
-      { name: "MortarMQError", message: /308 with the Location "https:..mq.example.v1":/ },
+      newQueue(broker.client({ url, fastTransport, timeout: "2s" })).publish("a"),
+      { name: "UnavailableError", message: /308 with the Location "https:..mq.example.v1":/ },
     );
   }
   await newQueue(broker.client({ url: [url, broker.url] })).publish("a");
