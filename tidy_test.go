@@ -32,6 +32,7 @@ type room struct {
 var rooms = []room{
 	{path: "internal/units"},
 	{path: "internal/errorline"},
+	{path: "internal/shellword", det: true},
 	{path: "internal/rarelog"},
 	{path: "internal/roomwait"},
 	{path: "internal/boundedjson"},
@@ -120,7 +121,7 @@ var rooms = []room{
 	}},
 	{path: "node/internal/scheduler", det: true, may: []string{"node/internal/host", "node/machine", "node/op", "node/session", "node/work", "clock", "wire"}},
 	{path: "node/internal/operator", det: true, may: []string{
-		"internal/joboption",
+		"internal/joboption", "internal/shellword",
 		"internal/container", "node/internal/cluster", "node/internal/host", "node/catchup", "node/format", "node/inspect", "node/machine", "node/op",
 		"node/session", "node/store", "node/work", "clock", "disk", "fault", "wire", "node/internal/scheduler", "node/internal/steps",
 	}},

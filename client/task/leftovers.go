@@ -3,12 +3,11 @@ package task
 import (
 	"context"
 	"fmt"
-	"regexp"
 	"slices"
-	"strings"
 
 	"github.com/mortarmq/mortarmq/internal/endpoint"
 	"github.com/mortarmq/mortarmq/internal/hooks"
+	"github.com/mortarmq/mortarmq/internal/shellword"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
 
@@ -27,7 +26,7 @@ func (a *App) warnOfLeftovers(ctx context.Context, served []string) {
 			isOurConcern := isKnown || slices.Contains(served, queue)
 			if isOurConcern && a.hasMade(&s) && !s.Paused && !r.isScheduledIn(queue) {
 				a.log().WarnContext(ctx, fmt.Sprintf("queue %[1]s: the schedule %[2]s is no longer declared, but still publishes jobs. "+
-					"To remove it, run: mortarmq schedules delete %[1]s %[2]s", shellWord(queue), shellWord(s.Name)))
+					"To remove it, run: mortarmq schedules delete %[1]s %[2]s", shellword.Quote(queue), shellword.Quote(s.Name)))
 			}
 		}
 	}
@@ -47,7 +46,7 @@ func (a *App) warnOfFewAttempts(ctx context.Context, queue string) {
 		if s.Name == setting && s.Source == "default" {
 			a.log().WarnContext(ctx, fmt.Sprintf("queue %[1]s was not created by an app, so a job is dead after %[2]d attempts, and is not retried for a day. "+
 				"To change that, run: mortarmq topics set %[1]s delivery_max_attempts=32 retry_backoff_base_ms=2s retry_backoff_max_ms=75m",
-				shellWord(queue), s.Value))
+				shellword.Quote(queue), s.Value))
 		}
 	}
 }
@@ -79,13 +78,4 @@ func (a *App) hasMade(s *api.Schedule) bool {
 		}
 	}
 	return owner == a.opt.Name && s.Name == s.Task && s.Value == "{}"
-}
-
-var safeInShell = regexp.MustCompile(`^[\w./:-]+$`)
-
-func shellWord(text string) string {
-	if safeInShell.MatchString(text) {
-		return text
-	}
-	return "'" + strings.ReplaceAll(text, "'", `'\''`) + "'"
 }

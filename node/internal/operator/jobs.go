@@ -2,10 +2,10 @@ package operator
 
 import (
 	"fmt"
-	"strings"
 
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/internal/container"
+	"github.com/mortarmq/mortarmq/internal/shellword"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/node/machine"
@@ -129,22 +129,14 @@ func (c *change) cancelDead(q *waitingQuery, job op.Origin, j *machine.JobView) 
 func (c *change) discardCommand(l machine.Letter) string {
 	t, _ := c.view.Topic(l.Topic.Source())
 	if l.Topic.IsTwin() {
-		return fmt.Sprintf("mortarmq dlq purge %s --partition %d --sequence %d", shellWord(t.Name), l.Partition, l.Sequence)
+		return fmt.Sprintf("mortarmq dlq purge %s --partition %d --sequence %d", shellword.Quote(t.Name), l.Partition, l.Sequence)
 	}
 	queue, isQueue := c.view.DefaultGroup(t.Name)
 	if !isQueue {
-		return "mortarmq topics create " + shellWord(t.Name) + " --queue, and then this cancel again"
+		return "mortarmq topics create " + shellword.Quote(t.Name) + " --queue, and then this cancel again"
 	}
 	letters := c.node.Inspector().JobGroupOf(queue)
-	return fmt.Sprintf("mortarmq jobs cancel %s %v", shellWord(t.Name), letters.JobID(op.Origin{Group: queue.ID, Partition: l.Partition, Sequence: l.Sequence}))
-}
-
-// shellWord quotes a topic's name if a shell would act on it.
-func shellWord(name string) string {
-	if !strings.ContainsAny(name, "!\"$&'();<=?[\\]^`{|}~") {
-		return name
-	}
-	return "'" + strings.ReplaceAll(name, "'", `'\''`) + "'"
+	return fmt.Sprintf("mortarmq jobs cancel %s %v", shellword.Quote(t.Name), letters.JobID(op.Origin{Group: queue.ID, Partition: l.Partition, Sequence: l.Sequence}))
 }
 
 // refuseJob counts a dead job that stays as it is, and keeps the first reason.
