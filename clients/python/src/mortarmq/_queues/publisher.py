@@ -1,7 +1,8 @@
 """Batches of publishes.
 
 A queue has one batch under way. What is published meanwhile forms the next
-one. So a lone publish waits for no timer, and publishes keep their order.
+one. So a lone publish waits for no timer, and publishes keep their order,
+unless one waits for room (room.py).
 A blocked caller whose publish is the only one of its process sends it itself,
 and that counts as the batch under way.
 """
@@ -10,6 +11,8 @@ from __future__ import annotations
 
 import asyncio
 import atexit
+import contextlib
+import heapq
 import itertools
 import json
 import os
@@ -19,11 +22,12 @@ from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 from typing import Any, TypeVar
 
-from .._errors import ConflictError, UnavailableError, error_of
+from .._errors import ConflictError, MortarMQError, UnavailableError, error_of
 from .._host import PerProcess, at_exit, forks_unsafely
 from .._loop import Mailbox, Reply, block_on, io_loop, is_running, kept, send_all, wait_for_courier
 from .._transport.http import Try, back_off, in_halves
 from .._values import JSON, to_json
+from .room import Line, WaitingRoom, lacks_room
 
 T = TypeVar("T")
 
@@ -35,18 +39,17 @@ _DIRECT_BYTES_MAX = 16 << 10
 _STUCK_SECONDS = 1
 # The broker keeps a retry_id for 2 minutes. Longer retries need a real id.
 _RETRY_ID_SECONDS = 90
-# A job that a quota refuses fails the rest of its batch, so plain jobs travel apart.
+# A job with one of these may lack room.
 _QUOTA_FIELDS = frozenset(("delay_ms", "at", "name", "id"))
 
 
 @dataclass(slots=True, eq=False)
-class _Publish:
-    line: bytes
+class _Publish(Line):
     reply: Reply[Any]
     handle: Callable[[JSON], object]  # makes the reply of the answer
     began: float
-    uses_quota: bool
     unknown: bool = False  # an earlier try may have stored it
+    is_refused: bool = False  # its wait for room is over
     with_caller: bool = False  # which is sending it
     polled: float = 0  # when the caller last looked for the answer
     tried: Try | None = None  # by the caller, without success
@@ -84,6 +87,8 @@ class Publisher:
         self._numbers = itertools.count()
         self._mailbox = Mailbox(io_loop(), self._take)
         self._waiting: deque[_Publish] = deque()
+        self._room: WaitingRoom[_Publish] = WaitingRoom(timeout)
+        self._arrived = asyncio.Event()
         self._task: asyncio.Task[None] | None = None
         self._direct: _Publish | None = None  # the last one that its caller has sent
         self._direct_ended = asyncio.Event()
@@ -123,15 +128,16 @@ class Publisher:
         return reply.wait()
 
     def _prepare(self, line: JSON, reply: Reply[Any], handle: Callable[[JSON], object]) -> _Publish:
+        number = next(self._numbers)
         if "id" not in line:
-            line[self._id_field] = f"{self._id_prefix}{next(self._numbers):x}"
+            line[self._id_field] = f"{self._id_prefix}{number:x}"
         try:
             data = to_json(line).encode()
         except Exception:
             reply.send(None)  # gevent expects an answer to each
             raise
         uses_quota = not _QUOTA_FIELDS.isdisjoint(line)
-        return _Publish(data, reply, handle, time.monotonic(), uses_quota)
+        return _Publish(data, number, uses_quota, reply, handle, time.monotonic())
 
     async def flush(self) -> None:
         """Wait for all publishes but those that were cancelled, as by Ctrl-C."""
@@ -168,6 +174,7 @@ class Publisher:
         self._start()
 
     def _start(self) -> None:
+        self._arrived.set()
         if self._task is None:
             # Not `spawn`: its callback would compete for the GIL with the answered caller.
             self._task = asyncio.create_task(self._run())
@@ -180,8 +187,14 @@ class Publisher:
 
     async def _run(self) -> None:
         failures = 0
-        while self._waiting:
+        while self._waiting or self._room.jobs:
+            if not self._waiting:
+                await self._pause(self._room.seconds_left())
             await self._await_direct()
+            if due := self._room.take_due():
+                # Publishes that are repeated after an outage may be older.
+                merged = heapq.merge(due, self._waiting, key=lambda publish: publish.number)
+                self._waiting = deque(merged)
             again = await self._send(self._next_batch())
             self._waiting.extendleft(reversed(again))
             failures = failures + 1 if again else 0
@@ -189,6 +202,12 @@ class Publisher:
                 await back_off(failures, self._deadline(again[0]))
         kept.discard(self._task)
         self._task = None
+
+    async def _pause(self, seconds: float) -> None:
+        """Wait for that long, or for the next publish."""
+        self._arrived.clear()
+        with contextlib.suppress(asyncio.TimeoutError):
+            await asyncio.wait_for(self._arrived.wait(), seconds)
 
     def _next_batch(self) -> list[_Publish]:
         batch: list[_Publish] = []
@@ -205,6 +224,25 @@ class Publisher:
             else:
                 batch.append(publish)
         return batch
+
+    async def _post_or_hold(self, batch: list[_Publish]) -> list[JSON | Exception]:
+        """Post the publishes that may go. Those that have to wait enter the waiting room."""
+        outcomes: dict[_Publish, JSON | Exception] = {}
+        for publish in batch:
+            if not publish.tried and (refusal := self._room.refusal_ahead(publish)):
+                outcomes[publish] = self._hold(publish, refusal)
+        if free := [publish for publish in batch if publish not in outcomes]:
+            for publish, outcome in zip(free, await self._post_batch(free), strict=True):
+                outcomes[publish] = outcome
+                if isinstance(outcome, MortarMQError) and lacks_room(outcome):
+                    outcomes[publish] = self._hold(publish, outcome)
+        return [outcomes[publish] for publish in batch]
+
+    def _hold(self, publish: _Publish, refusal: MortarMQError) -> MortarMQError:
+        error = self._room.add(publish, refusal, self._deadline(publish))
+        error.outcome_unknown = publish.unknown
+        publish.is_refused = publish not in self._room.jobs
+        return error
 
     async def _post_batch(self, batch: list[_Publish]) -> list[JSON | Exception]:
         body = b"\n".join(publish.line for publish in batch)
@@ -223,7 +261,7 @@ class Publisher:
             return []
         outcomes: Sequence[JSON | Exception]
         try:
-            outcomes = await in_halves(batch, self._post_batch)
+            outcomes = await in_halves(batch, self._post_or_hold)
         except Exception as error:
             outcomes = [error] * len(batch)
 
@@ -231,7 +269,9 @@ class Publisher:
         ended = []
         behind_quota = False
         for publish, outcome in zip(batch, outcomes, strict=True):
-            # A job that a quota refuses fails those behind it, also if they need none.
+            if publish in self._room.jobs:
+                continue
+            # Up to broker 0.5.0, a job that a quota refuses also fails those behind it.
             if isinstance(outcome, ConflictError) and outcome.code == "QUOTA_EXCEEDED":
                 behind_quota |= publish.uses_quota
                 if behind_quota and not publish.uses_quota:
@@ -240,7 +280,7 @@ class Publisher:
             if isinstance(outcome, UnavailableError):
                 if outcome.outcome_unknown and not publish.unknown:
                     publish.unknown, publish.began = True, max(publish.began, self._served)
-                if time.monotonic() < self._deadline(publish):
+                if time.monotonic() < self._deadline(publish) and not publish.is_refused:
                     again.append(publish)
                     continue
                 outcome.outcome_unknown |= publish.unknown

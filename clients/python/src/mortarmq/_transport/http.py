@@ -393,6 +393,8 @@ class Http:
             headers["Authorization"] = "Bearer " + self._token
         if key:
             headers["Idempotency-Key"] = key
+        if path.endswith("/batch"):
+            headers["Mortarmq-Quota"] = "refuse"  # the publisher waits for room itself
         # The broker holds a publish for 15 s. Ask it to say why before this call gives up,
         # unless whole seconds would cost too much of the time.
         hold = seconds - 0.5
