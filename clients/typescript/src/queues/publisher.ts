@@ -8,9 +8,11 @@ import {
   InvalidError,
   unavailable,
   UnavailableError,
+  type WireError,
 } from "../common/errors.js";
 import { encodeMessage, jobOptions, type MessageOptions } from "../common/payload.js";
 import { tryMillisMin, type Outcomes, type Transport } from "../transport/transport.js";
+import { lacksRoom, roomWaitMillis, WaitingRoom, type Line } from "./room.js";
 
 export interface PublishOptions extends MessageOptions {
   /** The job starts no sooner than this, up to 400 days. */
@@ -32,9 +34,7 @@ interface Stored {
   deduplicated: boolean;
 }
 
-interface Entry {
-  line: string;
-  usesQuota: boolean;
+interface Entry extends Line {
   since: number;
   outcomeUnknown: boolean;
   resolve(stored: Stored): void;
@@ -89,11 +89,13 @@ export function toItem(value: unknown, options: PublishOptions): Record<string, 
 /**
  * Sends the publishes of one queue. One batch is under way at a time, so jobs
  * are stored in the order of the calls, and later calls gather meanwhile.
+ * Only a job that waits for room is overtaken.
  */
 export class Publisher {
   readonly #transport: Transport;
   readonly #path: string;
   readonly #idPrefix = randomUUID();
+  readonly #room = new WaitingRoom<Entry>(() => this.#start());
   #count = 0;
   #waiting: Entry[] = [];
   #sending = false;
@@ -108,9 +110,10 @@ export class Publisher {
   /** Takes over an item of toItem. */
   async publish(item: Record<string, unknown>): Promise<Stored> {
     const { delay_ms: delay, at, name, id } = item;
+    const number = this.#count++;
     // Either makes a retry safe. A retry_id needs no quota, but is kept for only 2 minutes.
     const field = id || this.#transport.timeoutMillis > 90_000 ? "id" : "retry_id";
-    item[field] = id || `${this.#idPrefix}.${this.#count++}`;
+    item[field] = id || `${this.#idPrefix}.${number}`;
     const line = JSON.stringify(item);
     const usesQuota =
       field === "id" || delay !== undefined || at !== undefined || name !== undefined;
@@ -120,23 +123,29 @@ export class Publisher {
       return await new Promise((resolve, reject) => {
         this.#waiting.push({
           line,
+          number,
           usesQuota,
           since: performance.now(),
           outcomeUnknown: false,
           resolve,
           reject,
         });
-        if (!this.#sending) void this.#sendAll();
+        this.#start();
       });
     } finally {
       if (--unanswered === 0) process.off("exit", warnAtExit);
     }
   }
 
+  #start(): void {
+    if (!this.#sending) void this.#sendAll();
+  }
+
   async #sendAll(): Promise<void> {
     this.#sending = true;
-    // Callers that were just answered get a turn to publish again.
-    for (await nextTurn(); this.#waiting.length > 0; await nextTurn()) {
+    await nextTurn();
+    while (this.#waiting.length > 0 || this.#room.isDue) {
+      if (this.#room.isDue) this.#waiting = [...this.#room.takeAll(), ...this.#waiting];
       let count = 1;
       let chars = this.#waiting[0]!.line.length;
       for (; count < Math.min(this.#waiting.length, batchMessagesMax); count++) {
@@ -144,6 +153,8 @@ export class Publisher {
         if (chars > batchCharsMax) break;
       }
       await this.#send(this.#waiting.splice(0, count));
+      // Callers that were just answered get a turn to publish again.
+      await nextTurn();
     }
     this.#sending = false;
   }
@@ -154,8 +165,13 @@ export class Publisher {
     return entry.since + this.#transport.timeoutMillis - performance.now();
   }
 
-  /** Settles every entry of the batch. */
+  /** Settles every entry of the batch, or leaves it in the waiting room. */
   async #send(batch: Entry[]): Promise<void> {
+    batch = batch.filter((entry) => {
+      const refusal = this.#room.refusalAhead(entry);
+      if (refusal) this.#hold(entry, refusal);
+      return !refusal;
+    });
     while (batch.length > 0) {
       const body = batch.map((entry) => entry.line).join("\n");
       const timeoutMillis = Math.max(this.#timeLeft(batch[0]!), 1000);
@@ -183,7 +199,11 @@ export class Publisher {
       let behindQuota = false;
       batch = batch.filter((entry, i) => {
         const item = answer.items[i]!;
-        // A job that a quota refuses fails those behind it, also if they need none.
+        if (item.error && lacksRoom(item.error)) {
+          this.#hold(entry, item.error);
+          return false;
+        }
+        // Up to broker 0.5.0, a job that a quota refuses also fails those behind it.
         if (item.error?.name === "QUOTA_EXCEEDED") {
           behindQuota ||= entry.usesQuota;
           if (behindQuota && !entry.usesQuota) return true;
@@ -194,6 +214,18 @@ export class Publisher {
         return false;
       });
       if (batch.length > 0) await sleep(200);
+    }
+  }
+
+  /** Lets an entry wait for room, or rejects it if it has waited enough. */
+  #hold(entry: Entry, refusal: WireError): void {
+    if (this.#room.add(entry, refusal, this.#timeLeft(entry))) return;
+    // After a short timeout, the full wait might have found room.
+    if (entry.outcomeUnknown || this.#transport.timeoutMillis <= roomWaitMillis) {
+      const error = new UnavailableError("BACKPRESSURE", refusal.message, 503);
+      entry.reject(unavailable(error, entry.outcomeUnknown));
+    } else {
+      entry.reject(fromWire(refusal));
     }
   }
 

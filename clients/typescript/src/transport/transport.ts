@@ -195,6 +195,8 @@ export class Transport {
     };
     if (token) headers.authorization = `Bearer ${token}`;
     if (call.idempotencyKey) headers["idempotency-key"] = call.idempotencyKey;
+    // The publisher waits for room itself.
+    if (path.endsWith("/batch")) headers["mortarmq-quota"] = "refuse";
     // The broker holds a publish for 15 s. Ask it to say why before this call gives up, unless
     // whole seconds would cost too much of the time.
     const hold = Math.floor(limitMillis / 1000 - 0.5);
