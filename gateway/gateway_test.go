@@ -225,7 +225,7 @@ func TestBatchAtALimit(t *testing.T) {
 			n.post("q/batch", `{"value": 0, `+c.filler+`}`).has("failed", "0")
 
 			body := `{"value": 0, ` + strings.Join(c.batch, `} {"value": 0, `) + `}`
-			answer := n.do("POST", "/v1/topics/q/batch", body, "Prefer", "quota=refuse")
+			answer := n.do("POST", "/v1/topics/q/batch", body, "Mortarmq-Quota", "refuse")
 			for i := range c.batch {
 				if place := slices.Index(c.stored, i); place >= 0 {
 					answer.has(fmt.Sprintf("items.%d.sequence", i), fmt.Sprint(place+2))

@@ -19,6 +19,7 @@ import (
 
 const (
 	idHeader     = "Idempotency-Key"
+	quotaHeader  = "Mortarmq-Quota"
 	headerPrefix = "Mq-Header-" // as net/http spells it
 )
 
@@ -58,9 +59,13 @@ func (r request) publish() (err error) {
 // wait=N" (RFC 7240). Without it, a caller with a short timeout would never
 // learn why its publish is held. A malformed preference is ignored.
 func (r request) preferredWait() (context.Context, context.CancelFunc) {
-	seconds, _ := strconv.ParseUint(r.preference("wait="), 10, 16)
-	if wait := time.Duration(seconds) * time.Second; wait > 0 && wait < r.Caller.Timeout() {
-		return context.WithTimeoutCause(r.Context(), wait, service.ErrShortWait)
+	for preference := range strings.SplitSeq(r.Header.Get("Prefer"), ",") {
+		if text, ok := strings.CutPrefix(strings.TrimSpace(preference), "wait="); ok {
+			seconds, _ := strconv.ParseUint(text, 10, 16)
+			if wait := time.Duration(seconds) * time.Second; wait > 0 && wait < r.Caller.Timeout() {
+				return context.WithTimeoutCause(r.Context(), wait, service.ErrShortWait)
+			}
+		}
 	}
 	return r.Context(), func() {}
 }
@@ -68,20 +73,8 @@ func (r request) preferredWait() (context.Context, context.CancelFunc) {
 // publisher returns the Caller of a publish.
 func (r request) publisher() service.Caller {
 	c := r.Caller
-	c.RefuseAtQuota = r.preference("quota=") == "refuse"
+	c.RefuseAtQuota = r.Header.Get(quotaHeader) == "refuse"
 	return c
-}
-
-// preference returns what follows a prefix in the header Prefer, or "".
-func (r request) preference(prefix string) string {
-	for _, header := range r.Header.Values("Prefer") {
-		for preference := range strings.SplitSeq(header, ",") {
-			if text, ok := strings.CutPrefix(strings.TrimSpace(preference), prefix); ok {
-				return text
-			}
-		}
-	}
-	return ""
 }
 
 // parameter returns one of the query, and whether it is there.
