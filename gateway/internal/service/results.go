@@ -42,9 +42,10 @@ func (c Caller) WaitJob(ctx context.Context, topic, id string, o client.JobOptio
 // WaitJob does. Then it looks up each such job, and passes the outcome to add
 // until that returns false.
 func (c Caller) WaitJobs(ctx context.Context, topic, group string, ids []string, wait time.Duration, add func(string, api.Job, error) bool) error {
-	r := endpoint.NewRequest(endpoint.JobEnds, endpoint.At(topic).With("group", group, "wait", api.JobWaitMax.String()))
+	args := endpoint.At(topic).With("group", group)
 	var ended api.JobIDs
 	expired, err := c.longPoll(ctx, wait, func(ctx context.Context, cl *client.Client) error {
+		r := endpoint.NewRequest(endpoint.JobEnds, args.With("wait", api.JobWaitMax.String()))
 		return cl.Call(ctx, r.Method, r.Target(), api.JobIDs{Jobs: ids}, &ended)
 	})
 	if err != nil {
@@ -56,6 +57,7 @@ func (c Caller) WaitJobs(ctx context.Context, topic, group string, ids []string,
 	// This client has room for calls beside its waits.
 	return c.withClient(ctx, c.waitKey(0), func(cl *client.Client) error {
 		if expired {
+			r := endpoint.NewRequest(endpoint.JobEnds, args)
 			if err := cl.Call(ctx, r.Method, r.Target(), api.JobIDs{Jobs: ids}, &ended); err != nil {
 				return err
 			}
