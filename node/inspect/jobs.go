@@ -2,6 +2,7 @@ package inspect
 
 import (
 	"bytes"
+	"cmp"
 
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/internal/joboption"
@@ -91,8 +92,8 @@ type JobInfo struct {
 	Progress       []byte           // of a running job; it should be JSON, and is read-only
 	Preview        activity.Preview // in a list
 
-	SuccessorID wire.JobID // its Sequence is 0 for none
-	replacement wire.JobID
+	SuccessorID    wire.JobID // its Sequence is 0 for none
+	replacementTag wire.JobTag
 
 	// The names of steps in these come from records, so Brief leaves them out.
 	Workflow string // its id, if the job has one
@@ -134,7 +135,11 @@ func (g *JobGroup) Origin(id wire.JobID) op.Origin {
 
 // JobID is the inverse of Origin.
 func (g *JobGroup) JobID(job op.Origin) wire.JobID {
-	return g.view.JobID(g.Tag, g.Topic, job.Partition, job.Sequence)
+	var salts *jobid.Salts
+	if g.view != (machine.View{}) { // a released program may have made g itself
+		salts = g.view.Salts(g.Topic)
+	}
+	return salts.ID(g.Tag, job.Partition, job.Sequence)
 }
 
 // FindJobs returns the group of a query about jobs, and checks that its topic
@@ -194,7 +199,7 @@ func (i *Inspector) Job(g *JobGroup, id wire.JobID) JobInfo {
 	}
 	j := JobInfo{ID: id, JobView: view}
 	j.SuccessorID = salts.ID(g.Tag, part, view.Successor)
-	j.replacement = salts.ID(g.Tag, view.ReplacedBy.Partition, view.ReplacedBy.Sequence)
+	j.replacementTag = salts.ID(g.Tag, view.ReplacedBy.Partition, view.ReplacedBy.Sequence).Tag
 	if name := i.view.JobName(g.ID, part, seq); !wire.IsScheduleJobName(name) {
 		j.Name = name
 	}
@@ -271,7 +276,9 @@ func (i *Inspector) readStepNames(g *JobGroup, j *JobInfo) bool {
 
 // Replacement returns the job that has replaced this one. Its Sequence is 0 for
 // none.
-func (j *JobInfo) Replacement() wire.JobID { return j.replacement }
+func (j *JobInfo) Replacement() wire.JobID {
+	return wire.JobID{Tag: cmp.Or(j.replacementTag, j.ID.Tag), Partition: uint16(j.ReplacedBy.Partition), Sequence: uint64(j.ReplacedBy.Sequence)}
+}
 
 // letterWait is how long a lookup or a page waits for a dead letter.
 const letterWait = 500 * clock.Millisecond
