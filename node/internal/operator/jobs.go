@@ -136,7 +136,8 @@ func (c *change) discardCommand(l machine.Letter) string {
 		return "mortarmq topics create " + shellword.Quote(t.Name) + " --queue, and then this cancel again"
 	}
 	letters := c.node.Inspector().JobGroupOf(queue)
-	return fmt.Sprintf("mortarmq jobs cancel %s %v", shellword.Quote(t.Name), letters.JobID(op.Origin{Group: queue.ID, Partition: l.Partition, Sequence: l.Sequence}))
+	id := letters.JobID(op.Origin{Group: queue.ID, Partition: l.Partition, Sequence: l.Sequence})
+	return fmt.Sprintf("mortarmq jobs cancel %s %v", shellword.Quote(t.Name), id)
 }
 
 // refuseJob counts a dead job that stays as it is, and keeps the first reason.
