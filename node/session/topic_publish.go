@@ -273,7 +273,7 @@ func (ts *topics) delayRefusal(id op.TopicID) string {
 	readers := ts.view.Readers(id)
 	ts.work.Visit(len(readers) / readersPerVisit)
 	for _, g := range readers {
-		if ts.view.GroupSetting(g, op.SettingDelayHoldsKey, 0) != 0 {
+		if ts.view.GroupSetting(g, op.SettingDelayHoldsKey, op.SettingDelayHoldsKey.Info().Default) != 0 {
 			return textDelayedMax + "; with delay_holds_key, later jobs of its key wait too"
 		}
 	}
