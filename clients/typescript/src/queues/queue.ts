@@ -201,8 +201,8 @@ export class Queue<T = unknown, R = unknown> {
   }
 
   /** Retries the jobs of a state, key or task, and counts them. */
-  async retryJobs(filter: JobFilter & RetryOptions): Promise<number> {
-    const { skipFailed, ...selection } = { ...filter };
+  async retryJobs(filter: JobFilter | (JobFilter & RetryOptions)): Promise<number> {
+    const { skipFailed, ...selection }: JobFilter & RetryOptions = { ...filter };
     return this.#changeJobs("POST", "/jobs/retry", {
       ...selection,
       ...(skipFailed && { skip_failed: "true" }),
