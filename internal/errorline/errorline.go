@@ -1,24 +1,85 @@
-// Package errorline picks the line of a job's error that people want to see.
+// Package errorline sums up the error of a job in one line.
 package errorline
 
 import (
+	"cmp"
+	"regexp"
 	"strings"
 	"unicode"
 )
 
-// Find returns the line of a text that names the error. That is the last one,
-// apart from the frames of a stack, which are indented. The console has the
-// same rule.
+// lineBytesMax bounds a summary.
+const lineBytesMax = 300
+
+// beginsWithType matches a line such as "httpx.ReadTimeout: timed out".
+var beginsWithType = regexp.MustCompile(`^(Caused by: )?[\w.$<>]+( \[\w+\])?(: |:?$)`).MatchString
+
+// Find returns the line of a text that names the error. In a stack trace that
+// is the type of the last exception with the first line of its message. In any
+// other text it is the last line that is not indented.
 func Find(text string) string {
-	found := ""
+	var (
+		exception string // of the last stack
+		typed     string // the first line with a type since the last frame
+		last      string
+		isPython  bool
+	)
 	for line := range strings.Lines(text) {
-		if strings.HasPrefix(line, "goroutine ") && found != "" { // Go does not indent its frames
+		if strings.HasPrefix(line, "goroutine ") && last != "" { // Go does not indent its frames
 			break
 		}
-		isFrame := line[0] == ' ' || line[0] == '\t'
-		if found == "" || !isFrame && strings.ContainsFunc(line, unicode.IsLetter) && !strings.HasPrefix(line, "Node.js v") {
-			found = strings.TrimSpace(line)
+		// Python draws a margin beside the members of an exception group.
+		if member, ok := strings.CutPrefix(strings.TrimLeft(line, " "), "| "); ok {
+			line = member
+		}
+		trimmed := strings.TrimSpace(line)
+		isIndented := strings.HasPrefix(line, " ") || strings.HasPrefix(line, "\t")
+		switch {
+		case isIndented && strings.HasPrefix(trimmed, `File "`): // the exception follows its frames
+			isPython, typed = true, ""
+		case isIndented && strings.HasPrefix(trimmed, "at "): // the exception precedes its frames
+			exception, typed = cmp.Or(typed, exception), ""
+		case isIndented, !strings.ContainsFunc(line, unicode.IsLetter), strings.HasPrefix(line, "Node.js v"):
+		default:
+			last = trimmed
+			if typed == "" && beginsWithType(trimmed) {
+				typed = trimmed
+			} else if strings.HasSuffix(typed, ":") && !strings.Contains(typed, " ") { // the message begins with a line break
+				typed += " " + trimmed
+			}
+			if isPython {
+				exception = cmp.Or(typed, exception)
+			}
+		}
+		last = cmp.Or(last, trimmed)
+	}
+	return cmp.Or(exception, last)
+}
+
+// Summary is Find as valid UTF-8 of a bounded length.
+func Summary(text string) string {
+	line := Find(strings.ToValidUTF8(text, "\uFFFD"))
+	return strings.ToValidUTF8(line[:min(len(line), lineBytesMax)], "")
+}
+
+// variable matches what makes the texts of one error differ: a UUID, an e-mail
+// address, a word of hex digits, an id of a job, or any other number. Its first
+// group stays: a status, because 404 and 503 are two errors, and the end of a
+// word such as utf8.
+var variable = regexp.MustCompile(`((?:^|(?i:status|code|errno|error|http|answered|returned)[ :=]*)\d{1,3}\b|\b[45]\d\d [A-Z]|[A-Za-z]\d{1,3}\b)|` +
+	`[[:xdigit:]]{8}(?:-[[:xdigit:]]{4}){3}-[[:xdigit:]]{12}|[\w.+-]+@[\w.-]+\w|\b0x[[:xdigit:]]+|\b[[:xdigit:]]{8,}\b|\bj[0-9a-z]{20,}\b|\d+(?:[.:,]\d+)*`)
+
+// Group returns the Summary of a text with # in place of ids and numbers. Jobs
+// that have failed for one cause mostly have the same.
+func Group(text string) string {
+	line := Summary(text)
+	var b strings.Builder
+	at := 0
+	for _, m := range variable.FindAllStringSubmatchIndex(line, -1) {
+		if isStatus := m[2] >= 0; !isStatus {
+			b.WriteString(line[at:m[0]] + "#")
+			at = m[1]
 		}
 	}
-	return found
+	return b.String() + line[at:]
 }

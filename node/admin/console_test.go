@@ -20,26 +20,6 @@ import (
 	"github.com/mortarmq/mortarmq/wire/api"
 )
 
-// Goal: the texts of one error make one group, and those of two make two.
-func TestErrorOf(t *testing.T) {
-	for text, want := range map[string]string{
-		"": "",
-		"Traceback (most recent call last):\n  File \"a.py\", line 3\n    x[k]\nKeyError: 'k'\n": "KeyError: 'k'",
-		"/a.js:1\n^\nError: boom\n    at f (/a.js:1:7) {\n  code: 1\n}\n\nNode.js v22.1.0":       "Error: boom",
-		"panic: index 5\n\ngoroutine 1 [running]:\nmain.main()\n\t/a.go:5":                       "panic: index #",
-		"A: outer\n\tat a.B(B.java:1)\nCaused by: C: inner\n\tat a.D(D.java:2)\n\t... 3 more":    "Caused by: C: inner",
-
-		"order 17 of anna@example.org took 1.25s": "order # of # took #s",
-		"dial 10.0.0.7:5432 at 0x7f3a, 9f86d081":  "dial # at #, #",
-		"exit status 3: HTTP 404 for user_404":    "exit status 3: HTTP 404 for user_#",
-		"got 503 Service Unavailable from s3":     "got 503 Service Unavailable from s3",
-	} {
-		if got := errorOf([]byte(text)); got != want {
-			t.Errorf("%q: %q", text, got)
-		}
-	}
-}
-
 // Goal: the topics come in the order of their trouble, the larger one first. A
 // dead-letter queue does not stand still, and a rare failure is no trouble.
 func TestAttention(t *testing.T) {

@@ -6,6 +6,7 @@ import (
 	"net/url"
 	"strconv"
 
+	"github.com/mortarmq/mortarmq/internal/errorline"
 	"github.com/mortarmq/mortarmq/internal/joboption"
 	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/node/op"
@@ -104,6 +105,7 @@ func deadLetterBody(d *inspect.DeadLetter, values bool, large *largeValues) Dead
 	e := &d.Envelope
 	b.SourcePartition, b.SourceSequence, b.Group, b.Attempts = uint16(e.Partition), Uint64(e.Sequence), shownGroup(string(e.GroupName)), e.Attempts
 	b.Time, b.Text = timeOf(e.Time), string(e.Text)
+	b.ErrorSummary = errorline.Summary(b.Text)
 	switch e.Reason {
 	case op.CauseAttempts:
 		b.Reason = "attempts"

@@ -5,9 +5,7 @@ import (
 	"context"
 	"math"
 	"net/http"
-	"regexp"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/mortarmq/mortarmq/internal/errorline"
@@ -24,7 +22,7 @@ const errorsMax = 100
 // topic, with the bounds of a search for messages.
 type deadLetterScan struct {
 	filter
-	error  *string // as errorOf returns it, or nil for all
+	error  *string // as errorline.Group returns it, or nil for all
 	source string  // the topic that they claim to be from, or "" for all
 	group  *string // that gave them up, "" for the default group, or nil for all
 	only   inspect.Partitions
@@ -61,7 +59,7 @@ func (s *deadLetterScan) selects(d *inspect.DeadLetter) bool {
 	if s.source != "" && s.source != d.SourceTopic || s.group != nil && *s.group != shownGroup(string(d.Envelope.GroupName)) {
 		return false
 	}
-	return s.matches(&d.Record, d.Envelope.Text) && (s.error == nil || *s.error == errorOf(d.Envelope.Text))
+	return s.matches(&d.Record, d.Envelope.Text) && (s.error == nil || *s.error == errorline.Group(string(d.Envelope.Text)))
 }
 
 // run calls take with each match, until that returns false or the effort is
@@ -201,7 +199,7 @@ func (h *handler) deadLetterErrors(w http.ResponseWriter, r *http.Request) {
 	indexOf := map[string]int{}
 	var f *failure
 	body.Progress, f = s.run(r.Context(), h, func(d *inspect.DeadLetter) bool {
-		text := errorOf(d.Envelope.Text)
+		text := errorline.Group(string(d.Envelope.Text))
 		at, known := indexOf[text]
 		if !known && len(indexOf) == errorsMax {
 			body.Others++
@@ -332,28 +330,4 @@ func (b *backwardScan) take(p int, low uint64, window []inspect.DeadLetter) (mor
 		more = more && int(l.Partition) != p
 	}
 	return more
-}
-
-// errorBytesMax bounds the error that dead letters are grouped by.
-const errorBytesMax = 300
-
-// variable matches what makes the texts of one error differ: a UUID, an e-mail
-// address, a word of hex digits, an id of a job, or any other number. Its first
-// group stays: a status, because 404 and 503 are two errors, and the end of a
-// word such as utf8.
-var variable = regexp.MustCompile(`((?:^|(?i:status|code|errno|error|http|answered|returned)[ :=]*)\d{1,3}\b|\b[45]\d\d [A-Z]|[A-Za-z]\d{1,3}\b)|` +
-	`[[:xdigit:]]{8}(?:-[[:xdigit:]]{4}){3}-[[:xdigit:]]{12}|[\w.+-]+@[\w.-]+\w|\b0x[[:xdigit:]]+|\b[[:xdigit:]]{8,}\b|\bj[0-9a-z]{20,}\b|\d+(?:[.:,]\d+)*`)
-
-// errorOf returns the error that a dead letter with a text is grouped by.
-func errorOf(text []byte) string {
-	line := string(cutValue([]byte(errorline.Find(strings.ToValidUTF8(string(text), "\uFFFD"))), errorBytesMax))
-	var b strings.Builder
-	at := 0
-	for _, m := range variable.FindAllStringSubmatchIndex(line, -1) {
-		if isStatus := m[2] >= 0; !isStatus {
-			b.WriteString(line[at:m[0]] + "#")
-			at = m[1]
-		}
-	}
-	return b.String() + line[at:]
 }

@@ -12,6 +12,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/internal/errorline"
 	"github.com/mortarmq/mortarmq/internal/joboption"
 	"github.com/mortarmq/mortarmq/internal/units"
 	"github.com/mortarmq/mortarmq/node/inspect"
@@ -108,6 +109,7 @@ func jobBody(j *inspect.JobInfo, mayRead bool) api.Job {
 		return b
 	}
 	b.Name, b.Worker, b.Error = j.Name, j.Worker, string(j.Error)
+	b.ErrorSummary = errorline.Summary(b.Error)
 	b.Progress, b.Preview = progressJSON(j.Progress), j.Preview.String()
 	b.Workflow, b.WaitsFor, b.Parent = j.Workflow, j.WaitsFor, j.Parent
 	if j.LetterLive {

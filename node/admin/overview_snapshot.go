@@ -278,7 +278,8 @@ func (c *snapshot) addOutcomes(last *snapshot, item *api.GroupOverview, g *inspe
 	}
 	item.Retrying, item.Suspended, item.Limited = g.Retrying, g.Suspended, g.Limited
 	item.DonePerSecond, item.FailedPerSecond = o.rates()
-	item.Workforce = api.Workforce{Workers: g.Workers, OnProbation: g.OnProbation, Failing: count(o.isFailing(g.Retrying))}
+	present := g.Workers - g.GoneWorkers
+	item.Workforce = api.Workforce{Workers: present, Gone: g.GoneWorkers, OnProbation: g.OnProbation, Failing: count(o.isFailing(g.Retrying))}
 }
 
 // topic returns a topic by its name, or nil.
@@ -308,6 +309,7 @@ func addCounts(sum, c *api.Counts) {
 
 func addWorkforce(sum *api.Workforce, w api.Workforce) {
 	sum.Workers += w.Workers
+	sum.Gone += w.Gone
 	sum.OnProbation += w.OnProbation
 	sum.Failing += w.Failing
 }

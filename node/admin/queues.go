@@ -153,11 +153,11 @@ func (h *handler) allWorkers(w http.ResponseWriter, r *http.Request) {
 	body := api.AllWorkers{Items: []api.GroupWorker{}}
 	for _, t := range topics {
 		for i := range t.Items {
-			if g := &t.Items[i]; g.Workers > 0 {
+			if g := &t.Items[i]; g.Workers+g.Gone > 0 {
 				groups = append(groups, group{t.Topic, g})
 			}
 		}
-		body.Total += t.Workers
+		body.Total += t.Workers + t.Gone
 	}
 	slices.SortStableFunc(groups, func(a, b group) int { return cmp.Or(b.OnProbation-a.OnProbation, b.Failing-a.Failing) })
 
@@ -186,7 +186,7 @@ func workersBody(a *inspect.Answer) api.Workers {
 	for _, x := range a.Workers.Items {
 		body.Items = append(body.Items, api.Worker{
 			Name: x.Name, Probation: x.OnProbation, NextJobMs: x.NextJob.Millis(), Running: x.Running, OldestRunningMs: x.OldestRunning.Millis(),
-			Receives: x.Receives, LastReceiveMs: x.SinceReceive.Millis(), Successes: x.Successes, Failures: x.Failures,
+			Receives: x.Receives, LastReceiveMs: x.SinceReceive.Millis(), Successes: x.Successes, Failures: x.Failures, Gone: x.Gone,
 		})
 	}
 	slices.SortFunc(body.Items, func(a, b api.Worker) int {

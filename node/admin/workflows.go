@@ -5,6 +5,7 @@ import (
 	"net/http"
 	"unicode/utf8"
 
+	"github.com/mortarmq/mortarmq/internal/errorline"
 	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/node/internal/question"
 	"github.com/mortarmq/mortarmq/wire"
@@ -42,6 +43,9 @@ func (h *handler) children(w http.ResponseWriter, r *http.Request) {
 	if f != nil {
 		f.reply(w)
 		return
+	}
+	for i := range page.Items {
+		page.Items[i].ErrorSummary = errorline.Summary(page.Items[i].Error)
 	}
 	reply(w, http.StatusOK, page)
 }

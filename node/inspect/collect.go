@@ -235,6 +235,7 @@ func (i *Inspector) collectGroups(q *Query, f statsFilter, w *Wait, a *Answer) b
 		gs := GroupStats{Name: g.Name, Topic: t.Name, State: i.stateName(g), Members: len(g.Members), Shared: g.Shared, ByKey: g.ByKey}
 		leader := i.explainShared(&g)
 		gs.Receives, gs.Workers, gs.OnProbation = leader.Receives, leader.Workers, leader.OnProbation
+		gs.GoneWorkers = leader.GoneWorkers
 		gs.Failures = leader.Failures
 		if f != (statsFilter{}) {
 			gs.Lags = make([]uint64, g.Partitions)

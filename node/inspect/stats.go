@@ -139,6 +139,7 @@ type GroupStats struct {
 	Ready, Blocked       uint64 // as in Counts
 	Receives             int    // that wait
 	Workers, OnProbation int
+	GoneWorkers          int // of Workers
 	// OldestReadyMillis is the age of the oldest ready message of a shared
 	// group, if HasOldestReady is set.
 	OldestReadyMillis uint64

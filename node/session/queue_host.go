@@ -81,6 +81,7 @@ type SharedExplain struct {
 	CannotDefer bool // max_delayed keeps the group from going past a delayed message
 
 	Workers, OnProbation int
+	GoneWorkers          int // of Workers
 	// Barred names a worker whose receive pauses on probation, or is "".
 	Barred string
 	// Doubted names a failing worker from which last attempts are withheld.
@@ -97,5 +98,6 @@ func (s *Sessions) ExplainShared(id op.GroupID) SharedExplain {
 		Receives: status.Receives, Waiting: status.Waiting, Dealing: status.Dispatching, LeasesHeld: status.LeasesHeld,
 		LacksMemory: s.groupBytes() >= s.cfg.GroupsMaxBytes, CannotDefer: s.deferRoom() <= 0,
 		Workers: status.Workers, OnProbation: status.OnProbation, Barred: status.Barred, Doubted: status.Doubted, Failures: status.Failures,
+		GoneWorkers: s.shared.GoneWorkers(id),
 	}
 }

@@ -337,7 +337,13 @@ func TestWorkersAndTheirJobs(t *testing.T) {
 	if got := c.s.Workers(c.group(), 10); len(got) != 2 || got[0].Running != 0 {
 		t.Errorf("after a purge: %+v", got)
 	}
-	c.pass(121 * clock.Second)
+	for _, want := range []int{0, 2} {
+		c.pass(3 * clock.Second)
+		if got := c.s.ExplainShared(c.group()).GoneWorkers; got != want || c.s.Workers(c.group(), 10)[0].Gone != (want > 0) {
+			t.Errorf("%d workers are gone, want %d", got, want)
+		}
+	}
+	c.pass(115 * clock.Second)
 	if got := c.s.Workers(c.group(), 10); len(got) != 0 {
 		t.Errorf("after two minutes: %+v", got)
 	}

@@ -29,6 +29,8 @@ type DeadLetter struct {
 	Options
 	// MaxAttempts is the job's option attempts, if it has that.
 	MaxAttempts json.Number `json:"max_attempts,omitempty"`
+	// ErrorSummary sums up Text, as in Job.
+	ErrorSummary string `json:"error_summary,omitempty"`
 }
 
 // DeadLetters is the body of /v1/dlq. Unless Done is set, Next goes into the

@@ -75,6 +75,9 @@ type Job struct {
 	// Error is that of the last failed attempt. A dead or cancelled job without
 	// one has its Reason here, as a sentence.
 	Error string `json:"error,omitempty"`
+	// ErrorSummary is one line of Error: of a stack trace, the type of the
+	// exception and the first line of its message.
+	ErrorSummary string `json:"error_summary,omitempty"`
 	// DeadLetter is set for a dead job that can be retried. Successor is the
 	// job that a retry or a redrive has made of it.
 	DeadLetter *Place `json:"dead_letter,omitempty"`
@@ -111,6 +114,17 @@ type Job struct {
 	// Preview is the start of the value, if that is text. It ends with an
 	// ellipsis if it is cut. Only a list has it.
 	Preview string `json:"preview,omitempty"`
+
+	// Only a search and the history of a job have these. Version and RunMs are
+	// of its last run.
+	Queue   string `json:"queue,omitempty"`
+	Version string `json:"version,omitempty"`
+	RunMs   int64  `json:"run_ms,omitempty"`
+	// Only the history of a job has these. ValueCut says that Value is only
+	// the start of what was published.
+	ValueCut bool      `json:"value_cut,omitempty"`
+	Runs     []Run     `json:"runs,omitempty"` // oldest first
+	Covered  *Coverage `json:"covered,omitempty"`
 
 	// Workflow is the id of its workflow, if it has steps or signals. WaitsFor
 	// is the step at which it is suspended.
@@ -175,13 +189,18 @@ type JobsChanged struct {
 	// first of them, and says why.
 	Refused uint64 `json:"refused,omitempty"`
 	Refusal string `json:"refusal,omitempty"`
+	// Selected counts the jobs that a dry run has found. With Until in its
+	// selection, the change leaves out those that have come since.
+	Selected uint64 `json:"selected,omitempty"`
+	Until    string `json:"until,omitempty"`
 }
 
 // Add adds the next step to a sum, and takes over its Next.
 func (c *JobsChanged) Add(step JobsChanged) {
 	c.Changed += step.Changed
 	c.Refused += step.Refused
-	c.Next = step.Next
+	c.Selected += step.Selected
+	c.Next, c.Until = step.Next, step.Until
 	c.Warning = cmp.Or(c.Warning, step.Warning)
 	c.Refusal = cmp.Or(c.Refusal, step.Refusal)
 }

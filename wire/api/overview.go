@@ -36,6 +36,8 @@ type Workforce struct {
 	// Failing counts the groups in which a fifth of the recent attempts have
 	// failed, or jobs wait for a retry and none has succeeded lately.
 	Failing int `json:"failing"`
+	// Gone counts the listed workers that Workers leaves out: see Worker.Gone.
+	Gone int `json:"gone,omitempty"`
 }
 
 // Overview is the body of /v1/overview. Its sums are of all topics that the

@@ -24,6 +24,10 @@ type Worker struct {
 	LastReceiveMs int64  `json:"last_receive_ms"`
 	Successes     uint64 `json:"successes"`
 	Failures      uint64 `json:"failures"`
+	// Version is that of its application, if it reports one.
+	Version string `json:"version,omitempty"`
+	// Gone says that it has had neither a receive nor a job for five seconds.
+	Gone bool `json:"gone,omitempty"`
 }
 
 // AllWorkers is the body of /v1/workers. Groups with a worker on probation come

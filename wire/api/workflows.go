@@ -80,6 +80,7 @@ type Child struct {
 	Preview        string  `json:"preview,omitempty"`
 	Reason         string  `json:"reason,omitempty"`
 	Error          string  `json:"error,omitempty"`
+	ErrorSummary   string  `json:"error_summary,omitempty"`
 }
 
 // Children is a page of a set. Unless Next is empty, it goes into the next

@@ -15,6 +15,9 @@ const (
 	workersMax = 1 << 16
 	// forgetAfter is how long a worker may be absent.
 	forgetAfter = 2 * clock.Minute
+	// goneAfter is how long an absent worker is taken to be between two
+	// receives.
+	goneAfter = 5 * clock.Second
 )
 
 // workers is what the leader knows of the workers of all groups. None of it is
@@ -41,6 +44,9 @@ type roster struct {
 	// Those that are not failing. The absent ones are by absentSince.
 	sound, soundAbsent container.List[worker]
 
+	absent  int
+	leaving container.List[worker] // absent and not known to be gone, by absentSince
+
 	failures uint64 // of all its workers, also the forgotten ones
 
 	succeededAt clock.Instant // when a job last did
@@ -54,8 +60,8 @@ type worker struct {
 	group  rosterKey
 	roster *roster // nil once it is forgotten
 
-	inRoster, inSound, inAbsent container.Link[worker]
-	soundList                   *container.List[worker] // that inSound is in, or nil
+	inRoster, inSound, inAbsent, inLeaving container.Link[worker]
+	soundList                              *container.List[worker] // that inSound is in, or nil
 
 	receives            int
 	assigned            int // of receives, those whose Deal is in the log's queue
@@ -94,8 +100,10 @@ func (gs *Groups) notePresence(w *worker) {
 	case absent:
 		w.absentSince = gs.host.Now()
 		gs.workers.absent.PushBack(&w.inAbsent, w)
+		w.roster.leaving.PushBack(&w.inLeaving, w)
+		w.roster.absent++
 	default:
-		gs.workers.absent.Remove(&w.inAbsent)
+		gs.workers.endAbsence(w)
 	}
 	switch {
 	case w.isFailing():
@@ -105,6 +113,10 @@ func (gs *Groups) notePresence(w *worker) {
 	default:
 		w.listAsSound(&w.roster.sound)
 	}
+}
+
+func (w *worker) isGone(now clock.Instant) bool {
+	return w.inAbsent.Linked() && now.Sub(w.absentSince) >= goneAfter
 }
 
 // listAsSound moves a worker to a list of sound ones, or with nil to none.
@@ -173,9 +185,17 @@ func (ws *workers) forget(w *worker) {
 	if len(ro.byName) == 0 {
 		delete(ws.rosters, w.group)
 	}
-	ws.absent.Remove(&w.inAbsent)
+	ws.endAbsence(w)
 	ws.count--
 	w.roster = nil
+}
+
+func (ws *workers) endAbsence(w *worker) {
+	ws.absent.Remove(&w.inAbsent)
+	w.roster.absent--
+	if w.inLeaving.Linked() {
+		w.roster.leaving.Remove(&w.inLeaving)
+	}
 }
 
 func (ws *workers) nextForgetting() clock.Instant {
@@ -202,6 +222,7 @@ type Worker struct {
 	OnProbation         bool
 	NextJob             clock.Duration // on probation: until it may get one
 	Failing             bool           // its last five different jobs have failed
+	Gone                bool           // it has had neither a receive nor a job for some seconds
 }
 
 // Workers returns up to most workers of a group, those on probation first.
@@ -215,7 +236,7 @@ func (gs *Groups) Workers(id op.GroupID, most int) (list []Worker) {
 		for w := first; w != nil && len(list) < most; w = w.inRoster.Next() {
 			x := Worker{
 				Name: w.name, Receives: w.receives, Running: w.running.Len(), Successes: w.successes, Failures: w.failures,
-				SinceReceive: now.Sub(w.receivedAt), OnProbation: applies && w.onProbation, Failing: w.isFailing(),
+				SinceReceive: now.Sub(w.receivedAt), OnProbation: applies && w.onProbation, Failing: w.isFailing(), Gone: w.isGone(now),
 			}
 			if j := w.running.Front(); j != nil {
 				x.OldestRunning = now.Sub(j.began)
@@ -240,6 +261,23 @@ func (gs *Groups) countWorkers(id op.GroupID) (all, onProbation int, failures ui
 		onProbation = ro.onProbation.Len()
 	}
 	return len(ro.byName), onProbation, ro.failures
+}
+
+// GoneWorkers counts the workers of a group that are gone and not forgotten.
+// After very many have left at once, it takes some calls to count them all.
+func (gs *Groups) GoneWorkers(id op.GroupID) int {
+	ro := gs.workers.rosters[gs.rosterKeyOf(id)]
+	if ro == nil {
+		return 0
+	}
+	for range min(ro.leaving.Len(), tendMax) {
+		w := ro.leaving.Front()
+		if !w.isGone(gs.host.Now()) {
+			break
+		}
+		ro.leaving.Remove(&w.inLeaving)
+	}
+	return ro.absent - ro.leaving.Len()
 }
 
 // tendMax bounds the jobs, and the receives, that tendWorkers handles at once.
