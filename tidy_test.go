@@ -178,7 +178,7 @@ var rooms = []room{
 var detStd = []string{
 	"bytes", "cmp", "container/heap", "embed", "encoding/base32", "encoding/base64", "encoding/binary", "encoding/json", "errors", "fmt", "hash/crc32",
 	"crypto/sha256", "crypto/hmac", "crypto/subtle",
-	"io", "iter", "math", "math/bits", "slices", "sort", "strconv", "strings", "unsafe", "unicode", "unicode/utf8",
+	"io", "iter", "math", "math/bits", "net/url", "slices", "sort", "strconv", "strings", "unsafe", "unicode", "unicode/utf8",
 }
 
 // undet lists the files of deterministic rooms that are exempt from the rules:

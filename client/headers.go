@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -94,12 +95,14 @@ func (h Headers) withTrace(ctx context.Context, p propagation.TextMapPropagator)
 	return traced
 }
 
-// withOptions returns h, or a copy of it that also carries the options.
-func (h Headers) withOptions(options api.Options) (Headers, error) {
-	encoded, err := joboption.Encode(options)
-	if err != nil {
+// withOptions returns h, or a copy of it that also carries the options of m.
+func (h Headers) withOptions(m *Message) (Headers, error) {
+	encoded, err := joboption.Encode(m.options())
+	identity, identityErr := joboption.Identity{IfRunning: m.IfRunning, Signal: m.Signal, SignalValue: m.SignalValue}.Encode(m.Name != "", m.Replace)
+	if err := cmp.Or(err, identityErr); err != nil {
 		return nil, &Error{Code: wire.CodeMalformedPayload, Op: wire.OpPub, Message: err.Error()}
 	}
+	encoded = append(encoded, identity...)
 	if len(encoded) == 0 {
 		return h, nil
 	}

@@ -80,7 +80,32 @@ type Message struct {
 	// at most MaxDelay. A job whose turn comes later is cancelled, with the
 	// reason too_late.
 	Expires time.Duration
+
+	// The options below need a queue, and a broker with format version 7.
+
+	// OnDead and OnCancel name a task. The broker stores one job of it when
+	// this job dies or is cancelled. They are written like a URL, with the
+	// optional parameters queue, priority, attempts, backoff and backoff_max:
+	// "release?queue=stock". They need the right to publish to that queue.
+	OnDead, OnCancel string
+	// IfRunning says what happens if the Name has a living job. It is
+	// IfRunningJoin, IfRunningCancel, or empty for the rule of Name.
+	IfRunning string
+	// Signal is sent to the job that is stored or joined, in the same step. It
+	// needs IfRunning and the right to signal. SignalValue is JSON of at most
+	// 64 KiB, and may be empty.
+	Signal      string
+	SignalValue []byte
 }
+
+// The values of Message.IfRunning.
+const (
+	// IfRunningJoin stores nothing, and the Result is the living job.
+	IfRunningJoin = "join"
+	// IfRunningCancel cancels the living job, and needs the right operate. The
+	// new job starts after that one and its OnCancel have ended.
+	IfRunningCancel = "cancel"
+)
 
 // Values for a Message or a Schedule, in which 0 means the queue's setting.
 const (
@@ -90,6 +115,7 @@ const (
 
 func (m *Message) options() api.Options {
 	o := api.Options{Task: m.Task, Backoff: optionText(m.Backoff), BackoffMax: optionText(m.BackoffMax), Expires: optionText(m.Expires)}
+	o.OnDead, o.OnCancel = m.OnDead, m.OnCancel
 	if m.Attempts == UnlimitedAttempts {
 		o.Attempts = "0"
 	} else if m.Attempts != 0 {
@@ -121,7 +147,7 @@ type Result struct {
 	CommitSeq    uint64 // the last stored sequence of the partition at that time
 	LeaderEpoch  uint64 // rises with each new leader
 	Durability   wire.Durability
-	Deduplicated bool // an earlier attempt had stored the message, or one with its ID; or its Name has an unstarted job
+	Deduplicated bool // an earlier attempt had stored the message, or one with its ID; or its Name has an unstarted or joined job
 
 	jobTag wire.JobTag
 }

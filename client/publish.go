@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"slices"
 	"sync"
 	"time"
 
@@ -263,12 +264,16 @@ func (p *Producer) accept(ctx context.Context, m *Message, e publish, wakes bool
 }
 
 // completeHeaders checks the headers of m, and adds the trace and the options.
+// The value of a signal goes behind that of m.
 func (c *Client) completeHeaders(ctx context.Context, m *Message) (err error) {
 	if propagator := c.opt.Propagator; propagator != nil {
 		m.Headers = m.Headers.withTrace(ctx, propagator)
 	}
 	if err = m.Headers.Validate(); err == nil {
-		m.Headers, err = m.Headers.withOptions(m.options())
+		m.Headers, err = m.Headers.withOptions(m)
+	}
+	if len(m.SignalValue) > 0 {
+		m.Value = slices.Concat(m.Value, m.SignalValue)
 	}
 	return err
 }

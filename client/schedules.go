@@ -41,10 +41,12 @@ type Schedule struct {
 	Attempts            int
 	Backoff, BackoffMax time.Duration
 	Expires             time.Duration
+	OnDead, OnCancel    string
 }
 
 func (s *Schedule) options() api.Options {
 	m := Message{Task: s.Task, Attempts: s.Attempts, Backoff: s.Backoff, BackoffMax: s.BackoffMax, Expires: s.Expires}
+	m.OnDead, m.OnCancel = s.OnDead, s.OnCancel
 	return m.options()
 }
 

@@ -37,6 +37,10 @@ type Item struct {
 	Replace       Text   `json:"replace"`
 	api.Options
 
+	IfRunning   Text            `json:"if_running"`
+	Signal      Text            `json:"signal"`
+	SignalValue json.RawMessage `json:"signal_value"`
+
 	Headers json.RawMessage `json:"headers"`
 	RetryID Text            `json:"retry_id"`
 
@@ -125,6 +129,10 @@ func (it *Item) setString(quoted []byte, content string) bool {
 		it.Task = content
 	case `"backoff"`:
 		it.Backoff = content
+	case `"on_dead"`:
+		it.OnDead = content
+	case `"on_cancel"`:
+		it.OnCancel = content
 	default:
 		return false
 	}
@@ -145,6 +153,12 @@ func (it *Item) option(name string) (string, bool) {
 		t = it.Name
 	case "replace":
 		t = it.Replace
+	case "if_running":
+		t = it.IfRunning
+	case "signal":
+		t = it.Signal
+	case optiontext.SignalValue: // null is a value only beside a signal
+		return string(it.SignalValue), it.SignalValue != nil && (it.Signal.Given || string(it.SignalValue) != "null")
 	default:
 		i := slices.IndexFunc(joboption.All, func(o *joboption.Option) bool { return o.Name == name })
 		t.Content = *joboption.All[i].Field(&it.Options)
@@ -263,12 +277,12 @@ func ReadOptions(m *client.Message, from optiontext.Source, lookUp func(string) 
 	if m.Replace && m.Name == "" {
 		return errors.New("replace needs a name")
 	}
-	return nil
+	return optiontext.CheckIdentity(m)
 }
 
 // Check names what no topic accepts.
 func Check(m *client.Message) error {
-	size := len(m.Value)
+	size := len(m.Value) + len(m.SignalValue)
 	for _, h := range m.Headers {
 		size += wire.HeaderOverhead + len(h.Name) + len(h.Value)
 	}

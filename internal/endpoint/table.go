@@ -236,7 +236,7 @@ var (
 // The HTTP port serves these as a client of the binary protocol, or as a
 // stream.
 var (
-	Publish     = httpRow("publish", "POST /messages", forPublishers, "key priority delay at name replace "+joboption.Names())
+	Publish     = httpRow("publish", "POST /messages", forPublishers, "key priority delay at name replace if_running signal signal_value "+joboption.Names())
 	Batch       = httpRow("batch", "POST /batch", forPublishers, "")
 	Receive     = httpRow("receive", "POST /receive", forConsumers, "group max wait lease worker")
 	Ack         = httpRow("ack", "POST /ack", forConsumers, "")

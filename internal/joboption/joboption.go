@@ -13,6 +13,7 @@ package joboption
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"unicode"
@@ -36,13 +37,15 @@ const (
 // Option is a row of the table.
 type Option struct {
 	Name     string // of its parameter and its field of JSON; its flag has - for _
-	Tag      byte   // 1 to 30. It is on disk, and is never reused
+	Tag      byte   // 1 to 27 in All. It is on disk, and is never reused
 	Type     Type
 	Min, Max int64
 	Since    uint8  // the format version that has brought it
 	Help     string // of the flag; its argument is in back quotes
 	// Field returns its text, which is "" if a job lacks the option.
 	Field func(*api.Options) *string
+
+	checkText func(string) error // of a Text that has a syntax
 }
 
 // Task says what a worker is to run.
@@ -80,8 +83,25 @@ var Expires = &Option{
 	Field: func(o *api.Options) *string { return &o.Expires },
 }
 
+// These have the text of a Hook.
+var (
+	OnDead = &Option{
+		Name: "on_dead", Tag: 6, Type: Text, Min: 1, Max: 2048, Since: 7, checkText: checkHook,
+		Help:  "the `task` that the broker starts when a job dies; write TASK?queue=NAME for one of another queue",
+		Field: func(o *api.Options) *string { return &o.OnDead },
+	}
+	OnCancel = &Option{
+		Name: "on_cancel", Tag: 7, Type: Text, Min: 1, Max: 2048, Since: 7, checkText: checkHook,
+		Help:  "the `task` that the broker starts when a job is cancelled or expires, written as for --on-dead",
+		Field: func(o *api.Options) *string { return &o.OnCancel },
+	}
+)
+
 // All is the table, in rising order of tag.
-var All = []*Option{Task, Attempts, Backoff, BackoffMax, Expires}
+var All = []*Option{Task, Attempts, Backoff, BackoffMax, Expires, OnDead, OnCancel}
+
+// ofPub has the options that a PUB may have, in the same order.
+var ofPub = slices.Concat(All, []*Option{IfRunning, signalName, signalSize})
 
 // Names returns the names of All, with spaces between them.
 func Names() string {
@@ -121,6 +141,12 @@ func (o *Option) check(value string) error {
 	if !valid || n < o.Min || n > o.Max {
 		return errors.New(o.Rule())
 	}
+	if o.checkText == nil {
+		return nil
+	}
+	if err := o.checkText(value); err != nil {
+		return fmt.Errorf("%s: %w", o.Name, err)
+	}
 	return nil
 }
 
@@ -157,6 +183,10 @@ func (o *Option) NumberIn(h wire.Headers) (n uint64, ok bool) {
 	return n, err == nil
 }
 
+func (o *Option) append(h wire.Headers, value string) wire.Headers {
+	return wire.AppendHeader(h, string(rune(o.Tag)), value)
+}
+
 // Encode returns the headers that carry the options.
 func Encode(options api.Options) (h wire.Headers, err error) {
 	if options == (api.Options{}) {
@@ -172,7 +202,7 @@ func Encode(options api.Options) (h wire.Headers, err error) {
 		if err != nil {
 			return nil, err
 		}
-		h = wire.AppendHeader(h, string(rune(o.Tag)), value)
+		h = o.append(h, value)
 	}
 	return h, nil
 }
@@ -204,7 +234,7 @@ func Only(h wire.Headers) (options wire.Headers) {
 // Check returns an error unless Encode could have written the options in h. So
 // a broker refuses an option of a later release, and does not ignore it.
 func Check(h wire.Headers) error {
-	rest := All
+	rest := ofPub
 	for tag, value := range h.Options {
 		for len(rest) > 0 && rest[0].Tag != tag {
 			rest = rest[1:]
@@ -223,7 +253,7 @@ func Check(h wire.Headers) error {
 // NewerThan returns an option in h that a log of this version may not have, or
 // nil.
 func NewerThan(h wire.Headers, version uint8) *Option {
-	for _, o := range All {
+	for _, o := range ofPub {
 		if o.Since > version && o.In(h) != nil {
 			return o
 		}

@@ -16,7 +16,7 @@ func TestRows(t *testing.T) {
 		var options api.Options
 		*o.Field(&options) = "1"
 		text, _ := json.Marshal(options)
-		if o.Tag <= last || o.Tag >= due.Tag || !strings.HasPrefix(string(text), `{"`+o.Name+`":`) {
+		if o.Tag <= last || o.Tag >= IfRunning.Tag || !strings.HasPrefix(string(text), `{"`+o.Name+`":`) {
 			t.Errorf("%s has the tag %d and the JSON %s", o.Name, o.Tag, text)
 		}
 		last = o.Tag

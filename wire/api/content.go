@@ -37,6 +37,10 @@ type Options struct {
 	BackoffMax string      `json:"backoff_max,omitempty"`
 	// Expires is how long after its due time the job may have its first start.
 	Expires string `json:"expires,omitempty"`
+	// OnDead and OnCancel name the task that the broker starts after such an
+	// end, like "release" or "release?queue=stock&attempts=10".
+	OnDead   string `json:"on_dead,omitempty"`
+	OnCancel string `json:"on_cancel,omitempty"`
 }
 
 // Header is a header of a message in JSON. Its value is encoded as in Content.

@@ -126,6 +126,13 @@ type Job struct {
 	Runs     []Run     `json:"runs,omitempty"` // oldest first
 	Covered  *Coverage `json:"covered,omitempty"`
 
+	// Hooks are those that its end has started, and that have not ended.
+	Hooks []Hook `json:"hooks,omitempty"`
+	// Restarts counts how often its workflow has begun anew.
+	Restarts uint32 `json:"restarts,omitempty"`
+	// UntakenSignals counts the signals that an ended job has left.
+	UntakenSignals int `json:"untaken_signals,omitempty"`
+
 	// Workflow is the id of its workflow, if it has steps or signals. WaitsFor
 	// is the step at which it is suspended.
 	Workflow string  `json:"workflow,omitempty"`

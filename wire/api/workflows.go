@@ -56,6 +56,12 @@ type Steps struct {
 	Items   []Step          `json:"items"`
 	Signals []PendingSignal `json:"signals,omitempty"`
 	Next    string          `json:"next,omitempty"`
+
+	// Only the first page has these. Arguments replace the job's value, and are
+	// encoded as in Content.
+	Restarts          uint32  `json:"restarts,omitempty"`
+	Arguments         *string `json:"arguments,omitempty"`
+	ArgumentsEncoding string  `json:"arguments_encoding,omitempty"`
 }
 
 // PendingSignal is a signal that no wait has taken yet.

@@ -115,7 +115,7 @@ func needsRoom(m *client.Message, why string) bool {
 	case reason.NameRoom:
 		return m.Name != ""
 	case reason.CancelRoom:
-		return m.Replace
+		return m.Replace || m.IfRunning == client.IfRunningCancel
 	}
 	return isDelayed(m)
 }

@@ -1,7 +1,7 @@
 // Package optiontext reads the options of a job from what users write: the
 // flags of pub, its lines of JSON, the query of a publish, and a batch.
 //
-// It does not check how options combine, because a line may complete what the
+// Read does not check how options combine, because a line may complete what the
 // flags have begun.
 package optiontext
 
@@ -43,6 +43,9 @@ type Row struct {
 	inJSON string // the name of the field, unless that is Name
 }
 
+// SignalValue is the option whose text is JSON, so a string keeps its quotes.
+const SignalValue = "signal_value"
+
 // Rows has all options. A new one is a row of joboption.All.
 var Rows = append([]Row{
 	{Name: "priority", Parse: parsePriority,
@@ -55,6 +58,12 @@ var Rows = append([]Row{
 		Help: "the `name` of every job; one is not stored if the queue has an unstarted job with its name. Implies --queue"},
 	{Name: "replace", Parse: parseReplace, Switch: func(m *client.Message) *bool { return &m.Replace },
 		Help: "cancel the unstarted job that has the name, and store this one"},
+	{Name: "if_running", Parse: parseIfRunning,
+		Help: "the `rule` if the name has a living job: join answers with that job, and cancel ends it first"},
+	{Name: "signal", Parse: parseSignal,
+		Help: "send the signal with this `name` to the job that is stored or joined; needs --if-running"},
+	{Name: SignalValue, Parse: parseSignalValue,
+		Help: "the value of that signal, in `JSON`"},
 }, carriedRows()...)
 
 // carriedRows returns a row for each of joboption.All. It sets the field of
@@ -153,6 +162,9 @@ func Fields(m *client.Message) map[string]any {
 	set("at", !m.At.IsZero(), m.At.UTC().Format(time.RFC3339Nano))
 	set("name", m.Name != "", m.Name)
 	set("replace", m.Replace, true)
+	set("if_running", m.IfRunning != "", m.IfRunning)
+	set("signal", m.Signal != "", m.Signal)
+	set(SignalValue, len(m.SignalValue) > 0, jsonText(m.SignalValue))
 	for _, o := range joboption.All {
 		field := reflect.ValueOf(m).Elem().FieldByIndex(fieldOf(o).Index)
 		value := field.Interface()
@@ -165,6 +177,11 @@ func Fields(m *client.Message) map[string]any {
 	}
 	return fields
 }
+
+// jsonText is a json.RawMessage that also prints as its text.
+type jsonText string
+
+func (t jsonText) MarshalJSON() ([]byte, error) { return []byte(t), nil }
 
 // named puts the name of an option before its error. The parser of flags does
 // that itself.
@@ -255,4 +272,33 @@ func parseReplace(m *client.Message, text string, _ Source) error {
 	}
 	m.Replace = text == "true"
 	return nil
+}
+
+// parseIfRunning and parseSignal refuse an empty text, as parseName does.
+func parseIfRunning(m *client.Message, text string, _ Source) error {
+	m.IfRunning = text
+	if text == "" {
+		return errors.New("if_running must be join or cancel")
+	}
+	return nil
+}
+
+func parseSignal(m *client.Message, text string, _ Source) error {
+	m.Signal = text
+	if text == "" {
+		return errors.New("a signal needs a name")
+	}
+	return nil
+}
+
+func parseSignalValue(m *client.Message, text string, _ Source) error {
+	m.SignalValue = []byte(text)
+	return nil
+}
+
+// CheckIdentity returns what is wrong with if_running and the signal of a
+// complete message, or nil.
+func CheckIdentity(m *client.Message) error {
+	_, err := joboption.Identity{IfRunning: m.IfRunning, Signal: m.Signal, SignalValue: m.SignalValue}.Encode(m.Name != "", m.Replace)
+	return err
 }

@@ -185,7 +185,7 @@ func (c *call) pubInput(ctx context.Context, o *pubOptions, in io.Reader, counts
 		return input.err()
 	}
 	// Only a queue has names.
-	o.queue = o.queue || o.job.Name != "" || o.json.describes && hasJobName(input.line)
+	o.queue = o.queue || o.job.Name+o.job.OnDead+o.job.OnCancel != "" || o.json.describes && hasJobName(input.line)
 	declare := c.declareTopic
 	if o.queue {
 		declare = c.declareQueue

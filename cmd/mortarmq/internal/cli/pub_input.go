@@ -142,6 +142,9 @@ func (l *pubLines) message() (client.Message, error) {
 	case len(m.Value) > wire.MaxValueLen:
 		return m, tooLongError(l.number)
 	}
+	if err := optiontext.CheckIdentity(&m); err != nil {
+		return m, usagef("line %d: %v", l.number, err)
+	}
 	return m, nil
 }
 
@@ -344,6 +347,9 @@ func (l jsonLine) options(m *client.Message) error {
 	return optiontext.Read(m, optiontext.Line, func(name string) (string, bool) {
 		if !l.has(name) {
 			return "", false
+		}
+		if name == optiontext.SignalValue {
+			return string(l[name]), true
 		}
 		return l.text(name), true
 	})

@@ -111,7 +111,7 @@ func isFinal(err error) bool {
 	switch e.Code {
 	case wire.CodeMalformedPayload, wire.CodeMutationNotPackable, wire.CodeInvalidTopic, wire.CodeNotPermitted,
 		wire.CodeUnsupportedVersion, wire.CodeUnknownGroup, wire.CodeTopicExistsMismatch, wire.CodeGroupExistsMismatch:
-		return true
+		return e.Reason != reason.WorkflowRoom
 	default:
 		return e.Reason == reason.FormatVersion
 	}

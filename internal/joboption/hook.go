@@ -1,0 +1,151 @@
+package joboption
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"net/url"
+	"strings"
+
+	"github.com/mortarmq/mortarmq/wire"
+	"github.com/mortarmq/mortarmq/wire/api"
+)
+
+// The headers that tell a hook's job which job has ended.
+const (
+	HeaderEndedJob      = endedPrefix + "job"
+	HeaderEndedQueue    = endedPrefix + "queue"
+	HeaderEndedTask     = endedPrefix + "task"
+	HeaderEndedState    = endedPrefix + "state"
+	HeaderEndedReason   = endedPrefix + "reason"
+	HeaderEndedWorkflow = endedPrefix + "workflow"
+
+	endedPrefix = "ended-"
+)
+
+// A hook's job has at most so many more headers and bytes than the ended one.
+const (
+	hookHeaders = 10
+	hookBytes   = 1024
+)
+
+// Hook is the value of OnDead or OnCancel: the job that an end starts. It is
+// written like a URL, such as "release?queue=stock&attempts=10".
+type Hook struct {
+	Queue       string // "" stands for that of the ended job
+	Priority    wire.Priority
+	api.Options // only Task, Attempts, Backoff and BackoffMax
+}
+
+var hookRetries = [...]*Option{Attempts, Backoff, BackoffMax}
+
+// String is the inverse of ParseHook.
+func (h Hook) String() string {
+	query := url.Values{}
+	if h.Queue != "" {
+		query.Set("queue", h.Queue)
+	}
+	if h.Priority != wire.PriorityNormal {
+		query.Set("priority", h.Priority.String())
+	}
+	for _, o := range hookRetries {
+		if text := *o.Field(&h.Options); text != "" {
+			query.Set(o.Name, text)
+		}
+	}
+	return strings.TrimSuffix(url.PathEscape(h.Task)+"?"+query.Encode(), "?")
+}
+
+// ParseHook reads and checks the text of a hook.
+func ParseHook(text string) (h Hook, err error) {
+	task, query, hasQuery := strings.Cut(text, "?")
+	if h.Task, err = url.PathUnescape(task); err != nil {
+		return h, err
+	}
+	if _, err := Task.Parse(h.Task); err != nil || !hasQuery {
+		return h, err
+	}
+	for parameter := range strings.SplitSeq(query, "&") {
+		name, escaped, _ := strings.Cut(parameter, "=")
+		value, err := url.QueryUnescape(escaped)
+		if err == nil {
+			err = h.set(name, value)
+		}
+		if err != nil {
+			return h, err
+		}
+	}
+	return h, nil
+}
+
+func (h *Hook) set(name, value string) (err error) {
+	switch name {
+	case "queue":
+		h.Queue = value
+		return wire.CheckTopicName([]byte(value))
+	case "priority":
+		h.Priority, err = wire.ParsePriority(value)
+		return err
+	}
+	for _, o := range hookRetries {
+		if o.Name == name {
+			*o.Field(&h.Options) = value
+			_, err = o.Parse(value)
+			return err
+		}
+	}
+	return fmt.Errorf("a hook takes queue, priority, attempts, backoff and backoff_max, not %.40q", name)
+}
+
+func checkHook(text string) error {
+	_, err := ParseHook(text)
+	return err
+}
+
+// Hooks returns the hooks of a job that is being published, or why it cannot
+// have them. h has passed Check.
+func Hooks(h wire.Headers, valueSize int) (hooks []Hook, err error) {
+	for tag, text := range h.Options {
+		if tag == OnDead.Tag || tag == OnCancel.Tag {
+			hook, _ := ParseHook(string(text))
+			hooks = append(hooks, hook)
+		}
+	}
+	if hooks == nil {
+		return nil, nil
+	}
+	count, _ := h.Count()
+	if count+hookHeaders > wire.MaxHeaders || len(h)+hookBytes > min(wire.MaxHeadersLen, wire.MaxValueLen-valueSize) {
+		return nil, errors.New("a job with a hook needs room for 10 more headers of 1 KiB in all: make its headers or its value smaller")
+	}
+	if IsDeadLetter(h) {
+		return nil, errors.New("a dead letter starts no hooks: leave out the header " + wire.HeaderSequence + ", or retry the dead job")
+	}
+	return hooks, nil
+}
+
+// IsDeadLetter reports whether h are the headers of a dead letter in a named
+// queue. It keeps its options for a redrive, and its own end starts no hook.
+func IsDeadLetter(h wire.Headers) bool { return h.Get(wire.HeaderSequence) != nil }
+
+// Ended is what a hook's job is told. Workflow is "" for a plain job.
+type Ended struct{ Job, Queue, State, Reason, Workflow string }
+
+// Headers returns those of the hook's job, given those of the ended one.
+func (h Hook) Headers(e Ended, ofEnded wire.Headers) wire.Headers {
+	headers, _ := Encode(h.Options) // ParseHook has checked them
+	for _, x := range [...][2]string{
+		{HeaderEndedJob, e.Job}, {HeaderEndedQueue, e.Queue}, {HeaderEndedTask, string(Task.In(ofEnded))},
+		{HeaderEndedState, e.State}, {HeaderEndedReason, e.Reason}, {HeaderEndedWorkflow, e.Workflow},
+	} {
+		if x[1] != "" {
+			headers = wire.AppendHeader(headers, x[0], x[1])
+		}
+	}
+	for name, value := range wire.Headers(ofEnded.AppendWithoutOrigin(nil)).All {
+		if !bytes.HasPrefix(name, []byte(endedPrefix)) {
+			headers = wire.AppendHeader(headers, string(name), value)
+		}
+	}
+	return headers
+}

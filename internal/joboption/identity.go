@@ -1,0 +1,108 @@
+package joboption
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"strconv"
+	"unicode/utf8"
+
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// These options belong to one publish, so they are not in All. They travel as
+// options because every older broker refuses one that it does not know.
+var (
+	// IfRunning stays with the job, because it also rules the job's retry.
+	IfRunning = &Option{Name: "if_running", Tag: 28, Type: Text, Min: 1, Max: 255, Since: 7}
+
+	// The leader removes these two. The signal's value is too large for a
+	// header, so it is the last signalSize bytes of the PUB's value.
+	signalName = &Option{Name: "signal", Tag: 29, Type: Text, Min: 1, Max: wire.MaxStepName, Since: 7}
+	signalSize = &Option{Name: "signal_size", Tag: 30, Type: Number, Min: 0, Max: wire.MaxStepValue, Since: 7}
+)
+
+// The values of IfRunning.
+const (
+	Join   = "join"
+	Cancel = "cancel"
+)
+
+// Identity says what a publish does about the living job of its name.
+type Identity struct {
+	IfRunning   string
+	Signal      string
+	SignalValue []byte
+}
+
+// Check returns why a publish cannot have these options, or nil.
+func (i Identity) Check(hasName, replaces bool) error {
+	switch {
+	case i.Signal == "" && len(i.SignalValue) > 0:
+		return errors.New("signal_value needs a signal")
+	case i.IfRunning == "" && i.Signal != "":
+		return errors.New("a signal with a publish needs a name and if_running, such as join")
+	case i.IfRunning == "":
+		return nil
+	case i.IfRunning != Join && i.IfRunning != Cancel:
+		return fmt.Errorf("if_running must be join or cancel, not %.40q", i.IfRunning)
+	case !hasName:
+		return errors.New("if_running needs a name")
+	case replaces:
+		return errors.New("a job has if_running or replace, not both")
+	case len(i.SignalValue) > wire.MaxStepValue:
+		return errors.New("the value of a signal has at most 64 KiB")
+	case i.Signal != "":
+		return signalName.check(i.Signal)
+	}
+	return nil
+}
+
+// Encode returns the headers that carry the options, which follow all other
+// options. The caller appends SignalValue to the value.
+func (i Identity) Encode(hasName, replaces bool) (h wire.Headers, err error) {
+	if err := i.Check(hasName, replaces); err != nil || i.IfRunning == "" {
+		return nil, err
+	}
+	h = IfRunning.append(h, i.IfRunning)
+	if i.Signal == "" {
+		return h, nil
+	}
+	if len(i.SignalValue) > 0 && (!json.Valid(i.SignalValue) || !utf8.Valid(i.SignalValue)) {
+		return nil, errors.New(`signal_value must be JSON in UTF-8, such as 17 or "text" with its quotes`)
+	}
+	return signalSize.append(signalName.append(h, i.Signal), strconv.Itoa(len(i.SignalValue))), nil
+}
+
+// IdentityOf is the inverse of Encode, for a PUB whose headers have passed
+// Check.
+func IdentityOf(m *wire.Pub) (i Identity, err error) {
+	for tag, value := range m.Headers.Options {
+		switch tag {
+		case IfRunning.Tag:
+			i.IfRunning = string(value)
+		case signalName.Tag:
+			i.Signal = string(value)
+		case signalSize.Tag:
+			size, _ := strconv.Atoi(string(value))
+			if size > len(m.Value) || i.Signal == "" {
+				return i, errors.New("signal_size needs a signal, whose value ends the value of the PUB: fix the client")
+			}
+			i.SignalValue = m.Value[len(m.Value)-size:]
+		}
+	}
+	return i, i.Check(len(m.Name) > 0, m.Flags&wire.FlagPubReplace != 0)
+}
+
+// WithoutSignal returns a copy of h without the options of a signal.
+func WithoutSignal(h wire.Headers) (rest wire.Headers) {
+	for name, value := range h.All {
+		rest = wire.AppendHeader(rest, string(name), value)
+	}
+	for tag, value := range h.Options {
+		if tag != signalName.Tag && tag != signalSize.Tag {
+			rest = wire.AppendHeader(rest, string(rune(tag)), value)
+		}
+	}
+	return rest
+}
