@@ -21,6 +21,9 @@ type JobOptions struct {
 	// SkipFailed is for RetryJob. A dead workflow goes on without its failed
 	// children, which are otherwise retried with it.
 	SkipFailed bool
+	// FromStep is for RetryJob. A dead workflow forgets this step and all later
+	// ones, and runs them again.
+	FromStep string
 }
 
 // JobSelection selects the jobs that match all fields that are set.
@@ -73,7 +76,7 @@ func (c *Client) callJob(ctx context.Context, e endpoint.Of[api.Job], queue, id 
 	if err != nil {
 		return api.Job{}, badJob(err)
 	}
-	return call(ctx, c, e, args.With("skip_failed", endpoint.UnlessZero(opt.SkipFailed)))
+	return call(ctx, c, e, args.With("skip_failed", endpoint.UnlessZero(opt.SkipFailed), "from_step", opt.FromStep))
 }
 
 // SignalJob sends a signal to a workflow, and waits until it is stored. The

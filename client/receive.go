@@ -73,6 +73,10 @@ type ReceiveOptions struct {
 	MustExist bool
 	// FirstTime asks for Delivery.FirstTime.
 	FirstTime bool
+	// Workflows says that the caller can replay all workflows, as package task
+	// does. Without it, it gets none with a caught failure, a race or a
+	// restart.
+	Workflows bool
 	// Worker names the caller, as WorkerOptions.Name does. Default "": all such
 	// calls on the Client's connection are one worker.
 	Worker string
@@ -169,7 +173,7 @@ func (c *Client) awaitReceive(ctx context.Context, in *core.Input, answer chan c
 
 func (o ReceiveOptions) core(topic string) *core.ReceiveOptions {
 	opt := &core.ReceiveOptions{Max: o.Max, MaxBytes: uint32(min(o.MaxBytes, math.MaxInt32)), Wait: clock.Duration(o.Wait),
-		Lease: clock.Duration(o.Lease), KeyRuns: o.KeyRuns, OrderByKey: o.OrderByKey, MustExist: o.MustExist, FirstTime: o.FirstTime,
+		Lease: clock.Duration(o.Lease), KeyRuns: o.KeyRuns, OrderByKey: o.OrderByKey, MustExist: o.MustExist, FirstTime: o.FirstTime, Workflows: o.Workflows,
 		Worker: o.Worker, Anonymous: o.Anonymous}
 	if o.ID != "" {
 		// One connection serves all groups, so their ids must differ.

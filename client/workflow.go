@@ -1,14 +1,19 @@
 package client
 
 import (
+	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
+	"slices"
 	"sync"
 	"time"
 
 	"github.com/mortarmq/mortarmq/internal/hooks"
+	"github.com/mortarmq/mortarmq/internal/joboption"
 	"github.com/mortarmq/mortarmq/internal/workflow"
 	"github.com/mortarmq/mortarmq/wire"
+	"github.com/mortarmq/mortarmq/wire/api"
 )
 
 func init() {
@@ -47,7 +52,7 @@ func (c *Client) changeWorkflows(ctx context.Context, requests []workflow.Reques
 func (c *Client) encodeWorkflow(ctx context.Context, r *workflow.Request[Message]) (_ []byte, err error) {
 	m := wire.WorkflowRequest{
 		Action: r.Action, Name: []byte(r.Name), Signal: []byte(r.Signal), Value: r.Value,
-		Queue: []byte(r.Queue), First: r.First, Children: make([]wire.Pub, len(r.Children)),
+		Queue: []byte(r.Queue), First: cmp.Or(r.First, r.Offer, r.Revision, r.Version), Children: make([]wire.Pub, len(r.Children)),
 	}
 	if m.Receipt, err = wire.ParseReceipt(r.Receipt); err != nil {
 		return nil, err
@@ -57,6 +62,25 @@ func (c *Client) encodeWorkflow(ctx context.Context, r *workflow.Request[Message
 	}
 	if r.AllowFailures {
 		m.Flags |= wire.FlagWorkflowAllowFailures
+	}
+	if r.Hold {
+		m.Flags |= wire.FlagWorkflowHold
+	}
+	if r.Check {
+		m.Flags |= wire.FlagWorkflowCheck
+	}
+	if r.SetAside {
+		m.Flags |= wire.FlagWorkflowSetAside
+	}
+	switch r.Action {
+	case wire.WorkflowFail:
+		err = encodeFailure(&m, r)
+	case wire.WorkflowWaitFirst, wire.WorkflowSuspend:
+		m.Value, err = encodeNames(r.Steps, r.Signals)
+	default:
+	}
+	if err != nil {
+		return nil, err
 	}
 	if r.Timeout != nil {
 		m.Flags |= wire.FlagWorkflowTimeout
@@ -72,6 +96,43 @@ func (c *Client) encodeWorkflow(ctx context.Context, r *workflow.Request[Message
 		}
 	}
 	return m.Append(nil), m.Check()
+}
+
+// What is kept of a step's error, in bytes.
+const (
+	errorTypeMax    = 255
+	errorMessageMax = 4096
+)
+
+func encodeFailure(m *wire.WorkflowRequest, r *workflow.Request[Message]) error {
+	retries := r.Retries
+	if r.Last {
+		retries.Attempts = "1"
+	}
+	options, err := joboption.Encode(retries)
+	if err != nil {
+		return err
+	}
+	m.Millis = uint64(joboption.RetriesIn(options))
+	m.Value, err = json.Marshal(api.StepError{
+		Type:    string(wire.ShortenText([]byte(r.Error.Type), errorTypeMax)),
+		Message: string(wire.ShortenText([]byte(r.Error.Message), errorMessageMax)),
+	})
+	return err
+}
+
+// encodeNames is the inverse of wire.StepNames.
+func encodeNames(steps, signals []string) (list []byte, err error) {
+	for i, name := range slices.Concat(steps, signals) {
+		if err := wire.CheckStepName([]byte(name)); err != nil {
+			return nil, err
+		}
+		if i >= len(steps) {
+			list = append(list, '\t')
+		}
+		list = append(append(list, name...), '\n')
+	}
+	return list, nil
 }
 
 // millisUp rounds up, so that nothing is early.

@@ -20,10 +20,13 @@ const (
 	FlagReceiveWorker uint16 = 1 << 11
 	// FlagReceiveFirstTime asks for the time of each message's first delivery.
 	FlagReceiveFirstTime uint16 = 1 << 13
+	// FlagReceiveWorkflows says that the worker can replay the workflows of
+	// format version 7. Other receives get no job that they would misread.
+	FlagReceiveWorkflows uint16 = 1 << 12
 )
 
 const receiveFlags = FlagSubMustExist | FlagSubReceive | FlagReceiveWait | FlagReceiveCancel | FlagReceiveByKey | FlagReceiveKeyRuns |
-	FlagReceiveWorker | FlagReceiveFirstTime
+	FlagReceiveWorker | FlagReceiveFirstTime | FlagReceiveWorkflows
 
 // LeaseOfGroup in place of a lease stands for the group's delivery_lease_ms.
 const LeaseOfGroup uint32 = 1<<32 - 1

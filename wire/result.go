@@ -6,14 +6,22 @@ import "strconv"
 // for an ACK that settles a receipt, and needs FeatureResults.
 const FlagAckResult uint16 = 1 << 5
 
-// MaxJobResult bounds the result of a job, in bytes.
+// MaxJobResult bounds the result of a job, in bytes, below format version 7.
+// From then on MaxLargeValue does.
 const MaxJobResult = 64 << 10
 
 const resultLenSize = 4
 
 // ResultTooLarge returns the text of the refusal of a result of n bytes.
 func ResultTooLarge(n int) string {
-	return "the result has " + strconv.Itoa(n) + " bytes, and may have " + strconv.Itoa(MaxJobResult) +
+	if n > MaxLargeValue {
+		return resultTooLarge(n, MaxLargeValue)
+	}
+	return resultTooLarge(n, MaxJobResult)
+}
+
+func resultTooLarge(n, limit int) string {
+	return "the result has " + strconv.Itoa(n) + " bytes, and may have " + strconv.Itoa(limit) +
 		": store it elsewhere, and give its address as the result"
 }
 

@@ -2,6 +2,7 @@ package wire
 
 import (
 	"bytes"
+	"iter"
 	"unicode"
 	"unicode/utf8"
 )
@@ -20,6 +21,30 @@ const (
 	WorkflowWaitSet
 	WorkflowWaitTime
 	WorkflowWaitSignal
+
+	// The following actions need format version 7.
+
+	// WorkflowFail counts a failed attempt of a step. Value is its error, and
+	// Millis has its own attempts and backoffs.
+	WorkflowFail
+	// WorkflowCatch makes a failure final. First is the revision of a set.
+	WorkflowCatch
+	// WorkflowGiveUp says that a final failure has left the handler.
+	WorkflowGiveUp
+	// WorkflowCancel cancels the only child of a set.
+	WorkflowCancel
+	// WorkflowStatus stores Value under the key Name. First is its version.
+	WorkflowStatus
+	// WorkflowWaitFirst waits for one of the sets and signals that Value names.
+	WorkflowWaitFirst
+	// WorkflowSuspend waits until one of the steps that Value names can go on.
+	WorkflowSuspend
+	// WorkflowRestart begins the workflow anew, with Value as its arguments.
+	WorkflowRestart
+	// WorkflowRestartForSignals lets an ack restart the job if signals wait.
+	WorkflowRestartForSignals
+
+	workflowActionEnd
 )
 
 // Flags of a WorkflowRequest.
@@ -28,6 +53,9 @@ const (
 	FlagWorkflowAllowFailures                   // failed children are outcomes like others
 	FlagWorkflowTimeout                         // Millis is the length of the wait
 	FlagWorkflowUntil                           // Millis is its end, in Unix ms
+	FlagWorkflowHold                            // the wait does not suspend the job; this flag and the next need format version 7
+	FlagWorkflowCheck                           // the wait offers a signal, and takes it when First names that offer
+	FlagWorkflowSetAside                        // the offer that First names does not fit
 	workflowFlagsEnd
 )
 
@@ -54,7 +82,7 @@ type WorkflowRequest struct {
 	Flags   uint8
 	Receipt Receipt
 	Millis  uint64
-	First   uint32 // the number of the first child
+	First   uint32 // the number of the first child, or what the action says
 
 	// These are borrowed from the payload.
 	Name     []byte // of the step
@@ -72,11 +100,24 @@ func CheckStepName(name []byte) error {
 	return nil
 }
 
+// StepNames returns the names in the Value of a WorkflowWaitFirst or a
+// WorkflowSuspend, and for each whether it is that of a signal. Each name is a
+// line, and a signal's begins with a tab.
+func StepNames(list []byte) iter.Seq2[[]byte, bool] {
+	return func(yield func([]byte, bool) bool) {
+		for line := range bytes.Lines(list) {
+			if !yield(bytes.CutPrefix(bytes.TrimSuffix(line, []byte("\n")), []byte("\t"))) {
+				return
+			}
+		}
+	}
+}
+
 // Check returns why a broker refuses m as malformed, or nil.
 func (m *WorkflowRequest) Check() error {
 	const both = FlagWorkflowTimeout | FlagWorkflowUntil
 	switch deadline := m.Flags & both; {
-	case m.Action > WorkflowWaitSignal || m.Flags >= workflowFlagsEnd:
+	case m.Action >= workflowActionEnd || m.Flags >= workflowFlagsEnd:
 		return malformed("the request of a workflow has an unknown action or flag")
 	case deadline == both, deadline == 0 && m.Action == WorkflowWaitTime:
 		return malformed("a wait has either a timeout or a time until which it waits")
@@ -84,13 +125,52 @@ func (m *WorkflowRequest) Check() error {
 		return malformed("the mark of a spawn has at most 4096 bytes")
 	case len(m.Children) > MaxSpawn || m.First > MaxWorkflowChildren:
 		return malformed("a spawn has at most 1000 children, and begins at 10000000 at most")
-	case m.Action != WorkflowSpawn && len(m.Children) > 0, m.Action > WorkflowSpawn && len(m.Value) > 0:
+	case m.Action != WorkflowSpawn && len(m.Children) > 0, WorkflowWaitSet <= m.Action && m.Action <= WorkflowWaitSignal && len(m.Value) > 0:
 		return malformed("only a spawn has children, and a wait has no value")
+	}
+	if err := m.checkValue(); err != nil {
+		return err
+	}
+	if m.Action >= WorkflowSuspend && len(m.Name)+len(m.Signal) == 0 { // these concern no single step
+		return nil
 	}
 	if err := CheckStepName(m.Name); err != nil || len(m.Signal) == 0 {
 		return err
 	}
 	return CheckStepName(m.Signal)
+}
+
+// checkValue checks the Value of the actions of format version 7.
+func (m *WorkflowRequest) checkValue() error {
+	switch m.Action {
+	case WorkflowCatch, WorkflowGiveUp, WorkflowCancel, WorkflowRestartForSignals:
+		if len(m.Value) > 0 {
+			return malformed("this request of a workflow has no value")
+		}
+	case WorkflowWaitFirst:
+		return checkNames(m.Value, MaxWaitFirst, "a wait for the first names 1 to 64 sets and signals")
+	case WorkflowSuspend:
+		return checkNames(m.Value, MaxWorkflowSteps, "a suspension names 1 to 1024 steps")
+	default:
+	}
+	return nil
+}
+
+func checkNames(list []byte, most int, rule string) error {
+	n := 0
+	for name := range StepNames(list) {
+		n++
+		if n > most {
+			return malformed(rule)
+		}
+		if err := CheckStepName(name); err != nil {
+			return err
+		}
+	}
+	if n == 0 {
+		return malformed(rule)
+	}
+	return nil
 }
 
 // Decode reads the body of a call, and checks it. After an error m is

@@ -17,3 +17,17 @@ const (
 	// MaxWorkflowDepth bounds the ancestors of a child.
 	MaxWorkflowDepth = 16
 )
+
+// The limits from format version 7 on.
+const (
+	// MaxLargeValue replaces MaxJobResult, and MaxStepValue for a saved value.
+	MaxLargeValue = 512 << 10
+	// MaxLargeWorkflowBytes replaces MaxWorkflowBytes. Waiting signals count
+	// apart, against MaxWorkflowSteps and MaxWorkflowBytes.
+	MaxLargeWorkflowBytes = 8 << 20
+	// MaxWaitFirst bounds the sets and signals of one WorkflowWaitFirst.
+	MaxWaitFirst = 64
+	// MaxStatusKeys bounds the keys of a workflow's status. Each value may have
+	// MaxStepValue bytes.
+	MaxStatusKeys = 256
+)

@@ -14,7 +14,7 @@ func (c *Client) callJob(ctx context.Context, e endpoint.Of[api.Job], queue, id 
 	if err != nil {
 		return api.Job{}, &client.Error{Code: wire.CodeMalformedPayload, Message: err.Error()}
 	}
-	return call(ctx, c, e, args.With("skip_failed", endpoint.UnlessZero(o.SkipFailed)))
+	return call(ctx, c, e, args.With("skip_failed", endpoint.UnlessZero(o.SkipFailed), "from_step", o.FromStep))
 }
 
 // Job is [client.Client.Job].

@@ -239,6 +239,8 @@ type ReceiveOptions struct {
 	Latest bool
 	// FirstTime asks for Job.FirstTime.
 	FirstTime bool
+	// Workflows sets wire.FlagReceiveWorkflows.
+	Workflows bool
 	// Worker names the worker. Default: the connection is the worker.
 	Worker string
 	// Anonymous makes a receive without a Worker one of no worker.
@@ -317,6 +319,9 @@ func newFrame(topic, group string, opt *ReceiveOptions) (wire.Receive, Err) {
 	}
 	if opt.FirstTime {
 		m.Flags |= wire.FlagReceiveFirstTime
+	}
+	if opt.Workflows {
+		m.Flags |= wire.FlagReceiveWorkflows
 	}
 	if opt.KeyRuns {
 		m.Flags |= wire.FlagReceiveKeyRuns

@@ -24,6 +24,7 @@ const (
 	WorkflowRoom   = "workflow_room"    // memory or disk is short for now
 	JobEnded       = "job_ended"        // the job takes no more signals
 	ChildrenFailed = "children_failed"  // a retry needs skip_failed
+	FailureSaved   = "failure_saved"    // a retry needs from_step
 )
 
 // The reasons for which one publish may lack room while others are stored.
@@ -51,6 +52,7 @@ var phrases = []struct {
 }{
 	{FormatVersion, wire.CodeMetadataReadOnly, "format version"},
 	{FormatVersion, wire.CodeUnsupportedVersion, "format version"},
+	{FormatVersion, wire.CodeMalformedPayload, "a workflow has an unknown action"}, // from an older leader
 	{Starting, wire.CodeMetadataReadOnly, "starting"},
 	{OtherLeader, wire.CodeStaleLeaderEpoch, "leader="},
 	{AnswerTooLarge, wire.CodeBackpressure, "the answer is larger"},
@@ -65,6 +67,7 @@ var phrases = []struct {
 	{WorkflowRoom, wire.CodeQuotaExceeded, "no room for more workflow state"},
 	{JobEnded, wire.CodeUnknownJob, "takes no signal"},
 	{ChildrenFailed, wire.CodeGroupExistsMismatch, "cannot be redriven"},
+	{FailureSaved, wire.CodeGroupExistsMismatch, "a failure that is saved"},
 }
 
 // Of returns the reason of a refusal, or "" if its code says all.

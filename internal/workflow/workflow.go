@@ -19,7 +19,7 @@ type Request[Message any] struct {
 	Action  wire.WorkflowAction
 	Receipt string
 	Name    string // of the step
-	Value   []byte // of a save, or the mark of a spawn
+	Value   []byte // of a save or a status, or the mark of a spawn
 
 	// A spawn numbers its children from First on.
 	Queue    string
@@ -32,6 +32,23 @@ type Request[Message any] struct {
 	Timeout       *time.Duration
 	Until         time.Time
 	AllowFailures bool
+	Hold          bool // it does not suspend the job
+
+	// With Check a wait offers a signal. Its repeat with that Offer takes the
+	// signal, or with SetAside asks for the next.
+	Check, SetAside bool
+	Offer           uint32
+
+	// Steps are the sets of a wait for the first, or the steps of a suspension.
+	Steps, Signals []string
+
+	// A failure has the step's own Attempts, Backoff and BackoffMax, if any.
+	Error   api.StepError
+	Retries api.Options
+	Last    bool // whatever attempts are left
+
+	Revision uint32 // of the set whose failure is caught
+	Version  uint32 // of a status
 }
 
 // Outcome is the answer to a Request. At most one field is set, and none for a
@@ -39,5 +56,6 @@ type Request[Message any] struct {
 type Outcome struct {
 	Step      *api.Step `json:"step,omitempty"`
 	Suspended bool      `json:"suspended,omitempty"`
+	Ready     []string  `json:"ready,omitempty"` // the steps of a suspension that can go on
 	Err       error     `json:"-"`
 }

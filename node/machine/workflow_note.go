@@ -13,9 +13,12 @@ type workflowFlag uint8
 
 // The flags. Their numbers are in checkpoints.
 const (
-	flagStepBegan       workflowFlag = 1 << iota // a nack has said so, before any step was saved
-	flagInCancelledTree                          // the cancel of an ancestor has found it running
-	flagUnfinishedBelow                          // it or a descendant has ended with children that were not done
+	flagStepBegan        workflowFlag = 1 << iota // a nack has said so, before any step was saved
+	flagInCancelledTree                           // the cancel of an ancestor has found it running
+	flagUnfinishedBelow                           // it or a descendant has ended with children that were not done
+	flagNeedsNewerWorker                          // a worker without wire.FlagReceiveWorkflows would misread it
+	flagStepFailed                                // a step has counted a failure of its own
+	flagGaveUp                                    // a final failure has left its handler
 )
 
 func (t *workflowTable) hasFlag(w *workflow, flag workflowFlag) bool {

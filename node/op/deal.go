@@ -20,13 +20,14 @@ type Action uint8
 
 // The actions. Their numbers are on disk.
 const (
-	ActionLease   Action = iota // a receive gets the message
-	ActionRenew                 // a repeated receive gets it again
-	ActionBlock                 // it waits behind its key
-	ActionDefer                 // it waits for its delay
-	ActionSkip                  // it is meant for another group
-	ActionIndex                 // it and those that follow join the index of their key; since version 5
-	ActionTooLate               // it is cancelled, unless it has started; since version 6
+	ActionLease    Action = iota // a receive gets the message
+	ActionRenew                  // a repeated receive gets it again
+	ActionBlock                  // it waits behind its key
+	ActionDefer                  // it waits for its delay
+	ActionSkip                   // it is meant for another group
+	ActionIndex                  // it and those that follow join the index of their key; since version 5
+	ActionTooLate                // it is cancelled, unless it has started; since version 6
+	ActionPostpone               // it waits for LeaseMillis, because no receive can replay it; since version 7
 	actionEnd
 )
 

@@ -47,11 +47,43 @@ const (
 	// is fenced by Delivery. Since version 7.
 	WorkflowBegin
 
+	// The next eight are of version 7 too, and all but the last are fenced.
+
+	// WorkflowFail counts a failed attempt of a step, with the error Value. ID
+	// is the step's own joboption.Retries.
+	WorkflowFail
+	// WorkflowCatch makes a failure final: that of a set only at revision
+	// Index.
+	WorkflowCatch
+	// WorkflowGiveUp says that a final failure has left the handler.
+	WorkflowGiveUp
+	// WorkflowCancel cancels the only child of a set.
+	WorkflowCancel
+	// WorkflowStatus stores Value under the key Name, unless that has a version
+	// above Index.
+	WorkflowStatus
+	// WorkflowWaitFirst waits for one of the wire.StepNames in Value, for at
+	// most Millis.
+	WorkflowWaitFirst
+	// WorkflowSuspend suspends Job until one of the steps in Value can go on.
+	WorkflowSuspend
+	// WorkflowForget takes the step Name and all later ones from a dead Job.
+	WorkflowForget
+
+	// WorkflowRestart begins Job anew, with Value as its arguments. This action
+	// and the next two are of version 7.
+	WorkflowRestart
+	// WorkflowRestartForSignals lets an ack restart Job if signals wait.
+	WorkflowRestartForSignals
+	// WorkflowHook concerns the job that the end of Job starts.
+	WorkflowHook
+
 	workflowActionEnd
 )
 
 var workflowActionNames = [...]string{
 	"invalid", "save", "spawn", "mark", "wait_set", "wait_time", "wait_signal", "signal", "skip_failed", "sweep", "restore", "begin",
+	"fail", "catch", "give_up", "cancel", "status", "wait_first", "suspend", "forget", "restart", "restart_for_signals", "hook",
 }
 
 func (a WorkflowAction) String() string {
@@ -68,7 +100,12 @@ const (
 	WorkflowAllowFailures                   // WaitSet: failed children are outcomes like others
 	WorkflowEarly                           // Sweep: free finished workflows before their time
 	WorkflowDiskFull                        // with WorkflowNoRoom: it is the disk
-	workflowFlagsEnd
+
+	// These are for waits, since version 7.
+
+	WorkflowHold     // it does not suspend the job
+	WorkflowCheck    // it takes only the signal whose offer is Index
+	WorkflowSetAside // with WorkflowCheck: that signal does not fit
 )
 
 // NoTimeout is the Millis of a wait for a signal that has no deadline.
@@ -113,12 +150,14 @@ const workflowFixed = 64
 func (c *WorkflowChange) Valid() bool {
 	valueMax := 0
 	switch c.Action {
-	case WorkflowSave, WorkflowSignal:
+	case WorkflowSave, WorkflowSuspend, WorkflowRestart:
+		valueMax = wire.MaxLargeValue
+	case WorkflowSignal, WorkflowFail, WorkflowStatus, WorkflowWaitFirst:
 		valueMax = wire.MaxStepValue
 	case WorkflowMark:
 		valueMax = wire.MaxSetMark
 	}
-	isKnown := 0 < c.Action && c.Action < workflowActionEnd && c.Flags < workflowFlagsEnd
+	isKnown := 0 < c.Action && c.Action < workflowActionEnd
 	return isKnown && max(len(c.Name), len(c.Signal)) <= wire.MaxStepName && len(c.Value) <= valueMax
 }
 

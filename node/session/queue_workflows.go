@@ -81,6 +81,10 @@ func (ws *workflows) execute(r request, call *wire.Call) {
 		r.refuseMalformed(err)
 		return
 	}
+	if int(m.Action) >= len(workflowActions) {
+		r.refuse(wire.CodeMalformedPayload, "the request of a workflow has an unknown action")
+		return
+	}
 	if !ws.admit(r, m.Receipt) || !r.hasVersion("a workflow", op.VersionSixth) {
 		return
 	}

@@ -138,6 +138,11 @@ type Job struct {
 	Workflow string  `json:"workflow,omitempty"`
 	WaitsFor *Step   `json:"waits_for,omitempty"`
 	Parent   *Parent `json:"parent,omitempty"`
+	// Children sums up the sets for which it is suspended.
+	Children *ChildCounts `json:"children,omitempty"`
+	// NeedsNewerWorker says that workers of 0.5.0 or older do not get the job,
+	// because they would misread its steps.
+	NeedsNewerWorker bool `json:"needs_newer_worker,omitempty"`
 }
 
 // ResultBytes returns the result as the worker has given it, or nil if there is

@@ -8,15 +8,18 @@ const (
 	StepSet    = "set"    // a set of children
 	StepWait   = "wait"   // a wait for a time
 	StepSignal = "signal" // a wait for a signal
+	StepFirst  = "first"  // a wait for the first of several sets and signals
 )
 
-// The states of a step. The last two are final.
+// The states of a step. The last three are final.
 const (
 	StepSpawning = "spawning" // its set is not sealed
 	StepWaiting  = "waiting"
-	StepFailed   = "failed" // all children have ended, some have failed, and a retry may replace those
+	StepRetrying = "retrying" // its function has failed, and has attempts left
+	StepFailed   = "failed"   // it is out of attempts, or children have failed; a retry may still change that
 	StepDone     = "done"
 	StepTimedOut = "timed_out"
+	StepCaught   = "caught" // it has failed, and its handler has gone on
 )
 
 // Step is what a workflow has recorded under one name.
@@ -41,6 +44,32 @@ type Step struct {
 	Children *ChildCounts `json:"children,omitempty"`
 	Mark     string       `json:"mark,omitempty"`
 	Marked   uint32       `json:"marked,omitempty"`
+	// Revision changes when a redrive takes back the outcome of a child.
+	Revision uint32 `json:"revision,omitempty"`
+	// Cancelled says that the parent has cancelled the set's child.
+	Cancelled bool `json:"cancelled,omitempty"`
+
+	// Failures counts the failed attempts of a step, and Error is the last.
+	Failures int        `json:"failures,omitempty"`
+	Error    *StepError `json:"error,omitempty"`
+
+	// Winner has ended a step of the kind StepFirst.
+	Winner *Winner `json:"winner,omitempty"`
+	// Offer is the number of a signal that the wait has not taken yet. Value
+	// and Winner are then that signal's.
+	Offer uint32 `json:"offer,omitempty"`
+}
+
+// StepError is the failure of a step's function.
+type StepError struct {
+	Type    string `json:"type"`
+	Message string `json:"message"`
+}
+
+// Winner is the set or the signal that came first.
+type Winner struct {
+	Kind string `json:"kind"` // StepSet or StepSignal
+	Name string `json:"name"`
 }
 
 // ChildCounts are those of a set. Its other children have not ended.
@@ -62,12 +91,36 @@ type Steps struct {
 	Restarts          uint32  `json:"restarts,omitempty"`
 	Arguments         *string `json:"arguments,omitempty"`
 	ArgumentsEncoding string  `json:"arguments_encoding,omitempty"`
+
+	// Failures has the steps whose function has failed and may run again. They
+	// are not in Items, where an older worker would take them for saved.
+	Failures []Step        `json:"failures,omitempty"`
+	Status   []StatusEntry `json:"status,omitempty"`
+}
+
+// StatusEntry is one key of a workflow's status. Preview has the start of a
+// long value in its place.
+type StatusEntry struct {
+	Key     string          `json:"key"`
+	Version uint32          `json:"version"`
+	Time    string          `json:"time"`
+	Value   json.RawMessage `json:"value,omitempty"`
+	Preview string          `json:"preview,omitempty"`
+}
+
+// JobStatus is the answer to a request for one key of a job's status.
+type JobStatus struct {
+	Found bool            `json:"found"`
+	Value json.RawMessage `json:"value,omitempty"`
+	Ended bool            `json:"ended"` // the job is done, dead or cancelled
 }
 
 // PendingSignal is a signal that no wait has taken yet.
 type PendingSignal struct {
 	Name string `json:"name"`
 	Time string `json:"time"`
+	// SetAside says that a worker could not convert its value.
+	SetAside bool `json:"set_aside,omitempty"`
 }
 
 // ChildLiving is the state of a child that has not ended.

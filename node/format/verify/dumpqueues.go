@@ -37,7 +37,7 @@ func (d *dumper) configuration(o *op.Op) string {
 // stepsText prints the steps of a dispatch batch (op.KindDeal), one per line.
 func stepsText(o *op.Op) string {
 	actions := [...]string{op.ActionLease: "lease", op.ActionRenew: "renew", op.ActionBlock: "block", op.ActionDefer: "defer", op.ActionSkip: "skip",
-		op.ActionIndex: "index", op.ActionTooLate: "too_late"}
+		op.ActionIndex: "index", op.ActionTooLate: "too_late", op.ActionPostpone: "postpone"}
 	b := fmt.Appendf(nil, " steps=%d", o.Steps())
 	for i := range o.Steps() {
 		s := o.Step(i)
