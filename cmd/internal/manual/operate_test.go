@@ -56,7 +56,7 @@ var operateSessions = []session{
 		serving
 		kill $!; wait $!
 		mortarmq verify data`,
-		prints: []string{"format version 5"}},
+		prints: []string{"format version 6"}},
 
 	{name: "three nodes", page: "docs/operate/cluster.md", needs: []string{"openssl"}, script: `
 		{Try it on one machine 1}
@@ -94,7 +94,7 @@ var operateSessions = []session{
 		seq 1000 | mortarmq pub events
 		seq 200 | mortarmq pub jobs --queue
 		{RB-6: disk fills up 1}`,
-		prints: []string{"topic\tevents.dlq\t", "topic\tjobs\t", "topic\tevents\t", "retention_bytes\t10737418240\t"}},
+		prints: []string{"jobs\tmessages\t", "events\tmessages\t", "retention_bytes\t10737418240\t"}},
 	{name: "RB-7 and RB-8", page: "docs/operate/runbooks.md", script: `
 		mortarmqd --delivery-max-attempts 1 & serving
 		echo poison | mortarmq pub orders
