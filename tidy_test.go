@@ -81,16 +81,17 @@ var rooms = []room{
 	{path: "node/internal/limits", det: true},
 	{path: "node/internal/joberror", det: true, may: []string{"wire"}},
 	{path: "node/internal/jobid", det: true, may: []string{"node/op", "wire"}},
+	{path: "node/internal/history", det: true, may: []string{"node/op", "wire"}},
 	{path: "node/internal/activity", det: true, may: []string{"internal/container", "node/op", "wire", "clock"}},
 	{path: "node/replica", det: true, may: []string{"node/internal/quorum", "node/op", "clock", "fault"}},
 	{path: "node/store", det: true, may: []string{"internal/container", "node/op", "node/format", "node/work", "disk", "clock", "fault"}},
 	{path: "node/machine", det: true, may: []string{
-		"internal/container", "internal/joboption", "node/internal/jobid", "node/internal/limits", "node/op", "node/work", "wire", "fault",
+		"node/internal/history", "internal/container", "internal/joboption", "node/internal/jobid", "node/internal/limits", "node/op", "node/work", "wire", "fault",
 	}},
 	{path: "node/access", det: true, may: []string{"wire", "fault"}},
 	{path: "node/internal/steps", det: true, may: []string{"node/format", "node/machine", "node/op", "wire", "wire/api", "clock"}},
 	{path: "node/session", det: true, may: []string{
-		"internal/reason", "node/internal/limits", "node/internal/steps", "wire/api",
+		"node/internal/history", "internal/reason", "node/internal/limits", "node/internal/steps", "wire/api",
 		"internal/joboption",
 		"node/internal/activity", "node/internal/joberror",
 		"internal/container", "node/access", "node/internal/quorum", "node/op", "node/work", "node/machine", "node/format", "wire", "clock", "net", "fault",
@@ -118,6 +119,9 @@ var rooms = []room{
 	{path: "node/internal/cluster", det: true, may: []string{
 		"node/internal/quorum", "node/internal/diskwatch", "node/internal/host", "node/internal/repair", "node/format", "node/inspect",
 		"node/op", "node/peer", "node/replica", "node/session", "node/store", "clock", "fault", "net", "wire",
+	}},
+	{path: "node/internal/keeper", det: true, may: []string{
+		"node/internal/history", "node/internal/host", "node/machine", "node/op", "node/session", "node/work", "clock", "wire",
 	}},
 	{path: "node/internal/scheduler", det: true, may: []string{"node/internal/host", "node/machine", "node/op", "node/session", "node/work", "clock", "wire"}},
 	{path: "node/internal/operator", det: true, may: []string{

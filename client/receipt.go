@@ -41,6 +41,8 @@ type NackOptions struct {
 	// StepBegan says that the handler has begun a step of a workflow. The job
 	// can then be cancelled after its death, even if it has saved no step.
 	StepBegan bool
+	// Log is as in Completion.
+	Log string
 }
 
 // Ack settles a message, and waits until that is stored.
@@ -104,7 +106,7 @@ func (c *Client) ExtendAll(ctx context.Context, extensions []Extension) []error 
 
 func (o *NackOptions) input() core.Input {
 	in := core.Input{Kind: core.InputReceipt, Settle: core.SettleRetry, HasDelay: o.HasDelay || o.Delay > 0, Delay: clock.Duration(o.Delay),
-		Value: jobError(o.Text), StepBegan: o.StepBegan}
+		Value: jobError(o.Text), StepBegan: o.StepBegan, Log: o.Log}
 	switch {
 	case o.Reject:
 		in.Settle = core.SettleReject

@@ -49,13 +49,16 @@ type Completion struct {
 	Receipt Receipt
 	// Result is nil for none. An empty slice is an empty result.
 	Result []byte
+	// Log is the whole log of this run, for the history of the queue. That keeps
+	// 16 KiB of it: of a longer one, the beginning and the end.
+	Log string
 }
 
 // AckResult is Ack, and stores the job's result in the same commit. Job and
 // WaitJob return it for keep_finished_ms. A nil result is none. If the result
 // is refused, the job is not settled and the receipt stays valid.
 func (c *Client) AckResult(ctx context.Context, r Receipt, result []byte) error {
-	return c.AckResults(ctx, []Completion{{r, result}})[0]
+	return c.AckResults(ctx, []Completion{{Receipt: r, Result: result}})[0]
 }
 
 // AckResults is AckResult for many receipts, as AckAll.
@@ -66,7 +69,7 @@ func (c *Client) AckResults(ctx context.Context, jobs []Completion) []error {
 func (c *Client) ackResults(ctx context.Context, jobs []Completion, receives ...core.Input) []error {
 	return c.settleAll(ctx, len(jobs), func(i int) (Receipt, core.Input) {
 		result := jobs[i].Result
-		return jobs[i].Receipt, core.Input{Kind: core.InputReceipt, Settle: core.SettleAck, HasResult: result != nil, Value: result}
+		return jobs[i].Receipt, core.Input{Kind: core.InputReceipt, Settle: core.SettleAck, HasResult: result != nil, Value: result, Log: jobs[i].Log}
 	}, receives...)
 }
 

@@ -166,6 +166,8 @@ func (n *Node) reportOutcome(h *op.Header, res *machine.Result) {
 		n.queries.OnApplied(ref.Arg, &n.op, res)
 	case ref.Kind == host.RefSchedule:
 		n.scheduler.OnOutcome(res)
+	case ref.Kind == host.RefHistory:
+		n.keeper.OnOutcome()
 	case ref.Kind == host.RefRound && host.BarrierCommitted(&n.op, res):
 		n.cluster.ConfirmRound(ref.Arg)
 		n.queries.Wake()
@@ -223,8 +225,10 @@ func (n *Node) storeResult(h *op.Header, encoded []byte) {
 		})
 	}
 	if n.result.StepRecord.Present {
-		n.storeStep(&n.result.StepRecord)
+		key, value := steps.Content(&n.op)
+		n.storeOwn(&n.result.StepRecord, key, value)
 	}
+	n.storeHistory()
 	if n.op.Kind == op.KindTrim && n.result.Code == wire.CodeOK {
 		n.storeTrim()
 	}
@@ -238,13 +242,13 @@ func (n *Node) storeResult(h *op.Header, encoded []byte) {
 	}
 }
 
-// storeStep appends the record of a workflow's step, or of a child's outcome.
-func (n *Node) storeStep(a *machine.Append) {
+// storeOwn appends a record that no client has published: a workflow's step, a
+// child's outcome, or an event of a history.
+func (n *Node) storeOwn(a *machine.Append, key, value []byte) {
 	rec := format.Record{
 		Kind: format.RecordKind(a.Kind), First: a.First, SegmentMax: n.view.Settings().SegmentMaxBytes,
-		Sequence: a.Sequence, Timestamp: a.Timestamp, LeaderEpoch: a.LeaderEpoch,
+		Sequence: a.Sequence, Timestamp: a.Timestamp, LeaderEpoch: a.LeaderEpoch, Key: key, Value: value,
 	}
-	rec.Key, rec.Value = steps.Content(&n.op)
 	if len(rec.Key) > 0 {
 		rec.Flags = format.RecordFlagKey
 	}

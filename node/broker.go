@@ -24,6 +24,9 @@ func (b broker) Propose(o *op.Op, ref session.Ref) wire.Code {
 		return code
 	}
 	if needsRoom(o) && !b.fitsDisk(o) {
+		if n.keeper.GiveWay() {
+			return wire.CodeBackpressure // clients try again
+		}
 		n.config.Coverage.Reach("node.no_room")
 		return wire.CodeStorageHighWatermark
 	}
@@ -52,6 +55,7 @@ func (b broker) Propose(o *op.Op, ref session.Ref) wire.Code {
 	case op.KindDeal:
 		n.meters.observeDispatch(n, o)
 	default:
+		n.keeper.OnProposed(o)
 	}
 	return wire.CodeOK
 }

@@ -25,7 +25,7 @@ func (n *Node) Check() error {
 		}
 	}
 	for t, ok := n.view.NextTopic(0); ok; t, ok = n.view.NextTopic(t.ID) {
-		for _, p := range [...]op.PartitionID{op.ResultsPartition, op.StepsPartition} {
+		for _, p := range [...]op.PartitionID{op.ResultsPartition, op.StepsPartition, op.HistoryPartition} {
 			if n.view.LastSeq(t.ID, p) != 0 && !n.store.IsDoomed(t.ID) {
 				stored--
 			}

@@ -35,6 +35,7 @@ func (n *Node) beginEpoch() {
 	n.epoch = n.replica.Epoch()
 	n.logf(LevelInfo, "serving: leader epoch %d", n.epoch)
 	n.downtime.propose(n)
+	n.keeper.BeginEpoch()
 	n.downtime.proposeRestore(n)
 	deleteDoomed(n)
 	n.retention.BeginEpoch()

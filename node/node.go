@@ -12,6 +12,7 @@ import (
 	"github.com/mortarmq/mortarmq/node/internal/cluster"
 	"github.com/mortarmq/mortarmq/node/internal/diskwatch"
 	"github.com/mortarmq/mortarmq/node/internal/host"
+	"github.com/mortarmq/mortarmq/node/internal/keeper"
 	"github.com/mortarmq/mortarmq/node/internal/operator"
 	"github.com/mortarmq/mortarmq/node/internal/repair"
 	"github.com/mortarmq/mortarmq/node/internal/scheduler"
@@ -35,6 +36,7 @@ type Node struct {
 	sessions  *session.Sessions
 	inspector *inspect.Inspector
 	retention *retention.Planner
+	keeper    *keeper.Keeper
 	scheduler *scheduler.Scheduler
 	cluster   cluster.Cluster
 	repairs   *repair.Manager
@@ -101,6 +103,7 @@ func New(c Config) (*Node, error) {
 	n.inspector = inspect.New(n.view, n.sessions, source{n})
 	n.retention = retention.New(n.view, retentionHost{n}, c.Retention)
 	n.retention.SetMemory(cmp.Or(c.Store.TailBytesMax, segment.DefaultTailBytesMax))
+	n.keeper = newKeeper(n)
 	n.scheduler = scheduler.New(operatorHost{nodeHost{n}}, c.Calendar)
 	return n, nil
 }
@@ -145,6 +148,7 @@ func (n *Node) Turn(now clock.Reading, in []Input, out *Effects) {
 	}
 	n.queries.Tick(now.Mono, len(in) > 0)
 	n.scheduler.Tick()
+	n.keeper.Tick()
 	n.retention.Tick(now)
 
 	n.endTurn()
@@ -260,7 +264,7 @@ func (n *Node) endTurn() {
 	more = n.machine.Sweep() || more
 
 	out.Disk = n.store.Take(out.Disk)
-	out.Deadline = min(n.store.NextDeadline(), n.sessions.NextDeadline(), n.queries.Deadline())
+	out.Deadline = min(n.store.NextDeadline(), n.sessions.NextDeadline(), n.queries.Deadline(), n.keeper.Deadline())
 	out.Deadline = min(out.Deadline, n.replica.NextDeadline(), n.cluster.Deadline(), n.retention.Deadline(), n.scheduler.Deadline())
 	if more || n.applying.left > 0 {
 		out.Deadline = n.now.Mono

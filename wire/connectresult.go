@@ -30,6 +30,8 @@ const (
 
 	FeatureProgress  uint32 = 1 << 20 // REPORT in ACK
 	FeatureWorkflows uint32 = 1 << 21 // calls with MethodWorkflow
+
+	FeatureHistory uint32 = 1 << 24 // LOG in ACK, NACK and a workflow's request; VERSION in Receive
 )
 
 var (

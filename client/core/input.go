@@ -146,32 +146,34 @@ type Input struct {
 	UnlessRepeated bool // SettleDrop leaves a delivery alone whose receive was repeated
 	Decline        bool // SettleDrop of a job: with wire.FlagNackDecline
 	StepBegan      bool // any nack of a job: with wire.FlagNackStepBegan
-	HasResult      bool // SettleAck of a job: Value is its result
-	Queue          bool
-	ByKey          bool
-	RetryID        bool // ID only guards against retries
-	Replace        bool // the job cancels the unstarted one that has its Name
-	Priority       wire.Priority
-	Partition      uint16
-	Count          uint16 // partitions of a topic
-	Handle         Handle
-	Ref            uint64 // the driver's name for a request; it comes back with the outcome
-	Delivery       uint64 // Delivery.DeliveryID
-	Delay          clock.Duration
-	At             clock.WallMillis // of a publish; Delay is then for a broker without FeatureAt
-	Key            []byte
-	Value          []byte
-	Headers        []byte // as wire.Headers; borrowed like Value
-	ID             []byte // of a message; borrowed like Value
-	Name           []byte // of a job; borrowed like Value
-	Topic          string
-	Group          string
-	Producer       *ProducerOptions // nil for the defaults; read during the turn only
-	Consumer       *ConsumerOptions // nil for the defaults; read during the turn only
-	Worker         *WorkerOptions   // nil for the defaults; read during the turn only
-	Receive        *ReceiveOptions  // nil for the defaults; read during the turn only
-	Receipt        *wire.Receipt    // read during the turn only
-	Call           *wire.Call
-	Batch          *Batch
-	Net            net.Event
+
+	Log       string // an ack, a nack or an extend of a job: the log of its run so far
+	HasResult bool   // SettleAck of a job: Value is its result
+	Queue     bool
+	ByKey     bool
+	RetryID   bool // ID only guards against retries
+	Replace   bool // the job cancels the unstarted one that has its Name
+	Priority  wire.Priority
+	Partition uint16
+	Count     uint16 // partitions of a topic
+	Handle    Handle
+	Ref       uint64 // the driver's name for a request; it comes back with the outcome
+	Delivery  uint64 // Delivery.DeliveryID
+	Delay     clock.Duration
+	At        clock.WallMillis // of a publish; Delay is then for a broker without FeatureAt
+	Key       []byte
+	Value     []byte
+	Headers   []byte // as wire.Headers; borrowed like Value
+	ID        []byte // of a message; borrowed like Value
+	Name      []byte // of a job; borrowed like Value
+	Topic     string
+	Group     string
+	Producer  *ProducerOptions // nil for the defaults; read during the turn only
+	Consumer  *ConsumerOptions // nil for the defaults; read during the turn only
+	Worker    *WorkerOptions   // nil for the defaults; read during the turn only
+	Receive   *ReceiveOptions  // nil for the defaults; read during the turn only
+	Receipt   *wire.Receipt    // read during the turn only
+	Call      *wire.Call
+	Batch     *Batch
+	Net       net.Event
 }

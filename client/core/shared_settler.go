@@ -18,6 +18,7 @@ type settlement struct {
 	millis  uint32 // the lease of an extend, or the delay of a nack
 	delayed bool   // it is a nack with a delay
 	text    []byte // the error of a nack, the result of an ack, or the progress of an extend
+	log     string // of the job's run
 
 	hasResult      bool // of SettleAck
 	unlessRepeated bool // of SettleDrop
@@ -50,6 +51,7 @@ func (s *settlement) renews() bool { return s.extend && s.millis != 0 }
 // how takes from an InputSettle or InputReceipt how a delivery ends.
 func (s *settlement) how(in *Input) {
 	s.settle = in.Settle
+	s.log = in.Log
 	if in.HasResult && in.Settle == SettleAck {
 		s.hasResult, s.text = true, in.Value
 		return
@@ -65,6 +67,15 @@ func (s *settlement) how(in *Input) {
 
 // appendFrame appends the ACK or NACK for a broker.
 func (s *settlement) appendFrame(b []byte, server *serverInfo) []byte {
+	start := len(b)
+	b = s.appendWithoutLog(b, server)
+	if server.features&wire.FeatureHistory == 0 {
+		return b
+	}
+	return wire.AppendLog(b, start, s.log)
+}
+
+func (s *settlement) appendWithoutLog(b []byte, server *serverInfo) []byte {
 	if s.hasResult {
 		m := wire.ResultAck{Ack: s.receipt.Ack(), Result: s.text}
 		return m.Append(b)
@@ -148,7 +159,7 @@ func (st *settler) execute(in *Input) {
 	inRange := true
 	if s.extend {
 		s.millis, inRange = leaseMillis(in.Delay)
-		s.text = in.Value
+		s.text, s.log = in.Value, in.Log
 	} else {
 		s.how(in)
 	}

@@ -42,6 +42,7 @@ type Config struct {
 	MaxTopics               uint16
 	MaxPartitions           int
 	WorkflowsMaxBytes       uint64
+	HistoryMaxBytes         int64
 	GroupsMaxBytes          uint64
 	MaxDelayed              int
 	MaxMessageIDs           int
@@ -132,6 +133,7 @@ func (c *Config) resolve(env environment) error {
 	c.MaxPartitions = int(num("max_partitions"))
 	c.MaxDelayed = int(num("max_delayed"))
 	c.MaxMessageIDs = int(num("max_message_ids"))
+	c.HistoryMaxBytes = num("history_max_bytes")
 	c.GroupsMaxBytes = uint64(num("groups_max_bytes"))
 	c.WorkflowsMaxBytes = uint64(num("workflows_max_bytes"))
 	c.PublishRateLimit = uint32(num("publish_rate_limit"))

@@ -112,6 +112,8 @@ var keys = slices.Concat([]key{
 	{name: "max_partitions", kind: kindInt, fallback: "200000", min: 1, max: 33553408, usage: "maximum number of partitions of all topics together"},
 	{name: "groups_max_bytes", kind: kindBytes, fallback: "1GiB", min: 1 << 20, max: 1 << 40,
 		usage: "memory for all consumer groups together; beyond it new groups are refused, and messages are delivered one by one"},
+	{name: "history_max_bytes", kind: kindBytes, fallback: "0", min: 0, max: 1 << 50,
+		usage: "disk space for the histories of all queues; the largest loses its oldest jobs first; 0 means a tenth of the disk"},
 	{name: "workflows_max_bytes", kind: kindBytes, fallback: "1GiB", min: 1 << 20, max: 1 << 40,
 		usage: "memory for all workflows together; from three quarters of it on, new ones wait"},
 	{name: "max_delayed", kind: kindInt, fallback: "5000000", min: 1, max: 20_000_000,

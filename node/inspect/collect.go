@@ -176,6 +176,7 @@ func (i *Inspector) collectTopics(f statsFilter, w *Wait, a *Answer) bool {
 		}
 		ts.Results = uint64(i.view.LastSeq(t.ID, op.ResultsPartition))
 		ts.ResultBytes = uint64(i.source.StoredBytes(t.ID, op.ResultsPartition))
+		ts.HistoryBytes = uint64(i.source.StoredBytes(t.ID, op.HistoryPartition))
 		ts.StepBytes = uint64(i.source.StoredBytes(t.ID, op.StepsPartition))
 		ts.Schedules = i.scheduleStats(t.ID)
 		if isQueue {

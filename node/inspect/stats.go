@@ -44,6 +44,7 @@ type Stats struct {
 	ResultChains, JobWaits              int
 
 	ResultsDropped uint64 // by this node, for want of disk space
+	HistoryTrims   uint64 // by this node, likewise or for history_max_bytes
 
 	TurnEntriesMax int // the most that one turn has visited, recovery aside
 }
@@ -85,9 +86,10 @@ type TopicStats struct {
 	Partitions []PartitionStats
 	floors     []uint64 // while it is built: the lowest of its groups, by partition
 
-	Results     uint64 // of its jobs, ever
-	ResultBytes uint64 // on disk now
-	StepBytes   uint64 // of its workflows, likewise
+	Results      uint64 // of its jobs, ever
+	ResultBytes  uint64 // on disk now
+	StepBytes    uint64 // of its workflows, likewise
+	HistoryBytes uint64 // of its history, likewise
 
 	Schedules *ScheduleStats // nil if it has never had any
 

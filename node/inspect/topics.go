@@ -115,6 +115,7 @@ func (i *Inspector) topicInfo(t machine.TopicView) TopicInfo {
 var (
 	freeMessages    = []string{"retention_settled", "retention_ms", "retention_bytes"}
 	freeFinished    = []string{"keep_finished_ms"}
+	freeHistory     = []string{"history_ms"}
 	freeDeadLetters = []string{"dlq_retention_ms"}
 )
 
@@ -133,6 +134,7 @@ func (i *Inspector) diskUse(t machine.TopicView) (uses []api.DiskUse) {
 		add("messages", freeMessages, t.ID, 0, t.Partitions)
 		add("results", freeFinished, t.ID, op.ResultsPartition, 1)
 		add("steps", freeFinished, t.ID, op.StepsPartition, 1)
+		add("history", freeHistory, t.ID, op.HistoryPartition, 1)
 	}
 	dlq := t.ID.Source().Twin()
 	add("dead_letters", freeDeadLetters, dlq, 0, t.Partitions)

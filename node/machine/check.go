@@ -68,6 +68,9 @@ func (m *Machine) Check() error {
 	if err := m.checkTimetables(); err != nil {
 		return err
 	}
+	if err := m.checkHistory(); err != nil {
+		return err
+	}
 	if err := m.checkWorkflows(); err != nil {
 		return err
 	}

@@ -94,7 +94,7 @@ func (m *Machine) BeginCheckpoint() {
 	c.delays = &m.delays
 	c.ids = m.ids.freeze()
 	c.timetables = m.timetables.freeze()
-	c.workflows = workflowsOf(m).freeze()
+	c.workflows = append(workflowsOf(m).freeze(), historyOf(m).freeze()...)
 	c.active = [pieceKinds]bool{true, true}
 	c.windowAt, c.windowEnd = 1, m.dedup.windows.Top()
 	c.entryAt, c.entryEnd = 1, m.ledger.Top()
@@ -465,7 +465,7 @@ func (m *Machine) Digest() (d [16]byte) {
 	flush(0)
 	m.ids.digest(m.logTime, func(ids []byte) { h.Write(ids) })
 	m.timetables.digest(func(record []byte) { h.Write(record) })
-	for _, t := range workflowsOf(m).stored() {
+	for _, t := range append(workflowsOf(m).stored(), historyOf(m).stored()...) {
 		t.digest(h)
 	}
 	copy(d[:], h.Sum(nil))

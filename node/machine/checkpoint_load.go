@@ -114,7 +114,7 @@ func (m *Machine) LoadCursorPiece(data []byte) error {
 			return l.keys(r)
 		case tagWorkflows:
 			l.got[PieceCursor][1]++
-			return l.workflows(r)
+			return l.table(r)
 		case tagCursorEnd:
 			l.want[PieceCursor], l.ended[PieceCursor] = [2]uint64{r.u64(), r.u64()}, true
 		default:

@@ -14,6 +14,7 @@ import "github.com/mortarmq/mortarmq/node/op"
 // and counted. No subqueue is open. It does nothing in a partitioned group.
 // Only the last of them may be a workflow or a child (nextInWorkflow).
 func (m *Machine) endJobs(g *group, p op.PartitionID, kind endSet, first, last op.Sequence, cause endCause) {
+	historyOf(m).recorder.recordEnd(g, p, kind, first, last, cause.reason())
 	if m.names.Jobs > 0 {
 		m.freeNames(g, p, first, last)
 	}

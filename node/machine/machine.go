@@ -53,6 +53,7 @@ type Machine struct {
 	// workflowTable is a *workflowTable. With that type, each package that uses
 	// a View would compile its ten generic tables again: a minute in all.
 	workflowTable any
+	historyTable  any // a *historyTable, likewise
 
 	// metadataOnly is set while ApplyMetadata runs: cursors are left alone.
 	metadataOnly bool
@@ -84,6 +85,7 @@ func (m *Machine) Reset() {
 	m.dedup.checkpoint, m.ledger.checkpoint = &m.checkpoint, &m.checkpoint
 	m.dedup.topics = &m.topics
 	m.workflowTable = newWorkflowTable()
+	m.historyTable = &historyTable{}
 	m.ends.limit, m.ends.chainsLimit = EndsMax, ResultChainsMax
 	m.ledger.texts.version = &m.settings.Version
 	m.settings = withDefaults(op.Settings{})
@@ -104,6 +106,7 @@ func (m *Machine) Apply(h *op.Header, o *op.Op, res *Result) {
 	*res = Result{}
 	workflowsOf(m).affected = workflowsOf(m).affected[:0]
 	m.enter(h)
+	historyOf(m).recorder.begin(m, o)
 	switch o.Kind {
 	case op.KindPublish:
 		switch {
@@ -126,6 +129,8 @@ func (m *Machine) Apply(h *op.Header, o *op.Op, res *Result) {
 		m.deferRun(o, res)
 	case op.KindSkip:
 		m.skip(o, res)
+	case op.KindHistory:
+		m.setHistoryTerms(o)
 	case op.KindTick:
 	case op.KindDowntime:
 		m.addDowntime(op.LogMillis(o.DelayMillis))
@@ -170,6 +175,7 @@ func (m *Machine) Apply(h *op.Header, o *op.Op, res *Result) {
 			m.setAsideAppended(o, &res.Append)
 		}
 	}
+	historyOf(m).recorder.finish(res)
 	if res.Code == wire.CodeOK {
 		m.sweepEnds()
 	}

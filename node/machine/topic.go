@@ -35,7 +35,7 @@ type topic struct {
 
 // stores reports whether a partition of the topic can have records.
 func (t *topic) stores(p op.PartitionID) bool {
-	return uint16(p) < t.partitionCount || p == op.ResultsPartition || p == op.StepsPartition
+	return uint16(p) < t.partitionCount || op.ResultsPartition <= p && p <= op.HistoryPartition
 }
 
 // topicTable holds all topics. A source and its dead-letter topic are a pair,

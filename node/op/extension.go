@@ -39,6 +39,8 @@ const (
 	fieldResult byte = 24 // Ack: Timestamp 8, Value
 
 	fieldWorkflow byte = 28 // Publish, Workflow: a WorkflowChange
+
+	fieldHistory byte = 40 // History
 )
 
 // HasExtension reports whether o has a field that needs version 5.
@@ -62,6 +64,9 @@ func (o *Op) fieldsSize() (n int) {
 	if len(o.Workflow) > 0 {
 		n += fieldFixed + len(o.Workflow)
 	}
+	if len(o.History) > 0 {
+		n += fieldFixed + len(o.History)
+	}
 	return n + o.nameFieldsSize() + o.resultSize()
 }
 
@@ -84,6 +89,9 @@ func (o *Op) appendFields(b []byte) []byte {
 	b = o.appendResult(o.appendNameFields(b))
 	if len(o.Workflow) > 0 {
 		b = append(beginField(b, fieldWorkflow, len(o.Workflow)), o.Workflow...)
+	}
+	if len(o.History) > 0 {
+		b = append(beginField(b, fieldHistory, len(o.History)), o.History...)
 	}
 	return b
 }
@@ -114,6 +122,8 @@ func (o *Op) decodeField(tag byte, value []byte) bool {
 		return o.decodeResult(value)
 	case fieldWorkflow:
 		return o.decodeWorkflow(value)
+	case fieldHistory:
+		return o.decodeHistory(value)
 	}
 	return false
 }

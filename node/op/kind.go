@@ -149,6 +149,9 @@ const (
 	// Publish spawns a child if it has Workflow. Since version 6.
 	KindWorkflow
 
+	// KindHistory sets the terms of all histories (history.md). Since version 7.
+	KindHistory
+
 	kindEnd
 )
 
@@ -157,7 +160,7 @@ var kindNames = [...]string{
 	"deliver", "ack", "nack", "expire", "dead_letter", "forget_producer", "group_delete", "group_reset",
 	"redrive", "purge", "set", "defer", "tick", "trim", "drop", "downtime", "skip", "shrink_window",
 	"configure", "share", "deal", "extend", "pause", "move", "cancel", "retry",
-	"schedule", "retime", "workflow",
+	"schedule", "retime", "workflow", "history",
 }
 
 func (k Kind) String() string {

@@ -102,4 +102,5 @@ type Op struct {
 	At              uint64 // Unix ms; Publish: the end of the delay; Retime: the leader's wall clock
 	Schedule        []byte // Publish, Schedule: a ScheduleChange
 	Workflow        []byte // Publish, Workflow: a WorkflowChange; since version 6
+	History         []byte // History, Deal, and an op that ends a run: the leader's notes (history.md); since version 7
 }

@@ -48,6 +48,7 @@ const (
 	SettingRetryKeepsName
 	SettingReplaceKeepsDue
 	SettingPrivateResults
+	SettingHistory
 
 	// SettingEnd is one above the last setting.
 	SettingEnd
@@ -278,6 +279,11 @@ var settingInfos = [SettingEnd]SettingInfo{
 		Name: "private_results", Since: VersionSixth,
 		Unit: UnitBool, Default: 0, Min: 0, Max: 1,
 		Usage: "the results of jobs need the right consume or operate; otherwise each publisher can read them all",
+	},
+	SettingHistory: {
+		Name: "history_ms", Since: VersionSeventh, HasKey: true,
+		Unit: UnitMillis, Default: 0, Min: 0, Max: 400 * dayMillis,
+		Usage: "time for which a queue keeps the arguments, attempts and logs of its jobs; 0 keeps none, and erases what it has",
 	},
 }
 

@@ -52,14 +52,15 @@ type Planner struct {
 	proposal op.Op
 	memory   int64 // see SetMemory
 
-	topics  map[op.TopicID]*topic // those with a rule
-	results map[op.TopicID]*topic // those that have had results
-	values  map[op.TopicID]*topic // those that have had workflows
-	nextAt  clock.Instant         // of the next round
-	round   round
-	prompt  prompt
-	pending int // Trims, Drops and GroupDeletes in the log's queue
-	changes int // Sets, likewise
+	topics    map[op.TopicID]*topic // those with a rule
+	results   map[op.TopicID]*topic // those that have had results
+	values    map[op.TopicID]*topic // those that have had workflows
+	histories map[op.TopicID]*topic // those that have had one
+	nextAt    clock.Instant         // of the next round
+	round     round
+	prompt    prompt
+	pending   int // Trims, Drops and GroupDeletes in the log's queue
+	changes   int // Sets, likewise
 
 	accepting      bool          // in the last turn
 	acceptingSince clock.Instant // without a break
@@ -75,6 +76,7 @@ type round struct {
 	left      uint16 // partitions of it
 	visit     visit
 	inResults bool // the partition is that of the topic's results
+	inHistory bool // with inResults: it is that of its history instead
 	inValues  bool // or that of its workflows
 	inGroups  bool
 	group     op.GroupID
@@ -88,6 +90,7 @@ func New(view machine.View, host Host, defaults op.Overrides) *Planner {
 // BeginEpoch is called when the node begins to serve.
 func (p *Planner) BeginEpoch() {
 	*p = Planner{view: p.view, host: p.host, defaults: p.defaults, memory: p.memory, topics: map[op.TopicID]*topic{}, results: map[op.TopicID]*topic{}}
+	p.histories = map[op.TopicID]*topic{}
 	p.values = map[op.TopicID]*topic{}
 	p.prompt.listed = map[partitionKey]bool{}
 }
@@ -109,7 +112,7 @@ func (p *Planner) count(k op.Kind, n int) {
 func (p *Planner) OnApplied(o *op.Op, res *machine.Result) {
 	p.count(o.Kind, -1)
 	p.notePrompt(o)
-	if res.StepRecord.Present {
+	if res.StepRecord.Present || len(p.view.HistoryRecords()) > 0 {
 		p.nextAt = min(p.nextAt, p.now.Mono.Add(roundPause))
 	}
 	switch o.Kind {
@@ -125,6 +128,7 @@ func (p *Planner) OnApplied(o *op.Op, res *machine.Result) {
 		if res.Created == machine.CreatedDeleted {
 			delete(p.topics, res.TopicID)
 			delete(p.topics, res.TopicID+1)
+			delete(p.histories, res.TopicID)
 			delete(p.values, res.TopicID)
 			delete(p.results, res.TopicID)
 			delete(p.results, res.TopicID+1)

@@ -3,13 +3,16 @@ package retention
 import "github.com/mortarmq/mortarmq/node/op"
 
 // The results of a topic's jobs are one more partition, which is visited after
-// the others. Its rule is an age, and no group holds it.
+// the others. Its rule is an age, and no group holds it. The same goes for the
+// topic's history, which comes next.
 
-// beginResults turns the round to the results of its topic. It reports false if
-// there are none, or if they were visited.
+// beginResults turns the round to the results of its topic, or to its history.
+// It reports false if there are none, or if they were visited.
 func (p *Planner) beginResults() bool {
 	r := &p.round
-	r.inResults = !r.inResults && !r.inValues && p.view.Results(r.topic) > 0
+	resultsAreNext := !r.inResults && !r.inValues && p.view.Results(r.topic) > 0
+	r.inHistory = !resultsAreNext && !r.inHistory && !r.inValues && p.view.History(r.topic).IsOn
+	r.inResults = resultsAreNext || r.inHistory
 	if r.inResults {
 		r.left = 1
 	}
@@ -36,7 +39,7 @@ const readersPerVisit = 16
 func (p *Planner) trimSomeResults() bool {
 	r, v := &p.round, &p.round.visit
 	next := max(v.proposed, p.view.FirstSeq(r.topic, v.part)-1) + op.TrimResultsMax
-	if next >= v.old {
+	if next >= v.old || r.inHistory {
 		return false
 	}
 	v.proposed = next

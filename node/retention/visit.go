@@ -85,7 +85,9 @@ func (p *Planner) ruleOf(id op.TopicID) rule {
 func (p *Planner) continueTopic() {
 	r, v := &p.round, &p.round.visit
 	known, current := p.topics, p.ruleOf(r.topic)
-	if r.inResults {
+	if r.inHistory {
+		known, current = p.histories, rule{millis: p.setting(r.topic, op.SettingHistory)}
+	} else if r.inResults {
 		known, current = p.results, p.ruleOfResults(r.topic)
 	} else if r.inValues {
 		known, current = p.values, rule{settled: true}
@@ -131,7 +133,9 @@ func (p *Planner) continueTopic() {
 func (p *Planner) beginVisit(t *topic) {
 	r, v := &p.round, &p.round.visit
 	part := op.PartitionID(r.left - 1)
-	if r.inResults {
+	if r.inHistory {
+		part = op.HistoryPartition
+	} else if r.inResults {
 		part = op.ResultsPartition
 	} else if r.inValues {
 		part = op.StepsPartition

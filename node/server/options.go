@@ -55,8 +55,9 @@ func driverOptions(c *config.Config, s *Options) driver.Options {
 		Log: s.Log, AcceptedMax: s.Limits.Accepted, Pipes: s.Pipes, Disk: s.Disk,
 	}
 	o.Node = node.Config{
-		Version:   s.Version,
-		Retention: c.Retention(),
+		Version:         s.Version,
+		Retention:       c.Retention(),
+		HistoryMaxBytes: c.HistoryMaxBytes,
 		Timeouts: node.Timeouts{
 			Election: clock.Duration(c.ElectionTimeoutMs) * clock.Millisecond,
 			Disk:     clock.Duration(c.DiskTimeoutMs) * clock.Millisecond,

@@ -309,6 +309,7 @@ func (dl *deadLetters) proposeDeadLetter(d *deadLetter) (code wire.Code, reading
 	env.Text = deadLetterText(env.Text, rec.ContentSize())
 	dl.envelope = env.Append(dl.envelope[:0])
 	o.Envelope = dl.envelope
+	o.History = dl.shared.Report(d.group, d.id, d.text)
 	o.Key = rec.Key
 	o.Value = rec.Value
 	o.Headers = rec.Headers
@@ -383,6 +384,7 @@ func (dl *deadLetters) deferReject(r request, d *deadLetter, refusal wire.Code) 
 		return false
 	}
 	dl.proposal = op.Op{Kind: op.KindNack, Reason: op.NackReject, Group: d.group, Partition: d.part, Sequence: d.seq, Delivery: d.id, Text: d.text}
+	dl.proposal.History = dl.shared.Report(d.group, d.id, nil)
 	return dl.propose(r.ref()) == wire.CodeOK
 }
 

@@ -108,6 +108,9 @@ func (e *env) setContent(m *wire.Msg, c *clientConn, rec *format.Record) {
 			m.Flags |= wire.FlagMsgWorkflow
 			m.Workflow, m.WorkflowTag = id.Sequence, id.Tag
 		}
+		if e.view.KeepsHistory(job.Group) {
+			m.Flags |= wire.FlagMsgHistory
+		}
 	}
 	m.Headers = e.headersFor(c, rec)
 	if len(m.Headers) > 0 {

@@ -43,6 +43,9 @@ func (rs *receipts) prepare(kind op.Kind, x wire.Receipt) *op.Op {
 		Kind: kind, Group: op.GroupID(x.GroupID), Partition: op.PartitionID(x.Partition),
 		Sequence: op.Sequence(x.Sequence), Delivery: op.DeliveryID(x.DeliveryID),
 	}
+	if kind != op.KindExtend {
+		rs.proposal.History = rs.shared.Report(rs.proposal.Group, rs.proposal.Delivery, nil)
+	}
 	return &rs.proposal
 }
 
@@ -101,11 +104,31 @@ func (rs *receipts) extendWithProgress(r request, payload []byte) {
 // keepProgress keeps a report if its receipt is the job's newest. It does not
 // wait for the commit of the extend, because progress is not in the log.
 func (rs *receipts) keepProgress(r request, x wire.Receipt, progress []byte) {
-	d, ok := rs.view.Delivery(op.GroupID(x.GroupID), op.PartitionID(x.Partition), op.Sequence(x.Sequence))
-	if ok && d.Delivery == op.DeliveryID(x.DeliveryID) {
+	if rs.isNewest(x) {
 		rs.work.Copy(len(progress))
-		rs.shared.Activity.Progress.Set(d.Delivery, r.c.UserName(), progress)
+		rs.shared.Activity.Progress.Set(op.DeliveryID(x.DeliveryID), r.c.UserName(), progress)
 	}
+}
+
+func (rs *receipts) isNewest(x wire.Receipt) bool {
+	d, ok := rs.view.Delivery(op.GroupID(x.GroupID), op.PartitionID(x.Partition), op.Sequence(x.Sequence))
+	return ok && d.Delivery == op.DeliveryID(x.DeliveryID)
+}
+
+// keepLog keeps the log of a run for the op that ends it. It reports false if
+// it has refused the request.
+func (rs *receipts) keepLog(r request, x wire.Receipt, log []byte) bool {
+	if len(log) == 0 {
+		return true
+	}
+	if !rs.admit(r, x) {
+		return false
+	}
+	if rs.view.KeepsHistory(op.GroupID(x.GroupID)) && rs.isNewest(x) {
+		rs.work.Copy(len(log))
+		rs.shared.Activity.Logs.Set(op.DeliveryID(x.DeliveryID), r.c.UserName(), log)
+	}
+	return true
 }
 
 // ackWithResult executes an ACK with RESULT.

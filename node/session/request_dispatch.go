@@ -124,9 +124,14 @@ func (s *Sessions) declare(r request, payload []byte) {
 // ack executes ACK, of a subscription or of a receipt.
 func (s *Sessions) ack(r request, payload []byte) {
 	var m wire.Ack
-	switch err := m.Decode(payload); {
+	payload, log, err := wire.CutLog(wire.OpAck, payload)
+	if err == nil {
+		err = m.Decode(payload)
+	}
+	switch {
 	case err != nil:
 		r.refuseMalformed(err)
+	case !s.receipts.keepLog(r, m.Receipt(), log):
 	case m.Flags&wire.FlagAckResult != 0:
 		s.receipts.ackWithResult(r, payload)
 	case m.Flags&wire.FlagAckReceipt != 0 && m.Flags&wire.FlagAckReport != 0:
@@ -141,9 +146,14 @@ func (s *Sessions) ack(r request, payload []byte) {
 // nack executes NACK, of a subscription or of a receipt.
 func (s *Sessions) nack(r request, payload []byte) {
 	var m wire.Nack
-	switch err := m.Decode(payload); {
+	payload, log, err := wire.CutLog(wire.OpNack, payload)
+	if err == nil {
+		err = m.Decode(payload)
+	}
+	switch {
 	case err != nil:
 		r.refuseMalformed(err)
+	case !s.receipts.keepLog(r, m.Receipt(), log):
 	case m.Flags&wire.FlagNackReceipt != 0:
 		s.receipts.nack(r, &m)
 	default:

@@ -187,6 +187,7 @@ type Worker struct {
 	OnProbation         bool
 	NextJob             clock.Duration // on probation: until it may get one
 	Failing             bool           // its last five different jobs have failed
+	Version             string         // that it has reported, or ""
 	Gone                bool           // it has had neither a receive nor a job for some seconds
 }
 

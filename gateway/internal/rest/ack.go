@@ -13,7 +13,8 @@ import (
 	"github.com/mortarmq/mortarmq/wire/api"
 )
 
-// ackBytesMax bounds the body of an ack, which may have results.
+// ackBytesMax bounds the body of an ack, a nack or an extend, which may have
+// results and logs.
 const ackBytesMax = 8 << 20
 
 // ackBody is the body of an ack.
@@ -54,7 +55,7 @@ func (r request) ack() error {
 	if body.Receipts == nil {
 		return errNoReceipts
 	}
-	if len(body.Results) == 0 && body.Next == nil {
+	if len(body.Results)+len(body.Logs) == 0 && body.Next == nil {
 		return r.replySettled(r.Caller.Ack(r.Context(), r.topic, body.Receipts))
 	}
 	jobs, err := body.completions()
@@ -96,6 +97,7 @@ func (b *ackBody) completions() (jobs []client.Completion, err error) {
 		result := b.Results[string(receipt)]
 		delete(unused, string(receipt))
 		jobs[i].Receipt = receipt
+		jobs[i].Log = b.Logs[receipt]
 		switch {
 		case !result.Given:
 		case b.Encoding == "":

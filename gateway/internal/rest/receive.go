@@ -116,14 +116,15 @@ func parseLease(text string) (time.Duration, error) {
 
 // receipts is what the bodies of ack, nack and extend have in common.
 type receipts struct {
-	Receipts []client.Receipt `json:"receipts" max:"1024"` // wire.MaxReceiveMsgs
+	Receipts []client.Receipt          `json:"receipts" max:"1024"` // wire.MaxReceiveMsgs
+	Logs     map[client.Receipt]string `json:"logs,omitempty" max:"1024"`
 }
 
 var errNoReceipts = service.Invalid(`the body must be {"receipts": [...]}`)
 
 // decodeReceipts decodes a body that embeds list.
-func (r request) decodeReceipts(limit int, body any, list *receipts) error {
-	if err := r.decodeUpTo(limit, body); err != nil {
+func (r request) decodeReceipts(body any, list *receipts) error {
+	if err := r.decodeUpTo(ackBytesMax, body); err != nil {
 		return err
 	}
 	if list.Receipts == nil {
@@ -145,7 +146,7 @@ type nackBody struct {
 
 func (r request) nack() (err error) {
 	var body nackBody
-	if err := r.decodeReceipts(jsonBytesMax, &body, &body.receipts); err != nil {
+	if err := r.decodeReceipts(&body, &body.receipts); err != nil {
 		return err
 	}
 	o := client.NackOptions{
@@ -162,13 +163,11 @@ func (r request) nack() (err error) {
 	}
 	nacks := make([]client.Nack, len(body.Receipts))
 	for i, receipt := range body.Receipts {
+		o.Log = body.Logs[receipt]
 		nacks[i] = client.Nack{Receipt: receipt, NackOptions: o}
 	}
 	return r.replySettled(r.Caller.Nack(r.Context(), r.topic, nacks))
 }
-
-// extendBytesMax leaves each receipt of an extend room for its progress.
-const extendBytesMax = 2 << 20
 
 type extendBody struct {
 	receipts
@@ -178,7 +177,7 @@ type extendBody struct {
 
 func (r request) extend() error {
 	var body extendBody
-	if err := r.decodeReceipts(extendBytesMax, &body, &body.receipts); err != nil {
+	if err := r.decodeReceipts(&body, &body.receipts); err != nil {
 		return err
 	}
 	lease, err := parseLease(body.Lease)
@@ -188,6 +187,7 @@ func (r request) extend() error {
 	reports := make([]client.ProgressReport, len(body.Receipts))
 	for i, receipt := range body.Receipts {
 		reports[i] = client.ProgressReport{Extension: client.Extension{Receipt: receipt, Lease: lease}, Progress: body.Progress[receipt]}
+		reports[i].Log = body.Logs[receipt]
 		delete(body.Progress, receipt)
 	}
 	errs, err := r.Caller.ReportProgress(r.Context(), r.topic, reports)

@@ -35,6 +35,7 @@ func withinShare(ofUser, ofAll, budget int) bool { return ofUser <= budget-ofAll
 // Board is all that one leader remembers. Its zero value is empty.
 type Board struct {
 	Progress Progress
+	Logs     Progress // of running jobs, until their runs are recorded
 
 	byGroup  []*queue
 	queues   container.List[queue] // in the order in which they are checked for idleness

@@ -19,6 +19,7 @@ const (
 	RefChange   uint8 = 128 + iota // Arg is the id of an operator's change
 	RefRound                       // Arg is a round of the read index
 	RefSchedule                    // an occurrence of a schedule
+	RefHistory                     // the terms or a trim of histories
 	refNone                        // nobody waits for the result
 )
 

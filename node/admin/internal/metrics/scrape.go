@@ -137,6 +137,7 @@ func (c Scrape) journal(e emitter) {
 	e.put(workflowBytes, float64(c.Stats.Workflows.Bytes))
 	e.put(jobEnds, float64(c.Stats.JobEnds))
 	e.put(resultChains, float64(c.Stats.ResultChains))
+	e.put(historyTrims, float64(c.Stats.HistoryTrims))
 	e.put(resultsDropped, float64(c.Stats.ResultsDropped))
 	e.put(jobWaits, float64(c.Stats.JobWaits))
 	e.put(cancelledAhead, float64(c.Stats.CancelledAhead))
@@ -200,6 +201,9 @@ func topicMetrics(e seriesSink, t *topicSeries) {
 	if t.Results > 0 {
 		e.put(results, float64(t.Results), t.Name)
 		e.put(resultBytes, float64(t.ResultBytes), t.Name)
+	}
+	if t.HistoryBytes > 0 {
+		e.put(historyBytes, float64(t.HistoryBytes), t.Name)
 	}
 	if t.StepBytes > 0 {
 		e.put(stepBytes, float64(t.StepBytes), t.Name)

@@ -46,6 +46,7 @@ func limitTopicSeries(all []inspect.TopicStats) []topicSeries {
 		other.Named += t.Named
 		other.Results += t.Results
 		other.ResultBytes += t.ResultBytes
+		other.HistoryBytes += t.HistoryBytes
 		other.StepBytes += t.StepBytes
 		other.Schedules = sumScheduleStats(other.Schedules, t.Schedules)
 		p := sumPartitions(t.Partitions)

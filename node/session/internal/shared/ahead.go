@@ -35,6 +35,7 @@ type proposal struct {
 	ordinary bool // it publishes a job that is ready at once, and takes its turn
 	key      op.KeyHash
 	content  jobContent
+	task     []byte
 }
 
 // OnProposed is called for each op that has joined the log's queue.
@@ -49,6 +50,7 @@ func (gs *Groups) OnProposed(o *op.Op) {
 	if o.Kind == op.KindPublish && gs.looksAhead() && isOrdinary(o) {
 		p.ordinary, p.key = true, op.HashKey(o.Key)
 		p.content = jobContent{o.ContentSize(), joboption.RetriesIn(o.Headers)}
+		p.task = append(p.task[:0], joboption.Task.In(o.Headers)...)
 		gs.Notify(o.Topic)
 	}
 }
@@ -133,6 +135,7 @@ func (d *dispatch) assignPending() {
 		}
 		s.pending++
 		d.assign(r, s, s.view.Last+op.Sequence(s.pending), 0, content)
+		d.notePendingStart(r, s, p)
 		if len(r.jobs) < int(r.MaxMsgs) {
 			d.withRoom.Push(r)
 		}
@@ -147,7 +150,7 @@ func (d *dispatch) assignPending() {
 func (d *dispatch) pendingJobs() (jobs int, content jobContent) {
 	for p := range d.gs.pendingOps() {
 		switch p.kind {
-		case op.KindAck, op.KindNack, op.KindExtend, op.KindExpire, op.KindDeal, op.KindDeliver, op.KindTick, op.KindTrim, op.KindWorkflow:
+		case op.KindAck, op.KindNack, op.KindExtend, op.KindExpire, op.KindDeal, op.KindDeliver, op.KindTick, op.KindTrim, op.KindWorkflow, op.KindHistory:
 		case op.KindPublish:
 			if p.topic != d.state.Topic {
 				continue

@@ -155,6 +155,7 @@ func (d *dispatch) start(job machine.PlannedJob) bool {
 		return true
 	}
 	d.assign(r, s, job.Sequence, 0, contentOf(&rec))
+	d.noteStart(r, s, &rec)
 	d.plan.Take()
 	if r.KeyRuns {
 		d.fillFromKey(r, s)
@@ -309,6 +310,7 @@ func (d *dispatch) fillFromKey(r *receive, s *scan) {
 			return
 		}
 		d.assign(r, s, job.Sequence, 0, contentOf(&rec))
+		d.noteStart(r, s, &rec)
 		d.plan.Take()
 	}
 }

@@ -25,6 +25,7 @@ type dispatch struct {
 
 	lease         uint32 // the group's, in ms
 	shortestLease uint32 // of those that the batch grants
+	keepsHistory  bool
 	lacksMemory   bool
 
 	scans    []scan                   // one for each partition
@@ -114,15 +115,18 @@ func (d *dispatch) begin(gs *Groups, g *group, state *machine.GroupView) {
 	_, idsLeft := gs.host.DeliveryIDs()
 	d.withRoom.Keep(0)
 	g.doubted = ""
+	starts := d.batch.History[:0]
 	*d = dispatch{
 		gs: gs, group: g, state: state, now: gs.host.LogTime(), wait: wait{until: clock.Never},
 		lease:         gs.LeaseOf(g.id, wire.LeaseOfGroup),
 		shortestLease: math.MaxUint32,
 		lacksMemory:   gs.host.LacksMemory(),
+		keepsHistory:  gs.view.KeepsHistory(g.id),
 		stepsMax:      int(min(op.DealMax, idsLeft)),
 		batch:         op.NewDeal(g.id, &d.batch),
 		scans:         d.scans[:0], withRoom: d.withRoom, plan: &gs.plan, format4Dispatch: d.format4Dispatch,
 	}
+	d.batch.History = starts
 	gs.work.Visit(int(state.Partitions))
 	for k := range op.PartitionID(state.Partitions) {
 		p := (g.nextPart + k) % op.PartitionID(state.Partitions)
@@ -184,6 +188,7 @@ func (d *dispatch) expire() {
 				continue
 			}
 			gs.proposal = op.Op{Kind: op.KindExpire, Group: g.id, Partition: s.part, Sequence: lease.Sequence, Delivery: lease.Delivery}
+			gs.proposal.History = gs.Report(g.id, lease.Delivery, nil)
 			if gs.host.Propose(&gs.proposal) != wire.CodeOK {
 				d.retryIn(retryPause)
 				return

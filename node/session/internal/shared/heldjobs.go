@@ -119,11 +119,7 @@ func (gs *Groups) onSent(r *receive, d *machine.DeliveryView, rec *format.Record
 	gs.Activity.Start(&j.run, gs.host.Now(), r.Topic, j.key.group, r.owner.client.UserName(), joboption.Task.In(rec.Headers))
 	j.run.Attempt = d.Attempts
 	j.run.Preview.Set(rec.Value)
-	due := int64(rec.Timestamp)
-	if at, wasDelayed := gs.view.CameDue(r.Topic, j.key.part, j.key.seq); wasDelayed {
-		due = max(due, int64(gs.host.Wall())+at-int64(gs.host.LogTime()))
-	}
-	j.run.WaitMillis = max(0, int64(d.First)-due)
+	j.run.WaitMillis = max(0, int64(d.First)-gs.firstDue(r.Topic, j.key.part, rec))
 }
 
 // onReceipt counts the outcome of an op for the worker and the task whose
@@ -134,6 +130,7 @@ func (gs *Groups) onReceipt(o *op.Op, res *machine.Result) {
 	}
 	if o.Kind != op.KindExtend {
 		gs.Activity.Progress.Forget(o.Delivery)
+		gs.Activity.Logs.Forget(o.Delivery)
 	}
 	j := gs.held.find(jobKey{o.Sequence, o.Group, o.Partition}, o.Delivery)
 	if j == nil || j.delivery != o.Delivery {
@@ -217,6 +214,7 @@ func (gs *Groups) unlistRunning(j *heldJob) {
 func (gs *Groups) endJob(j *heldJob) {
 	j.run.Took = gs.host.Now().Sub(j.began)
 	gs.Activity.Progress.Forget(j.delivery)
+	gs.Activity.Logs.Forget(j.delivery)
 	gs.unlistRunning(j)
 	if earlier := gs.held.endedByKey[j.key]; earlier != nil { // a reset has come between the two
 		gs.forgetJob(earlier)

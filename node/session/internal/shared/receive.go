@@ -18,6 +18,7 @@ type Request struct {
 	KeyRuns  bool // it accepts several jobs of one key
 
 	Worker    string // "" if its caller has no name
+	Version   string // of the worker's code, or ""
 	FirstTime bool   // its MSGs say when each job was first delivered
 	Arrived   quorum.Mark
 }

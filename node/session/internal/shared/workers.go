@@ -56,9 +56,10 @@ type roster struct {
 // worker is all receives of a group that have one name. Those without a name
 // are the worker "".
 type worker struct {
-	name   string
-	group  rosterKey
-	roster *roster // nil once it is forgotten
+	name    string
+	version string // of its last receive
+	group   rosterKey
+	roster  *roster // nil once it is forgotten
 
 	inRoster, inSound, inAbsent, inLeaving container.Link[worker]
 	soundList                              *container.List[worker] // that inSound is in, or nil
@@ -222,6 +223,7 @@ type Worker struct {
 	OnProbation         bool
 	NextJob             clock.Duration // on probation: until it may get one
 	Failing             bool           // its last five different jobs have failed
+	Version             string         // that it has reported, or ""
 	Gone                bool           // it has had neither a receive nor a job for some seconds
 }
 
@@ -235,7 +237,7 @@ func (gs *Groups) Workers(id op.GroupID, most int) (list []Worker) {
 	for _, first := range [...]*worker{ro.onProbation.Front(), ro.others.Front()} {
 		for w := first; w != nil && len(list) < most; w = w.inRoster.Next() {
 			x := Worker{
-				Name: w.name, Receives: w.receives, Running: w.running.Len(), Successes: w.successes, Failures: w.failures,
+				Name: w.name, Version: w.version, Receives: w.receives, Running: w.running.Len(), Successes: w.successes, Failures: w.failures,
 				SinceReceive: now.Sub(w.receivedAt), OnProbation: applies && w.onProbation, Failing: w.isFailing(), Gone: w.isGone(now),
 			}
 			if j := w.running.Front(); j != nil {

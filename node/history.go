@@ -1,0 +1,44 @@
+package node
+
+import (
+	"cmp"
+
+	"github.com/mortarmq/mortarmq/node/format"
+	"github.com/mortarmq/mortarmq/node/internal/keeper"
+	"github.com/mortarmq/mortarmq/node/op"
+)
+
+// keeperHost is the node as keeper.Host.
+type keeperHost struct{ operatorHost }
+
+func newKeeper(n *Node) *keeper.Keeper {
+	c := &n.config
+	return keeper.New(keeperHost{operatorHost{nodeHost{n}}}, keeper.Config{
+		IsDefault:    c.Retention.Value(op.SettingHistory) != 0,
+		KeepsDefault: c.RetentionPausedBy != "",
+		MaxBytes:     c.HistoryMaxBytes,
+		// With less than a journal file of room, the store hurries to remove
+		// what is trimmed. That comes first.
+		RoomMin: cmp.Or(c.Store.JournalFileBytes, 64<<20) / 2,
+	})
+}
+
+func (h keeperHost) Accepts() bool { return h.Node.Accepts() && !h.drain.active }
+
+func (h keeperHost) Space() (room, total int64) {
+	return h.space.roomForPublishes(h.Node), h.space.total
+}
+
+func (h keeperHost) Damaged(t op.TopicID, p op.PartitionID) bool { return h.repairs.Damaged(t, p) }
+
+// storeHistory appends the events of the op that was applied last.
+func (n *Node) storeHistory() {
+	var bytes int64
+	for _, r := range n.view.HistoryRecords() {
+		n.storeOwn(&r.Append, nil, r.Value)
+		bytes += int64(format.RecordHeaderSize + len(r.Value))
+	}
+	if n.applying.own {
+		n.keeper.OnApplied(&n.op, bytes)
+	}
+}

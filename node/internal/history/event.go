@@ -1,0 +1,214 @@
+// Package history has the events that a queue keeps about its jobs, and finds
+// those of one job (docs/design/history.md).
+//
+// Each event is the value of one record in op.HistoryPartition. Apply writes
+// them, and package keeper removes them.
+//
+// # Invariants
+//
+//  1. A link names an earlier record of the same partition, or is 0. That record
+//     may be gone.
+//  2. Events are removed only from the front. So a history is complete from its
+//     first record on.
+package history
+
+import (
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// Apply depends on these, so they never change.
+const (
+	// ContentMax bounds what is kept of a job's value, and of its headers.
+	ContentMax = 4 << 10
+	// Block is how many neighbouring jobs share a chain.
+	Block = 64
+	// EarlyRuns is how many of a job's first runs can be found directly.
+	EarlyRuns = 5
+)
+
+// Parts says which parts an event has. It is the first byte of the encoding.
+type Parts uint8
+
+// An event has a Job, a Run, an End, or a Run with the End that it has caused.
+const (
+	HasJob Parts = 1 << iota
+	HasRun
+	HasEnd
+)
+
+// Event is something that has happened to a job. The slices of a decoded one
+// are borrowed, and a part that it lacks is undefined.
+type Event struct {
+	Parts     Parts
+	Partition op.PartitionID
+	Sequence  op.Sequence
+	Time      uint64      // Unix ms
+	Previous  op.Sequence // the link to the last event of its chain
+	Task      []byte      // empty in the End of a job that has never run
+
+	Job Job
+	Run Run
+	End End
+}
+
+// Job is what was published. It is repeated when an old job starts.
+type Job struct {
+	Published uint64 // Unix ms; before the event's Time in a repeat
+	Size      uint64 // of the whole value
+	IsCut     bool   // the value is incomplete, or the headers are left out
+	Priority  wire.Priority
+	Parent    Ref
+	Former    Ref // the dead job that this one retries
+
+	Key, Name, Headers, Value []byte
+}
+
+// Ref names another job. Its Sequence is 0 if there is none.
+type Ref struct {
+	Sequence  op.Sequence
+	Serial    uint64 // of the topic, whose id may be given again
+	Topic     op.TopicID
+	Partition op.PartitionID
+}
+
+// Run is one delivery to a handler. It has ended at the event's Time.
+type Run struct {
+	Number   uint64 // counts the job's runs from 1
+	Attempt  uint16 // the runs of a workflow share one until it fails
+	Outcome  Outcome
+	IsLate   bool        // it replaces the Expired run with its Number
+	Started  uint64      // Unix ms; 0 if that was before the history began
+	Waited   uint64      // ms from when it was due until Started
+	Previous op.Sequence // the link to the job's last run
+
+	Worker, Version, Error, Log []byte
+}
+
+// Outcome is how a run has ended.
+type Outcome uint8
+
+// The outcomes. Their numbers are on disk.
+const (
+	Running   Outcome = iota // never stored
+	Done                     // it was acknowledged
+	Failed                   // its worker has asked for a retry
+	Rejected                 // its worker has made the job dead
+	Expired                  // its lease ran out
+	Released                 // it was given back, and no attempt has failed
+	Suspended                // its workflow waits
+	Cancelled                // the job was cancelled or purged meanwhile
+)
+
+var outcomeNames = [...]string{"running", "done", "failed", "rejected", "lease_expired", "released", "suspended", "cancelled"}
+
+func (o Outcome) String() string {
+	if int(o) >= len(outcomeNames) {
+		return "unknown"
+	}
+	return outcomeNames[o]
+}
+
+// End is the end of the jobs from the event's Sequence to Last. Several end
+// together only if none of them has run.
+type End struct {
+	Last   op.Sequence
+	State  wire.JobState // done, dead or cancelled
+	Reason wire.JobReason
+	Trail
+}
+
+// Trail leads to those events of a job that are in no chain. A link in an End
+// may name that event itself.
+type Trail struct {
+	Runs     uint64      // that have ended
+	LastRun  op.Sequence // links
+	EarlyRun op.Sequence // to the last of the first EarlyRuns
+	Repeat   op.Sequence // to the last repeat of the Job
+}
+
+// SetContent sets as much of a job's headers and value as is kept.
+func (j *Job) SetContent(headers, value []byte) {
+	j.Size = uint64(len(value))
+	j.IsCut = len(value) > ContentMax || len(headers) > ContentMax
+	j.Value = value[:min(len(value), ContentMax)]
+	j.Headers = headers
+	if len(headers) > ContentMax {
+		j.Headers = nil
+	}
+}
+
+// Append appends the encoding of e: its fields in the order below, each number
+// as a uvarint, and each text behind its length.
+func (e *Event) Append(b []byte) []byte {
+	b = putNumbers(b, uint64(e.Parts), uint64(e.Partition), uint64(e.Sequence), e.Time, uint64(e.Previous))
+	b = putTexts(b, e.Task)
+	if e.Parts&HasJob != 0 {
+		b = e.Job.append(b)
+	}
+	if r := &e.Run; e.Parts&HasRun != 0 {
+		b = putNumbers(b, r.Number, uint64(r.Attempt), uint64(r.Outcome), bit(r.IsLate), r.Started, r.Waited, uint64(r.Previous))
+		b = putTexts(b, r.Worker, r.Version, r.Error, r.Log)
+	}
+	if x := &e.End; e.Parts&HasEnd != 0 {
+		b = putNumbers(b, uint64(x.Last-e.Sequence), uint64(x.State), uint64(x.Reason))
+		b = putNumbers(b, x.Runs, uint64(x.LastRun), uint64(x.EarlyRun), uint64(x.Repeat))
+	}
+	return b
+}
+
+// Decode reads the value of a record, and reports whether it is an event. It
+// allocates nothing.
+func (e *Event) Decode(b []byte) bool {
+	r := reader{rest: b}
+	e.Parts = Parts(r.number())
+	e.Partition = op.PartitionID(r.number())
+	e.Sequence = r.sequence()
+	e.Time = r.number()
+	e.Previous = r.sequence()
+	e.Task = r.text()
+	if e.Parts&HasJob != 0 {
+		e.Job.read(&r)
+	}
+	if e.Parts&HasRun != 0 {
+		e.Run = Run{
+			Number: r.number(), Attempt: uint16(r.number()), Outcome: Outcome(r.number()), IsLate: r.number() != 0,
+			Started: r.number(), Waited: r.number(), Previous: r.sequence(),
+			Worker: r.text(), Version: r.text(), Error: r.text(), Log: r.text(),
+		}
+	}
+	if e.Parts&HasEnd != 0 {
+		e.End = End{Last: e.Sequence + r.sequence(), State: wire.JobState(r.number()), Reason: wire.JobReason(r.number())}
+		e.End.Trail = Trail{Runs: r.number(), LastRun: r.sequence(), EarlyRun: r.sequence(), Repeat: r.sequence()}
+	}
+	return !r.bad && len(r.rest) == 0
+}
+
+func (j *Job) append(b []byte) []byte {
+	b = putNumbers(b, j.Published, j.Size, bit(j.IsCut), uint64(uint8(j.Priority)))
+	b = j.Former.append(j.Parent.append(b))
+	return putTexts(b, j.Key, j.Name, j.Headers, j.Value)
+}
+
+func (j *Job) read(r *reader) {
+	*j = Job{
+		Published: r.number(), Size: r.number(), IsCut: r.number() != 0, Priority: wire.Priority(r.number()),
+		Parent: readRef(r), Former: readRef(r),
+		Key: r.text(), Name: r.text(), Headers: r.text(), Value: r.text(),
+	}
+}
+
+func (x Ref) append(b []byte) []byte {
+	if x.Sequence == 0 {
+		return putNumbers(b, 0)
+	}
+	return putNumbers(b, uint64(x.Sequence), x.Serial, uint64(x.Topic), uint64(x.Partition))
+}
+
+func readRef(r *reader) Ref {
+	seq := r.sequence()
+	if seq == 0 {
+		return Ref{}
+	}
+	return Ref{Sequence: seq, Serial: r.number(), Topic: op.TopicID(r.number()), Partition: op.PartitionID(r.number())}
+}
