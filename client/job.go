@@ -27,11 +27,14 @@ type job struct {
 	index    int                     // in Worker.running
 	cancel   context.CancelCauseFunc // ends the context of the worker's handler
 	result   *jobResult              // nil without SetResult
+
+	keepsHistory bool
 }
 
 func (j *job) init(in *core.Job) {
 	j.receipt = in.Receipt
 	j.tag = in.JobTag
+	j.keepsHistory = in.KeepsHistory
 	j.failures.Store(uint32(in.Failures))
 	j.workflow, j.firstTag = in.Workflow, in.WorkflowTag
 	j.Delivery = Delivery{Partition: in.Partition, Sequence: in.Sequence, Attempt: int(in.Attempt), Redelivered: in.Redelivered,
@@ -39,6 +42,10 @@ func (j *job) init(in *core.Job) {
 		Receipt: Receipt(in.Receipt.String()), Lease: time.Duration(in.Lease), MaxAttempts: int(in.MaxAttempts), Suspect: in.Suspect,
 		FirstTime: timeOf(in.FirstTime), Priority: in.Priority, headers: in.Headers, id: in.DeliveryID, job: j}
 }
+
+// KeepsHistory reports whether the job's queue records its runs. Otherwise the
+// broker drops their logs.
+func (d *Delivery) KeepsHistory() bool { return d.job != nil && d.job.keepsHistory }
 
 // JobID returns the id of the job, for Client.Job and its kin. It is the same
 // for each attempt. It is "" in a partitioned group, and from a broker without

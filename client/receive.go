@@ -80,6 +80,9 @@ type ReceiveOptions struct {
 	// Worker names the caller, as WorkerOptions.Name does. Default "": all such
 	// calls on the Client's connection are one worker.
 	Worker string
+	// WorkerVersion names the version of the caller's code, for the list of
+	// workers and the history of jobs.
+	WorkerVersion string
 	// Anonymous exempts a call without a Worker from probation. It is for a
 	// proxy that cannot tell its callers apart.
 	Anonymous bool
@@ -174,7 +177,7 @@ func (c *Client) awaitReceive(ctx context.Context, in *core.Input, answer chan c
 func (o ReceiveOptions) core(topic string) *core.ReceiveOptions {
 	opt := &core.ReceiveOptions{Max: o.Max, MaxBytes: uint32(min(o.MaxBytes, math.MaxInt32)), Wait: clock.Duration(o.Wait),
 		Lease: clock.Duration(o.Lease), KeyRuns: o.KeyRuns, OrderByKey: o.OrderByKey, MustExist: o.MustExist, FirstTime: o.FirstTime, Workflows: o.Workflows,
-		Worker: o.Worker, Anonymous: o.Anonymous}
+		Worker: o.Worker, WorkerVersion: o.WorkerVersion, Anonymous: o.Anonymous}
 	if o.ID != "" {
 		// One connection serves all groups, so their ids must differ.
 		sum := sha256.Sum256([]byte(topic + "\x00" + o.Group + "\x00" + o.ID))

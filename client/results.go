@@ -49,7 +49,7 @@ type Completion struct {
 	Receipt Receipt
 	// Result is nil for none. An empty slice is an empty result.
 	Result []byte
-	// Log is the whole log of this run, for the history of the queue. That keeps
+	// Log is the whole log of this run, for the queue's history. That keeps
 	// 16 KiB of it: of a longer one, the beginning and the end.
 	Log string
 }

@@ -51,7 +51,7 @@ func (c *Client) changeWorkflows(ctx context.Context, requests []workflow.Reques
 
 func (c *Client) encodeWorkflow(ctx context.Context, r *workflow.Request[Message]) (_ []byte, err error) {
 	m := wire.WorkflowRequest{
-		Action: r.Action, Name: []byte(r.Name), Signal: []byte(r.Signal), Value: r.Value,
+		Action: r.Action, Name: []byte(r.Name), Signal: []byte(r.Signal), Value: r.Value, Log: []byte(r.Log),
 		Queue: []byte(r.Queue), First: cmp.Or(r.First, r.Offer, r.Revision, r.Version), Children: make([]wire.Pub, len(r.Children)),
 	}
 	if m.Receipt, err = wire.ParseReceipt(r.Receipt); err != nil {

@@ -65,8 +65,8 @@ type Config struct {
 	// retention, and of every other setting that has no field in Settings or
 	// Session. Apply never sees them.
 	Retention op.Overrides
-	// HistoryMaxBytes bounds the histories of all queues. Default: a tenth of the
-	// disk.
+	// HistoryMaxBytes bounds the histories of all queues. Default: a tenth of
+	// the disk.
 	HistoryMaxBytes int64
 	// RetentionPausedBy names what keeps this node from removing anything while
 	// it leads, for the log. Default: nothing does.

@@ -25,7 +25,7 @@ func AppendLog(b []byte, start int, log string) []byte {
 	if log == "" {
 		return b
 	}
-	b = appendLog(b, log)
+	b = appendLog(b, []byte(log))
 	frame := b[start:]
 	be.PutUint32(frame, uint32(len(frame)-frameHeaderSize+1))
 	flags := frame[frameHeaderSize+flagsOffset(Op(frame[frameHeaderSize-1])):]
@@ -33,8 +33,8 @@ func AppendLog(b []byte, start int, log string) []byte {
 	return b
 }
 
-func appendLog(b []byte, log string) []byte {
-	short := ShortenText([]byte(log), MaxJobLog)
+func appendLog(b, log []byte) []byte {
+	short := ShortenText(log, MaxJobLog)
 	return be.AppendUint16(append(b, short...), uint16(len(short)))
 }
 

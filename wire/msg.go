@@ -37,7 +37,7 @@ const (
 	// It is set in a MSG with FlagMsgShared if the job has a workflow, and the
 	// client has announced FlagConnectOptions.
 	FlagMsgWorkflow uint16 = 1 << 14
-	// FlagMsgHistory says that the job's queue records its runs, with their logs.
+	// FlagMsgHistory says that the job's queue records its runs and logs.
 	FlagMsgHistory uint16 = 1 << 15
 )
 

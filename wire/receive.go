@@ -23,10 +23,12 @@ const (
 	// FlagReceiveWorkflows says that the worker can replay the workflows of
 	// format version 7. Other receives get no job that they would misread.
 	FlagReceiveWorkflows uint16 = 1 << 12
+	// FlagReceiveVersion says that Version follows. It needs FeatureHistory.
+	FlagReceiveVersion uint16 = 1 << 14
 )
 
 const receiveFlags = FlagSubMustExist | FlagSubReceive | FlagReceiveWait | FlagReceiveCancel | FlagReceiveByKey | FlagReceiveKeyRuns |
-	FlagReceiveWorker | FlagReceiveFirstTime | FlagReceiveWorkflows
+	FlagReceiveWorker | FlagReceiveFirstTime | FlagReceiveVersion | FlagReceiveWorkflows
 
 // LeaseOfGroup in place of a lease stands for the group's delivery_lease_ms.
 const LeaseOfGroup uint32 = 1<<32 - 1
@@ -58,6 +60,7 @@ var (
 //	23+G    4     lease_ms, or LeaseOfGroup
 //	27+G    1+T   topic_len, topic
 //	28+G+T  1+W   with WORKER: worker_len, worker
+//	        1+V   with VERSION (bit14): version_len, version
 type Receive struct {
 	Group       []byte // borrowed from the payload
 	Topic       []byte // borrowed from the payload
@@ -70,6 +73,9 @@ type Receive struct {
 	// Worker is borrowed from the payload. If it is empty, the receive is for a
 	// caller that has no name, and is exempt from probation.
 	Worker []byte
+	// Version is that of the worker's code, with the rules of a name. It is
+	// borrowed too.
+	Version []byte
 }
 
 // IsReceive reports whether the payload of a SUB is that of a Receive.
@@ -103,14 +109,17 @@ func (m *Receive) Decode(p []byte) error {
 	m.ID = be.Uint64(tail)
 	m.LeaseMillis = be.Uint32(tail[8:])
 	m.Topic = tail[receiveTailFixed:end:end]
-	m.Worker = nil
-	if m.Flags&FlagReceiveWorker != 0 {
+	m.Worker, m.Version = nil, nil
+	for _, name := range m.names() {
+		if name == nil {
+			continue
+		}
 		if end == len(tail) || int(tail[end]) >= len(tail)-end {
 			return errReceiveShort
 		}
 		start := end + 1
 		end = start + int(tail[end])
-		m.Worker = tail[start:end:end]
+		*name = tail[start:end:end]
 	}
 
 	switch {
@@ -124,19 +133,33 @@ func (m *Receive) Decode(p []byte) error {
 		return errReceiveTail
 	case CheckWorkerName(string(m.Worker)) != nil:
 		return errWorkerName
+	case CheckWorkerVersion(string(m.Version)) != nil:
+		return errWorkerVersion
 	case n > 0:
 		return CheckGroupName(m.Group)
 	}
 	return nil
 }
 
+// names returns the optional fields at the end. One without its flag is nil.
+func (m *Receive) names() (names [2]*[]byte) {
+	if m.Flags&FlagReceiveWorker != 0 {
+		names[0] = &m.Worker
+	}
+	if m.Flags&FlagReceiveVersion != 0 {
+		names[1] = &m.Version
+	}
+	return names
+}
+
 // Append appends the whole frame. It sets FlagSubReceive.
 func (m *Receive) Append(b []byte) []byte {
-	assert(len(m.Group) <= MaxGroupLen && len(m.Topic) <= MaxTopicLen && len(m.Worker) <= MaxWorkerLen, "a name of a receive is too long")
+	assert(len(m.Group) <= MaxGroupLen && len(m.Topic) <= MaxTopicLen && max(len(m.Worker), len(m.Version)) <= MaxWorkerLen, "a name of a receive is too long")
 	size := subFixed + len(m.Group) + receiveTailFixed + len(m.Topic)
-	named := m.Flags&FlagReceiveWorker != 0
-	if named {
-		size += 1 + len(m.Worker)
+	for _, name := range m.names() {
+		if name != nil {
+			size += 1 + len(*name)
+		}
 	}
 	b = appendHead(b, OpSub, size)
 	b = be.AppendUint16(b, uint16(len(m.Group)))
@@ -151,8 +174,10 @@ func (m *Receive) Append(b []byte) []byte {
 	b = be.AppendUint32(b, m.LeaseMillis)
 	b = append(b, byte(len(m.Topic)))
 	b = append(b, m.Topic...)
-	if named {
-		b = append(append(b, byte(len(m.Worker))), m.Worker...)
+	for _, name := range m.names() {
+		if name != nil {
+			b = append(append(b, byte(len(*name))), *name...)
+		}
 	}
 	return b
 }

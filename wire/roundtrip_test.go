@@ -26,7 +26,10 @@ func within(t *rapid.T, m any) {
 	case *Receive:
 		m.Group = []byte(rapid.StringOfN(rapid.RuneFrom([]rune("ab .é")), 0, 60, MaxGroupLen).Draw(t, "group"))
 		m.Flags |= FlagSubReceive
-		m.Worker = nil
+		m.Worker, m.Version = nil, nil
+		if m.Flags&FlagReceiveVersion != 0 {
+			m.Version = []byte(rapid.StringOfN(rapid.RuneFrom([]rune("1.é")), 0, 60, MaxWorkerLen).Draw(t, "version"))
+		}
 		if m.Flags&FlagReceiveWorker != 0 {
 			m.Worker = []byte(rapid.StringOfN(rapid.RuneFrom([]rune("ab :é")), 0, 60, MaxWorkerLen).Draw(t, "worker"))
 		}

@@ -17,3 +17,13 @@ func CheckWorkerName(name string) error {
 	}
 	return nil
 }
+
+var errWorkerVersion = malformed("a worker's version is at most 255 bytes of UTF-8, without control characters")
+
+// CheckWorkerVersion returns an error if a Receive may not have this Version.
+func CheckWorkerVersion(version string) error {
+	if CheckWorkerName(version) != nil {
+		return errWorkerVersion
+	}
+	return nil
+}

@@ -64,6 +64,9 @@ const MaxSpawn = 1000
 
 const workflowFixed = 44
 
+// flagWorkflowLog is in the encoding alone. It needs FeatureHistory.
+const flagWorkflowLog uint8 = 1 << 7
+
 var errWorkflowShort = malformed("the request of a workflow ends before its last field")
 
 // WorkflowRequest saves a step, spawns children or waits (protocol.md,
@@ -77,6 +80,7 @@ var errWorkflowShort = malformed("the request of a workflow ends before its last
 //	40      4     first
 //	44      4+N   each with its length: name, signal, queue, value
 //	        rest  a PUB frame for each child
+//	        L+2   with bit 7 of the flags: log, log_len
 type WorkflowRequest struct {
 	Action  WorkflowAction
 	Flags   uint8
@@ -90,6 +94,7 @@ type WorkflowRequest struct {
 	Queue    []byte // of the children
 	Value    []byte // of a save, or the mark of a spawn
 	Children []Pub  // their topics and partitions are ignored
+	Log      []byte // of the run that this request may end
 }
 
 // CheckStepName returns why a step or a signal cannot have a name, or nil.
@@ -182,6 +187,14 @@ func (m *WorkflowRequest) Decode(p []byte) error {
 	*m = WorkflowRequest{Action: WorkflowAction(p[0]), Flags: p[1], Millis: be.Uint64(p[32:]), First: be.Uint32(p[40:])}
 	m.Receipt = Receipt{be.Uint64(p[2:]), be.Uint16(p[10:]), be.Uint16(p[12:]), be.Uint16(p[14:]), be.Uint64(p[16:]), be.Uint64(p[24:])}
 	p = p[workflowFixed:]
+	if m.Flags&flagWorkflowLog != 0 {
+		m.Flags &^= flagWorkflowLog
+		var err error
+		p, m.Log, err = cutLog(p)
+		if err != nil {
+			return err
+		}
+	}
 	for _, field := range [...]*[]byte{&m.Name, &m.Signal, &m.Queue, &m.Value} {
 		*field, p = cutSized(p)
 		if *field == nil {
@@ -213,7 +226,7 @@ func cutSized(p []byte) (field, rest []byte) {
 
 // Append appends the body of the call.
 func (m *WorkflowRequest) Append(b []byte) []byte {
-	r := &m.Receipt
+	r, start := &m.Receipt, len(b)
 	b = be.AppendUint64(append(b, byte(m.Action), m.Flags), r.Cluster)
 	b = be.AppendUint16(be.AppendUint16(be.AppendUint16(b, r.TopicID), r.GroupID), r.Partition)
 	b = be.AppendUint64(be.AppendUint64(b, r.Sequence), r.DeliveryID)
@@ -223,6 +236,10 @@ func (m *WorkflowRequest) Append(b []byte) []byte {
 	}
 	for i := range m.Children {
 		b = m.Children[i].Append(b)
+	}
+	if len(m.Log) > 0 {
+		b[start+1] |= flagWorkflowLog
+		b = appendLog(b, m.Log)
 	}
 	return b
 }

@@ -28,6 +28,8 @@ type Job struct {
 	WorkflowTag wire.JobTag    // the tag in that id
 	FirstTime   uint64         // Unix ms of its first delivery, or 0: see ReceiveOptions
 	JobTag      wire.JobTag    // of its id; 0 if the broker has none
+
+	KeepsHistory bool // its queue records its runs and logs
 }
 
 // Received is the outcome of an InputReceive. It has jobs, an error, or neither

@@ -131,7 +131,7 @@ func (rc *receiver) onMsg(f wire.Frame) error {
 		r.jobs = make([]Job, 0, r.expected())
 	}
 	r.jobs = append(r.jobs, Job{Delivery: d, Receipt: m.Receipt(wire.ClusterTag(rc.directory.identity.cluster)),
-		Workflow: m.Workflow, WorkflowTag: m.WorkflowTag,
+		Workflow: m.Workflow, WorkflowTag: m.WorkflowTag, KeepsHistory: m.Flags&wire.FlagMsgHistory != 0,
 		Lease: clock.Duration(m.LeaseMillis) * clock.Millisecond, MaxAttempts: m.MaxAttempts, Failures: failuresOf(&m), FirstTime: m.FirstTime, JobTag: m.JobTag})
 	r.uncertain = true
 	return nil
@@ -243,6 +243,8 @@ type ReceiveOptions struct {
 	Workflows bool
 	// Worker names the worker. Default: the connection is the worker.
 	Worker string
+	// WorkerVersion is that of the worker's code. An older broker gets none.
+	WorkerVersion string
 	// Anonymous makes a receive without a Worker one of no worker.
 	Anonymous bool
 }
@@ -307,12 +309,16 @@ func newFrame(topic, group string, opt *ReceiveOptions) (wire.Receive, Err) {
 		return m, errLease(wire.OpSub)
 	}
 	m.LeaseMillis = lease
-	if err := wire.CheckWorkerName(opt.Worker); err != nil {
+	if err := cmp.Or(wire.CheckWorkerName(opt.Worker), wire.CheckWorkerVersion(opt.WorkerVersion)); err != nil {
 		return m, Err{Reason: ReasonRefused, Op: wire.OpSub, Code: wire.CodeMalformedPayload, Message: err.(*wire.DecodeError).Message}
 	}
 	if opt.Worker != "" || opt.Anonymous {
 		m.Flags |= wire.FlagReceiveWorker
 		m.Worker = []byte(opt.Worker)
+	}
+	if opt.WorkerVersion != "" {
+		m.Flags |= wire.FlagReceiveVersion
+		m.Version = []byte(opt.WorkerVersion)
 	}
 	if opt.Latest {
 		m.StartPolicy = wire.StartLatest
@@ -398,6 +404,9 @@ func (r *receive) send() {
 	}
 	if rc.conn.server.features&wire.FeatureWorkerNames == 0 {
 		m.Flags &^= wire.FlagReceiveWorker // an older broker serves it all the same
+	}
+	if rc.conn.server.features&wire.FeatureHistory == 0 {
+		m.Flags &^= wire.FlagReceiveVersion
 	}
 	rc.lastTopic = m.Topic
 	rc.conn.buf = m.Append(rc.conn.buf)

@@ -20,6 +20,7 @@ type Request[Message any] struct {
 	Receipt string
 	Name    string // of the step
 	Value   []byte // of a save or a status, or the mark of a spawn
+	Log     string // of the run that it may end; only if the queue keeps a history
 
 	// A spawn numbers its children from First on.
 	Queue    string

@@ -149,7 +149,7 @@ const (
 	// Publish spawns a child if it has Workflow. Since version 6.
 	KindWorkflow
 
-	// KindHistory sets the terms of all histories (history.md). Since version 7.
+	// KindHistory sets the terms of all histories. Since version 7.
 	KindHistory
 
 	kindEnd

@@ -139,8 +139,9 @@ func docsRow(info SettingInfo) string {
 // own.
 func TestSettingsAreEnforced(t *testing.T) {
 	names, uses := constantNames(t), brokerUses(t)
-	// The keys of these reach Apply in EpochStart. No other key does.
-	inEpochStart := []Setting{SettingAttempts, SettingBackoffBase, SettingBackoffMax}
+	// The keys of these reach Apply in EpochStart or in a History. No other
+	// key does.
+	inOps := []Setting{SettingHistory, SettingAttempts, SettingBackoffBase, SettingBackoffMax}
 	for s := Setting(1); s < SettingEnd; s++ {
 		// This one decides what is shown, so package inspect enforces it.
 		if len(uses[names[s]]) == 0 && s != SettingPrivateResults {
@@ -151,7 +152,7 @@ func TestSettingsAreEnforced(t *testing.T) {
 			if u.fallback != "" && s != SettingLease {
 				t.Errorf("%v: %v falls back on %s, which describe does not know: take the default from the table", u.at, s, u.fallback)
 			}
-			if u.inApply && s.Info().HasKey && !slices.Contains(inEpochStart, s) {
+			if u.inApply && s.Info().HasKey && !slices.Contains(inOps, s) {
 				t.Errorf("%v: Apply reads %v, but cannot see its key, which may differ between nodes: remove HasKey", u.at, s)
 			}
 		}

@@ -18,6 +18,8 @@ import (
 const (
 	waitMax      = time.Minute
 	nackDelayMax = 24 * time.Hour
+	// versionHeader is no parameter, because an older broker would refuse that.
+	versionHeader = "Mortarmq-Worker-Version"
 )
 
 // delivery is an item of the answer to a receive.
@@ -40,6 +42,7 @@ type terms struct {
 	Failures    int    `json:"failures"`
 	Suspect     bool   `json:"suspect,omitempty"`
 	Workflow    string `json:"workflow,omitempty"`
+	History     bool   `json:"history,omitempty"`
 }
 
 func (r request) receive() error {
@@ -77,7 +80,7 @@ func deliveries(ds []*client.Delivery) []delivery {
 		for _, h := range d.Headers() {
 			content.Headers = append(content.Headers, api.MakeHeader(h.Name, []byte(h.Value)))
 		}
-		t := terms{d.Lease.Milliseconds(), d.MaxAttempts, d.Failures(), d.Suspect, d.Workflow()}
+		t := terms{d.Lease.Milliseconds(), d.MaxAttempts, d.Failures(), d.Suspect, d.Workflow(), d.KeepsHistory()}
 		items[i] = delivery{d.Receipt, d.Partition, api.Uint64(d.Sequence), d.Attempt, api.FormatTime(d.Time), d.JobID(), content, d.Options(), t}
 	}
 	return items
@@ -87,6 +90,10 @@ func (r request) receiveOptions(query url.Values) (o client.ReceiveOptions, err 
 	o = client.ReceiveOptions{Group: query.Get("group"), Max: 1, ID: r.Header.Get(idHeader), Worker: query.Get("worker")}
 	if wire.CheckWorkerName(o.Worker) != nil {
 		return o, service.Invalid("worker must have at most %d bytes of UTF-8, without control characters", wire.MaxWorkerLen)
+	}
+	o.WorkerVersion, err = url.PathUnescape(r.Header.Get(versionHeader))
+	if err != nil || wire.CheckWorkerVersion(o.WorkerVersion) != nil {
+		return o, service.Invalid("%s must have at most %d bytes of percent-encoded UTF-8, without control characters", versionHeader, wire.MaxWorkerLen)
 	}
 	if o.Group != "" {
 		if err := wire.CheckGroupName([]byte(o.Group)); err != nil {

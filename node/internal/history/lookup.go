@@ -41,7 +41,7 @@ type Entry struct {
 type Lookup struct {
 	Entry
 	Job, End *Found // nil if there is none
-	// Found has the first and the last runs, the newest first. Entry.Runs counts
+	// Found has the first and the last runs, the newest first. Runs counts
 	// all of them.
 	Found []Found
 
