@@ -159,7 +159,12 @@ func needsRoom(o *op.Op) bool {
 	case op.KindPublish, op.KindDeadLetter, op.KindRedrive, op.KindMove, op.KindTick:
 		return true
 	case op.KindWorkflow:
-		return o.WorkflowChange().Action < op.WorkflowSkipFailed
+		switch action := o.WorkflowChange().Action; action {
+		case op.WorkflowFail, op.WorkflowStatus, op.WorkflowWaitFirst, op.WorkflowRestart:
+			return true
+		default:
+			return action < op.WorkflowSkipFailed
+		}
 	default:
 		return o.HasResult
 	}

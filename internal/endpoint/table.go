@@ -142,15 +142,15 @@ var (
 	CancelJob = row[api.Job]("DELETE /v1/queues/{name}/jobs/{job}", forOperators, "group",
 		"cancel a job",
 		repeatable, onHTTP("cancel_job", "DELETE /jobs/{job}"))
-	RetryJob = row[api.Job]("POST /v1/queues/{name}/jobs/{job}/retry", forOperators, "group skip_failed",
-		"make a job due now, or redrive a dead one; ?skip_failed=true: without its failed children",
+	RetryJob = row[api.Job]("POST /v1/queues/{name}/jobs/{job}/retry", forOperators, "group skip_failed from_step",
+		"make a job due now, or redrive a dead one; ?skip_failed=true: without its failed children; ?from_step=S: from that step on",
 		onHTTP("retry_job", "POST /jobs/{job}/retry"))
 	CancelJobs = row[api.JobsChanged]("DELETE /v1/queues/{name}/jobs", forOperators, jobSelection+" after name",
 		"?state=S&key=K&task=T&after=NEXT: cancel many jobs; ?name=N: those of a name",
 		repeatable, onHTTP("cancel_jobs", "DELETE /jobs"), httpParams(jobSelection+" name"))
-	RetryJobs = row[api.JobsChanged]("POST /v1/queues/{name}/jobs/retry", forOperators, jobSelection+" after name skip_failed",
+	RetryJobs = row[api.JobsChanged]("POST /v1/queues/{name}/jobs/retry", forOperators, jobSelection+" after name skip_failed from_step",
 		"?state=S&key=K&task=T&after=NEXT: retry many jobs; ?name=N: those of a name",
-		onHTTP("retry_jobs", "POST /jobs/retry"), httpParams(jobSelection+" name skip_failed"))
+		onHTTP("retry_jobs", "POST /jobs/retry"), httpParams(jobSelection+" name skip_failed from_step"))
 	CancelSelected = row[api.JobsChanged]("POST /v1/queues/{name}/jobs/cancel/selected", forOperators, "group state jobs",
 		"?jobs=JOB,JOB&state=S: cancel some jobs")
 	RetrySelected = row[api.JobsChanged]("POST /v1/queues/{name}/jobs/retry/selected", forOperators, "group state jobs skip_failed",
@@ -165,6 +165,9 @@ var (
 	Children = row[api.Children]("GET /v1/queues/{name}/jobs/{job}/children", forReaders, "set state after max cut",
 		"?set=S&state=failed&after=INDEX&max=N&cut=BYTES: a page of its children",
 		onHTTP("children", "GET /jobs/{job}/children"))
+	JobStatus = row[api.JobStatus]("GET /v1/queues/{name}/jobs/{job}/status", forSubmitters, "key wait",
+		"?key=K&wait=30s: a value of a workflow's status, at once or when it is set",
+		onHTTP("job_status", "GET /jobs/{job}/status"))
 	Signal = row[api.Signalled]("POST /v1/queues/{name}/jobs/{job}/signal", forSignallers, "",
 		"send a job the signal in the body",
 		takes(api.Signal{}), onHTTP("signal", "POST /jobs/{job}/signal"))
@@ -245,6 +248,7 @@ var (
 	Save        = httpRow("save", "POST /save", forConsumers, "")
 	Spawn       = httpRow("spawn", "POST /spawn", forConsumers, "")
 	Wait        = httpRow("wait", "POST /wait", forConsumers, "")
+	Step        = httpRow("step", "POST /step", forConsumers, "")
 	Events      = httpRow("events", "GET /events", forReaders, "from")
 	DeleteTopic = httpRow("delete", "DELETE", forDeleters, "")
 )

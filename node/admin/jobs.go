@@ -66,7 +66,7 @@ func (h *handler) job(w http.ResponseWriter, r *http.Request) {
 	maySeeResult := mayRead || h.options.Users != nil && !j.PrivateResult
 	body.ResultWithheld = j.HasResult && !maySeeResult
 	if maySeeResult {
-		body.Progress = progressJSON(j.Progress)
+		body.Progress, body.Children = progressJSON(j.Progress), j.Children
 	}
 	if j.HasResult && maySeeResult {
 		body.Result = new(string)
@@ -112,6 +112,7 @@ func jobBody(j *inspect.JobInfo, mayRead bool) api.Job {
 	b.ErrorSummary = errorline.Summary(b.Error)
 	b.Progress, b.Preview = progressJSON(j.Progress), j.Preview.String()
 	b.Workflow, b.WaitsFor, b.Parent = j.Workflow, j.WaitsFor, j.Parent
+	b.Children, b.NeedsNewerWorker = j.Children, j.NeedsNewerWorker
 	if j.LetterLive {
 		b.DeadLetter = &api.Place{Topic: j.LetterTopic, Partition: uint16(j.Letter.Partition), Sequence: Uint64(j.Letter.Sequence)}
 	}
@@ -210,6 +211,9 @@ func (h *handler) changeJob(kind inspect.QueryKind) http.HandlerFunc {
 		p := readParams(r)
 		q := jobQuery(r, p, kind)
 		q.Jobs.SkipFailed = skipsFailed(p)
+		if p.Has("from_step") {
+			q.Jobs.FromStep = p.required("from_step")
+		}
 		h.resolveName(r, p, &q)
 		if p.failure != nil {
 			p.failure.reply(w)
@@ -325,6 +329,8 @@ func orNamed(many, one http.HandlerFunc) http.HandlerFunc {
 		switch query := r.URL.Query(); {
 		case query.Has("name"):
 			one(w, r)
+		case query.Has("from_step"):
+			badRequest("from_step needs a name or a job's id").reply(w)
 		case query.Has("wait"):
 			badRequest("wait needs a name or a job's id").reply(w)
 		default:

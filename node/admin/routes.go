@@ -90,6 +90,7 @@ func (h *handler) handlers() map[*endpoint.Endpoint]http.HandlerFunc {
 		endpoint.CancelSelected: h.changeSelected(inspect.QueryCancel, cancelStates),
 		endpoint.RetrySelected:  h.changeSelected(inspect.QueryRetry, retryStates),
 
+		endpoint.JobStatus:   h.jobStatus,
 		endpoint.Steps:       h.steps,
 		endpoint.Children:    h.children,
 		endpoint.Signal:      h.signal,

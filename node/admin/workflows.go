@@ -50,6 +50,36 @@ func (h *handler) children(w http.ResponseWriter, r *http.Request) {
 	reply(w, http.StatusOK, page)
 }
 
+// jobStatus answers with a key of a job's status. With wait it does so when the
+// key has a value, or the job has ended.
+func (h *handler) jobStatus(w http.ResponseWriter, r *http.Request) {
+	p := readParams(r)
+	q, wait := jobQuery(r, p, inspect.QueryJobEnd), jobWait(p)
+	ask := question.Status{Job: q.Jobs.IDs[0], Key: p.required("key")}
+	if wire.CheckStepName([]byte(ask.Key)) != nil {
+		p.fail("key must be 1 to 255 bytes of UTF-8 without control characters")
+	}
+	if !h.mayRead(r, q.Topic) && h.options.Users == nil { // as for a result
+		p.failure = newFailure(wire.CodeNotPermitted, "the status of a job needs a token")
+	}
+	status, f := askQueue(h, r, p, ask)
+	if f == nil && !status.Found && !status.Ended && wait > 0 {
+		if res, ok := r.Context().Value(reservationKey{}).(*reservation); ok {
+			res.shrink(0)
+		}
+		q.Jobs = &inspect.JobQuery{IDs: []wire.JobID{status.Current}, StatusKey: ask.Key}
+		if f = h.awaitEnd(r.Context(), q, wait); f == nil {
+			status, f = askQueue(h, r, p, ask)
+		}
+	}
+	if f != nil {
+		f.reply(w)
+		return
+	}
+	beginJSON(w, http.StatusOK)
+	writeJSON(w, status.JobStatus)
+}
+
 func (h *handler) signal(w http.ResponseWriter, r *http.Request) {
 	p := readParams(r)
 	q := jobQuery(r, p, inspect.QuerySignal)

@@ -52,6 +52,10 @@ type JobQuery struct {
 	Result bool
 	// SkipFailed lets a retried workflow go on without its failed children.
 	SkipFailed bool
+	// FromStep makes a retried workflow forget this step and all later ones.
+	FromStep string
+	// StatusKey lets a QueryJobEnd end as soon as this key has a value.
+	StatusKey string
 	// Signal is what a QuerySignal sends to the first job. With Name, it lets
 	// a QueryJob find a workflow that was retried without that name.
 	Signal *api.Signal
@@ -100,6 +104,9 @@ type JobInfo struct {
 	Current  string // the last job that retries have made of it
 	WaitsFor *api.Step
 	Parent   *api.Parent
+
+	Children         *api.ChildCounts // of the sets for which it is suspended
+	NeedsNewerWorker bool
 
 	// HasRecord says that the following fields are set. Only the answer to
 	// QueryJob has the Value, and Headers other than options. The Timestamp is
@@ -241,6 +248,12 @@ func (i *Inspector) addWorkflow(g *JobGroup, j *JobInfo) {
 		j.Workflow = i.view.WorkflowID(job, g.Tag).String()
 		if step, waits := i.view.Step(job, w.WaitsFor); waits && j.State == wire.JobSuspended {
 			j.WaitsFor = new(steps.Describe(i.view, &step, i.source.LogTime(), i.source.Now().Wall))
+		}
+		j.NeedsNewerWorker = !j.HasFinalEnd() && i.view.NeedsNewerWorker(job)
+	}
+	if j.WaitsFor != nil {
+		if sum := i.view.AwaitedChildren(job); sum.Spawned > 0 {
+			j.Children = &api.ChildCounts{Spawned: sum.Spawned, Done: sum.Done, Failed: sum.Failed}
 		}
 	}
 	if p, ok := i.view.Parent(job); ok {

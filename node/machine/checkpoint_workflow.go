@@ -120,14 +120,31 @@ func (s sequenceRow) append(b []byte) []byte { return putU64(b, uint64(s.seq)) }
 
 func (sequenceRow) read(r *reader) sequenceRow { return sequenceRow{op.Sequence(r.u64())} }
 
+// stepIsLong is set in the kind of a row that ends with its size and its marks.
+// Since version 7.
+const stepIsLong = 0x80
+
 func (s step) append(b []byte) []byte {
 	b = putU64(putU64(b, s.name), s.detail)
 	b = putU64(putU64(b, uint64(s.record)), uint64(s.at))
-	return append(putU16(b, s.signal), byte(s.kind), byte(s.state))
+	b = putU16(b, s.number)
+	if s.size == 0 && s.marks == 0 {
+		return append(b, byte(s.kind), byte(s.state))
+	}
+	b = append(b, byte(s.kind)|stepIsLong, byte(s.state))
+	return append(putU16(b, s.size), byte(s.marks))
 }
 
 func (step) read(r *reader) step {
-	return step{r.u64(), r.u64(), op.Sequence(r.u64()), retryTime(r.u64()), r.u16(), StepKind(r.u8()), StepState(r.u8())}
+	s := step{
+		name: r.u64(), detail: r.u64(), record: op.Sequence(r.u64()), at: retryTime(r.u64()), number: r.u16(),
+		kind: StepKind(r.u8()), state: StepState(r.u8()),
+	}
+	if s.kind&stepIsLong != 0 {
+		s.kind &^= stepIsLong
+		s.size, s.marks = r.u16(), stepMarks(r.u8())
+	}
+	return s
 }
 
 func (s childSet) append(b []byte) []byte {
@@ -303,14 +320,26 @@ func (c *workflowCheck) workflow(w *workflow) string {
 		return "steps or children are missing"
 	}
 
-	if e := c.m.suspendedEntry(w); e != nil {
-		key := stepRef{w.id, w.waitsFor}.key()
-		s, _ := c.t.steps.Get(key)
-		if set, isSet := c.t.sets.Get(key); s.state != StepWaiting || s.at != e.retryAt() || isSet && set.living() == 0 {
-			return "it is suspended, and waits for nothing"
-		}
+	if e := c.m.suspendedEntry(w); e != nil && !c.isPostponed(e) && !c.waits(w, e) {
+		return "it is suspended, and waits for nothing"
 	}
 	return ""
+}
+
+// isPostponed reports whether a suspended job has woken, and found no worker.
+func (c *workflowCheck) isPostponed(e *ledgerEntry) bool {
+	return c.m.groups.find(e.group).shared.queueIndex(e.partition).note(noteDeclines, e.seq) > 0
+}
+
+// waits reports whether none of the steps of a suspended job can go on.
+func (c *workflowCheck) waits(w *workflow, e *ledgerEntry) bool {
+	for index, s := range c.t.stepsOf(w) {
+		if c.t.awaits(w, index) && c.m.canGoOn(w, &numberedStep{index, s}) {
+			return false
+		}
+	}
+	next, _ := c.t.steps.Get(stepRef{w.id, w.waitsFor}.key())
+	return next.state == StepWaiting && next.at == e.retryAt()
 }
 
 // set reports whether a set fits its children.
@@ -336,7 +365,7 @@ func (c *workflowCheck) set(w *workflow, ref stepRef, s *step) bool {
 			counted.failed++
 		}
 	}
-	return c.keeps(w, set.markRecord) && (counted == set || w.state == workflowFreeing) && (s.state != StepDone || set.living() == 0)
+	return c.keeps(w, set.markRecord) && (counted == set || w.state == workflowFreeing) && (s.state < StepDone || set.living() == 0)
 }
 
 // child reports whether a child fits its job.

@@ -152,16 +152,22 @@ func (m *Machine) outOfAttempts(g *group, e *ledgerEntry) bool {
 // after n failures, up to the maximum. The delivery id adds a jitter of up to a
 // tenth, and takes off up to retry_jitter_percent.
 func (m *Machine) backoff(g *group, e *ledgerEntry) op.LogMillis {
+	return m.backoffAfter(g, e, e.failures, 0)
+}
+
+// backoffAfter is backoff for a step, which has its own failures and may have
+// its own options.
+func (m *Machine) backoffAfter(g *group, e *ledgerEntry, failures uint16, own joboption.Retries) op.LogMillis {
 	limit := m.setting(g, op.SettingBackoffMax, uint64(m.settings.RetryBackoffMaxMs))
 	d := m.setting(g, op.SettingBackoffBase, uint64(m.settings.RetryBackoffBaseMs))
-	d, limit = g.retriesOf(e.partition, e.seq).Backoff(d, limit)
+	d, limit = own.Backoff(g.retriesOf(e.partition, e.seq).Backoff(d, limit))
 	if d == 0 && g.shared != nil {
 		return 0
 	}
 	if d == 0 { // its owner would get it again at once, and before all others
 		d = op.SettingBackoffBase.Info().Min
 	}
-	for range e.failures {
+	for range failures {
 		if d >= 2*limit {
 			break
 		}

@@ -107,6 +107,8 @@ func (q queue) step(s *op.Step, id op.DeliveryID) bool {
 		return q.m.settings.Version >= op.VersionFifth && q.indexStep(s)
 	case op.ActionTooLate:
 		return q.m.keepsCauses(q.g) && q.endTooLate(seq)
+	case op.ActionPostpone:
+		return q.postpone(s, id)
 	case op.ActionDefer:
 		if q.holds().has(seq) && q.m.delayOf(q.g, q.part, c, seq) <= q.m.delayTime() {
 			return q.setAside(seq)
@@ -133,6 +135,31 @@ func (q queue) endTooLate(seq op.Sequence) bool {
 	}
 	q.m.settleCancelled(q.g, q.part, seq, causeOf(wire.JobReasonTooLate))
 	q.g.ends(q.part).tooLate++
+	return true
+}
+
+// postpone delays a due job as a decline would, but never fails it. A suspended
+// job stays so, and counts for no limit.
+func (q queue) postpone(s *op.Step, id op.DeliveryID) bool {
+	// Only an entry can wait, so a redriven job is leased and given back
+	// unseen.
+	isNew := q.m.ledger.find(q.c, s.Sequence) == 0
+	if isNew && !q.lease(s, id) {
+		return false
+	}
+	e := q.entry(s.Sequence)
+	if !isNew && (e.state != DeliveryWaiting || e.retryAt() > q.m.retryTime()) {
+		return false
+	}
+	at := q.unlist(e)
+	q.setNote(noteDeclines, e.seq, min(q.note(noteDeclines, e.seq), declineDoublings))
+	_, delay := q.decline(e)
+	e.waitUntil(q.m.retryTime().add(delay))
+	q.list(e, at)
+	if isNew {
+		e.attempts = 0
+		q.uncountStart(at.tag.key, id)
+	}
 	return true
 }
 
@@ -232,6 +259,9 @@ func (q queue) leaseAgain(e *ledgerEntry, s *op.Step, id op.DeliveryID) bool {
 	at := q.unlist(e)
 	if e.attempts > 0 && !e.wasSuspended() {
 		q.c.retries++
+	}
+	if e.attempts == 0 && s.Retries != 0 { // postpone has made the entry without them
+		q.setNote(noteRetries, e.seq, s.Retries)
 	}
 	q.beginLease(e, s, id)
 	q.countStart(at, kindDue)

@@ -68,7 +68,13 @@ func (m *Machine) nackShared(g *group, o *op.Op, res *Result) {
 		q.setNote(noteDeclines, e.seq, 0)
 	}
 	res.Spared = e.marks&markSpared != 0
-	if reason == op.NackRetry && !res.Spared {
+	if backoff, isCounted := m.stepBackoff(g, e); isCounted && reason == op.NackRetry {
+		if o.Flags&op.FlagDelay != 0 {
+			backoff = delay
+		}
+		e.waitUntil(m.retryTime().add(backoff))
+		e.marks &^= markSuspect
+	} else if reason == op.NackRetry && !res.Spared {
 		if o.Flags&op.FlagDelay == 0 {
 			delay = m.backoff(g, e)
 		}

@@ -99,6 +99,7 @@ type WorkflowResult struct {
 	State     StepState
 	Suspended bool // the delivery has ended; with Result.Cancelled the job has too
 	Refusal   WorkflowRefusal
+	Offer     uint32 // the number of the step that is an offered signal, plus 1
 }
 
 // WorkflowRefusal tells apart the refusals that share a code.

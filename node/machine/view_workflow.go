@@ -65,6 +65,20 @@ func (v View) CurrentJob(job op.Origin) (_ op.Origin, isWorkflow bool) {
 	return job, workflowsOf(v.m).hasBegun(&w)
 }
 
+// NeedsNewerWorker reports whether only a receive with
+// wire.FlagReceiveWorkflows may get a job.
+func (v View) NeedsNewerWorker(job op.Origin) bool {
+	return workflowsOf(v.m).notes.Len() > 0 && v.isFlagged(job, flagNeedsNewerWorker)
+}
+
+// HasGivenUp reports whether a final failure has left the handler of a job.
+func (v View) HasGivenUp(job op.Origin) bool { return v.isFlagged(job, flagGaveUp) }
+
+func (v View) isFlagged(job op.Origin, flag workflowFlag) bool {
+	_, ok := workflowsOf(v.m).flagged(v.jobRef(job), flag)
+	return ok
+}
+
 // WorkflowsIn counts the living and the dead workflows of a partition that have
 // steps.
 func (v View) WorkflowsIn(group op.GroupID, p op.PartitionID) int {
@@ -77,7 +91,7 @@ type StepView struct {
 	Kind        StepKind
 	State       StepState
 	Record      op.Sequence  // has its name and time
-	ValueRecord op.Sequence  // has its value, or is 0; for a StepWait it is the signal's
+	ValueRecord op.Sequence  // has its value or its error, or is 0; for a wait it is the winner's
 	Due         op.LogMillis // the deadline of a wait that is not final, or 0
 
 	// HasEndTime says that it became final EndedAgo ms before the applied log
@@ -86,6 +100,12 @@ type StepView struct {
 	EndedAgo   op.LogMillis
 
 	Set SetView
+
+	Failures  int      // of a StepValue
+	Version   uint32   // of a StepStatus
+	Winner    StepKind // of a wait with a ValueRecord
+	SetAside  bool     // of a StepSignal
+	Forgotten bool     // it is no longer a step, and may have no Record
 }
 
 // SetView counts the children of a set.
@@ -94,6 +114,8 @@ type SetView struct {
 	Marked                uint32      // how many of them the last mark covers
 	MarkRecord            op.Sequence // has that mark until the set is sealed, or is 0
 	Topic                 op.TopicID  // of its first child; 0 if that was reset or deleted
+	Revision              uint32
+	Cancelled             bool // by the parent
 }
 
 // Step returns a step by its number, which is below WorkflowView.Steps.
@@ -104,22 +126,25 @@ func (v View) Step(job op.Origin, index int) (StepView, bool) {
 	}
 	t, ref := workflowsOf(v.m), stepRef{w.id, uint16(index)}
 	s, _ := t.steps.Get(ref.key())
-	view := StepView{Kind: s.kind, State: t.stateOf(ref, &s), Record: s.record}
+	view := StepView{Kind: s.kind, State: t.stateOf(ref, &s), Record: s.record, SetAside: s.has(stepSetAside), Forgotten: s.has(stepForgotten)}
 	if s.state >= StepDone {
 		view.HasEndTime, view.EndedAgo = true, op.LogMillis(v.m.retryTime()-s.at)
-	} else if s.at != forever {
+	} else if s.at != forever && s.kind != StepSignal && s.state != StepFailed {
 		view.Due = max(v.m.logTimeOfRetry(s.at), 1)
 	}
 
 	switch {
 	case s.kind == StepValue || s.kind == StepSignal:
-		view.ValueRecord = s.record
-	case s.kind == StepWait && s.state == StepDone:
-		signal, _ := t.steps.Get(stepRef{w.id, s.signal}.key())
-		view.ValueRecord = signal.record
+		view.ValueRecord, view.Failures = s.record, int(s.number)
+	case s.kind == StepStatus:
+		view.ValueRecord, view.Version = s.record, uint32(s.detail)
+	case s.hasWinner():
+		winner, _ := t.steps.Get(stepRef{w.id, s.number}.key())
+		view.ValueRecord, view.Winner = winner.record, winner.kind
 	case s.kind == StepSet:
 		set, _ := t.sets.Get(ref.key())
 		view.Set = SetView{Spawned: set.spawned, Done: set.done, Failed: set.failed, Marked: set.marked, MarkRecord: set.markRecord}
+		view.Set.Revision, view.Set.Cancelled = uint32(s.number), s.has(stepCancelled)
 		if s.state == StepSpawning && set.marked == 0 && set.markRecord == 0 {
 			view.Set.MarkRecord = s.record // a mark may have made the set
 		}
@@ -138,6 +163,44 @@ func (v View) FindStep(job op.Origin, name []byte) (int, bool) {
 	v.m.work.Visit(int(w.steps) / entriesPerVisit)
 	index, _, ok := workflowsOf(v.m).stepNamed(&w, hashName(name))
 	return int(index), ok
+}
+
+// StatusRecord returns the record with the value of a key of the status, or 0.
+func (v View) StatusRecord(job op.Origin, key string) op.Sequence {
+	w, _ := v.workflow(job)
+	v.m.work.Visit(int(w.steps) / entriesPerVisit)
+	_, s, _ := workflowsOf(v.m).statusNamed(&w, hashName([]byte(key)))
+	return s.record
+}
+
+// ReadySteps returns those in a list of wire.StepNames that can go on.
+func (v View) ReadySteps(job op.Origin, list []byte) (ready []string) {
+	w, _ := v.workflow(job)
+	waits, names := v.m.waitsNamed(&w, list)
+	for _, s := range waits {
+		if v.m.canGoOn(&w, &s) {
+			ready = append(ready, string(names[s.name]))
+		}
+	}
+	return ready
+}
+
+// AwaitedChildren sums up the counts of the sets for which a job was suspended
+// last.
+func (v View) AwaitedChildren(job op.Origin) (sum SetView) {
+	t := workflowsOf(v.m)
+	w, _ := v.workflow(job)
+	sets := []numberedStep{{index: w.waitsFor}}
+	if next, _ := t.steps.Get(stepRef{w.id, w.waitsFor}.key()); next.has(stepAwaited) {
+		sets = v.m.stepsWhere(&w, func(s step) bool { return s.has(stepAwaited) })
+	}
+	for _, s := range sets {
+		set, _ := t.sets.Get(stepRef{w.id, s.index}.key())
+		sum.Spawned += set.spawned
+		sum.Done += set.done
+		sum.Failed += set.failed
+	}
+	return sum
 }
 
 // ChildView is a child in a set.

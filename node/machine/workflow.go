@@ -20,7 +20,8 @@ import (
 //     ends when the workflow is being freed.
 //  3. A child and its job name each other, unless its lane is gone. In an open
 //     lane it is living exactly if that job is unsettled.
-//  4. A suspended job waits for a step whose condition does not hold.
+//  4. A suspended job waits for a step whose condition does not hold, or for a
+//     newer worker.
 //  5. values has exactly the records that steps, sets and children name, and
 //     retention has taken none of them.
 //  6. Each note belongs to a workflow, and each told id to a child.
@@ -134,7 +135,7 @@ type workflowRow struct {
 	user       uint32
 	sweepAt    uint32 // in its agenda: seconds of retry time
 	steps      uint16
-	taken      uint16 // of steps, the signals that a wait has taken
+	taken      uint16 // of steps, those outside their limit: taken signals, status and forgotten ones
 	waitsFor   uint16 // the step at which it was suspended last, or noStep
 	depth      uint8
 	state      WorkflowState
@@ -420,6 +421,7 @@ func (m *Machine) continueWorkflow(g *group, dead JobPlace, successor op.Sequenc
 		w.current, w.waitsFor = successor, noStep
 		t.firstJobs.Set(w.job().key(), sequenceRow{w.id.seq})
 		m.setWorkflowState(&w, WorkflowLiving)
+		m.resetStepFailures(&w)
 	}
 	var name nameBuffer
 	m.noteFormerName(g, JobPlace{dead.Partition, successor}, g.ends(dead.Partition).deadName(dead.Sequence, &name))

@@ -63,6 +63,7 @@ const (
 	textChildByKey      = "a child cannot go to a queue with order=key, where it could wait for its parent: publish the job in a step"
 	textChildUnique     = "a child can have no name and no id: publish the job in a step"
 	textChildNumber     = "the set has another number of children than this request expects: read the set, and go on from there"
+	textNotOneChild     = "only a sealed set of one child can be cancelled"
 	textSetNotSealed    = "the workflow has no sealed set with this name: spawn its children and seal it first"
 )
 
@@ -253,10 +254,33 @@ func (x *workflowOp) waitForSet() {
 	switch set, _ := x.t.sets.Get(x.ref().key()); {
 	case x.step.state == StepSpawning:
 		x.res.refuse(wire.CodeMalformedPayload, textSetNotSealed)
+	case x.step.state == StepCaught:
 	case set.living() > 0:
 		x.suspend()
 	case set.failed == 0 || set.skipsFailed || x.has(op.WorkflowAllowFailures):
 		x.finishStep(x.index, &x.step, StepDone)
+	}
+}
+
+// cancelChild cancels the only child of a set, with its tree, unless it is
+// done.
+func (x *workflowOp) cancelChild() {
+	if !x.begin(StepSet) {
+		return
+	}
+	if set, _ := x.t.sets.Get(x.ref().key()); x.step.state == StepSpawning || set.spawned != 1 {
+		x.res.refuse(wire.CodeMalformedPayload, textNotOneChild)
+		return
+	}
+	if x.step.has(stepCancelled) {
+		x.res.Deduplicated = true
+		return
+	}
+	x.step.marks |= stepCancelled
+	x.t.putStep(&x.w, x.index, x.step)
+	c, _ := x.t.children.Get(x.ref().key())
+	if g, p := x.m.partitionOfLane(c.lane); g != nil && c.state != wire.JobDone {
+		x.m.cancelMember(g, p, c.job())
 	}
 }
 
@@ -266,7 +290,7 @@ func (x *workflowOp) skipFailed() {
 	x.m.work.Visit(int(x.w.steps) / pairsPerVisit)
 	for i := range x.w.steps {
 		ref := stepRef{x.w.id, i}
-		if s, _ := x.t.steps.Get(ref.key()); x.t.stateOf(ref, &s) == StepFailed {
+		if s, _ := x.t.steps.Get(ref.key()); s.kind == StepSet && x.t.stateOf(ref, &s) == StepFailed {
 			set, _ := x.t.sets.Get(ref.key())
 			set.skipsFailed = true
 			x.t.sets.Set(ref.key(), set)
@@ -294,7 +318,27 @@ func (m *Machine) endChild(as childRef, state wire.JobState, reason wire.JobReas
 	if set.living() == 0 {
 		parent, _ := t.find(as.jobRef)
 		m.wake(&parent, as.step)
+		m.noteSetEnded(&parent, as.step)
 	}
+}
+
+// noteSetEnded keeps the time for a StepFirst, which may also begin later.
+func (m *Machine) noteSetEnded(w *workflow, index uint16) {
+	if m.settings.Version < op.VersionSeventh || !w.canGoOn() {
+		return
+	}
+	t := workflowsOf(m)
+	s, _ := t.steps.Get(stepRef{w.id, index}.key())
+	s.detail = uint64(m.retryTime())
+	t.putStep(w, index, s)
+	if t.hasFlag(w, flagNeedsNewerWorker) { // no other has a StepFirst
+		m.notify(w, m.listeners(w, &s))
+	}
+}
+
+func (t *workflowTable) hasSetEnded(w *workflow, index uint16) bool {
+	set, _ := t.sets.Get(stepRef{w.id, index}.key())
+	return set.living() == 0
 }
 
 // awaitedChild is childOf for a job whose outcome is not final, and whose
@@ -306,7 +350,7 @@ func (t *workflowTable) awaitedChild(job jobRef, upTo WorkflowState) (childRef, 
 	}
 	parent, _ := t.find(as.jobRef)
 	s, _ := t.steps.Get(as.stepRef.key())
-	return as, parent.state <= upTo && s.state != StepDone
+	return as, parent.state <= upTo && s.state < StepDone
 }
 
 // keepOutcome gives the result or the error of a child that an op has ended a
@@ -337,6 +381,11 @@ func (m *Machine) reviveChild(job jobRef, successor op.Sequence) bool {
 	set, _ := t.sets.Get(as.stepRef.key())
 	set.failed--
 	t.sets.Set(as.stepRef.key(), set)
+	if m.settings.Version >= op.VersionSeventh {
+		s, _ := t.steps.Get(as.stepRef.key())
+		s.number++
+		t.steps.Set(as.stepRef.key(), s)
+	}
 	return true
 }
 
@@ -362,7 +411,7 @@ func (m *Machine) toldID(as childRef, c child) wire.JobID {
 	if id, ok := t.toldIDs.Get(as.key()); ok {
 		return wire.JobID(id)
 	}
-	if s, _ := t.steps.Get(as.stepRef.key()); s.state != StepDone || c.lane == 0 {
+	if s, _ := t.steps.Get(as.stepRef.key()); s.state < StepDone || c.lane == 0 {
 		return wire.JobID{}
 	}
 	return m.idInLane(t.firstTag(c.job()), c.job())

@@ -33,6 +33,23 @@ func (t *workflowTable) addFlag(w *workflow, flag workflowFlag) {
 	t.notes.Set(w.id.key(), note)
 }
 
+func (t *workflowTable) removeFlag(w *workflow, flags workflowFlag) {
+	if note, _ := t.notes.Get(w.id.key()); note.flags&flags != 0 {
+		note.flags &^= flags
+		t.notes.Set(w.id.key(), note)
+	}
+}
+
+// flagged returns the workflow of a job, if that has a flag. For most jobs it
+// looks at no table.
+func (t *workflowTable) flagged(job jobRef, flag workflowFlag) (workflow, bool) {
+	if job.lane == 0 || t.notes.Len() == 0 {
+		return workflow{}, false
+	}
+	w, ok := t.find(job)
+	return w, ok && t.hasFlag(&w, flag)
+}
+
 // hasBegun tells a workflow from a plain job, which has a row once it is
 // redriven.
 func (t *workflowTable) hasBegun(w *workflow) bool {

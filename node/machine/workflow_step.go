@@ -1,8 +1,11 @@
 package machine
 
-// This file has the steps of a workflow: saved values, waits and signals.
+// This file has the steps of a workflow: their rows, saved values, status and
+// signals.
 
 import (
+	"iter"
+
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -12,35 +15,78 @@ type StepKind uint8
 
 // The kinds. Their numbers are in checkpoints.
 const (
-	StepValue  StepKind = iota // a saved value
+	StepValue  StepKind = iota // a saved value, or the failures of its function
 	StepSet                    // a set of children
 	StepTime                   // a wait for a time
 	StepWait                   // a wait for a signal
 	StepSignal                 // a signal that has come; many may have one name
+	StepFirst                  // a wait for the first of several sets and signals; since version 7
+	StepStatus                 // a key of the status; since version 7
 )
 
 // StepState says how far a step is.
 type StepState uint8
 
-// The states. Their numbers are in checkpoints. The last two are final.
+// The states. Their numbers are in checkpoints. Those from StepDone on are
+// final.
 const (
 	StepSpawning StepState = iota // a set that is not sealed
-	StepWaiting                   // also a signal that is not taken, and a set of which no handler was told
-	StepFailed                    // such a set whose children have ended, and not all as done; it is never stored
+	StepWaiting                   // also an untaken signal, a step with attempts left, and a set of which no handler was told
+	StepFailed                    // a step that is out of attempts; or such a set with failed children, for which it is not stored
 	StepDone
 	StepTimedOut
+	StepCaught // it has failed, and its handler has gone on; since version 7
 )
 
 // step is a row of workflowTable.steps. Its name and value are in its record.
+//
+//	kind        detail                        number
+//	StepValue   the delivery that failed last its failures
+//	StepSet     when its last child ended     its revision
+//	StepWait    hashName of its signal        the step that it has taken
+//	StepFirst   the nameBit of each rival     the step that has won
+//	StepSignal  its id
+//	StepStatus  its version
 type step struct {
 	name   uint64 // hashName
-	detail uint64 // StepWait: hashName of its signal; StepSignal: its id
+	detail uint64
 	record op.Sequence
-	at     retryTime // when it became final; until then its deadline, or forever
-	signal uint16    // the step that a StepWait has taken
+	// at is when it became final. Until then it is its deadline, the end of its
+	// backoff, the arrival of a signal, or forever.
+	at     retryTime
+	number uint16
+	size   uint16 // of its value, in sizeUnit; 0 below version 7
 	kind   StepKind
 	state  StepState
+	marks  stepMarks
 }
+
+// sizeUnit lets the size of any value fit into the spare bytes of its row.
+const sizeUnit = 16
+
+// bytes returns what a row of version 7 adds to workflowRow.valueBytes.
+func (s *step) bytes() uint32 { return uint32(s.size) * sizeUnit }
+
+func (s *step) has(mark stepMarks) bool { return s.marks&mark != 0 }
+
+func (s *step) isUntakenSignal() bool { return s.kind == StepSignal && s.state == StepWaiting }
+
+// isNamed reports whether a handler's call finds the row by its name.
+func (s *step) isNamed() bool {
+	return s.kind != StepSignal && s.kind != StepStatus && !s.has(stepForgotten)
+}
+
+type stepMarks uint8
+
+// The marks of a step, since version 7. Their numbers are in checkpoints.
+const (
+	stepChooses   stepMarks = 1 << iota // a wait that is decided by its own op, and not by an arrival
+	stepNotified                        // such a wait, for which something has come since
+	stepAwaited                         // one of the steps of the last WorkflowSuspend
+	stepSetAside                        // a signal that a worker could not convert
+	stepCancelled                       // a set whose child the parent has cancelled
+	stepForgotten                       // by a WorkflowForget; the row stays, so that others keep their numbers
+)
 
 // Refusals of a WorkflowChange.
 const (
@@ -53,8 +99,11 @@ const (
 	TextWorkflowNoJob    = "the queue has no such job"
 	TextWorkflowGroup    = "only the default group of a queue has workflows"
 
-	textWorkflowDisk = "the broker has no room for more workflow state: a disk is nearly full"
-	textStepKind     = "the workflow has a step of another kind with this name: give each step its own name"
+	textLargeWorkflowBytes = "a workflow has at most 8 MiB of values in its steps and taken signals: store large ones elsewhere"
+	textWaitingSignals     = "a workflow has at most 1024 waiting signals, with 4 MiB of values: send this one when it has taken some"
+	textStatusKeys         = "a workflow has at most 256 keys in its status: use fewer, and overwrite them"
+	textWorkflowDisk       = "the broker has no room for more workflow state: a disk is nearly full"
+	textStepKind           = "the workflow has a step of another kind with this name: give each step its own name"
 )
 
 // workflowOp is a WorkflowChange while it is applied. Its methods check all
@@ -107,6 +156,22 @@ func (m *Machine) changeWorkflow(o *op.Op, res *Result) {
 		x.skipFailed()
 	case op.WorkflowBegin:
 		x.noteStepBegan()
+	case op.WorkflowFail:
+		x.fail()
+	case op.WorkflowCatch:
+		x.catch()
+	case op.WorkflowGiveUp:
+		x.giveUp()
+	case op.WorkflowCancel:
+		x.cancelChild()
+	case op.WorkflowStatus:
+		x.setStatus()
+	case op.WorkflowWaitFirst:
+		x.wait(StepFirst)
+	case op.WorkflowSuspend:
+		x.suspendForAny()
+	case op.WorkflowForget:
+		x.forget()
 	}
 	if res.Code == wire.CodeOK {
 		res.Workflow.Step, res.Workflow.State = int(x.index), x.t.stateOf(x.ref(), &x.step)
@@ -142,32 +207,83 @@ func (x *workflowOp) findWorkflow() bool {
 	return true
 }
 
+// stepsOf returns the steps of a workflow with their numbers. The caller does
+// not change the table meanwhile.
+func (t *workflowTable) stepsOf(w *workflow) iter.Seq2[uint16, step] {
+	return func(yield func(uint16, step) bool) {
+		index := uint16(0)
+		for _, s := range t.steps.From(w.id.key()) {
+			if index == w.steps || !yield(index, s) {
+				return
+			}
+			index++
+		}
+	}
+}
+
 // firstStep returns the first step of a workflow that matches.
 func (t *workflowTable) firstStep(w *workflow, matches func(step) bool) (index uint16, _ step, found bool) {
-	for _, s := range t.steps.From(w.id.key()) {
-		if index == w.steps {
-			break
-		}
+	for index, s := range t.stepsOf(w) {
 		if matches(s) {
 			return index, s, true
 		}
-		index++
 	}
 	return w.steps, step{}, false
 }
 
+// numberedStep is a copy of a row.
+type numberedStep struct {
+	index uint16
+	step
+}
+
+// stepsWhere returns all steps that match, for a caller that changes them.
+func (m *Machine) stepsWhere(w *workflow, matches func(step) bool) (found []numberedStep) {
+	for index, s := range workflowsOf(m).stepsOf(w) {
+		if matches(s) {
+			found = append(found, numberedStep{index, s})
+		}
+	}
+	m.work.Visit((int(w.steps) + len(found)) / entriesPerVisit)
+	return found
+}
+
+func (t *workflowTable) putStep(w *workflow, index uint16, s step) {
+	t.steps.Set(stepRef{w.id, index}.key(), s)
+}
+
 func (t *workflowTable) stepNamed(w *workflow, name uint64) (uint16, step, bool) {
-	return t.firstStep(w, func(s step) bool { return s.name == name && s.kind != StepSignal })
+	return t.firstStep(w, func(s step) bool { return s.name == name && s.isNamed() })
+}
+
+func (t *workflowTable) statusNamed(w *workflow, key uint64) (uint16, step, bool) {
+	return t.firstStep(w, func(s step) bool { return s.name == key && s.kind == StepStatus })
 }
 
 // begin checks the receipt of a worker's op, and finds its step. It returns
 // false if the op has its answer.
 func (x *workflowOp) begin(kind StepKind) bool {
 	name := hashName(x.Name)
-	x.index, x.step, x.exists = x.t.stepNamed(&x.w, name)
+	if kind == StepStatus {
+		x.index, x.step, x.exists = x.t.statusNamed(&x.w, name)
+	} else {
+		x.index, x.step, x.exists = x.t.stepNamed(&x.w, name)
+	}
 	if !x.exists {
 		x.step = step{name: name, kind: kind, at: forever}
 	}
+	if !x.checkReceipt() {
+		return false
+	}
+	if x.step.kind != kind {
+		x.res.refuse(wire.CodeMalformedPayload, textStepKind)
+		return false
+	}
+	return true
+}
+
+// checkReceipt sets entry. It returns false if the op has its answer.
+func (x *workflowOp) checkReceipt() bool {
 	n := x.m.ledger.find(x.g.cursors.Find(x.Job.Partition), x.Job.Sequence)
 	if n == 0 {
 		x.res.refuse(wire.CodeUnknownDelivery, textReceiptSettled)
@@ -178,14 +294,12 @@ func (x *workflowOp) begin(kind StepKind) bool {
 	switch {
 	case e.delivery != x.Delivery:
 		x.res.refuse(wire.CodeUnknownDelivery, textReceiptStale)
-	case e.wasSuspended() && x.Action >= op.WorkflowWaitSet && x.index == x.w.waitsFor: // the first answer was lost
+	case e.wasSuspended() && x.repeatsSuspension(): // the first answer was lost
 		x.res.Workflow.Suspended, x.res.Deduplicated = true, true
 	case e.wasSuspended():
 		x.res.refuse(wire.CodeUnknownDelivery, textReceiptSuspended)
 	case e.state != DeliveryOut && !e.hasExpired():
 		x.res.refuse(wire.CodeUnknownDelivery, textReceiptEnded)
-	case x.step.kind != kind:
-		x.res.refuse(wire.CodeMalformedPayload, textStepKind)
 	default:
 		x.entry = e
 		x.res.Cancelled = e.marks&markCancelled != 0
@@ -193,14 +307,74 @@ func (x *workflowOp) begin(kind StepKind) bool {
 	return x.entry != nil
 }
 
+// requireNewerWorker keeps a stored workflow from the workers that would
+// misread what the op records. mayRequireNewerWorker comes first.
+func (x *workflowOp) requireNewerWorker() { x.t.addFlag(&x.w, flagNeedsNewerWorker) }
+
+// mayRequireNewerWorker refuses if the lease has expired: the leader may have
+// planned the job's next lease already, for any worker.
+func (x *workflowOp) mayRequireNewerWorker() bool {
+	if x.entry.state != DeliveryOut && !x.t.hasFlag(&x.w, flagNeedsNewerWorker) {
+		x.res.refuse(wire.CodeUnknownDelivery, textReceiptEnded)
+		return false
+	}
+	return true
+}
+
+func (x *workflowOp) isSeventh() bool { return x.m.settings.Version >= op.VersionSeventh }
+
+// waitingSignals counts the signals that no wait has taken.
+func (x *workflowOp) waitingSignals() (signals, bytes int) {
+	for _, s := range x.t.stepsOf(&x.w) {
+		if s.isUntakenSignal() {
+			signals++
+			bytes += int(s.bytes())
+		}
+	}
+	return signals, bytes
+}
+
 // admits reports whether the workflow may grow by so many steps and bytes of
 // values. Otherwise it refuses.
 func (x *workflowOp) admits(steps, bytes int) bool {
-	switch w := &x.w; {
-	case int(w.steps-w.taken)+steps > wire.MaxWorkflowSteps:
+	steps += int(x.w.steps - x.w.taken)
+	bytes += int(x.w.valueBytes)
+	bytesMax, textBytes := wire.MaxWorkflowBytes, TextWorkflowBytes
+	if x.isSeventh() {
+		bytesMax, textBytes = wire.MaxLargeWorkflowBytes, textLargeWorkflowBytes
+	}
+	// Waiting signals have their own limit, so that no sender can kill the job.
+	if x.isSeventh() && (steps > wire.MaxWorkflowSteps || bytes > bytesMax) {
+		signals, signalBytes := x.waitingSignals()
+		steps -= signals
+		bytes -= signalBytes
+	}
+	switch {
+	case steps > wire.MaxWorkflowSteps:
 		x.refuse(WorkflowAtLimit, TextWorkflowSteps)
-	case int(w.valueBytes)+bytes > wire.MaxWorkflowBytes:
-		x.refuse(WorkflowAtLimit, TextWorkflowBytes)
+	case bytes > bytesMax:
+		x.refuse(WorkflowAtLimit, textBytes)
+	default:
+		return x.hasRoom()
+	}
+	return false
+}
+
+// admitsValue is admits for an op that adds its step, or else replaces that
+// step's record, which takes no memory.
+func (x *workflowOp) admitsValue(bytes int) bool {
+	if !x.exists {
+		return x.admits(1, bytes)
+	}
+	if !x.has(op.WorkflowDiskFull) {
+		x.Flags &^= op.WorkflowNoRoom
+	}
+	return x.admits(0, bytes)
+}
+
+// hasRoom reports whether the broker has room for a row. Otherwise it refuses.
+func (x *workflowOp) hasRoom() bool {
+	switch {
 	case x.has(op.WorkflowNoRoom) && x.has(op.WorkflowDiskFull):
 		x.refuse(WorkflowLacksRoom, textWorkflowDisk)
 	case x.has(op.WorkflowNoRoom):
@@ -211,22 +385,37 @@ func (x *workflowOp) admits(steps, bytes int) bool {
 	return false
 }
 
-// addStep stores the op's step with its record, and the workflow.
+// addStep is storeStep for a step that is progress.
 func (x *workflowOp) addStep(state StepState) {
+	x.storeStep(state)
+	x.resetFailures()
+}
+
+// storeStep stores the op's step with a new record, and the workflow.
+func (x *workflowOp) storeStep(state StepState) {
 	w := &x.w
 	if w.steps == 0 {
 		w.id.lane, w.user = x.m.ensureLane(x.g, x.Job.Partition), x.User
 	}
 	x.m.setStamp(&x.WorkflowChange)
 	x.step.state = state
+	x.t.releaseValue(w.id.lane, x.step.record)
 	x.step.record = x.m.appendValue(w.id.lane, x.Timestamp, x.Value, x.res)
-	x.t.steps.Set(x.ref().key(), x.step)
-	w.steps++
-	if x.step.kind != StepSet {
+	switch isCounted := x.step.kind == StepSignal || x.Action == op.WorkflowSave; {
+	case isCounted && x.isSeventh():
+		x.step.size = uint16((len(x.Value) + sizeUnit - 1) / sizeUnit)
+		w.valueBytes += x.step.bytes()
+	case isCounted:
 		w.valueBytes += uint32(len(x.Value))
 	}
+	x.t.putStep(w, x.index, x.step)
+	if !x.exists {
+		w.steps++
+	}
 	x.t.put(w)
-	x.resetFailures()
+	if x.entry != nil { // newer code has got past the failure
+		x.t.removeFlag(w, flagGaveUp)
+	}
 }
 
 // resetFailures gives a job that has made progress all its attempts again.
@@ -243,7 +432,7 @@ func (x *workflowOp) resetFailures() {
 // finishStep makes a step final.
 func (x *workflowOp) finishStep(index uint16, s *step, state StepState) {
 	s.state, s.at = state, min(s.at, x.m.retryTime())
-	x.t.steps.Set(stepRef{x.w.id, index}.key(), *s)
+	x.t.putStep(&x.w, index, *s)
 }
 
 // noteStepBegan makes a workflow of a job that has failed in its first step.
@@ -261,120 +450,45 @@ func (x *workflowOp) noteStepBegan() {
 func (x *workflowOp) save() {
 	switch {
 	case !x.begin(StepValue):
-	case x.exists:
+	case x.step.state >= StepDone:
 		x.res.Deduplicated = true
-	case x.admits(1, len(x.Value)):
+	case x.admitsValue(len(x.Value)):
 		x.step.at = x.m.retryTime()
 		x.addStep(StepDone)
 	}
 }
 
-// wait applies a wait for a time or a signal. One that exists need not look for
-// its signal: it would have taken one that came in time.
-func (x *workflowOp) wait(kind StepKind) {
-	if !x.begin(kind) || !x.exists && !x.addWait() {
-		return
-	}
+// setStatus stores a value, unless a replay has come with an earlier one. That
+// is no progress: a job that only reports must run out of attempts.
+func (x *workflowOp) setStatus() {
 	switch {
-	case x.step.state != StepWaiting:
-	case x.step.at > x.m.retryTime():
-		x.suspend()
-	case kind == StepTime:
-		x.finishStep(x.index, &x.step, StepDone)
-	default:
-		x.finishStep(x.index, &x.step, StepTimedOut)
+	case !x.begin(StepStatus):
+	case uint64(x.Index) < x.step.detail:
+		x.res.Deduplicated = true
+	case x.exists && x.admitsValue(0), !x.exists && x.admitsStatusKey():
+		x.step.detail, x.step.at = uint64(x.Index), x.m.retryTime()
+		x.storeStep(StepDone)
 	}
 }
 
-// addWait stores a new wait, or refuses.
-func (x *workflowOp) addWait() bool {
-	s := &x.step
-	if s.kind == StepWait {
-		s.detail = hashName(x.Signal)
-	}
-	if x.Millis != op.NoTimeout || s.kind == StepTime {
-		// Log time is rounded down, so a whole wait needs one millisecond more.
-		s.at = x.m.retryTime().add(op.LogMillis(min(x.Millis, wire.MaxLongDelayMillis) + min(x.Millis, 1)))
-	}
-	at, signal, hasCome := x.t.firstStep(&x.w, func(other step) bool { return s.takes(&other) })
-	if hasCome {
+// admitsStatusKey finds a row for a new key, or refuses. At the limit it takes
+// that of the oldest key from before a restart, so a job can live for ever.
+func (x *workflowOp) admitsStatusKey() bool {
+	keys := x.m.stepsWhere(&x.w, func(s step) bool { return s.kind == StepStatus })
+	if len(keys) < wire.MaxStatusKeys {
 		x.w.taken++
+		return x.hasRoom()
 	}
-	if !x.admits(1, 0) {
+	for _, key := range keys {
+		if key.detail == 0 && (!x.exists || key.record < x.step.record) {
+			x.index, x.step.record, x.exists = key.index, key.record, true
+		}
+	}
+	if !x.exists {
+		x.refuse(WorkflowAtLimit, textStatusKeys)
 		return false
 	}
-	x.addStep(StepWaiting)
-	if hasCome {
-		x.take(x.index, s, at, &signal)
-	}
-	return true
-}
-
-// takes reports whether s is an open wait for a signal that is not taken.
-func (s *step) takes(signal *step) bool {
-	return s.kind == StepWait && s.state < StepDone && signal.kind == StepSignal && signal.state < StepDone && s.detail == signal.name
-}
-
-func (x *workflowOp) take(waitAt uint16, wait *step, signalAt uint16, signal *step) {
-	wait.signal = signalAt
-	x.finishStep(waitAt, wait, StepDone)
-	x.finishStep(signalAt, signal, StepDone)
-}
-
-// suspend ends the delivery. The job is due again at the deadline of the op's
-// step, unless wake comes first.
-func (x *workflowOp) suspend() {
-	m, e := x.m, x.entry
-	x.w.waitsFor = x.index
-	x.t.put(&x.w)
-
-	q := m.changeQueue(x.g, e.partition)
-	at := q.unlist(e)
-	e.uncountFailure()
-	e.waitUntil(x.step.at)
-	e.marks = e.marks&^markSuspect | markSuspended
-	q.setNote(noteDeclines, e.seq, 0)
-	if texts := &m.ledger.texts; e.failures == 0 && q.c.texts > 0 { // it has got past its last error
-		texts.count(q.c, e.group, -texts.free(e))
-	}
-	q.listFailed(e, at)
-	x.res.Workflow.Suspended = true
-	if e.marks&markCancelled != 0 {
-		m.settleCancelled(x.g, e.partition, e.seq, causeOf(wire.JobReasonCancelled))
-	}
-}
-
-// suspendedEntry returns the entry of a workflow that is suspended, or nil.
-func (m *Machine) suspendedEntry(w *workflow) *ledgerEntry {
-	g, p := m.partitionOfLane(w.id.lane)
-	if g == nil {
-		return nil
-	}
-	n := m.ledger.find(g.cursors.Find(p), w.current)
-	if n == 0 || !m.ledger.At(n).wasSuspended() || m.ledger.At(n).retryAt() <= m.retryTime() {
-		return nil
-	}
-	return m.ledger.At(n)
-}
-
-// wokeAt returns when a job of a lane came due after its last suspension, if it
-// has had one. That lies ahead while it sleeps, and may do so until its handler
-// has repeated the wait.
-func (t *workflowTable) wokeAt(id laneID, e *ledgerEntry) (retryTime, bool) {
-	if e.wasSuspended() {
-		return e.retryAt(), true
-	}
-	w, exists := t.find(jobRef{id, e.seq})
-	s, hasWaited := t.steps.Get(stepRef{w.id, w.waitsFor}.key())
-	return s.at, exists && hasWaited
-}
-
-// wake makes a workflow due, if it is suspended at a step. No subqueue is open.
-func (m *Machine) wake(w *workflow, index uint16) {
-	if e := m.suspendedEntry(w); e != nil && w.waitsFor == index {
-		m.makeDue(m.groups.find(e.group), e.partition, e.seq)
-		m.noteAffected(w.job(), EffectWoken)
-	}
+	return x.admitsValue(0)
 }
 
 // smallSignalBytes bounds an awaited signal that needs no room. Without that,
@@ -402,23 +516,48 @@ func (x *workflowOp) signal() {
 		return
 	}
 
-	x.step = step{name: name, detail: x.ID, kind: StepSignal, at: forever}
-	at, wait, isAwaited := x.t.firstStep(&x.w, func(s step) bool { return s.takes(&x.step) && s.at > m.retryTime() })
-	if isAwaited {
+	x.step = step{name: name, detail: x.ID, kind: StepSignal, state: StepWaiting, at: forever}
+	if x.isSeventh() {
+		x.step.at = m.retryTime()
+	}
+	at, wait, isTaken := x.t.firstStep(&x.w, func(s step) bool { return s.takes(&x.step) && s.at > m.retryTime() })
+	var listeners []numberedStep
+	if isTaken {
 		x.w.taken++
+	} else {
+		listeners = m.listeners(&x.w, &x.step)
 	}
-	if isAwaited && len(x.Value) <= smallSignalBytes {
-		x.Flags &^= op.WorkflowNoRoom
-	}
-	if !x.admits(1, len(x.Value)) {
+	if !x.admitsSignal(isTaken, isTaken || len(listeners) > 0) {
 		return
 	}
 	x.addStep(StepWaiting)
 	if job.LetterLive {
 		m.setWorkflowState(&x.w, WorkflowDead) // it may have had no row
 	}
-	if isAwaited {
+	if isTaken {
 		x.take(at, &wait, x.index, &x.step)
 		m.wake(&x.w, at)
 	}
+	m.notify(&x.w, listeners)
+}
+
+// admitsSignal reports whether the op's signal may be stored. Otherwise it
+// refuses.
+func (x *workflowOp) admitsSignal(isTaken, isAwaited bool) bool {
+	if isAwaited && len(x.Value) <= smallSignalBytes {
+		x.Flags &^= op.WorkflowNoRoom
+	}
+	if !x.isSeventh() || isTaken {
+		return x.admits(1, len(x.Value))
+	}
+	signalsMax, bytesMax := wire.MaxWorkflowSteps, wire.MaxWorkflowBytes
+	if isAwaited { // signals that nobody wants must not keep this one out
+		signalsMax += signalsMax / 16
+		bytesMax += bytesMax / 16
+	}
+	if signals, bytes := x.waitingSignals(); signals >= signalsMax || bytes+len(x.Value) > bytesMax {
+		x.refuse(WorkflowAtLimit, textWaitingSignals)
+		return false
+	}
+	return x.hasRoom()
 }

@@ -353,7 +353,7 @@ func TestWorkflowCancelMeetsRedrive(t *testing.T) {
 // Goal: a workflow reaches each of its limits, and is refused beyond it.
 func TestWorkflowLimits(t *testing.T) {
 	for steps, size := range map[int]int{wire.MaxWorkflowSteps: 0, wire.MaxWorkflowBytes / wire.MaxStepValue: wire.MaxStepValue} {
-		l := newWorkflowLog(t)
+		l := newWorkflowLogOf(t, op.VersionSixth)
 		job, c := l.start(l.add(l.parents)), op.WorkflowChange{Value: make([]byte, size)}
 		for i := range steps {
 			l.must(l.change(job, op.WorkflowSave, strconv.Itoa(i), c))
@@ -371,6 +371,22 @@ func TestWorkflowLimits(t *testing.T) {
 	l.fanOut(job, 0)
 	l.children = l.queue("ordered")
 	l.refused(wire.CodeMalformedPayload, l.plain(l.start(l.add(l.parents)), op.WorkflowSpawn, "set"))
+}
+
+// Goal: waiting signals and the status have limits of their own, which leave a
+// workflow all its steps.
+func TestWorkflowLimitsApart(t *testing.T) {
+	l := newWorkflowLog(t)
+	job := l.start(l.add(l.parents))
+	fill := func(action op.WorkflowAction, n int) {
+		for i := range n {
+			l.must(l.change(job, action, strconv.Itoa(i), op.WorkflowChange{Index: 1}))
+		}
+		l.refused(wire.CodeQuotaExceeded, l.plain(job, action, "more"))
+	}
+	fill(op.WorkflowSignal, wire.MaxWorkflowSteps)
+	fill(op.WorkflowStatus, wire.MaxStatusKeys)
+	fill(op.WorkflowSave, wire.MaxWorkflowSteps)
 }
 
 // randomOp does something to one of the newest jobs, whether or not it fits.
@@ -392,6 +408,8 @@ func (l *workflowLog) randomOp(t *rapid.T) {
 	case n < 2 || l.cursor(g, 0).Unsettled == 0 && n < 20:
 		l.add(g)
 		return
+	case n < 10 && l.v.Settings().Version >= op.VersionSeventh:
+		o = l.randomBranch(job, pick)
 	case n < 20:
 		action := op.WorkflowAction(1 + pick(int(op.WorkflowBegin)))
 		name := []string{"", "a", "set", "set", "set", "nap", strconv.Itoa(pick(3)), "go", "", "", "", ""}[action]
@@ -422,6 +440,28 @@ func (l *workflowLog) randomOp(t *rapid.T) {
 	if res := l.do(o); res.Code != wire.CodeOK && l.m.Digest() != before {
 		t.Fatalf("the refusal %q left a trace", res.Message)
 	}
+}
+
+// randomBranch returns an op about a failure, a race or the status.
+func (l *workflowLog) randomBranch(job op.Origin, pick func(int) int) op.Op {
+	action := op.WorkflowFail + op.WorkflowAction(pick(9))
+	name := []string{"a", "set", "race"}[pick(3)]
+	c := op.WorkflowChange{Flags: uint8(pick(8)) * op.WorkflowHold, Index: uint32(pick(3)), Millis: 50_000}
+	switch action {
+	case op.WorkflowWaitFirst:
+		name, c.Value = "race", []byte([]string{"\tgo", "set\n\tgo"}[pick(2)])
+	case op.WorkflowSuspend:
+		c.Value = []byte("race\n" + name)
+	case op.WorkflowForget:
+		job.Sequence = l.v.NextJob(job.Group, 0, wire.JobDead, JobPosition{}, l.h.LogTime).Sequence
+	case op.WorkflowForget + 1:
+		l.id++
+		o := op.Op{Kind: op.KindDeal, Group: job.Group, Delivery: op.DeliveryID(l.id)}
+		o.AppendStep(op.Step{Action: op.ActionPostpone, Sequence: l.next(job.Group).Sequence})
+		return o
+	default:
+	}
+	return l.change(job, action, name, c)
 }
 
 // Goal: any ops keep M33, a checkpoint has the state of its beginning, and in

@@ -27,7 +27,7 @@ const (
 	ActionSkip                   // it is meant for another group
 	ActionIndex                  // it and those that follow join the index of their key; since version 5
 	ActionTooLate                // it is cancelled, unless it has started; since version 6
-	ActionPostpone               // it waits for LeaseMillis, because no receive can replay it; since version 7
+	ActionPostpone               // it waits, because no receive can replay it; since version 7
 	actionEnd
 )
 

@@ -144,7 +144,7 @@ func (rs *receipts) ackWithResult(r request, payload []byte) {
 	}
 	topic := op.TopicID(x.TopicID)
 	switch {
-	case len(m.Result) > wire.MaxJobResult:
+	case len(m.Result) > wire.MaxLargeValue, len(m.Result) > wire.MaxJobResult && rs.view.Settings().Version < op.VersionSeventh:
 		r.refuse(wire.CodeMutationNotPackable, wire.ResultTooLarge(len(m.Result)))
 	case rs.broker.Damaged(topic, op.ResultsPartition):
 		r.refuse(wire.CodeInternal, rs.broker.Unreadable(topic, op.ResultsPartition, 0))

@@ -84,7 +84,7 @@ func (rs *receives) receive(r request, payload []byte) {
 		Topic: t.ID, Serial: t.Serial, ID: op.ReceiveID(m.ID), Lease: m.LeaseMillis,
 		MaxMsgs: min(m.MaxMsgs, wire.MaxReceiveMsgs), MaxBytes: cmp.Or(m.MaxBytes, rs.cfg.CreditBytes),
 		Wait: m.Flags&wire.FlagReceiveWait != 0, KeyRuns: m.Flags&wire.FlagReceiveKeyRuns != 0,
-		FirstTime: m.Flags&wire.FlagReceiveFirstTime != 0, Arrived: rs.reads.Mark(),
+		FirstTime: m.Flags&wire.FlagReceiveFirstTime != 0, Workflows: m.Flags&wire.FlagReceiveWorkflows != 0, Arrived: rs.reads.Mark(),
 	}
 	if r.c.receiver == nil {
 		r.c.receiver = rs.shared.NewReceiver(r.c, &r.c.Conn)

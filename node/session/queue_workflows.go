@@ -65,6 +65,7 @@ type workflowCall struct {
 	result  struct {
 		Step      *api.Step `json:"step,omitempty"`
 		Suspended bool      `json:"suspended,omitempty"`
+		Ready     []string  `json:"ready,omitempty"`
 	}
 }
 
@@ -72,6 +73,18 @@ type workflowCall struct {
 var workflowActions = [...]op.WorkflowAction{
 	wire.WorkflowSave: op.WorkflowSave, wire.WorkflowSpawn: op.WorkflowMark, wire.WorkflowWaitSet: op.WorkflowWaitSet,
 	wire.WorkflowWaitTime: op.WorkflowWaitTime, wire.WorkflowWaitSignal: op.WorkflowWaitSignal,
+	wire.WorkflowFail: op.WorkflowFail, wire.WorkflowCatch: op.WorkflowCatch, wire.WorkflowGiveUp: op.WorkflowGiveUp,
+	wire.WorkflowCancel: op.WorkflowCancel, wire.WorkflowStatus: op.WorkflowStatus,
+	wire.WorkflowWaitFirst: op.WorkflowWaitFirst, wire.WorkflowSuspend: op.WorkflowSuspend,
+}
+
+// workflowFlags has the flags that a request passes on to its op.
+var workflowFlags = [...]struct{ ofRequest, ofOp uint8 }{
+	{wire.FlagWorkflowSeal, op.WorkflowSeal},
+	{wire.FlagWorkflowAllowFailures, op.WorkflowAllowFailures},
+	{wire.FlagWorkflowHold, op.WorkflowHold},
+	{wire.FlagWorkflowCheck, op.WorkflowCheck},
+	{wire.FlagWorkflowSetAside, op.WorkflowSetAside},
 }
 
 // execute executes a call with wire.MethodWorkflow.
@@ -88,11 +101,16 @@ func (ws *workflows) execute(r request, call *wire.Call) {
 	if !ws.admit(r, m.Receipt) || !r.hasVersion("a workflow", op.VersionSixth) {
 		return
 	}
+	if needsSeventh(&m) && !r.hasVersion("this call of a workflow", op.VersionSeventh) {
+		return
+	}
 	topic, change := op.TopicID(m.Receipt.TopicID), ws.changeOf(r, &m)
 	switch {
 	case ws.perConn[r.c.ID()] >= wire.MaxCallsPerConn || len(ws.byRef)+ws.ready.Len()+ws.stalled.Len() >= workflowCallsMax:
 		r.refuse(wire.CodeBackpressure, "too many requests of workflows wait for their results: try again")
-	case len(m.Value) > wire.MaxStepValue:
+	case len(m.Value) > wire.MaxLargeValue && m.Action != wire.WorkflowStatus:
+		r.refuse(wire.CodeQuotaExceeded, textLargeValue)
+	case !change.Valid(), len(m.Value) > wire.MaxStepValue && ws.view.Settings().Version < op.VersionSeventh:
 		r.refuse(wire.CodeQuotaExceeded, steps.TextValue)
 	case m.Flags&(wire.FlagWorkflowTimeout|wire.FlagWorkflowUntil) != 0 && change.Millis > wire.MaxLongDelayMillis:
 		r.refuse(wire.CodeQuotaExceeded, "a workflow has at most 400 days for one wait: wait several times")
@@ -101,6 +119,13 @@ func (ws *workflows) execute(r request, call *wire.Call) {
 	default:
 		ws.proposeCall(r, &workflowCall{conn: r.c.ID(), id: call.ID, topic: topic, tag: ws.conns.jobTag(topic)}, &m, &change)
 	}
+}
+
+const textLargeValue = "a workflow has at most 512 KiB in one step: store the value elsewhere, and keep its address"
+
+func needsSeventh(m *wire.WorkflowRequest) bool {
+	const flags = wire.FlagWorkflowHold | wire.FlagWorkflowCheck | wire.FlagWorkflowSetAside
+	return m.Action > wire.WorkflowWaitSignal || m.Flags&flags != 0
 }
 
 // changeOf returns the last op of a request.
@@ -116,11 +141,13 @@ func (ws *workflows) changeOf(r request, m *wire.WorkflowRequest) op.WorkflowCha
 	} else if m.Flags&wire.FlagWorkflowUntil != 0 {
 		c.Millis = m.Millis - min(m.Millis, uint64(ws.wall))
 	}
-	if m.Flags&wire.FlagWorkflowSeal != 0 {
-		c.Flags |= op.WorkflowSeal
+	for _, flag := range workflowFlags {
+		if m.Flags&flag.ofRequest != 0 {
+			c.Flags |= flag.ofOp
+		}
 	}
-	if m.Flags&wire.FlagWorkflowAllowFailures != 0 {
-		c.Flags |= op.WorkflowAllowFailures
+	if m.Action == wire.WorkflowFail {
+		c.ID = m.Millis
 	}
 	if m.Action == wire.WorkflowWaitSignal {
 		c.Signal = m.Signal
@@ -319,10 +346,17 @@ func (ws *workflows) onCallOutcome(ref uint64, o *op.Op, res *machine.Result) {
 		call.result.Suspended = true
 	case res.Cancelled:
 		call.code, call.message = wire.CodeJobCancelled, "the job is cancelled: stop working on it and give it back"
+	case c.Action == op.WorkflowSuspend:
+		call.result.Ready = ws.view.ReadySteps(c.Job, c.Value)
+	case c.Action == op.WorkflowStatus, c.Action == op.WorkflowGiveUp:
 	case c.Action != op.WorkflowSave || res.Deduplicated:
 		view, _ := ws.view.Step(c.Job, res.Workflow.Step)
+		if offer := res.Workflow.Offer; offer != 0 {
+			signal, _ := ws.view.Step(c.Job, int(offer-1))
+			view.ValueRecord, view.Winner = signal.Record, signal.Kind
+		}
 		step := steps.Describe(ws.view, &view, ws.broker.LogTime(), ws.wall)
-		step.Name, step.Signal = string(c.Name), string(c.Signal)
+		step.Name, step.Signal, step.Offer = string(c.Name), string(c.Signal), res.Workflow.Offer
 		call.result.Step, call.value = &step, view.ValueRecord
 	}
 }
@@ -390,7 +424,7 @@ func (ws *workflows) readValue(call *workflowCall) bool {
 	case LookupPending:
 		return false
 	case LookupHit:
-		call.result.Step.Value = steps.Value(rec.Value)
+		steps.SetValue(call.result.Step, &rec, 0)
 	default:
 		call.code, call.message = wire.CodeInternal, ws.broker.Unreadable(call.topic, op.StepsPartition, call.value)
 	}

@@ -29,7 +29,10 @@ func (r request) answer(body any, err error) error {
 }
 
 func (r request) jobOptions() client.JobOptions {
-	return client.JobOptions{Group: r.query.Get("group"), Name: r.query.Get("name"), SkipFailed: r.query.Get("skip_failed") == "true"}
+	return client.JobOptions{
+		Group: r.query.Get("group"), Name: r.query.Get("name"),
+		SkipFailed: r.query.Get("skip_failed") == "true", FromStep: r.query.Get("from_step"),
+	}
 }
 
 func (r request) showJob() error {
@@ -132,6 +135,9 @@ func changeJob(e endpoint.Of[api.Job]) func(request) error {
 	return func(r request) error {
 		if !slices.Contains([]string{"", "true", "false"}, r.query.Get("skip_failed")) {
 			return service.Invalid("skip_failed must be true or false")
+		}
+		if r.query.Has("from_step") && r.query.Get("from_step") == "" {
+			return service.Invalid("from_step must be the name of a step")
 		}
 		return r.answer(r.Caller.OnJob(r.Context(), e, r.topic, r.item, r.jobOptions()))
 	}

@@ -51,6 +51,8 @@ var handlers = map[*endpoint.Endpoint]handler{
 	endpoint.Save:        {serve: request.save, body: reflect.TypeFor[saveBody](), answer: reflect.TypeFor[saved]()},
 	endpoint.Spawn:       {serve: request.spawn, body: reflect.TypeFor[spawnBody](), answer: reflect.TypeFor[workflow.Outcome]()},
 	endpoint.Wait:        {serve: request.wait, body: reflect.TypeFor[waitBody](), answer: reflect.TypeFor[workflow.Outcome]()},
+	endpoint.Step:        {serve: request.step, body: reflect.TypeFor[stepBody](), answer: reflect.TypeFor[workflow.Outcome]()},
+	endpoint.JobStatus:   {serve: request.jobStatus},
 	endpoint.Steps:       {serve: request.forwardPage},
 	endpoint.Children:    {serve: request.forwardPage},
 	endpoint.Signal:      {serve: request.signal},

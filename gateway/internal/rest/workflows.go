@@ -2,6 +2,9 @@ package rest
 
 import (
 	"encoding/json"
+	"reflect"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
@@ -11,6 +14,13 @@ import (
 	"github.com/mortarmq/mortarmq/internal/workflow"
 	"github.com/mortarmq/mortarmq/wire"
 	"github.com/mortarmq/mortarmq/wire/api"
+)
+
+// A worker says in a header which workflows it can replay. An older port would
+// refuse a parameter.
+const (
+	workflowsHeader = "Mortarmq-Workflows"
+	workflowsLevel  = 2
 )
 
 type workflowRequest = workflow.Request[client.Message]
@@ -101,24 +111,29 @@ type waitBody struct {
 }
 
 var waitActions = map[string]wire.WorkflowAction{
-	api.StepSet: wire.WorkflowWaitSet, api.StepWait: wire.WorkflowWaitTime, api.StepSignal: wire.WorkflowWaitSignal,
+	api.StepSet: wire.WorkflowWaitSet, api.StepWait: wire.WorkflowWaitTime, api.StepSignal: wire.WorkflowWaitSignal, api.StepFirst: wire.WorkflowWaitFirst,
 }
 
-func (r request) wait() (err error) {
+func (r request) wait() error {
 	var b waitBody
 	if err := r.decode(&b); err != nil {
 		return err
 	}
+	return r.sendWait(&b, workflowRequest{})
+}
+
+// sendWait completes a request from a body, and answers with its outcome.
+func (r request) sendWait(b *waitBody, wait workflowRequest) (err error) {
 	action, known := waitActions[b.Kind]
 	switch {
 	case !known:
-		return service.Invalid("kind must be set, signal or wait")
+		return service.Invalid("kind must be set, signal or wait, or with POST /step first")
 	case b.Kind == api.StepSet && b.Timeout+b.Until != "":
 		return service.Invalid("the wait for a set has no timeout and no until")
 	case b.Kind != api.StepSet && b.AllowFailures, b.Kind != api.StepSignal && b.Signal != "":
 		return service.Invalid("allow_failures needs the kind set, and signal the kind signal")
 	}
-	wait := workflowRequest{Action: action, Signal: b.Signal, AllowFailures: b.AllowFailures}
+	wait.Action, wait.Signal, wait.AllowFailures = action, b.Signal, b.AllowFailures
 	if b.Timeout != "" {
 		timeout, err := duration("timeout", b.Timeout, time.Duration(wire.MaxLongDelayMillis)*time.Millisecond)
 		if err != nil {
@@ -132,6 +147,97 @@ func (r request) wait() (err error) {
 		}
 	}
 	return r.changeWorkflow(b.stepName, wait)
+}
+
+// stepBody has the fields of all stepActions.
+type stepBody struct {
+	Action string `json:"action"`
+	waitBody
+	Sets     []string `json:"sets,omitempty" max:"64"` // wire.MaxWaitFirst
+	Signals  []string `json:"signals,omitempty" max:"64"`
+	Hold     bool     `json:"hold,omitempty"`
+	Check    bool     `json:"check,omitempty"`
+	Offer    uint32   `json:"offer,omitempty"`
+	SetAside bool     `json:"set_aside,omitempty"`
+
+	Error      api.StepError `json:"error,omitzero"`
+	Attempts   json.Number   `json:"attempts,omitempty"`
+	Backoff    string        `json:"backoff,omitempty"`
+	BackoffMax string        `json:"backoff_max,omitempty"`
+	Last       bool          `json:"last,omitempty"`
+
+	Revision uint32          `json:"revision,omitempty"`
+	Value    json.RawMessage `json:"value,omitempty"`
+	Version  uint32          `json:"version,omitempty"`
+	Steps    []string        `json:"steps,omitempty" max:"1024"` // wire.MaxWorkflowSteps
+}
+
+// stepActions has the fields that each action takes, beside the receipt.
+var stepActions = map[string]struct {
+	action wire.WorkflowAction
+	fields string
+}{
+	"fail":    {wire.WorkflowFail, "name error attempts backoff backoff_max last"},
+	"catch":   {wire.WorkflowCatch, "name revision"},
+	"give_up": {wire.WorkflowGiveUp, "name"},
+	"cancel":  {wire.WorkflowCancel, "name"},
+	"status":  {wire.WorkflowStatus, "name value version"},
+	"suspend": {wire.WorkflowSuspend, "steps"},
+	"wait":    {fields: "name kind signal timeout until allow_failures sets signals hold check offer set_aside"},
+}
+
+var stepFields = reflect.VisibleFields(reflect.TypeFor[stepBody]())
+
+// check refuses a field that would have no effect.
+func (b *stepBody) check() error {
+	a, known := stepActions[b.Action]
+	if !known {
+		return service.Invalid("action must be fail, catch, give_up, cancel, status, wait or suspend")
+	}
+	taken := strings.Fields("action receipt " + a.fields)
+	for _, f := range stepFields {
+		name, _, _ := strings.Cut(f.Tag.Get("json"), ",")
+		if name != "" && !slices.Contains(taken, name) && !reflect.ValueOf(b).Elem().FieldByIndex(f.Index).IsZero() {
+			return service.Invalid("the action %s takes no %s", b.Action, name)
+		}
+	}
+	switch {
+	case len(b.Sets)+len(b.Signals) > 0 && b.Kind != api.StepFirst:
+		return service.Invalid("sets and signals need the kind first")
+	case b.Check && b.Kind != api.StepFirst && b.Kind != api.StepSignal:
+		return service.Invalid("check needs the kind signal or first")
+	case b.Offer != 0 && !b.Check, b.SetAside && b.Offer == 0:
+		return service.Invalid("offer needs check, and set_aside needs offer")
+	}
+	return nil
+}
+
+func (r request) step() error {
+	var b stepBody
+	if err := r.decodeUpTo(ackBytesMax, &b); err != nil {
+		return err
+	}
+	if err := b.check(); err != nil {
+		return err
+	}
+	if b.Action == "wait" {
+		return r.sendWait(&b.waitBody, workflowRequest{Steps: b.Sets, Signals: b.Signals, Hold: b.Hold, Check: b.Check, Offer: b.Offer, SetAside: b.SetAside})
+	}
+	return r.changeWorkflow(b.stepName, workflowRequest{
+		Action: stepActions[b.Action].action, Value: b.Value, Version: b.Version, Revision: b.Revision, Steps: b.Steps,
+		Error: b.Error, Retries: api.Options{Attempts: b.Attempts, Backoff: b.Backoff, BackoffMax: b.BackoffMax}, Last: b.Last,
+	})
+}
+
+func (r request) jobStatus() error {
+	wait, err := duration("wait", r.query.Get("wait"), api.JobWaitMax)
+	if err != nil {
+		return err
+	}
+	if err := r.RoomForAnswer(); err != nil {
+		return err
+	}
+	return r.answer(r.Caller.JobStatus(r.Context(), r.topic, r.item, r.query.Get("key"), wait))
 }
 
 func (r request) changeWorkflow(step stepName, change workflowRequest) error {

@@ -3,6 +3,7 @@ package service
 import (
 	"context"
 	"fmt"
+	"time"
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/internal/endpoint"
@@ -17,7 +18,21 @@ func (c Caller) OnJob(ctx context.Context, e endpoint.Of[api.Job], topic, id str
 	if err != nil {
 		return api.Job{}, Invalid("%v", err)
 	}
-	return Call(ctx, c, e, args.With("skip_failed", endpoint.UnlessZero(o.SkipFailed)))
+	return Call(ctx, c, e, args.With("skip_failed", endpoint.UnlessZero(o.SkipFailed), "from_step", o.FromStep))
+}
+
+// JobStatus returns a key of a job's status. It waits for a value as WaitJob
+// does for the end.
+func (c Caller) JobStatus(ctx context.Context, topic, id, key string, wait time.Duration) (status api.JobStatus, err error) {
+	args := endpoint.At(topic, id).With("key", key)
+	expired, err := c.longPoll(ctx, wait, func(ctx context.Context, cl *client.Client) error {
+		r := endpoint.NewRequest(endpoint.JobStatus, args.With("wait", api.JobWaitMax.String()))
+		return cl.Call(ctx, r.Method, r.Target(), nil, &status)
+	})
+	if expired {
+		return Call(ctx, c, endpoint.JobStatus, args)
+	}
+	return status, err
 }
 
 // ChangeWorkflows returns an outcome for each request, or one error for all.

@@ -79,6 +79,8 @@ func (c *change) changeNext(q *waitingQuery) bool {
 	c.work.Visit(1)
 	isDead := q.Jobs.State == wire.JobDead || q.Jobs.State == wire.JobAny && j.State == wire.JobDead
 	switch {
+	case q.Jobs.FromStep != "" && !c.forgetSteps(q, &j):
+		return false
 	case !isDead:
 		c.proposeJobs(q)
 		return true

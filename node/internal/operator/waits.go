@@ -49,6 +49,7 @@ type jobKey struct {
 	group     op.GroupID
 	partition op.PartitionID
 	sequence  op.Sequence
+	status    string // a key whose value ends the wait too, or ""
 }
 
 // awaited is a job, and the waits for it.
@@ -61,11 +62,12 @@ type awaited struct {
 
 // wait is a query that is answered when the first of its jobs is over.
 type wait struct {
-	query uint64
-	group op.GroupID
-	tag   wire.JobTag
-	ids   []wire.JobID // nil once it has ended
-	jobs  []*awaited   // those that it is linked to
+	query  uint64
+	status string
+	group  op.GroupID
+	tag    wire.JobTag
+	ids    []wire.JobID // nil once it has ended
+	jobs   []*awaited   // those that it is linked to
 }
 
 func newWaits(node Host) waits {
@@ -87,7 +89,7 @@ func (ws *waits) add(q *inspect.Query) {
 		a.Refuse(wire.CodeBackpressure, "50000 jobs are awaited: try again, or look the job up without wait")
 	default:
 		if g, ok := ws.node.Inspector().FindJobs(q, a.Refuse); ok {
-			w := &wait{query: q.ID, group: g.ID, tag: g.Tag, ids: q.Jobs.IDs}
+			w := &wait{query: q.ID, group: g.ID, tag: g.Tag, ids: q.Jobs.IDs, status: q.Jobs.StatusKey}
 			ws.byQuery[q.ID] = w
 			ws.ids += len(w.ids)
 			ws.changed.Push(w)
@@ -101,7 +103,7 @@ func (ws *waits) add(q *inspect.Query) {
 func (ws *waits) link(w *wait) bool {
 	for _, id := range w.ids {
 		ws.node.Work().Visit(1)
-		key := jobKey{w.group, op.PartitionID(id.Partition), op.Sequence(id.Sequence)}
+		key := jobKey{w.group, op.PartitionID(id.Partition), op.Sequence(id.Sequence), w.status}
 		if ws.isOver(key, w.tag) {
 			return false
 		}
@@ -123,6 +125,9 @@ func (ws *waits) isOver(key jobKey, tag wire.JobTag) bool {
 	view := ws.node.View()
 	g, ok := view.Group(key.group)
 	if !ws.serves() || !ok || !g.Shared || ws.node.Sessions().JobTag(g.Topic) != tag {
+		return true
+	}
+	if key.status != "" && view.StatusRecord(op.Origin{Group: key.group, Partition: key.partition, Sequence: key.sequence}, key.status) != 0 {
 		return true
 	}
 	j, ok := view.Job(key.group, key.partition, key.sequence, ws.node.Replica().LogTime(ws.node.Now()))
@@ -162,7 +167,14 @@ func (ws *waits) end(w *wait) {
 
 // noteApplied has the job that an op names looked at, if it is awaited.
 func (ws *waits) noteApplied(o *op.Op) {
-	if j := ws.byKey[jobKey{o.Group, o.Partition, o.Sequence}]; j != nil && !j.isNamed {
+	if len(ws.byKey) == 0 {
+		return
+	}
+	key := jobKey{group: o.Group, partition: o.Partition, sequence: o.Sequence}
+	if c := o.WorkflowChange(); c.Action == op.WorkflowStatus {
+		key = jobKey{c.Job.Group, c.Job.Partition, c.Job.Sequence, string(c.Name)}
+	}
+	if j := ws.byKey[key]; j != nil && !j.isNamed {
 		j.isNamed = true
 		ws.named.Push(j)
 	}

@@ -78,11 +78,12 @@ func (c *change) onWorkflowApplied(o *op.Op, res *machine.Result) {
 // Children go before their parents, so an interrupted retry leaves the root
 // dead, and the next one completes it.
 type treeRetry struct {
-	root  op.Origin
-	stage retryStage
-	path  []treePlace // from the root down
-	lost  int         // children that cannot be redriven
-	named []string    // the first of them
+	root    op.Origin
+	forgets bool // the op for FromStep is proposed
+	stage   retryStage
+	path    []treePlace // from the root down
+	lost    int         // children that cannot be redriven
+	named   []string    // the first of them
 }
 
 type retryStage uint8
@@ -102,6 +103,29 @@ type treePlace struct {
 	child uint32
 }
 
+// forgetSteps reports whether the steps from FromStep on are forgotten, so that
+// the retry can go on.
+func (c *change) forgetSteps(q *waitingQuery, j *machine.JobView) bool {
+	switch t := &c.jobs.tree; {
+	case t.forgets:
+		return t.stage > retryBegin || c.inFlight == 0
+	case c.view.Settings().Version < op.VersionSeventh:
+		c.end(wire.CodeMetadataReadOnly, format.NeedsVersion("a retry from a step", op.VersionSeventh))
+	case wire.CheckStepName([]byte(q.Jobs.FromStep)) != nil:
+		c.end(wire.CodeMalformedPayload, "from_step must be the name of a step: 1 to 255 bytes without control characters")
+	case j.IsDying() && c.node.Now().Sub(q.Wait.Since) < letterWait:
+		q.Wait.Next = c.node.Now().Add(changePause)
+	case !j.LetterLive:
+		c.end(wire.CodeGroupExistsMismatch, "only a dead workflow that still has its dead letter can be retried from a step")
+	default:
+		t.forgets = c.proposeWorkflow(&op.WorkflowChange{Action: op.WorkflowForget, Job: t.root, Name: []byte(q.Jobs.FromStep)})
+	}
+	return false
+}
+
+const textGaveUp = "the job has died of a failure that is saved, because its handler had gone on after it, and a retry would end the same way: " +
+	"retry with --from-step NAME to run that step and all later ones again"
+
 // retryDead redrives a dead job, after its dead children. Its result is that of
 // redriveJob.
 func (c *change) retryDead(q *waitingQuery, id wire.JobID, j *machine.JobView) bool {
@@ -111,6 +135,9 @@ func (c *change) retryDead(q *waitingQuery, id wire.JobID, j *machine.JobView) b
 	}
 	if w, _ := c.view.Workflow(g.Origin(id)); w.Steps == 0 || !j.LetterLive {
 		return c.redriveJob(q, g, id, j)
+	}
+	if c.view.HasGivenUp(t.root) {
+		return c.refuseRetry(q, textGaveUp)
 	}
 	if t.stage == retryBegin && q.Jobs.SkipFailed {
 		t.stage = retryRoot
@@ -123,7 +150,8 @@ func (c *change) retryDead(q *waitingQuery, id wire.JobID, j *machine.JobView) b
 			return false
 		}
 		if t.lost > 0 {
-			return c.refuseRetry(q)
+			return c.refuseRetry(q, fmt.Sprintf("%d of the job's failed children cannot be redriven, such as %s: "+
+				"retry with --skip-failed to go on without them", t.lost, strings.Join(t.named, ", ")))
 		}
 		t.stage++
 		t.path = append(t.path, treePlace{group: *g, id: id})
@@ -133,14 +161,11 @@ func (c *change) retryDead(q *waitingQuery, id wire.JobID, j *machine.JobView) b
 
 // refuseRetry reports whether the query goes on. One of many jobs only stays
 // dead.
-func (c *change) refuseRetry(q *waitingQuery) bool {
-	t := &c.jobs.tree
-	why := fmt.Sprintf("%d of the job's failed children cannot be redriven, such as %s: "+
-		"retry with --skip-failed to go on without them", t.lost, strings.Join(t.named, ", "))
+func (c *change) refuseRetry(q *waitingQuery, why string) bool {
 	if len(q.Jobs.IDs) == 1 && q.Jobs.State == wire.JobAny {
 		c.end(wire.CodeGroupExistsMismatch, why)
 	} else {
-		c.refuseJob(t.root, why)
+		c.refuseJob(c.jobs.tree.root, why)
 	}
 	return !c.ended
 }
@@ -172,7 +197,7 @@ func (c *change) walkTree(q *waitingQuery) bool {
 
 // visitChild looks at the next child of a step, or turns to the next step.
 func (c *change) visitChild(at *treePlace, step *machine.StepView) {
-	if step.State == machine.StepDone || step.Set.Failed == 0 || at.child >= step.Set.Spawned {
+	if step.State >= machine.StepDone || step.Set.Cancelled || step.Set.Failed == 0 || at.child >= step.Set.Spawned {
 		at.step, at.child = at.step+1, 0
 		return
 	}
@@ -189,11 +214,13 @@ func (c *change) visitChild(at *treePlace, step *machine.StepView) {
 	if g, ok := c.view.Group(child.Job.Group); ok {
 		group := c.node.Inspector().JobGroupOf(g)
 		id := group.JobID(child.Job)
-		if c.job(child.Job).LetterLive {
+		what = "job " + id.String() + " is cancelled, or its dead letter is gone"
+		if c.view.HasGivenUp(child.Job) {
+			what = "job " + id.String() + " needs a retry of its own, with --from-step"
+		} else if c.job(child.Job).LetterLive {
 			t.path = append(t.path, treePlace{group: group, id: id})
 			return
 		}
-		what = "job " + id.String() + " is cancelled, or its dead letter is gone"
 	}
 	// The parent of any other set has died of something else.
 	if t.stage == retryCheck && step.State == machine.StepFailed {

@@ -3,7 +3,6 @@ package question
 import (
 	"cmp"
 	"strconv"
-	"strings"
 
 	"github.com/mortarmq/mortarmq/node/internal/joberror"
 	"github.com/mortarmq/mortarmq/node/internal/steps"
@@ -20,6 +19,9 @@ const (
 	itemSize = 256
 	// childrenVisitedMax bounds the children that a page looks at.
 	childrenVisitedMax = 65_536
+	// statusCut bounds a value of the status in a page, which every replay
+	// reads.
+	statusCut = 256
 )
 
 // page is the progress of a list that takes several turns.
@@ -44,15 +46,6 @@ func (s *State) findJob(id wire.JobID) (op.Origin, bool) {
 		s.Refuse(wire.CodeUnknownJob, machine.TextWorkflowNoJob)
 	}
 	return job, exists
-}
-
-// preview returns the start of a value that is longer than cut, or else "". A
-// cut of 0 is none.
-func preview(value []byte, cut int) string {
-	if cut == 0 || len(value) <= cut {
-		return ""
-	}
-	return strings.ToValidUTF8(string(value[:cut]), "") + "…"
 }
 
 // Steps asks for at most Max steps of a workflow, from number After on.
@@ -88,6 +81,9 @@ func (q *Steps) Answer(s *State) api.Steps {
 
 // add adds a step to the page, and reports whether the next one may follow.
 func (q *Steps) add(s *State, view *machine.StepView) bool {
+	if view.Forgotten {
+		return true
+	}
 	if view.Kind == machine.StepSignal && view.State == machine.StepDone {
 		return true // the wait that has taken it shows it
 	}
@@ -104,23 +100,65 @@ func (q *Steps) add(s *State, view *machine.StepView) bool {
 	}
 	step.Name, step.Time, step.Signal = q.named.Name, q.named.Time, q.named.Signal
 	if view.Kind == machine.StepSignal {
-		q.answer.Signals = append(q.answer.Signals, api.PendingSignal{Name: step.Name, Time: step.Time})
+		q.answer.Signals = append(q.answer.Signals, api.PendingSignal{Name: step.Name, Time: step.Time, SetAside: view.SetAside})
 		return q.page.reserve(s, len(step.Name))
 	}
 
 	rec, ok := s.ReadStep(cmp.Or(view.ValueRecord, view.Set.MarkRecord))
-	switch start := preview(rec.Value, q.Cut); {
+	switch {
 	case !ok:
 		return false
 	case view.Kind == machine.StepSet:
 		step.Mark = string(rec.Value)
-	case start != "":
-		step.Preview = start
+	case view.Kind == machine.StepStatus:
+		steps.SetValue(&step, &rec, statusCut)
 	default:
-		step.Value = steps.Value(rec.Value)
+		steps.SetValue(&step, &rec, q.Cut)
 	}
-	q.answer.Items = append(q.answer.Items, step)
-	return q.page.reserve(s, len(step.Name)+len(step.Signal)+len(step.Mark)+len(step.Preview)+len(step.Value))
+	switch {
+	case view.Kind == machine.StepStatus:
+		entry := api.StatusEntry{Key: step.Name, Version: view.Version, Time: step.Time, Value: step.Value, Preview: step.Preview}
+		q.answer.Status = append(q.answer.Status, entry)
+	case view.Kind == machine.StepValue && view.State < machine.StepDone:
+		q.answer.Failures = append(q.answer.Failures, step)
+	default:
+		q.answer.Items = append(q.answer.Items, step)
+	}
+	return q.page.reserve(s, len(step.Name)+len(rec.Key)+len(step.Signal)+cmp.Or(len(step.Preview), len(step.Value), len(rec.Value)))
+}
+
+// Status asks for one key of a job's status.
+type Status struct {
+	Job wire.JobID
+	Key string
+}
+
+// StatusOf is the status of the job that retries have made of the one asked
+// for.
+type StatusOf struct {
+	Current wire.JobID
+	api.JobStatus
+}
+
+// Answer refuses a caller who may not read the queue's results.
+func (q Status) Answer(s *State) (a StatusOf) {
+	if !s.SeesResults(s.Group.Topic) {
+		s.Refuse(wire.CodeNotPermitted, "the queue has private_results, and a status needs the right consume or operate: ask the operator")
+		return a
+	}
+	job, exists := s.findJob(q.Job)
+	if !exists {
+		return a
+	}
+	job, _ = s.View.CurrentJob(job)
+	view, _ := s.View.Job(job.Group, job.Partition, job.Sequence, s.Now)
+	a.Current, a.Ended = s.View.JobID(s.Tag, s.Group.Topic, job.Partition, job.Sequence), view.HasFinalEnd()
+
+	seq := s.View.StatusRecord(job, q.Key)
+	if rec, ok := s.ReadStep(seq); ok && new(page).reserve(s, len(rec.Value)) {
+		a.Found, a.Value = seq != 0, steps.Value(rec.Value)
+	}
+	return a
 }
 
 // Children asks for at most Max children of a set, from number After on.
@@ -182,7 +220,7 @@ func (q *Children) add(s *State, view *machine.ChildView) bool {
 	}
 
 	rec, ok := s.ReadStep(view.Record)
-	switch start := preview(rec.Value, q.Cut); {
+	switch start := steps.Preview(rec.Value, q.Cut); {
 	case !ok:
 		return false
 	case hasFailed:

@@ -3,6 +3,9 @@
 //
 //	record of            key       value
 //	a step or a signal   its name  its value
+//	a failed step        its name  its last error, as an api.StepError
+//	a status             its key   its value
+//	a wait for the first its name  its wire.StepNames
 //	a wait for a signal  its name  the name of the signal
 //	a set, or its mark   its name  the mark, if any
 //	a child              none      its result or its error
@@ -11,6 +14,7 @@ package steps
 import (
 	"bytes"
 	"encoding/json"
+	"strings"
 	"unicode/utf8"
 
 	"github.com/mortarmq/mortarmq/clock"
@@ -22,7 +26,8 @@ import (
 )
 
 // TextValue refuses a value above wire.MaxStepValue.
-const TextValue = "a workflow has at most 64 KiB in one step or signal: store the value elsewhere, and keep its address"
+const TextValue = "a workflow has at most 64 KiB in a signal or a status, and below format version 7 in a step: " +
+	"store the value elsewhere, and keep its address"
 
 // Content returns the key and the value of an op's machine.Result.StepRecord.
 func Content(o *op.Op) (key, value []byte) {
@@ -56,11 +61,11 @@ func errorOf(o *op.Op) (text []byte) {
 var (
 	kinds = [...]string{
 		machine.StepValue: api.StepValue, machine.StepSet: api.StepSet, machine.StepTime: api.StepWait,
-		machine.StepWait: api.StepSignal, machine.StepSignal: api.StepSignal,
+		machine.StepWait: api.StepSignal, machine.StepSignal: api.StepSignal, machine.StepFirst: api.StepFirst, machine.StepStatus: api.StepValue,
 	}
 	states = [...]string{
 		machine.StepSpawning: api.StepSpawning, machine.StepWaiting: api.StepWaiting, machine.StepFailed: api.StepFailed,
-		machine.StepDone: api.StepDone, machine.StepTimedOut: api.StepTimedOut,
+		machine.StepDone: api.StepDone, machine.StepTimedOut: api.StepTimedOut, machine.StepCaught: api.StepCaught,
 	}
 )
 
@@ -68,7 +73,13 @@ var (
 // same moment.
 func Describe(v machine.View, s *machine.StepView, now op.LogMillis, wall clock.WallMillis) api.Step {
 	timeOf := func(t op.LogMillis) string { return api.FormatMillis(uint64(wall) + uint64(t-now)) }
-	step := api.Step{Kind: kinds[s.Kind], State: states[s.State]}
+	step := api.Step{Kind: kinds[s.Kind], State: states[s.State], Failures: s.Failures, Revision: s.Set.Revision, Cancelled: s.Set.Cancelled}
+	if s.Kind == machine.StepValue && s.State == machine.StepWaiting {
+		step.State = api.StepRetrying
+	}
+	if s.Kind == machine.StepFirst && s.ValueRecord != 0 {
+		step.Winner = &api.Winner{Kind: kinds[s.Winner]}
+	}
 	if s.Due != 0 {
 		step.Until = timeOf(s.Due)
 	}
@@ -91,6 +102,35 @@ func SetName(step *api.Step, rec *format.Record) {
 	if step.Kind == api.StepSignal {
 		step.Signal = string(rec.Value)
 	}
+}
+
+// SetValue adds to a step what its ValueRecord has. A value of more than cut
+// bytes becomes a preview.
+func SetValue(step *api.Step, rec *format.Record, cut int) {
+	if step.Winner != nil {
+		step.Winner.Name = string(rec.Key)
+	}
+	switch start := Preview(rec.Value, cut); {
+	case step.Winner != nil && step.Winner.Kind == api.StepSet:
+	case step.Kind == api.StepValue && step.State != api.StepDone:
+		step.Error = &api.StepError{}
+		if json.Unmarshal(rec.Value, step.Error) != nil { // from a faulty client
+			step.Error.Message = string(rec.Value)
+		}
+	case start != "":
+		step.Preview = start
+	default:
+		step.Value = Value(rec.Value)
+	}
+}
+
+// Preview returns the start of a value that is longer than cut, or else "". A
+// cut of 0 is none.
+func Preview(value []byte, cut int) string {
+	if cut == 0 || len(value) <= cut {
+		return ""
+	}
+	return strings.ToValidUTF8(string(value[:cut]), "") + "…"
 }
 
 // Value returns a copy of a value. One that is no JSON becomes a string, so

@@ -21,6 +21,7 @@ type jobsOptions struct {
 	name  string
 	limit uint64
 
+	fromStep string
 	signalID string
 }
 
@@ -268,11 +269,15 @@ func jobsCancel(ctx context.Context, c *call, a *admin.Client) error {
 func jobsRetryFlags(f *pflag.FlagSet, c *call) {
 	withNameFlag(jobsFlags("delayed, retrying or dead"))(f, c)
 	f.BoolVar(&c.values.(*jobsOptions).SkipFailed, "skip-failed", false, "a dead workflow goes on without its failed children, instead of retrying them")
+	f.Func("from-step", "a dead workflow forgets the step with this `name` and all later ones, and runs them again", setName(&c.values.(*jobsOptions).fromStep))
 }
 
 func jobsRetry(ctx context.Context, c *call, a *admin.Client) error {
 	if o := c.values.(*jobsOptions); o.SkipFailed && len(c.args) < 2 && o.State != api.JobDead {
 		return usagef("--skip-failed needs the id of a dead workflow, or --state dead")
+	}
+	if c.values.(*jobsOptions).fromStep != "" && c.selectsMany() {
+		return usagef("--from-step needs the id of one dead workflow")
 	}
 	if c.selectsMany() {
 		return c.changeJobs(ctx, a.RetryJobs)
@@ -377,7 +382,7 @@ func withNameFlag(flags func(*pflag.FlagSet, *call)) func(*pflag.FlagSet, *call)
 // id is "" if --name stands for it.
 func (c *call) oneJob() (string, client.JobOptions, error) {
 	o := c.values.(*jobsOptions)
-	opt := client.JobOptions{Group: o.Group, Name: o.name, SkipFailed: o.SkipFailed}
+	opt := client.JobOptions{Group: o.Group, Name: o.name, SkipFailed: o.SkipFailed, FromStep: o.fromStep}
 	switch selects := o.selects(); {
 	case !selects && len(c.args) == 1 && o.name != "":
 		return "", opt, nil

@@ -23,8 +23,10 @@ const (
 // shownJob is a job with the steps of its workflow.
 type shownJob struct {
 	api.Job
-	Steps   []shownStep         `json:"steps,omitempty"`
-	Signals []api.PendingSignal `json:"signals,omitempty"`
+	Steps    []shownStep         `json:"steps,omitempty"`
+	Signals  []api.PendingSignal `json:"signals,omitempty"`
+	Failures []api.Step          `json:"failures,omitempty"`
+	Status   []api.StatusEntry   `json:"status,omitempty"`
 }
 
 type shownStep struct {
@@ -58,6 +60,8 @@ func (j *shownJob) readSteps(ctx context.Context, c *call, a *admin.Client) erro
 			j.Steps = append(j.Steps, s)
 		}
 		j.Signals = append(j.Signals, page.Signals...)
+		j.Failures = append(j.Failures, page.Failures...)
+		j.Status = append(j.Status, page.Status...)
 		after = page.Next
 	}
 	return nil
@@ -89,19 +93,39 @@ func (j *shownJob) addWorkflowRows(add func(name, text string)) {
 	if j.WaitsFor != nil {
 		add("waits_for", j.WaitsFor.Name)
 	}
+	if j.NeedsNewerWorker {
+		add("needs_worker", "newer than 0.5.0")
+	}
 	for _, s := range j.Steps {
-		text := s.Name + facts("state", s.State, "time", s.Time, "until", s.Until, "signal", s.Signal, "queue", s.Queue)
-		if n := s.Children; n != nil {
-			text += fmt.Sprintf(" spawned=%d done=%d failed=%d", n.Spawned, n.Done, n.Failed)
-		}
-		add(s.Kind, text+facts("value", cmp.Or(s.Preview, string(s.Value))))
+		add(s.Kind, describeStep(&s.Step))
 		for _, child := range s.Failed {
 			add("failed_child", fmt.Sprintf("%s[%d]", s.Name, child.Index)+facts("job", child.Job, "state", child.State, "error", shortError(child.Error)))
 		}
 	}
-	for _, s := range j.Signals {
-		add("pending_signal", s.Name+facts("time", s.Time))
+	for _, s := range j.Failures {
+		add(s.Kind, describeStep(&s))
 	}
+	for _, s := range j.Status {
+		add("status", s.Key+facts("time", s.Time, "value", cmp.Or(s.Preview, string(s.Value))))
+	}
+	for _, s := range j.Signals {
+		add("pending_signal", s.Name+facts("time", s.Time, "set_aside", endpoint.UnlessZero(s.SetAside)))
+	}
+}
+
+func describeStep(s *api.Step) string {
+	text := s.Name + facts("state", s.State, "time", s.Time, "until", s.Until, "signal", s.Signal, "queue", s.Queue)
+	if n := s.Children; n != nil {
+		text += fmt.Sprintf(" spawned=%d done=%d failed=%d", n.Spawned, n.Done, n.Failed)
+	}
+	text += facts("cancelled", endpoint.UnlessZero(s.Cancelled), "failures", endpoint.UnlessZero(s.Failures))
+	if s.Winner != nil {
+		text += facts("winner", s.Winner.Name)
+	}
+	if s.Error != nil {
+		text += facts("error", shortError(s.Error.Type+": "+s.Error.Message))
+	}
+	return text + facts("value", cmp.Or(s.Preview, string(s.Value)))
 }
 
 // facts returns " name=value" for each pair whose value is not empty.

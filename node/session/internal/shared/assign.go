@@ -112,7 +112,12 @@ func (d *dispatch) start(job machine.PlannedJob) bool {
 		d.plan.Pass()
 		return true
 	}
-	// This spares the read: the search has failed before in this dispatch.
+	isNew := d.needsNewerWorker(s, job.Sequence)
+	// These spare the read: the search has failed before in this dispatch.
+	if d.tooNew > 0 && isNew {
+		d.keepForNewerWorker(job)
+		return true
+	}
 	if d.withheld > 0 && d.awaitsSoundWorker(s, job.Sequence) {
 		d.withhold()
 		return true
@@ -144,10 +149,18 @@ func (d *dispatch) start(job machine.PlannedJob) bool {
 	if r == nil {
 		return false
 	}
+	canReplay := func(r *receive) bool { return r.Workflows || !isNew }
+	if !canReplay(r) {
+		r = d.otherTaker(r, rec.ContentSize(), canReplay)
+	}
+	if r == nil {
+		d.keepForNewerWorker(job)
+		return true
+	}
 	if d.gs.isDoubted(r.worker, d.group.id) {
 		d.doubted = r.worker
 		if d.awaitsSoundWorker(s, job.Sequence) {
-			r = d.soundTaker(r, rec.ContentSize())
+			r = d.otherTaker(r, rec.ContentSize(), func(r *receive) bool { return canReplay(r) && !d.gs.isDoubted(r.worker, d.group.id) })
 		}
 	}
 	if r == nil {
@@ -187,16 +200,16 @@ func (d *dispatch) awaitsSoundWorker(s *scan, seq op.Sequence) bool {
 	return d.now < job.Due+op.LogMillis(wait.Millis()) || succeededAt != 0 && gs.host.Now().Sub(succeededAt) < wait
 }
 
-// soundTaker returns the next receive whose worker is not doubted, or nil. r is
-// the one that nextTaker has returned. Those that it skips go to the back.
-func (d *dispatch) soundTaker(r *receive, size int) *receive {
+// otherTaker returns the next receive that suits a job, or nil. r is the one
+// that nextTaker has returned. Those that it skips go to the back.
+func (d *dispatch) otherTaker(r *receive, size int, suits func(*receive) bool) *receive {
 	g := d.group
 	if r.state != receiveWaiting {
 		d.withRoom.Push(r)
 	}
 	for n := g.waiting.Len(); n > 0 && d.skipped < skippedMax && d.hasTaker() && g.waiting.Len() > 0; n-- {
 		r = g.waiting.Front()
-		if !d.gs.isDoubted(r.worker, g.id) {
+		if suits(r) {
 			return r
 		}
 		d.countSkipped()
@@ -204,7 +217,7 @@ func (d *dispatch) soundTaker(r *receive, size int) *receive {
 	}
 	for n := d.withRoom.Len(); n > 0; n-- {
 		r = d.withRoom.Pop()
-		if r.owner != nil && r.hasRoomFor(size) && !d.gs.isDoubted(r.worker, g.id) {
+		if r.owner != nil && r.hasRoomFor(size) && suits(r) {
 			return r
 		}
 		d.withRoom.Push(r)
@@ -234,6 +247,29 @@ func (d *dispatch) withhold() {
 	default:
 		d.plan.HoldPartition()
 	}
+}
+
+func (d *dispatch) needsNewerWorker(s *scan, seq op.Sequence) bool {
+	return d.gs.view.NeedsNewerWorker(op.Origin{Group: d.group.id, Partition: s.part, Sequence: seq})
+}
+
+// tooNewMax is how many jobs stay ready for the next receive of a newer worker.
+const tooNewMax = 64
+
+// keepForNewerWorker goes on without a job that the waiting workers would
+// misread. It postpones one that would hold up other jobs.
+func (d *dispatch) keepForNewerWorker(job machine.PlannedJob) {
+	if d.skipped >= skippedMax { // a suitable receive may be further back
+		d.retryIn(retryPause)
+	}
+	d.tooNew++
+	if d.tooNew <= tooNewMax && !job.Unreached {
+		d.plan.Hold()
+		return
+	}
+	d.batch.AppendStep(op.Step{Action: op.ActionPostpone, Partition: job.Partition, Sequence: job.Sequence})
+	d.wait.add(opsApplied)
+	d.plan.Take()
 }
 
 // isForOthers reports whether a redrive has put a dead letter back for another
@@ -302,7 +338,7 @@ func (d *dispatch) readPlanned(asked machine.PlannedJob) {
 func (d *dispatch) fillFromKey(r *receive, s *scan) {
 	for r.hasRoomFor(0) {
 		job, ok := d.plan.NextOfKey()
-		if !ok || !d.look() {
+		if !ok || !d.look() || !r.Workflows && d.needsNewerWorker(s, job.Sequence) {
 			return
 		}
 		rec, ok, _ := d.gs.host.Record(d.state.Topic, s.part, job.Sequence)

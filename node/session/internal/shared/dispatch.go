@@ -40,6 +40,7 @@ type dispatch struct {
 	doubted  *worker // the last such one whose turn it was
 	withheld int     // last attempts that no sound worker has asked for
 	skipped  int     // receives of doubted workers that have lost their turns
+	tooNew   int     // jobs that no receive can replay
 	wait     wait
 
 	format4Dispatch

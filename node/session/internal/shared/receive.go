@@ -20,6 +20,7 @@ type Request struct {
 	Worker    string // "" if its caller has no name
 	Version   string // of the worker's code, or ""
 	FirstTime bool   // its MSGs say when each job was first delivered
+	Workflows bool   // its worker can replay all workflows
 	Arrived   quorum.Mark
 }
 

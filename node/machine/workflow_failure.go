@@ -1,0 +1,204 @@
+package machine
+
+// This file has the failures of steps (workflows.md, "Failures"). Since version
+// 7.
+
+import (
+	"math"
+
+	"github.com/mortarmq/mortarmq/internal/joboption"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// Refusals of the ops about failures.
+const (
+	textNoFailure = "the workflow has no such failure under this name"
+
+	textForgetLiving   = "only a dead workflow can be retried from a step"
+	textForgetUnknown  = "the workflow has no step with this name: mortarmq jobs show lists its steps"
+	textForgetChildren = "children of this step or a later one have not ended, and would be started twice: wait for them, or cancel them"
+	textForgetRows     = "the workflow has been retried from a step too often: publish a new job"
+)
+
+// fail counts a failed attempt of a step, once for each delivery.
+func (x *workflowOp) fail() {
+	if !x.begin(StepValue) {
+		return
+	}
+	s := &x.step
+	if s.state >= StepFailed || s.detail == uint64(x.Delivery) {
+		x.res.Deduplicated = true
+		return
+	}
+	if !x.admitsValue(0) {
+		return
+	}
+
+	own := joboption.Retries(x.ID)
+	backoff := x.m.backoffAfter(x.g, x.entry, s.number, own)
+	s.detail = uint64(x.Delivery)
+	if s.number < math.MaxUint16 {
+		s.number++
+	}
+	state := StepWaiting
+	if attempts := own.Attempts(x.m.maxAttempts(x.g, x.entry.partition, x.entry.seq)); attempts > 0 && uint64(s.number) >= attempts {
+		state, backoff = StepFailed, 0
+	}
+	s.at = x.m.retryTime().add(backoff)
+	x.storeStep(state)
+	x.t.addFlag(&x.w, flagStepFailed)
+}
+
+// hasFailed reports whether a step's function has failed, and may run again.
+func (s step) hasFailed() bool { return s.kind == StepValue && s.state < StepDone }
+
+// stepBackoff reports whether steps have counted the failure of an entry's
+// delivery, and returns what is left of their longest backoff.
+func (m *Machine) stepBackoff(g *group, e *ledgerEntry) (backoff op.LogMillis, isCounted bool) {
+	t := workflowsOf(m)
+	w, ok := t.flagged(jobRef{t.laneOf(g, e.partition), e.seq}, flagStepFailed)
+	if !ok {
+		return 0, false
+	}
+	due := m.retryTime()
+	for _, s := range m.stepsWhere(&w, step.hasFailed) {
+		if s.detail == uint64(e.delivery) {
+			due, isCounted = max(due, s.at), true
+		}
+	}
+	return op.LogMillis(due - m.retryTime()), isCounted
+}
+
+// beginAtFailure is begin for a step or a set that exists.
+func (x *workflowOp) beginAtFailure() bool {
+	x.index, x.step, x.exists = x.t.stepNamed(&x.w, hashName(x.Name))
+	if !x.checkReceipt() {
+		return false
+	}
+	if !x.exists {
+		x.res.refuse(wire.CodeMalformedPayload, textNoFailure)
+	}
+	return x.exists
+}
+
+// catch makes a failure final, if it is still the one that the handler was
+// told.
+func (x *workflowOp) catch() {
+	if !x.beginAtFailure() || x.t.stateOf(x.ref(), &x.step) != StepFailed {
+		return
+	}
+	wasRedriven := x.step.kind == StepSet && x.Index != uint32(x.step.number)
+	if wasRedriven || !x.mayRequireNewerWorker() {
+		return
+	}
+	x.finishStep(x.index, &x.step, StepCaught)
+	x.requireNewerWorker()
+	x.resetFailures()
+}
+
+// giveUp notes that a retry would only die of the same failure again.
+func (x *workflowOp) giveUp() {
+	switch {
+	case !x.beginAtFailure():
+	case x.step.state != StepCaught:
+		x.res.refuse(wire.CodeMalformedPayload, textNoFailure)
+	default:
+		x.t.addFlag(&x.w, flagGaveUp)
+	}
+}
+
+// resetStepFailures gives the steps of a redriven workflow all their attempts
+// again, except for those whose failure is final.
+func (m *Machine) resetStepFailures(w *workflow) {
+	t := workflowsOf(m)
+	if t.hasFlag(w, flagStepFailed) {
+		for _, s := range m.stepsWhere(w, step.hasFailed) {
+			s.state, s.number, s.detail = StepWaiting, 0, 0
+			t.putStep(w, s.index, s.step)
+		}
+	}
+	t.removeFlag(w, flagStepFailed|flagGaveUp)
+}
+
+// forgetRowsMax bounds the rows of a workflow that is to forget some, because
+// forgotten rows count for no other limit. Apply depends on it.
+const forgetRowsMax = 4 * wire.MaxWorkflowSteps
+
+// forget takes a step and all later ones from a dead workflow.
+func (x *workflowOp) forget() {
+	w := &x.w
+	x.index, x.step, x.exists = x.t.stepNamed(w, hashName(x.Name))
+	if why := x.whyNotForget(); why != "" {
+		x.res.refuse(wire.CodeGroupExistsMismatch, why)
+		return
+	}
+	for _, s := range x.m.stepsWhere(w, func(s step) bool { return s.kind != StepSignal && !s.has(stepForgotten) }) {
+		switch {
+		case s.kind == StepStatus: // the new runs may set it less often
+			s.detail = 0
+		case s.index >= x.index:
+			x.returnSignal(&s)
+			x.discard(&s.step)
+			w.taken++
+		case s.has(stepChooses): // it may want a signal that is returned
+			s.marks |= stepNotified
+		}
+		x.t.putStep(w, s.index, s.step)
+	}
+	x.t.put(w)
+	x.t.removeFlag(w, flagGaveUp)
+}
+
+func (x *workflowOp) whyNotForget() string {
+	switch w := &x.w; {
+	case w.state != WorkflowDead || w.current != x.Job.Sequence:
+		return textForgetLiving
+	case !x.exists:
+		return textForgetUnknown
+	case w.steps > forgetRowsMax:
+		return textForgetRows
+	}
+	for index, s := range x.t.stepsOf(&x.w) {
+		if index >= x.index && s.kind == StepSet && !x.t.hasSetEnded(&x.w, index) {
+			return textForgetChildren
+		}
+	}
+	return ""
+}
+
+// returnSignal lets the signal of a forgotten wait be taken again. That of the
+// named step is discarded instead, because the operator wants another one.
+func (x *workflowOp) returnSignal(wait *numberedStep) {
+	if !wait.hasWinner() {
+		return
+	}
+	signal, _ := x.t.steps.Get(stepRef{x.w.id, wait.number}.key())
+	switch {
+	case signal.kind != StepSignal:
+		return
+	case wait.index == x.index:
+		x.discard(&signal)
+	default:
+		signal.state = StepWaiting
+		x.w.taken--
+	}
+	x.t.putStep(&x.w, wait.number, signal)
+}
+
+// hasWinner reports whether number names the step that has ended a wait.
+func (s *step) hasWinner() bool {
+	return s.state == StepDone && (s.kind == StepWait || s.kind == StepFirst)
+}
+
+// discard marks a row as forgotten, and frees its value. A set keeps its name
+// and its children, which a cancel must still reach.
+func (x *workflowOp) discard(s *step) {
+	x.w.valueBytes -= s.bytes()
+	if s.kind != StepSet {
+		x.t.releaseValue(x.w.id.lane, s.record)
+		s.record = 0
+	}
+	s.state, s.at = StepTimedOut, x.m.retryTime()
+	s.size, s.marks = 0, stepForgotten
+}

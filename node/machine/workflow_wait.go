@@ -1,0 +1,350 @@
+package machine
+
+// This file has the waits of a workflow, and its suspension.
+
+import (
+	"slices"
+
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+const textNoSuchWait = "the workflow has no wait and no sealed set with one of these names: record each of them first"
+
+// wait applies a wait for a time, a signal, or the first of several things.
+// Unless it chooses, one that exists need not look for its signal: it would
+// have taken one that came in time.
+func (x *workflowOp) wait(kind StepKind) {
+	if !x.begin(kind) || x.step.state >= StepDone {
+		return
+	}
+	var among rivals
+	if kind == StepFirst && !x.findRivals(&among) {
+		return
+	}
+	isNewToWorkers := kind == StepFirst || x.has(op.WorkflowSetAside)
+	if isNewToWorkers && !x.mayRequireNewerWorker() {
+		return
+	}
+	if kind == StepFirst || kind == StepWait && x.has(op.WorkflowCheck) {
+		x.step.marks |= stepChooses
+	}
+	if !x.exists && !x.addWait() {
+		return
+	}
+	if isNewToWorkers {
+		x.requireNewerWorker()
+	}
+
+	switch {
+	case x.step.state != StepWaiting:
+	case x.step.has(stepChooses) && x.choose(&among):
+	case x.step.at > x.m.retryTime():
+		x.suspend()
+	case kind == StepTime:
+		x.finishStep(x.index, &x.step, StepDone)
+	default:
+		x.finishStep(x.index, &x.step, StepTimedOut)
+	}
+}
+
+// addWait stores a new wait, or refuses.
+func (x *workflowOp) addWait() bool {
+	s := &x.step
+	if s.kind == StepWait {
+		s.detail = hashName(x.Signal)
+	}
+	if x.Millis != op.NoTimeout || s.kind == StepTime {
+		// Log time is rounded down, so a whole wait needs one millisecond more.
+		s.at = x.m.retryTime().add(op.LogMillis(min(x.Millis, wire.MaxLongDelayMillis) + min(x.Millis, 1)))
+	}
+	at, signal, hasCome := x.t.firstStep(&x.w, func(other step) bool { return s.takes(&other) })
+	steps := 1
+	if hasCome && !x.isSeventh() { // in version 6 the signal has counted in its place
+		steps = 0
+	}
+	if !x.admits(steps, 0) {
+		return false
+	}
+	if hasCome {
+		x.w.taken++
+	}
+	x.addStep(StepWaiting)
+	if hasCome {
+		x.take(x.index, s, at, &signal)
+	}
+	return true
+}
+
+// takes reports whether s is an open wait that takes a signal as it comes.
+func (s *step) takes(signal *step) bool {
+	return s.kind == StepWait && s.state < StepDone && !s.has(stepChooses) && signal.isUntakenSignal() && s.detail == signal.name
+}
+
+func (x *workflowOp) take(waitAt uint16, wait *step, signalAt uint16, signal *step) {
+	wait.number = signalAt
+	x.finishStep(waitAt, wait, StepDone)
+	x.finishStep(signalAt, signal, StepDone)
+}
+
+// rivals are what can end a wait that chooses, by hashName.
+type rivals struct{ sets, signals []uint64 }
+
+// nameBit stands for a name in the row of a StepFirst, which has no room for a
+// list. Another name with that bit only wakes the job in vain.
+func nameBit(name uint64) uint64 { return 1 << (name % 64) }
+
+// findRivals reads those of a StepFirst from the op, or refuses.
+func (x *workflowOp) findRivals(r *rivals) bool {
+	x.step.detail = 0
+	for text, isSignal := range wire.StepNames(x.Value) {
+		x.m.work.Visit(1)
+		name := hashName(text)
+		x.step.detail |= nameBit(name)
+		if isSignal {
+			r.signals = append(r.signals, name)
+		} else if !slices.Contains(r.sets, name) {
+			r.sets = append(r.sets, name)
+		}
+	}
+	if len(x.m.stepsWhere(&x.w, r.hasSet)) < len(r.sets) {
+		x.res.refuse(wire.CodeMalformedPayload, textSetNotSealed)
+		return false
+	}
+	return true
+}
+
+func (r *rivals) hasSet(s step) bool {
+	return s.kind == StepSet && s.state != StepSpawning && s.isNamed() && slices.Contains(r.sets, s.name)
+}
+
+func (r *rivals) hasSignal(s step) bool {
+	return s.isUntakenSignal() && slices.Contains(r.signals, s.name)
+}
+
+// choose ends the op's wait with the rival that came first, or offers that
+// signal to the worker. It returns false if none came before the deadline.
+func (x *workflowOp) choose(among *rivals) bool {
+	if x.step.kind == StepWait {
+		among.signals = []uint64{x.step.detail}
+	}
+	if x.has(op.WorkflowSetAside) {
+		x.setAside(among)
+	}
+	winner, found := x.earliest(among)
+	switch {
+	case !found:
+		x.step.marks &^= stepNotified
+		x.t.putStep(&x.w, x.index, x.step)
+	case winner.kind == StepSet:
+		x.step.number = winner.index
+		x.finishStep(x.index, &x.step, StepDone)
+	case x.has(op.WorkflowCheck) && x.Index != offerOf(winner.index):
+		// If the worker dies now, the next run must come back to this wait.
+		x.step.marks |= stepNotified
+		x.t.putStep(&x.w, x.index, x.step)
+		x.res.Workflow.Offer = offerOf(winner.index)
+	default:
+		x.w.taken++
+		x.t.put(&x.w)
+		x.take(x.index, &x.step, winner.index, &winner.step)
+	}
+	return found
+}
+
+// offerOf returns the number under which a signal is offered. 0 is none.
+func offerOf(index uint16) uint32 { return uint32(index) + 1 }
+
+// setAside marks the signal of the op's offer.
+func (x *workflowOp) setAside(among *rivals) {
+	for _, s := range x.m.stepsWhere(&x.w, among.hasSignal) {
+		if offerOf(s.index) == x.Index {
+			s.marks |= stepSetAside
+			x.t.putStep(&x.w, s.index, s.step)
+		}
+	}
+}
+
+// earliest returns the rival that came first, and before the deadline. Signals
+// are offered in order, so this run has refused those before the op's offer.
+func (x *workflowOp) earliest(among *rivals) (winner numberedStep, found bool) {
+	firstOffer, best := x.Index, x.step.at
+	if x.has(op.WorkflowSetAside) {
+		firstOffer++
+	}
+	for index, s := range x.t.stepsOf(&x.w) {
+		var came retryTime // it stays 0 for what came under version 6
+		switch {
+		case among.hasSet(s) && x.t.hasSetEnded(&x.w, index):
+			came = retryTime(s.detail)
+		case !among.hasSignal(s) || offerOf(index) < firstOffer:
+			continue
+		case s.at != forever:
+			came = s.at
+		}
+		if came < best || came == best && !found {
+			winner, best, found = numberedStep{index, s}, came, true
+		}
+	}
+	return winner, found
+}
+
+// listeners returns the open waits that choose, and have yet to hear of a new
+// signal or of the end of a set.
+func (m *Machine) listeners(w *workflow, news *step) []numberedStep {
+	return m.stepsWhere(w, func(s step) bool {
+		if !s.has(stepChooses) || s.has(stepNotified) || s.state != StepWaiting {
+			return false
+		}
+		if s.kind == StepFirst {
+			return s.detail&nameBit(news.name) != 0
+		}
+		return news.kind == StepSignal && s.detail == news.name
+	})
+}
+
+// notify has the handler repeat some waits. No subqueue is open.
+func (m *Machine) notify(w *workflow, waits []numberedStep) {
+	for _, s := range waits {
+		s.marks |= stepNotified
+		workflowsOf(m).putStep(w, s.index, s.step)
+		m.wake(w, s.index)
+	}
+}
+
+// canGoOn reports whether the repeat of a wait may end it.
+func (m *Machine) canGoOn(w *workflow, s *numberedStep) bool {
+	if s.kind == StepSet {
+		return workflowsOf(m).hasSetEnded(w, s.index)
+	}
+	return s.state != StepWaiting || s.at <= m.retryTime() || s.has(stepNotified)
+}
+
+// waitsNamed returns the waits and sealed sets in a list of wire.StepNames, and
+// the names by hashName.
+func (m *Machine) waitsNamed(w *workflow, list []byte) ([]numberedStep, map[uint64][]byte) {
+	names := map[uint64][]byte{}
+	for name := range wire.StepNames(list) {
+		names[hashName(name)] = name
+	}
+	m.work.Visit(len(names) / 2)
+	return m.stepsWhere(w, func(s step) bool {
+		return s.isNamed() && s.kind != StepValue && s.state != StepSpawning && names[s.name] != nil
+	}), names
+}
+
+// suspendForAny suspends the job, unless one of the op's steps can go on.
+func (x *workflowOp) suspendForAny() {
+	if !x.checkReceipt() {
+		return
+	}
+	waits, names := x.m.waitsNamed(&x.w, x.Value)
+	if len(waits) == 0 || len(waits) < len(names) {
+		x.res.refuse(wire.CodeMalformedPayload, textNoSuchWait)
+		return
+	}
+	next := waits[0]
+	for _, s := range waits {
+		if x.m.canGoOn(&x.w, &s) {
+			return
+		}
+		if s.at < next.at {
+			next = s
+		}
+	}
+
+	for _, s := range x.m.stepsWhere(&x.w, func(s step) bool { return s.isNamed() && s.has(stepAwaited) != (names[s.name] != nil) }) {
+		s.marks ^= stepAwaited
+		x.t.putStep(&x.w, s.index, s.step)
+	}
+	x.suspendUntil(next.index, next.at)
+}
+
+// repeatsSuspension reports whether the op may be the one that has suspended
+// its job.
+func (x *workflowOp) repeatsSuspension() bool {
+	switch x.Action {
+	case op.WorkflowWaitSet, op.WorkflowWaitTime, op.WorkflowWaitSignal, op.WorkflowWaitFirst:
+		return x.index == x.w.waitsFor && !x.has(op.WorkflowHold)
+	default:
+		return x.Action == op.WorkflowSuspend || x.Action == op.WorkflowRestart
+	}
+}
+
+// suspend suspends the job for the op's step alone, unless the op holds it.
+func (x *workflowOp) suspend() {
+	if x.has(op.WorkflowHold) {
+		return
+	}
+	if x.step.has(stepAwaited) {
+		x.step.marks &^= stepAwaited
+		x.t.putStep(&x.w, x.index, x.step)
+	}
+	x.suspendUntil(x.index, x.step.at)
+}
+
+// suspendUntil ends the delivery. The job is due again at the deadline of a
+// step, unless wake comes first.
+func (x *workflowOp) suspendUntil(index uint16, deadline retryTime) {
+	m, e := x.m, x.entry
+	x.w.waitsFor = index
+	x.t.put(&x.w)
+
+	q := m.changeQueue(x.g, e.partition)
+	at := q.unlist(e)
+	e.uncountFailure()
+	e.waitUntil(deadline)
+	e.marks = e.marks&^markSuspect | markSuspended
+	q.setNote(noteDeclines, e.seq, 0)
+	if texts := &m.ledger.texts; e.failures == 0 && q.c.texts > 0 { // it has got past its last error
+		texts.count(q.c, e.group, -texts.free(e))
+	}
+	q.listFailed(e, at)
+	x.res.Workflow.Suspended = true
+	if e.marks&markCancelled != 0 {
+		m.settleCancelled(x.g, e.partition, e.seq, causeOf(wire.JobReasonCancelled))
+	}
+}
+
+// suspendedEntry returns the entry of a workflow that is suspended, or nil.
+func (m *Machine) suspendedEntry(w *workflow) *ledgerEntry {
+	g, p := m.partitionOfLane(w.id.lane)
+	if g == nil {
+		return nil
+	}
+	n := m.ledger.find(g.cursors.Find(p), w.current)
+	if n == 0 || !m.ledger.At(n).wasSuspended() || m.ledger.At(n).retryAt() <= m.retryTime() {
+		return nil
+	}
+	return m.ledger.At(n)
+}
+
+// wokeAt returns when a job of a lane came due after its last suspension, if it
+// has had one. That lies ahead while it sleeps, and may do so until its handler
+// has repeated the wait.
+func (t *workflowTable) wokeAt(id laneID, e *ledgerEntry) (retryTime, bool) {
+	if e.wasSuspended() {
+		return e.retryAt(), true
+	}
+	w, exists := t.find(jobRef{id, e.seq})
+	s, hasWaited := t.steps.Get(stepRef{w.id, w.waitsFor}.key())
+	return s.at, exists && hasWaited
+}
+
+// awaits reports whether the last suspension of a workflow was for a step.
+func (t *workflowTable) awaits(w *workflow, index uint16) bool {
+	if w.waitsFor == index {
+		return true
+	}
+	next, _ := t.steps.Get(stepRef{w.id, w.waitsFor}.key())
+	s, _ := t.steps.Get(stepRef{w.id, index}.key())
+	return next.has(stepAwaited) && s.has(stepAwaited)
+}
+
+// wake makes a workflow due, if it is suspended at a step. No subqueue is open.
+func (m *Machine) wake(w *workflow, index uint16) {
+	if e := m.suspendedEntry(w); e != nil && workflowsOf(m).awaits(w, index) {
+		m.makeDue(m.groups.find(e.group), e.partition, e.seq)
+		m.noteAffected(w.job(), EffectWoken)
+	}
+}
