@@ -31,7 +31,7 @@ type room struct {
 // A package belongs to the room with the longest matching path.
 var rooms = []room{
 	{path: "internal/units"},
-	{path: "internal/errorline"},
+	{path: "internal/errorline", det: true},
 	{path: "internal/shellword", det: true},
 	{path: "internal/rarelog"},
 	{path: "internal/roomwait"},
@@ -101,12 +101,13 @@ var rooms = []room{
 	{path: "node/retention", det: true, may: []string{
 		"internal/container", "node/op", "node/work", "node/format", "node/machine", "node/store/segment", "wire", "clock", "fault",
 	}},
+	{path: "node/internal/jobfilter", det: true, may: []string{"internal/errorline", "node/internal/history", "wire"}},
 	{path: "node/internal/question", det: true, may: []string{
-		"node/internal/jobid",
+		"node/internal/history", "node/internal/jobid",
 		"node/internal/activity", "node/internal/joberror", "node/internal/steps", "clock", "node/format", "node/machine", "node/op", "wire", "wire/api",
 	}},
 	{path: "node/inspect", det: true, may: []string{
-		"internal/joboption",
+		"node/internal/history", "node/internal/jobfilter", "internal/joboption",
 		"node/internal/activity", "node/internal/jobid", "node/internal/limits", "node/internal/question", "node/internal/steps", "wire/api",
 		"node/internal/joberror", "node/access", "node/op", "node/work", "node/format", "node/machine", "node/session", "wire", "clock", "fault",
 	}},
@@ -182,7 +183,7 @@ var rooms = []room{
 var detStd = []string{
 	"bytes", "cmp", "container/heap", "embed", "encoding/base32", "encoding/base64", "encoding/binary", "encoding/json", "errors", "fmt", "hash/crc32",
 	"crypto/sha256", "crypto/hmac", "crypto/subtle",
-	"io", "iter", "math", "math/bits", "net/url", "slices", "sort", "strconv", "strings", "unsafe", "unicode", "unicode/utf8",
+	"io", "iter", "math", "math/bits", "net/url", "slices", "sort", "strconv", "strings", "unsafe", "unicode", "unicode/utf8", "unicode/utf16", "regexp",
 }
 
 // undet lists the files of deterministic rooms that are exempt from the rules:

@@ -40,6 +40,7 @@ type run struct {
 	page        string // a file, or ""
 	shapes      []string
 	publishOnly bool
+	keep        string // a directory, or ""
 	fanIn       int
 
 	charted []*table
@@ -54,6 +55,7 @@ var measurements = []struct {
 	{"keys", (*run).keys}, {"dispatch", (*run).dispatch}, {"tenants", (*run).tenants},
 	{"backlog", (*run).backlog}, {"flood", (*run).flood}, {"sizing", (*run).sizing},
 	{"clients", (*run).clients}, {"tasks", (*run).tasks}, {"workflows", (*run).workflows}, {"queues", (*run).queues},
+	{"search", (*run).search},
 }
 
 func main() {
@@ -89,13 +91,14 @@ func measure() error {
 	pflag.IntSliceVar(&r.nodes, "nodes", []int{1, 3}, "sizes of clusters")
 	pflag.IntVar(&r.rounds, "rounds", 3, "turns of each contestant")
 	pflag.DurationVar(&r.duration, "duration", 1500*time.Millisecond, "of one turn")
-	pflag.IntSliceVar(&r.scales, "scales", []int{1, 10}, "multiples for backlog and sizing")
+	pflag.IntSliceVar(&r.scales, "scales", []int{1, 10}, "multiples for backlog, sizing and search")
 	pflag.StringVar(&r.broker, "broker", "", "mortarmqd to measure, instead of one built from the checkout")
 	pflag.StringSliceVar(&r.loads, "loads", []string{loadOne, "1000", "10000", loadNoWait}, "for queues: numbers of queues, or "+loadNoWait)
 	pflag.DurationVar(&r.warmUp, "warm-up", 2*time.Second, "for queues, clients and tasks: time under load before it is measured")
 	pflag.BoolVar(&r.noGrace, "no-grace", false, "for queues: set retention_grace_ms to 0")
 	pflag.StringVar(&r.profiles, "profile", "", "for queues and dispatch: directory for a CPU profile of each node in each turn")
 	pflag.IntVar(&r.fanIn, "fan-in", 10_000, "for workflows: children of one parent")
+	pflag.StringVar(&r.keep, "keep", "", "for search: directory in which the filled brokers stay for the next run")
 	pflag.Usage = func() {
 		fmt.Fprintf(os.Stderr, "usage: go run . [FLAG...] [%s]...\n%s", strings.Join(names, "|"), pflag.CommandLine.FlagUsages())
 	}

@@ -3,6 +3,7 @@ package client
 import (
 	"context"
 	"errors"
+	"time"
 
 	"github.com/mortarmq/mortarmq/internal/endpoint"
 	"github.com/mortarmq/mortarmq/wire"
@@ -32,6 +33,8 @@ type JobSelection struct {
 	Group string
 	// State is one of the constants from api.JobDelayed on, except api.JobDone
 	// and api.JobForgotten. Default "": all jobs that have not ended.
+	// SearchJobs also takes api.JobDone, and by default finds jobs in any
+	// state.
 	State string
 	// Key is their key.
 	Key string
@@ -39,10 +42,22 @@ type JobSelection struct {
 	Task string
 	// SkipFailed is for RetryJobs with the State api.JobDead, as in JobOptions.
 	SkipFailed bool
-}
 
-func (s JobSelection) params(after string) []string {
-	return []string{"group", s.Group, "state", s.State, "key", s.Key, "task", s.Task, "after", after}
+	// Text is a part of their value, key, name, task or error, and Error a part
+	// of their error. A to Z match in either case. SearchJobs looks at all runs
+	// of a job, and the other calls at its last.
+	Text, Error string
+	// Name is their Message.Name. Worker and Version are those of a worker
+	// that ran them, and Parent is the id of the workflow that spawned them.
+	Name, Worker, Version, Parent string
+	// Since and Until bound when they were published, or have ended. For
+	// SearchJobs it is the time of the publish, run or end that matches.
+	Since, Until time.Time
+
+	// Count makes a cancel or a retry fail if it selects more jobs. One by Text
+	// needs it. With DryRun the call only counts the selected jobs.
+	Count  uint64
+	DryRun bool
 }
 
 // Job looks a job up by the id of Result.JobID or Delivery.JobID. The answer is
@@ -102,18 +117,19 @@ func badJob(err error) error {
 // then Next of the page before, until that is "". A page takes a bounded time,
 // so it may be short or empty and not be the last.
 func (c *Client) Jobs(ctx context.Context, queue string, s JobSelection, after string, most int) (api.Jobs, error) {
-	return call(ctx, c, endpoint.Jobs, endpoint.At(queue).With(s.params(after)...).With("max", endpoint.UnlessZero(most)))
+	return call(ctx, c, endpoint.Jobs, endpoint.JobSelection(s).Args(endpoint.Jobs, queue, after, most))
 }
 
-// CancelJobs is CancelJob for all jobs of a selection, which must have a State,
-// a Key or a Task. It works in steps, and returns how many jobs it has
+// CancelJobs is CancelJob for all jobs of a selection, which must have a State
+// or another filter. It works in steps, and returns how many jobs it has
 // cancelled, also after an error. The same call then does the rest.
 func (c *Client) CancelJobs(ctx context.Context, queue string, s JobSelection) (uint64, error) {
 	return c.changeJobs(ctx, endpoint.CancelJobs, queue, s)
 }
 
 // RetryJobs is RetryJob for many jobs, as CancelJobs is. It retries dead jobs
-// only if that is the State. Those of one name or schedule can then run at
+// only if that is the State, or if an Error or a Text stands in its place.
+// Those of one name or schedule can then run at
 // once, unless the queue has the setting retry_keeps_name.
 func (c *Client) RetryJobs(ctx context.Context, queue string, s JobSelection) (uint64, error) {
 	return c.changeJobs(ctx, endpoint.RetryJobs, queue, s)
@@ -121,8 +137,8 @@ func (c *Client) RetryJobs(ctx context.Context, queue string, s JobSelection) (u
 
 func (c *Client) changeJobs(ctx context.Context, e endpoint.Of[api.JobsChanged], queue string, s JobSelection) (changed uint64, err error) {
 	for step := (api.JobsChanged{}); ; {
-		step, err = call(ctx, c, e, endpoint.At(queue).With(s.params(step.Next)...).With("skip_failed", endpoint.UnlessZero(s.SkipFailed)))
-		changed += step.Changed
+		step, err = call(ctx, c, e, endpoint.JobSelection(s).Args(e, queue, step.Next, 0).With("skip_failed", endpoint.UnlessZero(s.SkipFailed)))
+		changed += step.Changed + step.Selected
 		if err != nil || step.Next == "" {
 			return changed, err
 		}

@@ -41,24 +41,21 @@ func (c *Client) SignalJob(ctx context.Context, queue, id string, s api.Signal, 
 	return call(ctx, c, endpoint.Signal, args)
 }
 
-func jobParams(s client.JobSelection, after string, most int) []string {
-	return []string{"group", s.Group, "state", s.State, "key", s.Key, "task", s.Task, "after", after, "max", endpoint.UnlessZero(most)}
-}
-
 // Jobs is [client.Client.Jobs].
 func (c *Client) Jobs(ctx context.Context, queue string, s client.JobSelection, after string, most int) (api.Jobs, error) {
-	return call(ctx, c, endpoint.Jobs, endpoint.At(queue).With(jobParams(s, after, most)...))
+	return call(ctx, c, endpoint.Jobs, endpoint.JobSelection(s).Args(endpoint.Jobs, queue, after, most))
 }
 
 // CancelJobs is one step of [client.Client.CancelJobs]. after is "" for the
 // first, and then Next of the step before, until that is "".
 func (c *Client) CancelJobs(ctx context.Context, queue string, s client.JobSelection, after string) (api.JobsChanged, error) {
-	return call(ctx, c, endpoint.CancelJobs, endpoint.At(queue).With(jobParams(s, after, 0)...))
+	return call(ctx, c, endpoint.CancelJobs, endpoint.JobSelection(s).Args(endpoint.CancelJobs, queue, after, 0))
 }
 
 // RetryJobs is one step of [client.Client.RetryJobs], as CancelJobs is.
 func (c *Client) RetryJobs(ctx context.Context, queue string, s client.JobSelection, after string) (api.JobsChanged, error) {
-	return call(ctx, c, endpoint.RetryJobs, endpoint.At(queue).With(jobParams(s, after, 0)...).With("skip_failed", endpoint.UnlessZero(s.SkipFailed)))
+	args := endpoint.JobSelection(s).Args(endpoint.RetryJobs, queue, after, 0)
+	return call(ctx, c, endpoint.RetryJobs, args.With("skip_failed", endpoint.UnlessZero(s.SkipFailed)))
 }
 
 // FinishedJobs lists the last 100 jobs of a queue that have run and ended under

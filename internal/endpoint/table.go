@@ -7,7 +7,9 @@ import (
 
 // Parameters that several endpoints take.
 const (
-	jobSelection  = "group state key task"
+	jobFilters    = "state key task text error worker version parent since until"
+	jobSelection  = "group " + jobFilters + " with_name"
+	jobChange     = jobSelection + " count dry_run"
 	resetParams   = "to partition dry_run"
 	purgeParams   = "group queue partition first last limit"
 	redriveParams = "to only_failed_group " + purgeParams
@@ -34,6 +36,8 @@ var (
 		"?search=TEXT&after=NEXT&max=N or ?topic=T: the schedules of many queues")
 	FindJobs = row[api.FoundJobs]("GET /v1/jobs", forReaders, "find topic after",
 		"?find=TEXT&topic=T&after=NEXT: find a job by id, name or MessageId")
+	SearchAllJobs = row[api.JobSearch]("GET /v1/jobs/search", forReaders, jobFilters+" name after max",
+		"?text=TEXT&since=2d&after=NEXT: search the jobs of all queues")
 )
 
 // Topics.
@@ -127,6 +131,13 @@ var (
 	Jobs = row[api.Jobs]("GET /v1/queues/{name}/jobs", forReaders, jobSelection+" after max name wait",
 		"?state=S&key=K&task=T&after=NEXT&max=N: a page of jobs; ?name=N&wait=30s: one job",
 		onHTTP("list_jobs", "GET /jobs"))
+	// The HTTP port takes the first route that matches, so this precedes Job.
+	SearchJobs = row[api.JobSearch]("GET /v1/queues/{name}/jobs/search", forReaders, "group "+jobFilters+" name after max",
+		"?text=TEXT&error=E&since=2d&after=NEXT: search living and finished jobs",
+		onHTTP("search_jobs", "GET /jobs/search"))
+	JobHistory = row[api.Job]("GET /v1/queues/{name}/jobs/{job}/history", forReaders, "group",
+		"one job with its arguments, runs and logs",
+		onHTTP("job_history", "GET /jobs/{job}/history"))
 	Job = row[api.Job]("GET /v1/queues/{name}/jobs/{job}", forSubmitters, "group wait",
 		"?wait=30s: one job, at once or when it has ended",
 		onHTTP("show_job", "GET /jobs/{job}"), httpParams("wait group"))
@@ -139,18 +150,24 @@ var (
 	Tasks = row[api.Tasks]("GET /v1/queues/{name}/tasks", forWatchers, "group",
 		"successes, failures and run times of each task",
 		onHTTP("tasks", "GET /tasks"))
+	TaskHistory = row[api.TaskHistory]("GET /v1/queues/{name}/tasks/history", forReaders, "task since step",
+		"?task=T&since=7d&step=hour: the same by time and by version",
+		onHTTP("task_history", "GET /tasks/history"))
+	RerunJob = row[api.Job]("POST /v1/queues/{name}/jobs/{job}/rerun", forOperators, "",
+		"publish a finished job's arguments as a new job",
+		onHTTP("rerun_job", "POST /jobs/{job}/rerun"))
 	CancelJob = row[api.Job]("DELETE /v1/queues/{name}/jobs/{job}", forOperators, "group",
 		"cancel a job",
 		repeatable, onHTTP("cancel_job", "DELETE /jobs/{job}"))
 	RetryJob = row[api.Job]("POST /v1/queues/{name}/jobs/{job}/retry", forOperators, "group skip_failed from_step",
 		"make a job due now, or redrive a dead one; ?skip_failed=true: without its failed children; ?from_step=S: from that step on",
 		onHTTP("retry_job", "POST /jobs/{job}/retry"))
-	CancelJobs = row[api.JobsChanged]("DELETE /v1/queues/{name}/jobs", forOperators, jobSelection+" after name",
+	CancelJobs = row[api.JobsChanged]("DELETE /v1/queues/{name}/jobs", forOperators, jobChange+" after name",
 		"?state=S&key=K&task=T&after=NEXT: cancel many jobs; ?name=N: those of a name",
-		repeatable, onHTTP("cancel_jobs", "DELETE /jobs"), httpParams(jobSelection+" name"))
-	RetryJobs = row[api.JobsChanged]("POST /v1/queues/{name}/jobs/retry", forOperators, jobSelection+" after name skip_failed from_step",
+		repeatable, onHTTP("cancel_jobs", "DELETE /jobs"), httpParams(jobChange+" name"))
+	RetryJobs = row[api.JobsChanged]("POST /v1/queues/{name}/jobs/retry", forOperators, jobChange+" after name skip_failed from_step",
 		"?state=S&key=K&task=T&after=NEXT: retry many jobs; ?name=N: those of a name",
-		onHTTP("retry_jobs", "POST /jobs/retry"), httpParams(jobSelection+" name skip_failed from_step"))
+		onHTTP("retry_jobs", "POST /jobs/retry"), httpParams(jobChange+" name skip_failed from_step"))
 	CancelSelected = row[api.JobsChanged]("POST /v1/queues/{name}/jobs/cancel/selected", forOperators, "group state jobs",
 		"?jobs=JOB,JOB&state=S: cancel some jobs")
 	RetrySelected = row[api.JobsChanged]("POST /v1/queues/{name}/jobs/retry/selected", forOperators, "group state jobs skip_failed",

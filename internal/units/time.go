@@ -63,3 +63,11 @@ func IsRelative(text string) bool {
 	text = strings.TrimSpace(text)
 	return strings.HasPrefix(text, "-") || strings.HasPrefix(text, "+")
 }
+
+// PastTime is Time, and also takes a Duration without a sign for that long ago.
+func PastTime(text string, now time.Time) (time.Time, error) {
+	if d, err := Duration(text); err == nil && !IsRelative(text) {
+		return now.Add(-d), nil
+	}
+	return Time(text, now)
+}

@@ -95,6 +95,13 @@ var rightsCases = []struct{ request, who string }{
 	{"GET /v1/workers", everybody}, {"GET /v1/workers?topic=a", "monitor"}, {"GET /v1/schedules?topic=a", ""}, {"GET /v1/jobs?find=x&topic=a", ""},
 	{"GET /v1/schedules?topic=a.b", "consume operate mover"}, {"GET /v1/jobs?find=x&topic=a.b", "consume operate mover"},
 	{"GET /v1/dlq/search?topic=a&named=true&newest=true", ""}, {"GET /v1/dlq/errors?topic=a&named=true&source=a.b", ""},
+	{"GET /v1/jobs/search?text=x", everybody},
+	{"GET /v1/queues/a.b/jobs/search?text=x", "consume operate mover"}, {"GET /v1/queues/a/jobs/search", ""},
+	{"GET /v1/queues/a.b/jobs/search?group=theirs", ""},
+	{"GET /v1/queues/a.b/tasks/history", "consume operate mover"}, {"GET /v1/queues/a/tasks/history", ""},
+	{"GET /v1/queues/a.b/jobs/jkpc6tewa7tnpe001hpjg/history", "consume operate mover"}, {"GET /v1/queues/a/jobs/jkpc6tewa7tnpe001hpjg/history", ""},
+	{"POST /v1/queues/a.b/jobs/jkpc6tewa7tnpe001hpjg/rerun", "mover"}, {"POST /v1/queues/a/jobs/jkpc6tewa7tnpe001hpjg/rerun", ""},
+	{"POST /v1/queues/a.b/jobs/retry?error=x&dry_run=true", "operate mover"}, {"DELETE /v1/queues/a/jobs?text=x&count=1", ""},
 	{"GET /v1/backups/1", ""}, {"DELETE /v1/backups/1", ""}, {"POST /v1/backups/completed", ""},
 	{"POST /v1/leader/transfer", ""}, {"DELETE /v1/groups/theirs", ""},
 	{"DELETE /v1/groups/ours", "operate"}, // then it is gone

@@ -94,8 +94,10 @@ type handler struct {
 	limits    *limits
 	process   prometheus.Gatherer
 	snapshots *snapshotCache
-	past      *history
+	past      *sampleHistory
 	reasons   *reasons
+	histories *historyReader
+	figures   *figureCache
 
 	listenAddr string // as configured
 	lastBackup *lastBackup
@@ -164,8 +166,14 @@ func askQueue[T any](h *handler, r *http.Request, p *params, request question.Of
 	if p.failure != nil {
 		return answer, p.failure
 	}
+	return askGroup(r.Context(), h, q.Topic, q.Group, request)
+}
+
+// askGroup sends a typed request about a group, which is "" for a queue's own.
+func askGroup[T any](ctx context.Context, h *handler, topic, group string, request question.Of[T]) (answer T, f *failure) {
+	q := inspect.Query{Kind: inspect.QueryTyped, Topic: topic, Group: group}
 	q.Typed = func(s *question.State) any { return request.Answer(s) }
-	a, f := h.query(r.Context(), q, queryTimeout)
+	a, f := h.query(ctx, q, queryTimeout)
 	answer, _ = a.Typed.(T) // a refusal has none
 	return answer, f
 }
@@ -234,7 +242,9 @@ func newHandler(q Querier, o Options) handler {
 	return handler{
 		node: q, options: o, process: metrics.Process(), limits: newLimits(),
 		snapshots: &snapshotCache{node: q, lock: budget{free: 1}, latest: &snapshot{}},
-		past:      &history{topics: map[string]*topicHistory{}}, reasons: &reasons{},
+		past:      &sampleHistory{topics: map[string]*topicHistory{}}, reasons: &reasons{},
+		histories:  &historyReader{lock: budget{free: 1}},
+		figures:    &figureCache{lock: budget{free: 1}, queues: map[string]*queueFigures{}},
 		lastBackup: loadLastBackup(o.LastBackupFile),
 	}
 }

@@ -23,12 +23,12 @@ const (
 	syncSteps = int(time.Minute / historyStep)
 )
 
-// history keeps the last hour of the broker's numbers, and of the topics', in
-// memory. Step n is at index n % historySteps of every array.
+// sampleHistory keeps the last hour of the broker's numbers, and of the
+// topics', in memory. Step n is at index n % historySteps of every array.
 //
 // Most topics of a large broker are idle, and one value describes their whole
 // hour. So a topic gets a curve only when its numbers change.
-type history struct {
+type sampleHistory struct {
 	mu     sync.Mutex
 	taken  int // steps since the start
 	steps  [historySteps]step
@@ -68,7 +68,7 @@ func (h *handler) record(ctx context.Context) {
 	}
 }
 
-func (h *history) add(c *snapshot, now time.Time) {
+func (h *sampleHistory) add(c *snapshot, now time.Time) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	// A new leader has no rates yet. Its zeros would look like an outage.
@@ -94,7 +94,7 @@ func (h *history) add(c *snapshot, now time.Time) {
 }
 
 // forget drops the topics that were deleted, and the curves of idle topics.
-func (h *history) forget(c *snapshot) {
+func (h *sampleHistory) forget(c *snapshot) {
 	quiet := historySteps
 	if h.curves == curvesMax {
 		quiet = quietSteps
@@ -111,7 +111,7 @@ func (h *history) forget(c *snapshot) {
 	}
 }
 
-func (h *history) addTopic(now *api.TopicOverview) {
+func (h *sampleHistory) addTopic(now *api.TopicOverview) {
 	t := h.topics[now.Topic]
 	if t == nil {
 		t = &topicHistory{last: now.Counts, changed: h.taken}
@@ -136,7 +136,7 @@ func (h *history) addTopic(now *api.TopicOverview) {
 
 // samples returns those after a time, of a topic or else of the broker, and the
 // mean time of a sync.
-func (h *history) samples(topic string, afterMs int64) (list []api.Sample, syncUs uint64) {
+func (h *sampleHistory) samples(topic string, afterMs int64) (list []api.Sample, syncUs uint64) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	list = []api.Sample{}

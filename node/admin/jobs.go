@@ -12,10 +12,12 @@ import (
 	"unicode/utf8"
 
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/internal/endpoint"
 	"github.com/mortarmq/mortarmq/internal/errorline"
 	"github.com/mortarmq/mortarmq/internal/joboption"
 	"github.com/mortarmq/mortarmq/internal/units"
 	"github.com/mortarmq/mortarmq/node/inspect"
+	"github.com/mortarmq/mortarmq/node/internal/jobfilter"
 	"github.com/mortarmq/mortarmq/node/internal/question"
 	"github.com/mortarmq/mortarmq/wire"
 	"github.com/mortarmq/mortarmq/wire/api"
@@ -68,7 +70,13 @@ func (h *handler) job(w http.ResponseWriter, r *http.Request) {
 	if maySeeResult {
 		body.Progress, body.Children = progressJSON(j.Progress), j.Children
 	}
-	if j.HasResult && maySeeResult {
+	j.HasResult = j.HasResult && maySeeResult
+	replyJob(w, &body, j)
+}
+
+// replyJob replies with the body of a job, and its value, headers and result.
+func replyJob(w http.ResponseWriter, body *api.Job, j *inspect.JobInfo) {
+	if j.HasResult {
 		body.Result = new(string)
 		*body.Result, body.ResultEncoding = api.EncodeText(j.Result)
 	}
@@ -138,30 +146,27 @@ func progressJSON(report []byte) json.RawMessage {
 // selectJobs returns the query for a page of the jobs that a request selects.
 func selectJobs(r *http.Request, p *params, states []wire.JobState) inspect.Query {
 	q := jobQuery(r, p, inspect.QueryJobs)
-	state, ok := wire.ParseJobState(p.Get("state"))
-	if !ok || !slices.Contains(states, state) {
-		names := strings.Trim(fmt.Sprint(states[1:]), "[]")
-		p.fail("state must be one of %s, not %.40q", strings.ReplaceAll(names, " ", ", "), p.Get("state"))
-	}
-	q.Jobs.State, q.Jobs.Key = state, []byte(p.Get("key"))
-	if len(q.Jobs.Key) > wire.MaxKeyLen {
-		p.fail("a key has at most %d bytes", wire.MaxKeyLen)
+	state, filter := p.jobState(states), p.jobFilter("with_name")
+	q.Jobs.State, q.Jobs.Key, q.Jobs.Task = state, []byte(filter.Key), filter.Task
+	if filter != (jobfilter.Filter{Key: filter.Key, Task: filter.Task}) {
+		q.Jobs.Filter = &filter
 	}
 	q.Jobs.SkipFailed = skipsFailed(p)
 	if q.Jobs.SkipFailed && state != wire.JobDead {
 		p.fail("skip_failed is for dead workflows: select the state dead")
 	}
-	q.Jobs.Task = p.Get("task")
-	if _, err := joboption.Task.Parse(q.Jobs.Task); err != nil && q.Jobs.Task != "" {
-		p.fail("%v", err)
-	}
-	if after, at := p.Get("after"), &q.Jobs.From; after != "" {
+	return q
+}
+
+// jobPage returns the parameter after.
+func jobPage(p *params) (at inspect.JobPage) {
+	if after := p.Get("after"); after != "" {
 		_, err := fmt.Sscanf(after, jobPageFormat, &at.Partition, &at.Receive, &at.Sequence, &at.Until)
-		if err != nil || jobPageText(at) != after {
-			p.fail("after must be the next of an earlier answer, unchanged")
+		if err != nil || jobPageText(&at) != after {
+			p.fail(textBadCursor)
 		}
 	}
-	return q
+	return at
 }
 
 const jobPageFormat = "%x.%x.%x.%x"
@@ -181,6 +186,7 @@ func nextJobs(a *inspect.Answer) string {
 func (h *handler) jobs(w http.ResponseWriter, r *http.Request) {
 	p := readParams(r)
 	q := selectJobs(r, p, listStates)
+	q.Jobs.From = jobPage(p)
 	q.Max = int(p.number("max", 100, 1, inspect.JobsMax))
 	if p.failure != nil {
 		p.failure.reply(w)
@@ -229,46 +235,6 @@ func (h *handler) changeJob(kind inspect.QueryKind) http.HandlerFunc {
 		body.Warning = a.Refusal
 		noteLostNames(&a, &body.Warning)
 		reply(w, http.StatusOK, body)
-	}
-}
-
-// jobPagesPerStep is how many pages one request changes. Each request is a line
-// in the audit log.
-const jobPagesPerStep = 16
-
-// changeJobs returns the handler that cancels or retries the next pages of a
-// selection.
-func (h *handler) changeJobs(kind inspect.QueryKind, states []wire.JobState) http.HandlerFunc {
-	return func(w http.ResponseWriter, r *http.Request) {
-		p := readParams(r)
-		list := selectJobs(r, p, states)
-		list.Max, list.Jobs.Brief = inspect.JobsMax, true
-		// A script with an unset variable must not change all jobs.
-		selectors := []string{"state", "key", "task"}
-		isEmpty := func(name string) bool { return p.Has(name) && p.Get(name) == "" }
-		if !slices.ContainsFunc(selectors, p.Has) || slices.ContainsFunc(selectors, isEmpty) {
-			p.fail("name a job, or select jobs by a state, a key or a task, none of them empty")
-		}
-		var body api.JobsChanged
-		f, began := p.failure, time.Now()
-		for pages := 1; f == nil; pages++ {
-			var page inspect.Answer
-			if page, f = h.query(r.Context(), list, queryTimeout); f == nil {
-				f = h.changePage(r, kind, &list, page.Jobs, &body)
-			}
-			if f == nil && (page.Done || pages == jobPagesPerStep || time.Since(began) > time.Second) {
-				body.Next = nextJobs(&page)
-				reply(w, http.StatusOK, body)
-				return
-			}
-			next := *list.Jobs // the node may still hold a query that has timed out
-			next.From, list.Jobs = page.NextJobs, &next
-		}
-		if body.Changed > 0 {
-			f.Partial = true
-			f.Message += "; some jobs were changed before that: repeat the request for the rest"
-		}
-		f.reply(w)
 	}
 }
 
@@ -350,8 +316,8 @@ func (h *handler) resolveName(r *http.Request, p *params, q *inspect.Query) {
 		p.fail("name: %v", err)
 	case q.Group != "":
 		p.fail("names bind only the default group of a queue: leave out group, or give the job's id")
-	case p.Has("state") || p.Has("key") || p.Has("task") || p.Has("after") || p.Has("max"):
-		p.fail("a name stands for one job: leave out state, key, task, after and max")
+	case endpoint.BesideName(p.Values) != "":
+		p.fail("a name stands for one job: leave out %s", endpoint.BesideName(p.Values))
 	}
 	if p.failure != nil {
 		return

@@ -1,61 +1,124 @@
 package admin
 
 import (
+	"cmp"
 	"context"
-	"fmt"
+	"math"
 	"net/http"
-	"regexp"
 	"slices"
-	"strings"
 	"time"
 
-	"github.com/mortarmq/mortarmq/internal/sqsid"
 	"github.com/mortarmq/mortarmq/node/inspect"
+	"github.com/mortarmq/mortarmq/node/internal/history"
+	"github.com/mortarmq/mortarmq/node/internal/jobfilter"
 	"github.com/mortarmq/mortarmq/node/internal/jobid"
+	"github.com/mortarmq/mortarmq/node/internal/question"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
 
 const (
-	// findTime ends a request of a search through many queues, and so does
-	// foundJobsMax.
-	findTime     = 300 * time.Millisecond
-	foundJobsMax = 100
+	// searchTime ends a request that reads through histories.
+	searchTime = 300 * time.Millisecond
+	// searchQueuesMax bounds the queues of a search.
+	searchQueuesMax = 1000
+	// commitTime is how long after its time an event is stored, at worst.
+	commitTime = 5 * time.Second
+	// startEndsMax keeps a cursor short enough for a URI.
+	startEndsMax = 8
 )
 
-var isMessageID = regexp.MustCompile(`^[[:xdigit:]]{8}(-[[:xdigit:]]{4}){3}-[[:xdigit:]]{12}$`).MatchString
+var searchStates = append(slices.Clone(listStates), wire.JobDone)
 
-// jobSearch is one request's search for a job whose queue is not known. An id
-// tells its queue. A name is looked up in each queue that has names. For a
-// MessageId the messages of all queues are read.
+// jobSearch is one request of a search for jobs.
+//
+// It first reads the histories of its queues backward, merged by time. No event
+// tells all about a job, so one condition leads: an event that meets it is a
+// hit. The job of a hit is looked up, and tested as a whole. Only its newest
+// hit lists it, so the cursor need not remember any job.
+//
+// Then it lists the living, dead and cancelled jobs that no history has shown.
 type jobSearch struct {
 	*handler
-	snapshot *snapshot
-	text     string
-	began    time.Time
-	// whole is set if the request names a queue. Otherwise a large one must not
-	// hold up the search in the others.
-	whole bool
-	body  api.FoundJobs
+	filter jobfilter.Filter
+	state  wire.JobState
+	// A hit meets lead, and has one of the parts leadIn.
+	lead   jobfilter.Conditions
+	leadIn history.Parts
+	most   int
+
+	at     searchCursor
+	queues []*searchedQueue // by name
+	began  time.Time
+	steps  int
+	seen   map[wire.JobID]bool
+	bytes  int // of the items
+	body   api.JobSearch
 }
 
-// findJobs has in its parameter after a queue and, behind a line feed, the
-// sequences from which it is read.
-func (h *handler) findJobs(w http.ResponseWriter, r *http.Request) {
-	p := readParams(r)
-	s := jobSearch{handler: h, text: p.required("find"), whole: p.Get("topic") != "", body: api.FoundJobs{Items: []api.FoundJob{}}}
-	first, position, _ := strings.Cut(p.Get("after"), "\n")
-	from, err := sequences(position, "after")
-	if err != nil {
-		p.fail("after must be the next of an earlier answer, unchanged")
+// searchCursor is where a search goes on.
+type searchCursor struct {
+	Start searchStart
+	Queue string
+
+	// In the histories: the time, and in Queue the record, that come next. Job
+	// is the next sequence of a record that ends many.
+	Time   uint64      `json:",omitempty"`
+	Record op.Sequence `json:",omitempty"`
+	Job    op.Sequence `json:",omitempty"`
+
+	// After them: a list of Queue, and the sequence below which it goes on.
+	InLists bool        `json:",omitempty"`
+	List    uint16      `json:",omitempty"`
+	Before  op.Sequence `json:",omitempty"`
+}
+
+// searchStart tells which events were stored when a search began. The search
+// has not come by later ones, so they must not hide a job's earlier hits. In
+// doubt it lists a job twice.
+type searchStart struct {
+	Time uint64                 // all events before it were
+	Ends map[string]op.Sequence // of some histories that had later ones
+}
+
+func (s searchStart) has(queue string, e *history.Found) bool {
+	return e.Time < s.Time || e.At < s.Ends[queue]
+}
+
+// searchedQueue has read its history back to End, and that is at Time.
+type searchedQueue struct {
+	*queueHistory
+	salts *jobid.Salts
+	hits  []hit // that are not looked up yet, the newest last
+}
+
+// hit is an event about the jobs from first to last.
+type hit struct {
+	time                uint64
+	record, first, last op.Sequence
+	partition           op.PartitionID
+}
+
+// next returns the event that comes next, which need not be a hit.
+func (q *searchedQueue) next() hit {
+	if len(q.hits) > 0 {
+		return q.hits[len(q.hits)-1]
 	}
-	c, topics, f := h.selectTopics(r.Context(), p)
-	s.snapshot, s.began = c, time.Now()
-	if id, err := wire.ParseJobID(s.text); f == nil && err == nil {
-		s.findID(topics, id)
-	} else if f == nil {
-		f = s.walk(r.Context(), topics, first, from)
+	return hit{time: q.Time, record: q.End - 1, last: math.MaxUint64}
+}
+
+func (h *handler) searchJobs(w http.ResponseWriter, r *http.Request) {
+	p := readParams(r)
+	q := jobQuery(r, p, inspect.QueryJobs)
+	s := jobSearch{handler: h, filter: p.jobFilter("name"), state: p.jobState(searchStates), seen: map[wire.JobID]bool{}}
+	s.most = int(p.number("max", 100, 1, inspect.JobsMax))
+	s.body.Items = []api.Job{}
+	s.chooseLead()
+	p.cursor(&s.at)
+	f := p.failure
+	if f == nil {
+		f = s.run(r.Context(), q.Topic, q.Group)
 	}
 	if f != nil {
 		f.reply(w)
@@ -64,80 +127,342 @@ func (h *handler) findJobs(w http.ResponseWriter, r *http.Request) {
 	reply(w, http.StatusOK, s.body)
 }
 
-// findID adds the job as each shared group of its topic has it.
-func (s *jobSearch) findID(topics []*api.TopicOverview, id wire.JobID) {
-	for _, t := range topics {
-		if !jobid.IsOfTopic(s.snapshot.jobTags[t.Topic], id) {
-			continue
-		}
-		for _, g := range t.Items {
-			if g.Kind != api.KindPartitioned && len(s.body.Items) < foundJobsMax {
-				s.body.Items = append(s.body.Items, api.FoundJob{Topic: t.Topic, Group: g.Group, Job: s.text})
-			}
-		}
+// chooseLead chooses the condition that likely has the fewest hits. It chooses
+// none for a state of living jobs, which the lists have without a history.
+func (s *jobSearch) chooseLead() {
+	rarest := (s.filter.Conditions() &^ jobfilter.ByTask).Rarest()
+	isRareEnd := s.state == wire.JobDead || s.state == wire.JobCancelled
+	switch {
+	case s.state != wire.JobAny && !s.state.Ended():
+	case rarest&^jobfilter.OfRuns != 0, rarest != 0 && !isRareEnd:
+		s.lead, s.leadIn = rarest, history.HasJob|history.HasRun
+	case s.state.Ended():
+		s.leadIn = history.HasEnd
+	default:
+		s.leadIn = history.HasJob
 	}
 }
 
-// walk searches the queues from first on, and that one from some sequences on.
-func (s *jobSearch) walk(ctx context.Context, topics []*api.TopicOverview, first string, from []uint64) *failure {
-	searched := 0
-	for _, t := range topics {
-		if t.Kind != api.KindQueue || t.Topic < first || t.Published == 0 && !s.whole {
-			continue
-		}
-		if searched++; searched > 1 && (time.Since(s.began) >= findTime || len(s.body.Items) >= foundJobsMax) {
-			s.body.Next = t.Topic
-			return nil
-		}
-		var f *failure
-		if t.Topic != first || len(from) == 0 {
-			from = slices.Repeat([]uint64{1}, t.Partitions)
-			f = s.findName(ctx, t)
-		}
-		if (f == nil || f.isGone()) && isMessageID(s.text) {
-			f = s.findMessageID(ctx, t, from)
-		}
-		if f != nil && !f.isGone() {
-			return f
-		}
-	}
-	return nil
+func (s *jobSearch) met(e *history.Event, of jobfilter.Conditions) jobfilter.Conditions {
+	e.Run.Error = runError(&e.Run)
+	return s.filter.Met(e, of)
 }
 
-func (s *jobSearch) findName(ctx context.Context, t *api.TopicOverview) *failure {
-	if !s.snapshot.hasNames[t.Topic] || wire.CheckJobName(s.text) != nil {
-		return nil
+func (s *jobSearch) isHit(e *history.Event) bool {
+	if e.Parts&s.leadIn == 0 || s.leadIn == history.HasEnd && e.End.State != s.state {
+		return false
 	}
-	a, f := s.query(ctx, inspect.Query{Kind: inspect.QueryJob, Topic: t.Topic, Jobs: &inspect.JobQuery{Name: s.text}}, queryTimeout)
-	for i := range a.Jobs {
-		s.body.Items = append(s.body.Items, api.FoundJob{Topic: t.Topic, Job: a.Jobs[i].ID.String()})
+	mayHaveTask := s.filter.Task == "" || string(e.Task) == s.filter.Task || e.Parts == history.HasEnd && len(e.Task) == 0
+	return mayHaveTask && s.met(e, s.lead) == s.lead
+}
+
+func (s *jobSearch) isFull() bool { return len(s.body.Items) >= s.most || s.bytes >= foundBytesMax }
+
+// endsHere reports whether the request answers before its next step, and then
+// sets the answer's cursor. It takes at least one step.
+func (s *jobSearch) endsHere() bool {
+	s.steps++
+	if s.isFull() || s.steps > 1 && time.Since(s.began) >= searchTime {
+		s.body.Next = cursorText(s.at)
+	}
+	return s.body.Next != ""
+}
+
+func (s *jobSearch) run(ctx context.Context, queue, group string) *failure {
+	f := s.open(ctx, queue, group)
+	s.began = time.Now()
+	if f == nil && !s.at.InLists && s.leadIn != 0 {
+		f = s.searchHistories(ctx)
+	}
+	if f == nil && s.body.Next == "" {
+		f = s.searchLists(ctx)
+	}
+	for _, q := range s.queues {
+		s.body.Covered = append(s.body.Covered, q.coverage())
 	}
 	return f
 }
 
-func (s *jobSearch) findMessageID(ctx context.Context, t *api.TopicOverview, from []uint64) *failure {
-	want, spent := strings.ToLower(s.text), effort{began: time.Now()}
-	for !spent.spent() {
-		a, f := s.query(ctx, inspect.Query{Kind: inspect.QueryTail, Topic: t.Topic, From: from, Max: scanPage}, queryTimeout)
-		if f != nil || len(a.Records) == 0 {
+// queueNames returns the queues that the caller may read.
+func (s *jobSearch) queueNames(ctx context.Context) (names []string, f *failure) {
+	c, f := s.leaderSnapshot(ctx, s.at.Start.Time == 0)
+	if f != nil {
+		return nil, f
+	}
+	_, topics := c.search(ctx, "", api.KindQueue, "")
+	if len(topics) > searchQueuesMax {
+		return nil, badRequest("a search covers at most %d queues, and there are %d: name one", searchQueuesMax, len(topics))
+	}
+	for _, t := range topics {
+		names = append(names, t.Topic)
+	}
+	return names, nil
+}
+
+// open finds the cursor's place in the history of one queue, or of all.
+func (s *jobSearch) open(ctx context.Context, queue, group string) (f *failure) {
+	names := []string{queue}
+	if queue == "" {
+		names, f = s.queueNames(ctx)
+	}
+	isFirst := s.at.Start.Time == 0
+	if isFirst {
+		s.at.Start = searchStart{Time: uint64(time.Now().Add(-commitTime).UnixMilli()), Ends: map[string]op.Sequence{}}
+	}
+	for _, name := range names {
+		until := cmp.Or(s.at.Time, s.filter.Until)
+		if s.at.Time > 1 && name < s.at.Queue { // within a millisecond, queues come by name
+			until--
+		}
+		past, f := s.openHistory(ctx, name, group, until)
+		if f != nil && f.isGone() && queue == "" {
+			continue
+		}
+		if f != nil {
 			return f
 		}
-		for i, r := range a.Records {
-			header := func(name string) string { return string(wire.Headers(r.Headers).Get(name)) }
-			if sqsid.Of(t.Topic, a.Partitions[i], uint64(r.Sequence), uint64(r.ProducerID), header) == want {
-				id := a.Salts.ID(s.snapshot.jobTags[t.Topic], op.PartitionID(a.Partitions[i]), r.Sequence)
-				s.body.Items = append(s.body.Items, api.FoundJob{Topic: t.Topic, Job: id.String()})
-				return nil
+		if isFirst && past.Time >= s.at.Start.Time && len(s.at.Start.Ends) < startEndsMax {
+			s.at.Start.Ends[name] = past.End
+		}
+		if name == s.at.Queue && s.at.Record != 0 {
+			past.End = min(past.End, s.at.Record+1)
+		}
+		s.queues = append(s.queues, &searchedQueue{queueHistory: past})
+	}
+	return f
+}
+
+// newest returns the queue whose event comes next, or nil if none has any.
+func (s *jobSearch) newest() (newest *searchedQueue) {
+	for _, q := range s.queues {
+		hasMore := len(q.hits) > 0 || q.IsOn && q.End > q.First && q.Time >= s.filter.Since
+		if hasMore && (newest == nil || q.next().time > newest.next().time) {
+			newest = q
+		}
+	}
+	return newest
+}
+
+func (s *jobSearch) searchHistories(ctx context.Context) (f *failure) {
+	start := s.at
+	for q := s.newest(); q != nil && f == nil; q = s.newest() {
+		next := q.next()
+		if q.queue == start.Queue && next.record == start.Record {
+			next.last = min(next.last, start.Job)
+			if next.last == start.Job { // however slow the disk is, a request gets beyond its cursor
+				s.steps = 0
 			}
 		}
-		spent.records += len(a.Records)
-		spent.bytes += a.Bytes
-		from = a.Next
+		s.at = searchCursor{Start: s.at.Start, Queue: q.queue, Time: next.time, Record: next.record, Job: next.last}
+		s.body.Reached = timeOf(next.time)
+		switch {
+		case s.endsHere():
+			return nil
+		case len(q.hits) == 0:
+			f = s.findHits(ctx, q)
+		default:
+			f = s.takeHit(ctx, q, next)
+		}
 	}
-	if s.whole {
-		s.body.Next = t.Topic + "\n" + strings.ReplaceAll(strings.Trim(fmt.Sprint(from), "[]"), " ", ",")
-	} else {
-		s.body.Unfinished = append(s.body.Unfinished, t.Topic)
+	return f
+}
+
+// findHits reads the next window of a history.
+func (s *jobSearch) findHits(ctx context.Context, q *searchedQueue) *failure {
+	from := q.windowBefore(q.End)
+	first, f := q.read(ctx, from, q.End, func(page *question.HistoryPage) {
+		q.salts = page.Salts
+		mayHit := s.filter.MayMeet(page.Bytes, s.lead) || s.filter.MayMeet(leaseExpired, s.lead)
+		var e history.Event
+		for i, stored := range page.Events {
+			if !isSound(stored) || !s.filter.HasTime(stored.Time) {
+				continue
+			}
+			parts := history.Parts(page.Bytes[stored.Start])
+			if parts&history.HasJob != 0 {
+				s.body.Scanned++
+			}
+			if !mayHit || parts&s.leadIn == 0 || !e.Decode(page.Bytes[stored.Start:stored.End]) || !s.isHit(&e) {
+				continue
+			}
+			found := hit{stored.Time, page.From + op.Sequence(i), e.Sequence, e.Sequence, e.Partition}
+			if parts&history.HasEnd != 0 {
+				found.last = e.End.Last
+			}
+			q.hits = append(q.hits, found)
+		}
+	})
+	q.End, q.Time = from, cmp.Or(first, q.Time)
+	return f
+}
+
+// takeHit lists the last job of a queue's next hit, if it is selected.
+func (s *jobSearch) takeHit(ctx context.Context, q *searchedQueue, next hit) *failure {
+	id := q.salts.ID(q.Tag, next.partition, next.last)
+	q.hits = q.hits[:len(q.hits)-1]
+	if next.last > next.first {
+		next.last--
+		q.hits = append(q.hits, next)
+	}
+	j, f := s.lookUpOnce(ctx, q, id, next.record)
+	if j != nil && s.selects(j) {
+		s.add(j)
+	}
+	return f
+}
+
+// lookUpOnce returns a job, unless the search has come to it before: in this
+// request, or by a hit that is newer than a record.
+func (s *jobSearch) lookUpOnce(ctx context.Context, q *searchedQueue, id wire.JobID, record op.Sequence) (*pastJob, *failure) {
+	if s.seen[id] {
+		return nil, nil
+	}
+	s.seen[id] = true
+	j, f := s.lookUp(ctx, inspect.Query{Kind: inspect.QueryJob, Topic: q.queue, Group: q.group, Jobs: &inspect.JobQuery{IDs: []wire.JobID{id}}})
+	if f != nil {
+		return nil, f
+	}
+	for _, e := range j.events() {
+		if e.At > record && s.at.Start.has(q.queue, e) && s.filter.HasTime(e.Time) && s.isHit(&e.Event) && s.selects(j) {
+			return nil, nil
+		}
+	}
+	return j, nil
+}
+
+// selects tests the conditions that a job's hit has left open.
+func (s *jobSearch) selects(j *pastJob) bool {
+	open := s.filter.Conditions() &^ s.lead
+	for _, e := range j.events() {
+		open &^= s.met(&e.Event, open)
+	}
+	if len(j.runs) > 0 { // it may not have ended
+		open &^= s.met(&j.runs[0].Event, open)
+	}
+	if s.filter.Parent.Sequence != 0 && (j.Parent == nil || j.Parent.Job != s.filter.Parent.String()) {
+		return false
+	}
+	return open == 0 && (s.state == wire.JobAny || s.state == j.Reported())
+}
+
+func (s *jobSearch) add(j *pastJob) {
+	j.Preview.Set(j.Record.Value)
+	item := j.body()
+	s.body.Items = append(s.body.Items, item)
+	s.bytes += len(item.Error) + len(item.Key) + len(item.Progress)
+}
+
+// listedStates returns the states whose lists may have jobs of the search.
+func (s *jobSearch) listedStates() []wire.JobState {
+	switch s.state {
+	case wire.JobAny:
+		return []wire.JobState{wire.JobRunning, wire.JobAny, wire.JobDead, wire.JobCancelled}
+	case wire.JobDone:
+		return nil
+	default:
+		return []wire.JobState{s.state}
+	}
+}
+
+// searchLists goes through the lists of each queue: one for each state and
+// partition.
+func (s *jobSearch) searchLists(ctx context.Context) *failure {
+	states := s.listedStates()
+	for _, q := range s.queues {
+		if !s.at.InLists || q.queue > s.at.Queue {
+			s.at = searchCursor{Start: s.at.Start, Queue: q.queue, InLists: true}
+		}
+		for q.queue == s.at.Queue && int(s.at.List/q.Partitions) < len(states) {
+			if s.endsHere() {
+				return nil
+			}
+			list := question.LastJobs{State: states[s.at.List/q.Partitions], Partition: op.PartitionID(s.at.List % q.Partitions), Before: s.at.Before}
+			before, f := s.searchList(ctx, q, list)
+			if f != nil {
+				return f
+			}
+			s.at.Before = before
+			if before <= 1 {
+				s.at.List, s.at.Before = s.at.List+1, 0
+			}
+		}
 	}
 	return nil
+}
+
+// searchList takes the last jobs of a list, and returns the sequence below
+// which it goes on.
+func (s *jobSearch) searchList(ctx context.Context, q *searchedQueue, list question.LastJobs) (op.Sequence, *failure) {
+	filter, f := s.listFilter(ctx, q, list)
+	if filter == nil {
+		return 0, f
+	}
+	last, f := askGroup(ctx, s.handler, q.queue, q.group, list)
+	if f != nil || last.Last == 0 {
+		return 0, f
+	}
+	var ids []wire.JobID
+	from := inspect.JobPage{Partition: list.Partition, Until: last.Last}
+	from.Sequence = last.First
+	for from.Partition == list.Partition {
+		a, f := q.page(ctx, inspect.JobsMax, inspect.JobQuery{State: list.State, From: from, Filter: filter, Brief: true})
+		if f != nil {
+			return 0, f
+		}
+		for i := range a.Jobs {
+			if id := a.Jobs[i].ID; op.Sequence(id.Sequence) >= last.First { // running jobs come in any order
+				ids = append(ids, id)
+			}
+		}
+		if a.NextJobs == from {
+			return 0, slowHistory()
+		}
+		from = a.NextJobs
+		s.body.Scanned += a.JobsRead
+	}
+
+	slices.SortFunc(ids, func(a, b wire.JobID) int { return cmp.Compare(b.Sequence, a.Sequence) })
+	for _, id := range ids {
+		j, f := s.lookUpOnce(ctx, q, id, 0)
+		if j != nil && (s.state == wire.JobAny || s.state == j.Reported()) {
+			s.add(j)
+		}
+		if f != nil || s.isFull() {
+			return op.Sequence(id.Sequence), f
+		}
+	}
+	return last.First, nil
+}
+
+// listFilter selects those jobs of a list that the history may not have shown.
+// It returns nil if there are none.
+func (s *jobSearch) listFilter(ctx context.Context, q *searchedQueue, list question.LastJobs) (*jobfilter.Filter, *failure) {
+	if list.State == wire.JobRunning && s.state == wire.JobAny {
+		// A run has its event only when it has ended.
+		if q.IsOn && s.lead&(jobfilter.ByWorker|jobfilter.ByVersion) != 0 {
+			return &s.filter, nil
+		}
+		return nil, nil
+	}
+	if !q.IsOn || s.leadIn == 0 {
+		return &s.filter, nil
+	}
+	if list.Before == 0 {
+		// Mostly even the oldest job is in the history, and no backlog is read.
+		a, f := q.page(ctx, 1, inspect.JobQuery{State: list.State, From: inspect.JobPage{Partition: list.Partition}})
+		if f != nil || len(a.Jobs) > 0 && cmp.Or(a.Jobs[0].Record.Timestamp, uint64(a.Jobs[0].EndedAt)) > q.Since {
+			return nil, f
+		}
+	}
+	older := s.filter
+	if list.State == wire.JobAny { // the time of the others is their end
+		older.Until = min(cmp.Or(older.Until, q.Since), q.Since)
+	}
+	return &older, nil
+}
+
+// page returns a page of the jobs of one partition.
+func (q *searchedQueue) page(ctx context.Context, most int, jobs inspect.JobQuery) (inspect.Answer, *failure) {
+	jobs.OnePartition = true
+	return q.handler.query(ctx, inspect.Query{Kind: inspect.QueryJobs, Topic: q.queue, Group: q.group, Max: most, Jobs: &jobs}, queryTimeout)
 }

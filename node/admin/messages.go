@@ -42,10 +42,8 @@ func (h *handler) message(w http.ResponseWriter, r *http.Request) {
 
 // publish takes one message, from the request's body.
 func (h *handler) publish(w http.ResponseWriter, r *http.Request) {
-	// This message bypasses publish_max_rate, so it needs the right to operate
-	// as well as that to publish. The same holds for a redrive to a topic.
-	if s := scopeOf(r.Context()); s != nil && !(s.Has(pathName(r)) && s.User.May(access.Publish, pathName(r))) {
-		newFailure(wire.CodeNotPermitted, "").reply(w)
+	if f := checkPublisher(r); f != nil {
+		f.reply(w)
 		return
 	}
 	m, f := readMessage(w, r)
@@ -59,6 +57,16 @@ func (h *handler) publish(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	reply(w, http.StatusOK, PartitionSeq{Partition: a.Partitions[0], Sequence: Uint64(a.Sequences[0])})
+}
+
+// checkPublisher refuses a caller who may not publish as an operator. That
+// bypasses publish_max_rate, so it needs the right to operate as well as that
+// to publish. The same holds for a redrive to a topic.
+func checkPublisher(r *http.Request) *failure {
+	if s := scopeOf(r.Context()); s != nil && !(s.Has(pathName(r)) && s.User.May(access.Publish, pathName(r))) {
+		return newFailure(wire.CodeNotPermitted, "")
+	}
+	return nil
 }
 
 func readMessage(w http.ResponseWriter, r *http.Request) (*inspect.Publish, *failure) {

@@ -14,6 +14,7 @@ import (
 	"github.com/mortarmq/mortarmq/internal/joboption"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/inspect"
+	"github.com/mortarmq/mortarmq/node/internal/jobfilter"
 	"github.com/mortarmq/mortarmq/wire"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
@@ -245,14 +246,13 @@ func progress(before uint64, next, last []uint64) api.Progress {
 // filter selects messages. All of its parts must match, and an empty part
 // always does.
 type filter struct {
-	key     string   // the whole key
-	headers []string // NAME, or NAME=VALUE
-	text    []byte   // in lower case; anywhere in key, task, headers or value
-	lower   []byte   // memory for has
+	key     string         // the whole key
+	headers []string       // NAME, or NAME=VALUE
+	text    jobfilter.Text // anywhere in key, task, headers or value
 }
 
 func readFilter(p *params) filter {
-	f := filter{key: p.Get("key"), text: appendLower(nil, []byte(p.Get("text")))}
+	f := filter{key: p.Get("key"), text: jobfilter.Text(p.Get("text"))}
 	for _, h := range p.Values["header"] {
 		if h != "" {
 			f.headers = append(f.headers, h)
@@ -271,11 +271,11 @@ func (f *filter) matches(r *format.Record, more []byte) bool {
 			return false
 		}
 	}
-	if len(f.text) == 0 || f.has(r.Key) || f.has(more) || f.has(r.Value) || f.has(joboption.Task.In(r.Headers)) {
+	if len(f.text) == 0 || f.text.In(r.Key) || f.text.In(more) || f.text.In(r.Value) || f.text.In(joboption.Task.In(r.Headers)) {
 		return true
 	}
 	for name, value := range wire.Headers(r.Headers).All {
-		if f.has(name) || f.has(value) {
+		if f.text.In(name) || f.text.In(value) {
 			return true
 		}
 	}
@@ -291,30 +291,6 @@ func hasHeader(headers wire.Headers, want string) bool {
 		}
 	}
 	return false
-}
-
-// has reports whether b contains the text. It goes through b in overlapping
-// pieces, so that a large value is not copied whole.
-func (f *filter) has(b []byte) bool {
-	const piece = 32 << 10
-	for ; len(b) > 0; b = b[min(len(b), piece):] {
-		f.lower = appendLower(f.lower[:0], b[:min(len(b), piece+len(f.text))])
-		if bytes.Contains(f.lower, f.text) {
-			return true
-		}
-	}
-	return false
-}
-
-// appendLower changes only A to Z, because b need not be text.
-func appendLower(to, b []byte) []byte {
-	for _, c := range b {
-		if 'A' <= c && c <= 'Z' {
-			c += 'a' - 'A'
-		}
-		to = append(to, c)
-	}
-	return to
 }
 
 // cutValue returns a copy of at most n bytes of a longer value. Text stays

@@ -186,7 +186,8 @@ func workersBody(a *inspect.Answer) api.Workers {
 	for _, x := range a.Workers.Items {
 		body.Items = append(body.Items, api.Worker{
 			Name: x.Name, Probation: x.OnProbation, NextJobMs: x.NextJob.Millis(), Running: x.Running, OldestRunningMs: x.OldestRunning.Millis(),
-			Receives: x.Receives, LastReceiveMs: x.SinceReceive.Millis(), Successes: x.Successes, Failures: x.Failures, Gone: x.Gone,
+			Receives: x.Receives, LastReceiveMs: x.SinceReceive.Millis(), Successes: x.Successes, Failures: x.Failures,
+			Version: x.Version, Gone: x.Gone,
 		})
 	}
 	slices.SortFunc(body.Items, func(a, b api.Worker) int {

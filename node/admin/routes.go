@@ -48,6 +48,7 @@ func (h *handler) handlers() map[*endpoint.Endpoint]http.HandlerFunc {
 		endpoint.AllWorkers:     h.allWorkers,
 		endpoint.AllSchedules:   h.allSchedules,
 		endpoint.FindJobs:       h.findJobs,
+		endpoint.SearchAllJobs:  h.searchJobs,
 
 		endpoint.Topics:            h.topics,
 		endpoint.Topic:             h.topic,
@@ -83,6 +84,10 @@ func (h *handler) handlers() map[*endpoint.Endpoint]http.HandlerFunc {
 		endpoint.JobEnds:        h.jobEnds,
 		endpoint.FinishedJobs:   h.finishedJobs,
 		endpoint.Tasks:          h.tasks,
+		endpoint.SearchJobs:     h.searchJobs,
+		endpoint.JobHistory:     h.jobHistory,
+		endpoint.TaskHistory:    h.taskHistory,
+		endpoint.RerunJob:       h.rerunJob,
 		endpoint.CancelJob:      h.changeJob(inspect.QueryCancel),
 		endpoint.RetryJob:       h.changeJob(inspect.QueryRetry),
 		endpoint.CancelJobs:     orNamed(h.changeJobs(inspect.QueryCancel, cancelStates), h.changeJob(inspect.QueryCancel)),

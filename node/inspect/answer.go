@@ -89,6 +89,7 @@ type Answer struct {
 
 	Jobs      []JobInfo
 	NextJobs  JobPage // where the next page begins, unless Done is set
+	JobsRead  uint64  // QueryJobs: jobs whose records it has looked at
 	Changed   uint64  // jobs that were cancelled or retried
 	LostNames bool    // a retry or a redrive has put jobs back without their names
 	Refused   uint64  // dead jobs that a cancel or a retry could not change

@@ -108,10 +108,11 @@ type Wait struct {
 	reads int    // for ages, in this turn
 	walks uint64 // of ages, when this walk began
 
-	queues *queueList // of a QueryQueues
-	keys   *keyList   // of a QueryKeys
-	jobs   jobList    // of a QueryJobs
-	lookup *jobLookup // of a QueryJob
+	queues  *queueList     // of a QueryQueues
+	keys    *keyList       // of a QueryKeys
+	jobs    jobList        // of a QueryJobs
+	lookup  *jobLookup     // of a QueryJob
+	history *historyLookup // likewise
 }
 
 // begin restores the partial answer that the previous turn saved.

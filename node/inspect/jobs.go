@@ -9,7 +9,9 @@ import (
 	"github.com/mortarmq/mortarmq/node/access"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/internal/activity"
+	"github.com/mortarmq/mortarmq/node/internal/history"
 	"github.com/mortarmq/mortarmq/node/internal/joberror"
+	"github.com/mortarmq/mortarmq/node/internal/jobfilter"
 	"github.com/mortarmq/mortarmq/node/internal/jobid"
 	"github.com/mortarmq/mortarmq/node/internal/question"
 	"github.com/mortarmq/mortarmq/node/internal/steps"
@@ -46,6 +48,12 @@ type JobQuery struct {
 	Key   []byte  // selects the jobs of a page, unless it is empty
 	Task  string  // likewise
 	From  JobPage // where the page begins
+	// Filter selects further. Only this module can make one.
+	Filter *jobfilter.Filter
+	// OnePartition ends a page with the partition of From.
+	OnePartition bool
+	// History asks QueryJob for the job's events.
+	History bool
 	// Brief leaves out what only the record of a job tells.
 	Brief bool
 	// Result asks QueryJob for the job's result, also with Brief.
@@ -62,7 +70,7 @@ type JobQuery struct {
 }
 
 // needsRecord reports whether only its record tells if a job is selected.
-func (q *JobQuery) needsRecord() bool { return len(q.Key) > 0 || q.Task != "" }
+func (q *JobQuery) needsRecord() bool { return len(q.Key) > 0 || q.Task != "" || q.Filter != nil }
 
 // selects reports whether a record has the key and the task of the query.
 func (q *JobQuery) selects(rec *format.Record) bool {
@@ -107,6 +115,11 @@ type JobInfo struct {
 
 	Children         *api.ChildCounts // of the sets for which it is suspended
 	NeedsNewerWorker bool
+
+	// History has its events, if they were asked for and its queue keeps them.
+	History        *history.Lookup
+	HistoryDamaged bool // some cannot be read
+	historyBytes   int
 
 	// HasRecord says that the following fields are set. Only the answer to
 	// QueryJob has the Value, and Headers other than options. The Timestamp is
@@ -359,7 +372,7 @@ func (i *Inspector) addJob(q *Query, j *JobInfo, a *Answer) bool {
 		size += jobSize
 	}
 	// The largest record leaves an answer no room for the longest error.
-	if !a.reserve(q, min(jobSize+size, AnswerBytesMax)) {
+	if !a.reserve(q, min(jobSize+size+j.historyBytes, AnswerBytesMax)) {
 		return false
 	}
 	i.view.Work().Copy(size)
@@ -396,6 +409,9 @@ func (i *Inspector) answerJob(q *Query, w *Wait, a *Answer) bool {
 	j := w.lookup.job
 	// A right on a topic covers its .dlq topic, so the setting must too.
 	j.PrivateResult = i.view.TopicOverrides(g.Topic.Source()).Value(op.SettingPrivateResults) != 0
+	if q.Jobs.History && !i.findHistory(&g, &j, w, a) {
+		return false
+	}
 	if !q.Jobs.Brief && i.readJob(&g, &j) == session.LookupPending {
 		return false
 	}
@@ -443,6 +459,11 @@ func (i *Inspector) answerTyped(q *Query, w *Wait, a *Answer) bool {
 		}
 		return rec, found == session.LookupHit
 	}
+	s.ReadHistory = func(seq op.Sequence) (format.Record, bool) {
+		rec, ok := i.readHistory(g.Topic, seq)
+		waits = !ok && i.awaitRead(w, a)
+		return rec, ok
+	}
 	a.Typed = q.Typed(&s)
 	return !waits
 }
@@ -470,7 +491,8 @@ func (i *Inspector) answerJobs(q *Query, w *Wait, a *Answer) bool {
 		w.jobs = jobList{tag: g.Tag}
 	}
 	for at := &a.NextJobs; uint16(at.Partition) < g.Partitions; {
-		if len(a.Jobs) >= min(max(q.Max, 1), JobsMax) || w.jobs.isSpent() {
+		isBeyond := q.Jobs.OnePartition && at.Partition != q.Jobs.From.Partition
+		if isBeyond || len(a.Jobs) >= min(max(q.Max, 1), JobsMax) || w.jobs.isSpent() {
 			return true
 		}
 		if i.yield(w, a) {
@@ -523,9 +545,10 @@ func (i *Inspector) listJob(q *Query, g *JobGroup, w *Wait, a *Answer) (goesOn, 
 			return false, true
 		}
 		w.jobs.reads++
+		a.JobsRead++
 		w.jobs.readBytes += j.Record.ContentSize()
 	}
-	if !want.selects(&j.Record) {
+	if !want.selects(&j.Record) || !i.passes(want.Filter, g, &j) {
 		return true, false
 	}
 	if want.Brief {

@@ -4,7 +4,8 @@ package api
 const (
 	RunRunning   = "running"       // it has not ended
 	RunDone      = "done"          // its worker has acknowledged the job
-	RunFailed    = "failed"        // its worker has failed or rejected the job
+	RunFailed    = "failed"        // its worker has failed the attempt
+	RunRejected  = "rejected"      // its worker has made the job dead
 	RunExpired   = "lease_expired" // its worker has not answered in time
 	RunReleased  = "released"      // its worker has given the job back, without a failure
 	RunSuspended = "suspended"     // its workflow has begun to wait
@@ -33,6 +34,8 @@ type Coverage struct {
 	Queue string `json:"queue"`
 	// Since is empty if the queue keeps no history.
 	Since string `json:"since,omitempty"`
+	// LacksRoom says that it keeps none only because the disk is short.
+	LacksRoom bool `json:"lacks_room,omitempty"`
 	// Gaps are later times of which something is missing.
 	Gaps []Period `json:"gaps,omitempty"`
 }
@@ -52,7 +55,7 @@ type JobSearch struct {
 	Scanned uint64 `json:"scanned"`
 	// Reached is the time back to which finished jobs have been searched.
 	Reached string `json:"reached,omitempty"`
-	// Covered has each queue of the search. Only the last page has it.
+	// Covered has each queue of the search. Its gaps are those of this page.
 	Covered []Coverage `json:"covered,omitempty"`
 }
 

@@ -2,6 +2,7 @@ package rest
 
 import (
 	"github.com/mortarmq/mortarmq/gateway/internal/service"
+	"github.com/mortarmq/mortarmq/internal/endpoint"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
@@ -16,8 +17,8 @@ func orNamed(many, one func(request) error) func(request) error {
 			return many(r)
 		case wire.CheckJobName(r.query.Get("name")) != nil:
 			return service.Invalid("name: %v", wire.ErrJobName)
-		case r.query.Has("state") || r.query.Has("key") || r.query.Has("task") || r.query.Has("after") || r.query.Has("max"):
-			return service.Invalid("a name stands for one job: leave out state, key, task, after and max")
+		case endpoint.BesideName(r.query) != "":
+			return service.Invalid("a name stands for one job: leave out %s", endpoint.BesideName(r.query))
 		}
 		return one(r)
 	}

@@ -48,6 +48,10 @@ var handlers = map[*endpoint.Endpoint]handler{
 	endpoint.CancelJobs: {serve: orNamed(request.changeJobs, changeJob(endpoint.CancelJob))},
 	endpoint.RetryJobs:  {serve: orNamed(request.changeJobs, changeJob(endpoint.RetryJob))},
 
+	endpoint.SearchJobs:  {serve: request.forwardPage},
+	endpoint.JobHistory:  {serve: request.forwardPage},
+	endpoint.TaskHistory: {serve: request.forwardPage},
+
 	endpoint.Save:        {serve: request.save, body: reflect.TypeFor[saveBody](), answer: reflect.TypeFor[saved]()},
 	endpoint.Spawn:       {serve: request.spawn, body: reflect.TypeFor[spawnBody](), answer: reflect.TypeFor[workflow.Outcome]()},
 	endpoint.Wait:        {serve: request.wait, body: reflect.TypeFor[waitBody](), answer: reflect.TypeFor[workflow.Outcome]()},

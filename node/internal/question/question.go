@@ -49,9 +49,10 @@ type State struct {
 
 	// If Yield returns true or ReadStep false, Answer returns what it has. That
 	// is the answer, or else Answer is called again with Resumed.
-	Yield    func() bool
-	ReadStep func(op.Sequence) (format.Record, bool) // in op.StepsPartition; 0 gives an empty record
-	Resumed  bool
+	Yield       func() bool
+	ReadStep    func(op.Sequence) (format.Record, bool) // in op.StepsPartition; 0 gives an empty record
+	ReadHistory func(op.Sequence) (format.Record, bool) // as ReadStep; a damaged record is empty
+	Resumed     bool
 
 	Wall        clock.WallMillis // Now, on the wall clock
 	TagOf       func(op.TopicID) wire.JobTag
@@ -85,6 +86,14 @@ func (q Ended) Answer(s *State) (ended []wire.JobID) {
 		ended = append(ended, id)
 	}
 	return ended
+}
+
+// ID asks for the id of the job at a place.
+type ID machine.JobPlace
+
+// Answer returns it.
+func (q ID) Answer(s *State) wire.JobID {
+	return s.View.JobID(s.Tag, s.Group.Topic, q.Partition, q.Sequence)
 }
 
 // RowsPerVisit is how many tasks or finished jobs are copied in the time of one

@@ -225,9 +225,10 @@ func groupsKeys(ctx context.Context, c *call, a *admin.Client) error {
 	return t.print()
 }
 
-var workerColumns = columnList("worker probation running successes failures last_receive_ms oldest_running_ms next_job_ms")
+var workerColumns = columnList("worker probation running successes failures last_receive_ms oldest_running_ms next_job_ms version gone")
 
 const workersHelp = "The leader counts since it leads, and forgets a worker that is absent for two minutes.\n" +
+	"gone means that it has had neither a receive nor a job for five seconds.\n" +
 	"The worker - stands for all callers of HTTP and SQS without a name."
 
 func groupsWorkers(ctx context.Context, c *call, a *admin.Client) error {
@@ -240,7 +241,7 @@ func groupsWorkers(ctx context.Context, c *call, a *admin.Client) error {
 	}
 	t := c.table()
 	for _, w := range list.Items {
-		t.row(groupCell(w.Name), w.Probation, w.Running, w.Successes, w.Failures, w.LastReceiveMs, w.OldestRunningMs, w.NextJobMs)
+		t.row(groupCell(w.Name), w.Probation, w.Running, w.Successes, w.Failures, w.LastReceiveMs, w.OldestRunningMs, w.NextJobMs, textCell(w.Version), w.Gone)
 	}
 	return t.print()
 }

@@ -5,11 +5,13 @@ import (
 	"encoding/json"
 	"fmt"
 	"strings"
+	"time"
 
 	"github.com/spf13/pflag"
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/client/admin"
+	"github.com/mortarmq/mortarmq/internal/endpoint"
 	"github.com/mortarmq/mortarmq/internal/errorline"
 	"github.com/mortarmq/mortarmq/internal/joboption"
 	"github.com/mortarmq/mortarmq/wire/api"
@@ -26,7 +28,9 @@ type jobsOptions struct {
 }
 
 // selects reports whether a flag selects many jobs.
-func (o *jobsOptions) selects() bool { return o.State != "" || o.Key != "" || o.Task != "" }
+func (o *jobsOptions) selects() bool {
+	return o.JobSelection != client.JobSelection{Group: o.Group, SkipFailed: o.SkipFailed}
+}
 
 func jobFlags(f *pflag.FlagSet, c *call) {
 	o := &jobsOptions{}
@@ -42,6 +46,23 @@ func jobsFlags(states string) func(*pflag.FlagSet, *call) {
 		f.Func("state", "the jobs in this `state`: "+states, setName(&o.State))
 		f.Func("key", "the jobs with this `key`", setName(&o.Key))
 		f.Func("task", "the jobs of this `task`", setName(&o.Task))
+		f.Func("text", "the jobs with this `text` in their arguments, error, key, name or task", setName(&o.Text))
+		f.Func("error", "the jobs with this `text` in their error", setName(&o.Error))
+		f.Func("worker", "the jobs that this `worker` has run", setName(&o.Worker))
+		f.Func("worker-version", "the jobs that workers of this `version` have run", setName(&o.Version))
+		f.Func("parent", "the children of this `job`", setName(&o.Parent))
+		f.Func("since", "the jobs from this `time` on, such as 2d or 2026-01-31", setPastTime(&o.Since))
+		f.Func("until", "the jobs up to this `time`", setPastTime(&o.Until))
+	}
+}
+
+// jobsChangeFlags is jobsFlags for a command that changes the jobs.
+func jobsChangeFlags(states string) func(*pflag.FlagSet, *call) {
+	return func(f *pflag.FlagSet, c *call) {
+		withNameFlag(jobsFlags(states))(f, c)
+		o := c.values.(*jobsOptions)
+		f.Func("count", "change nothing if more than this `number` of jobs are selected", setPositive(&o.Count))
+		f.BoolVar(&o.DryRun, "dry-run", false, "only count the selected jobs")
 	}
 }
 
@@ -61,6 +82,9 @@ func jobsShow(ctx context.Context, c *call, a *admin.Client) error {
 		return err
 	}
 	shown := shownJob{Job: j}
+	if err := shown.readHistory(ctx, c, a); err != nil {
+		return err
+	}
 	if j.Workflow != "" {
 		if err := shown.readSteps(ctx, c, a); err != nil {
 			return err
@@ -119,6 +143,9 @@ func (c *call) printJob(j *shownJob) error {
 	if j.Value != nil {
 		t.row("value", bytesCell(value))
 	}
+	if j.ValueCut {
+		add("value_cut", "true")
+	}
 	if j.ResultWithheld {
 		add("result_withheld", "true")
 	} else if result, err := j.ResultBytes(); err != nil {
@@ -127,6 +154,7 @@ func (c *call) printJob(j *shownJob) error {
 		t.row("result", bytesCell(result))
 	}
 	j.addWorkflowRows(add)
+	j.addRunRows(t)
 	// A row for each line keeps a traceback readable.
 	for line := range strings.Lines(j.Error) {
 		t.row("error", strings.TrimRight(line, "\r\n"))
@@ -237,15 +265,17 @@ func (c *call) selectsMany() bool {
 	return len(c.args) == 1 && o.name == "" && o.selects()
 }
 
-var errOneOrMany = usagef("name one job, by its id or with --name, or select many with --state, --key or --task")
+var errOneOrMany = usagef("name one job, by its id or with --name, or select many with --state, --key, --task, --error or another filter")
 
 func jobsCancel(ctx context.Context, c *call, a *admin.Client) error {
 	o := c.values.(*jobsOptions)
 	if c.selectsMany() {
-		if err := c.confirm(ctx, "Cancel %s of queue %q at %s?", o.describe(), c.args[0], c.admin); err != nil {
-			return err
+		if o.Text == "" && !o.DryRun { // a change by text asks with its count
+			if err := c.confirm(ctx, "Cancel %s of queue %q at %s?", o.describe(), c.args[0], c.admin); err != nil {
+				return err
+			}
 		}
-		return c.changeJobs(ctx, a.CancelJobs)
+		return c.changeJobs(ctx, "Cancel", a.CancelJobs)
 	}
 	id, opt, err := c.oneJob()
 	if err != nil {
@@ -267,7 +297,7 @@ func jobsCancel(ctx context.Context, c *call, a *admin.Client) error {
 }
 
 func jobsRetryFlags(f *pflag.FlagSet, c *call) {
-	withNameFlag(jobsFlags("delayed, retrying or dead"))(f, c)
+	jobsChangeFlags("delayed, retrying or dead")(f, c)
 	f.BoolVar(&c.values.(*jobsOptions).SkipFailed, "skip-failed", false, "a dead workflow goes on without its failed children, instead of retrying them")
 	f.Func("from-step", "a dead workflow forgets the step with this `name` and all later ones, and runs them again", setName(&c.values.(*jobsOptions).fromStep))
 }
@@ -280,7 +310,7 @@ func jobsRetry(ctx context.Context, c *call, a *admin.Client) error {
 		return usagef("--from-step needs the id of one dead workflow")
 	}
 	if c.selectsMany() {
-		return c.changeJobs(ctx, a.RetryJobs)
+		return c.changeJobs(ctx, "Retry", a.RetryJobs)
 	}
 	id, opt, err := c.oneJob()
 	if err != nil {
@@ -330,27 +360,64 @@ func (o *jobsOptions) describe() string {
 	if o.Key != "" {
 		text += fmt.Sprintf(" with key %q", o.Key)
 	}
+	times := facts("since", endpoint.TimeParam(o.Since), "until", endpoint.TimeParam(o.Until))
+	if more := facts("error", o.Error, "worker", o.Worker, "version", o.Version, "parent", o.Parent) + times; more != "" {
+		text += " with" + more
+	}
 	if o.Group != "" {
 		text += fmt.Sprintf(" in group %q", o.Group)
 	}
 	return text
 }
 
-// changeJobs takes all steps of a change to many jobs.
-func (c *call) changeJobs(ctx context.Context, step func(context.Context, string, client.JobSelection, string) (api.JobsChanged, error)) error {
-	var sum api.JobsChanged
+// changeStep is one step of a cancel or a retry of many jobs.
+type changeStep func(ctx context.Context, queue string, s client.JobSelection, after string) (api.JobsChanged, error)
+
+func (c *call) takeSteps(ctx context.Context, step changeStep, s client.JobSelection) (sum api.JobsChanged, err error) {
 	for {
-		done, err := step(ctx, c.args[0], c.values.(*jobsOptions).JobSelection, sum.Next)
+		done, err := step(ctx, c.args[0], s, sum.Next)
 		if err != nil && sum.Changed > 0 {
 			c.notef("%s were changed; the same command does the rest", plural(sum.Changed, "job"))
 		}
-		if err != nil {
-			return err
-		}
 		sum.Add(done)
-		if sum.Next == "" {
-			break
+		if err != nil || sum.Next == "" {
+			return sum, err
 		}
+	}
+}
+
+// confirmCount counts the jobs of a selection by text, and has the user confirm
+// their number. It limits the selection to these jobs.
+func (c *call) confirmCount(ctx context.Context, verb string, step changeStep, s *client.JobSelection) error {
+	dryRun := *s
+	dryRun.DryRun = true
+	found, err := c.takeSteps(ctx, step, dryRun)
+	if err != nil || found.Selected == 0 {
+		return err
+	}
+	jobs := plural(found.Selected, "job")
+	if !c.asksFirst() {
+		return usagef("--text selects %s: look at them with mortarmq jobs search, and confirm with --count %d", jobs, found.Selected)
+	}
+	s.Count = found.Selected
+	if s.Until, err = time.Parse(time.RFC3339, found.Until); err != nil {
+		return err
+	}
+	return c.confirm(ctx, "%s %s with the text %q of queue %q at %s?", verb, jobs, s.Text, c.args[0], c.admin)
+}
+
+// changeJobs takes all steps of a change to many jobs.
+func (c *call) changeJobs(ctx context.Context, verb string, step changeStep) (err error) {
+	s, sum := c.values.(*jobsOptions).JobSelection, api.JobsChanged{}
+	needsCount := s.Text != "" && !s.DryRun
+	if needsCount && s.Count == 0 {
+		err = c.confirmCount(ctx, verb, step, &s)
+	}
+	if selectsNone := needsCount && s.Count == 0; err == nil && !selectsNone {
+		sum, err = c.takeSteps(ctx, step, s)
+	}
+	if err != nil {
+		return err
 	}
 	c.relayWarning(sum.Warning)
 	if sum.Refused > 0 {
@@ -359,8 +426,12 @@ func (c *call) changeJobs(ctx context.Context, step func(context.Context, string
 	if c.json {
 		return c.printJSON(sum)
 	}
-	t := c.tableOf(columnList("changed"))
-	t.row(sum.Changed)
+	column, count := "changed", sum.Changed
+	if s.DryRun {
+		column, count = "selected", sum.Selected
+	}
+	t := c.tableOf(columnList(column))
+	t.row(count)
 	return t.print()
 }
 

@@ -1,0 +1,309 @@
+package admin
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"net/http"
+	"slices"
+	"time"
+
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/node/internal/activity"
+	"github.com/mortarmq/mortarmq/node/internal/history"
+	"github.com/mortarmq/mortarmq/node/internal/question"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/wire"
+	"github.com/mortarmq/mortarmq/wire/api"
+)
+
+const (
+	minuteMillis = 60_000
+	hourMillis   = 60 * minuteMillis
+	// minutesKept is a day, and the hour in which that begins.
+	minutesKept = 25 * hourMillis
+
+	// talliesMax bounds the tallies of one queue, and those of all others
+	// together. Each takes about 200 bytes. Beyond it, and beyond tasksMax,
+	// runs count for the task "other".
+	talliesMax = 200_000
+	tasksMax   = 256
+	// pointsMax bounds the points of an answer, and versionsMax the versions of
+	// each task in it.
+	pointsMax   = 20_000
+	versionsMax = 50
+)
+
+// figureCache has the figures of tasks over time, for the queues that were
+// asked for. They follow from the history, so any leader can make them again.
+type figureCache struct {
+	lock   budget // of one
+	queues map[string]*queueFigures
+}
+
+// queueFigures has counted the events from low up to, and without, high.
+type queueFigures struct {
+	tag       wire.JobTag
+	low, high op.Sequence
+	reached   uint64 // the time of low
+	gaps      []api.Period
+	usedAt    time.Time
+
+	minutesSince uint64
+	tasks        map[string]bool
+	tallies      map[tallyKey]*tally
+}
+
+// tallyKey names the runs of a task and a version that have ended in one
+// minute, or in one hour if that is more than a day ago.
+type tallyKey struct {
+	task, version string
+	time          uint64
+}
+
+// tally sums up runs. Its times are in ms.
+type tally struct {
+	done, failed      uint64
+	waited, ran       int64
+	shortest, longest int64
+	first, last       uint64 // ends
+	buckets           [len(activity.BucketMillis) + 1]uint32
+}
+
+func (t *tally) add(more *tally) {
+	if t.done+t.failed == 0 {
+		*t = *more
+		return
+	}
+	t.done, t.failed = t.done+more.done, t.failed+more.failed
+	t.waited, t.ran = t.waited+more.waited, t.ran+more.ran
+	t.shortest, t.longest = min(t.shortest, more.shortest), max(t.longest, more.longest)
+	t.first, t.last = min(t.first, more.first), max(t.last, more.last)
+	for i, n := range more.buckets {
+		t.buckets[i] += n
+	}
+}
+
+func (t *tally) body() api.TaskFigures {
+	times := activity.Task{Shortest: clock.Duration(t.shortest) * clock.Millisecond, Longest: clock.Duration(t.longest) * clock.Millisecond}
+	for i, n := range t.buckets {
+		times.Buckets[i] = uint64(n)
+		times.Successes += uint64(n)
+	}
+	runs := int64(t.done + t.failed)
+	return api.TaskFigures{
+		Done: t.done, Failed: t.failed, WaitMeanMs: t.waited / runs,
+		RunMeanMs: t.ran / runs, RunP95Ms: times.PercentileMillis(95), RunMaxMs: t.longest,
+	}
+}
+
+func addTally[K comparable](to map[K]*tally, key K, t *tally) {
+	if to[key] == nil {
+		to[key] = &tally{}
+	}
+	to[key].add(t)
+}
+
+func (h *handler) taskHistory(w http.ResponseWriter, r *http.Request) {
+	p, now := readParams(r), uint64(time.Now().UnixMilli())
+	since, step := cmp.Or(p.pastTime("since"), now-24*hourMillis), uint64(minuteMillis)
+	isOld := since < now-minutesKept
+	switch text := p.Get("step"); {
+	case text == "hour", text == "" && isOld:
+		step = hourMillis
+	case text != "" && text != "minute":
+		p.fail("step must be minute or hour, not %.40q", text)
+	case isOld:
+		p.fail("figures by the minute go back one day: ask for a later time, or for hours")
+	}
+	if p.failure != nil {
+		p.failure.reply(w)
+		return
+	}
+	body, f := h.taskFigures(r.Context(), pathName(r), p.Get("task"), since-since%step, step)
+	if f != nil {
+		f.reply(w)
+		return
+	}
+	reply(w, http.StatusOK, body)
+}
+
+func (h *handler) taskFigures(ctx context.Context, queue, task string, since, step uint64) (*api.TaskHistory, *failure) {
+	if !h.limits.acquire(ctx, &h.figures.lock, 1, h.limits.wait) {
+		return nil, slowHistory()
+	}
+	defer h.figures.lock.release(1)
+	past, f := h.openHistory(ctx, queue, "", 0)
+	if f != nil {
+		return nil, f
+	}
+	q := h.figures.of(past)
+	isComplete, f := q.catchUp(ctx, past, since)
+	if f != nil {
+		delete(h.figures.queues, queue) // it may have counted half a window
+		return nil, f
+	}
+	body := q.body(task, since, step)
+	body.Complete, body.Covered = isComplete, past.coverage()
+	if !isComplete {
+		body.Reached = timeOf(q.reached)
+	}
+	return body, nil
+}
+
+// of returns the figures of a queue, and makes room for them.
+func (c *figureCache) of(past *queueHistory) *queueFigures {
+	q := c.queues[past.queue]
+	if q == nil || q.tag != past.Tag || q.high <= past.First || q.high > past.End {
+		q = &queueFigures{tag: past.Tag, low: past.End, high: past.End, reached: past.Time, tallies: map[tallyKey]*tally{}}
+		c.queues[past.queue] = q
+	}
+	q.usedAt = time.Now()
+	q.age(past.Since)
+
+	others := 0
+	for name, other := range c.queues {
+		if other == q {
+			continue
+		}
+		others += len(other.tallies) + 1
+		if others > talliesMax || time.Since(other.usedAt) > 24*time.Hour {
+			delete(c.queues, name)
+		}
+	}
+	return q
+}
+
+// age drops what the history no longer has, and joins old minutes to hours.
+func (q *queueFigures) age(since uint64) {
+	q.minutesSince = uint64(q.usedAt.UnixMilli()) - minutesKept
+	q.tasks = map[string]bool{}
+	for key, t := range q.tallies {
+		if t.last < since {
+			delete(q.tallies, key)
+			continue
+		}
+		q.tasks[key.task] = true
+		if start := q.stepOf(key.time); start != key.time {
+			delete(q.tallies, key)
+			addTally(q.tallies, tallyKey{key.task, key.version, start}, t)
+		}
+	}
+}
+
+// stepOf returns when the minute or the hour begins in which a time is counted.
+func (q *queueFigures) stepOf(ms uint64) uint64 {
+	if ms < q.minutesSince {
+		return ms - ms%hourMillis
+	}
+	return ms - ms%minuteMillis
+}
+
+// catchUp counts new events, and then old ones back to a time. It reports
+// whether one request was enough for that.
+func (q *queueFigures) catchUp(ctx context.Context, past *queueHistory, since uint64) (isComplete bool, f *failure) {
+	past.gaps = slices.Clone(q.gaps)
+	for began := time.Now(); f == nil && time.Since(began) < searchTime; {
+		switch {
+		case q.high < past.End:
+			end := min(past.End, q.high+past.window)
+			_, f = past.read(ctx, q.high, end, q.countPage)
+			q.high = end
+		case q.low > past.First && q.reached >= since:
+			var first uint64
+			from := past.windowBefore(q.low)
+			first, f = past.read(ctx, from, q.low, q.countPage)
+			q.low, q.reached = from, cmp.Or(first, q.reached)
+		default:
+			return true, nil
+		}
+		q.gaps = past.gaps
+	}
+	return false, f
+}
+
+func (q *queueFigures) countPage(page *question.HistoryPage) {
+	var e history.Event
+	for _, stored := range page.Events {
+		if b := page.Bytes[stored.Start:stored.End]; isSound(stored) && history.Parts(b[0])&history.HasRun != 0 && e.Decode(b) {
+			q.count(&e)
+		}
+	}
+}
+
+func (q *queueFigures) count(e *history.Event) {
+	took := runMillis(e)
+	run := tally{waited: int64(e.Run.Waited), ran: took, shortest: took, longest: took, first: e.Time, last: e.Time}
+	switch outcome := e.Run.Outcome; {
+	case outcome == history.Done:
+		run.done = 1
+	case e.Run.IsLate: // its expiry has counted as the failure
+		return
+	case outcome == history.Failed, outcome == history.Rejected, outcome == history.Expired:
+		run.failed = 1
+	default:
+		return
+	}
+	bucket, _ := slices.BinarySearch(activity.BucketMillis[:], took)
+	run.buckets[bucket] = 1
+
+	// This lookup allocates no strings.
+	if t := q.tallies[tallyKey{string(e.Task), string(e.Run.Version), q.stepOf(e.Time)}]; t != nil {
+		t.add(&run)
+		return
+	}
+	key := tallyKey{string(e.Task), string(e.Run.Version), q.stepOf(e.Time)}
+	if len(q.tallies) >= talliesMax || len(q.tasks) >= tasksMax && !q.tasks[key.task] {
+		key.task, key.version = activity.Other, ""
+	}
+	q.tasks[key.task] = true
+	addTally(q.tallies, key, &run)
+}
+
+// body returns the figures of one task, or of all. It takes longer steps if
+// there would be too many points.
+func (q *queueFigures) body(task string, since, step uint64) *api.TaskHistory {
+	byTask := map[string][]tallyKey{}
+	for key := range q.tallies {
+		if key.time >= since && (task == "" || key.task == task) {
+			byTask[key.task] = append(byTask[key.task], key)
+		}
+	}
+	for ; ; step *= 2 {
+		body, points := &api.TaskHistory{Items: []api.TaskSeries{}, StepMs: int64(step)}, 0
+		for _, name := range slices.Sorted(maps.Keys(byTask)) {
+			series := q.series(byTask[name], step)
+			body.Items = append(body.Items, series)
+			points += len(series.Points)
+			if points > pointsMax {
+				break
+			}
+		}
+		if points <= pointsMax {
+			return body
+		}
+	}
+}
+
+// series sums up some tallies of one task.
+func (q *queueFigures) series(keys []tallyKey, step uint64) api.TaskSeries {
+	all, versions, points := tally{}, map[string]*tally{}, map[uint64]*tally{}
+	for _, key := range keys {
+		t := q.tallies[key]
+		all.add(t)
+		addTally(versions, key.version, t)
+		addTally(points, key.time-key.time%step, t)
+	}
+	s := api.TaskSeries{Task: keys[0].task, TaskFigures: all.body()}
+	for name, t := range versions {
+		s.Versions = append(s.Versions, api.TaskVersion{Version: name, Period: api.Period{Since: timeOf(t.first), Until: timeOf(t.last)}, TaskFigures: t.body()})
+	}
+	slices.SortFunc(s.Versions, func(a, b api.TaskVersion) int {
+		return cmp.Or(cmp.Compare(a.Since, b.Since), cmp.Compare(a.Version, b.Version))
+	})
+	s.Versions = s.Versions[max(0, len(s.Versions)-versionsMax):]
+	for _, start := range slices.Sorted(maps.Keys(points)) {
+		s.Points = append(s.Points, api.TaskPoint{Time: timeOf(start), TaskFigures: points[start].body()})
+	}
+	return s
+}

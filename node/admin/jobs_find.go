@@ -1,0 +1,143 @@
+package admin
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/mortarmq/mortarmq/internal/sqsid"
+	"github.com/mortarmq/mortarmq/node/inspect"
+	"github.com/mortarmq/mortarmq/node/internal/jobid"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/wire"
+	"github.com/mortarmq/mortarmq/wire/api"
+)
+
+const (
+	// findTime ends a request of a search through many queues, and so does
+	// foundJobsMax.
+	findTime     = 300 * time.Millisecond
+	foundJobsMax = 100
+)
+
+var isMessageID = regexp.MustCompile(`^[[:xdigit:]]{8}(-[[:xdigit:]]{4}){3}-[[:xdigit:]]{12}$`).MatchString
+
+// jobFinder is one request's search for a job whose queue is not known. An id
+// tells its queue. A name is looked up in each queue that has names. For a
+// MessageId the messages of all queues are read.
+type jobFinder struct {
+	*handler
+	snapshot *snapshot
+	text     string
+	began    time.Time
+	// whole is set if the request names a queue. Otherwise a large one must not
+	// hold up the search in the others.
+	whole bool
+	body  api.FoundJobs
+}
+
+// findJobs has in its parameter after a queue and, behind a line feed, the
+// sequences from which it is read.
+func (h *handler) findJobs(w http.ResponseWriter, r *http.Request) {
+	p := readParams(r)
+	s := jobFinder{handler: h, text: p.required("find"), whole: p.Get("topic") != "", body: api.FoundJobs{Items: []api.FoundJob{}}}
+	first, position, _ := strings.Cut(p.Get("after"), "\n")
+	from, err := sequences(position, "after")
+	if err != nil {
+		p.fail(textBadCursor)
+	}
+	c, topics, f := h.selectTopics(r.Context(), p)
+	s.snapshot, s.began = c, time.Now()
+	if id, err := wire.ParseJobID(s.text); f == nil && err == nil {
+		s.findID(topics, id)
+	} else if f == nil {
+		f = s.walk(r.Context(), topics, first, from)
+	}
+	if f != nil {
+		f.reply(w)
+		return
+	}
+	reply(w, http.StatusOK, s.body)
+}
+
+// findID adds the job as each shared group of its topic has it.
+func (s *jobFinder) findID(topics []*api.TopicOverview, id wire.JobID) {
+	for _, t := range topics {
+		if !jobid.IsOfTopic(s.snapshot.jobTags[t.Topic], id) {
+			continue
+		}
+		for _, g := range t.Items {
+			if g.Kind != api.KindPartitioned && len(s.body.Items) < foundJobsMax {
+				s.body.Items = append(s.body.Items, api.FoundJob{Topic: t.Topic, Group: g.Group, Job: s.text})
+			}
+		}
+	}
+}
+
+// walk searches the queues from first on, and that one from some sequences on.
+func (s *jobFinder) walk(ctx context.Context, topics []*api.TopicOverview, first string, from []uint64) *failure {
+	searched := 0
+	for _, t := range topics {
+		if t.Kind != api.KindQueue || t.Topic < first || t.Published == 0 && !s.whole {
+			continue
+		}
+		if searched++; searched > 1 && (time.Since(s.began) >= findTime || len(s.body.Items) >= foundJobsMax) {
+			s.body.Next = t.Topic
+			return nil
+		}
+		var f *failure
+		if t.Topic != first || len(from) == 0 {
+			from = slices.Repeat([]uint64{1}, t.Partitions)
+			f = s.findName(ctx, t)
+		}
+		if (f == nil || f.isGone()) && isMessageID(s.text) {
+			f = s.findMessageID(ctx, t, from)
+		}
+		if f != nil && !f.isGone() {
+			return f
+		}
+	}
+	return nil
+}
+
+func (s *jobFinder) findName(ctx context.Context, t *api.TopicOverview) *failure {
+	if !s.snapshot.hasNames[t.Topic] || wire.CheckJobName(s.text) != nil {
+		return nil
+	}
+	a, f := s.query(ctx, inspect.Query{Kind: inspect.QueryJob, Topic: t.Topic, Jobs: &inspect.JobQuery{Name: s.text}}, queryTimeout)
+	for i := range a.Jobs {
+		s.body.Items = append(s.body.Items, api.FoundJob{Topic: t.Topic, Job: a.Jobs[i].ID.String()})
+	}
+	return f
+}
+
+func (s *jobFinder) findMessageID(ctx context.Context, t *api.TopicOverview, from []uint64) *failure {
+	want, spent := strings.ToLower(s.text), effort{began: time.Now()}
+	for !spent.spent() {
+		a, f := s.query(ctx, inspect.Query{Kind: inspect.QueryTail, Topic: t.Topic, From: from, Max: scanPage}, queryTimeout)
+		if f != nil || len(a.Records) == 0 {
+			return f
+		}
+		for i, r := range a.Records {
+			header := func(name string) string { return string(wire.Headers(r.Headers).Get(name)) }
+			if sqsid.Of(t.Topic, a.Partitions[i], uint64(r.Sequence), uint64(r.ProducerID), header) == want {
+				id := a.Salts.ID(s.snapshot.jobTags[t.Topic], op.PartitionID(a.Partitions[i]), r.Sequence)
+				s.body.Items = append(s.body.Items, api.FoundJob{Topic: t.Topic, Job: id.String()})
+				return nil
+			}
+		}
+		spent.records += len(a.Records)
+		spent.bytes += a.Bytes
+		from = a.Next
+	}
+	if s.whole {
+		s.body.Next = t.Topic + "\n" + strings.ReplaceAll(strings.Trim(fmt.Sprint(from), "[]"), " ", ",")
+	} else {
+		s.body.Unfinished = append(s.body.Unfinished, t.Topic)
+	}
+	return nil
+}

@@ -1,0 +1,351 @@
+package admin
+
+import (
+	"cmp"
+	"context"
+	"net/http"
+	"slices"
+
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/internal/errorline"
+	"github.com/mortarmq/mortarmq/node/format"
+	"github.com/mortarmq/mortarmq/node/inspect"
+	"github.com/mortarmq/mortarmq/node/internal/history"
+	"github.com/mortarmq/mortarmq/node/internal/joberror"
+	"github.com/mortarmq/mortarmq/node/internal/question"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/wire"
+	"github.com/mortarmq/mortarmq/wire/api"
+)
+
+// A history is read backward in windows, each of which is read forward. They
+// grow from windowMin events to windowMax, or to windowBytes.
+const (
+	windowMin   = 256
+	windowMax   = 32 << 10
+	windowBytes = 4 << 20
+	// gapsMax bounds the gaps of an answer. The last one takes in all others.
+	gapsMax = 10
+)
+
+// historyReader is what the readers of all histories share. They take turns
+// page by page, so many searches cost the node no more than one.
+type historyReader struct {
+	lock budget // of one
+	page question.HistoryPage
+}
+
+// queueHistory is the history of a queue, as one request reads it.
+type queueHistory struct {
+	question.HistoryPlace
+	handler      *handler
+	queue, group string
+	window       op.Sequence
+	gaps         []api.Period // the damage that was met
+}
+
+func slowHistory() *failure {
+	return newFailure(wire.CodeBackpressure, "the history is still being read from disk: try again")
+}
+
+// openHistory finds a time in a queue's history, or with 0 its end.
+func (h *handler) openHistory(ctx context.Context, queue, group string, until uint64) (*queueHistory, *failure) {
+	place, f := askGroup(ctx, h, queue, group, &question.SeekHistory{Until: until})
+	if f == nil && !place.IsFound {
+		f = slowHistory()
+	}
+	return &queueHistory{HistoryPlace: place, handler: h, queue: queue, group: group, window: windowMin}, f
+}
+
+func (q *queueHistory) coverage() api.Coverage {
+	c := api.Coverage{Queue: q.queue, Gaps: q.gaps, LacksRoom: q.LacksRoom}
+	if q.IsOn {
+		c.Since = timeOf(q.Since)
+	}
+	return c
+}
+
+// windowBefore returns where the window begins that ends before a record.
+func (q *queueHistory) windowBefore(end op.Sequence) op.Sequence {
+	return max(q.First, end-min(end, q.window))
+}
+
+// read lends visit the pages of the events from one up to, and without, end. It
+// returns the time of the first, or 0 if none can be read.
+func (q *queueHistory) read(ctx context.Context, from, end op.Sequence, visit func(*question.HistoryPage)) (first uint64, f *failure) {
+	bytes := 0
+	for from < end && f == nil {
+		f = q.readPage(ctx, from, end, func(page *question.HistoryPage) {
+			if i := slices.IndexFunc(page.Events, isSound); i >= 0 && first == 0 {
+				first = page.Events[i].Time
+			}
+			if page.From > from { // the front was removed meanwhile
+				q.First, q.Since = page.From, cmp.Or(first, q.Time)
+			}
+			from = page.From + op.Sequence(len(page.Events))
+			bytes += len(page.Bytes)
+			q.noteDamage(page.Events)
+			visit(page)
+		})
+	}
+	if bytes < windowBytes/2 {
+		q.window = min(2*q.window, windowMax)
+	} else if bytes > windowBytes {
+		q.window = max(q.window/2, windowMin)
+	}
+	return first, f
+}
+
+func (q *queueHistory) readPage(ctx context.Context, from, end op.Sequence, visit func(*question.HistoryPage)) *failure {
+	shared := q.handler.histories
+	if !shared.lock.acquire(ctx, 1) {
+		return slowHistory()
+	}
+	defer shared.lock.release(1)
+	shared.page.From, shared.page.End = from, end
+	page, f := askGroup(ctx, q.handler, q.queue, q.group, &shared.page)
+	switch {
+	case f != nil:
+		return f
+	case page.Tag != q.Tag:
+		return newFailure(wire.CodeUnknownTopic, "the topic was replaced: search again")
+	case len(page.Events) == 0 && page.From == from:
+		return slowHistory()
+	}
+	visit(page)
+	return nil
+}
+
+func isSound(e question.StoredEvent) bool { return e.End > e.Start }
+
+// noteDamage adds a gap for each stretch of events that cannot be read.
+func (q *queueHistory) noteDamage(events []question.StoredEvent) {
+	since, isInGap := q.Since, false
+	for _, e := range events {
+		if !isSound(e) {
+			isInGap = true
+			continue
+		}
+		if isInGap {
+			q.addGap(since, e.Time)
+		}
+		since, isInGap = e.Time, false
+	}
+	if isInGap {
+		q.addGap(since, max(since, q.Time))
+	}
+}
+
+func (q *queueHistory) addGap(since, until uint64) {
+	gap := api.Period{Since: timeOf(since), Until: timeOf(until)}
+	if len(q.gaps) < gapsMax {
+		q.gaps = append(q.gaps, gap)
+		return
+	}
+	last := &q.gaps[gapsMax-1]
+	last.Since, last.Until = min(last.Since, gap.Since), max(last.Until, gap.Until)
+}
+
+// pastJob is a job with what its history adds to it.
+type pastJob struct {
+	inspect.JobInfo
+	queue string
+	isCut bool            // Record lacks a part of the value, or the headers
+	runs  []history.Found // the newest first
+}
+
+// lookUp answers a QueryJob with the job's history.
+func (h *handler) lookUp(ctx context.Context, q inspect.Query) (*pastJob, *failure) {
+	q.Jobs.History = true
+	a, f := h.query(ctx, q, queryTimeout)
+	if f != nil {
+		return nil, f
+	}
+	j := &pastJob{JobInfo: a.Jobs[0], queue: q.Topic}
+	if l := j.History; l != nil {
+		j.addRuns(l)
+		j.addEnd(l.End)
+		j.addPublish(l.Job)
+	}
+	return j, nil
+}
+
+func (j *pastJob) addRuns(l *history.Lookup) {
+	if l.Running != nil {
+		j.runs = append(j.runs, history.Found{Event: *l.Running})
+	}
+	j.runs = append(j.runs, l.Found...)
+	if len(j.runs) > 0 {
+		last := &j.runs[0].Run
+		j.Attempts, j.Worker = cmp.Or(j.Attempts, last.Attempt), cmp.Or(j.Worker, string(last.Worker))
+	}
+}
+
+func (j *pastJob) addEnd(end *history.Found) {
+	if end == nil {
+		return
+	}
+	if j.State == wire.JobForgotten {
+		j.State, j.Reason, j.HasEndTime = end.End.State, end.End.Reason, true
+	}
+	j.EndedAt = clock.WallMillis(end.Time)
+	if j.State == wire.JobDead && len(j.runs) > 0 && len(runError(&j.runs[0].Run)) > 0 {
+		j.Error = runError(&j.runs[0].Run)
+	}
+}
+
+func (j *pastJob) addPublish(e *history.Found) {
+	if e == nil {
+		return
+	}
+	if name := string(e.Job.Name); !wire.IsScheduleJobName(name) {
+		j.Name = cmp.Or(j.Name, name)
+	}
+	if !j.HasRecord {
+		j.HasRecord, j.isCut = true, e.Job.IsCut
+		j.Record = format.Record{Key: e.Job.Key, Headers: e.Job.Headers, Value: e.Job.Value, Priority: e.Job.Priority}
+		if e.Job.Size > uint64(len(e.Job.Value)) {
+			j.Record.Value = withoutSplitRune(e.Job.Value)
+		}
+	}
+	j.Record.Timestamp = e.Job.Published
+}
+
+// withoutSplitRune keeps a text that was cut within a character from being
+// shown as binary.
+func withoutSplitRune(value []byte) []byte {
+	if api.IsText(value) {
+		return value
+	}
+	return cutValue(value, len(value)-1)
+}
+
+// events returns those of the job that are stored.
+func (j *pastJob) events() (all []*history.Found) {
+	l := j.History
+	if l == nil {
+		return nil
+	}
+	for i := range l.Found {
+		all = append(all, &l.Found[i])
+	}
+	return slices.DeleteFunc(append(all, l.Job, l.End), func(e *history.Found) bool { return e == nil })
+}
+
+// body returns the job without its value, its result and its runs.
+func (j *pastJob) body() api.Job {
+	b := jobBody(&j.JobInfo, true)
+	b.Queue = j.queue
+	for _, e := range j.events() {
+		b.Task = cmp.Or(b.Task, string(e.Task))
+	}
+	if len(j.runs) > 0 {
+		b.Version, b.RunMs = string(j.runs[0].Run.Version), runMillis(&j.runs[0].Event)
+	}
+	return b
+}
+
+// runMillis returns how long a run took, or 0 if that is not known.
+func runMillis(e *history.Event) int64 {
+	if e.Run.Started == 0 || e.Time < e.Run.Started {
+		return 0
+	}
+	return int64(e.Time - e.Run.Started)
+}
+
+var leaseExpired = joberror.Expired(nil)
+
+// runError returns the error of a run, also if its worker could not give one.
+func runError(r *history.Run) []byte {
+	if r.Outcome == history.Expired && len(r.Error) == 0 {
+		return leaseExpired
+	}
+	return r.Error
+}
+
+func (j *pastJob) runsBody() (runs []api.Run) {
+	next := uint64(1)
+	for _, e := range slices.Backward(j.runs) {
+		run := api.Run{
+			Attempt: e.Run.Attempt, Outcome: e.Run.Outcome.String(), Worker: string(e.Run.Worker), Version: string(e.Run.Version),
+			Error: string(runError(&e.Run)), Log: string(e.Run.Log), OmittedBefore: max(e.Run.Number, next) - next,
+		}
+		run.ErrorSummary = errorline.Summary(run.Error)
+		if e.Run.Started != 0 {
+			run.Started = timeOf(e.Run.Started)
+		}
+		if e.Run.Outcome != history.Running {
+			run.Ended = timeOf(e.Time)
+		}
+		runs = append(runs, run)
+		next = e.Run.Number + 1
+	}
+	return runs
+}
+
+// jobHistory is a route of its own, because programs that await a result poll
+// the plain lookup. That must stay cheap, and must not call a job done whose
+// result is forgotten.
+func (h *handler) jobHistory(w http.ResponseWriter, r *http.Request) {
+	p := readParams(r)
+	q := jobQuery(r, p, inspect.QueryJob)
+	q.Jobs.Result = true
+	if p.failure != nil {
+		p.failure.reply(w)
+		return
+	}
+	past, f := h.openHistory(r.Context(), q.Topic, q.Group, 0)
+	var j *pastJob
+	if f == nil {
+		j, f = h.lookUp(r.Context(), q)
+	}
+	if f != nil {
+		f.reply(w)
+		return
+	}
+	if j.HistoryDamaged {
+		past.addGap(max(past.Since, j.Record.Timestamp), cmp.Or(uint64(j.EndedAt), past.Time))
+	}
+	body := j.body()
+	body.Runs, body.ValueCut, body.Covered = j.runsBody(), j.isCut, new(past.coverage())
+	replyJob(w, &body, &j.JobInfo)
+}
+
+func (h *handler) rerunJob(w http.ResponseWriter, r *http.Request) {
+	job, f := h.rerun(r)
+	if f != nil {
+		f.reply(w)
+		return
+	}
+	reply(w, http.StatusOK, job)
+}
+
+// rerun publishes what a finished job was published with, except for its name.
+func (h *handler) rerun(r *http.Request) (*api.Job, *failure) {
+	p := readParams(r)
+	q := jobQuery(r, p, inspect.QueryJob)
+	if f := cmp.Or(checkPublisher(r), p.failure); f != nil {
+		return nil, f
+	}
+	j, f := h.lookUp(r.Context(), q)
+	switch {
+	case f != nil:
+		return nil, f
+	case !j.HasFinalEnd():
+		return nil, badRequest("the job has not ended: wait for it, or retry it")
+	case !j.HasRecord:
+		return nil, badRequest("the job's arguments are no longer stored: the setting history_ms says how long a queue keeps them")
+	case j.isCut:
+		return nil, badRequest("the history has only the first %d bytes of the job's arguments or headers: publish it again from its source", history.ContentMax)
+	}
+	m := &inspect.Publish{Key: j.Record.Key, Value: j.Record.Value, Headers: j.Record.Headers, Priority: j.Record.Priority}
+	a, f := h.query(r.Context(), inspect.Query{Kind: inspect.QueryPublish, Topic: q.Topic, Publish: m, Login: h.login(r)}, changeTimeout)
+	if f != nil {
+		return nil, f
+	}
+	id, f := askGroup(r.Context(), h, q.Topic, "", question.ID{Partition: op.PartitionID(a.Partitions[0]), Sequence: op.Sequence(a.Sequences[0])})
+	if f != nil { // its code must not invite the caller to repeat the request
+		return nil, newFailure(wire.CodeInternal, "the job was published, but its id is not known: "+f.Message)
+	}
+	return &api.Job{ID: id.String(), State: api.JobReady, Queue: q.Topic, Partition: id.Partition, Sequence: Uint64(id.Sequence)}, nil
+}

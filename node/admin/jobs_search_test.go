@@ -1,0 +1,98 @@
+//go:build linux || darwin
+
+package admin
+
+import (
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/node/internal/activity"
+	"github.com/mortarmq/mortarmq/node/internal/history"
+	"github.com/mortarmq/mortarmq/node/internal/question"
+	"github.com/mortarmq/mortarmq/wire/api"
+)
+
+// Goal: the pages of a search through all queues have each job once and the
+// newest first, and none of a queue that the caller may not read.
+func TestSearchOfAllQueues(t *testing.T) {
+	b := newBroker(t, Options{}, "")
+	h := withUsers(t, b.driver).mux()
+	queues := []string{"a.b", "a.c", "secret"}
+	for _, name := range queues {
+		if _, err := b.client.DeclareQueue(t.Context(), name, client.QueueOptions{}); err != nil {
+			t.Fatal(err)
+		}
+		askAs(h, "root", "POST /v1/topics/"+name+"/settings?history_ms=1h")
+	}
+	for i := range 30 {
+		b.publish(queues[i%3], 4)
+	}
+	for user, want := range map[string]int{"root": 120, "consume": 80, "publish": 0, "monitor": 0} {
+		var ids, times []string
+		for after := ""; ; {
+			var page api.JobSearch
+			status, body := askAs(h, user, "GET /v1/jobs/search?max=7&after="+after)
+			if err := json.Unmarshal([]byte(body), &page); err != nil || status != http.StatusOK || user != "root" && strings.Contains(body, "secret") {
+				t.Fatalf("as %s: %d %s", user, status, body)
+			}
+			for _, j := range page.Items {
+				ids = append(ids, j.ID)
+				times = slices.Insert(times, 0, j.Published)
+			}
+			if after = page.Next; after == "" {
+				break
+			}
+		}
+		if slices.Sort(ids); len(ids) != want || len(slices.Compact(ids)) != want || !slices.IsSorted(times) {
+			t.Errorf("as %s: %d jobs, want %d: %v", user, len(ids), want, times)
+		}
+	}
+}
+
+// Goal: figures are by version and by step, old minutes join to hours, and many
+// tasks make neither the memory nor the answer grow without bound.
+func TestFigures(t *testing.T) {
+	const start = 500_000 * hourMillis
+	q := &queueFigures{usedAt: time.UnixMilli(start), tallies: map[tallyKey]*tally{}}
+	q.age(0)
+	count := func(task, version string, minute, took uint64, outcome history.Outcome) {
+		end := start + minute*minuteMillis
+		q.count(&history.Event{Task: []byte(task), Time: end, Run: history.Run{Version: []byte(version), Started: end - took, Waited: 7, Outcome: outcome}})
+	}
+	count("charge", "v9", 0, 56, history.Done)
+	count("charge", "v10", 1, 1000, history.Done)
+	count("charge", "v10", 61, 2000, history.Expired)
+	count("charge", "v10", 62, 9000, history.Released)
+	want := api.TaskFigures{Done: 1, Failed: 1, WaitMeanMs: 7, RunMeanMs: 1500, RunP95Ms: 2000, RunMaxMs: 2000}
+	if s := q.body("", start, minuteMillis).Items[0]; len(s.Points) != 3 || s.Versions[0].RunMeanMs != 56 || s.Versions[1].TaskFigures != want {
+		t.Errorf("%+v", s)
+	}
+
+	for i := range uint64(300 * 100) {
+		count(fmt.Sprint("task", i%300), "", i/300, 1, history.Done)
+	}
+	if body := q.body("", start, minuteMillis); len(body.Items) != tasksMax+1 || body.Items[1].Task != activity.Other || body.StepMs != 2*minuteMillis {
+		t.Errorf("%d tasks, in steps of %d ms", len(body.Items), body.StepMs)
+	}
+
+	q.usedAt = q.usedAt.Add(48 * time.Hour)
+	q.age(start + 1)
+	if s := q.body("charge", start, hourMillis).Items[0]; len(q.tallies) != 2*(tasksMax+1) || s.TaskFigures != want {
+		t.Errorf("%d tallies; %+v", len(q.tallies), s)
+	}
+}
+
+// Goal: events that cannot be read make a gap between their neighbours.
+func TestDamageIsAGap(t *testing.T) {
+	var q queueHistory
+	q.noteDamage([]question.StoredEvent{{Time: 1, End: 1}, {Time: 2, End: 1}, {}, {}, {Time: 5, End: 1}})
+	if got := q.coverage().Gaps; !slices.Equal(got, []api.Period{{Since: timeOf(2), Until: timeOf(5)}}) {
+		t.Error(got)
+	}
+}

@@ -1,0 +1,211 @@
+package admin
+
+import (
+	"cmp"
+	"encoding/base64"
+	"encoding/json"
+	"fmt"
+	"math"
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/mortarmq/mortarmq/internal/endpoint"
+	"github.com/mortarmq/mortarmq/internal/joboption"
+	"github.com/mortarmq/mortarmq/internal/units"
+	"github.com/mortarmq/mortarmq/node/inspect"
+	"github.com/mortarmq/mortarmq/node/internal/jobfilter"
+	"github.com/mortarmq/mortarmq/wire"
+	"github.com/mortarmq/mortarmq/wire/api"
+)
+
+// jobState returns the parameter state. The first of states is JobAny.
+func (p *params) jobState(states []wire.JobState) wire.JobState {
+	state, ok := wire.ParseJobState(p.Get("state"))
+	if !ok || !slices.Contains(states, state) {
+		names := strings.Trim(fmt.Sprint(states[1:]), "[]")
+		p.fail("state must be one of %s, not %.40q", strings.ReplaceAll(names, " ", ", "), p.Get("state"))
+	}
+	return state
+}
+
+// jobFilter returns the other parameters that select jobs. nameParam is the one
+// that has their name.
+func (p *params) jobFilter(nameParam string) jobfilter.Filter {
+	f := jobfilter.Filter{
+		Task: p.Get("task"), Key: p.Get("key"), Name: p.Get(nameParam), Worker: p.Get("worker"), Version: p.Get("version"),
+		Text: jobfilter.Text(p.Get("text")), Error: jobfilter.Text(p.Get("error")), Since: p.pastTime("since"), Until: p.pastTime("until"),
+	}
+	if id := p.Get("parent"); id != "" {
+		f.Parent = p.jobIDs([]string{id})[0]
+	}
+	switch _, err := joboption.Task.Parse(f.Task); {
+	case len(f.Key) > wire.MaxKeyLen:
+		p.fail("a key has at most %d bytes", wire.MaxKeyLen)
+	case err != nil && f.Task != "":
+		p.fail("%v", err)
+	case max(len(f.Text), len(f.Error)) > jobfilter.TextBytesMax:
+		p.fail("text and error have at most %d bytes: search for a part", jobfilter.TextBytesMax)
+	case f.Until != 0 && f.Since > f.Until:
+		p.fail("since is later than until")
+	}
+	return f
+}
+
+// pastTime returns a parameter in Unix ms, or 0 if it is missing.
+func (p *params) pastTime(name string) uint64 {
+	if p.Get(name) == "" {
+		return 0
+	}
+	t, err := units.PastTime(p.Get(name), time.Now().UTC())
+	if err != nil {
+		p.fail("%s: %.200v", name, err)
+	}
+	return uint64(max(t.UnixMilli(), 1))
+}
+
+const textBadCursor = "after must be the next of an earlier answer, unchanged"
+
+func cursorText(cursor any) string {
+	text, _ := json.Marshal(cursor) // it has only numbers and strings
+	return base64.RawURLEncoding.EncodeToString(text)
+}
+
+// cursor reads what cursorText has written from the parameter after, if any.
+func (p *params) cursor(into any) {
+	text, err := base64.RawURLEncoding.DecodeString(p.Get("after"))
+	if p.Get("after") != "" && (err != nil || json.Unmarshal(text, into) != nil) {
+		p.fail(textBadCursor)
+	}
+}
+
+// jobPagesPerStep is how many pages one request changes. Each request is a line
+// in the audit log.
+const jobPagesPerStep = 16
+
+// jobsChange is one request of the cancel or retry of a selection. With a count
+// it walks through the selection twice, and the first time only counts.
+type jobsChange struct {
+	*handler
+	kind   inspect.QueryKind
+	list   inspect.Query
+	states []wire.JobState // one walk lists each
+	dryRun bool
+	count  uint64 // the most jobs that the caller has confirmed, or MaxUint64
+
+	at   changeCursor
+	body api.JobsChanged
+}
+
+// changeCursor is where a change goes on.
+type changeCursor struct {
+	Page       inspect.JobPage
+	State      uint8  // an index into states
+	Until      uint64 // of the filter, so that later jobs stay as they are
+	IsCounting bool
+	Selected   uint64 // in this walk
+}
+
+// changeJobs returns the handler that cancels or retries the next pages of a
+// selection.
+func (h *handler) changeJobs(kind inspect.QueryKind, states []wire.JobState) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		p := readParams(r)
+		c := jobsChange{handler: h, kind: kind, list: selectJobs(r, p, states)}
+		c.read(p)
+		f, began := p.failure, time.Now()
+		for pages := 0; f == nil && int(c.at.State) < len(c.states); pages++ {
+			if pages == jobPagesPerStep || pages > 0 && time.Since(began) > time.Second {
+				c.body.Next = c.next()
+				break
+			}
+			f = c.takePage(r)
+		}
+		if f == nil {
+			reply(w, http.StatusOK, c.body)
+			return
+		}
+		if c.body.Changed > 0 {
+			f.Partial = true
+			f.Message += "; some jobs were changed before that: repeat the request for the rest"
+		}
+		f.reply(w)
+	}
+}
+
+func (c *jobsChange) read(p *params) {
+	c.list.Max, c.list.Jobs.Brief = inspect.JobsMax, true
+	c.states = []wire.JobState{c.list.Jobs.State}
+	c.dryRun, c.count = p.Get("dry_run") == "true", p.number("count", math.MaxUint64, 0, math.MaxInt64)
+	// A script with an unset variable must not change all jobs.
+	isEmpty := func(name string) bool { return p.Has(name) && p.Get(name) == "" }
+	switch {
+	case !slices.ContainsFunc(endpoint.JobSelectors, p.Has), slices.ContainsFunc(endpoint.JobSelectors, isEmpty):
+		p.fail("name a job, or select jobs by a state, a key, a task, an error or another filter, none of them empty")
+	case p.Has("dry_run") && !c.dryRun && p.Get("dry_run") != "false":
+		p.fail("dry_run must be true or false")
+	case isEmpty("count"), p.Has("text") && !p.Has("count") && !c.dryRun:
+		p.fail("a change by text needs count, the number of jobs that you expect, since 4711 is also in 14711: dry_run=true counts them")
+	}
+	if c.isPlain() {
+		c.at.Page = jobPage(p)
+		return
+	}
+
+	now := uint64(time.Now().UnixMilli())
+	filter := cmp.Or(c.list.Jobs.Filter, &jobfilter.Filter{})
+	c.at = changeCursor{Until: min(cmp.Or(filter.Until, now), now), IsCounting: c.dryRun || p.Has("count")}
+	p.cursor(&c.at)
+	filter.Until, c.list.Jobs.Filter = c.at.Until, filter
+	if c.dryRun {
+		c.body.Until = timeOf(c.at.Until)
+	}
+	if c.kind == inspect.QueryRetry && !p.Has("state") && (p.Has("error") || p.Has("text")) {
+		c.states = []wire.JobState{wire.JobRetrying, wire.JobDead}
+	}
+}
+
+// isPlain reports whether the selection has only a state, a key and a task. Its
+// cursor is then one that an older leader can go on with.
+func (c *jobsChange) isPlain() bool {
+	return c.list.Jobs.Filter == nil && !c.dryRun && c.count == math.MaxUint64
+}
+
+func (c *jobsChange) next() string {
+	if c.isPlain() {
+		return jobPageText(&c.at.Page)
+	}
+	return cursorText(c.at)
+}
+
+// takePage counts or changes the jobs of the next page.
+func (c *jobsChange) takePage(r *http.Request) *failure {
+	list := c.list
+	list.Jobs = new(*list.Jobs) // the node may still hold a query that has timed out
+	list.Jobs.State, list.Jobs.From = c.states[c.at.State], c.at.Page
+	page, f := c.query(r.Context(), list, queryTimeout)
+	if f != nil {
+		return f
+	}
+	c.at.Selected += uint64(len(page.Jobs))
+	switch {
+	case c.dryRun:
+		c.body.Selected += uint64(len(page.Jobs))
+	case c.at.Selected > c.count && c.at.IsCounting:
+		return badRequest("more than %d jobs are selected, so none was changed: narrow the selection, or count it again", c.count)
+	case c.at.Selected > c.count:
+		return badRequest("the selection has grown beyond %d jobs during the change: count the rest again", c.count)
+	case !c.at.IsCounting:
+		f = c.changePage(r, c.kind, &list, page.Jobs, &c.body)
+	}
+
+	c.at.Page = page.NextJobs
+	if page.Done {
+		c.at.State, c.at.Page = c.at.State+1, inspect.JobPage{}
+	}
+	if int(c.at.State) == len(c.states) && c.at.IsCounting && !c.dryRun {
+		c.at = changeCursor{Until: c.at.Until}
+	}
+	return f
+}

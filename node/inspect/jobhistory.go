@@ -1,0 +1,123 @@
+package inspect
+
+import (
+	"github.com/mortarmq/mortarmq/internal/joboption"
+	"github.com/mortarmq/mortarmq/node/format"
+	"github.com/mortarmq/mortarmq/node/internal/history"
+	"github.com/mortarmq/mortarmq/node/internal/jobfilter"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/node/session"
+	"github.com/mortarmq/mortarmq/wire"
+	"github.com/mortarmq/mortarmq/wire/api"
+)
+
+// readHistory returns a record of a topic's history, or false while it is being
+// read. One that cannot be read is empty.
+func (i *Inspector) readHistory(topic op.TopicID, seq op.Sequence) (format.Record, bool) {
+	rec, found := i.source.Record(topic, op.HistoryPartition, seq)
+	return rec, found != session.LookupPending
+}
+
+// historyLookup is the progress of a QueryJob through the history.
+type historyLookup struct {
+	history.Lookup
+	began history.Entry
+	bytes int // of the events that it holds
+}
+
+// findHistory adds its events to a job. It reports false if the query has to
+// wait for a read, or for the next turn.
+func (i *Inspector) findHistory(g *JobGroup, j *JobInfo, w *Wait, a *Answer) bool {
+	span, job := i.view.History(g.Topic), g.Origin(j.ID)
+	if !span.IsOn || !wire.IsDefaultGroup(g.Name) {
+		return true
+	}
+	entry := i.view.HistoryEntry(g.Topic, job.Partition, job.Sequence)
+	// The events must agree with the state in the answer.
+	if w.history == nil || w.history.began.HasEnded != entry.HasEnded || w.history.began.Trail != entry.Trail {
+		w.history = &historyLookup{Lookup: history.Lookup{Entry: entry}, began: entry}
+	}
+	l := w.history
+	for at := l.Next(span.First); at != 0; at = l.Next(span.First) {
+		rec, ok := i.readHistory(g.Topic, at)
+		if !ok {
+			return false
+		}
+		runs := len(l.Found)
+		if !l.Take(rec.Value) {
+			j.HistoryDamaged = true
+			break
+		}
+		i.view.Work().Visit(1)
+		if len(l.Found) > runs {
+			l.bytes += len(rec.Value)
+			i.view.Work().Copy(len(rec.Value))
+		}
+		if i.yield(w, a) {
+			return false
+		}
+	}
+
+	l.Running = i.presentRun(job, entry.Running)
+	j.History, j.historyBytes = &l.Lookup, l.bytes+2*history.ContentMax+wire.MaxJobLog
+	if j.Parent == nil && l.Job != nil {
+		j.Parent = i.formerParent(l.Job.Job.Parent)
+	}
+	return true
+}
+
+// presentRun returns a copy of a run that has not ended, with its log so far.
+func (i *Inspector) presentRun(job op.Origin, run *history.Event) *history.Event {
+	if run == nil {
+		return nil
+	}
+	d, _ := i.view.Delivery(job.Group, job.Partition, job.Sequence)
+	own := history.Event{Parts: history.HasRun, Task: copyOf(run.Task), Run: run.Run}
+	own.Run.Worker, own.Run.Version = copyOf(run.Run.Worker), copyOf(run.Run.Version)
+	own.Run.Log = copyOf(i.sessions.(jobSessions).Activity().Logs.Of(d.Delivery))
+	return &own
+}
+
+// formerParent returns the parent that a history names, unless its queue is
+// gone.
+func (i *Inspector) formerParent(ref history.Ref) *api.Parent {
+	t, ok := i.view.Topic(ref.Topic)
+	if ref.Sequence == 0 || !ok || t.Serial != ref.Serial {
+		return nil
+	}
+	id := i.view.JobID(i.sessions.(jobSessions).JobTag(t.ID), t.ID, ref.Partition, ref.Sequence)
+	return &api.Parent{Queue: t.Name, Job: id.String()}
+}
+
+// summaryVisits is what the summary of an error costs.
+const summaryVisits = 32
+
+// passes reports whether a filter selects a job as it is now, with its last
+// error and worker.
+func (i *Inspector) passes(f *jobfilter.Filter, g *JobGroup, j *JobInfo) bool {
+	if f == nil {
+		return true
+	}
+	wanted, job := f.Conditions(), g.Origin(j.ID)
+	hasParent := wanted&jobfilter.ByParent == 0 || j.Parent != nil && j.Parent.Job == f.Parent.String()
+	if !hasParent || !f.HasTime(max(uint64(j.EndedAt), j.Record.Timestamp)) {
+		return false
+	}
+	wanted &^= jobfilter.ByParent
+
+	e := history.Event{Parts: history.HasJob | history.HasRun, Task: joboption.Task.In(j.Record.Headers)}
+	e.Job = history.Job{Key: j.Record.Key, Name: []byte(j.Name), Value: j.Record.Value}
+	e.Run = history.Run{Worker: []byte(j.Worker), Error: j.Error}
+	if j.State == wire.JobRunning && wire.IsDefaultGroup(g.Name) {
+		if run := i.view.HistoryEntry(g.Topic, job.Partition, job.Sequence).Running; run != nil {
+			e.Run.Worker, e.Run.Version = run.Run.Worker, run.Run.Version
+		}
+	}
+	if wanted&jobfilter.ByText != 0 {
+		i.view.Work().Copy(len(e.Job.Value) + len(j.Error))
+	}
+	if wanted&jobfilter.ByError != 0 && len(j.Error) > 0 {
+		i.view.Work().Visit(summaryVisits)
+	}
+	return f.Met(&e, wanted) == wanted
+}

@@ -1,0 +1,159 @@
+package question
+
+import (
+	"sort"
+
+	"github.com/mortarmq/mortarmq/node/internal/history"
+	"github.com/mortarmq/mortarmq/node/internal/jobid"
+	"github.com/mortarmq/mortarmq/node/machine"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// history returns what the group has of a history. Only a queue's own has one.
+func (s *State) history() history.Span {
+	if !wire.IsDefaultGroup(s.Group.Name) {
+		return history.Span{First: 1}
+	}
+	return s.View.History(s.Group.Topic)
+}
+
+// SeekHistory asks where a time lies in a queue's history.
+type SeekHistory struct {
+	Until uint64 // Unix ms, or 0 for the end
+
+	low, high op.Sequence // the first later record is one of these, or between
+	time      uint64      // of the record before low
+}
+
+// HistoryPlace is the answer to SeekHistory. Its Since is set if IsOn is.
+type HistoryPlace struct {
+	history.Span
+	IsFound    bool        // otherwise the disk was too slow
+	End        op.Sequence // the first record after Until
+	Time       uint64      // of the record before End
+	Tag        wire.JobTag
+	Partitions uint16
+}
+
+// Answer searches by halves, since timestamps never fall.
+func (q *SeekHistory) Answer(s *State) HistoryPlace {
+	at := HistoryPlace{Span: s.history(), Tag: s.Tag, Partitions: s.Group.Partitions}
+	if !s.Resumed {
+		q.low, q.high = at.First, at.Last+1
+	}
+	for q.low = max(q.low, at.First); q.low < min(q.high, at.Last+1); {
+		middle := q.low + (q.high-q.low)/2
+		if q.high > at.Last { // most questions are about the end
+			middle = at.Last
+		}
+		s.View.Work().Visit(1)
+		rec, ok := s.ReadHistory(middle)
+		switch {
+		case !ok:
+			return at
+		case q.Until != 0 && rec.Timestamp > q.Until:
+			q.high = middle
+		default:
+			q.low, q.time = middle+1, rec.Timestamp
+		}
+	}
+	if at.Since == 0 && at.First <= at.Last {
+		rec, ok := s.ReadHistory(at.First)
+		if !ok {
+			return at
+		}
+		at.Since = rec.Timestamp
+	}
+	if at.Since == 0 {
+		at.Since = uint64(s.Wall)
+	}
+	at.IsFound, at.End, at.Time = true, q.low, q.time
+	return at
+}
+
+// HistoryPage asks for the events of a queue from From up to, and without, End.
+// They are copied as they are, so that a search takes little of the node's
+// turns. It is its own answer, and its memory can be used again.
+type HistoryPage struct {
+	From, End op.Sequence // From rises if records were removed
+
+	Events []StoredEvent // as many as fit
+	Bytes  []byte
+	Tag    wire.JobTag
+	Salts  *jobid.Salts
+}
+
+// StoredEvent is a record of a HistoryPage. A damaged one has no bytes.
+type StoredEvent struct {
+	Time       uint64 // Unix ms
+	Start, End uint32 // in Bytes
+}
+
+const (
+	historyPageBytes = 1 << 20
+	// eventsPerVisit is how many events are copied in the time of one visit.
+	eventsPerVisit = 2
+)
+
+// Answer fills the page.
+func (q *HistoryPage) Answer(s *State) *HistoryPage {
+	span := s.history()
+	if !s.Resumed || q.From < span.First {
+		q.From, q.Events, q.Bytes = max(q.From, span.First), q.Events[:0], q.Bytes[:0]
+	}
+	q.Tag, q.Salts = s.Tag, s.View.Salts(s.Group.Topic)
+	for next := q.From + op.Sequence(len(q.Events)); next < min(q.End, span.Last+1) && len(q.Bytes) < historyPageBytes; next++ {
+		if next%eventsPerVisit == 0 {
+			if s.Yield() {
+				break
+			}
+			s.View.Work().Visit(1)
+		}
+		rec, ok := s.ReadHistory(next)
+		if !ok {
+			break
+		}
+		s.View.Work().Copy(len(rec.Value))
+		start := len(q.Bytes)
+		q.Bytes = append(q.Bytes, rec.Value...)
+		q.Events = append(q.Events, StoredEvent{rec.Timestamp, uint32(start), uint32(len(q.Bytes))})
+	}
+	return q
+}
+
+// LastJobs asks which sequences hold the last jobs of a state in a partition.
+// Records are read forward, so a list that begins with the newest jobs takes
+// one such range after the other.
+type LastJobs struct {
+	Partition op.PartitionID
+	State     wire.JobState
+	Before    op.Sequence // or 0 for the end
+}
+
+// JobRange is the sequences from First to Last. Last is 0 if there are none.
+type JobRange struct{ First, Last op.Sequence }
+
+// Answer returns a range with at most 512 such jobs.
+func (q LastJobs) Answer(s *State) (r JobRange) {
+	const stretches, stretch = 8, 64
+	if uint16(q.Partition) >= s.Group.Partitions {
+		return r
+	}
+	r.First = s.View.LastSeq(s.Group.Topic, q.Partition) + 1
+	if q.Before != 0 {
+		r.First = min(r.First, q.Before)
+	}
+	if q.State == wire.JobRunning {
+		q.State = wire.JobSuspended // its candidates are all started jobs, and these come by sequence
+	}
+	for range stretches {
+		last := op.Sequence(sort.Search(int(r.First-1), func(i int) bool {
+			s.View.Work().Visit(1)
+			next := s.View.NextJob(s.Group.ID, q.Partition, q.State, machine.JobPosition{Sequence: op.Sequence(i + 1)}, s.Now)
+			return next.Sequence == 0 || next.Sequence >= r.First
+		}))
+		r.First, r.Last = last+1-min(last, stretch), max(r.Last, last)
+	}
+	return r
+}
