@@ -266,6 +266,7 @@ var (
 	Spawn       = httpRow("spawn", "POST /spawn", forConsumers, "")
 	Wait        = httpRow("wait", "POST /wait", forConsumers, "")
 	Step        = httpRow("step", "POST /step", forConsumers, "")
+	Restart     = httpRow("restart", "POST /restart", forConsumers, "")
 	Events      = httpRow("events", "GET /events", forReaders, "from")
 	DeleteTopic = httpRow("delete", "DELETE", forDeleters, "")
 )

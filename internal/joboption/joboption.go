@@ -253,9 +253,9 @@ func Check(h wire.Headers) error {
 // NewerThan returns an option in h that a log of this version may not have, or
 // nil.
 func NewerThan(h wire.Headers, version uint8) *Option {
-	for _, o := range ofPub {
-		if o.Since > version && o.In(h) != nil {
-			return o
+	for tag := range h.Options {
+		if i := slices.IndexFunc(ofPub, func(o *Option) bool { return o.Tag == tag }); i >= 0 && ofPub[i].Since > version {
+			return ofPub[i]
 		}
 	}
 	return nil

@@ -22,6 +22,7 @@ const (
 	DeliveryEnded  = "delivery_ended"   // the message of the receipt still exists
 	WorkflowLimit  = "workflow_limit"   // a limit of this one job; a repeat gets the same refusal
 	WorkflowRoom   = "workflow_room"    // memory or disk is short for now
+	NameTaken      = "name_taken"       // a retry needs its name, which a living job has
 	JobEnded       = "job_ended"        // the job takes no more signals
 	ChildrenFailed = "children_failed"  // a retry needs skip_failed
 	FailureSaved   = "failure_saved"    // a retry needs from_step
@@ -65,6 +66,9 @@ var phrases = []struct {
 	{DeliveryEnded, wire.CodeUnknownDelivery, "has ended"},
 	{WorkflowLimit, wire.CodeQuotaExceeded, "a workflow has at most"},
 	{WorkflowRoom, wire.CodeQuotaExceeded, "no room for more workflow state"},
+	{WorkflowLimit, wire.CodeMutationNotPackable, "a workflow has at most"}, // the signal of a publish
+	{WorkflowRoom, wire.CodeMutationNotPackable, "no room for more workflow state"},
+	{NameTaken, wire.CodeGroupExistsMismatch, "cannot take its name back"},
 	{JobEnded, wire.CodeUnknownJob, "takes no signal"},
 	{ChildrenFailed, wire.CodeGroupExistsMismatch, "cannot be redriven"},
 	{FailureSaved, wire.CodeGroupExistsMismatch, "a failure that is saved"},

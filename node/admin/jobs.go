@@ -104,6 +104,7 @@ func jobBody(j *inspect.JobInfo, mayRead bool) api.Job {
 		Dying:     j.IsDying(), ReplacedBy: j.Replacement().String(),
 	}
 	b.Current = j.Current
+	b.Restarts, b.UntakenSignals = j.Restarts, j.UntakenSignals
 	if j.HasFinalEnd() && j.State != wire.JobDone {
 		b.Reason = j.Reason.String()
 	}
@@ -121,6 +122,7 @@ func jobBody(j *inspect.JobInfo, mayRead bool) api.Job {
 	b.Progress, b.Preview = progressJSON(j.Progress), j.Preview.String()
 	b.Workflow, b.WaitsFor, b.Parent = j.Workflow, j.WaitsFor, j.Parent
 	b.Children, b.NeedsNewerWorker = j.Children, j.NeedsNewerWorker
+	b.Hooks = j.Hooks
 	if j.LetterLive {
 		b.DeadLetter = &api.Place{Topic: j.LetterTopic, Partition: uint16(j.Letter.Partition), Sequence: Uint64(j.Letter.Sequence)}
 	}

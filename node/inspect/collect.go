@@ -276,6 +276,8 @@ func (i *Inspector) addPartition(gs *GroupStats, g *machine.GroupView, p op.Part
 	gs.Expired += c.Expired()
 	gs.Cancelled += c.Cancelled
 	gs.TooLate += c.TooLate
+	hooks, _ := i.view.WaitingHooks(g.ID, p)
+	gs.HooksWaiting += hooks
 	gs.Retries += c.Retries
 	if c.Unsettled == 0 {
 		return

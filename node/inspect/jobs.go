@@ -107,6 +107,10 @@ type JobInfo struct {
 	SuccessorID    wire.JobID // its Sequence is 0 for none
 	replacementTag wire.JobTag
 
+	Hooks          []api.Hook
+	Restarts       uint32
+	UntakenSignals int // of an ended job
+
 	// The names of steps in these come from records, so Brief leaves them out.
 	Workflow string // its id, if the job has one
 	Current  string // the last job that retries have made of it
@@ -248,7 +252,45 @@ func (i *Inspector) Job(g *JobGroup, id wire.JobID) JobInfo {
 	letters, _ := i.view.Topic(view.Letter.Topic)
 	j.LetterTopic = letters.Name
 	i.addWorkflow(g, &j)
+	j.Restarts, _ = i.view.Restarts(g.Origin(id))
+	if view.HasFinalEnd() {
+		i.addAftermath(g.Origin(id), &j)
+	}
 	return j
+}
+
+var (
+	hookEnds   = map[wire.JobState]string{wire.JobDead: "dead", wire.JobCancelled: "cancel"}
+	hookStates = [...]string{machine.HookAwaitsChildren: "children", machine.HookDue: "waiting", machine.HookStored: "stored"}
+)
+
+// addAftermath adds to an ended job its hooks and its untaken signals.
+func (i *Inspector) addAftermath(job op.Origin, j *JobInfo) {
+	if j.Current == "" {
+		j.UntakenSignals = i.view.UntakenSignals(job)
+	}
+	for _, h := range i.view.HooksOf(job) {
+		hook := api.Hook{On: hookEnds[h.On], State: hookStates[h.Phase]}
+		if group, ok := i.view.Group(h.Job.Group); ok {
+			t, _ := i.view.Topic(group.Topic)
+			hooks := i.JobGroupOf(group)
+			hook.Queue, hook.Job = t.Name, hooks.JobID(h.Job).String()
+		}
+		j.Hooks = append(j.Hooks, hook)
+	}
+}
+
+// readArguments gives a restarted job its present value, if that can be read.
+func (i *Inspector) readArguments(g *JobGroup, j *JobInfo) (isPending bool) {
+	_, seq := i.view.Restarts(g.Origin(j.ID))
+	if seq == 0 {
+		return false
+	}
+	rec, found := i.source.Record(g.Topic, op.StepsPartition, seq)
+	if found == session.LookupHit {
+		j.Record.Value = rec.Value
+	}
+	return found == session.LookupPending
 }
 
 // addWorkflow adds to a job its workflow and its parent.
@@ -342,6 +384,9 @@ func (i *Inspector) readJob(g *JobGroup, j *JobInfo) session.Lookup {
 		return found
 	}
 	j.HasRecord, j.Record = true, rec
+	if i.readArguments(g, j) {
+		return session.LookupPending
+	}
 	if j.Letter.Sequence == 0 {
 		return found
 	}
@@ -368,7 +413,7 @@ func (i *Inspector) addJob(q *Query, j *JobInfo, a *Answer) bool {
 		rec.Value, rec.Headers = nil, joboption.Only(rec.Headers)
 	}
 	size := len(j.Error) + len(j.Name) + len(j.Result) + len(j.Progress) + contentSize(rec)
-	if j.WaitsFor != nil || j.Parent != nil {
+	if j.WaitsFor != nil || j.Parent != nil || j.Hooks != nil {
 		size += jobSize
 	}
 	// The largest record leaves an answer no room for the longest error.

@@ -123,7 +123,12 @@ func (i *Inspector) isListed(q *Query, t *machine.TopicView) bool {
 func (i *Inspector) queueInfo(t machine.TopicView) TopicInfo {
 	info := TopicInfo{ID: uint16(t.ID), Name: t.Name, Partitions: t.Partitions, CreatedEpoch: uint32(t.CreatedEpoch), DeadLetterTopic: t.DeadLetterTopic}
 	i.view.Work().Visit(int(t.Partitions))
+	queue, isQueue := i.view.DefaultGroup(t.Name)
 	for p := range op.PartitionID(t.Partitions) {
+		if isQueue {
+			hooks, _ := i.view.WaitingHooks(queue.ID, p)
+			info.HooksWaiting += hooks
+		}
 		if v, _ := i.view.Partition(t.ID.Twin(), p); !t.IsTwin {
 			info.DeadLetters += uint64(v.LastSeq) - v.Purged - v.Redriven
 		}

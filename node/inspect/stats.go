@@ -109,23 +109,24 @@ type PartitionStats struct {
 
 // GroupStats is a group, summed up over its partitions.
 type GroupStats struct {
-	Name        string
-	Topic       string
-	State       string
-	Members     int
-	Start       int64
-	Lag         uint64 // unsettled
-	Delayed     uint64 // of Lag, not due yet
-	InFlight    uint64 // with a consumer, under a lease
-	Dead        uint64 // waiting for their dead letter
-	Delivered   uint64
-	Dropped     uint64
-	DLQ         uint64
-	Quarantined uint64
-	Expired     uint64
-	Cancelled   uint64
-	TooLate     uint64
-	Retries     uint64
+	Name         string
+	Topic        string
+	State        string
+	Members      int
+	Start        int64
+	Lag          uint64 // unsettled
+	Delayed      uint64 // of Lag, not due yet
+	InFlight     uint64 // with a consumer, under a lease
+	Dead         uint64 // waiting for their dead letter
+	Delivered    uint64
+	Dropped      uint64
+	DLQ          uint64
+	Quarantined  uint64
+	Expired      uint64
+	Cancelled    uint64
+	TooLate      uint64
+	HooksWaiting int
+	Retries      uint64
 	// OldestMillis is the age of the oldest unsettled message. HasOldest is
 	// false when there is none, or when it cannot be read.
 	OldestMillis uint64

@@ -33,6 +33,8 @@ type TopicInfo struct {
 	Paused   bool
 	HeldBy   Hold   // as GroupInfo.Held
 	Runnable uint64 // as in GroupInfo
+
+	HooksWaiting int // only in answers about queues
 }
 
 // Held describes the messages that a partition stores.

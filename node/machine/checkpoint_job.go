@@ -397,7 +397,7 @@ func (m *Machine) checkNamesOf(g *group, p op.PartitionID, n *names) string {
 		_, behind := g.holds(p).nextFor(holdForName, seq)
 		_, started := m.View().Delivery(g.id, p, seq)
 		follows := jobs.Started.Sequence != 0 && behind == uint64(jobs.Started.Partition) && m.isPastDelay(g, jobs.Started)
-		if started || !follows && behind != behindLine {
+		if started || !follows && behind < behindCancel {
 			return fmt.Sprintf("job %d is on hold, and has started or waits for no job", seq)
 		}
 	}

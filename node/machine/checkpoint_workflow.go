@@ -22,6 +22,7 @@ func (t *workflowTable) stored() []storedTable {
 	return []storedTable{
 		&t.lanes, &t.workflows, &t.firstJobs, &t.steps, &t.sets, &t.children, &t.links, &t.values, &t.urgent, &t.dead, &t.ended,
 		&t.expiring, &t.stamps, &t.eras, &t.notes, &t.toldIDs, &t.replans, &t.salts,
+		&t.hooks.rows, &t.hooks.lastOnCancel, &t.stopping, &t.kept, &t.restarts, &t.restarting,
 	}
 }
 
@@ -243,6 +244,9 @@ func (l *loader) finishWorkflows() {
 	for key, row := range t.workflows.From(keyValue{}) {
 		t.count(&workflow{refOf(key).jobRef, row}, 1)
 	}
+	for key, h := range t.hooks.rows.From(keyValue{}) {
+		t.countHook(hookIDOf(key), h, 1)
+	}
 }
 
 // workflowCheck counts the rows that the workflows lead to.
@@ -267,7 +271,7 @@ func (m *Machine) checkWorkflows() error {
 	}
 
 	stored := rowCounts{
-		firstJobs: t.firstJobs.Len(), onAgendas: t.urgent.Len() + t.dead.Len() + t.ended.Len() + t.expiring.Len(),
+		firstJobs: t.firstJobs.Len(), onAgendas: t.urgent.Len() + t.dead.Len() + t.ended.Len() + t.expiring.Len() + t.stopping.Len() + t.kept.Len(),
 		steps: t.steps.Len(), sets: t.sets.Len(), children: t.children.Len(),
 		notes: t.notes.Len(), formerNames: t.byFormerName.Len(), toldIDs: t.toldIDs.Len(),
 	}
@@ -280,7 +284,7 @@ func (m *Machine) checkWorkflows() error {
 	if stored != c.found || memory.bytes != t.bytes || len(t.open)+t.closed.Len() != t.lanes.Len() {
 		return fmt.Errorf("machine: M33: workflows have %+v and %d bytes, the tables %+v and %d", c.found, memory.bytes, stored, t.bytes)
 	}
-	return nil
+	return c.hooks()
 }
 
 // workflow returns what is wrong with a workflow, or "".
@@ -303,6 +307,9 @@ func (c *workflowCheck) workflow(w *workflow) string {
 		}
 		c.found.onAgendas++
 	}
+	if r, _ := c.t.restarts.Get(w.id.key()); !c.keeps(w, r.arguments) {
+		return "its arguments are gone"
+	}
 
 	before := c.found
 	for key, s := range c.t.steps.From(w.id.key()) {
@@ -320,7 +327,7 @@ func (c *workflowCheck) workflow(w *workflow) string {
 		return "steps or children are missing"
 	}
 
-	if e := c.m.suspendedEntry(w); e != nil && !c.isPostponed(e) && !c.waits(w, e) {
+	if e := c.m.suspendedEntry(w); e != nil && !c.t.isRestarting(w) && !c.isPostponed(e) && !c.waits(w, e) {
 		return "it is suspended, and waits for nothing"
 	}
 	return ""

@@ -21,6 +21,10 @@ func (m *Machine) changeJobs(o *op.Op, res *Result) {
 		res.refuse(wire.CodeQuotaExceeded, textAheadMax)
 		return
 	}
+	if o.Kind == op.KindCancel && o.Jobs() > 1 && m.View().HooksAreFull() && m.mayHaveOnCancel(g, o.Partition, o.JobAt(0)) {
+		res.refuse(wire.CodeQuotaExceeded, TextHooksMax)
+		return
+	}
 	m.work.Visit(jobVisits * o.Jobs())
 	for i := range o.Jobs() {
 		seq := o.JobAt(i)
@@ -80,6 +84,7 @@ func (m *Machine) cancel(g *group, p op.PartitionID, seq op.Sequence, cause endC
 }
 
 func (m *Machine) settleCancelled(g *group, p op.PartitionID, seq op.Sequence, cause endCause) {
+	m.hookCancel(g, p, seq, cause.reason(), Letter{})
 	m.settleAnywhere(g, p, seq).dropped++
 	g.ends(p).cancelled++
 	m.endJobs(g, p, endCancelled, seq, seq, cause)

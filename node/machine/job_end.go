@@ -37,6 +37,7 @@ func (m *Machine) endDeadJob(g *group, o *op.Op, a *Append, d death) {
 		m.noteFormerName(g, JobPlace{o.Partition, o.Sequence}, d.name)
 		t, _ := m.topics.find(a.Topic)
 		g.ends(o.Partition).setLetter(o.Sequence, Letter{a.Topic, a.Partition, a.Sequence, t.serial})
+		m.hookDeath(g, o, d.cause.reason())
 	}
 }
 
@@ -70,6 +71,9 @@ func (m *Machine) endJobsByDeletion(g *group) {
 // late ack still counts. But the job gives up its name at once, so that the
 // next one need not wait for the dead letter.
 func (m *Machine) noteDying(g *group, e *ledgerEntry) {
+	if e.marks&markCancelled != 0 && m.mayHaveOnCancel(g, e.partition, e.seq) {
+		return // this op ends it as cancelled, and its hook needs the name
+	}
 	if m.keepsCauses(g) {
 		var buf nameBuffer
 		d := m.deathOf(g, e, &buf)

@@ -173,7 +173,7 @@ func (m *Machine) keepFinished(g *group) op.LogMillis {
 // isKnown reports whether the end of a run is still to be told at a delay time.
 func (m *Machine) isKnown(g *group, p op.PartitionID, kind endSet, r endRun, keep op.LogMillis, now delayTime) bool {
 	switch {
-	case now < r.at.add(keep):
+	case now < r.at.add(keep), m.hasHooks(g, p, r):
 		return true
 	case kind == endDead:
 		return m.isLive(g.ends(p).letter(r.last))

@@ -18,7 +18,7 @@ type holdReason uint8
 
 const (
 	// holdForName: another job has its name. The detail is the partition of
-	// that job, or behindLine.
+	// that job, behindLine or behindCancel.
 	holdForName holdReason = iota
 
 	holdReasons

@@ -7,6 +7,7 @@ import (
 	"iter"
 	"math"
 
+	"github.com/mortarmq/mortarmq/internal/joboption"
 	"github.com/mortarmq/mortarmq/node/internal/limits"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
@@ -234,7 +235,7 @@ func (m *Machine) resetNames(g *group, p op.PartitionID) {
 		h := g.holds(op.PartitionID(other))
 		for seq, behind := h.nextFor(holdForName, 0); seq != 0; seq, behind = h.nextFor(holdForName, seq+1) {
 			m.work.Visit(1)
-			if behind == uint64(p) || behind == behindLine {
+			if behind == uint64(p) || behind >= behindCancel {
 				var buf nameBuffer
 				m.takeTurns(g, n.nameOf(seq, &buf))
 			}
@@ -301,6 +302,9 @@ func (m *Machine) claimName(t *topic, o *op.Op, w uint32, res *Result) bool {
 			res.refuse(wire.CodeUnknownGroup, textNamesNeedQueue)
 		}
 		return scheduled
+	}
+	if joboption.IfRunning.In(o.Headers) != nil {
+		return m.claimIfRunning(t, o, w, res)
 	}
 
 	seq := m.topics.lastSeq(o.Topic, o.Partition) + 1
@@ -416,17 +420,21 @@ func (m *Machine) nameToRetry(o *op.Op, to op.TopicID, buf *nameBuffer) (name []
 		return nil, false
 	}
 	name = g.ends(o.Origin.Partition).deadName(o.Origin.Sequence, buf)
-	return name, len(name) > 0 && m.setting(g, op.SettingRetryKeepsName, op.SettingRetryKeepsName.Info().Default) != 0
+	keeps = m.setting(g, op.SettingRetryKeepsName, op.SettingRetryKeepsName.Info().Default) != 0 || joboption.IfRunning.In(o.Headers) != nil
+	return name, len(name) > 0 && keeps
 }
 
-// admitsRetried refuses a Redrive or a Move whose job has no room for its name.
+// admitsRetried refuses a Redrive or a Move whose job cannot have its name.
 func (m *Machine) admitsRetried(o *op.Op, to op.TopicID, res *Result) bool {
 	var buf nameBuffer
-	if name, keeps := m.nameToRetry(o, to, &buf); keeps && !m.names.hasRoom(name, false) {
+	switch name, keeps := m.nameToRetry(o, to, &buf); {
+	case !keeps:
+	case !m.names.hasRoom(name, false):
 		res.refuse(wire.CodeQuotaExceeded, textNamesMax)
-		return false
+	case joboption.IfRunning.In(o.Headers) != nil && m.View().NameIsTaken(o.Origin):
+		res.refuse(wire.CodeGroupExistsMismatch, TextNameTaken)
 	}
-	return true
+	return res.Code == wire.CodeOK
 }
 
 // nameRetried puts the job that a Redrive or a Move has appended at the end of
@@ -436,7 +444,7 @@ func (m *Machine) nameRetried(o *op.Op, res *Result) {
 	a := &res.Append
 	name, keeps := m.nameToRetry(o, a.Topic, &buf)
 	if !keeps {
-		res.LostName = len(name) > 0
+		res.LostName = len(name) > 0 || joboption.IfRunning.In(o.Headers) != nil
 		return
 	}
 	g := m.groups.find(o.Origin.Group)
@@ -507,7 +515,7 @@ func (m *Machine) contenders(g *group, name []byte) [2]contender {
 	if jobs.Started.Sequence != 0 {
 		return [2]contender{{jobs.Started, false}, {retried, true}}
 	}
-	return [2]contender{{jobs.Unstarted, hasEntry(retried)}, {retried, hasEntry(jobs.Unstarted)}}
+	return [2]contender{{jobs.Unstarted, hasEntry(retried) || m.awaitsHook(g, jobs.Unstarted, name)}, {retried, hasEntry(jobs.Unstarted)}}
 }
 
 // takeTurns holds and releases the jobs of a name, after one of them was

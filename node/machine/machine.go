@@ -105,12 +105,13 @@ func (m *Machine) Apply(h *op.Header, o *op.Op, res *Result) {
 	}
 	*res = Result{}
 	workflowsOf(m).affected = workflowsOf(m).affected[:0]
+	workflowsOf(m).hooks.due = workflowsOf(m).hooks.due[:0]
 	m.enter(h)
 	historyOf(m).recorder.begin(m, o)
 	switch o.Kind {
 	case op.KindPublish:
 		switch {
-		case len(o.Workflow) > 0:
+		case len(o.Workflow) > 0 && len(o.Name) == 0: // with a name it has a signal
 			m.changeWorkflow(o, res)
 		case len(o.Schedule) > 0:
 			m.changeSchedule(o, res)
@@ -171,6 +172,9 @@ func (m *Machine) Apply(h *op.Header, o *op.Op, res *Result) {
 	if res.Append.Present && res.Append.Partition != op.ResultsPartition {
 		m.saltAppended(h, &res.Append)
 		m.indexAppended(o, &res.Append)
+		if len(o.Headers) > 0 {
+			m.noteOnCancel(o, &res.Append)
+		}
 		if len(o.Name) > 0 && o.Kind == op.KindPublish || o.Origin.Sequence != 0 {
 			m.setAsideAppended(o, &res.Append)
 		}

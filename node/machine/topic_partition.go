@@ -69,6 +69,9 @@ func (m *Machine) publish(o *op.Op, res *Result) {
 	}
 	res.Partition = o.Partition
 	res.LeaderEpoch, res.CommitSeq = m.epoch, res.Sequence
+	if len(o.Name) > 0 && len(o.Workflow) > 0 {
+		assert(m.signalPublished(o, op.Origin{Group: m.defaultGroup(t).id, Partition: o.Partition, Sequence: res.Sequence}, res), 1)
+	}
 }
 
 // answerRepeat completes the answer that a dedup window has given.
@@ -188,4 +191,5 @@ func (m *Machine) removePartition(key partitionKey, p *partition) {
 	delete(m.topics.gaps, key)
 	delete(m.topics.redriven, key)
 	delete(m.topics.purgedAhead, key)
+	workflowsOf(m).hooks.lastOnCancel.Delete(partitionRow(key))
 }

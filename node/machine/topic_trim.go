@@ -93,6 +93,7 @@ func (m *Machine) trim(o *op.Op, res *Result) {
 	if o.Partition == op.StepsPartition {
 		m.holdValues(o)
 	}
+	m.holdPins(o)
 	held := m.trimHeld
 	m.trimHeld = 0
 	if o.Cause == op.CauseGap {
@@ -158,6 +159,9 @@ func (m *Machine) drop(o *op.Op, res *Result) {
 			res.Count++
 		}
 		m.endJobs(g, o.Partition, endCancelled, floor+1, last, causeOfDrop(o))
+	}
+	if o.Cause == op.CauseSelected {
+		m.purgeHooks(g, o.Partition, to)
 	}
 	c.dropped += res.Count
 	res.Sequence = min(to, m.ledger.floor(c))

@@ -48,6 +48,7 @@ func (v View) workflow(job op.Origin) (workflow, bool) {
 func (v View) Workflow(job op.Origin) (WorkflowView, bool) {
 	w, ok := v.workflow(job)
 	view := WorkflowView{ID: w.id.seq, Current: w.current, State: w.state, Steps: int(w.steps), WaitsFor: -1, Depth: int(w.depth), User: w.user}
+	view.State = min(view.State, WorkflowEnded) // the later ones only keep its rows
 	if ok && v.m.suspendedEntry(&w) != nil {
 		view.WaitsFor = int(w.waitsFor)
 	}
@@ -263,6 +264,7 @@ const (
 	EffectWoken     Effect = iota // it was suspended, and is due
 	EffectCancelled               // it has expired, or ended with a cancelled workflow
 	EffectMarked                  // it is cancelled likewise, but still runs
+	EffectReleased                // a hook for which it may have waited has ended
 )
 
 func (m *Machine) noteAffected(job jobRef, effect Effect) {
@@ -276,10 +278,10 @@ func (v View) Affected() []AffectedJob { return workflowsOf(v.m).affected }
 // work.
 func (v View) NextWorkflowSweep() (op.LogMillis, bool) {
 	t := workflowsOf(v.m)
-	if t.urgent.Len()+t.closed.Len()+t.replans.Len() > 0 {
+	if t.urgent.Len()+t.closed.Len()+t.replans.Len()+t.restarting.Len() > 0 {
 		return 0, true
 	}
-	due := min(firstDue(&t.dead), firstDue(&t.ended), firstDue(&t.expiring))
+	due := min(firstDue(&t.dead), firstDue(&t.ended), firstDue(&t.expiring), firstDue(&t.stopping))
 	return v.m.logTimeOfRetry(due), due != never
 }
 
@@ -313,7 +315,7 @@ func (v View) Workflows() WorkflowCounts {
 	t := workflowsOf(v.m)
 	ended := t.ended.Len() + t.urgent.Len()
 	return WorkflowCounts{
-		Living: t.workflows.Len() - t.dead.Len() - ended, Dead: t.dead.Len(), Ended: ended,
+		Living: t.workflows.Len() - t.dead.Len() - ended - t.stopping.Len() - t.kept.Len(), Dead: t.dead.Len(), Ended: ended,
 		Steps: t.steps.Len(), Children: t.children.Len(), Suspended: v.m.shared.tally.suspended,
 		Bytes: t.bytes[0], EndedBytes: t.bytes[1],
 	}

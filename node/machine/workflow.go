@@ -50,6 +50,12 @@ type workflowTable struct {
 	notes   table[workflowNote] // by the first job
 	toldIDs table[toldID]       // by childRef
 
+	hooks      hookTable
+	stopping   table[progress]   // an agenda
+	kept       table[progress]   // likewise, but no sweep comes to it
+	restarts   table[restartRow] // by the first job
+	restarting table[progress]   // likewise: those that still have children from before
+
 	// The rest is derived from the tables.
 
 	open     map[uint64]laneID // by endsKey
@@ -125,6 +131,8 @@ const (
 	WorkflowCancelling                      // sweeps are cancelling its children
 	WorkflowEnded                           // it is kept for keep_finished_ms
 	workflowFreeing
+	workflowStopping // after WorkflowCancelling: a hook waits for its running children
+	workflowKept     // after WorkflowEnded: a hook may still read its steps
 )
 
 // workflowRow is what is stored of a workflow.
@@ -288,6 +296,10 @@ func (t *workflowTable) remove(w *workflow) {
 	t.leaveAgenda(w)
 	t.count(w, -1)
 	t.notes.Delete(w.id.key())
+	if r, ok := t.restarts.Get(w.id.key()); ok {
+		t.releaseValue(w.id.lane, r.arguments)
+		t.restarts.Delete(w.id.key())
+	}
 	t.firstJobs.Delete(w.job().key())
 	t.workflows.Delete(w.id.key())
 }
@@ -317,6 +329,10 @@ func (t *workflowTable) agenda(state WorkflowState) *table[progress] {
 		return &t.dead
 	case WorkflowEnded:
 		return &t.ended
+	case workflowStopping:
+		return &t.stopping
+	case workflowKept:
+		return &t.kept
 	}
 	return &t.urgent
 }
@@ -356,15 +372,15 @@ func (m *Machine) setWorkflowState(w *workflow, state WorkflowState) {
 	t.put(w)
 }
 
-// nextInWorkflow returns the first job from a sequence on that is a workflow or
-// a child, or 0. An op that ends a range of jobs must stop there.
+// nextInWorkflow returns the first job from a sequence on that is a workflow, a
+// child or a hook, or 0. An op that ends a range of jobs must stop there.
 func (m *Machine) nextInWorkflow(g *group, p op.PartitionID, from op.Sequence) op.Sequence {
 	t := workflowsOf(m)
 	job := jobRef{t.laneOf(g, p), from}
 	if job.lane == 0 {
 		return 0
 	}
-	return lowest(t.nextChild(job), lowest(t.workflows.nextJob(job), t.firstJobs.nextJob(job)))
+	return lowest(lowest(t.nextChild(job), t.hooks.nextJob(job)), lowest(t.workflows.nextJob(job), t.firstJobs.nextJob(job)))
 }
 
 // endInWorkflow follows the end of a job that may be a workflow or a child.
@@ -377,6 +393,7 @@ func (m *Machine) endInWorkflow(job jobRef, kind endSet, reason wire.JobReason) 
 		state = wire.JobDead
 	}
 	m.work.Visit(1)
+	m.endHookJob(job, state)
 	if as, ok := workflowsOf(m).childOf(job); ok {
 		m.endChild(as, state, reason)
 	}
@@ -387,6 +404,7 @@ func (m *Machine) endInWorkflow(job jobRef, kind endSet, reason wire.JobReason) 
 
 // endWorkflow follows the end of a workflow's job.
 func (m *Machine) endWorkflow(w *workflow, how wire.JobState) {
+	workflowsOf(m).restarting.Delete(w.id.key())
 	cancelled := how == wire.JobCancelled || workflowsOf(m).hasFlag(w, flagInCancelledTree)
 	switch {
 	case how == wire.JobDead:
@@ -454,6 +472,13 @@ func (m *Machine) sweepRow(early bool) bool {
 		}
 	case t.closed.Len() > 0:
 		m.sweepLane(laneID(t.closed.First().Key))
+	case t.restarting.Len() > 0:
+		r, _ := t.restarting.Ceiling(keyValue{})
+		w, _ := t.find(refOf(r.Key).jobRef)
+		m.continueRestart(&w)
+	case firstDue(&t.stopping) <= m.retryTime():
+		w, at := t.firstOn(&t.stopping)
+		m.watchNextChild(&w, at)
 	case firstDue(&t.expiring) <= m.retryTime():
 		m.expireNextChild()
 	case firstDue(&t.dead) <= m.retryTime():
@@ -468,7 +493,9 @@ func (m *Machine) sweepRow(early bool) bool {
 		m.replanNext()
 	case firstDue(&t.ended) <= m.retryTime() || early && t.ended.Len() > 0:
 		w, _ := t.firstOn(&t.ended)
-		if !early && t.isNeededForCancel(&w) {
+		if t.hooks.byWorkflow[w.id] > 0 {
+			m.setWorkflowState(&w, workflowKept)
+		} else if !early && t.isNeededForCancel(&w) {
 			m.setWorkflowState(&w, WorkflowEnded)
 		} else {
 			m.setWorkflowState(&w, workflowFreeing)
@@ -497,6 +524,9 @@ func (t *workflowTable) firstOn(agenda *table[progress]) (workflow, progress) {
 // sweepLane ends one child or workflow of a closed lane, or removes the lane.
 func (m *Machine) sweepLane(id laneID) {
 	t := workflowsOf(m)
+	if m.removeHookOfLane(id) {
+		return
+	}
 	if seq := t.nextChild(jobRef{lane: id}); seq != 0 {
 		m.loseChild(jobRef{id, seq})
 		return
@@ -524,22 +554,32 @@ func (m *Machine) sweepLane(id laneID) {
 // freeRow frees a child of a workflow, or else a step, or else the workflow.
 func (t *workflowTable) freeRow(w *workflow) {
 	if r, ok := t.children.Ceiling(w.id.key()); ok && refOf(r.Key).jobRef == w.id {
-		t.unlink(r.Value.job())
-		t.releaseValue(w.id.lane, r.Value.record)
-		t.toldIDs.Delete(r.Key)
-		t.children.Delete(r.Key)
+		t.freeChild(r.Key, r.Value)
 		return
 	}
 	if r, ok := t.steps.Ceiling(w.id.key()); ok && refOf(r.Key).jobRef == w.id {
-		set, _ := t.sets.Get(r.Key)
-		t.releaseValue(w.id.lane, set.markRecord)
-		t.releaseValue(w.id.lane, r.Value.record)
-		t.expiring.Delete(set.expiryKey(refOf(r.Key).stepRef))
-		t.sets.Delete(r.Key)
-		t.steps.Delete(r.Key)
+		t.freeStep(r.Key, r.Value)
 		return
 	}
 	t.remove(w)
+}
+
+func (t *workflowTable) freeChild(key keyValue, c child) {
+	t.unlink(c.job())
+	t.releaseValue(refOf(key).lane, c.record)
+	t.toldIDs.Delete(key)
+	t.children.Delete(key)
+}
+
+// freeStep frees a step that has no children left.
+func (t *workflowTable) freeStep(key keyValue, s step) {
+	ref := refOf(key).stepRef
+	set, _ := t.sets.Get(key)
+	t.releaseValue(ref.lane, set.markRecord)
+	t.releaseValue(ref.lane, s.record)
+	t.expiring.Delete(set.expiryKey(ref))
+	t.sets.Delete(key)
+	t.steps.Delete(key)
 }
 
 // This section tracks which records of op.StepsPartition are still needed.
@@ -584,8 +624,8 @@ func (t *workflowTable) releaseValue(id laneID, seq op.Sequence) {
 	}
 }
 
-// holdValues is holdTrim for op.StepsPartition.
-func (m *Machine) holdValues(o *op.Op) {
+// trimmedBy returns the records that a Trim would remove.
+func (m *Machine) trimmedBy(o *op.Op) op.Gaps {
 	gaps := op.Gaps("").With(op.Gap{First: 1, Last: o.Sequence})
 	if o.Cause == op.CauseGap {
 		gaps = op.Gaps("").With(o.Gap())
@@ -593,6 +633,12 @@ func (m *Machine) holdValues(o *op.Op) {
 		gaps = o.Holes()
 	}
 	m.work.Visit(gaps.Len() / holesPerVisit)
+	return gaps
+}
+
+// holdValues is holdTrim for op.StepsPartition.
+func (m *Machine) holdValues(o *op.Op) {
+	gaps := m.trimmedBy(o)
 	for i := range gaps.Len() {
 		x := gaps.At(i)
 		if live, ok := m.View().NextLiveValues(o.Topic, x.First); ok && live.First <= x.Last {

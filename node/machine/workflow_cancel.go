@@ -45,6 +45,9 @@ func (m *Machine) cancelDeadWorkflow(g *group, p op.PartitionID, seq op.Sequence
 func (m *Machine) cancelDead(g *group, p op.PartitionID, seq op.Sequence) {
 	if kind, r, found := g.ends(p).find(seq); found && kind == endDead {
 		letter := g.ends(p).letter(seq)
+		if !g.ends(p).isCancelledDead(seq) {
+			m.hookCancel(g, p, seq, wire.JobReasonCancelled, letter)
+		}
 		m.discardLetter(letter)
 		m.changeEnds(g, p, func(e *ends) { e.remove(endDead, r) })
 		if m.cancelsWholeTrees() && m.isLive(letter) {
@@ -90,7 +93,11 @@ func (m *Machine) cancelNextChild(w *workflow, from progress) {
 	r, ok := t.children.Ceiling(childRef{stepRef{w.id, from.step}, from.index}.key())
 	as, c := refOf(r.Key), r.Value
 	if !ok || as.jobRef != w.id {
-		m.setWorkflowState(w, WorkflowEnded)
+		if t.hookAwaitsChildren(w) {
+			m.setWorkflowState(w, workflowStopping)
+		} else {
+			m.setWorkflowState(w, WorkflowEnded)
+		}
 		return
 	}
 	t.urgent.Set(w.agendaKey(), progress{as.index + 1, as.step})
@@ -104,6 +111,48 @@ func (m *Machine) cancelNextChild(w *workflow, from progress) {
 	case c.state == wire.JobDead && m.cancelDeadWorkflow(g, p, c.seq):
 		m.noteAffected(c.job(), EffectCancelled)
 	}
+}
+
+// hookAwaitsChildren reports whether the hook of a workflow, or of one above
+// it, waits until the workflow's children have stopped.
+func (t *workflowTable) hookAwaitsChildren(w *workflow) bool {
+	awaits := func(w *workflow) bool {
+		h, ok := t.hooks.rows.Get(HookID{w.job(), wire.JobCancelled}.key())
+		return ok && h.phase == HookAwaitsChildren
+	}
+	for above := range t.ancestors(w.id) {
+		if awaits(&above) {
+			return true
+		}
+	}
+	return awaits(w)
+}
+
+// watchNextChild takes such a workflow past one child that has stopped with its
+// tree. At any other it looks again in the next second.
+func (m *Machine) watchNextChild(w *workflow, from progress) {
+	t := workflowsOf(m)
+	r, ok := t.children.Ceiling(childRef{stepRef{w.id, from.step}, from.index}.key())
+	as := refOf(r.Key)
+	if !ok || as.jobRef != w.id {
+		m.setWorkflowState(w, WorkflowEnded)
+		id := HookID{w.job(), wire.JobCancelled}
+		if h, ok := t.hooks.rows.Get(id.key()); ok && h.phase == HookAwaitsChildren {
+			h.phase = HookDue
+			t.putHook(id, h)
+		}
+		return
+	}
+	// cancelMember has given each running child a row.
+	member, ok := t.find(r.Value.job())
+	if ok && (member.state == WorkflowLiving || member.state == WorkflowCancelling || member.state == workflowStopping) {
+		t.leaveAgenda(w)
+		w.sweepAt = m.sweepTime(0)
+		t.put(w)
+	} else {
+		from = progress{as.index + 1, as.step}
+	}
+	t.stopping.Set(w.agendaKey(), from)
 }
 
 // cancelMember cancels a child in any state, or the job that retries have made
@@ -121,7 +170,7 @@ func (m *Machine) cancelMember(g *group, p op.PartitionID, job jobRef) {
 	case w.state == WorkflowDead || m.endedJob(g, p, w.current, m.delayTime()).LetterLive:
 		m.cancelDead(g, p, w.current)
 		m.noteAffected(w.job(), EffectCancelled)
-	case w.state == WorkflowEnded && w.children > 0:
+	case (w.state == WorkflowEnded || w.state == workflowKept) && w.children > 0:
 		m.setWorkflowState(&w, WorkflowCancelling)
 	}
 }

@@ -19,6 +19,7 @@ const (
 	flagNeedsNewerWorker                          // a worker without wire.FlagReceiveWorkflows would misread it
 	flagStepFailed                                // a step has counted a failure of its own
 	flagGaveUp                                    // a final failure has left its handler
+	flagHook                                      // it has ended as a hook, so its tree has no hooks
 )
 
 func (t *workflowTable) hasFlag(w *workflow, flag workflowFlag) bool {

@@ -134,6 +134,10 @@ func (m *Machine) changeWorkflow(o *op.Op, res *Result) {
 		m.restoreWorkflows(&x.WorkflowChange)
 		return
 	}
+	if x.Action == op.WorkflowHook {
+		m.startHook(o, &x.WorkflowChange, res)
+		return
+	}
 	if !x.findWorkflow() {
 		return
 	}
@@ -156,6 +160,8 @@ func (m *Machine) changeWorkflow(o *op.Op, res *Result) {
 		x.skipFailed()
 	case op.WorkflowBegin:
 		x.noteStepBegan()
+	case op.WorkflowRestart, op.WorkflowRestartForSignals:
+		x.prepareRestart()
 	case op.WorkflowFail:
 		x.fail()
 	case op.WorkflowCatch:
@@ -506,7 +512,7 @@ func (x *workflowOp) signal() {
 	x.index, x.step, x.exists = x.t.firstStep(&x.w, func(s step) bool {
 		return s.kind == StepSignal && s.name == name && s.detail == x.ID && x.ID != 0
 	})
-	if x.exists {
+	if x.exists || x.cameBeforeRestart(name) {
 		x.res.Deduplicated = true
 		return
 	}

@@ -397,7 +397,11 @@ func (l *workflowLog) randomOp(t *rapid.T) {
 	g := l.queue(names[pick(3)])
 	l.children = l.queue(names[pick(2)])
 	job := op.Origin{Group: g, Sequence: op.Sequence(max(1, int(l.v.LastSeq(l.topicOf(g), 0))-pick(4)))}
-	if next := l.next(g); next.Sequence != 0 && pick(2) == 0 {
+	if next := l.next(g); l.m.groups.find(g).holds(0).has(next.Sequence) {
+		aside := op.Op{Kind: op.KindDeal, Group: g}
+		aside.AppendStep(op.Step{Action: op.ActionDefer, Sequence: next.Sequence})
+		l.must(aside)
+	} else if next.Sequence != 0 && pick(2) == 0 {
 		job = l.start(next)
 	}
 
@@ -469,19 +473,23 @@ func (l *workflowLog) randomBranch(job op.Origin, pick func(int) int) op.Op {
 func TestWorkflowsAtRandom(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
 		l := newWorkflowLogOf(rapidTB{t, rt}, rapid.SampledFrom([]uint8{op.VersionSeventh, op.VersionSixth}).Draw(rt, "version"))
+		randomOp := l.randomOp
+		if l.v.Settings().Version >= op.VersionSeventh && rapid.Bool().Draw(rt, "hooks") {
+			randomOp = l.randomHookOp
+		}
 		for range 5 {
 			for range 40 {
-				l.randomOp(rt)
+				randomOp(rt)
 			}
 			l.m.BeginCheckpoint()
 			digest, counts := l.m.Digest(), l.v.Workflows()
-			l.m = l.checkpoint(l.m.EncodeMetadata(nil), func() { l.randomOp(rt) })
+			l.m = l.checkpoint(l.m.EncodeMetadata(nil), func() { randomOp(rt) })
 			l.v = l.m.View()
 			l.want("digest", l.m.Digest(), digest)
 			l.want("counts", l.v.Workflows(), counts)
 		}
 		for g, ok := l.v.NextGroup(0); ok; g, ok = l.v.NextGroup(g.ID) {
-			l.must(op.Op{Kind: op.KindDrop, Topic: g.Topic, Group: g.ID, Sequence: 1000})
+			l.must(op.Op{Kind: op.KindDrop, Cause: op.CauseSelected, Topic: g.Topic, Group: g.ID, Sequence: 1000})
 			l.must(op.Op{Kind: op.KindPurge, Topic: g.Topic.Twin(), Sequence: 1000})
 		}
 		l.sweep(2 * testKeepMillis)

@@ -75,7 +75,8 @@ const (
 	WorkflowRestart
 	// WorkflowRestartForSignals lets an ack restart Job if signals wait.
 	WorkflowRestartForSignals
-	// WorkflowHook concerns the job that the end of Job starts.
+	// WorkflowHook makes the job of its Publish the hook for the end Index of
+	// Job. ID is the serial of its topic. Alone it says that Job has none.
 	WorkflowHook
 
 	workflowActionEnd
@@ -202,5 +203,6 @@ func (o *Op) decodeWorkflow(value []byte) bool {
 	if c.Action == WorkflowSpawn {
 		return c.Valid() && o.Kind == KindPublish
 	}
-	return c.Valid() && o.Kind == KindWorkflow
+	mayPublish := c.Action == WorkflowHook || c.Action == WorkflowSignal && o.hasJobName()
+	return c.Valid() && (o.Kind == KindWorkflow || o.Kind == KindPublish && mayPublish)
 }

@@ -1,6 +1,10 @@
 package retention
 
-import "github.com/mortarmq/mortarmq/node/op"
+import (
+	"cmp"
+
+	"github.com/mortarmq/mortarmq/node/op"
+)
 
 // The values of a topic's workflows are one more partition, which is visited
 // last. It is treated as that of a queue with one group, which has settled the
@@ -23,7 +27,7 @@ func (p *Planner) beginValues() bool {
 func (p *Planner) unsettledIn(group op.GroupID, x op.Gap) op.Sequence {
 	r := &p.round
 	if !r.inValues {
-		return p.view.UnsettledIn(group, r.visit.part, x)
+		return cmp.Or(p.view.UnsettledIn(group, r.visit.part, x), p.view.PinnedIn(r.topic, r.visit.part, x))
 	}
 	if live, ok := p.view.NextLiveValues(r.topic, x.First); ok && live.First <= x.Last {
 		return max(live.First, x.First)
@@ -36,5 +40,5 @@ func (p *Planner) isSettled(group op.GroupID, seq op.Sequence) bool {
 	if p.round.inValues {
 		return p.unsettledIn(group, op.Gap{First: seq, Last: seq}) == 0
 	}
-	return p.view.Settled(group, p.round.visit.part, seq)
+	return p.view.Settled(group, p.round.visit.part, seq) && p.view.PinnedIn(p.round.topic, p.round.visit.part, op.Gap{First: seq, Last: seq}) == 0
 }

@@ -287,6 +287,9 @@ func (p *Planner) trim(t *topic) {
 		due = max(due, v.old)
 	}
 	v.floor = min(v.floor, due)
+	if pinned := p.view.PinnedIn(r.topic, v.part, op.Gap{First: 1, Last: v.floor}); pinned != 0 {
+		v.floor = pinned - 1
+	}
 	v.trimmed = true
 	// Age does not look past a message that is not due.
 	v.held = t.settled && v.group != 0 || v.old > v.floor || t.millis > 0 && v.old == due

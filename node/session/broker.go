@@ -23,6 +23,7 @@ const (
 	refRequest        // a request of a connection
 	refWorkflow       // Arg is a key of workflows.byRef
 	refSweep          // a sweep of workflows
+	refHook
 )
 
 // Lookup is the outcome of Broker.Record.

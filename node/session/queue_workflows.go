@@ -76,6 +76,7 @@ var workflowActions = [...]op.WorkflowAction{
 	wire.WorkflowFail: op.WorkflowFail, wire.WorkflowCatch: op.WorkflowCatch, wire.WorkflowGiveUp: op.WorkflowGiveUp,
 	wire.WorkflowCancel: op.WorkflowCancel, wire.WorkflowStatus: op.WorkflowStatus,
 	wire.WorkflowWaitFirst: op.WorkflowWaitFirst, wire.WorkflowSuspend: op.WorkflowSuspend,
+	wire.WorkflowRestart: op.WorkflowRestart, wire.WorkflowRestartForSignals: op.WorkflowRestartForSignals,
 }
 
 // workflowFlags has the flags that a request passes on to its op.
@@ -92,10 +93,6 @@ func (ws *workflows) execute(r request, call *wire.Call) {
 	var m wire.WorkflowRequest
 	if err := m.Decode(call.Body); err != nil {
 		r.refuseMalformed(err)
-		return
-	}
-	if int(m.Action) >= len(workflowActions) {
-		r.refuse(wire.CodeMalformedPayload, "the request of a workflow has an unknown action")
 		return
 	}
 	if !ws.admit(r, m.Receipt) || !r.hasVersion("a workflow", op.VersionSixth) {
@@ -146,6 +143,9 @@ func (ws *workflows) changeOf(r request, m *wire.WorkflowRequest) op.WorkflowCha
 			c.Flags |= flag.ofOp
 		}
 	}
+	if m.Action == wire.WorkflowRestart || m.Action == wire.WorkflowRestartForSignals {
+		c.Name, c.Index = nil, ws.signalIDMillis(op.TopicID(x.TopicID))
+	}
 	if m.Action == wire.WorkflowFail {
 		c.ID = m.Millis
 	}
@@ -157,6 +157,15 @@ func (ws *workflows) changeOf(r request, m *wire.WorkflowRequest) op.WorkflowCha
 	}
 	ws.complete(&c)
 	return c
+}
+
+// signalIDMillis returns how long the ids of signals outlast a restart. When
+// message ids run short it is 0, which makes them retry ids.
+func (ws *workflows) signalIDMillis(topic op.TopicID) uint32 {
+	if all, _ := ws.view.MessageIDs(0); all >= ws.cfg.MaxMessageIDs/2 {
+		return 0
+	}
+	return uint32(ws.topicSetting(topic, op.SettingDedupWindow))
 }
 
 func jobOf(x wire.Receipt) op.Origin {
@@ -348,7 +357,7 @@ func (ws *workflows) onCallOutcome(ref uint64, o *op.Op, res *machine.Result) {
 		call.code, call.message = wire.CodeJobCancelled, "the job is cancelled: stop working on it and give it back"
 	case c.Action == op.WorkflowSuspend:
 		call.result.Ready = ws.view.ReadySteps(c.Job, c.Value)
-	case c.Action == op.WorkflowStatus, c.Action == op.WorkflowGiveUp:
+	case c.Action == op.WorkflowStatus, c.Action == op.WorkflowGiveUp, c.Action == op.WorkflowRestartForSignals:
 	case c.Action != op.WorkflowSave || res.Deduplicated:
 		view, _ := ws.view.Step(c.Job, res.Workflow.Step)
 		if offer := res.Workflow.Offer; offer != 0 {

@@ -31,6 +31,7 @@ type Sessions struct {
 	receives    receives // SUB with RECEIVE
 	receipts    receipts // ACK and NACK with RECEIPT
 	workflows   workflows
+	hooks       hooks
 
 	sharedFirst bool   // see serve
 	round       uint64 // the last confirmed one that wakeConfirmed has seen
@@ -50,7 +51,7 @@ func New(cfg Config, m *machine.Machine, b Broker) *Sessions {
 	s.conns.users = users{current: cfg.Users, accounts: map[string]*account{}, members: &s.members}
 	s.conns.audits.proposed = map[Ref]Audit{}
 	e.quota = quota{groups: &s.groups, deliveries: &s.deliveries}
-	s.topics = topics{env: e}
+	s.topics = topics{env: e, workflows: &s.workflows}
 	s.groups = groups{env: e, topics: &s.topics, deliveries: &s.deliveries, deadLetters: &s.deadLetters}
 	s.members = members{env: e, topics: &s.topics, groups: &s.groups, deliveries: &s.deliveries, deadLetters: &s.deadLetters}
 	s.deliveries = deliveries{env: e, groups: &s.groups, deadLetters: &s.deadLetters}
@@ -60,6 +61,7 @@ func New(cfg Config, m *machine.Machine, b Broker) *Sessions {
 	s.receives = receives{env: e, shared: s.shared}
 	s.receipts = receipts{env: e, shared: s.shared, conns: &s.conns, deadLetters: &s.deadLetters, workflows: &s.workflows}
 	s.workflows = workflows{receipts: &s.receipts, topics: &s.topics, byRef: map[uint64]*workflowCall{}, perConn: map[net.ConnID]int{}}
+	s.hooks.workflows = &s.workflows
 	s.leader.refusal = notLeading
 	s.beginEpoch(0)
 	if s.cfg.Quorum {
@@ -150,6 +152,7 @@ func (s *Sessions) beginEpoch(epoch op.Epoch) {
 	s.topics.idsProposed = 0
 	s.delays = delays{}
 	s.deadLetters.reset()
+	s.hooks.reset()
 	s.deliveries.reset()
 	s.members.reset()
 	s.groups.reset()
@@ -172,6 +175,7 @@ func (s *Sessions) ReadOnlyText() string { return s.readOnlyText() }
 func (s *Sessions) OnRecords(now clock.Reading, t op.TopicID, part op.PartitionID) {
 	s.begin(now)
 	s.deadLetters.reading = false
+	s.hooks.waitsTo = s.now
 	s.topics.wake(t, part, partitionEvent{read: true})
 	s.shared.OnRecords(t)
 	if part == op.StepsPartition {
@@ -228,7 +232,7 @@ func (s *Sessions) NextDeadline() clock.Instant {
 	if s.hasWork() {
 		return s.now
 	}
-	at := min(s.conns.pool.NextDeadline(), s.workflows.deadline())
+	at := min(s.conns.pool.NextDeadline(), s.workflows.deadline(), s.hooks.nextRun())
 	if s.leader.leading {
 		at = min(at, s.leaseClock.nextTurn(s.nextLeaseDeadline()), s.groups.assignAt, s.groups.grace.endsAt, s.nextTick(), s.retryAt, s.shared.Deadline())
 		if s.now < s.deliveries.pausedUntil {
@@ -268,6 +272,7 @@ func (s *Sessions) EndTurn(now clock.Reading, out []net.Request) []net.Request {
 		s.topics.forgetProducers()
 		s.topics.shrinkWindows()
 		s.workflows.sweepIfDue()
+		s.hooks.run()
 		s.work.Step(work.Changeover, "change of owners")
 		s.deliveries.continueReassignment()
 	}

@@ -17,6 +17,7 @@ import (
 // that read it.
 type topics struct {
 	*env
+	workflows   *workflows
 	list        []topic // by topic id
 	forgetting  int     // producers that ops in the log's queue forget, or shrink
 	wakes       wakes

@@ -160,7 +160,7 @@ func (ts *topics) admit(r request, m *wire.Pub) bool {
 	if m.Priority != wire.PriorityNormal && !r.hasVersion("a priority", op.VersionFifth) {
 		return false
 	}
-	if len(m.Headers) > 0 && !ts.admitsOptions(r, m.Headers) {
+	if len(m.Headers) > 0 && !ts.admitsOptions(r, m) {
 		return false
 	}
 	if len(m.Name) > 0 && !ts.admitsName(r, m) {
@@ -220,14 +220,63 @@ func (ts *topics) admitsProducer(r request, m *wire.Pub) bool {
 
 // admitsOptions reports whether a PUB may have the options among its headers,
 // or else refuses it.
-func (ts *topics) admitsOptions(r request, h wire.Headers) bool {
+func (ts *topics) admitsOptions(r request, m *wire.Pub) bool {
+	h := m.Headers
 	// The connection stays open, because the client may only be newer.
 	if err := joboption.Check(h); err != nil {
 		r.refuse(wire.CodeMutationNotPackable, err.Error())
 		return false
 	}
-	o := joboption.NewerThan(h, ts.view.Settings().Version)
-	return o == nil || r.hasVersion("the option "+o.Name, o.Since)
+	if o := joboption.NewerThan(h, ts.view.Settings().Version); o != nil {
+		return r.hasVersion("the option "+o.Name, o.Since)
+	}
+	if joboption.NewerThan(h, op.VersionSixth) == nil {
+		return true
+	}
+	var login *access.Login
+	if r.c.user != nil {
+		login = r.c.user.Login
+	}
+	if code, why := ts.admitHooks(login, op.TopicID(m.TopicID), h, len(m.Value)); code != wire.CodeOK {
+		r.refuse(code, why)
+		return false
+	}
+	return admitsIdentity(r, m)
+}
+
+// admitsIdentity is admitsOptions for if_running and a signal.
+func admitsIdentity(r request, m *wire.Pub) bool {
+	const (
+		textNoCancel = "if_running=cancel cancels a job, and this user lacks the right operate on this topic: ask the operator"
+		textNoSignal = "the publish has a signal, and this user lacks the right signal on this topic: ask the operator"
+	)
+	identity, err := joboption.IdentityOf(m)
+	switch topic := op.TopicID(m.TopicID); {
+	case err != nil:
+		r.refuse(wire.CodeMutationNotPackable, err.Error())
+		return false
+	case identity.IfRunning == joboption.Cancel:
+		return r.permit(access.Operate, topic, textNoCancel)
+	default:
+		return identity.Signal == "" || r.permit(access.Signal|access.Operate, topic, textNoSignal)
+	}
+}
+
+// addSignal moves the signal of a PUB, if it has one, out of its op's job.
+func (ts *topics) addSignal(o *op.Op, r request, m *wire.Pub) {
+	identity, _ := joboption.IdentityOf(m)
+	if identity.Signal == "" {
+		return
+	}
+	c := op.WorkflowChange{Action: op.WorkflowSignal, Name: []byte(identity.Signal), Value: identity.SignalValue, User: r.c.shareID(), Timestamp: o.Timestamp}
+	// Apply finds the job again. Here it only decides which quota holds.
+	t, _ := ts.view.Topic(o.Topic)
+	if queue, ok := ts.view.DefaultGroup(t.Name); ok {
+		c.Job, _ = ts.view.LivingJob(queue.ID, m.Name)
+	}
+	ts.workflows.complete(&c)
+	o.Workflow = c.Append(nil)
+	o.Headers, o.Value = joboption.WithoutSignal(o.Headers), o.Value[:len(o.Value)-len(c.Value)]
 }
 
 // stampDue adds its due time to the headers of a delayed PUB that expires. If
@@ -338,6 +387,9 @@ func (ts *topics) preparePublish(r request, m *wire.Pub, part op.PartitionID) *o
 	if len(m.ID) > 0 {
 		ts.addID(o, r, m)
 	}
+	if len(m.Name) > 0 {
+		ts.addSignal(o, r, m)
+	}
 	o.Unindexed = ts.indexIsFull() && ts.view.Settings().Version >= op.VersionFifth
 	return o
 }
@@ -358,7 +410,7 @@ func (ts *topics) proposePublish(r request, ref Ref, bytes uint32) bool {
 	// The op counts against the limits from now on. The applied state would
 	// show it too late for the PUBs behind it.
 	r.c.conns.pool.OnProposed(len(o.Value))
-	if !r.c.consumes() && len(o.Workflow) == 0 { // else its acks and renewals would wait too
+	if !r.c.consumes() && ref.Kind != refWorkflow { // else its acks and renewals would wait too
 		r.c.HoldIfWindowFull()
 	}
 	if u := r.c.user; u != nil {
@@ -402,6 +454,10 @@ func (ts *topics) lacksRoomForName(m *wire.Pub) bool {
 	}
 	t, _ := ts.view.Topic(op.TopicID(m.TopicID))
 	queue, isQueue := ts.view.DefaultGroup(t.Name)
+	if isQueue && string(joboption.IfRunning.In(m.Headers)) == joboption.Join {
+		_, lives := ts.view.LivingJob(queue.ID, m.Name)
+		return !lives
+	}
 	return isQueue && ts.view.JobsNamed(queue.ID, string(m.Name)).Unstarted.Sequence == 0
 }
 

@@ -92,6 +92,8 @@ type Queue struct {
 	// DeadLetters counts the live dead letters in the .dlq topic.
 	DeadLetters uint64 `json:"dead_letters"`
 	Backlog
+	// HooksWaiting counts the hooks of its ended jobs that are not stored yet.
+	HooksWaiting int `json:"hooks_waiting,omitempty"`
 	// Receives is how many receives wait for a message.
 	Receives int `json:"receives"`
 	// Paused says that the default group starts no job.

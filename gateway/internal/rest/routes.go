@@ -57,6 +57,7 @@ var handlers = map[*endpoint.Endpoint]handler{
 	endpoint.Wait:        {serve: request.wait, body: reflect.TypeFor[waitBody](), answer: reflect.TypeFor[workflow.Outcome]()},
 	endpoint.Step:        {serve: request.step, body: reflect.TypeFor[stepBody](), answer: reflect.TypeFor[workflow.Outcome]()},
 	endpoint.JobStatus:   {serve: request.jobStatus},
+	endpoint.Restart:     {serve: request.restart, body: reflect.TypeFor[restartBody](), answer: reflect.TypeFor[workflow.Outcome]()},
 	endpoint.Steps:       {serve: request.forwardPage},
 	endpoint.Children:    {serve: request.forwardPage},
 	endpoint.Signal:      {serve: request.signal},

@@ -227,6 +227,10 @@ func (c *change) onApplied(o *op.Op, res *machine.Result) {
 	if o.Kind == op.KindConfigure && c.onConfigured(o, res.Code, res.Created == machine.CreatedNew) {
 		return
 	}
+	if res.Message == machine.TextNameTaken { // it must not stop the redrive of the others
+		c.walk.skipped++
+		return
+	}
 	if o.Kind == op.KindMove && res.Code == wire.CodeUnknownDelivery { // a worker was faster
 		c.walk.skipped++
 		return

@@ -5,6 +5,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/internal/container"
+	"github.com/mortarmq/mortarmq/internal/joboption"
 	"github.com/mortarmq/mortarmq/internal/shellword"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/inspect"
@@ -26,6 +27,7 @@ type jobChange struct {
 	group     inspect.JobGroup // its Tag is 0 in other changes
 	next      int              // the ids below it are proposed
 	changed   uint64
+	isSingle  bool // the query names one job, and no state
 	lostNames bool // also in a redrive
 	refused   uint64
 	refusal   string    // of the first of them
@@ -50,6 +52,7 @@ func (c *change) continueJobs(q *waitingQuery) {
 		return
 	}
 	c.jobs.group = g
+	c.jobs.isSingle = len(q.Jobs.IDs) == 1 && q.Jobs.State == wire.JobAny
 
 	for ids := q.Jobs.IDs; c.jobs.next < len(ids); {
 		if c.work.Full(work.Queries) {
@@ -86,13 +89,39 @@ func (c *change) changeNext(q *waitingQuery) bool {
 		return true
 	case q.Kind == inspect.QueryCancel:
 		c.cancelDead(q, *root, &j)
-	case !c.retryDead(q, c.jobs.group.JobID(*root), &j):
+	case !c.retryIfNameIsFree(q, *root, &j):
 		return false
 	case c.jobs.next == 0:
 		c.jobs.retried = *root
 	}
 	c.jobs.next++
 	return true
+}
+
+// retryIfNameIsFree is retryDead, unless the job needs a name that another one
+// has. Apply checks that too, but only after the job's children were retried.
+func (c *change) retryIfNameIsFree(q *waitingQuery, job op.Origin, j *machine.JobView) bool {
+	if j.LetterLive && c.view.NameIsTaken(job) {
+		c.walk.from = j.Letter.Topic
+		rec, ok := c.readDeadLetter(j.Letter.Partition, j.Letter.Sequence)
+		if !ok {
+			return false
+		}
+		if joboption.IfRunning.In(rec.Headers) != nil {
+			c.refuseNameTaken(job)
+			return !c.ended
+		}
+	}
+	return c.retryDead(q, c.jobs.group.JobID(job), j)
+}
+
+// refuseNameTaken ends the retry of one job. One of many only stays dead.
+func (c *change) refuseNameTaken(job op.Origin) {
+	if c.jobs.isSingle {
+		c.end(wire.CodeGroupExistsMismatch, machine.TextNameTaken)
+	} else {
+		c.refuseJob(job, machine.TextNameTaken)
+	}
 }
 
 // target returns the job that an id stands for: the current one of a workflow.
@@ -249,6 +278,8 @@ func (c *change) onJobsApplied(o *op.Op, res *machine.Result) {
 	}
 	switch {
 	case res.Code == wire.CodeUnknownDelivery: // a purge or a worker has taken the dead letter
+	case res.Message == machine.TextNameTaken:
+		c.refuseNameTaken(o.Origin)
 	case res.Code != wire.CodeOK:
 		c.end(res.Code, res.Message)
 	case ofChild:

@@ -26,7 +26,7 @@ func (c *change) proposePublish(q *inspect.Query) {
 	case uint64(len(m.Value)+len(m.Headers)) > bytesMax:
 		c.end(wire.CodeMalformedPayload, "the message is larger than the topic's message_max_bytes: make it smaller, or raise that")
 	default:
-		c.checkOptions(m.Headers)
+		c.checkOptions(q, t.ID, m.Headers, len(m.Value))
 	}
 	if c.ended {
 		return
@@ -45,10 +45,13 @@ func (c *change) proposePublish(q *inspect.Query) {
 	c.proposeWithinQuota(q, &o)
 }
 
-// checkOptions ends the change if the log is too old for an option in h.
-func (c *change) checkOptions(h wire.Headers) {
+// checkOptions ends the change if the log is too old for an option in h, or if
+// the job cannot have its hooks.
+func (c *change) checkOptions(q *inspect.Query, topic op.TopicID, h wire.Headers, valueSize int) {
 	if o := joboption.NewerThan(h, c.view.Settings().Version); o != nil {
 		c.end(wire.CodeUnsupportedVersion, format.NeedsVersion("the option "+o.Name, o.Since))
+	} else if code, why := c.node.Sessions().AdmitHooks(q.Login, topic, h, valueSize); code != wire.CodeOK {
+		c.end(code, why)
 	}
 }
 

@@ -28,7 +28,7 @@ func (c *change) proposeSchedule(q *inspect.Query) {
 			change.User = c.node.Sessions().ShareID(q.Login.User)
 		}
 		change.Next = scheduler.First(&change.Spec, old)
-		c.checkSchedule(topic, &change)
+		c.checkSchedule(q, topic, &change)
 	case old == nil:
 		c.end(wire.CodeUnknownSchedule, machine.TextNoSchedule)
 	case change.Action == op.ScheduleResume && old.Next != 0:
@@ -37,7 +37,7 @@ func (c *change) proposeSchedule(q *inspect.Query) {
 		c.ended = true
 	case change.Action == op.ScheduleResume:
 		change.Revision, change.Next = old.Revision, scheduler.First(old.ScheduleSpec, old)
-		c.checkSchedule(topic, &change)
+		c.checkSchedule(q, topic, &change)
 	case change.Action == op.ScheduleRun:
 		change.Time = uint64(c.node.Wall())
 	}
@@ -49,7 +49,7 @@ func (c *change) proposeSchedule(q *inspect.Query) {
 }
 
 // checkSchedule ends the change if the schedule could make no job.
-func (c *change) checkSchedule(topic machine.TopicView, change *op.ScheduleChange) {
+func (c *change) checkSchedule(q *inspect.Query, topic machine.TopicView, change *op.ScheduleChange) {
 	bytesMax := c.view.TopicOverrides(topic.ID).Get(op.SettingMessageBytes, c.node.Inspector().Default(op.SettingMessageBytes))
 	switch {
 	case strings.Contains(change.Spec.Cron, "#") && c.view.Settings().Version < format.VersionSixth:
@@ -60,7 +60,7 @@ func (c *change) checkSchedule(topic machine.TopicView, change *op.ScheduleChang
 	case uint64(len(change.Spec.Value)+len(change.Spec.Headers)) > bytesMax:
 		c.end(wire.CodeMalformedPayload, "the job is larger than the topic's message_max_bytes: make it smaller, or raise that")
 	default:
-		c.checkOptions(wire.Headers(change.Spec.Headers))
+		c.checkOptions(q, topic.ID, wire.Headers(change.Spec.Headers), len(change.Spec.Value))
 	}
 }
 

@@ -64,6 +64,9 @@ func (q *Steps) Answer(s *State) api.Steps {
 		q.page, q.named, q.answer = page{at: q.After}, api.Step{}, api.Steps{Items: []api.Step{}}
 	}
 	job, exists := s.findJob(q.Job)
+	if exists && !q.addRestarts(s, job) {
+		return q.answer
+	}
 	for q.answer.Next = ""; exists; q.page.at++ {
 		step, ok := s.View.Step(job, q.page.at)
 		if !ok {
@@ -77,6 +80,27 @@ func (q *Steps) Answer(s *State) api.Steps {
 		q.named = api.Step{}
 	}
 	return q.answer
+}
+
+// addRestarts begins the first page of a restarted workflow, and reports
+// whether steps may follow.
+func (q *Steps) addRestarts(s *State, job op.Origin) bool {
+	count, seq := s.View.Restarts(job)
+	if q.After > 0 || count == q.answer.Restarts {
+		return true
+	}
+	rec, ok := s.ReadStep(seq)
+	if !ok {
+		return false
+	}
+	// Any steps that an earlier turn has added are from before the restart.
+	q.page, q.named, q.answer = page{}, api.Step{}, api.Steps{Items: []api.Step{}, Restarts: count}
+	if seq == 0 || q.Cut > 0 && len(rec.Value) > q.Cut {
+		return true
+	}
+	q.answer.Arguments = new(string)
+	*q.answer.Arguments, q.answer.ArgumentsEncoding = api.EncodeText(rec.Value)
+	return q.page.reserve(s, len(*q.answer.Arguments))
 }
 
 // add adds a step to the page, and reports whether the next one may follow.

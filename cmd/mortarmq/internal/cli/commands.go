@@ -122,7 +122,8 @@ func commands() []command {
 		{name: "jobs cancel", args: "QUEUE [JOB]", summary: "cancel a job, or all that filters select",
 			run: withAdmin(jobsCancel), flags: jobsChangeFlags("delayed, ready, blocked, running, retrying, suspended, or dead for workflows"),
 			destructive: true, columns: changedJobColumns,
-			details: "With filters: changed.\nThe worker of a running job is told to stop it."},
+			details: "With filters: changed.\nThe worker of a running job is told to stop it.\n" +
+				"Each job starts its on_cancel hook, if it has one. A purge starts none."},
 		{name: "jobs retry", args: "QUEUE [JOB]", summary: "run a delayed, retrying or dead job now, or all that filters select",
 			run: withAdmin(jobsRetry), flags: jobsRetryFlags, columns: changedJobColumns,
 			details: "With filters: changed.\nWithout --state, --error and --text select retrying and dead jobs.\n" +

@@ -271,7 +271,7 @@ func jobsCancel(ctx context.Context, c *call, a *admin.Client) error {
 	o := c.values.(*jobsOptions)
 	if c.selectsMany() {
 		if o.Text == "" && !o.DryRun { // a change by text asks with its count
-			if err := c.confirm(ctx, "Cancel %s of queue %q at %s?", o.describe(), c.args[0], c.admin); err != nil {
+			if err := c.confirm(ctx, "Cancel %s of queue %q at %s? That starts their on_cancel hooks.", o.describe(), c.args[0], c.admin); err != nil {
 				return err
 			}
 		}

@@ -87,6 +87,15 @@ func (s *shownStep) readFailed(ctx context.Context, a *admin.Client, job endpoin
 // addWorkflowRows calls add, which skips an empty text.
 func (j *shownJob) addWorkflowRows(add func(name, text string)) {
 	add("workflow", j.Workflow)
+	if j.Restarts > 0 {
+		add("restarts", fmt.Sprint(j.Restarts))
+	}
+	if j.UntakenSignals > 0 {
+		add("untaken_signals", fmt.Sprint(j.UntakenSignals))
+	}
+	for _, h := range j.Hooks {
+		add("hook", "on_"+h.On+facts("state", h.State, "queue", h.Queue, "job", h.Job))
+	}
 	if p := j.Parent; p != nil {
 		add("parent", "queue="+p.Queue+facts("job", p.Job, "set", p.Set, "index", fmt.Sprint(p.Index)))
 	}

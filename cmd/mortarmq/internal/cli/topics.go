@@ -159,7 +159,11 @@ func topicsDescribe(ctx context.Context, c *call, a *admin.Client) error {
 	t.row("topic", topic.Name, fmt.Sprintf("state=%s partitions=%d bytes=%d", topic.State, topic.Partitions, bytes))
 	if b := topic.Backlog; b != nil {
 		details := fmt.Sprintf("order=%s %s dead_letters=%d", cmp.Or(topic.Order, "none"), backlogText(b), topic.DeadLetters)
-		t.row("queue", topic.Name, details+waitText(b, queue.Held))
+		details += waitText(b, queue.Held)
+		if queue.HooksWaiting > 0 {
+			details += fmt.Sprintf(" hooks_waiting=%d", queue.HooksWaiting)
+		}
+		t.row("queue", topic.Name, details)
 	}
 	for _, p := range queue.Priorities {
 		t.row("priority", p.Priority, priorityText(p))

@@ -111,7 +111,7 @@ func isFinal(err error) bool {
 	switch e.Code {
 	case wire.CodeMalformedPayload, wire.CodeMutationNotPackable, wire.CodeInvalidTopic, wire.CodeNotPermitted,
 		wire.CodeUnsupportedVersion, wire.CodeUnknownGroup, wire.CodeTopicExistsMismatch, wire.CodeGroupExistsMismatch:
-		return e.Reason != reason.WorkflowRoom
+		return e.Reason != reason.WorkflowRoom && e.Reason != reason.WorkflowLimit // a signal finds room later
 	default:
 		return e.Reason == reason.FormatVersion
 	}

@@ -75,6 +75,7 @@ var (
 		"topic", "group")
 
 	suspended     = gauge("group_suspended", "The part of a queue's delayed jobs that is workflows in a wait.", "topic", "group")
+	hooksWaiting  = gauge("group_hooks_waiting", "Hooks of ended jobs that wait for their queue, for room or for children.", "topic", "group")
 	retrying      = gauge("group_retrying", "The part of a shared group's delayed jobs that waits for a retry.", "topic", "group")
 	held          = gauge("group_held", "1 while a pause or a limit keeps all jobs of a shared group from starting. Absent otherwise.", "topic", "group", "reason")
 	waitingJobs   = gauge("group_waiting", "Jobs of a shared group that are ready, blocked or delayed. Absent if there are none.", "topic", "group", "priority")

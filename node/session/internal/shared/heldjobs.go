@@ -144,7 +144,9 @@ func (gs *Groups) onReceipt(o *op.Op, res *machine.Result) {
 		now := gs.host.Now()
 		j.run.Took = now.Sub(j.began)
 		j.run.Count(now, true)
-		gs.listFinished(j, wire.JobDone)
+		if !res.Workflow.Suspended { // it has restarted for its signals
+			gs.listFinished(j, wire.JobDone)
+		}
 		gs.forgetJob(j)
 		return
 	case o.Kind == op.KindExtend:

@@ -1,0 +1,114 @@
+package machine
+
+import (
+	"testing"
+
+	"pgregory.net/rapid"
+
+	"github.com/mortarmq/mortarmq/internal/joboption"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+var bothHooks = wire.AppendHeader(wire.AppendHeader(nil, string(rune(joboption.OnDead.Tag)), "undo"), string(rune(joboption.OnCancel.Tag)), "undo")
+
+func (l *workflowLog) hooked(g op.GroupID) op.Op {
+	return op.Op{Kind: op.KindPublish, Topic: l.topicOf(g), Headers: bothHooks}
+}
+
+func (l *workflowLog) dieWithHooks(job op.Origin) {
+	o := l.answer(op.KindDeadLetter, job)
+	o.Headers = bothHooks
+	l.do(o)
+}
+
+// storeHook plays the leader for the first hook that waits.
+func (l *workflowLog) storeHook(g op.GroupID) op.Origin {
+	id, _ := l.v.NextWaitingHook(HookID{})
+	h, _ := l.v.Hook(id)
+	t, _ := l.v.Topic(l.topicOf(g))
+	c := op.WorkflowChange{Action: op.WorkflowHook, Job: h.Ended, Index: uint32(h.On), ID: t.Serial}
+	o := op.Op{Kind: op.KindPublish, Topic: t.ID, Workflow: c.Append(nil)}
+	job := op.Origin{Group: g, Sequence: l.must(o).Sequence}
+	l.want("a repeat is stored", l.must(o).Append.Present, false)
+	return job
+}
+
+// Goal: a job's record stays until its hook is stored, and its end, its error
+// and its steps until that has ended.
+func TestHookKeepsItsJob(t *testing.T) {
+	l := newWorkflowLog(t)
+	job, topic := l.start(op.Origin{Group: l.parents, Sequence: l.must(l.hooked(l.parents)).Sequence}), l.topicOf(l.parents)
+	l.must(l.plain(job, op.WorkflowSave, "a"))
+	l.dieWithHooks(job)
+	l.must(op.Op{Kind: op.KindPurge, Topic: topic.Twin(), Sequence: 1})
+	kept := func() [4]bool {
+		l.sweep(2 * testKeepMillis)
+		l.sweep(2 * testKeepMillis)
+		stays := func(id op.TopicID) bool {
+			return l.must(op.Op{Kind: op.KindTrim, Topic: id, Sequence: 1}).Sequence == 0
+		}
+		return [4]bool{stays(topic), stays(topic.Twin()), l.job(job).State == wire.JobDead, l.v.Workflows().Steps > 0}
+	}
+	l.want("kept", kept(), [4]bool{true, true, true, true})
+	hook := l.start(l.storeHook(l.children))
+	l.want("kept", kept(), [4]bool{false, true, true, true})
+	l.must(l.answer(op.KindAck, hook))
+	l.want("kept", kept(), [4]bool{})
+}
+
+// Goal: a backlog of jobs with hooks takes one row, and their acks none.
+func TestBacklogWithHooks(t *testing.T) {
+	l := newWorkflowLog(t)
+	for range 1000 {
+		l.apply(l.hooked(l.parents))
+	}
+	l.must(l.answer(op.KindAck, l.start(l.next(l.parents))))
+	rows := 0
+	for _, table := range workflowsOf(l.m).stored() {
+		rows += table.Len()
+	}
+	l.want("rows", rows, 1)
+}
+
+// Goal: sweeps complete the restart of a workflow with many children, and a
+// signal that comes meanwhile is kept.
+func TestRestartWithManyChildren(t *testing.T) {
+	l := newWorkflowLog(t)
+	job := l.start(l.add(l.parents))
+	for i := range uint32(3 * sweepRowsMax) {
+		l.apply(l.change(job, op.WorkflowSpawn, "set", op.WorkflowChange{Index: i}))
+	}
+	l.must(l.change(job, op.WorkflowWaitSignal, "open", op.WorkflowChange{Flags: op.WorkflowHold, Millis: op.NoTimeout}))
+	l.must(l.plain(job, op.WorkflowRestart, ""))
+	l.must(l.plain(job, op.WorkflowSignal, "go"))
+	l.want("state", l.job(job).State, wire.JobSuspended)
+	l.want("sweeps", l.sweep(0), 2)
+	l.start(job)
+	l.want("signals, steps, children", [3]int{l.v.UntakenSignals(job), l.v.Workflows().Steps, l.v.Workflows().Children}, [3]int{1, 1, 0})
+}
+
+// randomHookOp is randomOp with hooks, if_running and restarts.
+func (l *workflowLog) randomHookOp(t *rapid.T) {
+	pick := func(n int) int { return int(mix(rapid.Uint64().Draw(t, "choice")+uint64(l.h.Number)) % uint64(n)) }
+	g := l.queue([]string{"parents", "children", "ordered"}[pick(3)])
+	running := op.Origin{Group: g, Sequence: l.v.NextJob(g, 0, wire.JobRunning, JobPosition{}, l.h.LogTime).Sequence}
+	switch pick(12) {
+	case 0, 1:
+		o := l.hooked(g)
+		identity, _ := joboption.Identity{IfRunning: []string{"", joboption.Join, joboption.Cancel}[pick(3)]}.Encode(true, false)
+		o.Name, o.Headers, o.Replace = []byte("n"), append(identity, o.Headers...), identity == nil && pick(2) == 0
+		if identity != nil {
+			o.Workflow = l.change(op.Origin{}, op.WorkflowSignal, "go", op.WorkflowChange{Flags: uint8(pick(2) & pick(2))}).Workflow
+		}
+		l.do(o)
+	case 2:
+		l.storeHook(g)
+	case 3:
+		l.dieWithHooks(running)
+	case 4:
+		l.do(l.change(running, op.WorkflowRestart+op.WorkflowAction(pick(2)), "", op.WorkflowChange{Value: make([]byte, pick(2))}))
+	default:
+		l.randomOp(t)
+	}
+}
