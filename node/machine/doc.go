@@ -151,6 +151,7 @@
 //	    block of jobs.
 //	M33 Workflows and children live exactly while their jobs do. A set counts
 //	    each end once, and no job stays suspended once its condition holds.
+//	M34 A hook has a row from the end of its job until its own end.
 //
 // # What it does not do
 //
