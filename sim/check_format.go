@@ -104,7 +104,7 @@ func needsSeventh(o *op.Op) bool {
 			return true
 		}
 	}
-	if len(o.Workflow) > 0 && o.WorkflowChange().Action > op.WorkflowRestore {
+	if c := o.WorkflowChange(); c.Action > op.WorkflowRestore || c.Flags >= op.WorkflowHold || len(c.Value) > wire.MaxStepValue {
 		return true
 	}
 	return o.Kind > op.KindWorkflow || o.Cause > op.CauseHoles || o.Kind == op.KindNack && o.Reason > op.NackDecline

@@ -15,9 +15,14 @@ const workflowsPermille = 320
 // room for workflows.
 const deadTreesPermille = 350
 
+// branchesPermille of those with workflows have some that fail and race.
+const branchesPermille = 350
+
 var (
 	workflowSteps   = []string{"any", "save", "wait", "signal", "set"}
-	workflowChanges = []string{"signal", "cancel", "retry", "skip_failed", "redrive", "purge_dead", "purge", "reset", "delete", "cancel_tree", "retry_tree"}
+	workflowChanges = []string{
+		"signal", "cancel", "retry", "skip_failed", "redrive", "purge_dead", "purge", "reset", "delete", "cancel_tree", "retry_tree", "from_step",
+	}
 
 	workflowQueue = Param{Name: "queue", Unit: Index, Max: 1, What: "which of the two queues of workflows"}
 )
@@ -28,14 +33,16 @@ var workflowKinds = []*Kind{
 		Args: []Param{id,
 			permille("odd", "requests at which it does so"),
 			permille("fail", "runs that fail at their end"),
-			permille("fail_step", "runs that are rejected in a step that is not saved")}},
+			permille("fail_step", "runs that are rejected in a step that is not saved"),
+			flag("older", 0, "1: its receives do not say that it can replay all workflows")}},
 	{Name: "workflows", About: Load,
 		What: "Jobs are published that save steps, wait, take signals and have children. They have two queues of their own.",
 		Args: []Param{workflowQueue,
 			{Name: "n", Unit: Count, Min: 1, Max: 1000, Default: 1, What: "how many"},
 			{Name: "first", Unit: Word, Words: workflowSteps, What: "the kind of their first step; the others are random"},
 			{Name: "depth", Unit: Count, Max: 4, Default: 1, What: "levels of children below them, at most"},
-			{Name: "children", Unit: Count, Max: 2000, Default: 3, What: "in each of their own sets"}}},
+			{Name: "children", Unit: Count, Max: 2000, Default: 3, What: "in each of their own sets"},
+			flag("branches", 0, "1: they also catch failures, race, set signals aside and have a status")}},
 	{Name: "change_workflows", About: Operator,
 		What: "Workflows are signalled, cancelled or retried, or their queue is redriven, purged, reset or deleted.",
 		Args: []Param{workflowQueue,
@@ -73,6 +80,7 @@ func addWorkflows(p *Plan) *Plan {
 		g.add(r, min(at, p.End-1), "change_workflows", num("queue", r.Intn(2)), num("do", change), num("n", times))
 	}
 	g.addDeadTrees()
+	g.addBranches()
 	p.sort()
 	return p
 }
@@ -97,6 +105,26 @@ func (g *generator) addDeadTrees() {
 			at += clock.Duration(r.Range(0, pick(r, 200, 1500)*millisecond))
 			do := [...]string{"cancel_tree", "retry_tree", "redrive", "skip_failed"}[r.Weighted(4, 3, 1, 1)]
 			g.add(r, min(at, g.plan.End-1), "change_workflows", queue, num("do", slices.Index(workflowChanges, do)))
+		}
+	}
+}
+
+// addBranches adds workflows that catch failures and race, an older worker, and
+// an operator who signals and retries them. It has randomness of its own.
+func (g *generator) addBranches() {
+	r := prng.New(g.plan.Seed).ForkN("branches", 64859551) // this stream spares the plans of most seeds in sim/planted
+	if !r.Bool(branchesPermille) {
+		return
+	}
+	g.addClient(r, early(r), "workflow_worker", num("odd", pick(r, 0, 100)), num("fail", pick(r, 200, 500)))
+	g.addClient(r, early(r), "workflow_worker", num("older", 1))
+	for range 2 + r.Intn(2) {
+		at, queue := g.anytime(r), num("queue", r.Intn(2))
+		g.add(r, at, "workflows", queue, num("n", pick(r, 2, 5)), num("children", 1), num("branches", 1))
+		for range 4 + r.Intn(6) {
+			at += clock.Duration(r.Range(0, pick(r, 200, 1500)*millisecond))
+			do := [...]string{"signal", "from_step", "retry", "redrive"}[r.Weighted(4, 3, 2, 1)]
+			g.add(r, min(at, g.plan.End-1), "change_workflows", queue, num("do", slices.Index(workflowChanges, do)), num("n", pick(r, 1, 3)))
 		}
 	}
 }

@@ -54,11 +54,13 @@ type workflowJob struct {
 	waitsAt *workflowStep // while it is suspended
 	voided  op.DeliveryID // by its last suspension
 	woken   bool          // an op has ended that suspension before its deadline
+
+	jobBranches
 }
 
 type workflowStep struct {
 	name     string
-	state    string // as in api.Step; never StepFailed
+	state    string // as in api.Step; a set is never StepFailed
 	value    string
 	signal   string
 	deadline op.LogMillis
@@ -68,12 +70,16 @@ type workflowStep struct {
 	isSet       bool
 	children    []*workflowJob
 	skipsFailed bool
+
+	stepBranches
 }
 
 type workflowSignal struct {
 	name, value string
 	taken       bool
 	record      op.Sequence
+	offer       uint32
+	came        op.LogMillis
 }
 
 const noDeadline op.LogMillis = 1 << 62
@@ -182,7 +188,8 @@ func (m *workflowWatch) follow(v machine.View, o *op.Op, c *op.WorkflowChange, r
 	case o.Kind == op.KindGroupReset || o.Kind == op.KindTopicDelete || o.Kind == op.KindGroupDelete:
 		m.forget(v, o)
 	case o.Kind == op.KindExpire || o.Kind == op.KindNack && o.Reason == op.NackRetry:
-		if j := m.jobs[op.Origin{Group: o.Group, Partition: o.Partition, Sequence: o.Sequence}]; j != nil {
+		j := m.jobs[op.Origin{Group: o.Group, Partition: o.Partition, Sequence: o.Sequence}]
+		if j != nil && (o.Kind == op.KindExpire || !j.isCountedByStep(o.Delivery)) {
 			j.failures++
 		}
 	case c.Action == op.WorkflowSweep && c.Flags&op.WorkflowEarly != 0:
@@ -219,6 +226,8 @@ func (m *workflowWatch) follow(v machine.View, o *op.Op, c *op.WorkflowChange, r
 	case c.Action == op.WorkflowBegin:
 		m.w.Coverage.Reach("sim.first_step_failed")
 		j.stepBegan = true
+	case c.Action == op.WorkflowForget:
+		m.forgetSteps(j, c.Name)
 	case c.Action == op.WorkflowSkipFailed:
 		for _, s := range j.steps {
 			s.skipsFailed = s.skipsFailed || s.state == api.StepWaiting && s.isOver(m.now)
@@ -252,7 +261,7 @@ func (m *workflowWatch) redrive(j *workflowJob, successor op.Sequence) {
 		return
 	}
 	m.w.Coverage.Reach("sim.workflow_retried")
-	if j.parent != nil && j.in.state == api.StepDone { // its outcome is final
+	if j.parent != nil && j.in.isFinal() { // its outcome is final
 		j.in.children[slices.Index(j.in.children, j)] = &workflowJob{value: j.value, end: wire.JobDead, outcome: j.outcome}
 		j.parent, j.in = nil, nil
 	}
@@ -262,12 +271,13 @@ func (m *workflowWatch) redrive(j *workflowJob, successor op.Sequence) {
 	}
 	j.at.Sequence, j.end, j.failures, j.outcome = successor, wire.JobAny, 0, 0
 	m.jobs[j.at] = j
+	j.resetStepFailures()
 }
 
 // request follows an accepted op of a worker, which may have stored a child.
 func (m *workflowWatch) request(v machine.View, j *workflowJob, c *op.WorkflowChange, res *machine.Result, child *workflowJob) {
 	s := j.step(c.Name)
-	if c.Delivery == j.voided && res.Workflow.Suspended && s != nil { // the wait is repeated
+	if c.Delivery == j.voided && res.Workflow.Suspended && (s != nil || c.Action == op.WorkflowSuspend) { // the wait is repeated
 		return
 	}
 	d, unsettled := v.Delivery(j.at.Group, j.at.Partition, j.at.Sequence)
@@ -276,6 +286,10 @@ func (m *workflowWatch) request(v machine.View, j *workflowJob, c *op.WorkflowCh
 		m.fail(PropertyStepKept, j, "the stale delivery %x may %v at the step %s", c.Delivery, c.Action, c.Name)
 	}
 	m.runs[uint64(c.Delivery)] = j
+	j.lastRun = c.Delivery
+	if m.followBranch(j, s, c, res) {
+		return
+	}
 	if s == nil || child != nil {
 		j.failures = 0
 		if d.State != machine.DeliveryOut && !res.Workflow.Suspended { // its lease has expired, and that still counts
@@ -288,6 +302,9 @@ func (m *workflowWatch) request(v machine.View, j *workflowJob, c *op.WorkflowCh
 
 	switch c.Action {
 	case op.WorkflowSave:
+		if !s.isFinal() {
+			s.state, s.value, s.record = api.StepDone, string(c.Value), res.StepRecord.Sequence
+		}
 	case op.WorkflowSpawn:
 		isNew := s.state == api.StepSpawning && int(c.Index) == len(s.children)
 		if m.judges(PropertyChildOnce, "only the next child is stored") && isNew != (child != nil) {
@@ -302,7 +319,9 @@ func (m *workflowWatch) request(v machine.View, j *workflowJob, c *op.WorkflowCh
 			s.state = api.StepWaiting
 		}
 	default:
-		m.wait(j, s, c, res)
+		if s.rivalSignals == nil || s.isFinal() || !m.choose(v, j, s, c, res) {
+			m.wait(j, s, c, res)
+		}
 	}
 }
 
@@ -311,13 +330,18 @@ func (m *workflowWatch) addStep(j *workflowJob, c *op.WorkflowChange, res *machi
 	j.steps = append(j.steps, s)
 	switch {
 	case c.Action == op.WorkflowSave:
-		s.state, s.value, s.record = api.StepDone, string(c.Value), res.StepRecord.Sequence
 	case c.Action <= op.WorkflowWaitSet:
 		s.state, s.isSet = api.StepSpawning, true
 	case c.Millis != op.NoTimeout: // log time is rounded down, so a whole wait takes 1 ms more
 		s.deadline = m.now + op.LogMillis(c.Millis+min(c.Millis, 1))
 	}
-	if c.Action == op.WorkflowWaitSignal {
+	switch {
+	case c.Action == op.WorkflowWaitFirst:
+		s.rivalSets, s.rivalSignals = j.named(c.Value)
+		j.needNewerWorker()
+	case c.Flags&op.WorkflowCheck != 0:
+		s.rivalSignals = []string{string(c.Signal)}
+	case c.Action == op.WorkflowWaitSignal:
 		s.signal = string(c.Signal)
 		m.takeSignal(j, s)
 	}
@@ -329,10 +353,12 @@ func (m *workflowWatch) wait(j *workflowJob, s *workflowStep, c *op.WorkflowChan
 	switch counts, _ := s.counts(); {
 	case res.Workflow.Suspended:
 		j.waitsAt, j.voided, j.woken = s, c.Delivery, false
+		j.alsoWaitsAt = nil
+	case c.Flags&op.WorkflowHold != 0 && res.Workflow.State == machine.StepWaiting:
 	case !s.isOver(m.now):
 		m.fail(PropertyWakeUp, j, "it passes the step %s, whose condition does not hold", s.name)
 	case s.state != api.StepWaiting:
-	case s.signal != "":
+	case s.signal != "" || s.rivalSignals != nil:
 		s.state = api.StepTimedOut
 	case counts.Failed == 0, c.Flags&op.WorkflowAllowFailures != 0, s.skipsFailed && res.Workflow.State == machine.StepDone:
 		s.state = api.StepDone
@@ -351,8 +377,11 @@ func (m *workflowWatch) signal(j *workflowJob, c *op.WorkflowChange, res *machin
 		m.fail(PropertySignalOnce, j, "it is %v, and accepts a signal", j.end)
 	}
 	m.signalled[string(c.Value)] = true
-	j.signals = append(j.signals, &workflowSignal{name: string(c.Name), value: string(c.Value), record: res.StepRecord.Sequence})
+	j.signals = append(j.signals, &workflowSignal{
+		name: string(c.Name), value: string(c.Value), record: res.StepRecord.Sequence, offer: uint32(res.Workflow.Step + 1), came: m.now,
+	})
 	for _, s := range j.steps {
+		s.hasNews = s.hasNews || slices.Contains(s.rivalSignals, string(c.Name))
 		if !s.isOver(m.now) {
 			m.takeSignal(j, s)
 		}
@@ -430,6 +459,7 @@ func (m *workflowWatch) checkOpen(v machine.View, j *workflowJob) {
 	if m.judges(PropertyAttempts, "progress gives the attempts back") && int(d.Charges) > j.failures {
 		m.fail(PropertyAttempts, j, "it has %d charges, and has failed %d times since its last new step or child", d.Charges, j.failures)
 	}
+	m.checkBranches(v, j)
 	for _, s := range j.steps {
 		switch step, _ := v.Step(j.at, s.index); {
 		case step.ValueRecord != s.record:
@@ -446,14 +476,21 @@ func (m *workflowWatch) checkSuspension(j *workflowJob, view *machine.JobView, s
 	if s == nil || !m.judges(PropertyWakeUp, "a job is suspended until its condition holds") {
 		return
 	}
-	_, vanished := s.counts()
-	switch suspended, over := view.State == wire.JobSuspended, s.isOver(m.now); {
-	case !suspended && over:
+	mayWake, mustWake, deadline := false, false, noDeadline
+	for _, s := range append([]*workflowStep{s}, j.alsoWaitsAt...) {
+		_, vanished := s.counts()
+		over := s.isOver(m.now) || s.hasNews || s.hasEndedRival()
+		mayWake = mayWake || over || s.rivalSets != nil // a race may wake in vain
+		mustWake = mustWake || over && (vanished == 0 || !sweeping)
+		deadline = min(deadline, s.deadline)
+	}
+	switch suspended := view.State == wire.JobSuspended; {
+	case !suspended && mayWake:
 		m.w.Coverage.Reach("sim.workflow_woken")
-		j.waitsAt, j.woken = nil, m.now < s.deadline
+		j.waitsAt, j.woken = nil, m.now < deadline
 	case !suspended:
 		m.fail(PropertyWakeUp, j, "it is %v, and the condition of its step %s does not hold", view.State, s.name)
-	case over && (vanished == 0 || !sweeping):
+	case mustWake:
 		m.fail(PropertyWakeUp, j, "it stays suspended, and the condition of its step %s holds", s.name)
 	}
 }
@@ -479,7 +516,7 @@ func (m *workflowWatch) checkSet(v machine.View, j *workflowJob, s *workflowStep
 // have not started again.
 func (w *Actors) WokenWorkflows(v machine.View) (jobs []op.Origin) {
 	for _, j := range w.workflows.open {
-		if !j.woken || w.workflows.lost != "" {
+		if !j.woken || j.newerSince != 0 || w.workflows.lost != "" {
 			continue
 		}
 		if d, _ := v.Delivery(j.at.Group, j.at.Partition, j.at.Sequence); d.Delivery == j.voided {
@@ -500,7 +537,7 @@ type deadChild struct {
 func (j *workflowJob) deadTree() (tree []deadChild) {
 	for _, s := range j.steps {
 		for _, child := range s.children {
-			if child.end == wire.JobDead && s.state != api.StepDone {
+			if child.end == wire.JobDead && !s.isFinal() && !s.cancelled && !child.gaveUp {
 				tree = append(append(tree, child.deadTree()...), deadChild{child, j, child.at, j.at})
 			}
 		}
@@ -520,12 +557,18 @@ func (m *workflowWatch) checkRetried(tree []deadChild) {
 // checkAnswer judges what a worker is told. The answer may be old, so only what
 // is final can be compared.
 func (m *workflowWatch) checkAnswer(q *wire.WorkflowRequest, a *workflowAnswer) {
-	property := [...]string{wire.WorkflowSave: PropertyStepKept, wire.WorkflowSpawn: PropertyChildOnce, wire.WorkflowWaitSet: PropertyChildCounts,
-		wire.WorkflowWaitTime: PropertyWakeUp, wire.WorkflowWaitSignal: PropertySignalOnce}[q.Action]
-	if !m.judges(property, "a worker is told what the model has") {
+	property := map[wire.WorkflowAction]string{
+		wire.WorkflowSave: PropertyStepKept, wire.WorkflowSpawn: PropertyChildOnce, wire.WorkflowWaitSet: PropertyChildCounts,
+		wire.WorkflowWaitTime: PropertyWakeUp, wire.WorkflowWaitSignal: PropertySignalOnce, wire.WorkflowFail: PropertyStepKept,
+		wire.WorkflowCatch: PropertyBranchKept, wire.WorkflowWaitFirst: PropertyBranchKept,
+	}[q.Action]
+	if property == "" || !m.judges(property, "a worker is told what the model has") {
 		return
 	}
 	j := m.runs[q.Receipt.DeliveryID]
+	if j != nil && op.DeliveryID(q.Receipt.DeliveryID) <= j.forgottenRun {
+		return
+	}
 	if j == nil || j.step(q.Name) == nil {
 		m.w.Fail(property, "delivery %x has an answer for the step %s, which is not in the log", q.Receipt.DeliveryID, q.Name)
 		return
@@ -539,6 +582,10 @@ func (m *workflowWatch) checkAnswer(q *wire.WorkflowRequest, a *workflowAnswer) 
 			}
 		}
 	case a.Suspended, told.State == api.StepFailed && told.Children != nil && told.Children.Failed > 0:
+	case told.State == api.StepWaiting && (q.Flags&wire.FlagWorkflowHold != 0 || told.Offer != 0 || q.Action == wire.WorkflowCatch):
+	case told.Error != nil && told.State != api.StepCaught:
+	case told.State == api.StepCaught || told.Winner != nil:
+		m.checkBranchAnswer(j, s, told)
 	case told.State != s.state || string(told.Value) != s.value:
 		m.fail(property, j, "it is told that the step %s is %s with %q, and that is %s with %q", s.name, told.State, told.Value, s.state, s.value)
 	case s.isSet && (told.Children == nil || *told.Children != counts):

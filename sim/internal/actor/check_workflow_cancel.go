@@ -26,7 +26,7 @@ func (j *workflowJob) inCancelledTree() (cancelled, isHeldUp bool) {
 // does not see that of one whose dead letter was purged.
 func (j *workflowJob) mayBeSwept() bool {
 	for above := j.spawner; above != nil; above = above.spawner {
-		if !above.canGoOn() && above.end != wire.JobDone {
+		if !above.canGoOn() && above.end != wire.JobDone || above.in != nil && above.in.cancelled {
 			return true
 		}
 	}

@@ -21,6 +21,7 @@ import (
 var workflowQueues = [...]string{"workflows0", "workflows1"}
 
 const (
+	workflowAttempts    = 3
 	workflowLease       = clock.Second
 	workflowKeep        = clock.Second // keep_finished_ms
 	workflowReceiveWait = 500 * clock.Millisecond
@@ -63,7 +64,7 @@ func (k *workflowOperator) begin(e *plan.Event) {
 			k.change(r, queue, e.Word("do"))
 			continue
 		}
-		p := workflowProgram{Seed: r.Uint64(), First: e.Word("first"), Depth: int(e.Int("depth")), Children: int(e.Int("children"))}
+		p := workflowProgram{Seed: r.Uint64(), First: e.Word("first"), Depth: int(e.Int("depth")), Children: int(e.Int("children")), Branches: e.On("branches")}
 		k.add(inspect.Query{Kind: inspect.QueryPublish, Topic: queue, Publish: &inspect.Publish{Value: p.encode()}})
 	}
 	k.send()
@@ -105,6 +106,10 @@ func (k *workflowOperator) changeJob(r *prng.Rand, queue, do string) {
 	switch ids := []wire.JobID{j.id(j.at)}; do {
 	case "signal":
 		k.signal(j, workflowSignals[r.Weighted(3, 1)])
+	case "from_step":
+		if len(j.steps) > 0 {
+			k.add(inspect.Query{Kind: inspect.QueryRetry, Topic: queue, Jobs: &inspect.JobQuery{IDs: ids, FromStep: j.steps[r.Intn(len(j.steps))].name}})
+		}
 	case "cancel":
 		k.add(inspect.Query{Kind: inspect.QueryCancel, Topic: queue, Jobs: &inspect.JobQuery{IDs: ids}})
 	default:
@@ -181,7 +186,7 @@ func (k *workflowOperator) send() {
 	for i, queue := range workflowQueues {
 		if _, ok := v.GroupByName([]byte(wire.DefaultGroupName(queue))); !ok {
 			c := &op.Configuration{Topic: queue, Create: true, Queue: true, Partitions: uint16(1 + i)}
-			c.Settings = c.Settings.With(op.SettingGroupIdle, 0).With(op.SettingAttempts, 3).With(op.SettingRetentionSettled, 0).
+			c.Settings = c.Settings.With(op.SettingGroupIdle, 0).With(op.SettingAttempts, workflowAttempts).With(op.SettingRetentionSettled, 0).
 				With(op.SettingBackoffBase, 50).With(op.SettingBackoffMax, 500).
 				With(op.SettingLease, uint64(workflowLease.Millis())).With(op.SettingKeepFinished, uint64(workflowKeep.Millis()))
 			k.ask(n, inspect.Query{Kind: inspect.QueryConfigure, Topic: queue, Configuration: c})
@@ -196,7 +201,7 @@ func (k *workflowOperator) send() {
 
 func (k *workflowOperator) ask(n Node, q inspect.Query) {
 	k.tree, k.unsure = nil, k.unsure && n.Process().Pending() > 0
-	if q.Kind == inspect.QueryRetry && !q.Jobs.SkipFailed && !k.unsure && !k.hasRival {
+	if q.Kind == inspect.QueryRetry && !q.Jobs.SkipFailed && q.Jobs.FromStep == "" && !k.unsure && !k.hasRival {
 		for _, j := range k.w.workflows.open {
 			if j.id(j.at) == q.Jobs.IDs[0] && j.end == wire.JobDead {
 				k.tree = j.deadTree()

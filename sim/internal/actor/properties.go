@@ -33,6 +33,7 @@ const (
 	PropertyWakeUp         = "wake-up"
 	PropertySignalOnce     = "signal-once"
 	PropertyTreeCancelled  = "tree-cancelled"
+	PropertyBranchKept     = "branch-kept"
 	PropertyCancelFinal    = "cancel-final"
 	PropertyTreeRetried    = "tree-retried"
 	PropertyWorkflowFreed  = "workflow-freed"

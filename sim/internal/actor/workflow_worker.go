@@ -3,6 +3,7 @@ package actor
 import (
 	"encoding/json"
 	"fmt"
+	"slices"
 
 	"github.com/mortarmq/mortarmq/client/core"
 	"github.com/mortarmq/mortarmq/clock"
@@ -24,6 +25,7 @@ type workflowProgram struct {
 	Seed            uint64
 	First           string
 	Depth, Children int
+	Branches        bool `json:",omitempty"`
 }
 
 var workflowSignals = [...]string{"a", "b"}
@@ -34,6 +36,9 @@ func (p workflowProgram) encode() []byte {
 }
 
 func (p workflowProgram) requests() (all []wire.WorkflowRequest) {
+	if p.Branches {
+		all = p.branches()
+	}
 	r := prng.New(p.Seed)
 	for i := range r.Intn(3) + min(p.Depth, 1) {
 		kind := [...]string{"save", "wait", "signal", "set"}[r.Weighted(3, 2, 2, 4*min(p.Depth, 1))]
@@ -66,7 +71,7 @@ func (p workflowProgram) requests() (all []wire.WorkflowRequest) {
 func (p workflowProgram) spawns(r *prng.Rand, name []byte) (all []wire.WorkflowRequest) {
 	q := wire.WorkflowRequest{Action: wire.WorkflowSpawn, Name: name, Queue: []byte(workflowQueues[r.Intn(2)]), Value: []byte("mark")}
 	for i := range p.Children {
-		program := workflowProgram{Seed: r.Uint64(), First: "any", Depth: p.Depth - 1, Children: r.Intn(4)}
+		program := workflowProgram{Seed: r.Uint64(), First: "any", Depth: p.Depth - 1, Children: r.Intn(4), Branches: p.Branches}
 		child := wire.Pub{Partition: wire.PartitionAny, Value: program.encode()}
 		if r.Bool(100) {
 			child.Flags, child.Headers = wire.FlagPubHeaders, stage.JobOptions{ExpiresMillis: r.Range(1, 50)}.Headers()
@@ -113,7 +118,9 @@ type workflowWorker struct {
 
 func newWorkflowWorker(w *Actors, id int, e *plan.Event) actor {
 	k := &workflowWorker{w: w, spec: e, rand: prng.New(e.Seed), net: w.Net.Host(fmt.Sprint(WorkflowHost, id))}
-	w.workflowOperator.worker = k
+	if !e.On("older") { // alone, it could not finish every workflow
+		w.workflowOperator.worker = k
+	}
 	k.start()
 	return k
 }
@@ -206,6 +213,7 @@ func (k *workflowWorker) receive(queue string) {
 		return
 	}
 	options := &core.ReceiveOptions{Max: 1 + k.rand.Intn(8), Wait: workflowReceiveWait, MustExist: true, Anonymous: true}
+	options.Workflows = !k.spec.On("older")
 	k.receives[k.send(core.Input{Kind: core.InputReceive, Topic: queue, Receive: options})] = queue
 }
 
@@ -217,6 +225,9 @@ func (k *workflowWorker) onReceived(r *core.Received) {
 	}
 	k.within(pause, func() { k.receive(queue) })
 	for _, j := range r.Jobs {
+		if k.spec.On("older") {
+			k.w.workflows.checkOlderWorker(j.Receipt)
+		}
 		var p workflowProgram
 		if err := json.Unmarshal(j.Value, &p); err != nil {
 			k.w.Fail(PropertyChildOnce, "%s delivers the job %q, which nobody has published", queue, j.Value)
@@ -265,8 +276,7 @@ func (k *workflowWorker) run(receipt wire.Receipt, rest []wire.WorkflowRequest) 
 			if k.draws("odd") {
 				k.ignoreSuspension(receipt)
 			}
-		case rest[0].Action == wire.WorkflowWaitSet && a.Step.State == api.StepFailed:
-			k.settle(receipt, core.SettleReject)
+		case k.branch(receipt, rest, a.Step):
 		default:
 			k.within(pause, func() { k.run(receipt, rest[1:]) })
 		}
@@ -283,10 +293,12 @@ func (k *workflowWorker) ignoreSuspension(receipt wire.Receipt) {
 	})
 }
 
+var answeredWithoutStep = []wire.WorkflowAction{wire.WorkflowSave, wire.WorkflowGiveUp, wire.WorkflowStatus, wire.WorkflowSuspend}
+
 // call sends a request. then gets its answer, or nil if it has failed.
 func (k *workflowWorker) call(receipt wire.Receipt, q wire.WorkflowRequest, then func(*workflowAnswer)) {
 	q.Receipt = receipt
-	if q.Action == wire.WorkflowSave { // no two saves have the same value
+	if q.Action == wire.WorkflowSave || q.Action == wire.WorkflowFail { // no two have the same value
 		q.Value = fmt.Appendf(nil, `"%0*x"`, [...]int{1, 3000}[k.rand.Weighted(9, 1)], k.rand.Uint64())
 	}
 	ref := k.send(core.Input{Kind: core.InputCall, Call: &wire.Call{Method: []byte(wire.MethodWorkflow), Body: q.Append(nil)}})
@@ -296,7 +308,7 @@ func (k *workflowWorker) call(receipt wire.Receipt, q wire.WorkflowRequest, then
 		switch {
 		case c.Err.Failed() || c.Status != 200:
 			then(nil)
-		case json.Unmarshal(c.Body, &a) != nil, a.Step == nil && !a.Suspended && q.Action != wire.WorkflowSave:
+		case json.Unmarshal(c.Body, &a) != nil, a.Step == nil && !a.Suspended && !slices.Contains(answeredWithoutStep, q.Action):
 			k.w.Fail(PropertyProtocol, "the step %s is answered with %.200q", q.Name, c.Body)
 		default:
 			k.w.workflows.checkAnswer(&q, &a)

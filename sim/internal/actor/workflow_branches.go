@@ -1,0 +1,94 @@
+package actor
+
+// This file has the requests of workflows that fail, race and report, and what
+// their worker makes of the answers.
+
+import (
+	"bytes"
+	"fmt"
+	"slices"
+
+	"github.com/mortarmq/mortarmq/client/core"
+	"github.com/mortarmq/mortarmq/internal/joboption"
+	"github.com/mortarmq/mortarmq/sim/internal/stage"
+	"github.com/mortarmq/mortarmq/sim/prng"
+	"github.com/mortarmq/mortarmq/wire"
+	"github.com/mortarmq/mortarmq/wire/api"
+)
+
+const workflowStatusKey = "status"
+
+// branches returns the requests that a program with Branches begins with.
+func (p workflowProgram) branches() (all []wire.WorkflowRequest) {
+	r := prng.New(p.Seed).Fork("branches")
+	for i := range 1 + r.Intn(3) {
+		name, child := fmt.Append(nil, "branch", i), fmt.Append(nil, "child", i)
+		wait := wire.WorkflowRequest{
+			Action: wire.WorkflowWaitSignal, Name: name, Signal: []byte(workflowSignals[0]),
+			Flags: wire.FlagWorkflowTimeout, Millis: [...]uint64{0, 300, 2500}[r.Intn(3)],
+		}
+		if r.Bool(600) {
+			wait.Flags |= wire.FlagWorkflowCheck
+		}
+		result := wire.WorkflowRequest{Action: wire.WorkflowWaitSet, Name: child}
+		start := workflowProgram{Depth: p.Depth, Children: 1, Branches: true}.spawns(r, child)
+
+		switch r.Intn(2 + 2*min(p.Depth, 1)) {
+		case 0:
+			retries := joboption.RetriesIn(stage.JobOptions{HasAttempts: r.Bool(800), Attempts: r.Range(1, 4)}.Headers())
+			all = append(all, wire.WorkflowRequest{Action: wire.WorkflowFail, Name: name, Millis: uint64(retries)})
+		case 1:
+			all = append(all, wait)
+		case 2:
+			wait.Action, wait.Signal = wire.WorkflowWaitFirst, nil
+			wait.Value = fmt.Appendf(nil, "%s\n\t%s\n\t%s", child, workflowSignals[0], workflowSignals[1])
+			all = append(append(all, start...), wait)
+			if r.Bool(500) {
+				all = append(all, wire.WorkflowRequest{Action: wire.WorkflowCancel, Name: child})
+			}
+			all = append(all, result)
+		case 3:
+			held := wait
+			held.Flags |= wire.FlagWorkflowHold
+			both := wire.WorkflowRequest{Action: wire.WorkflowSuspend, Value: fmt.Appendf(nil, "%s\n%s", name, child)}
+			all = append(append(all, start...), held, both, wait, result)
+		}
+		all = append(all, wire.WorkflowRequest{Action: wire.WorkflowStatus, Name: []byte(workflowStatusKey), First: uint32(i), Value: fmt.Append(nil, i)})
+	}
+	return all
+}
+
+// branch goes on after the answer to rest[0], if that tells of a failure or an
+// offer. It reports whether it has.
+func (k *workflowWorker) branch(receipt wire.Receipt, rest []wire.WorkflowRequest, told *api.Step) bool {
+	q := rest[0]
+	switch {
+	case q.Action == wire.WorkflowGiveUp:
+		k.settle(receipt, core.SettleReject)
+		return true
+	case told == nil || q.Action == wire.WorkflowSpawn || q.Action == wire.WorkflowCancel:
+		return false
+	case told.Offer != 0:
+		q.First = told.Offer
+		q.Flags &^= wire.FlagWorkflowSetAside
+		if k.rand.Bool(500) {
+			q.Flags |= wire.FlagWorkflowSetAside
+		}
+	case told.State == api.StepRetrying && k.rand.Bool(200): // its function succeeds after all
+		q = wire.WorkflowRequest{Name: q.Name}
+	case told.State == api.StepRetrying, q.Action == wire.WorkflowCatch && told.State != api.StepCaught:
+		k.settle(receipt, core.SettleRetry)
+		return true
+	case told.State == api.StepFailed && !bytes.HasPrefix(q.Name, []byte("set")) && !k.draws("fail"):
+		q = wire.WorkflowRequest{Action: wire.WorkflowCatch, Name: q.Name, First: told.Revision}
+	case told.State == api.StepFailed:
+		k.settle(receipt, core.SettleReject)
+		return true
+	case told.State == api.StepCaught && k.draws("fail"):
+		q = wire.WorkflowRequest{Action: wire.WorkflowGiveUp, Name: q.Name}
+	default:
+		return false
+	}
+	k.run(receipt, slices.Concat([]wire.WorkflowRequest{q}, rest[1:]))
+	return true
+}
