@@ -1,15 +1,23 @@
 import os
+import shutil
 import signal
 import subprocess
 import sys
 import time
 from collections.abc import Callable, Iterator
+from pathlib import Path
 
 import pytest
 
 import mortarmq
+from mortarmq.testing import Broker
 
+Command = Callable[[str], subprocess.Popen[bytes]]
 Spawn = Callable[[str], subprocess.Popen[str]]
+
+slow = pytest.mark.skipif(
+    not os.environ.get("MORTARMQ_SLOW_TESTS"), reason="needs MORTARMQ_SLOW_TESTS"
+)
 
 
 def until(holds: Callable[[], object]) -> None:
@@ -51,3 +59,32 @@ def spawn() -> Iterator[Spawn]:
     for process in processes:
         with process:
             process.kill()
+
+
+@pytest.fixture
+def command(
+    mortarmq_broker: Broker, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> Iterator[Command]:
+    """Run `python -m mortarmq` beside copies of the tests' applications."""
+    for name in "chores.py", "habits.py", "sagas.py", "deploys.py":
+        shutil.copy(Path(__file__).with_name(name), tmp_path)
+    monkeypatch.chdir(tmp_path)
+    processes = []
+
+    def start(line: str) -> subprocess.Popen[bytes]:
+        words = [sys.executable, "-m", "mortarmq", *line.split()]
+        with open("log", "wb") as log:
+            processes.append(
+                subprocess.Popen(words, stdout=log, stderr=log, start_new_session=True)
+            )
+        return processes[-1]
+
+    yield start
+    for process in processes:
+        with process:
+            process.kill()
+    print(output())
+
+
+def output() -> str:
+    return Path("log").read_text()

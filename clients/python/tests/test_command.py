@@ -1,51 +1,16 @@
 """The worker of tasks, with and without a supervisor. See also ../hosts/test_supervisor.py."""
 
 import os
-import shutil
 import signal
-import subprocess
-import sys
 import threading
-from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import chores
 import pytest
-from conftest import until
+from conftest import Command, output, until
 
 import mortarmq
 from mortarmq.testing import Broker
-
-Command = Callable[[str], subprocess.Popen[bytes]]
-
-
-@pytest.fixture
-def command(
-    mortarmq_broker: Broker, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> Iterator[Command]:
-    """Run `python -m mortarmq` beside copies of chores.py and habits.py."""
-    shutil.copy(chores.__file__, tmp_path)
-    shutil.copy(Path(__file__).with_name("habits.py"), tmp_path)
-    monkeypatch.chdir(tmp_path)
-    processes = []
-
-    def start(line: str) -> subprocess.Popen[bytes]:
-        words = [sys.executable, "-m", "mortarmq", *line.split()]
-        with open("log", "wb") as log:
-            processes.append(
-                subprocess.Popen(words, stdout=log, stderr=log, start_new_session=True)
-            )
-        return processes[-1]
-
-    yield start
-    for process in processes:
-        with process:
-            process.kill()
-    print(output())
-
-
-def output() -> str:
-    return Path("log").read_text()
 
 
 def pid_of(job: mortarmq.JobHandle) -> int:

@@ -8,7 +8,9 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import itertools
+import logging
 import re
+import sys
 import time
 from collections import Counter
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterator, Sequence
@@ -23,6 +25,9 @@ import yaml
 
 import mortarmq
 from mortarmq.testing import Broker
+
+if sys.version_info < (3, 11):
+    from exceptiongroup import BaseExceptionGroup
 
 Words = dict[str, Any]
 Script = Sequence[Words]
@@ -44,6 +49,7 @@ class Case:
     large: bool = False
     middleware: bool = False
     strict: bool = False
+    app: Words = field(default_factory=dict)
 
 
 class Order(pydantic.BaseModel):
@@ -113,6 +119,7 @@ class Run:
         if job.id:  # or it is called in place
             world.jobs[label] = world.tasks[task].options(queue=job.queue).job(job.id)
         self.variables = arguments | {"run": world.runs[label]}
+        self.children: dict[str, mortarmq.Child[Any]] = {}
 
     def variable(self, name: str) -> Any:
         job, labels = self.job, self.world.labels
@@ -125,6 +132,10 @@ class Run:
                 return labels[job.workflow_id]
             case "step_key":
                 return job.step_key.replace(job.workflow_id, labels[job.workflow_id])
+            case "ended_job":
+                return labels[self.variables["ended"].job]
+            case "ended_task" | "ended_reason" | "ended_error" | "ended_steps":
+                return getattr(self.variables["ended"], name.removeprefix("ended_"))
         if name not in self.variables:
             self.world.unknown.add(name)  # an exception would only fail the job
         return self.variables[name]
@@ -156,11 +167,35 @@ class Run:
             self.variables["i"] = i
             await self.script(do)
 
-    async def do_catch(self, script: Script) -> Any:
+    async def do_catch(self, script: Script, of: str = "", do: Script = ()) -> Any:
+        kind = {"": BaseException, "step": mortarmq.StepFailed, "child": mortarmq.ChildFailed}[of]
         try:
             return await self.script(script)
-        except BaseException:
-            return "caught"
+        except kind as error:
+            self.caught = error
+            if isinstance(error, mortarmq.StepFailed):
+                self.variables |= {"error_type": error.type, "error_message": error.message}
+            return await self.script(do) if do else "caught"
+
+    async def do_rethrow(self, how: str) -> None:
+        if how == "wrapped":
+            raise RuntimeError("wrapped") from self.caught
+        raise {"plain": self.caught, "group": BaseExceptionGroup("group", [self.caught])}[how]
+
+    async def do_reach(self, effect: str) -> None:
+        sleep = asyncio.sleep if self.world.is_async else time.sleep
+        deadline = time.monotonic() + PATIENCE_SECONDS
+        while effect not in self.world.effects and time.monotonic() < deadline:
+            with contextlib.suppress(asyncio.CancelledError):
+                await self.outcome(sleep(0.01))
+
+    async def do_log(self, text: str) -> None:
+        self.job.log.info(self.expand(text))
+
+    async def do_app_log(self, text: str, level: str = "info") -> None:
+        logger = logging.getLogger("shop")
+        logger.setLevel(logging.DEBUG)
+        getattr(logger, level)(self.expand(text))
 
     async def do_value(self, value: Any) -> Any:
         return self.expand(value)
@@ -173,10 +208,10 @@ class Run:
         await self.outcome(sleep(millis / 1000))
 
     async def do_fail(self, text: str) -> None:
-        raise RuntimeError(text)
+        raise RuntimeError(self.expand(text))
 
     async def do_reject(self, text: str) -> None:
-        raise mortarmq.Reject(text)
+        raise mortarmq.Reject(self.expand(text))
 
     async def do_decline(self, text: str) -> None:
         raise mortarmq.Decline(text)
@@ -184,7 +219,7 @@ class Run:
     async def do_retry_later(self, delay: str) -> None:
         raise mortarmq.RetryLater(delay)
 
-    async def do_step(self, name: str, do: Script = ()) -> Any:
+    async def do_step(self, name: str, do: Script = (), options: Words | None = None) -> Any:
         def plain() -> Any:
             return finish(self.script(do))
 
@@ -192,13 +227,43 @@ class Run:
             return await self.script(do)
 
         function = coroutine if self.world.is_async else plain
-        return await self.outcome(self.job.step(self.expand(name), function))
+        steps = self.job if options is None else self.job.options(**options)
+        return await self.outcome(steps.step(self.expand(name), function))
 
     async def do_call(
         self, name: str, task: str, args: Words | None = None, options: Words | None = None
     ) -> Any:
         child = self.world.task(task, options)
         return await self.outcome(self.job.call(name, child, **self.expand(args or {})))
+
+    async def do_start(
+        self, name: str, task: str, args: Words | None = None, options: Words | None = None
+    ) -> None:
+        call = self.job.start(name, self.world.task(task, options), **self.expand(args or {}))
+        self.children[name] = await self.outcome(call)
+
+    async def do_result(self, name: str) -> Any:
+        return await self.outcome(self.children[name].result())
+
+    async def do_cancel(self, name: str) -> None:
+        await self.outcome(self.children[name].cancel())
+
+    async def do_first(
+        self,
+        name: str,
+        children: Sequence[str] = (),
+        signals: Sequence[str] = (),
+        timeout: str | None = None,
+    ) -> Any:
+        rivals = [*(self.children[child] for child in children), *signals]
+        won = await self.outcome(self.job.first(name, *rivals, timeout=timeout))
+        return [won.name, won.value] if won else "timed out"
+
+    async def do_set_status(self, key: str, value: Any) -> None:
+        await self.outcome(self.job.set_status(self.expand(key), self.expand(value)))
+
+    async def do_restart(self, args: Words) -> None:
+        await self.outcome(self.job.restart(**self.expand(args)))
 
     async def do_map(
         self,
@@ -240,10 +305,13 @@ class Run:
             await self.outcome(call)
 
     async def do_wait_for_signal(
-        self, signal: str, timeout: str | None = None, name: str | None = None
+        self, signal: str, timeout: str | None = None, name: str | None = None, typed: bool = False
     ) -> Any:
-        value = await self.outcome(self.job.wait_for_signal(signal, timeout=timeout, step=name))
-        return "timed out" if value is None else value
+        hint = Order if typed else None
+        call = self.job.wait_for_signal(signal, timeout=timeout, step=name, type=hint)
+        if (value := await self.outcome(call)) is None:
+            return "timed out"
+        return value.id if typed else value
 
 
 class World(contextlib.ExitStack):
@@ -267,19 +335,27 @@ class World(contextlib.ExitStack):
     def do_deploy(self, tasks: dict[str, Words]) -> None:
         self.working.close()
         self.worker: mortarmq.Worker | None = None
-        self.app = mortarmq.App(self.url, **({"strict": True} if self.case.strict else {}))
+        self.app = mortarmq.App(self.url, strict=self.case.strict, **self.case.app)
         self.enter_context(self.app.client)
         self.push(self.working)  # the worker ends before its client
         self.main = self.app.client.queue(self.prefix + "main")
         main = {"delivery_max_attempts": 1, "retry_backoff_base_ms": 0}
         for name, settings in ({"main": main} | self.case.queues).items():
             self.app.queue(self.prefix + name, **settings)
-        self.tasks = {name: self.define(name, **words) for name, words in tasks.items()}
+        self.tasks: dict[str, Any] = {}
+        for name, words in tasks.items():
+            self.tasks[name] = self.define(name, **self.with_hooks(words))
         if self.case.middleware:
             self.app.around_publish(self.send_tenant)
             self.app.around_run(self.watch_run)
 
-    def define(self, name: str, do: Script = (), queue: str = "main", **options: Any) -> Any:
+    def with_hooks(self, options: Words) -> Words:
+        hooks = options.keys() & {"on_dead", "on_cancel"}
+        return options | {hook: self.tasks.get(options[hook], options[hook]) for hook in hooks}
+
+    def define(
+        self, name: str, do: Script = (), queue: str = "main", hook: bool = False, **options: Any
+    ) -> Any:
         async def coroutine(
             n: int = 0, data: dict[str, Any] | None = None, order: Order | None = None
         ) -> Any:
@@ -291,12 +367,20 @@ class World(contextlib.ExitStack):
         ) -> Any:
             return finish(coroutine(n, data, order))
 
+        async def coroutine_hook(ended: mortarmq.Ended) -> Any:
+            return await Run(self, name, {"n": ended.arguments["n"], "ended": ended}).script(do)
+
+        def plain_hook(ended: mortarmq.Ended) -> Any:
+            return finish(coroutine_hook(ended))
+
         check_script(do)
         function = coroutine if self.is_async else plain
+        if hook:
+            function = coroutine_hook if self.is_async else plain_hook
         return self.app.task(name, queue=self.prefix + queue, **options)(function)
 
     def task(self, name: str, options: Words | None) -> mortarmq.Task[..., Any]:
-        options = dict(options or {})
+        options = self.with_hooks(options or {})
         if "queue" in options:
             options["queue"] = self.prefix + options["queue"]
         return self.tasks[name].options(**options)
@@ -321,10 +405,13 @@ class World(contextlib.ExitStack):
             return
         began = time.monotonic()
         while not holds() and (waited := time.monotonic() - began) < PATIENCE_SECONDS:
-            if not self.worker:
-                self.worker = self.app.worker(concurrency=50 if self.case.large else 1, grace=0)
-                self.working.enter_context(self.worker)
+            self.start_worker()
             time.sleep(0.01 + waited / 10)
+
+    def start_worker(self) -> None:
+        if not self.worker:
+            self.worker = self.app.worker(concurrency=50 if self.case.large else 1, grace=0)
+            self.working.enter_context(self.worker)
 
     def remember(self, label: str, job: mortarmq.JobHandle) -> None:
         self.jobs[label] = self.jobs[""] = job
@@ -337,9 +424,11 @@ class World(contextlib.ExitStack):
         options: Words | None = None,
         label: str = "",
         deduplicated: bool = False,
+        same_as: str = "",
     ) -> None:
         job = self.task(task, options).publish(**expand(args or {}))
         assert job.deduplicated == deduplicated
+        assert not same_as or job.id == self.jobs[same_as].id
         self.remember(label or task, job)
 
     def do_publish_json(self, task: str, json: str) -> None:
@@ -361,19 +450,58 @@ class World(contextlib.ExitStack):
         self.app.sync()
 
     def do_signal(
-        self, signal: str, value: Any = None, id: str | None = None, job: str = "", unique: str = ""
+        self,
+        signal: str,
+        value: Any = None,
+        id: str | None = None,
+        job: str = "",
+        unique: str = "",
+        times: int = 1,
     ) -> None:
-        if unique:
-            self.main.signal(unique, signal, expand(value), id=id)
-        else:
-            self.jobs[job].signal(signal, expand(value), id=id)
+        send = partial(self.main.signal, unique) if unique else self.jobs[job].signal
+        for _ in range(times):
+            send(signal, expand(value), id=id)
 
     def do_cancel(self, job: str) -> None:
         self.jobs[job].cancel()
 
-    def do_retry(self, job: str, skip_failed: bool = False) -> None:
-        if successor := self.jobs[job].retry(skip_failed=skip_failed).successor:
-            self.jobs[job] = self.jobs[""] = self.tasks[job].job(successor)
+    def do_retry(self, job: str, skip_failed: bool = False, from_step: str | None = None) -> None:
+        old = self.jobs[job]
+        task = self.tasks[old.info().task or job]
+        if successor := old.retry(skip_failed=skip_failed, from_step=from_step).successor:
+            self.jobs[job] = task.job(successor)
+            if " " not in job:  # a child is not the last job published
+                self.jobs[""] = self.jobs[job]
+
+    def do_reach(self, effect: str) -> None:
+        self.work_until(lambda: effect in self.effects)
+        assert effect in self.effects
+
+    def do_status(
+        self, key: str, job: str = "", value: Any = None, timeout: str | None = None
+    ) -> None:
+        if timeout and self.fake:
+            self.work_until(lambda: self.jobs[job].status(key) is not None)
+        elif timeout:
+            self.start_worker()
+        assert self.jobs[job].status(key, timeout=timeout) == expand(value)
+
+    def do_children(self, counts: Words, job: str = "") -> None:
+        assert counts.items() <= self.jobs[job].info().children.items()
+
+    def do_runs(self, expected: list[Words], job: str = "") -> None:
+        self.work_until(lambda: len(self.jobs[job].history().runs) == len(expected))
+        for run, patterns in zip(self.jobs[job].history().runs, expected, strict=True):
+            for word, pattern in patterns.items():
+                found = re.search(pattern, run.get(word.removeprefix("not_"), ""), re.DOTALL)
+                assert bool(found) != word.startswith("not_"), run
+
+    def do_search(self, filter: Words, finds: list[str]) -> None:
+        def found() -> list[str]:
+            return [self.labels[job.id] for job in self.main.search(**filter)]
+
+        self.work_until(lambda: found() == finds)
+        assert found() == finds
 
     def do_expect(
         self,
@@ -422,7 +550,8 @@ class World(contextlib.ExitStack):
         # Another thread writes the log, and these wait for it.
         self.working.close()
         self.app.client.close()
-        lines = [line for line in self.log.messages if re.search(pattern, line)]
+        warnings = [r.getMessage() for r in self.log.records if r.levelno >= logging.WARNING]
+        lines = [line for line in warnings if re.search(pattern, line)]
         assert len(lines) == times, self.log.messages
 
 
@@ -449,7 +578,8 @@ def test_conformance(
     case = CASES[name]
     if lacking := [need for need in case.needs if is_among(FEATURES[need], backend)]:
         pytest.skip(f"the {backend} lacks {lacking}")
-    if "await" in case.needs and kind == "function":
+    needs_await = "await" in case.needs or (case.strict and "parallel waits" in case.needs)
+    if needs_await and kind == "function":
         pytest.skip("a plain function awaits nothing")
     if case.large and (backend, kind) in [("broker", "function"), ("fake", "coroutine")]:
         pytest.skip("a large case runs once with each backend, and once with each kind")

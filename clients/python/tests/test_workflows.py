@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import logging
+import sys
 import uuid
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
@@ -13,6 +14,7 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 from conftest import until
+from proxy import proxy_to
 
 import mortarmq
 from mortarmq import current_job
@@ -175,8 +177,8 @@ def test_children_that_were_stored_without_their_mark(
 ) -> None:
     find = Workflow._find  # noqa: SLF001
 
-    async def as_after_a_failover(*args: Any) -> Any:
-        step = await find(*args)
+    def as_after_a_failover(*args: Any) -> Any:
+        step = find(*args)
         if step.get("state") == "spawning":
             step["children"]["spawned"] += 1
         return step
@@ -315,3 +317,108 @@ def test_after_a_death(
     assert app.client.queue("parts").info().ready == 0
     cancelled = job.cancel()
     assert (cancelled.id, cancelled.state) == (job.info().current, "cancelled")
+
+
+def test_a_branch_between_two_calls_is_not_held_up(app: mortarmq.App, run: Run) -> None:
+    """Goal: a wait that never ends suspends neither a busy branch nor a compensation."""
+
+    @app.task(strict=True)
+    async def trip() -> str:
+        job = mortarmq.current_async_job()
+
+        async def flight() -> None:
+            await asyncio.sleep(0.05)
+            await job.step("flight", int, "full")
+
+        try:
+            await asyncio.gather(job.wait_for_signal("never"), flight())
+        except mortarmq.StepFailed as failure:
+            await asyncio.sleep(0.05)
+            return await job.step("undo", str, failure.type)
+        return "booked"
+
+    assert run(trip.publish()) == "ValueError"
+
+
+@pytest.mark.skipif(sys.version_info < (3, 11), reason="needs TaskGroup")
+def test_a_task_group_cancels_no_running_step(app: mortarmq.App, run: Run) -> None:
+    effects = []
+
+    async def book(what: str, seconds: float) -> None:
+        effects.append(what)
+        await asyncio.sleep(seconds)
+        assert what == "hotel"
+
+    @app.task(strict=True)
+    async def trip() -> None:
+        job = mortarmq.current_async_job()
+        async with asyncio.TaskGroup() as group:
+            group.create_task(job.step("hotel", book, "hotel", 0.2))
+            group.create_task(job.options(attempts=3).step("flight", book, "flight", 0))
+
+    with pytest.raises(mortarmq.JobFailedError, match="step 'flight' has failed: AssertionError"):
+        run(trip.publish())
+    assert effects == ["hotel", "flight", "flight", "flight"]
+
+
+def test_a_step_knows_its_own_attempts(app: mortarmq.App, run: Run) -> None:
+    seen = []
+
+    def flaky() -> None:
+        seen.append((current_job().failures, current_job().is_last_attempt))
+        assert seen[-1][1]
+
+    @app.task
+    def order() -> None:
+        current_job().options(attempts=3).step("a", flaky)
+
+    run(order.publish())
+    assert seen == [(0, False), (1, False), (2, True)]
+
+
+def test_typed_signals_status_and_hooks(app: mortarmq.App, run: Run) -> None:
+    payment, ends = Payment(Decimal("9.90"), (date(2030, 1, 2),)), []
+
+    @app.task(priority="high")
+    def report(ended: mortarmq.Ended) -> None:
+        ends.append((ended.arguments, ended.steps["shelf"]))
+
+    @app.task(strict=True, on_dead=report)
+    def order(day: date, count: int = 1) -> None:
+        job = current_job()
+        job.step("shelf", lambda: (4, 2))
+        job.set_status("paid", job.first("answer", "pay", types={"pay": Payment}).value)
+        raise mortarmq.Reject("sold out")
+
+    @app.task
+    def await_hook() -> None:
+        if not ends:
+            raise mortarmq.RetryLater(0.02, count_attempt=False)
+
+    for value in "a misfit", payment:
+        joined = order.options(unique="anna", if_running="join", signal=("pay", value))
+        job = joined.publish(date(2030, 1, 1))
+    run(await_hook.publish())
+    assert job.status("paid", type=Payment) == payment
+    assert ends == [({"day": date(2030, 1, 1), "count": 1}, (4, 2))]
+
+    with pytest.raises(TypeError, match="only the broker starts"):
+        report.publish(mortarmq.Ended())
+    for hook, cure in (order, "mortarmq.Ended"), (print, "@app.task"):
+        with pytest.raises(TypeError, match=cure):
+            app.task("wrong", on_cancel=hook)(lambda: None)
+
+
+def test_a_save_that_a_proxy_refuses_is_not_repeated(mortarmq_broker: Broker) -> None:
+    effects = []
+    with proxy_to(mortarmq_broker.url) as proxy:
+        proxy.foreign["save"] = (413, b"too large")
+        app = mortarmq.App(proxy.url)
+
+        @app.task(backoff=0)
+        def order() -> None:
+            current_job().step("charge", effects.append, "charge")
+
+        with app.client, app.worker():
+            assert "client_max_body_size" in order.publish().wait().error
+    assert effects == ["charge"]

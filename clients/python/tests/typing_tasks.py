@@ -60,3 +60,26 @@ async def async_workflow() -> None:
     assert_type([text async for text in await job.map("d", plain, [1])], list[str])
 
     job.wait("e", "1d")  # type: ignore[unused-coroutine]
+
+    child = await job.start("f", plain, 1)
+    assert_type(await child.result(), str)
+    assert_type(await job.first("g", child, "go"), mortarmq.Winner)
+    assert_type(await job.options(attempts=2).step("h", coroutine, 1), str)
+    job.set_status("i", 1)  # type: ignore[unused-coroutine]
+
+
+@app.task
+async def report(end: mortarmq.Ended) -> None:
+    assert_type(end.error, str | None)
+
+
+@app.task(on_dead=report)
+def race() -> None:
+    job = mortarmq.current_job()
+    child = job.start("a", plain, 1)
+    assert_type(child.result(), str)
+    assert_type(job.first("b", child, timeout=1), mortarmq.Winner | None)
+    assert_type(job.options(attempts=2).step("c", plain, 1), str)
+    assert_type(plain.job("id").status("d", type=int), int | None)
+
+    plain.options(on_dead=plain)  # type: ignore[arg-type]

@@ -15,22 +15,27 @@ from ._errors import (
     NotFoundError,
     UnavailableError,
 )
+from ._hooks import Ended
 from ._info import JobInfo, QueueInfo, ScheduleInfo, State
-from ._job import Decline, JobCancelled, Reject, RetryLater, Suspended
+from ._job import ChildFailed, Decline, JobCancelled, Reject, RetryLater, StepFailed, Suspended
 from ._queues.handles import AsyncJobHandle, JobHandle
+from ._queues.search import SearchOptions
 from ._sync import Client, Queue
 from ._tasks.call import Call
-from ._tasks.options import CallOptions, TaskOptions
+from ._tasks.options import CallOptions, StepOptions, TaskOptions
 from ._tasks.task import Arguments, AsyncTask, AsyncTaskHandle, Task, TaskHandle
 from ._transport.http import ClientOptions
 from ._values import Priority, PublishOptions, Value
+from ._worker.capture import JobFilter
 from ._worker.worker import Worker, WorkerOptions
 from ._workflows.job import AsyncJob, Job, current_async_job, current_job
+from ._workflows.races import AsyncChild, Child, Winner
 from ._workflows.results import Outcome, Results
 
 __all__ = [
     "App",
     "Arguments",
+    "AsyncChild",
     "AsyncClient",
     "AsyncJob",
     "AsyncJobHandle",
@@ -40,14 +45,18 @@ __all__ = [
     "AuthError",
     "Call",
     "CallOptions",
+    "Child",
+    "ChildFailed",
     "Client",
     "ClientOptions",
     "ConflictError",
     "Decline",
+    "Ended",
     "InvalidError",
     "Job",
     "JobCancelled",
     "JobFailedError",
+    "JobFilter",
     "JobHandle",
     "JobInfo",
     "MortarMQError",
@@ -61,13 +70,17 @@ __all__ = [
     "Results",
     "RetryLater",
     "ScheduleInfo",
+    "SearchOptions",
     "State",
+    "StepFailed",
+    "StepOptions",
     "Suspended",
     "Task",
     "TaskHandle",
     "TaskOptions",
     "UnavailableError",
     "Value",
+    "Winner",
     "Worker",
     "WorkerOptions",
     "current_async_job",

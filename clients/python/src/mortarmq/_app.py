@@ -11,6 +11,7 @@ from typing import Any, ParamSpec, Protocol, TypeVar, cast, overload
 
 from typing_extensions import Unpack
 
+from ._durations import Duration, duration, seconds
 from ._loop import block_on, wait_for_courier
 from ._registry import Registry
 from ._strict import Strictness
@@ -22,6 +23,8 @@ from ._tasks.task import AsyncTask, Task
 from ._testing.broker import FakeBroker
 from ._testing.recorder import Recorder
 from ._transport.http import ClientOptions
+from ._values import IfSupported
+from ._worker.capture import Capture
 from ._worker.worker import Worker, WorkerOptions
 from ._workflows.job import Job
 
@@ -29,6 +32,9 @@ P = ParamSpec("P")
 R = TypeVar("R")
 AroundPublish = TypeVar("AroundPublish", bound=Callable[[Call], Iterator[None]])
 AroundRun = TypeVar("AroundRun", bound=Callable[[Job], Iterator[None]])
+
+_VERSION_BYTES_MAX = 255
+_HISTORY_MAX = "400d"
 
 
 class _Decorator(Protocol):
@@ -47,12 +53,30 @@ def _default_name(function: Callable[..., object]) -> str:
     return f"{name}.{function.__name__}"
 
 
+def _check_version(version: str | None) -> str | None:
+    is_text = isinstance(version, str) and version.isprintable()
+    if version is not None and not (is_text and len(version.encode()) <= _VERSION_BYTES_MAX):
+        raise ValueError(f"version is up to {_VERSION_BYTES_MAX} bytes of text, not {version!r}")
+    return version
+
+
+def _history_setting(history: Duration) -> IfSupported:
+    if isinstance(history, bool) or seconds(history) > seconds(_HISTORY_MAX):
+        raise ValueError(
+            f'history is a time of up to {_HISTORY_MAX}, such as "7d", not {history!r}'
+        )
+    return IfSupported(duration(history))
+
+
 class App:
     """Holds an application's tasks. It takes the arguments of `Client`, and connects at first use.
 
     `name` marks its schedules, so that `sync` can tell them from those of other applications.
     With `strict`, its tasks refuse what they would otherwise only warn of, such as a value
     that would not arrive equal.
+
+    `history` is how long its queues keep each job's runs and logs. `version` names the
+    application's release there, and `capture_logs` adds its own log records from that level on.
     """
 
     _registry_class = Registry
@@ -63,12 +87,20 @@ class App:
         *,
         name: str | None = None,
         strict: bool = False,
+        history: Duration | None = None,
+        version: str | None = None,
+        capture_logs: str | None = None,
         **options: Unpack[ClientOptions],
     ) -> None:
         self.name = name
         self.client = Client(url, **options)
         self._registry = self._registry_class(self)
         self._registry.connection.strictness = Strictness(is_strict=strict)
+        self._registry.connection.version = _check_version(version)
+        if history is not None:
+            self._registry.history = _history_setting(history)
+        if capture_logs is not None:
+            self._registry.capture = Capture(capture_logs)
         self._is_strict = strict
 
     @overload
@@ -89,6 +121,8 @@ class App:
             raise TypeError('declare needs the name of the task, as in @app.declare("mail.send")')
         if "timeout" in options:
             raise TypeError(f"task {name}: a timeout belongs to the program that runs the task")
+        if "restart_for_signals" in options:
+            raise TypeError(f"task {name}: restart_for_signals belongs to the program that runs it")
         return cast(_Decorator, partial(self._define, name, options, False))
 
     def _define(

@@ -16,6 +16,7 @@ from ._loop import note
 from ._queues.answers import read_job, read_queue, read_schedule
 from ._queues.connection import BaseClient, connection_of
 from ._queues.handles import AsyncJobHandle, JobRef, signal_body
+from ._queues.search import SearchOptions, search_pages
 from ._transport.http import segment
 from ._values import (
     JSON,
@@ -122,6 +123,14 @@ class AsyncQueue:
         """List the jobs in a state, or all that have not ended."""
         async for item in self._pages("/jobs", {"state": state, "key": key, "task": task}):
             yield read_job(item)
+
+    async def search(
+        self, *, limit: int | None = None, **options: Unpack[SearchOptions]
+    ) -> AsyncIterator[JobInfo]:
+        """Find living jobs and those in the history, newest first."""
+        async for page in search_pages(self._call, self.name, options, limit):
+            for job in page:
+                yield job
 
     async def cancel_jobs(
         self,

@@ -6,10 +6,12 @@ import logging
 import shlex
 from collections.abc import Awaitable, Callable, Container
 from typing import Any
+from urllib.parse import parse_qsl, unquote
 
 from ._async import AsyncQueue
 from ._durations import seconds
 from ._errors import AuthError, ConflictError, MortarMQError, NotFoundError, UnavailableError
+from ._hooks import HOOKS, hook_text
 from ._loop import note
 from ._queues.connection import BaseClient, connection_of
 from ._tasks.options import TaskOptions
@@ -42,6 +44,10 @@ def _comparable(schedule: JSON) -> JSON:
     fields["priority"] = schedule.get("priority") or "normal"
     for name in ("every", "backoff", "backoff_max", "expires"):
         fields[name] = None if schedule.get(name) is None else seconds(schedule[name])
+    for name in HOOKS:
+        task, _, query = (schedule.get(name) or "").partition("?")
+        options = {n: seconds(v) if "backoff" in n else v for n, v in parse_qsl(query)}
+        fields[name] = (unquote(task), {"priority": "normal"} | options)
     return fields
 
 
@@ -61,7 +67,8 @@ class DeclaredQueue:
         self.settings: JSON = {}
 
     def add_schedule(self, task: str, options: TaskOptions) -> None:
-        schedule = {n: v for n, v in options.items() if n not in ("queue", "timeout", "strict")}
+        not_stored = ("queue", "timeout", "strict", "restart_for_signals")
+        schedule = {n: v for n, v in options.items() if n not in not_stored}
         headers = {_APP_HEADER: self._app} if self._app else {}
         self._schedules[task] = schedule | {"task": task, "headers": headers}
 
@@ -172,9 +179,10 @@ class DeclaredQueue:
     async def _add_schedules(self) -> None:
         stored = await self._stored_schedules()
         for name, schedule in self._schedules.items():
+            hooks = {hook: hook_text(schedule[hook]) for hook in HOOKS if schedule.get(hook)}
             if name not in stored:
                 await self._set_schedule(name)
-            elif _comparable(stored[name]) != _comparable(schedule):
+            elif _comparable(stored[name]) != _comparable(schedule | hooks):
                 self._warn(f"the schedule {name}")
 
     async def sync(self, prune: bool) -> list[str]:

@@ -68,11 +68,15 @@ _BY_CODE = {
 }
 
 NEEDS_RELEASE = "this client needs MortarMQ 0.4.0 or later"
+NEEDS_FORMAT_7 = "needs a broker with format version 7"
 
 # These refusals come from a broker that is too old.
 _NOT_UNDERSTOOD = re.compile(r'(message \d+: )?unknown (field|parameter|path) "|this path takes ')
 _NEWER_OPTION = re.compile(r'"(task|attempts|backoff|backoff_max|expires)"')
 _OF_WORKFLOWS = re.compile(r'/(save|spawn|wait|signal)"|"skip_failed"')
+_OF_FORMAT_7 = re.compile(
+    r'/(step|restart|status|history)"|"(on_dead|on_cancel|if_running|signal(_value)?|from_step)"'
+)
 
 
 def _reason(body: dict[str, Any]) -> str:
@@ -94,10 +98,17 @@ def reason_of(error: MortarMQError) -> str:
     return error._reason  # noqa: SLF001
 
 
+def is_too_old(error: MortarMQError) -> bool:
+    """Report whether the broker's release, or the format that it is pinned to, lacks a request."""
+    return reason_of(error) == "format_version" or bool(_NOT_UNDERSTOOD.match(error.message))
+
+
 def _classify(body: dict[str, Any], status: int) -> MortarMQError:
     code, message = body.get("name", ""), body["message"]
     if code == "MALFORMED_PAYLOAD" and _NOT_UNDERSTOOD.match(message):
-        if _OF_WORKFLOWS.search(message):
+        if _OF_FORMAT_7.search(message):
+            message = f"{message}; this {NEEDS_FORMAT_7}"
+        elif _OF_WORKFLOWS.search(message):
             message = f"{message}; workflows need a broker newer than 0.4.0"
         elif _NEWER_OPTION.search(message):
             message = f"{message}; tasks and their options need a broker newer than 0.4.0"

@@ -88,6 +88,25 @@ class JobInfo:
         return id
 
     @property
+    def children(self) -> dict[str, int] | None:
+        """How many of the children that it waits for are `spawned`, `done` and `failed`."""
+        return self.raw.get("children")
+
+    @property
+    def runs(self) -> list[dict[str, Any]]:
+        """From `history`: each run's `outcome`, `worker`, times, `error` and `log`, in order."""
+        return list(self.raw.get("runs", ()))
+
+    @property
+    def restarts(self) -> int:
+        return int(self.raw.get("restarts", 0))
+
+    @property
+    def untaken_signals(self) -> int:
+        """How many signals it has left untaken at its end."""
+        return int(self.raw.get("untaken_signals", 0))
+
+    @property
     def has_ended(self) -> bool:
         return self.state in ("done", "dead", "cancelled", "forgotten")
 

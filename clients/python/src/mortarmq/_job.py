@@ -47,6 +47,45 @@ class Suspended(BaseException):
     """Ends the run of a workflow that has to wait. To catch it changes nothing."""
 
 
+class StepFailed(Exception):
+    """The last failure of a step. If it leaves the handler, the job is dead.
+
+    Later runs get it without the original exception, so decide by `type` and `message`.
+    """
+
+    def __init__(self, step: str, type: str, message: str) -> None:
+        super().__init__(step, type, message)
+        self.step = step
+        #: The name of the exception's class, or "Timeout".
+        self.type = type
+        self.message = message
+
+    def __str__(self) -> str:
+        return f"step {self.step!r} has failed: {self.type}: {self.message}"
+
+
+class ChildFailed(StepFailed):
+    """A child of `call`, `map` or `start` is dead or cancelled."""
+
+    def __str__(self) -> str:
+        return self.message
+
+
+def failed_steps(error: BaseException) -> list[str]:
+    """Return the steps whose StepFailed an error is, has as its cause, or has in its group."""
+    steps, seen, errors = [], set(), [error]
+    while errors:
+        error = errors.pop()
+        if isinstance(error, StepFailed):
+            steps.append(error.step)
+        elif id(error) not in seen:  # causes may form a circle
+            seen.add(id(error))
+            errors += _leaves(error)
+            if error.__cause__:
+                errors.append(error.__cause__)
+    return steps
+
+
 def deciding_error(error: BaseException) -> BaseException:
     """Return the Reject, RetryLater or Decline that an exception group stands for, or `error`."""
     leaves = list(_leaves(error))

@@ -7,7 +7,12 @@ import time
 from collections.abc import Iterator
 
 from ._durations import seconds
-from ._values import JSON, read_bytes, read_time
+from ._values import JSON, read_bytes, read_time, to_json
+
+#: Of a result or the value of a step.
+VALUE_BYTES_MAX = 512 << 10
+#: Of a signal or a status, and before format 7 of all values.
+SMALL_VALUE_BYTES_MAX = 64 << 10
 
 _DELAY_MAX = "400d"
 _RANGES = {
@@ -50,6 +55,9 @@ def _wrong_sizes(line: JSON) -> Iterator[str]:
             yield f"{'unique' if name == 'name' else name} may have {most} bytes"
     if _CONTROL.search(str(line.get("name"))):
         yield "unique may have no control characters"
+
+    if len(to_json(line.get("signal_value")).encode()) > SMALL_VALUE_BYTES_MAX:
+        yield f"a signal may have {SMALL_VALUE_BYTES_MAX} bytes"
 
     headers, size = line.get("headers", ()), 0
     for header in headers:

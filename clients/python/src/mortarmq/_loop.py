@@ -23,7 +23,7 @@ from collections.abc import Callable, Coroutine, Iterable
 from concurrent.futures import Future
 from concurrent.futures import TimeoutError as FutureTimeoutError
 from functools import partial
-from typing import Any, Generic, TypeAlias, TypeVar
+from typing import Any, Generic, TypeAlias, TypeVar, cast
 
 from typing_extensions import TypeVarTuple, Unpack
 
@@ -368,3 +368,12 @@ class Mailbox(Generic[T]):
         self._awake = False
         while self._items:
             self._take(self._items.popleft())
+
+
+def run_now(call: Coroutine[Any, Any, T]) -> T:
+    """Run a coroutine that blocks instead of yielding, on this thread."""
+    try:
+        call.send(None)
+    except StopIteration as stop:
+        return cast(T, stop.value)
+    raise AssertionError("a coroutine has yielded outside an event loop")

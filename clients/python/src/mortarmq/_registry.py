@@ -14,11 +14,13 @@ from ._queues.connection import Connection, connection_of
 from ._queues.held import HeldJob
 from ._sync import Client
 from ._tasks.definition import Definition
-from ._tasks.middleware import Chain, send_span
+from ._tasks.middleware import Chain
 from ._tasks.options import CallOptions
 from ._tasks.sender import Sender
-from ._values import JSON
-from ._worker.handler import TaskHandler, process_span
+from ._tasks.spans import process_span, send_span
+from ._values import JSON, IfSupported
+from ._worker.capture import Capture
+from ._worker.handler import TaskHandler
 from ._workflows.job import Job
 from ._workflows.strays import note_task
 
@@ -55,8 +57,10 @@ class Registry:
         #: Of the tasks that have a body.
         self.routes: dict[str, Route] = {}
         self.settings: dict[str, JSON] = {}
+        self.history: IfSupported | None = None
+        self.capture: Capture | None = None
         self.around_publish = Chain(send_span)
-        self.around_run = Chain(process_span)
+        self.around_run: Chain[Job] = Chain(process_span)
 
     @property
     def name(self) -> str | None:
@@ -75,7 +79,7 @@ class Registry:
         if task.has_body:
             note_task(task.function)
             timeout = task.declared.get("timeout")
-            handler = TaskHandler(task, self.around_run, self.finish)
+            handler = TaskHandler(task, self.around_run, self.finish, self.tasks, self.capture)
             run = handler.run_async if task.is_async else handler.run
             self.routes[task.name] = Route(
                 run, task.is_async, seconds(timeout) if timeout else None
@@ -88,6 +92,9 @@ class Registry:
     def declared(self, name: str) -> DeclaredQueue:
         queue = DeclaredQueue(self.client, name, self.name)
         queue.settings = self.settings.get(name, {})
+        # How long another program's arguments are kept is for that program to say.
+        if self.history and name not in self._foreign_queues():
+            queue.settings = {"history_ms": self.history} | queue.settings
         for task in list(self.tasks.values()):
             if task.queue == name and (task.declared.get("cron") or task.declared.get("every")):
                 queue.add_schedule(task.name, task.declared)
@@ -100,8 +107,11 @@ class Registry:
     def queues(self) -> list[str]:
         """Return the queues of a worker: all but those whose tasks only other programs run."""
         own = {task.queue for task in self.tasks.values() if task.has_body}
-        foreign = {task.queue for task in self.tasks.values()} - own
-        return sorted(own | (self.settings.keys() - foreign))
+        return sorted(own | (self.settings.keys() - self._foreign_queues()))
+
+    def _foreign_queues(self) -> set[str]:
+        tasks = list(self.tasks.values())
+        return {task.queue for task in tasks} - {task.queue for task in tasks if task.has_body}
 
     def timeouts(self) -> dict[str, float]:
         return {name: route.timeout for name, route in self.routes.items() if route.timeout}

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from concurrent.futures import Future
+from functools import partial
 from typing import Any
 
 from typing_extensions import Self, Unpack
@@ -14,6 +15,7 @@ from ._loop import Reply, block_on, log, to_application, wait_for_courier
 from ._queues.connection import BaseClient, connection_of
 from ._queues.handles import JobHandle, JobRef, blocking, signal_body
 from ._queues.publisher import flush_if_last_chance
+from ._queues.search import SearchOptions, search_pages
 from ._values import JSON, PublishOptions, publish_line
 from ._worker.runner import Handler
 from ._worker.worker import Worker, WorkerOptions
@@ -119,6 +121,19 @@ class Queue:
 
         while found := block_on(some()):
             yield from found
+
+    def search(
+        self, *, limit: int | None = None, **options: Unpack[SearchOptions]
+    ) -> Iterator[JobInfo]:
+        """Find living jobs and those in the history, newest first."""
+        call = partial(self._connection.backend().call, self.name)
+        pages = search_pages(call, self.name, options, limit)
+
+        async def next_page() -> list[JobInfo] | None:
+            return await anext(pages, None)
+
+        while (page := block_on(next_page())) is not None:
+            yield from page
 
     def run_schedule(self, name: str) -> JobHandle:
         """Publish a schedule's job now. `deduplicated` means that the last one still waits."""

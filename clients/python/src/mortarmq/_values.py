@@ -11,6 +11,7 @@ from datetime import datetime, timedelta
 from typing import Any, Literal, TypeAlias, TypedDict, cast
 
 from ._durations import Duration, duration
+from ._hooks import HOOKS, Hook, hook_text
 
 Priority: TypeAlias = Literal["lowest", "low", "normal", "high", "highest"]
 JSON: TypeAlias = dict[str, Any]
@@ -33,6 +34,9 @@ class JobOptions(TypedDict, total=False):
     backoff_max: Duration | None
     #: A job that has not started this long after its due time is cancelled.
     expires: Duration | None
+    #: The tasks that the broker starts at such an end of the job.
+    on_dead: Hook | str | None
+    on_cancel: Hook | str | None
 
 
 class MessageOptions(JobOptions, total=False):
@@ -50,6 +54,8 @@ class PublishOptions(MessageOptions, total=False):
     at: datetime | None
     name: str | None
     replace: bool
+    if_running: Literal["join", "cancel"] | None
+    signal: tuple[str, object] | None
     id: str | None
     traceparent: str | None
 
@@ -123,6 +129,16 @@ def check_options(options: Mapping[str, object], known: frozenset[str]) -> None:
         raise TypeError(f"unknown option {unknown!r}: there are {', '.join(sorted(known))}")
 
 
+def retry_fields(options: Mapping[str, Any]) -> JSON:
+    fields = {}
+    if (attempts := options.get("attempts")) is not None:
+        fields["attempts"] = attempts
+    for option in ("backoff", "backoff_max"):
+        if (length := options.get(option)) is not None:
+            fields[option] = duration(length)
+    return fields
+
+
 def message(value: object, options: MessageOptions, trace: Mapping[str, str] | None = None) -> JSON:
     """Describe a job, for a batch or a schedule."""
     headers = dict(trace or ())
@@ -137,11 +153,12 @@ def message(value: object, options: MessageOptions, trace: Mapping[str, str] | N
         line["priority"] = priority
     if task := options.get("task"):
         line["task"] = task
-    if (attempts := options.get("attempts")) is not None:
-        line["attempts"] = attempts
-    for option in ("backoff", "backoff_max", "expires"):
-        if (length := options.get(option)) is not None:
-            line[option] = duration(cast(Duration, length))
+    line |= retry_fields(options)
+    if (expires := options.get("expires")) is not None:
+        line["expires"] = duration(expires)
+    for option in HOOKS:
+        if (hook := options.get(option)) is not None:
+            line[option] = hook_text(cast(Hook, hook))
     headers.update(options.get("headers") or ())
     if headers:
         line["headers"] = [{"name": name, **_field("value", v)} for name, v in headers.items()]
@@ -164,7 +181,28 @@ def publish_line(value: object, options: PublishOptions) -> JSON:
         line["replace"] = True
     if id := options.get("id"):
         line["id"] = id
+    if (if_running := options.get("if_running")) is not None:
+        if if_running not in ("join", "cancel"):
+            raise ValueError(f'if_running is "join" or "cancel", not {if_running!r}')
+        if not name or "replace" in line:
+            raise ValueError("if_running needs a name, which tasks call unique, and no replace")
+        line["if_running"] = if_running
+    if (signal := options.get("signal")) is not None:
+        if not if_running:
+            raise ValueError('a publish with a signal needs if_running="join"')
+        line["signal"], line["signal_value"] = split_signal(signal)
     return line
+
+
+def split_signal(signal: object) -> tuple[str, object]:
+    match signal:
+        case str(name), value if name:
+            return name, value
+    raise TypeError('signal is a name and a value, as in signal=("add", item)')
+
+
+class IfSupported(str):
+    """The value of a setting that is left out for a broker which lacks the setting."""
 
 
 def settings_body(settings: Mapping[str, object]) -> JSON:

@@ -2,9 +2,12 @@
 
 The supervisor sends        This process sends
   start NUMBER DELIVERY       ready TIMEOUTS CAN_INTERRUPT
-  cancel NUMBER REASON        done NUMBER OUTCOME
+  cancel NUMBER REASON        done NUMBER OUTCOME NEEDS_RESULT HAS_SIGNALS
   exit                        progress NUMBER JSON
                               waits NUMBER BOOL
+                              began NUMBER
+                              step NUMBER NAME FAILURES_AND_OPTIONS
+                              log NUMBER LINE
                               stuck NUMBER ERROR
                               retire REASON
                               alive
@@ -23,11 +26,12 @@ from concurrent.futures import Future
 from dataclasses import astuple, dataclass
 from typing import Any
 
-from .._host import is_green, start_thread
-from .._loop import Post, Reply, io_loop, log, on_io_loop, to_caller, wait_for_courier
+from .._host import is_green, start_thread, unpatched
+from .._loop import Post, Reply, io_loop, is_current, log, on_io_loop, to_caller, wait_for_courier
 from .._queues.held import HeldJob
 from .._registry import Registry
-from .._worker.runner import LocalRunner, Nack, Outcome, timed_out
+from .._worker.outcomes import Nack, Outcome, timed_out
+from .._worker.runner import LocalRunner
 from .._worker.worker import wait_awake
 from .main_thread import MainThread
 from .offspring import Offspring, watch
@@ -77,6 +81,7 @@ class _Child:
         main: MainThread | None,
     ) -> None:
         self._loop = asyncio.get_running_loop()
+        self._io_loop = io_loop()
         self._home = home
         self._max_memory = max_memory
         backend = app.connection.backend()
@@ -103,7 +108,7 @@ class _Child:
             match message:
                 case "start", number, item:
                     job = HeldJob(item)
-                    job.tell_supervisor = self._tell_wait
+                    job.tell_supervisor = self._tell
                     self._jobs[job] = _Reported(number, Offspring(job))
                     self._runner.start(job)
                 case "cancel", number, reason:
@@ -113,12 +118,24 @@ class _Child:
                 case ("exit",):
                     self._exit()
 
-    def _tell_wait(self, job: HeldJob, waits: bool) -> None:
+    def _tell(self, job: HeldJob, kind: str, *fields: object) -> None:
+        """Send a message from a handler's thread, before its next line can crash the process."""
+        # Only a timeout's kill needs the steps. A process that a job has forked has no link.
+        if (kind == "step" and job.task not in self._timeouts) or not is_current(self._io_loop):
+            return
+        sent = unpatched("_thread", "allocate_lock")()
+        sent.acquire()
+
         def send() -> None:
             if reported := self._jobs.get(job):
-                self._link.send("waits", reported.number, waits)
+                self._link.send(kind, reported.number, *fields)
+                self._link.flush()
+            sent.release()
 
-        io_loop().call_soon_threadsafe(send)
+        self._io_loop.call_soon_threadsafe(send)
+        # The request of a wait follows this message on the I/O loop anyway.
+        if kind != "waits" and asyncio._get_running_loop() is not self._io_loop:
+            sent.acquire(timeout=TICK_SECONDS)
 
     def _find_offspring(self, job: HeldJob) -> Offspring | None:
         reported = self._jobs.get(job)
@@ -137,7 +154,9 @@ class _Child:
             self._measuring = True
             io_loop().call_soon(self._check_memory)
         plain = astuple(outcome) if isinstance(outcome, Nack) else outcome
-        self._link.send("done", self._jobs.pop(job).number, plain)
+        self._link.send(
+            "done", self._jobs.pop(job).number, plain, job.needs_result, job.has_signals
+        )
 
     def _check_memory(self) -> None:
         self._measuring = False

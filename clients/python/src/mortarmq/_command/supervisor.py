@@ -24,7 +24,8 @@ from typing import Any
 
 from .._loop import log, note, post_log, spawn
 from .._queues.held import CancelReason, HeldJob
-from .._worker.runner import RELEASE, Nack, Outcome, log_failure, tell_sentry, timed_out
+from .._sentry import tell_sentry
+from .._worker.outcomes import RELEASE, Nack, Outcome, log_failure, timed_out, timeout_requests
 from .._worker.slots import Slots
 from .child import STOP_TICKS, TICK_SECONDS
 from .main_thread import INTERRUPT
@@ -293,18 +294,26 @@ class Supervisor:
     def _take(self, child: _Child, messages: list[Any]) -> None:
         for message in messages:
             match message:
-                case "done", number, plain:
+                case "done", number, plain, needs_result, has_signals:
                     child.deadlines.pop(number, None)
                     child.stuck.pop(number, None)
                     self._start_failures = 0
                     outcome: Outcome = Nack(*plain) if type(plain) is tuple else plain
-                    self._slots.on_outcome(child.jobs.pop(number), outcome)
+                    job = child.jobs.pop(number)
+                    job.needs_result, job.has_signals = needs_result, has_signals
+                    self._slots.on_outcome(job, outcome)
                 case ("alive",):
                     child.silent_ticks = 0
                 case "progress", number, text:
                     child.jobs[number].progress = text
                 case "waits", number, waits:
                     child.jobs[number].may_suspend = waits
+                case "began", number:
+                    child.jobs[number].step_began = True
+                case "step", number, name, step:
+                    child.jobs[number].set_open_step(name, step)
+                case "log", number, line:
+                    child.jobs[number].add_to_log(line)
                 case "stuck", number, error:
                     child.stuck[number] = error
                     child.retire(WARNING, f"job {child.jobs[number].label} does not stop")
@@ -329,9 +338,12 @@ class Supervisor:
 
         suspects = []
         for number, job in child.jobs.items():
+            error = child.blame(number)
+            if not (error and (child.frozen or number in child.stuck)):
+                job.open_steps.clear()  # unlike a timeout, a crash is no failure of a step
             if job.cancelled:
                 self._slots.on_outcome(job, RELEASE)
-            elif error := child.blame(number):
+            elif error:
                 self._charge(job, error)
             elif job.may_suspend:  # its receipt may be void, and another worker have the job
                 self._slots.on_outcome(job, RELEASE)
@@ -353,7 +365,8 @@ class Supervisor:
             if len(self._culprits) > _CULPRITS_MAX:
                 del self._culprits[next(iter(self._culprits))]
         post_log(partial(log_failure, job, ProcessError(error), ERROR))
-        self._slots.on_outcome(job, Nack(error))
+        nack = Nack(error, step_began=job.step_began, step_requests=timeout_requests(job, error))
+        self._slots.on_outcome(job, nack)
 
 
 def _report(error: ProcessError, consequence: str) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import copy
 import importlib
 import logging
 import os
@@ -11,6 +12,7 @@ import traceback
 from .._app import App, registry_of
 from .._loop import log
 from .._registry import Registry
+from .._workflows.logger import job_output
 
 
 class CommandError(Exception):
@@ -50,13 +52,24 @@ def load_or_exit(target: str) -> Registry:
         raise SystemExit(f"mortarmq: {error}") from None
 
 
+class _Formatter(logging.Formatter):
+    """Names the job in the lines of `job.log`."""
+
+    def formatMessage(self, record: logging.LogRecord) -> str:
+        if record.name == job_output.name and (job := getattr(record, "mortarmq_job", "")):
+            record = copy.copy(record)
+            record.name += f" {job}"
+        return super().formatMessage(record)
+
+
 def set_up_logging(level: str | None) -> None:
     """Log to stderr, unless the application has set up its logging."""
     if not log.hasHandlers():
         form = "%(asctime)s %(levelname)s [%(process)d] %(name)s: %(message)s"
         handler = logging.StreamHandler()
         handler.addFilter(lambda record: not _is_printed(record))
-        logging.basicConfig(level=(level or "info").upper(), format=form, handlers=[handler])
+        handler.setFormatter(_Formatter(form))
+        logging.basicConfig(level=(level or "info").upper(), handlers=[handler])
     elif level:
         log.setLevel(level.upper())
 

@@ -139,7 +139,11 @@ class StepConverter(Converter):
     def load(self, data: bytes, may_decline: bool = False) -> Any:
         value = super().load(data, may_decline)
         has_marks = self._hint is pydantic.JsonValue and _TUPLE.encode() in data
-        return rebuild(value, _restore_tuple) if has_marks else value
+        return restore_tuples(value) if has_marks else value
+
+
+def restore_tuples(value: object) -> object:
+    return rebuild(value, _restore_tuple)
 
 
 def _mark_tuple(part: object) -> object:

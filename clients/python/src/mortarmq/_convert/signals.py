@@ -1,4 +1,4 @@
-"""Converts the value of a signal, whose sender does not know the receiver's type."""
+"""Converts the value of a signal or a status, whose sender does not know the receiver's type."""
 
 from __future__ import annotations
 
@@ -14,11 +14,8 @@ from .converter import Converter
 from .parts import fields_of
 from .schema import schema_of
 
-_GIVE_TYPE = "give its type to signal and to wait_for_signal"
 
-
-def dump_signal(strictness: Strictness, signal: str, value: object, hint: Any) -> bytes:
-    place = f"signal {signal!r}"
+def dump_value(strictness: Strictness, place: str, value: object, hint: Any) -> bytes:
     if hint is None and strictness.is_strict and fields_of(value) is not None:
         hint = type(value)
     if hint is None:
@@ -35,7 +32,13 @@ class _Untyped(Converter):
                 schema = schema_of(_likely_type(sent))
                 loss = find_loss(schema, sent, schema.read(data))
         if loss and loss.cure.endswith(ANNOTATE):
-            return Loss(loss.problem, f"{_GIVE_TYPE}, for a dict a TypedDict or a model", loss.path)
+            is_signal = self._place.startswith("signal")
+            calls = "signal and to wait_for_signal" if is_signal else "set_status and to status"
+            return Loss(
+                loss.problem,
+                f"give its type to {calls}, for a dict a TypedDict or a model",
+                loss.path,
+            )
         return loss
 
 

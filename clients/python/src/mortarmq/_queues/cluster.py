@@ -2,17 +2,18 @@
 
 from __future__ import annotations
 
+import logging
 import time
 from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any, TypeVar
 
-from .._errors import NotFoundError
+from .._errors import NEEDS_FORMAT_7, ConflictError, InvalidError, MortarMQError, NotFoundError
 from .._host import PerProcess
 from .._info import JobInfo
-from .._loop import Reply, on_io_loop
+from .._loop import Reply, note, on_io_loop
 from .._transport.http import ClientOptions, Http, segment
-from .._values import JSON
+from .._values import JSON, IfSupported
 from .backend import Backend
 from .publisher import Publisher
 from .saves import Saves
@@ -38,6 +39,7 @@ class Cluster(Backend):
         self._publishers: PerProcess[dict[str, Publisher]] = PerProcess(dict)
         self._saves: PerProcess[dict[str, Saves]] = PerProcess(dict)
         self._waits = PerProcess(partial(Waits, self._http))
+        self._unsupported: set[str] = set()
         self.new_queue = new_queue
 
     async def call(
@@ -60,9 +62,23 @@ class Cluster(Backend):
         except NotFoundError as error:
             if not create or error.code != "UNKNOWN_TOPIC":
                 raise
+        except (InvalidError, ConflictError) as error:
+            if not (isinstance(body, dict) and (rest := self._without_refused(body, error))):
+                raise
+            return await self.call(queue, method, tail, query, rest, create=create, timeout=timeout)
         spec = self.new_queue(queue)
         await self.call(queue, "PUT", body=spec, timeout=deadline - time.monotonic())
         return await request(timeout=deadline - time.monotonic())
+
+    def _without_refused(self, body: JSON, error: MortarMQError) -> JSON | None:
+        """Return the body without the optional setting that the broker has refused, if any."""
+        for name, value in body.get("settings", {}).items():
+            if isinstance(value, IfSupported) and name in error.message:
+                if name not in self._unsupported:
+                    self._unsupported.add(name)
+                    note(logging.WARNING, "%s is left out, because it %s", name, NEEDS_FORMAT_7)
+                return body | {"settings": {n: v for n, v in body["settings"].items() if n != name}}
+        return None
 
     def publish(self, queue: str, line: JSON, handle: Callable[[JSON], T]) -> T:
         return self._publisher(queue).publish(line, handle)

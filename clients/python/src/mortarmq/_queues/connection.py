@@ -35,6 +35,8 @@ class Connection:
         self.submits = PerProcess(lambda: threading.Semaphore(_SUBMITS_MAX))
         #: For what belongs to no task, such as a signal that is sent by name.
         self.strictness = Strictness()
+        #: The application's, which its workers report.
+        self.version: str | None = None
 
     def backend(self) -> Backend:
         if self.fake:

@@ -6,10 +6,11 @@ import functools
 import json
 import logging
 import os
+import time
 from collections.abc import Callable, Coroutine, Generator
-from typing import Any, Concatenate, NamedTuple, ParamSpec, TypeVar
+from typing import Any, Concatenate, NamedTuple, ParamSpec, TypeVar, overload
 
-from .._durations import Duration, any_seconds
+from .._durations import Duration, any_seconds, duration
 from .._errors import AuthError, JobFailedError
 from .._info import JobInfo
 from .._loop import block_on, note, on_io_loop
@@ -21,6 +22,8 @@ from .connection import Connection
 
 P = ParamSpec("P")
 T = TypeVar("T")
+
+_STATUS_WAIT_SECONDS = 20
 
 
 def blocking(
@@ -39,11 +42,19 @@ def signal_body(
     strictness: Strictness, signal: str, value: object, id: str | None, hint: Any
 ) -> JSON:
     """It is for the caller's thread, because it runs validators and the handlers of the log."""
-    from .._convert.signals import dump_signal
+    from .._convert.signals import dump_value
 
-    data = dump_signal(strictness, signal, value, hint)
+    data = dump_value(strictness, f"signal {signal!r}", value, hint)
     # With an id, the request is safe to repeat.
     return {"signal": signal, "value": json.loads(data), "id": id or os.urandom(12).hex()}
+
+
+def _load_status(strictness: Strictness, key: str, value: object, hint: Any) -> Any:
+    if value is None or hint is None:
+        return value
+    from .._convert.converter import Converter
+
+    return Converter(strictness, f"status {key!r}", hint).load(json.dumps(value).encode())
 
 
 class JobRef(NamedTuple):
@@ -81,13 +92,18 @@ class AsyncJobHandle:
             note(logging.WARNING, "queue %s: %s", self._job.queue, info.warning)
         return info
 
-    async def _request(self, method: str, tail: str, *args: Any) -> JSON:
+    async def _request(self, method: str, tail: str, *args: Any, **options: Any) -> JSON:
         path = "/jobs" + segment(self._known_id()) + tail
-        return await self._job.connection.backend().call(self._job.queue, method, path, *args)
+        backend = self._job.connection.backend()
+        return await backend.call(self._job.queue, method, path, *args, **options)
 
     async def info(self) -> JobInfo:
         """Look the job up."""
         return await self._call("GET")
+
+    async def history(self) -> JobInfo:
+        """Like `info`, with its `runs`, and for as long as the queue's history has it."""
+        return await self._call("GET", "/history")
 
     async def wait(self, timeout: Duration | None = None) -> JobInfo:
         """Wait until the job has ended, in any way. Raise TimeoutError after `timeout`."""
@@ -115,12 +131,36 @@ class AsyncJobHandle:
         """
         return await self._call("DELETE")
 
-    async def retry(self, *, skip_failed: bool = False) -> JobInfo:
+    async def retry(self, *, skip_failed: bool = False, from_step: str | None = None) -> JobInfo:
         """Make a delayed or retrying job due now. A dead one gets a `successor`.
 
         A workflow's dead children are retried too. With `skip_failed` it goes on without them.
+        With `from_step`, a dead workflow forgets that step and all later ones.
         """
-        return await self._call("POST", "/retry", {"skip_failed": "true" if skip_failed else None})
+        query = {"skip_failed": "true" if skip_failed else None, "from_step": from_step}
+        return await self._call("POST", "/retry", query)
+
+    @overload
+    async def status(
+        self, key: str, *, timeout: Duration | None = None, type: type[T]
+    ) -> T | None: ...
+    @overload
+    async def status(
+        self, key: str, *, timeout: Duration | None = None, type: Any = None
+    ) -> Any: ...
+    async def status(self, key: str, *, timeout: Duration | None = None, type: Any = None) -> Any:
+        """Return what the job has given to `set_status`, or None. `type` converts it.
+
+        With `timeout`, wait that long for a value, but not beyond the job's end.
+        """
+        deadline = time.monotonic() + any_seconds(timeout or 0)
+        is_fake = self._job.connection.backend().is_fake  # there no job runs meanwhile
+        while True:
+            wait = min(max(deadline - time.monotonic(), 0), _STATUS_WAIT_SECONDS)
+            query = {"key": key, "wait": duration(wait)}
+            answer = await self._request("GET", "/status", query, wait=wait)
+            if answer["found"] or answer["ended"] or is_fake or time.monotonic() >= deadline:
+                return _load_status(self._strictness, key, answer.get("value"), type)
 
     async def signal(
         self, signal: str, value: object = None, *, id: str | None = None, type: Any = None
@@ -150,10 +190,23 @@ class JobHandle:
         self.deduplicated = job.deduplicated
 
     info = blocking(AsyncJobHandle.info)
+    history = blocking(AsyncJobHandle.history)
     wait = blocking(AsyncJobHandle.wait)
     result = blocking(AsyncJobHandle.result)
     cancel = blocking(AsyncJobHandle.cancel)
     retry = blocking(AsyncJobHandle.retry)
+
+    @overload
+    def status(self, key: str, *, timeout: Duration | None = None, type: type[T]) -> T | None: ...
+    @overload
+    def status(self, key: str, *, timeout: Duration | None = None, type: Any = None) -> Any: ...
+    def status(self, key: str, *, timeout: Duration | None = None, type: Any = None) -> Any:
+        """Return what the job has given to `set_status`, or None. `type` converts it.
+
+        With `timeout`, wait that long for a value, but not beyond the job's end.
+        """
+        value = block_on(self._async.status(key, timeout=timeout))
+        return _load_status(self._strictness, key, value, type)
 
     def signal(
         self, signal: str, value: object = None, *, id: str | None = None, type: Any = None

@@ -2,16 +2,32 @@
 
 from __future__ import annotations
 
+import asyncio
 import threading
-from collections.abc import Callable
-from typing import Literal, TypeAlias
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, field
+from functools import cached_property
+from typing import Any, Literal, TypeAlias
 
 from .._job import JobCancelled
 from .._strict import Strictness
 from .._values import JSON
 from .backend import Backend
+from .log import RunLog
 
 CancelReason: TypeAlias = Literal["cancelled", "lease lost", "shutdown", "timeout"]
+
+
+@dataclass
+class Saved:
+    """What earlier runs have recorded."""
+
+    steps: dict[str, JSON] = field(default_factory=dict)
+    status: dict[str, JSON] = field(default_factory=dict)
+    restarts: int = 0
+    #: Those of the last restart.
+    arguments: bytes | None = None
+    has_signals: bool = False
 
 
 class HeldJob:
@@ -24,7 +40,21 @@ class HeldJob:
     strictness = Strictness()
     #: A wait is sent, so the broker may have voided the receipt.
     may_suspend = False
-    tell_supervisor: Callable[[HeldJob, bool], None] | None = None
+    #: It takes the job, and a message as in _command/child.py.
+    tell_supervisor: Callable[..., None] | None = None
+    #: Converts the arguments of its task, for a restart.
+    dump_arguments: Callable[[Sequence[object], Mapping[str, object]], str] | None = None
+    #: The asyncio task of its handler.
+    root_task: asyncio.Task[Any] | None = None
+    #: Its handler has made a call of a workflow.
+    step_began = False
+    #: Without its result, it is dead instead of done.
+    needs_result = False
+    #: It may end with untaken signals.
+    has_signals = False
+    log: RunLog | None = None
+    #: The level from which the application's own lines enter `log`.
+    capture_level: int | None = None
     #: The asyncio task of a test that calls a plain handler.
     outer_task: object = None
     #: Its function has ended, and only the outcome is left to work out.
@@ -48,6 +78,23 @@ class HeldJob:
         return f"{self.id} of task {task}" if task else self.id
 
     @property
+    def names(self) -> dict[str, str]:
+        """The attributes of its log records, and its tags in Sentry."""
+        return {"mortarmq_job": self.id, "mortarmq_queue": self.queue, "mortarmq_task": self.task}
+
+    @cached_property
+    def saved(self) -> Saved:
+        return Saved()
+
+    @cached_property
+    def open_steps(self) -> dict[str, tuple[int, JSON]]:
+        """The earlier failures and the options of the steps that count their own attempts.
+
+        A step is here while its function runs, and stays if its failure ends the run.
+        """
+        return {}
+
+    @property
     def workflow_id(self) -> str:
         return str(self.item.get("workflow", self.id))
 
@@ -55,9 +102,10 @@ class HeldJob:
     def failures(self) -> int:
         return int(self.item.get("failures", self.item["attempt"] - 1))
 
-    @property
-    def is_last_attempt(self) -> bool:
-        return 0 < self.max_attempts <= self.failures + 1
+    def attempts_of(self, step: str) -> tuple[int, int]:
+        """Return the failures and their limit: those of an open step, or else the job's."""
+        failures, options = self.open_steps.get(step, (self.failures, {}))
+        return failures, options.get("attempts", self.max_attempts)
 
     @property
     def cancelled(self) -> bool:
@@ -80,5 +128,25 @@ class HeldJob:
 
     def set_may_suspend(self, may: bool) -> None:
         self.may_suspend = may
+        self._tell("waits", may)
+
+    def set_step_began(self) -> None:
+        self.step_began = True
+        if not self.saved.steps:
+            self._tell("began")
+
+    def set_open_step(self, name: str, step: tuple[int, JSON] | None) -> None:
+        if step:
+            self.open_steps[name] = step
+        else:
+            self.open_steps.pop(name, None)
+        self._tell("step", str.__str__(name), step)  # a StrEnum could not be marshalled
+
+    def add_to_log(self, line: bytes) -> None:
+        log = self.log or vars(self).setdefault("log", RunLog())  # threads may race
+        log.add(line)
+        self._tell("log", line)
+
+    def _tell(self, *message: object) -> None:
         if self.tell_supervisor:
-            self.tell_supervisor(self, may)
+            self.tell_supervisor(self, *message)

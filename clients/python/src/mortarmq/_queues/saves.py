@@ -45,10 +45,12 @@ class Saves:
     async def _run(self) -> None:
         while self._waiting:
             batch = [self._waiting.popleft()]
-            size = 0
-            while self._waiting and len(batch) < BATCH_ITEMS_MAX and size < BATCH_BYTES_MAX:
+            size = len(batch[0][0])
+            while self._waiting and len(batch) < BATCH_ITEMS_MAX:
+                size += len(self._waiting[0][0])
+                if size > BATCH_BYTES_MAX:
+                    break
                 batch.append(self._waiting.popleft())
-                size += len(batch[-1][0])
             answers: Sequence[JSON | Exception]
             try:
                 answers = await in_halves([item for item, _ in batch], self._send)

@@ -5,7 +5,9 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import cast
 
-from .._values import JSON, PublishOptions, publish_line
+from .._queues.handles import signal_body
+from .._strict import Strictness
+from .._values import JSON, PublishOptions, publish_line, split_signal
 from .options import CallOptions
 
 
@@ -23,7 +25,7 @@ class Call:
     id: str = ""
 
 
-def line_of(call: Call) -> JSON:
+def line_of(call: Call, strictness: Strictness) -> JSON:
     """Describe the job as an item of a batch."""
     if call.options.get("replace") and not call.options.get("unique"):
         raise ValueError("replace needs unique, which says what job to replace")
@@ -31,4 +33,7 @@ def line_of(call: Call) -> JSON:
     options["task"] = call.task
     options["name"] = call.options.get("unique")
     options["headers"] = {"content-type": "application/json", **call.headers}
+    if options.get("signal") is not None:
+        signal, value = split_signal(options["signal"])
+        options["signal"] = signal, signal_body(strictness, signal, value, None, None)["value"]
     return publish_line(call.value, cast(PublishOptions, options))

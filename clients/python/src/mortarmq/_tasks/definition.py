@@ -5,9 +5,10 @@ from __future__ import annotations
 import functools
 import inspect
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, cast
 
 from .._errors import NotFoundError
+from .._hooks import HOOKS, Hook, hook_text
 from .._strict import Strictness
 from .._values import Value
 from .options import TaskOptions, check_values
@@ -59,6 +60,9 @@ class Definition:
         if (cron and every) or stray_zone:
             raise ValueError(f"task {self.name}: a schedule has either cron and tz, or every")
         signature = self.signature()
+        for hook in map(self.declared.get, HOOKS):
+            if hook is not None:
+                hook_text(cast(Hook, hook))
         if cron or every:
             try:
                 signature.load({})

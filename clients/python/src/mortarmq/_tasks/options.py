@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from datetime import datetime
-from typing import Any, get_args
+from typing import Any, Literal, TypedDict, get_args
 
 from .._durations import Duration, seconds
 from .._transport.http import segment
@@ -25,6 +25,16 @@ class TaskOptions(JobOptions, total=False):
     every: Duration | None
     #: Whether it refuses what other tasks only warn of. The default is that of the App.
     strict: bool | None
+    #: A job that has taken a signal, and ends with untaken ones, begins anew instead.
+    restart_for_signals: bool
+
+
+class StepOptions(TypedDict, total=False):
+    """The options of a step. They replace those of the job."""
+
+    attempts: int | None
+    backoff: Duration | None
+    backoff_max: Duration | None
 
 
 class CallOptions(JobOptions, total=False):
@@ -37,6 +47,10 @@ class CallOptions(JobOptions, total=False):
     #: The broker's `name`: of the jobs with one such text, only one waits.
     unique: str | None
     replace: bool
+    #: What to do while `unique` has a living job: answer with that job, or cancel it.
+    if_running: Literal["join", "cancel"] | None
+    #: The name and value of a signal for the job that is started or joined.
+    signal: tuple[str, object] | None
     id: str | None
     headers: Mapping[str, str] | None
     #: The alias of the Django database whose commit `publish_on_commit` waits for.

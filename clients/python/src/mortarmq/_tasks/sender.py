@@ -7,11 +7,13 @@ import contextvars
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from functools import partial
+from urllib.parse import quote, urlencode
 
+from .._hooks import hook_text
 from .._queues.connection import Connection
 from .._queues.handles import JobRef
 from .._transport.http import segment
-from .._values import JSON
+from .._values import JSON, IfSupported, retry_fields
 from .call import Call, line_of
 from .definition import Definition
 from .middleware import Chain
@@ -46,7 +48,7 @@ class Sender:
             if database and not backend.is_fake:
                 database.insert(self._row(call))
             else:
-                job = backend.publish(call.queue, line_of(call), self._published(call))
+                job = backend.publish(call.queue, self.line(call), self._published(call))
                 call.id = job.id
         return self._job_in_outbox() if database else job
 
@@ -57,7 +59,7 @@ class Sender:
                 await database.ainsert(self._row(call))
             else:
                 published = self._published(call)
-                job = await self.connection.apublish(call.queue, line_of(call), published)
+                job = await self.connection.apublish(call.queue, self.line(call), published)
                 call.id = job.id
         return self._job_in_outbox() if database else job
 
@@ -83,6 +85,19 @@ class Sender:
             f"a publish of {self.task.name} has failed, and middleware hid the error"
         )
 
+    def line(self, call: Call) -> JSON:
+        return line_of(call, self.task.strictness)
+
+    def hook_text(self) -> str:
+        """Describe the task as another job's `on_dead` or `on_cancel`."""
+        if not self.task.signature().ended_parameter:
+            cure = "give it the one parameter `ended: mortarmq.Ended`"
+            raise TypeError(f"task {self.task.name} is used as a hook: {cure}")
+        query = {"queue": self.queue, **retry_fields(self.options)}
+        if priority := self.options.get("priority"):
+            query["priority"] = priority
+        return f"{hook_text(self.task.name)}?{urlencode(query, quote_via=quote)}"
+
     def _published(self, call: Call) -> Callable[[JSON], JobRef]:
         segment(call.queue)  # middleware may have changed it
         return partial(JobRef.published, self.connection, call.queue)
@@ -92,7 +107,11 @@ class Sender:
         return None if given is None else Database(given, self.task.strictness)
 
     def _row(self, call: Call) -> Row:
-        return make_row(call.queue, line_of(call), self.connection.new_queue(call.queue))
+        spec = self.connection.new_queue(call.queue)
+        if settings := spec.get("settings"):
+            # The relay would park the row if its broker refused one. A worker adds them.
+            spec["settings"] = {n: v for n, v in settings.items() if not isinstance(v, IfSupported)}
+        return make_row(call.queue, self.line(call), spec)
 
     def _job_in_outbox(self) -> JobRef:
         return JobRef(self.connection, self.queue, "", is_in_outbox=True)

@@ -12,6 +12,7 @@ import pydantic
 
 from .._convert.converter import Converter, parse_json, write_json
 from .._convert.hints import signature_of
+from .._hooks import Ended
 from .._job import Decline
 from .._strict import Strictness
 from .._values import JSON, to_json
@@ -27,6 +28,8 @@ class Signature:
         self._others: Converter | None = None  # of **kwargs
         self._required: set[str] = set()
         self._last_shape: tuple[object, ...] = ()  # of a call that fits, because `bind` is slow
+        #: The name of a hook's parameter. It is empty for any other task.
+        self.ended_parameter = ""
         try:
             hints = get_type_hints(function, include_extras=True)
         except NameError as error:
@@ -37,6 +40,12 @@ class Signature:
                 raise TypeError(f"task {task}: arguments travel by name, and {name} has none")
             # Without an annotation, a UUID or a date would silently arrive as text.
             hint = hints.get(name, pydantic.JsonValue)
+            if hint is Ended:
+                if len(self._signature.parameters) > 1:
+                    raise TypeError(f"task {task}: a hook has no parameter beside {name}")
+                self.ended_parameter = name
+                self._required.add(name)
+                continue
             converter = Converter(strictness, f"argument {name}", hint)
             if p.kind is p.VAR_KEYWORD:
                 self._others = converter
@@ -55,6 +64,8 @@ class Signature:
         """Return a job's value. Defaults stay out of it, so that older workers can run the job."""
         shape = (len(args), *kwargs)
         if shape != self._last_shape:
+            if self.ended_parameter:
+                raise TypeError(f"task {self._task} is a hook, which only the broker starts")
             try:
                 self._signature.bind(*args, **kwargs)
             except TypeError as error:
@@ -76,6 +87,10 @@ class Signature:
             unknown = min(given.keys() - self._named.keys())
             raise Decline(f"unknown argument {unknown[:255]!r} of task {self._task}")
         return given
+
+    def defaults(self) -> JSON:
+        parameters = self._signature.parameters.values()
+        return {p.name: p.default for p in parameters if p.default is not p.empty}
 
     def load(self, given: JSON, may_decline: bool = False) -> JSON:
         """Convert what `parse` has returned."""

@@ -75,6 +75,9 @@ class Task(Generic[P, R]):
     def _dump(self, args: Sequence[object], kwargs: Mapping[str, object]) -> str:
         return self._definition.signature().dump(args, kwargs)
 
+    def _hook_text(self) -> str:
+        return self._sender.hook_text()
+
     def job(self, id: str) -> TaskHandle[R]:
         """Refer to a job of this task by its id."""
         return TaskHandle(JobRef(self._sender.connection, self.queue, id), self._definition)

@@ -17,6 +17,7 @@ from .._registry import Registry
 from .._strict import Strictness
 from .._values import JSON, to_json
 from .job import FakeJob
+from .steps import refused_retry
 
 T = TypeVar("T")
 
@@ -50,24 +51,47 @@ class FakeBroker(Backend):
             strictness.tell("options", refusal, cure, error=InvalidError)
 
     def publish(self, queue: str, line: JSON, handle: Callable[[JSON], T]) -> T:
-        self._check_limits(line)
-        return handle(self._store(FakeJob(self._app, queue, line)))
+        return handle(self._store(self._new_job(queue, line)))
 
     def submit(self, queue: str, line: JSON, reply: Reply[T], handle: Callable[[JSON], T]) -> None:
         reply.send(self.publish(queue, line, handle))
 
+    def _new_job(self, queue: str, line: JSON) -> FakeJob:
+        self._check_limits(line)
+        return FakeJob(self._app, queue, line, lambda job: self.jobs.append(job))
+
     def _store(self, new: FakeJob) -> JSON:
         id = new.line.get("id")
-        for old in self.jobs if id or new.unique else ():
-            if old.queue != new.queue:
-                continue
-            has_name = new.unique and old.unique == new.unique and old.state in ("ready", "delayed")
-            if (id and id == old.line.get("id")) or (has_name and "replace" not in new.line):
-                return {"job": old.id, "deduplicated": True}
-            if has_name:
+        others = [old for old in self.jobs if old.queue == new.queue] if id or new.unique else []
+        if repeated := next((old for old in others if id in old.publish_ids), None):
+            return {"job": repeated.id, "deduplicated": True}
+        job = self._take_name(
+            new, [old for old in others if new.unique and old.unique == new.unique]
+        )
+        if "signal" in new.line:
+            signal = {"signal": new.line["signal"], "value": new.line["signal_value"], "id": new.id}
+            self._signal(job, signal)
+        if id and (job is new or "if_running" in new.line):
+            job.publish_ids.add(id)
+        if job is new:
+            self.jobs.append(new)
+        return {"job": job.id, "deduplicated": job is not new}
+
+    def _take_name(self, new: FakeJob, namesakes: list[FakeJob]) -> FakeJob:
+        """Return the job that a publish answers with."""
+        if_running = new.line.get("if_running")
+        for old in namesakes:
+            if if_running == "cancel":
+                if not old.has_ended():
+                    old.cancel_tree()
+                new.behind += old.hooks if old.state == "cancelled" else ()
+            elif if_running == "join" and not old.has_ended():
+                return old
+            elif old.state in ("ready", "delayed") and not old.workflow.restarts:
+                if "replace" not in new.line:
+                    return old
                 old.state = "cancelled"
-        self.jobs.append(new)
-        return {"job": new.id, "deduplicated": False}
+        return new
 
     async def save(self, queue: str, item: bytes) -> JSON:
         step = json.loads(item)
@@ -77,18 +101,24 @@ class FakeBroker(Backend):
         self, queue: str, method: str, tail: str = "", query: Any = None, body: Any = None, **_: Any
     ) -> JSON:
         match method, *tail.split("/")[1:]:
-            case "GET", "jobs", id:
+            case "GET", "jobs", id if id != "search":
                 return self._find(queue, id).lookup()
             case "DELETE", "jobs", id:
-                job = self._find(queue, id)
+                job = self._find(queue, id).current()
                 job.cancel()
                 return job.lookup()
+            case "POST", "jobs", id, "retry":
+                return self._retry(self._find(queue, id).current(), query)
             case "GET", "jobs", id, "steps":
-                return {"items": list(self._find(queue, id).workflow.steps.values())}
+                return self._find(queue, id).workflow.page()
+            case "GET", "jobs", id, "status":
+                job, key = self._find(queue, id).current(), query["key"]
+                value = job.status.get(key)
+                return {"found": key in job.status, "value": value, "ended": job.has_ended()}
             case "GET", "jobs", id, "children":
                 return self._find(queue, id).workflow.list_children(query)
             case "POST", "jobs", id, "signal":
-                return self._signal(self._find(queue, id), body)
+                return self._signal(self._find(queue, id).current(), body)
             case "POST", "jobs", "signal":
                 return self._signal(self._find(queue, query["name"], by_name=True), body)
             case "POST", "spawn":
@@ -98,8 +128,20 @@ class FakeBroker(Backend):
             case "POST", "wait":
                 body = json.loads(body)
                 return self._find(queue, body["receipt"]).workflow.wait(body, self.skipped)
+            case "POST", "step":
+                body = json.loads(body)
+                job = self._find(queue, body["receipt"])
+                return job.workflow.change(body, self.skipped, job.max_attempts)
+            case "POST", "restart":
+                body = json.loads(body)
+                job = self._find(queue, body["receipt"])
+                if "for_signals" in body:
+                    job.restarts_for_signals = True
+                    return {}
+                job.restart(body["value"])
+                return {"suspended": True}
         raise InvalidError(
-            "app.testing() only publishes, looks up, signals and cancels: use a broker"
+            "app.testing() only publishes, looks up, signals, cancels and retries: use a broker"
         )
 
     def _find(self, queue: str, id: str, by_name: bool = False) -> FakeJob:
@@ -108,6 +150,14 @@ class FakeBroker(Backend):
             if matches and job.queue == queue:
                 return job
         raise NotFoundError(f"queue {queue} has no job {id}", "UNKNOWN_JOB", 404)
+
+    def _retry(self, job: FakeJob, query: JSON) -> JSON:
+        if job.state == "dead" and "if_running" in job.line and not job.successor:
+            living = {(other.queue, other.unique) for other in self.jobs if not other.has_ended()}
+            if (job.queue, job.unique) in living:
+                raise refused_retry("another job has its name")
+        job.retry(bool(query["skip_failed"]), query["from_step"])
+        return job.lookup()
 
     def _signal(self, job: FakeJob, body: JSON) -> JSON:
         if job.state in ("done", "cancelled"):
@@ -122,8 +172,8 @@ class FakeBroker(Backend):
     def _store_child(self, parent: FakeJob, queue: str, line: JSON) -> FakeJob:
         if self._app.settings.get(queue, {}).get("order"):
             raise InvalidError(f"a child cannot go to {queue}, which has order=key", status=400)
-        self._check_limits(line)
-        child = FakeJob(self._app, queue, line)
+        child = self._new_job(queue, line)
+        child.may_have_hooks = parent.may_have_hooks
         child.parent = parent
         child.workflow.depth = parent.workflow.depth + 1
         self.jobs.append(child)

@@ -7,20 +7,23 @@ import contextlib
 import itertools
 import json
 import traceback
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from datetime import datetime, timedelta, timezone
 from typing import Any
+from urllib.parse import parse_qsl, unquote
 
 from .._durations import seconds
 from .._info import StateOrSuspended
 from .._job import Decline, Reject, RetryLater, deciding_error
+from .._limits import VALUE_BYTES_MAX
+from .._loop import log, run_now
 from .._queues.held import HeldJob
 from .._registry import Registry
-from .._values import JSON, read_bytes, read_headers, read_text, read_time
-from .._worker.runner import RESULT_BYTES_MAX
+from .._values import JSON, message, read_bytes, read_headers, read_text, read_time
 from .._workflows import strays
-from .._workflows.job import Ending, Job, running_job, workflow_of
-from .steps import RecordedSteps
+from .._workflows.job import Ending, Job, held_of, running_job, workflow_of
+from .._workflows.saved import load_saved
+from .steps import RecordedSteps, moments
 
 _numbers = itertools.count(1)
 
@@ -53,11 +56,16 @@ class RecordedJob:
         self._line = line | {"job": self.id, "topic": queue, "time": now.isoformat()}
         self._run: HeldJob | None = None
         self._result: bytes | None = None
+        #: The lines that a history would have of all its runs.
+        self.log = ""
 
     @property
     def arguments(self) -> dict[str, Any]:
-        """The arguments that the caller gave, by name, as the function gets them."""
-        signature = self._app.tasks[self.task].signature()
+        """The arguments that the caller gave, by name, as the function gets them.
+
+        A hook has those of the ended job.
+        """
+        signature = self._app.tasks[self.headers.get("ended-task", self.task)].signature()
         return signature.load(signature.parse(read_bytes(self._line, "value")))
 
     @property
@@ -76,9 +84,14 @@ class RecordedJob:
         return {name: s["value"] for name, s in self._steps.steps.items() if "value" in s}
 
     @property
+    def status(self) -> dict[str, Any]:
+        """What it has given to `set_status`, as plain JSON, by key."""
+        return {key: status["value"] for key, status in self._steps.status.items()}
+
+    @property
     def waits_for(self) -> str | None:
         """The name of the step at which it is suspended."""
-        return self._steps.waiting["name"] if self.state == "suspended" else None
+        return self._steps.waiting[0]["name"] if self.state == "suspended" else None
 
     def __repr__(self) -> str:
         return f"<RecordedJob {self.task} {read_text(self._line, 'value')}, {self.state}>"
@@ -87,26 +100,102 @@ class RecordedJob:
 class FakeJob(RecordedJob):
     """The side of a recorded job that only the fake broker and the recorder use."""
 
-    def __init__(self, app: Registry, queue: str, line: JSON) -> None:
+    def __init__(
+        self, app: Registry, queue: str, line: JSON, store: Callable[[FakeJob], object]
+    ) -> None:
         super().__init__(app, queue, line)
+        self._store = store
         self.line = self._line
         self.workflow = self._steps
         self.is_woken = False
         self._failures = 0
         self._step_began = False
+        self._reason = ""
+        self.ended_at = 0
+        self._workflow_id = self.id
+        self.successor: FakeJob | None = None
+        #: Of the publishes that have made or joined it.
+        self.publish_ids: set[str] = set()
+        #: It is false for a hook and the jobs below it.
+        self.may_have_hooks = True
+        self.hooks: list[FakeJob] = []
+        #: It starts after these have ended.
+        self.behind: list[FakeJob] = []
+        self.restarts_for_signals = False
+
+    @property
+    def max_attempts(self) -> int:
+        settings = self._app.declared(self.queue).spec()["settings"]
+        return int(self._line.get("attempts", settings["delivery_max_attempts"]))
 
     def has_ended(self) -> bool:
         return self.state in ("done", "dead", "cancelled")
+
+    def current(self) -> FakeJob:
+        """Return the newest job that retries have made of a workflow."""
+        return self.successor.current() if self.successor and self._step_began else self
+
+    def retry(self, skip_failed: bool = False, from_step: str | None = None) -> None:
+        if self.state != "dead" or self.successor:
+            return
+        self._steps.retry(from_step)
+        for name, children in self._steps.open_sets().items():
+            if skip_failed:
+                self._steps.skipped.add(name)
+            else:
+                for child in children:
+                    child.retry()
+        line = {name: v for name, v in self._line.items() if name not in ("delay_ms", "at")}
+        self.successor = FakeJob(self._app, self.queue, line, self._store)
+        self.successor.continue_from(self, self._workflow_id, self._step_began)
+        self._store(self.successor)
+
+    def continue_from(self, dead: FakeJob, workflow_id: str, step_began: bool) -> None:
+        self.workflow = self._steps = dead.workflow
+        self._workflow_id, self._step_began = workflow_id, step_began
+        self.parent, self.may_have_hooks = dead.parent, dead.may_have_hooks
+        if isinstance(self.parent, FakeJob):
+            for children in self.parent.workflow.children.values():
+                children[:] = [self if child is dead else child for child in children]
 
     def cancel(self) -> None:
         if self.waits() or (self.state in ("suspended", "dead") and self._step_began):
             self.cancel_tree()
 
     def cancel_tree(self) -> None:
-        if self.state not in ("running", "done"):
-            self.state = "cancelled"
         for child in itertools.chain(*self._steps.children.values()):
+            child.may_have_hooks &= child.attempts > 0
             child.cancel_tree()
+        if self.state not in ("running", "done", "cancelled"):
+            self._end("cancelled", "cancelled")
+
+    def _end(self, state: StateOrSuspended, reason: str = "") -> None:
+        self.state, self._reason = state, reason
+        self.ended_at = self.ended_at or next(moments)
+        option = {"dead": "on_dead", "cancelled": "on_cancel"}.get(state)
+        if option and option in self._line and self.may_have_hooks:
+            self._start_hook(self._line[option])
+
+    def _start_hook(self, text: str) -> None:
+        task, _, query = text.partition("?")
+        options = dict(parse_qsl(query))
+        ended = {"job": self.id, "queue": self.queue, "task": self.task, "workflow": self.id}
+        ended |= {"state": self.state, "reason": self._reason}
+        headers = self.headers | {f"ended-{name}": value for name, value in ended.items()}
+        line = message(read_bytes(self._line, "value"), {"task": unquote(task), "headers": headers})
+        queue = options.pop("queue", self.queue)
+        hook = FakeJob(self._app, queue, line | options, self._store)
+        hook.may_have_hooks = False
+        self.hooks.append(hook)
+        self._store(hook)
+
+    def restart(self, value: str | None) -> None:
+        if value is not None:
+            self._line.pop("value_encoding", None)
+            self._line["value"] = value
+        self._steps.restart()
+        self.state, self.attempts, self.is_woken = "ready", 1, True
+        self._failures, self._result = 0, None
 
     def waits(self) -> bool:
         return self.state in ("ready", "delayed", "retrying")
@@ -118,6 +207,16 @@ class FakeJob(RecordedJob):
             raw["progress"] = self.progress
         if self.waits_for:
             raw |= {"state": "delayed", "suspended": True, "waits_for": {"name": self.waits_for}}
+            if any(step["kind"] == "set" for step in self._steps.waiting):
+                raw["children"] = self._steps.count_children(self._steps.waiting)
+        if self._step_began or self.hooks:
+            raw |= {"workflow": self._workflow_id, "restarts": self._steps.restarts}
+        if self.successor:
+            raw |= {"successor": self.successor.id, "current": self.successor.current().id}
+        if self._reason:
+            raw["reason"] = self._reason
+        if self.has_ended() and self._steps.signals:
+            raw["untaken_signals"] = len(self._steps.signals)
         if self.parent:
             raw["parent"] = {"job": self.parent.id}
         if self._result:
@@ -131,16 +230,9 @@ class FakeJob(RecordedJob):
         self.attempts += not self.is_woken
         self.is_woken = False
         self.state, self.error = "running", None
-        settings = self._app.declared(self.queue).spec()["settings"]
-        limit = self._line.get("attempts", settings["delivery_max_attempts"])
-        counts = {"attempt": self.attempts, "failures": self._failures, "max_attempts": int(limit)}
-        item = self._line | counts | {"receipt": self.id}
-        if self._steps.steps:
-            item["workflow"] = self.id
-        held = self._run = HeldJob(item)
-        held.backend = self._app.connection.fake
-        held.outer_task = asyncio._get_running_loop() and asyncio.current_task()
-        job = Job(item, held)
+        self.restarts_for_signals = self._steps.has_failed_step = False
+        held = self._run = self._deliver()
+        job = Job(held.item, held)
         token = running_job.set(job)
         strays.running.add(held)
         try:
@@ -148,31 +240,69 @@ class FakeJob(RecordedJob):
                 yield job
             self._check_result(held)
         except Exception as error:
-            decision = deciding_error(error)
-            is_free = isinstance(decision, RetryLater) and not decision.count_attempt
-            is_final = held.has_run or isinstance(decision, (Reject, Decline))
-            is_dead = is_final or (job.is_last_attempt and not is_free)
-            self._failures = job.failures + (not is_free)
-            self.state = "dead" if is_dead else "retrying"
-            self.error = error
-            if raise_errors and (is_dead or not isinstance(decision, RetryLater)):
+            self._fail(job, error)
+            is_meant = isinstance(deciding_error(error), RetryLater)
+            if raise_errors and (self.has_ended() or not is_meant):
                 raise
         else:
-            self._failures = job.failures
-            self.state = "suspended" if job.suspended else "done"
+            self._succeed(job)
         finally:
-            self._step_began |= workflow_of(job) is not None
+            if workflow := workflow_of(job):
+                workflow.close(None)
+            self._step_began |= held.step_began
+            self.log += held.log.text() if held.log else ""
             strays.running.discard(held)
             running_job.reset(token)
 
+    def _deliver(self) -> HeldJob:
+        item = self._line | {"receipt": self.id, "history": True, "attempt": self.attempts}
+        held = HeldJob(item | {"failures": self._failures, "max_attempts": self.max_attempts})
+        held.backend = self._app.connection.fake
+        held.outer_task = asyncio._get_running_loop() and asyncio.current_task()
+        if self._step_began or self._workflow_id != self.id:
+            held.item["workflow"] = self._workflow_id
+            run_now(load_saved(held))
+        return held
+
+    def _succeed(self, job: Job) -> None:
+        if self.state != "running":  # it has restarted
+            return
+        self._failures = job.failures
+        untaken = len(self._steps.signals)
+        if job.suspended:
+            self.state = "suspended"
+        elif self.restarts_for_signals and self._steps.has_signal_for_restart():
+            self.restart(None)
+        else:
+            self._end("done")
+            if untaken:
+                log.warning("job %s is done with untaken signals: %d", held_of(job).label, untaken)
+
+    def _fail(self, job: Job, error: Exception) -> None:
+        decision, workflow = deciding_error(error), workflow_of(job)
+        if workflow:
+            workflow.close(error)
+            self._steps.has_given_up = bool(
+                workflow.failures.give_up_requests(workflow.fatal_steps)
+            )
+        is_free = isinstance(decision, RetryLater) and not decision.count_attempt
+        is_free |= self._steps.has_failed_step
+        is_final = held_of(job).has_run or isinstance(decision, (Reject, Decline))
+        self._failures = job.failures + (not is_free)
+        self.state, self.error = "retrying", error
+        if is_final or (workflow and workflow.fatal_steps):
+            self._end("dead", "rejected")
+        elif job.is_last_attempt and not is_free:
+            self._end("dead", "failed")
+
     def _check_result(self, held: HeldJob) -> None:
         size = len(self._result or b"")
-        if size <= RESULT_BYTES_MAX:
+        if size <= VALUE_BYTES_MAX:
             return
         result, self._result = self._result, None
         if self.parent:
-            raise Reject(f"the result of a child may have {RESULT_BYTES_MAX} bytes")
-        problem = f"it has {size} bytes, and may have {RESULT_BYTES_MAX}"
+            raise Reject(f"the result of a child may have {VALUE_BYTES_MAX} bytes")
+        problem = f"it has {size} bytes, and may have {VALUE_BYTES_MAX}"
         cure = "a worker cannot store it, so keep it elsewhere and return its address"
         held.strictness.tell("result", problem, cure, error=Reject)
         self._result = result

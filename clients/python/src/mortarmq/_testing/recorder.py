@@ -65,6 +65,9 @@ class Recorder:
             for job in sorted(jobs, key=lambda job: job.delay):
                 left -= bool(job.attempts or not job.parent)  # a set may be of any size
                 if left < 0:
+                    if job.workflow.restarts:
+                        cure = "stop at its waits with drain(skip_waits=False)"
+                        raise RuntimeError(f"task {job.task} restarts without end: {cure}")
                     raise RuntimeError(f"task {job.task} is published or retried without end")
                 if job.waits():  # an earlier one may have cancelled it
                     yield job
@@ -78,9 +81,9 @@ class Recorder:
         # A job that has started keeps its name, and blocks the next one that has it.
         held = {(job.queue, job.unique) for job in jobs + suspended if job.unique and job.attempts}
         jobs = [job for job in jobs if job.attempts or (job.queue, job.unique) not in held]
-        deadlines = [
-            job.workflow.waiting["due"] for job in suspended if "due" in job.workflow.waiting
-        ]
+        jobs = [job for job in jobs if all(other.has_ended() for other in job.behind)]
+        waits = [step for job in suspended for step in job.workflow.waiting]
+        deadlines = [step["due"] for step in waits if "due" in step]
         if jobs or not (skip_waits and deadlines):
             return jobs
         self._broker.skipped = min(deadlines)

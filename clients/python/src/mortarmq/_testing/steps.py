@@ -2,21 +2,28 @@
 
 from __future__ import annotations
 
+import itertools
 from collections.abc import Callable
 from datetime import datetime, timezone
 from typing import Generic, Protocol, TypeVar
 
 from .._durations import seconds
-from .._errors import error_of
+from .._errors import ConflictError, error_of
 from .._info import StateOrSuspended
 from .._values import JSON, read_time, to_json
 
 # The broker's limits, so that a test finds a workflow that outgrows them.
 _STEPS_MAX = 1024
-_BYTES_MAX = 4 << 20
+_BYTES_MAX = 8 << 20
+_SIGNALS_MAX = 1024
+_SIGNALS_BYTES_MAX = 4 << 20
+_STATUS_KEYS_MAX = 256
 _DEPTH_MAX = 16
 
 _PAGE_CHILDREN_MAX = 1000
+
+#: Orders the arrivals of signals and the ends of jobs, for races.
+moments = itertools.count(1)
 
 
 def _over_limit(limit: str) -> Exception:
@@ -24,45 +31,150 @@ def _over_limit(limit: str) -> Exception:
     return error_of({"name": "QUOTA_EXCEEDED", "reason": "workflow_limit", "message": message})
 
 
+def refused_retry(why: str) -> Exception:
+    return ConflictError(f"the job cannot be retried: {why}", "GROUP_EXISTS_MISMATCH", 409)
+
+
 class _Child(Protocol):
     state: StateOrSuspended
+    ended_at: int
 
     def has_ended(self) -> bool: ...
+    def cancel_tree(self) -> None: ...
     def lookup(self) -> JSON: ...
 
 
-Child = TypeVar("Child", bound=_Child)
+C = TypeVar("C", bound=_Child)
 
 
-class RecordedSteps(Generic[Child]):
+class RecordedSteps(Generic[C]):
     """The steps, children and signals of one recorded job."""
 
     def __init__(self) -> None:
         self.steps: dict[str, JSON] = {}
-        self.children: dict[str, list[Child]] = {}
-        #: The step of its last wait.
-        self.waiting: JSON = {}
+        self.children: dict[str, list[C]] = {}
+        #: The steps of its last suspension.
+        self.waiting: list[JSON] = []
+        self.status: dict[str, JSON] = {}
+        self.restarts = 0
+        #: Its job has died of a saved failure.
+        self.has_given_up = False
+        #: The sets whose failed children a retry has skipped.
+        self.skipped: set[str] = set()
+        #: A step has failed in this run, which therefore costs the job no attempt.
+        self.has_failed_step = False
         #: How many ancestors its job has.
         self.depth = 0
         self._bytes = 0
         self._outcomes: dict[str, list[JSON]] = {}  # of the sets that have ended
-        self._signals: list[JSON] = []
+        self.signals: list[JSON] = []
         self._signal_ids: set[str] = set()
 
     def _record(self, name: str, kind: str, state: str, **fields: object) -> JSON:
         if name not in self.steps:
-            if len(self.steps) + len(self._signals) >= _STEPS_MAX:
+            if len(self.steps) >= _STEPS_MAX:
                 raise _over_limit(f"{_STEPS_MAX} steps")
             self.steps[name] = {"name": name, "kind": kind, "state": state, **fields}
         return self.steps[name]
 
     def save(self, item: JSON) -> JSON:
-        self._bytes += len(to_json(item["value"]).encode())
-        if self._bytes > _BYTES_MAX:
+        size = len(to_json(item["value"]).encode())
+        if self._bytes + size > _BYTES_MAX:
             raise _over_limit(f"{_BYTES_MAX >> 20} MiB of values")
-        return {"step": self._record(item["name"], "step", "done", value=item["value"])}
+        step = self._record(item["name"], "step", "done")
+        step |= {"state": "done", "value": item["value"], "size": size}
+        self._bytes += size
+        return {"step": step}
 
-    def spawn(self, body: JSON, store: Callable[[JSON], Child]) -> JSON:
+    def page(self) -> JSON:
+        steps = [step.copy() for step in self.steps.values()]
+        return {"items": steps, "status": list(self.status.values()), "restarts": self.restarts}
+
+    def change(self, body: JSON, now: float, attempts: int) -> JSON:
+        """Answer a request to /step. `attempts` are those of the job."""
+        match body["action"]:
+            case "wait":
+                return self.wait(body, now)
+            case "suspend":
+                self.waiting = [self.steps[name] for name in body["steps"]]
+                ready = [step["name"] for step in self.waiting if self._is_due(step, now)]
+                return {"ready": ready} if ready else {"suspended": True}
+            case "status":
+                return self._set_status(body["name"], body["version"], body["value"])
+            case "fail":
+                self._fail(body, body.get("attempts", attempts))
+            case "catch":
+                self.steps[body["name"]]["state"] = "caught"
+                self.has_failed_step = False
+            case "cancel":
+                [child] = self.children[body["name"]]
+                if child.state != "done":
+                    child.cancel_tree()
+        return {"step": self.steps[body["name"]]}
+
+    def _fail(self, body: JSON, attempts: int) -> None:
+        step = self._record(body["name"], "step", "retrying", failures=0)
+        step["failures"] += 1
+        step["error"] = body["error"]
+        if body["last"] or 0 < attempts <= step["failures"]:
+            step["state"] = "failed"
+        self.has_failed_step = True
+
+    def _set_status(self, key: str, version: int, value: object) -> JSON:
+        if key not in self.status and len(self.status) >= _STATUS_KEYS_MAX:
+            before_restart = [old for old, status in self.status.items() if not status["version"]]
+            if not before_restart:
+                raise _over_limit(f"{_STATUS_KEYS_MAX} keys of status")
+            del self.status[before_restart[0]]
+        self.status[key] = {"key": key, "version": version, "value": value}
+        return {}
+
+    def has_signal_for_restart(self) -> bool:
+        """A job that takes no signal must not restart for ever."""
+        took_one = any(
+            step.get("winner", {}).get("kind") == "signal" for step in self.steps.values()
+        )
+        return took_one and bool(self.signals)
+
+    def restart(self) -> None:
+        self.restarts += 1
+        self._forget(list(self.steps))
+
+    def open_sets(self) -> dict[str, list[C]]:
+        """Return the children whose outcomes a retry can still change."""
+        final = ("done", "caught")
+        return {n: jobs for n, jobs in self.children.items() if self.steps[n]["state"] not in final}
+
+    def retry(self, from_step: str | None) -> None:
+        """Get ready for the successor of a dead job, or refuse it."""
+        if from_step:
+            self._forget_from(from_step)
+        elif self.has_given_up:
+            raise refused_retry("it has died of a saved failure: retry it with from_step")
+        self.has_given_up = False
+        for step in self.steps.values():
+            if step["kind"] == "step" and step["state"] in ("retrying", "failed"):
+                step |= {"state": "retrying", "failures": 0}
+
+    def _forget_from(self, first: str) -> None:
+        names = list(itertools.dropwhile(first.__ne__, self.steps))
+        if not names:
+            raise refused_retry(f"it has no step {first!r}")
+        if not all(child.has_ended() for name in names for child in self.children.get(name, ())):
+            raise refused_retry("children of those steps have not ended")
+        for name in names[1:]:
+            self.signals += self.steps[name].get("taken", ())
+        self._forget(names)
+
+    def _forget(self, names: list[str]) -> None:
+        for name in names:
+            self._bytes -= self.steps.pop(name).get("size", 0)
+            self.children.pop(name, None)
+            self.skipped.discard(name)
+        for status in self.status.values():
+            status["version"] = 0
+
+    def spawn(self, body: JSON, store: Callable[[JSON], C]) -> JSON:
         if self.depth >= _DEPTH_MAX:
             raise _over_limit(f"a depth of {_DEPTH_MAX}")
         step = self._record(body["name"], "set", "spawning")
@@ -78,45 +190,76 @@ class RecordedSteps(Generic[Child]):
 
     def wait(self, body: JSON, now: float) -> JSON:
         """`now` is the time that the test has skipped, in seconds."""
-        fields = {"signal": body.get("signal")}
+        fields = {
+            "signals": body.get("signals", [body.get("signal")]),
+            "sets": body.get("sets", []),
+        }
         if "timeout" in body:
             fields["due"] = now + seconds(body["timeout"])
         elif "until" in body:
             fields["due"] = (read_time(body["until"]) - datetime.now(timezone.utc)).total_seconds()
-        step = self.waiting = self._record(body["name"], body["kind"], "waiting", **fields)
-        if not self.is_due(now):
-            return {"suspended": True}
+        step = self._record(body["name"], body["kind"], "waiting", **fields)
+        # The signals up to this one are set aside.
+        step["after"] = body.get("offer", 1) - (not body.get("set_aside"))
+        if not self._is_due(step, now):
+            self.waiting, step["state"] = [step], "waiting"
+            return {"step": step} if body.get("hold") else {"suspended": True}
 
-        step["state"] = "done"
         if step["kind"] == "set":
-            children = self.children[step["name"]]
-            # What the parent is told never changes, though a dead child may still be cancelled.
-            self._outcomes[step["name"]] = [child.lookup() for child in children]
-            failed = sum(child.state != "done" for child in children)
-            step["children"] |= {"done": len(children) - failed, "failed": failed}
-            if failed and not body["allow_failures"]:
-                step["state"] = "failed"
-        elif signal := self._awaited_signal():
-            self._signals.remove(signal)
-            step["value"] = signal["value"]
-        elif step["kind"] == "signal":
-            step["state"] = "timed_out"
+            self._end_set(step, body["allow_failures"] or step["name"] in self.skipped)
+        elif winner := self._winner(step):
+            if "value" in winner and body.get("check") and winner["offer"] != body.get("offer"):
+                return {"step": step | winner}
+            step["taken"] = [signal for signal in self.signals if signal["at"] == winner["offer"]]
+            self.signals = [signal for signal in self.signals if signal not in step["taken"]]
+            step |= winner | {"state": "done"}
+        else:
+            step["state"] = "done" if step["kind"] == "wait" else "timed_out"
         return {"step": step}
 
-    def is_due(self, now: float) -> bool:
-        if self.waiting["kind"] == "set":
-            return all(child.has_ended() for child in self.children[self.waiting["name"]])
-        return bool(self._awaited_signal() or self.waiting.get("due", now + 1) <= now)
+    def _end_set(self, step: JSON, allow_failures: bool) -> None:
+        # What the parent is told never changes, though a dead child may still be cancelled.
+        self._outcomes[step["name"]] = [child.lookup() for child in self.children[step["name"]]]
+        step["children"] = self.count_children([step])
+        step["state"] = "failed" if step["children"]["failed"] and not allow_failures else "done"
 
-    def _awaited_signal(self) -> JSON | None:
-        return next((s for s in self._signals if s["signal"] == self.waiting["signal"]), None)
+    def count_children(self, steps: list[JSON]) -> JSON:
+        children = [child for step in steps for child in self.children.get(step["name"], ())]
+        done = sum(child.state == "done" for child in children)
+        ended = sum(child.has_ended() for child in children)
+        return {"spawned": len(children), "done": done, "failed": ended - done}
+
+    def is_due(self, now: float) -> bool:
+        return any(self._is_due(step, now) for step in self.waiting)
+
+    def _is_due(self, step: JSON, now: float) -> bool:
+        if step["kind"] == "set":
+            return all(child.has_ended() for child in self.children[step["name"]])
+        return bool(self._winner(step) or step.get("due", now + 1) <= now)
+
+    def _winner(self, step: JSON) -> JSON | None:
+        """Return the fields that the earliest signal or ended child gives a wait."""
+        rivals: list[JSON] = []
+        for signal in self.signals:
+            if signal["signal"] in step["signals"] and signal["at"] > step["after"]:
+                winner = {"kind": "signal", "name": signal["signal"]}
+                rivals.append({"winner": winner, "offer": signal["at"], "value": signal["value"]})
+        for name in step["sets"]:
+            [child] = self.children[name]
+            if child.has_ended():
+                rivals.append({"winner": {"kind": "set", "name": name}, "offer": child.ended_at})
+        return min(rivals, key=lambda rival: rival["offer"], default=None)
 
     def signal(self, body: JSON) -> bool:
         """Keep a signal, and report whether it is new."""
         if body["id"] in self._signal_ids:
             return False
+        size = len(to_json(body["value"]).encode())
+        waiting = sum(signal["size"] for signal in self.signals)
+        if len(self.signals) >= _SIGNALS_MAX or waiting + size > _SIGNALS_BYTES_MAX:
+            raise _over_limit(f"{_SIGNALS_MAX} waiting signals, of {_SIGNALS_BYTES_MAX >> 20} MiB")
         self._signal_ids.add(body["id"])
-        self._signals.append(body)
+        self.signals.append(body | {"size": size, "at": next(moments)})
         return True
 
     def list_children(self, query: JSON) -> JSON:

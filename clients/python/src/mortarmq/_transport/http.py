@@ -36,7 +36,18 @@ R = TypeVar("R")
 
 # Each success of a broker has one of these fields, and each error all of those.
 _SUCCESS_FIELDS = frozenset(
-    ("items", "job", "topic_id", "paused", "deleted", "changed", "step", "suspended")
+    (
+        "items",
+        "job",
+        "topic_id",
+        "paused",
+        "deleted",
+        "changed",
+        "step",
+        "suspended",
+        "ready",
+        "found",
+    )
 )
 _ERROR_FIELDS = ("code", "name", "message")
 _SECRETS_OF_URL = re.compile(r"(?<=//)[^/]*@|[?#].*")
@@ -97,7 +108,12 @@ async def in_halves(
 
 
 def _read_answer(
-    url: str, status: int, text: bytes, items: Container[int] | None, served: bool
+    url: str,
+    status: int,
+    text: bytes,
+    items: Container[int] | None,
+    served: bool,
+    may_be_empty: bool,
 ) -> JSON:
     """Return a broker's success, or raise its error. Any other answer is an outage."""
     try:
@@ -109,7 +125,7 @@ def _read_answer(
             if all(isinstance(answer.get(field), str) for field in _ERROR_FIELDS):
                 raise error_of(answer, status)
         elif items is None:
-            if not _SUCCESS_FIELDS.isdisjoint(answer):
+            if not _SUCCESS_FIELDS.isdisjoint(answer) or (may_be_empty and not answer):
                 return answer
         elif isinstance(answer.get("items"), list) and len(answer["items"]) in items:
             return answer
@@ -276,7 +292,7 @@ class Http:
         try:
             if not direct.open(url, deadline, on_poll):
                 return None
-            headers = self._headers(path, "", self.timeout)
+            headers = self._headers(path, self.timeout)
             return Try(index, token, direct.post("/v1/topics" + path, headers, body, deadline))
         except Broken as error:
             failure = UnavailableError(f"{url}: {error}")
@@ -301,6 +317,8 @@ class Http:
         repeatable: bool = True,
         move_on: bool = False,
         items: Container[int] | None = None,
+        may_be_empty: bool = False,
+        headers: Mapping[str, str] | None = None,
         tried: list[Try] | None = None,
     ) -> JSON:
         """Send a request until a broker serves or refuses it.
@@ -314,6 +332,9 @@ class Http:
             path += "?" + urlencode(given, errors="surrogateescape")
         data = to_json(body).encode() if isinstance(body, dict) else body
         timeout = (self.timeout if timeout is None else timeout) + wait
+        own = dict(headers or ())
+        if key:
+            own["Idempotency-Key"] = key
 
         async def send() -> JSON:
             deadline = time.monotonic() + timeout
@@ -336,8 +357,8 @@ class Http:
                     url = self._urls[index]
                     if isinstance(outcome, UnavailableError):
                         raise outcome
-                    status, text = outcome or await self._try(method, url, path, data, key, limits)
-                    answer = _read_answer(url, status, text, items, self._served)
+                    status, text = outcome or await self._try(method, url, path, data, own, limits)
+                    answer = _read_answer(url, status, text, items, self._served, may_be_empty)
                     self._note_served(url)
                     return answer
                 except AuthError as error:
@@ -380,12 +401,10 @@ class Http:
             self._down = True
             note(logging.WARNING, "no broker serves, still trying: %s", error)
 
-    def _headers(self, path: str, key: str, seconds: float) -> dict[str, str]:
+    def _headers(self, path: str, seconds: float) -> dict[str, str]:
         headers = {"Content-Type": "application/json"}
         if self._token:
             headers["Authorization"] = "Bearer " + self._token
-        if key:
-            headers["Idempotency-Key"] = key
         if path.endswith("/batch"):
             headers["Mortarmq-Quota"] = "refuse"  # the publisher waits for room itself
         # The broker holds a publish for 15 s. Ask it to say why before this call gives up,
@@ -401,7 +420,7 @@ class Http:
         url: str,
         path: str,
         data: bytes | None,
-        key: str,
+        headers: dict[str, str],
         limits: aiohttp.ClientTimeout,
     ) -> tuple[int, bytes]:
         try:
@@ -410,7 +429,7 @@ class Http:
                 method,
                 URL(f"{url}/v1/topics{path}", encoded=True),
                 data=io.BytesIO(data) if data and len(data) > _WRITE_BYTES_MAX else data,
-                headers=self._headers(path, key, limits.total or 0),
+                headers=self._headers(path, limits.total or 0) | headers,
                 timeout=limits,
                 allow_redirects=False,
                 server_hostname=self._server_name if url.startswith("https") else None,

@@ -2,20 +2,18 @@
 
 from __future__ import annotations
 
-import contextlib
 import inspect
-from collections.abc import Callable, Coroutine, Iterator
+from collections.abc import Callable, Coroutine, Mapping
 from typing import Any
 
-from .._job import Decline
 from .._loop import block_on
-from .._queues.held import HeldJob
 from .._tasks.definition import Definition
-from .._tasks.middleware import Chain, open_span
+from .._tasks.middleware import Chain
 from .._values import JSON
-from .._workflows.job import Ending, Job, held_of
-from .._workflows.run import Run
-from .runner import drop_result
+from .._workflows.job import Ending, Job, held_of, workflow_of
+from .capture import Capture
+from .ended import make_ended, read_end
+from .outcomes import drop_result
 
 
 class TaskHandler:
@@ -26,7 +24,11 @@ class TaskHandler:
         task: Definition,
         middleware: Chain[Job],
         finish: Callable[[Coroutine[Any, Any, Any]], object],
+        tasks: Mapping[str, Definition],
+        capture: Capture | None,
     ) -> None:
+        self._tasks = tasks
+        self._capture = capture
         self._task = task
         self._middleware = middleware
         self._finish = finish
@@ -35,9 +37,15 @@ class TaskHandler:
         given = self._begin(job)
         result = None  # if middleware swallows an error
         with self._middleware.enter(job), Ending(job):
-            result = self._task.function(**self._load(job, given))
+            if name := self._task.signature().ended_parameter:
+                arguments = {name: make_ended(job, block_on(read_end(job)), self._tasks)}
+            else:
+                arguments = self._load(job, given)
+            result = self._task.function(**arguments)
             if inspect.iscoroutine(result):  # a plain decorator hides a coroutine function
                 result = self._finish(result)
+        if request := self._restart_for_signals(job):
+            block_on(request)
         return self._dump_result(job, result)
 
     async def run_async(self, job: Job) -> bytes | None:
@@ -45,28 +53,35 @@ class TaskHandler:
         result = None
         with self._middleware.enter(job):
             async with Ending(job):
-                result = await self._task.function(**await self._load_async(job, given))
+                if name := self._task.signature().ended_parameter:
+                    arguments = {name: make_ended(job, await read_end(job), self._tasks)}
+                else:
+                    arguments = self._load(job, given)
+                result = await self._task.function(**arguments)
+        if request := self._restart_for_signals(job):
+            await request
         return self._dump_result(job, result)
 
     def _begin(self, job: Job) -> JSON:
-        held_of(job).strictness = self._task.strictness
-        return self._task.signature().parse(job.bytes)
+        held, signature = held_of(job), self._task.signature()
+        held.strictness = self._task.strictness
+        held.needs_result = held.strictness.is_strict
+        held.dump_arguments = signature.dump
+        if self._capture:
+            self._capture.begin(held)
+        return {} if signature.ended_parameter else signature.parse(job.bytes)
 
     def _load(self, job: Job, given: JSON) -> JSON:
-        try:
-            return self._task.signature().load(given, may_decline=True)
-        except Decline:
-            if not block_on(_has_begun(held_of(job))):
-                raise
-        return self._task.signature().load(given)
+        # A job that has had effects must go on, also after a rollback of its code.
+        held = held_of(job)
+        has_begun = "workflow" in held.item and held.saved.steps
+        return self._task.signature().load(given, may_decline=not has_begun)
 
-    async def _load_async(self, job: Job, given: JSON) -> JSON:
-        try:
-            return self._task.signature().load(given, may_decline=True)
-        except Decline:
-            if not await _has_begun(held_of(job)):
-                raise
-        return self._task.signature().load(given)
+    def _restart_for_signals(self, job: Job) -> Coroutine[Any, Any, None] | None:
+        workflow = self._task.declared.get("restart_for_signals") and workflow_of(job)
+        if workflow and not workflow.end:
+            return workflow.restart_for_signals()
+        return None
 
     def _dump_result(self, job: Job, result: object) -> bytes | None:
         if result is None or job.suspended:
@@ -80,23 +95,3 @@ class TaskHandler:
                 raise
             drop_result(held, error)
             return None
-
-
-async def _has_begun(job: HeldJob) -> bool:
-    """Report whether it has had effects. Then it must go on, also after a rollback of its code."""
-    # A signal that has come early makes a job a workflow too, so the field alone does not tell.
-    return "workflow" in job.item and bool((await Run(job).read("/steps", {"max": 1}))["items"])
-
-
-@contextlib.contextmanager
-def process_span(job: Job) -> Iterator[None]:
-    from opentelemetry import context, propagate
-
-    # The whole context is attached, and not only the parent, so that baggage arrives too.
-    token = context.attach(propagate.extract(job.headers))
-    try:
-        with open_span("process", "CONSUMER", job.queue, job.task) as span:
-            span.set_attribute("messaging.message.id", job.id)
-            yield
-    finally:
-        context.detach(token)

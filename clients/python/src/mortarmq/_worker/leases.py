@@ -13,16 +13,19 @@ import time
 from base64 import b64encode
 from collections.abc import Awaitable, Callable, Coroutine, Iterable
 from dataclasses import asdict, dataclass, replace
-from logging import ERROR, INFO, WARNING
+from functools import partial
+from logging import DEBUG, ERROR, INFO, WARNING
 from typing import Any, Protocol
 
 from .._durations import duration
-from .._errors import MortarMQError, UnavailableError, error_of
-from .._loop import note, spawn
+from .._errors import InvalidError, MortarMQError, UnavailableError, error_of, is_too_old
+from .._limits import SMALL_VALUE_BYTES_MAX
+from .._loop import log, note, spawn
 from .._queues.held import CancelReason, HeldJob
 from .._transport.http import back_off, in_halves
 from .._values import JSON
-from .runner import RELEASE, SUSPENDED, Nack, Outcome, Runner
+from .outcomes import RELEASE, SUSPENDED, Nack, Outcome, describe_outcome, why_result_is_needed
+from .runner import Runner
 from .suspects import turns
 
 _RECEIPTS_MAX = 1024
@@ -87,12 +90,20 @@ class _Lease:
     state: _State = _State.RECEIVED
     renewals: int = 0  # in this state
     outcome: Outcome = None  # from SETTLING on
-    progress: str | None = None  # as last sent
-    progress_sent: float = 0
+    report: tuple[str | None, int] = (None, 0)  # as last sent
+    report_sent: float = 0
+
+    def has_report(self, now: float) -> bool:
+        report, is_stale = _report_of(self.job), self.report_sent < now - _RENEWAL_SECONDS_MAX
+        return any(report) and (is_stale or report != self.report)
 
     @property
     def nack(self) -> Nack | None:
         return self.outcome if isinstance(self.outcome, Nack) else None
+
+
+def _report_of(job: HeldJob) -> tuple[str | None, int]:
+    return job.progress, job.log.written if job.log else 0
 
 
 def _lease_asked(text: str | None) -> float:
@@ -115,12 +126,13 @@ class Leases:
     def __init__(
         self,
         queue: str,
-        post: Callable[..., Awaitable[JSON]],
+        call: Callable[..., Awaitable[JSON]],
         slots: SharedSlots,
         query: dict[str, str | None],
     ) -> None:
         self._queue = queue
-        self._post = post
+        self._call = call
+        self._post = partial(call, "POST")
         self._slots = slots
         self._concurrency = slots.concurrency
         self._query = query
@@ -137,8 +149,10 @@ class Leases:
         self._kept: dict[_Lease, None] = {}  # also those under way; `_settle_all` skips them
         self._apart_until = 0.0
         self._has_next = False  # the broker of the last delivery lets an ack ask for jobs
+        self._lookups: set[asyncio.Task[None]] = set()
         self._stops = 0
         self._failed = False
+        self._is_verbose = log.isEnabledFor(DEBUG)  # on the I/O loop it could take a lock
 
     def stop(self, now: bool) -> None:
         """Take no more jobs. With `now`, do not wait for the running ones."""
@@ -173,6 +187,8 @@ class Leases:
             await asyncio.wait([recall])
             if not await self._until(lambda: not self._held, _SETTLE_SECONDS):
                 note(WARNING, "%d jobs are not settled, and will run again", len(self._held))
+            if self._lookups:
+                await asyncio.wait(self._lookups)
         finally:
             self._turn.members.remove(self)
             for lease in self._in(*_State):
@@ -373,7 +389,7 @@ class Leases:
                 if "error" in item:
                     self._set_outcome(lease, lease.outcome)
                 else:
-                    self._move(lease, _State.GONE)
+                    self._settled(lease)
         if items is None:
             self._apart_until = time.monotonic() + _APART_SECONDS
         return items
@@ -412,6 +428,8 @@ class Leases:
             await self._until(lambda: suspect.state is _State.GONE, stuck)
 
     def _start(self, lease: _Lease) -> None:
+        if self._is_verbose:
+            note(DEBUG, "job %s starts", lease.job.label)
         self._runner.start(lease.job)
         self._move(lease, _State.RUNNING)
 
@@ -459,29 +477,28 @@ class Leases:
                 self._slots.changed()
 
     async def _report_progress(self) -> None:
-        """Send progress that has changed, and repeat the rest for a new leader.
+        """Send progress and logs that have changed, and repeat the rest for a new leader.
 
         It has requests of its own, so that no refusal of it can cost a lease.
         """
+
+        def fields(leases: list[_Lease]) -> JSON:
+            texts = {lease.receipt: lease.job.progress for lease in leases}
+            progress = {receipt: json.loads(text) for receipt, text in texts.items() if text}
+            return {"lease": duration(self._lease_seconds), "progress": progress, **_logs(leases)}
+
         while True:
             await self._until(lambda: self._held)
             await asyncio.sleep(_PROGRESS_SECONDS)
             now = time.monotonic()
-            due = []
-            for lease in self._in(_State.RUNNING):
-                text, stale = lease.job.progress, lease.progress_sent < now - _RENEWAL_SECONDS_MAX
-                if text and (stale or text != lease.progress):
-                    lease.progress, lease.progress_sent = text, now
-                    due.append((lease.receipt, json.loads(text)))
-            for i in range(0, len(due), _RENEWALS_MAX):
-                part = dict(due[i : i + _RENEWALS_MAX])
-                body = {
-                    "receipts": [*part],
-                    "lease": duration(self._lease_seconds),
-                    "progress": part,
-                }
-                with contextlib.suppress(MortarMQError):
-                    await self._post("/extend", body=body, timeout=_RENEWAL_TIMEOUT_SECONDS)
+            due = [lease for lease in self._in(_State.RUNNING) if lease.has_report(now)]
+            while batch := _one_request(due[:_RENEWALS_MAX]):
+                del due[: len(batch)]
+                for lease in batch:
+                    lease.report, lease.report_sent = _report_of(lease.job), now
+                await self._post_receipts(
+                    "/extend", batch, fields, timeout=_RENEWAL_TIMEOUT_SECONDS
+                )
 
     async def _post_receipts(
         self,
@@ -500,6 +517,8 @@ class Leases:
         return await in_halves(leases, post)
 
     def on_outcome(self, job: HeldJob, outcome: Outcome) -> None:
+        if self._is_verbose:
+            note(DEBUG, "job %s %s", job.label, describe_outcome(outcome))
         lease = self._held.get(job)
         if lease and lease.state < _State.SETTLING:  # or else it was given back at a stop
             self._settle(lease, outcome)
@@ -526,33 +545,68 @@ class Leases:
         path = "/nack" if nack else "/ack"
         failures = 0
         while batch := self._next_batch(nack):
+            for lease in batch if nack else ():
+                await self._send_step_requests(lease)
             errors = await self._post_receipts(path, batch, _outcomes, patience=self._patience())
             for lease, error in zip(batch, errors, strict=True):
-                if lease.state is _State.SETTLING and not (error and self._retries(lease, error)):
-                    self._move(lease, _State.GONE)
+                if lease.state is _State.SETTLING and not (
+                    error and await self._retries(lease, error)
+                ):
+                    self._settled(lease)
             self.changed()
             failures = failures + 1 if any(isinstance(e, UnavailableError) for e in errors) else 0
             if failures:
                 await back_off(failures)
         self._senders.remove(nack)
 
+    async def _send_step_requests(self, lease: _Lease) -> None:
+        assert lease.nack
+        for request in lease.nack.step_requests:
+            body = {"receipt": lease.receipt, **json.loads(request)}
+            while lease.state is _State.SETTLING:
+                try:
+                    await self._post(
+                        "/step", body=body, may_be_empty=True, patience=self._patience()
+                    )
+                except MortarMQError as error:
+                    # After a refusal the nack counts against the job, as a crash would.
+                    if isinstance(error, UnavailableError) and not _is_blocked(lease, error):
+                        continue
+                break
+
+    def _settled(self, lease: _Lease) -> None:
+        self._move(lease, _State.GONE)
+        if lease.job.has_signals and not lease.nack:
+            lookup = spawn(self._warn_of_untaken_signals(lease.job))
+            self._lookups.add(lookup)
+            lookup.add_done_callback(self._lookups.discard)
+
+    async def _warn_of_untaken_signals(self, job: HeldJob) -> None:
+        with contextlib.suppress(MortarMQError):
+            raw = await self._call("GET", f"/jobs/{job.id}", timeout=_CLEANUP_SECONDS)
+            if count := raw.get("untaken_signals"):
+                note(WARNING, "job %s is done with untaken signals: %d", job.label, count)
+
     def _next_batch(self, nack: Nack | None) -> list[_Lease]:
         due = (lease for lease in self._in(_State.SETTLING) if lease not in self._kept)
         return _one_request(lease for lease in due if lease.nack == nack)
 
-    def _retries(self, lease: _Lease, error: MortarMQError) -> bool:
+    async def _retries(self, lease: _Lease, error: MortarMQError) -> bool:
         """Decide whether an ack or nack that has failed is sent again, perhaps with less in it."""
         id, nack = lease.job.label, lease.nack
-        if isinstance(error, UnavailableError):
-            # A firewall may refuse this one text for ever, and the job would stay running.
-            refused = not error.code and error.status in (400, 403, 406)
-            if not refused or lease.renewals < _RENEWALS_BESIDE_REFUSAL:
-                return True
-        too_large = error.status == 413
-        if isinstance(lease.outcome, bytes) and (too_large or error.code == "METADATA_READ_ONLY"):
-            note(ERROR, "job %s is done, but its result is dropped: %s", id, error, cause=error)
-            self._set_outcome(lease, None)
+        if isinstance(error, UnavailableError) and not _is_blocked(lease, error):
             return True
+        if lease.job.log and (not error.code or error.code in _TOO_OLD):
+            note(WARNING, "the log of job %s is dropped: %s", id, error)
+            lease.job.log = None
+            return True
+        too_large = error.status == 413
+        if isinstance(lease.outcome, bytes):
+            is_large = len(lease.outcome) > SMALL_VALUE_BYTES_MAX
+            too_large |= is_large and (isinstance(error, InvalidError) or is_too_old(error))
+            if too_large or error.code == "METADATA_READ_ONLY":
+                await self._give_up_result(lease, error)
+                return True
         if nack and nack.text and too_large:
             # The end of a traceback names the exception.
             self._set_outcome(lease, replace(nack, text=nack.text[len(nack.text) // 2 + 1 :]))
@@ -568,26 +622,49 @@ class Leases:
             note(WARNING, "job %s could not be settled: %s", id, error)
         return False
 
+    async def _give_up_result(self, lease: _Lease, error: MortarMQError) -> None:
+        id = lease.job.label
+        if why := await why_result_is_needed(lease.job, self._call):
+            note(ERROR, "job %s is rejected: %s: %s", id, why, error, cause=error)
+            self._set_outcome(lease, Nack(f"{why}: {error}", reject=True))
+        else:
+            note(ERROR, "job %s is done, but its result is dropped: %s", id, error, cause=error)
+            self._set_outcome(lease, None)
+
+
+def _is_blocked(lease: _Lease, error: MortarMQError) -> bool:
+    """A firewall may refuse one text for ever, and the job would stay running."""
+    refused = not error.code and error.status in (400, 403, 406)
+    return refused and lease.renewals >= _RENEWALS_BESIDE_REFUSAL
+
 
 def _one_request(leases: Iterable[_Lease]) -> list[_Lease]:
     """Return the first jobs, as many as one ack or nack has room for."""
     batch: list[_Lease] = []
     size = 0
     for lease in leases:
-        batch.append(lease)
         size += len(lease.outcome) if isinstance(lease.outcome, bytes) else 0
-        if len(batch) == _RECEIPTS_MAX or size >= _RESULTS_BYTES_MAX:
+        size += lease.job.log.size() if lease.job.log else 0
+        if len(batch) == _RECEIPTS_MAX or (batch and size > _RESULTS_BYTES_MAX):
             break
+        batch.append(lease)
     return batch
 
 
 def _outcomes(leases: list[_Lease]) -> JSON:
     """Return the fields of an ack, or of a nack that these jobs share."""
+    logs = _logs(leases)
     if nack := leases[0].nack:
-        return {name: value for name, value in asdict(nack).items() if value}
+        fields = asdict(replace(nack, step_requests=()))
+        return {name: value for name, value in fields.items() if value} | logs
     results = {
         lease.receipt: b64encode(lease.outcome).decode()
         for lease in leases
         if isinstance(lease.outcome, bytes)
     }
-    return {"results": results, "results_encoding": "base64"} if results else {}
+    return {"results": results, "results_encoding": "base64", **logs} if results else logs
+
+
+def _logs(leases: list[_Lease]) -> JSON:
+    logs = {lease.receipt: lease.job.log.text() for lease in leases if lease.job.log}
+    return {"logs": logs} if logs else {}

@@ -12,195 +12,33 @@ import sys
 import threading
 import traceback
 from collections.abc import Awaitable, Callable
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from functools import cached_property, partial
 from typing import Protocol, TypeAlias
 
-from .._errors import MortarMQError, UnavailableError
-from .._job import Decline, JobCancelled, Reject, RetryLater, deciding_error
-from .._loop import Mailbox, Post, block_on, io_loop, log, note
+from .._loop import Mailbox, Post, io_loop, note, spawn
 from .._queues.backend import Backend
 from .._queues.held import CancelReason, HeldJob
-from .._values import current_trace, to_bytes
+from .._sentry import active_sentry, sentry_scope
+from .._values import current_trace
 from .._workflows import strays
-from .._workflows.job import Job, running_job, workflow_of
+from .._workflows.job import Job, running_job
+from .._workflows.saved import load_saved
+from .outcomes import Outcome, error_text, outcome_of, timed_out
 
 Handler: TypeAlias = Callable[[Job], object]
 #: Returns a job's handler, whether that is a coroutine function, and its timeout in seconds.
 Router: TypeAlias = Callable[[HeldJob], tuple[Handler, bool, float | None]]
 
-RESULT_BYTES_MAX = 64 << 10
-# The broker cuts an error to 4 KiB. This only keeps the request small.
-_ERROR_CHARS_MAX = 8192
-_LOOKUP_SECONDS = 10
-
-
-@dataclass(frozen=True, slots=True)
-class Nack:
-    """The fields of a nack. Jobs with equal ones share a request."""
-
-    text: str = ""
-    delay: str = ""
-    reject: bool = False
-    release: bool = False
-    decline: bool = False
-    #: The broker has taken the job back already, so nothing is sent.
-    suspended: bool = False
-    #: The job is a workflow, even if it has saved no step.
-    step_began: bool = False
-
-
-#: A nack, or an ack with or without a result.
-Outcome: TypeAlias = Nack | bytes | None
 Done: TypeAlias = Callable[[HeldJob, Outcome], None]
-
-RELEASE = Nack(release=True)
-SUSPENDED = Nack(suspended=True)
 
 
 class Abandoned(BaseException):
     """Ends a function whose process is about to exit. The supervisor settles its job."""
 
 
-def _error_text(text: str) -> str:
-    if len(text) > _ERROR_CHARS_MAX:
-        text = text[: _ERROR_CHARS_MAX // 2] + "\n...\n" + text[-_ERROR_CHARS_MAX // 2 :]
-    return text.encode(errors="backslashreplace").decode()
-
-
-def timed_out(seconds: float) -> str:
-    return f"timed out after {seconds:g}s"
-
-
-def tell_sentry(error: BaseException, tags: dict[str, str]) -> None:
-    # Sentry may not listen to the log. If it does, it drops the second report of an exception.
-    if sentry := sys.modules.get("sentry_sdk"):
-        sentry.capture_exception(error, tags=tags)
-
-
-def _names(job: HeldJob) -> dict[str, str]:
-    return {"mortarmq_job": job.id, "mortarmq_queue": job.queue, "mortarmq_task": job.task}
-
-
 def _sentry_scope(job: HeldJob) -> contextlib.AbstractContextManager[object]:
-    """Keep the user, tags and breadcrumbs of one job out of the reports of others."""
-    isolate = job.task and getattr(sys.modules.get("sentry_sdk"), "isolation_scope", None)
-    if not isolate:
-        return contextlib.nullcontext()
-    stack = contextlib.ExitStack()
-    scope = stack.enter_context(isolate())
-    scope.clear_breadcrumbs()
-    for name, value in _names(job).items():
-        scope.set_tag(name, value)
-    return stack
-
-
-def _log(level: int, job: HeldJob, error: BaseException | None, text: str, *args: object) -> None:
-    names = _names(job)
-    # The job must be settled even if a handler or a filter of the log raises.
-    try:
-        if job.task and error and level >= logging.ERROR:
-            tell_sentry(error, names)
-        text = "job %s " + text
-        log.log(level, text, job.label, *args, exc_info=error, extra=names, stacklevel=2)
-    except Exception:
-        traceback.print_exc()
-
-
-def log_failure(job: HeldJob, error: BaseException, level: int = logging.WARNING) -> None:
-    """Log a failed attempt. The last one is always an error."""
-    attempt = job.failures + 1
-    if job.is_last_attempt:
-        _log(logging.ERROR, job, error, "failed in attempt %d of %d", attempt, job.max_attempts)
-    elif not isinstance(error, RetryLater):
-        _log(level, job, error, "failed in attempt %d", attempt)
-
-
-def drop_result(job: HeldJob, error: Exception) -> None:
-    """Give up a result that cannot be stored. Raise Reject if that must not go unnoticed."""
-    if job.strictness.is_strict:
-        raise Reject(f"the task has run, but its result is refused: {error}") from None
-    assert job.backend
-    # A delivery does not name the parent, because only this rare case needs it.
-    lookup = job.backend.call(job.queue, "GET", f"/jobs/{job.id}", timeout=_LOOKUP_SECONDS)
-    try:
-        if "parent" in block_on(lookup):
-            raise Reject(f"its result cannot be given to its parent: {error}") from None
-    except MortarMQError as failure:
-        if job.task and isinstance(failure, UnavailableError):
-            raise Reject(f"its result cannot be stored, and it may be a child: {error}") from None
-    # The work is done. To fail the job would repeat it, with the same end.
-    _log(logging.ERROR, job, error, "is done, but its result is dropped: %s", error)
-
-
-def _outcome(run: _Run, value: object, error: BaseException | None = None) -> Outcome:
-    job = run.job
-    job.has_run = True
-    if workflow := workflow_of(run.view):
-        error = workflow.close(error)
-        if isinstance(workflow.end, RetryLater):
-            _log(logging.WARNING, job, None, "waits for room: %s", workflow.end.reason)
-        if workflow.is_suspended:
-            return SUSPENDED
-    try:
-        outcome = _succeeded(job, value) if error is None else _failed(job, error, run.timeout)
-    except Reject as rejection:
-        outcome = _failed(job, rejection)
-    if workflow and isinstance(outcome, Nack) and not outcome.release:
-        return replace(outcome, step_began=True)
-    return outcome
-
-
-def _succeeded(job: HeldJob, value: object) -> Outcome:
-    if value is None:
-        return None
-    try:
-        result = to_bytes(value)
-        if len(result) > RESULT_BYTES_MAX:
-            raise ValueError(f"it has {len(result)} bytes, and may have {RESULT_BYTES_MAX}")
-    except Exception as error:
-        drop_result(job, error)
-        return None
-    return result
-
-
-def _describe(error: BaseException, reason: object = None) -> str:
-    """Return the handler's own reason, or the traceback if that tells more."""
-    if reason is not None and not error.__cause__:
-        with contextlib.suppress(Exception):  # its __str__ may fail
-            if str(reason) or not error.__context__:
-                return _error_text(str(reason))
-    # The first frame is the runner's own.
-    frames = error.__traceback__ and error.__traceback__.tb_next
-    return _error_text("".join(traceback.format_exception(type(error), error, frames)).rstrip())
-
-
-def _failed(job: HeldJob, error: BaseException, timeout: float | None = None) -> Outcome:
-    error = deciding_error(error)
-    if isinstance(error, Reject):
-        _log(logging.ERROR, job, error, "is rejected: %s", error)
-        return Nack(_describe(error, error), reject=True)
-    if isinstance(error, Decline):
-        reason = _describe(error, error)
-        _log(logging.WARNING, job, None, "is left to another worker: %r", reason)
-        return Nack(reason, decline=True)
-    if isinstance(error, RetryLater):
-        nack = Nack(_describe(error, error.reason), error.delay, release=not error.count_attempt)
-    elif timeout and job.cancel_reason == "timeout":
-        nack = Nack(f"{timed_out(timeout)}\n{_describe(error)}")
-        cause, error = error, TimeoutError(timed_out(timeout))
-        error.__cause__ = cause
-    elif job.cancelled:
-        # Libraries turn a cancel into errors of their own, which are not the job's fault.
-        if not isinstance(error, (JobCancelled, asyncio.CancelledError)):
-            _log(logging.WARNING, job, error, "failed after it was told to stop")
-        return RELEASE
-    else:
-        nack = Nack(_describe(error))
-
-    if not nack.release:
-        log_failure(job, error)
-    return nack
+    return sentry_scope(job.names) if job.task and active_sentry() else contextlib.nullcontext()
 
 
 def _enter(job: Job) -> None:
@@ -210,7 +48,7 @@ def _enter(job: Job) -> None:
     current_trace.set({name: job.headers[name] for name in names if name in job.headers})
 
 
-def _raise(error: Exception, _: Job) -> None:
+def _raise(error: BaseException, _: Job) -> None:
     raise error
 
 
@@ -240,6 +78,7 @@ class _Run:
     handler: Handler
     timeout: float | None
     timer: asyncio.TimerHandle | None = None
+    loading: asyncio.Task[None] | None = None
     thread: int = 0
     task: asyncio.Task[None] | None = None
 
@@ -296,6 +135,20 @@ class LocalRunner:
         strays.running.add(job)
         if timeout:
             run.timer = io_loop().call_later(timeout, self._time_out, job, timeout)
+        if "workflow" in job.item:
+            run.loading = spawn(load_saved(job))
+            run.loading.add_done_callback(partial(self._loaded, run, is_async))
+        else:
+            self._dispatch(run, is_async)
+
+    def _loaded(self, run: _Run, is_async: bool, loading: asyncio.Task[None]) -> None:
+        if not loading.cancelled() and (error := loading.exception()):
+            run.handler = partial(_raise, error)
+        elif run.job.saved.arguments is not None:
+            run.view.bytes = run.job.saved.arguments
+        self._dispatch(run, is_async)
+
+    def _dispatch(self, run: _Run, is_async: bool) -> None:
         if is_async:
             self._new_tasks.put((run, None))
         elif self._in_thread:
@@ -320,6 +173,8 @@ class LocalRunner:
         job.cancel_reason = reason
         self._home(job.wake)
         if run := self._runs.get(job):
+            if run.loading:
+                run.loading.cancel()
             self._loop.call_soon_threadsafe(lambda: run.task and run.task.cancel())
 
     def describe_stuck(self, job: HeldJob) -> str:
@@ -330,7 +185,7 @@ class LocalRunner:
             stack = traceback.extract_stack(frame)
             own = [index for index, entry in enumerate(stack) if entry.filename == __file__]
             lines += traceback.format_list(stack[max(own, default=-1) + 1 :])
-        return _error_text("".join(lines).rstrip())
+        return error_text("".join(lines).rstrip())
 
     async def close(self) -> None:
         for run in self._runs.values():
@@ -361,9 +216,9 @@ class LocalRunner:
             except Abandoned:
                 raise
             except BaseException as error:  # sys.exit in a handler fails its job, too
-                self._ended.put((job, _outcome(run, None, error)))
+                self._ended.put((job, outcome_of(run.view, run.timeout, None, error)))
             else:
-                self._ended.put((job, _outcome(run, value)))
+                self._ended.put((job, outcome_of(run.view, run.timeout, value, None)))
 
     def _start_task(self, start: tuple[_Run, Awaitable[object] | None]) -> None:
         self._context.run(self._loop.create_task, self._await(*start))
@@ -378,11 +233,11 @@ class LocalRunner:
                 assert inspect.isawaitable(call)
                 value = await call
             except BaseException as error:
-                self._ended.put((job, _outcome(run, None, error)))
+                self._ended.put((job, outcome_of(run.view, run.timeout, None, error)))
                 if isinstance(error, KeyboardInterrupt):
                     raise
             else:
-                self._ended.put((job, _outcome(run, value)))
+                self._ended.put((job, outcome_of(run.view, run.timeout, value, None)))
 
     def _end(self, ended: tuple[HeldJob, Outcome]) -> None:
         strays.running.discard(ended[0])

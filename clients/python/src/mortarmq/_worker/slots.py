@@ -16,7 +16,8 @@ from .._loop import io_loop, spawn
 from .._queues.held import HeldJob
 from .._values import JSON
 from .leases import Leases
-from .runner import Outcome, Runner
+from .outcomes import Outcome
+from .runner import Runner
 
 #: What a worker does before its first receive. A stop cancels it.
 Prepare: TypeAlias = Callable[[], Coroutine[Any, Any, None]]
@@ -30,17 +31,17 @@ class Slots:
 
     def __init__(
         self,
-        posts: Mapping[str, Callable[..., Awaitable[JSON]]],
+        calls: Mapping[str, Callable[..., Awaitable[JSON]]],
         make_runner: Callable[[Slots], Runner],
         concurrency: int,
         query: dict[str, str | None],
     ) -> None:
         self.concurrency = concurrency
-        self.shared = len(posts) > 1
+        self.shared = len(calls) > 1
         self.stopping = False
         self.runner = make_runner(self)
         # In the order of their turns.
-        self._queues = {name: Leases(name, post, self, query) for name, post in posts.items()}
+        self._queues = {name: Leases(name, call, self, query) for name, call in calls.items()}
         self._reserved: dict[str, int] = {}
         self._loop = io_loop()
         self._telling = False

@@ -14,6 +14,7 @@ from collections.abc import Callable, Coroutine, Iterator, Sequence
 from concurrent.futures import Future
 from functools import partial
 from typing import Any, TypedDict
+from urllib.parse import quote
 
 from typing_extensions import Self
 
@@ -157,8 +158,12 @@ class Worker:
         self._io_loop = io_loop()
         loop = asyncio.get_running_loop()
         backend = self._connection.backend()
-        posts = {queue: partial(backend.call, queue, "POST") for queue in self._queues}
-        self._slots = Slots(posts, partial(self._make_runner, home), self._concurrency, query)
+        # Only a worker with this header gets jobs with a saved failure, a race or a restart.
+        headers = {"Mortarmq-Workflows": "2"}
+        if version := self._connection.version:
+            headers["Mortarmq-Worker-Version"] = quote(version, safe="")
+        calls = {queue: partial(backend.call, queue, headers=headers) for queue in self._queues}
+        self._slots = Slots(calls, partial(self._make_runner, home), self._concurrency, query)
         if self._stopped:
             return
         ended: asyncio.Future[None] = loop.create_future()

@@ -18,7 +18,6 @@ from .._convert.converter import StepConverter
 from .._errors import NotFoundError
 from .._job import Reject
 from .._queues.saves import BATCH_BYTES_MAX, BATCH_ITEMS_MAX
-from .._tasks.call import line_of
 from .._tasks.task import Arguments, Task, sender_of, value_of
 from .._values import JSON, to_json
 from .run import Run
@@ -124,7 +123,7 @@ class ChildSet:
 
     def _line(self, value: str) -> bytes:
         with self._sender.publishing(value) as call:
-            return to_json(line_of(call)).encode()
+            return to_json(self._sender.line(call)).encode()
 
     def _check_cursor(self, data: bytes) -> str:
         if len(data) > _CURSOR_BYTES_MAX:

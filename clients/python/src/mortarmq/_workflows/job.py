@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterable, Callable, Coroutine, Iterable
+import asyncio
+import logging
+from collections.abc import AsyncIterable, Callable, Coroutine, Iterable, Mapping
 from contextvars import ContextVar
 from datetime import datetime, timezone
 from functools import cached_property, partial
@@ -11,19 +13,37 @@ from typing import (
     Any,
     Concatenate,
     Literal,
+    NoReturn,
     ParamSpec,
+    Protocol,
     TypeAlias,
     TypeVar,
     cast,
     overload,
 )
 
+from typing_extensions import Unpack
+
 from .._durations import Duration, any_seconds
+from .._limits import find_refusal
 from .._queues.held import CancelReason, HeldJob
 from .._strict import Strictness
+from .._tasks.options import StepOptions, check_values
 from .._tasks.task import Arguments, Task
-from .._values import JSON, Priority, Value, read_bytes, read_headers, read_text, read_time, to_json
+from .._values import (
+    JSON,
+    Priority,
+    Value,
+    read_bytes,
+    read_headers,
+    read_text,
+    read_time,
+    retry_fields,
+    to_json,
+)
 from . import strays
+from .logger import JobLogger
+from .races import AsyncChild, Child, Winner
 from .results import Outcome, Results
 from .run import running_step, step_name
 
@@ -39,6 +59,8 @@ _Items: TypeAlias = "Iterable[T | Arguments] | AsyncIterable[T | Arguments]"
 _Source: TypeAlias = "_Items[T] | Callable[[Any], _Items[T]]"
 _Cursor: TypeAlias = Callable[[Any], object]
 _Limit: TypeAlias = Duration | datetime
+_Rival: TypeAlias = Child[Any] | str
+_Types: TypeAlias = Mapping[str, Any] | None
 
 
 _PROGRESS_BYTES_MAX = 1024
@@ -50,9 +72,10 @@ running_job: ContextVar[Job | None] = ContextVar("mortarmq_job", default=None)
 class Job(Value):
     """A job that a worker runs. Its value is in `bytes`, `text` and `json()`.
 
-    `step`, `call`, `map`, `wait` and `wait_for_signal` make it a workflow. After a wait or a
-    failure its handler runs again from the top, and they return what they have returned before.
-    Each needs a name of its own. In a coroutine they are awaited.
+    `step`, `call`, `map`, `start`, `first`, `wait` and `wait_for_signal` make it a workflow. After
+    a wait or a failure its handler runs again from the top, and they return what they have returned
+    before. Each needs a name of its own. In a coroutine they are awaited, as are `set_status`
+    and `restart`.
     """
 
     _workflow: Workflow | None = None  # it is made when needed, so that other jobs pay nothing
@@ -90,12 +113,18 @@ class Job(Value):
     @property
     def failures(self) -> int:
         """The attempts that have failed. With a broker of 0.4.0, all earlier starts count."""
-        return int(self._item.get("failures", self.attempt - 1))
+        return self._held.attempts_of(step_name(self))[0]
 
     @property
     def is_last_attempt(self) -> bool:
-        """Whether a failure now makes the job a dead letter."""
-        return 0 < self.max_attempts <= self.failures + 1
+        """Whether a failure now makes the job a dead letter, or is the last one of its step."""
+        _, options = self._held.open_steps.get(step_name(self), (0, {}))
+        return bool(0 < options.get("attempts", self.max_attempts) <= self.failures + 1)
+
+    @cached_property
+    def log(self) -> logging.Logger:
+        """Its lines go to the logger "mortarmq.job", and into the history of this run."""
+        return JobLogger(self._held)
 
     @property
     def traceparent(self) -> str | None:
@@ -134,10 +163,12 @@ class Job(Value):
 
     @property
     def step_key(self) -> str:
-        """An idempotency key, which is the same in each run of the step that asks for it."""
+        """An idempotency key, which is the same in each run of a step until a `restart`."""
         if not (name := step_name(self)):
             raise RuntimeError("step_key exists only inside the function of a step")
-        return f"{self.workflow_id or self._item['time']}:{name}"
+        workflow = self.workflow_id or self._item["time"]
+        restarts = self._held.saved.restarts
+        return f"{workflow}.{restarts}:{name}" if restarts else f"{workflow}:{name}"
 
     @property
     def suspended(self) -> bool:
@@ -149,15 +180,55 @@ class Job(Value):
 
         Its return annotation converts the value. Without one, that must be plain JSON.
         The function runs again if the worker dies before the value is saved.
+
+        In a strict task, a failure ends the run if it will be retried. The last raises StepFailed.
         """
+        return cast(R, self._step(None, name, partial(function, *args, **kwargs)))
+
+    def _step(self, options: JSON | None, name: str, function: Callable[[], object]) -> Any:
         self._tell_if_stray(f"step {name!r}")
         flow = self._open_workflow()
-        return cast(R, flow.perform(flow.step, name, partial(function, *args, **kwargs)))
+        return flow.perform(flow.step, name, function, options)
+
+    def options(self, **options: Unpack[StepOptions]) -> Steps:
+        """Return a `step` with these options, which fails as in a strict task."""
+        check_values(options, StepOptions.__optional_keys__)
+        fields = retry_fields(options)
+        if refusal := find_refusal(fields):
+            raise ValueError(refusal)
+        return Steps(partial(self._step, fields))
 
     def call(self, name: str, task: Task[P, R], /, *args: P.args, **kwargs: P.kwargs) -> R:
-        """Run a task as a child, and return its result. If the child fails, this job is dead."""
+        """Run a task as a child, and return its result.
+
+        If the child fails, a strict task gets ChildFailed, and the job of any other is dead.
+        """
         flow = self._open_workflow()
         return cast(R, flow.perform(flow.call, name, task, args, kwargs))
+
+    def start(self, name: str, task: Task[P, R], /, *args: P.args, **kwargs: P.kwargs) -> Child[R]:
+        """Like `call`, but return at once."""
+        flow = self._open_workflow()
+        return cast("Child[R]", flow.perform(flow.start, name, task, args, kwargs))
+
+    @overload
+    def first(
+        self, name: str, /, *rivals: _Rival, timeout: None = None, types: _Types = None
+    ) -> Winner: ...
+    @overload
+    def first(
+        self, name: str, /, *rivals: _Rival, timeout: _Limit, types: _Types = None
+    ) -> Winner | None: ...
+    def first(
+        self, name: str, /, *rivals: _Rival, timeout: Any = None, types: _Types = None
+    ) -> Any:
+        """Wait for the first of up to 64 children and signals. Return None after the timeout.
+
+        The other children go on, and the other signals stay untaken. A child that fails first
+        wins with its failure. `types` converts the values of signals, by name.
+        """
+        flow = self._open_workflow()
+        return flow.perform(flow.first, name, rivals, timeout, dict(types or ()))
 
     @overload
     def map(
@@ -184,8 +255,8 @@ class Job(Value):
     ) -> Any:
         """Run a child for each item, and return their results when all have ended.
 
-        An item is the task's first argument, or comes from `task.arguments`. If a child fails,
-        this job is dead, unless `allow_failures` asks for an `Outcome` of each.
+        An item is the task's first argument, or comes from `task.arguments`. A child fails
+        as in `call`, unless `allow_failures` asks for an `Outcome` of each.
 
         `cursor` is for items that may change. It gives an item's position, and `items` is then
         a function that returns those after a position, or all for None.
@@ -220,10 +291,24 @@ class Job(Value):
     ) -> Any:
         """Return the value of the next such signal: True if it has none, None after the timeout.
 
-        `step` names this wait, by default after the signal. `type` converts the value.
+        `step` names this wait, by default after the signal. `type` converts the value, and in a
+        strict task a signal that does not fit is set aside.
         """
         flow = self._open_workflow()
         return flow.perform(flow.wait_for_signal, step or signal, signal, timeout, type)
+
+    def set_status(self, key: str, value: object, *, type: Any = None) -> None:
+        """Store up to 64 KiB for the `status` of this job's handles. `type` converts the value."""
+        self._tell_if_stray("status")
+        return cast(None, self._open_workflow().set_status(key, value, type))
+
+    def restart(self, /, *args: object, **kwargs: object) -> NoReturn:
+        """End this run, and begin anew with these arguments and no steps.
+
+        The job keeps its id, name, parent, status and untaken signals.
+        """
+        flow = self._open_workflow()
+        return flow.perform_unnamed("restart", partial(flow.restart, args, kwargs))  # type: ignore[misc]
 
     def _open_workflow(self) -> Workflow:
         if not self._workflow:
@@ -260,6 +345,26 @@ class AsyncJob(Job):
             self, name: str, function: Callable[P, R], /, *args: P.args, **kwargs: P.kwargs
         ) -> _Awaited[R]: ...
         def step(self, /, *args: Any, **kwargs: Any) -> Any: ...
+
+        def options(self, **options: Unpack[StepOptions]) -> AsyncSteps: ...  # type: ignore[override]
+
+        def start(  # type: ignore[override]
+            self, name: str, task: Task[P, R], /, *args: P.args, **kwargs: P.kwargs
+        ) -> _Awaited[AsyncChild[R]]: ...
+
+        @overload  # type: ignore[override]
+        def first(
+            self, name: str, /, *rivals: _Rival, timeout: None = None, types: _Types = None
+        ) -> _Awaited[Winner]: ...
+        @overload
+        def first(
+            self, name: str, /, *rivals: _Rival, timeout: _Limit, types: _Types = None
+        ) -> _Awaited[Winner | None]: ...
+        def first(self, /, *args: Any, **kwargs: Any) -> Any: ...
+
+        async def set_status(self, key: str, value: object, *, type: Any = None) -> None: ...  # type: ignore[override]
+
+        async def restart(self, /, *args: object, **kwargs: object) -> NoReturn: ...  # type: ignore[override]
 
         def call(  # type: ignore[override]
             self, name: str, task: Task[P, R], /, *args: P.args, **kwargs: P.kwargs
@@ -309,6 +414,28 @@ class AsyncJob(Job):
         def wait_for_signal(self, *args: Any, **kwargs: Any) -> Any: ...
 
 
+class Steps:
+    """What `Job.options` returns."""
+
+    def __init__(self, step: Callable[[str, Callable[[], object]], Any]) -> None:
+        self._step = step
+
+    def step(self, name: str, function: Callable[P, R], /, *args: P.args, **kwargs: P.kwargs) -> R:
+        """Like `Job.step`."""
+        return cast(R, self._step(name, partial(function, *args, **kwargs)))
+
+
+class AsyncSteps(Protocol):
+    @overload
+    def step(
+        self, name: str, function: Callable[P, _Awaited[R]], /, *args: P.args, **kwargs: P.kwargs
+    ) -> _Awaited[R]: ...
+    @overload
+    def step(
+        self, name: str, function: Callable[P, R], /, *args: P.args, **kwargs: P.kwargs
+    ) -> _Awaited[R]: ...
+
+
 def held_of(job: Job) -> HeldJob:
     return job._held  # noqa: SLF001
 
@@ -332,17 +459,24 @@ class Ending:
     def __exit__(self, _kind: object, raised: BaseException | None, _frames: object) -> bool:
         workflow = workflow_of(self._job)
         error = workflow.finish(raised) if workflow else raised
-        if error is not None and error is not raised:
-            raise error.with_traceback(raised.__traceback__ if raised else None) from None
-        return error is None
+        if error is None or error is raised:
+            return error is None
+        if not error.__traceback__:
+            frames = raised.__traceback__ if raised else None
+            raise error.with_traceback(frames) from error.__cause__
+        # The exception of a step stays as its function has raised it.
+        context = error.__context__
+        try:
+            raise error
+        finally:
+            error.__context__ = context
 
     async def __aenter__(self) -> None:
-        pass
+        held_of(self._job).root_task = asyncio.current_task()
 
     async def __aexit__(self, kind: object, raised: BaseException | None, frames: object) -> bool:
-        workflow = workflow_of(self._job)
-        if workflow and isinstance(raised, Exception) and not self._job.cancelled:
-            await workflow.let_steps_end()
+        if workflow := workflow_of(self._job):
+            await workflow.let_steps_end(raised)
         return self.__exit__(kind, raised, frames)
 
 

@@ -11,7 +11,7 @@ from .._errors import AuthError
 from .._loop import block_on
 from .._tasks.definition import Definition
 from .._values import JSON, Paged, Value, read_bytes
-from .run import Run
+from .run import Run, counted
 
 R = TypeVar("R")
 
@@ -71,7 +71,10 @@ class Results(Sequence[R], Paged):
 
     async def __aiter__(self) -> AsyncIterator[R]:
         for index in self._indexes:
-            yield self._load(self._page.get(index) or await self._run.io(self._read(index)))
+            if not (child := self._page.get(index)):
+                with counted(self._run.calls):
+                    child = await self._run.io(self._read(index))
+            yield self._load(child)
 
     async def _read(self, index: int) -> JSON:
         """Replace the page by one that has this child."""

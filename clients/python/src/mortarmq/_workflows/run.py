@@ -1,15 +1,16 @@
-"""The requests of one run of a workflow, and what ends that run."""
+"""The requests of one run of a workflow, the order of its calls, and what ends that run."""
 
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import time
-from collections.abc import Awaitable, Callable, Coroutine
+from collections.abc import Awaitable, Callable, Coroutine, Iterator
 from contextvars import ContextVar
 from functools import partial
 from typing import Any, TypeVar
 
-from .._errors import MortarMQError, UnavailableError, reason_of
+from .._errors import MortarMQError, UnavailableError, is_too_old, reason_of
 from .._job import JobCancelled, Reject, RetryLater, Suspended
 from .._loop import block_on, on_io_loop
 from .._queues.held import HeldJob
@@ -22,6 +23,11 @@ T = TypeVar("T")
 _NO_ROOM = ("QUOTA_EXCEEDED", "STORAGE_HIGH_WATERMARK", "BACKPRESSURE", "RATE_LIMITED")
 # How long a job that has found no room leaves its slot to others, which may free some.
 _NO_ROOM_SECONDS = 10
+# Calls of one run may come from threads, greenlets and tasks, which share no kind of lock.
+_POLL_SECONDS = 0.01
+_POLLS_PER_SECOND_MAX = 2000
+# In so many turns of the event loop, the end of a task reaches the one that has gathered it.
+_QUIET_TURNS = 4
 
 #: The handler's `Job` and the name of the step whose function is running.
 running_step: ContextVar[tuple[object, str] | None] = ContextVar("mortarmq_step", default=None)
@@ -33,12 +39,39 @@ def step_name(owner: object) -> str:
     return name if job is owner else ""
 
 
+@contextlib.contextmanager
+def counted(members: set[object]) -> Iterator[None]:
+    """Add a member for the length of a block. Unlike a number, a set is safe for threads."""
+    member = object()
+    members.add(member)
+    try:
+        yield
+    finally:
+        members.remove(member)
+
+
+class BrokerTooOld(Exception):
+    """The broker lacks the requests of format 7."""
+
+
 class Run:
-    """The part of a workflow that its sets of children and their results use too."""
+    """What the parts of a workflow share.
+
+    1. Once `end` is set, it is the outcome of the run, whatever the handler catches.
+    2. A request that may suspend the job overlaps no other change: it may void the receipt.
+    """
 
     def __init__(self, job: HeldJob) -> None:
         self.job = job
         self.end: BaseException | None = None
+        #: The handler has ended, and only running steps go on.
+        self.is_closing = False
+        self.has_old_broker = False
+        self.lacks_room = False
+        #: The calls that have begun, and of them those that change something or wait for others.
+        self.calls: set[object] = set()
+        self.working: set[object] = set()
+        self.resting: set[object] = set()
 
     @property
     def is_suspended(self) -> bool:
@@ -50,6 +83,69 @@ class Run:
 
     async def io(self, call: Coroutine[Any, Any, T]) -> T:
         return await on_io_loop(call) if self.is_awaited() else block_on(call)
+
+    async def pause(self) -> None:
+        sleep = asyncio.sleep(max(_POLL_SECONDS, len(self.calls) / _POLLS_PER_SECOND_MAX))
+        await (sleep if self.is_awaited() else self.io(sleep))
+
+    async def until(self, holds: Callable[[], bool]) -> None:
+        while True:
+            self.raise_if_ended()
+            self.job.raise_if_cancelled()
+            if holds():
+                return
+            await self.pause()
+
+    async def stays(self, holds: Callable[[], bool]) -> bool:
+        """Report whether something holds, also after the other branches have had their turn."""
+        for _ in range(_QUIET_TURNS if self.is_awaited() else 0):
+            if not holds():
+                return False
+            await asyncio.sleep(0)
+        return holds()
+
+    async def work(self) -> contextlib.AbstractContextManager[None]:
+        """Wait for the answer to a wait under way, and return a block that holds back others."""
+        await self.until(lambda: not self.job.may_suspend)
+        return counted(self.working)
+
+    @contextlib.contextmanager
+    def suspending(self) -> Iterator[None]:
+        """Surround requests that may suspend the job."""
+        self.raise_if_ended()
+        self.job.set_may_suspend(True)
+        try:
+            yield
+        finally:
+            if not self.is_suspended:
+                self.job.set_may_suspend(False)
+
+    async def post(self, path: str, fields: JSON, **encoded: bytes) -> JSON:
+        """Send a change of the workflow. If it suspends the job, the run ends."""
+        action = fields.get("action")
+        if self.job.log and self.job.may_suspend and action != "catch":
+            fields = fields | {"log": self.job.log.text()}
+        body = self.body(fields, **encoded)
+        may_be_empty = action == "status" or "for_signals" in fields
+        try:
+            answer = await self.io(self.request("POST", path, body=body, may_be_empty=may_be_empty))
+        except MortarMQError as error:
+            if path != "/wait" and is_too_old(error):
+                self.has_old_broker = True
+                raise BrokerTooOld from None
+            if error.status != 413 or "log" not in fields:
+                raise
+            del fields["log"]
+            self.job.log = None
+            return await self.post(path, fields, **encoded)
+        if answer.get("suspended"):
+            what = f"waits for {fields['name']!r}" if "name" in fields else "is suspended"
+            raise self.stop(Suspended(f"the job {what}"))
+        return answer
+
+    def reset_failures(self) -> None:
+        # The broker does so for each new step, and `is_last_attempt` must follow.
+        self.job.item["failures"] = 0
 
     def body(self, fields: JSON, **encoded: bytes) -> bytes:
         """Return a JSON object of the receipt, `fields`, and values that are JSON already."""
@@ -85,11 +181,18 @@ class Run:
         if reason_of(error) == "workflow_limit":
             return Reject(error.message)
         if error.code in _NO_ROOM and waited >= TRY_SECONDS:
+            self.lacks_room = True
             return RetryLater(_NO_ROOM_SECONDS, error.message, count_attempt=False)
         if error.code in ("UNKNOWN_DELIVERY", "STALE_OWNER", "JOB_CANCELLED"):
             self.job.cancel_reason = "cancelled" if error.code == "JOB_CANCELLED" else "lease lost"
             return JobCancelled(self.job.cancel_reason)
         return None
+
+    def raise_if_ended(self) -> None:
+        if self.end:
+            raise self.stop(self.end)
+        if self.is_closing:
+            raise JobCancelled("the run has ended")
 
     def stop(self, end: BaseException) -> BaseException:
         """Fix the outcome of the run, and return what to raise. `except Exception` lets it pass."""

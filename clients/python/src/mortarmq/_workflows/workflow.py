@@ -11,121 +11,131 @@ import contextlib
 import inspect
 import json
 import re
-import time
-from collections.abc import Awaitable, Callable, Iterator
-from datetime import datetime, timedelta
+from collections import Counter
+from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
+from datetime import datetime
 from functools import partial
 from typing import Any
 
 from .._convert.converter import Converter, StepConverter
-from .._durations import Duration, duration, seconds
-from .._job import JobCancelled, Reject, Suspended
+from .._convert.signals import dump_value
+from .._durations import Duration
+from .._errors import NEEDS_FORMAT_7, ConflictError, InvalidError, MortarMQError
+from .._job import ChildFailed, JobCancelled, Reject, StepFailed, failed_steps
+from .._limits import SMALL_VALUE_BYTES_MAX, VALUE_BYTES_MAX
+from .._loop import run_now
 from .._queues.held import HeldJob
+from .._tasks.spans import records_spans, step_span
 from .._values import JSON
 from .children import ChildSet
+from .failures import Failures
+from .races import Child, Winner
 from .results import Results, describe_failures, first_of
-from .run import Run, running_step, step_name
+from .run import BrokerTooOld, Run, counted, running_step, step_name
+from .saved import saved_value
+from .waits import OpenWaits, deadline_fields
 
 _NOT_IN_A_NAME = re.compile(r"[\x00-\x1f\x7f-\x9f\ud800-\udfff]")
 _NAME_BYTES_MAX = 255
-_VALUE_BYTES_MAX = 64 << 10
-_WAIT_DAYS_MAX = 400
-_FINAL = ("done", "timed_out")
-# Calls of one run may come from threads, greenlets and tasks, which share no kind of lock.
-_POLL_SECONDS = 0.01
+_RIVALS_MAX = 64
 
 
-def _deadline(limit: Duration | datetime | None) -> JSON:
-    if limit is None:
-        return {}
-    if isinstance(limit, datetime) and limit.utcoffset() is None:
-        raise ValueError("the end of a wait needs a time zone, as in datetime.now(timezone.utc)")
-    if isinstance(limit, timedelta):
-        limit = limit.total_seconds()
-    if isinstance(limit, (int, float)):
-        limit = max(limit, 0)  # one that is computed from the clock is negative in a replay
-    length = limit.timestamp() - time.time() if isinstance(limit, datetime) else seconds(limit)
-    if length > _WAIT_DAYS_MAX * 86400:
-        raise ValueError(f"a wait may end {_WAIT_DAYS_MAX} days ahead at most, not {limit}")
-    if isinstance(limit, datetime):
-        return {"until": limit.isoformat()}
-    return {"timeout": duration(length)}
+def _check_name(name: str, what: str = "a step's name") -> None:
+    is_text = isinstance(name, str) and not _NOT_IN_A_NAME.search(name)
+    if not (is_text and 0 < len(name.encode()) <= _NAME_BYTES_MAX):
+        raise ValueError(f"{what} is 1 to {_NAME_BYTES_MAX} bytes of text: {name!r}")
 
 
 class Workflow(Run):
-    """What a job knows of its steps in this run. It is made at the first use.
-
-    1. Once `end` is set, it is the outcome of the run, whatever the handler catches.
-    2. No wait is sent while a step or a spawn is under way, because it may void the receipt.
-    """
+    """What a job knows of its steps in this run. It is made at the first use."""
 
     def __init__(self, job: HeldJob, owner: object) -> None:
         super().__init__(job)
         self._owner = owner  # the handler's Job
-        self._saved: dict[str, JSON] | None = None if "workflow" in job.item else {}
-        self._reading: asyncio.Lock | None = None
-        self._names: set[str] = set()  # used in this run
-        self._unfinished: set[str] = set()
-        self._working: set[str] = set()
-        self._has_failed = False
+        self._names: dict[str, int] = {}  # used in this run, with their order
+        self._unfinished: list[str] = []
+        self._saving: set[object] = set()
+        self._started: dict[str, ChildSet] = {}
+        self._ended_sets: dict[str, JSON] = {}
+        self._status_calls: Counter[str] = Counter()
+        self.failures = Failures(self)
+        self._waits = OpenWaits(self, self.failures)
+        #: The steps whose last failure has left the handler. `close` sets it.
+        self.fatal_steps: list[str] = []
+        job.set_step_began()
 
     def perform(self, operation: Callable[..., Awaitable[object]], name: str, *args: Any) -> Any:
         """Return the value of an operation, or a coroutine of it if the caller can await one."""
-        is_text = isinstance(name, str) and not _NOT_IN_A_NAME.search(name)
-        if not (is_text and 0 < len(name.encode()) <= _NAME_BYTES_MAX):
-            raise ValueError(f"a step's name is 1 to {_NAME_BYTES_MAX} bytes of text: {name!r}")
-        self._raise_if_ended()
-        if outer := step_name(self._owner):
-            raise RuntimeError(f"{name!r} is inside step {outer!r}, which a replay would skip")
+        _check_name(name)
+        self._check_place(name)
         if name in self._names:
             advice = "in a loop, add a number to it, or give wait_for_signal a step"
             raise ValueError(f"the name {name!r} is used twice in this workflow: {advice}")
-        self._names.add(name)
-        self._unfinished.add(name)
+        self._names[name] = len(self._names)
+        return self._begin(name, partial(operation, name, *args))
+
+    def perform_unnamed(self, label: str, operation: Callable[[], Awaitable[object]]) -> Any:
+        """Like `perform`, for an operation that records no step of its own."""
+        self._check_place(label)
+        self._need_job(label)
+        return self._begin(label, operation)
+
+    def _check_place(self, name: str) -> None:
+        self.raise_if_ended()
+        if outer := step_name(self._owner):
+            raise RuntimeError(f"{name!r} is inside step {outer!r}, which a replay would skip")
+
+    def _begin(self, label: str, operation: Callable[[], Awaitable[object]]) -> Any:
+        self._unfinished.append(label)
+        is_awaited = self.is_awaited()
 
         async def workflow_call() -> object:
+            branch = self._waits.branches.calling() if is_awaited else contextlib.nullcontext()
             try:
-                return await operation(name, *args)
+                with counted(self.calls), branch:
+                    return await operation()
+            except BrokerTooOld:
+                raise self.stop(RuntimeError(f"{label!r} {NEEDS_FORMAT_7}")) from None
+            except Exception as error:
+                # Nothing records it, so an `except` would take a branch that a replay does not.
+                if self.job.strictness.is_strict and not isinstance(error, StepFailed):
+                    raise self.stop(error) from None
+                raise
             finally:
-                self._unfinished.remove(name)
+                self._unfinished.remove(label)
 
-        if self.is_awaited():
-            return workflow_call()
-        try:
-            workflow_call().send(None)
-        except StopIteration as stop:
-            return stop.value
-        raise AssertionError("an operation has yielded outside an event loop")
+        return workflow_call() if is_awaited else run_now(workflow_call())
 
-    async def step(self, name: str, function: Callable[[], object]) -> object:
+    async def step(self, name: str, function: Callable[[], object], options: JSON | None) -> object:
         converter = StepConverter(self.job.strictness, f"step {name!r}", function)
-        with await self._work(name):
-            if saved := await self._find(name, "step"):
-                return converter.load(_value(saved))
-            with self._inside(name):
-                value = await self._execute(name, function)
-            # A retry would only repeat the step's effect, with the same end.
-            try:
-                data = converter.dump(value)
-            except TypeError as error:
-                raise self.stop(Reject(str(error))) from None
-            except Exception as error:  # of a validator
-                raise self.stop(Reject(f"step {name!r}: its value is refused: {error!r}")) from None
-            if len(data) > _VALUE_BYTES_MAX:
-                size = f"its value has {len(data)} bytes, and may have {_VALUE_BYTES_MAX}"
-                raise self.stop(Reject(f"step {name!r}: {size}"))
-            if self.job.backend:  # or else its task is called in place
-                item = self.body({"name": name}, value=data)
-                save = partial(self.job.backend.save, self.job.queue, item)
-                answer = await self.io(self.persist(save))
-                self._reset_failures()
-                if "step" in answer:
-                    data = _value(answer["step"])
-            # The first run gets the value as a replay will.
-            return converter.load(data)
+        counts_failures = self.job.strictness.is_strict or options is not None
+        step, cause = self._find(name, "step"), None
+        with await self.work():
+            state = step.get("state")
+            if state not in ("done", "caught") and not (state == "failed" and counts_failures):
+                self.failures.unrecorded.discard(name)
+                await self.failures.save()
+                if counts_failures:
+                    self.job.set_open_step(name, (step.get("failures", 0), options or {}))
+                try:
+                    value = await self._execute(name, function)
+                except BaseException as error:
+                    is_failure = isinstance(error, Exception | JobCancelled) or self.job.cancelled
+                    if not (counts_failures and is_failure):
+                        self._forget(name, error)
+                        raise
+                    step, cause = await self.failures.count(name, error, options), error
+                else:
+                    # The first run gets the value as a replay will.
+                    return converter.load(await self._save(name, converter, value))
+        if step["state"] == "done":
+            return converter.load(saved_value(step))
+        failure = StepFailed(name, step["error"].get("type", ""), step["error"].get("message", ""))
+        failure.__cause__ = cause
+        await self.failures.tell(failure, step, self._names[name])
 
     async def _execute(self, name: str, function: Callable[[], object]) -> object:
-        try:
+        with self._inside(name), step_span("step", name):
             value = function()
             if not inspect.isawaitable(value):
                 return value
@@ -134,9 +144,50 @@ class Workflow(Run):
             if inspect.iscoroutine(value):
                 value.close()
             raise TypeError(f"step {name!r} is asynchronous, so its task must be an async def")
-        except BaseException:
-            self._names.remove(name)  # the handler may try it again
+
+    def _forget(self, name: str, error: BaseException) -> None:
+        """Let the handler try a step again."""
+        del self._names[name]
+        self.job.set_open_step(name, None)
+        if isinstance(error, Exception) and self.job.backend:
+            self.failures.unrecorded.add(name)
+
+    async def _save(self, name: str, converter: Converter, value: object) -> bytes:
+        self.job.set_open_step(name, None)
+        # A retry would only repeat the step's effect, with the same end.
+        try:
+            data = converter.dump(value)
+        except TypeError as error:
+            raise self.stop(Reject(str(error))) from None
+        except Exception as error:  # of a validator
+            raise self.stop(Reject(f"step {name!r}: its value is refused: {error!r}")) from None
+        size = f"step {name!r}: its value has {len(data)} bytes"
+        if len(data) > VALUE_BYTES_MAX:
+            raise self.stop(Reject(f"{size}, and may have {VALUE_BYTES_MAX}"))
+        if not self.job.backend:  # its task is called in place
+            return data
+        save = partial(self.job.backend.save, self.job.queue, self.body({"name": name}, value=data))
+        try:
+            answer = await self._despite_cancel(save)
+        except MortarMQError as error:
+            is_large = len(data) > SMALL_VALUE_BYTES_MAX
+            if error.status == 413 or (
+                is_large and isinstance(error, InvalidError | ConflictError)
+            ):
+                raise self.stop(Reject(f"{size}, and is refused: {error}")) from None
             raise
+        self.reset_failures()
+        return saved_value(answer["step"]) if "step" in answer else data
+
+    async def _despite_cancel(self, save: Callable[[], Awaitable[JSON]]) -> JSON:
+        """The step has had its effect, and the job's `on_cancel` must learn of that."""
+        with counted(self._saving):
+            try:
+                return await self.io(self.persist(save))
+            except asyncio.CancelledError:
+                with contextlib.suppress(MortarMQError):
+                    await self.io(self.persist(save))
+                raise
 
     @contextlib.contextmanager
     def _inside(self, name: str) -> Iterator[None]:
@@ -148,131 +199,179 @@ class Workflow(Run):
 
     async def map(self, name: str, task: Any, items: Any, cursor: Any, allow: bool) -> Results[Any]:
         children = ChildSet(self, name, task)
-        results = await self._join(children, partial(children.spawn, items, cursor), allow)
+        await self._spawn(name, partial(children.spawn, items, cursor))
+        results = await self._join(children, allow)
         if results and self.is_awaited():
             await first_of(results)  # so that a short set can be read without `async for`
         return results
 
     async def call(self, name: str, task: Any, args: Any, kwargs: Any) -> object:
-        children = ChildSet(self, name, task)
-        results = await self._join(children, partial(children.spawn_one, args, kwargs), False)
-        return await first_of(results)
+        await self.start(name, task, args, kwargs)
+        return await self.result(name)
 
-    async def _join(
-        self, children: ChildSet, spawn: Callable[[JSON], Awaitable[None]], allow: bool
-    ) -> Results[Any]:
-        name = children.name
-        with await self._work(name):
-            saved = await self._find(name, "set")
+    async def start(self, name: str, task: Any, args: Any, kwargs: Any) -> Child[Any]:
+        children = ChildSet(self, name, task)
+        await self._spawn(name, partial(children.spawn_one, args, kwargs))
+        self._started[name] = children
+        return Child(self, name)
+
+    async def result(self, name: str) -> object:
+        return await first_of(await self._join(self._started[name], False))
+
+    async def cancel(self, name: str) -> None:
+        if not self._find(name, "set").get("cancelled"):
+            with await self.work():
+                await self.failures.save()
+                await self.post("/step", {"action": "cancel", "name": name})
+
+    async def _spawn(self, name: str, spawn: Callable[[JSON], Awaitable[None]]) -> None:
+        saved = self._find(name, "set")
+        with await self.work():
             if not saved or saved["state"] == "spawning":
+                await self.failures.save()
                 with self._inside(name):  # a replay skips the items, as it does a step
                     await spawn(saved)
             if not saved:
-                self._reset_failures()
-        step = await self._wait(name, "set", {"allow_failures": allow})
-        results: Results[Any] = Results(self, step, children.task, allow)
-        if step["state"] == "failed":
-            # A retry may change these outcomes, so the handler must not act on them.
-            raise self.stop(Reject(await describe_failures(self, step)))
-        return results
+                self.reset_failures()
+
+    async def _join(self, children: ChildSet, allow: bool) -> Results[Any]:
+        name = children.name
+        if name in self.failures.told:
+            raise self.failures.told[name]
+        fields = {"name": name, "kind": "set", "allow_failures": allow}
+        step = await self._waits.wait(fields, self._ended_sets.get(name) or self._find(name, "set"))
+        if step["state"] not in ("failed", "caught"):
+            self._ended_sets[name] = step
+            return Results(self, step, children.task, allow)
+        text = await describe_failures(self, step)
+        if step["state"] == "failed" and not self.job.strictness.is_strict:
+            raise self.stop(Reject(text))
+        await self.failures.tell(ChildFailed(name, "ChildFailed", text), step, self._names[name])
 
     async def wait(self, name: str, limit: Duration | datetime) -> None:
-        await self._wait(name, "wait", _deadline(limit))
+        fields = {"name": name, "kind": "wait", **deadline_fields(limit)}
+        await self._waits.wait(fields, self._find(name, "wait"))
 
     async def wait_for_signal(
         self, name: str, signal: str, limit: Duration | datetime | None, hint: Any
     ) -> object:
-        converter = Converter(self.job.strictness, f"signal {signal!r}", hint or Any)
-        step = await self._wait(name, "signal", {"signal": signal, **_deadline(limit)})
+        fields = {"name": name, "kind": "signal", "signal": signal, **deadline_fields(limit)}
+        winner = await self._race(fields, {signal: hint})
+        return winner.value if winner else None
+
+    async def first(
+        self, name: str, rivals: Sequence[object], limit: Duration | datetime | None, hints: JSON
+    ) -> Winner | None:
+        sets = [rival.name for rival in rivals if isinstance(rival, Child)]
+        signals = [rival for rival in rivals if isinstance(rival, str)]
+        if len(sets) + len(signals) < len(rivals):
+            raise TypeError(
+                f"{name!r} takes children of job.start and names of signals, one by one"
+            )
+        if not 0 < len(rivals) <= _RIVALS_MAX:
+            raise ValueError(f"{name!r} takes 1 to {_RIVALS_MAX} children and signals")
+        if len({*sets, *signals}) < len(rivals):
+            raise ValueError(f"the children and signals of {name!r} need different names")
+        if unknown := hints.keys() - signals:
+            raise ValueError(f"{name!r} has a type for {min(unknown)!r}, but not that signal")
+        fields = {"name": name, "kind": "first", "sets": sets, "signals": signals}
+        return await self._race(fields | deadline_fields(limit), dict.fromkeys(signals) | hints)
+
+    async def _race(self, fields: JSON, hints: JSON) -> Winner | None:
+        """Wait for a signal or a `first`. `hints` has the type of each signal, or None."""
+        name, strictness = fields["name"], self.job.strictness
+        converters = {s: Converter(strictness, f"signal {s!r}", hints[s] or Any) for s in hints}
+
+        def load(step: JSON) -> Winner:
+            signal = fields.get("signal") or step["winner"]["name"]
+            # A deploy may have taken the winner out of the race.
+            converter = converters.get(signal)
+            value = converter.load(saved_value(step)) if converter else step.get("value")
+            return Winner(signal, True if value is None else value)  # None is the timeout
+
+        self.job.has_signals |= bool(hints)
+        # A signal that is offered ends its wait within exactly one run, which then has the span.
+        checks = any(hints.values()) or (hints and records_spans())
+        step = await self._waits.wait(
+            fields, self._find(name, fields["kind"]), load if checks else None
+        )
         if step["state"] == "timed_out":
             return None
-        value = converter.load(_value(step))
-        return True if value is None else value  # None is the timeout
-
-    async def _wait(self, name: str, kind: str, fields: JSON) -> JSON:
-        step = await self._find(name, kind)
-        if step.get("state") in _FINAL:
-            return step
-        if self.is_awaited():
-            await asyncio.sleep(0)  # lets the other calls of a `gather` begin
-        await self._until(lambda: not self._working and not self.job.may_suspend)
-        body = self.body({"name": name, "kind": kind, **fields})
-        self.job.set_may_suspend(True)
+        if step.get("winner", {}).get("kind") == "set":
+            return Winner(step["winner"]["name"], await self.result(step["winner"]["name"]))
         try:
-            answer = await self.io(self.request("POST", "/wait", body=body))
-            if not step:
-                self._reset_failures()
-            if answer.get("suspended"):
-                raise self.stop(Suspended(f"the job waits for {name!r}"))
-        finally:
-            if not self.is_suspended:
-                self.job.set_may_suspend(False)
-        return dict(answer["step"])
+            return load(step)
+        except TypeError as error:
+            cure = f"to wait for another, retry the dead job with --from-step {name!r}"
+            raise TypeError(f"{error}: {cure}") from None
 
-    def _reset_failures(self) -> None:
-        # The broker does so for each new step, and `is_last_attempt` must follow.
-        self.job.item["failures"] = 0
+    def set_status(self, key: str, value: object, hint: Any) -> Any:
+        _check_name(key, "the key of a status")
+        data = dump_value(self.job.strictness, f"status {key!r}", value, hint)
+        if len(data) > SMALL_VALUE_BYTES_MAX:
+            raise ValueError(f"a status may have {SMALL_VALUE_BYTES_MAX} bytes, not {len(data)}")
+        # A replay skips the calls inside steps, so those lie between the counted ones.
+        is_inside = bool(step_name(self._owner))
+        self._status_calls[key] += not is_inside
+        version = 2 * self._status_calls[key] + is_inside
+        return self._begin("set_status", partial(self._send_status, key, data, version))
 
-    async def _work(self, name: str) -> contextlib.AbstractContextManager[None]:
-        """Wait for the answer to a wait under way, and return a block that holds back others."""
-        await self._until(lambda: not self.job.may_suspend)
-        return self._holding_waits(name)
+    async def _send_status(self, key: str, data: bytes, version: int) -> None:
+        saved = self.job.saved.status.get(key, {})
+        stored = saved.get("version", 0)
+        is_same = stored == version and "value" in saved and saved["value"] == json.loads(data)
+        if stored > version or is_same or not self.job.backend:
+            return
+        self.job.saved.status.pop(key, None)
+        # A running step goes on to its end, even if a failure beside it has ended the run.
+        with counted(self.working) if step_name(self._owner) else await self.work():
+            await self.failures.save()
+            fields = {"action": "status", "name": key, "version": version}
+            await self.post("/step", fields, value=data)
 
-    @contextlib.contextmanager
-    def _holding_waits(self, name: str) -> Iterator[None]:
-        self._working.add(name)
+    async def restart(self, args: Sequence[object], kwargs: Mapping[str, object]) -> None:
+        if not self.job.dump_arguments:
+            raise RuntimeError("only the job of a task can restart")
+        value = self.job.dump_arguments(args, kwargs)
+        if (size := len(value.encode())) > VALUE_BYTES_MAX:
+            raise ValueError(f"a restart's arguments may have {VALUE_BYTES_MAX} bytes, not {size}")
+        with await self._waits.take_turn():
+            await self.post("/restart", {"value": value})
+
+    async def restart_for_signals(self) -> None:
+        """Have the coming ack restart the job, if it has untaken signals by then."""
         try:
-            yield
-        finally:
-            self._working.remove(name)
+            await self.post("/restart", {"for_signals": True})
+        except BrokerTooOld:
+            raise RuntimeError(f"restart_for_signals {NEEDS_FORMAT_7}") from None
 
-    async def _until(self, holds: Callable[[], bool]) -> None:
-        while True:
-            self._raise_if_ended()
-            self.job.raise_if_cancelled()
-            if holds():
-                return
-            await self.io(asyncio.sleep(_POLL_SECONDS))
-
-    async def _find(self, name: str, kind: str) -> JSON:
-        """Return what earlier runs have recorded under a name. It is empty for a new one."""
-        if kind != "step" and not self.job.backend:
+    def _need_job(self, name: str) -> None:
+        if not self.job.backend:
             raise RuntimeError(f"{name!r} needs a job: publish the task, or use app.testing()")
-        saved = await self.io(self._read_steps()) if self._saved is None else self._saved
-        step = saved.get(name, {})
+
+    def _find(self, name: str, kind: str) -> JSON:
+        """Return what earlier runs have recorded under a name. It is empty for a new one."""
+        if kind != "step":
+            self._need_job(name)
+        step = self.job.saved.steps.get(name, {})
         if step and step["kind"] != kind:
             raise ValueError(f"{name!r} was saved as a {step['kind']}: give this {kind} a new name")
         return step
 
-    async def _read_steps(self) -> dict[str, JSON]:
-        self._reading = self._reading or asyncio.Lock()
-        async with self._reading:
-            steps: dict[str, JSON] = {}
-            after = None
-            while self._saved is None:
-                page = await self.read("/steps", {"after": after})
-                steps |= {step["name"]: step for step in page["items"]}
-                if not (after := page.get("next")):
-                    self._saved = steps
-            return self._saved
-
-    def _raise_if_ended(self) -> None:
-        if self.end:
-            raise self.stop(self.end)
-        if self._has_failed:
-            raise JobCancelled("the run has ended")
-
-    async def let_steps_end(self) -> None:
+    async def let_steps_end(self, raised: BaseException | None) -> None:
         """After a failure, wait for the other steps of a `gather`, or a retry would repeat them."""
-        while self._working:
-            self._has_failed = True
-            await asyncio.sleep(_POLL_SECONDS)
+        has_failed = isinstance(raised, Exception) or self.failures.told or self.end
+        while self._saving if self.job.cancelled else has_failed and self.working:
+            self.is_closing = True
+            await self.pause()
 
     def finish(self, error: BaseException | None) -> BaseException | None:
         """Return the error of a run whose handler has raised `error`. A suspension is none."""
         if self.is_suspended:
             return None
-        if self._unfinished and not error:
+        # A `gather` that has raised a failure leaves its other branches behind.
+        forgotten = len(self._unfinished) - (len(self.calls) if self.failures.told else 0)
+        if forgotten > 0 and not error:
             name = min(self._unfinished)
             self.stop(RuntimeError(f"the handler has returned without awaiting {name!r}"))
         return self.end or error
@@ -280,9 +379,7 @@ class Workflow(Run):
     def close(self, error: BaseException | None) -> BaseException | None:
         """Like `finish`, for the worker. Calls that the handler has left behind go no further."""
         error = self.finish(error)
+        if error and error is not self.end:
+            self.fatal_steps = failed_steps(error)
         self.stop(JobCancelled("the run has ended"))
         return error
-
-
-def _value(step: JSON) -> bytes:
-    return json.dumps(step.get("value")).encode()

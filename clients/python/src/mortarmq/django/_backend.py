@@ -29,11 +29,11 @@ from .._convert.hints import signature_of
 from .._errors import AuthError, InvalidError, NotFoundError
 from .._info import JobInfo
 from .._job import Decline, Reject, RetryLater, deciding_error
+from .._limits import SMALL_VALUE_BYTES_MAX, VALUE_BYTES_MAX
 from .._tasks.options import check_values
 from .._tasks.task import Task, sender_of
 from .._values import JSON, JobOptions, Priority, read_time, to_json
-from .._worker.runner import RESULT_BYTES_MAX
-from .._workflows.job import Ending, current_job
+from .._workflows.job import Ending, current_job, held_of
 from ._app import app
 
 _IS_BACKPORT = django.VERSION < (6,) or any(
@@ -164,10 +164,11 @@ class _Attempt:
         record = self._record | {"returned": base.normalize_json(returned)}
         _check_keys(self.job.task, "result", record["returned"], Reject)
         kept = record
-        if len(to_json(kept).encode()) > RESULT_BYTES_MAX:
+        if len(to_json(kept).encode()) > SMALL_VALUE_BYTES_MAX:
+            held_of(self.job).needs_result = True  # an older broker may refuse it
             kept = record | {"args": [], "kwargs": {}}
-            if len(to_json(kept).encode()) > RESULT_BYTES_MAX:
-                raise Reject(f"the return value does not fit into {RESULT_BYTES_MAX} bytes")
+            if len(to_json(kept).encode()) > VALUE_BYTES_MAX:
+                raise Reject(f"the return value does not fit into {VALUE_BYTES_MAX} bytes")
         self._record = record
         self._finish("SUCCESSFUL")
         return kept

@@ -34,7 +34,7 @@ def check() -> None:
     flows = [workflow.enqueue(), async_workflow.enqueue()]
     lost = [lose_connection.publish() for _ in range(2)]
     done = repeat.using(priority=80, queue_name="other").enqueue("é", times=2)
-    large, too_large = repeat.enqueue("x" * 70_000, 0), repeat.enqueue("x", 70_000)
+    large, too_large = repeat.enqueue("x" * 70_000, 0), repeat.enqueue("x", 600_000)
     failed, retried = fail_once.enqueue(), fail_once.using(backend="retried").enqueue()
     assert repeat.get_result(done.id) == done
     assert [job.priority for job in app.client.queue("other").jobs()] == ["highest"]

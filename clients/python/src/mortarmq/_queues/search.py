@@ -1,0 +1,76 @@
+"""Searches the living and finished jobs of a queue."""
+
+from __future__ import annotations
+
+import logging
+import sys
+from collections.abc import AsyncGenerator, Awaitable, Callable
+from datetime import datetime
+from typing import TypedDict
+
+from .._durations import Duration, duration
+from .._errors import NEEDS_FORMAT_7, InvalidError, is_too_old
+from .._info import JobInfo, StateOrSuspended
+from .._loop import note
+from .._values import JSON, check_options
+from .answers import read_job
+
+
+class SearchOptions(TypedDict, total=False):
+    """What a job must have to be found. None is the same as leaving it out."""
+
+    #: A part of its arguments, error, key, name or task.
+    text: str | None
+    #: A part of its error.
+    error: str | None
+    task: str | None
+    state: StateOrSuspended | None
+    key: str | None
+    name: str | None
+    worker: str | None
+    version: str | None
+    #: The id of the job whose child it is.
+    parent: str | None
+    #: A time, or a duration before now. It is about a job's end, or the publish of a living one.
+    since: Duration | datetime | None
+    until: Duration | datetime | None
+
+
+def _query(options: SearchOptions) -> JSON:
+    check_options(options, SearchOptions.__optional_keys__)
+    query: JSON = dict(options)
+    for name in ("since", "until"):
+        if isinstance(time := query.get(name), datetime):
+            if time.utcoffset() is None:
+                raise ValueError(f"{name} needs a time zone, as in datetime.now(timezone.utc)")
+            query[name] = time.isoformat()
+        elif time is not None:
+            query[name] = duration(time)
+    return query
+
+
+async def search_pages(
+    call: Callable[..., Awaitable[JSON]], queue: str, options: SearchOptions, limit: int | None
+) -> AsyncGenerator[list[JobInfo], None]:
+    """Yield the jobs of each answer, so that an early match does not wait for a long scan."""
+    query = _query(options)
+    left = sys.maxsize if limit is None else limit
+    living: set[str] = set()  # one that ends during the search is found again
+    while left > 0:
+        try:
+            page = await call("GET", "/jobs/search", query)
+        except InvalidError as error:
+            # An older broker takes "search" for the id of a job.
+            if is_too_old(error) or "job id" in error.message:
+                error.message = f"a search {NEEDS_FORMAT_7}"
+            raise
+        jobs = [read_job(item) for item in page["items"] if item["job"] not in living][:left]
+        living.update(job.id for job in jobs if not job.has_ended)
+        left -= len(jobs)
+        if any("since" not in covered for covered in page.get("covered") or ()):
+            text = 'queue %s keeps no history, so a search misses done jobs: see App(history="7d")'
+            note(logging.WARNING, text, queue)
+        yield jobs
+        if not page.get("next"):
+            return
+        query["after"] = page["next"]

@@ -1,0 +1,110 @@
+"""Spans go to OpenTelemetry if it has a provider, and otherwise to Sentry after its `init`."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Iterator
+from contextlib import AbstractContextManager, contextmanager
+from datetime import datetime
+from typing import Any, Literal, Protocol
+
+from .._sentry import (
+    active_sentry,
+    continue_sentry_trace,
+    has_sentry_span,
+    sentry_headers,
+    sentry_span,
+)
+from .._values import JSON
+from .call import Call
+
+
+def is_tracing() -> bool:
+    return _has_provider() or bool(active_sentry())
+
+
+def records_spans() -> bool:
+    """Sentry also passes on traces of which it keeps only the errors."""
+    return _has_provider() or has_sentry_span()
+
+
+def _has_provider() -> bool:
+    # Many packages bring OpenTelemetry's API along. Until a provider is set, spans only cost time.
+    trace: Any = sys.modules.get("opentelemetry.trace")
+    if not hasattr(trace, "get_tracer_provider"):  # also while another thread imports it
+        return False
+    return not isinstance(trace.get_tracer_provider(), trace.ProxyTracerProvider)
+
+
+def _attributes(operation: str, queue: str, task: str) -> JSON:
+    return {
+        "messaging.system": "mortarmq",
+        "messaging.destination.name": queue,
+        "messaging.operation.type": operation,
+        "messaging.operation.name": operation,
+        "mortarmq.task": task,
+    }
+
+
+def _open(
+    name: str, kind: str, attributes: JSON, began: datetime | None = None
+) -> AbstractContextManager[Any]:
+    from opentelemetry import trace
+
+    return trace.get_tracer("mortarmq").start_as_current_span(
+        name,
+        kind=trace.SpanKind[kind],
+        attributes=attributes,
+        start_time=int(began.timestamp() * 1e9) if began else None,
+    )
+
+
+@contextmanager
+def send_span(call: Call) -> Iterator[None]:
+    attributes = _attributes("send", call.queue, call.task)
+    if not _has_provider():
+        with sentry_span("queue.publish", call.task, attributes):
+            if "sentry-trace" not in call.headers:
+                call.headers = sentry_headers() | call.headers
+            yield
+        return
+    from opentelemetry import propagate
+
+    with _open(f"send {call.queue}", "PRODUCER", attributes) as span:
+        if "traceparent" not in call.headers:
+            propagate.inject(call.headers)
+        yield
+        if call.id:
+            span.set_attribute("messaging.message.id", call.id)
+
+
+class _Job(Protocol):
+    id: str
+    queue: str
+    task: str
+    headers: dict[str, str]
+
+
+@contextmanager
+def process_span(job: _Job) -> Iterator[None]:
+    attributes = _attributes("process", job.queue, job.task) | {"messaging.message.id": job.id}
+    if not _has_provider():
+        with continue_sentry_trace(job.headers, job.task, attributes):
+            yield
+        return
+    from opentelemetry import context, propagate
+
+    # The whole context is attached, and not only the parent, so that baggage arrives too.
+    token = context.attach(propagate.extract(job.headers))
+    try:
+        with _open(f"process {job.queue}", "CONSUMER", attributes):
+            yield
+    finally:
+        context.detach(token)
+
+
+def step_span(kind: Literal["step", "wait"], name: str, began: datetime | None = None) -> Any:
+    attributes = {"mortarmq.step": name}
+    if _has_provider():
+        return _open(f"{kind} {name}", "INTERNAL", attributes, began)
+    return sentry_span(f"workflow.{kind}", f"{kind} {name}", attributes, began)

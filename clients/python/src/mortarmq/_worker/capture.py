@@ -1,0 +1,78 @@
+"""Ties the application's own log records to the job within which they are made."""
+
+from __future__ import annotations
+
+import logging
+
+from .._loop import log
+from .._queues.held import HeldJob
+from .._workflows.job import Job, held_of, running_job
+from .._workflows.logger import job_output, keep_record
+from .._workflows.run import running_step
+
+_LEVELS = ("debug", "info", "warning", "error", "critical")
+_NO_NAMES = dict.fromkeys(("mortarmq_job", "mortarmq_queue", "mortarmq_task"), "")
+
+
+def _current() -> HeldJob | None:
+    job = running_job.get() or (running_step.get() or [None])[0]
+    return held_of(job) if isinstance(job, Job) else None
+
+
+class JobFilter(logging.Filter):
+    """Gives each record `mortarmq_job`, `mortarmq_queue` and `mortarmq_task`, for a format.
+
+    Add it to a handler. Outside a job they are empty.
+    """
+
+    def filter(self, record: logging.LogRecord) -> bool:
+        job = _current()
+        for name, value in (job.names if job else _NO_NAMES).items():
+            vars(record).setdefault(name, value)
+        return True
+
+
+class _Handler(logging.Handler):
+    def handle(self, record: logging.LogRecord) -> bool:
+        # It takes no lock, because a line may wait for its way to the supervisor.
+        job = _current()
+        is_wanted = job and job.capture_level and record.levelno >= job.capture_level
+        if job and is_wanted and record.name != job_output.name:
+            keep_record(job, record)
+        # Python prints a warning that finds no handler, and this one must not change that.
+        fallback = logging.lastResort
+        if fallback and record.levelno >= fallback.level and self._is_alone(record.name):
+            fallback.handle(record)
+        return True
+
+    def _is_alone(self, name: str) -> bool:
+        logger: logging.Logger | None = logging.getLogger(name)
+        while logger and logger.handlers in ([], [self]):
+            logger = logger.parent if logger.propagate else None
+        return logger is None
+
+
+_handler = _Handler()
+
+
+class Capture:
+    """The option `capture_logs` of an App."""
+
+    def __init__(self, level: str) -> None:
+        if not isinstance(level, str) or level.lower() not in _LEVELS:
+            raise ValueError(f"capture_logs is one of {', '.join(_LEVELS)}, not {level!r}")
+        self._level: int = getattr(logging, level.upper())
+
+    def begin(self, job: HeldJob) -> None:
+        job.capture_level = self._level
+        # Only now, because `basicConfig` does nothing once the root has a handler.
+        if _handler in logging.root.handlers:
+            return
+        made = list(logging.root.manager.loggerDict.values())
+        loggers = [logging.root, *(logger for logger in made if isinstance(logger, logging.Logger))]
+        for logger in loggers:
+            if not (logger.propagate and logger.parent):
+                logger.addHandler(_handler)
+        if not logging.root.isEnabledFor(self._level):
+            text = "capture_logs gets no %s lines from loggers with the root's level, which is %s"
+            log.warning(text, *map(logging.getLevelName, (self._level, logging.root.level)))

@@ -1,0 +1,222 @@
+"""Turns the end of a handler into an ack or a nack, and logs it."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+import traceback
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass, replace
+from functools import partial
+from typing import TYPE_CHECKING, TypeAlias
+
+from .._errors import MortarMQError, UnavailableError
+from .._job import Decline, JobCancelled, Reject, RetryLater, deciding_error
+from .._limits import VALUE_BYTES_MAX
+from .._loop import block_on, log
+from .._queues.held import HeldJob
+from .._sentry import is_new_kind, tell_sentry
+from .._values import JSON, to_bytes, to_json
+from .._workflows.failures import fail_request
+from .._workflows.job import Job, held_of, workflow_of
+
+if TYPE_CHECKING:
+    from .._workflows.workflow import Workflow
+
+# The broker cuts an error to 4 KiB. This only keeps the request small.
+_ERROR_CHARS_MAX = 8192
+_LOOKUP_SECONDS = 10
+
+
+@dataclass(frozen=True, slots=True)
+class Nack:
+    """The fields of a nack. Jobs with equal ones share a request."""
+
+    text: str = ""
+    delay: str = ""
+    reject: bool = False
+    release: bool = False
+    decline: bool = False
+    #: The broker has taken the job back already, so nothing is sent.
+    suspended: bool = False
+    #: The job is a workflow, even if it has saved no step.
+    step_began: bool = False
+    #: The bodies of requests to /step that come before the nack, without the receipt.
+    step_requests: tuple[str, ...] = ()
+
+
+#: A nack, or an ack with or without a result.
+Outcome: TypeAlias = Nack | bytes | None
+
+RELEASE = Nack(release=True)
+SUSPENDED = Nack(suspended=True)
+
+
+def error_text(text: str) -> str:
+    if len(text) > _ERROR_CHARS_MAX:
+        text = text[: _ERROR_CHARS_MAX // 2] + "\n...\n" + text[-_ERROR_CHARS_MAX // 2 :]
+    return text.encode(errors="backslashreplace").decode()
+
+
+def timed_out(seconds: float) -> str:
+    return f"timed out after {seconds:g}s"
+
+
+def timeout_requests(job: HeldJob, error: str) -> tuple[str, ...]:
+    """Count a timeout as the failure of each step that it has met."""
+    message = error.partition("\n")[0]
+    steps = job.open_steps.copy().items()
+    return tuple(to_json(fail_request(name, "Timeout", message, step[1])) for name, step in steps)
+
+
+def _log(
+    level: int,
+    job: HeldJob,
+    error: BaseException | None,
+    text: str,
+    *args: object,
+    is_failure: bool = False,
+) -> None:
+    names = job.names
+    # The job must be settled even if a handler or a filter of the log raises.
+    try:
+        if job.task and error:
+            # The last attempt may be a day away.
+            is_early = is_failure and job.strictness.is_strict and is_new_kind(job.task, error)
+            if is_early or level >= logging.ERROR:
+                tell_sentry(error, names)
+        text = "job %s " + text
+        log.log(level, text, job.label, *args, exc_info=error, extra=names, stacklevel=2)
+    except Exception:
+        traceback.print_exc()
+
+
+def log_failure(job: HeldJob, error: BaseException, level: int = logging.WARNING) -> None:
+    """Log a failed attempt. The last one of the job is always an error."""
+    step = next(iter(job.open_steps.copy()), "")
+    failures, limit = job.attempts_of(step)
+    if not step and 0 < limit <= failures + 1:
+        _log(logging.ERROR, job, error, "failed in attempt %d of %d", failures + 1, limit)
+    elif not isinstance(error, RetryLater):
+        place = f" of step {step!r}" if step else ""
+        _log(level, job, error, "failed in attempt %d%s", failures + 1, place, is_failure=True)
+
+
+async def why_result_is_needed(job: HeldJob, call: Callable[..., Awaitable[JSON]]) -> str | None:
+    """Return why a job must not be done without its result. `call` is for its queue."""
+    if job.needs_result:
+        return "the task has run, but its result is refused"
+    # A delivery does not name the parent, because only this rare case needs it.
+    try:
+        if "parent" in await call("GET", f"/jobs/{job.id}", timeout=_LOOKUP_SECONDS):
+            return "its result cannot be given to its parent"
+    except MortarMQError as failure:
+        if job.task and isinstance(failure, UnavailableError):
+            return "its result cannot be stored, and it may be a child"
+    return None
+
+
+def drop_result(job: HeldJob, error: Exception) -> None:
+    """Give up a result that cannot be stored. Raise Reject if that must not go unnoticed."""
+    assert job.backend
+    if why := block_on(why_result_is_needed(job, partial(job.backend.call, job.queue))):
+        raise Reject(f"{why}: {error}") from None
+    # The work is done. To fail the job would repeat it, with the same end.
+    _log(logging.ERROR, job, error, "is done, but its result is dropped: %s", error)
+
+
+def outcome_of(
+    view: Job, timeout: float | None, value: object, error: BaseException | None
+) -> Outcome:
+    job = held_of(view)
+    job.has_run = True
+    if workflow := workflow_of(view):
+        error = workflow.close(error)
+        _log_handled(workflow)
+        if workflow.is_suspended:
+            return SUSPENDED
+        if error and workflow.fatal_steps:
+            _log(logging.ERROR, job, error, "is dead: %r has failed", workflow.fatal_steps[0])
+            requests = tuple(map(to_json, workflow.failures.give_up_requests(workflow.fatal_steps)))
+            return Nack(_describe(error), reject=True, step_began=True, step_requests=requests)
+    try:
+        outcome = _succeeded(job, value) if error is None else _failed(job, error, timeout)
+    except Reject as rejection:
+        outcome = _failed(job, rejection)
+    if workflow and isinstance(outcome, Nack) and not outcome.release:
+        return replace(outcome, step_began=True)
+    return outcome
+
+
+def _log_handled(workflow: Workflow) -> None:
+    job = workflow.job
+    if workflow.lacks_room and isinstance(workflow.end, RetryLater):
+        _log(logging.WARNING, job, None, "waits for room: %s", workflow.end.reason)
+    for name, failure in list(workflow.failures.told.items()):
+        # Only the run in which the function has raised has a cause.
+        if (cause := failure.__cause__) and name not in workflow.fatal_steps:
+            text = "goes on after the last failure of step %r"
+            is_meant = isinstance(cause, Reject | RetryLater)
+            _log(logging.WARNING, job, cause, text, name, is_failure=not is_meant)
+
+
+def describe_outcome(outcome: Outcome) -> str:
+    if not isinstance(outcome, Nack):
+        return "is done"
+    if outcome.suspended:
+        return "is suspended"
+    return "is given back" if outcome.release or outcome.decline else "has failed"
+
+
+def _succeeded(job: HeldJob, value: object) -> Outcome:
+    if value is None:
+        return None
+    try:
+        result = to_bytes(value)
+        if len(result) > VALUE_BYTES_MAX:
+            raise ValueError(f"it has {len(result)} bytes, and may have {VALUE_BYTES_MAX}")
+    except Exception as error:
+        drop_result(job, error)
+        return None
+    return result
+
+
+def _describe(error: BaseException, reason: object = None) -> str:
+    """Return the handler's own reason, or the traceback if that tells more."""
+    if reason is not None and not error.__cause__:
+        with contextlib.suppress(Exception):  # its __str__ may fail
+            if str(reason) or not error.__context__:
+                return error_text(str(reason))
+    # The first frame is the runner's own.
+    frames = error.__traceback__ and error.__traceback__.tb_next
+    return error_text("".join(traceback.format_exception(type(error), error, frames)).rstrip())
+
+
+def _failed(job: HeldJob, error: BaseException, timeout: float | None = None) -> Outcome:
+    error = deciding_error(error)
+    if isinstance(error, Reject):
+        _log(logging.ERROR, job, error, "is rejected: %s", error)
+        return Nack(_describe(error, error), reject=True)
+    if isinstance(error, Decline):
+        reason = _describe(error, error)
+        _log(logging.WARNING, job, None, "is left to another worker: %r", reason)
+        return Nack(reason, decline=True)
+    if isinstance(error, RetryLater):
+        nack = Nack(_describe(error, error.reason), error.delay, release=not error.count_attempt)
+    elif timeout and job.cancel_reason == "timeout":
+        text = f"{timed_out(timeout)}\n{_describe(error)}"
+        nack = Nack(text, step_requests=timeout_requests(job, text))
+        cause, error = error, TimeoutError(timed_out(timeout))
+        error.__cause__ = cause
+    elif job.cancelled:
+        # Libraries turn a cancel into errors of their own, which are not the job's fault.
+        if not isinstance(error, (JobCancelled, asyncio.CancelledError)):
+            _log(logging.WARNING, job, error, "failed after it was told to stop")
+        return RELEASE
+    else:
+        nack = Nack(_describe(error))
+
+    if not nack.release:
+        log_failure(job, error)
+    return nack

@@ -1,0 +1,121 @@
+"""The failures of a run's steps and children.
+
+A last failure is first only told to the handler, so that a retry of the job can still resume
+at that step. It is saved for ever when the handler goes on to something new.
+"""
+
+from __future__ import annotations
+
+from typing import NoReturn
+
+from .._errors import NEEDS_FORMAT_7, MortarMQError
+from .._job import Decline, JobCancelled, Reject, RetryLater, StepFailed, deciding_error
+from .._values import JSON
+from .run import BrokerTooOld, Run, counted
+
+_MESSAGE_CHARS_MAX = 4096
+
+
+def _message(error: BaseException) -> str:
+    try:
+        text = error.reason if isinstance(error, RetryLater) else str(error)
+    except Exception:
+        return "<str() failed>"
+    return text[:_MESSAGE_CHARS_MAX].encode(errors="backslashreplace").decode()
+
+
+def fail_request(name: str, type: str, message: str, options: JSON) -> JSON:
+    return {"action": "fail", "name": name, "error": {"type": type, "message": message}, **options}
+
+
+class Failures:
+    """Counts failures at the broker, tells the last ones, and saves those that are handled."""
+
+    def __init__(self, run: Run) -> None:
+        self._run = run
+        self._unsaved: dict[str, JSON] = {}
+        #: The failures that wait to be told, by the number of their call.
+        self.untold: list[int] = []
+        self.told: dict[str, StepFailed] = {}
+        #: The steps whose own exception has reached the handler, so that a replay repeats them.
+        self.unrecorded: set[str] = set()
+
+    async def count(self, name: str, error: BaseException, options: JSON | None) -> JSON:
+        """Return the step after its function has raised. Unless that is final, the run ends."""
+        run, decision = self._run, deciding_error(error)
+        is_last = isinstance(decision, Reject)
+        is_free = isinstance(decision, RetryLater) and not decision.count_attempt
+        request = fail_request(name, type(decision).__name__, _message(decision), options or {})
+        step: JSON = {"name": name, "state": "retrying", "error": request["error"]}
+        if not run.job.backend:  # a task that is called in place has one attempt
+            return step | {"state": "caught"}
+        # After a timeout the worker counts the failure, since it may have to kill the function.
+        is_stopped = run.job.cancelled or isinstance(decision, Decline | JobCancelled)
+        if is_last or not (is_free or is_stopped):
+            try:
+                step = (await run.post("/step", request | {"last": is_last}))["step"]
+            except BrokerTooOld:
+                run.job.set_open_step(name, None)
+                problem = f"StepFailed {NEEDS_FORMAT_7}, so the last failure makes the job dead"
+                if options is not None:
+                    refusal = RuntimeError(f"step {name!r} with options {NEEDS_FORMAT_7}")
+                    refusal.__cause__ = error
+                    run.stop(refusal)
+                run.job.strictness.warn("steps", problem, "upgrade the broker")
+            except MortarMQError as refused:  # the handler must not take it for the step's end
+                run.stop(refused)
+        if step["state"] == "retrying":
+            run.stop(error)
+        else:
+            run.job.set_open_step(name, None)
+        return step
+
+    async def tell(self, failure: StepFailed, step: JSON, number: int) -> NoReturn:
+        """Raise a failure once the other calls rest, so that the handler knows what to undo."""
+        run = self._run
+
+        def is_next() -> bool:
+            # In the order of the calls, so that `gather` raises the same one in each run.
+            return len(run.calls) == len(run.resting) and number == min(self.untold)
+
+        self.untold.append(number)
+        try:
+            with counted(run.resting):
+                # Also if the run has ended: a TaskGroup would cancel the running steps.
+                while not await run.stays(is_next) and not run.job.cancelled:
+                    await run.pause()
+        finally:
+            self.untold.remove(number)
+        run.raise_if_ended()
+        run.job.raise_if_cancelled()
+        if step["state"] != "caught":
+            self._unsaved[failure.step] = step
+        self.told[failure.step] = failure
+        raise failure
+
+    async def save(self) -> None:
+        """Make the told failures final. It comes before anything that a replay would not skip."""
+        run = self._run
+        for name in list(self.unrecorded):
+            problem = "its error was caught, but a replay runs it again and may take another branch"
+            cure = "make the task strict, or use job.options().step(...), and catch StepFailed"
+            run.job.strictness.warn(f"step {name!r}", problem, cure)
+        self.unrecorded.clear()
+
+        for name, step in list(self._unsaved.items()):
+            request = {"action": "catch", "name": name, "revision": step.get("revision", 0)}
+            try:
+                answer = await run.post("/step", request)
+            except BrokerTooOld:
+                text = f"{self.told[name]}\n  To go on after that {NEEDS_FORMAT_7}."
+                raise run.stop(Reject(text)) from None
+            if answer["step"]["state"] != "caught":
+                reason = f"a child of {name!r} was retried meanwhile"
+                raise run.stop(RetryLater(0, reason, count_attempt=False))
+            self._unsaved.pop(name, None)
+            run.reset_failures()
+
+    def give_up_requests(self, steps: list[str]) -> list[JSON]:
+        """Tell the broker if a retry would only meet these failures again."""
+        are_saved = all(name in self.told and name not in self._unsaved for name in steps)
+        return [{"action": "give_up", "name": steps[0]}] if steps and are_saved else []

@@ -1,0 +1,44 @@
+"""Reads what the runs of a workflow have recorded."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Awaitable, Callable
+
+from .._errors import MortarMQError, is_too_old
+from .._job import JobCancelled
+from .._queues.held import HeldJob, Saved
+from .._values import JSON, read_bytes
+from .run import Run
+
+
+async def read_saved(read: Callable[[str, JSON], Awaitable[JSON]]) -> Saved:
+    """`read` takes a path below the job's, and a query."""
+    saved, after = Saved(), None
+    while True:
+        page = await read("/steps", {"after": after})
+        saved.steps |= {step["name"]: step for step in [*page["items"], *page.get("failures", ())]}
+        saved.status |= {status["key"]: status for status in page.get("status", ())}
+        saved.restarts = page.get("restarts", saved.restarts)
+        saved.has_signals |= bool(page.get("signals"))
+        if "arguments" in page:
+            saved.arguments = read_bytes(page, "arguments")
+        if not (after := page.get("next")):
+            return saved
+
+
+async def load_saved(job: HeldJob) -> None:
+    """It comes before the handler, because a restart may have replaced the job's arguments."""
+    run = Run(job)
+    try:
+        job.saved = await read_saved(run.read)
+    except JobCancelled as cancel:
+        raise run.end or cancel from None
+    except MortarMQError as error:
+        if not is_too_old(error):  # such a broker has no steps
+            raise
+    job.has_signals = job.saved.has_signals
+
+
+def saved_value(step: JSON) -> bytes:
+    return json.dumps(step.get("value")).encode()

@@ -1,0 +1,191 @@
+"""The waits of one run, for times, signals and children.
+
+A lone wait suspends the job with its own request. In a strict task, waits beside other calls are
+recorded and then parked. Once all calls are parked, the job is suspended until any of them ends.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import time
+from collections.abc import Callable
+from datetime import datetime, timedelta, timezone
+from typing import TypeAlias
+
+from .._durations import Duration, duration, seconds
+from .._errors import NEEDS_FORMAT_7
+from .._tasks.spans import records_spans, step_span
+from .._values import JSON, read_time
+from .branches import Branches
+from .failures import Failures
+from .logger import JobLogger
+from .run import BrokerTooOld, Run, counted
+
+_WAIT_DAYS_MAX = 400
+_FINAL = ("done", "timed_out", "caught")
+# The longest that a suspension waits for a branch which awaits something other than a call.
+_BRANCH_SECONDS = 5
+# While a slow step keeps the job running, the broker is asked about one wait in this time.
+_ASK_SECONDS = 0.5
+
+#: Converts the value of a signal, given its step. It raises TypeError if that does not fit.
+LoadSignal: TypeAlias = Callable[[JSON], object]
+
+
+def deadline_fields(limit: Duration | datetime | None) -> JSON:
+    if limit is None:
+        return {}
+    if isinstance(limit, datetime) and limit.utcoffset() is None:
+        raise ValueError("the end of a wait needs a time zone, as in datetime.now(timezone.utc)")
+    if isinstance(limit, timedelta):
+        limit = limit.total_seconds()
+    if isinstance(limit, (int, float)):
+        limit = max(limit, 0)  # one that is computed from the clock is negative in a replay
+    length = limit.timestamp() - time.time() if isinstance(limit, datetime) else seconds(limit)
+    if length > _WAIT_DAYS_MAX * 86400:
+        raise ValueError(f"a wait may end {_WAIT_DAYS_MAX} days ahead at most, not {limit}")
+    if isinstance(limit, datetime):
+        return {"until": limit.isoformat()}
+    return {"timeout": duration(length)}
+
+
+def _emit_span(step: JSON) -> None:
+    if records_spans():
+        # The broker's clock may be ahead.
+        now = datetime.now(timezone.utc)
+        began = min(read_time(step["time"]), now) if "time" in step else now
+        with step_span("wait", step["name"], began):
+            pass
+
+
+class OpenWaits:
+    """Sends the waits of a run, and decides when its job is suspended."""
+
+    def __init__(self, run: Run, failures: Failures) -> None:
+        self._run = run
+        self._failures = failures
+        self._parked: dict[object, str] = {}  # the oldest one suspends for all
+        self.branches = Branches(run.job.root_task)
+
+    async def wait(self, fields: JSON, saved: JSON, load: LoadSignal | None = None) -> JSON:
+        """Return the step once it has ended. With `load`, signals that do not fit are set aside."""
+        run = self._run
+        is_strict = run.job.strictness.is_strict
+        if saved.get("state") in _FINAL:
+            if not is_strict and records_spans() and self._has_woken_job(saved):
+                _emit_span(saved)
+            return saved
+        step = None
+        if is_strict and not run.has_old_broker:
+            try:
+                step = await self._wait_with_others(fields, bool(saved), load)
+            except BrokerTooOld:
+                problem = f"to wait side by side, or to set a signal aside, {NEEDS_FORMAT_7}"
+                run.job.strictness.warn("waits", problem, "upgrade the broker")
+        if not step:
+            with await self.take_turn():
+                step = await self._send(fields, None)
+        if not saved and fields["kind"] != "set":
+            run.reset_failures()
+        _emit_span(step)
+        return step
+
+    def _has_woken_job(self, step: JSON) -> bool:
+        """Report whether a signal has ended this wait since the last run."""
+        if step["kind"] != "signal" or step["state"] != "done" or self._run.job.failures:
+            return False
+        others = (other for other in self._run.job.saved.steps.values() if other is not step)
+        times = (other.get("ended", other.get("time", "")) for other in others)
+        return all(time < step.get("ended", "") for time in times)
+
+    async def take_turn(self) -> contextlib.AbstractContextManager[None]:
+        """Return a block in which this call alone may suspend the job."""
+        run = self._run
+        if run.is_awaited():
+            await asyncio.sleep(0)  # lets the other calls of a `gather` begin
+        with counted(run.resting):
+            await run.until(
+                lambda: not (run.working or run.job.may_suspend or self._failures.untold)
+            )
+        return run.suspending()
+
+    async def _wait_with_others(
+        self, fields: JSON, is_recorded: bool, load: LoadSignal | None
+    ) -> JSON:
+        run = self._run
+        if await run.stays(lambda: len(run.calls) == 1 and not self._has_busy_branch()):
+            run.job.raise_if_cancelled()
+            with run.suspending():
+                return await self._send(fields, load)
+        # Each run is offered the signals that were set aside. Other waits need no request yet.
+        if fields["kind"] == "set" or (fields["kind"] == "wait" and is_recorded):
+            await self._park(fields["name"])
+        while True:
+            with await run.work():
+                step = await self._send(fields | {"hold": True}, load)
+            if step["state"] != "waiting":
+                return step
+            await self._park(fields["name"])
+
+    def _has_busy_branch(self) -> bool:
+        return self._run.is_awaited() and self.branches.any_is_busy()
+
+    async def _park(self, name: str) -> None:
+        """Return when the wait may have ended."""
+        run, parked, mine = self._run, self._parked, object()
+        began = time.monotonic()
+
+        def is_last() -> bool:
+            return len(run.calls) == len(parked) and next(iter(parked.copy()), None) is mine
+
+        def may_suspend() -> bool:
+            is_late = time.monotonic() > began + _BRANCH_SECONDS
+            return (
+                is_last() and not run.job.may_suspend and (is_late or not self._has_busy_branch())
+            )
+
+        def is_due() -> bool:
+            is_held_up = bool(run.working) and time.monotonic() > began + _ASK_SECONDS * len(parked)
+            return mine not in parked or run.has_old_broker or is_held_up
+
+        parked[mine] = name
+        run.resting.add(mine)
+        try:
+            while not is_due():
+                await run.until(lambda: is_due() or may_suspend())
+                if await run.stays(may_suspend):
+                    await self._suspend()
+        finally:
+            self._unpark(mine)
+
+    def _unpark(self, call: object) -> None:
+        self._parked.pop(call, None)
+        self._run.resting.discard(call)
+
+    async def _suspend(self) -> None:
+        names = list(dict.fromkeys(self._parked.values()))
+        with self._run.suspending():
+            await self._failures.save()
+            answer = await self._run.post("/step", {"action": "suspend", "steps": names})
+            for call, name in list(self._parked.items()):
+                if name in answer["ready"]:
+                    self._unpark(call)
+
+    async def _send(self, fields: JSON, load: LoadSignal | None) -> JSON:
+        await self._failures.save()
+        path = "/wait"
+        if load or "hold" in fields or fields["kind"] == "first":
+            path, fields = "/step", fields | {"action": "wait", "check": bool(load)}
+        verdict: JSON = {}
+        while True:
+            step: JSON = (await self._run.post(path, fields | verdict))["step"]
+            if not (load and step["state"] == "waiting" and step.get("offer")):
+                return step
+            verdict = {"offer": step["offer"]}
+            try:
+                load(step)
+            except Exception as error:  # a validator may raise anything
+                job = self._run.job
+                JobLogger(job).warning("a signal for job %s is set aside: %s", job.id, error)
+                verdict["set_aside"] = True
