@@ -26,6 +26,10 @@ func (s source) Record(t op.TopicID, p op.PartitionID, seq op.Sequence) (format.
 	return s.n.record(segment.ForQuestion, t, p, seq)
 }
 
+func (s source) Encoded(t op.TopicID, p op.PartitionID, from, end op.Sequence) ([]byte, int) {
+	return s.n.store.Encoded(t, p, from, end)
+}
+
 func (s source) StoredBytes(t op.TopicID, p op.PartitionID) int64 { return s.n.store.Bytes(t, p) }
 func (s source) Retention() op.Overrides                          { return s.n.config.Retention }
 

@@ -8,6 +8,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/internal/errorline"
+	"github.com/mortarmq/mortarmq/internal/joboption"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/node/internal/history"
@@ -82,7 +83,7 @@ func (q *queueHistory) read(ctx context.Context, from, end op.Sequence, visit fu
 			if page.From > from { // the front was removed meanwhile
 				q.First, q.Since = page.From, cmp.Or(first, q.Time)
 			}
-			from = page.From + op.Sequence(len(page.Events))
+			from = page.Next()
 			bytes += len(page.Bytes)
 			q.noteDamage(page.Events)
 			visit(page)
@@ -338,7 +339,7 @@ func (h *handler) rerun(r *http.Request) (*api.Job, *failure) {
 	case j.isCut:
 		return nil, badRequest("the history has only the first %d bytes of the job's arguments or headers: publish it again from its source", history.ContentMax)
 	}
-	m := &inspect.Publish{Key: j.Record.Key, Value: j.Record.Value, Headers: j.Record.Headers, Priority: j.Record.Priority}
+	m := &inspect.Publish{Key: j.Record.Key, Value: j.Record.Value, Headers: withoutIfRunning(j.Record.Headers), Priority: j.Record.Priority}
 	a, f := h.query(r.Context(), inspect.Query{Kind: inspect.QueryPublish, Topic: q.Topic, Publish: m, Login: h.login(r)}, changeTimeout)
 	if f != nil {
 		return nil, f
@@ -348,4 +349,17 @@ func (h *handler) rerun(r *http.Request) (*api.Job, *failure) {
 		return nil, newFailure(wire.CodeInternal, "the job was published, but its id is not known: "+f.Message)
 	}
 	return &api.Job{ID: id.String(), State: api.JobReady, Queue: q.Topic, Partition: id.Partition, Sequence: Uint64(id.Sequence)}, nil
+}
+
+// withoutIfRunning drops the one option that only a job with a name may have.
+func withoutIfRunning(h wire.Headers) (rest wire.Headers) {
+	for name, value := range h.All {
+		rest = wire.AppendHeader(rest, string(name), value)
+	}
+	for tag, value := range h.Options {
+		if tag != joboption.IfRunning.Tag {
+			rest = wire.AppendHeader(rest, string(rune(tag)), value)
+		}
+	}
+	return rest
 }

@@ -318,7 +318,8 @@ func (s *jobSearch) lookUpOnce(ctx context.Context, q *searchedQueue, id wire.Jo
 		return nil, nil
 	}
 	s.seen[id] = true
-	j, f := s.lookUp(ctx, inspect.Query{Kind: inspect.QueryJob, Topic: q.queue, Group: q.group, Jobs: &inspect.JobQuery{IDs: []wire.JobID{id}}})
+	job := &inspect.JobQuery{IDs: []wire.JobID{id}, Brief: record != 0} // a history has enough of its value
+	j, f := s.lookUp(ctx, inspect.Query{Kind: inspect.QueryJob, Topic: q.queue, Group: q.group, Jobs: job})
 	if f != nil {
 		return nil, f
 	}

@@ -34,8 +34,8 @@ func TestReads(t *testing.T) {
 	)
 	for path, keys := range map[string]string{
 		"/v1/groups": groupKeys, "/v1/groups?topic=orders": groupKeys, "/v1/groups/team%2Fa%20b": partitionKeys,
-		"/v1/dlq?topic=orders":                       "attempts group " + commonKeys,
-		"/v1/dlq?topic=orders&values=true&state=all": "attempts group key " + commonKeys + " value",
+		"/v1/dlq?topic=orders":                       "attempts error_summary group " + commonKeys,
+		"/v1/dlq?topic=orders&values=true&state=all": "attempts error_summary group key " + commonKeys + " value",
 	} {
 		var body List[map[string]any]
 		b.get(path, &body)

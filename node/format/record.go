@@ -266,6 +266,19 @@ func ViewRecord(b []byte) (r Record, size int) {
 	return r, size
 }
 
+// ViewValue is ViewRecord for a reader that needs only the timestamp and the
+// value, which is b[start:size]. It is faster if the record has nothing else.
+func ViewValue(b []byte) (timestamp uint64, start, size int) {
+	be := binary.BigEndian
+	flags := be.Uint16(b[8:])
+	if flags&(recordFlagHeaders|recordFlagOneGroup) != 0 || RecordKind(b[52]) == RecordDeadLetter {
+		r, size := ViewRecord(b)
+		return r.Timestamp, size - len(r.Value), size
+	}
+	size = int(be.Uint32(b)) + 4
+	return be.Uint64(b[40:]), size - int(be.Uint32(b[12:])), size
+}
+
 // decode reads the fields of b, which is exactly one record.
 func (r *Record) decode(b []byte) error {
 	be := binary.BigEndian

@@ -11,6 +11,12 @@ import (
 	"github.com/mortarmq/mortarmq/wire/api"
 )
 
+// encodedSource reads many records at once. It is no part of Source, which was
+// released without it.
+type encodedSource interface {
+	Encoded(t op.TopicID, p op.PartitionID, from, end op.Sequence) (records []byte, n int)
+}
+
 // readHistory returns a record of a topic's history, or false while it is being
 // read. One that cannot be read is empty.
 func (i *Inspector) readHistory(topic op.TopicID, seq op.Sequence) (format.Record, bool) {

@@ -509,6 +509,9 @@ func (i *Inspector) answerTyped(q *Query, w *Wait, a *Answer) bool {
 		waits = !ok && i.awaitRead(w, a)
 		return rec, ok
 	}
+	s.EncodedHistory = func(from, end op.Sequence) ([]byte, int) {
+		return i.source.(encodedSource).Encoded(g.Topic, op.HistoryPartition, from, end)
+	}
 	a.Typed = q.Typed(&s)
 	return !waits
 }

@@ -142,6 +142,11 @@ func (s *Store) ReadFor(purpose segment.Purpose, topic op.TopicID, partition op.
 	return s.segments.ReadFor(purpose, topic, partition, sequence)
 }
 
+// Encoded is [segment.Set.Encoded].
+func (s *Store) Encoded(topic op.TopicID, partition op.PartitionID, from, end op.Sequence) (records []byte, n int) {
+	return s.segments.Encoded(topic, partition, from, end)
+}
+
 // ReadBounds returns an error if reads of records are beyond their limits.
 func (s *Store) ReadBounds() error { return s.segments.ReadBounds() }
 

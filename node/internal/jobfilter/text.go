@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/binary"
 	"fmt"
+	"math/bits"
 	"strings"
 	"unicode/utf16"
 	"unicode/utf8"
@@ -16,26 +17,49 @@ const TextBytesMax = 1024
 // case.
 type Text string
 
-// In reports whether b contains the text.
+// In reports whether b contains the text. It looks at eight places at once, and
+// compares only those at which the first and the last byte may match.
 func (t Text) In(b []byte) bool {
-	if len(b) < len(t) {
-		return false
+	if t == "" {
+		return true
 	}
-	var few [256]byte // spares most fields an allocation
-	needle := appendLower(few[:0], []byte(t))
-	lower := needle[len(needle):]
-	// The pieces overlap, and a large value is not copied whole.
+	const ones, caseBits, highBits = 0x0101010101010101, 0x2020202020202020, 0x8080808080808080
+	first, last := uint64(t[0])*ones, uint64(t[len(t)-1])*ones
+	// Text such as "aaaa" begins to match everywhere, which must not take
+	// quadratic time.
+	for effort := len(b); len(b) >= len(t)+7 && effort > 0; b = b[8:] {
+		differs := ((binary.LittleEndian.Uint64(b) ^ first) | (binary.LittleEndian.Uint64(b[len(t)-1:]) ^ last)) &^ caseBits
+		for zeros := (differs - ones) &^ differs & highBits; zeros != 0; zeros &= zeros - 1 {
+			n := t.commonPrefix(b[bits.TrailingZeros64(zeros)/8:])
+			if n == len(t) {
+				return true
+			}
+			effort -= n
+		}
+	}
+	return len(b) >= len(t) && t.inCopy(b)
+}
+
+func (t Text) commonPrefix(b []byte) (n int) {
+	for n < len(t) && lower(t[n]) == lower(b[n]) {
+		n++
+	}
+	return n
+}
+
+// inCopy is In by way of a copy in lower case. Its pieces overlap, so that a
+// large value is not copied whole.
+func (t Text) inCopy(b []byte) bool {
 	const piece = 8 << 10
-	for {
-		lower = appendLower(lower[:0], b[:min(len(b), piece+len(t))])
-		if bytes.Contains(lower, needle) {
+	var few [128]byte // spares most calls an allocation
+	needle := appendLower(few[:0], []byte(t))
+	for copied := needle[len(needle):]; len(b) > 0; b = b[min(len(b), piece):] {
+		copied = appendLower(copied[:0], b[:min(len(b), piece+len(t))])
+		if bytes.Contains(copied, needle) {
 			return true
 		}
-		if len(b) <= piece {
-			return false
-		}
-		b = b[piece:]
 	}
+	return false
 }
 
 // InJSON is In, but also finds the text as a string of JSON may have it. Python
@@ -44,7 +68,7 @@ func (t Text) InJSON(b []byte) bool {
 	if t.In(b) {
 		return true
 	}
-	if bytes.IndexByte(b, '\\') < 0 || !strings.ContainsFunc(string(t), mayBeEscaped) {
+	if !strings.ContainsFunc(string(t), mayBeEscaped) || bytes.IndexByte(b, '\\') < 0 {
 		return false
 	}
 	return t.escaped(isBeyondASCII).In(b) || t.escaped(isMarkup).In(b)
@@ -71,23 +95,16 @@ func (t Text) escaped(asNumber func(rune) bool) Text {
 	return Text(b)
 }
 
-// appendLower changes A to Z, eight bytes at a time.
-func appendLower(to, b []byte) []byte {
-	const ones, highBits = 0x0101010101010101, 0x8080808080808080
-	to = append(to, b...)
-	rest := to[len(to)-len(b):]
-	for ; len(rest) >= 8; rest = rest[8:] {
-		word := binary.LittleEndian.Uint64(rest)
-		// Each sum sets the high bit of the bytes that reach its bound.
-		fromA := word&^highBits + (0x80-'A')*ones
-		beyondZ := word&^highBits + (0x7f-'Z')*ones
-		upper := fromA &^ beyondZ &^ word & highBits
-		binary.LittleEndian.PutUint64(rest, word|upper>>2)
+func lower(c byte) byte {
+	if 'A' <= c && c <= 'Z' {
+		return c + 'a' - 'A'
 	}
-	for i, c := range rest {
-		if 'A' <= c && c <= 'Z' {
-			rest[i] += 'a' - 'A'
-		}
+	return c
+}
+
+func appendLower(to, b []byte) []byte {
+	for _, c := range b {
+		to = append(to, lower(c))
 	}
 	return to
 }

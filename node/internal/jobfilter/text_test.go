@@ -2,31 +2,35 @@ package jobfilter
 
 import (
 	"bytes"
+	"math/rand/v2"
 	"strings"
 	"testing"
 )
 
-// Goal: exactly A to Z change, whatever stands beside them.
-func TestLower(t *testing.T) {
-	for pair := range 1 << 16 {
-		b := bytes.Repeat([]byte{byte(pair), byte(pair >> 8)}, 5)
-		for i, got := range appendLower(nil, b) {
-			want := b[i]
-			if 'A' <= want && want <= 'Z' {
-				want += 'a' - 'A'
-			}
-			if got != want {
-				t.Fatalf("byte %d of %q is %q", i, b, got)
-			}
+// Goal: In agrees with a plain search, also for bytes that differ only in the
+// bit that tells the cases of letters apart.
+func TestIn(t *testing.T) {
+	r := rand.New(rand.NewPCG(1, 2))
+	draw := func(most int) (b []byte) {
+		const alphabet = "aAaAbZ@`\x00 "
+		for range r.IntN(most) {
+			b = append(b, alphabet[r.IntN(len(alphabet))])
+		}
+		return b
+	}
+	for range 50_000 {
+		text, b := draw(7), draw(40)
+		if got := Text(text).In(b); got != bytes.Contains(bytes.ToLower(b), bytes.ToLower(text)) {
+			t.Fatalf("%q in %q: %v", text, b, got)
 		}
 	}
 }
 
-// Goal: a text is found as each language writes it, also across two pieces.
+// Goal: a text is found as each language writes it, also after many near misses.
 func TestInJSON(t *testing.T) {
 	for text, value := range map[Text]string{
 		"Müller": `"M\u00FCller"`, "Bär & Co": `"Bär \u0026 Co"`, `5" disk`: `"5\" disk"`, "😀": `"\ud83d\ude00"`,
-		"NEEDLE": strings.Repeat("x", 8<<10-3) + "needle",
+		"XXXXXXYX": strings.Repeat("x", 30<<10) + "yx",
 	} {
 		if !text.InJSON([]byte(value)) || (text + "!").InJSON([]byte(value)) {
 			t.Errorf("%q in %.40q", text, value)

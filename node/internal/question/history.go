@@ -1,8 +1,10 @@
 package question
 
 import (
+	"cmp"
 	"sort"
 
+	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/internal/history"
 	"github.com/mortarmq/mortarmq/node/internal/jobid"
 	"github.com/mortarmq/mortarmq/node/machine"
@@ -55,7 +57,8 @@ func (q *SeekHistory) Answer(s *State) HistoryPlace {
 		case q.Until != 0 && rec.Timestamp > q.Until:
 			q.high = middle
 		default:
-			q.low, q.time = middle+1, rec.Timestamp
+			// A damaged record counts as new, so that no search ends at it.
+			q.low, q.time = middle+1, cmp.Or(rec.Timestamp, q.Until, uint64(s.Wall))
 		}
 	}
 	if at.Since == 0 && at.First <= at.Last {
@@ -92,7 +95,9 @@ type StoredEvent struct {
 
 const (
 	historyPageBytes = 1 << 20
-	// eventsPerVisit is how many events are copied in the time of one visit.
+	eventsPerStep    = 2048
+	// eventsPerVisit is how many events are read, verified and copied in the
+	// time of one visit. So it also sets how long a busy node rests from them.
 	eventsPerVisit = 2
 )
 
@@ -103,24 +108,35 @@ func (q *HistoryPage) Answer(s *State) *HistoryPage {
 		q.From, q.Events, q.Bytes = max(q.From, span.First), q.Events[:0], q.Bytes[:0]
 	}
 	q.Tag, q.Salts = s.Tag, s.View.Salts(s.Group.Topic)
-	for next := q.From + op.Sequence(len(q.Events)); next < min(q.End, span.Last+1) && len(q.Bytes) < historyPageBytes; next++ {
-		if next%eventsPerVisit == 0 {
-			if s.Yield() {
-				break
-			}
-			s.View.Work().Visit(1)
-		}
-		rec, ok := s.ReadHistory(next)
+	for end := min(q.End, span.Last+1); q.Next() < end && len(q.Bytes) < historyPageBytes && !s.Yield(); {
+		rec, ok := s.ReadHistory(q.Next())
 		if !ok {
 			break
 		}
-		s.View.Work().Copy(len(rec.Value))
 		start := len(q.Bytes)
-		q.Bytes = append(q.Bytes, rec.Value...)
-		q.Events = append(q.Events, StoredEvent{rec.Timestamp, uint32(start), uint32(len(q.Bytes))})
+		records, n := s.EncodedHistory(q.Next(), min(end, q.Next()+eventsPerStep))
+		if n == 0 { // it is damaged, or lies in a shared segment
+			q.Bytes = append(q.Bytes, rec.Value...)
+			q.Events = append(q.Events, StoredEvent{rec.Timestamp, uint32(start), uint32(len(q.Bytes))})
+		}
+		q.addRecords(records)
+		s.View.Work().Visit(1 + n/eventsPerVisit)
+		s.View.Work().Copy(len(q.Bytes) - start)
 	}
 	return q
 }
+
+func (q *HistoryPage) addRecords(records []byte) {
+	for len(records) > 0 {
+		time, start, size := format.ViewValue(records)
+		q.Events = append(q.Events, StoredEvent{time, uint32(len(q.Bytes)), uint32(len(q.Bytes) + size - start)})
+		q.Bytes = append(q.Bytes, records[start:size]...)
+		records = records[size:]
+	}
+}
+
+// Next returns the record after those of the page.
+func (q *HistoryPage) Next() op.Sequence { return q.From + op.Sequence(len(q.Events)) }
 
 // LastJobs asks which sequences hold the last jobs of a state in a partition.
 // Records are read forward, so a list that begins with the newest jobs takes

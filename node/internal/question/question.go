@@ -54,6 +54,10 @@ type State struct {
 	ReadHistory func(op.Sequence) (format.Record, bool) // as ReadStep; a damaged record is empty
 	Resumed     bool
 
+	// EncodedHistory returns the first records of a range as they are stored,
+	// if they are in memory.
+	EncodedHistory func(from, end op.Sequence) (records []byte, n int)
+
 	Wall        clock.WallMillis // Now, on the wall clock
 	TagOf       func(op.TopicID) wire.JobTag
 	SeesResults func(op.TopicID) bool // private_results does not hide them from the caller

@@ -118,6 +118,27 @@ func (s *Set) ReadFor(purpose Purpose, topic op.TopicID, part op.PartitionID, se
 	return format.Record{}, Pending
 }
 
+// Encoded returns the records from seq up to, and without, end as they are
+// stored, and their number. It stops where their chunk in memory does, and
+// begins no read. They are borrowed until Take.
+func (s *Set) Encoded(topic op.TopicID, part op.PartitionID, seq, end op.Sequence) (records []byte, n int) {
+	p := s.topics.find(topic, part)
+	if p == nil || p.isRemoved(seq) || seq > p.last || seq >= end {
+		return nil, 0
+	}
+	c := p.tail.chunkOf(seq)
+	if c == nil {
+		c = s.cache.chunkOf(p, seq)
+	}
+	switch {
+	case c == nil || c.sparse:
+		return nil, 0
+	case end > c.last:
+		return c.buf[c.startOf(seq):], int(c.last + 1 - seq)
+	}
+	return c.buf[c.startOf(seq):c.startOf(end)], int(end - seq)
+}
+
 // ReadBounds returns an error if large reads, or those of operators, are beyond
 // their limits. It is for the simulator and for tests.
 func (s *Set) ReadBounds() error {
