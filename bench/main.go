@@ -55,7 +55,7 @@ var measurements = []struct {
 	{"keys", (*run).keys}, {"dispatch", (*run).dispatch}, {"tenants", (*run).tenants},
 	{"backlog", (*run).backlog}, {"flood", (*run).flood}, {"sizing", (*run).sizing},
 	{"clients", (*run).clients}, {"tasks", (*run).tasks}, {"workflows", (*run).workflows}, {"queues", (*run).queues},
-	{"search", (*run).search},
+	{"search", (*run).search}, {"delayed", (*run).delayed},
 }
 
 func main() {
@@ -91,7 +91,7 @@ func measure() error {
 	pflag.IntSliceVar(&r.nodes, "nodes", []int{1, 3}, "sizes of clusters")
 	pflag.IntVar(&r.rounds, "rounds", 3, "turns of each contestant")
 	pflag.DurationVar(&r.duration, "duration", 1500*time.Millisecond, "of one turn")
-	pflag.IntSliceVar(&r.scales, "scales", []int{1, 10}, "multiples for backlog, sizing and search")
+	pflag.IntSliceVar(&r.scales, "scales", []int{1, 10}, "multiples for backlog, sizing, search and delayed")
 	pflag.StringVar(&r.broker, "broker", "", "mortarmqd to measure, instead of one built from the checkout")
 	pflag.StringSliceVar(&r.loads, "loads", []string{loadOne, "1000", "10000", loadNoWait}, "for queues: numbers of queues, or "+loadNoWait)
 	pflag.DurationVar(&r.warmUp, "warm-up", 2*time.Second, "for queues, clients and tasks: time under load before it is measured")

@@ -102,6 +102,7 @@ func New(c Config) (*Node, error) {
 	n.sessions = session.New(c.Session, n.machine, broker{n})
 	n.inspector = inspect.New(n.view, n.sessions, source{n})
 	n.retention = retention.New(n.view, retentionHost{n}, c.Retention)
+	n.retention.SetEraseWithin(c.Store.EraseWithin)
 	n.retention.SetMemory(cmp.Or(c.Store.TailBytesMax, segment.DefaultTailBytesMax))
 	n.keeper = newKeeper(n)
 	n.scheduler = scheduler.New(operatorHost{nodeHost{n}}, c.Calendar)

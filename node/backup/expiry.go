@@ -64,7 +64,7 @@ func (e *Expiry) add(ctx context.Context, s *state, t machine.TopicView, p op.Pa
 	}
 	gone, to := v.FirstSeq(t.ID, p)-1, v.LastSeq(t.ID, p)
 	between := func(after, last op.Sequence) uint64 {
-		return uint64(last-after) - v.Gaps(t.ID, p).Count(after+1, last)
+		return uint64(last-after) - v.GapSet(t.ID, p).Count(after+1, last)
 	}
 	e.Messages += between(gone, to)
 	age := own.Get(setting, op.Unset)

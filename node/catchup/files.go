@@ -78,7 +78,7 @@ func (f *Fetcher) copySegments(end format.Position, first uint64) {
 	f.scan = scan{file: segment, sb: &f.offer, end: end, rest: f.scan.rest[:0]}
 	then := func() {
 		steps := []disk.Request{create(segment.segmentPath(format.IndexSuffix)), write(0, f.scan.index), syncFile(), closeFile()}
-		if !f.scan.last {
+		if !f.scan.endsSeries() {
 			f.do(func() { f.copySegments(end, f.scan.following()) }, steps...)
 			return
 		}

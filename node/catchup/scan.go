@@ -16,19 +16,35 @@ var (
 
 // positions are where the segments of a checkpoint end.
 type positions struct {
-	list []format.Position
-	at   map[file]int // in list, by topic and partition
+	list   []format.Position
+	sparse []format.SparseJoiner // of each in list, until finish
+	at     map[file]int          // in list, by topic and partition
 }
 
-func (p *positions) add(pos format.Position) {
+// add takes the position of a tail. It reports whether that fits earlier ones.
+func (p *positions) add(pos format.Position) bool {
 	key := file{topic: pos.Topic, partition: pos.Partition}
 	i, known := p.at[key]
 	switch {
 	case known && pos.Gone():
 		p.list[i] = pos
-	case !known && pos.Last > 0:
-		p.at[key], p.list = len(p.list), append(p.list, pos)
+	case !known && pos.Last == 0:
+		return true
+	case !known:
+		i = len(p.list)
+		p.at[key] = i
+		p.list = append(p.list, pos)
+		p.sparse = append(p.sparse, format.SparseJoiner{})
 	}
+	return p.sparse[i].Add(pos.Sparse)
+}
+
+// finish is called after the last tail.
+func (p *positions) finish() {
+	for i := range p.sparse {
+		p.list[i].Sparse = p.sparse[i].Sparse()
+	}
+	p.sparse = nil
 }
 
 // scan checks a file as its bytes come (invariant 2). A file is a header and
@@ -63,6 +79,11 @@ func (s *scan) isActive() bool {
 // following returns what the next file begins with, when this one is done.
 func (s *scan) following() uint64 {
 	return uint64(s.end.NextSegment(s.sparse.Holes.Skip(op.Sequence(s.next))))
+}
+
+// endsSeries reports whether no file follows this one, which is done.
+func (s *scan) endsSeries() bool {
+	return s.last || s.end.Closed() && s.following() > uint64(s.end.Last)
 }
 
 // feed takes the next bytes of a file of size bytes. It reports whether the
@@ -187,7 +208,8 @@ func (s *scan) record(b []byte, sequence op.Sequence) error {
 		s.index, s.indexed = e.Append(s.index), at
 	}
 	copy(s.lastRecord[:], b)
-	s.last, s.lastRecordAt = sequence == s.end.Last, s.offset
+	s.lastRecordAt = s.offset
+	s.last = sequence == s.end.Last && !s.end.Closed()
 	atEnd := s.isActive() && s.offset+int64(len(b)) == s.end.Offset
 	return errUnless(err, r.Sequence == sequence && s.last == atEnd)
 }
@@ -198,6 +220,9 @@ func (s *scan) block(b []byte, number uint32) error {
 		return err
 	}
 	s.last = k.Kind == format.BlockEnd
+	if s.last && s.file.kind == fileLog {
+		s.positions.finish()
+	}
 	if s.last || k.Kind == format.BlockPiece {
 		return nil
 	}
@@ -209,7 +234,9 @@ func (s *scan) block(b []byte, number uint32) error {
 		if err != nil {
 			return err
 		}
-		s.positions.add(t.Position)
+		if !s.positions.add(t.Position) {
+			return errMisfit
+		}
 		b = b[n:]
 	}
 	return nil

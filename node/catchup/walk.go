@@ -21,7 +21,7 @@ func Walk(sb *format.Superblock, metadataFirst uint64, visit func(*File) error) 
 	chain := func(first file, end format.Position) error {
 		for next := first; ; next.first = f.scan.following() {
 			f.scan = scan{file: next, sb: sb, positions: &ends, end: end, rest: f.scan.rest[:0]}
-			if err := visit(&f); err != nil || f.scan.last {
+			if err := visit(&f); err != nil || f.scan.endsSeries() {
 				return err
 			}
 		}

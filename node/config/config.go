@@ -28,6 +28,7 @@ type Config struct {
 	ClusterSecret           []byte
 	TokenDigests            [][32]byte
 	DataDir                 string
+	EraseWithinMs           int64
 	SegmentMaxBytes         int64
 	PartitionDefaultCount   uint16
 	DeliveryMaxAttempts     uint16
@@ -119,6 +120,7 @@ func (c *Config) resolve(env environment) error {
 	c.ListenPeer = text("listen_peer")
 	c.ElectionTimeoutMs, c.DiskTimeoutMs, c.RestartWaitMs = num("election_timeout_ms"), num("disk_timeout_ms"), num("restart_wait_ms")
 	c.DataDir = text("data_dir")
+	c.EraseWithinMs = num("erase_within_ms")
 	c.SegmentMaxBytes = num("segment_max_bytes")
 	c.PartitionDefaultCount = uint16(num("partition_default_count"))
 	c.DeliveryMaxAttempts = uint16(num("delivery_max_attempts"))

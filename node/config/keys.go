@@ -92,6 +92,8 @@ var keys = slices.Concat([]key{
 		usage: "the same for the admin port; auto: as tls_client_auth"},
 	{name: "data_dir", kind: kindText, fallback: "./data", usage: "directory for all data; created if it does not exist"},
 	{name: "segment_max_bytes", kind: kindBytes, fallback: "64MiB", min: 1 << 20, max: 1 << 30, usage: "size at which a partition starts a new segment file"},
+	{name: "erase_within_ms", kind: kindInt, fallback: "86400000", min: 10_000, max: 365 * 86400000,
+		usage: "time in which content that no setting keeps leaves all files; a shorter one rewrites segments more often"},
 	{name: "partition_default_count", kind: kindInt, fallback: fmt.Sprint(epochDefaults.PartitionDefaultCount), min: 1, max: 1024,
 		usage: "partitions of a topic that is declared without a partition count"},
 	settingKey(op.SettingAttempts).noting("below 3, a poison message can turn its neighbours into dead letters"),

@@ -285,8 +285,16 @@ func (p *Position) valid() bool {
 	if p.Base == 0 { // the partition has no segment
 		return p.Offset == 0
 	}
+	if p.Closed() {
+		return p.Offset == 0 && p.Removed < p.Last
+	}
 	return p.Offset > 0 && p.Removed < p.Base && p.Base <= p.Last
 }
+
+// Closed reports whether the last segment has ended, and the active one has no
+// record and no file yet. So the last one may be in a gap, or lack its holes.
+// Since version 7.
+func (p *Position) Closed() bool { return p.Base > 0 && p.Base-1 == p.Last }
 
 // Gone reports whether the records up to Last are nowhere. The topic was
 // deleted while the checkpoint was written: its op is in the journal.

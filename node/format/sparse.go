@@ -118,6 +118,34 @@ func (s Sparse) With(x SparseSegment) Sparse {
 	return s.Below(x.First) + Sparse(b) + Sparse(x.Holes) + s.Above(x.Last)
 }
 
+// SparseJoiner joins the Sparse of a partition's tails. From version 7 on each
+// has a part, and the holes of a segment may go on in the next one.
+type SparseJoiner struct {
+	all    []byte
+	last   SparseSegment // the part that was added last
+	lastAt int           // where its segment begins in all
+}
+
+// Add takes the next part, and reports whether it follows the earlier ones.
+func (j *SparseJoiner) Add(part Sparse) bool {
+	for x := range part.All() {
+		if x.First > j.last.Last {
+			j.lastAt = len(j.all)
+			j.all = append(x.Append(j.all), 0, 0, 0, 0)
+		} else if x.Gap != j.last.Gap || x.Holes.At(0).First <= j.last.Holes.End()+1 {
+			return false
+		}
+		j.all = append(j.all, x.Holes...)
+		holes := (len(j.all) - j.lastAt - sparseFixed) / op.GapSize
+		binary.BigEndian.PutUint32(j.all[j.lastAt+op.GapSize:], uint32(holes))
+		j.last = x
+	}
+	return true
+}
+
+// Sparse returns what was added.
+func (j *SparseJoiner) Sparse() Sparse { return Sparse(j.all) }
+
 // CompactedTemp is the name, in a partition's directory, of a segment while it
 // is written without its holes.
 const CompactedTemp = "compacted.tmp"

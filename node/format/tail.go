@@ -17,7 +17,8 @@ const TailHeaderSize = PositionSize + 12
 //
 // If a partition has several tails, their records follow each other, and a
 // record may go on in the next tail. But if the position of one is Gone, the
-// others do not count. Only the first one has shared tails and sparse segments.
+// others do not count. Only the first one has shared tails. Below version 7
+// that holds for sparse segments too (SparseJoiner).
 //
 //	offset size field
 //	     0   32 position, with the length of the records at offset 4
@@ -248,26 +249,43 @@ func JoinTails(tails []Tail) ([]Tail, error) {
 		return cmp.Or(cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Partition, b.Partition))
 	})
 	joined := tails[:0]
-	for _, t := range tails {
-		n := len(joined) - 1
-		switch {
-		case n < 0 || joined[n].Topic != t.Topic || joined[n].Partition != t.Partition:
-			joined = append(joined, t)
-		case t.Gone():
-			joined[n] = t
-		case joined[n].Gone():
-		case t.continues(joined[n].Position):
-			joined[n].Records = append(joined[n].Records, t.Records...)
-		default:
+	for len(tails) > 0 {
+		n := 1
+		for n < len(tails) && tails[n].Topic == tails[0].Topic && tails[n].Partition == tails[0].Partition {
+			n++
+		}
+		t, ok := joinPartition(tails[:n])
+		if !ok {
 			return nil, failed(ErrCheckpoint, "two tails of a partition do not continue each other")
 		}
+		joined, tails = append(joined, t), tails[n:]
 	}
 	return joined, nil
 }
 
+// joinPartition joins the tails of one partition.
+func joinPartition(tails []Tail) (joined Tail, ok bool) {
+	var sparse SparseJoiner
+	joined = tails[0]
+	sparse.Add(joined.Sparse)
+	for _, t := range tails[1:] {
+		switch {
+		case t.Gone():
+			joined, sparse = t, SparseJoiner{}
+		case joined.Gone():
+		case t.continues(joined.Position) && sparse.Add(t.Sparse):
+			joined.Records = append(joined.Records, t.Records...)
+		default:
+			return joined, false
+		}
+	}
+	joined.Sparse = sparse.Sparse()
+	return joined, true
+}
+
 // continues reports whether t is a later tail of the partition of first.
 func (t *Tail) continues(first Position) bool {
-	first.Sparse = ""
+	first.Sparse = t.Sparse
 	return t.Position == first && len(t.Shared) == 0
 }
 

@@ -101,7 +101,7 @@ func (i *Inspector) answerDeadLetters(q *Query, w *Wait, a *Answer) bool {
 	for p := range t.Partitions {
 		part := op.PartitionID(p)
 		last := i.view.LastSeq(t.ID, part)
-		next, gaps := i.view.NextKept(t.ID, part, i.firstDeadLetter(q, t.ID, queue.ID, p)), i.view.Gaps(t.ID, part)
+		next, gaps := i.view.NextKept(t.ID, part, i.firstDeadLetter(q, t.ID, queue.ID, p)), i.view.GapSet(t.ID, part)
 		for ; next <= last && len(a.DeadLetters) < limit && valueBytes < pageBytesMax && visited < deadLettersVisitedMax && !full; next = gaps.Skip(next + 1) {
 			visited++
 			state := i.deadLetterState(t.ID, queue.ID, part, next)

@@ -67,7 +67,7 @@ func (i *Inspector) messageState(g *machine.GroupView, part op.PartitionID, seq 
 	}
 
 	switch {
-	case i.view.Settled(g.ID, part, seq), i.view.Gaps(g.Topic, part).Has(seq):
+	case i.view.Settled(g.ID, part, seq), i.view.GapSet(g.Topic, part).Has(seq):
 		m.State = "settled"
 	case g.Shared && i.view.Blocked(g.ID, part, seq):
 		m.State = "blocked"

@@ -26,11 +26,12 @@ func (i *Inspector) answerTail(q *Query, w *Wait, a *Answer) bool {
 		if from := q.FromOf(p); from > 0 {
 			a.Removed += uint64(next - from)
 		}
-		gaps := i.view.Gaps(t.ID, part)
+		gaps := i.view.GapSet(t.ID, part)
 		for next <= last && len(a.Records) < limit && a.Bytes < pageBytesMax && !full {
 			if gap, ok := gaps.Find(next); ok {
 				a.Removed += uint64(gap.Last + 1 - next)
 				next = gap.Last + 1
+				continue // it may end the partition
 			}
 			rec, found := i.source.Record(t.ID, part, next)
 			if found == session.LookupPending {

@@ -56,6 +56,8 @@ type checkpoint struct {
 	ids        []idBlock         // message ids that are not encoded yet
 	timetables []frozenTimetable // likewise
 	workflows  []frozenTable     // likewise
+	gaps       []frozenGaps      // likewise
+	splitsGaps bool              // see freezeGaps
 	tables     tableWriter       // empty between two cursors
 
 	header [64]byte // the log header record, encoded at BeginCheckpoint
@@ -92,6 +94,7 @@ func (m *Machine) BeginCheckpoint() {
 	c.generation++
 	c.ledger = &m.ledger
 	c.delays = &m.delays
+	c.splitsGaps = m.settings.Version >= op.VersionSeventh
 	c.ids = m.ids.freeze()
 	c.timetables = m.timetables.freeze()
 	c.workflows = append(workflowsOf(m).freeze(), historyOf(m).freeze()...)
@@ -135,6 +138,8 @@ func (m *Machine) NextCheckpointPiece(kind PieceKind, b []byte, limit int) (out 
 		done = done && len(c.ids) == 0
 		b = c.walkTimetables(b, limit)
 		done = done && len(c.timetables) == 0
+		b = c.walkGaps(b, limit)
+		done = done && len(c.gaps) == 0
 	} else {
 		b, done = c.walkCursors(m, b, limit)
 		b = c.walkWorkflows(b, limit)
@@ -197,8 +202,9 @@ func (c *checkpoint) walkLog(m *Machine, b []byte, limit int) ([]byte, bool) {
 			}
 			p.saved = c.generation
 			if p.last > 0 {
-				b = m.topics.appendPartition(b, partitionKey{id, c.partitionAt}, p)
-				c.freezeDueTimes(partitionKey{id, c.partitionAt})
+				key := partitionKey{id, c.partitionAt}
+				b = m.topics.appendPartition(b, key, p, c.freezeGaps(&m.topics, key))
+				c.freezeDueTimes(key)
 				c.counts[PieceLog][0]++
 			}
 		}
@@ -357,7 +363,7 @@ func (c *checkpoint) savePartition(t *topicTable, key partitionKey, p *partition
 	}
 	p.saved = c.generation
 	if p.last > 0 {
-		c.early[PieceLog] = t.appendPartition(c.early[PieceLog], key, p)
+		c.early[PieceLog] = t.appendPartition(c.early[PieceLog], key, p, c.freezeGaps(t, key))
 		c.freezeDueTimes(key)
 		c.counts[PieceLog][0]++
 	}
@@ -412,7 +418,7 @@ func (m *Machine) Digest() (d [16]byte) {
 		partitions := &t.partitions[dlq]
 		for p := partitions.Next(0); p != noPartition; p = partitions.Next(p + 1) {
 			if part := partitions.Find(p); part.last > 0 {
-				b = m.topics.appendPartition(b, partitionKey{id, p}, part)
+				b = m.topics.appendPartition(b, partitionKey{id, p}, part, m.View().Gaps(id, p))
 				b = m.delays.pending[partitionKey{id, p}].digest(b, m.delayTime())
 				b = m.delays.pending[partitionKey{id, p}].digestTimes(b, m.delayTime())
 				flush(1 << 16)

@@ -32,6 +32,7 @@ type loader struct {
 	entries   map[*cursor]uint32 // the entry counts that the cursor records state, unless 0
 	windows   []uint32
 	ids       []idBlock
+	gaps      []loadedGaps
 
 	loadedTimes []loadedTimes
 }
@@ -73,6 +74,9 @@ func (m *Machine) LoadLogPiece(data []byte) error {
 		case tagDelayed:
 			l.got[PieceLog][1]++
 			return l.delayed(r)
+		case tagGapBlock:
+			l.got[PieceLog][1]++
+			l.gapBlock(r)
 		case tagMessageIDs:
 			l.got[PieceLog][1]++
 			l.messageIDs(r)
@@ -192,8 +196,8 @@ func (l *loader) partition(tag byte, r *reader) error {
 	if !inRange || !rangesFillRecord {
 		return damaged("position of partition %d of topic %d", p, id)
 	}
-	if !topics.loadGaps(key, gaps, f, part.last) {
-		return damaged("gaps of partition %d of topic %d", p, id)
+	if gaps != "" {
+		l.gaps = append(l.gaps, loadedGaps{key, gaps})
 	}
 	if n := len(salts.Salts); n > 0 {
 		if salts.Salts[n-1].First > part.last {
@@ -345,6 +349,9 @@ func (l *loader) finish() error {
 	})
 	for _, w := range l.windows {
 		table.linkOrder(w)
+	}
+	if err := l.finishGaps(); err != nil {
+		return err
 	}
 	l.finishIDs()
 	l.finishTimes()

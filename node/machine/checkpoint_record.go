@@ -143,7 +143,7 @@ func (m *Machine) appendHeader(b []byte) []byte {
 	return endRecord(b, at)
 }
 
-func (t *topicTable) appendPartition(b []byte, key partitionKey, p *partition) []byte {
+func (t *topicTable) appendPartition(b []byte, key partitionKey, p *partition, gaps op.Gaps) []byte {
 	b, at := beginRecord(b, tagPartition)
 	tagAt := at
 	if known := t.saltsOf(key.topic).Of(key.partition); len(known.Salts) > 0 {
@@ -156,7 +156,7 @@ func (t *topicTable) appendPartition(b []byte, key partitionKey, p *partition) [
 		b = append(putU64(b, uint64(p.prioritized)), tagPartition)
 		tagAt = len(b) - 1
 	}
-	if f, gaps := t.front(key), t.gapsOf(key); f != (front{}) || gaps != "" {
+	if f := t.front(key); f != (front{}) || gaps != "" {
 		b[tagAt] = tagTrimmed
 		if gaps.Len() > op.GapsMax {
 			b[tagAt] = tagManyGaps

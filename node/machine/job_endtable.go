@@ -1,6 +1,9 @@
 package machine
 
-import "github.com/mortarmq/mortarmq/node/op"
+import (
+	"github.com/mortarmq/mortarmq/node/internal/gapset"
+	"github.com/mortarmq/mortarmq/node/op"
+)
 
 // Apply depends on these, so they never change.
 const (
@@ -161,9 +164,24 @@ func (m *Machine) sweepEnds() {
 				e.forget(e.sweepKind, r)
 			default:
 				e.riseLater(r.last, now)
+				// The run waits for the watermark. A name may be personal, and
+				// nothing reads it any more.
+				if e.sweepKind == endDead && m.settings.Version >= op.VersionSeventh {
+					e.forgetName(r.last)
+				}
 			}
 		}
 	})
+}
+
+// OpsToSweepNames returns how many ops it takes at most to sweep all ends. It
+// is 0 if no sweep is due at a log time, or if no dead job has a name.
+func (v View) OpsToSweepNames(now op.LogMillis) int {
+	t := &v.m.ends
+	if t.nameWords == 0 || t.runs == 0 || t.due.First().Key > uint64(now+v.Downtime()) {
+		return 0
+	}
+	return t.runs/sweepRuns + 2*t.due.Len()
 }
 
 func (m *Machine) keepFinished(g *group) op.LogMillis {
@@ -231,7 +249,7 @@ func (g *group) noteSkipped(p op.PartitionID, last op.Sequence) {
 
 // passAhead returns where a cursor lands that moves to next: behind the jobs
 // that are settled already. It also returns how many of these are in gaps.
-func (m *Machine) passAhead(g *group, p op.PartitionID, c *cursor, next op.Sequence, gaps op.Gaps) (_ op.Sequence, inGaps uint64) {
+func (m *Machine) passAhead(g *group, p op.PartitionID, c *cursor, next op.Sequence, gaps gapset.Set) (_ op.Sequence, inGaps uint64) {
 	e := g.ends(p)
 	for x, ok := e.aheadFrom(0); ok && x.First <= next; x, ok = e.aheadFrom(0) {
 		// The caller has counted the records below next, and these were counted
@@ -265,8 +283,8 @@ func (m *Machine) skipSettled(g *group, p op.PartitionID, seq op.Sequence) op.Se
 // follow each other, without a gap or a job that is settled ahead. first is
 // such a record.
 func (m *Machine) unsettledUntil(g *group, p op.PartitionID, first, last op.Sequence) op.Sequence {
-	if gaps := m.topics.gapsOf(partitionKey{g.topic, p}).Above(first); gaps != "" {
-		last = min(last, gaps.At(0).First-1)
+	if gap, ok := m.topics.gapsOf(partitionKey{g.topic, p}).From(first); ok {
+		last = min(last, gap.First-1)
 	}
 	if x, ok := g.ends(p).aheadFrom(first); ok {
 		last = min(last, x.First-1)

@@ -4,6 +4,7 @@ import (
 	"strconv"
 
 	"github.com/mortarmq/mortarmq/internal/container"
+	"github.com/mortarmq/mortarmq/node/internal/gapset"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/work"
 	"github.com/mortarmq/mortarmq/wire"
@@ -74,7 +75,7 @@ func (m *Machine) Reset() {
 	*m = Machine{work: m.work}
 	m.topics.byName = make(map[string]uint16)
 	m.topics.redriven = make(map[partitionKey]*deadLetterRanges)
-	m.topics.gaps = make(map[partitionKey]gapList)
+	m.topics.gaps = make(map[partitionKey]gapset.Set)
 	m.topics.purgedAhead = make(map[partitionKey]*deadLetterRanges)
 	m.groups.byID = make([]*group, 1)
 	m.groups.byName = make(map[string]op.GroupID)

@@ -5,6 +5,7 @@ import (
 	"hash/crc32"
 
 	"github.com/mortarmq/mortarmq/internal/container"
+	"github.com/mortarmq/mortarmq/node/internal/gapset"
 	"github.com/mortarmq/mortarmq/node/internal/jobid"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
@@ -50,7 +51,7 @@ type topicTable struct {
 	redriven       map[partitionKey]*deadLetterRanges // of dead-letter topics' partitions
 
 	free freeIDs
-	gaps map[partitionKey]gapList // of the partitions that have any
+	gaps map[partitionKey]gapset.Set // of the partitions that have any
 
 	// purgedAhead are the purged dead letters above partition.purged.
 	purgedAhead map[partitionKey]*deadLetterRanges

@@ -1,8 +1,10 @@
 package machine
 
 import (
+	"math"
 	"slices"
 
+	"github.com/mortarmq/mortarmq/node/internal/gapset"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -19,43 +21,34 @@ import (
 // entriesPerVisit is how many consecutive entries count as one visit.
 const entriesPerVisit = 32
 
-// gapList is the gaps of a partition.
-type gapList struct {
-	gaps op.Gaps
-	from []uint64 // for each gap, the sequences in it and in all later ones
-}
-
 // gapsOf returns the gaps of a partition.
-func (t *topicTable) gapsOf(key partitionKey) op.Gaps {
+func (t *topicTable) gapsOf(key partitionKey) gapset.Set {
 	if len(t.gaps) == 0 { // the path of nearly every message
-		return ""
+		return gapset.Set{}
 	}
-	return t.gaps[key].gaps
+	return t.gaps[key]
 }
 
-// countGapsFrom returns how many sequences from seq on are in gaps. seq is in
-// none.
+// countGapsFrom returns how many sequences from seq on are in gaps.
 func (t *topicTable) countGapsFrom(key partitionKey, seq op.Sequence) uint64 {
-	n := t.gapsOf(key).Above(seq).Len()
-	if n == 0 {
-		return 0
-	}
-	from := t.gaps[key].from
-	return from[len(from)-n]
+	return t.gapsOf(key).Count(seq, math.MaxUint64)
 }
 
-func (t *topicTable) setGaps(key partitionKey, gaps op.Gaps) {
-	if gaps == "" {
+func (t *topicTable) setGaps(key partitionKey, gaps gapset.Set) {
+	if gaps.Empty() {
 		delete(t.gaps, key)
 		return
 	}
-	from, sum := make([]uint64, gaps.Len()), uint64(0)
-	for i := len(from) - 1; i >= 0; i-- {
-		sum += gaps.At(i).Len()
-		from[i] = sum
-	}
-	t.gaps[key] = gapList{gaps, from}
+	t.gaps[key] = gaps
 	t.trimmed = true
+}
+
+// mayEndGap reports whether a gap, or a segment with holes, may end with seq.
+// The last segment must take no further record.
+func (m *Machine) mayEndGap(key partitionKey, seq op.Sequence) bool {
+	p := m.topics.partition(key)
+	isSealed := m.settings.Version >= op.VersionSeventh && m.topics.front(key).sealed
+	return p != nil && (seq < p.last || seq == p.last && isSealed)
 }
 
 // moveTo raises the next of a cursor, and past a gap if it lands in one. The
@@ -196,7 +189,7 @@ func (m *Machine) addGap(o *op.Op, held bool, res *Result) {
 	key, x := partitionKey{o.Topic, o.Partition}, o.Gap()
 	p, trimmed, gaps := m.topics.partition(key), m.topics.front(key).trimmed, m.topics.gapsOf(key)
 	mayHaveGaps := !o.Topic.IsTwin() || m.settings.Version >= op.VersionFifth
-	isInterior := mayHaveGaps && trimmed+1 < x.First && x.First <= x.Last && p != nil && x.Last < p.last
+	isInterior := mayHaveGaps && trimmed+1 < x.First && x.First <= x.Last && m.mayEndGap(key, x.Last)
 	switch {
 	case p == nil || p.last == 0:
 		res.refuse(wire.CodeUnknownTopic, "the topic was deleted")
@@ -206,9 +199,9 @@ func (m *Machine) addGap(o *op.Op, held bool, res *Result) {
 		res.refuse(wire.CodeMutationFenced, "a message is not settled, or not due")
 	default:
 		m.checkpoint.savePartition(&m.topics, key, p)
-		m.topics.setGaps(key, gaps.With(x))
+		m.topics.setGaps(key, gaps.Union(op.Gaps("").With(x)))
 		m.purgeRemoved(key, p, op.Gaps("").With(x))
-		m.work.Copy(len(gaps))
+		m.work.Copy(gaps.ChangeBytes())
 		res.Sequence = trimmed
 		res.Gap = x
 	}
@@ -219,29 +212,22 @@ func (m *Machine) addGap(o *op.Op, held bool, res *Result) {
 func (m *Machine) passGaps(key partitionKey, f *front) {
 	gaps := m.topics.gapsOf(key)
 	f.trimmed = gaps.Skip(f.trimmed+1) - 1
-	if above := gaps.Above(f.trimmed); len(above) < len(gaps) {
-		m.work.Copy(len(above))
-		m.topics.setGaps(key, above)
+	if first, ok := gaps.From(0); ok && first.Last <= f.trimmed {
+		m.work.Copy(gaps.ChangeBytes())
+		m.topics.setGaps(key, gaps.Above(f.trimmed))
 	}
-}
-
-// loadGaps sets the gaps of a partition, and reports whether they lie strictly
-// between its first and last record.
-func (t *topicTable) loadGaps(key partitionKey, gaps op.Gaps, f front, last op.Sequence) bool {
-	t.setGaps(key, gaps)
-	return gaps == "" || gaps.At(0).First > f.trimmed+1 && gaps.End() < last
 }
 
 // settledGaps reports whether M16 holds for a cursor.
 func (m *Machine) settledGaps(g *group, p op.PartitionID, c *cursor) bool {
 	gaps := m.topics.gapsOf(partitionKey{g.topic, p})
-	for n := c.head; n != 0 && gaps != ""; n = m.ledger.At(n).next {
+	for n := c.head; n != 0 && !gaps.Empty(); n = m.ledger.At(n).next {
 		if gaps.Has(m.ledger.At(n).seq) {
 			return false
 		}
 	}
-	for i := 0; i < gaps.Len() && c.deferred != nil; i++ {
-		if x := gaps.At(i); c.deferred.atOrAbove(x.First).Sequence <= x.Last {
+	for x := range gaps.All() {
+		if c.deferred != nil && c.deferred.atOrAbove(x.First).Sequence <= x.Last {
 			return false
 		}
 	}
@@ -263,14 +249,22 @@ func (v View) firstUndelayed(key partitionKey, seq op.Sequence) op.Sequence {
 	return seq
 }
 
-// Gaps returns what retention has removed of a partition above FirstSeq.
-func (v View) Gaps(t op.TopicID, p op.PartitionID) op.Gaps {
+// Gaps returns a copy of GapSet as one list, which may be long.
+func (v View) Gaps(t op.TopicID, p op.PartitionID) op.Gaps { return v.GapSet(t, p).List() }
+
+// IsSealed reports whether the next record of a partition begins a segment.
+func (v View) IsSealed(t op.TopicID, p op.PartitionID) bool {
+	return v.m.topics.front(partitionKey{t, p}).sealed
+}
+
+// GapSet returns what retention has removed of a partition above FirstSeq.
+func (v View) GapSet(t op.TopicID, p op.PartitionID) gapset.Set {
 	return v.m.topics.gapsOf(partitionKey{t, p})
 }
 
 // NextKept returns the first sequence from seq on that retention has not taken.
 func (v View) NextKept(t op.TopicID, p op.PartitionID, seq op.Sequence) op.Sequence {
-	return v.Gaps(t, p).Skip(max(seq, v.FirstSeq(t, p)))
+	return v.GapSet(t, p).Skip(max(seq, v.FirstSeq(t, p)))
 }
 
 // Kept returns how many records a partition has.
@@ -318,21 +312,25 @@ func (m *Machine) gapsMax(t op.TopicID) int {
 		return op.GapsMax
 	case t.IsTwin():
 		return 2 * op.GapsMax
+	case m.settings.Version < op.VersionSeventh:
+		return op.ManyGapsMax
 	}
-	return op.ManyGapsMax
+	// A gap follows a record that had to stay: one that is delayed, unsettled
+	// or a workflow's, or that lies between cancelled ones. Those have limits.
+	return math.MaxInt
 }
 
 // TakesGap reports whether a partition stays within its limit if a segment
 // becomes a gap.
 func (v View) TakesGap(t op.TopicID, p op.PartitionID, x op.Gap) bool {
-	gaps := v.Gaps(t, p)
+	gaps := v.GapSet(t, p)
 	return gaps.Len() < v.m.gapsMax(t) || gaps.Has(x.First-1) || gaps.Has(x.Last+1)
 }
 
 // HolesLeft returns how many more gaps the holes of a partition may make. The
 // last ones are left to whole segments, which free more.
 func (v View) HolesLeft(t op.TopicID, p op.PartitionID) int {
-	return max(0, v.m.gapsMax(t)-op.GapsMax-v.Gaps(t, p).Len())
+	return max(0, v.m.gapsMax(t)-op.GapsMax-v.GapSet(t, p).Len())
 }
 
 // hasValidHoles reports whether the holes of a Trim lie in its segment, and
@@ -361,10 +359,11 @@ func (m *Machine) holdHoles(o *op.Op, g *group, c *cursor) {
 		}
 	}
 
-	// The entries of the segment follow each other in the list.
+	// The entries between the holes follow each other in the list.
 	l, steps := &m.ledger, 0
-	one := l.find(c, m.entryIn(c, o.Gap()))
-	for n := one; n != 0 && l.At(n).seq >= o.Gap().First; n, steps = l.At(n).prev, steps+1 {
+	span := op.Gap{First: holes.At(0).First, Last: holes.End()}
+	one := l.find(c, m.entryIn(c, span))
+	for n := one; n != 0 && l.At(n).seq >= span.First; n, steps = l.At(n).prev, steps+1 {
 		one = n
 	}
 	for n := one; n != 0 && l.At(n).seq <= holes.End(); n, steps = l.At(n).next, steps+1 {
@@ -385,7 +384,9 @@ func (m *Machine) addHoles(o *op.Op, held bool, res *Result) bool {
 		res.refuse(wire.CodeUnknownTopic, "the topic was deleted")
 		return false
 	}
-	if m.settings.Version < op.VersionFifth || o.Partition == op.ResultsPartition || !hasValidHoles(o, holes) || o.Cut >= p.last {
+	// Results have no gaps. Their holes only take trimmed ones off the disk.
+	takesResults := o.Partition == op.ResultsPartition && (m.settings.Version < op.VersionSeventh || holes.End() > trimmed)
+	if m.settings.Version < op.VersionFifth || takesResults || !hasValidHoles(o, holes) || !m.mayEndGap(key, o.Cut) {
 		res.refuse(wire.CodeMutationFenced, "these records cannot be holes")
 		return false
 	}
@@ -402,7 +403,7 @@ func (m *Machine) addHoles(o *op.Op, held bool, res *Result) bool {
 	}
 	before := m.topics.gapsOf(key)
 	gaps := before.Union(holes)
-	m.work.Copy(len(gaps))
+	m.work.Copy(gaps.ChangeBytes())
 	if gaps.Len()-before.Len() > m.View().HolesLeft(o.Topic, o.Partition) {
 		res.refuse(wire.CodeMutationFenced, "the partition has too many gaps")
 		return false

@@ -70,7 +70,7 @@ func (t *topicTable) removeReader(g *group) {
 // leader planned the op.
 func (m *Machine) holdTrim(o *op.Op, place int) {
 	g := m.groups.find(m.topics.readers(o.Topic)[place])
-	if o.Partition == op.ResultsPartition {
+	if o.Partition == op.ResultsPartition && !o.HasHoles() {
 		m.trimResults(g, o.Sequence)
 	}
 	if uint16(o.Partition) < g.partitions {

@@ -10,8 +10,8 @@ import (
 type Gap struct{ First, Last Sequence }
 
 // Gaps are the gaps of a partition in rising order. A record that is kept lies
-// before each of them, and after each. It is a string, so that positions can be
-// copied and compared: first and last of each gap, 8 bytes each.
+// before each of them. It is a string, so that positions can be copied and
+// compared: first and last of each gap, 8 bytes each.
 type Gaps string
 
 const (

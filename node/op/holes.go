@@ -8,7 +8,7 @@ import "encoding/binary"
 const (
 	// TrimHolesMax bounds the holes of one Trim.
 	TrimHolesMax = 512
-	// ManyGapsMax bounds the gaps of a partition from version 5 on. The holes
+	// ManyGapsMax bounds the gaps of a partition in versions 5 and 6. The holes
 	// of its segments count, and leave GapsMax of them to whole segments.
 	ManyGapsMax = 1 << 17
 )

@@ -18,6 +18,9 @@
 //     removes as a whole, becomes a gap (gap.go). One that keeps a few
 //     messages gets holes between them (holes.go).
 //
+// Twice in erase_within_ms, an erasure comes before part 4. It takes all that a
+// rule removes out of the segments, however little that frees (erasure.go).
+//
 // The results of a topic's jobs get parts 1 and 3 (results.go). Partitions
 // without a grace are also trimmed between rounds (prompt.go).
 //
@@ -28,7 +31,7 @@
 //  2. At most pendingMax ops and one read are in flight. A round begins when
 //     the ops of the last one are applied.
 //  3. All that a Planner remembers may be lost. That only delays a removal.
-//  4. Without any rule there are no rounds, and no turns for them.
+//  4. Without any rule there are only the rounds of erasures.
 //
 // # What it does not do
 //

@@ -16,6 +16,9 @@ type gapStore interface {
 	BytesAbove(op.TopicID, op.PartitionID, op.Sequence) int64
 	ActiveBytes(op.TopicID, op.PartitionID) int64
 	Candidate(op.TopicID, op.PartitionID, op.Sequence) (x format.SparseSegment, recordBytes int64, ok bool)
+	LastSegment(op.TopicID, op.PartitionID) (format.SparseSegment, bool)
+	LayOut(op.TopicID, op.PartitionID, op.Sequence) bool
+	Gaps(op.TopicID, op.PartitionID) op.Gaps
 }
 
 // gapMemory is what earlier rounds have found out about the segments above a
@@ -25,7 +28,6 @@ type gapMemory struct {
 	sparse    map[op.Sequence]holeMemory    // likewise; of those that keep a message
 	oldTo     op.Sequence                   // up to here the timestamps are old
 	youngTime uint64                        // of a later record; Unix ms
-	sealed    op.Sequence                   // the last record when sealCancelled last ended a segment
 }
 
 // segmentMemory says why a segment was not taken.
@@ -98,30 +100,39 @@ func (p *Planner) mayBeSettled(x op.Gap) bool {
 	return x.Last < v.reached || p.view.SettledAheadIn(v.behind, v.part, x)
 }
 
-// cancelledSealShare is the part of a whole segment from which sealCancelled
-// ends one.
-const cancelledSealShare = 16
+// segmentOf returns the segment that has seq, with its holes so far. It reports
+// false if that can have none.
+func (p *Planner) segmentOf(seq op.Sequence) (format.SparseSegment, bool) {
+	r, v := &p.round, &p.round.visit
+	if x, _, ok := v.walk.store.Candidate(r.topic, v.part, seq); ok {
+		return x, true
+	}
+	x, ok := p.lastSegment()
+	return x, ok && x.First <= seq
+}
 
-// sealCancelled ends the last segment early if most of a backlog is cancelled,
-// because only a segment that has ended can be compacted.
-func (p *Planner) sealCancelled() {
-	r, v, w := &p.round, &p.round.visit, &p.round.visit.walk
-	c, _ := p.view.Cursor(v.behind, v.part)
-	mostlyCancelled := p.isSettledAheadFrom(w.segment.Last+1) && keptShare*c.Unsettled <= uint64(c.LastSeq+1-c.NextFirst)
-	isLarge := w.store.ActiveBytes(r.topic, v.part) >= int64(p.view.Settings().SegmentMaxBytes)/cancelledSealShare
-	if !mostlyCancelled || !isLarge || v.gaps.sealed == c.LastSeq {
-		return
-	}
-	if p.propose(op.Op{Kind: op.KindTrim, Cause: op.CauseSeal, Topic: r.topic, Partition: v.part}) {
-		v.gaps.sealed = c.LastSeq
-	}
+// lastSegment returns the last segment, if retention can take records of it.
+func (p *Planner) lastSegment() (format.SparseSegment, bool) {
+	x, ok := p.round.visit.walk.store.LastSegment(p.round.topic, p.round.visit.part)
+	return x, ok && p.view.Settings().Version >= op.VersionSeventh
+}
+
+// isGrowing reports whether a segment that the store has just returned may get
+// further records. It has to be sealed before any is removed.
+func (p *Planner) isGrowing(x op.Gap) bool {
+	r, v := &p.round, &p.round.visit
+	return x.Last == p.view.LastSeq(r.topic, v.part) && !p.view.IsSealed(r.topic, v.part)
+}
+
+func (p *Planner) seal() {
+	p.propose(op.Op{Kind: op.KindTrim, Cause: op.CauseSeal, Topic: p.round.topic, Partition: p.round.visit.part})
 }
 
 // continueGaps takes one step of the walk.
 func (p *Planner) continueGaps(t *topic) {
 	switch p.round.visit.walk.step {
 	case gapNext:
-		p.nextSegment(t)
+		p.nextSegment()
 	case gapGroups:
 		p.askNextGroup()
 	case gapRules:
@@ -138,11 +149,12 @@ func (p *Planner) continueGaps(t *topic) {
 	}
 }
 
-func (p *Planner) nextSegment(t *topic) {
+func (p *Planner) nextSegment() {
 	r, v, w := &p.round, &p.round.visit, &p.round.visit.walk
 	next, ok := w.store.SegmentAbove(r.topic, v.part, w.segment.Last)
-	if !ok && t.settled && !r.inValues {
-		p.sealCancelled()
+	if !ok {
+		last, has := p.lastSegment()
+		next, ok = last.Gap, has && last.First > w.segment.Last
 	}
 	if !ok || next.Last >= v.reached && !p.isSettledAheadFrom(next.First) {
 		w.step = gapNone
@@ -156,7 +168,7 @@ func (p *Planner) nextSegment(t *topic) {
 		p.beginHoles(next.First)
 		return
 	}
-	if p.view.HasDelayed(r.topic, v.part, next) {
+	if p.isGrowing(next) || p.view.HasDelayed(r.topic, v.part, next) {
 		p.beginHoles(next.First)
 		return
 	}
@@ -207,7 +219,8 @@ func (p *Planner) tryRules(t *topic) {
 	graceIsOver := p.now.Mono.Sub(was.settledAt) >= t.grace
 	beyondSize := t.bytes > 0 && uint64(w.store.BytesAbove(r.topic, v.part, w.segment.Last)) >= t.bytes
 	if bySettled && graceIsOver || beyondSize {
-		p.proposeGap()
+		p.proposeGap(w.segment)
+		w.step = gapNext
 		return
 	}
 
@@ -234,7 +247,13 @@ func (p *Planner) readTimeOfSegment(t *topic) segment.Status {
 		return segment.Hit
 	}
 	// If that is in a hole, the next record stands for it.
-	rec, status := p.host.Store().ReadFor(segment.ForChange, r.topic, v.part, p.view.NextKept(r.topic, v.part, last))
+	kept := p.view.NextKept(r.topic, v.part, last)
+	if kept > p.view.LastSeq(r.topic, v.part) {
+		// None follows, so the last one before the hole is the youngest.
+		hole, _ := p.view.GapSet(r.topic, v.part).Find(last)
+		kept = hole.First - 1
+	}
+	rec, status := p.host.Store().ReadFor(segment.ForChange, r.topic, v.part, kept)
 	switch {
 	case status != segment.Hit:
 	case timeOf(&rec)+t.millis <= wall:
@@ -256,14 +275,17 @@ func (p *Planner) passDueTimesOfSegment(t *topic) {
 	case found:
 		p.beginHoles(w.segment.First)
 	case w.aged >= w.segment.Last:
-		p.proposeGap()
+		p.proposeGap(w.segment)
+		w.step = gapNext
 	}
 }
 
-func (p *Planner) proposeGap() {
+func (p *Planner) proposeGap(x op.Gap) {
 	r, v, w := &p.round, &p.round.visit, &p.round.visit.walk
-	w.step = gapNext
-	if p.view.TakesGap(r.topic, v.part, w.segment) {
-		p.propose(op.NewGap(r.topic, v.part, op.Gap{First: w.segment.First, Last: w.segment.Last}))
+	// Each tail of a checkpoint has all gaps that are whole segments.
+	whole := w.store.Gaps(r.topic, v.part)
+	fits := whole.Len() < op.ManyGapsMax || whole.Has(x.First-1) || whole.Has(x.Last+1)
+	if fits && p.view.TakesGap(r.topic, v.part, x) {
+		p.propose(op.NewGap(r.topic, v.part, x))
 	}
 }

@@ -14,17 +14,17 @@ const (
 	// The pause between two scans of a segment doubles, between these two.
 	scanPauseMin = clock.Second
 	scanPauseMax = clock.Minute
-	// A step of a scan has so many looks at a record, for a group or for its
-	// due time. looksPerVisit of them count as one visit.
-	looksPerStep  = 256
-	looksPerVisit = 16
+	// The last segment is scanned only if it has one of growingShare parts of
+	// the usual size, and has had that for scanPauseMax.
+	growingShare = 16
 )
 
 // holeMemory is what earlier rounds have found out about a segment that keeps a
 // message.
 type holeMemory struct {
-	scanAt clock.Instant // not before
-	pause  clock.Duration
+	scanAt  clock.Instant // not before
+	pause   clock.Duration
+	growing bool // see isGrowing
 
 	settled   op.Gaps // holes that wait for the end of their grace
 	settledAt clock.Instant
@@ -34,18 +34,12 @@ type holeMemory struct {
 type holeWalk struct {
 	before map[op.Sequence]holeMemory
 
-	segment     format.SparseSegment
-	recordBytes int64
-	memory      holeMemory
+	segment format.SparseSegment
+	memory  holeMemory
 
-	// Of the scan:
-	bySettled bool        // its holes need a grace
-	dueAfter  int64       // log time; a message that is or was due later stays
-	seq       op.Sequence // the record that it looks at
-	group     op.GroupID  // the last one that has settled that
-	from      op.Sequence // the hole that it is in begins here
-	mayKeep   int64       // how many more records
-	found     []byte      // op.Gaps
+	scan      scan
+	bySettled bool    // what that finds needs a grace
+	found     op.Gaps // the holes that are yet to be proposed
 }
 
 // beginHoles turns the walk to the segment with seq, which cannot go as a
@@ -56,12 +50,22 @@ func (p *Planner) beginHoles(seq op.Sequence) {
 	if p.view.Settings().Version < op.VersionFifth {
 		return
 	}
-	x, recordBytes, ok := w.store.Candidate(r.topic, v.part, seq)
+	x, ok := p.segmentOf(seq)
 	if !ok || !p.mayBeSettled(x.Gap) {
 		return
 	}
+	memory, known := w.holes.before[x.First]
+	growing := p.isGrowing(x.Gap)
+	switch {
+	case growing && w.store.ActiveBytes(r.topic, v.part) < int64(p.view.Settings().SegmentMaxBytes)/growingShare:
+		return
+	case growing && !known:
+		memory = holeMemory{growing: true, pause: scanPauseMax, scanAt: p.now.Mono.Add(scanPauseMax)}
+	case memory.growing && !growing:
+		memory = holeMemory{}
+	}
 	w.segment, w.step = x.Gap, holeRules
-	w.holes = holeWalk{before: w.holes.before, segment: x, recordBytes: recordBytes, memory: w.holes.before[x.First]}
+	w.holes = holeWalk{before: w.holes.before, segment: x, memory: memory}
 }
 
 // endHoles remembers the segment, and goes on after it.
@@ -84,7 +88,7 @@ func (p *Planner) tryHoleRules(t *topic) {
 	}
 	waits := h.memory.settled != ""
 	if waits && p.now.Mono.Sub(h.memory.settledAt) >= t.grace {
-		h.found = []byte(h.memory.settled)
+		h.found = h.memory.settled
 		w.step = holePropose
 		return
 	}
@@ -98,11 +102,11 @@ func (p *Planner) tryHoleRules(t *topic) {
 		r.reading = true
 		return
 	}
-	h.dueAfter = int64(p.host.LogTime())
+	dueAfter := int64(p.host.LogTime())
 	switch isOld := w.segment.Last <= v.gaps.oldTo; {
 	case beyondSize:
 	case isOld && (waits || !bySettled):
-		h.dueAfter -= int64(t.millis)
+		dueAfter -= int64(t.millis)
 	case bySettled && !waits:
 		h.bySettled = true
 	default:
@@ -110,8 +114,7 @@ func (p *Planner) tryHoleRules(t *topic) {
 		return
 	}
 
-	h.seq, h.from = h.segment.First, h.segment.First
-	h.mayKeep = int64(h.segment.Len()-h.segment.Lacks()) / keptShare
+	h.scan = scan{seq: h.segment.First, last: h.segment.Last, dueAfter: dueAfter, keptMax: (h.segment.Len() - h.segment.Lacks()) / keptShare}
 	h.memory.pause = min(max(2*h.memory.pause, scanPauseMin), scanPauseMax)
 	h.memory.scanAt = p.now.Mono.Add(h.memory.pause)
 	w.step = holeScan
@@ -119,93 +122,68 @@ func (p *Planner) tryHoleRules(t *topic) {
 
 // scanForHoles takes one step through the records of the segment.
 func (p *Planner) scanForHoles() {
-	r, v, w, h := &p.round, &p.round.visit, &p.round.visit.walk, &p.round.visit.walk.holes
-	p.view.Work().Visit(looksPerStep / looksPerVisit)
-	first := p.view.FirstSeq(r.topic, v.part)
-	delayed, isDelayed := op.Sequence(0), false // no record below it stays for its due time
-	for looks := 0; looks < looksPerStep && h.seq <= h.segment.Last && h.mayKeep >= 0; looks++ {
-		if next := min(max(h.segment.Holes.Skip(h.seq), first), h.segment.Last+1); next > h.seq {
-			h.seq, h.group = next, 0
-			continue
-		}
-		if delayed < h.seq || delayed == h.seq && !isDelayed {
-			delayed, isDelayed = p.view.NextDueAfter(r.topic, v.part, h.seq, h.segment.Last, h.dueAfter)
-			looks += looksPerVisit
-		}
-
-		group, more := p.readerAfter(h.group)
-		switch {
-		case delayed == h.seq, more && !p.isSettled(group, h.seq):
-			p.endHole()
-			h.mayKeep--
-			h.seq, h.from, h.group = h.seq+1, h.seq+1, 0
-		case more:
-			h.group = group
-		default:
-			h.seq, h.group = h.seq+1, 0
-		}
-	}
-	if h.seq <= h.segment.Last && h.mayKeep >= 0 {
+	w, h := &p.round.visit.walk, &p.round.visit.walk.holes
+	if !p.continueScan(&h.scan) {
 		return
 	}
-
-	// If nothing stays, the segment goes as a whole.
-	keepsNothing := h.from == h.segment.First
-	p.endHole()
+	h.found = p.withTrimmed(h.segment, op.Gaps(h.scan.found))
 	switch {
-	case h.mayKeep < 0 || keepsNothing || len(h.found) == 0:
+	case h.scan.kept > h.scan.keptMax || h.found == "":
+		p.endHoles()
+	case h.memory.growing:
+		p.seal() // the next round knows where it ends
+		p.endHoles()
+	case h.scan.kept == 0: // it goes as a whole
 		p.endHoles()
 	case h.bySettled:
-		h.memory.settled, h.memory.settledAt = op.Gaps(h.found), p.now.Mono
+		h.memory.settled, h.memory.settledAt = h.found, p.now.Mono
 		p.endHoles()
 	default:
 		w.step = holePropose
 	}
 }
 
-// endHole takes the hole that ends before the record of the scan, if it is
-// worth a gap. Otherwise its records stay too.
-func (p *Planner) endHole() {
-	r, v, h := &p.round, &p.round.visit, &p.round.visit.walk.holes
-	hole := op.Gap{First: h.from, Last: h.seq - 1}
-	had := h.segment.Holes.Count(hole.First, hole.Last)
-	if hole.Len() == had {
-		return
+// withTrimmed adds to new holes of a segment its records before the front of
+// the partition, unless it lacks these already.
+func (p *Planner) withTrimmed(x format.SparseSegment, holes op.Gaps) op.Gaps {
+	trimmed := min(p.view.FirstSeq(p.round.topic, p.round.visit.part)-1, x.Last)
+	if x.Holes.Skip(x.First) > trimmed {
+		return holes
 	}
-	// The more gaps there are, the more bytes a further one must free. So the
-	// last ones are not spent on small holes.
-	gaps := p.view.Gaps(r.topic, v.part).Len() + op.Gaps(h.found).Len()
-	if had > 0 || int64(hole.Len())*h.recordBytes >= int64(gaps/2) {
-		h.found = hole.Append(h.found)
-	} else {
-		h.mayKeep -= int64(hole.Len())
-	}
+	return holes.With(op.Gap{First: x.First, Last: trimmed})
 }
 
-// proposeHoles proposes the first holes that were found.
+// proposeHoles takes one step in proposing the holes that the walk has found.
 func (p *Planner) proposeHoles() {
-	r, v, w, h := &p.round, &p.round.visit, &p.round.visit.walk, &p.round.visit.walk.holes
-	// See segment.Set.Candidate. A record that cannot be read may be missing.
-	if h.segment.Holes == "" {
-		_, status := p.host.Store().ReadFor(segment.ForChange, r.topic, v.part, w.segment.Last)
-		if r.reading = status == segment.Pending; r.reading {
-			return
-		}
-		if status != segment.Hit {
-			p.endHoles()
-			return
-		}
-	}
-
-	holes := op.Gaps(h.found[:min(len(h.found), op.TrimHolesMax*op.GapSize)])
-	p.view.Work().Copy(len(holes))
-	fits := h.segment.Holes != "" || holes.Len() <= p.view.HolesLeft(r.topic, v.part)
-	if !fits || !p.propose(op.NewHoles(r.topic, v.part, w.segment, holes)) {
-		p.endHoles()
-		return
-	}
-	if h.found = h.found[len(holes):]; len(h.found) == 0 {
+	h := &p.round.visit.walk.holes
+	h.found = p.proposeSomeHoles(h.segment, h.found)
+	if h.found == "" {
 		h.memory.settled = ""
 		p.endHoles()
 	}
+}
+
+// proposeSomeHoles proposes the first of some holes of a segment. It returns
+// the others, or none if the segment cannot get them now.
+func (p *Planner) proposeSomeHoles(x format.SparseSegment, holes op.Gaps) (rest op.Gaps) {
+	r, v := &p.round, &p.round.visit
+	// See segment.Set.Candidate. A record that cannot be read may be missing.
+	if x.Holes == "" {
+		_, status := p.host.Store().ReadFor(segment.ForChange, r.topic, v.part, x.Last)
+		r.reading = status == segment.Pending
+		if r.reading {
+			return holes
+		}
+		if status != segment.Hit {
+			return ""
+		}
+	}
+
+	some := holes[:min(len(holes), op.TrimHolesMax*op.GapSize)]
+	p.view.Work().Copy(len(some))
+	fits := x.Holes != "" || some.Len() <= p.view.HolesLeft(r.topic, v.part)
+	if !fits || !p.propose(op.NewHoles(r.topic, v.part, x.Gap, some)) {
+		return ""
+	}
+	return holes[len(some):]
 }

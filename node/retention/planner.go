@@ -52,6 +52,9 @@ type Planner struct {
 	proposal op.Op
 	memory   int64 // see SetMemory
 
+	eraseWithin clock.Duration // see SetEraseWithin
+	erasures    erasures
+
 	topics    map[op.TopicID]*topic // those with a rule
 	results   map[op.TopicID]*topic // those that have had results
 	values    map[op.TopicID]*topic // those that have had workflows
@@ -59,7 +62,7 @@ type Planner struct {
 	nextAt    clock.Instant         // of the next round
 	round     round
 	prompt    prompt
-	pending   int // Trims, Drops and GroupDeletes in the log's queue
+	pending   int // Trims, Drops, GroupDeletes and Ticks in the log's queue
 	changes   int // Sets, likewise
 
 	accepting      bool          // in the last turn
@@ -89,7 +92,9 @@ func New(view machine.View, host Host, defaults op.Overrides) *Planner {
 
 // BeginEpoch is called when the node begins to serve.
 func (p *Planner) BeginEpoch() {
-	*p = Planner{view: p.view, host: p.host, defaults: p.defaults, memory: p.memory, topics: map[op.TopicID]*topic{}, results: map[op.TopicID]*topic{}}
+	*p = Planner{view: p.view, host: p.host, defaults: p.defaults, memory: p.memory, eraseWithin: p.eraseWithin}
+	p.topics = map[op.TopicID]*topic{}
+	p.results = map[op.TopicID]*topic{}
 	p.histories = map[op.TopicID]*topic{}
 	p.values = map[op.TopicID]*topic{}
 	p.prompt.listed = map[partitionKey]bool{}
@@ -100,7 +105,7 @@ func (p *Planner) OnProposed(k op.Kind) { p.count(k, 1) }
 
 func (p *Planner) count(k op.Kind, n int) {
 	switch k {
-	case op.KindTrim, op.KindDrop, op.KindGroupDelete:
+	case op.KindTrim, op.KindDrop, op.KindGroupDelete, op.KindTick:
 		p.pending += n
 	case op.KindSet, op.KindConfigure:
 		p.changes += n
@@ -180,6 +185,9 @@ func (p *Planner) Tick(now clock.Reading) {
 		switch {
 		case !r.active:
 			*r, p.nextAt = round{active: true, ruled: p.defaults != ""}, clock.Never
+			p.planErasures()
+		case p.erasures.ticks > 0:
+			p.sweepNames()
 		case r.inGroups:
 			p.nextGroup()
 		case r.left == 0 && !p.beginResults() && !p.beginValues():

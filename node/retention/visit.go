@@ -48,6 +48,7 @@ type partition struct {
 	held    bool       // the rule would take more: see Holder
 	slowest op.GroupID // the one with the lowest floor
 	gaps    gapMemory
+	erasure *erasure // nil unless one is under way
 }
 
 // visit is the work on one partition.
@@ -64,6 +65,9 @@ type visit struct {
 	reached op.Sequence // the lowest that a group has not read, so far
 	behind  op.GroupID  // that group
 	trimmed bool        // the Trim was proposed, if there is one
+	erasing bool        // the erasure has a further step in this round
+	erased  bool        // it has proposed to remove records
+	walked  bool        // beginGaps was called, if it is to be
 	walk    gapWalk
 
 	proposed op.Sequence // of results: how far the Trims of this visit go
@@ -93,7 +97,8 @@ func (p *Planner) continueTopic() {
 		known, current = p.values, rule{settled: true}
 	}
 	t := known[r.topic]
-	if _, ok := p.view.Topic(r.topic); !ok || !current.removes() {
+	// An erasure also takes what an earlier rule has removed.
+	if _, ok := p.view.Topic(r.topic); !ok || !current.removes() && !p.erasures.active {
 		delete(known, r.topic)
 		r.left, *v = 0, visit{}
 		return
@@ -111,6 +116,13 @@ func (p *Planner) continueTopic() {
 		p.passDueTimes(t)
 	case v.old < v.high:
 		p.search(t)
+	case v.erasing:
+		p.continueErasure(t)
+	case v.trimmed && !v.walked:
+		v.walked = true
+		if !r.inResults && !v.erased && t.removes() {
+			p.beginGaps()
+		}
 	case r.inResults:
 		if !p.trimSomeResults() {
 			p.trim(t)
@@ -118,12 +130,11 @@ func (p *Planner) continueTopic() {
 	case !v.trimmed:
 		if !p.nextReader(t) {
 			p.trim(t)
-			p.beginGaps()
 		}
 	default:
 		p.continueGaps(t)
 	}
-	if v.trimmed && v.walk.step == gapNone {
+	if v.walked && v.walk.step == gapNone {
 		t.partitions[v.part] = v.partition
 		r.left, *v = r.left-1, visit{}
 	}
@@ -188,7 +199,7 @@ func (p *Planner) passDueTimes(t *topic) {
 func (p *Planner) search(t *topic) {
 	r, v, store := &p.round, &p.round.visit, p.host.Store()
 	middle := v.high - (v.high-v.old)/2
-	if gap, ok := p.view.Gaps(r.topic, v.part).Find(middle); ok {
+	if gap, ok := p.view.GapSet(r.topic, v.part).Find(middle); ok {
 		if gap.Last >= v.high {
 			v.high = gap.First - 1
 			return
@@ -291,6 +302,7 @@ func (p *Planner) trim(t *topic) {
 		v.floor = pinned - 1
 	}
 	v.trimmed = true
+	p.beginErasure()
 	// Age does not look past a message that is not due.
 	v.held = t.settled && v.group != 0 || v.old > v.floor || t.millis > 0 && v.old == due
 	to := max(trimmed, min(v.old, v.floor))

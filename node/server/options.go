@@ -91,6 +91,7 @@ func driverOptions(c *config.Config, s *Options) driver.Options {
 		Store: store.Options{
 			NodeID:                  c.NodeID,
 			Membership:              membership(c),
+			EraseWithin:             clock.Duration(c.EraseWithinMs) * clock.Millisecond,
 			SegmentMaxBytes:         c.SegmentMaxBytes,
 			SegmentHandlesMax:       s.Limits.Segments,
 			MetadataSnapshotRecords: c.MetadataSnapshotRecords,

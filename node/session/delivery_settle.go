@@ -209,7 +209,7 @@ func (ds *deliveries) onDropped(o *op.Op, res *machine.Result) {
 	if gp.unreadable <= res.Sequence {
 		gp.unreadable = 0
 	}
-	gp.nextFirst = max(gp.nextFirst, ds.view.Gaps(o.Topic, o.Partition).Skip(res.Sequence+1))
+	gp.nextFirst = max(gp.nextFirst, ds.view.GapSet(o.Topic, o.Partition).Skip(res.Sequence+1))
 	gp.wakePull()
 }
 

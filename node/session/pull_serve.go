@@ -374,7 +374,7 @@ func (e *env) isForOtherGroup(gp *groupPartition, rec *format.Record) bool {
 // advanceFirst raises nextFirst by n messages, and past a gap that follows
 // them. Apply moves the cursor in the same way.
 func (e *env) advanceFirst(gp *groupPartition, n int) {
-	gp.nextFirst = e.view.Gaps(gp.group.topic, gp.part).Skip(gp.nextFirst + op.Sequence(n))
+	gp.nextFirst = e.view.GapSet(gp.group.topic, gp.part).Skip(gp.nextFirst + op.Sequence(n))
 }
 
 // skipFirst moves a group past the message at nextFirst. That takes no credit,

@@ -21,6 +21,7 @@ type cleaner struct {
 	freesSegments bool // retention had trimmed segments by then, which that checkpoint frees
 
 	keepFrom    op.Number // see KeepJournalFrom
+	expired     op.Number // nothing is kept for a follower that lacks this entry
 	retiring    bool      // the journal is retiring files
 	retireAgain bool      // retire more when it has finished
 	unlinking   bool      // the segments of dropped topics are being removed
@@ -95,7 +96,7 @@ func (c *cleaner) retireJournal() {
 	s := c.store
 	c.retiring = true
 	first := s.superblock.durable.JournalFirst
-	if c.keepFrom > 0 && !s.freeSpace.tight() {
+	if c.keepFrom > c.expired && !s.freeSpace.tight() {
 		first = min(first, max(s.journal.FileOf(c.keepFrom), s.journal.FirstWithin(first, s.freeSpace.journalCap())))
 	}
 	for _, p := range c.pins {

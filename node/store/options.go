@@ -53,6 +53,9 @@ type Options struct {
 	// until the next checkpoint is due, unless the checkpoint would be much
 	// larger than the changes. The default is 30 s.
 	CheckpointEvery clock.Duration
+	// EraseWithin is the time in which removed content leaves all files
+	// (storage.md, "Erasure"). With 0 it may stay until its space is needed.
+	EraseWithin clock.Duration
 	// SegmentMaxBytes is the size of a segment whose records name none. The
 	// default is 64 MiB.
 	SegmentMaxBytes int64
@@ -168,7 +171,7 @@ func (o Options) Validate() error {
 		return fmt.Errorf("store: JournalCapBytes %d is below two journal files of %d", o.JournalCapBytes, o.JournalFileBytes)
 	case o.ReadChunkBytes < disk.Alignment || o.ReadChunkBytes%disk.Alignment != 0:
 		return fmt.Errorf("store: ReadChunkBytes %d must be a multiple of %d", o.ReadChunkBytes, disk.Alignment)
-	case negativeCheckpoint || negativeSnapshot || o.SegmentMaxBytes < 4096 || o.RecoverWait < 0:
+	case negativeCheckpoint || negativeSnapshot || o.SegmentMaxBytes < 4096 || o.RecoverWait < 0 || o.EraseWithin < 0:
 		return errors.New("store: a size or time is negative or too small")
 	case o.Stagger < 0 || o.Stagger > staggerMax:
 		return fmt.Errorf("store: Stagger %d is not from 0 to %d", o.Stagger, staggerMax)

@@ -19,9 +19,7 @@ func (s *Store) newSegments() {
 		ScrubBytesPerSecond: s.options.ScrubBytesPerSecond, Owner: ownerSegments, ClusterID: s.identity.ClusterID,
 		Coverage: s.options.Coverage,
 	})
-	if s.logVersion >= op.VersionFifth {
-		s.segments.AllowManySharedTails()
-	}
+	s.segments.SetLogVersion(s.logVersion)
 	s.segments.Tick(s.now)
 }
 
@@ -61,6 +59,16 @@ func (s *Store) AddHoles(topic op.TopicID, partition op.PartitionID, x format.Sp
 // Candidate finds what could get holes, see segment.Set.Candidate.
 func (s *Store) Candidate(topic op.TopicID, partition op.PartitionID, seq op.Sequence) (format.SparseSegment, int64, bool) {
 	return s.segments.Candidate(topic, partition, seq)
+}
+
+// LastSegment is Candidate for the last segment, see segment.Set.LastSegment.
+func (s *Store) LastSegment(topic op.TopicID, partition op.PartitionID) (format.SparseSegment, bool) {
+	return s.segments.LastSegment(topic, partition)
+}
+
+// LayOut finds out which segment has seq, see segment.Set.LayOut.
+func (s *Store) LayOut(topic op.TopicID, partition op.PartitionID, seq op.Sequence) bool {
+	return s.segments.LayOut(topic, partition, seq)
 }
 
 // CannotMend says whether a repair is hopeless, see segment.Set.CannotMend.

@@ -257,6 +257,7 @@ func (s *Store) Tick(now clock.Instant) {
 	}
 	s.checkpointer.addTails()
 	s.freeSpace.tick()
+	s.eraseIfDue()
 	s.continueWipe()
 }
 

@@ -4,7 +4,6 @@ import (
 	"cmp"
 
 	"github.com/mortarmq/mortarmq/node/format"
-	"github.com/mortarmq/mortarmq/node/op"
 )
 
 // The superblock and the journal never leave the node, and have the version of
@@ -21,8 +20,8 @@ func (s *Store) SetLogVersion(version uint8) {
 		// Nothing of a newer format goes into an older file.
 		s.metadataLog.rotate()
 	}
-	if s.segments != nil && s.logVersion >= op.VersionFifth {
-		s.segments.AllowManySharedTails()
+	if s.segments != nil {
+		s.segments.SetLogVersion(s.logVersion)
 	}
 }
 

@@ -8,6 +8,14 @@ import (
 // wipeStep is the longest pause between the steps of a wipe.
 const wipeStep = clock.Second
 
+const (
+	// erasures is how often eraseIfDue acts in Options.EraseWithin.
+	erasures = 4
+	// firstErasure bounds its wait after a start. Otherwise a node that is
+	// restarted often would never erase.
+	firstErasure = 10 * clock.Minute
+)
+
 // wiping schedules an overwrite of the journal after records were removed,
 // because the journal still has the ops that published them (storage.md,
 // "Retention").
@@ -18,11 +26,36 @@ type wiping struct {
 	// When a wipe was last begun or put off, and what the journal had taken.
 	decidedAt clock.Instant
 	taken     uint64
+
+	removed bool          // WipeJournal was called
+	eraseAt clock.Instant // of the next erasure; 0 before the first turn
+	last    op.Number     // of the journal, at the last one
 }
 
 // WipeJournal requests that the journal's current content be overwritten on
 // disk, as soon as no checkpoint, pin or follower needs it.
-func (s *Store) WipeJournal() { s.wiping.wanted = true }
+func (s *Store) WipeJournal() { s.wiping.wanted, s.wiping.removed = true, true }
+
+// eraseIfDue clears the files that only this node can: its journal, however
+// busy that is, and with it the checkpoint; and its shared segments. It needs
+// no deadline, because the store asks for the free space every second.
+func (s *Store) eraseIfDue() {
+	w, within := &s.wiping, s.options.EraseWithin
+	if w.eraseAt == 0 {
+		w.eraseAt = s.now.Add(min(within/erasures, firstErasure))
+	}
+	if within == 0 || s.now < w.eraseAt {
+		return
+	}
+	w.eraseAt = s.now.Add(within / erasures)
+	// A follower that has been away since the last time takes a copy.
+	s.cleaner.expired = w.last
+	w.last, _ = s.journal.Last()
+	s.journal.BeginWipe()
+	if w.removed {
+		s.segments.EraseShared()
+	}
+}
 
 // wipeDeadline returns when continueWipe has something to do, or Never.
 func (s *Store) wipeDeadline() clock.Instant {

@@ -22,6 +22,7 @@ type partitionEnds struct {
 type partitionEnd struct {
 	format.Position
 	shared []format.SharedTail
+	sparse format.SparseJoiner // becomes Sparse with the last block
 	next   op.Sequence
 	rest   []byte // of a record that goes on in the next tail
 }
@@ -64,6 +65,9 @@ func (e *partitionEnds) addBlock(k *format.Block) string {
 		}
 		e.kept = kept
 	case format.BlockEnd:
+		for i := range e.all {
+			e.all[i].Sparse = e.all[i].sparse.Sparse()
+		}
 		if slices.ContainsFunc(e.all, func(p partitionEnd) bool { return len(p.rest) > 0 }) {
 			return badRecord
 		}
@@ -82,10 +86,12 @@ func (e *partitionEnds) addTail(t *format.Tail) string {
 		e.all = append(e.all, partitionEnd{Position: t.Position, shared: t.Shared, next: t.End() + 1})
 	}
 	p := &e.all[i]
+	p.Sparse = t.Sparse // each tail has another part
 	switch {
 	case t.Gone():
 		*p = partitionEnd{Position: t.Position}
-	case p.Position != t.Position:
+	case p.Gone(): // its other tails do not count
+	case p.Position != t.Position || !p.sparse.Add(t.Sparse):
 		return "a partition has two positions"
 	case !p.checkRecords(t.Records, e.report):
 		return badRecord

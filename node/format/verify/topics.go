@@ -112,7 +112,7 @@ func (v *verifier) checkPartition(pos format.Position) {
 	next := pos.Removed + 1 // with which the next segment must begin
 	for i := range all {
 		f := &all[i]
-		covered := f.base <= pos.Base
+		covered := f.base <= min(pos.Base, pos.Last) // a closed position has no file at Base
 		switch {
 		case f.base <= pos.Removed, pos.NextSegment(f.base) > f.base:
 			v.addNote(f.name, 0, uint64(f.base), "was given up by retention: the next start removes it")

@@ -44,7 +44,7 @@ func (c *change) continueSearches(q *waitingQuery, g machine.GroupView) bool {
 	for p := range c.searches {
 		s := &c.searches[p]
 		s.low = max(s.low, c.view.FirstSeq(g.Topic, op.PartitionID(p)))
-		gaps := c.view.Gaps(g.Topic, op.PartitionID(p))
+		gaps := c.view.GapSet(g.Topic, op.PartitionID(p))
 		for s.low < s.high {
 			if c.work.Full(work.Queries) {
 				q.Wait.Next = c.node.Now()
@@ -52,6 +52,10 @@ func (c *change) continueSearches(q *waitingQuery, g machine.GroupView) bool {
 			}
 			middle := s.low + (s.high-s.low)/2
 			kept := gaps.Skip(middle) // it stands for the gap before it
+			if kept >= s.high {
+				s.high = middle
+				continue
+			}
 			rec, found := c.node.Record(g.Topic, op.PartitionID(p), kept)
 			if found == session.LookupPending {
 				done = false

@@ -5,6 +5,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/inspect"
+	"github.com/mortarmq/mortarmq/node/internal/gapset"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/work"
@@ -33,7 +34,7 @@ type partitionPlan struct {
 	target    op.Sequence // is delivered next, beside the kept ones
 	kept      []op.Sequence
 	nextFirst op.Sequence // of the group before the reset
-	gaps      op.Gaps     // of the partition then
+	gaps      gapset.Set  // of the partition then
 	// lost counts the unsettled messages below both target and nextFirst that
 	// are not kept.
 	lost int64
@@ -80,7 +81,7 @@ func (c *change) planReset(q *waitingQuery, g machine.GroupView) bool {
 		case keeps && p.searched+1 < p.target:
 			r.findKept(c.view, g, part)
 		case r.countLost(c.view, g.ID, part):
-			p.gaps = c.view.Gaps(g.Topic, part)
+			p.gaps = c.view.GapSet(g.Topic, part)
 			r.planned++
 		}
 	}
@@ -96,7 +97,7 @@ func (r *resetPlan) findKept(v machine.View, g machine.GroupView, part op.Partit
 		return
 	}
 	p.searched = seq
-	if v.Gaps(g.Topic, part).Has(seq) {
+	if v.GapSet(g.Topic, part).Has(seq) {
 		return
 	}
 	p.kept = append(p.kept, seq)

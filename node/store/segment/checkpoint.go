@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/mortarmq/mortarmq/disk"
+	"github.com/mortarmq/mortarmq/internal/container"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/work"
@@ -46,18 +47,20 @@ const stepTail = "tail for a checkpoint"
 //  3. If a topic is dropped before the flush has ended, the positions in its
 //     tails are marked as gone. Its files need not match the checkpoint.
 type checkpoint struct {
-	workerBase // syncs the names of new directories
-	set        *Set
-	active     bool
-	generation uint32
+	workerBase  // syncs the names of new directories
+	set         *Set
+	active      bool
+	generation  uint32
+	splitsHoles bool // its files have version 7 or later
 
-	next    uint32       // the key of the next partition that the walk visits
-	visited bool         // the walk has finished
-	saved   savedTails   // encoded, but not returned yet
-	frozen  []frozenTail // not completely returned yet
-	keep    bool         // no frozen tail has changed since the last checkpoint
-	kept    []uint32     // the keys of frozen partitions whose tails are therefore omitted
-	pending int          // partitions whose flush is not finished
+	next    uint32                       // the key of the next partition that the walk visits
+	visited bool                         // the walk has finished
+	saved   savedTails                   // encoded, but not returned yet
+	frozen  []frozenTail                 // not completely returned yet
+	holes   container.FIFO[unsavedHoles] // they follow the other tails of their partitions
+	keep    bool                         // no frozen tail has changed since the last checkpoint
+	kept    []uint32                     // the keys of frozen partitions whose tails are therefore omitted
+	pending int                          // partitions whose flush is not finished
 
 	newNames []*topic // topics with new directories whose names are not synced
 	syncing  bool     // the names are being synced
@@ -84,6 +87,13 @@ type frozenTail struct {
 	at     int
 }
 
+// unsavedHoles is the sparse segments of a partition that are not returned yet.
+type unsavedHoles struct {
+	at       Position
+	segments sparseList
+	done     int // bytes of the first one's holes
+}
+
 // BeginCheckpoint begins a checkpoint of all that was appended so far.
 // CheckpointTails returns its content, and EventFlushed says that its segments
 // are durable. BeginCheckpoint also drops unused shared segments. Like a
@@ -95,6 +105,7 @@ func (s *Set) BeginCheckpoint() {
 	s.shared.beginCollecting()
 	k.active = true
 	k.generation++
+	k.splitsHoles = s.version >= op.VersionSeventh
 	k.next, k.visited = 0, false
 	k.saved, k.frozen = savedTails{last: k.saved.last[:0]}, nil
 	k.keep = !s.tails.frozenChanged
@@ -128,6 +139,7 @@ func (s *Set) CheckpointTails(b []byte, limit int) []byte {
 		}
 	}
 	b = k.takeFrozen(b, limit)
+	b = k.takeHoles(b, limit)
 	k.endIfDone()
 	return b
 }
@@ -135,7 +147,7 @@ func (s *Set) CheckpointTails(b []byte, limit int) []byte {
 // TailsLeft reports whether CheckpointTails has more to return now.
 func (s *Set) TailsLeft() bool {
 	k := &s.checkpoint
-	return k.active && !k.visited || len(k.frozen) > 0 || !k.saved.empty()
+	return k.active && !k.visited || len(k.frozen) > 0 || !k.saved.empty() || !k.holes.Empty()
 }
 
 // takeSaved moves saved tails to b.
@@ -166,17 +178,22 @@ func (k *checkpoint) saveBeforeChange(p *partition) {
 func (k *checkpoint) save(p *partition) {
 	p.checkpoint.savedIn = k.generation
 	p.life.savedLast = p.last
+	p.closeIfRemoved()
 	if !p.endsBeforeGap() {
 		p.gap.passedBy(k.generation)
 	}
 	inlines := p.isFrozen() || p.canInline(p.inlineBytes(k.set))
 	k.set.compactor.onSave(p, inlines)
+	if inlines && !p.isFrozen() && (p.endsBeforeGap() || p.endsBeforeHoles()) {
+		k.set.trims.newest = k.generation + 1 // only a later checkpoint frees these
+	}
 	if p.isFrozen() && k.keep {
 		k.kept = append(k.kept, p.key())
 		return
 	}
 	if p.isFrozen() {
-		h := frozenTail{p: p, end: p.withRemovals(p.frozen.at), last: p.last, shared: slices.Clone(p.shared.tails), left: p.frozenBytes(), c: p.tail.chunks.Front()}
+		h := frozenTail{p: p, last: p.last, shared: slices.Clone(p.shared.tails), left: p.frozenBytes(), c: p.tail.chunks.Front()}
+		h.end = k.withHoles(p, p.withRemovals(p.frozen.at))
 		if h.c != nil {
 			h.at = h.c.head
 		}
@@ -185,7 +202,8 @@ func (k *checkpoint) save(p *partition) {
 	}
 	if inlines {
 		k.set.work.Copy(int(p.tail.dirtyBytes) + len(p.shared.tails)*format.SharedTailSize)
-		k.saved.add(p.appendInlined)
+		at := k.withHoles(p, p.position())
+		k.saved.add(func(b []byte) []byte { return p.appendInlined(b, at) })
 		return
 	}
 
@@ -194,8 +212,54 @@ func (k *checkpoint) save(p *partition) {
 	k.pending++
 	k.set.writes.enqueue(p)
 	p.gap.passedBy(k.generation)
-	t := format.Tail{Position: p.withRemovals(p.positionAfter(p.last, p.active))}
+	t := format.Tail{Position: k.withHoles(p, p.withRemovals(p.positionAfter(p.last, p.active)))}
 	k.saved.add(t.Append)
+}
+
+// withHoles returns the position for the first tail of p. Below version 7 that
+// has all holes. From then on they have no limit, and takeHoles returns them.
+func (k *checkpoint) withHoles(p *partition, at Position) Position {
+	switch segments := p.sparseSegments(); {
+	case len(segments) == 0:
+	case k.splitsHoles:
+		k.holes.Push(unsavedHoles{at: at, segments: segments})
+	default:
+		at.Sparse = segments.encode()
+		k.set.work.Copy(len(at.Sparse))
+	}
+	return at
+}
+
+// takeHoles moves holes to b, in tails that have nothing else.
+func (k *checkpoint) takeHoles(b []byte, limit int) []byte {
+	for !k.holes.Empty() && k.saved.empty() && len(k.frozen) == 0 && len(b) < limit && k.set.work.begin(work.Tails, stepTail) {
+		h := k.holes.First()
+		// Each tail repeats the gaps. They take at most half of its bytes.
+		t := format.Tail{Position: h.at}
+		t.Sparse = h.take(max(limit/4, len(t.Gaps), op.GapSize)).encode()
+		k.set.work.Copy(len(t.Gaps) + len(t.Sparse))
+		b = t.Append(b)
+		if len(h.segments) == 0 {
+			k.holes.Pop()
+		}
+	}
+	return b
+}
+
+// take returns the next holes, up to so many bytes of them.
+func (h *unsavedHoles) take(bytes int) (part sparseList) {
+	for bytes -= bytes % op.GapSize; bytes > 0 && len(h.segments) > 0; {
+		x := h.segments[0]
+		rest := x.Holes[h.done:]
+		x.Holes = rest[:min(len(rest), bytes)]
+		part = append(part, x)
+		bytes -= len(x.Holes)
+		h.done += len(x.Holes)
+		if len(x.Holes) == len(rest) {
+			h.segments, h.done = h.segments[1:], 0
+		}
+	}
+	return part
 }
 
 // canInline reports whether p can be inlined: all that is written of it is
@@ -218,8 +282,8 @@ func (p *partition) canInline(inlineBytes int64) bool {
 
 // appendInlined appends to b where the segments of p end, and the records after
 // that.
-func (p *partition) appendInlined(b []byte) []byte {
-	t := format.Tail{Position: p.position(), Shared: p.shared.tails}
+func (p *partition) appendInlined(b []byte, at Position) []byte {
+	t := format.Tail{Position: at, Shared: p.shared.tails}
 	start := len(b)
 	b = t.Append(b)
 	t.Shared, t.Sparse = nil, ""
@@ -293,7 +357,7 @@ func (k *checkpoint) drop(p *partition) {
 		return
 	}
 	if last > 0 {
-		t := format.Tail{Position: p.positionAfter(last, segment{})}
+		t := format.Tail{Position: Position{Topic: p.topic, Generation: p.parent.generation, Partition: p.part, Last: last}}
 		k.saved.add(t.Append)
 	}
 }

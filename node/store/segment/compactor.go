@@ -1,6 +1,9 @@
 package segment
 
 import (
+	"slices"
+	"strings"
+
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/disk"
 	"github.com/mortarmq/mortarmq/internal/container"
@@ -82,7 +85,7 @@ type compactor struct {
 // savedHoles is what becomes durable with a checkpoint.
 type savedHoles struct {
 	p          *partition
-	sparse     format.Sparse
+	sparse     sparseList
 	checkpoint uint32
 }
 
@@ -91,10 +94,12 @@ func (c *compactor) restore(p *partition, pos *Position) {
 	if pos.Sparse == "" {
 		return
 	}
-	p.sparse = &sparseState{all: pos.Sparse, saved: pos.Sparse.Below(pos.Base)}
+	var all sparseList
 	for x := range pos.Sparse.All() {
-		p.sparse.end = x.Last
+		x.Holes = op.Gaps(strings.Clone(string(x.Holes))) // so that each is freed with its segment
+		all = append(all, x)
 	}
+	p.sparse = &sparseState{all: all, saved: all.below(pos.Base), end: all[len(all)-1].Last}
 	c.begin(p, p.sparse.saved)
 }
 
@@ -104,27 +109,27 @@ func (c *compactor) onSave(p *partition, inlined bool) {
 	if p.sparse == nil {
 		return
 	}
-	base := p.active.base
+	base := p.positionAfter(p.last, p.active).Base
 	if inlined {
 		base = p.position().Base
 		if p.endsBeforeHoles() {
 			c.set.writes.enqueue(p) // for the next checkpoint
 		}
 	}
-	c.set.work.Copy(len(p.sparse.all))
-	if sparse := p.sparseSegments().Below(base); sparse != p.sparse.saved {
+	c.set.work.Visit(len(p.sparse.all) / 256)
+	if sparse := p.sparseSegments().below(base); !slices.Equal(sparse, p.sparse.saved) {
 		p.sparse.saved = sparse
 		c.saved.Push(savedHoles{p, sparse, c.set.checkpoint.generation})
 	}
 }
 
 // begin makes the compactor go through the segments of p from the first one.
-func (c *compactor) begin(p *partition, durable format.Sparse) {
+func (c *compactor) begin(p *partition, durable sparseList) {
 	x := p.sparse
 	// No checkpoint has the holes of segments that are cut. But until p forgets
 	// these, their files may be read.
-	cut := x.durable.Above(p.trim.removed).Below(p.trim.cut + 1)
-	x.durable, x.checkedTo = cut+durable.Above(p.trim.cut), 0
+	cut := x.durable.above(p.trim.removed).below(p.trim.cut + 1)
+	x.durable, x.checkedTo = slices.Concat(cut, durable.above(p.trim.cut)), 0
 	if !x.queued {
 		x.queued = true
 		c.queue.Push(p)
@@ -237,7 +242,7 @@ func (c *compactor) isObsolete() bool { return c.p.stored(c.segment) == nil }
 // findSegment looks at the next segment of the first partition.
 func (c *compactor) findSegment(s *Set) {
 	p := *c.queue.First()
-	x := p.sparse.durable.From(p.sparse.checkedTo + 1)
+	x := p.sparse.durable.from(p.sparse.checkedTo + 1)
 	if x.Holes == "" || p.dropped {
 		p.sparse.queued = false
 		c.queue.Pop()

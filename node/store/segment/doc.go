@@ -39,6 +39,7 @@
 //	readcache.go          the chunks that were read from disk
 //	pool.go               chunks for reuse
 //	shared.go             the shared segments
+//	stale.go              empties those that hold removed records
 //	shortlived.go         records that are cut before they are written
 //	savedtails.go         tails that a checkpoint has yet to return
 //
@@ -59,7 +60,7 @@
 //	trim.go               removes the segments that retention has given up
 //	gap.go                gives up segments above one that stays
 //	compactor.go          writes a segment anew without its holes; sparse.go
-//	                      has these
+//	                      and sparselist.go have these
 //	removal.go            removes the files of dropped topics, and what
 //	                      recovery has moved out of the way
 //

@@ -21,9 +21,10 @@ import (
 // Invariants:
 //
 //  1. A gap begins with a segment, and the record after it begins one, on every
-//     node. That record exists.
-//  2. The segment with which a position ends has its files, in a gap too.
-//  3. Until a record after all gaps is written, the tail goes to no shared
+//     node. Below version 7 that record exists.
+//  2. The segment with which a position ends has its files, in a gap too,
+//     unless the position is closed.
+//  3. Until the position is after all gaps, the tail goes to no shared
 //     segment, and a checkpoint flushes it if it can. So records that were left
 //     out are missing from no checkpoint.
 //  4. A partition that is queued is in fresh or in blocked, once.
@@ -64,7 +65,7 @@ func (p *partition) isRemoved(seq op.Sequence) bool {
 
 // endsBeforeGap reports whether the segments on disk end in a gap or before
 // one (invariant 3).
-func (p *partition) endsBeforeGap() bool { return p.gap != nil && p.gap.all.End() >= max(p.written, 1) }
+func (p *partition) endsBeforeGap() bool { return p.gap != nil && p.endsBefore(p.gap.all.End()) }
 
 // AddGap gives up whole segments of a partition, above others that stay.
 func (s *Set) AddGap(topic op.TopicID, part op.PartitionID, gap op.Gap) {
@@ -72,7 +73,7 @@ func (s *Set) AddGap(topic op.TopicID, part op.PartitionID, gap op.Gap) {
 	if p == nil || s.removals.isGone(topic) {
 		return
 	}
-	assert(gap.First > p.trim.cut+1 && gap.Last < p.last, "gap invariant 1: no record before a gap, or none after it")
+	assert(gap.First > p.trim.cut+1 && gap.Last <= p.last, "gap invariant 1: no record before a gap, or it ends beyond the last")
 	s.checkpoint.saveBeforeChange(p)
 	if p.gap == nil {
 		p.gap = &gapState{}
@@ -170,7 +171,11 @@ func (q *gapQueue) follow(p *partition) bool {
 	if p.dropped {
 		return true
 	}
-	if p.check.pending || p.last <= p.gaps().End() {
+	needed := p.gaps().End()
+	if s.version < op.VersionSeventh {
+		needed++ // invariant 1
+	}
+	if p.check.pending || p.last < needed {
 		return false // recovery is not done with it
 	}
 
@@ -186,7 +191,7 @@ func (q *gapQueue) follow(p *partition) bool {
 		}
 	}
 	if p.written > p.trim.removed {
-		q.forgetBelow(p, p.segments[p.segmentOf(p.written)].base)
+		q.forgetBelow(p, p.positionAfter(p.written, p.segments[p.segmentOf(p.written)]).Base)
 		p.forgetDamage(s)
 	}
 	return !p.endsBeforeGap()

@@ -31,6 +31,8 @@ type segment struct {
 //  3. written is the last sequence in its segments on disk. All above it are in
 //     shared segments or in memory.
 //  4. At most one segment is unsynced: the newest that was written to.
+//  5. The record closedAt ends a segment that is sparse or in a gap. A position
+//     after it is closed: it counts on no bytes of that segment.
 type partition struct {
 	parent  *topic
 	topic   op.TopicID
@@ -40,7 +42,8 @@ type partition struct {
 
 	last     op.Sequence
 	written  op.Sequence
-	active   segment // as it will be when all is written; the next record lies at its size
+	closedAt op.Sequence // invariant 5
+	active   segment     // as it will be when all is written; the next record lies at its size
 	segments []segment
 
 	// Each of these is declared beside the part of the set that looks after it.
@@ -82,6 +85,27 @@ func (p *partition) beginSegment(base op.Sequence, outdated bool) {
 	p.segments = append(p.segments, segment{base: base, outdated: outdated})
 }
 
+// isClosed reports whether the position of p is closed (invariant 5).
+func (p *partition) isClosed() bool { return p.closedAt > 0 && p.closedAt == p.written }
+
+// endsBefore reports whether the segments on disk have yet to get past the one
+// that ends with last.
+func (p *partition) endsBefore(last op.Sequence) bool {
+	return last > p.trim.removed && (last > p.written || last == p.written && !p.isClosed())
+}
+
+// closeIfRemoved closes p if retention has taken records of its last segment.
+// Only a checkpoint calls it, which then has all records written and synced.
+func (p *partition) closeIfRemoved() {
+	removed := p.gaps().End() == p.last || p.sparse != nil && p.sparse.end == p.last
+	if removed && p.isLaidOut() {
+		p.closedAt = p.last
+	}
+}
+
+// isLaidOut reports whether it is known where all segments of p begin.
+func (p *partition) isLaidOut() bool { return !p.isFrozen() && !p.hasShared() && !p.check.pending }
+
 // segmentOf returns the index of the segment that seq lies in, -1 for none.
 func (p *partition) segmentOf(seq op.Sequence) int {
 	return sort.Search(len(p.segments), func(i int) bool { return p.segments[i].base > seq }) - 1
@@ -106,12 +130,12 @@ func (p *partition) finished(base op.Sequence) bool {
 	}
 	// After compaction, shared tails continue the last written segment.
 	if i := p.segmentOf(p.written); p.hasShared() && i >= 0 {
-		return base < p.segments[i].base
+		return base < p.segments[i].base || base <= p.closedAt
 	}
 
 	allWritten := p.tail.dirty == nil || p.tail.dirty.base > base
 	synced := !p.files.unsynced || p.files.unsyncedBase != base
-	return base < p.active.base && allWritten && synced
+	return (base < p.active.base || base <= p.closedAt) && allWritten && synced
 }
 
 // position returns where the segments of p end on disk.
@@ -123,17 +147,20 @@ func (p *partition) position() Position {
 	return p.withRemovals(p.positionAfter(p.written, seg))
 }
 
-// withRemovals returns a position of p with what retention has given up so far.
+// withRemovals returns a position of p with what retention has given up so far,
+// except for the holes (checkpoint.withHoles).
 func (p *partition) withRemovals(at Position) Position {
 	at = at.Without(p.trim.cut)
 	at.Gaps = p.gaps().Above(p.trim.cut)
-	at.Sparse = p.sparseSegments()
 	return at
 }
 
 // positionAfter returns the position at the end of seg, whose last record is
 // last.
 func (p *partition) positionAfter(last op.Sequence, seg segment) Position {
+	if last > 0 && last == p.closedAt {
+		seg = segment{base: last + 1}
+	}
 	return Position{
 		Topic: p.topic, Generation: p.parent.generation, Partition: p.part, Last: last,
 		Base: seg.base, Offset: seg.size, Entries: seg.entries, Indexed: seg.indexed, Outdated: seg.outdated,

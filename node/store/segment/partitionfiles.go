@@ -26,6 +26,9 @@ func (r *partitionRecovery) listed(s *Set, err disk.Errno) {
 		return
 	}
 	r.sortNames(s)
+	if pos.Closed() {
+		r.matchClosed(s)
+	}
 	p.segments = append(r.sealed, p.segments...)
 	if p.gap != nil {
 		s.gaps.forgetBelow(p, pos.Base)
@@ -34,6 +37,8 @@ func (r *partitionRecovery) listed(s *Set, err disk.Errno) {
 		p.addMissingLogStart(s)
 	}
 	switch {
+	case pos.Closed(): // there is no active segment to check
+		r.removeLater(s)
 	case slices.Contains(r.irregular, pos.Base):
 		r.damaged(s, Damage{Path: r.path(), Sequence: pos.Base, What: disk.ErrNotRegular.String()})
 	case r.dataSize < 0:
@@ -42,6 +47,19 @@ func (r *partitionRecovery) listed(s *Set, err disk.Errno) {
 		r.damaged(s, Damage{Path: r.path(), Offset: r.dataSize, Sequence: pos.Last, What: "the segment ends early"})
 	default:
 		r.step = recoverOpen
+	}
+}
+
+// matchClosed finds the file of the segment before a closed position.
+func (r *partitionRecovery) matchClosed(s *Set) {
+	last := &r.p.segments[0]
+	switch n := len(r.sealed) - 1; {
+	case last.gap:
+	case n >= 0 && r.sealed[n].base == last.base:
+		*last, r.sealed = r.sealed[n], r.sealed[:n]
+	default:
+		d := Damage{Path: r.p.path(last.base, format.SegmentSuffix), Sequence: last.base, What: "the segment is missing"}
+		r.p.addDamage(s, d, last.base, r.pos.Last)
 	}
 }
 
@@ -85,7 +103,7 @@ func (r *partitionRecovery) sortNames(s *Set) {
 		case !ok || e.Dir:
 		case base <= p.trim.removed, r.wasInGap(base):
 			s.trims.garbage.Push(garbage{p: p, segments: []segment{{base: base}}})
-		case base > r.pos.Base:
+		case base > min(r.pos.Base, r.pos.Last):
 			p.files.strays = append(p.files.strays, base)
 			r.later = append(r.later, p.dir()+"/"+e.Name)
 		case e.Irregular && index:

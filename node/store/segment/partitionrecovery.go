@@ -308,7 +308,6 @@ func (r *partitionRecovery) useRebuilt(s *Set) {
 // the files that are later.
 func (r *partitionRecovery) cut(s *Set) {
 	p := r.p
-	r.step = recoverDone
 	if r.pos.Entries == 0 { // nothing was appended meanwhile
 		p.active.entries, p.active.indexed = r.count, r.indexed
 		seg := &p.segments[len(p.segments)-1]
@@ -318,6 +317,13 @@ func (r *partitionRecovery) cut(s *Set) {
 	if r.index != nil && r.indexSize >= 0 {
 		r.truncate(s, r.index, r.indexSize, format.SegmentHeaderSize+int64(r.count)*format.IndexEntrySize, format.IndexSuffix)
 	}
+	r.removeLater(s)
+}
+
+// removeLater removes the files that are later than the position.
+func (r *partitionRecovery) removeLater(s *Set) {
+	p := r.p
+	r.step = recoverDone
 	p.files.strays = nil
 	for _, path := range r.later {
 		s.events.Push(Event{Kind: EventCut, Topic: p.topic, Partition: p.part, Path: path})

@@ -78,19 +78,31 @@ func (s *Set) Recover(positions []Position) {
 			continue
 		}
 
-		p.active = segment{base: pos.Base, size: pos.Offset, entries: pos.Entries, indexed: pos.Indexed, outdated: pos.Outdated}
-		p.segments = []segment{p.active}
-		p.files = fileState{createdTo: pos.Base, dirCreated: true}
+		p.restoreLastSegment(&pos)
 		p.parent.hasFiles = true
 		p.check.pending = true
 		r.partitions = append(r.partitions, p)
-		if pos.Entries == 0 {
+		if pos.Entries == 0 && !pos.Closed() {
 			r.until = clock.Never // nothing can be appended before the index was read
 		}
 	}
 	s.recovery = r
 	s.workers.add(r)
 	r.advance(s)
+}
+
+// restoreLastSegment gives p the segment with which its position ends.
+func (p *partition) restoreLastSegment(pos *Position) {
+	last := segment{base: pos.Base, size: pos.Offset, entries: pos.Entries, indexed: pos.Indexed, outdated: pos.Outdated}
+	if pos.Closed() {
+		gap, isGap := pos.Gaps.Find(pos.Last)
+		last = segment{base: max(gap.First, p.sparseSegments().find(pos.Last).First), gap: isGap}
+		p.closedAt = pos.Last
+	} else {
+		p.active = last
+	}
+	p.segments = []segment{last}
+	p.files = fileState{createdTo: last.base, dirCreated: true}
 }
 
 // onCompletion takes the list of topics, or of a topic's partitions.
@@ -138,7 +150,7 @@ func (r *recovery) sortPartition(s *Set, name string) {
 		return
 	}
 	t, part := r.listing, op.PartitionID(n)
-	if p := s.topics.find(t.id, part); p == nil || p.active.base == 0 {
+	if p := s.topics.find(t.id, part); p == nil || len(p.segments) == 0 {
 		r.unknown = append(r.unknown, format.PartitionDirOf(t.id, t.generation, part))
 	}
 }

@@ -102,9 +102,6 @@ func (s *Set) NextRepair(w *RepairWalk) Repair {
 // nextRepair returns the first repair of p after a sequence.
 func (p *partition) nextRepair(s *Set, after op.Sequence) Repair {
 	r := Repair{Topic: p.topic, Generation: p.parent.generation, Partition: p.part, named: p.damagedSegments(), fallback: s.options.SegmentMaxBytes}
-	if p.sparse != nil {
-		r.Sparse = p.sparse.durable
-	}
 	for _, base := range r.named {
 		if base <= after || len(p.segments) == 0 {
 			continue
@@ -122,6 +119,9 @@ func (p *partition) nextRepair(s *Set, after op.Sequence) Repair {
 		// The records after a frozen position are in memory, and whole.
 		if p.isFrozen() {
 			r.Last = min(r.Last, p.frozen.at.Last)
+		}
+		if p.sparse != nil {
+			r.Sparse = p.sparse.durable.above(r.First - 1).below(r.Last + 1).encode()
 		}
 		return r
 	}
@@ -156,7 +156,9 @@ func (p *partition) damagedSegments() (bases []op.Sequence) {
 		}
 	}
 	if p.isFrozen() && p.frozen.at.Base > 0 && (p.damage.isUnreadable(p.frozen.at.Base) || p.damage.isUnreadable(p.frozen.at.Last)) {
-		bases = append(bases, p.frozen.at.Base)
+		if i := p.segmentOf(p.frozen.at.Last); i >= 0 {
+			bases = append(bases, p.segments[i].base)
+		}
 	}
 	slices.Sort(bases)
 	return slices.DeleteFunc(bases, p.isRemoved)

@@ -36,7 +36,8 @@ type Set struct {
 	now     clock.Instant
 	retryAt clock.Instant // of all that waits for space or for a file descriptor
 	events  container.FIFO[Event]
-	failed  bool // invariant 10
+	version uint8 // see SetLogVersion
+	failed  bool  // invariant 10
 	work    budget
 
 	topics  topicTable
@@ -81,6 +82,7 @@ func New(o Options) *Set {
 	s.cache.set = s
 	s.writes.set = s
 	s.shared.set = s
+	s.shared.walk.stale = map[op.PartitionID]bool{}
 	s.checkpoint.set = s
 	s.reads.set = s
 	s.large.set = s
@@ -99,6 +101,14 @@ func New(o Options) *Set {
 func (s *Set) SetMeter(m *work.Meter) {
 	s.work.Meter = m
 	s.work.bounded = true
+}
+
+// SetLogVersion says which format version checkpoints have from now on.
+func (s *Set) SetLogVersion(version uint8) {
+	s.version = version
+	if version >= op.VersionFifth {
+		s.AllowManySharedTails()
+	}
 }
 
 // SetRoom says how much disk space the compaction of sparse shared segments may
@@ -167,6 +177,7 @@ func (s *Set) Take(out []disk.Request) []disk.Request {
 	s.trims.proceed()
 	s.writes.queueStalled()
 	s.writes.relieveMemory()
+	s.shared.walk.proceed(s)
 	s.shared.continueLeaving()
 
 	// A writer may compact shared tails at once. Then the next turn has to

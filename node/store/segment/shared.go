@@ -49,7 +49,8 @@ type sharedSegments struct {
 	set        *Set
 	begun      bool                       // this process has begun a shared segment
 	newest     op.PartitionID             // the newest shared segment, also from an earlier process
-	used       []int64                    // bytes in use, by partition
+	used       []sharedUse                // by partition
+	walk       staleWalk                  // stale.go
 	unremoved  map[op.PartitionID]bool    // dropped, but with files; never ranged over
 	count      int                        // of shared segments that are not dropped
 	leaving    container.FIFO[*partition] // partitions that must compact, to leave a sparse segment
@@ -65,12 +66,17 @@ type sharedSegments struct {
 	buf        []byte
 }
 
+// sharedUse is how much of a shared segment is in use.
+type sharedUse struct{ bytes, tails int64 }
+
 // sharedTails is the records of a partition that are in shared segments. They
 // follow those that are written to its own.
 type sharedTails struct {
 	tails []format.SharedTail
 	size  int64 // of all of them
 	isHit bool  // the partition is in sharedSegments.hit
+	// No tail is shared until this record is written, or cut: see LayOut.
+	layOutTo op.Sequence
 	// Where in its shared tail the last record was found: consumers continue
 	// from there.
 	hintSequence op.Sequence
@@ -137,7 +143,7 @@ func (h *sharedSegments) isLong(p *partition) bool {
 	if p.tail.dirtyBytes <= carry && h.hasMany() && len(p.shared.tails) < format.SharedTailsMax {
 		long *= sharedFactor
 	}
-	return p.tail.dirtyBytes+p.shared.bytes() >= long || p.endsBeforeGap() || p.endsBeforeHoles()
+	return p.tail.dirtyBytes+p.shared.bytes() >= long || p.endsBeforeGap() || p.endsBeforeHoles() || p.written < p.shared.layOutTo
 }
 
 // isFull reports whether shared segments have enough to write.
@@ -194,7 +200,7 @@ func (h *sharedSegments) shareIdle(p *partition) {
 // chooseSegment makes newest the shared segment for a record of n bytes.
 func (h *sharedSegments) chooseSegment(n int) {
 	p := h.segment(h.newest)
-	usable := h.begun && p != nil && !p.isDamaged()
+	usable := h.begun && p != nil && !p.isDamaged() && !h.walk.stale[h.newest]
 	if usable && p.active.size+int64(n) <= h.set.options.SegmentMaxBytes {
 		return
 	}
@@ -215,16 +221,20 @@ func (h *sharedSegments) chooseSegment(n int) {
 // use counts a shared tail that p gets, if n is 1, or gives up, if n is -1.
 func (h *sharedSegments) use(p *partition, t *format.SharedTail, n int64) {
 	if more := int(t.Segment) + 1 - len(h.used); more > 0 {
-		h.used = append(h.used, make([]int64, more)...)
+		h.used = append(h.used, make([]sharedUse, more)...)
 	}
-	h.used[t.Segment] += n * (int64(t.Length) + sharedCost)
+	h.used[t.Segment].bytes += n * (int64(t.Length) + sharedCost)
+	h.used[t.Segment].tails += n
+	if !h.inUse(t.Segment) {
+		h.set.trims.newest = h.set.checkpoint.generation + 1 // that one drops it
+	}
 	h.tails += int(n)
 	p.shared.size += n * int64(t.Length)
 }
 
 // inUse reports whether a partition has a tail in a shared segment.
 func (h *sharedSegments) inUse(segment op.PartitionID) bool {
-	return int(segment) < len(h.used) && h.used[segment] > 0
+	return int(segment) < len(h.used) && h.used[segment].tails > 0
 }
 
 // forget records that nothing uses the shared tails of p any more, from the one
@@ -313,6 +323,7 @@ func (h *sharedSegments) compact(p *partition, first int, records []byte) {
 // compactKept compacts all shared tails of a damaged partition. It skips the
 // records in gaps, which may be missing from records.
 func (h *sharedSegments) compactKept(p *partition, records []byte) {
+	last := p.last
 	for records = h.rewind(p, 0, records); len(records) > 0; {
 		rec, n := format.ViewRecord(records)
 		if !p.isRemoved(rec.Sequence) {
@@ -320,6 +331,12 @@ func (h *sharedSegments) compactKept(p *partition, records []byte) {
 			h.set.Append(p.topic, p.part, &rec)
 		}
 		records = records[n:]
+	}
+	if p.gaps().End() == last {
+		h.set.gaps.leaveOut(p)
+		if p.written == last {
+			p.closedAt = last
+		}
 	}
 }
 
@@ -411,9 +428,9 @@ func (h *sharedSegments) leaveSparse(p *partition) {
 }
 
 // isSparse reports whether little of a shared segment is in use, and nothing
-// will be added to it.
+// will be added to it. A stale one is treated alike.
 func (h *sharedSegments) isSparse(segment op.PartitionID) bool {
-	return h.wasteful && !h.isGrowing(segment) && h.used[segment] < h.set.options.SegmentMaxBytes/2
+	return h.walk.stale[segment] || h.wasteful && !h.isGrowing(segment) && h.used[segment].bytes < h.set.options.SegmentMaxBytes/2
 }
 
 func (h *sharedSegments) isGrowing(segment op.PartitionID) bool {
@@ -427,7 +444,7 @@ func (h *sharedSegments) beginCollecting() {
 	var excess int64
 	for _, p := range h.set.topics.sharedSegments() {
 		if p != nil && !h.isGrowing(p.part) {
-			excess += h.set.options.SegmentMaxBytes/2 - h.used[p.part]
+			excess += h.set.options.SegmentMaxBytes/2 - h.used[p.part].bytes
 		}
 	}
 	h.wasteful = excess > 0
@@ -479,6 +496,7 @@ func (h *sharedSegments) dropUnused() {
 		h.unremoved[p.part] = true
 		segments[n] = nil
 		h.count--
+		delete(h.walk.stale, p.part)
 
 		if p.isDamaged() {
 			p.reportRepaired(s)

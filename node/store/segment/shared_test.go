@@ -80,7 +80,7 @@ func TestSharedTails(t *testing.T) {
 		own, shared := w.files()
 		used := int64(0)
 		for _, n := range w.s.shared.used {
-			used += n
+			used += n.bytes
 		}
 		if seq == 4 && own > 0 {
 			t.Fatalf("%d partitions have a segment", own)

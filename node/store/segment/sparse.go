@@ -20,9 +20,9 @@ import (
 //     of all checkpoints in use end. So nothing is appended to it, and recovery
 //     does not cut it.
 type sparseState struct {
-	all     format.Sparse
-	saved   format.Sparse // what durable will be for the last checkpoint
-	durable format.Sparse
+	all     sparseList
+	saved   sparseList // what durable will be for the last checkpoint
+	durable sparseList
 	end     op.Sequence // of the last segment that was in all; most reads are above it
 
 	queued    bool        // in the compactor
@@ -31,11 +31,11 @@ type sparseState struct {
 }
 
 // sparseSegments returns the sparse segments of p that it has not cut.
-func (p *partition) sparseSegments() format.Sparse {
+func (p *partition) sparseSegments() sparseList {
 	if p.sparse == nil {
-		return ""
+		return nil
 	}
-	return p.sparse.all.Above(p.trim.cut)
+	return p.sparse.all.above(p.trim.cut)
 }
 
 // mayLack returns the segment that has seq, with the holes that its file may
@@ -44,13 +44,13 @@ func (p *partition) mayLack(seq op.Sequence) format.SparseSegment {
 	if p.sparse == nil || seq > p.sparse.end {
 		return format.SparseSegment{}
 	}
-	return p.sparse.durable.Find(seq)
+	return p.sparse.durable.find(seq)
 }
 
 // endsBeforeHoles reports whether the segments on disk end in a sparse one or
 // before one. Then the tail goes to no shared segment, and a checkpoint
 // flushes it if it can. So the holes soon become durable.
-func (p *partition) endsBeforeHoles() bool { return p.sparse != nil && p.sparse.end >= p.written }
+func (p *partition) endsBeforeHoles() bool { return p.sparse != nil && p.endsBefore(p.sparse.end) }
 
 // AddHoles gives up some records of a segment.
 func (s *Set) AddHoles(topic op.TopicID, part op.PartitionID, x format.SparseSegment) {
@@ -58,9 +58,9 @@ func (s *Set) AddHoles(topic op.TopicID, part op.PartitionID, x format.SparseSeg
 	if p == nil || s.removals.isGone(topic) || x.First <= p.trim.cut || p.gaps().Has(x.First) {
 		return
 	}
-	assert(x.Last < p.last, "holes in the last segment")
+	assert(x.Last <= p.last, "holes beyond the last record")
 	all := p.sparseSegments()
-	if was := all.From(x.First); was.Gap == x.Gap {
+	if was := all.from(x.First); was.Gap == x.Gap {
 		x.Holes = was.Holes.Union(x.Holes)
 	}
 	if x.Lacks() == x.Len() {
@@ -71,9 +71,10 @@ func (s *Set) AddHoles(topic op.TopicID, part op.PartitionID, x format.SparseSeg
 	if p.sparse == nil {
 		p.sparse = &sparseState{}
 	}
-	p.sparse.all = all.With(x)
+	p.sparse.all = all.with(x)
 	p.sparse.end = max(p.sparse.end, x.Last)
-	s.work.Copy(len(p.sparse.all))
+	s.work.Visit(len(all) / 256)
+	s.work.Copy(len(x.Holes))
 	s.trims.newest = s.checkpoint.generation + 1
 	s.tails.frozenChanged = s.tails.frozenChanged || p.isFrozen()
 	if p.endsBeforeHoles() {
@@ -84,7 +85,7 @@ func (s *Set) AddHoles(topic op.TopicID, part op.PartitionID, x format.SparseSeg
 // forgetHoles forgets the holes of the segments in a new gap.
 func (p *partition) forgetHoles(gap op.Gap) {
 	if p.sparse != nil {
-		p.sparse.all = p.sparse.all.With(format.SparseSegment{Gap: gap})
+		p.sparse.all = p.sparse.all.with(format.SparseSegment{Gap: gap})
 	}
 }
 
@@ -102,12 +103,39 @@ func (s *Set) Candidate(topic op.TopicID, part op.PartitionID, seq op.Sequence) 
 	if x.Gap, ok = s.SegmentAbove(topic, part, seg.base-1); !ok || x.First != seg.base || x.First <= p.trim.cut {
 		return x, 0, false
 	}
-	if was := p.sparseSegments().From(x.First); was.Gap == x.Gap {
+	if was := p.sparseSegments().from(x.First); was.Gap == x.Gap {
 		x.Holes = was.Holes
 	} else if was.Holes != "" && was.First <= x.Last {
 		return x, 0, false
 	}
 	return x, max(seg.size/int64(x.Len()-uint64(seg.lacks)), format.RecordHeaderSize), true
+}
+
+// LastSegment is Candidate for the last segment of a partition. That can get
+// holes, or become a gap, once it is sealed.
+func (s *Set) LastSegment(topic op.TopicID, part op.PartitionID) (x format.SparseSegment, ok bool) {
+	p := s.topics.find(topic, part)
+	if p == nil || !p.isLaidOut() || len(p.segments) == 0 {
+		return x, false
+	}
+	seg := p.segments[len(p.segments)-1]
+	x.Gap = op.Gap{First: seg.base, Last: p.last}
+	x.Holes = p.sparseSegments().find(p.last).Holes
+	return x, !seg.outdated && seg.base > p.trim.cut && !p.isRemoved(seg.base)
+}
+
+// LayOut finds out which segment has seq, if the partition has shared tails. It
+// reports whether Candidate or LastSegment will know more later.
+func (s *Set) LayOut(topic op.TopicID, part op.PartitionID, seq op.Sequence) bool {
+	p := s.topics.find(topic, part)
+	if p == nil || p.isLaidOut() || p.isFrozen() || seq <= p.trim.cut {
+		return false
+	}
+	if p.hasShared() {
+		p.shared.layOutTo = p.last
+		s.writes.enqueue(p)
+	}
+	return true
 }
 
 // CannotMend reports whether a record that no node has given will keep a
@@ -118,7 +146,7 @@ func (s *Set) CannotMend(topic op.TopicID, part op.PartitionID, seq op.Sequence)
 	if p == nil || !p.isFrozen() && !p.hasShared() {
 		return false
 	}
-	return seq >= p.position().Base && p.sparseSegments().Find(seq).Holes.Has(seq)
+	return seq >= p.position().Base && p.sparseSegments().find(seq).Holes.Has(seq)
 }
 
 // forgetDamageOf forgets the damage of a segment that was written anew. It lay

@@ -229,6 +229,9 @@ func (w *writer) roundDone(s *Set) {
 			break // records were appended meanwhile: it is the last chunk
 		}
 	}
+	if p.tail.dirty == nil {
+		p.written = p.last // its last records may have been left out for a gap
+	}
 	if w.withHeaders {
 		p.files.createdTo = w.segment
 	}

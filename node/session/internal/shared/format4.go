@@ -173,7 +173,9 @@ func (d *dispatch) pass(s *scan, action op.Action) {
 }
 
 // advance moves a scan to the next record that retention has not removed.
-func (d *dispatch) advance(s *scan) { s.next = d.gs.view.Gaps(d.state.Topic, s.part).Skip(s.next + 1) }
+func (d *dispatch) advance(s *scan) {
+	s.next = d.gs.view.GapSet(d.state.Topic, s.part).Skip(s.next + 1)
+}
 
 // atUnackedLimit reports whether no job of a partition may have its first
 // delivery until another one is settled. If memory is short, a partition may
