@@ -58,6 +58,8 @@ func startMarked(t *testing.T, config map[string]string) *marked {
 	running := receive("q")
 	write("POST", "q/extend", progressExtend(running, `"secret-progress"`))
 	write("POST", "q/save", `{"items": [{"receipt": "`+running+`", "name": "secret-step", "value": "secret-step-value"}]}`)
+	write("POST", "q/step", `{"receipt": "`+running+`", "action": "fail", "name": "f", "error": {"message": "secret-step-error"}}`)
+	write("POST", "q/step", `{"receipt": "`+running+`", "action": "status", "name": "k", "value": "secret-result"}`)
 	m.makeQueue("parts")
 	write("POST", "q/spawn", `{"receipt": "`+running+`", "name": "s", "queue": "parts", "items": [{"value": 1}], "mark": "secret-mark"}`)
 	write("POST", "parts/ack", resultAck(receive("parts"), `"secret-child-result"`, ""))
@@ -94,7 +96,7 @@ func httpPort(c caller) port {
 // succeed for root, and checks that each route has one.
 func (m *marked) probes(routes []string, root port) (all []probe, shown string) {
 	queries := []string{
-		"", "state=dead", "name=secret-name", "wait=1ms", "values=true", "find=secret-name", "find=" + m.jobs[2], "queue=q", "group=g", "set=s",
+		"", "state=dead", "name=secret-name", "wait=1ms", "values=true", "find=secret-name", "find=" + m.jobs[2], "queue=q", "group=g", "set=s", "key=k",
 		"topic=q", "topic=q&back=9", "topic=q&values=true", "topic=q&partition=0", "topic=q&partition=0&sequence=3", "topic=letters&named=true",
 	}
 	for _, route := range routes {

@@ -49,7 +49,9 @@ func (f *flow) nack(reject bool) {
 	f.post("q/nack", fmt.Sprintf(`{"receipts": [%q], "reject": %t}`, f.receipt, reject)).has("failed", "0")
 }
 
-func (f *flow) about(method, tail string) answer { return f.do(method, "/v1/topics/q/jobs/"+f.id+tail, "") }
+func (f *flow) about(method, tail string) answer {
+	return f.do(method, "/v1/topics/q/jobs/"+f.id+tail, "")
+}
 
 func (f *flow) signal(name, value string) answer {
 	return f.do("POST", "/v1/topics/q/jobs/"+f.id+"/signal", `{"signal": "`+name+`", "value": `+value+`}`)
@@ -74,7 +76,9 @@ func (f *flow) endChild(reject bool) string {
 // failure is caught, only a retry from that step runs it again.
 func TestStepFailure(t *testing.T) {
 	f := startFlow(t, "attempts=1")
-	fail := func() answer { return f.step("fail", "ship", `"error": {"type": "Down", "message": "m"}, "attempts": 2, "backoff": "1h"`) }
+	fail := func() answer {
+		return f.step("fail", "ship", `"error": {"type": "Down", "message": "m"}, "attempts": 2, "backoff": "1h"`)
+	}
 	useUp := func() {
 		for range 2 {
 			fail().has("step.state", "retrying", "step.failures", "1")
@@ -167,8 +171,12 @@ func TestSuspendForAny(t *testing.T) {
 // awaited.
 func TestSignalSetAside(t *testing.T) {
 	f := startFlow(t, "")
-	wait := func(fields ...string) answer { return f.step("wait", "go", append(fields, `"kind": "signal", "check": true`)...) }
-	setAside := func() answer { return wait(`"set_aside": true, "offer": ` + wait().has("step.value", "bad").get("step.offer")) }
+	wait := func(fields ...string) answer {
+		return f.step("wait", "go", append(fields, `"kind": "signal", "check": true`)...)
+	}
+	setAside := func() answer {
+		return wait(`"set_aside": true, "offer": ` + wait().has("step.value", "bad").get("step.offer"))
+	}
 	f.signal("go", `"bad"`)
 	setAside().has("suspended", "true")
 	f.about("GET", "/steps").has("signals.0.set_aside", "true")
@@ -212,6 +220,25 @@ func TestStatus(t *testing.T) {
 	}
 }
 
+// Goal: a status needs the rights of a result, and a step the right consume.
+func TestRightToStatus(t *testing.T) {
+	c := start(t, "users_file="+usersFile(t, user("root", allRights...), user("web", "publish"), user("hook", "signal")))
+	c.as("root").makeQueue("q")
+	f := newFlow(c.as("root"), "")
+	f.step("status", "k", `"value": 7`)
+	web, hook := flow{c.as("web"), f.id, f.receipt}, flow{c.as("hook"), f.id, ""}
+	web.about("GET", "/status?key=k").has("value", "7")
+	web.step("status", "k", `"value": 8`).refused(403, "NOT_PERMITTED", "consume")
+	f.do("PATCH", "/v1/topics/q", `{"settings": {"private_results": true}}`)
+	for _, tail := range []string{"/status?key=k", "/status?key=k&wait=30s"} {
+		web.about("GET", tail).refused(403, "NOT_PERMITTED", "private_results")
+		hook.about("GET", tail).refused(403, "NOT_PERMITTED", "")
+		f.about("GET", tail).has("value", "7")
+	}
+	f.about("GET", "/status").refused(400, "MALFORMED_PAYLOAD", "key")
+	f.do("GET", "/v1/topics/q/jobs/none/status?key=k", "").refused(400, "MALFORMED_PAYLOAD", "")
+}
+
 // Goal: an older worker gets no job with a caught failure, and is not held up
 // by one. The job keeps its attempts.
 func TestOlderWorker(t *testing.T) {
@@ -220,7 +247,11 @@ func TestOlderWorker(t *testing.T) {
 	f.step("catch", "ship")
 	passOver := func() {
 		plain := f.post("q/messages", "y").get("job")
-		f.post("q/receive?wait=30s&max=2&lease=1h", "").has("items.#", "1", "items.0.job", plain)
+		receive := func() answer {
+			return f.post("q/receive?wait=30s&max=2&lease=1h", "").has("items.#", "1", "items.0.job", plain)
+		}
+		f.post("q/nack", `{"receipts": ["`+receive().get("items.0.receipt")+`"], "delay": "200ms"}`)
+		receive()
 	}
 	f.post("q/nack", `{"receipts": ["`+f.receipt+`"], "release": true}`)
 	passOver()

@@ -295,8 +295,8 @@ func TestWorkflowLimits(t *testing.T) {
 	f := newFlows(t, nil)
 	j, begun, late := f.newJob(), f.newJob(), f.newJob()
 	f.save(begun, "a", "1")
-	f.equal(f.save(j, "large", strings.Repeat("1", wire.MaxStepValue+1)).Reason, reason.WorkflowLimit)
-	f.equal(f.save(j, "large", strings.Repeat("1", wire.MaxStepValue)), flowResult{})
+	f.equal(f.save(j, "large", strings.Repeat("1", wire.MaxLargeValue+1)).Reason, reason.WorkflowLimit)
+	f.equal(f.save(j, "large", strings.Repeat("1", wire.MaxLargeValue)), flowResult{})
 	for i := range wire.MaxWorkflowSteps - 1 {
 		f.equal(f.save(j, strconv.Itoa(i), "no JSON"), flowResult{})
 	}
