@@ -44,6 +44,26 @@ test("a commit makes the job of a direct publish, and a rollback none", async ()
   assert.deepEqual([settings.max_running, settings.delivery_max_attempts], [3, 32]);
 });
 
+test("a row can join, signal and name a hook", async (t) => {
+  const queue = "node-carts";
+  let onEnd;
+  const ended = new Promise((resolve) => (onEnd = resolve));
+  const onDead = app.task("report", { queue }, onEnd);
+  const cart = app.task("cart", { queue, onDead, attempts: 1 }, async (_, job) => {
+    for (const step of ["a", "b"]) await job.waitForSignal("add", { step });
+    throw new Error("sold out");
+  });
+  await outbox.query("BEGIN");
+  for (const item of ["tea", 2n ** 60n]) {
+    await cart.publish({}, { outbox, unique: "anna", ifRunning: "join", signal: ["add", item] });
+  }
+  await outbox.query("COMMIT");
+  command("relay", "--until-end", "--addr", BROKER_ADDR);
+  const worker = app.work({ [queue]: 1 }, { logger: { warn() {} } });
+  t.after(() => worker.close());
+  assert.deepEqual((await ended).steps, { a: "tea", b: 2n ** 60n });
+});
+
 test("what the relay would park is refused, and the transaction goes on", async () => {
   await outbox.query("BEGIN");
   const long = "x".repeat(257);

@@ -16,3 +16,6 @@ app.task("fails", { queue: "sentry" }, (_, job) =>
   Promise.reject(new Error(`failure ${job.failures + 1}`)),
 );
 app.task("crashes", { queue: "sentry" }, () => process.kill(process.pid, "SIGKILL"));
+app.task("strict", { queue: "sentry", strict: true }, (_, job) => {
+  if (job.failures < 2) process.kill(process.pid, "SIGKILL");
+});

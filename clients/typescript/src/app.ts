@@ -1,5 +1,4 @@
 import { invalid } from "./common/errors.js";
-import type { Logger } from "./common/log.js";
 import { refuseUnknown } from "./common/options.js";
 import type { Schema } from "./common/schema.js";
 import { command, registries } from "./common/shared.js";
@@ -7,26 +6,10 @@ import { clientOptions, type Client } from "./queues/client.js";
 import type { Settings } from "./queues/queue.js";
 import { AppWorker } from "./tasks/app-worker.js";
 import { appHeader, findQueue, Sync } from "./tasks/declarations.js";
-import { Registry } from "./tasks/registry.js";
+import { Registry, type AppOptions } from "./tasks/registry.js";
 import { Task, type Middleware, type TaskHandler, type TaskOptions } from "./tasks/task.js";
 import { Recorder } from "./testing/recorder.js";
-import type { ClientOptions } from "./transport/nodes.js";
 import { workerOptions, type WorkerOptions } from "./worker/worker.js";
-
-export interface AppOptions extends ClientOptions {
-  /**
-   * Marks the app's schedules, so that `sync` can prune them. No other app on the broker may have
-   * it.
-   */
-  name?: string;
-  /**
-   * Tasks refuse what would otherwise go wrong with only a warning, such as a value that JSON
-   * changes. Default false.
-   */
-  strict?: boolean;
-  /** Gets failed jobs, outages and the warnings of tasks. Default: `console`. */
-  logger?: Logger;
-}
 
 type NoArguments = Record<string, never>;
 
@@ -35,9 +18,16 @@ export class App {
   readonly #registry: Registry;
 
   constructor(options: AppOptions = {}) {
-    refuseUnknown("App", options, { name: 1, strict: 1, logger: 1, ...clientOptions });
-    const { name, strict, logger, ...ofClient } = options;
-    this.#registry = new Registry(name, strict, logger, ofClient);
+    refuseUnknown("App", options, {
+      name: 1,
+      strict: 1,
+      logger: 1,
+      history: 1,
+      version: 1,
+      captureLogs: 1,
+      ...clientOptions,
+    });
+    this.#registry = new Registry(options);
     registries.set(this, this.#registry);
   }
 
@@ -52,13 +42,13 @@ export class App {
   task<Input, Args, Result = unknown>(
     name: string,
     options: TaskOptions & { schema: Schema<Input, Args> },
-    handler?: TaskHandler<Args, Result>,
+    handler?: TaskHandler<Args, Result, Input>,
   ): Task<Input, Result, Args>;
   /** Defines a task whose arguments only the compiler checks. */
   task<Args extends object = NoArguments, Result = unknown>(
     name: string,
     options?: TaskOptions & { schema?: undefined },
-    handler?: TaskHandler<Args, Result>,
+    handler?: TaskHandler<Args, Result, Args>,
   ): Task<Args, Result>;
   task(name: string, options: TaskOptions = {}, handler?: TaskHandler<never, unknown>): unknown {
     const task = new Task<never, unknown>(this.#registry.define(name, options), this.#registry);

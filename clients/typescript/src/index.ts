@@ -1,18 +1,28 @@
-// The public names. A class must also be listed in entry.ts.
-export { App, type AppOptions } from "./app.js";
-export { Decline, Reject, RetryLater, Suspended } from "./common/control.js";
+// The public names. A class or a function must also be listed in entry.ts.
+export { App } from "./app.js";
+export {
+  ChildFailed,
+  Decline,
+  Reject,
+  RetryLater,
+  StepFailed,
+  Suspended,
+} from "./common/control.js";
 export type { Duration } from "./common/duration.js";
 export { AuthError, ConflictError, InvalidError } from "./common/errors.js";
 export { MortarMQError, NotFoundError, UnavailableError } from "./common/errors.js";
 export { JobFailedError, type JobInfo, type JobState } from "./common/info.js";
 export type { JobOptions, MessageOptions, Payload, Priority } from "./common/payload.js";
 export { Client } from "./queues/client.js";
-export type { JobHandle, RetryOptions, WaitOptions } from "./queues/handle.js";
+export type { JobHandle, RetryOptions, StatusOptions, WaitOptions } from "./queues/handle.js";
 export type { PublishOptions } from "./queues/publisher.js";
 export type { JobFilter, Queue, QueueInfo, QueueOptions, Settings } from "./queues/queue.js";
 export type { Schedule, ScheduleOptions, Schedules } from "./queues/schedules.js";
+export type { Search, SearchFilter } from "./queues/search.js";
 export type { AppWorker } from "./tasks/app-worker.js";
+export type { Ended } from "./tasks/hooks.js";
 export type { Outbox } from "./tasks/outbox.js";
+export type { AppOptions } from "./tasks/registry.js";
 export type {
   Middleware,
   Task,
@@ -25,12 +35,16 @@ export type {
 export type { RecordedJob, Recorder } from "./testing/recorder.js";
 export type { ClientOptions } from "./transport/nodes.js";
 export type { Job } from "./worker/job.js";
-export type { Handler } from "./worker/runner.js";
+export { jobLogFields, type JobLog } from "./worker/job-log.js";
+export type { Handler } from "./worker/run.js";
 export type { Worker, WorkerOptions } from "./worker/worker.js";
 export type {
+  Child,
   ChildOptions,
   ChildOutcome,
   MapOptions,
   Results,
   SignalWaitOptions,
+  StepOptions,
+  Winner,
 } from "./workflows/types.js";

@@ -1,50 +1,11 @@
 import assert from "node:assert/strict";
-import { spawn } from "node:child_process";
-import { once } from "node:events";
-import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
-import { tmpdir } from "node:os";
-import { describe, test, type TestContext } from "node:test";
-import { fileURLToPath } from "node:url";
+import { readFileSync, rmSync, writeFileSync } from "node:fs";
+import { describe, test } from "node:test";
 import type { Queue } from "mortarmq";
-import { broker, freeAddress, newQueue, until } from "./helpers.js";
+import { command, commandWith, pathOf } from "./command.js";
+import { freeAddress, newQueue, until } from "./helpers.js";
 
-const [program, app] = ["../dist/worker.js", "./command-app.js"].map((path) =>
-  fileURLToPath(new URL(path, import.meta.url)),
-) as [string, string];
-
-/** All processes of the command share its pipes. So `exit` resolves only when none is left. */
-function command(t: TestContext, queue: Queue, ...args: string[]) {
-  return commandUnder("--max-old-space-size=64", t, queue, args);
-}
-
-function commandUnder(nodeOptions: string, t: TestContext, queue: Queue, args: string[]) {
-  const cwd = mkdtempSync(`${tmpdir()}/mortarmq-command-`);
-  const env = {
-    PATH: process.env.PATH,
-    MORTARMQ_URL: broker.url,
-    QUEUE: queue.name,
-    NODE_OPTIONS: nodeOptions,
-  };
-  const child = spawn(
-    "sh",
-    ["-c", 'ulimit -c 0; exec "$@"', "sh", process.execPath, program, ...args],
-    { cwd, env },
-  );
-  const run = {
-    child,
-    cwd,
-    output: "",
-    exit: once(child, "close").then(([code, signal]) => code ?? signal),
-  };
-  for (const stream of [child.stdout, child.stderr]) {
-    stream.on("data", (text) => (run.output += text));
-  }
-  t.after(() => {
-    child.kill("SIGKILL");
-    rmSync(cwd, { recursive: true });
-  });
-  return run;
-}
+const app = pathOf("./command-app.js");
 
 /** One failed attempt makes the job a dead letter. */
 const publish = (queue: Queue, task: string, args = {}) =>
@@ -94,7 +55,7 @@ describe("mortarmq-worker", { concurrency: 3, timeout: 600_000 }, () => {
   test("the port of the inspector goes to the handlers, also after a crash", async (t) => {
     const queue = newQueue();
     const address = await freeAddress();
-    commandUnder(`--inspect=${address}`, t, queue, [app]);
+    commandWith({ nodeOptions: `--inspect=${address}` }, t, queue, [app]);
     for (const before of ["healthy", "segfaults"]) {
       await (await publish(queue, before)).wait();
       const url = await (await publish(queue, "inspector")).result();
@@ -197,7 +158,7 @@ describe("mortarmq-worker", { concurrency: 3, timeout: 600_000 }, () => {
     const cases: [string[], number, RegExp][] = [
       [[app, "--max-memory", "500"], 2, /such as 500MiB/],
       [[app, "--queues", "mial"], 1, /no queue "mial"/],
-      [[program.replace(/worker.js$/, "index.js")], 1, /must export one App/],
+      [[pathOf("../dist/index.js")], 1, /must export one App/],
       [["sync", app, "--prune"], 0, /created the queue/],
     ];
     for (const [args, status, message] of cases) {

@@ -5,6 +5,8 @@ import { setTimeout as sleep } from "node:timers/promises";
 import {
   App,
   type AppWorker,
+  type Ended,
+  type Job,
   type JobHandle,
   type JobInfo,
   type Queue,
@@ -12,17 +14,9 @@ import {
   type Task,
 } from "mortarmq";
 import { z } from "zod";
-import {
-  cases,
-  expand,
-  features,
-  type Case,
-  type Event,
-  type Script,
-  type Words,
-} from "./conformance/cases.js";
-import { Run, type Surroundings } from "./conformance/run.js";
-import { broker, newQueue } from "./helpers.js";
+import { cases, expand, features, type Case, type Event, type Words } from "./conformance/cases.js";
+import { orderSchema, Run, type Surroundings } from "./conformance/run.js";
+import { broker, lookUp, newQueue } from "./helpers.js";
 
 type Handle = Omit<JobHandle, "result">;
 
@@ -30,7 +24,7 @@ const patienceMillis = 60_000;
 const schema = z.object({
   n: z.number().optional(),
   data: z.record(z.string(), z.unknown()).optional(),
-  order: z.object({ id: z.number() }).optional(),
+  order: orderSchema.optional(),
 });
 
 const camelCase = (name: string) =>
@@ -73,6 +67,9 @@ class World implements Surroundings {
       Object.entries(written).map(([name, value]) => [camelCase(name), value]),
     );
     if (options.queue) options.queue = this.#prefix + String(options.queue);
+    for (const hook of ["onDead", "onCancel"]) {
+      if (options[hook]) options[hook] = this.tasks.get(String(options[hook]));
+    }
     return options;
   }
 
@@ -83,13 +80,17 @@ class World implements Surroundings {
           .get(e.subject)!
           .publish(expand(e.args) as Words, this.options(e.options));
         assert.equal(job.deduplicated, e.deduplicated);
+        if (e.same_as) assert.equal(job.id, this.#jobs.get(e.same_as)!.id);
         return this.#remember(e.label ?? e.subject, job);
       }
       case "publish_json":
         return this.#remember(e.subject, await this.#main.publish(e.json, { task: e.subject }));
       case "signal":
         if (e.unique) return this.#main.signal(e.unique, e.subject, expand(e.value), { id: e.id });
-        return this.#jobs.get(e.job)!.signal(e.subject, expand(e.value), { id: e.id });
+        for (let i = 0; i < e.times; i++) {
+          await this.#jobs.get(e.job)!.signal(e.subject, expand(e.value), { id: e.id });
+        }
+        return;
       case "call_in_place":
         return this.tasks.get(e.subject)!.run({});
       case "create":
@@ -104,13 +105,35 @@ class World implements Surroundings {
       case "cancel":
         return this.#jobs.get(e.subject)!.cancel();
       case "retry": {
-        const { successor } = await this.#jobs.get(e.subject)!.retry({ skipFailed: e.skip_failed });
+        const { successor } = await this.#jobs
+          .get(e.subject)!
+          .retry({ skipFailed: e.skip_failed, fromStep: e.from_step });
         if (!successor) return;
-        const job = this.tasks.get(e.subject)!.job(successor);
-        return this.#jobs.set(e.subject, job).set("", job);
+        const job = this.#main.job(successor);
+        if (this.#jobs.get("")?.id === this.#jobs.get(e.subject)!.id) this.#jobs.set("", job);
+        return this.#jobs.set(e.subject, job);
       }
       case "expect":
         return this.#expect(e);
+      case "reach":
+        return this.#workUntil(() =>
+          assert.ok(this.effects.includes(e.subject), `the effects are ${this.effects}`),
+        );
+      case "status": {
+        if (e.timeout) await this.#work(0);
+        const value = await this.#jobs.get(e.job)!.status(e.subject, { timeout: e.timeout });
+        return assert.deepEqual(value ?? null, e.value ?? null);
+      }
+      case "children":
+        return assertFields({ ...(await this.#jobs.get(e.job)!.info()).children }, e.subject);
+      case "runs":
+        return this.#workUntil(() => this.#compareRuns(e));
+      case "search":
+        return this.#workUntil(async () => {
+          const found = [];
+          for await (const { id } of this.#main.search(e.subject)) found.push(this.labels.get(id));
+          assert.deepEqual(found, e.finds);
+        });
       case "effects":
         return assert.deepEqual(this.effects, e.subject);
       case "counts": {
@@ -118,14 +141,9 @@ class World implements Surroundings {
         for (const effect of this.effects) counts[effect] = (counts[effect] ?? 0) + 1;
         return assert.deepEqual(counts, e.subject);
       }
-      case "stored": {
+      case "stored":
         if (this.#fake) return;
-        // A JobInfo has only some of the fields.
-        const answer = await fetch(
-          `${broker.url}/v1/topics/${this.#main.name}/jobs/${this.#jobs.get(e.job)!.id}`,
-        );
-        return assertFields((await answer.json()) as Words, e.subject);
-      }
+        return assertFields(await lookUp(this.#main, this.#jobs.get(e.job)!.id), e.subject);
       case "settings":
         if (this.#fake) return;
         return assertFields((await this.#main.info()).settings, e.subject);
@@ -146,33 +164,43 @@ class World implements Surroundings {
   }
 
   #deploy(tasks: Case["tasks"]): void {
-    const { strict, queues, middleware } = this.#case;
-    const logger = { warn: (line: string) => this.#log.push(line) };
-    this.#app = new App({ url: broker.url, strict, logger });
+    const { app, strict, queues, middleware } = this.#case;
+    const logger = { warn: (line: string) => this.#log.push(line), info() {} };
+    this.#app = new App({ url: broker.url, strict, logger, ...this.options(app) });
     this.#worker = undefined;
     const main = { delivery_max_attempts: 1, retry_backoff_base_ms: 0 };
     for (const [name, settings] of Object.entries({ main, ...queues })) {
       this.#app.queue(this.#prefix + name, settings);
     }
-    for (const [name, { do: script, ...options }] of Object.entries(tasks)) {
-      this.#define(name, script, options);
-    }
+    for (const [name, task] of Object.entries(tasks)) this.#define(name, task);
     if (middleware) this.#useMiddleware();
   }
 
-  #define(name: string, script: Script, options: Words): void {
-    const task = this.#app.task<Words, Words>(name, {
-      ...this.options({ queue: "main", ...options }),
-      schema,
-    });
-    task.handle(({ n = 0, data = null, order = null }, job) => {
+  #define(name: string, { do: script, hook, ...written }: Case["tasks"][string]): void {
+    const options = this.options({ queue: "main", ...written });
+    const task = hook
+      ? this.#app.task<Words>(name, options)
+      : this.#app.task<Words, Words>(name, { ...options, schema });
+    task.handle((args, job: Job) => {
+      const { n = 0, ...others } = hook ? this.#variablesOf(args as unknown as Ended) : args;
       const label = `${name} ${n}`;
       const run = (this.#runs.get(label) ?? 0) + 1;
       this.#runs.set(label, run);
       this.#jobs.set(label, task.job(job.id, { queue: job.queue }));
-      return new Run(this, job, { n, data, order, run }).script(script);
+      return new Run(this, job, { data: null, order: null, ...others, n, run }).script(script);
     });
     this.tasks.set(name, task);
+  }
+
+  #variablesOf(ended: Ended): Words {
+    return {
+      n: ended.arguments.n,
+      ended_job: this.labels.get(ended.job),
+      ended_task: ended.task,
+      ended_reason: ended.reason,
+      ended_error: ended.error,
+      ended_steps: ended.steps,
+    };
   }
 
   #useMiddleware(): void {
@@ -199,21 +227,43 @@ class World implements Surroundings {
     if (!this.labels.has(job.id)) this.labels.set(job.id, label);
   }
 
-  async #expect(e: Event & { verb: "expect" }): Promise<void> {
+  async #compareRuns(e: Event & { verb: "runs" }): Promise<void> {
+    const { runs = [] } = await lookUp(this.#main, this.#jobs.get(e.job)!.id, "/history");
+    assert.equal(runs.length, e.subject.length);
+    for (const [i, { not_log: absent, ...patterns }] of e.subject.entries()) {
+      if (absent) assert.doesNotMatch(runs[i]!.log ?? "", new RegExp(absent, "s"));
+      for (const [field, pattern] of Object.entries(patterns)) {
+        assert.match(runs[i]![field] ?? "", new RegExp(pattern, "s"));
+      }
+    }
+  }
+
+  /** Works until `check` no longer throws. */
+  async #workUntil(check: () => unknown): Promise<unknown> {
     const deadline = Date.now() + patienceMillis;
+    for (let round = 0; ; round++) {
+      try {
+        return await check();
+      } catch (error) {
+        if (this.#fake ? round === 2 : Date.now() > deadline) throw error;
+      }
+      await this.#work(round);
+    }
+  }
+
+  async #expect(e: Event & { verb: "expect" }): Promise<void> {
     const isExpected = (info: JobInfo) =>
       stateOf(info) === e.subject && info.waitsFor?.name === e.waits_for;
     const isDecided = (info?: JobInfo) =>
       info && (isExpected(info) || ["done", "dead", "cancelled"].includes(info.state));
-    let info = await this.#jobs.get(e.job)?.info();
-    for (
-      let round = 0;
-      !isDecided(info) && (this.#fake ? round < 2 : Date.now() < deadline);
-      round++
-    ) {
-      await this.#work(round);
+    let info: JobInfo | undefined;
+    await this.#workUntil(async () => {
       info = await this.#jobs.get(e.job)?.info();
-    }
+      assert.ok(
+        isDecided(info),
+        `the job is ${info?.state}: ${info?.waitsFor?.name ?? info?.error}`,
+      );
+    });
     assert.ok(info, "the job has never run");
     assert.ok(
       isExpected(info),

@@ -14,6 +14,15 @@ after(() => broker.stop());
 let queues = 0;
 export const newQueue = (client = broker.client()) => client.queue(`q${++queues}`);
 
+/** The options of a test that takes many seconds. */
+export const slow = { skip: !process.env.MORTARMQ_SLOW_TESTS && "it needs MORTARMQ_SLOW_TESTS" };
+
+/** Reads what a JobInfo lacks of a job, or its `/steps` or `/history`. */
+export async function lookUp(queue: Queue, job: string, tail = "") {
+  const answer = await fetch(`${broker.url}/v1/topics/${queue.name}/jobs/${job}${tail}`);
+  return (await answer.json()) as Partial<Record<"items" | "runs", Record<string, string>[]>>;
+}
+
 export async function until(condition: () => unknown): Promise<void> {
   for (let i = 0; !(await condition()); i++) {
     if (i === 3000) throw new Error(`never true: ${condition}`);

@@ -378,3 +378,21 @@ test("the outbox gives a transaction of Prisma the same statement as pg", async 
   );
   assert.deepEqual(statements, [statements[0], statements[0]]);
 });
+
+test("a schedule's hook is compared like its other options", async () => {
+  const queue = newQueue().name;
+  const sync = (hook: string) => {
+    const app = new App({ url: broker.url });
+    const onDead = app.task<object>(hook, {
+      queue,
+      attempts: 3,
+      backoff: "5s",
+      priority: "normal",
+    });
+    app.task("nightly", { queue, cron: "@daily", onDead });
+    return app.sync();
+  };
+  await sync("tell (support)?");
+  assert.deepEqual(await sync("tell (support)?"), []);
+  assert.deepEqual(await sync("page"), [`${queue}: set the schedule nightly`]);
+});

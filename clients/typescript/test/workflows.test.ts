@@ -5,7 +5,7 @@ import type { AddressInfo } from "node:net";
 import { text as textOf } from "node:stream/consumers";
 import { describe, test, type TestContext } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
-import { App, Suspended, type Job } from "mortarmq";
+import { App, StepFailed, Suspended, type Ended, type Job } from "mortarmq";
 import { z } from "zod";
 import { broker, newQueue, script, until } from "./helpers.js";
 
@@ -180,6 +180,92 @@ for (const isRecorded of [true, false]) {
         assert.equal((await sleeper.job(child).wait()).state, "cancelled");
       });
 
+      test("a step sees its own attempts, and its handler only the last failure", async (t) => {
+        class CardDeclined extends Error {}
+        const seen: unknown[] = [];
+        const flow = await setUp(t, isRecorded).start((job) =>
+          job
+            .options({ attempts: 2 })
+            .step("charge", () => {
+              seen.push([job.failures, job.maxAttempts, job.isLastAttempt]);
+              throw new CardDeclined("no funds");
+            })
+            .catch((error) => {
+              seen.push(error instanceof Suspended);
+              return (
+                error instanceof StepFailed && [error.step, error.type, error.message, !error.cause]
+              );
+            }),
+        );
+        assert.deepEqual(await flow.result(), ["charge", "CardDeclined", "no funds", true]);
+        assert.deepEqual(seen, [[0, 2, false], true, [1, 2, true], false]);
+      });
+
+      test("a caught failure does not excuse a call that is not awaited", async (t) => {
+        const flow = await setUp(t, isRecorded).start(async (job) => {
+          await job
+            .options()
+            .step("ship", () => assert.fail())
+            .catch(() => void job.restart());
+        });
+        await assert.rejects(flow.result(), /without awaiting "restart"/);
+      });
+
+      test("the winner has the type that its name says", async (t) => {
+        const { start, double } = setUp(t, isRecorded);
+        const flow = await start(async (job): Promise<number> => {
+          const child = await job.start("twice", double, { n: 2 });
+          const won = await job.first("answer", [
+            child,
+            "stop",
+            { signal: "say", schema: z.string() },
+          ]);
+          if (won.name === "stop") return 0;
+          return won.name === "say" ? won.value.length : won.value;
+        });
+        assert.equal(await flow.result(), 4);
+        // @ts-expect-error
+        const hasty = await start((job) => job.first("answer", [job.start("a", double, { n: 1 })]));
+        await assert.rejects(hasty.result(), /await job.start/);
+      });
+
+      test("a restart and a hook get their arguments through the schema", async (t) => {
+        const { app, options, double } = setUp(t, isRecorded);
+        let ended: Ended<{ day: Date }> | undefined;
+        const onDead = app.task(
+          "report",
+          options,
+          (given: Ended<{ day: Date }>) => void (ended = given),
+        );
+        const schema = z.object({ day: z.coerce.date<Date>() });
+        const plan = app.task("plan", { ...options, schema, onDead }, ({ day }, job) =>
+          day.getTime() === 0
+            ? job.restart({ day: new Date(1) })
+            : // @ts-expect-error
+              job.restart({ day: "never" }),
+        );
+        await (await plan.publish({ day: new Date(0) })).wait();
+        await until(() => ended);
+        assert.deepEqual(ended!.arguments, { day: new Date(1) });
+        assert.match(ended!.error, /plan refuses the JSON of its arguments: day/);
+        // @ts-expect-error
+        app.task("wrong", { onDead: double });
+      });
+
+      test("a status is stored from inside a step, and without an await", async (t) => {
+        const flow = await setUp(t, isRecorded).start(async (job) => {
+          await job.setStatus("stage", "new");
+          await job.step("pack", () => job.setStatus("stage", "packing"));
+          await job.wait("pause", 1);
+          for (const n of [1, 2n ** 60n]) void job.setStatus("count", n);
+        });
+        await flow.result();
+        assert.deepEqual(
+          [await flow.status("stage"), await flow.status("count")],
+          ["packing", 2n ** 60n],
+        );
+      });
+
       test("the compiler and the run refuse a wrong child", async (t) => {
         const { start, double } = setUp(t, isRecorded);
         const mistakes: [RegExp, (job: Job) => Promise<unknown>][] = [
@@ -232,6 +318,16 @@ async function meddler(
 
 const refusal = (status: number, name: string) =>
   new Response(JSON.stringify({ code: "0000", name, message: "refused" }), { status });
+
+test("a proxy that refuses a save for its size rejects the job, and repeats no step", async (t) => {
+  const url = await meddler(t, async (_, body, forward) =>
+    body.length > 100_000 ? new Response("too large", { status: 413 }) : forward(body),
+  );
+  let runs = 0;
+  const { start } = setUp(t, false, { url });
+  const flow = await start((job) => job.step("report", () => String(++runs).repeat(200_000)), 3);
+  assert.deepEqual([(await flow.wait()).reason, runs], ["rejected", 1]);
+});
 
 test("a lack of room, a lost answer and an overtaken suspension repeat nothing", async (t) => {
   const counts: Record<string, number> = { save: 0, spawn: 0, wait: 0, extend: 0 };
@@ -392,4 +488,23 @@ test("the first handle follows a retry, and a dead job that is left alone is rep
   await until(async () => (await current.info()).waitsFor?.name === "never");
   const { id, state } = await handle.cancel();
   assert.deepEqual([id, state], [current.id, "cancelled"]);
+});
+
+test("a branch that another one has cut off is reported", async () => {
+  const warnings: string[] = [];
+  const app = new App({ strict: true, logger: { warn: (text) => warnings.push(text) } });
+  const recorder = app.testing();
+  const task = app.task("t", {}, (_, job) =>
+    Promise.all([
+      job.waitForSignal("a"),
+      job.waitForSignal("b").catch(() => job.step("refund", () => {})),
+      until(() => job.suspended)
+        .then(() => sleep(20))
+        .then(() => job.step("late", () => {})),
+    ]),
+  );
+  await task.publish();
+  await recorder.drain();
+  await until(() => warnings.length > 0);
+  assert.match(warnings.join("\n"), /^.*step "late": its branch was awaiting something else.*$/);
 });

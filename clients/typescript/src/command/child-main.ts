@@ -5,7 +5,8 @@ import { Worker as NodeThread } from "node:worker_threads";
 import { describe, Log } from "../common/log.js";
 import { flushTelemetry, reportFailure } from "../tasks/telemetry.js";
 import type { Outcome } from "../worker/leases.js";
-import type { Attempt, Owner, Runner } from "../worker/runner.js";
+import type { Attempt, Owner } from "../worker/run.js";
+import type { Runner } from "../worker/runner.js";
 import { explain, load, type Loaded } from "./load.js";
 import { beatMillis, type Envelope, type Order, type Report } from "./messages.js";
 import { Subprocesses } from "./subprocesses.js";
@@ -42,6 +43,8 @@ function ownerOf(queue: string): Owner {
     queue,
     mayStart: ({ delivery }) => unstarted.delete(delivery.receipt),
     report: (receipt, json) => send({ kind: "progress", receipt, json }),
+    log: (receipt, part) => send({ kind: "log", receipt, part }),
+    onSteps: (receipt, running) => send({ kind: "steps", receipt, running }),
     onWait: (receipt) => send({ kind: "wait", receipt }),
     onAbort(receipt, { code }) {
       if (code !== "TIMEOUT") return;
@@ -91,7 +94,8 @@ async function serve({ registry, setup }: Loaded): Promise<void> {
         attempt.aborted = true;
         queues.get(attempt.owner.queue)!.runner.abort(attempt, order.code, order.message);
       } else if (order?.kind === "failure") {
-        reportFailure(order.job, new Error(order.text));
+        const { job, text, isLast } = order;
+        if (isLast || registry.strictnessOf(job.task).isStrict) reportFailure(job, new Error(text));
       } else if (order?.kind === "exit") {
         resolve();
       }

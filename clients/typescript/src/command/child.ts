@@ -1,6 +1,7 @@
 import { fork, type ChildProcess } from "node:child_process";
 import { setImmediate } from "node:timers";
-import type { Attempt } from "../worker/runner.js";
+import type { Attempt } from "../worker/run.js";
+import type { RetriedStep } from "../workflows/store.js";
 import { reserveInspectorPort } from "./inspector.js";
 import { beatMillis, type Envelope, type Manifest, type Order, type Report } from "./messages.js";
 
@@ -15,6 +16,8 @@ export interface Placed {
   hasTimedOut: boolean;
   /** It has sent a wait. So its receipt may be void, and another worker may have the job. */
   hasWaited?: true;
+  /** The steps that a timeout would fail, once the job has begun any step. */
+  steps?: RetriedStep[];
 }
 
 export interface ChildEvents {
@@ -196,6 +199,11 @@ export class Child {
     } else if (report.kind === "progress") {
       // An endless loop can report progress too, so this is no sign of life.
       this.jobs.get(report.receipt)?.attempt.owner.report(report.receipt, report.json);
+    } else if (report.kind === "log") {
+      this.jobs.get(report.receipt)?.attempt.owner.log(report.receipt, report.part);
+    } else if (report.kind === "steps") {
+      const job = this.jobs.get(report.receipt);
+      if (job) job.steps = report.running;
     } else if (report.kind === "timeout") {
       const job = this.jobs.get(report.receipt);
       if (!job) return;

@@ -3,7 +3,9 @@ import type { Delivery } from "../common/delivery.js";
 import type { Declarations } from "../tasks/declarations.js";
 import type { ClientOptions } from "../transport/nodes.js";
 import type { Outcome } from "../worker/leases.js";
-import type { AbortCode } from "../worker/runner.js";
+import type { AbortCode } from "../worker/run.js";
+import type { LogPart } from "../worker/run-log.js";
+import type { RetriedStep } from "../workflows/store.js";
 
 /** All that a supervisor knows of the app. It loads none of the app's code. */
 export interface Manifest extends Declarations {
@@ -17,7 +19,12 @@ export interface Manifest extends Declarations {
 export type Order =
   | { kind: "jobs"; queue: string; deliveries: Delivery[] }
   | { kind: "abort"; receipt: string; code: AbortCode; message: string }
-  | { kind: "failure"; job: { id: string; task: string; queue: string }; text: string }
+  | {
+      kind: "failure";
+      job: { id: string; task: string; queue: string };
+      text: string;
+      isLast: boolean;
+    }
   | { kind: "exit" };
 
 /**
@@ -27,6 +34,8 @@ export type Report =
   | { kind: "ready"; manifest: Manifest }
   | { kind: "status"; outcomes: Outcome[]; unstarted: string[]; memoryBytes: number }
   | { kind: "progress"; receipt: string; json: string }
+  | { kind: "log"; receipt: string; part: LogPart }
+  | { kind: "steps"; receipt: string; running: RetriedStep[] }
   | { kind: "timeout"; receipt: string }
   | { kind: "wait"; receipt: string }
   | { kind: "dying"; text: string };

@@ -3,14 +3,11 @@ import { clearInterval, setInterval } from "node:timers";
 import { isLastAttempt, labelOf } from "../common/delivery.js";
 import { invalid } from "../common/errors.js";
 import { Log } from "../common/log.js";
-import {
-  giveBack,
-  timedOut,
-  type AbortCode,
-  type Attempt,
-  type Executor,
-} from "../worker/runner.js";
-import { Child, type ChildEvents } from "./child.js";
+import { FailureKinds } from "../tasks/telemetry.js";
+import type { AbortCode, Attempt } from "../worker/run.js";
+import { giveBack, timedOut, timeoutsOf, type Executor } from "../worker/runner.js";
+import type { Failure } from "../workflows/store.js";
+import { Child, type ChildEvents, type Placed } from "./child.js";
 import { LocalLeases } from "./local-leases.js";
 import { beatMillis, type Manifest, type Order } from "./messages.js";
 import { stderr } from "./stderr.js";
@@ -60,6 +57,7 @@ export class Supervisor implements Executor, ChildEvents {
   readonly #culprits = new Set<string>();
   /** For the app's error tracker, in the next process that serves. */
   readonly #failures: Order[] = [];
+  readonly #failureKinds = new FailureKinds();
   readonly #ticker = setInterval(() => this.#tick(), beatMillis);
   #hasServed = false;
   #failedStarts = 0;
@@ -146,17 +144,15 @@ export class Supervisor implements Executor, ChildEvents {
     }
 
     const isAlone = child.jobs.size === 1;
-    for (const { attempt, since, timeoutMillis, hasTimedOut, hasWaited } of child.jobs.values()) {
-      // It may have saved steps since its delivery, and a second run must read them.
-      attempt.delivery.workflow ??= attempt.delivery.job;
+    for (const job of child.jobs.values()) {
+      const { attempt, since, timeoutMillis, hasTimedOut, hasWaited } = job;
+      attempt.delivery.isRepeated = true;
       const hasHung = isAlone && child.isKilled && child.age - since > timeoutMillis;
       if (hasTimedOut || hasHung) {
-        this.#charge(
-          attempt,
-          `${timedOut(timeoutMillis)}, and did not stop until its process ended`,
-        );
+        const text = `${timedOut(timeoutMillis)}, and did not stop until its process ended`;
+        this.#charge(job, text, timeoutsOf(job.steps, text));
       } else if (isAlone && !child.isKilled && !attempt.aborted) {
-        this.#charge(attempt, how);
+        this.#charge(job, how);
       } else if (hasWaited) {
         giveBack(attempt);
       } else {
@@ -179,18 +175,20 @@ export class Supervisor implements Executor, ChildEvents {
     if (this.#failedStarts >= failedStartsMax) this.#suspects.splice(0).forEach(giveBack);
   }
 
-  #charge({ delivery, owner }: Attempt, text: string): void {
+  #charge({ attempt, steps }: Placed, text: string, failedSteps: Failure[] = []): void {
+    const { delivery, owner } = attempt;
     const { job: id, task = "", receipt } = delivery;
     new Log(stderr, owner.queue).warn(
       `${labelOf(delivery)} has failed in attempt ${delivery.attempt}: ${text}`,
     );
-    if (isLastAttempt(delivery)) {
-      this.#failures.push({ kind: "failure", job: { id, task, queue: owner.queue }, text });
+    const isLast = isLastAttempt(delivery) && failedSteps.length === 0;
+    if (this.#failureKinds.admits(task, text) || isLast) {
+      this.#failures.push({ kind: "failure", job: { id, task, queue: owner.queue }, text, isLast });
     }
     if (this.#culprits.add(id).size > culpritsMax) {
       this.#culprits.delete(this.#culprits.values().next().value!);
     }
-    owner.finish({ receipt, nack: { text } });
+    owner.finish({ receipt, nack: { text, step_began: steps && true }, failedSteps });
   }
 
   #tick(): void {

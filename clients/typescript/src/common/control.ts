@@ -10,6 +10,28 @@ export class Suspended extends Error {
 }
 
 /**
+ * The last failure of a step, in a strict task or with `options`. It is the same in every run, so
+ * it has only the type and the message of the step's exception.
+ */
+export class StepFailed extends Error {
+  override name = "StepFailed";
+  readonly step: string;
+  /** The name of the exception or of its class, or `Timeout`. */
+  readonly type: string;
+
+  constructor(step: string, { type, message = "" }: { type: string; message?: string }) {
+    super(message);
+    this.step = step;
+    this.type = type;
+  }
+}
+
+/** A child is dead or cancelled. The message names the failed children and their errors. */
+export class ChildFailed extends StepFailed {
+  override name = "ChildFailed";
+}
+
+/**
  * Throw it to leave the job to a newer worker. It loses no attempt, until it has been declined for
  * about an hour.
  */

@@ -13,6 +13,16 @@ export interface Delivery extends WireContent {
   suspect?: boolean;
   /** The id of its workflow, if there is state to read. */
   workflow?: string;
+  /** Its queue keeps a history, which takes the log of the run. */
+  history?: boolean;
+  /** A supervisor runs it once more, so it may have saved steps since it was delivered. */
+  isRepeated?: boolean;
+}
+
+export interface Attempts {
+  failures: number;
+  maxAttempts: number;
+  isLastAttempt: boolean;
 }
 
 // `attempt` also counts deliveries that were given back, so that guess can be too high, but never
@@ -21,6 +31,12 @@ export const failuresOf = (delivery: Delivery): number => delivery.failures ?? d
 
 export const isLastAttempt = (delivery: Delivery): boolean =>
   delivery.max_attempts > 0 && failuresOf(delivery) + 1 >= delivery.max_attempts;
+
+export const attemptsOf = (delivery: Delivery): Attempts => ({
+  failures: failuresOf(delivery),
+  maxAttempts: delivery.max_attempts,
+  isLastAttempt: isLastAttempt(delivery),
+});
 
 /** Names a job in the log. */
 export const labelOf = ({ job, task }: Delivery): string =>

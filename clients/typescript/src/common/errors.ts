@@ -79,13 +79,18 @@ export function fromWire(wire: WireError, status = 0): MortarMQError {
     (transient ? UnavailableError : MortarMQError);
   if (status === 408) {
     type = UnavailableError;
-  } else if (reasonOf(wire) === "format_version") {
+  } else if (reasonOf(wire) === "format_version" && name !== "MALFORMED_PAYLOAD") {
     type = ConflictError; // it shares its code with a failover, but lasts
   }
   const error = new type(name, message, status);
   if (wire.reason) error.reason = wire.reason;
   if (error instanceof UnavailableError && wire.outcome_unknown) error.outcomeUnknown = true;
   return error;
+}
+
+/** Reports whether the broker is too old for a request, or pinned to an older format. */
+export function needsNewerBroker(error: unknown): boolean {
+  return error instanceof MortarMQError && error.reason === "format_version";
 }
 
 /** Lets an error cross to another thread, where fromWire restores it. */

@@ -59,6 +59,13 @@ export interface JobInfo<T = unknown, R = unknown> {
     children?: { spawned: number; done: number; failed: number };
   };
   parent?: { queue: string; job: string; set: string; index: number };
+  /** Those that a suspended job waits for. */
+  children?: { spawned: number; done: number; failed: number };
+  restarts?: number;
+  /** The signals that it had not taken at its end. */
+  untakenSignals?: number;
+  /** In a search: the `version` of its last worker's app. */
+  version?: string;
   published?: Date;
   due?: Date;
   ended?: Date;
@@ -91,10 +98,14 @@ export interface WireJob
       | "successor"
       | "current"
       | "progress"
+      | "children"
+      | "restarts"
+      | "version"
     > {
   max_attempts?: number;
   job: string;
   replaced_by?: string;
+  untaken_signals?: number;
   workflow?: string;
   suspended?: boolean;
   waits_for?: JobInfo["waitsFor"];
@@ -157,6 +168,10 @@ export function decodeJob<T, R>(job: WireJob): JobInfo<T, R> {
     suspended: job.suspended,
     waitsFor: job.waits_for,
     parent: job.parent,
+    children: job.children,
+    restarts: job.restarts,
+    untakenSignals: job.untaken_signals,
+    version: job.version,
     published: date(job.published),
     due: date(job.due),
     ended: date(job.ended),

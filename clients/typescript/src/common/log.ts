@@ -1,4 +1,4 @@
-import { inspect } from "node:util";
+import { debuglog, inspect } from "node:util";
 import { isNativeError } from "node:util/types";
 
 /** `console` fits, and most logging libraries. */
@@ -6,10 +6,19 @@ export interface Logger {
   warn(message: string): void;
   /** Gets what will not be retried, with the exception. Without it, `warn` gets the message. */
   error?(message: string, error: unknown): void;
+  /** These get the lines of `job.log`. Without them, `console` does. */
+  info?(message: string): void;
+  debug?(message: string): void;
+  /** If it is true of `debug`, the worker logs the start and the end of each run. */
+  isLevelEnabled?(level: "debug"): boolean;
 }
+
+export const logLevels = ["debug", "info", "warn", "error"] as const;
+export type LogLevel = (typeof logLevels)[number];
 
 const errorCharsMax = 8192;
 const causesMax = 10;
+const isNodeDebug = debuglog("mortarmq").enabled;
 
 /** The log of one worker. */
 export class Log {
@@ -19,6 +28,17 @@ export class Log {
   constructor(logger: Logger, queue: string) {
     this.#logger = logger;
     this.#queue = queue;
+  }
+
+  /** `console` has no level, so NODE_DEBUG=mortarmq stands for one. */
+  get isDebugging(): boolean {
+    return isNodeDebug || this.#logger.isLevelEnabled?.("debug") === true;
+  }
+
+  /** Writes a line that has no exception. */
+  write(level: LogLevel, message: string): void {
+    const logger = typeof this.#logger[level] === "function" ? this.#logger : console;
+    this.#write(message, (line) => (logger as Console)[level](line));
   }
 
   warn(message: string): void {
@@ -107,7 +127,7 @@ export function chainOf(error: unknown, linksOf = causesOf, max = 1 + causesMax)
   return [...chain].slice(0, max);
 }
 
-function causesOf(error: unknown): unknown[] {
+export function causesOf(error: unknown): unknown[] {
   if (!isError(error)) return [];
   return [error.cause, ...membersOf(error)].filter((cause) => cause !== undefined);
 }

@@ -5,7 +5,7 @@ import { withoutCountOfAttempts } from "./info.js";
 const warned = new Set<string>();
 const warnedMax = 100;
 
-function warnOnce(message: string): void {
+export function warnOnce(message: string): void {
   if (warned.has(message) || warned.size === warnedMax) return;
   warned.add(message);
   process.emitWarning(message, "MortarMQWarning");

@@ -141,9 +141,13 @@ export function encode(value: unknown): Encoded {
 
 const valueBytesMax = 16 * 1024 * 1024 - 1024;
 
-/** Returns the fields that a publish and a schedule have in common. */
-export function encodeMessage(value: unknown, options: MessageOptions): Record<string, unknown> {
-  const { key, priority, headers, task, attempts, backoff, backoffMax, expires } = options;
+export interface WireRetries {
+  attempts?: number;
+  backoff?: string;
+  backoff_max?: string;
+}
+
+export function encodeRetries({ attempts, backoff, backoffMax }: JobOptions): WireRetries {
   const isCount =
     attempts === undefined || (Number.isInteger(attempts) && attempts >= 0 && attempts <= 1000);
   if (!isCount) {
@@ -151,6 +155,17 @@ export function encodeMessage(value: unknown, options: MessageOptions): Record<s
       `attempts must be a whole number up to 1000, or 0 for no limit, not ${inspect(attempts)}`,
     );
   }
+  return {
+    attempts,
+    backoff: encodeDuration("backoff", backoff, 0, "24h"),
+    backoff_max: encodeDuration("backoffMax", backoffMax, 1, "24h"),
+  };
+}
+
+/** Returns the fields that a publish and a schedule have in common. */
+export function encodeMessage(value: unknown, options: MessageOptions): Record<string, unknown> {
+  const { key, priority, headers, task, expires } = options;
+  const retries = encodeRetries(options);
   let content = encode(value);
   if (content.value.length > 1 << 20) {
     const bytes = Buffer.from(content.value, content.value_encoding);
@@ -173,9 +188,9 @@ export function encodeMessage(value: unknown, options: MessageOptions): Record<s
     priority,
     headers: isJSON ? { "content-type": "application/json", ...headers } : headers,
     task,
-    attempts,
-    backoff: encodeDuration("backoff", backoff, 0, "24h"),
-    backoff_max: encodeDuration("backoffMax", backoffMax, 1, "24h"),
+    attempts: retries.attempts,
+    backoff: retries.backoff,
+    backoff_max: retries.backoff_max,
     expires: encodeDuration("expires", expires, 1, "400d"),
   };
 }

@@ -2,12 +2,12 @@ import { performance } from "node:perf_hooks";
 import { millis, type Duration } from "../common/duration.js";
 import { AuthError, invalid } from "../common/errors.js";
 import { decodeJob, hasEnded, JobFailedError, type JobInfo } from "../common/info.js";
-import { checkOptions } from "../common/options.js";
+import { checkOptions, refuseUnknown } from "../common/options.js";
 import { Payload } from "../common/payload.js";
 import type { Strictness } from "../common/strictness.js";
 import type { Transport } from "../transport/transport.js";
-import { encodeSignal } from "../workflows/store.js";
-import { jobPath, Waits, type JobAddress } from "./waits.js";
+import { checkName, encodeSignal } from "../workflows/store.js";
+import { jobPath, pollMillis, Waits, type JobAddress } from "./waits.js";
 
 export interface WaitOptions {
   /** Then the wait rejects with a `TimeoutError`, and the job goes on. Default: none. */
@@ -18,6 +18,14 @@ export interface WaitOptions {
 export interface RetryOptions {
   /** A dead workflow goes on without its failed children, whose results are then undefined. */
   skipFailed?: boolean;
+  /** One dead workflow forgets this step and all later ones. */
+  fromStep?: string;
+}
+
+export interface StatusOptions {
+  /** How long to wait for a value. Default: not at all. */
+  timeout?: Duration;
+  signal?: AbortSignal;
 }
 
 interface HandleOptions {
@@ -41,6 +49,7 @@ export function jobWithoutId(message: string): JobRef {
     cancel: refuse,
     retry: refuse,
     signal: refuse,
+    status: refuse,
   };
 }
 
@@ -55,6 +64,13 @@ export function resultOf<R>(job: JobInfo<unknown, R>): Payload<R> {
     );
   }
   return job.result ?? new Payload("");
+}
+
+/** Checks the arguments of `status`, and returns how long it may wait. */
+export function statusMillis(key: string, options: StatusOptions): number {
+  refuseUnknown("status", options, { timeout: 1, signal: 1 });
+  checkName("a status", key);
+  return millis("timeout", options.timeout ?? 0, 0, "400d");
 }
 
 /** Refers to a job, from any process. */
@@ -115,8 +131,10 @@ export class JobHandle<T = unknown, R = unknown> {
 
   /** Makes a delayed or retrying job due now. A dead one gets a `successor`. */
   retry(options: RetryOptions = {}): Promise<JobInfo<T, R>> {
-    checkOptions("retry", options, { skipFailed: 1 });
-    return this.#call("POST", "/retry", options.skipFailed ? { skip_failed: "true" } : {});
+    checkOptions("retry", options, { skipFailed: 1, fromStep: 1 });
+    const { skipFailed, fromStep } = options;
+    const query = { skip_failed: skipFailed ? "true" : undefined, from_step: fromStep };
+    return this.#call("POST", "/retry", query);
   }
 
   /**
@@ -134,10 +152,34 @@ export class JobHandle<T = unknown, R = unknown> {
     ).deduplicated;
   }
 
+  /**
+   * Resolves to what the job has last given to `setStatus`, or to undefined if it has set nothing
+   * by the timeout or by its end.
+   */
+  async status<V = unknown>(key: string, options: StatusOptions = {}): Promise<V | undefined> {
+    const deadline = performance.now() + statusMillis(key, options);
+    const path = `${jobPath(this.#address)}/status`;
+    for (;;) {
+      const answer = await this.#transport.call<{ found: boolean; ended: boolean; value?: V }>(
+        "GET",
+        path,
+        {
+          expect: "found",
+          query: { key },
+          hasValues: true,
+          waitMillis: Math.min(Math.max(deadline - performance.now(), 0), pollMillis),
+          signal: options.signal,
+        },
+      );
+      if (answer.found) return (answer.value ?? null) as V;
+      if (answer.ended || performance.now() >= deadline) return undefined;
+    }
+  }
+
   async #call(
     method: string,
     action: string,
-    query: Record<string, string> = {},
+    query: Record<string, string | undefined> = {},
   ): Promise<JobInfo<T, R>> {
     const job = decodeJob<T, R>(
       await this.#transport.call(method, jobPath(this.#address) + action, {

@@ -10,7 +10,7 @@ import {
   UnavailableError,
   type WireError,
 } from "../common/errors.js";
-import { encodeMessage, jobOptions, type MessageOptions } from "../common/payload.js";
+import { encodeMessage, jobOptions, toJSON, type MessageOptions } from "../common/payload.js";
 import { tryMillisMin, type Outcomes, type Transport } from "../transport/transport.js";
 import { lacksRoom, roomWaitMillis, WaitingRoom, type Line } from "./room.js";
 
@@ -23,6 +23,8 @@ export interface PublishOptions extends MessageOptions {
   name?: string;
   /** Cancels that job instead, and stores this one. */
   replace?: boolean;
+  /** If a job with this name has not ended, the publish returns that one, or cancels it first. */
+  ifRunning?: "join" | "cancel";
   /** A second publish with this id is not stored within the queue's `dedup_window_ms`. */
   id?: string;
   /** The W3C trace context, which the handler gets as `job.traceparent`. */
@@ -49,6 +51,7 @@ export const publishOptions = {
   at: 1,
   name: 1,
   replace: 1,
+  ifRunning: 1,
   id: 1,
   traceparent: 1,
   task: 1,
@@ -82,6 +85,7 @@ export function toItem(value: unknown, options: PublishOptions): Record<string, 
   item.at = at;
   item.name = name;
   item.replace = replace;
+  item.if_running = options.ifRunning;
   item.id = id || undefined;
   return item;
 }
@@ -114,7 +118,7 @@ export class Publisher {
     // Either makes a retry safe. A retry_id needs no quota, but is kept for only 2 minutes.
     const field = id || this.#transport.timeoutMillis > 90_000 ? "id" : "retry_id";
     item[field] = id || `${this.#idPrefix}.${number}`;
-    const line = JSON.stringify(item);
+    const line = toJSON(item);
     const usesQuota =
       field === "id" || delay !== undefined || at !== undefined || name !== undefined;
 

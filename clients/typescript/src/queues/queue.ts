@@ -3,12 +3,14 @@ import { decodeJob, type JobInfo, type JobState, type WireJob } from "../common/
 import { checkOptions, withoutLookalikes } from "../common/options.js";
 import { Strictness } from "../common/strictness.js";
 import { queuePath, type Transport } from "../transport/transport.js";
-import { Runner, type Handler } from "../worker/runner.js";
+import type { Handler } from "../worker/run.js";
+import { Runner } from "../worker/runner.js";
 import { Worker, type WorkerOptions } from "../worker/worker.js";
 import { BrokerStore, encodeSignal } from "../workflows/store.js";
 import { JobHandle, type RetryOptions } from "./handle.js";
 import { Publisher, publishOptions, toItem, type PublishOptions } from "./publisher.js";
 import { Schedules } from "./schedules.js";
+import { Search, toQuery, type SearchFilter, type Selection } from "./search.js";
 
 /**
  * By the broker's names, such as `{ delivery_max_attempts: 3, max_rate: "10/s", fair: true }`.
@@ -41,12 +43,14 @@ export interface QueueInfo {
   settings: Record<string, number>;
 }
 
-export interface JobFilter {
+export interface JobFilter extends Selection {
   state?: JobState;
   key?: string;
   task?: string;
   /** A shared group other than the queue's default one. */
   group?: string;
+  /** A cancel or a retry is refused if it selects more jobs. One by `text` needs it. */
+  count?: number;
 }
 
 /** Selects the workflows that wait, which the state `delayed` leaves out. */
@@ -188,20 +192,27 @@ export class Queue<T = unknown, R = unknown> {
       const page = await this.#transport.call<{ items: WireJob[]; next?: string }>(
         "GET",
         `${this.#path}/jobs`,
-        { expect: "items", query: { ...filter, after } },
+        { expect: "items", query: { ...toQuery(filter), after } },
       );
       yield* page.items.map(decodeJob<T, R>);
       after = page.next;
     } while (after);
   }
 
-  /** Cancels the jobs of a state, key or task, and counts them. */
+  /** Finds living jobs and those in the queue's history, newest first, without their values. */
+  search(filter: SearchFilter = {}): Search<T, R> {
+    return new Search(this.#transport, this.name, filter);
+  }
+
+  /** Cancels the selected jobs, and counts them. */
   async cancelJobs(filter: JobFilter | SuspendedFilter): Promise<number> {
     return this.#changeJobs("DELETE", "/jobs", filter);
   }
 
-  /** Retries the jobs of a state, key or task, and counts them. */
-  async retryJobs(filter: JobFilter | (JobFilter & RetryOptions)): Promise<number> {
+  /** Retries the selected jobs, and counts them. */
+  async retryJobs(
+    filter: JobFilter | (JobFilter & Pick<RetryOptions, "skipFailed">),
+  ): Promise<number> {
     const { skipFailed, ...selection }: JobFilter & RetryOptions = { ...filter };
     return this.#changeJobs("POST", "/jobs/retry", {
       ...selection,
@@ -214,7 +225,7 @@ export class Queue<T = unknown, R = unknown> {
       changed: number;
       refused?: number;
       refusal?: string;
-    }>(method, this.#path + action, { expect: "changed", query: { ...query } });
+    }>(method, this.#path + action, { expect: "changed", query: toQuery(query) });
     if (refused) {
       process.emitWarning(
         `refused ${refused} of the jobs; the first is ${refusal}`,

@@ -18,7 +18,7 @@ interface Lookup {
   reject(error: unknown): void;
 }
 
-const pollMillis = 20_000;
+export const pollMillis = 20_000;
 const pollsMax = 64;
 const lookupsMax = 16;
 // Also how far a broker that hangs can prolong a wait.

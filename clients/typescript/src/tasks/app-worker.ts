@@ -41,11 +41,8 @@ export class AppWorker {
       ofOthers ??= review.ofOthers([...queues.keys()]);
       await Promise.all([review.ofServed(declared), ofOthers]);
       if (this.#closing.signal.aborted) return;
-      const worker = new Worker(transport, declared.queue, executor, {
-        ...options,
-        concurrency,
-        signals: false,
-      });
+      const own = { ...options, concurrency, signals: false };
+      const worker = new Worker(transport, declared.queue, executor, own, app.version);
       this.#workers.push(worker);
       await worker.closed;
     });

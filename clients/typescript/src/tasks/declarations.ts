@@ -18,6 +18,7 @@ export interface Declared {
 /** All that an app declares. */
 export interface Declarations {
   name: string | undefined;
+  version: string | undefined;
   queues: Declared[];
 }
 
@@ -59,11 +60,11 @@ export function createAsDeclared(transport: Transport, all: () => Iterable<Decla
 }
 
 /** Returns the body of the request that creates a queue. */
-export function queueSpec(declared: Declared | undefined): object {
+export function queueSpec(declared: Declared | undefined, overrides?: object): object {
   return {
     queue: true,
     order: declared?.order,
-    settings: { ...queueDefaults, ...declared?.settings },
+    settings: { ...queueDefaults, ...declared?.settings, ...overrides },
   };
 }
 
@@ -167,7 +168,7 @@ export class Sync {
   #call<T>(method: string, path: string, expect: string, body?: object): Promise<T> {
     // A worker tries again, and the short timeout brings an outage into its log soon.
     const patience = this.#overwrite ? {} : { timeoutMillis: 3000, answerMillis: 20_000 };
-    return this.#transport.call(method, this.#path + path, {
+    return this.#transport.declare(method, this.#path + path, {
       expect,
       body,
       signal: this.#signal,
@@ -203,6 +204,8 @@ function comparable(schedule: Record<string, unknown>): Record<string, unknown> 
     cron: words.join(" "),
     tz: zone,
     priority,
+    on_dead: schedule.on_dead,
+    on_cancel: schedule.on_cancel,
     ...Object.fromEntries(times),
   };
 }

@@ -1,5 +1,6 @@
 import { isUtf8 } from "node:buffer";
 import { inspect } from "node:util";
+import { toJSON } from "../common/payload.js";
 import type { Finding, Strictness } from "../common/strictness.js";
 import { jobWithoutId } from "../queues/handle.js";
 import { driverOf, type Driver, type Outbox } from "./outbox-drivers.js";
@@ -43,7 +44,7 @@ export async function insertJob(
   const options = { ...item };
   const key = takeColumn(options, "key");
   const value = takeColumn(options, "value");
-  await driver.run(insert, [queue, key, value, JSON.stringify(options), JSON.stringify(newQueue)]);
+  await driver.run(insert, [queue, key, value, toJSON(options), JSON.stringify(newQueue)]);
 }
 
 /** Returns whether the driver's statements run in a transaction. */

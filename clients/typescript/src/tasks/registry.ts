@@ -1,8 +1,8 @@
 import { inspect } from "node:util";
-import { Decline } from "../common/control.js";
-import { millis } from "../common/duration.js";
+import { Decline, Reject } from "../common/control.js";
+import { millis, type Duration } from "../common/duration.js";
 import { invalid, InvalidError, withCallersStack } from "../common/errors.js";
-import type { Log, Logger } from "../common/log.js";
+import { logLevels, type Log, type Logger, type LogLevel } from "../common/log.js";
 import { refuseUnknown } from "../common/options.js";
 import { encodeMessage, jobOptions, parseJSON, toJSON } from "../common/payload.js";
 import { isPromise, type Schema } from "../common/schema.js";
@@ -14,8 +14,15 @@ import { encodeSchedule } from "../queues/schedules.js";
 import type { ClientOptions } from "../transport/nodes.js";
 import { queuePath, type Transport } from "../transport/transport.js";
 import { concluding, hasBegun, type Job } from "../worker/job.js";
+import type { Program } from "../worker/run.js";
 import { Runner } from "../worker/runner.js";
-import { BrokerStore, type NewChild } from "../workflows/store.js";
+import {
+  BrokerStore,
+  checkName,
+  encodeSignal,
+  type NewChild,
+  type Store,
+} from "../workflows/store.js";
 import { checkArguments, checkSent, type Checked } from "./arguments.js";
 import {
   appHeader,
@@ -24,6 +31,7 @@ import {
   type Declarations,
   type Declared,
 } from "./declarations.js";
+import { encodeHooks, isHookJob, readEnded, type Ended } from "./hooks.js";
 import { brokenRule } from "./limits.js";
 import { checkOutbox, insertJob, jobInOutbox } from "./outbox.js";
 import {
@@ -39,6 +47,28 @@ import { withTelemetry } from "./telemetry.js";
 export interface StandIn {
   publish(call: TaskCall, json: string): JobRef;
   job(id: string): JobRef;
+  store(id: string): Store;
+}
+
+export interface AppOptions extends ClientOptions {
+  /**
+   * Marks the app's schedules, so that `sync` can prune them. No other app on the broker may have
+   * it.
+   */
+  name?: string;
+  /**
+   * Tasks refuse what would otherwise go wrong with only a warning, such as a value that JSON
+   * changes. Default false.
+   */
+  strict?: boolean;
+  /** Gets failed jobs, outages, the warnings of tasks, and `job.log`. Default: `console`. */
+  logger?: Logger;
+  /** How long the app's queues keep each job's arguments, runs and logs, such as `"7d"`. */
+  history?: Duration;
+  /** Of your code. Workers report it, and the history has it for each run. */
+  version?: string;
+  /** From this level on, what jobs write to `console` goes into the history too. Default: none. */
+  captureLogs?: LogLevel;
 }
 
 const taskOptions = {
@@ -50,6 +80,9 @@ const taskOptions = {
   cron: 1,
   tz: 1,
   every: 1,
+  onDead: 1,
+  onCancel: 1,
+  restartForSignals: 1,
   ...jobOptions,
 } as const;
 const unbornChild = new TaskHandle(
@@ -70,16 +103,25 @@ export class Registry {
   logger: Logger | undefined;
   standIn: StandIn | undefined;
   readonly #strictness: Strictness;
+  readonly #version: string | undefined;
+  readonly #captureLogs: LogLevel | undefined;
+  /** What each queue declares, unless it has a setting of its own. */
+  readonly #settings: Declared["settings"];
   readonly #options: ClientOptions;
   readonly #publishers = new Map<string, { publisher: Publisher; path: string }>();
   #client: Client | undefined;
 
-  constructor(
-    name: string | undefined,
-    strict: boolean | undefined,
-    logger: Logger | undefined,
-    options: ClientOptions,
-  ) {
+  constructor({ name, strict, logger, history, version, captureLogs, ...options }: AppOptions) {
+    if (version) checkName("a version", version);
+    if (captureLogs !== undefined && !logLevels.includes(captureLogs)) {
+      throw invalid(
+        `captureLogs must be one of ${logLevels.join(", ")}, not ${inspect(captureLogs)}`,
+      );
+    }
+    this.#version = version;
+    this.#captureLogs = captureLogs;
+    this.#settings =
+      history === undefined ? {} : { history_ms: millis("history", history, 0, "400d") };
     this.name = name;
     this.logger = logger;
     this.#strictness = new Strictness("app", strict, () => this.logger);
@@ -103,7 +145,7 @@ export class Registry {
   declared(queue: string): Declared {
     queuePath(queue); // checks the name
     if (!this.queues.has(queue)) {
-      this.queues.set(queue, { queue, settings: {}, schedules: [], tasks: [] });
+      this.queues.set(queue, { queue, settings: { ...this.#settings }, schedules: [], tasks: [] });
     }
     return this.queues.get(queue)!;
   }
@@ -122,7 +164,8 @@ export class Registry {
   }
 
   #define(name: string, options: TaskOptions & { schema?: Schema }): Definition {
-    const { queue = "default", schema, strict, timeout, cron, tz, every, ...ofJobs } = options;
+    const { queue = "default", schema, strict, timeout, cron, tz, every, ...others } = options;
+    const { restartForSignals: restartsForSignals = false, ...ofJobs } = others;
     const isStrict = strict ?? this.#strictness.isStrict;
     const strictness = new Strictness(`task ${name}`, isStrict, () => this.logger);
     if (schema !== undefined && typeof schema?.["~standard"]?.validate !== "function") {
@@ -135,6 +178,7 @@ export class Registry {
     }
     checkPriority(ofJobs.priority);
     encodeMessage("", ofJobs); // checks the others
+    const hooks = encodeHooks(ofJobs);
     if (timeout !== undefined) this.timeouts.set(name, millis("timeout", timeout, 1));
 
     const declared = this.declared(queue);
@@ -146,8 +190,9 @@ export class Registry {
       else if (checked.problem !== undefined) {
         throw invalid(`its schedule runs it without arguments: ${checked.problem}`);
       }
-      declared.schedules.push(
-        encodeSchedule({
+      declared.schedules.push({
+        ...hooks,
+        ...encodeSchedule({
           ...ofJobs,
           task: name,
           cron,
@@ -156,16 +201,22 @@ export class Registry {
           value: {},
           headers: this.name ? { [appHeader]: this.name } : {},
         }),
-      );
+      });
     }
-    const definition = { name, schema, strictness, defaults: { queue, ...ofJobs } };
+    const definition = {
+      name,
+      schema,
+      strictness,
+      restartsForSignals,
+      defaults: { queue, ...ofJobs },
+    };
     this.tasks.set(name, definition);
     declared.tasks.push({ name, hasAttempts: ofJobs.attempts !== undefined });
     return definition;
   }
 
   get declarations(): Declarations {
-    return { name: this.name, queues: [...this.queues.values()] };
+    return { name: this.name, version: this.#version, queues: [...this.queues.values()] };
   }
 
   /** Returns the queues of the tasks that have a handler. */
@@ -191,7 +242,7 @@ export class Registry {
 
   #wrapPublish(call: TaskCall, send: () => Promise<TaskHandle>): Promise<TaskHandle> {
     let next = send;
-    for (const each of withTelemetry(this.middleware).toReversed()) {
+    for (const each of withTelemetry(this.middleware, false).toReversed()) {
       const inner = next;
       if (each.publish) next = async () => each.publish!(call, inner);
     }
@@ -199,23 +250,27 @@ export class Registry {
   }
 
   async #send(
-    { name, schema, strictness }: Definition,
+    definition: Definition,
     call: TaskCall,
     takeChild?: (child: NewChild) => void,
   ): Promise<TaskHandle> {
+    const { name, strictness } = definition;
     const { queue, unique, headers, priority, outbox } = call.options;
     checkPriority(priority);
-    const json = toJSON(call.args);
-    const checked = checkSent(schema, call.args, json);
-    const { problem, findings = [] } = isPromise(checked) ? await checked : checked;
-    if (problem !== undefined) {
-      throw invalid(`${name} refuses the JSON of its arguments: ${problem}`);
-    }
-    for (const finding of findings) strictness.tell(finding);
+    checkIfRunning(call.options);
+    const encoded = encodeArguments(definition, call.args);
+    const json = isPromise(encoded) ? await encoded : encoded;
     const item = toItem(json, call.options);
     item.task = name;
     item.name = unique;
     item.headers = { "content-type": "application/json", ...headers };
+    Object.assign(item, encodeHooks(call.options));
+    if (call.options.signal) {
+      const [signal, value = null] = call.options.signal;
+      encodeSignal(signal, value, {}, strictness); // checks them
+      item.signal = signal;
+      item.signal_value = value;
+    }
     const rule = (this.standIn || outbox) && brokenRule(queue, item);
     if (rule && !this.standIn) throw invalid(rule);
     if (rule) strictness.tell({ place: "options", problem: "a broker refuses them", cure: rule });
@@ -242,7 +297,9 @@ export class Registry {
         checkOutbox(outbox, strictness);
         this.standIn.publish(call, json);
       } else {
-        await insertJob(outbox, strictness, queue, item, queueSpec(this.queues.get(queue)));
+        // A broker without history would refuse the row. A worker adds that setting later.
+        const newQueue = queueSpec(this.queues.get(queue), { history_ms: undefined });
+        await insertJob(outbox, strictness, queue, item, newQueue);
       }
       return new TaskHandle(jobInOutbox);
     }
@@ -277,22 +334,27 @@ export class Registry {
   runner(log: Log): Runner {
     let made: BrokerStore | undefined;
     const store = (queue: string) => (made ??= new BrokerStore(this.transport, queue));
-    return new Runner(
-      {
-        handler: (job) => this.run(job),
-        store,
-        strictness: (task) => this.strictnessOf(task),
-        hasJSONResults: true,
-        timeouts: this.timeouts,
-      },
-      log,
-    );
+    return new Runner({ ...this.program, store }, log);
+  }
+
+  get program(): Omit<Program, "store"> {
+    return {
+      handler: (job) => this.run(job),
+      strictness: (task) => this.strictnessOf(task),
+      hasJSONResults: true,
+      timeouts: this.timeouts,
+      captureLogs: this.#captureLogs,
+      restartsForSignals: (task) => this.tasks.get(task)!.restartsForSignals,
+      encodeArguments: async (task, args) => encodeArguments(this.tasks.get(task)!, args),
+    };
   }
 
   /** The handler of all the app's queues. */
   run(job: Job): unknown {
-    const { schema, handler } = this.tasks.get(job.task) ?? {};
+    const { schema, handler, isHook } = this.tasks.get(job.task) ?? {};
     if (!handler) throw new Decline(job.task ? `unknown task ${job.task}` : "the job has no task");
+    if (isHookJob(job)) return this.#wrap(job, async () => handler(await this.#ended(job), job));
+    if (isHook) throw new Reject(`${job.task} is a hook, so only the end of a job can start it`);
     const proceed = ({ args, problem, isUnknown, findings }: Checked): unknown => {
       if (isUnknown) throw new Decline(`${job.task}: ${problem}`);
       if (findings?.[0]) {
@@ -315,6 +377,20 @@ export class Registry {
       : proceed(checked);
   }
 
+  async #ended(hook: Job): Promise<Ended<unknown>> {
+    const ended = await readEnded(hook, (queue, id) => ({
+      job: this.job(this.tasks.get(hook.task)!, queue, id),
+      store: this.standIn?.store(id) ?? new BrokerStore(this.transport, queue),
+    }));
+    try {
+      const checked = await checkArguments(this.tasks.get(ended.task)?.schema, ended.arguments);
+      if (checked.problem === undefined) ended.arguments = checked.args;
+    } catch {
+      // The job may have died of its arguments. Then the hook gets them as they are.
+    }
+    return ended;
+  }
+
   async #onDroppedField(job: Job, finding: Finding): Promise<void> {
     const strictness = this.strictnessOf(job.task);
     // A deploy may have removed the field since the workflow began. Then no worker would finish it.
@@ -325,7 +401,7 @@ export class Registry {
   }
 
   #wrap(job: Job, run: () => unknown): unknown {
-    const middleware = withTelemetry(this.middleware);
+    const middleware = withTelemetry(this.middleware, this.strictnessOf(job.task).isStrict);
     if (middleware.length === 0) return run();
     // Middleware sees how a workflow's run really ends, so a suspension is no error.
     let next = () => concluding(job, run);
@@ -335,6 +411,34 @@ export class Registry {
     }
     return next();
   }
+}
+
+/** Returns their JSON. It is a promise only if the schema needs one, which keeps the order. */
+function encodeArguments(
+  { name, schema, strictness }: Definition,
+  args: unknown,
+): string | Promise<string> {
+  const json = toJSON(args);
+  const accept = ({ problem, findings = [] }: Checked) => {
+    if (problem !== undefined) {
+      throw invalid(`${name} refuses the JSON of its arguments: ${problem}`);
+    }
+    for (const finding of findings) strictness.tell(finding);
+    return json;
+  };
+  const checked = checkSent(schema, args, json);
+  return isPromise(checked) ? checked.then(accept) : accept(checked);
+}
+
+function checkIfRunning({ ifRunning, unique, replace, signal }: TaskCall["options"]): void {
+  if (signal !== undefined && !(Array.isArray(signal) && ifRunning)) {
+    throw invalid('signal takes [name, value], and needs unique and ifRunning: "join"');
+  }
+  if (ifRunning === undefined) return;
+  if (ifRunning !== "join" && ifRunning !== "cancel") {
+    throw invalid(`ifRunning must be "join" or "cancel", not ${inspect(ifRunning)}`);
+  }
+  if (!unique || replace) throw invalid("ifRunning needs unique, and does not go with replace");
 }
 
 function checkPriority(priority: string | undefined): void {

@@ -1,6 +1,7 @@
 import type { Duration } from "../common/duration.js";
 import { invalid } from "../common/errors.js";
 import type { JobInfo } from "../common/info.js";
+import { Log, type Logger } from "../common/log.js";
 import { refuseUnknown } from "../common/options.js";
 import {
   jobOptions,
@@ -17,6 +18,7 @@ import {
   type JobHandle,
   type JobRef,
   type RetryOptions,
+  type StatusOptions,
   type WaitOptions,
 } from "../queues/handle.js";
 import type { PublishOptions } from "../queues/publisher.js";
@@ -24,9 +26,10 @@ import { concluding, Job } from "../worker/job.js";
 import type { NewChild } from "../workflows/store.js";
 import { preparers, Workflow } from "../workflows/workflow.js";
 import { checkSent } from "./arguments.js";
+import { hookTargets, type HookOptions } from "./hooks.js";
 import type { Outbox } from "./outbox.js";
 
-export interface TaskOptions extends JobOptions {
+export interface TaskOptions extends JobOptions, HookOptions {
   /** In place of the app's `strict`. */
   strict?: boolean;
   /** Default `default`. */
@@ -40,13 +43,18 @@ export interface TaskOptions extends JobOptions {
   tz?: string;
   /** In place of `cron`. */
   every?: Duration;
+  /** A job that has taken a signal, and would end with untaken ones, restarts instead. */
+  restartForSignals?: boolean;
 }
 
-export interface TaskPublishOptions extends Omit<PublishOptions, "name" | "task" | "traceparent"> {
+export interface TaskPublishOptions
+  extends Omit<PublishOptions, "name" | "task" | "traceparent">, HookOptions {
   /** In place of the task's queue. */
   queue?: string;
   /** If a job with this text has not started, the publish returns that one. */
   unique?: string;
+  /** With `ifRunning`: sends a signal to the job that the publish starts or joins. */
+  signal?: readonly [signal: string, value?: unknown];
   /**
    * Inserts the job in this client's transaction of PostgreSQL, for a relay to publish. Its handle
    * has no id.
@@ -54,7 +62,13 @@ export interface TaskPublishOptions extends Omit<PublishOptions, "name" | "task"
   outbox?: Outbox;
 }
 
-export type TaskHandler<Args, Result> = (args: Args, job: Job) => Result | Promise<Result>;
+/** As NoInfer, which compilers before 5.4 lack. */
+type Uninferred<T> = [T][T extends unknown ? 0 : never];
+
+export type TaskHandler<Args, Result, Input = unknown> = (
+  args: Args,
+  job: Job<unknown, Uninferred<Input>>,
+) => Result | Promise<Result>;
 
 /** A publish on its way through the middleware, which may change `args` and `options`. */
 export interface TaskCall {
@@ -75,12 +89,16 @@ export interface Definition {
   name: string;
   schema: Schema | undefined;
   strictness: Strictness;
-  defaults: JobOptions & { queue: string; priority?: Priority };
+  restartsForSignals: boolean;
+  defaults: JobOptions & HookOptions & { queue: string; priority?: Priority };
+  /** Another task names it as `onDead` or `onCancel`. */
+  isHook?: boolean;
   handler?: TaskHandler<unknown, unknown>;
 }
 
 /** What a task needs of its app. */
 interface Backend {
+  readonly logger: Logger | undefined;
   publish(definition: Definition, call: TaskCall): Promise<TaskHandle>;
   prepareChild(definition: Definition, call: TaskCall): Promise<NewChild>;
   job(definition: Definition, queue: string, id: string): JobRef;
@@ -100,6 +118,10 @@ const publishOptions = {
   id: 1,
   headers: 1,
   outbox: 1,
+  ifRunning: 1,
+  signal: 1,
+  onDead: 1,
+  onCancel: 1,
   ...jobOptions,
 } as const;
 
@@ -118,6 +140,7 @@ export class Task<Input, Result, Args = Input> {
     this.queue = definition.defaults.queue;
     this.#definition = definition;
     this.#backend = backend;
+    hookTargets.set(this, definition);
     preparers.set(this, (args, options) =>
       backend.prepareChild(definition, this.#callOf(args, options)),
     );
@@ -129,7 +152,7 @@ export class Task<Input, Result, Args = Input> {
   }
 
   /** Gives a declared task its handler. Returns a function that removes it again. */
-  handle(handler: TaskHandler<Args, Result>): () => void {
+  handle(handler: TaskHandler<Args, Result, Input>): () => void {
     const definition = this.#definition;
     if (typeof handler !== "function") {
       throw invalid(`the handler of ${this.name} must be a function`);
@@ -185,10 +208,12 @@ export class Task<Input, Result, Args = Input> {
       time: new Date().toISOString(),
     };
     const workflow = new Workflow(delivery, strictness);
+    const log = new Log(this.#backend.logger ?? console, this.name);
     const job = new Job(delivery, {
       queue: this.queue,
       controller: new AbortController(),
       report() {},
+      log: (level, text) => log.write(level, text),
       workflow,
       useWorkflow: () => workflow,
     });
@@ -231,6 +256,14 @@ export class TaskHandle<Result = unknown> {
    */
   async result(options?: WaitOptions): Promise<Result> {
     return parseJSON(resultOf(await this.wait(options)).text() || "null") as Result;
+  }
+
+  /**
+   * Resolves to what the job has last given to `setStatus`, or to undefined if it has set nothing
+   * by the timeout or by its end.
+   */
+  status<V = unknown>(key: string, options: StatusOptions = {}): Promise<V | undefined> {
+    return this.#job.status(key, options);
   }
 
   cancel(): Promise<JobInfo<unknown, Result>> {

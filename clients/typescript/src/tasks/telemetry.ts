@@ -1,105 +1,68 @@
-// OpenTelemetry and Sentry, as middleware. Each keeps its state in a global that all its
-// copies share. Reading that needs no dependency, and also works in a bundle.
-import type {
-  Attributes,
-  ContextManager,
-  Span,
-  TextMapGetter,
-  TextMapPropagator,
-  TextMapSetter,
-  TracerProvider,
-} from "@opentelemetry/api";
-import { decisiveOf, Decline, Reject } from "../common/control.js";
+// Spans and Sentry's reports, as middleware.
+import { performance } from "node:perf_hooks";
+import { decisiveOf, Decline, Reject, RetryLater } from "../common/control.js";
 import { isError } from "../common/log.js";
+import { findSentry, type Sentry } from "../common/sentry.js";
+import { findTracer, flushSpans } from "../common/tracing.js";
 import type { Job } from "../worker/job.js";
-import { NoRoom } from "../workflows/workflow.js";
+import { GivenBack } from "../workflows/session.js";
 import type { Middleware } from "./task.js";
 
-interface OpenTelemetry {
-  trace: TracerProvider;
-  context: ContextManager;
-  propagation?: TextMapPropagator;
+const kindsMax = 1024;
+const repeatMillis = 3_600_000;
+
+/** Limits the reports of failures that will be retried to one of each kind in an hour. */
+export class FailureKinds {
+  /** When each may be reported again, oldest first. */
+  readonly #until = new Map<string, number>();
+
+  admits(task: string, kind: string): boolean {
+    const now = performance.now();
+    for (const [key, until] of this.#until) {
+      if (until > now) break;
+      this.#until.delete(key);
+    }
+    const key = `${task} ${kind}`;
+    if (this.#until.has(key) || this.#until.size === kindsMax) return false;
+    this.#until.set(key, now + repeatMillis);
+    return true;
+  }
 }
 
-interface SentryScope {
-  setTags(tags: Record<string, string>): void;
-  captureException(error: unknown): void;
-  getClient(): { flush(timeoutMillis: number): PromiseLike<boolean> } | undefined;
-}
-
-interface Sentry {
-  withIsolationScope<T>(run: (scope: SentryScope) => T): T;
-  getCurrentScope(): SentryScope;
-}
-
-const openTelemetryKey = Symbol.for("opentelemetry.js.api.1");
-const globals = globalThis as {
-  [openTelemetryKey]?: OpenTelemetry;
-  __SENTRY__?: { version: string } & Record<string, { acs?: Sentry }>;
-};
-const findSentry = (): Sentry | undefined => globals.__SENTRY__?.[globals.__SENTRY__.version]?.acs;
-
-const spanKinds = { producer: 3, consumer: 4 };
-const statusError = 2;
-const headerAccess: TextMapGetter<Record<string, string>> & TextMapSetter<Record<string, string>> =
-  {
-    keys: Object.keys,
-    get: (headers, name) => headers[name],
-    set: (headers, name, value) => (headers[name] = value),
-  };
+const failureKinds = new FailureKinds();
 
 /** Puts the middleware of the SDKs that the program has started around its own. */
-export function withTelemetry(middleware: Middleware[]): Middleware[] {
-  const api = globals[openTelemetryKey];
-  const inner = findSentry() ? [reporting, ...middleware] : middleware;
-  return api?.trace && api.context ? [tracing, ...inner] : inner;
+export function withTelemetry(middleware: Middleware[], isStrict: boolean): Middleware[] {
+  // The scope comes first, because a new one would begin another trace.
+  if (findSentry()) return [scoping, tracing, reporting(isStrict), ...middleware];
+  return findTracer() ? [tracing, ...middleware] : middleware;
 }
 
 /** Sends what the SDKs have buffered, before the process exits. */
 export async function flushTelemetry(): Promise<void> {
-  const proxy = globals[openTelemetryKey]?.trace as
-    { getDelegate?(): { forceFlush?(): Promise<void> } } | undefined;
   await Promise.allSettled([
-    proxy?.getDelegate?.().forceFlush?.(),
+    flushSpans(),
     findSentry()?.getCurrentScope().getClient()?.flush(2000),
   ]);
 }
 
 const tracing: Middleware = {
   publish({ task, options: { queue, headers } }, next) {
-    const { trace, context, propagation } = globals[openTelemetryKey]!;
-    const options = { kind: spanKinds.producer, attributes: attributesOf("send", queue, task) };
-    // A caller's own traceparent names the parent.
-    const parent =
-      (headers.traceparent && propagation?.extract(context.active(), headers, headerAccess)) ||
-      context.active();
-    return trace.getTracer("mortarmq").startActiveSpan(`send ${queue}`, options, parent, (span) =>
-      endAfter(span, async () => {
-        propagation?.inject(context.active(), headers, headerAccess);
-        const job = await next();
-        if (job.id) span.setAttribute("messaging.message.id", job.id);
-        return job;
-      }),
-    );
+    const attributes = attributesOf("send", queue, task);
+    return findTracer()!({ kind: "send", subject: queue, attributes, headers }, async (span) => {
+      const job = await next();
+      if (job.id) span?.setAttribute("messaging.message.id", job.id);
+      return job;
+    });
   },
 
-  run(job, next) {
-    const { trace, context, propagation } = globals[openTelemetryKey]!;
-    const parent =
-      propagation?.extract(context.active(), job.headers, headerAccess) ?? context.active();
-    const attributes = {
-      ...attributesOf("process", job.queue, job.task),
-      "messaging.message.id": job.id,
-    };
-    // A job without a trace does not belong to the span in which the worker was started.
-    const options = { kind: spanKinds.consumer, attributes, root: parent === context.active() };
-    return trace
-      .getTracer("mortarmq")
-      .startActiveSpan(`process ${job.queue}`, options, parent, (span) => endAfter(span, next));
+  run({ id, queue, task, headers }, next) {
+    const attributes = { ...attributesOf("process", queue, task), "messaging.message.id": id };
+    return findTracer()!({ kind: "process", subject: queue, attributes, headers }, () => next());
   },
 };
 
-function attributesOf(operation: string, queue: string, task: string): Attributes {
+function attributesOf(operation: string, queue: string, task: string): Record<string, string> {
   return {
     "messaging.system": "mortarmq",
     "messaging.destination.name": queue,
@@ -109,39 +72,36 @@ function attributesOf(operation: string, queue: string, task: string): Attribute
   };
 }
 
-async function endAfter<T>(span: Span, run: () => Promise<T>): Promise<T> {
-  try {
-    return await run();
-  } catch (error) {
-    if (isError(error)) span.recordException(error);
-    span.setAttribute("error.type", isError(error) ? error.name : "_OTHER");
-    span.setStatus({ code: statusError, message: isError(error) ? error.message : undefined });
-    throw error;
-  } finally {
-    span.end();
-  }
+const scoping: Middleware = { run: (job, next) => inSentryScope(job, () => next())! };
+
+const reporting = (isStrict: boolean): Middleware => ({
+  async run(job, next) {
+    try {
+      return await next();
+    } catch (error) {
+      if (isReported(job, error, isStrict)) findSentry()!.getCurrentScope().captureException(error);
+      throw error;
+    }
+  },
+});
+
+function isReported(job: Job, error: unknown, isStrict: boolean): boolean {
+  const decisive = decisiveOf(error);
+  const isStopped = job.signal.aborted && job.signal.reason.code !== "TIMEOUT";
+  if (isStopped || decisive instanceof Decline || error instanceof GivenBack) return false;
+  if (job.isLastAttempt || decisive instanceof Reject) return true;
+  // A retry that the handler has asked for is no bug.
+  if (!isStrict || decisive instanceof RetryLater) return false;
+  return failureKinds.admits(job.task, kindOf(error));
 }
 
-const reporting: Middleware = {
-  run: (job, next) =>
-    inSentryScope(job, async (sentry) => {
-      try {
-        return await next();
-      } catch (error) {
-        const decisive = decisiveOf(error);
-        const goesBack =
-          decisive instanceof Decline ||
-          error instanceof NoRoom ||
-          (job.signal.aborted && job.signal.reason.code !== "TIMEOUT");
-        if (!goesBack && (job.isLastAttempt || decisive instanceof Reject)) {
-          sentry.getCurrentScope().captureException(error);
-        }
-        throw error;
-      }
-    })!,
-};
+/** Returns an error's type and where it was made. Its message often has an id. */
+function kindOf(error: unknown): string {
+  if (!isError(error)) return typeof error;
+  return `${error.name} ${/^\s+at .*/m.exec(String(error.stack))?.[0]}`;
+}
 
-/** Reports the last failure of a job whose own process could not. */
+/** Reports the failure of a job whose own process could not. */
 export function reportFailure(job: Pick<Job, "id" | "task" | "queue">, error: Error): void {
   inSentryScope(job, (sentry) => sentry.getCurrentScope().captureException(error));
 }

@@ -1,7 +1,12 @@
 import { fromWire, invalid } from "../common/errors.js";
 import { hasEnded, type JobInfo } from "../common/info.js";
-import { parseJSON } from "../common/payload.js";
+import { parseJSON, toJSON } from "../common/payload.js";
 import {
+  isFinal,
+  type Answer,
+  type Change,
+  type Failure,
+  type StepsPage,
   requestItemsMax,
   stepsMax,
   type Page,
@@ -12,7 +17,7 @@ import {
   type WireChild,
 } from "../workflows/store.js";
 
-type Outcome = Pick<JobInfo, "state" | "error"> & { result?: string };
+type Outcome = Pick<JobInfo, "state" | "error"> & { result?: string; endedAt: number };
 
 /** What a MemoryStore needs of its test. */
 export interface Surroundings {
@@ -22,18 +27,36 @@ export interface Surroundings {
   now(): number;
   adopt(child: string, set: string, index: number): void;
   outcomeOf(child: string): Outcome;
+  cancel(child: string): void;
+  maxAttempts(): number;
+  /** Returns a number that grows, which orders signals and the ends of children. */
+  tick(): number;
+}
+
+interface Signal {
+  name: string;
+  json: string;
+  sentAt: number;
+  isSetAside?: boolean;
 }
 
 interface Kept extends Omit<Step, "value" | "children"> {
   json?: string;
   signal?: string;
+  /** What a wait for a signal or a `first` waits for. */
+  signals?: string[];
+  sets?: string[];
+  taken?: Signal;
   until?: number;
   jobs?: string[];
   /** What the handler was told, which a later retry of a child does not change. */
   told?: WireChild[];
 }
 
-const bytesMax = 4 << 20;
+const bytesMax = 8 << 20;
+const signalsMax = 1024;
+const signalBytesMax = 4 << 20;
+const statusesMax = 256;
 const depthMax = 16;
 
 const beyondLimit = (what: string): Error =>
@@ -43,22 +66,51 @@ const beyondLimit = (what: string): Error =>
     message: `a workflow may have ${what}`,
   });
 
+export const refusal = (message: string, reason?: string): Error =>
+  fromWire({ name: "GROUP_EXISTS_MISMATCH", reason, message });
+
+const bytesOf = (all: { json?: string }[]): number =>
+  all.reduce((sum, { json = "" }) => sum + Buffer.byteLength(json), 0);
+
 /** The state of one workflow in a test, by the broker's rules. */
 export class MemoryStore implements Store {
-  /** The step at which the job has last suspended. */
-  waitsFor: Kept | undefined;
+  /** The steps for which the job has last suspended. After a restart there are none. */
+  awaited: Kept[] = [];
+  restarts = 0;
+  /** The arguments of the last restart that gave any. */
+  value: string | undefined;
+  /** The steps whose failures in this run count in place of the job's. */
+  readonly counted = new Set<string>();
   readonly #test: Surroundings;
   readonly #steps = new Map<string, Kept>();
-  readonly #signals: { signal: string; json: string }[] = [];
+  readonly #statuses = new Map<string, { version: number; json: string }>();
   readonly #signalIds = new Set<string>();
-  #bytes = 0;
+  /** Those that are untaken, oldest first. */
+  #signals: Signal[] = [];
+  #restartsForSignals = false;
+  /** The saved failure that has left the handler. */
+  #givenUp: string | undefined;
 
   constructor(test: Surroundings) {
     this.#test = test;
   }
 
-  get size(): number {
-    return this.#steps.size;
+  get hasBegun(): boolean {
+    return this.#steps.size + this.#statuses.size + this.restarts > 0;
+  }
+
+  get untakenSignals(): number {
+    return this.#signals.length;
+  }
+
+  /** Counts the children for which the job has suspended. */
+  get awaitedChildren(): Step["children"] {
+    const sets = this.awaited.filter(({ kind }) => kind === "set");
+    return sets.length > 0 ? this.#count(sets) : undefined;
+  }
+
+  statuses(): Map<string, unknown> {
+    return new Map([...this.#statuses].map(([key, { json }]) => [key, parseJSON(json)]));
   }
 
   /** Of steps and of signals that were taken, by name. */
@@ -79,26 +131,72 @@ export class MemoryStore implements Store {
     return [...this.#steps.values()].flatMap(({ jobs = [] }) => jobs);
   }
 
-  skipFailed(): void {
-    for (const step of this.#steps.values()) if (step.state === "failed") this.#decide(step, true);
+  /** Prepares the retry of a dead job, or refuses it. */
+  retry(skipFailed: boolean, fromStep: string | undefined): void {
+    if (fromStep !== undefined) this.#forgetFrom(fromStep);
+    if (this.#givenUp) {
+      const message = `the failure of "${this.#givenUp}" is saved, so a retry would end the same way`;
+      throw refusal(`${message}: pass fromStep (--from-step)`, "failure_saved");
+    }
+    for (const step of this.#steps.values()) {
+      if (step.kind === "step" && !isFinal(step))
+        Object.assign(step, { state: "retrying", failures: 0 });
+      if (step.state === "failed" && skipFailed) this.#decideSet(step, true);
+    }
+  }
+
+  #forgetFrom(name: string): void {
+    const at = [...this.#steps.keys()].indexOf(name);
+    if (at < 0) throw refusal(`the job has no step "${name}"`);
+    const forgotten = [...this.#steps.values()].slice(at);
+    if (forgotten.some((step) => this.#endOf(step) === Infinity)) {
+      throw refusal(`children of the steps from "${name}" on have not ended`);
+    }
+    for (const step of forgotten) this.#steps.delete(step.name);
+    this.#signals.push(...forgotten.slice(1).flatMap(({ taken }) => taken ?? []));
+    this.#signals.sort((a, b) => a.sentAt - b.sentAt);
+    for (const status of this.#statuses.values()) status.version = 0;
+    this.#givenUp = undefined;
   }
 
   /** Reports whether the signal is new. */
-  signal(signal: string, json: string, id: string | undefined): boolean {
+  signal(name: string, json: string, id: string | undefined): boolean {
     if (id && this.#signalIds.has(id)) return false;
-    this.#makeRoom(json);
+    const signals = [...this.#signals, { name, json, sentAt: this.#test.tick() }];
+    if (signals.length > signalsMax || bytesOf(signals) > signalBytesMax) {
+      throw beyondLimit(`${signalsMax} waiting signals, of ${signalBytesMax} bytes in all`);
+    }
     if (id) this.#signalIds.add(id);
-    this.#signals.push({ signal, json });
+    this.#signals = signals;
     return true;
   }
 
-  /** Reports whether the wait of a suspended job is over. */
+  /** Reports whether a wait of a suspended job is over. */
   wakes(): boolean {
-    return this.#decide(this.waitsFor!, false);
+    return this.awaited.some((step) => this.#isReady(step));
   }
 
-  async steps(): Promise<Page<Step>> {
-    return { items: [...this.#steps.values()].map((step) => this.#show(step)) };
+  /** Reports whether the ack of the job restarts it. */
+  restartsAtAck(): boolean {
+    if (!this.#restartsForSignals || this.#signals.length === 0) return false;
+    // Signals that the job never takes must not keep it alive.
+    if (![...this.#steps.values()].some(({ taken }) => taken)) return false;
+    this.#restart(undefined);
+    return true;
+  }
+
+  async steps(): Promise<StepsPage> {
+    return {
+      items: [...this.#steps.values()].map((step) => this.#show(step)),
+      status: [...this.#statuses].map(([key, { version, json }]) => ({
+        key,
+        version,
+        value: parseJSON(json),
+      })),
+      signals: this.#signals,
+      restarts: this.restarts,
+      arguments: this.value,
+    };
   }
 
   async children(
@@ -116,7 +214,11 @@ export class MemoryStore implements Store {
   }
 
   async save(_receipt: string, name: string, json: string): Promise<undefined> {
-    this.#keep({ name, kind: "step", state: "done", json });
+    if (bytesOf([...this.#steps.values(), { json }]) > bytesMax) {
+      throw beyondLimit(`${bytesMax} bytes of values`);
+    }
+    const step = { name, kind: "step", state: "done", json } as const;
+    Object.assign(this.#keep(step), step);
   }
 
   async spawn(_receipt: string, { name, children, mark, seal }: Spawn): Promise<void> {
@@ -134,70 +236,168 @@ export class MemoryStore implements Store {
     Object.assign(set, { mark, marked: jobs.length, state: seal ? "waiting" : "spawning" });
   }
 
-  async wait(
-    _receipt: string,
-    { name, kind, signal, timeout, until, allow_failures: allowFailures = false }: Wait,
-  ): Promise<Step | undefined> {
-    const step = this.#keep({
-      name,
-      kind,
-      signal,
-      state: "waiting",
-      until: timeout ? this.#test.now() + Number.parseInt(timeout) : until?.getTime(),
-    });
-    if (this.#decide(step, allowFailures)) return this.#show(step);
-    this.waitsFor = step;
-    return undefined;
+  async change(_receipt: string, change: Change): Promise<Answer> {
+    switch (change.action) {
+      case "wait":
+        return this.#wait(change);
+      case "suspend":
+        return this.#suspend(change.steps);
+      case "fail":
+        return { step: this.#fail(change) };
+      case "catch":
+        return { step: this.#catch(this.#steps.get(change.name)!) };
+      case "give_up":
+        this.#givenUp = change.name;
+        return {};
+      case "cancel":
+        this.#test.cancel(this.#steps.get(change.name)!.jobs![0]!);
+        this.#steps.get(change.name)!.cancelled = true;
+        return {};
+      case "status":
+        this.#setStatus(change.name, change.version, toJSON(change.value));
+        return {};
+      case "restart":
+        if (!change.for_signals) return this.#restart(change.value);
+        this.#restartsForSignals = true;
+        return {};
+    }
+  }
+
+  #fail({ name, error, last, attempts = this.#test.maxAttempts() }: Failure): Step {
+    const step = this.#keep({ name, kind: "step", state: "retrying" });
+    step.error = error;
+    step.failures = (step.failures ?? 0) + 1;
+    if (last || (attempts > 0 && step.failures >= attempts)) step.state = "failed";
+    this.counted.add(name);
+    return this.#show(step);
+  }
+
+  #catch(step: Kept): Step {
+    // The handler itself may have retried a child.
+    if (step.jobs) this.#decideSet(step, false);
+    if (step.state === "failed")
+      Object.assign(step, { state: "caught", told: this.#outcomes(step) });
+    this.counted.delete(step.name);
+    return this.#show(step);
+  }
+
+  #setStatus(key: string, version: number, json: string): void {
+    if (!this.#statuses.has(key) && this.#statuses.size === statusesMax) {
+      // Keys from before a restart give way.
+      const stale = [...this.#statuses].find(([, status]) => status.version === 0);
+      if (!stale) throw beyondLimit(`${statusesMax} keys of status`);
+      this.#statuses.delete(stale[0]);
+    }
+    this.#statuses.set(key, { version, json });
+  }
+
+  #restart(value: string | undefined): Answer {
+    this.value = value ?? this.value;
+    this.restarts++;
+    this.awaited = [];
+    this.#steps.clear();
+    this.#restartsForSignals = false;
+    for (const status of this.#statuses.values()) status.version = 0;
+    return { suspended: true };
+  }
+
+  #wait(wait: Wait): Answer {
+    const { name, kind, signal, signals = signal ? [signal] : [], sets, timeout } = wait;
+    const until = timeout ? this.#test.now() + Number.parseInt(timeout) : wait.until?.getTime();
+    const step = this.#keep({ name, kind, signal, signals, sets, state: "waiting", until });
+    if (kind === "set") {
+      this.#decideSet(step, wait.allow_failures ?? false);
+    } else {
+      const offer = this.#decideRace(step, wait);
+      if (offer) return { step: offer };
+    }
+    if (step.state !== "waiting" || wait.hold) return { step: this.#show(step) };
+    this.awaited = [step];
+    return { suspended: true };
+  }
+
+  #suspend(names: string[]): Answer {
+    this.awaited = names.map((name) => this.#steps.get(name)!);
+    const ready = this.awaited.filter((step) => this.#isReady(step)).map(({ name }) => name);
+    return ready.length > 0 ? { ready } : { suspended: true };
   }
 
   /** The first write of a name wins. */
   #keep(step: Kept): Kept {
     if (!this.#steps.has(step.name)) {
-      this.#makeRoom(step.json ?? "");
+      if (this.#steps.size === stepsMax) throw beyondLimit(`${stepsMax} steps, sets and waits`);
       this.#steps.set(step.name, step);
     }
     return this.#steps.get(step.name)!;
   }
 
-  #makeRoom(json: string): void {
-    const bytes = this.#bytes + Buffer.byteLength(json);
-    if (this.#steps.size + this.#signals.length >= stepsMax) {
-      throw beyondLimit(`${stepsMax} steps, sets and waiting signals`);
-    }
-    if (bytes > bytesMax) throw beyondLimit(`${bytesMax} bytes of values`);
-    this.#bytes = bytes;
+  #isReady(step: Kept): boolean {
+    if (step.jobs) return this.#endOf(step) < Infinity;
+    const hasSignal = this.#signalsFor(step).some(({ isSetAside }) => !isSetAside);
+    return hasSignal || this.#firstEnded(step) !== undefined || this.#isDue(step);
   }
 
-  /** Records the outcome of a wait, and reports whether it has one. */
-  #decide(step: Kept, allowFailures: boolean): boolean {
-    if (step.jobs) {
-      if (!step.jobs.every((job) => hasEnded(this.#test.outcomeOf(job)))) return false;
-      const outcomes = this.#outcomes(step);
-      if (allowFailures || outcomes.every(({ state }) => state === "done")) step.told = outcomes;
-      step.state = step.told ? "done" : "failed";
-      return true;
+  #decideSet(set: Kept, allowFailures: boolean): void {
+    set.state = "waiting";
+    if (!this.#isReady(set)) return;
+    const outcomes = this.#outcomes(set);
+    if (allowFailures || outcomes.every(({ state }) => state === "done")) set.told = outcomes;
+    set.state = set.told ? "done" : "failed";
+  }
+
+  /** Ends a wait with its earliest signal, child or deadline. Returns a signal's offer instead. */
+  #decideRace(step: Kept, { check, offer = 0, set_aside: setsAside }: Wait): Step | undefined {
+    const signals = this.#signalsFor(step).filter(({ sentAt }) => sentAt >= offer);
+    if (setsAside && signals[0]?.sentAt === offer) signals.shift()!.isSetAside = true;
+    const [signal] = signals;
+    const set = this.#firstEnded(step);
+    if (signal && (!set || signal.sentAt < this.#endOf(set))) {
+      const won = { json: signal.json, winner: { kind: "signal", name: signal.name } } as const;
+      if (check && signal.sentAt !== offer)
+        return this.#show({ ...step, ...won, offer: signal.sentAt });
+      this.#signals = this.#signals.filter((other) => other !== signal);
+      Object.assign(step, won, { state: "done", taken: signal });
+    } else if (set) {
+      Object.assign(step, { state: "done", winner: { kind: "set", name: set.name } });
+    } else if (this.#isDue(step)) {
+      step.state = step.kind === "wait" ? "done" : "timed_out";
     }
-    const at = this.#signals.findIndex(({ signal }) => signal === step.signal);
-    if (at >= 0) {
-      step.json = this.#signals.splice(at, 1)[0]!.json;
-      step.state = "done";
-    } else if (step.until !== undefined && step.until <= this.#test.now()) {
-      step.state = step.signal ? "timed_out" : "done";
-    }
-    return step.state !== "waiting";
+    return undefined;
+  }
+
+  #signalsFor({ signals = [] }: Kept): Signal[] {
+    return this.#signals.filter(({ name }) => signals.includes(name));
+  }
+
+  #isDue({ until = Infinity }: Kept): boolean {
+    return until <= this.#test.now();
+  }
+
+  #firstEnded({ sets = [] }: Kept): Kept | undefined {
+    return sets
+      .map((name) => this.#steps.get(name)!)
+      .filter((set) => this.#isReady(set))
+      .toSorted((a, b) => this.#endOf(a) - this.#endOf(b))[0];
+  }
+
+  /** Returns the tick at which the last child has ended, or Infinity. */
+  #endOf({ jobs = [] }: Kept): number {
+    return jobs
+      .map((job) => this.#test.outcomeOf(job))
+      .reduce((last, child) => Math.max(last, hasEnded(child) ? child.endedAt : Infinity), 0);
   }
 
   #outcomes({ told, jobs = [] }: Kept): WireChild[] {
     return told ?? jobs.map((job, index) => ({ index, job, ...this.#test.outcomeOf(job) }));
   }
 
-  #show(step: Kept): Step {
-    const states = this.#outcomes(step).map(({ state }) => state);
+  #count(sets: Kept[]): Step["children"] {
+    const states = sets.flatMap((set) => this.#outcomes(set)).map(({ state }) => state);
     const count = (...wanted: string[]) => states.filter((state) => wanted.includes(state)).length;
-    return {
-      ...step,
-      value: parseJSON(step.json ?? "null"),
-      children: { spawned: states.length, done: count("done"), failed: count("dead", "cancelled") },
-    };
+    return { spawned: states.length, done: count("done"), failed: count("dead", "cancelled") };
+  }
+
+  #show(step: Kept): Step {
+    return { ...step, value: parseJSON(step.json ?? "null"), children: this.#count([step]) };
   }
 }

@@ -1,17 +1,20 @@
 import { fromWire, invalid, NotFoundError } from "../common/errors.js";
-import { decodeJob, type JobInfo, type JobState } from "../common/info.js";
+import { decodeJob, hasEnded, type JobInfo, type JobState } from "../common/info.js";
 import { Log } from "../common/log.js";
 import { refuseUnknown } from "../common/options.js";
 import { encode, parseJSON, type WireContent } from "../common/payload.js";
-import type { JobRef } from "../queues/handle.js";
+import { statusMillis, type JobRef, type RetryOptions } from "../queues/handle.js";
 import { queueDefaults } from "../tasks/declarations.js";
+import { hookTargets } from "../tasks/hooks.js";
 import type { Registry, StandIn } from "../tasks/registry.js";
 import type { TaskCall } from "../tasks/task.js";
 import { concluding, type Job } from "../worker/job.js";
 import type { Outcome } from "../worker/leases.js";
+import type { Owner } from "../worker/run.js";
 import { Runner } from "../worker/runner.js";
+import { describeUntaken } from "../worker/untaken.js";
 import { encodeSignal, encodeValue } from "../workflows/store.js";
-import { MemoryStore } from "./memory.js";
+import { MemoryStore, refusal } from "./memory.js";
 
 export interface RecordedJob {
   id: string;
@@ -29,6 +32,10 @@ export interface RecordedJob {
   error?: unknown;
   /** The values of a workflow's steps and of the signals that it has taken, by name. */
   steps?: Record<string, unknown>;
+  /** What it has given to `setStatus`, by key. */
+  status?: Record<string, unknown>;
+  /** The lines of all its runs, as a history has them. */
+  log?: string;
   waitsFor?: JobInfo["waitsFor"];
   parent?: JobInfo["parent"];
 }
@@ -43,6 +50,16 @@ interface Entry {
   /** The levels of parents above it. */
   depth: number;
   workflow?: MemoryStore;
+  /** Why it is dead or cancelled. */
+  reason?: string;
+  /** The tick of its last end. */
+  endedAt?: number;
+  /** It is a hook, or below one. So it has no hooks. */
+  isInHook?: boolean;
+  /** The job of its last hook. */
+  hook?: Entry;
+  /** The jobs that its publish has cancelled. It starts after their hooks. */
+  cancelled?: Entry[];
 }
 
 const runsMax = 10_000;
@@ -53,6 +70,20 @@ const isWaiting = ({ state }: RecordedJob): boolean =>
 const reportedState = ({ state }: RecordedJob): JobState =>
   state === "suspended" ? "delayed" : state;
 
+const isLiving = (job: RecordedJob): boolean => !hasEnded({ state: reportedState(job) });
+
+/** Writes a job's own lines, but none of its failures. */
+class TestLog extends Log {
+  /** What will not be retried. A worker would only log a dropped result, but a test is to fail. */
+  fatal: { error: unknown } | undefined;
+
+  override warn(): void {}
+
+  override error(_message: string, error: unknown): void {
+    this.fatal = { error };
+  }
+}
+
 /** Takes the broker's place for the tasks of an app. */
 export class Recorder {
   /** All that were published, in order. */
@@ -62,9 +93,13 @@ export class Recorder {
   readonly #standIn: StandIn = {
     publish: (call, json) => this.#publish(call, json),
     job: (id) => this.#refer(id, false),
+    store: (id) => this.#workflowOf(this.#find(id)),
   };
   /** The time of waits. It moves only when one is skipped. */
   #now = Date.now();
+  #ticks = 0;
+  /** The job of each publish with an `id`, by its queue and that id. */
+  readonly #published = new Map<string, string>();
 
   constructor(registry: Registry) {
     this.#registry = registry;
@@ -115,29 +150,49 @@ export class Recorder {
   }
 
   /** A job that has started keeps its `unique`, and the next one waits for its end. */
-  #isBlocked({ queue, attempts, options: { unique } }: RecordedJob): boolean {
-    if (!unique || attempts > 0) return false;
-    return this.jobs
-      .filter((job) => job.queue === queue && job.options.unique === unique)
-      .some((job) => job.attempts > 0 && (isWaiting(job) || job.state === "suspended"));
+  #isBlocked({ id, attempts, options }: RecordedJob): boolean {
+    if (!options.unique || attempts > 0) return false;
+    return (
+      this.#find(id).cancelled?.some(({ hook }) => hook && isLiving(hook.job)) ||
+      this.#named(options).some(({ job }) => job.attempts > 0 && job.state !== "running")
+    );
+  }
+
+  /** Returns the living jobs with this `unique`. */
+  #named({ queue, unique }: TaskCall["options"]): Entry[] {
+    if (!unique) return [];
+    return [...this.#entries.values()].filter(
+      ({ job }) => job.queue === queue && job.options.unique === unique && isLiving(job),
+    );
   }
 
   #publish({ task, options }: TaskCall, value: string): JobRef {
-    const { queue, id, unique, replace, delay, at, priority } = options;
-    const repeated = id && this.jobs.find((job) => job.queue === queue && job.options.id === id);
-    if (repeated) return this.#refer(repeated.id, true);
-    const unstarted =
-      unique &&
-      this.jobs.find(
-        (job) =>
-          job.queue === queue &&
-          job.options.unique === unique &&
-          job.attempts === 0 &&
-          isWaiting(job),
-      );
-    if (unstarted && !replace) return this.#refer(unstarted.id, true);
-    if (unstarted) unstarted.state = "cancelled";
+    const { queue, id, signal } = options;
+    const repeated = id && this.#published.get(`${queue} ${id}`);
+    if (repeated) return this.#refer(repeated, true);
+    const { joined, cancelled } = this.#claimName(options);
+    const entry = joined ?? Object.assign(this.#add(task, options, value), { cancelled });
+    if (signal) this.#workflowOf(entry).signal(signal[0], encodeValue(signal[1]), undefined);
+    if (id) this.#published.set(`${queue} ${id}`, entry.job.id);
+    return this.#refer(entry.job.id, joined !== undefined);
+  }
 
+  /** Returns the job that stands for a new one, or ends those that give way to it. */
+  #claimName(options: TaskCall["options"]): { joined?: Entry; cancelled?: Entry[] } {
+    const named = this.#named(options);
+    if (options.ifRunning === "join") return { joined: named[0] };
+    if (options.ifRunning === "cancel") {
+      for (const entry of named) this.#cancel(entry);
+      return { cancelled: named.flatMap((entry) => [entry, ...(entry.cancelled ?? [])]) };
+    }
+    const unstarted = named.find(({ job }) => job.attempts === 0);
+    if (!unstarted || !options.replace) return { joined: unstarted };
+    this.#end(unstarted, "cancelled", "replaced");
+    return {};
+  }
+
+  #add(task: string, options: TaskCall["options"], value: string): Entry {
+    const { queue, delay, at, priority } = options;
     const args = parseJSON(value) as RecordedJob["args"];
     const job: RecordedJob = {
       id: `test-${this.#entries.size + 1}`,
@@ -166,29 +221,30 @@ export class Recorder {
       depth: 0,
     });
     this.jobs.push(job);
-    return this.#refer(job.id, false);
+    return this.#find(job.id);
+  }
+
+  #maxAttempts({ options, queue }: RecordedJob): number {
+    const settings = { ...queueDefaults, ...this.#registry.queues.get(queue)?.settings };
+    return Number(options.attempts ?? settings.delivery_max_attempts);
   }
 
   async #run(entry: Entry): Promise<void> {
     const { job, content, published, failures } = entry;
-    const { queues, timeouts } = this.#registry;
     job.state = "running";
     if (!entry.outcome?.suspended) job.attempts++;
-    const workflow = entry.workflow?.size ? job.id : undefined;
-    const maxAttempts =
-      job.options.attempts ??
-      queues.get(job.queue)?.settings.delivery_max_attempts ??
-      queueDefaults.delivery_max_attempts;
+    entry.workflow?.counted.clear();
     const delivery = {
       ...content,
       receipt: job.id,
       job: job.id,
       attempt: job.attempts,
-      max_attempts: Number(maxAttempts),
+      max_attempts: this.#maxAttempts(job),
       time: published,
       lease_ms: 0,
       failures,
-      workflow,
+      workflow: entry.workflow?.hasBegun ? job.id : undefined,
+      history: true,
     };
     const handler = async (running: Job) => {
       try {
@@ -198,65 +254,103 @@ export class Recorder {
         throw error;
       }
     };
-    // A worker would only log that it drops a result. A test is to fail.
-    let isFatal = false;
-    const error = (_message: string, cause: unknown) => {
-      job.error = cause;
-      isFatal = true;
-    };
-    const runner = new Runner(
-      {
-        handler,
-        store: () => this.#workflowOf(entry),
-        strictness: (task) => this.#registry.strictnessOf(task),
-        hasJSONResults: true,
-        timeouts,
-      },
-      new Log({ warn() {}, error }, job.queue),
-    );
-    const report = (_receipt: string, json: string) => (job.progress = parseJSON(json));
+    const log = new TestLog(this.#registry.logger ?? console, job.queue);
+    const store = () => this.#workflowOf(entry);
+    const runner = new Runner({ ...this.#registry.program, handler, store }, log);
     entry.outcome = await new Promise<Outcome>((finish) => {
-      runner.start([
-        {
-          delivery,
-          aborted: false,
-          owner: { queue: job.queue, mayStart: () => true, report, finish },
-        },
-      ]);
+      const owner: Owner = {
+        queue: job.queue,
+        mayStart: () => true,
+        report: (_receipt, json) => (job.progress = parseJSON(json)),
+        log: (_receipt, { text }) => (job.log = (job.log ?? "") + text),
+        finish,
+      };
+      runner.start([{ delivery, aborted: false, owner }]);
     });
-    const { nack, result, suspended } = entry.outcome;
-    entry.stepBegan ||= nack?.step_began;
     // A new step has reset the failures of the delivery.
-    entry.failures = delivery.failures + (nack ? 1 : 0);
-    if (entry.workflow) job.steps = entry.workflow.values();
-    if (isFatal || nack?.decline) {
-      job.state = "dead";
-    } else if (suspended) {
-      const { name, kind, signal } = entry.workflow!.waitsFor!;
-      job.state = "suspended";
-      job.waitsFor = { name, kind, ...(signal && { signal }) };
+    entry.failures = delivery.failures;
+    this.#settle(entry, entry.outcome, log);
+  }
+
+  #settle(entry: Entry, { nack, result, suspended }: Outcome, log: TestLog): void {
+    const { job, workflow } = entry;
+    entry.stepBegan ||= nack?.step_began;
+    if (log.fatal) job.error = log.fatal.error;
+    if (log.fatal || nack?.decline) {
+      this.#end(entry, "dead", nack?.reject ? "rejected" : "failed");
+      this.#startHook(entry, "onDead");
     } else if (nack) {
       job.state = "retrying";
+      if (!nack.release && !workflow?.counted.size) entry.failures++;
+    } else if (suspended && workflow?.awaited[0]) {
+      const { name, kind, signal } = workflow.awaited[0];
+      job.state = "suspended";
+      job.waitsFor = { name, kind, ...(signal && { signal }) };
+    } else if (suspended || workflow?.restartsAtAck()) {
+      this.#onRestart(entry);
     } else {
-      job.state = "done";
+      this.#end(entry, "done", undefined);
       job.result = parseJSON(result?.value ?? "null");
+      if (workflow?.untakenSignals)
+        log.write("warn", describeUntaken(job.id, workflow.untakenSignals));
     }
+    if (workflow) job.steps = workflow.values();
+    const statuses = workflow?.statuses();
+    if (statuses?.size) job.status = Object.fromEntries(statuses);
+  }
+
+  #onRestart(entry: Entry): void {
+    const { job, content, workflow } = entry;
+    content.value = workflow!.value ?? content.value;
+    Object.assign(job, { state: "ready", attempts: 1, args: parseJSON(content.value) });
+    entry.outcome = { receipt: job.id, suspended: true };
+    entry.failures = 0;
+  }
+
+  #end(entry: Entry, state: JobState, reason: string | undefined): void {
+    entry.job.state = state;
+    delete entry.job.waitsFor;
+    entry.reason = reason;
+    entry.endedAt = ++this.#ticks;
+  }
+
+  #startHook(entry: Entry, option: "onDead" | "onCancel"): void {
+    const { job, content, workflow, reason = "" } = entry;
+    const task = job.options[option];
+    if (!task || entry.isInHook) return;
+    const { name, defaults } = hookTargets.get(task)!;
+    const headers = {
+      ...job.options.headers,
+      "ended-job": job.id,
+      "ended-queue": job.queue,
+      "ended-task": job.task,
+      "ended-state": job.state,
+      "ended-reason": reason,
+      ...(workflow?.hasBegun && { "ended-workflow": job.id }),
+    };
+    entry.hook = this.#add(name, { ...defaults, headers }, content.value);
+    entry.hook.isInHook = true;
   }
 
   #workflowOf(entry: Entry): MemoryStore {
     entry.workflow ??= new MemoryStore({
       depth: () => entry.depth,
       now: () => this.#now,
+      tick: () => ++this.#ticks,
+      maxAttempts: () => this.#maxAttempts(entry.job),
+      cancel: (id) => this.#cancelTree(this.#find(id), true),
       adopt: (id, set, index) => {
         const child = this.#find(id);
         child.depth = entry.depth + 1;
+        child.isInHook = entry.isInHook;
         child.job.parent = { queue: entry.job.queue, job: entry.job.id, set, index };
       },
       outcomeOf: (id) => {
-        const { job, outcome } = this.#find(id);
+        const { job, outcome, endedAt = 0 } = this.#find(id);
         const state = reportedState(job);
         return {
           state,
+          endedAt,
           result: outcome?.result?.value,
           error: state === "cancelled" ? "the job is cancelled" : outcome?.nack?.text,
         };
@@ -279,37 +373,60 @@ export class Recorder {
     return woken.length > 0;
   }
 
-  #skipWait(): boolean {
-    const earliest = this.#suspended().reduce(
-      (time, { workflow }) => Math.min(time, workflow!.waitsFor!.until ?? Infinity),
-      Infinity,
-    );
-    if (earliest === Infinity) return false;
+  /** Moves the time to the next deadline, unless that is after `limit`. */
+  #skipWait(limit = Number.MAX_VALUE): boolean {
+    const earliest = this.#suspended()
+      .flatMap(({ workflow }) => workflow!.awaited)
+      .reduce((time, { until = Infinity }) => Math.min(time, until), Infinity);
+    if (earliest > limit) return false;
     this.#now = earliest;
     return this.#wake();
   }
 
   #cancel(entry: Entry): void {
     const { job, workflow, stepBegan } = entry;
-    const isDeadWorkflow = job.state === "dead" && (stepBegan || workflow?.size);
-    if (isWaiting(job) || job.state === "suspended" || isDeadWorkflow) this.#cancelTree(entry);
+    const isDeadWorkflow = job.state === "dead" && (stepBegan || workflow?.hasBegun);
+    if (isWaiting(job) || job.state === "suspended" || isDeadWorkflow)
+      this.#cancelTree(entry, true);
   }
 
-  #cancelTree({ job, workflow }: Entry): void {
-    if (job.state !== "running" && job.state !== "done") job.state = "cancelled";
-    delete job.waitsFor;
-    for (const id of workflow?.allChildren() ?? []) this.#cancelTree(this.#find(id));
-  }
-
-  #retry(entry: Entry, skipFailed: boolean): void {
+  #cancelTree(entry: Entry, isRoot: boolean): void {
     const { job, workflow } = entry;
+    for (const id of workflow?.allChildren() ?? []) this.#cancelTree(this.#find(id), false);
+    if (job.state === "running" || job.state === "done" || job.state === "cancelled") return;
+    this.#end(entry, "cancelled", "cancelled");
+    // A child that has not started has nothing to undo.
+    if (isRoot || entry.outcome) this.#startHook(entry, "onCancel");
+  }
+
+  #retry(entry: Entry, { skipFailed = false, fromStep }: RetryOptions): void {
+    const { job } = entry;
     if (job.state === "dead") {
+      if (job.options.ifRunning && this.#named(job.options).length > 0) {
+        throw refusal(`another job has taken the name "${job.options.unique}"`, "name_taken");
+      }
+      const workflow = fromStep === undefined ? entry.workflow : this.#workflowOf(entry);
+      workflow?.retry(skipFailed, fromStep);
+      for (const id of workflow?.openChildren() ?? []) this.#retry(this.#find(id), {});
       job.attempts = 0;
       entry.failures = 0;
-      if (skipFailed) workflow?.skipFailed();
-      for (const id of workflow?.openChildren() ?? []) this.#retry(this.#find(id), false);
+      entry.reason = undefined;
+    } else if (fromStep !== undefined) {
+      throw refusal(`job ${job.id} is ${job.state}: only a dead one is retried from a step`);
     }
     if (job.state === "dead" || isWaiting(job)) job.state = "ready";
+  }
+
+  /** Runs jobs, and skips the waits that end within the timeout, until there is a value. */
+  async #status({ job }: Entry, key: string, timeoutMillis: number): Promise<unknown> {
+    const read = () => this.#find(job.id).workflow?.statuses().get(key);
+    const mustWait = () => read() === undefined && (isWaiting(job) || job.state === "suspended");
+    const limit = this.#now + timeoutMillis;
+    if (timeoutMillis === 0 || !mustWait()) return read();
+    do {
+      await this.drain({ throws: false, skipWaits: false });
+    } while (mustWait() && this.#skipWait(limit));
+    return read();
   }
 
   #find(id: string): Entry {
@@ -330,9 +447,12 @@ export class Recorder {
       } = entry;
       const state = reportedState(entry.job);
       const ofWorkflow = {
-        workflow: entry.workflow?.size ? id : undefined,
+        workflow: entry.workflow?.hasBegun ? id : undefined,
         suspended: waitsFor && true,
         waits_for: waitsFor,
+        children: waitsFor && entry.workflow!.awaitedChildren,
+        restarts: entry.workflow?.restarts || undefined,
+        untaken_signals: (hasEnded({ state }) && entry.workflow?.untakenSignals) || undefined,
         parent,
       };
       return decodeJob({
@@ -344,6 +464,7 @@ export class Recorder {
         progress,
         published,
         name: options.unique,
+        reason: entry.reason,
         result: outcome?.result?.value,
         error: outcome?.nack?.text,
       });
@@ -359,7 +480,9 @@ export class Recorder {
             (isWaiting(job) || job.state === "suspended") && this.drain({ throws: false }),
         ),
       cancel: () => after((entry) => this.#cancel(entry)),
-      retry: ({ skipFailed = false } = {}) => after((entry) => this.#retry(entry, skipFailed)),
+      retry: (options = {}) => after((entry) => this.#retry(entry, options)),
+      status: async <V>(key: string, options = {}) =>
+        (await this.#status(this.#find(id), key, statusMillis(key, options))) as V | undefined,
       signal: async (signal, value, options = {}) => {
         const entry = this.#find(id);
         const strictness = this.#registry.strictnessOf(entry.job.task);

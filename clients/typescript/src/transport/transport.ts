@@ -7,6 +7,7 @@ import {
   fromWire,
   invalid,
   MortarMQError,
+  needsNewerBroker,
   NotFoundError,
   unavailable,
   UnavailableError,
@@ -23,7 +24,7 @@ import type { Request } from "./pool.js";
 export interface Call {
   /**
    * Tells the broker's answer from a proxy's 200: a field that it has, one of several, or the
-   * number of its items.
+   * number of its items. With an empty list, any object passes.
    */
   expect: string | string[] | number;
   /** The answer has JSON of users, whose large integers must keep their digits. */
@@ -32,6 +33,7 @@ export interface Call {
   /** JSON, or an object to write as JSON. */
   body?: string | object;
   idempotencyKey?: string;
+  headers?: Record<string, string>;
   /** How long the broker may hold a long poll. A retry asks for the rest of it. */
   waitMillis?: number;
   /** Replaces the client's timeout. */
@@ -166,14 +168,30 @@ export class Transport {
       return await use();
     } catch (error) {
       if (!(error instanceof NotFoundError && error.code === "UNKNOWN_TOPIC")) throw error;
-      await this.call("PUT", path, {
-        expect: "settings",
-        body: this.queueSpec(path),
-        signal,
-      }).catch((refusal: unknown) => {
+      const call = { expect: "settings", body: this.queueSpec(path), signal };
+      await this.declare("PUT", path, call).catch((refusal: unknown) => {
         throw refusal instanceof AuthError ? error : refusal;
       });
       return use();
+    }
+  }
+
+  /** Sends a body that may have an app's settings. A broker without history gets all others. */
+  async declare<T>(method: string, path: string, call: Call & { body?: object }): Promise<T> {
+    try {
+      return await this.call(method, path, call);
+    } catch (error) {
+      const { history_ms: history, ...settings } =
+        (call.body as { settings?: Record<string, unknown> } | undefined)?.settings ?? {};
+      const lacksHistory =
+        needsNewerBroker(error) || String(error).includes(`"history_ms" is no setting`);
+      if (history === undefined || !lacksHistory) throw error;
+      this.strictness.warn({
+        place: "history",
+        problem: "this broker keeps no history",
+        cure: `it ${needsFormat7}`,
+      });
+      return this.call(method, path, { ...call, body: { ...(call.body as object), settings } });
     }
   }
 
@@ -192,6 +210,7 @@ export class Transport {
       "content-type": "application/json",
       "content-length": Buffer.byteLength(body),
     };
+    Object.assign(headers, call.headers);
     if (token) headers.authorization = `Bearer ${token}`;
     if (call.idempotencyKey) headers["idempotency-key"] = call.idempotencyKey;
     // The publisher waits for room itself.
@@ -259,7 +278,7 @@ export function queuePath(name: string): string {
   return `/v1/topics/${segment("the name of a queue", name)}`;
 }
 
-function withQuery(path: string, query: Call["query"]): string {
+export function withQuery(path: string, query: Call["query"]): string {
   if (!query) return path;
   const pairs = Object.entries(query).flatMap(([name, value]) =>
     value === undefined ? [] : `${name}=${encodeURIComponent(value)}`,
@@ -308,6 +327,12 @@ const tooOld = /unknown (field "|path "\/v1\/topics\/|parameter "worker")/;
 const lacksTasks =
   /unknown (field|parameter) "(task|attempts|backoff|backoff_max|expires|decline)"/;
 const lacksWorkflows = /unknown (path "[^"]*\/(save|spawn|wait|signal)"|parameter "skip_failed")/;
+const needsFormat7 = "needs a broker with format version 7";
+const lacksFormat7 = [
+  /unknown path "[^"]*\/(step|restart|status)"/,
+  /unknown field "(on_dead|on_cancel|if_running|signal)"/,
+  /unknown parameter "(from_step|text|error|since|until|count)"/,
+];
 
 function withAdvice(message: string): string {
   if (lacksWorkflows.test(message)) return `${message}; workflows need a broker newer than 0.4.0`;
@@ -327,19 +352,22 @@ function parseAnswer(
     const answer = (hasValues ? parseJSON(text) : JSON.parse(text)) as Record<string, unknown>;
     const { code, name, message, items } = answer;
     if (status < 300) {
-      if (
+      const fields = [expect].flat();
+      const isExpected =
         typeof expect === "number"
           ? Array.isArray(items) && items.length === expect
-          : [expect].flat().some((field) => field in answer)
-      ) {
-        return answer;
-      }
+          : fields.length === 0 || fields.some((field) => field in answer);
+      if (isExpected) return answer;
     } else if (
       typeof code === "string" &&
       /^[\dA-F]{4}$/.test(code) &&
       typeof name === "string" &&
       typeof message === "string"
     ) {
+      if (lacksFormat7.some((pattern) => pattern.test(message))) {
+        const advice = `${message}; this ${needsFormat7}`;
+        return fromWire({ name, message: advice, reason: "format_version" }, status);
+      }
       return fromWire({ ...answer, name, message: withAdvice(message) }, status);
     }
   } catch {

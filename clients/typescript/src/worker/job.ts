@@ -1,6 +1,7 @@
 import { failuresOf, isLastAttempt, type Delivery } from "../common/delivery.js";
 import type { Duration } from "../common/duration.js";
 import { invalid } from "../common/errors.js";
+import type { LogLevel } from "../common/log.js";
 import {
   decodeHeaders,
   decodeKey,
@@ -12,6 +13,11 @@ import {
 import type {
   ArgsOf,
   Calls,
+  Child,
+  Contender,
+  FirstOptions,
+  StepOptions,
+  Winner,
   ChildOptions,
   ChildOutcome,
   ChildTask,
@@ -22,12 +28,14 @@ import type {
   SignalWaitOptions,
   StepFunction,
 } from "../workflows/types.js";
+import { makeJobLog, type JobLog } from "./job-log.js";
 
 /** A job's link to the worker that runs it. */
 export interface JobLink {
   readonly queue: string;
   readonly controller: AbortController;
   report(progress: string): void;
+  log(level: LogLevel, text: string): void;
   /** Undefined until it is used. */
   readonly workflow: Calls | undefined;
   useWorkflow(): Calls;
@@ -60,8 +68,8 @@ export function hasBegun(job: Job): Promise<boolean> {
   return linkOf(job).useWorkflow().hasBegun();
 }
 
-/** What a handler gets. `json()`, `text()` and `bytes()` read its value. */
-export class Job<T = unknown> extends Payload<T> {
+/** What a handler gets. `json()`, `text()` and `bytes()` read its value, and `restart` takes `Args`. */
+export class Job<T = unknown, Args = T> extends Payload<T> {
   readonly id: string;
   readonly queue: string;
   /** Empty if the job has none. */
@@ -82,6 +90,7 @@ export class Job<T = unknown> extends Payload<T> {
   /** The id of the first job. It stays when the retry of a dead workflow makes a new one. */
   readonly workflowId: string;
   readonly #link: JobLink;
+  #log: JobLog | undefined;
 
   static {
     linkOf = (job) => job.#link;
@@ -130,17 +139,42 @@ export class Job<T = unknown> extends Payload<T> {
     this.#link.report(json);
   }
 
+  /** Like `console`. Its lines go to the worker's output, and into the queue's history. */
+  get log(): JobLog {
+    this.#log ??= makeJobLog((level, text) => this.#link.log(level, text));
+    return this.#log;
+  }
+
   /** This run is over, and the job waits without a worker. Middleware sees a normal return. */
   get suspended(): boolean {
     return this.#link.workflow?.isSuspended ?? false;
   }
 
   /**
-   * Calls `run` until it has succeeded once, and keeps its value: up to 64 KiB of JSON. Later runs
+   * Calls `run` until it has succeeded once, and keeps its value: up to 512 KiB of JSON. Later runs
    * get that at once.
    */
   step<R>(name: string, run: StepFunction<R>): Promise<Returned<R>> {
     return this.#link.useWorkflow().step(name, run) as Promise<Returned<R>>;
+  }
+
+  /** Gives a step retries of its own. In any task, its last failure is then a StepFailed. */
+  options(options: StepOptions = {}): Pick<Job, "step"> {
+    return {
+      step: <R>(name: string, run: StepFunction<R>) =>
+        this.#link.useWorkflow().step(name, run, options) as Promise<Returned<R>>,
+    };
+  }
+
+  /** Starts a task as a child job, and does not wait for its end. */
+  start<C extends ChildTask, Name extends string>(
+    name: Name,
+    task: C,
+    args: ArgsOf<C>,
+    options: ChildOptions = {},
+  ): Promise<Child<ResultOf<C>, Name>> {
+    const child = this.#link.useWorkflow().start(name, task, args, options);
+    return child as Promise<Child<ResultOf<C>, Name>>;
   }
 
   /** Runs a task as a child job, and resolves to its result. */
@@ -161,8 +195,8 @@ export class Job<T = unknown> extends Payload<T> {
     options: MapOptions<ArgsOf<C>, Cursor> & { allowFailures: true },
   ): Promise<Results<ChildOutcome<ResultOf<C>>>>;
   /**
-   * Runs a child job for each item, and resolves to their results. If one has failed, this job is
-   * dead when all have ended.
+   * Runs a child job for each item, and resolves to their results. If one has failed, a strict task
+   * gets ChildFailed when all have ended, and any other is dead.
    */
   map<C extends ChildTask, Cursor = never>(
     name: string,
@@ -193,5 +227,34 @@ export class Job<T = unknown> extends Payload<T> {
   waitForSignal<V = unknown>(signal: string, options: SignalWaitOptions<V>): Promise<V | undefined>;
   waitForSignal(signal: string, options: SignalWaitOptions = {}): Promise<unknown> {
     return this.#link.useWorkflow().waitForSignal(signal, options);
+  }
+
+  /** Waits for the first of up to 64 children and signals. The others go on, or stay untaken. */
+  first<C extends Contender<Signal>, Signal extends string = string>(
+    name: string,
+    among: readonly C[],
+    options?: { timeout?: undefined },
+  ): Promise<Winner<C>>;
+  /** Resolves to the first of up to 64 children and signals, or to undefined after the timeout. */
+  first<C extends Contender<Signal>, Signal extends string = string>(
+    name: string,
+    among: readonly C[],
+    options: FirstOptions,
+  ): Promise<Winner<C> | undefined>;
+  first(name: string, among: readonly Contender[], options: FirstOptions = {}): Promise<unknown> {
+    return this.#link.useWorkflow().first(name, among, options);
+  }
+
+  /** Stores up to 64 KiB of JSON for a handle's `status`. A replay never brings back an old value. */
+  setStatus(key: string, value: unknown): Promise<void> {
+    return this.#link.useWorkflow().setStatus(key, value);
+  }
+
+  /**
+   * Ends this run, and begins the workflow anew without steps, by default with the same arguments.
+   * Its id, name, parent, status and untaken signals stay.
+   */
+  restart(args?: Args): Promise<never> {
+    return this.#link.useWorkflow().restart(args) as Promise<never>;
   }
 }

@@ -17,7 +17,10 @@ import { shorten } from "../common/log.js";
 import type { Encoded } from "../common/payload.js";
 import type { ClientOptions } from "../transport/nodes.js";
 import { isForeign, Transport, type Call, type Outcomes } from "../transport/transport.js";
+import type { Failure } from "../workflows/store.js";
+import { RunLog, type LogPart } from "./run-log.js";
 import type { Neighbour, Turn } from "./turn.js";
+import { UntakenSignals } from "./untaken.js";
 
 export interface LeaseOptions {
   client: ClientOptions;
@@ -25,6 +28,7 @@ export interface LeaseOptions {
   queueSpec: object;
   group: string | undefined;
   worker: string;
+  version: string | undefined;
   concurrency: number;
   leaseMillis: number | undefined;
 }
@@ -43,6 +47,12 @@ export interface Outcome {
   needsResult?: boolean;
   /** The job waits as a workflow. Its receipt is void, so nothing is sent. */
   suspended?: true;
+  /** The job is done, and may have left signals untaken. */
+  mayHaveSignals?: true;
+  /** Steps that a timeout has cut off. The broker counts them in place of the nack. */
+  failedSteps?: Failure[];
+  /** Leases adds it, from the parts that it has got. */
+  log?: string;
   nack?: {
     text?: string;
     delay?: string;
@@ -58,6 +68,7 @@ export interface Outcome {
 export type Command =
   | { kind: "settle"; outcomes: Outcome[] }
   | { kind: "progress"; receipt: string; json: string }
+  | { kind: "log"; receipt: string; part: LogPart }
   | { kind: "stop" }
   | { kind: "end" };
 
@@ -86,8 +97,11 @@ interface Lease {
   job: string;
   since: number;
   state: "running" | "cancelled" | "lost" | "settling";
-  /** The latest progress, and whether it is still to be sent. */
-  progress?: { json: string; isDue: boolean };
+  /** The latest one, as JSON. */
+  progress?: string;
+  log?: RunLog;
+  /** Its progress or its log is still to be sent. */
+  isDue?: boolean;
 }
 
 const receiptsMax = 1024;
@@ -127,6 +141,9 @@ export class Leases implements Neighbour {
   readonly #transport: Transport;
   readonly #held = new Map<string, Lease>();
   readonly #turn: Turn;
+  readonly #untaken: UntakenSignals;
+  /** What the worker says of itself when it asks for jobs. */
+  readonly #headers: Record<string, string> = { "mortarmq-workflows": "2" };
   readonly #ending = new AbortController();
   #stopping = false;
   /** Aborts the open receive, at a stop or a pause. */
@@ -164,14 +181,19 @@ export class Leases implements Neighbour {
     this.#transport = new Transport(options.client, {});
     this.#transport.queueSpec = () => options.queueSpec;
     this.#turn = turn;
+    this.#untaken = new UntakenSignals(this.#transport, options.path, (message) =>
+      this.#send({ kind: "warning", message }),
+    );
+    if (options.version) {
+      this.#headers["mortarmq-worker-version"] = encodeURIComponent(options.version);
+    }
     turn.workers.add(this);
     setMaxListeners(0, this.#ending.signal);
     port.on("message", (command: Command) => {
       if (command.kind === "settle") {
         this.#accept(command.outcomes);
-      } else if (command.kind === "progress") {
-        const lease = this.#held.get(command.receipt);
-        if (lease) lease.progress = { json: command.json, isDue: true };
+      } else if (command.kind === "progress" || command.kind === "log") {
+        this.#note(command);
       } else if (command.kind === "stop") {
         this.#stopping = true;
         this.#interrupt.abort();
@@ -275,6 +297,7 @@ export class Leases implements Neighbour {
         expect: "items",
         query,
         idempotencyKey: request.id,
+        headers: this.#headers,
         waitMillis,
         timeoutMillis: 3000,
         answerMillis: waitMillis + pollAnswerMillis,
@@ -318,6 +341,7 @@ export class Leases implements Neighbour {
       expect: batch.length,
       body: settleBody(batch, next),
       idempotencyKey,
+      headers: this.#headers,
       timeoutMillis: 1,
       answerMillis: pollAnswerMillis,
       signal,
@@ -329,7 +353,7 @@ export class Leases implements Neighbour {
     const failed: Outcome[] = [];
     for (const [i, outcome] of batch.entries()) {
       if (!answer || answer.items[i]!.error) failed.push(outcome);
-      else this.#held.delete(outcome.receipt);
+      else this.#onSettled(outcome);
     }
     this.#settleApart(failed);
     if (!answer?.next && !signal.aborted) this.#apartUntil = performance.now() + apartMillis;
@@ -430,8 +454,8 @@ export class Leases implements Neighbour {
     }
     if (performance.now() >= this.#reportAt) void this.#reportProgress();
     if (performance.now() < this.#renewAt) return;
-    // A new leader knows no progress, so it is repeated.
-    for (const { progress } of this.#held.values()) if (progress) progress.isDue = true;
+    // A new leader knows no progress and no log, so they are repeated.
+    for (const lease of this.#held.values()) lease.isDue = Boolean(lease.progress ?? lease.log);
     this.#renewAt = performance.now() + this.#renewMillis();
     const receipts = [...this.#held]
       .filter(([, lease]) => lease.state !== "lost")
@@ -446,24 +470,37 @@ export class Leases implements Neighbour {
     void Promise.all(requests).then(() => (renewal.pending = false));
   }
 
+  #note(report: Extract<Command, { receipt: string }>): void {
+    const lease = this.#held.get(report.receipt);
+    if (!lease) return;
+    lease.isDue = true;
+    if (report.kind === "progress") {
+      lease.progress = report.json;
+    } else {
+      lease.log ??= new RunLog();
+      lease.log.add(report.part);
+    }
+  }
+
   /**
-   * Progress has requests of its own, so that a broker or firewall that refuses it costs no lease.
+   * Progress and logs have requests of their own, so that a broker or firewall that refuses them
+   * costs no lease.
    */
   async #reportProgress(): Promise<void> {
-    const due: [receipt: string, json: string][] = [];
-    for (const [receipt, { state, progress }] of this.#held) {
-      if (!progress?.isDue || state === "lost" || state === "settling") continue;
-      progress.isDue = false;
-      due.push([receipt, progress.json]);
+    const due: { receipt: string; progress?: string; log?: RunLog }[] = [];
+    for (const [receipt, lease] of this.#held) {
+      if (!lease.isDue || lease.state === "lost" || lease.state === "settling") continue;
+      lease.isDue = false;
+      due.push({ receipt, ...lease });
     }
     if (due.length === 0) return;
     this.#reportAt = Infinity;
-    const toBody = (part: typeof due) => {
-      const progress = Object.fromEntries(
-        part.map(([receipt, json]) => [receipt, JSON.parse(json)]),
-      );
-      return { receipts: Object.keys(progress), lease: `${this.#leaseMillis}ms`, progress };
-    };
+    const toBody = (part: typeof due) => ({
+      receipts: part.map(({ receipt }) => receipt),
+      lease: `${this.#leaseMillis}ms`,
+      progress: byReceipt(part, ({ progress }) => progress && JSON.parse(progress)),
+      logs: byReceipt(part, ({ log }) => log?.text),
+    });
     while (due.length > 0) {
       await this.#post("extend", due.splice(0, extendsMax), toBody, {
         timeoutMillis: 1,
@@ -521,6 +558,7 @@ export class Leases implements Neighbour {
         this.#held.delete(outcome.receipt);
       } else {
         lease.state = "settling";
+        if (lease.log) outcome.log = lease.log.text;
         (this.#keepsAcks && !outcome.nack ? this.#kept : this.#outcomes).push(outcome);
       }
     }
@@ -542,6 +580,7 @@ export class Leases implements Neighbour {
 
   async #settle(batch: Outcome[]): Promise<void> {
     const { nack, result } = batch[0]!;
+    if (nack) await Promise.all(batch.map((outcome) => this.#failSteps(outcome)));
     const renewals = this.#renewals;
     const errors = await this.#post(nack ? "nack" : "ack", batch, settleBody, {
       timeoutMillis: 20_000,
@@ -556,9 +595,12 @@ export class Leases implements Neighbour {
       const { job } = this.#held.get(outcome.receipt)!;
       // UNKNOWN_DELIVERY is the answer to a repeat whose first try has counted.
       if (!error || error.code === "UNKNOWN_DELIVERY") {
-        this.#held.delete(outcome.receipt);
+        this.#onSettled(outcome);
       } else if (error instanceof UnavailableError && !isFiltered(error)) {
         again.push(outcome);
+      } else if (outcome.log && (isForeign(error) || error.code === "MALFORMED_PAYLOAD")) {
+        // A log must not cost a job its outcome.
+        again.push({ ...outcome, log: undefined });
       } else if (result && error.code !== "STALE_OWNER") {
         this.#send({
           kind: "error",
@@ -566,7 +608,11 @@ export class Leases implements Neighbour {
           error: toWire(error),
         });
         const rejection = { reject: true, text: resultRefused(error) } as const;
-        again.push({ receipt: outcome.receipt, nack: outcome.needsResult ? rejection : undefined });
+        again.push({
+          ...outcome,
+          result: undefined,
+          nack: outcome.needsResult ? rejection : undefined,
+        });
       } else if (nack?.step_began && error.code === "MALFORMED_PAYLOAD") {
         // A broker up to 0.5.0 does not know that field.
         again.push({ receipt: outcome.receipt, nack: { ...nack, step_began: undefined } });
@@ -586,6 +632,25 @@ export class Leases implements Neighbour {
     this.#endTurnIfOver();
     this.#wake();
     if (again.length > 0) setTimeout(() => this.#settleApart(again), 200);
+  }
+
+  async #failSteps({ receipt, failedSteps = [] }: Outcome): Promise<void> {
+    const { signal } = this.#ending;
+    const requests = failedSteps.map((failure) =>
+      this.#transport.call("POST", `${this.#options.path}/step`, {
+        expect: "step",
+        body: { receipt, action: "fail", ...failure },
+        timeoutMillis: 20_000,
+        signal,
+      }),
+    );
+    // If the broker refuses them, the nack counts against the job.
+    await Promise.allSettled(requests);
+  }
+
+  #onSettled({ receipt, mayHaveSignals }: Outcome): void {
+    if (mayHaveSignals) this.#untaken.check(this.#held.get(receipt)!.job, this.#ending.signal);
+    this.#held.delete(receipt);
   }
 
   /** Returns the error of each item. A batch that is too large for a proxy is sent in halves. */
@@ -627,6 +692,7 @@ export class Leases implements Neighbour {
       this.#wake();
     }, endMillisMax);
     await this.#until(() => this.#held.size === 0 || this.#ending.signal.aborted);
+    await this.#untaken.checked;
     clearTimeout(timer);
     clearInterval(this.#ticker);
     if (this.#held.size > 0) {
@@ -660,14 +726,29 @@ export class Leases implements Neighbour {
 
 function settleBody(batch: Outcome[], next?: object): object {
   const { nack, result } = batch[0]!;
-  const results = result && Object.fromEntries(batch.map((o) => [o.receipt, o.result!.value]));
   return {
     receipts: batch.map((o) => o.receipt),
-    results,
+    results: byReceipt(batch, (o) => o.result?.value),
+    logs: byReceipt(batch, (o) => o.log),
     results_encoding: result?.value_encoding,
     next,
     ...nack,
   };
+}
+
+/** Returns undefined if no item has the field, which an older broker may not know. */
+function byReceipt<T extends { receipt: string }>(
+  items: T[],
+  field: (item: T) => unknown,
+): Record<string, unknown> | undefined {
+  let all: Record<string, unknown> | undefined;
+  for (const item of items) {
+    const value = field(item);
+    if (value === undefined) continue;
+    all ??= {};
+    all[item.receipt] = value;
+  }
+  return all;
 }
 
 /** Groups outcomes into requests. One request has one set of options. */
@@ -680,14 +761,19 @@ function toBatches(outcomes: Outcome[]): Outcome[][] {
       : outcome.result
         ? (outcome.result.value_encoding ?? "text")
         : "";
+    const chars = (outcome.result?.value.length ?? 0) + (outcome.log?.length ?? 0);
     let request = open.get(kind);
-    if (!request || request.batch.length === receiptsMax || request.chars > resultCharsMax) {
+    if (
+      !request ||
+      request.batch.length === receiptsMax ||
+      request.chars + chars > resultCharsMax
+    ) {
       request = { batch: [], chars: 0 };
       open.set(kind, request);
       batches.push(request.batch);
     }
     request.batch.push(outcome);
-    request.chars += outcome.result?.value.length ?? 0;
+    request.chars += chars;
   }
   return batches;
 }

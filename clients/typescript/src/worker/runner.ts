@@ -1,44 +1,23 @@
 import { performance } from "node:perf_hooks";
 import { clearInterval, clearTimeout, setImmediate, setInterval, setTimeout } from "node:timers";
 import { decisiveOf, Decline, Reject, RetryLater } from "../common/control.js";
-import { isLastAttempt, labelOf, type Delivery } from "../common/delivery.js";
-import { invalid, MortarMQError } from "../common/errors.js";
+import { labelOf, type Delivery } from "../common/delivery.js";
+import { invalid } from "../common/errors.js";
 import { describe, isError, shorten, type Log } from "../common/log.js";
 import { tellOfLoss } from "../common/losses.js";
-import { encode, toJSON } from "../common/payload.js";
-import type { Strictness } from "../common/strictness.js";
-import type { Store } from "../workflows/store.js";
-import { NoRoom, Workflow, type Host } from "../workflows/workflow.js";
-import { concluding, Job, type JobLink } from "./job.js";
+import { encode, toJSON, type Encoded } from "../common/payload.js";
+import { timeoutError } from "../workflows/failures.js";
+import { GivenBack, NoRoom } from "../workflows/session.js";
+import {
+  largeValueBytesMax,
+  valueBytesMax,
+  type Failure,
+  type RetriedStep,
+} from "../workflows/store.js";
+import { concluding } from "./job.js";
+import { captureConsole, inLogContext } from "./job-log.js";
 import { resultRefused, type LeaseHost, type Outcome } from "./leases.js";
-
-/** What it returns is the job's result. If it throws, the job is retried. */
-export type Handler<T = unknown, R = unknown> = (job: Job<T>) => R | Promise<R>;
-
-export type AbortCode = "JOB_CANCELLED" | "LEASE_LOST" | "SHUTDOWN" | "TIMEOUT";
-
-/** Where an attempt comes from: a Worker, a supervisor or a test. */
-export interface Owner {
-  queue: string;
-  /** Asked right before the handler is called. */
-  mayStart(attempt: Attempt): boolean;
-  report(receipt: string, progress: string): void;
-  finish(outcome: Outcome): void;
-  /** Calls the handler of a job that has a timeout. */
-  callTimed?(receipt: string, handler: () => unknown): unknown;
-  /** The job is about to send a wait, which may void its receipt. */
-  onWait?(receipt: string): void;
-  /** The job's signal has aborted. */
-  onAbort?(receipt: string, reason: MortarMQError): void;
-}
-
-/** One delivery of a job, until it has an outcome. */
-export interface Attempt {
-  delivery: Delivery;
-  owner: Owner;
-  /** The owner no longer wants it to run. */
-  aborted: boolean;
-}
+import { Run, type AbortCode, type Attempt, type Program } from "./run.js";
 
 /** Runs attempts, and gives the outcome of each to its owner. */
 export interface Executor {
@@ -51,101 +30,18 @@ export interface Executor {
   abandon(attempts: Attempt[]): void;
 }
 
-/** What a Runner runs. */
-export interface Program {
-  handler: Handler;
-  store(queue: string): Store;
-  strictness(task: string): Strictness;
-  /** Strings and bytes become JSON too. */
-  hasJSONResults?: boolean;
-  /** In milliseconds, by task. */
-  timeouts?: Map<string, number>;
-}
-
-const resultBytesMax = 65_536;
 const blockedMillis = 1000;
-const progressMillis = 100;
 const noRoomDelay = "10s";
 
 export const timedOut = (timeoutMillis: number): string =>
   `timed out after ${timeoutMillis / 1000} s`;
 
+/** Returns the failures of the steps that were running at a timeout. */
+export const timeoutsOf = (running: RetriedStep[] = [], text: string): Failure[] =>
+  running.map((step) => ({ ...step, error: timeoutError(text) }));
+
 export function giveBack({ owner, delivery }: Attempt): void {
   owner.finish({ receipt: delivery.receipt, nack: { release: true } });
-}
-
-/** An attempt whose handler has been called. */
-class Run implements JobLink, Host {
-  readonly job: Job;
-  readonly queue: string;
-  readonly controller = new AbortController();
-  /** As the controller's signal says, which is slow to read. */
-  reason: MortarMQError | undefined;
-  workflow: Workflow | undefined;
-  isDone = false;
-  readonly #attempt: Attempt;
-  readonly #program: Program;
-  readonly #log: Log;
-  #unsent: string | undefined;
-  #reportAt = 0;
-
-  constructor(attempt: Attempt, program: Program, log: Log) {
-    this.queue = attempt.owner.queue;
-    this.#attempt = attempt;
-    this.#program = program;
-    this.#log = log;
-    this.job = new Job(attempt.delivery, this);
-  }
-
-  get strictness(): Strictness {
-    return this.#program.strictness(this.job.task);
-  }
-
-  useWorkflow(): Workflow {
-    this.workflow ??= new Workflow(
-      this.#attempt.delivery,
-      this.strictness,
-      this.#program.store(this.queue),
-      this,
-    );
-    return this.workflow;
-  }
-
-  onNewStep(): void {
-    const { delivery } = this.#attempt;
-    delivery.failures = 0;
-    Object.assign(this.job, { failures: 0, isLastAttempt: isLastAttempt(delivery) });
-  }
-
-  onWait(): void {
-    this.#attempt.owner.onWait?.(this.#attempt.delivery.receipt);
-  }
-
-  /** It reads the clock, because a handler that blocks the event loop lets no timer run. */
-  report(progress: string): void {
-    const hasTimer = this.#unsent !== undefined;
-    this.#unsent = progress;
-    if (performance.now() >= this.#reportAt) this.sendProgress();
-    else if (!hasTimer) setTimeout(() => this.sendProgress(), progressMillis).unref();
-  }
-
-  sendProgress(): void {
-    if (this.#unsent === undefined) return;
-    this.#attempt.owner.report(this.#attempt.delivery.receipt, this.#unsent);
-    this.#unsent = undefined;
-    this.#reportAt = performance.now() + progressMillis;
-  }
-
-  abort(code: AbortCode, message: string): void {
-    if (code === "LEASE_LOST" && this.reason?.code !== code) {
-      if (this.job.suspended) return; // it has given up its lease
-      this.#log.warn(`${labelOf(this.#attempt.delivery)}: ${message}`);
-    }
-    if (this.reason) return;
-    this.reason = new MortarMQError(code, message);
-    this.#attempt.owner.onAbort?.(this.#attempt.delivery.receipt, this.reason);
-    this.controller.abort(this.reason);
-  }
 }
 
 /** Calls a handler in this process, and turns its end into an outcome. */
@@ -162,6 +58,7 @@ export class Runner implements Executor {
   constructor(program: Program, log: Log) {
     this.#program = program;
     this.#log = log;
+    if (program.captureLogs) captureConsole();
   }
 
   start(attempts: Attempt[]): void {
@@ -187,10 +84,13 @@ export class Runner implements Executor {
       );
     }
     for (const attempt of attempts) {
-      const reason = this.#runs.get(attempt)?.reason;
+      const run = this.#runs.get(attempt);
       this.#runs.delete(attempt);
-      if (reason?.code === "TIMEOUT") {
-        attempt.owner.finish({ receipt: attempt.delivery.receipt, nack: { text: reason.message } });
+      run?.flush();
+      if (run?.reason?.code === "TIMEOUT") {
+        const text = run.reason.message;
+        const failedSteps = timeoutsOf(run.runningSteps, text);
+        attempt.owner.finish({ receipt: attempt.delivery.receipt, nack: { text }, failedSteps });
       } else {
         giveBack(attempt);
       }
@@ -214,7 +114,7 @@ export class Runner implements Executor {
     const { receipt } = delivery;
     if (attempt.aborted || !owner.mayStart(attempt)) return giveBack(attempt);
     this.#watch ??= this.#watchEventLoop();
-    const { handler, timeouts } = this.#program;
+    const { handler, timeouts, restartsForSignals } = this.#program;
     const run = new Run(attempt, this.#program, this.#log);
     this.#runs.set(attempt, run);
     const timeout = timeouts?.get(delivery.task ?? "");
@@ -222,18 +122,25 @@ export class Runner implements Executor {
       timeout === undefined
         ? undefined
         : setTimeout(() => this.#timeOut(delivery, run, timeout), timeout).unref();
+    const logEnd = this.#log.isDebugging ? this.#logStart(delivery) : undefined;
     let outcome: Outcome;
     try {
-      const call = () => handler(run.job);
+      if (delivery.workflow) await run.loadValue();
+      const call = () => inLogContext(run, () => handler(run.job));
       const value = await concluding(run.job, () =>
         timer && owner.callTimed ? owner.callTimed(receipt, call) : call(),
       );
+      if (restartsForSignals?.(run.job.task)) await run.workflow?.restartForSignals();
       try {
         outcome = run.job.suspended
           ? { receipt, suspended: true }
           : this.#onResult(receipt, run, value);
       } catch (error) {
         outcome = { receipt, nack: await this.#onBadResult(delivery, run, error as Error) };
+      }
+      // An older broker refuses a result of this size, and a parent must not go on without it.
+      if (outcome.result && sizeOf(outcome.result) > valueBytesMax) {
+        outcome.needsResult ||= await run.useWorkflow().hasParent();
       }
     } catch (error) {
       outcome = { receipt, nack: this.#onFailure(delivery, run, error) };
@@ -243,9 +150,21 @@ export class Runner implements Executor {
     }
     run.isDone = !outcome.nack && !outcome.suspended;
     clearTimeout(timer);
-    run.sendProgress();
+    if (run.isDone && run.workflow?.mayHaveSignals) outcome.mayHaveSignals = true;
+    logEnd?.(outcome);
+    run.flush();
     this.#runs.delete(attempt);
     owner.finish(outcome);
+  }
+
+  /** Returns the function that logs the end. */
+  #logStart(delivery: Delivery): (outcome: Outcome) => void {
+    const began = performance.now();
+    this.#log.write("debug", `${labelOf(delivery)} starts attempt ${delivery.attempt}`);
+    return (outcome) => {
+      const took = Math.round(performance.now() - began);
+      this.#log.write("debug", `${labelOf(delivery)} ${describeEnd(outcome)} after ${took} ms`);
+    };
   }
 
   #timeOut(delivery: Delivery, run: Run, timeoutMillis: number): void {
@@ -254,7 +173,7 @@ export class Runner implements Executor {
   }
 
   /** Logs what a handler has thrown, and returns what the broker is told. */
-  #onFailure(delivery: Delivery, { reason }: Run, error: unknown): Outcome["nack"] {
+  #onFailure(delivery: Delivery, { reason, job, workflow }: Run, error: unknown): Outcome["nack"] {
     const text = describe(error);
     if (reason && reason.code !== "TIMEOUT") {
       const isTheAbort = error === reason || (isError(error) && error.name === "AbortError");
@@ -267,12 +186,13 @@ export class Runner implements Executor {
       this.#log.warn(`${labelOf(delivery)} waits for room: ${error.message}`);
       return { release: true, delay: noRoomDelay };
     }
-    const decisive = decisiveOf(error);
+    if (error instanceof GivenBack) return { release: true };
+    const decisive = workflow?.hasFailed ? new Reject() : decisiveOf(error);
     if (decisive instanceof Decline && !reason) {
       return this.#decline(delivery, shorten(decisive.message, 1000));
     }
     const failed = `${labelOf(delivery)} has failed in attempt ${delivery.attempt}`;
-    const isLast = decisive instanceof Reject || isLastAttempt(delivery);
+    const isLast = decisive instanceof Reject || job.isLastAttempt;
     if (isLast) this.#log.error(failed, error);
     const full = reason ? `${reason.message}\n${text}` : text;
     if (decisive instanceof RetryLater) return { text: full, delay: `${decisive.delayMillis}ms` };
@@ -292,9 +212,9 @@ export class Runner implements Executor {
   #onResult(receipt: string, { strictness }: Run, value: unknown): Outcome {
     if (value === undefined || value === null) return { receipt };
     const result = encode(this.#program.hasJSONResults ? toJSON(value) : value);
-    const size = Buffer.byteLength(result.value, result.value_encoding);
-    if (size > resultBytesMax) {
-      throw invalid(`it has ${size} bytes, and at most ${resultBytesMax} are kept`);
+    const size = sizeOf(result);
+    if (size > largeValueBytesMax) {
+      throw invalid(`it has ${size} bytes, and at most ${largeValueBytesMax} are kept`);
     }
     if (this.#program.hasJSONResults) tellOfLoss(strictness, "result", value);
     return { receipt, result, needsResult: strictness.isStrict };
@@ -334,4 +254,12 @@ export class Runner implements Executor {
       this.#watch = undefined;
     }, interval).unref();
   }
+}
+
+const sizeOf = ({ value, value_encoding }: Encoded): number =>
+  Buffer.byteLength(value, value_encoding);
+
+function describeEnd({ suspended, nack }: Outcome): string {
+  if (!nack) return suspended ? "is suspended" : "is done";
+  return nack.release || nack.decline ? "is given back" : "has failed";
 }

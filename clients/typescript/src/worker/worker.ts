@@ -7,7 +7,8 @@ import { Log, type Logger } from "../common/log.js";
 import { checkOptions } from "../common/options.js";
 import { queuePath, type Transport } from "../transport/transport.js";
 import type { Command, LeaseHost, Notice, Outcome } from "./leases.js";
-import type { AbortCode, Attempt, Executor, Owner } from "./runner.js";
+import type { AbortCode, Attempt, Owner } from "./run.js";
+import type { Executor } from "./runner.js";
 import { closeOnSignals } from "./signals.js";
 import { Thread } from "./thread.js";
 
@@ -80,6 +81,7 @@ export class Worker {
     queue: string,
     executor: (log: Log) => Executor,
     options: WorkerOptions,
+    version?: string,
   ) {
     const {
       group,
@@ -96,6 +98,7 @@ export class Worker {
       queue,
       mayStart: () => this.#state === "working",
       report: (receipt, json) => this.#send({ kind: "progress", receipt, json }),
+      log: (receipt, part) => this.#send({ kind: "log", receipt, part }),
       finish: (outcome) => this.#finish(outcome),
     };
 
@@ -112,6 +115,7 @@ export class Worker {
         queueSpec: transport.queueSpec(path),
         group,
         worker: name,
+        version,
         concurrency,
         leaseMillis,
       },

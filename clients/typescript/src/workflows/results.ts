@@ -8,6 +8,8 @@ type Read = (query: { after?: string; state?: "failed"; max?: number }) => Promi
 
 const failuresNamed = 10;
 
+export const retryAdvice = "Retry this job to run them again, or retry it with --skip-failed.";
+
 /** The results or the outcomes of a set that has ended. */
 export class PagedResults implements Results<unknown> {
   readonly length: number;
@@ -83,11 +85,7 @@ export async function describeFailures({ name, children }: Step, read: Read): Pr
     );
     after = page.next;
   } while (after && lines.length < Math.min(failed, failuresNamed));
-  return [
-    `${failed} of ${spawned} children of "${name}" failed:`,
-    ...lines,
-    "Retry this job to run them again, or retry it with --skip-failed.",
-  ].join("\n  ");
+  return [`${failed} of ${spawned} children of "${name}" failed:`, ...lines].join("\n  ");
 }
 
 /** A traceback of Python ends with its message, and others begin with it. */

@@ -4,7 +4,7 @@ import { fromWire, invalid, InvalidError, MortarMQError } from "../common/errors
 import type { WireJob } from "../common/info.js";
 import { tellOfLoss } from "../common/losses.js";
 import { refuseUnknown } from "../common/options.js";
-import { toJSON } from "../common/payload.js";
+import { toJSON, type Encoded, type WireRetries } from "../common/payload.js";
 import type { Strictness } from "../common/strictness.js";
 import {
   isForeign,
@@ -18,15 +18,36 @@ import {
 /** What is recorded under a name of a workflow. */
 export interface Step {
   name: string;
-  kind: "step" | "set" | "wait" | "signal";
-  state: "spawning" | "waiting" | "failed" | "done" | "timed_out";
+  kind: "step" | "set" | "wait" | "signal" | "first";
+  /** A failure is `caught` once it is saved for all later runs. */
+  state: "spawning" | "waiting" | "retrying" | "failed" | "caught" | "done" | "timed_out";
   value?: unknown;
+  time?: string;
+  ended?: string;
+  error?: StepError;
+  failures?: number;
+  /** It changes when a failed child of the set is retried. */
+  revision?: number;
+  cancelled?: boolean;
+  winner?: { kind: "set" | "signal"; name: string };
+  /** The number of a signal that the wait may take or set aside. */
+  offer?: number;
   queue?: string;
   mark?: string;
   /** The children that the mark covers. */
   marked?: number;
   children?: { spawned: number; done: number; failed: number };
 }
+
+export interface StepError {
+  type: string;
+  message: string;
+}
+
+/** A step whose failures the broker counts. */
+export type RetriedStep = WireRetries & { name: string };
+
+export type Failure = RetriedStep & { error: StepError; last?: boolean };
 
 export interface WireChild {
   index: number;
@@ -66,6 +87,36 @@ export interface Wait {
   timeout?: string;
   until?: Date;
   allow_failures?: boolean;
+  /** What a `first` waits for. */
+  sets?: string[];
+  signals?: string[];
+  /** The job is not suspended, and gets a step that is still waiting. */
+  hold?: boolean;
+  /** The wait takes only a signal whose `offer` the worker has accepted. */
+  check?: boolean;
+  offer?: number;
+  set_aside?: boolean;
+}
+
+export interface Status {
+  version: number;
+  /** A page of steps has only short ones. */
+  value?: unknown;
+}
+
+export type Change =
+  | ({ action: "wait" } & Wait)
+  | ({ action: "fail" } & Failure)
+  | ({ action: "status"; name: string } & Status)
+  | ({ action: "restart"; for_signals?: true } & Partial<Encoded>)
+  | { action: "catch" | "give_up" | "cancel"; name: string; revision?: number }
+  | { action: "suspend"; steps: string[] };
+
+export interface Answer {
+  step?: Step;
+  suspended?: true;
+  /** The steps that keep a job from suspending, because their wait is over. */
+  ready?: string[];
 }
 
 export interface Page<T> {
@@ -73,9 +124,29 @@ export interface Page<T> {
   next?: string;
 }
 
+export interface StepsPage extends Page<Step> {
+  failures?: Step[];
+  status?: (Status & { key: string })[];
+  signals?: unknown[];
+  restarts?: number;
+  arguments?: string;
+  arguments_encoding?: "base64";
+}
+
+/** What earlier runs have left. */
+export interface Saved {
+  steps: Map<string, Step>;
+  statuses: Map<string, Status>;
+  /** Some are untaken. */
+  hasSignals: boolean;
+  restarts: number;
+  /** The job's value, if a restart has replaced it. */
+  value?: Encoded;
+}
+
 /** Keeps the state of workflows: a queue of a broker, or a test. Every call is safe to repeat. */
 export interface Store {
-  steps(job: string, after: string | undefined): Promise<Page<Step>>;
+  steps(job: string, after: string | undefined): Promise<StepsPage>;
   children(
     job: string,
     query: { set: string; after?: string; state?: "failed"; max?: number },
@@ -84,8 +155,8 @@ export interface Store {
   /** Returns the step if the name had a value already. */
   save(receipt: string, name: string, json: string): Promise<Step | undefined>;
   spawn(receipt: string, spawn: Spawn): Promise<void>;
-  /** Returns undefined if the job is now suspended. */
-  wait(receipt: string, wait: Wait): Promise<Step | undefined>;
+  /** `log` is that of the run, for a change that may end it. */
+  change(receipt: string, change: Change, log?: string): Promise<Answer>;
 }
 
 interface Save {
@@ -95,7 +166,10 @@ interface Save {
 }
 
 export const stepsMax = 1024;
-const valueBytesMax = 65_536;
+/** Of a signal and a status. Before format version 7, it is the limit of all values. */
+export const valueBytesMax = 65_536;
+/** Of a step's value and a result. */
+export const largeValueBytesMax = 524_288;
 /** JSON.stringify escapes a surrogate only if it lacks its other half. */
 const loneSurrogate = /(?<!\\)(?:\\\\)*\\ud[89a-f]/;
 export const requestItemsMax = 1000;
@@ -103,6 +177,27 @@ export const requestItemsMax = 1000;
 export const requestBytesMax = 1 << 19;
 /** How long one call of a BrokerStore keeps trying. */
 export const tryMillis = 10_000;
+
+export const isFinal = ({ state }: Pick<Step, "state">): boolean =>
+  state === "done" || state === "timed_out" || state === "caught";
+
+export async function readSaved(read: (after?: string) => Promise<StepsPage>): Promise<Saved> {
+  const saved: Saved = { steps: new Map(), statuses: new Map(), hasSignals: false, restarts: 0 };
+  let after: string | undefined;
+  do {
+    const page = await read(after);
+    const { items, failures = [], status = [], signals = [], restarts = 0 } = page;
+    for (const step of [...failures, ...items]) saved.steps.set(step.name, step);
+    for (const { key, version, value } of status) saved.statuses.set(key, { version, value });
+    saved.hasSignals ||= signals.length > 0;
+    saved.restarts ||= restarts;
+    if (page.arguments !== undefined) {
+      saved.value = { value: page.arguments, value_encoding: page.arguments_encoding };
+    }
+    after = page.next;
+  } while (after);
+  return saved;
+}
 
 export function checkName(what: string, name: string): void {
   const isText = typeof name === "string" && /^[^\p{Cc}\p{Cs}]+$/u.test(name);
@@ -113,12 +208,12 @@ export function checkName(what: string, name: string): void {
   }
 }
 
-/** Returns the JSON of a step's or a signal's value. */
-export function encodeValue(value: unknown): string {
+/** Returns the JSON of the value of a step, a signal or a status. */
+export function encodeValue(value: unknown, bytesMax = valueBytesMax): string {
   const json = toJSON(value ?? null);
   const size = Buffer.byteLength(json);
-  if (size > valueBytesMax) {
-    throw invalid(`the value has ${size} bytes of JSON, and at most ${valueBytesMax} are allowed`);
+  if (size > bytesMax) {
+    throw invalid(`the value has ${size} bytes of JSON, and at most ${bytesMax} are allowed`);
   }
   // The broker refuses it in these values.
   if (loneSurrogate.test(json)) {
@@ -163,7 +258,7 @@ export class BrokerStore implements Store {
     this.#path = queuePath(queue);
   }
 
-  steps(job: string, after: string | undefined): Promise<Page<Step>> {
+  steps(job: string, after: string | undefined): Promise<StepsPage> {
     return this.#read(job, "/steps", { expect: "items", query: { after } });
   }
 
@@ -199,13 +294,16 @@ export class BrokerStore implements Store {
     );
   }
 
-  async wait(receipt: string, wait: Wait): Promise<Step | undefined> {
-    return (
-      await this.#call<{ step?: Step }>("POST", "/wait", {
-        expect: ["step", "suspended"],
-        body: { receipt, ...wait },
-      })
-    ).step;
+  change(receipt: string, change: Change, log?: string): Promise<Answer> {
+    const { action, ...fields } = change;
+    // A broker before format version 7 serves these waits too.
+    const isPlainWait = action === "wait" && !change.hold && !change.check && !change.sets;
+    const hasOwnRoute = isPlainWait || action === "restart";
+    const hasEmptyAnswer = action === "status" || action === "give_up" || "for_signals" in change;
+    return this.#call("POST", hasOwnRoute ? `/${action}` : "/step", {
+      expect: hasEmptyAnswer ? [] : ["step", "suspended", "ready"],
+      body: toJSON({ receipt, ...(hasOwnRoute ? fields : change), log }),
+    });
   }
 
   async #saveAll(): Promise<void> {
@@ -217,7 +315,7 @@ export class BrokerStore implements Store {
         ({ item }, i) =>
           i === requestItemsMax || (bytes += Buffer.byteLength(item)) > requestBytesMax,
       );
-      await this.#saveBatch(this.#saves.splice(0, end < 0 ? Infinity : end));
+      await this.#saveBatch(this.#saves.splice(0, end < 0 ? Infinity : Math.max(end, 1)));
     }
     this.#isSaving = false;
   }

@@ -1,6 +1,6 @@
 // What a handler gives to the calls of a workflow, and gets from them.
 import type { Duration } from "../common/duration.js";
-import type { MessageOptions } from "../common/payload.js";
+import type { JobOptions, MessageOptions } from "../common/payload.js";
 import type { Schema } from "../common/schema.js";
 
 /** Any Task. */
@@ -17,6 +17,9 @@ export type ResultOf<T extends ChildTask> = Awaited<
 
 /** `key` is the same in every run of this step, so it can serve as an idempotency key. */
 export type StepFunction<R> = (step: { key: string }) => R | PromiseLike<R>;
+
+/** These replace the job's options for one step. */
+export type StepOptions = Omit<JobOptions, "expires">;
 
 export interface ChildOptions extends Omit<MessageOptions, "task"> {
   /** In place of the task's queue. */
@@ -60,14 +63,41 @@ export interface SignalWaitOptions<V = unknown> {
   schema?: Schema<unknown, V>;
 }
 
+/** A child job that has been started. */
+export interface Child<Result = unknown, Name extends string = string> {
+  readonly name: Name;
+  /** Waits for its end, as `call` does. */
+  result(): Promise<Result>;
+  /** Ends it, unless it is done. */
+  cancel(): Promise<void>;
+}
+
+/** What `first` can wait for: a child, the name of a signal, or a signal with a schema. */
+export type Contender<Signal extends string = string> =
+  Child | Signal | { signal: Signal; schema: Schema };
+
+/** `name` tells which it is. `value` is a child's result or a signal's value. */
+export type Winner<C extends Contender = Contender> =
+  C extends Child<infer Result, infer Name>
+    ? { name: Name; value: Result }
+    : C extends { signal: infer Name; schema: Schema<unknown, infer Value> }
+      ? { name: Name; value: Value }
+      : { name: C; value: unknown };
+
+export type FirstOptions = Pick<SignalWaitOptions, "timeout">;
+
 /** What a Job needs of its Workflow. */
 export interface Calls {
   readonly isSuspended: boolean;
-  step(name: string, run: StepFunction<unknown>): Promise<unknown>;
+  step(name: string, run: StepFunction<unknown>, options?: StepOptions): Promise<unknown>;
   call(name: string, task: ChildTask, args: unknown, options: ChildOptions): Promise<unknown>;
   map(name: string, task: ChildTask, items: Items, options: MapOptions): Promise<Results<unknown>>;
   wait(name: string, limit: Duration | Date): Promise<void>;
   waitForSignal(signal: string, options: SignalWaitOptions): Promise<unknown>;
+  start(name: string, task: ChildTask, args: unknown, options: ChildOptions): Promise<Child>;
+  first(name: string, among: readonly Contender[], options: FirstOptions): Promise<unknown>;
+  setStatus(key: string, value: unknown): Promise<void>;
+  restart(args: unknown): Promise<unknown>;
   hasBegun(): Promise<boolean>;
   conclude(handler: PromiseSettledResult<unknown>): Promise<unknown>;
 }

@@ -1,26 +1,32 @@
 import { AsyncLocalStorage } from "node:async_hooks";
 import { randomUUID } from "node:crypto";
 import { performance } from "node:perf_hooks";
-import { setImmediate as nextTurn, setTimeout as sleep } from "node:timers/promises";
-import { Reject, Suspended } from "../common/control.js";
-import type { Delivery } from "../common/delivery.js";
-import { droppedField, findDropped } from "../common/dropped.js";
+import { setImmediate } from "node:timers";
+import { inspect, isDeepStrictEqual } from "node:util";
+import { ChildFailed, Reject } from "../common/control.js";
+import { attemptsOf, type Attempts, type Delivery } from "../common/delivery.js";
 import { millis, type Duration } from "../common/duration.js";
-import { invalid, MortarMQError, UnavailableError } from "../common/errors.js";
+import { invalid, MortarMQError, needsNewerBroker } from "../common/errors.js";
 import { tellOfLoss } from "../common/losses.js";
 import { refuseUnknown } from "../common/options.js";
-import { formatPath } from "../common/path.js";
-import { jobOptions, parseJSON } from "../common/payload.js";
-import { ask, describeIssues } from "../common/schema.js";
+import { encodeRetries, jobOptions, parseJSON, type Encoded } from "../common/payload.js";
+import type { Schema } from "../common/schema.js";
 import type { Strictness } from "../common/strictness.js";
-import { describeFailures, PagedResults } from "./results.js";
+import { findTracer } from "../common/tracing.js";
+import { Failures } from "./failures.js";
+import { describeFailures, PagedResults, retryAdvice } from "./results.js";
+import { Interrupted, Session, type Host } from "./session.js";
+import { convertSignal, findMisfit } from "./signals.js";
 import { Spawner } from "./spawner.js";
 import {
   checkName,
   encodeValue,
+  largeValueBytesMax,
+  readSaved,
   stepsMax,
-  tryMillis,
   type NewChild,
+  type RetriedStep,
+  type Saved,
   type Spawn,
   type Step,
   type Store,
@@ -28,38 +34,20 @@ import {
 } from "./store.js";
 import type {
   Calls,
+  Child,
   ChildOptions,
   ChildTask,
+  Contender,
+  FirstOptions,
   Items,
   MapOptions,
   Results,
   SignalWaitOptions,
   StepFunction,
+  StepOptions,
 } from "./types.js";
 import { allowUnhandled } from "./unawaited.js";
-
-/** What a workflow needs of the attempt that runs it. */
-export interface Host {
-  /** Why the job's signal has aborted. */
-  readonly reason: MortarMQError | undefined;
-  /** The handler has returned, and the job is done. */
-  readonly isDone: boolean;
-  abort(code: "JOB_CANCELLED" | "LEASE_LOST", message: string): void;
-  /** The broker has recorded a new step, which resets the job's failures. */
-  onNewStep(): void;
-  /** A wait is about to be sent, which may void the receipt. */
-  onWait(): void;
-  /** Stops waiting for the handler. */
-  cutOff?: () => void;
-}
-
-/**
- * Ends a run for which the broker has no room. The job is given back, and loses no attempt. To its
- * handler that is one more wait.
- */
-export class NoRoom extends Suspended {
-  override name = "NoRoom";
-}
+import { Waiter } from "./waiter.js";
 
 type Prepare = (args: unknown, options: ChildOptions) => Promise<NewChild>;
 
@@ -74,75 +62,116 @@ const childOptions = {
   headers: 1,
   ...jobOptions,
 } as const;
-const noRoomCodes = new Set([
-  "QUOTA_EXCEEDED",
-  "STORAGE_HIGH_WATERMARK",
-  "BACKPRESSURE",
-  "RATE_LIMITED",
-]);
-const runningStep = new AsyncLocalStorage<{ workflow: Workflow; name: string }>();
+const contendersMax = 64;
+const runningStep = new AsyncLocalStorage<{
+  workflow: Workflow;
+  name: string;
+  attempts?: Attempts;
+}>();
 
-/**
- * One run of a workflow. It is made at the handler's first call.
- *
- * 1. Once `#end` is set it is the outcome of the run, whatever the handler catches.
- * 2. A wait may void the receipt. So none is under way together with a step, a spawn or another
- *    wait.
- */
+/** The calls of one run of a workflow. A job that makes none and has saved nothing has no Workflow. */
 export class Workflow implements Calls {
-  /** Resolves when the wait that is under way has its answer. */
-  pendingWait: Promise<void> | undefined;
   /** The handler has begun a step, a child or a wait in this run. */
   stepBegan = false;
-  readonly #delivery: Delivery;
-  readonly #strictness: Strictness;
-  /** A task that is called in place has neither. */
-  readonly #store: Store | undefined;
-  readonly #host: Host | undefined;
+  /** Signals have come, or the handler expects some. */
+  mayHaveSignals = false;
+  readonly #session: Session;
+  readonly #failures: Failures;
+  readonly #waiter: Waiter;
   readonly #names = new Set<string>();
-  readonly #unfinished = new Set<string>();
-  readonly #working = new Set<Promise<unknown>>();
-  #saved: Promise<Map<string, Step>> | undefined;
-  #end: Error | undefined;
+  /** The kind of each call that has not ended, by name. */
+  readonly #unfinished = new Map<string, string>();
+  /** The steps that a timeout would fail. */
+  readonly #running = new Set<RetriedStep>();
+  readonly #children = new Map<string, Child>();
+  /** By key: the calls outside steps so far, and the latest write. */
+  readonly #statuses = new Map<string, { calls: number; written: Promise<void> }>();
+  #saved: Promise<Saved> | undefined;
   #callsAfterEnd = 0;
+  /** A suspension has passed the `catch` blocks of all branches. */
+  #hasUnwound = false;
   /** Two calls in place must not share their idempotency keys. */
   #idInPlace: string | undefined;
-  /** The handler has ended, so calls that it has left behind go no further. */
-  #isOver = false;
 
   constructor(delivery: Delivery, strictness: Strictness, store?: Store, host?: Host) {
-    this.#delivery = delivery;
-    this.#strictness = strictness;
-    this.#store = store;
-    this.#host = host;
+    this.#session = new Session(delivery, strictness, store, host);
+    this.#failures = new Failures(this.#session);
+    this.#waiter = new Waiter(this.#session, this.#failures);
   }
 
   get isSuspended(): boolean {
-    return this.#end instanceof Suspended && !(this.#end instanceof NoRoom);
+    return this.#session.isSuspended;
   }
 
-  step(name: string, run: StepFunction<unknown>): Promise<unknown> {
-    return this.#perform(name, "step", async (saved) => {
+  /** Resolves when the wait that is under way has its answer. */
+  get pendingWait(): Promise<unknown> | undefined {
+    return this.#session.pendingWait;
+  }
+
+  /** The last failure of a step or a child has left the handler. */
+  get hasFailed(): boolean {
+    return this.#failures.isFatal;
+  }
+
+  /** Those of the caller's step if the broker counts them, and otherwise the job's. */
+  get attempts(): Attempts {
+    const ofStep = this.#outerStep()?.attempts;
+    if (ofStep) return ofStep;
+    const ofJob = attemptsOf(this.#session.delivery);
+    const { isFatal, isCounted } = this.#failures;
+    return { ...ofJob, isLastAttempt: isFatal || (ofJob.isLastAttempt && !isCounted) };
+  }
+
+  step(name: string, run: StepFunction<unknown>, options?: StepOptions): Promise<unknown> {
+    const session = this.#session;
+    const isGuarded = options !== undefined || session.strictness.isStrict;
+    const operation = async (saved: Saved) => {
       if (typeof run !== "function") {
         throw invalid(`step "${name}" takes a function, so that a replay can skip it`);
       }
-      return saved ? (saved.value ?? null) : this.#work(() => this.#runStep(name, run));
-    });
+      let step = saved.steps.get(name);
+      if (!step || step.state === "retrying" || (step.state === "failed" && !isGuarded)) {
+        step = await this.#work(name, () =>
+          isGuarded
+            ? this.#runGuarded(name, run, saved, options)
+            : this.#runPlain(name, run, saved),
+        );
+      }
+      return step.state === "done" ? (step.value ?? null) : this.#failures.tell(step);
+    };
+    return this.#perform(name, "step", operation, isGuarded);
   }
 
   call(name: string, task: ChildTask, args: unknown, options: ChildOptions): Promise<unknown> {
     return this.#perform(name, "set", async (saved) => {
       refuseUnknown("call", options, childOptions);
-      const results = await this.#join(name, saved, false, async () => {
-        const child = await preparerOf(task)(args, options);
-        await this.#spawn({ name, queue: child.queue, first: 0, children: [child], seal: true });
-      });
-      return results.at(0);
+      await this.#startChild(name, saved, task, args, options);
+      return (await this.#join(name, saved, false)).at(0);
+    });
+  }
+
+  start(name: string, task: ChildTask, args: unknown, options: ChildOptions): Promise<Child> {
+    return this.#perform(name, "set", async (saved) => {
+      refuseUnknown("start", options, childOptions);
+      await this.#startChild(name, saved, task, args, options);
+      let result: Promise<unknown> | undefined;
+      const join = async () => (await this.#join(name, saved, false)).at(0);
+      const cancel = async () => {
+        if (saved.steps.get(name)?.cancelled) return;
+        await this.#work(name, () => this.#session.change({ action: "cancel", name }));
+      };
+      const child = {
+        name,
+        result: () => this.#enter(name, "set", () => (result ??= join())),
+        cancel: () => this.#enter(name, "set", cancel),
+      };
+      this.#children.set(name, child);
+      return child;
     });
   }
 
   map(name: string, task: ChildTask, items: Items, options: MapOptions): Promise<Results<unknown>> {
-    return this.#perform(name, "set", (saved) => {
+    return this.#perform(name, "set", async (saved) => {
       refuseUnknown("map", options, { allowFailures: 1, cursor: 1, ...childOptions });
       const { allowFailures = false, cursor, ...ofChildren } = options;
       if (cursor && typeof items !== "function") {
@@ -151,7 +180,8 @@ export class Workflow implements Calls {
         );
       }
       const prepare = preparerOf(task);
-      return this.#join(name, saved, allowFailures, async () => {
+      const set = saved.steps.get(name);
+      await this.#fill(name, saved, async () => {
         const queue = options.queue ?? task.queue;
         const spawner = new Spawner(
           {
@@ -159,28 +189,29 @@ export class Workflow implements Calls {
             queue,
             items,
             cursor,
-            strictness: this.#strictness,
+            strictness: this.#session.strictness,
             prepare: (item) => prepare(item, ofChildren),
             send: (spawn) => this.#spawn(spawn),
           },
-          saved,
+          set,
         );
         // A replay skips the list, as it does a step.
         if (await runningStep.run({ workflow: this, name }, () => spawner.run())) return;
         const advice = "give them a fixed order, save them in a step, or use a cursor";
-        throw this.#stop(
+        throw this.#session.stop(
           new Reject(
             `the items of "${name}" have changed since an earlier run started ` +
-              `${saved!.children!.spawned} of its children: ${advice}`,
+              `${set!.children!.spawned} of its children: ${advice}`,
           ),
         );
       });
+      return this.#join(name, saved, allowFailures);
     });
   }
 
   wait(name: string, limit: Duration | Date): Promise<void> {
     return this.#perform(name, "wait", async (saved) => {
-      await this.#wait(saved, { name, kind: "wait", ...deadlineOf(limit) });
+      await this.#waiter.wait(saved, { name, kind: "wait", ...deadlineOf(limit) });
     });
   }
 
@@ -189,33 +220,99 @@ export class Workflow implements Calls {
     return this.#perform(name, "signal", async (saved) => {
       refuseUnknown("waitForSignal", options, { timeout: 1, step: 1, schema: 1 });
       checkName("a signal", signal);
-      const { state, value = null } = await this.#wait(saved, {
-        name,
-        kind: "signal",
-        signal,
-        ...(timeout !== undefined && deadlineOf(timeout)),
-      });
-      if (state === "timed_out") return undefined;
-      if (!schema) return value;
-      const checked = await schema["~standard"].validate(value);
-      if (checked.issues) {
-        throw invalid(`the value of the signal "${signal}" is refused: ${describeIssues(checked)}`);
-      }
-      const dropped = await ask(schema, findDropped(value, checked.value));
-      if (dropped) {
-        this.#strictness.warn({
-          place: `signal "${signal}"`,
-          path: formatPath(dropped),
-          ...droppedField,
-        });
-      }
-      return checked.value;
+      this.mayHaveSignals = true;
+      const step = await this.#waiter.wait(
+        saved,
+        { name, kind: "signal", signal, ...(timeout !== undefined && deadlineOf(timeout)) },
+        schema && (({ value }) => findMisfit(signal, schema, value)),
+      );
+      return step.state === "timed_out" ? undefined : this.#takeSignal(signal, schema, step);
     });
   }
 
+  first(name: string, among: readonly Contender[], options: FirstOptions): Promise<unknown> {
+    return this.#perform(name, "first", async (saved) => {
+      refuseUnknown("first", options, { timeout: 1 });
+      const { timeout } = options;
+      const { sets, schemas } = this.#sortContenders(name, among);
+      const signals = [...schemas.keys()];
+      this.mayHaveSignals ||= signals.length > 0;
+      const check = ({ winner, value }: Step) =>
+        findMisfit(winner!.name, schemas.get(winner!.name), value);
+      const step = await this.#waiter.wait(
+        saved,
+        { name, kind: "first", sets, signals, ...(timeout !== undefined && deadlineOf(timeout)) },
+        [...schemas.values()].some(Boolean) ? check : undefined,
+      );
+      if (step.state === "timed_out") return undefined;
+      const { kind, name: winner } = step.winner!;
+      if (kind === "signal") {
+        return { name: winner, value: await this.#takeSignal(winner, schemas.get(winner), step) };
+      }
+      const child = this.#children.get(winner);
+      if (!child) throw invalid(`"${winner}" has won "${name}", but this run has not started it`);
+      return { name: winner, value: await child.result() };
+    });
+  }
+
+  setStatus(key: string, value: unknown): Promise<void> {
+    const session = this.#session;
+    return this.#guard(key, "status", async () => {
+      checkName("a status", key);
+      const json = encodeValue(value);
+      tellOfLoss(session.strictness, `status "${key}"`, value);
+      if (!session.store) return;
+      // The broker keeps the highest version. A replay skips the calls inside steps, so those get
+      // the odd number between two others.
+      const isInStep = this.#outerStep() !== undefined;
+      const earlier = this.#statuses.get(key);
+      const calls = (earlier?.calls ?? 0) + (isInStep ? 0 : 1);
+      const status = { version: 2 * calls + (isInStep ? 1 : 0), value: parseJSON(json) };
+      const write = async () => {
+        await earlier?.written.catch(() => {});
+        const { statuses } = await this.#read();
+        const stored = statuses.get(key);
+        if (stored && (stored.version > status.version || isDeepStrictEqual(stored, status)))
+          return;
+        if (!isInStep) await this.#failures.save();
+        await session.change({ action: "status", name: key, ...status });
+        statuses.set(key, status);
+      };
+      // A step that runs may finish, even if the run has ended beside it.
+      const written = isInStep ? session.track(write()) : session.work(write);
+      this.#statuses.set(key, { calls, written });
+      await written;
+    });
+  }
+
+  restart(args: unknown): Promise<unknown> {
+    const session = this.#session;
+    return this.#enter("restart", "restart", async () => {
+      const value =
+        args === undefined ? {} : await session.track(session.host!.encodeArguments(args));
+      await session.afterWork();
+      return session.suspend({ action: "restart", ...value }, "the job restarts", () =>
+        this.#failures.save(),
+      );
+    });
+  }
+
+  /** Lets the ack restart a job that has untaken signals. */
+  async restartForSignals(): Promise<void> {
+    if (!this.mayHaveSignals || this.isSuspended) return;
+    await this.#session.change({ action: "restart", for_signals: true });
+  }
+
+  /** Returns the value that a restart has given the job, if any has. */
+  async restartedWith(): Promise<Encoded | undefined> {
+    const saved = await this.#read();
+    this.mayHaveSignals ||= saved.hasSignals;
+    return saved.value;
+  }
+
   async hasBegun(): Promise<boolean> {
-    this.#saved ??= this.#readSteps();
-    return (await this.#saved).size > 0;
+    const { steps, restarts } = await this.#read();
+    return steps.size > 0 || restarts > 0;
   }
 
   /**
@@ -223,85 +320,137 @@ export class Workflow implements Calls {
    * broker has answered.
    */
   hasParent(): Promise<boolean> {
-    return this.#request((store) => store.hasParent(this.#delivery.job)).catch(() =>
-      Boolean(this.#end && this.#delivery.task),
-    );
+    const session = this.#session;
+    const { job, task } = session.delivery;
+    return session
+      .request((store) => store.hasParent(job))
+      .catch(() => Boolean(session.end && task));
   }
 
   /**
    * Returns or throws the outcome of a run whose handler has ended. A suspension returns undefined.
    */
   async conclude(handler: PromiseSettledResult<unknown>): Promise<unknown> {
-    const [unawaited] = this.#isOver ? [] : this.#unfinished;
-    this.#isOver = true;
+    const session = this.#session;
+    const unawaited = !session.isOver && this.#findUnawaited();
+    session.isOver = true;
     // Promise.all rejects at the first failure. The other steps have their effects, so they must
     // still be saved.
-    await Promise.allSettled([...this.#working, this.pendingWait]);
-    if (this.isSuspended) return undefined;
-    if (this.#end) throw this.#end;
-    if (handler.status === "rejected") throw handler.reason;
+    await session.settled();
+    if (this.isSuspended) {
+      setImmediate(() => (this.#hasUnwound = true));
+      return undefined;
+    }
+    if (session.end) throw session.end instanceof Interrupted ? session.end.cause : session.end;
+    if (handler.status === "rejected") throw await this.#failures.onThrow(handler.reason);
     if (unawaited) {
-      throw this.#stop(invalid(`the handler has returned without awaiting "${unawaited}"`));
+      throw session.stop(invalid(`the handler has returned without awaiting "${unawaited}"`));
     }
     return handler.value;
   }
 
-  /**
-   * Takes a name for this run, and calls `operation` with what earlier runs have recorded under it.
-   */
+  #findUnawaited(): string | undefined {
+    for (const [name, kind] of this.#unfinished) {
+      // A handler that has caught the failure of a Promise.all cannot await its other branches.
+      // Their steps are still saved, and their waits may be dropped.
+      const isHarmless = kind === "step" || this.#waiter.isOpen(name);
+      if (this.#failures.told === 0 || !isHarmless) return name;
+    }
+    return undefined;
+  }
+
+  /** Takes a name for this run, and calls `operation` with what earlier runs have recorded. */
   #perform<T>(
     name: string,
     kind: Step["kind"],
-    operation: (saved: Step | undefined) => Promise<T>,
+    operation: (saved: Saved) => Promise<T>,
+    isGuarded?: boolean,
   ): Promise<T> {
-    if (this.#end && ++this.#callsAfterEnd > stepsMax) {
-      // No workflow has so many steps. This is a loop that catches everything, and would hold its
-      // slot for ever.
-      this.#host?.cutOff?.();
-      return new Promise(() => {});
-    }
-    if (this.#host?.isDone) {
-      // The job is done, so there is nothing left to refuse.
-      this.#strictness.warn({
-        place: `${kind} "${name}"`,
-        problem: "it is called after the handler has returned, and is not saved",
-        cure: "await it; forEach and setTimeout do not await their callbacks",
-      });
-    }
     const perform = async () => {
-      this.#throwIfEnded();
       checkName("a step", name);
-      const outer = runningStep.getStore();
-      if (outer?.workflow === this) {
-        throw invalid(`"${name}" is inside "${outer.name}", which a replay would skip`);
-      }
       if (this.#names.has(name)) {
         throw invalid(
           `the name "${name}" is used twice in this workflow: in a loop, add a number to it, ` +
             `or give waitForSignal a step`,
         );
       }
-      if (kind !== "step" && !this.#store) {
-        throw invalid(`"${name}" needs a job: publish the task, or use app.testing()`);
-      }
+      if (!this.stepBegan) this.#session.host?.onSteps([]);
       this.stepBegan = true;
       this.#names.add(name);
-      this.#unfinished.add(name);
+      const saved = await this.#read();
+      const savedKind = saved.steps.get(name)?.kind ?? kind;
+      if (savedKind !== kind) {
+        throw invalid(`"${name}" was saved as a ${savedKind}: give this ${kind} a new name`);
+      }
+      return operation(saved);
+    };
+    return this.#enter(name, kind, perform, isGuarded);
+  }
+
+  /** Makes a call that must be awaited, and that a replay must reach. */
+  #enter<T>(
+    name: string,
+    kind: string,
+    operation: () => Promise<T>,
+    isGuarded?: boolean,
+  ): Promise<T> {
+    const enter = async () => {
+      this.#session.throwIfEnded();
+      const outer = this.#outerStep();
+      if (outer) throw invalid(`"${name}" is inside "${outer.name}", which a replay would skip`);
+      if (kind !== "step" && !this.#session.store) {
+        throw invalid(`"${name}" needs a job: publish the task, or use app.testing()`);
+      }
+      this.#unfinished.set(name, kind);
       try {
-        this.#saved ??= this.#readSteps();
-        const saved = (await this.#saved).get(name);
-        if (saved && saved.kind !== kind) {
-          throw invalid(`"${name}" was saved as a ${saved.kind}: give this ${kind} a new name`);
-        }
-        return await operation(saved);
+        return await operation();
       } finally {
         this.#unfinished.delete(name);
+        this.#session.lastCallEnded = performance.now();
       }
     };
-    const call: Promise<T> = perform().catch((error: unknown) => {
+    return this.#guard(name, kind, enter, isGuarded);
+  }
+
+  /**
+   * Decides what the error of any call does to the run. A guarded call lets the handler act only on
+   * a failure that each later run is told too.
+   */
+  #guard<T>(
+    name: string,
+    kind: string,
+    operation: () => Promise<T>,
+    isGuarded = this.#session.strictness.isStrict,
+  ): Promise<T> {
+    const session = this.#session;
+    if (session.end && ++this.#callsAfterEnd > stepsMax) {
+      // No workflow has so many steps. This is a loop that catches everything, and would hold its
+      // slot for ever.
+      session.host?.cutOff?.();
+      return new Promise(() => {});
+    }
+    if (session.host?.isDone) {
+      // The job is done, so there is nothing left to refuse.
+      session.strictness.warn({
+        place: `${kind} "${name}"`,
+        problem: "it is called after the handler has returned, and is not saved",
+        cure: "await it; forEach and setTimeout do not await their callbacks",
+      });
+    }
+    const isLate = session.pendingWait !== undefined || this.#hasUnwound;
+    const call: Promise<T> = operation().catch((cause: unknown) => {
+      if (isLate && session.isSuspended && session.strictness.isStrict) {
+        session.strictness.warn({
+          place: `${kind} "${name}"`,
+          problem: "its branch was awaiting something else, so it is held up until the job wakes",
+          cure: "put what the branch awaits into a step",
+        });
+      }
+      const endsRun = (isGuarded || needsNewerBroker(cause)) && !this.#failures.isTold(cause);
+      const error = endsRun && !session.isOver ? session.stop(new Interrupted(name, cause)) : cause;
       // The end of a run rejects all its calls. One that nobody awaits any more must not end the
       // process.
-      if (this.#end || this.#isOver) {
+      if (session.end || session.isOver) {
         call.catch(() => {});
         allowUnhandled(error);
       }
@@ -310,148 +459,189 @@ export class Workflow implements Calls {
     return call;
   }
 
-  async #readSteps(): Promise<Map<string, Step>> {
-    const steps = new Map<string, Step>();
-    if (!this.#delivery.workflow) return steps;
-    let after: string | undefined;
-    do {
-      const page = await this.#request((store) => store.steps(this.#delivery.job, after));
-      for (const step of page.items) steps.set(step.name, step);
-      after = page.next;
-    } while (after);
-    return steps;
+  #outerStep(): { name: string; attempts?: Attempts } | undefined {
+    const outer = runningStep.getStore();
+    return outer?.workflow === this ? outer : undefined;
   }
 
-  async #runStep(name: string, run: StepFunction<unknown>): Promise<unknown> {
-    const { job, workflow = job } = this.#delivery;
+  #read(): Promise<Saved> {
+    const { job, workflow, isRepeated } = this.#session.delivery;
+    this.#saved ??= readSaved(async (after) =>
+      workflow || isRepeated
+        ? this.#session.request((store) => store.steps(job, after))
+        : { items: [] },
+    );
+    return this.#saved;
+  }
+
+  /** Runs the part of a call that a replay skips. */
+  #work<T>(name: string, run: () => Promise<T>): Promise<T> {
+    return this.#session.work(() => this.#failures.save(name).then(run));
+  }
+
+  /** Runs a step whose error goes to the handler, and counts against the job. */
+  async #runPlain(name: string, run: StepFunction<unknown>, saved: Saved): Promise<Step> {
     let value: unknown;
     try {
-      value = await runningStep.run({ workflow: this, name }, run, {
-        key: `${workflow || (this.#idInPlace ??= randomUUID())}:${name}`,
-      });
+      value = await this.#callFunction(name, run, saved);
     } catch (error) {
       this.#names.delete(name); // the handler may try it again
+      this.#failures.noteUnguarded(name);
       throw error;
     }
-    let json: string | undefined;
+    return this.#save(name, value);
+  }
+
+  /** Runs a step whose failures the broker counts. */
+  async #runGuarded(
+    name: string,
+    run: StepFunction<unknown>,
+    saved: Saved,
+    options: StepOptions | undefined,
+  ): Promise<Step> {
+    const { delivery, host } = this.#session;
+    if (options) refuseUnknown("options", options, { attempts: 1, backoff: 1, backoffMax: 1 });
+    const retried = { name, ...encodeRetries(options ?? {}) };
+    const attempts = attemptsOf({
+      ...delivery,
+      failures: saved.steps.get(name)?.failures ?? 0,
+      max_attempts: retried.attempts ?? delivery.max_attempts,
+    });
+    this.#running.add(retried);
+    host?.onSteps([...this.#running]);
+    let value: unknown;
     try {
-      json = encodeValue(value);
-      tellOfLoss(this.#strictness, `step "${name}"`, value);
+      value = await this.#callFunction(name, run, saved, attempts);
+    } catch (error) {
+      return await this.#failures.count(retried, error, options !== undefined);
+    } finally {
+      this.#running.delete(retried);
+      host?.onSteps([...this.#running]);
+    }
+    return this.#save(name, value);
+  }
+
+  #callFunction(
+    name: string,
+    run: StepFunction<unknown>,
+    { restarts }: Saved,
+    attempts?: Attempts,
+  ): Promise<unknown> {
+    const { job, workflow = job, task } = this.#session.delivery;
+    const id = workflow || (this.#idInPlace ??= randomUUID());
+    const key = restarts > 0 ? `${id}.${restarts}:${name}` : `${id}:${name}`;
+    const call = async () => runningStep.run({ workflow: this, name, attempts }, run, { key });
+    const tracer = findTracer();
+    if (!tracer || !task) return call();
+    const attributes = { "mortarmq.task": task, "mortarmq.step": name };
+    return tracer({ kind: "step", subject: name, attributes }, call);
+  }
+
+  async #save(name: string, value: unknown): Promise<Step> {
+    const session = this.#session;
+    let json = "";
+    try {
+      json = encodeValue(value, largeValueBytesMax);
+      tellOfLoss(session.strictness, `step "${name}"`, value);
     } catch (error) {
       const { message } = error as Error;
       // A retry would only repeat the step's effect, with the same end.
-      throw this.#stop(new Reject(json ? message : `step "${name}": ${message}`));
+      throw session.stop(new Reject(json ? message : `step "${name}": ${message}`));
     }
-    const earlier = this.#store && (await this.#save(name, json));
-    this.#host?.onNewStep();
-    // The first run gets the value as a replay will.
-    return earlier ? (earlier.value ?? null) : parseJSON(json);
-  }
-
-  async #save(name: string, json: string): Promise<Step | undefined> {
     try {
-      return await this.#request((store) => store.save(this.#delivery.receipt, name, json));
+      const earlier =
+        session.store &&
+        (await session.request((store) => store.save(session.delivery.receipt, name, json)));
+      session.onNewStep();
+      // The first run gets the value as a replay will.
+      return earlier ?? { name, kind: "step", state: "done", value: parseJSON(json) };
     } catch (error) {
       // A proxy would refuse it at each retry, after the step's effect.
       const isTooLarge = error instanceof MortarMQError && error.status === 413;
-      throw isTooLarge ? this.#stop(new Reject(`step "${name}": ${error.message}`)) : error;
+      throw isTooLarge ? session.stop(new Reject(`step "${name}": ${error.message}`)) : error;
     }
   }
 
-  async #join(
+  #startChild(
     name: string,
-    saved: Step | undefined,
-    allowFailures: boolean,
-    spawn: () => Promise<void>,
-  ): Promise<Results<unknown>> {
-    if (!saved || saved.state === "spawning") await this.#work(spawn);
-    const set = await this.#wait(saved, { name, kind: "set", allow_failures: allowFailures });
-    const read = (query: object) =>
-      this.#request((store) => store.children(this.#delivery.job, { set: name, ...query }));
-    // A retry may change these outcomes, so the handler must not act on them.
-    if (set.state === "failed") {
-      await this.#work(async () =>
-        Promise.reject(this.#stop(new Reject(await describeFailures(set, read)))),
-      );
-    }
-    return new PagedResults(set, read, allowFailures);
+    saved: Saved,
+    task: ChildTask,
+    args: unknown,
+    options: ChildOptions,
+  ): Promise<void> {
+    return this.#fill(name, saved, async () => {
+      const child = await preparerOf(task)(args, options);
+      await this.#spawn({ name, queue: child.queue, first: 0, children: [child], seal: true });
+    });
+  }
+
+  /** Starts the children of a set, unless an earlier run has started all. */
+  async #fill(name: string, saved: Saved, spawn: () => Promise<void>): Promise<void> {
+    const set = saved.steps.get(name);
+    if (!set || set.state === "spawning") await this.#work(name, spawn);
+    if (!set) this.#session.onNewStep();
   }
 
   #spawn(spawn: Spawn): Promise<void> {
-    this.#throwIfEnded();
-    return this.#request((store) => store.spawn(this.#delivery.receipt, spawn));
+    const session = this.#session;
+    session.throwIfEnded();
+    return session.request((store) => store.spawn(session.delivery.receipt, spawn));
   }
 
-  /** Runs something that needs the receipt, and holds back waits meanwhile. */
-  async #work<T>(run: () => Promise<T>): Promise<T> {
-    while (this.pendingWait) await this.pendingWait;
-    this.#throwIfEnded();
-    const work = run();
-    this.#working.add(work);
-    try {
-      return await work;
-    } finally {
-      this.#working.delete(work);
+  async #join(name: string, saved: Saved, allowFailures: boolean): Promise<Results<unknown>> {
+    const session = this.#session;
+    const { delivery, strictness } = session;
+    const set = await this.#waiter.wait(saved, {
+      name,
+      kind: "set",
+      allow_failures: allowFailures,
+    });
+    // Another branch must not suspend the job while this one reads.
+    const read = (query: object) =>
+      session.track(
+        session.request((store) => store.children(delivery.job, { set: name, ...query })),
+      );
+    if (set.state !== "failed" && set.state !== "caught") {
+      return new PagedResults(set, read, allowFailures);
     }
+    const message = await describeFailures(set, read);
+    if (strictness.isStrict || set.state === "caught") {
+      return this.#failures.tell(set, new ChildFailed(name, { type: "ChildFailed", message }));
+    }
+    // A retry may change these outcomes, so the handler must not act on them.
+    throw session.stop(new Reject(`${message}\n  ${retryAdvice}`));
   }
 
-  async #wait(saved: Step | undefined, wait: Wait): Promise<Step> {
-    if (saved?.state === "done" || saved?.state === "timed_out") return saved;
-    // In that turn, other branches of a Promise.all begin their next step, or fail the handler.
-    await nextTurn();
-    while (this.#working.size > 0 || this.pendingWait) {
-      await Promise.allSettled([...this.#working, this.pendingWait]);
-      await nextTurn();
-    }
-    this.#throwIfEnded();
-    this.#host?.onWait();
-    let onAnswer!: () => void;
-    this.pendingWait = new Promise((resolve) => (onAnswer = resolve));
-    try {
-      const step = await this.#request((store) => store.wait(this.#delivery.receipt, wait));
-      if (!saved) this.#host?.onNewStep();
-      if (!step) throw this.#stop(new Suspended(`the job waits for "${wait.name}"`));
-      return step;
-    } finally {
-      this.pendingWait = undefined;
-      onAnswer();
-    }
+  #takeSignal(signal: string, schema: Schema | undefined, step: Step): Promise<unknown> {
+    return this.#session.track(convertSignal(signal, schema, step, this.#session.strictness));
   }
 
-  /** Repeats a request through an outage, in which leases stand still. */
-  async #request<T>(send: (store: Store) => Promise<T>): Promise<T> {
-    for (const began = performance.now(); ; await sleep(200)) {
-      try {
-        return await send(this.#store!);
-      } catch (error) {
-        if (!(error instanceof MortarMQError)) throw error;
-        const { code, reason, message } = error;
-        if (reason === "workflow_limit") throw this.#stop(new Reject(message));
-        if (code === "JOB_CANCELLED") {
-          this.#host?.abort(code, "the job is cancelled");
-        } else if (code === "UNKNOWN_DELIVERY" || code === "STALE_OWNER") {
-          this.#host?.abort("LEASE_LOST", `the lease is lost: ${message}`);
-        } else if (noRoomCodes.has(code)) {
-          // Its children may need this slot to make room.
-          if (performance.now() - began >= tryMillis) throw this.#stop(new NoRoom(message));
-        } else if (!(error instanceof UnavailableError)) {
-          throw error;
-        }
-        if (this.#host?.reason) throw this.#stop(this.#host.reason);
+  /** Returns the names of the children of a `first`, and the schema of each of its signals. */
+  #sortContenders(
+    name: string,
+    among: readonly Contender[],
+  ): { sets: string[]; schemas: Map<string, Schema | undefined> } {
+    if (!Array.isArray(among) || among.length === 0 || among.length > contendersMax) {
+      throw invalid(`"${name}" takes an array of 1 to ${contendersMax} children and signals`);
+    }
+    const sets: string[] = [];
+    const schemas = new Map<string, Schema | undefined>();
+    for (const each of among) {
+      if (typeof each === "string" || each?.signal !== undefined) {
+        const { signal = each, schema } = each;
+        checkName("a signal", signal);
+        schemas.set(signal, schema);
+      } else if (each && this.#children.get(each.name) === each) {
+        sets.push(each.name);
+      } else {
+        const given = inspect(each, { depth: -1 });
+        throw invalid(`"${name}" takes signals and what "await job.start()" gives, not ${given}`);
       }
     }
-  }
-
-  #stop(end: Error): Error {
-    this.#end ??= end;
-    allowUnhandled(this.#end);
-    return this.#end;
-  }
-
-  #throwIfEnded(): void {
-    const end = this.#end ?? this.#host?.reason;
-    if (end) throw this.#stop(end);
-    if (this.#isOver) throw invalid("the handler of this job has ended");
+    if (new Set([...sets, ...schemas.keys()]).size < among.length) {
+      throw invalid(`the children and signals of "${name}" must have different names`);
+    }
+    return { sets, schemas };
   }
 }
 

@@ -5,6 +5,7 @@ import { parse } from "yaml";
 import { z } from "zod";
 
 const text = z.string();
+const names = z.array(text).default([]);
 const words = z.record(text, z.unknown());
 const settings = z.record(text, text.or(z.number()));
 const flag = z.boolean().default(false);
@@ -35,7 +36,15 @@ const statement = z.discriminatedUnion("verb", [
   line("list", script, guard),
   line("together", script, guard),
   line("repeat", z.number(), { ...guard, do: body }),
-  line("catch", script, guard),
+  line("catch", script, {
+    ...guard,
+    of: z.enum(["step", "child"]).optional(),
+    do: script.optional(),
+  }),
+  line("rethrow", z.enum(["plain", "wrapped", "group"]), guard),
+  line("reach", text, guard),
+  line("log", text, guard),
+  line("app_log", text, { ...guard, level: z.enum(["debug", "info"]).default("info") }),
   line("value", z.unknown(), guard),
   line("effect", text, guard),
   line("sleep", z.number(), guard),
@@ -43,7 +52,13 @@ const statement = z.discriminatedUnion("verb", [
   line("reject", text, guard),
   line("decline", text, guard),
   line("retry_later", text, guard),
-  line("step", text, { ...guard, do: body }),
+  line("step", text, { ...guard, do: body, options: words.optional() }),
+  line("start", text, { ...guard, ...ofJob, task: text }),
+  line("result", text, guard),
+  line("cancel", text, guard),
+  line("first", text, { ...guard, children: names, signals: names, timeout: text.optional() }),
+  line("set_status", text, { ...guard, value: z.unknown() }),
+  line("restart", words, guard),
   line("call", text, { ...guard, ...ofJob, task: text }),
   line("map", text, {
     ...guard,
@@ -55,7 +70,12 @@ const statement = z.discriminatedUnion("verb", [
     do: body,
   }),
   line("wait", text, { ...guard, duration: text, unawaited: flag }),
-  line("wait_for_signal", text, { ...guard, timeout: text.optional(), name: text.optional() }),
+  line("wait_for_signal", text, {
+    ...guard,
+    timeout: text.optional(),
+    name: text.optional(),
+    typed: flag,
+  }),
 ]);
 
 const common = {
@@ -64,11 +84,17 @@ const common = {
   refused: text.optional(),
 };
 // The library refuses an unknown option.
-const tasks = z.record(text, z.looseObject({ do: body }));
+const tasks = z.record(text, z.looseObject({ do: body, hook: flag }));
 const job = text.default("");
 
 const event = z.discriminatedUnion("verb", [
-  line("publish", text, { ...common, ...ofJob, label: text.optional(), deduplicated: flag }),
+  line("publish", text, {
+    ...common,
+    ...ofJob,
+    label: text.optional(),
+    deduplicated: flag,
+    same_as: text.optional(),
+  }),
   line("publish_json", text, { ...common, json: text }),
   line("signal", text, {
     ...common,
@@ -76,6 +102,7 @@ const event = z.discriminatedUnion("verb", [
     value: z.unknown().optional(),
     id: text.optional(),
     unique: text.optional(),
+    times: z.number().default(1),
   }),
   line("call_in_place", text, common),
   line("create", settings, common),
@@ -83,7 +110,7 @@ const event = z.discriminatedUnion("verb", [
   line("deploy", tasks, common),
   line("sync", z.null(), common),
   line("cancel", text, common),
-  line("retry", text, { ...common, skip_failed: flag }),
+  line("retry", text, { ...common, skip_failed: flag, from_step: text.optional() }),
   line("expect", text, {
     ...common,
     job,
@@ -91,6 +118,14 @@ const event = z.discriminatedUnion("verb", [
     result: z.unknown().optional(),
     error: text.default(""),
   }),
+  line("reach", text, common),
+  line("status", text, { ...common, job, value: z.unknown().optional(), timeout: text.optional() }),
+  line("children", words, { ...common, job }),
+  line("runs", z.array(z.partialRecord(z.enum(["error", "log", "version", "not_log"]), text)), {
+    ...common,
+    job,
+  }),
+  line("search", words, { ...common, finds: names }),
   line("effects", z.array(text), common),
   line("counts", words, common),
   line("stored", words, { ...common, job }),
@@ -110,6 +145,7 @@ export const features = read("features.yaml", places);
 const oneCase = z.strictObject({
   needs: z.array(z.enum(Object.keys(features))).default([]),
   queues: z.record(text, settings).default({}),
+  app: words.default({}),
   large: flag,
   middleware: flag,
   strict: z.boolean().optional(),

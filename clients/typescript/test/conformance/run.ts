@@ -1,6 +1,19 @@
 import { setTimeout as sleep } from "node:timers/promises";
-import { Decline, Reject, RetryLater, type Job, type Task } from "mortarmq";
+import {
+  ChildFailed,
+  Decline,
+  Reject,
+  RetryLater,
+  StepFailed,
+  type Child,
+  type Job,
+  type Task,
+} from "mortarmq";
+import { z } from "zod";
+import { until } from "../helpers.js";
 import { expand, type Script, type Statement, type Words } from "./cases.js";
+
+export const orderSchema = z.object({ id: z.number() });
 
 /** What a script needs of its case. */
 export interface Surroundings {
@@ -18,6 +31,8 @@ export class Run {
   readonly #world: Surroundings;
   readonly #job: Job;
   readonly #variables: Words;
+  readonly #children = new Map<string, Child>();
+  #caught: unknown;
 
   constructor(world: Surroundings, job: Job, variables: Words) {
     this.#world = world;
@@ -74,7 +89,16 @@ export class Run {
         }
         return null;
       case "catch":
-        return this.script(s.subject).catch(() => "caught");
+        return this.script(s.subject).catch((error) => this.#catch(s, error));
+      case "rethrow":
+        if (s.subject === "wrapped") throw new Error("wrapped", { cause: this.#caught });
+        throw s.subject === "group" ? new AggregateError([this.#caught]) : this.#caught;
+      case "reach":
+        return until(() => world.effects.includes(s.subject));
+      case "log":
+        return job.log.info(this.#expand(s.subject));
+      case "app_log":
+        return console[s.level](this.#expand(s.subject));
       case "value":
         return this.#expand(s.subject);
       case "effect":
@@ -83,18 +107,43 @@ export class Run {
       case "sleep":
         return sleep(s.subject, null, { signal: job.signal });
       case "fail":
-        throw new Error(s.subject);
+        throw new Error(this.#expand(s.subject));
       case "reject":
-        throw new Reject(s.subject);
+        throw new Reject(this.#expand(s.subject));
       case "decline":
         throw new Decline(s.subject);
       case "retry_later":
         throw new RetryLater(s.subject);
-      case "step":
-        return job.step(this.#expand(s.subject), ({ key }) => {
+      case "step": {
+        const stepper = s.options ? job.options(world.options(s.options)) : job;
+        return stepper.step(this.#expand(s.subject), ({ key }) => {
           this.#variables.step_key = key.replace(job.workflowId, String(this.#variables.workflow));
           return this.script(s.do);
         });
+      }
+      case "start": {
+        const task = world.tasks.get(s.task)!;
+        const child = await job.start(
+          s.subject,
+          task,
+          this.#expand(s.args),
+          world.options(s.options),
+        );
+        this.#children.set(s.subject, child);
+        return null;
+      }
+      case "result":
+      case "cancel":
+        return this.#children.get(s.subject)![s.verb]();
+      case "first": {
+        const among = [...s.children.map((name) => this.#children.get(name)!), ...s.signals];
+        const won = await job.first(s.subject, among, { timeout: s.timeout });
+        return won ? [won.name, won.value] : "timed out";
+      }
+      case "set_status":
+        return job.setStatus(s.subject, this.#expand(s.value));
+      case "restart":
+        return job.restart(this.#expand(s.subject));
       case "call":
         return job.call(
           s.subject,
@@ -109,12 +158,26 @@ export class Run {
         return s.unawaited ? null : wait;
       }
       case "wait_for_signal": {
-        const value = await job.waitForSignal(s.subject, { timeout: s.timeout, step: s.name });
+        const schema = s.typed ? orderSchema.transform(({ id }) => id) : undefined;
+        const value = await job.waitForSignal(s.subject, {
+          timeout: s.timeout,
+          step: s.name,
+          schema,
+        });
         return value === undefined ? "timed out" : value;
       }
       default:
         return s satisfies never;
     }
+  }
+
+  #catch(s: Statement & { verb: "catch" }, error: unknown): unknown {
+    if (s.of && !(error instanceof (s.of === "step" ? StepFailed : ChildFailed))) throw error;
+    this.#caught = error;
+    if (error instanceof StepFailed) {
+      Object.assign(this.#variables, { error_type: error.type, error_message: error.message });
+    }
+    return s.do ? this.script(s.do) : "caught";
   }
 
   async #map(s: Statement & { verb: "map" }): Promise<unknown[]> {

@@ -1,0 +1,117 @@
+// Makes spans with OpenTelemetry or else with Sentry, if the program has started one of them.
+import type {
+  ContextManager,
+  TextMapGetter,
+  TextMapPropagator,
+  TextMapSetter,
+  TracerProvider,
+} from "@opentelemetry/api";
+import { randomBytes } from "node:crypto";
+import { isError } from "./log.js";
+import { findSentry, findSentryCore, type Attributed } from "./sentry.js";
+
+type Headers = Record<string, string>;
+
+interface SpanPlan {
+  kind: keyof typeof kinds;
+  /** The name of a queue or a step. */
+  subject: string;
+  attributes: Record<string, string>;
+  /** Those of the job that is sent or processed. They carry the trace. */
+  headers?: Headers;
+  startTime?: Date;
+}
+
+/** Calls `run` inside a new span. */
+type Tracer = <T>(plan: SpanPlan, run: (span?: Attributed) => Promise<T>) => Promise<T>;
+
+interface OpenTelemetry {
+  trace: TracerProvider & { getDelegate?(): { forceFlush?(): Promise<void> } };
+  context: ContextManager;
+  propagation?: TextMapPropagator;
+}
+
+/** OpenTelemetry's SpanKind, and Sentry's operation. */
+const kinds = {
+  send: { spanKind: 3, op: "queue.publish" },
+  process: { spanKind: 4, op: "queue.process" },
+  step: { spanKind: 0, op: "workflow.step" },
+  wait: { spanKind: 0, op: "workflow.wait" },
+};
+const statusError = 2;
+const sentryHeader = "sentry-trace";
+const headerAccess: TextMapGetter<Headers> & TextMapSetter<Headers> = {
+  keys: Object.keys,
+  get: (headers, name) => headers[name],
+  set: (headers, name, value) => (headers[name] = value),
+};
+// All copies of the API share this global, so reading it needs no dependency.
+const openTelemetryKey = Symbol.for("opentelemetry.js.api.1");
+const globals = globalThis as { [openTelemetryKey]?: OpenTelemetry };
+
+export function findTracer(): Tracer | undefined {
+  const api = globals[openTelemetryKey];
+  if (api?.trace && api.context) return withOpenTelemetry;
+  if (!findSentry()) return undefined;
+  return findSentryCore() ? withSentry : withBundledSentry;
+}
+
+export async function flushSpans(): Promise<void> {
+  await globals[openTelemetryKey]?.trace?.getDelegate?.().forceFlush?.();
+}
+
+const withOpenTelemetry: Tracer = ({ kind, subject, attributes, headers = {}, startTime }, run) => {
+  const { trace, context, propagation } = globals[openTelemetryKey]!;
+  const active = context.active();
+  // In a publish, a caller's own traceparent names the parent.
+  const mayHaveParent = kind === "process" || headers.traceparent;
+  const parent = (mayHaveParent && propagation?.extract(active, headers, headerAccess)) || active;
+  // A job without a trace does not belong to the span in which the worker was started.
+  const root = kind === "process" && parent === active;
+  const options = { kind: kinds[kind].spanKind, attributes, root, startTime };
+  const tracer = trace.getTracer("mortarmq");
+  return tracer.startActiveSpan(`${kind} ${subject}`, options, parent, async (span) => {
+    try {
+      if (kind === "send") propagation?.inject(context.active(), headers, headerAccess);
+      return await run(span);
+    } catch (error) {
+      if (isError(error)) span.recordException(error);
+      span.setAttribute("error.type", isError(error) ? error.name : "_OTHER");
+      span.setStatus({ code: statusError, message: isError(error) ? error.message : undefined });
+      throw error;
+    } finally {
+      span.end();
+    }
+  });
+};
+
+const withSentry: Tracer = ({ kind, subject, attributes, headers = {}, startTime }, run) => {
+  const core = findSentryCore()!;
+  const options = { name: `${kind} ${subject}`, op: kinds[kind].op, attributes, startTime };
+  if (kind === "process") {
+    // Sentry lists durations and errors by this name.
+    options.name = attributes["mortarmq.task"]!;
+    const trace = { sentryTrace: headers[sentryHeader], baggage: headers.baggage };
+    return core.continueTrace(trace, () => core.startSpan(options, run));
+  }
+  return core.startSpan(options, (span) => {
+    if (kind === "send" && !headers[sentryHeader]) {
+      for (const [name, value] of Object.entries(core.getTraceData())) {
+        if (value) headers[name] ??= value;
+      }
+    }
+    return run(span);
+  });
+};
+
+/** It makes no spans, but a job's errors and its own spans still join the publisher's trace. */
+const withBundledSentry: Tracer = ({ kind, headers = {} }, run) => {
+  const scope = findSentry()!.getCurrentScope();
+  const own = scope.getPropagationContext();
+  if (kind === "send") headers[sentryHeader] ??= `${own.traceId}-${randomBytes(8).toString("hex")}`;
+  const parent = /^([\da-f]{32})-([\da-f]{16})/.exec(headers[sentryHeader] ?? "");
+  if (kind === "process" && parent) {
+    scope.setPropagationContext({ ...own, traceId: parent[1]!, parentSpanId: parent[2] });
+  }
+  return run();
+};

@@ -1,0 +1,114 @@
+import { millis, type Duration } from "../common/duration.js";
+import { invalid, InvalidError } from "../common/errors.js";
+import { decodeJob, hasEnded, type JobInfo, type JobState, type WireJob } from "../common/info.js";
+import { refuseUnknown, warnOnce } from "../common/options.js";
+import { queuePath, type Call, type Transport } from "../transport/transport.js";
+import type { Page } from "../workflows/store.js";
+
+/** What a search, a list, a cancel and a retry can all select by. */
+export interface Selection {
+  /** A part of the arguments, an error, the key, the name or the task. */
+  text?: string;
+  /** A part of an error. */
+  error?: string;
+  worker?: string;
+  /** A time, or a duration before now. It applies to a job's end, or to a living job's publish. */
+  since?: Date | Duration;
+  until?: Date | Duration;
+}
+
+export interface SearchFilter extends Selection {
+  state?: Exclude<JobState, "forgotten"> | "suspended";
+  task?: string;
+  key?: string;
+  name?: string;
+  version?: string;
+}
+
+interface SearchPage extends Page<WireJob> {
+  covered?: { since?: string; gaps?: { since: string; until: string }[] }[];
+}
+
+const filters = {
+  text: 1,
+  error: 1,
+  worker: 1,
+  since: 1,
+  until: 1,
+  state: 1,
+  task: 1,
+  key: 1,
+  name: 1,
+  version: 1,
+} as const;
+
+export function toQuery(filter: Selection): Call["query"] {
+  const { since, until } = { ...filter };
+  return { ...filter, since: encodeTime("since", since), until: encodeTime("until", until) };
+}
+
+function encodeTime(option: string, time: Selection["since"]): string | undefined {
+  if (time === undefined) return undefined;
+  // The limit also refuses a number of Date.now().
+  if (typeof time !== "object") return `${millis(option, time, 0, "3650d")}ms`;
+  if (!Number.isFinite(time?.getTime?.())) {
+    throw invalid(`${option} must be a duration or a valid Date`);
+  }
+  return time.toISOString();
+}
+
+/** The jobs that match a filter. It asks the broker for more only as the loop goes on. */
+export class Search<T = unknown, R = unknown> implements AsyncIterable<JobInfo<T, R>> {
+  /** After the last job: the time that the history covers. Undefined if the queue keeps none. */
+  covered: { since: Date; gaps: { since: Date; until: Date }[] } | undefined;
+  readonly #transport: Transport;
+  readonly #queue: string;
+  readonly #query: Call["query"];
+
+  constructor(transport: Transport, queue: string, filter: SearchFilter) {
+    refuseUnknown("search", filter, filters);
+    this.#transport = transport;
+    this.#queue = queue;
+    this.#query = toQuery(filter);
+  }
+
+  async *[Symbol.asyncIterator](): AsyncGenerator<JobInfo<T, R>> {
+    // A job that ends during the search may come a second time.
+    const living = new Set<string>();
+    let page: SearchPage | undefined;
+    do {
+      page = await this.#read(page?.next);
+      for (const job of page.items) {
+        if (living.has(job.job)) continue;
+        if (!hasEnded(job)) living.add(job.job);
+        yield decodeJob(job);
+      }
+    } while (page.next);
+
+    const { since, gaps = [] } = page.covered?.[0] ?? {};
+    if (since) {
+      this.covered = {
+        since: new Date(since),
+        gaps: gaps.map((gap) => ({ since: new Date(gap.since), until: new Date(gap.until) })),
+      };
+    } else {
+      warnOnce(
+        `${this.#queue} keeps no history, so a search finds no job that is done: ` +
+          'switch it on with new App({ history: "7d" })',
+      );
+    }
+  }
+
+  async #read(after: string | undefined): Promise<SearchPage> {
+    try {
+      const call = { expect: "items", query: { ...this.#query, after } };
+      return await this.#transport.call("GET", `${queuePath(this.#queue)}/jobs/search`, call);
+    } catch (error) {
+      // An older broker takes "search" for the id of a job.
+      if (error instanceof InvalidError && /"search"|unknown parameter/.test(error.message)) {
+        error.message = "a search needs a broker with format version 7";
+      }
+      throw error;
+    }
+  }
+}

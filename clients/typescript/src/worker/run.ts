@@ -1,0 +1,187 @@
+import { performance } from "node:perf_hooks";
+import { setTimeout } from "node:timers";
+import { labelOf, type Delivery } from "../common/delivery.js";
+import { MortarMQError } from "../common/errors.js";
+import type { Log, LogLevel } from "../common/log.js";
+import { encode, type Encoded } from "../common/payload.js";
+import type { Strictness } from "../common/strictness.js";
+import type { Host } from "../workflows/session.js";
+import type { RetriedStep, Store } from "../workflows/store.js";
+import { Workflow } from "../workflows/workflow.js";
+import { Job, type JobLink } from "./job.js";
+import { uncaptured, type LogContext } from "./job-log.js";
+import type { Outcome } from "./leases.js";
+import { LogWriter, type LogPart } from "./run-log.js";
+
+/** What it returns is the job's result. If it throws, the job is retried. */
+export type Handler<T = unknown, R = unknown> = (job: Job<T>) => R | Promise<R>;
+
+export type AbortCode = "JOB_CANCELLED" | "LEASE_LOST" | "SHUTDOWN" | "TIMEOUT";
+
+/** Where an attempt comes from: a Worker, a supervisor or a test. */
+export interface Owner {
+  queue: string;
+  /** Asked right before the handler is called. */
+  mayStart(attempt: Attempt): boolean;
+  report(receipt: string, progress: string): void;
+  log(receipt: string, part: LogPart): void;
+  finish(outcome: Outcome): void;
+  /** Calls the handler of a job that has a timeout. */
+  callTimed?(receipt: string, handler: () => unknown): unknown;
+  /** The job is a workflow. If it has a timeout, that would fail these steps. */
+  onSteps?(receipt: string, running: RetriedStep[]): void;
+  /** The job is about to send a wait, which may void its receipt. */
+  onWait?(receipt: string): void;
+  /** The job's signal has aborted. */
+  onAbort?(receipt: string, reason: MortarMQError): void;
+}
+
+/** One delivery of a job, until it has an outcome. */
+export interface Attempt {
+  delivery: Delivery;
+  owner: Owner;
+  /** The owner no longer wants it to run. */
+  aborted: boolean;
+}
+
+/** What a Runner runs. */
+export interface Program {
+  handler: Handler;
+  store(queue: string): Store;
+  strictness(task: string): Strictness;
+  /** Strings and bytes become JSON too. */
+  hasJSONResults?: boolean;
+  /** In milliseconds, by task. */
+  timeouts?: Map<string, number>;
+  /** From this level on, the lines of `console` go into the log of a run too. */
+  captureLogs?: LogLevel;
+  restartsForSignals?(task: string): boolean;
+  /** Checks the arguments of a restart, and returns their JSON. */
+  encodeArguments?(task: string, args: unknown): Promise<string>;
+}
+
+const progressMillis = 100;
+
+/** An attempt whose handler has been called. */
+export class Run implements JobLink, Host, LogContext {
+  job: Job;
+  readonly queue: string;
+  readonly controller = new AbortController();
+  /** As the controller's signal says, which is slow to read. */
+  reason: MortarMQError | undefined;
+  workflow: Workflow | undefined;
+  isDone = false;
+  /** Those that a timeout would fail. */
+  runningSteps: RetriedStep[] | undefined;
+  readonly #attempt: Attempt;
+  readonly #program: Program;
+  readonly #log: Log;
+  #logWriter: LogWriter | undefined;
+  #unsent: string | undefined;
+  #reportAt = 0;
+
+  constructor(attempt: Attempt, program: Program, log: Log) {
+    this.queue = attempt.owner.queue;
+    this.#attempt = attempt;
+    this.#program = program;
+    this.#log = log;
+    this.job = new Job(attempt.delivery, this);
+  }
+
+  get strictness(): Strictness {
+    return this.#program.strictness(this.job.task);
+  }
+
+  get captureLogs(): LogLevel | undefined {
+    return this.#program.captureLogs;
+  }
+
+  useWorkflow(): Workflow {
+    if (!this.workflow) {
+      const store = this.#program.store(this.queue);
+      this.workflow = new Workflow(this.#attempt.delivery, this.strictness, store, this);
+      this.#followAttempts(this.workflow);
+    }
+    return this.workflow;
+  }
+
+  /** Gives the job the value of its last restart. A delivery has the one that was published. */
+  async loadValue(): Promise<void> {
+    const workflow = this.useWorkflow();
+    const value = await workflow.restartedWith();
+    if (!value) return;
+    this.job = new Job({ ...this.#attempt.delivery, ...value }, this);
+    this.#followAttempts(workflow);
+  }
+
+  /** In a workflow these fields differ from step to step. */
+  #followAttempts(workflow: Workflow): void {
+    for (const field of ["failures", "maxAttempts", "isLastAttempt"] as const) {
+      Object.defineProperty(this.job, field, { get: () => workflow.attempts[field] });
+    }
+  }
+
+  async encodeArguments(args: unknown): Promise<Encoded> {
+    return encode((await this.#program.encodeArguments?.(this.job.task, args)) ?? args);
+  }
+
+  onSteps(running: RetriedStep[]): void {
+    const { owner, delivery } = this.#attempt;
+    const isNews = !this.runningSteps || this.#program.timeouts?.has(this.job.task);
+    this.runningSteps = running;
+    if (isNews) owner.onSteps?.(delivery.receipt, running);
+  }
+
+  onWait(): string | undefined {
+    this.#attempt.owner.onWait?.(this.#attempt.delivery.receipt);
+    return this.#logWriter?.text;
+  }
+
+  log(level: LogLevel, text: string): void {
+    this.record(level, text);
+    uncaptured(() => this.#log.write(level, `${labelOf(this.#attempt.delivery)}: ${text}`));
+  }
+
+  warn(message: string): void {
+    this.log("warn", message);
+  }
+
+  record(level: LogLevel, text: string): void {
+    const { owner, delivery } = this.#attempt;
+    if (!delivery.history) return;
+    this.#logWriter ??= new LogWriter((part) => owner.log(delivery.receipt, part));
+    this.#logWriter.write(level, text);
+  }
+
+  /** Gives the owner the progress and the lines that were held back. */
+  flush(): void {
+    this.#sendProgress();
+    this.#logWriter?.flush();
+  }
+
+  /** It reads the clock, because a handler that blocks the event loop lets no timer run. */
+  report(progress: string): void {
+    const hasTimer = this.#unsent !== undefined;
+    this.#unsent = progress;
+    if (performance.now() >= this.#reportAt) this.#sendProgress();
+    else if (!hasTimer) setTimeout(() => this.#sendProgress(), progressMillis).unref();
+  }
+
+  #sendProgress(): void {
+    if (this.#unsent === undefined) return;
+    this.#attempt.owner.report(this.#attempt.delivery.receipt, this.#unsent);
+    this.#unsent = undefined;
+    this.#reportAt = performance.now() + progressMillis;
+  }
+
+  abort(code: AbortCode, message: string): void {
+    if (code === "LEASE_LOST" && this.reason?.code !== code) {
+      if (this.job.suspended) return; // it has given up its lease
+      this.#log.warn(`${labelOf(this.#attempt.delivery)}: ${message}`);
+    }
+    if (this.reason) return;
+    this.reason = new MortarMQError(code, message);
+    this.#attempt.owner.onAbort?.(this.#attempt.delivery.receipt, this.reason);
+    this.controller.abort(this.reason);
+  }
+}

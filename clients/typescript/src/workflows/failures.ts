@@ -1,0 +1,162 @@
+import { decisiveOf, Decline, Reject, StepFailed } from "../common/control.js";
+import { causesOf, chainOf, describe, isError, shorten } from "../common/log.js";
+import { retryAdvice } from "./results.js";
+import { GivenBack, Interrupted, type Session } from "./session.js";
+import type { RetriedStep, Step, StepError } from "./store.js";
+import { allowUnhandled } from "./unawaited.js";
+
+const messageCharsMax = 4096;
+const linksMax = 10_000;
+
+export const timeoutError = (message: string): StepError => ({ type: "Timeout", message });
+
+/**
+ * The failed steps and children of one run.
+ *
+ * 1. The handler is told only a failure that will not be retried.
+ * 2. A failure that it was told is saved before anything else is.
+ */
+export class Failures {
+  /** A failure has left the handler, so the job is dead. */
+  isFatal = false;
+  readonly #session: Session;
+  readonly #told = new Map<StepFailed, Step>();
+  readonly #unsaved = new Set<StepFailed>();
+  /** What the steps have thrown whose failures the broker has counted in this run, by name. */
+  readonly #thrown = new Map<string, unknown>();
+  /** The steps whose own errors the handler has got, which a replay would call again. */
+  readonly #unguarded = new Set<string>();
+  #saves = 0;
+  #saving = Promise.resolve();
+
+  constructor(session: Session) {
+    this.#session = session;
+  }
+
+  get told(): number {
+    return this.#told.size;
+  }
+
+  /** The failure of this run counts against a step's attempts, and not against the job's. */
+  get isCounted(): boolean {
+    return this.#thrown.size > this.#saves;
+  }
+
+  isTold(error: unknown): boolean {
+    return this.#told.has(error as StepFailed);
+  }
+
+  /** Counts what a step has thrown. Returns the step if it was its last failure, or ends the run. */
+  async count(retried: RetriedStep, thrown: unknown, hasOptions: boolean): Promise<Step> {
+    const session = this.#session;
+    const { name } = retried;
+    const reason = session.host?.reason;
+    const decisive = decisiveOf(thrown);
+    const error = reason ? timeoutError(reason.message) : summarize(thrown);
+    const hasNotFailed = reason ? reason.code !== "TIMEOUT" : decisive instanceof Decline;
+    // A status inside the step may have met the end of the run.
+    if (hasNotFailed || (session.end && thrown === session.end && !reason)) {
+      throw session.stop(new Interrupted(name, thrown));
+    }
+    let step: Step | undefined;
+    try {
+      const last = decisive instanceof Reject;
+      step = session.store
+        ? (await session.change({ action: "fail", ...retried, error, last })).step
+        : { name, kind: "step", state: "failed", error };
+      this.#thrown.set(name, thrown);
+    } catch (refusal) {
+      if (hasOptions) throw Object.assign(refusal as Error, { cause: thrown });
+      session.fallBack(refusal);
+    }
+    // A run that has timed out has no time left to handle the failure.
+    const isTold = step !== undefined && step.state !== "retrying" && !reason;
+    // Otherwise the exception is logged as the error of the run.
+    if (isTold || session.end) session.host?.warn(`step "${name}" has failed: ${describe(thrown)}`);
+    if (isTold) return step!;
+    throw session.stop(new Interrupted(name, thrown));
+  }
+
+  /** Throws a last failure, once the steps beside it are saved. */
+  async tell(step: Step, failure = new StepFailed(step.name, step.error!)): Promise<never> {
+    await this.#session.afterWork();
+    this.#session.throwIfEnded();
+    this.#told.set(failure, step);
+    if (step.state !== "caught") this.#unsaved.add(failure);
+    // The handler may be awaiting another branch first.
+    allowUnhandled(failure);
+    throw failure;
+  }
+
+  noteUnguarded(name: string): void {
+    this.#unguarded.add(name);
+  }
+
+  /** Saves what the handler was told, because it goes on with the call `next`. */
+  save(next?: string): Promise<void> {
+    this.#unguarded.delete(next ?? "");
+    for (const name of this.#unguarded) {
+      this.#session.strictness.warn({
+        place: `step "${name}"`,
+        problem:
+          "its error was caught, but the next run calls it again and may take another branch",
+        cure: "make the task strict, or call job.options({ attempts }).step(...)",
+      });
+    }
+    this.#unguarded.clear();
+    for (const failure of this.#session.store ? this.#unsaved : []) {
+      this.#saving = this.#saving.then(() => this.#saveOne(failure));
+    }
+    this.#unsaved.clear();
+    return this.#saving;
+  }
+
+  async #saveOne(failure: StepFailed): Promise<void> {
+    const session = this.#session;
+    const { name, revision } = this.#told.get(failure)!;
+    const { step } = await session.change({ action: "catch", name, revision }).catch((error) => {
+      session.fallBack(error);
+      throw session.stop(new Reject(failure.message));
+    });
+    if (step?.state !== "caught") {
+      throw session.stop(new GivenBack(`"${name}" was retried, so the run begins again`));
+    }
+    this.#told.set(failure, step);
+    session.onNewStep();
+    if (this.#thrown.has(name)) this.#saves++;
+  }
+
+  /** Returns the error of a run whose handler has thrown. */
+  async onThrow(error: unknown): Promise<unknown> {
+    const left = chainOf(error, causesOf, linksMax).filter((link): link is StepFailed =>
+      this.isTold(link),
+    );
+    if (!left[0] || this.isFatal) return error;
+    if (left.every((failure) => this.#told.get(failure)!.state === "caught")) {
+      await this.#session.change({ action: "give_up", name: left[0].step });
+    }
+    this.isFatal = true;
+    for (const failure of left) {
+      // A replay has no exception, so the handler could not be given it any earlier.
+      failure.cause ??= this.#thrown.get(failure.step);
+      // The job's error is made of stacks, and this one shows only the library.
+      failure.stack = `${failure.type}: ${failure.message}\n  ${adviceFor(this.#told.get(failure)!)}`;
+    }
+    return error === left[0] ? (left[0].cause ?? error) : error;
+  }
+}
+
+function adviceFor({ name, kind, state }: Step): string {
+  if (state === "caught") return `To run "${name}" again, retry this job with --from-step.`;
+  return kind === "set" ? retryAdvice : `Retry this job to run the step "${name}" again.`;
+}
+
+function summarize(thrown: unknown): StepError {
+  if (!isError(thrown)) return { type: "Error", message: describe(thrown) };
+  // Few subclasses set their name.
+  const type = thrown.name === "Error" ? thrown.constructor.name : thrown.name;
+  return {
+    type: String(type || "Error").toWellFormed(),
+    message: shorten(String(thrown.message), messageCharsMax),
+  };
+}

@@ -1,0 +1,219 @@
+import { performance } from "node:perf_hooks";
+import { setImmediate as nextTurn, setTimeout as sleep } from "node:timers/promises";
+import { Reject, Suspended } from "../common/control.js";
+import type { Delivery } from "../common/delivery.js";
+import { invalid, MortarMQError, needsNewerBroker, UnavailableError } from "../common/errors.js";
+import type { Encoded } from "../common/payload.js";
+import type { Strictness } from "../common/strictness.js";
+import { tryMillis, type Answer, type Change, type RetriedStep, type Store } from "./store.js";
+import { allowUnhandled } from "./unawaited.js";
+
+/** What a workflow needs of the attempt that runs it. */
+export interface Host {
+  /** Why the job's signal has aborted. */
+  readonly reason: MortarMQError | undefined;
+  /** The handler has returned, and the job is done. */
+  readonly isDone: boolean;
+  abort(code: "JOB_CANCELLED" | "LEASE_LOST", message: string): void;
+  /** Writes to the worker's log, and to that of the run. */
+  warn(message: string): void;
+  /** The first call has begun, or the steps that a timeout would fail have changed. */
+  onSteps(running: RetriedStep[]): void;
+  /** A request is about to be sent that may void the receipt. Returns the run's log for it. */
+  onWait(): string | undefined;
+  /** Checks the arguments of a restart, and returns the job's new value. */
+  encodeArguments(args: unknown): Promise<Encoded>;
+  /** Stops waiting for the handler. */
+  cutOff?: () => void;
+}
+
+/** Ends a run whose job goes back, and loses no attempt. To its handler that is one more wait. */
+export class GivenBack extends Suspended {}
+
+/** The broker has no room for what the run would save. */
+export class NoRoom extends GivenBack {
+  override name = "NoRoom";
+}
+
+/**
+ * Ends a run with the failure in its `cause`. The handler must not act on that, because the next
+ * run may succeed. So it sees one more wait.
+ */
+export class Interrupted extends Suspended {
+  constructor(name: string, cause: unknown) {
+    super(`"${name}" has failed, which ends this run`, { cause });
+  }
+}
+
+const noRoomCodes = new Set([
+  "QUOTA_EXCEEDED",
+  "STORAGE_HIGH_WATERMARK",
+  "BACKPRESSURE",
+  "RATE_LIMITED",
+]);
+
+/**
+ * The requests of one run of a workflow: their order, and the end of the run.
+ *
+ * 1. Once `end` is set it is the outcome of the run, whatever the handler catches.
+ * 2. A request that may void the receipt is under way together with no other work.
+ */
+export class Session {
+  readonly delivery: Delivery;
+  readonly strictness: Strictness;
+  /** A task that is called in place has neither. */
+  readonly store: Store | undefined;
+  readonly host: Host | undefined;
+  end: Error | undefined;
+  /** The handler has ended, so calls that it has left behind go no further. */
+  isOver = false;
+  /** Resolves when the request that may void the receipt has its answer. */
+  pendingWait: Promise<unknown> | undefined;
+  /** The broker has refused a request of format version 7. */
+  hasOldBroker = false;
+  /** By `performance.now()`. */
+  lastCallEnded = 0;
+  readonly #working = new Set<Promise<unknown>>();
+  /** Calls that are about to go on. They hold back a suspension, but not each other. */
+  readonly #pausing = new Set<Promise<unknown>>();
+
+  constructor(delivery: Delivery, strictness: Strictness, store?: Store, host?: Host) {
+    this.delivery = delivery;
+    this.strictness = strictness;
+    this.store = store;
+    this.host = host;
+  }
+
+  get isSuspended(): boolean {
+    return this.end?.constructor === Suspended;
+  }
+
+  /** Some branch of the handler can still go on in this run. */
+  get isBusy(): boolean {
+    return this.#working.size > 0 || this.#pausing.size > 0 || this.pendingWait !== undefined;
+  }
+
+  /** Runs something that needs the receipt. */
+  async work<T>(run: () => Promise<T>): Promise<T> {
+    while (this.pendingWait) await this.pendingWait;
+    this.throwIfEnded();
+    return this.track(run());
+  }
+
+  /** Holds back a suspension until the work has ended. */
+  track<T>(work: Promise<T>): Promise<T> {
+    return keepIn(this.#working, work);
+  }
+
+  /** Resolves when the work that is under way now has ended. */
+  async settled(): Promise<void> {
+    await Promise.allSettled([...this.#working, this.pendingWait]);
+  }
+
+  /** Gives the other branches of a Promise.all a turn to make their next call. */
+  afterTurn(): Promise<void> {
+    return keepIn(this.#pausing, nextTurn());
+  }
+
+  /** Resolves when the other branches have no step left to run, and before they suspend. */
+  afterWork(): Promise<void> {
+    return keepIn(this.#pausing, this.#untilEmpty([this.#working]));
+  }
+
+  /** Resolves when the session is no longer busy. */
+  untilIdle(): Promise<void> {
+    return this.#untilEmpty([this.#working, this.#pausing]);
+  }
+
+  async #untilEmpty(sets: Set<Promise<unknown>>[]): Promise<void> {
+    // In each turn, other branches begin their next step, or fail the handler.
+    await nextTurn();
+    while (this.pendingWait || sets.some((set) => set.size > 0)) {
+      await Promise.allSettled([...sets.flatMap((set) => [...set]), this.pendingWait]);
+      await nextTurn();
+    }
+  }
+
+  /** Sends a change that may suspend the job, after `prepare`. No work may be under way. */
+  async suspend(change: Change, why: string, prepare: () => Promise<void>): Promise<Answer> {
+    this.throwIfEnded();
+    const send = async () => {
+      await prepare();
+      // Only the first try has the log, in case a firewall objects to its text.
+      const logs = [this.host?.onWait()];
+      const answer = await this.request((store) =>
+        store.change(this.delivery.receipt, change, logs.pop()),
+      );
+      if (answer.suspended) throw this.stop(new Suspended(why));
+      return answer;
+    };
+    const answer = send().finally(() => (this.pendingWait = undefined));
+    this.pendingWait = answer.catch(() => {});
+    return answer;
+  }
+
+  change(change: Change): Promise<Answer> {
+    return this.request((store) => store.change(this.delivery.receipt, change));
+  }
+
+  /** Repeats a request through an outage, in which leases stand still. */
+  async request<T>(send: (store: Store) => Promise<T>): Promise<T> {
+    for (const began = performance.now(); ; await sleep(200)) {
+      try {
+        return await send(this.store!);
+      } catch (error) {
+        if (!(error instanceof MortarMQError)) throw error;
+        const { code, reason, message } = error;
+        if (reason === "workflow_limit") throw this.stop(new Reject(message));
+        if (code === "JOB_CANCELLED") {
+          this.host?.abort(code, "the job is cancelled");
+        } else if (code === "UNKNOWN_DELIVERY" || code === "STALE_OWNER") {
+          this.host?.abort("LEASE_LOST", `the lease is lost: ${message}`);
+        } else if (noRoomCodes.has(code)) {
+          // Its children may need this slot to make room.
+          if (performance.now() - began >= tryMillis) throw this.stop(new NoRoom(message));
+        } else if (!(error instanceof UnavailableError)) {
+          throw error;
+        }
+        if (this.host?.reason) throw this.stop(this.host.reason);
+      }
+    }
+  }
+
+  /** Lets the run go on without format version 7. Throws an error that has another cause. */
+  fallBack(error: unknown): void {
+    if (!needsNewerBroker(error)) throw error;
+    this.hasOldBroker = true;
+    this.strictness.warn({
+      place: "the broker",
+      problem: "failures cannot be caught, waits take turns, and no signal is set aside",
+      cure: "a strict workflow needs a broker with format version 7 for these",
+    });
+  }
+
+  /** The broker has recorded a new step, which resets the job's failures. */
+  onNewStep(): void {
+    this.delivery.failures = 0;
+  }
+
+  stop(end: Error): Error {
+    this.end ??= end;
+    allowUnhandled(this.end);
+    return this.end;
+  }
+
+  throwIfEnded(): void {
+    const end = this.end ?? this.host?.reason;
+    if (end) throw this.stop(end);
+    if (this.isOver) throw invalid("the handler of this job has ended");
+  }
+}
+
+async function keepIn<T>(set: Set<Promise<unknown>>, promise: Promise<T>): Promise<T> {
+  set.add(promise);
+  try {
+    return await promise;
+  } finally {
+    set.delete(promise);
+  }
+}

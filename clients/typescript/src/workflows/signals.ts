@@ -1,0 +1,46 @@
+// Holds the values of signals to the schemas of their waits.
+import { droppedField, findDropped } from "../common/dropped.js";
+import { invalid } from "../common/errors.js";
+import { formatPath } from "../common/path.js";
+import { ask, describeIssues, type Schema, type Validation } from "../common/schema.js";
+import type { Strictness } from "../common/strictness.js";
+import type { Step } from "./store.js";
+
+const refusal = (signal: string, why: string): string =>
+  `the value of the signal "${signal}" is refused: ${why}`;
+
+/** Returns why a value does not fit, or undefined if it does. */
+export async function findMisfit(
+  signal: string,
+  schema: Schema | undefined,
+  value: unknown = null,
+): Promise<string | undefined> {
+  let checked: Validation | undefined;
+  try {
+    checked = await schema?.["~standard"].validate(value);
+  } catch (error) {
+    // A transform may throw at a value that it does not expect.
+    return refusal(signal, String(error));
+  }
+  return checked?.issues && refusal(signal, describeIssues(checked));
+}
+
+/** Returns what the handler gets of the signal that a wait has taken. */
+export async function convertSignal(
+  signal: string,
+  schema: Schema | undefined,
+  { name, value = null }: Step,
+  strictness: Strictness,
+): Promise<unknown> {
+  if (!schema) return value;
+  const checked = await schema["~standard"].validate(value);
+  if (checked.issues) {
+    const cure = `to wait for another, retry the dead job with --from-step "${name}"`;
+    throw invalid(refusal(signal, `${describeIssues(checked)} (${cure})`));
+  }
+  const dropped = await ask(schema, findDropped(value, checked.value));
+  if (dropped) {
+    strictness.warn({ place: `signal "${signal}"`, path: formatPath(dropped), ...droppedField });
+  }
+  return checked.value;
+}

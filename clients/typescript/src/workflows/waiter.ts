@@ -1,0 +1,179 @@
+import { performance } from "node:perf_hooks";
+import { clearInterval, setInterval } from "node:timers";
+import { setTimeout as sleep } from "node:timers/promises";
+import { failuresOf } from "../common/delivery.js";
+import { findTracer } from "../common/tracing.js";
+import type { Failures } from "./failures.js";
+import { Interrupted, type Session } from "./session.js";
+import { isFinal, type Saved, type Step, type Wait } from "./store.js";
+
+/** Returns what is wrong with the signal that a step offers, if anything is. */
+export type Check = (offered: Step) => Promise<string | undefined>;
+
+type Reply = Pick<Wait, "offer" | "set_aside">;
+
+const pollMillis = 1000;
+const lingerMillis = 2000;
+
+/**
+ * The waits of one run. In a strict task each is recorded and parked, and the job suspends for all
+ * of them together. In any other task they take turns.
+ */
+export class Waiter {
+  readonly #session: Session;
+  readonly #failures: Failures;
+  /** What lets each parked wait go on, by name. */
+  readonly #parked = new Map<string, () => void>();
+  readonly #setAside = new Set<number>();
+  /** By name: how many failures the handler had been told when the wait began. */
+  readonly #open = new Map<string, number>();
+  #isSuspending = false;
+
+  constructor(session: Session, failures: Failures) {
+    this.#session = session;
+    this.#failures = failures;
+  }
+
+  isOpen(name: string): boolean {
+    return this.#open.has(name);
+  }
+
+  /** Returns the step when its wait is over, or ends the run. */
+  async wait(saved: Saved, wait: Wait, check?: Check): Promise<Step> {
+    const before = saved.steps.get(wait.name);
+    if (before && isFinal(before)) {
+      if (findTracer() && this.#wasWokenBy(before, saved)) this.#trace(before);
+      return before;
+    }
+    this.#open.set(wait.name, this.#failures.told);
+    try {
+      const step = await this.#untilOver(saved, wait, check);
+      if (before?.state !== "failed") this.#trace({ time: before?.time, ...step });
+      return step;
+    } finally {
+      this.#open.delete(wait.name);
+    }
+  }
+
+  async #untilOver(saved: Saved, wait: Wait, check: Check | undefined): Promise<Step> {
+    const session = this.#session;
+    const isForSignals = wait.kind === "signal" || wait.kind === "first";
+    // A signal that is offered is taken in exactly one run, which then makes the span.
+    const wantsOffers = isForSignals && Boolean(check ?? findTracer());
+    const isNew = !saved.steps.has(wait.name);
+    let mayPark = wait.kind === "set" || !(isNew || (isForSignals && saved.hasSignals));
+    let reply: Reply = {};
+    while (session.strictness.isStrict && !session.hasOldBroker) {
+      await session.afterTurn();
+      const hold = this.#open.size > 1 || session.isBusy || this.#mayBeAbandoned();
+      if (hold && mayPark) await this.#park(wait.name);
+      const options = { hold: hold || undefined, check: wantsOffers || undefined };
+      const step = await this.#send({ ...wait, ...reply, ...options }, isNew).catch((error) =>
+        session.fallBack(error),
+      );
+      if (!step) break;
+      if (step.state !== "waiting") return step;
+      mayPark = !step.offer;
+      reply = step.offer ? await session.track(this.#judge(step, check)) : {};
+    }
+    await session.untilIdle();
+    return this.#send(wait, isNew);
+  }
+
+  async #send(wait: Wait, isNew: boolean): Promise<Step> {
+    const session = this.#session;
+    const change = { action: "wait", ...wait } as const;
+    const saveFailures = () => this.#failures.save();
+    const { step } = await (wait.hold
+      ? session.work(() => saveFailures().then(() => session.change(change)))
+      : session.suspend(change, `the job waits for "${wait.name}"`, saveFailures));
+    if (isNew) session.onNewStep();
+    return step!;
+  }
+
+  async #judge(offered: Step, check: Check | undefined): Promise<Reply> {
+    const offer = offered.offer!;
+    const problem = await check?.(offered);
+    if (!problem) return { offer };
+    if (!this.#setAside.has(offer)) this.#session.host?.warn(`a signal is set aside: ${problem}`);
+    this.#setAside.add(offer);
+    return { offer, set_aside: true };
+  }
+
+  /** Resolves when the wait may be over, or the run has ended. */
+  #park(name: string): Promise<void> {
+    return new Promise((resolve) => {
+      this.#parked.set(name, resolve);
+      if (!this.#isSuspending) void this.#suspendWhenIdle();
+    });
+  }
+
+  #resume(names: string[]): void {
+    for (const name of names) {
+      this.#parked.get(name)?.();
+      this.#parked.delete(name);
+    }
+  }
+
+  async #suspendWhenIdle(): Promise<void> {
+    const session = this.#session;
+    const parked = () => [...this.#parked.keys()];
+    this.#isSuspending = true;
+    // While a long step keeps the job from suspending, the waits ask in turn.
+    const poll = setInterval(() => this.#resume(parked().slice(0, 1)), pollMillis).unref();
+    try {
+      await this.#untilStalled();
+      while (this.#parked.size > 0) {
+        const steps = parked();
+        const why = `the job waits for "${steps.join('", "')}"`;
+        const answer = await session
+          .suspend({ action: "suspend", steps }, why, () => this.#failures.save())
+          .catch((error) => session.fallBack(error));
+        this.#resume(answer?.ready ?? steps);
+        await this.#untilStalled();
+      }
+    } catch (error) {
+      if (!session.isOver) session.stop(new Interrupted(parked().join(), error));
+      this.#resume(parked());
+    } finally {
+      clearInterval(poll);
+      this.#isSuspending = false;
+    }
+  }
+
+  /**
+   * A failure in a Promise.all leaves its waits open, while the handler goes on in a `catch`. That
+   * may await other things between its calls, so it gets some time before the job suspends.
+   */
+  async #untilStalled(): Promise<void> {
+    const session = this.#session;
+    const mayGoOn = () =>
+      !session.isOver && !session.end && performance.now() - session.lastCallEnded < lingerMillis;
+    await session.untilIdle();
+    while (this.#mayBeAbandoned() && mayGoOn()) {
+      await sleep(20);
+      await session.untilIdle();
+    }
+  }
+
+  #mayBeAbandoned(): boolean {
+    return this.#open.size > 0 && Math.max(...this.#open.values()) < this.#failures.told;
+  }
+
+  /** Reports whether a signal has ended a wait since the last run. */
+  #wasWokenBy({ kind, winner, state, ended = "" }: Step, { steps }: Saved): boolean {
+    const { strictness, delivery } = this.#session;
+    const hasSignal = (winner?.kind ?? kind) === "signal" && state === "done";
+    if (strictness.isStrict || !hasSignal || failuresOf(delivery) > 0) return false;
+    return [...steps.values()].every(({ time = "" }) => time < ended);
+  }
+
+  #trace({ name, time }: Step): void {
+    const { task } = this.#session.delivery;
+    if (!task) return;
+    const attributes = { "mortarmq.task": task, "mortarmq.step": name };
+    // The broker's clock may be ahead.
+    const startTime = time ? new Date(Math.min(Date.parse(time), Date.now())) : undefined;
+    void findTracer()?.({ kind: "wait", subject: name, attributes, startTime }, async () => {});
+  }
+}
