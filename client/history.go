@@ -2,6 +2,7 @@ package client
 
 import (
 	"context"
+	"iter"
 
 	"github.com/mortarmq/mortarmq/internal/endpoint"
 	"github.com/mortarmq/mortarmq/wire/api"
@@ -14,6 +15,35 @@ import (
 func (c *Client) SearchJobs(ctx context.Context, queue string, s JobSelection, after string, most int) (api.JobSearch, error) {
 	e := endpoint.SearchOf(queue)
 	return call(ctx, c, e, endpoint.JobSelection(s).Args(e, queue, after, most))
+}
+
+// Search yields each job of a selection once: the living ones and then those of
+// the history, newest first. It asks for pages of SearchJobs while the caller
+// iterates. An error is the last item.
+func (c *Client) Search(ctx context.Context, queue string, s JobSelection) iter.Seq2[api.Job, error] {
+	return func(yield func(api.Job, error) bool) {
+		// A job that ends during the search may be on two pages.
+		living := map[string]bool{}
+		for after := ""; ; {
+			page, err := c.SearchJobs(ctx, queue, s, after, 0)
+			if err != nil {
+				yield(api.Job{}, err)
+				return
+			}
+			for _, job := range page.Items {
+				if !living[job.ID] && !yield(job, nil) {
+					return
+				}
+				if !job.HasEnded() {
+					living[job.ID] = true
+				}
+			}
+			after = page.Next
+			if after == "" {
+				return
+			}
+		}
+	}
 }
 
 // JobHistory is Job with what the queue's history adds: arguments, runs and

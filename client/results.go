@@ -11,7 +11,8 @@ import (
 	"github.com/mortarmq/mortarmq/wire/api"
 )
 
-// MaxJobResult bounds the result of a job, in bytes.
+// MaxJobResult bounds the result of a job, in bytes, at a broker below format
+// version 7. From that version on a result may have 512 KiB.
 const MaxJobResult = wire.MaxJobResult
 
 // MaxWaits is how many calls of WaitJob a Client has open at the broker.
@@ -23,14 +24,15 @@ const MaxWaits = wire.MaxCallsPerConn * 3 / 4
 // its ack if the handler returns nil. It copies result, and replaces an earlier
 // one. It must be called before the handler returns.
 //
-// It fails if result has more than MaxJobResult bytes. Unless another one is
-// set, the attempt then fails with that error, even if the handler returns nil.
+// It fails if result has more than 512 KiB. Unless another one is set, the
+// attempt then fails with that error, even if the handler returns nil. It also
+// fails if the broker refuses the result: see MaxJobResult.
 func (d *Delivery) SetResult(result []byte) error {
 	if d.job == nil || d.job.worker == nil {
 		return errors.New("mortarmq: only the handler of a Worker can set a result; after Receive, use AckResult")
 	}
 	d.job.result = &jobResult{}
-	if len(result) > MaxJobResult {
+	if len(result) > wire.MaxLargeValue {
 		d.job.result.err = &Error{Code: wire.CodeMutationNotPackable, Op: wire.OpAck, Message: wire.ResultTooLarge(len(result))}
 		return d.job.result.err
 	}
@@ -119,15 +121,39 @@ var errNoRoomToWait = errors.New("mortarmq: too many calls wait")
 
 // longPoll is one lookup that waits at the broker.
 func (c *Client) longPoll(ctx context.Context, queue, id string, opt JobOptions) (api.Job, error) {
-	defer c.waits.Add(-1)
-	if c.waits.Add(1) > MaxWaits {
-		return api.Job{}, errNoRoomToWait
-	}
 	args, err := endpoint.AtJob(queue, opt.Group, id, opt.Name)
 	if err != nil {
 		return api.Job{}, badJob(err)
 	}
-	var j api.Job
-	err = c.callInto(ctx, endpoint.NewRequest(endpoint.Job, args.With("wait", api.JobWaitMax.String())), &j, errNoRoomToWait)
-	return j, err
+	return callAndWait(ctx, c, endpoint.Job, args, api.JobWaitMax)
+}
+
+func callAndWait[T any](ctx context.Context, c *Client, e endpoint.Of[T], args endpoint.Args, wait time.Duration) (answer T, err error) {
+	defer c.waits.Add(-1)
+	if c.waits.Add(1) > MaxWaits {
+		return answer, errNoRoomToWait
+	}
+	err = c.callInto(ctx, endpoint.NewRequest(e, args.With("wait", wait.String())), &answer, errNoRoomToWait)
+	return answer, err
+}
+
+// awaitStatus is hooks.AwaitStatus.
+func (c *Client) awaitStatus(ctx context.Context, queue, id, key string, timeout time.Duration) (api.JobStatus, error) {
+	args, deadline := endpoint.At(queue, id).With("key", key), time.Now().Add(timeout)
+	for {
+		began, pause := time.Now(), waitPause
+		wait := min(max(deadline.Sub(began), 0), api.JobWaitMax).Round(time.Millisecond)
+		status, err := callAndWait(ctx, c, endpoint.JobStatus, args, wait)
+		if errors.Is(err, errNoRoomToWait) {
+			pause = pollPause
+			status, err = call(ctx, c, endpoint.JobStatus, args)
+		}
+		if err != nil || status.Found || status.Ended || !time.Now().Before(deadline) {
+			return status, err
+		}
+		select {
+		case <-time.After(min(pause-time.Since(began), time.Until(deadline))):
+		case <-ctx.Done(): // the next call says so
+		}
+	}
 }

@@ -67,7 +67,7 @@ func TestResultTooLarge(t *testing.T) {
 	id := q.submit(client.Message{})
 	ds, err := q.Receive(q.ctx, "jobs", client.ReceiveOptions{Wait: time.Minute})
 	q.check(err)
-	huge := make([]byte, client.MaxJobResult+1)
+	huge := make([]byte, 512<<10+1)
 	if code, _ := client.CodeOf(q.AckResult(q.ctx, ds[0].Receipt, huge)); code != wire.CodeMutationNotPackable || ds[0].SetResult(nil) == nil {
 		t.Error(code)
 	}
@@ -81,7 +81,7 @@ func TestResultTooLarge(t *testing.T) {
 		return nil
 	})
 	j, err := q.WaitJob(q.ctx, "jobs", id, client.JobOptions{})
-	if result, _ := j.ResultBytes(); err != nil || !strings.Contains(string(result), "has 65537 bytes") {
+	if result, _ := j.ResultBytes(); err != nil || !strings.Contains(string(result), "has 524289 bytes") {
 		t.Errorf("%+v: %v", j, err)
 	}
 }

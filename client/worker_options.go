@@ -71,6 +71,9 @@ type WorkerOptions struct {
 	// gets few. Workers with one name count as one. Default: HOST:PID, with #2,
 	// #3 and so on for the further Workers of a process.
 	Name string
+	// Version is that of the worker's code, in up to 255 bytes. The list of
+	// workers and the history of jobs show it. Default "": none.
+	Version string
 }
 
 const (
@@ -91,6 +94,8 @@ func (o WorkerOptions) Validate() error {
 		return errors.New("mortarmq: a duration is negative")
 	case wire.CheckWorkerName(o.Name) != nil:
 		return errors.New("mortarmq: a worker's Name is at most 255 bytes of UTF-8, without control characters")
+	case wire.CheckWorkerVersion(o.Version) != nil:
+		return errors.New("mortarmq: a worker's Version is at most 255 bytes of UTF-8, without control characters")
 	case o.Latest && o.Group == "":
 		return errors.New("mortarmq: Latest needs a Group: a default group begins with the oldest message")
 	}
@@ -111,6 +116,6 @@ func (o WorkerOptions) core() *core.WorkerOptions {
 	return &core.WorkerOptions{
 		Slots: o.Slots, Prefetch: o.Prefetch, Lease: clock.Duration(o.Lease), HandlerMax: clock.Duration(o.HandlerMax),
 		OrderByKey: o.OrderByKey, MustExist: o.MustExist, GroupMustExist: o.GroupMustExist, Latest: o.Latest,
-		Paused: true, ReportIdle: o.OnIdle != nil, Name: o.Name,
+		Paused: true, ReportIdle: o.OnIdle != nil, Name: o.Name, Version: o.Version,
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/mortarmq/mortarmq/client/core"
 	"github.com/mortarmq/mortarmq/internal/hooks"
 	"github.com/mortarmq/mortarmq/internal/joboption"
 	"github.com/mortarmq/mortarmq/internal/workflow"
@@ -22,6 +23,15 @@ func init() {
 		if j := d.(*Delivery).job; j != nil {
 			j.hasStep.Store(true)
 		}
+	}
+	hooks.SetLog = func(d any, text string) {
+		if j := d.(*Delivery).job; j.worker != nil {
+			j.c.inbox.post(&core.Input{Kind: core.InputProgress, Handle: j.worker.handle, Delivery: j.id, Log: text})
+		}
+	}
+	hooks.AwaitStatus = func(ctx context.Context, c any, queue, job, key string, timeout time.Duration) ([]byte, bool, error) {
+		status, err := c.(*Client).awaitStatus(ctx, queue, job, key, timeout)
+		return status.Value, status.Found, err
 	}
 	hooks.ChangeWorkflows = func(ctx context.Context, c, requests any) []workflow.Outcome {
 		return c.(*Client).changeWorkflows(ctx, requests.([]workflow.Request[Message]))

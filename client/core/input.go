@@ -149,6 +149,7 @@ type Input struct {
 
 	Log       string // an ack, a nack or an extend of a job: the log of its run so far
 	HasResult bool   // SettleAck of a job: Value is its result
+	HasTask   bool   // with HasResult: a result that is too large rejects the job
 	Queue     bool
 	ByKey     bool
 	RetryID   bool // ID only guards against retries

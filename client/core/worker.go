@@ -35,6 +35,8 @@ type WorkerOptions struct {
 	ReportIdle bool
 	// Name is the worker's at the broker. Default: that of the connection.
 	Name string
+	// Version is ReceiveOptions.WorkerVersion.
+	Version string
 	// Process links the worker to the others of its process. It is machinery of
 	// package client. Default: there are none.
 	Process process
@@ -108,7 +110,7 @@ func (sh *shared) newWorker(in *Input, d *directory) {
 	w.opt.Slots = max(w.opt.Slots, 1)
 	w.opt.Prefetch = max(w.opt.Prefetch, 0)
 	frame, err := newFrame(in.Topic, in.Group, &ReceiveOptions{
-		Lease: w.opt.Lease, OrderByKey: w.opt.OrderByKey, Latest: w.opt.Latest, Worker: w.opt.Name,
+		Lease: w.opt.Lease, OrderByKey: w.opt.OrderByKey, Latest: w.opt.Latest, Worker: w.opt.Name, WorkerVersion: w.opt.Version,
 		Workflows: true, // package task comes with this one, and any handler may lead to it
 	})
 	if w.opt.Lease == NoLease {
@@ -153,9 +155,13 @@ func (w *worker) execute(in *Input) {
 			j.handlerEnded(in)
 		}
 	case InputProgress:
-		if j := w.running[in.Delivery]; j != nil && len(in.Value) > 0 {
+		switch j := w.running[in.Delivery]; {
+		case j == nil:
+		case in.Log != "":
+			j.setLog(in.Log)
+		case len(in.Value) > 0:
 			j.setProgress(in.Value)
-		} else if j != nil {
+		default:
 			j.renew()
 		}
 	case InputPause:

@@ -2,6 +2,7 @@ package core
 
 import (
 	"bytes"
+	"cmp"
 
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/wire"
@@ -38,8 +39,10 @@ type heldJob struct {
 	lost      bool          // EventJobLost was reported
 	cancelled bool          // EventJobCancelled was reported
 
-	unreported bool   // no renewal has had this progress yet
+	unreported bool   // no renewal has had this progress or log yet
 	progress   []byte // the last that the handler has set
+	log        string // likewise
+	hasTask    bool
 }
 
 func (j *heldJob) name() messageName {
@@ -107,10 +110,15 @@ func (j *heldJob) setProgress(progress []byte) {
 	}
 }
 
+func (j *heldJob) setLog(log string) {
+	j.log, j.unreported = log, true
+	j.planReport()
+}
+
 // planReport brings the next renewal forward if the job's progress calls for
 // that. While a renewal is unanswered, its answer does so.
 func (j *heldJob) planReport() {
-	if j.progress == nil || j.state != jobRunning || j.renewal != nil || !j.isSet() {
+	if j.progress == nil && j.log == "" || j.state != jobRunning || j.renewal != nil || !j.isSet() {
 		return
 	}
 	pause := reportRepeat
@@ -164,7 +172,7 @@ func (j *heldJob) renew() {
 		return
 	}
 	w := j.worker
-	j.renewal = &settlement{receipt: j.Receipt, extend: true, millis: uint32(min(j.Lease, MaxLease).Millis()), job: j}
+	j.renewal = &settlement{receipt: j.Receipt, extend: true, millis: uint32(min(j.Lease, MaxLease).Millis()), job: j, log: j.log}
 	j.renewal.text, j.unreported = j.progress, false
 	j.renewedAt = w.now
 	j.leaseBegan(w.now)
@@ -186,8 +194,10 @@ func (j *heldJob) withdrawRenewal() {
 // handlerEnded executes InputSettle.
 func (j *heldJob) handlerEnded(in *Input) {
 	delete(j.worker.running, j.DeliveryID)
+	j.hasTask = in.HasTask
 	s := &settlement{}
 	s.how(in)
+	j.log = cmp.Or(in.Log, j.log)
 	if j.lost && j.Receipt.DeliveryID != j.DeliveryID && s.settle == SettleRetry {
 		// The handler was told to give up, and then the message came again.
 		// That delivery has not failed.
@@ -200,6 +210,9 @@ func (j *heldJob) handlerEnded(in *Input) {
 func (j *heldJob) settle(s *settlement) {
 	j.withdrawRenewal()
 	s.receipt, s.job = j.Receipt, j
+	if s.settle != SettleDrop { // which is no run
+		s.log = j.log
+	}
 	j.state, j.result = jobSettling, s
 	j.worker.shared.settler.add(s)
 }
@@ -231,7 +244,12 @@ func isResultRefused(code wire.Code) bool {
 // failWith gives up a result. The attempt fails with the refusal as its error.
 func (j *heldJob) failWith(err *Err) {
 	j.worker.event(Event{Kind: EventConsumerTrouble, Handle: j.worker.handle, Err: *err})
-	j.settle(&settlement{settle: SettleRetry, text: []byte(err.Message)})
+	how := SettleRetry
+	if j.hasTask && len(j.result.text) > wire.MaxJobResult {
+		// The broker has the smaller limit. A task is not repeated for that.
+		how = SettleReject
+	}
+	j.settle(&settlement{settle: how, text: []byte(err.Message)})
 }
 
 // given returns the delivery id that the application has seen, or 0.

@@ -7,13 +7,11 @@ import (
 	"fmt"
 	"log/slog"
 	"maps"
-	"runtime/debug"
 	"slices"
 	"sync"
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
-	"github.com/mortarmq/mortarmq/client/core"
 	"github.com/mortarmq/mortarmq/internal/workflow"
 )
 
@@ -30,8 +28,14 @@ type AppOptions struct {
 	Logger *slog.Logger
 	// Strict refuses an argument, a result, a step's value or a signal that
 	// would not arrive equal. Without it, the app sends such a value and warns
-	// once. New programs should set it. See docs/guide/values.md.
+	// once. It also makes a step's failure safe to handle: see StepWith. New
+	// programs should set it. See docs/guide/values.md.
 	Strict bool
+	// History declares history_ms for the app's queues: how long the broker
+	// keeps each job's arguments, attempts and Log. Default 0: not declared.
+	History time.Duration
+	// Version is the default of client.WorkerOptions.Version in Work.
+	Version string
 }
 
 // App publishes jobs, and routes them to the functions of their tasks. Its
@@ -41,7 +45,8 @@ type App struct {
 	opt       AppOptions
 	routes    map[string]route // by task
 	producers sync.Map         // *client.Producer by queue
-	warned    warnedPlaces
+	warned    *warnedPlaces
+	reported  reportedKinds
 }
 
 // route is a task that an App handles.
@@ -49,7 +54,7 @@ type route struct {
 	Options
 	// bind returns the call of the task's function with these arguments. It
 	// fails only if one of them, or a field in one, is unknown.
-	bind func(args []byte, hasBegun func() bool) (function, error)
+	bind func(args []byte, hasBegun bool) (function, error)
 }
 
 // function is that of a task, with its arguments. It returns JSON or nil.
@@ -58,7 +63,7 @@ type function func(context.Context) ([]byte, error)
 // NewApp returns an App that uses c. That may be nil if the app only publishes
 // through an Outbox, or is for Task.Test.
 func NewApp(c *client.Client, opt AppOptions) *App {
-	return &App{c: c, opt: opt, routes: map[string]route{}, warned: warnedPlaces{byTask: map[string]map[string]bool{}}}
+	return &App{c: c, opt: opt, routes: map[string]route{}, warned: newWarnedPlaces(warnedPlacesMax)}
 }
 
 func (a *App) log() *slog.Logger { return cmp.Or(a.opt.Logger, slog.Default()) }
@@ -140,6 +145,7 @@ func (a *App) Work(ctx context.Context, opt client.WorkerOptions, queues ...stri
 		}
 	}
 	a.warnOfLeftovers(ctx, queues)
+	opt.Version = cmp.Or(opt.Version, a.opt.Version)
 
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
@@ -182,80 +188,65 @@ func (a *App) knownQueues() []string {
 // queue. Unlike Work, it declares nothing.
 func (a *App) Handler(queue string) client.Handler {
 	return func(ctx context.Context, d *client.Delivery) error {
-		store := brokerStore{a, queue, d}
-		call, err := a.route(d.Task(), d.Value, func() bool {
-			// An early signal gives a job its workflow id too, so only a step
-			// tells. If none can be read, it is safer not to run the job.
-			steps, _ := store.steps(ctx)
-			return len(steps) > 0
-		})
+		r := a.newRun(queue, d.Task(), cmp.Or(d.Workflow(), d.JobID()), brokerStore{a, queue, d})
+		r.delivery = d
+		if d.KeepsHistory() {
+			r.log = &logBuffer{delivery: d}
+			defer r.log.flush()
+		}
+		f, err := a.prepare(ctx, r)
 		if err != nil {
 			a.log().WarnContext(ctx, "a job waits for a newer worker", "queue", queue, "task", d.Task(), "job", d.JobID(), "error", err)
 			return client.Decline(err)
 		}
-		r := &run{strictness: a.strictness(d.Task()), id: cmp.Or(d.Workflow(), d.JobID()), delivery: d, store: store}
-		handle := r.handler(call)
+		handle := r.handler(f)
 		for _, m := range slices.Backward(a.opt.Middleware) {
 			if m.Run != nil {
 				handle = m.Run(queue, handle)
 			}
 		}
+
+		r.report(ctx, slog.LevelDebug, "a job starts")
 		err = handle(context.WithValue(ctx, runKey{}, r), d)
-		if errors.Is(r.endWith(nil), ErrSuspended) {
+		switch {
+		case errors.Is(r.endWith(nil), ErrSuspended):
+			r.report(ctx, slog.LevelDebug, "a job is suspended")
 			return workflow.ErrSuspended
-		}
-		if err != nil {
-			a.logFailure(ctx, queue, d, err)
+		case err != nil:
+			r.reportFailure(ctx, err)
+		default:
+			r.report(ctx, slog.LevelDebug, "a job is done")
 		}
 		return err
 	}
 }
 
-func (a *App) route(task string, args []byte, hasBegun func() bool) (function, error) {
+// prepare reads what a delivered job has saved, and returns its function. It
+// fails only if a newer worker may do better.
+func (a *App) prepare(ctx context.Context, r *run) (function, error) {
+	d := r.delivery
+	if _, isKnown := a.routes[r.task]; !isKnown || d.Workflow() == "" {
+		return a.route(r.task, d.Value, false)
+	}
+	saved, err := a.readSteps(ctx, r.queue, d.JobID())
+	if err == nil {
+		d.Value, err = currentArguments(&saved, d.Value)
+	}
+	if err != nil {
+		return func(context.Context) ([]byte, error) { return nil, fmt.Errorf("reading the job's steps: %w", err) }, nil
+	}
+	r.load(&saved)
+	if d.Failures() == 0 {
+		r.wokenBy = lastWait(&saved)
+	}
+	// An early signal gives a job its workflow id too, so only a step tells.
+	return a.route(r.task, d.Value, len(saved.Items) > 0)
+}
+
+func (a *App) route(task string, args []byte, hasBegun bool) (function, error) {
 	r, ok := a.routes[task]
 	if !ok {
 		return nil, fmt.Errorf("unknown task %q", task)
 	}
-	call, err := r.bind(args, hasBegun)
-	return guard(call, r.Timeout), err
-}
-
-// guard turns a panic and a timeout into errors, which middleware can see.
-func guard(call function, timeout time.Duration) function {
-	return func(ctx context.Context) (result []byte, err error) {
-		defer func() {
-			if v := recover(); v != nil {
-				p := &client.PanicError{Value: v, Stack: debug.Stack()}
-				err = fmt.Errorf("%w\n%s", p, p.Stack)
-			}
-		}()
-		if timeout == 0 {
-			return call(ctx)
-		}
-		limited, cancel := context.WithTimeout(ctx, timeout)
-		defer cancel()
-		result, err = call(limited)
-		if err != nil && limited.Err() == context.DeadlineExceeded {
-			return nil, fmt.Errorf("timed out after %v: %w", timeout, err)
-		}
-		return result, err
-	}
-}
-
-// logFailure logs an error if the job becomes a dead letter, and otherwise at
-// most a warning.
-func (a *App) logFailure(ctx context.Context, queue string, d *client.Delivery, err error) {
-	how := core.SettleRetry
-	var chosen interface{ Settlement() core.Settle }
-	if errors.As(err, &chosen) {
-		how = chosen.Settlement()
-	}
-	level, text := slog.LevelWarn, "a job has failed"
-	switch {
-	case how != core.SettleReject && (how != core.SettleRetry || ctx.Err() != nil):
-		level, text = slog.LevelDebug, "a job was stopped or given back"
-	case how == core.SettleReject || d.MaxAttempts > 0 && d.Failures()+1 >= d.MaxAttempts:
-		level, text = slog.LevelError, "a job has failed for the last time"
-	}
-	a.log().Log(ctx, level, text, "queue", queue, "task", d.Task(), "job", d.JobID(), "attempt", d.Attempt, "error", err)
+	return r.bind(args, hasBegun)
 }

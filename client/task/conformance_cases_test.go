@@ -6,6 +6,7 @@ import (
 	"bytes"
 	"cmp"
 	"fmt"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -29,15 +30,18 @@ const suiteDir = "../../clients/conformance"
 // These have the words that may go with each verb.
 var (
 	statementWords = map[string]string{
-		"list": "", "together": "", "repeat": "do", "catch": "", "value": "", "effect": "", "sleep": "",
-		"fail": "", "reject": "", "decline": "", "retry_later": "",
-		"step": "do", "call": "task args options", "map": "task items args options allow_failures cursor do",
-		"wait": "duration unawaited", "wait_for_signal": "timeout name",
+		"list": "", "together": "", "repeat": "do", "catch": "of do", "value": "", "effect": "", "sleep": "",
+		"fail": "", "reject": "", "decline": "", "retry_later": "", "rethrow": "", "reach": "", "log": "", "app_log": "level",
+		"step": "do options", "call": "task args options", "map": "task items args options allow_failures cursor do",
+		"wait": "duration unawaited", "wait_for_signal": "timeout name typed", "set_status": "value", "restart": "",
+		"start": "task args options", "result": "", "cancel": "", "first": "children signals timeout",
 	}
 	eventWords = map[string]string{
-		"publish": "args options label deduplicated", "publish_json": "json", "signal": "value id job unique", "cancel": "", "retry": "skip_failed",
+		"publish": "args options label deduplicated same_as", "publish_json": "json", "signal": "value id job unique times",
+		"cancel": "", "retry": "skip_failed from_step",
 		"call_in_place": "", "create": "", "schedule": "task", "sync": "", "deploy": "",
 		"expect": "job waits_for result error", "effects": "", "counts": "", "stored": "job", "settings": "", "logged": "times",
+		"reach": "", "status": "job value timeout", "children": "job", "runs": "job", "search": "finds",
 	}
 )
 
@@ -49,6 +53,10 @@ type conformanceCase struct {
 	Strict     bool
 	Tasks      map[string]caseTask
 	Events     []caseEvent
+	App        struct {
+		History, Version string
+		CaptureLogs      *slog.Level `yaml:"capture_logs"`
+	}
 }
 
 type caseTask struct {
@@ -56,6 +64,11 @@ type caseTask struct {
 	Timeout, Every string
 	Strict         *bool
 	Do             []statement
+
+	Hook              bool
+	OnDead            string `yaml:"on_dead"`
+	OnCancel          string `yaml:"on_cancel"`
+	RestartForSignals bool   `yaml:"restart_for_signals"`
 }
 
 // caseOptions are those of a task, a publish or a child.
@@ -66,13 +79,18 @@ type caseOptions struct {
 	Attempts   *int
 	Replace    bool
 	Headers    map[string]string
+	IfRunning  string `yaml:"if_running"`
+	Signal     []any
 }
 
 // ofPublish puts the prefix before the name of a queue.
 func (o caseOptions) ofPublish(prefix string) task.PublishOptions {
 	opt := task.PublishOptions{
-		Key: o.Key, Unique: o.Unique, Replace: o.Replace, ID: o.ID,
+		Key: o.Key, Unique: o.Unique, Replace: o.Replace, ID: o.ID, IfRunning: o.IfRunning,
 		Delay: caseDuration(o.Delay), BackoffMax: caseDuration(o.BackoffMax), Expires: caseDuration(o.Expires),
+	}
+	if o.Signal != nil {
+		opt.Signal, opt.SignalValue = o.Signal[0].(string), o.Signal[1]
 	}
 	if o.Queue != "" {
 		opt.Queue = prefix + o.Queue
@@ -129,7 +147,7 @@ func (l *caseLine) read(n *yaml.Node, verbs map[string]string, common string, re
 			continue
 		}
 		// A Node's Decode would ignore an unknown option.
-		if err := decodeKnown(must(yaml.Marshal(pair[1])), new(caseOptions)); err != nil {
+		if err := decodeKnown(must(yaml.Marshal(cmp.Or(pair[1].Alias, pair[1]))), new(caseOptions)); err != nil {
 			return fmt.Errorf("the options in line %d: %w", n.Line, err)
 		}
 	}
@@ -141,10 +159,13 @@ type statement struct {
 
 	Do, List, Together, Catch     []statement
 	Task, Duration, Timeout, Name string
-	If, Args                      map[string]any
+	Of                            string
+	Children, Signals             []string
+	Level                         slog.Level
+	If, Args, Restart             map[string]any
 	Options                       caseOptions
-	Items                         any
-	Cursor                        bool
+	Items, Value                  any
+	Cursor, Typed                 bool
 	AllowFailures                 bool `yaml:"allow_failures"`
 }
 
@@ -156,7 +177,7 @@ func (s *statement) UnmarshalYAML(n *yaml.Node) error {
 type caseEvent struct {
 	caseLine `yaml:"-"`
 
-	Refused, Label, JSON, Job, ID, Unique, Task, Error string
+	Refused, Label, JSON, Job, ID, Unique, Task, Error, Timeout string
 
 	Deploy       map[string]caseTask
 	Create       client.Settings
@@ -169,6 +190,10 @@ type caseEvent struct {
 	Deduplicated bool
 	SkipFailed   bool   `yaml:"skip_failed"`
 	WaitsFor     string `yaml:"waits_for"`
+	SameAs       string `yaml:"same_as"`
+	FromStep     string `yaml:"from_step"`
+	Runs         []map[string]string
+	Finds        []string
 }
 
 func (e *caseEvent) UnmarshalYAML(n *yaml.Node) error {

@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"strconv"
+	"strings"
 	"sync"
 	"time"
 
@@ -44,20 +45,28 @@ func caseArgsOf(written map[string]any, variable func(string) any) (args caseArg
 
 // scriptRun is one call of a task's function. A step and a loop have a copy.
 type scriptRun struct {
-	world  *world
-	ctx    context.Context
-	args   caseArgs
-	run, i int
-	step   string
+	world                   *world
+	ctx                     context.Context
+	args                    caseArgs
+	run, i                  int
+	task, workflow, stepKey string
+	ended                   task.Ended
+	caught                  error
+	children                map[string]task.Child[any]
 }
 
 func (r scriptRun) variable(name string) any {
 	r.world.mu.Lock()
-	workflow := r.world.labels[task.WorkflowID(r.ctx)]
+	workflow, ended := r.world.labels[r.workflow], r.world.labels[r.ended.Job]
 	r.world.mu.Unlock()
 	variables := map[string]any{
 		"n": r.args.N, "data": r.args.Data, "run": r.run, "i": r.i,
-		"workflow": workflow, "step_key": workflow + ":" + r.step,
+		"workflow": workflow, "step_key": workflow + strings.TrimPrefix(r.stepKey, r.workflow),
+		"ended_job": ended, "ended_task": r.ended.Task, "ended_reason": r.ended.Reason, "ended_error": r.ended.Error,
+		"ended_steps": recode[any](r.ended.Steps),
+	}
+	if failed, ok := errors.AsType[*task.StepFailed](r.caught); ok {
+		variables["error_type"], variables["error_message"] = failed.Type, failed.Message
 	}
 	if r.args.Order != nil {
 		variables["order"] = map[string]any{"id": r.args.Order.ID}
@@ -116,9 +125,17 @@ func (r scriptRun) perform(s *statement) (value any, err error) {
 			_, err = r.script(s.Do)
 		}
 	case "catch":
-		if value, err = r.script(s.Catch); err != nil {
-			return "caught", nil
+		return r.catch(s)
+	case "rethrow":
+		err = map[string]error{"plain": r.caught, "wrapped": fmt.Errorf("gave up: %w", r.caught), "group": errors.Join(errors.New("gave up"), r.caught)}[text]
+	case "reach":
+		if !eventually(func() bool { return r.world.hasEffect(text) }) {
+			err = errors.New("waited in vain for " + text)
 		}
+	case "log":
+		task.Log(r.ctx).InfoContext(r.ctx, text)
+	case "app_log":
+		r.world.logger.Log(r.ctx, s.Level, text)
 	case "value":
 		value = expand(s.subject, r.variable)
 	case "effect":
@@ -137,11 +154,28 @@ func (r scriptRun) perform(s *statement) (value any, err error) {
 		err = client.Decline(errors.New(text))
 	case "retry_later":
 		err = client.RetryAfter(caseDuration(text), errors.New("not yet"))
+	default:
+		return r.callWorkflow(s, text)
+	}
+	return value, err
+}
+
+func (r scriptRun) callWorkflow(s *statement, text string) (value any, err error) {
+	switch s.verb {
 	case "step":
-		return task.Step(r.ctx, text, func(ctx context.Context) (any, error) {
-			r.ctx, r.step = ctx, text
-			return r.script(s.Do)
-		})
+		return r.step(s, text)
+	case "start":
+		r.children[text], err = r.world.tasks[s.Task].Start(r.ctx, text, caseArgsOf(s.Args, r.variable), r.childOptions(s))
+	case "result":
+		return r.children[text].Result(r.ctx)
+	case "cancel":
+		err = r.children[text].Cancel(r.ctx)
+	case "first":
+		return r.first(s, text)
+	case "set_status":
+		err = task.SetStatus(r.ctx, text, expand(s.Value, r.variable))
+	case "restart":
+		err = r.world.tasks[r.task].Restart(r.ctx, caseArgsOf(s.Restart, r.variable))
 	case "call":
 		return r.world.tasks[s.Task].Call(r.ctx, text, caseArgsOf(s.Args, r.variable), r.childOptions(s))
 	case "map":
@@ -149,15 +183,67 @@ func (r scriptRun) perform(s *statement) (value any, err error) {
 	case "wait":
 		err = task.Wait(r.ctx, text, caseDuration(s.Duration))
 	case "wait_for_signal":
-		var arrived bool
-		value, arrived, err = task.WaitForSignal[any](r.ctx, text, task.SignalOptions{Timeout: caseDuration(s.Timeout), Step: s.Name})
-		if !arrived {
-			value = "timed out"
-		}
+		return r.waitForSignal(s, text)
 	default:
 		r.world.t.Errorf("line %d: %s is not implemented", s.number, s.verb)
 	}
 	return value, err
+}
+
+func (r scriptRun) catch(s *statement) (any, error) {
+	value, err := r.script(s.Catch)
+	catches := map[string]bool{"": err != nil, "step": errors.As(err, new(*task.StepFailed)), "child": errors.As(err, new(*task.ChildFailed))}
+	switch {
+	case !catches[s.Of]:
+		return value, err
+	case s.Do == nil:
+		return "caught", nil
+	}
+	r.caught = err
+	return r.script(s.Do)
+}
+
+func (r scriptRun) step(s *statement, name string) (any, error) {
+	f := func(ctx context.Context) (any, error) {
+		r.ctx, r.stepKey = ctx, task.StepKey(ctx)
+		return r.script(s.Do)
+	}
+	given := s.Options.ofPublish("")
+	opt := task.StepOptions{Attempts: given.Attempts, Backoff: given.Backoff, BackoffMax: given.BackoffMax}
+	if opt == (task.StepOptions{}) {
+		return task.Step(r.ctx, name, f)
+	}
+	return task.StepWith(r.ctx, name, opt, f)
+}
+
+func (r scriptRun) waitForSignal(s *statement, signal string) (value any, err error) {
+	opt, arrived := task.SignalOptions{Timeout: caseDuration(s.Timeout), Step: s.Name}, false
+	if s.Typed {
+		var order caseOrder
+		order, arrived, err = task.WaitForSignal[caseOrder](r.ctx, signal, opt)
+		value = order.ID
+	} else {
+		value, arrived, err = task.WaitForSignal[any](r.ctx, signal, opt)
+	}
+	if !arrived {
+		value = "timed out"
+	}
+	return value, err
+}
+
+func (r scriptRun) first(s *statement, name string) (value any, _ error) {
+	var cases []task.Case
+	for _, child := range s.Children {
+		cases = append(cases, r.children[child].Into(&value))
+	}
+	for _, signal := range s.Signals {
+		cases = append(cases, task.Signal(signal, &value))
+	}
+	winner, err := task.First(r.ctx, name, caseDuration(s.Timeout), cases...)
+	if winner == "" {
+		return "timed out", err
+	}
+	return []any{winner, value}, err
 }
 
 func (r scriptRun) together(script []statement) ([]any, error) {

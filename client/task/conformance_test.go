@@ -11,10 +11,13 @@ import (
 	"log/slog"
 	"os"
 	"regexp"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
 	"time"
+
+	"go.yaml.in/yaml/v3"
 
 	"github.com/mortarmq/mortarmq/broker/brokertest"
 	"github.com/mortarmq/mortarmq/client"
@@ -61,9 +64,10 @@ type world struct {
 	declared map[string]caseTask
 	tasks    map[string]*task.Task[caseArgs, any]
 	log      lines
-	line     int        // of the present event
-	stop     func()     // ends the worker, once there is one
-	tested   []*caseJob // the jobs of the fake
+	logger   *slog.Logger // of the app, and of the application
+	line     int          // of the present event
+	stop     func()       // ends the worker, once there is one
+	tested   []*caseJob   // the jobs of the fake
 
 	mu      sync.Mutex
 	effects []string
@@ -98,9 +102,12 @@ func (w *world) deploy(tasks map[string]caseTask) {
 	}
 	w.stop, w.declared = nil, tasks
 	given, prefix := w.given, w.prefix
+	w.logger = slog.New(slog.NewTextHandler(&w.log, nil))
+	if given.App.CaptureLogs != nil {
+		w.logger = slog.New(task.CaptureLogs(w.logger.Handler(), given.App.CaptureLogs))
+	}
 	opt := task.AppOptions{
-		Strict: given.Strict,
-		Logger: slog.New(slog.NewTextHandler(&w.log, nil)),
+		Strict: given.Strict, History: caseDuration(given.App.History), Version: given.App.Version, Logger: w.logger,
 		Queues: map[string]client.Settings{prefix + "main": {"delivery_max_attempts": "1", "retry_backoff_base_ms": "0"}},
 	}
 	for name, settings := range given.Queues {
@@ -112,6 +119,14 @@ func (w *world) deploy(tasks map[string]caseTask) {
 	w.app = task.NewApp(w.c, opt)
 	for name, declared := range tasks {
 		w.tasks[name] = w.define(name, declared.Options)
+		if declared.Hook {
+			w.defineHook(name).Handle(w.app, func(ctx context.Context, ended task.Ended) (any, error) {
+				run := w.beginRun(ctx, name, recode[caseArgs](ended.Arguments))
+				run.ended = ended
+				return run.script(declared.Do)
+			})
+			continue
+		}
 		w.tasks[name].Handle(w.app, func(ctx context.Context, args caseArgs) (any, error) {
 			return w.beginRun(ctx, name, args).script(declared.Do)
 		})
@@ -119,10 +134,25 @@ func (w *world) deploy(tasks map[string]caseTask) {
 }
 
 func (w *world) define(name string, options caseOptions) *task.Task[caseArgs, any] {
+	return task.Define[caseArgs, any](name, w.options(name, options))
+}
+
+func (w *world) defineHook(name string) *task.Task[task.Ended, any] {
+	return task.Define[task.Ended, any](name, w.options(name, w.declared[name].Options))
+}
+
+func (w *world) options(name string, options caseOptions) task.Options {
 	opt := options.ofTask(w.prefix)
 	declared := w.declared[name]
 	opt.Timeout, opt.Every, opt.Strict = caseDuration(declared.Timeout), caseDuration(declared.Every), declared.Strict
-	return task.Define[caseArgs, any](name, opt)
+	opt.RestartForSignals = declared.RestartForSignals
+	if declared.OnDead != "" {
+		opt.OnDead = w.defineHook(declared.OnDead)
+	}
+	if declared.OnCancel != "" {
+		opt.OnCancel = w.defineHook(declared.OnCancel)
+	}
+	return opt
 }
 
 func sendTenant(_ string, next task.Publisher) task.Publisher {
@@ -151,13 +181,19 @@ func (w *world) beginRun(ctx context.Context, name string, args caseArgs) script
 	if d := task.Current(ctx); d != nil {
 		w.jobs[label] = &caseJob{Job: w.tasks[name].Job(w.app, d.JobID())}
 	}
-	return scriptRun{world: w, ctx: ctx, args: args, run: w.runs[label]}
+	return scriptRun{world: w, ctx: ctx, args: args, run: w.runs[label], task: name, workflow: task.WorkflowID(ctx), children: map[string]task.Child[any]{}}
 }
 
 func (w *world) addEffect(text string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.effects = append(w.effects, text)
+}
+
+func (w *world) hasEffect(text string) bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return slices.Contains(w.effects, text)
 }
 
 func (w *world) job(label string) *caseJob {
@@ -180,6 +216,9 @@ func (w *world) play(backend string) {
 		}
 		w.line = e.number
 		err := w.happen(&e)
+		for sent := 1; e.verb == "signal" && sent < e.Times && err == nil; sent++ {
+			err = w.happen(&e)
+		}
 		if e.Refused != "" {
 			w.wantMatch(fmt.Sprint(err), e.Refused)
 		} else if err != nil {
@@ -192,6 +231,16 @@ func (w *world) happen(e *caseEvent) error {
 	switch e.verb {
 	case "expect":
 		w.expect(e)
+	case "reach":
+		if w.c == nil {
+			w.testAll(e)
+		} else {
+			w.startWorker()
+			eventually(func() bool { return w.hasEffect(e.text) })
+		}
+		if !w.hasEffect(e.text) {
+			return fmt.Errorf("it is not reached:\n%s", &w.log)
+		}
 	case "call_in_place":
 		_, err := w.beginRun(w.t.Context(), e.text, caseArgs{}).script(w.declared[e.text].Do)
 		return err
@@ -233,6 +282,9 @@ func (w *world) happenAtBroker(e *caseEvent) (err error) {
 			return err
 		}
 		w.wantEqual(job.Deduplicated, e.Deduplicated)
+		if e.SameAs != "" {
+			w.wantEqual(job.ID, w.job(e.SameAs).ID)
+		}
 		w.remember(cmp.Or(e.Label, e.text), &caseJob{Job: job})
 	case "publish_json":
 		if err := w.app.Sync(ctx, task.SyncOptions{}); err != nil {
@@ -255,7 +307,7 @@ func (w *world) happenAtBroker(e *caseEvent) (err error) {
 		_, err = w.job(e.text).Cancel(ctx)
 	case "retry":
 		job := w.job(e.text)
-		info, err := w.c.RetryJob(ctx, job.Queue, job.ID, client.JobOptions{SkipFailed: e.SkipFailed})
+		info, err := w.c.RetryJob(ctx, job.Queue, job.ID, client.JobOptions{SkipFailed: e.SkipFailed, FromStep: e.FromStep})
 		job.ID = cmp.Or(info.Successor, job.ID)
 		return err
 	case "create":
@@ -270,9 +322,22 @@ func (w *world) happenAtBroker(e *caseEvent) (err error) {
 	case "sync":
 		err = w.app.Sync(ctx, task.SyncOptions{})
 	case "stored":
-		var fields map[string]any
-		err = json.Unmarshal(must(json.Marshal(must(w.job(e.Job).Info(ctx)))), &fields)
-		w.wantFields(fields, e.subject)
+		w.wantFields(recode[map[string]any](must(w.job(e.Job).Info(ctx))), e.subject)
+	case "children":
+		w.wantFields(recode[map[string]any](must(w.job(e.Job).Info(ctx)).Children), e.subject)
+	case "status":
+		if e.Timeout != "" {
+			w.startWorker()
+		}
+		var value any
+		found := must(w.job(e.Job).Status(ctx, e.text, &value, caseDuration(e.Timeout)))
+		w.wantEqual([]any{found, value}, []any{e.Value != nil, e.Value})
+	case "runs":
+		w.wantRuns(w.job(e.Job), e.Runs)
+	case "search":
+		var selection client.JobSelection
+		err = decodeKnown(must(yaml.Marshal(e.subject)), &selection)
+		w.wantFound(selection, e.Finds)
 	case "settings":
 		settings := map[string]any{}
 		for _, s := range must(w.c.Queue(ctx, main)).Settings {
@@ -283,6 +348,42 @@ func (w *world) happenAtBroker(e *caseEvent) (err error) {
 		w.t.Fatalf("line %d: %s is not implemented", w.line, e.verb)
 	}
 	return err
+}
+
+// recode converts a value by way of JSON.
+func recode[T any](from any) (to T) {
+	err := json.Unmarshal(must(json.Marshal(from)), &to)
+	return must(to, err)
+}
+
+func (w *world) wantRuns(job *caseJob, want []map[string]string) {
+	var runs []api.Run
+	eventually(func() bool {
+		runs = must(w.c.JobHistory(w.t.Context(), job.Queue, job.ID)).Runs
+		return len(runs) >= len(want)
+	})
+	w.wantEqual(len(runs), len(want))
+	for i, run := range runs {
+		fields := map[string]string{"log": run.Log, "not_log": run.Log, "error": run.Error, "version": run.Version}
+		for word, pattern := range want[i] {
+			text, isKnown := fields[word]
+			if !isKnown || regexp.MustCompile("(?s)"+pattern).MatchString(text) == (word == "not_log") {
+				w.t.Fatalf("line %d: run %d fails %s: %s, with %.500q", w.line, i+1, word, pattern, text)
+			}
+		}
+	}
+}
+
+func (w *world) wantFound(selection client.JobSelection, want []string) {
+	var found []string
+	eventually(func() bool {
+		found = []string{}
+		for job, err := range w.c.Search(w.t.Context(), w.prefix+"main", selection) {
+			found = append(found, w.labels[must(job, err).ID])
+		}
+		return len(found) >= len(want)
+	})
+	w.wantEqual(found, want)
 }
 
 func signalOf(e *caseEvent) api.Signal {
@@ -312,7 +413,7 @@ func (w *world) happenInFake(e *caseEvent) error {
 			job.signals = job.signals[:len(job.signals)-1]
 			return err
 		}
-	case "stored", "settings":
+	case "stored", "settings", "children":
 	default:
 		w.t.Fatalf("line %d: the fake cannot %s: say what the case needs", w.line, e.verb)
 	}
@@ -358,7 +459,7 @@ func (w *world) testAll(e *caseEvent) (state string, result any, cause string) {
 // workUntil returns when the job is as expected, or has ended.
 func (w *world) workUntil(e *caseEvent) (state string, result any, cause string) {
 	var info api.Job
-	for began := time.Now(); time.Since(began) < casePatience; time.Sleep(time.Millisecond + time.Since(began)/10) {
+	eventually(func() bool {
 		job := w.job(e.Job)
 		if job != nil {
 			info = must(job.Info(w.t.Context()))
@@ -371,16 +472,28 @@ func (w *world) workUntil(e *caseEvent) (state string, result any, cause string)
 			result = must(job.Result(w.t.Context()))
 		}
 		if state == e.text || info.HasEnded() {
-			break
+			return true
 		}
-		if w.stop == nil {
-			w.startWorker()
-		}
-	}
+		w.startWorker()
+		return false
+	})
 	return state, result, info.Error
 }
 
+// eventually reports whether done becomes true.
+func eventually(done func() bool) bool {
+	for began := time.Now(); time.Since(began) < casePatience; time.Sleep(time.Millisecond + time.Since(began)/10) {
+		if done() {
+			return true
+		}
+	}
+	return false
+}
+
 func (w *world) startWorker() {
+	if w.stop != nil {
+		return
+	}
 	ctx, cancel := context.WithCancel(w.t.Context())
 	slots := 1
 	if w.given.Large {

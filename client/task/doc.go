@@ -25,10 +25,14 @@
 // unknown task or argument waits for a newer worker: see client.Decline.
 // A strict app refuses a value that JSON would change: see AppOptions.Strict.
 //
-// A function that uses Step, Wait, WaitForSignal, Task.Call or Task.Map is a
+// A function that uses Step, Wait, WaitForSignal, First or children is a
 // workflow. After a crash or a wait it runs again from the top, and what it has
 // saved returns at once. Each of these calls has a name of its own. Steps may
 // run in parallel, and the others run alone. See docs/reference/workflows.md.
+//
+// In a strict task, the only error after which a workflow can go on is the last
+// failure of a step or child: see StepFailed. Options.OnDead and OnCancel clean
+// up after a job. AppOptions.History keeps its attempts, with the lines of Log.
 //
 // The package has no worker loop of its own: the guarantees of package client
 // hold, and its errors such as Reject and RetryAfter work in a task. It cannot

@@ -5,8 +5,11 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/hooks"
+	"github.com/mortarmq/mortarmq/wire"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
 
@@ -50,12 +53,33 @@ func resultOf[Result any](s strictness, j *api.Job) (result Result, err error) {
 	return decodeValue[Result](s, resultPlace, "the result of job "+j.ID, value)
 }
 
-// Info returns the job's state, progress and last error.
+// Info returns the job's state, progress and last error, and the counts of the
+// children that it waits for.
 func (j Job[Result]) Info(ctx context.Context) (api.Job, error) {
 	if j.ID == "" {
 		return api.Job{}, errNoID
 	}
 	return j.app.c.Job(ctx, j.Queue, j.ID, client.JobOptions{})
+}
+
+// Status decodes what the job has stored with SetStatus into value, which is a
+// pointer or nil. It waits up to timeout for the key, and needs no worker. ok
+// is false if the key has no value by then, or at the job's end.
+func (j Job[Result]) Status(ctx context.Context, key string, value any, timeout time.Duration) (ok bool, err error) {
+	if j.ID == "" {
+		return false, errNoID
+	}
+	text, ok, err := hooks.AwaitStatus(ctx, j.app.c, j.Queue, j.ID, key, timeout)
+	if code, _ := client.CodeOf(err); code == wire.CodeUnknownOp {
+		err = errOldBroker
+	}
+	if err == nil && ok && value != nil {
+		err = json.Unmarshal(text, value)
+	}
+	if err != nil {
+		return false, fmt.Errorf("the status %q of job %s: %w", key, j.ID, err)
+	}
+	return ok, nil
 }
 
 // Cancel is client.Client.CancelJob.
@@ -72,7 +96,7 @@ func (j Job[Result]) Signal(ctx context.Context, signal string, value any) error
 	if j.ID == "" {
 		return errNoID
 	}
-	text, err := encodeSignal(j.strictness, signal, value)
+	text, err := encodeAny(j.strictness, signalPlace(signal), value)
 	if err == nil {
 		_, err = j.app.c.SignalJob(ctx, j.Queue, j.ID, api.Signal{Name: signal, Value: text}, client.JobOptions{})
 	}

@@ -47,6 +47,11 @@ func (s strictness) warn(place string, problem error) {
 type warnedPlaces struct {
 	mu     sync.Mutex
 	byTask map[string]map[string]bool
+	limit  int // for each task
+}
+
+func newWarnedPlaces(limit int) *warnedPlaces {
+	return &warnedPlaces{byTask: map[string]map[string]bool{}, limit: limit}
 }
 
 // add reports whether the place is new.
@@ -60,7 +65,7 @@ func (w *warnedPlaces) add(task, place string) bool {
 		w.byTask[task] = map[string]bool{}
 	}
 	places := w.byTask[task]
-	if places[place] || len(places) == warnedPlacesMax {
+	if places[place] || len(places) == w.limit {
 		return false
 	}
 	places[place] = true

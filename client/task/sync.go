@@ -21,6 +21,8 @@ import (
 // appHeader has AppOptions.Name in a schedule.
 const appHeader = "mortarmq-app"
 
+const historySetting = "history_ms"
+
 // SyncOptions configure App.Sync.
 type SyncOptions struct {
 	// Prune removes the schedules that an app of this Name has made, and whose
@@ -75,19 +77,51 @@ func (o Options) isScheduledIn(queue string) bool {
 	return o.Queue == queue && (o.Cron != "" || o.Every != 0)
 }
 
+// settings returns those that the app declares for a queue.
+func (a *App) settings(queue string) client.Settings {
+	settings := client.Settings{}
+	if a.opt.History != 0 {
+		settings[historySetting] = fmt.Sprint(a.opt.History.Milliseconds())
+	}
+	maps.Copy(settings, a.opt.Queues[queue])
+	return settings
+}
+
+// sendSettings calls send, and calls it again without the history if the broker
+// is too old for that. A history is not worth a job.
+func (a *App) sendSettings(queue string, settings map[string]string, send func() error) error {
+	err := send()
+	refusal, _ := errors.AsType[*client.Error](err)
+	isValid := a.opt.History > 0 && a.opt.History <= client.MaxDelay && a.opt.Queues[queue][historySetting] == ""
+	if refusal == nil || !isValid || !strings.Contains(refusal.Message, historySetting) {
+		return err
+	}
+	if a.warned.add("", historySetting) {
+		a.log().Warn("this broker keeps no history: "+errOldBroker.Error(), "error", err)
+	}
+	delete(settings, historySetting)
+	if len(settings) == 0 {
+		return nil
+	}
+	return send()
+}
+
 // queueSpec returns what a new queue gets. By default it retries for about a
 // day.
-func (a *App) queueSpec(queue string) api.TopicSpec {
+func queueSpec(declared client.Settings) api.TopicSpec {
 	settings := api.SettingValues{
 		"delivery_max_attempts": "32", "retry_backoff_base_ms": "2s", "retry_backoff_max_ms": "75m",
 		"retry_jitter_percent": "20", "retry_keeps_name": "1",
 	}
-	maps.Copy(settings, a.opt.Queues[queue])
+	maps.Copy(settings, declared)
 	return api.TopicSpec{Queue: true, Settings: settings}
 }
 
 func (a *App) create(ctx context.Context, queue string) (made api.Declared, err error) {
-	err = hooks.Send(ctx, a.c, endpoint.NewRequest(endpoint.CreateTopic, endpoint.At(queue).WithBody(a.queueSpec(queue))), &made)
+	spec := queueSpec(a.settings(queue))
+	err = a.sendSettings(queue, spec.Settings, func() error {
+		return hooks.Send(ctx, a.c, endpoint.NewRequest(endpoint.CreateTopic, endpoint.At(queue).WithBody(spec)), &made)
+	})
 	return made, err
 }
 
@@ -103,7 +137,7 @@ func (a *App) declareSettings(ctx context.Context, queue string, overwrite bool)
 		return err
 	}
 	changes := client.Settings{}
-	for name, value := range a.opt.Queues[queue] {
+	for name, value := range a.settings(queue) {
 		isSet := slices.ContainsFunc(found.Settings, func(s api.Setting) bool { return s.Name == name && s.Source != "default" })
 		switch {
 		case overwrite || !isSet:
@@ -115,7 +149,7 @@ func (a *App) declareSettings(ctx context.Context, queue string, overwrite bool)
 	if len(changes) == 0 || found.Created {
 		return nil
 	}
-	return a.c.SetTopic(ctx, queue, changes)
+	return a.sendSettings(queue, changes, func() error { return a.c.SetTopic(ctx, queue, changes) })
 }
 
 func (a *App) declareSchedule(ctx context.Context, name string, o Options, overwrite bool) error {
@@ -132,6 +166,7 @@ func (a *App) declareSchedule(ctx context.Context, name string, o Options, overw
 		Cron: o.Cron, TZ: o.TZ, Every: o.Every,
 		Task: name, Value: []byte("{}"), Headers: client.Headers{contentType, {Name: appHeader, Value: a.opt.Name}},
 		Priority: o.Priority, Attempts: o.Attempts, Backoff: o.Backoff, BackoffMax: o.BackoffMax, Expires: o.Expires,
+		OnDead: hookText(o.OnDead), OnCancel: hookText(o.OnCancel),
 	})
 	for _, warning := range set.Warnings {
 		a.log().WarnContext(ctx, warning, "queue", o.Queue, "task", name)
@@ -148,7 +183,8 @@ func (o Options) matches(s api.Schedule) bool {
 	attempts, _ := s.Attempts.Int64()
 	times := slices.Equal(strings.Fields(o.Cron), strings.Fields(s.Cron)) && cmp.Or(o.TZ, "UTC") == cmp.Or(s.TZ, "UTC") && same(o.Every, s.Every)
 	retries := int64(max(o.Attempts, 0)) == attempts && same(o.Backoff, s.Backoff) && same(o.BackoffMax, s.BackoffMax)
-	return times && retries && same(o.Expires, s.Expires) && o.Priority.String() == cmp.Or(s.Priority, "normal")
+	ends := hookText(o.OnDead) == s.OnDead && hookText(o.OnCancel) == s.OnCancel
+	return times && retries && ends && same(o.Expires, s.Expires) && o.Priority.String() == cmp.Or(s.Priority, "normal")
 }
 
 // prune looks at all queues that the user may see, because the app may have

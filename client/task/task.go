@@ -36,6 +36,14 @@ type Options struct {
 
 	// Strict, such as new(false), overrides AppOptions.Strict for this task.
 	Strict *bool
+
+	// The broker stores one job of OnDead when a job of this task dies, also of
+	// a crash. It stores one of OnCancel when a job is cancelled or expires. A
+	// dead job can be retried, so report in OnDead, and undo in OnCancel.
+	OnDead, OnCancel Hook
+	// RestartForSignals restarts a job that has taken a signal, and would end
+	// with untaken ones.
+	RestartForSignals bool
 }
 
 // Validate returns an error if Define would refuse the options.
@@ -73,6 +81,14 @@ type PublishOptions struct {
 	Backoff, BackoffMax time.Duration
 	Expires             time.Duration
 	Priority            *client.Priority // such as new(client.PriorityHigh)
+
+	// IfRunning says what happens while a job with this Unique lives. It is
+	// client.IfRunningJoin, client.IfRunningCancel, or "" for a second job.
+	IfRunning string
+	// Signal is sent with SignalValue to the job that is stored or joined, in
+	// one operation. It needs IfRunning. ID recognizes a repeat of both.
+	Signal      string
+	SignalValue any
 }
 
 // None is the arguments or the result of a task that has none.
@@ -114,7 +130,9 @@ func (t *Task[Args, Result]) Publish(ctx context.Context, app *App, args Args, o
 	queue := cmp.Or(opt.Queue, t.opt.Queue)
 	publish := app.publisher(queue)
 	if opt.Outbox != nil {
-		publish = opt.Outbox.publisher(t.strictness(app), queue, app.queueSpec(queue))
+		// An older broker would refuse the row for AppOptions.History, so that
+		// is left to the queue's first worker.
+		publish = opt.Outbox.publisher(t.strictness(app), queue, queueSpec(app.opt.Queues[queue]))
 	}
 	stored, err := app.wrapPublish(queue, publish)(ctx, m)
 	if err != nil {
@@ -140,9 +158,14 @@ func (t *Task[Args, Result]) message(app *App, args Args, opt *PublishOptions) (
 		Backoff:    cmp.Or(opt.Backoff, t.opt.Backoff),
 		BackoffMax: cmp.Or(opt.BackoffMax, t.opt.BackoffMax),
 		Expires:    cmp.Or(opt.Expires, t.opt.Expires),
+		OnDead:     hookText(t.opt.OnDead), OnCancel: hookText(t.opt.OnCancel),
+		IfRunning: opt.IfRunning, Signal: opt.Signal,
 	}
 	m.Headers.Set(contentType.Name, contentType.Value)
-	return m, nil
+	if opt.SignalValue != nil {
+		m.SignalValue, err = encodeAny(t.strictness(app), signalPlace(opt.Signal), opt.SignalValue)
+	}
+	return m, err
 }
 
 var contentType = client.Header{Name: "content-type", Value: "application/json"}
@@ -158,7 +181,18 @@ func (t *Task[Args, Result]) Handle(app *App, f func(context.Context, Args) (Res
 	if _, ok := app.routes[t.name]; ok {
 		panic(fmt.Sprintf("mortarmq: two tasks are named %q", t.name))
 	}
-	app.routes[t.name] = route{t.opt, func(value []byte, hasBegun func() bool) (function, error) {
+	finish := func(ctx context.Context, args Args) ([]byte, error) {
+		result, err := f(ctx, args)
+		if err != nil {
+			return nil, err
+		}
+		return encodeResult(t.strictness(app), result)
+	}
+	if hook, ok := any(finish).(func(context.Context, Ended) ([]byte, error)); ok {
+		app.routes[t.name] = app.hookRoute(t.opt, hook)
+		return
+	}
+	app.routes[t.name] = route{t.opt, func(value []byte, hasBegun bool) (function, error) {
 		args, err := decodeArgs[Args](t.strictness(app), value, hasBegun)
 		if _, isUnknown := err.(unknownError); isUnknown {
 			return nil, err
@@ -167,11 +201,7 @@ func (t *Task[Args, Result]) Handle(app *App, f func(context.Context, Args) (Res
 			if err != nil { // only now, so that middleware sees the failure
 				return nil, fmt.Errorf("wrong arguments: %w", err)
 			}
-			result, err := f(ctx, args)
-			if err != nil {
-				return nil, err
-			}
-			return encodeResult(t.strictness(app), result)
+			return finish(ctx, args)
 		}, nil
 	}}
 }

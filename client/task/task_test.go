@@ -117,7 +117,7 @@ func TestFailures(t *testing.T) {
 		}},
 		"panicked: jam":           {2, func(context.Context) (any, error) { panic("jam") }},
 		"timed out after 50ms":    {2, func(ctx context.Context) (any, error) { <-ctx.Done(); return nil, ctx.Err() }},
-		"result cannot be stored": {1, func(context.Context) (any, error) { return make([]byte, client.MaxJobResult), nil }},
+		"result cannot be stored": {1, func(context.Context) (any, error) { return make([]byte, 512<<10), nil }},
 	} {
 		t.Run(cause, func(t *testing.T) {
 			app, log := newApp(brokertest.Start(t).Client(), task.AppOptions{})

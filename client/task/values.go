@@ -60,7 +60,7 @@ func encodeResult[Result any](s strictness, result Result) ([]byte, error) {
 	}
 	// Each failure is a Reject: a retry would do the work again, and end alike.
 	value, loss, err := roundtrip.MarshalValue(&result)
-	if len(value) > client.MaxJobResult {
+	if len(value) > wire.MaxLargeValue {
 		err = errors.New(wire.ResultTooLarge(len(value)))
 	}
 	if err != nil {
@@ -75,15 +75,15 @@ func encodeResult[Result any](s strictness, result Result) ([]byte, error) {
 	return value, nil
 }
 
-// encodeSignal assumes that the job reads the value with the type that it has
-// here. The job itself warns of what another type loses.
-func encodeSignal(s strictness, signal string, value any) ([]byte, error) {
+// encodeAny assumes that a signal or a status is read with the type that it has
+// here. A job itself warns of what another type loses.
+func encodeAny(s strictness, place string, value any) ([]byte, error) {
 	if value == nil {
 		return []byte("null"), nil
 	}
 	typed := reflect.New(reflect.TypeOf(value))
 	typed.Elem().Set(reflect.ValueOf(value))
-	return encode(s, signalPlace(signal), roundtrip.MarshalValue, typed.Interface())
+	return encode(s, place, roundtrip.MarshalValue, typed.Interface())
 }
 
 // unknownError says that a newer worker may understand a job's arguments.
@@ -91,7 +91,7 @@ type unknownError struct{ error }
 
 // decodeArgs refuses no loss once the workflow has begun, because that would
 // leave its work half done.
-func decodeArgs[Args any](s strictness, value []byte, hasBegun func() bool) (args Args, err error) {
+func decodeArgs[Args any](s strictness, value []byte, hasBegun bool) (args Args, err error) {
 	var losses []*roundtrip.Loss
 	if len(value) > 0 {
 		args, losses, err = roundtrip.Unmarshal[Args](value)
@@ -101,7 +101,7 @@ func decodeArgs[Args any](s strictness, value []byte, hasBegun func() bool) (arg
 			return args, unknownError{fmt.Errorf("unknown argument %q", name)}
 		}
 	}
-	refuses := len(losses) > 0 && s.isStrict() && !hasBegun()
+	refuses := len(losses) > 0 && s.isStrict() && !hasBegun
 	for _, loss := range losses {
 		switch {
 		case !refuses:

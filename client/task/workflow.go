@@ -9,6 +9,8 @@ import (
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/client/task/internal/roundtrip"
+	"github.com/mortarmq/mortarmq/internal/joboption"
+	"github.com/mortarmq/mortarmq/internal/joboption/optiontext"
 	"github.com/mortarmq/mortarmq/wire"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
@@ -19,67 +21,161 @@ import (
 var ErrSuspended = errors.New("mortarmq: the job is suspended")
 
 // WorkflowID returns an id that is the same for each run of the current job,
-// also after it was dead and retried. It is "" without a job.
+// also after a retry or a restart. It is "" without a job. For an idempotency
+// key, use StepKey.
 func WorkflowID(ctx context.Context) string {
-	if r := runOf(ctx); r != nil {
-		return r.id
+	r := runOf(ctx)
+	if r == nil {
+		return ""
 	}
-	return ""
+	if r.restarts > 0 && ctx.Value(stepKey{}) != nil {
+		r.warn("WorkflowID", errors.New("it is the same as before the restart: as an idempotency key use StepKey, or else read it outside the step"))
+	}
+	return r.id
 }
 
-// Step calls f until it has succeeded once, and saves its value as up to 64 KiB
-// of JSON. Later runs of the job get that value without a call.
+// StepKey returns an idempotency key for other systems. It is the same for each
+// attempt of a step, and differs after a restart. ctx must be the one that the
+// step's function has got: StepKey panics with any other context of a job.
+// Without a job it returns "".
+func StepKey(ctx context.Context) string {
+	r := runOf(ctx)
+	if r == nil {
+		return ""
+	}
+	name, ok := ctx.Value(stepKey{}).(string)
+	if !ok { // an empty key would switch the protection off unnoticed
+		panic("mortarmq: StepKey needs the context that a step's function has got")
+	}
+	return r.keyPrefix() + ":" + name
+}
+
+// Step calls f until it has succeeded once, and saves its value as up to
+// 512 KiB of JSON. Later runs of the job get that value without a call. f runs
+// again if the worker dies before the value is saved, so give other systems
+// StepKey.
 //
-// f runs again if the worker dies before the value is saved. So give other
-// systems WorkflowID and name as an idempotency key.
+// In a strict task it is StepWith without options. In any other it returns the
+// error of f, and the next run calls f again.
 func Step[T any](ctx context.Context, name string, f func(context.Context) (T, error)) (value T, err error) {
-	step, err := runOf(ctx).step(ctx, name, api.StepValue, func(r *run, _ *api.Step) (*api.Step, error) {
-		made, err := f(context.WithValue(ctx, stepKey{}, name))
-		if err != nil {
-			return nil, err
+	return runStep(ctx, name, nil, f)
+}
+
+// StepOptions replace the job's retries for one step, unless they are zero.
+// They are as in Options.
+type StepOptions struct {
+	Attempts            int
+	Backoff, BackoffMax time.Duration
+}
+
+func (o StepOptions) text() (text api.Options) {
+	fields := optiontext.Fields(&client.Message{Attempts: o.Attempts, Backoff: o.Backoff, BackoffMax: o.BackoffMax})
+	for _, option := range joboption.All {
+		if value, ok := fields[option.Name]; ok {
+			*option.Field(&text) = fmt.Sprint(value)
 		}
-		text, err := encode(r.strictness, stepPlace(name), roundtrip.Marshal, &made)
-		err = cmp.Or(err, checkSize(text, wire.MaxStepValue))
-		if err != nil { // a retry would only repeat the step's effect
-			return nil, r.endWith(client.Reject(fmt.Errorf("step %q has run, but its value cannot be saved: %w", name, err)))
+	}
+	return text
+}
+
+// StepWith is Step with retries of its own. The last failure of f, which may be
+// a panic, gives a *StepFailed. Any other error ends the run as ErrSuspended
+// does. So the steps below an "if err != nil" run only after the last failure.
+func StepWith[T any](ctx context.Context, name string, opt StepOptions, f func(context.Context) (T, error)) (T, error) {
+	return runStep(ctx, name, &opt, f)
+}
+
+func runStep[T any](ctx context.Context, name string, opt *StepOptions, f func(context.Context) (T, error)) (value T, err error) {
+	r := runOf(ctx)
+	c := call{name: name, kind: api.StepValue, neverWaits: true, isGuarded: opt != nil || r != nil && r.isStrict()}
+	c.isReplay = func(saved *api.Step) bool { return c.isGuarded && saved.State == api.StepFailed }
+	var cause error
+	step, err := r.step(ctx, c, func(*api.Step) (*api.Step, error) {
+		if opt != nil {
+			if _, err := joboption.Encode(opt.text()); err != nil {
+				return nil, fmt.Errorf("mortarmq: the options of step %q: %w", name, err)
+			}
 		}
-		earlier, err := r.send(ctx, request{Action: wire.WorkflowSave, Name: name, Value: text})
-		return cmp.Or(earlier, &api.Step{Value: text}), err
+		inner, span := traceStep(context.WithValue(ctx, stepKey{}, name), name)
+		defer func() { endSpan(span, "", cause) }()
+		var made T
+		if c.isGuarded {
+			made, cause = recovering(inner, f)
+		} else {
+			made, cause = f(inner)
+		}
+		switch {
+		case cause == nil:
+			return r.save(ctx, name, &made)
+		case c.isGuarded:
+			return r.fail(ctx, name, opt, cause)
+		}
+		return nil, cause
 	})
 	if err != nil {
 		return value, err
 	}
-	return decodeValue[T](runOf(ctx).strictness, stepPlace(name), "the value of step "+name, step.Value)
+	if step.State != api.StepDone {
+		failure := &StepFailed{Step: name, Type: step.Error.Type, Message: step.Error.Message}
+		if cause != nil {
+			Log(ctx).WarnContext(ctx, "a step has failed for the last time", "step", name, "error", cause)
+		}
+		return value, cmp.Or[error](r.tellFailure(failure, step, cause), failure)
+	}
+	value, err = decodeValue[T](r.strictness, stepPlace(name), "the value of step "+name, step.Value)
+	if err != nil && c.isGuarded {
+		err = r.endWith(err)
+	}
+	return value, err
+}
+
+func (r *run) save(ctx context.Context, name string, pointer any) (*api.Step, error) {
+	text, err := encode(r.strictness, stepPlace(name), roundtrip.Marshal, pointer)
+	err = cmp.Or(err, checkSize(text, wire.MaxLargeValue))
+	if err != nil { // a retry would only repeat the step's effect
+		return nil, r.endWith(client.Reject(fmt.Errorf("step %q has run, but its value cannot be saved: %w", name, err)))
+	}
+	earlier, err := r.send(ctx, request{Action: wire.WorkflowSave, Name: name, Value: text})
+	if err != nil {
+		return nil, r.endIfStrict(err)
+	}
+	r.resetFailures()
+	return cmp.Or(earlier, &api.Step{State: api.StepDone, Value: text}), nil
 }
 
 // Wait suspends the job until d has passed since its first call, which may be
 // 400 days. Meanwhile the job holds no worker. See ErrSuspended.
 func Wait(ctx context.Context, name string, d time.Duration) error {
-	_, err := runOf(ctx).step(ctx, name, api.StepWait, func(r *run, _ *api.Step) (*api.Step, error) {
+	r := runOf(ctx)
+	_, err := r.step(ctx, call{name: name, kind: api.StepWait}, func(*api.Step) (*api.Step, error) {
 		return r.send(ctx, request{Action: wire.WorkflowWaitTime, Name: name, Timeout: &d})
 	})
 	return err
 }
 
-// SignalOptions configure WaitForSignal. The zero value works.
-type SignalOptions struct {
-	// Timeout counts from the first call. Default 0: none.
-	Timeout time.Duration
-	// Step names the wait, as a loop must. Default: the signal's name.
-	Step string
-}
-
-// WaitForSignal takes the job's oldest signal of that name, and suspends the
-// job until there is one. ok is false after the timeout. See ErrSuspended.
-func WaitForSignal[T any](ctx context.Context, signal string, opt SignalOptions) (value T, ok bool, err error) {
-	wait := request{Action: wire.WorkflowWaitSignal, Name: cmp.Or(opt.Step, signal), Signal: signal}
-	if opt.Timeout != 0 {
-		wait.Timeout = &opt.Timeout
+// Restart ends the run, and begins the current job anew with these arguments
+// and no steps. Its id, name, parent, status and untaken signals stay. t must
+// be the job's own task. The error is never nil: see ErrSuspended.
+func (t *Task[Args, Result]) Restart(ctx context.Context, args Args) error {
+	r, c := runOf(ctx), call{name: "Restart"}
+	if r == nil {
+		return errNoJob(c.name)
 	}
-	step, err := runOf(ctx).step(ctx, wait.Name, api.StepSignal, func(r *run, _ *api.Step) (*api.Step, error) { return r.send(ctx, wait) })
-	if err != nil || step.State == api.StepTimedOut {
-		return value, false, err
+	value, err := encodeArgs(r.strictness, args)
+	if _, isHook := any(args).(Ended); isHook || t.name != r.task {
+		err = fmt.Errorf("mortarmq: a job of task %q cannot restart as %q: it must be its own task, and no hook", r.task, t.name)
+	} else if tooLarge := checkSize(value, wire.MaxLargeValue); tooLarge != nil {
+		err = client.Reject(fmt.Errorf("the value of a restart: %w", tooLarge))
 	}
-	value, err = decodeValue[T](runOf(ctx).strictness, signalPlace(signal), "the value of signal "+signal, step.Value)
-	return value, err == nil, err
+	r.mu.Lock()
+	err = cmp.Or(r.end, err, context.Cause(ctx), r.checkPlace(ctx, c))
+	r.waiting = true
+	r.mu.Unlock()
+	if err == nil {
+		err = r.saveFailures(ctx)
+	}
+	if err == nil {
+		_, err = r.send(ctx, request{Action: wire.WorkflowRestart, Value: value})
+	}
+	return r.endWith(err)
 }

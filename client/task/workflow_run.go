@@ -5,14 +5,15 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"runtime/debug"
+	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
-	"github.com/mortarmq/mortarmq/internal/endpoint"
 	"github.com/mortarmq/mortarmq/internal/hooks"
 	"github.com/mortarmq/mortarmq/internal/reason"
-	"github.com/mortarmq/mortarmq/internal/workflow"
 	"github.com/mortarmq/mortarmq/wire"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
@@ -22,33 +23,49 @@ const (
 	// the jobs that make room may need, and comes back as much later.
 	roomPatience = 10 * time.Second
 	roomPause    = time.Second
-	// sendGrace lets a step be saved that has ended while its job was stopped.
-	sendGrace = 5 * time.Second
 )
-
-type request = workflow.Request[client.Message]
-
-// store keeps the workflow of one job: at the broker, or in a test's memory.
-type store interface {
-	change(context.Context, request) workflow.Outcome
-	steps(context.Context) ([]api.Step, error)
-	children(ctx context.Context, set, state, after string) (api.Children, error)
-	setProgress(text []byte) error
-}
 
 // run is one call of a task's function.
 type run struct {
 	strictness
-	id       string           // of the workflow
+	queue    string
+	id       string // of the workflow
+	restarts uint32
 	delivery *client.Delivery // nil in Task.Test
 	store    store
+	log      *logBuffer
+	ctx      context.Context // as the function has got it
+	wokenBy  string          // the saved wait whose end no earlier run has seen
+	status   statuses
 
-	mu      sync.Mutex
-	saved   map[string]*api.Step // by earlier runs; nil until the first step
-	used    map[string]bool      // names in this run
-	busy    int                  // steps under way
-	waiting bool                 // the one under way may suspend the job
-	end     error                // replaces whatever the function returns
+	hasFailedStep  atomic.Bool // so a nack costs the job no attempt
+	hasTakenSignal atomic.Bool
+	expectsSignals atomic.Bool
+	saving         sync.Mutex // guards toldFailure.isSaved; it comes before mu
+
+	mu        sync.Mutex
+	idle      sync.Cond            // busy has fallen
+	saved     map[string]*api.Step // by earlier runs
+	used      map[string]bool      // names in this run
+	busy      int                  // calls under way
+	waiting   bool                 // the one under way may suspend the job
+	told      []*toldFailure
+	unguarded map[string]bool // steps whose own error the function has got
+	end       error           // replaces whatever the function returns
+}
+
+// call describes one call of the workflow.
+type call struct {
+	name, kind string
+	// Any error of a guarded call ends the run, except for a told failure. So
+	// no branch depends on an error that the next run may not get. All calls of
+	// a strict task are guarded.
+	isGuarded bool
+	isRepeat  bool // it is about a child that this run has started
+	// A call that cannot suspend the job may overlap others of its sort.
+	neverWaits bool
+	// isReplay says that a saved step answers the call, though it is not final.
+	isReplay func(*api.Step) bool
 }
 
 type (
@@ -61,84 +78,227 @@ func runOf(ctx context.Context) *run {
 	return r
 }
 
+func errNoJob(name string) error {
+	return fmt.Errorf("mortarmq: %q needs the context of a job: publish the task, or call its Test", name)
+}
+
+func (a *App) newRun(queue, task, id string, s store) *run {
+	r := &run{strictness: a.strictness(task), queue: queue, id: id, store: s}
+	r.idle.L = &r.mu
+	return r
+}
+
+// load takes what earlier runs have saved.
+func (r *run) load(saved *api.Steps) {
+	r.restarts = saved.Restarts
+	r.expectsSignals.Store(len(saved.Signals) > 0)
+	r.saved, r.status.stored = map[string]*api.Step{}, map[string]api.StatusEntry{}
+	for _, s := range slices.Concat(saved.Failures, saved.Items) {
+		r.saved[s.Name] = &s
+	}
+	for _, s := range saved.Status {
+		r.status.stored[s.Key] = s
+	}
+}
+
+// keyPrefix differs after each restart.
+func (r *run) keyPrefix() string {
+	if r.restarts == 0 {
+		return r.id
+	}
+	return fmt.Sprint(r.id, ".", r.restarts)
+}
+
 // handler returns the call as middleware sees it. A suspension is no failure.
-func (r *run) handler(call function) client.Handler {
+func (r *run) handler(f function) client.Handler {
 	return func(ctx context.Context, d *client.Delivery) error {
-		result, err := call(ctx)
-		end := r.endWith(nil)
-		if errors.Is(end, ErrSuspended) {
+		result, err := r.call(ctx, f)
+		if errors.Is(r.endWith(nil), ErrSuspended) {
 			return nil
 		}
-		if err = cmp.Or(end, err); err != nil || result == nil {
+		if err != nil || result == nil {
 			return err
 		}
 		return d.SetResult(result)
 	}
 }
 
-// step returns the final step of a name. Unless an earlier run has left one, it
-// calls take, with the unfinished step or nil.
-func (r *run) step(ctx context.Context, name, kind string, take func(*run, *api.Step) (*api.Step, error)) (step *api.Step, err error) {
-	if r == nil {
-		return nil, fmt.Errorf("mortarmq: %q needs the context of a job: publish the task, or call its Test", name)
+// call turns a panic and a timeout into errors, which middleware can see.
+func (r *run) call(ctx context.Context, f function) ([]byte, error) {
+	r.ctx = ctx
+	timeout := r.app.routes[r.task].Timeout
+	if timeout != 0 {
+		limited, cancel := context.WithTimeout(ctx, timeout)
+		defer cancel()
+		r.ctx = limited
 	}
-	saved, err := r.begin(ctx, name, kind)
-	if err != nil {
-		return nil, err
+	result, err := recovering(r.ctx, f)
+	switch end := r.endWith(nil); {
+	case end != nil:
+		return nil, end
+	case err == nil:
+		return result, r.leaveSignals(ctx)
 	}
+	return nil, r.giveUp(ctx, r.withTimeout(err))
+}
+
+// withTimeout names the timeout if that has passed.
+func (r *run) withTimeout(err error) error {
+	if timeout := r.app.routes[r.task].Timeout; timeout != 0 && r.ctx.Err() == context.DeadlineExceeded {
+		return fmt.Errorf("timed out after %v: %w", timeout, err)
+	}
+	return err
+}
+
+func recovering[T any](ctx context.Context, f func(context.Context) (T, error)) (_ T, err error) {
 	defer func() {
-		r.mu.Lock()
-		defer r.mu.Unlock()
-		r.busy--
-		r.waiting = false
-		// The function may try a failed step again. A set may have grown.
-		r.used[name] = err == nil && step != nil || kind == api.StepSet
+		if v := recover(); v != nil {
+			p := &client.PanicError{Value: v, Stack: debug.Stack()}
+			err = fmt.Errorf("%w\n%s", p, p.Stack)
+		}
 	}()
-	if saved != nil && (saved.State == api.StepDone || saved.State == api.StepTimedOut) {
+	return f(ctx)
+}
+
+// step returns the step that answers a call. Unless an earlier run has left
+// one, it calls take, with the unfinished step or nil.
+func (r *run) step(ctx context.Context, c call, take func(*api.Step) (*api.Step, error)) (step *api.Step, err error) {
+	if r == nil {
+		return nil, errNoJob(c.name)
+	}
+	c.isGuarded = c.isGuarded || r.isStrict()
+	saved, err := r.begin(ctx, c)
+	if err != nil {
+		return nil, r.guard(ctx, c, err)
+	}
+	defer func() { r.leave(c, err == nil && step != nil) }()
+	if saved != nil && (isFinal(saved) || c.isReplay != nil && c.isReplay(saved)) {
+		if c.name == r.wokenBy && !c.neverWaits {
+			traceWait(ctx, saved)
+		}
 		return saved, nil
+	}
+
+	if err := context.Cause(ctx); err != nil {
+		return nil, r.guard(ctx, c, r.withTimeout(err))
+	}
+	if err := r.saveFailures(ctx); err != nil {
+		return nil, err
 	}
 	if r.delivery != nil {
 		hooks.StepBegan(r.delivery)
 	}
-	step, err = take(r, saved)
-	if err == nil && saved == nil && r.delivery != nil {
-		hooks.ResetFailures(r.delivery)
+	step, err = take(saved)
+	if err != nil {
+		return nil, r.guard(ctx, c, err)
 	}
-	return step, err
+	if saved == nil && c.kind != api.StepValue {
+		r.resetFailures()
+	}
+	if !c.neverWaits {
+		traceWait(ctx, step)
+	}
+	return step, nil
 }
 
-func (r *run) begin(ctx context.Context, name, kind string) (*api.Step, error) {
+func isFinal(s *api.Step) bool {
+	return s.State == api.StepDone || s.State == api.StepTimedOut || s.State == api.StepCaught
+}
+
+func (r *run) begin(ctx context.Context, c call) (*api.Step, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if err := cmp.Or(r.end, context.Cause(ctx), wire.CheckStepName([]byte(name))); err != nil {
+	if err := cmp.Or(r.end, wire.CheckStepName([]byte(c.name)), r.checkPlace(ctx, c)); err != nil {
 		return nil, err
 	}
-	if r.saved == nil {
-		steps, err := r.store.steps(ctx)
-		if err != nil {
-			return nil, err
-		}
-		r.saved, r.used = map[string]*api.Step{}, map[string]bool{}
-		for _, s := range steps {
-			r.saved[s.Name] = &s
-		}
+	if r.used == nil {
+		r.used, r.unguarded = map[string]bool{}, map[string]bool{}
+	}
+	saved := r.saved[c.name]
+	switch {
+	case ctx.Err() != nil && !c.isGuarded:
+		// A guarded call replays all the same. After an errgroup has cancelled
+		// ctx, the function must still learn what it has to undo.
+		return nil, context.Cause(ctx)
+	case r.used[c.name] && !c.isRepeat:
+		return nil, fmt.Errorf("mortarmq: the name %q is used twice in one run: in a loop, add a number to it", c.name)
+	case saved != nil && saved.Kind != c.kind:
+		return nil, fmt.Errorf("mortarmq: %q was saved as a %s, and is now a %s: give it a new name", c.name, saved.Kind, c.kind)
 	}
 
-	saved, waits := r.saved[name], kind != api.StepValue
+	delete(r.unguarded, c.name)
+	if saved == nil {
+		for name := range r.unguarded {
+			r.warn("the failure of "+stepPlace(name), errCaught)
+		}
+	}
+	if c.kind == api.StepSignal || c.kind == api.StepFirst {
+		r.expectsSignals.Store(true)
+	}
+	r.used[c.name] = true
+	r.busy++
+	r.waiting = !c.neverWaits
+	return saved, nil
+}
+
+var errCaught = errors.New("it was caught but is not saved, so a later run repeats the step and may take another branch: " +
+	"make the task strict, or use StepWith")
+
+// checkPlace returns why a call cannot be made here. The caller holds mu.
+func (r *run) checkPlace(ctx context.Context, c call) error {
 	switch {
 	case ctx.Value(stepKey{}) != nil:
-		return nil, fmt.Errorf("mortarmq: %q is inside step %q, which a later run skips: move it out", name, ctx.Value(stepKey{}))
-	case r.waiting || waits && r.busy > 0: // a suspension would void the receipt under the other one
-		return nil, fmt.Errorf("mortarmq: %q overlaps another call of this workflow, which only steps may do", name)
-	case r.used[name]:
-		return nil, fmt.Errorf("mortarmq: the name %q is used twice in one run: in a loop, add a number to it", name)
-	case saved != nil && saved.Kind != kind:
-		return nil, fmt.Errorf("mortarmq: %q was saved as a %s, and is now a %s: give it a new name", name, saved.Kind, kind)
+		return fmt.Errorf("mortarmq: %q is inside step %q, which a later run skips: move it out", c.name, ctx.Value(stepKey{}))
+	case r.waiting || !c.neverWaits && r.busy > 0: // a suspension would void the receipt under the other one
+		return fmt.Errorf("mortarmq: %q overlaps another call of this workflow, which only steps may do: use Start and First", c.name)
 	}
-	r.used[name] = true
-	r.busy++
-	r.waiting = waits
-	return saved, nil
+	return nil
+}
+
+func (r *run) leave(c call, isAnswered bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.busy--
+	r.waiting = false
+	r.idle.Broadcast()
+	// The function may try a failed step again. A set may have grown.
+	r.used[c.name] = isAnswered || c.kind == api.StepSet
+	if !isAnswered && !c.isGuarded && c.kind == api.StepValue {
+		r.unguarded[c.name] = true
+	}
+}
+
+// remember lets further calls about a child find its set as it is now.
+func (r *run) remember(set *api.Step) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.saved == nil {
+		r.saved = map[string]*api.Step{}
+	}
+	r.saved[set.Name] = set
+}
+
+// resetFailures follows the broker, which does so for each new step.
+func (r *run) resetFailures() {
+	if r.delivery != nil {
+		hooks.ResetFailures(r.delivery)
+	}
+}
+
+// guard returns the error of a call, and ends the run if the call is guarded.
+func (r *run) guard(ctx context.Context, c call, err error) error {
+	if errors.Is(err, errOldBroker) || c.isGuarded && !r.isCancelledByFailure(ctx) {
+		return r.endWith(err)
+	}
+	return err
+}
+
+// endIfStrict is guard for an error that follows a call. err may be nil.
+func (r *run) endIfStrict(err error) error {
+	if err != nil && r.isStrict() {
+		return r.endWith(err)
+	}
+	return err
 }
 
 // endWith decides how the run ends, and returns that. The first call wins.
@@ -152,6 +312,11 @@ func (r *run) endWith(err error) error {
 // send changes the workflow. An answer after which the function must not go on
 // ends the run.
 func (r *run) send(ctx context.Context, req request) (*api.Step, error) {
+	switch req.Action {
+	case wire.WorkflowWaitTime, wire.WorkflowWaitSignal, wire.WorkflowWaitSet, wire.WorkflowWaitFirst, wire.WorkflowRestart:
+		req.Log = r.log.flush() // no ack follows a suspension
+	default:
+	}
 	for waited := time.Duration(0); ; waited += roomPause {
 		o := r.store.change(ctx, req)
 		refusal, _ := errors.AsType[*client.Error](o.Err)
@@ -160,6 +325,8 @@ func (r *run) send(ctx context.Context, req request) (*api.Step, error) {
 			return nil, r.endWith(ErrSuspended)
 		case refusal != nil && refusal.Reason == reason.WorkflowLimit:
 			return nil, r.endWith(client.Reject(o.Err))
+		case refusal != nil && refusal.Reason == reason.FormatVersion:
+			return nil, fmt.Errorf("%w: %w", errOldBroker, o.Err)
 		case errors.Is(o.Err, client.ErrReceiptGone):
 			// The worker may hold a later delivery, which has not failed.
 			return nil, r.endWith(client.Unseen(o.Err))
@@ -176,46 +343,3 @@ func (r *run) send(ctx context.Context, req request) (*api.Step, error) {
 		}
 	}
 }
-
-// brokerStore is the store of a delivered job.
-type brokerStore struct {
-	app   *App
-	queue string
-	job   *client.Delivery
-}
-
-func (b brokerStore) change(running context.Context, req request) workflow.Outcome {
-	ctx, cancel := context.WithCancel(context.WithoutCancel(running))
-	defer cancel()
-	defer context.AfterFunc(running, func() { time.AfterFunc(sendGrace, cancel) })()
-
-	req.Receipt = string(b.job.Receipt)
-	o := hooks.ChangeWorkflows(ctx, b.app.c, []request{req})[0]
-	if code, _ := client.CodeOf(o.Err); code != wire.CodeUnknownTopic || req.Action != wire.WorkflowSpawn {
-		return o
-	}
-	if _, err := b.app.create(ctx, req.Queue); err != nil {
-		return workflow.Outcome{Err: err}
-	}
-	return hooks.ChangeWorkflows(ctx, b.app.c, []request{req})[0]
-}
-
-func (b brokerStore) steps(ctx context.Context) (steps []api.Step, err error) {
-	if b.job.Workflow() == "" {
-		return nil, nil
-	}
-	for after := "0"; after != "" && err == nil; {
-		var page api.Steps
-		err = hooks.Send(ctx, b.app.c, endpoint.NewRequest(endpoint.Steps, endpoint.At(b.queue, b.job.JobID()).With("after", after)), &page)
-		steps, after = append(steps, page.Items...), page.Next
-	}
-	return steps, err
-}
-
-func (b brokerStore) children(ctx context.Context, set, state, after string) (page api.Children, err error) {
-	args := endpoint.At(b.queue, b.job.JobID()).With("set", set, "state", state, "after", after)
-	err = hooks.Send(ctx, b.app.c, endpoint.NewRequest(endpoint.Children, args), &page)
-	return page, err
-}
-
-func (b brokerStore) setProgress(text []byte) error { return b.job.SetProgress(text) }

@@ -3,7 +3,6 @@ package task
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"iter"
 
@@ -18,8 +17,9 @@ type ChildOptions struct {
 	// PublishOptions apply to each. A child has no Unique, ID or Outbox.
 	PublishOptions
 	// AllowFailures gives the parent a *JobError for a dead or cancelled child.
-	// By default the parent is dead once all have ended, and its retry runs the
-	// dead ones again. After a retry with SkipFailed their results are zero.
+	// By default, once all have ended, a strict parent gets a *ChildFailed and
+	// any other is dead. A dead parent's retry runs the dead children again.
+	// After a retry with SkipFailed their results are zero.
 	AllowFailures bool
 }
 
@@ -30,10 +30,14 @@ func (t *Task[Args, Result]) Call(ctx context.Context, name string, args Args, o
 	if err != nil {
 		return result, err
 	}
+	return onlyResult(ctx, name, results)
+}
+
+func onlyResult[Result any](ctx context.Context, set string, results iter.Seq2[Result, error]) (result Result, _ error) {
 	for result, err := range results {
 		return result, err
 	}
-	return result, fmt.Errorf("mortarmq: %q was saved as a set without children: give it a new name", name)
+	return result, runOf(ctx).endIfStrict(fmt.Errorf("mortarmq: %q was saved as a set without children: give it a new name", set))
 }
 
 // Map runs the task for each item, as children of the current job, and suspends
@@ -61,37 +65,62 @@ func (t *Task[Args, Result]) Map(ctx context.Context, name string, items []Args,
 func (t *Task[Args, Result]) MapFrom(ctx context.Context, name string, list func(after string, spawn func(item Args, cursor string) error) error,
 	opt ChildOptions,
 ) (iter.Seq2[Result, error], error) {
-	if opt.Unique != "" || opt.Replace || opt.ID != "" || opt.Outbox != nil {
-		return nil, fmt.Errorf("mortarmq: the children of %q cannot have Unique, Replace, ID or Outbox: publish such a job in a step", name)
-	}
-	_, err := runOf(ctx).step(ctx, name, api.StepSet, func(r *run, saved *api.Step) (*api.Step, error) {
-		if saved == nil || saved.State == api.StepSpawning {
-			s := newSpawner(r, name, cmp.Or(opt.Queue, t.opt.Queue), saved)
-			var failed error // list may ignore it, and the set must not be sealed then
-			err := list(string(s.resumed.Cursor), func(args Args, cursor string) error {
-				m, err := t.message(r.app, args, &opt.PublishOptions)
-				if failed = cmp.Or(failed, err); failed == nil {
-					failed = s.add(ctx, m, cursor)
-				}
-				return failed
-			})
-			if err = cmp.Or(failed, err); err == nil {
-				err = s.seal(ctx)
-			}
-			if err != nil {
+	r := runOf(ctx)
+	set, err := r.step(ctx, call{name: name, kind: api.StepSet}, func(saved *api.Step) (*api.Step, error) {
+		if !isSealed(saved) {
+			if err := t.spawn(ctx, name, saved, list, &opt.PublishOptions); err != nil {
 				return nil, err
 			}
 		}
-		set, err := r.send(ctx, request{Action: wire.WorkflowWaitSet, Name: name, AllowFailures: opt.AllowFailures})
-		if err == nil && set.State == api.StepFailed {
-			err = r.endWith(client.Reject(failedChildren(ctx, set)))
-		}
-		return set, err
+		return r.send(ctx, request{Action: wire.WorkflowWaitSet, Name: name, AllowFailures: opt.AllowFailures})
 	})
+	if err == nil {
+		err = r.checkSet(ctx, set)
+	}
 	if err != nil {
 		return nil, err
 	}
-	return results[Result](ctx, t.strictness(runOf(ctx).app), name, opt.AllowFailures), nil
+	return results[Result](ctx, t.strictness(r.app), name, opt.AllowFailures), nil
+}
+
+func isSealed(set *api.Step) bool { return set != nil && set.State != api.StepSpawning }
+
+// spawn stores the children that a set lacks, and seals it.
+func (t *Task[Args, Result]) spawn(ctx context.Context, name string, saved *api.Step, list func(string, func(Args, string) error) error,
+	opt *PublishOptions,
+) error {
+	if opt.Unique != "" || opt.Replace || opt.IfRunning != "" || opt.Signal != "" || opt.ID != "" || opt.Outbox != nil {
+		return fmt.Errorf("mortarmq: the children of %q cannot have Unique, Replace, IfRunning, Signal, ID or Outbox: publish such a job in a step", name)
+	}
+	r := runOf(ctx)
+	s := newSpawner(r, name, cmp.Or(opt.Queue, t.opt.Queue), saved)
+	var failed error // list may ignore it, and the set must not be sealed then
+	err := list(string(s.resumed.Cursor), func(args Args, cursor string) error {
+		m, err := t.message(r.app, args, opt)
+		if failed = cmp.Or(failed, err); failed == nil {
+			failed = s.add(ctx, m, cursor)
+		}
+		return failed
+	})
+	if err := cmp.Or(failed, err); err != nil {
+		return err
+	}
+	return s.seal(ctx)
+}
+
+// checkSet returns the error of a set that has ended, or nil.
+func (r *run) checkSet(ctx context.Context, set *api.Step) error {
+	if set.State == api.StepDone {
+		return nil
+	}
+	failure, err := failedChildren(ctx, set)
+	switch {
+	case err != nil:
+		return err
+	case set.State == api.StepFailed && !r.isStrict():
+		return r.endWith(client.Reject(withRetryAdvice(failure)))
+	}
+	return cmp.Or[error](r.tellFailure(&failure.StepFailed, set, nil), failure)
 }
 
 func results[Result any](ctx context.Context, s strictness, set string, allowFailures bool) iter.Seq2[Result, error] {
@@ -106,6 +135,9 @@ func results[Result any](ctx context.Context, s strictness, set string, allowFai
 				result, err = resultOf[Result](s, &job)
 			}
 			_, isOutcome := err.(*JobError)
+			if !isOutcome {
+				err = runOf(ctx).endIfStrict(err)
+			}
 			if !yield(result, err) || err != nil && !isOutcome {
 				return
 			}
@@ -138,17 +170,22 @@ func children(ctx context.Context, set, state string) iter.Seq2[api.Child, error
 const namedFailuresMax = 10
 
 // failedChildren indents all lines but the first, so that lists show that one.
-func failedChildren(ctx context.Context, set *api.Step) error {
-	text := fmt.Sprintf("%d of %d children of %q failed:\n", set.Children.Failed, set.Children.Spawned, set.Name)
+func failedChildren(ctx context.Context, set *api.Step) (*ChildFailed, error) {
+	text := fmt.Sprintf("%d of %d children of %q failed:", set.Children.Failed, set.Children.Spawned, set.Name)
 	left := min(set.Children.Failed, namedFailuresMax)
 	for child, err := range children(ctx, set.Name, "failed") {
 		if err != nil {
-			return err
+			return nil, err
 		}
-		text += fmt.Sprintf("  child %d, job %s, is %s: %.200s\n", child.Index, cmp.Or(child.Job, "unknown"), child.State, errorline.Find(child.Error))
+		text += fmt.Sprintf("\n  child %d, job %s, is %s: %.200s", child.Index, cmp.Or(child.Job, "unknown"), child.State, errorline.Find(child.Error))
 		if left--; left == 0 {
 			break
 		}
 	}
-	return errors.New(text + "  Retry this job to run them again, or retry it with --skip-failed.")
+	return &ChildFailed{StepFailed{Step: set.Name, Type: "ChildFailed", Message: text}}, nil
+}
+
+func withRetryAdvice(children error) error {
+	const advice = "Retry this job to run them again, or retry it with --skip-failed."
+	return fmt.Errorf("%w\n  %s", children, advice)
 }

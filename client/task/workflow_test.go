@@ -4,9 +4,14 @@ package task_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"io/fs"
 	"testing"
+	"time"
 
+	"github.com/mortarmq/mortarmq/broker/brokertest"
+	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/client/task"
 )
 
@@ -38,4 +43,140 @@ func TestMapOfSlice(t *testing.T) {
 		}
 		return sums, nil
 	}), "[3 7] <nil>")
+}
+
+// strictFlow returns a strict task without arguments that app handles with f.
+func strictFlow(app *task.App, f func(context.Context) (string, error)) *task.Task[task.None, string] {
+	flow := task.Define[task.None, string]("flow", task.Options{Strict: new(true), Attempts: 3, Backoff: client.NoBackoff})
+	flow.Handle(app, func(ctx context.Context, _ task.None) (string, error) { return f(ctx) })
+	return flow
+}
+
+// runFlow works until a job of strictFlow has ended.
+func runFlow(t *testing.T, app *task.App, f func(context.Context) (string, error)) (string, error) {
+	flow := strictFlow(app, f)
+	defer work(t, app)()
+	return must(flow.Publish(t.Context(), app, task.None{}, task.PublishOptions{})).Result(t.Context())
+}
+
+func succeed(context.Context) (string, error) { return "ok", nil }
+
+// Goal: each way in which a step fails in Go is told with its type, and the
+// first run can find no more in it than a replay.
+func TestTypesOfFailure(t *testing.T) {
+	for want, f := range map[string]func(context.Context) (int, error){
+		"Error":             func(context.Context) (int, error) { return 0, fs.ErrNotExist },
+		"Reject":            func(context.Context) (int, error) { return 0, client.Reject(nil) },
+		"fs.PathError":      func(context.Context) (int, error) { return 0, client.Reject(&fs.PathError{Err: fs.ErrNotExist}) },
+		"client.PanicError": func(context.Context) (int, error) { panic("jam") },
+	} {
+		wantText(t, testWorkflow(t, func(ctx context.Context) ([]int, error) {
+			_, err := task.StepWith(ctx, "ship", task.StepOptions{}, f)
+			if failed, ok := errors.AsType[*task.StepFailed](err); !ok || failed.Type != want || errors.Is(err, fs.ErrNotExist) {
+				t.Errorf("got %#v, want the type %s", err, want)
+			}
+			return nil, task.Wait(ctx, "pause", 0)
+		}), "<nil>")
+	}
+}
+
+// Goal: an error that is not the step's failure cannot start a compensation.
+func TestOtherErrorsEndTheRun(t *testing.T) {
+	for want, ship := range map[string]func(context.Context) (any, error){
+		"used twice": func(ctx context.Context) (any, error) { return task.Step(ctx, "charge", succeed) },
+		"attempts": func(ctx context.Context) (any, error) {
+			return task.StepWith(ctx, "ship", task.StepOptions{Attempts: 1001}, succeed)
+		},
+		"deadline": func(ctx context.Context) (any, error) {
+			ctx, cancel := context.WithTimeout(ctx, 0)
+			defer cancel()
+			return task.Step(ctx, "ship", succeed)
+		},
+		"busy": func(ctx context.Context) (any, error) {
+			return task.Step(ctx, "ship", func(context.Context) (int, error) { return 0, client.Release(errors.New("busy")) })
+		},
+		"its own task": func(ctx context.Context) (any, error) { return nil, add.Restart(ctx, sum{}) },
+	} {
+		app, _ := newApp(nil, task.AppOptions{})
+		_, err := strictFlow(app, func(ctx context.Context) (string, error) {
+			must(task.Step(ctx, "charge", succeed))
+			_, _ = ship(ctx)
+			return task.Step(ctx, "refund", succeed)
+		}).Test(t.Context(), app, task.None{})
+		wantText(t, err, want)
+	}
+}
+
+// Goal: when a failure cancels the context of other steps, as in an errgroup,
+// they have not failed, a saved one is still replayed, and the saga goes on.
+func TestFailureCancelsOtherSteps(t *testing.T) {
+	app, _ := newApp(brokertest.Start(t).Client(), task.AppOptions{})
+	runs := 0
+	wantText(t, must(runFlow(t, app, func(ctx context.Context) (string, error) {
+		group, cancel := context.WithCancel(ctx)
+		runs++
+		if runs == 1 {
+			must(task.Step(group, "hotel", succeed))
+		}
+		_, _ = task.Step(group, "flight", func(context.Context) (int, error) { return 0, errors.New("full") })
+		cancel()
+		hotel, _ := task.Step(group, "hotel", succeed)
+		_, car := task.Step(group, "car", succeed)
+		undo, err := task.Step(ctx, "undo", succeed)
+		return fmt.Sprint([]any{runs, hotel, car, undo}), err
+	})), "[3 ok context canceled ok]")
+}
+
+// Goal: in Task.Test a race goes by the lengths of the waits, and a loser that
+// is cancelled gets no further.
+func TestRaceInTest(t *testing.T) {
+	app, _ := newApp(nil, task.AppOptions{})
+	var woken []int
+	sleep := task.Define[sum, int]("sleep", task.Options{})
+	sleep.Handle(app, func(ctx context.Context, s sum) (int, error) {
+		err := task.Wait(ctx, "nap", time.Duration(s.A)*time.Hour)
+		if err == nil {
+			woken = append(woken, s.A)
+		}
+		return s.A, err
+	})
+	winners := must(strictFlow(app, func(ctx context.Context) (string, error) {
+		slow := must(sleep.Start(ctx, "slow", sum{A: 4}, task.ChildOptions{}))
+		quick := must(sleep.Start(ctx, "quick", sum{A: 3}, task.ChildOptions{}))
+		early, _ := task.First(ctx, "early", 2*time.Hour, slow.Into(nil), quick.Into(nil))
+		late, _ := task.First(ctx, "late", 9*time.Hour, slow.Into(nil), quick.Into(nil))
+		return fmt.Sprintf("%q %q", early, late), slow.Cancel(ctx)
+	}).Test(t.Context(), app, task.None{}))
+	wantText(t, fmt.Sprint(winners, woken), `"" "quick"[3]`)
+}
+
+// Goal: the test of an endless workflow ends, and warns of a stale key.
+func TestEndlessRestarts(t *testing.T) {
+	app, log := newApp(nil, task.AppOptions{})
+	var flow *task.Task[task.None, string]
+	flow = strictFlow(app, func(ctx context.Context) (string, error) {
+		must(task.Step(ctx, "charge", func(ctx context.Context) (string, error) { return task.WorkflowID(ctx), nil }))
+		return "", flow.Restart(ctx, task.None{})
+	})
+	_, err := flow.Test(t.Context(), app, task.None{})
+	wantText(t, err, "restarted 1000 times")
+	wantText(t, log, "use StepKey")
+}
+
+// Goal: a row of the outbox has the hooks, the join and the signal.
+func TestOutboxCarriesWorkflowOptions(t *testing.T) {
+	app, _ := newApp(nil, task.AppOptions{})
+	undo := task.Define[task.Ended, task.None]("undo", task.Options{Queue: "stock", Attempts: client.UnlimitedAttempts})
+	cart := task.Define[task.None, task.None]("cart", task.Options{OnCancel: undo})
+	var row []any
+	opt := task.PublishOptions{IfRunning: client.IfRunningJoin, Signal: "add", SignalValue: "tea"}
+	opt.Outbox = func(_ context.Context, _ string, args ...any) error {
+		row = args
+		return nil
+	}
+	_, err := cart.Publish(t.Context(), app, task.None{}, opt)
+	wantText(t, err, "name")
+	opt.Unique = "anna"
+	must(cart.Publish(t.Context(), app, task.None{}, opt))
+	wantText(t, row, `"if_running":"join","name":"anna","on_cancel":"undo?attempts=0\u0026queue=stock","signal":"add","signal_value":"tea"`)
 }

@@ -7,6 +7,7 @@ handles: [go fake]
 middleware: [go fake]
 
 retry of a dead job: [go fake, python fake]
+retry from a step: [go fake, python fake]
 timeouts: [python fake]
 # app.testing() of TypeScript stands in for tasks, and not for app.client.
 plain queues: [go fake, typescript fake]
@@ -15,6 +16,9 @@ scheduling: [fake]
 # It stores no settings and no schedules, and belongs to one app.
 declarations: [fake]
 deploys: [fake]
+history: [fake]
+# Its jobs run only while the test waits for them.
+events during a run: [fake]
 
 # In Go only steps may overlap, and an app cannot declare order=key.
 parallel waits: [go]

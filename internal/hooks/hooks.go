@@ -6,6 +6,7 @@ package hooks
 
 import (
 	"context"
+	"time"
 
 	"github.com/mortarmq/mortarmq/internal/endpoint"
 	"github.com/mortarmq/mortarmq/internal/workflow"
@@ -35,4 +36,12 @@ var (
 
 	// StepBegan makes the nack of a *client.Delivery say that a step has begun.
 	StepBegan func(delivery any)
+
+	// SetLog replaces the log that the worker of a *client.Delivery sends with
+	// its renewals, and with its ack or nack.
+	SetLog func(delivery any, text string)
+
+	// AwaitStatus reads a status through a *client.Client, and waits up to
+	// timeout for a value or the job's end.
+	AwaitStatus func(ctx context.Context, client any, queue, job, key string, timeout time.Duration) (value []byte, found bool, err error)
 )

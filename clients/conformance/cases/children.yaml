@@ -156,11 +156,11 @@ a cancel goes down the tree:
 
 a child whose result is too large is dead at once:
   tasks:
-    part: {attempts: 3, do: [effect: part, value: $bytes65537]}
+    part: {attempts: 3, do: [effect: part, value: $bytes524289]}
     order: {do: [{call: one, task: part}]}
   events:
     - publish: order
-    - {expect: dead, error: child 0.* is dead.*65536}
+    - {expect: dead, error: child 0.* is dead.*524288}
     - effects: [part]
 
 a child has no unique and no id:

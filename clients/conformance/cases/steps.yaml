@@ -197,40 +197,40 @@ a function that is called in place has no job to suspend:
     - {call_in_place: stepping, except: [go]}
     - {effects: [charge], except: [go]}
 
-a value may have 64 KiB:
+a value may have 512 KiB:
   tasks:
-    order: {do: [{step: report, do: [value: $bytes65536]}]}
+    order: {do: [{step: report, do: [value: $bytes524288]}]}
   events:
     - publish: order
-    - {expect: done, result: $bytes65536}
+    - {expect: done, result: $bytes524288}
 
 a larger value ends the job, even if the error is caught:
   tasks:
     order:
       attempts: 3
       do:
-        - catch: [{step: report, do: [effect: report, value: $bytes65537]}]
+        - catch: [{step: report, do: [effect: report, value: $bytes524289]}]
         - catch: [{step: send, do: [effect: send]}]
   events:
     - publish: order
-    - {expect: dead, error: report.* 65537 bytes}
+    - {expect: dead, error: report.* 524289 bytes}
     - effects: [report]
 
-all values may have 4 MiB, and a replay finds each:
+all values may have 8 MiB, and a replay finds each:
   strict: true
   large: true
   tasks:
     order:
       attempts: 3
       do:
-        - repeat: 70
+        - repeat: 20
           do:
-            - {step: page $i, do: [effect: page, value: $bytes65000]}
-            - {wait: pause, duration: 10ms, if: {i: 60}}
+            - {step: page $i, do: [effect: page, value: $bytes520000]}
+            - {wait: pause, duration: 10ms, if: {i: 14}}
   events:
     - publish: order
-    - {expect: dead, error: 4 MiB|4194304}
-    - counts: {page: 65}
+    - {expect: dead, error: 8 MiB|8388608}
+    - counts: {page: 17}
 
 a workflow may have 1024 steps:
   large: true

@@ -269,12 +269,12 @@ a number as text:
     - {expect: done, result: 17, only: [python]}
     - {expect: dead, error: argument, except: [python]}
 
-a result may have 64 KiB:
+a result may have 512 KiB:
   tasks:
-    report: {do: [value: $bytes65536]}
+    report: {do: [value: $bytes524288]}
   events:
     - publish: report
-    - {expect: done, result: $bytes65536}
+    - {expect: done, result: $bytes524288}
 
 middleware wraps each publish and each attempt:
   needs: [middleware]

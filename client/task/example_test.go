@@ -1,0 +1,109 @@
+package task_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/mortarmq/mortarmq/client/task"
+	"github.com/mortarmq/mortarmq/wire/api"
+)
+
+type Order struct {
+	ID int `json:"id"`
+}
+
+// A saga refunds an order only when shipping has failed for the last time.
+func ExampleStepWith() {
+	ship := func(context.Context) (string, error) {
+		fmt.Println("shipping")
+		return "", errors.New("no van")
+	}
+	refund := func(context.Context) (string, error) { return "refunded", nil }
+
+	app := task.NewApp(nil, task.AppOptions{Strict: true})
+	fulfil := task.Define[Order, string]("fulfil", task.Options{})
+	fulfil.Handle(app, func(ctx context.Context, _ Order) (string, error) {
+		parcel, err := task.StepWith(ctx, "ship", task.StepOptions{Attempts: 2, Backoff: time.Minute}, ship)
+		if err != nil {
+			return task.Step(ctx, "refund", refund)
+		}
+		return parcel, nil
+	})
+	fmt.Println(fulfil.Test(context.Background(), app, Order{17}))
+	// Output:
+	// shipping
+	// shipping
+	// refunded <nil>
+}
+
+func ExampleFirst() {
+	app := task.NewApp(nil, task.AppOptions{Strict: true})
+	survey := task.Define[Order, int]("survey", task.Options{})
+	survey.Handle(app, func(context.Context, Order) (int, error) { return 5, nil })
+
+	followUp := task.Define[Order, string]("follow_up", task.Options{})
+	followUp.Handle(app, func(ctx context.Context, o Order) (string, error) {
+		child, err := survey.Start(ctx, "survey", o, task.ChildOptions{})
+		if err != nil {
+			return "", err
+		}
+		var stars int
+		var reason string
+		winner, err := task.First(ctx, "answer", 14*24*time.Hour, child.Into(&stars), task.Signal("returned", &reason))
+		switch {
+		case err != nil:
+			return "", err
+		case winner == "survey":
+			return fmt.Sprint(stars, " stars"), nil
+		case winner == "returned":
+			return reason, child.Cancel(ctx)
+		}
+		return "silent", nil
+	})
+	ctx := context.Background()
+	fmt.Println(followUp.Test(ctx, app, Order{17}))
+	fmt.Println(followUp.Test(ctx, app, Order{17}, api.Signal{Name: "returned", Value: []byte(`"too small"`)}))
+	// Output:
+	// 5 stars <nil>
+	// too small <nil>
+}
+
+func ExampleEnded() {
+	app := task.NewApp(nil, task.AppOptions{Strict: true})
+	tellSupport := task.Define[task.Ended, task.None]("tell_support", task.Options{})
+	tellSupport.Handle(app, func(_ context.Context, e task.Ended) (task.None, error) {
+		fmt.Printf("%s %s is %s: %s\n", e.Task, e.Arguments, e.State, e.Error)
+		return task.None{}, nil
+	})
+	fulfil := task.Define[Order, string]("fulfil", task.Options{OnDead: tellSupport})
+	fulfil.Handle(app, func(context.Context, Order) (string, error) { return "", errors.New("no van") })
+	_, _ = fulfil.Test(context.Background(), app, Order{17})
+	// Output: fulfil {"id":17} is dead: no van
+}
+
+func ExampleTask_Restart() {
+	type Plan struct{ YearsLeft int }
+	charge := func(ctx context.Context) (int, error) { return fmt.Println("charging with the key", task.StepKey(ctx)) }
+
+	app := task.NewApp(nil, task.AppOptions{Strict: true})
+	renew := task.Define[Plan, string]("renew", task.Options{})
+	renew.Handle(app, func(ctx context.Context, p Plan) (string, error) {
+		if p.YearsLeft == 0 {
+			return "over", nil
+		}
+		if _, err := task.Step(ctx, "charge", charge); err != nil {
+			return "", err
+		}
+		if err := task.Wait(ctx, "year", 365*24*time.Hour); err != nil {
+			return "", err
+		}
+		return "", renew.Restart(ctx, Plan{p.YearsLeft - 1})
+	})
+	fmt.Println(renew.Test(context.Background(), app, Plan{2}))
+	// Output:
+	// charging with the key test:charge
+	// charging with the key test.1:charge
+	// over <nil>
+}

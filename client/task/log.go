@@ -1,0 +1,121 @@
+package task
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"log"
+	"log/slog"
+	"slices"
+	"strings"
+	"time"
+)
+
+// Log returns the logger of the current job. Its lines go to AppOptions.Logger,
+// with the queue, task and job. From the level Info on, and below if that
+// logger takes them, they also go into the job's history. A run keeps 16 KiB,
+// and loses the middle of a longer log. Without a job it is slog.Default().
+func Log(ctx context.Context) *slog.Logger {
+	r := runOf(ctx)
+	if r == nil {
+		return slog.Default()
+	}
+	return slog.New(logHandler{next: r.app.log().Handler().WithAttrs(r.attrs()), level: slog.LevelInfo, run: r})
+}
+
+// CaptureLogs wraps the handler of the application's own logger. Each line that
+// is logged with the context of a job, as by slog.InfoContext, then names the
+// job. From level on it also goes into the job's history, which everyone can
+// read who may consume the queue. With a nil level none does.
+func CaptureLogs(next slog.Handler, level slog.Leveler) slog.Handler {
+	// The built-in handler writes to package log, which slog.SetDefault points
+	// back at the new handler. The first line would deadlock.
+	if fmt.Sprintf("%T", next) == "*slog.defaultHandler" {
+		next = slog.NewTextHandler(log.Writer(), nil)
+	}
+	return logHandler{next: next, level: level}
+}
+
+// attrs name the job in a line of the worker's output.
+func (r *run) attrs() []slog.Attr {
+	job := r.id
+	if r.delivery != nil {
+		job = r.delivery.JobID()
+	}
+	return []slog.Attr{slog.String("queue", r.queue), slog.String("task", r.task), slog.String("job", job)}
+}
+
+// logHandler copies records into the log of a run.
+type logHandler struct {
+	next  slog.Handler
+	level slog.Leveler
+	run   *run                              // nil: that of each record's context
+	with  []func(slog.Handler) slog.Handler // the calls of WithAttrs and WithGroup
+}
+
+// handledKey marks the context of a record, so that an inner logHandler does
+// not copy it again.
+type handledKey struct{}
+
+func (h logHandler) runFor(ctx context.Context) *run {
+	if h.run != nil || ctx == nil || ctx.Value(handledKey{}) != nil {
+		return h.run
+	}
+	return runOf(ctx)
+}
+
+func (h logHandler) captures(level slog.Level) bool {
+	return h.level != nil && level >= h.level.Level()
+}
+
+func (h logHandler) Enabled(ctx context.Context, level slog.Level) bool {
+	r := h.runFor(ctx)
+	return r != nil && r.log != nil && h.captures(level) || h.next.Enabled(ctx, level)
+}
+
+func (h logHandler) Handle(ctx context.Context, record slog.Record) error {
+	r := h.runFor(ctx)
+	if r == nil {
+		return h.next.Handle(ctx, record)
+	}
+	if r.log != nil && (h.run != nil || h.captures(record.Level)) {
+		r.log.add(h.format(ctx, record))
+	}
+	ctx = context.WithValue(ctx, handledKey{}, true)
+	if !h.next.Enabled(ctx, record.Level) {
+		return nil
+	}
+	if h.run == nil {
+		record = record.Clone()
+		record.AddAttrs(r.attrs()...)
+	}
+	return h.next.Handle(ctx, record)
+}
+
+// format returns a line as all libraries write it, followed by the attributes.
+func (h logHandler) format(ctx context.Context, record slog.Record) string {
+	var written bytes.Buffer
+	var text slog.Handler = slog.NewTextHandler(&written, nil)
+	for _, with := range h.with {
+		text = with(text)
+	}
+	bare := record
+	bare.Time, bare.Message = time.Time{}, ""
+	_ = text.Handle(ctx, bare) // a buffer does not fail
+	_, attrs, _ := strings.Cut(written.String(), `msg=""`)
+	return fmt.Sprintf("%s %v %s%s", record.Time.UTC().Format("2006-01-02T15:04:05.000Z"), record.Level, record.Message, attrs)
+}
+
+func (h logHandler) WithAttrs(attrs []slog.Attr) slog.Handler {
+	return h.derive(func(to slog.Handler) slog.Handler { return to.WithAttrs(slices.Clone(attrs)) })
+}
+
+func (h logHandler) WithGroup(name string) slog.Handler {
+	return h.derive(func(to slog.Handler) slog.Handler { return to.WithGroup(name) })
+}
+
+func (h logHandler) derive(with func(slog.Handler) slog.Handler) slog.Handler {
+	h.next = with(h.next)
+	h.with = append(slices.Clip(h.with), with)
+	return h
+}

@@ -1,0 +1,71 @@
+package task
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"sync"
+	"time"
+
+	"github.com/mortarmq/mortarmq/client/core"
+	"github.com/mortarmq/mortarmq/internal/errorline"
+)
+
+// Within reportPeriod, so many kinds of failure of one task are reported before
+// their last attempt, once each.
+const (
+	reportedKindsMax = 16
+	reportPeriod     = time.Hour
+)
+
+// report writes a line about the run to the worker's output.
+func (r *run) report(ctx context.Context, level slog.Level, text string, more ...slog.Attr) {
+	if log := r.app.log(); log.Enabled(ctx, level) {
+		attrs := append(r.attrs(), slog.Int("attempt", r.delivery.Attempt))
+		log.LogAttrs(ctx, level, text, append(attrs, more...)...)
+	}
+}
+
+// reportFailure logs an error if the job becomes a dead letter, or a strict
+// task fails in a new way. Error trackers listen at that level.
+func (r *run) reportFailure(ctx context.Context, err error) {
+	d, how := r.delivery, settlementOf(err)
+	isLast := d.MaxAttempts > 0 && d.Failures()+1 >= d.MaxAttempts && !r.hasFailedStep.Load()
+	level, text := slog.LevelWarn, "a job has failed"
+	switch {
+	case how != core.SettleReject && (how != core.SettleRetry || ctx.Err() != nil):
+		level, text = slog.LevelDebug, "a job was stopped or given back"
+	case how == core.SettleReject || isLast:
+		level, text = slog.LevelError, "a job has failed for the last time"
+	case r.isStrict() && r.app.reported.add(r.task, err, time.Now()):
+		level = slog.LevelError
+	}
+	r.report(ctx, level, text, slog.Any("error", err))
+}
+
+// reportedKinds has the kinds of failure that were reported in this period.
+type reportedKinds struct {
+	mu    sync.Mutex
+	since time.Time
+	kinds *warnedPlaces
+}
+
+// add reports whether err is of a new kind. A RetryAfter is expected, and never
+// is.
+func (k *reportedKinds) add(task string, err error, now time.Time) bool {
+	if errors.As(err, new(settler)) {
+		return false
+	}
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if now.Sub(k.since) >= reportPeriod {
+		k.since, k.kinds = now, newWarnedPlaces(reportedKindsMax)
+	}
+	// Wrappers add what differs from job to job, such as an address.
+	innermost := err
+	for errors.Unwrap(innermost) != nil {
+		innermost = errors.Unwrap(innermost)
+	}
+	return k.kinds.add(task, fmt.Sprintf("%s %.100s", typeOf(err), errorline.Find(innermost.Error())))
+}

@@ -1,0 +1,433 @@
+package task
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/client/core"
+	"github.com/mortarmq/mortarmq/internal/joboption"
+	"github.com/mortarmq/mortarmq/internal/workflow"
+	"github.com/mortarmq/mortarmq/wire"
+	"github.com/mortarmq/mortarmq/wire/api"
+)
+
+// testTime counts from the start of a test. Only waits and delays move it, so
+// that a race has the winner that it would have at a broker.
+type testTime = time.Duration
+
+const (
+	never = testTime(math.MaxInt64)
+	// testRepeatsMax ends the test of a job that restarts or retries for ever.
+	testRepeatsMax = 1000
+)
+
+// later stays below never, however long a workflow lives.
+func later(t testTime, d time.Duration) testTime { return t + min(max(d, 0), never-1-t) }
+
+// testWorld has all jobs of one Task.Test.
+type testWorld struct {
+	app   *App
+	jobs  []*testJob
+	hooks []*testJob // a part of jobs
+}
+
+// finish runs each job as far as it can go, and returns the errors of hooks.
+func (w *testWorld) finish(ctx context.Context) (err error) {
+	for i := 0; i < len(w.jobs); i++ { // it grows meanwhile
+		w.jobs[i].advance(ctx, never)
+	}
+	for _, hook := range w.hooks {
+		if failure := hook.failure(); failure != nil {
+			err = errors.Join(err, fmt.Errorf("the hook %s: %w", hook.message.Task, failure))
+		}
+	}
+	return err
+}
+
+// testJob is a job in Task.Test, and its store.
+type testJob struct {
+	world     *testWorld
+	id, queue string
+	message   client.Message
+	depth     int
+	isInHook  bool // it is a hook or below one, and so starts none
+
+	now    testTime
+	run    *run   // the last one
+	state  string // "" until it has ended
+	result []byte
+	err    error // why it has failed, or waits for ever
+
+	mu                 sync.Mutex // of parallel steps
+	saved              api.Steps
+	signals            []api.Signal
+	sets               map[string][]*testJob
+	wait               *testWait // that has suspended it
+	restartsForSignals bool
+}
+
+// testWait is a wait that has suspended its job.
+type testWait struct {
+	request
+	deadline testTime
+	setAside int // so many of the job's signals do not fit it
+}
+
+// advance runs the job until it has ended, or has to wait beyond until. It
+// returns when the job can go on.
+func (j *testJob) advance(ctx context.Context, until testTime) (next testTime) {
+	for j.state == "" && j.err == nil {
+		if j.now > until {
+			return j.now
+		}
+		if j.wait != nil {
+			next = j.advanceChildren(ctx, until)
+			if !j.canWake() {
+				next = min(next, j.wait.deadline)
+				if next == never || next > until {
+					return next
+				}
+				j.now = next
+				continue
+			}
+		}
+		j.runOnce(ctx)
+	}
+	return never
+}
+
+// advanceChildren runs those that the job waits for, and returns when the next
+// of them goes on or ends.
+func (j *testJob) advanceChildren(ctx context.Context, until testTime) testTime {
+	next, lastEnd := never, j.now
+	for _, child := range j.sets[j.wait.Name] {
+		next = min(next, child.advance(ctx, until))
+		lastEnd = max(lastEnd, child.now)
+	}
+	if next == never {
+		j.now = lastEnd
+	}
+	// The children of a race move together, so that no loser runs too far.
+	for _, set := range j.wait.Steps {
+		next = min(next, j.sets[set][0].advance(ctx, j.now))
+	}
+	return next
+}
+
+func (j *testJob) canWake() bool {
+	step := j.step(j.wait.Name)
+	if step.Kind == api.StepSet {
+		return j.livingChild(step.Name) < 0
+	}
+	return j.nextSignal() >= 0 || j.firstChild() != "" || j.now >= j.wait.deadline
+}
+
+func (j *testJob) livingChild(set string) int {
+	return slices.IndexFunc(j.sets[set], func(child *testJob) bool { return child.state == "" })
+}
+
+// nextSignal returns the index of the signal that the wait gets next, or -1.
+func (j *testJob) nextSignal() int {
+	for i := j.wait.setAside; i < len(j.signals); i++ {
+		if name := j.signals[i].Name; name == j.wait.Signal || slices.Contains(j.wait.Signals, name) {
+			return i
+		}
+	}
+	return -1
+}
+
+// firstChild returns the child of the race that has ended first, or "".
+func (j *testJob) firstChild() (winner string) {
+	end := never
+	for _, set := range j.wait.Steps {
+		if child := j.sets[set][0]; child.state != "" && child.now < end {
+			winner, end = set, child.now
+		}
+	}
+	return winner
+}
+
+func (j *testJob) runOnce(ctx context.Context) {
+	app := j.world.app
+	j.run = app.newRun(j.queue, j.message.Task, j.id, j)
+	j.run.load(&j.saved)
+	j.run.expectsSignals.Store(len(j.signals) > 0)
+	f, err := app.route(j.message.Task, j.message.Value, len(j.saved.Items) > 0)
+	if err == nil {
+		j.result, err = j.run.call(context.WithValue(ctx, runKey{}, j.run), f)
+	}
+
+	end := j.run.endWith(nil)
+	isRejected := settlementOf(err) == core.SettleReject
+	switch {
+	case j.saved.Restarts > testRepeatsMax:
+		j.err = fmt.Errorf("%w: it has restarted %d times", ErrSuspended, testRepeatsMax)
+	case errors.Is(end, ErrSuspended):
+	case err == nil && j.restartsForSignals && len(j.signals) > 0:
+		j.restart(j.message.Value)
+	case err == nil:
+		j.state = api.JobDone
+	case isRejected:
+		j.end(api.JobDead, "rejected", err, j.message.OnDead)
+	case end != nil && j.run.hasFailedStep.Load() && ctx.Err() == nil:
+		// The step is retried, or the next run is told of its timeout.
+	default:
+		j.end(api.JobDead, "max_attempts", err, j.message.OnDead)
+	}
+}
+
+func (j *testJob) restart(args []byte) {
+	j.message.Value = args
+	j.saved = api.Steps{Restarts: j.saved.Restarts + 1}
+	j.sets, j.wait, j.restartsForSignals = nil, nil, false
+}
+
+// cancel ends the job and all below it.
+func (j *testJob) cancel(now testTime, startsHook bool) {
+	for _, step := range j.saved.Items {
+		for _, child := range j.sets[step.Name] {
+			child.cancel(now, child.run != nil)
+		}
+	}
+	if j.state != "" {
+		return
+	}
+	j.now = now
+	hook := ""
+	if startsHook {
+		hook = j.message.OnCancel
+	}
+	j.end(api.JobCancelled, "cancelled", nil, hook)
+}
+
+func (j *testJob) end(state, reason string, cause error, hookText string) {
+	j.state, j.err = state, cause
+	if hookText == "" || j.isInHook {
+		return
+	}
+	ended := Ended{
+		Job: j.id, Queue: j.queue, Task: j.message.Task, State: state, Reason: reason, Error: j.errorText(),
+		Arguments: j.message.Value, Steps: succeededSteps(j.saved.Items),
+	}
+	hook, _ := joboption.ParseHook(hookText) // it is from Hook.String
+	value, _ := json.Marshal(ended)          // all its JSON was encoded here
+	job := &testJob{world: j.world, id: j.id + "/" + state, queue: hook.Queue, message: client.Message{Task: hook.Task, Value: value}, isInHook: true}
+	j.world.jobs = append(j.world.jobs, job)
+	j.world.hooks = append(j.world.hooks, job)
+}
+
+func (j *testJob) errorText() string {
+	if j.err == nil {
+		return ""
+	}
+	return j.err.Error()
+}
+
+// failure returns why the job is not done after the world has finished, or nil.
+func (j *testJob) failure() error {
+	if j.state != "" || j.err != nil {
+		return j.err
+	}
+	if i := j.livingChild(j.wait.Name); i >= 0 {
+		return fmt.Errorf("child %d of %q: %w", i, j.wait.Name, j.sets[j.wait.Name][i].failure())
+	}
+	if j.wait.Signal == "" {
+		return fmt.Errorf("%w for ever: %q has no winner", ErrSuspended, j.wait.Name)
+	}
+	return fmt.Errorf("%w for ever: it has not got the signal %q", ErrSuspended, j.wait.Signal)
+}
+
+func (j *testJob) change(ctx context.Context, req request) workflow.Outcome {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	if err := j.check(&req); err != nil {
+		return workflow.Outcome{Err: j.run.endWith(client.Reject(err))}
+	}
+	switch req.Action {
+	case wire.WorkflowSave:
+		step := j.record(req.Name, api.StepValue)
+		step.State, step.Value = api.StepDone, req.Value
+	case wire.WorkflowFail:
+		j.fail(&req)
+	case wire.WorkflowCatch:
+		j.step(req.Name).State = api.StepCaught
+	case wire.WorkflowSpawn:
+		j.spawn(&req)
+	case wire.WorkflowCancel:
+		j.cancelChild(ctx, req.Name)
+	case wire.WorkflowWaitTime, wire.WorkflowWaitSignal, wire.WorkflowWaitSet, wire.WorkflowWaitFirst:
+		step := j.await(&req)
+		return workflow.Outcome{Step: step, Suspended: step == nil}
+	case wire.WorkflowRestart:
+		j.restart(req.Value)
+		return workflow.Outcome{Suspended: true}
+	case wire.WorkflowRestartForSignals:
+		j.restartsForSignals = j.run.hasTakenSignal.Load()
+		return workflow.Outcome{}
+	default: // nobody can read a status, or retry the job
+		return workflow.Outcome{}
+	}
+	return workflow.Outcome{Step: new(*j.step(req.Name))}
+}
+
+// check applies the broker's limits.
+func (j *testJob) check(req *request) error {
+	isNew := req.Name != "" && req.Action != wire.WorkflowStatus && j.step(req.Name) == nil
+	if isNew && len(j.saved.Items) >= wire.MaxWorkflowSteps || j.depth >= wire.MaxWorkflowDepth && req.Action == wire.WorkflowSpawn {
+		return fmt.Errorf("mortarmq: a workflow may have %d steps and a depth of %d", wire.MaxWorkflowSteps, wire.MaxWorkflowDepth)
+	}
+	size := len(req.Value)
+	for i := range j.saved.Items {
+		size += len(j.saved.Items[i].Value)
+	}
+	problem := checkRequest(req)
+	if req.Action == wire.WorkflowSave && size > wire.MaxLargeWorkflowBytes {
+		problem = fmt.Errorf("a workflow may have %d MiB of values", wire.MaxLargeWorkflowBytes>>20)
+	}
+	return j.run.tell(stepPlace(req.Name), problem)
+}
+
+func (j *testJob) step(name string) *api.Step {
+	for i := range j.saved.Items {
+		if j.saved.Items[i].Name == name {
+			return &j.saved.Items[i]
+		}
+	}
+	return nil
+}
+
+// record returns the step of a name, and adds it if it is new.
+func (j *testJob) record(name, kind string) *api.Step {
+	if j.step(name) == nil {
+		j.saved.Items = append(j.saved.Items, api.Step{Name: name, Kind: kind, State: api.StepWaiting})
+	}
+	return j.step(name)
+}
+
+func (j *testJob) fail(req *request) {
+	step := j.record(req.Name, api.StepValue)
+	step.State, step.Error = api.StepRetrying, &req.Error
+	step.Failures++
+	attempts, _ := cmp.Or(req.Retries.Attempts, "1").Int64()
+	if req.Last || int64(step.Failures) >= cmp.Or(attempts, testRepeatsMax) {
+		step.State = api.StepFailed
+	}
+}
+
+func (j *testJob) spawn(req *request) {
+	if j.sets == nil {
+		j.sets = map[string][]*testJob{}
+	}
+	set := j.sets[req.Name][:req.First]
+	for _, m := range req.Children {
+		set = append(set, &testJob{
+			world: j.world, id: fmt.Sprintf("%s/%s/%d", j.run.keyPrefix(), req.Name, len(set)), queue: req.Queue, message: m,
+			depth: j.depth + 1, isInHook: j.isInHook, now: later(j.now, max(m.Delay, time.Until(m.At))),
+		})
+	}
+	j.sets[req.Name] = set
+	step := j.record(req.Name, api.StepSet)
+	step.State, step.Children = api.StepSpawning, &api.ChildCounts{}
+	if req.Seal {
+		step.State = api.StepWaiting
+		j.world.jobs = append(j.world.jobs, set...)
+	}
+}
+
+func (j *testJob) cancelChild(ctx context.Context, set string) {
+	j.step(set).Cancelled = true
+	child := j.sets[set][0]
+	// A child runs only when it is needed, so it may have to catch up.
+	child.advance(ctx, j.now-1)
+	if child.state != api.JobDone {
+		child.cancel(j.now, true)
+	}
+}
+
+// await returns nil if it suspends the job. Each new wait does, so that the
+// test replays the function as a worker may.
+func (j *testJob) await(req *request) *api.Step {
+	kinds := map[wire.WorkflowAction]string{
+		wire.WorkflowWaitTime: api.StepWait, wire.WorkflowWaitSignal: api.StepSignal, wire.WorkflowWaitFirst: api.StepFirst,
+	}
+	step := j.record(req.Name, kinds[req.Action])
+	if step.State != api.StepWaiting {
+		return new(*step)
+	}
+	if j.wait == nil || j.wait.Name != req.Name {
+		j.wait = &testWait{request: *req, deadline: never}
+		if req.Timeout != nil {
+			j.wait.deadline = later(j.now, *req.Timeout)
+		}
+		return nil
+	}
+
+	if req.SetAside {
+		j.wait.setAside = int(req.Offer)
+	}
+	switch signal := j.nextSignal(); {
+	case !j.canWake():
+		return nil
+	case step.Kind == api.StepSet:
+		j.endSet(step)
+	case step.Kind == api.StepWait:
+		step.State = api.StepDone
+	case signal >= 0: // signals are there from the start, so they beat children
+		offer := *step
+		offer.Value, offer.Offer = j.signals[signal].Value, uint32(signal+1)
+		offer.Winner = &api.Winner{Kind: api.StepSignal, Name: j.signals[signal].Name}
+		if req.Check && req.Offer != offer.Offer {
+			return &offer
+		}
+		step.State, step.Value, step.Winner = api.StepDone, offer.Value, offer.Winner
+		j.signals = slices.Delete(j.signals, signal, signal+1)
+	case j.firstChild() != "":
+		step.State, step.Winner = api.StepDone, &api.Winner{Kind: api.StepSet, Name: j.firstChild()}
+	default:
+		step.State = api.StepTimedOut
+	}
+	j.wait = nil
+	return new(*step)
+}
+
+func (j *testJob) endSet(step *api.Step) {
+	step.State = api.StepDone
+	for _, child := range j.sets[step.Name] {
+		step.Children.Spawned++
+		if child.state != api.JobDone {
+			step.Children.Failed++
+		}
+	}
+	if step.Children.Failed > 0 && !j.wait.AllowFailures {
+		step.State = api.StepFailed
+	}
+}
+
+func (j *testJob) children(_ context.Context, set, state, _ string) (page api.Children, _ error) {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	for i, job := range j.sets[set] {
+		child := api.Child{Index: uint32(i), Job: job.id, State: job.state, Error: job.errorText()}
+		if job.state == api.JobDone {
+			child.Result = new(string(job.result))
+		}
+		if state == "" || job.state != api.JobDone {
+			page.Items = append(page.Items, child)
+		}
+	}
+	return page, nil
+}
+
+func (j *testJob) untakenSignals(context.Context) int { return len(j.signals) }
+
+func (j *testJob) setProgress(text []byte) error {
+	return j.run.tell("progress", checkSize(text, client.MaxJobProgress))
+}

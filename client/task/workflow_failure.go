@@ -1,0 +1,203 @@
+package task
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"reflect"
+	"strings"
+	"unicode"
+
+	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/client/core"
+	"github.com/mortarmq/mortarmq/wire"
+	"github.com/mortarmq/mortarmq/wire/api"
+)
+
+// StepFailed is the error of a step that has used up its attempts, or has
+// returned a client.Reject. Only a strict task and StepWith get it.
+//
+// If the task's function goes on, its next new call saves the failure, and each
+// later run gets the same. If the function returns it, also wrapped or joined,
+// the job is dead at once.
+//
+// It does not wrap the step's own error, which a later run would not have. So
+// look for that error inside the step.
+type StepFailed struct {
+	Step string
+	// Type is the first exported type in the error's chain, such as
+	// "bank.Declined", or else "Reject" or "Error". After Options.Timeout it is
+	// "Timeout", and for children "ChildFailed".
+	Type string
+	// Message is up to 4 KiB of the error's text.
+	Message string
+}
+
+// Error returns the step's name and the message.
+func (e *StepFailed) Error() string { return fmt.Sprintf("step %q failed: %s", e.Step, e.Message) }
+
+// ChildFailed tells a strict task that a child is dead or cancelled. For
+// errors.As it is also a *StepFailed.
+type ChildFailed struct{ StepFailed }
+
+// Error returns the message, which names the first children that have failed.
+func (e *ChildFailed) Error() string { return e.Message }
+
+// Unwrap returns the StepFailed.
+func (e *ChildFailed) Unwrap() error { return &e.StepFailed }
+
+// toldFailure is a failure that the function has got in this run.
+type toldFailure struct {
+	err     *StepFailed
+	step    *api.Step
+	cause   error // the step's own error, if it has failed in this run
+	isSaved bool
+}
+
+// fail counts a failure of a guarded step. It returns the step if that has no
+// attempt left, and otherwise the error that ends the run.
+func (r *run) fail(ctx context.Context, name string, opt *StepOptions, cause error) (*api.Step, error) {
+	how := settlementOf(cause)
+	isStopped := r.ctx.Err() == context.Canceled || r.isCancelledByFailure(ctx)
+	if isStopped || how == core.SettleRelease {
+		return nil, cause
+	}
+
+	req := request{Action: wire.WorkflowFail, Name: name, Last: how == core.SettleReject}
+	req.Error = api.StepError{Type: typeOf(cause), Message: cause.Error()}
+	if opt != nil {
+		req.Retries = opt.text()
+	}
+	hasTimedOut := r.ctx.Err() != nil
+	if hasTimedOut {
+		req.Error = api.StepError{Type: "Timeout", Message: fmt.Sprintf("timed out after %v in step %q: %v", r.app.routes[r.task].Timeout, name, cause)}
+	}
+	step, err := r.send(ctx, req)
+	switch {
+	case errors.Is(err, errOldBroker) && opt == nil:
+		r.warn("failures", fmt.Errorf("a step's last failure ends the job, and cannot be handled: %w", err))
+		return nil, cause
+	case err != nil:
+		return nil, errors.Join(cause, err)
+	}
+	r.hasFailedStep.Store(true)
+	switch {
+	case hasTimedOut:
+		// No time is left to handle the failure, so the next run is told.
+		return nil, causedError{errors.New(req.Error.Message), context.DeadlineExceeded}
+	case step.State == api.StepRetrying:
+		return nil, cause
+	}
+	return step, nil
+}
+
+// isCancelledByFailure reports whether the function has cancelled ctx after
+// another call's error, as an errgroup does. That is no further failure.
+func (r *run) isCancelledByFailure(ctx context.Context) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return ctx.Err() == context.Canceled && r.ctx.Err() == nil && (r.end != nil || len(r.told) > 0)
+}
+
+// tellFailure waits until the running steps are saved, so that the function
+// knows all that it has to undo. It fails if one of them ends the run.
+func (r *run) tellFailure(failure *StepFailed, step *api.Step, cause error) error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for r.busy > 0 {
+		r.idle.Wait()
+	}
+	r.told = append(r.told, &toldFailure{failure, step, cause, step.State == api.StepCaught})
+	return r.end
+}
+
+// saveFailures makes the told failures final. It precedes every new effect,
+// because that may belong to the branch which handles them.
+func (r *run) saveFailures(ctx context.Context) error {
+	r.saving.Lock()
+	defer r.saving.Unlock()
+	for _, f := range r.toldFailures() {
+		if f.isSaved {
+			continue
+		}
+		step, err := r.send(ctx, request{Action: wire.WorkflowCatch, Name: f.err.Step, Revision: f.step.Revision})
+		switch {
+		case errors.Is(err, errOldBroker):
+			return r.endWith(client.Reject(errors.Join(f.err, err)))
+		case err != nil:
+			return r.endWith(err)
+		case step.State != api.StepCaught:
+			return r.endWith(client.Release(fmt.Errorf("a failed child of %q was retried, so the run begins again", f.err.Step)))
+		}
+		f.isSaved = true
+		r.hasFailedStep.Store(false)
+		r.resetFailures()
+	}
+	return r.endWith(nil)
+}
+
+func (r *run) toldFailures() []*toldFailure {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.told
+}
+
+// giveUp turns the function's error into a rejection if it has a told failure.
+func (r *run) giveUp(ctx context.Context, err error) error {
+	r.saving.Lock()
+	defer r.saving.Unlock()
+	var left *toldFailure
+	for _, f := range r.toldFailures() {
+		// One that is not saved comes first, because a retry can mend it.
+		if errors.Is(err, f.err) && (left == nil || left.isSaved && !f.isSaved) {
+			left = f
+		}
+	}
+	switch {
+	case left == nil:
+		return err
+	case left.isSaved:
+		if _, refusal := r.send(ctx, request{Action: wire.WorkflowGiveUp, Name: left.err.Step}); refusal != nil {
+			return errors.Join(refusal, err)
+		}
+	case left.step.Kind == api.StepSet:
+		err = withRetryAdvice(err)
+	}
+	if left.cause != nil {
+		err = causedError{err, left.cause}
+	}
+	return client.Reject(err)
+}
+
+// causedError has the text of one error, and lets middleware find its cause.
+type causedError struct {
+	error
+	cause error
+}
+
+func (e causedError) Unwrap() []error { return []error{e.error, e.cause} }
+
+// settler is an error such as client.Reject.
+type settler interface{ Settlement() core.Settle }
+
+func settlementOf(err error) core.Settle {
+	var chosen settler
+	if errors.As(err, &chosen) {
+		return chosen.Settlement()
+	}
+	return core.SettleRetry
+}
+
+// typeOf returns StepFailed.Type.
+func typeOf(err error) string {
+	for inner := err; inner != nil; inner = errors.Unwrap(inner) {
+		qualified := strings.TrimPrefix(reflect.TypeOf(inner).String(), "*")
+		if _, name, _ := strings.Cut(qualified, "."); strings.IndexFunc(name, unicode.IsUpper) == 0 {
+			return qualified
+		}
+	}
+	if settlementOf(err) == core.SettleReject {
+		return "Reject"
+	}
+	return "Error"
+}

@@ -1,0 +1,125 @@
+package task
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/mortarmq/mortarmq/client/task/internal/roundtrip"
+	"github.com/mortarmq/mortarmq/internal/shellword"
+	"github.com/mortarmq/mortarmq/wire"
+	"github.com/mortarmq/mortarmq/wire/api"
+)
+
+// SignalOptions configure WaitForSignal. The zero value works.
+type SignalOptions struct {
+	// Timeout counts from the first call. Default 0: none.
+	Timeout time.Duration
+	// Step names the wait, as a loop must. Default: the signal's name.
+	Step string
+}
+
+// WaitForSignal takes the job's oldest signal of that name, and suspends the
+// job until there is one. ok is false after the timeout. See ErrSuspended.
+//
+// A strict task sets a signal aside and goes on waiting if its value is no T,
+// or fails T's method Validate() error.
+func WaitForSignal[T any](ctx context.Context, signal string, opt SignalOptions) (value T, ok bool, err error) {
+	r := runOf(ctx)
+	wait := request{Action: wire.WorkflowWaitSignal, Name: cmp.Or(opt.Step, signal), Signal: signal}
+	step, err := r.step(ctx, call{name: wait.Name, kind: api.StepSignal}, func(*api.Step) (*api.Step, error) {
+		return r.awaitSignals(ctx, wait, opt.Timeout, signalChecks{signal: signalCheck[T]()})
+	})
+	if err != nil || step.State == api.StepTimedOut {
+		return value, false, err
+	}
+	value, err = decodeSignal[T](ctx, signal, step)
+	return value, err == nil, err
+}
+
+// decodeSignal returns the value that a wait has taken.
+func decodeSignal[T any](ctx context.Context, signal string, wait *api.Step) (T, error) {
+	r := runOf(ctx)
+	r.hasTakenSignal.Store(true)
+	value, err := decodeValue[T](r.strictness, signalPlace(signal), "the value of signal "+signal, wait.Value)
+	if err != nil {
+		err = r.endIfStrict(fmt.Errorf("%w; to wait again, retry the dead job with --from-step %s", err, shellword.Quote(wait.Name)))
+	}
+	return value, err
+}
+
+// signalChecks has the signalCheck of each signal of a wait.
+type signalChecks map[string]func(text []byte) error
+
+// signalCheck returns a function that says why a value is no T. It returns nil
+// if all values fit.
+func signalCheck[T any]() func([]byte) error {
+	switch any(new(T)).(type) {
+	case *any, *None, *json.RawMessage:
+		return nil
+	}
+	return func(text []byte) (err error) {
+		var value T
+		if len(text) > 0 {
+			value, _, err = roundtrip.Unmarshal[T](text)
+		}
+		if err != nil {
+			return err
+		}
+		return validate(&value)
+	}
+}
+
+// awaitSignals sends a wait, and judges the signals that it offers.
+func (r *run) awaitSignals(ctx context.Context, wait request, timeout time.Duration, checks signalChecks) (*api.Step, error) {
+	if timeout != 0 {
+		wait.Timeout = &timeout
+	}
+	for _, check := range checks {
+		wait.Check = wait.Check || check != nil && r.isStrict()
+	}
+	for {
+		step, err := r.send(ctx, wait)
+		if errors.Is(err, errOldBroker) && wait.Check {
+			r.warn("signals", fmt.Errorf("one that does not fit cannot be set aside: %w", err))
+			wait.Check = false
+			continue
+		}
+		if err != nil || step.State != api.StepWaiting {
+			return step, err
+		}
+
+		signal := wait.Signal
+		if step.Winner != nil {
+			signal = step.Winner.Name
+		}
+		var misfit error
+		if check := checks[signal]; check != nil {
+			misfit = check(step.Value)
+		}
+		if misfit != nil {
+			Log(ctx).WarnContext(ctx, "a signal does not fit, and is set aside", "signal", signal, "error", misfit)
+		}
+		wait.Offer, wait.SetAside = step.Offer, misfit != nil
+	}
+}
+
+// leaveSignals deals with the signals that are left when the function succeeds.
+func (r *run) leaveSignals(ctx context.Context) error {
+	if !r.expectsSignals.Load() {
+		return nil // and so other jobs save the request
+	}
+	if r.app.routes[r.task].RestartForSignals {
+		_, err := r.send(ctx, request{Action: wire.WorkflowRestartForSignals})
+		if err != nil || r.hasTakenSignal.Load() {
+			return err
+		}
+	}
+	if n := r.store.untakenSignals(ctx); n > 0 {
+		Log(ctx).WarnContext(ctx, "the job ends with untaken signals; see Options.RestartForSignals", "signals", n)
+	}
+	return nil
+}

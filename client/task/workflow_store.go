@@ -1,0 +1,96 @@
+package task
+
+import (
+	"context"
+	"encoding/base64"
+	"errors"
+	"time"
+
+	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/endpoint"
+	"github.com/mortarmq/mortarmq/internal/hooks"
+	"github.com/mortarmq/mortarmq/internal/workflow"
+	"github.com/mortarmq/mortarmq/wire"
+	"github.com/mortarmq/mortarmq/wire/api"
+)
+
+// sendGrace lets a step be saved that has ended while its job was stopped.
+const sendGrace = 5 * time.Second
+
+var errOldBroker = errors.New("this needs a broker with format version 7")
+
+type request = workflow.Request[client.Message]
+
+// store keeps the workflow of one job: at the broker, or in a test's memory.
+type store interface {
+	change(context.Context, request) workflow.Outcome
+	children(ctx context.Context, set, state, after string) (api.Children, error)
+	// untakenSignals is only for a warning, so it is 0 after a failure.
+	untakenSignals(context.Context) int
+	setProgress(text []byte) error
+}
+
+// brokerStore is the store of a delivered job.
+type brokerStore struct {
+	app   *App
+	queue string
+	job   *client.Delivery
+}
+
+func (b brokerStore) change(running context.Context, req request) workflow.Outcome {
+	ctx, cancel := context.WithCancel(context.WithoutCancel(running))
+	defer cancel()
+	defer context.AfterFunc(running, func() { time.AfterFunc(sendGrace, cancel) })()
+
+	req.Receipt = string(b.job.Receipt)
+	o := hooks.ChangeWorkflows(ctx, b.app.c, []request{req})[0]
+	if code, _ := client.CodeOf(o.Err); code != wire.CodeUnknownTopic || req.Action != wire.WorkflowSpawn {
+		return o
+	}
+	if _, err := b.app.create(ctx, req.Queue); err != nil {
+		return workflow.Outcome{Err: err}
+	}
+	return hooks.ChangeWorkflows(ctx, b.app.c, []request{req})[0]
+}
+
+func (b brokerStore) untakenSignals(ctx context.Context) int {
+	steps, _ := b.app.readSteps(ctx, b.queue, b.job.JobID(), "cut", "1")
+	return len(steps.Signals)
+}
+
+func (b brokerStore) children(ctx context.Context, set, state, after string) (page api.Children, err error) {
+	args := endpoint.At(b.queue, b.job.JobID()).With("set", set, "state", state, "after", after)
+	err = hooks.Send(ctx, b.app.c, endpoint.NewRequest(endpoint.Children, args), &page)
+	return page, err
+}
+
+func (b brokerStore) setProgress(text []byte) error { return b.job.SetProgress(text) }
+
+// readSteps returns all pages of a job's steps as one.
+func (a *App) readSteps(ctx context.Context, queue, job string, params ...string) (all api.Steps, err error) {
+	read := func(after string, page *api.Steps) error {
+		return hooks.Send(ctx, a.c, endpoint.NewRequest(endpoint.Steps, endpoint.At(queue, job).With("after", after).With(params...)), page)
+	}
+	err = read("0", &all)
+	for err == nil && all.Next != "" {
+		var page api.Steps
+		err = read(all.Next, &page)
+		all.Items = append(all.Items, page.Items...)
+		all.Failures = append(all.Failures, page.Failures...)
+		all.Signals = append(all.Signals, page.Signals...)
+		all.Status = append(all.Status, page.Status...)
+		all.Next = page.Next
+	}
+	return all, err
+}
+
+// currentArguments returns those of the last restart, or else of the publish.
+func currentArguments(saved *api.Steps, published []byte) ([]byte, error) {
+	switch {
+	case saved.Arguments == nil:
+		return published, nil
+	case saved.ArgumentsEncoding == api.EncodingBase64:
+		return base64.StdEncoding.DecodeString(*saved.Arguments)
+	}
+	return []byte(*saved.Arguments), nil
+}
