@@ -47,14 +47,20 @@ func SetStatus(ctx context.Context, key string, value any) error {
 
 	r.status.mu.Lock()
 	defer r.status.mu.Unlock()
-	stored, version := r.status.stored[key], r.status.nextVersion(key, ctx.Value(stepKey{}) != nil)
+	isInStep := ctx.Value(stepKey{}) != nil
+	stored, version := r.status.stored[key], r.status.nextVersion(key, isInStep)
 	if stored.Version > version || stored.Version == version && bytes.Equal(stored.Value, text) {
-		return r.endWith(nil)
+		return nil
 	}
-	if err := r.saveFailures(ctx); err != nil {
-		return err
+	// A running step may finish, even if the one beside it has ended the run.
+	if !isInStep {
+		if err := r.saveFailures(ctx); err != nil {
+			return err
+		}
 	}
 	delete(r.status.stored, key)
-	_, err = r.send(ctx, request{Action: wire.WorkflowStatus, Name: key, Value: text, Version: version})
-	return r.endWith(err)
+	if _, err := r.send(ctx, request{Action: wire.WorkflowStatus, Name: key, Value: text, Version: version}); err != nil {
+		return r.endWith(err)
+	}
+	return nil
 }

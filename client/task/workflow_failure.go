@@ -116,6 +116,9 @@ func (r *run) tellFailure(failure *StepFailed, step *api.Step, cause error) erro
 func (r *run) saveFailures(ctx context.Context) error {
 	r.saving.Lock()
 	defer r.saving.Unlock()
+	if err := r.endWith(nil); err != nil {
+		return err
+	}
 	for _, f := range r.toldFailures() {
 		if f.isSaved {
 			continue
@@ -133,7 +136,7 @@ func (r *run) saveFailures(ctx context.Context) error {
 		r.hasFailedStep.Store(false)
 		r.resetFailures()
 	}
-	return r.endWith(nil)
+	return nil
 }
 
 func (r *run) toldFailures() []*toldFailure {

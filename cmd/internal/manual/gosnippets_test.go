@@ -21,7 +21,9 @@ import (
 // So the tests below compile and run what the guide shows.
 func TestGoSnippetsAreHere(t *testing.T) {
 	lines := goLines(t, "docs/guide/go.md", "docs/guide/priorities.md", "docs/guide/jobs.md", "docs/guide/results.md")
-	printsInOrder(t, read(t, "gosnippets_test.go"), lines)
+	// Those about tasks come first, and run in the tests of their package.
+	tasks := read(t, filepath.Join(root, "client/task/example_test.go")) + read(t, filepath.Join(root, "client/task/log_test.go"))
+	printsInOrder(t, tasks+read(t, "gosnippets_test.go"), lines)
 	printsInOrder(t, read(t, filepath.Join(root, "examples/tasks/main.go")), goLines(t, "docs/guide/tasks.md"))
 }
 
