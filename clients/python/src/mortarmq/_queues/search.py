@@ -62,7 +62,7 @@ async def search_pages(
         except InvalidError as error:
             # An older broker takes "search" for the id of a job.
             if is_too_old(error) or "job id" in error.message:
-                error.message = f"a search {NEEDS_FORMAT_7}"
+                raise InvalidError(f"a search {NEEDS_FORMAT_7}", error.code, error.status) from None
             raise
         jobs = [read_job(item) for item in page["items"] if item["job"] not in living][:left]
         living.update(job.id for job in jobs if not job.has_ended)

@@ -122,26 +122,30 @@ class Run:
 
     async def post(self, path: str, fields: JSON, **encoded: bytes) -> JSON:
         """Send a change of the workflow. If it suspends the job, the run ends."""
-        action = fields.get("action")
-        if self.job.log and self.job.may_suspend and action != "catch":
-            fields = fields | {"log": self.job.log.text()}
-        body = self.body(fields, **encoded)
-        may_be_empty = action == "status" or "for_signals" in fields
+        may_be_empty = fields.get("action") == "status" or "for_signals" in fields
+        request = partial(self.request, "POST", path, may_be_empty=may_be_empty)
         try:
-            answer = await self.io(self.request("POST", path, body=body, may_be_empty=may_be_empty))
+            answer = await self._try_with_log(path, fields)
+            answer = answer or await self.io(request(body=self.body(fields, **encoded)))
         except MortarMQError as error:
-            if path != "/wait" and is_too_old(error):
-                self.has_old_broker = True
-                raise BrokerTooOld from None
-            if error.status != 413 or "log" not in fields:
+            if path == "/wait" or not is_too_old(error):
                 raise
-            del fields["log"]
-            self.job.log = None
-            return await self.post(path, fields, **encoded)
+            self.has_old_broker = True
+            raise BrokerTooOld from None
         if answer.get("suspended"):
             what = f"waits for {fields['name']!r}" if "name" in fields else "is suspended"
             raise self.stop(Suspended(f"the job {what}"))
         return answer
+
+    async def _try_with_log(self, path: str, fields: JSON) -> JSON | None:
+        """A suspension has no ack to carry the log. Its refusal must not stop the job."""
+        job = self.job
+        if job.backend and job.log and job.may_suspend and fields.get("action") != "catch":
+            body = self.body(fields | {"log": job.log.text()})
+            call = job.backend.call(job.queue, "POST", path, body=body, timeout=TRY_SECONDS)
+            with contextlib.suppress(MortarMQError):
+                return await self.io(call)
+        return None
 
     def reset_failures(self) -> None:
         # The broker does so for each new step, and `is_last_attempt` must follow.
