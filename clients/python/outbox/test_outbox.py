@@ -9,6 +9,7 @@ import sys
 import uuid
 from contextlib import AsyncExitStack, closing
 from pathlib import Path
+from queue import SimpleQueue
 from typing import Any
 
 import asyncpg
@@ -232,6 +233,29 @@ def test_the_job_is_that_of_a_direct_publish(table: None) -> None:
     assert (job.task, job.state, job.key, job.priority) == ("echo", "delayed", "k\0", "high")
     assert (job.value.json(), job.headers["a"], job.raw["max_attempts"]) == ({"text": TEXT}, "b", 8)
     assert (queue.settings["max_running"], queue.settings["delivery_max_attempts"]) == (3, 32)
+
+
+def test_hooks_and_signals_travel(table: None) -> None:
+    shop, name = mortarmq.App(os.environ["BROKER_URL"], history="1h"), uuid.uuid4().hex
+    undone = SimpleQueue()
+
+    @shop.task(queue=name)
+    def undo(ended: mortarmq.Ended) -> None:
+        undone.put(ended.steps)
+
+    @shop.task(queue=name, on_dead=undo)
+    def cart() -> None:
+        for step in "ab":
+            mortarmq.current_job().wait_for_signal("add", step=step)
+        raise mortarmq.Reject("sold out")
+
+    with psycopg.connect() as connection:
+        joined = cart.options(outbox=connection, unique="anna", if_running="join")
+        for item in "tea", {"milk": 2}:
+            joined.options(signal=("add", item)).publish()
+    command("relay", "--until-end", "--addr", os.environ["BROKER_ADDR"])
+    with shop.client, shop.worker():
+        assert undone.get() == {"a": "tea", "b": {"milk": 2}}
 
 
 def test_testing_needs_no_table(database: None) -> None:
