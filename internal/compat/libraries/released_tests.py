@@ -15,6 +15,14 @@ USE_PRIVATE_NAMES = {
     "test_pause_ends",
 }
 
+# These expect the limits of format 6: 64 KiB for a value, and 4 MiB for a workflow's values.
+# Today's tests have them with the larger limits.
+EXPECT_SMALL_LIMITS = {
+    "test_failures",
+    "test_mistakes_are_named",
+    "test_worker_command_and_backend",
+}
+
 # test_workflows.py imports these, but most of its tests use neither.
 sys.modules["mortarmq._children"] = NonCallableMock(spec=[])
 sys.modules["mortarmq._workflow"] = NonCallableMock(spec=[], Workflow=None)
@@ -26,6 +34,8 @@ def released_test(
 ) -> Iterator[None]:
     if request.function.__name__ in USE_PRIVATE_NAMES:
         pytest.skip("it uses private names")
+    if request.function.__name__ in EXPECT_SMALL_LIMITS:
+        request.applymarker(pytest.mark.xfail(reason="format 7 stores larger values", strict=True))
     yield
     # These programs are right, so such a warning would be false.
     for record in caplog.get_records("call"):
