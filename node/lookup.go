@@ -7,6 +7,11 @@ import (
 	"github.com/mortarmq/mortarmq/node/store/segment"
 )
 
+// Record is record, for checkers. A read begins with the next turn.
+func (n *Node) Record(topic op.TopicID, part op.PartitionID, seq op.Sequence) (format.Record, session.Lookup) {
+	return n.record(segment.ForQuestion, topic, part, seq)
+}
+
 // record looks a record up in the store. One that is in memory is returned at
 // once and borrowed until the turn ends. For any other a read from disk begins,
 // if the purpose allows it, and store.EventReadReady follows.

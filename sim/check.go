@@ -115,7 +115,7 @@ func checksOf(n *simNode) []check {
 	if w.Plan.Knob("nodes") > 1 {
 		checks = append(checks, &w.replicas, &w.promises, &n.drop, &n.handover, &deposedWatch{})
 	}
-	return append(checks, &w.requests, &w.schedules, &w.judge, &w.settings, &w.audit, &w.backups, &w.jobIDs, actorChecks{w: w})
+	return append(checks, &w.requests, &w.schedules, &w.judge, &w.settings, &w.audit, &w.backups, &w.jobIDs, &w.jobHistory, actorChecks{w: w})
 }
 
 // firstApplied lets a check see each op of the log once, across restarts and

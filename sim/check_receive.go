@@ -130,6 +130,7 @@ func (r *receiveWatch) onRequest(c *jobConn, f wire.Frame) jobRequest {
 		ack     wire.Ack
 		nack    wire.Nack
 	)
+	r.w.jobHistory.onRequest(f)
 	switch {
 	case f.Op == wire.OpPub && pub.Decode(f.Payload) == nil:
 		return jobRequest{enqueue: r.onPub(&pub)}

@@ -83,6 +83,10 @@ func (n *simNode) config() node.Config {
 	if w.retained != nil {
 		c.Retention = w.retained.rules.broker
 	}
+	if millis := p.Span("history").Millis(); millis > 0 {
+		c.Retention = c.Retention.With(op.SettingHistory, uint64(millis))
+	}
+	c.HistoryMaxBytes = p.Knob("history_bytes")
 	n.configureLimits(&c)
 	c.NewClusterID = w.ClusterID
 	c.NewClusterID[0] += byte(n.id - 1) // the cluster adopts the first node's id

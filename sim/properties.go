@@ -91,6 +91,9 @@ const (
 	PropertyBackup    = "backup"    // a backup is not whole or lacks something, or its pin stays
 	PropertyJobID     = "job-id"    // an id names two jobs, or a restore has changed the id of a job
 
+	PropertyJobHistory   = "job-history"   // the history of a job differs from what its clients did
+	PropertyHistoryBytes = "history-bytes" // the histories stay above history_max_bytes
+
 	PropertyAgreement  = "agreement"      // two nodes applied different entries, or derived different states from the same ones
 	PropertyPromise    = "promise"        // a node voted, led or committed against a rule of replication
 	PropertySameFiles  = "same-files"     // the segments of two nodes differ

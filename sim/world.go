@@ -71,10 +71,12 @@ type world struct {
 	actorLog  firstApplied
 	backups   backups
 	jobIDs    jobIDs
-	audit     audit
-	results   resultWatch
-	lookups   lookupWatch
-	history   historyWatch
+
+	jobHistory jobHistory
+	audit      audit
+	results    resultWatch
+	lookups    lookupWatch
+	history    historyWatch
 
 	beforeEnding map[string]uint64 // the coverage before the last stop of the nodes
 }

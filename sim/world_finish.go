@@ -49,6 +49,7 @@ func (w *world) finish() {
 		found = w.model.unwaived(found)
 	}
 	w.Findings = append(w.Findings, found...)
+	w.jobHistory.judge(w)
 }
 
 // judgeHistory returns what package checker finds in a history that has its

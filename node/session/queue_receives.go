@@ -90,6 +90,7 @@ func (rs *receives) receive(r request, payload []byte) {
 		r.c.receiver = rs.shared.NewReceiver(r.c, &r.c.Conn)
 	}
 	req.Worker = r.c.workerName(&m)
+	req.Version = string(m.Version)
 	g, ok := rs.groupOf(&m)
 	switch {
 	case !ok && m.Flags&wire.FlagSubMustExist != 0:

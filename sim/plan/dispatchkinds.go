@@ -31,6 +31,7 @@ var dispatchKinds = []*Kind{
 			{Name: "unsettled", Unit: Count, Max: 1 << 16, What: "max_unsettled, of a group"},
 			flag("dead_on_receive", 0, "dead_letter_on_receive"),
 			{Name: "keep_finished", Unit: Time, Max: 24 * hour, What: "keep_finished_ms, from 1s"},
+			{Name: "history", Unit: Time, Max: 1000 * hour, What: "history_ms, of a topic"},
 			flag("fails_together", 0, "key_run_fails_together"),
 			flag("retry_keeps_name", 0, "retry_keeps_name, of a topic"),
 			flag("replace_keeps_due", 0, "replace_keeps_due, of a topic"),

@@ -147,6 +147,8 @@ var knobs = []*Knob{
 	// Retention, for all topics (retention.go).
 	{Param{Name: "retention_settled", Unit: Flag, Max: 1, What: "1: messages that every group has settled are removed"}, nil},
 	{Param{Name: "retention_grace", Unit: Time, Max: hour, What: "how long they are kept first"}, nil},
+	{Param{Name: "history", Unit: Time, Max: 1000 * hour, What: "history_ms of the broker; 0: none"}, nil},
+	{Param{Name: "history_bytes", Unit: Bytes, Max: 1 << 40, What: "history_max_bytes; 0: a tenth of the disk"}, nil},
 	{Param{Name: "retention_age", Unit: Time, Max: 1000 * hour, What: "age at which messages are removed; 0: never"}, nil},
 	{Param{Name: "retention_bytes", Unit: Bytes, Max: 1 << 40, What: "size of a partition beyond which messages are removed; 0: none"}, nil},
 	{Param{Name: "retention_force", Unit: Flag, Max: 1, What: "1: age and size also remove what is not settled"}, nil},

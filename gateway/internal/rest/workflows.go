@@ -103,6 +103,7 @@ func (r request) spawn() error {
 
 type waitBody struct {
 	stepName
+	Log           string `json:"log,omitempty"`
 	Kind          string `json:"kind"`
 	Signal        string `json:"signal,omitempty"`
 	Timeout       string `json:"timeout,omitempty"`

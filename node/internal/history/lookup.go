@@ -48,6 +48,9 @@ type Lookup struct {
 	link *op.Sequence // the one that Next has followed
 }
 
+// Lookup begins one.
+func (e Entry) Lookup() *Lookup { return &Lookup{Entry: e} }
+
 // Next returns the record that the lookup needs, or 0 if it is complete. first
 // is Span.First.
 func (l *Lookup) Next(first op.Sequence) op.Sequence {

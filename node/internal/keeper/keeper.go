@@ -286,7 +286,6 @@ func (k *Keeper) proposeTerms() {
 		return
 	}
 	if terms.LacksRoom && !k.terms.LacksRoom {
-		k.host.Coverage().Reach("history.lacks_room")
 		k.earlyTrims++
 		k.host.Logf(host.Warn, "the disk is nearly full, so the history of jobs is erased: it begins again when there is room")
 		k.freeingUntil = now.Add(freeingTime)

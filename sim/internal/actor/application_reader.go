@@ -147,9 +147,18 @@ func (r *reader) run(d core.Delivery, receipt wire.Receipt) {
 				r.settling = append(r.settling, x)
 			}
 			addResult(&in, r.queue, d.Partition, d.Sequence)
+			in.Log = a.w.logOf(d.DeliveryID)
 		}
 		a.queueInput(in)
 	})
+}
+
+// logOf returns the log of a run, in a plan with histories.
+func (w *Actors) logOf(delivery uint64) string {
+	if w.Plan.Knob("history") == 0 || delivery%4 == 0 {
+		return ""
+	}
+	return fmt.Sprintf("delivery %x has run\n", delivery)
 }
 
 // report sets the progress of a job to a number that repeats one digit.

@@ -55,6 +55,9 @@ func (r *receiver) act() {
 	r.receive, r.max = ref, 1+r.rand.Intn(5)
 	options := &core.ReceiveOptions{Max: r.max, Wait: clock.Duration(r.rand.Range(1, 20)) * clock.Second,
 		OrderByKey: r.queue.On("by_key"), KeyRuns: r.rand.Bool(500)}
+	if a.w.Plan.Knob("history") != 0 {
+		options.WorkerVersion = fmt.Sprint("v", ref)
+	}
 	if r.isOdd() {
 		options.Wait = r.soon()
 	}
@@ -100,6 +103,7 @@ func (r *receiver) call(receipt wire.Receipt, in core.Input) {
 	if in.Kind == core.InputReceipt {
 		a.attempts.onSettle(receipt, in.Settle)
 		addResult(&in, r.queue, receipt.Partition, receipt.Sequence)
+		in.Log = a.w.logOf(receipt.DeliveryID)
 	}
 	r.calls[in.Ref] = receiptCall{
 		job:      checker.Job{Topic: r.queue.Name, Group: stage.SharedGroupOf(r.spec), Partition: receipt.Partition, Sequence: receipt.Sequence},

@@ -257,7 +257,7 @@ var jobSettingArgs = map[string]op.Setting{
 	"delay_holds_key": op.SettingDelayHoldsKey, "max_blocked": op.SettingMaxBlocked, "unsettled": op.SettingMaxUnsettled,
 	"retry_keeps_name": op.SettingRetryKeepsName, "replace_keeps_due": op.SettingReplaceKeepsDue,
 	"dead_on_receive": op.SettingDeadLetterOnReceive, "keep_finished": op.SettingKeepFinished,
-	"fails_together": op.SettingKeyRunFailsTogether,
+	"fails_together": op.SettingKeyRunFailsTogether, "history": op.SettingHistory,
 }
 
 // groupInBroker returns the name that an event's shared group has inside the
@@ -281,7 +281,7 @@ func (k *keeper) set(q *stage.Queue, e *plan.Event) {
 		value := uint64(a.Value)
 		if s.Info().Unit == op.UnitRate {
 			value, _ = op.Rate{Starts: value, PeriodMillis: uint64(e.Span("period").Millis())}.Value()
-		} else if s == op.SettingKeepFinished {
+		} else if s.Info().Unit == op.UnitMillis {
 			value = uint64(e.Span(a.Name).Millis())
 		}
 		if !e.On("off") || !s.Info().Allows(0) {

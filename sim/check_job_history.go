@@ -1,0 +1,286 @@
+package sim
+
+import (
+	"bytes"
+	"fmt"
+	"slices"
+
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/node/format"
+	"github.com/mortarmq/mortarmq/node/inspect"
+	"github.com/mortarmq/mortarmq/node/machine"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/node/session"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// What a history promises to keep.
+const (
+	keptValueBytes = 4 << 10
+	keptFirstRuns  = 5
+	keptLastRuns   = 45
+	// historyTrimTime is how long a new leader may take to trim histories.
+	historyTrimTime = 3 * clock.Second
+)
+
+// jobHistory follows what clients do with each job. After the last restart it
+// reads the histories from the store, and compares. It follows the ops that had
+// effect, which requestWatch compares with the requests.
+type jobHistory struct {
+	blindCheck
+	applied firstApplied
+	jobs    []*toldJob
+	byPlace map[op.Origin]*toldJob
+
+	logs     map[uint64][]string     // that clients have sent, by delivery
+	versions map[op.ReceiveID]string // likewise
+}
+
+// toldJob is a job that was published while its queue had a history.
+type toldJob struct {
+	op.Origin
+	topic   machine.TopicView
+	event   op.Sequence // the history covers it while it has this one
+	value   []byte
+	runs    []toldRun
+	isReset bool
+	isDying bool
+}
+
+// toldRun is a delivery.
+type toldRun struct {
+	delivery op.DeliveryID
+	version  string
+	outcome  string // "" while it has none
+	text     string
+	isOpen   bool // its worker may still give it back
+}
+
+func (c *jobHistory) started(n *simNode) {
+	c.applied.restarted(n)
+	if c.byPlace == nil {
+		c.byPlace, c.logs, c.versions = map[op.Origin]*toldJob{}, map[uint64][]string{}, map[op.ReceiveID]string{}
+	}
+}
+
+// onRequest notes what only the frame of a client tells.
+func (c *jobHistory) onRequest(f wire.Frame) {
+	var receive wire.Receive
+	var ack wire.Ack
+	var nack wire.Nack
+	var delivery uint64
+	switch {
+	case f.Op == wire.OpSub && receive.Decode(f.Payload) == nil && len(receive.Version) > 0:
+		c.versions[op.ReceiveID(receive.ID)] = string(receive.Version)
+	case f.Op == wire.OpAck && ack.Decode(f.Payload) == nil && ack.Flags&(wire.FlagAckProgress|wire.FlagAckPoll) == 0:
+		delivery = ack.DeliveryID
+	case f.Op == wire.OpNack && nack.Decode(f.Payload) == nil:
+		delivery = nack.DeliveryID
+	}
+	if delivery != 0 {
+		_, log, _ := wire.CutLog(f.Op, f.Payload)
+		c.logs[delivery] = append(c.logs[delivery], string(log))
+	}
+}
+
+func (c *jobHistory) opApplied(n *simNode, h *op.Header, o *op.Op, res *machine.Result) {
+	if !c.applied.isNew(n, h) || res.Code != wire.CodeOK {
+		return
+	}
+	v := n.process.Machine().View()
+	if a := &res.Append; a.Present && a.Partition < op.ResultsPartition && v.History(a.Topic).IsOn {
+		t, _ := v.Topic(a.Topic)
+		g, _ := v.DefaultGroup(t.Name)
+		j := &toldJob{Origin: op.Origin{Group: g.ID, Partition: a.Partition, Sequence: a.Sequence}, topic: t, event: v.History(t.ID).Last}
+		j.value = bytes.Clone(o.Value[:min(len(o.Value), keptValueBytes)])
+		c.jobs, c.byPlace[j.Origin] = append(c.jobs, j), j
+	}
+
+	place, delivery := op.Origin{Group: o.Group, Partition: o.Partition, Sequence: o.Sequence}, o.Delivery
+	if len(o.Workflow) > 0 {
+		place, delivery = o.WorkflowChange().Job, o.WorkflowChange().Delivery
+	}
+	switch j := c.byPlace[place]; {
+	case o.Kind == op.KindDeal:
+		c.onDeal(v, o)
+	case o.Kind == op.KindGroupReset:
+		for _, j := range c.jobs {
+			j.isReset = j.isReset || j.Group == o.Group && j.Partition == o.Partition
+		}
+	case j != nil && len(j.runs) > 0 && j.runs[len(j.runs)-1].delivery == delivery:
+		j.onReceipt(v, o, res)
+	}
+}
+
+func (c *jobHistory) onDeal(v machine.View, o *op.Op) {
+	for i := range o.Steps() {
+		s := o.Step(i)
+		j := c.byPlace[op.Origin{Group: o.Group, Partition: s.Partition, Sequence: s.Sequence}]
+		if j == nil {
+			continue
+		}
+		if d, _ := v.Delivery(o.Group, s.Partition, s.Sequence); d.Delivery == o.Delivery+op.DeliveryID(i) {
+			j.runs = append(j.runs, toldRun{delivery: d.Delivery, version: c.versions[s.Receive], isOpen: true})
+		}
+	}
+}
+
+// onReceipt follows an op that names the last delivery of a job.
+func (j *toldJob) onReceipt(v machine.View, o *op.Op, res *machine.Result) {
+	r := &j.runs[len(j.runs)-1]
+	d, lives := v.Delivery(j.Group, j.Partition, j.Sequence)
+	var outcome string
+	switch {
+	case lives && d.State == machine.DeliveryOut, o.Kind == op.KindDeadLetter && o.Cause != op.CauseReject:
+		return
+	case o.Kind == op.KindAck:
+		outcome = "done"
+	case res.Cancelled:
+		outcome = "cancelled"
+	case o.Kind == op.KindDeadLetter, o.Reason == op.NackReject:
+		outcome = "rejected"
+	case !r.isOpen:
+		return
+	case o.Kind == op.KindExpire:
+		outcome = "lease_expired"
+	case res.Workflow.Suspended:
+		outcome = "suspended"
+	case o.Kind != op.KindNack:
+		return
+	case o.Reason >= op.NackUnseen:
+		r.isOpen = false
+		return
+	case o.Reason == op.NackRelease || res.Spared:
+		outcome = "released"
+	default:
+		outcome = "failed"
+	}
+	// A job that is dying takes no further nack.
+	if o.Kind == op.KindNack && j.isDying {
+		return
+	}
+	j.isDying = lives && d.State == machine.DeliveryDead
+	r.outcome, r.text = outcome, string(o.Text)
+	r.isOpen = o.Kind == op.KindExpire
+}
+
+// judge runs at the end, while the leader serves.
+func (c *jobHistory) judge(w *world) {
+	if len(c.jobs) == 0 || w.Waived(PropertyJobHistory, "a history is whole", w.model.IfLoss(), w.model.ifRolledBack(), w.model.IfDamage()) {
+		return
+	}
+	w.runUntil(w.Now.Add(historyTrimTime), func() bool { return false })
+	events, size := readHistories(w)
+	if w.Stopped {
+		return
+	}
+	if most := w.Plan.Knob("history_bytes"); most > 0 && size > most {
+		w.Fail(PropertyHistoryBytes, "the histories have %d bytes, and may have %d", size, most)
+		return
+	}
+	v := w.leader.process.Machine().View()
+	for _, j := range c.jobs {
+		if t, _ := v.Topic(j.topic.ID); t.Serial != j.topic.Serial || j.isReset || j.event < v.History(t.ID).First {
+			continue
+		}
+		w.Coverage.Reach("sim.history_compared")
+		if problem := c.compare(v, j, events); problem != "" {
+			w.Fail(PropertyJobHistory, "the history of %s, partition %d, job %d: %s", j.topic.Name, j.Partition, j.Sequence, problem)
+			return
+		}
+	}
+}
+
+type eventPlace struct {
+	topic op.TopicID
+	at    op.Sequence
+}
+
+// readHistories returns all events that the leader stores, and their size.
+func readHistories(w *world) (events map[eventPlace][]byte, size int64) {
+	events = map[eventPlace][]byte{}
+	var asked eventPlace
+	// Time passes during a read, so it goes on until one pass needs none.
+	complete := w.runUntil(w.Now.Add(readMax), func() bool {
+		if !w.leader.serving() {
+			return false
+		}
+		size = 0
+		v := w.leader.process.Machine().View()
+		for t, ok := v.NextTopic(0); ok; t, ok = v.NextTopic(t.ID) {
+			for at := v.FirstSeq(t.ID, op.HistoryPartition); at <= v.LastSeq(t.ID, op.HistoryPartition); at++ {
+				place := eventPlace{t.ID, at}
+				if events[place] == nil {
+					rec, found := w.leader.process.Record(t.ID, op.HistoryPartition, at)
+					if found != session.LookupHit {
+						if place != asked {
+							asked = place
+							w.leader.query(inspect.Query{Kind: inspect.QueryBroker}) // the read begins in a turn
+						}
+						return false
+					}
+					events[place] = bytes.Clone(rec.Value)
+				}
+				size += int64(format.RecordHeaderSize + len(events[place]))
+			}
+		}
+		return true
+	})
+	if !complete && !w.Stopped {
+		w.failStuck(fmt.Sprintf("the event %+v of a history cannot be read", asked))
+	}
+	return events, size
+}
+
+// compare returns how the lookup of a job is wrong, or "".
+func (c *jobHistory) compare(v machine.View, j *toldJob, events map[eventPlace][]byte) string {
+	l := v.HistoryEntry(j.topic.ID, j.Partition, j.Sequence).Lookup()
+	for first := v.History(j.topic.ID).First; l.Next(first) != 0; {
+		if !l.Take(events[eventPlace{j.topic.ID, l.Next(first)}]) {
+			return "a link leads to no event"
+		}
+	}
+	now, _ := v.Job(j.Group, j.Partition, j.Sequence, 0)
+	switch {
+	case l.Job == nil || !bytes.Equal(l.Job.Job.Value, j.value):
+		return "its value is missing or wrong"
+	case l.HasEnded && l.End == nil:
+		return "its end is missing"
+	case l.End != nil && now.State != wire.JobForgotten && l.End.End.State != now.State:
+		return fmt.Sprintf("it is %v, and not %v", now.State, l.End.End.State)
+	case l.Running != nil:
+		return ""
+	}
+
+	runs := j.endedRuns()
+	if l.Runs != uint64(len(runs)) || len(l.Found) != min(len(runs), keptFirstRuns+keptLastRuns) {
+		return fmt.Sprintf("it counts %d runs and shows %d, but they were %+v", l.Runs, len(l.Found), runs)
+	}
+	for _, f := range l.Found {
+		got, want := &f.Run, runs[f.Run.Number-1]
+		logs := c.logs[uint64(want.delivery)]
+		hasOwnLog := len(logs) > 0 && (want.outcome == "done" || want.text != "")
+		switch {
+		case got.Outcome.String() != want.outcome, want.text != "" && string(got.Error) != want.text:
+			return fmt.Sprintf("run %d is %v with the error %q, but was %+v", got.Number, got.Outcome, got.Error, want)
+		case hasOwnLog && !slices.Contains(logs, string(got.Log)):
+			return fmt.Sprintf("run %d has the log %q, and its worker has sent %q", got.Number, got.Log, logs)
+		case string(got.Version) != want.version:
+			return fmt.Sprintf("run %d has the version %q, but was %+v", got.Number, got.Version, want)
+		}
+	}
+	return ""
+}
+
+// endedRuns returns the runs of a job that does not run.
+func (j *toldJob) endedRuns() (runs []toldRun) {
+	for _, r := range j.runs {
+		if r.outcome == "" && r.isOpen { // a purge has ended it
+			r.outcome = "cancelled"
+		}
+		if r.outcome != "" {
+			runs = append(runs, r)
+		}
+	}
+	return runs
+}

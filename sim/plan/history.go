@@ -1,0 +1,38 @@
+package plan
+
+import (
+	"slices"
+
+	"github.com/mortarmq/mortarmq/sim/prng"
+)
+
+// historyPermille of the plans with queues or workflows have histories.
+const historyPermille = 400
+
+// addHistory gives the queues of a complete plan histories, and switches some
+// off and on. It has randomness of its own.
+func addHistory(p *Plan) *Plan {
+	r := prng.New(p.Seed).Fork("history")
+	hasJobs := slices.Contains(p.Shape(), "queue") || slices.Contains(p.Shape(), "workflows")
+	if !r.Bool(historyPermille) || !hasJobs {
+		return p
+	}
+	p.setKnob("history", pick(r, 3*second, 1000*hour, 1000*hour, 1000*hour))
+	if r.Bool(300) {
+		p.setKnob("history_bytes", pick(r, 4<<10, 32<<10))
+	}
+	// The operator would wait for an older log to take the setting.
+	if p.Knob("format_version") != 0 || slices.Contains(p.Shape(), "upgrade") {
+		return p
+	}
+	g := generator{plan: p, rand: r, kinds: kinds}
+	for _, e := range p.Events {
+		if e.Kind.Name == "queue" && r.Bool(300) {
+			at, queue := g.anytime(r), num("queue", e.Int("queue"))
+			g.add(r, at/2, "set_jobs", queue, num("history", 0), num("off", 1))
+			g.add(r, at, "set_jobs", queue, num("history", pick(r, 0, 1000*hour)))
+		}
+	}
+	p.sort()
+	return p
+}
