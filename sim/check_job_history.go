@@ -133,7 +133,7 @@ func (j *toldJob) onReceipt(v machine.View, o *op.Op, res *machine.Result) {
 	switch {
 	case lives && d.State == machine.DeliveryOut, o.Kind == op.KindDeadLetter && o.Cause != op.CauseReject:
 		return
-	case o.Kind == op.KindAck:
+	case o.Kind == op.KindAck && !lives:
 		outcome = "done"
 	case res.Cancelled:
 		outcome = "cancelled"
@@ -143,7 +143,7 @@ func (j *toldJob) onReceipt(v machine.View, o *op.Op, res *machine.Result) {
 		return
 	case o.Kind == op.KindExpire:
 		outcome = "lease_expired"
-	case res.Workflow.Suspended:
+	case res.Workflow.Suspended, o.Kind == op.KindAck: // that has restarted its job
 		outcome = "suspended"
 	case o.Kind != op.KindNack:
 		return
