@@ -10,5 +10,5 @@ func (o *Op) decodeHistory(value []byte) bool {
 	case KindHistory, KindDeal, KindAck, KindNack, KindExpire, KindDeadLetter, KindWorkflow:
 		return true
 	}
-	return len(o.Workflow) > 0
+	return false
 }

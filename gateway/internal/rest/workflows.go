@@ -135,6 +135,7 @@ func (r request) sendWait(b *waitBody, wait workflowRequest) (err error) {
 		return service.Invalid("allow_failures needs the kind set, and signal the kind signal")
 	}
 	wait.Action, wait.Signal, wait.AllowFailures = action, b.Signal, b.AllowFailures
+	wait.Log = b.Log
 	if b.Timeout != "" {
 		timeout, err := duration("timeout", b.Timeout, time.Duration(wire.MaxLongDelayMillis)*time.Millisecond)
 		if err != nil {
@@ -183,8 +184,8 @@ var stepActions = map[string]struct {
 	"give_up": {wire.WorkflowGiveUp, "name"},
 	"cancel":  {wire.WorkflowCancel, "name"},
 	"status":  {wire.WorkflowStatus, "name value version"},
-	"suspend": {wire.WorkflowSuspend, "steps"},
-	"wait":    {fields: "name kind signal timeout until allow_failures sets signals hold check offer set_aside"},
+	"suspend": {wire.WorkflowSuspend, "steps log"},
+	"wait":    {fields: "name kind signal timeout until allow_failures sets signals hold check offer set_aside log"},
 }
 
 var stepFields = reflect.VisibleFields(reflect.TypeFor[stepBody]())
@@ -225,7 +226,7 @@ func (r request) step() error {
 		return r.sendWait(&b.waitBody, workflowRequest{Steps: b.Sets, Signals: b.Signals, Hold: b.Hold, Check: b.Check, Offer: b.Offer, SetAside: b.SetAside})
 	}
 	return r.changeWorkflow(b.stepName, workflowRequest{
-		Action: stepActions[b.Action].action, Value: b.Value, Version: b.Version, Revision: b.Revision, Steps: b.Steps,
+		Action: stepActions[b.Action].action, Value: b.Value, Version: b.Version, Revision: b.Revision, Steps: b.Steps, Log: b.Log,
 		Error: b.Error, Retries: api.Options{Attempts: b.Attempts, Backoff: b.Backoff, BackoffMax: b.BackoffMax}, Last: b.Last,
 	})
 }

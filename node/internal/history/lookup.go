@@ -88,8 +88,12 @@ func (l *Lookup) Take(value []byte) bool {
 	switch {
 	case e.Parts&HasJob != 0 && e.Sequence == l.Sequence:
 		l.Job = own(value, at)
-	case endsJob && l.HasEnded && l.End == nil: // a reset makes a job end twice
-		l.End = own(value, at)
+	case endsJob && l.HasEnded && l.Runs == 0:
+		// A job ends twice after a reset, or if it is cancelled when it is dead.
+		// The last end counts, but may lack the runs.
+		if l.End == nil {
+			l.End = own(value, at)
+		}
 		l.Trail = e.End.Trail
 	case l.link == &l.Ranges && e.End.Last < l.Sequence: // earlier ranges are lower still
 		l.Ranges = 0

@@ -22,14 +22,15 @@ import (
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/session"
+	"github.com/mortarmq/mortarmq/node/store/segment"
 	"github.com/mortarmq/mortarmq/node/work"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
 const (
 	roundPause = clock.Second
-	// trimPause lets the store follow a cut before it is measured again.
-	trimPause = 20 * clock.Millisecond
+	// trimPause is the least time between rounds while histories are too large.
+	trimPause = 50 * clock.Millisecond
 	// freeingTime is how long the files of trimmed events may take to go.
 	freeingTime = 10 * clock.Second
 	// driftMax is how far the times of events may be off the wall clock, in ms.
@@ -82,9 +83,10 @@ type Keeper struct {
 	freeingUntil clock.Instant
 	wasInWay     bool // of a publish, since the last round
 
-	inRound bool
-	topic   op.TopicID // the last that it has visited
-	sizes   []int64    // of the histories so far
+	inRound   bool
+	isReading bool       // it waits for the first record of the next topic
+	topic     op.TopicID // the last that it has visited
+	sizes     []int64    // of the histories so far
 }
 
 // New returns a Keeper.
@@ -166,7 +168,7 @@ func (k *Keeper) budget() int64 {
 // Deadline returns when Tick has something to do.
 func (k *Keeper) Deadline() clock.Instant {
 	switch {
-	case k.nextAt == clock.Never || k.pending >= pendingMax || !k.host.Accepts():
+	case k.nextAt == clock.Never || k.pending >= pendingMax || k.isReading || !k.host.Accepts():
 		return clock.Never
 	case k.inRound:
 		return k.host.Now()
@@ -181,15 +183,20 @@ func (k *Keeper) Deadline() clock.Instant {
 // Tick is called in each turn. It shares the work budget of queries.
 func (k *Keeper) Tick() {
 	view := k.host.View()
+	k.isReading = false
 	for k.Deadline() <= k.host.Now() && !view.Work().Full(work.Queries) {
 		view.Work().Step(work.Queries, "history")
 		view.Work().Visit(1)
-		t, ok := view.NextTopic(k.topic)
+		last := k.topic
+		t, ok := view.NextTopic(last)
 		k.topic, k.inRound = t.ID, ok
 		if ok {
 			k.visit(view)
 		} else {
 			k.endRound()
+		}
+		if k.isReading {
+			k.topic = last
 		}
 	}
 }
@@ -206,7 +213,6 @@ func (k *Keeper) visit(view machine.View) {
 		return
 	}
 	size := store.Bytes(k.topic, op.HistoryPartition)
-	k.sizes = append(k.sizes, size)
 	switch {
 	case stored < span.First:
 		k.trim(span.First - 1)
@@ -214,6 +220,30 @@ func (k *Keeper) visit(view machine.View) {
 		// Events that cannot be written would hold up all publishes in the end.
 		k.trim(span.Last)
 	case size > k.level:
+		k.trimToLevel(span, size)
+	}
+	if !k.isReading {
+		k.sizes = append(k.sizes, size)
+	}
+}
+
+// trimToLevel measures a history from its first record on. The store may be
+// slow to follow a cut, and the same excess must not be trimmed twice.
+func (k *Keeper) trimToLevel(span history.Span, size int64) {
+	store := k.host.Store()
+	switch rec, status := store.ReadFor(segment.ForChange, k.topic, op.HistoryPartition, span.First); status {
+	case segment.Pending:
+		k.isReading = true
+		return
+	case segment.Hit:
+		after := store.BytesAfter(k.topic, op.HistoryPartition, &rec)
+		if after == segment.Moved { // a later round finds it
+			return
+		}
+		size = after + int64(rec.Size())
+	default:
+	}
+	if size > k.level {
 		k.host.Coverage().Reach("history.gave_way")
 		k.earlyTrims++
 		k.trim(k.cutFor(span, size))
