@@ -3,7 +3,7 @@ package machine
 // This file has the state behind the history of jobs (history.md): which queues
 // have one, and where a lookup begins. Since version 7.
 //
-// Invariant (M34): a topic has a row in queues exactly while it records.
+// Invariant (M36): a topic has a row in queues exactly while it records.
 
 import (
 	"fmt"
@@ -130,7 +130,7 @@ func (m *Machine) groupWithHistory(id op.TopicID) *group {
 	return m.defaultGroup(t)
 }
 
-// switchHistory begins or ends the history of a topic, to keep M34. One that
+// switchHistory begins or ends the history of a topic, to keep M36. One that
 // begins again shows nothing from before, because it would have a hole.
 func (m *Machine) switchHistory(id op.TopicID) {
 	h, key := historyOf(m), keyValue{Key: uint64(id)}
@@ -197,7 +197,7 @@ func (m *Machine) entryOfJob(q historyQueue, job JobPlace) *ledgerEntry {
 	return nil
 }
 
-// checkHistory verifies M34.
+// checkHistory verifies M36.
 func (m *Machine) checkHistory() error {
 	if m.groupAt != 0 { // an op is applied in part
 		return nil
@@ -206,7 +206,7 @@ func (m *Machine) checkHistory() error {
 		g := m.groupWithHistory(sourceID(i))
 		q, isOn := historyOf(m).queue(sourceID(i))
 		if isOn != (g != nil && !m.View().HistoryTerms().LacksRoom) || isOn && q.group != g.id {
-			return fmt.Errorf("machine: M34: topic %d has the history %+v", sourceID(i), q)
+			return fmt.Errorf("machine: M36: topic %d has the history %+v", sourceID(i), q)
 		}
 	}
 	return nil

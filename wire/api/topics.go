@@ -50,7 +50,8 @@ type Topic struct {
 
 // DiskUse is the space that one kind of a topic's data takes on the leader.
 type DiskUse struct {
-	// Kind is messages, results, steps, dead_letters or dead_letter_results.
+	// Kind is messages, results, steps, history, dead_letters or
+	// dead_letter_results.
 	Kind  string `json:"kind"`
 	Bytes uint64 `json:"bytes"`
 	// FreedBy names the settings that bound it.
