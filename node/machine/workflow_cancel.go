@@ -49,6 +49,7 @@ func (m *Machine) cancelDead(g *group, p op.PartitionID, seq op.Sequence) {
 			m.hookCancel(g, p, seq, wire.JobReasonCancelled, letter)
 		}
 		m.discardLetter(letter)
+		historyOf(m).recorder.recordEnd(g, p, endCancelled, seq, seq, wire.JobReasonCancelled)
 		m.changeEnds(g, p, func(e *ends) { e.remove(endDead, r) })
 		if m.cancelsWholeTrees() && m.isLive(letter) {
 			// Purged letters are too scattered, or a worker has this one. Only
