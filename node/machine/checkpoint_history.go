@@ -1,8 +1,6 @@
 package machine
 
 import (
-	"bytes"
-
 	"github.com/mortarmq/mortarmq/node/internal/history"
 	"github.com/mortarmq/mortarmq/node/op"
 )
@@ -30,12 +28,29 @@ func (l *loader) table(r *reader) error {
 	if len(r.b) == 0 || r.b[0] < firstHistoryTable {
 		return l.workflows(r)
 	}
-	tables, i := historyOf(l.m).stored(), int(r.u8())-firstHistoryTable
+	h := historyOf(l.m)
+	tables, i := h.stored(), int(r.u8())-firstHistoryTable
 	if i >= len(tables) {
 		return damaged("table %d of the history", i)
 	}
+	if tables[i] == &h.jobs {
+		h.loadJobs(r)
+		return nil
+	}
 	tables[i].load(r)
+	common, _ := h.common.Get(keyValue{})
+	h.terms = common.Terms
 	return nil
+}
+
+// loadJobs gives each row a shared runner. The one that was read is borrowed.
+func (h *historyTable) loadJobs(r *reader) {
+	var block table[historyJob]
+	block.load(r)
+	for key, job := range block.From(keyValue{}) {
+		job.runner = h.share(*job.runner)
+		h.jobs.Set(key, job)
+	}
 }
 
 func (c historyCommon) append(b []byte) []byte {
@@ -66,7 +81,7 @@ func (historyChain) read(r *reader) historyChain {
 func (j historyJob) append(b []byte) []byte {
 	b = putU64(putU64(putU64(putU64(b, j.Runs), uint64(j.LastRun)), uint64(j.EarlyRun)), uint64(j.Repeat))
 	b = putU64(putU64(putU64(putU64(b, j.repeatedAt), uint64(j.delivery)), j.started), j.waited)
-	b = putSized(putSized(putSized(b, j.runner.task), j.runner.worker), j.runner.version)
+	b = j.runner.append(b)
 	return putBool(putBool(putU16(b, j.attempt), j.isRunning), j.isRecorded)
 }
 
@@ -81,4 +96,4 @@ func (historyJob) read(r *reader) historyJob {
 
 func putSized(b, text []byte) []byte { return append(putU16(b, uint16(len(text))), text...) }
 
-func readSized(r *reader) []byte { return bytes.Clone(r.take(int(r.u16()))) }
+func readSized(r *reader) []byte { return r.take(int(r.u16())) }

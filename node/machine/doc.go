@@ -86,6 +86,8 @@
 // While it is suspended its entry is Waiting, like that of a retry.
 // docs/design/workflows.md says how.
 //
+// From version 7 on, a queue may record what happens to its jobs (history.go).
+//
 // # Memory
 //
 // A partition takes memory from its first record on, and a cursor from the
@@ -152,6 +154,7 @@
 //	M33 Workflows and children live exactly while their jobs do. A set counts
 //	    each end once, and no job stays suspended once its condition holds.
 //	M34 A hook has a row from the end of its job until its own end.
+//	M35 A topic has a row among the histories exactly while it records.
 //
 // # What it does not do
 //

@@ -3,9 +3,10 @@ package machine
 // This file has the state behind the history of jobs (history.md): which queues
 // have one, and where a lookup begins. Since version 7.
 //
-// Invariant (M36): a topic has a row in queues exactly while it records.
+// Invariant (M35): a topic has a row in queues exactly while it records.
 
 import (
+	"bytes"
 	"fmt"
 	"math"
 
@@ -30,6 +31,12 @@ type historyTable struct {
 	queues table[historyQueue]  // by topic
 	chains table[historyChain]  // by historyQueue.key of a block
 	jobs   table[historyJob]    // by historyQueue.key of a job in the ledger
+
+	// These only save time and memory.
+	terms     history.Terms // as in common
+	lastQueue historyQueue  // a row of queues, or the zero value
+	runners   map[string]*runner
+	runnerKey []byte
 
 	recorder recorder
 }
@@ -69,11 +76,35 @@ type historyJob struct {
 // runner never changes, so that rows can share one.
 type runner struct{ task, worker, version []byte }
 
+// runnersMax is how many runners are remembered for sharing.
+const runnersMax = 4096
+
+func (r *runner) append(b []byte) []byte {
+	return putSized(putSized(putSized(b, r.task), r.worker), r.version)
+}
+
+// share returns a copy of r, mostly one that other rows have too.
+func (h *historyTable) share(r runner) *runner {
+	h.runnerKey = r.append(h.runnerKey[:0])
+	if known := h.runners[string(h.runnerKey)]; known != nil {
+		return known
+	}
+	if h.runners == nil || len(h.runners) == runnersMax {
+		h.runners = map[string]*runner{}
+	}
+	own := &runner{bytes.Clone(r.task), bytes.Clone(r.worker), bytes.Clone(r.version)}
+	h.runners[string(h.runnerKey)] = own
+	return own
+}
+
 // historyOf is no method, for the reason of workflowsOf.
 func historyOf(m *Machine) *historyTable { return m.historyTable.(*historyTable) }
 
 func (h *historyTable) queue(id op.TopicID) (historyQueue, bool) {
-	return h.queues.Get(keyValue{Key: uint64(id)})
+	if h.lastQueue.topic != id && h.queues.Len() > 0 {
+		h.lastQueue, _ = h.queues.Get(keyValue{Key: uint64(id)})
+	}
+	return h.lastQueue, h.lastQueue.topic != 0
 }
 
 // queueOf returns the history in which a group records. g may be nil.
@@ -106,6 +137,7 @@ func (m *Machine) setHistoryTerms(o *op.Op) {
 	common, existed := h.common.Get(keyValue{})
 	before := common.Terms
 	common.Terms = history.TermsOf(o.History)
+	h.terms = common.Terms
 	h.common.Set(keyValue{}, common)
 	if !existed || before.IsDefault != common.IsDefault || before.LacksRoom != common.LacksRoom {
 		m.work.Visit(len(m.topics.pairs) / pairsPerVisit)
@@ -130,13 +162,14 @@ func (m *Machine) groupWithHistory(id op.TopicID) *group {
 	return m.defaultGroup(t)
 }
 
-// switchHistory begins or ends the history of a topic, to keep M36. One that
+// switchHistory begins or ends the history of a topic, to keep M35. One that
 // begins again shows nothing from before, because it would have a hole.
 func (m *Machine) switchHistory(id op.TopicID) {
 	h, key := historyOf(m), keyValue{Key: uint64(id)}
 	g := m.groupWithHistory(id)
 	if g == nil || m.View().HistoryTerms().LacksRoom {
 		h.queues.Delete(key)
+		h.lastQueue = historyQueue{}
 	} else if _, isOn := h.queue(id); !isOn {
 		t, _ := m.topics.find(id)
 		first := m.topics.lastSeq(id, op.HistoryPartition) + 1
@@ -197,7 +230,7 @@ func (m *Machine) entryOfJob(q historyQueue, job JobPlace) *ledgerEntry {
 	return nil
 }
 
-// checkHistory verifies M36.
+// checkHistory verifies M35.
 func (m *Machine) checkHistory() error {
 	if m.groupAt != 0 { // an op is applied in part
 		return nil
@@ -206,17 +239,14 @@ func (m *Machine) checkHistory() error {
 		g := m.groupWithHistory(sourceID(i))
 		q, isOn := historyOf(m).queue(sourceID(i))
 		if isOn != (g != nil && !m.View().HistoryTerms().LacksRoom) || isOn && q.group != g.id {
-			return fmt.Errorf("machine: M36: topic %d has the history %+v", sourceID(i), q)
+			return fmt.Errorf("machine: M35: topic %d has the history %+v", sourceID(i), q)
 		}
 	}
 	return nil
 }
 
 // HistoryTerms returns the last terms, or the zero value.
-func (v View) HistoryTerms() history.Terms {
-	common, _ := historyOf(v.m).common.Get(keyValue{})
-	return common.Terms
-}
+func (v View) HistoryTerms() history.Terms { return historyOf(v.m).terms }
 
 // KeepsHistory reports whether the runs of a group are recorded.
 func (v View) KeepsHistory(id op.GroupID) bool {

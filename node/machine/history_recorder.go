@@ -1,7 +1,6 @@
 package machine
 
 import (
-	"bytes"
 	"cmp"
 	"math/bits"
 
@@ -30,9 +29,8 @@ type recorder struct {
 	topic  op.TopicID  // of the op's group, which it may delete
 	before ledgerEntry // of the delivery that the op may end; seq is 0 for none
 
-	records    []HistoryRecord
-	values     []byte
-	lastRunner *runner
+	records []HistoryRecord
+	values  []byte
 }
 
 // begin comes before an op is applied.
@@ -41,7 +39,7 @@ func (r *recorder) begin(m *Machine, o *op.Op) {
 	if h.common.Len() == 0 {
 		return
 	}
-	*r = recorder{m: m, h: h, o: o, records: r.records[:0], values: r.values[:0], lastRunner: r.lastRunner}
+	*r = recorder{m: m, h: h, o: o, records: r.records[:0], values: r.values[:0]}
 	job, delivery := deliveryEndedBy(o)
 	q, ok := h.queueOf(m.groups.find(job.Group))
 	if !ok {
@@ -149,7 +147,7 @@ func (r *recorder) noteStarts() {
 		job, _ := r.h.jobs.Get(key)
 		job.follow(e)
 		job.started, job.waited = now, s.Waited
-		job.runner = r.runnerOf(&s)
+		job.runner = r.h.share(runner{s.Task, s.Worker, s.Version})
 		job.isRunning = true
 		if s.HasJob {
 			job.Repeat, job.repeatedAt = r.next(q), now
@@ -157,14 +155,6 @@ func (r *recorder) noteStarts() {
 		}
 		r.h.jobs.Set(key, job)
 	}
-}
-
-func (r *recorder) runnerOf(s *history.Start) *runner {
-	last := r.lastRunner
-	if last == nil || !bytes.Equal(last.task, s.Task) || !bytes.Equal(last.worker, s.Worker) || !bytes.Equal(last.version, s.Version) {
-		r.lastRunner = &runner{bytes.Clone(s.Task), bytes.Clone(s.Worker), bytes.Clone(s.Version)}
-	}
-	return r.lastRunner
 }
 
 // recordReturn records a run if the op has ended it, and the job lives on.

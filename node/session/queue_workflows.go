@@ -95,7 +95,7 @@ func (ws *workflows) execute(r request, call *wire.Call) {
 		r.refuseMalformed(err)
 		return
 	}
-	if !ws.admit(r, m.Receipt) || !r.hasVersion("a workflow", op.VersionSixth) {
+	if !ws.admit(r, m.Receipt) || !r.hasVersion("a workflow", op.VersionSixth) || !ws.keepLog(r, m.Receipt, m.Log) {
 		return
 	}
 	if needsSeventh(&m) && !r.hasVersion("this call of a workflow", op.VersionSeventh) {
@@ -242,7 +242,18 @@ func (ws *workflows) proposeCall(r request, call *workflowCall, m *wire.Workflow
 func (ws *workflows) proposeChange(c *op.WorkflowChange, ref Ref) wire.Code {
 	ws.change = c.Append(ws.change[:0])
 	ws.proposal = op.Op{Kind: op.KindWorkflow, Workflow: ws.change}
+	if maySuspend(c) {
+		ws.proposal.History = ws.shared.Report(c.Job.Group, c.Delivery, nil)
+	}
 	return ws.propose(ref)
+}
+
+func maySuspend(c *op.WorkflowChange) bool {
+	switch c.Action {
+	case op.WorkflowWaitSet, op.WorkflowWaitTime, op.WorkflowWaitSignal, op.WorkflowWaitFirst, op.WorkflowSuspend, op.WorkflowRestart:
+		return c.Flags&op.WorkflowHold == 0
+	}
+	return false
 }
 
 // spawn proposes the children of a request, or refuses it and returns false.
