@@ -28,7 +28,7 @@ func TestLogsReachTheHistory(t *testing.T) {
 	send("nack", `{"receipts": ["@"], "delay": "0s", "text": "no", "logs": {"@": "of the nack"}}`).has("failed", "0")
 	receive()
 	send("wait", `{"receipt": "@", "name": "go", "kind": "signal", "log": "of the wait"}`).has("suspended", "true")
-	c.do("POST", strings.TrimSuffix(path, "history")+"signal", `{"name": "go"}`).ok()
+	c.do("POST", strings.TrimSuffix(path, "history")+"signal", `{"signal": "go"}`).ok()
 	receive()
 	send("restart", `{"receipt": "@", "log": "of the restart"}`).has("suspended", "true")
 	receive()
