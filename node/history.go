@@ -6,6 +6,7 @@ import (
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/internal/keeper"
 	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/node/store/segment"
 )
 
 // keeperHost is the node as keeper.Host.
@@ -30,6 +31,21 @@ func (h keeperHost) Space() (room, total int64) {
 }
 
 func (h keeperHost) Damaged(t op.TopicID, p op.PartitionID) bool { return h.repairs.Damaged(t, p) }
+
+func (h keeperHost) BytesFrom(t op.TopicID, first op.Sequence) (bytes int64, pending bool) {
+	rec, status := h.store.ReadFor(segment.ForChange, t, op.HistoryPartition, first)
+	if status == segment.Pending {
+		return 0, true
+	}
+	if status != segment.Hit {
+		return h.store.Bytes(t, op.HistoryPartition), false
+	}
+	after := h.store.BytesAfter(t, op.HistoryPartition, &rec)
+	if after == segment.Moved {
+		return 0, false
+	}
+	return after + int64(rec.Size()), false
+}
 
 // storeHistory appends the events of the op that was applied last.
 func (n *Node) storeHistory() {

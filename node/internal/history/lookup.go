@@ -89,7 +89,7 @@ func (l *Lookup) Take(value []byte) bool {
 	case e.Parts&HasJob != 0 && e.Sequence == l.Sequence:
 		l.Job = own(value, at)
 	case endsJob && l.HasEnded && l.Runs == 0:
-		// A job ends twice after a reset, or if it is cancelled when it is dead.
+		// A job ends twice after a reset, or if it is cancelled when dead.
 		// The last end counts, but may lack the runs.
 		if l.End == nil {
 			l.End = own(value, at)

@@ -22,7 +22,6 @@ import (
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/session"
-	"github.com/mortarmq/mortarmq/node/store/segment"
 	"github.com/mortarmq/mortarmq/node/work"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -57,6 +56,9 @@ type Host interface {
 	// The size is 0 while it is not known.
 	Space() (room, total int64)
 	Damaged(op.TopicID, op.PartitionID) bool
+	// BytesFrom returns the size of a history from a record on, or 0 if that is
+	// not known yet. With pending, a read is under way.
+	BytesFrom(op.TopicID, op.Sequence) (bytes int64, pending bool)
 }
 
 // Config is the node's configuration of histories.
@@ -220,7 +222,7 @@ func (k *Keeper) visit(view machine.View) {
 		// Events that cannot be written would hold up all publishes in the end.
 		k.trim(span.Last)
 	case size > k.level:
-		k.trimToLevel(span, size)
+		k.trimToLevel(span)
 	}
 	if !k.isReading {
 		k.sizes = append(k.sizes, size)
@@ -229,20 +231,9 @@ func (k *Keeper) visit(view machine.View) {
 
 // trimToLevel measures a history from its first record on. The store may be
 // slow to follow a cut, and the same excess must not be trimmed twice.
-func (k *Keeper) trimToLevel(span history.Span, size int64) {
-	store := k.host.Store()
-	switch rec, status := store.ReadFor(segment.ForChange, k.topic, op.HistoryPartition, span.First); status {
-	case segment.Pending:
-		k.isReading = true
-		return
-	case segment.Hit:
-		after := store.BytesAfter(k.topic, op.HistoryPartition, &rec)
-		if after == segment.Moved { // a later round finds it
-			return
-		}
-		size = after + int64(rec.Size())
-	default:
-	}
+func (k *Keeper) trimToLevel(span history.Span) {
+	size, pending := k.host.BytesFrom(k.topic, span.First)
+	k.isReading = pending
 	if size > k.level {
 		k.host.Coverage().Reach("history.gave_way")
 		k.earlyTrims++
