@@ -1,13 +1,7 @@
 // The public names. A class or a function must also be listed in entry.ts.
 export { App } from "./app.js";
-export {
-  ChildFailed,
-  Decline,
-  Reject,
-  RetryLater,
-  StepFailed,
-  Suspended,
-} from "./common/control.js";
+export { Decline, Reject, RetryLater, Suspended } from "./common/control.js";
+export { ChildFailed, StepFailed } from "./common/control.js";
 export type { Duration } from "./common/duration.js";
 export { AuthError, ConflictError, InvalidError } from "./common/errors.js";
 export { MortarMQError, NotFoundError, UnavailableError } from "./common/errors.js";
