@@ -18,9 +18,9 @@ USE_PRIVATE_NAMES = {
 # These expect the limits of format 6: 64 KiB for a value, and 4 MiB for a workflow's values.
 # Today's tests have them with the larger limits.
 EXPECT_SMALL_LIMITS = {
-    "test_failures",
-    "test_mistakes_are_named",
-    "test_worker_command_and_backend",
+    ("test_worker", "test_failures"),
+    ("test_workflows", "test_mistakes_are_named"),
+    ("test_django", "test_worker_command_and_backend"),
 }
 
 # test_workflows.py imports these, but most of its tests use neither.
@@ -34,7 +34,7 @@ def released_test(
 ) -> Iterator[None]:
     if request.function.__name__ in USE_PRIVATE_NAMES:
         pytest.skip("it uses private names")
-    if request.function.__name__ in EXPECT_SMALL_LIMITS:
+    if (request.path.stem, request.function.__name__) in EXPECT_SMALL_LIMITS:
         request.applymarker(pytest.mark.xfail(reason="format 7 stores larger values", strict=True))
     yield
     # These programs are right, so such a warning would be false.
