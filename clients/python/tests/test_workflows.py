@@ -361,6 +361,22 @@ def test_a_task_group_cancels_no_running_step(app: mortarmq.App, run: Run) -> No
     assert effects == ["hotel", "flight", "flight", "flight"]
 
 
+def test_a_timeout_around_a_step_takes_no_other_branch(app: mortarmq.App, run: Run) -> None:
+    effects = []
+
+    @app.task(strict=True)
+    async def order() -> None:
+        job = mortarmq.current_async_job()
+        try:
+            await asyncio.wait_for(job.step("ship", asyncio.sleep, 60), 0.01)
+        except Exception:
+            await job.step("refund", effects.append, "refund")
+
+    with pytest.raises(mortarmq.JobFailedError, match="put the timeout inside"):
+        run(order.publish())
+    assert not effects
+
+
 def test_a_step_knows_its_own_attempts(app: mortarmq.App, run: Run) -> None:
     seen = []
 

@@ -39,6 +39,8 @@ class Failures:
         self.told: dict[str, StepFailed] = {}
         #: The steps whose own exception has reached the handler, so that a replay repeats them.
         self.unrecorded: set[str] = set()
+        #: The steps that count their failures, but whose asyncio task the handler has cancelled.
+        self.abandoned: set[str] = set()
 
     async def count(self, name: str, error: BaseException, options: JSON | None) -> JSON:
         """Return the step after its function has raised. Unless that is final, the run ends."""
@@ -96,6 +98,10 @@ class Failures:
     async def save(self) -> None:
         """Make the told failures final. It comes before anything that a replay would not skip."""
         run = self._run
+        if self.abandoned:
+            problem = "was cancelled from outside, as by asyncio.timeout, so a replay would run it"
+            cure = "put the timeout inside the step's function"
+            raise run.stop(RuntimeError(f"step {min(self.abandoned)!r} {problem}: {cure}"))
         for name in list(self.unrecorded):
             problem = "its error was caught, but a replay runs it again and may take another branch"
             cure = "make the task strict, or use job.options().step(...), and catch StepFailed"

@@ -134,16 +134,15 @@ class OpenWaits:
     async def _park(self, name: str) -> None:
         """Return when the wait may have ended."""
         run, parked, mine = self._run, self._parked, object()
-        began = time.monotonic()
-
-        def is_last() -> bool:
-            return len(run.calls) == len(parked) and next(iter(parked.copy()), None) is mine
+        began = last_call = time.monotonic()
 
         def may_suspend() -> bool:
-            is_late = time.monotonic() > began + _BRANCH_SECONDS
-            return (
-                is_last() and not run.job.may_suspend and (is_late or not self._has_busy_branch())
-            )
+            nonlocal last_call
+            is_oldest = len(run.calls) == len(parked) and next(iter(parked.copy()), None) is mine
+            if not is_oldest or run.job.may_suspend:
+                last_call = time.monotonic()
+                return False
+            return time.monotonic() > last_call + _BRANCH_SECONDS or not self._has_busy_branch()
 
         def is_due() -> bool:
             is_held_up = bool(run.working) and time.monotonic() > began + _ASK_SECONDS * len(parked)

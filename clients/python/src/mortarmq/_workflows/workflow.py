@@ -114,6 +114,7 @@ class Workflow(Run):
             state = step.get("state")
             if state not in ("done", "caught") and not (state == "failed" and counts_failures):
                 self.failures.unrecorded.discard(name)
+                self.failures.abandoned.discard(name)
                 await self.failures.save()
                 if counts_failures:
                     self.job.set_open_step(name, (step.get("failures", 0), options or {}))
@@ -148,6 +149,8 @@ class Workflow(Run):
     def _forget(self, name: str, error: BaseException) -> None:
         """Let the handler try a step again."""
         del self._names[name]
+        if name in self.job.open_steps and isinstance(error, asyncio.CancelledError):
+            self.failures.abandoned.add(name)
         self.job.set_open_step(name, None)
         if isinstance(error, Exception) and self.job.backend:
             self.failures.unrecorded.add(name)
