@@ -1,0 +1,138 @@
+//go:build linux || darwin
+
+package gateway_test
+
+import (
+	"fmt"
+	"net/url"
+	"slices"
+	"strings"
+	"testing"
+)
+
+// runNext receives a job of q as a worker of a version, and settles it.
+func (c caller) runNext(version, how, more string) {
+	c.t.Helper()
+	receipt := c.post("q/receive?wait=1m&lease=10m&worker=w-"+version, "", "Mortarmq-Worker-Version", version).get("items.0.receipt")
+	c.post("q/"+how, fmt.Sprintf(`{"receipts": [%q], "logs": {%[1]q: "<b>%s</b>"}%s}`, receipt, how, more)).has("failed", "0")
+}
+
+// finds checks what a search of q finds, in large pages and in those of one
+// job.
+func (c caller) finds(query string, want ...string) {
+	c.t.Helper()
+	for _, most := range []string{"1000", "1"} {
+		var got []string
+		for after := ""; ; {
+			page := c.do("GET", "/v1/topics/q/jobs/search?max="+most+"&after="+after+"&"+query, "").ok()
+			for i := 0; page.get("items.#") != fmt.Sprint(i); i++ {
+				got = append(got, page.get(fmt.Sprint("items.", i, ".job")))
+			}
+			if after = page.get("next"); after == "" {
+				break
+			}
+		}
+		if !slices.Equal(got, want) {
+			c.t.Errorf("%s in pages of %s: got %v, want %v", query, most, got, want)
+		}
+	}
+}
+
+func (c caller) setHistory(value string) {
+	c.do("PATCH", "/v1/topics/q", `{"settings": {"history_ms": "`+value+`"}}`).ok()
+}
+
+// Goal: each filter finds its jobs once, the newest first, also those from
+// before the history. Erasing it takes the done jobs and the figures along.
+func TestSearchJobs(t *testing.T) {
+	c := start(t)
+	c.makeQueue("q")
+	early := c.post("q/messages?delay=1h", "14711").get("job")
+	c.setHistory("1d")
+	done := c.post("q/messages?task=charge&key=anna&name=first", `{"order": 4711, "to": "M\u00fcller"}`).get("job")
+	c.runNext("v1", "nack", `, "delay": "0s", "text": "ConnectionError: port 80"`)
+	c.runNext("v1", "nack", `, "delay": "0s", "text": "ConnectionError: port 81"`)
+	c.runNext("v2", "ack", "")
+	dead := c.post("q/messages?task=mail", "{}").get("job")
+	c.runNext("v2", "nack", `, "reject": true, "text": "no order 4711"`)
+	c.job(dead+"?wait=1m").has("state", "dead")
+	running := c.post("q/messages?task=mail", "{}").get("job")
+	c.runNext("v3", "extend", `, "lease": "1h"`)
+
+	for query, want := range map[string][]string{
+		"": {running, dead, done, early}, "text=4711": {dead, done, early}, "text=m%C3%BCller": {done}, "text=absent": nil,
+		"task=mail": {running, dead}, "key=anna": {done}, "name=first": {done}, "key=ann": nil,
+		"error=connectionerror": {done}, "error=ConnectionError:+port+%23": {done}, "error=4711": {dead},
+		"worker=w-v1": {done}, "version=v2": {dead, done}, "version=v3": {running}, "version=v3&text=mail": {running},
+		"state=done": {done}, "state=dead": {dead}, "state=delayed": {early}, "state=running": {running},
+		"text=4711&error=port&state=done&since=1h": {done}, "key=anna&task=mail": nil, "until=1h": nil, "since=%2B1h": nil,
+	} {
+		c.finds(query, want...)
+	}
+	c.job(done+"/history").has("task", "charge", "name", "first", "attempts", "3", "runs.#", "3", "runs.1.outcome", "failed",
+		"runs.1.error_summary", "ConnectionError: port 81", "runs.1.worker", "w-v1", "runs.2.log", "<b>ack</b>", "version", "v2")
+	c.job(running+"/history").has("runs.0.outcome", "running", "runs.0.ended", "", "runs.0.log", "<b>extend</b>")
+	figures := func() (a answer) {
+		eventually(t, "the figures", func() bool {
+			a = c.do("GET", "/v1/topics/q/tasks/history", "").ok()
+			return a.get("complete") == "true"
+		})
+		return a
+	}
+	figures().has("items.0.versions.0.failed", "2", "items.0.versions.1.done", "1", "items.1.failed", "1")
+
+	c.do("POST", "/v1/topics/q/jobs/"+running+"/rerun", "").refused(400, "MALFORMED_PAYLOAD", "has not ended")
+	again := c.post("q/jobs/"+done+"/rerun", "").get("job")
+	c.job(again).has("state", "ready", "task", "charge", "key", "anna", "value", `{"order": 4711, "to": "M\u00fcller"}`)
+	c.runNext("v2", "ack", "")
+	figures().has("items.0.done", "2", "items.0.failed", "2")
+
+	c.setHistory("0")
+	c.finds("", running, early, dead)
+	figures().has("items.#", "0", "covered.since", "")
+	for _, query := range []string{"state=forgotten", "since=soon", "since=1h&until=2h", "after=x", "parent=x", "text=" + strings.Repeat("x", 1025)} {
+		c.do("GET", "/v1/topics/q/jobs/search?"+query, "").refused(400, "MALFORMED_PAYLOAD", "")
+	}
+}
+
+// Goal: a job with very many runs shows the first and the last, and is found by
+// the error of one between them.
+func TestManyRunsAreShortened(t *testing.T) {
+	c := start(t)
+	c.makeQueue("q")
+	c.setHistory("1d")
+	id := c.post("q/messages?attempts=100", "").get("job")
+	for i := range 60 {
+		c.runNext("v1", "nack", fmt.Sprintf(`, "delay": "0s", "text": "run %d."`, i+1))
+	}
+	c.job(id+"/history").has("runs.#", "50", "runs.4.error", "run 5.", "runs.5.omitted_before", "10", "runs.49.error", "run 60.")
+	c.finds("error=run+9.", id)
+	c.finds("error=run", id)
+}
+
+// Goal: a retry by error takes dead jobs and those in a backoff. A change by
+// text changes nothing unless its count is confirmed, and spares later jobs.
+func TestChangeBySearch(t *testing.T) {
+	c := start(t)
+	c.makeQueue("q")
+	for _, nack := range []string{`"delay": "1h", "text": "KeyError"`, `"delay": "1h", "text": "IOError"`, `"reject": true, "text": "IOError"`} {
+		c.post("q/messages", "14711")
+		c.runNext("v1", "nack", ", "+nack)
+	}
+	eventually(t, "the dead letter", func() bool { return c.post("q/jobs/retry?error=IOError&dry_run=true", "").get("selected") == "2" })
+	c.post("q/jobs/retry?error=IOError", "").has("changed", "2")
+	c.do("GET", "/v1/topics/q/jobs?state=retrying", "").has("items.#", "1", "items.0.error", "KeyError")
+
+	cancel := func(query string) answer { return c.do("DELETE", "/v1/topics/q/jobs?"+query, "") }
+	for query, words := range map[string]string{
+		"text=4711": "needs count", "text=4711&count=2": "none was changed", "text=4711&count=": "needs count", "error=": "empty",
+		"count=3": "select jobs", "key=k&dry_run=yes": "true or false", "name=n&dry_run=true": "leave out dry_run",
+	} {
+		cancel(query).refused(400, "MALFORMED_PAYLOAD", words)
+	}
+	until := cancel("text=4711&dry_run=true").has("selected", "3", "changed", "0").get("until")
+	eventually(t, "a later time", func() bool { return cancel("text=x&dry_run=true").get("until") > until })
+	later := c.post("q/messages", "4711").get("job")
+	cancel("text=4711&count=3&until="+url.QueryEscape(until)).has("changed", "3")
+	c.job(later).has("state", "ready")
+}
