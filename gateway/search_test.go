@@ -115,13 +115,14 @@ func TestManyRunsAreShortened(t *testing.T) {
 func TestChangeBySearch(t *testing.T) {
 	c := start(t)
 	c.makeQueue("q")
-	for _, nack := range []string{`"delay": "1h", "text": "KeyError"`, `"delay": "1h", "text": "IOError"`, `"reject": true, "text": "IOError"`} {
+	const other = `"  File \"a.py\", line 1\n    raise IOError() if x else KeyError()\nKeyError"`
+	for _, nack := range []string{`"delay": "1h", "text": ` + other, `"delay": "1h", "text": "IOError"`, `"reject": true, "text": "IOError"`} {
 		c.post("q/messages", "14711")
 		c.runNext("v1", "nack", ", "+nack)
 	}
 	eventually(t, "the dead letter", func() bool { return c.post("q/jobs/retry?error=IOError&dry_run=true", "").get("selected") == "2" })
 	c.post("q/jobs/retry?error=IOError", "").has("changed", "2")
-	c.do("GET", "/v1/topics/q/jobs?state=retrying", "").has("items.#", "1", "items.0.error", "KeyError")
+	c.do("GET", "/v1/topics/q/jobs?state=retrying", "").has("items.#", "1", "items.0.error_summary", "KeyError")
 
 	cancel := func(query string) answer { return c.do("DELETE", "/v1/topics/q/jobs?"+query, "") }
 	for query, words := range map[string]string{

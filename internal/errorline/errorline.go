@@ -28,10 +28,7 @@ func Find(text string) string {
 		if strings.HasPrefix(line, "goroutine ") && last != "" { // Go does not indent its frames
 			break
 		}
-		// Python draws a margin beside the members of an exception group.
-		if member, ok := strings.CutPrefix(strings.TrimLeft(line, " "), "| "); ok {
-			line = member
-		}
+		line = withoutMargin(line)
 		trimmed := strings.TrimSpace(line)
 		isIndented := strings.HasPrefix(line, " ") || strings.HasPrefix(line, "\t")
 		switch {
@@ -54,6 +51,32 @@ func Find(text string) string {
 		last = cmp.Or(last, trimmed)
 	}
 	return cmp.Or(exception, last)
+}
+
+// withoutMargin removes what Python draws beside the members of an exception
+// group.
+func withoutMargin(line string) string {
+	if member, ok := strings.CutPrefix(strings.TrimLeft(line, " "), "| "); ok {
+		return member
+	}
+	return line
+}
+
+// WithoutFrames returns a text without the frames of its stacks. They quote
+// source code, which may name errors that have not happened.
+func WithoutFrames(text string) string {
+	var rest strings.Builder
+	isFrame := false
+	for line := range strings.Lines(text) {
+		line = withoutMargin(line)
+		trimmed := strings.TrimLeft(line, " \t")
+		begins := strings.HasPrefix(trimmed, `File "`) || strings.HasPrefix(trimmed, "at ")
+		isFrame = trimmed != line && (begins || isFrame)
+		if !isFrame {
+			rest.WriteString(line)
+		}
+	}
+	return rest.String()
 }
 
 // Summary is Find as valid UTF-8 of a bounded length.

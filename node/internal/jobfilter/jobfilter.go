@@ -18,7 +18,8 @@ type Filter struct {
 	Task, Key, Name, Worker, Version string // each as a whole
 
 	Text Text // in value, key, name, task or an error
-	// Error is a part of an error, or what errorline.Group makes of one.
+	// Error is a part of an error outside of its stack frames, or what
+	// errorline.Group makes of one.
 	Error Text
 	// Parent is compared by its place alone, because events have no ids.
 	Parent wire.JobID
@@ -80,7 +81,7 @@ func (f *Filter) Met(e *history.Event, of Conditions) Conditions {
 }
 
 func (f *Filter) hasError(text []byte) bool {
-	if f.Error.In(text) {
+	if f.Error.In(text) && f.Error.In([]byte(errorline.WithoutFrames(string(text)))) {
 		return true
 	}
 	// A summary takes long, and most errors lack even its first word.
