@@ -231,6 +231,9 @@ func (c *command) takes(n int) bool {
 	if strings.Contains(c.args, "[JOB]") { // the command knows whether --name stands for it
 		return least <= n && n <= len(strings.Fields(c.args))
 	}
+	if c.args == "[QUEUE]" {
+		return n <= 1
+	}
 	return n == least || n > least && strings.HasSuffix(c.args, "...")
 }
 

@@ -190,7 +190,7 @@ func (c *call) addCompletion(cmd *cobra.Command, row *command) {
 	}
 	first, _, _ := strings.Cut(row.args, " ")
 	cmd.ValidArgsFunction = func(_ *cobra.Command, args []string, prefix string) ([]string, cobra.ShellCompDirective) {
-		switch names := (map[string]cobra.CompletionFunc{"TOPIC": topics, "NAME": topics, "QUEUE": topics, "G": groups})[first]; {
+		switch names := (map[string]cobra.CompletionFunc{"TOPIC": topics, "NAME": topics, "QUEUE": topics, "[QUEUE]": topics, "G": groups})[first]; {
 		case names == nil && len(args) < row.argCount():
 			return nil, cobra.ShellCompDirectiveDefault
 		case names != nil && len(args) == 0 && row.name != "topics create":
@@ -209,6 +209,8 @@ func (c *call) addCompletion(cmd *cobra.Command, row *command) {
 		flags["to"] = flags["from"]
 	case "jobs list":
 		flags["state"] = words("delayed", "ready", "blocked", "running", "retrying", "suspended", "dead", "cancelled")
+	case "jobs search":
+		flags["state"] = words("delayed", "ready", "blocked", "running", "retrying", "suspended", "done", "dead", "cancelled")
 	case "jobs cancel":
 		flags["state"] = words("delayed", "ready", "blocked", "running", "retrying", "suspended")
 	case "jobs retry":
