@@ -59,6 +59,17 @@ var guideSessions = []session{
 		{Retry a job now 1}
 		{Over HTTP 1}`,
 		prints: []string{"state\tdelayed\n", "\tcancelled\t", "\n1000\n", "\tno such user\t", "\tdead\tj", `"state":"ready"`, `"state":"cancelled"`}},
+	{name: "history", page: "docs/guide/history.md", script: `
+		mortarmqd & serving
+		{Switch it on 1}
+		{Switch it on 2}
+		{What happened to an order 1}
+		{Why its attempts failed 1}
+		{Which task is slow, and since which version 1}
+		{Which workers run the old version 1}
+		{Retry all that failed with an error 1}
+		{Run a finished job again 1}`,
+		prints: []string{"\tdone\tcharge\t4\t", "attempt=3 outcome=failed", "bank is down", "attempt=4 outcome=done", "Z\t1\t3\t", "\n0\n0\nj"}},
 	{name: "names", page: "docs/guide/names.md", needs: []string{"curl"}, script: `
 		mortarmqd & serving
 		{Rebuild an index once, however many changes arrive 1}
