@@ -26,7 +26,8 @@ func TestIn(t *testing.T) {
 	}
 }
 
-// Goal: a text is found as each language writes it, also after many near misses.
+// Goal: a text is found as each language writes it, also after many near
+// misses.
 func TestInJSON(t *testing.T) {
 	for text, value := range map[Text]string{
 		"Müller": `"M\u00FCller"`, "Bär & Co": `"Bär \u0026 Co"`, `5" disk`: `"5\" disk"`, "😀": `"\ud83d\ude00"`,
