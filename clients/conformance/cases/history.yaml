@@ -24,6 +24,30 @@ a job may log without a history:
     - {expect: done, result: sent}
     - settings: {history_ms: 0}
 
+each run has its own log, its error and its worker's version:
+  needs: [history]
+  app: {history: 7d, version: v2}
+  tasks:
+    mail: {attempts: 2, do: [log: sending $run, {fail: bounced, if: {run: 1}}]}
+  events:
+    - publish: mail
+    - expect: done
+    - runs:
+        - {log: sending 1, error: bounced, version: ^v2$}
+        - {log: sending 2, not_log: sending 1, error: ^$, version: ^v2$}
+
+a run that is suspended or rejected keeps its log:
+  needs: [history]
+  app: *history
+  tasks:
+    order: {do: [{step: charge, do: [log: charging]}, wait_for_signal: go, log: shipping, reject: no van]}
+  events:
+    - publish: order
+    - {expect: suspended, waits_for: go}
+    - signal: go
+    - expect: dead
+    - runs: [log: charging, {log: shipping, not_log: charging, error: no van}]
+
 a long log loses its middle:
   needs: [history]
   app: *history
