@@ -237,7 +237,7 @@ func (a *App) prepare(ctx context.Context, r *run) (function, error) {
 	}
 	r.load(&saved)
 	if d.Failures() == 0 {
-		r.wokenBy = lastWait(&saved)
+		r.lastWait.Store(lastWait(&saved))
 	}
 	// An early signal gives a job its workflow id too, so only a step tells.
 	return a.route(r.task, d.Value, len(saved.Items) > 0)

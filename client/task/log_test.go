@@ -110,5 +110,5 @@ func TestSpansOfWorkflow(t *testing.T) {
 		_, _ = add.Call(ctx, "sum", sum{}, late)
 		return task.Step(ctx, "ship", succeed)
 	}))
-	wantText(t, spans, "step charge, wait pause, wait paid, wait payer, wait sum, step ship, ")
+	wantText(t, spans, "step charge, wait pause, wait payer, wait paid, wait sum, step ship, ")
 }

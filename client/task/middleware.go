@@ -2,7 +2,6 @@ package task
 
 import (
 	"context"
-	"slices"
 	"time"
 
 	"go.opentelemetry.io/otel/attribute"
@@ -27,7 +26,7 @@ type Middleware struct {
 // Tracing returns middleware that makes spans by OpenTelemetry's conventions
 // for messaging, usually of otel.GetTracerProvider(). The span of a run is a
 // child of that of its publish. Below it are spans of the steps that it runs,
-// and of the waits whose end it is the first to see.
+// and of the waits that it leaves behind.
 func Tracing(provider trace.TracerProvider) Middleware {
 	t := tracing{provider.Tracer("mortarmq")}
 	return Middleware{Publish: t.publish, Run: t.run}
@@ -89,18 +88,24 @@ func traceWait(ctx context.Context, wait *api.Step) {
 	span.End(trace.WithTimestamp(ended))
 }
 
-// lastWait returns the name of a wait after whose end nothing has happened, or
-// "". The broker may end a wait by itself, so its first reader replays it.
-func lastWait(saved *api.Steps) string {
+// traceLastWait makes the span of the job's newest step, if that is a wait.
+// Several runs may replay it, but only one goes on to a new step or to the end.
+func (r *run) traceLastWait(ctx context.Context) {
+	if wait := r.lastWait.Swap(nil); wait != nil {
+		traceWait(ctx, wait)
+	}
+}
+
+// lastWait returns the newest step if it is a wait that is over, or else nil.
+func lastWait(saved *api.Steps) *api.Step {
 	if len(saved.Items) == 0 || len(saved.Failures) > 0 {
-		return ""
+		return nil
 	}
-	last := saved.Items[len(saved.Items)-1]
-	hasEndedLater := func(s api.Step) bool { return isFinal(&s) && s.Ended > last.Ended }
-	if last.Kind == api.StepValue || slices.ContainsFunc(saved.Items, hasEndedLater) {
-		return ""
+	last := &saved.Items[len(saved.Items)-1]
+	if last.Kind == api.StepValue || last.Kind == api.StepSet || !isFinal(last) {
+		return nil
 	}
-	return last.Name
+	return last
 }
 
 func endSpan(span trace.Span, job string, err error) {

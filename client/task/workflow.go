@@ -175,6 +175,7 @@ func (t *Task[Args, Result]) Restart(ctx context.Context, args Args) error {
 		err = r.saveFailures(ctx)
 	}
 	if err == nil {
+		r.traceLastWait(ctx)
 		_, err = r.send(ctx, request{Action: wire.WorkflowRestart, Value: value})
 	}
 	return r.endWith(err)

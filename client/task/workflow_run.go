@@ -34,8 +34,8 @@ type run struct {
 	delivery *client.Delivery // nil in Task.Test
 	store    store
 	log      *logBuffer
-	ctx      context.Context // as the function has got it
-	wokenBy  string          // the saved wait whose end no earlier run has seen
+	ctx      context.Context          // as the function has got it
+	lastWait atomic.Pointer[api.Step] // it is over, and has no span yet
 	status   statuses
 
 	hasFailedStep  atomic.Bool // so a nack costs the job no attempt
@@ -133,7 +133,11 @@ func (r *run) call(ctx context.Context, f function) ([]byte, error) {
 		r.ctx = limited
 	}
 	result, err := recovering(r.ctx, f)
-	switch end := r.endWith(nil); {
+	end := r.endWith(nil)
+	if !errors.Is(end, ErrSuspended) {
+		r.traceLastWait(ctx)
+	}
+	switch {
 	case end != nil:
 		return nil, end
 	case err == nil:
@@ -173,9 +177,6 @@ func (r *run) step(ctx context.Context, c call, take func(*api.Step) (*api.Step,
 	}
 	defer func() { r.leave(c, err == nil && step != nil) }()
 	if saved != nil && (isFinal(saved) || c.isReplay != nil && c.isReplay(saved)) {
-		if c.name == r.wokenBy && !c.neverWaits {
-			traceWait(ctx, saved)
-		}
 		return saved, nil
 	}
 
@@ -188,6 +189,9 @@ func (r *run) step(ctx context.Context, c call, take func(*api.Step) (*api.Step,
 	if r.delivery != nil {
 		hooks.StepBegan(r.delivery)
 	}
+	if saved == nil {
+		r.traceLastWait(ctx)
+	}
 	step, err = take(saved)
 	if err != nil {
 		return nil, r.guard(ctx, c, err)
@@ -195,8 +199,12 @@ func (r *run) step(ctx context.Context, c call, take func(*api.Step) (*api.Step,
 	if saved == nil && c.kind != api.StepValue {
 		r.resetFailures()
 	}
-	if !c.neverWaits {
+	switch {
+	case c.neverWaits:
+	case c.kind == api.StepSet: // only this call makes it final
 		traceWait(ctx, step)
+	default:
+		r.lastWait.Store(step)
 	}
 	return step, nil
 }
