@@ -64,6 +64,7 @@ func (n *simNode) config() node.Config {
 			JournalFileBytesMin:     p.Knob("journal_file_min_bytes"),
 			JournalCapBytes:         max(p.Knob("journal_cap_bytes"), 2*p.Knob("journal_file_bytes")),
 			CheckpointBytes:         p.Knob("checkpoint_bytes"),
+			EraseWithin:             p.Span("erase_within"),
 			CheckpointEvery:         p.Span("checkpoint_every"),
 			SegmentMaxBytes:         n.segmentBytes(),
 			CarryBytes:              p.Knob("carry_bytes"),

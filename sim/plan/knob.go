@@ -152,6 +152,8 @@ var knobs = []*Knob{
 	{Param{Name: "retention_age", Unit: Time, Max: 1000 * hour, What: "age at which messages are removed; 0: never"}, nil},
 	{Param{Name: "retention_bytes", Unit: Bytes, Max: 1 << 40, What: "size of a partition beyond which messages are removed; 0: none"}, nil},
 	{Param{Name: "retention_force", Unit: Flag, Max: 1, What: "1: age and size also remove what is not settled"}, nil},
+	{Param{Name: "erase_within", Unit: Time, Max: 1000 * hour, What: "time in which removed content leaves all files; 0: none"}, nil},
+	{Param{Name: "shrinks_within", Unit: Time, Max: hour, What: "time after the faults in which finished messages must leave the disks; 0: not checked"}, nil},
 	{Param{Name: "dlq_retention", Unit: Time, Max: 1000 * hour, What: "age at which dead letters are removed; 0: never"}, nil},
 	{Param{Name: "group_idle", Unit: Time, Max: 1000 * hour, What: "time without members after which a group is deleted; 0: never"}, nil},
 
