@@ -114,7 +114,8 @@ func (m *Machine) resetStepFailures(w *workflow) {
 	t := workflowsOf(m)
 	if t.hasFlag(w, flagStepFailed) {
 		for _, s := range m.stepsWhere(w, step.hasFailed) {
-			s.state, s.number, s.detail = StepWaiting, 0, 0
+			s.state, s.at = StepWaiting, forever
+			s.number, s.detail = 0, 0
 			t.putStep(w, s.index, s.step)
 		}
 	}
