@@ -20,6 +20,7 @@ import (
 	standardwebhooks "github.com/standard-webhooks/standard-webhooks/libraries/go"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/wire"
 )
 
 const (
@@ -131,12 +132,12 @@ func (e *Endpoint) Post(ctx context.Context, queue string, d *client.Delivery) e
 
 // setResult fails unless the body is whole, and fits a result.
 func setResult(d *client.Delivery, body io.Reader) error {
-	result, err := io.ReadAll(io.LimitReader(body, client.MaxJobResult+1))
+	result, err := io.ReadAll(io.LimitReader(body, wire.MaxLargeValue+1))
 	switch {
 	case err != nil:
 		return fmt.Errorf("the body of the answer is cut off: %w", err)
-	case len(result) > client.MaxJobResult:
-		return fmt.Errorf("the body of the answer has more than the %d bytes that a result may have", client.MaxJobResult)
+	case len(result) > wire.MaxLargeValue:
+		return fmt.Errorf("the body of the answer has more than the %d bytes that a result may have", wire.MaxLargeValue)
 	}
 	return d.SetResult(result)
 }
