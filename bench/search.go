@@ -134,6 +134,7 @@ func (c *mortarConn) finishBatch(ctx context.Context, last int64, batch int) (id
 
 func measureLookups(ctx context.Context, m *mortar, ids []string, add func(string, float64)) error {
 	var took []float64
+	before := m.usage()
 	for _, id := range ids {
 		began := time.Now()
 		if j, err := m.admin.JobHistory(ctx, searchedQueue, id); err != nil || len(j.Runs) == 0 {
@@ -143,6 +144,7 @@ func measureLookups(ctx context.Context, m *mortar, ids []string, add func(strin
 	}
 	slices.Sort(took)
 	add("lookup by id, median ms", median(took))
+	add("lookup by id, CPU ms", m.usage().since(before).cpu.Seconds()*1000/float64(len(ids)))
 	return nil
 }
 
