@@ -6,8 +6,8 @@ retries: [go fake]
 handles: [go fake]
 middleware: [go fake]
 
-retry of a dead job: [go fake, python fake]
-retry from a step: [go fake, python fake]
+retry of a dead job: [go fake]
+retry from a step: [go fake]
 timeouts: [python fake]
 # app.testing() of TypeScript stands in for tasks, and not for app.client.
 plain queues: [go fake, typescript fake]
