@@ -126,7 +126,7 @@ func (r *retentionWatch) onApplied(v machine.View, o *op.Op, res *machine.Result
 	if topic, to := givenUpTo(v, o, res); to > 0 {
 		r.freeDelaysTo(v, r.log(topic, o.Partition), to)
 	}
-	if o.Kind.Metadata() || o.Kind == op.KindWorkflow && (res.Cancelled || len(v.Affected()) > 0) {
+	if o.Kind.Metadata() || len(o.Workflow) > 0 && (res.Cancelled || len(v.Affected()) > 0) {
 		r.noteGroups(v)
 	} else if o.Kind == op.KindDeal { // it may skip messages of any partition
 		g, _ := v.Group(o.Group)

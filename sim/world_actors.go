@@ -96,6 +96,7 @@ func (c actorChecks) opApplied(n *simNode, h *op.Header, o *op.Op, res *machine.
 		v := n.process.Machine().View()
 		meter := *v.Work()
 		c.w.actors.FollowWorkflows(v, o, res, c.w.model.ifRolledBack())
+		c.w.actors.FollowEntities(v, o, res, c.w.model.ifRolledBack())
 		*v.Work() = meter // this is not the node's work
 	}
 }

@@ -48,6 +48,7 @@ var workflowKinds = []*Kind{
 		Args: []Param{workflowQueue,
 			{Name: "do", Unit: Word, Words: workflowChanges, What: "what happens"},
 			{Name: "n", Unit: Count, Min: 1, Max: 1000, Default: 1, What: "how often"}}},
+	entityKind,
 }
 
 // addWorkflows adds workflows to a plan that is complete, with their workers
@@ -55,8 +56,11 @@ var workflowKinds = []*Kind{
 func addWorkflows(p *Plan) *Plan {
 	r := prng.New(p.Seed).Fork("workflows")
 	staysPinned := p.Knob("format_version") != 0 && !slices.Contains(p.Shape(), "upgrade")
-	if !r.Bool(workflowsPermille) || staysPinned {
+	if staysPinned {
 		return p
+	}
+	if !r.Bool(workflowsPermille) {
+		return addEntities(p)
 	}
 	g := generator{plan: p, rand: r, kinds: kinds, nextClient: p.firstFreeClient()}
 	for range 1 + r.Intn(2) {

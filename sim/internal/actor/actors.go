@@ -104,6 +104,7 @@ type Actors struct {
 
 	workflowOperator workflowOperator
 	workflows        workflowWatch
+	entities         entityOperator
 
 	hostileCount int
 	discardCount int
@@ -132,6 +133,7 @@ func New(s *stage.Stage, outside World, leases Leases, delays Delays, faults Fau
 	w.lookups.w = w
 	w.workflowOperator.w = w
 	w.workflows = newWorkflowWatch(w)
+	w.entities.entityWatch = newEntityWatch(w)
 	w.publishes = publishWatch{w: w, index: map[uint64]int{}}
 	w.handlers = handlerWatch{w: w, byJob: map[checker.Job][]*run{}}
 	w.headers = newHeaderWatch(w)
@@ -237,7 +239,7 @@ func (w *Actors) Unfinished() string {
 			}
 		}
 	}
-	return cmp.Or(w.operator.unfinished(), w.keeper.unfinished(), w.timekeeper.unfinished(), w.workflowOperator.unfinished())
+	return cmp.Or(w.operator.unfinished(), w.keeper.unfinished(), w.timekeeper.unfinished(), w.workflowOperator.unfinished(), w.entities.unfinished())
 }
 
 // Disconnect lets every actor leave.

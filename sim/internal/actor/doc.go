@@ -9,6 +9,7 @@
 //   - admin declares topics. topicDiscarder and topicReplacer delete one in use.
 //   - operator and adminQueries use a node's admin side.
 //   - workflowWorker runs workflows, and workflowOperator interferes with them.
+//   - entityClient and entityOperator do the same for named ones with hooks.
 //
 // An event of the plan starts an actor or gives it work (events.go). Type
 // Actors gives it turns until the run ends. An actor writes what it sees into

@@ -44,6 +44,7 @@ var Injectors = map[string]func(*Actors, *plan.Event){
 	"replace_topic": (*Actors).replaceTopic,
 
 	"workflow_worker":  func(w *Actors, e *plan.Event) { w.startClient(e, newWorkflowWorker) },
+	"entity_client":    func(w *Actors, e *plan.Event) { w.startClient(e, newEntityClient) },
 	"workflows":        func(w *Actors, e *plan.Event) { w.workflowOperator.begin(e) },
 	"change_workflows": func(w *Actors, e *plan.Event) { w.workflowOperator.begin(e) },
 

@@ -37,4 +37,7 @@ const (
 	PropertyCancelFinal    = "cancel-final"
 	PropertyTreeRetried    = "tree-retried"
 	PropertyWorkflowFreed  = "workflow-freed"
+	PropertyHookOnce       = "hook-once"
+	PropertyOneLiving      = "one-living"
+	PropertySignalKept     = "signal-kept"
 )

@@ -3,15 +3,12 @@ package actor
 import (
 	"encoding/json"
 	"fmt"
-	"slices"
 
 	"github.com/mortarmq/mortarmq/client/core"
 	"github.com/mortarmq/mortarmq/clock"
-	"github.com/mortarmq/mortarmq/net"
 	"github.com/mortarmq/mortarmq/sim/internal/stage"
 	"github.com/mortarmq/mortarmq/sim/plan"
 	"github.com/mortarmq/mortarmq/sim/prng"
-	"github.com/mortarmq/mortarmq/sim/simnet"
 	"github.com/mortarmq/mortarmq/wire"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
@@ -95,116 +92,25 @@ type workflowAnswer struct {
 // workflowWorker runs workflows with the core of the client library. It replays
 // one by repeating all its requests, so each run asks for all earlier answers
 // again. workflowWatch judges them.
-type workflowWorker struct {
-	absentClient
-	w    *Actors
-	spec *plan.Event
-	rand *prng.Rand
-	net  *simnet.Host
-
-	core   *core.Core // nil while the process is down
-	life   uint64
-	gone   bool
-	in     []core.Input
-	out    core.Effects
-	events []net.Event
-
-	turnAt, stalledUntil clock.Instant
-
-	lastRef  uint64
-	receives map[uint64]string             // their queues, by Ref
-	calls    map[uint64]func(*core.Called) // by Ref
-}
+type workflowWorker struct{ *coreProcess }
 
 func newWorkflowWorker(w *Actors, id int, e *plan.Event) actor {
-	k := &workflowWorker{w: w, spec: e, rand: prng.New(e.Seed), net: w.Net.Host(fmt.Sprint(WorkflowHost, id))}
+	k := &workflowWorker{newCoreProcess(w, id, e)}
+	k.onStart = func() {
+		for _, queue := range workflowQueues {
+			k.receive(queue)
+		}
+	}
+	k.onEffects = func() {
+		for i := range k.out.Received {
+			k.onReceived(&k.out.Received[i])
+		}
+	}
 	if !e.On("older") { // alone, it could not finish every workflow
 		w.workflowOperator.worker = k
 	}
 	k.start()
 	return k
-}
-
-func (k *workflowWorker) host() *simnet.Host        { return k.net }
-func (k *workflowWorker) stall(until clock.Instant) { k.stalledUntil = until }
-func (k *workflowWorker) quiesce()                  { k.stalledUntil = 0 }
-
-func (k *workflowWorker) start() {
-	if k.gone {
-		return
-	}
-	k.life++
-	k.core = core.New(core.Options{Addrs: k.w.addrs(), LookoutAfter: core.UsualLookoutAfter,
-		Seed: prng.Mix(k.spec.Seed, k.life), FirstConn: net.ConnID(k.life << 32), Token: k.w.clientToken()})
-	k.net.Restart()
-	k.in, k.turnAt = nil, k.w.Now
-	k.receives, k.calls = map[uint64]string{}, map[uint64]func(*core.Called){}
-	for _, queue := range workflowQueues {
-		k.receive(queue)
-	}
-}
-
-func (k *workflowWorker) crash(after clock.Duration) {
-	if k.core != nil {
-		k.core, k.stalledUntil = nil, 0
-		k.net.Crash(simnet.Kill)
-		k.w.After(after, k.start)
-	}
-}
-
-func (k *workflowWorker) disconnect() {
-	k.gone = true
-	k.crash(0)
-}
-
-// send gives the core an input, and returns its Ref.
-func (k *workflowWorker) send(in core.Input) uint64 {
-	k.lastRef++
-	in.Ref = k.lastRef
-	k.in, k.turnAt = append(k.in, in), k.w.Now
-	return in.Ref
-}
-
-// within calls f within a span, unless the process has died by then.
-func (k *workflowWorker) within(span clock.Duration, f func()) {
-	living := k.core
-	k.w.After(clock.Duration(k.rand.Range(1, int64(span))), func() {
-		if k.core == living {
-			f()
-		}
-	})
-}
-
-func (k *workflowWorker) due() clock.Instant {
-	switch {
-	case k.core == nil:
-		return clock.Never
-	case k.net.Pending():
-		return max(k.w.Now, k.stalledUntil)
-	}
-	return max(k.turnAt, k.stalledUntil)
-}
-
-func (k *workflowWorker) turn() {
-	k.events = k.net.Poll(k.events[:0], 64<<10)
-	for _, e := range k.events {
-		k.in = append(k.in, core.Input{Kind: core.InputNet, Net: e})
-	}
-	if !k.w.Guard(k.net.Name(), func() { k.core.Turn(k.w.Now, k.in, &k.out) }) {
-		return
-	}
-	k.in, k.turnAt = k.in[:0], k.out.Deadline
-	for _, r := range k.out.Requests {
-		k.w.RecordOf("workflow ", stage.NetKind(r.Kind), uint64(r.Conn), stage.Sum(r.Data))
-	}
-	k.net.Submit(k.out.Requests)
-	for i := range k.out.Received {
-		k.onReceived(&k.out.Received[i])
-	}
-	for _, c := range k.out.Called {
-		k.calls[c.Ref](&c)
-		delete(k.calls, c.Ref)
-	}
 }
 
 func (k *workflowWorker) receive(queue string) {
@@ -218,12 +124,7 @@ func (k *workflowWorker) receive(queue string) {
 }
 
 func (k *workflowWorker) onReceived(r *core.Received) {
-	queue, pause := k.receives[r.Ref], 20*clock.Millisecond
-	delete(k.receives, r.Ref)
-	if r.Err.Failed() {
-		pause = clock.Second
-	}
-	k.within(pause, func() { k.receive(queue) })
+	queue := k.receiveAgain(r, k.receive)
 	for _, j := range r.Jobs {
 		if k.spec.On("older") {
 			k.w.workflows.checkOlderWorker(j.Receipt)
@@ -239,10 +140,6 @@ func (k *workflowWorker) onReceived(r *core.Received) {
 		}
 		k.run(j.Receipt, p.requests())
 	}
-}
-
-func (k *workflowWorker) draws(arg string) bool {
-	return !k.w.Quiesced && k.rand.Bool(int(k.spec.Int(arg)))
 }
 
 // run makes the remaining requests of a delivery, and then settles it.
@@ -293,30 +190,16 @@ func (k *workflowWorker) ignoreSuspension(receipt wire.Receipt) {
 	})
 }
 
-var answeredWithoutStep = []wire.WorkflowAction{wire.WorkflowSave, wire.WorkflowGiveUp, wire.WorkflowStatus, wire.WorkflowSuspend}
-
-// call sends a request. then gets its answer, or nil if it has failed.
+// call is callWorkflow with a value, and has the answer judged.
 func (k *workflowWorker) call(receipt wire.Receipt, q wire.WorkflowRequest, then func(*workflowAnswer)) {
 	q.Receipt = receipt
 	if q.Action == wire.WorkflowSave || q.Action == wire.WorkflowFail { // no two have the same value
 		q.Value = fmt.Appendf(nil, `"%0*x"`, [...]int{1, 3000}[k.rand.Weighted(9, 1)], k.rand.Uint64())
 	}
-	ref := k.send(core.Input{Kind: core.InputCall, Call: &wire.Call{Method: []byte(wire.MethodWorkflow), Body: q.Append(nil)}})
-	k.calls[ref] = func(c *core.Called) {
-		k.w.Trace("workflow: delivery %x, step %s: %d %.200s%s", receipt.DeliveryID, q.Name, c.Status, c.Body, c.Err.Message)
-		var a workflowAnswer
-		switch {
-		case c.Err.Failed() || c.Status != 200:
-			then(nil)
-		case json.Unmarshal(c.Body, &a) != nil, a.Step == nil && !a.Suspended && !slices.Contains(answeredWithoutStep, q.Action):
-			k.w.Fail(PropertyProtocol, "the step %s is answered with %.200q", q.Name, c.Body)
-		default:
-			k.w.workflows.checkAnswer(&q, &a)
-			then(&a)
+	k.callWorkflow(&q, func(a *workflowAnswer) {
+		if a != nil {
+			k.w.workflows.checkAnswer(&q, a)
 		}
-	}
-}
-
-func (k *workflowWorker) settle(receipt wire.Receipt, how core.Settle) {
-	k.send(core.Input{Kind: core.InputReceipt, Receipt: &receipt, Settle: how, HasResult: how == core.SettleAck, Value: fmt.Append(nil, receipt.DeliveryID)})
+		then(a)
+	})
 }

@@ -1,0 +1,271 @@
+package actor
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/mortarmq/mortarmq/internal/joboption"
+	"github.com/mortarmq/mortarmq/node/machine"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/sim/internal/waiver"
+	"github.com/mortarmq/mortarmq/wire"
+	"github.com/mortarmq/mortarmq/wire/api"
+)
+
+// entityWatch is a model of hooks, joined names and restarts. It takes the ends
+// of single jobs from the node, and works out what must follow from them.
+type entityWatch struct {
+	w    *Actors
+	lost waiver.Reason
+
+	jobs      map[op.Origin]*entityJob
+	open      []*entityJob // living, or dead with a dead letter; oldest first
+	owed      map[jobEnd]bool
+	optional  map[jobEnd]bool // the broker may have forgotten the hook above these
+	signalled map[string]bool
+}
+
+// jobEnd is an end that has a hook.
+type jobEnd struct {
+	job op.Origin
+	how wire.JobState
+}
+
+// entityJob is a job and its successors.
+type entityJob struct {
+	at                  op.Origin
+	queue, name, value  string
+	options             api.Options
+	end                 wire.JobState // JobAny while it lives
+	started, wasRetried bool
+	canBeJoined         bool // after the last op
+	parent              *entityJob
+	hookOf              *jobEnd
+	readsSteps          int  // that the ended job had, if this is a hook
+	cancelsFirst        bool // it was published with if_running=cancel
+	hookHoldsName       bool // it was cancelled while it had its name
+
+	steps      int           // after the last op that it has lived through
+	untaken    []op.Sequence // the records of its signals
+	hasTaken   bool          // since its last restart
+	forSignals bool
+}
+
+func newEntityWatch(w *Actors) entityWatch {
+	return entityWatch{w: w, jobs: map[op.Origin]*entityJob{}, owed: map[jobEnd]bool{}, optional: map[jobEnd]bool{}, signalled: map[string]bool{}}
+}
+
+func (m *entityWatch) require(holds bool, property, check string, j *entityJob) {
+	if !m.w.Waived(property, check, m.lost) && !holds {
+		m.w.Fail(property, "%s, but not for %s", check, j)
+	}
+}
+
+func (j *entityJob) String() string {
+	return fmt.Sprintf("%q in %s partition %d sequence %d", j.value, j.queue, j.at.Partition, j.at.Sequence)
+}
+
+func (j *entityJob) lives() bool { return j.end == wire.JobAny }
+
+// above returns the nearest ancestor that matches, or nil.
+func (j *entityJob) above(matches func(*entityJob) bool) *entityJob {
+	if j.parent == nil || matches(j.parent) {
+		return j.parent
+	}
+	return j.parent.above(matches)
+}
+
+func (m *entityWatch) hasLiving() bool { return slices.ContainsFunc(m.open, (*entityJob).lives) }
+
+// FollowEntities is FollowWorkflows for the jobs of entityClient.
+func (w *Actors) FollowEntities(v machine.View, o *op.Op, res *machine.Result, lost waiver.Reason) {
+	m := &w.entities.entityWatch
+	m.lost = cmp.Or(m.lost, lost)
+	if g, _ := v.Group(o.Group); !w.entities.ready || m.lost != "" || res.Code != wire.CodeOK || w.IsPlanned(g.Topic) || w.IsPlanned(o.Topic) {
+		return
+	}
+	c := o.WorkflowChange()
+	if c.Action == op.WorkflowSignal && res.Append.Present && string(joboption.IfRunning.In(o.Headers)) == joboption.Join {
+		for _, j := range m.open {
+			m.require(j.name != string(o.Name) || !j.canBeJoined, PropertyOneLiving, "a publish joins the living job", j)
+		}
+	}
+	m.follow(v, o, &c, res)
+	for _, j := range m.open {
+		m.observe(v, j, o, c.Action == op.WorkflowSweep)
+	}
+	m.open = slices.DeleteFunc(m.open, func(j *entityJob) bool { return !j.lives() && j.end != wire.JobDead })
+	m.checkNames(v)
+}
+
+func (m *entityWatch) follow(v machine.View, o *op.Op, c *op.WorkflowChange, res *machine.Result) {
+	t, _ := v.Topic(o.Topic)
+	g, _ := v.DefaultGroup(t.Name)
+	switch {
+	case o.Kind == op.KindPublish && (t.Name == entityQueue || t.Name == hookQueue):
+		m.followPublish(op.Origin{Group: g.ID, Partition: res.Partition, Sequence: res.Sequence}, t.Name, o, c, res)
+	case o.Kind == op.KindRedrive && res.Append.Present && m.jobs[o.Origin] != nil:
+		j := m.jobs[o.Origin]
+		j.at.Sequence, j.end, j.wasRetried = res.Sequence, wire.JobAny, true
+		m.jobs[j.at] = j
+	case o.Kind == op.KindDrop && o.Cause == op.CauseSelected:
+		maps.DeleteFunc(m.owed, func(e jobEnd, _ bool) bool {
+			return e.job.Group == o.Group && e.job.Partition == o.Partition && e.job.Sequence <= o.Sequence
+		})
+	case c.Action == op.WorkflowHook && m.jobs[c.Job] != nil:
+		m.require(!m.owed[jobEnd{c.Job, wire.JobState(c.Index)}], PropertyHookOnce, "only a purge drops a hook", m.jobs[c.Job])
+	case c.Action == op.WorkflowRestartForSignals && !res.Cancelled && m.jobs[c.Job] != nil:
+		m.jobs[c.Job].forSignals = true
+	case c.Action == op.WorkflowRestart && res.Workflow.Suspended && !res.Deduplicated:
+		m.restart(m.jobs[c.Job])
+	case o.Kind == op.KindAck && res.Workflow.Suspended:
+		m.w.Coverage.Reach("sim.restarted_for_signals")
+		m.restart(m.jobs[op.Origin{Group: o.Group, Partition: o.Partition, Sequence: o.Sequence}])
+	}
+}
+
+func (m *entityWatch) followPublish(at op.Origin, queue string, o *op.Op, c *op.WorkflowChange, res *machine.Result) {
+	if res.Append.Present {
+		j := &entityJob{at: at, queue: queue, name: string(o.Name), value: string(o.Value), options: joboption.Decode(o.Headers)}
+		j.cancelsFirst = string(joboption.IfRunning.In(o.Headers)) == joboption.Cancel
+		if c.Action == op.WorkflowSpawn {
+			j.parent = m.jobs[c.Job]
+		} else if c.Action == op.WorkflowHook {
+			m.checkHook(j, jobEnd{c.Job, wire.JobState(c.Index)})
+		}
+		m.jobs[at] = j
+		m.open = append(m.open, j)
+	}
+	if j := m.jobs[at]; c.Action == op.WorkflowSignal && res.StepRecord.Present {
+		m.require(!m.signalled[string(c.Value)] && j.lives(), PropertySignalKept, "a signal is stored once, in a living job", j)
+		m.signalled[string(c.Value)] = true
+		j.untaken = append(j.untaken, res.StepRecord.Sequence)
+	}
+}
+
+func (m *entityWatch) checkHook(hook *entityJob, end jobEnd) {
+	ended := m.jobs[end.job]
+	m.require(m.owed[end] || m.optional[end], PropertyHookOnce, "a hook is stored once, for an end that has one", ended)
+	m.require(hook.value == ended.value && hook.options == api.Options{Task: "undo"}, PropertyHookOnce, "a hook has the job's value, and no hooks", ended)
+	delete(m.owed, end)
+	delete(m.optional, end)
+	hook.hookOf = &end
+	if end.how != wire.JobCancelled {
+		return
+	}
+	hook.readsSteps = ended.steps
+	for _, j := range m.open {
+		isBelow := j.above(func(a *entityJob) bool { return a == ended }) != nil
+		m.require(!isBelow || !j.lives(), PropertyHookOnce, "the children of a cancelled job end before its hook", ended)
+	}
+}
+
+func (m *entityWatch) restart(j *entityJob) {
+	if len(j.untaken) > 0 {
+		m.w.Coverage.Reach("sim.restarted_with_signals")
+	}
+	j.hasTaken, j.forSignals = false, false
+	for _, child := range m.jobs { // order-free: each on its own
+		if child.parent == j {
+			child.parent = nil
+		}
+	}
+}
+
+// observe notes what an op has done to a job.
+func (m *entityWatch) observe(v machine.View, j *entityJob, o *op.Op, isSweep bool) {
+	_, _, now := v.Applied()
+	view, _ := v.Job(j.at.Group, j.at.Partition, j.at.Sequence, now)
+	if !v.Settled(j.at.Group, j.at.Partition, j.at.Sequence) {
+		w, _ := v.Workflow(j.at)
+		if !j.started && view.Attempts > 0 && j.cancelsFirst {
+			m.checkCleanedUp(j)
+		}
+		j.started, j.steps = view.Attempts > 0 || j.wasRetried, w.Steps
+		j.forSignals = j.forSignals && !view.Cancelling
+		j.hookHoldsName = !view.IsDying()
+		m.checkSignals(v, j)
+		if j.readsSteps > 0 {
+			ended, _ := v.Workflow(j.hookOf.job)
+			m.require(ended.Steps >= j.readsSteps, PropertyHookOnce, "the steps stay until the hook has ended", j)
+		}
+		return
+	}
+	if view.State != j.end {
+		j.hookHoldsName = j.hookHoldsName && j.lives()
+		j.end, j.readsSteps = view.State, 0
+		m.onEnd(j, o.Kind == op.KindDrop || isSweep && !j.started)
+	}
+	if j.end == wire.JobDead && !view.LetterLive {
+		j.end = wire.JobForgotten
+	}
+}
+
+func (m *entityWatch) onEnd(j *entityJob, isSilent bool) {
+	if j.end == wire.JobDone && j.forSignals && j.hasTaken {
+		m.require(len(j.untaken) == 0, PropertySignalKept, "a job restarts for its signals", j)
+	}
+	hasHook := j.end == wire.JobDead && j.options.OnDead != "" || j.end == wire.JobCancelled && j.options.OnCancel != ""
+	switch hook := j.above(func(a *entityJob) bool { return a.hookOf != nil }); {
+	case !hasHook || isSilent:
+	case hook == nil:
+		m.owed[jobEnd{j.at, j.end}] = true
+	case !hook.lives():
+		m.optional[jobEnd{j.at, j.end}] = true
+	}
+}
+
+// checkSignals verifies that a job takes its signals in order, and still has
+// all others.
+func (m *entityWatch) checkSignals(v machine.View, j *entityJob) {
+	var waiting []op.Sequence
+	for i := range j.steps {
+		s, _ := v.Step(j.at, i)
+		if s.Kind == machine.StepSignal && s.State == machine.StepWaiting {
+			waiting = append(waiting, s.Record)
+		} else if s.Kind == machine.StepWait && len(j.untaken) > 0 && s.ValueRecord == j.untaken[0] {
+			j.untaken, j.hasTaken = j.untaken[1:], true
+		}
+	}
+	m.require(slices.Equal(waiting, j.untaken), PropertySignalKept, "a signal stays until a wait takes it, in order", j)
+}
+
+// checkCleanedUp judges the first start of a job that has cancelled others.
+func (m *entityWatch) checkCleanedUp(j *entityJob) {
+	blocks := func(e jobEnd) bool {
+		return e.how == wire.JobCancelled && m.jobs[e.job].name == j.name && m.jobs[e.job].hookHoldsName
+	}
+	waits := slices.ContainsFunc(m.open, func(h *entityJob) bool { return h.lives() && h.hookOf != nil && !h.wasRetried && blocks(*h.hookOf) })
+	for e := range m.owed { // order-free: any of them
+		waits = waits || blocks(e)
+	}
+	m.require(!waits, PropertyOneLiving, "a job starts after the hooks of those that it has cancelled", j)
+}
+
+// checkNames verifies that a name has one living job. One that is cancelled may
+// still run, but the next does not start before its end.
+func (m *entityWatch) checkNames(v machine.View) {
+	_, _, now := v.Applied()
+	living, started := map[string]int{}, map[string]int{}
+	for _, j := range m.open {
+		view, _ := v.Job(j.at.Group, j.at.Partition, j.at.Sequence, now)
+		j.canBeJoined = !view.State.Ended() && !view.Cancelling
+		if j.name == "" || view.State.Ended() {
+			continue
+		}
+		if !view.Cancelling {
+			living[j.name]++
+		}
+		started[j.name] += min(int(view.Attempts), 1)
+		m.require(living[j.name] <= 1 && started[j.name] <= 1, PropertyOneLiving, "a joined name has one living job", j)
+	}
+}
+
+// checkAccepted judges a publish with a signal that has got its OK.
+func (m *entityWatch) checkAccepted(value string) {
+	if !m.w.Waived(PropertySignalKept, "the signal of an accepted publish is stored", m.lost) && !m.signalled[value] {
+		m.w.Fail(PropertySignalKept, "the signal %s is accepted, and is not in the log", value)
+	}
+}
