@@ -64,7 +64,8 @@ func TestHooksOfEnds(t *testing.T) {
 	plain := c.post("q/messages", "x").get("job")
 	publish("&name=n")
 	waiting := publish("&name=n&replace=true")
-	c.do("DELETE", "/v1/topics/q/jobs?state=ready", "").has("changed", "2")
+	c.do("DELETE", "/v1/topics/q/jobs?state=ready", "").has("changed", "2",
+		"warning", "each cancelled job starts its on_cancel hook, if it has one; a purge of the queue starts none")
 	c.runHook(t, "cleanup", waiting, "cancelled")
 	c.job(plain).has("hooks", "")
 
@@ -105,6 +106,7 @@ func TestIfRunningCancel(t *testing.T) {
 	c.post("q/spawn", withReceipt(run, `"name": "s", "queue": "parts", "items": [{"value": 1}, {"value": 2, "on_cancel": "undo"}]`))
 	child := c.next("parts")
 	successor := c.post(publish, "new").get("job")
+	c.post("q/jobs/signal?name=n", `{"signal": "go"}`).has("job", successor)
 	c.post("q/nack", receipts(run, ""))
 	c.job(old).has("state", "cancelled", "hooks.0.state", "children")
 	c.post("q/receive?wait=20ms", "").has("items.#", "0")

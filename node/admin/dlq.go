@@ -118,7 +118,7 @@ func deadLetterBody(d *inspect.DeadLetter, values bool, large *largeValues) Dead
 func (h *handler) redrive(w http.ResponseWriter, r *http.Request) {
 	if sum, ok := h.changeDeadLetters(w, r, inspect.QueryRedrive); ok {
 		body := Redriven{Redriven: sum.Redriven, Skipped: sum.Skipped}
-		noteLostNames(&sum, &body.Warning)
+		noteWarning(&sum, &body.Warning)
 		reply(w, http.StatusOK, body)
 	}
 }
@@ -143,6 +143,9 @@ func (h *handler) changeDeadLetters(w http.ResponseWriter, r *http.Request, kind
 		sum.Skipped += a.Skipped
 		sum.Purged += a.Purged
 		sum.LostNames = sum.LostNames || a.LostNames
+		if a.Warning != "" {
+			sum.Warning = a.Warning
+		}
 		if left -= a.Redriven + a.Purged; f == nil && (a.Done || left == 0) {
 			return sum, true
 		}

@@ -235,7 +235,7 @@ func (h *handler) changeJob(kind inspect.QueryKind) http.HandlerFunc {
 		a.Jobs[0].Name = cmp.Or(a.Jobs[0].Name, p.Get("name"))
 		body := jobBody(&a.Jobs[0], true)
 		body.Warning = a.Refusal
-		noteLostNames(&a, &body.Warning)
+		noteWarning(&a, &body.Warning)
 		reply(w, http.StatusOK, body)
 	}
 }
@@ -257,7 +257,7 @@ func (h *handler) changePage(r *http.Request, kind inspect.QueryKind, list *insp
 
 func changedBody(a *inspect.Answer) api.JobsChanged {
 	body := api.JobsChanged{Changed: a.Changed, Refused: a.Refused, Refusal: a.Refusal}
-	noteLostNames(a, &body.Warning)
+	noteWarning(a, &body.Warning)
 	return body
 }
 
@@ -332,9 +332,10 @@ func (h *handler) resolveName(r *http.Request, p *params, q *inspect.Query) {
 	}
 }
 
-// noteLostNames sets the warning of a retry or a redrive if its answer calls
+// noteWarning sets the warning of a retry or a redrive if its answer calls
 // for one.
-func noteLostNames(a *inspect.Answer, warning *string) {
+func noteWarning(a *inspect.Answer, warning *string) {
+	*warning = cmp.Or(*warning, a.Warning)
 	if a.LostNames {
 		*warning = "a retried job has lost its name, so it can run beside other jobs of that name or schedule; " +
 			"for later retries to take turns, set retry_keeps_name=true on the queue"

@@ -73,7 +73,7 @@ func (h *handler) queueRedrive(w http.ResponseWriter, r *http.Request) {
 		a, f = h.query(r.Context(), q, changeTimeout)
 		sum.Moved += a.Redriven
 		sum.Skipped += a.Skipped
-		noteLostNames(&a, &sum.Warning)
+		noteWarning(&a, &sum.Warning)
 		if f == nil && (a.Done || sum.Moved == limit) {
 			sum.Done = a.Done
 			sum.Next = uint64s(a.Next)

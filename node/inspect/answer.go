@@ -92,8 +92,10 @@ type Answer struct {
 	JobsRead  uint64  // QueryJobs: jobs whose records it has looked at
 	Changed   uint64  // jobs that were cancelled or retried
 	LostNames bool    // a retry or a redrive has put jobs back without their names
-	Refused   uint64  // dead jobs that a cancel or a retry could not change
-	Refusal   string  // why, for the first of them
+	// Warning is about a change of many jobs.
+	Warning string
+	Refused uint64 // dead jobs that a cancel or a retry could not change
+	Refusal string // why, for the first of them
 
 	Schedules *ScheduleAnswer
 

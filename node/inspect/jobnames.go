@@ -13,6 +13,9 @@ const retriedMax = 250
 func (i *Inspector) answerNamed(q *Query, g *JobGroup, a *Answer) {
 	jobs := i.view.JobsNamed(g.ID, q.Jobs.Name)
 	retried := i.view.JobsRetried(g.ID, q.Jobs.Name, retriedMax)
+	if q.Jobs.Signal != nil && i.view.FollowsCancel(g.ID, jobs.Unstarted) { // the others will take no signal
+		jobs.Started, retried = machine.JobPlace{}, nil
+	}
 	for _, at := range append([]machine.JobPlace{jobs.Unstarted, jobs.Started}, retried...) {
 		if at.Sequence != 0 {
 			a.Jobs = append(a.Jobs, i.Job(g, i.view.JobID(g.Tag, g.Topic, at.Partition, at.Sequence)))
@@ -60,6 +63,9 @@ func (s *sharedStall) behindName(seq op.Sequence) (Hold, string) {
 	name := s.view.JobName(s.group.ID, s.part, seq)
 	before := s.predecessor(seq, name)
 	s.x.BlockedBy = 0
+	if before == (machine.JobPlace{Partition: s.part, Sequence: seq}) && s.view.FollowsCancel(s.group.ID, before) {
+		return HoldBlocked, s.message(seq) + " cannot start before the on_cancel hook of a cancelled job with the same name has ended"
+	}
 	if before.Partition == s.part {
 		s.x.BlockedBy = uint64(before.Sequence)
 	}

@@ -116,10 +116,16 @@ func (m *Machine) signalPublished(o *op.Op, job op.Origin, res *Result) bool {
 	return res.Code == wire.CodeOK
 }
 
+// FollowsCancel reports whether if_running holds a job back, until cancelled
+// jobs of its name and their hooks have ended.
+func (v View) FollowsCancel(id op.GroupID, job JobPlace) bool {
+	seq, behind := v.m.groups.find(id).holds(job.Partition).nextFor(holdForName, job.Sequence)
+	return seq == job.Sequence && behind == behindCancel
+}
+
 // awaitsHook reports whether a job of a name is on hold for an on_cancel hook.
 func (m *Machine) awaitsHook(g *group, job JobPlace, name []byte) bool {
-	seq, behind := g.holds(job.Partition).nextFor(holdForName, job.Sequence)
-	return seq == job.Sequence && behind == behindCancel && workflowsOf(m).hooks.byName[hookedName{g.id, hashName(name)}] > 0
+	return m.View().FollowsCancel(g.id, job) && workflowsOf(m).hooks.byName[hookedName{g.id, hashName(name)}] > 0
 }
 
 // releaseAfterHook lets a job start that has waited for a hook of its name.
@@ -129,7 +135,10 @@ func (m *Machine) releaseAfterHook(g *group, hash uint64) {
 		if n == nil {
 			continue
 		}
-		for x, ok := n.sets[setHashes].Ceiling(keyValue{Key: hash}); ok && x.Key == hash; x, ok = n.sets[setHashes].Ceiling(keyValue{hash, x.Value + 1}) {
+		for x := range n.sets[setHashes].From(hash) {
+			if x.Key != hash {
+				break
+			}
 			var buf nameBuffer
 			job := op.Origin{Group: g.id, Partition: op.PartitionID(p), Sequence: op.Sequence(x.Value)}
 			m.takeTurns(g, n.nameOf(job.Sequence, &buf))

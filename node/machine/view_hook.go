@@ -60,6 +60,12 @@ func (v View) WaitingHooks(id op.GroupID, p op.PartitionID) (count int, first op
 	return workflowsOf(v.m).hooks.waiting[hook.job.lane], hook.job.seq
 }
 
+// MayHaveOnCancel reports whether a job, or a later one of its partition, has
+// on_cancel. The group exists.
+func (v View) MayHaveOnCancel(job op.Origin) bool {
+	return v.m.mayHaveOnCancel(v.m.groups.find(job.Group), job.Partition, job.Sequence)
+}
+
 // HooksAreFull reports whether the limit of TextHooksMax is reached.
 func (v View) HooksAreFull() bool { return workflowsOf(v.m).hooks.rows.Len() >= hooksMax }
 

@@ -11,17 +11,19 @@ import (
 // restartRow is what a workflow has beside its row once it uses restarts.
 type restartRow struct {
 	arguments  op.Sequence // the record that replaces the job's value, or 0
+	at         retryTime   // of its last restart
 	count      uint32
 	idMillis   uint32 // how long the ids of taken signals outlast a restart; 0: as retry ids do
 	forSignals bool   // an ack restarts it if signals wait
 }
 
 func (r restartRow) append(b []byte) []byte {
-	return putBool(putU32(putU32(putU64(b, uint64(r.arguments)), r.count), r.idMillis), r.forSignals)
+	b = putU64(putU64(b, uint64(r.arguments)), uint64(r.at))
+	return putBool(putU32(putU32(b, r.count), r.idMillis), r.forSignals)
 }
 
 func (restartRow) read(r *reader) restartRow {
-	return restartRow{op.Sequence(r.u64()), r.u32(), r.u32(), r.u8() == 1}
+	return restartRow{op.Sequence(r.u64()), retryTime(r.u64()), r.u32(), r.u32(), r.u8() == 1}
 }
 
 // prepareRestart applies a WorkflowRestart or a WorkflowRestartForSignals.
@@ -92,7 +94,7 @@ func (m *Machine) leavesSignals(w *workflow, wasRestarted bool) bool {
 func (x *workflowOp) restart(r restartRow) {
 	m, t, w := x.m, x.t, &x.w
 	r.count++
-	r.forSignals = false
+	r.at, r.forSignals = m.retryTime(), false
 	t.restarts.Set(w.id.key(), r)
 	t.addFlag(w, flagStepBegan)
 	t.removeFlag(w, flagGaveUp|flagStepFailed)

@@ -328,6 +328,9 @@ func (t *workflowTable) wokeAt(id laneID, e *ledgerEntry) (retryTime, bool) {
 	}
 	w, exists := t.find(jobRef{id, e.seq})
 	s, hasWaited := t.steps.Get(stepRef{w.id, w.waitsFor}.key())
+	if r, _ := t.restarts.Get(w.id.key()); r.count > 0 && !hasWaited {
+		return r.at, true
+	}
 	return s.at, exists && hasWaited
 }
 

@@ -195,7 +195,8 @@ type Jobs struct {
 type JobsChanged struct {
 	Changed uint64 `json:"changed"`
 	Next    string `json:"next,omitempty"`
-	// Warning says that jobs have come back without their names.
+	// Warning says that jobs have come back without their names, or that a
+	// cancel starts hooks.
 	Warning string `json:"warning,omitempty"`
 	// Refused counts the selected dead jobs that stay dead. Refusal names the
 	// first of them, and says why.

@@ -228,6 +228,7 @@ func (c *change) onApplied(o *op.Op, res *machine.Result) {
 		return
 	}
 	if res.Message == machine.TextNameTaken { // it must not stop the redrive of the others
+		c.jobs.warning = "a job with if_running was skipped and stays dead, because a living job has its name"
 		c.walk.skipped++
 		return
 	}

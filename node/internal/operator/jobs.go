@@ -27,8 +27,9 @@ type jobChange struct {
 	group     inspect.JobGroup // its Tag is 0 in other changes
 	next      int              // the ids below it are proposed
 	changed   uint64
-	isSingle  bool // the query names one job, and no state
-	lostNames bool // also in a redrive
+	isSingle  bool   // the query names one job, and no state
+	lostNames bool   // also in a redrive
+	warning   string // likewise
 	refused   uint64
 	refusal   string    // of the first of them
 	retried   op.Origin // the dead job that the first id of a retry stood for
@@ -79,6 +80,9 @@ func (c *change) changeNext(q *waitingQuery) bool {
 		*root = c.target(q.Jobs, q.Jobs.IDs[c.jobs.next])
 	}
 	j := c.job(*root)
+	if q.Kind == inspect.QueryCancel && !c.jobs.isSingle && c.view.MayHaveOnCancel(*root) {
+		c.jobs.warning = "each cancelled job starts its on_cancel hook, if it has one; a purge of the queue starts none"
+	}
 	c.work.Visit(1)
 	isDead := q.Jobs.State == wire.JobDead || q.Jobs.State == wire.JobAny && j.State == wire.JobDead
 	switch {
@@ -294,7 +298,7 @@ func (c *change) onJobsApplied(o *op.Op, res *machine.Result) {
 // with the first of its jobs.
 func (c *change) reportJobs(q *inspect.Query, a *inspect.Answer) {
 	a.Changed, a.LostNames = c.jobs.changed, c.jobs.lostNames
-	a.Refused, a.Refusal = c.jobs.refused, c.jobs.refusal
+	a.Refused, a.Refusal, a.Warning = c.jobs.refused, c.jobs.refusal, c.jobs.warning
 	if a.Code != wire.CodeOK || q.Jobs == nil || len(q.Jobs.IDs) == 0 {
 		return
 	}
