@@ -332,8 +332,7 @@ func (h *handler) resolveName(r *http.Request, p *params, q *inspect.Query) {
 	}
 }
 
-// noteWarning sets the warning of a retry or a redrive if its answer calls
-// for one.
+// noteWarning sets the warning of a change, if its answer calls for one.
 func noteWarning(a *inspect.Answer, warning *string) {
 	*warning = cmp.Or(*warning, a.Warning)
 	if a.LostNames {

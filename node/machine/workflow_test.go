@@ -488,12 +488,14 @@ func TestWorkflowsAtRandom(t *testing.T) {
 			l.want("digest", l.m.Digest(), digest)
 			l.want("counts", l.v.Workflows(), counts)
 		}
-		for g, ok := l.v.NextGroup(0); ok; g, ok = l.v.NextGroup(g.ID) {
-			l.must(op.Op{Kind: op.KindDrop, Cause: op.CauseSelected, Topic: g.Topic, Group: g.ID, Sequence: 1000})
-			l.must(op.Op{Kind: op.KindPurge, Topic: g.Topic.Twin(), Sequence: 1000})
+		for range 2 { // the cancel of a purged parent leaves hooks of its dead children
+			for g, ok := l.v.NextGroup(0); ok; g, ok = l.v.NextGroup(g.ID) {
+				l.must(op.Op{Kind: op.KindDrop, Cause: op.CauseSelected, Topic: g.Topic, Group: g.ID, Sequence: 1000})
+				l.must(op.Op{Kind: op.KindPurge, Topic: g.Topic.Twin(), Sequence: 1000})
+			}
+			l.sweep(2 * testKeepMillis)
+			l.sweep(2 * testKeepMillis)
 		}
-		l.sweep(2 * testKeepMillis)
-		l.sweep(2 * testKeepMillis)
 		l.want("left", l.v.Workflows(), WorkflowCounts{})
 	})
 }

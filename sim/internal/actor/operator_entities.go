@@ -97,7 +97,7 @@ func (k *entityOperator) finish(n Node, v machine.View) {
 	}
 	state := v.Workflows()
 	switch {
-	case len(k.owed) == 0 && state == machine.WorkflowCounts{}:
+	case len(k.owed) == 0 && state.Steps+state.Children == 0:
 		k.ended = true
 	case k.w.Now.Sub(k.drainedAt) < workflowFreedWithin/2:
 	case k.w.Waived(PropertyHookOnce, "each end gets its hook", k.w.faults.IfDamage()):
