@@ -60,6 +60,10 @@ func TestMain(m *testing.M) {
 		fmt.Fprintln(os.Stderr, runWorker(os.Args[1], os.Args[2], os.Args[3], os.Args[4]))
 		os.Exit(1)
 	}
+	if os.Getenv(asCartWorker) == "1" {
+		fmt.Fprintln(os.Stderr, runCartWorker(os.Args[1], os.Args[2]))
+		os.Exit(1)
+	}
 	os.Exit(m.Run())
 }
 

@@ -80,6 +80,8 @@ func runWorker(addrs, diary, slots, lease string) error {
 // plant is a cluster with a queue, and with workers in processes of their own.
 type plant struct {
 	*testCluster
+	workerRole string // the variable that makes a worker of this program
+
 	rng     *rand.Rand
 	keys    int // 0 without order=key; job n has the key n % keys
 	diary   string
@@ -104,7 +106,7 @@ func newPlant(t *testing.T, keys int) *plant {
 
 // newEmptyPlant returns a plant without workers. Its nodes get the flags.
 func newEmptyPlant(t *testing.T, keys int, flags ...string) *plant {
-	p := &plant{testCluster: newTestCluster(t, nil), rng: rand.New(rand.NewPCG(1, 2)), keys: keys}
+	p := &plant{testCluster: newTestCluster(t, nil), rng: rand.New(rand.NewPCG(1, 2)), keys: keys, workerRole: asWorker}
 	p.flags = flags
 	p.diary = filepath.Join(p.dir, "diary")
 	p.write("diary", nil)
@@ -158,7 +160,7 @@ func (p *plant) publishOrder() (jobs []int) {
 
 func (p *plant) startWorker() *exec.Cmd {
 	cmd := exec.Command(os.Args[0], strings.Join(p.addrs(), ","), p.diary, strconv.Itoa(*workersSlots), workersLease.String())
-	cmd.Env = append(os.Environ(), asWorker+"=1")
+	cmd.Env = append(os.Environ(), p.workerRole+"=1")
 	cmd.Stderr = &p.errors
 	if err := tether(cmd); err != nil {
 		p.t.Fatal(err)
