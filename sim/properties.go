@@ -86,6 +86,9 @@ const (
 	PropertyCancelFinal   = actor.PropertyCancelFinal   // a retry or a redrive started a member of a cancelled tree
 	PropertyTreeRetried   = actor.PropertyTreeRetried   // the retry of a workflow missed a dead child
 	PropertyWorkflowFreed = actor.PropertyWorkflowFreed // state of a workflow was left in the end
+	PropertyHookOnce      = actor.PropertyHookOnce      // an end got no hook, two, or one too early
+	PropertyOneLiving     = actor.PropertyOneLiving     // a joined name had two living jobs
+	PropertySignalKept    = actor.PropertySignalKept    // a publish or a restart lost or repeated a signal
 
 	PropertyRetention = "retention" // something was removed that had to stay
 	PropertySpace     = "space"     // data that retention may remove was kept

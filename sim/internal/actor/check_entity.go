@@ -3,7 +3,6 @@ package actor
 import (
 	"cmp"
 	"fmt"
-	"maps"
 	"slices"
 
 	"github.com/mortarmq/mortarmq/internal/joboption"
@@ -111,9 +110,11 @@ func (m *entityWatch) follow(v machine.View, o *op.Op, c *op.WorkflowChange, res
 		j.at.Sequence, j.end, j.wasRetried = res.Sequence, wire.JobAny, true
 		m.jobs[j.at] = j
 	case o.Kind == op.KindDrop && o.Cause == op.CauseSelected:
-		maps.DeleteFunc(m.owed, func(e jobEnd, _ bool) bool {
-			return e.job.Group == o.Group && e.job.Partition == o.Partition && e.job.Sequence <= o.Sequence
-		})
+		for e := range m.owed { // order-free: each on its own
+			if e.job.Group == o.Group && e.job.Partition == o.Partition && e.job.Sequence <= o.Sequence {
+				delete(m.owed, e)
+			}
+		}
 	case c.Action == op.WorkflowHook && m.jobs[c.Job] != nil:
 		m.require(!m.owed[jobEnd{c.Job, wire.JobState(c.Index)}], PropertyHookOnce, "only a purge drops a hook", m.jobs[c.Job])
 	case c.Action == op.WorkflowRestartForSignals && !res.Cancelled && m.jobs[c.Job] != nil:
