@@ -61,7 +61,7 @@ interface Message {
 }
 interface DeadLetter extends Message {
   source_partition: number; source_sequence: string; group: string; attempts: number; reason: string; text?: string;
-  source_topic?: string; job?: string; letter_job?: string
+  error_summary?: string; source_topic?: string; job?: string; letter_job?: string
 }
 interface Found<T> { items: T[]; next: string[]; scanned: number; left: number; done: boolean }
 interface LetterError { error: string; count: number; last: string }
@@ -72,20 +72,38 @@ interface Job {
   dead_letter?: { topic: string }; successor?: string; current?: string; value?: string; value_encoding?: string; headers?: Header[];
   result?: string; result_encoding?: string; result_withheld?: boolean; dying?: boolean; reason?: string; replaced_by?: string;
   preview?: string; progress?: unknown; max_attempts?: number; backoff?: string; backoff_max?: string; expires?: string;
-  workflow?: string; waits_for?: WorkflowStep; parent?: { queue: string; job: string; set: string; index: number }
+  workflow?: string; waits_for?: WorkflowStep; parent?: { queue: string; job: string; set: string; index: number };
+  queue?: string; version?: string; error_summary?: string; value_cut?: boolean; runs?: Run[]; covered?: Coverage; run_ms?: number;
+  on_dead?: string; on_cancel?: string; hooks?: { on: string; state: string; queue?: string; job?: string }[];
+  restarts?: number; untaken_signals?: number; needs_newer_worker?: boolean
 }
+interface Run {
+  attempt: number; outcome: string; worker?: string; version?: string; started?: string; ended?: string;
+  error?: string; error_summary?: string; log?: string; omitted_before?: number
+}
+interface Coverage { queue: string; since?: string; gaps?: { since: string; until: string }[] }
+interface JobSearchPage { items: Job[]; next?: string; scanned: number; reached?: string; covered?: Coverage[] }
+interface TaskFigures { done: number; failed: number; wait_mean_ms: number; run_mean_ms: number; run_p95_ms: number }
+interface TaskVersion extends TaskFigures { version: string; since: string }
+interface TaskSeries extends TaskFigures { task: string; versions: TaskVersion[]; points: (TaskFigures & { time: string })[] }
+interface TaskHistory { items: TaskSeries[]; step_ms: number; complete: boolean; reached?: string; covered: Coverage }
 interface WorkflowStep {
   name: string; kind: string; state: string; time: string; ended?: string; until?: string; signal?: string; value?: unknown; preview?: string;
   queue?: string; children?: { spawned: number; done: number; failed: number };
-  failures?: { index: number; job: string; state: string; error: string }[] // the console adds them
+  error?: { type: string; message: string }; winner?: { kind: string; name: string }; revision?: number;
+  shown?: ChildJob[] // the console adds them
 }
-interface Timeline { items: WorkflowStep[]; signals: { name: string }[] }
+interface ChildJob extends Partial<Job> { state: string; index?: number }
+interface Signal { name: string; set_aside?: boolean }
+interface StatusEntry { key: string; value?: unknown; preview?: string }
+interface StepsPage { items: WorkflowStep[]; failures?: WorkflowStep[]; signals?: Signal[]; status?: StatusEntry[]; next?: string }
+interface Workflow { steps: WorkflowStep[]; signals: Signal[]; status: StatusEntry[]; formerChildren: Job[] }
 interface FinishedJob extends Job { wait_ms: number; run_ms: number }
 interface Task { task: string; successes: number; failures: number; per_minute: number; run_mean_ms: number; run_p95_ms: number; run_max_ms: number }
-interface Step { changed: number; warning?: string; refused?: number; refusal?: string }
+interface Step { changed: number; warning?: string; refused?: number; refusal?: string; selected?: number; until?: string; next?: string }
 interface QueueWorker {
   topic: string; group: string; name: string; probation: boolean; next_job_ms: number; running: number; oldest_running_ms: number;
-  receives: number; last_receive_ms: number; successes: number; failures: number
+  receives: number; last_receive_ms: number; successes: number; failures: number; version?: string; gone?: boolean
 }
 interface Schedule {
   name: string; cron?: string; warnings?: string[]; tz?: string; every?: string; missed: string; overlap: string; priority?: string; paused: boolean; next: string[];

@@ -2,7 +2,7 @@
 
 import { ApiError, get, queuePath } from "./api.js";
 import { h, update } from "./dom.js";
-import { counted, duration, number, sentence } from "./format.js";
+import { counted, number, runTime, sentence } from "./format.js";
 import { jobCell } from "./jobcells.js";
 import { card, figure, filterInput, isInUse, link, moment, note, table } from "./widgets.js";
 
@@ -19,15 +19,9 @@ async function read({ topic, params }, what) {
   try {
     return await get(`${queuePath(topic)}/${what}`, { group: params.get("group") || undefined });
   } catch (error) {
-    if (error instanceof ApiError && (error.needsVersion || error.code === "UNKNOWN_OP")) return { items: [], refusal: sentence(error.message) };
+    if (error instanceof ApiError && error.isTooNew) return { items: [], refusal: sentence(error.message) };
     throw error;
   }
-}
-
-/** @param {number} ms */
-function runTime(ms) {
-  if (ms < 1000) return `${ms || "< 1"} ms`;
-  return ms < 10_000 ? `${(ms / 1000).toFixed(1)} s` : duration(ms);
 }
 
 /** @param {Task} t */
@@ -50,9 +44,9 @@ export function taskTable(view, place) {
   const name = ({ task }) => {
     if (task === "" || task === "other") return h("i", {}, task ? "other tasks" : "jobs without a task");
     if (!view.me.may.includes("read")) return task;
-    const state = view.params.get("state") ?? "";
-    // Dead letters have no filter by task.
-    return link("queue", { topic: view.topic, group: view.params.get("group") || undefined, state: state === "dead" ? "done" : state, task }, task);
+    const params = { topic: view.topic, group: view.params.get("group") || undefined, task };
+    // Without a history, a search has no done jobs.
+    return view.params.get("state") === "done" ? link("queue", { ...params, state: "done" }, task) : link("search", params, task);
   };
   const toggle = () => {
     showsAll = !showsAll;
@@ -105,7 +99,8 @@ export function doneList(view, place) {
         { title: "Ran", kind: "number", cell: (j) => runTime(j.run_ms) },
         { title: "Ended", kind: "number faint", cell: (j) => moment(j.ended) },
       ], rows.slice(0, shown)),
-      h("div", { class: "foot" }, h("span", {}, "The leader remembers the last 100 finished jobs. To see an older one, paste its id into the search box."),
+      h("div", { class: "foot" }, h("span", {}, "The leader remembers the last 100 finished jobs. ",
+        link("search", { topic: view.topic, state: "done" }, "A history keeps older ones.")),
         rows.length > shown && h("button", { onclick: showAll }, `Show all ${rows.length}`)));
   };
   place.replaceChildren(card("", h("div", { class: "head" }, h("h2", {}, "Last done jobs"), filterInput(view, "task", "Filter by task", draw)), content));

@@ -25,6 +25,11 @@ export class ApiError extends Error {
   get needsVersion() {
     return this.reason === "format_version";
   }
+
+  /** Whether the log's format version or the leader's release is too old for the request. */
+  get isTooNew() {
+    return this.needsVersion || this.code === "UNKNOWN_OP";
+  }
 }
 
 // The token lasts as long as the tab. It is no cookie, so no other origin can

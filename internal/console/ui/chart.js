@@ -1,4 +1,4 @@
-// Charts of the last hour.
+// A chart over time, and those of the last hour.
 
 import { get } from "./api.js";
 import { apart } from "./counts.js";
@@ -9,13 +9,17 @@ const hour = 3_600_000;
 const width = 1000;
 const height = 100;
 
-/** @typedef {{key: keyof Counts, title: string}} Line */
+/** @typedef {{key: string, title: string}} Line */
+/** @typedef {Record<string, number>} Point unix_ms, and a value for each line */
+/** @typedef {{at: number, title: string}} Mark */
 
 /** A chart, whose legend has the values under the pointer, or else the newest. */
-class Chart {
-  /** @type {Sample[]} */
+export class Chart {
+  /** @type {Point[]} */
   samples = [];
-  step = 5000;
+  gapMax = 0;
+  /** @type {Mark[]} */
+  marks = [];
   /** @type {number | undefined} the pointer, from 0 at the left to 1 */
   pointer;
   legend = h("div", { class: "legend" });
@@ -25,11 +29,13 @@ class Chart {
    * @param {string} title
    * @param {Line[]} lines
    * @param {(n: number) => string} format
+   * @param {(n: number) => string} formatAxis
    */
-  constructor(title, lines, format) {
+  constructor(title, lines, format, formatAxis = short) {
     this.title = title;
     this.lines = lines;
     this.format = format;
+    this.formatAxis = formatAxis;
     this.element = h("section", { class: "card chart" }, h("div", { class: "head" }, h("h2", {}, title), this.legend), this.plot);
     this.plot.addEventListener("pointermove", (event) => {
       const box = this.plot.querySelector("svg")?.getBoundingClientRect();
@@ -40,6 +46,18 @@ class Chart {
       this.pointer = undefined;
       this.draw();
     });
+  }
+
+  /**
+   * @param {Point[]} samples oldest first
+   * @param {number} gapMax the longest time that a line spans between two samples
+   * @param {Mark[]} marks
+   */
+  show(samples, gapMax, marks = []) {
+    this.samples = samples;
+    this.gapMax = gapMax;
+    this.marks = marks;
+    this.draw();
   }
 
   draw() {
@@ -53,9 +71,9 @@ class Chart {
     const from = samples[0].unix_ms;
     const span = samples[samples.length - 1].unix_ms - from;
     const top = roundUp(Math.max(...samples.flatMap((s) => lines.map((l) => s[l.key]))));
-    const x = (/** @type {Sample} */ s) => ((s.unix_ms - from) / span * width).toFixed(1);
+    const x = (/** @type {Point} */ s) => ((s.unix_ms - from) / span * width).toFixed(1);
     const at = from + (this.pointer ?? 1) * span;
-    const shown = samples.find((s) => s.unix_ms >= at - this.step / 2) ?? samples[samples.length - 1];
+    const shown = samples.find((s) => s.unix_ms >= at) ?? samples[samples.length - 1];
 
     const curves = lines.toReversed().map(({ key }) => svg("g", { class: key }, this.runs().map((run) => {
       const points = run.map((s) => `${x(s)},${(height - s[key] / top * height).toFixed(1)}`).join(" ");
@@ -64,11 +82,13 @@ class Chart {
     const pointing = this.pointer !== undefined;
     const label = `${this.title} since ${time(from)}`;
     update(this.plot,
-      h("div", { class: "y" }, [top, top / 2, 0].map((n) => h("span", {}, short(n)))),
+      h("div", { class: "y" }, [top, top / 2, 0].map((n) => h("span", {}, n > 0 ? this.formatAxis(n) : "0"))),
       svg("svg", { viewBox: `0 0 ${width} ${height}`, preserveAspectRatio: "none", role: "img", "aria-label": label },
         svg("path", { class: "grid", d: `M0 0H${width}M0 ${height / 2}H${width}M0 ${height}H${width}` }),
         curves,
         pointing && svg("path", { class: "cursor", d: `M${x(shown)} 0V${height}` })),
+      // This layer is not stretched, so its text keeps its shape.
+      svg("svg", { class: "marks" }, this.marks.map((m) => mark(m.title, (m.at - from) / span))),
       h("div", { class: "x" }, [0, 0.5, 1].map((part) => h("span", {}, time(from + part * span)))));
     update(this.legend,
       pointing && h("span", {}, time(shown.unix_ms)),
@@ -77,14 +97,24 @@ class Chart {
 
   /** Splits the samples where some are missing: no line spans an outage. */
   runs() {
-    /** @type {Sample[][]} */
+    /** @type {Point[][]} */
     const runs = [];
     this.samples.forEach((s, i) => {
-      if (i === 0 || s.unix_ms - this.samples[i - 1].unix_ms > 3 * this.step) runs.push([]);
+      if (i === 0 || s.unix_ms - this.samples[i - 1].unix_ms > this.gapMax) runs.push([]);
       runs[runs.length - 1].push(s);
     });
     return runs;
   }
+}
+
+/**
+ * @param {string} title
+ * @param {number} part of the width, from 0 to 1
+ */
+function mark(title, part) {
+  const x = `${(100 * Math.min(Math.max(part, 0), 1)).toFixed(1)}%`;
+  const side = part > 0.5 ? { dx: -4, "text-anchor": "end" } : { dx: 4 };
+  return [svg("line", { x1: x, x2: x, y1: 0, y2: "100%" }), svg("text", { x, y: 11, ...side }, title.slice(0, 24))];
 }
 
 /**
@@ -98,7 +128,7 @@ function roundUp(n) {
 
 /** The charts of a topic or of the broker, and their samples. */
 export class Charts {
-  /** @type {Map<number, Sample>} by time */
+  /** @type {Map<number, Point>} by time */
   samples = new Map();
   /** @type {Map<number | undefined, NodeHistory>} the last answer of each node */
   nodes = new Map();
@@ -158,16 +188,12 @@ export class Charts {
 
   /** @param {NodeHistory} answer */
   add(answer) {
-    for (const s of answer.items) this.samples.set(s.unix_ms, apart(s));
+    for (const s of answer.items) this.samples.set(s.unix_ms, { ...apart(s) });
     const newest = Math.max(...this.samples.keys());
     for (const at of this.samples.keys()) {
       if (at < newest - hour) this.samples.delete(at);
     }
     const sorted = [...this.samples.values()].toSorted((a, b) => a.unix_ms - b.unix_ms);
-    for (const chart of this.charts) {
-      chart.samples = sorted;
-      chart.step = answer.step_ms;
-      chart.draw();
-    }
+    for (const chart of this.charts) chart.show(sorted, 3 * answer.step_ms);
   }
 }

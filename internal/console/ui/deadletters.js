@@ -5,7 +5,7 @@
 import { pick, remember } from "./address.js";
 import { ApiError, get } from "./api.js";
 import { h, update } from "./dom.js";
-import { counted, errorLine, number, time } from "./format.js";
+import { counted, number, time } from "./format.js";
 import { facts, inline, previewBytes, shownBytes, value } from "./payload.js";
 import { change, choose, matching, purge, redrive, upTo } from "./redrive.js";
 import { only, Search } from "./search.js";
@@ -226,7 +226,7 @@ class DeadLetterList {
         cell: (d) => h("button", { class: "letter", "aria-expanded": String(this.opened.has(idOf(d))), onclick: action(() => this.toggle(d)) },
           d.task && h("span", {}, d.task),
           d.bytes > 0 ? inline(d.value, d.value_encoding, String(this.filter.text ?? "")) : inline("(empty)"),
-          h("small", { class: "alarm" }, errorLine(d.text ?? "") || (d.reason === "rejected" ? "rejected" : "no attempt was acknowledged"))) },
+          h("small", { class: "alarm" }, (d.error_summary ?? d.text) || (d.reason === "rejected" ? "rejected" : "no attempt was acknowledged"))) },
       { title: "Key", kind: "clip wide",
         cell: (d) => [d.key ? inline(d.key, d.key_encoding) : figure(0), d.priority && h("small", { class: "line" }, d.priority)] },
       { title: "Attempts", kind: "number wide", cell: (d) => figure(d.attempts) },

@@ -109,7 +109,8 @@ function patchChildren(parent, wanted) {
  */
 function patchElement(have, want) {
   for (const name of have.getAttributeNames()) {
-    if (!want.hasAttribute(name)) have.removeAttribute(name);
+    // What the user has unfolded stays open.
+    if (!want.hasAttribute(name) && name !== "open") have.removeAttribute(name);
   }
   for (const { name, value } of want.attributes) {
     if (have.getAttribute(name) !== value) have.setAttribute(name, value);

@@ -35,6 +35,12 @@ export function duration(ms) {
   return `${Math.floor(s / 86400)} days`;
 }
 
+/** @param {number} ms whole ones */
+export function runTime(ms) {
+  if (ms < 1000) return `${ms || "< 1"} ms`;
+  return ms < 10_000 ? `${(ms / 1000).toFixed(1)} s` : duration(ms);
+}
+
 /**
  * Returns a time in the browser's zone, with its date unless that is today.
  * @param {string | number} when
@@ -48,14 +54,3 @@ export function time(when) {
 
 /** @param {string} text */
 export const sentence = (text) => `${text.charAt(0).toUpperCase()}${text.slice(1)}.`;
-
-/**
- * Returns the line of a text that names the error: the last one, apart from the
- * frames of a stack. The broker groups dead letters by the same rule.
- * @param {string} text
- */
-export function errorLine(text) {
-  // What follows these is a stack of Go, or is about an earlier attempt.
-  const lines = text.split(/\n(?:goroutine |an earlier attempt: )/)[0].split("\n").filter((line) => line.trim());
-  return (lines.findLast((line) => /^(?![ \t]|Node\.js v).*\p{L}/su.test(line)) ?? lines[0] ?? "").trim();
-}

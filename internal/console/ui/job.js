@@ -1,13 +1,16 @@
-// One job: its times, its worker, its progress, its steps, its error, its result and its value.
+// One job: its times, its worker, its progress, its timeline, its error, its result and its value.
 
-import { ApiError, get, queuePath, segment } from "./api.js";
+import { address } from "./address.js";
+import { ApiError, post, queuePath, segment } from "./api.js";
 import { h, update } from "./dom.js";
 import { duration, number, sentence, time } from "./format.js";
+import { coverage, readJob } from "./history.js";
 import { progressBar } from "./jobcells.js";
-import { cancel, changeJobs, retry } from "./jobchanges.js";
+import { cancel, changeJobs, changeMatching, retry } from "./jobchanges.js";
 import { facts, shortened, shownBytes, value } from "./payload.js";
-import { action, badge, card, groupName, jobLink, link, moment, note, stateBadge } from "./widgets.js";
-import { cancelTree, readTimeline, resume, sendSignal, timelineCard, waitsFor } from "./workflow.js";
+import { timelineCard } from "./timeline.js";
+import { action, ask, badge, card, groupName, jobLink, link, moment, note, stateBadge } from "./widgets.js";
+import { cancelTree, resume, retryFromStep, sendSignal, skipFailed, waitsFor, WorkflowReader } from "./workflow.js";
 
 // A job with a large value is read again only after so long.
 const largeRefreshMs = 30_000;
@@ -29,46 +32,53 @@ function meaning(j) {
   if (j.cancelling) return "It is cancelled, and its worker has not stopped yet.";
   if (j.dying) return "It will not start again, and waits for its dead letter. A late ack can still make it done.";
   if (j.state === "cancelled" && j.error) return sentence(j.error);
+  if (j.needs_newer_worker && j.state === "ready") return "It waits for a worker whose library is new enough for the workflow calls that it has used.";
   if (j.waits_for) return `It waits for ${waitsFor(j.waits_for)}, and holds no worker.`;
   return meanings[j.state] ?? sentence(j.state);
 }
 
 /** @type {Page} */
-export function jobPage({ root, topic, params, me }) {
+export function jobPage(view) {
+  const { root, topic, params, me } = view;
   const group = params.get("group") ?? "";
   const id = params.get("job") ?? "";
   const content = h("div", { class: "stack" });
   root.append(content);
+  const reader = new WorkflowReader(topic);
   let nextAt = 0;
 
+  /** @returns {Promise<void>} */
   const load = async () => {
     /** @type {Job} */
     let j;
     try {
-      j = await get(`${queuePath(topic)}/jobs/${segment(id || "-")}`, { group: group || undefined });
+      j = await readJob(topic, group, id);
     } catch (error) {
       throw error instanceof ApiError && error.needsVersion ? new ApiError(400, "", error.message) : error;
     }
     if (j.suspended) j.state = "suspended";
     nextAt = (j.value?.length ?? 0) > shownBytes ? Date.now() + largeRefreshMs : 0;
-    const timeline = j.workflow ? await readTimeline(topic, j) : undefined;
-    const offered = me.may.includes("operate") ? changes(topic, group, j, timeline) : [];
+    const workflow = await reader.read(j);
+    const offered = me.may.includes("operate") ? changes(topic, group, j, workflow.steps) : [];
     const buttons = offered.map(([verb, kind, change]) => h("button", { class: kind, onclick: action(() => change().then(load)) }, verb));
     const body = j.value === undefined ? undefined : shortened(j.value, j.value_encoding);
     update(content,
       h("div", { class: "bar" },
-        h("div", {}, h("h2", { class: "subject" }, "Job ", h("b", {}, j.job), stateBadge(j.state), j.cancelling && badge("warn", "cancelling")),
+        h("div", {}, h("h2", { class: "subject" }, h("b", {}, j.task ?? `Job ${j.job}`), stateBadge(j.state), j.cancelling && badge("warn", "cancelling")),
           note(meaning(j))),
         h("div", { class: "buttons" }, buttons)),
       h("div", { class: "beside facts-right" },
         h("div", { class: "stack" },
           j.progress !== undefined && card("Progress", progressBar(j.progress), value(shortened(JSON.stringify(j.progress)))),
-          j.error && j.state !== "cancelled" && card("Last error", h("pre", { class: "error", tabindex: 0 }, j.error)),
-          timeline && timelineCard(timeline),
+          j.error && !["cancelled", "done"].includes(j.state) && card("Last error", h("pre", { class: "error", tabindex: 0 }, j.error)),
+          timelineCard(j, workflow),
+          workflow.status.length > 0 && card("Status", facts({}, workflow.status.map((s) => [s.key, h("code", {}, s.preview ?? JSON.stringify(s.value))]))),
           j.result_withheld && card("Result", "You may not see the result of this job."),
           j.result !== undefined && card("Result", value(shortened(j.result, j.result_encoding))),
-          card(j.task ? "Arguments" : "Value", body ? value(body) : note("It is no longer stored."))),
-        card("", facts({ ...j, bytes: body?.bytes }, history(topic, group, j)))));
+          card(j.task ? "Arguments" : "Value", body ? value(body) : note("It is no longer stored."),
+            j.value_cut && note("The history has kept only this start.")),
+          j.covered && !group && !j.runs && coverage(view, [j.covered], load)),
+        card("", facts({ ...j, bytes: j.value_cut ? undefined : body?.bytes }, factsOf(topic, group, j)))));
   };
   return async () => {
     if (Date.now() >= nextAt) await load();
@@ -82,23 +92,56 @@ export function jobPage({ root, topic, params, me }) {
  * @param {string} topic
  * @param {string} group
  * @param {Job} j
- * @param {Timeline | undefined} timeline
+ * @param {WorkflowStep[]} steps
  * @returns {Offer[]}
  */
-function changes(topic, group, j, timeline) {
+function changes(topic, group, j, steps) {
+  if (j.cancelling || j.dying) return [];
   const isDead = j.state === "dead";
-  if (j.cancelling || j.dying || (isDead && !j.dead_letter)) return [];
+  const isOpen = isDead ? Boolean(j.dead_letter) && !j.successor : cancel.states.includes(j.state);
+  if (!isOpen) {
+    const isWhole = j.value !== undefined && !j.value_cut;
+    return isWhole && j.covered && !j.successor && !group ? [["Run again…", "", () => runAgain(topic, j)]] : [];
+  }
+
   /** @type {(c: typeof retry) => Offer | false} */
   const plain = (c) => c.states.includes(j.state) && [c.verb, c.kind, () => changeJobs(c, { topic, group, state: j.state }, [j.job])];
-  const isOpen = isDead ? !j.successor : cancel.states.includes(j.state);
+  const isWorkflow = j.workflow !== undefined;
+  const hasFailed = (isDead || j.state === "retrying") && Boolean(j.error_summary);
   /** @type {(Offer | false)[]} */
-  const all = timeline && isOpen ? [
-    ["Signal…", "", () => sendSignal(topic, j)],
-    isDead ? ["Retry", "", () => resume(topic, j, false)] : plain(retry),
-    isDead && timeline.items.some((s) => s.state === "failed") && ["Skip failed…", "", () => resume(topic, j, true)],
-    ["Cancel", "risky", () => cancelTree(topic, j)],
-  ] : [plain(retry), plain(cancel)];
+  const all = [
+    isWorkflow && ["Signal…", "", () => sendSignal(topic, j)],
+    isWorkflow && isDead ? ["Retry", "", () => resume(topic, j)] : plain(retry),
+    hasFailed && ["Retry all with this error…", "", () => changeMatching(retry, topic, { group: group || undefined, error: j.error_summary })],
+    isDead && steps.length > 0 && ["Retry from a step…", "", () => retryFromStep(topic, j, steps)],
+    isDead && steps.some((s) => s.kind === "set" && s.state === "failed") && ["Skip failed…", "", () => skipFailed(topic, j)],
+    isWorkflow ? ["Cancel", "risky", () => cancelTree(topic, j)] : plain(cancel),
+  ];
   return all.filter((offer) => offer !== false);
+}
+
+/**
+ * @param {string} topic
+ * @param {Job} j
+ */
+async function runAgain(topic, j) {
+  if (!await ask("Run this job again?", "A new job gets the same task and arguments, and repeats all effects of this one.", "Run again", "primary")) return;
+  const { job } = await post(`${queuePath(topic)}/jobs/${segment(j.job)}/rerun`, {});
+  location.assign(address("job", { topic, job }));
+}
+
+/**
+ * Returns the task of a hook, and how far its job is.
+ * @param {Job} j
+ * @param {string} on
+ * @param {string} [option] the task, and behind a question mark its options
+ */
+function hook(j, on, option = "") {
+  const [task] = option.split("?");
+  const due = j.hooks?.find((x) => x.on === on);
+  if (!due) return task;
+  if (due.job) return link("job", { topic: due.queue, job: due.job }, task || "its job");
+  return `${task || "It"} waits for ${due.state === "children" ? "running children" : "its queue, or for room"}`;
 }
 
 /**
@@ -107,11 +150,12 @@ function changes(topic, group, j, timeline) {
  * @param {Job} j
  * @returns {[string, Child][]}
  */
-function history(topic, group, j) {
+function factsOf(topic, group, j) {
   const at = (/** @type {string | undefined} */ when) => when && [time(when), " ", h("small", {}, moment(when))];
   const span = (/** @type {string | undefined} */ millis) => millis && duration(Number.parseInt(millis));
   /** @type {[string, Child][]} */
   const all = [
+    ["Id", j.task && h("code", {}, j.job)],
     ["Name", j.name],
     ["Group", group && groupName(group)],
     ["Parent", j.parent && link("job", { topic: j.parent.queue, job: j.parent.job }, `${j.parent.queue}: ${j.parent.set}, child ${j.parent.index}`)],
@@ -128,6 +172,11 @@ function history(topic, group, j) {
     ["Longest backoff", span(j.backoff_max)],
     ["Must start within", span(j.expires)],
     [j.state === "running" ? "Worker" : "Last worker", j.worker && link("workers", { topic }, j.worker)],
+    ["Version", j.version],
+    ["Restarts", j.restarts !== undefined && number(j.restarts)],
+    ["Untaken signals", j.untaken_signals !== undefined && number(j.untaken_signals)],
+    ["On death", hook(j, "dead", j.on_dead)],
+    ["On cancel", hook(j, "cancel", j.on_cancel)],
     ["Retried as", j.successor && jobLink(topic, group, j.successor)],
     ["Current job", j.current && j.current !== j.successor && jobLink(topic, group, j.current)],
     ["Dead letter in", j.dead_letter && link("dead", { topic }, j.dead_letter.topic)],

@@ -18,6 +18,15 @@ export const jobCell = (topic, group, j) => [
 ];
 
 /**
+ * Returns a job's error in one line. A leader of an older release sends no summary.
+ * @param {string} topic
+ * @param {string} group
+ * @param {Job} j
+ */
+export const errorLink = (topic, group, j) =>
+  j.error && link("job", { topic, group: group || undefined, job: j.job }, h("code", { class: "alarm line" }, j.error_summary ?? j.error));
+
+/**
  * Returns a bar for a progress that has one of the usual shapes.
  * @param {unknown} progress
  */

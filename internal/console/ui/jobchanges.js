@@ -24,9 +24,10 @@ export const cancel = {
 /** @type {JobChange} */
 export const retry = {
   verb: "Retry", past: "Retried", kind: "", states: ["retrying", "delayed", "dead"],
-  consequence: (state) => (state === "dead"
-    ? "Each comes back as a new job with fresh attempts. Those of one name or schedule can run at once, unless the queue has retry_keeps_name."
-    : "Each is due now, and keeps its attempts."),
+  consequence: (state) => ({
+    dead: "Each comes back as a new job with fresh attempts. Those of one name or schedule can run at once, unless the queue has retry_keeps_name.",
+    failed: "A dead job comes back as a new one with fresh attempts. A job in its backoff is due now.",
+  })[state] ?? "Each is due now, and keeps its attempts.",
 };
 
 /**
@@ -37,7 +38,7 @@ export const retry = {
  */
 function confirm(what, { topic, group, state }, howMany, more) {
   const jobs = `${howMany} ${state} job${howMany === "1" ? "" : "s"}`;
-  const consequence = [h("p", {}, what.consequence(state)), more && h("p", {}, more)];
+  const consequence = [h("p", {}, what.consequence(state), what === cancel && " A job with on_cancel starts that task."), more && h("p", {}, more)];
   return ask(`${what.verb} ${jobs} of ${group || topic}?`, consequence, `${what.verb} ${jobs}`, what === cancel ? "danger" : "primary");
 }
 
@@ -135,14 +136,46 @@ export async function changeAll(what, s, most) {
     "Jobs that enter this state meanwhile may be hit too.",
   ];
   if (!await confirm(what, s, (s.key || s.task ? "up to " : "") + number(most), more)) return false;
-  async function* steps() {
-    let next;
-    do {
-      /** @type {Step & {next?: string}} */
-      const step = await (what === cancel ? remove(path, { ...params, after: next }) : post(`${path}/retry`, { ...params, after: next }));
-      yield step;
-      next = step.next;
-    } while (next);
+  return report(what, bySelection(what, s.topic, params));
+}
+
+/**
+ * @param {JobChange} what
+ * @param {string} topic
+ * @param {Params} params
+ * @returns {AsyncIterable<Step>}
+ */
+async function* bySelection(what, topic, params) {
+  const path = `${queuePath(topic)}/jobs`;
+  let after;
+  do {
+    /** @type {Step} */
+    const step = await (what === cancel ? remove(path, { ...params, after }) : post(`${path}/retry`, { ...params, after }));
+    yield step;
+    after = step.next;
+  } while (after);
+}
+
+/**
+ * Changes the jobs that the filter of a search selects. The broker counts them first, and refuses
+ * the change if they have become more. Resolves to whether the user has agreed.
+ * @param {JobChange} what
+ * @param {string} topic
+ * @param {Params} filter
+ */
+export async function changeMatching(what, topic, filter) {
+  let count = 0;
+  let until;
+  for await (const step of bySelection(what, topic, { ...filter, dry_run: "true" })) {
+    count += step.selected ?? 0;
+    until ??= step.until;
   }
-  return report(what, steps());
+  const s = { topic, group: String(filter.group ?? ""), state: String(filter.state ?? "failed") };
+  if (count === 0) {
+    toast(`No ${s.state} job matches.`, "info");
+    return false;
+  }
+  const sought = filter.error ?? filter.text;
+  const more = sought !== undefined && ["These are all that contain ", h("code", {}, String(sought)), "."];
+  return await confirm(what, s, number(count), more) && report(what, bySelection(what, topic, { ...filter, count, until }), count);
 }

@@ -3,11 +3,11 @@
 import { pick, remember } from "./address.js";
 import { ApiError, get, queuePath } from "./api.js";
 import { h, update } from "./dom.js";
-import { counted, errorLine, number, sentence } from "./format.js";
-import { jobCell, progressCell } from "./jobcells.js";
+import { counted, number, sentence } from "./format.js";
+import { errorLink, jobCell, progressCell } from "./jobcells.js";
 import { cancel, changeAll, changeJobs, retry } from "./jobchanges.js";
 import { inline } from "./payload.js";
-import { action, card, figure, filterInput, isInUse, link, moment, note, table } from "./widgets.js";
+import { action, card, figure, filterInput, isInUse, moment, note, table } from "./widgets.js";
 import { waitsFor } from "./workflow.js";
 
 const pageSize = 25;
@@ -117,8 +117,7 @@ export function jobList(view, place, most, refreshPage) {
     update(buttons, rows.length > 0 && changes.map((c) => h("button", {
       class: c.kind, onclick: act(() => (ids.length > 0 ? changeJobs(c, selection(), ids) : changeAll(c, selection(), most(key)))),
     }, ids.length > 0 ? `${c.verb} ${number(ids.length)} selected` : `${c.verb} ${all}…`)));
-    /** @param {Job} j */
-    const error = (j) => j.error && link("job", { topic, group: group || undefined, job: j.job }, h("code", { class: "alarm line" }, errorLine(j.error)));
+    const error = (/** @type {Job} */ j) => errorLink(topic, group, j);
     update(content,
       rows.length > 0 ? table(columns(rows), rows, error) : note(refusal ?? (next ? "None so far." : `No ${isFiltered ? "such " : ""}job is ${state}.`)),
       (next || starts.length > 1) && h("div", { class: "foot" },

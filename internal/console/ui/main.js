@@ -9,6 +9,7 @@ import { findPage } from "./find.js";
 import { time } from "./format.js";
 import { groupPage } from "./group.js";
 import { jobPage } from "./job.js";
+import { searchPage } from "./jobsearch.js";
 import { loginForm } from "./login.js";
 import { messagePage, messagesPage } from "./messages.js";
 import { overviewPage } from "./overview.js";
@@ -16,6 +17,7 @@ import { publishPage } from "./publish.js";
 import { queuePage } from "./queue.js";
 import { schedulePage, schedulesPage } from "./schedules.js";
 import { settingsPage } from "./settings.js";
+import { tasksPage } from "./tasks.js";
 import { topicPage } from "./topic.js";
 import { deadTopicsPage, logsPage, queuesPage } from "./topics.js";
 import { card, describe, link, note } from "./widgets.js";
@@ -51,6 +53,8 @@ const isSource = (/** @type {Summary} */ t) => t?.topic.endsWith(".dlq") === fal
 const topicPages = new Map([
   ["queue", { title: "Jobs", build: queuePage, right: "watch", shown: isQueue }],
   ["job", { title: "Job", build: jobPage, right: "read", tab: "queue" }],
+  ["search", { title: "Search", build: searchPage, right: "read", shown: isQueue }],
+  ["tasks", { title: "Tasks", build: tasksPage, right: "read", shown: isQueue }],
   ["topic", { title: "Summary", build: topicPage, right: "watch", shown: (t) => !isPlainQueue(t) }],
   ["group", { title: "Group", build: groupPage, right: "watch", tab: "topic" }],
   ["workers", { title: "Workers", build: workersPage, right: "watch", shown: hasWorkers }],

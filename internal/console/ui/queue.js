@@ -7,9 +7,11 @@ import { Charts } from "./chart.js";
 import { getOverview } from "./counts.js";
 import { deadLetters, mayListLetters } from "./deadletters.js";
 import { h, update } from "./dom.js";
-import { counted, duration, errorLine, number, rate, sentence, short } from "./format.js";
+import { counted, duration, number, rate, sentence, short } from "./format.js";
 import { purge } from "./group.js";
+import { keepsHistory } from "./history.js";
 import { jobList } from "./joblist.js";
+import { doneHistory } from "./jobsearch.js";
 import { inline } from "./payload.js";
 import { settingsCard } from "./settings.js";
 import { deadCount } from "./topics.js";
@@ -64,6 +66,7 @@ export function queuePage(view) {
       const k = largest.items.find((x) => x.key === key && !x.sampled && !largest.partial);
       return Math.min(statesOf(t, g).find((s) => s.state === state)?.count ?? Infinity, k ? k.waiting + k.running : Infinity);
     };
+    if (mayRead && state === "done" && !group && await keepsHistory(topic)) return { limits, refreshList: doneHistory(view, list) };
     if (mayRead) return { limits, refreshList: state === "done" ? doneList(view, list) : jobList(view, list, most, refresh) };
     list.append(card("", note("Listing jobs needs the right to read this queue.")));
     return { limits, refreshList: async () => {} };
@@ -203,7 +206,7 @@ async function blockingJob(topic, group, g, wanted) {
   if (!job.error && job.state !== "delayed") return undefined;
   return h("p", { class: "why" }, blocker(topic, group, job.job), job.key && [" The key is ", inline(job.key, job.key_encoding), "."],
     job.error
-      ? [` Its attempt ${job.attempts - Number(job.state === "running")} has failed: `, h("code", { class: "alarm" }, errorLine(job.error))]
+      ? [` Its attempt ${job.attempts - Number(job.state === "running")} has failed: `, h("code", { class: "alarm" }, job.error_summary ?? job.error)]
       : ` It is ${job.suspended ? "suspended" : "delayed"}.`);
 }
 

@@ -42,6 +42,7 @@ const meanings = {
   dead_letter_on_receive: "A job without attempts left becomes a dead letter only when a receive would get it, as in SQS.",
   dedup_generation: "Raise it to forget the ids of all earlier publishes.",
   keep_finished_ms: "Time for which the end and the result of a job are remembered.",
+  history_ms: "Time for which the arguments, attempts and logs of a queue's jobs are kept. 0 erases them.",
 };
 
 const switches = [

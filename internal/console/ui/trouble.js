@@ -2,7 +2,8 @@
 
 import { get, queuePath } from "./api.js";
 import { h } from "./dom.js";
-import { counted, errorLine, number, rate } from "./format.js";
+import { counted, number, rate } from "./format.js";
+import { errorLink } from "./jobcells.js";
 import { badge, explanation, jobLink, link } from "./widgets.js";
 
 /**
@@ -77,7 +78,7 @@ export async function troubles(t, g, mayRead) {
   const group = g.group || undefined;
   const isBlocked = g.still && g.holds === "blocked" && Boolean(g.blocking_job);
   const job = mayRead && (g.failing > 0 || isBlocked) ? await failedJob(topic, g) : undefined;
-  const error = job?.error && h("span", { class: "line" }, link("job", { topic, group, job: job.job }, h("code", { class: "alarm" }, errorLine(job.error))));
+  const error = job && errorLink(topic, g.group, job);
   const rates = g.done_per_second > 0 ? `Attempts fail at ${rate(g.failed_per_second)}, and succeed at ${rate(g.done_per_second)}.` : "No job succeeds.";
   const waiting = g.retrying > 0 ? `${counted(g.retrying, "job")} ${g.retrying === 1 ? "waits" : "wait"} for a retry.` : "See the dead jobs.";
   return [

@@ -20,8 +20,10 @@ export function workersPage(view) {
       update(list, note("No worker has asked for a job in the last two minutes. Start one: ", h("code", {}, "mortarmq work QUEUE -- COMMAND")));
       return;
     }
-    const shown = total > items.length ? `${number(items.length)} of ${counted(total, "worker")}, those in trouble first` : counted(items.length, "worker");
-    update(list, table(columns(!topic || items.some((w) => w.group)), items, probation),
+    const [living, gone] = [items.filter((w) => !w.gone), items.filter((w) => w.gone)];
+    const all = `${counted(living.length, "worker")}${gone.length > 0 ? `, and ${number(gone.length)} gone lately` : ""}`;
+    const shown = total > items.length ? `${number(items.length)} of ${counted(total, "worker")}, those in trouble first` : all;
+    update(list, table(columns(!topic || items.some((w) => w.group), items.some((w) => w.version)), [...living, ...gone], probation),
       h("div", { class: "foot" }, `${shown}. A new leader counts from zero.`));
   };
   if (!topic) root.append(h("div", { class: "title" }, h("h1", {}, "Workers"), filterInput(view, "search", "Filter by queue", () => action(refresh)())));
@@ -31,13 +33,14 @@ export function workersPage(view) {
 
 /** @param {QueueWorker} w */
 function state(w) {
+  if (w.gone) return badge("plain", "gone");
   if (w.probation) return badge("bad", "on probation");
   if (w.running > 0) return badge("good", "working");
   return badge("plain", w.receives > 0 ? "idle" : "away");
 }
 
 /** @param {QueueWorker} w */
-const probation = (w) => w.probation && h("p", { class: "why bad" },
+const probation = (w) => w.probation && !w.gone && h("p", { class: "why bad" },
   `Its last jobs have failed while other workers succeed, so it gets few: ` +
   `the next ${w.next_job_ms > 0 ? `in ${duration(w.next_job_ms)}` : "now"}. Mend or stop it.`);
 
@@ -46,12 +49,14 @@ const queue = (w) => ({ topic: w.topic, group: w.group || undefined });
 
 /**
  * @param {boolean} withQueue
+ * @param {boolean} withVersion
  * @returns {Column<QueueWorker>[]}
  */
-function columns(withQueue) {
+function columns(withQueue, withVersion) {
   /** @type {(Column<QueueWorker> | false)[]} */
   const all = [
     { title: "Worker", kind: "name", cell: (w) => [h("span", {}, w.name || h("i", {}, "callers without a name")), state(w)] },
+    withVersion && { title: "Version", kind: "clip", cell: (w) => w.version || figure(0) },
     withQueue && { title: "Queue", kind: "clip", cell: (w) => link("queue", queue(w), w.group ? `${w.topic} · ${w.group}` : w.topic) },
     { title: "Running", kind: "number",
       cell: (w) => figure(w.running, (n) => (w.name // jobs cannot be selected by an empty name

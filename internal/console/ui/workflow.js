@@ -1,20 +1,18 @@
-// The timeline of a workflow, and the changes that only a workflow has.
+// Reads the steps and children of a workflow, and makes the changes that only a workflow has.
 
 import { address } from "./address.js";
-import { get, getValues, post, queuePath, remove, segment } from "./api.js";
+import { ApiError, get, getValues, post, queuePath, remove, segment } from "./api.js";
 import { h } from "./dom.js";
-import { duration, errorLine, number, time } from "./format.js";
-import { progressBar } from "./jobcells.js";
+import { readJob } from "./history.js";
 import { reportEnd } from "./jobchanges.js";
-import { ask, badge, card, field, link, moment, note, toast } from "./widgets.js";
+import { ask, field, toast } from "./widgets.js";
 
 const valueBytesShown = 400;
-const failuresShown = 10;
-// Each refresh reads so many pages of failed children at most.
-const failurePagesMax = 10;
-
-/** @type {Record<string, string>} */
-const tones = { done: "good", failed: "bad", timed_out: "warn" };
+// A set shows its first children, and as many that have failed.
+const childrenShown = 10;
+const formerChildrenShown = 50;
+// A refresh sends so many requests for children at most. What has ended is read once, so the next one gets further.
+const requestsMax = 40;
 
 /** @type {(topic: string, j: Job) => string} */
 const jobPath = (topic, j) => `${queuePath(topic)}/jobs/${segment(j.job)}`;
@@ -22,74 +20,111 @@ const jobPath = (topic, j) => `${queuePath(topic)}/jobs/${segment(j.job)}`;
 /** @param {WorkflowStep} s the step at which a job is suspended */
 export function waitsFor(s) {
   if (s.kind === "signal") return `the signal “${s.signal ?? s.name}”`;
+  if (s.kind === "first") return `the winner of “${s.name}”`;
   return `the ${s.kind === "set" ? "children" : "end"} of “${s.name}”`;
 }
 
-/**
- * @param {string} topic
- * @param {Job} j
- * @returns {Promise<Timeline>}
- */
-export async function readTimeline(topic, j) {
-  /** @type {Timeline} */
-  const timeline = { items: [], signals: [] };
-  let after;
-  do {
-    /** @type {Timeline & {next?: string}} */
-    const page = await getValues(`${jobPath(topic, j)}/steps`, { after, cut: valueBytesShown });
-    timeline.items.push(...page.items);
-    timeline.signals = page.signals ?? timeline.signals;
-    after = page.next;
-  } while (after);
+/** Reads one workflow again and again, and remembers what no longer changes. */
+export class WorkflowReader {
+  /** @type {Map<string, ChildJob[]>} by a set's name, start and counts */
+  sets = new Map();
+  /** @type {Map<string, Partial<Job>>} the lookups of children, by id and state */
+  lookups = new Map();
+  /** @type {{items: Job[], next?: string} | undefined} */
+  former;
+  requestsLeft = 0;
 
-  // The last sets come first, because they hold the workflow up.
-  let pagesLeft = failurePagesMax;
-  for (const s of timeline.items.toReversed()) {
-    const wanted = Math.min(s.children?.failed ?? 0, failuresShown);
-    s.failures = [];
-    for (let from = "0"; from && s.failures.length < wanted && pagesLeft > 0; pagesLeft--) {
-      const page = await get(`${jobPath(topic, j)}/children`, { set: s.name, state: "failed", after: from, max: wanted - s.failures.length });
-      s.failures.push(...page.items);
-      from = page.next;
-    }
+  /** @param {string} topic */
+  constructor(topic) {
+    this.topic = topic;
   }
-  return timeline;
-}
 
-/** @param {Timeline} timeline */
-export function timelineCard({ items, signals }) {
-  return card("Workflow",
-    items.length > 0 ? h("ol", { class: "timeline" }, items.map(entry)) : note("It has no steps."),
-    signals.length > 0 && note("Signals that it has not taken: ", signals.map((s) => s.name).join(", ")));
-}
+  /**
+   * @param {Job} j
+   * @returns {Promise<Workflow>}
+   */
+  async read(j) {
+    this.requestsLeft = requestsMax;
+    /** @type {Workflow} */
+    const workflow = { steps: [], signals: [], status: [], formerChildren: [] };
+    if (!j.workflow) return { ...workflow, formerChildren: await this.formerChildren(j) };
+    let after;
+    do {
+      /** @type {StepsPage} */
+      const page = await getValues(`${jobPath(this.topic, j)}/steps`, { after, cut: valueBytesShown });
+      workflow.steps.push(...page.items, ...page.failures ?? []);
+      workflow.signals.push(...page.signals ?? []);
+      workflow.status.push(...page.status ?? []);
+      after = page.next;
+    } while (after);
 
-/** @param {WorkflowStep} s */
-function entry(s) {
-  const tone = tones[s.state] ?? "info";
-  const lasted = s.ended ? Date.parse(s.ended) - Date.parse(s.time) : 0;
-  const text = s.preview ?? JSON.stringify(s.value ?? undefined);
-  return h("li", { class: tone },
-    h("div", { class: "head" },
-      h("span", {}, h("b", {}, s.name), " ", h("small", {}, s.kind === "set" ? "children" : s.kind), " ", badge(tone, s.state.replace("_", " "))),
-      h("small", {}, time(s.time), lasted >= 1000 && `, for ${duration(lasted)}`)),
-    s.state === "waiting" && s.until && h("small", {}, s.kind === "signal" ? "Times out " : "Ends ", moment(s.until)),
-    text && h("code", {}, text),
-    children(s));
-}
+    // The last sets come first, because they hold the workflow up.
+    for (const s of workflow.steps.filter((step) => step.children).toReversed()) {
+      const children = await this.children(j, s);
+      s.shown = await Promise.all(children.map(async (c) => ({ ...await this.lookUp(s.queue, c), ...c })));
+    }
+    return workflow;
+  }
 
-/** @param {WorkflowStep} s */
-function children({ children: counts, queue: topic, failures = [] }) {
-  if (!counts) return undefined;
-  const { spawned, done, failed } = counts;
-  return [
-    progressBar({ done: done + failed, total: spawned }),
-    h("small", {}, `${number(done)} done, ${number(failed)} failed`, topic && [" in ", link("queue", { topic }, topic)]),
-    failures.map((c) => {
-      const line = h("code", { class: "alarm line" }, `Child ${c.index} is ${c.state}: ${errorLine(c.error)}`);
-      return c.job ? link("job", { topic, job: c.job }, line) : line; // its queue may be deleted
-    }),
-    failed > failures.length && h("small", {}, `Failed and not shown: ${number(failed - failures.length)}`),
-  ];
+  /**
+   * @param {Job} j
+   * @param {WorkflowStep} s
+   */
+  async children(j, s) {
+    const key = JSON.stringify([s.name, s.time, s.children, s.revision]);
+    const known = this.sets.get(key);
+    if (known || this.requestsLeft <= 0) return known ?? [];
+
+    /** @type {(params: Params) => Promise<{items: ChildJob[], next?: string}>} */
+    const list = (params) => {
+      this.requestsLeft--;
+      return get(`${jobPath(this.topic, j)}/children`, { set: s.name, max: childrenShown, ...params });
+    };
+    let page = await list({});
+    const children = page.items;
+    const failedWanted = Math.min(s.children?.failed ?? 0, childrenShown);
+    let failed = children.filter((c) => c.error).length;
+    while (page.next && failed < failedWanted && this.requestsLeft > 0) {
+      page = await list({ state: "failed", after: page.next, max: failedWanted - failed });
+      children.push(...page.items);
+      failed += page.items.length;
+    }
+    if (s.state !== "waiting") this.sets.set(key, children);
+    return children;
+  }
+
+  /**
+   * Returns the task and the times of a child, as far as the user may know them.
+   * @param {string | undefined} queue
+   * @param {ChildJob} c
+   */
+  async lookUp(queue, c) {
+    const key = `${c.job} ${c.state}`;
+    if (!queue || !c.job || this.lookups.has(key) || this.requestsLeft <= 0) return this.lookups.get(key);
+    this.requestsLeft--;
+    try {
+      const { task, published, ended } = await readJob(queue, "", c.job);
+      this.lookups.set(key, { task, published: published ?? ended, ended });
+    } catch (error) {
+      if (!(error instanceof ApiError) || error.passing) throw error;
+      this.lookups.set(key, {});
+    }
+    return this.lookups.get(key);
+  }
+
+  /**
+   * Finds the children in the history, which outlasts the steps. Each refresh takes the search one page further.
+   * @param {Job} j
+   */
+  async formerChildren(j) {
+    if (!j.runs?.some((run) => run.outcome === "suspended")) return [];
+    const found = this.former?.items ?? [];
+    if (this.former && (!this.former.next || found.length >= formerChildrenShown)) return found;
+    /** @type {JobSearchPage} */
+    const page = await get("v1/jobs/search", { parent: j.job, since: j.published, after: this.former?.next, max: formerChildrenShown });
+    this.former = { items: [...found, ...page.items], next: page.next };
+    return this.former.items;
+  }
 }
 
 /**
@@ -127,12 +162,10 @@ function problemOf(json) {
  * Retries a dead workflow, and opens the job in which it goes on.
  * @param {string} topic
  * @param {Job} j
- * @param {boolean} skipsFailed
+ * @param {Params} [params]
  */
-export async function resume(topic, j, skipsFailed) {
-  const consequence = "They do not run again, and the workflow gets no result in their places. This cannot be undone.";
-  if (skipsFailed && !await ask("Go on without the failed children?", consequence, "Skip them", "danger")) return;
-  const { successor, warning } = await post(`${jobPath(topic, j)}/retry`, { skip_failed: skipsFailed ? "true" : undefined });
+export async function resume(topic, j, params = {}) {
+  const { successor, warning } = await post(`${jobPath(topic, j)}/retry`, params);
   reportEnd(warning, "The workflow goes on.");
   if (successor) location.assign(address("job", { topic, job: successor }));
 }
@@ -144,4 +177,26 @@ export async function resume(topic, j, skipsFailed) {
 export async function cancelTree(topic, j) {
   if (!await ask("Cancel this workflow?", "Its children are cancelled too, and it can never be retried.", "Cancel the workflow", "danger")) return;
   await remove(jobPath(topic, j), {});
+}
+
+/**
+ * @param {string} topic
+ * @param {Job} j
+ */
+export async function skipFailed(topic, j) {
+  const consequence = "They do not run again, and the workflow gets no result in their places. This cannot be undone.";
+  if (await ask("Go on without the failed children?", consequence, "Skip them", "danger")) await resume(topic, j, { skip_failed: "true" });
+}
+
+/**
+ * @param {string} topic
+ * @param {Job} j
+ * @param {WorkflowStep[]} steps
+ */
+export async function retryFromStep(topic, j, steps) {
+  const likely = steps.findLast((s) => s.state === "caught") ?? steps.at(-1);
+  const step = h("select", { name: "step" }, steps.map((s) => h("option", { value: s.name, selected: s === likely }, s.name)));
+  const consequence = h("div", { class: "stack" }, field("Step", step),
+    h("p", {}, "This step and all later ones are forgotten and run again. Their effects, such as a refund, are not undone."));
+  if (await ask("Retry from a step?", consequence, "Forget and retry", "danger")) await resume(topic, j, { from_step: step.value });
 }

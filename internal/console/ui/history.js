@@ -1,0 +1,62 @@
+// What the pages that read a queue's history share: the time that it covers, and its switch.
+
+import { ApiError, get, getValues, post, queuePath, segment } from "./api.js";
+import { h } from "./dom.js";
+import { counted, time } from "./format.js";
+import { action, ask, link, note, toast } from "./widgets.js";
+
+const queuesNamed = 5;
+
+/** @param {string} topic */
+export async function keepsHistory(topic) {
+  /** @type {Topic} */
+  const { settings = [] } = await get(`v1/topics/${segment(topic)}`);
+  return settings.some((s) => s.name === "history_ms" && s.value > 0);
+}
+
+/**
+ * Looks a job up, with its runs.
+ * @param {string} topic
+ * @param {string} group
+ * @param {string} id
+ * @returns {Promise<Job>}
+ */
+export async function readJob(topic, group, id) {
+  const path = `${queuePath(topic)}/jobs/${segment(id || "-")}`;
+  const params = { group: group || undefined };
+  try {
+    return await getValues(`${path}/history`, params);
+  } catch (error) {
+    if (error instanceof ApiError && error.isTooNew) return get(path, params);
+    throw error;
+  }
+}
+
+/**
+ * Says which time the history of some queues covers. Where the page's own queue has none, it offers the switch.
+ * @param {View} view
+ * @param {Coverage[]} covered
+ * @param {() => Promise<unknown>} reload
+ */
+export function coverage({ topic, me }, covered, reload) {
+  const starts = covered.flatMap((c) => c.since ?? []).toSorted();
+  const without = covered.filter((c) => !c.since);
+  const [earliest, latest] = [starts.at(0), starts.at(-1)].map((start) => start && time(start));
+  const names = without.slice(0, queuesNamed).map((c, i) => [i > 0 && ", ", link("search", { topic: c.queue }, c.queue)]);
+  return h("div", { class: "coverage" },
+    latest && note(`The history goes back to ${latest}${earliest === latest ? "" : `, and in some queues to ${earliest}`}.`),
+    covered.map((c) => c.gaps?.map((gap) => note(`A part of the history of ${c.queue} from ${time(gap.since)} to ${time(gap.until)} is missing.`))),
+    without.length > 0 && !topic && note("Done jobs cannot be found where no history is kept: ", names,
+      without.length > queuesNamed && ` and ${counted(without.length - queuesNamed, "more queue")}`, "."),
+    without.length > 0 && topic && note("This queue keeps no history of done jobs, earlier attempts and logs. ",
+      me.may.includes("operate") && h("button", { class: "small", onclick: action(() => switchOn(topic).then(reload)) }, "Keep history…")));
+}
+
+/** @param {string} topic */
+async function switchOn(topic) {
+  const consequence = "From now on the arguments, errors and logs of its jobs stay on disk for 7 days, and go into backups. " +
+    "The setting history_ms changes that time, and 0 erases the history.";
+  if (!await ask(`Keep a history of ${topic}?`, consequence, "Keep it for 7 days", "primary")) return;
+  await post(`v1/topics/${segment(topic)}/settings`, { history_ms: "7d" });
+  toast("The history begins now.");
+}

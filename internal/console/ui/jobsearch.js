@@ -1,0 +1,171 @@
+// A search over the living and finished jobs of one queue, or of all.
+
+import { pick, remember } from "./address.js";
+import { ApiError, get, queuePath } from "./api.js";
+import { h, update } from "./dom.js";
+import { counted, number, runTime, sentence, time } from "./format.js";
+import { coverage } from "./history.js";
+import { errorLink, jobCell } from "./jobcells.js";
+import { cancel, changeMatching, retry } from "./jobchanges.js";
+import { action, card, figure, filterInput, link, moment, note, stateBadge, table } from "./widgets.js";
+
+const pageSize = 50;
+const states = ["ready", "blocked", "delayed", "running", "retrying", "suspended", "done", "dead", "cancelled"];
+
+/** The fields of the page, by the broker's name for each. */
+const fields = {
+  text: "Text in arguments or errors", task: "Task", key: "Key", name: "Name", worker: "Worker", error: "Error", since: "Since, such as 2d",
+};
+
+/** @param {Job} j */
+const stateOf = (j) => (j.suspended ? "suspended" : j.state);
+
+/** One search, and what it has found. It goes on by itself until it has a page of jobs. */
+class JobSearch {
+  /** @type {Map<string, Job>} by id, because a job that ends during the search comes twice */
+  jobs = new Map();
+  /** @type {JobSearchPage | undefined} the last answer */
+  page;
+  scanned = 0;
+  refusal = "";
+  running = false;
+  cancelled = false;
+
+  /**
+   * @param {View} view
+   * @param {HTMLElement} place
+   * @param {Params} filter
+   * @param {() => Promise<unknown>} reload
+   */
+  constructor(view, place, filter, reload) {
+    this.view = view;
+    this.place = place;
+    this.filter = filter;
+    this.reload = reload;
+  }
+
+  get isDone() {
+    return this.page !== undefined && !this.page.next;
+  }
+
+  async run() {
+    const { topic, root } = this.view;
+    const wanted = this.jobs.size + pageSize;
+    this.running = true;
+    try {
+      while (!this.isDone && this.jobs.size < wanted && !this.cancelled && root.isConnected) {
+        /** @type {JobSearchPage} */
+        const page = await get(`${topic ? queuePath(topic) : "v1"}/jobs/search`, { ...this.filter, after: this.page?.next, max: wanted - this.jobs.size });
+        for (const j of page.items) this.jobs.set(j.job, j);
+        this.page = page;
+        this.scanned += page.scanned;
+        root.removeAttribute("aria-busy");
+        if (page.next) this.draw();
+      }
+    } catch (error) {
+      // A slip in a field must not take the page away.
+      if (!(error instanceof ApiError && (error.status === 400 || error.isTooNew))) throw error;
+      this.refusal = sentence(error.message);
+    } finally {
+      this.running = false;
+      this.draw();
+    }
+  }
+
+  draw() {
+    if (this.cancelled) return;
+    const rows = [...this.jobs.values()];
+    const reached = this.page?.reached ? `, back to ${time(this.page.reached)}` : "";
+    update(this.place,
+      this.buttons(rows),
+      rows.length > 0 && table(this.columns(), rows, (j) => errorLink(j.queue ?? "", String(this.filter.group ?? ""), j)),
+      this.refusal && note(this.refusal),
+      this.isDone && rows.length === 0 && note("No job matches."),
+      this.page?.next && h("div", { class: "foot" },
+        h("span", {}, `Found ${number(rows.length)} among ${counted(this.scanned, "job")}${reached}.`),
+        this.running ? h("span", {}, "Searching…") : h("button", { onclick: action(() => this.run()) }, "Show more")),
+      this.page?.covered && coverage(this.view, this.page.covered, this.reload));
+  }
+
+  /** @param {Job[]} rows */
+  buttons(rows) {
+    const { topic, me } = this.view;
+    const { state, text, error, name } = this.filter;
+    // A change by name is another request, which the job's own page offers.
+    if (!topic || name || !me.may.includes("operate")) return undefined;
+    const offered = [retry, cancel].filter((c) => rows.some((j) => c.states.includes(stateOf(j))) && (state || (c === retry && (text || error))));
+    return offered.length > 0 && h("div", { class: "buttons" }, offered.map((c) => h("button", {
+      class: c.kind, onclick: action(async () => await changeMatching(c, topic, this.filter) && this.reload()),
+    }, `${c.verb} all that match…`)));
+  }
+
+  columns() {
+    /** @type {(Column<Job> | false)[]} */
+    const all = [
+      { title: "Job", kind: "grow", cell: (j) => jobCell(j.queue ?? "", String(this.filter.group ?? ""), j) },
+      !this.view.topic && { title: "Queue", kind: "clip wide", cell: (j) => link("search", { ...this.filter, topic: j.queue }, j.queue) },
+      !this.filter.state && { title: "State", cell: (j) => stateBadge(stateOf(j)) },
+      { title: "Worker", kind: "clip wide", cell: (j) => j.worker || figure(0) },
+      { title: "Attempts", kind: "number wide", cell: (j) => figure(j.attempts) },
+      { title: "Ran", kind: "number wide", cell: (j) => figure(j.run_ms ?? 0, runTime) },
+      { title: "When", kind: "number faint", cell: (j) => moment(j.ended ?? j.published) },
+    ];
+    return all.filter((c) => c !== false);
+  }
+}
+
+/**
+ * Returns what searches anew for the filter of the address, and a refresh. That repeats only a
+ * search that an outage has cut short, because a search may read millions of jobs.
+ * @param {View} view
+ * @param {HTMLElement} place
+ */
+export function searchInto(view, place) {
+  /** @type {JobSearch | undefined} */
+  let search;
+  let isWhole = false;
+  /** @returns {Promise<void>} */
+  const reload = async () => {
+    if (search) search.cancelled = true;
+    search = new JobSearch(view, place, pick(view, ["group", "state", ...Object.keys(fields)]), reload);
+    isWhole = false;
+    await search.run();
+    isWhole = true;
+  };
+  const refresh = async () => {
+    if (isWhole || search?.running) await get("v1/leader"); // to notice a broker that is away
+    else await reload();
+  };
+  return { reload, refresh };
+}
+
+/** @type {Page} */
+export function searchPage(view) {
+  const content = h("div", { class: "rows" });
+  const { reload, refresh } = searchInto(view, content);
+  const changed = () => action(reload)();
+  const state = h("select", { name: "state", "aria-label": "State" },
+    h("option", { value: "" }, "Any state"), states.map((s) => h("option", { selected: s === view.params.get("state") }, s)));
+  state.addEventListener("change", () => {
+    remember(view, { state: state.value || undefined });
+    changed();
+  });
+  const [text, ...others] = Object.entries(fields).map(([name, title]) => filterInput(view, name, title, changed));
+  view.root.append(
+    h("div", { class: "filters" }, text, state, h("button", { onclick: changed }, "Refresh")), h("div", { class: "filters" }, others), card("", content));
+  return refresh;
+}
+
+/**
+ * Fills place with the done jobs of a queue that keeps a history, and returns the refresh.
+ * @param {View} view
+ * @param {HTMLElement} place
+ */
+export function doneHistory(view, place) {
+  const content = h("div", { class: "rows" });
+  const { reload, refresh } = searchInto(view, content);
+  const changed = () => action(reload)();
+  const head = [h("h2", {}, "Done jobs"), filterInput(view, "task", "Filter by task", changed), h("button", { onclick: changed }, "Refresh")];
+  place.replaceChildren(card("", h("div", { class: "head" }, head), content));
+  return refresh;
+}

@@ -1,0 +1,128 @@
+// The attempts, steps, waits and children of a job, on one time axis.
+
+import { h, svg } from "./dom.js";
+import { counted, number, runTime, time } from "./format.js";
+import { progressBar } from "./jobcells.js";
+import { badge, card, link, moment, note } from "./widgets.js";
+
+const width = 1000;
+// The bar of a moment stays visible beside that of a week.
+const barWidthMin = 8;
+
+/** @type {Record<string, string>} */
+const tones = {
+  done: "good", running: "in_flight", failed: "bad", dead: "bad", lease_expired: "bad",
+  caught: "warn", retrying: "warn", timed_out: "warn", cancelled: "plain", released: "plain",
+};
+
+/**
+ * A line of the timeline. Without an end it lasts until now, and without a start it has no bar.
+ * @typedef {{title: Child, state: string, start?: string, end?: string, details?: Child, parts?: Entry[]}} Entry
+ */
+
+/**
+ * @param {Job} j
+ * @param {Workflow} workflow
+ */
+export function timelineCard(j, { steps, signals, formerChildren }) {
+  const entries = [...(j.runs ?? []).map(runEntry), ...steps.map(stepEntry), ...formerChildren.map((c) => childEntry(c.queue, c))];
+  if (entries.length === 0 && signals.length === 0) return undefined;
+  // What a cancel or a death has left open ends with the job.
+  const now = j.ended ? Date.parse(j.ended) : Date.now();
+  const times = [j.published, ...entries.flatMap((e) => [e, ...e.parts ?? []]).flatMap((e) => [e.start, e.end])].flatMap((t) => (t ? Date.parse(t) : []));
+  const axis = { from: Math.min(now, ...times), to: Math.max(now, ...times), now };
+  return card("Timeline",
+    h("div", { class: "axis" }, h("small", {}, time(axis.from)), h("small", {}, time(axis.to))),
+    h("ol", { class: "timeline" }, entries.toSorted((a, b) => (a.start ?? "").localeCompare(b.start ?? "")).map((e) => line(e, axis))),
+    signals.length > 0 && note("Signals that it has not taken: ",
+      signals.map((s) => (s.set_aside ? `${s.name} (set aside, because its value does not fit)` : s.name)).join(", ")));
+}
+
+/**
+ * @param {Entry} e
+ * @param {{from: number, to: number, now: number}} axis
+ * @param {string} [kind]
+ * @returns {Child}
+ */
+function line(e, axis, kind = "") {
+  const tone = tones[e.state] ?? "info";
+  const start = e.start ? Date.parse(e.start) : axis.now;
+  const lasted = Math.max((e.end ? Date.parse(e.end) : axis.now) - start, 0);
+  const scale = (width - barWidthMin) / Math.max(axis.to - axis.from, 1);
+  const bar = svg("rect", { x: ((start - axis.from) * scale).toFixed(1), width: (barWidthMin + lasted * scale).toFixed(1), height: 1 });
+  return [
+    h("li", { class: `${tone} ${kind}` },
+      h("span", {}, e.title, " ", badge(tone, e.state.replace("_", " "))),
+      svg("svg", { viewBox: `0 0 ${width} 1`, preserveAspectRatio: "none", role: "img" }, e.start && [svg("title", {}, time(start)), bar]),
+      h("small", { class: "number" }, lasted > 0 && runTime(lasted)),
+      h("div", { class: "details" }, e.details)),
+    e.parts?.map((part) => line(part, axis, "part")),
+  ];
+}
+
+/**
+ * @param {Run} run
+ * @param {number} i
+ * @param {Run[]} runs
+ * @returns {Entry}
+ */
+function runEntry(run, i, runs) {
+  const where = [run.started && `at ${time(run.started)}`, run.worker && `on ${run.worker}`, run.version && `version ${run.version}`];
+  return {
+    title: h("b", {}, runs[i - 1]?.outcome === "suspended" ? "Resumed" : `Attempt ${run.attempt}`), state: run.outcome, start: run.started, end: run.ended,
+    details: [
+      h("small", {}, where.filter(Boolean).join(", "), Boolean(run.omitted_before) && `, after ${counted(run.omitted_before ?? 0, "run")} not shown here`),
+      run.error && folded(h("code", { class: "alarm" }, run.error_summary || "Error"), run.error),
+      run.log && folded(h("small", {}, `Log: ${counted(run.log.trimEnd().split("\n").length, "line")}`), run.log),
+    ],
+  };
+}
+
+/** @type {(summary: Child, text: string) => Child} */
+const folded = (summary, text) => h("details", {}, h("summary", {}, summary), h("pre", { tabindex: 0 }, text));
+
+/**
+ * @param {WorkflowStep} s
+ * @returns {Entry}
+ */
+function stepEntry(s) {
+  const text = s.preview ?? JSON.stringify(s.value ?? undefined);
+  return {
+    title: [h("b", {}, s.name), " ", h("small", {}, s.kind === "set" ? "children" : s.kind)], state: s.state,
+    // The broker learns of a step's function only when that has ended.
+    start: s.time, end: s.ended ?? (s.kind === "step" ? s.time : undefined),
+    details: [
+      s.state === "waiting" && s.until && h("small", {}, s.kind === "wait" ? "Ends " : "Times out ", moment(s.until)),
+      s.winner && h("small", {}, `The ${s.winner.kind === "set" ? "child" : "signal"} “${s.winner.name}” came first.`),
+      s.error && h("code", { class: "alarm" }, `${s.error.type}: ${s.error.message}`),
+      text && h("code", {}, text),
+      childCounts(s),
+    ],
+    parts: s.shown?.map((c) => childEntry(s.queue, c)),
+  };
+}
+
+/** @param {WorkflowStep} s */
+function childCounts({ children, queue: topic, shown = [] }) {
+  if (!children || (children.spawned === 1 && shown.length === 1)) return undefined;
+  const { spawned, done, failed } = children;
+  return [
+    done + failed < spawned && progressBar({ done: done + failed, total: spawned }),
+    h("small", {}, `${number(done)} done, ${number(failed)} failed`, topic && [" in ", link("queue", { topic }, topic)],
+      spawned > shown.length && `; ${number(spawned - shown.length)} not shown`),
+  ];
+}
+
+/**
+ * @param {string | undefined} topic
+ * @param {ChildJob} c
+ * @returns {Entry}
+ */
+function childEntry(topic, c) {
+  const title = `${c.task ?? "Child"} ${c.index ?? ""}`.trimEnd();
+  return {
+    title: topic && c.job ? link("job", { topic, job: c.job }, title) : title, // its queue may be deleted
+    state: c.state, start: c.published, end: c.ended,
+    details: c.state !== "done" && c.error_summary && h("code", { class: "alarm line" }, c.error_summary),
+  };
+}
