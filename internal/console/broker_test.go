@@ -26,7 +26,8 @@ import (
 type node struct {
 	*broker.Broker
 	t      testing.TB
-	url    string // of the admin port
+	reopen func() *node // after Close
+	url    string       // of the admin port
 	client *client.Client
 	admin  *admin.Client
 }
@@ -41,7 +42,8 @@ func openNode(t testing.TB, dir string, config map[string]string) *node {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = b.Close() })
-	return &node{Broker: b, t: t, url: "http://" + b.AdminAddr() + "/"}
+	reopen := func() *node { return openNode(t, dir, config) }
+	return &node{Broker: b, t: t, reopen: reopen, url: "http://" + b.AdminAddr() + "/"}
 }
 
 func (n *node) dial(token string) *node {

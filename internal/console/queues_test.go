@@ -277,10 +277,11 @@ func TestUntrustedJobs(t *testing.T) {
 	p.seeAsText("Last error e"+long+shown, "k"+long+shown, "v"+long+shown, "w"+long)
 	p.fill("find", "n"+long+"1")
 	p.press("Enter", 13)
+	p.click("main td a", "")
 	p.seeAsText("A worker has it.", "Name n"+long+"1")
 	p.fill("find", markup+"x")
 	p.press("Enter", 13)
-	p.seeAsText("Search for "+markup, "No job has this id")
+	p.seeAsText("Search for "+markup, "No job matches.")
 }
 
 // Goal: the page of a job follows it to its end, and shows its result.

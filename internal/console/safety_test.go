@@ -69,7 +69,7 @@ func TestUntrustedText(t *testing.T) {
 	p.click(".tabs a", "Dead letters")
 	p.click(".errors button", "e<img")
 	p.see("Redrive all 1")
-	p.wait(`document.querySelector(".errors button:last-child").ariaPressed === "true"`)
+	p.wait(`document.querySelector(".errors div:last-child button").ariaPressed === "true"`)
 	p.click("button.letter", "")
 	check(append(content, "e"+markup+shown)...)
 	p.click("button", "Purge all 1")

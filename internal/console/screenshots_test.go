@@ -101,6 +101,21 @@ func (p *tab) arrange(s shot) {
 	}
 }
 
+// picture takes the open page for the manual, if that is asked for.
+func (p *tab) picture(name string, height int) {
+	if *screenshots == "" {
+		return
+	}
+	if *everyPage {
+		p.resize(390, height)
+		p.shoot("light", name+"-narrow")
+		p.resize(1280, height)
+		p.shoot("dark", name+"-dark")
+	}
+	p.resize(1280, height)
+	p.shoot("light", name)
+}
+
 func (p *tab) shoot(theme, name string) {
 	p.call("Emulation.setEmulatedMedia", object{"features": []object{{"name": "prefers-color-scheme", "value": theme}}}, nil)
 	var picture struct{ Data []byte }

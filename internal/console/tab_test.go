@@ -178,3 +178,14 @@ func (p *tab) signIn(token string) {
 	p.fill("token", token)
 	p.press("Enter", 13)
 }
+
+// task fails unless do needs at most three clicks from the overview.
+func (p *tab) task(name string, do func()) {
+	p.open("")
+	p.clicks = 0
+	do()
+	p.t.Logf("%s: %d clicks", name, p.clicks)
+	if p.clicks > 3 {
+		p.t.Errorf("%s takes too many clicks", name)
+	}
+}

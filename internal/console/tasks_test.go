@@ -17,14 +17,6 @@ func TestTasks(t *testing.T) {
 	p, n := newTab(t), openShop(t)
 	ctx := t.Context()
 	p.visit(n.url)
-	task := func(name string, do func()) {
-		p.open("")
-		p.clicks = 0
-		do()
-		if t.Logf("%s: %d clicks", name, p.clicks); p.clicks > 3 {
-			t.Errorf("%s takes too many clicks", name)
-		}
-	}
 	// firstJob clicks a button of the first job, and returns its id.
 	firstJob := func(verb string) string {
 		p.clicks++
@@ -32,15 +24,15 @@ func TestTasks(t *testing.T) {
 		return strings.TrimPrefix(p.eval("window.clicked"), verb+" job ")
 	}
 
-	task("see that jobs are failing", func() {
+	p.task("see that jobs are failing", func() {
 		p.see("jobs are failing", "invoices failing", "No job succeeds.", "KeyError: 'country'")
 	})
-	task("read the exception", func() {
+	p.task("read the exception", func() {
 		p.click(".why a", "KeyError")
 		p.wait(`document.querySelector("pre.error")?.textContent === %s`, traceback)
 		p.see("pdf-1", `"customer":`)
 	})
-	task("retry one job", func() {
+	p.task("retry one job", func() {
 		// Its next attempt is an hour away.
 		p.clickIn("accounts", "accounts")
 		p.see("Retrying jobs", "holds up later jobs of its key. The key is customer-3. Its attempt 1 has failed: the account is locked")
@@ -50,7 +42,7 @@ func TestTasks(t *testing.T) {
 			t.Errorf("%+v", j)
 		}
 	})
-	task("cancel a running job", func() {
+	p.task("cancel a running job", func() {
 		p.click(`a[href$="topic=exports&state=running"]`, "2")
 		id := firstJob("Cancel")
 		p.see("Cancel 1 running job of exports?", id)
@@ -60,7 +52,7 @@ func TestTasks(t *testing.T) {
 			t.Errorf("%+v", j)
 		}
 	})
-	task("pause the queue", func() {
+	p.task("pause the queue", func() {
 		p.clickIn("invoices", "invoices")
 		p.click(".bar button", "Pause")
 		p.see("paused", "Resume")
@@ -68,16 +60,16 @@ func TestTasks(t *testing.T) {
 			t.Error("it is not paused")
 		}
 	})
-	task("find the tenant that floods", func() {
+	p.task("find the tenant that floods", func() {
 		p.click(".ranking a", "emails")
 		p.wait(`/Keys by waiting jobs\s+megacorp\s+\d,\d{3}/.test(document.body.innerText)`)
 	})
-	task("find the broken worker", func() {
+	p.task("find the broken worker", func() {
 		p.click("nav a", "Workers")
 		p.see("img-1")
 		p.wait(`/^img-3\s*on probation/.test(document.querySelector("td").innerText)`)
 	})
-	task("run a schedule now", func() {
+	p.task("run a schedule now", func() {
 		p.click("nav a", "Schedules")
 		p.see("At 02:00 on day 1 of the month")
 		p.clickIn("monthly-sales", "Run now")

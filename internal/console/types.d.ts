@@ -81,7 +81,7 @@ interface Run {
   attempt: number; outcome: string; worker?: string; version?: string; started?: string; ended?: string;
   error?: string; error_summary?: string; log?: string; omitted_before?: number
 }
-interface Coverage { queue: string; since?: string; gaps?: { since: string; until: string }[] }
+interface Coverage { queue: string; since?: string; lacks_room?: boolean; gaps?: { since: string; until: string }[] }
 interface JobSearchPage { items: Job[]; next?: string; scanned: number; reached?: string; covered?: Coverage[] }
 interface TaskFigures { done: number; failed: number; wait_mean_ms: number; run_mean_ms: number; run_p95_ms: number }
 interface TaskVersion extends TaskFigures { version: string; since: string }

@@ -58,7 +58,8 @@ func TestWorkflow(t *testing.T) {
 	p.see("Suspended 1", "Delayed 0", "Suspended jobs", "the children of “print”")
 	p.click(".rows a", "fulfil")
 	p.see("It waits for the children of “print”", "1152921504606846977", "<b>paid</b>", "1 of 2", "0 done, 1 failed")
-	p.click(".timeline a", "Child 0 is dead: out of paper")
+	p.see("Child 0 dead", "out of paper", "Child 1")
+	p.click(".timeline a", "Child 0")
 	p.click("main a", "orders: print, child 0")
 
 	call("POST", "labels/ack", object{"receipts": []string{receive("labels")}})

@@ -165,7 +165,11 @@ class DeadLetterList {
         remember(this.view, { error });
         return this.reload();
       });
-      return h("button", { "aria-pressed": String(error === this.error), onclick }, h("span", {}, title), h("b", {}, number(count)));
+      const redriveAll = this.act(redrive, async () => choose(await matching({ ...this.filter, error }, this.counting.next ?? [])));
+      const label = `Redrive all with the error ${error}`;
+      return h("div", {},
+        h("button", { "aria-pressed": String(error === this.error), onclick }, h("span", {}, title), h("b", {}, number(count))),
+        this.mayOperate && error !== undefined && h("button", { class: "quiet", title: label, "aria-label": label, onclick: redriveAll }, "↻"));
     };
     const sorted = [...this.errors.values()].toSorted((a, b) => b.count - a.count);
     return card("By error",

@@ -40,12 +40,13 @@ export async function readJob(topic, group, id) {
  */
 export function coverage({ topic, me }, covered, reload) {
   const starts = covered.flatMap((c) => c.since ?? []).toSorted();
-  const without = covered.filter((c) => !c.since);
+  const without = covered.filter((c) => !c.since && !c.lacks_room);
   const [earliest, latest] = [starts.at(0), starts.at(-1)].map((start) => start && time(start));
   const names = without.slice(0, queuesNamed).map((c, i) => [i > 0 && ", ", link("search", { topic: c.queue }, c.queue)]);
   return h("div", { class: "coverage" },
     latest && note(`The history goes back to ${latest}${earliest === latest ? "" : `, and in some queues to ${earliest}`}.`),
     covered.map((c) => c.gaps?.map((gap) => note(`A part of the history of ${c.queue} from ${time(gap.since)} to ${time(gap.until)} is missing.`))),
+    covered.some((c) => c.lacks_room) && note("The disk is short, so no history is recorded now."),
     without.length > 0 && !topic && note("Done jobs cannot be found where no history is kept: ", names,
       without.length > queuesNamed && ` and ${counted(without.length - queuesNamed, "more queue")}`, "."),
     without.length > 0 && topic && note("This queue keeps no history of done jobs, earlier attempts and logs. ",

@@ -11,7 +11,7 @@ const barWidthMin = 8;
 
 /** @type {Record<string, string>} */
 const tones = {
-  done: "good", running: "in_flight", failed: "bad", dead: "bad", lease_expired: "bad",
+  done: "good", running: "in_flight", failed: "bad", rejected: "bad", dead: "bad", lease_expired: "bad",
   caught: "warn", retrying: "warn", timed_out: "warn", cancelled: "plain", released: "plain",
 };
 
