@@ -21,9 +21,9 @@ type orderArgs struct {
 
 var (
 	fulfilTask = task.Define[orderArgs, string]("fulfil", task.Options{Queue: "orders", Backoff: 50 * time.Millisecond})
-	labelTask  = task.Define[string, string]("print_label", task.Options{Queue: "orders"})
-	resizeTask = task.Define[int, int]("resize", task.Options{Queue: "orders"})
-	mailTask   = task.Define[int, int]("mail", task.Options{Queue: "orders", Attempts: 1})
+	labelTask  = task.Define[orderArgs, string]("print_label", task.Options{Queue: "orders"})
+	resizeTask = task.Define[orderArgs, int]("resize", task.Options{Queue: "orders"})
+	mailTask   = task.Define[orderArgs, int]("mail", task.Options{Queue: "orders", Attempts: 1})
 )
 
 // deploy runs a worker of the application. Version v2 resizes slowly.
@@ -41,23 +41,23 @@ func (n *node) deploy(worker, version string) (app *task.App, stop func()) {
 		if err != nil {
 			return "", err
 		}
-		if _, err := labelTask.Map(ctx, "labels", []string{"lamp", "chair"}, task.ChildOptions{}); err != nil {
+		if _, err := labelTask.Map(ctx, "labels", []orderArgs{{1}, {2}}, task.ChildOptions{}); err != nil {
 			return "", err
 		}
 		return "shipped", task.Wait(ctx, "cool-off", 300*time.Millisecond)
 	})
-	labelTask.Handle(app, func(_ context.Context, parcel string) (string, error) {
+	labelTask.Handle(app, func(context.Context, orderArgs) (string, error) {
 		time.Sleep(100 * time.Millisecond)
-		return parcel, nil
+		return "printed", nil
 	})
-	resizeTask.Handle(app, func(context.Context, int) (int, error) {
+	resizeTask.Handle(app, func(context.Context, orderArgs) (int, error) {
 		if version == "v2" {
 			time.Sleep(2 * time.Second)
 		}
 		return 0, nil
 	})
-	mailTask.Handle(app, func(_ context.Context, i int) (int, error) {
-		return 0, errors.New([]string{"the mailbox is full", "the relay is down"}[min(i, 1)])
+	mailTask.Handle(app, func(_ context.Context, p orderArgs) (int, error) {
+		return 0, errors.New([]string{"the mailbox is full", "the relay is down"}[min(p.Order, 1)])
 	})
 	ctx, cancel := context.WithCancel(n.t.Context())
 	var running sync.WaitGroup
@@ -76,8 +76,8 @@ func TestHistory(t *testing.T) {
 	app, stop := nodes[0].dial("").deploy("web-1", "v1")
 	must(must(fulfilTask.Publish(ctx, app, orderArgs{4711}, task.PublishOptions{})).Result(ctx))
 	for i := range 4 {
-		must(must(resizeTask.Publish(ctx, app, i, task.PublishOptions{})).Result(ctx))
-		if _, err := must(mailTask.Publish(ctx, app, i, task.PublishOptions{})).Result(ctx); err == nil {
+		must(must(resizeTask.Publish(ctx, app, orderArgs{i}, task.PublishOptions{})).Result(ctx))
+		if _, err := must(mailTask.Publish(ctx, app, orderArgs{i}, task.PublishOptions{})).Result(ctx); err == nil {
 			t.Fatal("the mail has gone")
 		}
 	}
@@ -86,7 +86,7 @@ func TestHistory(t *testing.T) {
 	leader := must(nodes[0].admin.Leader(ctx)).LeaderID
 	must(0, nodes[leader-1].Close())
 	app, stop = nodes[leader%3].dial("").deploy("web-2", "v2")
-	must(must(resizeTask.Publish(ctx, app, 9, task.PublishOptions{})).Result(ctx))
+	must(must(resizeTask.Publish(ctx, app, orderArgs{9}, task.PublishOptions{})).Result(ctx))
 	stop()
 	for _, n := range nodes {
 		_ = n.Close() // one is closed already
