@@ -31,10 +31,10 @@ func (n *node) deploy(worker, version string) (app *task.App, stop func()) {
 	app = task.NewApp(n.client, task.AppOptions{History: 24 * time.Hour, Version: version})
 	fulfilTask.Handle(app, func(ctx context.Context, p orderArgs) (string, error) {
 		_, err := task.Step(ctx, "charge", func(ctx context.Context) (string, error) {
-			task.Log(ctx).Info("calling the <b>bank</b>")
+			task.Log(ctx).Info("calling the \x1b[0m<b>bank</b>")
 			time.Sleep(80 * time.Millisecond)
 			if attempt := task.Current(ctx).Attempt; attempt <= 3 {
-				return "", errors.New([]string{"the bank is busy", "the line is \x1b[31mcut", "the card is locked"}[attempt-1])
+				return "", errors.New([]string{"the bank is busy", "the line is cut", "the card is locked"}[attempt-1])
 			}
 			return fmt.Sprint("payment-", p.Order), nil
 		})
@@ -103,13 +103,13 @@ func TestHistory(t *testing.T) {
 		p.fill("find", "4711")
 		p.press("Enter", 13)
 		p.see("The history goes back to")
-		p.picture("search", 420)
 		p.click(".rows a", "fulfil")
-		p.see("It has succeeded.", "shipped", "on web-1, version v1", "the bank is busy", "the line is ␛[31mcut", "the card is locked",
+		p.see("It has succeeded.", "shipped", "on web-1, version v1", "the bank is busy", "the line is cut", "the card is locked",
 			"Attempt 4", "payment-4711", "print_label 1 done", "cool-off")
+		p.picture("history", 1300)
 		p.click("summary", "Log")
-		p.see("calling the <b>bank</b>")
-		p.picture("history", 1240)
+		p.see("[0m<b>bank</b>")
+		p.lacks("\x1b")
 	})
 	p.task("which task is slow since which version", func() {
 		p.clickIn("orders", "orders")
@@ -135,6 +135,12 @@ func TestHistory(t *testing.T) {
 	p.click(".bar button", "Retry all with this error")
 	p.click("dialog button", "Retry 1 failed job")
 	p.see("Retried: 1 job.", "Retried as")
+
+	// The history still has the children when the steps are gone.
+	must(n.admin.SetTopic(ctx, "orders", map[string]string{"keep_finished_ms": "0"}))
+	p.open("search?topic=orders&task=fulfil")
+	p.click(".rows a", "fulfil")
+	p.see("print_label done", "Attempt 4")
 
 	p.open("queue?topic=orders&state=done&task=print_label")
 	p.click(".rows a", "print_label")

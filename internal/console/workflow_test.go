@@ -22,7 +22,9 @@ func TestWorkflow(t *testing.T) {
 			content = must(json.Marshal(body))
 		}
 		url := "http://" + n.HTTPAddr() + "/v1/topics/" + path
-		response := must(http.DefaultClient.Do(must(http.NewRequestWithContext(t.Context(), method, url, bytes.NewReader(content)))))
+		request := must(http.NewRequestWithContext(t.Context(), method, url, bytes.NewReader(content)))
+		request.Header.Set("Mortarmq-Workflows", "2")
+		response := must(http.DefaultClient.Do(request))
 		defer response.Body.Close()
 		answer := must(io.ReadAll(response.Body))
 		if response.StatusCode >= 300 || bytes.Contains(answer, []byte(`"error":{`)) {
@@ -93,4 +95,19 @@ func TestWorkflow(t *testing.T) {
 	p.click(".bar button", "Cancel")
 	p.click("dialog button", "Cancel the workflow")
 	p.wait(`document.querySelector(".subject .badge").textContent === "cancelled"`)
+
+	// A saga whose failure was saved, and whose hook lacks its queue.
+	call("POST", "orders/batch", object{"task": "saga", "value": "{}", "on_dead": "tell_support?queue=support"})
+	receipt = receive("orders")
+	call("POST", "orders/step", object{"receipt": receipt, "action": "status", "name": "paid", "value": "by card", "version": 2})
+	call("POST", "orders/step", object{"receipt": receipt, "action": "fail", "name": "ship", "last": true, "error": object{"type": "Lost", "message": "at sea"}})
+	call("POST", "orders/step", object{"receipt": receipt, "action": "catch", "name": "ship"})
+	reject("orders", receipt, "it has given up")
+	p.open("search?topic=orders&task=saga")
+	p.click(".rows a", "saga")
+	p.see(`paid "by card"`, "ship step caught", "Lost: at sea", "tell_support waits for its queue")
+	p.click(".bar button", "Retry from a step")
+	p.click("dialog button", "Forget and retry")
+	p.see("Began as")
+	p.lacks("at sea")
 }

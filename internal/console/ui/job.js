@@ -71,12 +71,12 @@ export function jobPage(view) {
         h("div", { class: "stack" },
           j.progress !== undefined && card("Progress", progressBar(j.progress), value(shortened(JSON.stringify(j.progress)))),
           j.error && !["cancelled", "done"].includes(j.state) && card("Last error", h("pre", { class: "error", tabindex: 0 }, j.error)),
-          timelineCard(j, workflow),
           workflow.status.length > 0 && card("Status", facts({}, workflow.status.map((s) => [s.key, h("code", {}, s.preview ?? JSON.stringify(s.value))]))),
           j.result_withheld && card("Result", "You may not see the result of this job."),
           j.result !== undefined && card("Result", value(shortened(j.result, j.result_encoding))),
           card(j.task ? "Arguments" : "Value", body ? value(body) : note("It is no longer stored."),
             j.value_cut && note("The history has kept only this start.")),
+          timelineCard(j, workflow),
           j.covered && !group && !j.runs && coverage(view, [j.covered], load)),
         card("", facts({ ...j, bytes: j.value_cut ? undefined : body?.bytes }, factsOf(topic, group, j)))));
   };
