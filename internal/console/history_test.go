@@ -137,7 +137,7 @@ func TestHistory(t *testing.T) {
 	p.see("Retried: 1 job.", "Retried as")
 
 	// The history still has the children when the steps are gone.
-	must(n.admin.SetTopic(ctx, "orders", map[string]string{"keep_finished_ms": "0"}))
+	must(n.admin.SetTopic(ctx, "orders", map[string]string{"keep_finished_ms": "1s"}))
 	p.open("search?topic=orders&task=fulfil")
 	p.click(".rows a", "fulfil")
 	p.see("print_label done", "Attempt 4")

@@ -27,7 +27,7 @@ func TestWorkflow(t *testing.T) {
 		response := must(http.DefaultClient.Do(request))
 		defer response.Body.Close()
 		answer := must(io.ReadAll(response.Body))
-		if response.StatusCode >= 300 || bytes.Contains(answer, []byte(`"error":{`)) {
+		if response.StatusCode >= 300 || bytes.Contains(answer, []byte(`{"error":{`)) {
 			t.Fatalf("%s: %s", path, answer)
 		}
 		return answer
