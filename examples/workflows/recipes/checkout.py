@@ -11,6 +11,6 @@ def checkout(order: int) -> None:
 
 
 def buy(order: int) -> str | None:
-    """The web handler. It returns the payment, or None if the job ends without one."""
+    """The web handler. It returns the payment, or None if there is none in time."""
     once = checkout.options(unique=f"order-{order}", if_running="join")
     return once.publish(order).status("paid", timeout=30, type=str)
