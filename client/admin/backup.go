@@ -21,6 +21,10 @@ const backupTimeout = 6 * time.Minute
 // Backup reads the files of a checkpoint, for package node/backup, which makes
 // a backup of them. It is for one goroutine.
 type Backup struct {
+	// Every is the interval of a series of backups, or 0 if it is not known.
+	// Completed reports it, so that an alert can follow it.
+	Every time.Duration
+
 	client *Client
 	node   answerer // that began the backup
 	id     string
@@ -72,6 +76,14 @@ func (b *Backup) End(ctx context.Context) error {
 // Completed tells the node that began the backup that it is whole and synced.
 // The node has the time in its metrics.
 func (b *Backup) Completed(ctx context.Context) error {
+	if b.Every > 0 {
+		r := endpoint.NewRequest(endpoint.CompleteBackup, endpoint.At().With("every", fmt.Sprint(b.Every.Milliseconds(), "ms")))
+		err := b.client.exchange(ctx, b.node.addr, request{Request: r, relay: b.node.relay}, &struct{}{})
+		// Earlier releases refuse the parameter.
+		if code, _ := client.CodeOf(err); code != wire.CodeMalformedPayload {
+			return err
+		}
+	}
 	r := endpoint.NewRequest(endpoint.CompleteBackup, endpoint.At())
 	return b.client.exchange(ctx, b.node.addr, request{Request: r, relay: b.node.relay}, &struct{}{})
 }

@@ -247,7 +247,7 @@ var (
 	ReadBackup = row[any]("GET /v1/backups/{id}", forAdministrators, "path offset max",
 		"?path=P&offset=N&max=N: bytes of one of its files")
 	EndBackup      = row[any]("DELETE /v1/backups/{id}", forAdministrators, "", "end the backup")
-	CompleteBackup = row[any]("POST /v1/backups/completed", forAdministrators, "", "note for the metrics that a backup is complete")
+	CompleteBackup = row[any]("POST /v1/backups/completed", forAdministrators, "every", "note for the metrics that a backup is complete, and their interval")
 	Explain        = row[api.List[api.Explanation]]("GET /v1/explain", forWatchers, "topic partition group queue",
 		"?topic=T&partition=P&group=G: what blocks a partition")
 	Metrics = row[any]("GET /metrics", forMonitors, "", "metrics for Prometheus")

@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"cmp"
 	"errors"
 	"net/http"
 	"os"
@@ -10,6 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/mortarmq/mortarmq/internal/units"
 	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/wire"
 	"github.com/mortarmq/mortarmq/wire/api"
@@ -92,9 +94,10 @@ func (h *handler) backupEnd(w http.ResponseWriter, r *http.Request) {
 // lastBackup is when a backup from this node was last complete. Only the
 // program that makes a backup knows that, so it reports it.
 type lastBackup struct {
-	path    string // of the file that keeps the time over a restart, or ""
-	unix    atomic.Int64
-	writing sync.Mutex // a scrape does not take it, so it waits for no disk
+	path         string // of the file that keeps the time over a restart, or ""
+	unix         atomic.Int64
+	everySeconds atomic.Int64 // the interval that it has reported, or 0
+	writing      sync.Mutex   // a scrape does not take it, so it waits for no disk
 }
 
 // loadLastBackup reads the time. If it cannot, the backup counts as missing:
@@ -105,25 +108,39 @@ func loadLastBackup(path string) *lastBackup {
 		return l
 	}
 	text, _ := os.ReadFile(path)
-	if at, err := time.Parse(time.RFC3339, strings.TrimSpace(string(text))); err == nil {
+	when, interval, _ := strings.Cut(strings.TrimSpace(string(text)), " every ")
+	if at, err := time.Parse(time.RFC3339, when); err == nil {
 		l.unix.Store(at.Unix())
+	}
+	if every, err := time.ParseDuration(interval); err == nil {
+		l.everySeconds.Store(int64(every.Seconds()))
 	}
 	return l
 }
 
 // set changes the time, even if it fails to write the file.
-func (l *lastBackup) set(at time.Time) error {
+func (l *lastBackup) set(at time.Time, every time.Duration) error {
 	l.writing.Lock()
 	defer l.writing.Unlock()
 	l.unix.Store(at.Unix())
+	l.everySeconds.Store(int64(every.Seconds()))
 	if l.path == "" {
 		return nil
 	}
-	return os.WriteFile(l.path, []byte(at.UTC().Format(time.RFC3339)+"\n"), 0o640)
+	text := at.UTC().Format(time.RFC3339)
+	if every > 0 {
+		text += " every " + every.String()
+	}
+	return os.WriteFile(l.path, []byte(text+"\n"), 0o640)
 }
 
-func (h *handler) backupCompleted(w http.ResponseWriter, _ *http.Request) {
-	if err := h.lastBackup.set(time.Now()); err != nil && h.options.Log != nil {
+func (h *handler) backupCompleted(w http.ResponseWriter, r *http.Request) {
+	every, err := units.Parameter("every", cmp.Or(r.URL.Query().Get("every"), "0s"), api.BackupEveryMax)
+	if err != nil {
+		badRequest("%v", err).reply(w)
+		return
+	}
+	if err := h.lastBackup.set(time.Now(), every); err != nil && h.options.Log != nil {
 		h.options.Log.Warn("the time of the last backup will be forgotten at the next start", "error", err)
 	}
 	reply(w, http.StatusOK, struct{}{})

@@ -18,7 +18,7 @@ func (h *handler) metrics(w http.ResponseWriter, r *http.Request) {
 	if !ok {
 		return
 	}
-	scrape := metrics.Scrape{Stats: a.Stats, Relay: h.options.Relay, LastBackup: h.lastBackup.unix.Load()}
+	scrape := metrics.Scrape{Stats: a.Stats, Relay: h.options.Relay, LastBackup: h.lastBackup.unix.Load(), BackupEvery: h.lastBackup.everySeconds.Load()}
 	if h.options.Expiries != nil {
 		scrape.Expiries = h.options.Expiries()
 	}

@@ -6,7 +6,6 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
-	"io"
 	"os"
 	"path/filepath"
 
@@ -32,14 +31,34 @@ type RestoreOptions struct {
 // If root calls it, the files go to the owner of dataDir, or to the owner of
 // the directory above it if dataDir is missing.
 func Restore(ctx context.Context, dir, dataDir string, o RestoreOptions) (Result, error) {
-	r, err := restore(ctx, dir, dataDir, o)
+	r, err := restoreDir(ctx, dir, dataDir, o)
+	return r, withRemedy(err, dataDir)
+}
+
+// RestoreFrom is like Restore, for a backup whose files from serves.
+func RestoreFrom(ctx context.Context, from Broker, dataDir string, o RestoreOptions) (none Result, err error) {
+	begun, err := from.Begin(ctx)
+	if err != nil {
+		return none, err
+	}
+	defer from.End(ctx)
+	was, err := format.DecodeSuperblock(begun.Superblock, 0)
+	if err != nil {
+		return none, fmt.Errorf("the backup's superblock: %w", err)
+	}
+	r := restorer{ctx: ctx, read: from.Read}
+	result, err := r.run(was, uint64(begun.MetadataFirst), dataDir, o)
+	return result, withRemedy(err, dataDir)
+}
+
+func withRemedy(err error, dataDir string) error {
 	if errors.Is(err, os.ErrPermission) && os.Geteuid() > 0 {
 		err = fmt.Errorf("%w: restore as root (in a container: --user 0); the files then go to the owner of %s", err, dataDir)
 	}
-	return r, err
+	return err
 }
 
-func restore(ctx context.Context, dir, dataDir string, o RestoreOptions) (none Result, err error) {
+func restoreDir(ctx context.Context, dir, dataDir string, o RestoreOptions) (none Result, err error) {
 	unlockFrom, err := lock(dir, false)
 	if err != nil {
 		return none, err
@@ -53,32 +72,8 @@ func restore(ctx context.Context, dir, dataDir string, o RestoreOptions) (none R
 	if err != nil {
 		return none, err
 	}
-	owner := ownerFor(dataDir)
-	list, unlock, err := claim(dataDir, owner)
-	if err != nil {
-		return none, err
-	}
-	defer unlock()
-	if len(list) > 0 {
-		return none, unsuitable("%s is not empty: move it away, or choose another directory", dataDir)
-	}
-	sb := o.superblock(was)
-	r := restorer{ctx: ctx, from: newTree(from), to: newTree(dataDir), result: resultOf(&sb), buf: make([]byte, readBytesMax)}
-	r.to.owner = owner
-	err = catchup.Walk(&was, metadataFirst(from, &was), r.copyFile)
-	if err == nil {
-		err = checkState(dataDir, &sb, "backup")
-	}
-	if err == nil && o.PauseRetention {
-		err = r.to.pauseRetention() // before the superblock lets a broker start
-	}
-	if err == nil {
-		err = r.to.finish(sb)
-	}
-	if err != nil {
-		return none, errors.Join(err, r.to.remove(format.SuperblockName, PauseName), r.to.remove(topDirs[:]...))
-	}
-	return r.result, nil
+	r := restorer{ctx: ctx, read: newTree(from).read}
+	return r.run(was, metadataFirst(from, &was), dataDir, o)
 }
 
 // superblock returns the superblock of the restored directory. A restore begins
@@ -107,30 +102,50 @@ func metadataFirst(root string, sb *format.Superblock) (first uint64) {
 
 // restorer is one Restore.
 type restorer struct {
-	ctx      context.Context
-	from, to *tree
-	buf      []byte
-	result   Result
+	ctx    context.Context
+	read   func(ctx context.Context, path string, offset int64, into []byte) (n int, size int64, err error)
+	to     *tree
+	buf    []byte
+	result Result
+}
+
+func (r *restorer) run(was format.Superblock, metadataFirst uint64, dataDir string, o RestoreOptions) (none Result, err error) {
+	owner := ownerFor(dataDir)
+	list, unlock, err := claim(dataDir, owner)
+	if err != nil {
+		return none, err
+	}
+	defer unlock()
+	if len(list) > 0 {
+		return none, unsuitable("%s is not empty: move it away, or choose another directory", dataDir)
+	}
+	sb := o.superblock(was)
+	r.result = resultOf(&sb)
+	r.buf = make([]byte, readBytesMax)
+	r.to = newTree(dataDir)
+	r.to.owner = owner
+	err = catchup.Walk(&was, metadataFirst, r.copyFile)
+	if err == nil {
+		err = checkState(dataDir, &sb, "backup")
+	}
+	if err == nil && o.PauseRetention {
+		err = r.to.pauseRetention() // before the superblock lets a broker start
+	}
+	if err == nil {
+		err = r.to.finish(sb)
+	}
+	if err != nil {
+		return none, errors.Join(err, r.to.remove(format.SuperblockName, PauseName), r.to.remove(topDirs[:]...))
+	}
+	return r.result, nil
 }
 
 func (r *restorer) copyFile(f *catchup.File) error {
-	in, err := os.Open(r.from.at(f.Path()))
-	if err != nil {
-		return err
-	}
-	defer in.Close()
-	info, err := in.Stat()
-	if err != nil {
-		return err
-	}
 	read := func(at int64) ([]byte, int64, error) {
-		n, err := in.ReadAt(r.buf, at)
-		if err == nil || err == io.EOF {
-			err = r.ctx.Err()
-		}
-		return r.buf[:n], info.Size(), err
+		n, size, err := r.read(r.ctx, f.Path(), at, r.buf)
+		return r.buf[:n], size, err
 	}
-	err = r.to.create(f.Path(), func(out *os.File) error {
+	err := r.to.create(f.Path(), func(out *os.File) error {
 		if err := copyRest(&syncedFile{file: out}, f, "backup", read); err != nil {
 			return err
 		}

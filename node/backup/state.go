@@ -14,6 +14,7 @@ import (
 // state is the checkpoint of a backup or a restored directory, in memory.
 type state struct {
 	root  string
+	read  func(name string) ([]byte, error)
 	view  machine.View
 	tails map[partitionOf]format.Tail
 }
@@ -34,23 +35,39 @@ func checkState(root string, sb *format.Superblock, owner string) error {
 
 // loadState reads a directory whose checksums are checked.
 func loadState(root string, sb *format.Superblock) (*state, error) {
+	s := &state{root: root, read: func(name string) ([]byte, error) { return os.ReadFile(filepath.Join(root, name)) }}
+	return s, s.load(sb, metadataFirst(root, sb))
+}
+
+// CheckState returns an error if no broker would start on a checkpoint. files
+// has all that catchup.Walk has checked for it, except segments.
+func CheckState(sb *format.Superblock, metadataFirst uint64, files map[string][]byte) error {
+	s := state{read: func(name string) ([]byte, error) { return files[name], nil }}
+	if err := s.load(sb, metadataFirst); err != nil {
+		return fmt.Errorf("the checkpoint does not load, though its checksums are correct: %w", err)
+	}
+	return nil
+}
+
+func (s *state) load(sb *format.Superblock, metadataFirst uint64) error {
 	m := machine.New()
-	s := &state{root: root, view: m.View(), tails: map[partitionOf]format.Tail{}}
-	if err := s.loadMetadata(m, sb); err != nil {
-		return nil, err
+	s.view = m.View()
+	s.tails = map[partitionOf]format.Tail{}
+	if err := s.loadMetadata(m, sb, metadataFirst); err != nil {
+		return err
 	}
 	if err := s.loadBlocks(format.LogCheckpointName(sb.CheckpointOp), format.LogCheckpointMagic, m.LoadLogPiece); err != nil {
-		return nil, err
+		return err
 	}
 	if err := s.loadBlocks(format.CursorCheckpointName(sb.CheckpointOp), format.CursorCheckpointMagic, m.LoadCursorPiece); err != nil {
-		return nil, err
+		return err
 	}
-	return s, m.FinishLoad()
+	return m.FinishLoad()
 }
 
 // readBody returns what follows the header of a metadata file.
 func (s *state) readBody(name string) ([]byte, error) {
-	b, err := os.ReadFile(filepath.Join(s.root, name))
+	b, err := s.read(name)
 	if err == nil && len(b) <= format.MetadataHeaderSize {
 		return nil, errors.New(name + " is empty")
 	}
@@ -58,7 +75,7 @@ func (s *state) readBody(name string) ([]byte, error) {
 }
 
 // loadMetadata loads the snapshot, and applies the ops after it.
-func (s *state) loadMetadata(m *machine.Machine, sb *format.Superblock) error {
+func (s *state) loadMetadata(m *machine.Machine, sb *format.Superblock, first uint64) error {
 	if sb.SnapshotRecords > 0 {
 		b, err := s.readBody(format.SnapshotName(sb.SnapshotRecords, sb.SnapshotEpoch))
 		if err != nil {
@@ -69,7 +86,7 @@ func (s *state) loadMetadata(m *machine.Machine, sb *format.Superblock) error {
 		}
 	}
 	var b []byte
-	for next := metadataFirst(s.root, sb); next < sb.MetadataRecords && sb.SnapshotRecords < sb.MetadataRecords; next++ {
+	for next := first; next < sb.MetadataRecords && sb.SnapshotRecords < sb.MetadataRecords; next++ {
 		var err error
 		if len(b) == 0 { // a file is named after its first record
 			if b, err = s.readBody(format.MetadataName(next)); err != nil {
@@ -94,7 +111,7 @@ func (s *state) loadMetadata(m *machine.Machine, sb *format.Superblock) error {
 
 // loadBlocks loads one file of the checkpoint.
 func (s *state) loadBlocks(name, magic string, loadPiece func([]byte) error) error {
-	b, err := os.ReadFile(filepath.Join(s.root, name))
+	b, err := s.read(name)
 	if err != nil {
 		return err
 	}

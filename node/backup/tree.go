@@ -1,7 +1,9 @@
 package backup
 
 import (
+	"context"
 	"errors"
+	"io"
 	"os"
 	"path"
 	"path/filepath"
@@ -22,6 +24,24 @@ type tree struct {
 func newTree(root string) *tree { return &tree{root: root, wanted: map[string]bool{}} }
 
 func (t *tree) at(name string) string { return filepath.Join(t.root, filepath.FromSlash(name)) }
+
+// read reads a file as Broker.Read does.
+func (t *tree) read(ctx context.Context, name string, offset int64, into []byte) (n int, size int64, err error) {
+	in, err := os.Open(t.at(name))
+	if err != nil {
+		return 0, 0, err
+	}
+	defer in.Close()
+	info, err := in.Stat()
+	if err != nil {
+		return 0, 0, err
+	}
+	n, err = in.ReadAt(into, offset)
+	if err == nil || err == io.EOF {
+		err = ctx.Err()
+	}
+	return n, info.Size(), err
+}
 
 // want records that a file belongs to the tree, and makes its directory.
 func (t *tree) want(name string) error {

@@ -1,6 +1,8 @@
 package catchup
 
 import (
+	"bytes"
+	"crypto/sha256"
 	"errors"
 	"math"
 
@@ -85,6 +87,41 @@ func (f *File) Reset() {
 // LastRecord returns the header of the last record that was checked, and its
 // offset. That is 0 if there is none.
 func (f *File) LastRecord() ([]byte, int64) { return f.scan.lastRecord[:], f.scan.lastRecordAt }
+
+// Mark names the last record of a segment that was checked in an earlier walk.
+// Backups store it as JSON.
+type Mark struct {
+	Offset   int64       `json:"offset"` // 0 if there was no record
+	Sequence op.Sequence `json:"sequence"`
+	Header   []byte      `json:"header"`
+	// Holes is a hash of the records that the segment was allowed to lack.
+	Holes []byte `json:"holes,omitempty"`
+}
+
+// Mark returns how far the segment is checked.
+func (f *File) Mark() Mark {
+	s := &f.scan
+	m := Mark{Offset: s.lastRecordAt, Sequence: op.Sequence(s.next - 1), Header: bytes.Clone(s.lastRecord[:])}
+	if f.Sparse() {
+		sum := sha256.Sum256([]byte(s.sparse.Holes))
+		m.Holes = sum[:]
+	}
+	return m
+}
+
+// SkipTo takes the header of a segment, and makes Feed go on with the record
+// that m names. Index is then incomplete. If m does not fit this checkpoint,
+// SkipTo does nothing and returns false.
+func (f *File) SkipTo(m Mark, header []byte) bool {
+	_, err := f.Feed(header, SizeUnknown)
+	if err != nil || f.Checked() != format.SegmentHeaderSize || m.Sequence > f.scan.end.Last || !bytes.Equal(m.Holes, f.Mark().Holes) {
+		f.Reset()
+		return false
+	}
+	f.scan.offset = m.Offset
+	f.scan.next = uint64(m.Sequence)
+	return true
+}
 
 // Index returns the index of a segment that is done. data is nil for any other
 // kind of file.

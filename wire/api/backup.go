@@ -1,5 +1,7 @@
 package api
 
+import "time"
+
 // Backup is a backup that has begun. The broker keeps the files of a checkpoint
 // for it.
 type Backup struct {
@@ -11,6 +13,8 @@ type Backup struct {
 }
 
 const (
+	// BackupEveryMax is the longest interval of a series of backups.
+	BackupEveryMax = 31 * 24 * time.Hour
 	// BackupReadBytesMax is the most that one request reads of a file.
 	BackupReadBytesMax = 4 << 20
 	// FileSizeHeader has the size of the whole file in the answer to it.

@@ -11,46 +11,168 @@ import (
 
 	"github.com/spf13/pflag"
 
+	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/client/admin"
+	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/offsite"
+	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/s3store"
+	"github.com/mortarmq/mortarmq/internal/units"
 	"github.com/mortarmq/mortarmq/node/backup"
 	"github.com/mortarmq/mortarmq/node/config"
+	"github.com/mortarmq/mortarmq/wire"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
 
 // backupColumns are the columns of backup. Those of restore lack the last one.
 var backupColumns = []string{"cluster_id", "op", "copied_bytes", "kept_bytes"}
 
+// backupRetryMax is the longest pause after a backup of a series has failed.
+const backupRetryMax = time.Minute
+
+type backupOptions struct {
+	rate, keep string
+	every      time.Duration
+}
+
 func backupFlags(f *pflag.FlagSet, c *call) {
-	c.values = f.String("rate", "16MiB", "bytes per second that are fetched at most; 0 means no limit")
+	o := &backupOptions{}
+	c.values = o
+	f.StringVar(&o.rate, "rate", "16MiB", "bytes per second that are fetched at most; 0 means no limit")
+	f.Var((*units.DurationFlag)(&o.every), "every", "keep running, and begin a backup this often")
+	f.StringVar(&o.keep, "keep", "", "in a bucket, thin out old backups and remove those beyond this age, such as 30d; or all")
+}
+
+// keepFor returns 0 if all backups stay.
+func (o *backupOptions) keepFor(isStore bool) (time.Duration, error) {
+	switch {
+	case !isStore && o.keep != "":
+		return 0, usagef("a directory holds one backup, so --keep needs an s3:// URL")
+	case isStore && o.keep == "" && o.every != 0:
+		return 0, usagef("--every needs --keep: an age such as 30d, or all")
+	case o.keep == "" || o.keep == "all":
+		return 0, nil
+	}
+	age, err := units.Duration(o.keep)
+	if err != nil || age < time.Second {
+		return 0, usagef("--keep: %q is neither all nor an age with a unit, such as 30d", o.keep)
+	}
+	return age, nil
 }
 
 func takeBackup(ctx context.Context, c *call, a *admin.Client) error {
-	text := *c.values.(*string)
-	rate, err := config.ParseSize(text)
+	o := c.values.(*backupOptions)
+	rate, err := config.ParseSize(o.rate)
 	if err != nil || rate != 0 && rate < backup.RateMin {
-		return usagef("--rate: %q is not 0 or a size from 64KiB on", text)
+		return usagef("--rate: %q is not 0 or a size from 64KiB on", o.rate)
 	}
-	return c.printBackup(backup.Take(ctx, a.Backup(), c.args[0], rate))
+	if o.every != 0 && (o.every < time.Second || o.every > api.BackupEveryMax) {
+		return usagef("--every: %v is out of range (1s to 31d)", o.every)
+	}
+	store, err := openStore(ctx, c.args[0])
+	if err != nil {
+		return err
+	}
+	keep, err := o.keepFor(store != nil)
+	if err != nil {
+		return err
+	}
+
+	from := a.Backup()
+	from.Every = o.every
+	warnf := func(format string, args ...any) { c.notef("warning: "+format, args...) }
+	writer := offsite.Writer{Store: store, Rate: rate, Keep: keep, Now: time.Now, Warnf: warnf}
+	take := func() (backup.Result, error) {
+		if store == nil {
+			return backup.Take(ctx, from, c.args[0], rate)
+		}
+		return writer.Take(ctx, from)
+	}
+	if o.every == 0 {
+		return c.printBackup(take())
+	}
+	return c.repeatBackup(ctx, o.every, take)
+}
+
+// repeatBackup takes backups until it is interrupted.
+func (c *call) repeatBackup(ctx context.Context, every time.Duration, take func() (backup.Result, error)) error {
+	var backoff time.Duration
+	hasSucceeded := false
+	for {
+		began := time.Now()
+		r, err := take()
+		pause := every - time.Since(began)
+		switch {
+		case ctx.Err() != nil:
+			return nil
+		case err == nil:
+			hasSucceeded = true
+			backoff = 0
+			if err := c.printBackup(r, nil); err != nil {
+				return err
+			}
+		case !hasSucceeded && isSetUpWrongly(err):
+			return c.printBackup(r, err)
+		default:
+			backoff = min(max(2*backoff, time.Second), backupRetryMax, every)
+			pause = backoff
+			c.notef("warning: the backup has failed, and is tried again in %v: %v", pause, c.adminError(err))
+		}
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-time.After(pause):
+		}
+	}
+}
+
+// isSetUpWrongly reports whether a backup's error is no outage.
+func isSetUpWrongly(err error) bool {
+	code, _ := client.CodeOf(err)
+	isRefused := code == wire.CodeAuthFailed || code == wire.CodeNotPermitted || errors.Is(err, s3store.ErrRefused)
+	return isRefused || errors.Is(err, backup.ErrDirectory) || errors.Is(err, backup.ErrDiverged)
+}
+
+type restoreOptions struct {
+	backup.RestoreOptions
+	backupChoice
 }
 
 func restoreFlags(f *pflag.FlagSet, c *call) {
-	o := &backup.RestoreOptions{}
+	o := &restoreOptions{}
 	c.values = o
+	o.addFlags(f)
 	f.BoolVar(&o.SameCluster, "same-cluster", false, "keep the cluster_id; only if the old broker is gone for good")
 	f.BoolVar(&o.PauseRetention, "pause-retention", false, "the broker removes nothing, until DATA_DIR/"+backup.PauseName+" is removed")
 	f.Uint16Var(&o.NodeID, "node-id", 1, "node_id of the broker that will use DATA_DIR")
 }
 
 func restoreBackup(ctx context.Context, c *call) error {
-	o := c.values.(*backup.RestoreOptions)
+	o := c.values.(*restoreOptions)
 	if o.NodeID < 1 || o.NodeID > 65534 {
 		return usagef("--node-id: %d is out of range (1 to 65534)", o.NodeID)
 	}
-	r, err := backup.Restore(ctx, c.args[0], c.args[1], *o)
+	r, err := c.restore(ctx, o)
 	if err == nil && !o.PauseRetention {
 		c.warnOfExpiry(ctx, c.args[1])
 	}
 	return c.printBackup(r, err)
+}
+
+func (c *call) restore(ctx context.Context, o *restoreOptions) (none backup.Result, err error) {
+	if urlScheme.MatchString(c.args[1]) {
+		return none, usagef("DATA_DIR is a URL: name the backup first, and then a directory")
+	}
+	found, err := o.find(ctx, c.args[0])
+	if err != nil {
+		return none, err
+	}
+	if found == nil {
+		return backup.Restore(ctx, c.args[0], c.args[1], o.RestoreOptions)
+	}
+	from, err := c.openChosen(ctx, found, o.backupChoice)
+	if err != nil {
+		return none, err
+	}
+	return backup.RestoreFrom(ctx, from, c.args[1], o.RestoreOptions)
 }
 
 // topicsNamedMax bounds the topics that a warning names.

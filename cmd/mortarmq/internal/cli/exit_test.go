@@ -16,7 +16,7 @@ var validUses = map[string]string{
 	"topics describe": "t", "topics set": "t max_unsettled=1", "groups set": "g max_unsettled=1",
 	"topics create": "t", "topics delete": "t", "topics list": "", "groups list": "", "groups describe": "g", "groups reset": "g --to latest",
 	"groups delete": "g", "explain": "t 0", "dlq list": "t", "dlq show": "t", "dlq redrive": "t", "dlq purge": "t", "leader get": "", "leader transfer": "",
-	"broker status": "", "pub": "t", "sub": "t --group g --count 1", "tail": "t", "backup": "copy",
+	"broker status": "", "pub": "t", "sub": "t --group g --count 1", "tail": "t", "backup": "copy", "backups list": "copy",
 	"restore": "copy data", "verify": "/dev/null", "dump": "/dev/null", "hash-token": "", "new-token": "/dev/null",
 	"topics purge": "t", "topics disk": "", "groups purge": "g", "topics workers": "t", "groups workers": "g",
 	"topics pause": "t", "topics resume": "t", "topics keys": "t", "groups pause": "g", "groups resume": "g", "groups keys": "g",

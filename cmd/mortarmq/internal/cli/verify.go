@@ -18,8 +18,13 @@ import (
 
 // verifyDir checks a data directory or a backup, and prints the findings and a
 // summary. The exit code is 4 if it is damaged.
-func verifyDir(_ context.Context, c *call) error {
+func verifyDir(ctx context.Context, c *call) error {
 	dir := c.args[0]
+	if found, err := c.values.(*backupChoice).find(ctx, dir); err != nil {
+		return err
+	} else if found != nil {
+		return c.verifyChosen(ctx, found)
+	}
 	if info, err := os.Stat(dir); err != nil || !info.IsDir() {
 		return usagef("%s is not a directory", dir)
 	}

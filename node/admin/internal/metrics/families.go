@@ -178,3 +178,5 @@ var tlsExpiry = gauge("tls_expiry_timestamp_seconds",
 
 var backupSuccess = gauge("backup_last_success_timestamp_seconds",
 	"When the last backup from this node was complete, in seconds since 1970. 0 if there was none.")
+
+var backupInterval = gauge("backup_interval_seconds", "The --every of the last backup from this node. 0 if it had none.")

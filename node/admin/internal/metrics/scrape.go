@@ -27,10 +27,11 @@ import (
 // Scrape has the values for one answer of /metrics. It is a
 // prometheus.Collector.
 type Scrape struct {
-	Stats      *inspect.Stats
-	Relay      *relay.Relay         // nil for a single node
-	Expiries   map[string]time.Time // of the certificates, by the keys of their files
-	LastBackup int64                // in seconds since 1970, or 0
+	Stats       *inspect.Stats
+	Relay       *relay.Relay         // nil for a single node
+	Expiries    map[string]time.Time // of the certificates, by the keys of their files
+	LastBackup  int64                // in seconds since 1970, or 0
+	BackupEvery int64                // in seconds, or 0
 
 	namedAsText bool // Serve writes the series of namedMetrics itself
 }
@@ -62,6 +63,7 @@ func (c Scrape) Collect(ch chan<- prometheus.Metric) {
 	c.journal(e)
 	c.cluster(e)
 	e.put(backupSuccess, float64(c.LastBackup))
+	e.put(backupInterval, float64(c.BackupEvery))
 	for file, at := range c.Expiries {
 		e.put(tlsExpiry, float64(at.Unix()), file)
 	}

@@ -1,0 +1,184 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/pflag"
+
+	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/offsite"
+	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/s3store"
+	"github.com/mortarmq/mortarmq/internal/units"
+	"github.com/mortarmq/mortarmq/node/backup"
+	"github.com/mortarmq/mortarmq/node/format/verify"
+	"github.com/mortarmq/mortarmq/wire/api"
+)
+
+// A scheme has two letters or more, because C:// is a path on Windows.
+var urlScheme = regexp.MustCompile(`^\s*([A-Za-z][A-Za-z0-9+.-]+)://`)
+
+// openStore returns nil if place is a directory.
+func openStore(ctx context.Context, place string) (offsite.Store, error) {
+	match := urlScheme.FindStringSubmatch(place)
+	switch {
+	case match == nil && strings.HasPrefix(place, "s3:"):
+		return nil, usagef("write s3://BUCKET/PREFIX for a bucket, or ./s3:... for a directory")
+	case match == nil:
+		return nil, nil
+	case !strings.EqualFold(match[1], "s3"):
+		return nil, usagef("%s:// is not known: name a directory or s3://BUCKET/PREFIX; AWS_ENDPOINT_URL chooses a service other than S3", match[1])
+	}
+	store, err := s3store.Open(ctx, strings.TrimSpace(place))
+	if err != nil {
+		return nil, usagef("%v", err)
+	}
+	return store, nil
+}
+
+func backupTime(b offsite.Backup) string { return b.Time.Format("2006-01-02T15:04:05.000Z07:00") }
+
+// backupChoice says which backups of a store are meant.
+type backupChoice struct{ history, at string }
+
+func (o *backupChoice) addFlags(f *pflag.FlagSet) {
+	f.StringVar(&o.history, "history", "", "in a bucket, the history that backups list names")
+	f.StringVar(&o.at, "at", "", "in a bucket, the last backup up to this time, such as -2h or 2026-01-31T12:00:00Z")
+}
+
+func backupChoiceFlags(f *pflag.FlagSet, c *call) {
+	o := &backupChoice{}
+	c.values = o
+	o.addFlags(f)
+}
+
+// chosenBackups are those of one history.
+type chosenBackups struct {
+	history offsite.History
+	backups []offsite.Backup // oldest first
+	damage  *offsite.Damage  // if it is set, the list lacks some
+}
+
+// find returns nothing if place is a directory, and otherwise one history or
+// more.
+func (o *backupChoice) find(ctx context.Context, place string) ([]chosenBackups, error) {
+	store, err := openStore(ctx, place)
+	if err == nil && store == nil && *o != (backupChoice{}) {
+		err = usagef("a directory holds one backup, so --at and --history need an s3:// URL")
+	}
+	if store == nil {
+		return nil, err
+	}
+	at, err := units.Time(o.at, time.Now())
+	if o.at != "" && err != nil {
+		return nil, usagef("--at: %v", err)
+	}
+	histories, err := offsite.Histories(ctx, store)
+	if err != nil {
+		return nil, err
+	}
+	if len(histories) == 0 {
+		return nil, usagef("%s has no backup: name the URL that mortarmq backup was given", store.URL(""))
+	}
+
+	var found []chosenBackups
+	for _, h := range histories {
+		if o.history != "" && o.history != h.Name {
+			continue
+		}
+		chosen := chosenBackups{history: h}
+		chosen.backups, err = h.Backups(ctx)
+		if err != nil && !errors.As(err, &chosen.damage) {
+			return nil, err
+		}
+		if o.at != "" {
+			before := slices.DeleteFunc(chosen.backups, func(b offsite.Backup) bool { return b.Time.After(at) })
+			chosen.backups = before[max(len(before)-1, 0):]
+		}
+		if len(chosen.backups) > 0 || chosen.damage != nil {
+			found = append(found, chosen)
+		}
+	}
+	if len(found) == 0 {
+		return nil, usagef("no backup matches --at and --history: see mortarmq backups list %s", store.URL(""))
+	}
+	return found, nil
+}
+
+func listBackups(ctx context.Context, c *call) error {
+	found, err := c.values.(*backupChoice).find(ctx, c.args[0])
+	if err != nil {
+		return err
+	}
+	if found == nil {
+		return usagef("a directory holds one backup, so this command needs an s3:// URL")
+	}
+	t := c.table()
+	for _, chosen := range found {
+		for _, b := range chosen.backups {
+			t.row(chosen.history.Name, backupTime(b), api.Uint64(b.Op), b.Bytes)
+		}
+		if chosen.damage != nil {
+			c.notef("warning: %v, so its backup is not listed", chosen.damage)
+		}
+	}
+	return t.print()
+}
+
+// openChosen returns the one backup that a restore means. It never guesses.
+func (c *call) openChosen(ctx context.Context, found []chosenBackups, o backupChoice) (backup.Broker, error) {
+	if len(found) > 1 {
+		text := "there are backups of several histories, and the newest may be that of an empty broker. Choose one:"
+		for _, chosen := range found {
+			text += "\n  --history " + chosen.history.Name
+			if n := len(chosen.backups); n > 0 {
+				text += fmt.Sprintf("  (%s, %s)", backupTime(chosen.backups[n-1]), plural(chosen.backups[n-1].Bytes, "byte"))
+			}
+		}
+		return nil, usagef("%s", text)
+	}
+	chosen := found[0]
+	if len(chosen.backups) == 0 {
+		return nil, chosen.damage
+	}
+	b := chosen.backups[len(chosen.backups)-1]
+	if chosen.damage != nil && o.at == "" {
+		return nil, fmt.Errorf("%w; --at %s takes the last of the other backups", chosen.damage, backupTime(b))
+	}
+	c.notef("restoring the backup of %s, from the history %s", backupTime(b), chosen.history.Name)
+	return chosen.history.Open(ctx, b)
+}
+
+func (c *call) verifyChosen(ctx context.Context, found []chosenBackups) error {
+	t := c.table()
+	count := 0
+	for _, chosen := range found {
+		findings, err := offsite.Verify(ctx, chosen.history, chosen.backups)
+		if err != nil {
+			return err
+		}
+		if chosen.damage != nil {
+			findings = append(findings, offsite.Finding{Damage: chosen.damage})
+		}
+		for _, f := range findings {
+			what := "it " + f.What
+			if n := len(f.Backups); n > 0 {
+				what += fmt.Sprintf(", and is part of %s from %s to %s", plural(n, "backup"), backupTime(f.Backups[0]), backupTime(f.Backups[n-1]))
+			}
+			t.row(verify.Damage.String(), f.URL, 0, api.Uint64(0), what)
+		}
+		count += len(chosen.backups)
+	}
+	if err := t.print(); err != nil {
+		return err
+	}
+	c.sayf("%s of %s", plural(count, "backup"), plural(len(found), "history"))
+	if len(t.rows) > 0 {
+		return errors.New("the bucket has damaged backups")
+	}
+	return nil
+}

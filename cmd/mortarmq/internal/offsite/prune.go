@@ -1,0 +1,109 @@
+package offsite
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+)
+
+const day = 24 * time.Hour
+
+// thin returns the backups that stay: all of the last hour, the first of each
+// hour for two days, and the first of each day up to the age keep. The last one
+// always stays, because a restore may be reading it.
+func thin(backups []Backup, now time.Time, keep time.Duration) []Backup {
+	var kept []Backup
+	for i, b := range backups {
+		age := now.Sub(b.Time)
+		period := time.Hour
+		if age > 2*day {
+			period = day
+		}
+		isFirstOfPeriod := i == 0 || !b.Time.Truncate(period).Equal(backups[i-1].Time.Truncate(period))
+		if i == len(backups)-1 || age <= keep && (age <= time.Hour || isFirstOfPeriod) {
+			kept = append(kept, b)
+		}
+	}
+	return kept
+}
+
+func hasNumber(backups []Backup, number uint64) bool {
+	_, found := slices.BinarySearchFunc(backups, number, func(b Backup, n uint64) int { return cmp.Compare(b.Number, n) })
+	return found
+}
+
+// sweeper removes the objects that no listed backup needs (invariant 5).
+type sweeper struct {
+	history History
+	lastAt  time.Time
+	// needs has the chunks of a backup that the listed one before it lacks. So
+	// a manifest is read again only if its neighbour was pruned.
+	needs map[neighbours][]string
+}
+
+type neighbours struct{ before, number uint64 }
+
+// sweep needs a manifest that has the whole list.
+func (s *sweeper) sweep(ctx context.Context, newest *manifest) error {
+	listed := append(slices.Clone(newest.Earlier), newest.Backup)
+	needed, err := s.neededChunks(ctx, listed)
+	if err != nil {
+		return err
+	}
+	err = s.remove(ctx, manifestsDir, func(name string) bool {
+		n := manifestNumber(name)
+		return n > 0 && n < newest.Number && !hasNumber(listed, n)
+	})
+	if err != nil {
+		return err
+	}
+	return s.remove(ctx, chunksDir, func(name string) bool {
+		n := chunkNumber(name)
+		return n > 0 && n <= newest.Number && !needed[name]
+	})
+}
+
+func (s *sweeper) neededChunks(ctx context.Context, listed []Backup) (map[string]bool, error) {
+	needed := map[string]bool{}
+	needs := map[neighbours][]string{}
+	var pair neighbours
+	for _, b := range listed {
+		pair = neighbours{before: pair.number, number: b.Number}
+		names, ok := s.needs[pair]
+		if !ok {
+			// Damage ends the sweep, too: the user may get that manifest back.
+			m, err := s.history.manifest(ctx, b.Number)
+			if err != nil {
+				return nil, err
+			}
+			for c := range m.objects() {
+				if chunkNumber(c.Name) > pair.before {
+					names = append(names, c.Name)
+				}
+			}
+		}
+		needs[pair] = names
+		for _, name := range names {
+			needed[name] = true
+		}
+	}
+	s.needs = needs
+	return needed, nil
+}
+
+func (s *sweeper) remove(ctx context.Context, dir string, isGarbage func(name string) bool) error {
+	group, ctx := errgroup.WithContext(ctx)
+	group.SetLimit(transfersMax)
+	for o, err := range s.history.store.List(ctx, s.history.key(dir, "")) {
+		if err != nil {
+			return cmp.Or(group.Wait(), err)
+		}
+		if isGarbage(o.Name) {
+			group.Go(func() error { return s.history.store.Delete(ctx, s.history.key(dir, o.Name)) })
+		}
+	}
+	return group.Wait()
+}

@@ -1,0 +1,121 @@
+package offsite
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"slices"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/mortarmq/mortarmq/node/backup"
+	"github.com/mortarmq/mortarmq/node/catchup"
+)
+
+// Finding is a damaged object, and the backups that need it.
+type Finding struct {
+	*Damage
+	Backups []Backup // oldest first
+}
+
+// Verify reads every object of some backups, which are oldest first. It also
+// checks the last one as a restore would.
+func Verify(ctx context.Context, h History, backups []Backup) ([]Finding, error) {
+	v := verifier{history: h, checked: map[string]error{}, findings: map[string]Finding{}}
+	for i, b := range slices.Backward(backups) {
+		if err := v.note(b, v.check(ctx, b, i == len(backups)-1)); err != nil {
+			return nil, err
+		}
+	}
+
+	// A writer may have pruned some of them meanwhile.
+	listed, err := h.Backups(ctx)
+	if err != nil && !isDamage(err) {
+		return nil, err
+	}
+	var findings []Finding
+	for _, url := range slices.Sorted(maps.Keys(v.findings)) {
+		f := v.findings[url]
+		f.Backups = slices.DeleteFunc(slices.Compact(f.Backups), func(b Backup) bool { return !hasNumber(listed, b.Number) })
+		slices.Reverse(f.Backups)
+		if len(f.Backups) > 0 {
+			findings = append(findings, f)
+		}
+	}
+	return findings, nil
+}
+
+type verifier struct {
+	history  History
+	checked  map[string]error   // by the name of a chunk
+	findings map[string]Finding // by URL
+}
+
+// note records damage, and returns any other error.
+func (v *verifier) note(b Backup, err error) error {
+	damage, ok := errors.AsType[*Damage](err)
+	if !ok {
+		return err
+	}
+	v.findings[damage.URL] = Finding{Damage: damage, Backups: append(v.findings[damage.URL].Backups, b)}
+	return nil
+}
+
+func (v *verifier) check(ctx context.Context, b Backup, withFiles bool) error {
+	m, err := v.history.manifest(ctx, b.Number)
+	if err != nil {
+		return err
+	}
+	if withFiles {
+		// That stops at the first damage, and the loop below finds the rest.
+		if err := v.checkFiles(ctx, m); !isDamage(err) {
+			return err
+		}
+	}
+
+	chunks := slices.Collect(m.objects())
+	results := make([]error, len(chunks))
+	group, ctx := errgroup.WithContext(ctx)
+	group.SetLimit(transfersMax)
+	for i, c := range chunks {
+		if result, ok := v.checked[c.Name]; ok {
+			results[i] = result
+			continue
+		}
+		group.Go(func() error {
+			_, results[i] = v.history.content(ctx, c)
+			if isDamage(results[i]) {
+				return nil
+			}
+			return results[i]
+		})
+	}
+	if err := group.Wait(); err != nil {
+		return err
+	}
+	for i, c := range chunks {
+		v.checked[c.Name] = results[i]
+		_ = v.note(b, results[i]) // only damage is left
+	}
+	return nil
+}
+
+// checkFiles checks each record and block, and loads the checkpoint.
+func (v *verifier) checkFiles(ctx context.Context, m *manifest) error {
+	from := newSource(&reader{history: v.history, manifest: m}, "backup", 0)
+	state := map[string][]byte{}
+	err := catchup.Walk(&m.offer, m.MetadataFirst, func(f *catchup.File) error {
+		return from.feed(ctx, f, func(data []byte) {
+			if !isSegment(f.Path()) {
+				state[f.Path()] = append(state[f.Path()], data...)
+			}
+		})
+	})
+	if err != nil {
+		return err
+	}
+	for c := range m.objects() {
+		v.checked[c.Name] = nil
+	}
+	return backup.CheckState(&m.offer, m.MetadataFirst, state)
+}

@@ -1,0 +1,330 @@
+package offsite
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/mortarmq/mortarmq/node/backup"
+	"github.com/mortarmq/mortarmq/node/catchup"
+	"github.com/mortarmq/mortarmq/node/format"
+)
+
+const (
+	attemptsMax = 10
+	endTimeout  = 2 * time.Second
+	// listEvery is how often a writer that keeps running lists all chunks, to
+	// find those that are lost and those that no backup needs.
+	listEvery = 10 * time.Minute
+	// listedMax bounds the list in a manifest if all backups are kept.
+	listedMax = 256
+)
+
+var (
+	errOvertaken = errors.New("another program has added a backup meanwhile")
+	errDiverged  = errors.New("the broker does not continue the last backup")
+)
+
+// Writer adds backups to a store. It is for one goroutine.
+type Writer struct {
+	Store Store
+	// Rate bounds the bytes that are fetched in a second. 0 is no bound.
+	Rate int64
+	// Keep is the age up to which some backups stay. With 0 all of them do.
+	Keep  time.Duration
+	Now   func() time.Time
+	Warnf func(format string, args ...any)
+
+	history History
+	base    *manifest // its newest one; an empty one if it has none
+	// known has the sound chunks of base by their sum, and those that failed
+	// attempts have uploaded for the next number.
+	known     map[string]*chunk
+	auditedAt time.Time
+	sweeper   sweeper
+	hasProbed bool
+}
+
+// Broker is a source of backups that wants to hear of their success.
+type Broker interface {
+	backup.Broker
+	Completed(ctx context.Context) error
+}
+
+// Take adds a backup of a broker, and prunes earlier ones.
+func (w *Writer) Take(ctx context.Context, from Broker) (r backup.Result, err error) {
+	for range attemptsMax {
+		r, err = w.attempt(ctx, from)
+		switch {
+		case err == nil:
+			w.report(ctx, from)
+			w.prune(ctx)
+			return r, nil
+		case errors.Is(err, errDiverged):
+			if err := w.fork(ctx, err); err != nil {
+				return r, err
+			}
+		case !errors.Is(err, errOvertaken) && !errors.Is(err, catchup.ErrNeedsJournal) && !isDamage(err):
+			return r, err
+		}
+	}
+	return r, err
+}
+
+func (w *Writer) attempt(ctx context.Context, from backup.Broker) (none backup.Result, err error) {
+	// While the store is away, the broker need not write checkpoints for us.
+	if w.base != nil {
+		if err := w.catchUp(ctx); err != nil {
+			return none, err
+		}
+	}
+	begun, err := from.Begin(ctx)
+	if err != nil {
+		return none, err
+	}
+	defer func() {
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), endTimeout)
+		defer cancel()
+		_ = from.End(ctx) // or the broker ends it by itself
+	}()
+	m := &manifest{Layout: layoutVersion, Superblock: begun.Superblock, MetadataFirst: uint64(begun.MetadataFirst), Files: map[string]*file{}}
+	m.Time = w.Now().UTC().Truncate(time.Millisecond)
+	m.offer, err = format.DecodeSuperblock(begun.Superblock, 0)
+	if err != nil {
+		return none, fmt.Errorf("the broker's superblock: %w", err)
+	}
+	files := newSource(from, "broker", w.Rate)
+	defer files.keepPinned(ctx, &m.offer)()
+
+	if err := w.findBase(ctx, &m.offer); err != nil {
+		return none, err
+	}
+	m.Number = w.base.Number + 1
+	m.Op = uint64(m.offer.CheckpointOp)
+	u := upload{history: w.history, from: files, base: w.base, manifest: m, known: w.known}
+	if err := u.run(ctx); err != nil {
+		maps.DeleteFunc(w.known, func(_ string, c *chunk) bool { return c.hasFailed })
+		return none, err
+	}
+	return backup.Result{ClusterID: m.offer.ClusterID, Op: m.Op, CopiedBytes: u.newBytes, KeptBytes: m.Bytes - u.newBytes}, w.commit(ctx, m)
+}
+
+// findBase makes base the backup that offer continues.
+func (w *Writer) findBase(ctx context.Context, offer *format.Superblock) error {
+	stem := stemOf(offer)
+	wasKnown := strings.HasPrefix(w.history.Name, stem)
+	if !wasKnown {
+		count, others, err := w.countHistories(ctx, stem)
+		if err != nil {
+			return err
+		}
+		w.open(stem, max(count, 1))
+		if count == 0 && others > 0 {
+			w.Warnf("this broker is new, or was restored, so it begins the history %s; the backups of other histories stay as they are", w.history.Name)
+		}
+		if err := w.catchUp(ctx); err != nil {
+			return err
+		}
+	}
+
+	last := &w.base.offer
+	switch {
+	case last.CheckpointOp < offer.CheckpointOp && last.CheckpointEpoch <= offer.CheckpointEpoch:
+		return nil
+	case wasKnown:
+		return fmt.Errorf("%w: it lacks some of its entries", errDiverged)
+	}
+	// The base was read after the offer, so it may simply be newer.
+	return errOvertaken
+}
+
+// countHistories returns the highest count behind stem, and how many histories
+// have another stem.
+func (w *Writer) countHistories(ctx context.Context, stem string) (highest, others int, err error) {
+	histories, err := Histories(ctx, w.Store)
+	for _, h := range histories {
+		if count, err := strconv.Atoi(strings.TrimPrefix(h.Name, stem)); err == nil {
+			highest = max(highest, count)
+		} else {
+			others++
+		}
+	}
+	return highest, others, err
+}
+
+// fork begins a new history, so that nothing displaces the present one.
+func (w *Writer) fork(ctx context.Context, why error) error {
+	former := w.history.Name
+	stem := former[:strings.LastIndex(former, "-")+1]
+	count, _, err := w.countHistories(ctx, stem)
+	if err != nil {
+		return err
+	}
+	w.open(stem, count+1)
+	w.Warnf("%v; the history %s stays as it is, and %s begins", why, former, w.history.Name)
+	return nil
+}
+
+func (w *Writer) open(stem string, count int) {
+	w.history = History{Name: fmt.Sprint(stem, count), store: w.Store}
+	w.sweeper = sweeper{history: w.history}
+	w.setBase(&manifest{})
+}
+
+func (w *Writer) setBase(m *manifest) {
+	w.base = m
+	w.known = map[string]*chunk{}
+	for c := range m.objects() {
+		w.known[string(c.Sum)] = c
+	}
+}
+
+// catchUp makes base the newest backup of the history.
+func (w *Writer) catchUp(ctx context.Context) error {
+	newest, err := w.history.newestBelow(ctx, numberMax)
+	if err != nil {
+		return err
+	}
+	if newest != w.base.Number {
+		m := &manifest{}
+		if newest > 0 {
+			m, err = w.history.manifest(ctx, newest)
+		}
+		if isDamage(err) {
+			return w.explainDamage(ctx, newest, err)
+		} else if err != nil {
+			return err
+		}
+		w.setBase(m)
+		w.sweeper.needs = nil // someone may have emptied the bucket
+		w.auditedAt = time.Time{}
+	}
+	if w.Now().Sub(w.auditedAt) < listEvery {
+		return nil
+	}
+	return w.audit(ctx)
+}
+
+// explainDamage returns the error for a newest manifest that cannot be read.
+func (w *Writer) explainDamage(ctx context.Context, number uint64, damage error) error {
+	newest, err := w.history.newestBelow(ctx, numberMax)
+	switch {
+	case err != nil:
+		return err
+	case newest != number: // and that one's writer has pruned it
+		return errOvertaken
+	}
+	return fmt.Errorf("%w: %v", errDiverged, damage)
+}
+
+// audit forgets the chunks that were removed or replaced, for example by a
+// lifecycle rule. Otherwise every later backup would lack them too.
+func (w *Writer) audit(ctx context.Context) error {
+	unseen := map[string]*chunk{}
+	for _, c := range w.known {
+		unseen[c.Name] = c
+	}
+	for o, err := range w.Store.List(ctx, w.history.key(chunksDir, "")) {
+		if err != nil {
+			return err
+		}
+		if c := unseen[o.Name]; c != nil && c.Tag == o.Tag {
+			delete(unseen, o.Name)
+		}
+	}
+	for _, c := range unseen {
+		delete(w.known, string(c.Sum))
+	}
+	if len(unseen) > 0 {
+		w.Warnf("objects of the last backup that are missing or were changed: %d; the next backup does without them, "+
+			"and mortarmq verify names the damaged ones", len(unseen))
+	}
+	w.auditedAt = w.Now()
+	return nil
+}
+
+// commit writes the manifest, which makes the backup exist.
+func (w *Writer) commit(ctx context.Context, m *manifest) error {
+	if err := w.listEarlier(ctx, m); err != nil {
+		return err
+	}
+	data, err := m.encode()
+	if err != nil {
+		return err
+	}
+	key := w.history.key(manifestsDir, manifestName(m.Number))
+	if err := w.Store.Create(ctx, key, data); err != nil && !errors.Is(err, fs.ErrExist) {
+		return err
+	}
+	stored, err := w.history.get(ctx, key)
+	if err != nil {
+		return err
+	}
+	// The number is also free once another writer has used and pruned it.
+	newest, err := w.history.newestBelow(ctx, numberMax)
+	if err != nil {
+		return err
+	}
+	if newest != m.Number || !bytes.Equal(stored, data) {
+		return errOvertaken
+	}
+	w.setBase(m)
+
+	if !w.hasProbed && w.Store.Create(ctx, key, data) == nil {
+		w.Warnf("this store has no conditional writes, so never run two backups into %s at once", w.Store.URL(""))
+	}
+	w.hasProbed = true
+	return nil
+}
+
+// listEarlier notes in m which of the earlier backups stay.
+func (w *Writer) listEarlier(ctx context.Context, m *manifest) (err error) {
+	base := w.base
+	if base.Number == 0 {
+		return nil
+	}
+	m.Earlier = append(slices.Clone(base.Earlier), base.Backup)
+	if w.Keep == 0 {
+		m.Continued = base.Continued
+		if len(m.Earlier) > listedMax {
+			m.Earlier = []Backup{base.Backup}
+			m.Continued = true
+		}
+		return nil
+	}
+	if base.Continued {
+		m.Earlier, _, err = w.history.listedBy(ctx, base.Number)
+		if isDamage(err) {
+			return w.explainDamage(ctx, base.Number, err)
+		}
+	}
+	m.Earlier = thin(m.Earlier, m.Time, w.Keep)
+	return err
+}
+
+// report tells the broker, whose metrics have the time of the last backup.
+func (w *Writer) report(ctx context.Context, to Broker) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), endTimeout)
+	defer cancel()
+	if err := to.Completed(ctx); err != nil {
+		w.Warnf("the backup is stored, but the broker's metrics do not have it: %v", err)
+	}
+}
+
+// prune removes what no backup needs. Its failure does not harm the backup.
+func (w *Writer) prune(ctx context.Context) {
+	if w.Keep == 0 || w.Now().Sub(w.sweeper.lastAt) < min(listEvery, w.Keep) {
+		return
+	}
+	w.sweeper.lastAt = w.Now()
+	if err := w.sweeper.sweep(ctx, w.base); err != nil && ctx.Err() == nil {
+		w.Warnf("the backup is stored, but old objects were not removed: %v", err)
+	}
+}
