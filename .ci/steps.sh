@@ -126,6 +126,8 @@ step_unsettled() { go test ./cmd/mortarmqd -run TestUnsettled -count=1 -v -unset
 
 step_outbox() { .ci/outbox; }
 
+step_s3() { .ci/s3; }
+
 step_http() { .ci/http; }
 
 step_examples() { .ci/examples; }
@@ -177,6 +179,7 @@ step_nightly_clients() {
   .ci/sqs-suites
   .ci/deploy nightly
   .ci/outbox nightly
+  .ci/s3 nightly
 }
 
 step_nightly_models() {

@@ -37,6 +37,7 @@ func TestS3(t *testing.T) {
 	run := func(name string, test func(s3Test)) {
 		t.Run(name, func(t *testing.T) { test(s3Test{backupTest{t, tool}, store, "s3://bucket/" + name}) })
 	}
+	run("Manual", s3Test.manual)
 	run("Mistakes", s3Test.mistakes)
 	run("LostMachine", s3Test.lostMachine)
 	run("Failover", s3Test.failover)
@@ -104,6 +105,30 @@ func (t s3Test) expectRecords(got, want [4][][8]byte, least [4]uint64) {
 	}
 }
 
+// manual runs the page's commands as they stand.
+func (t s3Test) manual() {
+	page, err := os.ReadFile("../../docs/operate/backup.md")
+	t.check(err)
+	_, section, _ := strings.Cut(string(page), "## To object storage")
+	section, _, _ = strings.Cut(section, "\n#")
+	script := ""
+	for line := range strings.Lines(section) {
+		switch {
+		case !strings.HasPrefix(line, "    mortarmq "):
+		case strings.Contains(line, "--every"):
+			script += strings.TrimSpace(line) + " >~/rows &\nuntil [ -s ~/rows ]; do kill -0 $!; sleep 0.1; done; kill $!; wait $!\n"
+		default:
+			script += line
+		}
+	}
+	home := t.TempDir()
+	cmd := exec.Command("sh", "-ec", script+"mortarmq verify ~/restored")
+	cmd.Env = append(os.Environ(), "HOME="+home, "MORTARMQ_ADMIN="+t.broker(t.TempDir()).admin, "PATH="+filepath.Dir(t.tool)+":"+os.Getenv("PATH"))
+	if out, err := cmd.CombinedOutput(); err != nil {
+		t.Errorf("%v: %s", err, out)
+	}
+}
+
 func (t s3Test) mistakes() {
 	b := t.broker(t.TempDir())
 	t.fill(1, b.client)
@@ -139,22 +164,22 @@ func (t s3Test) mistakes() {
 
 func (t s3Test) lostMachine() {
 	const workflows = 50
-	order := task.Define[int, int]("order", task.Options{Queue: "orders"})
+	order := task.Define[struct{}, task.None]("order", task.Options{Queue: "orders"})
 	var charged, shipped atomic.Int64
 	work := func(b *process) (*client.Client, *task.App) {
 		c, err := client.Dial(t.Context(), client.Options{Addrs: []string{b.client}, DialTimeout: time.Minute})
 		t.check(err)
 		t.Cleanup(func() { c.Close() })
 		app := task.NewApp(c, task.AppOptions{})
-		order.Handle(app, func(ctx context.Context, n int) (int, error) {
+		order.Handle(app, func(ctx context.Context, _ struct{}) (none task.None, _ error) {
 			if _, err := task.Step(ctx, "charge", func(context.Context) (int64, error) { return charged.Add(1), nil }); err != nil {
-				return 0, err
+				return none, err
 			}
 			if _, _, err := task.WaitForSignal[any](ctx, "packed", task.SignalOptions{}); err != nil {
-				return 0, err
+				return none, err
 			}
 			shipped.Add(1)
-			return n, nil
+			return none, nil
 		})
 		go func() { _ = app.Work(t.Context(), client.WorkerOptions{}) }() // until the client closes
 		return c, app
@@ -165,7 +190,7 @@ func (t s3Test) lostMachine() {
 	t.fill(6, old.client)
 	c, app := work(old)
 	for n := range workflows {
-		_, err := order.Publish(t.Context(), app, n, task.PublishOptions{Unique: fmt.Sprint("order-", n)})
+		_, err := order.Publish(t.Context(), app, struct{}{}, task.PublishOptions{Unique: fmt.Sprint("order-", n)})
 		t.check(err)
 	}
 	t.until("all sleep", func() bool {

@@ -92,7 +92,7 @@ func (s *s3Server) kill() {
 // send makes a request as another user of the bucket would.
 func (s *s3Server) send(method, path, body string) error {
 	return exec.Command("curl", "-fs", "--noproxy", "*", "--max-time", "60", "--aws-sigv4", "aws:amz:us-east-1:s3", "--user", s3Key+":"+s3Secret,
-		"-H", "Content-Type: text/plain", "-X", method, "--data-binary", body, s3Endpoint+path).Run()
+		"-H", "Content-Type: text/plain", "-H", "x-amz-content-sha256: UNSIGNED-PAYLOAD", "-X", method, "--data-binary", body, s3Endpoint+path).Run()
 }
 
 func (s *s3Server) awaitRequests(count int) {

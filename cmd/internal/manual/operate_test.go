@@ -178,6 +178,8 @@ var referenceSessions = []session{
 var operateNotRun = map[string]string{
 	"docs/operate/access.md: With the deb or rpm 1":           "package deploy runs it",
 	"docs/operate/backup.md: With the deb or rpm 1":           "package deploy runs it",
+	"docs/operate/backup.md: To object storage 1":             "TestS3 runs it",
+	"docs/operate/backup.md: To object storage 2":             "TestS3 runs it",
 	"docs/operate/backup.md: In the image 1":                  "package deploy runs it",
 	"docs/reference/mortarmqd.md: A cluster on one machine 1": "it needs ports at fixed distances: cmd/mortarmqd tests it",
 }
