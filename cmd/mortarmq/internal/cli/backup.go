@@ -114,7 +114,7 @@ func (c *call) repeatBackup(ctx context.Context, every time.Duration, take func(
 		default:
 			backoff = min(max(2*backoff, time.Second), backupRetryMax, every)
 			pause = backoff
-			c.notef("warning: the backup has failed, and is tried again in %v: %v", pause, c.adminError(err))
+			c.notef("warning: the backup has failed, and is tried again in %v: %s", pause, strings.TrimPrefix(c.adminError(err).Error(), "mortarmq: "))
 		}
 		select {
 		case <-ctx.Done():

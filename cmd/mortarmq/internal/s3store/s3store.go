@@ -88,9 +88,18 @@ func Open(ctx context.Context, url string) (*Store, error) {
 			r.MaxAttempts = triesMax
 			r.MaxBackoff = backoffMax
 			r.RateLimiter = ratelimit.None
+			r.Retryables = append(r.Retryables, retry.IsErrorRetryableFunc(isCutShort))
 		}), "ConditionalRequestConflict", "BadDigest", "IncompleteBody")
 	})
 	return s, nil
+}
+
+// isCutShort has a list retried whose body has ended early.
+func isCutShort(err error) aws.Ternary {
+	if _, ok := errors.AsType[*smithy.DeserializationError](err); ok {
+		return aws.TrueTernary
+	}
+	return aws.UnknownTernary
 }
 
 // URL implements offsite.Store.
