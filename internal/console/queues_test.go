@@ -348,7 +348,8 @@ func TestRightsOnJobs(t *testing.T) {
 	p.lacks("secret")
 	p.wait(`document.body.innerText.match(/Run now/g).length === 1`)
 	p.open("find?text=" + must(n.client.Jobs(t.Context(), "secret", client.JobSelection{}, "", 1)).Items[0].ID)
-	p.see("No job has this id")
+	p.see("No job matches.")
+	p.lacks("secret")
 }
 
 // Goal: a broker in format version 4 shows a queue, and says why not its jobs.
