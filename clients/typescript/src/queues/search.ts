@@ -105,7 +105,7 @@ export class Search<T = unknown, R = unknown> implements AsyncIterable<JobInfo<T
       return await this.#transport.call("GET", `${queuePath(this.#queue)}/jobs/search`, call);
     } catch (error) {
       // An older broker takes "search" for the id of a job.
-      if (error instanceof InvalidError && /"search"|unknown parameter/.test(error.message)) {
+      if (error instanceof InvalidError && /is no job id|unknown parameter/.test(error.message)) {
         error.message = "a search needs a broker with format version 7";
       }
       throw error;
