@@ -3,7 +3,7 @@
 import { setImmediate, setInterval } from "node:timers";
 import { Worker as NodeThread } from "node:worker_threads";
 import { describe, Log } from "../common/log.js";
-import { flushTelemetry, reportFailure } from "../tasks/telemetry.js";
+import { flushReports, flushTelemetry, reportFailure } from "../tasks/telemetry.js";
 import type { Outcome } from "../worker/leases.js";
 import type { Attempt, Owner } from "../worker/run.js";
 import type { Runner } from "../worker/runner.js";
@@ -95,7 +95,9 @@ async function serve({ registry, setup }: Loaded): Promise<void> {
         queues.get(attempt.owner.queue)!.runner.abort(attempt, order.code, order.message);
       } else if (order?.kind === "failure") {
         const { job, text, isLast } = order;
-        if (isLast || registry.strictnessOf(job.task).isStrict) reportFailure(job, new Error(text));
+        const isWanted = isLast || registry.strictnessOf(job.task).isStrict;
+        if (isWanted) reportFailure(job, new Error(text));
+        void flushReports().then(() => send({ kind: "reported" }, sendStatus));
       } else if (order?.kind === "exit") {
         resolve();
       }

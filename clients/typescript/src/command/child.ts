@@ -50,6 +50,7 @@ export class Child {
   #timeouts = new Map<string, number>();
   #unsent: Extract<Order, { kind: "jobs" }> | undefined;
   #heardAt = 0;
+  #unreported = 0;
   #killAt = startMillisMax;
   #lastWords = { text: "", at: 0 };
 
@@ -96,6 +97,8 @@ export class Child {
   }
 
   get takesJobs(): boolean {
+    // A job that crashes again would take the report of its last crash along.
+    if (this.#unreported > 0) return false;
     return this.state === "serving" && this.#process.connected && this.silentMillis < stopMillis;
   }
 
@@ -131,6 +134,7 @@ export class Child {
 
   /** An order that fails needs no answer, because the process's exit follows. */
   send(order: Order): void {
+    if (order.kind === "failure") this.#unreported++;
     this.#process.send({ mortarmq: order } satisfies Envelope<Order>, () => {});
   }
 
@@ -212,6 +216,8 @@ export class Child {
     } else if (report.kind === "wait") {
       const job = this.jobs.get(report.receipt);
       if (job) job.hasWaited = true;
+    } else if (report.kind === "reported") {
+      this.#unreported--;
     } else if (report.kind === "dying") {
       this.#lastWords = { text: report.text, at: this.age };
     }

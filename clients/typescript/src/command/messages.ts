@@ -38,6 +38,7 @@ export type Report =
   | { kind: "steps"; receipt: string; running: RetriedStep[] }
   | { kind: "timeout"; receipt: string }
   | { kind: "wait"; receipt: string }
+  | { kind: "reported" }
   | { kind: "dying"; text: string };
 
 /** The app may use the channel too, as some do to tell a process manager that they are ready. */

@@ -209,11 +209,13 @@ export class Supervisor implements Executor, ChildEvents {
 
   /** Hands out the jobs that wait, and then starts and dismisses processes. */
   #adjust(): void {
+    for (const child of this.#children) {
+      if (child.takesJobs) for (const failure of this.#failures.splice(0)) child.send(failure);
+    }
     this.#waiting = this.#waiting.filter((attempt) => !this.#place(attempt, false));
     this.#suspects = this.#suspects.filter((attempt) => !this.#place(attempt, true));
     for (const child of this.#children) {
       child.flush();
-      if (child.takesJobs) for (const failure of this.#failures.splice(0)) child.send(failure);
       const isSpare =
         child.state === "retiring" || (child.isSolitary && this.#suspects.length === 0);
       if (this.#onClosed || (isSpare && child.jobs.size === 0)) child.dismiss();

@@ -40,10 +40,11 @@ export function withTelemetry(middleware: Middleware[], isStrict: boolean): Midd
 
 /** Sends what the SDKs have buffered, before the process exits. */
 export async function flushTelemetry(): Promise<void> {
-  await Promise.allSettled([
-    flushSpans(),
-    findSentry()?.getCurrentScope().getClient()?.flush(2000),
-  ]);
+  await Promise.allSettled([flushSpans(), flushReports()]);
+}
+
+export async function flushReports(): Promise<void> {
+  await Promise.allSettled([findSentry()?.getCurrentScope().getClient()?.flush(2000)]);
 }
 
 const tracing: Middleware = {
