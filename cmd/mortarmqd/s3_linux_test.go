@@ -339,20 +339,16 @@ func (t s3Test) cost() {
 		}
 		t.fill(c.mib, b.client)
 		publish(max(c.delayed-1000, 0))
-		measure := func(what string, do func()) {
+		measure := func(what string) {
 			t.store.usage()
-			do()
+			t.expect(0, "", "backup URL --rate 0 --admin "+b.admin)
 			requests, putBytes := t.store.usage()
 			t.Logf("%+v, %s: %d bytes, %v", c, what, putBytes, requests)
 		}
-		once := func() { t.expect(0, "", "backup URL --rate 0 --admin "+b.admin) }
-		measure("first", once)
-		s := t.series(b.admin, "6s", "30d")
-		t.await(s, 1)
-		measure("idle", func() { t.await(s, 1) })
+		measure("first")
+		measure("idle")
 		publish(1000)
-		measure("1000 more jobs", func() { t.await(s, 1) })
-		t.check(s.Process.Kill())
+		measure("1000 more jobs")
 
 		load := t.load(t.producer(b.client))
 		for range 5 {

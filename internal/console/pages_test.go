@@ -173,7 +173,7 @@ func TestDeadLetters(t *testing.T) {
 	p.visit(n.url)
 	p.click("a.tile", "Dead")
 	p.click("td a", "orders")
-	p.see("1,000 dead letters", `card declined for {"order":#} last at`, " 990 no address last at")
+	p.see("1,000 dead letters", `card declined for {"order":#} last at`, " 990 ↻ no address last at")
 	p.fill("text", "70777")
 	p.see("Redrive all 1 ")
 	p.click("td button.small", "Redrive")
