@@ -5,6 +5,7 @@ import (
 	"context"
 	"net/http"
 	"slices"
+	"time"
 
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/internal/errorline"
@@ -27,6 +28,10 @@ const (
 	windowBytes = 4 << 20
 	// gapsMax bounds the gaps of an answer. The last one takes in all others.
 	gapsMax = 10
+	// While the node applies ops, a page is followed by a pause of pauseFactor
+	// times its own duration. So jobs keep most of any machine, however slow.
+	pauseFactor = 2
+	pauseMax    = 200 * time.Millisecond
 )
 
 // historyReader is what the readers of all histories share. They take turns
@@ -103,6 +108,7 @@ func (q *queueHistory) readPage(ctx context.Context, from, end op.Sequence, visi
 		return slowHistory()
 	}
 	defer shared.lock.release(1)
+	began, applied := time.Now(), shared.page.Applied
 	shared.page.From, shared.page.End = from, end
 	page, f := askGroup(ctx, q.handler, q.queue, q.group, &shared.page)
 	switch {
@@ -114,6 +120,9 @@ func (q *queueHistory) readPage(ctx context.Context, from, end op.Sequence, visi
 		return slowHistory()
 	}
 	visit(page)
+	if page.Applied != applied {
+		time.Sleep(min(pauseFactor*time.Since(began), pauseMax))
+	}
 	return nil
 }
 

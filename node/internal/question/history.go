@@ -81,10 +81,11 @@ func (q *SeekHistory) Answer(s *State) HistoryPlace {
 type HistoryPage struct {
 	From, End op.Sequence // From rises if records were removed
 
-	Events []StoredEvent // as many as fit
-	Bytes  []byte
-	Tag    wire.JobTag
-	Salts  *jobid.Salts
+	Events  []StoredEvent // as many as fit
+	Bytes   []byte
+	Tag     wire.JobTag
+	Salts   *jobid.Salts
+	Applied op.Number // the node's last entry
 }
 
 // StoredEvent is a record of a HistoryPage. A damaged one has no bytes.
@@ -96,9 +97,8 @@ type StoredEvent struct {
 const (
 	historyPageBytes = 1 << 20
 	eventsPerStep    = 2048
-	// eventsPerVisit is how many events are read, verified and copied in the
-	// time of one visit. So it also sets how long a busy node rests from them.
-	eventsPerVisit = 2
+	// eventsPerVisit is how many events are copied in the time of one visit.
+	eventsPerVisit = 8
 )
 
 // Answer fills the page.
@@ -108,6 +108,7 @@ func (q *HistoryPage) Answer(s *State) *HistoryPage {
 		q.From, q.Events, q.Bytes = max(q.From, span.First), q.Events[:0], q.Bytes[:0]
 	}
 	q.Tag, q.Salts = s.Tag, s.View.Salts(s.Group.Topic)
+	q.Applied, _, _ = s.View.Applied()
 	for end := min(q.End, span.Last+1); q.Next() < end && len(q.Bytes) < historyPageBytes && !s.Yield(); {
 		rec, ok := s.ReadHistory(q.Next())
 		if !ok {
