@@ -2,6 +2,7 @@ package main
 
 import (
 	"bytes"
+	"fmt"
 	"io"
 	"log"
 	"math/rand/v2"
@@ -19,15 +20,15 @@ import (
 )
 
 const (
-	s3Key      = "backup"
-	s3Secret   = "a-secret-of-this-test"
-	s3Endpoint = "http://127.0.0.1:8333" // the test has a network of its own
+	s3Key    = "backup"
+	s3Secret = "a-secret-of-this-test"
 )
 
 // s3Server is SeaweedFS behind a proxy that counts requests, and spoils some.
 type s3Server struct {
 	t       backupTest
 	dir     string
+	port    int // of S3; its other services have the next ones
 	cmd     *exec.Cmd
 	forward *httputil.ReverseProxy
 
@@ -51,8 +52,11 @@ func newS3Server(t backupTest) *s3Server {
 		}
 	}
 
-	target, _ := url.Parse(s3Endpoint)
-	s := &s3Server{t: t, dir: t.TempDir(), forward: httputil.NewSingleHostReverseProxy(target), requests: map[string]int{}}
+	// All ports are free here. But SeaweedFS names sockets in /tmp after them,
+	// through which the servers of two test runs would find each other.
+	port := 2000 + 4*rand.N(1500)
+	target := &url.URL{Scheme: "http", Host: fmt.Sprint("127.0.0.1:", port)}
+	s := &s3Server{t: t, dir: t.TempDir(), port: port, forward: httputil.NewSingleHostReverseProxy(target), requests: map[string]int{}}
 	s.arrivals = make(chan struct{})
 	s.forward.ErrorLog = log.New(io.Discard, "", 0)
 	users := `{"identities": [{"name": "backup", "actions": ["Admin", "Read", "Write", "List"],
@@ -79,6 +83,9 @@ func newS3Server(t backupTest) *s3Server {
 func (s *s3Server) start() {
 	s.cmd = exec.Command(os.Getenv("MORTARMQ_WEED"), "server", "-dir=.", "-ip=127.0.0.1", "-master.telemetry=false",
 		"-volume.max=100", "-s3", "-s3.config=s3.json", "-s3.port.iceberg=0")
+	for i, service := range []string{"s3", "master", "volume", "filer"} {
+		s.cmd.Args = append(s.cmd.Args, fmt.Sprintf("-%s.port=%d", service, s.port+i))
+	}
 	s.cmd.Dir = s.dir
 	s.cmd.Env = []string{"TMPDIR=" + s.dir}
 	s.t.check(s.cmd.Start())
@@ -92,7 +99,8 @@ func (s *s3Server) kill() {
 // send makes a request as another user of the bucket would.
 func (s *s3Server) send(method, path, body string) error {
 	return exec.Command("curl", "-fs", "--noproxy", "*", "--max-time", "60", "--aws-sigv4", "aws:amz:us-east-1:s3", "--user", s3Key+":"+s3Secret,
-		"-H", "Content-Type: text/plain", "-H", "x-amz-content-sha256: UNSIGNED-PAYLOAD", "-X", method, "--data-binary", body, s3Endpoint+path).Run()
+		"-H", "Content-Type: text/plain", "-H", "x-amz-content-sha256: UNSIGNED-PAYLOAD", "-X", method, "--data-binary", body,
+		fmt.Sprint("http://127.0.0.1:", s.port, path)).Run()
 }
 
 func (s *s3Server) awaitRequests(count int) {
