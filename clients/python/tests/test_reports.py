@@ -54,6 +54,26 @@ def test_log_records(caplog: pytest.LogCaptureFixture, monkeypatch: pytest.Monke
     assert "cannot be logged" in broken
 
 
+def test_a_masked_secret_stays_out_of_the_history(
+    caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def mask(record: logging.LogRecord) -> bool:
+        record.msg, record.args = record.getMessage().replace("sesame", "***"), ()
+        return True
+
+    monkeypatch.setattr(caplog.handler, "filters", [mask])
+    app = mortarmq.App()
+
+    @app.task
+    def log_in() -> None:
+        mortarmq.current_job().log.warning("token %s", "sesame")
+
+    with app.testing() as t:
+        log_in.publish()
+        t.drain()
+    assert t.jobs[0].log.endswith(" WARN token ***\n")
+
+
 def test_starts_and_ends_at_debug(queue: mortarmq.Queue, caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level(logging.DEBUG, "mortarmq")
     with queue.worker(lambda _: None):

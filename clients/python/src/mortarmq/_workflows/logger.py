@@ -49,6 +49,7 @@ class JobLogger(logging.Logger):
                 return
             # From Python 3.12 on, a filter may return another record.
             record = passed if isinstance(passed, logging.LogRecord) else record
-        keep_record(self._job, record)
         if job_output.isEnabledFor(record.levelno):
             self.callHandlers(record)
+        # It comes last, because the filter of a handler may take a secret out of the record.
+        keep_record(self._job, record)
