@@ -23,6 +23,18 @@ def test_values(queue: Queue) -> None:
     assert [binary.bytes, text.text, empty.text, big.json(), null.json()] == values
 
 
+def test_changes_select_as_a_search_does(queue: Queue) -> None:
+    for order in "4711", "14711", "5":
+        queue.publish(order, name=f"order-{order}", delay="1h")
+    for count in None, 0, 1:
+        with pytest.raises(mortarmq.InvalidError):
+            queue.cancel_jobs(text="4711", count=count)
+    assert queue.retry_jobs(state="delayed", name="order-5", until="1d") == 0
+    assert queue.retry_jobs(state="delayed", name="order-5", since=timedelta(days=1)) == 1
+    assert queue.cancel_jobs(text="4711", count=2) == 2
+    assert [(job.name, job.state) for job in queue.jobs()] == [("order-5", "ready")]
+
+
 def test_options(queue: Queue) -> None:
     """Goal: priority, delay, time and id have their effects, and jobs can be changed."""
     queue.publish("low", priority="low")

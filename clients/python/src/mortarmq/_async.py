@@ -16,7 +16,7 @@ from ._loop import note
 from ._queues.answers import read_job, read_queue, read_schedule
 from ._queues.connection import BaseClient, connection_of
 from ._queues.handles import AsyncJobHandle, JobRef, signal_body
-from ._queues.search import SearchOptions, search_pages
+from ._queues.search import SearchOptions, Selection, change_query, search_pages
 from ._transport.http import segment
 from ._values import (
     JSON,
@@ -138,11 +138,15 @@ class AsyncQueue:
         state: StateOrSuspended | None = None,
         key: str | None = None,
         task: str | None = None,
+        count: int | None = None,
+        **selection: Unpack[Selection],
     ) -> int:
-        """Cancel the jobs that state, key and task select. Return their number."""
-        return await self._change_jobs(
-            "DELETE", "/jobs", {"state": state, "key": key, "task": task}
-        )
+        """Cancel the jobs that are selected as in `search`. Return their number.
+
+        It is refused if they are more than `count`, which a selection by `text` needs.
+        """
+        query = change_query(selection) | {"state": state, "key": key, "task": task, "count": count}
+        return await self._change_jobs("DELETE", "/jobs", query)
 
     async def retry_jobs(
         self,
@@ -151,12 +155,14 @@ class AsyncQueue:
         key: str | None = None,
         task: str | None = None,
         skip_failed: bool = False,
+        count: int | None = None,
+        **selection: Unpack[Selection],
     ) -> int:
-        """Retry the jobs that state, key and task select. Return their number.
+        """Retry the jobs that are selected as in `cancel_jobs`. Return their number.
 
         With `skip_failed`, dead workflows go on without their failed children.
         """
-        query: JSON = {"state": state, "key": key, "task": task}
+        query = change_query(selection) | {"state": state, "key": key, "task": task, "count": count}
         if skip_failed:
             query["skip_failed"] = "true"
         return await self._change_jobs("POST", "/jobs/retry", query)

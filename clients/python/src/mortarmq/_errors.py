@@ -76,6 +76,7 @@ _NEWER_OPTION = re.compile(r'"(task|attempts|backoff|backoff_max|expires)"')
 _OF_WORKFLOWS = re.compile(r'/(save|spawn|wait|signal)"|"skip_failed"')
 _OF_FORMAT_7 = re.compile(
     r'/(step|restart|status|history)"|"(on_dead|on_cancel|if_running|signal(_value)?|from_step)"'
+    r'|parameter "(text|error|with_name|version|parent|since|until|count)"'
 )
 
 

@@ -16,16 +16,13 @@ from .._values import JSON, check_options
 from .answers import read_job
 
 
-class SearchOptions(TypedDict, total=False):
-    """What a job must have to be found. None is the same as leaving it out."""
+class Selection(TypedDict, total=False):
+    """What a search, a cancel and a retry select by, beside state, key and task."""
 
     #: A part of its arguments, error, key, name or task.
     text: str | None
     #: A part of its error.
     error: str | None
-    task: str | None
-    state: StateOrSuspended | None
-    key: str | None
     name: str | None
     worker: str | None
     version: str | None
@@ -36,7 +33,22 @@ class SearchOptions(TypedDict, total=False):
     until: Duration | datetime | None
 
 
-def _query(options: SearchOptions) -> JSON:
+class SearchOptions(Selection, total=False):
+    """What a job must have to be found. None is the same as leaving it out."""
+
+    task: str | None
+    state: StateOrSuspended | None
+    key: str | None
+
+
+def change_query(selection: Selection) -> JSON:
+    query = _query(selection)
+    # There `name` would address one job, and not narrow the selection.
+    query["with_name"] = query.pop("name", None)
+    return query
+
+
+def _query(options: Selection) -> JSON:
     check_options(options, SearchOptions.__optional_keys__)
     query: JSON = dict(options)
     for name in ("since", "until"):
