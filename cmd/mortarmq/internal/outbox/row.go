@@ -111,7 +111,9 @@ func isFinal(err error) bool {
 	switch e.Code {
 	case wire.CodeMalformedPayload, wire.CodeMutationNotPackable, wire.CodeInvalidTopic, wire.CodeNotPermitted,
 		wire.CodeUnsupportedVersion, wire.CodeUnknownGroup, wire.CodeTopicExistsMismatch, wire.CodeGroupExistsMismatch:
-		return e.Reason != reason.WorkflowRoom && e.Reason != reason.WorkflowLimit // a signal finds room later
+		// The broker may find room later. But one workflow that takes no
+		// signals must not hold up all rows of its queue.
+		return e.Reason != reason.WorkflowRoom
 	default:
 		return e.Reason == reason.FormatVersion
 	}

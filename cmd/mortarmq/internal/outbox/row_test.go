@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/reason"
+	"github.com/mortarmq/mortarmq/wire"
 )
 
 // Goal: a row has the options of a batch, and its times count from the insert.
@@ -30,6 +32,15 @@ func TestMessage(t *testing.T) {
 		want.Key, want.Value = []byte("k"), []byte("v")
 		if got, err := r.message(created.Add(10 * time.Minute)); err != nil || !reflect.DeepEqual(got, want) {
 			t.Errorf("%s: %+v, %v", options, got, err)
+		}
+	}
+}
+
+// Goal: a signal for one full workflow is parked, and holds up no other row.
+func TestRefusedSignals(t *testing.T) {
+	for why, parks := range map[string]bool{reason.WorkflowLimit: true, reason.WorkflowRoom: false} {
+		if isFinal(&client.Error{Code: wire.CodeMutationNotPackable, Reason: why}) != parks {
+			t.Errorf("%s: parked must be %t", why, parks)
 		}
 	}
 }
