@@ -24,15 +24,16 @@ const MaxWaits = wire.MaxCallsPerConn * 3 / 4
 // its ack if the handler returns nil. It copies result, and replaces an earlier
 // one. It must be called before the handler returns.
 //
-// It fails if result has more than 512 KiB. Unless another one is set, the
-// attempt then fails with that error, even if the handler returns nil. It also
-// fails if the broker refuses the result: see MaxJobResult.
+// It fails if result has more than 512 KiB, or more than MaxJobResult bytes for
+// a broker up to 0.5.0. Unless another one is set, the attempt then fails with
+// that error, even if the handler returns nil. A newer broker that is pinned
+// below format version 7 refuses the ack instead, which also fails the attempt.
 func (d *Delivery) SetResult(result []byte) error {
 	if d.job == nil || d.job.worker == nil {
 		return errors.New("mortarmq: only the handler of a Worker can set a result; after Receive, use AckResult")
 	}
 	d.job.result = &jobResult{}
-	if len(result) > wire.MaxLargeValue {
+	if len(result) > wire.MaxLargeValue || d.job.smallResults && len(result) > MaxJobResult {
 		d.job.result.err = &Error{Code: wire.CodeMutationNotPackable, Op: wire.OpAck, Message: wire.ResultTooLarge(len(result))}
 		return d.job.result.err
 	}

@@ -119,7 +119,11 @@ func (r *run) handler(f function) client.Handler {
 		if err != nil || result == nil {
 			return err
 		}
-		return d.SetResult(result)
+		err = d.SetResult(result)
+		if code, _ := client.CodeOf(err); code == wire.CodeMutationNotPackable {
+			return client.Reject(err) // a retry would do the work again, and end alike
+		}
+		return err
 	}
 }
 
