@@ -73,18 +73,3 @@ func TestOptions(t *testing.T) {
 		}
 	}
 }
-
-// Goal: a handler learns that its result is too large for an older broker while
-// it can still set a smaller one.
-func TestResultLimitFollowsBroker(t *testing.T) {
-	for _, isOld := range []bool{false, true} {
-		j := job{worker: &Worker{}}
-		j.init(&core.Job{SmallResults: isOld})
-		if err := j.SetResult(make([]byte, MaxJobResult+1)); (err != nil) != isOld {
-			t.Errorf("old broker %v: %v", isOld, err)
-		}
-		if err := j.SetResult(make([]byte, MaxJobResult)); err != nil {
-			t.Error(err)
-		}
-	}
-}

@@ -29,14 +29,12 @@ type job struct {
 	result   *jobResult              // nil without SetResult
 
 	keepsHistory bool
-	smallResults bool
 }
 
 func (j *job) init(in *core.Job) {
 	j.receipt = in.Receipt
 	j.tag = in.JobTag
 	j.keepsHistory = in.KeepsHistory
-	j.smallResults = in.SmallResults
 	j.failures.Store(uint32(in.Failures))
 	j.workflow, j.firstTag = in.Workflow, in.WorkflowTag
 	j.Delivery = Delivery{Partition: in.Partition, Sequence: in.Sequence, Attempt: int(in.Attempt), Redelivered: in.Redelivered,

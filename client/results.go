@@ -24,16 +24,22 @@ const MaxWaits = wire.MaxCallsPerConn * 3 / 4
 // its ack if the handler returns nil. It copies result, and replaces an earlier
 // one. It must be called before the handler returns.
 //
-// It fails if result has more than 512 KiB, or more than MaxJobResult bytes for
-// a broker up to 0.5.0. Unless another one is set, the attempt then fails with
-// that error, even if the handler returns nil. A newer broker that is pinned
-// below format version 7 refuses the ack instead, which also fails the attempt.
-func (d *Delivery) SetResult(result []byte) error {
+// It fails if result has more than MaxJobResult bytes. Unless another one is
+// set, the attempt then fails with that error, even if the handler returns nil.
+func (d *Delivery) SetResult(result []byte) error { return d.setResult(result, MaxJobResult) }
+
+// SetLargeResult is SetResult for up to 512 KiB. A broker below format version
+// 7 refuses the ack of more than MaxJobResult bytes, which fails the attempt.
+func (d *Delivery) SetLargeResult(result []byte) error {
+	return d.setResult(result, wire.MaxLargeValue)
+}
+
+func (d *Delivery) setResult(result []byte, bytesMax int) error {
 	if d.job == nil || d.job.worker == nil {
 		return errors.New("mortarmq: only the handler of a Worker can set a result; after Receive, use AckResult")
 	}
 	d.job.result = &jobResult{}
-	if len(result) > wire.MaxLargeValue || d.job.smallResults && len(result) > MaxJobResult {
+	if len(result) > bytesMax {
 		d.job.result.err = &Error{Code: wire.CodeMutationNotPackable, Op: wire.OpAck, Message: wire.ResultTooLarge(len(result))}
 		return d.job.result.err
 	}

@@ -77,11 +77,11 @@ func TestResultTooLarge(t *testing.T) {
 		if j, err := q.Job(ctx, "jobs", id, client.JobOptions{}); err != nil || j.Error != "" {
 			return errors.Join(err, d.SetResult([]byte(j.Error)))
 		}
-		_ = d.SetResult(huge)
+		_ = d.SetResult(huge[:client.MaxJobResult+1])
 		return nil
 	})
 	j, err := q.WaitJob(q.ctx, "jobs", id, client.JobOptions{})
-	if result, _ := j.ResultBytes(); err != nil || !strings.Contains(string(result), "has 524289 bytes") {
+	if result, _ := j.ResultBytes(); err != nil || !strings.Contains(string(result), "has 65537 bytes") {
 		t.Errorf("%+v: %v", j, err)
 	}
 }

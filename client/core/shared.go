@@ -30,7 +30,6 @@ type Job struct {
 	JobTag      wire.JobTag    // of its id; 0 if the broker has none
 
 	KeepsHistory bool // its queue records its runs and logs
-	SmallResults bool // its broker's release takes no result above wire.MaxJobResult
 }
 
 // Received is the outcome of an InputReceive. It has jobs, an error, or neither

@@ -132,9 +132,7 @@ func (rc *receiver) onMsg(f wire.Frame) error {
 	}
 	r.jobs = append(r.jobs, Job{Delivery: d, Receipt: m.Receipt(wire.ClusterTag(rc.directory.identity.cluster)),
 		Workflow: m.Workflow, WorkflowTag: m.WorkflowTag, KeepsHistory: m.Flags&wire.FlagMsgHistory != 0,
-		SmallResults: rc.conn.server.features&wire.FeatureHistory == 0, // larger ones came with that feature
-		Lease:        clock.Duration(m.LeaseMillis) * clock.Millisecond, MaxAttempts: m.MaxAttempts, Failures: failuresOf(&m),
-		FirstTime: m.FirstTime, JobTag: m.JobTag})
+		Lease: clock.Duration(m.LeaseMillis) * clock.Millisecond, MaxAttempts: m.MaxAttempts, Failures: failuresOf(&m), FirstTime: m.FirstTime, JobTag: m.JobTag})
 	r.uncertain = true
 	return nil
 }

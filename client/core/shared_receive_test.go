@@ -220,17 +220,3 @@ func TestProbe(t *testing.T) {
 		t.Errorf("the client stays at %s", s.core.conn.addr)
 	}
 }
-
-// Goal: a job says whether its broker is of a release without large results.
-func TestReceiveKnowsSmallResults(t *testing.T) {
-	for features, want := range map[uint32]bool{allFeatures: true, allFeatures | wire.FeatureHistory: false} {
-		s := newScript(t, features)
-		s.receive(1, ReceiveOptions{})
-		s.ok()
-		s.msgs('a', 1)
-		s.end('a', wire.CodeOK)
-		if got := s.out.Received[0].Jobs[0].SmallResults; got != want {
-			t.Errorf("features %x: SmallResults is %v", features, got)
-		}
-	}
-}

@@ -119,11 +119,7 @@ func (r *run) handler(f function) client.Handler {
 		if err != nil || result == nil {
 			return err
 		}
-		err = d.SetResult(result)
-		if code, _ := client.CodeOf(err); code == wire.CodeMutationNotPackable {
-			return client.Reject(err) // a retry would do the work again, and end alike
-		}
-		return err
+		return d.SetLargeResult(result)
 	}
 }
 

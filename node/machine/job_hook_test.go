@@ -99,7 +99,7 @@ func (l *workflowLog) randomHookOp(t *rapid.T) {
 		identity, _ := joboption.Identity{IfRunning: []string{"", joboption.Join, joboption.Cancel}[pick(3)]}.Encode(true, false)
 		o.Name, o.Headers, o.Replace = []byte("n"), append(identity, o.Headers...), identity == nil && pick(2) == 0
 		if identity != nil {
-			o.Workflow = l.change(op.Origin{}, op.WorkflowSignal, "go", op.WorkflowChange{Flags: uint8(pick(2) & pick(2))}).Workflow
+			o.Workflow = l.change(op.Origin{}, op.WorkflowSignal, "go", op.WorkflowChange{Flags: uint8(pick(4) / 3)}).Workflow
 		}
 		l.do(o)
 	case 2:

@@ -52,14 +52,16 @@ a long step holds up no branch whose wait is over:
 ends that arrive before the next run share it:
   needs: [parallel waits, deploys]
   strict: true
-  tasks: &three
+  tasks:
     order: {do: [together: [wait_for_signal: a, wait_for_signal: b, wait_for_signal: c], value: $run]}
     other: {}
   events:
     - publish: order
     - publish: other
     - expect: done
-    - deploy: *three
+    - deploy:
+        order: {do: [together: [wait_for_signal: a, wait_for_signal: b, wait_for_signal: c], value: $run]}
+        other: {}
     - {signal: c, job: order}
     - {signal: a, job: order}
     - {signal: b, job: order}

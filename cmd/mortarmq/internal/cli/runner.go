@@ -85,7 +85,7 @@ func (r *runner) run(ctx context.Context, d *client.Delivery, cmd *exec.Cmd) err
 		if size > wire.MaxLargeValue {
 			return r.failure(d, errors.New(wire.ResultTooLarge(size)), wire.ResultTooLarge(size))
 		}
-		return d.SetResult(result)
+		return d.SetLargeResult(result)
 	}
 	if err == nil {
 		return nil

@@ -139,7 +139,7 @@ func setResult(d *client.Delivery, body io.Reader) error {
 	case len(result) > wire.MaxLargeValue:
 		return fmt.Errorf("the body of the answer has more than the %d bytes that a result may have", wire.MaxLargeValue)
 	}
-	return d.SetResult(result)
+	return d.SetLargeResult(result)
 }
 
 // retryAfter reads Retry-After, which has seconds or a date.
