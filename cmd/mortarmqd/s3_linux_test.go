@@ -136,7 +136,7 @@ func (t s3Test) mistakes() {
 	t.expect(2, "needs --keep", backup+" --every 1m")
 	t.expect(2, "with a unit", backup+" --every 1m --keep 30")
 	t.expect(4, "AWS_SECRET_ACCESS_KEY", backup+" --every 1m --keep all", "AWS_SECRET_ACCESS_KEY=wrong")
-	t.expect(4, "no credentials", backup, "AWS_ACCESS_KEY_ID=", "AWS_SECRET_ACCESS_KEY=")
+	t.expect(4, "no credentials", backup+" --every 1m --keep all", "AWS_ACCESS_KEY_ID=", "AWS_SECRET_ACCESS_KEY=")
 	t.expect(4, "create the bucket", "backups list s3://missing/mq")
 	t.expect(2, "has no backup", "verify URL")
 	if out := t.expect(0, "", backup); strings.Contains(out, "warning") {

@@ -149,6 +149,9 @@ func (c *call) openChosen(ctx context.Context, found []chosenBackups, o backupCh
 	if chosen.damage != nil && o.at == "" {
 		return nil, fmt.Errorf("%w; --at %s takes the last of the other backups", chosen.damage, backupTime(b))
 	}
+	if chosen.damage != nil {
+		c.notef("warning: %v, and its backup may be a later one", chosen.damage)
+	}
 	c.notef("restoring the backup of %s, from the history %s", backupTime(b), chosen.history.Name)
 	return chosen.history.Open(ctx, b)
 }
@@ -178,7 +181,7 @@ func (c *call) verifyChosen(ctx context.Context, found []chosenBackups) error {
 	}
 	c.sayf("%s of %s", plural(count, "backup"), plural(len(found), "history"))
 	if len(t.rows) > 0 {
-		return errors.New("the bucket has damaged backups")
+		return errors.New("the bucket has damaged backups: delete the changed objects below chunks/, so that new backups do without them")
 	}
 	return nil
 }

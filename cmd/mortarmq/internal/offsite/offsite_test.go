@@ -296,6 +296,10 @@ func TestKeepAll(t *testing.T) {
 	}
 	s.now = s.now.Add(day)
 	must(s.take(s.writer(30*day, nil)))
+	if left := len(must(w.history.Backups(t.Context()))); left != count+1 {
+		t.Errorf("one jump of the clock leaves %d", left)
+	}
+	must(s.take(s.writer(30*day, nil)))
 	if left := s.expectSound(); left != 3 {
 		t.Errorf("%d are left", left)
 	}

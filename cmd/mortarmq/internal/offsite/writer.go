@@ -167,7 +167,11 @@ func (w *Writer) fork(ctx context.Context, why error) error {
 	if err != nil {
 		return err
 	}
-	w.open(stem, count+1)
+	// Otherwise another writer has begun the next history already.
+	if former == fmt.Sprint(stem, count) {
+		count++
+	}
+	w.open(stem, count)
 	w.Warnf("%v; the history %s stays as it is, and %s begins", why, former, w.history.Name)
 	return nil
 }
@@ -305,7 +309,9 @@ func (w *Writer) listEarlier(ctx context.Context, m *manifest) (err error) {
 			return w.explainDamage(ctx, base.Number, err)
 		}
 	}
-	m.Earlier = thin(m.Earlier, m.Time, w.Keep)
+	// One reading of a clock that is far ahead must not make all backups old.
+	now := slices.MinFunc([]time.Time{base.Time, m.Time}, time.Time.Compare)
+	m.Earlier = thin(m.Earlier, now, w.Keep)
 	return err
 }
 

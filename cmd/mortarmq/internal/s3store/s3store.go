@@ -217,7 +217,7 @@ func (s *Store) failure(verb, key string, err error) error {
 		err = fmt.Errorf("%w with %s: %s", ErrRefused, code, remedies[code])
 	case strings.Contains(err.Error(), "get credentials"):
 		// Not wrapped: a missing file of credentials is no missing object.
-		err = fmt.Errorf("there are no credentials: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or AWS_PROFILE (%v)", err)
+		err = fmt.Errorf("%w a caller with no credentials: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or AWS_PROFILE (%v)", ErrRefused, err)
 	}
 	return fmt.Errorf("cannot %s %s: %w", verb, s.URL(key), err)
 }
