@@ -403,7 +403,11 @@ func (c *call) confirmCount(ctx context.Context, verb string, step changeStep, s
 	if s.Until, err = time.Parse(time.RFC3339, found.Until); err != nil {
 		return err
 	}
-	return c.confirm(ctx, "%s %s with the text %q of queue %q at %s?", verb, jobs, s.Text, c.args[0], c.admin)
+	question := "%s %s with the text %q of queue %q at %s?"
+	if verb == "Cancel" {
+		question += " That starts their on_cancel hooks."
+	}
+	return c.confirm(ctx, question, verb, jobs, s.Text, c.args[0], c.admin)
 }
 
 // changeJobs takes all steps of a change to many jobs.

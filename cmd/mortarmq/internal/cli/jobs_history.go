@@ -135,6 +135,10 @@ func (j *shownJob) readHistory(ctx context.Context, c *call, a *admin.Client) er
 	if code, _ := client.CodeOf(err); code == wire.CodeUnknownOp || code == wire.CodeNotPermitted || errors.Is(err, client.ErrUnauthorized) {
 		return nil
 	}
+	if err != nil && ctx.Err() == nil { // the lookup has succeeded, and is worth printing
+		c.notef("warning: the job is shown without its history: %v", err)
+		return nil
+	}
 	if err != nil || past.Covered == nil {
 		return err
 	}
