@@ -54,6 +54,9 @@ nfpms:
     contents:
       - {src: deploy/linux/mortarmq.json, dst: /etc/mortarmq/mortarmq.json, type: "config|noreplace"}
       - {src: deploy/linux/mortarmq.service, dst: /usr/lib/systemd/system/mortarmq.service}
+      - {src: deploy/linux/mortarmq-backup.service, dst: /usr/lib/systemd/system/mortarmq-backup.service}
+      - {src: deploy/linux/backup.env, dst: /etc/mortarmq/backup.env, type: "config|noreplace", file_info: {mode: 0600}}
+      - {src: deploy/proxy, dst: /usr/share/doc/mortarmq/deploy/proxy, type: tree}
       - {src: bin/share/man/*.1.gz, dst: /usr/share/man/man1/}
       - {src: bin/share/man/*.8.gz, dst: /usr/share/man/man8/}
       - {src: bin/share/completions/mortarmq.bash, dst: /usr/share/bash-completion/completions/mortarmq}
