@@ -62,6 +62,18 @@ export interface Program {
 
 const progressMillis = 100;
 
+// All jobs share these getters. V8 would keep a job's own ones, and with them the whole run, until
+// its next full collection.
+const ownWorkflow = Symbol("workflow");
+const attemptGetters: PropertyDescriptorMap = {};
+for (const field of ["failures", "maxAttempts", "isLastAttempt"] as const) {
+  attemptGetters[field] = {
+    get(this: { [ownWorkflow]: Workflow }) {
+      return this[ownWorkflow].attempts[field];
+    },
+  };
+}
+
 /** An attempt whose handler has been called. */
 export class Run implements JobLink, Host, LogContext {
   job: Job;
@@ -116,9 +128,8 @@ export class Run implements JobLink, Host, LogContext {
 
   /** In a workflow these fields differ from step to step. */
   #followAttempts(workflow: Workflow): void {
-    for (const field of ["failures", "maxAttempts", "isLastAttempt"] as const) {
-      Object.defineProperty(this.job, field, { get: () => workflow.attempts[field] });
-    }
+    Object.defineProperty(this.job, ownWorkflow, { value: workflow });
+    Object.defineProperties(this.job, attemptGetters);
   }
 
   async encodeArguments(args: unknown): Promise<Encoded> {
