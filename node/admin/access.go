@@ -264,12 +264,19 @@ func mayDo(u *access.User, topic string) []string {
 }
 
 const textUnknownHost = "the Host header names an unknown host: use an IP address, localhost, or the host in listen_admin; " +
-	"to open the console under a public name, add its origin to http_allowed_origins"
+	"to open the console under another name or behind a proxy, add its origin, such as https://mq.example.com, to http_allowed_origins"
 
 // checkHost refuses requests that may come from a foreign web page whose name
 // was made to resolve to this port (DNS rebinding).
 func (h *handler) checkHost(next http.Handler) http.Handler {
 	guard := rebinding.Guard{Hosts: []string{h.listenAddr}, Origins: h.options.Origins}
+	// A proxy on this machine passes the name on. The scheme and the port that
+	// the browser has used are unknown here, so only the name is compared.
+	for _, origin := range h.options.Origins {
+		if _, host, ok := strings.Cut(origin, "://"); ok {
+			guard.Hosts = append(guard.Hosts, host)
+		}
+	}
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if h.needsHostCheck(r) && guard.Refuses(r) {
 			f := newFailure(wire.CodeAuthFailed, textUnknownHost)

@@ -270,3 +270,17 @@ func TestRebindingBehindPortMapping(t *testing.T) {
 		}
 	}
 }
+
+// Goal: a proxy on this machine may pass on the name of an allowed origin, and
+// no other.
+func TestHostOfProxy(t *testing.T) {
+	h := Handler(stub{}, Options{Origins: []string{"https://mq.example.com:8443", "*"}})
+	ctx := context.WithValue(t.Context(), http.LocalAddrContextKey, &stdnet.TCPAddr{IP: stdnet.IPv6loopback})
+	for host, want := range map[string]int{"mq.example.com": 200, "MQ.example.com:8443": 200, "example.com": 403, "a.mq.example.com": 403} {
+		w := httptest.NewRecorder()
+		h.ServeHTTP(w, httptest.NewRequestWithContext(ctx, "GET", "http://"+host+"/v1/broker", nil))
+		if w.Code != want {
+			t.Errorf("%s: %d %s", host, w.Code, w.Body)
+		}
+	}
+}

@@ -49,13 +49,16 @@ type Options struct {
 	// TokenDigests, and reading needs a right, too.
 	Users func() *access.Users
 	// Origins are those under which a browser may open the console of a port
-	// that has neither tokens nor TLS, beside addresses and private names.
+	// without TLS, directly or through a proxy.
 	Origins []string
 	// TLS, if set, returns the TLS of a new connection.
 	TLS func() *tls.Config
 	// Expiries, if set, returns when the certificates in force expire, by the
 	// keys of their files.
 	Expiries func() map[string]time.Time
+	// ReloadFailures, if set, says of the users and of each port's TLS whether
+	// the last attempt to read their files has failed.
+	ReloadFailures func() map[string]bool
 	// Log, if set, gets a line for each change, and some for wrong tokens.
 	Log *slog.Logger
 	// LastBackupFile, if set, keeps the time of the last backup over a restart.

@@ -22,6 +22,9 @@ func (h *handler) metrics(w http.ResponseWriter, r *http.Request) {
 	if h.options.Expiries != nil {
 		scrape.Expiries = h.options.Expiries()
 	}
+	if h.options.ReloadFailures != nil {
+		scrape.ReloadFailures = h.options.ReloadFailures()
+	}
 	others := []prometheus.Gatherer{h.process}
 	if h.options.HTTPMetrics != nil {
 		others = append(others, h.options.HTTPMetrics)

@@ -5,6 +5,7 @@ package server
 import (
 	"log/slog"
 	"os"
+	"sync/atomic"
 	"time"
 
 	"github.com/mortarmq/mortarmq/node/access"
@@ -27,10 +28,32 @@ func reloadUntil(stopped <-chan struct{}, hangUp <-chan os.Signal, reload func()
 	}
 }
 
-// reload puts changed files into force, and logs that afterwards.
-func reload(c *config.Config, setUsers func(*access.Users), log *slog.Logger) {
+// reloadFailures says of each watched part whether its last reload has failed.
+// The keys never change.
+type reloadFailures map[string]*atomic.Bool
+
+func newReloadFailures(c *config.Config) reloadFailures {
+	f := reloadFailures{}
 	for _, w := range c.Watched {
-		switch changed, err := w.Reread(); {
+		f[w.Name] = new(atomic.Bool)
+	}
+	return f
+}
+
+func (f reloadFailures) load() map[string]bool {
+	failed := make(map[string]bool, len(f))
+	for name, flag := range f {
+		failed[name] = flag.Load()
+	}
+	return failed
+}
+
+// reload puts changed files into force, and logs that afterwards.
+func reload(c *config.Config, setUsers func(*access.Users), failures reloadFailures, log *slog.Logger) {
+	for _, w := range c.Watched {
+		changed, err := w.Reread()
+		failures[w.Name].Store(err != nil)
+		switch {
 		case err != nil:
 			log.Error("not reloaded: the last good version stays in force", "what", w.Name, "error", err)
 		case changed:

@@ -91,11 +91,12 @@ func Open(c *config.Config, o Options) (*Server, error) {
 		}
 		return nil, err
 	}
+	failures := newReloadFailures(c)
 	adminOptions := admin.Options{
 		Users: c.Users, TLS: c.AdminTLS, Expiries: c.Expiries, Log: o.Log, Relay: s.Relay(),
 		TokenDigests: c.TokenDigests, NoMetrics: !c.MetricsEnabled, MaxConnections: c.AdminMaxConnections,
 		LastBackupFile: lastBackupFile(c, &o), AnonymousRead: c.AdminAnonymousRead, Origins: c.HTTP.Origins,
-		MaxWaits: maxWaits(o.Limits.MemoryBytes),
+		MaxWaits: maxWaits(o.Limits.MemoryBytes), ReloadFailures: failures.load,
 	}
 	s.Driver.ServeCalls(admin.Calls(s.Driver, adminOptions))
 	if httpPort != nil {
@@ -108,7 +109,7 @@ func Open(c *config.Config, o Options) (*Server, error) {
 	stopped := make(chan struct{})
 	s.stopReloading = sync.OnceFunc(func() { close(stopped) })
 	if len(c.Watched) > 0 {
-		s.reloading.Go(func() { reloadUntil(stopped, o.Reload, func() { reload(c, s.SetUsers, o.Log) }) })
+		s.reloading.Go(func() { reloadUntil(stopped, o.Reload, func() { reload(c, s.SetUsers, failures, o.Log) }) })
 	}
 	logMemory(o.Log, o.Limits.MemoryBytes)
 	where := []any{"client", s.ClientAddr(), "admin", s.AdminAddr(), "data_dir", c.DataDir}

@@ -176,6 +176,8 @@ var (
 var tlsExpiry = gauge("tls_expiry_timestamp_seconds",
 	"When the certificates in force expire, in seconds since 1970, by the key of their file. Absent without TLS.", "file")
 
+var reloadFailed = gauge("reload_failed", "1 while the files of the users or of a port's TLS cannot be loaded. The next start would fail.", "what")
+
 var backupSuccess = gauge("backup_last_success_timestamp_seconds",
 	"When the last backup from this node was complete, in seconds since 1970. 0 if there was none.")
 

@@ -33,6 +33,8 @@ type Scrape struct {
 	LastBackup  int64                // in seconds since 1970, or 0
 	BackupEvery int64                // in seconds, or 0
 
+	ReloadFailures map[string]bool // by what is reloaded
+
 	namedAsText bool // Serve writes the series of namedMetrics itself
 }
 
@@ -66,6 +68,9 @@ func (c Scrape) Collect(ch chan<- prometheus.Metric) {
 	e.put(backupInterval, float64(c.BackupEvery))
 	for file, at := range c.Expiries {
 		e.put(tlsExpiry, float64(at.Unix()), file)
+	}
+	for what, failed := range c.ReloadFailures {
+		e.flag(reloadFailed, failed, what)
 	}
 	if !c.namedAsText {
 		namedMetrics(e, c.Stats)

@@ -27,7 +27,7 @@ func TestMetricsDocs(t *testing.T) {
 	one := prometheus.NewRegistry()
 	one.MustRegister(Scrape{Stats: &inspect.Stats{
 		Topics: []inspect.TopicStats{{
-			Name: "t", Delayed: 1, Named: 1, Results: 1, StepBytes: 1, Schedules: &inspect.ScheduleStats{}, Partitions: []inspect.PartitionStats{{}},
+			Name: "t", Delayed: 1, Named: 1, Results: 1, StepBytes: 1, HistoryBytes: 1, Schedules: &inspect.ScheduleStats{}, Partitions: []inspect.PartitionStats{{}},
 		}},
 		Groups: []inspect.GroupStats{
 			{Name: "g", HasOldest: true, HasOldestDue: true, InFlight: 1, Delayed: 1, Tasks: []activity.Task{{Name: "t"}}},
@@ -35,7 +35,7 @@ func TestMetricsDocs(t *testing.T) {
 		},
 		Rejected: []inspect.CodeCount{{}}, LatencyCount: 1, Journal: inspect.JournalStats{CheckpointOp: 1},
 		Broker: inspect.BrokerInfo{Limits: []limits.Use{{}}, Reports: []inspect.CodeCount{{}}, Peers: []inspect.PeerInfo{{Met: true, HasProgress: true}}},
-	}, Relay: relay.New(relay.Options{}), Expiries: map[string]time.Time{"tls_cert_file": {}}})
+	}, Relay: relay.New(relay.Options{}), Expiries: map[string]time.Time{"tls_cert_file": {}}, ReloadFailures: map[string]bool{"users": true}})
 	families, err := one.Gather()
 	if err != nil {
 		t.Fatal(err)
