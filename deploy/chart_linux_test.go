@@ -98,6 +98,31 @@ func TestChartOfOne(t *testing.T) {
 	m.run(consume)
 }
 
+// Goal: the API server accepts the objects for a bucket, a load balancer and
+// KEDA's workers, and their pods meet the standard "restricted". None runs.
+func TestChartObjects(t *testing.T) {
+	m := newMachine(t)
+	m.unpack()
+	m.withAPIServer()
+	m.env = append(m.env, "KEY_ID=id", "KEY=secret", "HISTORY=0a-1b-1", "TIME=2026-01-31T12:00:00.000Z")
+	m.run("kubectl label namespace default pod-security.kubernetes.io/warn=restricted")
+	m.prints("kubectl create deployment plain --image plain 2>&1", "PodSecurity")
+	for _, script := range []string{
+		"sed '/^---/,$d' deploy/keda/worker.yaml | kubectl create -f -",
+		strings.ReplaceAll(m.manual("kubernetes.md", "From a bucket", 1), " --wait", ""),
+		m.manual("kubernetes.md", "Backup to a bucket", 1),
+		m.manual("kubernetes.md", "Reach it from outside", 1),
+		upgrade + "--set s3.secretName=,s3.serviceAccountName=role,tls.secretName=tls",
+	} {
+		if out := m.run("exec 2>&1\n" + script); strings.Contains(out, "PodSecurity") {
+			t.Error(out)
+		}
+	}
+	m.prints("kubectl get service mortarmq -o jsonpath='{..port} {..loadBalancerSourceRanges[0]}'", "7180 7188 203.0.113.0/24")
+	m.prints("kubectl get deployment mortarmq-backup -o jsonpath='{.spec..serviceAccountName} {.spec..command[*]}'",
+		"role mortarmq backup s3://bucket/mq --every 1m --keep 30d")
+}
+
 // askAsKEDA sends the request of KEDA's scaler, with the URL and the token of
 // the example.
 func (m *machine) askAsKEDA() {

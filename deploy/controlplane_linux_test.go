@@ -9,9 +9,8 @@ import (
 	"strings"
 )
 
-// withKubernetes gives the machine a real control plane, three machines to
-// schedule on, volumes, and a stand-in for their kubelets.
-func (m *machine) withKubernetes() *kubelet {
+// withAPIServer gives the machine a real API server, in which no pod runs.
+func (m *machine) withAPIServer() {
 	m.env = append(m.env, "KUBECONFIG="+m.dir+"/kubeconfig", "IMAGE=mortarmq")
 	m.run(`echo test,admin,admin,system:masters > tokens.csv
 		openssl genrsa -out accounts.key 2048
@@ -25,6 +24,12 @@ func (m *machine) withKubernetes() *kubelet {
 		--service-account-issuer test --service-account-key-file accounts.key --service-account-signing-key-file accounts.key \
 		--disable-admission-plugins TaintNodesByCondition`)
 	m.await("kubectl get namespace default")
+}
+
+// withKubernetes gives the machine a real control plane, three machines to
+// schedule on, volumes, and a stand-in for their kubelets.
+func (m *machine) withKubernetes() *kubelet {
+	m.withAPIServer()
 	const flags = " --kubeconfig kubeconfig --leader-elect=false --secure-port 0"
 	m.start("exec kube-scheduler" + flags)
 	const controllers = "statefulset,job,disruption,endpointslice,serviceaccount,garbagecollector,persistentvolume-binder,pvc-protection"

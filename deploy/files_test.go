@@ -2,6 +2,7 @@ package deploy
 
 import (
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 )
@@ -28,6 +29,20 @@ func TestNoBrokerWideRetentionSettled(t *testing.T) {
 		text := strings.ReplaceAll(read(t, path), `"`, "")
 		if strings.Contains(text, "retention_settled: true") {
 			t.Errorf("%s advises retention_settled", path)
+		}
+	}
+}
+
+// Goal: the chart refuses no field of a user that the broker knows.
+func TestChartKnowsFieldsOfUsers(t *testing.T) {
+	check := read(t, "helm/mortarmq/templates/_users.tpl")
+	fields := regexp.MustCompile(`json:("\w+")`).FindAllStringSubmatch(read(t, "../node/config/users.go"), -1)
+	if len(fields) == 0 {
+		t.Fatal("no fields were found")
+	}
+	for _, field := range fields {
+		if !strings.Contains(check, field[1]) {
+			t.Errorf("_users.tpl lacks %s", field[1])
 		}
 	}
 }

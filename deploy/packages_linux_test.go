@@ -75,6 +75,7 @@ func TestLinuxPackages(t *testing.T) {
 		m.run(in("mortarmqd --health-check")) // at once: the start has waited
 		m.prints(in("systemctl status mortarmq"), `Status: "healthy"`)
 		m.run(in(publish))
+		m.prints(in("systemctl is-enabled mortarmq-backup || stat -c %a /etc/mortarmq/backup.env"), "disabled\n600")
 
 		m.prints(in("stat -c %U /proc/"+pid), "mortarmq")
 		m.prints(in("grep CapBnd /proc/"+pid+"/status"), "0000000000000000")

@@ -5,14 +5,15 @@ import (
 	"fmt"
 	"net/http"
 	"net/url"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
 	"time"
 )
 
-// Goal: with the files as they are shipped, every query of the dashboard has
-// data, and alerts fire on real faults and not before. It takes a quarter of an
+// Goal: with the files as they are shipped, the dashboard has data, and alerts
+// fire on real faults of a cluster and not before. It takes a quarter of an
 // hour, because it waits as long as the rules do.
 func TestPrometheus(t *testing.T) {
 	m := newMachine(t)
@@ -38,12 +39,7 @@ func TestPrometheus(t *testing.T) {
 	m.run("echo resize | mortarmq pub jobs --queue")
 	m.refuses("mortarmq topics create orders --partitions 2", "TOPIC_EXISTS_MISMATCH")
 
-	variables := strings.NewReplacer("$job", "mortarmq", "$namespace", ".*", "$topic", ".*", "$__rate_interval", "1m")
-	queries := dashboardQueries(t)
-	for _, q := range queries {
-		awaitSeries(t, variables.Replace(q), 2*time.Minute)
-	}
-	t.Logf("%d queries have data", len(queries))
+	awaitDashboard(t, false)
 
 	var expected []string
 	fires := func(alert, labels string) {
@@ -84,6 +80,96 @@ func TestPrometheus(t *testing.T) {
 	kill[3]()
 	fires("QuorumLost", "")
 	noOthers()
+}
+
+// Goal: a broker whose jobs are retried, sleep and run on a schedule fires no
+// alert, while two others fire exactly those of their faults. It takes as long.
+func TestPrometheusWithJobs(t *testing.T) {
+	m := newMachine(t)
+	m.unpack()
+	m.run(`for n in 1 2 3; do mkdir disk$n; mount -t tmpfs -o size=1g tmpfs disk$n; done
+		echo '{"users": [{"name": "root", "digests": "'$(mortarmq new-token token)'",
+			"publish": ">", "consume": ">", "create": ">", "operate": ">"}]}' | tee users{1,2,3}.json`)
+	t.Cleanup(func() { m.run("umount disk?") })
+	m.env = append(m.env, "MORTARMQ_TOKEN_FILE=token")
+	config := "global: {scrape_interval: 15s, evaluation_interval: 15s}\nrule_files: [deploy/monitoring/alerts.yaml]\nscrape_configs:\n"
+	// broker returns the start of a script that uses it.
+	broker := func(n int, job, flags string) string {
+		config += fmt.Sprintf("- {job_name: %s, authorization: {credentials_file: token}, static_configs: [targets: ['127.0.0.1:719%d']]}\n", job, n)
+		use := fmt.Sprintf("n=%d; export MORTARMQ_ADDR=127.0.0.1:718$n MORTARMQ_ADMIN=127.0.0.1:719$n\n", n)
+		m.start(use + "exec mortarmqd --data-dir disk$n/data --users-file users$n.json --listen-http 127.0.0.1:716$n " +
+			"--listen-client $MORTARMQ_ADDR --listen-admin $MORTARMQ_ADMIN " + flags)
+		m.await(use + "echo true | mortarmq pub jobs --queue --task shell")
+		return use
+	}
+	well, faulty, full := broker(1, "mortarmq", ""), broker(2, "mortarmq-faulty", "--max-delayed 1000"), broker(3, "mortarmq-full", "")
+	m.write("prometheus.yaml", config, 0o644)
+	m.start("exec prometheus --config.file prometheus.yaml --storage.tsdb.path tsdb --web.listen-address 127.0.0.1:9090")
+
+	m.run(well + `mortarmq topics set jobs history_ms=1h
+		mortarmq schedules set jobs tick --every 10s --task shell --value 'echo done'
+		echo false | mortarmq pub jobs --task shell --backoff 1h --backoff-max 1h
+		echo 'sleep 20; false' | mortarmq pub jobs --task shell --attempts 0 --backoff 20s
+		echo order | mortarmq pub flows --queue
+		post() { curl -sS --fail-with-body -H "Authorization: Bearer $(cat token)" http://127.0.0.1:7161/v1/topics/flows/$1 -d "$2"; }
+		receipt=$(post receive '' | grep -o '"receipt": *"[^"]*"')
+		post wait "{$receipt"', "name": "paid", "kind": "signal"}'`)
+	m.start(well + "exec mortarmq work jobs --parallel 2 --result -- sh")
+	m.start(well + "exec mortarmq backup backup1 --every 1m")
+
+	m.run(faulty + `echo 'sleep 3600' | mortarmq pub hung --queue
+		echo false | mortarmq pub failing --queue --backoff 1h --backoff-max 1h
+		mortarmq jobs cancel jobs $(echo true | mortarmq pub jobs --on-cancel 'undo?queue=missing' --print-ids)
+		seq 900 | mortarmq pub later --queue --delay 1h
+		sed -i s/publish/pubish/ users2.json`)
+	m.start(faulty + "exec mortarmq work hung -- sh")
+	m.start(faulty + "exec mortarmq work failing -- sh")
+	stopBackups := m.start(faulty + "exec mortarmq backup backup2 --every 1m")
+	awaitSeries(t, `mortarmq_backup_interval_seconds{job="mortarmq-faulty"} == 60`, patience)
+	stopBackups()
+	m.run(faulty + "printf 'false\\n%.0s' {1..20} | mortarmq pub failing --backoff 1h --backoff-max 1h")
+
+	m.run(full + `mortarmq schedules set jobs tick --every 10s
+		while (($(df --output=avail -BM disk3 | tr -dc 0-9) > 96)); do fallocate -l 32M $(mktemp -p disk3); done`) // the reserve is 102 MiB
+	awaitSeries(t, `mortarmq_disk_low{job="mortarmq-full"} == 1`, patience)
+	m.start(full + "exec mortarmq work jobs --result -- echo result")
+	awaitDashboard(t, true)
+
+	others := `max_over_time(ALERTS{alertstate="firing"}[1h])`
+	for _, a := range []struct{ job, name, topic string }{
+		{"full", "ResultsDropped", ""}, {"full", "DiskFull", ""}, {"full", "DiskFilling", ""}, {"full", "ScheduleLate", "jobs"},
+		{"faulty", "ReloadFailed", ""}, {"faulty", "LimitNear", ""}, {"faulty", "HooksWaiting", "jobs"}, {"faulty", "JobsFailing", "failing"},
+		{"faulty", "BacklogOld", "jobs"}, {"faulty", "BacklogOld", "hung"}, {"faulty", "BackupOld", ""},
+	} {
+		fired := fmt.Sprintf(`max_over_time(ALERTS{alertstate="firing", job="mortarmq-%s", alertname="MortarMQ%s", topic=%q}[1h])`, a.job, a.name, a.topic)
+		awaitSeries(t, fired, 13*time.Minute)
+		t.Log(a, "fires")
+		others += " unless " + fired
+	}
+	// The retried jobs are old enough to be mistaken for a backlog.
+	awaitSeries(t, `mortarmq_group_oldest_due_seconds{job="mortarmq", topic="jobs"} > 700`, patience)
+	for _, s := range series(t, others) {
+		t.Errorf("%v has fired", s.Metric)
+	}
+	m.run("cp users1.json users2.json")
+	awaitSeries(t, `absent(ALERTS{alertname="MortarMQReloadFailed"})`, patience)
+}
+
+// awaitDashboard waits for data in the queries about jobs, or in the others.
+func awaitDashboard(t *testing.T, aboutJobs bool) {
+	t.Helper()
+	jobs := regexp.MustCompile(`task|result|history|retrying|workflow|suspended|hooks|schedule|workers|runnable|limit_|backup|outbox`)
+	variables := strings.NewReplacer("$job", "mortarmq", "$namespace", ".*", "$topic", ".*", "$outbox", ".*", "$__rate_interval", "1m")
+	for _, q := range dashboardQueries(t) {
+		switch {
+		case jobs.MatchString(q) != aboutJobs:
+		case strings.Contains(q, "outbox"): // no relay runs, so it need only be valid
+			series(t, variables.Replace(q))
+		default:
+			awaitSeries(t, variables.Replace(q), 2*time.Minute)
+		}
+	}
+	t.Log("the dashboard has data")
 }
 
 type sample struct {

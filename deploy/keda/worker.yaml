@@ -13,9 +13,17 @@ spec:
     metadata:
       labels: {app: worker}
     spec:
+      # With that of the container, this meets the Pod Security Standard "restricted".
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 65532
+        seccompProfile: {type: RuntimeDefault}
       containers:
         - name: worker
           image: your-worker # any program with an AWS SDK
+          securityContext:
+            allowPrivilegeEscalation: false
+            capabilities: {drop: [ALL]}
           env:
             - {name: AWS_ENDPOINT_URL_SQS, value: "http://mortarmq.default.svc:7180"}
             - {name: AWS_REGION, value: us-east-1}

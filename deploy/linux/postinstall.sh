@@ -13,6 +13,8 @@ getent passwd mortarmq >/dev/null ||
 
 if [ -d /run/systemd/system ]; then
   systemctl daemon-reload || true
+  # An old command could not read what the upgraded broker writes.
+  systemctl try-restart mortarmq-backup || true
   if systemctl --quiet is-active mortarmq; then
     echo "The old mortarmqd still runs. Read /usr/share/doc/mortarmq/docs/operate/upgrading.md, then: systemctl restart mortarmq"
     exit 0

@@ -1,5 +1,5 @@
 #!/bin/sh
-# Stops the broker when the package is removed. The data and its user stay.
+# Stops both services when the package is removed. The data and its user stay.
 set -e
 
 # For a removal dpkg passes "remove", and rpm 0. Anything else is an upgrade.
@@ -8,5 +8,5 @@ remove | 0) ;;
 *) exit 0 ;;
 esac
 if [ -d /run/systemd/system ]; then
-  systemctl disable --now mortarmq
+  systemctl disable --now mortarmq-backup mortarmq
 fi

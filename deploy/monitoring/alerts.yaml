@@ -110,23 +110,84 @@ groups:
       # alert going when the leader changes. A queue's group has no name.
       # A backlog is expected behind a pause or a rate, and behind a limit of
       # running jobs while these finish. After a day it is reported anyway.
+      #
+      # A job stays due through its backoffs. So the last part excuses a queue
+      # in which, at some moment of the last 5 minutes, no old job has waited
+      # for a worker or its key. It does not excuse an attempt that hangs, or a
+      # dead letter that cannot be written.
       - alert: MortarMQBacklogOld
         expr: |
-          max by (job, namespace, topic, group) (mortarmq_group_oldest_due_seconds{job=~".*mortarmq.*"}) > 600
-          unless on (job, namespace, topic, group) (
-            max_over_time(mortarmq_group_held{job=~".*mortarmq.*", reason!~".*running_limit"}[5m])
-            or (
-              max_over_time(mortarmq_group_held{job=~".*mortarmq.*"}[5m])
-              and on (job, namespace, topic, group) changes(mortarmq_topic_messages_delivered_total{job=~".*mortarmq.*"}[10m]) > 0
+          (
+            max by (job, namespace, topic, group) (mortarmq_group_oldest_due_seconds{job=~".*mortarmq.*"}) > 600
+            unless on (job, namespace, topic, group) (
+              max_over_time(mortarmq_group_held{job=~".*mortarmq.*", reason!~".*running_limit"}[5m])
+              or (
+                max_over_time(mortarmq_group_held{job=~".*mortarmq.*"}[5m])
+                and on (job, namespace, topic, group) changes(mortarmq_topic_messages_delivered_total{job=~".*mortarmq.*"}[10m]) > 0
+              )
+            )
+            or max by (job, namespace, topic, group) (mortarmq_group_oldest_due_seconds{job=~".*mortarmq.*"}) > 86400
+          )
+          unless (
+            min_over_time(
+              max by (job, namespace, topic, group) (
+                mortarmq_group_oldest_waiting_seconds{job=~".*mortarmq.*"} or 0 * mortarmq_group_retrying{job=~".*mortarmq.*"}
+              )[5m:30s]
+            ) < 300
+            unless on (job, namespace, topic, group) (
+              mortarmq_group_oldest_delivery_seconds{job=~".*mortarmq.*"} > 600 or mortarmq_group_dead{job=~".*mortarmq.*"} > 0
             )
           )
-          or max by (job, namespace, topic, group) (mortarmq_group_oldest_due_seconds{job=~".*mortarmq.*"}) > 86400
         for: 1m
         labels:
           severity: warning
         annotations:
           summary: "{{ $labels.topic }}{{ with $labels.group }} (group {{ . }}){{ end }} has a message that is {{ $value | humanizeDuration }} old."
           runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/operate/runbooks.md#rb-7-old-backlog
+
+      # If every job fails, all of them are in their backoff, and the first dead
+      # letter may be hours away.
+      - alert: MortarMQJobsFailing
+        expr: |
+          max by (job, namespace, topic, group) (
+            mortarmq_group_retrying{job=~".*mortarmq.*"} - min_over_time(mortarmq_group_retrying{job=~".*mortarmq.*"}[30m]) >= 10
+            and changes(mortarmq_topic_messages_delivered_total{job=~".*mortarmq.*"}[30m]) == 0
+          )
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Retries pile up in {{ $labels.topic }}{{ with $labels.group }} (group {{ . }}){{ end }}, and no job succeeds."
+          runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/operate/runbooks.md#rb-15-jobs-hooks-or-schedules-are-stuck
+
+      - alert: MortarMQHooksWaiting
+        expr: |
+          max by (job, namespace, topic) (mortarmq_group_hooks_waiting{job=~".*mortarmq.*"}) > 0
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Hooks of {{ $labels.topic }} cannot start: {{ $value }}."
+          runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/operate/runbooks.md#rb-15-jobs-hooks-or-schedules-are-stuck
+
+      - alert: MortarMQScheduleLate
+        expr: |
+          max by (job, namespace, topic) (mortarmq_topic_schedule_overdue_seconds{job=~".*mortarmq.*"}) > 60
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A schedule of {{ $labels.topic }} cannot make its job."
+          runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/operate/runbooks.md#rb-15-jobs-hooks-or-schedules-are-stuck
+
+      - alert: MortarMQResultsDropped
+        expr: |
+          increase(mortarmq_results_dropped_total{job=~".*mortarmq.*"}[15m]) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} has dropped results of jobs, because its disk is full."
+          runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/operate/runbooks.md#rb-6-disk-fills-up
 
       # The total is durable and moves with the leader, so increase() would
       # miss or double it. The second part is for a group that already has dead
@@ -148,7 +209,7 @@ groups:
 
       - alert: MortarMQLimitNear
         expr: |
-          max by (job, limit) (mortarmq_limit_used{job=~".*mortarmq.*"} / mortarmq_limit_max) >= 0.8
+          max by (job, namespace, limit) (mortarmq_limit_used{job=~".*mortarmq.*"} / mortarmq_limit_max) >= 0.8
         for: 5m
         labels:
           severity: warning
@@ -177,12 +238,37 @@ groups:
           summary: "{{ $labels.file }} of {{ $labels.instance }} expires within a week."
           runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/operate/runbooks.md#rb-11-certificate-expires
 
-      # For daily backups, from the first one on. Only the node that gave a
-      # backup knows of it, and that node may be down. Hence the range.
+      # A certificate and its key may not match for a moment while they change.
+      - alert: MortarMQReloadFailed
+        expr: |
+          mortarmq_reload_failed{job=~".*mortarmq.*"} == 1
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} cannot reload the {{ $labels.what }}, and would not start again."
+          runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/operate/runbooks.md#rb-16-reload-failed
+
+      # Only the node that gave a backup knows of it, and that node may be down.
+      # Hence the ranges. The newest backup sets the limit: one and a half times
+      # its --every and 5 minutes, or a little over 26 hours if it had none. A
+      # node that has lost its data reports 0 for both, so its old interval counts.
       - alert: MortarMQBackupOld
         expr: |
-          time() - max by (job, namespace) (max_over_time(mortarmq_backup_last_success_timestamp_seconds{job=~".*mortarmq.*"}[2d]) > 0) > 26 * 3600
-        for: 15m
+          max by (job, namespace) (
+            time() - topk by (job, namespace) (1, max_over_time(mortarmq_backup_last_success_timestamp_seconds{job=~".*mortarmq.*"}[2d]) > 0)
+            > (
+              300 + 1.5 * (
+                (
+                  last_over_time(mortarmq_backup_interval_seconds{job=~".*mortarmq.*"}[2d])
+                  and last_over_time(mortarmq_backup_last_success_timestamp_seconds{job=~".*mortarmq.*"}[2d]) > 0
+                  or max_over_time(mortarmq_backup_interval_seconds{job=~".*mortarmq.*"}[2d])
+                ) > 0
+              )
+              or 26 * 3600 + 600 + 0 * last_over_time(mortarmq_backup_last_success_timestamp_seconds{job=~".*mortarmq.*"}[2d])
+            )
+          )
+        for: 5m
         labels:
           severity: warning
         annotations:

@@ -343,3 +343,120 @@ tests:
             exp_annotations:
               summary: "outbox has parked rows."
               runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/operate/runbooks.md#rb-14-outbox
+
+  - name: a backoff is no backlog, even after a day, but it hides none
+    interval: 1m
+    input_series:
+      - {series: 'mortarmq_group_oldest_due_seconds{job="mortarmq",topic="backoff"}', values: 90000+60x15}
+      - {series: 'mortarmq_group_retrying{job="mortarmq",topic="backoff"}', values: 1x15}
+      - {series: 'mortarmq_group_oldest_due_seconds{job="mortarmq",topic="busy"}', values: 900+60x15}
+      - {series: 'mortarmq_group_retrying{job="mortarmq",topic="busy"}', values: 1x11 0 0 1}
+      - {series: 'mortarmq_group_oldest_waiting_seconds{job="mortarmq",topic="busy",priority="normal"}', values: 5x11 1620 1680 5}
+      - {series: 'mortarmq_group_oldest_due_seconds{job="mortarmq",topic="unserved"}', values: 0+60x15}
+      - {series: 'mortarmq_group_retrying{job="mortarmq",topic="unserved"}', values: 1x15}
+      - {series: 'mortarmq_group_oldest_waiting_seconds{job="mortarmq",topic="unserved",priority="normal"}', values: 0+60x15}
+      - {series: 'mortarmq_group_oldest_due_seconds{job="mortarmq",topic="hung"}', values: 0+60x15}
+      - {series: 'mortarmq_group_retrying{job="mortarmq",topic="hung"}', values: 1x15}
+      - {series: 'mortarmq_group_oldest_delivery_seconds{job="mortarmq",topic="hung"}', values: 0+60x15}
+    alert_rule_test:
+      - eval_time: 13m
+        alertname: MortarMQBacklogOld
+        exp_alerts:
+          - exp_labels: {severity: warning, job: mortarmq, topic: unserved}
+            exp_annotations:
+              summary: "unserved has a message that is 13m 0s old."
+              runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/operate/runbooks.md#rb-7-old-backlog
+          - exp_labels: {severity: warning, job: mortarmq, topic: hung}
+            exp_annotations:
+              summary: "hung has a message that is 13m 0s old."
+              runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/operate/runbooks.md#rb-7-old-backlog
+
+  - name: all jobs fail in one queue, and some in another
+    interval: 1m
+    input_series:
+      - {series: 'mortarmq_group_retrying{job="mortarmq",topic="all"}', values: 0+5x15}
+      - {series: 'mortarmq_topic_messages_delivered_total{job="mortarmq",topic="all"}', values: 7x15}
+      - {series: 'mortarmq_group_retrying{job="mortarmq",topic="some"}', values: 0+5x15}
+      - {series: 'mortarmq_topic_messages_delivered_total{job="mortarmq",topic="some"}', values: 0+90x15}
+    alert_rule_test:
+      - {eval_time: 9m, alertname: MortarMQJobsFailing, exp_alerts: []}
+      - eval_time: 13m
+        alertname: MortarMQJobsFailing
+        exp_alerts:
+          - exp_labels: {severity: warning, job: mortarmq, topic: all}
+            exp_annotations:
+              summary: "Retries pile up in all, and no job succeeds."
+              runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/operate/runbooks.md#rb-15-jobs-hooks-or-schedules-are-stuck
+
+  - name: a full disk stops hooks, schedules and results
+    interval: 1m
+    input_series:
+      - {series: 'mortarmq_group_hooks_waiting{job="mortarmq",topic="jobs"}', values: 1 0 2x15}
+      - {series: 'mortarmq_topic_schedule_overdue_seconds{job="mortarmq",topic="jobs"}', values: 0+60x15}
+      - {series: 'mortarmq_results_dropped_total{job="mortarmq",instance="a"}', values: 0 0 1x20}
+    alert_rule_test:
+      - {eval_time: 11m, alertname: MortarMQHooksWaiting, exp_alerts: []}
+      - eval_time: 13m
+        alertname: MortarMQHooksWaiting
+        exp_alerts:
+          - exp_labels: {severity: warning, job: mortarmq, topic: jobs}
+            exp_annotations:
+              summary: "Hooks of jobs cannot start: 2."
+              runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/operate/runbooks.md#rb-15-jobs-hooks-or-schedules-are-stuck
+      - {eval_time: 5m, alertname: MortarMQScheduleLate, exp_alerts: []}
+      - eval_time: 8m
+        alertname: MortarMQScheduleLate
+        exp_alerts:
+          - exp_labels: {severity: warning, job: mortarmq, topic: jobs}
+            exp_annotations:
+              summary: "A schedule of jobs cannot make its job."
+              runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/operate/runbooks.md#rb-15-jobs-hooks-or-schedules-are-stuck
+      - eval_time: 3m
+        alertname: MortarMQResultsDropped
+        exp_alerts:
+          - exp_labels: {severity: warning, job: mortarmq, instance: a}
+            exp_annotations:
+              summary: "a has dropped results of jobs, because its disk is full."
+              runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/operate/runbooks.md#rb-6-disk-fills-up
+      - {eval_time: 20m, alertname: MortarMQResultsDropped, exp_alerts: []}
+
+  - name: a users file is half written, and later wrong
+    interval: 1m
+    input_series:
+      - {series: 'mortarmq_reload_failed{job="mortarmq",instance="a",what="users"}', values: 0 1 0 1x5}
+    alert_rule_test:
+      - {eval_time: 3m, alertname: MortarMQReloadFailed, exp_alerts: []}
+      - eval_time: 6m
+        alertname: MortarMQReloadFailed
+        exp_alerts:
+          - exp_labels: {severity: warning, job: mortarmq, instance: a, what: users}
+            exp_annotations:
+              summary: "a cannot reload the users, and would not start again."
+              runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/operate/runbooks.md#rb-16-reload-failed
+
+  - name: backups of every minute follow the leader, which then loses its data
+    interval: 1m
+    input_series:
+      - {series: 'mortarmq_backup_last_success_timestamp_seconds{job="mortarmq",instance="a"}', values: 60x40}
+      - {series: 'mortarmq_backup_interval_seconds{job="mortarmq",instance="a"}', values: 60x40}
+      - {series: 'mortarmq_backup_last_success_timestamp_seconds{job="mortarmq",instance="b"}', values: 0 0 120+60x18 0x20}
+      - {series: 'mortarmq_backup_interval_seconds{job="mortarmq",instance="b"}', values: 0 0 60x18 0x20}
+    alert_rule_test:
+      - {eval_time: 30m, alertname: MortarMQBackupOld, exp_alerts: []}
+      - eval_time: 32m
+        alertname: MortarMQBackupOld
+        exp_alerts:
+          - exp_labels: {severity: warning, job: mortarmq}
+            exp_annotations:
+              summary: "The last backup of mortarmq is 12m 0s old."
+              runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/operate/runbooks.md#rb-12-old-backup
+
+  - name: daily backups replace those of every minute
+    interval: 1m
+    input_series:
+      - {series: 'mortarmq_backup_last_success_timestamp_seconds{job="mortarmq",instance="a"}', values: 60x40}
+      - {series: 'mortarmq_backup_interval_seconds{job="mortarmq",instance="a"}', values: 60x40}
+      - {series: 'mortarmq_backup_last_success_timestamp_seconds{job="mortarmq",instance="b"}', values: 0 0 120 180x40}
+      - {series: 'mortarmq_backup_interval_seconds{job="mortarmq",instance="b"}', values: 0 0 60 0x40}
+    alert_rule_test:
+      - {eval_time: 30m, alertname: MortarMQBackupOld, exp_alerts: []}

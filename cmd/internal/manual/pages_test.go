@@ -74,6 +74,7 @@ var withoutSessions = map[string]string{
 	"docs/operate/deploy.md":        "the tests of package deploy run it",
 	"docs/operate/kubernetes.md":    "the tests of package deploy run it",
 	"docs/operate/monitoring.md":    ".ci/deploy runs it",
+	"docs/operate/proxy.md":         "the tests of package deploy run it",
 	"docs/operate/workers.md":       "the tests of the libraries run these commands",
 	"docs/reference/formats.md":     "its blocks are bytes",
 	"docs/reference/protocol.md":    "its blocks are bytes",

@@ -39,6 +39,8 @@ resources:
 service:
   type: ClusterIP
   annotations: {}
+  admin: true # false: only the Service NAME-nodes has the admin port, inside the cluster
+  loadBalancerSourceRanges: [] # such as 203.0.113.0/24
 clusterDomain: cluster.local
 
 # required: no two nodes on one machine. preferred: for a cluster with fewer
@@ -64,8 +66,12 @@ monitoring:
   labels: {} # by which your Prometheus selects both
   dashboard: false # a ConfigMap with the label grafana_dashboard
 
+# Set url or claimName. With neither there are no backups.
 backup:
-  # A PersistentVolumeClaim of your own. Empty: no backups.
+  url: "" # s3://BUCKET/PREFIX
+  every: 1m
+  keep: "" # needed with url: an age such as 30d, or all
+  # A PersistentVolumeClaim of your own, for one backup that a CronJob updates.
   claimName: ""
   directory: mortarmq # in that volume
   schedule: "17 3 * * *"
@@ -73,6 +79,16 @@ backup:
 
 # Fills empty volumes from a backup. Unset it once the nodes are ready.
 restore:
+  url: "" # s3://BUCKET/PREFIX
+  history: "" # from mortarmq backups list; needed if there are several
+  at: "" # the time of a backup in that list; needed for three nodes
   claimName: ""
   directory: mortarmq
   extraArgs: [] # of mortarmq restore
+
+# How backup.url and restore.url are reached.
+s3:
+  secretName: "" # its keys become variables: AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY
+  serviceAccountName: "" # or a ServiceAccount of your own that has a role
+  region: ""
+  endpoint: "" # empty: AWS

@@ -17,10 +17,7 @@ spec:
       backoffLimit: 3
       template:
         metadata:
-          labels:
-            app.kubernetes.io/name: mortarmq
-            app.kubernetes.io/instance: {{ $.Release.Name | quote }}
-            app.kubernetes.io/component: backup
+          labels: {{- include "mortarmq.backupSelector" $ | nindent 12 }}
         spec:
           {{- include "mortarmq.pod" $ | nindent 10 }}
           restartPolicy: Never
@@ -29,26 +26,12 @@ spec:
               {{- include "mortarmq.container" $ | nindent 14 }}
               command: [mortarmq, backup, {{ printf "/backup/%s" .directory | quote }}]
               args: {{ toJson .extraArgs }}
-              env:
-                - {name: MORTARMQ_ADMIN, value: "{{ include "mortarmq.hosts" $ | replace " " ":7190," }}:7190"}
-                {{- include "mortarmq.credentials" $ | nindent 16 }}
+              env: {{- include "mortarmq.backupEnv" $ | nindent 16 }}
               volumeMounts:
                 - {name: backup, mountPath: /backup}
-                - {name: auth, mountPath: /etc/mortarmq/auth, readOnly: true}
-                {{- if $.Values.tls.secretName }}
-                - {name: tls, mountPath: /etc/mortarmq/tls, readOnly: true}
-                {{- end }}
+                {{- include "mortarmq.backupMounts" $ | nindent 16 }}
           volumes:
             - {name: backup, persistentVolumeClaim: {claimName: {{ quote .claimName }}}}
-            - name: auth
-              secret:
-                secretName: {{ include "mortarmq.secret" $ | quote }}
-                items: [{key: admin-token, path: admin-token}]
-            {{- with $.Values.tls.secretName }}
-            - name: tls
-              secret:
-                secretName: {{ quote . }}
-                items: [{key: ca.crt, path: ca.crt}]
-            {{- end }}
+            {{- include "mortarmq.backupVolumes" $ | nindent 12 }}
 {{- end }}
 {{- end }}

@@ -10,11 +10,19 @@ metadata:
   {{- end }}
 spec:
   type: {{ .Values.service.type }}
+  {{- with .Values.service.loadBalancerSourceRanges }}
+  {{- if ne $.Values.service.type "LoadBalancer" }}
+    {{- fail "service.loadBalancerSourceRanges has no effect unless service.type is LoadBalancer" }}
+  {{- end }}
+  loadBalancerSourceRanges: {{ toJson . }}
+  {{- end }}
   selector: {{- include "mortarmq.selector" . | nindent 4 }}
   ports:
     - {name: http, port: 7180, targetPort: http}
     - {name: client, port: 7188, targetPort: client}
+    {{- if dig "admin" true .Values.service }}
     - {name: admin, port: 7190, targetPort: admin}
+    {{- end }}
 ---
 # Gives each node its host name.
 apiVersion: v1

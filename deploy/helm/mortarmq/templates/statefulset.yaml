@@ -1,5 +1,6 @@
 {{- $name := include "mortarmq.name" . }}
 {{- $cluster := gt (int .Values.replicas) 1 }}
+{{- $restores := or .Values.restore.claimName .Values.restore.url }}
 {{- $scheme := ternary "HTTP" "HTTPS" (empty .Values.tls.secretName) }}
 {{- $present := lookup "apps/v1" "StatefulSet" .Release.Namespace $name }}
 {{- $size := dig "metadata" "annotations" "mortarmq/storage" .Values.storage.size $present }}
@@ -57,21 +58,28 @@ spec:
                 {{- toYaml $nodes | nindent 16 }}
             {{- end }}
       {{- end }}
-      {{- if .Values.restore.claimName }}
+      {{- if and .Values.restore.url (.Values.s3).serviceAccountName }}
+      serviceAccountName: {{ quote .Values.s3.serviceAccountName }}
+      {{- end }}
+      {{- if $restores }}
       initContainers:
         - name: restore
           {{- include "mortarmq.container" . | nindent 10 }}
-          command: [mortarmq, restore, {{ printf "/backup/%s" .Values.restore.directory | quote }}, /data/mortarmq]
-          {{- /* The three copies must be equal, so they cannot each draw a new cluster_id. */}}
-          args: {{ concat (ternary (list "--same-cluster") list $cluster) .Values.restore.extraArgs | toJson }}
+          command: [mortarmq, restore, {{ .Values.restore.url | default (printf "/backup/%s" .Values.restore.directory) | quote }}, /data/mortarmq]
+          args: {{ include "mortarmq.restoreArgs" . }}
+          {{- if .Values.restore.url }}
+          {{- include "mortarmq.s3" . | nindent 10 }}
+          {{- end }}
           volumeMounts:
             - {name: data, mountPath: /data}
+            {{- if .Values.restore.claimName }}
             - {name: backup, mountPath: /backup, readOnly: true}
+            {{- end }}
       {{- end }}
       containers:
         - name: mortarmq
           {{- include "mortarmq.container" . | nindent 10 }}
-          {{- if and $cluster .Values.restore.claimName }}
+          {{- if and $cluster $restores }}
           args: [--grow-to-cluster]
           {{- end }}
           env:

@@ -1,0 +1,66 @@
+{{/* What the CronJob for a volume and the Deployment for a bucket share. */}}
+{{- define "mortarmq.backupSelector" -}}
+app.kubernetes.io/name: mortarmq
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
+app.kubernetes.io/component: backup
+{{- end }}
+
+{{- define "mortarmq.backupEnv" -}}
+- {name: MORTARMQ_ADMIN, value: "{{ include "mortarmq.hosts" . | replace " " ":7190," }}:7190"}
+{{ include "mortarmq.credentials" . }}
+{{- end }}
+
+{{- define "mortarmq.backupMounts" -}}
+- {name: auth, mountPath: /etc/mortarmq/auth, readOnly: true}
+{{- if .Values.tls.secretName }}
+- {name: tls, mountPath: /etc/mortarmq/tls, readOnly: true}
+{{- end }}
+{{- end }}
+
+{{- define "mortarmq.backupVolumes" -}}
+- name: auth
+  secret:
+    secretName: {{ include "mortarmq.secret" . | quote }}
+    items: [{key: admin-token, path: admin-token}]
+{{- with .Values.tls.secretName }}
+- name: tls
+  secret:
+    secretName: {{ quote . }}
+    items: [{key: ca.crt, path: ca.crt}]
+{{- end }}
+{{- end }}
+
+{{/* The variables of a container that uses the bucket. The caller may append to env. */}}
+{{- define "mortarmq.s3" -}}
+{{- with (.Values.s3).secretName -}}
+envFrom: [{secretRef: {name: {{ quote . }}}}]
+{{ end -}}
+env:
+  {{- with (.Values.s3).region }}
+  - {name: AWS_REGION, value: {{ quote . }}}
+  {{- end }}
+  {{- with (.Values.s3).endpoint }}
+  - {name: AWS_ENDPOINT_URL, value: {{ quote . }}}
+  {{- end }}
+{{- end }}
+
+{{/* The flags of mortarmq restore, as JSON. */}}
+{{- define "mortarmq.restoreArgs" -}}
+{{- $restore := .Values.restore -}}
+{{- $args := list -}}
+{{- if and $restore.url $restore.claimName -}}
+  {{- fail "restore.url and restore.claimName: set only one" -}}
+{{- end -}}
+{{- /* The three copies must be equal: from one backup, and with one cluster_id. */ -}}
+{{- if gt (int .Values.replicas) 1 -}}
+  {{- if and $restore.url (not $restore.at) -}}
+    {{- fail "restore.at: three nodes must restore the same backup, so give its time from mortarmq backups list" -}}
+  {{- end -}}
+  {{- $args = append $args "--same-cluster" -}}
+{{- end -}}
+{{- if $restore.url -}}
+  {{- with $restore.history }}{{ $args = concat $args (list "--history" .) }}{{ end -}}
+  {{- with $restore.at }}{{ $args = concat $args (list "--at" .) }}{{ end -}}
+{{- end -}}
+{{- concat $args $restore.extraArgs | toJson -}}
+{{- end }}
