@@ -112,12 +112,14 @@ func TestChartObjects(t *testing.T) {
 		strings.ReplaceAll(m.manual("kubernetes.md", "From a bucket", 1), " --wait", ""),
 		m.manual("kubernetes.md", "Backup to a bucket", 1),
 		m.manual("kubernetes.md", "Reach it from outside", 1),
-		upgrade + "--set s3.secretName=,s3.serviceAccountName=role,tls.secretName=tls",
+		upgrade + "--set s3.secretName=,s3.serviceAccountName=role,tls.secretName=tls,restore.url=s3://bucket/mq",
+		upgrade + "--set restore.url=",
 	} {
 		if out := m.run("exec 2>&1\n" + script); strings.Contains(out, "PodSecurity") {
 			t.Error(out)
 		}
 	}
+	m.prints("kubectl get statefulset mortarmq -o jsonpath='<{.spec..serviceAccountName}>'", "<>") // the role has ended with the restore
 	m.prints("kubectl get service mortarmq -o jsonpath='{..port} {..loadBalancerSourceRanges[0]}'", "7180 7188 203.0.113.0/24")
 	m.prints("kubectl get deployment mortarmq-backup -o jsonpath='{.spec..serviceAccountName} {.spec..command[*]}'",
 		"role mortarmq backup s3://bucket/mq --every 1m --keep 30d")

@@ -30,6 +30,14 @@ app.kubernetes.io/component: backup
 {{- end }}
 {{- end }}
 
+{{/* Kubernetes copies each of these fields to the other, so an upgrade must remove both to end the role. */}}
+{{- define "mortarmq.s3Role" -}}
+{{- with (.Values.s3).serviceAccountName -}}
+serviceAccountName: {{ quote . }}
+serviceAccount: {{ quote . }}
+{{- end -}}
+{{- end }}
+
 {{/* The variables of a container that uses the bucket. The caller may append to env. */}}
 {{- define "mortarmq.s3" -}}
 {{- with (.Values.s3).secretName -}}

@@ -21,9 +21,7 @@ spec:
       labels: {{- include "mortarmq.backupSelector" $ | nindent 8 }}
     spec:
       {{- include "mortarmq.pod" $ | nindent 6 }}
-      {{- with ($.Values.s3).serviceAccountName }}
-      serviceAccountName: {{ quote . }}
-      {{- end }}
+      {{- include "mortarmq.s3Role" $ | nindent 6 }}
       containers:
         - name: backup
           {{- include "mortarmq.container" $ | nindent 10 }}

@@ -58,8 +58,8 @@ spec:
                 {{- toYaml $nodes | nindent 16 }}
             {{- end }}
       {{- end }}
-      {{- if and .Values.restore.url (.Values.s3).serviceAccountName }}
-      serviceAccountName: {{ quote .Values.s3.serviceAccountName }}
+      {{- if .Values.restore.url }}
+      {{- include "mortarmq.s3Role" . | nindent 6 }}
       {{- end }}
       {{- if $restores }}
       initContainers:
