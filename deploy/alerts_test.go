@@ -24,7 +24,7 @@ func TestAlertsAreDocumented(t *testing.T) {
 	rules := read(t, "monitoring/alerts.yaml")
 	tests := read(t, "monitoring/alerts_test.yaml")
 	page := read(t, "../docs/operate/monitoring.md")
-	runbooks := strings.NewReplacer(":", "", " ", "-").Replace(strings.ToLower(read(t, "../docs/operate/runbooks.md")))
+	runbooks := strings.NewReplacer(":", "", ",", "", " ", "-").Replace(strings.ToLower(read(t, "../docs/operate/runbooks.md")))
 	alerts := regexp.MustCompile(`(?s)alert: MortarMQ(\w+).*?severity: (\w+).*?runbook_url: \S+/docs/operate/runbooks\.md#(\S+)`).FindAllStringSubmatch(rules, -1)
 	if len(alerts) == 0 || len(alerts) != strings.Count(rules, "- alert:") {
 		t.Fatalf("only %d alerts have a severity and a runbook", len(alerts))
