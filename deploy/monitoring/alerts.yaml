@@ -112,9 +112,9 @@ groups:
       # running jobs while these finish. After a day it is reported anyway.
       #
       # A job stays due through its backoffs. So the last part excuses a queue
-      # in which, at some moment of the last 5 minutes, no old job has waited
-      # for a worker or its key. It does not excuse an attempt that hangs, or a
-      # dead letter that cannot be written.
+      # with retries if, at some moment of the last 5 minutes, no old job has
+      # waited for a worker or its key. It does not excuse one whose jobs run
+      # without any success, or whose dead letters cannot be written.
       - alert: MortarMQBacklogOld
         expr: |
           (
@@ -134,9 +134,15 @@ groups:
                 mortarmq_group_oldest_waiting_seconds{job=~".*mortarmq.*"} or 0 * mortarmq_group_retrying{job=~".*mortarmq.*"}
               )[5m:30s]
             ) < 300
-            unless on (job, namespace, topic, group) (
-              mortarmq_group_oldest_delivery_seconds{job=~".*mortarmq.*"} > 600 or mortarmq_group_dead{job=~".*mortarmq.*"} > 0
+            and on (job, namespace, topic, group) (
+              max_over_time(mortarmq_group_retrying{job=~".*mortarmq.*"}[10m]) > 0
+              or changes(mortarmq_group_retries_total{job=~".*mortarmq.*"}[10m]) > 0
             )
+            unless (
+              min by (job, namespace, topic, group) (min_over_time(mortarmq_group_in_flight{job=~".*mortarmq.*"}[10m])) > 0
+              unless on (job, namespace, topic, group) changes(mortarmq_topic_messages_delivered_total{job=~".*mortarmq.*"}[10m]) > 0
+            )
+            unless on (job, namespace, topic, group) mortarmq_group_dead{job=~".*mortarmq.*"} > 0
           )
         for: 1m
         labels:

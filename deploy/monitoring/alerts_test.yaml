@@ -344,7 +344,7 @@ tests:
               summary: "outbox has parked rows."
               runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/operate/runbooks.md#rb-14-outbox
 
-  - name: a backoff is no backlog, even after a day, but it hides none
+  - name: a backoff is no backlog, even after a day, but an unserved or hung queue has one
     interval: 1m
     input_series:
       - {series: 'mortarmq_group_oldest_due_seconds{job="mortarmq",topic="backoff"}', values: 90000+60x15}
@@ -357,7 +357,9 @@ tests:
       - {series: 'mortarmq_group_oldest_waiting_seconds{job="mortarmq",topic="unserved",priority="normal"}', values: 0+60x15}
       - {series: 'mortarmq_group_oldest_due_seconds{job="mortarmq",topic="hung"}', values: 0+60x15}
       - {series: 'mortarmq_group_retrying{job="mortarmq",topic="hung"}', values: 1x15}
-      - {series: 'mortarmq_group_oldest_delivery_seconds{job="mortarmq",topic="hung"}', values: 0+60x15}
+      - {series: 'mortarmq_group_in_flight{job="mortarmq",topic="hung"}', values: 1x15}
+      - {series: 'mortarmq_group_in_flight{job="mortarmq",topic="busy"}', values: 8x15}
+      - {series: 'mortarmq_topic_messages_delivered_total{job="mortarmq",topic="busy"}', values: 0+90x15}
     alert_rule_test:
       - eval_time: 13m
         alertname: MortarMQBacklogOld

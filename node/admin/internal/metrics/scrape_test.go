@@ -27,7 +27,8 @@ func TestMetricsDocs(t *testing.T) {
 	one := prometheus.NewRegistry()
 	one.MustRegister(Scrape{Stats: &inspect.Stats{
 		Topics: []inspect.TopicStats{{
-			Name: "t", Delayed: 1, Named: 1, Results: 1, StepBytes: 1, HistoryBytes: 1, Schedules: &inspect.ScheduleStats{}, Partitions: []inspect.PartitionStats{{}},
+			Name: "t", Delayed: 1, Named: 1, Results: 1, StepBytes: 1, HistoryBytes: 1,
+			Schedules: &inspect.ScheduleStats{}, Partitions: []inspect.PartitionStats{{}},
 		}},
 		Groups: []inspect.GroupStats{
 			{Name: "g", HasOldest: true, HasOldestDue: true, InFlight: 1, Delayed: 1, Tasks: []activity.Task{{Name: "t"}}},
