@@ -102,7 +102,7 @@ func (c *jobHistory) opApplied(n *simNode, h *op.Header, o *op.Op, res *machine.
 	}
 	switch j := c.byPlace[place]; {
 	case o.Kind == op.KindDeal:
-		c.onDeal(v, o)
+		c.onDeal(n.w, v, o)
 	case o.Kind == op.KindGroupReset:
 		for _, j := range c.jobs {
 			j.isReset = j.isReset || j.Group == o.Group && j.Partition == o.Partition
@@ -112,14 +112,18 @@ func (c *jobHistory) opApplied(n *simNode, h *op.Header, o *op.Op, res *machine.
 	}
 }
 
-func (c *jobHistory) onDeal(v machine.View, o *op.Op) {
+func (c *jobHistory) onDeal(w *world, v machine.View, o *op.Op) {
 	for i := range o.Steps() {
 		s := o.Step(i)
 		j := c.byPlace[op.Origin{Group: o.Group, Partition: s.Partition, Sequence: s.Sequence}]
 		if j == nil {
 			continue
 		}
-		if d, _ := v.Delivery(o.Group, s.Partition, s.Sequence); d.Delivery == o.Delivery+op.DeliveryID(i) {
+		switch d, _ := v.Delivery(o.Group, s.Partition, s.Sequence); {
+		case d.Delivery != o.Delivery+op.DeliveryID(i):
+		case s.Action == op.ActionPostpone: // it uses up an id, but no worker gets the job
+			w.Coverage.Reach("sim.history_postponed")
+		default:
 			j.runs = append(j.runs, toldRun{delivery: d.Delivery, version: c.versions[s.Receive], isOpen: true})
 		}
 	}
