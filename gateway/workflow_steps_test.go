@@ -112,6 +112,27 @@ func TestStepFailure(t *testing.T) {
 	f.about("GET", "/steps").has("items.#", "2", "items.1.value", "4", "failures", "")
 }
 
+// Goal: a refused retry from a step keeps the steps, or says they are gone.
+func TestRefusedRetryFromStep(t *testing.T) {
+	const named = "name=n&if_running=join"
+	f := startFlow(t, named)
+	f.startChild("c")
+	f.do("DELETE", "/v1/topics/parts/jobs?state=ready", "").has("changed", "1")
+	f.step("wait", "c", `"kind": "set"`).has("step.state", "failed")
+	f.save("ship", "1")
+	f.nack(true)
+
+	rival := newFlow(f.caller, named)
+	f.about("POST", "/retry?from_step=ship").has("reason", "name_taken")
+	f.about("GET", "/steps").has("items.#", "2")
+	rival.nack(true)
+
+	f.about("POST", "/retry?from_step=ship").refused(409, "GROUP_EXISTS_MISMATCH", "already forgotten")
+	f.about("GET", "/steps").has("items.#", "1")
+	f.about("POST", "/retry?skip_failed=true").ok()
+	f.run()
+}
+
 // Goal: a failure that a redrive has replaced is not saved, and one that is
 // saved outlasts a redrive.
 func TestChildFailure(t *testing.T) {

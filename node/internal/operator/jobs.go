@@ -1,6 +1,7 @@
 package operator
 
 import (
+	"cmp"
 	"fmt"
 
 	"github.com/mortarmq/mortarmq/clock"
@@ -33,6 +34,7 @@ type jobChange struct {
 	refused   uint64
 	refusal   string    // of the first of them
 	retried   op.Origin // the dead job that the first id of a retry stood for
+	forgot    bool      // the op for FromStep has had effect
 
 	tree     treeRetry                 // of the job at next
 	children container.FIFO[op.Origin] // their redrives are proposed, and do not count as changed
@@ -105,18 +107,25 @@ func (c *change) changeNext(q *waitingQuery) bool {
 // retryIfNameIsFree is retryDead, unless the job needs a name that another one
 // has. Apply checks that too, but only after the job's children were retried.
 func (c *change) retryIfNameIsFree(q *waitingQuery, job op.Origin, j *machine.JobView) bool {
-	if j.LetterLive && c.view.NameIsTaken(job) {
-		c.walk.from = j.Letter.Topic
-		rec, ok := c.readDeadLetter(j.Letter.Partition, j.Letter.Sequence)
-		if !ok {
-			return false
-		}
-		if joboption.IfRunning.In(rec.Headers) != nil {
-			c.refuseNameTaken(job)
-			return !c.ended
-		}
+	switch needs, isKnown := c.needsTakenName(job, j); {
+	case !isKnown:
+		return false
+	case needs:
+		c.refuseNameTaken(job)
+		return !c.ended
 	}
 	return c.retryDead(q, c.jobs.group.JobID(job), j)
+}
+
+// needsTakenName reports whether a dead job cannot run without a name that
+// another one has. That is not known until its dead letter is read.
+func (c *change) needsTakenName(job op.Origin, j *machine.JobView) (needs, isKnown bool) {
+	if !j.LetterLive || !c.view.NameIsTaken(job) {
+		return false, true
+	}
+	c.walk.from = j.Letter.Topic
+	rec, ok := c.readDeadLetter(j.Letter.Partition, j.Letter.Sequence)
+	return ok && joboption.IfRunning.In(rec.Headers) != nil, ok
 }
 
 // refuseNameTaken ends the retry of one job. One of many only stays dead.
@@ -299,6 +308,9 @@ func (c *change) onJobsApplied(o *op.Op, res *machine.Result) {
 func (c *change) reportJobs(q *inspect.Query, a *inspect.Answer) {
 	a.Changed, a.LostNames = c.jobs.changed, c.jobs.lostNames
 	a.Refused, a.Refusal, a.Warning = c.jobs.refused, c.jobs.refusal, c.jobs.warning
+	if a.Code != wire.CodeOK && c.jobs.forgot {
+		a.Message = cmp.Or(a.Message, "the retry was interrupted") + "; " + textForgotten
+	}
 	if a.Code != wire.CodeOK || q.Jobs == nil || len(q.Jobs.IDs) == 0 {
 		return
 	}

@@ -70,6 +70,8 @@ func (c *change) onWorkflowApplied(o *op.Op, res *machine.Result) {
 		c.end(res.Code, res.Message)
 	case o.WorkflowChange().Action == op.WorkflowSignal && !res.Deduplicated:
 		c.jobs.changed++
+	case o.WorkflowChange().Action == op.WorkflowForget:
+		c.jobs.forgot = true
 	}
 }
 
@@ -118,10 +120,16 @@ func (c *change) forgetSteps(q *waitingQuery, j *machine.JobView) bool {
 	case !j.LetterLive:
 		c.end(wire.CodeGroupExistsMismatch, "only a dead workflow that still has its dead letter can be retried from a step")
 	default:
-		t.forgets = c.proposeWorkflow(&op.WorkflowChange{Action: op.WorkflowForget, Job: t.root, Name: []byte(q.Jobs.FromStep)})
+		if needs, isKnown := c.needsTakenName(t.root, j); needs {
+			c.end(wire.CodeGroupExistsMismatch, machine.TextNameTaken)
+		} else if isKnown {
+			t.forgets = c.proposeWorkflow(&op.WorkflowChange{Action: op.WorkflowForget, Job: t.root, Name: []byte(q.Jobs.FromStep)})
+		}
 	}
 	return false
 }
+
+const textForgotten = "the named step and all later ones are already forgotten, so leave out --from-step when you retry again"
 
 const textGaveUp = "the job has died of a failure that is saved, because its handler had gone on after it, and a retry would end the same way: " +
 	"retry with --from-step NAME to run that step and all later ones again"
