@@ -42,6 +42,7 @@ type Client struct {
 	connectionCallbacks callbackQueue // Options.OnConnection
 	closeOnce           sync.Once
 	handshakes          handshakes
+	withoutHistory      sync.Map // the queues of which Search has warned
 
 	mu          sync.Mutex
 	connected   chan struct{} // closed by the first connection

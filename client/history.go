@@ -3,6 +3,7 @@ package client
 import (
 	"context"
 	"iter"
+	"log/slog"
 
 	"github.com/mortarmq/mortarmq/internal/endpoint"
 	"github.com/mortarmq/mortarmq/wire/api"
@@ -19,7 +20,8 @@ func (c *Client) SearchJobs(ctx context.Context, queue string, s JobSelection, a
 
 // Search yields each job of a selection once: the living ones and then those of
 // the history, newest first. It asks for pages of SearchJobs while the caller
-// iterates. An error is the last item.
+// iterates. An error is the last item. If the named queue keeps no history, the
+// default logger gets one warning.
 func (c *Client) Search(ctx context.Context, queue string, s JobSelection) iter.Seq2[api.Job, error] {
 	return func(yield func(api.Job, error) bool) {
 		// A job that ends during the search may be on two pages.
@@ -30,6 +32,7 @@ func (c *Client) Search(ctx context.Context, queue string, s JobSelection) iter.
 				yield(api.Job{}, err)
 				return
 			}
+			c.warnOfNoHistory(queue, page)
 			for _, job := range page.Items {
 				if !living[job.ID] && !yield(job, nil) {
 					return
@@ -43,6 +46,15 @@ func (c *Client) Search(ctx context.Context, queue string, s JobSelection) iter.
 				return
 			}
 		}
+	}
+}
+
+func (c *Client) warnOfNoHistory(queue string, page api.JobSearch) {
+	if queue == "" || len(page.Covered) == 0 || page.Covered[0].Since != "" {
+		return
+	}
+	if _, isTold := c.withoutHistory.LoadOrStore(queue, true); !isTold {
+		slog.Warn("the queue keeps no history, so a search misses done jobs: set history_ms, or AppOptions.History of package task", "queue", queue)
 	}
 }
 
