@@ -70,3 +70,13 @@ test("a search goes through all pages, and a change by text needs its count", as
   await assert.rejects(queue.cancelJobs({ text: "user-24", count: 1 }), { name: "InvalidError" });
   assert.equal(await queue.cancelJobs({ text: "user-24", count: 11 }), 11);
 });
+
+test("an app declares no history for the queue of another program", async () => {
+  const [own, foreign] = [newQueue(), newQueue()];
+  const app = new App({ url: broker.url, history: "1d" });
+  app.task("own", { queue: own.name }).handle(() => {});
+  await app.task("foreign", { queue: foreign.name }).publish({});
+  await app.sync();
+  assert.equal((await own.info()).settings.history_ms, 86_400_000);
+  assert.ok(!(await foreign.info()).settings.history_ms);
+});

@@ -98,14 +98,14 @@ export class Registry {
   readonly name: string | undefined;
   readonly tasks = new Map<string, Definition>();
   readonly timeouts = new Map<string, number>();
-  readonly queues = new Map<string, Declared>();
   readonly middleware: Middleware[] = [];
   logger: Logger | undefined;
   standIn: StandIn | undefined;
+  readonly #queues = new Map<string, Declared>();
   readonly #strictness: Strictness;
   readonly #version: string | undefined;
   readonly #captureLogs: LogLevel | undefined;
-  /** What each queue declares, unless it has a setting of its own. */
+  /** What each queue of this program declares, unless it has a setting of its own. */
   readonly #settings: Declared["settings"];
   readonly #options: ClientOptions;
   readonly #publishers = new Map<string, { publisher: Publisher; path: string }>();
@@ -142,12 +142,23 @@ export class Registry {
     return transports.get(this.client)!;
   }
 
+  /** A queue whose tasks all lack a handler is another program's, so it gets no history. */
+  get queues(): ReadonlyMap<string, Declared> {
+    const worked = this.workedQueues();
+    const queues = new Map(this.#queues);
+    for (const [name, declared] of this.#queues) {
+      if (declared.tasks.length > 0 && !worked.includes(name)) continue;
+      queues.set(name, { ...declared, settings: { ...this.#settings, ...declared.settings } });
+    }
+    return queues;
+  }
+
   declared(queue: string): Declared {
     queuePath(queue); // checks the name
-    if (!this.queues.has(queue)) {
-      this.queues.set(queue, { queue, settings: { ...this.#settings }, schedules: [], tasks: [] });
+    if (!this.#queues.has(queue)) {
+      this.#queues.set(queue, { queue, settings: {}, schedules: [], tasks: [] });
     }
-    return this.queues.get(queue)!;
+    return this.#queues.get(queue)!;
   }
 
   define(name: string, options: TaskOptions & { schema?: Schema }): Definition {
@@ -278,7 +289,7 @@ export class Registry {
       if (unique || item.id || outbox) {
         throw invalid("a child has no unique, id or outbox: publish such a job in a step");
       }
-      if (this.queues.get(queue)?.order) {
+      if (this.#queues.get(queue)?.order) {
         throw invalid(
           `a child cannot go to ${queue}, which has order=key: publish such a job in a step`,
         );
@@ -298,7 +309,7 @@ export class Registry {
         this.standIn.publish(call, json);
       } else {
         // A broker without history would refuse the row. A worker adds that setting later.
-        const newQueue = queueSpec(this.queues.get(queue), { history_ms: undefined });
+        const newQueue = queueSpec(this.#queues.get(queue), { history_ms: undefined });
         await insertJob(outbox, strictness, queue, item, newQueue);
       }
       return new TaskHandle(jobInOutbox);
