@@ -17,6 +17,8 @@ type statuses struct {
 	mu     sync.Mutex // held during a request, which keeps the values in order
 	stored map[string]api.StatusEntry
 	calls  map[string]uint32 // outside steps, in this run
+
+	repeated map[string]bool // the keys whose stored value this run has set again
 }
 
 // nextVersion orders the values of a key in the same way in each run. A replay
@@ -30,6 +32,21 @@ func (s *statuses) nextVersion(key string, isInStep bool) uint32 {
 	}
 	s.calls[key]++
 	return 2 * s.calls[key]
+}
+
+// isReplay reports whether a call only repeats what an earlier run has done.
+// Goroutines repeat their calls in any order. But a retry that never sets the
+// stored value has taken another path, and replaces it.
+func (s *statuses) isReplay(key string, text []byte, version uint32, isInStep bool) bool {
+	stored := s.stored[key]
+	start, isCut := bytes.CutSuffix([]byte(stored.Preview), []byte("…"))
+	if bytes.Equal(stored.Value, text) || isCut && bytes.HasPrefix(text, start) {
+		if s.repeated == nil {
+			s.repeated = map[string]bool{}
+		}
+		s.repeated[key] = true
+	}
+	return version < stored.Version || version == stored.Version && !isInStep && s.repeated[key]
 }
 
 // SetStatus stores value as up to 64 KiB of JSON, which Job.Status reads or
@@ -48,8 +65,8 @@ func SetStatus(ctx context.Context, key string, value any) error {
 	r.status.mu.Lock()
 	defer r.status.mu.Unlock()
 	isInStep := ctx.Value(stepKey{}) != nil
-	stored, version := r.status.stored[key], r.status.nextVersion(key, isInStep)
-	if stored.Version > version || stored.Version == version && bytes.Equal(stored.Value, text) {
+	version := r.status.nextVersion(key, isInStep)
+	if r.status.isReplay(key, text, version, isInStep) {
 		return nil
 	}
 	// A running step may finish, even if the one beside it has ended the run.
@@ -58,7 +75,6 @@ func SetStatus(ctx context.Context, key string, value any) error {
 			return err
 		}
 	}
-	delete(r.status.stored, key)
 	if _, err := r.send(ctx, request{Action: wire.WorkflowStatus, Name: key, Value: text, Version: version}); err != nil {
 		return r.endWith(err)
 	}

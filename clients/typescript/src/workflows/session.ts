@@ -93,6 +93,10 @@ export class Session {
     return this.#working.size > 0 || this.#pausing.size > 0 || this.pendingWait !== undefined;
   }
 
+  get workCount(): number {
+    return this.#working.size;
+  }
+
   /** Runs something that needs the receipt. */
   async work<T>(run: () => Promise<T>): Promise<T> {
     while (this.pendingWait) await this.pendingWait;

@@ -98,6 +98,12 @@ export interface Wait {
   set_aside?: boolean;
 }
 
+export interface StoredStatus extends Status {
+  time?: string;
+  /** The start of the JSON of a long value, in its place. */
+  preview?: string;
+}
+
 export interface Status {
   version: number;
   /** A page of steps has only short ones. */
@@ -126,7 +132,7 @@ export interface Page<T> {
 
 export interface StepsPage extends Page<Step> {
   failures?: Step[];
-  status?: (Status & { key: string })[];
+  status?: (StoredStatus & { key: string })[];
   signals?: unknown[];
   restarts?: number;
   arguments?: string;
@@ -136,7 +142,7 @@ export interface StepsPage extends Page<Step> {
 /** What earlier runs have left. */
 export interface Saved {
   steps: Map<string, Step>;
-  statuses: Map<string, Status>;
+  statuses: Map<string, StoredStatus>;
   /** Some are untaken. */
   hasSignals: boolean;
   restarts: number;
@@ -188,7 +194,7 @@ export async function readSaved(read: (after?: string) => Promise<StepsPage>): P
     const page = await read(after);
     const { items, failures = [], status = [], signals = [], restarts = 0 } = page;
     for (const step of [...failures, ...items]) saved.steps.set(step.name, step);
-    for (const { key, version, value } of status) saved.statuses.set(key, { version, value });
+    for (const stored of status) saved.statuses.set(stored.key, stored);
     saved.hasSignals ||= signals.length > 0;
     saved.restarts ||= restarts;
     if (page.arguments !== undefined) {

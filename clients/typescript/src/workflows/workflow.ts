@@ -2,7 +2,7 @@ import { AsyncLocalStorage } from "node:async_hooks";
 import { randomUUID } from "node:crypto";
 import { performance } from "node:perf_hooks";
 import { setImmediate } from "node:timers";
-import { inspect, isDeepStrictEqual } from "node:util";
+import { inspect } from "node:util";
 import { ChildFailed, Reject } from "../common/control.js";
 import { attemptsOf, type Attempts, type Delivery } from "../common/delivery.js";
 import { millis, type Duration } from "../common/duration.js";
@@ -18,6 +18,7 @@ import { describeFailures, PagedResults, retryAdvice } from "./results.js";
 import { Interrupted, Session, type Host } from "./session.js";
 import { convertSignal, findMisfit } from "./signals.js";
 import { Spawner } from "./spawner.js";
+import { Statuses } from "./statuses.js";
 import {
   checkName,
   encodeValue,
@@ -47,7 +48,7 @@ import type {
   StepOptions,
 } from "./types.js";
 import { allowUnhandled } from "./unawaited.js";
-import { Waiter } from "./waiter.js";
+import { Waiter, type Check } from "./waiter.js";
 
 type Prepare = (args: unknown, options: ChildOptions) => Promise<NewChild>;
 
@@ -78,14 +79,13 @@ export class Workflow implements Calls {
   readonly #session: Session;
   readonly #failures: Failures;
   readonly #waiter: Waiter;
+  readonly #statuses: Statuses;
   readonly #names = new Set<string>();
   /** The kind of each call that has not ended, by name. */
   readonly #unfinished = new Map<string, string>();
   /** The steps that a timeout would fail. */
   readonly #running = new Set<RetriedStep>();
   readonly #children = new Map<string, Child>();
-  /** By key: the calls outside steps so far, and the latest write. */
-  readonly #statuses = new Map<string, { calls: number; written: Promise<void> }>();
   #saved: Promise<Saved> | undefined;
   #callsAfterEnd = 0;
   /** A suspension has passed the `catch` blocks of all branches. */
@@ -96,6 +96,7 @@ export class Workflow implements Calls {
   constructor(delivery: Delivery, strictness: Strictness, store?: Store, host?: Host) {
     this.#session = new Session(delivery, strictness, store, host);
     this.#failures = new Failures(this.#session);
+    this.#statuses = new Statuses(this.#session, this.#failures);
     this.#waiter = new Waiter(this.#session, this.#failures);
   }
 
@@ -130,6 +131,7 @@ export class Workflow implements Calls {
         throw invalid(`step "${name}" takes a function, so that a replay can skip it`);
       }
       let step = saved.steps.get(name);
+      await this.#statuses.catchUp(saved, step);
       if (!step || step.state === "retrying" || (step.state === "failed" && !isGuarded)) {
         step = await this.#work(name, () =>
           isGuarded
@@ -211,7 +213,7 @@ export class Workflow implements Calls {
 
   wait(name: string, limit: Duration | Date): Promise<void> {
     return this.#perform(name, "wait", async (saved) => {
-      await this.#waiter.wait(saved, { name, kind: "wait", ...deadlineOf(limit) });
+      await this.#wait(saved, { name, kind: "wait", ...deadlineOf(limit) });
     });
   }
 
@@ -221,7 +223,7 @@ export class Workflow implements Calls {
       refuseUnknown("waitForSignal", options, { timeout: 1, step: 1, schema: 1 });
       checkName("a signal", signal);
       this.mayHaveSignals = true;
-      const step = await this.#waiter.wait(
+      const step = await this.#wait(
         saved,
         { name, kind: "signal", signal, ...(timeout !== undefined && deadlineOf(timeout)) },
         schema && (({ value }) => findMisfit(signal, schema, value)),
@@ -239,7 +241,7 @@ export class Workflow implements Calls {
       this.mayHaveSignals ||= signals.length > 0;
       const check = ({ winner, value }: Step) =>
         findMisfit(winner!.name, schemas.get(winner!.name), value);
-      const step = await this.#waiter.wait(
+      const step = await this.#wait(
         saved,
         { name, kind: "first", sets, signals, ...(timeout !== undefined && deadlineOf(timeout)) },
         [...schemas.values()].some(Boolean) ? check : undefined,
@@ -262,26 +264,7 @@ export class Workflow implements Calls {
       const json = encodeValue(value);
       tellOfLoss(session.strictness, `status "${key}"`, value);
       if (!session.store) return;
-      // The broker keeps the highest version. A replay skips the calls inside steps, so those get
-      // the odd number between two others.
-      const isInStep = this.#outerStep() !== undefined;
-      const earlier = this.#statuses.get(key);
-      const calls = (earlier?.calls ?? 0) + (isInStep ? 0 : 1);
-      const status = { version: 2 * calls + (isInStep ? 1 : 0), value: parseJSON(json) };
-      const write = async () => {
-        await earlier?.written.catch(() => {});
-        const { statuses } = await this.#read();
-        const stored = statuses.get(key);
-        if (stored && (stored.version > status.version || isDeepStrictEqual(stored, status)))
-          return;
-        if (!isInStep) await this.#failures.save();
-        await session.change({ action: "status", name: key, ...status });
-        statuses.set(key, status);
-      };
-      // A step that runs may finish, even if the run has ended beside it.
-      const written = isInStep ? session.track(write()) : session.work(write);
-      this.#statuses.set(key, { calls, written });
-      await written;
+      await this.#statuses.set(key, json, this.#outerStep() !== undefined, () => this.#read());
     });
   }
 
@@ -578,6 +561,7 @@ export class Workflow implements Calls {
   /** Starts the children of a set, unless an earlier run has started all. */
   async #fill(name: string, saved: Saved, spawn: () => Promise<void>): Promise<void> {
     const set = saved.steps.get(name);
+    if (!set) await this.#statuses.catchUp(saved, set);
     if (!set || set.state === "spawning") await this.#work(name, spawn);
     if (!set) this.#session.onNewStep();
   }
@@ -588,10 +572,16 @@ export class Workflow implements Calls {
     return session.request((store) => store.spawn(session.delivery.receipt, spawn));
   }
 
+  async #wait(saved: Saved, wait: Wait, check?: Check): Promise<Step> {
+    const step = await this.#waiter.wait(saved, wait, check);
+    await this.#statuses.catchUp(saved, saved.steps.get(wait.name));
+    return step;
+  }
+
   async #join(name: string, saved: Saved, allowFailures: boolean): Promise<Results<unknown>> {
     const session = this.#session;
     const { delivery, strictness } = session;
-    const set = await this.#waiter.wait(saved, {
+    const set = await this.#wait(saved, {
       name,
       kind: "set",
       allow_failures: allowFailures,

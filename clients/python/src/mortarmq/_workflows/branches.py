@@ -12,6 +12,8 @@ import re
 from collections.abc import Iterator
 from typing import Any
 
+#: The longest that a run waits for a branch which awaits something other than a call.
+BRANCH_SECONDS = 5
 # A task that waits in these only waits for other tasks.
 _JOINS = re.compile(r"asyncio\.(locks\.|queues\.|tasks\._wait)|(asyncio|anyio)\..*\.__aexit__")
 

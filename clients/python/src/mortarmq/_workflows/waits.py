@@ -17,15 +17,13 @@ from .._durations import Duration, duration, seconds
 from .._errors import NEEDS_FORMAT_7
 from .._tasks.spans import records_spans, step_span
 from .._values import JSON, read_time
-from .branches import Branches
+from .branches import BRANCH_SECONDS, Branches
 from .failures import Failures
 from .logger import JobLogger
 from .run import BrokerTooOld, Run, counted
 
 _WAIT_DAYS_MAX = 400
 _FINAL = ("done", "timed_out", "caught")
-# The longest that a suspension waits for a branch which awaits something other than a call.
-_BRANCH_SECONDS = 5
 # While a slow step keeps the job running, the broker is asked about one wait in this time.
 _ASK_SECONDS = 0.5
 
@@ -142,7 +140,7 @@ class OpenWaits:
             if not is_oldest or run.job.may_suspend:
                 last_call = time.monotonic()
                 return False
-            return time.monotonic() > last_call + _BRANCH_SECONDS or not self._has_busy_branch()
+            return time.monotonic() > last_call + BRANCH_SECONDS or not self._has_busy_branch()
 
         def is_due() -> bool:
             is_held_up = bool(run.working) and time.monotonic() > began + _ASK_SECONDS * len(parked)

@@ -9,9 +9,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import inspect
-import json
 import re
-from collections import Counter
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from datetime import datetime
 from functools import partial
@@ -33,7 +31,8 @@ from .races import Child, Winner
 from .results import Results, describe_failures, first_of
 from .run import BrokerTooOld, Run, counted, running_step, step_name
 from .saved import saved_value
-from .waits import OpenWaits, deadline_fields
+from .statuses import Statuses
+from .waits import LoadSignal, OpenWaits, deadline_fields
 
 _NOT_IN_A_NAME = re.compile(r"[\x00-\x1f\x7f-\x9f\ud800-\udfff]")
 _NAME_BYTES_MAX = 255
@@ -57,9 +56,9 @@ class Workflow(Run):
         self._saving: set[object] = set()
         self._started: dict[str, ChildSet] = {}
         self._ended_sets: dict[str, JSON] = {}
-        self._status_calls: Counter[str] = Counter()
         self.failures = Failures(self)
         self._waits = OpenWaits(self, self.failures)
+        self._statuses = Statuses(self, self._waits.branches)
         #: The steps whose last failure has left the handler. `close` sets it.
         self.fatal_steps: list[str] = []
         job.set_step_began()
@@ -110,6 +109,7 @@ class Workflow(Run):
         converter = StepConverter(self.job.strictness, f"step {name!r}", function)
         counts_failures = self.job.strictness.is_strict or options is not None
         step, cause = self._find(name, "step"), None
+        await self._statuses.catch_up(step)
         with await self.work():
             state = step.get("state")
             if state not in ("done", "caught") and not (state == "failed" and counts_failures):
@@ -229,6 +229,8 @@ class Workflow(Run):
 
     async def _spawn(self, name: str, spawn: Callable[[JSON], Awaitable[None]]) -> None:
         saved = self._find(name, "set")
+        if not saved:
+            await self._statuses.catch_up(saved)
         with await self.work():
             if not saved or saved["state"] == "spawning":
                 await self.failures.save()
@@ -242,7 +244,7 @@ class Workflow(Run):
         if name in self.failures.told:
             raise self.failures.told[name]
         fields = {"name": name, "kind": "set", "allow_failures": allow}
-        step = await self._waits.wait(fields, self._ended_sets.get(name) or self._find(name, "set"))
+        step = await self._wait(fields, self._ended_sets.get(name) or self._find(name, "set"))
         if step["state"] not in ("failed", "caught"):
             self._ended_sets[name] = step
             return Results(self, step, children.task, allow)
@@ -251,9 +253,14 @@ class Workflow(Run):
             raise self.stop(Reject(text))
         await self.failures.tell(ChildFailed(name, "ChildFailed", text), step, self._names[name])
 
+    async def _wait(self, fields: JSON, saved: JSON, load: LoadSignal | None = None) -> JSON:
+        step = await self._waits.wait(fields, saved, load)
+        await self._statuses.catch_up(saved)
+        return step
+
     async def wait(self, name: str, limit: Duration | datetime) -> None:
         fields = {"name": name, "kind": "wait", **deadline_fields(limit)}
-        await self._waits.wait(fields, self._find(name, "wait"))
+        await self._wait(fields, self._find(name, "wait"))
 
     async def wait_for_signal(
         self, name: str, signal: str, limit: Duration | datetime | None, hint: Any
@@ -295,9 +302,7 @@ class Workflow(Run):
         self.job.has_signals |= bool(hints)
         # A signal that is offered ends its wait within exactly one run, which then has the span.
         checks = any(hints.values()) or (hints and records_spans())
-        step = await self._waits.wait(
-            fields, self._find(name, fields["kind"]), load if checks else None
-        )
+        step = await self._wait(fields, self._find(name, fields["kind"]), load if checks else None)
         if step["state"] == "timed_out":
             return None
         if step.get("winner", {}).get("kind") == "set":
@@ -313,19 +318,12 @@ class Workflow(Run):
         data = dump_value(self.job.strictness, f"status {key!r}", value, hint)
         if len(data) > SMALL_VALUE_BYTES_MAX:
             raise ValueError(f"a status may have {SMALL_VALUE_BYTES_MAX} bytes, not {len(data)}")
-        # A replay skips the calls inside steps, so those lie between the counted ones.
-        is_inside = bool(step_name(self._owner))
-        self._status_calls[key] += not is_inside
-        version = 2 * self._status_calls[key] + is_inside
+        version = self._statuses.next_version(key, data, bool(step_name(self._owner)))
         return self._begin("set_status", partial(self._send_status, key, data, version))
 
-    async def _send_status(self, key: str, data: bytes, version: int) -> None:
-        saved = self.job.saved.status.get(key, {})
-        stored = saved.get("version", 0)
-        is_same = stored == version and "value" in saved and saved["value"] == json.loads(data)
-        if stored > version or is_same or not self.job.backend:
+    async def _send_status(self, key: str, data: bytes, version: int | None) -> None:
+        if version is None or not self.job.backend:
             return
-        self.job.saved.status.pop(key, None)
         # A running step goes on to its end, even if a failure beside it has ended the run.
         with counted(self.working) if step_name(self._owner) else await self.work():
             await self.failures.save()
