@@ -34,7 +34,8 @@ func TestSearchOfAllQueues(t *testing.T) {
 		b.publish(queues[i%3], 4)
 	}
 	for user, want := range map[string]int{"root": 120, "consume": 80, "publish": 0, "monitor": 0} {
-		var ids, times []string
+		var ids, order []string
+		times := map[string]string{}
 		for after := ""; ; {
 			var page api.JobSearch
 			status, body := askAs(h, user, "GET /v1/jobs/search?max=7&after="+after)
@@ -43,14 +44,20 @@ func TestSearchOfAllQueues(t *testing.T) {
 			}
 			for _, j := range page.Items {
 				ids = append(ids, j.ID)
-				times = slices.Insert(times, 0, j.Published)
+				order = append(order, j.Queue)
+				if later, ok := times[j.Queue]; ok && later < j.Published {
+					t.Errorf("as %s: %s comes after %s", user, j.Published, later)
+				}
+				times[j.Queue] = j.Published
 			}
 			if after = page.Next; after == "" {
 				break
 			}
 		}
-		if slices.Sort(ids); len(ids) != want || len(slices.Compact(ids)) != want || !slices.IsSorted(times) {
-			t.Errorf("as %s: %d jobs, want %d: %v", user, len(ids), want, times)
+		// Queues are merged by log time, which is not exactly that of a publish.
+		isMerged := want == 0 || len(slices.Compact(order)) > len(times)
+		if slices.Sort(ids); len(ids) != want || len(slices.Compact(ids)) != want || !isMerged {
+			t.Errorf("as %s: %d jobs, want %d: %v", user, len(ids), want, order)
 		}
 	}
 }

@@ -59,6 +59,7 @@ test("a search goes through all pages, and a change by text needs its count", as
   const app = new App({ url: broker.url, history: "1d" });
   const queue = newQueue();
   const mail = app.task<{ to: string }>("mail", { queue: queue.name });
+  mail.handle(() => {});
   const jobs = await Promise.all(
     Array.from({ length: 250 }, (_, n) => mail.publish({ to: `user-${n}` })),
   );

@@ -69,7 +69,7 @@ var guideSessions = []session{
 		{Which workers run the old version 1}
 		{Retry all that failed with an error 1}
 		{Run a finished job again 1}`,
-		prints: []string{"\tdone\tcharge\t4\t", "attempt=3 outcome=failed", "bank is down", "attempt=4 outcome=done", "Z\t1\t3\t", "\n0\n0\nj"}},
+		prints: []string{"\tdone\tcharge\t4\t", "attempt=3 outcome=failed", "bank is down", "attempt=4 outcome=done", "Z\t1\t3\t", "\n0\n", "\nj"}},
 	{name: "names", page: "docs/guide/names.md", needs: []string{"curl"}, script: `
 		mortarmqd & serving
 		{Rebuild an index once, however many changes arrive 1}

@@ -95,7 +95,7 @@ var operateSessions = []session{
 		seq 1000 | mortarmq pub events
 		seq 200 | mortarmq pub jobs --queue
 		{RB-6: disk fills up 1}`,
-		prints: []string{"jobs\tmessages\t", "events\tmessages\t", "retention_bytes\t10737418240\t"}},
+		prints: []string{"events\tmessages\t", "jobs\tmessages\t", "retention_bytes\t10737418240\t"}},
 	{name: "RB-7 and RB-8", page: "docs/operate/runbooks.md", script: `
 		mortarmqd --delivery-max-attempts 1 & serving
 		echo poison | mortarmq pub orders
