@@ -204,7 +204,7 @@ func (m *workflowWatch) follow(v machine.View, o *op.Op, c *op.WorkflowChange, r
 			break
 		}
 		if j := m.job(v, o.Origin); j != nil {
-			m.redrive(j, a.Sequence)
+			m.redrive(v, j, a.Sequence)
 			j.cutOff = j.cutOff || j.spawner != nil && !cancelsWholeTrees(v)
 			j.ids[j.at] = m.idOf(v, j.at)
 		}
@@ -256,7 +256,7 @@ func (m *workflowWatch) forget(v machine.View, o *op.Op) {
 }
 
 // redrive lets a dead job go on as its successor.
-func (m *workflowWatch) redrive(j *workflowJob, successor op.Sequence) {
+func (m *workflowWatch) redrive(v machine.View, j *workflowJob, successor op.Sequence) {
 	if !j.canGoOn() {
 		return
 	}
@@ -264,6 +264,9 @@ func (m *workflowWatch) redrive(j *workflowJob, successor op.Sequence) {
 	if j.parent != nil && j.in.isFinal() { // its outcome is final
 		j.in.children[slices.Index(j.in.children, j)] = &workflowJob{value: j.value, end: wire.JobDead, outcome: j.outcome}
 		j.parent, j.in = nil, nil
+	}
+	if j.in != nil && v.Settings().Version >= op.VersionSeventh { // before, a set has no revision
+		j.in.revision++
 	}
 	// In version 6 a cancel passes over a dead child without steps.
 	if j.parent != nil && !j.parent.canGoOn() && len(j.steps) == 0 {

@@ -142,9 +142,6 @@ func (m *workflowWatch) catch(j *workflowJob, s *workflowStep, c *op.WorkflowCha
 // resetStepFailures follows a redrive.
 func (j *workflowJob) resetStepFailures() {
 	j.gaveUp = false
-	if j.in != nil {
-		j.in.revision++
-	}
 	for _, s := range j.steps {
 		if s.hasFailed() {
 			s.state, s.failures = api.StepRetrying, 0
