@@ -28,6 +28,7 @@ type finishedRecords struct {
 	topic machine.TopicView
 	part  op.PartitionID
 	seqs  []op.Sequence
+	oldTo op.Sequence // age takes no later record
 }
 
 // awaitFinished waits until the disks are rid of finished records, for as long
@@ -63,6 +64,7 @@ func (r *retentionWatch) finished(v machine.View) (all []finishedRecords) {
 	for t, ok := v.NextTopic(0); ok && v.Settings().Version >= format.VersionSeventh; t, ok = v.NextTopic(t.ID) {
 		for p := range op.PartitionID(t.Partitions) {
 			f, l := finishedRecords{topic: t, part: p}, r.log(t.ID, p)
+			f.oldTo = r.oldTo(l)
 			for seq := op.Sequence(1); int(seq) <= len(l.records); seq++ {
 				if l.isGone(seq) || r.isFinished(v, f, seq) {
 					f.seqs = append(f.seqs, seq)
@@ -74,12 +76,24 @@ func (r *retentionWatch) finished(v machine.View) (all []finishedRecords) {
 	return all
 }
 
+// oldTo returns the sequence before the first record that is too young to go.
+// Records age in their order, even dead letters after the clock was set back.
+func (r *retentionWatch) oldTo(l *copiedLog) op.Sequence {
+	wall := r.w.leader.clock.Read().Wall
+	seq := op.Sequence(1)
+	for int(seq) <= len(l.records) && (l.isGone(seq) || r.isOld(l, seq, wall, 0)) {
+		seq++
+	}
+	return seq - 1
+}
+
 // isFinished reports whether a rule takes an undelayed record, now or after its
 // grace.
 func (r *retentionWatch) isFinished(v machine.View, f finishedRecords, seq op.Sequence) bool {
 	id := f.topic.ID
 	l := r.log(id, f.part)
-	ruled := r.rules.takesSettled(id) && len(v.Readers(id)) > 0 || r.isOld(l, seq, r.w.leader.clock.Read().Wall, 0)
+	isOld := seq <= f.oldTo && r.isOld(l, seq, r.w.leader.clock.Read().Wall, 0)
+	ruled := r.rules.takesSettled(id) && len(v.Readers(id)) > 0 || isOld
 	return ruled && l.due[seq] == 0 && settledByAll(v, id, f.part, seq)
 }
 
