@@ -54,7 +54,7 @@ func TestSearchOfAllQueues(t *testing.T) {
 				break
 			}
 		}
-		// Queues are merged by log time, which is not exactly that of a publish.
+		// Queues are merged by log time, not by the time of the publish.
 		isMerged := want == 0 || len(slices.Compact(order)) > len(times)
 		if slices.Sort(ids); len(ids) != want || len(slices.Compact(ids)) != want || !isMerged {
 			t.Errorf("as %s: %d jobs, want %d: %v", user, len(ids), want, order)
