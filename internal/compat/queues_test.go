@@ -64,8 +64,6 @@ func (o operator) fillQueues(tag string) {
 	eventually(o.t, "a gap", func() bool {
 		return strings.Count(do("", "tail videos@ --from earliest --follow=false"), "\n") <= videoJobs
 	})
-	// Otherwise the last segment goes a minute later, between two looks.
-	do("", "topics set videos@ retention_grace_ms=86400000")
 
 	do("", "topics create receipts@ --partitions 1")
 	do(fmt.Sprintf("%s\n%s\n%s\n", first[0].Receipt, audited[1].Receipt, stuck[0].Receipt), "pub receipts@")
@@ -98,7 +96,6 @@ func (o operator) finishQueues(tag string) {
 	w.ack(w.receive("imports", "", "i1/1", "i2/1")...)
 
 	// Without the stuck job, retention goes past the gap.
-	do("", "topics set videos@ retention_grace_ms=0")
 	do("next\n", "pub videos@")
 	w.receive("videos", "", "next/1")
 	eventually(o.t, "retention", func() bool { return do("", "tail videos@ --from earliest --follow=false") == "next\n" })

@@ -174,9 +174,10 @@ func shorten(line string) string {
 	return fmt.Sprintf("%s... %s", line[:width/2], hash([]byte(line)))
 }
 
-// besideStuckJob matches the settled jobs in the segment of the stuck video. Up
-// to format 4 that job keeps them. Later, retention removes them at any time.
-var besideStuckJob = regexp.MustCompile(`^tail videos\w* .*: 0 \| ([2-9]|10|11) \| `)
+// besideStuckJob matches the settled videos beside the stuck one, and the
+// expired letters between two that are held. An earlier format may keep them.
+// Later, retention removes them at any time, also from the last segment.
+var besideStuckJob = regexp.MustCompile(`^(tail videos\w* .*: 0 \| ([2-9]|1\d|2[0-6])|dlq show scans\w*: 0 \| 2[1-4]) \| `)
 
 // givenToSQS matches the setting by which a FIFO queue of SQS keeps its
 // behaviour when the log is raised to format 6.
