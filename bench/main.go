@@ -55,7 +55,7 @@ var measurements = []struct {
 	{"keys", (*run).keys}, {"dispatch", (*run).dispatch}, {"tenants", (*run).tenants},
 	{"backlog", (*run).backlog}, {"flood", (*run).flood}, {"sizing", (*run).sizing},
 	{"clients", (*run).clients}, {"tasks", (*run).tasks}, {"workflows", (*run).workflows}, {"queues", (*run).queues},
-	{"search", (*run).search}, {"delayed", (*run).delayed},
+	{"search", (*run).search}, {"delayed", (*run).delayed}, {"versions", (*run).versions},
 }
 
 func main() {
@@ -94,7 +94,7 @@ func measure() error {
 	pflag.IntSliceVar(&r.scales, "scales", []int{1, 10}, "multiples for backlog, sizing, search and delayed")
 	pflag.StringVar(&r.broker, "broker", "", "mortarmqd to measure, instead of one built from the checkout")
 	pflag.StringSliceVar(&r.loads, "loads", []string{loadOne, "1000", "10000", loadNoWait}, "for queues: numbers of queues, or "+loadNoWait)
-	pflag.DurationVar(&r.warmUp, "warm-up", 2*time.Second, "for queues, clients and tasks: time under load before it is measured")
+	pflag.DurationVar(&r.warmUp, "warm-up", 2*time.Second, "for queues, versions, clients and tasks: time under load before it is measured")
 	pflag.BoolVar(&r.noGrace, "no-grace", false, "for queues: set retention_grace_ms to 0")
 	pflag.StringVar(&r.profiles, "profile", "", "for queues and dispatch: directory for a CPU profile of each node in each turn")
 	pflag.IntVar(&r.fanIn, "fan-in", 10_000, "for workflows: children of one parent")
