@@ -6,13 +6,14 @@ import { join } from "node:path";
 import { createInterface } from "node:readline";
 import { setTimeout } from "node:timers";
 import { checkOptions } from "./common/options.js";
+import { findProgram } from "./common/programs.js";
 import { redirects } from "./common/shared.js";
 import * as mortarmq from "./entry.js";
 import type { Client } from "./queues/client.js";
 import type { ClientOptions } from "./transport/nodes.js";
 
 export interface BrokerOptions {
-  /** Default: `mortarmqd` in the directory `MORTARMQ_BIN`, or else on the PATH. */
+  /** Default: `mortarmqd` in the directory `MORTARMQ_BIN`, the broker's package, or the PATH. */
   program?: string;
   /** Further flags. They win over the fixture's own. */
   args?: string[];
@@ -35,11 +36,7 @@ export interface TestBroker {
 /** Starts an empty broker for a test, on free ports of 127.0.0.1. */
 export async function startBroker(options: BrokerOptions = {}): Promise<TestBroker> {
   checkOptions("startBroker", options, { program: 1, args: 1, redirect: 1 });
-  const {
-    program = join(process.env.MORTARMQ_BIN ?? "", "mortarmqd"),
-    args = [],
-    redirect = false,
-  } = options;
+  const { program = findProgram("mortarmqd"), args = [], redirect = false } = options;
   const dir = await mkdtemp(join(tmpdir(), "mortarmq-"));
   const ports = ["client", "admin", "http"].flatMap((port) => [`--listen-${port}`, "127.0.0.1:0"]);
   const env = Object.fromEntries(

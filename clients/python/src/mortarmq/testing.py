@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import os
-import shutil
 import subprocess
 import tempfile
 import time
@@ -12,6 +11,7 @@ from pathlib import Path
 
 from typing_extensions import Self
 
+from ._programs import find_program
 from ._testing.job import RecordedJob
 from ._testing.recorder import Recorder
 
@@ -23,16 +23,12 @@ _START_SECONDS = 60
 class Broker:
     """A `mortarmqd` on free ports of 127.0.0.1, with a temporary data directory.
 
-    The program is taken from the directory MORTARMQ_BIN, or else from PATH.
+    The program is taken from the directory MORTARMQ_BIN, the package mortarmq-server, or PATH.
     `flags` are passed to it. Use it with `with`, and give `url` to a client.
     """
 
     def __init__(self, *flags: str) -> None:
-        program = shutil.which("mortarmqd", path=os.environ.get("MORTARMQ_BIN") or None)
-        if program is None:
-            raise FileNotFoundError(
-                "no mortarmqd: put it on PATH, or its directory in MORTARMQ_BIN"
-            )
+        program = find_program("mortarmqd")
         self._command = [program, "--storage-reserve", "0%", "--log-format", "json", *flags]
         self._directory = tempfile.TemporaryDirectory(prefix="mortarmq-")
         self._process: subprocess.Popen[bytes] | None = None

@@ -1,0 +1,70 @@
+// Finds the broker and the command line on this machine.
+import { accessSync, constants, statSync } from "node:fs";
+import { createRequire } from "node:module";
+import { delimiter, resolve } from "node:path";
+
+const PLATFORM = `${process.platform}-${process.arch}`;
+/** The package of a release, and the one that is built from source. */
+const PACKAGES = [`@mortarmq/server-${PLATFORM}`, "@mortarmq/server"];
+
+/**
+ * Returns the absolute path of a program, or throws an error with advice.
+ *
+ * If `MORTARMQ_BIN` is set, only that directory is searched. Otherwise the broker's package comes
+ * before the PATH, because the project has chosen its version.
+ */
+export function findProgram(name: "mortarmqd" | "mortarmq"): string {
+  const { MORTARMQ_BIN: chosen, PATH = "/usr/bin:/bin" } = process.env;
+  const directories = chosen ? [chosen] : [...packageDirectories(), ...PATH.split(delimiter)];
+  const file = process.platform === "win32" ? `${name}.exe` : name;
+  const program = directories.map((directory) => resolve(directory, file)).find(isProgram);
+  if (program) return program;
+  throw new Error(`cannot start ${name}: ${advice(chosen)} (see docs/guide/install.md)`);
+}
+
+function packageDirectories(): string[] {
+  const directories = [];
+  // A linked library is outside the project, and a test may run in any directory. So try both.
+  for (const from of [resolve("package.json"), ownFile()]) {
+    for (const name of PACKAGES) {
+      try {
+        const manifest = createRequire(from).resolve(`${name}/package.json`);
+        directories.push(resolve(manifest, "../bin"));
+      } catch {
+        // It is not installed there.
+      }
+    }
+  }
+  return directories;
+}
+
+function ownFile(): string {
+  try {
+    // esbuild leaves import.meta empty in CommonJS.
+    return import.meta.url ?? __filename;
+  } catch {
+    return ""; // An application's bundler may provide neither.
+  }
+}
+
+function isProgram(path: string): boolean {
+  try {
+    accessSync(path, constants.X_OK);
+    return statSync(path).isFile();
+  } catch {
+    return false;
+  }
+}
+
+function advice(chosen: string | undefined): string {
+  if (chosen) {
+    return `MORTARMQ_BIN is ${JSON.stringify(chosen)}, but must be a directory with that program`;
+  }
+  if (process.platform === "win32") {
+    return "the broker does not run on Windows. Work in WSL, or run the broker in a container and set MORTARMQ_URL";
+  }
+  return (
+    "put it on the PATH, or set MORTARMQ_BIN to its directory, or install the file " +
+    `mortarmq-server-${PLATFORM}-*.tgz of a release. It is not in npm's registry`
+  );
+}
