@@ -65,7 +65,7 @@ const (
 	KindWrite
 	// KindZero writes Length zero bytes at Offset. It really writes them,
 	// rather than only reserving space, so that a later overwrite finds its
-	// blocks allocated.
+	// blocks allocated. FlagLog makes an exception.
 	KindZero
 	// KindSync makes the file's data and size durable (fdatasync).
 	KindSync
@@ -124,6 +124,10 @@ const (
 	// returns such a Buf). A disk that does not support direct requests opens
 	// the file as usual.
 	FlagDirect
+	// FlagLog says that the file is written from front to back, and through
+	// this handle alone. The zeros that KindZero appends to it take their space
+	// and read as zeros, but the disk chooses when to write them.
+	FlagLog
 )
 
 // Alignment is the unit of direct requests and of the journal's writes, in

@@ -21,7 +21,8 @@ type file struct {
 	fd       int
 	readOnly bool
 	direct   atomic.Bool
-	refs     int // the handle and the calls under way; guarded by handleTable.mu
+	log      *logFile // with FlagLog
+	refs     int      // the handle and the calls under way; guarded by handleTable.mu
 }
 
 // open opens a regular file. With FlagDirect it bypasses the page cache if the
@@ -44,6 +45,9 @@ func (d *Disk) open(r *disk.Request) (int64, disk.Errno) {
 	}
 	direct := r.Flags&disk.FlagDirect != 0 && directFlag != 0
 	f.direct.Store(direct)
+	if r.Flags&disk.FlagLog != 0 {
+		f.log = &logFile{d: d, f: f}
+	}
 	if err := f.openat(d.rootFD, r.Path, flags); err != disk.OK {
 		return 0, err
 	}
@@ -106,6 +110,14 @@ func (d *Disk) executeOnFile(f *file, r *disk.Request) (int64, disk.Errno) {
 	if f.readOnly {
 		return 0, disk.ErrPermission
 	}
+	if f.log != nil {
+		return f.log.execute(r)
+	}
+	return d.change(f, r)
+}
+
+// change executes a write, a zero or a truncation.
+func (d *Disk) change(f *file, r *disk.Request) (int64, disk.Errno) {
 	switch r.Kind {
 	case disk.KindWrite:
 		d.counters.writes.Add(1)

@@ -46,6 +46,8 @@ type Disk struct {
 	warnings warnings
 	counters counters
 
+	logWriteBytes atomic.Int64 // the moving mean of the writes to files with FlagLog
+
 	mu   sync.Mutex
 	done []disk.Completion
 	// journalUnpolled is the number of requests of the journal's lane that are

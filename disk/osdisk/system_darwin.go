@@ -24,3 +24,6 @@ func syncFileSystem(int) error { return unix.EACCES }
 
 // blockSize returns the unit of stat's block counts in bytes.
 func blockSize(stat *unix.Statfs_t) int64 { return int64(stat.Bsize) }
+
+// allocateSpace fails, so zeros are always written on macOS.
+func allocateSpace(int, int64, int64) error { return unix.ENOTSUP }

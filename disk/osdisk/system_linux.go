@@ -22,3 +22,6 @@ func blockSize(stat *unix.Statfs_t) int64 {
 	}
 	return int64(stat.Bsize)
 }
+
+// allocateSpace gives a file blocks that read as zeros, without writing them.
+func allocateSpace(fd int, offset, length int64) error { return unix.Fallocate(fd, 0, offset, length) }

@@ -218,7 +218,7 @@ func (p *preparer) submitExisting() {
 	}
 	p.queue(disk.Request{Kind: disk.KindSyncDir, Path: "journal"})
 	if !p.opened {
-		p.queue(disk.Request{Kind: disk.KindOpen, Flags: disk.FlagDirect, Path: path})
+		p.queue(disk.Request{Kind: disk.KindOpen, Flags: disk.FlagDirect | disk.FlagLog, Path: path})
 	}
 	p.queueWipe()
 	if p.leftover {
@@ -240,7 +240,7 @@ func (p *preparer) hasTime() bool {
 // submitNew queues the requests for a new file, or for its next piece.
 func (p *preparer) submitNew() {
 	if !p.opened {
-		p.queue(disk.Request{Kind: disk.KindOpen, Flags: disk.FlagCreate | disk.FlagDirect, Path: format.JournalName(p.number)})
+		p.queue(disk.Request{Kind: disk.KindOpen, Flags: disk.FlagCreate | disk.FlagDirect | disk.FlagLog, Path: format.JournalName(p.number)})
 	}
 	if !p.filled {
 		p.filling = true
