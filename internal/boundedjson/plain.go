@@ -45,14 +45,11 @@ func PlainString(text []byte) (content string, ok bool) {
 	var b strings.Builder
 	copied := 0
 	for i := 0; i < len(text); i++ {
-		c := text[i]
-		if c < ' ' || c == '"' {
-			return "", false
+		i += plainLen(text[i:])
+		if i == len(text) {
+			break
 		}
-		if c != '\\' {
-			continue
-		}
-		if i+1 == len(text) || unescaped[text[i+1]] == 0 {
+		if text[i] != '\\' || i+1 == len(text) || unescaped[text[i+1]] == 0 {
 			return "", false
 		}
 		b.Grow(len(text) - copied)
@@ -61,6 +58,20 @@ func PlainString(text []byte) (content string, ok bool) {
 		i++
 		copied = i + 1
 	}
+	if copied == 0 {
+		return string(text), true
+	}
 	b.Write(text[copied:])
 	return b.String(), true
+}
+
+// plainLen returns how many bytes at the start of text stand for themselves in
+// a string.
+func plainLen(text []byte) int {
+	for i, c := range text {
+		if c < ' ' || c == '"' || c == '\\' {
+			return i
+		}
+	}
+	return len(text)
 }

@@ -102,10 +102,13 @@ func (w *walker) items(name string, limit int, walk func(quoted []byte) error) e
 
 // peek skips white space, and returns the next byte, or 0 at the end.
 func (w *walker) peek() byte {
-	if w.rest = bytes.TrimLeft(w.rest, " \t\r\n"); len(w.rest) == 0 {
-		return 0
+	for len(w.rest) > 0 {
+		if c := w.rest[0]; c != ' ' && c != '\t' && c != '\r' && c != '\n' {
+			return c
+		}
+		w.rest = w.rest[1:]
 	}
-	return w.rest[0]
+	return 0
 }
 
 // take consumes the next byte if it is c.

@@ -4,6 +4,7 @@ import (
 	"encoding/base64"
 	"encoding/json"
 	"fmt"
+	"slices"
 	"unicode/utf8"
 )
 
@@ -93,7 +94,11 @@ func EncodeText(b []byte) (text, encoding string) {
 }
 
 // IsText reports whether EncodeText leaves b as it is.
-func IsText(b []byte) bool { return utf8.Valid(b) && escapedSize(b) <= 2*len(b) }
+func IsText(b []byte) bool {
+	// Only the escape of a control character is more than twice as long as it.
+	hasControl := slices.ContainsFunc(b, func(c byte) bool { return c < ' ' })
+	return utf8.Valid(b) && (!hasControl || escapedSize(b) <= 2*len(b))
+}
 
 // escapedSize returns how many bytes encoding/json writes for b, which is
 // UTF-8, without the quotes around it and without escapes for HTML.

@@ -74,6 +74,7 @@ func (r request) receive() error {
 
 func deliveries(ds []*client.Delivery) []delivery {
 	items := make([]delivery, len(ds))
+	published := ""
 	for i, d := range ds {
 		content := api.MakeContent(d.Key, d.Value)
 		content.Priority = d.Priority.UnlessNormal()
@@ -81,7 +82,10 @@ func deliveries(ds []*client.Delivery) []delivery {
 			content.Headers = append(content.Headers, api.MakeHeader(h.Name, []byte(h.Value)))
 		}
 		t := terms{d.Lease.Milliseconds(), d.MaxAttempts, d.Failures(), d.Suspect, d.Workflow(), d.KeepsHistory()}
-		items[i] = delivery{d.Receipt, d.Partition, api.Uint64(d.Sequence), d.Attempt, api.FormatTime(d.Time), d.JobID(), content, d.Options(), t}
+		if i == 0 || !d.Time.Equal(ds[i-1].Time) { // the jobs of a batch share their time
+			published = api.FormatTime(d.Time)
+		}
+		items[i] = delivery{d.Receipt, d.Partition, api.Uint64(d.Sequence), d.Attempt, published, d.JobID(), content, d.Options(), t}
 	}
 	return items
 }
