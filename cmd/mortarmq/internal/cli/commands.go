@@ -16,6 +16,7 @@ type command struct {
 	columnsFlag string   // the flag without which the columns are not printed, or ""
 	details     string   // more text for --help
 	offline     bool     // the command does not connect to a broker
+	cleansUp    bool     // though offline, it is waited for after an interrupt
 	destructive bool     // the command calls confirm, and has --yes
 	run         func(context.Context, *call) error
 	flags       func(*pflag.FlagSet, *call)
@@ -187,6 +188,10 @@ func commands() []command {
 		{name: "tail", args: "TOPIC", summary: "print a topic's messages without a consumer group", run: withAdmin(tail), flags: tailFlags,
 			columns: messageColumns, columnsFlag: "--format tsv",
 			details: "attempt is always 0, because tail is not a delivery."},
+		{name: "dev", args: "[-- CMD ARG...]", summary: "run a broker for development, and a command that uses it", run: runDev, flags: devFlags,
+			offline: true, cleansUp: true,
+			details: "The broker listens on 127.0.0.1 and keeps a history. CMD gets its addresses in MORTARMQ_URL,\n" +
+				"MORTARMQ_ADDR and MORTARMQ_ADMIN. Both end together, at the latest with Ctrl-C."},
 		{name: "outbox schema", summary: "print the SQL that creates the outbox in PostgreSQL", run: outboxSchema, offline: true},
 		{name: "outbox relay", summary: "publish each committed row of the outbox, and delete it", run: withOutbox(outboxRelay), flags: outboxRelayFlags,
 			details: "A queue that does not exist is created. Of several relays, one is active.\nIt waits through outages of the broker and the database."},
@@ -237,7 +242,7 @@ func (c *command) takes(n int) bool {
 	if c.args == "[QUEUE]" {
 		return n <= 1
 	}
-	return n == least || n > least && strings.HasSuffix(c.args, "...")
+	return n == least || n > least && strings.HasSuffix(strings.TrimSuffix(c.args, "]"), "...")
 }
 
 // help returns the text that --help prints above the usage.

@@ -37,7 +37,7 @@ func (e *Env) run(ctx context.Context) error {
 	switch {
 	case c.command == nil: // cobra has answered: help, version or completion
 		return nil
-	case c.command.offline:
+	case c.command.offline && !c.command.cleansUp:
 		_, err := unlessInterrupted(ctx, func() (none struct{}, err error) { return none, c.command.run(ctx, c) })
 		return err
 	}

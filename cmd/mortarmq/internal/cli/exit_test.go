@@ -27,7 +27,7 @@ var validUses = map[string]string{
 	"schedules set": "t s --every 1h", "schedules list": "t", "schedules show": "t s", "schedules pause": "t s", "schedules resume": "t s",
 	"schedules run": "t s", "schedules delete": "t s",
 	"outbox schema": "", "outbox relay": "--until-end", "outbox status": "", "outbox retry": "",
-	"work": "t -- cat", "bench": "--runs 1 --loads 1x1",
+	"work": "t -- cat", "dev": "-- true", "bench": "--runs 1 --loads 1x1",
 }
 
 // Goal: every command has the exit codes of docs/reference/commands.md: 2 for
@@ -45,7 +45,7 @@ func TestExitCodes(t *testing.T) {
 		}
 		right := c.name + " " + use
 		wrongs := []string{right + " --frobnicate", right + " one too many", c.name + " --json=perhaps"}
-		if c.name == "work" { // what follows belongs to its command
+		if c.name == "work" || c.name == "dev" { // what follows belongs to its command
 			wrongs = wrongs[2:]
 		}
 		for _, wrong := range wrongs {

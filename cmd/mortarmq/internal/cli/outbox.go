@@ -16,6 +16,8 @@ import (
 	"github.com/mortarmq/mortarmq/internal/units"
 )
 
+const databaseHelp = "the `URL` of the database, such as postgresql://shop@db/shop; by default MORTARMQ_DATABASE. The PG* variables give what it lacks"
+
 type outboxOptions struct {
 	database string
 	access   outbox.Access
@@ -27,11 +29,10 @@ type outboxOptions struct {
 }
 
 func outboxFlags(f *pflag.FlagSet, c *call) {
-	o := &outboxOptions{lease: 10 * time.Second, poll: 25 * time.Millisecond}
+	o := &outboxOptions{lease: outbox.DefaultLease, poll: 25 * time.Millisecond}
 	c.values = o
 	// The variable is not the flag's default, which --help would print.
-	f.StringVar(&o.database, "database", "",
-		"the `URL` of the database, such as postgresql://shop@db/shop; by default MORTARMQ_DATABASE. The PG* variables give what it lacks")
+	f.StringVar(&o.database, "database", "", databaseHelp)
 }
 
 func outboxRetryFlags(f *pflag.FlagSet, c *call) {

@@ -22,6 +22,9 @@
 //     session.
 //  6. A relay believes no read-only server. A former primary answers each poll
 //     without an error, and may never get the new rows.
+//  7. The relay of a developer's broker never stands by, because it would take
+//     a shared database's jobs at the next deploy. It fails if another relay
+//     has the lease, and any ordinary relay can take the lease from it.
 //
 // The lease does not prevent duplicates: the message ids do. It keeps a relay
 // from publishing rows that it has read so long ago that the broker may have

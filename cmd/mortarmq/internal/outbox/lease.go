@@ -10,6 +10,9 @@ import (
 	"time"
 )
 
+// devPrefix begins the holder of a relay with a DevName. No host name has it.
+const devPrefix = "dev "
+
 var (
 	errLeaseExpired = errors.New("the lease was not renewed in time")
 	errLeaseTaken   = errors.New("another relay or a retry has taken the lease")

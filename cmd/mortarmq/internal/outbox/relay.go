@@ -14,6 +14,9 @@ import (
 	"github.com/mortarmq/mortarmq/internal/rarelog"
 )
 
+// DefaultLease is how long other relays wait for one that has died.
+const DefaultLease = 10 * time.Second
+
 const (
 	// lanesMax is how many queues are served at once. More take turns.
 	lanesMax   = 1024
@@ -27,7 +30,11 @@ const (
 // errDrained ends a relay with UntilEnd.
 var errDrained = errors.New("no row waits")
 
-// Relay drains a Table. All exported fields but UntilEnd must be set.
+// errOtherRelay ends a relay with a DevName.
+var errOtherRelay = errors.New("another relay has this database, or had it within the last minute. " +
+	"Its jobs belong to another broker: use a database of your own, or stop that relay")
+
+// Relay drains a Table. The fields up to Poll must be set.
 type Relay struct {
 	Table    *Table
 	Dial     func(context.Context) (*client.Client, error)
@@ -35,6 +42,10 @@ type Relay struct {
 	Lease    time.Duration
 	Poll     time.Duration // the shortest pause between two polls
 	UntilEnd bool          // Run returns once no row waits
+	// DevName marks the relay of a developer's broker (invariant 7). It stays
+	// the same across restarts, and no two running relays may share it.
+	DevName  string
+	OnActive func() // called whenever the relay has got the lease
 
 	broker *client.Client
 	grace  context.Context // ends stopGrace after the relay began to stop
@@ -74,8 +85,8 @@ func (r *Relay) Run(parent context.Context) error {
 	return nil
 }
 
-// connect waits for the broker and the database, except with UntilEnd: a script
-// should not hang on a mistyped address.
+// connect waits for the broker and the database, except with UntilEnd or
+// DevName: a script or a person should not wait on a mistyped address.
 func (r *Relay) connect(ctx context.Context) (err error) {
 	for {
 		if r.broker, err = r.Dial(ctx); err == nil {
@@ -86,7 +97,7 @@ func (r *Relay) connect(ctx context.Context) (err error) {
 		} else if !errors.Is(err, client.ErrNoBroker) {
 			return err
 		}
-		if r.UntilEnd || isMisconfigured(err) {
+		if r.UntilEnd || r.DevName != "" || isMisconfigured(err) {
 			return err
 		}
 		r.noteFailure(ctx, err)
@@ -149,7 +160,7 @@ func (r *Relay) compete(ctx context.Context) {
 		}
 		l := newLease(r.grace, r.Lease)
 		attempt, cancel := context.WithTimeout(ctx, r.Lease)
-		taken, err := r.Table.takeLease(attempt, l.holder, r.Lease)
+		taken, err := r.take(attempt, l)
 		cancel()
 		switch {
 		case taken:
@@ -159,6 +170,8 @@ func (r *Relay) compete(ctx context.Context) {
 			r.stop(err)
 		case err != nil:
 			r.noteFailure(ctx, err)
+		case r.DevName != "":
+			r.stop(errOtherRelay)
 		case first:
 			r.Log.Info("standing by: another relay has the lease")
 		case r.UntilEnd:
@@ -168,10 +181,23 @@ func (r *Relay) compete(ctx context.Context) {
 	}
 }
 
+func (r *Relay) take(ctx context.Context, l *lease) (bool, error) {
+	if r.DevName == "" {
+		return r.Table.takeLease(ctx, l.holder, r.Lease)
+	}
+	own := devPrefix + r.DevName + " "
+	l.holder = own + l.holder
+	// A relay whose broker is away keeps renewing a lease that has expired.
+	return r.Table.claimLease(ctx, l.holder, r.Lease, time.Minute, own)
+}
+
 // serve is the active relay, until ctx or the lease ends.
 func (r *Relay) serve(ctx context.Context, l *lease) {
 	r.Log.Info("this relay is active")
 	r.active.Store(true)
+	if r.OnActive != nil {
+		r.OnActive()
+	}
 	serving, cancel := context.WithCancel(ctx)
 	defer cancel()
 	var keeper sync.WaitGroup

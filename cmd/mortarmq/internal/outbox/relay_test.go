@@ -319,3 +319,33 @@ func TestBatchBytes(t *testing.T) {
 		t.Errorf("%d rows", n)
 	}
 }
+
+// Goal: a developer's relay takes no row of a database that another relay has,
+// even if that one cannot reach its broker.
+func TestDevRefuses(t *testing.T) {
+	s := newSite(t)
+	s.Run(insert + "(queue, value) VALUES ('q', 'theirs')")
+	for holder, d := range map[string]time.Duration{"active": time.Hour, "without a broker": 0, "dev colleague 1": time.Hour} {
+		must(s.table.takeLease(t.Context(), holder, d))
+		r := s.relay()
+		r.DevName = "mine"
+		if err := r.Run(t.Context()); err != errOtherRelay || r.published.Load() > 0 {
+			t.Errorf("%s: %v, with %d rows published", holder, err, r.published.Load())
+		}
+		check(s.table.releaseLease(t.Context(), holder))
+	}
+}
+
+// Goal: a developer's relay does not wait for its own killed predecessor, and
+// ends when an ordinary relay comes.
+func TestDevGivesWay(t *testing.T) {
+	s := newSite(t)
+	must(s.table.takeLease(t.Context(), "dev mine 1", time.Hour))
+	r := s.relay()
+	r.DevName = "mine"
+	displaced := false
+	r.OnActive = func() { displaced = must(s.table.takeLease(t.Context(), "ordinary", time.Hour)) }
+	if err := r.Run(t.Context()); err != errOtherRelay || !displaced {
+		t.Errorf("%v; displaced: %v", err, displaced)
+	}
+}

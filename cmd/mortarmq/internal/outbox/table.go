@@ -1,8 +1,10 @@
 package outbox
 
 import (
+	"cmp"
 	"context"
 	_ "embed"
+	"fmt"
 	"slices"
 	"time"
 
@@ -36,6 +38,12 @@ func Open(url string, access Access) (*Table, error) {
 
 // Close closes the connections.
 func (t *Table) Close() { t.db.connections().close() }
+
+// Place names the database for people, without its credentials.
+func (t *Table) Place() string {
+	c := t.db.config.ConnConfig
+	return fmt.Sprintf("database %s at %s:%d", cmp.Or(c.Database, c.User), c.Host, c.Port)
+}
 
 // check tries each privilege that a relay needs on the rows. One that could
 // publish but not delete would publish the same rows after each restart.
@@ -131,10 +139,17 @@ func (t *Table) park(ctx context.Context, holder, queue string, rows []*row) err
 
 // takeLease reports whether holder has got the lease.
 func (t *Table) takeLease(ctx context.Context, holder string, d time.Duration) (bool, error) {
+	return t.claimLease(ctx, holder, d, 0, devPrefix)
+}
+
+// claimLease takes a lease that was released, or has been expired for margin,
+// or whose holder begins with displaces.
+func (t *Table) claimLease(ctx context.Context, holder string, d, margin time.Duration, displaces string) (bool, error) {
 	rows, err := query[struct{ One bool }](ctx, t.db, forLease, `
 		INSERT INTO mortarmq_outbox_lease AS lease (holder, expires_at) VALUES ($1, clock_timestamp() + $2 * interval '1 ms')
 		ON CONFLICT (one) DO UPDATE SET holder = excluded.holder, expires_at = excluded.expires_at
-		WHERE lease.expires_at <= clock_timestamp() RETURNING one`, holder, d.Milliseconds())
+		WHERE lease.holder = '' OR lease.expires_at <= clock_timestamp() - $3 * interval '1 ms' OR starts_with(lease.holder, $4)
+		RETURNING one`, holder, d.Milliseconds(), margin.Milliseconds(), displaces)
 	return len(rows) > 0, err
 }
 

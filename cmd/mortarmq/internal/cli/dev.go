@@ -1,0 +1,67 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"io"
+	"runtime"
+
+	"github.com/spf13/pflag"
+
+	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/dev"
+	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/outbox"
+)
+
+type devOptions struct {
+	dir           string
+	port          int
+	outbox        bool
+	database      string
+	stopWithInput bool
+}
+
+func devFlags(f *pflag.FlagSet, c *call) {
+	o := &devOptions{}
+	c.values = o
+	f.IntVar(&o.port, "port", dev.DefaultPort, "the HTTP port; the client port is 8 above it and the console 10; 0 takes free ports")
+	f.StringVar(&o.dir, "dir", ".mortarmq", "the directory for the broker's data")
+	f.BoolVar(&o.outbox, "outbox", false, "also relay the outbox, unless another relay has the database")
+	f.StringVar(&o.database, "database", "", databaseHelp)
+	// For a launcher that cannot replace itself with this program, as in Node.
+	f.BoolVar(&o.stopWithInput, "stop-with-input", false, "stop when the standard input ends")
+	f.Lookup("stop-with-input").Hidden = true
+}
+
+func runDev(ctx context.Context, c *call) error {
+	o := c.values.(*devOptions)
+	switch {
+	case o.port < 0 || o.port > dev.PortMax:
+		return usagef("--port must be 0 to %d", dev.PortMax)
+	case o.dir == "":
+		return usagef("--dir must name a directory")
+	case o.database != "" && !o.outbox:
+		return usagef("--database needs --outbox")
+	case runtime.GOOS == "windows":
+		return errors.New("dev needs Linux or macOS, because the broker does not run on Windows: run it in WSL, or start the broker in Docker")
+	}
+	s := &dev.Session{Dir: o.dir, Port: o.port, Command: c.args, Stdout: c.Stdout, Stderr: c.Stderr, Notef: c.notef}
+	if o.outbox {
+		t, err := outbox.Open(cmp.Or(o.database, c.Getenv("MORTARMQ_DATABASE")), outbox.ReadWrite)
+		if err != nil {
+			return usagef("%v", err)
+		}
+		defer t.Close()
+		s.Outbox = t
+	}
+	ctx, stop := context.WithCancel(ctx)
+	defer stop()
+	if o.stopWithInput {
+		go func() {
+			_, _ = io.Copy(io.Discard, c.Stdin) // an error is an end, too
+			stop()
+		}()
+	}
+	surviveClosedPipes()
+	return s.Run(ctx)
+}
