@@ -16,9 +16,38 @@ import (
 type library struct {
 	name          string
 	needs         string   // a file that install-peers has made
-	onRedis       bool     // or else on MortarMQ
+	appendfsync   string   // of its Redis, or "" for MortarMQ
+	env           []string // for its drivers
+	hasOneSlot    bool     // in each process
 	rivals        []string // to compare it with
 	publish, work command
+}
+
+// onBothKinds returns a peer twice: on a Redis that syncs each write, as we do,
+// and on one that syncs once a second, as most teams run it.
+func onBothKinds(peer library) (both []library) {
+	for _, appendfsync := range []string{"always", "everysec"} {
+		l := peer
+		l.name += " " + appendfsync
+		l.appendfsync = appendfsync
+		both = append(both, l)
+	}
+	return both
+}
+
+// beside returns a group in which each of our libraries is compared with each
+// peer.
+func beside(ours []library, peers ...library) []library {
+	group := slices.Clone(ours)
+	for _, peer := range peers {
+		for _, rival := range onBothKinds(peer) {
+			group = append(group, rival)
+			for i := range ours {
+				group[i].rivals = append(group[i].rivals, rival.name)
+			}
+		}
+	}
+	return group
 }
 
 // command returns the command line of a driver with n jobs under way. Our own
@@ -34,6 +63,9 @@ type clientLoad struct {
 	underWay int
 }
 
+// flag returns its name in --columns, such as work-8.
+func (l clientLoad) flag() string { return strings.ReplaceAll(l.name, ", ", "-") }
+
 // busyLoad has jobs that compute for tens of milliseconds. Its rates are not in
 // thousands, and its drivers mark every job.
 var busyLoad = clientLoad{"work, CPU-bound", true, 1}
@@ -41,11 +73,24 @@ var busyLoad = clientLoad{"work, CPU-bound", true, 1}
 // fillLoad also makes the backlogs of workers.
 var fillLoad = clientLoad{"publish, 64", false, 64}
 
+var wideLoad = clientLoad{"work, 100", true, 100}
+
+// peerLoads are the columns of a comparison with peers.
+var peerLoads = []clientLoad{{"publish, 1", false, 1}, fillLoad, {"work, 1", true, 1}, {"work, 8", true, 8}, wideLoad}
+
+// allColumns returns the values of --columns.
+func allColumns() (flags []string) {
+	for _, load := range peerLoads {
+		flags = append(flags, load.flag())
+	}
+	return append(flags, busyLoad.flag())
+}
+
 // Files that install-peers makes.
 const bullMQ, python = "node/node_modules/bullmq", "venv/bin/python"
 
 // drivers makes the commands of libraries. Its directories are absolute.
-type drivers struct{ peers, sources string }
+type drivers struct{ peers, sources, build string }
 
 // findDrivers also returns the variables that all drivers need.
 func (r *run) findDrivers() (drivers, []string, error) {
@@ -62,7 +107,7 @@ func (r *run) findDrivers() (drivers, []string, error) {
 		"PYTHONPYCACHEPREFIX=" + filepath.Join(peers, "pycache"), "PYTHONDONTWRITEBYTECODE=", // for quick starts
 		"PYTHONPATH=" + filepath.Join(here, "clients") + ":" + filepath.Join(here, "../clients/python/src"),
 	}
-	return drivers{peers, filepath.Join(here, "clients")}, env, nil
+	return drivers{peers, filepath.Join(here, "clients"), r.dir}, env, nil
 }
 
 func (d drivers) node(args ...string) command {
@@ -97,61 +142,95 @@ func (d drivers) celery(pool string, n int) []string {
 
 // bareClients returns groups of libraries that take turns with each other.
 func (d drivers) bareClients() [][]library {
-	pythonRivals := []string{"Celery", "Dramatiq"}
 	celery := func(n int) []string { return d.celery(unlessAlone(n, "gevent", "solo"), n) }
 	dramatiq := func(n int) []string {
 		return d.venv(unlessAlone(n, "dramatiq-gevent", "dramatiq"), "with_dramatiq", "-p", "1", "-t", strconv.Itoa(n))
 	}
-	return [][]library{{
-		{"TypeScript", bullMQ, false, []string{"BullMQ"}, d.node("mortarmq", "publish"), d.node("mortarmq", "work")},
-		{"BullMQ", bullMQ, true, nil, d.node("bullmq", "publish"), d.node("bullmq", "work")},
-	}, {
-		{"Python, asyncio", python, false, pythonRivals, d.module("with_mortarmq", "publish_async"), d.module("with_mortarmq", "work_async")},
-		{"Python, threads", python, false, pythonRivals, d.module("with_mortarmq", "publish"), d.module("with_mortarmq", "work")},
-		{"Celery", python, true, nil, d.peerPublisher("with_celery"), celery},
-		{"Dramatiq", python, true, nil, d.peerPublisher("with_dramatiq"), dramatiq},
-	}}
+	asyncio := d.inPython("Python, asyncio", "with_mortarmq", "publish_async", "work_async", "Python, threads")
+	threads := d.inPython("Python, threads", "with_mortarmq", "publish", "work")
+	return [][]library{
+		beside([]library{d.inNode("TypeScript", "mortarmq")}, d.inNode("BullMQ", "bullmq")),
+		beside([]library{asyncio, threads},
+			library{name: "Celery", needs: python, publish: d.peerPublisher("with_celery"), work: celery},
+			library{name: "Dramatiq", needs: python, publish: d.peerPublisher("with_dramatiq"), work: dramatiq}),
+	}
 }
 
-// supervised is Python's worker command, with so many slots in each process.
-func (d drivers) supervised(task, processes, slots string, rivals ...string) library {
-	return library{"Python, " + processes + " x " + slots, python, false, rivals, d.module("with_tasks", task),
-		d.module("mortarmq", "worker", "with_tasks:app", "--processes", processes, "--concurrency", slots)}
+func (d drivers) inNode(name, driver string, rivals ...string) library {
+	return library{name: name, needs: bullMQ, rivals: rivals, publish: d.node(driver, "publish"), work: d.node(driver, "work")}
 }
 
+func (d drivers) inPython(name, module, publish, work string, rivals ...string) library {
+	return library{name: name, needs: python, rivals: rivals, publish: d.module(module, publish), work: d.module(module, work)}
+}
+
+// supervised is Python's worker command. A load gives the slots of each
+// process.
+func (d drivers) supervised(name, task, processes string, rivals ...string) library {
+	work := func(n int) []string {
+		return d.venv("python", "-m", "mortarmq", "worker", "with_tasks:app", "--processes", processes, "--concurrency", strconv.Itoa(n))
+	}
+	return library{name: name, needs: python, rivals: rivals, publish: d.module("with_tasks", task), work: work}
+}
+
+// deployedTasks returns the libraries as their manuals set them up. All of them
+// keep their finished jobs.
+func (d drivers) deployedTasks() [][]library {
+	keeping := func(l library) library {
+		l.env = []string{"BENCH_HISTORY=1"}
+		return l
+	}
+	typeScript := d.inNode("TypeScript", "tasks")
+	typeScript.work = func(n int) []string {
+		return []string{"node", filepath.Join(d.build, "mortarmq/worker.js"), filepath.Join(d.sources, "tasks.mjs"), "--concurrency", strconv.Itoa(n)}
+	}
+	prefork := library{name: "Celery", needs: python, hasOneSlot: true, publish: d.peerPublisher("with_celery"), work: always(d.celery("prefork", 2))}
+	return [][]library{
+		beside([]library{keeping(typeScript)}, keeping(d.inNode("BullMQ", "bullmq"))),
+		beside([]library{keeping(d.supervised("Python", "empty", "2"))}, keeping(prefork)),
+	}
+}
+
+// taskLayers returns strict tasks and bare jobs, each in one process and
+// without a history.
 func (d drivers) taskLayers() [][]library {
 	return [][]library{{
-		{"TypeScript, bare", bullMQ, false, nil, d.node("mortarmq", "publish"), d.node("mortarmq", "work")},
-		{"TypeScript, tasks", bullMQ, false, []string{"TypeScript, bare"}, d.node("tasks", "publish"), d.node("tasks", "work")},
+		d.inNode("TypeScript, bare", "mortarmq"),
+		d.inNode("TypeScript, tasks", "tasks", "TypeScript, bare"),
 	}, {
-		{"Python, bare", python, false, nil, d.module("with_mortarmq", "publish"), d.module("with_mortarmq", "work")},
-		{"Python, tasks", python, false, []string{"Python, bare"}, d.module("with_tasks", "empty"), d.module("with_tasks", "work")},
-		d.supervised("empty", "1", "100", "Python, bare"),
-	}, {
-		d.supervised("empty", "2", "8", "Celery, 2 x 1"),
-		d.supervised("empty", "2", "1", "Celery, 2 x 1"),
-		{"Celery, 2 x 1", python, true, nil, d.peerPublisher("with_celery"), always(d.celery("prefork", 2))},
+		d.inPython("Python, bare", "with_mortarmq", "publish", "work"),
+		d.inPython("Python, tasks", "with_tasks", "empty", "work", "Python, bare"),
 	}}
 }
 
 func (d drivers) busyWorkers() [][]library {
-	return [][]library{{d.supervised("busy", "1", "1"), d.supervised("busy", "2", "1", "Python, 1 x 1")}}
+	return [][]library{{d.supervised("Python, 1 x 1", "busy", "1"), d.supervised("Python, 2 x 1", "busy", "2", "Python, 1 x 1")}}
 }
 
 // clients measures the libraries for TypeScript and Python beside those of
 // other job queues.
 func (r *run) clients(ctx context.Context) error {
-	loads := []clientLoad{{"publish, 1", false, 1}, fillLoad, {"work, 1", true, 1}, {"work, 8", true, 8}, {"work, 100", true, 100}}
-	rates, ratios, err := r.measureLibraries(ctx, drivers.bareClients, loads)
+	rates, ratios, err := r.measureLibraries(ctx, drivers.bareClients, peerLoads)
 	if err != nil {
 		return err
 	}
 	return r.report(rates, ratios)
 }
 
-// tasks measures what tasks and the worker command cost.
+// tasks measures tasks under the worker command, beside other job queues.
 func (r *run) tasks(ctx context.Context) error {
-	rates, ratios, err := r.measureLibraries(ctx, drivers.taskLayers, []clientLoad{{"publish", false, 64}, {"work", true, 100}})
+	rates, ratios, err := r.measureLibraries(ctx, drivers.deployedTasks, peerLoads)
+	if err != nil {
+		return err
+	}
+	rates.title, ratios.title = "thousand tasks a second", "tasks, times as fast"
+	return r.report(rates, ratios)
+}
+
+// layers measures what a task costs beyond a bare job, and what a second
+// process gains.
+func (r *run) layers(ctx context.Context) error {
+	rates, ratios, err := r.measureLibraries(ctx, drivers.taskLayers, []clientLoad{fillLoad, wideLoad})
 	if err != nil {
 		return err
 	}
@@ -159,10 +238,10 @@ func (r *run) tasks(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	rates.title, ratios.title = "thousand tasks a second", "tasks, times as fast"
-	busyRates.title = "tasks a second"
+	ratios.title, busyRates.title = "share of a bare job's rate", "tasks a second"
+	rates.print()
 	busyRatios.print()
-	return r.report(rates, ratios, busyRates)
+	return r.report(ratios, busyRates)
 }
 
 // measureLibraries gives each library its turns, and prints their CPU time.
@@ -173,7 +252,7 @@ func (r *run) measureLibraries(ctx context.Context, list func(drivers) [][]libra
 	}
 	isLeftOut := func(l library) bool {
 		_, err := os.Stat(filepath.Join(d.peers, l.needs))
-		if err == nil && l.onRedis {
+		if err == nil && l.appendfsync != "" {
 			_, err = r.findProgram("redis-server")
 		}
 		if err != nil {
@@ -220,7 +299,8 @@ func (r *run) buildTypeScript(ctx context.Context, modules string) error {
 func (r *run) measureGroup(ctx context.Context, group []library, loads []clientLoad, env []string, rates, costs *table) error {
 	var rigs []*rig
 	for _, l := range group {
-		g := &rig{library: l, run: r, env: env}
+		g := &rig{library: l, run: r}
+		g.env = slices.Concat(env, l.env)
 		defer g.close()
 		if err := g.startBroker(ctx); err != nil {
 			return fmt.Errorf("%s: %w", l.name, err)
@@ -228,24 +308,27 @@ func (r *run) measureGroup(ctx context.Context, group []library, loads []clientL
 		rigs = append(rigs, g)
 	}
 	for _, load := range loads {
-		for round := range 1 + r.rounds {
-			for _, g := range rigs {
-				length := r.duration
-				if round == 0 {
-					length = r.warmUp
-				}
-				t, err := g.turn(ctx, load, length)
+		if !slices.Contains(r.columns, load.flag()) {
+			continue
+		}
+		able := slices.DeleteFunc(slices.Clone(rigs), func(g *rig) bool { return g.hasOneSlot && load.works && load.underWay > 1 })
+		for _, g := range able {
+			if err := g.warmUp(ctx, load); err != nil {
+				return fmt.Errorf("%s, %s: %w", g.name, load.name, err)
+			}
+		}
+		for range r.rounds {
+			for _, g := range able {
+				t, err := g.turn(ctx, load, r.duration)
 				if err != nil {
 					return fmt.Errorf("%s, %s: %w", g.name, load.name, err)
 				}
 				if load != busyLoad {
 					t.rate /= 1000
 				}
-				if round > 0 {
-					rates.add(g.name, load.name, t.rate)
-					costs.add(g.name+", client", load.name, t.clientMicros)
-					costs.add(g.name+", broker", load.name, t.brokerMicros)
-				}
+				rates.add(g.name, load.name, t.rate)
+				costs.add(g.name+", client", load.name, t.clientMicros)
+				costs.add(g.name+", broker", load.name, t.brokerMicros)
 			}
 		}
 		for _, g := range rigs {

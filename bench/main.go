@@ -33,6 +33,7 @@ type run struct {
 	duration    time.Duration
 	scales      []int
 	loads       []string
+	columns     []string
 	warmUp      time.Duration
 	noGrace     bool
 	profiles    string // a directory, or ""
@@ -54,8 +55,8 @@ var measurements = []struct {
 	{"compare", (*run).compare}, {"latency", (*run).latency}, {"http", (*run).http}, {"waiting", (*run).waiting},
 	{"keys", (*run).keys}, {"dispatch", (*run).dispatch}, {"tenants", (*run).tenants},
 	{"backlog", (*run).backlog}, {"flood", (*run).flood}, {"sizing", (*run).sizing},
-	{"clients", (*run).clients}, {"tasks", (*run).tasks}, {"workflows", (*run).workflows}, {"queues", (*run).queues},
-	{"search", (*run).search}, {"delayed", (*run).delayed}, {"versions", (*run).versions},
+	{"clients", (*run).clients}, {"tasks", (*run).tasks}, {"layers", (*run).layers}, {"workflows", (*run).workflows},
+	{"queues", (*run).queues}, {"search", (*run).search}, {"delayed", (*run).delayed}, {"versions", (*run).versions},
 }
 
 func main() {
@@ -94,7 +95,8 @@ func measure() error {
 	pflag.IntSliceVar(&r.scales, "scales", []int{1, 10}, "multiples for backlog, sizing, search and delayed")
 	pflag.StringVar(&r.broker, "broker", "", "mortarmqd to measure, instead of one built from the checkout")
 	pflag.StringSliceVar(&r.loads, "loads", []string{loadOne, "1000", "10000", loadNoWait}, "for queues: numbers of queues, or "+loadNoWait)
-	pflag.DurationVar(&r.warmUp, "warm-up", 2*time.Second, "for queues, versions, clients and tasks: time under load before it is measured")
+	pflag.StringSliceVar(&r.columns, "columns", allColumns(), "for clients, tasks and layers: the loads to measure")
+	pflag.DurationVar(&r.warmUp, "warm-up", 2*time.Second, "for queues, versions, clients, tasks and layers: time under load before it is measured")
 	pflag.BoolVar(&r.noGrace, "no-grace", false, "for queues: set retention_grace_ms to 0")
 	pflag.StringVar(&r.profiles, "profile", "", "for queues and dispatch: directory for a CPU profile of each node in each turn")
 	pflag.IntVar(&r.fanIn, "fan-in", 10_000, "for workflows: children of one parent")
@@ -113,6 +115,11 @@ func measure() error {
 	}
 	if slices.ContainsFunc(r.loads, func(load string) bool { return queuesOf(load) == 0 }) {
 		return fmt.Errorf("each of --loads is a number of queues, or %s", loadNoWait)
+	}
+	for _, column := range r.columns {
+		if !slices.Contains(allColumns(), column) {
+			return fmt.Errorf("%q is no column: use %s", column, strings.Join(allColumns(), ", "))
+		}
 	}
 	for _, shape := range r.shapes {
 		if connections, window := parseShape(shape); connections < 1 || window < 1 || window > pipelineMax {

@@ -21,12 +21,16 @@ func startRedis(r *run, ctx context.Context, p *processes, nodes int) (server, e
 	if nodes > 1 {
 		return nil, fmt.Errorf("%w: its replication has no quorum", errLeftOut)
 	}
+	return r.startRedisWith(ctx, p, "always")
+}
+
+func (r *run) startRedisWith(ctx context.Context, p *processes, appendfsync string) (*redisServer, error) {
 	program, err := r.findProgram("redis-server")
 	if err != nil {
 		return nil, err
 	}
 	addr := freeAddrs(1)[0]
-	if err := p.start(nil, program, "--bind", "127.0.0.1", "--port", portOf(addr), "--save", "", "--appendonly", "yes", "--appendfsync", "always"); err != nil {
+	if err := p.start(nil, program, "--bind", "127.0.0.1", "--port", portOf(addr), "--save", "", "--appendonly", "yes", "--appendfsync", appendfsync); err != nil {
 		return nil, err
 	}
 	return &redisServer{p, redis.NewClient(&redis.Options{Addr: addr, PoolSize: 64})}, p.awaitPort(ctx, addr)

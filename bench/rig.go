@@ -29,7 +29,6 @@ const (
 type rig struct {
 	library
 	run     *run
-	env     []string
 	broker  *processes
 	server  io.Closer
 	drivers map[clientLoad]*driver
@@ -41,21 +40,32 @@ func (g *rig) startBroker(ctx context.Context) (err error) {
 		return err
 	}
 	var addr string
-	if !g.onRedis {
+	if g.appendfsync == "" {
 		m, err := g.run.startMortar(ctx, g.broker, 1, asQueue)
 		if err != nil {
 			return err
 		}
 		g.server, addr = m, m.http[0]
 	} else {
-		s, err := startRedis(g.run, ctx, g.broker, 1)
+		s, err := g.run.startRedisWith(ctx, g.broker, g.appendfsync)
 		if err != nil {
 			return err
 		}
-		g.server, addr = s, s.(*redisServer).admin.Options().Addr
+		g.server, addr = s, s.admin.Options().Addr
 	}
 	g.env = append(slices.Clip(g.env), "BENCH_ADDR="+addr)
 	g.drivers = map[clientLoad]*driver{}
+	return nil
+}
+
+// warmUp starts the driver of a load. A worker may need several turns, because
+// the backlog that it needs is not known yet.
+func (g *rig) warmUp(ctx context.Context, load clientLoad) error {
+	for left := g.run.warmUp; left > 0; left -= g.drivers[load].lastLength {
+		if _, err := g.turn(ctx, load, left); err != nil {
+			return err
+		}
+	}
 	return nil
 }
 
@@ -136,9 +146,10 @@ func (g *rig) close() {
 // driver is a program that publishes or works without end.
 type driver struct {
 	*processes
-	perMark   int64   // jobs
-	lastRate  float64 // jobs a second
-	suspended time.Time
+	perMark    int64   // jobs
+	lastRate   float64 // jobs a second
+	lastLength time.Duration
+	suspended  time.Time
 }
 
 // done returns how many jobs it has reported.
@@ -166,7 +177,8 @@ func (d *driver) resume(ctx context.Context, total float64, length time.Duration
 			return err
 		}
 	}
-	d.lastRate = (d.done() - first) / time.Since(began).Seconds()
+	d.lastLength = time.Since(began)
+	d.lastRate = (d.done() - first) / d.lastLength.Seconds()
 	d.suspended = time.Now()
 	return syscall.Kill(group, syscall.SIGSTOP)
 }

@@ -8,6 +8,7 @@ from collections.abc import Callable
 ADDR = os.environ["BENCH_ADDR"]
 VALUE = "x" * 256
 UNDER_WAY = int(os.environ["BENCH_UNDER_WAY"])  # publishes or handlers
+KEEPS_JOBS = "BENCH_HISTORY" in os.environ
 
 _marks = os.open(os.environ["BENCH_MARKS"], os.O_WRONLY | os.O_CREAT | os.O_APPEND)
 _jobs = itertools.count(1)

@@ -1,13 +1,16 @@
 """The application for Celery's worker. As a program it publishes."""
 
 from celery import Celery
-from driver import ADDR, UNDER_WAY, count, publish_for_ever
+from driver import ADDR, KEEPS_JOBS, UNDER_WAY, count, publish_for_ever
 
 app = Celery(broker=f"redis://{ADDR}")
 app.conf.broker_pool_limit = UNDER_WAY
+if KEEPS_JOBS:
+    app.conf.result_backend = f"redis://{ADDR}"
+    app.conf.result_extended = True  # with the name and the arguments
 
 
-@app.task(name="job", ignore_result=True)
+@app.task(name="job", ignore_result=not KEEPS_JOBS)
 def job(value: str) -> None:
     count(value)
 

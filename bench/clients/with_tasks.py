@@ -3,9 +3,9 @@
 import sys
 
 import mortarmq
-from driver import ADDR, UNDER_WAY, count, publish_for_ever
+from driver import ADDR, KEEPS_JOBS, UNDER_WAY, count, publish_for_ever
 
-app = mortarmq.App(f"http://{ADDR}")
+app = mortarmq.App(f"http://{ADDR}", strict=True, history="7d" if KEEPS_JOBS else None)
 
 
 @app.task("empty", queue="jobs")

@@ -1,0 +1,19 @@
+// What the Node drivers for clients.go have in common.
+import { openSync, writeSync } from "node:fs";
+
+export const value = "x".repeat(256);
+export const keepsJobs = Boolean(process.env.BENCH_HISTORY);
+export const concurrency = Number(process.env.BENCH_UNDER_WAY);
+
+const marks = openSync(process.env.BENCH_MARKS, "a");
+let jobs = 0;
+export function count() {
+  if (++jobs % 16 === 0) writeSync(marks, ".");
+}
+
+export function publishForEver(publish) {
+  const loop = async () => {
+    for (;;) count(await publish());
+  };
+  return Promise.all(Array.from({ length: concurrency }, loop));
+}
