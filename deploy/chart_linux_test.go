@@ -104,7 +104,7 @@ func TestChartObjects(t *testing.T) {
 	m := newMachine(t)
 	m.unpack()
 	m.withAPIServer()
-	m.env = append(m.env, "KEY_ID=id", "KEY=secret", "HISTORY=0a-1b-1", "TIME=2026-01-31T12:00:00.000Z")
+	m.env = append(m.env, "KEY_ID=id", "KEY=secret", "TIMELINE=0a-1b-1", "TIME=2026-01-31T12:00:00.000Z")
 	m.run("kubectl label namespace default pod-security.kubernetes.io/warn=restricted")
 	m.prints("kubectl create deployment plain --image plain 2>&1", "PodSecurity")
 	for _, script := range []string{

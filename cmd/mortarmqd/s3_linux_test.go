@@ -142,7 +142,7 @@ func (t s3Test) mistakes() {
 	if out := t.expect(0, "", backup); strings.Contains(out, "warning") {
 		t.Error(out)
 	}
-	t.expect(0, "1 backup of 1 history", "verify URL/")
+	t.expect(0, "1 backup of 1 timeline", "verify URL/")
 	t.expect(2, "no backup matches", "restore URL --at -1h "+t.TempDir())
 
 	chunk := t.store.lastPut
@@ -209,7 +209,7 @@ func (t s3Test) lostMachine() {
 	}
 	old.kill()
 	t.check(os.RemoveAll(dir))
-	history := strings.Fields(t.expect(0, "", "backups list URL"))[0]
+	timeline := strings.Fields(t.expect(0, "", "backups list URL"))[0]
 
 	// An empty broker takes its place for longer than --keep.
 	empty := t.broker(t.TempDir(), "--listen-admin", old.admin)
@@ -219,9 +219,9 @@ func (t s3Test) lostMachine() {
 	t.check(s.Wait())
 	empty.kill()
 
-	t.expect(2, "--history "+history, "restore URL "+dir)
-	t.expect(0, "of 2 histories", "verify URL")
-	t.expect(0, "restoring", "restore URL "+dir+" --history "+history)
+	t.expect(2, "--timeline "+timeline, "restore URL "+dir)
+	t.expect(0, "of 2 timelines", "verify URL")
+	t.expect(0, "restoring", "restore URL "+dir+" --timeline "+timeline)
 	restored := t.broker(dir)
 	t.expectRecords(t.sums(restored.admin), want, acknowledged)
 	work(restored)
@@ -301,7 +301,7 @@ func (t s3Test) restoreListed(from *process, writers []*series, restored map[str
 		t.check(s.Process.Signal(syscall.SIGSTOP))
 		defer s.Process.Signal(syscall.SIGCONT)
 	}
-	t.expect(0, "of 1 history", "verify URL")
+	t.expect(0, "of 1 timeline", "verify URL")
 	want := t.sums(from.admin)
 	for line := range strings.Lines(t.expect(0, "", "backups list URL")) {
 		at := strings.Fields(line)[1]

@@ -80,7 +80,7 @@ backup:
 # Fills empty volumes from a backup. Unset it once the nodes are ready.
 restore:
   url: "" # s3://BUCKET/PREFIX
-  history: "" # from mortarmq backups list; needed if there are several
+  timeline: "" # from mortarmq backups list; needed if there are several
   at: "" # the time of a backup in that list; needed for three nodes
   claimName: ""
   directory: mortarmq

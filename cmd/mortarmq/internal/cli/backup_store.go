@@ -43,10 +43,10 @@ func openStore(ctx context.Context, place string) (offsite.Store, error) {
 func backupTime(b offsite.Backup) string { return b.Time.Format("2006-01-02T15:04:05.000Z07:00") }
 
 // backupChoice says which backups of a store are meant.
-type backupChoice struct{ history, at string }
+type backupChoice struct{ timeline, at string }
 
 func (o *backupChoice) addFlags(f *pflag.FlagSet) {
-	f.StringVar(&o.history, "history", "", "in a bucket, the history that backups list names")
+	f.StringVar(&o.timeline, "timeline", "", "in a bucket, the timeline that backups list names")
 	f.StringVar(&o.at, "at", "", "in a bucket, the last backup up to this time, such as -2h or 2026-01-31T12:00:00Z")
 }
 
@@ -56,19 +56,19 @@ func backupChoiceFlags(f *pflag.FlagSet, c *call) {
 	o.addFlags(f)
 }
 
-// chosenBackups are those of one history.
+// chosenBackups are those of one timeline.
 type chosenBackups struct {
-	history offsite.History
-	backups []offsite.Backup // oldest first
-	damage  *offsite.Damage  // if it is set, the list lacks some
+	timeline offsite.Timeline
+	backups  []offsite.Backup // oldest first
+	damage   *offsite.Damage  // if it is set, the list lacks some
 }
 
-// find returns nothing if place is a directory, and otherwise one history or
+// find returns nothing if place is a directory, and otherwise one timeline or
 // more.
 func (o *backupChoice) find(ctx context.Context, place string) ([]chosenBackups, error) {
 	store, err := openStore(ctx, place)
 	if err == nil && store == nil && *o != (backupChoice{}) {
-		err = usagef("a directory holds one backup, so --at and --history need an s3:// URL")
+		err = usagef("a directory holds one backup, so --at and --timeline need an s3:// URL")
 	}
 	if store == nil {
 		return nil, err
@@ -77,20 +77,20 @@ func (o *backupChoice) find(ctx context.Context, place string) ([]chosenBackups,
 	if o.at != "" && err != nil {
 		return nil, usagef("--at: %v", err)
 	}
-	histories, err := offsite.Histories(ctx, store)
+	timelines, err := offsite.Timelines(ctx, store)
 	if err != nil {
 		return nil, err
 	}
-	if len(histories) == 0 {
+	if len(timelines) == 0 {
 		return nil, usagef("%s has no backup: name the URL that mortarmq backup was given", store.URL(""))
 	}
 
 	var found []chosenBackups
-	for _, h := range histories {
-		if o.history != "" && o.history != h.Name {
+	for _, h := range timelines {
+		if o.timeline != "" && o.timeline != h.Name {
 			continue
 		}
-		chosen := chosenBackups{history: h}
+		chosen := chosenBackups{timeline: h}
 		chosen.backups, err = h.Backups(ctx)
 		if err != nil && !errors.As(err, &chosen.damage) {
 			return nil, err
@@ -104,7 +104,7 @@ func (o *backupChoice) find(ctx context.Context, place string) ([]chosenBackups,
 		}
 	}
 	if len(found) == 0 {
-		return nil, usagef("no backup matches --at and --history: see mortarmq backups list %s", store.URL(""))
+		return nil, usagef("no backup matches --at and --timeline: see mortarmq backups list %s", store.URL(""))
 	}
 	return found, nil
 }
@@ -120,7 +120,7 @@ func listBackups(ctx context.Context, c *call) error {
 	t := c.table()
 	for _, chosen := range found {
 		for _, b := range chosen.backups {
-			t.row(chosen.history.Name, backupTime(b), api.Uint64(b.Op), b.Bytes)
+			t.row(chosen.timeline.Name, backupTime(b), api.Uint64(b.Op), b.Bytes)
 		}
 		if chosen.damage != nil {
 			c.notef("warning: %v, so its backup is not listed", chosen.damage)
@@ -132,9 +132,9 @@ func listBackups(ctx context.Context, c *call) error {
 // openChosen returns the one backup that a restore means. It never guesses.
 func (c *call) openChosen(ctx context.Context, found []chosenBackups, o backupChoice) (backup.Broker, error) {
 	if len(found) > 1 {
-		text := "there are backups of several histories, and the newest may be that of an empty broker. Choose one:"
+		text := "there are backups of several timelines, and the newest may be that of an empty broker. Choose one:"
 		for _, chosen := range found {
-			text += "\n  --history " + chosen.history.Name
+			text += "\n  --timeline " + chosen.timeline.Name
 			if n := len(chosen.backups); n > 0 {
 				text += fmt.Sprintf("  (%s, %s)", backupTime(chosen.backups[n-1]), plural(chosen.backups[n-1].Bytes, "byte"))
 			}
@@ -152,15 +152,15 @@ func (c *call) openChosen(ctx context.Context, found []chosenBackups, o backupCh
 	if chosen.damage != nil {
 		c.notef("warning: %v, and its backup may be a later one", chosen.damage)
 	}
-	c.notef("restoring the backup of %s, from the history %s", backupTime(b), chosen.history.Name)
-	return chosen.history.Open(ctx, b)
+	c.notef("restoring the backup of %s, from the timeline %s", backupTime(b), chosen.timeline.Name)
+	return chosen.timeline.Open(ctx, b)
 }
 
 func (c *call) verifyChosen(ctx context.Context, found []chosenBackups) error {
 	t := c.table()
 	count := 0
 	for _, chosen := range found {
-		findings, err := offsite.Verify(ctx, chosen.history, chosen.backups)
+		findings, err := offsite.Verify(ctx, chosen.timeline, chosen.backups)
 		if err != nil {
 			return err
 		}
@@ -179,7 +179,7 @@ func (c *call) verifyChosen(ctx context.Context, found []chosenBackups) error {
 	if err := t.print(); err != nil {
 		return err
 	}
-	c.sayf("%s of %s", plural(count, "backup"), plural(len(found), "history"))
+	c.sayf("%s of %s", plural(count, "backup"), plural(len(found), "timeline"))
 	if len(t.rows) > 0 {
 		return errors.New("the bucket has damaged backups: delete the changed objects below chunks/, so that new backups do without them")
 	}

@@ -205,7 +205,7 @@ func commands() []command {
 			details: "It has all that was acknowledged before it began. kept_bytes were in DIR.\n" +
 				"DIR may be s3://BUCKET/PREFIX, which keeps many backups. So may that of restore and verify."},
 		{name: "backups list", args: "URL", summary: "list the backups in s3://BUCKET/PREFIX", run: listBackups, flags: backupChoiceFlags, offline: true,
-			columns: columnList("history time op bytes")},
+			columns: columnList("timeline time op bytes")},
 		{name: "restore", args: "DIR DATA_DIR", summary: "make a data directory from a backup", run: restoreBackup, flags: restoreFlags, offline: true,
 			columns: backupColumns[:3],
 			details: "DATA_DIR must be empty or missing. It becomes that of a single node."},

@@ -1,8 +1,8 @@
 // Package offsite keeps backups in an object store (docs/design/backups.md).
 //
 // A backup is a manifest and the chunks that it names. The backups of one
-// history of a cluster are numbered, and each builds on the one before. A
-// [Writer] adds and prunes them, and a [History] lists, checks and reads them.
+// timeline of a cluster are numbered, and each builds on the one before. A
+// [Writer] adds and prunes them, and a [Timeline] lists, checks and reads them.
 //
 // Invariants:
 //

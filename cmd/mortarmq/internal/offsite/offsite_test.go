@@ -90,14 +90,14 @@ func (s *site) take(w *Writer) (backup.Result, error) {
 	return w.Take(s.Context(), countedReports{s.admin.Backup(), &s.reports})
 }
 
-func (s *site) histories() []History {
-	return must(Histories(s.Context(), memoryStore{memory: s.bucket}))
+func (s *site) timelines() []Timeline {
+	return must(Timelines(s.Context(), memoryStore{memory: s.bucket}))
 }
 
 // expectSound checks the files of every listed backup, and counts the backups.
 func (s *site) expectSound() (count int) {
 	s.Helper()
-	for _, h := range s.histories() {
+	for _, h := range s.timelines() {
 		for _, b := range must(h.Backups(s.Context())) {
 			if findings, err := Verify(s.Context(), h, []Backup{b}); err != nil || len(findings) > 0 {
 				s.Fatalf("backup %d: %v, %v", b.Number, findings, err)
@@ -109,7 +109,7 @@ func (s *site) expectSound() (count int) {
 }
 
 // restore starts a broker on a backup, and counts its messages.
-func (s *site) restore(h History, b Backup) (messages int) {
+func (s *site) restore(h Timeline, b Backup) (messages int) {
 	dir := s.TempDir()
 	must(backup.RestoreFrom(s.Context(), must(h.Open(s.Context(), b)), dir, backup.RestoreOptions{}))
 	s.start(dir)
@@ -140,7 +140,7 @@ func TestSeries(t *testing.T) {
 		t.Errorf("%d bytes were uploaded for %d KiB", grown, 20*rounds)
 	}
 
-	h := s.histories()[0]
+	h := s.timelines()[0]
 	backups := must(h.Backups(t.Context()))
 	if len(backups) != 2+rounds || s.reports != len(backups) || s.warnings != "" {
 		t.Fatalf("%d backups, %d reports: %s", len(backups), s.reports, s.warnings)
@@ -205,7 +205,7 @@ func TestInterruptions(t *testing.T) {
 
 	w := s.writer(time.Minute, nil)
 	must(s.take(w))
-	needed := must(w.sweeper.neededChunks(t.Context(), must(w.history.Backups(t.Context()))))
+	needed := must(w.sweeper.neededChunks(t.Context(), must(w.timeline.Backups(t.Context()))))
 	if len(s.bucket.objects) != len(needed)+2 {
 		t.Errorf("%d chunks are needed, and the bucket has %q", len(needed), slices.Sorted(maps.Keys(s.bucket.objects)))
 	}
@@ -213,7 +213,7 @@ func TestInterruptions(t *testing.T) {
 
 // Goal: neither an empty broker nor an old copy of the directory displaces the
 // backups of a lost one.
-func TestOtherHistories(t *testing.T) {
+func TestOtherTimelines(t *testing.T) {
 	dir, copied := t.TempDir(), t.TempDir()
 	s := newSite(t, dir)
 	s.publish(1)
@@ -225,7 +225,7 @@ func TestOtherHistories(t *testing.T) {
 	}
 	w := s.writer(time.Minute, nil)
 	must(s.take(w))
-	lost := w.history
+	lost := w.timeline
 
 	for _, successor := range []string{"", copied} {
 		s.start(successor)
@@ -234,8 +234,8 @@ func TestOtherHistories(t *testing.T) {
 			must(s.take(s.writer(time.Minute, nil)))
 		}
 	}
-	if len(s.histories()) != 3 || !strings.Contains(s.warnings, "is new") || !strings.Contains(s.warnings, "does not continue") {
-		t.Errorf("%v: %s", s.histories(), s.warnings)
+	if len(s.timelines()) != 3 || !strings.Contains(s.warnings, "is new") || !strings.Contains(s.warnings, "does not continue") {
+		t.Errorf("%v: %s", s.timelines(), s.warnings)
 	}
 	if got := s.restore(lost, must(lost.Backups(t.Context()))[0]); got != 101 {
 		t.Errorf("%d messages", got)
@@ -249,7 +249,7 @@ func TestDamage(t *testing.T) {
 		s.publish(600)
 		must(s.take(s.writer(0, nil)))
 	}
-	h, sound := s.histories()[0], s.bucket.objects
+	h, sound := s.timelines()[0], s.bucket.objects
 	for key, data := range sound {
 		for _, what := range []string{"was changed", "is missing"} {
 			s.bucket.objects = maps.Clone(sound)
@@ -271,7 +271,7 @@ func TestDamage(t *testing.T) {
 
 			w := s.writer(0, nil)
 			must(s.take(w))
-			if findings := must(Verify(t.Context(), w.history, []Backup{w.base.Backup})); len(findings) > 0 {
+			if findings := must(Verify(t.Context(), w.timeline, []Backup{w.base.Backup})); len(findings) > 0 {
 				t.Errorf("%s %s, and the next backup has %v", key, what, findings)
 			}
 		}
@@ -290,13 +290,13 @@ func TestKeepAll(t *testing.T) {
 		next.Number++
 		must(0, w.commit(t.Context(), &next))
 	}
-	backups := must(w.history.Backups(t.Context()))
+	backups := must(w.timeline.Backups(t.Context()))
 	if len(backups) != count || backups[0].Number != 1 || len(w.base.Earlier) > 10 {
 		t.Fatalf("%d backups, of which the last lists %d", len(backups), len(w.base.Earlier))
 	}
 	s.now = s.now.Add(day)
 	must(s.take(s.writer(30*day, nil)))
-	if left := len(must(w.history.Backups(t.Context()))); left != count+1 {
+	if left := len(must(w.timeline.Backups(t.Context()))); left != count+1 {
 		t.Errorf("one jump of the clock leaves %d", left)
 	}
 	must(s.take(s.writer(30*day, nil)))

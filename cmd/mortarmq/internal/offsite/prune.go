@@ -37,8 +37,8 @@ func hasNumber(backups []Backup, number uint64) bool {
 
 // sweeper removes the objects that no listed backup needs (invariant 5).
 type sweeper struct {
-	history History
-	lastAt  time.Time
+	timeline Timeline
+	lastAt   time.Time
 	// needs has the chunks of a backup that the listed one before it lacks. So
 	// a manifest is read again only if its neighbour was pruned.
 	needs map[neighbours][]string
@@ -75,7 +75,7 @@ func (s *sweeper) neededChunks(ctx context.Context, listed []Backup) (map[string
 		names, ok := s.needs[pair]
 		if !ok {
 			// Damage ends the sweep, too: the user may get that manifest back.
-			m, err := s.history.manifest(ctx, b.Number)
+			m, err := s.timeline.manifest(ctx, b.Number)
 			if err != nil {
 				return nil, err
 			}
@@ -97,12 +97,12 @@ func (s *sweeper) neededChunks(ctx context.Context, listed []Backup) (map[string
 func (s *sweeper) remove(ctx context.Context, dir string, isGarbage func(name string) bool) error {
 	group, ctx := errgroup.WithContext(ctx)
 	group.SetLimit(transfersMax)
-	for o, err := range s.history.store.List(ctx, s.history.key(dir, "")) {
+	for o, err := range s.timeline.store.List(ctx, s.timeline.key(dir, "")) {
 		if err != nil {
 			return cmp.Or(group.Wait(), err)
 		}
 		if isGarbage(o.Name) {
-			group.Go(func() error { return s.history.store.Delete(ctx, s.history.key(dir, o.Name)) })
+			group.Go(func() error { return s.timeline.store.Delete(ctx, s.timeline.key(dir, o.Name)) })
 		}
 	}
 	return group.Wait()

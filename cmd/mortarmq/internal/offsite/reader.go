@@ -12,14 +12,14 @@ import (
 )
 
 // Open returns a source that serves the files of a backup as the broker did.
-func (h History) Open(ctx context.Context, b Backup) (backup.Broker, error) {
-	m, err := h.manifest(ctx, b.Number)
-	return &reader{history: h, manifest: m}, err
+func (tl Timeline) Open(ctx context.Context, b Backup) (backup.Broker, error) {
+	m, err := tl.manifest(ctx, b.Number)
+	return &reader{timeline: tl, manifest: m}, err
 }
 
 // reader serves files from their chunks. It fetches several of them ahead.
 type reader struct {
-	history  History
+	timeline Timeline
 	manifest *manifest
 
 	// data is a part of the file at path, from offset on.
@@ -51,7 +51,7 @@ func (r *reader) Read(ctx context.Context, path string, offset int64, into []byt
 func (r *reader) fetch(ctx context.Context, f *file, offset int64) (err error) {
 	r.offset = 0
 	if f.Framing != nil {
-		payloads, err := joined(ctx, r.history, f.Chunks)
+		payloads, err := joined(ctx, r.timeline, f.Chunks)
 		r.data = joinFraming(f.Framing, payloads)
 		return err
 	}
@@ -60,18 +60,18 @@ func (r *reader) fetch(ctx context.Context, f *file, offset int64) (err error) {
 		r.offset += chunks[0].Size
 		chunks = chunks[1:]
 	}
-	r.data, err = joined(ctx, r.history, chunks[:min(len(chunks), transfersMax)])
+	r.data, err = joined(ctx, r.timeline, chunks[:min(len(chunks), transfersMax)])
 	return err
 }
 
 // joined returns the bytes of some chunks, one after another.
-func joined(ctx context.Context, h History, chunks []*chunk) ([]byte, error) {
+func joined(ctx context.Context, tl Timeline, chunks []*chunk) ([]byte, error) {
 	parts := make([][]byte, len(chunks))
 	group, ctx := errgroup.WithContext(ctx)
 	group.SetLimit(transfersMax)
 	for i, c := range chunks {
 		group.Go(func() (err error) {
-			parts[i], err = h.content(ctx, c)
+			parts[i], err = tl.content(ctx, c)
 			return err
 		})
 	}

@@ -33,7 +33,7 @@ const (
 
 // upload stores the files of one checkpoint, and notes them in its manifest.
 type upload struct {
-	history  History
+	timeline Timeline
 	from     *source
 	base     *manifest
 	manifest *manifest
@@ -164,7 +164,7 @@ func (u *upload) takeSmallChunks(ctx context.Context, f *file) ([]byte, error) {
 	if len(small) < smallChunksMax {
 		return nil, nil
 	}
-	data, err := joined(ctx, u.history, small)
+	data, err := joined(ctx, u.timeline, small)
 	if isDamage(err) {
 		// So the next try fetches the whole segment.
 		for _, c := range small {
@@ -195,7 +195,7 @@ func (u *upload) add(ctx context.Context, f *file, data []byte) {
 	u.known[string(sum)] = c
 	u.puts.Go(func() (err error) {
 		compressed := compressor().EncodeAll(data, nil)
-		c.Tag, err = u.history.store.Put(ctx, u.history.key(chunksDir, c.Name), compressed)
+		c.Tag, err = u.timeline.store.Put(ctx, u.timeline.key(chunksDir, c.Name), compressed)
 		c.hasFailed = err != nil
 		return err
 	})

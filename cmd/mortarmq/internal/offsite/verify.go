@@ -20,8 +20,8 @@ type Finding struct {
 
 // Verify reads every object of some backups, which are oldest first. It also
 // checks the last one as a restore would.
-func Verify(ctx context.Context, h History, backups []Backup) ([]Finding, error) {
-	v := verifier{history: h, checked: map[string]error{}, findings: map[string]Finding{}}
+func Verify(ctx context.Context, tl Timeline, backups []Backup) ([]Finding, error) {
+	v := verifier{timeline: tl, checked: map[string]error{}, findings: map[string]Finding{}}
 	for i, b := range slices.Backward(backups) {
 		if err := v.note(b, v.check(ctx, b, i == len(backups)-1)); err != nil {
 			return nil, err
@@ -29,7 +29,7 @@ func Verify(ctx context.Context, h History, backups []Backup) ([]Finding, error)
 	}
 
 	// A writer may have pruned some of them meanwhile.
-	listed, err := h.Backups(ctx)
+	listed, err := tl.Backups(ctx)
 	if err != nil && !isDamage(err) {
 		return nil, err
 	}
@@ -46,7 +46,7 @@ func Verify(ctx context.Context, h History, backups []Backup) ([]Finding, error)
 }
 
 type verifier struct {
-	history  History
+	timeline Timeline
 	checked  map[string]error   // by the name of a chunk
 	findings map[string]Finding // by URL
 }
@@ -62,7 +62,7 @@ func (v *verifier) note(b Backup, err error) error {
 }
 
 func (v *verifier) check(ctx context.Context, b Backup, withFiles bool) error {
-	m, err := v.history.manifest(ctx, b.Number)
+	m, err := v.timeline.manifest(ctx, b.Number)
 	if err != nil {
 		return err
 	}
@@ -83,7 +83,7 @@ func (v *verifier) check(ctx context.Context, b Backup, withFiles bool) error {
 			continue
 		}
 		group.Go(func() error {
-			_, results[i] = v.history.content(ctx, c)
+			_, results[i] = v.timeline.content(ctx, c)
 			if isDamage(results[i]) {
 				return nil
 			}
@@ -102,7 +102,7 @@ func (v *verifier) check(ctx context.Context, b Backup, withFiles bool) error {
 
 // checkFiles checks each record and block, and loads the checkpoint.
 func (v *verifier) checkFiles(ctx context.Context, m *manifest) error {
-	from := newSource(&reader{history: v.history, manifest: m}, "backup", 0)
+	from := newSource(&reader{timeline: v.timeline, manifest: m}, "backup", 0)
 	state := map[string][]byte{}
 	err := catchup.Walk(&m.offer, m.MetadataFirst, func(f *catchup.File) error {
 		return from.feed(ctx, f, func(data []byte) {

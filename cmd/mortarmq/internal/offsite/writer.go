@@ -42,8 +42,8 @@ type Writer struct {
 	Now   func() time.Time
 	Warnf func(format string, args ...any)
 
-	history History
-	base    *manifest // its newest one; an empty one if it has none
+	timeline Timeline
+	base     *manifest // its newest one; an empty one if it has none
 	// known has the sound chunks of base by their sum, and those that failed
 	// attempts have uploaded for the next number.
 	known     map[string]*chunk
@@ -108,7 +108,7 @@ func (w *Writer) attempt(ctx context.Context, from backup.Broker) (none backup.R
 	}
 	m.Number = w.base.Number + 1
 	m.Op = uint64(m.offer.CheckpointOp)
-	u := upload{history: w.history, from: files, base: w.base, manifest: m, known: w.known}
+	u := upload{timeline: w.timeline, from: files, base: w.base, manifest: m, known: w.known}
 	if err := u.run(ctx); err != nil {
 		maps.DeleteFunc(w.known, func(_ string, c *chunk) bool { return c.hasFailed })
 		return none, err
@@ -119,15 +119,15 @@ func (w *Writer) attempt(ctx context.Context, from backup.Broker) (none backup.R
 // findBase makes base the backup that offer continues.
 func (w *Writer) findBase(ctx context.Context, offer *format.Superblock) error {
 	stem := stemOf(offer)
-	wasKnown := strings.HasPrefix(w.history.Name, stem)
+	wasKnown := strings.HasPrefix(w.timeline.Name, stem)
 	if !wasKnown {
-		count, others, err := w.countHistories(ctx, stem)
+		count, others, err := w.countTimelines(ctx, stem)
 		if err != nil {
 			return err
 		}
 		w.open(stem, max(count, 1))
 		if count == 0 && others > 0 {
-			w.Warnf("this broker is new, or was restored, so it begins the history %s; the backups of other histories stay as they are", w.history.Name)
+			w.Warnf("this broker is new, or was restored, so it begins the timeline %s; the backups of other timelines stay as they are", w.timeline.Name)
 		}
 		if err := w.catchUp(ctx); err != nil {
 			return err
@@ -145,12 +145,12 @@ func (w *Writer) findBase(ctx context.Context, offer *format.Superblock) error {
 	return errOvertaken
 }
 
-// countHistories returns the highest count behind stem, and how many histories
+// countTimelines returns the highest count behind stem, and how many timelines
 // have another stem.
-func (w *Writer) countHistories(ctx context.Context, stem string) (highest, others int, err error) {
-	histories, err := Histories(ctx, w.Store)
-	for _, h := range histories {
-		if count, err := strconv.Atoi(strings.TrimPrefix(h.Name, stem)); err == nil {
+func (w *Writer) countTimelines(ctx context.Context, stem string) (highest, others int, err error) {
+	timelines, err := Timelines(ctx, w.Store)
+	for _, tl := range timelines {
+		if count, err := strconv.Atoi(strings.TrimPrefix(tl.Name, stem)); err == nil {
 			highest = max(highest, count)
 		} else {
 			others++
@@ -159,26 +159,26 @@ func (w *Writer) countHistories(ctx context.Context, stem string) (highest, othe
 	return highest, others, err
 }
 
-// fork begins a new history, so that nothing displaces the present one.
+// fork begins a new timeline, so that nothing displaces the present one.
 func (w *Writer) fork(ctx context.Context, why error) error {
-	former := w.history.Name
+	former := w.timeline.Name
 	stem := former[:strings.LastIndex(former, "-")+1]
-	count, _, err := w.countHistories(ctx, stem)
+	count, _, err := w.countTimelines(ctx, stem)
 	if err != nil {
 		return err
 	}
-	// Otherwise another writer has begun the next history already.
+	// Otherwise another writer has begun the next timeline already.
 	if former == fmt.Sprint(stem, count) {
 		count++
 	}
 	w.open(stem, count)
-	w.Warnf("%v; the history %s stays as it is, and %s begins", why, former, w.history.Name)
+	w.Warnf("%v; the timeline %s stays as it is, and %s begins", why, former, w.timeline.Name)
 	return nil
 }
 
 func (w *Writer) open(stem string, count int) {
-	w.history = History{Name: fmt.Sprint(stem, count), store: w.Store}
-	w.sweeper = sweeper{history: w.history}
+	w.timeline = Timeline{Name: fmt.Sprint(stem, count), store: w.Store}
+	w.sweeper = sweeper{timeline: w.timeline}
 	w.setBase(&manifest{})
 }
 
@@ -190,16 +190,16 @@ func (w *Writer) setBase(m *manifest) {
 	}
 }
 
-// catchUp makes base the newest backup of the history.
+// catchUp makes base the newest backup of the timeline.
 func (w *Writer) catchUp(ctx context.Context) error {
-	newest, err := w.history.newestBelow(ctx, numberMax)
+	newest, err := w.timeline.newestBelow(ctx, numberMax)
 	if err != nil {
 		return err
 	}
 	if newest != w.base.Number {
 		m := &manifest{}
 		if newest > 0 {
-			m, err = w.history.manifest(ctx, newest)
+			m, err = w.timeline.manifest(ctx, newest)
 		}
 		if isDamage(err) {
 			return w.explainDamage(ctx, newest, err)
@@ -218,7 +218,7 @@ func (w *Writer) catchUp(ctx context.Context) error {
 
 // explainDamage returns the error for a newest manifest that cannot be read.
 func (w *Writer) explainDamage(ctx context.Context, number uint64, damage error) error {
-	newest, err := w.history.newestBelow(ctx, numberMax)
+	newest, err := w.timeline.newestBelow(ctx, numberMax)
 	switch {
 	case err != nil:
 		return err
@@ -235,7 +235,7 @@ func (w *Writer) audit(ctx context.Context) error {
 	for _, c := range w.known {
 		unseen[c.Name] = c
 	}
-	for o, err := range w.Store.List(ctx, w.history.key(chunksDir, "")) {
+	for o, err := range w.Store.List(ctx, w.timeline.key(chunksDir, "")) {
 		if err != nil {
 			return err
 		}
@@ -263,16 +263,16 @@ func (w *Writer) commit(ctx context.Context, m *manifest) error {
 	if err != nil {
 		return err
 	}
-	key := w.history.key(manifestsDir, manifestName(m.Number))
+	key := w.timeline.key(manifestsDir, manifestName(m.Number))
 	if err := w.Store.Create(ctx, key, data); err != nil && !errors.Is(err, fs.ErrExist) {
 		return err
 	}
-	stored, err := w.history.get(ctx, key)
+	stored, err := w.timeline.get(ctx, key)
 	if err != nil {
 		return err
 	}
 	// The number is also free once another writer has used and pruned it.
-	newest, err := w.history.newestBelow(ctx, numberMax)
+	newest, err := w.timeline.newestBelow(ctx, numberMax)
 	if err != nil {
 		return err
 	}
@@ -304,7 +304,7 @@ func (w *Writer) listEarlier(ctx context.Context, m *manifest) (err error) {
 		return nil
 	}
 	if base.Continued {
-		m.Earlier, _, err = w.history.listedBy(ctx, base.Number)
+		m.Earlier, _, err = w.timeline.listedBy(ctx, base.Number)
 		if isDamage(err) {
 			return w.explainDamage(ctx, base.Number, err)
 		}

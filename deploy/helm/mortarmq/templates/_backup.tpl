@@ -67,7 +67,7 @@ env:
   {{- $args = append $args "--same-cluster" -}}
 {{- end -}}
 {{- if $restore.url -}}
-  {{- with $restore.history }}{{ $args = concat $args (list "--history" .) }}{{ end -}}
+  {{- with $restore.timeline }}{{ $args = concat $args (list "--timeline" .) }}{{ end -}}
   {{- with $restore.at }}{{ $args = concat $args (list "--at" .) }}{{ end -}}
 {{- end -}}
 {{- concat $args $restore.extraArgs | toJson -}}

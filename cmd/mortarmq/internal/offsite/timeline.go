@@ -26,48 +26,48 @@ func isDamage(err error) bool {
 	return ok
 }
 
-// History is the backups of one history of a cluster.
-type History struct {
+// Timeline is the backups of one timeline of a cluster.
+type Timeline struct {
 	Name  string
 	store Store
 }
 
-var historyName = regexp.MustCompile(`^[0-9a-f]{8}-[0-9a-f]{8}-[0-9]+/$`)
+var timelineName = regexp.MustCompile(`^[0-9a-f]{8}-[0-9a-f]{8}-[0-9]+/$`)
 
-// stemOf returns how the names of a broker's histories begin. A count follows,
+// stemOf returns how the names of a broker's timelines begin. A count follows,
 // because a directory that was copied and put back has no mark of its own.
 func stemOf(sb *format.Superblock) string {
 	identity := fmt.Appendf(nil, "%x %x %x %t", sb.ClusterID, sb.Lineage.Origin, sb.Lineage.Draw, sb.Clustered)
 	return fmt.Sprintf("%x-%x-", sb.ClusterID[:4], sumOf(identity)[:4])
 }
 
-// Histories returns the histories that have a backup.
-func Histories(ctx context.Context, store Store) ([]History, error) {
-	var all []History
+// Timelines returns the timelines that have a backup.
+func Timelines(ctx context.Context, store Store) ([]Timeline, error) {
+	var all []Timeline
 	for o, err := range store.List(ctx, "") {
 		if err != nil {
 			return nil, err
 		}
-		if !historyName.MatchString(o.Name) {
+		if !timelineName.MatchString(o.Name) {
 			continue
 		}
-		h := History{Name: strings.TrimSuffix(o.Name, "/"), store: store}
-		newest, err := h.newestBelow(ctx, numberMax)
+		tl := Timeline{Name: strings.TrimSuffix(o.Name, "/"), store: store}
+		newest, err := tl.newestBelow(ctx, numberMax)
 		if err != nil {
 			return nil, err
 		}
 		if newest > 0 {
-			all = append(all, h)
+			all = append(all, tl)
 		}
 	}
 	return all, nil
 }
 
-func (h History) key(dir, name string) string { return h.Name + "/" + dir + name }
+func (tl Timeline) key(dir, name string) string { return tl.Name + "/" + dir + name }
 
 // newestBelow returns the highest number of a manifest below limit, or 0.
-func (h History) newestBelow(ctx context.Context, limit uint64) (uint64, error) {
-	for o, err := range h.store.List(ctx, h.key(manifestsDir, "")) {
+func (tl Timeline) newestBelow(ctx context.Context, limit uint64) (uint64, error) {
+	for o, err := range tl.store.List(ctx, tl.key(manifestsDir, "")) {
 		if n := manifestNumber(o.Name); err != nil || n > 0 && n < limit {
 			return n, err
 		}
@@ -77,18 +77,18 @@ func (h History) newestBelow(ctx context.Context, limit uint64) (uint64, error) 
 
 // Backups returns the backups, oldest first. If a manifest with a part of that
 // list is damaged, it returns the others and that *Damage.
-func (h History) Backups(ctx context.Context) ([]Backup, error) {
+func (tl Timeline) Backups(ctx context.Context) ([]Backup, error) {
 	var all []Backup
 	var damage error
 	for limit := uint64(numberMax); ; {
-		number, err := h.newestBelow(ctx, limit)
+		number, err := tl.newestBelow(ctx, limit)
 		if err != nil {
 			return nil, err
 		}
 		if number == 0 {
 			return all, damage
 		}
-		listed, failedAt, err := h.listedBy(ctx, number)
+		listed, failedAt, err := tl.listedBy(ctx, number)
 		all = append(listed, all...)
 		switch {
 		case err == nil:
@@ -104,9 +104,9 @@ func (h History) Backups(ctx context.Context) ([]Backup, error) {
 
 // listedBy returns a backup and those that it lists. After an error it returns
 // those above the manifest that has failed.
-func (h History) listedBy(ctx context.Context, number uint64) (all []Backup, failedAt uint64, err error) {
+func (tl Timeline) listedBy(ctx context.Context, number uint64) (all []Backup, failedAt uint64, err error) {
 	for {
-		m, err := h.manifest(ctx, number)
+		m, err := tl.manifest(ctx, number)
 		if err != nil {
 			return all, number, err
 		}
@@ -118,21 +118,21 @@ func (h History) listedBy(ctx context.Context, number uint64) (all []Backup, fai
 	}
 }
 
-func (h History) get(ctx context.Context, key string) ([]byte, error) {
-	data, err := h.store.Get(ctx, key)
+func (tl Timeline) get(ctx context.Context, key string) ([]byte, error) {
+	data, err := tl.store.Get(ctx, key)
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil, &Damage{URL: h.store.URL(key), What: "is missing"}
+		return nil, &Damage{URL: tl.store.URL(key), What: "is missing"}
 	}
 	return data, err
 }
 
-func (h History) changed(key string) error {
-	return &Damage{URL: h.store.URL(key), What: "was changed"}
+func (tl Timeline) changed(key string) error {
+	return &Damage{URL: tl.store.URL(key), What: "was changed"}
 }
 
-func (h History) manifest(ctx context.Context, number uint64) (*manifest, error) {
-	key := h.key(manifestsDir, manifestName(number))
-	data, err := h.get(ctx, key)
+func (tl Timeline) manifest(ctx context.Context, number uint64) (*manifest, error) {
+	key := tl.key(manifestsDir, manifestName(number))
+	data, err := tl.get(ctx, key)
 	if err != nil {
 		return nil, err
 	}
@@ -141,24 +141,24 @@ func (h History) manifest(ctx context.Context, number uint64) (*manifest, error)
 		return nil, err
 	}
 	if err != nil || m.Number != number {
-		return nil, h.changed(key)
+		return nil, tl.changed(key)
 	}
 	return m, nil
 }
 
 // content returns the bytes of a chunk, and checks them.
-func (h History) content(ctx context.Context, c *chunk) ([]byte, error) {
+func (tl Timeline) content(ctx context.Context, c *chunk) ([]byte, error) {
 	if c.Name == "" {
 		return c.Inline, nil
 	}
-	key := h.key(chunksDir, c.Name)
-	compressed, err := h.get(ctx, key)
+	key := tl.key(chunksDir, c.Name)
+	compressed, err := tl.get(ctx, key)
 	if err != nil {
 		return nil, err
 	}
 	data, err := decompressor().DecodeAll(compressed, nil)
 	if err != nil || !bytes.Equal(sumOf(data), c.Sum) {
-		return nil, h.changed(key)
+		return nil, tl.changed(key)
 	}
 	return data, nil
 }
