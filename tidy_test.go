@@ -143,7 +143,8 @@ var rooms = []room{
 	}},
 	{path: "node/driver", may: []string{"internal/...", "wire", "clock/...", "disk/...", "net/...", "node/..."}},
 	{path: "client/admin", may: []string{"internal/endpoint", "internal/hooks", "internal/reason", "client", "wire", "wire/api"}},
-	{path: "node/backup", may: []string{"wire/api", "node/op", "node/format", "node/machine", "node/catchup"}},
+	{path: "internal/backupsource", may: []string{"node/format", "node/catchup"}},
+	{path: "node/backup", may: []string{"internal/backupsource", "wire/api", "node/op", "node/format", "node/machine", "node/catchup"}},
 	{path: "gateway", may: []string{
 		"client", "client/admin", "wire", "wire/api", "node/access", "internal/...",
 		"github.com/prometheus/client_golang/...",

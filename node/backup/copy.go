@@ -1,10 +1,8 @@
 package backup
 
 import (
-	"fmt"
 	"os"
 
-	"github.com/mortarmq/mortarmq/node/catchup"
 	"github.com/mortarmq/mortarmq/node/format"
 )
 
@@ -25,31 +23,6 @@ func resultOf(sb *format.Superblock) Result {
 	return Result{ClusterID: sb.ClusterID, Op: uint64(sb.CheckpointOp)}
 }
 
-// reader returns bytes of a file from an offset on, and the file's size.
-type reader func(offset int64) (data []byte, size int64, err error)
-
-// copyRest verifies the rest of f, and appends it to out. owner names the
-// source in an error.
-func copyRest(out *syncedFile, f *catchup.File, owner string, read reader) error {
-	for at, done := f.Checked(), false; !done; {
-		b, size, err := read(at)
-		if err != nil {
-			return err
-		}
-		if done, err = f.Feed(b, size); err != nil {
-			return fmt.Errorf("the %s's file %s is damaged at offset %d: %w", owner, f.Path(), f.Checked(), err)
-		}
-		if done {
-			b = b[:f.Checked()-at]
-		}
-		if _, err := out.Write(b); err != nil {
-			return err
-		}
-		at += int64(len(b))
-	}
-	return nil
-}
-
 // syncedFile syncs after each syncBytes.
 type syncedFile struct {
 	file     *os.File
@@ -62,4 +35,9 @@ func (s *syncedFile) Write(b []byte) (int, error) {
 		s.unsynced, err = 0, s.file.Sync()
 	}
 	return n, err
+}
+
+func (s *syncedFile) append(b []byte) error {
+	_, err := s.Write(b)
+	return err
 }

@@ -52,7 +52,7 @@ func (t *taker) checkOwn(f *catchup.File, path string) (none ownFile, err error)
 	defer file.Close()
 	done := false
 	for left := info.Size(); left > 0 && !done; {
-		if err := t.renew(f.Path()); err != nil {
+		if err := t.ctx.Err(); err != nil {
 			return none, err
 		}
 		n, _ := file.Read(t.buf) // Feed refuses an empty read
@@ -68,7 +68,7 @@ func (t *taker) checkOwn(f *catchup.File, path string) (none ownFile, err error)
 	if at == 0 {
 		return none, nil
 	}
-	theirs, size, err := t.read(f.Path(), at, len(header))
+	theirs, size, err := t.source.Read(t.ctx, f.Path(), at, t.buf[:len(header)])
 	if err != nil {
 		return none, err
 	}
@@ -90,7 +90,7 @@ func (t *taker) copyOwn(out io.Writer, f *catchup.File, path string) error {
 	defer file.Close()
 	for left := f.Checked(); left > 0 && err == nil; left -= syncBytes {
 		if _, err = io.CopyN(out, file, min(left, syncBytes)); err == nil {
-			err = t.renew(f.Path())
+			err = t.ctx.Err()
 		}
 	}
 	return err

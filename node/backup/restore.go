@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 
+	"github.com/mortarmq/mortarmq/internal/backupsource"
 	"github.com/mortarmq/mortarmq/node/catchup"
 	"github.com/mortarmq/mortarmq/node/format"
 )
@@ -46,7 +47,7 @@ func RestoreFrom(ctx context.Context, from Broker, dataDir string, o RestoreOpti
 	if err != nil {
 		return none, fmt.Errorf("the backup's superblock: %w", err)
 	}
-	r := restorer{ctx: ctx, read: from.Read}
+	r := restorer{ctx: ctx, source: backupsource.New(from.Read, "backup", 0)}
 	result, err := r.run(was, uint64(begun.MetadataFirst), dataDir, o)
 	return result, withRemedy(err, dataDir)
 }
@@ -72,7 +73,7 @@ func restoreDir(ctx context.Context, dir, dataDir string, o RestoreOptions) (non
 	if err != nil {
 		return none, err
 	}
-	r := restorer{ctx: ctx, read: newTree(from).read}
+	r := restorer{ctx: ctx, source: backupsource.New(newTree(from).read, "backup", 0)}
 	return r.run(was, metadataFirst(from, &was), dataDir, o)
 }
 
@@ -103,9 +104,8 @@ func metadataFirst(root string, sb *format.Superblock) (first uint64) {
 // restorer is one Restore.
 type restorer struct {
 	ctx    context.Context
-	read   func(ctx context.Context, path string, offset int64, into []byte) (n int, size int64, err error)
+	source *backupsource.Source
 	to     *tree
-	buf    []byte
 	result Result
 }
 
@@ -121,7 +121,6 @@ func (r *restorer) run(was format.Superblock, metadataFirst uint64, dataDir stri
 	}
 	sb := o.superblock(was)
 	r.result = resultOf(&sb)
-	r.buf = make([]byte, readBytesMax)
 	r.to = newTree(dataDir)
 	r.to.owner = owner
 	err = catchup.Walk(&was, metadataFirst, r.copyFile)
@@ -141,12 +140,9 @@ func (r *restorer) run(was format.Superblock, metadataFirst uint64, dataDir stri
 }
 
 func (r *restorer) copyFile(f *catchup.File) error {
-	read := func(at int64) ([]byte, int64, error) {
-		n, size, err := r.read(r.ctx, f.Path(), at, r.buf)
-		return r.buf[:n], size, err
-	}
 	err := r.to.create(f.Path(), func(out *os.File) error {
-		if err := copyRest(&syncedFile{file: out}, f, "backup", read); err != nil {
+		synced := &syncedFile{file: out}
+		if err := r.source.Feed(r.ctx, f, synced.append); err != nil {
 			return err
 		}
 		return format.SetCluster(out, r.result.ClusterID)

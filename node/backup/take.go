@@ -8,12 +8,17 @@ import (
 	"path/filepath"
 	"time"
 
+	"github.com/mortarmq/mortarmq/internal/backupsource"
 	"github.com/mortarmq/mortarmq/node/catchup"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
 
 const (
+	// RateMin is the lowest rate, in bytes per second.
+	RateMin = 64 << 10
+	// ownReadBytes is the size of a read from an earlier backup.
+	ownReadBytes = 2 << 20
 	// attemptsMax is how many checkpoints are tried. Deleting a topic ends an
 	// attempt.
 	attemptsMax = 10
@@ -49,7 +54,8 @@ func Take(ctx context.Context, from Broker, dir string, bytesPerSecond int64) (r
 			return r, unsuitable("%s has %s, which is no part of a backup: choose an empty directory", dir, name)
 		}
 	}
-	t := taker{remote: newRemote(ctx, from, bytesPerSecond), earlier: newestOf(dir, list)}
+	t := taker{ctx: ctx, broker: from, buf: make([]byte, ownReadBytes), earlier: newestOf(dir, list)}
+	t.source = backupsource.New(from.Read, "broker", bytesPerSecond)
 	for range attemptsMax {
 		t.tree = newTree(filepath.Join(dir, partialName))
 		if err = t.attempt(); !errors.Is(err, catchup.ErrNeedsJournal) {
@@ -77,7 +83,10 @@ func Take(ctx context.Context, from Broker, dir string, bytesPerSecond int64) (r
 
 // taker is one Take.
 type taker struct {
-	*remote
+	ctx     context.Context
+	broker  Broker
+	source  *backupsource.Source
+	buf     []byte
 	earlier string // the backup that counts so far, or ""
 	tree    *tree
 	offer   format.Superblock
@@ -106,6 +115,7 @@ func (t *taker) attempt() error {
 		return err
 	}
 	t.result = resultOf(&t.offer)
+	defer t.source.KeepPinned(t.ctx, &t.offer)()
 	return catchup.Walk(&t.offer, uint64(begun.MetadataFirst), t.copyFile)
 }
 
@@ -144,7 +154,7 @@ func (t *taker) copyFile(f *catchup.File) error {
 			if err := t.copyOwn(out, f, own.path); err != nil || own.enough {
 				return err
 			}
-			return copyRest(out, f, "broker", func(at int64) ([]byte, int64, error) { return t.read(f.Path(), at, len(t.buf)) })
+			return t.source.Feed(t.ctx, f, out.append)
 		})
 	}
 	t.result.KeptBytes += kept

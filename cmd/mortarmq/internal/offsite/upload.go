@@ -6,10 +6,12 @@ import (
 	"crypto/rand"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/restic/chunker"
 	"golang.org/x/sync/errgroup"
 
+	"github.com/mortarmq/mortarmq/internal/backupsource"
 	"github.com/mortarmq/mortarmq/node/backup"
 	"github.com/mortarmq/mortarmq/node/catchup"
 	"github.com/mortarmq/mortarmq/node/format"
@@ -34,7 +36,7 @@ const (
 // upload stores the files of one checkpoint, and notes them in its manifest.
 type upload struct {
 	timeline Timeline
-	from     *source
+	from     *backupsource.Source
 	base     *manifest
 	manifest *manifest
 	known    map[string]*chunk // by sum: those that need no upload
@@ -73,7 +75,11 @@ func (u *upload) run(ctx context.Context) error {
 
 func (u *upload) storeState(ctx context.Context, f *catchup.File, stored *file) error {
 	var data []byte
-	if err := u.from.feed(ctx, f, func(piece []byte) { data = append(data, piece...) }); err != nil {
+	collect := func(piece []byte) error {
+		data = append(data, piece...)
+		return nil
+	}
+	if err := u.from.Feed(ctx, f, collect); err != nil {
 		return err
 	}
 	u.state[f.Path()] = data
@@ -103,7 +109,7 @@ func (u *upload) storeSegment(ctx context.Context, f *catchup.File, stored *file
 	if err != nil {
 		return err
 	}
-	err = u.from.feed(ctx, f, func(piece []byte) {
+	err = u.from.Feed(ctx, f, func(piece []byte) error {
 		skipped := min(repeated, int64(len(piece)))
 		repeated -= skipped
 		pending = append(pending, piece[skipped:]...)
@@ -111,6 +117,7 @@ func (u *upload) storeSegment(ctx context.Context, f *catchup.File, stored *file
 			u.add(ctx, stored, pending[:chunkBytesMax])
 			pending = slices.Clone(pending[chunkBytesMax:])
 		}
+		return nil
 	})
 	if err != nil {
 		return err
@@ -131,11 +138,11 @@ func (u *upload) resume(ctx context.Context, f *catchup.File) ([]*chunk, error) 
 	if before == nil || before.End == nil || slices.ContainsFunc(before.Chunks, u.isLost) {
 		return nil, nil
 	}
-	header, _, err := u.from.read(ctx, f.Path(), 0, make([]byte, format.SegmentHeaderSize))
+	header, _, err := u.from.Read(ctx, f.Path(), 0, make([]byte, format.SegmentHeaderSize))
 	if err != nil || !f.SkipTo(*before.End, header) {
 		return nil, err
 	}
-	record, _, err := u.from.read(ctx, f.Path(), before.End.Offset, make([]byte, format.RecordHeaderSize))
+	record, _, err := u.from.Read(ctx, f.Path(), before.End.Offset, make([]byte, format.RecordHeaderSize))
 	switch {
 	case err != nil:
 		return nil, err
@@ -200,3 +207,5 @@ func (u *upload) add(ctx context.Context, f *file, data []byte) {
 		return err
 	})
 }
+
+func isSegment(path string) bool { return strings.HasPrefix(path, format.TopicsDir+"/") }

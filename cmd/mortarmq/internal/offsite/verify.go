@@ -8,6 +8,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/mortarmq/mortarmq/internal/backupsource"
 	"github.com/mortarmq/mortarmq/node/backup"
 	"github.com/mortarmq/mortarmq/node/catchup"
 )
@@ -102,13 +103,15 @@ func (v *verifier) check(ctx context.Context, b Backup, withFiles bool) error {
 
 // checkFiles checks each record and block, and loads the checkpoint.
 func (v *verifier) checkFiles(ctx context.Context, m *manifest) error {
-	from := newSource(&reader{timeline: v.timeline, manifest: m}, "backup", 0)
+	files := &reader{timeline: v.timeline, manifest: m}
+	from := backupsource.New(files.Read, "backup", 0)
 	state := map[string][]byte{}
 	err := catchup.Walk(&m.offer, m.MetadataFirst, func(f *catchup.File) error {
-		return from.feed(ctx, f, func(data []byte) {
+		return from.Feed(ctx, f, func(data []byte) error {
 			if !isSegment(f.Path()) {
 				state[f.Path()] = append(state[f.Path()], data...)
 			}
+			return nil
 		})
 	})
 	if err != nil {

@@ -12,6 +12,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/mortarmq/mortarmq/internal/backupsource"
 	"github.com/mortarmq/mortarmq/node/backup"
 	"github.com/mortarmq/mortarmq/node/catchup"
 	"github.com/mortarmq/mortarmq/node/format"
@@ -100,8 +101,8 @@ func (w *Writer) attempt(ctx context.Context, from backup.Broker) (none backup.R
 	if err != nil {
 		return none, fmt.Errorf("the broker's superblock: %w", err)
 	}
-	files := newSource(from, "broker", w.Rate)
-	defer files.keepPinned(ctx, &m.offer)()
+	files := backupsource.New(from.Read, "broker", w.Rate)
+	defer files.KeepPinned(ctx, &m.offer)()
 
 	if err := w.findBase(ctx, &m.offer); err != nil {
 		return none, err

@@ -1,0 +1,101 @@
+// Package backupsource reads the files of a checkpoint from a broker or from a
+// backup, and checks them.
+package backupsource
+
+import (
+	"context"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/mortarmq/mortarmq/node/catchup"
+	"github.com/mortarmq/mortarmq/node/format"
+)
+
+const (
+	readBytesMax   = 2 << 20
+	readsPerSecond = 8
+	// renewEvery is well below the 30 s after which a broker ends a backup.
+	renewEvery = 5 * time.Second
+)
+
+// ReadFunc reads a part of a file, and also returns the size of the file.
+type ReadFunc func(ctx context.Context, path string, offset int64, into []byte) (n int, size int64, err error)
+
+// Source reads and checks the files of a checkpoint, at a bounded rate.
+type Source struct {
+	owner string // for errors
+	rate  int64  // bytes per second, or 0 for any
+	buf   []byte
+
+	mu   sync.Mutex
+	read ReadFunc
+}
+
+// New returns a Source. Errors name owner as the one who has the files.
+func New(read ReadFunc, owner string, rate int64) *Source {
+	size := int64(readBytesMax)
+	if rate > 0 {
+		size = min(size, rate/readsPerSecond)
+	}
+	return &Source{read: read, owner: owner, rate: rate, buf: make([]byte, size)}
+}
+
+// Read returns the part of into that it has filled, and the file's size.
+func (s *Source) Read(ctx context.Context, path string, offset int64, into []byte) ([]byte, int64, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if err := ctx.Err(); err != nil {
+		return nil, 0, err
+	}
+	began := time.Now()
+	n, size, err := s.read(ctx, path, offset, into)
+	if s.rate > 0 {
+		time.Sleep(time.Duration(n)*time.Second/time.Duration(s.rate) - time.Since(began))
+	}
+	return into[:n], size, err
+}
+
+// Feed checks the rest of f, and lends it to take piece by piece.
+func (s *Source) Feed(ctx context.Context, f *catchup.File, take func([]byte) error) error {
+	for at, done := f.Checked(), false; !done; {
+		data, size, err := s.Read(ctx, f.Path(), at, s.buf)
+		if err != nil {
+			return err
+		}
+		done, err = f.Feed(data, size)
+		if err != nil {
+			return fmt.Errorf("the %s's file %s is damaged at offset %d: %w", s.owner, f.Path(), f.Checked(), err)
+		}
+		if done {
+			data = data[:f.Checked()-at]
+		}
+		if err := take(data); err != nil {
+			return err
+		}
+		at += int64(len(data))
+	}
+	return nil
+}
+
+// KeepPinned reads a byte now and then, so that the broker keeps its files
+// while the caller is busy. It returns what stops that.
+func (s *Source) KeepPinned(ctx context.Context, offer *format.Superblock) (stop func()) {
+	ctx, cancel := context.WithCancel(ctx)
+	var running sync.WaitGroup
+	running.Go(func() {
+		for {
+			select {
+			case <-ctx.Done():
+				return
+			case <-time.After(renewEvery):
+				// The next real read reports a failure.
+				_, _, _ = s.Read(ctx, format.LogCheckpointName(offer.CheckpointOp), 0, make([]byte, 1))
+			}
+		}
+	})
+	return func() {
+		cancel()
+		running.Wait()
+	}
+}
