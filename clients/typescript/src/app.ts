@@ -3,12 +3,13 @@ import { refuseUnknown } from "./common/options.js";
 import type { Schema } from "./common/schema.js";
 import { command, registries } from "./common/shared.js";
 import { clientOptions, type Client } from "./queues/client.js";
-import type { Settings } from "./queues/queue.js";
+import type { Queue, Settings } from "./queues/queue.js";
 import { AppWorker } from "./tasks/app-worker.js";
-import { appHeader, findQueue, Sync } from "./tasks/declarations.js";
+import { findQueue, syncApp } from "./tasks/declarations.js";
 import { Registry, type AppOptions } from "./tasks/registry.js";
 import { Task, type Middleware, type TaskHandler, type TaskOptions } from "./tasks/task.js";
 import { Recorder } from "./testing/recorder.js";
+import { healthOf, type Health } from "./worker/health.js";
 import { workerOptions, type WorkerOptions } from "./worker/worker.js";
 
 type NoArguments = Record<string, never>;
@@ -16,7 +17,13 @@ type NoArguments = Record<string, never>;
 /** The tasks of an application, with their queues and schedules. It connects at its first use. */
 export class App {
   readonly #registry: Registry;
+  #worker: AppWorker | undefined;
 
+  /**
+   * Makes an app without tasks.
+   *
+   * @param options - Where the broker is, and what holds for all tasks of the app.
+   */
   constructor(options: AppOptions = {}) {
     refuseUnknown("App", options, {
       name: 1,
@@ -25,26 +32,39 @@ export class App {
       history: 1,
       version: 1,
       captureLogs: 1,
+      defaults: 1,
       ...clientOptions,
     });
     this.#registry = new Registry(options);
     registries.set(this, this.#registry);
   }
 
-  /** For counts, lists, pauses and all else about queues. */
+  /** The client of the app's broker, for queues that the app does not declare. */
   get client(): Client {
     return this.#registry.client;
   }
 
   /**
    * Defines a task whose arguments a Standard Schema checks. Without a handler it is only declared.
+   *
+   * @param name - Jobs are stored under this name, so keep it stable. It has up to 255 bytes.
+   * @param options - The task's queue, retries, timeout and schedule. They replace the app's
+   *   `defaults`.
+   * @param handler - Gets the arguments and the job, and returns the result.
    */
   task<Input, Args, Result = unknown>(
     name: string,
     options: TaskOptions & { schema: Schema<Input, Args> },
     handler?: TaskHandler<Args, Result, Input>,
   ): Task<Input, Result, Args>;
-  /** Defines a task whose arguments only the compiler checks. */
+  /**
+   * Defines a task whose arguments only the compiler checks.
+   *
+   * @param name - Jobs are stored under this name, so keep it stable. It has up to 255 bytes.
+   * @param options - The task's queue, retries, timeout and schedule. They replace the app's
+   *   `defaults`.
+   * @param handler - Gets the arguments and the job, and returns the result.
+   */
   task<Args extends object = NoArguments, Result = unknown>(
     name: string,
     options?: TaskOptions & { schema?: undefined },
@@ -59,6 +79,9 @@ export class App {
   /**
    * Declares settings of a queue, by the broker's names. `order: "key"` applies only when the queue
    * is created.
+   *
+   * @param name - The name of the queue.
+   * @param settings - For example, `{ max_rate: "10/s" }`. A further call adds to them.
    */
   queue(name: string, settings: Settings = {}): void {
     const { order, ...others } = settings;
@@ -70,7 +93,46 @@ export class App {
     Object.assign(declared.settings, others);
   }
 
-  /** Wraps publishes, runs or both. The first middleware is the outermost. */
+  /**
+   * Returns a queue of the app, for counts, lists, pauses and dead jobs. If the broker lacks the
+   * queue, its first use creates it as the app declares it.
+   *
+   * @param name - The queue of a task, or one that `app.queue` has declared.
+   */
+  getQueue(name: string): Queue {
+    return this.#registry.ownQueue(name);
+  }
+
+  /**
+   * Adds a function that runs before the first job, in each process of `mortarmq-worker` and for
+   * each `app.work`. It does not run in a publisher, or under `app.testing`.
+   *
+   * @param hook - It is awaited after those added before it. If it throws, no job is taken.
+   */
+  onStart(hook: () => unknown): void {
+    this.#registry.hooks.add("onStart", hook);
+  }
+
+  /**
+   * Adds a function that runs after the last job, wherever the start hooks have succeeded. All
+   * stop hooks together get 7 seconds.
+   *
+   * @param hook - It is awaited before those added before it. An error is only logged.
+   */
+  onStop(hook: () => unknown): void {
+    this.#registry.hooks.add("onStop", hook);
+  }
+
+  /** Returns the health of the worker that `work` or NestJS has started last. */
+  health(): Health {
+    return this.#worker?.health() ?? healthOf("stopped");
+  }
+
+  /**
+   * Wraps publishes, runs or both. The first middleware is the outermost.
+   *
+   * @param middleware - An object with the method `publish`, `run` or both.
+   */
   use(middleware: Middleware): void {
     if (typeof (middleware?.publish ?? middleware?.run) !== "function") {
       throw invalid("middleware is an object with the method publish, run or both");
@@ -79,8 +141,12 @@ export class App {
   }
 
   /**
-   * Runs jobs in this process. `queues` has the concurrency of each; the default is all that have
-   * handlers.
+   * Starts a worker in this process. It runs until it is closed, or the process gets SIGTERM or
+   * SIGINT.
+   *
+   * @param queues - The concurrency of each queue, such as `{ mail: 8 }`. By default the worker
+   *   serves all queues that have handlers.
+   * @param options - These apply to each of the queues.
    */
   work(queues?: Record<string, number>, options: WorkerOptions = {}): AppWorker {
     const registry = this.#registry;
@@ -102,7 +168,7 @@ export class App {
     );
     // There the jobs come from `drain`, or from the supervisor.
     if (registry.standIn || command.isRunning) declared.clear();
-    return new AppWorker(
+    this.#worker = new AppWorker(
       registry.transport,
       registry.declarations,
       declared,
@@ -111,42 +177,21 @@ export class App {
         ...options,
         logger: options.logger ?? registry.logger,
       },
+      registry.hooks,
     );
+    return this.#worker;
   }
 
   /**
-   * Overwrites the declared settings and schedules, and returns a line for each change. `prune`
-   * removes the app's other schedules.
+   * Overwrites the declared settings and schedules, and returns a line for each change.
+   *
+   * @param options - `prune` also removes the schedules that the app no longer declares. It needs
+   *   the app's `name`.
    */
   async sync(options: { prune?: boolean } = {}): Promise<string[]> {
     refuseUnknown("sync", options, { prune: 1 });
-    const { name, queues, transport } = this.#registry;
-    if (options.prune && !name) {
-      throw invalid(
-        "to prune, the app needs a name that tells its schedules from those of others: " +
-          'new App({ name: "shop" })',
-      );
-    }
-    const lines: string[] = [];
-    for (const declared of queues.values()) {
-      const say = (line: string) => lines.push(`${declared.queue}: ${line}`);
-      const sync = new Sync(transport, declared, true, say);
-      await sync.settings();
-      await sync.schedules();
-      if (!options.prune) continue;
-      const { schedules } = this.client.queue(declared.queue);
-      for await (const schedule of schedules.list()) {
-        if (
-          schedule.headers[appHeader] !== name ||
-          declared.schedules.some(({ task }) => task === schedule.name)
-        ) {
-          continue;
-        }
-        await schedules.delete(schedule.name);
-        say(`removed the schedule ${schedule.name}`);
-      }
-    }
-    return lines;
+    const { transport, declarations } = this.#registry;
+    return syncApp(transport, declarations, options.prune ?? false);
   }
 
   /** Records publishes in place of a broker, until the recorder is closed. */

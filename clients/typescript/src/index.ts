@@ -28,6 +28,7 @@ export type {
 } from "./tasks/task.js";
 export type { RecordedJob, Recorder } from "./testing/recorder.js";
 export type { ClientOptions } from "./transport/nodes.js";
+export type { Health } from "./worker/health.js";
 export type { Job } from "./worker/job.js";
 export { jobLogFields, type JobLog } from "./worker/job-log.js";
 export type { Handler } from "./worker/run.js";

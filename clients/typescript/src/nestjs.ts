@@ -31,6 +31,8 @@ const marks = shared<Mark[]>("nestjs handlers", []);
 /**
  * Makes a provider's method the handler of a declared task. The compiler checks its argument and
  * result.
+ *
+ * @param task - A task that was declared without a handler.
  */
 export function Handles<Input, Result, Args>(
   task: Task<Input, Result, Args>,
@@ -48,6 +50,12 @@ export function Handles<Input, Result, Args>(
 /** Gives tasks their handlers, and runs a worker for as long as the application lives. */
 // oxlint-disable-next-line no-extraneous-class -- a module of NestJS is a class
 export class TasksModule {
+  /**
+   * Returns the module, which an application imports once.
+   *
+   * @param app - The app whose tasks the providers handle.
+   * @param options - The queues to work, and the options of the worker.
+   */
   static forRoot(app: App, options: TasksModuleOptions = {}): DynamicModule {
     refuseUnknown("TasksModule", options, {
       work: 1,

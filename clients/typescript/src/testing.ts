@@ -27,13 +27,21 @@ export interface BrokerOptions {
 export interface TestBroker {
   readonly url: string;
   readonly pid: number;
-  /** Returns a client of this broker, whatever the `MORTARMQ_*` variables say. */
+  /**
+   * Returns a client of this broker, whatever the `MORTARMQ_*` variables say.
+   *
+   * @param options - Further options, such as a `token` if the broker needs one.
+   */
   client(options?: ClientOptions): Client;
   /** Kills the broker and removes its data. Close your workers first. */
   stop(): Promise<void>;
 }
 
-/** Starts an empty broker for a test, on free ports of 127.0.0.1. */
+/**
+ * Starts an empty broker for a test, on free ports of 127.0.0.1.
+ *
+ * @param options - The program and its flags, and whether existing clients are redirected to it.
+ */
 export async function startBroker(options: BrokerOptions = {}): Promise<TestBroker> {
   checkOptions("startBroker", options, { program: 1, args: 1, redirect: 1 });
   const { program = findProgram("mortarmqd"), args = [], redirect = false } = options;

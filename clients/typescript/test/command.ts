@@ -1,7 +1,7 @@
 // Starts mortarmq-worker for a test.
 import { spawn } from "node:child_process";
 import { once } from "node:events";
-import { mkdtempSync, rmSync } from "node:fs";
+import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import type { TestContext } from "node:test";
 import { fileURLToPath } from "node:url";
@@ -20,14 +20,17 @@ export function commandWith(
     nodeOptions = "--max-old-space-size=64",
     program = pathOf("../dist/worker.js"),
     url = broker.url,
+    files = {} as Record<string, string>,
   },
   t: TestContext,
   queue: Queue,
   args: string[],
 ) {
   const cwd = mkdtempSync(`${tmpdir()}/mortarmq-command-`);
+  for (const [name, text] of Object.entries(files)) writeFileSync(`${cwd}/${name}`, text);
   const env = {
     PATH: process.env.PATH,
+    MORTARMQ_BIN: process.env.MORTARMQ_BIN,
     MORTARMQ_URL: url,
     QUEUE: queue.name,
     NODE_OPTIONS: nodeOptions,
@@ -48,7 +51,7 @@ export function commandWith(
   }
   t.after(() => {
     child.kill("SIGKILL");
-    rmSync(cwd, { recursive: true });
+    rmSync(cwd, { recursive: true, maxRetries: 5 });
   });
   return run;
 }

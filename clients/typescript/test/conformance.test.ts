@@ -15,7 +15,7 @@ import {
 } from "mortarmq";
 import { z } from "zod";
 import { cases, expand, features, type Case, type Event, type Words } from "./conformance/cases.js";
-import { orderSchema, Run, type Surroundings } from "./conformance/run.js";
+import { orderSchema, Permanent, Run, type Surroundings } from "./conformance/run.js";
 import { broker, lookUp, newQueue } from "./helpers.js";
 
 type Handle = Omit<JobHandle, "result">;
@@ -67,6 +67,8 @@ class World implements Surroundings {
       Object.entries(written).map(([name, value]) => [camelCase(name), value]),
     );
     if (options.queue) options.queue = this.#prefix + String(options.queue);
+    if ("rejectOn" in options) options.rejectOn = options.rejectOn ? [Permanent] : [];
+    if (options.defaults) options.defaults = this.options(options.defaults as Words);
     for (const hook of ["onDead", "onCancel"]) {
       if (options[hook]) options[hook] = this.tasks.get(String(options[hook]));
     }
@@ -100,6 +102,22 @@ class World implements Surroundings {
       case "deploy":
         await this.close();
         return this.#deploy(e.subject);
+      case "pause":
+      case "resume":
+        return this.#app.getQueue(this.#main.name)[e.verb]();
+      case "queue_info":
+        return assertFields(
+          { ...(await this.#app.getQueue(this.#main.name).info()) },
+          { ...this.options(e.subject) },
+        );
+      case "purge_dead":
+        return assert.equal(await this.#app.getQueue(this.#main.name).purgeDead(), e.subject);
+      case "health": {
+        const ready = e.subject === "ready";
+        if (!ready) await this.close();
+        const wanted = { live: ready, ready, reason: ready ? "" : "stopped" };
+        return this.#workUntil(() => assert.deepEqual(this.#app.health(), wanted));
+      }
       case "sync":
         return this.#app.sync();
       case "cancel":
@@ -165,8 +183,9 @@ class World implements Surroundings {
 
   #deploy(tasks: Case["tasks"]): void {
     const { app, strict, queues, middleware } = this.#case;
+    const { process_hooks: hasHooks, result_middleware: seesResults, ...options } = app;
     const logger = { warn: (line: string) => this.#log.push(line), info() {} };
-    this.#app = new App({ url: broker.url, strict, logger, ...this.options(app) });
+    this.#app = new App({ url: broker.url, strict, logger, ...this.options(options) });
     this.#worker = undefined;
     const main = { delivery_max_attempts: 1, retry_backoff_base_ms: 0 };
     for (const [name, settings] of Object.entries({ main, ...queues })) {
@@ -174,6 +193,19 @@ class World implements Surroundings {
     }
     for (const [name, task] of Object.entries(tasks)) this.#define(name, task);
     if (middleware) this.#useMiddleware();
+    for (const n of hasHooks ? [1, 2] : []) {
+      this.#app.onStart(() => this.effects.push(`start ${n}`));
+      this.#app.onStop(() => this.effects.push(`stop ${n}`));
+    }
+    if (seesResults) {
+      this.#app.use({
+        run: async (_, next) => {
+          const result = await next();
+          if (typeof result === "string") this.effects.push(`result ${result}`);
+          return result;
+        },
+      });
+    }
   }
 
   #define(name: string, { do: script, hook, ...written }: Case["tasks"][string]): void {

@@ -71,6 +71,7 @@ function ownerOf(queue: string): Owner {
 
 async function serve({ registry, setup }: Loaded): Promise<void> {
   const resources = await setup?.();
+  await registry.hooks.start();
   const exit = new Promise<void>((resolve) =>
     process.on("message", ({ mortarmq: order }: Envelope<Order>) => {
       if (order?.kind === "jobs") {
@@ -112,6 +113,7 @@ async function serve({ registry, setup }: Loaded): Promise<void> {
   send({ kind: "ready", manifest });
   setInterval(sendStatus, beatMillis);
   await exit;
+  await registry.hooks.stop(registry.logger);
   await resources?.close?.();
   await flushTelemetry();
 }

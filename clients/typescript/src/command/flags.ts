@@ -1,8 +1,10 @@
 import { parseArgs } from "node:util";
 import { workerLimits, type WorkerOptions } from "../worker/worker.js";
+import type { Address } from "./probes.js";
 import type { Plan } from "./supervisor.js";
 
 export const usage = `usage: mortarmq-worker FILE [flags]         runs the tasks of the App that FILE exports
+       mortarmq-worker dev FILE [flags]     the same with a broker of its own, sync and --reload
        mortarmq-worker sync FILE [--prune]  overwrites its declared settings and schedules
 
   --queues A,B=N     default: all that have handlers. N replaces --concurrency for B
@@ -10,25 +12,36 @@ export const usage = `usage: mortarmq-worker FILE [flags]         runs the tasks
   --concurrency N    jobs of each queue that a process runs at once (default 1)
   --max-memory SIZE  replace a process above it, between jobs, as 500MiB
   --max-jobs N       replace a process after so many jobs
-  --grace TIME       how long running jobs get at a stop (default 30s)
+  --grace TIME       how long running jobs get at a stop (default 30s, in dev 2s)
   --lease TIME       how long a dead worker keeps its jobs (default: the queue's)
   --name NAME        as operators see it (default: host and process id)
+  --health ADDRESS   serve /healthz and /readyz at [HOST:]PORT (default host: 127.0.0.1)
   --reload           restart when a script below this directory changes
   --until-end        exit when the queues have no job left
-  --prune            also remove the schedules that the app no longer declares`;
+  --prune            also remove the schedules that the app no longer declares
+
+of dev:
+  --port N           of HTTP (default 7180). The console is at N+10, and 0 takes free ports
+  --dir DIR          for the broker's data (default .mortarmq)
+  --outbox           also relay the outbox, unless another relay has the database
+  --database URL     of the outbox (default: MORTARMQ_DATABASE)`;
 
 export interface WorkFlags extends Plan {
   kind: "work";
   queues: string[];
   worker: WorkerOptions;
+  health: Address | undefined;
   reload: boolean;
   untilEnd: boolean;
+  /** The flags for `mortarmq dev`. Only the command `dev` has them. */
+  dev: string[] | undefined;
 }
 
 export type Flags = WorkFlags | { kind: "sync"; file: string; prune: boolean } | { kind: "help" };
 
 const text = { type: "string" } as const;
 const toggle = { type: "boolean", default: false } as const;
+const devOptions = { port: text, dir: text, outbox: { type: "boolean" }, database: text } as const;
 
 export function parseFlags(args: string[]): Flags {
   if (args.includes("--help") || args.includes("-h")) return { kind: "help" };
@@ -40,8 +53,9 @@ export function parseFlags(args: string[]): Flags {
     });
     return { kind: "sync", file: oneFile(positionals), prune: values.prune };
   }
+  const isDev = args[0] === "dev";
   const { values, positionals } = parseArgs({
-    args,
+    args: args.slice(isDev ? 1 : 0),
     allowPositionals: true,
     options: {
       queues: { ...text, multiple: true },
@@ -52,11 +66,16 @@ export function parseFlags(args: string[]): Flags {
       grace: text,
       lease: text,
       name: text,
+      health: text,
       reload: toggle,
       "until-end": toggle,
+      ...devOptions,
     },
   });
-  const { grace, lease, name, reload, "until-end": untilEnd } = values;
+  const { grace = isDev ? "2s" : undefined, lease, name, reload, "until-end": untilEnd } = values;
+  const ofDev = Object.entries(values).filter(([flag]) => flag in devOptions);
+  if (!isDev && ofDev[0]) throw new Error(`only dev has --${ofDev[0][0]}`);
+  if (isDev && untilEnd) throw new Error("dev has no --until-end");
   if (reload && untilEnd) throw new Error("--reload and --until-end exclude each other");
   workerLimits({ grace, lease });
   const concurrency = count("--concurrency", values.concurrency) ?? 1;
@@ -77,8 +96,10 @@ export function parseFlags(args: string[]): Flags {
     maxJobs: count("--max-jobs", values["max-jobs"]) ?? Infinity,
     maxMemoryBytes: values["max-memory"] === undefined ? Infinity : bytes(values["max-memory"]),
     worker: { grace, lease, name },
-    reload,
+    health: values.health === undefined ? undefined : address(values.health),
+    reload: reload || isDev,
     untilEnd,
+    dev: isDev ? ofDev.map(([flag, value]) => `--${flag}=${value}`) : undefined,
   };
 }
 
@@ -93,6 +114,16 @@ function count(what: string, value: string | undefined): number | undefined {
     throw new Error(`${what} must be a whole number from 1, not ${JSON.stringify(value)}`);
   }
   return Number(value);
+}
+
+function address(value: string): Address {
+  const [, host = "127.0.0.1", port] = /^(?:(.+):)?(\d+)$/.exec(value) ?? [];
+  if (port === undefined || Number(port) > 65_535) {
+    throw new Error(
+      `--health must be a port or HOST:PORT, such as 0.0.0.0:8081, not ${JSON.stringify(value)}`,
+    );
+  }
+  return { host, port: Number(port) };
 }
 
 /** A number needs its unit, because tools differ in what they assume. */

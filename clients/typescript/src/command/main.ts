@@ -3,18 +3,23 @@
 import { readdir, stat } from "node:fs/promises";
 import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
-import { invalid, NotFoundError, UnavailableError } from "../common/errors.js";
+import { invalid, MortarMQError, NotFoundError, UnavailableError } from "../common/errors.js";
 import { printable } from "../common/log.js";
 import { Queue } from "../queues/queue.js";
 import { AppWorker } from "../tasks/app-worker.js";
-import { createAsDeclared, findQueue } from "../tasks/declarations.js";
+import { createAsDeclared, findQueue, syncApp } from "../tasks/declarations.js";
 import { Transport } from "../transport/transport.js";
+import { healthOf, type Health } from "../worker/health.js";
+import { DevSupervisor, loaderFlags, runWithBroker } from "./dev.js";
 import { parseFlags, usage, type Flags, type WorkFlags } from "./flags.js";
 import { leaveInspectorToChildren } from "./inspector.js";
 import { explain, load } from "./load.js";
 import type { Manifest } from "./messages.js";
+import { serveProbes } from "./probes.js";
 import { stderr } from "./stderr.js";
 import { log, startBackoffMillis, Supervisor } from "./supervisor.js";
+
+const devURL = process.env.MORTARMQ_DEV_URL;
 
 /**
  * Runs a supervisor with its workers, and new ones after a reload or when the app has stopped
@@ -24,7 +29,8 @@ class Work {
   readonly #flags: WorkFlags;
   readonly #signalled: Promise<void>;
   #isSignalled = false;
-  #hasWorked = false;
+  /** The latest that have worked. */
+  #latest: { supervisor: Supervisor; worker: AppWorker } | undefined;
 
   constructor(flags: WorkFlags) {
     this.#flags = flags;
@@ -40,7 +46,8 @@ class Work {
 
   /** Returns the exit status. */
   async run(): Promise<number> {
-    const { reload, untilEnd } = this.#flags;
+    const { reload, untilEnd, health } = this.#flags;
+    if (health) log.warn(`health probes at ${await serveProbes(health, () => this.#health())}`);
     for (let round = 1; !this.#isSignalled; round++) {
       const interrupted = Promise.race(
         reload ? [this.#signalled, changeOf(await scriptTimes("."))] : [this.#signalled],
@@ -49,9 +56,10 @@ class Work {
       if (loadError) {
         // The cause may pass, such as a database that restarts. Meanwhile other workers get the
         // jobs.
-        const triesAgain = reload || (this.#hasWorked && !untilEnd);
+        const triesAgain = reload || (this.#latest && !untilEnd);
         if (!triesAgain) throw loadError;
         log.warn(loadError.message);
+        if (reload) log.warn("waiting for a script to change");
         await Promise.race(
           reload ? [interrupted] : [interrupted, sleep(startBackoffMillis(round))],
         );
@@ -67,16 +75,21 @@ class Work {
    * loaded.
    */
   async #supervise(interrupted: Promise<void>): Promise<Error | void> {
-    const supervisor = new Supervisor(this.#flags);
+    const { dev } = this.#flags;
+    const supervisor = dev ? new DevSupervisor(this.#flags) : new Supervisor(this.#flags);
     const ends = [interrupted, supervisor.broken.catch((error: Error) => error)];
     let worker: AppWorker | undefined;
     try {
       const manifest = await Promise.race([...ends, supervisor.ready]);
       if (!manifest || manifest instanceof Error) return manifest;
       const { processes, concurrency, untilEnd } = this.#flags;
-      const transport = new Transport(manifest.client, {});
+      const transport = new Transport(manifest.client, { MORTARMQ_DEV_URL: devURL });
       createAsDeclared(transport, () => manifest.queues);
       const names = this.#queues(manifest);
+      if (dev) {
+        const changes = await syncApp(transport, manifest, Boolean(manifest.name));
+        for (const change of changes) stderr.warn(printable(`mortarmq: ${change}`));
+      }
       const slots = new Map(
         names.map((name) => [findQueue(manifest.queues, name), processes * concurrency(name)]),
       );
@@ -84,7 +97,7 @@ class Work {
         ...this.#flags.worker,
         logger: stderr,
       });
-      this.#hasWorked = true;
+      this.#latest = { supervisor, worker };
       log.warn(
         `working on ${names.map((name) => `${name}=${concurrency(name)}`).join(", ")} with ` +
           `--processes ${processes}`,
@@ -98,10 +111,23 @@ class Work {
         );
       }
       return await Promise.race([...ends, worker.closed]);
+    } catch (error) {
+      // The next edit may mend it, as with a wrong setting.
+      if (dev && error instanceof MortarMQError) return error;
+      throw error;
     } finally {
       await worker?.close().catch(() => {});
       await supervisor.close();
     }
+  }
+
+  #health(): Health {
+    if (this.#isSignalled) return healthOf("stopping");
+    if (!this.#latest) return healthOf("starting");
+    const { supervisor, worker } = this.#latest;
+    const health = worker.health();
+    // The command outlives its workers at a reload, and while the app does not load.
+    return supervisor.hasReadyProcess && health.live ? health : healthOf("no process is ready");
   }
 
   #queues({ worked }: Manifest): string[] {
@@ -169,10 +195,12 @@ async function main(): Promise<number> {
     return 2;
   }
   if (flags.kind === "work") {
+    await leaveInspectorToChildren();
+    if (flags.dev && !devURL) return runWithBroker(flags.file, flags.dev);
     if (process.platform === "win32") {
       throw invalid("the supervisor needs Linux or macOS; here, call app.work()");
     }
-    await leaveInspectorToChildren();
+    if (flags.dev) process.execArgv.push(...loaderFlags(flags.file)); // for the children
     return new Work(flags).run();
   }
   if (flags.kind === "sync") {

@@ -74,6 +74,10 @@ export class Supervisor implements Executor, ChildEvents {
     this.#adjust();
   }
 
+  get hasReadyProcess(): boolean {
+    return [...this.#children].some(({ state }) => state === "serving" || state === "retiring");
+  }
+
   start(attempts: Attempt[]): void {
     this.started += attempts.length;
     for (const attempt of attempts) {

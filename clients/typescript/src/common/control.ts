@@ -19,10 +19,16 @@ export class StepFailed extends Error {
   /** The name of the exception or of its class, or `Timeout`. */
   readonly type: string;
 
-  constructor(step: string, { type, message = "" }: { type: string; message?: string }) {
-    super(message);
+  /**
+   * The library throws it. A test may make one too.
+   *
+   * @param step - The name of the step.
+   * @param error - The type and the message of the step's exception.
+   */
+  constructor(step: string, error: { type: string; message?: string }) {
+    super(error.message ?? "");
     this.step = step;
-    this.type = type;
+    this.type = error.type;
   }
 }
 
@@ -52,6 +58,13 @@ export class RetryLater extends Error {
   override name = "RetryLater";
   readonly delayMillis: number;
 
+  /**
+   * Asks for a retry at a time of the handler's choice.
+   *
+   * @param delay - How long the job waits, up to 24 hours.
+   * @param message - Becomes the error of this attempt.
+   * @param options - The `cause` is added to that error.
+   */
   constructor(
     delay: Duration,
     message = "the handler has asked for a retry",
@@ -62,12 +75,15 @@ export class RetryLater extends Error {
   }
 }
 
+/** Returns an error, and those inside it if it is an AggregateError. */
+export const withMembers = (error: unknown): unknown[] => chainOf(error, membersOf, membersMax);
+
 /**
  * Returns the exception that decides about a job, also from inside an AggregateError: a Reject, or
  * else the longest RetryLater. A Decline counts only if nothing else has failed.
  */
 export function decisiveOf(error: unknown): unknown {
-  const members = chainOf(error, membersOf, membersMax);
+  const members = withMembers(error);
   const [longest] = members
     .filter((each) => each instanceof RetryLater)
     .toSorted((a, b) => b.delayMillis - a.delayMillis);

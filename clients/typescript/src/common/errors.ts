@@ -8,6 +8,13 @@ export class MortarMQError extends Error {
   /** Tells errors with one code apart, such as `job_ended`. */
   declare reason?: string;
 
+  /**
+   * The library throws it. A test may make one too.
+   *
+   * @param code - The broker's name for the error.
+   * @param message - The explanation for people.
+   * @param status - The HTTP status, if there was an answer.
+   */
   constructor(code: string, message: string, status = 0) {
     super(message);
     this.code = code;

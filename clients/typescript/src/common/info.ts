@@ -76,6 +76,11 @@ export class JobFailedError extends MortarMQError {
   override name = "JobFailedError";
   readonly job: JobInfo;
 
+  /**
+   * The library throws it. A test may make one too.
+   *
+   * @param job - The job at its end.
+   */
   constructor(job: JobInfo) {
     super("JOB_FAILED", `job ${job.id} is ${job.state}${job.error ? `: ${job.error}` : ""}`);
     this.job = job;

@@ -27,7 +27,9 @@ export interface MessageOptions extends JobOptions {
   task?: string;
   /** The unit of `fair`, of limits per key, and of `order: "key"`. */
   key?: string | Uint8Array;
+  /** Jobs of a higher priority start first. Default `normal`. */
   priority?: Priority;
+  /** They reach the handler as `job.headers`. */
   headers?: Record<string, string>;
 }
 
@@ -56,6 +58,7 @@ export class Payload<T = unknown> {
     this.#encoding = encoding;
   }
 
+  /** Returns the bytes as they are stored. */
   bytes(): Buffer {
     return Buffer.from(this.#content, this.#encoding);
   }

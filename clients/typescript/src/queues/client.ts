@@ -24,6 +24,11 @@ export class Client {
   // Publishes share a batch only if they share their Queue.
   readonly #queues = new Map<string, Queue>();
 
+  /**
+   * Makes a client, without a request.
+   *
+   * @param options - Addresses and credentials. The `MORTARMQ_*` variables supply what is missing.
+   */
   constructor(options: ClientOptions = {}) {
     checkOptions("Client", options, clientOptions);
     this.#transport = new Transport(options);
@@ -32,6 +37,8 @@ export class Client {
 
   /**
    * Names a queue, without a request. `T` is the type of its values and `R` that of its results.
+   *
+   * @param name - The name of the queue, which need not exist yet.
    */
   queue<T = unknown, R = unknown>(name: string): Queue<T, R> {
     const queue = this.#queues.get(name) ?? new Queue(this.#transport, name);

@@ -12,6 +12,7 @@ import { jobPath, pollMillis, Waits, type JobAddress } from "./waits.js";
 export interface WaitOptions {
   /** Then the wait rejects with a `TimeoutError`, and the job goes on. Default: none. */
   timeout?: Duration;
+  /** When it aborts, the call rejects, and the job goes on. */
   signal?: AbortSignal;
 }
 
@@ -25,6 +26,7 @@ export interface RetryOptions {
 export interface StatusOptions {
   /** How long to wait for a value. Default: not at all. */
   timeout?: Duration;
+  /** When it aborts, the call rejects, and the job goes on. */
   signal?: AbortSignal;
 }
 
@@ -96,11 +98,16 @@ export class JobHandle<T = unknown, R = unknown> {
     this.#address = { path, id, group };
   }
 
+  /** Reads the job's present state, attempts, progress, error and result. */
   info(): Promise<JobInfo<T, R>> {
     return this.#call("GET", "");
   }
 
-  /** Resolves when the job has ended, in whichever way. */
+  /**
+   * Resolves when the job has ended, in whichever way.
+   *
+   * @param options - A `timeout` or a `signal` that ends the wait. The job goes on.
+   */
   async wait(options: WaitOptions = {}): Promise<JobInfo<T, R>> {
     checkOptions("a wait for a job", options, { timeout: 1, signal: 1 });
     const { timeout, signal } = options;
@@ -116,6 +123,8 @@ export class JobHandle<T = unknown, R = unknown> {
   /**
    * Waits for the handler's return value, which is empty if it had none. Rejects with a
    * JobFailedError unless the job is done.
+   *
+   * @param options - A `timeout` or a `signal` that ends the wait. The job goes on.
    */
   async result(options?: WaitOptions): Promise<Payload<R>> {
     return resultOf(await this.wait(options));
@@ -129,7 +138,11 @@ export class JobHandle<T = unknown, R = unknown> {
     return this.#call("DELETE", "");
   }
 
-  /** Makes a delayed or retrying job due now. A dead one gets a `successor`. */
+  /**
+   * Makes a delayed or retrying job due now. A dead one gets a `successor`.
+   *
+   * @param options - Where a dead workflow goes on.
+   */
   retry(options: RetryOptions = {}): Promise<JobInfo<T, R>> {
     checkOptions("retry", options, { skipFailed: 1, fromStep: 1 });
     const { skipFailed, fromStep } = options;
@@ -140,6 +153,10 @@ export class JobHandle<T = unknown, R = unknown> {
   /**
    * Sends a value to the job's `waitForSignal`. Resolves to false if a signal with this `id` was
    * sent before.
+   *
+   * @param signal - The name that the job waits for.
+   * @param value - What the wait resolves to. It travels as JSON.
+   * @param options - An `id` makes the call safe to repeat.
    */
   async signal(signal: string, value?: unknown, options: { id?: string } = {}): Promise<boolean> {
     const call = { expect: "job", body: encodeSignal(signal, value, options, this.#strictness) };
@@ -155,6 +172,9 @@ export class JobHandle<T = unknown, R = unknown> {
   /**
    * Resolves to what the job has last given to `setStatus`, or to undefined if it has set nothing
    * by the timeout or by its end.
+   *
+   * @param key - The name of the status.
+   * @param options - How long to wait for a value. By default the call does not wait.
    */
   async status<V = unknown>(key: string, options: StatusOptions = {}): Promise<V | undefined> {
     const deadline = performance.now() + statusMillis(key, options);

@@ -1,8 +1,8 @@
-import { invalid, NotFoundError, withCallersStack } from "../common/errors.js";
+import { ConflictError, invalid, NotFoundError, withCallersStack } from "../common/errors.js";
 import { decodeJob, type JobInfo, type JobState, type WireJob } from "../common/info.js";
 import { checkOptions, withoutLookalikes } from "../common/options.js";
 import { Strictness } from "../common/strictness.js";
-import { queuePath, type Transport } from "../transport/transport.js";
+import { queuePath, type Call, type Transport } from "../transport/transport.js";
 import type { Handler } from "../worker/run.js";
 import { Runner } from "../worker/runner.js";
 import { Worker, type WorkerOptions } from "../worker/worker.js";
@@ -21,7 +21,9 @@ export type Settings = Record<string, string | number | boolean>;
 export interface QueueOptions {
   /** Jobs of one key run one at a time, in order. It cannot be changed later. */
   order?: "key";
+  /** These replace the broker's defaults. */
   settings?: Settings;
+  /** A topic that gets the dead jobs, in place of the queue's own. */
   deadLetterTopic?: string;
 }
 
@@ -62,6 +64,7 @@ interface WireQueue extends Pick<
 > {
   in_flight: number;
   dead_letters?: number;
+  dead_letter_topic?: string;
   settings: { name: string; value: number }[];
   ignored?: string[];
 }
@@ -116,6 +119,9 @@ export class Queue<T = unknown, R = unknown> {
   /**
    * Publishes bytes or a string as they are, and anything else as JSON. Resolves when the job is on
    * disk.
+   *
+   * @param value - What the handler gets.
+   * @param options - When and how this job runs.
    */
   async publish(value: T, options: PublishOptions = {}): Promise<JobHandle<T, R>> {
     try {
@@ -129,7 +135,12 @@ export class Queue<T = unknown, R = unknown> {
     }
   }
 
-  /** Starts a worker, which runs until it is closed or the process gets SIGTERM or SIGINT. */
+  /**
+   * Starts a worker, which runs until it is closed or the process gets SIGTERM or SIGINT.
+   *
+   * @param handler - Gets each job, and returns its result. If it throws, the job is retried.
+   * @param options - How many jobs run at once, and how the worker stops.
+   */
   work(handler: Handler<T, R>, options: WorkerOptions = {}): Worker {
     if (typeof handler !== "function") throw invalid("the handler must be a function");
     const store = new BrokerStore(this.#transport, this.name);
@@ -142,12 +153,21 @@ export class Queue<T = unknown, R = unknown> {
     return new Worker(this.#transport, this.name, (log) => new Runner(program, log), options);
   }
 
-  /** Refers to a job by its id, without a request. */
+  /**
+   * Refers to a job by its id, without a request.
+   *
+   * @param id - The `id` of the handle that a publish has returned.
+   * @param options - A `group` selects a shared group other than the queue's default one.
+   */
   job(id: string, options: { group?: string } = {}): JobHandle<T, R> {
     return new JobHandle(this.#transport, this.#path, id, { group: groupOf("job", options) });
   }
 
-  /** Finds the newest job that has a name. A job gives up its name when it ends. */
+  /**
+   * Finds the newest job that has a name. A job gives up its name when it ends.
+   *
+   * @param name - The `name` of its publish, which tasks call `unique`.
+   */
   async find(name: string): Promise<JobHandle<T, R> | undefined> {
     try {
       return this.job(
@@ -164,7 +184,14 @@ export class Queue<T = unknown, R = unknown> {
     }
   }
 
-  /** Like `signal` of a handle, for the job that has a name. */
+  /**
+   * Like `signal` of a handle, for the job that has a name.
+   *
+   * @param name - The `name` of the job's publish, which tasks call `unique`.
+   * @param signal - The name that the job waits for.
+   * @param value - What the wait resolves to. It travels as JSON.
+   * @param options - An `id` makes the call safe to repeat.
+   */
   async signal(
     name: string,
     signal: string,
@@ -185,7 +212,11 @@ export class Queue<T = unknown, R = unknown> {
     ).deduplicated;
   }
 
-  /** Lists the jobs that have not ended, or those of one state, without their values. */
+  /**
+   * Lists the jobs that have not ended, or those of one state, without their values.
+   *
+   * @param filter - A job must match all of its fields.
+   */
   async *jobs(filter: JobFilter | SuspendedFilter = {}): AsyncGenerator<JobInfo<T, R>> {
     let after: string | undefined;
     do {
@@ -199,17 +230,29 @@ export class Queue<T = unknown, R = unknown> {
     } while (after);
   }
 
-  /** Finds living jobs and those in the queue's history, newest first, without their values. */
+  /**
+   * Finds living jobs and those in the queue's history, newest first, without their values.
+   *
+   * @param filter - A job must match all of its fields.
+   */
   search(filter: SearchFilter = {}): Search<T, R> {
     return new Search(this.#transport, this.name, filter);
   }
 
-  /** Cancels the selected jobs, and counts them. */
+  /**
+   * Cancels the selected jobs, and counts them.
+   *
+   * @param filter - A job must match all of its fields, such as `{ task: "mail.welcome" }`.
+   */
   async cancelJobs(filter: JobFilter | SuspendedFilter): Promise<number> {
     return this.#changeJobs("DELETE", "/jobs", filter);
   }
 
-  /** Retries the selected jobs, and counts them. */
+  /**
+   * Retries the selected jobs, and counts them.
+   *
+   * @param filter - A job must match all of its fields, such as `{ state: "dead" }`.
+   */
   async retryJobs(
     filter: JobFilter | (JobFilter & Pick<RetryOptions, "skipFailed">),
   ): Promise<number> {
@@ -235,7 +278,11 @@ export class Queue<T = unknown, R = unknown> {
     return changed;
   }
 
-  /** Creates the queue. One that exists stays as it is, and `ignored` names what differs. */
+  /**
+   * Creates the queue. One that exists stays as it is, and `ignored` names what differs.
+   *
+   * @param options - The order, settings and dead-letter topic of a new queue.
+   */
   async create(options: QueueOptions = {}): Promise<QueueInfo & { ignored: string[] }> {
     checkOptions("create", options, { order: 1, settings: 1, deadLetterTopic: 1 });
     const { order, settings, deadLetterTopic } = options;
@@ -247,7 +294,11 @@ export class Queue<T = unknown, R = unknown> {
     return { ...decode(queue), ignored: queue.ignored ?? [] };
   }
 
-  /** Changes settings, also for running workers. It creates a missing queue. */
+  /**
+   * Changes settings, also for running workers. It creates a missing queue.
+   *
+   * @param settings - Those to change. The others keep their values.
+   */
   async configure(settings: Settings): Promise<QueueInfo> {
     return decode(
       await this.#transport.withQueue(this.#path, () =>
@@ -258,22 +309,52 @@ export class Queue<T = unknown, R = unknown> {
 
   /** Returns the exact counts and the settings. */
   async info(): Promise<QueueInfo> {
-    return decode(await this.#transport.call("GET", this.#path, { expect: "settings" }));
+    return decode(await this.#call("GET", "", { expect: "settings" }));
   }
 
-  /** No further job starts, on any worker. Running jobs finish, and publishes go on. */
+  /**
+   * No further job starts, on any worker. Running jobs finish, and publishes go on.
+   *
+   * @param options - A `group` selects a shared group other than the queue's default one.
+   */
   async pause(options: { group?: string } = {}): Promise<void> {
-    await this.#transport.call("POST", `${this.#path}/pause`, {
+    await this.#call("POST", "/pause", {
       expect: "paused",
       query: { group: groupOf("pause", options) },
     });
   }
 
+  /**
+   * Lets the jobs of a paused queue start again.
+   *
+   * @param options - A `group` selects a shared group other than the queue's default one.
+   */
   async resume(options: { group?: string } = {}): Promise<void> {
-    await this.#transport.call("POST", `${this.#path}/resume`, {
+    await this.#call("POST", "/resume", {
       expect: "paused",
       query: { group: groupOf("resume", options) },
     });
+  }
+
+  /** Discards all dead jobs of the queue, and resolves to their number. */
+  async purgeDead(): Promise<number> {
+    const { dead_letter_topic: topic } = await this.#call<WireQueue>("GET", "", {
+      expect: "settings",
+    });
+    if (topic) {
+      throw new ConflictError(
+        "TOPIC_EXISTS_MISMATCH",
+        `queue ${this.name} sends its dead jobs to ${topic}: cancel them there`,
+      );
+    }
+    try {
+      // A repeat would also discard the jobs that have died since.
+      const call = { expect: "purged", unsafe: true };
+      return (await this.#call<{ purged: number }>("POST", "/dead/purge", call)).purged;
+    } catch (error) {
+      if (!String(error).includes("unknown path")) throw error;
+      throw invalid(`this broker is too old for purgeDead: run mortarmq dlq purge ${this.name}`);
+    }
   }
 
   /** Deletes the queue with its jobs. Resolves to whether it existed. */
@@ -281,5 +362,16 @@ export class Queue<T = unknown, R = unknown> {
     return (
       await this.#transport.call<{ deleted: boolean }>("DELETE", this.#path, { expect: "deleted" })
     ).deleted;
+  }
+
+  async #call<A>(method: string, action: string, call: Call): Promise<A> {
+    try {
+      return await this.#transport.call(method, this.#path + action, call);
+    } catch (error) {
+      const isMissing = error instanceof NotFoundError && error.code === "UNKNOWN_TOPIC";
+      if (!isMissing || !this.#transport.isDeclared(this.name)) throw error;
+      error.message += `; app.getQueue("${this.name}") creates it at its first use`;
+      throw withCallersStack(error);
+    }
   }
 }

@@ -20,6 +20,7 @@ export interface ScheduleOptions<T = unknown> extends MessageOptions {
   cron?: string;
   /** The zone of `cron`, such as `Europe/Berlin`. Default UTC. */
   tz?: string;
+  /** The time between two jobs, from a second to 400 days. */
   every?: Duration;
   /** The value of its jobs. Default: empty. */
   value?: T;
@@ -145,6 +146,9 @@ export class Schedules<T = unknown, R = unknown> {
 
   /**
    * Makes or changes a schedule. An unchanged one keeps its next time, so call it at each start.
+   *
+   * @param name - Identifies the schedule within its queue.
+   * @param options - When it fires, and the job that it publishes.
    */
   async set(name: string, options: ScheduleOptions<T>): Promise<Schedule<T>> {
     checkOptions("schedules.set", options, {
@@ -168,10 +172,16 @@ export class Schedules<T = unknown, R = unknown> {
     );
   }
 
+  /**
+   * Reads a schedule with its next times, or rejects with a NotFoundError.
+   *
+   * @param name - The name of the schedule.
+   */
   async get(name: string): Promise<Schedule<T>> {
     return decode(await this.#transport.call("GET", this.#path(name), { expect: "counts" }));
   }
 
+  /** Lists all schedules of the queue. */
   async *list(): AsyncGenerator<Schedule<T>> {
     let after: string | undefined;
     do {
@@ -185,19 +195,33 @@ export class Schedules<T = unknown, R = unknown> {
     } while (after);
   }
 
+  /**
+   * Stops a schedule from publishing jobs until it is resumed.
+   *
+   * @param name - The name of the schedule.
+   */
   async pause(name: string): Promise<Schedule<T>> {
     return decode(
       await this.#transport.call("POST", `${this.#path(name)}/pause`, { expect: "counts" }),
     );
   }
 
+  /**
+   * Lets a paused schedule publish jobs again.
+   *
+   * @param name - The name of the schedule.
+   */
   async resume(name: string): Promise<Schedule<T>> {
     return decode(
       await this.#transport.call("POST", `${this.#path(name)}/resume`, { expect: "counts" }),
     );
   }
 
-  /** Publishes its job now. Resolves to undefined if `overlap` skips the run. */
+  /**
+   * Publishes its job now. Resolves to undefined if `overlap` skips the run.
+   *
+   * @param name - The name of the schedule.
+   */
   async run(name: string): Promise<JobHandle<T, R> | undefined> {
     const run = await this.#transport.call<{ job: string; skipped: boolean }>(
       "POST",
@@ -207,7 +231,11 @@ export class Schedules<T = unknown, R = unknown> {
     return run.skipped ? undefined : new JobHandle(this.#transport, this.#queuePath, run.job);
   }
 
-  /** Resolves to whether it existed. */
+  /**
+   * Deletes a schedule, and resolves to whether it existed.
+   *
+   * @param name - The name of the schedule.
+   */
   async delete(name: string): Promise<boolean> {
     return (
       await this.#transport.call<{ deleted: boolean }>("DELETE", this.#path(name), {

@@ -1,14 +1,17 @@
 import { setMaxListeners } from "node:events";
+import { setTimeout } from "node:timers";
 import { setTimeout as sleep } from "node:timers/promises";
-import type { Duration } from "../common/duration.js";
+import { millis, type Duration } from "../common/duration.js";
 import { AuthError, ConflictError, UnavailableError } from "../common/errors.js";
 import { Log } from "../common/log.js";
 import { refuseUnknown } from "../common/options.js";
 import type { Transport } from "../transport/transport.js";
+import { healthOf, type Health } from "../worker/health.js";
 import type { Executor } from "../worker/runner.js";
 import { closeOnSignals } from "../worker/signals.js";
 import { Worker, workerLimits, type WorkerOptions } from "../worker/worker.js";
 import { Sync, type Declarations, type Declared } from "./declarations.js";
+import type { ProcessHooks } from "./process-hooks.js";
 import { Review } from "./review.js";
 
 /** The workers of an app's queues. Each starts once the broker has its queue's declarations. */
@@ -20,6 +23,12 @@ export class AppWorker {
   readonly closed: Promise<void>;
   readonly #workers: Worker[] = [];
   readonly #closing = new AbortController();
+  readonly #grace: Duration;
+  /** The health of each queue that has no Worker yet. */
+  readonly #preparing = new Map<Declared, Health>();
+  /** Stops waiting for the start hooks. */
+  #abandonStart = () => {};
+  #hasEnded = false;
 
   /** `queues` has the concurrency of each. */
   constructor(
@@ -28,14 +37,19 @@ export class AppWorker {
     queues: Map<Declared, number>,
     executor: (log: Log) => Executor,
     options: WorkerOptions,
+    hooks?: ProcessHooks,
   ) {
-    const { signals = true, logger = console } = options;
+    const { signals = true, logger = console, grace = "30s" } = options;
+    this.#grace = grace;
     for (const concurrency of queues.values()) workerLimits({ ...options, concurrency });
     setMaxListeners(0, this.#closing.signal);
     const ignoreSignals = signals ? closeOnSignals(this) : undefined;
     const review = new Review(transport, app, logger, this.#closing.signal);
+    const started = queues.size > 0 && hooks ? this.#start(hooks) : undefined;
     let ofOthers: Promise<void> | undefined;
     const all = [...queues].map(async ([declared, concurrency]) => {
+      this.#preparing.set(declared, healthOf("starting"));
+      await started;
       await this.#prepare(transport, declared, new Log(logger, declared.queue));
       // Only now is it certain that a broker answers.
       ofOthers ??= review.ofOthers([...queues.keys()]);
@@ -44,6 +58,7 @@ export class AppWorker {
       const own = { ...options, concurrency, signals: false };
       const worker = new Worker(transport, declared.queue, executor, own, app.version);
       this.#workers.push(worker);
+      this.#preparing.delete(declared);
       await worker.closed;
     });
     this.closed = Promise.all(all)
@@ -51,19 +66,43 @@ export class AppWorker {
       .finally(async () => {
         void this.close();
         await Promise.allSettled(all);
+        if (await started?.catch(() => false)) await hooks!.stop(logger);
+        this.#hasEnded = true;
         ignoreSignals?.();
       });
+  }
+
+  /** Says whether the workers of all queues are live and ready. It makes no request. */
+  health(): Health {
+    if (this.#hasEnded) return healthOf("stopped");
+    if (this.#closing.signal.aborted) return healthOf("stopping");
+    const all = [...this.#preparing.values(), ...this.#workers.map((worker) => worker.health())];
+    return all.find(({ ready }) => !ready) ?? healthOf("");
   }
 
   /**
    * Takes no more jobs, and lets running ones finish. After the grace it aborts their signals and
    * gives them back.
+   *
+   * @param options - A `grace` replaces the one that the worker was started with.
    */
   close(options: { grace?: Duration } = {}): Promise<void> {
     refuseUnknown("close", options, { grace: 1 });
     this.#closing.abort();
     for (const worker of this.#workers) void worker.close(options);
+    setTimeout(this.#abandonStart, millis("grace", options.grace ?? this.#grace)).unref();
     return this.closed;
+  }
+
+  /** Resolves to false if a hook has outlasted the grace, as when it waits for a database. */
+  #start(hooks: ProcessHooks): Promise<boolean> {
+    return new Promise((resolve, reject) => {
+      this.#abandonStart = () => resolve(false);
+      // By then `work` has returned, and the rest of its module has added its hooks.
+      Promise.resolve()
+        .then(() => hooks.start())
+        .then(() => resolve(true), reject);
+    });
   }
 
   async #prepare(transport: Transport, declared: Declared, log: Log): Promise<void> {
@@ -80,6 +119,7 @@ export class AppWorker {
         if (error instanceof UnavailableError) {
           if (!hasWarned) log.warn(`${error.message}; the worker keeps trying`);
           hasWarned = true;
+          this.#preparing.set(declared, healthOf("the broker does not answer"));
           await sleep(100);
         } else if (
           error instanceof ConflictError ||

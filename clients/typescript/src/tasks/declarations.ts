@@ -2,7 +2,7 @@ import { millis } from "../common/duration.js";
 import { AuthError, invalid, NotFoundError } from "../common/errors.js";
 import { decodeHeaders } from "../common/payload.js";
 import type { Settings } from "../queues/queue.js";
-import type { WireSchedule } from "../queues/schedules.js";
+import { Schedules, type WireSchedule } from "../queues/schedules.js";
 import { queuePath, segment, type Transport } from "../transport/transport.js";
 
 /** What an app declares about one queue. It is plain JSON, so it can travel to a supervisor. */
@@ -66,6 +66,40 @@ export function queueSpec(declared: Declared | undefined, overrides?: object): o
     order: declared?.order,
     settings: { ...queueDefaults, ...declared?.settings, ...overrides },
   };
+}
+
+/** Overwrites all that an app declares, and returns a line for each change. */
+export async function syncApp(
+  transport: Transport,
+  { name, queues }: Declarations,
+  prune: boolean,
+): Promise<string[]> {
+  if (prune && !name) {
+    throw invalid(
+      "to prune, the app needs a name that tells its schedules from those of others: " +
+        'new App({ name: "shop" })',
+    );
+  }
+  const lines: string[] = [];
+  for (const declared of queues) {
+    const say = (line: string) => lines.push(`${declared.queue}: ${line}`);
+    const sync = new Sync(transport, declared, true, say);
+    await sync.settings();
+    await sync.schedules();
+    if (!prune) continue;
+    const schedules = new Schedules(transport, queuePath(declared.queue));
+    for await (const schedule of schedules.list()) {
+      if (
+        schedule.headers[appHeader] !== name ||
+        declared.schedules.some(({ task }) => task === schedule.name)
+      ) {
+        continue;
+      }
+      await schedules.delete(schedule.name);
+      say(`removed the schedule ${schedule.name}`);
+    }
+  }
+  return lines;
 }
 
 /** Brings the declarations of one queue to the broker. */

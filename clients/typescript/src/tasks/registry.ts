@@ -10,6 +10,7 @@ import { Strictness, type Finding } from "../common/strictness.js";
 import { Client, transports } from "../queues/client.js";
 import { JobHandle, jobWithoutId, type JobRef } from "../queues/handle.js";
 import { Publisher, toItem } from "../queues/publisher.js";
+import { Queue } from "../queues/queue.js";
 import { encodeSchedule } from "../queues/schedules.js";
 import type { ClientOptions } from "../transport/nodes.js";
 import { queuePath, type Transport } from "../transport/transport.js";
@@ -24,9 +25,11 @@ import {
   type Store,
 } from "../workflows/store.js";
 import { checkArguments, checkSent, type Checked } from "./arguments.js";
+import { CreatingTransport } from "./creating-transport.js";
 import {
   appHeader,
   createAsDeclared,
+  findQueue,
   queueSpec,
   type Declarations,
   type Declared,
@@ -34,6 +37,8 @@ import {
 import { encodeHooks, isHookJob, readEnded, type Ended } from "./hooks.js";
 import { brokenRule } from "./limits.js";
 import { checkOutbox, insertJob, jobInOutbox } from "./outbox.js";
+import { ProcessHooks } from "./process-hooks.js";
+import { compileRejectOn } from "./reject-on.js";
 import {
   TaskHandle,
   type Definition,
@@ -69,21 +74,26 @@ export interface AppOptions extends ClientOptions {
   version?: string;
   /** From this level on, what jobs write to `console` goes into the history too. Default: none. */
   captureLogs?: LogLevel;
+  /** Options for all tasks of the app. A task's own option replaces its default. */
+  defaults?: TaskDefaults;
 }
 
+type TaskDefaults = Pick<
+  TaskOptions,
+  "queue" | "timeout" | "priority" | "rejectOn" | "attempts" | "backoff" | "backoffMax" | "expires"
+>;
+
+const defaultOptions = { queue: 1, timeout: 1, priority: 1, rejectOn: 1, ...jobOptions } as const;
 const taskOptions = {
-  queue: 1,
+  ...defaultOptions,
   schema: 1,
   strict: 1,
-  timeout: 1,
-  priority: 1,
   cron: 1,
   tz: 1,
   every: 1,
   onDead: 1,
   onCancel: 1,
   restartForSignals: 1,
-  ...jobOptions,
 } as const;
 const unbornChild = new TaskHandle(
   jobWithoutId("a child has no id while it passes the middleware"),
@@ -99,6 +109,7 @@ export class Registry {
   readonly tasks = new Map<string, Definition>();
   readonly timeouts = new Map<string, number>();
   readonly middleware: Middleware[] = [];
+  readonly hooks = new ProcessHooks();
   logger: Logger | undefined;
   standIn: StandIn | undefined;
   readonly #queues = new Map<string, Declared>();
@@ -107,17 +118,30 @@ export class Registry {
   readonly #captureLogs: LogLevel | undefined;
   /** What each queue of this program declares, unless it has a setting of its own. */
   readonly #settings: Declared["settings"];
+  readonly #defaults: TaskDefaults;
+  readonly #ownQueues = new Map<string, Queue>();
   readonly #options: ClientOptions;
   readonly #publishers = new Map<string, { publisher: Publisher; path: string }>();
   #client: Client | undefined;
 
-  constructor({ name, strict, logger, history, version, captureLogs, ...options }: AppOptions) {
+  constructor({
+    name,
+    strict,
+    logger,
+    history,
+    version,
+    captureLogs,
+    defaults = {},
+    ...options
+  }: AppOptions) {
+    checkDefaults(defaults);
     if (version) checkName("a version", version);
     if (captureLogs !== undefined && !logLevels.includes(captureLogs)) {
       throw invalid(
         `captureLogs must be one of ${logLevels.join(", ")}, not ${inspect(captureLogs)}`,
       );
     }
+    this.#defaults = { ...defaults };
     this.#version = version;
     this.#captureLogs = captureLogs;
     this.#settings =
@@ -133,6 +157,7 @@ export class Registry {
     if (!this.#client) {
       this.#client = new Client(this.#options);
       this.transport.strictness = this.#strictness;
+      this.transport.isDeclared = (queue) => this.#queues.has(queue);
       createAsDeclared(this.transport, () => this.queues.values());
     }
     return this.#client;
@@ -161,6 +186,18 @@ export class Registry {
     return this.#queues.get(queue)!;
   }
 
+  /** Returns a declared queue, which is created at its first use. */
+  ownQueue(name: string): Queue {
+    if (!this.#ownQueues.has(name)) {
+      findQueue([...this.#queues.values()], name);
+      this.#ownQueues.set(
+        name,
+        new Queue(new CreatingTransport(this.transport, queuePath(name)), name),
+      );
+    }
+    return this.#ownQueues.get(name)!;
+  }
+
   define(name: string, options: TaskOptions & { schema?: Schema }): Definition {
     if (typeof name !== "string" || name === "" || Buffer.byteLength(name) > 255) {
       throw invalid(`the name of a task must have 1 to 255 bytes, not be ${inspect(name)}`);
@@ -168,7 +205,7 @@ export class Registry {
     if (this.tasks.has(name)) throw invalid(`two tasks have the name ${name}`);
     refuseUnknown(`the task ${name}`, options, taskOptions);
     try {
-      return this.#define(name, options);
+      return this.#define(name, withDefaults(options, this.#defaults));
     } catch (error) {
       throw error instanceof InvalidError ? invalid(`the task ${name}: ${error.message}`) : error;
     }
@@ -176,7 +213,8 @@ export class Registry {
 
   #define(name: string, options: TaskOptions & { schema?: Schema }): Definition {
     const { queue = "default", schema, strict, timeout, cron, tz, every, ...others } = options;
-    const { restartForSignals: restartsForSignals = false, ...ofJobs } = others;
+    const { restartForSignals: restartsForSignals = false, rejectOn, ...ofJobs } = others;
+    const rejects = compileRejectOn(rejectOn);
     const isStrict = strict ?? this.#strictness.isStrict;
     const strictness = new Strictness(`task ${name}`, isStrict, () => this.logger);
     if (schema !== undefined && typeof schema?.["~standard"]?.validate !== "function") {
@@ -190,7 +228,9 @@ export class Registry {
     checkPriority(ofJobs.priority);
     encodeMessage("", ofJobs); // checks the others
     const hooks = encodeHooks(ofJobs);
-    if (timeout !== undefined) this.timeouts.set(name, millis("timeout", timeout, 1));
+    if (timeout !== undefined && timeout !== null) {
+      this.timeouts.set(name, millis("timeout", timeout, 1));
+    }
 
     const declared = this.declared(queue);
     if (cron !== undefined || every !== undefined) {
@@ -219,6 +259,7 @@ export class Registry {
       schema,
       strictness,
       restartsForSignals,
+      rejects,
       defaults: { queue, ...ofJobs },
     };
     this.tasks.set(name, definition);
@@ -356,6 +397,7 @@ export class Registry {
       timeouts: this.timeouts,
       captureLogs: this.#captureLogs,
       restartsForSignals: (task) => this.tasks.get(task)!.restartsForSignals,
+      rejects: (task, error) => this.tasks.get(task)?.rejects(error) ?? false,
       encodeArguments: async (task, args) => encodeArguments(this.tasks.get(task)!, args),
     };
   }
@@ -439,6 +481,23 @@ function encodeArguments(
   };
   const checked = checkSent(schema, args, json);
   return isPromise(checked) ? checked.then(accept) : accept(checked);
+}
+
+function checkDefaults(defaults: TaskDefaults): void {
+  refuseUnknown("defaults", defaults, defaultOptions);
+  const { queue = "default", timeout, rejectOn, ...ofJobs } = defaults;
+  queuePath(queue);
+  millis("timeout", timeout ?? 1, 1);
+  compileRejectOn(rejectOn);
+  checkPriority(ofJobs.priority);
+  encodeMessage("", ofJobs);
+}
+
+function withDefaults<T extends TaskOptions>(options: T, defaults: TaskDefaults): T {
+  const missing = Object.entries(defaults).filter(
+    ([name]) => Reflect.get(options, name) === undefined,
+  );
+  return missing.length === 0 ? options : { ...options, ...Object.fromEntries(missing) };
 }
 
 function checkIfRunning({ ifRunning, unique, replace, signal }: TaskCall["options"]): void {

@@ -28,15 +28,25 @@ import { preparers, Workflow } from "../workflows/workflow.js";
 import { checkSent } from "./arguments.js";
 import { hookTargets, type HookOptions } from "./hooks.js";
 import type { Outbox } from "./outbox.js";
+import type { RejectOn } from "./reject-on.js";
 
 export interface TaskOptions extends JobOptions, HookOptions {
   /** In place of the app's `strict`. */
   strict?: boolean;
   /** Default `default`. */
   queue?: string;
+  /** Jobs of a higher priority start first. Default `normal`. */
   priority?: Priority;
-  /** Then the job's signal aborts. Only `mortarmq-worker` can end a handler that ignores it. */
-  timeout?: Duration;
+  /**
+   * After this time the job's signal aborts. Only `mortarmq-worker` can end a handler that ignores
+   * it. Null removes the app's default.
+   */
+  timeout?: Duration | null;
+  /**
+   * Errors that are not retried, but make the job dead as a `Reject` does. It takes their classes,
+   * or a function that tests an error.
+   */
+  rejectOn?: RejectOn;
   /** Runs the task without arguments: five fields, or `@daily` and the like. */
   cron?: string;
   /** The zone of `cron`. Default UTC. */
@@ -80,7 +90,20 @@ export interface TaskCall {
 
 /** Each method calls `next` once, and returns what that returns. */
 export interface Middleware {
+  /**
+   * Wraps each publish, also that of a child.
+   *
+   * @param call - The task, with the arguments and options, which you may change.
+   * @param next - Goes on with the publish, and resolves to the job.
+   */
   publish?(call: TaskCall, next: () => Promise<TaskHandle>): Promise<TaskHandle>;
+  /**
+   * Wraps each run of a handler.
+   *
+   * @param job - The job that is about to run.
+   * @param next - Runs it, and resolves to the handler's own value, or to undefined if the job is
+   *   suspended.
+   */
   run?(job: Job, next: () => Promise<unknown>): Promise<unknown>;
 }
 
@@ -90,6 +113,7 @@ export interface Definition {
   schema: Schema | undefined;
   strictness: Strictness;
   restartsForSignals: boolean;
+  rejects(error: unknown): boolean;
   defaults: JobOptions & HookOptions & { queue: string; priority?: Priority };
   /** Another task names it as `onDead` or `onCancel`. */
   isHook?: boolean;
@@ -151,7 +175,11 @@ export class Task<Input, Result, Args = Input> {
     return new Task(this.#definition, this.#backend);
   }
 
-  /** Gives a declared task its handler. Returns a function that removes it again. */
+  /**
+   * Gives a declared task its handler. Returns a function that removes it again.
+   *
+   * @param handler - Gets the arguments and the job, and returns the result.
+   */
   handle(handler: TaskHandler<Args, Result, Input>): () => void {
     const definition = this.#definition;
     if (typeof handler !== "function") {
@@ -164,7 +192,12 @@ export class Task<Input, Result, Args = Input> {
     };
   }
 
-  /** Checks the arguments, and resolves when the job is on disk. */
+  /**
+   * Checks the arguments, and resolves when the job is on disk.
+   *
+   * @param args - One object, which travels as JSON.
+   * @param options - When and how this job runs. They replace the task's options.
+   */
   async publish(
     args: Given<Input>,
     options: TaskPublishOptions = {},
@@ -187,6 +220,8 @@ export class Task<Input, Result, Args = Input> {
   /**
    * Calls the handler in place, without broker, middleware, timeout or retries. Of a workflow it
    * can only run steps.
+   *
+   * @param args - They pass through JSON and the schema, as those of a job do.
    */
   async run(args: Given<Input>): Promise<Result> {
     const { schema, strictness, handler } = this.#definition;
@@ -220,7 +255,12 @@ export class Task<Input, Result, Args = Input> {
     return (await concluding(job, () => handler(arrived, job))) as Result;
   }
 
-  /** Refers to a job by its id, without a request. */
+  /**
+   * Refers to a job by its id, without a request.
+   *
+   * @param id - The `id` of the handle that a publish has returned.
+   * @param options - Name the `queue` if the job is not in the task's own.
+   */
   job(id: string, options: { queue?: string } = {}): TaskHandle<Returned<Result>> {
     refuseUnknown("job", options, { queue: 1 });
     return new TaskHandle(this.#backend.job(this.#definition, options.queue ?? this.queue, id));
@@ -240,11 +280,16 @@ export class TaskHandle<Result = unknown> {
     this.#job = job as JobHandle<unknown, Result>;
   }
 
+  /** Reads the job's present state, attempts, progress, error and result. */
   info(): Promise<JobInfo<unknown, Result>> {
     return this.#job.info();
   }
 
-  /** Resolves when the job has ended, in whichever way. */
+  /**
+   * Resolves when the job has ended, in whichever way.
+   *
+   * @param options - A `timeout` or a `signal` that ends the wait. The job goes on.
+   */
   async wait(options: WaitOptions = {}): Promise<JobInfo<unknown, Result>> {
     refuseUnknown("a wait for a job", options, { timeout: 1, signal: 1 });
     return this.#job.wait(options);
@@ -253,6 +298,8 @@ export class TaskHandle<Result = unknown> {
   /**
    * Waits for the handler's return value, which is null if it had none. Rejects with a
    * JobFailedError unless the job is done.
+   *
+   * @param options - A `timeout` or a `signal` that ends the wait. The job goes on.
    */
   async result(options?: WaitOptions): Promise<Result> {
     return parseJSON(resultOf(await this.wait(options)).text() || "null") as Result;
@@ -261,15 +308,27 @@ export class TaskHandle<Result = unknown> {
   /**
    * Resolves to what the job has last given to `setStatus`, or to undefined if it has set nothing
    * by the timeout or by its end.
+   *
+   * @param key - The name of the status.
+   * @param options - How long to wait for a value. By default the call does not wait.
    */
   status<V = unknown>(key: string, options: StatusOptions = {}): Promise<V | undefined> {
     return this.#job.status(key, options);
   }
 
+  /**
+   * Ends a job that waits. A running job's signal aborts, and it is done if it succeeds all the
+   * same.
+   */
   cancel(): Promise<JobInfo<unknown, Result>> {
     return this.#job.cancel();
   }
 
+  /**
+   * Makes a delayed or retrying job due now. A dead one gets a `successor`.
+   *
+   * @param options - Where a dead workflow goes on.
+   */
   retry(options: RetryOptions = {}): Promise<JobInfo<unknown, Result>> {
     return this.#job.retry(options);
   }
@@ -277,6 +336,10 @@ export class TaskHandle<Result = unknown> {
   /**
    * Sends a value to the job's `waitForSignal`. Resolves to false if a signal with this `id` was
    * sent before.
+   *
+   * @param signal - The name that the job waits for.
+   * @param value - What the wait resolves to. It travels as JSON.
+   * @param options - An `id` makes the call safe to repeat.
    */
   signal(signal: string, value?: unknown, options: { id?: string } = {}): Promise<boolean> {
     return this.#job.signal(signal, value, options);

@@ -4,7 +4,7 @@ import { decisiveOf, Decline, Reject, RetryLater } from "../common/control.js";
 import { isError } from "../common/log.js";
 import { findSentry, type Sentry } from "../common/sentry.js";
 import { findTracer, flushSpans } from "../common/tracing.js";
-import type { Job } from "../worker/job.js";
+import { isRejected, type Job } from "../worker/job.js";
 import { GivenBack } from "../workflows/session.js";
 import type { Middleware } from "./task.js";
 
@@ -90,7 +90,7 @@ function isReported(job: Job, error: unknown, isStrict: boolean): boolean {
   const decisive = decisiveOf(error);
   const isStopped = job.signal.aborted && job.signal.reason.code !== "TIMEOUT";
   if (isStopped || decisive instanceof Decline || error instanceof GivenBack) return false;
-  if (job.isLastAttempt || decisive instanceof Reject) return true;
+  if (job.isLastAttempt || decisive instanceof Reject || isRejected(job, error)) return true;
   // A retry that the handler has asked for is no bug.
   if (!isStrict || decisive instanceof RetryLater) return false;
   return failureKinds.admits(job.task, kindOf(error));

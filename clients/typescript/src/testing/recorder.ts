@@ -113,6 +113,8 @@ export class Recorder {
    *
    * A workflow suspends and replays as with a worker. When nothing else can run, the wait with the
    * earliest deadline ends, unless `skipWaits` is false.
+   *
+   * @param options - Both `throws` and `skipWaits` are true by default.
    */
   async drain(options: { throws?: boolean; skipWaits?: boolean } = {}): Promise<void> {
     refuseUnknown("drain", options, { throws: 1, skipWaits: 1 });

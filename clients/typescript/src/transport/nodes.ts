@@ -1,5 +1,6 @@
 import type { Duration } from "../common/duration.js";
 import { invalid } from "../common/errors.js";
+import { warnOnce } from "../common/options.js";
 import { Pool } from "./pool.js";
 import { readText } from "./textfile.js";
 
@@ -50,6 +51,12 @@ export class Nodes {
   #current = 0;
 
   constructor(options: ClientOptions, env: Record<string, string | undefined>) {
+    if (env.MORTARMQ_DEV_URL) {
+      // The app may name a shared broker, whose jobs and settings dev must leave alone.
+      warnOfOtherBroker(env.MORTARMQ_DEV_URL, options.url ?? env.MORTARMQ_URL);
+      options = { url: env.MORTARMQ_DEV_URL, fastTransport: options.fastTransport };
+      env = {};
+    }
     const {
       caFile = env.MORTARMQ_TLS_CA_FILE,
       certFile = env.MORTARMQ_TLS_CERT_FILE,
@@ -133,5 +140,17 @@ export class Nodes {
 
   close(): void {
     for (const node of this.all) node.pool.close();
+  }
+}
+
+/** Says so if a client under `mortarmq dev` was meant for another broker. */
+function warnOfOtherBroker(devURL: string, url: string | string[] = devURL): void {
+  for (const text of String(url).split(",")) {
+    const full = text.includes("://") ? text : `http://${text.trim()}`;
+    // The rest of a URL may hold a password.
+    const origin = URL.canParse(full) ? new URL(full).origin : "the client's url";
+    if (origin.replace("//localhost:", "//127.0.0.1:") !== devURL) {
+      return warnOnce(`dev uses its own broker at ${devURL}, and not ${origin}`);
+    }
   }
 }

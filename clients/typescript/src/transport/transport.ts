@@ -63,6 +63,8 @@ export class Transport {
   readonly timeoutMillis: number;
   /** Returns the body of the request that creates a missing queue. */
   queueSpec: (path: string) => object = () => ({ queue: true });
+  /** Reports whether the app that owns this transport has a queue. */
+  isDeclared: (queue: string) => boolean = () => false;
   /** For the signals that are sent without a task. An app sets its own. */
   strictness = new Strictness("client");
   readonly #followsRedirects: boolean;

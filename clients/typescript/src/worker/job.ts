@@ -39,6 +39,7 @@ export interface JobLink {
   /** Undefined until it is used. */
   readonly workflow: Calls | undefined;
   useWorkflow(): Calls;
+  rejects?(error: unknown): boolean;
   /** Stops waiting for the handler. */
   cutOff?: () => void;
 }
@@ -66,6 +67,11 @@ export async function concluding(job: Job, handler: () => unknown): Promise<unkn
 /** Reports whether an earlier run of the job has saved a step, started a child or waited. */
 export function hasBegun(job: Job): Promise<boolean> {
   return linkOf(job).useWorkflow().hasBegun();
+}
+
+/** Reports whether the `rejectOn` of the job's task matches an error. */
+export function isRejected(job: Job, error: unknown): boolean {
+  return linkOf(job).rejects?.(error) ?? false;
 }
 
 /** What a handler gets. `json()`, `text()` and `bytes()` read its value, and `restart` takes `Args`. */
@@ -127,6 +133,8 @@ export class Job<T = unknown, Args = T> extends Payload<T> {
 
   /**
    * Shows up to 1 KiB of JSON in the job's `info()`, while it runs. Call it as often as you like.
+   *
+   * @param value - For example, `{ done: 3, total: 10 }`. It replaces the last one.
    */
   progress(value: unknown): void {
     const json = toJSON(value);
@@ -153,12 +161,19 @@ export class Job<T = unknown, Args = T> extends Payload<T> {
   /**
    * Calls `run` until it has succeeded once, and keeps its value: up to 512 KiB of JSON. Later runs
    * get that at once.
+   *
+   * @param name - Identifies this call in every run, so it must be unique within the workflow.
+   * @param run - Does the work. It gets a `key` that can serve as an idempotency key.
    */
   step<R>(name: string, run: StepFunction<R>): Promise<Returned<R>> {
     return this.#link.useWorkflow().step(name, run) as Promise<Returned<R>>;
   }
 
-  /** Gives a step retries of its own. In any task, its last failure is then a StepFailed. */
+  /**
+   * Gives a step retries of its own. In any task, its last failure is then a StepFailed.
+   *
+   * @param options - The attempts and backoff of the step.
+   */
   options(options: StepOptions = {}): Pick<Job, "step"> {
     return {
       step: <R>(name: string, run: StepFunction<R>) =>
@@ -166,7 +181,14 @@ export class Job<T = unknown, Args = T> extends Payload<T> {
     };
   }
 
-  /** Starts a task as a child job, and does not wait for its end. */
+  /**
+   * Starts a task as a child job, and does not wait for its end.
+   *
+   * @param name - Identifies this call in every run, so it must be unique within the workflow.
+   * @param task - The child's task.
+   * @param args - The child's arguments.
+   * @param options - These replace the task's options for this child.
+   */
   start<C extends ChildTask, Name extends string>(
     name: Name,
     task: C,
@@ -177,7 +199,14 @@ export class Job<T = unknown, Args = T> extends Payload<T> {
     return child as Promise<Child<ResultOf<C>, Name>>;
   }
 
-  /** Runs a task as a child job, and resolves to its result. */
+  /**
+   * Runs a task as a child job, and resolves to its result.
+   *
+   * @param name - Identifies this call in every run, so it must be unique within the workflow.
+   * @param task - The child's task.
+   * @param args - The child's arguments.
+   * @param options - These replace the task's options for this child.
+   */
   call<C extends ChildTask>(
     name: string,
     task: C,
@@ -187,7 +216,14 @@ export class Job<T = unknown, Args = T> extends Payload<T> {
     return this.#link.useWorkflow().call(name, task, args, options) as Promise<ResultOf<C>>;
   }
 
-  /** Runs a child job for each item, and resolves to their outcomes when all have ended. */
+  /**
+   * Runs a child job for each item, and resolves to their outcomes when all have ended.
+   *
+   * @param name - Identifies this call in every run, so it must be unique within the workflow.
+   * @param task - The children's task.
+   * @param items - The arguments of each child, in a fixed order, or a function that lists them.
+   * @param options - Those of each child, and also `allowFailures` and `cursor`.
+   */
   map<C extends ChildTask, Cursor = never>(
     name: string,
     task: C,
@@ -197,6 +233,11 @@ export class Job<T = unknown, Args = T> extends Payload<T> {
   /**
    * Runs a child job for each item, and resolves to their results. If one has failed, a strict task
    * gets ChildFailed when all have ended, and any other is dead.
+   *
+   * @param name - Identifies this call in every run, so it must be unique within the workflow.
+   * @param task - The children's task.
+   * @param items - The arguments of each child, in a fixed order, or a function that lists them.
+   * @param options - Those of each child, and also `allowFailures` and `cursor`.
    */
   map<C extends ChildTask, Cursor = never>(
     name: string,
@@ -213,29 +254,56 @@ export class Job<T = unknown, Args = T> extends Payload<T> {
     return this.#link.useWorkflow().map(name, task, items, options as MapOptions);
   }
 
-  /** Waits for up to 400 days, and holds no worker. */
+  /**
+   * Waits for up to 400 days, and holds no worker.
+   *
+   * @param name - Identifies this call in every run, so it must be unique within the workflow.
+   * @param limit - How long to wait, or until when.
+   */
   wait(name: string, limit: Duration | Date): Promise<void> {
     return this.#link.useWorkflow().wait(name, limit);
   }
 
-  /** Resolves to the value of the next signal of a name, which is null if it has none. */
+  /**
+   * Resolves to the value of the next signal of a name, which is null if it has none.
+   *
+   * @param signal - The name under which the signal is sent.
+   * @param options - A `timeout`, a `schema` for the value, and a `step` name for a repeated wait.
+   */
   waitForSignal<V = unknown>(
     signal: string,
     options?: SignalWaitOptions<V> & { timeout?: undefined },
   ): Promise<V>;
-  /** Resolves to the value of the next signal of a name, or to undefined after the timeout. */
+  /**
+   * Resolves to the value of the next signal of a name, or to undefined after the timeout.
+   *
+   * @param signal - The name under which the signal is sent.
+   * @param options - A `timeout`, a `schema` for the value, and a `step` name for a repeated wait.
+   */
   waitForSignal<V = unknown>(signal: string, options: SignalWaitOptions<V>): Promise<V | undefined>;
   waitForSignal(signal: string, options: SignalWaitOptions = {}): Promise<unknown> {
     return this.#link.useWorkflow().waitForSignal(signal, options);
   }
 
-  /** Waits for the first of up to 64 children and signals. The others go on, or stay untaken. */
+  /**
+   * Waits for the first of up to 64 children and signals. The others go on, or stay untaken.
+   *
+   * @param name - Identifies this call in every run, so it must be unique within the workflow.
+   * @param among - Children from `start`, names of signals, or signals with a schema.
+   * @param options - A `timeout` limits the wait.
+   */
   first<C extends Contender<Signal>, Signal extends string = string>(
     name: string,
     among: readonly C[],
     options?: { timeout?: undefined },
   ): Promise<Winner<C>>;
-  /** Resolves to the first of up to 64 children and signals, or to undefined after the timeout. */
+  /**
+   * Resolves to the first of up to 64 children and signals, or to undefined after the timeout.
+   *
+   * @param name - Identifies this call in every run, so it must be unique within the workflow.
+   * @param among - Children from `start`, names of signals, or signals with a schema.
+   * @param options - A `timeout` limits the wait.
+   */
   first<C extends Contender<Signal>, Signal extends string = string>(
     name: string,
     among: readonly C[],
@@ -245,7 +313,12 @@ export class Job<T = unknown, Args = T> extends Payload<T> {
     return this.#link.useWorkflow().first(name, among, options);
   }
 
-  /** Stores up to 64 KiB of JSON for a handle's `status`. A replay never brings back an old value. */
+  /**
+   * Stores up to 64 KiB of JSON for a handle's `status`. A replay never brings back an old value.
+   *
+   * @param key - The name under which callers read it.
+   * @param value - It replaces the last value of that key.
+   */
   setStatus(key: string, value: unknown): Promise<void> {
     return this.#link.useWorkflow().setStatus(key, value);
   }
@@ -253,6 +326,8 @@ export class Job<T = unknown, Args = T> extends Payload<T> {
   /**
    * Ends this run, and begins the workflow anew without steps, by default with the same arguments.
    * Its id, name, parent, status and untaken signals stay.
+   *
+   * @param args - The arguments of the new beginning.
    */
   restart(args?: Args): Promise<never> {
     return this.#link.useWorkflow().restart(args) as Promise<never>;

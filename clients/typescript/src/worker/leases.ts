@@ -76,6 +76,7 @@ export type Command =
 export type Notice =
   | { kind: "jobs"; deliveries: Delivery[] }
   | { kind: "abort"; receipt: string; code: "JOB_CANCELLED" | "LEASE_LOST"; message: string }
+  | { kind: "contact"; hasContact: boolean }
   | { kind: "warning"; message: string }
   | { kind: "error"; message: string; error: WireError & { status: number } }
   | { kind: "stopped"; error?: WireError & { status: number } }
@@ -170,6 +171,7 @@ export class Leases implements Neighbour {
   #hasNext = false;
   #settling = false;
   #lastTrouble = "";
+  #hasContact: boolean | undefined;
   /** Wakes the one caller of #until. */
   #wake = () => {};
   /** It runs only while jobs are held, so an idle worker costs nothing. */
@@ -520,6 +522,8 @@ export class Leases implements Neighbour {
     });
     if (signal.aborted) return false;
     if (errors.includes(undefined)) this.#renewals++;
+    // A worker whose slots are busy does not poll.
+    if (errors.some((error) => !(error instanceof UnavailableError))) this.#noteContact(true);
     for (const [i, receipt] of receipts.entries()) {
       const lease = this.#held.get(receipt);
       const error = errors[i];
@@ -713,8 +717,15 @@ export class Leases implements Neighbour {
     while (!condition()) await new Promise<void>((resolve) => (this.#wake = resolve));
   }
 
+  #noteContact(hasContact: boolean): void {
+    if (hasContact === this.#hasContact || this.#ending.signal.aborted) return;
+    this.#hasContact = hasContact;
+    this.#send({ kind: "contact", hasContact });
+  }
+
   /** Reports each kind of trouble once, and its end, which is the code "". */
   #trouble(code: string, message?: string): void {
+    this.#noteContact(code === "" || code === "UNKNOWN_TOPIC");
     if (code === this.#lastTrouble || this.#ending.signal.aborted) return;
     this.#lastTrouble = code;
     this.#send({

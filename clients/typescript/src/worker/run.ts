@@ -55,6 +55,7 @@ export interface Program {
   timeouts?: Map<string, number>;
   /** From this level on, the lines of `console` go into the log of a run too. */
   captureLogs?: LogLevel;
+  rejects?(task: string, error: unknown): boolean;
   restartsForSignals?(task: string): boolean;
   /** Checks the arguments of a restart, and returns their JSON. */
   encodeArguments?(task: string, args: unknown): Promise<string>;
@@ -134,6 +135,11 @@ export class Run implements JobLink, Host, LogContext {
 
   async encodeArguments(args: unknown): Promise<Encoded> {
     return encode((await this.#program.encodeArguments?.(this.job.task, args)) ?? args);
+  }
+
+  rejects(error: unknown): boolean {
+    // An abort may cause any error.
+    return !this.reason && this.#program.rejects?.(this.job.task, error) === true;
   }
 
   onSteps(running: RetriedStep[]): void {

@@ -14,7 +14,7 @@ import {
   type Failure,
   type RetriedStep,
 } from "../workflows/store.js";
-import { concluding } from "./job.js";
+import { concluding, isRejected } from "./job.js";
 import { captureConsole, inLogContext } from "./job-log.js";
 import { resultRefused, type LeaseHost, type Outcome } from "./leases.js";
 import { Run, type AbortCode, type Attempt, type Program } from "./run.js";
@@ -187,7 +187,8 @@ export class Runner implements Executor {
       return { release: true, delay: noRoomDelay };
     }
     if (error instanceof GivenBack) return { release: true };
-    const decisive = workflow?.hasFailed ? new Reject() : decisiveOf(error);
+    const isFatal = workflow?.hasFailed || isRejected(job, error);
+    const decisive = isFatal ? new Reject() : decisiveOf(error);
     if (decisive instanceof Decline && !reason) {
       return this.#decline(delivery, shorten(decisive.message, 1000));
     }

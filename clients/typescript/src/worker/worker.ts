@@ -6,6 +6,7 @@ import { fromWire, invalid } from "../common/errors.js";
 import { Log, type Logger } from "../common/log.js";
 import { checkOptions } from "../common/options.js";
 import { queuePath, type Transport } from "../transport/transport.js";
+import { healthOf, type Health, type Unready } from "./health.js";
 import type { Command, LeaseHost, Notice, Outcome } from "./leases.js";
 import type { AbortCode, Attempt, Owner } from "./run.js";
 import type { Executor } from "./runner.js";
@@ -74,6 +75,7 @@ export class Worker {
   readonly #attempts = new Map<string, Attempt>();
   #outcomes: Outcome[] = [];
   #state: "working" | "stopping" | "stopped" | "ending" = "working";
+  #unready: Unready | "" = "starting";
   #error: Error | undefined;
 
   constructor(
@@ -132,6 +134,7 @@ export class Worker {
     this.#send = port.postMessage.bind(port);
     const ignoreSignals = signals ? closeOnSignals(this) : undefined;
     this.closed = ended.finally(async () => {
+      this.#unready = "stopped";
       await host.close?.(port);
       ignoreSignals?.();
     });
@@ -140,6 +143,8 @@ export class Worker {
   /**
    * Takes no more jobs, and lets running ones finish. After the grace it aborts their signals and
    * gives them back.
+   *
+   * @param options - A `grace` replaces the one that the worker was started with.
    */
   close(options: { grace?: Duration } = {}): Promise<void> {
     checkOptions("close", options, { grace: 1 });
@@ -162,6 +167,12 @@ export class Worker {
     return this.closed;
   }
 
+  /** Says whether the worker is live and ready, for a probe. It makes no request. */
+  health(): Health {
+    const isStopping = this.#state !== "working" && this.#unready !== "stopped";
+    return healthOf(isStopping ? "stopping" : this.#unready);
+  }
+
   #onNotice(notice: Notice): void {
     if (notice.kind === "jobs") {
       const attempts = notice.deliveries.map((delivery) => ({
@@ -174,6 +185,8 @@ export class Worker {
     } else if (notice.kind === "abort") {
       const attempt = this.#attempts.get(notice.receipt);
       if (attempt) this.#abort(attempt, notice.code, notice.message);
+    } else if (notice.kind === "contact") {
+      this.#unready = notice.hasContact ? "" : "the broker does not answer";
     } else if (notice.kind === "warning") {
       this.#log.warn(notice.message);
     } else if (notice.kind === "error") {

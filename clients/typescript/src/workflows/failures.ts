@@ -60,7 +60,7 @@ export class Failures {
     }
     let step: Step | undefined;
     try {
-      const last = decisive instanceof Reject;
+      const last = decisive instanceof Reject || session.host?.rejects(thrown) === true;
       step = session.store
         ? (await session.change({ action: "fail", ...retried, error, last })).step
         : { name, kind: "step", state: "failed", error };

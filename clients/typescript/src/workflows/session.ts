@@ -23,6 +23,8 @@ export interface Host {
   onWait(): string | undefined;
   /** Checks the arguments of a restart, and returns the job's new value. */
   encodeArguments(args: unknown): Promise<Encoded>;
+  /** Reports whether the task's `rejectOn` matches an error. */
+  rejects(error: unknown): boolean;
   /** Stops waiting for the handler. */
   cutOff?: () => void;
 }

@@ -24,6 +24,7 @@ export type StepOptions = Omit<JobOptions, "expires">;
 export interface ChildOptions extends Omit<MessageOptions, "task"> {
   /** In place of the task's queue. */
   queue?: string;
+  /** The child starts no sooner than this. */
   delay?: Duration;
 }
 
@@ -46,7 +47,13 @@ export type Items<Args = unknown, Cursor = unknown> =
 /** In the order of the items. One page is in memory at a time. */
 export interface Results<T> extends AsyncIterable<T> {
   readonly length: number;
+  /**
+   * Reads the result of one child.
+   *
+   * @param index - The position of its item, from 0.
+   */
   at(index: number): Promise<T | undefined>;
+  /** Reads all results into memory. */
   toArray(): Promise<T[]>;
 }
 

@@ -15,6 +15,9 @@ import { expand, type Script, type Statement, type Words } from "./cases.js";
 
 export const orderSchema = z.object({ id: z.number() });
 
+export class Permanent extends Error {}
+class Gone extends Permanent {}
+
 /** What a script needs of its case. */
 export interface Surroundings {
   readonly tasks: Map<string, Task<Words, unknown>>;
@@ -108,6 +111,8 @@ export class Run {
         return sleep(s.subject, null, { signal: job.signal });
       case "fail":
         throw new Error(this.#expand(s.subject));
+      case "fail_permanently":
+        throw new Gone(this.#expand(s.subject));
       case "reject":
         throw new Reject(this.#expand(s.subject));
       case "decline":

@@ -1,0 +1,91 @@
+// `mortarmq-worker dev` runs twice. The first process only starts `mortarmq dev`, which starts a
+// broker and then the same command line again, with MORTARMQ_DEV_URL. That one is the worker.
+import { spawn } from "node:child_process";
+import { once } from "node:events";
+import { existsSync } from "node:fs";
+import { createRequire } from "node:module";
+import { resolve } from "node:path";
+import { performance } from "node:perf_hooks";
+import { pathToFileURL } from "node:url";
+import { isLastAttempt, type Delivery } from "../common/delivery.js";
+import { invalid } from "../common/errors.js";
+import { printable } from "../common/log.js";
+import { findProgram } from "../common/programs.js";
+import type { Outcome } from "../worker/leases.js";
+import type { Attempt } from "../worker/run.js";
+import { stderr } from "./stderr.js";
+import { Supervisor } from "./supervisor.js";
+
+/** Runs this command line under `mortarmq dev` with these flags, and returns the exit status. */
+export async function runWithBroker(file: string, flags: string[]): Promise<number> {
+  if (process.platform === "win32") {
+    throw invalid(
+      "dev needs Linux or macOS, because the broker does not run on Windows. Run it in WSL, or " +
+        "start the broker in Docker, set MORTARMQ_URL and call app.work()",
+    );
+  }
+  if (!existsSync(file)) throw invalid(`there is no file ${file}`);
+  loaderFlags(file); // fails before a broker is started
+  const again = [process.execPath, ...process.execArgv, ...process.argv.slice(1)];
+  try {
+    // The pipe also ends if this process is killed.
+    const args = ["dev", "--stop-with-input", ...flags, "--", ...again];
+    const child = spawn(findProgram("mortarmq"), args, { stdio: ["pipe", "inherit", "inherit"] });
+    for (const signal of ["SIGTERM", "SIGINT"]) process.on(signal, () => child.stdin.destroy());
+    const [status] = await once(child, "exit");
+    return status ?? 1;
+  } catch (error) {
+    throw invalid((error as Error).message);
+  }
+}
+
+/** Returns the flags that Node needs to load the file. */
+export function loaderFlags(file: string): string[] {
+  const flags = [process.env.NODE_OPTIONS, ...process.execArgv].join(" ");
+  const hasLoader = /\b(tsx|ts-node|swc-node|jiti|loader|(strip|transform)-types)\b/.test(flags);
+  if (!/\.[cm]?tsx?$/.test(file) || hasLoader || process.versions.bun) return [];
+  try {
+    // Node's own support knows neither enums nor imports that name a .ts file as .js.
+    return ["--import", pathToFileURL(createRequire(resolve(file)).resolve("tsx")).href];
+  } catch {
+    const mayLoadIt = Reflect.get(process.features, "typescript") || flags.includes("--import");
+    if (mayLoadIt) return [];
+    throw invalid(
+      `Node ${process.versions.node} cannot load ${file}: run "npm install -D tsx", or name the ` +
+        "compiled file",
+    );
+  }
+}
+
+/** Prints a line at the end of each run, also of one that has crashed its process. */
+export class DevSupervisor extends Supervisor {
+  override start(attempts: Attempt[]): void {
+    const began = performance.now();
+    for (const attempt of attempts) {
+      const { delivery, owner } = attempt;
+      attempt.owner = {
+        ...owner,
+        finish(outcome) {
+          stderr.warn(lineOf(delivery, outcome, performance.now() - began));
+          owner.finish(outcome);
+        },
+      };
+    }
+    super.start(attempts);
+  }
+}
+
+function lineOf(delivery: Delivery, outcome: Outcome, millis: number): string {
+  const { task = "-", job, attempt } = delivery;
+  const time = new Date().toTimeString().slice(0, 8);
+  const end = endOf(delivery, outcome);
+  const line = printable(`${time} ${end.padEnd(10)} ${task} ${job} in ${Math.round(millis)} ms`);
+  return end === "failed" || end === "dead" ? `${line}, attempt ${attempt}` : line;
+}
+
+function endOf(delivery: Delivery, { nack, suspended, failedSteps = [] }: Outcome): string {
+  if (!nack) return suspended ? "suspended" : "done";
+  if (nack.release || nack.decline) return "given back";
+  const isLast = isLastAttempt(delivery) && failedSteps.length === 0;
+  return nack.reject || isLast ? "dead" : "failed";
+}

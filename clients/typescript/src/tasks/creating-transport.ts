@@ -1,0 +1,25 @@
+import { Transport, type Call } from "../transport/transport.js";
+
+/** Sends the calls about one queue through another transport, and creates the queue for them. */
+export class CreatingTransport extends Transport {
+  readonly #inner: Transport;
+  readonly #path: string;
+
+  constructor(inner: Transport, path: string) {
+    super(inner.options, {});
+    this.queueSpec = inner.queueSpec;
+    this.strictness = inner.strictness;
+    this.#inner = inner;
+    this.#path = path;
+  }
+
+  override get options(): Transport["options"] {
+    return this.#inner.options;
+  }
+
+  override call<T>(method: string, path: string, call: Call): Promise<T> {
+    const send = () => this.#inner.call<T>(method, path, call);
+    const deletesQueue = method === "DELETE" && path === this.#path;
+    return deletesQueue ? send() : this.#inner.withQueue(this.#path, send, call.signal);
+  }
+}

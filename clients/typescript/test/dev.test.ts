@@ -1,0 +1,71 @@
+import assert from "node:assert/strict";
+import { readFileSync, writeFileSync } from "node:fs";
+import { describe, test, type TestContext } from "node:test";
+import { Client, NotFoundError } from "mortarmq";
+import { commandWith, pathOf } from "./command.js";
+import { broker, newQueue, until } from "./helpers.js";
+
+/** This app names another broker, as does MORTARMQ_URL. */
+const source = (answer: string, more = "") => `
+  const { App } = require(${JSON.stringify(pathOf("../dist/index.cjs"))});
+  const app = (exports.app = new App({ name: "shop", url: "${broker.url}", tokenFile: "absent" }));
+  app.task("answers", {}, () => "${answer}");
+  app.task("fails", {}, () => JSON.parse("?"));
+  ${more}`;
+
+function dev(t: TestContext, text: string, ...flags: string[]) {
+  const args = ["dev", "app.cjs", "--port", "0", ...flags];
+  return commandWith({ files: { "app.cjs": text } }, t, newQueue(), args);
+}
+
+async function queueOf(run: { output: string }) {
+  await until(() => run.output.includes("working on"));
+  const url = /broker +(http:\S+),/.exec(run.output)![1]!;
+  return { url, queue: new Client({ url }).queue("default") };
+}
+
+describe("mortarmq-worker dev", { timeout: 600_000 }, () => {
+  test("it syncs, works and reloads with its own broker alone", async (t) => {
+    const run = dev(t, source("old", 'app.task("tick", { every: "1h" }, () => {});'));
+    const { url, queue } = await queueOf(run);
+    const answer = async () =>
+      (await (await queue.publish({}, { task: "answers" })).result()).json();
+    assert.equal(await answer(), "old");
+    await queue.publish({}, { task: "fails", attempts: 2, backoff: 1 });
+    await until(() => / done +answers .* failed +fails .* dead +fails /s.test(run.output));
+    assert.ok((await queue.info()).settings.history_ms);
+    assert.equal((await fetch(/console +(\S+)/.exec(run.output)![1]!)).status, 200);
+    assert.equal(readFileSync(`${run.cwd}/.mortarmq/.gitignore`, "utf8"), "*\n");
+
+    for (const [text, expected] of [
+      ["const = 1", /Unexpected token '='.*waiting for a script/s],
+      [source("", 'app.queue("default", { odd: 1 });'), /"odd" is no setting.*waiting for a/s],
+      [source("new"), /removed the schedule tick/],
+    ] as const) {
+      writeFileSync(`${run.cwd}/app.cjs`, text);
+      await until(() => expected.test(run.output));
+    }
+    assert.equal(await answer(), "new");
+    assert.ok(run.output.includes(`its own broker at ${url}, and not ${broker.url}`));
+    await assert.rejects(broker.client().queue("default").info(), NotFoundError);
+    run.child.kill("SIGINT");
+    assert.equal(await run.exit, 0, run.output);
+  });
+
+  test("it shares no port or directory, and kill -9 leaves no process", async (t) => {
+    const run = dev(t, source(""));
+    const { url } = await queueOf(run);
+    for (const [flag, message] of [
+      [`--port=${new URL(broker.url).port}`, /port \d+ is taken/],
+      [`--dir=${run.cwd}/.mortarmq`, /is in use, probably by another dev/],
+    ] as const) {
+      const second = dev(t, 'console.log("loaded")', flag);
+      assert.equal(await second.exit, 4);
+      assert.match(second.output, message);
+      assert.doesNotMatch(second.output, /loaded/);
+    }
+    run.child.kill("SIGKILL");
+    await run.exit;
+    await assert.rejects(fetch(url));
+  });
+});
