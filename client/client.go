@@ -37,6 +37,8 @@ type Client struct {
 	waits  atomic.Int32 // calls of WaitJob that are open at the broker
 	polls  endPolls     // for all further ones
 
+	hasConnection atomic.Bool
+
 	jobs                jobQueue
 	publishCallbacks    publishCallbacks
 	connectionCallbacks callbackQueue // Options.OnConnection
@@ -159,6 +161,7 @@ func (c *Client) Close() error {
 // connectionChanged records that a connection was made, or lost with an error.
 func (c *Client) connectionChanged(addr string, err error) {
 	err = c.handshakes.explain(addr, err)
+	c.hasConnection.Store(err == nil)
 	c.mu.Lock()
 	if err == nil && !c.isConnected {
 		c.isConnected = true

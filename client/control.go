@@ -2,6 +2,7 @@ package client
 
 import (
 	"context"
+	"fmt"
 
 	"github.com/mortarmq/mortarmq/internal/endpoint"
 	"github.com/mortarmq/mortarmq/wire/api"
@@ -46,6 +47,21 @@ func (c *Client) Pause(ctx context.Context, topic string) error {
 // Resume undoes Pause. The result names groups that have a pause of their own.
 func (c *Client) Resume(ctx context.Context, topic string) (api.Pause, error) {
 	return call(ctx, c, endpoint.Resume, endpoint.At(topic))
+}
+
+// PurgeDead discards all dead jobs of a queue, and returns their number. It
+// needs the right operate. It fails for a queue with a dead-letter topic, whose
+// dead jobs are ordinary jobs of that topic.
+func (c *Client) PurgeDead(ctx context.Context, queue string) (uint64, error) {
+	info, err := c.Queue(ctx, queue)
+	if err != nil {
+		return 0, err
+	}
+	if info.DeadLetterTopic != "" {
+		return 0, fmt.Errorf("mortarmq: queue %q sends its dead jobs to %q: cancel them there", queue, info.DeadLetterTopic)
+	}
+	answer, err := call(ctx, c, endpoint.Purge, endpoint.At(queue))
+	return answer.Purged, err
 }
 
 // PauseGroup is Pause for one shared group.

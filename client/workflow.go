@@ -24,6 +24,7 @@ func init() {
 			j.hasStep.Store(true)
 		}
 	}
+	hooks.IsConnected = func(c any) bool { return c.(*Client).hasConnection.Load() }
 	hooks.SetLog = func(d any, text string) {
 		if j := d.(*Delivery).job; j.worker != nil {
 			j.c.inbox.post(&core.Input{Kind: core.InputProgress, Handle: j.worker.handle, Delivery: j.id, Log: text})

@@ -13,6 +13,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/internal/workflow"
+	"github.com/mortarmq/mortarmq/wire/api"
 )
 
 // AppOptions configure an App. The zero value works.
@@ -36,6 +37,11 @@ type AppOptions struct {
 	History time.Duration
 	// Version is the default of client.WorkerOptions.Version in Work.
 	Version string
+	// Defaults apply to each task that this app publishes or handles, unless
+	// the task has a value of its own. They may have Timeout and RejectOn,
+	// which a worker applies, and Attempts, Backoff, BackoffMax and Expires,
+	// which a publisher applies. So give both the same.
+	Defaults Options
 }
 
 // App publishes jobs, and routes them to the functions of their tasks. Its
@@ -47,6 +53,7 @@ type App struct {
 	producers sync.Map         // *client.Producer by queue
 	warned    *warnedPlaces
 	reported  reportedKinds
+	working   workCalls
 }
 
 // route is a task that an App handles.
@@ -61,8 +68,11 @@ type route struct {
 type function func(context.Context) ([]byte, error)
 
 // NewApp returns an App that uses c. That may be nil if the app only publishes
-// through an Outbox, or is for Task.Test.
+// through an Outbox, or is for Task.Test. It panics if opt.Defaults is invalid.
 func NewApp(c *client.Client, opt AppOptions) *App {
+	if err := opt.Defaults.validateAsDefaults(); err != nil {
+		panic(fmt.Sprintf("mortarmq: AppOptions.Defaults: %v", err))
+	}
 	return &App{c: c, opt: opt, routes: map[string]route{}, warned: newWarnedPlaces(warnedPlacesMax)}
 }
 
@@ -107,13 +117,11 @@ func (a *App) producer(ctx context.Context, queue string) (*client.Producer, err
 	if p, ok := a.producers.Load(queue); ok {
 		return p.(*client.Producer), nil
 	}
-	p, err := a.c.Producer(ctx, queue, client.ProducerOptions{MustExist: true})
-	if errors.Is(err, client.ErrNotFound) {
-		if _, err := a.create(ctx, queue); err != nil {
-			return nil, err
-		}
+	var p *client.Producer
+	err := a.withQueue(ctx, queue, func() (err error) {
 		p, err = a.c.Producer(ctx, queue, client.ProducerOptions{MustExist: true})
-	}
+		return err
+	})
 	if err != nil {
 		return nil, err
 	}
@@ -122,6 +130,45 @@ func (a *App) producer(ctx context.Context, queue string) (*client.Producer, err
 		_ = p.Close(ctx) // it has published nothing
 	}
 	return first.(*client.Producer), nil
+}
+
+// withQueue calls use. If the queue is missing, it creates that as declared and
+// calls use again.
+func (a *App) withQueue(ctx context.Context, queue string, use func() error) error {
+	if a.c == nil {
+		return errors.New("mortarmq: the app has no client: give NewApp one")
+	}
+	if err := use(); !errors.Is(err, client.ErrNotFound) {
+		return err
+	}
+	if _, err := a.create(ctx, queue); err != nil {
+		return err
+	}
+	return use()
+}
+
+// Queue returns the counts and settings of a queue. If that has had no job yet,
+// Queue creates it with the app's settings, as a publish would.
+func (a *App) Queue(ctx context.Context, queue string) (info api.Queue, err error) {
+	err = a.withQueue(ctx, queue, func() (err error) {
+		info, err = a.c.Queue(ctx, queue)
+		return err
+	})
+	return info, err
+}
+
+// Pause lets no further job of a queue start, in any worker, until Resume. It
+// creates a missing queue as Queue does, and needs the right operate.
+func (a *App) Pause(ctx context.Context, queue string) error {
+	return a.withQueue(ctx, queue, func() error { return a.c.Pause(ctx, queue) })
+}
+
+// Resume lets the jobs of a paused queue start again.
+func (a *App) Resume(ctx context.Context, queue string) error {
+	return a.withQueue(ctx, queue, func() error {
+		_, err := a.c.Resume(ctx, queue)
+		return err
+	})
 }
 
 // Work runs a client.Worker for each of the queues, by default those of the
@@ -139,6 +186,11 @@ func (a *App) Work(ctx context.Context, opt client.WorkerOptions, queues ...stri
 	if len(queues) == 0 {
 		queues = a.taskQueues()
 	}
+	ctx, stop := context.WithCancel(ctx)
+	defer stop()
+	working := a.working.begin(ctx, len(queues))
+	defer a.working.end(working)
+
 	for _, queue := range queues {
 		if err := a.declare(ctx, queue, false); err != nil {
 			return err
@@ -147,13 +199,12 @@ func (a *App) Work(ctx context.Context, opt client.WorkerOptions, queues ...stri
 	a.warnOfLeftovers(ctx, queues)
 	opt.Version = cmp.Or(opt.Version, a.opt.Version)
 
-	ctx, stop := context.WithCancel(ctx)
-	defer stop()
 	ended := make(chan error)
 	for _, queue := range queues {
 		go func() {
 			w, err := a.c.Worker(ctx, queue, opt)
 			if err == nil {
+				working.unstarted.Add(-1)
 				err = w.Run(ctx, a.Handler(queue))
 			}
 			ended <- err
@@ -208,6 +259,9 @@ func (a *App) Handler(queue string) client.Handler {
 
 		r.report(ctx, slog.LevelDebug, "a job starts")
 		err = handle(context.WithValue(ctx, runKey{}, r), d)
+		if r.endWith(nil) == nil && r.rejects(ctx, err) {
+			err = client.Reject(err)
+		}
 		switch {
 		case errors.Is(r.endWith(nil), ErrSuspended):
 			r.report(ctx, slog.LevelDebug, "a job is suspended")

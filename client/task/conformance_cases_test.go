@@ -31,7 +31,7 @@ const suiteDir = "../../clients/conformance"
 var (
 	statementWords = map[string]string{
 		"list": "", "together": "", "repeat": "do", "catch": "of do", "value": "", "effect": "", "sleep": "",
-		"fail": "", "reject": "", "decline": "", "retry_later": "", "rethrow": "", "reach": "", "log": "", "app_log": "level",
+		"fail": "", "fail_permanently": "", "reject": "", "decline": "", "retry_later": "", "rethrow": "", "reach": "", "log": "", "app_log": "level",
 		"step": "do options", "call": "task args options", "map": "task items args options allow_failures cursor do",
 		"wait": "duration unawaited", "wait_for_signal": "timeout name typed", "set_status": "value", "restart": "",
 		"start": "task args options", "result": "", "cancel": "", "first": "children signals timeout",
@@ -42,6 +42,7 @@ var (
 		"call_in_place": "", "create": "", "schedule": "task", "sync": "", "deploy": "",
 		"expect": "job waits_for result error", "effects": "", "counts": "", "stored": "job", "settings": "", "logged": "times",
 		"reach": "", "status": "job value timeout", "children": "job", "runs": "job", "search": "finds",
+		"pause": "", "resume": "", "queue_info": "", "purge_dead": "", "health": "",
 	}
 )
 
@@ -56,6 +57,9 @@ type conformanceCase struct {
 	App        struct {
 		History, Version string
 		CaptureLogs      *slog.Level `yaml:"capture_logs"`
+		Defaults         caseTask
+		ProcessHooks     bool `yaml:"process_hooks"`
+		ResultMiddleware bool `yaml:"result_middleware"`
 	}
 }
 
@@ -69,7 +73,13 @@ type caseTask struct {
 	OnDead            string `yaml:"on_dead"`
 	OnCancel          string `yaml:"on_cancel"`
 	RestartForSignals bool   `yaml:"restart_for_signals"`
+	RejectOn          bool   `yaml:"reject_on"`
 }
+
+// Permanent is the error that reject_on names.
+type Permanent struct{}
+
+func (Permanent) Error() string { return "it is permanent" }
 
 // caseOptions are those of a task, a publish or a child.
 type caseOptions struct {

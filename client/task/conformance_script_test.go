@@ -148,6 +148,8 @@ func (r scriptRun) perform(s *statement) (value any, err error) {
 		}
 	case "fail":
 		err = errors.New(text)
+	case "fail_permanently":
+		err = fmt.Errorf("%s%.0w", text, Permanent{})
 	case "reject":
 		err = client.Reject(errors.New(text))
 	case "decline":

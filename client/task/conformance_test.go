@@ -116,6 +116,11 @@ func (w *world) deploy(tasks map[string]caseTask) {
 	if given.Middleware {
 		opt.Middleware = []task.Middleware{{Publish: sendTenant, Run: w.watchRun}}
 	}
+	if given.App.ResultMiddleware {
+		opt.Middleware = append(opt.Middleware, task.Middleware{Run: w.watchResult})
+	}
+	opt.Defaults = w.options(given.App.Defaults, given.App.Defaults.Options)
+	opt.Defaults.Queue = ""
 	w.app = task.NewApp(w.c, opt)
 	for name, declared := range tasks {
 		w.tasks[name] = w.define(name, declared.Options)
@@ -134,18 +139,20 @@ func (w *world) deploy(tasks map[string]caseTask) {
 }
 
 func (w *world) define(name string, options caseOptions) *task.Task[caseArgs, any] {
-	return task.Define[caseArgs, any](name, w.options(name, options))
+	return task.Define[caseArgs, any](name, w.options(w.declared[name], options))
 }
 
 func (w *world) defineHook(name string) *task.Task[task.Ended, any] {
-	return task.Define[task.Ended, any](name, w.options(name, w.declared[name].Options))
+	return task.Define[task.Ended, any](name, w.options(w.declared[name], w.declared[name].Options))
 }
 
-func (w *world) options(name string, options caseOptions) task.Options {
+func (w *world) options(declared caseTask, options caseOptions) task.Options {
 	opt := options.ofTask(w.prefix)
-	declared := w.declared[name]
 	opt.Timeout, opt.Every, opt.Strict = caseDuration(declared.Timeout), caseDuration(declared.Every), declared.Strict
 	opt.RestartForSignals = declared.RestartForSignals
+	if declared.RejectOn {
+		opt.RejectOn = errors.Join(os.ErrNotExist, Permanent{})
+	}
 	if declared.OnDead != "" {
 		opt.OnDead = w.defineHook(declared.OnDead)
 	}
@@ -170,6 +177,16 @@ func (w *world) watchRun(_ string, next client.Handler) client.Handler {
 		}
 		w.addEffect(d.Task() + " returned")
 		return nil
+	}
+}
+
+func (w *world) watchResult(_ string, next client.Handler) client.Handler {
+	return func(ctx context.Context, d *client.Delivery) error {
+		err := next(ctx, d)
+		if text, ok := task.ResultOf(ctx).(string); ok {
+			w.addEffect("result " + text)
+		}
+		return err
 	}
 }
 
@@ -338,6 +355,21 @@ func (w *world) happenAtBroker(e *caseEvent) (err error) {
 		var selection client.JobSelection
 		err = decodeKnown(must(yaml.Marshal(e.subject)), &selection)
 		w.wantFound(selection, e.Finds)
+	case "pause":
+		err = w.app.Pause(ctx, main)
+	case "resume":
+		err = w.app.Resume(ctx, main)
+	case "queue_info":
+		w.wantFields(recode[map[string]any](must(w.app.Queue(ctx, main))), e.subject)
+	case "purge_dead":
+		must(w.app.Queue(ctx, main))
+		purged, err := w.c.PurgeDead(ctx, main)
+		if err != nil {
+			return err
+		}
+		w.wantEqual(purged, e.subject)
+	case "health":
+		w.wantHealth(e.text)
 	case "settings":
 		settings := map[string]any{}
 		for _, s := range must(w.c.Queue(ctx, main)).Settings {
@@ -348,6 +380,17 @@ func (w *world) happenAtBroker(e *caseEvent) (err error) {
 		w.t.Fatalf("line %d: %s is not implemented", w.line, e.verb)
 	}
 	return err
+}
+
+func (w *world) wantHealth(state string) {
+	want := task.Health{Live: true, Ready: true}
+	w.startWorker()
+	if state != "ready" {
+		want = task.Health{Reason: state}
+		w.stop()
+	}
+	eventually(func() bool { return w.app.Health() == want })
+	w.wantEqual(w.app.Health(), want)
 }
 
 // recode converts a value by way of JSON.

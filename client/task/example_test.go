@@ -107,3 +107,46 @@ func ExampleTask_Restart() {
 	// charging with the key test.1:charge
 	// over <nil>
 }
+
+// A test needs no broker, and gives the job its signals in advance.
+func ExampleTask_Test() {
+	app := task.NewApp(nil, task.AppOptions{Strict: true})
+	approve := task.Define[Order, string]("approve", task.Options{})
+	approve.Handle(app, func(ctx context.Context, _ Order) (string, error) {
+		who, ok, err := task.WaitForSignal[string](ctx, "approved", task.SignalOptions{Timeout: 72 * time.Hour})
+		if !ok {
+			return "nobody", err
+		}
+		return who, nil
+	})
+	fmt.Println(approve.Test(context.Background(), app, Order{17}, api.Signal{Name: "approved", Value: []byte(`"anna"`)}))
+	fmt.Println(approve.Test(context.Background(), app, Order{17}))
+	// Output:
+	// anna <nil>
+	// nobody <nil>
+}
+
+// A report runs one child for each order, and adds up their results.
+func ExampleTask_Map() {
+	app := task.NewApp(nil, task.AppOptions{Strict: true})
+	price := task.Define[Order, int]("price", task.Options{})
+	price.Handle(app, func(_ context.Context, o Order) (int, error) { return 10 * o.ID, nil })
+
+	report := task.Define[task.None, int]("report", task.Options{})
+	report.Handle(app, func(ctx context.Context, _ task.None) (int, error) {
+		prices, err := price.Map(ctx, "prices", []Order{{1}, {2}, {3}}, task.ChildOptions{})
+		if err != nil {
+			return 0, err
+		}
+		total := 0
+		for cents, err := range prices {
+			if err != nil {
+				return 0, err
+			}
+			total += cents
+		}
+		return total, nil
+	})
+	fmt.Println(report.Test(context.Background(), app, task.None{}))
+	// Output: 60 <nil>
+}

@@ -13,28 +13,31 @@ import (
 
 // Hook is a *Task whose arguments are Ended, for Options.OnDead and OnCancel.
 type Hook interface {
-	// The parameter lets the compiler refuse a task with other arguments.
-	hookWith(Ended) joboption.Hook
+	// Ended lets the compiler refuse a task with other arguments.
+	hookWith(*App, Ended) joboption.Hook
 }
 
-func (t *Task[Args, Result]) hookWith(Args) joboption.Hook {
-	options := StepOptions{t.opt.Attempts, t.opt.Backoff, t.opt.BackoffMax}.text()
+func (t *Task[Args, Result]) hookWith(app *App, _ Args) joboption.Hook {
+	own := t.opt.withDefaults(app)
+	options := StepOptions{own.Attempts, own.Backoff, own.BackoffMax}.text()
 	options.Task = t.name
-	return joboption.Hook{Queue: t.opt.Queue, Priority: t.opt.Priority, Options: options}
+	return joboption.Hook{Queue: own.Queue, Priority: own.Priority, Options: options}
 }
 
-func hookText(h Hook) string {
+func (a *App) hookText(h Hook) string {
 	if h == nil {
 		return ""
 	}
-	return h.hookWith(Ended{}).String()
+	return h.hookWith(a, Ended{}).String()
 }
 
 // Ended tells a Hook of the job that is dead or cancelled. The hook's worker
 // needs the right to consume that job's queue.
 type Ended struct {
+	// Job is the id of that job.
 	Job, Queue, Task string
-	// These are as in api.Job.
+	// State is "dead" or "cancelled", Reason says why, such as "max_attempts",
+	// and Error is the text of its last failure.
 	State, Reason, Error string
 	// Arguments are the job's, or those of its last restart.
 	Arguments json.RawMessage `json:",omitempty"`

@@ -15,6 +15,7 @@ import (
 
 // Job is a published call of a task.
 type Job[Result any] struct {
+	// Keep ID to get the job again later, from Task.Job.
 	ID, Queue string
 	// Deduplicated says that it is an earlier job with the same Unique or ID.
 	Deduplicated bool
@@ -27,6 +28,8 @@ var errNoID = errors.New("mortarmq: the job has no id; one from an outbox can be
 // Result waits until the job has ended, and returns its result. The error is a
 // *JobError unless the job is done. A done job without a result gives the zero
 // value, also after keep_finished_ms has removed its result.
+//
+// The end of ctx ends the wait, and does not cancel the job.
 func (j Job[Result]) Result(ctx context.Context) (result Result, err error) {
 	if j.ID == "" {
 		return result, errNoID
@@ -82,7 +85,8 @@ func (j Job[Result]) Status(ctx context.Context, key string, value any, timeout 
 	return ok, nil
 }
 
-// Cancel is client.Client.CancelJob.
+// Cancel ends the job at once if it waits. If it runs, the context of its
+// function ends with the cause client.ErrCancelled.
 func (j Job[Result]) Cancel(ctx context.Context) (api.Job, error) {
 	if j.ID == "" {
 		return api.Job{}, errNoID

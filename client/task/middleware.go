@@ -19,8 +19,27 @@ type Publisher func(context.Context, client.Message) (client.Result, error)
 
 // Middleware wraps each publish and each run of an App. A field may be nil.
 type Middleware struct {
+	// Publish may change the message, or refuse it by not calling next.
 	Publish func(queue string, next Publisher) Publisher
-	Run     func(queue string, next client.Handler) client.Handler
+	// Run gets the error of the task's function from next, and its result from
+	// ResultOf. A suspension is no error.
+	Run func(queue string, next client.Handler) client.Handler
+}
+
+// ResultOf returns what the task's function has returned, with the task's type
+// Result. Call it in Middleware.Run, after next. It is nil if the function has
+// failed, or the job is suspended.
+func ResultOf(ctx context.Context) any {
+	r := runOf(ctx)
+	if r == nil {
+		return nil
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.end != nil {
+		return nil
+	}
+	return r.result
 }
 
 // Tracing returns middleware that makes spans by OpenTelemetry's conventions

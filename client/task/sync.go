@@ -155,7 +155,7 @@ func (a *App) declareSettings(ctx context.Context, queue string, overwrite bool)
 func (a *App) declareSchedule(ctx context.Context, name string, o Options, overwrite bool) error {
 	if !overwrite {
 		found, err := a.c.Schedule(ctx, o.Queue, name)
-		if err == nil && (found.Task != name || !o.matches(found)) {
+		if err == nil && (found.Task != name || !a.matches(o, found)) {
 			a.log().WarnContext(ctx, "a schedule differs from the declared one; Sync overwrites it", "queue", o.Queue, "task", name)
 		}
 		if code, _ := client.CodeOf(err); code != wire.CodeUnknownSchedule {
@@ -166,7 +166,7 @@ func (a *App) declareSchedule(ctx context.Context, name string, o Options, overw
 		Cron: o.Cron, TZ: o.TZ, Every: o.Every,
 		Task: name, Value: []byte("{}"), Headers: client.Headers{contentType, {Name: appHeader, Value: a.opt.Name}},
 		Priority: o.Priority, Attempts: o.Attempts, Backoff: o.Backoff, BackoffMax: o.BackoffMax, Expires: o.Expires,
-		OnDead: hookText(o.OnDead), OnCancel: hookText(o.OnCancel),
+		OnDead: a.hookText(o.OnDead), OnCancel: a.hookText(o.OnCancel),
 	})
 	for _, warning := range set.Warnings {
 		a.log().WarnContext(ctx, warning, "queue", o.Queue, "task", name)
@@ -175,7 +175,7 @@ func (a *App) declareSchedule(ctx context.Context, name string, o Options, overw
 }
 
 // matches reports whether s has these times and options.
-func (o Options) matches(s api.Schedule) bool {
+func (a *App) matches(o Options, s api.Schedule) bool {
 	same := func(d time.Duration, text string) bool {
 		millis, _ := units.Millis(text) // 0 for ""
 		return d.Milliseconds() == millis
@@ -183,7 +183,7 @@ func (o Options) matches(s api.Schedule) bool {
 	attempts, _ := s.Attempts.Int64()
 	times := slices.Equal(strings.Fields(o.Cron), strings.Fields(s.Cron)) && cmp.Or(o.TZ, "UTC") == cmp.Or(s.TZ, "UTC") && same(o.Every, s.Every)
 	retries := int64(max(o.Attempts, 0)) == attempts && same(o.Backoff, s.Backoff) && same(o.BackoffMax, s.BackoffMax)
-	ends := hookText(o.OnDead) == s.OnDead && hookText(o.OnCancel) == s.OnCancel
+	ends := a.hookText(o.OnDead) == s.OnDead && a.hookText(o.OnCancel) == s.OnCancel
 	return times && retries && ends && same(o.Expires, s.Expires) && o.Priority.String() == cmp.Or(s.Priority, "normal")
 }
 

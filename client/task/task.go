@@ -3,93 +3,15 @@ package task
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"reflect"
 	"slices"
-	"time"
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/internal/joboption"
 )
 
 const defaultQueue = "default"
-
-// Options configure a task. The zero value works.
-type Options struct {
-	// Queue gets its jobs. Default "default".
-	Queue string
-	// Timeout ends the context of one attempt. Default 0: no limit.
-	Timeout time.Duration
-
-	// These are as in client.Message. By default the queue decides on retries,
-	// and a job does not expire.
-	Attempts            int
-	Backoff, BackoffMax time.Duration
-	Expires             time.Duration
-	Priority            client.Priority
-
-	// With Cron or Every, the broker publishes jobs without arguments. They are
-	// as in client.Schedule. The App that handles the task makes the schedule.
-	Cron, TZ string
-	Every    time.Duration
-
-	// Strict, such as new(false), overrides AppOptions.Strict for this task.
-	Strict *bool
-
-	// The broker stores one job of OnDead when a job of this task dies, also of
-	// a crash. It stores one of OnCancel when a job is cancelled or expires. A
-	// dead job can be retried, so report in OnDead, and undo in OnCancel.
-	OnDead, OnCancel Hook
-	// RestartForSignals restarts a job that has taken a signal, and would end
-	// with untaken ones.
-	RestartForSignals bool
-}
-
-// Validate returns an error if Define would refuse the options.
-func (o Options) Validate() error {
-	switch {
-	case o.Attempts < client.UnlimitedAttempts || o.Backoff < client.NoBackoff || min(o.Timeout, o.BackoffMax, o.Expires, o.Every) < 0:
-		return errors.New("an option is negative")
-	case o.Cron != "" && o.Every != 0:
-		return errors.New("it has both Cron and Every")
-	case o.Cron == "" && o.TZ != "":
-		return errors.New("it has TZ without Cron")
-	}
-	return nil
-}
-
-// PublishOptions configure one job. The zero value works.
-type PublishOptions struct {
-	// Unique is client.Message.Name: of the jobs that have it, one waits and
-	// one runs at most.
-	Unique string
-	// Outbox inserts the job in a transaction, for a relay to publish. Get it
-	// from InTx. Such a Job has no ID.
-	Outbox Outbox
-
-	// These are as in client.Message.
-	Replace bool
-	Delay   time.Duration
-	At      time.Time
-	Key, ID string
-	Headers client.Headers
-
-	// Unless they are zero, these replace the task's Options.
-	Queue               string
-	Attempts            int
-	Backoff, BackoffMax time.Duration
-	Expires             time.Duration
-	Priority            *client.Priority // such as new(client.PriorityHigh)
-
-	// IfRunning says what happens while a job with this Unique lives. It is
-	// client.IfRunningJoin, client.IfRunningCancel, or "" for a second job.
-	IfRunning string
-	// Signal is sent with SignalValue to the job that is stored or joined, in
-	// one operation. It needs IfRunning. ID recognizes a repeat of both.
-	Signal      string
-	SignalValue any
-}
 
 // None is the arguments or the result of a task that has none.
 type None = struct{}
@@ -100,8 +22,9 @@ type Task[Args, Result any] struct {
 	opt  Options
 }
 
-// Define returns a task, usually for a package-level variable. It panics if the
-// name or an option is invalid.
+// Define returns a task, usually for a package-level variable. Each job carries
+// name, by which a worker in any language finds the function. Define panics if
+// the name or an option is invalid.
 //
 // Args is a struct or a map. An argument that a job lacks has its zero value.
 // If Args has a method Validate() error, publisher and worker both call it.
@@ -120,8 +43,9 @@ func Define[Args, Result any](name string, opt Options) *Task[Args, Result] {
 // Name returns the task's name.
 func (t *Task[Args, Result]) Name() string { return t.name }
 
-// Publish publishes a job, and waits until it is stored. It creates the queue
-// if need be. Its errors are as those of client.Producer.Publish.
+// Publish publishes a job with args through app, and waits until it is stored.
+// ctx limits only that wait, and not the job. Publish creates the queue if need
+// be. Its errors are as those of client.Producer.Publish.
 func (t *Task[Args, Result]) Publish(ctx context.Context, app *App, args Args, opt PublishOptions) (Job[Result], error) {
 	m, err := t.message(app, args, &opt)
 	if err != nil {
@@ -150,15 +74,16 @@ func (t *Task[Args, Result]) message(app *App, args Args, opt *PublishOptions) (
 	if err != nil {
 		return client.Message{}, err
 	}
+	own := t.opt.withDefaults(app)
 	m := client.Message{
 		Task: t.name, Value: value, Key: []byte(opt.Key), Headers: slices.Clone(opt.Headers),
 		ID: opt.ID, Name: opt.Unique, Replace: opt.Replace, Delay: opt.Delay, At: opt.At,
-		Priority:   *cmp.Or(opt.Priority, &t.opt.Priority),
-		Attempts:   cmp.Or(opt.Attempts, t.opt.Attempts),
-		Backoff:    cmp.Or(opt.Backoff, t.opt.Backoff),
-		BackoffMax: cmp.Or(opt.BackoffMax, t.opt.BackoffMax),
-		Expires:    cmp.Or(opt.Expires, t.opt.Expires),
-		OnDead:     hookText(t.opt.OnDead), OnCancel: hookText(t.opt.OnCancel),
+		Priority:   *cmp.Or(opt.Priority, &own.Priority),
+		Attempts:   cmp.Or(opt.Attempts, own.Attempts),
+		Backoff:    cmp.Or(opt.Backoff, own.Backoff),
+		BackoffMax: cmp.Or(opt.BackoffMax, own.BackoffMax),
+		Expires:    cmp.Or(opt.Expires, own.Expires),
+		OnDead:     app.hookText(own.OnDead), OnCancel: app.hookText(own.OnCancel),
 		IfRunning: opt.IfRunning, Signal: opt.Signal,
 	}
 	m.Headers.Set(contentType.Name, contentType.Value)
@@ -177,6 +102,10 @@ func (t *Task[Args, Result]) Job(app *App, id string) Job[Result] {
 
 // Handle makes app run f for the task's jobs. Call it before the app works. It
 // panics if the app already has a task of that name.
+//
+// If f returns an error or panics, the job is retried. The context of f ends at
+// Options.Timeout, when the job is cancelled, and when a stopping worker's
+// grace is over.
 func (t *Task[Args, Result]) Handle(app *App, f func(context.Context, Args) (Result, error)) {
 	if _, ok := app.routes[t.name]; ok {
 		panic(fmt.Sprintf("mortarmq: two tasks are named %q", t.name))
@@ -186,13 +115,16 @@ func (t *Task[Args, Result]) Handle(app *App, f func(context.Context, Args) (Res
 		if err != nil {
 			return nil, err
 		}
+		if r := runOf(ctx); r != nil { // middleware may have replaced ctx
+			r.setResult(result)
+		}
 		return encodeResult(t.strictness(app), result)
 	}
 	if hook, ok := any(finish).(func(context.Context, Ended) ([]byte, error)); ok {
-		app.routes[t.name] = app.hookRoute(t.opt, hook)
+		app.routes[t.name] = app.hookRoute(t.opt.withDefaults(app), hook)
 		return
 	}
-	app.routes[t.name] = route{t.opt, func(value []byte, hasBegun bool) (function, error) {
+	app.routes[t.name] = route{t.opt.withDefaults(app), func(value []byte, hasBegun bool) (function, error) {
 		args, err := decodeArgs[Args](t.strictness(app), value, hasBegun)
 		if _, isUnknown := err.(unknownError); isUnknown {
 			return nil, err

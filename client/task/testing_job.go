@@ -166,7 +166,7 @@ func (j *testJob) runOnce(ctx context.Context) {
 	}
 
 	end := j.run.endWith(nil)
-	isRejected := settlementOf(err) == core.SettleReject
+	isRejected := settlementOf(err) == core.SettleReject || end == nil && j.run.rejects(ctx, err)
 	switch {
 	case j.saved.Restarts > testRepeatsMax:
 		j.err = fmt.Errorf("%w: it has restarted %d times", ErrSuspended, testRepeatsMax)

@@ -55,6 +55,9 @@ func StepKey(ctx context.Context) string {
 // again if the worker dies before the value is saved, so give other systems
 // StepKey.
 //
+// ctx comes from the task's function. name is what the value is saved under: it
+// must be the same in each run, and no other call of the job may have it.
+//
 // In a strict task it is StepWith without options. In any other it returns the
 // error of f, and the next run calls f again.
 func Step[T any](ctx context.Context, name string, f func(context.Context) (T, error)) (value T, err error) {
@@ -144,7 +147,8 @@ func (r *run) save(ctx context.Context, name string, pointer any) (*api.Step, er
 }
 
 // Wait suspends the job until d has passed since its first call, which may be
-// 400 days. Meanwhile the job holds no worker. See ErrSuspended.
+// 400 days. Meanwhile the job holds no worker. name identifies the wait, as in
+// Step. See ErrSuspended.
 func Wait(ctx context.Context, name string, d time.Duration) error {
 	r := runOf(ctx)
 	_, err := r.step(ctx, call{name: name, kind: api.StepWait}, func(*api.Step) (*api.Step, error) {

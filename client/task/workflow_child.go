@@ -15,7 +15,7 @@ type Child[Result any] struct {
 }
 
 // Start runs the task as a child of the current job, and does not wait for it.
-// A later run gets the same child.
+// A later run gets the same child by its name, which First also returns.
 func (t *Task[Args, Result]) Start(ctx context.Context, name string, args Args, opt ChildOptions) (Child[Result], error) {
 	r := runOf(ctx)
 	list := func(_ string, spawn func(Args, string) error) error { return spawn(args, "") }

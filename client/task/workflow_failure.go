@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"reflect"
+	"slices"
 	"strings"
 	"unicode"
 
@@ -15,7 +16,8 @@ import (
 )
 
 // StepFailed is the error of a step that has used up its attempts, or has
-// returned a client.Reject. Only a strict task and StepWith get it.
+// returned a client.Reject or an error of Options.RejectOn. Only a strict task
+// and StepWith get it.
 //
 // If the task's function goes on, its next new call saves the failure, and each
 // later run gets the same. If the function returns it, also wrapped or joined,
@@ -63,7 +65,7 @@ func (r *run) fail(ctx context.Context, name string, opt *StepOptions, cause err
 		return nil, cause
 	}
 
-	req := request{Action: wire.WorkflowFail, Name: name, Last: how == core.SettleReject}
+	req := request{Action: wire.WorkflowFail, Name: name, Last: how == core.SettleReject || r.rejects(r.ctx, cause)}
 	req.Error = api.StepError{Type: typeOf(cause), Message: cause.Error()}
 	if opt != nil {
 		req.Retries = opt.text()
@@ -189,6 +191,23 @@ func settlementOf(err error) core.Settle {
 		return chosen.Settlement()
 	}
 	return core.SettleRetry
+}
+
+// rejects reports whether Options.RejectOn makes err final. An error such as
+// client.RetryAfter has made its own choice.
+func (r *run) rejects(ctx context.Context, err error) bool {
+	if err == nil || ctx.Err() != nil || r.wasStopped.Load() || errors.As(err, new(settler)) {
+		return false
+	}
+	return isAny(err, r.app.routes[r.task].RejectOn)
+}
+
+// isAny is errors.Is for targets that may be joined.
+func isAny(err, targets error) bool {
+	if joined, ok := targets.(interface{ Unwrap() []error }); ok {
+		return slices.ContainsFunc(joined.Unwrap(), func(target error) bool { return isAny(err, target) })
+	}
+	return errors.Is(err, targets)
 }
 
 // typeOf returns StepFailed.Type.

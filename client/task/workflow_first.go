@@ -44,7 +44,8 @@ func Signal[T any](name string, value *T) Case {
 
 // First suspends the job until one of up to 64 children has ended or signals
 // has come: see ErrSuspended. It returns the winner's name, or "" after the
-// timeout. A timeout of 0 is none. Each later run gets the same winner.
+// timeout. A timeout of 0 is none. Each later run gets the same winner, which
+// is saved under name.
 //
 // A child also wins by failing, and the error is then that of its Result. The
 // other children go on, and the other signals stay for a later wait.

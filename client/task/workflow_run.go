@@ -39,6 +39,7 @@ type run struct {
 	status   statuses
 
 	hasFailedStep  atomic.Bool // so a nack costs the job no attempt
+	wasStopped     atomic.Bool // ctx had ended when the function returned
 	hasTakenSignal atomic.Bool
 	expectsSignals atomic.Bool
 	saving         sync.Mutex // guards toldFailure.isSaved; it comes before mu
@@ -52,6 +53,7 @@ type run struct {
 	told      []*toldFailure
 	unguarded map[string]bool // steps whose own error the function has got
 	end       error           // replaces whatever the function returns
+	result    any             // for ResultOf
 }
 
 // call describes one call of the workflow.
@@ -133,6 +135,7 @@ func (r *run) call(ctx context.Context, f function) ([]byte, error) {
 		r.ctx = limited
 	}
 	result, err := recovering(r.ctx, f)
+	r.wasStopped.Store(r.ctx.Err() != nil)
 	end := r.endWith(nil)
 	if !errors.Is(end, ErrSuspended) {
 		r.traceLastWait(ctx)
@@ -144,6 +147,12 @@ func (r *run) call(ctx context.Context, f function) ([]byte, error) {
 		return result, r.leaveSignals(ctx)
 	}
 	return nil, r.giveUp(ctx, r.withTimeout(err))
+}
+
+func (r *run) setResult(result any) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.result = result
 }
 
 // withTimeout names the timeout if that has passed.

@@ -24,7 +24,7 @@ type ChildOptions struct {
 }
 
 // Call runs the task as a child of the current job, and returns its result. It
-// is Map with one item.
+// is Map with one item. name identifies the call, as in Step.
 func (t *Task[Args, Result]) Call(ctx context.Context, name string, args Args, opt ChildOptions) (result Result, err error) {
 	results, err := t.Map(ctx, name, []Args{args}, opt)
 	if err != nil {
@@ -45,8 +45,9 @@ func onlyResult[Result any](ctx context.Context, set string, results iter.Seq2[R
 // order of the items, and reads them in pages while the caller iterates. An
 // error other than a *JobError is the last.
 //
-// Once all children are stored, later runs ignore items. If a run has stored
-// only some and their items have changed, the job is dead.
+// name identifies the set of children, as in Step. Once all are stored, later
+// runs ignore items. If a run has stored only some and their items have
+// changed, the job is dead.
 func (t *Task[Args, Result]) Map(ctx context.Context, name string, items []Args, opt ChildOptions) (iter.Seq2[Result, error], error) {
 	return t.MapFrom(ctx, name, func(_ string, spawn func(Args, string) error) error {
 		for _, args := range items {

@@ -37,6 +37,9 @@ var (
 	// StepBegan makes the nack of a *client.Delivery say that a step has begun.
 	StepBegan func(delivery any)
 
+	// IsConnected reports whether a *client.Client has a connection now.
+	IsConnected func(client any) bool
+
 	// SetLog replaces the log that the worker of a *client.Delivery sends with
 	// its renewals, and with its ack or nack.
 	SetLog func(delivery any, text string)

@@ -1,0 +1,142 @@
+package task
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"math"
+	"reflect"
+	"slices"
+	"time"
+
+	"github.com/mortarmq/mortarmq/client"
+)
+
+// NoTimeout is the Options.Timeout of a task that may run for any time,
+// although AppOptions.Defaults has a timeout.
+const NoTimeout time.Duration = math.MaxInt64
+
+// Options configure a task. The zero value works. A field that is zero takes
+// its value from AppOptions.Defaults.
+type Options struct {
+	// Queue gets its jobs. Default "default".
+	Queue string
+	// Timeout ends the context of one attempt. Default 0: no limit.
+	Timeout time.Duration
+
+	// Attempts is how often a job may fail before it is dead, or
+	// client.UnlimitedAttempts. By default the queue decides.
+	Attempts int
+	// Backoff is the pause before the first retry, or client.NoBackoff. It
+	// doubles with each failure, up to BackoffMax. By default the queue
+	// decides.
+	Backoff, BackoffMax time.Duration
+	// Expires cancels a job that has not started so long after it was due.
+	// Default 0: never.
+	Expires time.Duration
+	// Priority lets a job start before those with a lower one.
+	Priority client.Priority
+
+	// With Cron or Every, the broker publishes jobs without arguments. Cron is
+	// an expression such as "0 3 * * *", in the time zone TZ or else in UTC.
+	// The App that handles the task makes the schedule.
+	Cron, TZ string
+	Every    time.Duration
+
+	// Strict, such as new(false), overrides AppOptions.Strict for this task.
+	Strict *bool
+
+	// The broker stores one job of OnDead when a job of this task dies, also of
+	// a crash. It stores one of OnCancel when a job is cancelled or expires. A
+	// dead job can be retried, so report in OnDead, and undo in OnCancel.
+	OnDead, OnCancel Hook
+	// RestartForSignals restarts a job that has taken a signal, and would end
+	// with untaken ones.
+	RestartForSignals bool
+
+	// RejectOn is an error that is not retried, such as sql.ErrNoRows, or an
+	// errors.Join of several. A failure in which errors.Is finds one acts as a
+	// client.Reject, unless the run has timed out or was told to stop.
+	RejectOn error
+}
+
+// Validate returns an error if Define would refuse the options.
+func (o Options) Validate() error {
+	switch {
+	case o.Attempts < client.UnlimitedAttempts || o.Backoff < client.NoBackoff || min(o.Timeout, o.BackoffMax, o.Expires, o.Every) < 0:
+		return errors.New("an option is negative")
+	case o.Cron != "" && o.Every != 0:
+		return errors.New("it has both Cron and Every")
+	case o.Cron == "" && o.TZ != "":
+		return errors.New("it has TZ without Cron")
+	}
+	return nil
+}
+
+// defaultable lists the fields that withDefaults fills in. Queue is not among
+// them, because a publisher and a worker make separate Apps and must agree on
+// it. Nor is Priority, whose normal value is zero and could not override one.
+var defaultable = []string{"Timeout", "Attempts", "Backoff", "BackoffMax", "Expires", "RejectOn"}
+
+func (o Options) validateAsDefaults() error {
+	for field, value := range reflect.ValueOf(o).Fields() {
+		if !value.IsZero() && !slices.Contains(defaultable, field.Name) {
+			return fmt.Errorf("%s cannot have a default: set it in the Options of each task", field.Name)
+		}
+	}
+	return o.Validate()
+}
+
+func (o Options) withDefaults(app *App) Options {
+	d := &app.opt.Defaults
+	o.Timeout = cmp.Or(o.Timeout, d.Timeout)
+	o.Attempts = cmp.Or(o.Attempts, d.Attempts)
+	o.Backoff = cmp.Or(o.Backoff, d.Backoff)
+	o.BackoffMax = cmp.Or(o.BackoffMax, d.BackoffMax)
+	o.Expires = cmp.Or(o.Expires, d.Expires)
+	o.RejectOn = cmp.Or(o.RejectOn, d.RejectOn)
+	if o.Timeout == NoTimeout {
+		o.Timeout = 0
+	}
+	return o
+}
+
+// PublishOptions configure one job. The zero value works.
+type PublishOptions struct {
+	// Unique is client.Message.Name: of the jobs that have it, one waits and
+	// one runs at most.
+	Unique string
+	// Outbox inserts the job in a transaction, for a relay to publish. Get it
+	// from InTx. Such a Job has no ID.
+	Outbox Outbox
+
+	// Replace makes this job take the place of the waiting one with its Unique.
+	// It needs the right operate. Without it, the waiting job stays.
+	Replace bool
+	// The job starts no earlier than after Delay, or than at At. Set only one.
+	Delay time.Duration
+	At    time.Time
+	// Key groups jobs, such as those of one customer, for the queue's order,
+	// fairness and limits.
+	Key string
+	// ID makes a publish safe to repeat: within dedup_window_ms, a second one
+	// with this ID returns the first job, even if that has ended.
+	ID string
+	// Headers travel with the job. Its function reads them from Current.
+	Headers client.Headers
+
+	// Unless they are zero, these replace the task's Options.
+	Queue               string
+	Attempts            int
+	Backoff, BackoffMax time.Duration
+	Expires             time.Duration
+	Priority            *client.Priority // such as new(client.PriorityHigh)
+
+	// IfRunning says what happens while a job with this Unique lives. It is
+	// client.IfRunningJoin, client.IfRunningCancel, or "" for a second job.
+	IfRunning string
+	// Signal is sent with SignalValue to the job that is stored or joined, in
+	// one operation. It needs IfRunning. ID recognizes a repeat of both.
+	Signal      string
+	SignalValue any
+}
