@@ -105,7 +105,7 @@ func (j *job) finish(err error) {
 	defer w.settle(j, &in) // even if OnError ends the goroutine
 	if err == nil && j.result != nil {
 		in.HasResult, in.Value, err = true, j.result.bytes, j.result.err
-		in.HasTask = j.Task() != ""
+		in.HasTask = j.result.isOfTask
 	}
 	if err == nil {
 		return

@@ -47,10 +47,22 @@ func (d *Delivery) setResult(result []byte, bytesMax int) error {
 	return nil
 }
 
+// setTaskResult is hooks.SetTaskResult.
+func (d *Delivery) setTaskResult(result []byte) error {
+	if err := d.SetLargeResult(result); err != nil {
+		return err
+	}
+	d.job.result.isOfTask = true
+	return nil
+}
+
 // jobResult is the outcome of the last SetResult.
 type jobResult struct {
 	bytes []byte
 	err   error
+	// isOfTask says that package task has set it. If the broker finds it too
+	// large, the job is rejected, where any other handler is retried.
+	isOfTask bool
 }
 
 // Completion is one entry for Client.AckResults.

@@ -25,6 +25,7 @@ func init() {
 		}
 	}
 	hooks.IsConnected = func(c any) bool { return c.(*Client).hasConnection.Load() }
+	hooks.SetTaskResult = func(d any, result []byte) error { return d.(*Delivery).setTaskResult(result) }
 	hooks.SetLog = func(d any, text string) {
 		if j := d.(*Delivery).job; j.worker != nil {
 			j.c.inbox.post(&core.Input{Kind: core.InputProgress, Handle: j.worker.handle, Delivery: j.id, Log: text})

@@ -36,7 +36,7 @@ func (a *App) hookText(h Hook) string {
 type Ended struct {
 	// Job is the id of that job.
 	Job, Queue, Task string
-	// State is "dead" or "cancelled", Reason says why, such as "max_attempts",
+	// State is "dead" or "cancelled", Reason says why, such as "rejected",
 	// and Error is the text of its last failure.
 	State, Reason, Error string
 	// Arguments are the job's, or those of its last restart.

@@ -121,7 +121,7 @@ func (r *run) handler(f function) client.Handler {
 		if err != nil || result == nil {
 			return err
 		}
-		return d.SetLargeResult(result)
+		return hooks.SetTaskResult(d, result)
 	}
 }
 

@@ -40,6 +40,10 @@ var (
 	// IsConnected reports whether a *client.Client has a connection now.
 	IsConnected func(client any) bool
 
+	// SetTaskResult is SetLargeResult of a *client.Delivery, but the job is
+	// rejected if the result is too large for the broker.
+	SetTaskResult func(delivery any, result []byte) error
+
 	// SetLog replaces the log that the worker of a *client.Delivery sends with
 	// its renewals, and with its ack or nack.
 	SetLog func(delivery any, text string)

@@ -1,0 +1,106 @@
+//go:build linux || darwin
+
+package task_test
+
+import (
+	"context"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/mortarmq/mortarmq/broker/brokertest"
+	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/client/admin"
+	"github.com/mortarmq/mortarmq/client/task"
+	"github.com/mortarmq/mortarmq/wire/api"
+)
+
+// Goal: a default that would have no effect is refused by its name.
+func TestRefusedDefaults(t *testing.T) {
+	for want, defaults := range map[string]task.Options{
+		"Queue cannot": {Queue: "mail"}, "Priority cannot": {Priority: client.PriorityHigh}, "Every cannot": {Every: time.Hour}, "negative": {Timeout: -1},
+	} {
+		t.Run(want, func(t *testing.T) {
+			defer func() { wantText(t, recover(), want) }()
+			task.NewApp(nil, task.AppOptions{Defaults: defaults})
+		})
+	}
+}
+
+// Goal: a task can do without the app's timeout.
+func TestNoTimeout(t *testing.T) {
+	for timeout, want := range map[time.Duration]bool{0: true, task.NoTimeout: false} {
+		app := task.NewApp(nil, task.AppOptions{Defaults: task.Options{Timeout: time.Hour}})
+		probe := task.Define[task.None, bool]("probe", task.Options{Timeout: timeout})
+		probe.Handle(app, func(ctx context.Context, _ task.None) (bool, error) {
+			_, hasDeadline := ctx.Deadline()
+			return hasDeadline, nil
+		})
+		wantText(t, must(probe.Test(t.Context(), app, task.None{})) == want, "true")
+	}
+}
+
+// Goal: a worker stays live, but is not ready, while it stops and while its
+// broker is down.
+func TestHealth(t *testing.T) {
+	b := brokertest.Start(t, "listen_client=127.0.0.1:0")
+	c := must(client.Dial(t.Context(), client.Options{Addrs: []string{b.ClientAddr()}}))
+	defer c.Close()
+	app, _ := newApp(c, task.AppOptions{})
+	want := func(health task.Health) {
+		t.Helper()
+		if !eventually(func() bool { return app.Health() == health }) {
+			t.Fatalf("got %+v, want %+v", app.Health(), health)
+		}
+	}
+	gate := make(chan task.None)
+	hang := task.Define[task.None, task.None]("hang", task.Options{})
+	hang.Handle(app, func(context.Context, task.None) (task.None, error) {
+		<-gate
+		return <-gate, nil
+	})
+
+	stop := work(t, app)
+	must(hang.Publish(t.Context(), app, task.None{}, task.PublishOptions{}))
+	gate <- task.None{}
+	go stop()
+	want(task.Health{Live: true, Reason: "stopping"})
+	close(gate)
+	want(task.Health{Reason: "stopped"})
+
+	go app.Work(t.Context(), client.WorkerOptions{})
+	want(task.Health{Live: true, Ready: true})
+	b.Close()
+	want(task.Health{Live: true, Reason: "the broker does not answer"})
+}
+
+// Goal: below format 7, a result of over 64 KiB ends a task's function for
+// good. Any other handler of the same job, such as `mortarmq work`, is retried.
+func TestResultTooLargeForFormat6(t *testing.T) {
+	c := brokertest.Start(t, "format_version=6").Client()
+	large := strings.Repeat("x", client.MaxJobResult+1)
+	app, _ := newApp(c, task.AppOptions{})
+	dump := task.Define[task.None, string]("dump", task.Options{Attempts: 2, Backoff: client.NoBackoff})
+	dump.Handle(app, func(context.Context, task.None) (string, error) { return large, nil })
+
+	for reason, handler := range map[string]client.Handler{
+		"rejected": app.Handler("rejected"),
+		"failed":   func(_ context.Context, d *client.Delivery) error { return d.SetLargeResult([]byte(large)) },
+	} {
+		job := must(dump.Publish(t.Context(), app, task.None{}, task.PublishOptions{Queue: reason}))
+		go must(c.Worker(t.Context(), reason, client.WorkerOptions{})).Run(t.Context(), handler)
+		info := must(c.WaitJob(t.Context(), reason, job.ID, client.JobOptions{}))
+		wantText(t, info.Reason, reason)
+		wantText(t, info.Error, "65536")
+	}
+}
+
+// Goal: PurgeDead does not report success for dead jobs that are elsewhere.
+func TestPurgeDeadWithDeadLetterTopic(t *testing.T) {
+	c := brokertest.Start(t).Client()
+	must(c.DeclareQueue(t.Context(), "failed", client.QueueOptions{}))
+	wantText(t, must(c.PurgeDead(t.Context(), "failed")), "0")
+	must(admin.Through(c).CreateTopic(t.Context(), "mail", api.TopicSpec{Queue: true, DeadLetterTopic: "failed"}))
+	_, err := c.PurgeDead(t.Context(), "mail")
+	wantText(t, err, `sends its dead jobs to "failed"`)
+}
