@@ -148,3 +148,51 @@ def test_a_schedule_that_is_switched_off_may_keep_its_zone() -> None:
     app.task("off", cron=None, tz="Europe/Berlin")(lambda: 1)
     app.sync()
     assert not list(app.client.queue("default").schedules())
+
+
+def test_defaults(mortarmq_broker) -> None:
+    """Goal: they reach schedules, None takes one away, and a wrong one is refused at once."""
+    app = mortarmq.App(defaults={"queue": "mail", "priority": "high", "reject_on": [KeyError]})
+    app.task("nightly", every="300d")(lambda: None)
+    plain = app.task("plain", priority=None)(lambda: None)
+    app.sync()
+    assert app.get_queue("mail").run_schedule("nightly").info().priority == "high"
+    assert plain.publish().info().priority == "normal"
+    for name, value in ("cron", "* * * * *"), ("reject_on", "KeyError"), ("reject_on", KeyError()):
+        with pytest.raises(TypeError, match=name):
+            mortarmq.App(defaults={name: value})
+
+
+def test_reject_on_spares_timeouts_and_retries(mortarmq_broker) -> None:
+    """Goal: even Exception matches neither RetryLater nor an error that a timeout has caused."""
+    app = mortarmq.App()
+
+    @app.task(reject_on=Exception, timeout=1, backoff=0)
+    def fetch() -> None:
+        job = mortarmq.current_job()
+        if job.attempt == 1:
+            raise mortarmq.RetryLater(0)
+        if job.attempt == 2:
+            try:
+                job.sleep(60)
+            finally:
+                raise ConnectionError
+
+    with app.worker():
+        assert fetch.publish().wait().state == "done"
+
+
+def test_get_queue(mortarmq_broker) -> None:
+    """Goal: only it creates a declared queue, and a purge that could do nothing says so."""
+    app = mortarmq.App()
+    app.client.queue("failed").create()
+    app.queue("mail", dead_letter_topic="failed")
+    app.queue("photos")
+    with pytest.raises(mortarmq.NotFoundError, match="get_queue"):
+        app.client.queue("mail").info()
+    with pytest.raises(ValueError, match="no queue 'mial'"):
+        app.get_queue("mial")
+    assert list(app.get_queue("mail").search()) == []
+    assert asyncio.run(app.get_async_queue("photos").schedules()) == []
+    with pytest.raises(mortarmq.ConflictError, match="sends its dead jobs to failed"):
+        app.get_queue("mail").purge_dead()

@@ -13,7 +13,7 @@ import re
 import sys
 import time
 from collections import Counter
-from collections.abc import AsyncIterator, Callable, Coroutine, Iterator, Sequence
+from collections.abc import AsyncIterator, Callable, Coroutine, Generator, Iterator, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
@@ -54,6 +54,18 @@ class Case:
 
 class Order(pydantic.BaseModel):
     id: int
+
+
+class Permanent(Exception):
+    pass
+
+
+class NoSuchUser(Permanent):
+    pass
+
+
+def with_reject_on(options: Words) -> Words:
+    return options | {"reject_on": Permanent} if options.get("reject_on") else options
 
 
 def read(path: Path) -> Words:
@@ -210,6 +222,9 @@ class Run:
     async def do_fail(self, text: str) -> None:
         raise RuntimeError(self.expand(text))
 
+    async def do_fail_permanently(self, text: str) -> None:
+        raise NoSuchUser(text)
+
     async def do_reject(self, text: str) -> None:
         raise mortarmq.Reject(self.expand(text))
 
@@ -335,7 +350,7 @@ class World(contextlib.ExitStack):
     def do_deploy(self, tasks: dict[str, Words]) -> None:
         self.working.close()
         self.worker: mortarmq.Worker | None = None
-        self.app = mortarmq.App(self.url, strict=self.case.strict, **self.case.app)
+        self.app = self.make_app(**self.case.app)
         self.enter_context(self.app.client)
         self.push(self.working)  # the worker ends before its client
         self.main = self.app.client.queue(self.prefix + "main")
@@ -344,10 +359,26 @@ class World(contextlib.ExitStack):
             self.app.queue(self.prefix + name, **settings)
         self.tasks: dict[str, Any] = {}
         for name, words in tasks.items():
-            self.tasks[name] = self.define(name, **self.with_hooks(words))
+            self.tasks[name] = self.define(name, **self.with_hooks(with_reject_on(words)))
         if self.case.middleware:
             self.app.around_publish(self.send_tenant)
             self.app.around_run(self.watch_run)
+
+    def make_app(
+        self, process_hooks: bool = False, result_middleware: bool = False, **options: Any
+    ) -> mortarmq.App:
+        async def coroutine(effect: str) -> None:
+            self.effects.append(effect)
+
+        options["defaults"] = with_reject_on(options.get("defaults", {}))
+        app = mortarmq.App(self.url, strict=self.case.strict, **options)
+        hook = coroutine if self.is_async else self.effects.append
+        for number in (1, 2) if process_hooks else ():
+            app.on_start(partial(hook, f"start {number}"))
+            app.on_stop(partial(hook, f"stop {number}"))
+        if result_middleware:
+            app.around_run(self.watch_result)
+        return app
 
     def with_hooks(self, options: Words) -> Words:
         hooks = options.keys() & {"on_dead", "on_cancel"}
@@ -396,6 +427,11 @@ class World(contextlib.ExitStack):
             self.effects.append(f"{job.task} failed")
             raise
         self.effects.append(f"{job.task} returned")
+
+    def watch_result(self, _: mortarmq.Job) -> Generator[None, object, None]:
+        result = yield
+        if result is not None:
+            self.effects.append(f"result {result}")
 
     def work_until(self, holds: Callable[[], bool]) -> None:
         if self.fake:
@@ -448,6 +484,28 @@ class World(contextlib.ExitStack):
 
     def do_sync(self, _: None) -> None:
         self.app.sync()
+
+    def do_pause(self, _: None) -> None:
+        self.app.get_queue(self.main.name).pause()
+
+    def do_resume(self, _: None) -> None:
+        self.app.get_queue(self.main.name).resume()
+
+    def do_queue_info(self, fields: Words) -> None:
+        info = self.app.get_queue(self.main.name).info()
+        assert {name: getattr(info, name) for name in fields} == fields
+
+    def do_purge_dead(self, count: int) -> None:
+        assert self.app.get_queue(self.main.name).purge_dead() == count
+
+    def do_health(self, state: str) -> None:
+        self.start_worker()
+        if state == "ready":
+            self.work_until(lambda: self.worker.health().ready)
+            assert self.worker.health() == mortarmq.Health(True, True, "")
+        else:
+            self.working.close()
+            assert self.worker.health() == mortarmq.Health(False, False, state)
 
     def do_signal(
         self,

@@ -22,12 +22,12 @@ from ._queues.handles import AsyncJobHandle, JobHandle
 from ._queues.search import SearchOptions
 from ._sync import Client, Queue
 from ._tasks.call import Call
-from ._tasks.options import CallOptions, StepOptions, TaskOptions
+from ._tasks.options import CallOptions, StepOptions, TaskDefaults, TaskOptions
 from ._tasks.task import Arguments, AsyncTask, AsyncTaskHandle, Task, TaskHandle
 from ._transport.http import ClientOptions
 from ._values import Priority, PublishOptions, Value
 from ._worker.capture import JobFilter
-from ._worker.worker import Worker, WorkerOptions
+from ._worker.worker import Health, Worker, WorkerOptions
 from ._workflows.job import AsyncJob, Job, current_async_job, current_job
 from ._workflows.races import AsyncChild, Child, Winner
 from ._workflows.results import Outcome, Results
@@ -52,6 +52,7 @@ __all__ = [
     "ConflictError",
     "Decline",
     "Ended",
+    "Health",
     "InvalidError",
     "Job",
     "JobCancelled",
@@ -76,6 +77,7 @@ __all__ = [
     "StepOptions",
     "Suspended",
     "Task",
+    "TaskDefaults",
     "TaskHandle",
     "TaskOptions",
     "UnavailableError",

@@ -11,20 +11,22 @@ from typing import Any, ParamSpec, Protocol, TypeVar, cast, overload
 
 from typing_extensions import Unpack
 
+from ._async import AsyncAppQueue, AsyncQueue
 from ._durations import Duration, duration, seconds
 from ._loop import block_on, wait_for_courier
 from ._registry import Registry
 from ._strict import Strictness
-from ._sync import Client
+from ._sync import AppQueue, Client, Queue
 from ._tasks.call import Call
 from ._tasks.definition import Definition
-from ._tasks.options import TaskOptions
+from ._tasks.options import TaskDefaults, TaskOptions, check_values
 from ._tasks.task import AsyncTask, Task
 from ._testing.broker import FakeBroker
 from ._testing.recorder import Recorder
 from ._transport.http import ClientOptions
 from ._values import IfSupported
 from ._worker.capture import Capture
+from ._worker.lifespan import ProcessHook, check_hook
 from ._worker.worker import Worker, WorkerOptions
 from ._workflows.job import Job
 
@@ -32,6 +34,7 @@ P = ParamSpec("P")
 R = TypeVar("R")
 AroundPublish = TypeVar("AroundPublish", bound=Callable[[Call], Iterator[None]])
 AroundRun = TypeVar("AroundRun", bound=Callable[[Job], Iterator[None]])
+StartOrStop = TypeVar("StartOrStop", bound=ProcessHook)
 
 _VERSION_BYTES_MAX = 255
 _HISTORY_MAX = "400d"
@@ -90,6 +93,7 @@ class App:
         history: Duration | None = None,
         version: str | None = None,
         capture_logs: str | None = None,
+        defaults: TaskDefaults | None = None,
         **options: Unpack[ClientOptions],
     ) -> None:
         self.name = name
@@ -101,6 +105,9 @@ class App:
             self._registry.history = _history_setting(history)
         if capture_logs is not None:
             self._registry.capture = Capture(capture_logs)
+        if defaults is not None:
+            check_values(defaults, TaskDefaults.__optional_keys__)
+            self._registry.defaults = {**defaults}
         self._is_strict = strict
 
     @overload
@@ -121,14 +128,16 @@ class App:
             raise TypeError('declare needs the name of the task, as in @app.declare("mail.send")')
         if "timeout" in options:
             raise TypeError(f"task {name}: a timeout belongs to the program that runs the task")
-        if "restart_for_signals" in options:
-            raise TypeError(f"task {name}: restart_for_signals belongs to the program that runs it")
+        for option in ("restart_for_signals", "reject_on"):
+            if option in options:
+                raise TypeError(f"task {name}: {option} belongs to the program that runs it")
         return cast(_Decorator, partial(self._define, name, options, False))
 
     def _define(
         self, name: str | None, options: TaskOptions, has_body: bool, function: Callable[..., Any]
     ) -> Task[..., Any]:
         name = _default_name(function) if name is None else name
+        options = cast(TaskOptions, {**self._registry.defaults, **options})
         task = Definition(name, function, options, has_body=has_body, is_app_strict=self._is_strict)
         # An annotation may name a class further down. A worker checks again when it starts.
         with contextlib.suppress(NameError):
@@ -146,6 +155,43 @@ class App:
             if declared.setdefault(setting, value) != value:
                 raise ValueError(f"queue {name}: {setting} is declared with two values")
 
+    def get_queue(self, name: str) -> Queue:
+        """Return one of the app's queues, to count, pause or list its jobs.
+
+        If the queue does not exist yet, its first call creates it with the declared settings.
+        """
+        return AppQueue(self.client, self._check_queue(name))
+
+    def get_async_queue(self, name: str) -> AsyncQueue:
+        """Like `get_queue`, with methods that are awaited."""
+        return AsyncAppQueue(self.client, self._check_queue(name))
+
+    def _check_queue(self, name: str) -> str:
+        # A misspelt name would be created and paused, while the real queue runs on.
+        known = self._registry.declared_queues()
+        if name not in known:
+            cure = "import the module of its tasks, or declare it with app.queue"
+            raise ValueError(f"the app has no queue {name!r}, only {known}: {cure}")
+        return name
+
+    def on_start(self, hook: StartOrStop) -> StartOrStop:
+        """Call the decorated function in each process of a worker, before its first job.
+
+        If it raises, the process takes no job. Publishers and `testing` do not call it.
+        """
+        check_hook(hook)
+        self._registry.lifespan.on_start.append(hook)
+        return hook
+
+    def on_stop(self, hook: StartOrStop) -> StartOrStop:
+        """Call the decorated function in each process of a worker, after its last job.
+
+        The hook that was added last runs first. The worker command gives them 5 seconds in all.
+        """
+        check_hook(hook)
+        self._registry.lifespan.on_stop.append(hook)
+        return hook
+
     def around_publish(self, middleware: AroundPublish) -> AroundPublish:
         """Wrap each publish in the decorated function. It gets the `Call`, and yields once."""
         self._registry.around_publish.add(middleware)
@@ -162,8 +208,9 @@ class App:
         if not self._registry.routes:
             raise ValueError("the app has no task to run: import the modules that define them")
         names = list(queues) or self._registry.queues()
-        prepare = partial(self._registry.prepare, names)
-        return Worker(self._registry.connection, names, self._registry.route, options, prepare)
+        app = self._registry
+        prepare = partial(app.prepare, names)
+        return Worker(app.connection, names, app.route, options, prepare, app.lifespan)
 
     def work(self, *queues: str, **options: Unpack[WorkerOptions]) -> None:
         """Run tasks in this process until SIGTERM or Ctrl-C. Here a timeout can only ask."""
@@ -181,7 +228,7 @@ class App:
             )
         self._registry.check()
         registry = self._registry
-        queues = sorted({task.queue for task in registry.tasks.values()}.union(registry.settings))
+        queues = registry.declared_queues()
         changes = [line for q in queues for line in block_on(registry.declared(q).sync(prune))]
         wait_for_courier()
         return changes

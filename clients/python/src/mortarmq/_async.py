@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+import shlex
 from collections.abc import AsyncIterator
 from functools import partial
 from typing import Any, Literal
@@ -10,7 +11,7 @@ from typing import Any, Literal
 from typing_extensions import Self, Unpack
 
 from ._durations import Duration, duration
-from ._errors import NotFoundError
+from ._errors import ConflictError, InvalidError, MortarMQError, NotFoundError, is_too_old
 from ._info import JobInfo, QueueInfo, ScheduleInfo, State, StateOrSuspended
 from ._loop import note
 from ._queues.answers import read_job, read_queue, read_schedule
@@ -56,13 +57,16 @@ class AsyncClient(BaseClient):
 class AsyncQueue:
     """A queue. Get one from `AsyncClient.queue`."""
 
+    _creates = False
+
     def __init__(self, client: BaseClient, name: str) -> None:
         segment(name)  # refuses a bad name now, and not at the first call
         self.name = name
         self._connection = connection_of(client)
 
     async def _call(self, *args: Any, **options: Any) -> JSON:
-        return await self._connection.backend().call(self.name, *args, **options)
+        options.setdefault("create", self._creates)
+        return await self._connection.call(self.name, *args, **options)
 
     async def _pages(self, tail: str, query: JSON) -> AsyncIterator[JSON]:
         after = None
@@ -174,6 +178,23 @@ class AsyncQueue:
             note(logging.WARNING, text, self.name, refused, answer["refusal"])
         return int(answer["changed"])
 
+    async def purge_dead(self) -> int:
+        """Discard all dead jobs, so that none of them can be retried. Return their number."""
+        if topic := (await self._call("GET")).get("dead_letter_topic"):
+            raise ConflictError(
+                f"queue {self.name} sends its dead jobs to {topic}: cancel them there"
+            )
+        try:
+            # A repeat could discard jobs that have died since.
+            answer = await self._call("POST", "/dead/purge", repeatable=False)
+        except MortarMQError as error:
+            if not is_too_old(error):
+                raise
+            cure = f"upgrade it, or run: mortarmq dlq purge {shlex.quote(self.name)}"
+            text = f"the broker is too old for purge_dead: {cure}"
+            raise InvalidError(text, error.code, error.status) from None
+        return int(answer["purged"])
+
     async def create(
         self,
         /,
@@ -209,7 +230,7 @@ class AsyncQueue:
 
     async def delete(self) -> None:
         """Delete the queue with all its jobs."""
-        await self._call("DELETE")
+        await self._connection.backend().call(self.name, "DELETE")
 
     async def set_schedule(
         self,
@@ -258,3 +279,9 @@ class AsyncQueue:
 
     def __repr__(self) -> str:
         return f"<AsyncQueue {self.name}>"
+
+
+class AsyncAppQueue(AsyncQueue):
+    """A queue that an App declares. Its calls create it if it is missing."""
+
+    _creates = True

@@ -67,7 +67,7 @@ class DeclaredQueue:
         self.settings: JSON = {}
 
     def add_schedule(self, task: str, options: TaskOptions) -> None:
-        not_stored = ("queue", "timeout", "strict", "restart_for_signals")
+        not_stored = ("queue", "timeout", "strict", "reject_on", "restart_for_signals")
         schedule = {n: v for n, v in options.items() if n not in not_stored}
         headers = {_APP_HEADER: self._app} if self._app else {}
         self._schedules[task] = schedule | {"task": task, "headers": headers}

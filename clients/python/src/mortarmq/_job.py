@@ -110,6 +110,12 @@ def deciding_error(error: BaseException) -> BaseException:
     return decision
 
 
+def is_among(error: BaseException, kinds: tuple[type[Exception], ...]) -> bool:
+    """Report whether an error, or one in its group, is a plain failure of one of these classes."""
+    decisions = (Reject, RetryLater, Decline)
+    return any(isinstance(e, kinds) and not isinstance(e, decisions) for e in _leaves(error))
+
+
 def _leaves(error: BaseException) -> Iterator[BaseException]:
     # By name, because on Python 3.10 the class comes from a package.
     if any(kind.__name__ == "BaseExceptionGroup" for kind in type(error).__mro__):

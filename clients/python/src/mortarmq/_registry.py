@@ -15,12 +15,13 @@ from ._queues.held import HeldJob
 from ._sync import Client
 from ._tasks.definition import Definition
 from ._tasks.middleware import Chain
-from ._tasks.options import CallOptions
+from ._tasks.options import CallOptions, TaskDefaults
 from ._tasks.sender import Sender
 from ._tasks.spans import process_span, send_span
 from ._values import JSON, IfSupported
 from ._worker.capture import Capture
-from ._worker.handler import TaskHandler
+from ._worker.handler import TaskHandler, result_of
+from ._worker.lifespan import Lifespan
 from ._workflows.job import Job
 from ._workflows.strays import note_task
 
@@ -53,6 +54,7 @@ class Registry:
     def __init__(self, app: _App) -> None:
         self._app = app
         self.connection.create_queues_with(lambda queue: self.declared(queue).spec())
+        self.connection.declared_queues = self.declared_queues
         self.tasks: dict[str, Definition] = {}
         #: Of the tasks that have a body.
         self.routes: dict[str, Route] = {}
@@ -60,7 +62,9 @@ class Registry:
         self.history: IfSupported | None = None
         self.capture: Capture | None = None
         self.around_publish = Chain(send_span)
-        self.around_run: Chain[Job] = Chain(process_span)
+        self.around_run: Chain[Job] = Chain(process_span, result_of)
+        self.lifespan = Lifespan()
+        self.defaults: TaskDefaults = {}
 
     @property
     def name(self) -> str | None:
@@ -103,6 +107,9 @@ class Registry:
     def check(self) -> None:
         for task in self.tasks.values():
             task.check()
+
+    def declared_queues(self) -> list[str]:
+        return sorted({task.queue for task in list(self.tasks.values())}.union(self.settings))
 
     def queues(self) -> list[str]:
         """Return the queues of a worker: all but those whose tasks only other programs run."""

@@ -9,7 +9,7 @@ from typing import Any
 
 from typing_extensions import Self, Unpack
 
-from ._async import AsyncQueue
+from ._async import AsyncAppQueue, AsyncQueue
 from ._info import JobInfo, StateOrSuspended
 from ._loop import Reply, block_on, log, to_application, wait_for_courier
 from ._queues.connection import BaseClient, connection_of
@@ -47,9 +47,11 @@ class Client(BaseClient):
 class Queue:
     """A queue. Get one from `Client.queue`."""
 
+    _creates = False
+
     def __init__(self, client: Client, name: str) -> None:
         self.name = name
-        self._async = AsyncQueue(client, name)
+        self._async = AsyncAppQueue(client, name) if self._creates else AsyncQueue(client, name)
         self._connection = connection_of(client)
         self._submits = self._connection.submits
 
@@ -126,7 +128,7 @@ class Queue:
         self, *, limit: int | None = None, **options: Unpack[SearchOptions]
     ) -> Iterator[JobInfo]:
         """Find living jobs and those in the history, newest first."""
-        call = partial(self._connection.backend().call, self.name)
+        call = partial(self._connection.call, self.name, create=self._creates)
         pages = search_pages(call, self.name, options, limit)
 
         async def next_page() -> list[JobInfo] | None:
@@ -155,6 +157,7 @@ class Queue:
 
     cancel_jobs = blocking(AsyncQueue.cancel_jobs)
     retry_jobs = blocking(AsyncQueue.retry_jobs)
+    purge_dead = blocking(AsyncQueue.purge_dead)
     create = blocking(AsyncQueue.create)
     configure = blocking(AsyncQueue.configure)
     info = blocking(AsyncQueue.info)
@@ -170,3 +173,9 @@ class Queue:
 
     def __repr__(self) -> str:
         return f"<Queue {self.name}>"
+
+
+class AppQueue(Queue):
+    """A queue that an App declares. Its calls create it if it is missing."""
+
+    _creates = True

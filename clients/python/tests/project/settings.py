@@ -7,5 +7,9 @@ DATABASES = {"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": "db.sql
 TASKS = {
     "default": {"BACKEND": "mortarmq.django.Backend", "QUEUES": ["default", "other"]},
     "retried": {"BACKEND": "mortarmq.django.Backend", "OPTIONS": {"attempts": 2, "backoff": 0}},
+    "hooked": {
+        "BACKEND": "mortarmq.django.Backend",
+        "OPTIONS": {"attempts": 2, "reject_on": KeyError, "on_dead": "jobs.tasks.report"},
+    },
 }
 MORTARMQ = {"strict": True}

@@ -30,13 +30,14 @@ from .._host import is_green, start_thread, unpatched
 from .._loop import Post, Reply, io_loop, is_current, log, on_io_loop, to_caller, wait_for_courier
 from .._queues.held import HeldJob
 from .._registry import Registry
+from .._worker.lifespan import in_new_thread
 from .._worker.outcomes import Nack, Outcome, timed_out
 from .._worker.runner import LocalRunner
 from .._worker.worker import wait_awake
 from .main_thread import MainThread
 from .offspring import Offspring, watch
 from .process import Link
-from .target import load_or_exit, set_up_logging
+from .target import CommandError, describe_failure, load_or_exit, set_up_logging
 
 #: Both sides count their patience in ticks, which stand still while a process is suspended.
 TICK_SECONDS = 0.25
@@ -244,9 +245,15 @@ def main(fd: int, target: str, concurrency: int, max_memory: int | None, level: 
     home = to_caller()
 
     async def serve(main: MainThread | None) -> None:
+        in_thread = main.post if main else in_new_thread(home)
+        try:
+            await app.lifespan.start(in_thread)
+        except Exception as error:
+            raise CommandError(f"a start hook has failed:\n{describe_failure(error)}") from None
         child = _Child(app, concurrency, max_memory, home, main)
         await on_io_loop(child.open(fd))
         await wait_awake(child.ended)
+        await app.lifespan.stop(in_thread)
 
     def run() -> None:
         # asyncio.run would wait for a handler that does not stop.
@@ -258,10 +265,13 @@ def main(fd: int, target: str, concurrency: int, max_memory: int | None, level: 
         else:
             loop.run_until_complete(serve(None))
 
-    if is_green():
-        ended: Reply[None] = Reply(Future())
-        start_thread("mortarmq-worker", lambda: ended.send_outcome(run))
-        ended.wait()
-    else:
-        run()
+    try:
+        if is_green():
+            ended: Reply[None] = Reply(Future())
+            start_thread("mortarmq-worker", lambda: ended.send_outcome(run))
+            ended.wait()
+        else:
+            run()
+    except CommandError as error:
+        raise SystemExit(f"mortarmq: {error}") from None
     wait_for_courier()

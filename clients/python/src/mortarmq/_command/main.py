@@ -1,32 +1,18 @@
-"""The commands `worker` and `sync`."""
+"""The command line of `worker`, `dev` and `sync`."""
 
 from __future__ import annotations
 
 import argparse
-import asyncio
-import contextlib
-import os
 import re
-import signal
 import sys
 from collections.abc import Callable, Sequence
-from functools import partial
 
-from .._app import registry_of
-from .._async import AsyncQueue
 from .._durations import seconds
-from .._errors import MortarMQError, NotFoundError, UnavailableError
-from .._info import QueueInfo
-from .._loop import Post, log, wait_for_courier
-from .._registry import Registry
-from .._worker.slots import Slots
-from .._worker.worker import Worker, WorkerOptions
-from .reload import restart, wait_for_change
-from .supervisor import Plan, Supervisor
-from .target import CommandError, load_app, set_up_logging
-
-_INTERRUPTED = 130
-_END_POLL_SECONDS = 0.1
+from .._errors import MortarMQError
+from .._loop import wait_for_courier
+from .dev import dev
+from .target import CommandError, load_app
+from .work import INTERRUPTED, work
 
 
 def _count(text: str) -> int:
@@ -57,7 +43,20 @@ def _names(text: str) -> list[str]:
     return names
 
 
-def add_worker_arguments(parser: argparse.ArgumentParser) -> None:
+def _port(text: str) -> int:
+    if not text.isdecimal() or int(text) > 65535:
+        raise argparse.ArgumentTypeError(f"expected a port from 0 to 65535, not {text!r}")
+    return int(text)
+
+
+def _address(text: str) -> tuple[str, int]:
+    host, _, port = text.rpartition(":")
+    if text.startswith(":"):  # some programs take that for all interfaces, and some do not
+        raise argparse.ArgumentTypeError(f"expected PORT or HOST:PORT, such as 0.0.0.0:{port}")
+    return host.strip("[]") or "127.0.0.1", _port(port)
+
+
+def _add_shared_arguments(parser: argparse.ArgumentParser, grace: int) -> None:
     add = parser.add_argument
     add("--queues", type=_names, action="extend", metavar="A,B", help="default: all of the app")
     add("--processes", type=_count, default=1, metavar="N", help="that run jobs (default: 1)")
@@ -73,9 +72,9 @@ def add_worker_arguments(parser: argparse.ArgumentParser) -> None:
     add(
         "--grace",
         type=_seconds,
-        default=30,
+        default=grace,
         metavar="TIME",
-        help="how long running jobs get at a stop (default: 30s)",
+        help=f"how long running jobs get at a stop (default: {grace}s)",
     )
     add(
         "--lease",
@@ -85,98 +84,38 @@ def add_worker_arguments(parser: argparse.ArgumentParser) -> None:
     )
     add("--name", help="the name that operators see (default: host and process id)")
     add("--log-level", type=str.lower, choices=("debug", "info", "warning", "error"))
+    add(
+        "--health",
+        type=_address,
+        metavar="[HOST:]PORT",
+        help="serve /healthz and /readyz for probes (default host: 127.0.0.1)",
+    )
+
+
+def add_dev_arguments(parser: argparse.ArgumentParser, database: str = "the PG* variables") -> None:
+    add = parser.add_argument
+    add(
+        "--port",
+        type=_port,
+        metavar="N",
+        help="the broker's HTTP port, or 0 for any; it also uses N+8 and N+10 (default: 7180)",
+    )
+    add("--dir", help="where the broker keeps its data (default: .mortarmq)")
+    add("--outbox", action="store_true", help="also run the relay of the outbox")
+    add(
+        "--database",
+        metavar="URL",
+        help=f"of the outbox (default: MORTARMQ_DATABASE, or else {database})",
+    )
+    _add_shared_arguments(parser, grace=2)
+    parser.set_defaults(reload=True, until_end=False)
+
+
+def add_worker_arguments(parser: argparse.ArgumentParser) -> None:
+    _add_shared_arguments(parser, grace=30)
     add = parser.add_mutually_exclusive_group().add_argument
     add("--reload", action="store_true", help="restart when the source changes, for development")
     add("--until-end", action="store_true", help="exit when the queues have no job left")
-
-
-class _SupervisedWorker(Worker):
-    """A worker with a supervisor as its runner. A flag may give it a goal, at which it stops."""
-
-    def __init__(
-        self, app: Registry, target: str, names: list[str], args: argparse.Namespace
-    ) -> None:
-        slots = args.processes * args.concurrency
-        options = WorkerOptions(
-            concurrency=slots, grace=args.grace, lease=args.lease, name=args.name
-        )
-        self._watched = [AsyncQueue(app.client, name) for name in names]
-        super().__init__(app.connection, names, app.route, options, partial(app.prepare, names))
-        self._plan = Plan(
-            target, args.processes, args.concurrency, args.max_jobs, args.max_memory, args.log_level
-        )
-        self._args = args
-        self.reached_goal = False
-
-    def _make_runner(self, home: Post, slots: Slots) -> Supervisor:
-        self._supervisor = Supervisor(self._plan, slots)
-        return self._supervisor
-
-    async def _run(self, home: Post) -> None:
-        if not self._args.reload and not self._args.until_end:
-            return await super()._run(home)
-        goal = asyncio.create_task(self._stop_at_goal())
-        await super()._run(home)
-        if not goal.cancel():
-            goal.result()
-
-    async def _stop_at_goal(self) -> None:
-        try:
-            await (
-                wait_for_change(self._plan.target) if self._args.reload else self._wait_for_end()
-            )
-            self.reached_goal = not self._stopped
-        finally:
-            super().stop()
-
-    def stop(self, *, now: bool = False) -> None:
-        if self._args.reload:
-            self.reached_goal = False  # Ctrl-C during a reload means exit
-        super().stop(now=now)
-
-    async def _wait_for_end(self) -> None:
-        # A job may publish to a queue that was just found empty. So it takes two
-        # rounds, between which no job has started.
-        empty_at = None
-        while True:
-            await asyncio.sleep(_END_POLL_SECONDS)
-            starts, empty = self._supervisor.starts, False
-            with contextlib.suppress(NotFoundError, UnavailableError):  # the leases see to those
-                infos = [await queue.info() for queue in self._watched]
-                empty = self._supervisor.has_worked and all(map(_is_empty, infos))
-            if empty and empty_at == self._supervisor.starts:
-                return
-            empty_at = starts if empty else None
-
-
-def _is_empty(queue: QueueInfo) -> bool:
-    return not (queue.ready or queue.in_flight or queue.delayed or queue.blocked or queue.paused)
-
-
-def _work(target: str, args: argparse.Namespace) -> int:
-    if os.name != "posix":
-        raise CommandError("the worker command needs Linux or macOS; here, call app.work()")
-    stopped = _INTERRUPTED if args.until_end else 0
-    # Until the worker has its own handler. Without one, PID 1 would ignore the signal.
-    with contextlib.suppress(ValueError):  # this is not the main thread
-        signal.signal(signal.SIGTERM, lambda *_: sys.exit(stopped))
-    app = registry_of(load_app(target))
-    set_up_logging(args.log_level)
-
-    known = app.queues()
-    names = list(dict.fromkeys(args.queues or known))
-    if not app.routes:
-        raise CommandError(f"{target} has no tasks: import the modules that define them")
-    for name in names:
-        if name not in known:  # no error, because a publish can choose any queue
-            log.warning("no task has the queue %r; they have %s", name, ", ".join(known))
-    worker = _SupervisedWorker(app, target, names, args)
-    text = "working on %s with --processes %d --concurrency %d"
-    log.info(text, ", ".join(names), args.processes, args.concurrency)
-    worker.run()
-    if worker.reached_goal and args.reload:
-        restart()
-    return 0 if worker.reached_goal else stopped
 
 
 def _sync(target: str, args: argparse.Namespace) -> int:
@@ -193,12 +132,17 @@ def _run(command: Callable[..., int], target: str, args: argparse.Namespace) -> 
         print(f"mortarmq: {error}", file=sys.stderr)
         return 1
     except KeyboardInterrupt:
-        return _INTERRUPTED
+        return INTERRUPTED
 
 
 def run_worker(target: str, args: argparse.Namespace) -> int:
     """Work for the App at "module:attribute", and return the exit status."""
-    return _run(_work, target, args)
+    return _run(work, target, args)
+
+
+def run_dev(target: str, args: argparse.Namespace) -> int:
+    """Like `run_worker`, with a broker of its own."""
+    return _run(dev, target, args)
 
 
 def main(argv: Sequence[str] | None = None) -> int:
@@ -211,10 +155,14 @@ def main(argv: Sequence[str] | None = None) -> int:
         command.add_argument("target", metavar="MODULE:APP", help="such as shop.tasks:app")
         return command
 
+    add_dev_arguments(
+        add_command("dev", "start a broker for development, and a worker that reloads")
+    )
     add_worker_arguments(add_command("worker", "run an app's tasks in supervised processes"))
     sync = add_command("sync", "overwrite the settings and schedules that an app declares")
     sync.add_argument(
         "--prune", action="store_true", help="remove those schedules that it has dropped"
     )
     args = parser.parse_args(argv)
-    return _run(_work if args.command == "worker" else _sync, args.target, args)
+    command = {"dev": dev, "worker": work, "sync": _sync}[args.command]
+    return _run(command, args.target, args)

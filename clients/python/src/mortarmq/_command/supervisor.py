@@ -32,7 +32,7 @@ from .main_thread import INTERRUPT
 from .process import Family, Link, Process
 from .target import CommandError
 
-# The time for a process to flush its publishes and error reports at its exit.
+# The time for a process to run its stop hooks, and to flush its publishes and error reports.
 _EXIT_SECONDS = 5
 # The time for a function's `finally` blocks when its process is to be killed.
 _INTERRUPT_SECONDS = 3
@@ -106,9 +106,12 @@ class _Child:
         pid, now = self.process.pid, time.monotonic()
         self.silent_ticks = self.silent_ticks + 1 if self.jobs or not self.ready else 0
         if not self.ready and self.silent_ticks == _SLOW_START_TICKS:
-            note(WARNING, "process %d is still importing the application", pid)
+            note(WARNING, "process %d is still importing the application, or in a start hook", pid)
         overdue = min(self.deadlines.values(), default=math.inf) + STOP_TICKS * TICK_SECONDS < now
         if self.kill_at <= now:
+            if self.ready and not self.jobs:
+                text = "process %d is killed: its stop hooks or its exit take too long"
+                note(WARNING, text, pid)
             self.process.send_signal(signal.SIGKILL)
         elif overdue and self.silent_ticks >= STOP_TICKS and not self.frozen:
             note(WARNING, "process %d does not answer, and is killed", pid)
@@ -168,6 +171,9 @@ class Supervisor:
     def open(self) -> None:
         self._watcher = spawn(self._watch())
 
+    def has_process(self) -> bool:
+        return any(child.ready for child in self._children)
+
     def free(self) -> int:
         room, taken = 0, len(self._suspects)
         for child in self._children:
@@ -181,7 +187,7 @@ class Supervisor:
             if not child.alone and (room := child.room()) > most:
                 best, most = child, room
         if job.cancel_reason:
-            asyncio.get_running_loop().call_soon(self._slots.on_outcome, job, RELEASE)
+            asyncio.get_running_loop().call_soon(self._settle, job, RELEASE)
         elif best and (job.queue, job.id) not in self._culprits:
             self.starts += 1
             best.start(self.starts, job)
@@ -230,7 +236,7 @@ class Supervisor:
         for job in list(self._suspects):
             if job.cancelled or not (may_start or alone):
                 self._suspects.remove(job)
-                self._slots.on_outcome(job, RELEASE)
+                self._settle(job, RELEASE)
         for child in alone:
             if child.room() and self._suspects:
                 self.starts += 1
@@ -301,7 +307,7 @@ class Supervisor:
                     outcome: Outcome = Nack(*plain) if type(plain) is tuple else plain
                     job = child.jobs.pop(number)
                     job.needs_result, job.has_signals = needs_result, has_signals
-                    self._slots.on_outcome(job, outcome)
+                    self._settle(job, outcome)
                 case ("alive",):
                     child.silent_ticks = 0
                 case "progress", number, text:
@@ -342,11 +348,11 @@ class Supervisor:
             if not (error and (child.frozen or number in child.stuck)):
                 job.open_steps.clear()  # unlike a timeout, a crash is no failure of a step
             if job.cancelled:
-                self._slots.on_outcome(job, RELEASE)
+                self._settle(job, RELEASE)
             elif error:
                 self._charge(job, error)
             elif job.may_suspend:  # its receipt may be void, and another worker have the job
-                self._slots.on_outcome(job, RELEASE)
+                self._settle(job, RELEASE)
             else:
                 # It runs again with this delivery, and must read the steps that it has saved since.
                 job.item["workflow"] = job.workflow_id
@@ -359,6 +365,9 @@ class Supervisor:
                 ProcessError(f"a process has ended: {how}"), f"these jobs run again alone: {names}"
             )
 
+    def _settle(self, job: HeldJob, outcome: Outcome) -> None:
+        self._slots.on_outcome(job, outcome)
+
     def _charge(self, job: HeldJob, error: str) -> None:
         if self._plan.concurrency > 1:  # its retries shall not take other jobs along
             self._culprits[job.queue, job.id] = None
@@ -366,7 +375,7 @@ class Supervisor:
                 del self._culprits[next(iter(self._culprits))]
         post_log(partial(log_failure, job, ProcessError(error), ERROR))
         nack = Nack(error, step_began=job.step_began, step_requests=timeout_requests(job, error))
-        self._slots.on_outcome(job, nack)
+        self._settle(job, nack)
 
 
 def _report(error: ProcessError, consequence: str) -> None:

@@ -14,9 +14,25 @@ from .._loop import log
 from .._registry import Registry
 from .._workflows.logger import job_output
 
+_OWN_PACKAGES = ("importlib", "mortarmq")
+
 
 class CommandError(Exception):
     """Ends a command. Its text says all that the user needs."""
+
+
+class MissingModuleError(CommandError):
+    """The target of a command names no module."""
+
+
+def describe_failure(error: Exception) -> str:
+    """Return a traceback from the application's first frame on."""
+    frames = error.__traceback__
+    while (
+        frames and frames.tb_frame.f_globals.get("__name__", "").partition(".")[0] in _OWN_PACKAGES
+    ):
+        frames = frames.tb_next
+    return "".join(traceback.format_exception(type(error), error, frames)).rstrip()
 
 
 def load_app(target: str) -> App:
@@ -24,14 +40,16 @@ def load_app(target: str) -> App:
     name, _, attribute = target.partition(":")
     attribute = attribute or "app"
     if not name or name.startswith(".") or name.endswith(".py") or os.sep in name:
-        raise CommandError(f"expected a module and its App, as in shop.tasks:app, not {target!r}")
+        raise MissingModuleError(
+            f"expected a module and its App, as in shop.tasks:app, not {target!r}"
+        )
     try:
         module = importlib.import_module(name)
     except Exception as error:
         if isinstance(error, ModuleNotFoundError) and f"{name}.".startswith(f"{error.name}."):
             place = f"{os.getcwd()} or on Python's path"
-            raise CommandError(f"there is no module {error.name!r} in {place}") from None
-        raise CommandError(f"cannot import {name}:\n{traceback.format_exc().rstrip()}") from None
+            raise MissingModuleError(f"there is no module {error.name!r} in {place}") from None
+        raise CommandError(f"cannot import {name}:\n{describe_failure(error)}") from None
 
     app = getattr(module, attribute, None)
     if not isinstance(app, App):

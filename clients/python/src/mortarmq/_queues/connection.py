@@ -5,10 +5,11 @@ from __future__ import annotations
 import asyncio
 import threading
 from collections.abc import Callable, Sequence
-from typing import TypeVar
+from typing import Any, TypeVar
 
 from typing_extensions import Unpack
 
+from .._errors import NotFoundError
 from .._host import PerProcess
 from .._loop import Reply
 from .._strict import Strictness
@@ -37,6 +38,8 @@ class Connection:
         self.strictness = Strictness()
         #: The application's, which its workers report.
         self.version: str | None = None
+        #: Returns those of the App that has this client.
+        self.declared_queues: Callable[[], list[str]] = list
 
     def backend(self) -> Backend:
         if self.fake:
@@ -45,6 +48,15 @@ class Connection:
         if redirect is None or self._has_url or redirect is self._made_during:
             return self._own
         return redirect.stand_in(self._own)
+
+    async def call(self, queue: str, *args: Any, **options: Any) -> JSON:
+        """Like `Backend.call`, with advice if a declared queue does not exist yet."""
+        try:
+            return await self.backend().call(queue, *args, **options)
+        except NotFoundError as error:
+            if error.code == "UNKNOWN_TOPIC" and queue in self.declared_queues():
+                error.message += f'; app.get_queue("{queue}") creates it at its first use'
+            raise
 
     def new_queue(self, name: str) -> JSON:
         """Return the body of the request that creates a missing queue."""

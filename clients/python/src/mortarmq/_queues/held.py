@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from functools import cached_property
 from typing import Any, Literal, TypeAlias
 
-from .._job import JobCancelled
+from .._job import JobCancelled, is_among
 from .._strict import Strictness
 from .._values import JSON
 from .backend import Backend
@@ -38,6 +38,10 @@ class HeldJob:
     backend: Backend | None = None
     #: That of its task, once the handler has begun.
     strictness = Strictness()
+    #: The errors that its task does not retry.
+    reject_on: tuple[type[Exception], ...] = ()
+    #: What its task's function has returned, for middleware.
+    returned: object = None
     #: A wait is sent, so the broker may have voided the receipt.
     may_suspend = False
     #: It takes the job, and a message as in _command/child.py.
@@ -110,6 +114,10 @@ class HeldJob:
     @property
     def cancelled(self) -> bool:
         return self.cancel_reason is not None
+
+    def rejects(self, error: BaseException) -> bool:
+        """Report whether `reject_on` applies. A timeout or a stop may cause any error."""
+        return not self.cancelled and is_among(error, self.reject_on)
 
     def raise_if_cancelled(self) -> None:
         if self.cancel_reason:

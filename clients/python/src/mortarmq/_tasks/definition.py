@@ -11,7 +11,7 @@ from .._errors import NotFoundError
 from .._hooks import HOOKS, Hook, hook_text
 from .._strict import Strictness
 from .._values import Value
-from .options import TaskOptions, check_values
+from .options import TaskOptions, check_values, error_classes
 
 if TYPE_CHECKING:
     from .signature import Signature
@@ -40,6 +40,7 @@ class Definition:
         self.function = function
         self.declared = options
         self.queue = options.get("queue", "default")
+        self.reject_on = error_classes(options.get("reject_on"))
         #: It is false if another program runs the task.
         self.has_body = has_body
         self.is_async = inspect.iscoroutinefunction(function)

@@ -3,8 +3,16 @@
 from __future__ import annotations
 
 import inspect
-from collections.abc import Callable, Iterator
-from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext
+from collections.abc import Callable, Generator, Iterator
+from contextlib import (
+    AbstractContextManager,
+    ExitStack,
+    closing,
+    contextmanager,
+    nullcontext,
+    suppress,
+)
+from functools import partial
 from typing import Generic, TypeVar
 
 from .spans import is_tracing
@@ -17,14 +25,35 @@ _NOTHING = nullcontext()
 class Chain(Generic[T]):
     """Context managers, the first outermost. So one middleware serves threads and coroutines."""
 
-    def __init__(self, span: Callable[[T], AbstractContextManager[object]]) -> None:
+    def __init__(
+        self,
+        span: Callable[[T], AbstractContextManager[object]],
+        result_of: Callable[[T], object] = lambda _: None,
+    ) -> None:
+        self._result_of = result_of
         self._span = span
         self._links: list[Callable[[T], AbstractContextManager[object]]] = []
 
     def add(self, middleware: Callable[[T], Iterator[None]]) -> None:
         if not inspect.isgeneratorfunction(middleware):
             raise TypeError(f"middleware is a plain function that yields once, not {middleware!r}")
-        self._links.append(contextmanager(middleware))
+        self._links.append(partial(self._link, middleware))
+
+    @contextmanager
+    def _link(
+        self, middleware: Callable[[T], Generator[None, object, object]], subject: T
+    ) -> Iterator[None]:
+        """Act as `contextmanager(middleware)`, but give the middleware's `yield` a value."""
+        generator = middleware(subject)
+        with suppress(StopIteration), closing(generator):
+            next(generator)
+            try:
+                yield
+            except BaseException as error:
+                generator.throw(error)
+            else:
+                generator.send(self._result_of(subject))
+            raise RuntimeError(f"middleware must yield only once: {middleware!r}")
 
     def enter(self, subject: T) -> AbstractContextManager[object]:
         links = [self._span, *self._links] if is_tracing() else self._links

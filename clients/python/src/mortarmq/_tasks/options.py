@@ -2,15 +2,31 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from datetime import datetime
-from typing import Any, Literal, TypedDict, get_args
+from typing import Any, Literal, TypeAlias, TypedDict, get_args
 
 from .._durations import Duration, seconds
 from .._transport.http import segment
 from .._values import JobOptions, Priority, check_options
 
 _ATTEMPTS_MAX = 1000
+
+
+ErrorClasses: TypeAlias = type[Exception] | Sequence[type[Exception]]
+
+
+class TaskDefaults(TypedDict, total=False):
+    """The options that an App can give all its tasks. They mean the same as in `TaskOptions`."""
+
+    queue: str
+    priority: Priority | None
+    attempts: int | None
+    backoff: Duration | None
+    backoff_max: Duration | None
+    expires: Duration | None
+    timeout: Duration | None
+    reject_on: ErrorClasses | None
 
 
 class TaskOptions(JobOptions, total=False):
@@ -20,8 +36,13 @@ class TaskOptions(JobOptions, total=False):
     queue: str
     #: How long one attempt may run.
     timeout: Duration | None
+    #: Exceptions of these classes are not retried. They act as `Reject` does.
+    reject_on: ErrorClasses | None
+    #: A schedule such as "0 2 * * *", on which the broker publishes jobs without arguments.
     cron: str | None
+    #: The time zone of `cron`, such as "Europe/Berlin". The default is UTC.
     tz: str | None
+    #: A schedule with a fixed interval, in place of `cron`.
     every: Duration | None
     #: Whether it refuses what other tasks only warn of. The default is that of the App.
     strict: bool | None
@@ -59,6 +80,16 @@ class CallOptions(JobOptions, total=False):
     outbox: object
 
 
+def error_classes(given: ErrorClasses | None) -> tuple[type[Exception], ...]:
+    """Return the value of `reject_on` as `isinstance` takes it."""
+    if given is None:
+        return ()
+    classes = tuple(given) if isinstance(given, Sequence) else (given,)
+    if not all(isinstance(each, type) and issubclass(each, Exception) for each in classes):
+        raise TypeError(f"reject_on takes subclasses of Exception, such as KeyError, not {given!r}")
+    return classes
+
+
 def check_values(options: Mapping[str, Any], known: frozenset[str]) -> None:
     """Refuse bad options where they are written, and not at some later publish."""
     check_options(options, known)
@@ -71,6 +102,8 @@ def check_values(options: Mapping[str, Any], known: frozenset[str]) -> None:
             raise ValueError(f"priority is one of {', '.join(get_args(Priority))}, not {value!r}")
         elif name == "attempts" and not (type(value) is int and 0 <= value <= _ATTEMPTS_MAX):
             raise ValueError(f"attempts is 1 to {_ATTEMPTS_MAX}, or 0 for no end, not {value!r}")
+        elif name == "reject_on":
+            error_classes(value)
         elif name in ("delay", "backoff"):
             seconds(value)
         elif name in ("timeout", "every", "expires", "backoff_max") and not seconds(value):

@@ -288,6 +288,7 @@ class FakeJob(RecordedJob):
         is_free = isinstance(decision, RetryLater) and not decision.count_attempt
         is_free |= self._steps.has_failed_step
         is_final = held_of(job).has_run or isinstance(decision, (Reject, Decline))
+        is_final |= held_of(job).rejects(error)
         self._failures = job.failures + (not is_free)
         self.state, self.error = "retrying", error
         if is_final or (workflow and workflow.fatal_steps):

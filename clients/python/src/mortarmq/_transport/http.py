@@ -28,6 +28,7 @@ from .._errors import AuthError, InvalidError, MortarMQError, UnavailableError, 
 from .._host import forks_unsafely
 from .._loop import io_loop, is_current, kept, note, on_io_loop, spawn
 from .._values import JSON, check_options, to_json
+from .dev import dev_url, warn_of_ignored
 from .direct import Broken, Connector, Direct
 from .files import load_tls, read_token
 
@@ -43,6 +44,7 @@ _SUCCESS_FIELDS = frozenset(
         "paused",
         "deleted",
         "changed",
+        "purged",
         "step",
         "suspended",
         "ready",
@@ -216,8 +218,13 @@ class Http:
 
     def __init__(self, url: str | Sequence[str] | None, options: ClientOptions) -> None:
         check_options(options, ClientOptions.__optional_keys__)
+        if own_broker := dev_url():
+            warn_of_ignored(url or os.environ.get("MORTARMQ_URL") or ())
+            url, options = own_broker, options | {"token": None}
 
         def option(name: str, prefix: str = "MORTARMQ_TLS_") -> str | None:
+            if own_broker:  # it has neither tokens nor TLS
+                return None
             return str(options.get(name) or os.environ.get(prefix + name.upper(), "")) or None
 
         self.timeout = any_seconds(options.get("timeout", 60.0))

@@ -16,6 +16,11 @@ from .ended import make_ended, read_end
 from .outcomes import drop_result
 
 
+def result_of(job: Job) -> object:
+    """Return the result as middleware sees it."""
+    return None if job.suspended else held_of(job).returned
+
+
 class TaskHandler:
     """`run` or `run_async` is the handler of a task's jobs. They return the result's JSON."""
 
@@ -44,6 +49,7 @@ class TaskHandler:
             result = self._task.function(**arguments)
             if inspect.iscoroutine(result):  # a plain decorator hides a coroutine function
                 result = self._finish(result)
+            held_of(job).returned = result
         if request := self._restart_for_signals(job):
             block_on(request)
         return self._dump_result(job, result)
@@ -58,6 +64,7 @@ class TaskHandler:
                 else:
                     arguments = self._load(job, given)
                 result = await self._task.function(**arguments)
+                held_of(job).returned = result
         if request := self._restart_for_signals(job):
             await request
         return self._dump_result(job, result)
@@ -65,6 +72,7 @@ class TaskHandler:
     def _begin(self, job: Job) -> JSON:
         held, signature = held_of(job), self._task.signature()
         held.strictness = self._task.strictness
+        held.reject_on = self._task.reject_on
         held.needs_result = held.strictness.is_strict
         held.dump_arguments = signature.dump
         if self._capture:

@@ -194,6 +194,9 @@ def _describe(error: BaseException, reason: object = None) -> str:
 
 
 def _failed(job: HeldJob, error: BaseException, timeout: float | None = None) -> Outcome:
+    if job.rejects(error):
+        _log(logging.ERROR, job, error, "is rejected, because its error is in reject_on")
+        return Nack(_describe(error), reject=True)
     error = deciding_error(error)
     if isinstance(error, Reject):
         _log(logging.ERROR, job, error, "is rejected: %s", error)

@@ -10,8 +10,10 @@ import os
 import signal
 import socket
 import threading
+import time
 from collections.abc import Callable, Coroutine, Iterator, Sequence
 from concurrent.futures import Future
+from dataclasses import dataclass
 from functools import partial
 from typing import Any, TypedDict
 from urllib.parse import quote
@@ -33,9 +35,13 @@ from .._loop import (
 )
 from .._queues.connection import Connection
 from .._transport.http import segment
-from .._values import check_options
+from .._values import JSON, check_options
+from .lifespan import Lifespan, in_new_thread
 from .runner import Handler, LocalRunner, Router, Runner
 from .slots import Prepare, Slots
+
+# An idle worker gets an answer at least every 20 s, and a busy one every 2 s.
+_SILENCE_SECONDS_MAX = 30
 
 
 class WorkerOptions(TypedDict, total=False):
@@ -53,6 +59,18 @@ class WorkerOptions(TypedDict, total=False):
     name: str | None
 
 
+@dataclass(frozen=True)
+class Health:
+    """The state of a worker, for a probe. Get it from `Worker.health`."""
+
+    #: It has started, and has not ended. That stays so while the broker is down.
+    live: bool
+    #: It takes jobs, and the broker has answered it within the last 30 seconds.
+    ready: bool
+    #: Why it is not ready, such as "stopping". It is empty for a ready worker.
+    reason: str
+
+
 class Worker:
     """Runs a handler for each job of a queue. Make one with `queue.worker`.
 
@@ -67,6 +85,7 @@ class Worker:
         route: Router,
         options: WorkerOptions,
         prepare: Prepare | None = None,
+        lifespan: Lifespan | None = None,
     ) -> None:
         check_options(options, WorkerOptions.__optional_keys__)
         for queue in queues:
@@ -86,7 +105,10 @@ class Worker:
             "worker": options.get("name"),
         }
         self._slots: Slots | None = None
+        self._lifespan = lifespan or Lifespan()
         self._stopped = False
+        self._has_ended = False
+        self._answered_at: float | None = None
 
     def run(self) -> None:
         """Work until SIGTERM, Ctrl-C or `stop`. Raise if the broker refuses the worker."""
@@ -109,6 +131,21 @@ class Worker:
         self._stopped = True
         if self._slots and is_current(self._io_loop):
             self._io_loop.call_soon_threadsafe(self._slots.stop, now)
+
+    def health(self) -> Health:
+        """Report whether the worker is live and ready. It never blocks, and is for any thread."""
+        if not self._slots:
+            return Health(live=False, ready=False, reason="starting")
+        if self._has_ended or not is_current(self._io_loop):  # a fork copies no running worker
+            return Health(live=False, ready=False, reason="stopped")
+        reason = "stopping" if self._stopped or self._slots.stopping else self._why_not_ready()
+        return Health(live=True, ready=not reason, reason=reason)
+
+    def _why_not_ready(self) -> str:
+        if self._answered_at is None:
+            return "starting"
+        is_silent = time.monotonic() - self._answered_at > _SILENCE_SECONDS_MAX
+        return "the broker does not answer" if is_silent else ""
 
     def __enter__(self) -> Self:
         self._start_thread(self._run_in_background(to_caller()), contextvars.Context())
@@ -156,18 +193,33 @@ class Worker:
         name = self._query["worker"] or f"{socket.gethostname()}:{os.getpid()}"
         query = self._query | {"worker": name}
         self._io_loop = io_loop()
-        loop = asyncio.get_running_loop()
         backend = self._connection.backend()
         # Only a worker with this header gets jobs with a saved failure, a race or a restart.
         headers = {"Mortarmq-Workflows": "2"}
         if version := self._connection.version:
             headers["Mortarmq-Worker-Version"] = quote(version, safe="")
-        calls = {queue: partial(backend.call, queue, headers=headers) for queue in self._queues}
+
+        async def call(*args: Any, **options: Any) -> JSON:
+            answer = await backend.call(*args, headers=headers, **options)
+            self._answered_at = time.monotonic()
+            return answer
+
+        calls = {queue: partial(call, queue) for queue in self._queues}
         self._slots = Slots(calls, partial(self._make_runner, home), self._concurrency, query)
+        try:
+            await self._lifespan.start(in_new_thread(home))
+            try:
+                await self._work(self._slots)
+            finally:
+                await self._lifespan.stop(in_new_thread(home))
+        finally:
+            self._has_ended = True
+
+    async def _work(self, slots: Slots) -> None:
         if self._stopped:
             return
-        ended: asyncio.Future[None] = loop.create_future()
-        start(self._slots.run(self._grace, self._prepare), Reply(ended))
+        ended: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        start(slots.run(self._grace, self._prepare), Reply(ended))
         try:
             await wait_awake(ended)
         except asyncio.CancelledError:

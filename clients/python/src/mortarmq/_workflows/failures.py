@@ -45,7 +45,7 @@ class Failures:
     async def count(self, name: str, error: BaseException, options: JSON | None) -> JSON:
         """Return the step after its function has raised. Unless that is final, the run ends."""
         run, decision = self._run, deciding_error(error)
-        is_last = isinstance(decision, Reject)
+        is_last = isinstance(decision, Reject) or run.job.rejects(error)
         is_free = isinstance(decision, RetryLater) and not decision.count_attempt
         request = fail_request(name, type(decision).__name__, _message(decision), options or {})
         step: JSON = {"name": name, "state": "retrying", "error": request["error"]}

@@ -14,7 +14,7 @@ import sys
 import traceback
 from collections.abc import Callable
 from datetime import datetime
-from functools import partial
+from functools import cached_property, partial
 from importlib import import_module
 from typing import TYPE_CHECKING, Any, cast
 
@@ -23,10 +23,12 @@ from asgiref.sync import sync_to_async
 from django.conf import settings
 from django.core.exceptions import ImproperlyConfigured
 from django.utils import timezone
-from django.utils.module_loading import autodiscover_modules
+from django.utils.module_loading import autodiscover_modules, import_string
 
+from .._app import registry_of
 from .._convert.hints import signature_of
 from .._errors import AuthError, InvalidError, NotFoundError
+from .._hooks import HOOKS
 from .._info import JobInfo
 from .._job import Decline, Reject, RetryLater, deciding_error
 from .._limits import SMALL_VALUE_BYTES_MAX, VALUE_BYTES_MAX
@@ -48,7 +50,8 @@ if TYPE_CHECKING:
 else:
     BaseTaskBackend = import_module(f"{_PACKAGE}.backends.base").BaseTaskBackend
 
-_OPTIONS = frozenset(("attempts", "backoff", "backoff_max", "expires", "timeout"))
+_WORKER_OPTIONS = ("timeout", "reject_on")
+_OPTIONS = frozenset(("attempts", "backoff", "backoff_max", "expires", *_WORKER_OPTIONS, *HOOKS))
 _STATUSES = {
     "running": "RUNNING",
     "done": "SUCCESSFUL",
@@ -182,7 +185,8 @@ class _Attempt:
         decision = deciding_error(error)
         is_free = isinstance(decision, RetryLater) and not decision.count_attempt
         is_given_back = is_free or self.job.cancel_reason in ("shutdown", "lease lost")
-        if isinstance(decision, Reject) or (self.job.is_last_attempt and not is_given_back):
+        is_rejected = isinstance(decision, Reject) or held_of(self.job).rejects(error)
+        if is_rejected or (self.job.is_last_attempt and not is_given_back):
             self._record["error"] = {"exception_class_path": path, "traceback": text}
             self._record["finished"] = _text(timezone.now())
             self._finish("FAILED")
@@ -233,7 +237,11 @@ async def _run_async(**value: Any) -> JSON | None:
 
 
 class Backend(BaseTaskBackend):
-    """A backend of django.tasks. OPTIONS has attempts, backoff, backoff_max, expires, timeout."""
+    """A backend of django.tasks.
+
+    Its OPTIONS are those of a task: attempts, backoff, backoff_max, expires, timeout, reject_on,
+    on_dead and on_cancel. The last two are the dotted paths of tasks of the App.
+    """
 
     supports_defer = True
     supports_async_task = True
@@ -247,18 +255,33 @@ class Backend(BaseTaskBackend):
         except (TypeError, ValueError) as error:
             raise ImproperlyConfigured(f"TASKS[{alias!r}]['OPTIONS']: {error}") from None
         # Django's tasks are written for backends that do not retry.
-        options = {"attempts": 1, **self.options}
-        self._timeout = options.pop("timeout", None)
+        options = {"attempts": registry_of(app).defaults.get("attempts", 1), **self.options}
+        self._worker_options = {n: options.pop(n) for n in _WORKER_OPTIONS if n in options}
+        self._hook_paths = {name: options.pop(name) for name in HOOKS if options.get(name)}
         self._job_options = cast(JobOptions, options)
         for queue in self.queues:
             app.queue(queue)
+
+    @cached_property
+    def _hooks(self) -> JobOptions:
+        # They are imported late, because the backend is made during the import of a tasks.py.
+        hooks = {}
+        for name, path in self._hook_paths.items():
+            try:
+                hooks[name] = import_string(path)
+            except ImportError as error:
+                place = f"TASKS[{self.alias!r}]['OPTIONS'][{name!r}]"
+                raise ImproperlyConfigured(
+                    f"{place} must be the path of a task: {error}"
+                ) from error
+        return cast(JobOptions, hooks)
 
     def validate_task(self, task: Any) -> None:
         """Also register the task: Django calls this for each one that is defined."""
         super().validate_task(task)
         if task.module_path not in _tasks:
             run: Any = _run_async if inspect.iscoroutinefunction(task.func) else _run
-            define = app.task(task.module_path, queue=task.queue_name, timeout=self._timeout)
+            define = app.task(task.module_path, queue=task.queue_name, **self._worker_options)
             _twins[task.module_path] = define(run)
             _tasks[task.module_path] = task
 
@@ -274,7 +297,7 @@ class Backend(BaseTaskBackend):
             "enqueued": _text(timezone.now()),
         }
         _check_keys(task.module_path, "arguments", [value["args"], value["kwargs"]], TypeError)
-        twin = _twins[task.module_path].options(**self._job_options)
+        twin = _twins[task.module_path].options(**(self._job_options | self._hooks))
         at = read_time(run_after) if run_after else None
         twin = twin.options(queue=task.queue_name, priority=_priority(task.priority), at=at)
         job = sender_of(twin).send(to_json(value))

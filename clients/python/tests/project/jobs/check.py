@@ -11,7 +11,7 @@ from django.utils import timezone
 from mortarmq.django import app
 from mortarmq.django._backend import exceptions, signals
 
-from .tasks import async_workflow, fail_once, lose_connection, repeat, workflow
+from .tasks import async_workflow, fail_once, look_up, lose_connection, repeat, workflow
 
 
 def check() -> None:
@@ -30,6 +30,10 @@ def check() -> None:
         async_workflow.enqueue()
         t.drain()
         assert [result.return_value for result in ends] == [2, 6]  # a suspension is no end
+
+        look_up.enqueue("anna")
+        t.drain(raise_errors=False)
+        assert (ends[-1].status, t.jobs[-1].result) == ("FAILED", ["rejected", "anna"])
 
     flows = [workflow.enqueue(), async_workflow.enqueue()]
     lost = [lose_connection.publish() for _ in range(2)]

@@ -3,7 +3,7 @@ from typing import Any
 import django
 from django.db import connection
 
-from mortarmq import current_job
+from mortarmq import Ended, current_job
 from mortarmq.django import app
 
 if django.VERSION < (6,):
@@ -28,6 +28,16 @@ def fail_once(context: Any) -> str:
     if context.attempt == 1:
         raise KeyError("first")
     return context.task_result.id
+
+
+@task(backend="hooked")
+def look_up(user: str) -> None:
+    raise KeyError(user)
+
+
+@app.task
+def report(ended: Ended) -> list[Any]:
+    return [ended.reason, *ended.arguments["args"]]
 
 
 @app.task

@@ -1,0 +1,106 @@
+"""The command `dev`. It runs twice.
+
+First it becomes the program `mortarmq dev`, which owns the broker and the relay. That runs
+the same command line again, with MORTARMQ_DEV_URL, and this second run is the worker.
+"""
+
+from __future__ import annotations
+
+import argparse
+import asyncio
+import os
+import sys
+import time
+from functools import partial
+from typing import NoReturn
+
+from .._app import registry_of
+from .._errors import MortarMQError
+from .._loop import post_log, wait_for_courier
+from .._programs import find_program
+from .._queues.held import HeldJob
+from .._transport.dev import dev_url
+from .._worker.outcomes import Nack, Outcome
+from .._worker.slots import Slots
+from .reload import directories_of, restart, wait_for_change
+from .supervisor import Plan, Supervisor
+from .target import CommandError, MissingModuleError, load_app, set_up_logging
+from .work import exit_at_sigterm, supervise
+
+
+def dev(target: str, args: argparse.Namespace) -> int:
+    if os.name != "posix":
+        raise CommandError(
+            "dev needs Linux or macOS, because the broker does not run on Windows. Run it in WSL,"
+            " or start the broker in Docker, set MORTARMQ_URL and call app.work()"
+        )
+    if not dev_url():
+        _run_again_with_broker(args)
+    exit_at_sigterm(0)
+    try:
+        app = load_app(target)
+        set_up_logging(args.log_level)
+        for change in app.sync(prune=bool(app.name)):
+            _say(f"mortarmq: {change}")
+        return supervise(registry_of(app), target, args, _ReportingSupervisor)
+    except MissingModuleError:
+        raise  # the mistake is in the command line, so no edit would mend it
+    except (CommandError, MortarMQError, TypeError, ValueError) as error:
+        wait_for_courier()
+        _say(f"mortarmq: {error}")
+        directories = directories_of(error.__context__)
+    waiting = "no jobs run until you mend that and save the file"
+    _say(f"mortarmq: {waiting}")
+    asyncio.run(wait_for_change(target, directories, waiting))
+    restart()
+
+
+def _run_again_with_broker(args: argparse.Namespace) -> NoReturn:
+    flags = ["--outbox"] if args.outbox else []
+    for name in ("port", "dir", "database"):
+        if (value := getattr(args, name)) is not None:
+            flags.append(f"--{name}={value}")
+    try:
+        program = find_program("mortarmq")
+        sys.stdout.flush()
+        os.execv(program, [program, "dev", *flags, "--", sys.executable, *sys.orig_argv[1:]])
+    except OSError as error:
+        raise CommandError(str(error)) from None
+
+
+def _say(line: str) -> None:
+    sys.stderr.write(f"{line}\n")  # in one piece, because the children write there too
+
+
+class _ReportingSupervisor(Supervisor):
+    """Prints a line at the end of each run, however the application has set up its logging."""
+
+    def __init__(self, plan: Plan, slots: Slots) -> None:
+        super().__init__(plan, slots)
+        self._began: dict[HeldJob, float] = {}
+
+    def start(self, job: HeldJob) -> None:
+        self._began[job] = time.monotonic()
+        super().start(job)
+
+    def _settle(self, job: HeldJob, outcome: Outcome) -> None:
+        millis = (time.monotonic() - self._began.pop(job)) * 1000
+        end = _name_end(job, outcome)
+        task = job.task if job.task.isprintable() else repr(job.task)
+        line = f"{time.strftime('%H:%M:%S')} {end:10} {task} {job.id} in {millis:.0f} ms"
+        if end in ("failed", "dead"):
+            line += f", attempt {job.failures + 1}"
+        post_log(partial(_say, line))
+        super()._settle(job, outcome)
+
+
+def _name_end(job: HeldJob, outcome: Outcome) -> str:
+    if not isinstance(outcome, Nack):
+        return "done"
+    if outcome.suspended:
+        return "suspended"
+    if outcome.release or outcome.decline:
+        return "given back"
+    # Only the broker knows the count of a workflow, whose steps reset it or have their own.
+    is_last = not outcome.step_began and 0 < job.max_attempts <= job.failures + 1
+    return "dead" if outcome.reject or is_last else "failed"

@@ -1,0 +1,152 @@
+"""The command `worker`."""
+
+from __future__ import annotations
+
+import argparse
+import asyncio
+import contextlib
+import os
+import signal
+import sys
+from collections.abc import Iterator
+from functools import partial
+
+from .._app import registry_of
+from .._async import AsyncQueue
+from .._errors import NotFoundError, UnavailableError
+from .._info import QueueInfo
+from .._loop import Post, block_on, log
+from .._registry import Registry
+from .._worker.slots import Slots
+from .._worker.worker import Worker, WorkerOptions
+from .reload import restart, wait_for_change
+from .supervisor import Plan, Supervisor
+from .target import CommandError, load_app, set_up_logging
+
+INTERRUPTED = 130
+_END_POLL_SECONDS = 0.1
+
+
+class _SupervisedWorker(Worker):
+    """A worker with a supervisor as its runner. A flag may give it a goal, at which it stops."""
+
+    def __init__(
+        self,
+        app: Registry,
+        target: str,
+        names: list[str],
+        args: argparse.Namespace,
+        supervisor: type[Supervisor],
+    ) -> None:
+        slots = args.processes * args.concurrency
+        options = WorkerOptions(
+            concurrency=slots, grace=args.grace, lease=args.lease, name=args.name
+        )
+        self._watched = [AsyncQueue(app.client, name) for name in names]
+        super().__init__(app.connection, names, app.route, options, partial(app.prepare, names))
+        self._plan = Plan(
+            target, args.processes, args.concurrency, args.max_jobs, args.max_memory, args.log_level
+        )
+        self._args = args
+        self._supervisor_class = supervisor
+        self.reached_goal = False
+
+    def _make_runner(self, home: Post, slots: Slots) -> Supervisor:
+        self._supervisor = self._supervisor_class(self._plan, slots)
+        return self._supervisor
+
+    def _why_not_ready(self) -> str:
+        if self._supervisor.has_worked and not self._supervisor.has_process():
+            return "no process is ready"
+        return super()._why_not_ready()
+
+    async def _run(self, home: Post) -> None:
+        if not self._args.reload and not self._args.until_end:
+            return await super()._run(home)
+        goal = asyncio.create_task(self._stop_at_goal())
+        await super()._run(home)
+        if not goal.cancel():
+            goal.result()
+
+    async def _stop_at_goal(self) -> None:
+        try:
+            await (
+                wait_for_change(self._plan.target) if self._args.reload else self._wait_for_end()
+            )
+            self.reached_goal = not self._stopped
+        finally:
+            super().stop()
+
+    def stop(self, *, now: bool = False) -> None:
+        if self._args.reload:
+            self.reached_goal = False  # Ctrl-C during a reload means exit
+        super().stop(now=now)
+
+    async def _wait_for_end(self) -> None:
+        # A job may publish to a queue that was just found empty. So it takes two
+        # rounds, between which no job has started.
+        empty_at = None
+        while True:
+            await asyncio.sleep(_END_POLL_SECONDS)
+            starts, empty = self._supervisor.starts, False
+            with contextlib.suppress(NotFoundError, UnavailableError):  # the leases see to those
+                infos = [await queue.info() for queue in self._watched]
+                empty = self._supervisor.has_worked and all(map(_is_empty, infos))
+            if empty and empty_at == self._supervisor.starts:
+                return
+            empty_at = starts if empty else None
+
+
+def _is_empty(queue: QueueInfo) -> bool:
+    return not (queue.ready or queue.in_flight or queue.delayed or queue.blocked or queue.paused)
+
+
+def exit_at_sigterm(status: int) -> None:
+    """Cover the time without a worker's own handler, in which PID 1 would ignore the signal."""
+    with contextlib.suppress(ValueError):  # this is not the main thread
+        signal.signal(signal.SIGTERM, lambda *_: sys.exit(status))
+
+
+def _status_at_stop(args: argparse.Namespace) -> int:
+    return INTERRUPTED if args.until_end else 0
+
+
+@contextlib.contextmanager
+def _answering_probes(address: tuple[str, int], worker: Worker) -> Iterator[None]:
+    from .probes import serve_probes  # it imports aiohttp's server
+
+    server = block_on(serve_probes(*address, worker.health))
+    try:
+        yield
+    finally:
+        block_on(server.cleanup())
+
+
+def work(target: str, args: argparse.Namespace) -> int:
+    if os.name != "posix":
+        raise CommandError("the worker command needs Linux or macOS; here, call app.work()")
+    exit_at_sigterm(_status_at_stop(args))
+    app = registry_of(load_app(target))
+    set_up_logging(args.log_level)
+    return supervise(app, target, args, Supervisor)
+
+
+def supervise(
+    app: Registry, target: str, args: argparse.Namespace, supervisor: type[Supervisor]
+) -> int:
+    """Work for a loaded app, and return the exit status."""
+    known = app.queues()
+    names = list(dict.fromkeys(args.queues or known))
+    if not app.routes:
+        raise CommandError(f"{target} has no tasks: import the modules that define them")
+    for name in names:
+        if name not in known:  # no error, because a publish can choose any queue
+            log.warning("no task has the queue %r; they have %s", name, ", ".join(known))
+    worker = _SupervisedWorker(app, target, names, args, supervisor)
+    text = "working on %s with --processes %d --concurrency %d"
+    log.info(text, ", ".join(names), args.processes, args.concurrency)
+    with _answering_probes(args.health, worker) if args.health else contextlib.nullcontext():
+        worker.run()
+    if worker.reached_goal and args.reload:
+        restart()
+    return 0 if worker.reached_goal else _status_at_stop(args)

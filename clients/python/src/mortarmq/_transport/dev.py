@@ -1,0 +1,28 @@
+"""Keeps all clients that run under the command `dev` with the broker of that command."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Sequence
+
+from yarl import URL
+
+from .._loop import log
+
+# It is in the environment, so that the worker's processes do not repeat a warning.
+_WARNED = "_MORTARMQ_DEV_WARNED"
+
+
+def dev_url() -> str | None:
+    return os.environ.get("MORTARMQ_DEV_URL") or None
+
+
+def warn_of_ignored(wanted: str | Sequence[str]) -> None:
+    """Warn once of each other broker that a client was meant for."""
+    for text in wanted.split(",") if isinstance(wanted, str) else wanted:
+        text = text.strip()
+        other = str(URL(text if "://" in text else f"http://{text}").origin())
+        warned = os.environ.get(_WARNED, "").split()
+        if other.replace("//localhost:", "//127.0.0.1:") != dev_url() and other not in warned:
+            os.environ[_WARNED] = " ".join([*warned, other])
+            log.warning("dev uses its own broker at %s, and not %s", dev_url(), other)

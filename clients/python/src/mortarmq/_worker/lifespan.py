@@ -1,0 +1,72 @@
+"""The application's hooks for the start and the stop of a process that runs jobs."""
+
+from __future__ import annotations
+
+import asyncio
+import inspect
+import threading
+from collections.abc import Callable
+from functools import partial
+from typing import TypeAlias
+
+from .._loop import Post, Reply, log
+
+ProcessHook: TypeAlias = Callable[[], object]
+
+
+def check_hook(hook: ProcessHook) -> None:
+    """Refuse now what would fail, or do nothing, only when a worker stops."""
+    if inspect.isgeneratorfunction(hook) or inspect.isasyncgenfunction(hook):
+        raise TypeError(f"{hook!r} must not yield: use one function to start, and one to stop")
+    try:
+        inspect.signature(hook, follow_wrapped=False).bind()
+    except TypeError:
+        raise TypeError(f"a hook is a function without arguments, not {hook!r}") from None
+    except (ValueError, NameError):
+        pass  # a built-in may have no signature, and an annotation may be deferred
+
+
+def in_new_thread(home: Post) -> Post:
+    """Return the way to call a function in a thread, which under gevent `home` must start."""
+
+    def start(call: Callable[[], None]) -> None:
+        threading.Thread(target=call, name="mortarmq-hook", daemon=True).start()
+
+    return partial(home, start)
+
+
+class Lifespan:
+    """Hooks run where tasks do: a coroutine on the running loop, and a function `in_thread`."""
+
+    def __init__(self) -> None:
+        self.on_start: list[ProcessHook] = []
+        self.on_stop: list[ProcessHook] = []
+
+    async def start(self, in_thread: Post) -> None:
+        for hook in self.on_start:
+            await _call(hook, in_thread)
+
+    async def stop(self, in_thread: Post) -> None:
+        for hook in reversed(self.on_stop):
+            try:
+                await _call(hook, in_thread)
+            except Exception:
+                log.exception("a stop hook has failed")
+
+
+async def _call(hook: ProcessHook, in_thread: Post) -> None:
+    if inspect.iscoroutinefunction(hook):
+        await hook()
+        return
+    reply: Reply[object] = Reply(asyncio.get_running_loop().create_future())
+    in_thread(partial(reply.send_outcome, partial(_call_function, hook)))
+    returned = await reply.wait_async()
+    if inspect.isawaitable(returned):  # from a lambda or a decorator
+        await returned
+
+
+def _call_function(hook: ProcessHook) -> object:
+    try:
+        return hook()
+    except StopIteration as error:  # a future refuses it, and would never complete
+        raise RuntimeError("a hook has raised StopIteration") from error

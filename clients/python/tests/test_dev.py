@@ -1,0 +1,86 @@
+"""The command `dev`. The tests of `mortarmq dev` cover its ports, its folder and the relay."""
+
+import os
+import re
+import signal
+import socket
+from pathlib import Path
+
+import pytest
+from conftest import output, until
+
+import mortarmq
+from mortarmq._command import dev, main
+
+PHOTOS = """
+import os
+import mortarmq
+
+app = mortarmq.App({url!r}, token_file="missing", defaults={{"attempts": 2, "backoff": 0}})
+app.queue("default", max_running={limit})
+mortarmq.Client().queue("default").create()
+
+@app.task
+def resize(width: int) -> int:
+    from sizes import FULL
+    return FULL // width
+"""
+
+
+def is_listening(url):
+    with socket.socket() as probe:
+        return probe.connect_ex(("127.0.0.1", int(url.rpartition(":")[2]))) == 0
+
+
+def test_a_session(command, mortarmq_broker, mortarmq_client):
+    """Goal: it outlasts typos, syncs at each reload, and leaves the app's usual broker alone."""
+    Path("sizes").mkdir()
+    Path("sizes/__init__.py").write_text("FULL = 100")
+    Path("photos.py").write_text("def broken(")
+    process = command("dev photos:app --port 0")
+    until(lambda: "no jobs run until" in output())
+    assert "SyntaxError" in output() and "importlib" not in output()
+
+    Path("photos.py").write_text(PHOTOS.format(url=mortarmq_broker.url, limit=5))
+    until(lambda: "working on" in output())
+    url = re.search(r"broker +(http://[\d.:]+)", output())[1]
+    with mortarmq.Client(url) as client:
+        queue = client.queue("default")
+
+        def resize(width):
+            return queue.publish({"width": width}, task="photos.resize", attempts=2, backoff=0)
+
+        done, dead = resize(10), resize(0)
+        assert done.result().json() == 10
+        until(lambda: re.search(f"dead +photos.resize {dead.id} in .*attempt 2", output()))
+        assert re.search(f"failed +photos.resize {dead.id} in .*attempt 1", output())
+        assert re.search(f"done +photos.resize {done.id} in", output())
+        until(lambda: len(dead.history().runs) == 2)
+        assert output().count(f"and not {mortarmq_broker.url}") == 1
+
+        Path("sizes/__init__.py").write_text("FULL = 2000")  # only a job has imported it
+        until(lambda: output().count("working on") == 2)
+        Path("photos.py").write_text(PHOTOS.format(url=mortarmq_broker.url, limit=10))
+        until(lambda: "max_running=10 (was 5)" in output())
+        assert resize(10).result().json() == 200
+
+    process.send_signal(signal.SIGTERM)
+    assert process.wait() == 0
+    assert not is_listening(url)
+    with pytest.raises(mortarmq.NotFoundError):
+        mortarmq_client.queue("default").info()
+
+
+def test_a_missing_module_ends_it(command):
+    assert command("dev missing:app --port 0").wait() != 0
+    assert "no module 'missing'" in output()
+
+
+def test_without_a_broker_to_start(monkeypatch, tmp_path, capsys):
+    """Goal: a missing program and Windows each get advice."""
+    monkeypatch.setenv("MORTARMQ_BIN", os.fspath(tmp_path))
+    assert main.main(["dev", "photos"]) == 1
+    assert "MORTARMQ_BIN" in capsys.readouterr().err
+    monkeypatch.setattr(dev, "os", type("Windows", (), {"name": "nt"}))
+    assert main.main(["dev", "photos"]) == 1
+    assert "WSL" in capsys.readouterr().err
