@@ -80,5 +80,10 @@ func TestRightsOnJobs(t *testing.T) {
 	for _, name := range []string{"pub", "sub"} {
 		c.as(name).do("DELETE", "/v1/topics/q/jobs/"+id, "").refused(403, "NOT_PERMITTED", "operate")
 		c.as(name).do("POST", "/v1/topics/q/jobs/retry?state=dead", "").refused(403, "NOT_PERMITTED", "operate")
+		c.as(name).do("POST", "/v1/topics/q/dead/purge", "").refused(403, "NOT_PERMITTED", "operate")
 	}
+	c.as("root").post("q/dead/purge", "").has("purged", "0")
+	// A selection that the purge ignored would discard too much.
+	c.as("root").do("POST", "/v1/topics/q/dead/purge?task=a", "").refused(400, "MALFORMED_PAYLOAD", "task")
+	c.as("root").do("POST", "/v1/topics/q/dead/purge", `{"task": "a"}`).refused(400, "MALFORMED_PAYLOAD", "")
 }

@@ -233,7 +233,7 @@ var (
 		long)
 	Purge = row[api.Purged]("POST /v1/dlq/{name}/purge", forOperators.except(purgeParams), purgeParams,
 		"discard the dead letters",
-		long)
+		long, onHTTP("purge_dead", "POST /dead/purge"), httpParams(""))
 	PurgeSelected = row[api.Purged]("POST /v1/dlq/{name}/purge/selected", forOperators, purgeParams,
 		"?group=G&partition=P&first=S&last=S&limit=N: purge some",
 		long)
