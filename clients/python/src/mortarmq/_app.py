@@ -72,14 +72,20 @@ def _history_setting(history: Duration) -> IfSupported:
 
 
 class App:
-    """Holds an application's tasks. It takes the arguments of `Client`, and connects at first use.
+    """Holds an application's tasks. It connects at its first use.
 
-    `name` marks its schedules, so that `sync` can tell them from those of other applications.
-    With `strict`, its tasks refuse what they would otherwise only warn of, such as a value
-    that would not arrive equal.
-
-    `history` is how long its queues keep each job's runs and logs. `version` names the
-    application's release there, and `capture_logs` adds its own log records from that level on.
+    Args:
+        url: The HTTP address of a node, or several in a list or with commas between them. The
+            default is MORTARMQ_URL, or else http://127.0.0.1:7180.
+        name: Marks its schedules, so that `sync` can tell them from those of other applications.
+        strict: Makes its tasks refuse what they would otherwise only warn of, such as a value that
+            would not arrive equal.
+        history: How long its queues keep each job's arguments, runs and logs, such as "7d".
+        version: The application's release, which the history shows for each run.
+        capture_logs: A level such as "info", from which on the application's own log records enter
+            the history.
+        defaults: Options for all its tasks. A task's own option replaces the default.
+        **options: The token, TLS and the timeout: see `ClientOptions`.
     """
 
     _registry_class = Registry
@@ -117,13 +123,23 @@ class App:
     @overload
     def task(self, /, name: str | None = None, **options: Unpack[TaskOptions]) -> _Decorator: ...
     def task(self, /, name: Any = None, **options: Unpack[TaskOptions]) -> Any:
-        """Make the decorated function a task. Its name is `module.function` unless one is given."""
+        """Make the decorated function a task.
+
+        Args:
+            name: The name under which its jobs are stored. The default is `module.function`.
+            **options: Its queue, retries, timeout and schedule: see `TaskOptions`.
+        """
         if callable(name):
             return self._define(None, options, True, name)
         return partial(self._define, name, options, True)
 
     def declare(self, name: str, **options: Unpack[TaskOptions]) -> _Decorator:
-        """Declare a task that another program runs. The function only gives the signature."""
+        """Declare a task that another program runs. The function only gives the signature.
+
+        Args:
+            name: The task's name in the program that runs it.
+            **options: The `TaskOptions` that a publisher decides, such as `queue` and `attempts`.
+        """
         if not isinstance(name, str):
             raise TypeError('declare needs the name of the task, as in @app.declare("mail.send")')
         if "timeout" in options:
@@ -149,7 +165,12 @@ class App:
         return AsyncTask(sender) if task.is_async else Task(sender)
 
     def queue(self, name: str, /, **settings: object) -> None:
-        """Declare a queue of tasks, with the settings that `Queue.create` takes."""
+        """Declare a queue of tasks. To count or pause it, use `get_queue`.
+
+        Args:
+            name: The name of the queue.
+            **settings: As in `Queue.create`, such as `max_rate="10/s"`.
+        """
         declared = self._registry.settings.setdefault(self.client.queue(name).name, {})
         for setting, value in settings.items():
             if declared.setdefault(setting, value) != value:
@@ -159,11 +180,18 @@ class App:
         """Return one of the app's queues, to count, pause or list its jobs.
 
         If the queue does not exist yet, its first call creates it with the declared settings.
+
+        Args:
+            name: A queue that one of the app's tasks has, or that `queue` has declared.
         """
         return AppQueue(self.client, self._check_queue(name))
 
     def get_async_queue(self, name: str) -> AsyncQueue:
-        """Like `get_queue`, with methods that are awaited."""
+        """Like `get_queue`, with methods that are awaited.
+
+        Args:
+            name: A queue that one of the app's tasks has, or that `queue` has declared.
+        """
         return AsyncAppQueue(self.client, self._check_queue(name))
 
     def _check_queue(self, name: str) -> str:
@@ -178,6 +206,9 @@ class App:
         """Call the decorated function in each process of a worker, before its first job.
 
         If it raises, the process takes no job. Publishers and `testing` do not call it.
+
+        Args:
+            hook: A function or a coroutine function without arguments.
         """
         check_hook(hook)
         self._registry.lifespan.on_start.append(hook)
@@ -187,23 +218,40 @@ class App:
         """Call the decorated function in each process of a worker, after its last job.
 
         The hook that was added last runs first. The worker command gives them 5 seconds in all.
+
+        Args:
+            hook: A function or a coroutine function without arguments.
         """
         check_hook(hook)
         self._registry.lifespan.on_stop.append(hook)
         return hook
 
     def around_publish(self, middleware: AroundPublish) -> AroundPublish:
-        """Wrap each publish in the decorated function. It gets the `Call`, and yields once."""
+        """Wrap each publish in the decorated function.
+
+        Args:
+            middleware: A function that takes the `Call`, and yields once.
+        """
         self._registry.around_publish.add(middleware)
         return middleware
 
     def around_run(self, middleware: AroundRun) -> AroundRun:
-        """Wrap each attempt in the decorated function. It gets the `Job`, and yields once."""
+        """Wrap each attempt in the decorated function.
+
+        Args:
+            middleware: A function that takes the `Job`, and yields once. The `yield` gives the
+                task's result, or raises its exception.
+        """
         self._registry.around_run.add(middleware)
         return middleware
 
     def worker(self, *queues: str, **options: Unpack[WorkerOptions]) -> Worker:
-        """Make a worker for this process that does not run yet, by default for all queues."""
+        """Make a worker for this process that does not run yet.
+
+        Args:
+            *queues: The queues to work on. The default is all of the app.
+            **options: `concurrency` and the other `WorkerOptions`.
+        """
         self._registry.check()
         if not self._registry.routes:
             raise ValueError("the app has no task to run: import the modules that define them")
@@ -213,13 +261,19 @@ class App:
         return Worker(app.connection, names, app.route, options, prepare, app.lifespan)
 
     def work(self, *queues: str, **options: Unpack[WorkerOptions]) -> None:
-        """Run tasks in this process until SIGTERM or Ctrl-C. Here a timeout can only ask."""
+        """Run tasks in this process until SIGTERM or Ctrl-C. Here a timeout can only ask.
+
+        Args:
+            *queues: The queues to work on. The default is all of the app.
+            **options: `concurrency` and the other `WorkerOptions`.
+        """
         self.worker(*queues, **options).run()
 
     def sync(self, prune: bool = False) -> list[str]:
         """Overwrite the declared settings and schedules, and return a line for each change.
 
-        `prune` removes from the app's queues the schedules that it no longer declares.
+        Args:
+            prune: Also removes from the app's queues the schedules that it no longer declares.
         """
         if prune and not self.name:
             raise ValueError(

@@ -35,12 +35,18 @@ from ._worker.worker import Worker, WorkerOptions, route_to
 class AsyncClient(BaseClient):
     """A client for asyncio. It connects at its first call, and works on any event loop.
 
-    `url` is the HTTP address of a node, or several in a list or with commas
-    between them. The default is MORTARMQ_URL, or else http://127.0.0.1:7180.
+    Args:
+        url: The HTTP address of a node, or several in a list or with commas between them. The
+            default is MORTARMQ_URL, or else http://127.0.0.1:7180.
+        **options: The token, TLS and the timeout: see `ClientOptions`.
     """
 
     def queue(self, name: str) -> AsyncQueue:
-        """Name a queue. A publish, a worker or a schedule creates it if it is missing."""
+        """Name a queue. A publish, a worker or a schedule creates it if it is missing.
+
+        Args:
+            name: The name of the queue.
+        """
         return AsyncQueue(self, name)
 
     async def close(self) -> None:
@@ -78,25 +84,48 @@ class AsyncQueue:
                 return
 
     async def publish(self, value: object, **options: Unpack[PublishOptions]) -> AsyncJobHandle:
-        """Publish bytes, text, or anything else as JSON. It returns once the job is durable."""
+        """Publish a job, and return once it is durable.
+
+        Args:
+            value: Bytes travel as they are, text as UTF-8, and anything else as JSON.
+            **options: Its key, priority, delay and the other `PublishOptions`.
+        """
         published = partial(JobRef.published, self._connection, self.name)
         line = publish_line(value, options)
         return AsyncJobHandle(await self._connection.apublish(self.name, line, published))
 
     def worker(self, handler: Handler, **options: Unpack[WorkerOptions]) -> Worker:
-        """Make a worker that does not run yet. `handler` is a function or a coroutine function."""
+        """Make a worker that does not run yet.
+
+        Args:
+            handler: A function or a coroutine function that takes a `Job`, and returns its result.
+            **options: `concurrency` and the other `WorkerOptions`.
+        """
         return Worker(self._connection, [self.name], route_to(handler), options)
 
     async def work(self, handler: Handler, **options: Unpack[WorkerOptions]) -> None:
-        """Run a handler for each job, until SIGTERM, Ctrl-C or a cancel of this task."""
+        """Run a handler for each job, until SIGTERM, Ctrl-C or a cancel of this task.
+
+        Args:
+            handler: A function or a coroutine function that takes a `Job`, and returns its result.
+            **options: `concurrency` and the other `WorkerOptions`.
+        """
         await self.worker(handler, **options).run_async()
 
     def job(self, id: str) -> AsyncJobHandle:
-        """Refer to a job by its id."""
+        """Refer to a job by its id.
+
+        Args:
+            id: The `id` of the handle that its publish has returned.
+        """
         return AsyncJobHandle(JobRef(self._connection, self.name, id))
 
     async def find(self, name: str) -> AsyncJobHandle | None:
-        """Return the job that has a name. A job gives up its name when it ends."""
+        """Return the job that has a name. A job gives up its name when it ends.
+
+        Args:
+            name: The `name` of its publish, which tasks call `unique`.
+        """
         try:
             return self.job((await self._call("GET", "/jobs", {"name": name}))["job"])
         except NotFoundError as error:
@@ -113,7 +142,16 @@ class AsyncQueue:
         id: str | None = None,
         type: Any = None,
     ) -> None:
-        """Send a signal to the job that has a name, which tasks call `unique`."""
+        """Send a signal to the job that has a name.
+
+        Args:
+            name: The `name` of its publish, which tasks call `unique`.
+            signal: The name of the signal.
+            value: What `wait_for_signal` returns in the job.
+            id: Makes the call safe to repeat, because only the first signal with this id is
+                delivered.
+            type: Converts the value, as an annotation converts an argument.
+        """
         body = signal_body(self._connection.strictness, signal, value, id, type)
         await self._call("POST", "/jobs/signal", {"name": name}, body)
 
@@ -124,14 +162,25 @@ class AsyncQueue:
         key: str | None = None,
         task: str | None = None,
     ) -> AsyncIterator[JobInfo]:
-        """List the jobs in a state, or all that have not ended."""
+        """List the jobs in a state, or all that have not ended.
+
+        Args:
+            state: Selects the jobs in this state.
+            key: Selects the jobs with this key.
+            task: Selects the jobs of this task.
+        """
         async for item in self._pages("/jobs", {"state": state, "key": key, "task": task}):
             yield read_job(item)
 
     async def search(
         self, *, limit: int | None = None, **options: Unpack[SearchOptions]
     ) -> AsyncIterator[JobInfo]:
-        """Find living jobs and those in the history, newest first."""
+        """Find living jobs and those in the history, newest first.
+
+        Args:
+            limit: The most jobs to return. By default there is no limit.
+            **options: What a job must have to be found: see `SearchOptions`.
+        """
         async for page in search_pages(self._call, self.name, options, limit):
             for job in page:
                 yield job
@@ -145,9 +194,15 @@ class AsyncQueue:
         count: int | None = None,
         **selection: Unpack[Selection],
     ) -> int:
-        """Cancel the jobs that are selected as in `search`. Return their number.
+        """Cancel the jobs that match all filters, and return their number.
 
-        It is refused if they are more than `count`, which a selection by `text` needs.
+        Args:
+            state: Selects the jobs in this state.
+            key: Selects the jobs with this key.
+            task: Selects the jobs of this task.
+            count: The call is refused if it selects more jobs than this. A selection by `text`
+                needs it.
+            **selection: Further filters, as in `SearchOptions`.
         """
         query = change_query(selection) | {"state": state, "key": key, "task": task, "count": count}
         return await self._change_jobs("DELETE", "/jobs", query)
@@ -162,9 +217,16 @@ class AsyncQueue:
         count: int | None = None,
         **selection: Unpack[Selection],
     ) -> int:
-        """Retry the jobs that are selected as in `cancel_jobs`. Return their number.
+        """Retry the jobs that match all filters, and return their number.
 
-        With `skip_failed`, dead workflows go on without their failed children.
+        Args:
+            state: Selects the jobs in this state.
+            key: Selects the jobs with this key.
+            task: Selects the jobs of this task.
+            skip_failed: Lets dead workflows go on without their failed children.
+            count: The call is refused if it selects more jobs than this. A selection by `text`
+                needs it.
+            **selection: Further filters, as in `SearchOptions`.
         """
         query = change_query(selection) | {"state": state, "key": key, "task": task, "count": count}
         if skip_failed:
@@ -203,13 +265,24 @@ class AsyncQueue:
         dead_letter_topic: str | None = None,
         **settings: object,
     ) -> QueueInfo:
-        """Create the queue with these settings. An existing one keeps its own."""
+        """Create the queue with these settings. An existing one keeps its own.
+
+        Args:
+            order: With "key", the jobs of each key run one at a time, in the order of their
+                publishes.
+            dead_letter_topic: A topic that gets its dead jobs as ordinary messages.
+            **settings: By the broker's names, such as `max_running=4`.
+        """
         spec = {"order": order, "dead_letter_topic": dead_letter_topic}
         body = {"queue": True, "settings": settings_body(settings), **spec}
         return read_queue(await self._call("PUT", body=body))
 
     async def configure(self, /, **settings: object) -> QueueInfo:
-        """Change settings, as in `configure(max_rate="10/s")`. None restores the default."""
+        """Change settings, and create the queue if it is missing.
+
+        Args:
+            **settings: By the broker's names, such as `max_rate="10/s"`. None restores a default.
+        """
         body: JSON = {}
         if "dead_letter_topic" in settings:
             body["dead_letter_topic"] = settings.pop("dead_letter_topic") or ""
@@ -244,7 +317,19 @@ class AsyncQueue:
         overlap: Literal["skip", "allow"] | None = None,
         **options: Unpack[MessageOptions],
     ) -> ScheduleInfo:
-        """Make or change a schedule, by `cron` or `every`. It is safe to call at each start."""
+        """Make or change a schedule, by `cron` or `every`. It is safe to call at each start.
+
+        Args:
+            name: The name of the schedule within the queue.
+            value: The value of each job, as in `publish`.
+            cron: A cron line, such as "0 2 * * *".
+            tz: The time zone of `cron`, such as "Europe/Berlin". The default is UTC.
+            every: A fixed interval, in place of `cron`.
+            missed: Whether times that are over a minute late, as after an outage, lead to one job,
+                or to none.
+            overlap: Whether a time is skipped while the schedule's last job has not started.
+            **options: The `task`, `key`, `headers`, priority, retries and hooks of each job.
+        """
         check_options(options, MessageOptions.__optional_keys__)
         body = message(value, options)
         body |= {"cron": cron, "tz": tz, "missed": missed, "overlap": overlap}
@@ -253,7 +338,11 @@ class AsyncQueue:
         return read_schedule(answer)
 
     async def schedule(self, name: str) -> ScheduleInfo:
-        """Look up a schedule."""
+        """Look up a schedule.
+
+        Args:
+            name: The name of the schedule.
+        """
         return read_schedule(await self._call("GET", "/schedules" + segment(name)))
 
     async def schedules(self) -> list[ScheduleInfo]:
@@ -261,20 +350,36 @@ class AsyncQueue:
         return [read_schedule(item) async for item in self._pages("/schedules", {})]
 
     async def pause_schedule(self, name: str) -> None:
-        """Let a schedule make no jobs."""
+        """Let a schedule make no jobs.
+
+        Args:
+            name: The name of the schedule.
+        """
         await self._call("POST", f"/schedules{segment(name)}/pause")
 
     async def resume_schedule(self, name: str) -> None:
-        """Undo `pause_schedule`."""
+        """Undo `pause_schedule`.
+
+        Args:
+            name: The name of the schedule.
+        """
         await self._call("POST", f"/schedules{segment(name)}/resume")
 
     async def run_schedule(self, name: str) -> AsyncJobHandle:
-        """Publish a schedule's job now. `deduplicated` means that the last one still waits."""
+        """Publish a schedule's job now. `deduplicated` means that the last one still waits.
+
+        Args:
+            name: The name of the schedule.
+        """
         answer = await self._call("POST", f"/schedules{segment(name)}/run", repeatable=False)
         return AsyncJobHandle(JobRef(self._connection, self.name, answer["job"], answer["skipped"]))
 
     async def delete_schedule(self, name: str) -> bool:
-        """Delete a schedule, and report whether it existed."""
+        """Delete a schedule, and report whether it existed.
+
+        Args:
+            name: The name of the schedule.
+        """
         return bool((await self._call("DELETE", "/schedules" + segment(name)))["deleted"])
 
     def __repr__(self) -> str:

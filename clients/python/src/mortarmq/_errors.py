@@ -16,12 +16,12 @@ class MortarMQError(Exception):
     def __init__(self, message: str, code: str = "", status: int = 0) -> None:
         super().__init__(message)
         self.message = message
-        #: The broker's name for it, such as UNKNOWN_JOB. Empty without an answer.
         self.code = code
-        #: The HTTP status. 0 without an answer, and for one item of a batch.
+        """The broker's name for it, such as UNKNOWN_JOB. Empty without an answer."""
         self.status = status
-        #: The call may have had its effect.
+        """The HTTP status. 0 without an answer, and for one item of a batch."""
         self.outcome_unknown = "outcome is unknown" in message
+        """The call may have had its effect."""
 
     def __str__(self) -> str:
         return f"{self.code}: {self.message}" if self.code else self.message

@@ -26,21 +26,25 @@ class Ended:
         error: str | Exception | None = None,
         steps: dict[str, Any] | Exception | None = None,
     ) -> None:
-        #: Its id.
         self.job = job
+        """Its id."""
         self.queue = queue
         self.task = task
-        #: "dead" or "cancelled".
         self.state = state
-        #: As in a lookup, such as "rejected".
+        """"dead" or "cancelled"."""
         self.reason = reason
-        #: By name, as its function got them. They are plain JSON if this app cannot convert them.
+        """As in a lookup, such as "rejected"."""
         self.arguments = arguments or {}
+        """By name, as its function got them.
+
+        They are plain JSON if this app cannot convert them.
+        """
         self._error = error
         self._steps = steps or {}
 
     @property
     def error(self) -> str | None:
+        """The error of its last attempt, if any."""
         if isinstance(self._error, Exception):
             raise self._error
         return self._error

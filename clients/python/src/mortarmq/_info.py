@@ -38,6 +38,7 @@ class JobInfo:
 
     @property
     def task(self) -> str | None:
+        """The name of its task."""
         return self.raw.get("task")
 
     @property
@@ -99,6 +100,7 @@ class JobInfo:
 
     @property
     def restarts(self) -> int:
+        """How often the workflow has begun anew."""
         return int(self.raw.get("restarts", 0))
 
     @property
@@ -108,6 +110,7 @@ class JobInfo:
 
     @property
     def has_ended(self) -> bool:
+        """Whether it is done, dead, cancelled or forgotten."""
         return self.state in ("done", "dead", "cancelled", "forgotten")
 
 
@@ -122,8 +125,8 @@ class QueueInfo:
     blocked: int
     dead_letters: int
     paused: bool
-    #: Numbers, and text such as "10/s" for a rate.
     settings: dict[str, int | str] = field(repr=False)
+    """Numbers, and text such as "10/s" for a rate."""
     raw: JSON = field(repr=False)
 
     @property

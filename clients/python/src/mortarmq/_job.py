@@ -15,10 +15,12 @@ class Reject(Exception):
 
 
 class RetryLater(Exception):
-    """Raise it in a handler to run the job again after `delay`, up to 24 hours.
+    """Raise it in a handler to run the job again later.
 
-    `delay` is seconds, a timedelta or text such as "5m". This counts as a failed attempt, unless
-    `count_attempt` is false.
+    Args:
+        delay: Seconds, a timedelta, or text such as "5m". It may be up to 24 hours.
+        reason: Becomes the job's error.
+        count_attempt: Whether this counts as a failed attempt.
     """
 
     def __init__(self, delay: Duration, reason: str = "", *, count_attempt: bool = True) -> None:
@@ -56,8 +58,8 @@ class StepFailed(Exception):
     def __init__(self, step: str, type: str, message: str) -> None:
         super().__init__(step, type, message)
         self.step = step
-        #: The name of the exception's class, or "Timeout".
         self.type = type
+        """The name of the exception's class, or "Timeout"."""
         self.message = message
 
     def __str__(self) -> str:

@@ -24,12 +24,18 @@ from ._worker.worker import Worker, WorkerOptions
 class Client(BaseClient):
     """A client whose calls block. It connects at its first call.
 
-    `url` is the HTTP address of a node, or several in a list or with commas
-    between them. The default is MORTARMQ_URL, or else http://127.0.0.1:7180.
+    Args:
+        url: The HTTP address of a node, or several in a list or with commas between them. The
+            default is MORTARMQ_URL, or else http://127.0.0.1:7180.
+        **options: The token, TLS and the timeout: see `ClientOptions`.
     """
 
     def queue(self, name: str) -> Queue:
-        """Name a queue. A publish, a worker or a schedule creates it if it is missing."""
+        """Name a queue. A publish, a worker or a schedule creates it if it is missing.
+
+        Args:
+            name: The name of the queue.
+        """
         return Queue(self, name)
 
     def close(self) -> None:
@@ -59,7 +65,12 @@ class Queue:
         return JobHandle(JobRef.published(self._connection, self.name, item))
 
     def publish(self, value: object, **options: Unpack[PublishOptions]) -> JobHandle:
-        """Publish bytes, text, or anything else as JSON. It returns once the job is durable."""
+        """Publish a job, and return once it is durable.
+
+        Args:
+            value: Bytes travel as they are, text as UTF-8, and anything else as JSON.
+            **options: Its key, priority, delay and the other `PublishOptions`.
+        """
         line = publish_line(value, options)
         return self._connection.backend().publish(self.name, line, self._published)
 
@@ -68,6 +79,10 @@ class Queue:
 
         It blocks while 10 000 are under way. The future's callbacks run on a
         thread of the library, and one that blocks holds up the other futures.
+
+        Args:
+            value: As in `publish`.
+            **options: As in `publish`.
         """
         line = publish_line(value, options)
         future: Future[JobHandle] = Future()
@@ -89,19 +104,37 @@ class Queue:
             log.error("a publish to %s has failed: %s", self.name, error, exc_info=error)
 
     def worker(self, handler: Handler, **options: Unpack[WorkerOptions]) -> Worker:
-        """Make a worker that does not run yet. `handler` is a function or a coroutine function."""
+        """Make a worker that does not run yet.
+
+        Args:
+            handler: A function or a coroutine function that takes a `Job`, and returns its result.
+            **options: `concurrency` and the other `WorkerOptions`.
+        """
         return self._async.worker(handler, **options)
 
     def work(self, handler: Handler, **options: Unpack[WorkerOptions]) -> None:
-        """Run a handler for each job, until SIGTERM or Ctrl-C."""
+        """Run a handler for each job, until SIGTERM or Ctrl-C.
+
+        Args:
+            handler: A function or a coroutine function that takes a `Job`, and returns its result.
+            **options: `concurrency` and the other `WorkerOptions`.
+        """
         self.worker(handler, **options).run()
 
     def job(self, id: str) -> JobHandle:
-        """Refer to a job by its id."""
+        """Refer to a job by its id.
+
+        Args:
+            id: The `id` of the handle that its publish has returned.
+        """
         return JobHandle(JobRef(self._connection, self.name, id))
 
     def find(self, name: str) -> JobHandle | None:
-        """Return the job that has a name. A job gives up its name when it ends."""
+        """Return the job that has a name. A job gives up its name when it ends.
+
+        Args:
+            name: The `name` of its publish, which tasks call `unique`.
+        """
         job = block_on(self._async.find(name))
         return self.job(job.id) if job else None
 
@@ -112,7 +145,13 @@ class Queue:
         key: str | None = None,
         task: str | None = None,
     ) -> Iterator[JobInfo]:
-        """List the jobs in a state, or all that have not ended."""
+        """List the jobs in a state, or all that have not ended.
+
+        Args:
+            state: Selects the jobs in this state.
+            key: Selects the jobs with this key.
+            task: Selects the jobs of this task.
+        """
         jobs = self._async.jobs(state=state, key=key, task=task)
 
         async def some() -> list[JobInfo]:
@@ -127,7 +166,12 @@ class Queue:
     def search(
         self, *, limit: int | None = None, **options: Unpack[SearchOptions]
     ) -> Iterator[JobInfo]:
-        """Find living jobs and those in the history, newest first."""
+        """Find living jobs and those in the history, newest first.
+
+        Args:
+            limit: The most jobs to return. By default there is no limit.
+            **options: What a job must have to be found: see `SearchOptions`.
+        """
         call = partial(self._connection.call, self.name, create=self._creates)
         pages = search_pages(call, self.name, options, limit)
 
@@ -138,7 +182,11 @@ class Queue:
             yield from page
 
     def run_schedule(self, name: str) -> JobHandle:
-        """Publish a schedule's job now. `deduplicated` means that the last one still waits."""
+        """Publish a schedule's job now. `deduplicated` means that the last one still waits.
+
+        Args:
+            name: The name of the schedule.
+        """
         job = block_on(self._async.run_schedule(name))
         return JobHandle(JobRef(self._connection, self.name, job.id, job.deduplicated))
 
@@ -151,7 +199,16 @@ class Queue:
         id: str | None = None,
         type: Any = None,
     ) -> None:
-        """Send a signal to the job that has a name, which tasks call `unique`."""
+        """Send a signal to the job that has a name.
+
+        Args:
+            name: The `name` of its publish, which tasks call `unique`.
+            signal: The name of the signal.
+            value: What `wait_for_signal` returns in the job.
+            id: Makes the call safe to repeat, because only the first signal with this id is
+                delivered.
+            type: Converts the value, as an annotation converts an argument.
+        """
         body = signal_body(self._connection.strictness, signal, value, id, type)
         block_on(self._async.signal(name, **body))
 

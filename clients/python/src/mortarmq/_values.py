@@ -27,37 +27,51 @@ class JobOptions(TypedDict, total=False):
     """How a job is run. None leaves it to the queue."""
 
     priority: Priority | None
-    #: The failures that make a dead letter. 0 means attempts without end.
+    """Jobs of a higher priority start first. The default is "normal"."""
     attempts: int | None
-    #: The pause before the first retry. It doubles up to `backoff_max`.
+    """The failures that make a dead letter. 0 means attempts without end."""
     backoff: Duration | None
+    """The pause before the first retry. It doubles up to `backoff_max`."""
     backoff_max: Duration | None
-    #: A job that has not started this long after its due time is cancelled.
+    """The longest pause between two attempts."""
     expires: Duration | None
-    #: The tasks that the broker starts at such an end of the job.
+    """A job that has not started this long after its due time is cancelled."""
     on_dead: Hook | str | None
+    """The task that the broker starts when the job dies."""
     on_cancel: Hook | str | None
+    """The task that the broker starts when the job is cancelled or expires."""
 
 
 class MessageOptions(JobOptions, total=False):
     """What a job has besides its value. None is the same as leaving it out."""
 
     key: str | bytes | None
+    """Groups jobs for order, fairness and limits, for example by customer."""
     headers: Mapping[str, str] | None
+    """Text that travels beside the value."""
     task: str | None
+    """The name of its task."""
 
 
 class PublishOptions(MessageOptions, total=False):
     """The options of a publish."""
 
     delay: Duration | None
+    """How long the job waits before it may start."""
     at: datetime | None
+    """When the job may start. It needs a time zone."""
     name: str | None
+    """Of the jobs with one name, only one waits and only one runs."""
     replace: bool
+    """Replaces the waiting job of that name, instead of keeping it."""
     if_running: Literal["join", "cancel"] | None
+    """What to do while the name has a living job: answer with that job, or cancel it."""
     signal: tuple[str, object] | None
+    """The name and value of a signal for the job that is started or joined."""
     id: str | None
+    """A second publish with this id is not stored, within the queue's `dedup_window_ms`."""
     traceparent: str | None
+    """The W3C trace context. A publish within a handler inherits it."""
 
 
 class Value:
@@ -68,6 +82,7 @@ class Value:
 
     @property
     def text(self) -> str:
+        """The value, decoded as UTF-8."""
         return self.bytes.decode()
 
     def json(self) -> Any:

@@ -22,7 +22,11 @@ _STORAGE = {"autovacuum_vacuum_scale_factor": 0, "autovacuum_vacuum_threshold": 
 
 
 def add_outbox_tables(metadata: sa.MetaData) -> None:
-    """Add both tables to the metadata of your models. `create_all` still works on SQLite."""
+    """Add both tables to the metadata of your models. `create_all` still works on SQLite.
+
+    Args:
+        metadata: That of your models, such as `Base.metadata`.
+    """
     name = sa.Text().with_variant(sa.Text(collation="C"), "postgresql")
     json = sa.JSON().with_variant(JSONB(), "postgresql")
     time = sa.DateTime(timezone=True)

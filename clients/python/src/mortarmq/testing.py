@@ -25,6 +25,9 @@ class Broker:
 
     The program is taken from the directory MORTARMQ_BIN, the package mortarmq-server, or PATH.
     `flags` are passed to it. Use it with `with`, and give `url` to a client.
+
+    Args:
+        *flags: Further arguments of `mortarmqd`.
     """
 
     def __init__(self, *flags: str) -> None:
@@ -34,11 +37,12 @@ class Broker:
         self._process: subprocess.Popen[bytes] | None = None
         self._address = "127.0.0.1:0"
         self._scheme = "https" if any(f.startswith("--tls-cert-file") for f in flags) else "http"
-        #: The broker's log since its last start.
         self.log_file = Path(self._directory.name, "log")
+        """The broker's log since its last start."""
 
     @property
     def url(self) -> str:
+        """The address of its HTTP port, once it has started."""
         return f"{self._scheme}://{self._address}"
 
     def start(self) -> None:

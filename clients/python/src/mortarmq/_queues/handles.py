@@ -78,8 +78,8 @@ class AsyncJobHandle:
         self._job = job
         self._strictness = strictness or job.connection.strictness
         self.id = job.id
-        #: The job was there already: by its id or name, or from a try whose answer was lost.
         self.deduplicated = job.deduplicated
+        """The job was there already: by its id or name, or from a try whose answer was lost."""
 
     def _known_id(self) -> str:
         if self._job.is_in_outbox:
@@ -106,13 +106,23 @@ class AsyncJobHandle:
         return await self._call("GET", "/history")
 
     async def wait(self, timeout: Duration | None = None) -> JobInfo:
-        """Wait until the job has ended, in any way. Raise TimeoutError after `timeout`."""
+        """Wait until the job has ended, in any way.
+
+        Args:
+            timeout: How long to wait before TimeoutError is raised. The job goes on. By default
+                there is no limit.
+        """
         backend = self._job.connection.backend()
         limit = None if timeout is None else any_seconds(timeout)
         return await on_io_loop(backend.wait(self._job.queue, self._known_id(), limit))
 
     async def result(self, timeout: Duration | None = None) -> Value:
-        """Wait for what the handler returns; None is empty. Raise JobFailedError unless done."""
+        """Wait for what the handler returns; None is empty. Raise JobFailedError unless done.
+
+        Args:
+            timeout: How long to wait before TimeoutError is raised. The job goes on. By default
+                there is no limit.
+        """
         info = await self.wait(timeout)
         if info.state != "done":
             reason = f": {info.error}" if info.error else ""
@@ -134,8 +144,11 @@ class AsyncJobHandle:
     async def retry(self, *, skip_failed: bool = False, from_step: str | None = None) -> JobInfo:
         """Make a delayed or retrying job due now. A dead one gets a `successor`.
 
-        A workflow's dead children are retried too. With `skip_failed` it goes on without them.
-        With `from_step`, a dead workflow forgets that step and all later ones.
+        A workflow's dead children are retried too.
+
+        Args:
+            skip_failed: Lets a dead workflow go on without its failed children instead.
+            from_step: Makes a dead workflow forget this step and all later ones.
         """
         query = {"skip_failed": "true" if skip_failed else None, "from_step": from_step}
         return await self._call("POST", "/retry", query)
@@ -149,9 +162,13 @@ class AsyncJobHandle:
         self, key: str, *, timeout: Duration | None = None, type: Any = None
     ) -> Any: ...
     async def status(self, key: str, *, timeout: Duration | None = None, type: Any = None) -> Any:
-        """Return what the job has given to `set_status`, or None. `type` converts it.
+        """Return what the job has given to `set_status`, or None.
 
-        With `timeout`, wait that long for a value, but not beyond the job's end.
+        Args:
+            key: The key that the job has used.
+            timeout: How long to wait for a value, though not beyond the job's end. By default it
+                does not wait.
+            type: Converts the value, as an annotation converts an argument.
         """
         deadline = time.monotonic() + any_seconds(timeout or 0)
         is_fake = self._job.connection.backend().is_fake  # there no job runs meanwhile
@@ -165,9 +182,14 @@ class AsyncJobHandle:
     async def signal(
         self, signal: str, value: object = None, *, id: str | None = None, type: Any = None
     ) -> None:
-        """Send a value to `wait_for_signal`. Of the signals with one `id`, the first counts.
+        """Send a value to `wait_for_signal`.
 
-        `type` converts the value, as an annotation does an argument.
+        Args:
+            signal: The name of the signal.
+            value: What `wait_for_signal` returns in the job.
+            id: Makes the call safe to repeat, because only the first signal with this id is
+                delivered.
+            type: Converts the value, as an annotation converts an argument.
         """
         body = signal_body(self._strictness, signal, value, id, type)
         await self._request("POST", "/signal", None, body)
@@ -186,8 +208,8 @@ class JobHandle:
         self._async = AsyncJobHandle(job, strictness)
         self._strictness = strictness or job.connection.strictness
         self.id = job.id
-        #: The job was there already: by its id or name, or from a try whose answer was lost.
         self.deduplicated = job.deduplicated
+        """The job was there already: by its id or name, or from a try whose answer was lost."""
 
     info = blocking(AsyncJobHandle.info)
     history = blocking(AsyncJobHandle.history)
@@ -201,9 +223,13 @@ class JobHandle:
     @overload
     def status(self, key: str, *, timeout: Duration | None = None, type: Any = None) -> Any: ...
     def status(self, key: str, *, timeout: Duration | None = None, type: Any = None) -> Any:
-        """Return what the job has given to `set_status`, or None. `type` converts it.
+        """Return what the job has given to `set_status`, or None.
 
-        With `timeout`, wait that long for a value, but not beyond the job's end.
+        Args:
+            key: The key that the job has used.
+            timeout: How long to wait for a value, though not beyond the job's end. By default it
+                does not wait.
+            type: Converts the value, as an annotation converts an argument.
         """
         value = block_on(self._async.status(key, timeout=timeout))
         return _load_status(self._strictness, key, value, type)
@@ -211,9 +237,14 @@ class JobHandle:
     def signal(
         self, signal: str, value: object = None, *, id: str | None = None, type: Any = None
     ) -> None:
-        """Send a value to `wait_for_signal`. Of the signals with one `id`, the first counts.
+        """Send a value to `wait_for_signal`.
 
-        `type` converts the value, as an annotation does an argument.
+        Args:
+            signal: The name of the signal.
+            value: What `wait_for_signal` returns in the job.
+            id: Makes the call safe to repeat, because only the first signal with this id is
+                delivered.
+            type: Converts the value, as an annotation converts an argument.
         """
         body = signal_body(self._strictness, signal, value, id, type)
         block_on(self._async.signal(**body))

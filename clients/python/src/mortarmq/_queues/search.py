@@ -19,26 +19,33 @@ from .answers import read_job
 class Selection(TypedDict, total=False):
     """What a search, a cancel and a retry select by, beside state, key and task."""
 
-    #: A part of its arguments, error, key, name or task.
     text: str | None
-    #: A part of its error.
+    """A part of its arguments, error, key, name or task."""
     error: str | None
+    """A part of its error."""
     name: str | None
+    """Its name, which tasks call `unique`."""
     worker: str | None
+    """The name of a worker that has run it."""
     version: str | None
-    #: The id of the job whose child it is.
+    """The application's version in a run."""
     parent: str | None
-    #: A time, or a duration before now. It is about a job's end, or the publish of a living one.
+    """The id of the job whose child it is."""
     since: Duration | datetime | None
+    """A time, or a duration before now. It is about a job's end, or the publish of a living one."""
     until: Duration | datetime | None
+    """Like `since`, for the latest time."""
 
 
 class SearchOptions(Selection, total=False):
     """What a job must have to be found. None is the same as leaving it out."""
 
     task: str | None
+    """The name of its task."""
     state: StateOrSuspended | None
+    """Its state, such as "dead"."""
     key: str | None
+    """Its key."""
 
 
 def change_query(selection: Selection) -> JSON:

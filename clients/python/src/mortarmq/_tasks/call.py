@@ -17,12 +17,12 @@ class Call:
 
     task: str
     queue: str
-    #: The arguments by name, as the text of a JSON object.
     value: str
+    """The arguments by name, as the text of a JSON object."""
     headers: dict[str, str]
     options: CallOptions
-    #: The job's id, once it is published.
     id: str = ""
+    """The job's id, once it is published."""
 
 
 def line_of(call: Call, strictness: Strictness) -> JSON:

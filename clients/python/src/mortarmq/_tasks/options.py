@@ -32,52 +32,62 @@ class TaskDefaults(TypedDict, total=False):
 class TaskOptions(JobOptions, total=False):
     """The options of a task."""
 
-    #: The default is "default".
     queue: str
-    #: How long one attempt may run.
+    """The default is "default"."""
     timeout: Duration | None
-    #: Exceptions of these classes are not retried. They act as `Reject` does.
+    """How long one attempt may run."""
     reject_on: ErrorClasses | None
-    #: A schedule such as "0 2 * * *", on which the broker publishes jobs without arguments.
+    """Exceptions of these classes are not retried. They act as `Reject` does."""
     cron: str | None
-    #: The time zone of `cron`, such as "Europe/Berlin". The default is UTC.
+    """A schedule such as "0 2 * * *", on which the broker publishes jobs without arguments."""
     tz: str | None
-    #: A schedule with a fixed interval, in place of `cron`.
+    """The time zone of `cron`, such as "Europe/Berlin". The default is UTC."""
     every: Duration | None
-    #: Whether it refuses what other tasks only warn of. The default is that of the App.
+    """A schedule with a fixed interval, in place of `cron`."""
     strict: bool | None
-    #: A job that has taken a signal, and ends with untaken ones, begins anew instead.
+    """Whether it refuses what other tasks only warn of. The default is that of the App."""
     restart_for_signals: bool
+    """A job that has taken a signal, and ends with untaken ones, begins anew instead."""
 
 
 class StepOptions(TypedDict, total=False):
     """The options of a step. They replace those of the job."""
 
     attempts: int | None
+    """How often the step may fail before it raises StepFailed. 0 means attempts without end."""
     backoff: Duration | None
+    """The pause before the first retry. It doubles up to `backoff_max`."""
     backoff_max: Duration | None
+    """The longest pause between two attempts."""
 
 
 class CallOptions(JobOptions, total=False):
     """The options of one publish. They replace those of the task."""
 
     queue: str
+    """The queue that gets the job."""
     delay: Duration | None
+    """How long the job waits before it may start."""
     at: datetime | None
+    """When the job may start. It needs a time zone."""
     key: str | bytes | None
-    #: The broker's `name`: of the jobs with one such text, only one waits.
+    """Groups jobs for order, fairness and limits, for example by customer."""
     unique: str | None
+    """The broker's `name`: of the jobs with one such text, only one waits."""
     replace: bool
-    #: What to do while `unique` has a living job: answer with that job, or cancel it.
+    """Replaces the waiting job of that name, instead of keeping it."""
     if_running: Literal["join", "cancel"] | None
-    #: The name and value of a signal for the job that is started or joined.
+    """What to do while `unique` has a living job: answer with that job, or cancel it."""
     signal: tuple[str, object] | None
+    """The name and value of a signal for the job that is started or joined."""
     id: str | None
+    """A second publish with this id is not stored, within the queue's `dedup_window_ms`."""
     headers: Mapping[str, str] | None
-    #: The alias of the Django database whose commit `publish_on_commit` waits for.
+    """Text that travels beside the value."""
     using: str | None
-    #: A connection or session of PostgreSQL, in whose transaction the job is inserted.
+    """The alias of the Django database whose commit `publish_on_commit` waits for."""
     outbox: object
+    """A connection or session of PostgreSQL, in whose transaction the job is inserted."""
 
 
 def error_classes(given: ErrorClasses | None) -> tuple[type[Exception], ...]:

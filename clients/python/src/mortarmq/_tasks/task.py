@@ -42,6 +42,7 @@ class Task(Generic[P, R]):
 
     @property
     def queue(self) -> str:
+        """The name of the queue that its jobs go to."""
         return self._sender.queue
 
     def __call__(self, /, *args: P.args, **kwargs: P.kwargs) -> R:
@@ -50,26 +51,50 @@ class Task(Generic[P, R]):
         return cast(R, self._definition.function(*args, **kwargs))
 
     def options(self, **options: Unpack[CallOptions]) -> Self:
-        """Return a copy that publishes with these options."""
+        """Return a copy that publishes with these options.
+
+        Args:
+            **options: A delay, a key, a unique name and the other `CallOptions`.
+        """
         task: Self = copy.copy(self)
         task._sender = self._sender.with_options(options)
         return task
 
     def arguments(self, /, *args: P.args, **kwargs: P.kwargs) -> Arguments:
-        """Return an item for `Job.map` that has several arguments."""
+        """Return an item for `Job.map` that has several arguments.
+
+        Args:
+            *args: The task's positional arguments.
+            **kwargs: The task's keyword arguments.
+        """
         return Arguments(self._dump(args, kwargs))
 
     def publish(self, /, *args: P.args, **kwargs: P.kwargs) -> TaskHandle[R]:
-        """Publish a call, and return once it is durable. A wrong argument is a TypeError."""
+        """Publish a call, and return once it is durable. A wrong argument is a TypeError.
+
+        Args:
+            *args: The task's positional arguments.
+            **kwargs: The task's keyword arguments.
+        """
         return TaskHandle(self._sender.send(self._dump(args, kwargs)), self._definition)
 
     async def apublish(self, /, *args: P.args, **kwargs: P.kwargs) -> AsyncTaskHandle[R]:
-        """Like `publish`, for asyncio."""
+        """Like `publish`, for asyncio.
+
+        Args:
+            *args: The task's positional arguments.
+            **kwargs: The task's keyword arguments.
+        """
         job = await self._sender.asend(self._dump(args, kwargs))
         return AsyncTaskHandle(job, self._definition)
 
     def publish_on_commit(self, /, *args: P.args, **kwargs: P.kwargs) -> None:
-        """Check the arguments now, and publish when Django's transaction has committed."""
+        """Check the arguments now, and publish when Django's transaction has committed.
+
+        Args:
+            *args: The task's positional arguments.
+            **kwargs: The task's keyword arguments.
+        """
         self._sender.send_on_commit(self._dump(args, kwargs))
 
     def _dump(self, args: Sequence[object], kwargs: Mapping[str, object]) -> str:
@@ -79,11 +104,19 @@ class Task(Generic[P, R]):
         return self._sender.hook_text()
 
     def job(self, id: str) -> TaskHandle[R]:
-        """Refer to a job of this task by its id."""
+        """Refer to a job of this task by its id.
+
+        Args:
+            id: The `id` of the handle that its publish has returned.
+        """
         return TaskHandle(JobRef(self._sender.connection, self.queue, id), self._definition)
 
     def ajob(self, id: str) -> AsyncTaskHandle[R]:
-        """Like `job`, with methods that are awaited."""
+        """Like `job`, with methods that are awaited.
+
+        Args:
+            id: The `id` of the handle that its publish has returned.
+        """
         return AsyncTaskHandle(JobRef(self._sender.connection, self.queue, id), self._definition)
 
     def __repr__(self) -> str:
@@ -110,7 +143,12 @@ class TaskHandle(JobHandle, Generic[R]):
         self._task = task
 
     def result(self, timeout: Duration | None = None) -> R:  # type: ignore[override]
-        """Wait for what the function returns. Raise JobFailedError unless the job is done."""
+        """Wait for what the function returns. Raise JobFailedError unless the job is done.
+
+        Args:
+            timeout: How long to wait before TimeoutError is raised. The job goes on. By default
+                there is no limit.
+        """
         value = block_on(self._async.result(timeout))
         return cast(R, self._task.load_result(self.id, value))
 
@@ -123,7 +161,12 @@ class AsyncTaskHandle(AsyncJobHandle, Generic[R]):
         self._task = task
 
     async def result(self, timeout: Duration | None = None) -> R:  # type: ignore[override]
-        """Wait for what the function returns. Raise JobFailedError unless the job is done."""
+        """Wait for what the function returns. Raise JobFailedError unless the job is done.
+
+        Args:
+            timeout: How long to wait before TimeoutError is raised. The job goes on. By default
+                there is no limit.
+        """
         return cast(R, self._task.load_result(self.id, await super().result(timeout)))
 
     def __await__(self) -> Generator[Any, None, R]:  # type: ignore[override]

@@ -40,24 +40,24 @@ class RecordedJob:
         self.headers = read_headers(line)
         self.priority: str = line.get("priority", "normal")
         self.unique: str | None = line.get("name")
-        #: From `delay` or `at`.
         self.delay = timedelta(seconds=seconds(line.get("delay_ms", 0)))
+        """From `delay` or `at`."""
         if "at" in line:
             self.delay = max(read_time(line["at"]) - now, timedelta())
         self.state: StateOrSuspended = "delayed" if self.delay else "ready"
-        #: How often it has started. To go on after a wait is no new start.
         self.attempts = 0
-        #: What its last attempt has raised.
+        """How often it has started. To go on after a wait is no new start."""
         self.error: Exception | None = None
-        #: The job whose `call` or `map` has made it.
+        """What its last attempt has raised."""
         self.parent: RecordedJob | None = None
+        """The job whose `call` or `map` has made it."""
         self._steps: RecordedSteps[FakeJob] = RecordedSteps()
         self._app = app
         self._line = line | {"job": self.id, "topic": queue, "time": now.isoformat()}
         self._run: HeldJob | None = None
         self._result: bytes | None = None
-        #: The lines that a history would have of all its runs.
         self.log = ""
+        """The lines that a history would have of all its runs."""
 
     @property
     def arguments(self) -> dict[str, Any]:

@@ -35,11 +35,12 @@ class Recorder:
     def drain(self, *, raise_errors: bool = True, skip_waits: bool = True) -> None:
         """Run the jobs on this thread until none waits, without waiting for delays.
 
-        The first exception of a task is raised here. Without `raise_errors`, a
-        job is retried until it is done or dead.
+        A workflow runs again from the top after each wait, as in a worker.
 
-        A workflow runs again from the top after each wait, as in a worker. When nothing
-        else can run, the wait with the first deadline ends, unless `skip_waits` is false.
+        Args:
+            raise_errors: Raises the first exception of a task here. Otherwise a job is retried
+                until it is done or dead.
+            skip_waits: Ends the wait with the first deadline when nothing else can run.
         """
         for recorded in self._waiting(skip_waits):
             handler, is_async, _ = self._app.routes[recorded.task]
@@ -50,7 +51,12 @@ class Recorder:
                 recorded.keep_result(self._app.finish(result) if is_async else result)
 
     async def adrain(self, *, raise_errors: bool = True, skip_waits: bool = True) -> None:
-        """Like `drain`, with coroutine functions on this event loop, and others in a thread."""
+        """Like `drain`, with coroutine functions on this event loop, and others in a thread.
+
+        Args:
+            raise_errors: As in `drain`.
+            skip_waits: As in `drain`.
+        """
         for recorded in self._waiting(skip_waits):
             handler, is_async, _ = self._app.routes[recorded.task]
             if not is_async:

@@ -63,16 +63,25 @@ _WRITE_BYTES_MAX = 1 << 20
 class ClientOptions(TypedDict, total=False):
     """What is left out, or None, is read from the variable that is named here."""
 
-    token: str | None  # MORTARMQ_TOKEN
-    token_file: str | os.PathLike[str] | None  # MORTARMQ_TOKEN_FILE
-    ca_file: str | os.PathLike[str] | None  # MORTARMQ_TLS_CA_FILE
-    cert_file: str | os.PathLike[str] | None  # MORTARMQ_TLS_CERT_FILE
-    key_file: str | os.PathLike[str] | None  # MORTARMQ_TLS_KEY_FILE
-    server_name: str | None  # MORTARMQ_TLS_SERVER_NAME
-    #: How long a call is retried. The default is 60 seconds.
+    token: str | None
+    """The user's token, or else MORTARMQ_TOKEN."""
+    token_file: str | os.PathLike[str] | None
+    """A file with the token, or else MORTARMQ_TOKEN_FILE."""
+    ca_file: str | os.PathLike[str] | None
+    """A private certificate authority, or else MORTARMQ_TLS_CA_FILE."""
+    cert_file: str | os.PathLike[str] | None
+    """The client's certificate, or else MORTARMQ_TLS_CERT_FILE."""
+    key_file: str | os.PathLike[str] | None
+    """The key of that certificate, or else MORTARMQ_TLS_KEY_FILE."""
+    server_name: str | None
+    """The name in the broker's certificate, or else MORTARMQ_TLS_SERVER_NAME."""
     timeout: Duration
-    #: Whether a lone publish may bypass aiohttp. By default it does, unless that is instrumented.
+    """How long a call is retried. The default is 60 seconds."""
     fast_transport: bool | None
+    """Whether a lone publish may bypass aiohttp.
+
+    By default it does, unless that is instrumented.
+    """
 
 
 @functools.lru_cache(maxsize=256)

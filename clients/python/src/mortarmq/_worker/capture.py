@@ -26,6 +26,11 @@ class JobFilter(logging.Filter):
     """
 
     def filter(self, record: logging.LogRecord) -> bool:
+        """Add the attributes, and let the record pass.
+
+        Args:
+            record: It keeps those that it has already.
+        """
         job = _current()
         for name, value in (job.names if job else _NO_NAMES).items():
             vars(record).setdefault(name, value)

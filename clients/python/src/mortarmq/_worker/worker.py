@@ -47,28 +47,28 @@ _SILENCE_SECONDS_MAX = 30
 class WorkerOptions(TypedDict, total=False):
     """The options of a worker."""
 
-    #: Jobs that run at once. The default is 1.
     concurrency: int
-    #: How long a dead worker keeps its jobs. The default is the queue's delivery_lease_ms.
+    """Jobs that run at once. The default is 1."""
     lease: Duration | None
-    #: How long running jobs get at a stop. The default is 30 seconds.
+    """How long a dead worker keeps its jobs. The default is the queue's delivery_lease_ms."""
     grace: Duration
-    #: A further shared group, in place of the queue's own.
+    """How long running jobs get at a stop. The default is 30 seconds."""
     group: str | None
-    #: For operators. The default is host and process id.
+    """A further shared group, in place of the queue's own."""
     name: str | None
+    """For operators. The default is host and process id."""
 
 
 @dataclass(frozen=True)
 class Health:
     """The state of a worker, for a probe. Get it from `Worker.health`."""
 
-    #: It has started, and has not ended. That stays so while the broker is down.
     live: bool
-    #: It takes jobs, and the broker has answered it within the last 30 seconds.
+    """It has started, and has not ended. That stays so while the broker is down."""
     ready: bool
-    #: Why it is not ready, such as "stopping". It is empty for a ready worker.
+    """It takes jobs, and the broker has answered it within the last 30 seconds."""
     reason: str
+    """Why it is not ready, such as "stopping". It is empty for a ready worker."""
 
 
 class Worker:
@@ -127,7 +127,11 @@ class Worker:
             await self._run(to_caller())
 
     def stop(self, *, now: bool = False) -> None:
-        """Take no more jobs, from any thread. With `now`, running jobs get no grace."""
+        """Take no more jobs. Any thread may call it.
+
+        Args:
+            now: Cancels the running jobs at once, without their grace.
+        """
         self._stopped = True
         if self._slots and is_current(self._io_loop):
             self._io_loop.call_soon_threadsafe(self._slots.stop, now)

@@ -87,15 +87,15 @@ class Job(Value):
         self._held = held or HeldJob(item)
         self.id: str = self._held.id
         self.queue: str = self._held.queue
-        #: The name of its task. It is empty if the job has none.
         self.task: str = self._held.task
+        """The name of its task. It is empty if the job has none."""
         self.key = read_text(item, "key")
         self.headers = read_headers(item)
         self.priority: Priority = item.get("priority", "normal")
-        #: Counts the starts of the job from 1, also those that did not fail.
         self.attempt: int = item["attempt"]
-        #: The failures that make a dead letter. 0 means attempts without end.
+        """Counts the starts of the job from 1, also those that did not fail."""
         self.max_attempts: int = item["max_attempts"]
+        """The failures that make a dead letter. 0 means attempts without end."""
 
     @property
     def cancel_reason(self) -> CancelReason | None:
@@ -108,6 +108,7 @@ class Job(Value):
 
     @cached_property
     def published(self) -> datetime:
+        """When the broker stored the job."""
         return read_time(self._item["time"])
 
     @property
@@ -128,6 +129,7 @@ class Job(Value):
 
     @property
     def traceparent(self) -> str | None:
+        """The W3C trace context of its publisher, if any."""
         return self.headers.get("traceparent")
 
     @property
@@ -136,14 +138,23 @@ class Job(Value):
         return self.cancel_reason is not None
 
     def raise_if_cancelled(self) -> None:
+        """Raise JobCancelled if the handler should stop."""
         self._held.raise_if_cancelled()
 
     def sleep(self, seconds: Duration) -> None:
-        """Like time.sleep, but raise JobCancelled as soon as the handler should stop."""
+        """Like time.sleep, but raise JobCancelled as soon as the handler should stop.
+
+        Args:
+            seconds: A number, a timedelta, or text such as "90s".
+        """
         self._held.sleep(any_seconds(seconds))
 
     def progress(self, value: object) -> None:
-        """Show up to 1 KiB of JSON in the job's lookup. It never blocks, so call it at will."""
+        """Show a value in the job's lookup. It never blocks, so call it at will.
+
+        Args:
+            value: Anything whose JSON has up to 1 KiB.
+        """
         text = to_json(value)
         if (size := len(text.encode())) > _PROGRESS_BYTES_MAX:
             raise ValueError(f"progress may have {_PROGRESS_BYTES_MAX} bytes of JSON, not {size}")
@@ -182,6 +193,12 @@ class Job(Value):
         The function runs again if the worker dies before the value is saved.
 
         In a strict task, a failure ends the run if it will be retried. The last raises StepFailed.
+
+        Args:
+            name: Identifies this call in later runs. It must be unique within the workflow.
+            function: Does the work of the step.
+            *args: The function's positional arguments.
+            **kwargs: The function's keyword arguments.
         """
         return cast(R, self._step(None, name, partial(function, *args, **kwargs)))
 
@@ -191,7 +208,11 @@ class Job(Value):
         return flow.perform(flow.step, name, function, options)
 
     def options(self, **options: Unpack[StepOptions]) -> Steps:
-        """Return a `step` with these options, which fails as in a strict task."""
+        """Return a `step` with these options, which fails as in a strict task.
+
+        Args:
+            **options: The step's own retries: see `StepOptions`.
+        """
         check_values(options, StepOptions.__optional_keys__)
         fields = retry_fields(options)
         if refusal := find_refusal(fields):
@@ -202,12 +223,25 @@ class Job(Value):
         """Run a task as a child, and return its result.
 
         If the child fails, a strict task gets ChildFailed, and the job of any other is dead.
+
+        Args:
+            name: Identifies this call in later runs. It must be unique within the workflow.
+            task: The child's task, or a copy from its `options`.
+            *args: The task's positional arguments.
+            **kwargs: The task's keyword arguments.
         """
         flow = self._open_workflow()
         return cast(R, flow.perform(flow.call, name, task, args, kwargs))
 
     def start(self, name: str, task: Task[P, R], /, *args: P.args, **kwargs: P.kwargs) -> Child[R]:
-        """Like `call`, but return at once."""
+        """Like `call`, but return at once.
+
+        Args:
+            name: Identifies this call in later runs. It must be unique within the workflow.
+            task: The child's task, or a copy from its `options`.
+            *args: The task's positional arguments.
+            **kwargs: The task's keyword arguments.
+        """
         flow = self._open_workflow()
         return cast("Child[R]", flow.perform(flow.start, name, task, args, kwargs))
 
@@ -222,10 +256,16 @@ class Job(Value):
     def first(
         self, name: str, /, *rivals: _Rival, timeout: Any = None, types: _Types = None
     ) -> Any:
-        """Wait for the first of up to 64 children and signals. Return None after the timeout.
+        """Wait for the first of several children and signals.
 
-        The other children go on, and the other signals stay untaken. A child that fails first
-        wins with its failure. `types` converts the values of signals, by name.
+        The other children go on, and the other signals stay untaken. A child that fails first wins
+        with its failure.
+
+        Args:
+            name: Identifies this call in later runs. It must be unique within the workflow.
+            *rivals: Up to 64 children from `start`, and names of signals.
+            timeout: A duration or a time, after which it returns None.
+            types: The types that convert the values of signals, by the signal's name.
         """
         flow = self._open_workflow()
         return flow.perform(flow.first, name, rivals, timeout, dict(types or ()))
@@ -255,17 +295,25 @@ class Job(Value):
     ) -> Any:
         """Run a child for each item, and return their results when all have ended.
 
-        An item is the task's first argument, or comes from `task.arguments`. A child fails
-        as in `call`, unless `allow_failures` asks for an `Outcome` of each.
-
-        `cursor` is for items that may change. It gives an item's position, and `items` is then
-        a function that returns those after a position, or all for None.
+        Args:
+            name: Identifies this call in later runs. It must be unique within the workflow.
+            task: The children's task, or a copy from its `options`.
+            items: Each is the task's first argument, or comes from `task.arguments`.
+            allow_failures: Returns an `Outcome` for each child. Otherwise a child fails as in
+                `call`.
+            cursor: For items that may change, a function that gives an item's position. `items` is
+                then a function that returns those after a position, or all for None.
         """
         flow = self._open_workflow()
         return flow.perform(flow.map, name, task, items, cursor, allow_failures)
 
     def wait(self, name: str, limit: _Limit, /) -> None:
-        """Wait for a duration or until a time, for up to 400 days, without holding a worker."""
+        """Wait without holding a worker.
+
+        Args:
+            name: Identifies this call in later runs. It must be unique within the workflow.
+            limit: A duration, or a time with a time zone. A wait may last up to 400 days.
+        """
         flow = self._open_workflow()
         return cast(None, flow.perform(flow.wait, name, limit))
 
@@ -289,16 +337,25 @@ class Job(Value):
     def wait_for_signal(
         self, signal: str, *, timeout: Any = None, step: str | None = None, type: Any = None
     ) -> Any:
-        """Return the value of the next such signal: True if it has none, None after the timeout.
+        """Wait for a signal without holding a worker. Return its value, or True if it has none.
 
-        `step` names this wait, by default after the signal. `type` converts the value, and in a
-        strict task a signal that does not fit is set aside.
+        Args:
+            signal: The name of the signal.
+            timeout: A duration or a time, after which it returns None.
+            step: Names this wait, which a loop needs. The default is the signal's name.
+            type: Converts the value. In a strict task, a signal that does not fit is set aside.
         """
         flow = self._open_workflow()
         return flow.perform(flow.wait_for_signal, step or signal, signal, timeout, type)
 
     def set_status(self, key: str, value: object, *, type: Any = None) -> None:
-        """Store up to 64 KiB for the `status` of this job's handles. `type` converts the value."""
+        """Store a value for the `status` of this job's handles.
+
+        Args:
+            key: The name by which callers read it.
+            value: Anything whose JSON has up to 64 KiB.
+            type: Converts the value, as an annotation converts an argument.
+        """
         self._tell_if_stray("status")
         return cast(None, self._open_workflow().set_status(key, value, type))
 
@@ -306,6 +363,10 @@ class Job(Value):
         """End this run, and begin anew with these arguments and no steps.
 
         The job keeps its id, name, parent, status and untaken signals.
+
+        Args:
+            *args: The task's positional arguments.
+            **kwargs: The task's keyword arguments.
         """
         flow = self._open_workflow()
         return flow.perform_unnamed("restart", partial(flow.restart, args, kwargs))  # type: ignore[misc]
@@ -421,7 +482,14 @@ class Steps:
         self._step = step
 
     def step(self, name: str, function: Callable[P, R], /, *args: P.args, **kwargs: P.kwargs) -> R:
-        """Like `Job.step`."""
+        """Like `Job.step`.
+
+        Args:
+            name: Identifies this call in later runs. It must be unique within the workflow.
+            function: Does the work of the step.
+            *args: The function's positional arguments.
+            **kwargs: The function's keyword arguments.
+        """
         return cast(R, self._step(name, partial(function, *args, **kwargs)))
 
 

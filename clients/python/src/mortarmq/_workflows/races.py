@@ -51,5 +51,5 @@ class Winner:
     """The child or signal that has ended a `Job.first`."""
 
     name: str
-    #: The child's result, or the signal's value. That is True if it has none.
     value: Any
+    """The child's result, or the signal's value. That is True if it has none."""

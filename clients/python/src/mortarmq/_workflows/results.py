@@ -24,16 +24,17 @@ _FAILURE_CHARS_MAX = 200
 class Outcome(Generic[R]):
     """The end of one child, from `map` with `allow_failures`."""
 
-    #: The position of its item, from 0.
     index: int
-    #: The child's id.
+    """The position of its item, from 0."""
     job: str
+    """The child's id."""
     state: Literal["done", "dead", "cancelled"]
     result: R | None
     error: str | None
 
     @property
     def ok(self) -> bool:
+        """Whether the child is done."""
         return self.state == "done"
 
 
@@ -50,8 +51,8 @@ class Results(Sequence[R], Paged):
         self._task = task
         self._as_outcomes = as_outcomes
         self._page: dict[int, JSON] = {}
-        #: How many children are dead or cancelled.
         self.failed: int = step["children"]["failed"]
+        """How many children are dead or cancelled."""
 
     def __len__(self) -> int:
         return len(self._indexes)
