@@ -40,9 +40,6 @@ type ProgressReport struct {
 	Extension
 	// Progress is as for Delivery.SetProgress. nil leaves it as it is.
 	Progress []byte
-	// Log is the whole log of the run so far, as in Completion. "" leaves it as
-	// it is.
-	Log string
 }
 
 // ReportProgress is ExtendAll, and also sets the progress of the jobs. A lease
@@ -51,7 +48,7 @@ type ProgressReport struct {
 func (c *Client) ReportProgress(ctx context.Context, reports []ProgressReport) []error {
 	refusals := make([]error, len(reports))
 	errs := c.settleAll(ctx, len(reports), func(i int) (Receipt, core.Input) {
-		in := core.Input{Kind: core.InputExtend, Delay: clock.Duration(reports[i].Lease), Log: reports[i].Log}
+		in := core.Input{Kind: core.InputExtend, Delay: clock.Duration(reports[i].Lease)}
 		if reports[i].Progress != nil {
 			in.Value, refusals[i] = compactProgress(reports[i].Progress)
 		}

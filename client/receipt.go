@@ -41,9 +41,19 @@ type NackOptions struct {
 	// StepBegan says that the handler has begun a step of a workflow. The job
 	// can then be cancelled after its death, even if it has saved no step.
 	StepBegan bool
-	// Log is as in Completion.
-	Log string
 }
+
+// WithLogs returns a context with which an ack, a nack or an extension of these
+// receipts also stores the logs of their runs, in the queue's history. Each is
+// the whole log so far. Of more than 16 KiB, the beginning and the end are
+// kept.
+func WithLogs(ctx context.Context, logs map[Receipt]string) context.Context {
+	return context.WithValue(ctx, logsKey{}, logs)
+}
+
+// logsKey carries the logs, because a new field in an entry such as Completion
+// would break the programs that write it without keys.
+type logsKey struct{}
 
 // Ack settles a message, and waits until that is stored.
 //
@@ -106,7 +116,7 @@ func (c *Client) ExtendAll(ctx context.Context, extensions []Extension) []error 
 
 func (o *NackOptions) input() core.Input {
 	in := core.Input{Kind: core.InputReceipt, Settle: core.SettleRetry, HasDelay: o.HasDelay || o.Delay > 0, Delay: clock.Duration(o.Delay),
-		Value: jobError(o.Text), StepBegan: o.StepBegan, Log: o.Log}
+		Value: jobError(o.Text), StepBegan: o.StepBegan}
 	switch {
 	case o.Reject:
 		in.Settle = core.SettleReject
@@ -143,9 +153,11 @@ func (c *Client) settleAll(ctx context.Context, n int, entry func(int) (Receipt,
 	}
 	c.mu.Unlock()
 
+	logs, _ := ctx.Value(logsKey{}).(map[Receipt]string)
 	inputs := make([]core.Input, 0, n+len(receives))
 	for i := range n {
 		text, in := entry(i)
+		in.Log = logs[text]
 		receipt, err := wire.ParseReceipt(string(text))
 		in.Ref, in.Receipt = call.firstRef+uint64(i), &receipt
 		if err != nil {

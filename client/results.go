@@ -70,9 +70,6 @@ type Completion struct {
 	Receipt Receipt
 	// Result is nil for none. An empty slice is an empty result.
 	Result []byte
-	// Log is the whole log of this run, for the queue's history. That keeps
-	// 16 KiB of it: of a longer one, the beginning and the end.
-	Log string
 }
 
 // AckResult is Ack, and stores the job's result in the same commit. Job and
@@ -90,7 +87,7 @@ func (c *Client) AckResults(ctx context.Context, jobs []Completion) []error {
 func (c *Client) ackResults(ctx context.Context, jobs []Completion, receives ...core.Input) []error {
 	return c.settleAll(ctx, len(jobs), func(i int) (Receipt, core.Input) {
 		result := jobs[i].Result
-		return jobs[i].Receipt, core.Input{Kind: core.InputReceipt, Settle: core.SettleAck, HasResult: result != nil, Value: result, Log: jobs[i].Log}
+		return jobs[i].Receipt, core.Input{Kind: core.InputReceipt, Settle: core.SettleAck, HasResult: result != nil, Value: result}
 	}, receives...)
 }
 

@@ -151,6 +151,48 @@ func (r *recordedAPI) newMachinery(now []*types.Package) (names []string) {
 	return names
 }
 
+// writtenWithKeys matches the structs whose fields are optional, so that
+// programs name those which they set.
+var writtenWithKeys = regexp.MustCompile(`(Options|Selection|^Message|^Schedule)$`)
+
+// grownStructs returns the other structs of the client that have gained a
+// field. That breaks a literal without keys, which apidiff does not report. It
+// must be called after breaks.
+func (r *recordedAPI) grownStructs(now []*types.Package) (names []string) {
+	for _, p := range now {
+		old := r.checked[p.Path()]
+		if old == nil || !slices.Contains([]string{"client", "client/admin", "client/task"}, strings.TrimPrefix(p.Path(), module+"/")) {
+			continue
+		}
+		for _, name := range old.Scope().Names() {
+			before := unkeyedFields(old.Scope().Lookup(name))
+			if before != nil && !writtenWithKeys.MatchString(name) && !slices.Equal(before, unkeyedFields(p.Scope().Lookup(name))) {
+				names = append(names, p.Name()+"."+name)
+			}
+		}
+	}
+	return names
+}
+
+// unkeyedFields returns the fields of a struct, or nil if another package
+// cannot write it without keys.
+func unkeyedFields(object types.Object) (names []string) {
+	if object == nil || !object.Exported() {
+		return nil
+	}
+	s, ok := object.Type().Underlying().(*types.Struct)
+	if !ok {
+		return nil
+	}
+	for field := range s.Fields() {
+		if !field.Exported() {
+			return nil
+		}
+		names = append(names, field.Name())
+	}
+	return names
+}
+
 const exportsRecord = "testdata/exports.txt"
 
 var listExports = flag.Bool("exports", false, "with -run GoAPI: rewrite "+exportsRecord)
@@ -189,7 +231,11 @@ func TestGoAPI(t *testing.T) {
 		}
 	}
 	all := releases(t)
-	checkExports(t, records[all[len(all)-1]].newMachinery(now))
+	last := records[all[len(all)-1]]
+	if grown := last.grownStructs(now); grown != nil {
+		t.Errorf("programs may write these structs without keys, so their fields must stay as they are: %v", grown)
+	}
+	checkExports(t, last.newMachinery(now))
 }
 
 // Goal: each kind of break is found through a record, and additions pass.

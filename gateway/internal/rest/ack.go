@@ -1,6 +1,7 @@
 package rest
 
 import (
+	"context"
 	"encoding/base64"
 	"maps"
 	"net/url"
@@ -55,8 +56,9 @@ func (r request) ack() error {
 	if body.Receipts == nil {
 		return errNoReceipts
 	}
-	if len(body.Results)+len(body.Logs) == 0 && body.Next == nil {
-		return r.replySettled(r.Caller.Ack(r.Context(), r.topic, body.Receipts))
+	ctx := client.WithLogs(r.Context(), body.Logs)
+	if len(body.Results) == 0 && body.Next == nil {
+		return r.replySettled(r.Caller.Ack(ctx, r.topic, body.Receipts))
 	}
 	jobs, err := body.completions()
 	if err != nil {
@@ -64,17 +66,17 @@ func (r request) ack() error {
 	}
 	// A port that is short of memory still takes the acks.
 	if body.Next == nil || r.RoomForAnswer() != nil {
-		return r.replySettled(r.Caller.AckResults(r.Context(), r.topic, jobs))
+		return r.replySettled(r.Caller.AckResults(ctx, r.topic, jobs))
 	}
-	return r.ackAndReceive(jobs, body.Next)
+	return r.ackAndReceive(ctx, jobs, body.Next)
 }
 
-func (r request) ackAndReceive(jobs []client.Completion, next *nextReceive) error {
+func (r request) ackAndReceive(ctx context.Context, jobs []client.Completion, next *nextReceive) error {
 	o, err := r.receiveOptions(next.query())
 	if err != nil {
 		return service.Invalid("next: %s; no job was acknowledged", service.FailureOf(err).Message)
 	}
-	errs, ds, err := r.Caller.AckAndReceive(r.Context(), r.topic, jobs, o)
+	errs, ds, err := r.Caller.AckAndReceive(ctx, r.topic, jobs, o)
 	if ds == nil || r.ReserveDeliveries(ds) != nil {
 		r.Caller.GiveBack(o, ds)
 		return r.replySettled(errs, err)
@@ -97,7 +99,6 @@ func (b *ackBody) completions() (jobs []client.Completion, err error) {
 		result := b.Results[string(receipt)]
 		delete(unused, string(receipt))
 		jobs[i].Receipt = receipt
-		jobs[i].Log = b.Logs[receipt]
 		switch {
 		case !result.Given:
 		case b.Encoding == "":

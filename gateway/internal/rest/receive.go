@@ -176,10 +176,9 @@ func (r request) nack() (err error) {
 	}
 	nacks := make([]client.Nack, len(body.Receipts))
 	for i, receipt := range body.Receipts {
-		o.Log = body.Logs[receipt]
 		nacks[i] = client.Nack{Receipt: receipt, NackOptions: o}
 	}
-	return r.replySettled(r.Caller.Nack(r.Context(), r.topic, nacks))
+	return r.replySettled(r.Caller.Nack(client.WithLogs(r.Context(), body.Logs), r.topic, nacks))
 }
 
 type extendBody struct {
@@ -200,10 +199,9 @@ func (r request) extend() error {
 	reports := make([]client.ProgressReport, len(body.Receipts))
 	for i, receipt := range body.Receipts {
 		reports[i] = client.ProgressReport{Extension: client.Extension{Receipt: receipt, Lease: lease}, Progress: body.Progress[receipt]}
-		reports[i].Log = body.Logs[receipt]
 		delete(body.Progress, receipt)
 	}
-	errs, err := r.Caller.ReportProgress(r.Context(), r.topic, reports)
+	errs, err := r.Caller.ReportProgress(client.WithLogs(r.Context(), body.Logs), r.topic, reports)
 	// Only now, because a mistake about progress must not cost a lease.
 	if err == nil && len(body.Progress) > 0 {
 		stray := slices.Min(slices.Collect(maps.Keys(body.Progress)))

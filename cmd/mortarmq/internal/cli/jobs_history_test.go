@@ -26,7 +26,8 @@ func TestJobHistory(t *testing.T) {
 	if err != nil || len(jobs) != 1 {
 		t.Fatal(jobs, err)
 	}
-	if err := c.Nack(t.Context(), jobs[0].Receipt, client.NackOptions{Reject: true, Text: "IOError", Log: "\x1b[2Jgone\n"}); err != nil {
+	logged := client.WithLogs(t.Context(), map[client.Receipt]string{jobs[0].Receipt: "\x1b[2Jgone\n"})
+	if err := c.Nack(logged, jobs[0].Receipt, client.NackOptions{Reject: true, Text: "IOError"}); err != nil {
 		t.Fatal(err)
 	}
 	b.eventually("jobs search --state dead", ids[0], "IOError")
