@@ -26,3 +26,5 @@ declared order: [go]
 # Go has time.Duration, and its calls block.
 durations as text: [go]
 await: [go]
+# A fake has no worker, and in Go the code around Work needs no hooks.
+process hooks: [go, fake]
