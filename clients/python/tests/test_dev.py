@@ -23,7 +23,7 @@ mortarmq.Client().queue("default").create()
 @app.task
 def resize(width: int) -> int:
     from sizes import FULL
-    return FULL // width
+    return mortarmq.current_job().step("divide", lambda: FULL // width)
 """
 
 

@@ -20,7 +20,7 @@ from .._loop import post_log, wait_for_courier
 from .._programs import find_program
 from .._queues.held import HeldJob
 from .._transport.dev import dev_url
-from .._worker.outcomes import Nack, Outcome
+from .._worker.outcomes import Nack, Outcome, is_last_failure
 from .._worker.slots import Slots
 from .reload import directories_of, restart, wait_for_change
 from .supervisor import Plan, Supervisor
@@ -101,6 +101,6 @@ def _name_end(job: HeldJob, outcome: Outcome) -> str:
         return "suspended"
     if outcome.release or outcome.decline:
         return "given back"
-    # Only the broker knows the count of a workflow, whose steps reset it or have their own.
-    is_last = not outcome.step_began and 0 < job.max_attempts <= job.failures + 1
+    # Only the child knows the count of a workflow, whose steps reset it or have their own.
+    is_last = outcome.is_last if outcome.step_began else is_last_failure(job)
     return "dead" if outcome.reject or is_last else "failed"

@@ -655,7 +655,7 @@ def _outcomes(leases: list[_Lease]) -> JSON:
     """Return the fields of an ack, or of a nack that these jobs share."""
     logs = _logs(leases)
     if nack := leases[0].nack:
-        fields = asdict(replace(nack, step_requests=()))
+        fields = asdict(replace(nack, step_requests=(), is_last=False))
         return {name: value for name, value in fields.items() if value} | logs
     results = {
         lease.receipt: b64encode(lease.outcome).decode()

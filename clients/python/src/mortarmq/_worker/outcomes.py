@@ -44,6 +44,8 @@ class Nack:
     step_began: bool = False
     #: The bodies of requests to /step that come before the nack, without the receipt.
     step_requests: tuple[str, ...] = ()
+    #: The job is out of attempts. It is not sent, because the broker counts for itself.
+    is_last: bool = False
 
 
 #: A nack, or an ack with or without a result.
@@ -92,11 +94,16 @@ def _log(
         traceback.print_exc()
 
 
+def is_last_failure(job: HeldJob) -> bool:
+    """Report whether a failure now makes the job dead. An open step counts its own."""
+    return not job.open_steps and 0 < job.max_attempts <= job.failures + 1
+
+
 def log_failure(job: HeldJob, error: BaseException, level: int = logging.WARNING) -> None:
     """Log a failed attempt. The last one of the job is always an error."""
     step = next(iter(job.open_steps.copy()), "")
     failures, limit = job.attempts_of(step)
-    if not step and 0 < limit <= failures + 1:
+    if is_last_failure(job):
         _log(logging.ERROR, job, error, "failed in attempt %d of %d", failures + 1, limit)
     elif not isinstance(error, RetryLater):
         place = f" of step {step!r}" if step else ""
@@ -220,6 +227,7 @@ def _failed(job: HeldJob, error: BaseException, timeout: float | None = None) ->
     else:
         nack = Nack(_describe(error))
 
-    if not nack.release:
-        log_failure(job, error)
-    return nack
+    if nack.release:
+        return nack
+    log_failure(job, error)
+    return replace(nack, is_last=is_last_failure(job))
