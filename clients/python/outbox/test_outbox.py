@@ -340,3 +340,43 @@ assert len(t.jobs) == 2
 call_command("migrate", "mortarmq_outbox", "zero")
 """
     run_django("sqlite3", ":memory:", ["mortarmq.django.outbox"], program)
+
+
+SHOP = """
+from django.apps import AppConfig
+from mortarmq.django import app
+
+class Shop(AppConfig):
+    name = "shop"
+
+    def ready(self):
+        app.task("echo", queue="mail")(lambda text: text)
+        app.sync()
+"""
+
+
+def test_django_dev(table: None, tmp_path: Path) -> None:
+    """Goal: dev relays the database of the settings, and even ready() sees only dev's broker."""
+    database = {name: os.environ[f"PG{name}"] for name in ("HOST", "PORT", "USER", "PASSWORD")}
+    database |= {"ENGINE": "django.db.backends.postgresql", "NAME": os.environ["PGDATABASE"]}
+    settings = {
+        "INSTALLED_APPS": ["shop.Shop", "mortarmq.django"],
+        "DATABASES": {"default": database},
+        "MORTARMQ": {"url": NO_BROKER},
+    }
+    (tmp_path / "settings.py").write_text(f"globals().update({settings})")
+    (tmp_path / "shop.py").write_text(SHOP)
+    with psycopg.connect() as connection:
+        echo.options(outbox=connection).publish(TEXT)
+
+    words = [sys.executable, "-m", "django", "mortarmq_dev", "--settings=settings"]
+    words += ["--port=0", "--outbox"]
+    env = {n: v for n, v in os.environ.items() if not n.startswith(("PG", "MORTARMQ_DATABASE"))}
+    with subprocess.Popen(words, cwd=tmp_path, env=env, stderr=subprocess.PIPE, text=True) as dev:
+        try:
+            assert any(f"database {database['NAME']}" in line for line in dev.stderr)
+            assert any(line.split()[1:3] == ["done", "echo"] for line in dev.stderr)
+        finally:
+            dev.terminate()
+            dev.communicate()
+    assert dev.returncode == 0

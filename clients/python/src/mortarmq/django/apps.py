@@ -1,7 +1,20 @@
+import sys
+
 from django.apps import AppConfig
+
+from .._transport.dev import dev_url
 
 
 class MortarMQConfig(AppConfig):
     name = "mortarmq.django"
     label = "mortarmq"
     verbose_name = "MortarMQ"
+
+    def import_models(self) -> None:
+        # Django calls each app's ready() before any command, and one of them may sync or
+        # publish. So mortarmq_dev starts its broker now, and then sets Django up afresh.
+        if sys.argv[1:2] == ["mortarmq_dev"] and not dev_url():
+            from .management.commands.mortarmq_dev import Command
+
+            Command().run_from_argv(sys.argv)
+        super().import_models()
