@@ -20,9 +20,9 @@ from ._tasks.sender import Sender
 from ._tasks.spans import process_span, send_span
 from ._values import JSON, IfSupported
 from ._worker.capture import Capture
-from ._worker.handler import TaskHandler, result_of
+from ._worker.handler import TaskHandler
 from ._worker.lifespan import Lifespan
-from ._workflows.job import Job
+from ._workflows.job import Job, held_of
 from ._workflows.strays import note_task
 
 R = TypeVar("R")
@@ -62,7 +62,7 @@ class Registry:
         self.history: IfSupported | None = None
         self.capture: Capture | None = None
         self.around_publish = Chain(send_span)
-        self.around_run: Chain[Job] = Chain(process_span, result_of)
+        self.around_run: Chain[Job] = Chain(process_span, self.result_of)
         self.lifespan = Lifespan()
         self.defaults: TaskDefaults = {}
 
@@ -144,6 +144,10 @@ class Registry:
         if route := self.routes.get(job.task):
             return route
         raise Decline(f"unknown task {job.task}" if job.task else "the job has no task")
+
+    def result_of(self, job: Job) -> Any:
+        """Return the result as middleware sees it."""
+        return None if job.suspended else held_of(job).returned
 
     def finish(self, call: Coroutine[Any, Any, R]) -> R:
         """Run a task's coroutine from a thread that has no event loop."""

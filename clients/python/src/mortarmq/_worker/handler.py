@@ -16,11 +16,6 @@ from .ended import make_ended, read_end
 from .outcomes import drop_result
 
 
-def result_of(job: Job) -> object:
-    """Return the result as middleware sees it."""
-    return None if job.suspended else held_of(job).returned
-
-
 class TaskHandler:
     """`run` or `run_async` is the handler of a task's jobs. They return the result's JSON."""
 

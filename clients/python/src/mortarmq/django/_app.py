@@ -14,9 +14,13 @@ from django.core.exceptions import ImproperlyConfigured
 from .._app import App
 from .._queues.held import HeldJob
 from .._registry import Registry, Route
+from .._tasks.task import Task
 from .._workflows.job import Job
 
 R = TypeVar("R")
+
+#: The tasks that run those of django.tasks, by name. They return a record: see _backend.py.
+twins: dict[str, Task[..., Any]] = {}
 
 
 def _run(handler: Callable[[Job], R], job: Job) -> R:
@@ -44,6 +48,10 @@ class _DjangoRegistry(Registry):
         handler, is_async, timeout = super().route(job)
         run = _run_async if is_async else _run
         return Route(partial(run, handler), is_async, timeout)
+
+    def result_of(self, job: Job) -> Any:
+        result = super().result_of(job)
+        return result["returned"] if job.task in twins and result else result
 
     # With asgiref, queries run on the test's thread, and so in its transaction.
 

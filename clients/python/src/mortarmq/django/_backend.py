@@ -33,10 +33,10 @@ from .._info import JobInfo
 from .._job import Decline, Reject, RetryLater, deciding_error
 from .._limits import SMALL_VALUE_BYTES_MAX, VALUE_BYTES_MAX
 from .._tasks.options import check_values
-from .._tasks.task import Task, sender_of
+from .._tasks.task import sender_of
 from .._values import JSON, JobOptions, Priority, read_time, to_json
 from .._workflows.job import Ending, current_job, held_of
-from ._app import app
+from ._app import app, twins
 
 _IS_BACKPORT = django.VERSION < (6,) or any(
     name.partition(".")[0] == "django_tasks" for name in settings.INSTALLED_APPS
@@ -63,7 +63,6 @@ _NOTE = re.compile(r"\(django\.tasks: (\S+) in the attempt of (\d{4}-[-\d]+T[-+:
 
 #: Django's tasks by name. Only these run: a name in a job is never imported.
 _tasks: dict[str, Any] = {}
-_twins: dict[str, Task[..., Any]] = {}
 
 
 def _priority(number: int) -> Priority:
@@ -200,7 +199,7 @@ class _Attempt:
 def _check_keys(task: str, place: str, value: object, error: type[Exception]) -> None:
     """Tell of a key such as 7, which Django's `normalize_json` lets pass."""
     if isinstance(value, dict) and not all(isinstance(key, str) for key in value):
-        strictness = sender_of(_twins[task]).task.strictness
+        strictness = sender_of(twins[task]).task.strictness
         strictness.tell(place, "a key would arrive as str", "use text as keys", error=error)
     elif isinstance(value, (dict, list)):
         for part in value.values() if isinstance(value, dict) else value:
@@ -282,7 +281,7 @@ class Backend(BaseTaskBackend):
         if task.module_path not in _tasks:
             run: Any = _run_async if inspect.iscoroutinefunction(task.func) else _run
             define = app.task(task.module_path, queue=task.queue_name, **self._worker_options)
-            _twins[task.module_path] = define(run)
+            twins[task.module_path] = define(run)
             _tasks[task.module_path] = task
 
     def enqueue(self, task: Any, args: Any, kwargs: Any) -> Any:
@@ -297,7 +296,7 @@ class Backend(BaseTaskBackend):
             "enqueued": _text(timezone.now()),
         }
         _check_keys(task.module_path, "arguments", [value["args"], value["kwargs"]], TypeError)
-        twin = _twins[task.module_path].options(**(self._job_options | self._hooks))
+        twin = twins[task.module_path].options(**(self._job_options | self._hooks))
         at = read_time(run_after) if run_after else None
         twin = twin.options(queue=task.queue_name, priority=_priority(task.priority), at=at)
         job = sender_of(twin).send(to_json(value))

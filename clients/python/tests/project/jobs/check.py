@@ -2,6 +2,7 @@
 
 import subprocess
 import sys
+from collections.abc import Generator
 from datetime import timedelta
 
 import pytest
@@ -15,6 +16,12 @@ from .tasks import async_workflow, fail_once, look_up, lose_connection, repeat, 
 
 
 def check() -> None:
+    results = []
+
+    @app.around_run
+    def keep_result(_: object) -> Generator[None, object, None]:
+        results.append((yield))
+
     with app.testing() as t:
         with transaction.atomic():
             lose_connection.publish_on_commit()
@@ -23,6 +30,7 @@ def check() -> None:
         assert [job.delay.days for job in t.jobs] == [1]
         t.drain()
         assert repeat.get_result(later.id).return_value == "aa"
+        assert results == ["aa"]
 
         ends = []
         signals.task_finished.connect(lambda task_result, **_: ends.append(task_result), weak=False)
