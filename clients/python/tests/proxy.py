@@ -35,13 +35,13 @@ class Relay(BaseHTTPRequestHandler):
 
     def do_POST(self) -> None:
         action = self.path.partition("?")[0].rpartition("/")[2]
+        delay = self.server.delay.get(action)
         self.server.seen.append(action)
         body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
         self.server.bodies.append(body)
         if foreign := self.server.foreign.get(action):
             self.answer(*foreign)
             return
-        delay = self.server.delay.get(action)
         if delay and select.select([self.connection], [], [], delay)[0]:
             self.server.abandoned.append(action)
             return
@@ -55,6 +55,7 @@ class Relay(BaseHTTPRequestHandler):
             self.server.closing.wait()
         elif action in self.server.lose:
             self.server.lose.remove(action)
+            self.close_connection = True
         else:
             self.answer(response.status, answer)
 

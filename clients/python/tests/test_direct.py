@@ -1,19 +1,21 @@
-"""Publishes that their caller sends itself. Each test has published once before."""
+"""Requests that bypass aiohttp. Each test has sent one through it before."""
 
+import asyncio
 import contextlib
 import signal
 import socket
 import threading
 from concurrent.futures import ThreadPoolExecutor
+from unittest import mock
 
 import aiohttp
 import pytest
 from certificates import mutual_tls
 from conftest import until
-from proxy import proxy_to
+from proxy import Relay, proxy_to
 
 import mortarmq
-from mortarmq import Client
+from mortarmq import AsyncClient, Client
 from mortarmq._loop import io_loop
 from mortarmq.testing import Broker
 
@@ -204,3 +206,116 @@ def test_signal_handler(queue, proxied):
         signal.signal(signal.SIGUSR1, before)
     client.queue("jobs").publish("last")
     assert queue.info().ready == 4
+
+
+async def warm(client):
+    """Return a queue whose next lone publish leaves from this loop."""
+    queue, loop = client.queue("jobs"), asyncio.get_running_loop()
+    with mock.patch.object(loop, "add_reader", wraps=loop.add_reader) as add_reader:
+        while not add_reader.called:
+            await queue.publish("first")
+    return queue
+
+
+def test_coroutine_with_tls_and_restart(tmp_path):
+    """Goal: a coroutine needs no other thread either, and outlasts a restart."""
+    ca, both, flags = mutual_tls(tmp_path)
+    tls = {"server_name": "broker.test", "cert_file": both, "ca_file": ca}
+
+    async def main():
+        async with AsyncClient(broker.url, **tls) as client:
+            queue = await warm(client)
+            before = (await queue.info()).ready
+            with without_io_thread():
+                for _ in range(3):
+                    await queue.publish("é" * 1000)
+            broker.kill()
+            broker.start()
+            assert not (await queue.publish("x")).deduplicated
+            assert (await queue.info()).ready == before + 4
+
+    with Broker(*flags) as broker:
+        asyncio.run(main())
+
+
+@pytest.fixture
+def lasting(queue, mortarmq_broker, monkeypatch):
+    """A proxy that keeps its connections."""
+    monkeypatch.setattr(Relay, "protocol_version", "HTTP/1.1")
+    with proxy_to(mortarmq_broker.url) as proxy:
+        yield proxy
+
+
+def test_blocked_loop(lasting):
+    """Goal: a publish is retried while its loop is blocked."""
+
+    async def main():
+        async with AsyncClient(lasting.url) as client:
+            queue = await warm(client)
+            lasting.lose, lasting.seen = {"batch"}, []
+            job = asyncio.create_task(queue.publish("x"))
+            await asyncio.sleep(0)
+            until(lambda: len(lasting.seen) == 2)
+            assert (await job).deduplicated
+
+    asyncio.run(main())
+
+
+@pytest.mark.parametrize("is_cancelled", [False, True])
+def test_order_behind_a_coroutine(lasting, is_cancelled):
+    """Goal: a later publish neither overtakes nor repeats one whose caller does not read."""
+
+    async def main():
+        async with AsyncClient(lasting.url) as client:
+            queue = await warm(client)
+            lasting.delay["batch"], lasting.seen = 0.3, []
+            early = asyncio.create_task(queue.publish("early"))
+            await asyncio.sleep(0)
+            until(lambda: lasting.seen)
+            lasting.delay.clear()
+            if is_cancelled:
+                early.cancel()
+                await asyncio.wait([early])
+            with ThreadPoolExecutor(1) as pool:
+                pool.submit(asyncio.run, queue.publish("late")).result()
+            assert is_cancelled or not (await early).deduplicated
+            assert lasting.seen == ["batch"] * 2
+            values = [(await queue.job(job.id).info()).value.text async for job in queue.jobs()]
+            assert values[-2:] == ["early", "late"]
+            await warm(client)
+
+    asyncio.run(main())
+
+
+def test_silence(lasting):
+    """Goal: the timeout holds on the connections that bypass aiohttp."""
+
+    async def main():
+        async with AsyncClient(lasting.url, timeout=2) as client:
+            queue = await warm(client)
+            lasting.delay = {"batch": 600, "jobs": 600}
+            errors = await asyncio.gather(queue.publish("x"), queue.info(), return_exceptions=True)
+            assert [error.outcome_unknown for error in errors] == [True, True]
+
+    asyncio.run(main())
+
+
+def test_channel(lasting, monkeypatch):
+    """Goal: requests share one connection, and go back to aiohttp when a proxy sets a cookie."""
+    ports, cookies, end_headers = set(), [], Relay.end_headers
+
+    def note(relay):
+        ports.add(relay.client_address)
+        cookies.append(relay.headers["Cookie"])
+        if len(cookies) > 3:
+            relay.send_header("Set-Cookie", "node=1; Path=/")
+        end_headers(relay)
+
+    monkeypatch.setattr(Relay, "end_headers", note)
+    with Client(lasting.url.replace("127.0.0.1", "localhost")) as client:
+        for _ in range(4):
+            client.queue("jobs").info()
+        assert len(ports) == 1
+        for _ in range(2):
+            client.queue("jobs").info()
+    assert cookies[-1] == "node=1"

@@ -90,8 +90,7 @@ class Cluster(Backend):
         publishers = self._publishers.get()
         if queue not in publishers:
             post = partial(self.call, queue, "POST")
-            post_directly = partial(self._http.post_directly, segment(queue) + "/batch")
-            publishers.setdefault(queue, Publisher(post, post_directly, self.timeout))
+            publishers.setdefault(queue, Publisher(post, self._http, segment(queue) + "/batch"))
         return publishers[queue]
 
     async def save(self, queue: str, item: bytes) -> JSON:

@@ -3,7 +3,7 @@
 A queue has one batch under way. What is published meanwhile forms the next
 one. So a lone publish waits for no timer, and publishes keep their order,
 unless one waits for room (room.py).
-A blocked caller whose publish is the only one of its process sends it itself,
+A waiting caller whose publish is the only one of its process sends it itself,
 and that counts as the batch under way.
 """
 
@@ -20,12 +20,14 @@ import time
 from collections import deque
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
+from functools import partial
 from typing import Any, TypeVar
 
 from .._errors import ConflictError, MortarMQError, UnavailableError, error_of
 from .._host import PerProcess, at_exit, forks_unsafely
 from .._loop import Mailbox, Reply, block_on, io_loop, is_running, kept, send_all, wait_for_courier
-from .._transport.http import Try, back_off, in_halves
+from .._transport.flight import Flight, Try, can_watch_sockets
+from .._transport.http import Http, back_off, in_halves
 from .._values import JSON, to_json
 from .room import Line, WaitingRoom, lacks_room
 
@@ -37,6 +39,10 @@ _BATCH_BYTES_MAX = 1 << 20
 _DIRECT_BYTES_MAX = 16 << 10
 # A caller that leaves its socket alone for so long is stuck, as in the handler of a signal.
 _STUCK_SECONDS = 1
+# How often the I/O loop looks for an answer that the caller's loop may be too busy to read:
+# while other publishes wait for it, and otherwise.
+_LOOK_SECONDS = 0.005
+_WATCH_SECONDS = 0.1
 # The broker keeps a retry_id for 2 minutes. Longer retries need a real id.
 _RETRY_ID_SECONDS = 90
 # A job with one of these may lack room.
@@ -52,7 +58,8 @@ class _Publish(Line):
     is_refused: bool = False  # its wait for room is over
     with_caller: bool = False  # which is sending it
     polled: float = 0  # when the caller last looked for the answer
-    tried: Try | None = None  # by the caller, without success
+    flight: Flight | None = None  # if the caller is a coroutine
+    tried: Try | None = None  # by the caller
 
     def note_poll(self) -> None:
         self.polled = time.monotonic()
@@ -70,18 +77,14 @@ def _stored(tried: Try | None) -> JSON | None:
 
 
 class Publisher:
-    """Publishes to one queue. All but `add` and `publish` runs on the I/O loop."""
+    """Publishes to one queue. The methods from `flush` on run on the I/O loop."""
 
-    def __init__(
-        self,
-        post: Callable[..., Awaitable[JSON]],
-        post_directly: Callable[[bytes, Callable[[], None]], Try | None],
-        timeout: float,
-    ) -> None:
+    def __init__(self, post: Callable[..., Awaitable[JSON]], http: Http, path: str) -> None:
         self.outbox = _outboxes.get()
         self._post = post
-        self._post_directly = post_directly
-        self._timeout = timeout
+        self._http = http
+        self._path = path
+        self._timeout = timeout = http.timeout
         self._id_field = "retry_id" if timeout <= _RETRY_ID_SECONDS else "id"
         self._id_prefix = os.urandom(12).hex()
         self._numbers = itertools.count()
@@ -92,16 +95,51 @@ class Publisher:
         self._task: asyncio.Task[None] | None = None
         self._direct: _Publish | None = None  # the last one that its caller has sent
         self._direct_ended = asyncio.Event()
+        self._is_watched = False  # `_watch` will run
+        self._watch_timer: asyncio.TimerHandle | None = None
+        self._has_company = False  # the last batch had several jobs
         self._served = 0.0  # when the broker last stored a job
 
     def add(self, line: JSON, reply: Reply[Any], handle: Callable[[JSON], object]) -> None:
         publish = self._prepare(line, reply, handle)
         try:
             self.outbox.open[publish] = self
-            self._mailbox.put(publish)
+            # Coroutines that were answered together come back together, and share a batch.
+            if self._has_company or not (self._is_lone(publish) and self._begin_flight(publish)):
+                self._mailbox.put(publish)
         except BaseException:  # Ctrl-C
             self.outbox.open.pop(publish, None)
             raise
+
+    def _is_lone(self, publish: _Publish) -> bool:
+        return len(self.outbox.open) == 1 and len(publish.line) <= _DIRECT_BYTES_MAX
+
+    def _begin_flight(self, publish: _Publish) -> bool:
+        """Send the publish of a coroutine from its own loop, if there is a way."""
+        future = publish.reply.future
+        if not (isinstance(future, asyncio.Future) and can_watch_sockets(future.get_loop())):
+            return False
+        if not (flight := self._http.begin_directly(self._path, publish.line)):
+            return False
+        flight.watch(future.get_loop(), partial(self._on_readable, publish, flight, future))
+        future.add_done_callback(flight.unwatch)
+        publish.note_poll()
+        publish.flight, publish.with_caller, self._direct = flight, True, publish
+        if not self._is_watched:
+            self._is_watched = True
+            io_loop().call_soon_threadsafe(self._watch_later)
+        return True
+
+    def _on_readable(self, publish: _Publish, flight: Flight, future: asyncio.Future[Any]) -> None:
+        tried = flight.look()
+        if item := _stored(tried):
+            self._end_direct(publish)
+            if not future.done():
+                future.set_result(publish.handle(item))
+        elif flight.has_ended:
+            flight.unwatch()
+            if tried:
+                io_loop().call_soon_threadsafe(self._take_over, publish, tried)
 
     def publish(self, line: JSON, handle: Callable[[JSON], T]) -> T:
         """Like `add`, and wait for the outcome."""
@@ -110,22 +148,26 @@ class Publisher:
         is_queued = False
         try:
             self.outbox.open[publish] = self
-            if len(self.outbox.open) > 1 or len(publish.line) > _DIRECT_BYTES_MAX:
+            if not self._is_lone(publish):
                 self._mailbox.put(publish)
             else:
                 publish.with_caller, publish.polled, self._direct = True, publish.began, publish
-                tried = self._post_directly(publish.line, publish.note_poll)
+                tried = self._http.post_directly(self._path, publish.line, publish.note_poll)
                 if item := _stored(tried):
                     return handle(item)
                 io_loop().call_soon_threadsafe(self._take_over, publish, tried)
             is_queued = True
         finally:
             if not is_queued:
-                publish.with_caller, reply.abandoned = False, True
-                self.outbox.open.pop(publish, None)
-                if self._task:
-                    io_loop().call_soon_threadsafe(self._direct_ended.set)
+                reply.abandoned = True
+                self._end_direct(publish)
         return reply.wait()
+
+    def _end_direct(self, publish: _Publish) -> None:
+        publish.with_caller = False
+        self.outbox.open.pop(publish, None)
+        if self._task:
+            io_loop().call_soon_threadsafe(self._direct_ended.set)
 
     def _prepare(self, line: JSON, reply: Reply[Any], handle: Callable[[JSON], object]) -> _Publish:
         number = next(self._numbers)
@@ -141,7 +183,8 @@ class Publisher:
 
     async def flush(self) -> None:
         """Wait for all publishes but those that were cancelled, as by Ctrl-C."""
-        await self._await_direct()
+        if self._direct and not self._direct.reply.abandoned:
+            await self._await_direct()
         while self._task and any(
             publisher is self and not publish.reply.abandoned
             for publish, publisher in self.outbox.open.copy().items()
@@ -151,16 +194,36 @@ class Publisher:
     async def _await_direct(self) -> None:
         """Wait until the publish that a caller is sending now has ended, or is in the queue."""
         publish = self._direct
-        while publish and publish.with_caller:
+        while publish and self._is_with_caller(publish):
             # A signal's handler may in turn be waiting for a later publish, or for a flush.
             if time.monotonic() - publish.polled > _STUCK_SECONDS:
                 publish.unknown = True
                 self._take_over(publish, None)
                 return
             self._direct_ended.clear()
-            timer = io_loop().call_later(0.05, self._direct_ended.set)
+            timer = io_loop().call_later(_LOOK_SECONDS, self._direct_ended.set)
             await self._direct_ended.wait()
             timer.cancel()
+
+    def _is_with_caller(self, publish: _Publish) -> bool:
+        """Take over a flight that has ended unnoticed. Report whether the caller still has it."""
+        if publish.flight and publish.flight.is_open():
+            publish.note_poll()
+            if tried := publish.flight.look():
+                self._take_over(publish, tried)
+        return publish.with_caller
+
+    def _watch(self) -> None:
+        """Keep the timeout and the retries of a flight, whatever its caller's loop does."""
+        # First, so that a flight which the next line misses asks for the timer itself.
+        self._is_watched, self._watch_timer = False, None
+        if self._direct and self._is_with_caller(self._direct):
+            self._watch_later()
+
+    def _watch_later(self) -> None:
+        self._is_watched = True
+        if not self._watch_timer:
+            self._watch_timer = io_loop().call_later(_WATCH_SECONDS, self._watch)
 
     def _take_over(self, publish: _Publish, tried: Try | None) -> None:
         if publish.with_caller:
@@ -223,6 +286,7 @@ class Publisher:
                 publish.reply.send(None)
             else:
                 batch.append(publish)
+        self._has_company = len(batch) > 1
         return batch
 
     async def _post_or_hold(self, batch: list[_Publish]) -> list[JSON | Exception]:

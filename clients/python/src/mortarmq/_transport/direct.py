@@ -1,6 +1,6 @@
-"""A connection on which a blocked caller sends its own request.
+"""A connection on which a caller sends its own request.
 
-For a lone publish, the way through the I/O thread and aiohttp takes longer than
+For a lone publish, the way through the I/O thread takes about as long as
 the broker and its disk. This one resolves no name and retries nothing: it
 connects where aiohttp has just been, and leaves each failure to `Http.request`.
 """
@@ -16,61 +16,52 @@ from functools import partial
 from typing import Any, NamedTuple, TypeVar
 
 import aiohttp
-import httptools
-from aiohttp.http import SERVER_SOFTWARE
+from aiohttp.connector import Connection
 from yarl import URL
 
 from .._host import forks_unsafely, is_green
 from .._loop import SIGNAL_CHECK_SECONDS
+from .exchange import FRESH_SECONDS, Broken, Exchange
 
 T = TypeVar("T")
 
-# As in aiohttp. A firewall may have forgotten an older connection, and a name may have moved.
-_FRESH_SECONDS = 15
 _CONNECT_SECONDS = 1
 _READ_BYTES_MAX = 16 << 10
 
 
-class Broken(Exception):
-    """The connection has failed, or has been silent for too long."""
-
-
 class _Route(NamedTuple):
-    url: URL
+    origin: URL
     address: tuple[Any, ...]
     tls: ssl.SSLObject | None
-    used: float
+
+
+def route_of(url: URL | str, connection: Connection) -> _Route | None:
+    transport = connection.transport
+    if transport and (address := transport.get_extra_info("peername")):
+        return _Route(URL(url).origin(), address, transport.get_extra_info("ssl_object"))
+    return None
 
 
 class Connector(aiohttp.TCPConnector):
-    """Remembers where its last request went."""
+    """Remembers where the last request went, and when."""
 
     route: _Route | None = None
+    used = 0.0
 
     async def connect(self, req: aiohttp.ClientRequest, *args: Any, **options: Any) -> Any:
         connection = await super().connect(req, *args, **options)
-        transport = connection.transport
-        if transport and (address := transport.get_extra_info("peername")):
-            tls = transport.get_extra_info("ssl_object")
-            self.route = _Route(req.url, address, tls, time.monotonic())
+        self.route, self.used = route_of(req.url, connection), time.monotonic()
         return connection
 
 
-class _Response:
-    """Collects what httptools has parsed."""
+def _has_plain_sockets() -> bool:
+    # A green socket belongs to the thread that has made it.
+    return not is_green() and socket.socket.__module__ == "socket" and hasattr(select, "poll")
 
-    def __init__(self) -> None:
-        self.parser = httptools.HttpResponseParser(self)
-        self.body: list[bytes] = []
-        self.status = 0  # once it is complete
-        self.keep_alive = False
 
-    def on_body(self, part: bytes) -> None:
-        self.body.append(part)
-
-    def on_message_complete(self) -> None:
-        if (status := self.parser.get_status_code()) >= 200:  # the real one follows a 1xx
-            self.status, self.keep_alive = status, self.parser.should_keep_alive()
+def _shake_hands(secure: ssl.SSLSocket) -> bool:
+    secure.do_handshake()
+    return True
 
 
 class Direct:
@@ -79,33 +70,47 @@ class Direct:
     def __init__(self, connector: Connector) -> None:
         self._connector = connector
         self._socket: socket.socket | None = None
-        self._url = ""
+        self._url = ""  # it is empty unless the socket is fit for another request
+        self._unsent = b""
+        self._awaited = 0  # the event for which the last call of the socket would have waited
         self._used = 0.0
         self._rest_until = 0.0
 
-    def open(self, url: str, deadline: float, on_poll: Callable[[], None]) -> bool:
-        """Report whether `post` can reach this address now."""
-        self._on_poll = on_poll
-        # A green socket belongs to the thread that has made it.
-        if is_green() or socket.socket.__module__ != "socket" or not hasattr(select, "poll"):
+    def is_open(self, url: str) -> bool:
+        """Report whether a request can go to this address at once."""
+        is_fresh = url == self._url and time.monotonic() - self._used < FRESH_SECONDS
+        if not (self._socket and is_fresh and _has_plain_sockets()):
             return False
-        now = time.monotonic()
-        # An idle socket that is readable has ended, or has a proxy's 408.
-        is_fresh = self._socket and url == self._url and now - self._used < _FRESH_SECONDS
-        if is_fresh and not self._poll(select.POLLIN, 0):
+        if not self._poll(select.POLLIN, 0):
+            return True
+        # It has ended, or has a proxy's 408, unless these are only the tickets of TLS.
+        try:
+            return self._attempt(select.POLLIN, self._socket.recv, 1) is None
+        except Broken:
+            return False
+
+    def find_route(self, url: str) -> _Route | None:
+        """Return where `open` would connect."""
+        route, now = self._connector.route, time.monotonic()
+        if not route or now - self._connector.used > FRESH_SECONDS or now < self._rest_until:
+            return None
+        if not _has_plain_sockets() or forks_unsafely():
+            return None
+        return route if route.origin == URL(url).origin() else None
+
+    def open(self, url: str, deadline: float, on_poll: Callable[[], None]) -> bool:
+        """Connect if need be, and report whether a request can go to this address."""
+        self._on_poll = on_poll
+        if self.is_open(url):
             return True
         self.close()
-
-        route = self._connector.route
-        if not route or now - route.used > _FRESH_SECONDS or now < self._rest_until:
+        if not (route := self.find_route(url)):
             return False
-        if route.url.origin() != URL(url).origin() or forks_unsafely():
-            return False
+        now = time.monotonic()
         try:
             self._connect(url, route, min(now + _CONNECT_SECONDS, (now + deadline) / 2))
         except Broken:
-            self.close()
-            self._rest_until = now + _FRESH_SECONDS
+            self._rest_until = now + FRESH_SECONDS
             return False
         return True
 
@@ -129,68 +134,71 @@ class Direct:
                 do_handshake_on_connect=False,
             )
             self._socket = secure = self._call(wrap, select.POLLIN, deadline)
-            self._call(secure.do_handshake, select.POLLIN, deadline)
-        parts = URL(url)
-        self._prefix = parts.raw_path.rstrip("/")
-        # A firewall is to treat all of our requests alike.
-        self._headers = f"Host: {parts.raw_authority}\r\nUser-Agent: {SERVER_SOFTWARE}\r\n"
-        self._response = _Response()
-        self._url = url
+            self._call(partial(_shake_hands, secure), select.POLLIN, deadline)
+        self._exchange = Exchange(url)
+        self._url, self._used = url, time.monotonic()
 
-    def post(
-        self, path: str, headers: Mapping[str, str], body: bytes, deadline: float
-    ) -> tuple[int, bytes]:
-        """Send a request after `open`, and return the status and the body of its answer."""
-        head = f"POST {self._prefix}{path} HTTP/1.1\r\n{self._headers}"
-        for name, value in headers.items():
-            head += f"{name}: {value}\r\n"
-        request = f"{head}Content-Length: {len(body)}\r\n\r\n".encode() + body
-        response = self._response
-        response.status, response.keep_alive = 0, False
-        response.body.clear()
-        try:
-            self._exchange(request, response, deadline)
-        finally:
-            # Also after Ctrl-C, or the next request would get this one's answer.
-            if not response.keep_alive:
-                self.close()
-        self._used = time.monotonic()
-        return response.status, b"".join(response.body)
-
-    def _exchange(self, request: bytes, response: _Response, deadline: float) -> None:
+    def fileno(self) -> int:
         assert self._socket
-        send, read = self._socket.send, partial(self._socket.recv, _READ_BYTES_MAX)
-        while request:
-            request = request[self._call(partial(send, request), select.POLLOUT, deadline) :]
-        self._wait(select.POLLIN, deadline)
-        while not response.status:
-            if data := self._call(read, select.POLLIN, deadline):
-                try:
-                    response.parser.feed_data(data)
-                except (httptools.HttpParserError, httptools.HttpParserUpgrade) as error:
-                    raise Broken(error) from error
-            elif response.body:
-                # An answer without a length ends so. One that is cut off is no JSON.
-                response.status = response.parser.get_status_code()
-            else:
-                raise Broken("Server disconnected")
+        return self._socket.fileno()
+
+    def post(self, path: str, headers: Mapping[str, str], body: bytes) -> None:
+        """Begin a request on the open connection. It does not wait."""
+        self._busy_url, self._url = self._url, ""
+        self._unsent = self._exchange.begin("POST", path, headers, body)
+        self._write()
+
+    def _write(self) -> None:
+        assert self._socket
+        sent = self._attempt(select.POLLOUT, self._socket.send, self._unsent)
+        if sent is not None:
+            self._unsent = self._unsent[sent:]
+            self._awaited = select.POLLOUT if self._unsent else select.POLLIN
+
+    def advance(self) -> tuple[int, bytes] | None:
+        """Go on without waiting. Return the answer's status and body once it is complete."""
+        assert self._socket
+        if self._unsent:
+            self._write()
+            return None
+        exchange = self._exchange
+        while not exchange.status:
+            data = self._attempt(select.POLLIN, self._socket.recv, _READ_BYTES_MAX)
+            if data is None:
+                return None
+            exchange.feed(data)
+        answer = exchange.take_answer()
+        if exchange.keep_alive:
+            self._url, self._used = self._busy_url, time.monotonic()
+        return answer
+
+    def wait_for_answer(self, deadline: float) -> tuple[int, bytes]:
+        while True:
+            self._wait(self._awaited, deadline)
+            if answer := self.advance():
+                return answer
 
     def _call(self, call: Callable[[], T], event: int, deadline: float) -> T:
         """Repeat a call of the socket until it does not have to wait for an event."""
-        while True:
-            try:
-                return call()
-            except ssl.SSLWantReadError:
-                event = select.POLLIN
-            except ssl.SSLWantWriteError:
-                event = select.POLLOUT
-            except BlockingIOError:
-                pass
-            except OSError as error:
-                if error.errno is None:  # such as the TimeoutError of a signal's handler
-                    raise
-                raise Broken(error) from error
-            self._wait(event, deadline)
+        while (result := self._attempt(event, call)) is None:
+            self._wait(self._awaited, deadline)
+        return result
+
+    def _attempt(self, event: int, call: Callable[..., T], *args: object) -> T | None:
+        """Make a call of the socket. Return None if it would have to wait."""
+        try:
+            return call(*args)
+        except ssl.SSLWantReadError:
+            self._awaited = select.POLLIN
+        except ssl.SSLWantWriteError:
+            self._awaited = select.POLLOUT
+        except BlockingIOError:
+            self._awaited = event
+        except OSError as error:
+            if error.errno is None:  # such as the TimeoutError of a signal's handler
+                raise
+            raise Broken(error) from error
+        return None
 
     def _wait(self, event: int, deadline: float) -> None:
         while not self._poll(event, min(deadline - time.monotonic(), SIGNAL_CHECK_SECONDS)):
@@ -204,6 +212,10 @@ class Direct:
         poll = select.poll()
         poll.register(self._socket, event)
         return bool(poll.poll(max(seconds, 0) * 1000))
+
+    def close_if_spent(self) -> None:
+        if not self._url:
+            self.close()
 
     def close(self) -> None:
         self._url = ""

@@ -14,6 +14,7 @@ import re
 import ssl
 import time
 import weakref
+from collections import defaultdict
 from collections.abc import Awaitable, Callable, Container, Mapping, Sequence
 from types import FunctionType
 from typing import NamedTuple, TypedDict, TypeVar
@@ -28,9 +29,12 @@ from .._errors import AuthError, InvalidError, MortarMQError, UnavailableError, 
 from .._host import forks_unsafely
 from .._loop import io_loop, is_current, kept, note, on_io_loop, spawn
 from .._values import JSON, check_options, to_json
+from .channel import Channel
 from .dev import dev_url, warn_of_ignored
-from .direct import Broken, Connector, Direct
+from .direct import Connector, Direct
+from .exchange import Broken
 from .files import load_tls, read_token
+from .flight import Flight, Try
 
 T = TypeVar("T")
 R = TypeVar("R")
@@ -52,12 +56,15 @@ _SUCCESS_FIELDS = frozenset(
     )
 )
 _ERROR_FIELDS = ("code", "name", "message")
+_NETWORK_ERRORS = (Broken, aiohttp.ClientError, HttpProcessingError, OSError, asyncio.TimeoutError)
 _SECRETS_OF_URL = re.compile(r"(?<=//)[^/]*@|[?#].*")
 # A node holds a request for up to 15 s, and then says why it cannot serve.
 _PATIENCE_SECONDS = 17
 _CONNECT_SECONDS = 5
 # A larger body is written in pieces.
 _WRITE_BYTES_MAX = 1 << 20
+# A larger body takes time to send, which only aiohttp's session tells from a broker's silence.
+_CHANNEL_BYTES_MAX = 64 << 10
 
 
 class ClientOptions(TypedDict, total=False):
@@ -78,10 +85,7 @@ class ClientOptions(TypedDict, total=False):
     timeout: Duration
     """How long a call is retried. The default is 60 seconds."""
     fast_transport: bool | None
-    """Whether a lone publish may bypass aiohttp.
-
-    By default it does, unless that is instrumented.
-    """
+    """Whether requests may bypass aiohttp. By default they do, unless that is instrumented."""
 
 
 @functools.lru_cache(maxsize=256)
@@ -172,12 +176,28 @@ def _parse_url(text: str, scheme: str) -> str:
     return str(url).rstrip("/")
 
 
-class Try(NamedTuple):
-    """The first try of a request, which its caller has made."""
+def _no_answer(url: str, error: Exception) -> UnavailableError:
+    failure = UnavailableError(f"{url}: {str(error) or 'no answer in time'}")
+    unsent = (aiohttp.ClientConnectorError, aiohttp.ConnectionTimeoutError)
+    failure.outcome_unknown = not isinstance(error, unsent)
+    return failure
 
-    address: int  # the index of the URL
-    token: str | None
-    outcome: tuple[int, bytes] | UnavailableError
+
+class _Limits(NamedTuple):
+    """The seconds of one try."""
+
+    total: float
+    connect: float
+    silence: float | None
+
+    def for_aiohttp(self) -> aiohttp.ClientTimeout:
+        return aiohttp.ClientTimeout(
+            total=self.total,
+            connect=self.total,
+            sock_connect=self.connect,
+            sock_read=self.silence,
+            ceil_threshold=math.inf,
+        )
 
 
 class _Pool:
@@ -187,10 +207,12 @@ class _Pool:
         self.loop = io_loop()
         # With a limit on connections, long polls could starve renewals.
         # An idle connection has a timer, which would wake the thread.
-        connector = Connector(limit=0, ssl=tls, force_close=forks_unsafely())
-        self.session = aiohttp.ClientSession(connector=connector)
+        self.connector = Connector(limit=0, ssl=tls, force_close=forks_unsafely())
+        self.session = aiohttp.ClientSession(connector=self.connector)
+        #: The idle ones, by URL.
+        self.channels: defaultdict[str, list[Channel]] = defaultdict(list)
         #: Has the direct connection while no thread uses it.
-        self.direct = [Direct(connector)]
+        self.direct = [Direct(self.connector)]
         self.closed = False
         self.has_cookies = False
         kept.add(self)
@@ -206,6 +228,30 @@ class _Pool:
             return self.direct.pop()
         except IndexError:
             return None
+
+    def release_direct(self, direct: Direct) -> None:
+        direct.close_if_spent()
+        self.direct.append(direct)
+        if self.closed:
+            self.close_direct()
+
+    def open_direct(self, url: str) -> None:
+        """Connect for later requests. It blocks."""
+        if direct := self.take_direct():
+            try:
+                direct.open(url, math.inf, lambda: None)
+            finally:
+                self.release_direct(direct)
+
+    async def open_channel(self, url: str, server_name: str | None, limits: _Limits) -> Channel:
+        request = aiohttp.ClientRequest(
+            "GET", URL(url), loop=self.loop, server_hostname=server_name
+        )
+        try:
+            connection = await self.connector.connect(request, [], limits.for_aiohttp())
+        except asyncio.TimeoutError as error:
+            raise aiohttp.ConnectionTimeoutError("no connection in time") from error
+        return Channel(url, connection, self.channels[url])
 
     def close_direct(self) -> None:
         if direct := self.take_direct():
@@ -289,35 +335,57 @@ class Http:
             await on_io_loop(pool.close())
 
     def _needs_aiohttp(self, pool: _Pool) -> bool:
+        if not self._served:  # it says best what is wrong with an address
+            return True
         if pool.has_cookies:  # a proxy expects them back, and only aiohttp keeps them
             return True
         return pool.is_instrumented() if self.fast_transport is None else not self.fast_transport
+
+    def _pool_for_caller(self) -> _Pool | None:
+        pool = self._pool
+        if not pool or self._down or not is_current(pool.loop) or self._needs_aiohttp(pool):
+            return None
+        return pool
 
     def post_directly(self, path: str, body: bytes, on_poll: Callable[[], None]) -> Try | None:
         """Make the first try of a repeatable request on this thread, if there is a way.
 
         `on_poll` is called several times a second while it waits.
         """
-        pool = self._pool
-        if not (pool and self._served and not self._down and is_current(pool.loop)):
-            return None
+        pool = self._pool_for_caller()
         index, token = self._current, self._token
-        url, deadline = self._urls[index], time.monotonic() + min(self.timeout, _PATIENCE_SECONDS)
-        if self._needs_aiohttp(pool) or not (direct := pool.take_direct()):
+        deadline = time.monotonic() + min(self.timeout, _PATIENCE_SECONDS)
+        if not (pool and (direct := pool.take_direct())):
             return None
         try:
-            if not direct.open(url, deadline, on_poll):
+            if not direct.open(self._urls[index], deadline, on_poll):
                 return None
-            headers = self._headers(path, self.timeout)
-            return Try(index, token, direct.post("/v1/topics" + path, headers, body, deadline))
+            direct.post(path, self._headers(path, self.timeout), body)
+            return Try(index, token, direct.wait_for_answer(deadline))
         except Broken as error:
-            failure = UnavailableError(f"{url}: {error}")
-            failure.outcome_unknown = True
-            return Try(index, token, failure)
+            return Try(index, token, error)
         finally:
-            pool.direct.append(direct)
-            if pool.closed:
-                pool.close_direct()
+            pool.release_direct(direct)
+
+    def begin_directly(self, path: str, body: bytes) -> Flight | None:
+        """Like `post_directly`, for a caller that must not block."""
+        pool = self._pool_for_caller()
+        index, token = self._current, self._token
+        if not (pool and (direct := pool.take_direct())):
+            return None
+        url = self._urls[index]
+        try:
+            if direct.is_open(url):
+                direct.post(path, self._headers(path, self.timeout), body)
+                deadline = time.monotonic() + min(self.timeout, _PATIENCE_SECONDS)
+                return Flight(direct, index, token, deadline, pool.release_direct)
+        except Broken:
+            pass  # nothing was sent
+        direct.close()
+        pool.release_direct(direct)
+        if direct.find_route(url):
+            pool.loop.call_soon_threadsafe(pool.loop.run_in_executor, None, pool.open_direct, url)
+        return None
 
     async def request(
         self,
@@ -344,7 +412,7 @@ class Http:
         `move_on` at once. `items` has the numbers of items that the answer may have.
         A try in `tried` is taken out, and counts as the first.
         """
-        if given := {name: v for name, v in (query or {}).items() if v is not None}:
+        if query and (given := {name: v for name, v in query.items() if v is not None}):
             path += "?" + urlencode(given, errors="surrogateescape")
         data = to_json(body).encode() if isinstance(body, dict) else body
         timeout = (self.timeout if timeout is None else timeout) + wait
@@ -363,16 +431,12 @@ class Http:
                 left = max(deadline - time.monotonic(), 0.1)
                 # A broker that is only slow gets more time in each round.
                 silence = patience * 2 ** min(failures // len(self._urls), 2)
-                limits = aiohttp.ClientTimeout(
-                    total=left,
-                    sock_connect=min(silence, _CONNECT_SECONDS),
-                    sock_read=wait + silence if repeatable else None,
-                    ceil_threshold=math.inf,
-                )
+                connect = min(silence, _CONNECT_SECONDS)
+                limits = _Limits(left, connect, wait + silence if repeatable else None)
                 try:
                     url = self._urls[index]
-                    if isinstance(outcome, UnavailableError):
-                        raise outcome
+                    if isinstance(outcome, Broken):
+                        raise _no_answer(url, outcome)
                     status, text = outcome or await self._try(method, url, path, data, own, limits)
                     answer = _read_answer(url, status, text, items, self._served, may_be_empty)
                     self._note_served(url)
@@ -437,18 +501,34 @@ class Http:
         path: str,
         data: bytes | None,
         headers: dict[str, str],
-        limits: aiohttp.ClientTimeout,
+        limits: _Limits,
     ) -> tuple[int, bytes]:
+        headers = self._headers(path, limits.total) | headers
+        server_name = self._server_name if url.startswith("https") else None
         try:
             pool = self._open()
+            is_large = data and len(data) > _CHANNEL_BYTES_MAX
+            if not (is_large or self._needs_aiohttp(pool) or pool.connector.force_close):
+                now, idle = time.monotonic(), pool.channels[url]
+                channel = idle.pop() if idle else await pool.open_channel(url, server_name, limits)
+                pool.connector.route, pool.connector.used = channel.route, now
+                silence, deadline = limits.silence or math.inf, now + limits.total
+                answer = await channel.request(
+                    method, path, headers, data or b"", silence, deadline
+                )
+                pool.has_cookies |= bool(channel.exchange.header(b"set-cookie"))
+                if 300 <= answer[0] < 400 and (location := channel.exchange.header(b"location")):
+                    raise _redirect_error(url, answer[0], location)
+                return answer
+
             async with pool.session.request(
                 method,
                 URL(f"{url}/v1/topics{path}", encoded=True),
                 data=io.BytesIO(data) if data and len(data) > _WRITE_BYTES_MAX else data,
-                headers=self._headers(path, limits.total or 0) | headers,
-                timeout=limits,
+                headers=headers,
+                timeout=limits.for_aiohttp(),
                 allow_redirects=False,
-                server_hostname=self._server_name if url.startswith("https") else None,
+                server_hostname=server_name,
             ) as response:
                 pool.has_cookies |= "Set-Cookie" in response.headers
                 if 300 <= response.status < 400 and "Location" in response.headers:
@@ -457,11 +537,8 @@ class Http:
         except aiohttp.ClientConnectorCertificateError as error:
             advice = "see ca_file and server_name"
             raise UnavailableError(f"{url}: {error.certificate_error}: {advice}") from error
-        except (aiohttp.ClientError, HttpProcessingError, OSError, asyncio.TimeoutError) as error:
+        except _NETWORK_ERRORS as error:
             if isinstance(error, aiohttp.ClientResponseError) and not self._served:
                 advice = "use the broker's listen_http, by default port 7180"
                 raise InvalidError(f"{url} does not speak HTTP: {advice}") from error
-            failure = UnavailableError(f"{url}: {str(error) or 'no answer in time'}")
-            unsent = (aiohttp.ClientConnectorError, aiohttp.ConnectionTimeoutError)
-            failure.outcome_unknown = not isinstance(error, unsent)
-            raise failure from error
+            raise _no_answer(url, error) from error

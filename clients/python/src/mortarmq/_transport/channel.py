@@ -1,0 +1,116 @@
+"""A connection that aiohttp has opened, and on which the I/O loop sends requests itself.
+
+A request through aiohttp's session costs more than the rest of a small job. So aiohttp keeps
+the hard parts, which are names, TLS and the errors of both, and the session is left out.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Mapping
+
+from aiohttp.connector import Connection
+
+from .direct import route_of
+from .exchange import FRESH_SECONDS, Broken, Exchange
+
+
+class Channel(asyncio.Protocol):
+    """It is in `idle` between its requests, and closes when it has been there for too long."""
+
+    def __init__(self, url: str, connection: Connection, idle: list[Channel]) -> None:
+        if not connection.transport:
+            connection.close()
+            raise Broken("Server disconnected")
+        self.exchange = Exchange(url)
+        self.route = route_of(url, connection)
+        self._connection = connection
+        self._transport = connection.transport
+        self._opener = self._transport.get_protocol()
+        self._transport.set_protocol(self)
+        self._idle = idle
+        self._loop = asyncio.get_running_loop()
+        self._answered: asyncio.Future[None] | None = None
+        self._silence = self._deadline = self._expires = 0.0
+        self._timer: asyncio.TimerHandle | None = None
+
+    async def request(
+        self,
+        method: str,
+        path: str,
+        headers: Mapping[str, str],
+        body: bytes,
+        silence: float,
+        deadline: float,
+    ) -> tuple[int, bytes]:
+        """Return an answer's status and body. Give up after `silence` seconds without a byte."""
+        try:
+            self._transport.write(self.exchange.begin(method, path, headers, body))
+            self._answered = self._loop.create_future()
+            self._silence, self._deadline = silence, deadline
+            self._expect_bytes()
+            await self._answered
+        except BaseException:  # after a cancel, the broker must see that nobody waits
+            self._close()
+            raise
+        # A proxy may answer before it has read the whole request.
+        is_spent = self._transport.is_closing() or self._transport.get_write_buffer_size()
+        if self.exchange.keep_alive and not is_spent:
+            self._expire_at(time.monotonic() + FRESH_SECONDS)
+            self._idle.append(self)
+        else:
+            self._close()
+        return self.exchange.take_answer()
+
+    def data_received(self, data: bytes) -> None:
+        if not self._answered or self._answered.done():  # such as a proxy's 408
+            self._close()
+            return
+        try:
+            self.exchange.feed(data)
+        except Broken as error:
+            self._fail(error)
+            return
+        if self.exchange.status:
+            self._answered.set_result(None)
+        else:
+            self._expect_bytes()
+
+    def eof_received(self) -> None:
+        self.data_received(b"")
+
+    def connection_lost(self, error: Exception | None) -> None:
+        self._fail(Broken(error or "Server disconnected"))
+        self._opener.connection_lost(None)  # the session's `close` waits for that
+
+    def _expect_bytes(self) -> None:
+        self._expire_at(min(time.monotonic() + self._silence, self._deadline))
+
+    def _expire_at(self, when: float) -> None:
+        # A timer that rings too early sets itself again, which is cheaper than one per request.
+        self._expires = when
+        if self._timer:
+            if self._timer.when() <= when:
+                return
+            self._timer.cancel()
+        self._timer = self._loop.call_at(when, self._on_timer)
+
+    def _on_timer(self) -> None:
+        self._timer = None
+        if time.monotonic() < self._expires:
+            self._expire_at(self._expires)
+        else:
+            self._fail(Broken("no answer in time"))
+
+    def _fail(self, error: Broken) -> None:
+        if self._answered and not self._answered.done():
+            self._answered.set_exception(error)
+        self._close()
+
+    def _close(self) -> None:
+        if self._timer:
+            self._timer.cancel()
+        if self in self._idle:
+            self._idle.remove(self)
+        self._connection.close()
