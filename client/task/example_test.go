@@ -74,13 +74,13 @@ func ExampleEnded() {
 	app := task.NewApp(nil, task.AppOptions{Strict: true})
 	tellSupport := task.Define[task.Ended, task.None]("tell_support", task.Options{})
 	tellSupport.Handle(app, func(_ context.Context, e task.Ended) (task.None, error) {
-		fmt.Printf("%s %s is %s: %s\n", e.Task, e.Arguments, e.State, e.Error)
+		fmt.Printf("%s %s is %s (%s): %s\n", e.Task, e.Arguments, e.State, e.Reason, e.Error)
 		return task.None{}, nil
 	})
 	fulfil := task.Define[Order, string]("fulfil", task.Options{OnDead: tellSupport})
 	fulfil.Handle(app, func(context.Context, Order) (string, error) { return "", errors.New("no van") })
 	_, _ = fulfil.Test(context.Background(), app, Order{17})
-	// Output: fulfil {"id":17} is dead: no van
+	// Output: fulfil {"id":17} is dead (failed): no van
 }
 
 func ExampleTask_Restart() {

@@ -180,7 +180,7 @@ func (j *testJob) runOnce(ctx context.Context) {
 	case end != nil && j.run.hasFailedStep.Load() && ctx.Err() == nil:
 		// The step is retried, or the next run is told of its timeout.
 	default:
-		j.end(api.JobDead, "max_attempts", err, j.message.OnDead)
+		j.end(api.JobDead, "failed", err, j.message.OnDead)
 	}
 }
 
