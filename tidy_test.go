@@ -44,6 +44,7 @@ var rooms = []room{
 	{path: "internal/container", det: true, may: []string{"clock"}},
 	{path: "internal/calendar", may: []string{"clock", "github.com/netresearch/go-cron"}},
 	{path: "internal/console"},
+	{path: "internal/site"},
 	{path: "internal/joboption", det: true, may: []string{"internal/units", "wire", "wire/api"}},
 	{path: "internal/joboption/optiontext", may: []string{"internal/joboption", "client", "internal/units", "wire"}},
 	{path: "internal/batchitem", may: []string{"internal/boundedjson", "internal/joboption/...", "client", "wire", "wire/api"}},

@@ -1,0 +1,74 @@
+"""Builds the site from the repository's Markdown and source. Run it with .ci/site."""
+
+import argparse
+import subprocess
+from pathlib import Path
+
+import references
+import yaml
+from convert import heading_text, parse
+from pages import MERMAID, Pages, target
+from references import Navigation
+
+HERE = Path(__file__).parent
+INDEX = "docs/README.md"
+PYTHON_README = "clients/python/README.md"
+TYPESCRIPT_README = "clients/typescript/README.md"
+
+
+def manual(pages: Pages) -> Navigation:
+    """Returns a section for each heading of the index, with the pages that it links to."""
+    links: list[tuple[str, str]] = []
+    section = ""
+    for node in parse((pages.repository / INDEX).read_text()).walk():
+        if node.type == "heading" and node.tag == "h2":
+            section = heading_text(node).partition(":")[0]
+        elif node.type == "link" and section:
+            links.append((section, str(node.attrs["href"])))
+
+    whole = {address for _, address in links if "#" not in address}
+    placed = {"README.md", INDEX, PYTHON_README, TYPESCRIPT_README}
+    sections: dict[str, Navigation] = {}
+    for section, address in links:
+        page, _, anchor = address.partition("#")
+        path = target(INDEX, page)
+        is_aside = bool(anchor) and page in whole
+        if is_aside or path in placed or ":" in page or not page.endswith(".md"):
+            continue
+        placed.add(path)
+        name = pages.add(path, INDEX)
+        first_line = (pages.repository / path).read_text().partition("\n")[0]
+        sections.setdefault(section, []).append({heading_text(parse(first_line)): name})
+    return [{title: entries} for title, entries in sections.items()]
+
+
+def build(repository: Path, tools: Path, work: Path) -> None:
+    pages = Pages(repository, work / "pages")
+    home = [{"MortarMQ": pages.add("README.md")}, {"All pages": pages.add(INDEX)}]
+    guide, *others = manual(pages)
+    libraries = [
+        {"Python library": pages.add(PYTHON_README)},
+        {"Python API": references.python(pages)},
+        {"TypeScript library": pages.add(TYPESCRIPT_README)},
+        {"TypeScript API": references.typescript(pages, tools, work)},
+        {"Go API": references.go(pages, work)},
+    ]
+    settings = yaml.safe_load((HERE / "zensical.yml").read_text())
+    settings["nav"] = [{"Home": home}, guide, {"Libraries": libraries}, *others]
+    pages.copy(MERMAID, tools / "node_modules/@mermaid-js/tiny/dist/mermaid.tiny.js")
+    pages.copy("assets/site.css", HERE / "site.css")
+    pages.finish()
+
+    (work / "python").symlink_to(repository / "clients/python/src")
+    (work / "python_members.py").symlink_to(HERE / "python_members.py")
+    (work / "mkdocs.yml").write_text(yaml.safe_dump(settings, sort_keys=False))
+    subprocess.run(["zensical", "build", "--strict"], cwd=work, check=True)
+
+
+if __name__ == "__main__":
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("repository", type=Path)
+    parser.add_argument("tools", type=Path, help="the directory that has node_modules")
+    parser.add_argument("work", type=Path, help="an empty directory, which gets the folder site")
+    args = parser.parse_args()
+    build(args.repository.resolve(), args.tools.resolve(), args.work.resolve())

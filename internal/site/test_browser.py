@@ -1,0 +1,98 @@
+"""The built site in Chromium. It is served below a path, as many hosts do."""
+
+import shutil
+import threading
+from functools import partial
+from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer
+from pathlib import Path
+
+import pytest
+from playwright.sync_api import expect, sync_playwright
+
+DIST = Path(__file__).parents[2] / "dist"
+PATIENCE_MS = 120_000
+expect.set_options(timeout=PATIENCE_MS)
+
+
+@pytest.fixture(scope="module")
+def site():
+    handler = partial(SimpleHTTPRequestHandler, directory=DIST)
+    with ThreadingHTTPServer(("127.0.0.1", 0), handler) as server:
+        threading.Thread(target=server.serve_forever).start()
+        yield f"http://127.0.0.1:{server.server_port}/site/"
+        server.shutdown()
+
+
+@pytest.fixture(scope="module")
+def browser():
+    program = shutil.which("chromium") or shutil.which("google-chrome")
+    assert program, "install Chromium"
+    only_loopback = "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1"
+    with sync_playwright() as playwright:
+        yield playwright.chromium.launch(executable_path=program, args=[only_loopback])
+
+
+@pytest.fixture
+def page(browser, site):
+    """Fails its test for a request that leaves the site, a missing file or a script's error."""
+    with browser.new_context(base_url=site, reduced_motion="reduce") as context:
+        requests, responses, errors = [], [], []
+        context.set_default_timeout(PATIENCE_MS)
+        context.on("request", lambda request: requests.append(request.url))
+        context.on("response", lambda response: responses.append(response))
+        context.on("weberror", lambda failure: errors.append(failure.error))
+        yield context.new_page()
+    assert requests
+    assert [url for url in requests if not url.startswith((site, "blob:", "data:"))] == []
+    assert [response.url for response in responses if response.status >= 400] == []
+    assert errors == []
+
+
+def test_the_language_is_kept_across_pages(page):
+    guides = sorted((DIST / "site/docs/guide").glob("*.html"))
+    first, *_, last = (guide.name for guide in guides if ">TypeScript</label>" in guide.read_text())
+    python = page.locator(".tabbed-block .language-python").first
+    typescript = page.locator(".tabbed-block .language-ts").first
+
+    page.goto(f"docs/guide/{first}")
+    expect(python).to_be_visible()
+    page.locator(".tabbed-labels").get_by_text("TypeScript").first.click()
+    expect(typescript).to_be_visible()
+    page.goto(f"docs/guide/{last}")
+    expect(typescript).to_be_visible()
+    expect(python).to_be_hidden()
+
+
+def test_search_finds_the_manual_and_each_api(page):
+    page.goto("index.html")
+    page.locator(".md-search__button").click()
+    for words, found in {
+        "wait_for_signal": "api/python/",
+        "jobLogFields": "api/typescript/",
+        "StepWith": "api/go/client/task.html",
+        "dead letters": "docs/guide/dead-letters.html",
+    }.items():
+        page.get_by_role("combobox").fill(words)
+        result = page.locator(f"ol a[href*='{found}'][href*='h=']").first
+        expect(result).to_be_visible()
+    result.click()
+    page.wait_for_url("**/dead-letters.html*")
+
+
+def test_diagrams_are_drawn(page):
+    page.goto("docs/design/reading.html")
+    expect(page.locator("div.mermaid").first).to_be_visible()
+    expect(page.get_by_text("sequenceDiagram")).to_have_count(0)
+
+
+def test_pages_fit_a_telephone(page):
+    page.set_viewport_size({"width": 375, "height": 700})
+    for name in (
+        "index",
+        "docs/guide/tasks",
+        "api/python/App",
+        "api/typescript/index",
+        "api/go/client/task",
+    ):
+        page.goto(f"{name}.html")
+        assert page.evaluate("document.body.scrollWidth") <= 375, name
