@@ -274,6 +274,23 @@ func TestGoAPIFindsBreaks(t *testing.T) {
 	}
 }
 
+// Goal: a new field is found where a literal may lack keys, and only there.
+func TestGoAPIFindsGrownStructs(t *testing.T) {
+	const path = module + "/client"
+	const before = "package client; type (Entry struct{ A int }; Options struct{ A int }; Handle struct{ A, n int })"
+	var records []*recordedAPI
+	for _, source := range []string{before, strings.ReplaceAll(before, "A", "A, B")} {
+		r := parseAPI(t, &txtar.Archive{Files: []txtar.File{{Name: path, Data: []byte(source)}}})
+		if _, err := r.Import(path); err != nil {
+			t.Fatal(err)
+		}
+		records = append(records, r)
+	}
+	if got := records[0].grownStructs([]*types.Package{records[1].checked[path]}); fmt.Sprint(got) != "[client.Entry]" {
+		t.Error(got)
+	}
+}
+
 // forApplications are the packages that applications are meant to import.
 var forApplications = strings.Fields("broker broker/brokertest client client/admin client/task net/msgtrans net/quic net/ws wire wire/api wire/msgtrans")
 
