@@ -46,3 +46,18 @@ func TestChartKnowsFieldsOfUsers(t *testing.T) {
 		}
 	}
 }
+
+// Goal: the image from source is the same as that from built programs, and is
+// compiled with the Go of go.mod.
+func TestDockerfilesAgree(t *testing.T) {
+	_, want, _ := strings.Cut(read(t, "image/Dockerfile"), "FROM scratch\n")
+	want = strings.NewReplacer("--from=empty", "--from=build", "COPY mortarmqd mortarmq", "COPY --from=build /programs/").Replace(want)
+	build, got, found := strings.Cut(read(t, "image/source.Dockerfile"), "FROM scratch\n")
+	if !found || got != want {
+		t.Errorf("source.Dockerfile must end with:\n%s", want)
+	}
+	version := regexp.MustCompile(`(?m)^go (\d+\.\d+)`).FindStringSubmatch(read(t, "../go.mod"))[1]
+	if !strings.Contains(build, "golang:"+version+"\n") {
+		t.Errorf("source.Dockerfile must use golang:%s", version)
+	}
+}
