@@ -1,4 +1,5 @@
-# Archives, deb, rpm and the chart; see docs/operate/deploy.md. To build them without a release:
+# Archives, deb, rpm, wheels, npm packages and the chart; see docs/design/packaging.md.
+# To build them without a release:
 #
 #   goreleaser release --snapshot --clean --config .github/goreleaser.yaml
 version: 2
@@ -8,6 +9,8 @@ before:
     - deploy/linux/generate.sh bin/share
     - sh -c 'rm -f bin/share/*.tgz'
     - helm package deploy/helm/mortarmq --destination bin/share --version {{ .Version }} --app-version {{ .Version }}
+    - rm -rf bin/packages
+    - deploy/server/build --platform all
 builds:
   - id: mortarmqd
     main: ./cmd/mortarmqd
@@ -76,8 +79,8 @@ nfpms:
       rpm: {dependencies: [/usr/sbin/useradd]}
 checksum:
   name_template: "mortarmq_{{ .Version }}_checksums.txt"
-  extra_files: [{glob: bin/share/*.tgz}]
+  extra_files: [{glob: bin/share/*.tgz}, {glob: bin/packages/*}]
 release:
-  extra_files: [{glob: bin/share/*.tgz}]
+  extra_files: [{glob: bin/share/*.tgz}, {glob: bin/packages/*}]
 changelog:
   disable: true # CHANGELOG.md is written by hand

@@ -1,4 +1,5 @@
-# A tag vX.Y.Z makes archives, deb, rpm, the chart and checksums, after everything has held.
+# A tag vX.Y.Z makes archives, deb, rpm, wheels, npm packages, the chart and checksums,
+# after everything has held. It attaches them to the release, and uploads to no registry.
 name: release
 on:
   push:

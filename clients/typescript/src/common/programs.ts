@@ -4,8 +4,6 @@ import { createRequire } from "node:module";
 import { delimiter, resolve } from "node:path";
 
 const PLATFORM = `${process.platform}-${process.arch}`;
-/** The package of a release, and the one that is built from source. */
-const PACKAGES = [`@mortarmq/server-${PLATFORM}`, "@mortarmq/server"];
 
 /**
  * Returns the absolute path of a program, or throws an error with advice.
@@ -26,13 +24,11 @@ function packageDirectories(): string[] {
   const directories = [];
   // A linked library is outside the project, and a test may run in any directory. So try both.
   for (const from of [resolve("package.json"), ownFile()]) {
-    for (const name of PACKAGES) {
-      try {
-        const manifest = createRequire(from).resolve(`${name}/package.json`);
-        directories.push(resolve(manifest, "../bin"));
-      } catch {
-        // It is not installed there.
-      }
+    try {
+      const manifest = createRequire(from).resolve(`@mortarmq/server-${PLATFORM}/package.json`);
+      directories.push(resolve(manifest, "../bin"));
+    } catch {
+      // It is not installed there.
     }
   }
   return directories;
