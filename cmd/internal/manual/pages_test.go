@@ -38,9 +38,6 @@ var edits = []struct {
 	// A command gives up after 10 s. A loaded machine may need more to start.
 	{regexp.MustCompile(`(?m)^\s*docs/cluster/cluster\.sh start.*$`), "$0; healthy"},
 	{regexp.MustCompile(`(?m)^mortarmqd .*& BROKER=\$!$`), "$0; serving"},
-	// The web server of a guide gets a free port too.
-	{regexp.MustCompile(`:8000/jobs`), ":7179/jobs"},
-	{regexp.MustCompile(`", 8000\)`), `", int(":7179"[1:]))`},
 }
 
 var reference = regexp.MustCompile(`\{([A-Z][^{}]* \d+)\}`)
@@ -84,10 +81,11 @@ var withoutSessions = map[string]string{
 	"docs/reference/simulator.md":   "its blocks are plans, and runs of the simulator and its tests",
 }
 
-// Goal: no block of the manual is left out without a reason.
+// Goal: no block of the manual is left out without a reason. The guides need no
+// sessions: see TestGuides.
 func TestEveryBlockRuns(t *testing.T) {
 	scripts := map[string]string{}
-	for _, page := range pagesIn(t, "docs/guide", "docs/operate", "docs/reference") {
+	for _, page := range pagesIn(t, "docs/operate", "docs/reference") {
 		if withoutSessions[page] == "" {
 			scripts[page] = ""
 		}

@@ -35,6 +35,10 @@ func TestMain(m *testing.M) {
 }
 
 var build = sync.OnceValues(func() ([]byte, error) {
+	if built := os.Getenv("MORTARMQ_BIN"); built != "" && *nodeModules != "" {
+		// .ci/clients has built the two programs that the guides use.
+		return exec.Command("cp", built+"/mortarmqd", built+"/mortarmq", programs).CombinedOutput()
+	}
 	cmd := exec.Command("go", "build", "-ldflags=-s", "-o", programs+"/", "./cmd/...")
 	cmd.Dir = root
 	return cmd.CombinedOutput()
@@ -50,7 +54,7 @@ esac`,
 	"go": `case "$*" in
 "build -o bin/ ./cmd/...") ln -s "$WRAPPERS" bin ;;
 "run ./cmd/"*) program=${2#./cmd/}; shift 2; exec "$program" "$@" ;;
-*) echo "the test does not know: go $*" >&2; exit 1 ;;
+*) exec "${REAL_GO:?the test does not know: go $*}" "$@" ;;
 esac`,
 }
 
