@@ -87,7 +87,8 @@ func parseGuide(text string) ([]*block, error) {
 			runBy = argument
 			continue
 		case info == "text" || directive == "prints":
-			if len(tabs) == 0 || tabs[0].kind != commands && tabs[0].kind != statements {
+			tabs = slices.DeleteFunc(tabs, func(b *block) bool { return b.kind != commands && b.kind != statements })
+			if len(tabs) == 0 {
 				return nil, fmt.Errorf("line %d: no block prints this output", line)
 			}
 			for _, tab := range tabs {

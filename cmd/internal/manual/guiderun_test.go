@@ -131,6 +131,7 @@ const guidePrelude = `
 exec >>~/stdout
 trap 'cat ~/*.log >&2; echo "` + stdoutFollows + `" >&2; cat ~/stdout >&2' EXIT
 export MORTARMQ_URL=http://127.0.0.1:7180 PYTEST_ADDOPTS=--capture=no
+export NPM_CONFIG_AUDIT=false NPM_CONFIG_UPDATE_NOTIFIER=false PIP_DISABLE_PIP_VERSION_CHECK=1 PIP_NO_COMPILE=1
 printf '%s\n' silent show-error fail-with-body >~/.curlrc
 logged() { until grep -qs "$2" ~/$1.log; do kill -0 $!; sleep 0.1; done; }
 publish() { job=$(mortarmq pub default --queue --print-ids --attempts 1 --task "$1" "${@:3}" <<<"$2"); }
