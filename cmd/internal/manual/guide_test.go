@@ -53,8 +53,8 @@ var (
 	shellTabs   = map[string]string{"# Python": "python", "# TypeScript": "ts", "# Go": "go"}
 )
 
-// readGuides returns the guides. That on installing is left out, because the
-// tests of the packages run it.
+// readGuides returns the guides. It leaves out install.md, whose blocks
+// .ci/packages runs.
 func readGuides(t *testing.T) []guide {
 	var guides []guide
 	for _, page := range pagesIn(t, "docs/guide") {

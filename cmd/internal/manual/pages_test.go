@@ -67,7 +67,6 @@ func TestCommands(t *testing.T) {
 
 // withoutSessions says why the blocks of a page are not run here.
 var withoutSessions = map[string]string{
-	"docs/guide/install.md":         ".ci/packages runs it",
 	"docs/operate/containers.md":    "the tests of package deploy run it",
 	"docs/operate/deploy.md":        "the tests of package deploy run it",
 	"docs/operate/kubernetes.md":    "the tests of package deploy run it",
