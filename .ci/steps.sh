@@ -134,6 +134,8 @@ step_examples() { .ci/examples; }
 
 step_frameworks() { .ci/clients frameworks; }
 
+step_guides() { .ci/clients guides; }
+
 step_deploy() { .ci/deploy; }
 
 step_lint_variants() {

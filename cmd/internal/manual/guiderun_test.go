@@ -250,7 +250,7 @@ func (r guideRun) check(printed string) error {
 // tableHeader is printed only on a terminal. TestSampleHeaders checks it.
 var tableHeader = regexp.MustCompile(`^[A-Z_]+(?:  +[A-Z_]+)+\n`)
 
-// looksLike compares words, because a terminal has spaces where a pipe has tabs.
+// looksLike compares words: a terminal has spaces where a pipe has tabs.
 func looksLike(output, shown string) bool {
 	words := func(s string) string { return strings.Join(strings.Fields(s), " ") }
 	pattern := regexp.QuoteMeta(words(tableHeader.ReplaceAllString(shown, "")))
