@@ -158,6 +158,8 @@ class _Child:
         self._link.send(
             "done", self._jobs.pop(job).number, plain, job.needs_result, job.has_signals
         )
+        if not self._jobs and not self._measuring:  # nothing else could share the write
+            self._link.flush()
 
     def _check_memory(self) -> None:
         self._measuring = False

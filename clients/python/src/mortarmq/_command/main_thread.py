@@ -8,12 +8,14 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import queue
 import signal
 import threading
-from collections import deque
+import time
 from collections.abc import Callable, Iterator
 from functools import partial
 
+from .._host import unpatched
 from .._job import JobCancelled
 from .._queues.held import HeldJob
 from .._worker.runner import Abandoned, Handler, Router
@@ -22,6 +24,12 @@ from .._workflows.job import Job
 #: Raises in the running function. Applications use SIGUSR1, but macOS has no real-time signals.
 #: Windows has neither, and imports this module for `sync`.
 INTERRUPT: int = getattr(signal, "SIGRTMAX", 0) or getattr(signal, "SIGUSR1", 0)
+# To start and stop the loop costs as much as a small job. So functions follow each other
+# without it for this long, unless the process has run a coroutine.
+_LOOP_PAUSE_SECONDS = 0.01
+
+# The public one raises and catches an exception for each handler that is a function.
+_get_handler = unpatched("_signal", "getsignal")
 
 
 def _current_loop() -> asyncio.AbstractEventLoop | None:
@@ -38,14 +46,15 @@ class MainThread:
         self._route = route
         # What a function gets from get_event_loop(). It may run or close that one.
         self._function_loop = _current_loop()
-        self._calls: deque[Callable[[], None]] = deque()
+        self._calls: queue.SimpleQueue[Callable[[], None]] = queue.SimpleQueue()
+        self._is_in_loop = True
         self._has_coroutines = False
         self._is_interrupted = False
         #: The job whose function is running. Meanwhile the loop may stand still.
         self.job: Job | None = None
         signal.signal(INTERRUPT, self._interrupt)
         numbers = (INTERRUPT, signal.SIGINT, signal.SIGTERM)
-        self._handlers = {number: signal.getsignal(number) for number in numbers}
+        self._handlers = {number: _get_handler(number) for number in numbers}
 
     def route(self, job: HeldJob) -> tuple[Handler, bool, float | None]:
         handler, is_async, timeout = self._route(job)
@@ -54,17 +63,31 @@ class MainThread:
 
     def post(self, call: Callable[[], None]) -> None:
         """Have a function called on the main thread, outside the loop."""
-        self._calls.append(call)
-        self._loop.call_soon_threadsafe(self._loop.stop)
+        self._calls.put(call)
+        if self._is_in_loop:
+            self._loop.call_soon_threadsafe(self._loop.stop)
 
     def run_until(self, end: asyncio.Future[None]) -> None:
         end.add_done_callback(lambda _: self._loop.stop())
         while not end.done():
             self._loop.run_forever()
-            while self._calls:
-                with contextlib.suppress(Abandoned):
-                    self._calls.popleft()()
+            self._is_in_loop = False
+            self._run_calls()
+            # First, so that a call which the next line misses stops the loop itself.
+            self._is_in_loop = True
+            if not self._calls.empty():
+                self._loop.stop()  # it runs one turn
         end.result()
+
+    def _run_calls(self) -> None:
+        until = time.monotonic() + _LOOP_PAUSE_SECONDS
+        while (left := until - time.monotonic()) > 0:
+            try:
+                call = self._calls.get(block=not self._has_coroutines, timeout=left)
+            except queue.Empty:
+                return
+            with contextlib.suppress(Abandoned):
+                call()
 
     def _call(self, handler: Handler, job: Job) -> object:
         with self._without_loop():
@@ -81,7 +104,7 @@ class MainThread:
     def _restore_handlers(self) -> None:
         """A library that takes over SIGTERM for one job must not let it kill the next."""
         for number, handler in self._handlers.items():
-            if handler is not None and signal.getsignal(number) is not handler:
+            if handler is not None and _get_handler(number) is not handler:
                 signal.signal(number, handler)
 
     def _interrupt(self, *_: object) -> None:

@@ -93,6 +93,8 @@ class _Child:
         if timeout := self.timeouts.get(job.task):
             self.deadlines[number] = self.last_start + timeout
         self.link.send("start", number, job.item)
+        if len(self.jobs) == self.slots:  # no other job could share the write
+            self.link.flush()
         self.jobs_left -= 1
         if not self.jobs_left:
             self.retire(INFO, "it has reached --max-jobs")
