@@ -35,8 +35,9 @@ def return_type(function: Any) -> Any:
         function = function.func
     if isinstance(function, type):
         return function
-    function = inspect.unwrap(function)
-    if callable(function) and not inspect.isroutine(function):
+    if hasattr(function, "__wrapped__"):
+        function = inspect.unwrap(function)
+    if not inspect.isfunction(function) and callable(function) and not inspect.isroutine(function):
         function = type(function).__call__
     # Without an annotation, a UUID or a date would silently come back as text.
     hint = _annotations(function).get("return", pydantic.JsonValue)

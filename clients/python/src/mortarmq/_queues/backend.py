@@ -37,8 +37,8 @@ class Backend(Protocol):
     ) -> JSON:
         """Send a request about a queue. `tail` follows the queue's name in the path."""
 
-    async def save(self, queue: str, item: bytes) -> JSON:
-        """Save the value of a step. It is for the I/O loop."""
+    def save(self, queue: str, item: bytes, reply: Reply[JSON]) -> None:
+        """Save the value of a step. Return at once, and send the outcome to `reply`."""
 
     async def wait(self, queue: str, id: str, timeout: float | None) -> JobInfo:
         """Wait until a job has ended. It is for the I/O loop."""

@@ -93,11 +93,11 @@ class Cluster(Backend):
             publishers.setdefault(queue, Publisher(post, self._http, segment(queue) + "/batch"))
         return publishers[queue]
 
-    async def save(self, queue: str, item: bytes) -> JSON:
+    def save(self, queue: str, item: bytes, reply: Reply[JSON]) -> None:
         saves = self._saves.get()
         if queue not in saves:
             saves.setdefault(queue, Saves(partial(self.call, queue, "POST")))
-        return await saves[queue].save(item)
+        saves[queue].mailbox.put((item, reply))
 
     async def wait(self, queue: str, id: str, timeout: float | None) -> JobInfo:
         return await self._waits.get().wait(queue, id, timeout)

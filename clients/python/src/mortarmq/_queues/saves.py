@@ -5,12 +5,11 @@ As with publishes, a queue has one batch under way, and what comes meanwhile for
 
 from __future__ import annotations
 
-import asyncio
 from collections import deque
 from collections.abc import Awaitable, Callable, Sequence
 
 from .._errors import error_of
-from .._loop import spawn
+from .._loop import Mailbox, Reply, io_loop, send_all, spawn
 from .._transport.http import in_halves
 from .._values import JSON
 
@@ -26,21 +25,16 @@ class Saves:
 
     def __init__(self, post: Callable[..., Awaitable[JSON]]) -> None:
         self._post = post
-        self._waiting: deque[tuple[bytes, asyncio.Future[JSON | Exception]]] = deque()
+        self._waiting: deque[tuple[bytes, Reply[JSON]]] = deque()
         self._is_sending = False
+        #: Takes an item and its reply, from any thread.
+        self.mailbox = Mailbox(io_loop(), self._take)
 
-    async def save(self, item: bytes) -> JSON:
-        future: asyncio.Future[JSON | Exception] = asyncio.get_running_loop().create_future()
-        self._waiting.append((item, future))
+    def _take(self, save: tuple[bytes, Reply[JSON]]) -> None:
+        self._waiting.append(save)
         if not self._is_sending:
             self._is_sending = True
             spawn(self._run())
-        answer = await future
-        if isinstance(answer, Exception):
-            raise answer
-        if "error" in answer:
-            raise error_of(answer["error"])
-        return answer
 
     async def _run(self) -> None:
         while self._waiting:
@@ -56,12 +50,10 @@ class Saves:
                 answers = await in_halves([item for item, _ in batch], self._send)
             except Exception as error:
                 answers = [error] * len(batch)
-            for (_, future), answer in zip(batch, answers, strict=True):
-                if not future.cancelled():
-                    future.set_result(answer)
+            send_all(zip([reply for _, reply in batch], answers, strict=True))
         self._is_sending = False
 
-    async def _send(self, items: list[bytes]) -> list[JSON]:
+    async def _send(self, items: list[bytes]) -> list[JSON | Exception]:
         body = b'{"items":[%b]}' % b",".join(items)
         answer = await self._post("/save", body=body, items=[len(items)], timeout=TRY_SECONDS)
-        return list(answer["items"])
+        return [error_of(item["error"]) if "error" in item else item for item in answer["items"]]

@@ -10,7 +10,7 @@ from typing import Any, TypeVar
 from .._errors import InvalidError, NotFoundError
 from .._info import JobInfo
 from .._limits import find_refusal
-from .._loop import Reply
+from .._loop import Reply, start
 from .._queues.answers import read_job
 from .._queues.backend import Backend
 from .._registry import Registry
@@ -93,7 +93,10 @@ class FakeBroker(Backend):
                 old.state = "cancelled"
         return new
 
-    async def save(self, queue: str, item: bytes) -> JSON:
+    def save(self, queue: str, item: bytes, reply: Reply[JSON]) -> None:
+        start(self._save(queue, item), reply)
+
+    async def _save(self, queue: str, item: bytes) -> JSON:
         step = json.loads(item)
         return self._find(queue, step["receipt"]).workflow.save(step)
 

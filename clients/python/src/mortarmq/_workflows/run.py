@@ -12,7 +12,7 @@ from typing import Any, TypeVar
 
 from .._errors import MortarMQError, UnavailableError, is_too_old, reason_of
 from .._job import JobCancelled, Reject, RetryLater, Suspended
-from .._loop import block_on, on_io_loop
+from .._loop import Reply, block_on, on_io_loop
 from .._queues.held import HeldJob
 from .._queues.saves import TRY_SECONDS
 from .._transport.http import back_off, segment
@@ -39,15 +39,19 @@ def step_name(owner: object) -> str:
     return name if job is owner else ""
 
 
-@contextlib.contextmanager
-def counted(members: set[object]) -> Iterator[None]:
-    """Add a member for the length of a block. Unlike a number, a set is safe for threads."""
-    member = object()
-    members.add(member)
-    try:
-        yield
-    finally:
-        members.remove(member)
+class counted:
+    """Adds a member for the length of a block. Unlike a number, a set is safe for threads."""
+
+    __slots__ = ("_members",)
+
+    def __init__(self, members: set[object]) -> None:
+        self._members = members
+
+    def __enter__(self) -> None:
+        self._members.add(self)
+
+    def __exit__(self, *_: object) -> None:
+        self._members.remove(self)
 
 
 class BrokerTooOld(Exception):
@@ -157,6 +161,14 @@ class Run:
         rest = (b',"%b":%b' % (name.encode(), value) for name, value in encoded.items())
         return head[:-1] + b"".join(rest) + b"}"
 
+    async def save(self, item: bytes) -> JSON:
+        """Save the value of a step. Unlike `io`, it needs no task on the I/O loop."""
+        assert self.job.backend
+        is_awaited = self.is_awaited()
+        reply: Reply[JSON] = Reply(asyncio.Future()) if is_awaited else Reply.for_one_wait()
+        self.job.backend.save(self.job.queue, item, reply)
+        return await reply.wait_async() if is_awaited else reply.wait()
+
     async def read(self, tail: str, query: JSON) -> JSON:
         return await self.request("GET", f"/jobs{segment(self.job.id)}{tail}", query)
 
@@ -178,7 +190,7 @@ class Run:
                     raise
             self.job.raise_if_cancelled()
             failures += 1
-            await back_off(failures)
+            await self.io(back_off(failures))
 
     def _end_for(self, error: MortarMQError, waited: float) -> BaseException | None:
         """Return the end of the run that a refusal means, if any."""

@@ -53,6 +53,8 @@ class Statuses:
 
     async def catch_up(self, saved: JSON) -> None:
         """Let the other branches repeat the calls that came before the end of a step or wait."""
+        if not self._behind:
+            return
         run = self._run
         is_final = saved.get("state") in ("done", "timed_out", "caught")
         ended = str(saved.get("ended", saved.get("time", ""))) if is_final else _THIS_RUN

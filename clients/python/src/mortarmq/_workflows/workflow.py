@@ -169,7 +169,7 @@ class Workflow(Run):
             raise self.stop(Reject(f"{size}, and may have {VALUE_BYTES_MAX}"))
         if not self.job.backend:  # its task is called in place
             return data
-        save = partial(self.job.backend.save, self.job.queue, self.body({"name": name}, value=data))
+        save = partial(self.save, self.body({"name": name}, value=data))
         try:
             answer = await self._despite_cancel(save)
         except MortarMQError as error:
@@ -186,10 +186,10 @@ class Workflow(Run):
         """The step has had its effect, and the job's `on_cancel` must learn of that."""
         with counted(self._saving):
             try:
-                return await self.io(self.persist(save))
+                return await self.persist(save)
             except asyncio.CancelledError:
                 with contextlib.suppress(MortarMQError):
-                    await self.io(self.persist(save))
+                    await self.persist(save)
                 raise
 
     @contextlib.contextmanager
