@@ -117,6 +117,9 @@ def read_bytes(item: JSON, field: str) -> bytes:
 
 def read_text(item: JSON, field: str) -> str:
     """Read a key or a header. Bytes that are no UTF-8 become surrogates, as in file names."""
+    if field + "_encoding" not in item:
+        text: str = item.get(field, "")
+        return text
     return read_bytes(item, field).decode(errors="surrogateescape")
 
 
@@ -128,7 +131,7 @@ def read_time(text: str) -> datetime:
     return datetime.fromisoformat(text.replace("Z", "+00:00"))
 
 
-def _field(name: str, value: object) -> JSON:
+def bytes_field(name: str, value: object) -> JSON:
     if isinstance(value, str):
         if value.isascii():
             return {name: value}
@@ -158,12 +161,12 @@ def message(value: object, options: MessageOptions, trace: Mapping[str, str] | N
     """Describe a job, for a batch or a schedule."""
     headers = dict(trace or ())
     if isinstance(value, (str, bytes, bytearray, memoryview)):
-        line = _field("value", value)
+        line = bytes_field("value", value)
     else:
         line = {"value": to_json(value)}
         headers["content-type"] = "application/json"
     if (key := options.get("key")) is not None:
-        line |= _field("key", key)
+        line |= bytes_field("key", key)
     if priority := options.get("priority"):
         line["priority"] = priority
     if task := options.get("task"):
@@ -176,7 +179,7 @@ def message(value: object, options: MessageOptions, trace: Mapping[str, str] | N
             line[option] = hook_text(cast(Hook, hook))
     headers.update(options.get("headers") or ())
     if headers:
-        line["headers"] = [{"name": name, **_field("value", v)} for name, v in headers.items()]
+        line["headers"] = [{"name": name, **bytes_field("value", v)} for name, v in headers.items()]
     return line
 
 

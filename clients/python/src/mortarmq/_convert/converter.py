@@ -52,6 +52,10 @@ class Converter:
     def dump(self, value: object) -> bytes:
         schema = self._schema
         try:
+            if type(value) in schema.exact_types:
+                data = write_json(value)
+                parse_json(data)  # refuses an integer that is too long for its reader
+                return data
             if type(value) not in SCALARS:
                 value = self._prepare(value)
             checked = schema.validate(value)
@@ -90,6 +94,12 @@ class Converter:
                 raise Decline(self._strictness.text(place, _UNKNOWN, _DEPLOY))
             self._strictness.warn(self._place, _UNKNOWN, _DEPLOY, path=path_text(path))
         return value
+
+    def load_parsed(self, parsed: object, may_decline: bool) -> Any:
+        if type(parsed) in self._schema.exact_types:
+            return parsed
+        # By way of JSON, because a strict model takes text for a date only from there.
+        return self.load(write_json(parsed), may_decline)
 
     def _read_parsed(self, parsed: object) -> object:
         return self._schema.read(write_json(parsed))

@@ -46,6 +46,8 @@ class Schema:
         nodes = list(_nodes(adapter.core_schema))
         kinds = {node["type"] for node in nodes}
         self.is_plain = hint is pydantic.JsonValue or kinds <= _PLAIN
+        #: The types whose values fit, and are the same in JSON. A float may be NaN.
+        self.exact_types = {t for t in (str, int, bool) if hint is t or hint is pydantic.JsonValue}
         self.has_models = "model" in kinds
         self.has_any = "any" in kinds
         self.has_unions = "union" in kinds

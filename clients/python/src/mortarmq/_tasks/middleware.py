@@ -55,6 +55,9 @@ class Chain(Generic[T]):
                 generator.send(self._result_of(subject))
             raise RuntimeError(f"middleware must yield only once: {middleware!r}")
 
+    def is_empty(self) -> bool:
+        return not self._links and not is_tracing()
+
     def enter(self, subject: T) -> AbstractContextManager[object]:
         links = [self._span, *self._links] if is_tracing() else self._links
         if not links:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 import contextvars
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import partial
 from urllib.parse import quote, urlencode
 
@@ -13,12 +13,15 @@ from .._hooks import hook_text
 from .._queues.connection import Connection
 from .._queues.handles import JobRef
 from .._transport.http import segment
-from .._values import JSON, IfSupported, retry_fields
+from .._values import JSON, IfSupported, bytes_field, current_trace, retry_fields
 from .call import Call, line_of
 from .definition import Definition
 from .middleware import Chain
 from .options import CallOptions, check_values
 from .outbox import Database, Row, make_row
+
+# The application may change what these refer to between two publishes.
+_MUTABLE_OPTIONS = frozenset(("headers", "signal", "outbox"))
 
 
 @dataclass(frozen=True)
@@ -29,6 +32,7 @@ class Sender:
     options: CallOptions
     get_connection: Callable[[], Connection]
     middleware: Chain[Call]
+    _template: JSON = field(default_factory=dict, init=False, compare=False)
 
     @property
     def connection(self) -> Connection:
@@ -43,22 +47,26 @@ class Sender:
         return Sender(self.task, self.options | options, self.get_connection, self.middleware)
 
     def send(self, value: str) -> JobRef:
+        if line := self._line_from_template(value):
+            return self.connection.backend().publish(self.queue, line, self._published(self.queue))
         with self.publishing(value) as call:
             database, backend = self._database(call), self.connection.backend()
             if database and not backend.is_fake:
                 database.insert(self._row(call))
             else:
-                job = backend.publish(call.queue, self.line(call), self._published(call))
+                job = backend.publish(call.queue, self.line(call), self._published(call.queue))
                 call.id = job.id
         return self._job_in_outbox() if database else job
 
     async def asend(self, value: str) -> JobRef:
+        if line := self._line_from_template(value):
+            return await self.connection.apublish(self.queue, line, self._published(self.queue))
         with self.publishing(value) as call:
             database = self._database(call)
             if database and not self.connection.backend().is_fake:
                 await database.ainsert(self._row(call))
             else:
-                published = self._published(call)
+                published = self._published(call.queue)
                 job = await self.connection.apublish(call.queue, self.line(call), published)
                 call.id = job.id
         return self._job_in_outbox() if database else job
@@ -98,9 +106,18 @@ class Sender:
             query["priority"] = priority
         return f"{hook_text(self.task.name)}?{urlencode(query, quote_via=quote)}"
 
-    def _published(self, call: Call) -> Callable[[JSON], JobRef]:
-        segment(call.queue)  # middleware may have changed it
-        return partial(JobRef.published, self.connection, call.queue)
+    def _line_from_template(self, value: str) -> JSON | None:
+        """Describe a job, if only its value can differ from the last one's."""
+        is_fixed = _MUTABLE_OPTIONS.isdisjoint(self.options) and self.middleware.is_empty()
+        if not is_fixed or current_trace.get():
+            return None
+        if not self._template:
+            self._template.update(self.line(Call(self.task.name, self.queue, "", {}, self.options)))
+        return self._template | bytes_field("value", value)
+
+    def _published(self, queue: str) -> Callable[[JSON], JobRef]:
+        segment(queue)  # middleware may have changed it
+        return partial(JobRef.published, self.connection, queue)
 
     def _database(self, call: Call) -> Database | None:
         given = call.options.get("outbox")

@@ -10,7 +10,7 @@ from typing import Any, get_type_hints
 
 import pydantic
 
-from .._convert.converter import Converter, parse_json, write_json
+from .._convert.converter import Converter, parse_json
 from .._convert.hints import signature_of
 from .._hooks import Ended
 from .._job import Decline
@@ -72,7 +72,7 @@ class Signature:
                 raise TypeError(f"task {self._task}: {error}") from None
             self._last_shape = shape
         given = [*zip(self._named, args, strict=False), *kwargs.items()]
-        fields = (f"{to_json(n)}:{self._converter(n).dump(value).decode()}" for n, value in given)
+        fields = [f"{to_json(n)}:{self._converter(n).dump(value).decode()}" for n, value in given]
         return "{" + ",".join(fields) + "}"
 
     def parse(self, value: bytes) -> JSON:
@@ -96,5 +96,4 @@ class Signature:
         """Convert what `parse` has returned."""
         if missing := self._required.difference(given):
             raise TypeError(f"task {self._task}: missing a required argument: {min(missing)!r}")
-        # By way of JSON, because a strict model takes text for a date only from there.
-        return {n: self._converter(n).load(write_json(v), may_decline) for n, v in given.items()}
+        return {n: self._converter(n).load_parsed(v, may_decline) for n, v in given.items()}
