@@ -7,8 +7,6 @@ the hard parts, which are names, TLS and the errors of both, and the session is 
 from __future__ import annotations
 
 import asyncio
-import time
-from collections.abc import Mapping
 
 from aiohttp.connector import Connection
 
@@ -35,20 +33,15 @@ class Channel(asyncio.Protocol):
         self._silence = self._deadline = self._expires = 0.0
         self._timer: asyncio.TimerHandle | None = None
 
-    async def request(
-        self,
-        method: str,
-        path: str,
-        headers: Mapping[str, str],
-        body: bytes,
-        silence: float,
-        deadline: float,
-    ) -> tuple[int, bytes]:
-        """Return an answer's status and body. Give up after `silence` seconds without a byte."""
+    async def request(self, data: bytes, silence: float, total: float) -> tuple[int, bytes]:
+        """Send what `exchange.begin` has made, and return the answer's status and body.
+
+        It gives up after `silence` seconds without a byte, or `total` seconds in all.
+        """
         try:
-            self._transport.write(self.exchange.begin(method, path, headers, body))
+            self._transport.write(data)
             self._answered = self._loop.create_future()
-            self._silence, self._deadline = silence, deadline
+            self._silence, self._deadline = silence, self._loop.time() + total
             self._expect_bytes()
             await self._answered
         except BaseException:  # after a cancel, the broker must see that nobody waits
@@ -57,7 +50,7 @@ class Channel(asyncio.Protocol):
         # A proxy may answer before it has read the whole request.
         is_spent = self._transport.is_closing() or self._transport.get_write_buffer_size()
         if self.exchange.keep_alive and not is_spent:
-            self._expire_at(time.monotonic() + FRESH_SECONDS)
+            self._expire_at(self._loop.time() + FRESH_SECONDS)
             self._idle.append(self)
         else:
             self._close()
@@ -85,7 +78,7 @@ class Channel(asyncio.Protocol):
         self._opener.connection_lost(None)  # the session's `close` waits for that
 
     def _expect_bytes(self) -> None:
-        self._expire_at(min(time.monotonic() + self._silence, self._deadline))
+        self._expire_at(min(self._loop.time() + self._silence, self._deadline))
 
     def _expire_at(self, when: float) -> None:
         # A timer that rings too early sets itself again, which is cheaper than one per request.
@@ -98,7 +91,7 @@ class Channel(asyncio.Protocol):
 
     def _on_timer(self) -> None:
         self._timer = None
-        if time.monotonic() < self._expires:
+        if self._loop.time() < self._expires:
             self._expire_at(self._expires)
         else:
             self._fail(Broken("no answer in time"))

@@ -203,7 +203,8 @@ class _Limits(NamedTuple):
 class _Pool:
     """The connections of a client in one process."""
 
-    def __init__(self, tls: ssl.SSLContext | bool) -> None:
+    def __init__(self, tls: ssl.SSLContext | bool, server_name: str | None) -> None:
+        self._server_name = server_name
         self.loop = io_loop()
         # With a limit on connections, long polls could starve renewals.
         # An idle connection has a timer, which would wake the thread.
@@ -243,10 +244,33 @@ class _Pool:
             finally:
                 self.release_direct(direct)
 
-    async def open_channel(self, url: str, server_name: str | None, limits: _Limits) -> Channel:
-        request = aiohttp.ClientRequest(
-            "GET", URL(url), loop=self.loop, server_hostname=server_name
-        )
+    async def request(
+        self,
+        method: str,
+        url: str,
+        path: str,
+        headers: dict[str, str],
+        body: bytes,
+        limits: _Limits,
+    ) -> tuple[int, bytes]:
+        """Make one try on a channel."""
+        began, idle = time.monotonic(), self.channels[url]
+        channel = idle.pop() if idle else await self._open_channel(url, limits)
+        self.connector.route, self.connector.used = channel.route, began
+        data = channel.exchange.begin(method, path, headers, body)
+        left = began + limits.total - time.monotonic()
+        status, text = await channel.request(data, limits.silence or math.inf, left)
+        self.has_cookies |= bool(channel.exchange.header(b"set-cookie"))
+        if 300 <= status < 400 and (location := channel.exchange.header(b"location")):
+            raise _redirect_error(url, status, location)
+        return status, text
+
+    def server_name(self, url: str) -> str | None:
+        return self._server_name if url.startswith("https") else None
+
+    async def _open_channel(self, url: str, limits: _Limits) -> Channel:
+        name = self.server_name(url)
+        request = aiohttp.ClientRequest("GET", URL(url), loop=self.loop, server_hostname=name)
         try:
             connection = await self.connector.connect(request, [], limits.for_aiohttp())
         except asyncio.TimeoutError as error:
@@ -324,7 +348,7 @@ class Http:
 
     def _open(self) -> _Pool:
         if self._pool is None or not is_current(self._pool.loop):
-            self._pool = _Pool(self._tls)
+            self._pool = _Pool(self._tls, self._server_name)
             weakref.finalize(self, self._pool.close_soon).atexit = False
         return self._pool
 
@@ -381,6 +405,9 @@ class Http:
                 return Flight(direct, index, token, deadline, pool.release_direct)
         except Broken:
             pass  # nothing was sent
+        except BaseException:  # Ctrl-C
+            pool.release_direct(direct)
+            raise
         direct.close()
         pool.release_direct(direct)
         if direct.find_route(url):
@@ -504,23 +531,11 @@ class Http:
         limits: _Limits,
     ) -> tuple[int, bytes]:
         headers = self._headers(path, limits.total) | headers
-        server_name = self._server_name if url.startswith("https") else None
         try:
             pool = self._open()
             is_large = data and len(data) > _CHANNEL_BYTES_MAX
             if not (is_large or self._needs_aiohttp(pool) or pool.connector.force_close):
-                now, idle = time.monotonic(), pool.channels[url]
-                channel = idle.pop() if idle else await pool.open_channel(url, server_name, limits)
-                pool.connector.route, pool.connector.used = channel.route, now
-                silence, deadline = limits.silence or math.inf, now + limits.total
-                answer = await channel.request(
-                    method, path, headers, data or b"", silence, deadline
-                )
-                pool.has_cookies |= bool(channel.exchange.header(b"set-cookie"))
-                if 300 <= answer[0] < 400 and (location := channel.exchange.header(b"location")):
-                    raise _redirect_error(url, answer[0], location)
-                return answer
-
+                return await pool.request(method, url, path, headers, data or b"", limits)
             async with pool.session.request(
                 method,
                 URL(f"{url}/v1/topics{path}", encoded=True),
@@ -528,7 +543,7 @@ class Http:
                 headers=headers,
                 timeout=limits.for_aiohttp(),
                 allow_redirects=False,
-                server_hostname=server_name,
+                server_hostname=pool.server_name(url),
             ) as response:
                 pool.has_cookies |= "Set-Cookie" in response.headers
                 if 300 <= response.status < 400 and "Location" in response.headers:
