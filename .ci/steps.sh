@@ -138,6 +138,12 @@ step_guides() { .ci/clients guides; }
 
 step_deploy() { .ci/deploy; }
 
+step_site() {
+  from_apt npm
+  from_apt chromium
+  .ci/site check
+}
+
 step_lint_variants() {
   tagged faults | xargs go vet -tags faults
   tagged nextformat | xargs go vet -tags nextformat
