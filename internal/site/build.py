@@ -45,7 +45,7 @@ def manual(pages: Pages) -> Navigation:
 def build(repository: Path, tools: Path, work: Path) -> None:
     pages = Pages(repository, work / "pages")
     home = [{"MortarMQ": pages.add("README.md")}, {"All pages": pages.add(INDEX)}]
-    guide, *others = manual(pages)
+    sections = manual(pages)
     libraries = [
         {"Python library": pages.add(PYTHON_README)},
         {"Python API": references.python(pages)},
@@ -54,7 +54,7 @@ def build(repository: Path, tools: Path, work: Path) -> None:
         {"Go API": references.go(pages, work)},
     ]
     settings = yaml.safe_load((HERE / "zensical.yml").read_text())
-    settings["nav"] = [{"Home": home}, guide, {"Libraries": libraries}, *others]
+    settings["nav"] = [{"Home": home}, *sections, {"Libraries": libraries}]
     pages.copy(MERMAID, tools / "node_modules/@mermaid-js/tiny/dist/mermaid.tiny.js")
     pages.copy("assets/site.css", HERE / "site.css")
     pages.finish()

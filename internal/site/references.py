@@ -14,9 +14,9 @@ Navigation = list[Any]  # of a page's name, or of {title: name or Navigation}
 
 _PYTHON_MODULES = ["django", "sqlalchemy", "testing", "pytest_plugin"]
 _TYPESCRIPT_MODULES = {
-    "src/index.ts": "mortarmq",
-    "src/nestjs.ts": "mortarmq/nestjs",
-    "src/testing.ts": "mortarmq/testing",
+    "src/index.ts": ("mortarmq", "Tasks, workflows, queues and workers. Begin with {@link App}."),
+    "src/nestjs.ts": ("mortarmq/nestjs", "Tasks in a NestJS application."),
+    "src/testing.ts": ("mortarmq/testing", "A real broker for tests."),
 }
 _GO_PACKAGES = ["client/task", "client", "client/admin", "wire/api", "broker", "broker/brokertest"]
 # A comment names a page of the manual by its path.
@@ -48,9 +48,9 @@ def typescript(pages: Pages, tools: Path, work: Path) -> Navigation:
     shutil.copytree(pages.repository / "clients/typescript/src", package / "src")
     for file in ("package.json", "tsconfig.json"):
         shutil.copy(pages.repository / "clients/typescript" / file, package)
-    for file, module in _TYPESCRIPT_MODULES.items():
+    for file, (module, summary) in _TYPESCRIPT_MODULES.items():
         entry = package / file
-        entry.write_text(f"/** @module {module} */\n{entry.read_text()}")
+        entry.write_text(f"/** {summary}\n * @module {module} */\n{entry.read_text()}")
     shutil.copy(Path(__file__).with_name("typedoc.json"), package)
     (package / "node_modules").symlink_to(tools / "node_modules")
     typedoc = tools / "node_modules/.bin/typedoc"
