@@ -38,6 +38,8 @@ _SHARED_POLL_SECONDS = 1
 _SLOT_SECONDS = 3
 # Acks and receives go apart for this long after a request for both has failed.
 _APART_SECONDS = 30
+# The longest that an ack waits for the jobs that are about to end.
+_GATHER_SECONDS = 0.002
 # In base64 this stays below 1 MiB, the default limit of nginx.
 _RESULTS_BYTES_MAX = 512 << 10
 # A cancel comes with the answer to a renewal, so even long leases are renewed this often.
@@ -106,6 +108,11 @@ def _report_of(job: HeldJob) -> tuple[str | None, int]:
     return job.progress, job.log.written if job.log else 0
 
 
+def _wake(future: asyncio.Future[None]) -> None:
+    if not future.done():
+        future.set_result(None)
+
+
 def _lease_asked(text: str | None) -> float:
     """Return the seconds of a lease in a simple form, or else of the broker's default."""
     simple = re.fullmatch(r"(\d+)(m?)s", text or "")
@@ -120,7 +127,7 @@ class Leases:
     lost, because leases stand still in an outage.
 
     While `_receive` waits for a slot it keeps the acks, so that they ask for the next
-    jobs. It calls `_send_kept` before it waits for anything but such a request.
+    jobs. It calls `_send_kept` before it waits for anything but such a request or `_gather`.
     """
 
     def __init__(
@@ -148,6 +155,8 @@ class Leases:
         self._keeps_acks = False
         self._kept: dict[_Lease, None] = {}  # also those under way; `_settle_all` skips them
         self._apart_until = 0.0
+        self._ack_seconds = 0.0  # of the last ack that asked for jobs
+        self._run_seconds = math.inf  # of the last job
         self._has_next = False  # the broker of the last delivery lets an ack ask for jobs
         self._lookups: set[asyncio.Task[None]] = set()
         self._stops = 0
@@ -247,16 +256,20 @@ class Leases:
         return task
 
     async def _until(self, holds: Callable[[], object], timeout: float | None = None) -> bool:
-        if not holds():
-            watcher = (holds, asyncio.get_running_loop().create_future())
-            self._watchers.append(watcher)
-            try:
-                if timeout in (None, math.inf):
-                    await watcher[1]  # it resumes a round of the loop sooner than asyncio.wait
-                else:
-                    await asyncio.wait([watcher[1]], timeout=timeout)
-            finally:
-                self._watchers.remove(watcher)
+        if holds():
+            return True
+        loop = asyncio.get_running_loop()
+        future = loop.create_future()
+        self._watchers.append((holds, future))
+        timer = None
+        if timeout is not None and timeout < math.inf:
+            timer = loop.call_later(timeout, _wake, future)
+        try:
+            await future  # it resumes a round of the loop sooner than asyncio.wait
+        finally:
+            self._watchers.remove((holds, future))
+            if timer:
+                timer.cancel()
         return bool(holds())
 
     def changed(self) -> None:
@@ -281,11 +294,14 @@ class Leases:
 
     async def _receive(self) -> None:
         wait = 0.0  # the first answer says at once that the queue exists
+        leases: list[_Lease] = []
         while True:
             if self._slots.shared and self._free_slots() <= 0:
                 wait = 0  # jobs may pile up meanwhile
             self._keeps_acks = self._has_next and time.monotonic() >= self._apart_until
             await self._until(lambda: self._kept or self._wants_jobs())
+            if self._kept and self._counts[_State.RUNNING]:
+                await self._gather(leases)
             if not self._wants_jobs():  # another queue has the slot, or its process has ended
                 self._send_kept()
                 continue
@@ -316,6 +332,15 @@ class Leases:
             if suspects:
                 self._send_kept()
                 await self._run_alone(suspects[0])
+
+    async def _gather(self, latest: list[_Lease]) -> None:
+        """Let the latest jobs end, if jobs are shorter than a request.
+
+        Otherwise the slots fall into two groups, each of which waits for the other's request.
+        """
+        limit = min(self._ack_seconds, _GATHER_SECONDS)
+        if self._run_seconds < limit:
+            await self._until(lambda: all(each.state > _State.RUNNING for each in latest), limit)
 
     async def _start_all(self, leases: list[_Lease]) -> None:
         """Start jobs as slots come free. Another queue or a crash may have taken theirs."""
@@ -374,6 +399,7 @@ class Leases:
         batch = _one_request(self._kept)
         body = {"receipts": [lease.receipt for lease in batch], **_outcomes(batch), "next": query}
         items: list[JSON] | None = None
+        began = time.monotonic()
         with contextlib.suppress(MortarMQError):
             answer = await self._post(
                 "/ack",
@@ -383,6 +409,7 @@ class Leases:
                 repeatable=False,
                 items=[len(batch)],
             )
+            self._ack_seconds = time.monotonic() - began
             items = answer.get("next")
             for lease, item in zip(batch, answer["items"], strict=True):
                 del self._kept[lease]
@@ -521,6 +548,7 @@ class Leases:
             note(DEBUG, "job %s %s", job.label, describe_outcome(outcome))
         lease = self._held.get(job)
         if lease and lease.state < _State.SETTLING:  # or else it was given back at a stop
+            self._run_seconds = time.monotonic() - lease.began
             self._settle(lease, outcome)
 
     def _settle(self, lease: _Lease, outcome: Outcome) -> None:
