@@ -55,6 +55,24 @@ func TestImageFromCheckout(t *testing.T) {
 	m.prints("docker run --rm mortarmq --version", "mortarmqd v")
 }
 
+// Goal: the image can be built from source. No registry can be reached, so
+// Debian with this machine's Go and its caches stands in for Go's image.
+func TestImageFromSource(t *testing.T) {
+	m := newMachine(t)
+	m.withPodman()
+	m.run("git clone -q " + ask(t, "git", "rev-parse", "--show-toplevel") + " checkout")
+	image := "podman import --change ENV=PATH=/GOROOT/bin:/usr/bin:/bin --change ENV=GOPROXY=off"
+	build := strings.TrimSuffix(m.manual("containers.md", "Containers", 3), ".\n") + "--build-arg GO_IMAGE=localhost/go"
+	for _, name := range []string{"GOROOT", "GOCACHE", "GOMODCACHE"} {
+		image += " --change ENV=" + name + "=/" + name
+		build += " --volume " + ask(t, "go", "env", name) + ":/" + name
+	}
+	m.run(image + " " + *debian + " localhost/go")
+	m.run("cd checkout\n" + build + " .")
+	m.run(m.manual("containers.md", "One node", 1))
+	m.await("podman healthcheck run mortarmq")
+}
+
 // Goal: both compose files work, for clients on the machine and in containers.
 func TestCompose(t *testing.T) {
 	m := newMachine(t)
