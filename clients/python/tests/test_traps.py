@@ -240,3 +240,61 @@ def test_redirect(queue: mortarmq.Queue, mortarmq_broker: Broker) -> None:
         assert client.queue("jobs").info().ready == 1
         with pytest.raises(mortarmq.UnavailableError, match=named):
             client.queue("jobs").publish("x")
+
+
+@pytest.mark.parametrize("flag", [True, False])
+def test_unique_is_no_flag(strict: bool, flag: Any, caplog: Log) -> None:
+    """Goal: one user's job does not silently take the place of another's."""
+    task = mortarmq.App(strict=strict).task("sync")(lambda user: None)
+    if strict:
+        with pytest.raises(TypeError, match="pass a name"):
+            task.options(unique=flag)
+    else:
+        task.options(unique=flag)
+        assert "pass a name" in caplog.text
+
+
+def test_misplaced_options() -> None:
+    """Goal: the error says where the option belongs."""
+    app = mortarmq.App()
+    with pytest.raises(TypeError, match=r"'rate_limit'.*app\.queue"):
+        app.task("call", rate_limit="5/s")(lambda: None)
+    task = app.task("sync")(lambda id, user: None)
+    with app.testing():
+        with pytest.raises(TypeError, match=r"\.options\(delay="):
+            task.publish(1, 2, delay="10m")
+        with pytest.raises(TypeError, match=r"argument: 'user'$"):
+            task.publish(id=1)
+
+
+def test_results_within_a_value(app: mortarmq.App, finish: Finish) -> None:
+    """Goal: what `map` returns travels as a list, wherever it is in a value."""
+    echo = app.task("echo")(lambda value: value)
+
+    @app.task
+    def pair(value: tuple[list[int], Any]) -> None: ...
+
+    @app.task(attempts=1)
+    def collect() -> dict:
+        job = mortarmq.current_job()
+        results = job.map("each", echo, [1, 2])
+        assert job.step("step", lambda: (0, results)) == (0, [1, 2])
+        assert job.call("child", echo, [results]) == [[1, 2]]
+        with pytest.raises(TypeError):  # a second try would find the iterator empty
+            pair.arguments((iter([1]), results))
+        return {"all": results}
+
+    ended = finish(collect)
+    assert ended.result, ended.error
+    assert ended.result.json() == {"all": [1, 2]}
+
+
+def test_result_after_a_retry(app: mortarmq.App) -> None:
+    """Goal: the error begins in the task, and does not look as if the retry had failed too."""
+    task = app.task("divide", attempts=1)(lambda: 1 / 0)
+    job = task.publish()
+    with app.worker():
+        assert __file__ in job.wait().error.splitlines()[1]
+    successor = job.retry().successor
+    with pytest.raises(mortarmq.JobFailedError, match=f"retried as job {successor}"):
+        job.result()

@@ -28,6 +28,7 @@ class JobInfo:
     headers: dict[str, str]
     value: Value | None
     result: Value | None
+    """The stored bytes. Parse them with `json()`, or call `result()` on the task's handle."""
     error: str | None
     worker: str | None
     successor: str | None

@@ -6,7 +6,7 @@ import contextlib
 import functools
 import marshal
 import sys
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from typing import Any, cast
 
 import pydantic
@@ -50,6 +50,16 @@ class Converter:
         return schema_of(self._hint)
 
     def dump(self, value: object) -> bytes:
+        try:
+            return self._dump(value)
+        except TypeError:
+            # The search for results of `map` is slow, so only a refused value pays for it.
+            listed = _list_paged_parts(value)
+            if listed is value:
+                raise
+        return self._dump(listed)
+
+    def _dump(self, value: object) -> bytes:
         schema = self._schema
         try:
             if type(value) in schema.exact_types:
@@ -150,6 +160,20 @@ class StepConverter(Converter):
         value = super().load(data, may_decline)
         has_marks = self._hint is pydantic.JsonValue and _TUPLE.encode() in data
         return restore_tuples(value) if has_marks else value
+
+
+def _list_paged_parts(value: object) -> object:
+    """Return a copy with lists in place of `Paged` parts, or the value if that cannot help."""
+
+    def to_list(part: object) -> object:
+        if isinstance(part, Iterator):
+            raise TypeError("the first try may have used up this iterator")
+        return list(cast(Iterable[object], part)) if isinstance(part, Paged) else part
+
+    try:
+        return rebuild(value, to_list)
+    except (TypeError, RecursionError):
+        return value
 
 
 def restore_tuples(value: object) -> object:

@@ -126,6 +126,8 @@ class AsyncJobHandle:
         info = await self.wait(timeout)
         if info.state != "done":
             reason = f": {info.error}" if info.error else ""
+            if newest := info.current or info.successor:
+                reason += f"\nIt has since been retried as job {newest}: ask for that job's result."
             error = JobFailedError(f"job {self.id} is {info.state}{reason}")
             error.info = info
             raise error

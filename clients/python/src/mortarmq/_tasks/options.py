@@ -11,6 +11,8 @@ from .._transport.http import segment
 from .._values import JobOptions, Priority, check_options
 
 _ATTEMPTS_MAX = 1000
+# Other job queues set these on a task.
+_LIMITS = frozenset(("rate_limit", "max_rate", "concurrency", "max_running"))
 
 
 ErrorClasses: TypeAlias = type[Exception] | Sequence[type[Exception]]
@@ -102,6 +104,9 @@ def error_classes(given: ErrorClasses | None) -> tuple[type[Exception], ...]:
 
 def check_values(options: Mapping[str, Any], known: frozenset[str]) -> None:
     """Refuse bad options where they are written, and not at some later publish."""
+    if limits := options.keys() & _LIMITS:
+        cure = 'limits belong to a queue, as in app.queue("api", max_rate="5/s", max_running=2)'
+        raise TypeError(f"unknown option {min(limits)!r}: {cure}")
     check_options(options, known)
     for name, value in options.items():
         if name == "queue":

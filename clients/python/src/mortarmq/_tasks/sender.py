@@ -44,6 +44,11 @@ class Sender:
 
     def with_options(self, options: CallOptions) -> Sender:
         check_values(options, CallOptions.__optional_keys__)
+        unique: object = options.get("unique")
+        if isinstance(unique, bool):  # the broker would take it as the name "true" or "false"
+            problem = f"{unique} gives unrelated jobs the same name, so some of them never run"
+            cure = 'pass a name such as f"sync-{user_id}", or None'
+            self.task.strictness.tell("option unique", problem, cure)
         return Sender(self.task, self.options | options, self.get_connection, self.middleware)
 
     def send(self, value: str) -> JobRef:

@@ -16,6 +16,7 @@ from .._hooks import Ended
 from .._job import Decline
 from .._strict import Strictness
 from .._values import JSON, to_json
+from .options import CallOptions
 
 
 class Signature:
@@ -69,11 +70,18 @@ class Signature:
             try:
                 self._signature.bind(*args, **kwargs)
             except TypeError as error:
-                raise TypeError(f"task {self._task}: {error}") from None
+                raise TypeError(f"task {self._task}: {error}{self._advice(kwargs)}") from None
             self._last_shape = shape
         given = [*zip(self._named, args, strict=False), *kwargs.items()]
         fields = [f"{to_json(n)}:{self._converter(n).dump(value).decode()}" for n, value in given]
         return "{" + ",".join(fields) + "}"
+
+    def _advice(self, kwargs: Mapping[str, object]) -> str:
+        """Say where an option belongs, if one was given among the arguments."""
+        options = (kwargs.keys() - self._named.keys()) & CallOptions.__optional_keys__
+        if self._others or not options:
+            return ""
+        return f": to set an option, call .options({min(options)}=...) on the task first"
 
     def parse(self, value: bytes) -> JSON:
         """Return the arguments in a job's value, still as JSON. Decline an unknown one."""

@@ -9,6 +9,7 @@ import traceback
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, replace
 from functools import partial
+from types import FrameType
 from typing import TYPE_CHECKING, TypeAlias
 
 from .._errors import MortarMQError, UnavailableError
@@ -195,9 +196,15 @@ def _describe(error: BaseException, reason: object = None) -> str:
         with contextlib.suppress(Exception):  # its __str__ may fail
             if str(reason) or not error.__context__:
                 return error_text(str(reason))
-    # The first frame is the runner's own.
+    # The first frames are the worker's own. The last one stays, even if all of them are.
     frames = error.__traceback__ and error.__traceback__.tb_next
+    while frames and frames.tb_next and _is_own(frames.tb_frame):
+        frames = frames.tb_next
     return error_text("".join(traceback.format_exception(type(error), error, frames)).rstrip())
+
+
+def _is_own(frame: FrameType) -> bool:
+    return str(frame.f_globals.get("__name__")).startswith("mortarmq.")
 
 
 def _failed(job: HeldJob, error: BaseException, timeout: float | None = None) -> Outcome:
