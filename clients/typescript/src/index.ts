@@ -5,6 +5,7 @@ export { ChildFailed, StepFailed } from "./common/control.js";
 export type { Duration } from "./common/duration.js";
 export { AuthError, ConflictError, InvalidError } from "./common/errors.js";
 export { MortarMQError, NotFoundError, UnavailableError } from "./common/errors.js";
+export type { JobHistory, JobRun } from "./common/history.js";
 export { JobFailedError, type JobInfo, type JobState } from "./common/info.js";
 export type { JobOptions, MessageOptions, Payload, Priority } from "./common/payload.js";
 export { Client } from "./queues/client.js";

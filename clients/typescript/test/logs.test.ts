@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { test, type TestContext } from "node:test";
 import { setImmediate as nextTurn } from "node:timers/promises";
 import { App, jobLogFields, type Job } from "mortarmq";
-import { broker, lookUp, newQueue, until } from "./helpers.js";
+import { broker, newQueue, until } from "./helpers.js";
 
 /** Runs one job. `output` has the worker's lines, and `log` reads those of the history. */
 async function start(t: TestContext, handler: (job: Job) => unknown, isDebugging = false) {
@@ -20,7 +20,7 @@ async function start(t: TestContext, handler: (job: Job) => unknown, isDebugging
   const job = await app.task("mail", { queue: queue.name }, (_, job) => handler(job)).publish();
   const worker = app.work(undefined, { signals: false });
   t.after(() => worker.close({ grace: 0 }));
-  const log = async () => (await lookUp(queue, job.id, "/history")).runs?.[0]?.log ?? "";
+  const log = async () => (await job.history()).runs[0]?.log ?? "";
   return { queue, job, output, log };
 }
 

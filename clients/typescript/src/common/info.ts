@@ -1,5 +1,6 @@
 import { MortarMQError } from "./errors.js";
 import { decodeHeaders, decodeKey, Payload, type Priority, type WireContent } from "./payload.js";
+import { ResultPayload } from "./result.js";
 
 export type JobState =
   | "delayed"
@@ -26,7 +27,9 @@ export interface JobInfo<T = unknown, R = unknown> {
   key: string | Buffer;
   priority: Priority;
   headers: Record<string, string>;
+  /** The arguments. Read them with `json()`: they are left out when you print or serialize this. */
   value?: Payload<T>;
+  /** Read it with `json()`. `JSON.stringify` and `console.log` show its content too. */
   result?: Payload<R>;
   /** The queue has `private_results`, and the caller may only publish. */
   resultWithheld?: boolean;
@@ -82,7 +85,15 @@ export class JobFailedError extends MortarMQError {
    * @param job - The job at its end.
    */
   constructor(job: JobInfo) {
-    super("JOB_FAILED", `job ${job.id} is ${job.state}${job.error ? `: ${job.error}` : ""}`);
+    // Otherwise the old error reads as if the retry had failed too.
+    const retried = job.successor
+      ? `, and was retried as job ${job.current ?? job.successor}. Wait for that one, ` +
+        "whose id retry() returns as `successor`. This one had failed"
+      : "";
+    super(
+      "JOB_FAILED",
+      `job ${job.id} is ${job.state}${retried}${job.error ? `: ${job.error}` : ""}`,
+    );
     this.job = job;
   }
 }
@@ -128,7 +139,8 @@ const ends = new Set<JobState>(["done", "dead", "cancelled", "forgotten"]);
 
 export const hasEnded = (job: { state: JobState }): boolean => ends.has(job.state);
 
-const date = (text?: string) => (text === undefined ? undefined : new Date(text));
+export const date = (text?: string): Date | undefined =>
+  text === undefined ? undefined : new Date(text);
 
 /** The count of attempts of each JobInfo, under an object that a copy of it shares. */
 const counts = new WeakMap<object, number>();
@@ -158,7 +170,8 @@ export function decodeJob<T, R>(job: WireJob): JobInfo<T, R> {
     priority: job.priority ?? "normal",
     headers: decodeHeaders(job),
     value: job.value === undefined ? undefined : new Payload(job.value, job.value_encoding),
-    result: job.result === undefined ? undefined : new Payload(job.result, job.result_encoding),
+    result:
+      job.result === undefined ? undefined : new ResultPayload(job.result, job.result_encoding),
     resultWithheld: job.result_withheld,
     error: job.error,
     reason: job.reason,

@@ -1,9 +1,11 @@
 import { performance } from "node:perf_hooks";
 import { millis, type Duration } from "../common/duration.js";
 import { AuthError, invalid } from "../common/errors.js";
+import { decodeHistory, type JobHistory, type WireHistory } from "../common/history.js";
 import { decodeJob, hasEnded, JobFailedError, type JobInfo } from "../common/info.js";
-import { checkOptions, refuseUnknown } from "../common/options.js";
-import { Payload } from "../common/payload.js";
+import { checkOptions, refuseUnknown, warnOnce } from "../common/options.js";
+import type { Payload } from "../common/payload.js";
+import { ResultPayload } from "../common/result.js";
 import type { Strictness } from "../common/strictness.js";
 import type { Transport } from "../transport/transport.js";
 import { checkName, encodeSignal } from "../workflows/store.js";
@@ -47,6 +49,7 @@ export function jobWithoutId(message: string): JobRef {
     id: "",
     deduplicated: false,
     info: refuse,
+    history: refuse,
     wait: refuse,
     cancel: refuse,
     retry: refuse,
@@ -65,7 +68,7 @@ export function resultOf<R>(job: JobInfo<unknown, R>): Payload<R> {
         `the queue has private_results`,
     );
   }
-  return job.result ?? new Payload("");
+  return job.result ?? new ResultPayload("");
 }
 
 /** Checks the arguments of `status`, and returns how long it may wait. */
@@ -101,6 +104,25 @@ export class JobHandle<T = unknown, R = unknown> {
   /** Reads the job's present state, attempts, progress, error and result. */
   info(): Promise<JobInfo<T, R>> {
     return this.#call("GET", "");
+  }
+
+  /** Like `info`, with the error and log of each run. The app or the queue must keep a history. */
+  async history(): Promise<JobHistory<T, R>> {
+    const job = await this.#transport.call<WireHistory>(
+      "GET",
+      `${jobPath(this.#address)}/history`,
+      {
+        expect: "job",
+        query: { group: this.#address.group },
+      },
+    );
+    if (job.covered && !job.covered.since) {
+      const advice = job.covered.lacks_room
+        ? "the broker's disk is nearly full"
+        : 'switch it on with new App({ history: "7d" })';
+      warnOnce(`${job.covered.queue} keeps no history, so its jobs have no past runs: ${advice}`);
+    }
+    return decodeHistory(job);
   }
 
   /**

@@ -1,5 +1,6 @@
 import type { Duration } from "../common/duration.js";
 import { invalid } from "../common/errors.js";
+import type { JobHistory } from "../common/history.js";
 import type { JobInfo } from "../common/info.js";
 import { Log, type Logger } from "../common/log.js";
 import { refuseUnknown } from "../common/options.js";
@@ -283,6 +284,11 @@ export class TaskHandle<Result = unknown> {
   /** Reads the job's present state, attempts, progress, error and result. */
   info(): Promise<JobInfo<unknown, Result>> {
     return this.#job.info();
+  }
+
+  /** Like `info`, with the error and log of each run. The app or the queue must keep a history. */
+  history(): Promise<JobHistory<unknown, Result>> {
+    return this.#job.history();
   }
 
   /**

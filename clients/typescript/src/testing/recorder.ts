@@ -1,4 +1,5 @@
 import { fromWire, invalid, NotFoundError } from "../common/errors.js";
+import type { JobRun } from "../common/history.js";
 import { decodeJob, hasEnded, type JobInfo, type JobState } from "../common/info.js";
 import { Log } from "../common/log.js";
 import { refuseUnknown } from "../common/options.js";
@@ -45,6 +46,7 @@ interface Entry {
   content: WireContent;
   published: string;
   outcome?: Outcome;
+  runs: JobRun[];
   failures: number;
   stepBegan?: boolean;
   /** The levels of parents above it. */
@@ -71,6 +73,12 @@ const reportedState = ({ state }: RecordedJob): JobState =>
   state === "suspended" ? "delayed" : state;
 
 const isLiving = (job: RecordedJob): boolean => !hasEnded({ state: reportedState(job) });
+
+function runOutcome({ nack, suspended }: Outcome): JobRun["outcome"] {
+  if (!nack) return suspended ? "suspended" : "done";
+  if (nack.release || nack.decline) return "released";
+  return nack.reject ? "rejected" : "failed";
+}
 
 /** Writes a job's own lines, but none of its failures. */
 class TestLog extends Log {
@@ -219,6 +227,7 @@ export class Recorder {
       job,
       content,
       published: new Date().toISOString(),
+      runs: [],
       failures: 0,
       depth: 0,
     });
@@ -259,16 +268,24 @@ export class Recorder {
     const log = new TestLog(this.#registry.logger ?? console, job.queue);
     const store = () => this.#workflowOf(entry);
     const runner = new Runner({ ...this.#registry.program, handler, store }, log);
+    const run: JobRun = { attempt: job.attempts, outcome: "running", started: new Date() };
+    entry.runs.push(run);
     entry.outcome = await new Promise<Outcome>((finish) => {
       const owner: Owner = {
         queue: job.queue,
         mayStart: () => true,
         report: (_receipt, json) => (job.progress = parseJSON(json)),
-        log: (_receipt, { text }) => (job.log = (job.log ?? "") + text),
+        log: (_receipt, { text }) => {
+          job.log = (job.log ?? "") + text;
+          run.log = (run.log ?? "") + text;
+        },
         finish,
       };
       runner.start([{ delivery, aborted: false, owner }]);
     });
+    run.outcome = runOutcome(entry.outcome);
+    run.error = entry.outcome.nack?.text;
+    run.ended = new Date();
     // A new step has reset the failures of the delivery.
     entry.failures = delivery.failures;
     this.#settle(entry, entry.outcome, log);
@@ -475,6 +492,10 @@ export class Recorder {
       id,
       deduplicated,
       info: () => after(() => {}),
+      history: async () => ({
+        ...(await after(() => {})),
+        runs: this.#find(id).runs.map((run) => ({ ...run })),
+      }),
       // Nobody else would run the job.
       wait: () =>
         after(
