@@ -331,7 +331,7 @@ const lacksTasks =
 const lacksWorkflows = /unknown (path "[^"]*\/(save|spawn|wait|signal)"|parameter "skip_failed")/;
 const needsFormat7 = "needs a broker with format version 7";
 const lacksFormat7 = [
-  /unknown path "[^"]*\/(step|restart|status)"/,
+  /unknown path "[^"]*\/(step|restart|status|history)"/,
   /unknown field "(on_dead|on_cancel|if_running|signal)"/,
   /unknown parameter "(from_step|text|error|since|until|count)"/,
 ];
