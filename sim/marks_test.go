@@ -85,7 +85,7 @@ func TestMarks(t *testing.T) {
 		}
 	})
 	for _, mark := range demanded {
-		if !found[mark] && !strings.HasPrefix(mark, "code.") && !strings.HasPrefix(mark, "fault.") {
+		if !found[mark] && !strings.HasPrefix(mark, "code.") && !strings.HasPrefix(mark, "fault.") && !strings.HasPrefix(mark, waivedPrefix) {
 			t.Errorf("%s is demanded, and is neither in the source nor in composedMarks", mark)
 		}
 	}

@@ -120,10 +120,8 @@ func (w *world) result() *Result {
 			delete(r.Reached, state)
 		}
 	}
-	for _, state := range w.Plan.Reach {
-		if r.Reached[state] == 0 && len(r.All) == 0 {
-			r.All = append(r.All, checker.Finding{Property: PropertyReach, What: "the run did not reach " + state})
-		}
+	if missed := r.missedState(w.Plan); missed != "" && len(r.All) == 0 {
+		r.All = append(r.All, checker.Finding{Property: PropertyReach, What: "the run did not reach " + missed})
 	}
 	switch {
 	case len(r.All) > 0:
@@ -136,6 +134,33 @@ func (w *world) result() *Result {
 		r.Status, r.What = Inconclusive, w.judge.inconclusive[0]
 	}
 	return r
+}
+
+// waivedPrefix begins the state that a waiver has silenced a check. The rest is
+// the property and the reason. A scenario of a false alarm is about that.
+const waivedPrefix = "waived."
+
+// missedState describes a state that the plan must reach and has not, or is "".
+func (r *Result) missedState(p *plan.Plan) string {
+	for _, state := range p.Reach {
+		switch isWaiver := strings.HasPrefix(state, waivedPrefix); {
+		case !isWaiver && r.Reached[state] == 0:
+			return state
+		case isWaiver && !slices.Contains(r.waivedStates(), state):
+			return fmt.Sprintf("%s, but only %v", state, r.waivedStates())
+		}
+	}
+	return ""
+}
+
+func (r *Result) waivedStates() (states []string) {
+	for _, c := range r.Excused {
+		for _, e := range c.Excuses {
+			states = append(states, waivedPrefix+c.Property+"."+strings.ReplaceAll(e.Reason, " ", "_"))
+		}
+	}
+	slices.Sort(states)
+	return slices.Compact(states)
 }
 
 // committed counts the messages in the final logs, or those that clients know
