@@ -115,6 +115,9 @@ func checksOf(n *simNode) []check {
 	if w.Plan.Knob("nodes") > 1 {
 		checks = append(checks, &w.replicas, &w.promises, &n.drop, &n.handover, &deposedWatch{})
 	}
+	if w.Plan.Knob("variety") != 0 {
+		checks = append(checks, &w.checkpoints)
+	}
 	return append(checks, &w.requests, &w.schedules, &w.judge, &w.settings, &w.audit, &w.backups, &w.jobIDs, &w.jobHistory, actorChecks{w: w})
 }
 

@@ -54,10 +54,22 @@ func (r *retentionWatch) awaitFinished() bool {
 			return !w.Stopped
 		}
 	}
-	if !w.Stopped && !w.Waived(PropertySpace, "retention takes what it may", w.model.ifRolledBack(), waiver.When(!w.clustered(), w.model.IfDamage())) {
+	if w.Stopped {
+		return false
+	}
+	older := waiver.When(!slices.ContainsFunc(all, r.keepsNewer), "segments of an old layout go only together")
+	if !w.Waived(PropertySpace, "retention takes what it may", older, w.model.ifRolledBack(), waiver.When(!w.clustered(), w.model.IfDamage())) {
 		w.Fail(PropertySpace, "%s", reason)
 	}
 	return !w.Stopped
+}
+
+// keepsNewer reports whether finished records are left in segments that can
+// have holes.
+func (r *retentionWatch) keepsNewer(f finishedRecords) bool {
+	older, _ := slices.BinarySearch(f.seqs, r.log(f.topic.ID, f.part).olderTo+1)
+	f.seqs = f.seqs[older:]
+	return r.stillStored(f) != ""
 }
 
 func (r *retentionWatch) finished(v machine.View) (all []finishedRecords) {
@@ -122,7 +134,7 @@ func (r *retentionWatch) stillStored(f finishedRecords) string {
 	// A queue keeps parts of its jobs elsewhere, by other settings.
 	isShared := func(id op.GroupID) bool { g, _ := v.Group(id); return g.Shared }
 	if erases && !slices.ContainsFunc(v.Readers(f.topic.ID.Source()), isShared) {
-		return r.fileWith(r.markers(l, f.seqs))
+		return fileWith(r.w, r.markers(l, f.seqs))
 	}
 	return r.fileInGap(format.PartitionDirOf(f.topic.ID, f.topic.Generation, f.part)+"/", l)
 }
@@ -149,19 +161,19 @@ func (r *retentionWatch) markers(l *copiedLog, seqs []op.Sequence) (markers [][]
 }
 
 // fileWith describes a file of any node that has one of the markers.
-func (r *retentionWatch) fileWith(markers [][]byte) string {
+func fileWith(w *world, markers [][]byte) string {
 	if len(markers) == 0 {
 		return ""
 	}
-	for _, n := range r.w.nodes {
+	for _, n := range w.nodes {
 		for _, path := range n.files("") {
 			file := n.disk.ReadFile(path)
 			has := slices.ContainsFunc(markers, func(marker []byte) bool { return bytes.Contains(file, marker) })
-			if has && !r.w.Waived(PropertySpace, "no trimmed segment stays", r.w.model.ifSpoiled(n)) {
+			if has && !w.Waived(PropertySpace, "no trimmed segment stays", w.model.ifSpoiled(n)) {
 				return fmt.Sprintf("%s keeps the value of a removed message in %s", n.net.Name(), path)
 			}
 		}
 	}
-	r.w.Coverage.Reach("sim.erased")
+	w.Coverage.Reach("sim.erased")
 	return ""
 }

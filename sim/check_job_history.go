@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/internal/joboption"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/node/machine"
@@ -42,14 +43,26 @@ type toldJob struct {
 	topic   machine.TopicView
 	event   op.Sequence // the history covers it while it has this one
 	value   []byte
+	details jobDetails
 	runs    []toldRun
+	isDone  bool
+	death   wire.JobReason // why it became a dead letter, if it has
 	isReset bool
 	isDying bool
+}
+
+// jobDetails is what a history keeps of a publish, beside its value.
+type jobDetails struct {
+	task, key, name, headers string
+	size                     uint64
+	priority                 wire.Priority
+	parent, former           op.Sequence
 }
 
 // toldRun is a delivery.
 type toldRun struct {
 	delivery op.DeliveryID
+	attempt  uint16
 	version  string
 	outcome  string // "" while it has none
 	text     string
@@ -93,6 +106,7 @@ func (c *jobHistory) opApplied(n *simNode, h *op.Header, o *op.Op, res *machine.
 		g, _ := v.DefaultGroup(t.Name)
 		j := &toldJob{Origin: op.Origin{Group: g.ID, Partition: a.Partition, Sequence: a.Sequence}, topic: t, event: v.History(t.ID).Last}
 		j.value = bytes.Clone(o.Value[:min(len(o.Value), keptValueBytes)])
+		j.details = detailsOf(v, o, j.Origin)
 		c.jobs, c.byPlace[j.Origin] = append(c.jobs, j), j
 	}
 
@@ -100,7 +114,12 @@ func (c *jobHistory) opApplied(n *simNode, h *op.Header, o *op.Op, res *machine.
 	if len(o.Workflow) > 0 {
 		place, delivery = o.WorkflowChange().Job, o.WorkflowChange().Delivery
 	}
-	switch j := c.byPlace[place]; {
+	j := c.byPlace[place]
+	if j != nil && o.Kind == op.KindDeadLetter {
+		view, _ := v.Job(j.Group, j.Partition, j.Sequence, h.LogTime)
+		j.death = view.Reason
+	}
+	switch {
 	case o.Kind == op.KindDeal:
 		c.onDeal(n.w, v, o)
 	case o.Kind == op.KindGroupReset:
@@ -110,6 +129,23 @@ func (c *jobHistory) opApplied(n *simNode, h *op.Header, o *op.Op, res *machine.
 	case j != nil && len(j.runs) > 0 && j.runs[len(j.runs)-1].delivery == delivery:
 		j.onReceipt(v, o, res)
 	}
+}
+
+func detailsOf(v machine.View, o *op.Op, job op.Origin) jobDetails {
+	d := jobDetails{
+		task: string(joboption.Task.In(o.Headers)), key: string(o.Key), name: v.JobName(job.Group, job.Partition, job.Sequence),
+		size: uint64(len(o.Value)), priority: o.Priority,
+	}
+	if len(o.Headers) <= keptValueBytes {
+		d.headers = string(o.Headers)
+	}
+	if parent, ok := v.Parent(job); ok {
+		d.parent = parent.Job.Sequence
+	}
+	if o.Origin.Group == job.Group {
+		d.former = o.Origin.Sequence
+	}
+	return d
 }
 
 func (c *jobHistory) onDeal(w *world, v machine.View, o *op.Op) {
@@ -124,7 +160,7 @@ func (c *jobHistory) onDeal(w *world, v machine.View, o *op.Op) {
 		case s.Action == op.ActionPostpone: // it uses up an id, but no worker gets the job
 			w.Coverage.Reach("sim.history_postponed")
 		default:
-			j.runs = append(j.runs, toldRun{delivery: d.Delivery, version: c.versions[s.Receive], isOpen: true})
+			j.runs = append(j.runs, toldRun{delivery: d.Delivery, attempt: d.Attempts, version: c.versions[s.Receive], isOpen: true})
 		}
 	}
 }
@@ -139,6 +175,7 @@ func (j *toldJob) onReceipt(v machine.View, o *op.Op, res *machine.Result) {
 		return
 	case o.Kind == op.KindAck && !lives:
 		outcome = "done"
+		j.isDone = true
 	case res.Cancelled:
 		outcome = "cancelled"
 	case o.Kind == op.KindDeadLetter, o.Reason == op.NackReject:
@@ -252,8 +289,22 @@ func (c *jobHistory) compare(v machine.View, j *toldJob, events map[eventPlace][
 		return "its end is missing"
 	case l.End != nil && now.State != wire.JobForgotten && l.End.End.State != now.State:
 		return fmt.Sprintf("it is %v, and not %v", now.State, l.End.End.State)
+	case l.End != nil && j.isDone && l.End.End.State != wire.JobDone,
+		l.End != nil && j.death != 0 && l.End.End.State == wire.JobDead && l.End.End.Reason != j.death:
+		return fmt.Sprintf("it has the end %+v; acknowledged: %t, the reason of its death: %q", l.End.End, j.isDone, j.death)
 	case l.Running != nil:
 		return ""
+	}
+	kept := &l.Job.Job
+	details := jobDetails{
+		task: string(l.Job.Task), key: string(kept.Key), name: string(kept.Name), headers: string(kept.Headers),
+		size: kept.Size, priority: kept.Priority, parent: kept.Parent.Sequence, former: kept.Former.Sequence,
+	}
+	if l.Job.At > j.event { // a repeat has these as they were at a later start
+		details.name, details.parent, details.former = j.details.name, j.details.parent, j.details.former
+	}
+	if details != j.details {
+		return fmt.Sprintf("it has %+v, and was published with %+v", details, j.details)
 	}
 
 	runs := j.endedRuns()
@@ -269,6 +320,8 @@ func (c *jobHistory) compare(v machine.View, j *toldJob, events map[eventPlace][
 			return fmt.Sprintf("run %d is %v with the error %q, but was %+v", got.Number, got.Outcome, got.Error, want)
 		case hasOwnLog && !slices.Contains(logs, string(got.Log)):
 			return fmt.Sprintf("run %d has the log %q, and its worker has sent %q", got.Number, got.Log, logs)
+		case got.Attempt != want.attempt, got.Started == 0, len(f.Task) > 0 && string(f.Task) != j.details.task:
+			return fmt.Sprintf("run %d is attempt %d of the task %q, begun at %d, but was %+v", got.Number, got.Attempt, f.Task, got.Started, want)
 		case string(got.Version) != want.version:
 			return fmt.Sprintf("run %d has the version %q, but was %+v", got.Number, got.Version, want)
 		}

@@ -244,6 +244,16 @@ func (s *slowWatch) allowance(committed bool) clock.Duration {
 	return allowed
 }
 
+// copyTime returns how long the slowest disk may take for a copy of the
+// leader's files, if a follower has needed one. The majority may depend on it.
+func (s *slowWatch) copyTime() clock.Duration {
+	const syncsPerFile = 8 // the copy, the switch and the recovery sync files and directories
+	if s.syncTakes == 0 || s.w.Coverage.Count("replica.follower_too_far_behind") == 0 {
+		return 0
+	}
+	return clock.Duration(failoverSyncs+syncsPerFile*len(s.w.leader.files(""))) * s.syncTakes
+}
+
 // allWellFor reports whether no fault has hit any node for a span.
 func (s *slowWatch) allWellFor(span clock.Duration) bool {
 	return !slices.ContainsFunc(s.w.nodes, func(n *simNode) bool { return n.wellFor() < span })

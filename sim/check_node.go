@@ -3,6 +3,7 @@ package sim
 import (
 	"fmt"
 	"math"
+	"slices"
 
 	"github.com/mortarmq/mortarmq/checker"
 	"github.com/mortarmq/mortarmq/clock"
@@ -216,6 +217,7 @@ type visibleRecord struct {
 	delivery   machine.DeliveryView
 	job        machine.JobView
 	name, text string
+	workflow   string
 }
 
 func visibleStateOf(v machine.View) (s visibleState) {
@@ -246,9 +248,28 @@ func (s visibleState) addMessages(v machine.View, g *machine.GroupView, p op.Par
 	_, _, now := v.Applied()
 	for seq := op.Sequence(1); seq <= v.LastSeq(g.Topic, p); seq++ {
 		j, _ := v.Job(g.ID, p, seq, now)
-		s = append(s, visibleRecord{group: g.ID, partition: p, sequence: seq, job: j, name: v.JobName(g.ID, p, seq)})
+		workflow := describeWorkflow(v, op.Origin{Group: g.ID, Partition: p, Sequence: seq})
+		s = append(s, visibleRecord{group: g.ID, partition: p, sequence: seq, job: j, name: v.JobName(g.ID, p, seq), workflow: workflow})
 	}
 	return s
+}
+
+// describeWorkflow returns what a machine tells of a job's hooks and steps.
+func describeWorkflow(v machine.View, job op.Origin) string {
+	var all []any
+	for _, hook := range v.HooksOf(job) {
+		all = append(all, hook)
+	}
+	w, exists := v.Workflow(job)
+	if exists {
+		restarts, arguments := v.Restarts(job)
+		all = append(all, w, restarts, arguments, v.NeedsNewerWorker(job), v.HasGivenUp(job))
+	}
+	for i := range w.Steps {
+		step, _ := v.Step(job, i)
+		all = append(all, step, slices.Collect(v.Children(job, i, 0)))
+	}
+	return fmt.Sprint(all...)
 }
 
 // difference describes the first record in which two states differ, or is "".

@@ -217,7 +217,9 @@ func (r *replicaWatch) checkFailover(n *simNode) {
 	if w.Now.Sub(r.ledAt) <= bound {
 		return
 	}
-	if !w.Waived(PropertyFailover, "no failover is late", waiver.When(w.Now.Sub(r.majorityWellSince()) <= bound, "two nodes were in trouble or lacked room")) {
+	late := w.Now.Sub(max(r.ledAt, r.majorityWellSince())) - bound
+	copies := waiver.When(late > 0 && late <= w.slow.copyTime(), "a slow disk may be taking a copy")
+	if !w.Waived(PropertyFailover, "no failover is late", waiver.When(late <= 0, "two nodes were in trouble or lacked room"), copies) {
 		w.Fail(PropertyFailover, "no node has served since %s, and two are well since %s", stage.FormatInstant(r.ledAt), stage.FormatInstant(r.majorityWellSince()))
 	}
 }

@@ -36,6 +36,7 @@ type copiedLog struct {
 	appliedAt  []clock.Instant // when the first node applied each
 	settledAt  []clock.Instant // by uptime: when all groups had first settled each
 	trimmed    op.Sequence
+	olderTo    op.Sequence // the last record with the layout of format.IsOlder
 	due        map[op.Sequence]op.LogMillis
 	gaps       copiedGaps
 }
@@ -93,6 +94,9 @@ func (r *retentionWatch) onApplied(v machine.View, o *op.Op, res *machine.Result
 	}
 	if a := &res.Append; a.Present && !o.HasResult {
 		r.log(a.Topic, a.Partition).add(o, a, r.w.Now)
+		if format.IsOlder(v.Settings().Version) {
+			r.log(a.Topic, a.Partition).olderTo = a.Sequence
+		}
 		r.log(a.Topic, a.Partition).generation = v.Generation(a.Topic)
 		due := res.Due
 		if due != 0 {

@@ -81,12 +81,12 @@ var askedAfterHarm = []string{
 // holds, and no check is silenced in many of them.
 func TestCoverage(t *testing.T) {
 	testtime.Long(t, "up to 320 seeds")
-	t.Run("one node", func(t *testing.T) { reach(t, plan.Draw, slices.Concat(statesWanted, queueStatesWanted)) })
-	t.Run("cluster", func(t *testing.T) { reach(t, plan.DrawCluster, slices.Concat(clusterStatesWanted, queueStatesWanted)) })
+	t.Run("one node", func(t *testing.T) { reach(t, false, slices.Concat(statesWanted, queueStatesWanted)) })
+	t.Run("cluster", func(t *testing.T) { reach(t, true, slices.Concat(clusterStatesWanted, queueStatesWanted)) })
 }
 
 // reach runs seeds until they have reached the states.
-func reach(t *testing.T, draw func(uint64) *plan.Plan, wanted []string) {
+func reach(t *testing.T, cluster bool, wanted []string) {
 	t.Parallel()
 	reached := map[string]uint64{}
 	var counts []CheckCount
@@ -99,7 +99,7 @@ func reach(t *testing.T, draw func(uint64) *plan.Plan, wanted []string) {
 		return names
 	}
 	for seed := uint64(1); seed <= coverageSeeds; seed++ {
-		r := Run(draw(seed), Options{})
+		r := Run(plan.DrawWithoutVariety(seed, cluster), Options{})
 		if r.Status != Held {
 			t.Fatalf("seed %d: %s at %d: %s", seed, r.Property, r.At, r.What)
 		}

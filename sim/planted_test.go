@@ -89,6 +89,24 @@ func (s *search) seeds() []uint64 {
 	return slices.DeleteFunc(seeds, func(seed uint64) bool { return seed < s.Start || seed >= s.Start+caughtWithin })
 }
 
+// plans yields the plans of those seeds, each with the index of its seed. A
+// seed with variety also runs without it, since it may have been noted so.
+func (s *search) plans(yield func(int, *plan.Plan) bool) {
+	draw := plan.Draw
+	if s.Bug.Cluster {
+		draw = plan.DrawCluster
+	}
+	for i, seed := range s.seeds() {
+		p := draw(seed)
+		if p.Knob("variety") != 0 && !yield(i, plan.DrawWithoutVariety(seed, s.Bug.Cluster)) {
+			return
+		}
+		if !yield(i, p) {
+			return
+		}
+	}
+}
+
 // run plants the bug, and runs seeds until a property breaks that is there for
 // it. A seed that breaks another property does not count, and must hold without
 // the bug.
@@ -96,27 +114,23 @@ func (s *search) run(c *catch) error {
 	if err := sim.Plant(s.Bug.Name); err != nil {
 		return err
 	}
-	draw := plan.Draw
-	if s.Bug.Cluster {
-		draw = plan.DrawCluster
-	}
 	*c = notCaught
 	c.Others = map[string]int{}
-	for i, seed := range s.seeds() {
-		r := sim.Run(draw(seed), sim.Options{})
+	for i, p := range s.plans {
+		r := sim.Run(p, sim.Options{})
 		if r.Status != sim.Broke {
 			continue
 		}
 		for _, f := range r.All {
 			if f.Property == s.Bug.Property || slices.Contains(s.Bug.Also, f.Property) {
-				c.Took, c.Seed, c.Property = i+1, seed, f.Property
-				return s.shrink(draw(seed), r, c)
+				c.Took, c.Seed, c.Property = i+1, p.Seed, f.Property
+				return s.shrink(p, r, c)
 			}
 		}
 		c.Others[r.Property]++
 		fault.Pull(s.Bug.Name)
-		if r := sim.Run(draw(seed), sim.Options{}); r.Status == sim.Broke {
-			return fmt.Errorf("seed %d breaks without the bug: %s: %s", seed, r.Property, r.What)
+		if r := sim.Run(p, sim.Options{}); r.Status == sim.Broke {
+			return fmt.Errorf("seed %d breaks without the bug: %s: %s", p.Seed, r.Property, r.What)
 		}
 		if err := fault.Plant(s.Bug.Name); err != nil {
 			return err

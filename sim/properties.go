@@ -59,7 +59,7 @@ const (
 	PropertyPublishes     = actor.PropertyPublishes  // the client library broke a guarantee for publishing
 	PropertyHandlers      = actor.PropertyHandlers   // the client library broke a guarantee for handlers
 
-	PropertyAsAsked  = "as-asked"             // an op differs from what its client or operator has asked for
+	PropertyAsAsked  = actor.PropertyAsAsked  // an op differs from what its client or operator has asked for
 	PropertyAttempts = actor.PropertyAttempts // a job was charged an attempt that no handler has made
 
 	PropertyPriority   = "priority"   // a job started while one of a higher priority could
@@ -90,10 +90,10 @@ const (
 	PropertyOneLiving     = actor.PropertyOneLiving     // a joined name had two living jobs
 	PropertySignalKept    = actor.PropertySignalKept    // a publish or a restart lost or repeated a signal
 
-	PropertyRetention = "retention" // something was removed that had to stay
-	PropertySpace     = "space"     // data that retention may remove was kept
-	PropertyBackup    = "backup"    // a backup is not whole or lacks something, or its pin stays
-	PropertyJobID     = "job-id"    // an id names two jobs, or a restore has changed the id of a job
+	PropertyRetention = "retention"         // something was removed that had to stay
+	PropertySpace     = actor.PropertySpace // data that retention may remove was kept
+	PropertyBackup    = "backup"            // a backup is not whole or lacks something, or its pin stays
+	PropertyJobID     = "job-id"            // an id names two jobs, or a restore has changed the id of a job
 
 	PropertyJobHistory   = "job-history"   // the history of a job differs from what its clients did
 	PropertyHistoryBytes = "history-bytes" // the histories stay above history_max_bytes

@@ -72,11 +72,12 @@ type world struct {
 	backups   backups
 	jobIDs    jobIDs
 
-	jobHistory jobHistory
-	audit      audit
-	results    resultWatch
-	lookups    lookupWatch
-	history    historyWatch
+	jobHistory  jobHistory
+	checkpoints checkpointWatch
+	audit       audit
+	results     resultWatch
+	lookups     lookupWatch
+	history     historyWatch
 
 	beforeEnding map[string]uint64 // the coverage before the last stop of the nodes
 }

@@ -31,6 +31,8 @@ func (a actorWorld) TookAsOld(topic string, message uint64) bool {
 	return a.w.retained.tookAsOld(topic, message)
 }
 
+func (a actorWorld) FileWith(values [][]byte) string { return fileWith(a.w, values) }
+
 func (a actorWorld) CheckAcknowledged(h *checker.Publish) {
 	a.w.judge.checkAcknowledged(messageKey{op.TopicID(h.Partition.Topic), op.PartitionID(h.Partition.Partition), h.Payload})
 }

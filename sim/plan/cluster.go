@@ -65,7 +65,9 @@ const clusterStretch = 3
 // events of Draw, each aimed at some of the nodes, and the faults that only a
 // cluster can have. Or it is about elections alone, or about slow machines.
 // Or it begins with a scenario.
-func DrawCluster(seed uint64) *Plan {
+func DrawCluster(seed uint64) *Plan { return addVariety(drawCluster(seed)) }
+
+func drawCluster(seed uint64) *Plan {
 	if hasOpening(seed) {
 		return drawOpening(seed, 3)
 	}

@@ -14,7 +14,9 @@ import (
 const poisonPermille = 160
 
 // Draw makes the random plan of a seed for a single node.
-func Draw(seed uint64) *Plan {
+func Draw(seed uint64) *Plan { return addVariety(drawSingle(seed)) }
+
+func drawSingle(seed uint64) *Plan {
 	if hasOpening(seed) {
 		return drawOpening(seed, 1)
 	}

@@ -21,11 +21,15 @@ func addEntities(p *Plan) *Plan {
 	}
 	g := generator{plan: p, rand: r, kinds: kinds, nextClient: p.firstFreeClient()}
 	for range 1 + r.Intn(2) {
-		id := g.addClient(r, early(r), "entity_client", num("fail", pick(r, 10, 50, 150)), num("hook_queue_after", pick(r, 0, 3000, 20_000)*millisecond))
-		for range r.Intn(3) {
-			g.add(r, g.anytime(r), [...]string{"client_crash", "client_stall"}[r.Intn(2)], num("client", id), forMillis(r, 10, 3000))
-		}
+		g.addEntityClient(r)
 	}
 	p.sort()
 	return p
+}
+
+func (g *generator) addEntityClient(r *prng.Rand) {
+	id := g.addClient(r, early(r), "entity_client", num("fail", pick(r, 10, 50, 150)), num("hook_queue_after", pick(r, 0, 3000, 20_000)*millisecond))
+	for range r.Intn(3) {
+		g.add(r, g.anytime(r), [...]string{"client_crash", "client_stall"}[r.Intn(2)], num("client", id), forMillis(r, 10, 3000))
+	}
 }

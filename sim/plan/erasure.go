@@ -21,10 +21,13 @@ func addErasure(p *Plan) *Plan {
 	if !r.Bool(erasurePermille) {
 		return p
 	}
+	return withErasure(p, r)
+}
+
+func withErasure(p *Plan, r *prng.Rand) *Plan {
 	p.setKnob("erase_within", pick(r, 2*second, 8*second))
 	i := slices.IndexFunc(p.Events, func(e Event) bool { return e.Kind.Name == "publish" && e.Int("delay") > 0 })
-	hasRule := p.Knob("retention_settled")+p.Knob("retention_age")+p.Knob("retention_bytes") > 0
-	if !hasRule || p.Knob("checkpoint_every") > 5*second {
+	if !p.hasRetentionRule() || p.Knob("checkpoint_every") > 5*second {
 		return p
 	}
 	p.setKnob("shrinks_within", int64(shrinksWithin))
@@ -34,4 +37,8 @@ func addErasure(p *Plan) *Plan {
 		p.sort()
 	}
 	return p
+}
+
+func (p *Plan) hasRetentionRule() bool {
+	return p.Knob("retention_settled")+p.Knob("retention_age")+p.Knob("retention_bytes") > 0
 }

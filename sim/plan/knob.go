@@ -142,6 +142,8 @@ var knobs = []*Knob{
 		What: "messages at which a client cancels, pauses, settles as the lease ends, or lets the broker route a key; " +
 			"above 0, clients also give messages back with delays, and cancel after a lost connection"},
 		sometimes(250, 2, 10)},
+	{Param{Name: "variety", Unit: Flag, Max: 1,
+		What: "1: clients leave out optional fields and share a few names and ids, and each op is also applied during a checkpoint"}, nil},
 	{Param{Name: "audit", Unit: Flag, Max: 1, What: "1: depth, lag, stats and explain are asked for and compared with a model"}, nil},
 
 	// Retention, for all topics (retention.go).

@@ -21,7 +21,7 @@ const branchesPermille = 350
 var (
 	workflowSteps   = []string{"any", "save", "wait", "signal", "set"}
 	workflowChanges = []string{
-		"signal", "cancel", "retry", "skip_failed", "redrive", "purge_dead", "purge", "reset", "delete", "cancel_tree", "retry_tree", "from_step",
+		"signal", "cancel", "retry", "skip_failed", "redrive", "purge_dead", "purge", "reset", "delete", "cancel_tree", "retry_tree", "from_step", "any",
 	}
 
 	workflowQueue = Param{Name: "queue", Unit: Index, Max: 1, What: "which of the two queues of workflows"}
@@ -42,12 +42,14 @@ var workflowKinds = []*Kind{
 			{Name: "first", Unit: Word, Words: workflowSteps, What: "the kind of their first step; the others are random"},
 			{Name: "depth", Unit: Count, Max: 4, Default: 1, What: "levels of children below them, at most"},
 			{Name: "children", Unit: Count, Max: 2000, Default: 3, What: "in each of their own sets"},
-			flag("branches", 0, "1: they also catch failures, race, set signals aside and have a status")}},
+			flag("branches", 0, "1: they also catch failures, race, set signals aside and have a status"),
+			flag("improvises", 0, "1: each run makes other random requests, also with a receipt that it has given back")}},
 	{Name: "change_workflows", About: Operator,
 		What: "Workflows are signalled, cancelled or retried, or their queue is redriven, purged, reset or deleted.",
 		Args: []Param{workflowQueue,
 			{Name: "do", Unit: Word, Words: workflowChanges, What: "what happens"},
-			{Name: "n", Unit: Count, Min: 1, Max: 1000, Default: 1, What: "how often"}}},
+			{Name: "n", Unit: Count, Min: 1, Max: 1000, Default: 1, What: "how often"},
+			{Name: "gap", Unit: Time, Max: minute, What: "between two changes"}}},
 	entityKind,
 }
 
@@ -55,8 +57,7 @@ var workflowKinds = []*Kind{
 // and their operator. It has randomness of its own.
 func addWorkflows(p *Plan) *Plan {
 	r := prng.New(p.Seed).Fork("workflows")
-	staysPinned := p.Knob("format_version") != 0 && !slices.Contains(p.Shape(), "upgrade")
-	if staysPinned {
+	if p.staysPinned() {
 		return p
 	}
 	if !r.Bool(workflowsPermille) {
@@ -87,6 +88,11 @@ func addWorkflows(p *Plan) *Plan {
 	g.addBranches()
 	p.sort()
 	return p
+}
+
+// staysPinned reports whether the log never gets the newest format version.
+func (p *Plan) staysPinned() bool {
+	return p.Knob("format_version") != 0 && !slices.Contains(p.Shape(), "upgrade")
 }
 
 // addDeadTrees adds trees with many failures, and operators who cancel, retry

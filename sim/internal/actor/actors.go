@@ -119,13 +119,14 @@ type actorKnobs struct {
 	lease          clock.Duration
 	randomPermille int // permille
 	inFlight       int64
+	variety        bool
 }
 
 // New returns an empty set of actors. It creates the users file, so call it
 // before the nodes start.
 func New(s *stage.Stage, outside World, leases Leases, delays Delays, faults Faults) *Actors {
 	w, p := &Actors{Stage: s, World: outside, leases: leases, delays: delays, faults: faults}, s.Plan
-	w.knobs = actorKnobs{lease: p.Span("lease"), randomPermille: int(p.Knob("whims")), inFlight: p.Knob("in_flight")}
+	w.knobs = actorKnobs{lease: p.Span("lease"), randomPermille: int(p.Knob("whims")), inFlight: p.Knob("in_flight"), variety: p.Knob("variety") != 0}
 	w.operator.w = w
 	w.queries.w = w
 	w.keeper.w = w

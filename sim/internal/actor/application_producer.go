@@ -57,10 +57,11 @@ func (p *jobProducer) publish() {
 	a, e, r := p.app, p.spec, p.rand
 	in := core.Input{Kind: core.InputPublish, Handle: p.handle, Partition: core.AnyPartition, Value: stage.Content(a.w.Rec.NextMessage(), int(e.Int("size")))}
 	if keys := int(e.Int("keys")); keys > 0 {
-		in.Key = fmt.Appendf(nil, "k%d", r.Intn(keys))
+		in.Key = a.w.vary(r, fmt.Appendf(nil, "k%d", r.Intn(keys)))
 	}
 	if ids := int(e.Int("ids")); ids > 0 {
-		in.ID, in.RetryID = fmt.Appendf(nil, "id%d", r.Intn(ids)), e.On("retry_ids")
+		in.ID = a.w.vary(r, fmt.Appendf(nil, "id%d", r.Intn(ids)))
+		in.RetryID = e.On("retry_ids") && in.ID != nil
 	}
 	if origin := e.Int("forged_origin"); origin >= 0 {
 		in.Headers = wire.AppendHeader(nil, wire.HeaderTopic, stage.QueueName(origin))
@@ -76,7 +77,8 @@ func (p *jobProducer) publish() {
 	}
 	// An older log refuses names, so it gets few.
 	if names := int(e.Int("names")); names > 0 && (p.queue.Version >= op.VersionFifth || r.Bool(100)) {
-		in.Name, in.Replace = fmt.Appendf(nil, "name of job %d", r.Intn(names)), r.Bool(int(e.Int("replace")))
+		in.Name = a.w.vary(r, fmt.Appendf(nil, "name of job %d", r.Intn(names)))
+		in.Replace = r.Bool(int(e.Int("replace"))) && in.Name != nil
 	}
 	in.Priority = p.drawPriority()
 	job := p.jobOf(&in)
@@ -110,10 +112,19 @@ func (p *jobProducer) drawOptions() stage.JobOptions {
 	if p.queue.Version < op.VersionSixth || !p.rand.ForkN("options", uint64(p.left)).Bool(int(e.Int("options"))) {
 		return stage.JobOptions{}
 	}
-	return stage.JobOptions{
+	o := stage.JobOptions{
 		Task: fmt.Sprint("task", p.left%3), HasAttempts: e.Int("attempts") >= 0, Attempts: e.Int("attempts"),
 		BackoffMillis: e.Span("backoff").Millis(), BackoffMaxMillis: e.Span("backoff_max").Millis(), ExpiresMillis: e.Span("expires").Millis(),
 	}
+	for _, millis := range [...]*int64{&o.BackoffMillis, &o.BackoffMaxMillis, &o.ExpiresMillis} {
+		if p.app.w.leavesOut(p.rand) {
+			*millis = 0
+		}
+	}
+	if p.app.w.leavesOut(p.rand) {
+		o.Task = ""
+	}
+	return o
 }
 
 // drawPriority returns the priority of the next job. An older log refuses all

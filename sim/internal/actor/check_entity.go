@@ -23,6 +23,7 @@ type entityWatch struct {
 	open      []*entityJob // living, or dead with a dead letter; oldest first
 	owed      map[jobEnd]bool
 	optional  map[jobEnd]bool // the broker may have forgotten the hook above these
+	reasons   map[jobEnd]wire.JobReason
 	signalled map[string]bool
 }
 
@@ -36,6 +37,7 @@ type jobEnd struct {
 type entityJob struct {
 	at                  op.Origin
 	queue, name, value  string
+	header              string // its entityHeader
 	options             api.Options
 	end                 wire.JobState // JobAny while it lives
 	started, wasRetried bool
@@ -53,7 +55,10 @@ type entityJob struct {
 }
 
 func newEntityWatch(w *Actors) entityWatch {
-	return entityWatch{w: w, jobs: map[op.Origin]*entityJob{}, owed: map[jobEnd]bool{}, optional: map[jobEnd]bool{}, signalled: map[string]bool{}}
+	return entityWatch{
+		w: w, jobs: map[op.Origin]*entityJob{}, owed: map[jobEnd]bool{}, optional: map[jobEnd]bool{},
+		reasons: map[jobEnd]wire.JobReason{}, signalled: map[string]bool{},
+	}
 }
 
 func (m *entityWatch) require(holds bool, property, check string, j *entityJob) {
@@ -86,7 +91,7 @@ func (w *Actors) FollowEntities(v machine.View, o *op.Op, res *machine.Result, l
 		return
 	}
 	c := o.WorkflowChange()
-	if c.Action == op.WorkflowSignal && res.Append.Present && string(joboption.IfRunning.In(o.Headers)) == joboption.Join {
+	if o.Kind == op.KindPublish && res.Append.Present && string(joboption.IfRunning.In(o.Headers)) == joboption.Join {
 		for _, j := range m.open {
 			m.require(j.name != string(o.Name) || !j.canBeJoined, PropertyOneLiving, "a publish joins the living job", j)
 		}
@@ -104,7 +109,7 @@ func (m *entityWatch) follow(v machine.View, o *op.Op, c *op.WorkflowChange, res
 	g, _ := v.DefaultGroup(t.Name)
 	switch {
 	case o.Kind == op.KindPublish && (t.Name == entityQueue || t.Name == hookQueue):
-		m.followPublish(op.Origin{Group: g.ID, Partition: res.Partition, Sequence: res.Sequence}, t.Name, o, c, res)
+		m.followPublish(v, op.Origin{Group: g.ID, Partition: res.Partition, Sequence: res.Sequence}, t.Name, o, c, res)
 	case o.Kind == op.KindRedrive && res.Append.Present && m.jobs[o.Origin] != nil:
 		j := m.jobs[o.Origin]
 		j.at.Sequence, j.end, j.wasRetried = res.Sequence, wire.JobAny, true
@@ -127,14 +132,16 @@ func (m *entityWatch) follow(v machine.View, o *op.Op, c *op.WorkflowChange, res
 	}
 }
 
-func (m *entityWatch) followPublish(at op.Origin, queue string, o *op.Op, c *op.WorkflowChange, res *machine.Result) {
+func (m *entityWatch) followPublish(v machine.View, at op.Origin, queue string, o *op.Op, c *op.WorkflowChange, res *machine.Result) {
 	if res.Append.Present {
 		j := &entityJob{at: at, queue: queue, name: string(o.Name), value: string(o.Value), options: joboption.Decode(o.Headers)}
+		j.header = string(wire.Headers(o.Headers).Get(entityHeader))
 		j.cancelsFirst = string(joboption.IfRunning.In(o.Headers)) == joboption.Cancel
 		if c.Action == op.WorkflowSpawn {
 			j.parent = m.jobs[c.Job]
 		} else if c.Action == op.WorkflowHook {
 			m.checkHook(j, jobEnd{c.Job, wire.JobState(c.Index)})
+			m.checkHookJob(v, j, o)
 		}
 		m.jobs[at] = j
 		m.open = append(m.open, j)
@@ -149,7 +156,6 @@ func (m *entityWatch) followPublish(at op.Origin, queue string, o *op.Op, c *op.
 func (m *entityWatch) checkHook(hook *entityJob, end jobEnd) {
 	ended := m.jobs[end.job]
 	m.require(m.owed[end] || m.optional[end], PropertyHookOnce, "a hook is stored once, for an end that has one", ended)
-	m.require(hook.value == ended.value && hook.options == api.Options{Task: "undo"}, PropertyHookOnce, "a hook has the job's value, and no hooks", ended)
 	delete(m.owed, end)
 	delete(m.optional, end)
 	hook.hookOf = &end
@@ -160,6 +166,28 @@ func (m *entityWatch) checkHook(hook *entityJob, end jobEnd) {
 	for _, j := range m.open {
 		isBelow := j.above(func(a *entityJob) bool { return a == ended }) != nil
 		m.require(!isBelow || !j.lives(), PropertyHookOnce, "the children of a cancelled job end before its hook", ended)
+	}
+}
+
+// checkHookJob compares the job of a hook with what the ended job has asked
+// for.
+func (m *entityWatch) checkHookJob(v machine.View, hook *entityJob, o *op.Op) {
+	end := *hook.hookOf
+	ended := m.jobs[end.job]
+	text := ended.options.OnCancel
+	if end.how == wire.JobDead {
+		text = ended.options.OnDead
+	}
+	want, _ := joboption.ParseHook(text)
+	m.require(hook.value == ended.value && hook.header == ended.header, PropertyHookOnce, "a hook has the job's value and headers", ended)
+	isAsAsked := hook.options == want.Options && hook.queue == cmp.Or(want.Queue, ended.queue) && o.Priority == want.Priority
+	m.require(isAsAsked && hook.name == "", PropertyHookOnce, "a hook has the queue and the options that its job has named", ended)
+	for _, header := range [...][2]string{
+		{joboption.HeaderEndedJob, m.w.workflows.idOf(v, end.job).String()}, {joboption.HeaderEndedQueue, ended.queue},
+		{joboption.HeaderEndedTask, ended.options.Task}, {joboption.HeaderEndedState, end.how.String()},
+		{joboption.HeaderEndedReason, m.reasons[end].String()},
+	} {
+		m.require(string(wire.Headers(o.Headers).Get(header[0])) == header[1], PropertyHookOnce, "a hook has the right "+header[0], ended)
 	}
 }
 
@@ -197,6 +225,7 @@ func (m *entityWatch) observe(v machine.View, j *entityJob, o *op.Op, isSweep bo
 	if view.State != j.end {
 		j.hookHoldsName = j.hookHoldsName && j.lives()
 		j.end, j.readsSteps = view.State, 0
+		m.reasons[jobEnd{j.at, j.end}] = view.Reason
 		m.onEnd(j, o.Kind == op.KindDrop || isSweep && !j.started)
 	}
 	if j.end == wire.JobDead && !view.LetterLive {

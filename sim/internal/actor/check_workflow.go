@@ -24,8 +24,14 @@ type workflowWatch struct {
 
 	jobs      map[op.Origin]*workflowJob // by their first and their current job
 	open      []*workflowJob             // living, or dead with a dead letter; oldest first
+	ended     []*workflowJob             // with steps, less than workflowKeep ago
 	runs      map[uint64]*workflowJob    // by the deliveries that have made a request
-	signalled map[string]bool            // the values of all stored signals
+	signalled map[string]bool            // the values of all accepted signals
+	saved     [][]byte                   // the last values of steps
+
+	asked       map[askedChange]bool
+	sentSignals map[string]*api.Signal // by their values
+	signalIDs   map[uint64]string      // what senders gave, by the id in the op
 }
 
 // workflowJob is a job and its successors.
@@ -35,9 +41,10 @@ type workflowJob struct {
 	first, at op.Origin
 	value     string
 	end       wire.JobState // JobAny while it lives
-	vanished  bool          // a reset or a deletion has ended it, and a sweep must tell its parent
-	failures  int           // at most, since its last new step or child
-	outcome   op.Sequence   // the record that its end has given its parent
+	endedAt   op.LogMillis
+	vanished  bool        // a reset or a deletion has ended it, and a sweep must tell its parent
+	failures  int         // at most, since its last new step or child
+	outcome   op.Sequence // the record that its end has given its parent
 
 	parent *workflowJob
 	in     *workflowStep // of the parent
@@ -45,41 +52,41 @@ type workflowJob struct {
 	spared bool          // it may outlive the cancel of its parent
 
 	spawner   *workflowJob // its parent, also after a redrive that leaves its outcome as it is
-	cutOff    bool         // no cancel need pass through it
-	letter    op.Sequence  // of its last death
-	stepBegan bool         // a nack has said so
+	spawned   []*workflowJob
+	cutOff    bool        // no cancel need pass through it
+	letter    op.Sequence // of its last death
+	stepBegan bool        // a nack has said so
 
 	steps   []*workflowStep
 	signals []*workflowSignal
+	sent    []*api.Signal // by the operator
 	waitsAt *workflowStep // while it is suspended
 	voided  op.DeliveryID // by its last suspension
 	woken   bool          // an op has ended that suspension before its deadline
 
 	jobBranches
+	jobReceipt
+	jobRestarts
 }
 
 type workflowStep struct {
 	name     string
+	kind     machine.StepKind
 	state    string // as in api.Step; a set is never StepFailed
 	value    string
-	signal   string
+	signals  []string // that it waits for
 	deadline op.LogMillis
 	index    int
 	record   op.Sequence // has the value
 
-	isSet       bool
+	// Only a set has these.
 	children    []*workflowJob
 	skipsFailed bool
+	marked      uint32
+	markRecord  op.Sequence
+	toldIDs     map[uint32]wire.JobID
 
 	stepBranches
-}
-
-type workflowSignal struct {
-	name, value string
-	taken       bool
-	record      op.Sequence
-	offer       uint32
-	came        op.LogMillis
 }
 
 const noDeadline op.LogMillis = 1 << 62
@@ -96,6 +103,8 @@ func (j *workflowJob) step(name []byte) *workflowStep {
 	}
 	return nil
 }
+
+func (s *workflowStep) isSet() bool { return s.kind == machine.StepSet }
 
 // counts returns those of a set, and how many of its failed children have
 // vanished.
@@ -117,11 +126,14 @@ func (s *workflowStep) counts() (c api.ChildCounts, vanished uint32) {
 // isOver reports whether a job need not wait at the step.
 func (s *workflowStep) isOver(now op.LogMillis) bool {
 	c, _ := s.counts()
-	return s.state != api.StepWaiting || s.deadline <= now || s.isSet && c.Done+c.Failed == c.Spawned
+	return s.state != api.StepWaiting || s.deadline <= now || s.isSet() && c.Done+c.Failed == c.Spawned
 }
 
 func newWorkflowWatch(w *Actors) workflowWatch {
-	return workflowWatch{w: w, jobs: map[op.Origin]*workflowJob{}, runs: map[uint64]*workflowJob{}, signalled: map[string]bool{}}
+	return workflowWatch{
+		w: w, jobs: map[op.Origin]*workflowJob{}, runs: map[uint64]*workflowJob{}, signalled: map[string]bool{},
+		asked: map[askedChange]bool{}, sentSignals: map[string]*api.Signal{}, signalIDs: map[uint64]string{},
+	}
 }
 
 func (m *workflowWatch) judges(property, check string) bool {
@@ -148,6 +160,8 @@ func (w *Actors) FollowWorkflows(v machine.View, o *op.Op, res *machine.Result, 
 	c := o.WorkflowChange()
 	if res.Code == wire.CodeOK {
 		m.follow(v, o, &c, res)
+	} else if j := m.jobs[c.Job]; j != nil {
+		m.checkRefusal(j, &c, res)
 	}
 	if res.Workflow.Refusal == machine.WorkflowLacksRoom {
 		w.Coverage.Reach("sim.workflow_lacks_room")
@@ -163,6 +177,21 @@ func (w *Actors) FollowWorkflows(v machine.View, o *op.Op, res *machine.Result, 
 		m.checkOpen(v, j)
 		m.checkUncancelled(v, j, o, res)
 	}
+	if j := m.jobs[cmp.Or(c.Job, o.Origin, jobNamedBy(o))]; j != nil && j.canGoOn() {
+		m.checkRows(v, j)
+	}
+	if c.Action == op.WorkflowSweep {
+		m.checkEnded(v)
+	}
+}
+
+func jobNamedBy(o *op.Op) op.Origin {
+	return op.Origin{Group: o.Group, Partition: o.Partition, Sequence: o.Sequence}
+}
+
+// jobOf returns the model of a receipt's job, or nil.
+func (m *workflowWatch) jobOf(x wire.Receipt) *workflowJob {
+	return m.jobs[op.Origin{Group: op.GroupID(x.GroupID), Partition: op.PartitionID(x.Partition), Sequence: op.Sequence(x.Sequence)}]
 }
 
 // job returns the model of a job, or nil if it is in no queue of workflows.
@@ -187,12 +216,12 @@ func (m *workflowWatch) follow(v machine.View, o *op.Op, c *op.WorkflowChange, r
 	switch a := &res.Append; {
 	case o.Kind == op.KindGroupReset || o.Kind == op.KindTopicDelete || o.Kind == op.KindGroupDelete:
 		m.forget(v, o)
-	case o.Kind == op.KindExpire || o.Kind == op.KindNack && o.Reason == op.NackRetry:
-		j := m.jobs[op.Origin{Group: o.Group, Partition: o.Partition, Sequence: o.Sequence}]
-		if j != nil && (o.Kind == op.KindExpire || !j.isCountedByStep(o.Delivery)) {
-			j.failures++
+	case o.Kind == op.KindExpire || o.Kind == op.KindNack || o.Kind == op.KindAck:
+		if j := m.jobs[jobNamedBy(o)]; j != nil {
+			m.followReturn(v, j, o, res)
 		}
 	case c.Action == op.WorkflowSweep && c.Flags&op.WorkflowEarly != 0:
+		m.ended = nil
 		for _, j := range m.jobs { // order-free: each on its own
 			j.loseState()
 		}
@@ -222,7 +251,7 @@ func (m *workflowWatch) follow(v machine.View, o *op.Op, c *op.WorkflowChange, r
 	switch j := m.job(v, c.Job); {
 	case j == nil:
 	case c.Action == op.WorkflowSignal:
-		m.signal(j, c, res)
+		m.signal(v, j, c, res)
 	case c.Action == op.WorkflowBegin:
 		m.w.Coverage.Reach("sim.first_step_failed")
 		j.stepBegan = true
@@ -230,7 +259,7 @@ func (m *workflowWatch) follow(v machine.View, o *op.Op, c *op.WorkflowChange, r
 		m.forgetSteps(j, c.Name)
 	case c.Action == op.WorkflowSkipFailed:
 		for _, s := range j.steps {
-			s.skipsFailed = s.skipsFailed || s.state == api.StepWaiting && s.isOver(m.now)
+			s.skipsFailed = s.skipsFailed || s.state == api.StepWaiting && s.hasEnded() && s.counted.Failed > 0
 		}
 	default:
 		m.request(v, j, c, res, stored)
@@ -280,17 +309,17 @@ func (m *workflowWatch) redrive(v machine.View, j *workflowJob, successor op.Seq
 // request follows an accepted op of a worker, which may have stored a child.
 func (m *workflowWatch) request(v machine.View, j *workflowJob, c *op.WorkflowChange, res *machine.Result, child *workflowJob) {
 	s := j.step(c.Name)
-	if c.Delivery == j.voided && res.Workflow.Suspended && (s != nil || c.Action == op.WorkflowSuspend) { // the wait is repeated
+	if c.Delivery == j.voided && res.Workflow.Suspended && mayRepeatSuspension(s, c) {
 		return
 	}
 	d, unsettled := v.Delivery(j.at.Group, j.at.Partition, j.at.Sequence)
-	isStale := j.end != wire.JobAny || c.Delivery == j.voided || unsettled && d.Delivery != c.Delivery
+	isStale := j.end != wire.JobAny || c.Delivery == j.voided || c.Delivery == j.givenBack || unsettled && d.Delivery != c.Delivery
 	if m.judges(PropertyStepKept, "a stale receipt changes nothing") && isStale {
 		m.fail(PropertyStepKept, j, "the stale delivery %x may %v at the step %s", c.Delivery, c.Action, c.Name)
 	}
 	m.runs[uint64(c.Delivery)] = j
 	j.lastRun = c.Delivery
-	if m.followBranch(j, s, c, res) {
+	if !m.checkAccepted(v, j, s, c, res) || m.followBranch(v, j, s, c, res) {
 		return
 	}
 	if s == nil || child != nil {
@@ -307,6 +336,7 @@ func (m *workflowWatch) request(v machine.View, j *workflowJob, c *op.WorkflowCh
 	case op.WorkflowSave:
 		if !s.isFinal() {
 			s.state, s.value, s.record = api.StepDone, string(c.Value), res.StepRecord.Sequence
+			m.noteSaved(s.value)
 		}
 	case op.WorkflowSpawn:
 		isNew := s.state == api.StepSpawning && int(c.Index) == len(s.children)
@@ -316,89 +346,72 @@ func (m *workflowWatch) request(v machine.View, j *workflowJob, c *op.WorkflowCh
 		if child != nil {
 			child.spawner, child.parent, child.in = j, j, s
 			s.children = append(s.children, child)
+			s.lastChild = child
+			j.spawned = append(j.spawned, child)
 		}
 	case op.WorkflowMark:
-		if c.Flags&op.WorkflowSeal != 0 && s.state == api.StepSpawning {
-			s.state = api.StepWaiting
-		}
+		s.mark(c, res)
 	default:
-		if s.rivalSignals == nil || s.isFinal() || !m.choose(v, j, s, c, res) {
+		s.chooses = s.chooses || c.Flags&op.WorkflowCheck != 0
+		if !s.chooses || s.isFinal() || !m.choose(v, j, s, c, res) {
 			m.wait(j, s, c, res)
 		}
 	}
 }
 
+// noteSaved keeps the random end of a value, for a search of the disks.
+func (m *workflowWatch) noteSaved(value string) {
+	const size, older = 16, 3
+	if len(value) >= size {
+		m.saved = append(m.saved[max(len(m.saved)-older, 0):], []byte(value[len(value)-size:]))
+	}
+}
+
+// mark follows a mark. One whose next child is stored can no longer change.
+func (s *workflowStep) mark(c *op.WorkflowChange, res *machine.Result) {
+	switch {
+	case s.state != api.StepSpawning:
+	case c.Flags&op.WorkflowSeal != 0:
+		s.state, s.marked, s.markRecord = api.StepWaiting, c.Index, 0
+	case c.Index > s.marked || int(c.Index) == len(s.children):
+		s.marked, s.markRecord = c.Index, res.StepRecord.Sequence
+	}
+}
+
 func (m *workflowWatch) addStep(j *workflowJob, c *op.WorkflowChange, res *machine.Result) *workflowStep {
-	s := &workflowStep{name: string(c.Name), state: api.StepWaiting, deadline: noDeadline, index: res.Workflow.Step}
+	s := &workflowStep{name: string(c.Name), kind: stepKinds[c.Action], state: api.StepWaiting, deadline: noDeadline, index: res.Workflow.Step}
 	j.steps = append(j.steps, s)
 	switch {
 	case c.Action == op.WorkflowSave:
 	case c.Action <= op.WorkflowWaitSet:
-		s.state, s.isSet = api.StepSpawning, true
+		s.state, s.toldIDs = api.StepSpawning, map[uint32]wire.JobID{}
 	case c.Millis != op.NoTimeout: // log time is rounded down, so a whole wait takes 1 ms more
 		s.deadline = m.now + op.LogMillis(c.Millis+min(c.Millis, 1))
 	}
-	switch {
-	case c.Action == op.WorkflowWaitFirst:
-		s.rivalSets, s.rivalSignals = j.named(c.Value)
-		j.needNewerWorker()
-	case c.Flags&op.WorkflowCheck != 0:
-		s.rivalSignals = []string{string(c.Signal)}
-	case c.Action == op.WorkflowWaitSignal:
-		s.signal = string(c.Signal)
+	s.chooses = s.kind == machine.StepFirst || c.Flags&op.WorkflowCheck != 0
+	if s.kind == machine.StepWait {
+		s.signals = []string{string(c.Signal)}
 		m.takeSignal(j, s)
 	}
 	return s
 }
 
-// wait follows a wait. checkSuspension sees one that suspends without need.
+// wait follows a wait.
 func (m *workflowWatch) wait(j *workflowJob, s *workflowStep, c *op.WorkflowChange, res *machine.Result) {
 	switch counts, _ := s.counts(); {
+	case res.Workflow.Suspended && (c.Flags&op.WorkflowHold != 0 || s.canGoOn(m.now)):
+		m.fail(PropertyWakeUp, j, "it is suspended at the step %s, which is held or can go on", s.name)
 	case res.Workflow.Suspended:
 		j.waitsAt, j.voided, j.woken = s, c.Delivery, false
 		j.alsoWaitsAt = nil
-	case c.Flags&op.WorkflowHold != 0 && res.Workflow.State == machine.StepWaiting:
+	case c.Flags&op.WorkflowHold != 0 && !s.canGoOn(m.now):
 	case !s.isOver(m.now):
 		m.fail(PropertyWakeUp, j, "it passes the step %s, whose condition does not hold", s.name)
 	case s.state != api.StepWaiting:
-	case s.signal != "" || s.rivalSignals != nil:
+	case s.kind == machine.StepWait || s.kind == machine.StepFirst:
 		s.state = api.StepTimedOut
-	case counts.Failed == 0, c.Flags&op.WorkflowAllowFailures != 0, s.skipsFailed && res.Workflow.State == machine.StepDone:
+	case counts.Failed == 0, c.Flags&op.WorkflowAllowFailures != 0, s.skipsFailed:
 		s.state = api.StepDone
-	}
-}
-
-func (m *workflowWatch) signal(j *workflowJob, c *op.WorkflowChange, res *machine.Result) {
-	isRepeat := slices.ContainsFunc(j.signals, func(s *workflowSignal) bool { return s.value == string(c.Value) })
-	if m.judges(PropertySignalOnce, "a signal is stored once") && isRepeat != res.Deduplicated {
-		m.fail(PropertySignalOnce, j, "the signal %s is a repeat: %t; it is dropped: %t", c.Value, isRepeat, res.Deduplicated)
-	}
-	if isRepeat {
-		return
-	}
-	if !j.canGoOn() {
-		m.fail(PropertySignalOnce, j, "it is %v, and accepts a signal", j.end)
-	}
-	m.signalled[string(c.Value)] = true
-	j.signals = append(j.signals, &workflowSignal{
-		name: string(c.Name), value: string(c.Value), record: res.StepRecord.Sequence, offer: uint32(res.Workflow.Step + 1), came: m.now,
-	})
-	for _, s := range j.steps {
-		s.hasNews = s.hasNews || slices.Contains(s.rivalSignals, string(c.Name))
-		if !s.isOver(m.now) {
-			m.takeSignal(j, s)
-		}
-	}
-}
-
-// takeSignal gives a wait the oldest signal of its name, if there is one.
-func (m *workflowWatch) takeSignal(j *workflowJob, s *workflowStep) {
-	for _, signal := range j.signals {
-		if !signal.taken && signal.name == s.signal {
-			m.w.Coverage.Reach("sim.signal_taken")
-			signal.taken, s.state, s.value, s.record = true, api.StepDone, signal.value, signal.record
-			return
-		}
 	}
 }
 
@@ -425,14 +438,16 @@ func (m *workflowWatch) observeEnd(v machine.View, j *workflowJob, o *op.Op, res
 	if j.end == wire.JobDead && view.State == wire.JobCancelled && isSweep {
 		m.w.Coverage.Reach("sim.dead_member_cancelled")
 	}
+	if j.end == wire.JobAny && view.State != wire.JobDead && len(j.steps) > 0 && !isSweep {
+		j.endedAt = m.now
+		m.ended = append(m.ended, j)
+	}
 	j.end, j.waitsAt = view.State, nil
 	j.letter = cmp.Or(view.Letter.Sequence, j.letter)
 	j.cutOff = j.cutOff || !view.LetterLive && !cancelsWholeTrees(v)
 	switch {
 	case j.end == wire.JobDead && !view.LetterLive:
 		j.end = wire.JobForgotten
-	case j.end == wire.JobDone && o.Delivery == j.voided:
-		m.fail(PropertyStepKept, j, "delivery %x acknowledges it after it was suspended", o.Delivery)
 	case view.Reason == wire.JobReasonTooLate && isSweep:
 		if j.expiry == 0 || m.now < j.expiry || len(j.steps) > 0 {
 			m.fail(PropertyChildCounts, j, "a sweep ends it as too late, and it has started or has not expired")
@@ -441,6 +456,18 @@ func (m *workflowWatch) observeEnd(v machine.View, j *workflowJob, o *op.Op, res
 		m.w.Coverage.Reach("sim.child_cancelled")
 		if !j.mayBeSwept() {
 			m.fail(PropertyTreeCancelled, j, "a sweep cancels it, and it has no ancestor that is cancelled")
+		}
+	}
+}
+
+// checkEnded verifies that finished workflows keep their steps for their time.
+func (m *workflowWatch) checkEnded(v machine.View) {
+	m.ended = slices.DeleteFunc(m.ended, func(j *workflowJob) bool {
+		return m.jobs[j.at] != j || m.now >= j.endedAt+op.LogMillis(workflowKeep.Millis())
+	})
+	for _, j := range m.ended {
+		if w, _ := v.Workflow(j.at); w.Steps < len(j.steps) {
+			m.fail(PropertyStepKept, j, "its steps are freed %d ms after its end", m.now-j.endedAt)
 		}
 	}
 }
@@ -462,12 +489,14 @@ func (m *workflowWatch) checkOpen(v machine.View, j *workflowJob) {
 	if m.judges(PropertyAttempts, "progress gives the attempts back") && int(d.Charges) > j.failures {
 		m.fail(PropertyAttempts, j, "it has %d charges, and has failed %d times since its last new step or child", d.Charges, j.failures)
 	}
-	m.checkBranches(v, j)
+	j.delivery, j.isCancelling = d, view.Cancelling
 	for _, s := range j.steps {
-		switch step, _ := v.Step(j.at, s.index); {
+		step, _ := v.Step(j.at, s.index)
+		m.checkBranch(j, s, &step)
+		switch {
 		case step.ValueRecord != s.record:
 			m.fail(PropertyStepKept, j, "the step %s has the value of record %d, and not of %d", s.name, step.ValueRecord, s.record)
-		case s.isSet && m.judges(PropertyChildCounts, "a set counts each end once"):
+		case s.isSet() && m.judges(PropertyChildCounts, "a set counts each end once"):
 			m.checkSet(v, j, s, &step, sweeping)
 		}
 	}
@@ -483,7 +512,7 @@ func (m *workflowWatch) checkSuspension(j *workflowJob, view *machine.JobView, s
 	for _, s := range append([]*workflowStep{s}, j.alsoWaitsAt...) {
 		_, vanished := s.counts()
 		over := s.isOver(m.now) || s.hasNews || s.hasEndedRival()
-		mayWake = mayWake || over || s.rivalSets != nil // a race may wake in vain
+		mayWake = mayWake || over || s.kind == machine.StepFirst // a race may wake in vain
 		mustWake = mustWake || over && (vanished == 0 || !sweeping)
 		deadline = min(deadline, s.deadline)
 	}
@@ -508,6 +537,10 @@ func (m *workflowWatch) checkSet(v machine.View, j *workflowJob, s *workflowStep
 		m.fail(PropertyChildCounts, j, "the set %s counts %+v, and its children are %+v", s.name, got, want)
 		return
 	}
+	if got.Done+got.Failed > s.counted.Done+s.counted.Failed {
+		s.lastEnd = m.arrival(v)
+	}
+	s.counted = got
 	for child := range v.Children(j.at, s.index, 0) {
 		if outcome := s.children[child.Index].outcome; child.Record != outcome {
 			m.fail(PropertyChildCounts, j, "child %d of %s has the outcome of record %d, and not of %d", child.Index, s.name, child.Record, outcome)
@@ -565,6 +598,9 @@ func (m *workflowWatch) checkAnswer(q *wire.WorkflowRequest, a *workflowAnswer) 
 		wire.WorkflowWaitTime: PropertyWakeUp, wire.WorkflowWaitSignal: PropertySignalOnce, wire.WorkflowFail: PropertyStepKept,
 		wire.WorkflowCatch: PropertyBranchKept, wire.WorkflowWaitFirst: PropertyBranchKept,
 	}[q.Action]
+	if q.Action == wire.WorkflowSuspend && a.Suspended == (len(a.Ready) > 0) {
+		m.w.Fail(PropertyWakeUp, "delivery %x is suspended: %t, and is told that %q can go on", q.Receipt.DeliveryID, a.Suspended, a.Ready)
+	}
 	if property == "" || !m.judges(property, "a worker is told what the model has") {
 		return
 	}
@@ -585,13 +621,16 @@ func (m *workflowWatch) checkAnswer(q *wire.WorkflowRequest, a *workflowAnswer) 
 			}
 		}
 	case a.Suspended, told.State == api.StepFailed && told.Children != nil && told.Children.Failed > 0:
-	case told.State == api.StepWaiting && (q.Flags&wire.FlagWorkflowHold != 0 || told.Offer != 0 || q.Action == wire.WorkflowCatch):
+	case told.Offer != 0:
+		m.checkOffer(j, told)
+	case told.State == api.StepWaiting && q.Flags&wire.FlagWorkflowHold != 0:
+	case q.Action == wire.WorkflowCatch && (told.State == api.StepWaiting || told.State == api.StepSpawning):
 	case told.Error != nil && told.State != api.StepCaught:
 	case told.State == api.StepCaught || told.Winner != nil:
 		m.checkBranchAnswer(j, s, told)
 	case told.State != s.state || string(told.Value) != s.value:
 		m.fail(property, j, "it is told that the step %s is %s with %q, and that is %s with %q", s.name, told.State, told.Value, s.state, s.value)
-	case s.isSet && (told.Children == nil || *told.Children != counts):
+	case s.isSet() && (told.Children == nil || *told.Children != counts):
 		m.fail(property, j, "it is told that the set %s has %+v, and that has %+v", s.name, told.Children, counts)
 	}
 }

@@ -4,6 +4,7 @@ package actor
 // status.
 
 import (
+	"cmp"
 	"slices"
 
 	"github.com/mortarmq/mortarmq/internal/joboption"
@@ -20,12 +21,16 @@ type jobBranches struct {
 	lastRun      op.DeliveryID
 	forgottenRun op.DeliveryID // the last one before a retry from a step
 	newerSince   op.DeliveryID // the first that recorded what older workers misread
-	gaveUp       bool
+	gaveUp       bool          // since its last redrive
+	wentOn       bool          // after it gave up
+
+	cancelledByParent bool
 }
 
 type statusValue struct {
 	version uint32
 	record  op.Sequence
+	index   int
 }
 
 // stepBranches is that part of a workflowStep.
@@ -34,12 +39,18 @@ type stepBranches struct {
 	failedIn  op.DeliveryID
 	revision  uint32
 	cancelled bool
+	lastChild *workflowJob // also after a redrive that leaves its outcome as it is
 
-	// A wait with rivals is decided by its own op.
-	rivalSignals []string
-	rivalSets    []*workflowStep
-	hasNews      bool // a signal has come since that op
-	winner       string
+	// A sweep may tell a set of an end later, so these are the node's counts
+	// after the last op. checkSet has judged them.
+	counted api.ChildCounts
+	lastEnd op.LogMillis
+
+	// A wait that chooses is decided by its own op.
+	chooses   bool
+	rivalSets []*workflowStep
+	hasNews   bool // a signal has come since that op
+	winner    api.Winner
 }
 
 func (s *workflowStep) isFinal() bool {
@@ -50,6 +61,27 @@ func (s *workflowStep) hasFailed() bool {
 	return s.state == api.StepRetrying || s.state == api.StepFailed
 }
 
+func (s *workflowStep) hasEnded() bool {
+	return s.isSet() && s.counted.Done+s.counted.Failed == s.counted.Spawned
+}
+
+// toldState is the state that a worker is told.
+func (s *workflowStep) toldState() string {
+	if s.state == api.StepWaiting && s.hasEnded() && s.counted.Failed > 0 && !s.skipsFailed {
+		return api.StepFailed
+	}
+	return s.state
+}
+
+// canGoOn reports whether the node must know that a wait is worth repeating.
+func (s *workflowStep) canGoOn(now op.LogMillis) bool {
+	return s.isFinal() || s.deadline <= now || s.hasEnded() || s.hasNews || slices.ContainsFunc(s.rivalSets, (*workflowStep).hasEnded)
+}
+
+func (s *workflowStep) isCaughtBy(c *op.WorkflowChange) bool {
+	return s.toldState() == api.StepFailed && (!s.isSet() || c.Index == s.revision)
+}
+
 // hasEndedRival leaves out a set that a sweep has yet to tell of its end.
 func (s *workflowStep) hasEndedRival() bool {
 	return slices.ContainsFunc(s.rivalSets, func(set *workflowStep) bool {
@@ -58,47 +90,62 @@ func (s *workflowStep) hasEndedRival() bool {
 	})
 }
 
-// isCountedByStep reports whether a step has counted the failure of a delivery.
-func (j *workflowJob) isCountedByStep(id op.DeliveryID) bool {
-	return slices.ContainsFunc(j.steps, func(s *workflowStep) bool { return s.hasFailed() && s.failedIn == id })
-}
-
-func (j *workflowJob) needNewerWorker() {
-	if j.newerSince == 0 {
-		j.newerSince = j.lastRun
+func (m *workflowWatch) needNewerWorker(j *workflowJob) {
+	if j.newerSince != 0 {
+		return
+	}
+	j.newerSince = j.lastRun
+	if j.expired == j.lastRun && !j.runs(j.lastRun) {
+		m.fail(PropertyBranchKept, j, "an expired delivery records what older workers misread, and one may get the next")
 	}
 }
 
 // followBranch follows an op of a worker, if it is one of this file. s is the
 // step that it names, or nil.
-func (m *workflowWatch) followBranch(j *workflowJob, s *workflowStep, c *op.WorkflowChange, res *machine.Result) bool {
+func (m *workflowWatch) followBranch(v machine.View, j *workflowJob, s *workflowStep, c *op.WorkflowChange, res *machine.Result) bool {
 	switch c.Action {
 	case op.WorkflowFail:
-		m.failStep(j, s, c, res)
+		m.failStep(v, j, s, c, res)
 	case op.WorkflowCatch:
-		m.catch(j, s, c, res)
+		m.catch(j, s, c)
 	case op.WorkflowGiveUp:
-		j.gaveUp = true
+		j.gaveUp, j.wentOn = true, false
 	case op.WorkflowCancel:
-		s.cancelled = true
+		m.cancelChild(v, s)
 	case op.WorkflowStatus:
 		if j.status == nil {
 			j.status = map[string]statusValue{}
 		}
 		if key := string(c.Name); c.Index >= j.status[key].version {
-			j.status[key] = statusValue{c.Index, res.StepRecord.Sequence}
+			j.status[key] = statusValue{c.Index, res.StepRecord.Sequence, res.Workflow.Step}
 		}
 	case op.WorkflowSuspend:
-		if res.Workflow.Suspended {
-			m.w.Coverage.Reach("sim.suspended_for_any")
-			waits, _ := j.named(c.Value)
-			j.waitsAt, j.alsoWaitsAt = waits[0], waits[1:]
-			j.voided, j.woken = c.Delivery, false
-		}
+		m.suspendForAny(v, j, c, res)
+	case op.WorkflowRestart, op.WorkflowRestartForSignals:
+		m.prepareRestart(v, j, c, res)
 	default:
 		return false
 	}
 	return true
+}
+
+func (m *workflowWatch) suspendForAny(v machine.View, j *workflowJob, c *op.WorkflowChange, res *machine.Result) {
+	waits, _ := j.named(c.Value)
+	var ready []string
+	if res.Workflow.Suspended {
+		m.w.Coverage.Reach("sim.suspended_for_any")
+		j.waitsAt, j.alsoWaitsAt = waits[0], waits[1:]
+		j.voided, j.woken = c.Delivery, false
+	} else {
+		ready = v.ReadySteps(j.at, c.Value)
+	}
+	for _, s := range waits {
+		isReady := slices.Contains(ready, s.name)
+		mayBeInVain := isReady && s.kind == machine.StepFirst
+		if isReady != s.canGoOn(m.now) && !mayBeInVain {
+			m.fail(PropertyWakeUp, j, "the step %s can go on: %t, and the node says so of %q", s.name, !isReady, ready)
+		}
+	}
 }
 
 // named returns the steps and the signals in a list of wire.StepNames.
@@ -113,7 +160,7 @@ func (j *workflowJob) named(list []byte) (steps []*workflowStep, signals []strin
 	return steps, signals
 }
 
-func (m *workflowWatch) failStep(j *workflowJob, s *workflowStep, c *op.WorkflowChange, res *machine.Result) {
+func (m *workflowWatch) failStep(v machine.View, j *workflowJob, s *workflowStep, c *op.WorkflowChange, res *machine.Result) {
 	if s == nil {
 		s = &workflowStep{name: string(c.Name), state: api.StepRetrying, index: res.Workflow.Step}
 		j.steps = append(j.steps, s)
@@ -123,19 +170,22 @@ func (m *workflowWatch) failStep(j *workflowJob, s *workflowStep, c *op.Workflow
 	}
 	s.failures++
 	s.failedIn, s.value, s.record = c.Delivery, string(c.Value), res.StepRecord.Sequence
-	if uint64(s.failures) >= joboption.Retries(c.ID).Attempts(workflowAttempts) {
+	if attempts := joboption.Retries(c.ID).Attempts(workflowAttempts); attempts > 0 && uint64(s.failures) >= attempts {
 		s.state = api.StepFailed
+		return
+	}
+	step, _ := v.Step(j.at, s.index)
+	got, want := step.Due+v.Downtime()-m.now, min(op.LogMillis(workflowBackoffMillis)<<min(s.failures-1, 10), workflowBackoffMaxMillis)
+	if got < want*9/10 || got > want*11/10 {
+		m.fail(PropertyBackoff, j, "after %d failures the step %s waits for %d ms, and not about %d", s.failures, s.name, got, want)
 	}
 }
 
-func (m *workflowWatch) catch(j *workflowJob, s *workflowStep, c *op.WorkflowChange, res *machine.Result) {
-	counts, _ := s.counts()
-	// A sweep may lag, so the node says whether a set has failed by now.
-	isFailedSet := !s.isFinal() && counts.Failed > 0 && s.isOver(m.now) && res.Workflow.State == machine.StepCaught
-	if s.state == api.StepFailed || isFailedSet && c.Index == s.revision {
+func (m *workflowWatch) catch(j *workflowJob, s *workflowStep, c *op.WorkflowChange) {
+	if s.isCaughtBy(c) {
 		m.w.Coverage.Reach("sim.failure_caught")
 		s.state = api.StepCaught
-		j.needNewerWorker()
+		m.needNewerWorker(j)
 	}
 }
 
@@ -153,34 +203,65 @@ func (j *workflowJob) resetStepFailures() {
 // has found one.
 func (m *workflowWatch) choose(v machine.View, j *workflowJob, s *workflowStep, c *op.WorkflowChange, res *machine.Result) bool {
 	s.hasNews = false
+	if s.kind == machine.StepFirst { // each request names the rivals anew
+		s.rivalSets, s.signals = j.named(c.Value)
+		m.needNewerWorker(j)
+	}
 	firstOffer := c.Index
 	if c.Flags&op.WorkflowSetAside != 0 {
 		m.w.Coverage.Reach("sim.signal_set_aside")
-		j.needNewerWorker()
+		m.needNewerWorker(j)
 		firstOffer++
+		for _, signal := range j.signals {
+			signal.isSetAside = signal.isSetAside || s.wants(signal) && signal.offer == c.Index
+		}
 	}
-	// The model does not know when a set ended, so any that has may win.
-	step, _ := v.Step(j.at, s.index)
-	for _, rival := range s.rivalSets {
-		if set, _ := v.Step(j.at, rival.index); set.Record == step.ValueRecord && rival.isOver(m.now) {
-			m.w.Coverage.Reach("sim.race_won")
-			s.state, s.record, s.winner = api.StepDone, set.Record, rival.name
-			return true
+	first, found := j.firstRival(s, firstOffer)
+	switch signal := first.signal; {
+	case !found:
+	case signal == nil:
+		m.w.Coverage.Reach("sim.race_won")
+		set, _ := v.Step(j.at, first.index)
+		s.state, s.record = api.StepDone, set.Record
+		s.winner = api.Winner{Kind: api.StepSet, Name: first.name}
+	case c.Flags&op.WorkflowCheck == 0 || c.Index == signal.offer:
+		m.take(s, signal)
+		s.winner = api.Winner{Kind: api.StepSignal, Name: first.name}
+	case res.Workflow.Offer != signal.offer:
+		m.fail(PropertySignalOnce, j, "the step %s offers signal %d, and not %d", s.name, res.Workflow.Offer, signal.offer)
+	default:
+		s.hasNews = true // until the worker has taken it or set it aside
+	}
+	return found
+}
+
+// rival is a set that has ended, or a signal.
+type rival struct {
+	name   string
+	index  int
+	came   op.LogMillis
+	signal *workflowSignal // nil for a set
+}
+
+// firstRival returns what came first, and by the deadline of a wait. Within a
+// millisecond the older row wins.
+func (j *workflowJob) firstRival(s *workflowStep, firstOffer uint32) (rival, bool) {
+	var all []rival
+	for _, set := range s.rivalSets {
+		if set.hasEnded() {
+			all = append(all, rival{name: set.name, index: set.index, came: set.lastEnd})
 		}
 	}
 	for _, signal := range j.signals {
-		if signal.taken || signal.offer < firstOffer || signal.came > s.deadline || !slices.Contains(s.rivalSignals, signal.name) {
-			continue
+		if s.wants(signal) && signal.offer >= firstOffer {
+			all = append(all, rival{name: signal.name, index: int(signal.offer) - 1, came: signal.came, signal: signal})
 		}
-		if c.Flags&op.WorkflowCheck == 0 || c.Index == signal.offer {
-			signal.taken = true
-			s.state, s.value, s.record, s.winner = api.StepDone, signal.value, signal.record, signal.name
-		} else if res.Workflow.Offer != signal.offer {
-			m.fail(PropertySignalOnce, j, "the step %s offers signal %d, and not %d", s.name, res.Workflow.Offer, signal.offer)
-		}
-		return true
 	}
-	return false
+	if len(all) == 0 {
+		return rival{}, false
+	}
+	first := slices.MinFunc(all, func(a, b rival) int { return cmp.Or(cmp.Compare(a.came, b.came), a.index-b.index) })
+	return first, first.came <= s.deadline
 }
 
 // forgetSteps follows a retry from a step.
@@ -192,41 +273,41 @@ func (m *workflowWatch) forgetSteps(j *workflowJob, name []byte) {
 		return
 	}
 	for i, s := range j.steps[from:] {
+		if s.isSet() && !s.hasEnded() {
+			m.fail(PropertyChildOnce, j, "it forgets the set %s, whose children live", s.name)
+		}
 		s.state = api.StepDone // the outcomes of its children are final
 		for _, signal := range j.signals {
 			signal.taken = signal.taken && (i == 0 || signal.record != s.record)
 		}
 	}
 	for key, value := range j.status { // order-free: each on its own
-		j.status[key] = statusValue{record: value.record}
+		j.status[key] = statusValue{record: value.record, index: value.index}
 	}
 	j.steps, j.forgottenRun = j.steps[:from], j.lastRun
+	j.wentOn, j.hasForgotten = true, true
+	for _, s := range j.steps {
+		s.hasNews = s.chooses // it may want a signal that was returned
+	}
 }
 
-// checkBranches compares the failures, winners and status of a job with the
-// model.
-func (m *workflowWatch) checkBranches(v machine.View, j *workflowJob) {
-	for _, s := range j.steps {
-		step, _ := v.Step(j.at, s.index)
-		isCaught := step.State == machine.StepCaught
-		isTold := isCaught || s.state == api.StepCaught || s.winner != ""
-		hasChanged := isCaught != (s.state == api.StepCaught) || step.ValueRecord != s.record
-		if isTold && m.judges(PropertyBranchKept, "a told failure or winner never changes") && hasChanged {
-			m.fail(PropertyBranchKept, j, "the step %s is %s with record %d, and the node has %+v", s.name, s.state, s.record, step)
-		}
-		if s.hasFailed() && (step.Failures != s.failures || (step.State == machine.StepFailed) != (s.state == api.StepFailed)) {
-			m.fail(PropertyAttempts, j, "the step %s is %s after %d failures, and the node has %+v", s.name, s.state, s.failures, step)
-		}
+// checkBranch compares the failures and the winner of a step with the model.
+func (m *workflowWatch) checkBranch(j *workflowJob, s *workflowStep, step *machine.StepView) {
+	isCaught := step.State == machine.StepCaught
+	isTold := isCaught || s.state == api.StepCaught || s.winner.Name != ""
+	hasChanged := isCaught != (s.state == api.StepCaught) || step.ValueRecord != s.record
+	if isTold && m.judges(PropertyBranchKept, "a told failure or winner never changes") && hasChanged {
+		m.fail(PropertyBranchKept, j, "the step %s is %s with record %d, and the node has %+v", s.name, s.state, s.record, step)
 	}
-	if want, ok := j.status[workflowStatusKey]; ok && v.StatusRecord(j.at, workflowStatusKey) != want.record {
-		m.fail(PropertyStepKept, j, "its status is not that of version %d", want.version)
+	if s.hasFailed() && (step.Failures != s.failures || (step.State == machine.StepFailed) != (s.state == api.StepFailed)) {
+		m.fail(PropertyAttempts, j, "the step %s is %s after %d failures, and the node has %+v", s.name, s.state, s.failures, step)
 	}
 }
 
 // checkBranchAnswer judges an answer with a caught failure or a winner.
 func (m *workflowWatch) checkBranchAnswer(j *workflowJob, s *workflowStep, told *api.Step) {
 	hasOtherError := told.Error != nil && told.Error.Message != s.value
-	hasOtherWinner := told.Winner != nil && (told.Winner.Name != s.winner || string(told.Value) != s.value)
+	hasOtherWinner := told.Winner != nil && (*told.Winner != s.winner || string(told.Value) != s.value)
 	if told.State != s.state || hasOtherError || hasOtherWinner {
 		m.fail(PropertyBranchKept, j, "it is told %+v, and the step is %s with %q and the winner %q", *told, s.state, s.value, s.winner)
 	}
@@ -235,7 +316,7 @@ func (m *workflowWatch) checkBranchAnswer(j *workflowJob, s *workflowStep, told 
 // checkOlderWorker judges a delivery to a receive without
 // wire.FlagReceiveWorkflows.
 func (m *workflowWatch) checkOlderWorker(x wire.Receipt) {
-	j := m.jobs[op.Origin{Group: op.GroupID(x.GroupID), Partition: op.PartitionID(x.Partition), Sequence: op.Sequence(x.Sequence)}]
+	j := m.jobOf(x)
 	if j == nil || !m.judges(PropertyBranchKept, "an older worker gets no job that it would misread") {
 		return
 	}

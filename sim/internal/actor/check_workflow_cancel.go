@@ -26,11 +26,26 @@ func (j *workflowJob) inCancelledTree() (cancelled, isHeldUp bool) {
 // does not see that of one whose dead letter was purged.
 func (j *workflowJob) mayBeSwept() bool {
 	for above := j.spawner; above != nil; above = above.spawner {
-		if !above.canGoOn() && above.end != wire.JobDone || above.in != nil && above.in.cancelled {
+		if !above.canGoOn() && above.end != wire.JobDone || above.cancelledByParent {
 			return true
 		}
 	}
 	return false
+}
+
+// cancelChild follows the op by which a parent cancels the child of a set.
+func (m *workflowWatch) cancelChild(v machine.View, s *workflowStep) {
+	if s.cancelled {
+		return
+	}
+	child := s.lastChild
+	s.cancelled, child.cancelledByParent = true, true
+	if !child.canGoOn() || child.cutOff { // its queue may be gone
+		return
+	}
+	if view := child.view(v); view.State != wire.JobCancelled && !view.Cancelling {
+		m.fail(PropertyTreeCancelled, child, "it is %v after its parent has cancelled it", view.State)
+	}
 }
 
 // loseState follows an op that may free the state of a job before its time. A

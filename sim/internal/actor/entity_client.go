@@ -8,7 +8,6 @@ import (
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/internal/joboption"
 	"github.com/mortarmq/mortarmq/sim/plan"
-	"github.com/mortarmq/mortarmq/sim/prng"
 	"github.com/mortarmq/mortarmq/wire"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
@@ -19,6 +18,8 @@ const (
 	kindEntity = "entity"
 	kindChild  = "child" // has a leaf
 	kindLeaf   = "leaf"
+
+	entityHeader = "trace" // a hook inherits it
 
 	entityProducer core.Handle = 1
 )
@@ -82,9 +83,15 @@ func (c *entityClient) unfinished() string {
 }
 
 // drawHooks returns the options of a job, which mostly has both hooks.
-func drawHooks(r *prng.Rand) (o api.Options) {
+func (c *entityClient) drawHooks() (o api.Options) {
+	r := c.rand
 	texts := [...]string{"", "undo", "undo?queue=" + hookQueue}
 	o.OnDead, o.OnCancel = texts[r.Weighted(1, 2, 2)], texts[r.Weighted(1, 2, 2)]
+	if c.w.knobs.variety {
+		o.Task = oneOf(r, "", "undo", "do")
+		o.OnDead = oneOf(r, o.OnDead, o.OnDead, "bury?attempts=3&priority=high")
+		o.OnCancel = oneOf(r, o.OnCancel, o.OnCancel, "stop?attempts=1&priority=low&queue="+hookQueue)
+	}
 	return o
 }
 
@@ -98,7 +105,7 @@ func (c *entityClient) publish() {
 		return
 	}
 	c.published++
-	id, kind, options := fmt.Sprint(c.net.Name(), "-", c.published), kindEntity, drawHooks(c.rand)
+	id, kind, options := fmt.Sprint(c.net.Name(), "-", c.published), kindEntity, c.drawHooks()
 	in := core.Input{Kind: core.InputPublish, Handle: entityProducer, Partition: core.AnyPartition, ID: []byte(id), RetryID: true}
 	identity := joboption.Identity{IfRunning: joboption.Join, Signal: "a", SignalValue: fmt.Appendf(nil, "%q", id)}
 	switch c.rand.Weighted(12, 2, 2, 1) {
@@ -111,9 +118,15 @@ func (c *entityClient) publish() {
 	default:
 		kind, identity, options.Expires = kindLeaf, joboption.Identity{}, "3ms"
 	}
+	if c.w.leavesOut(c.rand) {
+		identity.Signal, identity.SignalValue = "", nil
+	}
 	headers, _ := joboption.Encode(options)
 	more, _ := identity.Encode(true, false)
 	in.Headers, in.Value = append(headers, more...), append([]byte(kind+" "+id), identity.SignalValue...)
+	if c.w.knobs.variety {
+		in.Headers = wire.AppendHeader(in.Headers, oneOf(c.rand, entityHeader, joboption.HeaderEndedTask), id)
+	}
 	for range 1 + c.rand.Weighted(4, 1) {
 		c.signals[c.send(in)] = string(identity.SignalValue)
 	}
@@ -143,7 +156,7 @@ func (c *entityClient) onReceived(r *core.Received) {
 func (c *entityClient) requestsOf(value string) (all []wire.WorkflowRequest) {
 	kind, id, _ := strings.Cut(value, " ")
 	spawn := func(kind string) wire.WorkflowRequest {
-		headers, _ := joboption.Encode(drawHooks(c.rand))
+		headers, _ := joboption.Encode(c.drawHooks())
 		child := wire.Pub{Partition: wire.PartitionAny, Flags: wire.FlagPubHeaders, Headers: headers, Value: []byte(kind + " " + id)}
 		return wire.WorkflowRequest{
 			Action: wire.WorkflowSpawn, Flags: wire.FlagWorkflowSeal, Name: []byte("set"), Queue: []byte(entityQueue), Children: []wire.Pub{child},

@@ -21,10 +21,14 @@ import (
 var workflowQueues = [...]string{"workflows0", "workflows1"}
 
 const (
-	workflowAttempts    = 3
-	workflowLease       = clock.Second
-	workflowKeep        = clock.Second // keep_finished_ms
-	workflowReceiveWait = 500 * clock.Millisecond
+	workflowAttempts         = 3
+	workflowBackoffMillis    = 50
+	workflowBackoffMaxMillis = 500
+	workflowLease            = clock.Second
+	workflowKeep             = clock.Second // keep_finished_ms
+	workflowReceiveWait      = 500 * clock.Millisecond
+	// changesWaitingMax keeps a slow broker from falling ever further behind.
+	changesWaitingMax = 8
 	// workflowFreedWithin is how long state may outlast the last job and the
 	// last dead letter.
 	workflowFreedWithin = clock.Minute
@@ -50,6 +54,7 @@ type workflowOperator struct {
 
 	signals   int
 	drainedAt clock.Instant
+	searchAt  clock.Instant // the next search of the disks
 	keptSince clock.Instant // of a segment that nobody needs, or 0
 }
 
@@ -59,12 +64,13 @@ func (k *workflowOperator) begin(e *plan.Event) {
 		k.rand = r.Fork("operator")
 		k.w.After(0, k.pursue)
 	}
-	for range e.Int("n") {
+	for i := range clock.Duration(e.Int("n")) {
 		if e.Kind.Name == "change_workflows" {
-			k.change(r, queue, e.Word("do"))
+			k.changeAfter(i*e.Span("gap"), r, queue, e.Word("do"))
 			continue
 		}
 		p := workflowProgram{Seed: r.Uint64(), First: e.Word("first"), Depth: int(e.Int("depth")), Children: int(e.Int("children")), Branches: e.On("branches")}
+		p.Improvises = e.On("improvises")
 		k.add(inspect.Query{Kind: inspect.QueryPublish, Topic: queue, Publish: &inspect.Publish{Value: p.encode()}})
 	}
 	k.send()
@@ -72,8 +78,23 @@ func (k *workflowOperator) begin(e *plan.Event) {
 
 func (k *workflowOperator) add(q inspect.Query) { k.changes = append(k.changes, q) }
 
+func (k *workflowOperator) changeAfter(pause clock.Duration, r *prng.Rand, queue, do string) {
+	if pause == 0 {
+		k.change(r, queue, do)
+		return
+	}
+	k.w.After(pause, func() {
+		if !k.w.Quiesced && len(k.changes) < changesWaitingMax {
+			k.change(r, queue, do)
+			k.send()
+		}
+	})
+}
+
 func (k *workflowOperator) change(r *prng.Rand, queue, do string) {
 	switch group := wire.DefaultGroupName(queue); do {
+	case "any":
+		k.change(r, queue, [...]string{"signal", "retry", "from_step", "skip_failed", "redrive", "cancel"}[r.Weighted(28, 4, 6, 2, 2, 1)])
 	case "redrive":
 		k.add(inspect.Query{Kind: inspect.QueryRedrive, Topic: queue, Max: 100})
 	case "purge_dead":
@@ -146,10 +167,21 @@ func (k *workflowOperator) changeTree(r *prng.Rand, queue string, cancels bool) 
 	k.hasRival, k.tree = true, nil
 }
 
-// signal sends a signal once or twice. Its value is its id.
+// signal sends a signal once or twice. Mostly its value is its id.
 func (k *workflowOperator) signal(j *workflowJob, name string) {
 	k.signals++
 	s := &api.Signal{Name: name, Value: fmt.Append(nil, k.signals), ID: fmt.Sprint(k.signals)}
+	if !k.w.Quiesced { // afterwards it must end a wait
+		s.ID = string(k.w.vary(k.rand, []byte(s.ID)))
+	}
+	if k.w.leavesOut(k.rand) {
+		s.Value = nil
+	}
+	if k.w.knobs.variety && !k.w.Quiesced && len(j.sent) > 0 && k.rand.Bool(250) { // a late repeat
+		s = oneOf(k.rand, j.sent...)
+	}
+	j.sent = append(j.sent, s)
+	k.w.workflows.sentSignals[string(s.Value)] = s
 	for range 1 + k.rand.Intn(2) {
 		to := [...]op.Origin{j.first, j.at}[k.rand.Intn(2)]
 		k.add(inspect.Query{Kind: inspect.QuerySignal, Topic: j.queue, Jobs: &inspect.JobQuery{IDs: []wire.JobID{j.id(to)}, Signal: s}})
@@ -187,7 +219,7 @@ func (k *workflowOperator) send() {
 		if _, ok := v.GroupByName([]byte(wire.DefaultGroupName(queue))); !ok {
 			c := &op.Configuration{Topic: queue, Create: true, Queue: true, Partitions: uint16(1 + i)}
 			c.Settings = c.Settings.With(op.SettingGroupIdle, 0).With(op.SettingAttempts, workflowAttempts).With(op.SettingRetentionSettled, 0).
-				With(op.SettingBackoffBase, 50).With(op.SettingBackoffMax, 500).
+				With(op.SettingBackoffBase, workflowBackoffMillis).With(op.SettingBackoffMax, workflowBackoffMaxMillis).
 				With(op.SettingLease, uint64(workflowLease.Millis())).With(op.SettingKeepFinished, uint64(workflowKeep.Millis()))
 			k.ask(n, inspect.Query{Kind: inspect.QueryConfigure, Topic: queue, Configuration: c})
 			return
@@ -254,8 +286,8 @@ func (k *workflowOperator) finish(v machine.View) {
 		return
 	}
 	for _, j := range m.open {
-		if s := j.waitsAt; s != nil && s.signal != "" && s.deadline == noDeadline {
-			k.signal(j, s.signal)
+		if s := j.waitsAt; s != nil && len(s.signals) > 0 && s.deadline == noDeadline {
+			k.signal(j, s.signals[0])
 		}
 	}
 	switch {
@@ -268,7 +300,7 @@ func (k *workflowOperator) finish(v machine.View) {
 		}
 	case m.leftover(v) == "":
 		k.w.Judged(PropertyWorkflowFreed, "all state is freed")
-		k.ended = true
+		k.ended = !k.awaitsErasure(v)
 	case k.w.Now.Sub(k.drainedAt) > workflowFreedWithin:
 		k.w.Fail(PropertyWorkflowFreed, "a minute after the end of the last job, the broker has %s", m.leftover(v))
 	}
@@ -287,6 +319,27 @@ func (k *workflowOperator) awaitsRetention(v machine.View) bool {
 		k.w.Fail(PropertyWorkflowFreed, "the broker keeps %s for a minute, and no workflow needs them", kept)
 	}
 	return k.keptSince != 0
+}
+
+// awaitsErasure reports whether the values of freed steps have yet to leave the
+// disks.
+func (k *workflowOperator) awaitsErasure(v machine.View) bool {
+	within := k.w.Plan.Span("erase_within")
+	if !k.w.knobs.variety || within == 0 || v.Settings().Version < op.VersionSeventh {
+		return false
+	}
+	if k.w.Now < k.searchAt {
+		return true
+	}
+	if k.w.Waived(PropertySpace, "freed steps are erased", k.w.faults.IfDamage()) {
+		return false
+	}
+	k.searchAt = k.w.Now.Add(within)
+	file := k.w.FileWith(k.w.workflows.saved)
+	if file != "" && k.w.Now.Sub(k.drainedAt) > workflowFreedWithin+within {
+		k.w.Fail(PropertySpace, "long after the last workflow, %s", file)
+	}
+	return file != ""
 }
 
 // busyQueue returns a queue that has unsettled jobs, or "".

@@ -22,6 +22,8 @@ type World interface {
 	// TookAsOld reports whether retention has removed a message, given by its
 	// topic and the number in its content.
 	TookAsOld(topic string, message uint64) bool
+	// FileWith describes a file that has one of the values, or is "".
+	FileWith(values [][]byte) string
 	// CheckAcknowledged checks that a publish with an OK is durable.
 	CheckAcknowledged(*checker.Publish)
 	// CheckKept checks a reset of a group to a time. alone says that no other

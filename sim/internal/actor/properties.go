@@ -23,6 +23,8 @@ const (
 	PropertyPublishes      = "library-publishes"
 	PropertyHandlers       = "library-handlers"
 	PropertyAttempts       = "attempts"
+	PropertyAsAsked        = "as-asked"
+	PropertySpace          = "space"
 	PropertyJobKept        = "job-kept"
 	PropertyWorkerIdle     = "worker-idle"
 	PropertyStaleTopicID   = "stale-topic-id"

@@ -128,7 +128,8 @@ func (k *coreProcess) draws(arg string) bool {
 }
 
 func (k *coreProcess) settle(receipt wire.Receipt, how core.Settle) {
-	k.send(core.Input{Kind: core.InputReceipt, Receipt: &receipt, Settle: how, HasResult: how == core.SettleAck, Value: fmt.Append(nil, receipt.DeliveryID)})
+	hasResult := how == core.SettleAck && !k.w.leavesOut(k.rand)
+	k.send(core.Input{Kind: core.InputReceipt, Receipt: &receipt, Settle: how, HasResult: hasResult, Value: fmt.Append(nil, receipt.DeliveryID)})
 }
 
 // receiveAgain plans the receive after one that has ended, and returns its

@@ -23,6 +23,7 @@ type workflowProgram struct {
 	First           string
 	Depth, Children int
 	Branches        bool `json:",omitempty"`
+	Improvises      bool `json:",omitempty"` // then its requests are random instead
 }
 
 var workflowSignals = [...]string{"a", "b"}
@@ -87,6 +88,7 @@ func (p workflowProgram) spawns(r *prng.Rand, name []byte) (all []wire.WorkflowR
 type workflowAnswer struct {
 	Step      *api.Step
 	Suspended bool
+	Ready     []string
 }
 
 // workflowWorker runs workflows with the core of the client library. It replays
@@ -136,6 +138,10 @@ func (k *workflowWorker) onReceived(r *core.Received) {
 		}
 		if !k.w.Quiesced && prng.New(k.spec.Seed).ForkN("step", j.Receipt.DeliveryID).Bool(int(k.spec.Int("fail_step"))) {
 			k.send(core.Input{Kind: core.InputReceipt, Receipt: &j.Receipt, Settle: core.SettleReject, StepBegan: true})
+			continue
+		}
+		if p.Improvises {
+			k.improvise(j.Receipt, p.Depth)
 			continue
 		}
 		k.run(j.Receipt, p.requests())
@@ -193,9 +199,10 @@ func (k *workflowWorker) ignoreSuspension(receipt wire.Receipt) {
 // call is callWorkflow with a value, and has the answer judged.
 func (k *workflowWorker) call(receipt wire.Receipt, q wire.WorkflowRequest, then func(*workflowAnswer)) {
 	q.Receipt = receipt
-	if q.Action == wire.WorkflowSave || q.Action == wire.WorkflowFail { // no two have the same value
+	if (q.Action == wire.WorkflowSave || q.Action == wire.WorkflowFail) && !k.w.leavesOut(k.rand) { // no two have the same value
 		q.Value = fmt.Appendf(nil, `"%0*x"`, [...]int{1, 3000}[k.rand.Weighted(9, 1)], k.rand.Uint64())
 	}
+	k.w.workflows.noteAsked(&q)
 	k.callWorkflow(&q, func(a *workflowAnswer) {
 		if a != nil {
 			k.w.workflows.checkAnswer(&q, a)

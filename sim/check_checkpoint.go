@@ -1,0 +1,155 @@
+package sim
+
+import (
+	"errors"
+	"math"
+
+	"github.com/mortarmq/mortarmq/node/machine"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/sim/internal/waiver"
+	"github.com/mortarmq/mortarmq/sim/prng"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// checkpointWatch applies the log to a machine of its own, which is always in
+// the middle of a checkpoint. A node's checkpoints are short and few are ever
+// loaded, so they hardly show an op that changes state without saving it first.
+//
+// Now and then it finishes the checkpoint, recovers from it, and goes on with
+// the recovered machine. State that a checkpoint leaves out then gives a later
+// op another result than on the node.
+type checkpointWatch struct {
+	blindCheck
+	applied firstApplied
+	lost    waiver.Reason // why it no longer follows the log
+	rand    *prng.Rand
+	seen    map[opClass]int
+
+	machine  *machine.Machine
+	metadata []byte     // when the checkpoint began
+	digest   [16]byte   // likewise
+	since    []loggedOp // applied since then
+}
+
+// opClass tells apart ops that run different code.
+type opClass struct {
+	kind   op.Kind
+	action op.WorkflowAction
+}
+
+type loggedOp struct {
+	header  op.Header
+	encoded []byte // nil if it was refused
+}
+
+func (c *checkpointWatch) started(n *simNode) {
+	c.applied.restarted(n)
+	if c.machine == nil {
+		c.rand, c.seen = prng.New(n.w.Plan.Seed).Fork("checkpoints"), map[opClass]int{}
+		c.begin(machine.New())
+	}
+}
+
+func (c *checkpointWatch) begin(m *machine.Machine) {
+	m.BeginCheckpoint()
+	c.machine, c.since = m, c.since[:0]
+	c.metadata, c.digest = m.EncodeMetadata(nil), m.Digest()
+}
+
+func (c *checkpointWatch) opApplied(n *simNode, h *op.Header, o *op.Op, res *machine.Result) {
+	w, last := n.w, c.applied.seen
+	if !c.applied.isNew(n, h) {
+		return
+	}
+	if c.applied.seen.index == 0 && h.Number != last.entry+1 {
+		c.lost = "the log has gone back"
+	}
+	if w.Waived(PropertyReplay, "a checkpoint has the state at its beginning", c.lost, w.model.ifRolledBack()) {
+		return
+	}
+
+	logged := loggedOp{header: *h}
+	if res.Code == wire.CodeOK || res.Code == wire.CodeDLQPathOverflow {
+		logged.encoded = o.Append(nil)
+		if !res.Deduplicated && c.beginsBefore(o) {
+			c.recover(w)
+		}
+	}
+	c.since = append(c.since, logged)
+	var own machine.Result
+	c.machine.Apply(h, o, &own)
+	if own != *res {
+		w.Fail(PropertyReplay, "the op %v of entry %d has the result %+v, and after a recovery %+v", o.Kind, h.Number, *res, own)
+	}
+}
+
+// beginsBefore draws whether an op is the first of a checkpoint. For a later
+// one, an earlier op may have saved the state. Rare classes are preferred.
+func (c *checkpointWatch) beginsBefore(o *op.Op) bool {
+	class := opClass{o.Kind, o.WorkflowChange().Action}
+	c.seen[class]++
+	return c.rand.Intn(c.seen[class]+2) == 0
+}
+
+// recover replaces the machine with one that has loaded its checkpoint and
+// replayed the ops since.
+func (c *checkpointWatch) recover(w *world) {
+	w.Coverage.Reach("sim.checkpoint_loaded")
+	m, err := c.load()
+	if err == nil && m.Digest() != c.digest {
+		err = errors.New("it has another state than at its beginning")
+	}
+	if err == nil {
+		err = c.replay(m)
+	}
+	if err != nil {
+		w.Fail(PropertyReplay, "a checkpoint that was written during the last %d ops: %v", len(c.since), err)
+		c.lost = "a checkpoint is wrong"
+		return
+	}
+
+	old := c.machine
+	c.begin(m)
+	if c.digest != old.Digest() {
+		w.Fail(PropertyReplay, "a checkpoint and the accepted ops after it make another state than all ops")
+	}
+	if !c.rand.Bool(150) { // this comparison is slow
+		return
+	}
+	if difference := visibleStateOf(old.View()).difference(visibleStateOf(m.View())); difference != "" {
+		w.Fail(PropertyReplay, "a checkpoint has changed the state: %s", difference)
+	}
+}
+
+func (c *checkpointWatch) load() (*machine.Machine, error) {
+	m := machine.New()
+	err := errors.Join(m.LoadMetadata(c.metadata), m.LoadLogPiece(c.finish(machine.PieceLog)), m.LoadCursorPiece(c.finish(machine.PieceCursor)))
+	if err != nil {
+		return nil, err
+	}
+	return m, m.FinishLoad()
+}
+
+// finish returns a whole file of the checkpoint.
+func (c *checkpointWatch) finish(kind machine.PieceKind) (file []byte) {
+	for done := false; !done; {
+		file, done = c.machine.NextCheckpointPiece(kind, file, math.MaxInt)
+	}
+	return file
+}
+
+// replay leaves out the refused ops, because they must leave no trace.
+func (c *checkpointWatch) replay(m *machine.Machine) error {
+	var o op.Op
+	var res machine.Result
+	for i := range c.since {
+		logged := &c.since[i]
+		if logged.encoded == nil {
+			o = op.Op{Kind: op.KindExtend} // without a group it only moves log time
+		} else if _, err := o.Decode(logged.encoded); err != nil {
+			return err
+		}
+		m.Apply(&logged.header, &o, &res)
+	}
+	return nil
+}

@@ -1,0 +1,225 @@
+package actor
+
+// This file has the part of workflowWatch that judges whether a request must be
+// accepted, and what it costs of the job's attempts.
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/mortarmq/mortarmq/node/machine"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/wire"
+	"github.com/mortarmq/mortarmq/wire/api"
+)
+
+// jobReceipt is that part of a workflowJob.
+type jobReceipt struct {
+	delivery     machine.DeliveryView // after the last op
+	isCancelling bool                 // likewise
+	givenBack    op.DeliveryID        // by the last nack
+	expired      op.DeliveryID
+}
+
+// runs reports whether a delivery had its lease before the present op.
+func (j *workflowJob) runs(id op.DeliveryID) bool {
+	return j.end == wire.JobAny && id != 0 && j.delivery.Delivery == id && j.delivery.State == machine.DeliveryOut
+}
+
+// stepKinds has the kind of step that an action needs.
+var stepKinds = map[op.WorkflowAction]machine.StepKind{
+	op.WorkflowSave: machine.StepValue, op.WorkflowFail: machine.StepValue,
+	op.WorkflowSpawn: machine.StepSet, op.WorkflowMark: machine.StepSet, op.WorkflowWaitSet: machine.StepSet, op.WorkflowCancel: machine.StepSet,
+	op.WorkflowWaitTime: machine.StepTime, op.WorkflowWaitSignal: machine.StepWait, op.WorkflowWaitFirst: machine.StepFirst,
+}
+
+// askedChange is a worker's request, in the terms of its op.
+type askedChange struct {
+	delivery                                        op.DeliveryID
+	name, signal, value                             string
+	millis, retries                                 uint64
+	index                                           uint32
+	seals, allowsFailures, holds, checks, setsAside bool
+}
+
+func (m *workflowWatch) noteAsked(q *wire.WorkflowRequest) {
+	has := func(flag uint8) bool { return q.Flags&flag != 0 }
+	asked := askedChange{
+		delivery: op.DeliveryID(q.Receipt.DeliveryID), name: string(q.Name), value: string(q.Value), millis: op.NoTimeout,
+		index: q.First + uint32(len(q.Children)), seals: has(wire.FlagWorkflowSeal), allowsFailures: has(wire.FlagWorkflowAllowFailures),
+		holds: has(wire.FlagWorkflowHold), checks: has(wire.FlagWorkflowCheck), setsAside: has(wire.FlagWorkflowSetAside),
+	}
+	if q.Action == wire.WorkflowWaitSignal {
+		asked.signal = cmp.Or(string(q.Signal), asked.name)
+	}
+	if has(wire.FlagWorkflowTimeout) {
+		asked.millis = q.Millis
+	} else {
+		asked.retries = q.Millis
+	}
+	m.asked[asked] = true
+}
+
+func (m *workflowWatch) wasAsked(c *op.WorkflowChange) bool {
+	has := func(flag uint8) bool { return c.Flags&flag != 0 }
+	asked := askedChange{
+		delivery: c.Delivery, name: string(c.Name), signal: string(c.Signal), value: string(c.Value), millis: c.Millis, retries: c.ID,
+		index: c.Index, seals: has(op.WorkflowSeal), allowsFailures: has(op.WorkflowAllowFailures),
+		holds: has(op.WorkflowHold), checks: has(op.WorkflowCheck), setsAside: has(op.WorkflowSetAside),
+	}
+	if c.Action == op.WorkflowRestart || c.Action == op.WorkflowRestartForSignals {
+		asked.index = 0 // the leader chooses it
+	}
+	return m.asked[asked] || c.Action == op.WorkflowSpawn // checkAnswer compares children
+}
+
+// mayRepeatSuspension reports whether an op may be the one that has voided its
+// receipt. s is the step that it names, or nil.
+func mayRepeatSuspension(s *workflowStep, c *op.WorkflowChange) bool {
+	switch c.Action {
+	case op.WorkflowWaitSet, op.WorkflowWaitTime, op.WorkflowWaitSignal, op.WorkflowWaitFirst:
+		return s != nil && c.Flags&op.WorkflowHold == 0
+	default:
+		return c.Action == op.WorkflowSuspend || c.Action == op.WorkflowRestart
+	}
+}
+
+// isMalformed reports whether a request does not fit the steps of its job.
+func (j *workflowJob) isMalformed(c *op.WorkflowChange) bool {
+	s := j.step(c.Name)
+	if kind, hasKind := stepKinds[c.Action]; hasKind && s != nil && s.kind != kind {
+		return true
+	}
+	isUnsealed := func(s *workflowStep) bool { return s == nil || s.state == api.StepSpawning }
+	spawned := uint32(0)
+	if s != nil {
+		spawned = uint32(len(s.children))
+	}
+	switch c.Action {
+	case op.WorkflowSpawn, op.WorkflowMark:
+		return isUnsealed(s) && (c.Index > spawned || c.Flags&op.WorkflowSeal != 0 && c.Index < spawned)
+	case op.WorkflowWaitSet:
+		return isUnsealed(s)
+	case op.WorkflowCancel:
+		return isUnsealed(s) || spawned != 1
+	case op.WorkflowCatch:
+		return s == nil
+	case op.WorkflowGiveUp:
+		return s == nil || s.state != api.StepCaught
+	case op.WorkflowWaitFirst:
+		sets, _ := j.named(c.Value)
+		return (s == nil || !s.isFinal()) && slices.ContainsFunc(sets, func(s *workflowStep) bool { return isUnsealed(s) || !s.isSet() })
+	case op.WorkflowSuspend:
+		waits, _ := j.named(c.Value)
+		return slices.ContainsFunc(waits, func(s *workflowStep) bool { return isUnsealed(s) || s.kind == machine.StepValue })
+	default:
+		return false
+	}
+}
+
+// checkRefusal judges an op that the node has refused.
+func (m *workflowWatch) checkRefusal(j *workflowJob, c *op.WorkflowChange, res *machine.Result) {
+	isWrong := false
+	switch s := j.step(c.Name); {
+	case c.Action == op.WorkflowSignal:
+		isWrong = res.Code != wire.CodeQuotaExceeded && j.canGoOn() && (c.Job == j.first || c.Job == j.at)
+	case c.Action == op.WorkflowSpawn: // the child's queue may refuse it
+	case res.Workflow.Refusal == machine.WorkflowLacksRoom: // a replay needs none
+		isWrong = c.Flags&op.WorkflowNoRoom == 0 || s != nil && !s.hasFailed() && c.Action != op.WorkflowStatus
+	case j.runs(c.Delivery):
+		isWrong = !j.isMalformed(c)
+	case c.Action == op.WorkflowSave && c.Delivery == j.expired && j.end == wire.JobAny: // it counts until the next lease
+		isLast := j.delivery.Delivery == c.Delivery && j.delivery.State == machine.DeliveryWaiting
+		isWrong = isLast && c.Delivery != j.givenBack && c.Delivery != j.voided && !j.isMalformed(c)
+	}
+	if isWrong {
+		m.fail(PropertyStepKept, j, "the op %v for %q is refused without cause: %s", c.Action, c.Name, res.Message)
+	}
+}
+
+// checkAccepted judges an accepted op of a worker before the model follows it,
+// and reports whether it can. s is the step that it names, or nil.
+func (m *workflowWatch) checkAccepted(v machine.View, j *workflowJob, s *workflowStep, c *op.WorkflowChange, res *machine.Result) bool {
+	if !m.wasAsked(c) {
+		m.fail(PropertyAsAsked, j, "no worker has asked for %+v", *c)
+	}
+	if j.isMalformed(c) {
+		m.fail(PropertyStepKept, j, "the op %v for %q is accepted, and does not fit the steps", c.Action, c.Name)
+		return false
+	}
+	if res.StepRecord.Present && (s == nil || c.Action != op.WorkflowMark) {
+		j.wentOn = true
+	}
+	d, lives := v.Delivery(j.at.Group, j.at.Partition, j.at.Sequence)
+	if !j.runs(c.Delivery) || !lives {
+		return true
+	}
+	if res.Cancelled != j.isCancelling || j.isCancelling && res.Workflow.Suspended {
+		m.fail(PropertyTreeCancelled, j, "it is cancelled: %t, and its op %v has the result %+v", j.isCancelling, c.Action, *res)
+	}
+	want := j.delivery.Charges
+	if isProgress(s, c, res) {
+		want = 0
+	}
+	if d.Charges != want {
+		m.fail(PropertyAttempts, j, "after the op %v it has %d charges, and not %d", c.Action, d.Charges, want)
+	}
+	return true
+}
+
+// isProgress reports whether an accepted op gives a job its attempts back.
+func isProgress(s *workflowStep, c *op.WorkflowChange, res *machine.Result) bool {
+	switch c.Action {
+	case op.WorkflowSave:
+		return s == nil || !s.isFinal()
+	case op.WorkflowSpawn:
+		return res.Append.Present
+	case op.WorkflowCatch:
+		return s.isCaughtBy(c)
+	case op.WorkflowRestart:
+		return !res.Cancelled
+	case op.WorkflowFail, op.WorkflowStatus, op.WorkflowSuspend, op.WorkflowRestartForSignals:
+		return false
+	default:
+		return s == nil
+	}
+}
+
+// followReturn follows an ack, a nack or an expiry.
+func (m *workflowWatch) followReturn(v machine.View, j *workflowJob, o *op.Op, res *machine.Result) {
+	switch {
+	case o.Delivery == j.voided:
+		m.fail(PropertyStepKept, j, "delivery %x has the op %v after it was suspended", o.Delivery, o.Kind)
+	case o.Kind == op.KindAck:
+		m.followAck(v, j, o, res)
+	case o.Kind == op.KindExpire:
+		j.failures++
+		j.expired = o.Delivery
+	case o.Reason == op.NackRetry:
+		m.followRetry(v, j, o)
+		j.givenBack = o.Delivery
+	default:
+		j.givenBack = o.Delivery
+	}
+}
+
+// followRetry follows a failure. If steps have counted it, the job waits for
+// the longest of their backoffs and is not charged.
+func (m *workflowWatch) followRetry(v machine.View, j *workflowJob, o *op.Op) {
+	_, _, due := v.Applied()
+	charge := 1
+	for _, s := range j.steps {
+		if s.hasFailed() && s.failedIn == o.Delivery {
+			step, _ := v.Step(j.at, s.index)
+			charge, due = 0, max(due, step.Due)
+		}
+	}
+	j.failures += charge
+	switch d, lives := v.Delivery(j.at.Group, j.at.Partition, j.at.Sequence); {
+	case !lives || !j.runs(o.Delivery):
+	case int(d.Charges) != int(j.delivery.Charges)+charge:
+		m.fail(PropertyAttempts, j, "a nack takes it from %d to %d charges, and must add %d", j.delivery.Charges, d.Charges, charge)
+	case charge == 0 && d.Due != due:
+		m.fail(PropertyBackoff, j, "it is due at %d, and its failed steps at %d", d.Due, due)
+	}
+}

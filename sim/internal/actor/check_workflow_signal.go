@@ -1,0 +1,198 @@
+package actor
+
+// This file has the part of workflowWatch that judges signals and restarts.
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/mortarmq/mortarmq/node/machine"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/wire"
+	"github.com/mortarmq/mortarmq/wire/api"
+)
+
+type workflowSignal struct {
+	name, value string
+	id          uint64 // 0 for none
+	taken       bool
+	isSetAside  bool
+	record      op.Sequence
+	offer       uint32 // the number of its row, plus 1
+	came        op.LogMillis
+}
+
+// jobRestarts is that part of a workflowJob.
+type jobRestarts struct {
+	restarts     uint32
+	arguments    op.Sequence
+	forSignals   bool
+	hasForgotten bool // some steps, since its last restart
+	dropped      []droppedSignal
+}
+
+// droppedSignal was taken before a restart.
+type droppedSignal struct {
+	*workflowSignal
+	at op.LogMillis
+}
+
+// signalIDMillis is how long the id of such a signal is known at least.
+const signalIDMillis = 120_000
+
+// arrival returns the time that a signal or an end has in a race. Version 6
+// keeps none.
+func (m *workflowWatch) arrival(v machine.View) op.LogMillis {
+	if v.Settings().Version < op.VersionSeventh {
+		return 0
+	}
+	return m.now
+}
+
+func (m *workflowWatch) signal(v machine.View, j *workflowJob, c *op.WorkflowChange, res *machine.Result) {
+	m.checkSentSignal(j, c)
+	m.signalled[string(c.Value)] = true
+	repeats := func(s *workflowSignal) bool { return c.ID != 0 && s.id == c.ID && s.name == string(c.Name) }
+	isRepeat := slices.ContainsFunc(j.signals, repeats) || slices.ContainsFunc(j.dropped, func(s droppedSignal) bool {
+		return repeats(s.workflowSignal) && (m.now < s.at+signalIDMillis || res.Deduplicated)
+	})
+	if m.judges(PropertySignalOnce, "a signal is stored once") && isRepeat != res.Deduplicated {
+		m.fail(PropertySignalOnce, j, "the signal %q is a repeat: %t; it is dropped: %t", c.Value, isRepeat, res.Deduplicated)
+	}
+	if isRepeat {
+		return
+	}
+	if !j.canGoOn() {
+		m.fail(PropertySignalOnce, j, "it is %v, and accepts a signal", j.end)
+	}
+	signal := &workflowSignal{
+		name: string(c.Name), value: string(c.Value), id: c.ID, record: res.StepRecord.Sequence, offer: uint32(res.Workflow.Step + 1), came: m.arrival(v),
+	}
+	j.signals = append(j.signals, signal)
+	for _, s := range j.steps {
+		if !s.isOver(m.now) {
+			m.takeSignal(j, s)
+		}
+	}
+	for _, s := range j.steps {
+		s.hasNews = s.hasNews || s.chooses && s.wants(signal)
+	}
+}
+
+// checkSentSignal compares an op with what its sender gave, if the value tells
+// which signal that was.
+func (m *workflowWatch) checkSentSignal(j *workflowJob, c *op.WorkflowChange) {
+	sent := m.sentSignals[string(c.Value)]
+	switch {
+	case sent == nil:
+		m.fail(PropertyAsAsked, j, "nobody has sent the signal %q", c.Value)
+	case len(c.Value) == 0:
+	case sent.Name != string(c.Name), (sent.ID == "") != (c.ID == 0), cmp.Or(m.signalIDs[c.ID], sent.ID) != sent.ID:
+		m.fail(PropertyAsAsked, j, "the signal %s with the id %q has become %s with %x", sent.Name, sent.ID, c.Name, c.ID)
+	default:
+		m.signalIDs[c.ID] = sent.ID
+	}
+}
+
+func (s *workflowStep) wants(signal *workflowSignal) bool {
+	return !signal.taken && slices.Contains(s.signals, signal.name)
+}
+
+// takeSignal gives a plain wait the oldest signal of its name, if there is one.
+func (m *workflowWatch) takeSignal(j *workflowJob, s *workflowStep) {
+	if i := slices.IndexFunc(j.signals, s.wants); i >= 0 && !s.chooses {
+		m.w.Coverage.Reach("sim.signal_taken")
+		m.take(s, j.signals[i])
+	}
+}
+
+func (m *workflowWatch) take(s *workflowStep, signal *workflowSignal) {
+	signal.taken, signal.came = true, cmp.Or(signal.came, m.now)
+	s.state, s.value, s.record = api.StepDone, signal.value, signal.record
+}
+
+// checkOffer judges an answer that offers a signal.
+func (m *workflowWatch) checkOffer(j *workflowJob, told *api.Step) {
+	if !slices.ContainsFunc(j.signals, func(s *workflowSignal) bool { return s.offer == told.Offer && s.value == string(told.Value) }) {
+		m.fail(PropertySignalOnce, j, "it is offered %q as signal %d, and has no such signal", told.Value, told.Offer)
+	}
+}
+
+// prepareRestart follows a request for a restart, now or at the ack.
+func (m *workflowWatch) prepareRestart(v machine.View, j *workflowJob, c *op.WorkflowChange, res *machine.Result) {
+	if res.Cancelled { // its hook needs the steps
+		return
+	}
+	m.needNewerWorker(j)
+	j.stepBegan, j.forSignals = true, true
+	if len(c.Value) > 0 {
+		j.arguments = res.StepRecord.Sequence
+	}
+	if c.Action == op.WorkflowRestart {
+		m.restart(v, j, c.Delivery)
+	}
+}
+
+// followAck follows an ack, which restarts a job that leaves signals.
+func (m *workflowWatch) followAck(v machine.View, j *workflowJob, o *op.Op, res *machine.Result) {
+	must, may := j.restartsAtAck()
+	if restarts := res.Workflow.Suspended; must && !restarts || restarts && (!may || o.Delivery == j.givenBack) {
+		m.fail(PropertySignalKept, j, "its ack restarts it: %t, against the rule for its signals", restarts)
+	}
+	if res.Workflow.Suspended {
+		m.restart(v, j, o.Delivery)
+	}
+}
+
+// restartsAtAck leaves open what forgotten steps count for.
+func (j *workflowJob) restartsAtAck() (must, may bool) {
+	newest, hasTaken := 0, false
+	for _, signal := range j.signals {
+		hasTaken = hasTaken || signal.taken
+		if !signal.taken {
+			newest = int(signal.offer)
+		}
+	}
+	if !j.forSignals || j.isCancelling || newest == 0 {
+		return false, false
+	}
+	wasMissed := j.restarts > 0 && slices.ContainsFunc(j.steps, func(s *workflowStep) bool { return s.state == api.StepTimedOut && s.index < newest })
+	return wasMissed || hasTaken && !j.hasForgotten, wasMissed || hasTaken || j.hasForgotten
+}
+
+// restart leaves a job its untaken signals and its status. Its children go on
+// alone.
+func (m *workflowWatch) restart(v machine.View, j *workflowJob, delivery op.DeliveryID) {
+	m.w.Coverage.Reach("sim.workflow_restarted")
+	if view := j.view(v); view.State == wire.JobSuspended || view.State == wire.JobRunning || view.Attempts != 1 {
+		m.fail(PropertyWakeUp, j, "after its restart it is %v, at attempt %d", view.State, view.Attempts)
+	}
+	j.restarts++
+	j.steps, j.failures = nil, 0
+	j.voided, j.forgottenRun, j.woken = delivery, delivery, false
+	j.forSignals, j.hasForgotten, j.gaveUp = false, false, false
+	for _, child := range j.spawned {
+		child.spawner, child.parent, child.in = nil, nil, nil
+	}
+	for _, signal := range j.signals {
+		if signal.taken {
+			j.dropped = append(j.dropped, droppedSignal{signal, m.now})
+		}
+	}
+	j.signals = slices.DeleteFunc(j.signals, func(s *workflowSignal) bool { return s.taken })
+
+	var rows []int
+	for _, signal := range j.signals {
+		rows = append(rows, int(signal.offer)-1)
+	}
+	for _, value := range j.status { // order-free: sorted below
+		rows = append(rows, value.index)
+	}
+	slices.Sort(rows)
+	for _, signal := range j.signals {
+		signal.offer = uint32(slices.Index(rows, int(signal.offer)-1) + 1)
+	}
+	for key, value := range j.status { // order-free: each on its own
+		j.status[key] = statusValue{record: value.record, index: slices.Index(rows, value.index)}
+	}
+}

@@ -1,0 +1,60 @@
+package plan
+
+import (
+	"slices"
+
+	"github.com/mortarmq/mortarmq/sim/prng"
+)
+
+// varietyPermille of the plans without an opening have the knob variety.
+const varietyPermille = 550
+
+// DrawWithoutVariety returns the plan of Draw or DrawCluster without the knob
+// variety and the load that comes with it. Tests that rely on certain seeds use
+// it, so that more variety does not outdate those.
+func DrawWithoutVariety(seed uint64, cluster bool) *Plan {
+	if cluster {
+		return drawCluster(seed)
+	}
+	return drawSingle(seed)
+}
+
+// addVariety varies a plan that is complete. It has randomness of its own.
+func addVariety(p *Plan) *Plan {
+	r := prng.New(p.Seed).Fork("variety")
+	if !r.Bool(varietyPermille) || hasOpening(p.Seed) {
+		return p
+	}
+	p.setKnob("variety", 1)
+	if p.staysPinned() {
+		return p
+	}
+
+	g := generator{plan: p, rand: r, kinds: kinds, nextClient: p.firstFreeClient()}
+	switch shape := p.Shape(); {
+	case slices.Contains(shape, "entity_client"): // see entitiesPermille
+	case slices.Contains(shape, "workflows") || r.Bool(650):
+		g.addImprovised(r)
+	default:
+		g.addEntityClient(r)
+	}
+	if p.Knob("history") == 0 && r.Bool(400) {
+		p.setKnob("history", 1000*hour)
+	}
+	if p.Knob("erase_within") == 0 && p.hasRetentionRule() && r.Bool(500) {
+		p = withErasure(p, r)
+	}
+	p.sort()
+	return p
+}
+
+// addImprovised adds workflows that make random requests, and an operator who
+// keeps interfering with them.
+func (g *generator) addImprovised(r *prng.Rand) {
+	g.addClient(r, early(r), "workflow_worker")
+	for range 2 {
+		at, queue := g.anytime(r)/2, num("queue", r.Intn(2))
+		g.add(r, at, "workflows", queue, num("n", 4), num("depth", pick(r, 1, 1, 2)), num("improvises", 1))
+		g.add(r, at, "change_workflows", queue, word("do", workflowChanges, "any"), num("n", 60), num("gap", pick(r, 20, 60)*millisecond))
+	}
+}
