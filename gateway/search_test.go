@@ -137,3 +137,31 @@ func TestChangeBySearch(t *testing.T) {
 	cancel("text=4711&count=3&until="+url.QueryEscape(until)).has("changed", "3")
 	c.job(later).has("state", "ready")
 }
+
+// Goal: after a bad deploy, the jobs whose last run was on its workers can be
+// listed and retried, whether they are dead or in a backoff.
+func TestRetryByVersion(t *testing.T) {
+	c := start(t)
+	c.makeQueue("q")
+	c.do("POST", "/v1/topics/q/jobs/retry?version=v2", "").refused(400, "MALFORMED_PAYLOAD", "only a history")
+	c.finds("version=v2")
+	c.setHistory("1d")
+	retrying := map[string]string{}
+	for _, version := range []string{"v1", "v2"} {
+		retrying[version] = c.post("q/messages", "").get("job")
+		c.runNext("v0", "nack", `, "delay": "0s", "text": "IOError"`)
+		c.runNext(version, "nack", `, "delay": "1h", "text": "IOError"`)
+		dead := c.post("q/messages", "").get("job")
+		c.runNext(version, "nack", `, "reject": true, "text": "IOError"`)
+		c.job(dead+"?wait=1m").has("state", "dead")
+	}
+
+	c.finds("version=v2&state=retrying", retrying["v2"])
+	c.do("GET", "/v1/topics/q/jobs?state=dead&version=v2", "").has("items.#", "1")
+	for query, selected := range map[string]string{"version=v2": "2", "version=v2&state=dead": "1", "worker=w-v2": "2"} {
+		eventually(t, query, func() bool { return c.post("q/jobs/retry?dry_run=true&"+query, "").get("selected") == selected })
+	}
+	c.post("q/jobs/retry?version=v0", "").has("changed", "0")
+	c.post("q/jobs/retry?version=v2", "").has("changed", "2")
+	c.finds("state=retrying", retrying["v1"])
+}

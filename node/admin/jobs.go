@@ -194,8 +194,9 @@ func (h *handler) jobs(w http.ResponseWriter, r *http.Request) {
 		p.failure.reply(w)
 		return
 	}
-	a, ok := h.queryOrReply(w, r, q)
-	if !ok {
+	a, f := h.listJobs(r.Context(), q)
+	if f != nil {
+		f.reply(w)
 		return
 	}
 	body := api.Jobs{Items: []api.Job{}, Next: nextJobs(&a)}

@@ -438,6 +438,9 @@ func (s *jobSearch) searchList(ctx context.Context, q *searchedQueue, list quest
 // listFilter selects those jobs of a list that the history may not have shown.
 // It returns nil if there are none.
 func (s *jobSearch) listFilter(ctx context.Context, q *searchedQueue, list question.LastJobs) (*jobfilter.Filter, *failure) {
+	if s.filter.Version != "" && !q.IsOn {
+		return nil, nil // only a history has versions
+	}
 	if list.State == wire.JobRunning && s.state == wire.JobAny {
 		// A run has its event only when it has ended.
 		if q.IsOn && s.lead&(jobfilter.ByWorker|jobfilter.ByVersion) != 0 {
@@ -447,6 +450,9 @@ func (s *jobSearch) listFilter(ctx context.Context, q *searchedQueue, list quest
 	}
 	if !q.IsOn || s.leadIn == 0 {
 		return &s.filter, nil
+	}
+	if s.filter.Version != "" {
+		return nil, nil // the history has shown all runs whose version is known
 	}
 	if list.Before == 0 {
 		// Mostly even the oldest job is in the history, and no backlog is read.
@@ -465,5 +471,5 @@ func (s *jobSearch) listFilter(ctx context.Context, q *searchedQueue, list quest
 // page returns a page of the jobs of one partition.
 func (q *searchedQueue) page(ctx context.Context, most int, jobs inspect.JobQuery) (inspect.Answer, *failure) {
 	jobs.OnePartition = true
-	return q.handler.query(ctx, inspect.Query{Kind: inspect.QueryJobs, Topic: q.queue, Group: q.group, Max: most, Jobs: &jobs}, queryTimeout)
+	return q.handler.listJobs(ctx, inspect.Query{Kind: inspect.QueryJobs, Topic: q.queue, Group: q.group, Max: most, Jobs: &jobs})
 }

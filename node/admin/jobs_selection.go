@@ -2,6 +2,7 @@ package admin
 
 import (
 	"cmp"
+	"context"
 	"encoding/base64"
 	"encoding/json"
 	"fmt"
@@ -63,6 +64,43 @@ func (p *params) pastTime(name string) uint64 {
 		p.fail("%s: %.200v", name, err)
 	}
 	return uint64(max(t.UnixMilli(), 1))
+}
+
+// listJobs answers a QueryJobs. The node knows the version of a running job
+// only. That of any other job is in its history, which may be on disk.
+func (h *handler) listJobs(ctx context.Context, q inspect.Query) (inspect.Answer, *failure) {
+	if q.Jobs.Filter == nil || q.Jobs.Filter.Version == "" {
+		return h.query(ctx, q, queryTimeout)
+	}
+	past, f := h.openHistory(ctx, q.Topic, q.Group, 0)
+	if f != nil {
+		return inspect.Answer{}, f
+	}
+	if !past.IsOn {
+		return inspect.Answer{}, badRequest("only a history has the versions of a job's workers, and none is kept here: select by error or time")
+	}
+
+	version := q.Jobs.Filter.Version
+	q.Jobs = new(*q.Jobs)
+	q.Jobs.Filter = new(*q.Jobs.Filter)
+	q.Jobs.Filter.Version = ""
+	page, f := h.query(ctx, q, queryTimeout)
+	if f != nil {
+		return page, f
+	}
+	var selected []inspect.JobInfo
+	for _, listed := range page.Jobs {
+		one := &inspect.JobQuery{IDs: []wire.JobID{listed.ID}, Brief: true}
+		j, f := h.lookUp(ctx, inspect.Query{Kind: inspect.QueryJob, Topic: q.Topic, Group: q.Group, Jobs: one})
+		if f != nil {
+			return inspect.Answer{}, f
+		}
+		if len(j.runs) > 0 && string(j.runs[0].Run.Version) == version {
+			selected = append(selected, listed)
+		}
+	}
+	page.Jobs = selected
+	return page, nil
 }
 
 const textBadCursor = "after must be the next of an earlier answer, unchanged"
@@ -161,7 +199,8 @@ func (c *jobsChange) read(p *params) {
 	if c.dryRun {
 		c.body.Until = timeOf(c.at.Until)
 	}
-	if c.kind == inspect.QueryRetry && !p.Has("state") && (p.Has("error") || p.Has("text")) {
+	seeksFailures := slices.ContainsFunc([]string{"error", "text", "worker", "version"}, p.Has)
+	if c.kind == inspect.QueryRetry && !p.Has("state") && seeksFailures {
 		c.states = []wire.JobState{wire.JobRetrying, wire.JobDead}
 	}
 }
@@ -184,7 +223,7 @@ func (c *jobsChange) takePage(r *http.Request) *failure {
 	list := c.list
 	list.Jobs = new(*list.Jobs) // the node may still hold a query that has timed out
 	list.Jobs.State, list.Jobs.From = c.states[c.at.State], c.at.Page
-	page, f := c.query(r.Context(), list, queryTimeout)
+	page, f := c.listJobs(r.Context(), list)
 	if f != nil {
 		return f
 	}

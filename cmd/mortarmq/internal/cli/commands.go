@@ -127,7 +127,7 @@ func commands() []command {
 				"Each job starts its on_cancel hook, if it has one. A purge starts none."},
 		{name: "jobs retry", args: "QUEUE [JOB]", summary: "run a delayed, retrying or dead job now, or all that filters select",
 			run: withAdmin(jobsRetry), flags: jobsRetryFlags, columns: changedJobColumns,
-			details: "With filters: changed.\nWithout --state, --error and --text select retrying and dead jobs.\n" +
+			details: "With filters: changed.\nWithout --state, a retry by error, text, worker or version selects retrying and dead jobs.\n" +
 				"A dead job is published again, and successor is its new id."},
 		{name: "jobs signal", args: "QUEUE [JOB] SIGNAL [VALUE]", summary: "send a signal to a workflow", run: withAdmin(jobsSignal), flags: jobsSignalFlags,
 			columns: columnList("job deduplicated"),
