@@ -260,6 +260,15 @@ a failed child is told as a kind of failed step:
     - {expect: done, result: [caught, caught, no child, null]}
     - counts: {part 1: 1, part 2: 2}
 
+a child's error of several lines is named by its first:
+  strict: true
+  tasks:
+    part: {do: [fail: "no paper\nsee the manual"]}
+    order: {do: [{call: one, task: part}]}
+  events:
+    - publish: order
+    - {expect: dead, error: "is dead: .*no paper"}
+
 a child's failure that is not caught is retried with its parent:
   needs: [retry of a dead job]
   strict: true

@@ -105,3 +105,14 @@ a search finds living and finished jobs, newest first:
     - {search: {key: anna}, finds: [sent]}
     - {search: {name: bob}, finds: [lost]}
     - {search: {text: order-4712}, finds: []}
+
+a step's last failure is in the log of the run that handles it:
+  needs: [history]
+  strict: true
+  app: *history
+  tasks:
+    order: {do: [{catch: [{step: ship, do: [fail: no van]}], of: step}]}
+  events:
+    - publish: order
+    - {expect: done, result: caught}
+    - runs: [{log: no van, error: ^$}]

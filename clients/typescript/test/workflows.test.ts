@@ -5,7 +5,7 @@ import type { AddressInfo } from "node:net";
 import { text as textOf } from "node:stream/consumers";
 import { describe, test, type TestContext } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
-import { App, StepFailed, Suspended, type Ended, type Job } from "mortarmq";
+import { App, Reject, StepFailed, Suspended, type Ended, type Job } from "mortarmq";
 import { z } from "zod";
 import { broker, newQueue, script, until } from "./helpers.js";
 
@@ -199,6 +199,29 @@ for (const isRecorded of [true, false]) {
         );
         assert.deepEqual(await flow.result(), ["charge", "CardDeclined", "no funds", true]);
         assert.deepEqual(seen, [[0, 2, false], true, [1, 2, true], false]);
+      });
+
+      test("a failed step has the type of its own subclass of Reject", async (t) => {
+        class TokenExpired extends Reject {}
+        const flow = await setUp(t, isRecorded).start(async (job) => {
+          const typeOf = (name: string, thrown: Error) =>
+            job
+              .options()
+              .step(name, () => Promise.reject(thrown))
+              .catch((error: StepFailed) => error.type);
+          return [await typeOf("own", new TokenExpired()), await typeOf("plain", new Reject())];
+        });
+        assert.deepEqual(await flow.result(), ["TokenExpired", "Reject"]);
+      });
+
+      test("a child's traceback from Python is named by its exception", async (t) => {
+        const { app, options, start } = setUp(t, isRecorded);
+        const stack = 'Traceback:\n  File "a.py", line 1\n    get()\nHTTPError: 401\nSee the RFC';
+        const child = app.task("python", options, () => {
+          throw Object.assign(new Error("401"), { stack });
+        });
+        const flow = await start((job) => job.call("get", child, {}));
+        await assert.rejects(flow.result(), /is dead: HTTPError: 401/);
       });
 
       test("a caught failure does not excuse a call that is not awaited", async (t) => {

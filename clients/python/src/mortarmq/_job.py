@@ -6,6 +6,7 @@ The name of this module is stored with failed jobs, and in pickles.
 from __future__ import annotations
 
 from collections.abc import Iterator
+from typing import Literal
 
 from ._durations import Duration, any_seconds, duration
 
@@ -68,6 +69,9 @@ class StepFailed(Exception):
 
 class ChildFailed(StepFailed):
     """A child of `call`, `map` or `start` is dead or cancelled."""
+
+    type: Literal["ChildFailed"]
+    """It is never the class of the child's error. To branch on that, let the child return it."""
 
     def __str__(self) -> str:
         return self.message

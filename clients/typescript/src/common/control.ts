@@ -35,6 +35,8 @@ export class StepFailed extends Error {
 /** A child is dead or cancelled. The message names the failed children and their errors. */
 export class ChildFailed extends StepFailed {
   override name = "ChildFailed";
+  /** It is never the class of the child's error. To branch on that, let the child return it. */
+  declare readonly type: "ChildFailed";
 }
 
 /**

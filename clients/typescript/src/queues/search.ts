@@ -12,6 +12,8 @@ export interface Selection {
   /** A part of an error. */
   error?: string;
   worker?: string;
+  /** The `version` of a worker that has run the job. The queue must have a history. */
+  version?: string;
   /** A time, or a duration before now. It applies to a job's end, or to a living job's publish. */
   since?: Date | Duration;
   until?: Date | Duration;
@@ -22,7 +24,6 @@ export interface SearchFilter extends Selection {
   task?: string;
   key?: string;
   name?: string;
-  version?: string;
 }
 
 interface SearchPage extends Page<WireJob> {

@@ -1,4 +1,4 @@
-import { decisiveOf, Decline, Reject, StepFailed } from "../common/control.js";
+import { decisiveOf, Decline, Reject, RetryLater, StepFailed } from "../common/control.js";
 import { causesOf, chainOf, describe, isError, shorten } from "../common/log.js";
 import { retryAdvice } from "./results.js";
 import { GivenBack, Interrupted, type Session } from "./session.js";
@@ -153,8 +153,10 @@ function adviceFor({ name, kind, state }: Step): string {
 
 function summarize(thrown: unknown): StepError {
   if (!isError(thrown)) return { type: "Error", message: describe(thrown) };
-  // Few subclasses set their name.
-  const type = thrown.name === "Error" ? thrown.constructor.name : thrown.name;
+  // Few subclasses set their name. Our own classes go by theirs, which a bundler cannot change.
+  const isOurs = thrown.constructor === Reject || thrown.constructor === RetryLater;
+  const isInherited = !isOurs && ["Error", "Reject", "RetryLater"].includes(thrown.name);
+  const type = isInherited ? thrown.constructor.name : thrown.name;
   return {
     type: String(type || "Error").toWellFormed(),
     message: shorten(String(thrown.message), messageCharsMax),

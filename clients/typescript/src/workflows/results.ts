@@ -88,11 +88,12 @@ export async function describeFailures({ name, children }: Step, read: Read): Pr
   return [`${failed} of ${spawned} children of "${name}" failed:`, ...lines].join("\n  ");
 }
 
-/** A traceback of Python ends with its message, and others begin with it. */
-const errorLine = (error: string): string =>
-  error
-    .trim()
-    .split("\n")
-    .at(error.startsWith("Traceback") ? -1 : 0)!
-    .slice(0, 200)
-    .toWellFormed();
+/** A traceback of Python has its message after the last frame, and other errors begin with it. */
+function errorLine(error: string): string {
+  let line = error.trim().split("\n")[0]!;
+  if (error.startsWith("Traceback")) {
+    const rest = error.trim().split('\n  File "').at(-1)!.split("\n").slice(1);
+    line = rest.find((each) => !each.startsWith(" ")) ?? rest.at(-1) ?? line;
+  }
+  return line.slice(0, 200).toWellFormed();
+}

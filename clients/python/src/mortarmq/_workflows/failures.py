@@ -11,6 +11,7 @@ from typing import NoReturn
 from .._errors import NEEDS_FORMAT_7, MortarMQError
 from .._job import Decline, JobCancelled, Reject, RetryLater, StepFailed, deciding_error
 from .._values import JSON
+from .logger import keep_failure
 from .run import BrokerTooOld, Run, counted
 
 _MESSAGE_CHARS_MAX = 4096
@@ -70,6 +71,7 @@ class Failures:
             run.stop(error)
         else:
             run.job.set_open_step(name, None)
+            keep_failure(run.job, name, error)
         return step
 
     async def tell(self, failure: StepFailed, step: JSON, number: int) -> NoReturn:

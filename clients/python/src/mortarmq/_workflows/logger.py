@@ -28,6 +28,13 @@ def keep_record(job: HeldJob, record: logging.LogRecord) -> None:
     job.add_to_log(line.encode(errors="backslashreplace"))
 
 
+def keep_failure(job: HeldJob, step: str, error: BaseException) -> None:
+    """Keep a step's last failure in the history. A run that handles it ends without an error."""
+    text, raised = "step %r has failed", (type(error), error, error.__traceback__)
+    record = logging.LogRecord(job_output.name, logging.WARNING, "", 0, text, (step,), raised)
+    keep_record(job, record)
+
+
 class JobLogger(logging.Logger):
     """The history gets its lines from INFO on, however quiet the worker's own output is."""
 

@@ -129,6 +129,10 @@ async def describe_failures(run: Run, step: JSON) -> str:
 
 
 def _gist(child: JSON) -> str:
-    """Return the line of a child's error that names it. A traceback of Python has it last."""
-    lines: list[str] = child.get("error", "").strip().split("\n")
-    return lines[-1 if lines[0].startswith("Traceback") else 0][:_FAILURE_CHARS_MAX]
+    """Return the line of a child's error that names it. In a traceback it follows the frames."""
+    error: str = child.get("error", "").strip()
+    lines = error.split("\n")
+    if error.startswith("Traceback"):
+        rest = error.rpartition('\n  File "')[2].split("\n")[1:]
+        lines = [line for line in rest if not line.startswith(" ")] or lines[-1:]
+    return lines[0][:_FAILURE_CHARS_MAX]
