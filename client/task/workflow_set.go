@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"iter"
+	"strings"
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/internal/errorline"
@@ -178,12 +179,22 @@ func failedChildren(ctx context.Context, set *api.Step) (*ChildFailed, error) {
 		if err != nil {
 			return nil, err
 		}
-		text += fmt.Sprintf("\n  child %d, job %s, is %s: %.200s", child.Index, cmp.Or(child.Job, "unknown"), child.State, errorline.Find(child.Error))
+		text += fmt.Sprintf("\n  child %d, job %s, is %s: %.200s", child.Index, cmp.Or(child.Job, "unknown"), child.State, errorLine(child.Error))
 		if left--; left == 0 {
 			break
 		}
 	}
 	return &ChildFailed{StepFailed{Step: set.Name, Type: "ChildFailed", Message: text}}, nil
+}
+
+// errorLine returns the line that names a child's error. Only a traceback of
+// Python does not begin with it.
+func errorLine(text string) string {
+	if strings.Contains(text, "Traceback (most recent call last)") {
+		return errorline.Find(text)
+	}
+	first, _, _ := strings.Cut(strings.TrimSpace(text), "\n")
+	return first
 }
 
 func withRetryAdvice(children error) error {
