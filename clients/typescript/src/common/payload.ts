@@ -214,10 +214,12 @@ export function decodeKey({ key = "", key_encoding }: Partial<WireContent>): str
 
 /** Of several headers with one name the last wins. */
 export function decodeHeaders({ headers = [] }: Partial<WireContent>): Record<string, string> {
-  return Object.fromEntries(
-    headers.map((h) => [
-      h.name,
-      h.value_encoding ? Buffer.from(h.value, h.value_encoding).toString() : h.value,
-    ]),
-  );
+  let all: Record<string, string> = {};
+  for (const { name, value, value_encoding } of headers) {
+    const text = value_encoding ? Buffer.from(value, value_encoding).toString() : value;
+    // An assignment is faster, but would lose this one name.
+    if (name === "__proto__") all = { ...all, [name]: text };
+    else all[name] = text;
+  }
+  return all;
 }

@@ -180,9 +180,9 @@ export class Waits {
 
   #get(job: JobAddress, call: Partial<Call>): Promise<WireJob> {
     return this.#transport.call("GET", jobPath(job), {
-      ...call,
       expect: "job",
       query: { group: job.group },
+      ...call,
     });
   }
 }

@@ -111,7 +111,7 @@ export class Transport {
       const wait = Math.ceil(
         Math.max(0, Math.min(waitUntil - began, attempt === 1 ? Infinity : (deadline - began) / 2)),
       );
-      const target = withQuery(path, wait > 0 ? { ...call.query, wait: `${wait}ms` } : call.query);
+      const target = withQuery(path, wait > 0 ? { wait: `${wait}ms`, ...call.query } : call.query);
       const limit = call.answerMillis ?? Math.min(deadline - began, wait + answerMillis);
       try {
         const answer = await this.#send(node, token, method, target, body, call, limit);
@@ -282,10 +282,12 @@ export function queuePath(name: string): string {
 
 export function withQuery(path: string, query: Call["query"]): string {
   if (!query) return path;
-  const pairs = Object.entries(query).flatMap(([name, value]) =>
-    value === undefined ? [] : `${name}=${encodeURIComponent(value)}`,
-  );
-  return pairs.length > 0 ? `${path}?${pairs.join("&")}` : path;
+  let search = "";
+  for (const name of Object.keys(query)) {
+    const value = query[name];
+    if (value !== undefined) search += `${search ? "&" : "?"}${name}=${encodeURIComponent(value)}`;
+  }
+  return path + search;
 }
 
 function networkError(
@@ -354,7 +356,7 @@ function parseAnswer(
     const answer = (hasValues ? parseJSON(text) : JSON.parse(text)) as Record<string, unknown>;
     const { code, name, message, items } = answer;
     if (status < 300) {
-      const fields = [expect].flat();
+      const fields = Array.isArray(expect) ? expect : [expect];
       const isExpected =
         typeof expect === "number"
           ? Array.isArray(items) && items.length === expect

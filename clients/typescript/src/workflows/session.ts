@@ -99,9 +99,9 @@ export class Session {
     return this.#working.size;
   }
 
-  /** Runs something that needs the receipt. */
-  async work<T>(run: () => Promise<T>): Promise<T> {
-    while (this.pendingWait) await this.pendingWait;
+  /** Runs something that needs the receipt. It may throw at once. */
+  work<T>(run: () => Promise<T>): Promise<T> {
+    if (this.pendingWait) return this.pendingWait.then(() => this.work(run));
     this.throwIfEnded();
     return this.track(run());
   }
@@ -113,7 +113,7 @@ export class Session {
 
   /** Resolves when the work that is under way now has ended. */
   async settled(): Promise<void> {
-    await Promise.allSettled([...this.#working, this.pendingWait]);
+    if (this.isBusy) await Promise.allSettled([...this.#working, this.pendingWait]);
   }
 
   /** Gives the other branches of a Promise.all a turn to make their next call. */

@@ -55,8 +55,15 @@ export class Statuses {
     return written;
   }
 
-  /** Lets the other branches repeat the calls that came before the end of a step or wait. */
-  async catchUp(saved: Saved, step: Step | undefined): Promise<void> {
+  /**
+   * Lets the other branches repeat the calls that came before the end of a step or wait. It returns
+   * no promise if there is nothing to repeat.
+   */
+  catchUp(saved: Saved, step: Step | undefined): Promise<void> | undefined {
+    return saved.statuses.size > 0 ? this.#catchUp(saved, step) : undefined;
+  }
+
+  async #catchUp(saved: Saved, step: Step | undefined): Promise<void> {
     const ended = step && isFinal(step) ? (step.ended ?? step.time ?? "") : thisRun;
     if (this.#isEarly(saved, ended)) await this.#session.track(this.#hold(saved, ended));
     // The replay is over, even if a deploy has removed some calls.

@@ -357,9 +357,9 @@ export class BrokerStore implements Store {
 
   #call<T>(method: string, tail: string, call: Call): Promise<T> {
     return this.#transport.call(method, this.#path + tail, {
-      ...call,
       timeoutMillis: tryMillis,
       hasValues: true,
+      ...call,
     });
   }
 }

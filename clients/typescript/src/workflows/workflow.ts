@@ -131,7 +131,9 @@ export class Workflow implements Calls {
         throw invalid(`step "${name}" takes a function, so that a replay can skip it`);
       }
       let step = saved.steps.get(name);
-      await this.#statuses.catchUp(saved, step);
+      // Each await costs two promises, and AsyncLocalStorage makes those slow.
+      const catchingUp = this.#statuses.catchUp(saved, step);
+      if (catchingUp) await catchingUp;
       if (!step || step.state === "retrying" || (step.state === "failed" && !isGuarded)) {
         step = await this.#work(name, () =>
           isGuarded
