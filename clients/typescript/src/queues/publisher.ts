@@ -71,6 +71,10 @@ function warnAtExit(): void {
   );
 }
 
+function countAnswer(): void {
+  if (--unanswered === 0) process.off("exit", warnAtExit);
+}
+
 /** Returns a job as an item of a batch. */
 export function toItem(value: unknown, options: PublishOptions): Record<string, unknown> {
   const { delay, at, name, replace, id, traceparent } = options;
@@ -81,12 +85,13 @@ export function toItem(value: unknown, options: PublishOptions): Record<string, 
     value,
     traceparent ? { ...options, headers: { ...options.headers, traceparent } } : options,
   );
-  item.delay_ms = delay === undefined ? undefined : millis("delay", delay, 0, "400d");
-  item.at = at;
-  item.name = name;
-  item.replace = replace;
-  item.if_running = options.ifRunning;
-  item.id = id || undefined;
+  // Fields that are undefined cost time too, here and in JSON.stringify.
+  if (delay !== undefined) item.delay_ms = millis("delay", delay, 0, "400d");
+  if (at !== undefined) item.at = at;
+  if (name !== undefined) item.name = name;
+  if (replace !== undefined) item.replace = replace;
+  if (options.ifRunning !== undefined) item.if_running = options.ifRunning;
+  if (id) item.id = id;
   return item;
 }
 
@@ -112,7 +117,7 @@ export class Publisher {
   }
 
   /** Takes over an item of toItem. */
-  async publish(item: Record<string, unknown>): Promise<Stored> {
+  publish(item: Record<string, unknown>): Promise<Stored> {
     const { delay_ms: delay, at, name, id } = item;
     const number = this.#count++;
     // Either makes a retry safe. A retry_id needs no quota, but is kept for only 2 minutes.
@@ -123,22 +128,24 @@ export class Publisher {
       field === "id" || delay !== undefined || at !== undefined || name !== undefined;
 
     if (unanswered++ === 0) process.on("exit", warnAtExit);
-    try {
-      return await new Promise((resolve, reject) => {
-        this.#waiting.push({
-          line,
-          number,
-          usesQuota,
-          since: performance.now(),
-          outcomeUnknown: false,
-          resolve,
-          reject,
-        });
-        this.#start();
+    return new Promise((resolve, reject) => {
+      this.#waiting.push({
+        line,
+        number,
+        usesQuota,
+        since: performance.now(),
+        outcomeUnknown: false,
+        resolve(stored) {
+          countAnswer();
+          resolve(stored);
+        },
+        reject(error) {
+          countAnswer();
+          reject(error);
+        },
       });
-    } finally {
-      if (--unanswered === 0) process.off("exit", warnAtExit);
-    }
+      this.#start();
+    });
   }
 
   #start(): void {
@@ -200,6 +207,7 @@ export class Publisher {
         continue;
       }
 
+      const answeredAt = performance.now();
       let behindQuota = false;
       batch = batch.filter((entry, i) => {
         const item = answer.items[i]!;
@@ -213,7 +221,7 @@ export class Publisher {
           if (behindQuota && !entry.usesQuota) return true;
         }
         if (item.error) return this.#retries(entry, fromWire(item.error));
-        this.#lastProgress = performance.now();
+        this.#lastProgress = answeredAt;
         entry.resolve(item);
         return false;
       });

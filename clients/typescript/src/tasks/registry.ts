@@ -293,8 +293,10 @@ export class Registry {
   }
 
   #wrapPublish(call: TaskCall, send: () => Promise<TaskHandle>): Promise<TaskHandle> {
+    const middleware = withTelemetry(this.middleware, false);
+    if (middleware.length === 0) return send();
     let next = send;
-    for (const each of withTelemetry(this.middleware, false).toReversed()) {
+    for (const each of middleware.toReversed()) {
       const inner = next;
       if (each.publish) next = async () => each.publish!(call, inner);
     }
@@ -314,7 +316,7 @@ export class Registry {
     const json = isPromise(encoded) ? await encoded : encoded;
     const item = toItem(json, call.options);
     item.task = name;
-    item.name = unique;
+    if (unique !== undefined) item.name = unique;
     item.headers = { "content-type": "application/json", ...headers };
     Object.assign(item, encodeHooks(call.options));
     if (call.options.signal) {
