@@ -60,3 +60,11 @@ test("the result of a dead job that was retried names the new job", async (t) =>
   const { successor } = await job.retry();
   await assert.rejects(job.result(), new RegExp(`was retried as job ${successor}.*bug`));
 });
+
+test("a strict task refuses a boolean as the name of its job", async () => {
+  const task = new App({ url: broker.url, strict: true }).task("sync", { queue: newQueue().name });
+  for (const unique of [true, false]) {
+    // @ts-expect-error Only JavaScript can pass it.
+    await assert.rejects(task.publish({}, { unique }), /unrelated jobs would be merged/);
+  }
+});

@@ -312,6 +312,13 @@ export class Registry {
     const { queue, unique, headers, priority, outbox } = call.options;
     checkPriority(priority);
     checkIfRunning(call.options);
+    if (typeof unique === "boolean") {
+      strictness.tell({
+        place: "option unique",
+        problem: `unrelated jobs would be merged under the name "${unique}"`,
+        cure: 'give a name such as "sync-user-17", or leave it out',
+      });
+    }
     const encoded = encodeArguments(definition, call.args);
     const json = isPromise(encoded) ? await encoded : encoded;
     const item = toItem(json, call.options);
