@@ -298,3 +298,14 @@ def test_result_after_a_retry(app: mortarmq.App) -> None:
     successor = job.retry().successor
     with pytest.raises(mortarmq.JobFailedError, match=f"retried as job {successor}"):
         job.result()
+
+
+@pytest.mark.parametrize("method", ["delay", "apply_async"])
+def test_methods_of_celery(method: str) -> None:
+    """Goal: the error names the right method, and an application can still add its own."""
+    task = mortarmq.App().task("nothing")(lambda: None)
+    with pytest.raises(AttributeError, match=r"\.publish\("):
+        getattr(task, method)
+    assert not hasattr(task, "other")
+    setattr(task, method, task.publish)
+    assert getattr(task, method) == task.publish

@@ -19,6 +19,12 @@ from .sender import Sender
 P = ParamSpec("P")
 R = TypeVar("R")
 
+# What to call in place of the methods of Celery's tasks.
+_REPLACEMENTS = {
+    "delay": ".publish(*args, **kwargs)",
+    "apply_async": ".options(delay=..., queue=...).publish(*args, **kwargs)",
+}
+
 
 class Arguments:
     """The arguments of one child of `Job.map`. Get them from `Task.arguments`."""
@@ -121,6 +127,13 @@ class Task(Generic[P, R]):
 
     def __repr__(self) -> str:
         return f"<Task {self.name}>"
+
+    if not TYPE_CHECKING:  # a type checker would accept every misspelt name
+
+        def __getattr__(self, name: str) -> object:
+            if call := _REPLACEMENTS.get(name):
+                raise AttributeError(f"task {self.name} has no method {name!r}: call {call}")
+            return object.__getattribute__(self, name)  # raises the usual error
 
 
 def sender_of(task: Task[..., Any]) -> Sender:
