@@ -39,6 +39,26 @@ app.on_stop(lambda: 1 / 0)
 async def query():
     assert loop is asyncio.get_running_loop()
     return str(os.getpid())
+
+@app.task
+def query_from_function():
+    return asyncio.run_coroutine_threadsafe(query(), loop).result(10)
+"""
+
+STALLS = """
+import signal, time
+import mortarmq
+from mortarmq._command import main_thread
+
+main_thread._LOOP_PAUSE_SECONDS = 0.5
+app = mortarmq.App()
+
+@app.task
+def stall_later():
+    signal.signal(signal.SIGALRM, lambda *_: time.sleep(0.5))
+    signal.setitimer(signal.ITIMER_REAL, 0.1)
+
+app.on_stop(lambda: print("hook stop"))
 """
 
 
@@ -52,6 +72,21 @@ def test_each_process_has_hooks(command, mortarmq_client, concurrency):
     assert len(pids) == output().count("a stop hook has failed") == 2
     for hook in "start", "stop":
         assert sorted(re.findall(rf"hook {hook} (\d+)", output())) == pids
+
+
+def test_the_loop_of_a_hook_runs_beside_a_function(command, mortarmq_client):
+    Path("pools.py").write_text(POOLS)
+    job = mortarmq_client.queue("default").publish({}, task="pools.query_from_function")
+    assert command("worker pools --until-end").wait() == 0
+    assert job.info().state == "done"
+
+
+def test_a_stall_between_jobs(command, mortarmq_client):
+    """Goal: the loop goes on after the main thread has missed the end of its wait for a job."""
+    Path("stalls.py").write_text(STALLS)
+    mortarmq_client.queue("default").publish({}, task="stalls.stall_later")
+    assert command("worker stalls --until-end").wait() == 0
+    assert "hook stop" in output()
 
 
 def test_a_failed_start(command):

@@ -17,6 +17,7 @@ from __future__ import annotations
 
 import asyncio
 import faulthandler
+import inspect
 import io
 import os
 import signal
@@ -252,6 +253,8 @@ def main(fd: int, target: str, concurrency: int, max_memory: int | None, level: 
             await app.lifespan.start(in_thread)
         except Exception as error:
             raise CommandError(f"a start hook has failed:\n{describe_failure(error)}") from None
+        if main and any(map(inspect.iscoroutinefunction, app.lifespan.on_start)):
+            main.keep_loop_running()
         child = _Child(app, concurrency, max_memory, home, main)
         await on_io_loop(child.open(fd))
         await wait_awake(child.ended)

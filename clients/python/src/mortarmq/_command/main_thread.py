@@ -46,7 +46,8 @@ class MainThread:
         self._route = route
         # What a function gets from get_event_loop(). It may run or close that one.
         self._function_loop = _current_loop()
-        self._calls: queue.SimpleQueue[Callable[[], None]] = queue.SimpleQueue()
+        # Not SimpleQueue, whose `get` may wait for ever if the thread stalls beyond the timeout.
+        self._calls: queue.Queue[Callable[[], None]] = queue.Queue()
         self._is_in_loop = True
         self._has_coroutines = False
         self._is_interrupted = False
@@ -60,6 +61,10 @@ class MainThread:
         handler, is_async, timeout = self._route(job)
         self._has_coroutines |= is_async
         return handler if is_async else partial(self._call, handler), is_async, timeout
+
+    def keep_loop_running(self) -> None:
+        """Run the loop beside functions too, because a hook may have left work on it."""
+        self._has_coroutines = True
 
     def post(self, call: Callable[[], None]) -> None:
         """Have a function called on the main thread, outside the loop."""
