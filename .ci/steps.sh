@@ -138,6 +138,8 @@ step_guides() { .ci/clients guides; }
 
 step_packages() { .ci/packages; }
 
+step_upgrade() { .ci/clients upgrade; }
+
 step_deploy() { .ci/deploy; }
 
 step_site() {

@@ -15,6 +15,7 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/internal/testkit"
+	"github.com/mortarmq/mortarmq/node/format"
 )
 
 // broker is the process of one node.
@@ -191,6 +192,16 @@ func (c *cluster) lead(i int) *broker {
 		return status == http.StatusOK && strings.Contains(health, "healthy")
 	})
 	return leader
+}
+
+// awaitNewestLog waits until the cluster has raised its format.
+func (c *cluster) awaitNewestLog(now programs) {
+	t := c.t
+	eventually(t, "a log of the newest version", func() bool {
+		backup := t.TempDir() // it has the version of the log
+		now.run(t, now.against(c.nodes[:]...).env, "", "mortarmq backup "+backup)
+		return strings.Contains(now.run(t, nil, "", "mortarmq verify "+backup).said, fmt.Sprint("format version ", format.Newest))
+	})
 }
 
 // operator runs a command line against some nodes.

@@ -14,7 +14,7 @@
 //	records/COMMIT/typescript.txt scripts in the directory libraries print it
 //	stored/COMMIT/                a data directory and a backup; and the
 //	                              workflows and outbox rows of orders/
-//	orders/                       an application in each language
+//	orders/                       applications that use the libraries
 //	frozen.txt                    the hashes of all stored data in the tree
 //	exports.txt                   what machinery exports since the last release
 //
@@ -23,8 +23,8 @@
 //	go test ./internal/compat -run Renew -release COMMIT
 //	bash .ci/clients record_api record_stored
 //
-// The libraries are checked by `.ci/clients api stored`, so the other tests
-// need only Go.
+// The libraries are checked by `.ci/clients api stored upgrade`, so the other
+// tests need only Go.
 //
 // Some tests run the programs of the releases. They build them from the history
 // of git, and are skipped without it, and with -short. The programs are kept in

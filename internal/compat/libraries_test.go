@@ -3,12 +3,14 @@
 package compat
 
 import (
+	"errors"
 	"flag"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"regexp"
 	"strings"
+	"sync"
 	"testing"
 
 	"github.com/mortarmq/mortarmq/node/format"
@@ -59,13 +61,27 @@ func (s shop) run(input, line string) []byte {
 	return out
 }
 
-// work runs the application of a queue until the test ends.
-func (s shop) work(queue, stage string) {
-	cmd := s.command(s.commands[queue] + " " + stage)
+// background runs a command until the test ends, or until stop sends it a
+// signal. stop returns how the command has ended.
+func (s shop) background(line string) (stop func(os.Signal) error) {
+	cmd := s.command(line)
 	if err := cmd.Start(); err != nil {
 		s.t.Fatal(err)
 	}
-	s.t.Cleanup(func() { _ = cmd.Wait() }) // it was killed
+	wait := sync.OnceValue(cmd.Wait)
+	s.t.Cleanup(func() { _ = wait() }) // it was killed
+	return func(signal os.Signal) error { return errors.Join(cmd.Process.Signal(signal), wait()) }
+}
+
+// beginOrders runs the application of a queue until none of its workflows can
+// go on.
+func (s shop) beginOrders(queue string) {
+	stop := s.background(s.commands[queue] + " before")
+	eventually(s.t, "a standstill in "+queue, func() bool {
+		count := func(state string) int { return len(s.workflows(queue, "--state "+state)) }
+		return count("dead") == 1 && count("retrying") == 2 && count("suspended") == 1 && strings.Count(s.do("", "jobs list %s", queue), "\n") == 3
+	})
+	_ = stop(os.Kill) // the error only names the signal
 }
 
 // workflows returns the ids of those in a queue that the flags select.
@@ -92,11 +108,7 @@ func TestFreezeLibraries(t *testing.T) {
 	w := s.worker("")
 	defer w.Close()
 	for queue := range s.commands {
-		s.work(queue, "before")
-		eventually(t, "a standstill in "+queue, func() bool {
-			count := func(state string) int { return len(s.workflows(queue, "--state "+state)) }
-			return count("dead") == 1 && count("retrying") == 2 && count("suspended") == 1 && strings.Count(s.do("", "jobs list %s", queue), "\n") == 3
-		})
+		s.beginOrders(queue)
 		for _, job := range s.workflows(queue, "--state retrying") {
 			if set := w.steps(queue, job)[1]; set.State != api.StepSpawning || set.Marked == 0 {
 				t.Fatalf("%s has not spawned half of %+v", queue, set)
@@ -152,7 +164,7 @@ func (s shop) finishOrders(queue string) {
 	if len(jobs) != 5 {
 		s.t.Fatalf("%s has the workflows %v", queue, jobs)
 	}
-	s.work(queue, "after")
+	s.background(s.commands[queue] + " after")
 	for _, job := range jobs {
 		want := "before 9.90 2030 123456789 yes early"
 		if job == fromOutbox {

@@ -168,11 +168,7 @@ func testRollingUpgrade(t *testing.T, r release, old, now programs) {
 	roll(r.format, old)
 	roll(r.format, now, r.pin())
 	roll(format.Newest, now)
-	eventually(t, "a log of the newest version", func() bool {
-		backup := t.TempDir() // it has the version of the log
-		now.run(t, now.against(c.nodes[:]...).env, "", "mortarmq backup "+backup)
-		return strings.Contains(now.run(t, nil, "", "mortarmq verify "+backup).said, fmt.Sprint("format version ", format.Newest))
-	})
+	c.awaitNewestLog(now)
 	tr.flows()
 	if jobs != nil {
 		jobs.flows()
