@@ -119,6 +119,45 @@ def test_task_group(app: mortarmq.App, finish: Finish) -> None:
         assert info.state == state and text in (info.error or "")
 
 
+@pytest.mark.parametrize("strict", [True])
+def test_type_of_a_failed_child(app: mortarmq.App, finish: Finish) -> None:
+    """Goal: a branch on it is refused, but a handler of all failures can pass it on."""
+
+    @app.task(attempts=1)
+    def child() -> None:
+        raise KeyError
+
+    @app.task
+    def report(kind: str) -> str:
+        return kind
+
+    @app.task(attempts=1)
+    def parent() -> object:
+        job = mortarmq.current_job()
+        with pytest.raises(mortarmq.StepFailed) as caught:
+            job.call("child", child)
+        kind = caught.value.type
+        for branch in (lambda: kind == "KeyError", lambda: kind != "Reject", lambda: kind in {"A"}):
+            with pytest.raises(TypeError, match="in the child"):
+                branch()
+        assert kind == "ChildFailed"
+        return [kind, f"{kind}", job.step("note", lambda: kind), job.call("report", report, kind)]
+
+    info = finish(parent)
+    assert info.result and info.result.json() == ["ChildFailed"] * 4, info.error
+
+
+@pytest.mark.parametrize(("reason", "end"), [("", "after OSError: no ink"), ("busy", ": busy")])
+def test_cause_of_a_retry(app: mortarmq.App, finish: Finish, reason: str, end: str) -> None:
+    """Goal: the last line of the job's error says why it was to be retried."""
+
+    @app.task(attempts=1)
+    def prints() -> None:
+        raise RetryLater(0.3, reason) from OSError("no ink")
+
+    assert (finish(prints).error or "").rstrip().endswith(end)
+
+
 def test_large_result(app: mortarmq.App, finish: Finish, strict: bool, caplog: Log) -> None:
     """Goal: a test is told of a result that a worker cannot store, and the task runs once."""
     runs: list[None] = []

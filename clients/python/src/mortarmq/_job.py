@@ -6,7 +6,7 @@ The name of this module is stored with failed jobs, and in pickles.
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import Literal
+from typing import Literal, cast
 
 from ._durations import Duration, any_seconds, duration
 
@@ -32,6 +32,14 @@ class RetryLater(Exception):
         self.delay = duration(seconds)
         self.reason = reason
         self.count_attempt = count_attempt
+
+    def __str__(self) -> str:
+        if self.reason:
+            return str(self.reason)
+        text = "the handler has asked for a retry"
+        # Lists of jobs show only this line of the traceback.
+        cause = self.__cause__ if self.__suppress_context__ else self.__context__
+        return text if cause is None else f"{text} after {type(cause).__name__}: {cause}"
 
 
 class Decline(Exception):
@@ -67,11 +75,39 @@ class StepFailed(Exception):
         return f"step {self.step!r} has failed: {self.type}: {self.message}"
 
 
+class _ChildType(str):
+    """It can be logged and stored, but refuses a branch that would never be taken.
+
+    A child's error is stored as text, which need not name a class: that of a Reject does not.
+    """
+
+    _REFUSAL = (
+        "the type of a ChildFailed is never that of the child's error: catch that error in the "
+        "child and return a value, and put `except ChildFailed` before `except StepFailed`"
+    )
+
+    def __eq__(self, other: object) -> bool:
+        # Libraries compare what they are given with texts such as "", which name no class.
+        if isinstance(other, str) and other[:1].isupper() and str(other) != str(self):
+            raise TypeError(self._REFUSAL)
+        return str(self) == other
+
+    def __ne__(self, other: object) -> bool:
+        return not self == other
+
+    def __hash__(self) -> int:
+        raise TypeError(self._REFUSAL)
+
+
 class ChildFailed(StepFailed):
     """A child of `call`, `map` or `start` is dead or cancelled."""
 
     type: Literal["ChildFailed"]
-    """It is never the class of the child's error. To branch on that, let the child return it."""
+    """It is never the class of the child's error. To compare it with one raises TypeError."""
+
+    def __init__(self, step: str, type: str, message: str) -> None:
+        super().__init__(step, type, message)
+        self.type = cast('Literal["ChildFailed"]', _ChildType(type))
 
     def __str__(self) -> str:
         return self.message
