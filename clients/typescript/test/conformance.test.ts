@@ -127,7 +127,9 @@ class World implements Surroundings {
           .get(e.subject)!
           .retry({ skipFailed: e.skip_failed, fromStep: e.from_step });
         if (!successor) return;
-        const job = this.#main.job(successor);
+        // Only a task's handles reach the fake, and any task will do.
+        const [task] = this.tasks.values();
+        const job = (this.#fake ? task! : this.#main).job(successor);
         if (this.#jobs.get("")?.id === this.#jobs.get(e.subject)!.id) this.#jobs.set("", job);
         return this.#jobs.set(e.subject, job);
       }

@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { describe, test, type TestContext } from "node:test";
 import { runInNewContext } from "node:vm";
-import { App, type Job } from "mortarmq";
+import { App, type Job, type ChildFailed } from "mortarmq";
 import * as v from "valibot";
 import { z } from "zod";
 import { broker, newQueue, until } from "./helpers.js";
@@ -107,6 +107,51 @@ for (const isRecorded of [true, false]) {
       await job.wait();
       const { successor = job.id } = await job.retry({ skipFailed: true });
       assert.deepEqual(await task.job(successor).result(), [null, 1]);
+    });
+
+    test("a retry leaves a job dead, and its successor goes on", async (t) => {
+      const { app, options } = setUp(t, true, isRecorded);
+      let runs = 0;
+      const task = app.task("t", { ...options, attempts: 1 }, async (_, job) => {
+        const first = await job.step("first", () => runs);
+        assert.ok(++runs > 2);
+        return first;
+      });
+      const job = await task.publish();
+      await job.wait();
+      const second = task.job((await job.retry()).successor!);
+      await assert.rejects(job.result(), /was retried as job/);
+      await second.wait();
+      const third = task.job((await job.retry()).successor!);
+      assert.equal(await third.result(), 0);
+      const { state, successor, current, workflow } = await job.info();
+      assert.deepEqual([state, successor, current], ["dead", second.id, third.id]);
+      assert.equal((await third.info()).workflow, workflow);
+    });
+
+    if (isRecorded) {
+      test("a dead job of a task that is not strict keeps its id, with a warning", async (t) => {
+        const { app, options, warnings } = setUp(t, false, isRecorded);
+        let runs = 0;
+        const job = await app
+          .task("t", { ...options, attempts: 1 }, () => runs++ || assert.fail())
+          .publish();
+        await job.wait();
+        await job.retry();
+        assert.equal(await job.result(), 1);
+        assert.match(warnings.join(), /a broker leaves it dead/);
+      });
+    }
+
+    test("a branch on the type of a failed child does not compile, and warns", async (t) => {
+      const { app, options, warnings } = setUp(t, true, isRecorded);
+      const child = app.task("child", options, () => Promise.reject(new RangeError()));
+      const task = app.task("t", options, (_, job) =>
+        // @ts-expect-error: it is never the type of the child's error
+        job.call("c", child, {}).catch((error: ChildFailed) => error.type === "RangeError"),
+      );
+      assert.equal(await (await task.publish()).result(), false);
+      assert.match(warnings.join(), /catch it in the child/);
     });
 
     test("a child's values, a cursor and a large result are refused too", async (t) => {

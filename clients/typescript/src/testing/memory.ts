@@ -17,7 +17,7 @@ import {
   type WireChild,
 } from "../workflows/store.js";
 
-type Outcome = Pick<JobInfo, "state" | "error"> & { result?: string; endedAt: number };
+type Outcome = Pick<JobInfo, "state" | "error"> & { job: string; result?: string; endedAt: number };
 
 /** What a MemoryStore needs of its test. */
 export interface Surroundings {
@@ -388,7 +388,7 @@ export class MemoryStore implements Store {
   }
 
   #outcomes({ told, jobs = [] }: Kept): WireChild[] {
-    return told ?? jobs.map((job, index) => ({ index, job, ...this.#test.outcomeOf(job) }));
+    return told ?? jobs.map((job, index) => ({ index, ...this.#test.outcomeOf(job) }));
   }
 
   #count(sets: Kept[]): Step["children"] {

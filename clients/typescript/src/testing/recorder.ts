@@ -62,6 +62,10 @@ interface Entry {
   hook?: Entry;
   /** The jobs that its publish has cancelled. It starts after their hooks. */
   cancelled?: Entry[];
+  /** The job that a retry has made of this dead one. */
+  successor?: Entry;
+  /** The id of the workflow that it continues for a dead job. */
+  continues?: string;
 }
 
 const runsMax = 10_000;
@@ -73,6 +77,9 @@ const reportedState = ({ state }: RecordedJob): JobState =>
   state === "suspended" ? "delayed" : state;
 
 const isLiving = (job: RecordedJob): boolean => !hasEnded({ state: reportedState(job) });
+
+const workflowId = ({ job, workflow, continues }: Entry): string | undefined =>
+  continues ?? (workflow?.hasBegun ? job.id : undefined);
 
 function runOutcome({ nack, suspended }: Outcome): JobRun["outcome"] {
   if (!nack) return suspended ? "suspended" : "done";
@@ -254,7 +261,7 @@ export class Recorder {
       time: published,
       lease_ms: 0,
       failures,
-      workflow: entry.workflow?.hasBegun ? job.id : undefined,
+      workflow: workflowId(entry),
       history: true,
     };
     const handler = async (running: Job) => {
@@ -345,7 +352,7 @@ export class Recorder {
       "ended-task": job.task,
       "ended-state": job.state,
       "ended-reason": reason,
-      ...(workflow?.hasBegun && { "ended-workflow": job.id }),
+      ...(workflow?.hasBegun && { "ended-workflow": workflowId(entry)! }),
     };
     entry.hook = this.#add(name, { ...defaults, headers }, content.value);
     entry.hook.isInHook = true;
@@ -357,19 +364,21 @@ export class Recorder {
       now: () => this.#now,
       tick: () => ++this.#ticks,
       maxAttempts: () => this.#maxAttempts(entry.job),
-      cancel: (id) => this.#cancelTree(this.#find(id), true),
+      cancel: (id) => this.#cancelTree(this.#current(id), true),
       adopt: (id, set, index) => {
         const child = this.#find(id);
         child.depth = entry.depth + 1;
         child.isInHook = entry.isInHook;
-        child.job.parent = { queue: entry.job.queue, job: entry.job.id, set, index };
+        const { job } = this.#current(entry.job.id);
+        child.job.parent = { queue: job.queue, job: job.id, set, index };
       },
       outcomeOf: (id) => {
-        const { job, outcome, endedAt = 0 } = this.#find(id);
+        const { job, outcome, endedAt = 0 } = this.#current(id);
         const state = reportedState(job);
         return {
           state,
           endedAt,
+          job: job.id,
           result: outcome?.result?.value,
           error: state === "cancelled" ? "the job is cancelled" : outcome?.nack?.text,
         };
@@ -411,7 +420,7 @@ export class Recorder {
 
   #cancelTree(entry: Entry, isRoot: boolean): void {
     const { job, workflow } = entry;
-    for (const id of workflow?.allChildren() ?? []) this.#cancelTree(this.#find(id), false);
+    for (const id of workflow?.allChildren() ?? []) this.#cancelTree(this.#current(id), false);
     if (job.state === "running" || job.state === "done" || job.state === "cancelled") return;
     this.#end(entry, "cancelled", "cancelled");
     // A child that has not started has nothing to undo.
@@ -426,7 +435,15 @@ export class Recorder {
       }
       const workflow = fromStep === undefined ? entry.workflow : this.#workflowOf(entry);
       workflow?.retry(skipFailed, fromStep);
-      for (const id of workflow?.openChildren() ?? []) this.#retry(this.#find(id), {});
+      for (const id of workflow?.openChildren() ?? []) this.#retry(this.#current(id), {});
+      const strictness = this.#registry.strictnessOf(job.task);
+      if (strictness.isStrict) return this.#addSuccessor(entry);
+      // Tests that were written for earlier releases go on with the same handle.
+      strictness.warn({
+        place: "retry of a dead job",
+        problem: "it keeps its id in this test, but a broker leaves it dead and makes a new job",
+        cure: "make the task strict, and wait for the `successor` that retry() returns",
+      });
       job.attempts = 0;
       entry.failures = 0;
       entry.reason = undefined;
@@ -434,6 +451,15 @@ export class Recorder {
       throw refusal(`job ${job.id} is ${job.state}: only a dead one is retried from a step`);
     }
     if (job.state === "dead" || isWaiting(job)) job.state = "ready";
+  }
+
+  #addSuccessor(dead: Entry): void {
+    const { job, content, workflow, depth, isInHook, stepBegan } = dead;
+    const next = this.#add(job.task, job.options, content.value);
+    const continues = workflowId(dead) ?? (stepBegan ? job.id : undefined);
+    next.job.state = "ready";
+    if (job.parent) next.job.parent = job.parent;
+    dead.successor = Object.assign(next, { workflow, depth, isInHook, stepBegan, continues });
   }
 
   /** Runs jobs, and skips the waits that end within the timeout, until there is a value. */
@@ -454,9 +480,19 @@ export class Recorder {
     return entry;
   }
 
+  /** Returns the newest job that retries have made of one. */
+  #current(id: string): Entry {
+    let entry = this.#find(id);
+    while (entry.successor) entry = entry.successor;
+    return entry;
+  }
+
   #refer(id: string, deduplicated: boolean): JobRef {
-    const after = async (change: (entry: Entry) => unknown): Promise<JobInfo> => {
-      const entry = this.#find(id);
+    const after = async (
+      change: (entry: Entry) => unknown,
+      followsRetries = false,
+    ): Promise<JobInfo> => {
+      const entry = followsRetries ? this.#current(id) : this.#find(id);
       await change(entry);
       const {
         job: { attempts, progress, options, waitsFor, parent },
@@ -466,7 +502,7 @@ export class Recorder {
       } = entry;
       const state = reportedState(entry.job);
       const ofWorkflow = {
-        workflow: entry.workflow?.hasBegun ? id : undefined,
+        workflow: workflowId(entry),
         suspended: waitsFor && true,
         waits_for: waitsFor,
         children: waitsFor && entry.workflow!.awaitedChildren,
@@ -477,7 +513,9 @@ export class Recorder {
       return decodeJob({
         ...content,
         ...ofWorkflow,
-        job: id,
+        job: entry.job.id,
+        successor: entry.successor?.job.id,
+        current: entry.successor && this.#current(id).job.id,
         state,
         attempts,
         progress,
@@ -502,12 +540,12 @@ export class Recorder {
           ({ job }) =>
             (isWaiting(job) || job.state === "suspended") && this.drain({ throws: false }),
         ),
-      cancel: () => after((entry) => this.#cancel(entry)),
-      retry: (options = {}) => after((entry) => this.#retry(entry, options)),
+      cancel: () => after((entry) => this.#cancel(entry), true),
+      retry: (options = {}) => after((entry) => this.#retry(entry, options), true),
       status: async <V>(key: string, options = {}) =>
-        (await this.#status(this.#find(id), key, statusMillis(key, options))) as V | undefined,
+        (await this.#status(this.#current(id), key, statusMillis(key, options))) as V | undefined,
       signal: async (signal, value, options = {}) => {
-        const entry = this.#find(id);
+        const entry = this.#current(id);
         const strictness = this.#registry.strictnessOf(entry.job.task);
         encodeSignal(signal, value, options, strictness); // checks them
         const { state } = entry.job;

@@ -1,4 +1,11 @@
-import { decisiveOf, Decline, Reject, RetryLater, StepFailed } from "../common/control.js";
+import {
+  ChildFailed,
+  decisiveOf,
+  Decline,
+  Reject,
+  RetryLater,
+  StepFailed,
+} from "../common/control.js";
 import { causesOf, chainOf, describe, isError, shorten } from "../common/log.js";
 import { retryAdvice } from "./results.js";
 import { GivenBack, Interrupted, type Session } from "./session.js";
@@ -88,6 +95,22 @@ export class Failures {
     throw failure;
   }
 
+  /** Throws the failure of a set. A child's stored error need not name its class. */
+  tellOfChildren(set: Step, message: string): Promise<never> {
+    const type = "ChildFailed";
+    const failure = new ChildFailed(set.name, { type, message });
+    // The compiler refuses a branch on the type, but not in JavaScript or through StepFailed.
+    const get = () => {
+      this.#session.strictness.warn({
+        place: `the failure of "${set.name}"`,
+        problem: "its type is always ChildFailed, and never that of the child's error",
+        cure: "to branch on that error, catch it in the child and return a value",
+      });
+      return type;
+    };
+    return this.tell(set, Object.defineProperty(failure, "type", { get, enumerable: false }));
+  }
+
   noteUnguarded(name: string): void {
     this.#unguarded.add(name);
   }
@@ -139,8 +162,9 @@ export class Failures {
     for (const failure of left) {
       // A replay has no exception, so the handler could not be given it any earlier.
       failure.cause ??= this.#thrown.get(failure.step);
+      const type = failure instanceof ChildFailed ? failure.name : failure.type;
       // The job's error is made of stacks, and this one shows only the library.
-      failure.stack = `${failure.type}: ${failure.message}\n  ${adviceFor(this.#told.get(failure)!)}`;
+      failure.stack = `${type}: ${failure.message}\n  ${adviceFor(this.#told.get(failure)!)}`;
     }
     return error === left[0] ? (left[0].cause ?? error) : error;
   }

@@ -3,7 +3,7 @@ import { randomUUID } from "node:crypto";
 import { performance } from "node:perf_hooks";
 import { setImmediate } from "node:timers";
 import { inspect } from "node:util";
-import { ChildFailed, Reject } from "../common/control.js";
+import { Reject } from "../common/control.js";
 import { attemptsOf, type Attempts, type Delivery } from "../common/delivery.js";
 import { millis, type Duration } from "../common/duration.js";
 import { invalid, MortarMQError, needsNewerBroker } from "../common/errors.js";
@@ -598,7 +598,7 @@ export class Workflow implements Calls {
     }
     const message = await describeFailures(set, read);
     if (strictness.isStrict || set.state === "caught") {
-      return this.#failures.tell(set, new ChildFailed(name, { type: "ChildFailed", message }));
+      return this.#failures.tellOfChildren(set, message);
     }
     // A retry may change these outcomes, so the handler must not act on them.
     throw session.stop(new Reject(`${message}\n  ${retryAdvice}`));
