@@ -40,7 +40,15 @@ func (e *StepFailed) Error() string { return fmt.Sprintf("step %q failed: %s", e
 
 // ChildFailed tells a strict task that a child is dead or cancelled. For
 // errors.As it is also a *StepFailed.
-type ChildFailed struct{ StepFailed }
+type ChildFailed struct {
+	StepFailed
+	// Type hides that of StepFailed, so that a branch on it does not compile. A
+	// child's error is stored without its type: let the child return a value
+	// that says what has happened.
+	Type notKnownForAChild `json:"-"`
+}
+
+type notKnownForAChild struct{}
 
 // Error returns the message, which names the first children that have failed.
 func (e *ChildFailed) Error() string { return e.Message }

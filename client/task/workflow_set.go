@@ -184,7 +184,7 @@ func failedChildren(ctx context.Context, set *api.Step) (*ChildFailed, error) {
 			break
 		}
 	}
-	return &ChildFailed{StepFailed{Step: set.Name, Type: "ChildFailed", Message: text}}, nil
+	return &ChildFailed{StepFailed: StepFailed{Step: set.Name, Type: "ChildFailed", Message: text}}, nil
 }
 
 // errorLine returns the line that names a child's error. Only a traceback of
