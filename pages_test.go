@@ -64,7 +64,8 @@ func TestReadme(t *testing.T) {
 	if lines := strings.Count(readme, "\n"); lines > 160 {
 		t.Errorf("the README has %d lines: move some to the manual", lines)
 	}
-	if _, commands, _ := strings.Cut(readme, "\n    "); !strings.HasPrefix(commands, "go run ./cmd/mortarmqd\n") {
+	withoutCode := regexp.MustCompile("(?s)```.*?```").ReplaceAllString(readme, "")
+	if _, commands, _ := strings.Cut(withoutCode, "\n    "); !strings.HasPrefix(commands, "go run ./cmd/mortarmqd\n") {
 		t.Error("the first command of the README does not start the broker")
 	}
 }

@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import os
 import signal
 import socket
 import threading
@@ -173,6 +174,14 @@ def test_switched_off(queue, monkeypatch, fast, connects):
         for value in "first", "second":
             client.queue("jobs").publish(value)
     assert len(seen) == connects
+
+
+def test_password_in_url(queue, monkeypatch):
+    """Goal: only aiohttp sends such requests, so the password never gets into `Host`."""
+    monkeypatch.setattr("mortarmq._transport.exchange.Exchange.begin", lambda *_: 1 / 0)
+    with Client(os.environ["MORTARMQ_URL"].replace("//", "//:secret@")) as client:
+        for value in "first", "second":
+            assert client.queue("jobs").publish(value).id
 
 
 def test_switched_on(queue, monkeypatch):

@@ -329,6 +329,8 @@ class Http:
         url = url or os.environ.get("MORTARMQ_URL") or "127.0.0.1:7180"
         urls = url.split(",") if isinstance(url, str) else url
         self._urls = [_parse_url(text.strip(), scheme) for text in urls]
+        if any(URL(each).password for each in self._urls):  # only aiohttp makes a header of it
+            self.fast_transport = False
         self._current = 0
         self._tls: ssl.SSLContext | bool = True
         if ca_file or cert_file:
