@@ -8,6 +8,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/checker"
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/internal/joboption"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
@@ -104,9 +105,11 @@ func (r *retentionWatch) onApplied(v machine.View, o *op.Op, res *machine.Result
 		}
 		r.log(a.Topic, a.Partition).due[a.Sequence] = due
 	}
+	// Such a publish may cancel a whole tree, in any queue and partition.
+	hasIfRunning := o.Kind == op.KindPublish && joboption.IfRunning.In(o.Headers) != nil
 	switch {
 	case res.Code != wire.CodeOK:
-	case o.Kind == op.KindCancel || o.Replace:
+	case o.Kind == op.KindCancel || o.Replace || hasIfRunning:
 		r.freeDelays(v, o.Topic)
 	case o.Kind == op.KindRetry && o.OnlyState() == wire.JobDelayed:
 		_, _, now := v.Applied()
@@ -130,7 +133,7 @@ func (r *retentionWatch) onApplied(v machine.View, o *op.Op, res *machine.Result
 	if topic, to := givenUpTo(v, o, res); to > 0 {
 		r.freeDelaysTo(v, r.log(topic, o.Partition), to)
 	}
-	if o.Kind.Metadata() || len(o.Workflow) > 0 && (res.Cancelled || len(v.Affected()) > 0) {
+	if o.Kind.Metadata() || hasIfRunning || len(o.Workflow) > 0 && (res.Cancelled || len(v.Affected()) > 0) {
 		r.noteGroups(v)
 	} else if o.Kind == op.KindDeal { // it may skip messages of any partition
 		g, _ := v.Group(o.Group)
