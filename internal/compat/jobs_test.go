@@ -119,10 +119,10 @@ func (w worker) fillHoles() {
 
 	const kept = 6 // at most: the first record, and the last segment
 	count := func(command string) int { return strings.Count(do("", command), "\n") }
-	eventually(w.o.t, "holes", func() bool {
-		const all = " --from earliest --follow=false"
-		return count("dlq list scans@") <= kept && count("tail videos@"+all) <= kept && count("tail scans@"+all) == 0
-	})
+	const all = " --from earliest --follow=false"
+	eventually(w.o.t, "holes among the letters", func() bool { return count("dlq list scans@") <= kept })
+	eventually(w.o.t, "holes among the videos", func() bool { return count("tail videos@"+all) <= kept })
+	eventually(w.o.t, "the removal of the scans", func() bool { return count("tail scans@"+all) == 0 })
 }
 
 // finishJobs fails unless all that fillJobs has left still works.

@@ -52,7 +52,7 @@ func (o operator) fillQueues(tag string) {
 	do("", "dlq redrive failed@ --named --limit 1")
 
 	// A gap: the first job is stuck, and retention removes the second segment.
-	do("", "topics create videos@ --queue --set retention_grace_ms=0")
+	do("", "topics create videos@ --queue --set retention_settled=false --set retention_grace_ms=0")
 	do("stuck\n", "pub videos@")
 	stuck := w.receive("videos", "", "stuck/1")
 	do(strings.Repeat("v", videoJobs*100<<10), "pub videos@ --size 102400")
@@ -61,6 +61,9 @@ func (o operator) fillQueues(tag string) {
 		w.ack(jobs...)
 		left -= len(jobs)
 	}
+	// Only now, because holes that are made between two acks may leave too few
+	// records for a second copy to be worthwhile.
+	do("", "topics set videos@ retention_settled=true")
 	eventually(o.t, "a gap", func() bool {
 		return strings.Count(do("", "tail videos@ --from earliest --follow=false"), "\n") <= videoJobs
 	})
