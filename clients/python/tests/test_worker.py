@@ -1,4 +1,5 @@
 import asyncio
+import os
 import signal
 import sys
 import threading
@@ -244,6 +245,7 @@ def test_suspended(queue: Queue, spawn: Spawn) -> None:
     time.sleep(0.2)  # past its first receive, which does not wait
     until(lambda: queue.info().raw["receives"])
     worker.send_signal(signal.SIGSTOP)
+    os.waitpid(worker.pid, os.WUNTRACED)  # its other threads run on until one takes the signal
     stale = queue.publish("stale")
     with queue.worker(lambda job: None):
         stale.result()
