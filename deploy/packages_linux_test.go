@@ -37,17 +37,16 @@ func ask(t *testing.T, program string, args ...string) string {
 	return strings.TrimSpace(string(out))
 }
 
-// Goal: go install works for the last commit. Git takes the module from a local
-// URL, and the module cache of this machine serves as the proxy for the rest.
+// Goal: go install works in a clone of the last commit. The module cache of
+// this machine serves as the proxy.
 func TestGoInstall(t *testing.T) {
 	m := newMachine(t)
 	m.run("git init -q --bare -b main repo && git -C repo fetch -q " + ask(t, "git", "rev-parse", "--show-toplevel") + " HEAD:main")
-	m.run(`git config --global url."file://$PWD/repo".insteadOf https://github.com/mortarmq/mortarmq`)
 	// With -trimpath it finds in the build cache what goreleaser has compiled.
 	m.env = append(m.env, "GOPATH="+m.dir, "GOMODCACHE="+m.dir+"/modules", "GOBIN=", "GOFLAGS=-modcacherw -trimpath", "GOSUMDB=off", "CGO_ENABLED=0",
-		"GONOPROXY=github.com/mortarmq", "GOPROXY=file://"+ask(t, "go", "env", "GOMODCACHE")+"/cache/download",
+		"GOPROXY=file://"+ask(t, "go", "env", "GOMODCACHE")+"/cache/download",
 		"GOCACHE="+ask(t, "go", "env", "GOCACHE"), "PATH="+m.run("echo $PWD/bin:$PATH"))
-	m.run(m.manual("deploy.md", "With Go", 1))
+	m.run("git clone -q repo checkout && cd checkout\n" + m.manual("deploy.md", "With Go", 1))
 	m.prints("mortarmqd --version", "mortarmqd v")
 	m.mainJob()
 }

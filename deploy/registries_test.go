@@ -25,6 +25,7 @@ const (
 // keys are patterns of file names.
 var lookups = map[string]*regexp.Regexp{
 	"*":                 regexp.MustCompile(`(?:` + installer + `(?:` + argument + `)*|` + runner + `(?:` + option + `)*|--with)` + ourWord),
+	"*.md":              regexp.MustCompile(`\bgo (?:get|install|run) +github\.com/mortarmq/`),
 	"package.json":      regexp.MustCompile(`"` + ourName + `": *"(?:[\d^~*<>="]|latest|next)|"npm:` + ourName),
 	"requirements*.txt": regexp.MustCompile(`^` + ourName + ` *(?:[;#]|$)`),
 	"pyproject.toml":    regexp.MustCompile(`(?:^ +|[\[,] *)"` + ourName + ` *[";]`),
@@ -69,6 +70,7 @@ func TestNothingAsksRegistriesForUs(t *testing.T) {
 func TestAsksRegistry(t *testing.T) {
 	cases := map[bool][]string{
 		true: {
+			"a.md: go install github.com/mortarmq/mortarmq/cmd/mortarmq@latest",
 			"a.md: Run `npx mortarmq`.",
 			"a.md: npx --no -- mortarmq-worker tasks.js",
 			"a.md: npm exec --package=mortarmq worker",
