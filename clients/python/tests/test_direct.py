@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import os
+import random
 import signal
 import socket
 import threading
@@ -18,6 +19,7 @@ from proxy import Relay, proxy_to
 import mortarmq
 from mortarmq import AsyncClient, Client
 from mortarmq._loop import io_loop
+from mortarmq._transport.http import back_off
 from mortarmq.testing import Broker
 
 STORED = b'{"items":[{"job":"7","deduplicated":false}],"failed":0}'
@@ -182,6 +184,13 @@ def test_password_in_url(queue, monkeypatch):
     with Client(os.environ["MORTARMQ_URL"].replace("//", "//:secret@")) as client:
         for value in "first", "second":
             assert client.queue("jobs").publish(value).id
+
+
+def test_retry_keeps_seeded_numbers():
+    """Goal: a retry in the background takes no number from the application's generator."""
+    before = random.getstate()
+    asyncio.run(back_off(0))
+    assert random.getstate() == before
 
 
 def test_switched_on(queue, monkeypatch):

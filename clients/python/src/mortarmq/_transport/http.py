@@ -99,7 +99,8 @@ def segment(name: str) -> str:
 
 async def back_off(failures: int, deadline: float = math.inf) -> None:
     """Pause before a retry. It stays far below the 10 s that a new leader waits for workers."""
-    pause = min(0.05 * 2 ** min(failures, 5), 1) * random.uniform(0.5, 1)
+    # The application may have seeded the global generator, and rely on its sequence.
+    pause = min(0.05 * 2 ** min(failures, 5), 1) * random.SystemRandom().uniform(0.5, 1)
     await asyncio.sleep(min(pause, deadline - time.monotonic()))
 
 
