@@ -89,7 +89,7 @@ func TestWorkflow(t *testing.T) {
 	p.see(`{"by":"door"}`, "It waits for the end of “cool-off”")
 	if *screenshots != "" {
 		p.click("#toast button", "×")
-		p.shoot("light", "workflow")
+		p.picture("workflow", 780)
 	}
 
 	p.click(".bar button", "Cancel")

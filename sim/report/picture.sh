@@ -17,12 +17,13 @@ broke() {
   [ "$code" = 1 ]
 }
 
-for seed in $(seq 100); do
+# Seed 6 breaks early in its run, so it is quick to shrink.
+for seed in $(seq 6 100); do
   if broke -seed "$seed"; then break; fi
 done
 broke -seed "$seed" --shrink --report run.html
 grep shrunk out.txt
 chromium --headless --no-sandbox --disable-gpu --disable-background-networking \
-  --user-data-dir="$dir/profile" --hide-scrollbars --disable-lcd-text --window-size=1200,830 \
+  --user-data-dir="$dir/profile" --hide-scrollbars --disable-lcd-text --window-size=1200,760 \
   --screenshot=run.png "file://$dir/run.html" 2>/dev/null
 ./palette <run.png >"$picture"
