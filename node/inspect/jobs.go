@@ -600,7 +600,7 @@ func (i *Inspector) listJob(q *Query, g *JobGroup, w *Wait, a *Answer) (goesOn, 
 		return true, false
 	}
 	if want.Brief {
-		j = JobInfo{ID: j.ID, JobView: view}
+		j = JobInfo{ID: j.ID, JobView: view, SuccessorID: j.SuccessorID, replacementTag: j.replacementTag}
 	}
 	if i.addJob(q, &j, a) {
 		return true, false
