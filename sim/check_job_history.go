@@ -35,6 +35,17 @@ type jobHistory struct {
 
 	logs     map[uint64][]string     // that clients have sent, by delivery
 	versions map[op.ReceiveID]string // likewise
+
+	earlyLogs map[uint64][]string // that have come with extends, by delivery
+	// hadLog says what a leader did first: it confirmed an extend with a log
+	// (true), or it proposed the end of the run (false).
+	hadLog map[runInEpoch]bool
+}
+
+// runInEpoch is a run as one leader knows it. No other has its log.
+type runInEpoch struct {
+	delivery op.DeliveryID
+	epoch    op.Epoch
 }
 
 // toldJob is a job that was published while its queue had a history.
@@ -67,12 +78,15 @@ type toldRun struct {
 	outcome  string // "" while it has none
 	text     string
 	isOpen   bool // its worker may still give it back
+	returns  int  // the ops that have named it, without extends
+	hasLog   bool // from an extend
 }
 
 func (c *jobHistory) started(n *simNode) {
 	c.applied.restarted(n)
 	if c.byPlace == nil {
 		c.byPlace, c.logs, c.versions = map[op.Origin]*toldJob{}, map[uint64][]string{}, map[op.ReceiveID]string{}
+		c.earlyLogs, c.hadLog = map[uint64][]string{}, map[runInEpoch]bool{}
 	}
 }
 
@@ -93,6 +107,29 @@ func (c *jobHistory) onRequest(f wire.Frame) {
 	if delivery != 0 {
 		_, log, _ := wire.CutLog(f.Op, f.Payload)
 		c.logs[delivery] = append(c.logs[delivery], string(log))
+	}
+}
+
+// onExtend notes the log of an extend. It returns the run for noteFirst, or
+// zero if there is no log.
+func (c *jobHistory) onExtend(n *simNode, f wire.Frame, delivery uint64) runInEpoch {
+	_, log, _ := wire.CutLog(f.Op, f.Payload)
+	if len(log) == 0 {
+		return runInEpoch{}
+	}
+	c.earlyLogs[delivery] = append(c.earlyLogs[delivery], string(log))
+	return runInEpoch{op.DeliveryID(delivery), n.process.Epoch()}
+}
+
+func (c *jobHistory) noteFirst(run runInEpoch, hadLog bool) {
+	if _, isDecided := c.hadLog[run]; !isDecided && run.delivery != 0 {
+		c.hadLog[run] = hadLog
+	}
+}
+
+func (c *jobHistory) opProposed(n *simNode, o *op.Op, _ op.LogMillis) {
+	if len(c.jobs) > 0 && o.Kind != op.KindExtend && o.Kind != op.KindDeal {
+		c.noteFirst(runInEpoch{o.Delivery, n.process.Epoch()}, false)
 	}
 }
 
@@ -128,6 +165,11 @@ func (c *jobHistory) opApplied(n *simNode, h *op.Header, o *op.Op, res *machine.
 		}
 	case j != nil && len(j.runs) > 0 && j.runs[len(j.runs)-1].delivery == delivery:
 		j.onReceipt(v, o, res)
+		// The leader forgets the log with the first of these ops.
+		if r := &j.runs[len(j.runs)-1]; o.Kind != op.KindExtend {
+			r.returns++
+			r.hasLog = r.returns == 1 && r.outcome != "" && c.hadLog[runInEpoch{delivery, h.Epoch}]
+		}
 	}
 }
 
@@ -315,10 +357,14 @@ func (c *jobHistory) compare(v machine.View, j *toldJob, events map[eventPlace][
 		got, want := &f.Run, runs[f.Run.Number-1]
 		logs := c.logs[uint64(want.delivery)]
 		hasOwnLog := len(logs) > 0 && (want.outcome == "done" || want.text != "")
+		// A reject waits for a read, and an extend may bring a log meanwhile.
+		if !hasOwnLog || slices.Contains(logs, "") || want.outcome == "rejected" || want.outcome == "cancelled" {
+			logs = slices.Concat(logs, c.earlyLogs[uint64(want.delivery)])
+		}
 		switch {
 		case got.Outcome.String() != want.outcome, want.text != "" && string(got.Error) != want.text:
 			return fmt.Sprintf("run %d is %v with the error %q, but was %+v", got.Number, got.Outcome, got.Error, want)
-		case hasOwnLog && !slices.Contains(logs, string(got.Log)):
+		case (hasOwnLog || len(got.Log) > 0) && !slices.Contains(logs, string(got.Log)), want.hasLog && len(got.Log) == 0:
 			return fmt.Sprintf("run %d has the log %q, and its worker has sent %q", got.Number, got.Log, logs)
 		case got.Attempt != want.attempt, got.Started == 0, len(f.Task) > 0 && string(f.Task) != j.details.task:
 			return fmt.Sprintf("run %d is attempt %d of the task %q, begun at %d, but was %+v", got.Number, got.Attempt, f.Task, got.Started, want)

@@ -2,6 +2,7 @@ package sim
 
 import (
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/net"
 	"github.com/mortarmq/mortarmq/node"
 	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/node/machine"
@@ -14,11 +15,15 @@ import (
 )
 
 // jobIDs checks that no id names two jobs, in the history of the run and in all
-// that restores begin beside it.
+// that restores begin beside it. It also checks the ids that clients and
+// operators are told.
 type jobIDs struct {
 	blindCheck
 	byID  map[wire.JobID]*storedJob
 	ofRun []*storedJob // the jobs that the nodes of the run have stored
+
+	byPlace   map[wire.JobID]wire.JobID // the ids of those, by withoutSalt
+	saltsLost bool                      // old jobs may have other ids now
 }
 
 // storedJob is a job, as it was when it got its id.
@@ -31,8 +36,64 @@ type storedJob struct {
 }
 
 func (c *jobIDs) opApplied(n *simNode, h *op.Header, _ *op.Op, res *machine.Result) {
-	if j, isNew := c.add(n.w, n.process.Machine().View(), h, &res.Append); isNew {
+	v := n.process.Machine().View()
+	j, isNew := c.add(n.w, v, h, &res.Append)
+	if isNew {
 		c.ofRun = append(c.ofRun, j)
+	}
+	if j != nil {
+		c.byPlace[withoutSalt(j.id)] = j.id
+		c.saltsLost = c.saltsLost || v.Salts(j.topic).Of(res.Append.Partition).HasForgotten
+	}
+}
+
+// withoutSalt keeps the parts of an id that name topic, partition and sequence.
+func withoutSalt(id wire.JobID) wire.JobID {
+	id.Tag >>= 32
+	return id
+}
+
+// checkTold compares an id with the one that its job got when it was stored. A
+// record from before its topic's first shared group got none.
+func (c *jobIDs) checkTold(w *world, where string, id wire.JobID) {
+	want, isKnown := c.byPlace[withoutSalt(id)]
+	forgotten := waiver.When(c.saltsLost, "old salts are forgotten")
+	if isKnown && !w.Waived(PropertyJobID, "a job has one id in all answers", w.model.IfLoss(), w.model.ifRolledBack(), forgotten) && id != want {
+		w.Fail(PropertyJobID, "job %v has the id %v in %s", want, id, where)
+	}
+}
+
+func (c *jobIDs) frameSent(n *simNode, _ net.ConnID, f wire.Frame) {
+	if f.Op != wire.OpMsg || !wire.IsSharedMsg(f.Payload) {
+		return
+	}
+	var m wire.Msg
+	if m.Decode(f.Payload) == nil {
+		c.checkTold(n.w, "a delivery", wire.JobID{Tag: m.JobTag, Partition: m.Partition, Sequence: m.Sequence})
+		c.checkTold(n.w, "a delivery of its workflow", wire.JobID{Tag: m.WorkflowTag, Partition: m.Partition, Sequence: m.Workflow})
+	}
+}
+
+func (c *jobIDs) answered(n *simNode, a *inspect.Answer) {
+	const where = "the answer to an operator"
+	for i := range a.Jobs {
+		j := &a.Jobs[i]
+		c.checkTold(n.w, where, j.ID)
+		c.checkTold(n.w, where, j.SuccessorID)
+		c.checkTold(n.w, where, j.Replacement())
+		related := []string{j.Workflow, j.Current}
+		if j.Parent != nil {
+			related = append(related, j.Parent.Job)
+		}
+		for _, hook := range j.Hooks {
+			related = append(related, hook.Job)
+		}
+		for _, text := range related {
+			if text != "" {
+				id, _ := wire.ParseJobID(text)
+				c.checkTold(n.w, where, id)
+			}
+		}
 	}
 }
 
@@ -46,7 +107,7 @@ func (c *jobIDs) add(w *world, v machine.View, h *op.Header, a *machine.Append) 
 	other := c.byID[j.id]
 	if other == nil {
 		if c.byID == nil {
-			c.byID = map[wire.JobID]*storedJob{}
+			c.byID, c.byPlace = map[wire.JobID]*storedJob{}, map[wire.JobID]wire.JobID{}
 		}
 		c.byID[j.id] = j
 		return j, true

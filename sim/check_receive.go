@@ -43,11 +43,12 @@ type jobConn struct {
 	receives []*openReceive // oldest first
 }
 
-// jobRequest is a request without an answer. At most one field is set: the
-// indices are in the history, and count from 1.
+// jobRequest is a request without an answer. It is an enqueue, a call or a
+// receive. The indices are in the history, and count from 1.
 type jobRequest struct {
 	enqueue, call int
 	receive       *openReceive
+	logOf         runInEpoch // of an extend with a log
 }
 
 // openReceive is a receive that has not ended.
@@ -146,7 +147,9 @@ func (r *receiveWatch) onRequest(c *jobConn, f wire.Frame) jobRequest {
 			lease = leaseOf(t.Queue, ack.LeaseMillis)
 		}
 		r.w.requests.onExtend(ack.Receipt(), clock.Duration(lease))
-		return r.addCall(checker.ReceiptExtend, ack.Receipt(), lease)
+		q := r.addCall(checker.ReceiptExtend, ack.Receipt(), lease)
+		q.logOf = r.w.jobHistory.onExtend(r.n, f, ack.DeliveryID)
+		return q
 	case f.Op == wire.OpNack && nack.Decode(f.Payload) == nil && nack.Flags&wire.FlagNackReceipt != 0:
 		r.w.requests.onNack(&nack)
 		if nack.Reason == wire.NackReject {
@@ -261,6 +264,9 @@ func (r *receiveWatch) onAnswer(c *jobConn, code wire.Code, result []byte, text 
 	case q.call > 0:
 		call := &h.Calls[q.call-1]
 		call.Outcome, call.Code, call.Return = outcome, code, returned
+		if code == wire.CodeOK {
+			r.w.jobHistory.noteFirst(q.logOf, true)
+		}
 	case q.enqueue > 0:
 		e := &h.Enqueues[q.enqueue-1]
 		e.Outcome, e.Return = outcome, returned

@@ -13,6 +13,7 @@ import (
 	"github.com/mortarmq/mortarmq/sim/internal/actor"
 	"github.com/mortarmq/mortarmq/sim/internal/stage"
 	"github.com/mortarmq/mortarmq/sim/internal/waiver"
+	"github.com/mortarmq/mortarmq/wire"
 )
 
 // This file defines everything that actors can see of the world and its nodes.
@@ -35,6 +36,10 @@ func (a actorWorld) FileWith(values [][]byte) string { return fileWith(a.w, valu
 
 func (a actorWorld) CheckAcknowledged(h *checker.Publish) {
 	a.w.judge.checkAcknowledged(messageKey{op.TopicID(h.Partition.Topic), op.PartitionID(h.Partition.Partition), h.Payload})
+}
+
+func (a actorWorld) CheckJobID(id wire.JobID) {
+	a.w.jobIDs.checkTold(a.w, "the answer to a publish", id)
 }
 
 func (a actorWorld) CheckKept(group op.GroupID, breaks []checker.Break, alone bool) {

@@ -4,6 +4,7 @@ import "slices"
 
 // Arguments that several kinds about queues have.
 var (
+	earlyLogs   = flag("early_logs", 0, "1: it also sends the log of a run with extends")
 	queue       = Param{Name: "queue", Unit: Index, Max: 99, What: "the number of the queue; nothing happens until it is made"}
 	sharedGroup = Param{Name: "group", Unit: Index, Max: 99, What: "which of the queue's shared groups; 0: its default group"}
 	odd         = permille("odd", "choices at which it does something else than to wait, and to ack at once")
@@ -37,7 +38,7 @@ var queueKinds = []*Kind{
 				What: "the queue that gets its dead letters; -1: the twin. If that is missing in the end, it is made then"},
 			permille("results", "jobs whose acks have a result, if the queue is made in a log of format 5"),
 			{Name: "result_size", Unit: Bytes, Max: 64 << 10, Default: 100, What: "of the largest result"}}},
-	{Name: "application", About: Load, Args: []Param{id, restart},
+	{Name: "application", About: Load, Args: []Param{id, restart, earlyLogs},
 		What: "A client starts that has several producers, consumers and workers on one connection."},
 	{Name: "jobs", About: Load,
 		What: "An application publishes to a queue, with a producer of its own.",
@@ -76,7 +77,7 @@ var queueKinds = []*Kind{
 		What: "A client starts that receives, acks, nacks and extends without a library, also with late, repeated, forged and foreign receipts.",
 		Args: []Param{id, queue, sharedGroup,
 			{Name: "receives", Unit: Count, Min: 1, Max: 1000, Default: 1, What: "that it has open at most"},
-			odd}},
+			odd, earlyLogs}},
 	{Name: "purge_jobs", About: Operator, Args: []Param{queue, sharedGroup},
 		What: "All jobs of a shared group are dropped while its workers run."},
 	{Name: "redrive_jobs", About: Operator,

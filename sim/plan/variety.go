@@ -44,8 +44,31 @@ func addVariety(p *Plan) *Plan {
 	if p.Knob("erase_within") == 0 && p.hasRetentionRule() && r.Bool(500) {
 		p = withErasure(p, r)
 	}
+	g.addRareMeetings()
 	p.sort()
 	return p
+}
+
+// rareMeetingsPermille of the plans with variety get addRareMeetings.
+const rareMeetingsPermille = 600
+
+// addRareMeetings lets logs meet expiries, and an operator meet workflows in
+// short-lived states. It has randomness of its own.
+func (g *generator) addRareMeetings() {
+	r := prng.New(g.plan.Seed).ForkN("meetings", 63) // this stream spares the plans of the seeds in sim/planted
+	if !r.Bool(rareMeetingsPermille) {
+		return
+	}
+	for i := range len(g.plan.Events) {
+		switch e := &g.plan.Events[i]; {
+		case (e.Kind.Name == "application" || e.Kind.Name == "caller") && g.plan.Knob("history") != 0:
+			e.Args = append(e.Args, num("early_logs", 1))
+		case e.Kind.Name == "workflow_worker":
+			e.Args = append(e.Args, num("outruns_cancel", 1))
+		case e.Kind.Name == "workflows" && e.On("improvises"):
+			g.add(r, e.At, "change_workflows", word("do", workflowChanges, "untried"), num("n", 500), num("gap", 7*millisecond))
+		}
+	}
 }
 
 // addImprovised adds workflows that make random requests, and an operator who

@@ -22,6 +22,7 @@ var (
 	workflowSteps   = []string{"any", "save", "wait", "signal", "set"}
 	workflowChanges = []string{
 		"signal", "cancel", "retry", "skip_failed", "redrive", "purge_dead", "purge", "reset", "delete", "cancel_tree", "retry_tree", "from_step", "any",
+		"untried",
 	}
 
 	workflowQueue = Param{Name: "queue", Unit: Index, Max: 1, What: "which of the two queues of workflows"}
@@ -34,6 +35,7 @@ var workflowKinds = []*Kind{
 			permille("odd", "requests at which it does so"),
 			permille("fail", "runs that fail at their end"),
 			permille("fail_step", "runs that are rejected in a step that is not saved"),
+			flag("outruns_cancel", 0, "1: an improvised run mostly succeeds as soon as its job is cancelled"),
 			flag("older", 0, "1: its receives do not say that it can replay all workflows")}},
 	{Name: "workflows", About: Load,
 		What: "Jobs are published that save steps, wait, take signals and have children. They have two queues of their own.",

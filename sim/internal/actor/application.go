@@ -144,7 +144,9 @@ func (a *application) turn() {
 		a.life.heardAt = a.w.Now
 	}
 	for i := range a.out.Published {
-		a.w.publishes.onOutcome(&a.out.Published[i])
+		p := &a.out.Published[i]
+		a.w.publishes.onOutcome(p)
+		a.w.CheckJobID(wire.JobID{Tag: p.JobTag, Partition: p.Partition, Sequence: p.Sequence})
 	}
 	for i := range a.out.Events {
 		a.onEvent(&a.out.Events[i])

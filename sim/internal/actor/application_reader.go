@@ -129,6 +129,9 @@ func (r *reader) run(d core.Delivery, receipt wire.Receipt) {
 	case !mortal: // beside poison, a job must stay in danger
 		think = 0
 	}
+	if log := earlyLogOf(a.spec, d.DeliveryID); r.shared && log != "" {
+		a.queueInput(core.Input{Kind: core.InputProgress, Handle: d.Consumer, Delivery: d.DeliveryID, Log: log})
+	}
 	if r.shared && e.Int("progress") > 0 {
 		r.report(&d, '1')
 		a.after(think/2, func() { r.report(&d, '2') })
@@ -159,6 +162,14 @@ func (w *Actors) logOf(delivery uint64) string {
 		return ""
 	}
 	return fmt.Sprintf("delivery %x has run\n", delivery)
+}
+
+// earlyLogOf returns the log that a run has before its end.
+func earlyLogOf(client *plan.Event, delivery uint64) string {
+	if !client.On("early_logs") || delivery%5 == 0 {
+		return ""
+	}
+	return fmt.Sprintf("delivery %x has begun\n", delivery)
 }
 
 // report sets the progress of a job to a number that repeats one digit.

@@ -86,7 +86,7 @@ func (r *receiver) onReceived(o *core.Received) bool {
 	}
 	for _, j := range o.Jobs {
 		if r.isOdd() {
-			r.call(j.Receipt, core.Input{Kind: core.InputExtend, Delay: r.soon()})
+			r.call(j.Receipt, core.Input{Kind: core.InputExtend, Delay: r.soon(), Log: earlyLogOf(r.app.spec, j.Receipt.DeliveryID)})
 		}
 		result := core.SettleAck
 		if r.isOdd() {

@@ -323,6 +323,11 @@ func (c *caller) onJob(m *wire.Msg) {
 		return
 	}
 
+	if log := earlyLogOf(c.spec, m.DeliveryID); log != "" {
+		extend := receipt.Extend(m.LeaseMillis)
+		c.later.Push(at, wire.AppendLog(extend.Append(nil), 0, log))
+	}
+
 	// Each call comes at once, within the lease, as it ends, or after it.
 	lease := clock.Duration(m.LeaseMillis) * clock.Millisecond
 	for range c.rand.Intn(4) {

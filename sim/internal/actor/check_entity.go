@@ -25,6 +25,7 @@ type entityWatch struct {
 	optional  map[jobEnd]bool // the broker may have forgotten the hook above these
 	reasons   map[jobEnd]wire.JobReason
 	signalled map[string]bool
+	published map[string]bool // the values of named publishes
 }
 
 // jobEnd is an end that has a hook.
@@ -42,6 +43,7 @@ type entityJob struct {
 	end                 wire.JobState // JobAny while it lives
 	started, wasRetried bool
 	canBeJoined         bool // after the last op
+	isCancelling        bool // likewise
 	parent              *entityJob
 	hookOf              *jobEnd
 	readsSteps          int  // that the ended job had, if this is a hook
@@ -57,7 +59,7 @@ type entityJob struct {
 func newEntityWatch(w *Actors) entityWatch {
 	return entityWatch{
 		w: w, jobs: map[op.Origin]*entityJob{}, owed: map[jobEnd]bool{}, optional: map[jobEnd]bool{},
-		reasons: map[jobEnd]wire.JobReason{}, signalled: map[string]bool{},
+		reasons: map[jobEnd]wire.JobReason{}, signalled: map[string]bool{}, published: map[string]bool{},
 	}
 }
 
@@ -146,6 +148,12 @@ func (m *entityWatch) followPublish(v machine.View, at op.Origin, queue string, 
 		m.jobs[at] = j
 		m.open = append(m.open, j)
 	}
+	if len(o.Name) > 0 && !m.published[string(o.Value)] { // a repeat gets the first answer
+		m.published[string(o.Value)] = true
+		j, mayJoin := m.jobs[at], string(joboption.IfRunning.In(o.Headers)) == joboption.Join
+		goesOn := j != nil && j.name == string(o.Name) && j.lives() && !j.isCancelling
+		m.require(res.Append.Present || mayJoin && goesOn, PropertyOneLiving, "a publish makes a job, or joins one of its name that goes on", j)
+	}
 	if j := m.jobs[at]; c.Action == op.WorkflowSignal && res.StepRecord.Present {
 		m.require(!m.signalled[string(c.Value)] && j.lives(), PropertySignalKept, "a signal is stored once, in a living job", j)
 		m.signalled[string(c.Value)] = true
@@ -214,7 +222,7 @@ func (m *entityWatch) observe(v machine.View, j *entityJob, o *op.Op, isSweep bo
 		}
 		j.started, j.steps = view.Attempts > 0 || j.wasRetried, w.Steps
 		j.forSignals = j.forSignals && !view.Cancelling
-		j.hookHoldsName = !view.IsDying()
+		j.hookHoldsName, j.isCancelling = !view.IsDying(), view.Cancelling
 		m.checkSignals(v, j)
 		if j.readsSteps > 0 {
 			ended, _ := v.Workflow(j.hookOf.job)

@@ -29,6 +29,7 @@ type workflowWatch struct {
 	signalled map[string]bool            // the values of all accepted signals
 	saved     [][]byte                   // the last values of steps
 
+	expected    expectedChange
 	asked       map[askedChange]bool
 	sentSignals map[string]*api.Signal // by their values
 	signalIDs   map[uint64]string      // what senders gave, by the id in the op
@@ -41,6 +42,7 @@ type workflowJob struct {
 	first, at op.Origin
 	value     string
 	end       wire.JobState // JobAny while it lives
+	state     wire.JobState // after the last op, while it can go on
 	endedAt   op.LogMillis
 	vanished  bool        // a reset or a deletion has ended it, and a sweep must tell its parent
 	failures  int         // at most, since its last new step or child
@@ -475,6 +477,8 @@ func (m *workflowWatch) checkEnded(v machine.View) {
 // checkOpen compares a living or a dead job with the model.
 func (m *workflowWatch) checkOpen(v machine.View, j *workflowJob) {
 	view := j.view(v)
+	j.state = view.State
+	m.expected.observe(j, &view)
 	sweeping := isSweeping(v)
 	if j.parent != nil && (j.end == wire.JobAny || len(j.steps) > 0) {
 		isOrphan := j.parent.end == wire.JobCancelled && !view.Cancelling && !j.spared

@@ -65,6 +65,7 @@ func (c *entityClient) takeEffects() {
 		}
 	}
 	for _, p := range c.out.Published {
+		c.w.CheckJobID(wire.JobID{Tag: p.JobTag, Partition: p.Partition, Sequence: p.Sequence})
 		if signal := c.signals[p.Ref]; signal != "" && !p.Err.Failed() {
 			c.w.entities.checkAccepted(signal)
 		}

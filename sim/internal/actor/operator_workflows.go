@@ -52,6 +52,8 @@ type workflowOperator struct {
 	unsure   bool          // a change has failed, and may still be applied
 	hasRival bool          // another operator may have redriven a parent without its children
 
+	tried map[situation]int
+
 	signals   int
 	drainedAt clock.Instant
 	searchAt  clock.Instant // the next search of the disks
@@ -61,7 +63,7 @@ type workflowOperator struct {
 func (k *workflowOperator) begin(e *plan.Event) {
 	r, queue := prng.New(e.Seed), workflowQueues[e.Int("queue")]
 	if k.rand == nil {
-		k.rand = r.Fork("operator")
+		k.rand, k.tried = r.Fork("operator"), map[situation]int{}
 		k.w.After(0, k.pursue)
 	}
 	for i := range clock.Duration(e.Int("n")) {
@@ -95,6 +97,8 @@ func (k *workflowOperator) change(r *prng.Rand, queue, do string) {
 	switch group := wire.DefaultGroupName(queue); do {
 	case "any":
 		k.change(r, queue, [...]string{"signal", "retry", "from_step", "skip_failed", "redrive", "cancel"}[r.Weighted(28, 4, 6, 2, 2, 1)])
+	case "untried":
+		k.changeUntried(r)
 	case "redrive":
 		k.add(inspect.Query{Kind: inspect.QueryRedrive, Topic: queue, Max: 100})
 	case "purge_dead":
@@ -240,6 +244,7 @@ func (k *workflowOperator) ask(n Node, q inspect.Query) {
 			}
 		}
 	}
+	k.w.workflows.expect(n.Process().Machine().View(), &q)
 	q.ID = n.Query(q)
 	k.asked, k.term = q, n.Term()
 }
@@ -253,6 +258,7 @@ func (k *workflowOperator) takeAnswer(a *inspect.Answer) {
 	k.asked.ID = 0
 	if a.Code == wire.CodeOK {
 		k.w.workflows.checkRetried(k.tree)
+		k.w.workflows.checkChanged()
 	} else {
 		k.unsure = true
 	}

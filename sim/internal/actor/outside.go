@@ -7,6 +7,7 @@ import (
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/sim/internal/waiver"
+	"github.com/mortarmq/mortarmq/wire"
 )
 
 // World is what actors can ask of the rest of a run.
@@ -26,6 +27,8 @@ type World interface {
 	FileWith(values [][]byte) string
 	// CheckAcknowledged checks that a publish with an OK is durable.
 	CheckAcknowledged(*checker.Publish)
+	// CheckJobID checks the id that a publish has returned.
+	CheckJobID(wire.JobID)
 	// CheckKept checks a reset of a group to a time. alone says that no other
 	// change is under way.
 	CheckKept(group op.GroupID, breaks []checker.Break, alone bool)

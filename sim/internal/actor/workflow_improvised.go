@@ -56,11 +56,20 @@ func (x *improvisedRun) next() {
 	case x.w.Quiesced:
 		x.settle(x.receipt, core.SettleAck)
 	case x.isOver && r.Bool(600):
+	case x.succeedsInCancel():
+		x.settle(x.receipt, core.SettleAck)
 	case r.Bool(endPermille):
 		x.end()
 	default:
 		x.ask(x.drawRequest())
 	}
+}
+
+// succeedsInCancel draws whether a run succeeds just after its job was
+// cancelled.
+func (x *improvisedRun) succeedsInCancel() bool {
+	j := x.w.workflows.jobOf(x.receipt)
+	return x.spec.On("outruns_cancel") && j != nil && j.isCancelling && x.rand.Bool(700)
 }
 
 // pause goes on soon, or just after the lease has expired.
