@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/mortarmq/mortarmq/wire"
 )
 
 // runNext receives a job of q as a worker of a version, and settles it.
@@ -92,6 +94,36 @@ func TestSearchJobs(t *testing.T) {
 	figures().has("items.#", "0", "covered.since", "")
 	for _, query := range []string{"state=forgotten", "since=soon", "since=1h&until=2h", "after=x", "parent=x", "text=" + strings.Repeat("x", 1025)} {
 		c.do("GET", "/v1/topics/q/jobs/search?"+query, "").refused(400, "MALFORMED_PAYLOAD", "")
+	}
+}
+
+// Goal: a parent selects only its own children, also if a job of another
+// partition has its sequence.
+func TestSelectByParent(t *testing.T) {
+	for _, history := range []string{"0", "1d"} {
+		t.Run(history, func(t *testing.T) { selectByParent(t, history) })
+	}
+}
+
+func selectByParent(t *testing.T, history string) {
+	c := start(t)
+	c.do("PUT", "/v1/topics/q", `{"queue": true, "partitions": 2}`).ok()
+	c.setHistory(history)
+	parents := []*flow{newFlow(c, "key=a"), newFlow(c, "key=b")}
+	for _, f := range parents {
+		if id, _ := wire.ParseJobID(f.id); id.Sequence != 1 {
+			t.Fatal("the keys share a partition")
+		}
+	}
+	var children []string
+	for _, f := range parents {
+		f.post("q/spawn", f.body(`"name": "set", "queue": "q", "items": [{"value": 1}], "seal": true`))
+		children = append(children, c.post("q/receive?wait=1m&lease=1h", "").get("items.0.job"))
+	}
+	for i, f := range parents {
+		c.finds("parent="+f.id, children[i])
+		c.do("GET", "/v1/topics/q/jobs?parent="+f.id, "").has("items.#", "1", "items.0.job", children[i])
+		c.do("DELETE", "/v1/topics/q/jobs?state=running&parent="+f.id, "").has("changed", "1")
 	}
 }
 
