@@ -150,7 +150,11 @@ func (d *dispatch) assignPending() {
 func (d *dispatch) pendingJobs() (jobs int, content jobContent) {
 	for p := range d.gs.pendingOps() {
 		switch p.kind {
-		case op.KindAck, op.KindNack, op.KindExtend, op.KindExpire, op.KindDeal, op.KindDeliver, op.KindTick, op.KindTrim, op.KindWorkflow, op.KindHistory:
+		case op.KindAck, op.KindNack, op.KindExtend, op.KindExpire, op.KindDeal, op.KindDeliver, op.KindTick, op.KindTrim, op.KindWorkflow:
+		case op.KindHistory:
+			if !d.keepsHistory { // it may begin one, and the lease would lack its notes
+				return 0, content
+			}
 		case op.KindPublish:
 			if p.topic != d.state.Topic {
 				continue
