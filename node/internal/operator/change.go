@@ -2,6 +2,7 @@ package operator
 
 import (
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/node/internal/host"
 	"github.com/mortarmq/mortarmq/node/machine"
@@ -36,6 +37,8 @@ type change struct {
 	code     wire.Code
 	message  string // of the refusal that is kept
 
+	awaitsRead bool // its last advance has met a record that is not in memory
+
 	group     op.GroupID // reset, delete, purge of a group, move
 	searches  []search   // reset to a time
 	sequences []uint64   // reset: the result of each partition's op
@@ -63,6 +66,7 @@ const textStopping = "the broker is stopping"
 
 // advance continues the change. It reports whether the change can be answered.
 func (c *change) advance(q *waitingQuery) bool {
+	c.awaitsRead = false
 	switch {
 	case c.ended:
 	case c.node.Stopping():
@@ -107,6 +111,13 @@ func (c *change) end(code wire.Code, message string) {
 		c.code = code
 		c.message = message
 	}
+}
+
+// record looks a record up, and notes whether the change has to wait for it.
+func (c *change) record(topic op.TopicID, part op.PartitionID, seq op.Sequence) (format.Record, session.Lookup) {
+	rec, found := c.node.Record(topic, part, seq)
+	c.awaitsRead = c.awaitsRead || found == session.LookupPending
+	return rec, found
 }
 
 // propose puts one op of a change into the log.

@@ -199,13 +199,14 @@ func (qs *Queue) Tick(now clock.Instant, inputs bool) {
 	workBefore := qs.work.Turn().Entries
 	for i := range qs.waiting {
 		q := &qs.waiting[i]
-		due := q.postponed || hasEvent || q.change != nil || q.Wait.Next <= now
+		awaitsRead := q.change != nil && q.change.awaitsRead && !q.change.ended
+		due := q.postponed || hasEvent || q.change != nil && !awaitsRead || q.Wait.Next <= now
 		noBudget := !q.isFree() && (now < qs.restUntil || qs.work.Full(work.Queries))
 		switch {
-		case !due && (q.IsQuestion() || noBudget):
-			// A question that waits for a read is looked at only after an
-			// event. Otherwise two of them that take several turns each would
-			// keep each other awake.
+		case !due && (q.IsQuestion() || awaitsRead || noBudget):
+			// A query that waits for a read is looked at only after an event.
+			// Otherwise enough of them would keep each other awake, and leave
+			// no budget to schedules and retention.
 			others = append(others, *q)
 		case noBudget:
 			q.postponed = true

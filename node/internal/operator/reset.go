@@ -56,7 +56,7 @@ func (c *change) continueSearches(q *waitingQuery, g machine.GroupView) bool {
 				s.high = middle
 				continue
 			}
-			rec, found := c.node.Record(g.Topic, op.PartitionID(p), kept)
+			rec, found := c.record(g.Topic, op.PartitionID(p), kept)
 			if found == session.LookupPending {
 				done = false
 				break

@@ -100,7 +100,7 @@ func (c *change) continueWalk(q *waitingQuery, seek func(op.PartitionID, op.Sequ
 // readDeadLetter returns false while the record is being read from disk. If it
 // is unreadable, that also ends the change.
 func (c *change) readDeadLetter(part op.PartitionID, seq op.Sequence) (format.Record, bool) {
-	rec, found := c.node.Record(c.walk.from, part, seq)
+	rec, found := c.record(c.walk.from, part, seq)
 	if found != session.LookupHit && found != session.LookupPending {
 		c.end(wire.CodeInternal, c.node.Unreadable(c.walk.from, part, seq))
 	}
