@@ -14,7 +14,7 @@ import (
 type retirer struct {
 	j        *Journal
 	requests inflight.Requests
-	spare    inflight.Requests // of RemoveSpare and retireSuperseded
+	spare    inflight.Requests // of removeSparesBeyond and retireSuperseded
 	free     []uint64          // to be reused, the largest first: a small one may have to grow
 	remove   []uint64
 }
@@ -41,10 +41,13 @@ func (j *Journal) Retire(first uint64) {
 
 // RemoveSpare removes a retired file that is kept for reuse, if there is one: a
 // checkpoint needs its space more.
-func (j *Journal) RemoveSpare() {
-	r := &j.retirer
-	if n := len(r.free); n > 0 && !r.spare.Busy() && j.phase == phaseRunning {
-		r.remove, r.free = append(r.remove, r.free[n-1]), r.free[:n-1]
+func (j *Journal) RemoveSpare() { j.retirer.removeSparesBeyond(max(0, len(j.retirer.free)-1)) }
+
+// removeSparesBeyond keeps only the n files that would be reused first.
+func (r *retirer) removeSparesBeyond(n int) {
+	if len(r.free) > n && !r.spare.Busy() && r.j.phase == phaseRunning {
+		r.remove = append(r.remove, r.free[n:]...)
+		r.free = r.free[:n]
 		r.removeSurplus(&r.spare)
 	}
 }

@@ -29,7 +29,14 @@ type wiper struct {
 }
 
 // BeginWipe begins a wipe. ContinueWipe takes its steps.
-func (j *Journal) BeginWipe() { j.wiper.last = j.writer.file.number }
+func (j *Journal) BeginWipe() {
+	// Retired files go last, one in each step. Wipes that overtake each other
+	// would never get to them.
+	if j.Wiping() {
+		j.retirer.removeSparesBeyond(max(0, 2-len(j.preparer.ready)))
+	}
+	j.wiper.last = j.writer.file.number
+}
 
 // Wiping reports whether a wipe is under way.
 func (j *Journal) Wiping() bool { return j.wiper.last != 0 }
