@@ -22,7 +22,7 @@ type entityWatch struct {
 	jobs      map[op.Origin]*entityJob
 	open      []*entityJob // living, or dead with a dead letter; oldest first
 	owed      map[jobEnd]bool
-	optional  map[jobEnd]bool // the broker may have forgotten the hook above these
+	optional  map[jobEnd]bool // whether these have a hook depends on a race
 	reasons   map[jobEnd]wire.JobReason
 	signalled map[string]bool
 	published map[string]bool // the values of named publishes
@@ -248,9 +248,13 @@ func (m *entityWatch) onEnd(j *entityJob, isSilent bool) {
 	hasHook := j.end == wire.JobDead && j.options.OnDead != "" || j.end == wire.JobCancelled && j.options.OnCancel != ""
 	switch hook := j.above(func(a *entityJob) bool { return a.hookOf != nil }); {
 	case !hasHook || isSilent:
+	case j.end == wire.JobCancelled && !j.started && j.above(func(a *entityJob) bool { return a.end == wire.JobCancelled }) != nil:
+		// Its own cancel has overtaken that of its tree, which starts no hook.
+		m.w.Coverage.Reach("sim.cancel_overtakes_sweep")
+		m.optional[jobEnd{j.at, j.end}] = true
 	case hook == nil:
 		m.owed[jobEnd{j.at, j.end}] = true
-	case !hook.lives():
+	case !hook.lives(): // the broker may have forgotten that it was a hook
 		m.optional[jobEnd{j.at, j.end}] = true
 	}
 }
