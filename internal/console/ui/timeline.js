@@ -122,7 +122,9 @@ function childEntry(topic, c) {
   const title = `${c.task ?? "Child"} ${c.index ?? ""}`.trimEnd();
   return {
     title: topic && c.job ? link("job", { topic, job: c.job }, title) : title, // its queue may be deleted
-    state: c.state, start: c.published, end: c.ended,
+    state: c.state, start: c.published,
+    // Without a history the time of its end may be unknown, and its bar must not grow.
+    end: c.state === "living" ? undefined : c.ended ?? c.published,
     details: c.state !== "done" && c.error_summary && h("code", { class: "alarm line" }, c.error_summary),
   };
 }
