@@ -70,6 +70,10 @@ func TestHeldRecordsAreWrittenOnce(t *testing.T) {
 	if _, st := w.s.Read(9, 0, 31); st != segment.Hit {
 		t.Fatalf("status %d of a held record", st)
 	}
+	// After a repair, a cluster may commit nothing until another node has a copy.
+	if !w.s.CheckpointDue(w.s.CheckpointOp() + 1) {
+		t.Fatal("a start keeps a checkpoint that no other node can copy")
+	}
 	w.promise(9)
 	w.s.DropTopic(9)
 	checkpoint(1, 5000)

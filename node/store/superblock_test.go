@@ -8,6 +8,7 @@ import (
 	"github.com/mortarmq/mortarmq/disk"
 	"github.com/mortarmq/mortarmq/internal/testtime"
 	"github.com/mortarmq/mortarmq/node/format"
+	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/sim/simdisk"
 )
 
@@ -142,5 +143,35 @@ func TestFailedSlotIsTaken(t *testing.T) {
 	}
 	if taken < rounds/2 {
 		t.Fatalf("the slot whose sync failed was taken %d times of %d", taken, rounds)
+	}
+}
+
+// Goal: no start tells a lower epoch than an earlier one has told, wherever a
+// promise was cut off. A client would take that for a restore.
+func TestKnownEpochNeverFalls(t *testing.T) {
+	for seed := range uint64(300) {
+		w := newWorld(t, seed)
+		w.start()
+		w.recover()
+		w.promise(1)
+		w.s.SetVote(2, false)
+		w.turn()
+		for n := seed % 6; n > 0 && w.step(); n-- {
+		}
+
+		var told op.Epoch
+		for _, crash := range []simdisk.CrashKind{simdisk.Kill, simdisk.PowerLoss, simdisk.PowerLoss} {
+			w.crash(crash)
+			w.start()
+			var epoch op.Epoch
+			w.until("the epoch", func() (ok bool) {
+				_, epoch, ok = w.s.Known()
+				return ok
+			})
+			if epoch < max(told, w.s.superblock.durable.Promised) {
+				t.Fatalf("seed %d: epoch %d is told after %d, and %d is promised", seed, epoch, told, w.s.superblock.durable.Promised)
+			}
+			told = epoch
+		}
 	}
 }
