@@ -58,8 +58,9 @@ type superblockWriter struct {
 	// reported. First both slots must name the journal file that it went to.
 	// Otherwise recovery would not notice if that file were lost. Nothing is
 	// appended meanwhile.
-	unreported Event
-	reported   op.Number // the last entry that was reported as synced, and still exists
+	unreported   Event
+	unreportedIn uint64    // that file
+	reported     op.Number // the last entry that was reported as synced, and still exists
 }
 
 // hasUnreported reports whether a flush or a truncation waits for its report.
@@ -71,7 +72,7 @@ func (b *superblockWriter) reportSynced(ev Event) {
 	if b.hasUnreported() {
 		panic("store: a write was synced before the last one was reported")
 	}
-	b.unreported = ev
+	b.unreported, b.unreportedIn = ev, b.store.journal.NewestFile()
 	if b.store.state == stateRunning && b.journalFileUnnamed() {
 		b.startRound()
 		return
@@ -79,10 +80,11 @@ func (b *superblockWriter) reportSynced(ev Event) {
 	b.report()
 }
 
-// journalFileUnnamed reports whether the superblock has yet to name the newest
-// journal file that has a header.
+// journalFileUnnamed reports whether the superblock has yet to name the file of
+// what is unreported. Later files do not count: on a slow disk, wipes may begin
+// one during every round.
 func (b *superblockWriter) journalFileUnnamed() bool {
-	return b.store.journal.NewestFile() > b.durable.JournalCurrent
+	return b.unreportedIn > b.durable.JournalCurrent
 }
 
 // report emits what is unreported.
