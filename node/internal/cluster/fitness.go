@@ -122,7 +122,9 @@ func (f *fitness) handOverIfUnfit(c *replicated) {
 		// A leader cannot switch to repaired segments: any follower will do.
 		whole := !f.damaged[peerIndex] || c.repairs.SegmentsReady()
 		has := c.node.Replica().Progress(peerIndex).Flushed
-		if whole && c.counts(peerIndex) && !c.watches[peerIndex].lagging && (best == 0 || has > flushed) {
+		// A damaged node gives no copy, and ends no repair during a handover.
+		isBehind := c.watches[peerIndex].lagging || c.node.Replica().NeedsCheckpoint(peerIndex)
+		if whole && c.counts(peerIndex) && !isBehind && (best == 0 || has > flushed) {
 			best, flushed = p.ID, has
 		}
 	}
