@@ -57,6 +57,26 @@ func TestHookKeepsItsJob(t *testing.T) {
 	l.want("kept", kept(), [4]bool{})
 }
 
+// Goal: a hook waits for a job below a child that was cancelled long before.
+func TestHookAwaitsEarlierCancel(t *testing.T) {
+	l := newWorkflowLog(t)
+	root := l.start(op.Origin{Group: l.parents, Sequence: l.must(l.hooked(l.parents)).Sequence})
+	child := l.start(l.fanOut(root, 1)[0])
+	leaf := l.start(l.fanOut(child, 1)[0])
+	phaseAfter := func(o op.Op) HookPhase {
+		l.must(o)
+		for range 3 { // each level of the tree may take a pause
+			l.sweep(2 * testKeepMillis)
+		}
+		id, _ := l.v.NextWaitingHook(HookID{})
+		h, _ := l.v.Hook(id)
+		return h.Phase
+	}
+	phaseAfter(l.cancel(child))
+	l.want("phase while the leaf runs", phaseAfter(l.cancel(root)), HookAwaitsChildren)
+	l.want("phase after its end", phaseAfter(l.answer(op.KindAck, leaf)), HookDue)
+}
+
 // Goal: a backlog of jobs with hooks takes one row, and their acks none.
 func TestBacklogWithHooks(t *testing.T) {
 	l := newWorkflowLog(t)

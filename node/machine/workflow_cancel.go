@@ -167,6 +167,11 @@ func (m *Machine) cancelMember(g *group, p op.PartitionID, job jobRef) {
 			// It runs, and may still end as done and leave children behind.
 			t.put(&w)
 			t.addFlag(&w, flagInCancelledTree)
+			// The hook of a later cancel from further above must wait for it too.
+			if w.depth > 1 {
+				m.work.Visit(int(w.depth))
+				t.flagAncestors(&w)
+			}
 		}
 	case w.state == WorkflowDead || m.endedJob(g, p, w.current, m.delayTime()).LetterLive:
 		m.cancelDead(g, p, w.current)
@@ -230,6 +235,11 @@ func (m *Machine) flagUnfinished(w *workflow) {
 		return
 	}
 	t.addFlag(w, flagUnfinishedBelow)
+	t.flagAncestors(w)
+}
+
+// flagAncestors keeps the rows that lead to a workflow.
+func (t *workflowTable) flagAncestors(w *workflow) {
 	for above := range t.ancestors(w.id) {
 		t.addFlag(&above, flagUnfinishedBelow)
 	}
