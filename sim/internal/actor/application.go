@@ -51,6 +51,7 @@ type life struct {
 
 	// rejectRefusedAt is when a dead letter last had no place.
 	rejectRefusedAt clock.Instant
+	full            []fullSpan // oldest first
 }
 
 // openConn is the connection that the library has reported. It is zero while

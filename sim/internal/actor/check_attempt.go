@@ -1,6 +1,8 @@
 package actor
 
 import (
+	"slices"
+
 	"bytes"
 	"fmt"
 
@@ -30,18 +32,32 @@ type attemptWatch struct {
 	asked    map[wire.Receipt]askedNacks     // by job
 	// renewedAt says when each job came, or was last renewed.
 	renewedAt map[wire.Receipt]clock.Instant
-	acksOwed  int           // ACKs of the connection that have no answer
-	fullAt    clock.Instant // when these were last as many as renewalsMax
+	acksOwed  int // ACKs of the connection that have no answer
 }
 
 // renewalsMax is at how many unanswered renewals the library repeats none
 // (delivery.md, "Leases in a queue").
 const renewalsMax = fullConnection / 2
 
-// ifFull waives a check if the library could not repeat renewals at some time
-// since then.
-func (t *attemptWatch) ifFull(since clock.Instant) waiver.Reason {
-	return waiver.When(t.acksOwed >= renewalsMax || t.fullAt > since, "the broker owed answers to all renewals")
+// fullSpan is a time in which a connection had that many. It ends Never while
+// it lasts.
+type fullSpan struct{ from, to clock.Instant }
+
+func (t *attemptWatch) setAcksOwed(n int) {
+	switch l, wasFull := t.life, t.acksOwed >= renewalsMax; {
+	case n >= renewalsMax && !wasFull:
+		l.full = append(l.full, fullSpan{t.w.Now, clock.Never})
+	case n < renewalsMax && wasFull:
+		l.full[len(l.full)-1].to = t.w.Now
+	}
+	t.acksOwed = n
+}
+
+// ifFull waives a check if a client's library could not repeat renewals at some
+// time between two instants.
+func ifFull(l *life, from, to clock.Instant) waiver.Reason {
+	meets := func(s fullSpan) bool { return s.from <= to && s.to > from }
+	return waiver.When(slices.ContainsFunc(l.full, meets), "the broker owed answers to all renewals")
 }
 
 // sentReceive is the last sending of a receive.
@@ -93,7 +109,7 @@ func (t *attemptWatch) observe(events []net.Event, out *core.Effects) {
 		switch e := &events[i]; {
 		case e.Kind == net.EventOpened && e.Conn&core.LookoutConn == 0:
 			t.conn, t.in, t.out = e.Conn, wire.FrameReader{}, wire.FrameReader{FromClient: true}
-			t.acksOwed = 0
+			t.setAcksOwed(0)
 		case e.Kind == net.EventBytes && e.Conn == t.conn:
 			eachFrame(&t.in, e.Data, t.onAnswer)
 		}
@@ -176,10 +192,7 @@ func (t *attemptWatch) onAnswer(f wire.Frame) {
 // onAnswerTo notes that the oldest request with an op is answered.
 func (t *attemptWatch) onAnswerTo(request wire.Op) {
 	if request == wire.OpAck {
-		if t.acksOwed >= renewalsMax {
-			t.fullAt = t.w.Now
-		}
-		t.acksOwed--
+		t.setAcksOwed(t.acksOwed - 1)
 	}
 }
 
@@ -206,7 +219,7 @@ func (t *attemptWatch) onRequest(f wire.Frame) {
 		nack    wire.Nack
 	)
 	if f.Op == wire.OpAck {
-		t.acksOwed++
+		t.setAcksOwed(t.acksOwed + 1)
 	}
 	switch {
 	case f.Op == wire.OpSub && receive.Decode(f.Payload) == nil && receive.Flags&wire.FlagReceiveCancel == 0:

@@ -49,6 +49,7 @@ type entityJob struct {
 	readsSteps          int  // that the ended job had, if this is a hook
 	cancelsFirst        bool // it was published with if_running=cancel
 	hookHoldsName       bool // it was cancelled while it had its name
+	freedEarly          bool // it had ended when the broker freed state for room
 
 	steps      int           // after the last op that it has lived through
 	untaken    []op.Sequence // the records of its signals
@@ -63,8 +64,8 @@ func newEntityWatch(w *Actors) entityWatch {
 	}
 }
 
-func (m *entityWatch) require(holds bool, property, check string, j *entityJob) {
-	if !m.w.Waived(property, check, m.lost) && !holds {
+func (m *entityWatch) require(holds bool, property, check string, j *entityJob, waivers ...waiver.Reason) {
+	if !m.w.Waived(property, check, append(waivers, m.lost)...) && !holds {
 		m.w.Fail(property, "%s, but not for %s", check, j)
 	}
 }
@@ -122,6 +123,10 @@ func (m *entityWatch) follow(v machine.View, o *op.Op, c *op.WorkflowChange, res
 				delete(m.owed, e)
 			}
 		}
+	case c.Action == op.WorkflowSweep && c.Flags&op.WorkflowEarly != 0:
+		for _, j := range m.jobs { // order-free: each on its own
+			j.freedEarly = !j.lives() && j.end != wire.JobDead
+		}
 	case c.Action == op.WorkflowHook && m.jobs[c.Job] != nil:
 		m.require(!m.owed[jobEnd{c.Job, wire.JobState(c.Index)}], PropertyHookOnce, "only a purge drops a hook", m.jobs[c.Job])
 	case c.Action == op.WorkflowRestartForSignals && !res.Cancelled && m.jobs[c.Job] != nil:
@@ -170,10 +175,16 @@ func (m *entityWatch) checkHook(hook *entityJob, end jobEnd) {
 	if end.how != wire.JobCancelled {
 		return
 	}
+	if ended.end == wire.JobForgotten {
+		m.w.Coverage.Reach("sim.cancelled_without_letter")
+	}
 	hook.readsSteps = ended.steps
 	for _, j := range m.open {
 		isBelow := j.above(func(a *entityJob) bool { return a == ended }) != nil
-		m.require(!isBelow || !j.lives(), PropertyHookOnce, "the children of a cancelled job end before its hook", ended)
+		goesOn := isBelow && j.lives()
+		isCutOff := goesOn && j.above(func(a *entityJob) bool { return a == ended || a.freedEarly }) != ended
+		ifCutOff := waiver.When(isCutOff, "a job between them was freed for room")
+		m.require(!goesOn, PropertyHookOnce, "the children of a cancelled job end before its hook", ended, ifCutOff)
 	}
 }
 
@@ -238,6 +249,11 @@ func (m *entityWatch) observe(v machine.View, j *entityJob, o *op.Op, isSweep bo
 	}
 	if j.end == wire.JobDead && !view.LetterLive {
 		j.end = wire.JobForgotten
+		// Until a sweep finds that its letter is gone, it can still be cancelled.
+		if w, _ := v.Workflow(j.at); w.State == machine.WorkflowDead && j.options.OnCancel != "" {
+			m.optional[jobEnd{j.at, wire.JobCancelled}] = true
+			m.reasons[jobEnd{j.at, wire.JobCancelled}] = wire.JobReasonCancelled
+		}
 	}
 }
 

@@ -29,6 +29,8 @@ const (
 	reconnectMax = resendMax + 7*clock.Second
 	// safeLease is the shortest lease that a slow broker cannot use up.
 	safeLease = 2 * clock.Second
+	// expiryLateMax is how long an expiry waits for frames that are held back.
+	expiryLateMax = 5 * clock.Second
 
 	linkTrouble    = stage.Cut | stage.SlowLink
 	serviceTrouble = stage.Down | stage.SlowCommit | stage.SlowRead | stage.SlowRound
@@ -49,7 +51,7 @@ func (ww workerWatch) checkRenewed(x *run) {
 	sent := &x.reader.app.attempts
 	since := max(x.start, x.life.conn.since, x.life.health.Last(stage.Down), sent.renewedAt[jobOfReceipt(x.receipt)])
 	gap := ww.w.Now.Sub(since)
-	if gap >= x.lease()/3 && !ww.w.Waived(PropertyRenewal, "a worker renews in time", sent.ifFull(since)) && gap > x.lease()/3+drainMax {
+	if gap >= x.lease()/3 && !ww.w.Waived(PropertyRenewal, "a worker renews in time", ifFull(x.life, since, ww.w.Now)) && gap > x.lease()/3+drainMax {
 		ww.w.Fail(PropertyRenewal, "client %d runs %v with a lease of %d ms, and has not renewed it for %d ms",
 			x.life.client, x.job, x.lease().Millis(), gap.Millis())
 	}
@@ -121,7 +123,7 @@ func (ww workerWatch) checkHonoured(x *run) {
 	}
 	isSlow := ww.isShort(x) && troubled(&w.Service, stage.Down|stage.SlowCommit, x.start.Add(-x.lease()), at) > 0
 	waived := w.Waived(PropertyJobKept, "the broker honours renewals", ww.w.IfQueuesLost(), ww.ifCutOff(x, at), ww.ifReadHung(x),
-		ww.ifResultMetDamage(x), waiver.When(isSlow, "the lease is below 2 s, and the broker was slow"))
+		ww.ifResultMetDamage(x), ww.ifExpiredWhileFull(x), waiver.When(isSlow, "the lease is below 2 s, and the broker was slow"))
 	if expired && !waived {
 		w.Note(PropertyJobKept, "client %d runs %v as delivery %x since %s and could reach the broker, and its lease expires at %s",
 			x.life.client, x.job, x.delivery, stage.FormatInstant(x.start), stage.FormatInstant(at))
@@ -148,9 +150,16 @@ func (ww workerWatch) ifLost(x *run, by clock.Instant) []waiver.Reason {
 	}
 	isSlow := ww.isShort(x) && troubled(&ww.w.Service, stage.SlowCommit, clock.Instant(from), by) > 0 && slices.ContainsFunc(ww.w.Rec.Jobs.Calls, tookLong)
 	return []waiver.Reason{
-		ww.w.IfQueuesLost(), ww.ifCutOff(x, by), ww.ifReadHung(x), ww.ifResultMetDamage(x),
+		ww.w.IfQueuesLost(), ww.ifCutOff(x, by), ww.ifReadHung(x), ww.ifResultMetDamage(x), ww.ifExpiredWhileFull(x),
 		waiver.When(isSlow, "a commit took longer than a lease below 2 s"),
 	}
+}
+
+// ifExpiredWhileFull waives a check if renewals found no room on their
+// connection shortly before the lease expired.
+func (ww workerWatch) ifExpiredWhileFull(x *run) waiver.Reason {
+	at, expired := x.reader.queue.ExpiredAt[x.delivery]
+	return waiver.When(expired, ifFull(x.life, at.Add(-ww.worldLease(x)-expiryLateMax), at))
 }
 
 // ifResultMetDamage waives a check if the run's ack was refused for damage. Its
