@@ -167,7 +167,7 @@ func (m *Machine) cancelMember(g *group, p op.PartitionID, job jobRef) {
 			// It runs, and may still end as done and leave children behind.
 			t.put(&w)
 			t.addFlag(&w, flagInCancelledTree)
-			// The hook of a later cancel from further above must wait for it too.
+			// The hook of a later cancel from above must wait for it too.
 			if w.depth > 1 {
 				m.work.Visit(int(w.depth))
 				t.flagAncestors(&w)

@@ -70,7 +70,7 @@ func TestHeldRecordsAreWrittenOnce(t *testing.T) {
 	if _, st := w.s.Read(9, 0, 31); st != segment.Hit {
 		t.Fatalf("status %d of a held record", st)
 	}
-	// After a repair, a cluster may commit nothing until another node has a copy.
+	// After a repair, a cluster may commit nothing until it is copied.
 	if !w.s.CheckpointDue(w.s.CheckpointOp() + 1) {
 		t.Fatal("a start keeps a checkpoint that no other node can copy")
 	}
