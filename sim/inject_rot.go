@@ -7,6 +7,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/node/format"
+	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/sim/plan"
 	"github.com/mortarmq/mortarmq/sim/prng"
 	"github.com/mortarmq/mortarmq/sim/simdisk"
@@ -38,9 +39,32 @@ func (n *simNode) wholeEverywhere() []string {
 	w := n.w
 	return slices.DeleteFunc(n.ownSegments(), func(path string) bool {
 		size := n.disk.Size(path)
-		return size == 0 || slices.ContainsFunc(w.rot, func(f flippedBit) bool { return f.path == path }) ||
-			slices.ContainsFunc(w.nodes, func(o *simNode) bool { return o.disk.Size(path) < size })
+		if size == 0 || slices.ContainsFunc(w.rot, func(f flippedBit) bool { return f.path == path }) ||
+			slices.ContainsFunc(w.nodes, func(o *simNode) bool { return o.disk.Size(path) < size }) {
+			return true
+		}
+		// After a compaction, the smaller file may have more records.
+		last := n.lastRecordIn(path)
+		isAhead := slices.ContainsFunc(w.nodes, func(o *simNode) bool { return o != n && o.lastRecordIn(path) < last })
+		if isAhead {
+			w.Coverage.Reach("sim.smaller_segment_is_ahead")
+		}
+		return isAhead
 	})
+}
+
+// lastRecordIn returns the sequence up to which a segment's file can be read.
+func (n *simNode) lastRecordIn(path string) (last op.Sequence) {
+	file := n.disk.ReadFile(path)
+	for at := format.SegmentHeaderSize; at < len(file); {
+		rec, size, err := format.DecodeRecord(file[at:])
+		if err != nil {
+			break
+		}
+		last = rec.Sequence
+		at += size
+	}
+	return last
 }
 
 func (n *simNode) flipBit(path string, offset int64) {

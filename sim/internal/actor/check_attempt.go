@@ -31,26 +31,29 @@ type attemptWatch struct {
 	unseen   map[wire.Receipt]unseenDelivery // by job: a delivery that only the library has, and has not named
 	asked    map[wire.Receipt]askedNacks     // by job
 	// renewedAt says when each job came, or was last renewed.
-	renewedAt map[wire.Receipt]clock.Instant
-	acksOwed  int // ACKs of the connection that have no answer
+	renewedAt    map[wire.Receipt]clock.Instant
+	renewalsOwed int // requests of the connection that may renew, and have no answer
 }
 
 // renewalsMax is at how many unanswered renewals the library repeats none
 // (delivery.md, "Leases in a queue").
 const renewalsMax = fullConnection / 2
 
-// fullSpan is a time in which a connection had that many. It ends Never while
-// it lasts.
+// mayRenew reports whether a request can count towards renewalsMax.
+func mayRenew(request wire.Op) bool { return request == wire.OpAck || request == wire.OpHeartbeat }
+
+// fullSpan is a time in which a connection was at renewalsMax. While it lasts,
+// its end is Never.
 type fullSpan struct{ from, to clock.Instant }
 
-func (t *attemptWatch) setAcksOwed(n int) {
-	switch l, wasFull := t.life, t.acksOwed >= renewalsMax; {
+func (t *attemptWatch) setRenewalsOwed(n int) {
+	switch l, wasFull := t.life, t.renewalsOwed >= renewalsMax; {
 	case n >= renewalsMax && !wasFull:
 		l.full = append(l.full, fullSpan{t.w.Now, clock.Never})
 	case n < renewalsMax && wasFull:
 		l.full[len(l.full)-1].to = t.w.Now
 	}
-	t.acksOwed = n
+	t.renewalsOwed = n
 }
 
 // ifFull waives a check if a client's library could not repeat renewals at some
@@ -109,7 +112,7 @@ func (t *attemptWatch) observe(events []net.Event, out *core.Effects) {
 		switch e := &events[i]; {
 		case e.Kind == net.EventOpened && e.Conn&core.LookoutConn == 0:
 			t.conn, t.in, t.out = e.Conn, wire.FrameReader{}, wire.FrameReader{FromClient: true}
-			t.setAcksOwed(0)
+			t.setRenewalsOwed(0)
 		case e.Kind == net.EventBytes && e.Conn == t.conn:
 			eachFrame(&t.in, e.Data, t.onAnswer)
 		}
@@ -191,8 +194,8 @@ func (t *attemptWatch) onAnswer(f wire.Frame) {
 
 // onAnswerTo notes that the oldest request with an op is answered.
 func (t *attemptWatch) onAnswerTo(request wire.Op) {
-	if request == wire.OpAck {
-		t.setAcksOwed(t.acksOwed - 1)
+	if mayRenew(request) {
+		t.setRenewalsOwed(t.renewalsOwed - 1)
 	}
 }
 
@@ -218,8 +221,8 @@ func (t *attemptWatch) onRequest(f wire.Frame) {
 		ack     wire.Ack
 		nack    wire.Nack
 	)
-	if f.Op == wire.OpAck {
-		t.setAcksOwed(t.acksOwed + 1)
+	if mayRenew(f.Op) {
+		t.setRenewalsOwed(t.renewalsOwed + 1)
 	}
 	switch {
 	case f.Op == wire.OpSub && receive.Decode(f.Payload) == nil && receive.Flags&wire.FlagReceiveCancel == 0:
