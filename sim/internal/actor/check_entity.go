@@ -249,6 +249,8 @@ func (m *entityWatch) observe(v machine.View, j *entityJob, o *op.Op, isSweep bo
 	}
 	if j.end == wire.JobDead && !view.LetterLive {
 		j.end = wire.JobForgotten
+	}
+	if j.end == wire.JobForgotten {
 		// Until a sweep misses its letter, it can still be cancelled.
 		if w, _ := v.Workflow(j.at); w.State == machine.WorkflowDead && j.options.OnCancel != "" {
 			m.optional[jobEnd{j.at, wire.JobCancelled}] = true
