@@ -36,7 +36,11 @@ func TestFlushedFilesAreNamed(t *testing.T) {
 			if ev.Kind != EventFlushed && ev.Kind != EventTruncated {
 				return
 			}
-			if current := w.s.journal.NewestFile(); w.s.superblock.durable.JournalCurrent < current {
+			current := w.s.journal.NewestFile()
+			if ev.Kind == EventFlushed { // a write without entries may have begun a later file
+				current = w.s.journal.FileOf(ev.Number)
+			}
+			if w.s.superblock.durable.JournalCurrent < current {
 				t.Fatalf("%v %d is told of file %d, the superblock names %d", ev.Kind, ev.Number, current, w.s.superblock.durable.JournalCurrent)
 			}
 			told, w.flushed = ev.Number, ev.Number
