@@ -120,6 +120,13 @@ func (c *Client) Jobs(ctx context.Context, queue string, s JobSelection, after s
 	return call(ctx, c, endpoint.Jobs, endpoint.JobSelection(s).Args(endpoint.Jobs, queue, after, most))
 }
 
+// Workflows returns a page of the workflows that live or can be retried, each
+// with its content and its first steps. after is as for Jobs. most is at most
+// 1000, and that if it is 0.
+func (c *Client) Workflows(ctx context.Context, queue, after string, most int) (api.Workflows, error) {
+	return call(ctx, c, endpoint.Workflows, endpoint.At(queue).With("after", after, "max", endpoint.UnlessZero(most)))
+}
+
 // CancelJobs is CancelJob for all jobs of a selection, which must have a State
 // or another filter. It works in steps, and returns how many jobs it has
 // cancelled, also after an error. The same call then does the rest.

@@ -141,7 +141,7 @@ func TestRefusalNamesTheRight(t *testing.T) {
 	for _, topic := range []string{"q", "missing"} {
 		for request, words := range map[string]string{
 			"GET " + topic:             "has no right",
-			"GET " + topic + "/jobs":   "lacks the right consume or operate",
+			"GET " + topic + "/jobs":   "lacks the right consume or operate or read",
 			"POST " + topic + "/batch": "lacks the right publish",
 		} {
 			use{request: request}.send(c.as("none")).refused(403, "NOT_PERMITTED", words+` on "`+topic+`"`)

@@ -2,7 +2,12 @@
 
 package gateway_test
 
-import "testing"
+import (
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+)
 
 // Goal: a worker without a library can run a workflow, and may repeat each
 // request.
@@ -86,4 +91,76 @@ func TestRightToSignal(t *testing.T) {
 	for _, request := range []string{"GET " + job + "/steps", "DELETE " + job, "POST q/messages", "POST q/receive"} {
 		use{request: request}.send(c.as("hook")).refused(403, "NOT_PERMITTED", "")
 	}
+}
+
+// sleeper publishes a workflow with some steps, and lets it wait for the signal
+// "go". It returns its id.
+func (c caller) sleeper(queue, value string, steps ...string) string {
+	id := c.post(queue+"/messages?task=refund", value).get("job")
+	receipt := `{"receipt": "` + c.post(queue+"/receive?wait=30s", "").get("items.0.receipt") + `", `
+	for i, v := range steps {
+		c.post(queue+"/save", `{"items": [`+receipt+`"name": "step`+strconv.Itoa(i)+`", "value": `+v+`}]}`).has("failed", "0")
+	}
+	c.post(queue+"/wait", receipt+`"name": "go", "kind": "signal"}`).has("suspended", "true")
+	return id
+}
+
+// Goal: the list has each workflow that can go on once, with its content and
+// its steps, also across pages that end by their size.
+func TestListWorkflows(t *testing.T) {
+	c := start(t)
+	c.makeQueue("q")
+	end := func(id, how, fields string) {
+		c.post("q/jobs/"+id+"/signal", `{"signal": "go"}`)
+		receipt := c.post("q/receive?wait=30s", "").get("items.0.receipt")
+		c.post("q/"+how, `{"receipts": ["`+receipt+`"]`+fields+`}`).has("failed", "0")
+	}
+	end(c.sleeper("q", "done"), "ack", "")
+	dead := c.sleeper("q", "dead", "1")
+	end(dead, "nack", `, "reject": true`)
+	c.job(dead).has("state", "dead")
+	large := `"` + strings.Repeat("x", 400<<10) + `"`
+	want := []string{dead, c.sleeper("q", "a", large), c.sleeper("q", "b", large, large, large, large), c.sleeper("q", "c")}
+	c.post("q/messages", "plain")
+
+	c.do("GET", "/v1/topics/q/workflows?max=1", "").has("total", "4", "items.#", "1",
+		"items.0.job.state", "dead", "items.0.job.value", "dead", "items.0.job.task", "refund", "items.0.steps.items.0.value", "1")
+	var got []string
+	for after := ""; ; {
+		page := c.do("GET", "/v1/topics/q/workflows?after="+after, "")
+		for i := 0; page.get("items."+strconv.Itoa(i)+".job.job") != ""; i++ {
+			item := "items." + strconv.Itoa(i)
+			got = append(got, page.get(item+".job.job"))
+			if isLong := page.get(item+".job.value") == "b"; isLong != (page.get(item+".steps.next") != "") {
+				t.Errorf("the steps of %s go on at %q", got[len(got)-1], page.get(item+".steps.next"))
+			}
+		}
+		if after = page.get("next"); after == "" {
+			break
+		}
+	}
+	if !slices.Equal(got, want) {
+		t.Errorf("listed %v, want %v", got, want)
+	}
+
+	current := c.post("q/jobs/"+dead+"/retry", "").get("successor")
+	c.do("GET", "/v1/topics/q/workflows?max=1", "").has("items.0.job.job", current, "items.0.job.workflow", dead)
+	c.do("GET", "/v1/topics/q/workflows?after=x", "").refused(400, "MALFORMED_PAYLOAD", "after")
+}
+
+// Goal: the right read shows all that a replay needs, and allows nothing else.
+func TestRightToRead(t *testing.T) {
+	c := start(t, "users_file="+usersFile(t, user("root", allRights...), user("ci", "read")))
+	c.as("root").makeQueue("q")
+	c.as("root").do("PATCH", "/v1/topics/q", `{"settings": {"private_results": "true"}}`)
+	job := "q/jobs/" + c.as("root").sleeper("q", "x", "1")
+	c.as("ci").do("GET", "/v1/topics/q/workflows", "").has("items.0.job.value", "x")
+	c.as("ci").do("GET", "/v1/topics/"+job, "").has("value", "x")
+	c.as("ci").do("GET", "/v1/topics/"+job+"/steps", "").has("items.0.value", "1")
+	c.as("ci").do("GET", "/v1/topics/"+job+"/status?key=k", "").has("found", "false")
+	c.as("ci").do("GET", "/v1/topics/q", "").has("suspended", "1")
+	for _, request := range []string{"DELETE " + job, "POST " + job + "/retry", "POST q/messages", "POST q/receive", "POST q/pause", "DELETE q"} {
+		use{request: request}.send(c.as("ci")).refused(403, "NOT_PERMITTED", "")
+	}
+	c.as("ci").do("POST", "/v1/topics/"+job+"/signal", `{"signal": "go"}`).refused(403, "NOT_PERMITTED", "")
 }

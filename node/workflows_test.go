@@ -190,7 +190,7 @@ func flowUser(name string, onKids access.Rights) access.User {
 // Goal: a user who fills its share of the quota leaves room for another.
 func TestWorkflowShares(t *testing.T) {
 	f := newFlows(t, func(c *Config) {
-		c.Session.Users, _ = access.New([]access.User{flowUser("all", access.All), flowUser("other", access.All)})
+		c.Session.Users, _ = access.New([]access.User{flowUser("all", access.AnyRight), flowUser("other", access.AnyRight)})
 		c.Session.WorkflowsMaxBytes = 10_000
 	})
 	j, steps := f.newJob(), 0
@@ -318,7 +318,7 @@ func TestWorkflowLimits(t *testing.T) {
 // Goal: a spawn needs the rights to publish the children and to read their
 // results, and so does the list of those.
 func TestWorkflowRights(t *testing.T) {
-	list := []access.User{flowUser("all", access.All), flowUser("publisher", access.Publish), flowUser("reader", access.Consume)}
+	list := []access.User{flowUser("all", access.AnyRight), flowUser("publisher", access.Publish), flowUser("reader", access.Consume)}
 	users, err := access.New(list)
 	if err != nil {
 		t.Fatal(err)

@@ -46,6 +46,11 @@ func (c *Client) Jobs(ctx context.Context, queue string, s client.JobSelection, 
 	return call(ctx, c, endpoint.Jobs, endpoint.JobSelection(s).Args(endpoint.Jobs, queue, after, most))
 }
 
+// Workflows is [client.Client.Workflows].
+func (c *Client) Workflows(ctx context.Context, queue, after string, most int) (api.Workflows, error) {
+	return call(ctx, c, endpoint.Workflows, endpoint.At(queue).With("after", after, "max", endpoint.UnlessZero(most)))
+}
+
 // CancelJobs is one step of [client.Client.CancelJobs]. after is "" for the
 // first, and then Next of the step before, until that is "".
 func (c *Client) CancelJobs(ctx context.Context, queue string, s client.JobSelection, after string) (api.JobsChanged, error) {

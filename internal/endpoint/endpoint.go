@@ -69,12 +69,12 @@ type Permit struct {
 }
 
 // Reading is the rights to see the messages of a topic.
-const Reading = access.Consume | access.Operate
+const Reading = access.Read | access.Consume | access.Operate
 
 var (
 	forProbes         = Permit{Monitor: true, Public: true}
 	forMonitors       = Permit{Monitor: true}
-	forAnyUser        = Permit{Monitor: true, Rights: access.All}
+	forAnyUser        = Permit{Monitor: true, Rights: access.AnyRight}
 	forWatchers       = Permit{Monitor: true, Rights: Reading}
 	forReaders        = Permit{Rights: Reading, ShowsData: true}
 	forSubmitters     = Permit{Rights: access.Publish | Reading} // the handler shows messages only to readers

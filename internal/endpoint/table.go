@@ -182,6 +182,9 @@ var (
 	Children = row[api.Children]("GET /v1/queues/{name}/jobs/{job}/children", forReaders, "set state after max cut",
 		"?set=S&state=failed&after=INDEX&max=N&cut=BYTES: a page of its children",
 		onHTTP("children", "GET /jobs/{job}/children"))
+	Workflows = row[api.Workflows]("GET /v1/queues/{name}/workflows", forReaders, "after max",
+		"?after=NEXT&max=N: a page of the workflows that can go on, with their content and steps",
+		onHTTP("workflows", "GET /workflows"))
 	JobStatus = row[api.JobStatus]("GET /v1/queues/{name}/jobs/{job}/status", forSubmitters, "key wait",
 		"?key=K&wait=30s: a value of a workflow's status, at once or when it is set",
 		onHTTP("job_status", "GET /jobs/{job}/status"))

@@ -19,10 +19,14 @@ const (
 	Delete
 	Operate
 	Signal
+	Read
 
-	// All is all of them. One is enough to learn that a topic exists.
+	// AnyRight has every right, also those of later releases. One is enough to
+	// learn that a topic exists.
+	AnyRight = ^Rights(0)
+	// All is all but Read.
 	All = Any | Signal
-	// Any is all but Signal.
+	// Any is all but Signal and Read.
 	Any = Publish | Consume | Create | Delete | Operate
 )
 

@@ -174,11 +174,14 @@ func askQueue[T any](h *handler, r *http.Request, p *params, request question.Of
 
 // askGroup sends a typed request about a group, which is "" for a queue's own.
 func askGroup[T any](ctx context.Context, h *handler, topic, group string, request question.Of[T]) (answer T, f *failure) {
-	q := inspect.Query{Kind: inspect.QueryTyped, Topic: topic, Group: group}
-	q.Typed = func(s *question.State) any { return request.Answer(s) }
-	a, f := h.query(ctx, q, queryTimeout)
+	a, f := h.query(ctx, typedQuery(topic, group, request), queryTimeout)
 	answer, _ = a.Typed.(T) // a refusal has none
 	return answer, f
+}
+
+func typedQuery[T any](topic, group string, request question.Of[T]) inspect.Query {
+	typed := func(s *question.State) any { return request.Answer(s) }
+	return inspect.Query{Kind: inspect.QueryTyped, Topic: topic, Group: group, Typed: typed}
 }
 
 // queryOrReply asks the node. If that fails it replies with the error and

@@ -98,6 +98,7 @@ func (h *handler) handlers() map[*endpoint.Endpoint]http.HandlerFunc {
 		endpoint.JobStatus:   h.jobStatus,
 		endpoint.Steps:       h.steps,
 		endpoint.Children:    h.children,
+		endpoint.Workflows:   h.workflows,
 		endpoint.Signal:      h.signal,
 		endpoint.SignalNamed: h.signal,
 

@@ -8,6 +8,7 @@ import (
 	"github.com/mortarmq/mortarmq/internal/errorline"
 	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/node/internal/question"
+	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/wire"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
@@ -30,6 +31,42 @@ func (h *handler) steps(w http.ResponseWriter, r *http.Request) {
 	// It is not indented, so that values stay as they were saved.
 	beginJSON(w, http.StatusOK)
 	writeJSON(w, page)
+}
+
+// workflows answers with a page of workflows, each with what a replay needs.
+func (h *handler) workflows(w http.ResponseWriter, r *http.Request) {
+	p := readParams(r)
+	from := jobPage(p)
+	ask := &question.Workflows{
+		From: machine.JobPlace{Partition: from.Partition, Sequence: from.Sequence},
+		Max:  int(p.number("max", inspect.JobsMax, 1, inspect.JobsMax)),
+	}
+	if p.failure != nil {
+		p.failure.reply(w)
+		return
+	}
+	a, ok := h.queryOrReply(w, r, typedQuery(pathName(r), "", ask))
+	if !ok {
+		return
+	}
+	page, _ := a.Typed.(question.WorkflowPage)
+	body := api.Workflows{Items: make([]api.Workflow, len(a.Jobs)), Total: page.Total}
+	for i := range a.Jobs {
+		item, j := &body.Items[i], &a.Jobs[i]
+		item.Job, item.Steps = jobBody(j, true), page.Steps[i]
+		if j.HasRecord {
+			item.Job.Value = new(string)
+			*item.Job.Value, item.Job.ValueEncoding = api.EncodeText(j.Record.Value)
+		}
+		for name, value := range wire.Headers(j.Record.Headers).All {
+			item.Job.Headers = append(item.Job.Headers, api.MakeHeader(string(name), value))
+		}
+	}
+	if !page.Done {
+		body.Next = jobPageText(&inspect.JobPage{Partition: page.Next.Partition, JobPosition: machine.JobPosition{Sequence: page.Next.Sequence}})
+	}
+	beginJSON(w, http.StatusOK) // not indented, as steps
+	writeJSON(w, body)
 }
 
 func (h *handler) children(w http.ResponseWriter, r *http.Request) {

@@ -22,6 +22,7 @@ type fileUser struct {
 	Delete             oneOrMore  `json:"delete"`
 	Operate            oneOrMore  `json:"operate"`
 	Signal             oneOrMore  `json:"signal"`
+	Read               oneOrMore  `json:"read"`
 	Monitor            bool       `json:"monitor"`
 	MaxConnections     int64      `json:"max_connections"`
 	PublishesPerSecond int64      `json:"publishes_per_second"`
@@ -127,6 +128,7 @@ func usersOf(file []fileUser) (*access.Users, error) {
 		give(access.Delete, f.Delete)
 		give(access.Operate, f.Operate)
 		give(access.Signal, f.Signal)
+		give(access.Read, f.Read)
 	}
 	return access.New(list)
 }

@@ -404,11 +404,11 @@ func (i *Inspector) readJob(g *JobGroup, j *JobInfo) session.Lookup {
 	return found
 }
 
-// addJob adds a job to an answer, with a copy of its key and, for QueryJob, of
-// its value and headers. It reports whether there was room.
+// addJob adds a job to an answer, with a copy of its key and, except in a list,
+// of its value and headers. It reports whether there was room.
 func (i *Inspector) addJob(q *Query, j *JobInfo, a *Answer) bool {
 	rec := &j.Record
-	if q.Kind != QueryJob {
+	if q.Kind == QueryJobs {
 		j.Preview.Set(rec.Value)
 		rec.Value, rec.Headers = nil, joboption.Only(rec.Headers)
 	}
@@ -416,8 +416,12 @@ func (i *Inspector) addJob(q *Query, j *JobInfo, a *Answer) bool {
 	if j.WaitsFor != nil || j.Parent != nil || j.Hooks != nil {
 		size += jobSize
 	}
-	// The largest record leaves an answer no room for the longest error.
-	if !a.reserve(q, min(jobSize+size+j.historyBytes, AnswerBytesMax)) {
+	charged := jobSize + size + j.historyBytes
+	// The largest record leaves an answer no room for its error or its steps.
+	if len(a.Jobs) == 0 {
+		charged = min(charged, AnswerBytesMax-a.Bytes)
+	}
+	if !a.reserve(q, charged) {
 		return false
 	}
 	i.view.Work().Copy(size)
@@ -484,7 +488,7 @@ func (i *Inspector) answerTyped(q *Query, w *Wait, a *Answer) bool {
 			return true
 		}
 		t, _ := i.view.Topic(id)
-		return q.Scope.User.May(access.Consume|access.Operate, t.Name)
+		return q.Scope.User.May(access.Read|access.Consume|access.Operate, t.Name)
 	}
 
 	waits := false
@@ -508,6 +512,20 @@ func (i *Inspector) answerTyped(q *Query, w *Wait, a *Answer) bool {
 		rec, ok := i.readHistory(g.Topic, seq)
 		waits = !ok && i.awaitRead(w, a)
 		return rec, ok
+	}
+	s.AddJob = func(id wire.JobID) bool {
+		j := i.Job(&g, id)
+		switch found := i.readJob(&g, &j); {
+		case found == session.LookupPending:
+			waits = i.awaitRead(w, a)
+		case found == session.LookupDamaged:
+			a.Refuse(wire.CodeInternal, i.source.Unreadable(g.Topic, op.PartitionID(id.Partition), op.Sequence(id.Sequence)))
+		case i.addJob(q, &j, a):
+			return true
+		case len(a.Jobs) == 0:
+			a.refuseTooLarge()
+		}
+		return false
 	}
 	s.EncodedHistory = func(from, end op.Sequence) ([]byte, int) {
 		return i.source.(encodedSource).Encoded(g.Topic, op.HistoryPartition, from, end)

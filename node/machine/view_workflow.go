@@ -86,6 +86,17 @@ func (v View) WorkflowsIn(group op.GroupID, p op.PartitionID) int {
 	return workflowsOf(v.m).withSteps[v.jobRef(op.Origin{Group: group, Partition: p}).lane]
 }
 
+// NextWorkflow returns the first job of the next workflow in a partition, from
+// a job on. Its Sequence is 0 if there is none.
+func (v View) NextWorkflow(from op.Origin) op.Origin {
+	job := v.jobRef(from)
+	if job.lane == 0 {
+		return op.Origin{}
+	}
+	from.Sequence = workflowsOf(v.m).workflows.nextJob(job)
+	return from
+}
+
 // StepView is a step of a workflow. Its records are in op.StepsPartition of the
 // workflow's topic.
 type StepView struct {

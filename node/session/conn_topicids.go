@@ -111,7 +111,7 @@ func (e *env) topicByID(r request, id op.TopicID) (machine.TopicView, bool) {
 		e.refuseUnknownID(r, id)
 	case r.c.knows(&t):
 		return t, true
-	case r.c.mayByID(access.All, id):
+	case r.c.mayByID(access.AnyRight, id):
 		r.refuse(wire.CodeUnknownTopic, textIDNotKnown)
 	default:
 		r.refuse(wire.CodeUnknownTopic, textNoSuchID)

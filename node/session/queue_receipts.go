@@ -29,7 +29,7 @@ func (rs *receipts) admit(r request, x wire.Receipt) bool {
 		r.refuse(wire.CodeUnknownDelivery, "the receipt is from another cluster, or from before a restore: send it to the broker that delivered the message")
 	case g.Shared && g.Topic == topic && r.c.mayByID(access.Consume, topic):
 		return true
-	case g.Shared && g.Topic == topic && r.c.mayByID(access.All, topic):
+	case g.Shared && g.Topic == topic && r.c.mayByID(access.AnyRight, topic):
 		r.refuse(wire.CodeNotPermitted, textNoConsume)
 	default:
 		rs.refuseUnknownAs(r, wire.CodeUnknownDelivery, textNoReceipt)

@@ -203,7 +203,7 @@ func (r request) permit(right access.Rights, id op.TopicID, refusal string) bool
 	switch {
 	case r.c.mayByID(right, id):
 		return true
-	case r.c.mayByID(access.All, id):
+	case r.c.mayByID(access.AnyRight, id):
 		r.refuse(wire.CodeNotPermitted, refusal)
 	default:
 		r.refuse(wire.CodeUnknownTopic, textNoSuchID)
@@ -214,7 +214,7 @@ func (r request) permit(right access.Rights, id op.TopicID, refusal string) bool
 // permitName refuses a DECLARE unless the user has some right on the name, and
 // a DELETE unless it has the right to delete.
 func (r request) permitName(m *wire.Declare) bool {
-	right, refusal := access.All, textNoRight
+	right, refusal := access.AnyRight, textNoRight
 	if m.Flags&wire.FlagDeclareDelete != 0 {
 		right = access.Delete
 		refusal = textNoDelete
@@ -244,7 +244,7 @@ func (ts *topics) declareExisting(r request, m *wire.Declare) {
 // gets NOT_PERMITTED instead.
 func (r request) refuseJoin(group []byte, code wire.Code, text string) {
 	if code == wire.CodeGroupExistsMismatch {
-		if g, _ := r.c.conns.view.GroupByName(group); !r.c.mayByID(access.All, g.Topic) {
+		if g, _ := r.c.conns.view.GroupByName(group); !r.c.mayByID(access.AnyRight, g.Topic) {
 			r.refuse(wire.CodeNotPermitted, textNoGroup)
 			return
 		}

@@ -73,7 +73,7 @@ func (e *endedJobs) fail(id string, err error) {
 }
 
 func (r request) waitJobs() error {
-	if rights := access.Publish | access.Consume | access.Operate; !r.Caller.May(rights, r.topic) {
+	if rights := access.Publish | endpoint.Reading; !r.Caller.May(rights, r.topic) {
 		r.SkipBody()
 		return r.lacks(rights)
 	}

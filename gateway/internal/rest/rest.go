@@ -48,13 +48,13 @@ type request struct {
 // rightNames are as in users_file.
 var rightNames = map[access.Rights]string{
 	access.Publish: "publish", access.Consume: "consume", access.Create: "create",
-	access.Delete: "delete", access.Operate: "operate", access.Signal: "signal",
+	access.Delete: "delete", access.Operate: "operate", access.Signal: "signal", access.Read: "read",
 }
 
 // lacks returns the refusal of a user who has none of some rights. It names the
 // topic, because a program's log often does not.
 func (r request) lacks(rights access.Rights) error {
-	if rights == access.All {
+	if rights == access.AnyRight {
 		return service.Forbidden("this user has no right on %q: ask the operator", r.topic)
 	}
 	var names []string

@@ -54,6 +54,10 @@ type State struct {
 	ReadHistory func(op.Sequence) (format.Record, bool) // as ReadStep; a damaged record is empty
 	Resumed     bool
 
+	// AddJob adds a job with its content to the Jobs of the query's answer. If
+	// it returns false, the page is full or Answer is called again.
+	AddJob func(wire.JobID) bool
+
 	// EncodedHistory returns the first records of a range as they are stored,
 	// if they are in memory.
 	EncodedHistory func(from, end op.Sequence) (records []byte, n int)

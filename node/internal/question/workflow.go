@@ -167,7 +167,7 @@ type StatusOf struct {
 // Answer refuses a caller who may not read the queue's results.
 func (q Status) Answer(s *State) (a StatusOf) {
 	if !s.SeesResults(s.Group.Topic) {
-		s.Refuse(wire.CodeNotPermitted, "the queue has private_results, and a status needs the right consume or operate: ask the operator")
+		s.Refuse(wire.CodeNotPermitted, "the queue has private_results, and a status needs the right read, consume or operate: ask the operator")
 		return a
 	}
 	job, exists := s.findJob(q.Job)

@@ -4,7 +4,7 @@ users, so the upgrade would seem to work, and the next start would fail.
 Like the broker, it ignores the case of keys and takes a string for a list.
 */}}
 {{- define "mortarmq.checkUsers" -}}
-{{- $rights := list "publish" "consume" "create" "delete" "operate" "signal" -}}
+{{- $rights := list "publish" "consume" "create" "delete" "operate" "signal" "read" -}}
 {{- $counts := list "max_connections" "publishes_per_second" -}}
 {{- $keys := concat (list "name" "digests" "monitor" "bytes_per_second" "access_keys") $rights $counts -}}
 {{- $names := list "admin" "monitor" -}}
