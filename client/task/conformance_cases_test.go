@@ -73,6 +73,7 @@ type caseTask struct {
 	OnDead            string `yaml:"on_dead"`
 	OnCancel          string `yaml:"on_cancel"`
 	RestartForSignals bool   `yaml:"restart_for_signals"`
+	TimeoutPerStep    bool   `yaml:"timeout_per_step"`
 	RejectOn          bool   `yaml:"reject_on"`
 }
 

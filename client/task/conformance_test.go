@@ -149,7 +149,7 @@ func (w *world) defineHook(name string) *task.Task[task.Ended, any] {
 func (w *world) options(declared caseTask, options caseOptions) task.Options {
 	opt := options.ofTask(w.prefix)
 	opt.Timeout, opt.Every, opt.Strict = caseDuration(declared.Timeout), caseDuration(declared.Every), declared.Strict
-	opt.RestartForSignals = declared.RestartForSignals
+	opt.RestartForSignals, opt.TimeoutPerStep = declared.RestartForSignals, declared.TimeoutPerStep
 	if declared.RejectOn {
 		opt.RejectOn = errors.Join(os.ErrNotExist, Permanent{})
 	}

@@ -58,6 +58,10 @@ type Options struct {
 	// errors.Join of several. A failure in which errors.Is finds one acts as a
 	// client.Reject, unless the run has timed out or was told to stop.
 	RejectOn error
+
+	// TimeoutPerStep begins Timeout anew whenever a step starts or ends, so each
+	// step gets all of it. The context then ends without having a Deadline.
+	TimeoutPerStep bool
 }
 
 // Validate returns an error if Define would refuse the options.

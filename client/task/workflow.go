@@ -102,11 +102,13 @@ func runStep[T any](ctx context.Context, name string, opt *StepOptions, f func(c
 		inner, span := traceStep(context.WithValue(ctx, stepKey{}, name), name)
 		defer func() { endSpan(span, "", cause) }()
 		var made T
+		endStep := r.timeout.beginStep(name)
 		if c.isGuarded {
 			made, cause = recovering(inner, f)
 		} else {
 			made, cause = f(inner)
 		}
+		endStep()
 		switch {
 		case cause == nil:
 			return r.save(ctx, name, &made)

@@ -34,6 +34,7 @@ type run struct {
 	delivery *client.Delivery // nil in Task.Test
 	store    store
 	log      *logBuffer
+	timeout  *runTimeout
 	ctx      context.Context          // as the function has got it
 	lastWait atomic.Pointer[api.Step] // it is over, and has no span yet
 	status   statuses
@@ -128,11 +129,10 @@ func (r *run) handler(f function) client.Handler {
 // call turns a panic and a timeout into errors, which middleware can see.
 func (r *run) call(ctx context.Context, f function) ([]byte, error) {
 	r.ctx = ctx
-	timeout := r.app.routes[r.task].Timeout
-	if timeout != 0 {
-		limited, cancel := context.WithTimeout(ctx, timeout)
-		defer cancel()
-		r.ctx = limited
+	if route := r.app.routes[r.task]; route.Timeout != 0 {
+		r.timeout = newRunTimeout(ctx, r.strictness, route.Options)
+		defer r.timeout.stop()
+		r.ctx = r.timeout.ctx
 	}
 	result, err := recovering(r.ctx, f)
 	r.wasStopped.Store(r.ctx.Err() != nil)

@@ -144,7 +144,7 @@ class App:
             raise TypeError('declare needs the name of the task, as in @app.declare("mail.send")')
         if "timeout" in options:
             raise TypeError(f"task {name}: a timeout belongs to the program that runs the task")
-        for option in ("restart_for_signals", "reject_on"):
+        for option in ("restart_for_signals", "reject_on", "timeout_per_step"):
             if option in options:
                 raise TypeError(f"task {name}: {option} belongs to the program that runs it")
         return cast(_Decorator, partial(self._define, name, options, False))

@@ -67,8 +67,8 @@ class DeclaredQueue:
         self.settings: JSON = {}
 
     def add_schedule(self, task: str, options: TaskOptions) -> None:
-        not_stored = ("queue", "timeout", "strict", "reject_on", "restart_for_signals")
-        schedule = {n: v for n, v in options.items() if n not in not_stored}
+        of_runs = ("timeout", "timeout_per_step", "strict", "reject_on", "restart_for_signals")
+        schedule = {n: v for n, v in options.items() if n not in ("queue", *of_runs)}
         headers = {_APP_HEADER: self._app} if self._app else {}
         self._schedules[task] = schedule | {"task": task, "headers": headers}
 

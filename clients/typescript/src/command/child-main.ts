@@ -45,6 +45,7 @@ function ownerOf(queue: string): Owner {
     report: (receipt, json) => send({ kind: "progress", receipt, json }),
     log: (receipt, part) => send({ kind: "log", receipt, part }),
     onSteps: (receipt, running) => send({ kind: "steps", receipt, running }),
+    onRenew: (receipt) => send({ kind: "renewed", receipt }),
     onWait: (receipt) => send({ kind: "wait", receipt }),
     onAbort(receipt, { code }) {
       if (code !== "TIMEOUT") return;

@@ -10,6 +10,8 @@ export interface Placed {
   attempt: Attempt;
   since: number;
   timeoutMillis: number;
+  /** When a step last began the timeout anew. */
+  renewedAt?: number;
   /** When it was asked to stop. */
   askedAt: number;
   /** The process has said so. Without that, another job may have kept this one from running. */
@@ -19,6 +21,9 @@ export interface Placed {
   /** The steps that a timeout would fail, once the job has begun any step. */
   steps?: RetriedStep[];
 }
+
+export const deadlineOf = ({ since, renewedAt = since, timeoutMillis }: Placed): number =>
+  renewedAt + timeoutMillis;
 
 export interface ChildEvents {
   onReady(manifest: Manifest): void;
@@ -148,8 +153,7 @@ export class Child {
     const isSilent = this.silentMillis >= stopMillis;
     // A process that answers tells of its timeouts itself.
     const isStuck = (job: Placed) =>
-      this.age - stopMillis >
-      Math.min(job.askedAt, isSilent ? job.since + job.timeoutMillis : Infinity);
+      this.age - stopMillis > Math.min(job.askedAt, isSilent ? deadlineOf(job) : Infinity);
     const stuck = [...this.jobs.values()].filter(isStuck).length;
     if (stuck === 0) return;
     this.state = "retiring";
@@ -208,6 +212,9 @@ export class Child {
     } else if (report.kind === "steps") {
       const job = this.jobs.get(report.receipt);
       if (job) job.steps = report.running;
+    } else if (report.kind === "renewed") {
+      const job = this.jobs.get(report.receipt);
+      if (job) job.renewedAt = this.age;
     } else if (report.kind === "timeout") {
       const job = this.jobs.get(report.receipt);
       if (!job) return;

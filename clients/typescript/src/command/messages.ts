@@ -36,6 +36,7 @@ export type Report =
   | { kind: "progress"; receipt: string; json: string }
   | { kind: "log"; receipt: string; part: LogPart }
   | { kind: "steps"; receipt: string; running: RetriedStep[] }
+  | { kind: "renewed"; receipt: string }
   | { kind: "timeout"; receipt: string }
   | { kind: "wait"; receipt: string }
   | { kind: "reported" }

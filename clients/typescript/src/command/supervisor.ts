@@ -7,7 +7,7 @@ import { FailureKinds } from "../tasks/telemetry.js";
 import type { AbortCode, Attempt } from "../worker/run.js";
 import { giveBack, timedOut, timeoutsOf, type Executor } from "../worker/runner.js";
 import type { Failure } from "../workflows/store.js";
-import { Child, type ChildEvents, type Placed } from "./child.js";
+import { Child, deadlineOf, type ChildEvents, type Placed } from "./child.js";
 import { LocalLeases } from "./local-leases.js";
 import { beatMillis, type Manifest, type Order } from "./messages.js";
 import { stderr } from "./stderr.js";
@@ -149,9 +149,9 @@ export class Supervisor implements Executor, ChildEvents {
 
     const isAlone = child.jobs.size === 1;
     for (const job of child.jobs.values()) {
-      const { attempt, since, timeoutMillis, hasTimedOut, hasWaited } = job;
+      const { attempt, timeoutMillis, hasTimedOut, hasWaited } = job;
       attempt.delivery.isRepeated = true;
-      const hasHung = isAlone && child.isKilled && child.age - since > timeoutMillis;
+      const hasHung = isAlone && child.isKilled && child.age > deadlineOf(job);
       if (hasTimedOut || hasHung) {
         const text = `${timedOut(timeoutMillis)}, and did not stop until its process ended`;
         this.#charge(job, text, timeoutsOf(job.steps, text));

@@ -94,6 +94,7 @@ const taskOptions = {
   onDead: 1,
   onCancel: 1,
   restartForSignals: 1,
+  timeoutPerStep: 1,
 } as const;
 const unbornChild = new TaskHandle(
   jobWithoutId("a child has no id while it passes the middleware"),
@@ -113,6 +114,7 @@ export class Registry {
   logger: Logger | undefined;
   standIn: StandIn | undefined;
   readonly #queues = new Map<string, Declared>();
+  readonly #timedPerStep = new Set<string>();
   readonly #strictness: Strictness;
   readonly #version: string | undefined;
   readonly #captureLogs: LogLevel | undefined;
@@ -213,7 +215,11 @@ export class Registry {
 
   #define(name: string, options: TaskOptions & { schema?: Schema }): Definition {
     const { queue = "default", schema, strict, timeout, cron, tz, every, ...others } = options;
-    const { restartForSignals: restartsForSignals = false, rejectOn, ...ofJobs } = others;
+    const { restartForSignals: restartsForSignals = false, rejectOn, ...rest } = others;
+    const { timeoutPerStep = false, ...ofJobs } = rest;
+    if (typeof timeoutPerStep !== "boolean") {
+      throw invalid(`timeoutPerStep must be true or false, not ${inspect(timeoutPerStep)}`);
+    }
     const rejects = compileRejectOn(rejectOn);
     const isStrict = strict ?? this.#strictness.isStrict;
     const strictness = new Strictness(`task ${name}`, isStrict, () => this.logger);
@@ -230,6 +236,7 @@ export class Registry {
     const hooks = encodeHooks(ofJobs);
     if (timeout !== undefined && timeout !== null) {
       this.timeouts.set(name, millis("timeout", timeout, 1));
+      if (timeoutPerStep) this.#timedPerStep.add(name);
     }
 
     const declared = this.declared(queue);
@@ -404,6 +411,7 @@ export class Registry {
       strictness: (task) => this.strictnessOf(task),
       hasJSONResults: true,
       timeouts: this.timeouts,
+      hasTimeoutPerStep: (task) => this.#timedPerStep.has(task),
       captureLogs: this.#captureLogs,
       restartsForSignals: (task) => this.tasks.get(task)!.restartsForSignals,
       rejects: (task, error) => this.tasks.get(task)?.rejects(error) ?? false,

@@ -43,6 +43,8 @@ export interface TaskOptions extends JobOptions, HookOptions {
    * it. Null removes the app's default.
    */
   timeout?: Duration | null;
+  /** The timeout begins anew whenever a step starts or ends, so each step gets all of it. */
+  timeoutPerStep?: boolean;
   /**
    * Errors that are not retried, but make the job dead as a `Reject` does. It takes their classes,
    * or a function that tests an error.

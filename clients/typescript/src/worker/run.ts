@@ -12,6 +12,7 @@ import { Job, type JobLink } from "./job.js";
 import { uncaptured, type LogContext } from "./job-log.js";
 import type { Outcome } from "./leases.js";
 import { LogWriter, type LogPart } from "./run-log.js";
+import type { Timeout } from "./timeout.js";
 
 /** What it returns is the job's result. If it throws, the job is retried. */
 export type Handler<T = unknown, R = unknown> = (job: Job<T>) => R | Promise<R>;
@@ -30,6 +31,8 @@ export interface Owner {
   callTimed?(receipt: string, handler: () => unknown): unknown;
   /** The job is a workflow. If it has a timeout, that would fail these steps. */
   onSteps?(receipt: string, running: RetriedStep[]): void;
+  /** The job's timeout has begun anew. */
+  onRenew?(receipt: string): void;
   /** The job is about to send a wait, which may void its receipt. */
   onWait?(receipt: string): void;
   /** The job's signal has aborted. */
@@ -56,6 +59,7 @@ export interface Program {
   /** From this level on, the lines of `console` go into the log of a run too. */
   captureLogs?: LogLevel;
   rejects?(task: string, error: unknown): boolean;
+  hasTimeoutPerStep?(task: string): boolean;
   restartsForSignals?(task: string): boolean;
   /** Checks the arguments of a restart, and returns their JSON. */
   encodeArguments?(task: string, args: unknown): Promise<string>;
@@ -83,6 +87,7 @@ export class Run implements JobLink, Host, LogContext {
   /** As the controller's signal says, which is slow to read. */
   reason: MortarMQError | undefined;
   workflow: Workflow | undefined;
+  timeout: Timeout | undefined;
   isDone = false;
   /** Those that a timeout would fail. */
   runningSteps: RetriedStep[] | undefined;

@@ -1,5 +1,5 @@
 import { performance } from "node:perf_hooks";
-import { clearInterval, clearTimeout, setImmediate, setInterval, setTimeout } from "node:timers";
+import { clearInterval, setImmediate, setInterval, setTimeout } from "node:timers";
 import { decisiveOf, Decline, Reject, RetryLater } from "../common/control.js";
 import { labelOf, type Delivery } from "../common/delivery.js";
 import { invalid } from "../common/errors.js";
@@ -18,6 +18,7 @@ import { concluding, isRejected } from "./job.js";
 import { captureConsole, inLogContext } from "./job-log.js";
 import { resultRefused, type LeaseHost, type Outcome } from "./leases.js";
 import { Run, type AbortCode, type Attempt, type Program } from "./run.js";
+import { Timeout } from "./timeout.js";
 
 /** Runs attempts, and gives the outcome of each to its owner. */
 export interface Executor {
@@ -114,21 +115,17 @@ export class Runner implements Executor {
     const { receipt } = delivery;
     if (attempt.aborted || !owner.mayStart(attempt)) return giveBack(attempt);
     this.#watch ??= this.#watchEventLoop();
-    const { handler, timeouts, restartsForSignals } = this.#program;
+    const { handler, restartsForSignals } = this.#program;
     const run = new Run(attempt, this.#program, this.#log);
     this.#runs.set(attempt, run);
-    const timeout = timeouts?.get(delivery.task ?? "");
-    const timer =
-      timeout === undefined
-        ? undefined
-        : setTimeout(() => this.#timeOut(delivery, run, timeout), timeout).unref();
+    run.timeout = this.#startTimeout(attempt, run);
     const logEnd = this.#log.isDebugging ? this.#logStart(delivery) : undefined;
     let outcome: Outcome;
     try {
       if (delivery.workflow) await run.loadValue();
       const call = () => inLogContext(run, () => handler(run.job));
       const value = await concluding(run.job, () =>
-        timer && owner.callTimed ? owner.callTimed(receipt, call) : call(),
+        run.timeout && owner.callTimed ? owner.callTimed(receipt, call) : call(),
       );
       if (restartsForSignals?.(run.job.task)) await run.workflow?.restartForSignals();
       try {
@@ -149,7 +146,7 @@ export class Runner implements Executor {
       outcome.nack.step_began = true;
     }
     run.isDone = !outcome.nack && !outcome.suspended;
-    clearTimeout(timer);
+    run.timeout?.clear();
     if (run.isDone && run.workflow?.mayHaveSignals) outcome.mayHaveSignals = true;
     logEnd?.(outcome);
     run.flush();
@@ -167,9 +164,20 @@ export class Runner implements Executor {
     };
   }
 
-  #timeOut(delivery: Delivery, run: Run, timeoutMillis: number): void {
-    this.#log.warn(`${labelOf(delivery)} has ${timedOut(timeoutMillis)}, and is asked to stop`);
-    run.abort("TIMEOUT", timedOut(timeoutMillis));
+  #startTimeout({ delivery, owner }: Attempt, run: Run): Timeout | undefined {
+    const { task = "", receipt } = delivery;
+    const millis = this.#program.timeouts?.get(task);
+    if (millis === undefined) return undefined;
+    return new Timeout({
+      millis,
+      isPerStep: this.#program.hasTimeoutPerStep?.(task) ?? false,
+      strictness: run.strictness,
+      onRenew: () => owner.onRenew?.(receipt),
+      onEnd: () => {
+        this.#log.warn(`${labelOf(delivery)} has ${timedOut(millis)}, and is asked to stop`);
+        run.abort("TIMEOUT", timedOut(millis));
+      },
+    });
   }
 
   /** Logs what a handler has thrown, and returns what the broker is told. */

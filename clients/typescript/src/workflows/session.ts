@@ -19,6 +19,8 @@ export interface Host {
   warn(message: string): void;
   /** The first call has begun, or the steps that a timeout would fail have changed. */
   onSteps(running: RetriedStep[]): void;
+  /** It is there if the task has a timeout. */
+  readonly timeout?: { time(step: string, call: () => Promise<unknown>): Promise<unknown> };
   /** A request is about to be sent that may void the receipt. Returns the run's log for it. */
   onWait(): string | undefined;
   /** Checks the arguments of a restart, and returns the job's new value. */

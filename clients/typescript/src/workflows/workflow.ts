@@ -515,7 +515,9 @@ export class Workflow implements Calls {
     const { job, workflow = job, task } = this.#session.delivery;
     const id = workflow || (this.#idInPlace ??= randomUUID());
     const key = restarts > 0 ? `${id}.${restarts}:${name}` : `${id}:${name}`;
-    const call = async () => runningStep.run({ workflow: this, name, attempts }, run, { key });
+    const untimed = async () => runningStep.run({ workflow: this, name, attempts }, run, { key });
+    const timeout = this.#session.host?.timeout;
+    const call = timeout ? () => timeout.time(name, untimed) : untimed;
     const tracer = findTracer();
     if (!tracer || !task) return call();
     const attributes = { "mortarmq.task": task, "mortarmq.step": name };

@@ -6,6 +6,7 @@ The supervisor sends        This process sends
   exit                        progress NUMBER JSON
                               waits NUMBER BOOL
                               began NUMBER
+                              renewed NUMBER
                               step NUMBER NAME FAILURES_AND_OPTIONS
                               log NUMBER LINE
                               stuck NUMBER ERROR

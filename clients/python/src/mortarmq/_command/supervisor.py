@@ -99,6 +99,11 @@ class _Child:
         if not self.jobs_left:
             self.retire(INFO, "it has reached --max-jobs")
 
+    def renew_timeout(self, number: int) -> None:
+        job = self.jobs[number]
+        if not job.cancelled:
+            self.deadlines[number] = time.monotonic() + self.timeouts[job.task]
+
     def retire(self, level: int, reason: str) -> None:
         if not self.retired:
             note(level, "process %d takes no more jobs: %s", self.process.pid, reason)
@@ -318,6 +323,8 @@ class Supervisor:
                     child.jobs[number].may_suspend = waits
                 case "began", number:
                     child.jobs[number].step_began = True
+                case "renewed", number:
+                    child.renew_timeout(number)
                 case "step", number, name, step:
                     child.jobs[number].set_open_step(name, step)
                 case "log", number, line:

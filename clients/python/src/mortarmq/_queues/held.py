@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import threading
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import AbstractContextManager, contextmanager, nullcontext
 from dataclasses import dataclass, field
 from functools import cached_property
 from typing import Any, Literal, TypeAlias
@@ -14,6 +15,7 @@ from .._strict import Strictness
 from .._values import JSON
 from .backend import Backend
 from .log import RunLog
+from .timeout import Timeout
 
 CancelReason: TypeAlias = Literal["cancelled", "lease lost", "shutdown", "timeout"]
 
@@ -57,6 +59,7 @@ class HeldJob:
     #: It may end with untaken signals.
     has_signals = False
     log: RunLog | None = None
+    timeout: Timeout | None = None
     #: The level from which the application's own lines enter `log`.
     capture_level: int | None = None
     #: The asyncio task of a test that calls a plain handler.
@@ -149,6 +152,24 @@ class HeldJob:
         else:
             self.open_steps.pop(name, None)
         self._tell("step", str.__str__(name), step)  # a StrEnum could not be marshalled
+
+    def timing_step(self, name: str) -> AbstractContextManager[None]:
+        """Surround the function of a step."""
+        return self._timing_step(name, self.timeout) if self.timeout else nullcontext()
+
+    @contextmanager
+    def _timing_step(self, name: str, timeout: Timeout) -> Iterator[None]:
+        timeout.begin_step(name, self.strictness)
+        self._tell_of_renewal(timeout)
+        try:
+            yield
+        finally:
+            timeout.end_step(name)
+            self._tell_of_renewal(timeout)
+
+    def _tell_of_renewal(self, timeout: Timeout) -> None:
+        if timeout.is_per_step and not self.cancelled:
+            self._tell("renewed")
 
     def add_to_log(self, line: bytes) -> None:
         log = self.log or vars(self).setdefault("log", RunLog())  # threads may race

@@ -38,6 +38,8 @@ class TaskOptions(JobOptions, total=False):
     """The default is "default"."""
     timeout: Duration | None
     """How long one attempt may run."""
+    timeout_per_step: bool
+    """The timeout begins anew whenever a step starts or ends, so each step gets all of it."""
     reject_on: ErrorClasses | None
     """Exceptions of these classes are not retried. They act as `Reject` does."""
     cron: str | None
@@ -117,6 +119,10 @@ def check_values(options: Mapping[str, Any], known: frozenset[str]) -> None:
             raise ValueError(f"priority is one of {', '.join(get_args(Priority))}, not {value!r}")
         elif name == "attempts" and not (type(value) is int and 0 <= value <= _ATTEMPTS_MAX):
             raise ValueError(f"attempts is 1 to {_ATTEMPTS_MAX}, or 0 for no end, not {value!r}")
+        elif name == "timeout_per_step" and not isinstance(value, bool):
+            raise TypeError(
+                f"timeout_per_step is True or False, not {value!r}: timeout has the time"
+            )
         elif name == "reject_on":
             error_classes(value)
         elif name in ("delay", "backoff"):

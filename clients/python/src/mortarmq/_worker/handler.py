@@ -70,6 +70,8 @@ class TaskHandler:
         held.reject_on = self._task.reject_on
         held.needs_result = held.strictness.is_strict
         held.dump_arguments = signature.dump
+        if held.timeout:
+            held.timeout.is_per_step = self._task.declared.get("timeout_per_step", False)
         if self._capture:
             self._capture.begin(held)
         return {} if signature.ended_parameter else signature.parse(job.bytes)

@@ -16,9 +16,10 @@ from dataclasses import dataclass
 from functools import cached_property, partial
 from typing import Protocol, TypeAlias
 
-from .._loop import Mailbox, Post, io_loop, note, spawn
+from .._loop import Mailbox, Post, io_loop, note, post_log, spawn
 from .._queues.backend import Backend
 from .._queues.held import CancelReason, HeldJob
+from .._queues.timeout import Timeout
 from .._sentry import active_sentry, sentry_scope
 from .._values import current_trace
 from .._workflows import strays
@@ -134,7 +135,8 @@ class LocalRunner:
         run = self._runs[job] = _Run(job, Job(job.item, job), handler, timeout)
         strays.running.add(job)
         if timeout:
-            run.timer = io_loop().call_later(timeout, self._time_out, job, timeout)
+            job.timeout = Timeout(timeout)
+            run.timer = io_loop().call_later(timeout, self._time_out, run, job.timeout)
         if "workflow" in job.item:
             run.loading = spawn(load_saved(job))
             run.loading.add_done_callback(partial(self._loaded, run, is_async))
@@ -164,10 +166,17 @@ class LocalRunner:
             threading.Thread(target=self._serve, name="mortarmq-handler", daemon=True).start()
         jobs.put(run)
 
-    def _time_out(self, job: HeldJob, timeout: float) -> None:
-        if not job.cancelled:
-            note(logging.WARNING, "job %s is to stop: %s", job.label, timed_out(timeout))
-            self.cancel(job, "timeout")
+    def _time_out(self, run: _Run, timeout: Timeout) -> None:
+        job = run.job
+        if job.cancelled:
+            return
+        if (left := timeout.left()) > 0:  # a step has renewed it
+            run.timer = io_loop().call_later(left, self._time_out, run, timeout)
+            return
+        if late := timeout.find_late_step():
+            post_log(partial(timeout.warn, job.strictness, *late))
+        note(logging.WARNING, "job %s is to stop: %s", job.label, timed_out(timeout.seconds))
+        self.cancel(job, "timeout")
 
     def cancel(self, job: HeldJob, reason: CancelReason) -> None:
         job.cancel_reason = reason

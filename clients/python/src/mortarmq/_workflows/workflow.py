@@ -136,7 +136,7 @@ class Workflow(Run):
         await self.failures.tell(failure, step, self._names[name])
 
     async def _execute(self, name: str, function: Callable[[], object]) -> object:
-        with self._inside(name), step_span("step", name):
+        with self._inside(name), self.job.timing_step(name), step_span("step", name):
             value = function()
             if not inspect.isawaitable(value):
                 return value

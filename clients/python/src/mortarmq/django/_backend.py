@@ -50,7 +50,7 @@ if TYPE_CHECKING:
 else:
     BaseTaskBackend = import_module(f"{_PACKAGE}.backends.base").BaseTaskBackend
 
-_WORKER_OPTIONS = ("timeout", "reject_on")
+_WORKER_OPTIONS = ("timeout", "timeout_per_step", "reject_on")
 _OPTIONS = frozenset(("attempts", "backoff", "backoff_max", "expires", *_WORKER_OPTIONS, *HOOKS))
 _STATUSES = {
     "running": "RUNNING",

@@ -1,0 +1,49 @@
+"""The time that a run has left, which its steps share unless the task says otherwise."""
+
+from __future__ import annotations
+
+import time
+
+from .._strict import Strictness
+
+# A step that began within this share of the timeout has had nearly all of it.
+_EARLY_SHARE = 0.1
+
+
+class Timeout:
+    """The timeout of one run. Its handler writes it, and the I/O loop reads it."""
+
+    def __init__(self, seconds: float) -> None:
+        self.seconds = seconds
+        self.is_per_step = False
+        self._began = time.monotonic()
+        self._running: dict[str, float] = {}  # when each step began
+        self._longest = 0.0  # of the steps that have ended
+
+    def left(self) -> float:
+        return self._began + self.seconds - time.monotonic()
+
+    def begin_step(self, name: str, strictness: Strictness) -> None:
+        self._running[name] = now = time.monotonic()
+        if self.is_per_step:
+            self._began = now
+        elif 0 < (left := self.left()) < self._longest:
+            self.warn(strictness, name, left)
+
+    def end_step(self, name: str) -> None:
+        now = time.monotonic()
+        self._longest = max(self._longest, now - self._running.pop(name, now))
+        if self.is_per_step:
+            self._began = now
+
+    def find_late_step(self) -> tuple[str, float] | None:
+        """Return a running step that has not had the whole timeout, and the seconds that it had."""
+        for name, began in self._running.copy().items():
+            if began - self._began > _EARLY_SHARE * self.seconds:
+                return name, max(self._began + self.seconds - began, 0)
+        return None
+
+    def warn(self, strictness: Strictness, name: str, left: float) -> None:
+        problem = f"all steps of a run share it, so step {name!r} got only {left:.2f}s"
+        cure = "set timeout_per_step=True, or a longer timeout"
+        strictness.warn("timeout", f"{problem} of {self.seconds:g}s", cure)

@@ -1,0 +1,81 @@
+import { performance } from "node:perf_hooks";
+import { clearTimeout, setTimeout } from "node:timers";
+import type { Strictness } from "../common/strictness.js";
+
+// A step that began within this share of the timeout has had nearly all of it.
+const earlyShare = 0.1;
+
+export interface TimeoutPlan {
+  millis: number;
+  isPerStep: boolean;
+  strictness: Strictness;
+  /** The timeout has begun anew. */
+  onRenew(): void;
+  onEnd(): void;
+}
+
+/** The time that a run has left, which its steps share unless the task says otherwise. */
+export class Timeout {
+  readonly #plan: TimeoutPlan;
+  /** When each step began. */
+  readonly #running = new Map<string, number>();
+  #timer: NodeJS.Timeout | undefined;
+  #began = performance.now();
+  /** Of the steps that have ended. */
+  #longestMillis = 0;
+
+  constructor(plan: TimeoutPlan) {
+    this.#plan = plan;
+    this.#timer = setTimeout(() => this.#end(), plan.millis).unref();
+  }
+
+  /** Calls the function of a step. */
+  async time(name: string, call: () => Promise<unknown>): Promise<unknown> {
+    this.#renew();
+    const began = performance.now();
+    const left = this.#leftAt(began);
+    if (!this.#plan.isPerStep && left > 0 && left < this.#longestMillis) this.#warn(name, left);
+    this.#running.set(name, began);
+    try {
+      return await call();
+    } finally {
+      this.#running.delete(name);
+      this.#longestMillis = Math.max(this.#longestMillis, performance.now() - began);
+      this.#renew();
+    }
+  }
+
+  clear(): void {
+    clearTimeout(this.#timer);
+    this.#timer = undefined;
+  }
+
+  #leftAt(time: number): number {
+    return Math.max(this.#began + this.#plan.millis - time, 0);
+  }
+
+  #renew(): void {
+    if (!this.#plan.isPerStep || !this.#timer) return;
+    this.#began = performance.now();
+    this.#timer.refresh();
+    this.#plan.onRenew();
+  }
+
+  #end(): void {
+    this.clear();
+    for (const [name, began] of this.#running) {
+      const isLate = began - this.#began > earlyShare * this.#plan.millis;
+      if (isLate) this.#warn(name, this.#leftAt(began));
+    }
+    this.#plan.onEnd();
+  }
+
+  #warn(name: string, leftMillis: number): void {
+    const share = `${(leftMillis / 1000).toFixed(2)} s of ${this.#plan.millis / 1000} s`;
+    this.#plan.strictness.warn({
+      place: "timeout",
+      problem: `all steps of a run share it, so step "${name}" got only ${share}`,
+      cure: "set timeoutPerStep: true, or a longer timeout",
+    });
+  }
+}
