@@ -239,7 +239,7 @@ func (a *App) knownQueues() []string {
 // queue. Unlike Work, it declares nothing.
 func (a *App) Handler(queue string) client.Handler {
 	return func(ctx context.Context, d *client.Delivery) error {
-		r := a.newRun(queue, d.Task(), cmp.Or(d.Workflow(), d.JobID()), brokerStore{a, queue, d})
+		r := a.newRun(queue, d.Task(), cmp.Or(d.Workflow(), d.JobID()), brokerStore{brokerReader{a, queue, d.JobID()}, d})
 		r.delivery = d
 		if d.KeepsHistory() {
 			r.log = &logBuffer{delivery: d}
@@ -250,6 +250,7 @@ func (a *App) Handler(queue string) client.Handler {
 			a.log().WarnContext(ctx, "a job waits for a newer worker", "queue", queue, "task", d.Task(), "job", d.JobID(), "error", err)
 			return client.Decline(err)
 		}
+		r.warnOfMissingHooks()
 		handle := r.handler(f)
 		for _, m := range slices.Backward(a.opt.Middleware) {
 			if m.Run != nil {
@@ -282,7 +283,7 @@ func (a *App) prepare(ctx context.Context, r *run) (function, error) {
 	if _, isKnown := a.routes[r.task]; !isKnown || d.Workflow() == "" {
 		return a.route(r.task, d.Value, false)
 	}
-	saved, err := a.readSteps(ctx, r.queue, d.JobID())
+	saved, err := r.store.steps(ctx)
 	if err == nil {
 		d.Value, err = currentArguments(&saved, d.Value)
 	}

@@ -5,9 +5,12 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"iter"
+	"sync/atomic"
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/internal/joboption"
+	"github.com/mortarmq/mortarmq/wire"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
 
@@ -31,6 +34,26 @@ func (a *App) hookText(h Hook) string {
 	return h.hookWith(a, Ended{}).String()
 }
 
+// warnOfMissingHooks tells a worker that the publisher has another declaration
+// of the task. Hooks travel with the job, so the worker's own have no effect.
+func (r *run) warnOfMissingHooks() {
+	d, declared := r.delivery, r.app.routes[r.task]
+	if declared.OnDead == nil && declared.OnCancel == nil {
+		return
+	}
+	if d.Header(joboption.HeaderEndedJob) != "" || d.Header(wire.HeaderSequence) != "" {
+		return // neither a hook nor a dead letter can have one
+	}
+	const advice = "job %s was published without it, so it will not run for that job: declare it in the publisher too"
+	carried := d.Options()
+	if declared.OnDead != nil && carried.OnDead == "" {
+		r.warn("OnDead (on_dead)", fmt.Errorf(advice, d.JobID()))
+	}
+	if declared.OnCancel != nil && carried.OnCancel == "" {
+		r.warn("OnCancel (on_cancel)", fmt.Errorf(advice, d.JobID()))
+	}
+}
+
 // Ended tells a Hook of the job that is dead or cancelled. The hook's worker
 // needs the right to consume that job's queue.
 type Ended struct {
@@ -41,20 +64,111 @@ type Ended struct {
 	State, Reason, Error string
 	// Arguments are the job's, or those of its last restart.
 	Arguments json.RawMessage `json:",omitempty"`
-	// Steps has the steps that have succeeded, with their values, by name.
+	// Steps has the steps that have succeeded, with their values, by name. That
+	// of a Call is its child's result. For other children see Children.
 	Steps map[string]json.RawMessage
+}
+
+// Err says why Error and Steps are empty, if the ended job could not be read,
+// as after the deletion of its queue. The hook runs all the same. ctx is the
+// hook's.
+//
+// A hook that lacks the steps of a workflow may believe that there is nothing
+// to undo. So unless it has called Err, its job is dead after it has run.
+func (Ended) Err(ctx context.Context) error {
+	r := runOf(ctx)
+	if r == nil || r.unread == nil {
+		return nil
+	}
+	r.unread.isKnown.Store(true)
+	return r.unread.cause
+}
+
+// unreadJob is the ended job of a hook, if that could not be read.
+type unreadJob struct {
+	cause   error
+	isKnown atomic.Bool // to the hook
+}
+
+// EndedChild is a child of an ended job that is done.
+type EndedChild struct {
+	// Name is that of the Call, Start or Map, and Index the child's place in it.
+	Name  string
+	Index int
+	// Job is its id, unless its queue was reset or deleted.
+	Job string
+	// Result is null if it has none.
+	Result json.RawMessage
+
+	_ struct{}
+}
+
+// Children returns the job's children that are done, even if the job has not
+// got their results. It reads them in pages while the caller iterates, and an
+// error is the last. ctx is the hook's.
+func (e Ended) Children(ctx context.Context) iter.Seq2[EndedChild, error] {
+	return func(yield func(EndedChild, error) bool) {
+		err := e.Err(ctx)
+		if r := runOf(ctx); r == nil {
+			err = errNoJob("Children")
+		} else if err == nil {
+			err = eachDoneChild(ctx, r.store.other(e.Queue, e.Job), func(c EndedChild) bool { return yield(c, nil) })
+		}
+		if err != nil {
+			yield(EndedChild{}, fmt.Errorf("mortarmq: the children of job %s: %w", e.Job, err))
+		}
+	}
+}
+
+func eachDoneChild(ctx context.Context, job reader, yield func(EndedChild) bool) error {
+	saved, err := job.steps(ctx)
+	if err != nil {
+		return err
+	}
+	for _, set := range saved.Items {
+		if set.Kind != api.StepSet {
+			continue
+		}
+		for child, err := range readChildren(ctx, job, set.Name, "") {
+			if err != nil {
+				return err
+			}
+			if child.State != api.JobDone {
+				continue
+			}
+			result, err := resultText(&child)
+			if err != nil || !yield(EndedChild{Name: set.Name, Index: int(child.Index), Job: child.Job, Result: result}) {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+var null = json.RawMessage("null")
+
+// resultText returns the result of a child that is done.
+func resultText(child *api.Child) (json.RawMessage, error) {
+	text, err := jobOfChild(child).ResultBytes()
+	switch {
+	case err != nil:
+		return nil, err
+	case len(text) == 0:
+		return null, nil
+	case !json.Valid(text): // its worker is no task
+		return json.Marshal(string(text))
+	}
+	return text, nil
 }
 
 func (a *App) hookRoute(opt Options, hook func(context.Context, Ended) ([]byte, error)) route {
 	return route{opt, func(value []byte, _ bool) (function, error) {
-		return func(ctx context.Context) (_ []byte, err error) {
-			var ended Ended
-			if d := Current(ctx); d != nil {
-				ended, err = a.readEnded(ctx, d)
-			} else { // Task.Test passes it as ordinary arguments
-				err = json.Unmarshal(value, &ended)
+		return func(ctx context.Context) ([]byte, error) {
+			if Current(ctx) != nil {
+				return runOf(ctx).callHook(ctx, hook)
 			}
-			if err != nil {
+			var ended Ended // Task.Test passes it as ordinary arguments
+			if err := json.Unmarshal(value, &ended); err != nil {
 				return nil, err
 			}
 			return hook(ctx, ended)
@@ -62,36 +176,68 @@ func (a *App) hookRoute(opt Options, hook func(context.Context, Ended) ([]byte, 
 	}}
 }
 
-// readEnded returns the arguments of a hook's job.
-func (a *App) readEnded(ctx context.Context, d *client.Delivery) (Ended, error) {
+var errStepsGone = errors.New("its steps are no longer kept")
+
+func (r *run) callHook(ctx context.Context, hook func(context.Context, Ended) ([]byte, error)) ([]byte, error) {
+	d := r.delivery
 	e := Ended{
 		Job: d.Header(joboption.HeaderEndedJob), Queue: d.Header(joboption.HeaderEndedQueue), Task: d.Header(joboption.HeaderEndedTask),
 		State: d.Header(joboption.HeaderEndedState), Reason: d.Header(joboption.HeaderEndedReason), Arguments: d.Value,
 	}
 	if e.Job == "" {
-		return e, client.Reject(errors.New("a hook cannot be published: name it in OnDead or OnCancel of another task"))
+		return nil, client.Reject(errors.New("a hook cannot be published: name it in OnDead or OnCancel of another task"))
 	}
-	info, err := a.c.Job(ctx, e.Queue, e.Job, client.JobOptions{})
-	var saved api.Steps
-	switch {
-	case err != nil || d.Header(joboption.HeaderEndedWorkflow) == "":
-	case info.Workflow == "":
-		// Without them the hook would believe that there is nothing to undo.
-		err = client.Reject(errors.New("its steps are no longer kept"))
-	default:
-		saved, err = a.readSteps(ctx, e.Queue, e.Job)
-	}
+	isWorkflow := d.Header(joboption.HeaderEndedWorkflow) != ""
+	err := r.readEnded(ctx, &e, isWorkflow)
 	if err == nil {
-		e.Arguments, err = currentArguments(&saved, d.Value)
+		return hook(ctx, e)
 	}
-	if err != nil {
-		return e, fmt.Errorf("reading the ended job %s of queue %q: %w", e.Job, e.Queue, err)
+
+	err = fmt.Errorf("reading the ended job %s of queue %q: %w", e.Job, e.Queue, err)
+	isGone := errors.Is(err, client.ErrNotFound) || errors.Is(err, errStepsGone)
+	// Steps are worth the retries in which an operator may grant the right.
+	lacksOnlyError := !isWorkflow && errors.Is(err, client.ErrNotPermitted)
+	if !isGone && !lacksOnlyError {
+		return nil, err
 	}
-	e.Error, e.Steps = info.Error, succeededSteps(saved.Items)
-	return e, nil
+	r.unread = &unreadJob{cause: err}
+	result, failure := hook(ctx, e)
+	switch {
+	case failure != nil || r.unread.isKnown.Load():
+	case isWorkflow:
+		return nil, client.Reject(fmt.Errorf("the hook has run without the job's steps, and has not called Ended.Err: %w", err))
+	default:
+		Log(ctx).WarnContext(ctx, "the hook has run without the job's error: see Ended.Err", "error", err)
+	}
+	return result, failure
 }
 
-func succeededSteps(steps []api.Step) map[string]json.RawMessage {
+// readEnded adds what the headers of a hook's job lack.
+func (r *run) readEnded(ctx context.Context, e *Ended, isWorkflow bool) error {
+	info, err := r.app.c.Job(ctx, e.Queue, e.Job, client.JobOptions{})
+	if err != nil {
+		return err
+	}
+	var saved api.Steps
+	job := r.store.other(e.Queue, e.Job)
+	if isWorkflow && info.Workflow == "" {
+		return errStepsGone
+	}
+	if isWorkflow {
+		if saved, err = job.steps(ctx); err != nil {
+			return err
+		}
+	}
+	arguments, err := currentArguments(&saved, e.Arguments)
+	if err != nil {
+		return err
+	}
+	e.Error, e.Arguments = info.Error, arguments
+	e.Steps, err = succeededSteps(ctx, job, saved.Items)
+	return err
+}
+
+func succeededSteps(ctx context.Context, job reader, steps []api.Step) (map[string]json.RawMessage, error) {
 	values := map[string]json.RawMessage{}
 	for _, s := range steps {
 		if s.State != api.StepDone {
@@ -99,8 +245,19 @@ func succeededSteps(steps []api.Step) map[string]json.RawMessage {
 		}
 		values[s.Name] = s.Value
 		if len(s.Value) == 0 {
-			values[s.Name] = json.RawMessage("null")
+			values[s.Name] = null
+		}
+		if s.Kind != api.StepSet || s.Children.Spawned != 1 || s.Children.Failed > 0 {
+			continue
+		}
+		for child, err := range readChildren(ctx, job, s.Name, "") {
+			if err == nil && !child.ResultWithheld { // then only Children can say so
+				values[s.Name], err = resultText(&child)
+			}
+			if err != nil {
+				return nil, err
+			}
 		}
 	}
-	return values
+	return values, nil
 }

@@ -1,6 +1,7 @@
 package task
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -30,15 +31,55 @@ var errNoID = errors.New("mortarmq: the job has no id; one from an outbox can be
 // value, also after keep_finished_ms has removed its result.
 //
 // The end of ctx ends the wait, and does not cancel the job.
-func (j Job[Result]) Result(ctx context.Context) (result Result, err error) {
+func (j Job[Result]) Result(ctx context.Context) (Result, error) {
+	return j.ResultWith(ctx, ResultOptions{})
+}
+
+// ResultOptions configure Job.ResultWith. The zero value works.
+type ResultOptions struct {
+	// FollowRetries goes on to the new job if the job is dead and has been
+	// retried. It does not wait for a retry.
+	FollowRetries bool
+
+	_ struct{}
+}
+
+// ResultWith is Result with options.
+func (j Job[Result]) ResultWith(ctx context.Context, opt ResultOptions) (result Result, err error) {
 	if j.ID == "" {
 		return result, errNoID
 	}
-	info, err := j.app.c.WaitJob(ctx, j.Queue, j.ID, client.JobOptions{})
-	if err != nil {
-		return result, err
+	j.warnOfHeldSlot(ctx)
+	for id := j.ID; ; {
+		info, err := j.app.c.WaitJob(ctx, j.Queue, id, client.JobOptions{})
+		if err != nil {
+			return result, err
+		}
+		if id = retryOf(&info); id == "" || !opt.FollowRetries {
+			return resultOf[Result](j.strictness, &info)
+		}
 	}
-	return resultOf[Result](j.strictness, &info)
+}
+
+// retryOf returns the newest job that retries have made of j, or "".
+func retryOf(j *api.Job) string {
+	if j.Current == j.ID {
+		return j.Successor
+	}
+	return cmp.Or(j.Current, j.Successor)
+}
+
+// warnOfHeldSlot warns a task that waits for a job of its own queue. Each queue
+// has its own slots, so a wait for another queue holds up only itself.
+func (j Job[Result]) warnOfHeldSlot(ctx context.Context) {
+	r := runOf(ctx)
+	if r == nil || r.queue != j.Queue {
+		return
+	}
+	if info, err := j.Info(ctx); err == nil && !info.HasEnded() {
+		r.warn("the wait for "+j.task, errors.New("it holds a slot that the other job needs, and hangs once all slots do so: "+
+			"use Call, which frees the slot"))
+	}
 }
 
 // resultOf returns the result of a job that has ended.
@@ -100,7 +141,7 @@ func (j Job[Result]) Signal(ctx context.Context, signal string, value any) error
 	if j.ID == "" {
 		return errNoID
 	}
-	text, err := encodeAny(j.strictness, signalPlace(signal), value)
+	text, err := encodeSignal(j.strictness, signal, value)
 	if err == nil {
 		_, err = j.app.c.SignalJob(ctx, j.Queue, j.ID, api.Signal{Name: signal, Value: text}, client.JobOptions{})
 	}
@@ -115,6 +156,9 @@ func (e *JobError) Error() string {
 	cause := e.Job.Error
 	if cause == "" {
 		cause = e.Job.Reason
+	}
+	if retry := retryOf(&e.Job); retry != "" {
+		cause += fmt.Sprintf(" (it was retried as job %s: for that result use ResultWith and FollowRetries)", retry)
 	}
 	return fmt.Sprintf("mortarmq: job %s is %s: %s", e.Job.ID, e.Job.State, cause)
 }

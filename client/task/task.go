@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"reflect"
 	"slices"
+	"sync/atomic"
+	"weak"
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/internal/joboption"
@@ -20,6 +22,23 @@ type None = struct{}
 type Task[Args, Result any] struct {
 	name string
 	opt  Options
+
+	handler *lastHandler
+}
+
+// lastHandler has the app that was last given a task's function, for a warning.
+// A Task is usually global, so it must not keep that app alive.
+type lastHandler struct {
+	pointer atomic.Pointer[weak.Pointer[App]]
+}
+
+func (h *lastHandler) set(app *App) { h.pointer.Store(new(weak.Make(app))) }
+
+func (h *lastHandler) app() *App {
+	if last := h.pointer.Load(); last != nil {
+		return last.Value()
+	}
+	return nil
 }
 
 // Define returns a task, usually for a package-level variable. Each job carries
@@ -37,7 +56,7 @@ func Define[Args, Result any](name string, opt Options) *Task[Args, Result] {
 		panic(fmt.Sprintf("mortarmq: task %q: %v", name, err))
 	}
 	opt.Queue = cmp.Or(opt.Queue, defaultQueue)
-	return &Task[Args, Result]{name, opt}
+	return &Task[Args, Result]{name, opt, new(lastHandler)}
 }
 
 // Name returns the task's name.
@@ -88,7 +107,7 @@ func (t *Task[Args, Result]) message(app *App, args Args, opt *PublishOptions) (
 	}
 	m.Headers.Set(contentType.Name, contentType.Value)
 	if opt.SignalValue != nil {
-		m.SignalValue, err = encodeAny(t.strictness(app), signalPlace(opt.Signal), opt.SignalValue)
+		m.SignalValue, err = encodeSignal(t.strictness(app), opt.Signal, opt.SignalValue)
 	}
 	return m, err
 }
@@ -110,6 +129,7 @@ func (t *Task[Args, Result]) Handle(app *App, f func(context.Context, Args) (Res
 	if _, ok := app.routes[t.name]; ok {
 		panic(fmt.Sprintf("mortarmq: two tasks are named %q", t.name))
 	}
+	t.handler.set(app)
 	finish := func(ctx context.Context, args Args) ([]byte, error) {
 		result, err := f(ctx, args)
 		if err != nil {

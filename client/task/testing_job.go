@@ -215,8 +215,9 @@ func (j *testJob) end(state, reason string, cause error, hookText string) {
 	}
 	ended := Ended{
 		Job: j.id, Queue: j.queue, Task: j.message.Task, State: state, Reason: reason, Error: j.errorText(),
-		Arguments: j.message.Value, Steps: succeededSteps(j.saved.Items),
+		Arguments: j.message.Value,
 	}
+	ended.Steps, _ = succeededSteps(context.Background(), j, j.saved.Items) // memory does not fail
 	hook, _ := joboption.ParseHook(hookText) // it is from Hook.String
 	value, _ := json.Marshal(ended)          // all its JSON was encoded here
 	job := &testJob{world: j.world, id: j.id + "/" + state, queue: hook.Queue, message: client.Message{Task: hook.Task, Value: value}, isInHook: true}
@@ -282,7 +283,7 @@ func (j *testJob) change(ctx context.Context, req request) workflow.Outcome {
 func (j *testJob) check(req *request) error {
 	isNew := req.Name != "" && req.Action != wire.WorkflowStatus && j.step(req.Name) == nil
 	if isNew && len(j.saved.Items) >= wire.MaxWorkflowSteps || j.depth >= wire.MaxWorkflowDepth && req.Action == wire.WorkflowSpawn {
-		return fmt.Errorf("mortarmq: a workflow may have %d steps and a depth of %d", wire.MaxWorkflowSteps, wire.MaxWorkflowDepth)
+		return withRestartAdvice(fmt.Errorf("mortarmq: a workflow may have %d steps and a depth of %d", wire.MaxWorkflowSteps, wire.MaxWorkflowDepth))
 	}
 	size := len(req.Value)
 	for i := range j.saved.Items {
@@ -410,6 +411,15 @@ func (j *testJob) endSet(step *api.Step) {
 		step.State = api.StepFailed
 	}
 }
+
+func (j *testJob) other(_, id string) reader {
+	if i := slices.IndexFunc(j.world.jobs, func(job *testJob) bool { return job.id == id && job != j }); i >= 0 {
+		return j.world.jobs[i]
+	}
+	return new(testJob) // the test of a hook has made up its Ended
+}
+
+func (j *testJob) steps(context.Context) (api.Steps, error) { return j.saved, nil }
 
 func (j *testJob) children(_ context.Context, set, state, _ string) (page api.Children, _ error) {
 	j.mu.Lock()

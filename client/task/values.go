@@ -86,6 +86,18 @@ func encodeAny(s strictness, place string, value any) ([]byte, error) {
 	return encode(s, place, roundtrip.MarshalValue, typed.Interface())
 }
 
+// encodeSignal warns of a nil pointer, map or slice, which only Go can tell from
+// a signal without a value. A plain nil is the way to send one of those.
+func encodeSignal(s strictness, signal string, value any) ([]byte, error) {
+	text, err := encodeAny(s, signalPlace(signal), value)
+	_, isReadByGo := s.app.routes[s.task]
+	if value != nil && string(text) == "null" && s.isStrict() && !isReadByGo {
+		s.warn(signalPlace(signal), fmt.Errorf("a nil %T is sent as no value, which a task in Python or TypeScript gets as true: "+
+			"send false, or put the value into a struct", value))
+	}
+	return text, err
+}
+
 // unknownError says that a newer worker may understand a job's arguments.
 type unknownError struct{ error }
 

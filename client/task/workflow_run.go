@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"runtime/debug"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -38,6 +39,7 @@ type run struct {
 	ctx      context.Context          // as the function has got it
 	lastWait atomic.Pointer[api.Step] // it is over, and has no span yet
 	status   statuses
+	unread   *unreadJob // nil unless it is a hook that lacks its ended job
 
 	hasFailedStep  atomic.Bool // so a nack costs the job no attempt
 	wasStopped     atomic.Bool // ctx had ended when the function returned
@@ -326,6 +328,14 @@ func (r *run) endWith(err error) error {
 	return r.end
 }
 
+// withRestartAdvice adds the cure to the refusal of a step too many.
+func withRestartAdvice(limit error) error {
+	if !strings.Contains(limit.Error(), fmt.Sprint(wire.MaxWorkflowSteps, " steps")) {
+		return limit
+	}
+	return fmt.Errorf("%w; in a long loop call Task.Restart, since a restart begins without steps", limit)
+}
+
 // send changes the workflow. An answer after which the function must not go on
 // ends the run.
 func (r *run) send(ctx context.Context, req request) (*api.Step, error) {
@@ -341,7 +351,7 @@ func (r *run) send(ctx context.Context, req request) (*api.Step, error) {
 		case o.Suspended:
 			return nil, r.endWith(ErrSuspended)
 		case refusal != nil && refusal.Reason == reason.WorkflowLimit:
-			return nil, r.endWith(client.Reject(o.Err))
+			return nil, r.endWith(client.Reject(withRestartAdvice(o.Err)))
 		case refusal != nil && refusal.Reason == reason.FormatVersion:
 			return nil, fmt.Errorf("%w: %w", errOldBroker, o.Err)
 		case errors.Is(o.Err, client.ErrReceiptGone):

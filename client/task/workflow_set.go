@@ -3,9 +3,11 @@ package task
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"iter"
 	"strings"
+	"time"
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/internal/errorline"
@@ -95,6 +97,7 @@ func (t *Task[Args, Result]) spawn(ctx context.Context, name string, saved *api.
 		return fmt.Errorf("mortarmq: the children of %q cannot have Unique, Replace, IfRunning, Signal, ID or Outbox: publish such a job in a step", name)
 	}
 	r := runOf(ctx)
+	t.warnOfOtherCluster(ctx, r)
 	s := newSpawner(r, name, cmp.Or(opt.Queue, t.opt.Queue), saved)
 	var failed error // list may ignore it, and the set must not be sealed then
 	err := list(string(s.resumed.Cursor), func(args Args, cursor string) error {
@@ -108,6 +111,28 @@ func (t *Task[Args, Result]) spawn(ctx context.Context, name string, saved *api.
 		return err
 	}
 	return s.seal(ctx)
+}
+
+// clusterPatience bounds the one lookup of warnOfOtherCluster.
+const clusterPatience = time.Second
+
+// warnOfOtherCluster warns if only an app of another cluster handles the task.
+// A child is stored beside its parent, where that app never finds it.
+func (t *Task[Args, Result]) warnOfOtherCluster(ctx context.Context, r *run) {
+	if _, isHandled := r.app.routes[t.name]; isHandled || r.delivery == nil {
+		return
+	}
+	other := t.handler.app()
+	if other == nil || other.c == nil || other.c == r.app.c || !r.app.warned.add(r.task, "the cluster of "+t.name) {
+		return
+	}
+	// Addresses do not tell, but a job's id is valid in only one cluster.
+	ctx, cancel := context.WithTimeout(ctx, clusterPatience)
+	defer cancel()
+	if _, err := other.c.Job(ctx, r.queue, r.delivery.JobID(), client.JobOptions{}); errors.Is(err, client.ErrNotFound) {
+		r.warn("child "+t.name, errors.New("its app has another cluster, but a child is stored in the cluster of its parent: "+
+			"handle the task there too, or publish it in a step"))
+	}
 }
 
 // checkSet returns the error of a set that has ended, or nil.
@@ -128,13 +153,9 @@ func (r *run) checkSet(ctx context.Context, set *api.Step) error {
 func results[Result any](ctx context.Context, s strictness, set string, allowFailures bool) iter.Seq2[Result, error] {
 	return func(yield func(Result, error) bool) {
 		for child, err := range children(ctx, set, "") {
-			job := api.Job{
-				ID: child.Job, State: child.State, Reason: child.Reason, Error: child.Error,
-				Result: child.Result, ResultEncoding: child.ResultEncoding, ResultWithheld: child.ResultWithheld,
-			}
 			var result Result
-			if err == nil && (job.State == api.JobDone || allowFailures) {
-				result, err = resultOf[Result](s, &job)
+			if err == nil && (child.State == api.JobDone || allowFailures) {
+				result, err = resultOf[Result](s, jobOfChild(&child))
 			}
 			_, isOutcome := err.(*JobError)
 			if !isOutcome {
@@ -152,19 +173,21 @@ func results[Result any](ctx context.Context, s strictness, set string, allowFai
 func children(ctx context.Context, set, state string) iter.Seq2[api.Child, error] {
 	return func(yield func(api.Child, error) bool) {
 		r := runOf(ctx)
-		for after := "0"; after != ""; {
-			page, err := r.store.children(ctx, set, state, after)
+		for child, err := range readChildren(ctx, r.store, set, state) {
 			if err != nil {
-				yield(api.Child{}, r.endWith(err))
+				err = r.endWith(err)
+			}
+			if !yield(child, err) {
 				return
 			}
-			for _, child := range page.Items {
-				if !yield(child, nil) {
-					return
-				}
-			}
-			after = page.Next
 		}
+	}
+}
+
+func jobOfChild(c *api.Child) *api.Job {
+	return &api.Job{
+		ID: c.Job, State: c.State, Reason: c.Reason, Error: c.Error,
+		Result: c.Result, ResultEncoding: c.ResultEncoding, ResultWithheld: c.ResultWithheld,
 	}
 }
 

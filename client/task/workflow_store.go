@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/base64"
 	"errors"
+	"iter"
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
@@ -21,10 +22,38 @@ var errOldBroker = errors.New("this needs a broker with format version 7")
 
 type request = workflow.Request[client.Message]
 
+// reader reads the workflow of one job.
+type reader interface {
+	// steps returns all pages as one.
+	steps(context.Context) (api.Steps, error)
+	children(ctx context.Context, set, state, after string) (api.Children, error)
+}
+
+// readChildren yields those of a set. An error is the last.
+func readChildren(ctx context.Context, job reader, set, state string) iter.Seq2[api.Child, error] {
+	return func(yield func(api.Child, error) bool) {
+		for after := "0"; after != ""; {
+			page, err := job.children(ctx, set, state, after)
+			if err != nil {
+				yield(api.Child{}, err)
+				return
+			}
+			for _, child := range page.Items {
+				if !yield(child, nil) {
+					return
+				}
+			}
+			after = page.Next
+		}
+	}
+}
+
 // store keeps the workflow of one job: at the broker, or in a test's memory.
 type store interface {
+	reader
+	// other returns the workflow of another job.
+	other(queue, job string) reader
 	change(context.Context, request) workflow.Outcome
-	children(ctx context.Context, set, state, after string) (api.Children, error)
 	// untakenSignals is only for a warning, so it is 0 after a failure.
 	untakenSignals(context.Context) int
 	setProgress(text []byte) error
@@ -32,10 +61,11 @@ type store interface {
 
 // brokerStore is the store of a delivered job.
 type brokerStore struct {
-	app   *App
-	queue string
-	job   *client.Delivery
+	brokerReader
+	job *client.Delivery
 }
+
+func (b brokerStore) other(queue, job string) reader { return brokerReader{b.app, queue, job} }
 
 func (b brokerStore) change(running context.Context, req request) workflow.Outcome {
 	ctx, cancel := context.WithCancel(context.WithoutCancel(running))
@@ -54,22 +84,29 @@ func (b brokerStore) change(running context.Context, req request) workflow.Outco
 }
 
 func (b brokerStore) untakenSignals(ctx context.Context) int {
-	steps, _ := b.app.readSteps(ctx, b.queue, b.job.JobID(), "cut", "1")
+	steps, _ := b.readSteps(ctx, "cut", "1")
 	return len(steps.Signals)
-}
-
-func (b brokerStore) children(ctx context.Context, set, state, after string) (page api.Children, err error) {
-	args := endpoint.At(b.queue, b.job.JobID()).With("set", set, "state", state, "after", after)
-	err = hooks.Send(ctx, b.app.c, endpoint.NewRequest(endpoint.Children, args), &page)
-	return page, err
 }
 
 func (b brokerStore) setProgress(text []byte) error { return b.job.SetProgress(text) }
 
-// readSteps returns all pages of a job's steps as one.
-func (a *App) readSteps(ctx context.Context, queue, job string, params ...string) (all api.Steps, err error) {
+// brokerReader reads any job's workflow at the broker.
+type brokerReader struct {
+	app       *App
+	queue, id string
+}
+
+func (b brokerReader) children(ctx context.Context, set, state, after string) (page api.Children, err error) {
+	args := endpoint.At(b.queue, b.id).With("set", set, "state", state, "after", after)
+	err = hooks.Send(ctx, b.app.c, endpoint.NewRequest(endpoint.Children, args), &page)
+	return page, err
+}
+
+func (b brokerReader) steps(ctx context.Context) (api.Steps, error) { return b.readSteps(ctx) }
+
+func (b brokerReader) readSteps(ctx context.Context, params ...string) (all api.Steps, err error) {
 	read := func(after string, page *api.Steps) error {
-		return hooks.Send(ctx, a.c, endpoint.NewRequest(endpoint.Steps, endpoint.At(queue, job).With("after", after).With(params...)), page)
+		return hooks.Send(ctx, b.app.c, endpoint.NewRequest(endpoint.Steps, endpoint.At(b.queue, b.id).With("after", after).With(params...)), page)
 	}
 	err = read("0", &all)
 	for err == nil && all.Next != "" {
