@@ -29,12 +29,13 @@ type job struct {
 	result   *jobResult              // nil without SetResult
 
 	keepsHistory bool
+	keepsPlace   bool
 }
 
 func (j *job) init(in *core.Job) {
 	j.receipt = in.Receipt
 	j.tag = in.JobTag
-	j.keepsHistory = in.KeepsHistory
+	j.keepsHistory, j.keepsPlace = in.KeepsHistory, in.KeepsPlace
 	j.failures.Store(uint32(in.Failures))
 	j.workflow, j.firstTag = in.Workflow, in.WorkflowTag
 	j.Delivery = Delivery{Partition: in.Partition, Sequence: in.Sequence, Attempt: int(in.Attempt), Redelivered: in.Redelivered,
@@ -46,6 +47,11 @@ func (j *job) init(in *core.Job) {
 // KeepsHistory reports whether the job's queue records its runs. Otherwise the
 // broker drops their logs.
 func (d *Delivery) KeepsHistory() bool { return d.job != nil && d.job.keepsHistory }
+
+// KeepsPlace reports whether the broker keeps where the last run of a workflow
+// stopped, which needs format version 8. Only a Worker and a receive with
+// ChecksReplay are told.
+func (d *Delivery) KeepsPlace() bool { return d.job != nil && d.job.keepsPlace }
 
 // JobID returns the id of the job, for Client.Job and its kin. It is the same
 // for each attempt. It is "" in a partitioned group, and from a broker without
@@ -119,7 +125,11 @@ func (j *job) finish(err error) {
 	in.Settle, in.Value = core.SettleRetry, jobError(errorText(err))
 	in.StepBegan = j.hasStep.Load()
 	var e *settleError
+	var diverged *workflow.Diverged
 	switch {
+	case errors.As(err, &diverged):
+		in.Settle, in.Decline, in.Diverged = core.SettleDrop, true, true
+		in.HasDelay, in.Delay = true, clock.Duration(declineDelay)
 	case errors.As(err, &e) && e.unseen:
 		in.Settle, in.Decline = core.SettleDrop, e.decline
 		in.HasDelay, in.Delay = e.hasDelay, clock.Duration(e.delay)

@@ -41,6 +41,10 @@ type NackOptions struct {
 	// StepBegan says that the handler has begun a step of a workflow. The job
 	// can then be cancelled after its death, even if it has saved no step.
 	StepBegan bool
+	// Diverged says that a workflow's code no longer fits its steps. The broker
+	// holds the job with Text as its error, and Delay is ignored. Without
+	// Delivery.KeepsPlace it is Decline.
+	Diverged bool
 }
 
 // WithLogs returns a context with which an ack, a nack or an extension of these
@@ -120,8 +124,8 @@ func (o *NackOptions) input() core.Input {
 	switch {
 	case o.Reject:
 		in.Settle = core.SettleReject
-	case o.Decline:
-		in.Settle, in.Decline = core.SettleDrop, true
+	case o.Decline, o.Diverged:
+		in.Settle, in.Decline, in.Diverged = core.SettleDrop, true, o.Diverged
 		in.HasDelay, in.Delay = true, clock.Duration(declineDelay)
 	case o.Unseen:
 		in.Settle = core.SettleDrop

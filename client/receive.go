@@ -77,6 +77,9 @@ type ReceiveOptions struct {
 	// does. Without it, it gets none with a caught failure, a race or a
 	// restart.
 	Workflows bool
+	// ChecksReplay says that the caller can also check a replay. Without it, it
+	// gets no workflow of a task that asks for the check.
+	ChecksReplay bool
 	// Worker names the caller, as WorkerOptions.Name does. Default "": all such
 	// calls on the Client's connection are one worker.
 	Worker string
@@ -177,7 +180,8 @@ func (c *Client) awaitReceive(ctx context.Context, in *core.Input, answer chan c
 func (o ReceiveOptions) core(topic string) *core.ReceiveOptions {
 	opt := &core.ReceiveOptions{Max: o.Max, MaxBytes: uint32(min(o.MaxBytes, math.MaxInt32)), Wait: clock.Duration(o.Wait),
 		Lease: clock.Duration(o.Lease), KeyRuns: o.KeyRuns, OrderByKey: o.OrderByKey, MustExist: o.MustExist, FirstTime: o.FirstTime, Workflows: o.Workflows,
-		Worker: o.Worker, WorkerVersion: o.WorkerVersion, Anonymous: o.Anonymous}
+		ChecksReplay: o.ChecksReplay,
+		Worker:       o.Worker, WorkerVersion: o.WorkerVersion, Anonymous: o.Anonymous}
 	if o.ID != "" {
 		// One connection serves all groups, so their ids must differ.
 		sum := sha256.Sum256([]byte(topic + "\x00" + o.Group + "\x00" + o.ID))

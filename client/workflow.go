@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"math"
 	"slices"
 	"sync"
 	"time"
@@ -65,6 +66,7 @@ func (c *Client) encodeWorkflow(ctx context.Context, r *workflow.Request[Message
 	m := wire.WorkflowRequest{
 		Action: r.Action, Name: []byte(r.Name), Signal: []byte(r.Signal), Value: r.Value, Log: []byte(r.Log),
 		Queue: []byte(r.Queue), First: cmp.Or(r.First, r.Offer, r.Revision, r.Version), Children: make([]wire.Pub, len(r.Children)),
+		Checked: r.Checked, DurationMillis: uint32(min(millisUp(r.Duration), math.MaxUint32)),
 	}
 	if m.Receipt, err = wire.ParseReceipt(r.Receipt); err != nil {
 		return nil, err

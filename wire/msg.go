@@ -25,6 +25,10 @@ const (
 	// FlagMsgJob means that the tag of the job's id follows. It is set in a MSG
 	// with FlagMsgShared if the client asked for it with FlagConnectJobs.
 	FlagMsgJob uint16 = 1 << 9
+	// FlagMsgKeepsPlace says that the log has format version 8, so that the
+	// broker keeps the places of workflows. It is set if the receive has
+	// FlagReceiveChecks.
+	FlagMsgKeepsPlace uint16 = 1 << 10
 	// FlagMsgFirstTime means that the time of the first delivery follows. It is
 	// set if the broker knows that time, and the receive asked for it with
 	// FlagReceiveFirstTime.

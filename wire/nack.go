@@ -31,8 +31,13 @@ const FlagNackDecline uint16 = 1 << 6
 // older or pinned ignores the flag.
 const FlagNackStepBegan uint16 = 1 << 7
 
+// FlagNackDiverged says, with FlagNackDecline, that the run could not come back
+// to its place. The broker holds the job. One that is older or pinned ignores
+// the flag.
+const FlagNackDiverged uint16 = 1 << 8
+
 const nackFlags = FlagNackDelay | FlagNackText | FlagNackReceipt | FlagNackUnseen | FlagNackUnlessRepeated | FlagNackLongText | FlagNackDecline |
-	FlagNackStepBegan
+	FlagNackStepBegan | FlagNackDiverged
 
 // NackReason is why a delivery is returned (protocol.md, "ACK, NACK").
 type NackReason uint8
@@ -71,7 +76,8 @@ var (
 //	14      8     delivery_id
 //	22      8     ownership_epoch, echoed from the MSG
 //	30      1     reason
-//	31      2     flags: bit0 DELAY, bit1 TEXT, bit2 RECEIPT, bit3 UNSEEN, bit4 UNLESS_REPEATED, bit5 LONG_TEXT, bit6 DECLINE, bit7 STEP_BEGAN
+//	31      2     flags: bit0 DELAY, bit1 TEXT, bit2 RECEIPT, bit3 UNSEEN, bit4 UNLESS_REPEATED, bit5 LONG_TEXT, bit6 DECLINE, bit7 STEP_BEGAN,
+//	              bit8 DIVERGED
 //	33      4     delay_ms, only with DELAY
 //	        1+T   text_len, text, only with TEXT; with LONG_TEXT too, text_len has 2 bytes
 type Nack struct {

@@ -25,10 +25,13 @@ const (
 	FlagReceiveWorkflows uint16 = 1 << 12
 	// FlagReceiveVersion says that Version follows. It needs FeatureHistory.
 	FlagReceiveVersion uint16 = 1 << 14
+	// FlagReceiveChecks says, with FlagReceiveWorkflows, that the worker can
+	// check a replay. Other receives get no checked workflow.
+	FlagReceiveChecks uint16 = 1 << 15
 )
 
 const receiveFlags = FlagSubMustExist | FlagSubReceive | FlagReceiveWait | FlagReceiveCancel | FlagReceiveByKey | FlagReceiveKeyRuns |
-	FlagReceiveWorker | FlagReceiveFirstTime | FlagReceiveVersion | FlagReceiveWorkflows
+	FlagReceiveWorker | FlagReceiveFirstTime | FlagReceiveVersion | FlagReceiveWorkflows | FlagReceiveChecks
 
 // LeaseOfGroup in place of a lease stands for the group's delivery_lease_ms.
 const LeaseOfGroup uint32 = 1<<32 - 1

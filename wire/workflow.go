@@ -44,6 +44,10 @@ const (
 	// WorkflowRestartForSignals lets an ack restart the job if signals wait.
 	WorkflowRestartForSignals
 
+	// WorkflowPatch saves Value, which is "true" or "false", unless the patch
+	// Name has an answer. It needs format version 8.
+	WorkflowPatch
+
 	workflowActionEnd
 )
 
@@ -67,18 +71,26 @@ const workflowFixed = 44
 // flagWorkflowLog is in the encoding alone. It needs FeatureHistory.
 const flagWorkflowLog uint8 = 1 << 7
 
+// workflowIsLong is set in the action of a request that has the fields of
+// format version 8.
+const (
+	workflowIsLong   uint8 = 1 << 7
+	workflowLongSize       = 5
+)
+
 var errWorkflowShort = malformed("the request of a workflow ends before its last field")
 
 // WorkflowRequest saves a step, spawns children or waits (protocol.md,
 // "Workflows"). It is fenced by its receipt, and safe to repeat.
 //
 //	offset  size  field
-//	0       1     action
+//	0       1     action; bit 7: LONG
 //	1       1     flags
 //	2       30    receipt: cluster, topic, group, partition, sequence, delivery
 //	32      8     millis
 //	40      4     first
-//	44      4+N   each with its length: name, signal, queue, value
+//	44      1+4   with LONG: checked, duration_ms
+//	        4+N   each with its length: name, signal, queue, value
 //	        rest  a PUB frame for each child
 //	        L+2   with bit 7 of the flags: log, log_len
 type WorkflowRequest struct {
@@ -87,6 +99,10 @@ type WorkflowRequest struct {
 	Receipt Receipt
 	Millis  uint64
 	First   uint32 // the number of the first child, or what the action says
+
+	// These need format version 8, of which FlagMsgKeepsPlace tells.
+	Checked        bool   // only a receive with FlagReceiveChecks gets the job from now on
+	DurationMillis uint32 // of the step's function, in a save or a failure
 
 	// These are borrowed from the payload.
 	Name     []byte // of the step
@@ -136,7 +152,8 @@ func (m *WorkflowRequest) Check() error {
 	if err := m.checkValue(); err != nil {
 		return err
 	}
-	if m.Action >= WorkflowSuspend && len(m.Name)+len(m.Signal) == 0 { // these concern no single step
+	concernsNoStep := WorkflowSuspend <= m.Action && m.Action <= WorkflowRestartForSignals
+	if concernsNoStep && len(m.Name)+len(m.Signal) == 0 {
 		return nil
 	}
 	if err := CheckStepName(m.Name); err != nil || len(m.Signal) == 0 {
@@ -145,7 +162,7 @@ func (m *WorkflowRequest) Check() error {
 	return CheckStepName(m.Signal)
 }
 
-// checkValue checks the Value of the actions of format version 7.
+// checkValue checks the Value of the actions from format version 7 on.
 func (m *WorkflowRequest) checkValue() error {
 	switch m.Action {
 	case WorkflowCatch, WorkflowGiveUp, WorkflowCancel, WorkflowRestartForSignals:
@@ -156,6 +173,10 @@ func (m *WorkflowRequest) checkValue() error {
 		return checkNames(m.Value, MaxWaitFirst, "a wait for the first names 1 to 64 sets and signals")
 	case WorkflowSuspend:
 		return checkNames(m.Value, MaxWorkflowSteps, "a suspension names 1 to 1024 steps")
+	case WorkflowPatch:
+		if string(m.Value) != "true" && string(m.Value) != "false" {
+			return malformed("the value of a patch is true or false")
+		}
 	default:
 	}
 	return nil
@@ -187,6 +208,14 @@ func (m *WorkflowRequest) Decode(p []byte) error {
 	*m = WorkflowRequest{Action: WorkflowAction(p[0]), Flags: p[1], Millis: be.Uint64(p[32:]), First: be.Uint32(p[40:])}
 	m.Receipt = Receipt{be.Uint64(p[2:]), be.Uint16(p[10:]), be.Uint16(p[12:]), be.Uint16(p[14:]), be.Uint64(p[16:]), be.Uint64(p[24:])}
 	p = p[workflowFixed:]
+	if uint8(m.Action)&workflowIsLong != 0 {
+		if len(p) < workflowLongSize {
+			return errWorkflowShort
+		}
+		m.Action &^= WorkflowAction(workflowIsLong)
+		m.Checked, m.DurationMillis = p[0] != 0, be.Uint32(p[1:])
+		p = p[workflowLongSize:]
+	}
 	if m.Flags&flagWorkflowLog != 0 {
 		m.Flags &^= flagWorkflowLog
 		var err error
@@ -231,6 +260,14 @@ func (m *WorkflowRequest) Append(b []byte) []byte {
 	b = be.AppendUint16(be.AppendUint16(be.AppendUint16(b, r.TopicID), r.GroupID), r.Partition)
 	b = be.AppendUint64(be.AppendUint64(b, r.Sequence), r.DeliveryID)
 	b = be.AppendUint32(be.AppendUint64(b, m.Millis), m.First)
+	if m.Checked || m.DurationMillis != 0 {
+		b[start] |= workflowIsLong
+		var checked byte
+		if m.Checked {
+			checked = 1
+		}
+		b = be.AppendUint32(append(b, checked), m.DurationMillis)
+	}
 	for _, field := range [...][]byte{m.Name, m.Signal, m.Queue, m.Value} {
 		b = append(be.AppendUint32(b, uint32(len(field))), field...)
 	}

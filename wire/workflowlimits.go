@@ -31,3 +31,7 @@ const (
 	// MaxStepValue bytes.
 	MaxStatusKeys = 256
 )
+
+// MaxPatches bounds the patches that a workflow has saved since its last
+// restart. Since format version 8.
+const MaxPatches = 256

@@ -145,6 +145,7 @@ type Input struct {
 	HasDelay       bool
 	UnlessRepeated bool // SettleDrop leaves a delivery alone whose receive was repeated
 	Decline        bool // SettleDrop of a job: with wire.FlagNackDecline
+	Diverged       bool // with Decline: with wire.FlagNackDiverged
 	StepBegan      bool // any nack of a job: with wire.FlagNackStepBegan
 
 	Log       string // an ack, a nack or an extend of a job: the log of its run so far

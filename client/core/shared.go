@@ -30,6 +30,7 @@ type Job struct {
 	JobTag      wire.JobTag    // of its id; 0 if the broker has none
 
 	KeepsHistory bool // its queue records its runs and logs
+	KeepsPlace   bool // the broker keeps the places of workflows
 }
 
 // Received is the outcome of an InputReceive. It has jobs, an error, or neither

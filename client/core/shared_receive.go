@@ -132,7 +132,8 @@ func (rc *receiver) onMsg(f wire.Frame) error {
 	}
 	r.jobs = append(r.jobs, Job{Delivery: d, Receipt: m.Receipt(wire.ClusterTag(rc.directory.identity.cluster)),
 		Workflow: m.Workflow, WorkflowTag: m.WorkflowTag, KeepsHistory: m.Flags&wire.FlagMsgHistory != 0,
-		Lease: clock.Duration(m.LeaseMillis) * clock.Millisecond, MaxAttempts: m.MaxAttempts, Failures: failuresOf(&m), FirstTime: m.FirstTime, JobTag: m.JobTag})
+		KeepsPlace: m.Flags&wire.FlagMsgKeepsPlace != 0,
+		Lease:      clock.Duration(m.LeaseMillis) * clock.Millisecond, MaxAttempts: m.MaxAttempts, Failures: failuresOf(&m), FirstTime: m.FirstTime, JobTag: m.JobTag})
 	r.uncertain = true
 	return nil
 }
@@ -241,6 +242,8 @@ type ReceiveOptions struct {
 	FirstTime bool
 	// Workflows sets wire.FlagReceiveWorkflows.
 	Workflows bool
+	// ChecksReplay sets that flag and wire.FlagReceiveChecks.
+	ChecksReplay bool
 	// Worker names the worker. Default: the connection is the worker.
 	Worker string
 	// WorkerVersion is that of the worker's code. An older broker gets none.
@@ -325,6 +328,9 @@ func newFrame(topic, group string, opt *ReceiveOptions) (wire.Receive, Err) {
 	}
 	if opt.FirstTime {
 		m.Flags |= wire.FlagReceiveFirstTime
+	}
+	if opt.ChecksReplay {
+		m.Flags |= wire.FlagReceiveWorkflows | wire.FlagReceiveChecks
 	}
 	if opt.Workflows {
 		m.Flags |= wire.FlagReceiveWorkflows

@@ -23,6 +23,7 @@ type settlement struct {
 	hasResult      bool // of SettleAck
 	unlessRepeated bool // of SettleDrop
 	decline        bool // likewise
+	diverged       bool // with decline
 	stepBegan      bool // of any nack
 
 	// At most one of these is set. It gets the outcome.
@@ -56,7 +57,7 @@ func (s *settlement) how(in *Input) {
 		s.hasResult, s.text = true, in.Value
 		return
 	}
-	s.unlessRepeated, s.decline = in.UnlessRepeated, in.Decline
+	s.unlessRepeated, s.decline, s.diverged = in.UnlessRepeated, in.Decline, in.Diverged
 	s.stepBegan = in.StepBegan
 	s.text = wire.ShortenText(in.Value, wire.MaxJobError)
 	if in.HasDelay && in.Settle != SettleAck && in.Settle != SettleReject {
@@ -98,6 +99,9 @@ func (s *settlement) appendWithoutLog(b []byte, server *serverInfo) []byte {
 		m.Flags |= wire.FlagNackUnseen
 		if s.decline {
 			m.Flags |= wire.FlagNackDecline
+		}
+		if s.diverged {
+			m.Flags |= wire.FlagNackDiverged
 		}
 		if s.unlessRepeated {
 			m.Flags |= wire.FlagNackUnlessRepeated

@@ -210,7 +210,7 @@ func (j *heldJob) handlerEnded(in *Input) {
 func (j *heldJob) settle(s *settlement) {
 	j.withdrawRenewal()
 	s.receipt, s.job = j.Receipt, j
-	if s.settle != SettleDrop { // which is no run
+	if s.settle != SettleDrop || s.diverged { // any other drop is no run
 		s.log = j.log
 	}
 	j.state, j.result = jobSettling, s

@@ -13,13 +13,21 @@ import (
 // ErrSuspended tells a worker that its handler has suspended the job.
 var ErrSuspended = errors.New("mortarmq: the job is suspended, and its receipt is void")
 
+// Diverged is the error with which a handler has its job held. It needs
+// client.Delivery.KeepsPlace.
+type Diverged struct{ Err error }
+
+func (d *Diverged) Error() string { return d.Err.Error() }
+
+func (d *Diverged) Unwrap() error { return d.Err }
+
 // Request is fenced by its receipt, and safe to repeat. Message is always
 // client.Message, which this package cannot import.
 type Request[Message any] struct {
 	Action  wire.WorkflowAction
 	Receipt string
 	Name    string // of the step
-	Value   []byte // of a save or a status, or the mark of a spawn
+	Value   []byte // of a save, a status or a patch, or the mark of a spawn
 	Log     string // of the run that it may end; only if the queue keeps a history
 
 	// A spawn numbers its children from First on.
@@ -50,13 +58,19 @@ type Request[Message any] struct {
 
 	Revision uint32 // of the set whose failure is caught
 	Version  uint32 // of a status
+
+	// These need client.Delivery.KeepsPlace.
+	Checked  bool          // the run checks its replay, and so must all later ones
+	Duration time.Duration // of the function, for a save or a failure
 }
 
-// Outcome is the answer to a Request. At most one field is set, and none for a
-// save that was the first.
+// Outcome is the answer to a Request. Beside Order, at most one field is set,
+// and none for a save that was the first.
 type Outcome struct {
-	Step      *api.Step `json:"step,omitempty"`
-	Suspended bool      `json:"suspended,omitempty"`
-	Ready     []string  `json:"ready,omitempty"` // the steps of a suspension that can go on
-	Err       error     `json:"-"`
+	Step      *api.Step  `json:"step,omitempty"`
+	Suspended bool       `json:"suspended,omitempty"`
+	Ready     []string   `json:"ready,omitempty"` // the steps of a suspension that can go on
+	Patch     *api.Patch `json:"patch,omitempty"` // with the answer that was saved first
+	Order     uint32     `json:"order,omitempty"` // of the request's call, once that has ended
+	Err       error      `json:"-"`
 }

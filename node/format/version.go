@@ -31,6 +31,8 @@ const (
 	VersionSixth = op.VersionSixth
 	// VersionSeventh has the layouts that formats.md lists under "Version 7".
 	VersionSeventh = op.VersionSeventh
+	// VersionEighth has the layouts that formats.md lists under "Version 8".
+	VersionEighth = op.VersionEighth
 
 	// versionLast is the latest version of this list.
 	versionLast = VersionSeventh

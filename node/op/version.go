@@ -16,3 +16,6 @@ const VersionSixth uint8 = 6
 
 // VersionSeventh is format.VersionSeventh, likewise.
 const VersionSeventh uint8 = 7
+
+// VersionEighth is format.VersionEighth, likewise.
+const VersionEighth uint8 = 8

@@ -101,6 +101,9 @@ func (ws *workflows) execute(r request, call *wire.Call) {
 	if needsSeventh(&m) && !r.hasVersion("this call of a workflow", op.VersionSeventh) {
 		return
 	}
+	if needsEighth(&m) && !r.hasVersion("a checked workflow, a patch or the duration of a step", op.VersionEighth) {
+		return
+	}
 	topic, change := op.TopicID(m.Receipt.TopicID), ws.changeOf(r, &m)
 	switch {
 	case ws.perConn[r.c.ID()] >= wire.MaxCallsPerConn || len(ws.byRef)+ws.ready.Len()+ws.stalled.Len() >= workflowCallsMax:
@@ -123,6 +126,10 @@ const textLargeValue = "a workflow has at most 512 KiB in one step: store the va
 func needsSeventh(m *wire.WorkflowRequest) bool {
 	const flags = wire.FlagWorkflowHold | wire.FlagWorkflowCheck | wire.FlagWorkflowSetAside
 	return m.Action > wire.WorkflowWaitSignal || m.Flags&flags != 0
+}
+
+func needsEighth(m *wire.WorkflowRequest) bool {
+	return m.Action == wire.WorkflowPatch || m.Checked || m.DurationMillis != 0
 }
 
 // changeOf returns the last op of a request.

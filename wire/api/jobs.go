@@ -143,6 +143,12 @@ type Job struct {
 	// NeedsNewerWorker says that workers of 0.5.0 or older do not get the job,
 	// because they would misread its steps.
 	NeedsNewerWorker bool `json:"needs_newer_worker,omitempty"`
+	// Checked says that its replays are checked, so that workers of 0.6.0 or
+	// older do not get it.
+	Checked bool `json:"checked,omitempty"`
+	// Held is set for a workflow whose code no longer fits its steps. Between
+	// its offers it is delayed and suspended.
+	Held *Hold `json:"held,omitempty"`
 }
 
 // ResultBytes returns the result as the worker has given it, or nil if there is

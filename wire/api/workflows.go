@@ -58,6 +58,15 @@ type Step struct {
 	// Offer is the number of a signal that the wait has not taken yet. Value
 	// and Winner are then that signal's.
 	Offer uint32 `json:"offer,omitempty"`
+
+	// Order grows within a workflow. A call gets it when a run ends the call, or
+	// first finds it ended. Each failed attempt and a catch give a new one. For a
+	// set it is that of the wait, and its start and its cancel have their own.
+	Order       uint32 `json:"order,omitempty"`
+	StartOrder  uint32 `json:"start_order,omitempty"`
+	CancelOrder uint32 `json:"cancel_order,omitempty"`
+	// DurationMs is how long the last attempt of its function took.
+	DurationMs uint32 `json:"duration_ms,omitempty"`
 }
 
 // StepError is the failure of a step's function.
@@ -91,6 +100,14 @@ type Steps struct {
 	Restarts          uint32  `json:"restarts,omitempty"`
 	Arguments         *string `json:"arguments,omitempty"`
 	ArgumentsEncoding string  `json:"arguments_encoding,omitempty"`
+
+	// Only the first page has these too, from format version 8 on. Proceed says
+	// that an operator has let the job go on, and no run has recorded anything
+	// since. Holds is Hold.Count.
+	Place   *ReplayPlace `json:"place,omitempty"`
+	Proceed bool         `json:"proceed,omitempty"`
+	Holds   uint32       `json:"holds,omitempty"`
+	Patches []Patch      `json:"patches,omitempty"`
 
 	// Failures has the steps whose function has failed and may run again. They
 	// are not in Items, where an older worker would take them for saved.

@@ -43,6 +43,7 @@ type terms struct {
 	Suspect     bool   `json:"suspect,omitempty"`
 	Workflow    string `json:"workflow,omitempty"`
 	History     bool   `json:"history,omitempty"`
+	KeepsPlace  bool   `json:"keeps_place,omitempty"`
 }
 
 func (r request) receive() error {
@@ -81,7 +82,7 @@ func deliveries(ds []*client.Delivery) []delivery {
 		for _, h := range d.Headers() {
 			content.Headers = append(content.Headers, api.MakeHeader(h.Name, []byte(h.Value)))
 		}
-		t := terms{d.Lease.Milliseconds(), d.MaxAttempts, d.Failures(), d.Suspect, d.Workflow(), d.KeepsHistory()}
+		t := terms{d.Lease.Milliseconds(), d.MaxAttempts, d.Failures(), d.Suspect, d.Workflow(), d.KeepsHistory(), d.KeepsPlace()}
 		if i == 0 || !d.Time.Equal(ds[i-1].Time) { // the jobs of a batch share their time
 			published = api.FormatTime(d.Time)
 		}
@@ -93,7 +94,7 @@ func deliveries(ds []*client.Delivery) []delivery {
 func (r request) receiveOptions(query url.Values) (o client.ReceiveOptions, err error) {
 	o = client.ReceiveOptions{Group: query.Get("group"), Max: 1, ID: r.Header.Get(idHeader), Worker: query.Get("worker")}
 	level, _ := strconv.Atoi(r.Header.Get(workflowsHeader)) // an older worker sends none
-	o.Workflows = level >= workflowsLevel
+	o.Workflows, o.ChecksReplay = level >= levelReplays, level >= levelChecks
 	if wire.CheckWorkerName(o.Worker) != nil {
 		return o, service.Invalid("worker must have at most %d bytes of UTF-8, without control characters", wire.MaxWorkerLen)
 	}
@@ -155,6 +156,7 @@ type nackBody struct {
 	Text    string `json:"text"`
 
 	StepBegan bool `json:"step_began"`
+	Diverged  bool `json:"diverged"`
 }
 
 func (r request) nack() (err error) {
@@ -164,6 +166,10 @@ func (r request) nack() (err error) {
 	}
 	o := client.NackOptions{
 		HasDelay: body.Delay != "", Reject: body.Reject, Release: body.Release, Decline: body.Decline, Text: body.Text, StepBegan: body.StepBegan,
+		Diverged: body.Diverged,
+	}
+	if o.Diverged && (o.Reject || o.Release || o.HasDelay || o.Decline) {
+		return service.Invalid("diverged holds the job, and the broker chooses the delay: leave reject, release, decline and delay out")
 	}
 	if o.Decline && (o.Reject || o.Release || o.HasDelay) {
 		return service.Invalid("decline lets the broker choose the delay: leave reject, release and delay out")

@@ -13,6 +13,7 @@ type restartBody struct {
 	ValueEncoding string         `json:"value_encoding,omitempty"`
 	ForSignals    bool           `json:"for_signals,omitempty"`
 	Log           string         `json:"log,omitempty"`
+	Checked       bool           `json:"checked,omitempty"`
 }
 
 func (r request) restart() error {
@@ -34,5 +35,5 @@ func (r request) restart() error {
 	if b.ForSignals {
 		restart.Action = wire.WorkflowRestartForSignals
 	}
-	return r.changeWorkflow(stepName{Receipt: b.Receipt}, restart)
+	return r.changeWorkflow(stepName{Receipt: b.Receipt, Checked: b.Checked}, restart)
 }

@@ -20,7 +20,8 @@ import (
 // refuse a parameter.
 const (
 	workflowsHeader = "Mortarmq-Workflows"
-	workflowsLevel  = 2
+	levelReplays    = 2
+	levelChecks     = 3
 )
 
 type workflowRequest = workflow.Request[client.Message]
@@ -29,12 +30,16 @@ type workflowRequest = workflow.Request[client.Message]
 type stepName struct {
 	Receipt string `json:"receipt"`
 	Name    string `json:"name"`
+	Checked bool   `json:"checked,omitempty"`
 }
+
+func millis(n uint32) time.Duration { return time.Duration(n) * time.Millisecond }
 
 type saveBody struct {
 	Items []struct {
 		stepName
-		Value json.RawMessage `json:"value,omitempty"`
+		Value      json.RawMessage `json:"value,omitempty"`
+		DurationMs uint32          `json:"duration_ms,omitempty"`
 	} `json:"items" max:"1024"`
 }
 
@@ -46,6 +51,7 @@ type saved struct {
 
 type savedItem struct {
 	Step  *api.Step  `json:"step,omitempty"` // if an earlier save has won
+	Order uint32     `json:"order,omitempty"`
 	Error *api.Error `json:"error,omitempty"`
 }
 
@@ -59,12 +65,15 @@ func (r request) save() error {
 	}
 	saves := make([]workflowRequest, len(body.Items))
 	for i, item := range body.Items {
-		saves[i] = workflowRequest{Action: wire.WorkflowSave, Receipt: item.Receipt, Name: item.Name, Value: item.Value}
+		saves[i] = workflowRequest{
+			Action: wire.WorkflowSave, Receipt: item.Receipt, Name: item.Name, Value: item.Value,
+			Checked: item.Checked, Duration: millis(item.DurationMs),
+		}
 	}
 	outcomes, err := r.Caller.ChangeWorkflows(r.Context(), r.topic, saves...)
 	answer := saved{Items: make([]savedItem, len(outcomes))}
 	for i, o := range outcomes {
-		answer.Items[i].Step = o.Step
+		answer.Items[i].Step, answer.Items[i].Order = o.Step, o.Order
 		if o.Err != nil {
 			answer.Items[i].Error = errorOf(service.FailureOf(o.Err))
 			answer.Failed++
@@ -167,6 +176,7 @@ type stepBody struct {
 	Backoff    string        `json:"backoff,omitempty"`
 	BackoffMax string        `json:"backoff_max,omitempty"`
 	Last       bool          `json:"last,omitempty"`
+	DurationMs uint32        `json:"duration_ms,omitempty"`
 
 	Revision uint32          `json:"revision,omitempty"`
 	Value    json.RawMessage `json:"value,omitempty"`
@@ -174,16 +184,18 @@ type stepBody struct {
 	Steps    []string        `json:"steps,omitempty" max:"1024"` // wire.MaxWorkflowSteps
 }
 
-// stepActions has the fields that each action takes, beside the receipt.
+// stepActions has the fields that each action takes, beside receipt and
+// checked.
 var stepActions = map[string]struct {
 	action wire.WorkflowAction
 	fields string
 }{
-	"fail":    {wire.WorkflowFail, "name error attempts backoff backoff_max last"},
+	"fail":    {wire.WorkflowFail, "name error attempts backoff backoff_max last duration_ms"},
 	"catch":   {wire.WorkflowCatch, "name revision"},
 	"give_up": {wire.WorkflowGiveUp, "name"},
 	"cancel":  {wire.WorkflowCancel, "name"},
 	"status":  {wire.WorkflowStatus, "name value version"},
+	"patch":   {wire.WorkflowPatch, "name value"},
 	"suspend": {wire.WorkflowSuspend, "steps log"},
 	"wait":    {fields: "name kind signal timeout until allow_failures sets signals hold check offer set_aside log"},
 }
@@ -194,9 +206,9 @@ var stepFields = reflect.VisibleFields(reflect.TypeFor[stepBody]())
 func (b *stepBody) check() error {
 	a, known := stepActions[b.Action]
 	if !known {
-		return service.Invalid("action must be fail, catch, give_up, cancel, status, wait or suspend")
+		return service.Invalid("action must be fail, catch, give_up, cancel, status, patch, wait or suspend")
 	}
-	taken := strings.Fields("action receipt " + a.fields)
+	taken := strings.Fields("action receipt checked " + a.fields)
 	for _, f := range stepFields {
 		name, _, _ := strings.Cut(f.Tag.Get("json"), ",")
 		if name != "" && !slices.Contains(taken, name) && !reflect.ValueOf(b).Elem().FieldByIndex(f.Index).IsZero() {
@@ -228,6 +240,7 @@ func (r request) step() error {
 	return r.changeWorkflow(b.stepName, workflowRequest{
 		Action: stepActions[b.Action].action, Value: b.Value, Version: b.Version, Revision: b.Revision, Steps: b.Steps, Log: b.Log,
 		Error: b.Error, Retries: api.Options{Attempts: b.Attempts, Backoff: b.Backoff, BackoffMax: b.BackoffMax}, Last: b.Last,
+		Duration: millis(b.DurationMs),
 	})
 }
 
@@ -243,7 +256,7 @@ func (r request) jobStatus() error {
 }
 
 func (r request) changeWorkflow(step stepName, change workflowRequest) error {
-	change.Receipt, change.Name = step.Receipt, step.Name
+	change.Receipt, change.Name, change.Checked = step.Receipt, step.Name, step.Checked
 	outcomes, err := r.Caller.ChangeWorkflows(r.Context(), r.topic, change)
 	if err != nil {
 		return err
