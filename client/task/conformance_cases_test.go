@@ -34,11 +34,11 @@ var (
 		"fail": "", "fail_permanently": "", "reject": "", "decline": "", "retry_later": "", "rethrow": "", "reach": "", "log": "", "app_log": "level",
 		"step": "do options", "call": "task args options", "map": "task items args options allow_failures cursor do",
 		"wait": "duration unawaited", "wait_for_signal": "timeout name typed", "set_status": "value", "restart": "",
-		"start": "task args options", "result": "", "cancel": "", "first": "children signals timeout",
+		"start": "task args options", "result": "", "cancel": "", "first": "children signals timeout", "await_published": "",
 	}
 	eventWords = map[string]string{
 		"publish": "args options label deduplicated same_as", "publish_json": "json", "signal": "value id job unique times",
-		"cancel": "", "retry": "skip_failed from_step",
+		"cancel": "", "retry": "skip_failed from_step", "result": "follow_retries value",
 		"call_in_place": "", "create": "", "schedule": "task", "sync": "", "deploy": "",
 		"expect": "job waits_for result error", "effects": "", "counts": "", "stored": "job", "settings": "", "logged": "times",
 		"reach": "", "status": "job value timeout", "children": "job", "runs": "job", "search": "finds",
@@ -205,6 +205,8 @@ type caseEvent struct {
 	FromStep     string `yaml:"from_step"`
 	Runs         []map[string]string
 	Finds        []string
+
+	FollowRetries bool `yaml:"follow_retries"`
 }
 
 func (e *caseEvent) UnmarshalYAML(n *yaml.Node) error {

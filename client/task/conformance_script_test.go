@@ -56,6 +56,13 @@ type scriptRun struct {
 }
 
 func (r scriptRun) variable(name string) any {
+	if name == "ended_children" {
+		children := []any{}
+		for child, err := range r.ended.Children(r.ctx) {
+			children = append(children, []any{must(child, err).Name, child.Index, recode[any](child.Result)})
+		}
+		return children
+	}
 	r.world.mu.Lock()
 	workflow, ended := r.world.labels[r.workflow], r.world.labels[r.ended.Job]
 	r.world.mu.Unlock()
@@ -132,6 +139,10 @@ func (r scriptRun) perform(s *statement) (value any, err error) {
 		if !eventually(func() bool { return r.world.hasEffect(text) }) {
 			err = errors.New("waited in vain for " + text)
 		}
+	case "await_published":
+		ctx, cancel := context.WithTimeout(r.ctx, 50*time.Millisecond)
+		defer cancel()
+		_, _ = must(r.world.tasks[text].Publish(r.ctx, r.world.app, caseArgs{}, task.PublishOptions{})).Result(ctx)
 	case "log":
 		task.Log(r.ctx).InfoContext(r.ctx, text)
 	case "app_log":

@@ -80,6 +80,8 @@ type world struct {
 type caseJob struct {
 	task.Job[any]
 
+	published task.Job[any] // before any retry
+
 	test    func() (any, error)
 	signals []api.Signal
 	result  any
@@ -302,7 +304,7 @@ func (w *world) happenAtBroker(e *caseEvent) (err error) {
 		if e.SameAs != "" {
 			w.wantEqual(job.ID, w.job(e.SameAs).ID)
 		}
-		w.remember(cmp.Or(e.Label, e.text), &caseJob{Job: job})
+		w.remember(cmp.Or(e.Label, e.text), &caseJob{Job: job, published: job})
 	case "publish_json":
 		if err := w.app.Sync(ctx, task.SyncOptions{}); err != nil {
 			return err
@@ -327,6 +329,13 @@ func (w *world) happenAtBroker(e *caseEvent) (err error) {
 		info, err := w.c.RetryJob(ctx, job.Queue, job.ID, client.JobOptions{SkipFailed: e.SkipFailed, FromStep: e.FromStep})
 		job.ID = cmp.Or(info.Successor, job.ID)
 		return err
+	case "result":
+		w.startWorker()
+		value, err := w.job(e.text).published.ResultWith(ctx, task.ResultOptions{FollowRetries: e.FollowRetries})
+		if err != nil {
+			return err
+		}
+		w.wantEqual(value, e.Value)
 	case "create":
 		must(w.c.DeclareQueue(ctx, main, client.QueueOptions{}))
 		if len(e.Create) > 0 {

@@ -44,13 +44,13 @@ func (r *run) warnOfMissingHooks() {
 	if d.Header(joboption.HeaderEndedJob) != "" || d.Header(wire.HeaderSequence) != "" {
 		return // neither a hook nor a dead letter can have one
 	}
-	const advice = "job %s was published without it, so it will not run for that job: declare it in the publisher too"
+	const advice = "job %s was published without the task's %s, so that hook will not run for it: declare it in the publisher too"
 	carried := d.Options()
 	if declared.OnDead != nil && carried.OnDead == "" {
-		r.warn("OnDead (on_dead)", fmt.Errorf(advice, d.JobID()))
+		r.warn("the hook for a death", fmt.Errorf(advice, d.JobID(), "OnDead"))
 	}
 	if declared.OnCancel != nil && carried.OnCancel == "" {
-		r.warn("OnCancel (on_cancel)", fmt.Errorf(advice, d.JobID()))
+		r.warn("the hook for a cancel", fmt.Errorf(advice, d.JobID(), "OnCancel"))
 	}
 }
 

@@ -218,8 +218,8 @@ func (j *testJob) end(state, reason string, cause error, hookText string) {
 		Arguments: j.message.Value,
 	}
 	ended.Steps, _ = succeededSteps(context.Background(), j, j.saved.Items) // memory does not fail
-	hook, _ := joboption.ParseHook(hookText) // it is from Hook.String
-	value, _ := json.Marshal(ended)          // all its JSON was encoded here
+	hook, _ := joboption.ParseHook(hookText)                                // it is from Hook.String
+	value, _ := json.Marshal(ended)                                         // all its JSON was encoded here
 	job := &testJob{world: j.world, id: j.id + "/" + state, queue: hook.Queue, message: client.Message{Task: hook.Task, Value: value}, isInHook: true}
 	j.world.jobs = append(j.world.jobs, job)
 	j.world.hooks = append(j.world.hooks, job)

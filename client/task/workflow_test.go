@@ -7,6 +7,8 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"runtime"
+	"strings"
 	"testing"
 	"time"
 
@@ -179,4 +181,35 @@ func TestOutboxCarriesWorkflowOptions(t *testing.T) {
 	opt.Unique = "anna"
 	must(cart.Publish(t.Context(), app, task.None{}, opt))
 	wantText(t, row, `"if_running":"join","name":"anna","on_cancel":"undo?attempts=0\u0026queue=stock","signal":"add","signal_value":"tea"`)
+}
+
+// Goal: a parent is told if only an app of another cluster handles its child,
+// and not if that app merely has another client.
+func TestChildOfOtherCluster(t *testing.T) {
+	own := brokertest.Start(t)
+	for want, c := range map[bool]*client.Client{true: brokertest.Start(t).Client(), false: own.Client()} {
+		billing := task.NewApp(c, task.AppOptions{})
+		charge := task.Define[sum, int]("charge", task.Options{Queue: "billing"})
+		charge.Handle(billing, addUp)
+		app, log := newApp(own.Client(), task.AppOptions{})
+		must(runFlow(t, app, func(ctx context.Context) (string, error) {
+			_, err := charge.Start(ctx, "charge", sum{}, task.ChildOptions{})
+			return "", err
+		}))
+		if strings.Contains(log.String(), "another cluster") != want {
+			t.Errorf("the log is %q", log)
+		}
+		runtime.KeepAlive(billing)
+	}
+}
+
+// Goal: the sender of a nil pointer is told that other languages read it as
+// true. A signal without a value is fine.
+func TestNilSignal(t *testing.T) {
+	app, log := newApp(brokertest.Start(t).Client(), task.AppOptions{Strict: true})
+	job := must(task.Define[task.None, bool]("approve", task.Options{}).Publish(t.Context(), app, task.None{}, task.PublishOptions{}))
+	wantText(t, errors.Join(job.Signal(t.Context(), "ping", nil), job.Signal(t.Context(), "decision", (*int)(nil))), "<nil>")
+	if got := log.String(); !strings.Contains(got, "a nil *int") || strings.Contains(got, "ping") {
+		t.Errorf("the log is %q", got)
+	}
 }
