@@ -15,7 +15,7 @@ from ._errors import (
     NotFoundError,
     UnavailableError,
 )
-from ._hooks import Ended
+from ._hooks import Ended, EndedChild, EndedChildren
 from ._info import JobInfo, QueueInfo, ScheduleInfo, State
 from ._job import ChildFailed, Decline, JobCancelled, Reject, RetryLater, StepFailed, Suspended
 from ._queues.handles import AsyncJobHandle, JobHandle
@@ -31,6 +31,7 @@ from ._worker.worker import Health, Worker, WorkerOptions
 from ._workflows.job import AsyncJob, Job, current_async_job, current_job
 from ._workflows.races import AsyncChild, Child, Winner
 from ._workflows.results import Outcome, Results
+from ._zoned import Zoned
 
 __all__ = [
     "App",
@@ -52,6 +53,8 @@ __all__ = [
     "ConflictError",
     "Decline",
     "Ended",
+    "EndedChild",
+    "EndedChildren",
     "Health",
     "InvalidError",
     "Job",
@@ -85,6 +88,7 @@ __all__ = [
     "Winner",
     "Worker",
     "WorkerOptions",
+    "Zoned",
     "current_async_job",
     "current_job",
 ]

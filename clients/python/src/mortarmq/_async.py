@@ -16,7 +16,7 @@ from ._info import JobInfo, QueueInfo, ScheduleInfo, State, StateOrSuspended
 from ._loop import note
 from ._queues.answers import read_job, read_queue, read_schedule
 from ._queues.connection import BaseClient, connection_of
-from ._queues.handles import AsyncJobHandle, JobRef, signal_body
+from ._queues.handles import AsyncJobHandle, JobRef, marks_missing_value, signal_body
 from ._queues.search import SearchOptions, Selection, change_query, search_pages
 from ._transport.http import segment
 from ._values import (
@@ -133,6 +133,7 @@ class AsyncQueue:
                 raise
             return None
 
+    @marks_missing_value
     async def signal(
         self,
         name: str,
@@ -147,7 +148,7 @@ class AsyncQueue:
         Args:
             name: The `name` of its publish, which tasks call `unique`.
             signal: The name of the signal.
-            value: What `wait_for_signal` returns in the job.
+            value: What `wait_for_signal` returns in the job. Without one, that is True.
             id: Makes the call safe to repeat, because only the first signal with this id is
                 delivered.
             type: Converts the value, as an annotation converts an argument.

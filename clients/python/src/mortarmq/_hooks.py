@@ -2,16 +2,54 @@
 
 from __future__ import annotations
 
-from typing import Any, Protocol
+from collections.abc import AsyncIterator, Callable, Coroutine, Iterator, Sequence
+from dataclasses import dataclass
+from typing import Any, Protocol, TypeAlias
 from urllib.parse import quote
 
+from ._loop import block_on, on_io_loop
+
 HOOKS = ("on_dead", "on_cancel")
+
+
+@dataclass(frozen=True)
+class EndedChild:
+    """A child that is done, from `Ended.children`."""
+
+    name: str
+    """The name of its `call`, `start` or `map`."""
+    result: Any = None
+    """As plain JSON."""
+    index: int = 0
+    """The position of its item in a `map`."""
+
+
+#: Returns the next children, or None after the last. It is for the I/O loop.
+NextPage: TypeAlias = Callable[[], Coroutine[Any, Any, "list[EndedChild] | None"]]
+
+
+class EndedChildren:
+    """What `Ended.children` returns. In a coroutine, read it with `async for`."""
+
+    def __init__(self, open_pages: Callable[[], NextPage]) -> None:
+        self._open_pages = open_pages
+
+    def __iter__(self) -> Iterator[EndedChild]:
+        next_page = self._open_pages()
+        while (page := block_on(next_page())) is not None:
+            yield from page
+
+    async def __aiter__(self) -> AsyncIterator[EndedChild]:
+        next_page = self._open_pages()
+        while (page := await on_io_loop(next_page())) is not None:
+            for child in page:
+                yield child
 
 
 class Ended:
     """The argument of a hook: the job that has ended. A test may make one itself.
 
-    If the worker could not read `error` and `steps`, they raise the reason.
+    If the worker could not read `error`, `steps` and `children`, they raise the reason.
     """
 
     def __init__(
@@ -25,6 +63,7 @@ class Ended:
         arguments: dict[str, Any] | None = None,
         error: str | Exception | None = None,
         steps: dict[str, Any] | Exception | None = None,
+        children: Sequence[EndedChild] | EndedChildren | Exception = (),
     ) -> None:
         self.job = job
         """Its id."""
@@ -41,6 +80,7 @@ class Ended:
         """
         self._error = error
         self._steps = steps or {}
+        self._children = children
 
     @property
     def error(self) -> str | None:
@@ -51,10 +91,31 @@ class Ended:
 
     @property
     def steps(self) -> dict[str, Any]:
-        """The values of the steps that have succeeded, as plain JSON, by name."""
+        """The values of the steps that have succeeded, as plain JSON, by name.
+
+        A child is here only if the job has got its result, so look for one in `children`.
+        """
         if isinstance(self._steps, Exception):
             raise self._steps
         return self._steps
+
+    def children(self) -> EndedChildren:
+        """Page through its children that are done, also those that it has not waited for."""
+        if isinstance(self._children, Exception):
+            raise self._children
+        if isinstance(self._children, EndedChildren):
+            return self._children
+        given = list(self._children)
+
+        def open_pages() -> NextPage:
+            pages = iter([given])
+
+            async def next_page() -> list[EndedChild] | None:
+                return next(pages, None)
+
+            return next_page
+
+        return EndedChildren(open_pages)
 
     def __repr__(self) -> str:
         return f"<Ended {self.job} of task {self.task}, {self.state}>"

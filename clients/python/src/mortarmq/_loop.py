@@ -23,7 +23,7 @@ from collections.abc import Callable, Coroutine, Iterable
 from concurrent.futures import Future
 from concurrent.futures import TimeoutError as FutureTimeoutError
 from functools import partial
-from typing import Any, Generic, TypeAlias, TypeVar, cast
+from typing import Any, Generic, NamedTuple, TypeAlias, TypeVar, cast
 
 from typing_extensions import TypeVarTuple, Unpack
 
@@ -185,28 +185,37 @@ def wait_for_courier() -> None:
         reply.wait()
 
 
+class _Returned(NamedTuple):
+    """An exception that is a function's value, and so must not be raised."""
+
+    value: BaseException
+
+
 class _Latch(Generic[T]):
     """A future for one wait of one thread. It is far cheaper than a real one."""
 
-    __slots__ = ("_lock", "_outcome")
+    __slots__ = ("_error", "_lock", "_value")
 
     def __init__(self) -> None:
+        self._error: BaseException | None = None
         self._lock = threading.Lock()
         self._lock.acquire()
 
-    def set_result(self, outcome: T | BaseException) -> None:
-        self._outcome = outcome
+    def set_result(self, value: T) -> None:
+        self._value = value
         self._lock.release()
 
-    set_exception = set_result
+    def set_exception(self, error: BaseException) -> None:
+        self._error = error
+        self._lock.release()
 
     def result(self) -> T:
         timeout = SIGNAL_CHECK_SECONDS if _is_main_thread() else -1
         while not self._lock.acquire(timeout=timeout):
             pass
-        if isinstance(self._outcome, BaseException):
-            raise self._outcome
-        return self._outcome
+        if self._error is not None:
+            raise self._error
+        return self._value
 
 
 def _is_main_thread() -> bool:
@@ -248,7 +257,7 @@ class Reply(Generic[T]):
         except BaseException as error:
             self.send(error)
         else:
-            self.send(value)
+            send_all([(self, _Returned(value) if isinstance(value, BaseException) else value)])
 
     def wait(self) -> T:
         assert not isinstance(self.future, asyncio.Future)
@@ -286,7 +295,7 @@ def _complete(outcomes: list[tuple[Reply[Any], object]]) -> None:
             if isinstance(outcome, BaseException):
                 reply.future.set_exception(outcome)
             else:
-                reply.future.set_result(outcome)
+                reply.future.set_result(outcome.value if type(outcome) is _Returned else outcome)
         except asyncio.InvalidStateError:
             continue  # its task was cancelled
 

@@ -13,7 +13,7 @@ from ._async import AsyncAppQueue, AsyncQueue
 from ._info import JobInfo, StateOrSuspended
 from ._loop import Reply, block_on, log, to_application, wait_for_courier
 from ._queues.connection import BaseClient, connection_of
-from ._queues.handles import JobHandle, JobRef, blocking, signal_body
+from ._queues.handles import JobHandle, JobRef, blocking, marks_missing_value, signal_body
 from ._queues.publisher import flush_if_last_chance
 from ._queues.search import SearchOptions, search_pages
 from ._values import JSON, PublishOptions, publish_line
@@ -190,6 +190,7 @@ class Queue:
         job = block_on(self._async.run_schedule(name))
         return JobHandle(JobRef(self._connection, self.name, job.id, job.deduplicated))
 
+    @marks_missing_value
     def signal(
         self,
         name: str,
@@ -204,13 +205,13 @@ class Queue:
         Args:
             name: The `name` of its publish, which tasks call `unique`.
             signal: The name of the signal.
-            value: What `wait_for_signal` returns in the job.
+            value: What `wait_for_signal` returns in the job. Without one, that is True.
             id: Makes the call safe to repeat, because only the first signal with this id is
                 delivered.
             type: Converts the value, as an annotation converts an argument.
         """
         body = signal_body(self._connection.strictness, signal, value, id, type)
-        block_on(self._async.signal(name, **body))
+        block_on(self._async._call("POST", "/jobs/signal", {"name": name}, body))  # noqa: SLF001
 
     cancel_jobs = blocking(AsyncQueue.cancel_jobs)
     retry_jobs = blocking(AsyncQueue.retry_jobs)

@@ -7,6 +7,7 @@ import functools
 import marshal
 import sys
 from collections.abc import Iterable, Iterator
+from datetime import time
 from typing import Any, cast
 
 import pydantic
@@ -69,6 +70,8 @@ class Converter:
             if type(value) not in SCALARS:
                 value = self._prepare(value)
             checked = schema.validate(value)
+            if schema.has_times:
+                rebuild(checked, self._warn_of_lost_zone)
             if schema.has_models and self._strictness.is_strict:
                 data = schema.write(mark_needed_fields(schema, checked), exclude_unset=True)
             else:
@@ -121,6 +124,13 @@ class Converter:
         if lazy is None or _is_built_in(value):
             return value
         return rebuild(value, lambda part: _evaluate(part) if isinstance(part, lazy) else part)
+
+    def _warn_of_lost_zone(self, part: object) -> object:
+        # Without a date such a zone has no offset, so `==` takes the time for a naive one.
+        if isinstance(part, time) and part.tzinfo and part.utcoffset() is None:
+            cure = "send the zone's name beside it, or a datetime that is annotated mortarmq.Zoned"
+            self._strictness.warn(self._place, "this time would arrive without its zone", cure)
+        return part
 
     def _dropped_key(self, value: object, checked: object) -> Loss | None:
         if path := find_unknown(self._schema, value, checked, self._schema.validate):

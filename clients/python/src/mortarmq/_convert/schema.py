@@ -49,6 +49,7 @@ class Schema:
         #: The types whose values fit, and are the same in JSON. A float may be NaN.
         self.exact_types = {t for t in (str, int, bool) if hint is t or hint is pydantic.JsonValue}
         self.has_models = "model" in kinds
+        self.has_times = "time" in kinds
         self.has_any = "any" in kinds
         self.has_unions = "union" in kinds
         self.has_readers = bool(kinds & _READERS) or any(n.get("custom_init") for n in nodes)

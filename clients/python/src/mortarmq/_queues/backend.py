@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Any, Protocol, TypeVar
 
 from .._info import JobInfo
@@ -19,6 +19,8 @@ class Backend(Protocol):
     timeout: float
     #: A fake has no relay for the outbox, and raises what a worker would only log.
     is_fake: bool
+    #: The addresses of its nodes. A fake has none.
+    urls: Sequence[str] = ()
 
     def publish(self, queue: str, line: JSON, handle: Callable[[JSON], T]) -> T:
         """Store a job, and return what `handle` makes of the answer. It blocks."""

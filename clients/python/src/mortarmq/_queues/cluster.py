@@ -36,6 +36,7 @@ class Cluster(Backend):
         self._http = Http(url, options)
         self.timeout = self._http.timeout
         self.fast_transport = self._http.fast_transport
+        self.urls = self._http._urls  # noqa: SLF001
         self._publishers: PerProcess[dict[str, Publisher]] = PerProcess(dict)
         self._saves: PerProcess[dict[str, Saves]] = PerProcess(dict)
         self._waits = PerProcess(partial(Waits, self._http))

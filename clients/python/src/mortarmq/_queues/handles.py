@@ -3,27 +3,31 @@
 from __future__ import annotations
 
 import functools
+import inspect
 import json
 import logging
 import os
 import time
 from collections.abc import Callable, Coroutine, Generator
-from typing import Any, Concatenate, NamedTuple, ParamSpec, TypeVar, overload
+from typing import Any, Concatenate, NamedTuple, ParamSpec, TypeVar, cast, overload
 
 from .._durations import Duration, any_seconds, duration
 from .._errors import AuthError, JobFailedError
 from .._info import JobInfo
-from .._loop import block_on, note, on_io_loop
+from .._loop import block_on, note, on_io_loop, post_log
 from .._strict import Strictness
 from .._transport.http import segment
 from .._values import JSON, Value
 from .answers import read_job
 from .connection import Connection
+from .held import running_task
 
 P = ParamSpec("P")
 T = TypeVar("T")
+F = TypeVar("F", bound=Callable[..., Any])
 
 _STATUS_WAIT_SECONDS = 20
+_NO_VALUE = object()
 
 
 def blocking(
@@ -38,13 +42,35 @@ def blocking(
     return call
 
 
+def marks_missing_value(method: F) -> F:
+    """Let `signal_body` tell a `value` that is left out from None, which is the public default."""
+    position = list(inspect.signature(method).parameters).index("value")
+
+    def call(*args: object, **kwargs: object) -> Any:
+        if len(args) <= position:
+            kwargs.setdefault("value", _NO_VALUE)
+        return method(*args, **kwargs)
+
+    async def call_async(*args: object, **kwargs: object) -> Any:
+        return await call(*args, **kwargs)
+
+    wrapper = call_async if inspect.iscoroutinefunction(method) else call
+    return cast(F, functools.wraps(method)(wrapper))
+
+
 def signal_body(
     strictness: Strictness, signal: str, value: object, id: str | None, hint: Any
 ) -> JSON:
     """It is for the caller's thread, because it runs validators and the handlers of the log."""
     from .._convert.signals import dump_value
 
-    data = dump_value(strictness, f"signal {signal!r}", value, hint)
+    place = f"signal {signal!r}"
+    data = dump_value(strictness, place, None if value is _NO_VALUE else value, hint)
+    if data == b"null" and value is not _NO_VALUE:
+        problem = "None arrives as True, because a wait returns None only for its timeout"
+        cure = "send False or another value, or True if the signal needs none"
+        # Without a type, released programs pass None to mean no value, and that works.
+        (strictness.warn if hint is None else strictness.tell)(place, problem, cure)
     # With an id, the request is safe to repeat.
     return {"signal": signal, "value": json.loads(data), "id": id or os.urandom(12).hex()}
 
@@ -57,6 +83,10 @@ def _load_status(strictness: Strictness, key: str, value: object, hint: Any) -> 
     return Converter(strictness, f"status {key!r}", hint).load(json.dumps(value).encode())
 
 
+def _newest_retry(info: JobInfo) -> str | None:
+    return next((id for id in (info.current, info.successor) if id and id != info.id), None)
+
+
 class JobRef(NamedTuple):
     """Where a job is."""
 
@@ -65,10 +95,14 @@ class JobRef(NamedTuple):
     id: str
     deduplicated: bool = False
     is_in_outbox: bool = False
+    #: It was just published, and the workers of this very app run its task.
+    is_for_own_workers: bool = False
 
     @classmethod
-    def published(cls, connection: Connection, queue: str, item: JSON) -> JobRef:
-        return cls(connection, queue, item.get("job", ""), item["deduplicated"])
+    def published(
+        cls, connection: Connection, queue: str, item: JSON, is_own: bool = False
+    ) -> JobRef:
+        return cls(connection, queue, item.get("job", ""), item["deduplicated"], False, is_own)
 
 
 class AsyncJobHandle:
@@ -112,27 +146,44 @@ class AsyncJobHandle:
             timeout: How long to wait before TimeoutError is raised. The job goes on. By default
                 there is no limit.
         """
-        backend = self._job.connection.backend()
-        limit = None if timeout is None else any_seconds(timeout)
-        return await on_io_loop(backend.wait(self._job.queue, self._known_id(), limit))
+        self._warn_if_in_task()
+        return await self._wait(self._known_id(), None if timeout is None else any_seconds(timeout))
 
-    async def result(self, timeout: Duration | None = None) -> Value:
+    async def _wait(self, id: str, limit: float | None) -> JobInfo:
+        return await on_io_loop(self._job.connection.backend().wait(self._job.queue, id, limit))
+
+    def _warn_if_in_task(self) -> None:
+        running = running_task.get()
+        if running and not running.has_run and self._job.is_for_own_workers:
+            problem = "it keeps its slot meanwhile, and hangs if no other slot is free for that job"
+            cure = "run it as a child, with current_job().call(name, task, ...)"
+            post_log(lambda: running.strictness.warn("waiting for another job", problem, cure))
+
+    async def result(
+        self, timeout: Duration | None = None, *, follow_retries: bool = False
+    ) -> Value:
         """Wait for what the handler returns; None is empty. Raise JobFailedError unless done.
 
         Args:
             timeout: How long to wait before TimeoutError is raised. The job goes on. By default
                 there is no limit.
+            follow_retries: If the job is dead and has been retried, waits for the newest retry.
         """
-        info = await self.wait(timeout)
+        deadline = None if timeout is None else time.monotonic() + any_seconds(timeout)
+        info, id = await self.wait(timeout), self.id
+        while follow_retries and info.state != "done" and (newest := _newest_retry(info)):
+            left = None if deadline is None else max(deadline - time.monotonic(), 0)
+            info, id = await self._wait(newest, left), newest
         if info.state != "done":
             reason = f": {info.error}" if info.error else ""
-            if newest := info.current or info.successor:
-                reason += f"\nIt has since been retried as job {newest}: ask for that job's result."
-            error = JobFailedError(f"job {self.id} is {info.state}{reason}")
+            if newest := _newest_retry(info):
+                cure = "ask for that job's result, or pass follow_retries=True"
+                reason += f"\nIt has since been retried as job {newest}: {cure}."
+            error = JobFailedError(f"job {id} is {info.state}{reason}")
             error.info = info
             raise error
         if info.raw.get("result_withheld"):
-            text = f"job {self.id} is done, but its queue has private_results"
+            text = f"job {id} is done, but its queue has private_results"
             raise AuthError(f"{text}: reading one needs the right consume", "NOT_PERMITTED")
         return info.result or Value(b"")
 
@@ -181,6 +232,7 @@ class AsyncJobHandle:
             if answer["found"] or answer["ended"] or is_fake or time.monotonic() >= deadline:
                 return _load_status(self._strictness, key, answer.get("value"), type)
 
+    @marks_missing_value
     async def signal(
         self, signal: str, value: object = None, *, id: str | None = None, type: Any = None
     ) -> None:
@@ -188,7 +240,7 @@ class AsyncJobHandle:
 
         Args:
             signal: The name of the signal.
-            value: What `wait_for_signal` returns in the job.
+            value: What `wait_for_signal` returns in the job. Without one, that is True.
             id: Makes the call safe to repeat, because only the first signal with this id is
                 delivered.
             type: Converts the value, as an annotation converts an argument.
@@ -236,6 +288,7 @@ class JobHandle:
         value = block_on(self._async.status(key, timeout=timeout))
         return _load_status(self._strictness, key, value, type)
 
+    @marks_missing_value
     def signal(
         self, signal: str, value: object = None, *, id: str | None = None, type: Any = None
     ) -> None:
@@ -243,13 +296,13 @@ class JobHandle:
 
         Args:
             signal: The name of the signal.
-            value: What `wait_for_signal` returns in the job.
+            value: What `wait_for_signal` returns in the job. Without one, that is True.
             id: Makes the call safe to repeat, because only the first signal with this id is
                 delivered.
             type: Converts the value, as an annotation converts an argument.
         """
         body = signal_body(self._strictness, signal, value, id, type)
-        block_on(self._async.signal(**body))
+        block_on(self._async._request("POST", "/signal", None, body))  # noqa: SLF001
 
     def __repr__(self) -> str:
         return f"<JobHandle {self.id}>"

@@ -6,6 +6,7 @@ import asyncio
 import threading
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager, nullcontext
+from contextvars import ContextVar
 from dataclasses import dataclass, field
 from functools import cached_property
 from typing import Any, Literal, TypeAlias
@@ -18,6 +19,9 @@ from .log import RunLog
 from .timeout import Timeout
 
 CancelReason: TypeAlias = Literal["cancelled", "lease lost", "shutdown", "timeout"]
+
+#: The job of the task whose function is running.
+running_task: ContextVar[HeldJob | None] = ContextVar("mortarmq_task", default=None)
 
 
 @dataclass

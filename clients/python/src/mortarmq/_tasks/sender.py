@@ -122,7 +122,7 @@ class Sender:
 
     def _published(self, queue: str) -> Callable[[JSON], JobRef]:
         segment(queue)  # middleware may have changed it
-        return partial(JobRef.published, self.connection, queue)
+        return partial(JobRef.published, self.connection, queue, is_own=self.task.has_body)
 
     def _database(self, call: Call) -> Database | None:
         given = call.options.get("outbox")

@@ -155,14 +155,15 @@ class TaskHandle(JobHandle, Generic[R]):
         super().__init__(job, task.strictness)
         self._task = task
 
-    def result(self, timeout: Duration | None = None) -> R:  # type: ignore[override]
+    def result(self, timeout: Duration | None = None, *, follow_retries: bool = False) -> R:  # type: ignore[override]
         """Wait for what the function returns. Raise JobFailedError unless the job is done.
 
         Args:
             timeout: How long to wait before TimeoutError is raised. The job goes on. By default
                 there is no limit.
+            follow_retries: If the job is dead and has been retried, waits for the newest retry.
         """
-        value = block_on(self._async.result(timeout))
+        value = block_on(self._async.result(timeout, follow_retries=follow_retries))
         return cast(R, self._task.load_result(self.id, value))
 
 
@@ -173,14 +174,16 @@ class AsyncTaskHandle(AsyncJobHandle, Generic[R]):
         super().__init__(job, task.strictness)
         self._task = task
 
-    async def result(self, timeout: Duration | None = None) -> R:  # type: ignore[override]
+    async def result(self, timeout: Duration | None = None, *, follow_retries: bool = False) -> R:  # type: ignore[override]
         """Wait for what the function returns. Raise JobFailedError unless the job is done.
 
         Args:
             timeout: How long to wait before TimeoutError is raised. The job goes on. By default
                 there is no limit.
+            follow_retries: If the job is dead and has been retried, waits for the newest retry.
         """
-        return cast(R, self._task.load_result(self.id, await super().result(timeout)))
+        value = await super().result(timeout, follow_retries=follow_retries)
+        return cast(R, self._task.load_result(self.id, value))
 
     def __await__(self) -> Generator[Any, None, R]:  # type: ignore[override]
         return self.result().__await__()

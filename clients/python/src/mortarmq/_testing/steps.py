@@ -263,7 +263,9 @@ class RecordedSteps(Generic[C]):
         return True
 
     def list_children(self, query: JSON) -> JSON:
-        children, first = self._outcomes[query["set"]], int(query["after"])
+        name, first = query["set"], int(query["after"])
+        has_ended = self.steps[name]["state"] in ("done", "failed", "caught")
+        children = self._outcomes[name] if has_ended else [c.lookup() for c in self.children[name]]
         end = first + _PAGE_CHILDREN_MAX
         items = [
             child | {"index": index}

@@ -4,24 +4,62 @@ from __future__ import annotations
 
 import contextlib
 import json
-from collections.abc import Mapping
-from typing import TypeAlias
+from collections import deque
+from collections.abc import Awaitable, Callable, Mapping
+from typing import NamedTuple, TypeAlias
 
 from .._errors import AuthError, MortarMQError, NotFoundError
-from .._hooks import Ended
+from .._hooks import HOOKS, Ended, EndedChild, EndedChildren
 from .._job import Reject
-from .._queues.held import Saved
+from .._queues.held import HeldJob, Saved
 from .._tasks.definition import Definition
 from .._transport.http import segment
-from .._values import JSON
+from .._values import JSON, read_bytes
 from .._workflows.job import Job, held_of
 from .._workflows.saved import read_saved
 
-#: The ended job's error and steps, or why they cannot be read.
-_End: TypeAlias = tuple[str | None, Saved] | MortarMQError
+#: Takes a path below the ended job's, and a query.
+_Read: TypeAlias = Callable[[str, JSON], Awaitable[JSON]]
 
 
-async def read_end(hook: Job) -> _End:
+class _End(NamedTuple):
+    error: str | None
+    saved: Saved
+    read: _Read
+
+
+class _Pages:
+    """One pass through the children of an ended job."""
+
+    def __init__(self, end: _End) -> None:
+        self._read = end.read
+        sets = (name for name, step in end.saved.steps.items() if step["kind"] == "set")
+        self._queries = deque({"set": name, "after": "0"} for name in sets)
+
+    async def next_page(self) -> list[EndedChild] | None:
+        if not self._queries:
+            return None
+        query = self._queries.popleft()
+        page = await self._read("/children", query)
+        if page.get("next"):
+            self._queries.appendleft(query | {"after": page["next"]})
+        done = (child for child in page["items"] if child["state"] == "done")
+        return [EndedChild(query["set"], _result(child), child["index"]) for child in done]
+
+
+def _result(child: JSON) -> object:
+    if child.get("result_withheld"):
+        text = "is done, but this worker may not read the results of its queue"
+        raise AuthError(f"child {child['index']} {text}", "NOT_PERMITTED")
+    data = read_bytes(child, "result")
+    try:
+        return json.loads(data or b"null")
+    except ValueError:  # the handler of a plain queue may return any text
+        return data.decode(errors="replace")
+
+
+async def read_end(hook: Job) -> _End | MortarMQError:
+    """Return the ended job's error and steps, or why they cannot be read."""
     backend, headers = held_of(hook).backend, hook.headers
     if not {"ended-job", "ended-queue"} <= headers.keys():
         raise Reject(f"task {hook.task} is a hook, which only the broker starts")
@@ -34,26 +72,48 @@ async def read_end(hook: Job) -> _End:
     try:
         lookup = await read("", {})
         if "ended-workflow" not in headers:
-            return lookup.get("error"), Saved()
+            return _End(lookup.get("error"), Saved(), read)
         if "workflow" not in lookup:
             raise NotFoundError("its steps are no longer stored")
-        return lookup.get("error"), await read_saved(read)
+        saved = await read_saved(read)
+        await _add_results_of_calls(saved, read)
+        return _End(lookup.get("error"), saved, read)
     except (AuthError, NotFoundError) as error:
         error.message = f"cannot read the ended job {id} of queue {queue}: {error.message}"
         return error
 
 
-def make_ended(hook: Job, end: _End, tasks: Mapping[str, Definition]) -> Ended:
+async def _add_results_of_calls(saved: Saved, read: _Read) -> None:
+    for name, step in saved.steps.items():
+        if step["kind"] == "set" and step["state"] == "done" and step["children"]["spawned"] == 1:
+            for child in (await read("/children", {"set": name, "after": "0"}))["items"]:
+                # A hook that needs no result must not fail for lack of the right to read it.
+                with contextlib.suppress(AuthError):
+                    step["value"] = _result(child)
+
+
+def make_ended(hook: Job, end: _End | MortarMQError, tasks: Mapping[str, Definition]) -> Ended:
     names = ("job", "queue", "task", "state", "reason")
     fields: JSON = {name: hook.headers.get(f"ended-{name}", "") for name in names}
     value = hook.bytes
     if isinstance(end, MortarMQError):
-        fields["error"] = fields["steps"] = end
+        fields["error"] = fields["steps"] = fields["children"] = end
     else:
-        fields["error"], saved = end
-        fields["steps"] = _values(saved)
-        value = saved.arguments or value
+        fields["error"], fields["steps"] = end.error, _values(end.saved)
+        fields["children"] = EndedChildren(lambda: _Pages(end).next_page)
+        value = end.saved.arguments or value
     return Ended(**fields, arguments=_arguments(value, tasks.get(fields["task"])))
+
+
+def warn_of_missing_hooks(job: HeldJob, task: Definition) -> None:
+    """A hook travels with the job, so only the publisher's declaration counts."""
+    for option in HOOKS:
+        if task.declared.get(option) is not None and option not in job.item:
+            headers = {header["name"] for header in job.item.get("headers", ())}
+            if not headers & {"ended-job", "dlq-sequence"}:  # these can have no hook
+                problem = f"job {job.id} was published without it, so its hook will not run"
+                cure = f"give {option} to the task in the program that publishes it, too"
+                task.strictness.warn(f"option {option}", problem, cure)
 
 
 def _values(saved: Saved) -> JSON:

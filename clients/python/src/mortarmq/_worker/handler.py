@@ -7,12 +7,13 @@ from collections.abc import Callable, Coroutine, Mapping
 from typing import Any
 
 from .._loop import block_on
+from .._queues.held import running_task
 from .._tasks.definition import Definition
 from .._tasks.middleware import Chain
 from .._values import JSON
 from .._workflows.job import Ending, Job, held_of, workflow_of
 from .capture import Capture
-from .ended import make_ended, read_end
+from .ended import make_ended, read_end, warn_of_missing_hooks
 from .outcomes import drop_result
 
 
@@ -72,6 +73,8 @@ class TaskHandler:
         held.dump_arguments = signature.dump
         if held.timeout:
             held.timeout.is_per_step = self._task.declared.get("timeout_per_step", False)
+        running_task.set(held)
+        warn_of_missing_hooks(held, self._task)
         if self._capture:
             self._capture.begin(held)
         return {} if signature.ended_parameter else signature.parse(job.bytes)

@@ -47,6 +47,11 @@ class ChildSet:
             if self._sender.options.get(option) is not None:
                 advice = "publish such a job in a step"
                 raise ValueError(f"a child of {name!r} cannot have {option}: {advice}")
+        own, its = run.job.backend, self._sender.connection.backend()
+        if own and own.urls and its.urls and set(own.urls).isdisjoint(its.urls):
+            problem = "its app has another address, but a child is stored in its parent's cluster"
+            cure = "publish it in a step, or give both apps the same url if that is one cluster"
+            run.job.strictness.warn(f"child {task.name}", problem, cure)
         self.name = name
         self.task = self._sender.task
         self._run = run

@@ -23,6 +23,9 @@ T = TypeVar("T")
 _NO_ROOM = ("QUOTA_EXCEEDED", "STORAGE_HIGH_WATERMARK", "BACKPRESSURE", "RATE_LIMITED")
 # How long a job that has found no room leaves its slot to others, which may free some.
 _NO_ROOM_SECONDS = 10
+# After so many tries that fail while other requests pass, a proxy is taken to refuse the log.
+_OUTAGES_MAX = 3
+_FIREWALL_STATUSES = (400, 403, 406)
 # Calls of one run may come from threads, greenlets and tasks, which share no kind of lock.
 _POLL_SECONDS = 0.01
 _POLLS_PER_SECOND_MAX = 2000
@@ -144,11 +147,18 @@ class Run:
     async def _try_with_log(self, path: str, fields: JSON) -> JSON | None:
         """A suspension has no ack to carry the log. Its refusal must not stop the job."""
         job = self.job
-        if job.backend and job.log and job.may_suspend and fields.get("action") != "catch":
-            body = self.body(fields | {"log": job.log.text()})
-            call = job.backend.call(job.queue, "POST", path, body=body, timeout=TRY_SECONDS)
-            with contextlib.suppress(MortarMQError):
-                return await self.io(call)
+        if not (job.backend and job.log and job.may_suspend and fields.get("action") != "catch"):
+            return None
+        body = self.body(fields | {"log": job.log.text()})
+        send = partial(job.backend.call, job.queue, "POST", path, body=body, timeout=TRY_SECONDS)
+        with contextlib.suppress(MortarMQError):
+            for _ in range(_OUTAGES_MAX):
+                try:
+                    return await self.io(send())
+                except UnavailableError as error:
+                    if error.status in _FIREWALL_STATUSES:
+                        break
+                await self.io(self.read("/steps", {"max": 1}))  # returns when the outage is over
         return None
 
     def reset_failures(self) -> None:
@@ -195,7 +205,9 @@ class Run:
     def _end_for(self, error: MortarMQError, waited: float) -> BaseException | None:
         """Return the end of the run that a refusal means, if any."""
         if reason_of(error) == "workflow_limit":
-            return Reject(error.message)
+            cure = "; in a long loop, call job.restart(...), which begins anew without steps"
+            is_cured = "steps" in error.message and "restart" not in error.message
+            return Reject(error.message + cure * is_cured)
         if error.code in _NO_ROOM and waited >= TRY_SECONDS:
             self.lacks_room = True
             return RetryLater(_NO_ROOM_SECONDS, error.message, count_attempt=False)

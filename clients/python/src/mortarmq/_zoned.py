@@ -1,0 +1,71 @@
+"""A datetime that keeps the name of its zone. It travels as text, in the form of RFC 9557."""
+
+from __future__ import annotations
+
+import re
+from datetime import datetime, timezone
+from typing import Annotated, Any, TypeAlias
+from zoneinfo import ZoneInfo
+
+# A suffix with "=" is a tag, such as a calendar. One with a sign only repeats the offset.
+_TEXT = re.compile(r"([^\[]*)(?:\[!?(?:[+-][\d:]+|([^\]=]+))\])?(?:\[[^\]!=]+=[^\]]*\])*")
+
+
+def _name_of_zone(value: datetime) -> str | None:
+    """Return None for a fixed offset."""
+    if value.utcoffset() is None:
+        raise ValueError('it needs a time zone, such as ZoneInfo("Europe/Berlin")')
+    if value.tzinfo is timezone.utc:
+        return "UTC"
+    # pytz has `zone`.
+    name: str | None = getattr(value.tzinfo, "key", None) or getattr(value.tzinfo, "zone", None)
+    if not name and value.tzinfo and value.tzinfo.utcoffset(None) is None:
+        raise ValueError('its zone has no name: use one such as ZoneInfo("Europe/Berlin")')
+    return name
+
+
+def _write(value: datetime) -> str:
+    name = _name_of_zone(value)
+    return f"{value.isoformat()}[{name}]" if name else value.isoformat()
+
+
+def _in_zone(value: datetime, name: str) -> datetime:
+    if name == "UTC":  # it needs no database of zones
+        return value.astimezone(timezone.utc)
+    try:
+        zone = ZoneInfo(name)
+    except (KeyError, OSError, ValueError):
+        raise ValueError(f"the zone {name[:100]!r} is unknown here: install tzdata") from None
+    # A time that the clock skips stays as it is. After a change of the rules, the instant stays.
+    same_clock = value.replace(tzinfo=zone)
+    return same_clock if same_clock.utcoffset() == value.utcoffset() else value.astimezone(zone)
+
+
+class _KeepsZone:
+    """Tells pydantic, which it must not import before that asks."""
+
+    def __get_pydantic_core_schema__(self, _source: object, _handler: object) -> Any:
+        from pydantic_core import SchemaValidator, core_schema
+
+        read_aware = SchemaValidator(core_schema.datetime_schema(tz_constraint="aware"))
+
+        def read(given: object) -> datetime:
+            if isinstance(given, datetime):
+                _name_of_zone(given)
+                return given
+            parts = _TEXT.fullmatch(given) if isinstance(given, str) else None
+            value: datetime = read_aware.validate_python(parts[1] if parts else given)
+            return _in_zone(value, parts[2]) if parts and parts[2] else value
+
+        write = core_schema.plain_serializer_function_ser_schema(_write, when_used="json")
+        return core_schema.no_info_plain_validator_function(read, serialization=write)
+
+    def __get_pydantic_json_schema__(self, _schema: object, _handler: object) -> dict[str, str]:
+        return {"type": "string"}
+
+    def __repr__(self) -> str:
+        return "mortarmq.Zoned"
+
+
+Zoned: TypeAlias = Annotated[datetime, _KeepsZone()]
+"""A `datetime` that arrives with its `ZoneInfo`, and not only with that moment's offset."""
