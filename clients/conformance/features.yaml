@@ -28,3 +28,6 @@ durations as text: [go]
 await: [go]
 # A fake has no worker, and in Go the code around Work needs no hooks.
 process hooks: [go, fake]
+ended children: [go, python]
+followed retries: [go, python]
+cautions: [go, python]

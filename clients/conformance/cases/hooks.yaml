@@ -174,3 +174,57 @@ a step that ends during a cancel is saved for the hook:
     - publish: release
     - {expect: done, job: undo 0, result: {charge: paid}}
     - effects: [began, go]
+
+a hook has the value of a call, and no further keys:
+  needs: [handles, ended children]
+  tasks:
+    undo: {hook: true, do: [value: $ended_steps]}
+    part: {do: [value: paid $n]}
+    order:
+      on_cancel: undo
+      do:
+        - {call: charge, task: part, args: {n: 1}}
+        - {map: mail, task: part, items: [2]}
+        - {start: label, task: part, args: {n: 3}}
+        - wait_for_signal: shipped
+  events:
+    - publish: order
+    - {expect: done, job: part 3}
+    - {expect: suspended, waits_for: shipped}
+    - cancel: order
+    - {expect: done, job: undo 0, result: {charge: paid 1, mail: null}}
+
+a hook reads the children that are done, also of a start and of half a map:
+  needs: [handles, ended children]
+  tasks:
+    undo: {hook: true, do: [value: $ended_children]}
+    part: {do: [{wait_for_signal: never, if: {n: 4}}, value: paid $n]}
+    order:
+      on_cancel: undo
+      do:
+        - {call: charge, task: part, args: {n: 1}}
+        - {start: label, task: part, args: {n: 2}}
+        - {map: mail, task: part, items: [3, 4, 5]}
+  events:
+    - publish: order
+    - {expect: done, job: part 2}
+    - {expect: done, job: part 3}
+    - {expect: done, job: part 5}
+    - cancel: order
+    - expect: done
+      job: undo 0
+      result: [[charge, 0, paid 1], [label, 0, paid 2], [mail, 0, paid 3], [mail, 2, paid 5]]
+
+a worker warns once of jobs that were published without the hook of its task:
+  needs: [plain queues, declarations, cautions]
+  tasks:
+    report: *report
+    mail: {on_dead: report}
+  events:
+    - publish: mail
+    - expect: done
+    - {publish_json: mail, json: "{}"}
+    - expect: done
+    - {publish_json: mail, json: "{}"}
+    - expect: done
+    - {logged: "without .*(on_dead|onDead|OnDead)", times: 1}

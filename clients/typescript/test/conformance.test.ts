@@ -12,6 +12,7 @@ import {
   type Queue,
   type Recorder,
   type Task,
+  type TaskHandle,
 } from "mortarmq";
 import { z } from "zod";
 import { cases, expand, features, type Case, type Event, type Words } from "./conformance/cases.js";
@@ -46,6 +47,8 @@ class World implements Surroundings {
   readonly unknown: string[] = [];
   /** By label. "" is the last one published. */
   readonly #jobs = new Map<string, Handle>();
+  /** The handles that publishes have returned, which a retry does not replace. */
+  readonly #published = new Map<string, TaskHandle>();
   readonly #runs = new Map<string, number>();
   readonly #log: string[] = [];
   readonly #prefix = `${newQueue().name}-`;
@@ -83,6 +86,7 @@ class World implements Surroundings {
           .publish(expand(e.args) as Words, this.options(e.options));
         assert.equal(job.deduplicated, e.deduplicated);
         if (e.same_as) assert.equal(job.id, this.#jobs.get(e.same_as)!.id);
+        this.#published.set(e.label ?? e.subject, job);
         return this.#remember(e.label ?? e.subject, job);
       }
       case "publish_json":
@@ -135,6 +139,11 @@ class World implements Surroundings {
       }
       case "expect":
         return this.#expect(e);
+      case "result": {
+        if (!this.#fake) await this.#work(0);
+        const options = { followRetries: e.follow_retries, timeout: patienceMillis };
+        return assert.deepEqual(await this.#published.get(e.subject)!.result(options), e.value);
+      }
       case "reach":
         return this.#workUntil(() =>
           assert.ok(this.effects.includes(e.subject), `the effects are ${this.effects}`),
@@ -215,8 +224,8 @@ class World implements Surroundings {
     const task = hook
       ? this.#app.task<Words>(name, options)
       : this.#app.task<Words, Words>(name, { ...options, schema });
-    task.handle((args, job: Job) => {
-      const { n = 0, ...others } = hook ? this.#variablesOf(args as unknown as Ended) : args;
+    task.handle(async (args, job: Job) => {
+      const { n = 0, ...others } = hook ? await this.#variablesOf(args as unknown as Ended) : args;
       const label = `${name} ${n}`;
       const run = (this.#runs.get(label) ?? 0) + 1;
       this.#runs.set(label, run);
@@ -226,7 +235,10 @@ class World implements Surroundings {
     this.tasks.set(name, task);
   }
 
-  #variablesOf(ended: Ended): Words {
+  async #variablesOf(ended: Ended): Promise<Words> {
+    const children = [];
+    for await (const { name, index, result } of ended.children())
+      children.push([name, index, result]);
     return {
       n: ended.arguments.n,
       ended_job: this.labels.get(ended.job),
@@ -234,6 +246,7 @@ class World implements Surroundings {
       ended_reason: ended.reason,
       ended_error: ended.error,
       ended_steps: ended.steps,
+      ended_children: children,
     };
   }
 

@@ -11,6 +11,8 @@ export interface Delivery extends WireContent {
   /** A broker of 0.4.0 does not send it. */
   failures?: number;
   suspect?: boolean;
+  on_dead?: string;
+  on_cancel?: string;
   /** The id of its workflow, if there is state to read. */
   workflow?: string;
   /** Its queue keeps a history, which takes the log of the run. */

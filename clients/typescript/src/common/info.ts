@@ -88,7 +88,7 @@ export class JobFailedError extends MortarMQError {
     // Otherwise the old error reads as if the retry had failed too.
     const retried = job.successor
       ? `, and was retried as job ${job.current ?? job.successor}. Wait for that one, ` +
-        "whose id retry() returns as `successor`. This one had failed"
+        "whose id retry() returns as `successor`, or pass followRetries: true. This one had failed"
       : "";
     super(
       "JOB_FAILED",

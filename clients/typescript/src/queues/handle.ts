@@ -16,7 +16,11 @@ export interface WaitOptions {
   timeout?: Duration;
   /** When it aborts, the call rejects, and the job goes on. */
   signal?: AbortSignal;
+  /** If the job is dead and has been retried, waits for the job that the retry has made. */
+  followRetries?: boolean;
 }
+
+export const waitOptions = { timeout: 1, signal: 1, followRetries: 1 } as const;
 
 export interface RetryOptions {
   /** A dead workflow goes on without its failed children, whose results are then undefined. */
@@ -131,13 +135,21 @@ export class JobHandle<T = unknown, R = unknown> {
    * @param options - A `timeout` or a `signal` that ends the wait. The job goes on.
    */
   async wait(options: WaitOptions = {}): Promise<JobInfo<T, R>> {
-    checkOptions("a wait for a job", options, { timeout: 1, signal: 1 });
-    const { timeout, signal } = options;
+    checkOptions("a wait for a job", options, waitOptions);
+    const { timeout, signal, followRetries } = options;
     const deadline =
       timeout === undefined ? Infinity : performance.now() + millis("timeout", timeout, 0, "400d");
-    const job = await Waits.of(this.#transport).wait(this.#address, deadline, signal);
+    const waits = Waits.of(this.#transport);
+    let job = await waits.wait(this.#address, deadline, signal);
+    while (followRetries && (job.current ?? job.successor)) {
+      const id = (job.current ?? job.successor)!;
+      job = await waits.wait({ ...this.#address, id }, deadline, signal);
+    }
     if (!hasEnded(job)) {
-      throw new DOMException(`job ${this.id} is still ${job.state}`, "TimeoutError");
+      throw new DOMException(
+        `job ${followRetries ? job.job : this.id} is still ${job.state}`,
+        "TimeoutError",
+      );
     }
     return decodeJob(job);
   }

@@ -7,10 +7,12 @@ import {
   type JobOptions,
   type Priority,
 } from "../common/payload.js";
+import type { Strictness } from "../common/strictness.js";
 import type { JobRef } from "../queues/handle.js";
 import { withQuery } from "../transport/transport.js";
 import type { Job } from "../worker/job.js";
-import { readSaved, type Saved, type Store } from "../workflows/store.js";
+import { resultOfChild } from "../workflows/results.js";
+import { readSaved, type Step, type Store } from "../workflows/store.js";
 
 /** What the handler of a hook gets in place of arguments. */
 export interface Ended<Args = Record<string, unknown>> {
@@ -25,8 +27,22 @@ export interface Ended<Args = Record<string, unknown>> {
   arguments: Args;
   /** Reading this or `steps` throws if the worker has no right to them, or they are gone. */
   error: string;
-  /** The values of the steps that have succeeded, by name. Waits and children have null. */
+  /**
+   * The values of the steps that have succeeded, by name. A `call` has its child's result, and a
+   * `map` and a `wait` have null.
+   */
   steps: Record<string, unknown>;
+  /** Reads the children that are done, page by page, also those that the job has not awaited. */
+  children(): AsyncIterable<EndedChild>;
+}
+
+/** A child of an ended job that is done. */
+export interface EndedChild {
+  /** The name of its `call`, `start` or `map`. */
+  name: string;
+  /** The position of its item in a `map`, and otherwise 0. */
+  index: number;
+  result: unknown;
 }
 
 /** A Task whose handler takes an Ended. */
@@ -77,6 +93,7 @@ export const isHookJob = ({ headers }: Job): boolean =>
 
 export async function readEnded(
   hook: Job,
+  strictness: Strictness,
   find: (queue: string, id: string) => { job: JobRef; store: Store },
 ): Promise<Ended<unknown>> {
   // A handler may pass its headers on to other jobs, which are no hooks.
@@ -85,7 +102,7 @@ export async function readEnded(
     delete hook.headers[`ended-${name}`];
     return value;
   };
-  const ended: Ended<unknown> = {
+  const ended = withChildren({
     job: take("job"),
     queue: take("queue"),
     task: take("task"),
@@ -93,8 +110,8 @@ export async function readEnded(
     reason: take("reason"),
     arguments: argumentsOf(hook),
     error: "",
-    steps: {},
-  };
+    steps: {} as Ended["steps"],
+  });
   const unread = new Set(take("workflow") ? ["error", "steps"] : ["error"]);
   const { job, store } = find(ended.queue, ended.job);
   try {
@@ -105,7 +122,13 @@ export async function readEnded(
     if (!info.workflow) {
       throw new NotFoundError("UNKNOWN_JOB", `the steps of job ${ended.job} are no longer kept`);
     }
-    addSaved(ended, await readSaved((after) => store.steps(ended.job, after)));
+    const { steps, value: restarted } = await readSaved((after) => store.steps(ended.job, after));
+    const all = [...steps.values()];
+    if (restarted) {
+      ended.arguments = argumentsOf(new Payload(restarted.value, restarted.value_encoding));
+    }
+    withChildren(ended, () => readChildren(store, ended.job, all));
+    ended.steps = await readValues(store, ended.job, all, strictness);
   } catch (error) {
     if (error instanceof UnavailableError) throw error;
     // A hook that needs neither can still run. One that undoes steps must not find none.
@@ -113,16 +136,60 @@ export async function readEnded(
       throw error;
     };
     for (const field of unread) Object.defineProperty(ended, field, { get, enumerable: false });
+    if (unread.has("steps")) withChildren(ended, get);
   }
   return ended;
 }
 
-function addSaved(ended: Ended<unknown>, { steps, value: restarted }: Saved): void {
-  const done = [...steps.values()].filter(({ state }) => state === "done");
-  ended.steps = Object.fromEntries(done.map(({ name, value = null }) => [name, value]));
-  if (restarted) {
-    ended.arguments = argumentsOf(new Payload(restarted.value, restarted.value_encoding));
+/** The method is not enumerable, so that an Ended stays plain JSON. */
+export function withChildren<T extends object>(
+  ended: T,
+  children: Ended["children"] = async function* () {},
+): T & Pick<Ended, "children"> {
+  const property = { value: children, configurable: true };
+  return Object.defineProperty(ended, "children", property) as T & Pick<Ended, "children">;
+}
+
+async function* readChildren(store: Store, job: string, steps: Step[]): AsyncGenerator<EndedChild> {
+  for (const { name, children } of steps) {
+    if (!children?.done) continue;
+    let after: string | undefined;
+    do {
+      const page = await store.children(job, { set: name, after });
+      for (const child of page.items) {
+        if (child.state !== "done") continue;
+        yield { name, index: child.index, result: resultOfChild(child) };
+      }
+      after = page.next;
+    } while (after);
   }
+}
+
+async function readValues(
+  store: Store,
+  job: string,
+  steps: Step[],
+  strictness: Strictness,
+): Promise<Ended["steps"]> {
+  const values = new Map<string, unknown>();
+  for (const step of steps.filter(({ state }) => state === "done")) {
+    values.set(step.name, step.value ?? null);
+    // Only a map leaves a mark.
+    if (step.kind !== "set" || step.mark) continue;
+    try {
+      for await (const { result } of readChildren(store, job, [step]))
+        values.set(step.name, result);
+    } catch (error) {
+      if (error instanceof UnavailableError) throw error;
+      // The hook may need only the other steps.
+      strictness.warn({
+        place: `ended.steps "${step.name}"`,
+        problem: `it is null, because the child's result cannot be read (${String(error)})`,
+        cure: "give this worker the right to read the results of the child's queue",
+      });
+    }
+  }
+  return Object.fromEntries(values);
 }
 
 function argumentsOf(value: Payload): unknown {

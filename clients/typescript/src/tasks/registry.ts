@@ -14,7 +14,7 @@ import { Queue } from "../queues/queue.js";
 import { encodeSchedule } from "../queues/schedules.js";
 import type { ClientOptions } from "../transport/nodes.js";
 import { queuePath, type Transport } from "../transport/transport.js";
-import { concluding, hasBegun, type Job } from "../worker/job.js";
+import { concluding, deliveryOf, hasBegun, type Job } from "../worker/job.js";
 import type { Program } from "../worker/run.js";
 import { Runner } from "../worker/runner.js";
 import {
@@ -25,6 +25,7 @@ import {
   type Store,
 } from "../workflows/store.js";
 import { checkArguments, checkSent, type Checked } from "./arguments.js";
+import { Handlers, warnOfMissingHooks, warnOfNullSignal, warnOfOtherCluster } from "./cautions.js";
 import { CreatingTransport } from "./creating-transport.js";
 import {
   appHeader,
@@ -124,6 +125,9 @@ export class Registry {
   readonly #ownQueues = new Map<string, Queue>();
   readonly #options: ClientOptions;
   readonly #publishers = new Map<string, { publisher: Publisher; path: string }>();
+  readonly #handlers = new Map<string, Handlers>();
+  /** The tasks whose cluster has been compared with that of a parent. */
+  readonly #compared = new Set<Definition>();
   #client: Client | undefined;
 
   constructor({
@@ -336,6 +340,7 @@ export class Registry {
     if (call.options.signal) {
       const [signal, value = null] = call.options.signal;
       encodeSignal(signal, value, {}, strictness); // checks them
+      if (call.options.signal[1] === null) warnOfNullSignal(definition, signal);
       item.signal = signal;
       item.signal_value = value;
     }
@@ -357,6 +362,12 @@ export class Registry {
         json,
         item: JSON.stringify(item),
         record: standIn && (() => standIn.publish(call, json).id),
+        onParent: (parent) => {
+          const hasOwnCluster = Boolean(this.#options.url ?? process.env.MORTARMQ_URL);
+          if (!hasOwnCluster || this.#compared.has(definition)) return;
+          this.#compared.add(definition);
+          void warnOfOtherCluster(strictness, this.transport, parent);
+        },
       });
       return unbornChild;
     }
@@ -371,7 +382,11 @@ export class Registry {
       }
       return new TaskHandle(jobInOutbox);
     }
-    if (this.standIn) return new TaskHandle(this.standIn.publish(call, json));
+    const cautions = {
+      onWait: () => this.#handlers.get(queue)?.onWait(definition),
+      onNullSignal: (signal: string) => warnOfNullSignal(definition, signal),
+    };
+    if (this.standIn) return new TaskHandle(this.standIn.publish(call, json), cautions);
 
     if (!this.#publishers.has(queue)) {
       this.#publishers.set(queue, {
@@ -382,7 +397,8 @@ export class Registry {
     const { publisher, path } = this.#publishers.get(queue)!;
     try {
       const { job = "", deduplicated } = await publisher.publish(item);
-      return new TaskHandle(new JobHandle(this.transport, path, job, { deduplicated, strictness }));
+      const handle = new JobHandle(this.transport, path, job, { deduplicated, strictness });
+      return new TaskHandle(handle, cautions);
     } catch (error) {
       throw withCallersStack(error);
     }
@@ -421,9 +437,15 @@ export class Registry {
 
   /** The handler of all the app's queues. */
   run(job: Job): unknown {
-    const { schema, handler, isHook } = this.tasks.get(job.task) ?? {};
-    if (!handler) throw new Decline(job.task ? `unknown task ${job.task}` : "the job has no task");
+    const definition = this.tasks.get(job.task);
+    if (!definition?.handler) {
+      throw new Decline(job.task ? `unknown task ${job.task}` : "the job has no task");
+    }
+    const { schema, handler, isHook } = definition;
     if (isHookJob(job)) return this.#wrap(job, async () => handler(await this.#ended(job), job));
+    if (definition.defaults.onDead ?? definition.defaults.onCancel) {
+      warnOfMissingHooks(definition, deliveryOf(job));
+    }
     if (isHook) throw new Reject(`${job.task} is a hook, so only the end of a job can start it`);
     const proceed = ({ args, problem, isUnknown, findings }: Checked): unknown => {
       if (isUnknown) throw new Decline(`${job.task}: ${problem}`);
@@ -448,7 +470,7 @@ export class Registry {
   }
 
   async #ended(hook: Job): Promise<Ended<unknown>> {
-    const ended = await readEnded(hook, (queue, id) => ({
+    const ended = await readEnded(hook, this.strictnessOf(hook.task), (queue, id) => ({
       job: this.job(this.tasks.get(hook.task)!, queue, id),
       store: this.standIn?.store(id) ?? new BrokerStore(this.transport, queue),
     }));
@@ -470,7 +492,9 @@ export class Registry {
     strictness.warn(finding);
   }
 
-  #wrap(job: Job, run: () => unknown): unknown {
+  #wrap(job: Job, handler: () => unknown): unknown {
+    if (!this.#handlers.has(job.queue)) this.#handlers.set(job.queue, new Handlers(job.queue));
+    const run = () => this.#handlers.get(job.queue)!.call(handler);
     const middleware = withTelemetry(this.middleware, this.strictnessOf(job.task).isStrict);
     if (middleware.length === 0) return run();
     // Middleware sees how a workflow's run really ends, so a suspension is no error.

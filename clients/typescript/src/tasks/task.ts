@@ -16,6 +16,7 @@ import type { Schema } from "../common/schema.js";
 import type { Strictness } from "../common/strictness.js";
 import {
   resultOf,
+  waitOptions,
   type JobHandle,
   type JobRef,
   type RetryOptions,
@@ -27,7 +28,8 @@ import { concluding, Job } from "../worker/job.js";
 import type { NewChild } from "../workflows/store.js";
 import { preparers, Workflow } from "../workflows/workflow.js";
 import { checkSent } from "./arguments.js";
-import { hookTargets, type HookOptions } from "./hooks.js";
+import { warnOfNullSignal } from "./cautions.js";
+import { hookTargets, withChildren, type Ended, type HookOptions } from "./hooks.js";
 import type { Outbox } from "./outbox.js";
 import type { RejectOn } from "./reject-on.js";
 
@@ -134,6 +136,10 @@ interface Backend {
 /** Arguments can be left out if none is required. */
 type Given<Input> = {} extends Input ? Input | void : Input;
 
+/** A test need not give a hook its children. */
+type GivenInPlace<Input> =
+  Given<Input> | (Input extends Ended<unknown> ? Omit<Input, "children"> : never);
+
 const publishOptions = {
   queue: 1,
   delay: 1,
@@ -226,14 +232,17 @@ export class Task<Input, Result, Args = Input> {
    *
    * @param args - They pass through JSON and the schema, as those of a job do.
    */
-  async run(args: Given<Input>): Promise<Result> {
-    const { schema, strictness, handler } = this.#definition;
+  async run(args: GivenInPlace<Input>): Promise<Result> {
+    const { schema, strictness, handler, isHook } = this.#definition;
     if (!handler) throw invalid(`the task ${this.name} has no handler`);
+    const { children, ...fields } = (args ?? {}) as Partial<Ended>;
+    if (isHook) args = fields as GivenInPlace<Input>;
     const value = toJSON(args ?? {});
     const checked = await checkSent(schema, args ?? {}, value);
     if (checked.problem !== undefined) throw invalid(`${this.name}: ${checked.problem}`);
     for (const finding of checked.findings ?? []) strictness.tell(finding);
     const arrived = schema ? checked.args : parseJSON(value);
+    if (isHook) withChildren(arrived as object, children);
     const delivery = {
       receipt: "",
       job: "",
@@ -266,8 +275,16 @@ export class Task<Input, Result, Args = Input> {
    */
   job(id: string, options: { queue?: string } = {}): TaskHandle<Returned<Result>> {
     refuseUnknown("job", options, { queue: 1 });
-    return new TaskHandle(this.#backend.job(this.#definition, options.queue ?? this.queue, id));
+    return new TaskHandle(this.#backend.job(this.#definition, options.queue ?? this.queue, id), {
+      onNullSignal: (signal) => warnOfNullSignal(this.#definition, signal),
+    });
   }
+}
+
+/** Warns of uses of a handle that may go wrong. */
+interface Cautions {
+  onWait?(): void;
+  onNullSignal(signal: string): void;
 }
 
 /** Refers to a job of a task. It is a JobHandle whose result is parsed. */
@@ -276,8 +293,10 @@ export class TaskHandle<Result = unknown> {
   /** The publish has stored nothing new: its `id` or `unique` had a job already. */
   readonly deduplicated: boolean;
   readonly #job: Omit<JobHandle<unknown, Result>, "result">;
+  readonly #cautions: Cautions | undefined;
 
-  constructor(job: JobRef) {
+  constructor(job: JobRef, cautions?: Cautions) {
+    this.#cautions = cautions;
     this.id = job.id;
     this.deduplicated = job.deduplicated;
     this.#job = job as JobHandle<unknown, Result>;
@@ -299,7 +318,8 @@ export class TaskHandle<Result = unknown> {
    * @param options - A `timeout` or a `signal` that ends the wait. The job goes on.
    */
   async wait(options: WaitOptions = {}): Promise<JobInfo<unknown, Result>> {
-    refuseUnknown("a wait for a job", options, { timeout: 1, signal: 1 });
+    refuseUnknown("a wait for a job", options, waitOptions);
+    this.#cautions?.onWait?.();
     return this.#job.wait(options);
   }
 
@@ -350,6 +370,7 @@ export class TaskHandle<Result = unknown> {
    * @param options - An `id` makes the call safe to repeat.
    */
   signal(signal: string, value?: unknown, options: { id?: string } = {}): Promise<boolean> {
+    if (value === null) this.#cautions?.onNullSignal(signal);
     return this.#job.signal(signal, value, options);
   }
 }

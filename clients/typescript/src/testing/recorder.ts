@@ -6,7 +6,7 @@ import { refuseUnknown } from "../common/options.js";
 import { encode, parseJSON, type WireContent } from "../common/payload.js";
 import { statusMillis, type JobRef, type RetryOptions } from "../queues/handle.js";
 import { queueDefaults } from "../tasks/declarations.js";
-import { hookTargets } from "../tasks/hooks.js";
+import { encodeHooks, hookTargets } from "../tasks/hooks.js";
 import type { Registry, StandIn } from "../tasks/registry.js";
 import type { TaskCall } from "../tasks/task.js";
 import { concluding, type Job } from "../worker/job.js";
@@ -263,6 +263,7 @@ export class Recorder {
       failures,
       workflow: workflowId(entry),
       history: true,
+      ...encodeHooks(job.options),
     };
     const handler = async (running: Job) => {
       try {
@@ -535,10 +536,11 @@ export class Recorder {
         runs: this.#find(id).runs.map((run) => ({ ...run })),
       }),
       // Nobody else would run the job.
-      wait: () =>
+      wait: ({ followRetries } = {}) =>
         after(
           ({ job }) =>
             (isWaiting(job) || job.state === "suspended") && this.drain({ throws: false }),
+          followRetries,
         ),
       cancel: () => after((entry) => this.#cancel(entry), true),
       retry: (options = {}) => after((entry) => this.#retry(entry, options), true),

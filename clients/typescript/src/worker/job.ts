@@ -48,6 +48,9 @@ const progressBytesMax = 1024;
 
 let linkOf: (job: Job) => JobLink;
 
+/** Returns the job as the broker has sent it. */
+export let deliveryOf: (job: Job) => Delivery;
+
 /** Calls a handler. If it has used its workflow, that has the last word on how the run ends. */
 export async function concluding(job: Job, handler: () => unknown): Promise<unknown> {
   const link = linkOf(job);
@@ -96,10 +99,12 @@ export class Job<T = unknown, Args = T> extends Payload<T> {
   /** The id of the first job. It stays when the retry of a dead workflow makes a new one. */
   readonly workflowId: string;
   readonly #link: JobLink;
+  readonly #delivery: Delivery;
   #log: JobLog | undefined;
 
   static {
     linkOf = (job) => job.#link;
+    deliveryOf = (job) => job.#delivery;
   }
 
   constructor(delivery: Delivery, link: JobLink) {
@@ -117,6 +122,7 @@ export class Job<T = unknown, Args = T> extends Payload<T> {
     this.published = new Date(delivery.time);
     this.workflowId = delivery.workflow ?? delivery.job;
     this.#link = link;
+    this.#delivery = delivery;
   }
 
   /**

@@ -65,6 +65,13 @@ export class Failures {
     if (hasNotFailed || (session.end && thrown === session.end && !reason)) {
       throw session.stop(new Interrupted(name, thrown));
     }
+    if (!reason && isMinified(thrown, error)) {
+      session.strictness.warn({
+        place: `step "${name}"`,
+        problem: `the type of its error is "${error.type}", which looks like a minified class name`,
+        cure: 'give the class a name, as in `name = "CardDeclined"`, or build with --keep-names',
+      });
+    }
     let step: Step | undefined;
     try {
       const last = decisive instanceof Reject || session.host?.rejects(thrown) === true;
@@ -173,6 +180,13 @@ export class Failures {
 function adviceFor({ name, kind, state }: Step): string {
   if (state === "caught") return `To run "${name}" again, retry this job with --from-step.`;
   return kind === "set" ? retryAdvice : `Retry this job to run the step "${name}" again.`;
+}
+
+/** A minifier gives the first thousands of names one or two letters. A large bundle needs three. */
+function isMinified(thrown: unknown, { type }: StepError): boolean {
+  if (!isError(thrown) || thrown.name === type || type === "Error") return false;
+  const isLibraryMinified = Failures.name.length <= 3;
+  return type.length <= (isLibraryMinified ? 3 : 2);
 }
 
 function summarize(thrown: unknown): StepError {

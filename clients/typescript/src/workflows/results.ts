@@ -35,18 +35,10 @@ export class PagedResults implements Results<unknown> {
       throw new MortarMQError("INTERNAL", `the broker has no outcome of child ${index}`);
     }
     const { job = "", state, error } = child;
-    if (child.result_withheld) {
-      throw new AuthError(
-        "NOT_PERMITTED",
-        `child ${index} is done, but this worker may not read the results of its queue`,
-      );
-    }
     if (state !== "done") {
       return this.#asOutcomes ? { index, job, state, ok: false, error } : undefined;
     }
-    const result = parseJSON(
-      new Payload(child.result ?? "", child.result_encoding).text() || "null",
-    );
+    const result = resultOfChild(child);
     return this.#asOutcomes ? { index, job, state, ok: true, result } : result;
   }
 
@@ -65,6 +57,17 @@ export class PagedResults implements Results<unknown> {
   toJSON(): never {
     throw new TypeError("the results of a map are read in pages: use await results.toArray()");
   }
+}
+
+/** Returns the result of a child that is done. */
+export function resultOfChild(child: WireChild): unknown {
+  if (child.result_withheld) {
+    throw new AuthError(
+      "NOT_PERMITTED",
+      `child ${child.index} is done, but this worker may not read the results of its queue`,
+    );
+  }
+  return parseJSON(new Payload(child.result ?? "", child.result_encoding).text() || "null");
 }
 
 /**

@@ -5,6 +5,7 @@ import type { Delivery } from "../common/delivery.js";
 import { invalid, MortarMQError, needsNewerBroker, UnavailableError } from "../common/errors.js";
 import type { Encoded } from "../common/payload.js";
 import type { Strictness } from "../common/strictness.js";
+import { isForeign } from "../transport/transport.js";
 import { tryMillis, type Answer, type Change, type RetriedStep, type Store } from "./store.js";
 import { allowUnhandled } from "./unawaited.js";
 
@@ -147,17 +148,34 @@ export class Session {
     this.throwIfEnded();
     const send = async () => {
       await prepare();
-      // Only the first try has the log, in case a firewall objects to its text.
-      const logs = [this.host?.onWait()];
-      const answer = await this.request((store) =>
-        store.change(this.delivery.receipt, change, logs.pop()),
-      );
+      const answer = await this.#changeWithLog(change, this.host?.onWait());
       if (answer.suspended) throw this.stop(new Suspended(why));
       return answer;
     };
     const answer = send().finally(() => (this.pendingWait = undefined));
     this.pendingWait = answer.catch(() => {});
     return answer;
+  }
+
+  /**
+   * Sends the run's log with a change. A firewall that objects to its text looks like an outage,
+   * so the log is dropped once the broker answers other requests, but still not this one.
+   */
+  #changeWithLog(change: Change, log: string | undefined): Promise<Answer> {
+    const { receipt, job } = this.delivery;
+    let triesLeft = 2;
+    let hasFailed = false;
+    return this.request(async (store) => {
+      if (log !== undefined && hasFailed) await store.hasParent(job);
+      try {
+        return await store.change(receipt, change, log);
+      } catch (error) {
+        const isRefused = error instanceof MortarMQError && isForeign(error) && error.status < 500;
+        hasFailed = error instanceof UnavailableError;
+        if (isRefused || (hasFailed && --triesLeft === 0)) log = undefined;
+        throw error;
+      }
+    });
   }
 
   change(change: Change): Promise<Answer> {
@@ -172,7 +190,7 @@ export class Session {
       } catch (error) {
         if (!(error instanceof MortarMQError)) throw error;
         const { code, reason, message } = error;
-        if (reason === "workflow_limit") throw this.stop(new Reject(message));
+        if (reason === "workflow_limit") throw this.stop(new Reject(withCure(message)));
         if (code === "JOB_CANCELLED") {
           this.host?.abort(code, "the job is cancelled");
         } else if (code === "UNKNOWN_DELIVERY" || code === "STALE_OWNER") {
@@ -215,6 +233,12 @@ export class Session {
     if (end) throw this.stop(end);
     if (this.isOver) throw invalid("the handler of this job has ended");
   }
+}
+
+/** Older brokers do not name the cure for too many steps. */
+function withCure(limit: string): string {
+  const lacksCure = limit.includes(" steps, sets") && !limit.includes("restart");
+  return lacksCure ? `${limit}. In a long loop, job.restart begins anew without steps` : limit;
 }
 
 async function keepIn<T>(set: Set<Promise<unknown>>, promise: Promise<T>): Promise<T> {

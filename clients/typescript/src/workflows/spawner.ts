@@ -26,7 +26,7 @@ export interface Plan {
   cursor: ((item: unknown) => unknown) | undefined;
   strictness: Strictness;
   prepare(item: unknown): Promise<NewChild>;
-  send(spawn: Spawn): Promise<void>;
+  send(spawn: Omit<Spawn, "parent">): Promise<void>;
 }
 
 type Listed = NewChild & { cursor: unknown };

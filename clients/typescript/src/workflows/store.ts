@@ -69,9 +69,13 @@ export interface NewChild {
   item: string;
   /** Gives it to the test that stands in for the broker, and returns its id. */
   record?: () => string;
+  /** Gets the parent, if the task belongs to an app that may use another cluster. */
+  onParent?(parent: { transport: Transport; queue: string; job: string }): void;
 }
 
 export interface Spawn {
+  /** The id of the parent's job. */
+  parent: string;
   name: string;
   queue: string;
   first: number;
@@ -255,12 +259,14 @@ const withField = (fields: object, name: string, json: string): string =>
  */
 export class BrokerStore implements Store {
   readonly #transport: Transport;
+  readonly #queue: string;
   readonly #path: string;
   readonly #saves: Save[] = [];
   #isSaving = false;
 
   constructor(transport: Transport, queue: string) {
     this.#transport = transport;
+    this.#queue = queue;
     this.#path = queuePath(queue);
   }
 
@@ -289,7 +295,8 @@ export class BrokerStore implements Store {
     });
   }
 
-  async spawn(receipt: string, { children, ...fields }: Spawn): Promise<void> {
+  async spawn(receipt: string, { children, parent: job, ...fields }: Spawn): Promise<void> {
+    children[0]?.onParent?.({ transport: this.#transport, queue: this.#queue, job });
     const body = withField(
       { receipt, ...fields },
       "items",

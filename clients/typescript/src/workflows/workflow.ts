@@ -570,10 +570,11 @@ export class Workflow implements Calls {
     if (!set) this.#session.onNewStep();
   }
 
-  #spawn(spawn: Spawn): Promise<void> {
+  #spawn(spawn: Omit<Spawn, "parent">): Promise<void> {
     const session = this.#session;
     session.throwIfEnded();
-    return session.request((store) => store.spawn(session.delivery.receipt, spawn));
+    const { receipt, job: parent } = session.delivery;
+    return session.request((store) => store.spawn(receipt, { ...spawn, parent }));
   }
 
   async #wait(saved: Saved, wait: Wait, check?: Check): Promise<Step> {

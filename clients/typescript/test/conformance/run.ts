@@ -98,6 +98,11 @@ export class Run {
         throw s.subject === "group" ? new AggregateError([this.#caught]) : this.#caught;
       case "reach":
         return until(() => world.effects.includes(s.subject));
+      case "await_published": {
+        const published = await world.tasks.get(s.subject)!.publish({});
+        await published.result({ timeout: 50 }).catch(() => {});
+        return null;
+      }
       case "log":
         return job.log.info(this.#expand(s.subject));
       case "app_log":

@@ -1,0 +1,25 @@
+# Waits for the result of a job.
+
+a result follows retries only with the option, which the error names:
+  needs: [retry of a dead job, followed retries]
+  strict: true
+  tasks:
+    order: {do: [{fail: no van, if: {run: 1}}, {fail: no driver, if: {run: 2}}, value: shipped]}
+  events:
+    - publish: order
+    - {result: order, follow_retries: true, refused: no van}
+    - retry: order
+    - {result: order, follow_retries: true, refused: no driver}
+    - retry: order
+    - {result: order, follow_retries: true, value: shipped}
+    - {result: order, refused: "follow_retries|[fF]ollowRetries"}
+
+a task that awaits a job of its own queue is told to call it:
+  needs: [events during a run, cautions]
+  tasks:
+    mail: {}
+    order: {do: [await_published: mail, await_published: mail]}
+  events:
+    - publish: order
+    - expect: done
+    - {logged: "slot.*[cC]all|[cC]all.*slot", times: 1}

@@ -1,0 +1,101 @@
+// Warnings about jobs that would go wrong without an error, and that no single call could refuse.
+import type { Delivery } from "../common/delivery.js";
+import { NotFoundError } from "../common/errors.js";
+import type { Strictness } from "../common/strictness.js";
+import { queuePath, segment, type Transport } from "../transport/transport.js";
+import type { Definition } from "./task.js";
+
+const framesMax = 200;
+const lookupMillis = 3000;
+
+/**
+ * Tells whether a caller is inside a handler of one queue. AsyncLocalStorage would slow every
+ * promise of the process, so this looks for its own frame in the caller's async stack.
+ */
+export class Handlers {
+  readonly #queue: string;
+  #running = 0;
+
+  constructor(queue: string) {
+    this.#queue = queue;
+    Object.defineProperty(this.call, "name", { value: `handler of ${queue}` });
+  }
+
+  readonly call = async (handler: () => unknown): Promise<unknown> => {
+    this.#running++;
+    try {
+      return await handler();
+    } finally {
+      this.#running--;
+    }
+  };
+
+  /** Warns if the caller holds a slot that the job may need for which it is about to wait. */
+  onWait({ name, strictness }: Definition): void {
+    if (this.#running === 0 || !this.#isInside()) return;
+    strictness.warn({
+      place: "a wait for its result",
+      problem:
+        `a job of ${this.#queue} holds its slot while it waits, ` +
+        "so both hang when no other slot is free",
+      cure: `run ${name} as a child with job.call, which frees the slot`,
+    });
+  }
+
+  #isInside(): boolean {
+    const { stackTraceLimit } = Error;
+    Error.stackTraceLimit = framesMax;
+    const { stack } = new Error();
+    Error.stackTraceLimit = stackTraceLimit;
+    return String(stack).includes(`${this.call.name} `);
+  }
+}
+
+/** A hook travels with the job, so the worker's declaration alone starts none. */
+export function warnOfMissingHooks({ defaults, strictness }: Definition, delivery: Delivery): void {
+  const stored = { onDead: delivery.on_dead, onCancel: delivery.on_cancel };
+  for (const option of ["onDead", "onCancel"] as const) {
+    if (!defaults[option] || stored[option]) continue;
+    strictness.warn({
+      place: `option ${option}`,
+      problem: `job ${delivery.job} was published without ${option}, so its end starts no hook`,
+      cure: "give the task this option in every program that publishes it",
+    });
+  }
+}
+
+/** The broker stores no difference between null and no value, and Python reads both as True. */
+export function warnOfNullSignal({ handler, strictness }: Definition, signal: string): void {
+  if (handler || !strictness.isStrict) return;
+  strictness.warn({
+    place: `signal "${signal}"`,
+    problem: "null counts as no value, which a worker in Python receives as True",
+    cure: "leave the value out, or send an object such as { amount: null }",
+  });
+}
+
+/**
+ * Warns if a child's app uses another cluster than its parent. Two addresses may lead to one
+ * cluster, so it asks for the parent's job there. It never rejects.
+ */
+export async function warnOfOtherCluster(
+  strictness: Strictness,
+  ofChild: Transport,
+  parent: { transport: Transport; queue: string; job: string },
+): Promise<void> {
+  const urls = [ofChild.options.url].flat();
+  if ([parent.transport.options.url].flat().some((url) => urls.includes(url))) return;
+  try {
+    const path = `${queuePath(parent.queue)}/jobs/${segment("the id of a job", parent.job)}`;
+    await ofChild.call("GET", path, { expect: "job", timeoutMillis: lookupMillis });
+  } catch (error) {
+    if (!(error instanceof NotFoundError)) return;
+    strictness.warn({
+      place: "as a child",
+      problem:
+        "its app uses another cluster, but a child is stored in its parent's, " +
+        "where the workers of that app do not look",
+      cure: "give both apps the same url, or publish the job in a step",
+    });
+  }
+}
