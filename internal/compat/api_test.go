@@ -220,7 +220,7 @@ func TestGoAPI(t *testing.T) {
 	records := map[release]*recordedAPI{}
 	var foreign []string
 	for _, r := range releases(t) {
-		records[r] = parseAPI(t, txtar.Parse(read(t, r.record(apiRecord))))
+		records[r] = parseAPI(t, txtar.Parse(r.text(t, apiRecord)))
 		foreign = append(foreign, records[r].foreign()...)
 	}
 	now := load(t, root, foreign...)

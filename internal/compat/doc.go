@@ -12,11 +12,15 @@
 //	records/COMMIT/plans.txt.gz   plans of the simulator
 //	records/COMMIT/python.txt     the public API of each library, as the
 //	records/COMMIT/typescript.txt scripts in the directory libraries print it
-//	stored/COMMIT/                a data directory and a backup; and the
-//	                              workflows and outbox rows of orders/
+//	stored/COMMIT/                a data directory, a backup and a bucket; and
+//	                              the workflows and outbox rows of orders/
 //	orders/                       applications that use the libraries
 //	frozen.txt                    the hashes of all stored data in the tree
 //	exports.txt                   what machinery exports since the last release
+//
+// Only the last release has whole text records. An earlier one has NAME.diff,
+// the difference from the release after it, and the tests rebuild the whole.
+// `go test ./internal/compat -run Records -whole DIR` writes them all out.
 //
 // No record is edited by hand. These commands add those of a new release:
 //

@@ -21,7 +21,7 @@ func TestInterface(t *testing.T) {
 	now := currentPrograms(t)
 	t.Parallel()
 	f := interfaceOf(t, root, now)
-	forReleases(t, func(t *testing.T, r release) { holds(t, readLines(t, r.record(interfaceRecord)), f) })
+	forReleases(t, func(t *testing.T, r release) { holds(t, r.lines(t, interfaceRecord), f) })
 }
 
 // Goal: the command line of the release works against this broker, and this one
@@ -29,7 +29,7 @@ func TestInterface(t *testing.T) {
 func TestAcrossReleases(t *testing.T) { againstReleases(t, testAcrossReleases) }
 
 func testAcrossReleases(t *testing.T, r release, old, now programs) {
-	want := slices.DeleteFunc(readLines(t, r.record(interfaceRecord)), func(l string) bool { return !strings.HasPrefix(l, sessionPrefix) })
+	want := slices.DeleteFunc(r.lines(t, interfaceRecord), func(l string) bool { return !strings.HasPrefix(l, sessionPrefix) })
 	for name, c := range map[string]struct{ tool, daemon programs }{"old tool": {old, now}, "old broker": {now, old}} {
 		t.Run(name, func(t *testing.T) {
 			f := facts{}

@@ -179,7 +179,7 @@ func TestStoredOfThisTree(t *testing.T) {
 	now := currentPrograms(t)
 	t.Parallel()
 	dir, backup, restored := t.TempDir(), t.TempDir(), t.TempDir()
-	backedUp, killed := now.store(t, format.Newest, dir, backup)
+	backedUp, killed := now.store(t, format.Newest, dir, backup, t.TempDir())
 	goOn(t, now, dir, "a killed node", killed, format.Newest)
 	now.must(t, "mortarmq restore --same-cluster "+backup+" "+restored)
 	goOn(t, now, restored, "a backup", backedUp, format.Newest)

@@ -3,6 +3,7 @@
 package compat
 
 import (
+	"encoding/json"
 	"errors"
 	"flag"
 	"os"
@@ -76,17 +77,30 @@ func (s shop) background(line string) (stop func(os.Signal) error) {
 // beginOrders runs the application of a queue until none of its workflows can
 // go on.
 func (s shop) beginOrders(queue string) {
+	trips := queue + "-trips"
+	s.do("", "topics create %s --queue --set history_ms=%v", trips, resultsKept)
 	stop := s.background(s.commands[queue] + " before")
 	eventually(s.t, "a standstill in "+queue, func() bool {
 		count := func(state string) int { return len(s.workflows(queue, "--state "+state)) }
 		return count("dead") == 1 && count("retrying") == 2 && count("suspended") == 1 && strings.Count(s.do("", "jobs list %s", queue), "\n") == 3
 	})
+	for _, name := range []string{"waiting", "cancelled"} {
+		eventually(s.t, "the last race in "+trips, func() bool {
+			var job api.Job
+			shown := s.programs.run(s.t, s.env, "", "mortarmq jobs show --json "+trips+" --name "+name) // it may not be published yet
+			return json.Unmarshal([]byte(shown.out), &job) == nil && job.WaitsFor != nil && job.WaitsFor.Name == "answer"
+		})
+	}
+	s.do("", "jobs cancel %s --name cancelled", trips)
+	eventually(s.t, "two failed hooks in "+trips, func() bool { return len(s.jobs(trips, "--task undo --state retrying")) == 2 })
 	_ = stop(os.Kill) // the error only names the signal
 }
 
-// workflows returns the ids of those in a queue that the flags select.
-func (s shop) workflows(queue, flags string) []string {
-	listed := s.programs.run(s.t, s.env, "", "mortarmq jobs list "+queue+" --task fulfil "+flags) // the queue may be missing
+// workflows returns the ids of the orders in a queue that the flags select.
+func (s shop) workflows(queue, flags string) []string { return s.jobs(queue, "--task fulfil "+flags) }
+
+func (s shop) jobs(queue, flags string) []string {
+	listed := s.programs.run(s.t, s.env, "", "mortarmq jobs list "+queue+" "+flags) // the queue may be missing
 	return regexp.MustCompile(`(?m)^\w+`).FindAllString(listed.out, -1)
 }
 
@@ -151,7 +165,14 @@ func TestStoredByLibraries(t *testing.T) {
 		s.do("", "outbox relay --until-end")
 		says(t, s.do("", "tail small --from earliest --follow=false"), "parked")
 		for queue := range s.commands {
+			if r.format < format.VersionSeventh {
+				s.finishOrders(queue)
+				continue
+			}
+			// Once their backoff is over, the worker runs these at its start.
+			hooks := s.jobs(queue+"-trips", "--task undo")
 			s.finishOrders(queue)
+			s.finishTrips(queue+"-trips", hooks)
 		}
 	})
 }
@@ -173,4 +194,25 @@ func (s shop) finishOrders(queue string) {
 		s.do("", `jobs signal %s %s approved "yes"`, queue, job)
 		says(s.t, s.do("", "jobs wait %s %s", queue, job), want)
 	}
+}
+
+// finishTrips needs the worker that finishOrders has started. The values that
+// say "before" are those that the release has saved.
+func (s shop) finishTrips(queue string, hooks []string) {
+	w := s.worker("")
+	defer w.Close()
+	trip := s.jobs(queue, "--task trip --state suspended")[0]
+	says(s.t, s.do("", "jobs show %s %s", queue, trip), "booked", `"before"`)
+	if w.isInHistory(queue, trip) {
+		says(s.t, s.do("", "jobs show %s %s", queue, trip), "packing for waiting")
+	}
+	s.do("", "jobs signal %s %s go", queue, trip)
+	says(s.t, s.do("", "jobs wait %s %s", queue, trip), "2 before declined before offer 7 go")
+
+	s.do("", "jobs retry %s --task undo --state retrying", queue)
+	var results string
+	for _, hook := range hooks {
+		results += s.do("", "jobs wait %s %s", queue, hook)
+	}
+	says(s.t, results, "dead before", "cancelled before")
 }

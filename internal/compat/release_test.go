@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strconv"
 	"testing"
 )
@@ -40,12 +41,19 @@ func (r release) pin() string { return fmt.Sprint("--format-version=", r.format)
 // name and type.
 func (r release) constant(t *testing.T, declared string) uint8 {
 	t.Helper()
-	m := regexp.MustCompile(`(?m)^const ` + declared + ` = (\d+)$`).FindSubmatch(read(t, r.record(apiRecord)))
+	m := regexp.MustCompile(`(?m)^const ` + declared + ` = (\d+)$`).FindSubmatch(r.text(t, apiRecord))
 	if m == nil {
 		t.Fatalf("the record lacks const %s", declared)
 	}
 	n, _ := strconv.Atoi(string(m[1])) // the pattern has only digits
 	return uint8(n)
+}
+
+// next returns the release that has followed.
+func (r release) next(t *testing.T) release {
+	t.Helper()
+	all := releases(t)
+	return all[slices.Index(all, r)+1]
 }
 
 // releases returns all recorded releases, oldest first.

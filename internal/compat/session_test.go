@@ -114,6 +114,21 @@ jobs signal tasks --name missing approved
 pub tasks --attempts 5000
 `
 
+// historySession follows taskSession on a broker that knows histories and
+// hooks.
+const historySession = `
+topics create audited --queue --set history_ms=1d
+*pub audited --task charge --on-cancel refund --on-dead report?queue=tasks
+*pub audited --name first --if-running join --signal add --signal-value 17
+jobs retry audited --error missing --dry-run
+*jobs show audited --name first
+work audited --until-end -- true
+*jobs search audited --text value --state done
+*jobs search --task charge
+topics disk --json
+jobs rerun audited missing
+`
+
 // offline is commands that use files. They work in the directory DIR.
 const offline = `
 *backup DIR/backup
@@ -155,6 +170,7 @@ GET /v1/queues/jobs
 GET /v1/queues/reports/jobs
 GET /v1/queues/reports/schedules
 GET /v1/queues/tasks/tasks
+GET /v1/queues/audited/jobs/search?state=done
 GET /v1/schedules
 GET /no-such-path
 `
@@ -170,6 +186,9 @@ func (f facts) addSessions(o operator, version uint8) {
 	}
 	if version >= format.VersionSixth {
 		f.addSession(o, sessionPrefix, taskSession)
+	}
+	if version >= format.VersionSeventh {
+		f.addSession(o, sessionPrefix, historySession)
 	}
 }
 

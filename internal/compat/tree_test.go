@@ -65,7 +65,16 @@ func checkOut(t *testing.T, commit, dir string) {
 
 func readLines(t *testing.T, path string) []string {
 	t.Helper()
-	return strings.Split(strings.TrimSuffix(string(read(t, path)), "\n"), "\n")
+	return splitLines(read(t, path))
+}
+
+func splitLines(text []byte) []string {
+	return strings.Split(strings.TrimSuffix(string(text), "\n"), "\n")
+}
+
+func exists(path string) bool {
+	_, err := os.Stat(path)
+	return err == nil
 }
 
 func writeLines(t *testing.T, path string, lines []string) {

@@ -75,6 +75,9 @@ func (o operator) fill(tag string, version uint8) {
 	if version >= format.VersionSixth {
 		o.fillWorkflows(tag)
 	}
+	if version >= format.VersionSeventh {
+		o.fillTrips(tag)
+	}
 }
 
 // finish publishes to and consumes from all that fill has left.
@@ -92,6 +95,9 @@ func (o operator) finish(version uint8) {
 		}
 		if version >= format.VersionSixth {
 			o.finishWorkflows(m[1])
+		}
+		if version >= format.VersionSeventh {
+			o.finishTrips(m[1])
 		}
 	}
 }
@@ -151,7 +157,7 @@ func (o operator) state() (lines []string) {
 }
 
 // withListedJobs matches the queues whose living and dead jobs are in a state.
-var withListedJobs = regexp.MustCompile(`^(exports|tenants|flows|parts)`)
+var withListedJobs = regexp.MustCompile(`^(exports|tenants|flows|parts|trips|legs|undo)`)
 
 // ownSetting matches an attribute, or a setting whose source is its topic or
 // group.

@@ -98,6 +98,71 @@ func runFulfil(ctx context.Context, o order) (string, error) {
 	return text, nil
 }
 
+// These tasks need format version 7.
+var (
+	tripOptions = task.Options{Queue: "go-trips", Strict: new(true), Backoff: 24 * time.Hour, BackoffMax: 24 * time.Hour}
+	quote       = task.Define[task.None, int]("quote", tripOptions)
+	undo        = task.Define[task.Ended, string]("undo", tripOptions)
+	trip        = task.Define[journey, string]("trip", task.Options{Queue: "go-trips", Strict: new(true), OnDead: undo, OnCancel: undo})
+)
+
+type journey struct {
+	Kind  string
+	Round int
+}
+
+func runUndo(_ context.Context, ended task.Ended) (string, error) {
+	if stage == "before" {
+		return "", errors.New("the agency is closed")
+	}
+	return ended.State + " " + strings.Trim(string(ended.Steps["book"]), `"`), nil
+}
+
+func runTrip(ctx context.Context, j journey) (string, error) {
+	if j.Round == 1 {
+		task.Log(ctx).Info("packing for " + j.Kind)
+		return "", trip.Restart(ctx, journey{j.Kind, 2})
+	}
+	booked, err := task.Step(ctx, "book", func(context.Context) (string, error) { return stage, nil })
+	if err != nil {
+		return "", err
+	}
+	if err := task.SetStatus(ctx, "booked", booked); err != nil {
+		return "", err
+	}
+	paid, err := task.StepWith(ctx, "pay", task.StepOptions{Attempts: 1}, func(context.Context) (string, error) {
+		return "", errors.New("declined " + stage)
+	})
+	if failed, ok := errors.AsType[*task.StepFailed](err); ok {
+		paid = failed.Message
+	} else if err != nil {
+		return "", err
+	}
+	offer, err := quote.Start(ctx, "offer", task.None{}, task.ChildOptions{})
+	if err != nil {
+		return "", err
+	}
+	var price int
+	won, err := task.First(ctx, "race", 0, offer.Into(&price), task.Signal[any]("withdrawn", nil))
+	if err != nil {
+		return "", err
+	}
+	if j.Kind == "dead" {
+		return "", client.Reject(errors.New("no seat"))
+	}
+	answer, err := task.First(ctx, "answer", 0, task.Signal[any]("go", nil), task.Signal[any]("stay", nil))
+	return fmt.Sprint(j.Round, " ", booked, " ", paid, " ", won, " ", price, " ", answer), err
+}
+
+func publishTrips(ctx context.Context, app *task.App) error {
+	for _, kind := range []string{"waiting", "cancelled", "dead"} {
+		if _, err := trip.Publish(ctx, app, journey{kind, 1}, task.PublishOptions{Unique: kind}); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 func publish(ctx context.Context, app *task.App) error {
 	day := time.Date(2030, 5, 17, 0, 0, 0, 0, time.UTC)
 	db, err := pgx.Connect(ctx, "")
@@ -134,8 +199,11 @@ func main() {
 	app := task.NewApp(c, task.AppOptions{})
 	fulfil.Handle(app, runFulfil)
 	label.Handle(app, runLabel)
+	trip.Handle(app, runTrip)
+	quote.Handle(app, func(context.Context, task.None) (int, error) { return 7, nil })
+	undo.Handle(app, runUndo)
 	if stage == "before" {
-		if err := publish(ctx, app); err != nil {
+		if err := errors.Join(publish(ctx, app), publishTrips(ctx, app)); err != nil {
 			log.Fatal(err)
 		}
 	}

@@ -1,5 +1,5 @@
 // The application of main.go, in the queue "typescript".
-import { App, Reject } from "mortarmq";
+import { App, Reject, StepFailed } from "mortarmq";
 import pg from "pg";
 
 Error.stackTraceLimit = 0; // the errors are frozen, and shall name no paths
@@ -28,7 +28,37 @@ const fulfil = app.task("fulfil", options, async ({ kind, total, day }, job) => 
   return [paid.stage, paid.total, new Date(paid.day).getFullYear(), digits, approved, note].join(" ");
 });
 
+// These tasks need format version 7.
+const trips = { queue: "typescript-trips", strict: true };
+const quote = app.task("quote", trips, () => 7);
+
+const undo = app.task("undo", { ...trips, backoff: "1d", backoffMax: "1d" }, ({ state, steps }) => {
+  if (stage === "before") throw new Error("the agency is closed");
+  return `${state} ${steps.book}`;
+});
+
+const trip = app.task("trip", { ...trips, onDead: undo, onCancel: undo }, async ({ kind, round }, job) => {
+  if (round === 1) {
+    job.log.info("packing for %s", kind);
+    await job.restart({ kind, round: 2 });
+  }
+  const booked = await job.step("book", () => stage);
+  await job.setStatus("booked", booked);
+  let paid;
+  try {
+    await job.options({ attempts: 1 }).step("pay", () => Promise.reject(new Error(`declined ${stage}`)));
+  } catch (error) {
+    if (!(error instanceof StepFailed)) throw error;
+    paid = error.message;
+  }
+  const won = await job.first("race", [await job.start("offer", quote, {}), "withdrawn"]);
+  if (kind === "dead") throw new Reject("no seat");
+  const answer = await job.first("answer", ["go", "stay"]);
+  return [round, booked, paid, won.name, won.value, answer.name].join(" ");
+});
+
 if (stage === "before") {
+  for (const kind of ["waiting", "cancelled", "dead"]) await trip.publish({ kind, round: 1 }, { unique: kind });
   const order = { total: "9.90", day: new Date("2030-05-17") };
   const outbox = new pg.Client();
   await outbox.connect();

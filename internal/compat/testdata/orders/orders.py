@@ -63,7 +63,45 @@ def fulfil(kind: str, total: Decimal, day: date) -> str:
     return f"{paid.stage} {paid.total:.2f} {paid.day.year} {digits} {approved} {note}"
 
 
+# These tasks need format version 7.
+@app.task("quote", queue="python-trips", strict=True)
+def quote() -> int:
+    return 7
+
+
+@app.task("undo", queue="python-trips", strict=True, backoff="1d", backoff_max="1d")
+def undo(ended: mortarmq.Ended) -> str:
+    if STAGE == "before":
+        raise OSError("the agency is closed")
+    return f"{ended.state} {ended.steps['book']}"
+
+
+def pay() -> str:
+    raise OSError(f"declined {STAGE}")
+
+
+@app.task("trip", queue="python-trips", strict=True, on_dead=undo, on_cancel=undo)
+def trip(kind: str, turn: int) -> str:
+    job = mortarmq.current_job()
+    if turn == 1:
+        job.log.info("packing for %s", kind)
+        job.restart(kind, 2)
+    booked = job.step("book", lambda: STAGE)
+    job.set_status("booked", booked)
+    try:
+        paid = job.options(attempts=1).step("pay", pay)
+    except mortarmq.StepFailed as failed:
+        paid = failed.message
+    won = job.first("race", job.start("offer", quote), "withdrawn")
+    if kind == "dead":
+        raise mortarmq.Reject("no seat")
+    answer = job.first("answer", "go", "stay")
+    return f"{turn} {booked} {paid} {won.name} {won.value} {answer.name}"
+
+
 if STAGE == "before":
+    for name in ("waiting", "cancelled", "dead"):
+        trip.options(unique=name).publish(name, 1)
     order = Decimal("9.90"), date(2030, 5, 17)
     with psycopg.connect() as db:
         call = fulfil.options(outbox=db, unique="outbox", key="k\0", delay="1ms", attempts=3)
