@@ -12,6 +12,8 @@ import (
 type flow struct {
 	caller
 	id, receipt string
+	checks      bool   // the worker says that it can check a replay
+	version     string // of the worker, and its name
 }
 
 func startFlow(t *testing.T, query string, settings ...string) *flow {
@@ -28,9 +30,17 @@ func newFlow(c caller, query string) *flow {
 }
 
 func (f *flow) run() answer {
-	a := f.do("POST", "/v1/topics/q/receive?wait=30s&lease=1h", "", "Mortarmq-Workflows", "2").has("items.#", "1")
+	a := f.receive("30s").has("items.#", "1")
 	f.receipt = a.get("items.0.receipt")
 	return a
+}
+
+func (f *flow) receive(wait string) answer {
+	level := "2"
+	if f.checks {
+		level = "3"
+	}
+	return f.do("POST", "/v1/topics/q/receive?lease=1h&wait="+wait+"&worker="+f.version, "", "Mortarmq-Workflows", level, "Mortarmq-Worker-Version", f.version)
 }
 
 func (f *flow) body(fields ...string) string {
@@ -247,7 +257,7 @@ func TestRightToStatus(t *testing.T) {
 	c.as("root").makeQueue("q")
 	f := newFlow(c.as("root"), "")
 	f.step("status", "k", `"value": 7`)
-	web, hook := flow{c.as("web"), f.id, f.receipt}, flow{c.as("hook"), f.id, ""}
+	web, hook := flow{caller: c.as("web"), id: f.id, receipt: f.receipt}, flow{caller: c.as("hook"), id: f.id}
 	web.about("GET", "/status?key=k").has("value", "7")
 	web.step("status", "k", `"value": 8`).refused(403, "NOT_PERMITTED", "consume")
 	f.do("PATCH", "/v1/topics/q", `{"settings": {"private_results": true}}`)

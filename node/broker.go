@@ -160,7 +160,7 @@ func needsRoom(o *op.Op) bool {
 		return true
 	case op.KindWorkflow:
 		switch action := o.WorkflowChange().Action; action {
-		case op.WorkflowFail, op.WorkflowStatus, op.WorkflowWaitFirst, op.WorkflowRestart:
+		case op.WorkflowFail, op.WorkflowStatus, op.WorkflowWaitFirst, op.WorkflowRestart, op.WorkflowPatch, op.WorkflowDiverge:
 			return true
 		default:
 			return action < op.WorkflowSkipFailed

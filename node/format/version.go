@@ -35,7 +35,7 @@ const (
 	VersionEighth = op.VersionEighth
 
 	// versionLast is the latest version of this list.
-	versionLast = VersionSeventh
+	versionLast = VersionEighth
 )
 
 const (

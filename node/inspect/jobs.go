@@ -119,6 +119,8 @@ type JobInfo struct {
 
 	Children         *api.ChildCounts // of the sets for which it is suspended
 	NeedsNewerWorker bool
+	Checked          bool
+	Held             *api.Hold // its error and its version come from a record too
 
 	// History has its events, if they were asked for and its queue keeps them.
 	History        *history.Lookup
@@ -305,6 +307,12 @@ func (i *Inspector) addWorkflow(g *JobGroup, j *JobInfo) {
 			j.WaitsFor = new(steps.Describe(i.view, &step, i.source.LogTime(), i.source.Now().Wall))
 		}
 		j.NeedsNewerWorker = !j.HasFinalEnd() && i.view.NeedsNewerWorker(job)
+		j.Checked = !j.HasFinalEnd() && i.view.IsChecked(job)
+	}
+	if hold, ok := i.view.Hold(job); ok {
+		_, _, applied := i.view.Applied()
+		since := i.source.Now().Wall - clock.WallMillis(i.source.LogTime()-applied+hold.Age)
+		j.Held = &api.Hold{Since: api.FormatMillis(uint64(since)), Count: hold.Count}
 	}
 	if j.WaitsFor != nil {
 		if sum := i.view.AwaitedChildren(job); sum.Spawned > 0 {
@@ -333,6 +341,13 @@ func (i *Inspector) readStepNames(g *JobGroup, j *JobInfo) bool {
 	if w, _ := i.view.Workflow(job); j.WaitsFor != nil {
 		if rec, ok := read(job, w.WaitsFor); ok {
 			steps.SetName(j.WaitsFor, &rec)
+		}
+	}
+	if hold, _ := i.view.Hold(job); hold.Record != 0 && j.Held != nil {
+		rec, found := i.source.Record(g.Topic, op.StepsPartition, hold.Record)
+		isReading = isReading || found == session.LookupPending
+		if found == session.LookupHit {
+			j.Held.Version, j.Held.Error, j.Error = string(rec.Key), string(rec.Value), copyOf(rec.Value)
 		}
 	}
 	if p, ok := i.view.Parent(job); ok && j.Parent != nil {
@@ -413,6 +428,9 @@ func (i *Inspector) addJob(q *Query, j *JobInfo, a *Answer) bool {
 		rec.Value, rec.Headers = nil, joboption.Only(rec.Headers)
 	}
 	size := len(j.Error) + len(j.Name) + len(j.Result) + len(j.Progress) + contentSize(rec)
+	if j.Held != nil {
+		size += jobSize + len(j.Held.Error)
+	}
 	if j.WaitsFor != nil || j.Parent != nil || j.Hooks != nil {
 		size += jobSize
 	}
@@ -496,6 +514,7 @@ func (i *Inspector) answerTyped(q *Query, w *Wait, a *Answer) bool {
 		waits = i.yield(w, a)
 		return waits
 	}
+	s.IsOverdue = func() bool { return w.expired(s.Instant) }
 	s.ReadStep = func(seq op.Sequence) (format.Record, bool) {
 		if seq == 0 {
 			return format.Record{}, true

@@ -4,8 +4,10 @@ package machine
 // all its tables when it begins.
 
 import (
+	"cmp"
 	"fmt"
 	"io"
+	"maps"
 
 	"github.com/mortarmq/mortarmq/internal/container"
 	"github.com/mortarmq/mortarmq/node/op"
@@ -23,6 +25,7 @@ func (t *workflowTable) stored() []storedTable {
 		&t.lanes, &t.workflows, &t.firstJobs, &t.steps, &t.sets, &t.children, &t.links, &t.values, &t.urgent, &t.dead, &t.ended,
 		&t.expiring, &t.stamps, &t.eras, &t.notes, &t.toldIDs, &t.replans, &t.salts,
 		&t.hooks.rows, &t.hooks.lastOnCancel, &t.stopping, &t.kept, &t.restarts, &t.restarting,
+		&t.holds,
 	}
 }
 
@@ -103,18 +106,32 @@ func (lane) read(r *reader) lane {
 	return lane{op.GroupID(r.u16()), op.TopicID(r.u16()), op.PartitionID(r.u16()), r.u8() == 1, r.u64()}
 }
 
+// rowIsOfEighth is set in a byte of a workflow, a step or a set that ends with
+// the fields of version 8. A row in which those are zero has its older layout.
+const rowIsOfEighth = 0x40
+
 func (w workflowRow) append(b []byte) []byte {
 	b = putU32(putU32(putU64(b, uint64(w.current)), w.valueBytes), w.children)
 	b = putU32(putU32(b, w.user), w.sweepAt)
 	b = putU16(putU16(putU16(b, w.steps), w.taken), w.waitsFor)
-	return append(b, w.depth, byte(w.state))
+	if w.replay == (replayState{}) {
+		return append(b, w.depth, byte(w.state))
+	}
+	b = append(b, w.depth, byte(w.state)|rowIsOfEighth)
+	b = putU16(putU32(b, w.replay.lastOrder), w.replay.placeStep)
+	return append(b, byte(w.replay.placeKind), byte(w.replay.marks))
 }
 
 func (workflowRow) read(r *reader) workflowRow {
-	return workflowRow{
+	w := workflowRow{
 		current: op.Sequence(r.u64()), valueBytes: r.u32(), children: r.u32(), user: r.u32(), sweepAt: r.u32(),
 		steps: r.u16(), taken: r.u16(), waitsFor: r.u16(), depth: r.u8(), state: WorkflowState(r.u8()),
 	}
+	if w.state&rowIsOfEighth != 0 {
+		w.state &^= rowIsOfEighth
+		w.replay = replayState{r.u32(), r.u16(), placeKind(r.u8()), replayMarks(r.u8())}
+	}
+	return w
 }
 
 func (s sequenceRow) append(b []byte) []byte { return putU64(b, uint64(s.seq)) }
@@ -129,11 +146,17 @@ func (s step) append(b []byte) []byte {
 	b = putU64(putU64(b, s.name), s.detail)
 	b = putU64(putU64(b, uint64(s.record)), uint64(s.at))
 	b = putU16(b, s.number)
-	if s.size == 0 && s.marks == 0 {
-		return append(b, byte(s.kind), byte(s.state))
+	kindAt := len(b)
+	b = append(b, byte(s.kind), byte(s.state))
+	if s.size != 0 || s.marks != 0 {
+		b[kindAt] |= stepIsLong
+		b = append(putU16(b, s.size), byte(s.marks))
 	}
-	b = append(b, byte(s.kind)|stepIsLong, byte(s.state))
-	return append(putU16(b, s.size), byte(s.marks))
+	if s.order != 0 || s.durationMillis != 0 {
+		b[kindAt] |= rowIsOfEighth
+		b = putU32(putU32(b, s.order), s.durationMillis)
+	}
+	return b
 }
 
 func (step) read(r *reader) step {
@@ -145,19 +168,34 @@ func (step) read(r *reader) step {
 		s.kind &^= stepIsLong
 		s.size, s.marks = r.u16(), stepMarks(r.u8())
 	}
+	if s.kind&rowIsOfEighth != 0 {
+		s.kind &^= rowIsOfEighth
+		s.order, s.durationMillis = r.u32(), r.u32()
+	}
 	return s
 }
 
 func (s childSet) append(b []byte) []byte {
 	b = putU32(putU32(putU64(b, uint64(s.markRecord)), s.spawned), s.marked)
-	return putBool(putU32(putU32(putU32(b, s.done), s.failed), s.expiresAt), s.skipsFailed)
+	b = putBool(putU32(putU32(putU32(b, s.done), s.failed), s.expiresAt), s.skipsFailed)
+	if s.startOrder == 0 && s.cancelOrder == 0 {
+		return b
+	}
+	b[len(b)-1] |= rowIsOfEighth
+	return putU32(putU32(b, s.startOrder), s.cancelOrder)
 }
 
 func (childSet) read(r *reader) childSet {
-	return childSet{
+	s := childSet{
 		markRecord: op.Sequence(r.u64()), spawned: r.u32(), marked: r.u32(), done: r.u32(), failed: r.u32(),
-		expiresAt: r.u32(), skipsFailed: r.u8() == 1,
+		expiresAt: r.u32(),
 	}
+	flags := r.u8()
+	s.skipsFailed = flags&^rowIsOfEighth == 1
+	if flags&rowIsOfEighth != 0 {
+		s.startOrder, s.cancelOrder = r.u32(), r.u32()
+	}
+	return s
 }
 
 func (c child) append(b []byte) []byte {
@@ -244,6 +282,9 @@ func (l *loader) finishWorkflows() {
 	for key, row := range t.workflows.From(keyValue{}) {
 		t.count(&workflow{refOf(key).jobRef, row}, 1)
 	}
+	for key := range t.holds.From(keyValue{}) {
+		t.heldIn[refOf(key).lane]++
+	}
 	for key, h := range t.hooks.rows.From(keyValue{}) {
 		t.countHook(hookIDOf(key), h, 1)
 	}
@@ -256,7 +297,7 @@ type workflowCheck struct {
 	found rowCounts
 }
 
-type rowCounts struct{ firstJobs, onAgendas, steps, sets, children, linked, values, notes, formerNames, toldIDs int }
+type rowCounts struct{ firstJobs, onAgendas, steps, sets, children, linked, values, notes, formerNames, toldIDs, holds int }
 
 // checkWorkflows verifies M33.
 func (m *Machine) checkWorkflows() error {
@@ -273,13 +314,19 @@ func (m *Machine) checkWorkflows() error {
 	stored := rowCounts{
 		firstJobs: t.firstJobs.Len(), onAgendas: t.urgent.Len() + t.dead.Len() + t.ended.Len() + t.expiring.Len() + t.stopping.Len() + t.kept.Len(),
 		steps: t.steps.Len(), sets: t.sets.Len(), children: t.children.Len(),
-		notes: t.notes.Len(), formerNames: t.byFormerName.Len(), toldIDs: t.toldIDs.Len(),
+		notes: t.notes.Len(), formerNames: t.byFormerName.Len(), toldIDs: t.toldIDs.Len(), holds: t.holds.Len(),
 	}
 	for key, l := range t.links.From(keyValue{}) {
 		stored.linked += int(refOf(key).seq-l.first) + 1
 	}
 	for key, first := range t.values.From(keyValue{}) {
 		stored.values += int(op.Sequence(key.Value)-first.seq) + 1
+	}
+	for key := range t.holds.From(keyValue{}) {
+		memory.heldIn[refOf(key).lane]++
+	}
+	if memory.checked != t.checked || !maps.Equal(memory.heldIn, t.heldIn) {
+		return fmt.Errorf("machine: M33: %d workflows are checked and %v held, the counts say %d and %v", memory.checked, memory.heldIn, t.checked, t.heldIn)
 	}
 	if stored != c.found || memory.bytes != t.bytes || len(t.open)+t.closed.Len() != t.lanes.Len() {
 		return fmt.Errorf("machine: M33: workflows have %+v and %d bytes, the tables %+v and %d", c.found, memory.bytes, stored, t.bytes)
@@ -327,10 +374,11 @@ func (c *workflowCheck) workflow(w *workflow) string {
 		return "steps or children are missing"
 	}
 
-	if e := c.m.suspendedEntry(w); e != nil && !c.t.isRestarting(w) && !c.isPostponed(e) && !c.waits(w, e) {
+	_, isHeld := c.t.holdOf(w.job())
+	if e := c.m.suspendedEntry(w); e != nil && !isHeld && !c.t.isRestarting(w) && !c.isPostponed(e) && !c.waits(w, e) {
 		return "it is suspended, and waits for nothing"
 	}
-	return ""
+	return cmp.Or(c.replay(w), c.hold(w))
 }
 
 // isPostponed reports whether a suspended job has woken, and found no worker.

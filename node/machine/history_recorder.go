@@ -187,6 +187,8 @@ func (r *recorder) outcomeOf(e *ledgerEntry, res *Result) (outcome history.Outco
 	switch o := r.o; {
 	case o.Kind == op.KindExpire:
 		return history.Expired, true
+	case o.WorkflowChange().Action == op.WorkflowDiverge:
+		return history.Held, true
 	case o.Kind != op.KindNack:
 		return history.Suspended, e.wasSuspended()
 	case o.Reason == op.NackReject:
@@ -215,6 +217,8 @@ func (r *recorder) addReport(run *history.Run) {
 	run.Error, run.Log = report.Error, report.Log
 	if r.o.Kind == op.KindNack {
 		run.Error = r.o.Text
+	} else if c := r.o.WorkflowChange(); c.Action == op.WorkflowDiverge {
+		run.Error = c.Value
 	}
 }
 

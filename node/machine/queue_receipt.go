@@ -66,6 +66,7 @@ func (m *Machine) nackShared(g *group, o *op.Op, res *Result) {
 		reason, delay = q.decline(e)
 	case op.NackRetry: // a worker knows the job
 		q.setNote(noteDeclines, e.seq, 0)
+		workflowsOf(m).endHoldByFailure(g, e)
 	}
 	res.Spared = e.marks&markSpared != 0
 	if backoff, isCounted := m.stepBackoff(g, e); isCounted && reason == op.NackRetry {

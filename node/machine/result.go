@@ -100,6 +100,7 @@ type WorkflowResult struct {
 	Suspended bool // the delivery has ended; with Result.Cancelled the job has too
 	Refusal   WorkflowRefusal
 	Offer     uint32 // the number of the step that is an offered signal, plus 1
+	Order     uint32 // of the op's call, once that has ended; since version 8
 }
 
 // WorkflowRefusal tells apart the refusals that share a code.

@@ -17,6 +17,7 @@ type WorkflowView struct {
 	WaitsFor    int // the step at which it is suspended, or -1
 	Depth       int // the number of its ancestors
 	User        uint32
+	LastOrder   uint32 // that a call has got
 }
 
 func (v View) jobRef(job op.Origin) jobRef {
@@ -49,7 +50,8 @@ func (v View) Workflow(job op.Origin) (WorkflowView, bool) {
 	w, ok := v.workflow(job)
 	view := WorkflowView{ID: w.id.seq, Current: w.current, State: w.state, Steps: int(w.steps), WaitsFor: -1, Depth: int(w.depth), User: w.user}
 	view.State = min(view.State, WorkflowEnded) // the later ones only keep its rows
-	if ok && v.m.suspendedEntry(&w) != nil {
+	view.LastOrder = w.replay.lastOrder
+	if _, isHeld := workflowsOf(v.m).holdOf(w.job()); ok && !isHeld && v.m.suspendedEntry(&w) != nil {
 		view.WaitsFor = int(w.waitsFor)
 	}
 	return view, ok
@@ -118,6 +120,10 @@ type StepView struct {
 	Winner    StepKind // of a wait with a ValueRecord
 	SetAside  bool     // of a StepSignal
 	Forgotten bool     // it is no longer a step, and may have no Record
+
+	Order          uint32 // of the call that has ended it, or 0
+	DurationMillis uint32 // of a StepValue
+	Patched        bool   // the answer of a StepPatch
 }
 
 // SetView counts the children of a set.
@@ -128,6 +134,8 @@ type SetView struct {
 	Topic                 op.TopicID  // of its first child; 0 if that was reset or deleted
 	Revision              uint32
 	Cancelled             bool // by the parent
+
+	StartOrder, CancelOrder uint32
 }
 
 // Step returns a step by its number, which is below WorkflowView.Steps.
@@ -139,6 +147,7 @@ func (v View) Step(job op.Origin, index int) (StepView, bool) {
 	t, ref := workflowsOf(v.m), stepRef{w.id, uint16(index)}
 	s, _ := t.steps.Get(ref.key())
 	view := StepView{Kind: s.kind, State: t.stateOf(ref, &s), Record: s.record, SetAside: s.has(stepSetAside), Forgotten: s.has(stepForgotten)}
+	view.Order, view.DurationMillis, view.Patched = s.order, s.durationMillis, s.has(stepPatched)
 	if s.state >= StepDone {
 		view.HasEndTime, view.EndedAgo = true, op.LogMillis(v.m.retryTime()-s.at)
 	} else if s.at != forever && s.kind != StepSignal && s.state != StepFailed {
@@ -157,6 +166,7 @@ func (v View) Step(job op.Origin, index int) (StepView, bool) {
 		set, _ := t.sets.Get(ref.key())
 		view.Set = SetView{Spawned: set.spawned, Done: set.done, Failed: set.failed, Marked: set.marked, MarkRecord: set.markRecord}
 		view.Set.Revision, view.Set.Cancelled = uint32(s.number), s.has(stepCancelled)
+		view.Set.StartOrder, view.Set.CancelOrder = set.startOrder, set.cancelOrder
 		if s.state == StepSpawning && set.marked == 0 && set.markRecord == 0 {
 			view.Set.MarkRecord = s.record // a mark may have made the set
 		}
@@ -181,7 +191,7 @@ func (v View) FindStep(job op.Origin, name []byte) (int, bool) {
 func (v View) StatusRecord(job op.Origin, key string) op.Sequence {
 	w, _ := v.workflow(job)
 	v.m.work.Visit(int(w.steps) / entriesPerVisit)
-	_, s, _ := workflowsOf(v.m).statusNamed(&w, hashName([]byte(key)))
+	_, s, _ := workflowsOf(v.m).rowNamed(&w, StepStatus, hashName([]byte(key)))
 	return s.record
 }
 

@@ -21,10 +21,12 @@ import (
 //  3. A child and its job name each other, unless its lane is gone. In an open
 //     lane it is living exactly if that job is unsettled.
 //  4. A suspended job waits for a step whose condition does not hold, or for a
-//     newer worker.
+//     newer worker, or is held.
 //  5. values has exactly the records that steps, sets and children name, and
 //     retention has taken none of them.
 //  6. Each note belongs to a workflow, and each told id to a child.
+//  7. Each hold belongs to the current job of a living workflow.
+//  8. A place names steps that are not forgotten. No order is given twice.
 type workflowTable struct {
 	lanes     table[lane]        // by laneID.key
 	workflows table[workflowRow] // by the first job
@@ -56,6 +58,8 @@ type workflowTable struct {
 	restarts   table[restartRow] // by the first job
 	restarting table[progress]   // likewise: those that still have children from before
 
+	holds table[workflowHold] // by the current job; since version 8
+
 	// The rest is derived from the tables.
 
 	open     map[uint64]laneID // by endsKey
@@ -66,10 +70,13 @@ type workflowTable struct {
 
 	withSteps    map[laneID]int // how many that can go on have steps
 	byFormerName pairSet        // formerNameKey, current job
+
+	checked int            // how many that can go on are checked
+	heldIn  map[laneID]int // the rows of holds
 }
 
 func newWorkflowTable() *workflowTable {
-	return &workflowTable{open: map[uint64]laneID{}, shares: map[uint32]uint64{}, withSteps: map[laneID]int{}}
+	return &workflowTable{open: map[uint64]laneID{}, shares: map[uint32]uint64{}, withSteps: map[laneID]int{}, heldIn: map[laneID]int{}}
 }
 
 // lane is a partition of a default group, from its first workflow or child
@@ -143,10 +150,11 @@ type workflowRow struct {
 	user       uint32
 	sweepAt    uint32 // in its agenda: seconds of retry time
 	steps      uint16
-	taken      uint16 // of steps, those outside their limit: taken signals, status and forgotten ones
+	taken      uint16 // of steps, those outside their limit: taken signals, status, patches and forgotten ones
 	waitsFor   uint16 // the step at which it was suspended last, or noStep
 	depth      uint8
 	state      WorkflowState
+	replay     replayState
 }
 
 // noStep is the waitsFor of a job that was never suspended.
@@ -319,6 +327,9 @@ func (t *workflowTable) count(w *workflow, times int) {
 	if w.steps > 0 {
 		t.withSteps[w.id.lane] += times
 	}
+	if w.replay.has(replayChecked) {
+		t.checked += times
+	}
 	t.indexName(w, times)
 }
 
@@ -405,6 +416,7 @@ func (m *Machine) endInWorkflow(job jobRef, kind endSet, reason wire.JobReason) 
 // endWorkflow follows the end of a workflow's job.
 func (m *Machine) endWorkflow(w *workflow, how wire.JobState) {
 	workflowsOf(m).restarting.Delete(w.id.key())
+	workflowsOf(m).endHold(w)
 	cancelled := how == wire.JobCancelled || workflowsOf(m).hasFlag(w, flagInCancelledTree)
 	switch {
 	case how == wire.JobDead:

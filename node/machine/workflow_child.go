@@ -17,6 +17,9 @@ type childSet struct {
 	done, failed uint32
 	expiresAt    uint32 // when the last of its children expires, as a sweepTime; or 0
 	skipsFailed  bool
+
+	// These are of version 8. The step has the order of its wait.
+	startOrder, cancelOrder uint32
 }
 
 func (s childSet) living() uint32 { return s.spawned - s.done - s.failed }
@@ -164,6 +167,7 @@ func (x *workflowOp) spawn(o *op.Op) {
 	}
 
 	x.w.children++
+	x.movePlace(placeStart, x.index)
 	if x.exists {
 		x.t.put(&x.w)
 		x.resetFailures()
@@ -230,6 +234,11 @@ func (x *workflowOp) mark() {
 
 	x.t.releaseValue(x.w.id.lane, set.markRecord)
 	set.marked, set.markRecord = x.Index, 0
+	if seals {
+		set.startOrder = x.endCall(placeStart)
+	} else if !x.exists {
+		x.movePlace(placeStart, x.index)
+	}
 	if !x.exists {
 		x.addStep(StepSpawning)
 	} else if len(x.Value) > 0 && !seals {
@@ -239,6 +248,7 @@ func (x *workflowOp) mark() {
 	if seals {
 		x.step.state = StepWaiting
 		x.t.steps.Set(x.ref().key(), x.step)
+		x.t.put(&x.w)
 	}
 	if seals && set.expiresAt != 0 {
 		x.t.expiring.Set(set.expiryKey(x.ref()), progress{})
@@ -254,11 +264,14 @@ func (x *workflowOp) waitForSet() {
 	switch set, _ := x.t.sets.Get(x.ref().key()); {
 	case x.step.state == StepSpawning:
 		x.res.refuse(wire.CodeMalformedPayload, textSetNotSealed)
-	case x.step.state == StepCaught:
+	case x.step.state >= StepDone:
 	case set.living() > 0:
 		x.suspend()
 	case set.failed == 0 || set.skipsFailed || x.has(op.WorkflowAllowFailures):
 		x.finishStep(x.index, &x.step, StepDone)
+		x.noteEnded()
+	default: // it has failed
+		x.noteFoundEnded()
 	}
 }
 
@@ -268,7 +281,8 @@ func (x *workflowOp) cancelChild() {
 	if !x.begin(StepSet) {
 		return
 	}
-	if set, _ := x.t.sets.Get(x.ref().key()); x.step.state == StepSpawning || set.spawned != 1 {
+	set, _ := x.t.sets.Get(x.ref().key())
+	if x.step.state == StepSpawning || set.spawned != 1 {
 		x.res.refuse(wire.CodeMalformedPayload, textNotOneChild)
 		return
 	}
@@ -278,6 +292,9 @@ func (x *workflowOp) cancelChild() {
 	}
 	x.step.marks |= stepCancelled
 	x.t.putStep(&x.w, x.index, x.step)
+	set.cancelOrder = x.endCall(placeCancel)
+	x.t.sets.Set(x.ref().key(), set)
+	x.t.put(&x.w)
 	c, _ := x.t.children.Get(x.ref().key())
 	if g, p := x.m.partitionOfLane(c.lane); g != nil && c.state != wire.JobDone {
 		x.m.cancelMember(g, p, c.job())
@@ -384,6 +401,7 @@ func (m *Machine) reviveChild(job jobRef, successor op.Sequence) bool {
 	if m.settings.Version >= op.VersionSeventh {
 		s, _ := t.steps.Get(as.stepRef.key())
 		s.number++
+		s.order = 0 // its wait is open again
 		t.steps.Set(as.stepRef.key(), s)
 	}
 	return true

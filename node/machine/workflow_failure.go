@@ -46,6 +46,7 @@ func (x *workflowOp) fail() {
 		state, backoff = StepFailed, 0
 	}
 	s.at = x.m.retryTime().add(backoff)
+	s.order, s.durationMillis = x.endCall(placeEnd), x.DurationMillis
 	x.storeStep(state)
 	x.t.addFlag(&x.w, flagStepFailed)
 }
@@ -93,6 +94,7 @@ func (x *workflowOp) catch() {
 		return
 	}
 	x.finishStep(x.index, &x.step, StepCaught)
+	x.noteEnded()
 	x.requireNewerWorker()
 	x.resetFailures()
 }
@@ -138,6 +140,8 @@ func (x *workflowOp) forget() {
 		switch {
 		case s.kind == StepStatus: // the new runs may set it less often
 			s.detail = 0
+		case s.kind == StepPatch: // its answer stays, but the place may now lie before it
+			s.marks |= stepWaived
 		case s.index >= x.index:
 			x.returnSignal(&s)
 			x.discard(&s.step)
@@ -146,6 +150,9 @@ func (x *workflowOp) forget() {
 			s.marks |= stepNotified
 		}
 		x.t.putStep(w, s.index, s.step)
+	}
+	if x.isEighth() {
+		w.forgetPlace()
 	}
 	x.t.put(w)
 	x.t.removeFlag(w, flagGaveUp)

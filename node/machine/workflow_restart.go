@@ -161,6 +161,7 @@ func (m *Machine) dropSteps(w *workflow) {
 	r, _ := t.restarts.Get(w.id.key())
 	m.work.Visit(int(steps) / pairsPerVisit)
 	w.steps, w.taken, w.valueBytes = 0, 0, 0
+	w.replay = replayState{marks: w.replay.marks & replayChecked}
 	for i := range steps {
 		key := stepRef{w.id, i}.key()
 		s, _ := t.steps.Get(key)

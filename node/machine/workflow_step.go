@@ -22,6 +22,7 @@ const (
 	StepSignal                 // a signal that has come; many may have one name
 	StepFirst                  // a wait for the first of several sets and signals; since version 7
 	StepStatus                 // a key of the status; since version 7
+	StepPatch                  // the answer of a patch; since version 8
 )
 
 // StepState says how far a step is.
@@ -59,6 +60,10 @@ type step struct {
 	kind   StepKind
 	state  StepState
 	marks  stepMarks
+
+	// These are of version 8.
+	order          uint32 // of the call that ends it, or 0
+	durationMillis uint32 // of the last attempt of a StepValue
 }
 
 // sizeUnit lets the size of any value fit into the spare bytes of its row.
@@ -73,7 +78,7 @@ func (s *step) isUntakenSignal() bool { return s.kind == StepSignal && s.state =
 
 // isNamed reports whether a handler's call finds the row by its name.
 func (s *step) isNamed() bool {
-	return s.kind != StepSignal && s.kind != StepStatus && !s.has(stepForgotten)
+	return s.kind != StepSignal && s.kind != StepStatus && s.kind != StepPatch && !s.has(stepForgotten)
 }
 
 type stepMarks uint8
@@ -86,6 +91,8 @@ const (
 	stepSetAside                        // a signal that a worker could not convert
 	stepCancelled                       // a set whose child the parent has cancelled
 	stepForgotten                       // by a WorkflowForget; the row stays, so that others keep their numbers
+	stepPatched                         // a patch whose answer is true; this mark and the next are of version 8
+	stepWaived                          // a patch for which a run need not ask
 )
 
 // Refusals of a WorkflowChange.
@@ -178,9 +185,18 @@ func (m *Machine) changeWorkflow(o *op.Op, res *Result) {
 		x.suspendForAny()
 	case op.WorkflowForget:
 		x.forget()
+	case op.WorkflowPatch:
+		x.patch()
+	case op.WorkflowDiverge:
+		x.diverge()
+	case op.WorkflowProceed:
+		x.proceed()
+	case op.WorkflowWake:
+		x.wakeEarly()
 	}
 	if res.Code == wire.CodeOK {
 		res.Workflow.Step, res.Workflow.State = int(x.index), x.t.stateOf(x.ref(), &x.step)
+		res.Workflow.Order = x.orderOfCall()
 	}
 }
 
@@ -262,16 +278,17 @@ func (t *workflowTable) stepNamed(w *workflow, name uint64) (uint16, step, bool)
 	return t.firstStep(w, func(s step) bool { return s.name == name && s.isNamed() })
 }
 
-func (t *workflowTable) statusNamed(w *workflow, key uint64) (uint16, step, bool) {
-	return t.firstStep(w, func(s step) bool { return s.name == key && s.kind == StepStatus })
+// rowNamed finds a status or a patch. Each kind has its own names.
+func (t *workflowTable) rowNamed(w *workflow, kind StepKind, name uint64) (uint16, step, bool) {
+	return t.firstStep(w, func(s step) bool { return s.name == name && s.kind == kind })
 }
 
 // begin checks the receipt of a worker's op, and finds its step. It returns
 // false if the op has its answer.
 func (x *workflowOp) begin(kind StepKind) bool {
 	name := hashName(x.Name)
-	if kind == StepStatus {
-		x.index, x.step, x.exists = x.t.statusNamed(&x.w, name)
+	if kind == StepStatus || kind == StepPatch {
+		x.index, x.step, x.exists = x.t.rowNamed(&x.w, kind, name)
 	} else {
 		x.index, x.step, x.exists = x.t.stepNamed(&x.w, name)
 	}
@@ -306,8 +323,13 @@ func (x *workflowOp) checkReceipt() bool {
 		x.res.refuse(wire.CodeUnknownDelivery, textReceiptSuspended)
 	case e.state != DeliveryOut && !e.hasExpired():
 		x.res.refuse(wire.CodeUnknownDelivery, textReceiptEnded)
+	case e.state != DeliveryOut && x.Checked && !x.w.replay.has(replayChecked): // as in mayRequireNewerWorker
+		x.res.refuse(wire.CodeUnknownDelivery, textReceiptEnded)
 	default:
 		x.entry = e
+		if x.Checked { // it is stored with whatever the op records
+			x.w.replay.marks |= replayChecked
+		}
 		x.res.Cancelled = e.marks&markCancelled != 0
 	}
 	return x.entry != nil
@@ -444,7 +466,7 @@ func (x *workflowOp) finishStep(index uint16, s *step, state StepState) {
 // noteStepBegan makes a workflow of a job that has failed in its first step.
 func (x *workflowOp) noteStepBegan() {
 	w := &x.w
-	if !x.begin(StepValue) || x.t.hasBegun(w) || !x.admits(0, 0) {
+	if !x.checkReceipt() || x.t.hasBegun(w) || !x.admits(0, 0) {
 		return
 	}
 	w.id.lane, w.user = x.m.ensureLane(x.g, x.Job.Partition), x.User
@@ -460,6 +482,7 @@ func (x *workflowOp) save() {
 		x.res.Deduplicated = true
 	case x.admitsValue(len(x.Value)):
 		x.step.at = x.m.retryTime()
+		x.step.order, x.step.durationMillis = x.endCall(placeEnd), x.DurationMillis
 		x.addStep(StepDone)
 	}
 }

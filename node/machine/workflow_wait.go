@@ -15,7 +15,11 @@ const textNoSuchWait = "the workflow has no wait and no sealed set with one of t
 // Unless it chooses, one that exists need not look for its signal: it would
 // have taken one that came in time.
 func (x *workflowOp) wait(kind StepKind) {
-	if !x.begin(kind) || x.step.state >= StepDone {
+	if !x.begin(kind) {
+		return
+	}
+	if x.step.state >= StepDone {
+		x.noteFoundEnded()
 		return
 	}
 	var among rivals
@@ -46,6 +50,9 @@ func (x *workflowOp) wait(kind StepKind) {
 	default:
 		x.finishStep(x.index, &x.step, StepTimedOut)
 	}
+	if x.step.state >= StepDone {
+		x.noteEnded()
+	}
 }
 
 // addWait stores a new wait, or refuses.
@@ -69,6 +76,7 @@ func (x *workflowOp) addWait() bool {
 	if hasCome {
 		x.w.taken++
 	}
+	x.movePlace(placeEnd, x.index)
 	x.addStep(StepWaiting)
 	if hasCome {
 		x.take(x.index, s, at, &signal)
@@ -267,7 +275,7 @@ func (x *workflowOp) repeatsSuspension() bool {
 	case op.WorkflowWaitSet, op.WorkflowWaitTime, op.WorkflowWaitSignal, op.WorkflowWaitFirst:
 		return x.index == x.w.waitsFor && !x.has(op.WorkflowHold)
 	default:
-		return x.Action == op.WorkflowSuspend || x.Action == op.WorkflowRestart
+		return x.Action == op.WorkflowSuspend || x.Action == op.WorkflowRestart || x.Action == op.WorkflowDiverge
 	}
 }
 
@@ -283,13 +291,18 @@ func (x *workflowOp) suspend() {
 	x.suspendUntil(x.index, x.step.at)
 }
 
-// suspendUntil ends the delivery. The job is due again at the deadline of a
-// step, unless wake comes first.
+// suspendUntil suspends the job. It is due again at the deadline of a step,
+// unless wake comes first.
 func (x *workflowOp) suspendUntil(index uint16, deadline retryTime) {
-	m, e := x.m, x.entry
 	x.w.waitsFor = index
+	x.movePlace(placeSuspension, index)
 	x.t.put(&x.w)
+	x.endDelivery(deadline)
+}
 
+// endDelivery voids the op's receipt, and has the job sleep until a deadline.
+func (x *workflowOp) endDelivery(deadline retryTime) {
+	m, e := x.m, x.entry
 	q := m.changeQueue(x.g, e.partition)
 	at := q.unlist(e)
 	e.uncountFailure()
@@ -300,6 +313,9 @@ func (x *workflowOp) suspendUntil(index uint16, deadline retryTime) {
 		texts.count(q.c, e.group, -texts.free(e))
 	}
 	q.listFailed(e, at)
+	if x.Action == op.WorkflowDiverge { // nothing has run
+		q.uncountStart(at.tag.key, e.delivery)
+	}
 	x.res.Workflow.Suspended = true
 	if e.marks&markCancelled != 0 {
 		m.settleCancelled(x.g, e.partition, e.seq, causeOf(wire.JobReasonCancelled))

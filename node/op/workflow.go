@@ -79,12 +79,26 @@ const (
 	// Job. ID is the serial of its topic. Alone it says that Job has none.
 	WorkflowHook
 
+	// The next four are of version 8, and the first two of them are fenced.
+
+	// WorkflowPatch saves Value, "true" or "false", unless the patch Name has an
+	// answer.
+	WorkflowPatch
+	// WorkflowDiverge holds Job for Millis. Name is the version of its worker,
+	// and Value the error.
+	WorkflowDiverge
+	// WorkflowProceed lets a held Job go on unchecked, without its open waits.
+	WorkflowProceed
+	// WorkflowWake makes a suspended Job due.
+	WorkflowWake
+
 	workflowActionEnd
 )
 
 var workflowActionNames = [...]string{
 	"invalid", "save", "spawn", "mark", "wait_set", "wait_time", "wait_signal", "signal", "skip_failed", "sweep", "restore", "begin",
 	"fail", "catch", "give_up", "cancel", "status", "wait_first", "suspend", "forget", "restart", "restart_for_signals", "hook",
+	"patch", "diverge", "proceed", "wake",
 }
 
 func (a WorkflowAction) String() string {
@@ -116,7 +130,7 @@ const NoTimeout uint64 = math.MaxUint64
 // those of an Op are.
 //
 //	offset size field
-//	     0    1 action
+//	     0    1 action; since version 8, bit 7: long
 //	     1    1 flags
 //	     2   12 job
 //	    14    8 delivery
@@ -128,7 +142,8 @@ const NoTimeout uint64 = math.MaxUint64
 //	    54    8 cluster
 //	    62    1 length of the name
 //	    63    1 length of the signal
-//	    64      name, signal, value
+//	    64  1+4 if it is long: checked, duration
+//	            name, signal, value
 type WorkflowChange struct {
 	Action    WorkflowAction
 	Flags     uint8
@@ -143,9 +158,17 @@ type WorkflowChange struct {
 	Name      []byte
 	Signal    []byte
 	Value     []byte
+
+	// These are of version 8.
+	Checked        bool   // the run checks its replay, and so must all later ones
+	DurationMillis uint32 // Save, Fail: how long the function took
 }
 
-const workflowFixed = 64
+const (
+	workflowFixed    = 64
+	workflowIsLong   = 0x80
+	workflowLongSize = 5
+)
 
 // Valid reports whether c may be proposed. Any other does not decode.
 func (c *WorkflowChange) Valid() bool {
@@ -153,7 +176,7 @@ func (c *WorkflowChange) Valid() bool {
 	switch c.Action {
 	case WorkflowSave, WorkflowSuspend, WorkflowRestart:
 		valueMax = wire.MaxLargeValue
-	case WorkflowSignal, WorkflowFail, WorkflowStatus, WorkflowWaitFirst:
+	case WorkflowSignal, WorkflowFail, WorkflowStatus, WorkflowWaitFirst, WorkflowPatch, WorkflowDiverge:
 		valueMax = wire.MaxStepValue
 	case WorkflowMark:
 		valueMax = wire.MaxSetMark
@@ -164,13 +187,21 @@ func (c *WorkflowChange) Valid() bool {
 
 // Append appends the encoding of c, which is valid, to b.
 func (c *WorkflowChange) Append(b []byte) []byte {
-	be := binary.BigEndian
+	be, start := binary.BigEndian, len(b)
 	b = c.Job.append(append(b, byte(c.Action), c.Flags))
 	b = be.AppendUint64(b, uint64(c.Delivery))
 	b = be.AppendUint32(be.AppendUint32(b, c.User), c.Index)
 	b = be.AppendUint64(be.AppendUint64(b, c.Millis), c.ID)
 	b = be.AppendUint64(be.AppendUint64(b, c.Timestamp), c.Cluster)
 	b = append(b, byte(len(c.Name)), byte(len(c.Signal)))
+	if c.Checked || c.DurationMillis != 0 {
+		b[start] |= workflowIsLong
+		var checked byte
+		if c.Checked {
+			checked = 1
+		}
+		b = be.AppendUint32(append(b, checked), c.DurationMillis)
+	}
 	return append(append(append(b, c.Name...), c.Signal...), c.Value...)
 }
 
@@ -181,18 +212,25 @@ func (o *Op) WorkflowChange() (c WorkflowChange) {
 	if len(b) < workflowFixed {
 		return c
 	}
-	nameEnd := workflowFixed + int(b[62])
+	nameStart := workflowFixed
+	if b[0]&workflowIsLong != 0 {
+		nameStart += workflowLongSize
+	}
+	nameEnd := nameStart + int(b[62])
 	signalEnd := nameEnd + int(b[63])
 	if signalEnd > len(b) {
 		return c
 	}
-	c.Action, c.Flags = WorkflowAction(b[0]), b[1]
+	c.Action, c.Flags = WorkflowAction(b[0]&^workflowIsLong), b[1]
+	if nameStart > workflowFixed {
+		c.Checked, c.DurationMillis = b[workflowFixed] != 0, be.Uint32(b[workflowFixed+1:])
+	}
 	c.Job.decode(b[2:14])
 	c.Delivery = DeliveryID(be.Uint64(b[14:]))
 	c.User, c.Index = be.Uint32(b[22:]), be.Uint32(b[26:])
 	c.Millis, c.ID, c.Timestamp = be.Uint64(b[30:]), be.Uint64(b[38:]), be.Uint64(b[46:])
 	c.Cluster = be.Uint64(b[54:])
-	c.Name, c.Signal, c.Value = b[workflowFixed:nameEnd:nameEnd], b[nameEnd:signalEnd:signalEnd], b[signalEnd:]
+	c.Name, c.Signal, c.Value = b[nameStart:nameEnd:nameEnd], b[nameEnd:signalEnd:signalEnd], b[signalEnd:]
 	return c
 }
 

@@ -162,6 +162,11 @@ func (rs *receipts) nack(r request, m *wire.Nack) {
 	if !rs.admit(r, x) {
 		return
 	}
+	// An older log takes it as the decline that it also is.
+	if m.Flags&wire.FlagNackDiverged != 0 && rs.view.Settings().Version >= op.VersionEighth {
+		rs.workflows.hold(r, x, m.Text)
+		return
+	}
 	if m.Flags&wire.FlagNackStepBegan != 0 {
 		rs.workflows.noteStepBegan(r, x)
 	}

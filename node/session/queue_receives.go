@@ -84,7 +84,7 @@ func (rs *receives) receive(r request, payload []byte) {
 		Topic: t.ID, Serial: t.Serial, ID: op.ReceiveID(m.ID), Lease: m.LeaseMillis,
 		MaxMsgs: min(m.MaxMsgs, wire.MaxReceiveMsgs), MaxBytes: cmp.Or(m.MaxBytes, rs.cfg.CreditBytes),
 		Wait: m.Flags&wire.FlagReceiveWait != 0, KeyRuns: m.Flags&wire.FlagReceiveKeyRuns != 0,
-		FirstTime: m.Flags&wire.FlagReceiveFirstTime != 0, Workflows: m.Flags&wire.FlagReceiveWorkflows != 0, Arrived: rs.reads.Mark(),
+		FirstTime: m.Flags&wire.FlagReceiveFirstTime != 0, Ability: abilityOf(m.Flags), Arrived: rs.reads.Mark(),
 	}
 	if r.c.receiver == nil {
 		r.c.receiver = rs.shared.NewReceiver(r.c, &r.c.Conn)
@@ -186,4 +186,15 @@ func (e *env) notServing() (wire.Code, string) {
 		return wire.CodeStaleLeaderEpoch, notLeading
 	}
 	return wire.CodeMetadataReadOnly, "the broker stops or begins its next leader epoch: try again in a moment"
+}
+
+// abilityOf returns what the flags of a receive say of its worker.
+func abilityOf(flags uint16) shared.Ability {
+	switch {
+	case flags&wire.FlagReceiveWorkflows == 0:
+		return shared.RunsSteps
+	case flags&wire.FlagReceiveChecks == 0:
+		return shared.ReplaysAll
+	}
+	return shared.ChecksReplays
 }

@@ -63,9 +63,11 @@ type workflowCall struct {
 	message string
 	value   op.Sequence // the record that has the value of the result's step, or 0
 	result  struct {
-		Step      *api.Step `json:"step,omitempty"`
-		Suspended bool      `json:"suspended,omitempty"`
-		Ready     []string  `json:"ready,omitempty"`
+		Step      *api.Step  `json:"step,omitempty"`
+		Suspended bool       `json:"suspended,omitempty"`
+		Ready     []string   `json:"ready,omitempty"`
+		Patch     *api.Patch `json:"patch,omitempty"`
+		Order     uint32     `json:"order,omitempty"`
 	}
 }
 
@@ -77,6 +79,7 @@ var workflowActions = [...]op.WorkflowAction{
 	wire.WorkflowCancel: op.WorkflowCancel, wire.WorkflowStatus: op.WorkflowStatus,
 	wire.WorkflowWaitFirst: op.WorkflowWaitFirst, wire.WorkflowSuspend: op.WorkflowSuspend,
 	wire.WorkflowRestart: op.WorkflowRestart, wire.WorkflowRestartForSignals: op.WorkflowRestartForSignals,
+	wire.WorkflowPatch: op.WorkflowPatch,
 }
 
 // workflowFlags has the flags that a request passes on to its op.
@@ -139,6 +142,7 @@ func (ws *workflows) changeOf(r request, m *wire.WorkflowRequest) op.WorkflowCha
 		Action: workflowActions[m.Action], Name: m.Name, Value: m.Value, Index: m.First + uint32(len(m.Children)),
 		Job:      jobOf(x),
 		Delivery: op.DeliveryID(x.DeliveryID), User: r.c.shareID(), Timestamp: uint64(ws.wall), Millis: op.NoTimeout,
+		Checked: m.Checked || m.Action == wire.WorkflowPatch, DurationMillis: m.DurationMillis,
 	}
 	if m.Flags&wire.FlagWorkflowTimeout != 0 {
 		c.Millis = m.Millis
@@ -188,6 +192,17 @@ func (ws *workflows) noteStepBegan(r request, x wire.Receipt) {
 	c := op.WorkflowChange{Action: op.WorkflowBegin, Job: jobOf(x), Delivery: op.DeliveryID(x.DeliveryID), User: r.c.shareID(), Timestamp: uint64(ws.wall)}
 	ws.complete(&c)
 	ws.proposeChange(&c, Ref{})
+}
+
+// hold executes a NACK with wire.FlagNackDiverged.
+func (ws *workflows) hold(r request, x wire.Receipt, text []byte) {
+	c := op.WorkflowChange{Action: op.WorkflowDiverge, Job: jobOf(x), Delivery: op.DeliveryID(x.DeliveryID), User: r.c.shareID(), Timestamp: uint64(ws.wall)}
+	version, delay := ws.shared.Diverged(c.Job, c.Delivery)
+	c.Name, c.Value, c.Millis = []byte(version), text, uint64(delay.Millis())
+	ws.complete(&c)
+	if code := ws.proposeChange(&c, r.ref()); code != wire.CodeOK {
+		r.refuse(code, "")
+	}
 }
 
 // CompleteWorkflowChange sets the cluster of a change, and op.WorkflowNoRoom if
@@ -259,6 +274,8 @@ func maySuspend(c *op.WorkflowChange) bool {
 	switch c.Action {
 	case op.WorkflowWaitSet, op.WorkflowWaitTime, op.WorkflowWaitSignal, op.WorkflowWaitFirst, op.WorkflowSuspend, op.WorkflowRestart:
 		return c.Flags&op.WorkflowHold == 0
+	case op.WorkflowDiverge:
+		return true
 	}
 	return false
 }
@@ -367,6 +384,7 @@ func (ws *workflows) onCallOutcome(ref uint64, o *op.Op, res *machine.Result) {
 	delete(ws.byRef, ref)
 	ws.ready.Push(call)
 
+	call.result.Order = res.Workflow.Order
 	switch c := o.WorkflowChange(); {
 	case call.code != wire.CodeOK:
 	case res.Workflow.Suspended:
@@ -375,6 +393,9 @@ func (ws *workflows) onCallOutcome(ref uint64, o *op.Op, res *machine.Result) {
 		call.code, call.message = wire.CodeJobCancelled, "the job is cancelled: stop working on it and give it back"
 	case c.Action == op.WorkflowSuspend:
 		call.result.Ready = ws.view.ReadySteps(c.Job, c.Value)
+	case c.Action == op.WorkflowPatch:
+		view, _ := ws.view.Step(c.Job, res.Workflow.Step)
+		call.result.Patch = &api.Patch{Name: string(c.Name), Value: view.Patched}
 	case c.Action == op.WorkflowStatus, c.Action == op.WorkflowGiveUp, c.Action == op.WorkflowRestartForSignals:
 	case c.Action != op.WorkflowSave || res.Deduplicated:
 		view, _ := ws.view.Step(c.Job, res.Workflow.Step)

@@ -9,6 +9,7 @@ const (
 	RunExpired   = "lease_expired" // its worker has not answered in time
 	RunReleased  = "released"      // its worker has given the job back, without a failure
 	RunSuspended = "suspended"     // its workflow has begun to wait
+	RunHeld      = "held"          // it could not come back to its workflow's place
 	RunCancelled = "cancelled"     // the job was cancelled meanwhile
 )
 

@@ -98,9 +98,10 @@ const (
 	Released                 // it was given back, and no attempt has failed
 	Suspended                // its workflow waits
 	Cancelled                // the job was cancelled or purged meanwhile
+	Held                     // it has diverged; since version 8
 )
 
-var outcomeNames = [...]string{"running", "done", "failed", "rejected", "lease_expired", "released", "suspended", "cancelled"}
+var outcomeNames = [...]string{"running", "done", "failed", "rejected", "lease_expired", "released", "suspended", "cancelled", "held"}
 
 func (o Outcome) String() string {
 	if int(o) >= len(outcomeNames) {

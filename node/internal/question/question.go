@@ -53,6 +53,8 @@ type State struct {
 	ReadStep    func(op.Sequence) (format.Record, bool) // in op.StepsPartition; 0 gives an empty record
 	ReadHistory func(op.Sequence) (format.Record, bool) // as ReadStep; a damaged record is empty
 	Resumed     bool
+	// IsOverdue reports whether Answer is called no more, even for a record.
+	IsOverdue func() bool
 
 	// AddJob adds a job with its content to the Jobs of the query's answer. If
 	// it returns false, the page is full or Answer is called again.

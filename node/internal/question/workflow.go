@@ -54,7 +54,8 @@ type Steps struct {
 	After, Max, Cut int
 
 	page   page
-	named  api.Step // the next one, once its own record was read
+	named  api.Step               // the next one, once its own record was read
+	names  map[op.Sequence]string // of the place and the patches, by their records
 	answer api.Steps
 }
 
@@ -62,9 +63,14 @@ type Steps struct {
 func (q *Steps) Answer(s *State) api.Steps {
 	if !s.Resumed {
 		q.page, q.named, q.answer = page{at: q.After}, api.Step{}, api.Steps{Items: []api.Step{}}
+		clear(q.names)
 	}
 	job, exists := s.findJob(q.Job)
-	if exists && !q.addRestarts(s, job) {
+	if exists && q.After == 0 && !(q.addRestarts(s, job) && q.addReplay(s, job)) {
+		// Without these a worker would take the workflow for a new one.
+		if s.IsOverdue() {
+			s.Refuse(wire.CodeBackpressure, "the steps could not be read in time: try again")
+		}
 		return q.answer
 	}
 	for q.answer.Next = ""; exists; q.page.at++ {
@@ -86,7 +92,7 @@ func (q *Steps) Answer(s *State) api.Steps {
 // whether steps may follow.
 func (q *Steps) addRestarts(s *State, job op.Origin) bool {
 	count, seq := s.View.Restarts(job)
-	if q.After > 0 || count == q.answer.Restarts {
+	if count == q.answer.Restarts {
 		return true
 	}
 	rec, ok := s.ReadStep(seq)
@@ -103,9 +109,58 @@ func (q *Steps) addRestarts(s *State, job op.Origin) bool {
 	return q.page.reserve(s, len(*q.answer.Arguments))
 }
 
+var calls = [...]string{
+	machine.CallStep: api.CallStep, machine.CallStart: api.CallStart, machine.CallResult: api.CallResult,
+	machine.CallCancel: api.CallCancel, machine.CallWait: api.CallWait,
+}
+
+// addReplay adds the place and the patches to the first page, and reports
+// whether steps may follow. Each turn renews them, so they are never older than
+// the steps.
+func (q *Steps) addReplay(s *State, job op.Origin) bool {
+	if s.View.Settings().Version < op.VersionEighth {
+		return true
+	}
+	replay, a := s.View.Replay(job), &q.answer
+	hold, _ := s.View.Hold(job)
+	a.Place, a.Patches = &api.ReplayPlace{Calls: []api.ReplayCall{}}, nil
+	a.Proceed, a.Holds = replay.Proceeds, hold.Count
+	for _, call := range replay.Place {
+		name, ok := q.nameIn(s, call.Record)
+		if !ok {
+			return false
+		}
+		a.Place.Calls = append(a.Place.Calls, api.ReplayCall{Name: name, Call: calls[call.Call]})
+	}
+	for _, patch := range replay.Patches {
+		name, ok := q.nameIn(s, patch.Record)
+		if !ok {
+			return false
+		}
+		a.Patches = append(a.Patches, api.Patch{Name: name, Value: patch.Value, Waived: patch.Waived})
+	}
+	return true
+}
+
+// nameIn returns the name in a record, which it reads and counts only once.
+func (q *Steps) nameIn(s *State, seq op.Sequence) (string, bool) {
+	if name, ok := q.names[seq]; ok {
+		return name, true
+	}
+	rec, ok := s.ReadStep(seq)
+	if !ok || !new(page).reserve(s, len(rec.Key)) {
+		return "", false
+	}
+	if q.names == nil {
+		q.names = map[op.Sequence]string{}
+	}
+	q.names[seq] = string(rec.Key)
+	return q.names[seq], true
+}
+
 // add adds a step to the page, and reports whether the next one may follow.
 func (q *Steps) add(s *State, view *machine.StepView) bool {
-	if view.Forgotten {
+	if view.Forgotten || view.Kind == machine.StepPatch {
 		return true
 	}
 	if view.Kind == machine.StepSignal && view.State == machine.StepDone {

@@ -115,6 +115,7 @@ func (q *Workflows) add(s *State, first op.Origin) bool {
 		isCut = isCut || s.Yield()
 		return isCut
 	}
+	inner.IsOverdue = func() bool { return false } // the list goes on at this workflow
 	inner.ReadStep = func(seq op.Sequence) (format.Record, bool) {
 		rec, ok := s.ReadStep(seq)
 		isCut = isCut || !ok

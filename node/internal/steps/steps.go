@@ -8,6 +8,8 @@
 //	a wait for the first its name  its wire.StepNames
 //	a wait for a signal  its name  the name of the signal
 //	a set, or its mark   its name  the mark, if any
+//	a patch              its name  "true" or "false"
+//	a hold               a version its error
 //	a child              none      its result or its error
 package steps
 
@@ -62,6 +64,7 @@ var (
 	kinds = [...]string{
 		machine.StepValue: api.StepValue, machine.StepSet: api.StepSet, machine.StepTime: api.StepWait,
 		machine.StepWait: api.StepSignal, machine.StepSignal: api.StepSignal, machine.StepFirst: api.StepFirst, machine.StepStatus: api.StepValue,
+		machine.StepPatch: api.StepValue,
 	}
 	states = [...]string{
 		machine.StepSpawning: api.StepSpawning, machine.StepWaiting: api.StepWaiting, machine.StepFailed: api.StepFailed,
@@ -74,6 +77,7 @@ var (
 func Describe(v machine.View, s *machine.StepView, now op.LogMillis, wall clock.WallMillis) api.Step {
 	timeOf := func(t op.LogMillis) string { return api.FormatMillis(uint64(wall) + uint64(t-now)) }
 	step := api.Step{Kind: kinds[s.Kind], State: states[s.State], Failures: s.Failures, Revision: s.Set.Revision, Cancelled: s.Set.Cancelled}
+	step.Order, step.StartOrder, step.CancelOrder, step.DurationMs = s.Order, s.Set.StartOrder, s.Set.CancelOrder, s.DurationMillis
 	if s.Kind == machine.StepValue && s.State == machine.StepWaiting {
 		step.State = api.StepRetrying
 	}

@@ -112,10 +112,10 @@ func (d *dispatch) start(job machine.PlannedJob) bool {
 		d.plan.Pass()
 		return true
 	}
-	isNew := d.needsNewerWorker(s, job.Sequence)
+	need := d.needsOf(s, job.Sequence)
 	// These spare the read: the search has failed before in this dispatch.
-	if d.tooNew > 0 && isNew {
-		d.keepForNewerWorker(job)
+	if d.unsuited > 0 && need == d.unmet {
+		d.keepForOtherWorker(job, need)
 		return true
 	}
 	if d.withheld > 0 && d.awaitsSoundWorker(s, job.Sequence) {
@@ -149,18 +149,17 @@ func (d *dispatch) start(job machine.PlannedJob) bool {
 	if r == nil {
 		return false
 	}
-	canReplay := func(r *receive) bool { return r.Workflows || !isNew }
-	if !canReplay(r) {
-		r = d.otherTaker(r, rec.ContentSize(), canReplay)
+	if !need.suitsReceive(r) {
+		r = d.otherTaker(r, rec.ContentSize(), need.suitsReceive)
 	}
 	if r == nil {
-		d.keepForNewerWorker(job)
+		d.keepForOtherWorker(job, need)
 		return true
 	}
 	if d.gs.isDoubted(r.worker, d.group.id) {
 		d.doubted = r.worker
 		if d.awaitsSoundWorker(s, job.Sequence) {
-			r = d.otherTaker(r, rec.ContentSize(), func(r *receive) bool { return canReplay(r) && !d.gs.isDoubted(r.worker, d.group.id) })
+			r = d.otherTaker(r, rec.ContentSize(), func(r *receive) bool { return need.suitsReceive(r) && !d.gs.isDoubted(r.worker, d.group.id) })
 		}
 	}
 	if r == nil {
@@ -249,21 +248,21 @@ func (d *dispatch) withhold() {
 	}
 }
 
-func (d *dispatch) needsNewerWorker(s *scan, seq op.Sequence) bool {
-	return d.gs.view.NeedsNewerWorker(op.Origin{Group: d.group.id, Partition: s.part, Sequence: seq})
-}
+// unsuitedMax is how many jobs stay ready for the next receive that suits them.
+const unsuitedMax = 64
 
-// tooNewMax is how many jobs stay ready for the next receive of a newer worker.
-const tooNewMax = 64
-
-// keepForNewerWorker goes on without a job that the waiting workers would
-// misread. It postpones one that would hold up other jobs.
-func (d *dispatch) keepForNewerWorker(job machine.PlannedJob) {
+// keepForOtherWorker goes on without a job that suits none of the waiting
+// workers. It postpones one that would hold up other jobs.
+func (d *dispatch) keepForOtherWorker(job machine.PlannedJob, need needs) {
+	if need.avoid != 0 { // the last worker of another version may leave
+		d.retryIn(holdDelay)
+	}
 	if d.skipped >= skippedMax { // a suitable receive may be further back
 		d.retryIn(retryPause)
 	}
-	d.tooNew++
-	if d.tooNew <= tooNewMax && !job.Unreached {
+	d.unsuited++
+	d.unmet = need
+	if d.unsuited <= unsuitedMax && !job.Unreached {
 		d.plan.Hold()
 		return
 	}
@@ -338,7 +337,7 @@ func (d *dispatch) readPlanned(asked machine.PlannedJob) {
 func (d *dispatch) fillFromKey(r *receive, s *scan) {
 	for r.hasRoomFor(0) {
 		job, ok := d.plan.NextOfKey()
-		if !ok || !d.look() || !r.Workflows && d.needsNewerWorker(s, job.Sequence) {
+		if !ok || !d.look() || !d.needsOf(s, job.Sequence).suitsReceive(r) {
 			return
 		}
 		rec, ok, _ := d.gs.host.Record(d.state.Topic, s.part, job.Sequence)

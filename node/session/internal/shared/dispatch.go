@@ -40,7 +40,8 @@ type dispatch struct {
 	doubted  *worker // the last such one whose turn it was
 	withheld int     // last attempts that no sound worker has asked for
 	skipped  int     // receives of doubted workers that have lost their turns
-	tooNew   int     // jobs that no receive can replay
+	unsuited int     // jobs that suit no receive
+	unmet    needs   // of the last of them
 	wait     wait
 
 	format4Dispatch

@@ -37,6 +37,7 @@ type Groups struct {
 	notified container.FIFO[*topicWaiters]
 	runnable container.FIFO[*group]
 	timers   container.Deadlines // by group id
+	walks    container.Deadlines // likewise, for offerWalk
 	receives int
 
 	toSend  container.FIFO[Client] // their outboxes can send
@@ -394,7 +395,7 @@ func (gs *Groups) HasWork() bool {
 
 // Deadline returns when the next timer is due, or clock.Never.
 func (gs *Groups) Deadline() clock.Instant {
-	return min(gs.timers.Earliest(), gs.workers.nextProbe(), gs.workers.nextForgetting())
+	return min(gs.timers.Earliest(), gs.walks.Earliest(), gs.workers.nextProbe(), gs.workers.nextForgetting())
 }
 
 // WakeDue wakes the groups whose timers are due or whose topics were notified,
@@ -408,7 +409,7 @@ func (gs *Groups) WakeDue() {
 			gs.wakeOne(gs.notified.Pop())
 		} else if gs.scanning {
 			gs.scanNext()
-		} else if !gs.wakeWorker() {
+		} else if !gs.wakeWorker() && !gs.walkDue() {
 			return
 		}
 		gs.work.Visit(1)

@@ -198,6 +198,9 @@ func (gs *Groups) messageOf(r *receive, part op.PartitionID, d *machine.Delivery
 		m.Flags |= wire.FlagMsgFirstTime
 		m.FirstTime = d.First
 	}
+	if r.Ability == ChecksReplays && gs.view.Settings().Version >= op.VersionEighth {
+		m.Flags |= wire.FlagMsgKeepsPlace
+	}
 	if d.Attempts > 1 {
 		m.Flags |= wire.FlagMsgRedelivered
 	}

@@ -17,10 +17,10 @@ type Request struct {
 	Wait     bool // if no job is ready, it waits for one
 	KeyRuns  bool // it accepts several jobs of one key
 
-	Worker    string // "" if its caller has no name
-	Version   string // of the worker's code, or ""
-	FirstTime bool   // its MSGs say when each job was first delivered
-	Workflows bool   // its worker can replay all workflows
+	Worker    string  // "" if its caller has no name
+	Version   string  // of the worker's code, or ""
+	FirstTime bool    // its MSGs say when each job was first delivered
+	Ability   Ability // of its worker
 	Arrived   quorum.Mark
 }
 

@@ -57,8 +57,7 @@ func (rr *Receiver) Accept(id op.GroupID, req *Request) {
 	if g.byID == nil {
 		g.byID = map[op.ReceiveID]*receive{}
 	}
-	r := &receive{Request: *req, owner: rr, group: g, worker: gs.enlist(id, req.Worker)}
-	r.worker.version = req.Version
+	r := &receive{Request: *req, owner: rr, group: g, worker: gs.enlist(id, req)}
 	r.settlesBefore = g.settles.proposed
 	g.byID[r.ID] = r
 	g.arrived.PushBack(&r.inState, r)

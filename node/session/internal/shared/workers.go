@@ -47,6 +47,9 @@ type roster struct {
 	absent  int
 	leaving container.List[worker] // absent and not known to be gone, by absentSince
 
+	present map[code]int // counts those that are not absent
+	walk    offerWalk
+
 	failures uint64 // of all its workers, also the forgotten ones
 
 	succeededAt clock.Instant // when a job last did
@@ -56,10 +59,10 @@ type roster struct {
 // worker is all receives of a group that have one name. Those without a name
 // are the worker "".
 type worker struct {
-	name    string
-	version string // of its last receive
-	group   rosterKey
-	roster  *roster // nil once it is forgotten
+	name   string
+	code   // of its last receive
+	group  rosterKey
+	roster *roster // nil once it is forgotten
 
 	inRoster, inSound, inAbsent, inLeaving container.Link[worker]
 	soundList                              *container.List[worker] // that inSound is in, or nil
@@ -70,6 +73,7 @@ type worker struct {
 	successes, failures uint64
 	receivedAt          clock.Instant
 	absentSince         clock.Instant
+	isPresent           bool // roster.present counts it
 
 	probation
 }
@@ -81,11 +85,17 @@ func (gs *Groups) rosterKeyOf(id op.GroupID) rosterKey {
 }
 
 // enlist counts a new receive for its worker, and returns that.
-func (gs *Groups) enlist(id op.GroupID, name string) *worker {
-	key := gs.rosterKeyOf(id)
-	w := gs.workers.find(key, name)
+func (gs *Groups) enlist(id op.GroupID, req *Request) *worker {
+	key, runs := gs.rosterKeyOf(id), code{req.Version, req.Ability}
+	w := gs.workers.find(key, req.Worker)
+	appears := w == nil || w.code != runs || w.isGone(gs.host.Now())
 	if w == nil {
-		w = gs.workers.add(key, name)
+		w = gs.workers.add(key, req.Worker)
+	}
+	if appears {
+		w.setPresent(false)
+		w.code = runs
+		gs.onAppeared(id, w)
 	}
 	w.receives++
 	w.receivedAt = gs.host.Now()
@@ -106,6 +116,7 @@ func (gs *Groups) notePresence(w *worker) {
 	default:
 		gs.workers.endAbsence(w)
 	}
+	w.setPresent(!w.inAbsent.Linked())
 	switch {
 	case w.isFailing():
 		w.listAsSound(nil)
@@ -114,6 +125,20 @@ func (gs *Groups) notePresence(w *worker) {
 	default:
 		w.listAsSound(&w.roster.sound)
 	}
+}
+
+// setPresent counts a worker in roster.present, or no longer.
+func (w *worker) setPresent(isPresent bool) {
+	switch present := w.roster.present; {
+	case isPresent == w.isPresent:
+	case isPresent:
+		present[w.code]++
+	case present[w.code] == 1:
+		delete(present, w.code)
+	default:
+		present[w.code]--
+	}
+	w.isPresent = isPresent
 }
 
 func (w *worker) isGone(now clock.Instant) bool {
@@ -166,7 +191,7 @@ func (ws *workers) add(key rosterKey, name string) *worker {
 	}
 	ro := ws.rosters[key]
 	if ro == nil {
-		ro = &roster{byName: map[string]*worker{}}
+		ro = &roster{byName: map[string]*worker{}, present: map[code]int{}}
 		ws.rosters[key] = ro
 	}
 	w := &worker{name: name, group: key, roster: ro}

@@ -1,0 +1,303 @@
+package machine
+
+// This file has what a run needs to check its replay: the place, the order of
+// calls, and patches (workflows.md, "Places"). Since version 8.
+
+import (
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// replayState is the part of a workflowRow that version 8 has added.
+type replayState struct {
+	lastOrder uint32
+	placeStep uint16
+	placeKind placeKind
+	marks     replayMarks
+}
+
+// placeKind says how placeStep names the place.
+type placeKind uint8
+
+// The kinds. Their numbers are in checkpoints.
+const (
+	placeDerived    placeKind = iota // no run of version 8 has moved it, so it follows from the steps
+	placeEnd                         // the step's own call, which for a set is its wait
+	placeStart                       // the start of a set
+	placeCancel                      // the cancel of a set
+	placeSuspension                  // all waits of the suspension that was to end at the step's deadline
+)
+
+type replayMarks uint8
+
+// The marks. Their numbers are in checkpoints.
+const (
+	replayChecked        replayMarks = 1 << iota // only a worker that can check a replay gets the job
+	replayProceeds                               // runs check nothing until one moves the place
+	replayProceedsIfHeld                         // an operator has let it proceed while it was running
+)
+
+func (r replayState) has(mark replayMarks) bool { return r.marks&mark != 0 }
+
+const textPatches = "a workflow has at most 256 patches: retire old ones, and do not make their names from data"
+
+func (x *workflowOp) isEighth() bool { return x.m.settings.Version >= op.VersionEighth }
+
+// movePlace notes where the run is. The caller stores the workflow.
+func (x *workflowOp) movePlace(kind placeKind, index uint16) {
+	if !x.isEighth() {
+		return
+	}
+	r := &x.w.replay
+	r.placeKind, r.placeStep = kind, index
+	r.marks &^= replayProceeds
+	x.t.endHold(&x.w)
+}
+
+// nextOrder returns a new order, or 0 below version 8. The caller stores the
+// workflow.
+func (x *workflowOp) nextOrder() uint32 {
+	if x.isEighth() {
+		x.w.replay.lastOrder++
+	}
+	return x.w.replay.lastOrder
+}
+
+// endCall makes a call of the op's step the place, and returns its order. The
+// caller stores the workflow.
+func (x *workflowOp) endCall(kind placeKind) uint32 {
+	x.movePlace(kind, x.index)
+	return x.nextOrder()
+}
+
+// noteEnded follows an op that has made its stored step final.
+func (x *workflowOp) noteEnded() {
+	if !x.isEighth() {
+		return
+	}
+	x.step.order = x.endCall(placeEnd)
+	x.t.putStep(&x.w, x.index, x.step)
+	x.t.put(&x.w)
+}
+
+// noteFoundEnded orders a wait that a signal or a child has ended, when a run
+// first asks for it. The place stays, because the request may be a repeat.
+func (x *workflowOp) noteFoundEnded() {
+	if x.step.order == 0 && x.isEighth() {
+		x.step.order = x.nextOrder()
+		x.t.putStep(&x.w, x.index, x.step)
+		x.t.put(&x.w)
+	}
+}
+
+// orderOfCall returns the order of the call that the op belongs to, or 0.
+func (x *workflowOp) orderOfCall() uint32 {
+	switch x.Action {
+	case op.WorkflowMark:
+		set, _ := x.t.sets.Get(x.ref().key())
+		return set.startOrder
+	case op.WorkflowCancel:
+		set, _ := x.t.sets.Get(x.ref().key())
+		return set.cancelOrder
+	default:
+		return x.step.order
+	}
+}
+
+// patch saves the answer of a patch, unless it has one. Like a status, that is
+// no progress.
+func (x *workflowOp) patch() {
+	switch {
+	case !x.begin(StepPatch):
+	case x.exists:
+		x.res.Deduplicated = true
+	case len(x.m.stepsWhere(&x.w, step.isPatch)) >= wire.MaxPatches:
+		x.refuse(WorkflowAtLimit, textPatches)
+	case x.hasRoom():
+		if string(x.Value) == "true" {
+			x.step.marks |= stepPatched
+		}
+		x.step.at = x.m.retryTime()
+		x.w.taken++
+		x.t.endHold(&x.w)
+		x.storeStep(StepDone)
+	}
+}
+
+func (s step) isPatch() bool { return s.kind == StepPatch }
+
+// Call is one of the calls that a handler can make for a step.
+type Call uint8
+
+// The calls.
+const (
+	CallStep Call = iota
+	CallStart
+	CallResult
+	CallCancel
+	CallWait
+)
+
+// ownCall returns the call that ends a step.
+func (s *step) ownCall() Call {
+	switch s.kind {
+	case StepValue:
+		return CallStep
+	case StepSet:
+		return CallResult
+	default:
+		return CallWait
+	}
+}
+
+// CallView is a call of a place. Record has the name of its step.
+type CallView struct {
+	_      struct{}
+	Call   Call
+	Step   int
+	Record op.Sequence
+}
+
+func (s numberedStep) view(call Call) CallView {
+	return CallView{Call: call, Step: int(s.index), Record: s.record}
+}
+
+// place returns the calls at which the last run of a workflow stopped.
+func (m *Machine) place(w *workflow) []CallView {
+	t, r := workflowsOf(m), w.replay
+	if r.placeKind == placeDerived {
+		return m.derivePlace(w)
+	}
+	row, _ := t.steps.Get(stepRef{w.id, r.placeStep}.key())
+	s := numberedStep{r.placeStep, row}
+	switch r.placeKind {
+	case placeStart:
+		return []CallView{s.view(CallStart)}
+	case placeCancel:
+		return []CallView{s.view(CallCancel)}
+	case placeSuspension:
+		return ownCalls(m.waitsOfSuspension(w, s.index))
+	default:
+		return []CallView{s.view(s.ownCall())}
+	}
+}
+
+func ownCalls(steps []numberedStep) (calls []CallView) {
+	for _, s := range steps {
+		calls = append(calls, s.view(s.ownCall()))
+	}
+	return calls
+}
+
+// waitsOfSuspension returns the waits of the last suspension, which was to end
+// at the deadline of a step. For noStep there are none.
+func (m *Machine) waitsOfSuspension(w *workflow, index uint16) []numberedStep {
+	s, ok := workflowsOf(m).steps.Get(stepRef{w.id, index}.key())
+	switch {
+	case !ok:
+		return nil
+	case s.has(stepAwaited):
+		return m.stepsWhere(w, func(s step) bool { return s.has(stepAwaited) })
+	}
+	return []numberedStep{{index, s}}
+}
+
+// derivePlace returns the waits of the last suspension, or the newest step if
+// a run has added that since.
+func (m *Machine) derivePlace(w *workflow) []CallView {
+	named := m.stepsWhere(w, func(s step) bool { return s.isNamed() })
+	if len(named) == 0 {
+		return nil
+	}
+	newest, waits := named[len(named)-1], m.waitsOfSuspension(w, w.waitsFor)
+	firstEnd, awaitsNewest := forever, false
+	for _, s := range waits {
+		awaitsNewest = awaitsNewest || s.index == newest.index
+		if s.state >= StepDone {
+			firstEnd = min(firstEnd, s.at)
+		}
+	}
+	// No run gets past a suspension before one of its waits has ended.
+	if len(waits) > 0 && (awaitsNewest || firstEnd == forever || newest.at < firstEnd) {
+		return ownCalls(waits)
+	}
+	// The wait for a set may lie behind steps that an operator had forgotten.
+	// Its start cannot.
+	if newest.kind == StepSet {
+		return []CallView{newest.view(CallStart)}
+	}
+	return []CallView{newest.view(newest.ownCall())}
+}
+
+// forgetPlace follows the loss of steps. The newest one that remains becomes
+// the place. The caller stores the workflow.
+func (w *workflow) forgetPlace() {
+	w.replay.placeKind, w.replay.placeStep = placeDerived, 0
+	w.waitsFor = noStep
+}
+
+// ReplayView is what a run needs to check its replay.
+type ReplayView struct {
+	_        struct{}
+	Place    []CallView
+	Patches  []PatchView
+	Proceeds bool
+}
+
+// PatchView is a saved patch. Record has its name.
+type PatchView struct {
+	_      struct{}
+	Record op.Sequence
+	Value  bool
+	Waived bool // a run need not ask for it
+}
+
+// Replay returns the place and the patches of a job.
+func (v View) Replay(job op.Origin) ReplayView {
+	w, ok := v.workflow(job)
+	if !ok {
+		return ReplayView{}
+	}
+	view := ReplayView{Place: v.m.place(&w), Proceeds: w.replay.has(replayProceeds)}
+	for _, s := range v.m.stepsWhere(&w, step.isPatch) {
+		view.Patches = append(view.Patches, PatchView{Record: s.record, Value: s.has(stepPatched), Waived: s.has(stepWaived)})
+	}
+	return view
+}
+
+// IsChecked reports whether only a receive with wire.FlagReceiveChecks may get
+// a job.
+func (v View) IsChecked(job op.Origin) bool {
+	if workflowsOf(v.m).checked == 0 {
+		return false
+	}
+	w, _ := v.workflow(job)
+	return w.replay.has(replayChecked)
+}
+
+// replay returns what is wrong with the place or the orders of a workflow, or
+// "".
+func (c *workflowCheck) replay(w *workflow) string {
+	if c.m.settings.Version < op.VersionEighth && w.replay != (replayState{}) {
+		return "it has a place below version 8"
+	}
+	if w.state == workflowFreeing || c.t.isRestarting(w) {
+		return ""
+	}
+	seen := map[uint32]bool{}
+	for index, s := range c.t.stepsOf(w) {
+		set, _ := c.t.sets.Get(stepRef{w.id, index}.key())
+		for _, order := range [...]uint32{s.order, set.startOrder, set.cancelOrder} {
+			if order > w.replay.lastOrder || order != 0 && seen[order] {
+				return "an order is given twice, or ahead of its time"
+			}
+			seen[order] = true
+		}
+	}
+	for _, call := range c.m.place(w) {
+		if s, ok := c.t.steps.Get(stepRef{w.id, uint16(call.Step)}.key()); !ok || !s.isNamed() {
+			return "its place is no step"
+		}
+	}
+	return ""
+}
