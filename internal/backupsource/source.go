@@ -4,6 +4,7 @@ package backupsource
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"sync"
 	"time"
@@ -18,6 +19,9 @@ const (
 	// renewEvery is well below the 30 s after which a broker ends a backup.
 	renewEvery = 5 * time.Second
 )
+
+// ErrDamaged matches the error for a file whose bytes are wrong.
+var ErrDamaged = errors.New("damaged")
 
 // ReadFunc reads a part of a file, and also returns the size of the file.
 type ReadFunc func(ctx context.Context, path string, offset int64, into []byte) (n int, size int64, err error)
@@ -65,7 +69,7 @@ func (s *Source) Feed(ctx context.Context, f *catchup.File, take func([]byte) er
 		}
 		done, err = f.Feed(data, size)
 		if err != nil {
-			return fmt.Errorf("the %s's file %s is damaged at offset %d: %w", s.owner, f.Path(), f.Checked(), err)
+			return s.damaged(f.Path(), f.Checked(), err)
 		}
 		if done {
 			data = data[:f.Checked()-at]
@@ -76,6 +80,10 @@ func (s *Source) Feed(ctx context.Context, f *catchup.File, take func([]byte) er
 		at += int64(len(data))
 	}
 	return nil
+}
+
+func (s *Source) damaged(path string, offset int64, why error) error {
+	return fmt.Errorf("the %s's file %s is %w at offset %d: %w", s.owner, path, ErrDamaged, offset, why)
 }
 
 // KeepPinned reads a byte now and then, so that the broker keeps its files

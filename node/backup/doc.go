@@ -7,7 +7,8 @@
 // The life of a backup: [Take] fills DIR/partial, file by file. A segment that
 // DIR has is linked, and of one that has grown only the rest is fetched. When
 // all is synced, partial is renamed to op-N, and earlier backups are removed.
-// [Restore] copies the highest op-N into an empty directory.
+// [Restore] copies the highest op-N into an empty directory, or goes on with
+// the files that an interrupted restore has left there.
 //
 // Invariants:
 //
@@ -19,8 +20,8 @@
 //     run has also loaded its checkpoint, as a broker would.
 //  3. A segment of DIR is used only if the broker has the same last record at
 //     the same place.
-//  4. A restored directory gets its superblock last. Before that no broker
-//     starts on it.
+//  4. A restored directory gets its superblock last. Before that it has a mark,
+//     and no broker starts on it. A restore removes files only beside that mark.
 //
 // It keeps one backup in a directory. It neither compresses nor encrypts.
 package backup

@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"time"
 
+	"github.com/mortarmq/mortarmq/internal/backupsource"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
@@ -105,7 +106,7 @@ func (s *state) lastBefore(ctx context.Context, t op.TopicID, p op.PartitionID, 
 	if log, _ := s.view.Partition(t, p); t%2 == 1 && int64(log.LastTimestamp) <= at {
 		return log.LastSeq, nil // as in most old backups
 	}
-	tail := s.tails[partitionOf{t, p}]
+	tail := s.tails[backupsource.Partition{Topic: t, ID: p}]
 	var parts []part
 	dir := filepath.Join(s.root, format.PartitionDirOf(t, tail.Generation, p))
 	list, _ := names(dir) // a partition with a short tail has no directory

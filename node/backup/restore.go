@@ -1,6 +1,7 @@
 package backup
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"crypto/rand"
@@ -8,6 +9,8 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"strings"
+	"sync/atomic"
 
 	"github.com/mortarmq/mortarmq/internal/backupsource"
 	"github.com/mortarmq/mortarmq/node/catchup"
@@ -24,10 +27,17 @@ type RestoreOptions struct {
 	// PauseRetention adds the file PauseName, so that the broker removes
 	// nothing.
 	PauseRetention bool
+	// Once makes a restore succeed, and copy nothing, if one with this option
+	// has made the directory from the same backup. A broker may have run since.
+	Once bool
+	// Progress counts the bytes that are in place, unless it is nil.
+	Progress *atomic.Int64
 }
 
 // Restore makes dataDir, which is empty or missing, the directory of a single
-// node with the backup in dir. If that fails, it leaves dataDir empty.
+// node with the backup in dir. If the backup's files are damaged, it leaves
+// dataDir empty. After any other failure, or a crash, the next call goes on with
+// what is there. No broker starts on it meanwhile.
 //
 // If root calls it, the files go to the owner of dataDir, or to the owner of
 // the directory above it if dataDir is missing.
@@ -106,7 +116,11 @@ type restorer struct {
 	ctx    context.Context
 	source *backupsource.Source
 	to     *tree
-	result Result
+	// earlier reads the segments that an earlier try has restored.
+	earlier  *backupsource.Source
+	was      format.Superblock // of the backup
+	progress *atomic.Int64
+	result   Result
 }
 
 func (r *restorer) run(was format.Superblock, metadataFirst uint64, dataDir string, o RestoreOptions) (none Result, err error) {
@@ -116,44 +130,119 @@ func (r *restorer) run(was format.Superblock, metadataFirst uint64, dataDir stri
 		return none, err
 	}
 	defer unlock()
-	if len(list) > 0 {
-		return none, unsuitable("%s is not empty: move it away, or choose another directory", dataDir)
+	if !isRestorable(dataDir, list) {
+		return checkRestored(dataDir, &was, o)
 	}
-	sb := o.superblock(was)
-	r.result = resultOf(&sb)
+	r.was = was
+	r.progress = cmp.Or(o.Progress, new(atomic.Int64))
+	r.earlier = backupsource.New(r.readEarlier, "restore", 0)
 	r.to = newTree(dataDir)
 	r.to.owner = owner
-	err = catchup.Walk(&was, metadataFirst, r.copyFile)
-	if err == nil {
-		err = checkState(dataDir, &sb, "backup")
+	sb, err := r.to.begin(was, o)
+	if err != nil {
+		return none, err
 	}
-	if err == nil && o.PauseRetention {
+	r.result = resultOf(&sb)
+
+	err = catchup.Walk(&was, metadataFirst, r.restoreFile)
+	if errors.Is(err, backupsource.ErrDamaged) {
+		return none, errors.Join(err, r.to.abandon())
+	} else if err != nil {
+		return none, err
+	}
+	if err := checkState(dataDir, &sb, "backup"); err != nil {
+		return none, errors.Join(err, r.to.abandon())
+	}
+	if o.PauseRetention {
 		err = r.to.pauseRetention() // before the superblock lets a broker start
 	}
-	if err == nil {
-		err = r.to.finish(sb)
+	if err == nil && o.Once {
+		err = r.to.write(originName, originOf(&was))
 	}
 	if err != nil {
-		return none, errors.Join(err, r.to.remove(format.SuperblockName, PauseName), r.to.remove(topDirs[:]...))
+		return none, err
 	}
-	return r.result, nil
+	return r.result, r.to.complete()
 }
 
-func (r *restorer) copyFile(f *catchup.File) error {
-	err := r.to.create(f.Path(), func(out *os.File) error {
-		synced := &syncedFile{file: out}
-		if err := r.source.Feed(r.ctx, f, synced.append); err != nil {
+// checkRestored answers a restore into a directory that is not empty.
+func checkRestored(dataDir string, was *format.Superblock, o RestoreOptions) (Result, error) {
+	sb, err := readSuperblock(dataDir)
+	origin, _ := os.ReadFile(filepath.Join(dataDir, originName)) // most directories have none
+	if err == nil && o.Once && bytes.Equal(origin, originOf(was)) {
+		return Result{ClusterID: sb.ClusterID, Op: uint64(was.CheckpointOp)}, nil
+	}
+	if err == nil && sb.CheckpointHash == was.CheckpointHash && sb.JournalCurrent == 0 {
+		return Result{}, unsuitable("%s is not empty: it has all of this backup already", dataDir)
+	}
+	return Result{}, unsuitable("%s is not empty: move it away, or choose another directory", dataDir)
+}
+
+func (r *restorer) restoreFile(f *catchup.File) error {
+	restore := r.copyFile
+	if r.hasSegment(f) {
+		restore = r.keepFile
+	}
+	if err := restore(f); err != nil {
+		return err
+	}
+	name, index := f.Index()
+	if index == nil {
+		return nil
+	}
+	return r.to.create(name, func(out *os.File) error {
+		if _, err := out.Write(index); err != nil {
 			return err
 		}
 		return format.SetCluster(out, r.result.ClusterID)
 	})
-	r.result.CopiedBytes += f.Checked()
-	name, index := f.Index()
-	if err != nil || index == nil {
-		return err
+}
+
+// hasSegment feeds f with the file of an earlier try, and reports whether that
+// is whole. Otherwise f is as it was.
+func (r *restorer) hasSegment(f *catchup.File) bool {
+	info, err := os.Lstat(r.to.at(f.Path()))
+	if err != nil || !strings.HasPrefix(f.Path(), format.TopicsDir+"/") {
+		return false
 	}
-	return r.to.create(name, func(out *os.File) error {
-		if _, err := out.Write(index); err != nil {
+	if r.earlier.Feed(r.ctx, f, func([]byte) error { return nil }) != nil || f.Checked() != info.Size() {
+		f.Reset()
+		return false
+	}
+	return true
+}
+
+// readEarlier reads a restored segment as the backup has it: with the old
+// cluster id.
+func (r *restorer) readEarlier(ctx context.Context, name string, offset int64, into []byte) (int, int64, error) {
+	n, size, err := r.to.read(ctx, name, offset, into)
+	if err != nil || offset > 0 {
+		return n, size, err
+	}
+	h, err := format.DecodeSegmentHeader(into[:n])
+	if err != nil || h.ClusterID != r.result.ClusterID {
+		return 0, 0, cmp.Or(err, errDiffers)
+	}
+	h.ClusterID = r.was.ClusterID
+	h.PutSegment(into)
+	return n, size, nil
+}
+
+func (r *restorer) keepFile(f *catchup.File) error {
+	r.result.KeptBytes += f.Checked()
+	r.progress.Add(f.Checked())
+	return r.to.want(f.Path())
+}
+
+func (r *restorer) copyFile(f *catchup.File) error {
+	return r.to.create(f.Path(), func(out *os.File) error {
+		synced := &syncedFile{file: out}
+		err := r.source.Feed(r.ctx, f, func(piece []byte) error {
+			r.result.CopiedBytes += int64(len(piece))
+			r.progress.Add(int64(len(piece)))
+			return synced.append(piece)
+		})
+		if err != nil {
 			return err
 		}
 		return format.SetCluster(out, r.result.ClusterID)

@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 
+	"github.com/mortarmq/mortarmq/internal/backupsource"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
@@ -16,12 +17,7 @@ type state struct {
 	root  string
 	read  func(name string) ([]byte, error)
 	view  machine.View
-	tails map[partitionOf]format.Tail
-}
-
-type partitionOf struct {
-	topic op.TopicID
-	part  op.PartitionID
+	tails backupsource.Tails
 }
 
 // checkState returns an error if no broker would start on the checkpoint that
@@ -52,7 +48,7 @@ func CheckState(sb *format.Superblock, metadataFirst uint64, files map[string][]
 func (s *state) load(sb *format.Superblock, metadataFirst uint64) error {
 	m := machine.New()
 	s.view = m.View()
-	s.tails = map[partitionOf]format.Tail{}
+	s.tails = backupsource.Tails{}
 	if err := s.loadMetadata(m, sb, metadataFirst); err != nil {
 		return err
 	}
@@ -124,27 +120,9 @@ func (s *state) loadBlocks(name, magic string, loadPiece func([]byte) error) err
 		case k.Kind == format.BlockPiece:
 			err = loadPiece(k.Payload)
 		case k.Kind == format.BlockTails:
-			err = s.addTails(k.Payload)
+			err = s.tails.Add(k.Payload)
 		}
 		at += size
 	}
 	return err
-}
-
-// addTails adds a block of tails. Those of one partition follow each other.
-func (s *state) addTails(b []byte) error {
-	for len(b) > 0 {
-		t, size, err := format.DecodeTail(b)
-		if err != nil {
-			return err
-		}
-		key := partitionOf{t.Topic, t.Partition}
-		all := s.tails[key]
-		all.Generation = t.Generation
-		all.Shared = append(all.Shared, t.Shared...)
-		all.Records = append(all.Records, t.Records...)
-		s.tails[key] = all
-		b = b[size:]
-	}
-	return nil
 }

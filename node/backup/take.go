@@ -111,7 +111,7 @@ func (t *taker) attempt() error {
 	if t.offer, err = format.DecodeSuperblock(begun.Superblock, 0); err != nil {
 		return fmt.Errorf("the broker's superblock: %w", err)
 	}
-	if err := t.checkHistory(); err != nil {
+	if err := t.checkHistory(uint64(begun.MetadataFirst)); err != nil {
 		return err
 	}
 	t.result = resultOf(&t.offer)
@@ -120,12 +120,13 @@ func (t *taker) attempt() error {
 }
 
 // checkHistory refuses an offer that does not come after the earlier backup.
-func (t *taker) checkHistory() error {
+func (t *taker) checkHistory(first uint64) error {
 	if t.earlier == "" {
 		return nil
 	}
 	now := &t.offer
-	switch was, err := readSuperblock(t.earlier); {
+	was, err := readSuperblock(t.earlier)
+	switch {
 	case err != nil:
 		return fmt.Errorf("%w: back up into a new directory", err)
 	case was.ClusterID != now.ClusterID:
@@ -134,6 +135,17 @@ func (t *taker) checkHistory() error {
 		return t.diverged("is of another history: one side was restored, has grown or has shrunk")
 	case was.CheckpointOp >= now.CheckpointOp || was.CheckpointEpoch > now.CheckpointEpoch:
 		return t.diverged("has entries that the broker lacks")
+	}
+
+	offered, err := t.source.History(t.ctx, now, first)
+	if err != nil {
+		return err
+	}
+	// Damage in the earlier backup must not prevent the next one. If it is the
+	// broker that fails, the copy will fail too.
+	stored, _ := backupsource.New(newTree(t.earlier).read, "backup", 0).History(t.ctx, &was, metadataFirst(t.earlier, &was))
+	if relation, _ := backupsource.Relate(t.ctx, stored, offered); relation == backupsource.Diverged {
+		return t.diverged("has other records than the broker, so one side comes from a copied data directory")
 	}
 	return nil
 }

@@ -14,6 +14,9 @@ import (
 // topDirs are the directories at the top of a data directory.
 var topDirs = [...]string{format.CheckpointsDir, format.MetadataDir, format.TopicsDir, format.JournalDir}
 
+// tmpSuffix ends the name of a file until it is whole.
+const tmpSuffix = ".tmp"
+
 // tree is a data directory that is being made.
 type tree struct {
 	root   string
@@ -67,7 +70,7 @@ func (t *tree) create(name string, fill func(*os.File) error) error {
 	if err := t.want(name); err != nil {
 		return err
 	}
-	f, err := os.OpenFile(t.at(name)+".tmp", os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o640)
+	f, err := os.OpenFile(t.at(name)+tmpSuffix, os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o640)
 	if err != nil {
 		return err
 	}
@@ -94,11 +97,26 @@ func (t *tree) link(name, from string) bool {
 	return t.want(name) == nil && (from == t.at(name) || os.RemoveAll(t.at(name)) == nil && os.Link(from, t.at(name)) == nil)
 }
 
-// finish adds a journal without entries and, when all is synced, the
-// superblock.
+// finish adds the superblock when all else is synced.
 func (t *tree) finish(sb format.Superblock) error {
-	// Recovery fills the empty file, as if its preparation was interrupted.
+	if err := t.settleAll(); err != nil {
+		return err
+	}
+	return errors.Join(t.write(format.SuperblockName, superblockFile(sb)), syncDir(t.root))
+}
+
+// superblockFile returns the superblock of a tree, in both slots.
+func superblockFile(sb format.Superblock) []byte {
+	// Recovery fills the empty journal file, as if its preparation was interrupted.
 	sb.JournalFirst, sb.JournalCurrent = 1, 0
+	slots := make([]byte, format.SuperblockSize)
+	sb.Put(slots, 0)
+	sb.Put(slots[format.SuperblockSlotSize:], 1)
+	return slots
+}
+
+// settleAll adds a journal without entries, and syncs all names.
+func (t *tree) settleAll() error {
 	if err := t.write(format.JournalName(1), nil); err != nil {
 		return err
 	}
@@ -107,13 +125,7 @@ func (t *tree) finish(sb format.Superblock) error {
 			return err
 		}
 	}
-	if err := syncDir(t.root); err != nil {
-		return err
-	}
-	slots := make([]byte, format.SuperblockSize)
-	sb.Put(slots, 0)
-	sb.Put(slots[format.SuperblockSlotSize:], 1)
-	return errors.Join(t.write(format.SuperblockName, slots), syncDir(t.root))
+	return syncDir(t.root)
 }
 
 // settle removes what earlier attempts have left under dir, and syncs the names

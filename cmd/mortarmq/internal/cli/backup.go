@@ -5,8 +5,9 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
-	"path/filepath"
+	"os"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/spf13/pflag"
@@ -67,7 +68,11 @@ func takeBackup(ctx context.Context, c *call, a *admin.Client) error {
 	if o.every != 0 && (o.every < time.Second || o.every > api.BackupEveryMax) {
 		return usagef("--every: %v is out of range (1s to 31d)", o.every)
 	}
-	store, err := openStore(ctx, c.args[0])
+	patience := storePatience
+	if o.every != 0 {
+		patience = 0 // a series tries again by itself, and frees the broker meanwhile
+	}
+	store, err := c.openStore(ctx, c.args[0], patience)
 	if err != nil {
 		return err
 	}
@@ -78,18 +83,32 @@ func takeBackup(ctx context.Context, c *call, a *admin.Client) error {
 
 	from := a.Backup()
 	from.Every = o.every
-	warnf := func(format string, args ...any) { c.notef("warning: "+format, args...) }
-	writer := offsite.Writer{Store: store, Rate: rate, Keep: keep, Now: time.Now, Warnf: warnf}
+	writer := offsite.Writer{Store: store, Rate: rate, Keep: keep, Source: c.backupSource(), Now: time.Now, Warnf: c.warnOfBackup}
+	checkVersioning := sync.OnceFunc(func() {
+		if err := store.CheckVersioning(ctx); err != nil {
+			c.warnOfBackup("%v", err)
+		}
+	})
 	take := func() (backup.Result, error) {
 		if store == nil {
 			return backup.Take(ctx, from, c.args[0], rate)
 		}
-		return writer.Take(ctx, from)
+		r, err := writer.Take(ctx, from)
+		if err == nil && keep != 0 {
+			checkVersioning()
+		}
+		return r, err
 	}
 	if o.every == 0 {
 		return c.printBackup(take())
 	}
 	return c.repeatBackup(ctx, o.every, take)
+}
+
+// backupSource says where this command runs, and which broker it asks.
+func (c *call) backupSource() string {
+	host, _ := os.Hostname() // the text is only a hint
+	return fmt.Sprintf("on %s from %s", host, c.admin)
 }
 
 // repeatBackup takes backups until it is interrupted.
@@ -129,71 +148,6 @@ func isSetUpWrongly(err error) bool {
 	code, _ := client.CodeOf(err)
 	isRefused := code == wire.CodeAuthFailed || code == wire.CodeNotPermitted || errors.Is(err, s3store.ErrRefused)
 	return isRefused || errors.Is(err, backup.ErrDirectory) || errors.Is(err, backup.ErrDiverged)
-}
-
-type restoreOptions struct {
-	backup.RestoreOptions
-	backupChoice
-}
-
-func restoreFlags(f *pflag.FlagSet, c *call) {
-	o := &restoreOptions{}
-	c.values = o
-	o.addFlags(f)
-	f.BoolVar(&o.SameCluster, "same-cluster", false, "keep the cluster_id; only if the old broker is gone for good")
-	f.BoolVar(&o.PauseRetention, "pause-retention", false, "the broker removes nothing, until DATA_DIR/"+backup.PauseName+" is removed")
-	f.Uint16Var(&o.NodeID, "node-id", 1, "node_id of the broker that will use DATA_DIR")
-}
-
-func restoreBackup(ctx context.Context, c *call) error {
-	o := c.values.(*restoreOptions)
-	if o.NodeID < 1 || o.NodeID > 65534 {
-		return usagef("--node-id: %d is out of range (1 to 65534)", o.NodeID)
-	}
-	r, err := c.restore(ctx, o)
-	if err == nil && !o.PauseRetention {
-		c.warnOfExpiry(ctx, c.args[1])
-	}
-	return c.printBackup(r, err)
-}
-
-func (c *call) restore(ctx context.Context, o *restoreOptions) (none backup.Result, err error) {
-	if urlScheme.MatchString(c.args[1]) {
-		return none, usagef("DATA_DIR is a URL: name the backup first, and then a directory")
-	}
-	found, err := o.find(ctx, c.args[0])
-	if err != nil {
-		return none, err
-	}
-	if found == nil {
-		return backup.Restore(ctx, c.args[0], c.args[1], o.RestoreOptions)
-	}
-	from, err := c.openChosen(ctx, found, o.backupChoice)
-	if err != nil {
-		return none, err
-	}
-	return backup.RestoreFrom(ctx, from, c.args[1], o.RestoreOptions)
-}
-
-// topicsNamedMax bounds the topics that a warning names.
-const topicsNamedMax = 5
-
-// warnOfExpiry says what retention will remove from a restored directory. The
-// restore is complete by now, so an error here does not fail the command.
-func (c *call) warnOfExpiry(ctx context.Context, dataDir string) {
-	remedy := fmt.Sprintf("to keep them, restore with --pause-retention, or create the file %s before the start", filepath.Join(dataDir, backup.PauseName))
-	switch e, err := backup.Expires(ctx, dataDir, time.Now()); {
-	case err != nil:
-		c.notef("warning: cannot count the messages that retention will remove (%v); %s", err, remedy)
-	case e.Removed > 0:
-		if len(e.Topics) > topicsNamedMax {
-			e.Topics = append(e.Topics[:topicsNamedMax], "...")
-		}
-		c.notef("warning: the first start will remove %d of %s for their age, in %s; %s",
-			e.Removed, plural(e.Messages, "message"), strings.Join(e.Topics, ", "), remedy)
-	case e.ByBroker > 0:
-		c.notef("if the broker's configuration has keys for retention, the first start may remove up to %s; %s", plural(e.ByBroker, "message"), remedy)
-	}
 }
 
 func (c *call) printBackup(r backup.Result, err error) error {

@@ -7,6 +7,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/spf13/pflag"
@@ -22,8 +23,11 @@ import (
 // A scheme has two letters or more, because C:// is a path on Windows.
 var urlScheme = regexp.MustCompile(`^\s*([A-Za-z][A-Za-z0-9+.-]+)://`)
 
+// storePatience is how long a command waits for a store that is away.
+const storePatience = 10 * time.Minute
+
 // openStore returns nil if place is a directory.
-func openStore(ctx context.Context, place string) (offsite.Store, error) {
+func (c *call) openStore(ctx context.Context, place string, patience time.Duration) (*s3store.Store, error) {
 	match := urlScheme.FindStringSubmatch(place)
 	switch {
 	case match == nil && strings.HasPrefix(place, "s3:"):
@@ -33,11 +37,31 @@ func openStore(ctx context.Context, place string) (offsite.Store, error) {
 	case !strings.EqualFold(match[1], "s3"):
 		return nil, usagef("%s:// is not known: name a directory or s3://BUCKET/PREFIX; AWS_ENDPOINT_URL chooses a service other than S3", match[1])
 	}
-	store, err := s3store.Open(ctx, strings.TrimSpace(place))
+	store, err := s3store.Open(ctx, strings.TrimSpace(place), s3store.Options{Patience: patience, Warnf: c.warnOfBackup})
 	if err != nil {
 		return nil, usagef("%v", err)
 	}
 	return store, nil
+}
+
+// backupNotes orders the lines that the transfers of a backup or restore print.
+var backupNotes sync.Mutex
+
+// noteOfBackup is notef for any goroutine.
+func (c *call) noteOfBackup(format string, args ...any) {
+	backupNotes.Lock()
+	defer backupNotes.Unlock()
+	c.notef(format, args...)
+}
+
+func (c *call) warnOfBackup(format string, args ...any) { c.noteOfBackup("warning: "+format, args...) }
+
+// takenBy returns a clause that says where a backup comes from, if that is known.
+func takenBy(b offsite.Backup) string {
+	if b.Source == "" {
+		return ""
+	}
+	return ", taken " + b.Source
 }
 
 func backupTime(b offsite.Backup) string { return b.Time.Format("2006-01-02T15:04:05.000Z07:00") }
@@ -63,10 +87,10 @@ type chosenBackups struct {
 	damage   *offsite.Damage  // if it is set, the list lacks some
 }
 
-// find returns nothing if place is a directory, and otherwise one timeline or
-// more.
-func (o *backupChoice) find(ctx context.Context, place string) ([]chosenBackups, error) {
-	store, err := openStore(ctx, place)
+// find returns nothing if the first argument is a directory, and otherwise one
+// timeline or more.
+func (o *backupChoice) find(ctx context.Context, c *call) ([]chosenBackups, error) {
+	store, err := c.openStore(ctx, c.args[0], storePatience)
 	if err == nil && store == nil && *o != (backupChoice{}) {
 		err = usagef("a directory holds one backup, so --at and --timeline need an s3:// URL")
 	}
@@ -110,7 +134,7 @@ func (o *backupChoice) find(ctx context.Context, place string) ([]chosenBackups,
 }
 
 func listBackups(ctx context.Context, c *call) error {
-	found, err := c.values.(*backupChoice).find(ctx, c.args[0])
+	found, err := c.values.(*backupChoice).find(ctx, c)
 	if err != nil {
 		return err
 	}
@@ -130,30 +154,32 @@ func listBackups(ctx context.Context, c *call) error {
 }
 
 // openChosen returns the one backup that a restore means. It never guesses.
-func (c *call) openChosen(ctx context.Context, found []chosenBackups, o backupChoice) (backup.Broker, error) {
+func (c *call) openChosen(ctx context.Context, found []chosenBackups, o backupChoice) (_ backup.Broker, size int64, _ error) {
 	if len(found) > 1 {
-		text := "there are backups of several timelines, and the newest may be that of an empty broker. Choose one:"
+		text := "there are backups of several timelines, and the newest may be that of an empty broker or of a copy. Choose one:"
 		for _, chosen := range found {
 			text += "\n  --timeline " + chosen.timeline.Name
 			if n := len(chosen.backups); n > 0 {
-				text += fmt.Sprintf("  (%s, %s)", backupTime(chosen.backups[n-1]), plural(chosen.backups[n-1].Bytes, "byte"))
+				last := chosen.backups[n-1]
+				text += fmt.Sprintf("  (%s, %s%s)", backupTime(last), plural(last.Bytes, "byte"), takenBy(last))
 			}
 		}
-		return nil, usagef("%s", text)
+		return nil, 0, usagef("%s", text)
 	}
 	chosen := found[0]
 	if len(chosen.backups) == 0 {
-		return nil, chosen.damage
+		return nil, 0, chosen.damage
 	}
 	b := chosen.backups[len(chosen.backups)-1]
 	if chosen.damage != nil && o.at == "" {
-		return nil, fmt.Errorf("%w; --at %s takes the last of the other backups", chosen.damage, backupTime(b))
+		return nil, 0, fmt.Errorf("%w; --at %s takes the last of the other backups", chosen.damage, backupTime(b))
 	}
 	if chosen.damage != nil {
 		c.notef("warning: %v, and its backup may be a later one", chosen.damage)
 	}
-	c.notef("restoring the backup of %s, from the timeline %s", backupTime(b), chosen.timeline.Name)
-	return chosen.timeline.Open(ctx, b)
+	c.notef("restoring the backup of %s, from the timeline %s%s", backupTime(b), chosen.timeline.Name, takenBy(b))
+	from, err := chosen.timeline.Open(ctx, b)
+	return from, b.Bytes, err
 }
 
 func (c *call) verifyChosen(ctx context.Context, found []chosenBackups) error {

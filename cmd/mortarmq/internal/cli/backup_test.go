@@ -3,10 +3,14 @@
 package cli
 
 import (
+	"bufio"
 	"crypto/sha256"
+	"io"
 	"os"
 	"strings"
+	"sync/atomic"
 	"testing"
+	"time"
 )
 
 // Goal: backup, restore and verify refuse what they must, and say why.
@@ -45,10 +49,32 @@ func TestBackupRefusals(t *testing.T) {
 		{"restore @/b @/data --node-id 0", exitUsage, "--node-id"},
 		{"restore @/b @/data --same-cluster", exitOK, "01000000000000000000000000000000"},
 		{"restore @/b @/data", exitUsage, "not empty"},
+		{"restore @/b @/data --once", exitUsage, "all of this backup already"},
+		{"restore @/b @/pod --once", exitOK, ""},
+		{"restore @/b @/pod --once", exitOK, "stays as it is"},
+		{"verify @/pod", exitOK, "format version"},
+		{"backup @/b --token-file @/token", exitOK, ""},
+		{"restore @/b @/pod --once", exitUsage, "move it away"},
 		{"verify @/data", exitOK, "format version"},
 	} {
 		if out, code := b.run(strings.ReplaceAll(step.line, "@", top)); code != step.code || !strings.Contains(out, step.text) {
 			t.Errorf("%s: exit %d: %s", step.line, code, out)
+		}
+	}
+}
+
+// Goal: a restore says how far it is, also while nothing arrives.
+func TestRestoreProgress(t *testing.T) {
+	out, in := io.Pipe()
+	c := &call{Env: &Env{Stderr: in}}
+	var done atomic.Int64
+	done.Store(3 << 19)
+	defer c.showRestored(&done, 4<<20, time.Millisecond)()
+	defer out.Close()
+	lines := bufio.NewReader(out)
+	for range 2 {
+		if line, _ := lines.ReadString('\n'); line != "mortarmq: restored 1.5 of 4.0 MiB\n" {
+			t.Error(line)
 		}
 	}
 }

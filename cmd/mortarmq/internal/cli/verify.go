@@ -20,7 +20,7 @@ import (
 // summary. The exit code is 4 if it is damaged.
 func verifyDir(ctx context.Context, c *call) error {
 	dir := c.args[0]
-	if found, err := c.values.(*backupChoice).find(ctx, dir); err != nil {
+	if found, err := c.values.(*backupChoice).find(ctx, c); err != nil {
 		return err
 	} else if found != nil {
 		return c.verifyChosen(ctx, found)

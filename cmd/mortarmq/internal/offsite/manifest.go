@@ -13,6 +13,7 @@ import (
 
 	"github.com/klauspost/compress/zstd"
 
+	"github.com/mortarmq/mortarmq/internal/backupsource"
 	"github.com/mortarmq/mortarmq/node/catchup"
 	"github.com/mortarmq/mortarmq/node/format"
 )
@@ -35,6 +36,8 @@ type Backup struct {
 	Time   time.Time `json:"time"` // it has nothing that happened later
 	Op     uint64    `json:"op"`
 	Bytes  int64     `json:"bytes"` // of its files
+	// Source says where it was taken, for a person who chooses a timeline.
+	Source string `json:"source,omitempty"`
 }
 
 // manifest has the files of a backup, and lists the earlier backups.
@@ -48,7 +51,8 @@ type manifest struct {
 	// Continued says that the manifest of Earlier[0] lists further backups.
 	Continued bool `json:"continued,omitempty"`
 
-	offer format.Superblock // decoded
+	offer   format.Superblock     // decoded
+	history *backupsource.History // nil until it is read
 }
 
 // file is a file of a data directory.

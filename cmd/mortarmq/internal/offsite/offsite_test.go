@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"log/slog"
 	"maps"
+	"net/http"
 	"os"
 	"slices"
 	"strings"
@@ -69,6 +70,17 @@ func (s *site) publish(count int) {
 	must(0, p.Close(s.Context()))
 }
 
+// post adds a message to that partition. Unlike a producer, it leaves no entry
+// in the metadata log.
+func (s *site) post() {
+	url := "http://" + s.broker.AdminAddr() + "/v1/topics/t/messages"
+	answer := must(http.Post(url, "application/json", strings.NewReader(`{"key": "k", "value": "v"}`)))
+	defer answer.Body.Close()
+	if answer.StatusCode != http.StatusOK {
+		s.Fatal(answer.Status)
+	}
+}
+
 func (s *site) writer(keep time.Duration, before func(key string) error) *Writer {
 	warnf := func(format string, args ...any) { s.warnings += fmt.Sprintf(format+"\n", args...) }
 	return &Writer{Store: memoryStore{s.bucket, before}, Keep: keep, Now: func() time.Time { return s.now }, Warnf: warnf}
@@ -112,6 +124,11 @@ func (s *site) expectSound() (count int) {
 func (s *site) restore(h Timeline, b Backup) (messages int) {
 	dir := s.TempDir()
 	must(backup.RestoreFrom(s.Context(), must(h.Open(s.Context(), b)), dir, backup.RestoreOptions{}))
+	return s.serve(dir)
+}
+
+// serve starts a broker on a directory, and counts its messages.
+func (s *site) serve(dir string) (messages int) {
 	s.start(dir)
 	for _, p := range must(s.admin.Topic(s.Context(), "t")).Items {
 		messages += int(p.LastSeq)
@@ -239,6 +256,67 @@ func TestOtherTimelines(t *testing.T) {
 	}
 	if got := s.restore(lost, must(lost.Backups(t.Context()))[0]); got != 101 {
 		t.Errorf("%d messages", got)
+	}
+}
+
+// Goal: a broker on a copied directory displaces nothing, though it has passed
+// the last backup and no segment differs. Each broker keeps to its own timeline,
+// also after a restart. A directory refuses the copy.
+func TestCopiedBroker(t *testing.T) {
+	for name, publish := range map[string]func(*site){"Metadata": func(s *site) { s.publish(1) }, "Records": (*site).post} {
+		t.Run(name, func(t *testing.T) { testCopiedBroker(t, publish) })
+	}
+}
+
+func testCopiedBroker(t *testing.T, publish func(*site)) {
+	production, staging, backupDir := t.TempDir(), t.TempDir(), t.TempDir()
+	s := newSite(t, production)
+	s.publish(1)
+	must(0, s.broker.Close())
+	must(0, os.CopyFS(staging, os.DirFS(production)))
+	for round := range 2 {
+		for _, dir := range []string{production, staging} {
+			s.start(dir)
+			publish(s)
+			for i := 0; dir == staging && i < 5; i++ {
+				publish(s)
+			}
+			must(s.take(s.writer(0, nil)))
+			_, err := backup.Take(t.Context(), s.admin.Backup(), backupDir, 0)
+			if dir == staging && !errors.Is(err, backup.ErrDiverged) || dir == production && err != nil {
+				t.Errorf("round %d: %v", round, err)
+			}
+			must(0, s.broker.Close())
+		}
+	}
+
+	timelines := s.timelines()
+	if len(timelines) != 2 || strings.Count(s.warnings, "\n") != 1 || !strings.Contains(s.warnings, "copied data directory") {
+		t.Fatalf("%v: %s", timelines, s.warnings)
+	}
+	for i, want := range []int{3, 13} {
+		if backups := must(timelines[i].Backups(t.Context())); len(backups) != 2 || s.restore(timelines[i], backups[1]) != want {
+			t.Errorf("timeline %d has %v", i, backups)
+		}
+	}
+}
+
+// Goal: a broker continues its timeline after each restart, also when the last
+// records of a backup have moved into a segment.
+func TestRestartsContinue(t *testing.T) {
+	dir := t.TempDir()
+	s := newSite(t, dir)
+	w := s.writer(0, nil)
+	for _, count := range []int{1, 1, 1500, 1} {
+		s.publish(count)
+		must(0, s.broker.Close())
+		s.start(dir)
+		s.post()
+		must(s.take(w))
+		must(s.take(s.writer(0, nil)))
+	}
+	if s.warnings != "" {
+		t.Error(s.warnings)
 	}
 }
 

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/mortarmq/mortarmq/internal/backupsource"
 	"github.com/mortarmq/mortarmq/node/format"
 )
 
@@ -144,6 +145,25 @@ func (tl Timeline) manifest(ctx context.Context, number uint64) (*manifest, erro
 		return nil, tl.changed(key)
 	}
 	return m, nil
+}
+
+// relate compares a backup with the history of a broker.
+func (tl Timeline) relate(ctx context.Context, m *manifest, to *backupsource.History) (relation backupsource.Relation, err error) {
+	files := backupsource.New((&reader{timeline: tl, manifest: m}).Read, "backup", 0)
+	// A lost chunk must not prevent the next backup.
+	if m.history == nil {
+		history, err := files.History(ctx, &m.offer, m.MetadataFirst)
+		if err != nil && !isDamage(err) {
+			return backupsource.Undecided, err
+		}
+		m.history = history
+	}
+	m.history.Files = files // it may have been read from the broker
+	relation, err = backupsource.Relate(ctx, m.history, to)
+	if isDamage(err) {
+		return backupsource.Undecided, nil
+	}
+	return relation, err
 }
 
 // content returns the bytes of a chunk, and checks them.

@@ -2,6 +2,7 @@ package offsite
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -31,6 +32,7 @@ const (
 var (
 	errOvertaken = errors.New("another program has added a backup meanwhile")
 	errDiverged  = errors.New("the broker does not continue the last backup")
+	errCopied    = fmt.Errorf("%w: one of the two comes from a copied data directory", errDiverged)
 )
 
 // Writer adds backups to a store. It is for one goroutine.
@@ -39,9 +41,11 @@ type Writer struct {
 	// Rate bounds the bytes that are fetched in a second. 0 is no bound.
 	Rate int64
 	// Keep is the age up to which some backups stay. With 0 all of them do.
-	Keep  time.Duration
-	Now   func() time.Time
-	Warnf func(format string, args ...any)
+	Keep time.Duration
+	// Source goes into each Backup.
+	Source string
+	Now    func() time.Time
+	Warnf  func(format string, args ...any)
 
 	timeline Timeline
 	base     *manifest // its newest one; an empty one if it has none
@@ -51,6 +55,8 @@ type Writer struct {
 	auditedAt time.Time
 	sweeper   sweeper
 	hasProbed bool
+	// left has the timelines that this Take cannot continue, and why.
+	left map[string]error
 }
 
 // Broker is a source of backups that wants to hear of their success.
@@ -61,6 +67,7 @@ type Broker interface {
 
 // Take adds a backup of a broker, and prunes earlier ones.
 func (w *Writer) Take(ctx context.Context, from Broker) (r backup.Result, err error) {
+	w.left = map[string]error{}
 	for range attemptsMax {
 		r, err = w.attempt(ctx, from)
 		switch {
@@ -69,9 +76,8 @@ func (w *Writer) Take(ctx context.Context, from Broker) (r backup.Result, err er
 			w.prune(ctx)
 			return r, nil
 		case errors.Is(err, errDiverged):
-			if err := w.fork(ctx, err); err != nil {
-				return r, err
-			}
+			w.left[w.timeline.Name] = err
+			w.timeline, w.base = Timeline{}, nil
 		case !errors.Is(err, errOvertaken) && !errors.Is(err, catchup.ErrNeedsJournal) && !isDamage(err):
 			return r, err
 		}
@@ -104,10 +110,15 @@ func (w *Writer) attempt(ctx context.Context, from backup.Broker) (none backup.R
 	files := backupsource.New(from.Read, "broker", w.Rate)
 	defer files.KeepPinned(ctx, &m.offer)()
 
-	if err := w.findBase(ctx, &m.offer); err != nil {
+	m.history, err = files.History(ctx, &m.offer, m.MetadataFirst)
+	if err != nil {
+		return none, err
+	}
+	if err := w.findBase(ctx, m); err != nil {
 		return none, err
 	}
 	m.Number = w.base.Number + 1
+	m.Source = w.Source
 	m.Op = uint64(m.offer.CheckpointOp)
 	u := upload{timeline: w.timeline, from: files, base: w.base, manifest: m, known: w.known}
 	if err := u.run(ctx); err != nil {
@@ -117,27 +128,28 @@ func (w *Writer) attempt(ctx context.Context, from backup.Broker) (none backup.R
 	return backup.Result{ClusterID: m.offer.ClusterID, Op: m.Op, CopiedBytes: u.newBytes, KeptBytes: m.Bytes - u.newBytes}, w.commit(ctx, m)
 }
 
-// findBase makes base the backup that offer continues.
-func (w *Writer) findBase(ctx context.Context, offer *format.Superblock) error {
-	stem := stemOf(offer)
-	wasKnown := strings.HasPrefix(w.timeline.Name, stem)
+// findBase makes base the backup that next continues.
+func (w *Writer) findBase(ctx context.Context, next *manifest) error {
+	wasKnown := strings.HasPrefix(w.timeline.Name, stemOf(&next.offer))
 	if !wasKnown {
-		count, others, err := w.countTimelines(ctx, stem)
-		if err != nil {
+		if err := w.chooseTimeline(ctx, next); err != nil {
 			return err
-		}
-		w.open(stem, max(count, 1))
-		if count == 0 && others > 0 {
-			w.Warnf("this broker is new, or was restored, so it begins the timeline %s; the backups of other timelines stay as they are", w.timeline.Name)
 		}
 		if err := w.catchUp(ctx); err != nil {
 			return err
 		}
 	}
+	if w.base.Number == 0 {
+		return nil
+	}
 
-	last := &w.base.offer
+	relation, err := w.timeline.relate(ctx, w.base, next.history)
 	switch {
-	case last.CheckpointOp < offer.CheckpointOp && last.CheckpointEpoch <= offer.CheckpointEpoch:
+	case err != nil:
+		return err
+	case relation == backupsource.Diverged:
+		return errCopied
+	case w.base.offer.CheckpointOp < next.offer.CheckpointOp:
 		return nil
 	case wasKnown:
 		return fmt.Errorf("%w: it lacks some of its entries", errDiverged)
@@ -146,41 +158,83 @@ func (w *Writer) findBase(ctx context.Context, offer *format.Superblock) error {
 	return errOvertaken
 }
 
-// countTimelines returns the highest count behind stem, and how many timelines
-// have another stem.
-func (w *Writer) countTimelines(ctx context.Context, stem string) (highest, others int, err error) {
-	timelines, err := Timelines(ctx, w.Store)
-	for _, tl := range timelines {
-		if count, err := strconv.Atoi(strings.TrimPrefix(tl.Name, stem)); err == nil {
-			highest = max(highest, count)
-		} else {
-			others++
-		}
-	}
-	return highest, others, err
+// candidate is a timeline that a broker may continue, with its newest backup.
+type candidate struct {
+	timeline Timeline
+	newest   *manifest
+	relation backupsource.Relation
 }
 
-// fork begins a new timeline, so that nothing displaces the present one.
-func (w *Writer) fork(ctx context.Context, why error) error {
-	former := w.timeline.Name
-	stem := former[:strings.LastIndex(former, "-")+1]
-	count, _, err := w.countTimelines(ctx, stem)
+// chooseTimeline opens the timeline that next continues. If there is none it
+// begins one, so that nothing is displaced.
+func (w *Writer) chooseTimeline(ctx context.Context, next *manifest) error {
+	timelines, err := Timelines(ctx, w.Store)
 	if err != nil {
 		return err
 	}
-	// Otherwise another writer has begun the next timeline already.
-	if former == fmt.Sprint(stem, count) {
-		count++
+	stem := stemOf(&next.offer)
+	var candidates []candidate
+	highest := 0
+	for _, tl := range timelines {
+		count, err := strconv.Atoi(strings.TrimPrefix(tl.Name, stem))
+		if err != nil {
+			continue // it has another stem
+		}
+		highest = max(highest, count)
+		switch c, err := w.examine(ctx, tl, next); {
+		case errors.Is(err, errDiverged):
+			w.left[tl.Name] = err
+		case err != nil:
+			return err
+		default:
+			candidates = append(candidates, c)
+		}
 	}
-	w.open(stem, count)
-	w.Warnf("%v; the timeline %s stays as it is, and %s begins", why, former, w.timeline.Name)
+	if len(candidates) > 0 {
+		best := slices.MaxFunc(candidates, func(a, b candidate) int {
+			return cmp.Or(cmp.Compare(a.relation, b.relation), a.newest.Time.Compare(b.newest.Time))
+		})
+		w.open(best.timeline, best.newest)
+		return nil
+	}
+
+	w.open(Timeline{Name: fmt.Sprint(stem, highest+1), store: w.Store}, &manifest{})
+	if former := fmt.Sprint(stem, highest); highest > 0 {
+		w.Warnf("%v; the timeline %s stays as it is, and %s begins", w.left[former], former, w.timeline.Name)
+	} else if len(timelines) > 0 {
+		w.Warnf("this broker is new, or was restored, so it begins the timeline %s; the backups of other timelines stay as they are", w.timeline.Name)
+	}
 	return nil
 }
 
-func (w *Writer) open(stem string, count int) {
-	w.timeline = Timeline{Name: fmt.Sprint(stem, count), store: w.Store}
-	w.sweeper = sweeper{timeline: w.timeline}
-	w.setBase(&manifest{})
+// examine returns an error that matches errDiverged if next cannot go into tl.
+func (w *Writer) examine(ctx context.Context, tl Timeline, next *manifest) (c candidate, err error) {
+	if why := w.left[tl.Name]; why != nil {
+		return c, why
+	}
+	number, err := tl.newestBelow(ctx, numberMax)
+	if err != nil {
+		return c, err
+	}
+	c.timeline = tl
+	c.newest, err = tl.manifest(ctx, number)
+	if isDamage(err) {
+		return c, explainDamage(ctx, tl, number, err)
+	} else if err != nil {
+		return c, err
+	}
+	c.relation, err = tl.relate(ctx, c.newest, next.history)
+	if err == nil && c.relation == backupsource.Diverged {
+		return c, errCopied
+	}
+	return c, err
+}
+
+func (w *Writer) open(tl Timeline, newest *manifest) {
+	w.timeline = tl
+	w.sweeper = sweeper{timeline: tl}
+	w.auditedAt = time.Time{}
+	w.setBase(newest)
 }
 
 func (w *Writer) setBase(m *manifest) {
@@ -203,7 +257,7 @@ func (w *Writer) catchUp(ctx context.Context) error {
 			m, err = w.timeline.manifest(ctx, newest)
 		}
 		if isDamage(err) {
-			return w.explainDamage(ctx, newest, err)
+			return explainDamage(ctx, w.timeline, newest, err)
 		} else if err != nil {
 			return err
 		}
@@ -218,8 +272,8 @@ func (w *Writer) catchUp(ctx context.Context) error {
 }
 
 // explainDamage returns the error for a newest manifest that cannot be read.
-func (w *Writer) explainDamage(ctx context.Context, number uint64, damage error) error {
-	newest, err := w.timeline.newestBelow(ctx, numberMax)
+func explainDamage(ctx context.Context, tl Timeline, number uint64, damage error) error {
+	newest, err := tl.newestBelow(ctx, numberMax)
 	switch {
 	case err != nil:
 		return err
@@ -307,7 +361,7 @@ func (w *Writer) listEarlier(ctx context.Context, m *manifest) (err error) {
 	if base.Continued {
 		m.Earlier, _, err = w.timeline.listedBy(ctx, base.Number)
 		if isDamage(err) {
-			return w.explainDamage(ctx, base.Number, err)
+			return explainDamage(ctx, w.timeline, base.Number, err)
 		}
 	}
 	// One reading of a clock that is far ahead must not make all backups old.

@@ -11,11 +11,11 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"iter"
 	"net/http"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
@@ -24,6 +24,7 @@ import (
 	awshttp "github.com/aws/aws-sdk-go-v2/aws/transport/http"
 	"github.com/aws/aws-sdk-go-v2/config"
 	"github.com/aws/aws-sdk-go-v2/service/s3"
+	"github.com/aws/aws-sdk-go-v2/service/s3/types"
 	"github.com/aws/smithy-go"
 	"github.com/aws/smithy-go/logging"
 
@@ -31,65 +32,66 @@ import (
 )
 
 const (
-	triesMax   = 8
-	backoffMax = 2 * time.Second
-	// A store that takes a request and stays silent has failed.
-	answerTimeout = 30 * time.Second
+	triesMax = 8
 	// tryTimeout lets eight chunks pass a line of 1 Mbit/s.
 	tryTimeout = 5 * time.Minute
+	// versioningTimeout bounds the requests that only lead to a warning.
+	versioningTimeout = 10 * time.Second
 )
 
-// ErrRefused matches the answers that point at a mistake in the set-up.
-var ErrRefused = errors.New("the store refuses")
+// Options say how a Store meets an outage. The zero value works.
+type Options struct {
+	// Patience is how long a call waits for a store that has answered before.
+	// With 0 it fails after a few quick tries.
+	Patience time.Duration
+	// Warnf hears of outages and stalls, from any goroutine. It may be nil.
+	Warnf func(format string, args ...any)
+
+	stallTimeout time.Duration // default 30 s
+	backoffMax   time.Duration // default 2 s
+}
 
 // Store is the objects below a prefix.
 type Store struct {
-	client *s3.Client
-	bucket string
-	prefix string // empty, or ending with a slash
+	location
+	client  *s3.Client
+	outages *outages
+	// hasSeenVersion says that the store gave an upload a version id.
+	hasSeenVersion atomic.Bool
 }
 
 // Open takes s3://BUCKET/PREFIX. Credentials, region and endpoint come from
 // AWS's variables, files and roles. It sends no request.
-func Open(ctx context.Context, url string) (*Store, error) {
-	_, rest, _ := strings.Cut(url, "://")
-	rest, option, _ := strings.Cut(rest, "?")
-	bucket, prefix, _ := strings.Cut(rest, "/")
-	isVirtual := option == "addressing=virtual"
-	switch {
-	case strings.Contains(bucket, ":") || strings.Contains(bucket, "@"):
-		// The message leaves the URL out, because that may have a secret.
-		return nil, errors.New("write s3://BUCKET/PREFIX; the keys go into AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, and a host into AWS_ENDPOINT_URL")
-	case bucket == "":
-		return nil, errors.New("the URL has no bucket: write s3://BUCKET/PREFIX")
-	case strings.HasSuffix(bucket, "--x-s3"):
-		return nil, errors.New("a directory bucket does not list its objects in order: use a general purpose bucket")
-	case option != "" && !isVirtual:
-		return nil, errors.New("the only option of the URL is ?addressing=virtual; use AWS_REGION and AWS_ENDPOINT_URL for the rest")
+func Open(ctx context.Context, url string, options Options) (*Store, error) {
+	where, err := parseLocation(url)
+	if err != nil {
+		return nil, err
 	}
-	s := &Store{bucket: bucket}
-	for part := range strings.FieldsFuncSeq(prefix, func(r rune) bool { return r == '/' }) {
-		s.prefix += part + "/"
-	}
+	options.stallTimeout = cmp.Or(options.stallTimeout, 30*time.Second)
+	options.backoffMax = cmp.Or(options.backoffMax, 2*time.Second)
+	s := &Store{location: where, outages: &outages{Options: options}}
 
-	transport := awshttp.NewBuildableClient().WithTimeout(tryTimeout).
-		WithTransportOptions(func(t *http.Transport) { t.ResponseHeaderTimeout = answerTimeout })
-	settings, err := config.LoadDefaultConfig(ctx, config.WithHTTPClient(transport), config.WithDefaultRegion("us-east-1"), config.WithLogger(logging.Nop{}))
+	httpClient := awshttp.NewBuildableClient().WithTimeout(tryTimeout)
+	settings, err := config.LoadDefaultConfig(ctx, config.WithHTTPClient(httpClient), config.WithDefaultRegion("us-east-1"), config.WithLogger(logging.Nop{}))
 	if err != nil {
 		return nil, fmt.Errorf("the settings for AWS: %w", err)
 	}
 	s.client = s3.NewFromConfig(settings, func(o *s3.Options) {
 		// Most other services have no host name for each bucket, and some lack
 		// the newer checksums. All check Content-MD5.
-		o.UsePathStyle = o.BaseEndpoint != nil && !isVirtual
+		o.UsePathStyle = o.BaseEndpoint != nil && !s.isVirtual
 		o.RequestChecksumCalculation = aws.RequestChecksumCalculationWhenRequired
 		o.ResponseChecksumValidation = aws.ResponseChecksumValidationWhenRequired
+		o.HTTPClient = transport{next: o.HTTPClient, outages: s.outages}
+		o.APIOptions = append(o.APIOptions, leaveEncodingUnsigned)
 		o.Retryer = retry.AddWithErrorCodes(retry.NewStandard(func(r *retry.StandardOptions) {
 			r.MaxAttempts = triesMax
-			r.MaxBackoff = backoffMax
+			r.MaxBackoff = options.backoffMax
 			r.RateLimiter = ratelimit.None
-			r.Retryables = append(r.Retryables, retry.IsErrorRetryableFunc(isCutShort))
-		}), "ConditionalRequestConflict", "BadDigest", "IncompleteBody")
+			// R2 answers 429 to a second write of one key within a second.
+			busy := retry.RetryableHTTPStatusCode{Codes: map[int]struct{}{http.StatusRequestTimeout: {}, http.StatusTooManyRequests: {}}}
+			r.Retryables = append(r.Retryables, busy, retry.IsErrorRetryableFunc(isCutShort))
+		}), "ConditionalRequestConflict", "BadDigest", "IncompleteBody", "ClientDisconnect")
 	})
 	return s, nil
 }
@@ -123,12 +125,23 @@ func (s *Store) Create(ctx context.Context, key string, data []byte) error {
 
 func (s *Store) put(ctx context.Context, key string, data []byte, ifNoneMatch *string) (string, error) {
 	sum := md5.Sum(data)
-	answer, err := s.client.PutObject(ctx, &s3.PutObjectInput{
-		Bucket: &s.bucket, Key: new(s.prefix + key), Body: bytes.NewReader(data),
-		ContentMD5: new(base64.StdEncoding.EncodeToString(sum[:])), IfNoneMatch: ifNoneMatch,
+	var answer *s3.PutObjectOutput
+	err := s.outages.outlast(ctx, func() (err error) {
+		answer, err = s.client.PutObject(ctx, &s3.PutObjectInput{
+			Bucket: &s.bucket, Key: new(s.prefix + key), Body: bytes.NewReader(data),
+			ContentMD5: new(base64.StdEncoding.EncodeToString(sum[:])), IfNoneMatch: ifNoneMatch,
+			ServerSideEncryption: s.encryption, SSEKMSKeyId: s.kmsKey,
+		})
+		return err
 	})
 	if err != nil {
 		return "", err
+	}
+	if s.encryption != "" && answer.ServerSideEncryption != s.encryption {
+		return "", fmt.Errorf("%w to confirm the encryption %s: remove that option from the URL, and set encryption on the bucket", ErrRefused, s.encryption)
+	}
+	if version := aws.ToString(answer.VersionId); version != "" && version != "null" {
+		s.hasSeenVersion.Store(true)
 	}
 	return tagOf(answer.ETag), nil
 }
@@ -136,24 +149,38 @@ func (s *Store) put(ctx context.Context, key string, data []byte, ifNoneMatch *s
 func tagOf(etag *string) string { return strings.Trim(aws.ToString(etag), `"`) }
 
 // Get implements offsite.Store.
-func (s *Store) Get(ctx context.Context, key string) ([]byte, error) {
+func (s *Store) Get(ctx context.Context, key string) (data []byte, err error) {
+	err = s.outages.outlast(ctx, func() (err error) {
+		data, err = s.get(ctx, key)
+		return err
+	})
+	return data, s.failure("read", key, err)
+}
+
+func (s *Store) get(ctx context.Context, key string) ([]byte, error) {
 	// The client's retries end when the body begins.
 	for try := 1; ; try++ {
 		answer, err := s.client.GetObject(ctx, &s3.GetObjectInput{Bucket: &s.bucket, Key: new(s.prefix + key)})
 		if err != nil {
-			return nil, s.failure("read", key, err)
+			return nil, err
 		}
 		data, err := io.ReadAll(io.LimitReader(answer.Body, offsite.ObjectBytesMax))
 		answer.Body.Close()
-		if err == nil || try == triesMax {
-			return data, s.failure("read", key, err)
+		if err == nil {
+			return data, nil
+		}
+		if try == triesMax {
+			return nil, &retry.MaxAttemptsError{Attempt: try, Err: err}
 		}
 	}
 }
 
 // Delete implements offsite.Store.
 func (s *Store) Delete(ctx context.Context, key string) error {
-	_, err := s.client.DeleteObject(ctx, &s3.DeleteObjectInput{Bucket: &s.bucket, Key: new(s.prefix + key)})
+	err := s.outages.outlast(ctx, func() error {
+		_, err := s.client.DeleteObject(ctx, &s3.DeleteObjectInput{Bucket: &s.bucket, Key: new(s.prefix + key)})
+		return err
+	})
 	if codeOf(err) == "NoSuchKey" {
 		return nil
 	}
@@ -166,7 +193,11 @@ func (s *Store) List(ctx context.Context, dir string) iter.Seq2[offsite.Object, 
 		prefix := s.prefix + dir
 		pages := s3.NewListObjectsV2Paginator(s.client, &s3.ListObjectsV2Input{Bucket: &s.bucket, Prefix: &prefix, Delimiter: new("/")})
 		for pages.HasMorePages() {
-			page, err := pages.NextPage(ctx)
+			var page *s3.ListObjectsV2Output
+			err := s.outages.outlast(ctx, func() (err error) {
+				page, err = pages.NextPage(ctx)
+				return err
+			})
 			if err != nil {
 				yield(offsite.Object{}, s.failure("list", dir, err))
 				return
@@ -188,36 +219,47 @@ func (s *Store) List(ctx context.Context, dir string) iter.Seq2[offsite.Object, 
 	}
 }
 
-func codeOf(err error) string {
-	if refusal, ok := errors.AsType[smithy.APIError](err); ok {
-		return refusal.ErrorCode()
-	}
-	return ""
-}
-
-// remedies are for the mistakes of a first set-up, by the service's code.
-var remedies = map[string]string{
-	"NoSuchBucket":                 "create the bucket first",
-	"AccessDenied":                 "a backup needs s3:ListBucket, s3:GetObject and s3:PutObject, and --keep needs s3:DeleteObject",
-	"InvalidAccessKeyId":           "check AWS_ACCESS_KEY_ID and AWS_ENDPOINT_URL",
-	"SignatureDoesNotMatch":        "check AWS_SECRET_ACCESS_KEY",
-	"PermanentRedirect":            "set AWS_REGION to the bucket's region",
-	"AuthorizationHeaderMalformed": "set AWS_REGION to the bucket's region",
-}
-
-func (s *Store) failure(verb, key string, err error) error {
-	switch code := codeOf(err); {
-	case err == nil:
+// CheckVersioning returns an error, with the cure, if the bucket keeps deleted
+// objects for ever. Call it after an upload.
+func (s *Store) CheckVersioning(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, versioningTimeout)
+	defer cancel()
+	if !s.isVersioned(ctx) {
 		return nil
-	case code == "NoSuchKey":
-		err = fs.ErrNotExist
-	case code == "PreconditionFailed":
-		err = fs.ErrExist
-	case remedies[code] != "":
-		err = fmt.Errorf("%w with %s: %s", ErrRefused, code, remedies[code])
-	case strings.Contains(err.Error(), "get credentials"):
-		// Not wrapped: a missing file of credentials is no missing object.
-		err = fmt.Errorf("%w a caller with no credentials: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or AWS_PROFILE (%v)", ErrRefused, err)
 	}
-	return fmt.Errorf("cannot %s %s: %w", verb, s.URL(key), err)
+	lifecycle, err := s.client.GetBucketLifecycleConfiguration(ctx, &s3.GetBucketLifecycleConfigurationInput{Bucket: &s.bucket})
+	if err == nil && slices.ContainsFunc(lifecycle.Rules, s.expiresVersions) {
+		return nil
+	}
+	rule := fmt.Sprintf(`{"Status": "Enabled", "Filter": {"Prefix": %q}, "NoncurrentVersionExpiration": {"NoncurrentDays": 7}, `+
+		`"Expiration": {"ExpiredObjectDeleteMarker": true}}`, s.prefix)
+	if codeOf(err) == "AccessDenied" {
+		rule += "; if it has such a rule, the right s3:GetLifecycleConfiguration ends this warning"
+	}
+	return errors.New("the bucket keeps versions, so --keep frees no space, and erased data stays. Add this lifecycle rule to the bucket: " + rule)
+}
+
+func (s *Store) isVersioned(ctx context.Context) bool {
+	answer, err := s.client.GetBucketVersioning(ctx, &s3.GetBucketVersioningInput{Bucket: &s.bucket})
+	if err != nil {
+		// A backup does not need the right to ask.
+		return codeOf(err) != "NotImplemented" && s.hasSeenVersion.Load()
+	}
+	return answer.Status == types.BucketVersioningStatusEnabled
+}
+
+// expiresVersions reports whether a rule removes all that is deleted below the
+// prefix.
+func (s *Store) expiresVersions(rule types.LifecycleRule) bool {
+	prefix := rule.Prefix //lint:ignore SA1019 Older rules have their prefix here.
+	if f := rule.Filter; f != nil {
+		if f.Tag != nil || f.And != nil || f.ObjectSizeGreaterThan != nil || f.ObjectSizeLessThan != nil {
+			return false
+		}
+		prefix = cmp.Or(f.Prefix, prefix)
+	}
+	// Each of our objects has one version, so a rule that spares some spares all.
+	expiry := rule.NoncurrentVersionExpiration
+	expires := expiry != nil && aws.ToInt32(expiry.NewerNoncurrentVersions) == 0
+	return expires && rule.Status == types.ExpirationStatusEnabled && strings.HasPrefix(s.prefix, aws.ToString(prefix))
 }

@@ -1,33 +1,23 @@
 package s3store
 
 import (
+	"context"
+	"errors"
 	"fmt"
+	"io"
 	"net/http"
 	"net/http/httptest"
 	"os"
 	"strings"
 	"sync/atomic"
 	"testing"
+	"time"
 )
 
-// Goal: a list whose answer is cut short is asked for again, and a service
-// without conditional writes still gets its manifest.
-func TestAwkwardService(t *testing.T) {
-	var lists, stored atomic.Int32
-	service := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		switch {
-		case r.Header.Get("If-None-Match") != "":
-			http.Error(w, "<Error><Code>NotImplemented</Code></Error>", http.StatusNotImplemented)
-		case r.Method == "PUT" && r.URL.Path == "/bucket/a b/key":
-			stored.Add(1)
-		case lists.Add(1) == 1:
-			w.Header().Set("Content-Length", "100")
-			fmt.Fprint(w, "<ListBucketResult><Contents>")
-		default:
-			fmt.Fprint(w, "<ListBucketResult><Contents><Key>a b/key</Key></Contents></ListBucketResult>")
-		}
-	}))
-	defer service.Close()
+// open returns a store whose service is serve, and that pauses only briefly.
+func open(t *testing.T, url string, o Options, serve http.HandlerFunc) *Store {
+	service := httptest.NewServer(serve)
+	t.Cleanup(service.Close)
 	for _, variable := range os.Environ() {
 		if name, _, _ := strings.Cut(variable, "="); strings.HasPrefix(name, "AWS_") {
 			t.Setenv(name, "")
@@ -40,10 +30,46 @@ func TestAwkwardService(t *testing.T) {
 		t.Setenv(name, value)
 	}
 
-	s, err := Open(t.Context(), "s3://bucket//a b/")
+	o.backoffMax = time.Millisecond
+	s, err := Open(t.Context(), url, o)
 	if err != nil {
 		t.Fatal(err)
 	}
+	return s
+}
+
+func refuse(w http.ResponseWriter, status int, code, message string) {
+	http.Error(w, "<Error><Code>"+code+"</Code><Message>"+message+"</Message></Error>", status)
+}
+
+// useAll makes each kind of call.
+func useAll(ctx context.Context, s *Store) error {
+	_, putErr := s.Put(ctx, "key", []byte("text"))
+	_, getErr := s.Get(ctx, "key")
+	err := errors.Join(putErr, getErr, s.Create(ctx, "key", []byte("text")), s.Delete(ctx, "key"))
+	for _, listErr := range s.List(ctx, "") {
+		err = errors.Join(err, listErr)
+	}
+	return err
+}
+
+// Goal: a list whose answer is cut short is asked for again, and a service
+// without conditional writes still gets its manifest.
+func TestAwkwardService(t *testing.T) {
+	var lists, stored atomic.Int32
+	s := open(t, "s3://bucket//a b/", Options{}, func(w http.ResponseWriter, r *http.Request) {
+		switch {
+		case r.Header.Get("If-None-Match") != "":
+			http.Error(w, "<Error><Code>NotImplemented</Code></Error>", http.StatusNotImplemented)
+		case r.Method == "PUT" && r.URL.Path == "/bucket/a b/key":
+			stored.Add(1)
+		case lists.Add(1) == 1:
+			w.Header().Set("Content-Length", "100")
+			fmt.Fprint(w, "<ListBucketResult><Contents>")
+		default:
+			fmt.Fprint(w, "<ListBucketResult><Contents><Key>a b/key</Key></Contents></ListBucketResult>")
+		}
+	})
 	if err := s.Create(t.Context(), "key", []byte("text")); err != nil || stored.Load() != 1 {
 		t.Errorf("%d objects: %v", stored.Load(), err)
 	}
@@ -53,5 +79,155 @@ func TestAwkwardService(t *testing.T) {
 	}
 	if listed != "key <nil>" {
 		t.Error(listed)
+	}
+}
+
+// Goal: a service may rewrite Accept-Encoding, because that is not signed.
+func TestEncodingIsUnsigned(t *testing.T) {
+	s := open(t, "s3://bucket", Options{}, func(w http.ResponseWriter, r *http.Request) {
+		signature := r.Header.Get("Authorization")
+		if signature == "" || strings.Contains(signature, "accept-encoding") || r.Header.Get("Accept-Encoding") != "identity" {
+			refuse(w, http.StatusForbidden, "SignatureDoesNotMatch", "")
+		}
+	})
+	if err := useAll(t.Context(), s); err != nil {
+		t.Error(err)
+	}
+}
+
+// Goal: each call outlasts more failures than AWS's client does, and says so.
+// Without patience, or at its end, it fails.
+func TestOutage(t *testing.T) {
+	for _, status := range []int{http.StatusServiceUnavailable, http.StatusTooManyRequests} {
+		for patience, succeeds := range map[time.Duration]bool{0: false, time.Nanosecond: false, time.Hour: true} {
+			var requests, warnings atomic.Int32
+			o := Options{Patience: patience, Warnf: func(string, ...any) { warnings.Add(1) }}
+			s := open(t, "s3://bucket", o, func(w http.ResponseWriter, _ *http.Request) {
+				if requests.Add(1)%(triesMax+2) != 0 {
+					w.WriteHeader(status)
+				}
+			})
+			if err := useAll(t.Context(), s); (err == nil) != succeeds || (warnings.Load() > 0) != succeeds {
+				t.Errorf("%d with a patience of %v: %d warnings, %v", status, patience, warnings.Load(), err)
+			}
+		}
+	}
+}
+
+// Goal: nobody waits for an endpoint that has never answered.
+func TestWrongEndpoint(t *testing.T) {
+	o := Options{Patience: time.Minute, Warnf: t.Errorf}
+	s := open(t, "s3://bucket", o, func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) })
+	if _, err := s.Get(t.Context(), "key"); err == nil {
+		t.Error("no error")
+	}
+}
+
+// Goal: a transfer that stalls, before the answer or in it, begins again.
+func TestStall(t *testing.T) {
+	var requests, warnings atomic.Int32
+	o := Options{Patience: time.Hour, Warnf: func(string, ...any) { warnings.Add(1) }, stallTimeout: 50 * time.Millisecond}
+	s := open(t, "s3://bucket", o, func(w http.ResponseWriter, r *http.Request) {
+		_, _ = io.Copy(io.Discard, r.Body)
+		if requests.Add(1)%2 == 0 {
+			return
+		}
+		if r.Method == "GET" {
+			fmt.Fprint(w, "<ListBucketResult>")
+			_ = http.NewResponseController(w).Flush()
+		}
+		<-r.Context().Done()
+	})
+	if err := useAll(t.Context(), s); err != nil || warnings.Load() == 0 {
+		t.Errorf("%d warnings: %v", warnings.Load(), err)
+	}
+}
+
+// Goal: a refusal has the store's own reason, and only advice that fits.
+func TestRefusals(t *testing.T) {
+	for _, c := range []struct{ code, message, region, want string }{
+		{"AccessDenied", "Access Denied", "us-east-1", "AccessDenied: " + rightsRemedy},
+		{"AccessDenied", "an explicit deny\nin a policy.", "", "AccessDenied: an explicit deny in a policy"},
+		{"AccessDenied", "may not kms:Decrypt", "", "may not kms:Decrypt; " + keyRemedy},
+		{"KMS.DisabledException", "key/1 is disabled.", "", "key/1 is disabled; " + keyRemedy},
+		{"AccessDenied", "Access Denied", "eu-west-1", "AWS_REGION=eu-west-1"},
+		{"PermanentRedirect", "Use the other endpoint.", "eu-west-1", "AWS_REGION=eu-west-1"},
+		{"AuthorizationHeaderMalformed", "expecting 'eu-west-1'", "", "expecting 'eu-west-1'; " + regionRemedy},
+	} {
+		s := open(t, "s3://bucket", Options{}, func(w http.ResponseWriter, _ *http.Request) {
+			w.Header().Set("X-Amz-Bucket-Region", c.region)
+			refuse(w, http.StatusForbidden, c.code, c.message)
+		})
+		if _, err := s.Get(t.Context(), "key"); !errors.Is(err, ErrRefused) || !strings.HasSuffix(err.Error(), c.want) {
+			t.Errorf("%+v: %v", c, err)
+		}
+	}
+}
+
+// Goal: every upload asks for the encryption of the URL, and a store that
+// ignores that is no success.
+func TestEncryption(t *testing.T) {
+	const header = "X-Amz-Server-Side-Encryption"
+	for option, want := range map[string]string{"sse=AES256": "AES256 ", "sse-kms-key-id=alias/mq": "aws:kms alias/mq"} {
+		s := open(t, "s3://bucket/mq?"+option, Options{}, func(w http.ResponseWriter, r *http.Request) {
+			if got := r.Header.Get(header) + " " + r.Header.Get(header+"-Aws-Kms-Key-Id"); (got == want) != (r.Method == "PUT") {
+				t.Errorf("%s has %q", r.Method, got)
+			}
+			w.Header().Set(header, r.Header.Get(header))
+		})
+		if err := useAll(t.Context(), s); err != nil {
+			t.Error(err)
+		}
+	}
+	s := open(t, "s3://bucket?sse=AES256", Options{}, func(http.ResponseWriter, *http.Request) {})
+	if _, err := s.Put(t.Context(), "key", nil); !errors.Is(err, ErrRefused) {
+		t.Error(err)
+	}
+	for _, option := range []string{"sse=yes", "sse-kms-key-id=", "sse=AES256&sse-kms-key-id=k", "region=x"} {
+		if _, err := parseLocation("s3://bucket?" + option); err == nil {
+			t.Error(option)
+		}
+	}
+}
+
+// Goal: the warning comes if deleted objects stay, also without the rights to
+// ask, and not if a rule removes them.
+func TestVersioning(t *testing.T) {
+	const enabled = "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>"
+	rule := func(prefix string) string {
+		return "<LifecycleConfiguration><Rule><Status>Enabled</Status><Filter><Prefix>" + prefix + "</Prefix></Filter>" +
+			"<NoncurrentVersionExpiration><NoncurrentDays>1</NoncurrentDays></NoncurrentVersionExpiration></Rule></LifecycleConfiguration>"
+	}
+	for _, c := range []struct {
+		versionID, versioning, lifecycle string // an empty answer is denied
+		warns                            bool
+	}{
+		{"", "", "", false},
+		{"null", "", "", false},
+		{"v1", "", "", true},
+		{"v1", "<VersioningConfiguration/>", "", false},
+		{"", enabled, rule("other/"), true},
+		{"v1", enabled, rule("mq"), false},
+	} {
+		s := open(t, "s3://bucket/mq", Options{}, func(w http.ResponseWriter, r *http.Request) {
+			answer := c.lifecycle
+			if r.URL.Query().Has("versioning") {
+				answer = c.versioning
+			}
+			switch {
+			case r.Method == "PUT":
+				w.Header().Set("X-Amz-Version-Id", c.versionID)
+			case answer == "":
+				refuse(w, http.StatusForbidden, "AccessDenied", "")
+			default:
+				fmt.Fprint(w, answer)
+			}
+		})
+		if _, err := s.Put(t.Context(), "key", nil); err != nil {
+			t.Fatal(err)
+		}
+		if err := s.CheckVersioning(t.Context()); strings.Contains(fmt.Sprint(err), `{"Prefix": "mq/"}, "NoncurrentVersionExpiration"`) != c.warns {
+			t.Errorf("%+v: %v", c, err)
+		}
 	}
 }

@@ -66,6 +66,7 @@ env:
   {{- end -}}
   {{- $args = append $args "--same-cluster" -}}
 {{- end -}}
+{{- if $restore.once }}{{ $args = append $args "--once" }}{{ end -}}
 {{- if $restore.url -}}
   {{- with $restore.timeline }}{{ $args = concat $args (list "--timeline" .) }}{{ end -}}
   {{- with $restore.at }}{{ $args = concat $args (list "--at" .) }}{{ end -}}

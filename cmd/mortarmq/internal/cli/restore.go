@@ -1,0 +1,125 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"path/filepath"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/spf13/pflag"
+
+	"github.com/mortarmq/mortarmq/internal/restoremark"
+	"github.com/mortarmq/mortarmq/node/backup"
+)
+
+// restoreProgressEvery is how often a restore says how far it is.
+const restoreProgressEvery = 5 * time.Second
+
+type restoreOptions struct {
+	backup.RestoreOptions
+	backupChoice
+}
+
+func restoreFlags(f *pflag.FlagSet, c *call) {
+	o := &restoreOptions{}
+	c.values = o
+	o.addFlags(f)
+	f.BoolVar(&o.SameCluster, "same-cluster", false, "keep the cluster_id; only if the old broker is gone for good")
+	f.BoolVar(&o.PauseRetention, "pause-retention", false, "the broker removes nothing, until DATA_DIR/"+backup.PauseName+" is removed")
+	f.BoolVar(&o.Once, "once", false, "succeed and change nothing if restore --once has made DATA_DIR from this backup; for init containers")
+	f.Uint16Var(&o.NodeID, "node-id", 1, "node_id of the broker that will use DATA_DIR")
+}
+
+func restoreBackup(ctx context.Context, c *call) error {
+	o := c.values.(*restoreOptions)
+	if o.NodeID < 1 || o.NodeID > 65534 {
+		return usagef("--node-id: %d is out of range (1 to 65534)", o.NodeID)
+	}
+	r, err := c.restore(ctx, o)
+	switch {
+	case err != nil && restoremark.IsSet(c.args[1]):
+		c.notef("%s has an unfinished restore, on which no broker starts: run the command again to go on", c.args[1])
+	case err != nil:
+	case r.CopiedBytes == 0:
+		c.notef("%s was restored from this backup before, and stays as it is", c.args[1])
+	default:
+		if r.KeptBytes > 0 {
+			c.notef("an earlier try had restored %s", plural(r.KeptBytes, "byte"))
+		}
+		if !o.PauseRetention {
+			c.warnOfExpiry(ctx, c.args[1])
+		}
+	}
+	return c.printBackup(r, err)
+}
+
+func (c *call) restore(ctx context.Context, o *restoreOptions) (none backup.Result, err error) {
+	if urlScheme.MatchString(c.args[1]) {
+		return none, usagef("DATA_DIR is a URL: name the backup first, and then a directory")
+	}
+	found, err := o.find(ctx, c)
+	if err != nil {
+		return none, err
+	}
+	o.Progress = new(atomic.Int64)
+	if found == nil {
+		defer c.showRestored(o.Progress, 0, restoreProgressEvery)()
+		return backup.Restore(ctx, c.args[0], c.args[1], o.RestoreOptions)
+	}
+	from, size, err := c.openChosen(ctx, found, o.backupChoice)
+	if err != nil {
+		return none, err
+	}
+	defer c.showRestored(o.Progress, size, restoreProgressEvery)()
+	return backup.RestoreFrom(ctx, from, c.args[1], o.RestoreOptions)
+}
+
+// showRestored prints the progress of a restore until stop is called. size is 0
+// if it is not known.
+func (c *call) showRestored(done *atomic.Int64, size int64, every time.Duration) (stop func()) {
+	const mib = 1 << 20
+	total := ""
+	if size > 0 {
+		total = fmt.Sprintf(" of %.1f", float64(size)/mib)
+	}
+	stopped := make(chan struct{})
+	var running sync.WaitGroup
+	running.Go(func() {
+		for {
+			select {
+			case <-stopped:
+				return
+			case <-time.After(every):
+				c.noteOfBackup("restored %.1f%s MiB", float64(done.Load())/mib, total)
+			}
+		}
+	})
+	return func() {
+		close(stopped)
+		running.Wait()
+	}
+}
+
+// topicsNamedMax bounds the topics that a warning names.
+const topicsNamedMax = 5
+
+// warnOfExpiry says what retention will remove from a restored directory. The
+// restore is complete by now, so an error here does not fail the command.
+func (c *call) warnOfExpiry(ctx context.Context, dataDir string) {
+	remedy := fmt.Sprintf("to keep them, restore with --pause-retention, or create the file %s before the start", filepath.Join(dataDir, backup.PauseName))
+	switch e, err := backup.Expires(ctx, dataDir, time.Now()); {
+	case err != nil:
+		c.notef("warning: cannot count the messages that retention will remove (%v); %s", err, remedy)
+	case e.Removed > 0:
+		if len(e.Topics) > topicsNamedMax {
+			e.Topics = append(e.Topics[:topicsNamedMax], "...")
+		}
+		c.notef("warning: the first start will remove %d of %s for their age, in %s; %s",
+			e.Removed, plural(e.Messages, "message"), strings.Join(e.Topics, ", "), remedy)
+	case e.ByBroker > 0:
+		c.notef("if the broker's configuration has keys for retention, the first start may remove up to %s; %s", plural(e.ByBroker, "message"), remedy)
+	}
+}

@@ -1,0 +1,62 @@
+package s3store
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/aws/aws-sdk-go-v2/aws/retry"
+	smithyhttp "github.com/aws/smithy-go/transport/http"
+)
+
+// warnEvery keeps the calls that meet one outage from each reporting it.
+const warnEvery = 30 * time.Second
+
+// outages waits for a store that is away, and tells the user.
+type outages struct {
+	Options
+	// hasAnswered is false while the endpoint may simply be wrong.
+	hasAnswered atomic.Bool
+
+	mu       sync.Mutex
+	warnedAt time.Time
+}
+
+// isOutage reports whether a request may succeed later, unchanged.
+func isOutage(err error) bool {
+	_, isExhausted := errors.AsType[*retry.MaxAttemptsError](err)
+	_, isUnsent := errors.AsType[*smithyhttp.RequestSendError](err)
+	return isExhausted || isUnsent
+}
+
+// outlast repeats a call until the outage or the patience ends.
+func (o *outages) outlast(ctx context.Context, call func() error) error {
+	began := time.Now()
+	for {
+		err := call()
+		if !isOutage(err) || o.Patience == 0 || !o.hasAnswered.Load() || ctx.Err() != nil {
+			return err
+		}
+		if time.Since(began) > o.Patience {
+			return fmt.Errorf("the store was away for %v: %w", o.Patience, err)
+		}
+		o.warnf("the store is away, and this command waits for up to %v: %v", o.Patience, err)
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-time.After(o.backoffMax):
+		}
+	}
+}
+
+func (o *outages) warnf(format string, args ...any) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if o.Warnf != nil && time.Since(o.warnedAt) >= warnEvery {
+		o.warnedAt = time.Now()
+		o.Warnf(format, args...)
+	}
+}
