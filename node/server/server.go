@@ -14,6 +14,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/disk"
 	"github.com/mortarmq/mortarmq/gateway"
+	"github.com/mortarmq/mortarmq/internal/restoremark"
 	"github.com/mortarmq/mortarmq/node/admin"
 	"github.com/mortarmq/mortarmq/node/backup"
 	"github.com/mortarmq/mortarmq/node/config"
@@ -65,6 +66,10 @@ func Open(c *config.Config, o Options) (*Server, error) {
 	// several backups share.
 	if o.Disk == nil && backup.Holds(c.DataDir) {
 		return nil, fmt.Errorf("data_dir: %s is a backup, by the name op-NUMBER: make a data directory of it with mortarmq restore", c.DataDir)
+	}
+	// The store would refuse it too, but as damage.
+	if o.Disk == nil && restoremark.IsSet(c.DataDir) {
+		return nil, fmt.Errorf("data_dir: the restore into %s is unfinished: run mortarmq restore again", c.DataDir)
 	}
 	logWarnings(c, o.Log)
 	// The ports come first: a start that fails because of a port leaves no

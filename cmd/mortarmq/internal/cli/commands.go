@@ -203,12 +203,13 @@ func commands() []command {
 		{name: "backup", args: "DIR", summary: "copy a running broker into DIR, or bring that copy up to date",
 			run: withAdmin(takeBackup), flags: backupFlags, columns: backupColumns,
 			details: "It has all that was acknowledged before it began. kept_bytes were in DIR.\n" +
-				"DIR may be s3://BUCKET/PREFIX, which keeps many backups. So may that of restore and verify."},
+				"DIR may be s3://BUCKET/PREFIX, which keeps many backups. So may that of restore and verify.\n" +
+				"End the URL with ?sse=AES256, ?sse=aws:kms or ?sse-kms-key-id=KEY to ask for encryption."},
 		{name: "backups list", args: "URL", summary: "list the backups in s3://BUCKET/PREFIX", run: listBackups, flags: backupChoiceFlags, offline: true,
 			columns: columnList("timeline time op bytes")},
 		{name: "restore", args: "DIR DATA_DIR", summary: "make a data directory from a backup", run: restoreBackup, flags: restoreFlags, offline: true,
 			columns: backupColumns[:3],
-			details: "DATA_DIR must be empty or missing. It becomes that of a single node."},
+			details: "DATA_DIR must be empty or missing, or have a restore that was cut off. It becomes that of a single node."},
 		{name: "verify", args: "DATA_DIR", summary: "check every file of a stopped broker or of a backup; changes nothing",
 			run: verifyDir, flags: backupChoiceFlags, offline: true, columns: columnList("level path offset sequence what")},
 		{name: "dump", args: "FILE", summary: "print a file of the data directory as text", run: dumpFile, flags: dumpFlags, offline: true,

@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"strings"
 	"sync/atomic"
 	"testing"
 
@@ -73,6 +74,8 @@ func TestRestoreGoesOn(t *testing.T) {
 	for _, dir := range append(killed, rotten, failed) {
 		if started, err := broker.Open(broker.Options{Dir: dir, Log: slog.New(slog.DiscardHandler)}); err == nil {
 			t.Fatal("a broker starts", started.Close())
+		} else if !strings.Contains(err.Error(), "run mortarmq restore again") {
+			t.Error(err)
 		}
 		var progress atomic.Int64
 		r := must(restore(b, dir, backup.RestoreOptions{Progress: &progress}))
