@@ -184,7 +184,7 @@ a hook has the value of a call, and no further keys:
       on_cancel: undo
       do:
         - {call: charge, task: part, args: {n: 1}}
-        - {map: mail, task: part, items: [2]}
+        - {map: mail, task: part, items: [2, 4]}
         - {start: label, task: part, args: {n: 3}}
         - wait_for_signal: shipped
   events:

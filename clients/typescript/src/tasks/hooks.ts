@@ -28,8 +28,8 @@ export interface Ended<Args = Record<string, unknown>> {
   /** Reading this or `steps` throws if the worker has no right to them, or they are gone. */
   error: string;
   /**
-   * The values of the steps that have succeeded, by name. A `call` has its child's result, and a
-   * `map` and a `wait` have null.
+   * The values of the steps that have succeeded, by name. A `call` has its child's result, and so
+   * has a `map` of one item. Any other `map` and a `wait` have null.
    */
   steps: Record<string, unknown>;
   /** Reads the children that are done, page by page, also those that the job has not awaited. */
@@ -174,8 +174,7 @@ async function readValues(
   const values = new Map<string, unknown>();
   for (const step of steps.filter(({ state }) => state === "done")) {
     values.set(step.name, step.value ?? null);
-    // Only a map leaves a mark.
-    if (step.kind !== "set" || step.mark) continue;
+    if (step.children?.spawned !== 1 || step.kind !== "set") continue;
     try {
       for await (const { result } of readChildren(store, job, [step]))
         values.set(step.name, result);
