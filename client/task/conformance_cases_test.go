@@ -30,16 +30,16 @@ const suiteDir = "../../clients/conformance"
 // These have the words that may go with each verb.
 var (
 	statementWords = map[string]string{
-		"list": "", "together": "", "repeat": "do", "catch": "of do", "value": "", "effect": "", "sleep": "",
+		"list": "", "together": "limit", "repeat": "do", "catch": "of do", "value": "", "effect": "", "sleep": "",
 		"fail": "", "fail_permanently": "", "reject": "", "decline": "", "retry_later": "", "rethrow": "", "reach": "", "log": "", "app_log": "level",
 		"step": "do options", "call": "task args options", "map": "task items args options allow_failures cursor do",
 		"wait": "duration unawaited", "wait_for_signal": "timeout name typed", "set_status": "value", "restart": "",
-		"start": "task args options", "result": "", "cancel": "", "first": "children signals timeout", "await_published": "",
+		"start": "task args options", "result": "", "cancel": "", "first": "children signals timeout", "await_published": "", "patched": "do else",
 	}
 	eventWords = map[string]string{
 		"publish": "args options label deduplicated same_as", "publish_json": "json", "signal": "value id job unique times",
 		"cancel": "", "retry": "skip_failed from_step", "result": "follow_retries value",
-		"call_in_place": "", "create": "", "schedule": "task", "sync": "", "deploy": "",
+		"call_in_place": "", "create": "", "schedule": "task", "sync": "", "deploy": "version", "proceed": "", "wake": "",
 		"expect": "job waits_for result error", "effects": "", "counts": "", "stored": "job", "settings": "", "logged": "times",
 		"reach": "", "status": "job value timeout", "children": "job", "runs": "job", "search": "finds",
 		"pause": "", "resume": "", "queue_info": "", "purge_dead": "", "health": "",
@@ -47,14 +47,15 @@ var (
 )
 
 type conformanceCase struct {
-	Needs      []string
-	Queues     map[string]client.Settings
-	Large      bool
-	Middleware bool
-	Strict     bool
-	Tasks      map[string]caseTask
-	Events     []caseEvent
-	App        struct {
+	Needs       []string
+	Queues      map[string]client.Settings
+	Large       bool
+	Middleware  bool
+	Strict      bool
+	Tasks       map[string]caseTask
+	Events      []caseEvent
+	CheckReplay bool `yaml:"check_replay"`
+	App         struct {
 		History, Version string
 		CaptureLogs      *slog.Level `yaml:"capture_logs"`
 		Defaults         caseTask
@@ -75,6 +76,9 @@ type caseTask struct {
 	RestartForSignals bool   `yaml:"restart_for_signals"`
 	TimeoutPerStep    bool   `yaml:"timeout_per_step"`
 	RejectOn          bool   `yaml:"reject_on"`
+
+	CheckReplay    *bool    `yaml:"check_replay"`
+	RetiredPatches []string `yaml:"retired_patches"`
 }
 
 // Permanent is the error that reject_on names.
@@ -158,7 +162,7 @@ func (l *caseLine) read(n *yaml.Node, verbs map[string]string, common string, re
 			continue
 		}
 		// A Node's Decode would ignore an unknown option.
-		if err := decodeKnown(must(yaml.Marshal(cmp.Or(pair[1].Alias, pair[1]))), new(caseOptions)); err != nil {
+		if err := decodeKnown(must(yaml.Marshal(withoutAliases(pair[1]))), new(caseOptions)); err != nil {
 			return fmt.Errorf("the options in line %d: %w", n.Line, err)
 		}
 	}
@@ -168,16 +172,17 @@ func (l *caseLine) read(n *yaml.Node, verbs map[string]string, common string, re
 type statement struct {
 	caseLine `yaml:"-"`
 
-	Do, List, Together, Catch     []statement
-	Task, Duration, Timeout, Name string
-	Of                            string
-	Children, Signals             []string
-	Level                         slog.Level
-	If, Args, Restart             map[string]any
-	Options                       caseOptions
-	Items, Value                  any
-	Cursor, Typed                 bool
-	AllowFailures                 bool `yaml:"allow_failures"`
+	Limit                           int
+	Do, Else, List, Together, Catch []statement
+	Task, Duration, Timeout, Name   string
+	Of                              string
+	Children, Signals               []string
+	Level                           slog.Level
+	If, Args, Restart               map[string]any
+	Options                         caseOptions
+	Items, Value                    any
+	Cursor, Typed                   bool
+	AllowFailures                   bool `yaml:"allow_failures"`
 }
 
 func (s *statement) UnmarshalYAML(n *yaml.Node) error {
@@ -188,7 +193,7 @@ func (s *statement) UnmarshalYAML(n *yaml.Node) error {
 type caseEvent struct {
 	caseLine `yaml:"-"`
 
-	Refused, Label, JSON, Job, ID, Unique, Task, Error, Timeout string
+	Refused, Label, JSON, Job, ID, Unique, Task, Error, Timeout, Version string
 
 	Deploy       map[string]caseTask
 	Create       client.Settings
@@ -214,7 +219,7 @@ func (e *caseEvent) UnmarshalYAML(n *yaml.Node) error {
 	if err := e.read(n, eventWords, "only except refused", (*fields)(e)); err != nil || e.verb != "deploy" {
 		return err
 	}
-	return decodeKnown(must(yaml.Marshal(n.Content[1])), &e.Deploy)
+	return decodeKnown(must(yaml.Marshal(withoutAliases(n.Content[1]))), &e.Deploy)
 }
 
 type places []string
@@ -232,6 +237,16 @@ func (p *places) UnmarshalYAML(n *yaml.Node) error {
 
 func (p places) include(backend string) bool {
 	return slices.Contains(p, "go") || slices.Contains(p, backend) || slices.Contains(p, "go "+backend)
+}
+
+// withoutAliases returns a copy of n that needs nothing else of its file.
+func withoutAliases(n *yaml.Node) *yaml.Node {
+	whole := *cmp.Or(n.Alias, n)
+	whole.Anchor, whole.Content = "", slices.Clone(whole.Content)
+	for i, part := range whole.Content {
+		whole.Content[i] = withoutAliases(part)
+	}
+	return &whole
 }
 
 func decodeKnown(text []byte, into any) error {

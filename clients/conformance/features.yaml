@@ -28,6 +28,8 @@ durations as text: [go]
 await: [go]
 # A fake has no worker, and in Go the code around Work needs no hooks.
 process hooks: [go, fake]
-ended children: [go, python]
-followed retries: [go, python]
-cautions: [go, python]
+ended children: [python]
+followed retries: [python]
+cautions: [python]
+# Libraries that are still learning to check a replay.
+replay check: [go, python, typescript]

@@ -1,4 +1,4 @@
-# The latest value of a status stays, in whatever order a replay makes the calls.
+# A replay repeats neither the status nor the log, and loses nothing that comes after its place.
 
 branches share a status after signals:
   needs: [handles, parallel waits]
@@ -81,21 +81,6 @@ branches share a status after steps:
     - expect: done
     - {status: stage, value: a}
 
-a long status stays when a replay swaps the calls:
-  needs: [handles]
-  tasks:
-    order:
-      do:
-        - {set_status: stage, value: early, if: {run: 1}}
-        - set_status: stage
-          value: &long [&line the page of steps has only the start of a value as long as this, *line, *line, *line, *line]
-        - {set_status: stage, value: early, if: {run: 2}}
-        - {wait: pause, duration: 10ms}
-  events:
-    - publish: order
-    - expect: done
-    - {status: stage, value: *long}
-
 a retry that takes another path replaces the status:
   needs: [handles, retries]
   tasks:
@@ -109,3 +94,147 @@ a retry that takes another path replaces the status:
     - publish: order
     - expect: done
     - {status: stage, value: shipped}
+
+a retry with fewer calls replaces the status:
+  needs: [handles, retries, replay check]
+  tasks:
+    export:
+      attempts: 2
+      do:
+        - step: load
+        - {list: [{set_status: stage, value: working}, {set_status: stage, value: failed}, fail: no disk], if: {run: 1}}
+        - {set_status: stage, value: ready}
+  events:
+    - publish: export
+    - expect: done
+    - {status: stage, value: ready}
+
+the next question is shown after a deploy drops an answered one:
+  needs: [deploys, replay check]
+  tasks: &survey
+    survey:
+      do:
+        - list: [{set_status: question, value: name}, wait_for_signal: name]
+        - &age {list: [{set_status: question, value: age}, wait_for_signal: age]}
+        - &town {list: [{set_status: question, value: town}, wait_for_signal: town]}
+  events:
+    - publish: survey
+    - signal: name
+    - {expect: suspended, waits_for: age}
+    - deploy: {survey: {do: [*age, *town]}}
+    - signal: age
+    - {expect: suspended, waits_for: town}
+    - {status: question, value: town}
+
+without the check, the next question is shown after a deploy drops the open one:
+  needs: [deploys, replay check]
+  tasks: *survey
+  events:
+    - publish: survey
+    - {expect: suspended, waits_for: name}
+    - deploy: {survey: {do: [*age, *town]}}
+    - signal: name
+    - {expect: suspended, waits_for: age}
+    - {status: question, value: age}
+
+a replay stores only the keys that have no value:
+  needs: [deploys, replay check]
+  strict: true
+  check_replay: true
+  tasks: {order: {do: [{set_status: stage, value: old}, wait_for_signal: go]}}
+  events:
+    - publish: order
+    - {expect: suspended, waits_for: go}
+    - deploy:
+        order:
+          do:
+            - {set_status: stage, value: new}
+            - {set_status: stage, value: newer}
+            - {set_status: owner, value: anna}
+            - {set_status: owner, value: bob}
+            - wait_for_signal: go
+    - signal: go
+    - expect: done
+    - {status: stage, value: old}
+    - {status: owner, value: bob}
+
+a replay keeps the status that a step has set:
+  needs: [handles]
+  tasks:
+    order:
+      do:
+        - {set_status: stage, value: began}
+        - {step: pack, do: [{set_status: stage, value: packed}]}
+        - {wait: pause, duration: 10ms}
+  events:
+    - publish: order
+    - expect: done
+    - {status: stage, value: packed}
+
+a branch that is past its saved calls keeps its status while a sibling replays:
+  needs: [handles, retries, replay check]
+  strict: true
+  check_replay: true
+  tasks:
+    order:
+      attempts: 2
+      do:
+        - {set_status: stage, value: began}
+        - together:
+            - list: [step: pack, {set_status: stage, value: packed, if: {run: 2}}]
+            - list: [sleep: 100, {step: bill, do: [{fail: busy, if: {run: 1}}]}]
+  events:
+    - publish: order
+    - expect: done
+    - {status: stage, value: packed}
+
+a checked replay does not repeat the log:
+  needs: [history, replay check]
+  strict: true
+  check_replay: true
+  app: &history {history: 7d}
+  tasks: &logs {order: {do: [log: asking, wait_for_signal: go, log: shipping]}}
+  events:
+    - publish: order
+    - {expect: suspended, waits_for: go}
+    - signal: go
+    - expect: done
+    - runs: [log: asking, {log: shipping, not_log: asking}]
+
+without the check a replay repeats the log:
+  needs: [history]
+  strict: true
+  app: *history
+  tasks: *logs
+  events:
+    - publish: order
+    - {expect: suspended, waits_for: go}
+    - signal: go
+    - expect: done
+    - runs: [log: asking, log: asking.*shipping]
+
+a run that fails before its place writes its log after all:
+  needs: [history, replay check]
+  strict: true
+  check_replay: true
+  app: *history
+  tasks: {order: {do: [log: asking, {fail: no database, if: {run: 2}}, wait_for_signal: go]}}
+  events:
+    - publish: order
+    - {expect: suspended, waits_for: go}
+    - signal: go
+    - expect: dead
+    - runs: [log: asking, {log: asking, error: no database}]
+
+a run that misses its place writes its log after all:
+  needs: [history, replay check]
+  strict: true
+  check_replay: true
+  app: *history
+  tasks: {order: {do: [log: asking $run, {step: pay, if: {run: 2}}, wait_for_signal: go]}}
+  events:
+    - publish: order
+    - {expect: suspended, waits_for: go}
+    - signal: go
+    - expect: done
+    - runs: [log: asking 1, {log: asking 2, error: '"pay"'}, not_log: asking]

@@ -1,0 +1,164 @@
+# A patch tells old runs from new ones.
+
+an old run takes the old path, and a new run the new one:
+  needs: [deploys, replay check]
+  strict: true
+  check_replay: true
+  tasks: &before
+    refund: {do: [step: load, wait_for_signal: approval, wait_for_signal: end]}
+  events:
+    - {publish: refund, label: old}
+    - &asks {expect: suspended, waits_for: approval}
+    - deploy: &patched
+        refund:
+          do:
+            - step: load
+            - {patched: no-approval, do: [&pay {step: pay, do: [effect: pay]}], else: [wait_for_signal: approval]}
+            - wait_for_signal: end
+    - {signal: approval, job: old}
+    - {expect: suspended, job: old, waits_for: end}
+    - {signal: end, job: old}
+    - {expect: done, job: old}
+    - effects: []
+    - publish: refund
+    - &paid {expect: suspended, waits_for: end}
+    - signal: end
+    - expect: done
+    - effects: [pay]
+
+a patch heals a held job:
+  needs: [deploys, replay check]
+  strict: true
+  check_replay: true
+  tasks: *before
+  events:
+    - publish: refund
+    - *asks
+    - {deploy: &after {refund: {do: [step: load, *pay, wait_for_signal: end]}}, version: v2}
+    - signal: approval
+    - expect: held
+    - {deploy: *patched, version: v3}
+    - *paid
+    - effects: []
+
+a patch behind the place is true, and a false answer stays:
+  needs: [deploys, replay check]
+  strict: true
+  check_replay: true
+  tasks: {order: {do: [wait_for_signal: go]}}
+  events:
+    - publish: order
+    - {expect: suspended, waits_for: go}
+    - deploy:
+        order:
+          do:
+            - list: [patched: early, wait_for_signal: go, patched: late, {wait: pause, duration: 10ms}]
+            - list: [patched: early, patched: late]
+    - signal: go
+    - {expect: done, result: [false, true]}
+
+a run that diverges saves no answer:
+  needs: [deploys, replay check]
+  strict: true
+  check_replay: true
+  tasks: {order: {do: [wait_for_signal: go]}}
+  events:
+    - publish: order
+    - {expect: suspended, waits_for: go}
+    - {deploy: {order: {do: [patched: audit, step: audit]}}, version: v2}
+    - signal: go
+    - expect: held
+    - {deploy: {order: {do: [wait_for_signal: go, patched: audit]}}, version: v3}
+    - {expect: done, result: true}
+
+code from before a patch does not get a run that has taken the new path:
+  needs: [deploys, replay check]
+  strict: true
+  check_replay: true
+  tasks: *patched
+  events:
+    - publish: refund
+    - *paid
+    - {deploy: {refund: {check_replay: false, do: [step: load, wait_for_signal: end]}}, version: v2}
+    - signal: end
+    - {expect: held, error: '"no-approval"[\s\S]*[rR]etired_?[pP]atches'}
+
+a retired patch need not be asked for:
+  needs: [deploys, replay check]
+  strict: true
+  check_replay: true
+  tasks: *patched
+  events:
+    - publish: refund
+    - *paid
+    - {deploy: *after, version: v2}
+    - signal: end
+    - {expect: held, error: no-approval}
+    - {deploy: {refund: {retired_patches: [no-approval], do: [step: load, *pay, wait_for_signal: end]}}, version: v3}
+    - expect: done
+    - effects: [pay]
+
+an operator lets a job go on without its patch:
+  needs: [deploys, replay check]
+  strict: true
+  check_replay: true
+  tasks: *patched
+  events:
+    - publish: refund
+    - *paid
+    - deploy: {refund: {do: [step: load, *pay, wait_for_signal: end, {wait: pause, duration: 10ms}]}}
+    - signal: end
+    - expect: held
+    - proceed: refund
+    - expect: done
+
+a true answer that was saved after the last call is asked for behind the place:
+  needs: [retries, replay check]
+  strict: true
+  check_replay: true
+  tasks:
+    order:
+      do:
+        - step: load
+        - {patched: audit, do: [{step: audit, do: [{decline: not now, if: {run: 1}}, value: audited]}]}
+  events:
+    - publish: order
+    - {expect: done, result: audited, only: [broker]}
+
+a restart forgets the answers:
+  needs: [deploys, replay check]
+  strict: true
+  check_replay: true
+  tasks: {plan: {do: [wait_for_signal: go]}}
+  events:
+    - publish: plan
+    - {expect: suspended, waits_for: go}
+    - deploy: {plan: {do: [{patched: yearly, do: [value: new], else: [wait_for_signal: go, restart: {n: 1}]}]}}
+    - signal: go
+    - {expect: done, result: new}
+
+a patch is true in a first run, and stays so:
+  needs: [replay check]
+  strict: true
+  check_replay: true
+  tasks: {order: {do: [{patched: audit, do: [step: audit], else: [fail: the old path]}, {wait: pause, duration: 10ms}, patched: audit]}}
+  events:
+    - publish: order
+    - {expect: done, result: true}
+
+a patch needs the check:
+  needs: [replay check]
+  strict: true
+  tasks: {order: {do: [patched: audit]}}
+  events:
+    - publish: order
+    - {expect: dead, error: '[cC]heck_?[rR]eplay'}
+
+a patch inside a step is refused, because a replay would not ask for it:
+  needs: [replay check]
+  strict: true
+  check_replay: true
+  tasks: {order: {do: [{step: charge, do: [patched: audit]}]}}
+  events:
+    - publish: order
+    - {expect: dead, error: inside}

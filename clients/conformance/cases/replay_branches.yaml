@@ -1,0 +1,160 @@
+# The check of a replay with branches. Unchanged code is never held for good.
+
+a limit on concurrency does not hold a run that is retried:
+  needs: [retries, replay check]
+  strict: true
+  check_replay: true
+  tasks:
+    order:
+      attempts: 2
+      do:
+        - together:
+            - list: [{step: a, do: [effect: a]}, {step: b, do: [sleep: 30, effect: b]}]
+            - {step: c, do: [{fail: busy, if: {run: 1}}, effect: c]}
+            - {step: d, do: [effect: d]}
+            - {step: e, do: [effect: e]}
+          limit: 2
+  events:
+    - publish: order
+    - expect: done
+    - counts: {a: 1, b: 1, c: 1, d: 1, e: 1}
+
+a replay returns saved calls in the order in which they ended:
+  needs: [replay check]
+  strict: true
+  check_replay: true
+  tasks:
+    order:
+      do:
+        - together:
+            - list: [{step: slow, do: [sleep: 100]}, {effect: slow, if: {run: 2}}]
+            - list: [sleep: 20, step: quick, {effect: quick, if: {run: 2}}]
+        - {wait: pause, duration: 200ms}
+  events:
+    - publish: order
+    - expect: done
+    - effects: [quick, slow]
+
+a new call waits for a slow branch that has the place:
+  needs: [retries, replay check]
+  strict: true
+  check_replay: true
+  tasks:
+    order:
+      attempts: 2
+      do:
+        - together:
+            - list: [{sleep: 100, if: {run: 2}}, {effect: back, if: {run: 2}}, {step: old, do: [{fail: busy, if: {run: 1}}]}]
+            - {step: new, do: [effect: new], if: {run: 2}}
+  events:
+    - publish: order
+    - expect: done
+    - effects: [back, new]
+
+a renamed step is held although another branch has the place:
+  needs: [deploys, replay check, retry of a dead job]
+  strict: true
+  check_replay: true
+  tasks:
+    order:
+      do:
+        - together: [{step: charge, do: [effect: charge]}, &pack {step: pack, do: [sleep: 100]}]
+        - fail: a bug
+  events:
+    - publish: order
+    - expect: dead
+    - deploy: {order: {do: [together: [{step: bill, do: [effect: charge]}, *pack]]}}
+    - retry: order
+    - {expect: held, error: '"bill"'}
+    - effects: [charge]
+
+a step that was removed before an earlier wait does not hold later branches:
+  needs: [deploys, replay check]
+  strict: true
+  check_replay: true
+  tasks: {order: {attempts: 2, do: [step: audit, wait_for_signal: go]}}
+  events:
+    - publish: order
+    - {expect: suspended, waits_for: go}
+    - deploy:
+        order:
+          do:
+            - wait_for_signal: go
+            - together:
+                - {step: old, do: [{fail: busy, if: {run: 2}}]}
+                - {step: new, do: [effect: new], if: {run: 3}}
+    - signal: go
+    - expect: done
+    - effects: [new]
+
+a suspension's place is all of its waits:
+  needs: [deploys, replay check, parallel waits]
+  strict: true
+  check_replay: true
+  tasks: {order: {do: [together: [wait_for_signal: legal, wait_for_signal: finance], &pay {step: pay, do: [effect: pay]}]}}
+  events:
+    - publish: order
+    - {expect: suspended, waits_for: legal}
+    - deploy: {order: {do: [wait_for_signal: finance, *pay]}}
+    - signal: finance
+    - {expect: held, error: '"legal"'}
+    - effects: []
+
+a caught failure is replayed with its branches:
+  needs: [replay check]
+  strict: true
+  check_replay: true
+  tasks:
+    order:
+      do:
+        - catch:
+            - together:
+                - {step: hotel, do: [effect: hotel]}
+                - {step: flight, do: [sleep: 20, reject: full]}
+          of: step
+          do: [{step: undo, do: [effect: undo]}]
+        - {wait: pause, duration: 10ms}
+        - {wait: again, duration: 10ms}
+  events:
+    - publish: order
+    - expect: done
+    - effects: [hotel, undo]
+
+a run that is handed a saved failure need not reach the other branches:
+  needs: [retries, replay check]
+  strict: true
+  check_replay: true
+  tasks:
+    order:
+      attempts: 2
+      do:
+        - catch:
+            - together:
+                - {step: hotel, do: [sleep: 100], if: {run: 1}}
+                - {step: flight, do: [sleep: 20, effect: flight, reject: full]}
+          of: step
+          do: [{fail: a bug, if: {run: 1}}, {step: undo, do: [effect: undo]}]
+  events:
+    - publish: order
+    - expect: done
+    - effects: [flight, undo]
+
+children, a race and a restart pass the check:
+  needs: [replay check]
+  strict: true
+  check_replay: true
+  tasks:
+    part: {do: [{wait_for_signal: never, if: {n: 9}}, value: $n]}
+    order:
+      do:
+        - {start: quick, task: part, args: {n: 1}}
+        - {start: slow, task: part, args: {n: 9}}
+        - {first: race, children: [quick, slow]}
+        - cancel: slow
+        - {map: all, task: part, items: [2, 3]}
+        - {restart: {n: 1}, if: {n: 0}}
+        - {wait: pause, duration: 10ms}
+        - result: quick
+  events:
+    - publish: order
+    - {expect: done, result: 1}
