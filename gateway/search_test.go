@@ -197,3 +197,55 @@ func TestRetryByVersion(t *testing.T) {
 	c.post("q/jobs/retry?version=v2", "").has("changed", "2")
 	c.finds("state=retrying", retrying["v1"])
 }
+
+// finishWorkflow runs a workflow of q that catches a failure, sets a status and
+// has a result.
+func (c caller) finishWorkflow(value string) string {
+	id := c.post("q/messages?task=refund", value).get("job")
+	receipt := c.post("q/receive?wait=1m", "", "Mortarmq-Workflows", "2").get("items.0.receipt")
+	step := func(fields string) { c.post("q/step", `{"receipt": "`+receipt+`", `+fields+`}`) }
+	c.post("q/save", `{"items": [{"receipt": "`+receipt+`", "name": "look", "value": 1}]}`).has("failed", "0")
+	step(`"action": "fail", "name": "charge", "attempts": 1, "error": {"type": "CardError", "message": "declined"}`)
+	step(`"action": "catch", "name": "charge"`)
+	step(`"action": "status", "name": "phase", "version": 1, "value": {"awaiting":"approval"}`)
+	c.post("q/ack", `{"receipts": ["`+receipt+`"], "results": {"`+receipt+`": 120}}`).has("failed", "0")
+	return id
+}
+
+// Goal: a search finds a workflow once by its status or a caught failure, with
+// or without a history, and JSON whatever its spaces are.
+func TestSearchSteps(t *testing.T) {
+	c := start(t)
+	c.makeQueue("q")
+	before := c.finishWorkflow("approval")
+	c.setHistory("1d")
+	first, second := c.finishWorkflow(`{"order":4711}`), c.finishWorkflow("approval")
+	c.finds("text="+url.QueryEscape(`"order": 4711`), first)
+	c.finds("text="+url.QueryEscape(`"awaiting": "approval"`), before, first, second)
+	c.finds("text=approval", second, before, first)
+	c.finds("error=CardError:+declined&text=4711&task=refund&state=done", first)
+	c.finds("text=declined&task=other")
+	c.finds("text=declined&state=dead")
+	c.finds("text=declined&until=1h")
+	c.finds("error=approval")
+}
+
+// Goal: after keep_finished_ms only history_steps keeps a workflow's steps and
+// result. Otherwise the history says that they are gone.
+func TestHistorySteps(t *testing.T) {
+	t.Parallel()
+	c := start(t, "history_ms=7d")
+	c.makeQueue("q")
+	set := func(keeps string) {
+		c.do("PATCH", "/v1/topics/q", `{"settings": {"keep_finished_ms": "1s", "history_steps": "`+keeps+`"}}`).ok()
+	}
+	set("true")
+	job := "/v1/topics/q/jobs/" + c.finishWorkflow("x")
+	eventually(t, "the plain lookup forgets the result", func() bool { return c.do("GET", job, "").get("result") == "" })
+	c.do("GET", job+"/history", "").has("state", "done", "result", "120", "steps_gone", "")
+	c.do("GET", job+"/steps", "").has("items.#", "2", "status.#", "1")
+
+	set("false")
+	eventually(t, "the steps are freed", func() bool { return c.do("GET", job+"/steps", "").get("items.#") == "0" })
+	c.do("GET", job+"/history", "").has("state", "done", "result", "", "steps_gone", "true")
+}

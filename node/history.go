@@ -15,7 +15,8 @@ type keeperHost struct{ operatorHost }
 func newKeeper(n *Node) *keeper.Keeper {
 	c := &n.config
 	return keeper.New(keeperHost{operatorHost{nodeHost{n}}}, keeper.Config{
-		IsDefault:    c.Retention.Value(op.SettingHistory) != 0,
+		Millis:       c.Retention.Value(op.SettingHistory),
+		KeepsSteps:   c.Retention.Value(op.SettingHistorySteps) != 0,
 		KeepsDefault: c.RetentionPausedBy != "",
 		MaxBytes:     c.HistoryMaxBytes,
 		// With less than a journal file of room, the store hurries to remove

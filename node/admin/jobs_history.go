@@ -255,6 +255,16 @@ func (j *pastJob) body() api.Job {
 	return b
 }
 
+// hasLostSteps reports whether the job was a workflow, and its steps are freed.
+func (j *pastJob) hasLostSteps() bool {
+	if j.History == nil || j.History.End == nil || j.Workflow != "" || j.Current != "" {
+		return false
+	}
+	// An end from before format version 8 does not tell.
+	hasWaited := slices.ContainsFunc(j.runs, func(e history.Found) bool { return e.Run.Outcome == history.Suspended })
+	return j.History.End.End.IsWorkflow || hasWaited
+}
+
 // runMillis returns how long a run took, or 0 if that is not known.
 func runMillis(e *history.Event) int64 {
 	if e.Run.Started == 0 || e.Time < e.Run.Started {
@@ -318,6 +328,7 @@ func (h *handler) jobHistory(w http.ResponseWriter, r *http.Request) {
 	}
 	body := j.body()
 	body.Runs, body.ValueCut, body.Covered = j.runsBody(), j.isCut, new(past.coverage())
+	body.StepsGone = j.hasLostSteps()
 	replyJob(w, &body, &j.JobInfo)
 }
 

@@ -38,7 +38,8 @@ var searchStates = append(slices.Clone(listStates), wire.JobDone)
 // hit. The job of a hit is looked up, and tested as a whole. Only its newest
 // hit lists it, so the cursor need not remember any job.
 //
-// Then it lists the living, dead and cancelled jobs that no history has shown.
+// Then it lists the living, dead and cancelled jobs that no history has shown,
+// and last the workflows that match by their steps.
 type jobSearch struct {
 	*handler
 	filter jobfilter.Filter
@@ -72,6 +73,9 @@ type searchCursor struct {
 	InLists bool        `json:",omitempty"`
 	List    uint16      `json:",omitempty"`
 	Before  op.Sequence `json:",omitempty"`
+
+	// Last: the workflows of Queue, from Job in the partition List on.
+	InSteps bool `json:",omitempty"`
 }
 
 // searchStart tells which events were stored when a search began. The search
@@ -171,11 +175,14 @@ func (s *jobSearch) endsHere() bool {
 func (s *jobSearch) run(ctx context.Context, queue, group string) *failure {
 	f := s.open(ctx, queue, group)
 	s.began = time.Now()
-	if f == nil && !s.at.InLists && s.leadIn != 0 {
+	if f == nil && !s.at.InLists && !s.at.InSteps && s.leadIn != 0 {
 		f = s.searchHistories(ctx)
 	}
-	if f == nil && s.body.Next == "" {
+	if f == nil && s.body.Next == "" && !s.at.InSteps {
 		f = s.searchLists(ctx)
+	}
+	if f == nil && s.body.Next == "" {
+		f = s.searchSteps(ctx)
 	}
 	for _, q := range s.queues {
 		s.body.Covered = append(s.body.Covered, q.coverage())

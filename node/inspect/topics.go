@@ -117,6 +117,7 @@ func (i *Inspector) topicInfo(t machine.TopicView) TopicInfo {
 var (
 	freeMessages    = []string{"retention_settled", "retention_ms", "retention_bytes"}
 	freeFinished    = []string{"keep_finished_ms"}
+	freeSteps       = []string{"keep_finished_ms", "history_steps"}
 	freeHistory     = []string{"history_ms"}
 	freeDeadLetters = []string{"dlq_retention_ms"}
 )
@@ -135,7 +136,11 @@ func (i *Inspector) diskUse(t machine.TopicView) (uses []api.DiskUse) {
 	if !t.IsTwin {
 		add("messages", freeMessages, t.ID, 0, t.Partitions)
 		add("results", freeFinished, t.ID, op.ResultsPartition, 1)
-		add("steps", freeFinished, t.ID, op.StepsPartition, 1)
+		if g, _ := i.view.DefaultGroup(t.Name); i.view.KeepsSteps(g.ID) {
+			add("steps", freeSteps, t.ID, op.StepsPartition, 1)
+		} else {
+			add("steps", freeFinished, t.ID, op.StepsPartition, 1)
+		}
 		add("history", freeHistory, t.ID, op.HistoryPartition, 1)
 	}
 	dlq := t.ID.Source().Twin()

@@ -25,7 +25,7 @@ func (t *workflowTable) stored() []storedTable {
 		&t.lanes, &t.workflows, &t.firstJobs, &t.steps, &t.sets, &t.children, &t.links, &t.values, &t.urgent, &t.dead, &t.ended,
 		&t.expiring, &t.stamps, &t.eras, &t.notes, &t.toldIDs, &t.replans, &t.salts,
 		&t.hooks.rows, &t.hooks.lastOnCancel, &t.stopping, &t.kept, &t.restarts, &t.restarting,
-		&t.holds,
+		&t.holds, &t.inHistory, &t.outcomeBytes,
 	}
 }
 
@@ -303,6 +303,7 @@ type rowCounts struct{ firstJobs, onAgendas, steps, sets, children, linked, valu
 func (m *Machine) checkWorkflows() error {
 	t := workflowsOf(m)
 	c, memory := workflowCheck{m: m, t: t}, newWorkflowTable()
+	memory.outcomeBytes = t.outcomeBytes // it is only read
 	for key, r := range t.workflows.From(keyValue{}) {
 		w := workflow{refOf(key).jobRef, r}
 		if what := c.workflow(&w); what != "" {
@@ -312,8 +313,8 @@ func (m *Machine) checkWorkflows() error {
 	}
 
 	stored := rowCounts{
-		firstJobs: t.firstJobs.Len(), onAgendas: t.urgent.Len() + t.dead.Len() + t.ended.Len() + t.expiring.Len() + t.stopping.Len() + t.kept.Len(),
-		steps: t.steps.Len(), sets: t.sets.Len(), children: t.children.Len(),
+		onAgendas: t.urgent.Len() + t.dead.Len() + t.ended.Len() + t.expiring.Len() + t.stopping.Len() + t.kept.Len() + t.inHistory.Len(),
+		firstJobs: t.firstJobs.Len(), steps: t.steps.Len(), sets: t.sets.Len(), children: t.children.Len(),
 		notes: t.notes.Len(), formerNames: t.byFormerName.Len(), toldIDs: t.toldIDs.Len(), holds: t.holds.Len(),
 	}
 	for key, l := range t.links.From(keyValue{}) {
@@ -328,7 +329,7 @@ func (m *Machine) checkWorkflows() error {
 	if memory.checked != t.checked || !maps.Equal(memory.heldIn, t.heldIn) {
 		return fmt.Errorf("machine: M33: %d workflows are checked and %v held, the counts say %d and %v", memory.checked, memory.heldIn, t.checked, t.heldIn)
 	}
-	if stored != c.found || memory.bytes != t.bytes || len(t.open)+t.closed.Len() != t.lanes.Len() {
+	if stored != c.found || memory.bytes != t.bytes || memory.bytesInHistory != t.bytesInHistory || len(t.open)+t.closed.Len() != t.lanes.Len() {
 		return fmt.Errorf("machine: M33: workflows have %+v and %d bytes, the tables %+v and %d", c.found, memory.bytes, stored, t.bytes)
 	}
 	return c.hooks()

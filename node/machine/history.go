@@ -145,6 +145,9 @@ func (m *Machine) setHistoryTerms(o *op.Op) {
 			m.switchHistory(sourceID(i))
 		}
 	}
+	if before.DefaultMillis != common.DefaultMillis || before.KeepsSteps != common.KeepsSteps || before.LacksRoom != common.LacksRoom {
+		m.replanHistories()
+	}
 	m.sweepHistory(historySweepMany)
 }
 

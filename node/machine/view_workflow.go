@@ -302,7 +302,7 @@ func (v View) NextWorkflowSweep() (op.LogMillis, bool) {
 	if t.urgent.Len()+t.closed.Len()+t.replans.Len()+t.restarting.Len() > 0 {
 		return 0, true
 	}
-	due := min(firstDue(&t.dead), firstDue(&t.ended), firstDue(&t.expiring), firstDue(&t.stopping))
+	due := min(firstDue(&t.dead), firstDue(&t.ended), firstDue(&t.expiring), firstDue(&t.stopping), v.m.historyIsDue())
 	return v.m.logTimeOfRetry(due), due != never
 }
 
@@ -334,7 +334,7 @@ type WorkflowCounts struct {
 // Workflows returns the counts.
 func (v View) Workflows() WorkflowCounts {
 	t := workflowsOf(v.m)
-	ended := t.ended.Len() + t.urgent.Len()
+	ended := t.ended.Len() + t.urgent.Len() + t.inHistory.Len()
 	return WorkflowCounts{
 		Living: t.workflows.Len() - t.dead.Len() - ended - t.stopping.Len() - t.kept.Len(), Dead: t.dead.Len(), Ended: ended,
 		Steps: t.steps.Len(), Children: t.children.Len(), Suspended: v.m.shared.tally.suspended,

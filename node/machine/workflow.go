@@ -60,6 +60,10 @@ type workflowTable struct {
 
 	holds table[workflowHold] // by the current job; since version 8
 
+	// These are for history_steps (history_steps.go).
+	inHistory    table[progress]  // an agenda, with the rows of ended
+	outcomeBytes table[byteCount] // by the first job: of its children's outcomes
+
 	// The rest is derived from the tables.
 
 	open     map[uint64]laneID // by endsKey
@@ -73,6 +77,8 @@ type workflowTable struct {
 
 	checked int            // how many that can go on are checked
 	heldIn  map[laneID]int // the rows of holds
+
+	bytesInHistory uint64 // the rows and the values of those in inHistory
 }
 
 func newWorkflowTable() *workflowTable {
@@ -138,8 +144,9 @@ const (
 	WorkflowCancelling                      // sweeps are cancelling its children
 	WorkflowEnded                           // it is kept for keep_finished_ms
 	workflowFreeing
-	workflowStopping // after WorkflowCancelling: a hook waits for its running children
-	workflowKept     // after WorkflowEnded: a hook may still read its steps
+	workflowStopping  // after WorkflowCancelling: a hook waits for its running children
+	workflowKept      // after WorkflowEnded: a hook may still read its steps
+	workflowInHistory // after WorkflowEnded: history_steps keeps it; since version 8
 )
 
 // workflowRow is what is stored of a workflow.
@@ -304,6 +311,7 @@ func (t *workflowTable) remove(w *workflow) {
 	t.leaveAgenda(w)
 	t.count(w, -1)
 	t.notes.Delete(w.id.key())
+	t.outcomeBytes.Delete(w.id.key())
 	if r, ok := t.restarts.Get(w.id.key()); ok {
 		t.releaseValue(w.id.lane, r.arguments)
 		t.restarts.Delete(w.id.key())
@@ -315,6 +323,10 @@ func (t *workflowTable) remove(w *workflow) {
 // count adds a workflow to what is derived, or with times -1 subtracts it.
 func (t *workflowTable) count(w *workflow, times int) {
 	bytes := uint64(times * (workflowSize + int(w.steps)*stepSize + int(w.children)*childSize))
+	if w.state == workflowInHistory {
+		outcomes, _ := t.outcomeBytes.Get(w.id.key())
+		t.bytesInHistory += bytes + uint64(times)*(uint64(w.valueBytes)+outcomes.bytes)
+	}
 	if !w.canGoOn() {
 		t.bytes[1] += bytes
 		return
@@ -344,6 +356,8 @@ func (t *workflowTable) agenda(state WorkflowState) *table[progress] {
 		return &t.stopping
 	case workflowKept:
 		return &t.kept
+	case workflowInHistory:
+		return &t.inHistory
 	}
 	return &t.urgent
 }
@@ -503,14 +517,19 @@ func (m *Machine) sweepRow(early bool) bool {
 		}
 	case t.replans.Len() > 0:
 		m.replanNext()
+	case m.historyIsDue() <= m.retryTime() || early && t.inHistory.Len() > 0: // these give way before any other
+		w, _ := t.firstOn(&t.inHistory)
+		m.setWorkflowState(&w, workflowFreeing)
 	case firstDue(&t.ended) <= m.retryTime() || early && t.ended.Len() > 0:
-		w, _ := t.firstOn(&t.ended)
+		w, ended := t.firstOn(&t.ended)
 		if t.hooks.byWorkflow[w.id] > 0 {
 			m.setWorkflowState(&w, workflowKept)
 		} else if !early && t.isNeededForCancel(&w) {
 			m.setWorkflowState(&w, WorkflowEnded)
-		} else {
+		} else if early {
 			m.setWorkflowState(&w, workflowFreeing)
+		} else {
+			m.moveToHistory(&w, ended)
 		}
 	default:
 		return false

@@ -377,6 +377,7 @@ func (m *Machine) keepOutcome(g *group, o *op.Op, result []byte, res *Result) {
 	if as, ok := t.awaitedChild(jobRef{t.laneOf(g, o.Partition), o.Sequence}, WorkflowDead); ok && !t.lane(as.lane).closed {
 		c, _ := t.children.Get(as.key())
 		c.record = m.appendValue(as.lane, o.Timestamp, result, res)
+		m.countOutcome(as.jobRef, len(result))
 		t.children.Set(as.key(), c)
 	}
 }

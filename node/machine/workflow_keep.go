@@ -1,8 +1,8 @@
 package machine
 
-// This file applies a changed keep_finished_ms to the workflows that have ended
-// already. They may be millions, so sweeps walk the lanes of the queue. Since
-// version 7.
+// This file applies a change of keep_finished_ms, or of the history, to the
+// workflows that have ended already. They may be millions, so sweeps walk the
+// lanes of the queue. Since version 7.
 
 import "github.com/mortarmq/mortarmq/node/op"
 
@@ -22,9 +22,9 @@ func (m *Machine) changeOverrides(g *group, settings *op.Overrides, changed op.O
 		*settings = changed
 		return
 	}
-	before := m.keepFinished(g)
+	before, beforeInHistory := m.keepFinished(g), m.keepInHistory(g)
 	*settings = changed
-	if m.keepFinished(g) == before {
+	if m.keepFinished(g) == before && m.keepInHistory(g) == beforeInHistory {
 		return
 	}
 	t := workflowsOf(m)
@@ -48,6 +48,11 @@ func (m *Machine) replanNext() {
 		return
 	}
 	t.replans.Set(walk.Key, sequenceRow{w.id.seq + 1})
+	if w.state == workflowInHistory {
+		ended, _ := t.inHistory.Get(w.agendaKey())
+		m.moveToHistory(&w, ended)
+		return
+	}
 	if w.state != WorkflowEnded {
 		return
 	}

@@ -3,6 +3,7 @@ package machine
 import (
 	"testing"
 
+	"github.com/mortarmq/mortarmq/node/internal/history"
 	"github.com/mortarmq/mortarmq/node/op"
 )
 
@@ -54,4 +55,74 @@ func TestWorkflowKeepOfVersionSix(t *testing.T) {
 	l.wantEndedAfter(0, 1)
 	l.wantEndedAfter(9000, 1)
 	l.wantEndedAfter(3000, 0)
+}
+
+// newHistoryLog returns a log whose queue "parents" has history_steps, and a
+// history of ten times keep_finished_ms by default.
+func newHistoryLog(t *testing.T) (*workflowLog, history.Terms) {
+	l := newWorkflowLogOf(t, op.VersionEighth)
+	terms := history.Terms{SegmentBytes: 1 << 20, IsDefault: true, DefaultMillis: 10 * testKeepMillis, StepBytes: 1 << 20}
+	l.setTerms(terms)
+	l.setOnParents(op.SettingHistorySteps, 1)
+	return l, terms
+}
+
+func (l *workflowLog) setTerms(t history.Terms) {
+	l.must(op.Op{Kind: op.KindHistory, History: t.Append(nil)})
+}
+
+func (l *workflowLog) setOnParents(s op.Setting, value uint64) {
+	c := op.Configuration{Topic: "parents", Settings: op.Overrides("").With(s, value)}
+	l.must(c.Op())
+}
+
+// Goal: history_steps keeps a workflow of its own queue for history_ms from the
+// end.
+func TestStepsInHistory(t *testing.T) {
+	l, _ := newHistoryLog(t)
+	l.finishOne(l.parents)
+	l.finishOne(l.children)
+	l.wantEndedAfter(2*testKeepMillis, 1)
+	l.want("bytes", l.v.StepBytesInHistory(), uint64(workflowSize+stepSize+sizeUnit))
+	l.wantEndedAfter(7*testKeepMillis, 1)
+	l.wantEndedAfter(2*testKeepMillis, 0)
+	l.want("bytes", l.v.StepBytesInHistory(), uint64(0))
+}
+
+// Goal: whatever shortens or ends a history frees its workflows at once.
+func TestStepsLeaveHistory(t *testing.T) {
+	for name, change := range map[string]func(*workflowLog, history.Terms){
+		"history_steps": func(l *workflowLog, _ history.Terms) { l.setOnParents(op.SettingHistorySteps, 0) },
+		"history_ms":    func(l *workflowLog, _ history.Terms) { l.setOnParents(op.SettingHistory, 0) },
+		"the key":       func(l *workflowLog, t history.Terms) { t.DefaultMillis = testKeepMillis; l.setTerms(t) },
+		"the disk":      func(l *workflowLog, t history.Terms) { t.LacksRoom = true; l.setTerms(t) },
+		"the budget":    func(l *workflowLog, t history.Terms) { t.StepBytes = 100; l.setTerms(t) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			l, terms := newHistoryLog(t)
+			l.finishOne(l.parents)
+			l.wantEndedAfter(2*testKeepMillis, 1)
+			change(l, terms)
+			l.wantEndedAfter(0, 0)
+		})
+	}
+}
+
+// Goal: the results of children count towards the budget, and the oldest
+// workflow goes first.
+func TestStepsInHistoryCountChildren(t *testing.T) {
+	l, _ := newHistoryLog(t)
+	var parents []op.Origin
+	for range 3 {
+		parent := l.start(l.add(l.parents))
+		ack := l.answer(op.KindAck, l.start(l.fanOut(parent, 1)[0]))
+		ack.Value = make([]byte, 400<<10)
+		l.must(ack)
+		l.must(l.answer(op.KindAck, l.start(parent)))
+		l.sweep(2000)
+		parents = append(parents, parent)
+	}
+	l.wantEndedAfter(2*testKeepMillis, 2)
+	_, hasOldest := l.v.Workflow(parents[0])
+	l.want("the oldest is kept", hasOldest, false)
 }

@@ -49,6 +49,7 @@ const (
 	SettingReplaceKeepsDue
 	SettingPrivateResults
 	SettingHistory
+	SettingHistorySteps
 
 	// SettingEnd is one above the last setting.
 	SettingEnd
@@ -278,12 +279,17 @@ var settingInfos = [SettingEnd]SettingInfo{
 	SettingPrivateResults: {
 		Name: "private_results", Since: VersionSixth,
 		Unit: UnitBool, Default: 0, Min: 0, Max: 1,
-		Usage: "the results of jobs need the right consume or operate; otherwise each publisher can read them all",
+		Usage: "the results of jobs need the right read, consume or operate; otherwise each publisher can read them all",
 	},
 	SettingHistory: {
 		Name: "history_ms", Since: VersionSeventh, HasKey: true,
 		Unit: UnitMillis, Default: 0, Min: 0, Max: 400 * dayMillis,
 		Usage: "time for which a queue keeps the arguments, attempts and logs of its jobs; 0 keeps none, and erases what it has",
+	},
+	SettingHistorySteps: {
+		Name: "history_steps", Since: VersionEighth, HasKey: true,
+		Unit: UnitBool, Default: 0, Min: 0, Max: 1,
+		Usage: "keep the steps, signals, status and result of a finished workflow for history_ms, if that is longer than keep_finished_ms",
 	},
 }
 

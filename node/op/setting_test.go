@@ -141,7 +141,7 @@ func TestSettingsAreEnforced(t *testing.T) {
 	names, uses := constantNames(t), brokerUses(t)
 	// The keys of these reach Apply in EpochStart or in a History. No other
 	// key does.
-	inOps := []Setting{SettingHistory, SettingAttempts, SettingBackoffBase, SettingBackoffMax}
+	inOps := []Setting{SettingHistory, SettingHistorySteps, SettingAttempts, SettingBackoffBase, SettingBackoffMax}
 	for s := Setting(1); s < SettingEnd; s++ {
 		// This one decides what is shown, so package inspect enforces it.
 		if len(uses[names[s]]) == 0 && s != SettingPrivateResults {

@@ -117,6 +117,11 @@ type End struct {
 	State  wire.JobState // done, dead or cancelled
 	Reason wire.JobReason
 	Trail
+
+	// These are of version 8.
+	IsWorkflow bool // the job Last had steps
+	HasResult  bool // of a workflow, under history_steps
+	Result     []byte
 }
 
 // Trail leads to those events of a job that are in no chain. A link in an End
@@ -154,6 +159,9 @@ func (e *Event) Append(b []byte) []byte {
 	if x := &e.End; e.Parts&HasEnd != 0 {
 		b = putNumbers(b, uint64(x.Last-e.Sequence), uint64(x.State), uint64(x.Reason))
 		b = putNumbers(b, x.Runs, uint64(x.LastRun), uint64(x.EarlyRun), uint64(x.Repeat))
+		if x.IsWorkflow {
+			b = putTexts(putNumbers(b, bit(x.HasResult)), x.Result)
+		}
 	}
 	return b
 }
@@ -181,6 +189,9 @@ func (e *Event) Decode(b []byte) bool {
 	if e.Parts&HasEnd != 0 {
 		e.End = End{Last: e.Sequence + r.sequence(), State: wire.JobState(r.number()), Reason: wire.JobReason(r.number())}
 		e.End.Trail = Trail{Runs: r.number(), LastRun: r.sequence(), EarlyRun: r.sequence(), Repeat: r.sequence()}
+		if len(r.rest) > 0 {
+			e.End.IsWorkflow, e.End.HasResult, e.End.Result = true, r.number() != 0, r.text()
+		}
 	}
 	return !r.bad && len(r.rest) == 0
 }

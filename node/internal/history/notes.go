@@ -8,17 +8,29 @@ type Terms struct {
 	SegmentBytes uint64 // of events, after which a segment ends; never 0
 	IsDefault    bool   // a queue without history_ms has a history
 	LacksRoom    bool   // no queue has one, because the disk is short
+
+	// These are 0 below version 8.
+	DefaultMillis uint64 // history_ms of a queue without that setting
+	KeepsSteps    bool   // history_steps, likewise
+	StepBytes     uint64 // bounds the workflows that only a history keeps
 }
 
 // Append appends the encoding of t.
 func (t Terms) Append(b []byte) []byte {
-	return putNumbers(b, uint64(t.WallOffset), t.SegmentBytes, bit(t.IsDefault), bit(t.LacksRoom))
+	b = putNumbers(b, uint64(t.WallOffset), t.SegmentBytes, bit(t.IsDefault), bit(t.LacksRoom))
+	if t.DefaultMillis == 0 && !t.KeepsSteps && t.StepBytes == 0 {
+		return b
+	}
+	return putNumbers(b, t.DefaultMillis, bit(t.KeepsSteps), t.StepBytes)
 }
 
 // TermsOf reads what Terms.Append has written.
 func TermsOf(b []byte) Terms {
 	r := reader{rest: b}
-	return Terms{WallOffset: int64(r.number()), SegmentBytes: r.number(), IsDefault: r.number() != 0, LacksRoom: r.number() != 0}
+	return Terms{
+		WallOffset: int64(r.number()), SegmentBytes: r.number(), IsDefault: r.number() != 0, LacksRoom: r.number() != 0,
+		DefaultMillis: r.number(), KeepsSteps: r.number() != 0, StepBytes: r.number(),
+	}
 }
 
 // Start describes the run that a step of a Deal begins.

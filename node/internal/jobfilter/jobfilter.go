@@ -5,11 +5,13 @@ package jobfilter
 
 import (
 	"bytes"
+	"encoding/json"
 	"strings"
 
 	"github.com/mortarmq/mortarmq/internal/errorline"
 	"github.com/mortarmq/mortarmq/node/internal/history"
 	"github.com/mortarmq/mortarmq/wire"
+	"github.com/mortarmq/mortarmq/wire/api"
 )
 
 // Filter selects the jobs that meet all of its conditions. A zero field is no
@@ -78,6 +80,21 @@ func (f *Filter) Met(e *history.Event, of Conditions) Conditions {
 		met |= ByError.when(of&ByError != 0 && f.hasError(r.Error))
 	}
 	return met & of
+}
+
+// MetByStatus returns the conditions that a value of a workflow's status meets.
+func (f *Filter) MetByStatus(value []byte) Conditions {
+	return ByText.when(f.Text != "" && f.Text.InJSON(value))
+}
+
+// MetByFailure returns those that a step's failure meets, which is an
+// api.StepError.
+func (f *Filter) MetByFailure(stored []byte) Conditions {
+	text := stored
+	if e := (api.StepError{}); json.Unmarshal(stored, &e) == nil {
+		text = []byte(e.Type + ": " + e.Message)
+	}
+	return ByText.when(f.Text != "" && f.Text.In(text)) | ByError.when(f.Error != "" && f.hasError(text))
 }
 
 func (f *Filter) hasError(text []byte) bool {

@@ -63,26 +63,67 @@ func (t Text) inCopy(b []byte) bool {
 }
 
 // InJSON is In, but also finds the text as a string of JSON may have it. Python
-// writes "Müller" as "M\u00fcller", and Go "A&B" as "A\u0026B".
+// writes "Müller" as "M\u00fcller", and Go "A&B" as "A\u0026B". A text with a
+// key, such as "order": 4711, is found with and without its spaces.
 func (t Text) InJSON(b []byte) bool {
+	if t.inEscaped(b, true) {
+		return true
+	}
+	if !strings.Contains(string(t), `":`) {
+		return false
+	}
+	return t.respaced("").inEscaped(b, false) || t.respaced(" ").inEscaped(b, false)
+}
+
+// inEscaped is In for any way to escape the text. isInString says that its
+// quotes and backslashes are characters, and no syntax.
+func (t Text) inEscaped(b []byte, isInString bool) bool {
 	if t.In(b) {
 		return true
 	}
 	if !strings.ContainsFunc(string(t), mayBeEscaped) || bytes.IndexByte(b, '\\') < 0 {
 		return false
 	}
-	return t.escaped(isBeyondASCII).In(b) || t.escaped(isMarkup).In(b)
+	return t.escaped(isBeyondASCII, isInString).In(b) || t.escaped(isMarkup, isInString).In(b)
+}
+
+// respaced returns a piece of JSON that has a key. Outside of its strings the
+// only white space is then space, between a colon or a comma and what follows.
+func (t Text) respaced(space string) Text {
+	// The piece may begin anywhere, but a key ends at its first `":`.
+	before, _, _ := strings.Cut(string(t), `":`)
+	isInString := (strings.Count(before, `"`)-strings.Count(before, `\"`))%2 == 0
+	var b []byte
+	var last byte // that was written; 0 for one that is escaped
+	for _, c := range []byte(t) {
+		if !isInString && strings.IndexByte(" \t\r\n", c) >= 0 {
+			continue
+		}
+		if !isInString && (last == ':' || last == ',') {
+			b = append(b, space...)
+		}
+		b = append(b, c)
+		if last == '\\' {
+			last = 0
+			continue
+		}
+		if c == '"' {
+			isInString = !isInString
+		}
+		last = c
+	}
+	return Text(b)
 }
 
 func isBeyondASCII(r rune) bool { return r >= utf8.RuneSelf }
 func isMarkup(r rune) bool      { return r == '&' || r == '<' || r == '>' }
 func mayBeEscaped(r rune) bool  { return r == '"' || r == '\\' || isMarkup(r) || isBeyondASCII(r) }
 
-func (t Text) escaped(asNumber func(rune) bool) Text {
+func (t Text) escaped(asNumber func(rune) bool, isInString bool) Text {
 	var b []byte
 	for _, r := range t {
 		switch {
-		case r == '"' || r == '\\':
+		case isInString && (r == '"' || r == '\\'):
 			b = append(b, '\\', byte(r))
 		case asNumber(r):
 			for _, unit := range utf16.AppendRune(nil, r) {

@@ -31,6 +31,8 @@ func TestIn(t *testing.T) {
 func TestInJSON(t *testing.T) {
 	for text, value := range map[Text]string{
 		"Müller": `"M\u00FCller"`, "Bär & Co": `"Bär \u0026 Co"`, `5" disk`: `"5\" disk"`, "😀": `"\ud83d\ude00"`,
+		`"order": 4711`: `{"order":4711}`, `order":4711`: `{"order": 4711}`, `"order" : 1, "to": "a, b`: `{"order" : 1, "to": "a, b"}`,
+		"\"to\": \"Müller, A \\\": b\",\n  \"n\": [1, 2": `{"to":"M\u00fcller, A \": b","n":[1,2]}`,
 		"XXXXXXYX": strings.Repeat("x", 30<<10) + "yx",
 	} {
 		if !text.InJSON([]byte(value)) || (text + "!").InJSON([]byte(value)) {

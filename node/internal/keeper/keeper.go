@@ -38,6 +38,7 @@ const (
 
 	diskShare       = 10 // the default of history_max_bytes is this part of the disk
 	slackShare      = 16 // a trim frees this part of the budget beyond the excess
+	stepShare       = 2  // the steps of ended workflows may take this part of the budget
 	segmentShare    = 64 // a segment has about this part of the budget
 	segmentBytesMax = 16 << 20
 	// heldBytesMax is how much may wait in memory for a damaged history.
@@ -63,10 +64,11 @@ type Host interface {
 
 // Config is the node's configuration of histories.
 type Config struct {
-	IsDefault    bool  // the key history_ms is not 0
-	KeepsDefault bool  // retention is paused, so a missing key must erase nothing
-	MaxBytes     int64 // 0 stands for a share of the disk
-	RoomMin      int64 // with less room for publishes there are no histories
+	Millis       uint64 // the key history_ms
+	KeepsSteps   bool   // the key history_steps
+	KeepsDefault bool   // retention is paused, so a missing key must erase nothing
+	MaxBytes     int64  // 0 stands for a share of the disk
+	RoomMin      int64  // with less room for publishes there are no histories
 }
 
 // Keeper does nothing before BeginEpoch.
@@ -100,7 +102,7 @@ func (k *Keeper) BeginEpoch() {
 	*k = Keeper{host: k.host, config: k.config, earlyTrims: k.earlyTrims, terms: view.HistoryTerms(), level: noLevel}
 	if view.Settings().Version < op.VersionSeventh {
 		k.nextAt = clock.Never
-	} else if k.config.IsDefault || k.hasTerms() {
+	} else if k.config.Millis != 0 || k.hasTerms() {
 		k.proposeTerms()
 	}
 }
@@ -160,11 +162,18 @@ func (k *Keeper) maxBytes() int64 {
 	return math.MaxInt64
 }
 
-// budget leaves at least as much room free as the histories take. So they
+// wholeBudget leaves at least as much room free as the histories take. So they
 // shrink while the disk fills, and are gone before it is full.
-func (k *Keeper) budget() int64 {
+func (k *Keeper) wholeBudget() int64 {
 	room, _ := k.host.Space()
 	return min(k.maxBytes(), max(0, room-k.config.RoomMin))
+}
+
+// budget is what the steps of workflows leave to the events. Sweeps free the
+// steps beyond their share.
+func (k *Keeper) budget() int64 {
+	whole := k.wholeBudget()
+	return whole - min(int64(k.host.View().StepBytesInHistory()), whole/stepShare)
 }
 
 // Deadline returns when Tick has something to do.
@@ -297,8 +306,11 @@ func (k *Keeper) proposeTerms() {
 	terms := history.Terms{
 		WallOffset:   int64(k.host.Wall()) - int64(k.host.Replica().LogTime(now)),
 		SegmentBytes: min(uint64(1)<<bits.Len64(uint64(k.maxBytes()/segmentShare/2)), segmentBytesMax),
-		IsDefault:    k.config.IsDefault || k.config.KeepsDefault && k.terms.IsDefault,
+		IsDefault:    k.config.Millis != 0 || k.config.KeepsDefault && k.terms.IsDefault,
 		LacksRoom:    k.lacksRoom(),
+	}
+	if k.host.View().Settings().Version >= op.VersionEighth {
+		k.addStepTerms(&terms)
 	}
 	if drift := terms.WallOffset - k.terms.WallOffset; -driftMax <= drift && drift <= driftMax {
 		terms.WallOffset = k.terms.WallOffset
@@ -315,6 +327,21 @@ func (k *Keeper) proposeTerms() {
 		k.host.Logf(host.Info, "the history of jobs is recorded again")
 	}
 	k.terms = terms
+}
+
+// addStepTerms adds the terms of history_steps.
+func (k *Keeper) addStepTerms(terms *history.Terms) {
+	terms.DefaultMillis, terms.KeepsSteps = k.config.Millis, k.config.KeepsSteps
+	if k.config.KeepsDefault {
+		terms.DefaultMillis = max(terms.DefaultMillis, k.terms.DefaultMillis)
+		terms.KeepsSteps = terms.KeepsSteps || k.terms.KeepsSteps
+	}
+	// The room changes with each publish, and the terms must not.
+	share := uint64(k.wholeBudget() / stepShare)
+	terms.StepBytes = k.terms.StepBytes
+	if terms.StepBytes > share+share/slackShare || terms.StepBytes < share-share/slackShare {
+		terms.StepBytes = share
+	}
 }
 
 // lacksRoom is slow to say no again, so that histories do not come and go.

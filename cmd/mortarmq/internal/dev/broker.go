@@ -62,7 +62,7 @@ func (b *broker) run(ctx context.Context, ready func()) error {
 		return err
 	}
 	b.ready = ready
-	cmd := exec.Command(program, "--data-dir", filepath.Join(b.dir, "data"), "--history-ms", "7d",
+	cmd := exec.Command(program, "--data-dir", filepath.Join(b.dir, "data"), "--history-ms", "7d", "--history-steps=true",
 		"--storage-reserve", "1%,256MiB", // a laptop's disk is often fuller than a server's may be
 		"--max-connections", "256", "--http-max-connections", "1024", // and its limit of open files lower
 		"--listen-http", b.listen(0), "--listen-client", b.listen(clientOffset), "--listen-admin", b.listen(adminOffset))

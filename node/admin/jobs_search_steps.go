@@ -1,0 +1,93 @@
+package admin
+
+import (
+	"context"
+
+	"github.com/mortarmq/mortarmq/internal/joboption"
+	"github.com/mortarmq/mortarmq/node/inspect"
+	"github.com/mortarmq/mortarmq/node/internal/history"
+	"github.com/mortarmq/mortarmq/node/internal/jobfilter"
+	"github.com/mortarmq/mortarmq/node/internal/question"
+	"github.com/mortarmq/mortarmq/node/machine"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// inSteps are the conditions that a status or a failed step can meet.
+const inSteps = jobfilter.ByText | jobfilter.ByError
+
+// searchSteps is the last part of a search. It finds the workflows that match
+// only by their status or by a failure, which no event has if it was caught.
+func (s *jobSearch) searchSteps(ctx context.Context) *failure {
+	if s.filter.Conditions()&inSteps == 0 {
+		return nil
+	}
+	for _, q := range s.queues {
+		if !s.at.InSteps || q.queue > s.at.Queue {
+			s.at = searchCursor{Start: s.at.Start, Queue: q.queue, InSteps: true}
+		}
+		for q.queue == s.at.Queue && s.at.List < q.Partitions {
+			if s.endsHere() {
+				return nil
+			}
+			if f := s.searchStepsPage(ctx, q); f != nil {
+				return f
+			}
+		}
+	}
+	return nil
+}
+
+// searchStepsPage takes the next hits of a queue, and moves the cursor.
+func (s *jobSearch) searchStepsPage(ctx context.Context, q *searchedQueue) *failure {
+	from := machine.JobPlace{Partition: op.PartitionID(s.at.List), Sequence: s.at.Job}
+	hits, f := askGroup(ctx, s.handler, q.queue, q.group, &question.SearchSteps{Filter: s.filter, From: from})
+	if f != nil {
+		return f
+	}
+	if hits.Next == from && !hits.Done {
+		return slowHistory()
+	}
+	next := hits.Next
+	for _, hit := range hits.Items {
+		if s.isFull() {
+			next = hit.First
+			break
+		}
+		job := &inspect.JobQuery{IDs: []wire.JobID{hit.Current}}
+		j, f := s.lookUp(ctx, inspect.Query{Kind: inspect.QueryJob, Topic: q.queue, Group: q.group, Jobs: job})
+		if f != nil {
+			return f
+		}
+		if s.selectsBySteps(j, hit.Met) {
+			s.add(j)
+		}
+	}
+	s.at.List, s.at.Job = uint16(next.Partition), next.Sequence
+	return nil
+}
+
+// selectsBySteps reports whether a job is selected with the conditions that its
+// steps meet, and was not found without them.
+func (s *jobSearch) selectsBySteps(j *pastJob, bySteps jobfilter.Conditions) bool {
+	if s.state != wire.JobAny && s.state != j.Reported() {
+		return false
+	}
+	if s.filter.Parent.Sequence != 0 && (j.Parent == nil || j.Parent.Job != s.filter.Parent.String()) {
+		return false
+	}
+	present := history.Event{Parts: history.HasJob | history.HasRun, Task: joboption.Task.In(j.Record.Headers)}
+	present.Job = history.Job{Key: j.Record.Key, Name: []byte(j.Name), Value: j.Record.Value}
+	present.Run = history.Run{Worker: []byte(j.Worker), Error: j.Error}
+
+	open := s.filter.Conditions() &^ jobfilter.ByParent
+	open &^= s.met(&present, open)
+	isInTime := s.filter.HasTime(max(uint64(j.EndedAt), j.Record.Timestamp))
+	for _, e := range j.events() {
+		open &^= s.met(&e.Event, open)
+		isInTime = isInTime || s.filter.HasTime(e.Time) && s.isHit(&e.Event)
+	}
+	// Only a history shows done jobs.
+	wasListed := open == 0 && isInTime && (j.State != wire.JobDone || len(j.events()) > 0)
+	return open&^bySteps == 0 && !wasListed
+}

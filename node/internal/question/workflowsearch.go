@@ -1,0 +1,110 @@
+package question
+
+import (
+	"github.com/mortarmq/mortarmq/node/internal/jobfilter"
+	"github.com/mortarmq/mortarmq/node/machine"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// Bounds of one SearchSteps.
+const (
+	stepsSearchedMax = 16_384
+	stepHitsMax      = 100
+)
+
+// SearchSteps asks for the workflows whose status, or the failure of one of
+// whose steps, meets the text or the error of a filter. It looks at living and
+// ended ones, by their first jobs and from From on.
+type SearchSteps struct {
+	Filter jobfilter.Filter
+	From   machine.JobPlace
+
+	answer StepHits
+	visits int
+	step   int                  // the next one of the workflow at answer.Next
+	met    jobfilter.Conditions // by its earlier steps
+}
+
+// StepHits is a page of what a SearchSteps finds.
+type StepHits struct {
+	Items   []StepHit
+	Next    machine.JobPlace // where the search goes on, unless it is Done
+	Done    bool
+	Scanned uint64 // workflows
+}
+
+// StepHit is a workflow that was found.
+type StepHit struct {
+	First   machine.JobPlace
+	Current wire.JobID
+	Met     jobfilter.Conditions
+}
+
+// Answer reads only the records of statuses and failures.
+func (q *SearchSteps) Answer(s *State) StepHits {
+	if !s.Resumed {
+		*q = SearchSteps{Filter: q.Filter, From: q.From, answer: StepHits{Next: q.From}}
+	}
+	for at := &q.answer.Next; uint16(at.Partition) < s.Group.Partitions; {
+		isFull := len(q.answer.Items) >= stepHitsMax || q.visits >= stepsSearchedMax
+		if isFull && q.step == 0 || s.Yield() {
+			return q.answer
+		}
+		s.View.Work().Visit(1)
+		q.visits++
+		first := s.View.NextWorkflow(op.Origin{Group: s.Group.ID, Partition: at.Partition, Sequence: at.Sequence})
+		if first.Sequence != at.Sequence {
+			q.step, q.met = 0, 0
+		}
+		if first.Sequence == 0 {
+			*at = machine.JobPlace{Partition: at.Partition + 1}
+			continue
+		}
+		at.Sequence = first.Sequence
+		if !q.search(s, first) {
+			return q.answer
+		}
+		if w, ok := s.View.Workflow(first); ok && q.met != 0 {
+			current := s.View.JobID(s.Tag, s.Group.Topic, at.Partition, w.Current)
+			q.answer.Items = append(q.answer.Items, StepHit{*at, current, q.met})
+		}
+		q.answer.Scanned++
+		at.Sequence++
+		q.step, q.met = 0, 0
+	}
+	q.answer.Done = true
+	return q.answer
+}
+
+// search goes on with the steps of a workflow, and reports whether it has come
+// to their end.
+func (q *SearchSteps) search(s *State, first op.Origin) bool {
+	for ; ; q.step++ {
+		step, ok := s.View.Step(first, q.step)
+		if !ok {
+			return true
+		}
+		if s.Yield() {
+			return false
+		}
+		s.View.Work().Visit(1)
+		q.visits++
+		hasFailed := step.Kind == machine.StepValue && step.State != machine.StepDone
+		if step.Forgotten || step.Kind != machine.StepStatus && !hasFailed {
+			continue
+		}
+		rec, ok := s.ReadStep(step.Record)
+		if !ok {
+			return false
+		}
+		s.View.Work().Copy(len(rec.Value))
+		switch {
+		case !q.Filter.HasTime(rec.Timestamp):
+		case hasFailed:
+			q.met |= q.Filter.MetByFailure(rec.Value)
+		default:
+			q.met |= q.Filter.MetByStatus(rec.Value)
+		}
+	}
+}
