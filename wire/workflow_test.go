@@ -12,6 +12,8 @@ func FuzzWorkflowRequest(f *testing.F) {
 		Action: WorkflowSpawn, Flags: FlagWorkflowSeal, Receipt: Receipt{1, 2, 3, 4, 5, 6}, Millis: 7, First: 8,
 		Name: []byte("set"), Queue: []byte("q"), Value: []byte("mark"), Children: []Pub{{Value: []byte("a")}, {Key: []byte("k")}},
 	}
+	f.Add(sent.Append(nil))
+	sent.Checked, sent.DurationMillis = true, 9
 	whole := sent.Append(nil)
 	for n := range len(whole) + 1 {
 		f.Add(whole[:n])
@@ -25,4 +27,14 @@ func FuzzWorkflowRequest(f *testing.F) {
 			t.Fatalf("%x decodes to %+v", body, m)
 		}
 	})
+}
+
+// Goal: the fields of format version 8 keep their bytes.
+func TestLongWorkflowRequest(t *testing.T) {
+	m := WorkflowRequest{Action: WorkflowPatch, Name: []byte("p"), Value: []byte("true"), Checked: true, DurationMillis: 0x0102}
+	want := "\x8e" + string(make([]byte, workflowFixed-1)) + "\x01\x00\x00\x01\x02" +
+		"\x00\x00\x00\x01p" + "\x00\x00\x00\x00" + "\x00\x00\x00\x00" + "\x00\x00\x00\x04true"
+	if got := m.Append(nil); string(got) != want {
+		t.Errorf("the bytes are %x, want %x", got, want)
+	}
 }

@@ -169,7 +169,7 @@ const noStep = 1<<16 - 1
 
 // The bytes that are counted for the parts of a workflow.
 const (
-	workflowSize = 176 // with the entry of its job, while that is suspended
+	workflowSize = 184 // with the entry of its job, while that is suspended
 	stepSize     = 80
 	childSize    = 64
 )

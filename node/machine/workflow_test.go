@@ -18,7 +18,7 @@ type workflowLog struct {
 	parents, children op.GroupID
 }
 
-func newWorkflowLog(t testing.TB) *workflowLog { return newWorkflowLogOf(t, op.VersionSeventh) }
+func newWorkflowLog(t testing.TB) *workflowLog { return newWorkflowLogOf(t, op.VersionEighth) }
 
 func newWorkflowLogOf(t testing.TB, version uint8) *workflowLog {
 	l := &workflowLog{log: newLog(t, op.Settings{Version: version})}
@@ -412,6 +412,9 @@ func (l *workflowLog) randomOp(t *rapid.T) {
 	case n < 2 || l.cursor(g, 0).Unsettled == 0 && n < 20:
 		l.add(g)
 		return
+	case n < 5 && l.v.Settings().Version >= op.VersionEighth:
+		action := []op.WorkflowAction{op.WorkflowPatch, op.WorkflowDiverge, op.WorkflowDiverge, op.WorkflowProceed, op.WorkflowWake}[pick(5)]
+		o = l.change(job, action, "a", op.WorkflowChange{Millis: uint64(pick(2)) * 50_000, Value: []byte("true"), Checked: pick(2) == 0})
 	case n < 10 && l.v.Settings().Version >= op.VersionSeventh:
 		o = l.randomBranch(job, pick)
 	case n < 20:
@@ -472,7 +475,7 @@ func (l *workflowLog) randomBranch(job op.Origin, pick func(int) int) op.Op {
 // the end all state is freed.
 func TestWorkflowsAtRandom(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
-		l := newWorkflowLogOf(rapidTB{t, rt}, rapid.SampledFrom([]uint8{op.VersionSeventh, op.VersionSixth}).Draw(rt, "version"))
+		l := newWorkflowLogOf(rapidTB{t, rt}, rapid.SampledFrom([]uint8{op.VersionEighth, op.VersionSeventh, op.VersionSixth}).Draw(rt, "version"))
 		randomOp := l.randomOp
 		if l.v.Settings().Version >= op.VersionSeventh && rapid.Bool().Draw(rt, "hooks") {
 			randomOp = l.randomHookOp

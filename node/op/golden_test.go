@@ -15,7 +15,19 @@ var rewrite = flag.Bool("rewrite", false, "write the golden bytes of the layouts
 
 const goldenOps = "testdata/ops.txt"
 
-var sampleChange = WorkflowChange{WorkflowSave, WorkflowNoRoom, Origin{3, 2, 4}, 5, 6, 7, 8, 9, 10, 11, []byte("n"), []byte("s"), []byte("v")}
+var sampleChange = WorkflowChange{WorkflowSave, WorkflowNoRoom, Origin{3, 2, 4}, 5, 6, 7, 8, 9, 10, 11, []byte("n"), []byte("s"), []byte("v"), false, 0}
+
+// Goal: only a change with a field of version 8 has the long layout, whose bytes
+// never change.
+func TestLongWorkflowChange(t *testing.T) {
+	long := sampleChange
+	long.Action, long.Checked, long.DurationMillis = WorkflowPatch, true, 0x0a0b0c0d
+	o := Op{Workflow: long.Append(nil)}
+	want := "97" + hex.EncodeToString(sampleChange.Append(nil)[1:workflowFixed]) + "01" + "0a0b0c0d" + "6e7376"
+	if got := o.WorkflowChange(); hex.EncodeToString(o.Workflow) != want || !reflect.DeepEqual(got, long) {
+		t.Errorf("%x decodes to %+v", o.Workflow, got)
+	}
+}
 
 // Goal: a WorkflowChange decodes to itself, but not in an op of another kind,
 // or if its names are cut short.

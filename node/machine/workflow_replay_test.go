@@ -1,0 +1,191 @@
+package machine
+
+import (
+	"encoding/hex"
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// isAt checks the place, as pairs of a call and the name of its step.
+func (l *workflowLog) isAt(job op.Origin, calls ...namedCall) {
+	l.t.Helper()
+	var got, want [][2]int
+	for _, call := range l.v.Replay(job).Place {
+		got = append(got, [2]int{int(call.Call), call.Step})
+	}
+	for _, call := range calls {
+		index, _ := l.v.FindStep(job, []byte(call.name))
+		want = append(want, [2]int{int(call.call), index})
+	}
+	l.want("place", fmt.Sprint(got), fmt.Sprint(want))
+}
+
+type namedCall struct {
+	call Call
+	name string
+}
+
+func (l *workflowLog) openWait(job op.Origin, name string) {
+	l.must(l.change(job, op.WorkflowWaitSignal, name, op.WorkflowChange{Millis: op.NoTimeout, Flags: op.WorkflowHold}))
+}
+
+func (l *workflowLog) suspendAt(job op.Origin, names string) {
+	l.t.Helper()
+	l.want("suspended", l.must(l.change(job, op.WorkflowSuspend, "", op.WorkflowChange{Value: []byte(names)})).Workflow.Suspended, true)
+}
+
+// signalAndStart lets time pass around the signal "go", and starts the job.
+func (l *workflowLog) signalAndStart(job op.Origin) {
+	l.h.LogTime++
+	l.must(l.plain(job, op.WorkflowSignal, "go"))
+	l.h.LogTime++
+	l.start(job)
+}
+
+func (l *workflowLog) diverge(job op.Origin) op.Op {
+	return l.change(job, op.WorkflowDiverge, "v2", op.WorkflowChange{Millis: 1000, Value: []byte("why")})
+}
+
+func (l *workflowLog) holds(job op.Origin) uint32 {
+	h, _ := l.v.Hold(job)
+	return h.Count
+}
+
+// Goal: a workflow that version 7 has left at any point gets the place at which
+// its last run stopped, and version 7 stores nothing for that.
+func TestPlaceOfVersion7(t *testing.T) {
+	l := newWorkflowLogOf(t, op.VersionSeventh)
+	job := l.start(l.add(l.parents))
+	l.isAt(job)
+	l.must(l.plain(job, op.WorkflowSave, "a"))
+	l.must(l.plain(job, op.WorkflowStatus, "key"))
+	l.isAt(job, namedCall{CallStep, "a"})
+
+	l.openWait(job, "w")
+	l.must(l.change(job, op.WorkflowWaitTime, "nap", op.WorkflowChange{Millis: 50_000, Flags: op.WorkflowHold}))
+	l.must(l.plain(job, op.WorkflowSave, "beside"))
+	l.suspendAt(job, "w\nnap")
+	l.isAt(job, namedCall{CallWait, "w"}, namedCall{CallWait, "nap"})
+	l.signalAndStart(job)
+	l.isAt(job, namedCall{CallWait, "w"}, namedCall{CallWait, "nap"})
+
+	l.must(l.plain(job, op.WorkflowFail, "b"))
+	l.isAt(job, namedCall{CallStep, "b"})
+	l.must(l.plain(job, op.WorkflowSpawn, "set"))
+	l.isAt(job, namedCall{CallStart, "set"})
+	child := l.fanOut(job, 1)[0]
+	child.Sequence = 1 // that spawn was a repeat
+	l.must(l.answer(op.KindAck, l.start(child)))
+	l.isAt(l.start(job), namedCall{CallResult, "set"})
+
+	for i := range 6 {
+		step, _ := l.v.Step(job, i)
+		l.want("orders", step.Order+step.Set.StartOrder, uint32(0))
+	}
+	l.m.settings.Version = op.VersionEighth
+	l.must(l.plain(job, op.WorkflowStatus, "key"))
+	l.isAt(job, namedCall{CallResult, "set"})
+	l.want("order", l.must(l.plain(job, op.WorkflowSave, "b")).Workflow.Order, uint32(1))
+	l.isAt(job, namedCall{CallStep, "b"})
+}
+
+// Goal: a hold costs no attempt, no rate and no place under the limits, however
+// often it is repeated. A failed attempt or an end removes it.
+func TestHoldCostsNothing(t *testing.T) {
+	l := newWorkflowLog(t)
+	limits := op.Overrides("").With(op.SettingMaxRunning, 1).With(op.SettingMaxUnsettled, 1)
+	l.must(op.Op{Kind: op.KindSet, Group: l.parents, Name: []byte(limits)})
+	job := l.start(l.add(l.parents))
+	l.must(l.plain(job, op.WorkflowSave, "a"))
+	l.must(l.answer(op.KindNack, job))
+	for i := range uint32(100) {
+		l.start(job)
+		l.must(l.diverge(job))
+		l.want("repeat", l.must(l.diverge(job)).Deduplicated, true)
+		l.refused(wire.CodeUnknownDelivery, l.answer(op.KindAck, job))
+		d := l.delivery(job)
+		l.want("attempts, failures, holds", [3]uint32{uint32(d.Attempts), uint32(d.Charges), l.holds(job)}, [3]uint32{2, 1, i + 1})
+		l.must(l.answer(op.KindAck, l.start(l.add(l.parents))))
+		l.h.LogTime += 1000
+	}
+	l.isAt(job, namedCall{CallStep, "a"})
+	l.want("held", [2]uint64{uint64(l.v.HeldJobs(l.parents)), uint64(l.v.NextHeld(l.parents, 0, 0))}, [2]uint64{1, uint64(job.Sequence)})
+	l.must(l.answer(op.KindNack, l.start(job)))
+	l.want("held after a failure", l.v.HeldJobs(l.parents), 0)
+
+	l = newWorkflowLog(t)
+	rate := op.Overrides("").With(op.SettingMaxRate, 1).With(op.SettingMaxBurst, 1)
+	l.must(op.Op{Kind: op.KindSet, Group: l.parents, Name: []byte(rate)})
+	job = l.start(l.add(l.parents))
+	other := l.add(l.parents)
+	l.must(l.diverge(job))
+	l.start(other)
+	l.must(l.cancel(job))
+	l.want("held after a cancel", l.v.HeldJobs(l.parents), 0)
+}
+
+// Goal: a job that proceeds loses its open waits, which then take no signal. If
+// it is running, that waits for the run to diverge.
+func TestProceed(t *testing.T) {
+	for _, isRunning := range []bool{false, true} {
+		l := newWorkflowLog(t)
+		job := l.start(l.add(l.parents))
+		l.must(l.plain(job, op.WorkflowSave, "a"))
+		l.must(l.change(job, op.WorkflowPatch, "p", op.WorkflowChange{Value: []byte("true")}))
+		l.openWait(job, "old")
+		l.refused(wire.CodeGroupExistsMismatch, l.plain(job, op.WorkflowWake, ""))
+		l.suspendAt(job, "old")
+		l.refused(wire.CodeGroupExistsMismatch, l.plain(job, op.WorkflowProceed, ""))
+		l.must(l.plain(job, op.WorkflowWake, ""))
+		l.must(l.diverge(l.start(job)))
+
+		if isRunning {
+			l.must(l.plain(job, op.WorkflowWake, ""))
+			l.must(l.plain(l.start(job), op.WorkflowProceed, ""))
+			l.want("open waits", l.v.OpenWaits(job), 1)
+			l.must(l.diverge(job))
+		} else {
+			l.must(l.plain(job, op.WorkflowProceed, ""))
+		}
+		l.signalAndStart(job)
+		replay := l.v.Replay(job)
+		l.want("proceeds, waived", [2]bool{replay.Proceeds, replay.Patches[0].Waived}, [2]bool{true, true})
+		l.want("waits, signals, holds", [3]int{l.v.OpenWaits(job), l.v.UntakenSignals(job), int(l.holds(job))}, [3]int{0, 1, 0})
+		l.isAt(job, namedCall{CallStep, "a"})
+		l.want("the new wait", l.must(l.plain(job, op.WorkflowWaitSignal, "new")).Workflow.State, StepDone)
+		l.want("proceeds", l.v.Replay(job).Proceeds, false)
+	}
+}
+
+// Goal: a run whose lease has expired cannot mark its workflow, because the
+// next lease may be planned for an older worker.
+func TestLateRunCannotMark(t *testing.T) {
+	l := newWorkflowLog(t)
+	job := l.start(l.add(l.parents))
+	l.h.LogTime += 2000
+	l.must(l.answer(op.KindExpire, job))
+	l.refused(wire.CodeUnknownDelivery, l.change(job, op.WorkflowSave, "a", op.WorkflowChange{Checked: true}))
+	l.must(l.plain(job, op.WorkflowSave, "a"))
+	l.want("checked", l.v.IsChecked(job), false)
+}
+
+// Goal: the rows of version 8 keep their bytes.
+func TestRowsOfVersion8(t *testing.T) {
+	zeros := func(n int) string { return strings.Repeat("00", n) }
+	row := workflowRow{state: WorkflowDead, replay: replayState{1, 2, placeSuspension, 3}}
+	patch := step{kind: StepPatch, state: StepDone, marks: stepPatched, order: 1, durationMillis: 2}
+	for want, got := range map[string][]byte{
+		zeros(31) + "41" + "00000001" + "0002" + "0403":                           row.append(nil),
+		zeros(34) + "c703" + "000040" + "0000000100000002":                        patch.append(nil),
+		zeros(28) + "41" + "0000000100000002":                                     childSet{skipsFailed: true, startOrder: 1, cancelOrder: 2}.append(nil),
+		"0000000000000001" + "0000000000000002" + "0000000000000003" + "00000004": workflowHold{1, 2, 3, 4}.append(nil),
+	} {
+		if hex.EncodeToString(got) != want {
+			t.Errorf("the bytes are %x, want %s", got, want)
+		}
+	}
+}

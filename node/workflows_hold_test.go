@@ -1,0 +1,143 @@
+package node
+
+import (
+	"slices"
+	"testing"
+
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/node/backup"
+	"github.com/mortarmq/mortarmq/node/inspect"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// awaitAs is await for a worker that can check replays.
+func (f *flows) awaitAs(worker, version string) uint64 {
+	const flags = wire.FlagReceiveWait | wire.FlagReceiveWorker | wire.FlagReceiveVersion | wire.FlagReceiveWorkflows | wire.FlagReceiveChecks
+	f.lastID++
+	m := wire.Receive{Topic: []byte("q"), MaxMsgs: 1, MaxBytes: 1 << 20, ID: f.lastID, LeaseMillis: 3_600_000, Flags: flags}
+	m.Worker, m.Version = []byte(worker), []byte(version)
+	f.p.ok(m.Append(nil))
+	return f.lastID
+}
+
+// within returns the next delivery and its receive, which must come in time.
+func (f *flows) within(limit clock.Duration) (j flowJob, receive uint64) {
+	f.t.Helper()
+	for waited := clock.Duration(0); !f.hasDelivery(); waited += 50 * clock.Millisecond {
+		if waited > limit {
+			f.t.Fatalf("no job within %d ms", limit.Millis())
+		}
+		f.pass(50 * clock.Millisecond)
+	}
+	var m wire.Msg
+	f.p.check(m.Decode(f.p.take(wire.OpMsg)))
+	return flowJob{Receipt: m.Receipt(f.cluster), id: wire.JobID{Tag: m.JobTag, Sequence: m.Sequence}}, m.OwnershipEpoch
+}
+
+func (f *flows) hasDelivery() bool {
+	return slices.ContainsFunc(f.p.frames, func(x wire.Frame) bool { return x.Op == wire.OpMsg })
+}
+
+func (f *flows) diverge(j flowJob) {
+	m := j.Nack(wire.NackRelease)
+	m.Flags, m.Text = m.Flags|wire.FlagNackUnseen|wire.FlagNackDecline|wire.FlagNackDiverged|wire.FlagNackText, []byte("why")
+	f.p.ok(m.Append(nil))
+}
+
+// holdOften has the only job of q held so many times, each within its delay.
+func (f *flows) holdOften(worker, version string, times int) (j flowJob) {
+	f.mustAsk(inspect.Query{Kind: inspect.QueryPublish, Topic: "q", Publish: &inspect.Publish{}})
+	for i := range times {
+		f.awaitAs(worker, version)
+		delay := clock.Second << i / 2
+		if i > 0 {
+			f.pass(delay / 2)
+			f.equal(f.hasDelivery(), false)
+		}
+		j, _ = f.within(delay / 2)
+		if i == 0 {
+			f.save(j, "a", "1")
+		}
+		f.diverge(j)
+	}
+	return j
+}
+
+// Goal: the delay of a held job doubles. A worker of another version ends it,
+// and gets the job although the first one is ahead of it. Nobody is blamed.
+func TestHeldJobGoesToOtherVersion(t *testing.T) {
+	f := newFlows(t, nil)
+	j := f.holdOften("a", "v2", 7)
+	f.awaitAs("a", "v2")
+	f.awaitAs("b", "v2")
+	f.pass(10 * clock.Second)
+	f.equal(f.hasDelivery(), false)
+
+	rolledBack := f.awaitAs("c", "v1")
+	again, receive := f.within(clock.Second)
+	f.equal([2]any{again.id, receive}, [2]any{j.id, rolledBack})
+	f.equal(f.steps(j).Holds, uint32(7))
+	for _, w := range f.mustAsk(inspect.Query{Kind: inspect.QueryWorkers, Group: wire.DefaultGroupName("q")}).Workers.Items {
+		f.equal(w.Failures, uint64(0))
+	}
+}
+
+// Goal: where workers tell no version, each new one may have new code.
+func TestHeldJobGoesToNewWorker(t *testing.T) {
+	f := newFlows(t, nil)
+	f.holdOften("a", "", 7)
+	f.awaitAs("b", "")
+	f.within(clock.Second)
+}
+
+// Goal: a held job waits for a busy worker of another version, but no longer
+// than that stays.
+func TestHeldJobAwaitsBusyWorker(t *testing.T) {
+	f := newFlows(t, nil)
+	f.mustAsk(inspect.Query{Kind: inspect.QueryPublish, Topic: "q", Publish: &inspect.Publish{}})
+	f.awaitAs("old", "v1")
+	busy, _ := f.within(clock.Second)
+	f.holdOften("new", "v2", 1)
+	f.awaitAs("new", "v2")
+	f.pass(10 * clock.Second)
+	f.equal(f.hasDelivery(), false)
+	f.finish(busy, "")
+	f.within(2 * clock.Second)
+}
+
+// Goal: the more jobs are held, the more rarely each is offered, so that they
+// take a bounded share of their workers.
+func TestManyHeldJobs(t *testing.T) {
+	const jobs = 300
+	f := newFlows(t, nil)
+	for range jobs {
+		f.mustAsk(inspect.Query{Kind: inspect.QueryPublish, Topic: "q", Publish: &inspect.Publish{}})
+	}
+	var j flowJob
+	for f.node.view.HeldJobs(op.GroupID(j.GroupID)) < jobs || f.steps(j).Holds < 2 {
+		f.awaitAs("a", "v2")
+		j, _ = f.within(clock.Minute)
+		f.pass(100 * clock.Millisecond)
+		f.diverge(j)
+	}
+	job := f.about(inspect.QueryJob, j, inspect.JobQuery{}).Jobs[0]
+	now := source{f.node}.LogTime()
+	if delay := job.Due - now; delay < jobs*100 {
+		t.Errorf("a replay of 100 ms is repeated after %d ms", delay)
+	}
+}
+
+// Goal: a hold and its place outlast a restart and a restore.
+func TestHoldIsKept(t *testing.T) {
+	f := newFlows(t, nil)
+	f.holdOften("a", "v2", 6)
+	f.restartCold()
+	f.login("all")
+	f.restore(t, backup.RestoreOptions{})
+	f.awaitAs("a", "v1")
+	j, _ := f.within(clock.Second)
+	held := f.about(inspect.QueryJob, j, inspect.JobQuery{}).Jobs[0].Held
+	f.equal([3]any{held.Error, held.Version, held.Count}, [3]any{"why", "v2", uint32(6)})
+	f.equal(f.steps(j).Place.Calls[0].Name, "a")
+}
