@@ -107,6 +107,7 @@ const (
 	TextWorkflowGroup    = "only the default group of a queue has workflows"
 
 	textLargeWorkflowBytes = "a workflow has at most 8 MiB of values in its steps and taken signals: store large ones elsewhere"
+	textRestartableSteps   = "a workflow has at most 1024 steps, sets and waits: call restart before that, and the job begins anew without them"
 	textWaitingSignals     = "a workflow has at most 1024 waiting signals, with 4 MiB of values: send this one when it has taken some"
 	textStatusKeys         = "a workflow has at most 256 keys in its status: use fewer, and overwrite them"
 	textWorkflowDisk       = "the broker has no room for more workflow state: a disk is nearly full"
@@ -367,9 +368,9 @@ func (x *workflowOp) waitingSignals() (signals, bytes int) {
 func (x *workflowOp) admits(steps, bytes int) bool {
 	steps += int(x.w.steps - x.w.taken)
 	bytes += int(x.w.valueBytes)
-	bytesMax, textBytes := wire.MaxWorkflowBytes, TextWorkflowBytes
+	bytesMax, textBytes, textSteps := wire.MaxWorkflowBytes, TextWorkflowBytes, TextWorkflowSteps
 	if x.isSeventh() {
-		bytesMax, textBytes = wire.MaxLargeWorkflowBytes, textLargeWorkflowBytes
+		bytesMax, textBytes, textSteps = wire.MaxLargeWorkflowBytes, textLargeWorkflowBytes, textRestartableSteps
 	}
 	// Waiting signals have their own limit, so that no sender can kill the job.
 	if x.isSeventh() && (steps > wire.MaxWorkflowSteps || bytes > bytesMax) {
@@ -379,7 +380,7 @@ func (x *workflowOp) admits(steps, bytes int) bool {
 	}
 	switch {
 	case steps > wire.MaxWorkflowSteps:
-		x.refuse(WorkflowAtLimit, TextWorkflowSteps)
+		x.refuse(WorkflowAtLimit, textSteps)
 	case bytes > bytesMax:
 		x.refuse(WorkflowAtLimit, textBytes)
 	default:

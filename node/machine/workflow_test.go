@@ -4,6 +4,7 @@ import (
 	"runtime"
 	"slices"
 	"strconv"
+	"strings"
 	"testing"
 
 	"pgregory.net/rapid"
@@ -387,6 +388,9 @@ func TestWorkflowLimitsApart(t *testing.T) {
 	fill(op.WorkflowSignal, wire.MaxWorkflowSteps)
 	fill(op.WorkflowStatus, wire.MaxStatusKeys)
 	fill(op.WorkflowSave, wire.MaxWorkflowSteps)
+	if res := l.do(l.plain(job, op.WorkflowSave, "more")); !strings.Contains(res.Message, "call restart") {
+		t.Errorf("the refusal does not name the cure: %s", res.Message)
+	}
 }
 
 // randomOp does something to one of the newest jobs, whether or not it fits.
