@@ -12,6 +12,7 @@ import (
 	"github.com/mortarmq/mortarmq/internal/sqsid"
 	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/node/internal/jobid"
+	"github.com/mortarmq/mortarmq/node/internal/question"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
 	"github.com/mortarmq/mortarmq/wire/api"
@@ -54,7 +55,8 @@ func (h *handler) findJobs(w http.ResponseWriter, r *http.Request) {
 	s.snapshot, s.began = c, time.Now()
 	if id, err := wire.ParseJobID(s.text); f == nil && err == nil {
 		s.findID(topics, id)
-	} else if f == nil {
+	}
+	if f == nil && len(s.body.Items) == 0 {
 		f = s.walk(r.Context(), topics, first, from)
 	}
 	if f != nil {
@@ -64,16 +66,21 @@ func (h *handler) findJobs(w http.ResponseWriter, r *http.Request) {
 	reply(w, http.StatusOK, s.body)
 }
 
-// findID adds the job as each shared group of its topic has it.
+// findID finds the topic whose tag an id has.
 func (s *jobFinder) findID(topics []*api.TopicOverview, id wire.JobID) {
 	for _, t := range topics {
-		if !jobid.IsOfTopic(s.snapshot.jobTags[t.Topic], id) {
-			continue
+		if jobid.IsOfTopic(s.snapshot.jobTags[t.Topic], id) {
+			s.addToGroups(t)
 		}
-		for _, g := range t.Items {
-			if g.Kind != api.KindPartitioned && len(s.body.Items) < foundJobsMax {
-				s.body.Items = append(s.body.Items, api.FoundJob{Topic: t.Topic, Group: g.Group, Job: s.text})
-			}
+	}
+}
+
+// addToGroups adds the job whose id is sought, as each shared group of its
+// topic has it.
+func (s *jobFinder) addToGroups(t *api.TopicOverview) {
+	for _, g := range t.Items {
+		if g.Kind != api.KindPartitioned && len(s.body.Items) < foundJobsMax {
+			s.body.Items = append(s.body.Items, api.FoundJob{Topic: t.Topic, Group: g.Group, Job: s.text})
 		}
 	}
 }
@@ -92,7 +99,7 @@ func (s *jobFinder) walk(ctx context.Context, topics []*api.TopicOverview, first
 		var f *failure
 		if t.Topic != first || len(from) == 0 {
 			from = slices.Repeat([]uint64{1}, t.Partitions)
-			f = s.findName(ctx, t)
+			f = s.findInQueue(ctx, t)
 		}
 		if (f == nil || f.isGone()) && isMessageID(s.text) {
 			f = s.findMessageID(ctx, t, from)
@@ -102,6 +109,20 @@ func (s *jobFinder) walk(ctx context.Context, topics []*api.TopicOverview, first
 		}
 	}
 	return nil
+}
+
+// findInQueue asks a queue for a name, or for an id from before a restore,
+// whose tag no topic has any longer.
+func (s *jobFinder) findInQueue(ctx context.Context, t *api.TopicOverview) *failure {
+	id, err := wire.ParseJobID(s.text)
+	if err != nil {
+		return s.findName(ctx, t)
+	}
+	isThere, f := askGroup(ctx, s.handler, t.Topic, "", question.HasJob(id))
+	if isThere {
+		s.addToGroups(t)
+	}
+	return f
 }
 
 func (s *jobFinder) findName(ctx context.Context, t *api.TopicOverview) *failure {

@@ -56,6 +56,8 @@ type JobQuery struct {
 	History bool
 	// Brief leaves out what only the record of a job tells.
 	Brief bool
+	// AsPublished keeps the value of the publish, which a restart replaces.
+	AsPublished bool
 	// Result asks QueryJob for the job's result, also with Brief.
 	Result bool
 	// SkipFailed lets a retried workflow go on without its failed children.
@@ -161,11 +163,10 @@ func (g *JobGroup) Origin(id wire.JobID) op.Origin {
 
 // JobID is the inverse of Origin.
 func (g *JobGroup) JobID(job op.Origin) wire.JobID {
-	var salts *jobid.Salts
-	if g.view != (machine.View{}) { // a released program may have made g itself
-		salts = g.view.Salts(g.Topic)
+	if g.view == (machine.View{}) { // a released program may have made g itself
+		return wire.JobID{Tag: g.Tag, Partition: uint16(job.Partition), Sequence: uint64(job.Sequence)}
 	}
-	return salts.ID(g.Tag, job.Partition, job.Sequence)
+	return g.view.JobID(g.Tag, g.Topic, job.Partition, job.Sequence)
 }
 
 // FindJobs returns the group of a query about jobs, and checks that its topic
@@ -198,7 +199,7 @@ func (i *Inspector) FindJobs(q *Query, refuse func(wire.Code, string)) (JobGroup
 
 func (i *Inspector) hasJobs(g *JobGroup, ids []wire.JobID, refuse func(wire.Code, string)) bool {
 	for _, id := range ids {
-		matches := i.view.Salts(g.Topic).Matches(g.Tag, id) || i.view.IsFirstID(g.ID, id)
+		matches := i.view.IsJobID(g.Tag, g.Topic, id)
 		if !matches && !jobid.IsOfTopic(g.Tag, id) {
 			refuse(wire.CodeUnknownJob, "this is the id of a job of another topic: of another name, deleted since, in another cluster, or from before a restore")
 			return false
@@ -219,13 +220,13 @@ func (i *Inspector) hasJobs(g *JobGroup, ids []wire.JobID, refuse func(wire.Code
 func (i *Inspector) Job(g *JobGroup, id wire.JobID) JobInfo {
 	part, seq := op.PartitionID(id.Partition), op.Sequence(id.Sequence)
 	view, _ := i.view.Job(g.ID, part, seq, i.source.LogTime())
-	salts := i.view.Salts(g.Topic)
-	if !salts.Matches(g.Tag, id) { // it is from before a restore
-		id = salts.ID(g.Tag, part, seq)
+	// A job from before a restore has two ids, and every answer has the first.
+	if first := i.view.JobID(g.Tag, g.Topic, part, seq); !jobid.IsOfTopic(first.Tag, id) {
+		id = first
 	}
 	j := JobInfo{ID: id, JobView: view}
-	j.SuccessorID = salts.ID(g.Tag, part, view.Successor)
-	j.replacementTag = salts.ID(g.Tag, view.ReplacedBy.Partition, view.ReplacedBy.Sequence).Tag
+	j.SuccessorID = i.view.JobID(g.Tag, g.Topic, part, view.Successor)
+	j.replacementTag = i.view.JobID(g.Tag, g.Topic, view.ReplacedBy.Partition, view.ReplacedBy.Sequence).Tag
 	if name := i.view.JobName(g.ID, part, seq); !wire.IsScheduleJobName(name) {
 		j.Name = name
 	}
@@ -385,6 +386,15 @@ func (i *Inspector) awaitsLetter(g *JobGroup, j machine.JobView, w *Wait) bool {
 // job it reads the dead letter, which also has attempts and error. What it adds
 // is borrowed until the turn ends.
 func (i *Inspector) readJob(g *JobGroup, j *JobInfo) session.Lookup {
+	found := i.readPublished(g, j)
+	if j.HasRecord && i.readArguments(g, j) {
+		return session.LookupPending
+	}
+	return found
+}
+
+// readPublished is readJob without the arguments of a restart.
+func (i *Inspector) readPublished(g *JobGroup, j *JobInfo) session.Lookup {
 	if !i.readStepNames(g, j) {
 		return session.LookupPending
 	}
@@ -399,9 +409,6 @@ func (i *Inspector) readJob(g *JobGroup, j *JobInfo) session.Lookup {
 		return found
 	}
 	j.HasRecord, j.Record = true, rec
-	if i.readArguments(g, j) {
-		return session.LookupPending
-	}
 	if j.Letter.Sequence == 0 {
 		return found
 	}
@@ -479,7 +486,11 @@ func (i *Inspector) answerJob(q *Query, w *Wait, a *Answer) bool {
 	if q.Jobs.History && !i.findHistory(&g, &j, w, a) {
 		return false
 	}
-	if !q.Jobs.Brief && i.readJob(&g, &j) == session.LookupPending {
+	read := i.readJob
+	if q.Jobs.AsPublished {
+		read = i.readPublished
+	}
+	if !q.Jobs.Brief && read(&g, &j) == session.LookupPending {
 		return false
 	}
 	if !i.addJob(q, &j, a) {

@@ -253,9 +253,15 @@ func (m *Machine) startHook(o *op.Op, c *op.WorkflowChange, res *Result) {
 		return
 	}
 	m.publish(o, res)
-	if res.Append.Present {
-		h.phase, h.job = HookStored, jobRef{m.ensureLane(m.defaultGroup(topic), o.Partition), res.Sequence}
-		t.putHook(id, h)
+	if !res.Append.Present {
+		return
+	}
+	h.phase, h.job = HookStored, jobRef{m.ensureLane(m.defaultGroup(topic), o.Partition), res.Sequence}
+	t.putHook(id, h)
+	// The hook's record has the id of the ended job, which must outlast a
+	// restore even if no job has ever saved a step.
+	if m.settings.Version >= op.VersionEighth {
+		m.setStamp(c)
 	}
 }
 

@@ -4,6 +4,7 @@ package machine
 // Since version 7.
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"encoding/binary"
 	"slices"
@@ -25,12 +26,35 @@ const (
 // each, and then the tag and the content of any other record of a partition.
 const tagSalted byte = 210
 
-// Salts returns the salts of a topic's job ids.
-func (v View) Salts(id op.TopicID) *jobid.Salts { return v.m.topics.saltsOf(id) }
+// Salts returns what makes the ids of a topic's jobs outside of the node's
+// turn. After a restore it visits each partition, which JobID does not.
+func (v View) Salts(id op.TopicID) *jobid.Salts {
+	salts := v.m.topics.saltsOf(id)
+	if eras := v.m.erasOf(id); len(eras) > 0 {
+		return salts.WithEras(eras)
+	}
+	return salts
+}
 
-// JobID returns the id of a job. tag is the JobTag of its topic.
+// JobID returns the id of a job, which a restore does not change if its
+// partition has a lane. tag is the JobTag that its topic has today.
 func (v View) JobID(tag wire.JobTag, topic op.TopicID, p op.PartitionID, seq op.Sequence) wire.JobID {
-	return v.Salts(topic).ID(tag, p, seq)
+	if t := workflowsOf(v.m); t.eras.Len() > 0 && tag != 0 {
+		tag = cmp.Or(t.firstTag(jobRef{v.m.laneOfTopic(topic, p), seq}), tag)
+	}
+	return v.m.topics.saltsOf(topic).ID(tag, p, seq)
+}
+
+// IsJobID reports whether an id names the job at its place in a topic. A job
+// from before a restore also has an id with today's tag, which release 0.6.0
+// has shown.
+func (v View) IsJobID(tag wire.JobTag, topic op.TopicID, id wire.JobID) bool {
+	salts := v.m.topics.saltsOf(topic)
+	if salts.Matches(tag, id) {
+		return true
+	}
+	job := jobRef{v.m.laneOfTopic(topic, op.PartitionID(id.Partition)), op.Sequence(id.Sequence)}
+	return job.seq <= sequenceMask && salts.Matches(workflowsOf(v.m).firstTag(job), id)
 }
 
 func (t *topicTable) saltsOf(id op.TopicID) *jobid.Salts {
@@ -128,7 +152,7 @@ func (m *Machine) idInLane(tag wire.JobTag, job jobRef) wire.JobID {
 	t := workflowsOf(m)
 	l := t.lane(job.lane)
 	if !l.closed {
-		return m.View().JobID(tag, l.topic, l.partition, job.seq)
+		return m.topics.saltsOf(l.topic).ID(tag, l.partition, job.seq)
 	}
 	if r, ok := t.salts.Ceiling(job.key()); ok && refOf(r.Key).lane == job.lane && r.Value.salt.First <= job.seq {
 		tag = r.Value.salt.Mix(tag)

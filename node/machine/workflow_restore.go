@@ -1,16 +1,17 @@
 package machine
 
-// This file carries workflows over the restore of a backup. That gives all jobs
-// new ids, and has lost the journal from which downtime is measured.
+// This file carries workflows over the restore of a backup. That changes the
+// tag in job ids, and has lost the journal from which downtime is measured.
 
 import (
 	"cmp"
 
+	"github.com/mortarmq/mortarmq/node/internal/jobid"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
-// stamp is the cluster and the time of the newest step.
+// stamp is the cluster and the time of the newest step or hook.
 type stamp struct {
 	cluster uint64 // wire.ClusterTag
 	wall    uint64 // Unix ms
@@ -77,12 +78,49 @@ func (t *workflowTable) firstTag(job jobRef) wire.JobTag {
 	return wire.MakeJobTag(s.cluster, uint16(l.topic), l.serial)
 }
 
+// laneOfTopic returns the open lane of a partition of a queue, or 0.
+func (m *Machine) laneOfTopic(id op.TopicID, p op.PartitionID) laneID {
+	pair, dlq := m.topics.find(id)
+	if pair == nil || dlq != 0 {
+		return 0
+	}
+	g := m.defaultGroup(pair)
+	if g == nil {
+		return 0
+	}
+	return workflowsOf(m).laneOf(g, p)
+}
+
+// erasOf returns the former tags of a topic, by partition.
+func (m *Machine) erasOf(id op.TopicID) map[op.PartitionID][]jobid.Era {
+	t := workflowsOf(m)
+	pair, _ := m.topics.find(id)
+	if t.eras.Len() == 0 || pair == nil {
+		return nil
+	}
+	m.work.Visit(int(pair.partitionCount) / entriesPerVisit)
+	eras := map[op.PartitionID][]jobid.Era{}
+	for p := range op.PartitionID(pair.partitionCount) {
+		lane := m.laneOfTopic(id, p)
+		for key := range t.eras.From(jobRef{lane: lane}.key()) {
+			last := refOf(key).jobRef
+			if last.lane != lane {
+				break
+			}
+			eras[p] = append(eras[p], jobid.Era{Last: last.seq, Tag: t.firstTag(last)})
+		}
+	}
+	return eras
+}
+
 // IsFirstID reports whether a job of a group was published under an id. Only
 // partitions that have had workflows know that.
+//
+// Deprecated: use IsJobID, which also accepts an id with today's tag.
 func (v View) IsFirstID(group op.GroupID, id wire.JobID) bool {
 	job := v.jobRef(op.Origin{Group: group, Partition: op.PartitionID(id.Partition), Sequence: op.Sequence(id.Sequence)})
 	t := workflowsOf(v.m)
-	return v.Salts(t.lane(job.lane).topic).Matches(t.firstTag(job), id)
+	return v.m.topics.saltsOf(t.lane(job.lane).topic).Matches(t.firstTag(job), id)
 }
 
 // WorkflowID returns the workflow id of a job whose topic has a tag today. It

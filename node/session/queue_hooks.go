@@ -187,6 +187,7 @@ func (hs *hooks) prepareHook(source *machine.TopicView, h *machine.HookView, rec
 	}
 	target, _ := hs.view.Topic(queue.Topic)
 	change.ID = target.Serial
+	change.Cluster, change.Timestamp = wire.ClusterTag(hs.conns.cluster), uint64(hs.wall)
 	// It gets no key. With order=key it could otherwise wait behind the new job
 	// of its name, which waits for the hook.
 	hs.proposal = op.Op{

@@ -6,6 +6,9 @@
 // of the tag in their ids. Every start and every election begins an epoch, so
 // two histories have different salts from where they part.
 //
+// A restore as a new cluster changes the tag of every topic. Where eras tell
+// the former tag, a job still keeps the id under which it was published.
+//
 // It does not decide when a salt is added or forgotten: Apply does.
 package jobid
 
@@ -37,7 +40,17 @@ type Partition struct {
 
 // Salts has the salts of a topic. It never changes, so an answer may take it
 // out of the node's turn. A nil pointer has none.
-type Salts struct{ partitions []*Partition }
+type Salts struct {
+	partitions []*Partition
+	eras       map[op.PartitionID][]Era
+}
+
+// Era is the tag that a topic had before a restore. It applies to the jobs of
+// a partition up to Last, from those of the previous era on.
+type Era struct {
+	Last op.Sequence
+	Tag  wire.JobTag
+}
 
 // Of returns the salts of a partition. They are read-only.
 func (s *Salts) Of(p op.PartitionID) Partition {
@@ -57,12 +70,34 @@ func (s *Salts) With(p op.PartitionID, salts Partition) *Salts {
 		partitions = append(partitions, nil)
 	}
 	partitions[p] = &salts
-	return &Salts{partitions}
+	return &Salts{partitions: partitions}
+}
+
+// WithEras returns a copy of s that has these eras, each list in rising order.
+func (s *Salts) WithEras(eras map[op.PartitionID][]Era) *Salts {
+	if s == nil {
+		return &Salts{eras: eras}
+	}
+	return &Salts{s.partitions, eras}
+}
+
+// tagOf returns the tag that a job's topic had at its publish.
+func (s *Salts) tagOf(topic wire.JobTag, p op.PartitionID, seq op.Sequence) wire.JobTag {
+	if s == nil || topic == 0 {
+		return topic
+	}
+	for _, era := range s.eras[p] {
+		if seq <= era.Last {
+			return era.Tag
+		}
+	}
+	return topic
 }
 
 // ID returns the id of a job. topic is the tag of its topic; if that is 0, so
 // is the tag of the id.
 func (s *Salts) ID(topic wire.JobTag, p op.PartitionID, seq op.Sequence) wire.JobID {
+	topic = s.tagOf(topic, p, seq)
 	id := wire.JobID{Tag: topic, Partition: uint16(p), Sequence: uint64(seq)}
 	if topic == 0 {
 		return id
@@ -79,7 +114,7 @@ func (s *Salts) Matches(topic wire.JobTag, id wire.JobID) bool {
 	p, seq := op.PartitionID(id.Partition), op.Sequence(id.Sequence)
 	// The id of a job that ended long ago must stay valid without its salt.
 	if known := s.Of(p); known.HasForgotten && seq < known.Salts[0].First {
-		return IsOfTopic(topic, id)
+		return IsOfTopic(s.tagOf(topic, p, seq), id)
 	}
 	return topic != 0 && id == s.ID(topic, p, seq)
 }

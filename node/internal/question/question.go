@@ -71,7 +71,7 @@ type State struct {
 
 // isOwn reports whether an id is of a partition of the group.
 func (s *State) isOwn(id wire.JobID) bool {
-	return id.Partition < s.Group.Partitions && (s.View.Salts(s.Group.Topic).Matches(s.Tag, id) || s.View.IsFirstID(s.Group.ID, id))
+	return id.Partition < s.Group.Partitions && s.View.IsJobID(s.Tag, s.Group.Topic, id)
 }
 
 // idSize is what the id of a job takes of an answer, rounded up.
@@ -97,6 +97,12 @@ func (q Ended) Answer(s *State) (ended []wire.JobID) {
 	}
 	return ended
 }
+
+// HasJob asks whether an id is that of a job of the group's topic.
+type HasJob wire.JobID
+
+// Answer reports it.
+func (q HasJob) Answer(s *State) bool { return s.isOwn(wire.JobID(q)) }
 
 // ID asks for the id of the job at a place.
 type ID machine.JobPlace
