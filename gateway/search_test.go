@@ -233,7 +233,6 @@ func TestSearchSteps(t *testing.T) {
 // Goal: after keep_finished_ms only history_steps keeps a workflow's steps and
 // result. Otherwise the history says that they are gone.
 func TestHistorySteps(t *testing.T) {
-	t.Parallel()
 	c := start(t, "history_ms=7d")
 	c.makeQueue("q")
 	set := func(keeps string) {
