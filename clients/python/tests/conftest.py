@@ -69,6 +69,7 @@ def command(
     for name in "chores.py", "habits.py", "sagas.py", "deploys.py":
         shutil.copy(Path(__file__).with_name(name), tmp_path)
     monkeypatch.chdir(tmp_path)
+    Path("log").touch()
     processes = []
 
     def start(line: str) -> subprocess.Popen[bytes]:

@@ -4,6 +4,8 @@ import os
 import re
 import signal
 import socket
+import subprocess
+import sys
 from pathlib import Path
 
 import pytest
@@ -84,3 +86,76 @@ def test_without_a_broker_to_start(monkeypatch, tmp_path, capsys):
     monkeypatch.setattr(dev, "os", type("Windows", (), {"name": "nt"}))
     assert main.main(["dev", "photos"]) == 1
     assert "WSL" in capsys.readouterr().err
+
+
+LATE = """
+import pathlib, mortarmq
+
+app = mortarmq.App()
+
+@app.task("late")
+def late() -> int:
+    from helpers.sizes import FULL
+    pathlib.Path("report.py").write_text("")
+    return FULL
+
+@app.task("stops")
+def stops() -> None:
+    width = 6
+    breakpoint()
+
+for file in pathlib.Path().glob("more_*.py"):
+    __import__(file.stem)
+"""
+
+
+def queue_of(text):
+    return mortarmq.Client(re.search(r"broker +(http://[\d.:]+)", text)[1]).queue("default")
+
+
+def test_it_reloads_for_what_is_loaded(command):
+    """Goal: a late import and a new module of tasks count, but no file that a job writes."""
+    Path("helpers").mkdir()
+    Path("helpers/sizes.py").write_text("FULL = 1")
+    Path("photos.py").write_text(LATE + "print('imported')")
+    process = command("dev photos:app --port 0")
+    until(lambda: "is ready" in output())
+    queue = queue_of(output())
+    assert queue.publish({}, task="late").result().json() == 1
+    until(lambda: output().count("imported") >= 3)  # the trial for report.py
+    assert "in a terminal" in queue.publish({}, task="stops", attempts=1).wait().error
+
+    Path("helpers/sizes.py").write_text("FULL = 20")
+    until(lambda: output().count("is ready") >= 2)
+    assert queue.publish({}, task="late").result().json() == 20
+    Path("more_tasks.py").write_text("import photos; photos.app.task('more')(lambda: 3)")
+    assert queue.publish({}, task="more").result().json() == 3
+    process.terminate()
+    assert (process.wait(), output().count("reloading")) == (0, 2)
+
+
+def test_breakpoint(command):
+    """Goal: the debugger reads the terminal of `dev`."""
+    Path("photos.py").write_text(LATE)
+    terminal, theirs = os.openpty()
+    seen = ""
+
+    def read_until(word):
+        nonlocal seen
+        while word not in seen:
+            seen += os.read(terminal, 4096).decode()
+
+    # As under a shell, the terminal is the controlling one, with `dev` in its foreground.
+    line = f"exec {sys.executable} -m mortarmq dev photos --port 0 <>{os.ttyname(theirs)} >&0 2>&0"
+    with subprocess.Popen(["sh", "-c", line], start_new_session=True) as process:
+        try:
+            read_until("is ready")
+            job = queue_of(seen).publish({}, task="stops", attempts=1)
+            read_until("(Pdb)")
+            os.write(terminal, b"p width * 7000\ncontinue\n")
+            assert job.wait().state == "done"
+            read_until("42000")
+        finally:
+            process.terminate()
+    os.close(terminal)
+    os.close(theirs)

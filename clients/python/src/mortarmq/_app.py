@@ -23,7 +23,7 @@ from ._tasks.options import TaskDefaults, TaskOptions, check_values
 from ._tasks.task import AsyncTask, Task
 from ._testing.broker import FakeBroker
 from ._testing.recorder import Recorder
-from ._transport.http import ClientOptions
+from ._transport.http import ClientOptions, hide_token
 from ._values import IfSupported
 from ._worker.capture import Capture
 from ._worker.lifespan import ProcessHook, check_hook
@@ -102,6 +102,7 @@ class App:
         defaults: TaskDefaults | None = None,
         **options: Unpack[ClientOptions],
     ) -> None:
+        hide_token(options)
         self.name = name
         self.client = Client(url, **options)
         self._registry = self._registry_class(self)
@@ -258,7 +259,8 @@ class App:
         names = list(queues) or self._registry.queues()
         app = self._registry
         prepare = partial(app.prepare, names)
-        return Worker(app.connection, names, app.route, options, prepare, app.lifespan)
+        served = {(q, task): app.tasks[task].function for q in names for task in app.routes}
+        return Worker(app.connection, names, app.route, options, prepare, app.lifespan, served)
 
     def work(self, *queues: str, **options: Unpack[WorkerOptions]) -> None:
         """Run tasks in this process until SIGTERM or Ctrl-C. Here a timeout can only ask.

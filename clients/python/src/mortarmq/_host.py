@@ -1,9 +1,10 @@
-"""What the library must know of the program that it runs in: forks, gevent and exits."""
+"""What the library must know of the program that it runs in: forks, gevent, logs and exits."""
 
 from __future__ import annotations
 
 import atexit
 import importlib
+import logging
 import os
 import sys
 import threading
@@ -108,6 +109,24 @@ class Hub:
 
 def current_hub() -> Hub | None:
     return Hub(sys.modules["gevent"].get_hub()) if is_green() else None
+
+
+def lasting_logger(name: str) -> logging.Logger:
+    """Return a logger that `disable_existing_loggers` spares.
+
+    That is the default of dictConfig and fileConfig, which may run at any time, even in a job.
+    It would hide every failure. The application can still set a level, or `disabled` itself.
+    """
+
+    def set_disabled(logger: logging.Logger, disabled: bool) -> None:
+        if sys._getframe(1).f_globals.get("__name__") != "logging.config":  # noqa: SLF001
+            vars(logger)["disabled"] = disabled
+
+    logger = logging.getLogger(name)
+    switch = property(lambda logger: vars(logger).get("disabled", False), set_disabled)
+    # The application may have chosen the class of all loggers.
+    logger.__class__ = type(type(logger).__name__, (type(logger),), {"disabled": switch})
+    return logger
 
 
 def at_exit(call: Callable[[], None]) -> None:

@@ -13,7 +13,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import logging
 import sys
 import threading
 import time
@@ -27,7 +26,16 @@ from typing import Any, Generic, NamedTuple, TypeAlias, TypeVar, cast
 
 from typing_extensions import TypeVarTuple, Unpack
 
-from ._host import Hub, PerProcess, current_hub, forks_unsafely, is_green, start_thread, unpatched
+from ._host import (
+    Hub,
+    PerProcess,
+    current_hub,
+    forks_unsafely,
+    is_green,
+    lasting_logger,
+    start_thread,
+    unpatched,
+)
 
 T = TypeVar("T")
 Ts = TypeVarTuple("Ts")
@@ -35,7 +43,7 @@ Ts = TypeVarTuple("Ts")
 #: Has a function called with its arguments in some other place. It is for any thread.
 Post: TypeAlias = Callable[..., object]
 
-log = logging.getLogger("mortarmq")
+log = lasting_logger("mortarmq")
 
 # While so many calls wait for the courier, lines of the log are dropped.
 _COURIER_CALLS_MAX = 10_000

@@ -1,7 +1,7 @@
 """A process that runs the jobs of a supervisor. It knows nothing of leases.
 
 The supervisor sends        This process sends
-  start NUMBER DELIVERY       ready TIMEOUTS CAN_INTERRUPT
+  start NUMBER DELIVERY       ready TIMEOUTS CAN_INTERRUPT VERSION
   cancel NUMBER REASON        done NUMBER OUTCOME NEEDS_RESULT HAS_SIGNALS
   exit                        progress NUMBER JSON
                               waits NUMBER BOOL
@@ -11,12 +11,14 @@ The supervisor sends        This process sends
                               log NUMBER LINE
                               stuck NUMBER ERROR
                               retire REASON
+                              loaded TIMES_BY_FILE
                               alive
 """
 
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import faulthandler
 import inspect
 import io
@@ -32,13 +34,16 @@ from .._host import is_green, start_thread, unpatched
 from .._loop import Post, Reply, io_loop, is_current, log, on_io_loop, to_caller, wait_for_courier
 from .._queues.held import HeldJob
 from .._registry import Registry
+from .._transport.dev import dev_url
 from .._worker.lifespan import in_new_thread
 from .._worker.outcomes import Nack, Outcome, timed_out
+from .._worker.output import drop_unread_output
 from .._worker.runner import LocalRunner
 from .._worker.worker import wait_awake
 from .main_thread import MainThread
 from .offspring import Offspring, watch
 from .process import Link
+from .reload import Imports
 from .target import CommandError, describe_failure, load_or_exit, set_up_logging
 
 #: Both sides count their patience in ticks, which stand still while a process is suspended.
@@ -82,7 +87,10 @@ class _Child:
         max_memory: int | None,
         home: Post,
         main: MainThread | None,
+        imports: Imports | None,
     ) -> None:
+        self._imports = imports
+        self._version = app.connection.version and str.__str__(app.connection.version)
         self._loop = asyncio.get_running_loop()
         self._io_loop = io_loop()
         self._home = home
@@ -103,7 +111,7 @@ class _Child:
 
     async def open(self, fd: int) -> None:
         await self._link.open(socket.socket(fileno=fd))
-        self._link.send("ready", self._timeouts, bool(self._main))
+        self._link.send("ready", self._timeouts, bool(self._main), self._version)
         self._tick()
 
     def _take(self, messages: list[Any]) -> None:
@@ -156,12 +164,17 @@ class _Child:
             # Once for a batch, and in its frame, so that no further job is sent here.
             self._measuring = True
             io_loop().call_soon(self._check_memory)
+        self._tell_of_imports()
         plain = astuple(outcome) if isinstance(outcome, Nack) else outcome
         self._link.send(
             "done", self._jobs.pop(job).number, plain, job.needs_result, job.has_signals
         )
         if not self._jobs and not self._measuring:  # nothing else could share the write
             self._link.flush()
+
+    def _tell_of_imports(self) -> None:
+        if self._imports and (files := self._imports.take_new()):
+            self._link.send("loaded", files)
 
     def _check_memory(self) -> None:
         self._measuring = False
@@ -170,6 +183,7 @@ class _Child:
 
     def _tick(self) -> None:
         io_loop().call_later(TICK_SECONDS, self._tick)
+        self._tell_of_imports()
         if self.signalled:
             self._link.send("retire", "it has received a signal")
         for job, reported in list(self._jobs.items()):
@@ -237,9 +251,21 @@ def _set_up_signals() -> None:
         faulthandler.register(signal.SIGUSR2)
 
 
-def main(fd: int, target: str, concurrency: int, max_memory: int | None, level: str | None) -> None:
+def _read_from_terminal() -> None:
+    """Let a debugger read the terminal that shows the output. `dev` gives its worker no input."""
+    with contextlib.suppress(OSError):  # the output is no terminal
+        # The kernel stops only a process of the terminal's own session for reading it.
+        sys.stdin = os.fdopen(os.open(os.ttyname(1), os.O_RDONLY | os.O_NOCTTY))
+
+
+def main(
+    fd: int, target: str, concurrency: int, max_memory: int | None, level: str | None, reload: bool
+) -> None:
     os.set_inheritable(fd, False)
     _set_up_signals()
+    drop_unread_output()
+    if dev_url():
+        _read_from_terminal()
     if isinstance(sys.stdout, io.TextIOWrapper):
         sys.stdout.reconfigure(line_buffering=True)  # a kill must not lose what was printed
     app = load_or_exit(target)
@@ -256,7 +282,7 @@ def main(fd: int, target: str, concurrency: int, max_memory: int | None, level: 
             raise CommandError(f"a start hook has failed:\n{describe_failure(error)}") from None
         if main and any(map(inspect.iscoroutinefunction, app.lifespan.on_start)):
             main.keep_loop_running()
-        child = _Child(app, concurrency, max_memory, home, main)
+        child = _Child(app, concurrency, max_memory, home, main, Imports() if reload else None)
         await on_io_loop(child.open(fd))
         await wait_awake(child.ended)
         await app.lifespan.stop(in_thread)

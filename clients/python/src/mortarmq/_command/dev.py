@@ -21,8 +21,9 @@ from .._programs import find_program
 from .._queues.held import HeldJob
 from .._transport.dev import dev_url
 from .._worker.outcomes import Nack, Outcome, is_last_failure
+from .._worker.output import drop_unread_output
 from .._worker.slots import Slots
-from .reload import directories_of, restart, wait_for_change
+from .reload import directories_of, restart, wait_for_repair
 from .supervisor import Plan, Supervisor
 from .target import CommandError, MissingModuleError, load_app, set_up_logging
 from .work import exit_at_sigterm, supervise
@@ -37,6 +38,7 @@ def dev(target: str, args: argparse.Namespace) -> int:
     if not dev_url():
         _run_again_with_broker(args)
     exit_at_sigterm(0)
+    drop_unread_output()
     try:
         app = load_app(target)
         set_up_logging(args.log_level)
@@ -51,7 +53,7 @@ def dev(target: str, args: argparse.Namespace) -> int:
         directories = directories_of(error.__context__)
     waiting = "no jobs run until you mend that and save the file"
     _say(f"mortarmq: {waiting}")
-    asyncio.run(wait_for_change(target, directories, waiting))
+    asyncio.run(wait_for_repair(target, directories, waiting))
     restart()
 
 

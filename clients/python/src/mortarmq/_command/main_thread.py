@@ -38,6 +38,13 @@ def _current_loop() -> asyncio.AbstractEventLoop | None:
     return None
 
 
+def _take_running_loop() -> asyncio.AbstractEventLoop | None:
+    """Playwright's blocking API parks a loop in a greenlet, and leaves it marked as running."""
+    loop = asyncio._get_running_loop()
+    asyncio._set_running_loop(None)  # noqa: SLF001
+    return loop
+
+
 class MainThread:
     """It is made on the main thread, after the application's import and before `loop` is set."""
 
@@ -46,6 +53,7 @@ class MainThread:
         self._route = route
         # What a function gets from get_event_loop(). It may run or close that one.
         self._function_loop = _current_loop()
+        self._left_running = _take_running_loop()
         # Not SimpleQueue, whose `get` may wait for ever if the thread stalls beyond the timeout.
         self._calls: queue.Queue[Callable[[], None]] = queue.Queue()
         self._is_in_loop = True
@@ -77,12 +85,26 @@ class MainThread:
         while not end.done():
             self._loop.run_forever()
             self._is_in_loop = False
-            self._run_calls()
+            with self._as_own_thread():
+                self._run_calls()
             # First, so that a call which the next line misses stops the loop itself.
             self._is_in_loop = True
             if not self._calls.empty():
                 self._loop.stop()  # it runs one turn
         end.result()
+
+    @contextlib.contextmanager
+    def _as_own_thread(self) -> Iterator[None]:
+        """Give functions what they have with more slots: a daemon thread that no loop shares."""
+        thread = vars(threading.current_thread())
+        # New threads inherit it, so one that a job leaves behind does not hold up the exit.
+        thread["_daemonic"] = True
+        asyncio._set_running_loop(self._left_running)  # noqa: SLF001
+        try:
+            yield
+        finally:
+            self._left_running = _take_running_loop()
+            thread["_daemonic"] = False
 
     def _run_calls(self) -> None:
         until = time.monotonic() + _LOOP_PAUSE_SECONDS

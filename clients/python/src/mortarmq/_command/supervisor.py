@@ -7,6 +7,8 @@
 3. Only a process that has imported the application has slots.
 4. Each job takes a slot, in whichever process, unless it is stuck. A process that is
    being replaced lives only for such a job, which bounds the number of processes.
+5. A process imports the code that is in place when it starts, so processes may differ in their
+   version. A job goes to one whose version its receive has named, unless it must run alone.
 """
 
 from __future__ import annotations
@@ -58,6 +60,7 @@ class Plan:
     max_jobs: int | None
     max_memory: int | None
     log_level: str | None
+    reload: bool
 
 
 class _Child:
@@ -71,6 +74,7 @@ class _Child:
         self.slots = 1 if alone else plan.concurrency
         self.jobs_left = plan.max_jobs or 1 << 62
         self.timeouts: dict[str, float] = {}
+        self.version: str | None = None
         self.jobs: dict[int, HeldJob] = {}
         self.deadlines: dict[int, float] = {}  # of a timeout, or the time of a cancel
         self.stuck: dict[int, str] = {}  # with the error that a timeout gets
@@ -174,6 +178,9 @@ class Supervisor:
         self.has_worked = False
         #: Counts the starts of jobs, and so gives each a number.
         self.starts = 0
+        #: With --reload, the files that children have loaded, and their times when they did.
+        self.loaded: dict[str, int] = {}
+        self._last_version: str | None = None
 
     def open(self) -> None:
         self._watcher = spawn(self._watch())
@@ -182,18 +189,31 @@ class Supervisor:
         return any(child.ready for child in self._children)
 
     def free(self) -> int:
-        room, taken = 0, len(self._suspects)
+        taken = len(self._suspects)
         for child in self._children:
-            room += 0 if child.alone else child.room()
             taken += len(child.jobs) - len(child.stuck)
-        return min(room, self._slots.concurrency - taken)
+        return min(max(self._room_by_version().values()), self._slots.concurrency - taken)
+
+    def version(self) -> str | None:
+        rooms = self._room_by_version()
+        return max(rooms, key=rooms.__getitem__)
+
+    def _room_by_version(self) -> dict[str | None, int]:
+        rooms = {self._last_version: 0}  # it comes first, and so wins a tie
+        for child in self._children:
+            if not child.alone and (room := child.room()):
+                rooms[child.version] = rooms.get(child.version, 0) + room
+        return rooms
 
     def start(self, job: HeldJob) -> None:
-        best, most = None, 0
+        best, most, is_misnamed = None, 0, False
         for child in self._children:
             if not child.alone and (room := child.room()) > most:
-                best, most = child, room
-        if job.cancel_reason:
+                if child.version == job.version:
+                    best, most = child, room
+                else:
+                    is_misnamed = True
+        if job.cancel_reason or (is_misnamed and not best):
             asyncio.get_running_loop().call_soon(self._settle, job, RELEASE)
         elif best and (job.queue, job.id) not in self._culprits:
             self.starts += 1
@@ -264,7 +284,7 @@ class Supervisor:
 
     def _start_child(self, alone: bool) -> None:
         plan = self._plan
-        args = (plan.target, plan.concurrency, plan.max_memory, plan.log_level)
+        args = (plan.target, plan.concurrency, plan.max_memory, plan.log_level, plan.reload)
         code = f"from mortarmq._command.child import main; main(fd, *{args!a})"
         try:
             process = self._family.start(code)
@@ -334,7 +354,11 @@ class Supervisor:
                     child.retire(WARNING, f"job {child.jobs[number].label} does not stop")
                 case "retire", reason:
                     child.retire(INFO, reason)
-                case "ready", timeouts, can_interrupt:
+                case "loaded", files:
+                    for file, stamp in files.items():
+                        self.loaded.setdefault(file, stamp)
+                case "ready", timeouts, can_interrupt, version:
+                    child.version = self._last_version = version
                     child.can_interrupt = can_interrupt
                     child.timeouts, child.silent_ticks = timeouts, 0
                     child.ready = self.has_worked = True

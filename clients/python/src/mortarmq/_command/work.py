@@ -17,6 +17,7 @@ from .._errors import NotFoundError, UnavailableError
 from .._info import QueueInfo
 from .._loop import Post, block_on, log
 from .._registry import Registry
+from .._worker.output import drop_unread_output
 from .._worker.slots import Slots
 from .._worker.worker import Worker, WorkerOptions
 from .reload import restart, wait_for_change
@@ -45,7 +46,13 @@ class _SupervisedWorker(Worker):
         self._watched = [AsyncQueue(app.client, name) for name in names]
         super().__init__(app.connection, names, app.route, options, partial(app.prepare, names))
         self._plan = Plan(
-            target, args.processes, args.concurrency, args.max_jobs, args.max_memory, args.log_level
+            target,
+            args.processes,
+            args.concurrency,
+            args.max_jobs,
+            args.max_memory,
+            args.log_level,
+            args.reload,
         )
         self._args = args
         self._supervisor_class = supervisor
@@ -70,9 +77,7 @@ class _SupervisedWorker(Worker):
 
     async def _stop_at_goal(self) -> None:
         try:
-            await (
-                wait_for_change(self._plan.target) if self._args.reload else self._wait_for_end()
-            )
+            await (self._wait_for_change() if self._args.reload else self._wait_for_end())
             self.reached_goal = not self._stopped
         finally:
             super().stop()
@@ -81,6 +86,9 @@ class _SupervisedWorker(Worker):
         if self._args.reload:
             self.reached_goal = False  # Ctrl-C during a reload means exit
         super().stop(now=now)
+
+    async def _wait_for_change(self) -> None:
+        await wait_for_change(self._plan.target, self._supervisor.loaded)
 
     async def _wait_for_end(self) -> None:
         # A job may publish to a queue that was just found empty. So it takes two
@@ -126,6 +134,7 @@ def work(target: str, args: argparse.Namespace) -> int:
     if os.name != "posix":
         raise CommandError("the worker command needs Linux or macOS; here, call app.work()")
     exit_at_sigterm(_status_at_stop(args))
+    drop_unread_output()
     app = registry_of(load_app(target))
     set_up_logging(args.log_level)
     return supervise(app, target, args, Supervisor)

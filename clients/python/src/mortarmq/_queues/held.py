@@ -68,6 +68,8 @@ class HeldJob:
     capture_level: int | None = None
     #: The asyncio task of a test that calls a plain handler.
     outer_task: object = None
+    #: The version of the code that its receive has named, and that the history will show.
+    version: str | None = None
     #: Its function has ended, and only the outcome is left to work out.
     has_run = False
     #: As JSON. The worker polls it.

@@ -22,6 +22,7 @@ from yarl import URL
 from .._host import forks_unsafely, is_green
 from .._loop import SIGNAL_CHECK_SECONDS
 from .exchange import FRESH_SECONDS, Broken, Exchange
+from .secret import SecretBytes
 
 T = TypeVar("T")
 
@@ -152,7 +153,7 @@ class Direct:
         assert self._socket
         sent = self._attempt(select.POLLOUT, self._socket.send, self._unsent)
         if sent is not None:
-            self._unsent = self._unsent[sent:]
+            self._unsent = SecretBytes(self._unsent[sent:])
             self._awaited = select.POLLOUT if self._unsent else select.POLLIN
 
     def advance(self) -> tuple[int, bytes] | None:

@@ -8,6 +8,8 @@ import httptools
 from aiohttp.http import SERVER_SOFTWARE
 from yarl import URL
 
+from .secret import SecretBytes
+
 #: As in aiohttp. A firewall may have forgotten an older connection, and a name may have moved.
 FRESH_SECONDS = 15
 
@@ -44,7 +46,7 @@ class Exchange:
             head += f"{name}: {value}\r\n"
         if method != "GET":
             head += f"Content-Length: {len(body)}\r\n"
-        return f"{head}\r\n".encode() + body
+        return SecretBytes(f"{head}\r\n".encode() + body)
 
     def feed(self, data: bytes) -> None:
         """Take a part of the answer. An empty one stands for the end of the connection."""

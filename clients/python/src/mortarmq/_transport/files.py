@@ -10,6 +10,8 @@ import tempfile
 from collections.abc import Iterator
 from pathlib import Path
 
+from .secret import SecretBytes
+
 
 def _path(name: str) -> Path:
     return Path(name if os.path.lexists(name) else os.path.expanduser(name))
@@ -27,23 +29,30 @@ def _encoding(data: bytes) -> str:
 
 
 def read_token(name: str) -> str:
-    data = _path(name).read_bytes()
-    try:
+    data = SecretBytes(_path(name).read_bytes())
+    # That error has the token in it, and must not even be the context of ours.
+    with contextlib.suppress(UnicodeDecodeError):
         return data.decode(_encoding(data))
-    except UnicodeDecodeError:
-        # That error has the token in it, and must not reach a log.
-        raise ValueError(f"{name} is not text in UTF-8 or UTF-16") from None
+    raise ValueError(f"{name} is not text in UTF-8 or UTF-16")
+
+
+def _to_plain(data: bytes) -> SecretBytes | None:
+    """Return a PEM file in plain ASCII, or None if OpenSSL can read it as it is."""
+    text = data.decode(_encoding(data), "replace").replace("\ufeff", "")
+    plain = "".join(f"{line.strip()}\n" for line in text.splitlines()).encode("ascii", "replace")
+    begin = b"\n-----BEGIN"
+    if (b"\n" + plain).count(begin) == (b"\n" + data).count(begin) and (b"\n" in data or not data):
+        return None
+    return SecretBytes(plain)
 
 
 @contextlib.contextmanager
 def _plain_pem(name: str | None) -> Iterator[Path | None]:
     """Yield a file that OpenSSL can read: this one, or a private copy in plain ASCII."""
     path = _path(name) if name else None
-    data = path.read_bytes() if path and path.is_file() else b""  # a pipe is read only once
-    text = data.decode(_encoding(data), "replace").replace("\ufeff", "")
-    plain = "".join(f"{line.strip()}\n" for line in text.splitlines()).encode("ascii", "replace")
-    begin = b"\n-----BEGIN"
-    if (b"\n" + plain).count(begin) == (b"\n" + data).count(begin) and (b"\n" in data or not data):
+    # A pipe can be read only once.
+    plain = _to_plain(path.read_bytes()) if path and path.is_file() else None
+    if plain is None:
         yield path
         return
     with tempfile.TemporaryDirectory(prefix="mortarmq-") as directory:

@@ -35,6 +35,7 @@ from .direct import Connector, Direct
 from .exchange import Broken
 from .files import load_tls, read_token
 from .flight import Flight, Try
+from .secret import Secret, drop_frames
 
 T = TypeVar("T")
 R = TypeVar("R")
@@ -86,6 +87,12 @@ class ClientOptions(TypedDict, total=False):
     """How long a call is retried. The default is 60 seconds."""
     fast_transport: bool | None
     """Whether requests may bypass aiohttp. By default they do, unless that is instrumented."""
+
+
+def hide_token(options: ClientOptions) -> None:
+    """Change the options in place, because the frames of all callers have them."""
+    if isinstance(options.get("token"), str):
+        options["token"] = Secret(options["token"])
 
 
 @functools.lru_cache(maxsize=256)
@@ -297,6 +304,7 @@ class Http:
     """Sends each request to the address that last worked, and tries the others in turn."""
 
     def __init__(self, url: str | Sequence[str] | None, options: ClientOptions) -> None:
+        hide_token(options)
         check_options(options, ClientOptions.__optional_keys__)
         if own_broker := dev_url():
             warn_of_ignored(url or os.environ.get("MORTARMQ_URL") or ())
@@ -345,7 +353,7 @@ class Http:
         """Read the token's file, if there is one."""
         if self._token_file:
             self._token = read_token(self._token_file)
-        self._token = (self._token or "").strip()
+        self._token = Secret((self._token or "").strip())
         if not self._token.isprintable():
             raise ValueError("a token must be one line of text")
 
@@ -514,7 +522,7 @@ class Http:
     def _headers(self, path: str, seconds: float) -> dict[str, str]:
         headers = {"Content-Type": "application/json"}
         if self._token:
-            headers["Authorization"] = "Bearer " + self._token
+            headers["Authorization"] = Secret("Bearer " + self._token)
         if path.endswith("/batch"):
             headers["Mortarmq-Quota"] = "refuse"  # the publisher waits for room itself
         # The broker holds a publish for 15 s. Ask it to say why before this call gives up,
@@ -553,9 +561,11 @@ class Http:
                     raise _redirect_error(url, response.status, response.headers["Location"])
                 return response.status, await response.read()
         except aiohttp.ClientConnectorCertificateError as error:
+            drop_frames(error)
             advice = "see ca_file and server_name"
             raise UnavailableError(f"{url}: {error.certificate_error}: {advice}") from error
         except _NETWORK_ERRORS as error:
+            drop_frames(error)
             if isinstance(error, aiohttp.ClientResponseError) and not self._served:
                 advice = "use the broker's listen_http, by default port 7180"
                 raise InvalidError(f"{url} does not speak HTTP: {advice}") from error

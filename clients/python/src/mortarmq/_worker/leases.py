@@ -361,13 +361,15 @@ class Leases:
 
     async def _lease(self, most: int, wait: float, timeout: float | None = None) -> list[_Lease]:
         query = {**self._query, "max": min(most, _RECEIPTS_MAX)}
-        items = await self._ack_and_receive(query) if self._kept else None
+        version = self._runner.version()
+        items = await self._ack_and_receive(query, version) if self._kept else None
         if items is None:
             self._send_kept()
             answer = await self._post(
                 "/receive",
                 {**query, "wait": duration(wait)},
                 key=self._receive_key,
+                version=version,
                 wait=wait,
                 patience=self._patience(),
                 timeout=timeout,
@@ -384,13 +386,14 @@ class Leases:
             self._has_next = "failures" in item  # 0.4.0 has neither
             item["topic"] = self._queue
             lease = _Lease(HeldJob(item), item["receipt"], item.get("suspect", False), now)
+            lease.job.version = version
             self._held[lease.job] = lease
             leases.append(lease)
         self._counts[_State.RECEIVED] += len(leases)
         self.changed()
         return leases
 
-    async def _ack_and_receive(self, query: JSON) -> list[JSON] | None:
+    async def _ack_and_receive(self, query: JSON, version: str | None) -> list[JSON] | None:
         """Send kept acks, and return the jobs that are ready. None asks for a plain receive.
 
         It handles no failure. Plain requests repeat each part, and know what to do
@@ -405,6 +408,7 @@ class Leases:
                 "/ack",
                 body=body,
                 key=self._receive_key,
+                version=version,
                 timeout=self._patience(),
                 repeatable=False,
                 items=[len(batch)],

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
+import sys
 import traceback
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, replace
@@ -207,7 +208,16 @@ def _is_own(frame: FrameType) -> bool:
     return str(frame.f_globals.get("__name__")).startswith("mortarmq.")
 
 
+def _explain_debugger(error: BaseException) -> None:
+    """pdb quits without a word when its input has ended."""
+    bdb = sys.modules.get("bdb")
+    if bdb and isinstance(error, bdb.BdbQuit) and not error.args:
+        cure = "run `python -m mortarmq dev` in a terminal, and do not redirect its output"
+        error.args = (f"the debugger was quit, or has no input: to debug a task, {cure}",)
+
+
 def _failed(job: HeldJob, error: BaseException, timeout: float | None = None) -> Outcome:
+    _explain_debugger(error)
     if job.rejects(error):
         _log(logging.ERROR, job, error, "is rejected, because its error is in reject_on")
         return Nack(_describe(error), reject=True)

@@ -62,6 +62,9 @@ class Runner(Protocol):
     def free(self) -> int:
         """Return how many more jobs could start now."""
 
+    def version(self) -> str | None:
+        """Return the version of the code that would run those jobs."""
+
     def start(self, job: HeldJob) -> None:
         """Start a job. Its outcome is never reported before this returns."""
 
@@ -101,6 +104,7 @@ class LocalRunner:
         home: Post,
         done: Done,
         in_thread: Post | None = None,
+        version: str | None = None,
     ) -> None:
         self._backend = backend
         self._route = route
@@ -109,6 +113,7 @@ class LocalRunner:
         self._home = home
         self._done = done
         self._in_thread = in_thread
+        self._version = version
         self._context = contextvars.copy_context()
         self._runs: dict[HeldJob, _Run] = {}
         self._new_tasks = Mailbox(loop, self._start_task)
@@ -125,6 +130,9 @@ class LocalRunner:
 
     def free(self) -> int:
         return self._concurrency - len(self._runs)
+
+    def version(self) -> str | None:
+        return self._version
 
     def start(self, job: HeldJob) -> None:
         job.backend = self._backend

@@ -37,6 +37,8 @@ from .._queues.connection import Connection
 from .._transport.http import segment
 from .._values import JSON, check_options
 from .lifespan import Lifespan, in_new_thread
+from .output import drop_unread_output
+from .reloads import Served, serving
 from .runner import Handler, LocalRunner, Router, Runner
 from .slots import Prepare, Slots
 
@@ -86,6 +88,7 @@ class Worker:
         options: WorkerOptions,
         prepare: Prepare | None = None,
         lifespan: Lifespan | None = None,
+        served: Served | None = None,
     ) -> None:
         check_options(options, WorkerOptions.__optional_keys__)
         for queue in queues:
@@ -94,6 +97,7 @@ class Worker:
         self._queues = queues
         self._route = route
         self._prepare = prepare
+        self._served = served or {}
         self._concurrency = options.get("concurrency", 1)
         self._grace = any_seconds(options.get("grace", 30.0))
         if not isinstance(self._concurrency, int) or self._concurrency < 1 or not self._grace >= 0:
@@ -112,7 +116,7 @@ class Worker:
 
     def run(self) -> None:
         """Work until SIGTERM, Ctrl-C or `stop`. Raise if the broker refuses the worker."""
-        with _signals.stopping(self, lambda: self._stopped):
+        with drop_unread_output(), _signals.stopping(self, lambda: self._stopped):
             # All greenlets would see a loop on this thread, and Jupyter has one there already.
             if is_green() or asyncio._get_running_loop():
                 self._start_thread(self._run(to_caller()), contextvars.copy_context())
@@ -200,11 +204,10 @@ class Worker:
         backend = self._connection.backend()
         # Only a worker with this header gets jobs with a saved failure, a race or a restart.
         headers = {"Mortarmq-Workflows": "2"}
-        if version := self._connection.version:
-            headers["Mortarmq-Worker-Version"] = quote(version, safe="")
 
-        async def call(*args: Any, **options: Any) -> JSON:
-            answer = await backend.call(*args, headers=headers, **options)
+        async def call(*args: Any, version: str | None = None, **options: Any) -> JSON:
+            named = {"Mortarmq-Worker-Version": quote(version, safe="")} if version else {}
+            answer = await backend.call(*args, headers=headers | named, **options)
             self._answered_at = time.monotonic()
             return answer
 
@@ -213,7 +216,8 @@ class Worker:
         try:
             await self._lifespan.start(in_new_thread(home))
             try:
-                await self._work(self._slots)
+                with serving(self._served):
+                    await self._work(self._slots)
             finally:
                 await self._lifespan.stop(in_new_thread(home))
         finally:
@@ -237,7 +241,10 @@ class Worker:
     def _make_runner(self, home: Post, slots: Slots) -> Runner:
         loop = asyncio.get_running_loop()
         backend = self._connection.backend()
-        return LocalRunner(backend, self._route, self._concurrency, loop, home, slots.on_outcome)
+        done, version = slots.on_outcome, self._connection.version
+        return LocalRunner(
+            backend, self._route, self._concurrency, loop, home, done, version=version
+        )
 
 
 def route_to(handler: Handler) -> Router:

@@ -7,9 +7,10 @@ import logging
 import math
 from datetime import datetime, timezone
 
+from .._host import lasting_logger
 from .._queues.held import HeldJob
 
-job_output = logging.getLogger("mortarmq.job")
+job_output = lasting_logger("mortarmq.job")
 
 _formatter = logging.Formatter()
 _LEVELS = ((logging.ERROR, "ERROR"), (logging.WARNING, "WARN"), (logging.INFO, "INFO"))

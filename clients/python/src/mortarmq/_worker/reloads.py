@@ -1,0 +1,48 @@
+"""Warns when a module is loaded again while the worker of its old code still runs."""
+
+from __future__ import annotations
+
+import contextlib
+import inspect
+from collections.abc import Callable, Iterator, Mapping
+from typing import TypeAlias
+
+from .._host import PerProcess
+from .._loop import log
+
+#: The functions of a worker's tasks, by queue and by the name of the task.
+Served: TypeAlias = Mapping[tuple[str, str], Callable[..., object]]
+
+_running: PerProcess[dict[object, Served]] = PerProcess(dict)
+
+
+def _is_reloaded(old: Callable[..., object], new: Callable[..., object]) -> bool:
+    """The apps that one factory makes share their code, and only a new load compiles it again."""
+    old, new = inspect.unwrap(old), inspect.unwrap(new)
+    if not (inspect.isfunction(old) and inspect.isfunction(new)):
+        return False
+    is_namesake = (old.__module__, old.__qualname__) == (new.__module__, new.__qualname__)
+    return is_namesake and old.__code__ is not new.__code__
+
+
+@contextlib.contextmanager
+def serving(served: Served) -> Iterator[None]:
+    """Surround the life of a worker."""
+    running, key = _running.get(), object()
+    reloaded = [
+        task
+        for other in list(running.values())
+        for queue, task in other.keys() & served.keys()
+        if _is_reloaded(other[queue, task], served[queue, task])
+    ]
+    if reloaded:
+        log.warning(
+            "task %s was loaded again while its earlier worker runs, so old and new code take"
+            " turns: stop that worker first, or develop with `python -m mortarmq dev`",
+            min(reloaded),
+        )
+    running[key] = served
+    try:
+        yield
+    finally:
+        del running[key]
