@@ -88,6 +88,7 @@ func Dial(ctx context.Context, opt Options) (*Client, error) {
 		receives: map[uint64]chan core.Received{}, settles: map[uint64]*settleCall{}, calls: map[uint64]chan core.Called{},
 	}
 	c.hasToken = opt.Token != ""
+	c.opt.Token = "" // only the core needs it, and fmt would print it with the Client
 	c.inbox.wake = make(chan struct{}, 1)
 	c.publishCallbacks.init()
 	coreOpt := opt.core()

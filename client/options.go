@@ -91,6 +91,17 @@ type Options struct {
 	Propagator propagation.TextMapPropagator
 }
 
+// Format implements fmt.Formatter. It hides Token, so that the options can be
+// logged.
+func (o Options) Format(f fmt.State, verb rune) {
+	if o.Token != "" {
+		o.Token = "<hidden>"
+	}
+	type withMethods = Options
+	type Options withMethods // without them, or this one would call itself
+	fmt.Fprintf(f, fmt.FormatString(f, verb), Options(o))
+}
+
 // Validate returns an error if Dial would refuse the options.
 func (o Options) Validate() error {
 	if o.DialTimeout < 0 {

@@ -64,6 +64,17 @@ type Options struct {
 	Transport http.RoundTripper
 }
 
+// Format implements fmt.Formatter. It hides Token, so that the options can be
+// logged.
+func (o Options) Format(f fmt.State, verb rune) {
+	if o.Token != "" {
+		o.Token = "<hidden>"
+	}
+	type withMethods = Options
+	type Options withMethods // without them, or this one would call itself
+	fmt.Fprintf(f, fmt.FormatString(f, verb), Options(o))
+}
+
 // Validate returns an error if New would refuse the options.
 func (o Options) Validate() error {
 	for _, a := range o.Addrs {
@@ -95,6 +106,10 @@ func New(o Options) (*Client, error) {
 		o.Addrs = []string{DefaultAddr}
 	}
 	o.RetryTimeout = cmp.Or(o.RetryTimeout, 5*time.Second)
+	if token := o.Token; o.TokenFunc == nil {
+		o.TokenFunc = func() string { return token }
+	}
+	o.Token = "" // fmt would print it with the Client, and does not look into a function
 	transport := &http.Transport{Proxy: http.ProxyFromEnvironment, DisableKeepAlives: true, TLSClientConfig: o.TLS}
 	return &Client{options: o, http: &http.Client{Transport: o.transport(transport)}}, nil
 }

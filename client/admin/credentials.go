@@ -5,14 +5,6 @@ import (
 	"net/http"
 )
 
-// token returns the token for the next request.
-func (o Options) token() string {
-	if o.TokenFunc != nil {
-		return o.TokenFunc()
-	}
-	return o.Token
-}
-
 // transport returns Transport, or else base, with the TLS of TLSFunc if that is
 // set.
 func (o Options) transport(base *http.Transport) http.RoundTripper {

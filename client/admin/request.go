@@ -127,7 +127,7 @@ func (c *Client) send(ctx context.Context, addr string, r request) (*http.Respon
 	if err != nil {
 		return nil, &client.Error{Code: wire.CodeMalformedPayload, Message: err.Error()}
 	}
-	if token := c.options.token(); token != "" {
+	if token := c.options.TokenFunc(); token != "" {
 		req.Header.Set("Authorization", "Bearer "+token)
 	}
 	if r.relay != "" {

@@ -7,6 +7,7 @@ import type { Queue, Settings } from "./queues/queue.js";
 import { AppWorker } from "./tasks/app-worker.js";
 import { findQueue, syncApp } from "./tasks/declarations.js";
 import { Registry, type AppOptions } from "./tasks/registry.js";
+import { warnOfEarlierLoad } from "./tasks/reloads.js";
 import { Task, type Middleware, type TaskHandler, type TaskOptions } from "./tasks/task.js";
 import { Recorder } from "./testing/recorder.js";
 import { healthOf, type Health } from "./worker/health.js";
@@ -179,6 +180,15 @@ export class App {
       },
       registry.hooks,
     );
+    const { url } = registry.transport.options;
+    const tasks = new Map<string, string>();
+    for (const { name, handler } of registry.tasks.values()) {
+      for (const { queue } of handler ? declared.keys() : []) {
+        tasks.set(JSON.stringify([url, queue, options.group, name]), name);
+      }
+    }
+    const logger = options.logger ?? registry.logger ?? console;
+    warnOfEarlierLoad({ app: this, worker: this.#worker, tasks }, logger);
     return this.#worker;
   }
 

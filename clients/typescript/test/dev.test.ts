@@ -1,5 +1,6 @@
 import assert from "node:assert/strict";
-import { readFileSync, writeFileSync } from "node:fs";
+import { mkdirSync, mkdtempSync, readFileSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
+import { tmpdir } from "node:os";
 import { describe, test, type TestContext } from "node:test";
 import { Client, NotFoundError } from "mortarmq";
 import { commandWith, pathOf } from "./command.js";
@@ -48,6 +49,35 @@ describe("mortarmq-worker dev", { timeout: 600_000 }, () => {
     assert.equal(await answer(), "new");
     assert.ok(run.output.includes(`its own broker at ${url}, and not ${broker.url}`));
     await assert.rejects(broker.client().queue("default").info(), NotFoundError);
+    run.child.kill("SIGINT");
+    assert.equal(await run.exit, 0, run.output);
+  });
+
+  test("it reloads for the files that the app has loaded, and for no others", async (t) => {
+    const workspace = mkdtempSync(`${tmpdir()}/mortarmq-workspace-`);
+    t.after(() => rmSync(workspace, { recursive: true }));
+    writeFileSync(`${workspace}/a.mjs`, "export default 1");
+    writeFileSync(`${workspace}/b.cjs`, "module.exports = 10");
+    const late = `app.task("sum", {}, async () => {
+      require("fs").writeFileSync("report.js", "");
+      await new Promise((done) => setTimeout(done, 700));
+      return (await import("shared/a.mjs")).default + require("shared/b.cjs");
+    });`;
+    const run = dev(t, source("", late));
+    mkdirSync(`${run.cwd}/node_modules`);
+    symlinkSync(workspace, `${run.cwd}/node_modules/shared`);
+    const { queue } = await queueOf(run);
+    const sum = async () => (await (await queue.publish({}, { task: "sum" })).result()).json();
+    const reloads = () => run.output.match(/reloading/g)?.length ?? 0;
+    assert.deepEqual([await sum(), reloads()], [11, 0]);
+    for (const [file, text, expected, count] of [
+      ["a.mjs", "export default 2", 12, 1],
+      ["b.cjs", "module.exports = 20", 22, 2],
+    ] as const) {
+      writeFileSync(`${workspace}/${file}`, text);
+      await until(() => run.output.split("working on").length > count + 1);
+      assert.deepEqual([await sum(), reloads()], [expected, count]);
+    }
     run.child.kill("SIGINT");
     assert.equal(await run.exit, 0, run.output);
   });

@@ -7,6 +7,7 @@ import { flushReports, flushTelemetry, reportFailure } from "../tasks/telemetry.
 import type { Outcome } from "../worker/leases.js";
 import type { Attempt, Owner } from "../worker/run.js";
 import type { Runner } from "../worker/runner.js";
+import { followImports } from "./imports.js";
 import { explain, load, type Loaded } from "./load.js";
 import { beatMillis, type Envelope, type Order, type Report } from "./messages.js";
 import { Subprocesses } from "./subprocesses.js";
@@ -17,7 +18,7 @@ const guard =
   `setInterval(() => process.ppid === require("node:worker_threads").workerData || ` +
   `process.kill(-process.pid, "SIGKILL"), 200)`;
 
-const [file, supervisor, measuresMemory] = process.argv.splice(2);
+const [file, supervisor, measuresMemory, tellsOfImports] = process.argv.splice(2);
 const attempts = new Map<string, Attempt>();
 const unstarted = new Set<string>();
 const queues = new Map<string, { runner: Runner; owner: Owner }>();
@@ -130,6 +131,9 @@ for (const signal of ["SIGTERM", "SIGINT"]) process.on(signal, () => {});
 // A reader that has gone is no reason to drop jobs.
 for (const stream of [process.stdout, process.stderr]) stream.on("error", () => {});
 process.on("uncaughtExceptionMonitor", (error) => send({ kind: "dying", text: describe(error) }));
+if (tellsOfImports === "true") {
+  followImports((loaded, mtimeMs) => send({ kind: "loaded", file: loaded, mtimeMs }));
+}
 
 load(file!)
   .then(serve)

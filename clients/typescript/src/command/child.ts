@@ -4,6 +4,7 @@ import type { Attempt } from "../worker/run.js";
 import type { RetriedStep } from "../workflows/store.js";
 import { reserveInspectorPort } from "./inspector.js";
 import { beatMillis, type Envelope, type Manifest, type Order, type Report } from "./messages.js";
+import type { Sources } from "./sources.js";
 
 /** A job in a process. Times are those of `Child.age`. */
 export interface Placed {
@@ -44,6 +45,8 @@ export class Child {
   readonly jobs = new Map<string, Placed>();
   /** A process that is retiring gets no further job. */
   state: "starting" | "serving" | "retiring" | "exiting" = "starting";
+  /** Of the code that it has loaded. */
+  version: string | undefined;
   jobsTaken = 0;
   /** The supervisor has killed it. */
   isKilled = false;
@@ -51,6 +54,7 @@ export class Child {
   age = 0;
   readonly #process: ChildProcess;
   readonly #events: ChildEvents;
+  readonly #sources: Sources | undefined;
   readonly #jobsByQueue = new Map<string, number>();
   #timeouts = new Map<string, number>();
   #unsent: Extract<Order, { kind: "jobs" }> | undefined;
@@ -60,13 +64,15 @@ export class Child {
   #lastWords = { text: "", at: 0 };
 
   constructor(
-    plan: { file: string; maxMemoryBytes: number },
+    plan: { file: string; maxMemoryBytes: number; sources?: Sources },
     isSolitary: boolean,
     events: ChildEvents,
   ) {
     this.isSolitary = isSolitary;
     this.#events = events;
-    const args = [plan.file, process.pid, plan.maxMemoryBytes < Infinity].map(String);
+    this.#sources = plan.sources;
+    const wants = [plan.maxMemoryBytes < Infinity, plan.sources !== undefined];
+    const args = [plan.file, process.pid, ...wants].map(String);
     const { execArgv, release } = reserveInspectorPort();
     // In a group of its own it gets no Ctrl-C, and can be killed with all that it has started.
     this.#process = fork(new URL("./worker-process.js", import.meta.url), args, {
@@ -188,6 +194,7 @@ export class Child {
       this.state = "serving";
       this.#heardAt = this.age;
       this.#killAt = Infinity;
+      this.version = report.manifest.version;
       this.#timeouts = new Map(report.manifest.timeouts);
       this.#events.onReady(report.manifest);
     } else if (report.kind === "status") {
@@ -223,6 +230,8 @@ export class Child {
     } else if (report.kind === "wait") {
       const job = this.jobs.get(report.receipt);
       if (job) job.hasWaited = true;
+    } else if (report.kind === "loaded") {
+      this.#sources?.add(report.file, report.mtimeMs);
     } else if (report.kind === "reported") {
       this.#unreported--;
     } else if (report.kind === "dying") {

@@ -14,6 +14,12 @@ import { Turn } from "../worker/turn.js";
  */
 export class LocalLeases implements LeaseHost {
   readonly #turn = new Turn();
+  readonly #versionFor: (queue: string) => string | undefined;
+
+  /** `versionFor` returns the version of the code that would run the next jobs of a queue. */
+  constructor(versionFor: (queue: string) => string | undefined) {
+    this.#versionFor = versionFor;
+  }
 
   open(options: LeaseOptions): Port<Command, Notice> {
     const commands = channel<Command>();
@@ -22,6 +28,7 @@ export class LocalLeases implements LeaseHost {
       { postMessage: notices.postMessage, on: commands.on },
       options,
       this.#turn,
+      () => this.#versionFor(options.queue),
     ).run();
     return { postMessage: commands.postMessage, on: notices.on };
   }

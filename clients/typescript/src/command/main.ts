@@ -1,7 +1,5 @@
 #!/usr/bin/env node
 // The command mortarmq-worker.
-import { readdir, stat } from "node:fs/promises";
-import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { invalid, MortarMQError, NotFoundError, UnavailableError } from "../common/errors.js";
 import { printable } from "../common/log.js";
@@ -16,6 +14,7 @@ import { leaveInspectorToChildren } from "./inspector.js";
 import { explain, load } from "./load.js";
 import type { Manifest } from "./messages.js";
 import { serveProbes } from "./probes.js";
+import { Sources } from "./sources.js";
 import { stderr } from "./stderr.js";
 import { log, startBackoffMillis, Supervisor } from "./supervisor.js";
 
@@ -49,11 +48,11 @@ class Work {
     const { reload, untilEnd, health } = this.#flags;
     if (health) log.warn(`health probes at ${await serveProbes(health, () => this.#health())}`);
     for (let round = 1; !this.#isSignalled; round++) {
-      const interrupted = Promise.race(
-        reload ? [this.#signalled, changeOf(await scriptTimes("."))] : [this.#signalled],
-      );
-      const loadError = await this.#supervise(interrupted);
+      const sources = reload ? await Sources.watch() : undefined;
+      const interrupted = Promise.race([this.#signalled, ...(sources ? [changeOf(sources)] : [])]);
+      const loadError = await this.#supervise(interrupted, sources);
       if (loadError) {
+        if (sources) sources.isBroken = true;
         // The cause may pass, such as a database that restarts. Meanwhile other workers get the
         // jobs.
         const triesAgain = reload || (this.#latest && !untilEnd);
@@ -74,9 +73,10 @@ class Work {
    * Works until there is a reason to stop. Returns an error if the reason is that the app cannot be
    * loaded.
    */
-  async #supervise(interrupted: Promise<void>): Promise<Error | void> {
+  async #supervise(interrupted: Promise<void>, sources?: Sources): Promise<Error | void> {
     const { dev } = this.#flags;
-    const supervisor = dev ? new DevSupervisor(this.#flags) : new Supervisor(this.#flags);
+    const plan = { ...this.#flags, sources };
+    const supervisor = dev ? new DevSupervisor(plan) : new Supervisor(plan);
     const ends = [interrupted, supervisor.broken.catch((error: Error) => error)];
     let worker: AppWorker | undefined;
     try {
@@ -163,27 +163,9 @@ async function isEmpty(queue: Queue): Promise<boolean> {
   }
 }
 
-/** It polls, because a recursive fs.watch on Linux would also watch all of node_modules. */
-async function changeOf(before: string): Promise<void> {
-  while ((await scriptTimes(".")) === before) await sleep(500);
+async function changeOf(sources: Sources): Promise<void> {
+  await sources.changed();
   log.warn("a script has changed: reloading");
-}
-
-async function scriptTimes(dir: string): Promise<string> {
-  const entries = await readdir(dir, { withFileTypes: true }).catch(() => []);
-  const times = entries
-    .filter(({ name }) => name !== "node_modules" && !name.startsWith("."))
-    .map((entry) => {
-      const path = join(dir, entry.name);
-      if (entry.isDirectory()) return scriptTimes(path);
-      return /\.[cm]?[jt]sx?$/.test(path)
-        ? stat(path).then(
-            ({ mtimeMs }) => `${path} ${mtimeMs}\n`,
-            () => "",
-          )
-        : "";
-    });
-  return (await Promise.all(times)).join("");
 }
 
 async function main(): Promise<number> {

@@ -39,6 +39,7 @@ export type Report =
   | { kind: "renewed"; receipt: string }
   | { kind: "timeout"; receipt: string }
   | { kind: "wait"; receipt: string }
+  | { kind: "loaded"; file: string; mtimeMs: number }
   | { kind: "reported" }
   | { kind: "dying"; text: string };
 

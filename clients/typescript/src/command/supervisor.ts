@@ -10,6 +10,7 @@ import type { Failure } from "../workflows/store.js";
 import { Child, deadlineOf, type ChildEvents, type Placed } from "./child.js";
 import { LocalLeases } from "./local-leases.js";
 import { beatMillis, type Manifest, type Order } from "./messages.js";
+import type { Sources } from "./sources.js";
 import { stderr } from "./stderr.js";
 
 export interface Plan {
@@ -19,6 +20,8 @@ export interface Plan {
   concurrency(queue: string): number;
   maxJobs: number;
   maxMemoryBytes: number;
+  /** For a reload, it learns which files the processes load. */
+  sources?: Sources;
 }
 
 const solitariesMax = 4;
@@ -40,13 +43,15 @@ export const startBackoffMillis = (failures: number): number =>
  * 2. The end of a process costs a job an attempt only if that ran alone, or had timed out before.
  *    Other jobs become suspects: they keep their leases, and each runs again in a solitary process.
  *    A workflow that may be suspended is given back instead.
+ * 3. A process loads the code that is in place when it starts, so processes may differ in their
+ *    version. A job goes to one whose version its receive has named, unless it must run alone.
  */
 export class Supervisor implements Executor, ChildEvents {
   /** Resolves when the first process has loaded the app. */
   readonly ready: Promise<Manifest>;
   /** Rejects when no process serves, and none can be started. */
   readonly broken: Promise<never>;
-  readonly leaseHost = new LocalLeases();
+  readonly leaseHost = new LocalLeases((queue) => this.#versionFor(queue));
   /** Counts the attempts. */
   started = 0;
   readonly #plan: Plan;
@@ -60,6 +65,7 @@ export class Supervisor implements Executor, ChildEvents {
   readonly #failureKinds = new FailureKinds();
   readonly #ticker = setInterval(() => this.#tick(), beatMillis);
   #hasServed = false;
+  #lastVersion: string | undefined;
   #failedStarts = 0;
   #startAt = 0;
   #onReady!: (manifest: Manifest) => void;
@@ -112,6 +118,7 @@ export class Supervisor implements Executor, ChildEvents {
 
   onReady(manifest: Manifest): void {
     this.#hasServed = true;
+    this.#lastVersion = manifest.version;
     this.#failedStarts = 0;
     this.#onReady(manifest);
     this.#adjust();
@@ -236,16 +243,34 @@ export class Supervisor implements Executor, ChildEvents {
       return true;
     }
     let best: Child | undefined;
+    let isMisnamed = false;
     for (const child of this.#children) {
       if (!child.takesJobs || child.isSolitary !== isSuspect) continue;
       const hasRoom = isSuspect
         ? child.jobs.size === 0
         : child.jobsOf(owner.queue) < this.#plan.concurrency(owner.queue);
-      if (hasRoom && (!best || child.jobs.size < best.jobs.size)) best = child;
+      if (!hasRoom) continue;
+      if (!isSuspect && child.version !== attempt.delivery.version) isMisnamed = true;
+      else if (!best || child.jobs.size < best.jobs.size) best = child;
+    }
+    if (isMisnamed && !best) {
+      giveBack(attempt);
+      return true;
     }
     best?.take(attempt);
     if (best && best.jobsTaken >= this.#plan.maxJobs) best.state = "retiring";
     return best !== undefined;
+  }
+
+  /** Returns the version that has the most room for the jobs of a queue. */
+  #versionFor(queue: string): string | undefined {
+    const rooms = new Map([[this.#lastVersion, 0]]); // it comes first, and so wins a tie
+    for (const child of this.#children) {
+      if (!child.takesJobs || child.isSolitary) continue;
+      const room = this.#plan.concurrency(queue) - child.jobsOf(queue);
+      rooms.set(child.version, (rooms.get(child.version) ?? 0) + room);
+    }
+    return [...rooms].reduce((most, other) => (other[1] > most[1] ? other : most))[0];
   }
 
   #startProcesses(): void {

@@ -19,6 +19,8 @@ export interface Delivery extends WireContent {
   history?: boolean;
   /** A supervisor runs it once more, so it may have saved steps since it was delivered. */
   isRepeated?: boolean;
+  /** The version of the code that its receive has named, and that the history will show. */
+  version?: string;
 }
 
 export interface Attempts {

@@ -24,6 +24,7 @@ import { UntakenSignals } from "./untaken.js";
 
 export interface LeaseOptions {
   client: ClientOptions;
+  queue: string;
   path: string;
   queueSpec: object;
   group: string | undefined;
@@ -144,6 +145,8 @@ export class Leases implements Neighbour {
   readonly #turn: Turn;
   readonly #untaken: UntakenSignals;
   /** What the worker says of itself when it asks for jobs. */
+  /** Under a supervisor it changes with the processes. */
+  readonly #version: () => string | undefined;
   readonly #headers: Record<string, string> = { "mortarmq-workflows": "2" };
   readonly #ending = new AbortController();
   #stopping = false;
@@ -177,7 +180,13 @@ export class Leases implements Neighbour {
   /** It runs only while jobs are held, so an idle worker costs nothing. */
   #ticker: NodeJS.Timeout | undefined;
 
-  constructor(port: Port<Notice, Command>, options: LeaseOptions, turn: Turn) {
+  constructor(
+    port: Port<Notice, Command>,
+    options: LeaseOptions,
+    turn: Turn,
+    version = () => options.version,
+  ) {
+    this.#version = version;
     this.#options = options;
     this.#send = port.postMessage.bind(port);
     this.#transport = new Transport(options.client, {});
@@ -186,9 +195,6 @@ export class Leases implements Neighbour {
     this.#untaken = new UntakenSignals(this.#transport, options.path, (message) =>
       this.#send({ kind: "warning", message }),
     );
-    if (options.version) {
-      this.#headers["mortarmq-worker-version"] = encodeURIComponent(options.version);
-    }
     turn.workers.add(this);
     setMaxListeners(0, this.#ending.signal);
     port.on("message", (command: Command) => {
@@ -290,20 +296,21 @@ export class Leases implements Neighbour {
     const { path, group, worker, leaseMillis } = this.#options;
     const request = (this.#request ??= { id: randomUUID(), since: performance.now() });
     const query = { group, worker, max: this.#room(), lease: leaseMillis && `${leaseMillis}ms` };
-    let items =
-      this.#kept.length > 0 ? await this.#ackAndReceive(query, request.id, signal) : undefined;
+    const version = this.#version();
+    const headers = { ...this.#headers };
+    if (version) headers["mortarmq-worker-version"] = encodeURIComponent(version);
+    const shared = { idempotencyKey: request.id, headers, signal };
+    let items = this.#kept.length > 0 ? await this.#ackAndReceive(query, shared) : undefined;
     if (!items) {
       this.#sendKept();
       // The short timeout only brings an outage into the log soon.
       const call = {
         expect: "items",
         query,
-        idempotencyKey: request.id,
-        headers: this.#headers,
+        ...shared,
         waitMillis,
         timeoutMillis: 3000,
         answerMillis: waitMillis + pollAnswerMillis,
-        signal,
       };
       ({ items } = await this.#transport.call<{ items: Delivery[] }>(
         "POST",
@@ -322,6 +329,7 @@ export class Leases implements Neighbour {
       since + this.#renewMillis(),
     );
     this.#running += items.length;
+    if (version !== undefined) for (const d of items) d.version = version;
     for (const d of items) this.#held.set(d.receipt, { job: d.job, since, state: "running" });
     // The answer may have been under way for so long that another worker has the jobs.
     return since - request.since > this.#leaseMillis / 2 ? this.#confirm(items, signal) : items;
@@ -334,19 +342,16 @@ export class Leases implements Neighbour {
    */
   async #ackAndReceive(
     next: object,
-    idempotencyKey: string,
-    signal: AbortSignal,
+    shared: { idempotencyKey: string; headers: Record<string, string>; signal: AbortSignal },
   ): Promise<Delivery[] | undefined> {
     const [batch = [], ...others] = toBatches(this.#kept.splice(0));
     if (others.length > 0) this.#settleApart(others.flat());
     const call = {
       expect: batch.length,
       body: settleBody(batch, next),
-      idempotencyKey,
-      headers: this.#headers,
+      ...shared,
       timeoutMillis: 1,
       answerMillis: pollAnswerMillis,
-      signal,
     };
     const answer = await this.#transport
       .call<Outcomes & { next?: Delivery[] }>("POST", `${this.#options.path}/ack`, call)
@@ -358,7 +363,7 @@ export class Leases implements Neighbour {
       else this.#onSettled(outcome);
     }
     this.#settleApart(failed);
-    if (!answer?.next && !signal.aborted) this.#apartUntil = performance.now() + apartMillis;
+    if (!answer?.next && !shared.signal.aborted) this.#apartUntil = performance.now() + apartMillis;
     return answer?.next;
   }
 

@@ -113,6 +113,7 @@ export class Worker {
     const port = host.open(
       {
         client: transport.options,
+        queue,
         path,
         queueSpec: transport.queueSpec(path),
         group,
