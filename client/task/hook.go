@@ -247,7 +247,7 @@ func succeededSteps(ctx context.Context, job reader, steps []api.Step) (map[stri
 		if len(s.Value) == 0 {
 			values[s.Name] = null
 		}
-		if isCall := s.Kind == api.StepSet && s.Mark == "" && s.Children.Spawned == 1; !isCall || s.Children.Failed > 0 {
+		if s.Kind != api.StepSet || s.Children.Spawned != 1 || s.Children.Failed > 0 {
 			continue
 		}
 		for child, err := range readChildren(ctx, job, s.Name, "") {

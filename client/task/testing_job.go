@@ -337,7 +337,6 @@ func (j *testJob) spawn(req *request) {
 	j.sets[req.Name] = set
 	step := j.record(req.Name, api.StepSet)
 	step.State, step.Children = api.StepSpawning, &api.ChildCounts{}
-	step.Mark = cmp.Or(string(req.Value), step.Mark)
 	if req.Seal {
 		step.State = api.StepWaiting
 		j.world.jobs = append(j.world.jobs, set...)

@@ -18,7 +18,7 @@ type Child[Result any] struct {
 // A later run gets the same child by its name, which First also returns.
 func (t *Task[Args, Result]) Start(ctx context.Context, name string, args Args, opt ChildOptions) (Child[Result], error) {
 	r := runOf(ctx)
-	list := childList[Args]{only: args}
+	list := func(_ string, spawn func(Args, string) error) error { return spawn(args, "") }
 	c := call{name: name, kind: api.StepSet, neverWaits: true, isReplay: isSealed}
 	set, err := r.step(ctx, c, func(saved *api.Step) (*api.Step, error) {
 		return &api.Step{Name: name, Kind: api.StepSet, State: api.StepWaiting}, t.spawn(ctx, name, saved, list, &opt.PublishOptions)

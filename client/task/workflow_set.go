@@ -29,7 +29,7 @@ type ChildOptions struct {
 // Call runs the task as a child of the current job, and returns its result. It
 // is Map with one item. name identifies the call, as in Step.
 func (t *Task[Args, Result]) Call(ctx context.Context, name string, args Args, opt ChildOptions) (result Result, err error) {
-	results, err := t.awaitChildren(ctx, name, childList[Args]{only: args}, opt)
+	results, err := t.Map(ctx, name, []Args{args}, opt)
 	if err != nil {
 		return result, err
 	}
@@ -69,23 +69,6 @@ func (t *Task[Args, Result]) Map(ctx context.Context, name string, items []Args,
 func (t *Task[Args, Result]) MapFrom(ctx context.Context, name string, list func(after string, spawn func(item Args, cursor string) error) error,
 	opt ChildOptions,
 ) (iter.Seq2[Result, error], error) {
-	return t.awaitChildren(ctx, name, childList[Args]{list: list}, opt)
-}
-
-// childList has the items of a set: those of a Map, or else only one.
-type childList[Args any] struct {
-	list func(after string, spawn func(Args, string) error) error
-	only Args
-}
-
-func (l childList[Args]) each(after string, spawn func(Args, string) error) error {
-	if l.list == nil {
-		return spawn(l.only, "")
-	}
-	return l.list(after, spawn)
-}
-
-func (t *Task[Args, Result]) awaitChildren(ctx context.Context, name string, list childList[Args], opt ChildOptions) (iter.Seq2[Result, error], error) {
 	r := runOf(ctx)
 	set, err := r.step(ctx, call{name: name, kind: api.StepSet}, func(saved *api.Step) (*api.Step, error) {
 		if !isSealed(saved) {
@@ -107,16 +90,17 @@ func (t *Task[Args, Result]) awaitChildren(ctx context.Context, name string, lis
 func isSealed(set *api.Step) bool { return set != nil && set.State != api.StepSpawning }
 
 // spawn stores the children that a set lacks, and seals it.
-func (t *Task[Args, Result]) spawn(ctx context.Context, name string, saved *api.Step, list childList[Args], opt *PublishOptions) error {
+func (t *Task[Args, Result]) spawn(ctx context.Context, name string, saved *api.Step, list func(string, func(Args, string) error) error,
+	opt *PublishOptions,
+) error {
 	if opt.Unique != "" || opt.Replace || opt.IfRunning != "" || opt.Signal != "" || opt.ID != "" || opt.Outbox != nil {
 		return fmt.Errorf("mortarmq: the children of %q cannot have Unique, Replace, IfRunning, Signal, ID or Outbox: publish such a job in a step", name)
 	}
 	r := runOf(ctx)
 	t.warnOfOtherCluster(ctx, r)
 	s := newSpawner(r, name, cmp.Or(opt.Queue, t.opt.Queue), saved)
-	s.isMap = list.list != nil
 	var failed error // list may ignore it, and the set must not be sealed then
-	err := list.each(string(s.resumed.Cursor), func(args Args, cursor string) error {
+	err := list(string(s.resumed.Cursor), func(args Args, cursor string) error {
 		m, err := t.message(r.app, args, opt)
 		if failed = cmp.Or(failed, err); failed == nil {
 			failed = s.add(ctx, m, cursor)

@@ -37,7 +37,6 @@ type mark struct {
 type spawner struct {
 	run        *run
 	set, queue string
-	isMap      bool      // it leaves a mark, by which a hook tells it from a Call
 	collect    Publisher // adds a child to filling, behind the middleware
 
 	resumed position // up to here, earlier runs have stored all children
@@ -125,7 +124,7 @@ func (s *spawner) send(ctx context.Context, seal bool) error {
 		return err
 	}
 	req := request{Action: wire.WorkflowSpawn, Name: s.set, Queue: s.queue, First: s.fullEnd.Count - uint32(len(s.full)), Children: s.full, Seal: seal}
-	if !seal || s.isMap && s.at.Count == 1 {
+	if !seal {
 		req.Value, _ = json.Marshal(mark{s.fullEnd, s.at}) // it has only plain values
 	}
 	s.full, s.fullEnd = s.filling, s.at
