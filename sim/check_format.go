@@ -40,6 +40,9 @@ func checkVersion(w *world, e *op.Entry) {
 		if needsSeventh(&o) {
 			version = max(version, format.VersionSeventh)
 		}
+		if needsEighth(&o) {
+			version = max(version, format.VersionEighth)
+		}
 		if s, ok := settingsOf(&o).NewerThan(lowest); ok {
 			version = max(version, s.Info().Since)
 		}
@@ -108,6 +111,28 @@ func needsSeventh(o *op.Op) bool {
 		return true
 	}
 	return o.Kind > op.KindWorkflow || o.Cause > op.CauseHoles || o.Kind == op.KindNack && o.Reason > op.NackDecline
+}
+
+// fieldsOfSeventh are the tags that an op's extension may have in version 7.
+var fieldsOfSeventh = append([]byte{40}, fieldsOfSixth...)
+
+// needsEighth reports whether an op has a kind, cause, field, step or change of
+// a workflow that version 7 lacks.
+func needsEighth(o *op.Op) bool {
+	for i := 0; o.Kind == op.KindDeal && i < o.Steps(); i++ {
+		if o.Step(i).Action > op.ActionPostpone {
+			return true
+		}
+	}
+	for _, tag := range extensionTags(o) {
+		if !slices.Contains(fieldsOfSeventh, tag) {
+			return true
+		}
+	}
+	if c := o.WorkflowChange(); c.Action > op.WorkflowHook || c.Checked || c.DurationMillis != 0 {
+		return true
+	}
+	return o.Kind > op.KindHistory || o.Cause > op.CauseHoles || o.Kind == op.KindNack && o.Reason > op.NackDecline
 }
 
 // extensionTags returns the tags of the fields in an op's extension. It reads

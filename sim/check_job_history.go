@@ -2,6 +2,7 @@ package sim
 
 import (
 	"bytes"
+	"cmp"
 	"fmt"
 	"slices"
 
@@ -202,7 +203,8 @@ func (c *jobHistory) onDeal(w *world, v machine.View, o *op.Op) {
 		case s.Action == op.ActionPostpone: // it uses up an id, but no worker gets the job
 			w.Coverage.Reach("sim.history_postponed")
 		default:
-			j.runs = append(j.runs, toldRun{delivery: d.Delivery, attempt: d.Attempts, version: c.versions[s.Receive], isOpen: true})
+			version := cmp.Or(c.versions[s.Receive], w.actors.WorkflowVersion(s.Receive))
+			j.runs = append(j.runs, toldRun{delivery: d.Delivery, attempt: d.Attempts, version: version, isOpen: true})
 		}
 	}
 }
@@ -226,6 +228,9 @@ func (j *toldJob) onReceipt(v machine.View, o *op.Op, res *machine.Result) {
 		return
 	case o.Kind == op.KindExpire:
 		outcome = "lease_expired"
+	case o.WorkflowChange().Action == op.WorkflowDiverge:
+		r.outcome, r.text, r.isOpen = "held", string(o.WorkflowChange().Value), false
+		return
 	case res.Workflow.Suspended, o.Kind == op.KindAck: // that has restarted its job
 		outcome = "suspended"
 	case o.Kind != op.KindNack:

@@ -67,6 +67,21 @@ func pinToSixth(p *Plan) *Plan {
 	return p
 }
 
+// seventhPermille of the plans that have no older format begin with version 7.
+const seventhPermille = 50
+
+// pinToSeventh is pinToSixth for format version 7.
+func pinToSeventh(p *Plan) *Plan {
+	if slices.Contains(p.Shape(), "upgrade") {
+		return p
+	}
+	r := prng.New(p.Seed).Fork("format 7")
+	g := generator{plan: p, rand: r, kinds: kinds}
+	g.pin(r, 7, seventhPermille)
+	p.sort()
+	return p
+}
+
 // pin lets some plans begin with a released format version, unless they have an
 // older one. Most of them upgrade.
 func (g *generator) pin(r *prng.Rand, version int64, permille int) bool {

@@ -35,6 +35,7 @@ var workflowKinds = []*Kind{
 			permille("odd", "requests at which it does so"),
 			permille("fail", "runs that fail at their end"),
 			permille("fail_step", "runs that are rejected in a step that is not saved"),
+			permille("diverges", "runs that diverge; above 0 it checks its replays, and each restart changes its version"),
 			flag("outruns_cancel", 0, "1: an improvised run mostly succeeds as soon as its job is cancelled"),
 			flag("older", 0, "1: its receives do not say that it can replay all workflows")}},
 	{Name: "workflows", About: Load,
@@ -139,4 +140,25 @@ func (g *generator) addBranches() {
 			g.add(r, min(at, g.plan.End-1), "change_workflows", queue, num("do", slices.Index(workflowChanges, do)), num("n", pick(r, 1, 3)))
 		}
 	}
+}
+
+// deploysPermille of the plans with workflows have workers that check replays.
+const deploysPermille = 250
+
+// addDeploys adds such workers to a complete plan, beside those that cannot
+// check. It has randomness of its own.
+func addDeploys(p *Plan) *Plan {
+	r := prng.New(p.Seed).Fork("deploys")
+	if !r.Bool(deploysPermille) || !slices.Contains(p.Shape(), "workflow_worker") {
+		return p
+	}
+	g := generator{plan: p, rand: r, kinds: kinds, nextClient: p.firstFreeClient()}
+	for range 2 {
+		id := g.addClient(r, early(r), "workflow_worker", num("odd", pick(r, 0, 100)), num("fail", pick(r, 0, 200)), num("diverges", pick(r, 100, 500)))
+		for range r.Intn(3) {
+			g.add(r, g.anytime(r), "client_crash", num("client", id), forMillis(r, 10, 1000))
+		}
+	}
+	p.sort()
+	return p
 }

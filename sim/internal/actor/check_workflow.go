@@ -31,8 +31,9 @@ type workflowWatch struct {
 
 	expected    expectedChange
 	asked       map[askedChange]bool
-	sentSignals map[string]*api.Signal // by their values
-	signalIDs   map[uint64]string      // what senders gave, by the id in the op
+	sentSignals map[string]*api.Signal  // by their values
+	signalIDs   map[uint64]string       // what senders gave, by the id in the op
+	versions    map[op.ReceiveID]string // of the workers that check
 }
 
 // workflowJob is a job and its successors.
@@ -69,6 +70,7 @@ type workflowJob struct {
 	jobBranches
 	jobReceipt
 	jobRestarts
+	jobReplay
 }
 
 type workflowStep struct {
@@ -89,6 +91,7 @@ type workflowStep struct {
 	toldIDs     map[uint32]wire.JobID
 
 	stepBranches
+	stepReplay
 }
 
 const noDeadline op.LogMillis = 1 << 62
@@ -135,6 +138,7 @@ func newWorkflowWatch(w *Actors) workflowWatch {
 	return workflowWatch{
 		w: w, jobs: map[op.Origin]*workflowJob{}, runs: map[uint64]*workflowJob{}, signalled: map[string]bool{},
 		asked: map[askedChange]bool{}, sentSignals: map[string]*api.Signal{}, signalIDs: map[uint64]string{},
+		versions: map[op.ReceiveID]string{},
 	}
 }
 
@@ -258,7 +262,11 @@ func (m *workflowWatch) follow(v machine.View, o *op.Op, c *op.WorkflowChange, r
 		m.w.Coverage.Reach("sim.first_step_failed")
 		j.stepBegan = true
 	case c.Action == op.WorkflowForget:
-		m.forgetSteps(j, c.Name)
+		m.forgetSteps(v, j, c.Name)
+	case c.Action == op.WorkflowProceed:
+		m.proceed(j)
+	case c.Action == op.WorkflowWake:
+		j.waitsAt = nil
 	case c.Action == op.WorkflowSkipFailed:
 		for _, s := range j.steps {
 			s.skipsFailed = s.skipsFailed || s.state == api.StepWaiting && s.hasEnded() && s.counted.Failed > 0
@@ -298,6 +306,7 @@ func (m *workflowWatch) redrive(v machine.View, j *workflowJob, successor op.Seq
 	}
 	if j.in != nil && v.Settings().Version >= op.VersionSeventh { // before, a set has no revision
 		j.in.revision++
+		j.in.order = 0
 	}
 	// In version 6 a cancel passes over a dead child without steps.
 	if j.parent != nil && !j.parent.canGoOn() && len(j.steps) == 0 {
@@ -306,6 +315,7 @@ func (m *workflowWatch) redrive(v machine.View, j *workflowJob, successor op.Seq
 	j.at.Sequence, j.end, j.failures, j.outcome = successor, wire.JobAny, 0, 0
 	m.jobs[j.at] = j
 	j.resetStepFailures()
+	j.endHold()
 }
 
 // request follows an accepted op of a worker, which may have stored a child.
@@ -321,10 +331,20 @@ func (m *workflowWatch) request(v machine.View, j *workflowJob, c *op.WorkflowCh
 	}
 	m.runs[uint64(c.Delivery)] = j
 	j.lastRun = c.Delivery
-	if !m.checkAccepted(v, j, s, c, res) || m.followBranch(v, j, s, c, res) {
+	if !m.checkAccepted(v, j, s, c, res) {
 		return
 	}
+	before := s.progress()
+	if !m.followBranch(v, j, s, c, res) {
+		m.followStep(v, j, s, c, res, child)
+	}
+	m.followPlace(v, j, before, c, res)
+}
+
+// followStep follows a save, a spawn, a mark or a wait. s is nil for a new step.
+func (m *workflowWatch) followStep(v machine.View, j *workflowJob, s *workflowStep, c *op.WorkflowChange, res *machine.Result, child *workflowJob) {
 	if s == nil || child != nil {
+		d, _ := v.Delivery(j.at.Group, j.at.Partition, j.at.Sequence)
 		j.failures = 0
 		if d.State != machine.DeliveryOut && !res.Workflow.Suspended { // its lease has expired, and that still counts
 			j.failures = 1
@@ -556,7 +576,7 @@ func (m *workflowWatch) checkSet(v machine.View, j *workflowJob, s *workflowStep
 // have not started again.
 func (w *Actors) WokenWorkflows(v machine.View) (jobs []op.Origin) {
 	for _, j := range w.workflows.open {
-		if !j.woken || j.newerSince != 0 || w.workflows.lost != "" {
+		if !j.woken || j.newerSince != 0 || j.checkedSince != 0 || w.workflows.lost != "" {
 			continue
 		}
 		if d, _ := v.Delivery(j.at.Group, j.at.Partition, j.at.Sequence); d.Delivery == j.voided {

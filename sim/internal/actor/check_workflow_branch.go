@@ -123,6 +123,10 @@ func (m *workflowWatch) followBranch(v machine.View, j *workflowJob, s *workflow
 		m.suspendForAny(v, j, c, res)
 	case op.WorkflowRestart, op.WorkflowRestartForSignals:
 		m.prepareRestart(v, j, c, res)
+	case op.WorkflowPatch:
+		m.patch(j, c)
+	case op.WorkflowDiverge:
+		m.diverge(v, j, c, res)
 	default:
 		return false
 	}
@@ -265,7 +269,7 @@ func (j *workflowJob) firstRival(s *workflowStep, firstOffer uint32) (rival, boo
 }
 
 // forgetSteps follows a retry from a step.
-func (m *workflowWatch) forgetSteps(j *workflowJob, name []byte) {
+func (m *workflowWatch) forgetSteps(v machine.View, j *workflowJob, name []byte) {
 	m.w.Coverage.Reach("sim.steps_forgotten")
 	from := slices.Index(j.steps, j.step(name))
 	if from < 0 || j.end == wire.JobAny {
@@ -286,6 +290,9 @@ func (m *workflowWatch) forgetSteps(j *workflowJob, name []byte) {
 	}
 	j.steps, j.forgottenRun = j.steps[:from], j.lastRun
 	j.wentOn, j.hasForgotten = true, true
+	if v.Settings().Version >= op.VersionEighth {
+		j.forgetPlace()
+	}
 	for _, s := range j.steps {
 		s.hasNews = s.chooses // it may want a signal that was returned
 	}

@@ -70,7 +70,8 @@ func (m *workflowWatch) wasAsked(c *op.WorkflowChange) bool {
 	if c.Action == op.WorkflowRestart || c.Action == op.WorkflowRestartForSignals {
 		asked.index = 0 // the leader chooses it
 	}
-	return m.asked[asked] || c.Action == op.WorkflowSpawn // checkAnswer compares children
+	// checkAnswer compares children, and a hold comes from a nack.
+	return m.asked[asked] || c.Action == op.WorkflowSpawn || c.Action == op.WorkflowDiverge
 }
 
 // mayRepeatSuspension reports whether an op may be the one that has voided its
@@ -80,7 +81,7 @@ func mayRepeatSuspension(s *workflowStep, c *op.WorkflowChange) bool {
 	case op.WorkflowWaitSet, op.WorkflowWaitTime, op.WorkflowWaitSignal, op.WorkflowWaitFirst:
 		return s != nil && c.Flags&op.WorkflowHold == 0
 	default:
-		return c.Action == op.WorkflowSuspend || c.Action == op.WorkflowRestart
+		return c.Action == op.WorkflowSuspend || c.Action == op.WorkflowRestart || c.Action == op.WorkflowDiverge
 	}
 }
 
@@ -130,7 +131,8 @@ func (m *workflowWatch) checkRefusal(j *workflowJob, c *op.WorkflowChange, res *
 		isWrong = !j.isMalformed(c)
 	case c.Action == op.WorkflowSave && c.Delivery == j.expired && j.end == wire.JobAny: // it counts until the next lease
 		isLast := j.delivery.Delivery == c.Delivery && j.delivery.State == machine.DeliveryWaiting
-		isWrong = isLast && c.Delivery != j.givenBack && c.Delivery != j.voided && !j.isMalformed(c)
+		marks := c.Checked && j.checkedSince == 0
+		isWrong = isLast && !marks && c.Delivery != j.givenBack && c.Delivery != j.voided && !j.isMalformed(c)
 	}
 	if isWrong {
 		m.fail(PropertyStepKept, j, "the op %v for %q is refused without cause: %s", c.Action, c.Name, res.Message)
@@ -147,7 +149,7 @@ func (m *workflowWatch) checkAccepted(v machine.View, j *workflowJob, s *workflo
 		m.fail(PropertyStepKept, j, "the op %v for %q is accepted, and does not fit the steps", c.Action, c.Name)
 		return false
 	}
-	if res.StepRecord.Present && (s == nil || c.Action != op.WorkflowMark) {
+	if res.StepRecord.Present && c.Action != op.WorkflowDiverge && (s == nil || c.Action != op.WorkflowMark) {
 		j.wentOn = true
 	}
 	d, lives := v.Delivery(j.at.Group, j.at.Partition, j.at.Sequence)
@@ -178,7 +180,7 @@ func isProgress(s *workflowStep, c *op.WorkflowChange, res *machine.Result) bool
 		return s.isCaughtBy(c)
 	case op.WorkflowRestart:
 		return !res.Cancelled
-	case op.WorkflowFail, op.WorkflowStatus, op.WorkflowSuspend, op.WorkflowRestartForSignals:
+	case op.WorkflowFail, op.WorkflowStatus, op.WorkflowSuspend, op.WorkflowRestartForSignals, op.WorkflowPatch, op.WorkflowDiverge:
 		return false
 	default:
 		return s == nil
@@ -197,6 +199,9 @@ func (m *workflowWatch) followReturn(v machine.View, j *workflowJob, o *op.Op, r
 		j.expired = o.Delivery
 	case o.Reason == op.NackRetry:
 		m.followRetry(v, j, o)
+		if j.runs(o.Delivery) || o.Delivery == j.expired && o.Delivery != j.givenBack {
+			j.endHold()
+		}
 		j.givenBack = o.Delivery
 	default:
 		j.givenBack = o.Delivery

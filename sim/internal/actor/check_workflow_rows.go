@@ -18,7 +18,7 @@ var stepStates = map[string]machine.StepState{
 }
 
 func (m *workflowWatch) checkRows(v machine.View, j *workflowJob) {
-	if w, _ := v.Workflow(j.at); !j.hasForgotten && w.Steps != len(j.steps)+len(j.signals)+len(j.status) {
+	if w, _ := v.Workflow(j.at); !j.hasForgotten && w.Steps != len(j.steps)+len(j.signals)+len(j.status)+len(j.patches) {
 		m.fail(PropertyStepKept, j, "it has %d rows for %d steps, %d signals and %d keys", w.Steps, len(j.steps), len(j.signals), len(j.status))
 	}
 	if restarts, arguments := v.Restarts(j.at); restarts != j.restarts || arguments != j.arguments {
@@ -30,6 +30,7 @@ func (m *workflowWatch) checkRows(v machine.View, j *workflowJob) {
 	if got := v.HasGivenUp(j.at); got != (j.gaveUp && !j.wentOn) {
 		m.fail(PropertyBranchKept, j, "it has given up: %t, against the model", got)
 	}
+	m.checkReplay(v, j)
 	for _, s := range j.steps {
 		m.checkStep(v, j, s)
 	}

@@ -168,6 +168,7 @@ func (m *workflowWatch) restart(v machine.View, j *workflowJob, delivery op.Deli
 		m.fail(PropertyWakeUp, j, "after its restart it is %v, at attempt %d", view.State, view.Attempts)
 	}
 	j.restarts++
+	j.jobReplay = jobReplay{checkedSince: j.checkedSince, mayBeChecked: j.mayBeChecked}
 	j.steps, j.failures = nil, 0
 	j.voided, j.forgottenRun, j.woken = delivery, delivery, false
 	j.forSignals, j.hasForgotten, j.gaveUp = false, false, false

@@ -36,6 +36,7 @@ const (
 	PropertySignalOnce     = "signal-once"
 	PropertyTreeCancelled  = "tree-cancelled"
 	PropertyBranchKept     = "branch-kept"
+	PropertyPlaceKept      = "place-kept"
 	PropertyCancelFinal    = "cancel-final"
 	PropertyTreeRetried    = "tree-retried"
 	PropertyWorkflowFreed  = "workflow-freed"

@@ -145,7 +145,7 @@ func (k *coreProcess) receiveAgain(r *core.Received, receive func(queue string))
 }
 
 var answeredWithoutStep = []wire.WorkflowAction{
-	wire.WorkflowSave, wire.WorkflowGiveUp, wire.WorkflowStatus, wire.WorkflowSuspend, wire.WorkflowRestartForSignals,
+	wire.WorkflowSave, wire.WorkflowGiveUp, wire.WorkflowStatus, wire.WorkflowSuspend, wire.WorkflowRestartForSignals, wire.WorkflowPatch,
 }
 
 // callWorkflow sends a request. then gets its answer, or nil if it has failed.

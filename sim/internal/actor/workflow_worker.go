@@ -3,6 +3,7 @@ package actor
 import (
 	"encoding/json"
 	"fmt"
+	"math"
 
 	"github.com/mortarmq/mortarmq/client/core"
 	"github.com/mortarmq/mortarmq/clock"
@@ -94,10 +95,13 @@ type workflowAnswer struct {
 // workflowWorker runs workflows with the core of the client library. It replays
 // one by repeating all its requests, so each run asks for all earlier answers
 // again. workflowWatch judges them.
-type workflowWorker struct{ *coreProcess }
+type workflowWorker struct {
+	*coreProcess
+	placesKeptFrom uint64 // the first delivery that it has checked
+}
 
 func newWorkflowWorker(w *Actors, id int, e *plan.Event) actor {
-	k := &workflowWorker{newCoreProcess(w, id, e)}
+	k := &workflowWorker{newCoreProcess(w, id, e), math.MaxUint64}
 	k.onStart = func() {
 		for _, queue := range workflowQueues {
 			k.receive(queue)
@@ -122,6 +126,9 @@ func (k *workflowWorker) receive(queue string) {
 	}
 	options := &core.ReceiveOptions{Max: 1 + k.rand.Intn(8), Wait: workflowReceiveWait, MustExist: true, Anonymous: true}
 	options.Workflows = !k.spec.On("older")
+	if k.checks() {
+		k.announceChecks(options)
+	}
 	k.receives[k.send(core.Input{Kind: core.InputReceive, Topic: queue, Receive: options})] = queue
 }
 
@@ -131,6 +138,9 @@ func (k *workflowWorker) onReceived(r *core.Received) {
 		if k.spec.On("older") {
 			k.w.workflows.checkOlderWorker(j.Receipt)
 		}
+		if !k.checks() {
+			k.w.workflows.checkUncheckingWorker(j.Receipt)
+		}
 		var p workflowProgram
 		if err := json.Unmarshal(j.Value, &p); err != nil {
 			k.w.Fail(PropertyChildOnce, "%s delivers the job %q, which nobody has published", queue, j.Value)
@@ -138,6 +148,9 @@ func (k *workflowWorker) onReceived(r *core.Received) {
 		}
 		if !k.w.Quiesced && prng.New(k.spec.Seed).ForkN("step", j.Receipt.DeliveryID).Bool(int(k.spec.Int("fail_step"))) {
 			k.send(core.Input{Kind: core.InputReceipt, Receipt: &j.Receipt, Settle: core.SettleReject, StepBegan: true})
+			continue
+		}
+		if j.KeepsPlace && k.beginChecked(j.Receipt) {
 			continue
 		}
 		if p.Improvises {
@@ -202,6 +215,7 @@ func (k *workflowWorker) call(receipt wire.Receipt, q wire.WorkflowRequest, then
 	if (q.Action == wire.WorkflowSave || q.Action == wire.WorkflowFail) && !k.w.leavesOut(k.rand) { // no two have the same value
 		q.Value = fmt.Appendf(nil, `"%0*x"`, [...]int{1, 3000}[k.rand.Weighted(9, 1)], k.rand.Uint64())
 	}
+	k.addChecks(&q)
 	k.w.workflows.noteAsked(&q)
 	k.callWorkflow(&q, func(a *workflowAnswer) {
 		if a != nil {

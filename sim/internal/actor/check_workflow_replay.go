@@ -1,0 +1,240 @@
+package actor
+
+// This file has the part of workflowWatch that judges places, orders, patches
+// and holds.
+
+import (
+	"slices"
+
+	"github.com/mortarmq/mortarmq/node/machine"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/wire"
+	"github.com/mortarmq/mortarmq/wire/api"
+)
+
+// jobReplay is that part of a workflowJob.
+type jobReplay struct {
+	place        []placeCall // nil until a run of version 8 has moved it
+	patches      []savedPatch
+	lastOrder    uint32
+	checkedSince op.DeliveryID // the first that has marked it
+	mayBeChecked bool          // a request has asked for that
+
+	holds          uint32
+	proceeds       bool
+	proceedsIfHeld bool
+}
+
+type placeCall struct {
+	step *workflowStep
+	call machine.Call
+}
+
+type savedPatch struct {
+	name          string
+	value, waived bool
+}
+
+// stepReplay is that part of a workflowStep.
+type stepReplay struct{ order, startOrder, cancelOrder, durationMillis uint32 }
+
+// stepProgress has all of a step whose change moves the place.
+type stepProgress struct {
+	state              string // "" before its first request
+	failures, children int
+	cancelled          bool
+}
+
+func (s *workflowStep) progress() stepProgress {
+	if s == nil {
+		return stepProgress{}
+	}
+	return stepProgress{s.state, s.failures, len(s.children), s.cancelled}
+}
+
+func (s *workflowStep) ownCall() placeCall {
+	switch s.kind {
+	case machine.StepValue:
+		return placeCall{s, machine.CallStep}
+	case machine.StepSet:
+		return placeCall{s, machine.CallResult}
+	}
+	return placeCall{s, machine.CallWait}
+}
+
+func (j *workflowJob) nextOrder() uint32 {
+	j.lastOrder++
+	return j.lastOrder
+}
+
+func (j *workflowJob) endHold() { j.holds, j.proceedsIfHeld = 0, false }
+
+// followPlace comes after the rest of the model has followed a worker's op.
+func (m *workflowWatch) followPlace(v machine.View, j *workflowJob, before stepProgress, c *op.WorkflowChange, res *machine.Result) {
+	if v.Settings().Version < op.VersionEighth {
+		return
+	}
+	var place []placeCall
+	switch s := j.step(c.Name); {
+	case c.Action == op.WorkflowDiverge, c.Action == op.WorkflowRestart:
+	case res.Workflow.Suspended:
+		for _, s := range append([]*workflowStep{j.waitsAt}, j.alsoWaitsAt...) {
+			place = append(place, s.ownCall())
+		}
+	case s == nil, c.Action == op.WorkflowStatus, c.Action == op.WorkflowPatch:
+	case s.progress() != before:
+		place = append(place, j.orderChange(s, c))
+	case s.order == 0 && s.isFoundEndedBy(c):
+		s.order = j.nextOrder()
+	}
+	if place != nil {
+		j.place, j.proceeds = place, false
+		j.endHold()
+	}
+
+	j.mayBeChecked = j.mayBeChecked || c.Checked
+	isChecked := v.IsChecked(j.at)
+	if isChecked && j.checkedSince == 0 {
+		j.checkedSince = c.Delivery
+		if !j.mayBeChecked || !j.runs(c.Delivery) {
+			m.fail(PropertyPlaceKept, j, "the op %v marks it as checked, unasked or without a lease", c.Action)
+		}
+	}
+	if c.Checked && place != nil && !isChecked && !res.Cancelled {
+		m.fail(PropertyPlaceKept, j, "the checked op %v does not mark it", c.Action)
+	}
+}
+
+// orderChange returns the call that has changed a step, and orders it if it has
+// ended.
+func (j *workflowJob) orderChange(s *workflowStep, c *op.WorkflowChange) placeCall {
+	switch c.Action {
+	case op.WorkflowSpawn, op.WorkflowMark:
+		if s.state != api.StepSpawning {
+			s.startOrder = j.nextOrder()
+		}
+		return placeCall{s, machine.CallStart}
+	case op.WorkflowCancel:
+		s.cancelOrder = j.nextOrder()
+		return placeCall{s, machine.CallCancel}
+	case op.WorkflowSave, op.WorkflowFail:
+		s.order, s.durationMillis = j.nextOrder(), c.DurationMillis
+	default:
+		if s.isFinal() {
+			s.order = j.nextOrder()
+		}
+	}
+	return s.ownCall()
+}
+
+// isFoundEndedBy reports whether an op that changes nothing tells a run of the
+// end of a wait.
+func (s *workflowStep) isFoundEndedBy(c *op.WorkflowChange) bool {
+	switch c.Action {
+	case op.WorkflowWaitSet:
+		return s.toldState() == api.StepFailed
+	case op.WorkflowWaitTime, op.WorkflowWaitSignal, op.WorkflowWaitFirst:
+		return s.isFinal()
+	}
+	return false
+}
+
+func (m *workflowWatch) patch(j *workflowJob, c *op.WorkflowChange) {
+	if !slices.ContainsFunc(j.patches, func(p savedPatch) bool { return p.name == string(c.Name) }) {
+		m.w.Coverage.Reach("sim.patch_saved")
+		j.patches = append(j.patches, savedPatch{name: string(c.Name), value: string(c.Value) == "true"})
+		j.endHold()
+	}
+}
+
+// diverge follows a hold. checkAccepted has seen that it charges nothing.
+func (m *workflowWatch) diverge(v machine.View, j *workflowJob, c *op.WorkflowChange, res *machine.Result) {
+	m.w.Coverage.Reach("sim.workflow_held")
+	j.voided, j.waitsAt, j.woken, j.stepBegan = c.Delivery, nil, false, true
+	_, _, due := v.Applied()
+	if j.proceedsIfHeld {
+		j.giveUpWaits()
+	} else {
+		j.holds++
+		due += op.LogMillis(c.Millis)
+	}
+	d, _ := v.Delivery(j.at.Group, j.at.Partition, j.at.Sequence)
+	if !res.Cancelled && (!d.Suspended || d.Due != due || d.Attempts != j.delivery.Attempts) {
+		m.fail(PropertyPlaceKept, j, "it is held at attempt %d until %d, and has %+v", j.delivery.Attempts, due, d)
+	}
+}
+
+// proceed follows an operator who lets a job go on.
+func (m *workflowWatch) proceed(j *workflowJob) {
+	m.w.Coverage.Reach("sim.workflow_proceeded")
+	id := j.delivery.Delivery
+	switch {
+	case j.holds == 0:
+		m.fail(PropertyPlaceKept, j, "it proceeds, and is not held")
+	case j.runs(id), id == j.expired && id != j.givenBack && id != j.voided:
+		j.proceedsIfHeld = true
+	default:
+		j.giveUpWaits()
+	}
+}
+
+func (j *workflowJob) giveUpWaits() {
+	j.steps = slices.DeleteFunc(j.steps, func(s *workflowStep) bool { return s.state == api.StepWaiting && !s.isSet() })
+	j.forgottenRun, j.hasForgotten, j.proceeds = j.lastRun, true, true
+	j.endHold()
+	j.forgetPlace()
+}
+
+// forgetPlace follows the loss of steps. The newest one that remains is the
+// place.
+func (j *workflowJob) forgetPlace() {
+	for i := range j.patches {
+		j.patches[i].waived = true
+	}
+	j.place = nil
+	if n := len(j.steps); n > 0 && j.steps[n-1].isSet() {
+		j.place = []placeCall{{j.steps[n-1], machine.CallStart}}
+	} else if n > 0 {
+		j.place = []placeCall{j.steps[n-1].ownCall()}
+	}
+}
+
+// checkReplay compares what a run would be told with the model.
+func (m *workflowWatch) checkReplay(v machine.View, j *workflowJob) {
+	if v.Settings().Version < op.VersionEighth || !m.judges(PropertyPlaceKept, "a run learns where the last one stopped") {
+		return
+	}
+	got := v.Replay(j.at)
+	for _, want := range j.place {
+		if !slices.ContainsFunc(got.Place, func(c machine.CallView) bool { return c.Step == want.step.index && c.Call == want.call }) {
+			m.fail(PropertyPlaceKept, j, "its place %+v lacks call %d of %s", got.Place, want.call, want.step.name)
+		}
+	}
+	if j.place != nil && len(got.Place) > len(j.place) || (len(got.Place) == 0) != (len(j.steps) == 0) {
+		m.fail(PropertyPlaceKept, j, "it has %d steps, and its place %+v should have %d calls", len(j.steps), got.Place, len(j.place))
+	}
+	if !slices.EqualFunc(got.Patches, j.patches, func(p machine.PatchView, q savedPatch) bool { return p.Value == q.value && p.Waived == q.waived }) {
+		m.fail(PropertyPlaceKept, j, "it has the patches %+v, and not %+v", got.Patches, j.patches)
+	}
+	if hold, _ := v.Hold(j.at); j.end == wire.JobAny && (hold.Count != j.holds || got.Proceeds != j.proceeds) {
+		m.fail(PropertyPlaceKept, j, "it has %d holds and proceeds: %t, against %d and %t", hold.Count, got.Proceeds, j.holds, j.proceeds)
+	}
+	for _, s := range j.steps {
+		row, _ := v.Step(j.at, s.index)
+		if told := (stepReplay{row.Order, row.Set.StartOrder, row.Set.CancelOrder, row.DurationMillis}); told != s.stepReplay {
+			m.fail(PropertyPlaceKept, j, "the step %s has %+v, and not %+v", s.name, told, s.stepReplay)
+		}
+	}
+}
+
+// checkUncheckingWorker judges a delivery to a receive without
+// wire.FlagReceiveChecks.
+func (m *workflowWatch) checkUncheckingWorker(x wire.Receipt) {
+	j := m.jobOf(x)
+	if j == nil || j.checkedSince == 0 || !m.judges(PropertyPlaceKept, "a checked workflow stays with workers that check") {
+		return
+	}
+	if op.DeliveryID(x.DeliveryID) > j.checkedSince {
+		m.fail(PropertyPlaceKept, j, "it is checked, and a worker that cannot check gets delivery %x", x.DeliveryID)
+	}
+}

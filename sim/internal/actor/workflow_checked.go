@@ -1,0 +1,54 @@
+package actor
+
+// This file has what a workflowWorker adds if it checks its replays. The broker
+// cannot tell whether a run is right to diverge, so these do it at random.
+
+import (
+	"fmt"
+
+	"github.com/mortarmq/mortarmq/client/core"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+func (k *workflowWorker) checks() bool { return k.spec.Int("diverges") > 0 }
+
+// announceChecks completes a receive. Each restart of the process is a deploy.
+func (k *workflowWorker) announceChecks(options *core.ReceiveOptions) {
+	options.ChecksReplay, options.Worker = true, k.net.Name()
+	options.WorkerVersion = [...]string{"", "v1", "v2"}[(k.spec.Seed%3+k.life)%3]
+	options.ID = k.rand.Uint64() | 1
+	k.w.workflows.versions[op.ReceiveID(options.ID)] = options.WorkerVersion
+}
+
+// WorkflowVersion returns the version in a receive of a workflow's worker, or
+// "".
+func (w *Actors) WorkflowVersion(id op.ReceiveID) string { return w.workflows.versions[id] }
+
+// beginChecked begins a run at a broker that keeps places. It reports whether
+// the run has diverged.
+func (k *workflowWorker) beginChecked(receipt wire.Receipt) bool {
+	k.placesKeptFrom = min(k.placesKeptFrom, receipt.DeliveryID)
+	if k.draws("diverges") {
+		for range 1 + k.rand.Weighted(4, 1) {
+			k.send(core.Input{Kind: core.InputReceipt, Receipt: &receipt, Settle: core.SettleDrop, Decline: true, Diverged: true, Value: []byte("diverged")})
+		}
+		return true
+	}
+	if k.rand.Bool(300) {
+		patch := wire.WorkflowRequest{Action: wire.WorkflowPatch, Name: fmt.Append(nil, "patch", k.rand.Intn(3)), Value: fmt.Append(nil, k.rand.Bool(500))}
+		k.call(receipt, patch, func(*workflowAnswer) {})
+	}
+	return false
+}
+
+// addChecks completes a request, if its broker keeps places.
+func (k *workflowWorker) addChecks(q *wire.WorkflowRequest) {
+	if q.Receipt.DeliveryID < k.placesKeptFrom {
+		return
+	}
+	q.Checked = k.rand.Bool(300)
+	if q.Action == wire.WorkflowSave || q.Action == wire.WorkflowFail {
+		q.DurationMillis = uint32(k.rand.Intn(3))
+	}
+}
