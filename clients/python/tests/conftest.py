@@ -66,7 +66,7 @@ def command(
     mortarmq_broker: Broker, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> Iterator[Command]:
     """Run `python -m mortarmq` beside copies of the tests' applications."""
-    for name in "chores.py", "habits.py", "sagas.py", "deploys.py":
+    for name in "chores.py", "habits.py", "sagas.py", "deploys.py", "refunds.py":
         shutil.copy(Path(__file__).with_name(name), tmp_path)
     monkeypatch.chdir(tmp_path)
     Path("log").touch()

@@ -7,13 +7,16 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import contextvars
 import itertools
 import logging
 import re
 import sys
 import time
+import urllib.request
 from collections import Counter
 from collections.abc import AsyncIterator, Callable, Coroutine, Generator, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
@@ -34,7 +37,8 @@ Script = Sequence[Words]
 
 SUITE = Path(__file__).parents[2] / "conformance"
 PLACE = re.compile(r"(go|python|typescript)( broker| fake)?|broker|fake")
-PATIENCE_SECONDS = 60
+PATIENCE_SECONDS = 6
+KEYWORDS = {"else": "otherwise"}
 ABSENT: Any = object()
 
 case_numbers = itertools.count()
@@ -49,6 +53,7 @@ class Case:
     large: bool = False
     middleware: bool = False
     strict: bool = False
+    check_replay: bool = False
     app: Words = field(default_factory=dict)
 
 
@@ -80,7 +85,7 @@ def is_among(places: Sequence[str], backend: str) -> bool:
 def bind(interpreter: Any, line: Words, *common: str) -> Callable[[], Any]:
     """Return the call of a line's verb, which is its first word. Raise for an unknown word."""
     (verb, subject), *rest = line.items()
-    words = {word: value for word, value in rest if word not in common}
+    words = {KEYWORDS.get(word, word): value for word, value in rest if word not in common}
     method = getattr(interpreter, f"do_{verb}")
     if unknown := words.keys() - method.__annotations__.keys():
         raise TypeError(f"{verb} does not take {unknown}")
@@ -90,7 +95,7 @@ def bind(interpreter: Any, line: Words, *common: str) -> Callable[[], Any]:
 def check_script(script: Script) -> None:
     for statement in script:
         bind(Run, statement, "if")
-        for word in "do", "list", "together", "catch":
+        for word in "do", "list", "together", "catch", "else":
             check_script(statement.get(word, ()))
 
 
@@ -148,6 +153,8 @@ class Run:
                 return labels[self.variables["ended"].job]
             case "ended_task" | "ended_reason" | "ended_error" | "ended_steps":
                 return getattr(self.variables["ended"], name.removeprefix("ended_"))
+            case "ended_children":
+                return [[c.name, c.index, c.result] for c in self.variables["ended"].children()]
         if name not in self.variables:
             self.world.unknown.add(name)  # an exception would only fail the job
         return self.variables[name]
@@ -169,10 +176,30 @@ class Run:
             if all(self.variable(name) == value for name, value in statement.get("if", {}).items())
         ]
 
-    async def do_together(self, script: Script) -> list[Any]:
-        if not self.world.is_async:
+    async def do_together(self, script: Script, limit: int = 0) -> list[Any]:
+        if self.world.is_async:
+            semaphore = asyncio.Semaphore(limit or len(script))
+
+            async def branch(statement: Words) -> Any:
+                async with semaphore:
+                    return await self.script([statement])
+
+            return await asyncio.gather(*map(branch, script))
+        if not self.world.case.check_replay:
             return await self.do_list(script)
-        return await asyncio.gather(*(self.script([statement]) for statement in script))
+        with ThreadPoolExecutor(limit or len(script)) as pool:
+            runs = [(contextvars.copy_context().run, finish, self.script([s])) for s in script]
+            return [future.result() for future in [pool.submit(*run) for run in runs]]
+
+    async def do_patched(self, name: str, do: Script = (), otherwise: Script = ()) -> Any:
+        answer = self.job.patched(name)
+        return await self.script(do if answer else otherwise) if do else answer
+
+    async def do_await_published(self, task: str) -> None:
+        child = self.world.tasks[task]
+        handle = await child.apublish() if self.world.is_async else child.publish()
+        with contextlib.suppress(TimeoutError, mortarmq.MortarMQError):
+            await self.outcome(handle.result(0.05))
 
     async def do_repeat(self, times: int, do: Script) -> None:
         for i in range(times):
@@ -342,15 +369,16 @@ class World(contextlib.ExitStack):
         self.unknown: set[str] = set()
         self.jobs: dict[str, Any] = {}  # by label; "" is the last one published
         self.labels: dict[str, str] = {}  # by id
+        self.published: dict[str, Any] = {}  # unlike `jobs`, not replaced by a retry
         self.prefix = f"case{next(case_numbers)}-"
         self.working = contextlib.ExitStack()
         self.do_deploy(case.tasks)
         self.fake = self.enter_context(self.app.testing()) if backend == "fake" else None
 
-    def do_deploy(self, tasks: dict[str, Words]) -> None:
+    def do_deploy(self, tasks: dict[str, Words], version: str = "") -> None:
         self.working.close()
         self.worker: mortarmq.Worker | None = None
-        self.app = self.make_app(**self.case.app)
+        self.app = self.make_app(**self.case.app | ({"version": version} if version else {}))
         self.enter_context(self.app.client)
         self.push(self.working)  # the worker ends before its client
         self.main = self.app.client.queue(self.prefix + "main")
@@ -371,7 +399,9 @@ class World(contextlib.ExitStack):
             self.effects.append(effect)
 
         options["defaults"] = with_reject_on(options.get("defaults", {}))
-        app = mortarmq.App(self.url, strict=self.case.strict, **options)
+        app = mortarmq.App(
+            self.url, strict=self.case.strict, check_replay=self.case.check_replay, **options
+        )
         hook = coroutine if self.is_async else self.effects.append
         for number in (1, 2) if process_hooks else ():
             app.on_start(partial(hook, f"start {number}"))
@@ -451,6 +481,7 @@ class World(contextlib.ExitStack):
 
     def remember(self, label: str, job: mortarmq.JobHandle) -> None:
         self.jobs[label] = self.jobs[""] = job
+        self.published[label] = job
         self.labels.setdefault(job.id, label)
 
     def do_publish(
@@ -510,7 +541,7 @@ class World(contextlib.ExitStack):
     def do_signal(
         self,
         signal: str,
-        value: Any = None,
+        value: Any = ABSENT,
         id: str | None = None,
         job: str = "",
         unique: str = "",
@@ -518,7 +549,7 @@ class World(contextlib.ExitStack):
     ) -> None:
         send = partial(self.main.signal, unique) if unique else self.jobs[job].signal
         for _ in range(times):
-            send(signal, expand(value), id=id)
+            send(signal, *([] if value is ABSENT else [expand(value)]), id=id)
 
     def do_cancel(self, job: str) -> None:
         self.jobs[job].cancel()
@@ -530,6 +561,20 @@ class World(contextlib.ExitStack):
             self.jobs[job] = task.job(successor)
             if " " not in job:  # a child is not the last job published
                 self.jobs[""] = self.jobs[job]
+
+    def do_result(self, job: str, follow_retries: bool = False, value: Any = None) -> None:
+        self.work_until(lambda: self.jobs[job].info().has_ended)
+        assert self.published[job].result(PATIENCE_SECONDS, follow_retries=follow_retries) == value
+
+    def operate(self, job: str, action: str) -> None:
+        url = f"{self.url}/v1/topics/{self.main.name}/jobs/{self.jobs[job].id}/{action}"
+        urllib.request.urlopen(urllib.request.Request(url, method="POST")).close()
+
+    def do_proceed(self, job: str) -> None:
+        self.operate(job, "proceed")
+
+    def do_wake(self, job: str) -> None:
+        self.operate(job, "wake")
 
     def do_reach(self, effect: str) -> None:
         self.work_until(lambda: effect in self.effects)
@@ -570,6 +615,10 @@ class World(contextlib.ExitStack):
         error: str = "",
     ) -> None:
         def seen(info: mortarmq.JobInfo) -> tuple[str, str | None]:
+            if info.held and not info.has_ended:
+                # Python's messages have single quotes. An earlier hold may have another error.
+                text = info.raw["held"].get("error", "").replace("'", '"')
+                return "held" if re.search(error, text) else f"held: {text}", None
             return "suspended" if info.suspended else info.state, info.waits_for
 
         def is_decided() -> bool:
@@ -583,6 +632,8 @@ class World(contextlib.ExitStack):
             is_decided()
         assert info, f"the job {job!r} has never run"
         assert seen(info) == (state, waits_for), info.error
+        if state == "held":
+            return
         # A traceback quotes source, which must not pass for the message.
         assert re.search(error, re.sub(r"(?m)^    .*\n", "", info.error or "")), info.error
         if result is not ABSENT:

@@ -117,7 +117,9 @@ def test_a_suspension_keeps_its_log_through_an_outage(
         job.wait_for_signal("go")
 
     handle = sleeper.publish()
-    with patch("mortarmq._workflows.run.TRY_SECONDS", 0.05), app.worker():
+    short_tries = patch("mortarmq._workflows.run.TRY_SECONDS", 0.05)
+    no_reports = patch("mortarmq._worker.leases._PROGRESS_SECONDS", 600)  # they have the log too
+    with short_tries, no_reports, app.worker():
         is_down.wait()
         threading.Event().wait(1)  # the outage outlasts many tries
         mortarmq_broker.start()

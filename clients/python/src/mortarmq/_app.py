@@ -80,7 +80,10 @@ class App:
         name: Marks its schedules, so that `sync` can tell them from those of other applications.
         strict: Makes its tasks refuse what they would otherwise only warn of, such as a value that
             would not arrive equal.
+        check_replay: Holds a workflow that changed code would send down another path. It needs
+            `strict`.
         history: How long its queues keep each job's arguments, runs and logs, such as "7d".
+        history_steps: Keeps the steps, signals and results of finished workflows for that time too.
         version: The application's release, which the history shows for each run.
         capture_logs: A level such as "info", from which on the application's own log records enter
             the history.
@@ -96,7 +99,9 @@ class App:
         *,
         name: str | None = None,
         strict: bool = False,
+        check_replay: bool = False,
         history: Duration | None = None,
+        history_steps: bool = False,
         version: str | None = None,
         capture_logs: str | None = None,
         defaults: TaskDefaults | None = None,
@@ -110,12 +115,18 @@ class App:
         self._registry.connection.version = _check_version(version)
         if history is not None:
             self._registry.history = _history_setting(history)
+        if history_steps:
+            self._registry.history_steps = IfSupported("true")
         if capture_logs is not None:
             self._registry.capture = Capture(capture_logs)
         if defaults is not None:
             check_values(defaults, TaskDefaults.__optional_keys__)
             self._registry.defaults = {**defaults}
-        self._is_strict = strict
+        if not isinstance(check_replay, bool):
+            raise TypeError(f"check_replay is True or False, not {check_replay!r}")
+        if check_replay and not strict:
+            raise ValueError("check_replay needs strict=True")
+        self._is_strict, self._is_checked = strict, check_replay
 
     @overload
     def task(self, function: Callable[P, Coroutine[Any, Any, R]], /) -> AsyncTask[P, R]: ...
@@ -145,7 +156,13 @@ class App:
             raise TypeError('declare needs the name of the task, as in @app.declare("mail.send")')
         if "timeout" in options:
             raise TypeError(f"task {name}: a timeout belongs to the program that runs the task")
-        for option in ("restart_for_signals", "reject_on", "timeout_per_step"):
+        for option in (
+            "restart_for_signals",
+            "reject_on",
+            "timeout_per_step",
+            "check_replay",
+            "retired_patches",
+        ):
             if option in options:
                 raise TypeError(f"task {name}: {option} belongs to the program that runs it")
         return cast(_Decorator, partial(self._define, name, options, False))
@@ -155,7 +172,14 @@ class App:
     ) -> Task[..., Any]:
         name = _default_name(function) if name is None else name
         options = cast(TaskOptions, {**self._registry.defaults, **options})
-        task = Definition(name, function, options, has_body=has_body, is_app_strict=self._is_strict)
+        task = Definition(
+            name,
+            function,
+            options,
+            has_body=has_body,
+            is_app_strict=self._is_strict,
+            is_app_checked=self._is_checked,
+        )
         # An annotation may name a class further down. A worker checks again when it starts.
         with contextlib.suppress(NameError):
             task.check()

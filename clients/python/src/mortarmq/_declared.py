@@ -68,7 +68,8 @@ class DeclaredQueue:
 
     def add_schedule(self, task: str, options: TaskOptions) -> None:
         of_runs = ("timeout", "timeout_per_step", "strict", "reject_on", "restart_for_signals")
-        schedule = {n: v for n, v in options.items() if n not in ("queue", *of_runs)}
+        of_replays = ("check_replay", "retired_patches")
+        schedule = {n: v for n, v in options.items() if n not in ("queue", *of_runs, *of_replays)}
         headers = {_APP_HEADER: self._app} if self._app else {}
         self._schedules[task] = schedule | {"task": task, "headers": headers}
 

@@ -69,6 +69,7 @@ _BY_CODE = {
 
 NEEDS_RELEASE = "this client needs MortarMQ 0.4.0 or later"
 NEEDS_FORMAT_7 = "needs a broker with format version 7"
+NEEDS_FORMAT_8 = "needs a broker with format version 8"
 
 # These refusals come from a broker that is too old.
 _NOT_UNDERSTOOD = re.compile(r'(message \d+: )?unknown (field|parameter|path) "|this path takes ')

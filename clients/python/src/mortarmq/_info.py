@@ -78,6 +78,11 @@ class JobInfo:
         return bool(self.raw.get("suspended"))
 
     @property
+    def held(self) -> bool:
+        """Whether its run has diverged, so that it waits for other code. `error` says why."""
+        return "held" in self.raw
+
+    @property
     def waits_for(self) -> str | None:
         """The name of the step at which it is suspended."""
         name: str | None = self.raw.get("waits_for", {}).get("name")

@@ -58,6 +58,17 @@ class Suspended(BaseException):
     """Ends the run of a workflow that has to wait. To catch it changes nothing."""
 
 
+class Diverged(Exception):
+    """Holds a job whose run cannot come back to its place. No handler sees it."""
+
+    def __init__(self, text: str, cause: str) -> None:
+        super().__init__(text, cause)
+        self.cause = cause
+
+    def __str__(self) -> str:
+        return str(self.args[0])
+
+
 class StepFailed(Exception):
     """The last failure of a step. If it leaves the handler, the job is dead.
 

@@ -60,6 +60,7 @@ class Registry:
         self.routes: dict[str, Route] = {}
         self.settings: dict[str, JSON] = {}
         self.history: IfSupported | None = None
+        self.history_steps: IfSupported | None = None
         self.capture: Capture | None = None
         self.around_publish = Chain(send_span)
         self.around_run: Chain[Job] = Chain(process_span, self.result_of)
@@ -83,7 +84,14 @@ class Registry:
         if task.has_body:
             note_task(task.function)
             timeout = task.declared.get("timeout")
-            handler = TaskHandler(task, self.around_run, self.finish, self.tasks, self.capture)
+            handler = TaskHandler(
+                task,
+                self.around_run,
+                self.finish,
+                self.tasks,
+                self.capture,
+                lambda: self.connection.version,
+            )
             run = handler.run_async if task.is_async else handler.run
             self.routes[task.name] = Route(
                 run, task.is_async, seconds(timeout) if timeout else None
@@ -99,6 +107,8 @@ class Registry:
         # How long another program's arguments are kept is for that program to say.
         if self.history and name not in self._foreign_queues():
             queue.settings = {"history_ms": self.history} | queue.settings
+        if self.history_steps and name not in self._foreign_queues():
+            queue.settings = {"history_steps": self.history_steps} | queue.settings
         for task in list(self.tasks.values()):
             if task.queue == name and (task.declared.get("cron") or task.declared.get("every")):
                 queue.add_schedule(task.name, task.declared)

@@ -101,6 +101,8 @@ def _name_end(job: HeldJob, outcome: Outcome) -> str:
         return "done"
     if outcome.suspended:
         return "suspended"
+    if outcome.diverged:
+        return "held"
     if outcome.release or outcome.decline:
         return "given back"
     # Only the child knows the count of a workflow, whose steps reset it or have their own.

@@ -1,4 +1,4 @@
-"""The command line of `worker`, `dev` and `sync`."""
+"""The command line of `worker`, `dev`, `sync` and `check`."""
 
 from __future__ import annotations
 
@@ -10,6 +10,7 @@ from collections.abc import Callable, Sequence
 from .._durations import seconds
 from .._errors import MortarMQError
 from .._loop import wait_for_courier
+from .check import check
 from .dev import dev
 from .target import CommandError, load_app
 from .work import INTERRUPTED, work
@@ -118,6 +119,13 @@ def add_worker_arguments(parser: argparse.ArgumentParser) -> None:
     add("--until-end", action="store_true", help="exit when the queues have no job left")
 
 
+def add_check_arguments(parser: argparse.ArgumentParser) -> None:
+    add = parser.add_argument
+    add("--queues", type=_names, action="extend", metavar="A,B", help="default: all of the app")
+    add("--sample", type=_count, metavar="N", help="replay about so many of each queue, not all")
+    add("--concurrency", type=_count, default=8, metavar="N", help="replays at once (default: 8)")
+
+
 def _sync(target: str, args: argparse.Namespace) -> int:
     for line in load_app(target).sync(prune=args.prune):
         print(line)
@@ -145,6 +153,11 @@ def run_dev(target: str, args: argparse.Namespace) -> int:
     return _run(dev, target, args)
 
 
+def run_check(target: str, args: argparse.Namespace) -> int:
+    """Replay the workflows of the App at "module:attribute", and return the exit status."""
+    return _run(check, target, args)
+
+
 def main(argv: Sequence[str] | None = None) -> int:
     about = "The App says where the broker is, by default at MORTARMQ_URL."
     parser = argparse.ArgumentParser(prog="python -m mortarmq", description=about)
@@ -163,6 +176,9 @@ def main(argv: Sequence[str] | None = None) -> int:
     sync.add_argument(
         "--prune", action="store_true", help="remove those schedules that it has dropped"
     )
+    add_check_arguments(
+        add_command("check", "say which living workflows this code would send down another path")
+    )
     args = parser.parse_args(argv)
-    command = {"dev": dev, "worker": work, "sync": _sync}[args.command]
+    command = {"dev": dev, "worker": work, "sync": _sync, "check": check}[args.command]
     return _run(command, args.target, args)

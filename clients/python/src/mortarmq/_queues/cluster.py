@@ -8,7 +8,14 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any, TypeVar
 
-from .._errors import NEEDS_FORMAT_7, ConflictError, InvalidError, MortarMQError, NotFoundError
+from .._errors import (
+    NEEDS_FORMAT_7,
+    NEEDS_FORMAT_8,
+    ConflictError,
+    InvalidError,
+    MortarMQError,
+    NotFoundError,
+)
 from .._host import PerProcess
 from .._info import JobInfo
 from .._loop import Reply, note, on_io_loop
@@ -77,7 +84,8 @@ class Cluster(Backend):
             if isinstance(value, IfSupported) and name in error.message:
                 if name not in self._unsupported:
                     self._unsupported.add(name)
-                    note(logging.WARNING, "%s is left out, because it %s", name, NEEDS_FORMAT_7)
+                    needs = NEEDS_FORMAT_8 if name == "history_steps" else NEEDS_FORMAT_7
+                    note(logging.WARNING, "%s is left out, because it %s", name, needs)
                 return body | {"settings": {n: v for n, v in body["settings"].items() if n != name}}
         return None
 

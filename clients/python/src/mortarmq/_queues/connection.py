@@ -17,6 +17,7 @@ from .._transport.http import ClientOptions
 from .._values import JSON
 from .backend import Backend
 from .cluster import Cluster
+from .read_only import ReadOnly
 
 T = TypeVar("T")
 
@@ -25,6 +26,9 @@ _SUBMITS_MAX = 10_000
 
 class Connection:
     """What the queues, tasks and handles of one client share."""
+
+    #: It is set for the whole process by the command `check`.
+    is_read_only = False
 
     def __init__(self, url: str | Sequence[str] | None, options: ClientOptions) -> None:
         self._own = Cluster(url, options, lambda _: {"queue": True})
@@ -44,6 +48,8 @@ class Connection:
     def backend(self) -> Backend:
         if self.fake:
             return self.fake
+        if self.is_read_only:
+            return ReadOnly(self._own)
         redirect = Redirect.current
         if redirect is None or self._has_url or redirect is self._made_during:
             return self._own

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import threading
+from collections import deque
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from contextvars import ContextVar
@@ -34,6 +35,13 @@ class Saved:
     #: Those of the last restart.
     arguments: bytes | None = None
     has_signals: bool = False
+    #: The calls at which the last run stopped. It is None if the broker keeps no place.
+    place: list[JSON] | None = None
+    patches: list[JSON] = field(default_factory=list)
+    #: An operator has let the job go on under new code.
+    proceed: bool = False
+    #: How often in a row it has been held.
+    holds: int = 0
 
 
 class HeldJob:
@@ -56,6 +64,17 @@ class HeldJob:
     dump_arguments: Callable[[Sequence[object], Mapping[str, object]], str] | None = None
     #: The asyncio task of its handler.
     root_task: asyncio.Task[Any] | None = None
+    #: The number of its handler's thread, if that is no coroutine.
+    root_thread: int | None = None
+    #: These two are options of its task.
+    checks_replay = False
+    retired_patches: frozenset[str] = frozenset()
+    #: The seconds that a new call waits for slow branches of a replay. Each hold doubles them.
+    patience = 1.0
+    #: The run only tries whether it gets back to its place, and ends there.
+    is_trial = False
+    #: While a checked run replays, the calls that would write its lines of `job.log`.
+    withheld: deque[Callable[[], None]] | None = None
     #: Its handler has made a call of a workflow.
     step_began = False
     #: Without its result, it is dead instead of done.
@@ -106,6 +125,11 @@ class HeldJob:
         A step is here while its function runs, and stays if its failure ends the run.
         """
         return {}
+
+    @property
+    def keeps_place(self) -> bool:
+        """Whether its broker has format version 8."""
+        return "keeps_place" in self.item
 
     @property
     def workflow_id(self) -> str:

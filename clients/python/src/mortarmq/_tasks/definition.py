@@ -30,6 +30,7 @@ class Definition:
         *,
         has_body: bool,
         is_app_strict: bool,
+        is_app_checked: bool = False,
     ) -> None:
         check_values(options, TaskOptions.__optional_keys__)
         if not (name.isprintable() and 0 < len(name.encode()) <= _NAME_BYTES_MAX):
@@ -46,7 +47,21 @@ class Definition:
         self.is_async = inspect.iscoroutinefunction(function)
         strict = options.get("strict")
         self.strictness = Strictness(name, is_app_strict if strict is None else strict)
+        self.checks_replay = self._wants_check(is_app_checked)
+        self.retired_patches = frozenset(options.get("retired_patches") or ())
+        if self.retired_patches and not self.checks_replay:
+            raise ValueError(f"task {name}: retired_patches needs check_replay=True")
         self.signature = functools.cache(self._read_signature)
+
+    def _wants_check(self, is_app_checked: bool) -> bool:
+        wanted = self.declared.get("check_replay")
+        if wanted is None:  # a task that opts out of strict opts out of the check too
+            return is_app_checked and self.strictness.is_strict
+        if not isinstance(wanted, bool):
+            raise TypeError(f"check_replay is True or False, not {wanted!r}")
+        if wanted and not self.strictness.is_strict:
+            raise ValueError(f"task {self.name}: check_replay needs strict=True")
+        return wanted
 
     def _read_signature(self) -> Signature:
         from .signature import Signature

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from datetime import datetime
-from typing import Any, Literal, TypeAlias, TypedDict, get_args
+from typing import Any, Literal, TypeAlias, TypedDict, cast, get_args
 
 from .._durations import Duration, seconds
 from .._transport.http import segment
@@ -50,6 +50,10 @@ class TaskOptions(JobOptions, total=False):
     """A schedule with a fixed interval, in place of `cron`."""
     strict: bool | None
     """Whether it refuses what other tasks only warn of. The default is that of the App."""
+    check_replay: bool | None
+    """Whether a job is held if changed code would send it down another path. It needs `strict`."""
+    retired_patches: Sequence[str]
+    """The names of calls of `Job.patched` that were removed, with their old paths."""
     restart_for_signals: bool
     """A job that has taken a signal, and ends with untaken ones, begins anew instead."""
 
@@ -104,6 +108,11 @@ def error_classes(given: ErrorClasses | None) -> tuple[type[Exception], ...]:
     return classes
 
 
+def _is_list_of_text(value: object) -> bool:
+    is_list = isinstance(value, list | tuple | set | frozenset)
+    return is_list and all(isinstance(each, str) for each in cast(Sequence[object], value))
+
+
 def check_values(options: Mapping[str, Any], known: frozenset[str]) -> None:
     """Refuse bad options where they are written, and not at some later publish."""
     if limits := options.keys() & _LIMITS:
@@ -123,6 +132,8 @@ def check_values(options: Mapping[str, Any], known: frozenset[str]) -> None:
             raise TypeError(
                 f"timeout_per_step is True or False, not {value!r}: timeout has the time"
             )
+        elif name == "retired_patches" and not _is_list_of_text(value):
+            raise TypeError(f'retired_patches is a list of names, as ["new-tax"], not {value!r}')
         elif name == "reject_on":
             error_classes(value)
         elif name in ("delay", "backoff"):

@@ -14,7 +14,7 @@ from urllib.parse import parse_qsl, unquote
 
 from .._durations import seconds
 from .._info import StateOrSuspended
-from .._job import Decline, Reject, RetryLater, deciding_error
+from .._job import Decline, Diverged, Reject, RetryLater, deciding_error
 from .._limits import VALUE_BYTES_MAX
 from .._loop import log, run_now
 from .._queues.held import HeldJob
@@ -26,6 +26,8 @@ from .._workflows.saved import load_saved
 from .steps import RecordedSteps, moments
 
 _numbers = itertools.count(1)
+# A replay with branches may need another schedule, which each offer of a held job brings.
+_OFFERS_MAX = 4
 
 
 class RecordedJob:
@@ -49,6 +51,8 @@ class RecordedJob:
         """How often it has started. To go on after a wait is no new start."""
         self.error: Exception | None = None
         """What its last attempt has raised."""
+        self.held = False
+        """Whether a replay has diverged. It is `suspended`, and the next `drain` tries again."""
         self.parent: RecordedJob | None = None
         """The job whose `call` or `map` has made it."""
         self._steps: RecordedSteps[FakeJob] = RecordedSteps()
@@ -91,7 +95,8 @@ class RecordedJob:
     @property
     def waits_for(self) -> str | None:
         """The name of the step at which it is suspended."""
-        return self._steps.waiting[0]["name"] if self.state == "suspended" else None
+        is_waiting = self.state == "suspended" and not self.held
+        return self._steps.waiting[0]["name"] if is_waiting else None
 
     def __repr__(self) -> str:
         return f"<RecordedJob {self.task} {read_text(self._line, 'value')}, {self.state}>"
@@ -122,6 +127,8 @@ class FakeJob(RecordedJob):
         #: It starts after these have ended.
         self.behind: list[FakeJob] = []
         self.restarts_for_signals = False
+        #: It has returned, and is replayed once more before it is done.
+        self.is_on_trial = False
 
     @property
     def max_attempts(self) -> int:
@@ -170,7 +177,7 @@ class FakeJob(RecordedJob):
             self._end("cancelled", "cancelled")
 
     def _end(self, state: StateOrSuspended, reason: str = "") -> None:
-        self.state, self._reason = state, reason
+        self.state, self._reason, self.held = state, reason, False
         self.ended_at = self.ended_at or next(moments)
         option = {"dead": "on_dead", "cancelled": "on_cancel"}.get(state)
         if option and option in self._line and self.may_have_hooks:
@@ -209,6 +216,8 @@ class FakeJob(RecordedJob):
             raw |= {"state": "delayed", "suspended": True, "waits_for": {"name": self.waits_for}}
             if any(step["kind"] == "set" for step in self._steps.waiting):
                 raw["children"] = self._steps.count_children(self._steps.waiting)
+        if self.held:
+            raw |= {"state": "delayed", "suspended": True, "held": {"error": str(self.error)}}
         if self._step_began or self.hooks:
             raw |= {"workflow": self._workflow_id, "restarts": self._steps.restarts}
         if self.successor:
@@ -228,10 +237,12 @@ class FakeJob(RecordedJob):
     @contextlib.contextmanager
     def attempt(self, raise_errors: bool) -> Iterator[Job]:
         self.attempts += not self.is_woken
-        self.is_woken = False
+        self.is_woken = self.held = False
         self.state, self.error = "running", None
         self.restarts_for_signals = self._steps.has_failed_step = False
-        held = self._run = self._deliver()
+        held = self._deliver()
+        if not held.is_trial:
+            self._run = held
         job = Job(held.item, held)
         token = running_job.set(job)
         strays.running.add(held)
@@ -239,6 +250,10 @@ class FakeJob(RecordedJob):
             with Ending(job):
                 yield job
             self._check_result(held)
+        except Diverged as error:
+            self._hold(job, error)
+            if raise_errors and self.held:
+                raise
         except Exception as error:
             self._fail(job, error)
             is_meant = isinstance(deciding_error(error), RetryLater)
@@ -250,18 +265,21 @@ class FakeJob(RecordedJob):
             if workflow := workflow_of(job):
                 workflow.close(None)
             self._step_began |= held.step_began
-            self.log += held.log.text() if held.log else ""
+            self.log += held.log.text() if held.log and not held.is_trial else ""
             strays.running.discard(held)
             running_job.reset(token)
 
     def _deliver(self) -> HeldJob:
         item = self._line | {"receipt": self.id, "history": True, "attempt": self.attempts}
         held = HeldJob(item | {"failures": self._failures, "max_attempts": self.max_attempts})
+        held.item["keeps_place"] = True
+        held.is_trial, self.is_on_trial = self.is_on_trial, False
         held.backend = self._app.connection.fake
         held.outer_task = asyncio._get_running_loop() and asyncio.current_task()
         if self._step_began or self._workflow_id != self.id:
             held.item["workflow"] = self._workflow_id
             run_now(load_saved(held))
+            held.patience /= 2**held.saved.holds  # a test is not to get slower and slower
         return held
 
     def _succeed(self, job: Job) -> None:
@@ -269,14 +287,25 @@ class FakeJob(RecordedJob):
             return
         self._failures = job.failures
         untaken = len(self._steps.signals)
-        if job.suspended:
+        held = held_of(job)
+        if job.suspended and not held.is_trial:
             self.state = "suspended"
         elif self.restarts_for_signals and self._steps.has_signal_for_restart():
             self.restart(None)
+        elif held.checks_replay and self._steps.steps and not held.is_trial:
+            self.is_on_trial = self.is_woken = True
         else:
             self._end("done")
             if untaken:
                 log.warning("job %s is done with untaken signals: %d", held_of(job).label, untaken)
+
+    def _hold(self, job: Job, error: Diverged) -> None:
+        self._steps.holds += 1
+        workflow = workflow_of(job)
+        self.held = not (
+            workflow and workflow.branches.are_many and self._steps.holds % _OFFERS_MAX
+        )
+        self.state, self.error, self.is_woken = "suspended" if self.held else "ready", error, True
 
     def _fail(self, job: Job, error: Exception) -> None:
         decision, workflow = deciding_error(error), workflow_of(job)
@@ -308,5 +337,6 @@ class FakeJob(RecordedJob):
         held.strictness.tell("result", problem, cure, error=Reject)
         self._result = result
 
-    def keep_result(self, result: bytes | None) -> None:
-        self._result = result
+    def keep_result(self, job: Job, result: bytes | None) -> None:
+        if not held_of(job).is_trial:
+            self._result = result

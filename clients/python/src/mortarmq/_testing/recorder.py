@@ -35,7 +35,8 @@ class Recorder:
     def drain(self, *, raise_errors: bool = True, skip_waits: bool = True) -> None:
         """Run the jobs on this thread until none waits, without waiting for delays.
 
-        A workflow runs again from the top after each wait, as in a worker.
+        A workflow runs again from the top after each wait, as in a worker. With `check_replay`
+        it is replayed once more at its end, which finds code that is not deterministic.
 
         Args:
             raise_errors: Raises the first exception of a task here. Otherwise a job is retried
@@ -48,7 +49,7 @@ class Recorder:
                 raise RuntimeError("within an event loop, use await adrain()")
             with recorded.attempt(raise_errors) as job:
                 result = contextvars.copy_context().run(handler, job)
-                recorded.keep_result(self._app.finish(result) if is_async else result)
+                recorded.keep_result(job, self._app.finish(result) if is_async else result)
 
     async def adrain(self, *, raise_errors: bool = True, skip_waits: bool = True) -> None:
         """Like `drain`, with coroutine functions on this event loop, and others in a thread.
@@ -62,11 +63,14 @@ class Recorder:
             if not is_async:
                 handler = partial(self._app.in_thread, handler)
             with recorded.attempt(raise_errors) as job:
-                recorded.keep_result(await asyncio.create_task(handler(job)))
+                recorded.keep_result(job, await asyncio.create_task(handler(job)))
 
     def _waiting(self, skip_waits: bool) -> Iterator[FakeJob]:
         """Yield the next job, again and again. Those that other programs run stay as they are."""
         left = len(self._broker.jobs) + _RUNS_MAX
+        for job in self._broker.jobs:
+            if job.held:  # the test may have changed its code
+                job.state = "ready"
         while jobs := self._runnable(skip_waits):
             for job in sorted(jobs, key=lambda job: job.delay):
                 left -= bool(job.attempts or not job.parent)  # a set may be of any size
@@ -77,10 +81,13 @@ class Recorder:
                     raise RuntimeError(f"task {job.task} is published or retried without end")
                 if job.waits():  # an earlier one may have cancelled it
                     yield job
+                if job.is_on_trial:
+                    yield job
 
     def _runnable(self, skip_waits: bool) -> list[FakeJob]:
         suspended = [job for job in self._broker.jobs if job.state == "suspended"]
-        for job in suspended:
+        sleeping = [job for job in suspended if not job.held]
+        for job in sleeping:
             if job.workflow.is_due(self._broker.skipped):
                 job.state, job.is_woken = "ready", True
         jobs = [job for job in self._broker.jobs if job.waits() and job.task in self._app.routes]
@@ -88,7 +95,7 @@ class Recorder:
         held = {(job.queue, job.unique) for job in jobs + suspended if job.unique and job.attempts}
         jobs = [job for job in jobs if job.attempts or (job.queue, job.unique) not in held]
         jobs = [job for job in jobs if all(other.has_ended() for other in job.behind)]
-        waits = [step for job in suspended for step in job.workflow.waiting]
+        waits = [step for job in sleeping for step in job.workflow.waiting]
         deadlines = [step["due"] for step in waits if "due" in step]
         if jobs or not (skip_waits and deadlines):
             return jobs

@@ -26,6 +26,10 @@ _PAGE_CHILDREN_MAX = 1000
 moments = itertools.count(1)
 
 
+def _now() -> str:
+    return datetime.now(timezone.utc).isoformat(timespec="microseconds")
+
+
 def _over_limit(limit: str) -> Exception:
     message = f"a workflow may have {limit}"
     return error_of({"name": "QUOTA_EXCEEDED", "reason": "workflow_limit", "message": message})
@@ -69,12 +73,35 @@ class RecordedSteps(Generic[C]):
         self._outcomes: dict[str, list[JSON]] = {}  # of the sets that have ended
         self.signals: list[JSON] = []
         self._signal_ids: set[str] = set()
+        self._place: list[JSON] = []
+        self._orders = itertools.count(1)
+        self._patches: dict[str, JSON] = {}
+        #: How often in a row a run has diverged.
+        self.holds = 0
+
+    def _move_place(self, steps: list[JSON], call: str = "") -> None:
+        calls = {"step": "step", "set": "result"}
+        self._place = [
+            {"name": step["name"], "call": call or calls.get(step["kind"], "wait")}
+            for step in steps
+        ]
+        self.holds = 0
+
+    def _end_call(self, step: JSON, call: str = "") -> JSON:
+        """Make a call the place, and return the answer to its request."""
+        self._move_place([step], call)
+        order = step[f"{call}_order" if call else "order"] = next(self._orders)
+        if not call:
+            step["ended"] = _now()
+        return {"step": step, "order": order}
 
     def _record(self, name: str, kind: str, state: str, **fields: object) -> JSON:
         if name not in self.steps:
             if len(self.steps) >= _STEPS_MAX:
                 raise _over_limit(f"{_STEPS_MAX} steps")
             self.steps[name] = {"name": name, "kind": kind, "state": state, **fields}
+            self.steps[name]["time"] = _now()
+            self._move_place([self.steps[name]], "start" if kind == "set" else "")
         return self.steps[name]
 
     def save(self, item: JSON) -> JSON:
@@ -84,11 +111,13 @@ class RecordedSteps(Generic[C]):
         step = self._record(item["name"], "step", "done")
         step |= {"state": "done", "value": item["value"], "size": size}
         self._bytes += size
-        return {"step": step}
+        return self._end_call(step)
 
     def page(self) -> JSON:
         steps = [step.copy() for step in self.steps.values()]
-        return {"items": steps, "status": list(self.status.values()), "restarts": self.restarts}
+        page = {"items": steps, "status": list(self.status.values()), "restarts": self.restarts}
+        patches = list(self._patches.values())
+        return page | {"place": {"calls": self._place}, "patches": patches, "holds": self.holds}
 
     def change(self, body: JSON, now: float, attempts: int) -> JSON:
         """Answer a request to /step. `attempts` are those of the job."""
@@ -98,18 +127,26 @@ class RecordedSteps(Generic[C]):
             case "suspend":
                 self.waiting = [self.steps[name] for name in body["steps"]]
                 ready = [step["name"] for step in self.waiting if self._is_due(step, now)]
+                if not ready:
+                    self._move_place(self.waiting)
                 return {"ready": ready} if ready else {"suspended": True}
             case "status":
                 return self._set_status(body["name"], body["version"], body["value"])
+            case "patch":
+                patch = {"name": body["name"], "value": body["value"]}
+                return {"patch": self._patches.setdefault(body["name"], patch)}
             case "fail":
                 self._fail(body, body.get("attempts", attempts))
-            case "catch":
+                return self._end_call(self.steps[body["name"]])
+            case "catch" if self.steps[body["name"]]["state"] != "caught":
                 self.steps[body["name"]]["state"] = "caught"
                 self.has_failed_step = False
-            case "cancel":
+                return self._end_call(self.steps[body["name"]])
+            case "cancel" if "cancel_order" not in self.steps[body["name"]]:
                 [child] = self.children[body["name"]]
                 if child.state != "done":
                     child.cancel_tree()
+                return self._end_call(self.steps[body["name"]], "cancel")
         return {"step": self.steps[body["name"]]}
 
     def _fail(self, body: JSON, attempts: int) -> None:
@@ -139,6 +176,7 @@ class RecordedSteps(Generic[C]):
     def restart(self) -> None:
         self.restarts += 1
         self._forget(list(self.steps))
+        self._patches.clear()
 
     def open_sets(self) -> dict[str, list[C]]:
         """Return the children whose outcomes a retry can still change."""
@@ -173,6 +211,9 @@ class RecordedSteps(Generic[C]):
             self.skipped.discard(name)
         for status in self.status.values():
             status["version"] = 0
+        self._patches = {name: patch | {"waived": True} for name, patch in self._patches.items()}
+        newest = list(self.steps.values())[-1:]
+        self._move_place(newest, "start" if newest and newest[0]["kind"] == "set" else "")
 
     def spawn(self, body: JSON, store: Callable[[JSON], C]) -> JSON:
         if self.depth >= _DEPTH_MAX:
@@ -184,8 +225,9 @@ class RecordedSteps(Generic[C]):
         step["children"] = {"spawned": len(children), "done": 0, "failed": 0}
         if body.get("seal"):
             step["state"] = "waiting"
-        else:
-            step |= {"mark": body["mark"], "marked": len(children)}
+            return self._end_call(step, "start")
+        step |= {"mark": body["mark"], "marked": len(children)}
+        self._move_place([step], "start")
         return {"step": step}
 
     def wait(self, body: JSON, now: float) -> JSON:
@@ -203,7 +245,10 @@ class RecordedSteps(Generic[C]):
         step["after"] = body.get("offer", 1) - (not body.get("set_aside"))
         if not self._is_due(step, now):
             self.waiting, step["state"] = [step], "waiting"
-            return {"step": step} if body.get("hold") else {"suspended": True}
+            if body.get("hold"):
+                return {"step": step}
+            self._move_place([step])
+            return {"suspended": True}
 
         if step["kind"] == "set":
             self._end_set(step, body["allow_failures"] or step["name"] in self.skipped)
@@ -215,7 +260,7 @@ class RecordedSteps(Generic[C]):
             step |= winner | {"state": "done"}
         else:
             step["state"] = "done" if step["kind"] == "wait" else "timed_out"
-        return {"step": step}
+        return self._end_call(step)
 
     def _end_set(self, step: JSON, allow_failures: bool) -> None:
         # What the parent is told never changes, though a dead child may still be cancelled.

@@ -45,6 +45,7 @@ _SUCCESS_FIELDS = frozenset(
     (
         "items",
         "job",
+        "patch",
         "topic_id",
         "paused",
         "deleted",

@@ -85,7 +85,8 @@ async def read_end(hook: Job) -> _End | MortarMQError:
 
 async def _add_results_of_calls(saved: Saved, read: _Read) -> None:
     for name, step in saved.steps.items():
-        if step["kind"] == "set" and step["state"] == "done" and step["children"]["spawned"] == 1:
+        is_one_child = step["kind"] == "set" and step["children"]["spawned"] == 1
+        if is_one_child and step["state"] == "done":
             for child in (await read("/children", {"set": name, "after": "0"}))["items"]:
                 # A hook that needs no result must not fail for lack of the right to read it.
                 with contextlib.suppress(AuthError):
@@ -111,7 +112,7 @@ def warn_of_missing_hooks(job: HeldJob, task: Definition) -> None:
         if task.declared.get(option) is not None and option not in job.item:
             headers = {header["name"] for header in job.item.get("headers", ())}
             if not headers & {"ended-job", "dlq-sequence"}:  # these can have no hook
-                problem = f"job {job.id} was published without it, so its hook will not run"
+                problem = f"job {job.id} was published without {option}, so its hook will not run"
                 cure = f"give {option} to the task in the program that publishes it, too"
                 task.strictness.warn(f"option {option}", problem, cure)
 

@@ -6,15 +6,19 @@ import inspect
 from collections.abc import Callable, Coroutine, Mapping
 from typing import Any
 
+from .._job import RetryLater
 from .._loop import block_on
-from .._queues.held import running_task
+from .._queues.held import HeldJob, running_task
 from .._tasks.definition import Definition
 from .._tasks.middleware import Chain
 from .._values import JSON
-from .._workflows.job import Ending, Job, held_of, workflow_of
+from .._workflows.job import Ending, Job, begin_replay, held_of, workflow_of
 from .capture import Capture
 from .ended import make_ended, read_end, warn_of_missing_hooks
 from .outcomes import drop_result
+
+# A job that cannot be checked is offered again after this time.
+_UPGRADE_SECONDS = 10
 
 
 class TaskHandler:
@@ -27,7 +31,9 @@ class TaskHandler:
         finish: Callable[[Coroutine[Any, Any, Any]], object],
         tasks: Mapping[str, Definition],
         capture: Capture | None,
+        version: Callable[[], str | None],
     ) -> None:
+        self._version = version
         self._tasks = tasks
         self._capture = capture
         self._task = task
@@ -38,6 +44,7 @@ class TaskHandler:
         given = self._begin(job)
         result = None  # if middleware swallows an error
         with self._middleware.enter(job), Ending(job):
+            begin_replay(job)
             if name := self._task.signature().ended_parameter:
                 arguments = {name: make_ended(job, block_on(read_end(job)), self._tasks)}
             else:
@@ -55,6 +62,7 @@ class TaskHandler:
         result = None
         with self._middleware.enter(job):
             async with Ending(job):
+                begin_replay(job)
                 if name := self._task.signature().ended_parameter:
                     arguments = {name: make_ended(job, await read_end(job), self._tasks)}
                 else:
@@ -73,17 +81,35 @@ class TaskHandler:
         held.dump_arguments = signature.dump
         if held.timeout:
             held.timeout.is_per_step = self._task.declared.get("timeout_per_step", False)
+        if "workflow" in held.item:
+            held.version = self._version()
+        if self._task.checks_replay:
+            self._ask_for_check(held)
         running_task.set(held)
         warn_of_missing_hooks(held, self._task)
         if self._capture:
             self._capture.begin(held)
         return {} if signature.ended_parameter else signature.parse(job.bytes)
 
+    def _ask_for_check(self, job: HeldJob) -> None:
+        if not job.keeps_place:
+            problem = "it needs a broker with format version 8, so the task's jobs wait"
+            cure = "upgrade the broker and lift its pin on the format, or remove the option"
+            self._task.strictness.warn("option check_replay", problem, cure)
+            text = self._task.strictness.text("option check_replay", problem, cure)
+            raise RetryLater(_UPGRADE_SECONDS, text, count_attempt=False)
+        job.checks_replay, job.retired_patches = True, self._task.retired_patches
+
     def _load(self, job: Job, given: JSON) -> JSON:
         # A job that has had effects must go on, also after a rollback of its code.
         held = held_of(job)
         has_begun = "workflow" in held.item and held.saved.steps
-        return self._task.signature().load(given, may_decline=not has_begun)
+        try:
+            return self._task.signature().load(given, may_decline=not has_begun)
+        except TypeError as error:
+            if (workflow := workflow_of(job)) and workflow.replay.is_held_back:
+                raise workflow.replay.diverge(f"cannot take its arguments: {error}") from None
+            raise
 
     def _restart_for_signals(self, job: Job) -> Coroutine[Any, Any, None] | None:
         workflow = self._task.declared.get("restart_for_signals") and workflow_of(job)

@@ -14,7 +14,7 @@ from types import FrameType
 from typing import TYPE_CHECKING, TypeAlias
 
 from .._errors import MortarMQError, UnavailableError
-from .._job import Decline, JobCancelled, Reject, RetryLater, deciding_error
+from .._job import Decline, Diverged, JobCancelled, Reject, RetryLater, deciding_error
 from .._limits import VALUE_BYTES_MAX
 from .._loop import block_on, log
 from .._queues.held import HeldJob
@@ -40,6 +40,8 @@ class Nack:
     reject: bool = False
     release: bool = False
     decline: bool = False
+    #: The run cannot come back to its place, so the job is held.
+    diverged: bool = False
     #: The broker has taken the job back already, so nothing is sent.
     suspended: bool = False
     #: The job is a workflow, even if it has saved no step.
@@ -145,6 +147,8 @@ def outcome_of(
         _log_handled(workflow)
         if workflow.is_suspended:
             return SUSPENDED
+        if isinstance(workflow.end, Diverged):
+            return _held(job, workflow.end)
         if error and workflow.fatal_steps:
             _log(logging.ERROR, job, error, "is dead: %r has failed", workflow.fatal_steps[0])
             requests = tuple(map(to_json, workflow.failures.give_up_requests(workflow.fatal_steps)))
@@ -156,6 +160,19 @@ def outcome_of(
     if workflow and isinstance(outcome, Nack) and not outcome.release:
         return replace(outcome, step_began=True)
     return outcome
+
+
+def _held(job: HeldJob, error: Diverged) -> Nack:
+    # Each offer of a held job would raise another alert.
+    is_news = not job.saved.holds or is_new_kind(job.task, error)
+    _log(
+        logging.ERROR if is_news else logging.WARNING,
+        job,
+        error if is_news else None,
+        "is held: %s",
+        error,
+    )
+    return Nack(error_text(str(error)), diverged=True)
 
 
 def _log_handled(workflow: Workflow) -> None:
@@ -175,6 +192,8 @@ def describe_outcome(outcome: Outcome) -> str:
         return "is done"
     if outcome.suspended:
         return "is suspended"
+    if outcome.diverged:
+        return "is held"
     return "is given back" if outcome.release or outcome.decline else "has failed"
 
 

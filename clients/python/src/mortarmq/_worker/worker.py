@@ -202,8 +202,8 @@ class Worker:
         query = self._query | {"worker": name}
         self._io_loop = io_loop()
         backend = self._connection.backend()
-        # Only a worker with this header gets jobs with a saved failure, a race or a restart.
-        headers = {"Mortarmq-Workflows": "2"}
+        # Only a worker with this header gets jobs with a saved failure, a restart or a check.
+        headers = {"Mortarmq-Workflows": "3"}
 
         async def call(*args: Any, version: str | None = None, **options: Any) -> JSON:
             named = {"Mortarmq-Worker-Version": quote(version, safe="")} if version else {}

@@ -1,51 +1,119 @@
-"""Finds a branch of a coroutine that is on its way to the next call of its workflow.
+"""Finds the branches of a handler that are on their way to the next call of its workflow.
 
-It may be awaiting a query between two steps. A suspension now would hold it up until the
-wait of some other branch ends, perhaps for ever.
+One may be awaiting a query between two steps. A suspension now would hold it up until the
+wait of some other branch ends, perhaps for ever. And a replay would take it for absent.
 """
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
+import gc
 import re
+import sys
+import threading
+import traceback
 from collections.abc import Iterator
+from contextvars import Context
+from types import FrameType
 from typing import Any
+
+from .._host import is_green
+from .._queues.held import HeldJob, running_task
 
 #: The longest that a run waits for a branch which awaits something other than a call.
 BRANCH_SECONDS = 5
-# A task that waits in these only waits for other tasks.
-_JOINS = re.compile(r"asyncio\.(locks\.|queues\.|tasks\._wait)|(asyncio|anyio)\..*\.__aexit__")
+# A task that waits in these only waits for other tasks of its run.
+_JOINS = re.compile(r"asyncio\.tasks\._wait|(asyncio\.taskgroups|anyio\._backends.*)\.__aexit__")
+# In these too, unless the lock or the queue is shared with other jobs.
+_RESTS = re.compile(r"asyncio\.(locks\.|queues\.|tasks\._wait)|(asyncio|anyio)\..*\.__aexit__")
+_EXECUTOR = "concurrent.futures.thread"
 
 
 class Branches:
-    """The asyncio tasks of one run, as far as they are known."""
+    """The asyncio tasks and the threads of one run. A thread is known by its number."""
 
-    def __init__(self, root: asyncio.Task[Any] | None) -> None:
-        self._known = {root} if root else set()
+    def __init__(self, job: HeldJob, owner: object) -> None:
+        self._job = job
+        self._owner = owner  # the handler's Job
+        self.root: object = job.root_task or job.root_thread
+        #: A call has come from another branch than the handler's own.
+        self.are_many = False
+        self._known: set[object] = {self.root} if self.root else set()
         self._calling: set[object] = set()
+        self._older_threads = set(threading.enumerate() if job.saved.steps else ())
 
     @contextlib.contextmanager
-    def calling(self) -> Iterator[None]:
+    def calling(self, branch: object) -> Iterator[None]:
         """Surround a call of the workflow."""
-        task = asyncio.current_task()
-        assert task
-        self._known.add(task)
-        self._calling.add(task)
+        self.root = self.root or branch
+        self.are_many |= branch != self.root
+        self._known.add(branch)
+        self._calling.add(branch)
         try:
             yield
         finally:
-            self._calling.discard(task)
+            self._calling.discard(branch)
+
+    def is_one_branch(self, branch: object) -> bool:
+        """A thread of a pool runs several, one after the other."""
+        return branch == self.root or isinstance(branch, asyncio.Task)
+
+    def any_task_is_busy(self) -> bool:
+        """Report whether a task that has made a call before waits for something of its own."""
+        tasks = (each for each in list(self._known) if isinstance(each, asyncio.Task))
+        return any(self._is_busy(task, _RESTS) for task in tasks)
 
     def any_is_busy(self) -> bool:
-        return any(map(self._is_busy, list(self._known)))
+        """Like `any_task_is_busy`, but also for threads, and for those without a call so far."""
+        if any(self._is_busy(task, _RESTS) for task in self._tasks()):
+            return True
+        resting = ("threading", "queue", _EXECUTOR)
+        return any(frame.f_globals.get("__name__") not in resting for frame in self._threads())
 
-    def _is_busy(self, future: asyncio.Future[Any]) -> bool:
+    def any_may_move(self) -> bool:
+        """Report whether anything but the end of a call could bring a further call."""
+        if is_green():  # greenlets cannot be listed
+            return True
+        return any(self._is_busy(task, _JOINS) for task in self._tasks()) or any(self._threads())
+
+    def _tasks(self) -> set[asyncio.Task[Any]]:
+        known = {each for each in list(self._known) if isinstance(each, asyncio.Task)}
+        loops = {task.get_loop() for task in known if not task.done()}
+        others = (task for loop in loops for task in asyncio.all_tasks(loop) - known)
+        own = {task for task in others if _context_of(task).get(running_task) is self._job}
+        return known | {task for task in own if task is not self._job.outer_task}
+
+    def _threads(self) -> Iterator[FrameType]:
+        """Yield the innermost frame of each thread outside a call that may work for the job."""
+        frames = sys._current_frames()
+        for thread in threading.enumerate():
+            number = thread.ident or 0
+            if number in self._calling or number == threading.get_ident() or number not in frames:
+                continue
+            is_foreign = thread.name.startswith("mortarmq") or thread is threading.main_thread()
+            if number == self.root or not (is_foreign or self._is_idle(thread, frames[number])):
+                yield frames[number]
+
+    def _is_idle(self, thread: threading.Thread, innermost: FrameType) -> bool:
+        if thread not in self._older_threads:
+            return False
+        for frame, _ in traceback.walk_stack(innermost):
+            runs_work = (frame.f_globals.get("__name__"), frame.f_code.co_name) == (
+                _EXECUTOR,
+                "run",
+            )
+            if runs_work or any(value is self._owner for value in list(frame.f_locals.values())):
+                return False
+        return True
+
+    def _is_busy(self, future: asyncio.Future[Any], idle: re.Pattern[str]) -> bool:
         if future.done() or future in self._calling:
             return False
         # asyncio has no public names for these two. Without the second, no branch is busy.
         if gathered := getattr(future, "_children", None):
-            return any(map(self._is_busy, gathered))
+            is_ending = all(child.done() for child in gathered)
+            return is_ending or any(self._is_busy(child, idle) for child in gathered)
         if not isinstance(future, asyncio.Task):
             return True
         if not hasattr(future, "_fut_waiter"):
@@ -53,14 +121,21 @@ class Branches:
         awaited = future._fut_waiter  # noqa: SLF001
         if awaited is None or awaited.done():
             return True
-        return not _joins_others(future) and self._is_busy(awaited)
+        return not _waits_in(future, idle) and self._is_busy(awaited, idle)
 
 
-def _joins_others(task: asyncio.Task[Any]) -> bool:
+def _context_of(task: asyncio.Task[Any]) -> Context:
+    if sys.version_info >= (3, 12):
+        return task.get_context()
+    # Before that version only the garbage collector is told.
+    return next((part for part in gc.get_referents(task) if type(part) is Context), Context())
+
+
+def _waits_in(task: asyncio.Task[Any], functions: re.Pattern[str]) -> bool:
     coroutine: Any = task.get_coro()
     while frame := getattr(coroutine, "cr_frame", None):
         module = frame.f_globals.get("__name__", "")
-        if _JOINS.match(f"{module}.{frame.f_code.co_name}"):
+        if functions.match(f"{module}.{frame.f_code.co_name}"):
             return True
         coroutine = coroutine.cr_await
     return False

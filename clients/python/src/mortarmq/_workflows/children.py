@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import hashlib
 import json
-from collections.abc import AsyncIterable, Callable, Iterable, Mapping, Sequence
+from collections.abc import AsyncIterable, Awaitable, Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Any
@@ -147,8 +147,13 @@ class ChildSet:
         run.job.raise_if_cancelled()
         fields = {"name": self.name, "queue": queue, "first": first, **fields}
         body = run.body(fields, items=b"[%b]" % b",".join(lines))
+
+        def send() -> Awaitable[JSON]:
+            request = run.io(run.request("POST", "/spawn", body=body))
+            return run.in_order(request) if "seal" in fields else request
+
         try:
-            await run.io(run.request("POST", "/spawn", body=body))
+            await send()
         except NotFoundError as error:
             # A worker's own queue that was deleted stays deleted.
             if error.code != "UNKNOWN_TOPIC" or queue == run.job.queue:
@@ -157,4 +162,4 @@ class ChildSet:
             spec = self._sender.connection.new_queue(queue)
             create = partial(run.job.backend.call, queue, "PUT", body=spec)
             await run.io(run.persist(create))
-            await run.io(run.request("POST", "/spawn", body=body))
+            await send()

@@ -43,7 +43,9 @@ class Failures:
         #: The steps that count their failures, but whose asyncio task the handler has cancelled.
         self.abandoned: set[str] = set()
 
-    async def count(self, name: str, error: BaseException, options: JSON | None) -> JSON:
+    async def count(
+        self, name: str, error: BaseException, options: JSON | None, began: float
+    ) -> JSON:
         """Return the step after its function has raised. Unless that is final, the run ends."""
         run, decision = self._run, deciding_error(error)
         is_last = isinstance(decision, Reject) or run.job.rejects(error)
@@ -56,7 +58,8 @@ class Failures:
         is_stopped = run.job.cancelled or isinstance(decision, Decline | JobCancelled)
         if is_last or not (is_free or is_stopped):
             try:
-                step = (await run.post("/step", request | {"last": is_last}))["step"]
+                request |= {"last": is_last, **run.duration_since(began)}
+                step = (await run.post("/step", request))["step"]
             except BrokerTooOld:
                 run.job.set_open_step(name, None)
                 problem = f"StepFailed {NEEDS_FORMAT_7}, so the last failure makes the job dead"
@@ -77,6 +80,10 @@ class Failures:
     async def tell(self, failure: StepFailed, step: JSON, number: int) -> NoReturn:
         """Raise a failure once the other calls rest, so that the handler knows what to undo."""
         run = self._run
+        if run.is_checked and step["state"] == "caught":  # the replay has chosen its moment
+            self.told[failure.step] = failure
+            raise failure
+        run.turns.leave(run.branch())
 
         def is_next() -> bool:
             # In the order of the calls, so that `gather` raises the same one in each run.

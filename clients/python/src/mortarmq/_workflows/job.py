@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import threading
 from collections.abc import AsyncIterable, Callable, Coroutine, Iterable, Mapping
 from contextvars import ContextVar
 from datetime import datetime, timezone
@@ -26,6 +27,7 @@ from typing_extensions import Unpack
 
 from .._durations import Duration, any_seconds
 from .._limits import find_refusal
+from .._loop import run_now
 from .._queues.held import CancelReason, HeldJob
 from .._strict import Strictness
 from .._tasks.options import StepOptions, check_values
@@ -359,6 +361,18 @@ class Job(Value):
         self._tell_if_stray("status")
         return cast(None, self._open_workflow().set_status(key, value, type))
 
+    def patched(self, name: str) -> bool:
+        """Tell new runs from those that had passed this point before the code was changed.
+
+        It is False if the run is replaying when it first asks, and the answer is saved. It needs
+        `check_replay`, and is not awaited.
+
+        Args:
+            name: Names the change. Once its old path is removed, list it in `retired_patches`.
+        """
+        self._tell_if_stray(f"patch {name!r}")
+        return self._open_workflow().patched(name)
+
     def restart(self, /, *args: object, **kwargs: object) -> NoReturn:
         """End this run, and begin anew with these arguments and no steps.
 
@@ -513,6 +527,13 @@ def workflow_of(job: Job) -> Workflow | None:
     return job._workflow  # noqa: SLF001
 
 
+def begin_replay(job: Job) -> None:
+    """Even a handler that makes no call at all must come back to its place."""
+    saved = held_of(job).saved
+    if saved.steps or saved.patches:
+        job._open_workflow()  # noqa: SLF001
+
+
 class Ending:
     """Surrounds a task's function, so that middleware sees how a workflow's run really ends."""
 
@@ -522,9 +543,14 @@ class Ending:
         self._job = job
 
     def __enter__(self) -> None:
-        pass
+        held_of(self._job).root_thread = threading.get_ident()
 
     def __exit__(self, _kind: object, raised: BaseException | None, _frames: object) -> bool:
+        if (workflow := workflow_of(self._job)) and not workflow.is_awaited():
+            run_now(workflow.end_replay(raised))
+        return self._raise_outcome(raised)
+
+    def _raise_outcome(self, raised: BaseException | None) -> bool:
         workflow = workflow_of(self._job)
         error = workflow.finish(raised) if workflow else raised
         if error is None or error is raised:
@@ -542,10 +568,11 @@ class Ending:
     async def __aenter__(self) -> None:
         held_of(self._job).root_task = asyncio.current_task()
 
-    async def __aexit__(self, kind: object, raised: BaseException | None, frames: object) -> bool:
+    async def __aexit__(self, _kind: object, raised: BaseException | None, _frames: object) -> bool:
         if workflow := workflow_of(self._job):
+            await workflow.end_replay(raised)
             await workflow.let_steps_end(raised)
-        return self.__exit__(kind, raised, frames)
+        return self._raise_outcome(raised)
 
 
 def current_job() -> Job:

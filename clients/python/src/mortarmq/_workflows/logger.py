@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import contextlib
 import copy
 import logging
 import math
 from datetime import datetime, timezone
+from functools import partial
 
 from .._host import lasting_logger
 from .._queues.held import HeldJob
@@ -36,6 +38,16 @@ def keep_failure(job: HeldJob, step: str, error: BaseException) -> None:
     keep_record(job, record)
 
 
+def release_log(job: HeldJob) -> None:
+    """Write the lines that a replay has withheld."""
+    withheld, job.withheld = job.withheld, None
+    had_run, job.has_run = job.has_run, False  # they are from before its end
+    for write in list(withheld or ()):
+        with contextlib.suppress(Exception):  # a handler of the log must not change the outcome
+            write()
+    job.has_run = had_run
+
+
 class JobLogger(logging.Logger):
     """The history gets its lines from INFO on, however quiet the worker's own output is."""
 
@@ -51,6 +63,10 @@ class JobLogger(logging.Logger):
         return level >= (self.level or least)
 
     def handle(self, record: logging.LogRecord) -> None:
+        withheld = self._job.withheld
+        if withheld is not None and record.levelno < logging.WARNING:
+            withheld.append(partial(self.handle, record))
+            return
         vars(record).update(self._job.names)
         for logger in self, job_output:
             if not (passed := logger.filter(record)):

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import AsyncGenerator, AsyncIterator, Iterator, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import Generic, Literal, TypeVar, cast, overload
 
-from .._errors import AuthError
+from .._errors import AuthError, NotFoundError
 from .._loop import block_on
 from .._tasks.definition import Definition
 from .._values import JSON, Paged, Value, read_bytes
@@ -44,8 +44,16 @@ class Results(Sequence[R], Paged):
     In a coroutine use `async for`: other reads block the event loop for each further page.
     """
 
-    def __init__(self, run: Run, step: JSON, task: Definition, as_outcomes: bool) -> None:
+    def __init__(
+        self,
+        run: Run,
+        step: JSON,
+        task: Definition,
+        as_outcomes: bool,
+        misfit: Callable[[str, Exception], BaseException],
+    ) -> None:
         self._run = run
+        self._misfit = misfit
         self._name: str = step["name"]
         self._indexes = range(step["children"]["spawned"])
         self._task = task
@@ -95,7 +103,10 @@ class Results(Sequence[R], Paged):
             text = "is done, but this worker may not read the results of its queue"
             raise AuthError(f"child {child['index']} {text}", "NOT_PERMITTED")
         if child["state"] == "done":
-            result = self._task.load_result(id, Value(read_bytes(child, "result")))
+            try:
+                result = self._task.load_result(id, Value(read_bytes(child, "result")))
+            except (TypeError, NotFoundError) as error:
+                raise self._misfit(self._name, error) from None
         if self._as_outcomes:
             result = Outcome(child["index"], id, child["state"], result, child.get("error"))
         return cast(R, result)

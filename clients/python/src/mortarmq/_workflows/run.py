@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import math
+import threading
 import time
 from collections.abc import Awaitable, Callable, Coroutine, Iterator
 from contextvars import ContextVar
@@ -17,6 +19,8 @@ from .._queues.held import HeldJob
 from .._queues.saves import TRY_SECONDS
 from .._transport.http import back_off, segment
 from .._values import JSON, to_json
+from .branches import Branches
+from .turns import Tier, Turns
 
 T = TypeVar("T")
 
@@ -68,8 +72,14 @@ class Run:
     2. A request that may suspend the job overlaps no other change: it may void the receipt.
     """
 
-    def __init__(self, job: HeldJob) -> None:
+    def __init__(self, job: HeldJob, owner: object = None) -> None:
         self.job = job
+        # Without this, the deploy that adds both the check and a patch would mix its paths.
+        has_patch = any(patch["value"] for patch in job.saved.patches)
+        self.is_checked = job.keeps_place and (job.checks_replay or has_patch)
+        self.branches = Branches(job, owner)
+        self.turns = Turns()
+        self._last_order = 0
         self.end: BaseException | None = None
         #: The handler has ended, and only running steps go on.
         self.is_closing = False
@@ -87,6 +97,27 @@ class Run:
     def is_awaited(self) -> bool:
         loop = asyncio._get_running_loop()
         return bool(loop) and asyncio.current_task(loop) not in (None, self.job.outer_task)
+
+    def branch(self) -> object:
+        return asyncio.current_task() if self.is_awaited() else threading.get_ident()
+
+    async def in_order(self, request: Awaitable[JSON]) -> JSON:
+        """Await a request that may end a call, and line the branch up by that call's order."""
+        if not self.is_checked:
+            return await request
+        branch = self.branch()
+        self.turns.enter(branch, Tier.LIVE, self._last_order + 0.5)  # below any that it can get
+        order = 0
+        try:
+            answer = await request
+            order = answer.get("order", 0)
+        finally:
+            if order:
+                self._last_order = max(self._last_order, order)
+                self.turns.enter(branch, Tier.LIVE, order)
+            else:
+                self.turns.leave(branch)
+        return answer
 
     async def io(self, call: Coroutine[Any, Any, T]) -> T:
         return await on_io_loop(call) if self.is_awaited() else block_on(call)
@@ -147,7 +178,8 @@ class Run:
     async def _try_with_log(self, path: str, fields: JSON) -> JSON | None:
         """A suspension has no ack to carry the log. Its refusal must not stop the job."""
         job = self.job
-        if not (job.backend and job.log and job.may_suspend and fields.get("action") != "catch"):
+        may_suspend = job.may_suspend and fields.get("action") not in ("catch", "patch")
+        if not (job.backend and job.log and may_suspend):
             return None
         body = self.body(fields | {"log": job.log.text()})
         send = partial(job.backend.call, job.queue, "POST", path, body=body, timeout=TRY_SECONDS)
@@ -161,13 +193,19 @@ class Run:
                 await self.io(self.read("/steps", {"max": 1}))  # returns when the outage is over
         return None
 
+    def duration_since(self, began: float) -> JSON:
+        """Return the field for the time that a step's function has taken, if the broker has it."""
+        millis = math.ceil((time.monotonic() - began) * 1000)
+        return {"duration_ms": millis} if self.job.keeps_place else {}
+
     def reset_failures(self) -> None:
         # The broker does so for each new step, and `is_last_attempt` must follow.
         self.job.item["failures"] = 0
 
     def body(self, fields: JSON, **encoded: bytes) -> bytes:
         """Return a JSON object of the receipt, `fields`, and values that are JSON already."""
-        head = to_json({"receipt": self.job.item["receipt"], **fields}).encode()
+        mark = {"checked": True} if self.is_checked else {}
+        head = to_json({"receipt": self.job.item["receipt"], **mark, **fields}).encode()
         rest = (b',"%b":%b' % (name.encode(), value) for name, value in encoded.items())
         return head[:-1] + b"".join(rest) + b"}"
 
@@ -225,4 +263,5 @@ class Run:
     def stop(self, end: BaseException) -> BaseException:
         """Fix the outcome of the run, and return what to raise. `except Exception` lets it pass."""
         self.end = self.end or end
+        self.turns.wake_all()
         return (Suspended if self.is_suspended else JobCancelled)(str(self.end))

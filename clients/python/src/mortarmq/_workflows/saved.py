@@ -12,19 +12,24 @@ from .._values import JSON, read_bytes
 from .run import Run
 
 
-async def read_saved(read: Callable[[str, JSON], Awaitable[JSON]]) -> Saved:
+async def read_saved(
+    read: Callable[[str, JSON], Awaitable[JSON]], first_page: JSON | None = None
+) -> Saved:
     """`read` takes a path below the job's, and a query."""
-    saved, after = Saved(), None
+    saved, page = Saved(), first_page or await read("/steps", {"after": None})
     while True:
-        page = await read("/steps", {"after": after})
         saved.steps |= {step["name"]: step for step in [*page["items"], *page.get("failures", ())]}
         saved.status |= {status["key"]: status for status in page.get("status", ())}
         saved.restarts = page.get("restarts", saved.restarts)
         saved.has_signals |= bool(page.get("signals"))
+        if "place" in page:
+            saved.place, saved.patches = page["place"].get("calls") or [], page.get("patches", [])
+            saved.proceed, saved.holds = page.get("proceed", False), page.get("holds", 0)
         if "arguments" in page:
             saved.arguments = read_bytes(page, "arguments")
-        if not (after := page.get("next")):
+        if not page.get("next"):
             return saved
+        page = await read("/steps", {"after": page["next"]})
 
 
 async def load_saved(job: HeldJob) -> None:

@@ -1,86 +1,85 @@
-"""Orders the values of a job's status across its runs.
-
-The calls of a key are counted, and the broker keeps the value with the highest count. Branches
-replay in any order. So what is newer than a stored value waits until its calls are repeated.
-"""
+"""Stores the values of a job's status, except for those that a replay only repeats."""
 
 from __future__ import annotations
 
-import json
-import time
 from collections import Counter
+from collections.abc import Awaitable, Callable
+from typing import NamedTuple
 
-from .._values import JSON
-from .branches import BRANCH_SECONDS, Branches
+from .replay import Replay
 from .run import Run, counted
 
-_THIS_RUN = "~"  # sorts after every time
+
+class _Status(NamedTuple):
+    data: bytes
+    #: What a worker of 0.6.0 would send. Beside those, a lower one would lose later values.
+    version: int
+    branch: object
 
 
 class Statuses:
-    """Tells the calls of `set_status` that a run repeats from the new ones."""
+    """Sends the values of each key in the order of their calls."""
 
-    def __init__(self, run: Run, branches: Branches) -> None:
+    def __init__(self, run: Run, replay: Replay, prepare: Callable[[], Awaitable[None]]) -> None:
         self._run = run
-        self._branches = branches
+        self._replay = replay
+        self._prepare = prepare
+        self._stored = {key: status["version"] for key, status in run.job.saved.status.items()}
         self._calls: Counter[str] = Counter()  # outside steps
-        self._stored = dict(run.job.saved.status)
-        self._repeated: set[str] = set()  # the keys whose stored value this run has set again
-        # When each key was stored whose calls this run has yet to repeat.
-        self._behind: dict[str, str] = {
-            key: status.get("time", _THIS_RUN)
-            for key, status in self._stored.items()
-            if status["version"] > 1
-        }
-        self._held: list[str] = []
-        self._deadline = time.monotonic() + BRANCH_SECONDS
+        self._unsent: dict[str, _Status] = {}
+        self._sending: dict[str, object] = {}
+        # The last value of each key in the replay. Its branch may have been killed before it.
+        self._doubtful: dict[str, _Status] = {}
+        replay.owes_status = self._is_behind
 
-    def next_version(self, key: str, data: bytes, is_in_step: bool) -> int | None:
-        """Count a call. Return None if it only repeats what an earlier run has done."""
-        # A replay skips the calls inside steps, so those lie between the counted ones.
+    def set(self, key: str, data: bytes, is_in_step: bool) -> None:
         self._calls[key] += not is_in_step
-        version = 2 * self._calls[key] + is_in_step
-        stored = self._stored.get(key)
-        if not stored or version > stored["version"]:
-            return version
-        if version + 1 >= stored["version"] and not is_in_step:
-            self._behind.pop(key, None)
-        if _has_value(stored, data):
-            self._repeated.add(key)
-        # A retry that never sets the stored value has taken another path, and replaces it.
-        is_new = version == stored["version"] and (is_in_step or key not in self._repeated)
-        return version if is_new else None
+        status = _Status(data, 2 * self._calls[key] + is_in_step, self._run.branch())
+        self._doubtful.pop(key, None)
+        if is_in_step or not self._replay.is_replaying or key not in self._stored:
+            self._unsent[key] = status
+        elif status.version >= self._stored[key]:
+            self._doubtful[key] = status
 
-    async def catch_up(self, saved: JSON) -> None:
-        """Let the other branches repeat the calls that came before the end of a step or wait."""
-        if not self._behind:
-            return
+    def confirm(self) -> None:
+        """This branch has got further in an earlier run, so it has only repeated its values."""
+        for key, status in list(self._doubtful.items()):
+            branch = self._run.branch()
+            if status.branch == branch and self._run.branches.is_one_branch(branch):
+                self._doubtful.pop(key, None)
+
+    def _is_behind(self) -> bool:
+        return any(2 * self._calls[key] + 1 < version for key, version in self._stored.items())
+
+    @property
+    def has_unsent(self) -> bool:
+        return bool(self._unsent or self._doubtful)
+
+    async def send(self, is_in_step: bool = False) -> None:
         run = self._run
-        is_final = saved.get("state") in ("done", "timed_out", "caught")
-        ended = str(saved.get("ended", saved.get("time", ""))) if is_final else _THIS_RUN
-
-        def is_early() -> bool:
-            return any(stored <= ended for stored in self._behind.copy().values())
-
-        def is_stuck() -> bool:
-            if len(run.calls) > len(run.resting) + len(self._held) or ended > min(self._held):
-                return False
-            return time.monotonic() > self._deadline or not self._branches.any_is_busy()
-
-        if not (is_early() and run.is_awaited()):
+        if self._replay.is_held_back or run.job.is_trial:
             return
-        self._held.append(ended)
+        if not self._replay.is_replaying:
+            doubtful, self._doubtful = self._doubtful, {}
+            for key, status in doubtful.items():
+                # After a missed place, a value has taken the position of the stored one.
+                if status.version > self._stored[key] or self._replay.has_missed_place:
+                    self._unsent.setdefault(key, status)
+        for key in list(self._unsent):
+            # A running step goes on to its end, even if a failure beside it has ended the run.
+            with counted(run.working) if is_in_step else await run.work():
+                await self._send(key)
+
+    async def _send(self, key: str) -> None:
+        run, mine = self._run, object()
+        # An equal version replaces the value, so the requests of a key must not overtake.
+        while self._sending.setdefault(key, mine) is not mine:
+            await run.pause()
         try:
-            with counted(run.working):
-                while is_early() and not await run.stays(is_stuck):
-                    await run.until(lambda: not is_early() or is_stuck())
+            if status := self._unsent.pop(key, None):
+                await self._prepare()
+                version = max(status.version, self._stored.get(key, 0))
+                fields = {"action": "status", "name": key, "version": version}
+                await run.post("/step", fields, value=status.data)
         finally:
-            self._held.remove(ended)
-        if not is_final:  # the replay is over, even if a deploy has removed some calls
-            self._behind.clear()
-
-
-def _has_value(stored: JSON, data: bytes) -> bool:
-    if "preview" in stored:
-        return data.startswith(stored["preview"].removesuffix("…").encode())
-    return bool(stored.get("value") == json.loads(data))
+            del self._sending[key]

@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import time
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from datetime import datetime, timedelta, timezone
 from typing import TypeAlias
 
@@ -17,7 +17,7 @@ from .._durations import Duration, duration, seconds
 from .._errors import NEEDS_FORMAT_7
 from .._tasks.spans import records_spans, step_span
 from .._values import JSON, read_time
-from .branches import BRANCH_SECONDS, Branches
+from .branches import BRANCH_SECONDS
 from .failures import Failures
 from .logger import JobLogger
 from .run import BrokerTooOld, Run, counted
@@ -60,11 +60,13 @@ def _emit_span(step: JSON) -> None:
 class OpenWaits:
     """Sends the waits of a run, and decides when its job is suspended."""
 
-    def __init__(self, run: Run, failures: Failures) -> None:
+    def __init__(
+        self, run: Run, failures: Failures, prepare: Callable[[], Awaitable[None]]
+    ) -> None:
         self._run = run
         self._failures = failures
         self._parked: dict[object, str] = {}  # the oldest one suspends for all
-        self.branches = Branches(run.job.root_task)
+        self._prepare = prepare
 
     async def wait(self, fields: JSON, saved: JSON, load: LoadSignal | None = None) -> JSON:
         """Return the step once it has ended. With `load`, signals that do not fit are set aside."""
@@ -88,6 +90,11 @@ class OpenWaits:
             run.reset_failures()
         _emit_span(step)
         return step
+
+    async def get_order(self, fields: JSON) -> None:
+        """Ask for a wait that has ended already, so that the broker gives it an order."""
+        with await self._run.work():
+            await self._send(fields | {"hold": True}, None)
 
     def _has_woken_job(self, step: JSON) -> bool:
         """Report whether a signal has ended this wait since the last run."""
@@ -127,7 +134,7 @@ class OpenWaits:
             await self._park(fields["name"])
 
     def _has_busy_branch(self) -> bool:
-        return self._run.is_awaited() and self.branches.any_is_busy()
+        return self._run.is_awaited() and self._run.branches.any_task_is_busy()
 
     async def _park(self, name: str) -> None:
         """Return when the wait may have ended."""
@@ -163,20 +170,20 @@ class OpenWaits:
     async def _suspend(self) -> None:
         names = list(dict.fromkeys(self._parked.values()))
         with self._run.suspending():
-            await self._failures.save()
+            await self._prepare()
             answer = await self._run.post("/step", {"action": "suspend", "steps": names})
             for call, name in list(self._parked.items()):
                 if name in answer["ready"]:
                     self._unpark(call)
 
     async def _send(self, fields: JSON, load: LoadSignal | None) -> JSON:
-        await self._failures.save()
+        await self._prepare()
         path = "/wait"
         if load or "hold" in fields or fields["kind"] == "first":
             path, fields = "/step", fields | {"action": "wait", "check": bool(load)}
         verdict: JSON = {}
         while True:
-            step: JSON = (await self._run.post(path, fields | verdict))["step"]
+            step: JSON = (await self._run.in_order(self._run.post(path, fields | verdict)))["step"]
             if not (load and step["state"] == "waiting" and step.get("offer")):
                 return step
             verdict = {"offer": step["offer"]}

@@ -10,6 +10,7 @@ import asyncio
 import contextlib
 import inspect
 import re
+import time
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from datetime import datetime
 from functools import partial
@@ -19,7 +20,15 @@ from .._convert.converter import Converter, StepConverter
 from .._convert.signals import dump_value
 from .._durations import Duration
 from .._errors import NEEDS_FORMAT_7, ConflictError, InvalidError, MortarMQError
-from .._job import ChildFailed, JobCancelled, Reject, StepFailed, failed_steps
+from .._job import (
+    ChildFailed,
+    JobCancelled,
+    Reject,
+    StepFailed,
+    Suspended,
+    deciding_error,
+    failed_steps,
+)
 from .._limits import SMALL_VALUE_BYTES_MAX, VALUE_BYTES_MAX
 from .._loop import run_now
 from .._queues.held import HeldJob
@@ -27,7 +36,11 @@ from .._tasks.spans import records_spans, step_span
 from .._values import JSON
 from .children import ChildSet
 from .failures import Failures
+from .logger import release_log
+from .patches import Patches
+from .place import RESTART, RETURN, Call, fatal_error
 from .races import Child, Winner
+from .replay import Replay
 from .results import Results, describe_failures, first_of
 from .run import BrokerTooOld, Run, counted, running_step, step_name
 from .saved import saved_value
@@ -49,7 +62,7 @@ class Workflow(Run):
     """What a job knows of its steps in this run. It is made at the first use."""
 
     def __init__(self, job: HeldJob, owner: object) -> None:
-        super().__init__(job)
+        super().__init__(job, owner)
         self._owner = owner  # the handler's Job
         self._names: dict[str, int] = {}  # used in this run, with their order
         self._unfinished: list[str] = []
@@ -57,8 +70,10 @@ class Workflow(Run):
         self._started: dict[str, ChildSet] = {}
         self._ended_sets: dict[str, JSON] = {}
         self.failures = Failures(self)
-        self._waits = OpenWaits(self, self.failures)
-        self._statuses = Statuses(self, self._waits.branches)
+        self.patches = Patches(self)
+        self.replay = Replay(self, self.patches)
+        self._waits = OpenWaits(self, self.failures, self._save_decisions)
+        self._statuses = Statuses(self, self.replay, self._save_decisions)
         #: The steps whose last failure has left the handler. `close` sets it.
         self.fatal_steps: list[str] = []
         job.set_step_began()
@@ -66,7 +81,7 @@ class Workflow(Run):
     def perform(self, operation: Callable[..., Awaitable[object]], name: str, *args: Any) -> Any:
         """Return the value of an operation, or a coroutine of it if the caller can await one."""
         _check_name(name)
-        self._check_place(name)
+        self._check_outside_steps(name)
         if name in self._names:
             advice = "in a loop, add a number to it, or give wait_for_signal a step"
             raise ValueError(f"the name {name!r} is used twice in this workflow: {advice}")
@@ -75,11 +90,11 @@ class Workflow(Run):
 
     def perform_unnamed(self, label: str, operation: Callable[[], Awaitable[object]]) -> Any:
         """Like `perform`, for an operation that records no step of its own."""
-        self._check_place(label)
+        self._check_outside_steps(label)
         self._need_job(label)
         return self._begin(label, operation)
 
-    def _check_place(self, name: str) -> None:
+    def _check_outside_steps(self, name: str) -> None:
         self.raise_if_ended()
         if outer := step_name(self._owner):
             raise RuntimeError(f"{name!r} is inside step {outer!r}, which a replay would skip")
@@ -89,10 +104,12 @@ class Workflow(Run):
         is_awaited = self.is_awaited()
 
         async def workflow_call() -> object:
-            branch = self._waits.branches.calling() if is_awaited else contextlib.nullcontext()
+            branch = self.branch()
             try:
-                with counted(self.calls), branch:
-                    return await operation()
+                with counted(self.calls), self.branches.calling(branch):
+                    value = await operation()
+                    await self.replay.hand_over()
+                    return value
             except BrokerTooOld:
                 raise self.stop(RuntimeError(f"{label!r} {NEEDS_FORMAT_7}")) from None
             except Exception as error:
@@ -101,21 +118,45 @@ class Workflow(Run):
                     raise self.stop(error) from None
                 raise
             finally:
+                self.turns.leave(branch)
                 self._unfinished.remove(label)
 
         return workflow_call() if is_awaited else run_now(workflow_call())
 
+    async def _arrive(self, call: Call, kind: str = "") -> JSON:
+        """Wait for the replay, and return what is saved of the call. `kind` is that of its step."""
+        step = self._find(call.name, kind) if kind else {}
+        if self.replay.place.has_recorded(call):
+            self._statuses.confirm()
+        await self.replay.arrive(call)
+        if self._statuses.has_unsent and self.replay.is_free:
+            await self._statuses.send()
+        return step
+
+    async def _save_decisions(self) -> None:
+        """It comes before anything that a replay would not skip."""
+        await self.failures.save()
+        await self.patches.save()
+
+    def patched(self, name: str) -> bool:
+        _check_name(name, "the name of a patch")
+        self._check_outside_steps(name)
+        if self.job.backend and not self.job.checks_replay:
+            cure = "give the task or its app check_replay=True"
+            raise self.stop(RuntimeError(f"patch {name!r} needs the check of replays: {cure}"))
+        return self.patches.ask(name, self.replay.is_replaying) or not self.job.backend
+
     async def step(self, name: str, function: Callable[[], object], options: JSON | None) -> object:
         converter = StepConverter(self.job.strictness, f"step {name!r}", function)
         counts_failures = self.job.strictness.is_strict or options is not None
-        step, cause = self._find(name, "step"), None
-        await self._statuses.catch_up(step)
+        step, cause = await self._arrive(Call(name, "step"), "step"), None
         with await self.work():
             state = step.get("state")
             if state not in ("done", "caught") and not (state == "failed" and counts_failures):
                 self.failures.unrecorded.discard(name)
                 self.failures.abandoned.discard(name)
-                await self.failures.save()
+                await self._save_decisions()
+                began = time.monotonic()
                 if counts_failures:
                     self.job.set_open_step(name, (step.get("failures", 0), options or {}))
                 try:
@@ -125,12 +166,15 @@ class Workflow(Run):
                     if not (counts_failures and is_failure):
                         self._forget(name, error)
                         raise
-                    step, cause = await self.failures.count(name, error, options), error
+                    step, cause = await self.failures.count(name, error, options, began), error
                 else:
                     # The first run gets the value as a replay will.
-                    return converter.load(await self._save(name, converter, value))
+                    return converter.load(await self._save(name, converter, value, began))
         if step["state"] == "done":
-            return converter.load(saved_value(step))
+            try:
+                return converter.load(saved_value(step))
+            except TypeError as error:
+                raise self.replay.misfit(name, error) from None
         failure = StepFailed(name, step["error"].get("type", ""), step["error"].get("message", ""))
         failure.__cause__ = cause
         await self.failures.tell(failure, step, self._names[name])
@@ -155,7 +199,8 @@ class Workflow(Run):
         if isinstance(error, Exception) and self.job.backend:
             self.failures.unrecorded.add(name)
 
-    async def _save(self, name: str, converter: Converter, value: object) -> bytes:
+    async def _save(self, name: str, converter: Converter, value: object, began: float) -> bytes:
+        fields = {"name": name, **self.duration_since(began)}
         self.job.set_open_step(name, None)
         # A retry would only repeat the step's effect, with the same end.
         try:
@@ -169,9 +214,9 @@ class Workflow(Run):
             raise self.stop(Reject(f"{size}, and may have {VALUE_BYTES_MAX}"))
         if not self.job.backend:  # its task is called in place
             return data
-        save = partial(self.save, self.body({"name": name}, value=data))
+        save = partial(self.save, self.body(fields, value=data))
         try:
-            answer = await self._despite_cancel(save)
+            answer = await self.in_order(self._despite_cancel(save))
         except MortarMQError as error:
             is_large = len(data) > SMALL_VALUE_BYTES_MAX
             if error.status == 413 or (
@@ -222,18 +267,18 @@ class Workflow(Run):
         return await first_of(await self._join(self._started[name], False))
 
     async def cancel(self, name: str) -> None:
-        if not self._find(name, "set").get("cancelled"):
+        call = Call(name, "cancel")
+        await self._arrive(call, "set")
+        if call not in self.replay.place.ended:
             with await self.work():
-                await self.failures.save()
-                await self.post("/step", {"action": "cancel", "name": name})
+                await self._save_decisions()
+                await self.in_order(self.post("/step", {"action": "cancel", "name": name}))
 
     async def _spawn(self, name: str, spawn: Callable[[JSON], Awaitable[None]]) -> None:
-        saved = self._find(name, "set")
-        if not saved:
-            await self._statuses.catch_up(saved)
+        saved = await self._arrive(Call(name, "start"), "set")
         with await self.work():
             if not saved or saved["state"] == "spawning":
-                await self.failures.save()
+                await self._save_decisions()
                 with self._inside(name):  # a replay skips the items, as it does a step
                     await spawn(saved)
             if not saved:
@@ -244,23 +289,27 @@ class Workflow(Run):
         if name in self.failures.told:
             raise self.failures.told[name]
         fields = {"name": name, "kind": "set", "allow_failures": allow}
-        step = await self._wait(fields, self._ended_sets.get(name) or self._find(name, "set"))
+        step = self._ended_sets.get(name) or await self._wait(fields)
         if step["state"] not in ("failed", "caught"):
             self._ended_sets[name] = step
-            return Results(self, step, children.task, allow)
+            return Results(self, step, children.task, allow, self.replay.misfit)
         text = await describe_failures(self, step)
         if step["state"] == "failed" and not self.job.strictness.is_strict:
             raise self.stop(Reject(text))
         await self.failures.tell(ChildFailed(name, "ChildFailed", text), step, self._names[name])
 
-    async def _wait(self, fields: JSON, saved: JSON, load: LoadSignal | None = None) -> JSON:
-        step = await self._waits.wait(fields, saved, load)
-        await self._statuses.catch_up(saved)
-        return step
+    async def _wait(self, fields: JSON, load: LoadSignal | None = None) -> JSON:
+        call = Call(fields["name"], "result" if fields["kind"] == "set" else "wait")
+        saved = await self._arrive(call, fields["kind"])
+        # No run has seen this end yet. Without branches its order is of no use.
+        is_unordered = self.replay.place.ended.get(call) == 0 and call in self.replay.place.late
+        if is_unordered and self.is_checked and self.branches.are_many and not self.job.is_trial:
+            await self._waits.get_order(fields)
+        return await self._waits.wait(fields, saved, load)
 
     async def wait(self, name: str, limit: Duration | datetime) -> None:
         fields = {"name": name, "kind": "wait", **deadline_fields(limit)}
-        await self._wait(fields, self._find(name, "wait"))
+        await self._wait(fields)
 
     async def wait_for_signal(
         self, name: str, signal: str, limit: Duration | datetime | None, hint: Any
@@ -302,7 +351,7 @@ class Workflow(Run):
         self.job.has_signals |= bool(hints)
         # A signal that is offered ends its wait within exactly one run, which then has the span.
         checks = any(hints.values()) or (hints and records_spans())
-        step = await self._wait(fields, self._find(name, fields["kind"]), load if checks else None)
+        step = await self._wait(fields, load if checks else None)
         if step["state"] == "timed_out":
             return None
         if step.get("winner", {}).get("kind") == "set":
@@ -311,6 +360,11 @@ class Workflow(Run):
             return load(step)
         except TypeError as error:
             cure = f"to wait for another, retry the dead job with --from-step {name!r}"
+            if (
+                step is self.job.saved.steps.get(name)
+                and (end := self.replay.misfit(name, error)) is not error
+            ):
+                raise end from None
             raise TypeError(f"{error}: {cure}") from None
 
     def set_status(self, key: str, value: object, hint: Any) -> Any:
@@ -318,17 +372,15 @@ class Workflow(Run):
         data = dump_value(self.job.strictness, f"status {key!r}", value, hint)
         if len(data) > SMALL_VALUE_BYTES_MAX:
             raise ValueError(f"a status may have {SMALL_VALUE_BYTES_MAX} bytes, not {len(data)}")
-        version = self._statuses.next_version(key, data, bool(step_name(self._owner)))
-        return self._begin("set_status", partial(self._send_status, key, data, version))
+        is_in_step = bool(step_name(self._owner))
+        if self.job.backend:
+            self._statuses.set(key, data, is_in_step)
+        return self._begin("set_status", partial(self._send_status, is_in_step))
 
-    async def _send_status(self, key: str, data: bytes, version: int | None) -> None:
-        if version is None or not self.job.backend:
-            return
-        # A running step goes on to its end, even if a failure beside it has ended the run.
-        with counted(self.working) if step_name(self._owner) else await self.work():
-            await self.failures.save()
-            fields = {"action": "status", "name": key, "version": version}
-            await self.post("/step", fields, value=data)
+    async def _send_status(self, is_in_step: bool) -> None:
+        if not is_in_step:
+            self.replay.hold_others()
+        await self._statuses.send(is_in_step)
 
     async def restart(self, args: Sequence[object], kwargs: Mapping[str, object]) -> None:
         if not self.job.dump_arguments:
@@ -336,6 +388,7 @@ class Workflow(Run):
         value = self.job.dump_arguments(args, kwargs)
         if (size := len(value.encode())) > VALUE_BYTES_MAX:
             raise ValueError(f"a restart's arguments may have {VALUE_BYTES_MAX} bytes, not {size}")
+        await self._arrive(RESTART)
         with await self._waits.take_turn():
             await self.post("/restart", {"value": value})
 
@@ -356,8 +409,39 @@ class Workflow(Run):
             self._need_job(name)
         step = self.job.saved.steps.get(name, {})
         if step and step["kind"] != kind:
-            raise ValueError(f"{name!r} was saved as a {step['kind']}: give this {kind} a new name")
+            problem = f"{name!r} was saved as a {step['kind']}: give this {kind} a new name"
+            if self.is_checked and not self.job.saved.proceed:
+                raise self.replay.diverge(
+                    f"meets another kind of step: {problem}; its place is {self.replay.place}"
+                )
+            raise ValueError(problem)
         return step
+
+    async def end_replay(self, raised: BaseException | None) -> None:
+        """To end the job is new, so it too waits for the replay. A retry would replay again."""
+        self.replay.finish()
+        is_needed = not self.replay.is_free or self._statuses.has_unsent or self.job.is_trial
+        if self.end or not is_needed:
+            return
+        if raised is None:
+            call = RETURN
+        elif (
+            isinstance(deciding_error(raised), Reject)
+            or failed_steps(raised)
+            or self.job.rejects(raised)
+        ):
+            call = fatal_error(raised)
+        else:
+            return
+        branch = self.branch()
+        try:
+            with counted(self.calls), self.branches.calling(branch):
+                await self._arrive(call)
+        except (JobCancelled, Suspended):
+            if not self.end:  # or else `finish` has the outcome
+                raise
+        finally:
+            self.turns.leave(branch)
 
     async def let_steps_end(self, raised: BaseException | None) -> None:
         """After a failure, wait for the other steps of a `gather`, or a retry would repeat them."""
@@ -368,6 +452,7 @@ class Workflow(Run):
 
     def finish(self, error: BaseException | None) -> BaseException | None:
         """Return the error of a run whose handler has raised `error`. A suspension is none."""
+        self.replay.finish()
         if self.is_suspended:
             return None
         # A `gather` that has raised a failure leaves its other branches behind.
@@ -383,4 +468,5 @@ class Workflow(Run):
         if error and error is not self.end:
             self.fatal_steps = failed_steps(error)
         self.stop(JobCancelled("the run has ended"))
+        release_log(self.job)  # it has missed its place, so its lines were no repeats
         return error

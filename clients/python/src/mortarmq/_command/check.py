@@ -1,0 +1,189 @@
+"""The command `check`, which says before a deploy which workflows it would stop."""
+
+from __future__ import annotations
+
+import argparse
+import asyncio
+import re
+import sys
+import time
+from collections import Counter, defaultdict
+from collections.abc import AsyncIterator
+from dataclasses import dataclass, field
+
+from .._app import registry_of
+from .._errors import NEEDS_FORMAT_8, MortarMQError, is_too_old
+from .._job import Diverged
+from .._loop import directly
+from .._queues.connection import Connection
+from .._registry import Registry
+from .._values import JSON
+from .._worker.lifespan import in_new_thread
+from .target import CommandError, describe_failure, load_app
+from .trial import Trial, Verdict
+
+_SAMPLE_IDS = 3
+_CAUSES_MAX = 100  # of one task
+_CAUSE_CHARS_MAX = 400
+_PROGRESS_SECONDS = 2
+_NUMBER = re.compile(r"\d+")
+_NOTICE = "Replaying workflows. No step runs, but the code outside steps and on_start hooks do."
+_CURES = (
+    "To let these jobs go on, put the change behind job.patched(...). "
+    "If the code is unchanged, put each query, clock and loop over a set into a step."
+)
+
+
+def _printable(text: str) -> str:
+    return "".join(c if c.isprintable() else repr(c)[1:-1] for c in text[:_CAUSE_CHARS_MAX])
+
+
+@dataclass
+class _Cause:
+    text: str
+    count: int = 0
+    ids: list[str] = field(default_factory=list)
+
+
+@dataclass
+class _TaskReport:
+    replayed: int = 0
+    causes: dict[str, _Cause] = field(default_factory=dict)
+    #: By patch, the jobs that have or would get a false answer.
+    old_paths: Counter[str] = field(default_factory=Counter)
+
+    @property
+    def failed(self) -> int:
+        return sum(cause.count for cause in self.causes.values())
+
+    def add(self, id: str, verdict: Verdict) -> None:
+        self.replayed += 1
+        for name, answer in verdict.patches.items():
+            self.old_paths[name] += not answer
+        if error := verdict.error:
+            is_held = isinstance(error, Diverged)
+            text = (
+                error.cause if isinstance(error, Diverged) else f"{type(error).__name__}: {error}"
+            )
+            text = _printable(f"would diverge: it {text}" if is_held else f"would raise {text}")
+            key = _NUMBER.sub("", text)  # the steps of a loop differ only in their numbers
+            if key not in self.causes and len(self.causes) >= _CAUSES_MAX:
+                key = text = "would fail for other causes"
+            cause = self.causes.setdefault(key, _Cause(text))
+            cause.count += 1
+            cause.ids += [id][: _SAMPLE_IDS - len(cause.ids)]
+
+    def lines(self, is_complete: bool) -> list[str]:
+        lines = []
+        for cause in sorted(self.causes.values(), key=lambda cause: -cause.count):
+            lines += [f"  {cause.count} {cause.text}", f"    such as {', '.join(cause.ids)}"]
+        for name, count in sorted(self.old_paths.items()):
+            if count:
+                lines.append(f"  patch {name!r} must stay: {count} on its old path")
+            elif is_complete and not self.causes:  # a job that was left out might still need it
+                lines.append(f"  patch {name!r} can be retired")
+        return lines
+
+
+class _Check:
+    def __init__(self, app: Registry, args: argparse.Namespace) -> None:
+        self._app = app
+        self._queues: list[str] = args.queues or app.queues()
+        self._sample: int | None = args.sample
+        self._concurrency: int = args.concurrency
+        self._reports: defaultdict[str, _TaskReport] = defaultdict(_TaskReport)
+        self._are_queues_named = bool(args.queues)
+        self._is_complete = True
+        self._shown_at = time.monotonic()
+
+    async def run(self) -> None:
+        in_thread = in_new_thread(directly)
+        try:
+            await self._app.lifespan.start(in_thread)
+        except Exception as error:
+            raise CommandError(f"a start hook has failed:\n{describe_failure(error)}") from None
+        try:
+            for queue in self._queues:
+                await self._check_queue(queue)
+        finally:
+            await self._app.lifespan.stop(in_thread)
+
+    async def _check_queue(self, queue: str) -> None:
+        running: set[asyncio.Task[None]] = set()
+        async for listed in self._workflows(queue):
+            running.add(asyncio.create_task(self._try(queue, listed)))
+            if len(running) >= self._concurrency:
+                done, running = await asyncio.wait(running, return_when="FIRST_COMPLETED")
+                await asyncio.gather(*done)
+        await asyncio.gather(*running)
+
+    async def _try(self, queue: str, listed: JSON) -> None:
+        verdict = await Trial(self._app, queue, listed).run()
+        self._reports[listed["job"]["task"]].add(listed["job"]["job"], verdict)
+
+    async def _workflows(self, queue: str) -> AsyncIterator[JSON]:
+        seen, after = 0, None
+        while page := await self._read_page(queue, after):
+            total = max(page.get("total", 0), 1)
+            for listed in page["items"]:
+                if "place" not in listed["steps"]:
+                    raise CommandError(f"check {NEEDS_FORMAT_8}: lift its pin on the format")
+                seen += 1
+                self._show_progress(queue, seen, total)
+                # A sample is spread over the queue, since old and young jobs have other places.
+                if self._sample and (seen - 1) * self._sample % total >= self._sample:
+                    self._is_complete = False
+                elif self._is_own(listed["job"].get("task", "")):
+                    yield listed
+            if not (after := page.get("next")):
+                return
+
+    async def _read_page(self, queue: str, after: str | None) -> JSON | None:
+        backend = self._app.connection.backend()
+        try:
+            return await backend.call(queue, "GET", "/workflows", {"after": after})
+        except MortarMQError as error:
+            if error.code == "UNKNOWN_TOPIC" and not self._are_queues_named:
+                print(f"queue {queue} does not exist yet", file=sys.stderr)
+                return None
+            if is_too_old(error):
+                raise CommandError(f"check {NEEDS_FORMAT_8}: upgrade the broker") from None
+            raise
+
+    def _is_own(self, name: str) -> bool:
+        """A task that the app lacks altogether counts, because its workers would decline it."""
+        task = self._app.tasks.get(name)
+        return task.has_body if task else bool(name)
+
+    def _show_progress(self, queue: str, seen: int, total: int) -> None:
+        if time.monotonic() > self._shown_at + _PROGRESS_SECONDS:
+            self._shown_at = time.monotonic()
+            print(f"queue {queue}: {seen} of about {max(total, seen)}", file=sys.stderr)
+
+    def print_report(self) -> int:
+        """Return how many jobs would not get back to their places."""
+        for name, report in sorted(self._reports.items()):
+            passed = report.replayed - report.failed
+            print(f"task {_printable(name)}: {passed} of {report.replayed} go on")
+            for line in report.lines(self._is_complete):
+                print(line)
+            task = self._app.tasks.get(name)
+            if report.causes and task and not task.checks_replay:
+                print("  It lacks check_replay, so such a job is not held, but takes another path.")
+        failed = sum(report.failed for report in self._reports.values())
+        replayed = sum(report.replayed for report in self._reports.values())
+        print(f"{failed} of {replayed} workflows would not get back to their places.")
+        if failed:
+            print(_CURES)
+        return failed
+
+
+def check(target: str, args: argparse.Namespace) -> int:
+    Connection.is_read_only = True
+    try:
+        command = _Check(registry_of(load_app(target)), args)
+        print(_NOTICE, file=sys.stderr)
+        asyncio.run(command.run())
+    finally:
+        Connection.is_read_only = False
+    return 1 if command.print_report() else 0

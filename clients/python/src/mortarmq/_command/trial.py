@@ -1,0 +1,120 @@
+"""Replays one workflow up to its place, and changes nothing."""
+
+from __future__ import annotations
+
+import asyncio
+import contextvars
+import threading
+from dataclasses import replace
+from functools import partial
+from typing import NamedTuple
+
+from .._errors import NotFoundError
+from .._job import Diverged
+from .._loop import Reply
+from .._queues.held import HeldJob, Saved
+from .._registry import Registry
+from .._transport.http import segment
+from .._values import JSON
+from .._workflows.job import Job, held_of, running_job, workflow_of
+from .._workflows.saved import read_saved
+
+# A replay with branches may need another schedule, as it gets at each offer of a held job.
+_SCHEDULES = 4
+_TIMEOUT_SECONDS = 60  # for a task that has none
+
+
+class Verdict(NamedTuple):
+    #: It is None if the run has come back to its place.
+    error: BaseException | None
+    #: The answers that it has, or would get, by the name of the patch.
+    patches: dict[str, bool]
+
+
+class Trial:
+    """One item of the broker's list of workflows, and the code at hand."""
+
+    def __init__(self, app: Registry, queue: str, listed: JSON) -> None:
+        self._app = app
+        self._backend = app.connection.backend()
+        self._queue = queue
+        self._lookup: JSON = listed["job"]
+        self._first_page: JSON = listed["steps"]
+
+    async def run(self) -> Verdict:
+        try:
+            saved = await read_saved(self._read, self._first_page)
+            verdict = await self._try_schedules(saved)
+            # Further pages and the results of children are read later, and the job may go on.
+            may_be_stale = self._first_page.get("next") or not isinstance(verdict.error, Diverged)
+            if verdict.error and may_be_stale and (now := await read_saved(self._read)) != saved:
+                verdict = await self._try_schedules(now)
+        except NotFoundError:  # it has ended
+            return Verdict(None, {})
+        return verdict
+
+    async def _read(self, tail: str, query: JSON) -> JSON:
+        path = f"/jobs{segment(self._lookup['job'])}{tail}"
+        return await self._backend.call(self._queue, "GET", path, query)
+
+    async def _try_schedules(self, saved: Saved) -> Verdict:
+        for holds in range(_SCHEDULES):
+            job = self._make_job(replace(saved, holds=holds))
+            error = await self._replay(job)
+            workflow = workflow_of(job)
+            if not (isinstance(error, Diverged) and workflow and workflow.branches.are_many):
+                break
+        return Verdict(error, workflow.patches.answers if workflow else {})
+
+    def _make_job(self, saved: Saved) -> Job:
+        lookup = self._lookup
+        item = {"max_attempts": 0, **lookup, "topic": self._queue, "keeps_place": True}
+        item |= {"attempt": max(lookup["attempts"], 1), "time": lookup.get("published", "")}
+        held = HeldJob(item)
+        held.backend, held.saved = self._backend, saved
+        held.is_trial = held.checks_replay = True  # also for a task that would not be held
+        held.patience /= 2**saved.holds
+        job = Job(item, held)
+        job.bytes = saved.arguments or job.bytes
+        return job
+
+    async def _replay(self, job: Job) -> BaseException | None:
+        """Return what the run has raised."""
+        held = held_of(job)
+        try:
+            handler, is_async, timeout = self._app.route(held)
+        except Exception as error:
+            return error
+        context = contextvars.copy_context()
+        context.run(running_job.set, job)
+
+        async def await_handler() -> BaseException | None:
+            try:
+                await handler(job)
+            except BaseException as error:  # sys.exit must not end the check
+                return error
+            return None
+
+        def call_handler() -> BaseException | None:
+            try:
+                context.run(handler, job)
+            except BaseException as error:
+                return error
+            return None
+
+        ended: asyncio.Future[BaseException | None]
+        if is_async:
+            ended = context.run(asyncio.ensure_future, await_handler())
+        else:
+            ended = asyncio.get_running_loop().create_future()
+            run = partial(Reply(ended).send_outcome, call_handler)
+            # Unlike an executor's, this thread lets the process exit if the handler hangs.
+            threading.Thread(target=run, name="mortarmq-check", daemon=True).start()
+        seconds = timeout or _TIMEOUT_SECONDS
+        await asyncio.wait([ended], timeout=seconds)
+        if ended.done():
+            return ended.result()
+        held.cancel_reason = "timeout"
+        held.wake()
+        ended.cancel()
+        return TimeoutError(f"it is not back at its place after {seconds:g}s")

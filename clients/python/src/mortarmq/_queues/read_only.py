@@ -1,0 +1,48 @@
+"""A cluster as the command `check` sees it."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any, NoReturn, TypeVar
+
+from .._info import JobInfo
+from .._loop import Reply
+from .._values import JSON
+from .backend import Backend
+
+T = TypeVar("T")
+
+
+def _refuse(what: str) -> NoReturn:
+    raise RuntimeError(f"check refuses {what}, which each replay would repeat: put it into a step")
+
+
+class ReadOnly(Backend):
+    """Passes on what only reads, and refuses the rest."""
+
+    is_fake = True  # so that a publish into the outbox comes here too
+
+    def __init__(self, real: Backend) -> None:
+        self._real = real
+        self.timeout, self.urls = real.timeout, real.urls
+
+    def publish(self, queue: str, line: JSON, handle: Callable[[JSON], T]) -> T:
+        _refuse("a publish")
+
+    def submit(self, queue: str, line: JSON, reply: Reply[T], handle: Callable[[JSON], T]) -> None:
+        _refuse("a publish")
+
+    async def call(self, queue: str, method: str, *args: Any, **options: Any) -> JSON:
+        if method != "GET":
+            _refuse("a change of a job or a queue")
+        options.pop("create", None)
+        return await self._real.call(queue, method, *args, **options)
+
+    def save(self, queue: str, item: bytes, reply: Reply[JSON]) -> None:
+        raise AssertionError("a trial run ends before it saves a step")
+
+    async def wait(self, queue: str, id: str, timeout: float | None) -> JobInfo:
+        return await self._real.wait(queue, id, timeout)
+
+    async def close(self) -> None:
+        await self._real.close()

@@ -1,0 +1,133 @@
+"""Where the last run of a workflow stopped, and which calls came before that."""
+
+from __future__ import annotations
+
+import math
+from typing import NamedTuple
+
+from .._queues.held import Saved
+from .._values import JSON
+
+_FINAL = ("done", "timed_out", "caught")
+_ERROR_CHARS_MAX = 200
+_ORDER_FIELDS = {"start": "start_order", "cancel": "cancel_order"}
+_NOUNS = {
+    "start": "the start of",
+    "result": "the result of",
+    "cancel": "the cancel of",
+    "step": "the step",
+    "wait": "the wait",
+}
+
+
+class Call(NamedTuple):
+    """A call of a handler. A set of children has three: "start", "result" and "cancel"."""
+
+    name: str
+    kind: str
+
+    def __str__(self) -> str:
+        return f"{_NOUNS[self.kind]} {self.name!r}" if self.name else f"to {self.kind}"
+
+
+#: These are new calls in every run, because nothing records them as a step.
+RETURN, RESTART = Call("", "return"), Call("", "restart")
+
+
+def fatal_error(error: BaseException) -> Call:
+    """Return the call that stands for an error which would make the job dead."""
+    return Call("", f"raise {type(error).__name__} ({str(error)[:_ERROR_CHARS_MAX]!r})")
+
+
+def _own_call(step: JSON) -> Call:
+    return Call(step["name"], {"step": "step", "set": "result"}.get(step["kind"], "wait"))
+
+
+def _last_change(step: JSON) -> str:
+    return str(step.get("ended", step.get("time", "")))
+
+
+def _derive_place(steps: list[JSON]) -> list[Call]:
+    """Guess it for a broker that keeps none. That is good enough for the status."""
+    if not steps:
+        return []
+    last = max(reversed(steps), key=_last_change)
+    if last["kind"] == "set" and last["state"] in ("spawning", "waiting"):
+        return [Call(last["name"], "start")]
+    return [_own_call(last)]
+
+
+class Place:
+    """Sorts what earlier runs have recorded. It never changes."""
+
+    def __init__(self, saved: Saved) -> None:
+        self._steps = saved.steps
+        steps = list(saved.steps.values())
+        if saved.place is None:
+            self.calls = _derive_place(steps)
+        else:
+            self.calls = [Call(call["name"], call["call"]) for call in saved.place]
+        #: The calls that have a saved outcome, with their order. That is 0 if they have none.
+        self.ended: dict[Call, int] = {}
+        #: The calls that would run again under another name.
+        self.effects: set[Call] = set()
+        #: The waits whose end no run has seen.
+        self.open_waits: set[Call] = set()
+        for step in steps:
+            self._add(step)
+        orders = [self._order(call) for call in self.calls]
+        last = max(orders, default=0) or math.inf
+        #: The calls that return only after the replay, although they have ended.
+        self.late = {call for call, order in self.ended.items() if order > last}
+        self.late.update(self.calls, self.open_waits)
+
+    def _add(self, step: JSON) -> None:
+        own = _own_call(step)
+        if step["state"] in _FINAL:
+            self.ended[own] = self._order(own)
+        if own.kind == "step":
+            self.effects.add(own)
+        elif own.kind == "result":
+            start, cancel = Call(own.name, "start"), Call(own.name, "cancel")
+            self.effects.add(start)
+            if step["state"] != "spawning":
+                self.ended[start] = self._order(start)
+            if step.get("cancelled") or step.get("cancel_order"):
+                self.ended[cancel] = self._order(cancel)
+        elif step["state"] == "waiting" or self._has_ended_since(step):
+            self.open_waits.add(own)
+
+    def _has_ended_since(self, wait: JSON) -> bool:
+        """Report whether a signal has ended a wait after another branch recorded the place."""
+        if wait.get("order") or not self.calls or self.calls[0].kind not in ("step", "start"):
+            return False
+        return bool(wait.get("ended", "") > self.step_of(self.calls[0]).get("time", "~"))
+
+    def _order(self, call: Call) -> int:
+        return int(self.step_of(call).get(_ORDER_FIELDS.get(call.kind, "order"), 0))
+
+    def step_of(self, call: Call) -> JSON:
+        return self._steps.get(call.name, {})
+
+    def time_of(self, call: Call) -> str:
+        """Return about when a call has ended, or "" if the broker does not say."""
+        step = self.step_of(call)
+        return str(step.get("time", "")) if call.kind == "start" else _last_change(step)
+
+    def is_before(self, call: Call, other: Call) -> bool:
+        if self._order(call) and self._order(other):
+            return self._order(call) < self._order(other)
+        return self.time_of(call) <= self.time_of(other)
+
+    def has_recorded(self, call: Call) -> bool:
+        """Report whether an earlier run has surely made this call."""
+        is_known = call in self.ended or call in self.effects or call in self.open_waits
+        return is_known or call in self.calls
+
+    def has_failed(self, call: Call) -> bool:
+        is_own = call.kind in ("step", "result")
+        return is_own and self.step_of(call).get("state") in ("failed", "caught")
+
+    def __str__(self) -> str:
+        named = " and ".join(map(str, self.calls[:3]))
+        return f"{named} and {len(self.calls) - 3} more" if len(self.calls) > 3 else named

@@ -1,0 +1,377 @@
+"""Brings a run back to its place, and holds the job if it cannot get there.
+
+Each call of the workflow arrives here first. In a checked run, saved calls return in the order in
+which they ended. All others wait until the place is reached. docs/design/deploys.md has the rules.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import random
+import sys
+import time
+import traceback
+from collections import deque
+from collections.abc import Callable
+
+from .._job import Diverged, JobCancelled, Suspended
+from .._values import read_time
+from .branches import BRANCH_SECONDS
+from .patches import Patches
+from .place import Call, Place
+from .run import Run
+from .turns import Tier
+
+_DOUBLINGS_MAX = 10
+# A task that is seen to be busy is worth this much more patience than one that may be absent.
+_BUSY_PATIENCE = 5
+# After one wait in vain, the rest of a replay assumes that the missing calls were removed.
+_IMPATIENCE = 20
+_WITHHELD_LINES_MAX = 1000
+_LOOK_SECONDS = 0.005
+_CANCEL_SECONDS = 0.25
+# So many turns of the event loop take a value through nested task groups to the next call.
+_SETTLING_TURNS = 8
+_CURES = (
+    "Roll the deploy back, put the change behind job.patched(...), or let the job go on under "
+    "this code with `mortarmq jobs proceed`. If the code is unchanged, it is not deterministic: "
+    "put each query, clock, random number and loop over a set into a step."
+)
+
+#: The jobs, with their places, for which `_give_up` has found that this code is right.
+_reachable: deque[tuple[object, ...]] = deque(maxlen=4096)
+
+
+class Replay:
+    """Knows whether a run is replaying, for the check, the status, the log and patches.
+
+    1. A run is replaying until it has made all calls of its place.
+    2. It is free to do new things once it has also asked for each patch that is saved as true.
+       Such a patch may lie behind the place, because it is saved before the next step begins.
+    """
+
+    def __init__(self, run: Run, patches: Patches) -> None:
+        self._run = run
+        self._patches = patches
+        job, saved = run.job, run.job.saved
+        self.place = Place(saved)
+        self._is_enforced = run.is_checked and not saved.proceed
+        self._may_warn = job.strictness.is_strict and saved.place is not None and not run.is_checked
+        self.is_replaying = bool(self.place.calls)
+        self.is_free = not (self.is_replaying or (self._is_enforced and patches.owed))
+        #: Reports whether the run has yet to repeat a call of `set_status`.
+        self.owes_status: Callable[[], bool] = bool
+        self._verdict = ""  # see `_give_up`
+        self._position = (job.id, saved.restarts, len(saved.steps), *self.place.calls)
+        self._asked: set[Call] = set()
+        self._missing = set(self.place.calls)
+        self._waiting: dict[object, Call] = {}
+        #: For each call that has waited, the one that had returned last when it came.
+        self._came_after: dict[Call, Call | None] = {}
+        self._new_calls: dict[object, tuple[Call, str]] = {}  # for a warning, by branch
+        ordered = (c for c, order in self.place.ended.items() if order and c not in self.place.late)
+        self._expected = deque(sorted(ordered, key=self.place.ended.__getitem__))
+        self._returned: set[Call] = set()
+        self._last_returned: Call | None = None
+        self._moved_at = time.monotonic()
+        self._patience: float = job.patience * 2 ** min(saved.holds, _DOUBLINGS_MAX)
+        self._gap_patience: float = self._patience
+        if self._is_enforced and self.is_replaying:
+            job.withheld = deque(maxlen=_WITHHELD_LINES_MAX)
+
+    @property
+    def is_held_back(self) -> bool:
+        """Whether the run may still diverge, and so must save nothing."""
+        return self._is_enforced and not self.is_free
+
+    @property
+    def has_missed_place(self) -> bool:
+        return bool(self._missing)
+
+    async def arrive(self, call: Call) -> None:
+        """Return when the call may go on. One that has ended then has the turn."""
+        run, branch = self._run, self._run.branch()
+        run.turns.leave(branch)
+        self._asked.add(call)
+        self._missing.discard(call)
+        if self._may_warn:
+            self._note_for_warning(call, branch)
+        if not self.is_free:
+            # Branches that share a status must repeat its values in their old order.
+            keeps_order = run.job.saved.status and run.branches.are_many and run.is_awaited()
+            if self._is_enforced or keeps_order:
+                await self._wait_for_turn(call, branch)
+            elif not (self._missing and self.place.has_recorded(call)):
+                self._set_free()
+        if run.job.is_trial and call not in self.place.ended:
+            raise run.stop(Suspended("the trial has reached its place"))
+
+    async def _wait_for_turn(self, call: Call, branch: object) -> None:
+        run, place = self._run, self.place
+        order = place.ended.get(call)
+        if order is None:
+            run.turns.enter(branch, Tier.FAILED if place.has_failed(call) else Tier.NEW)
+        elif call in place.late:
+            run.turns.enter(branch, Tier.LATE, order or sys.maxsize, place.time_of(call))
+        else:
+            tier = Tier.ORDERED if order else Tier.UNORDERED
+            run.turns.enter(branch, tier, order, place.time_of(call))
+        self._waiting[branch], self._moved_at = call, time.monotonic()
+        self._came_after[call] = self._last_returned
+        try:
+            await self._until_first(branch, self._may_go)
+            run.raise_if_ended()
+            run.job.raise_if_cancelled()
+            if self._verdict and (order is None or call in place.late):
+                raise JobCancelled("the run has diverged")
+        except (JobCancelled, asyncio.CancelledError):
+            # The wait for other branches must not cost the job an attempt.
+            if run.job.cancel_reason == "timeout" and self.is_held_back and order is None:
+                self.diverge(self._describe_miss(call))
+            raise
+        finally:
+            del self._waiting[branch]
+        self._moved_at = time.monotonic()
+        if order is None:
+            run.turns.leave(branch)
+        else:
+            run.turns.enter(branch, Tier.RETURNING)
+            self._returned.add(call)
+            self._last_returned = call
+
+    def hold_others(self) -> None:
+        """Keep the answers of other branches back during a request that a replay leaves out."""
+        if self._run.is_checked and self._run.branches.are_many:
+            self._run.turns.enter(self._run.branch(), Tier.UNRECORDED)
+
+    async def hand_over(self) -> None:
+        """Wait until the answers with a lower order have returned, as they will in a replay."""
+        run, branch = self._run, self._run.branch()
+        if run.job.is_trial and self.is_free:
+            raise run.stop(Suspended("the trial has reached its place"))
+        if run.branches.are_many and run.turns.tier_of(branch) in (Tier.LIVE, Tier.UNRECORDED):
+            await self._until_first(branch, lambda _: True)
+
+    async def _until_first(self, branch: object, may_go: Callable[[object], bool]) -> None:
+        """Return when the branch is first in line and may go, or when the run is over."""
+        run, turns, is_awaited = self._run, self._run.turns, self._run.is_awaited()
+        while not (run.end or run.job.cancelled or self._verdict):
+            if is_awaited and turns.first() == branch:
+                for _ in range(_SETTLING_TURNS if run.branches.are_many else 1):
+                    await asyncio.sleep(0)
+            elif not is_awaited and self.is_held_back and run.job.saved.holds % 2:
+                time.sleep(_LOOK_SECONDS * run.branches.are_many)  # as a request would take
+            is_first = turns.first() == branch
+            if is_first and not run.end and may_go(branch):
+                return
+            if not (run.end or self._verdict):
+                await turns.sleep(
+                    branch, is_awaited, _LOOK_SECONDS if is_first else _CANCEL_SECONDS
+                )
+
+    def _may_go(self, branch: object) -> bool:
+        """Decide for the first branch in line."""
+        tier, call = self._run.turns.tier_of(branch), self._waiting[branch]
+        if tier is Tier.RETURNING or self.is_free:
+            return True
+        if not self.is_replaying:
+            return call in self.place.ended or self._has_asked_for_patches(call)
+        if tier is Tier.ORDERED:
+            return self._may_return(call)
+        if tier is Tier.UNORDERED:
+            return self._have_paused(self._gap_patience)
+        return self._has_reached_place(call) and self._may_go(branch)
+
+    def _may_return(self, call: Call) -> bool:
+        expected, ended, turns = self._expected, self.place.ended, self._run.turns
+        while expected and expected[0] in self._returned:
+            expected.popleft()
+        if not expected or ended[call] <= ended[expected[0]]:
+            # A failure may cancel the other branches, which had reached their waits before it.
+            if self.place.has_failed(call) and not self.place.open_waits <= self._asked:
+                return self._have_stopped()
+            return self._have_paused(self._pause_before(call))
+        if not self._have_stopped():
+            return False
+        if (unordered := turns.first(Tier.UNORDERED)) is not None:  # the gap may lie behind it
+            turns.enter(unordered, Tier.RETURNING)
+            return False
+        while ended[expected[0]] < ended[call]:
+            expected.popleft()
+        return True
+
+    def _pause_before(self, call: Call) -> float:
+        """Return how long busy branches get before a call returns.
+
+        Slow code decides who wins a semaphore, so no one choice suits all programs. Each
+        offer of a held job makes another: none, all they need, what they had, and then any.
+        """
+        holds = self._run.job.saved.holds
+        choice = holds if holds < 3 else random.Random(f"{holds} {call}").randrange(3)
+        if choice < 2:
+            return choice * self._gap_patience
+        times = [self.place.time_of(each) for each in (self._last_returned, call) if each]
+        if len(times) < 2 or not all(times):
+            return self._gap_patience
+        return min((read_time(times[1]) - read_time(times[0])).total_seconds(), self._gap_patience)
+
+    def _has_reached_place(self, call: Call) -> bool:
+        """All calls that wait are the place, or lie behind it. End the replay if that is right."""
+        place = self.place
+        skipped_waits = place.open_waits - self._asked
+        skipped_effects = place.effects - self._asked
+        if self._missing or skipped_waits:
+            is_at_rest = self._have_stopped(is_last_chance=True)
+        else:
+            is_at_rest = (
+                self._have_stopped() if skipped_effects else self._have_paused(self._gap_patience)
+            )
+        if not is_at_rest:
+            return False
+        waiting = list(self._waiting.values())
+        # The wait for a child leaves no trace until it ends, and does nothing.
+        new = [each for each in waiting if not place.has_recorded(each) and each.kind != "result"]
+        # Nothing was recorded after a failure that is not caught yet, so it may end the others.
+        has_failure = self._run.turns.first(Tier.FAILED) is not None
+        if not self._is_enforced:
+            problem = ""
+        elif self._missing and not has_failure:
+            problem = self._describe_miss(new[0] if new else call)
+        elif skipped_waits:
+            problem = f"has come back to its place, {place}, but skips {min(skipped_waits)}"
+        else:
+            problem = self._describe_renaming(new, skipped_effects)
+        if problem and self._position not in _reachable:
+            self._give_up(problem)
+            return False
+        self.is_replaying, self._run.job.withheld = False, None
+        if not self.is_held_back or not self._patches.owed:
+            self._set_free()
+        return True
+
+    def _give_up(self, problem: str) -> None:
+        """Hold the job. With threads, first find out whether one only waits for a semaphore.
+
+        No schedule decides which thread gets that before its first call. So the calls that wait
+        are ended, and the other threads get their saved ones. If those ask for everything, the
+        code is right, and the job's next run in this process need not wait for them.
+        """
+        run = self._run
+        if run.is_awaited() or not run.branches.are_many or run.job.saved.holds < 2:
+            self.diverge(problem)
+        else:
+            self._verdict = problem
+            run.turns.wake_all()
+
+    def finish(self) -> None:
+        """The handler has ended."""
+        if self._verdict:
+            place = self.place
+            if self._asked >= {*place.calls, *place.open_waits, *place.effects}:
+                _reachable.append(self._position)
+            self.diverge(self._verdict)
+
+    def _describe_renaming(self, new: list[Call], skipped: set[Call]) -> str:
+        """A branch beside the place may want a finished step under a new name."""
+        for call in new:
+            last = self._came_after[call]
+            for old in sorted(skipped):
+                if not (last and self.place.is_before(old, last)):
+                    return f"wants {call} and skips {old}; its place is {self.place}"
+        return ""
+
+    def _has_asked_for_patches(self, call: Call) -> bool:
+        if not self._patches.owed:
+            self._set_free()
+        elif self._have_stopped(is_last_chance=True):
+            place = f"; its place is {self.place}" if self.place.calls else ""
+            self.diverge(
+                f"wants {call} without asking for the patch {min(self._patches.owed)!r}, which "
+                f"it has taken{place}. If that patch was removed, list it in retired_patches"
+            )
+        return self.is_free
+
+    def _set_free(self) -> None:
+        self.is_replaying, self.is_free = False, True
+
+    def _have_paused(self, seconds: float) -> bool:
+        """Report whether no other branch is busy, or they have had so many seconds."""
+        run = self._run
+        if not seconds or not (run.branches.are_many or run.job.saved.holds):
+            return True
+        if len(run.calls) > len(self._waiting):
+            return False
+        waited = time.monotonic() - self._moved_at
+        if not self._is_enforced:
+            is_needed = waited < BRANCH_SECONDS and self.owes_status()
+            return not (is_needed and run.branches.any_task_is_busy())
+        if waited >= seconds >= self._patience:
+            self._gap_patience = self._patience / _IMPATIENCE
+        return waited >= seconds or not run.branches.any_is_busy()
+
+    def _have_stopped(self, is_last_chance: bool = False) -> bool:
+        """Report whether no other branch can come, or none has come for long."""
+        run = self._run
+        if not self._is_enforced:
+            return self._have_paused(BRANCH_SECONDS)
+        if len(run.calls) > len(self._waiting):
+            return False
+        if not run.branches.any_may_move():
+            return True
+        seconds = self._patience if is_last_chance else self._gap_patience
+        if is_last_chance and run.branches.any_task_is_busy():
+            seconds = max(seconds, _BUSY_PATIENCE * run.job.patience)
+        if time.monotonic() - self._moved_at < seconds:
+            return False
+        self._gap_patience = self._patience / _IMPATIENCE
+        return True
+
+    def _describe_miss(self, call: Call) -> str:
+        return f"wants {call}, but has not come back to its place, {self.place}"
+
+    def diverge(self, problem: str) -> BaseException:
+        """End the run, so that its job is held. Return what to raise."""
+        version = self._run.job.version
+        worker = f"version {version}" if version else "no version"
+        text = f"the run has diverged: it {problem}. This worker has {worker}. {_CURES}"
+        return self._run.stop(Diverged(text, problem))
+
+    def misfit(self, name: str, error: Exception) -> BaseException:
+        """Return what to raise for a saved value or step that the code cannot take."""
+        step = self._run.job.saved.steps.get(name, {})
+        # Unchanged code can fail on the result of a child, which is then its place.
+        is_blameless = step.get("kind") != "set" or self.is_replaying
+        if self._is_enforced and step and is_blameless:
+            return self.diverge(f"cannot take what is saved: {error}; its place is {self.place}")
+        return error
+
+    def _note_for_warning(self, call: Call, branch: object) -> None:
+        """Warn where the check would surely hold the run. Of other branches, nothing is sure."""
+        run = self._run
+        if self.place.has_failed(call):  # it may have cancelled the branch that has the place
+            self._may_warn &= not run.branches.are_many
+        if call in self.place.calls:
+            if run.branches.is_one_branch(branch) and branch in self._new_calls:
+                self._warn(*self._new_calls[branch])
+        elif self._missing and not self.place.has_recorded(call):
+            if len(run.calls) == 1 and not run.branches.any_may_move():
+                self._warn(call, _find_caller(call))
+            elif call.name and call.kind != "result" and branch not in self._new_calls:
+                self._new_calls[branch] = call, _find_caller(call)
+
+    def _warn(self, call: Call, caller: str) -> None:
+        self._may_warn = False  # what follows in this run has the same cause
+        problem = f"job {self._run.job.id} {self._describe_miss(call)}, so it takes another path"
+        cure = "set check_replay=True, which holds such a job, and use job.patched(...)"
+        self._run.job.strictness.warn(caller, problem, cure)
+
+
+def _find_caller(call: Call) -> str:
+    """Name the line of the application that makes a call. Names may differ for each job."""
+    for frame, line in traceback.walk_stack(sys._getframe()):  # noqa: SLF001
+        package = frame.f_globals.get("__name__", "").partition(".")[0]
+        if package in ("asyncio", "concurrent", "threading") or not call.name:
+            break
+        if package != "mortarmq":
+            return f"line {line} of {frame.f_code.co_filename}"
+    return f"step {call.name!r} in a replay" if call.name else "the end of a replay"

@@ -1,0 +1,102 @@
+"""Lets the branches of a run go on one at a time, the lowest rank first."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import enum
+import itertools
+import math
+import threading
+from typing import NamedTuple
+
+
+class Tier(enum.IntEnum):
+    """Why a branch is in line. A lower one goes first."""
+
+    RETURNING = 0  # it has the turn, until its call has returned
+    UNRECORDED = 1  # it sets a status, which takes time only outside a replay
+    ORDERED = 2  # its call has ended before the place
+    UNORDERED = 3  # the same, but the broker has given it no order
+    LATE = 4  # its call has ended, and is the place or came after it
+    NEW = 5  # its call is new, or is still open
+    FAILED = 6  # it has a failure to tell, which comes when all others have gone on
+    LIVE = 7  # it has, or expects, an answer of the broker
+
+
+class Rank(NamedTuple):
+    tier: Tier
+    order: float
+    time: str
+    arrival: int
+
+
+class _Bell:
+    """Wakes one task, thread or greenlet, from any other."""
+
+    def __init__(self, is_awaited: bool) -> None:
+        self._loop = asyncio.get_running_loop() if is_awaited else None
+        self._event = asyncio.Event() if is_awaited else threading.Event()
+
+    def ring(self) -> None:
+        if self._loop in (None, asyncio._get_running_loop()):
+            self._event.set()
+        elif self._loop:
+            with contextlib.suppress(RuntimeError):  # that loop has ended
+                self._loop.call_soon_threadsafe(self._event.set)
+
+    async def wait(self, seconds: float) -> None:
+        if isinstance(self._event, threading.Event):
+            self._event.wait(seconds)
+        else:
+            timer = asyncio.get_running_loop().call_later(seconds, self._event.set)
+            try:
+                await self._event.wait()
+            finally:
+                timer.cancel()
+        self._event.clear()
+
+
+class Turns:
+    """The line of branches. Threads need no lock: each change of a dict is atomic."""
+
+    def __init__(self) -> None:
+        self._ranks: dict[object, Rank] = {}
+        self._bells: dict[object, _Bell] = {}
+        self._arrivals = itertools.count()
+
+    def enter(self, branch: object, tier: Tier, order: float = math.inf, time: str = "") -> None:
+        """Put a branch in line, or move it."""
+        self._ranks[branch] = Rank(tier, order, time, next(self._arrivals))
+        self._wake_first()
+
+    def leave(self, branch: object) -> None:
+        if self._ranks.pop(branch, None):
+            self._bells.pop(branch, None)
+            self._wake_first()
+
+    def tier_of(self, branch: object) -> Tier | None:
+        rank = self._ranks.get(branch)
+        return rank.tier if rank else None
+
+    def first(self, tier: Tier | None = None) -> object:
+        """Return the first branch of all, or of one tier. It is None if there is none."""
+        ranks = self._ranks.copy()
+        if tier is not None:
+            ranks = {branch: rank for branch, rank in ranks.items() if rank.tier is tier}
+        return min(ranks, key=ranks.__getitem__, default=None)
+
+    async def sleep(self, branch: object, is_awaited: bool, seconds: float) -> None:
+        """Wait until the branch may be the first. The caller checks that, and repeats the call."""
+        if bell := self._bells.get(branch):
+            await bell.wait(seconds)
+        else:  # a change since the caller's check has found no bell
+            self._bells[branch] = _Bell(is_awaited)
+
+    def wake_all(self) -> None:
+        for bell in list(self._bells.values()):
+            bell.ring()
+
+    def _wake_first(self) -> None:
+        if self._bells and (bell := self._bells.get(self.first())):
+            bell.ring()

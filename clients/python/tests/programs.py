@@ -1,0 +1,236 @@
+"""Random workflows for test_generated_workflows.py: how they are drawn, edited and run."""
+
+from __future__ import annotations
+
+import asyncio
+import contextvars
+import copy
+import itertools
+import random
+import sys
+import threading
+import time
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass, field
+from typing import Any, Protocol
+
+import mortarmq
+from mortarmq._job import failed_steps
+from mortarmq._loop import run_now
+
+SLOW_SECONDS = 0.001
+GROUPS = ("gather", "task group") if sys.version_info >= (3, 11) else ("gather",)
+
+
+@dataclass
+class Node:
+    """A statement. Its number stays through an edit, and stands for its effect."""
+
+    kind: str
+    number: int
+    name: str = ""
+    body: list[Node] = field(default_factory=list)
+    #: Of a step, its failures. Of a group, the threads of its pool.
+    count: int = 0
+    is_slow: bool = False
+
+    def walk(self, path: tuple[tuple[str, int], ...] = ()) -> Iterator[tuple[Node, Any]]:
+        yield self, path
+        for index, node in enumerate(self.body):
+            yield from node.walk((*path, (self.kind, index)))
+
+    def __str__(self) -> str:
+        words = [self.kind, self.name, str(self.count or ""), "slow" * self.is_slow]
+        body = f"[{', '.join(map(str, self.body))}]" if self.body else ""
+        return " ".join(filter(None, words)) + body
+
+
+ALWAYS = 100
+
+
+class Drawing:
+    def __init__(self, draw: random.Random, is_async: bool) -> None:
+        self.draw = draw
+        self.is_async = is_async
+        self.numbers = itertools.count(1)
+
+    def node(self, kind: str, body: Any = (), **fields: Any) -> Node:
+        number = next(self.numbers)
+        return Node(kind, number, f"n{number}", list(body), **fields)
+
+    def program(self) -> Node:
+        program = self.sequence(0, frozenset())
+        program.body.insert(self.draw.randint(0, len(program.body)), self.group(0, frozenset()))
+        if self.draw.random() < 0.15:
+            program.body.append(self.node("restart"))
+        return program
+
+    def sequence(self, depth: int, within: frozenset[str]) -> Node:
+        length = self.draw.randint(1, 3)
+        return self.node("list", [self.statement(depth, within) for _ in range(length)])
+
+    def group(self, depth: int, within: frozenset[str]) -> Node:
+        branches = [self.sequence(depth + 1, within) for _ in range(self.draw.randint(2, 3))]
+        kind = self.draw.choice(GROUPS) if self.is_async else "pool"
+        return self.node(kind, branches, count=self.draw.randint(1, 3))
+
+    def statement(self, depth: int, within: frozenset[str]) -> Node:
+        draw = self.draw
+        weights = {"step": 8, "wait": 3, "slow": 1, "call": 1, "race": 1, "timer": 1, "patch": 1}
+        # A failure may leave branches behind, whose statuses then have no order.
+        weights["status"] = 0 if "catch" in within else 3
+        if depth < 2:
+            weights |= {"group": 1, "catch": 2, "semaphore": 0 if "semaphore" in within else 4}
+        [kind] = draw.choices(list(weights), list(weights.values()))
+        match kind:
+            case "group":
+                return self.group(depth, within)
+            case "semaphore":
+                return self.node(kind, self.sequence(depth + 1, within | {kind}).body)
+            case "catch":
+                tried = draw.choice([self.group, self.sequence])(depth + 1, within | {kind})
+                last = tried if tried.kind == "list" else draw.choice(tried.body)
+                last.body.append(self.node("step", count=ALWAYS))
+                return self.node(kind, [tried, self.sequence(depth + 2, within)])
+            case "step":
+                inside = [self.node("status")] * (draw.random() < 0.15 and "catch" not in within)
+                return self.node(
+                    kind, inside, count=draw.random() < 0.1, is_slow=draw.random() < 0.2
+                )
+        return self.node(kind, count=draw.randint(0, 1))
+
+    def edit(self, program: Node) -> tuple[str, Node]:
+        """Return the kind of an edit, and a copy of the program with it."""
+        program, draw = copy.deepcopy(program), self.draw
+        nodes = [node for node, _ in program.walk()]
+        script = draw.choice([n for n in nodes if n.kind in ("list", "semaphore")]).body
+        named = [n for n in nodes if n.kind in ("step", "wait", "call", "race", "timer")]
+        kind, index = (
+            draw.choice(["rename", "insert", "remove", "swap"]),
+            draw.randrange(len(script)),
+        )
+        if kind == "rename" and named:
+            draw.choice(named).name += "x"
+        elif kind == "remove":
+            del script[index]
+        elif kind == "swap" and script[-1].kind != "restart":
+            script[index - 1], script[index] = script[index], script[index - 1]
+        else:
+            script.insert(index, self.node(draw.choice(["step", "wait"])))
+        return kind, program
+
+
+class Observer(Protocol):
+    """What a run tells its test."""
+
+    def may_die(self) -> None: ...
+    def has_effect(self, node: Node) -> None: ...
+    def waits_for(self, name: str, signal: str) -> None: ...
+    def has_set_status(self, node: Node) -> None: ...
+
+
+class Interpreter:
+    """One run of a program. In a plain function no coroutine of it ever yields."""
+
+    def __init__(self, observer: Observer, child: Any, round: int, is_async: bool) -> None:
+        self.observer, self.child, self.round, self.is_async = observer, child, round, is_async
+        self.job: Any = mortarmq.current_job()
+        self.semaphore: Any = asyncio.Semaphore() if is_async else threading.Semaphore()
+
+    async def outcome(self, call: Any) -> Any:
+        return await call if self.is_async else call
+
+    async def run(self, node: Node) -> None:
+        self.observer.may_die()
+        await getattr(self, "do_" + node.kind.replace(" ", "_"))(node)
+
+    async def do_list(self, node: Node) -> None:
+        for each in node.body:
+            await self.run(each)
+
+    async def do_gather(self, node: Node) -> None:
+        await asyncio.gather(*(self.run(each) for each in node.body))
+
+    async def do_task_group(self, node: Node) -> None:
+        async with asyncio.TaskGroup() as group:
+            for each in node.body:
+                group.create_task(self.run(each))
+
+    async def do_pool(self, node: Node) -> None:
+        with ThreadPoolExecutor(node.count) as pool:
+            runs = [(contextvars.copy_context().run, run_now, self.run(n)) for n in node.body]
+            for future in [pool.submit(*run) for run in runs]:
+                future.result()
+
+    async def do_semaphore(self, node: Node) -> None:
+        await self.outcome(self.semaphore.acquire())
+        try:
+            await self.do_list(node)
+        finally:
+            self.semaphore.release()
+
+    async def do_catch(self, node: Node) -> None:
+        try:
+            await self.run(node.body[0])
+        except Exception as error:
+            if not failed_steps(error):
+                raise
+            await self.run(node.body[1])
+
+    async def do_slow(self, _: Node) -> None:
+        await self.outcome((asyncio.sleep if self.is_async else time.sleep)(SLOW_SECONDS))
+
+    async def do_step(self, node: Node) -> None:
+        async def work() -> None:
+            self.observer.has_effect(node)
+            await self.do_list(node)
+            if node.is_slow:
+                await self.do_slow(node)
+            if self.job.failures < node.count:
+                raise (mortarmq.Reject if node.count == ALWAYS else ConnectionError)("no")
+
+        def plain() -> None:
+            run_now(work())
+
+        await self.outcome(self.job.step(node.name, work if self.is_async else plain))
+
+    async def do_status(self, node: Node) -> None:
+        await self.outcome(self.job.set_status(f"key{node.number % 2}", [self.round, node.number]))
+        self.observer.has_set_status(node)
+
+    def wait(self, node: Node) -> str:
+        signal = f"{node.name}-{self.round}"
+        self.observer.waits_for(node.name, signal)
+        return signal
+
+    async def do_wait(self, node: Node) -> None:
+        await self.outcome(self.job.wait_for_signal(self.wait(node), step=node.name))
+
+    async def do_timer(self, node: Node) -> None:
+        self.observer.waits_for(node.name, "")
+        await self.outcome(self.job.wait(node.name, 0.001))
+
+    async def do_call(self, node: Node) -> None:
+        await self.outcome(self.job.call(node.name, self.child))
+
+    async def do_race(self, node: Node) -> None:
+        task = self.child.options(delay="1h") if node.count else self.child
+        child = await self.outcome(self.job.start(f"{node.name}-child", task))
+        await self.outcome(self.job.first(node.name, child, self.wait(node)))
+        await self.outcome(child.cancel())
+
+    async def do_patch(self, node: Node) -> None:
+        self.job.patched(node.name)
+
+    async def do_restart(self, _: Node) -> None:
+        if not self.round:
+            await self.outcome(self.job.restart(round=1))
+
+
+def precedes(path: Any, other: Any) -> bool:
+    """Report whether one statement always comes before another, given their paths."""
+    for (kind, index), (_, other_index) in zip(path, other, strict=False):
+        if index != other_index:
+            return kind not in ("gather", "task group", "pool") and index < other_index
+    return False

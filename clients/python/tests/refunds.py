@@ -1,0 +1,37 @@
+"""The application of test_replays.py. The variable CODE says which deploy it is."""
+
+import os
+
+import mortarmq
+
+CODE = os.environ.get("CODE", "old")
+app = mortarmq.App(strict=True, check_replay=True, history="1h", version=CODE)
+
+
+def pay(amount: int) -> None:
+    with open("paid", "a") as file:
+        print(amount, file=file)
+
+
+@app.task("mail", queue="mail")
+def mail() -> None:
+    pass
+
+
+@app.task("refund")
+def refund(amount: int) -> str:
+    job = mortarmq.current_job()
+    job.step("load", int)
+    if CODE == "publishing":
+        mail.publish()
+    is_higher = CODE == "new" or (CODE == "patched" and job.patched("higher-threshold"))
+    if amount > (200 if is_higher else 50) and not job.wait_for_signal("approval", type=bool):
+        return "refused"
+    job.step("pay", pay, amount)
+    return "paid"
+
+
+@app.task("review")
+async def review() -> None:
+    job = mortarmq.current_async_job()
+    await job.wait_for_signal("approved" if CODE == "new" else "approval")

@@ -1,0 +1,225 @@
+"""Random workflows are killed at any point, and some get a deploy. MORTARMQ_PROGRAMS says how many.
+
+To repeat one, set MORTARMQ_FIRST_PROGRAM to its seed. Threads may need several tries.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import random
+import time
+from collections import Counter
+from collections.abc import Iterator
+from typing import Any
+
+import pytest
+from programs import Drawing, Interpreter, Node, precedes
+
+import mortarmq
+from mortarmq._loop import run_now
+from mortarmq._queues.held import HeldJob
+from mortarmq._workflows import replay, run
+from mortarmq._workflows.job import held_of, workflow_of
+from mortarmq._workflows.workflow import Workflow
+
+PROGRAMS = int(os.environ.get("MORTARMQ_PROGRAMS", "200"))
+FIRST = int(os.environ.get("MORTARMQ_FIRST_PROGRAM", "0"))
+REAL_PROGRAMS = 36
+# How often in a row unchanged code may be found held, before it counts as held for good.
+HOLDS_MAX = 10
+
+pytestmark = pytest.mark.timeout(120 + PROGRAMS)
+
+stories: dict[str, Story] = {}  # by the key of their jobs
+
+
+class Story:
+    """The life of one job: its kills, its deploy, and what has come of them."""
+
+    def __init__(self, seed: int) -> None:
+        self.seed = seed
+        self.draw = draw = random.Random(seed)
+        self.is_async = draw.random() < 0.7
+        drawing = Drawing(draw, self.is_async)
+        self.program = self.old_program = drawing.program()
+        self.edit, self.new_program = drawing.edit(self.program)
+        self.deploy_at = draw.randint(2, 5) if seed % 2 else 0  # the number of a run
+        self.kills = [draw.randint(1, 40) for _ in range(draw.randint(0, 6))]
+        self.runs = self.holds = self.round = 0
+        self.signals: dict[str, bool] = {}  # whether each is sent
+        self.statuses: set[tuple[int, int]] = set()
+        self.faults: list[str] = []
+        self.was_held = False
+        # As of the deploy, and until a restart.
+        self.finished: set[int] = set()
+        self.open_waits: set[str] = set()
+
+    def begin_run(self, job: mortarmq.Job, round: int) -> Life:
+        saved = held_of(job).saved
+        self.runs += 1
+        if round != self.round:
+            self.round, self.finished = round, set()
+        if self.runs == self.deploy_at:
+            self.program = self.new_program
+            nodes = {node.name: node.number for node, _ in self.old_program.walk()}
+            unseen = {call["name"] for call in saved.place or ()}
+            for name, step in saved.steps.items():
+                if step["kind"] == "step" and step["state"] == "done":
+                    self.finished.add(nodes[name])
+                elif step["kind"] not in ("step", "set") and (
+                    step["state"] == "waiting" or (name in unseen and not step.get("order"))
+                ):
+                    self.open_waits.add(name)
+        is_calm = held_of(job).is_trial or saved.holds or not self.kills
+        return Life(self, job, 0 if is_calm else self.kills.pop())
+
+    def advance(self, handle: Any) -> bool:
+        """Do what the job waits for. Report whether it has ended."""
+        info = handle.info()
+        if info.held and self.program is self.new_program:
+            self.program, self.was_held = self.old_program, True  # a rollback must heal it
+        elif info.held:
+            self.holds = info.raw["held"].get("count", self.holds + 1)
+            assert self.holds < HOLDS_MAX, f"{self}: {info.raw['held']['error']}"
+        elif info.suspended:
+            self.holds = 0
+            if unsent := [name for name, is_sent in self.signals.copy().items() if not is_sent]:
+                signal = self.draw.choice(unsent)
+                self.signals[signal] = True
+                with contextlib.suppress(mortarmq.NotFoundError):  # it has ended meanwhile
+                    handle.signal(signal)
+        return info.has_ended
+
+    def judge(self, handle: Any) -> None:
+        assert (handle.info().state, self.faults) == ("done", []), f"{self}: {handle.info().error}"
+        assert not self.open_waits, f"{self} has skipped an open wait"
+        if self.edit == "swap" and self.deploy_at:  # its statuses have no one order
+            return
+        paths = {node.number: path for node, path in self.program.walk()}
+        for key in 0, 1:
+            values = {(r, n) for r, n in self.statuses if n % 2 == key and n in paths}
+            stored = handle.status(f"key{key}")
+            assert stored or not values, f"{self} has lost its status"
+            if stored and stored[1] in paths:
+                for round, number in values:
+                    is_later = precedes(paths[stored[1]], paths[number]) and round == stored[0]
+                    assert not is_later and round <= stored[0], (
+                        f"{self}: n{number} came after {stored}"
+                    )
+
+    def __str__(self) -> str:
+        deploy = f"\nbefore run {self.deploy_at}: {self.new_program}" * bool(self.deploy_at)
+        return f"seed {self.seed}: {self.old_program}{deploy}\n"
+
+
+class Life:
+    """One run. It is killed at the point with the given number."""
+
+    def __init__(self, story: Story, job: mortarmq.Job, points: int) -> None:
+        self.story, self.job, self.points = story, job, points
+        self.is_dead = False
+        self.asked: set[str] = set()
+        held_of(job).life = self
+
+    def may_die(self) -> None:
+        self.points -= 1
+        self.is_dead |= self.points == 0 and not self.job.suspended
+        if self.is_dead:
+            workflow = workflow_of(self.job) or self.job._open_workflow()  # noqa: SLF001
+            raise workflow.stop(mortarmq.RetryLater(0, "killed", count_attempt=False))
+
+    def has_effect(self, node: Node) -> None:
+        if node.number in self.story.finished:
+            self.story.faults.append(f"{node.name} has run again")
+        if skipped := self.story.open_waits:
+            self.story.faults.append(f"{node.name} has run before {skipped}")
+
+    def waits_for(self, name: str, signal: str) -> None:
+        self.story.open_waits.discard(name)
+        if signal:
+            self.story.signals.setdefault(signal, False)
+
+    def has_set_status(self, node: Node) -> None:
+        self.story.statuses.add((self.story.round, node.number))
+
+
+@pytest.fixture(autouse=True)
+def kills_and_haste(monkeypatch: pytest.MonkeyPatch) -> None:
+    persist = run.Run.persist
+
+    async def persist_or_die(self: run.Run, send: Any) -> Any:
+        """A kill may also come before a request, or between its effect and its answer."""
+        life = isinstance(self, Workflow) and getattr(self.job, "life", None)
+        if life:
+            life.may_die()
+        answer = await persist(self, send)
+        if life and not answer.get("suspended"):
+            life.may_die()
+        return answer
+
+    monkeypatch.setattr(run.Run, "persist", persist_or_die)
+    monkeypatch.setattr(run, "_POLL_SECONDS", 0.0002)
+    monkeypatch.setattr(run, "_POLLS_PER_SECOND_MAX", 20_000)
+    monkeypatch.setattr(replay, "_LOOK_SECONDS", 0.0002)
+    monkeypatch.setattr(HeldJob, "patience", 0.03)
+
+
+@pytest.fixture
+def app() -> Iterator[mortarmq.App]:
+    app = mortarmq.App(strict=True, check_replay=True, defaults={"attempts": 5, "backoff": 0})
+    with app.client:
+        yield app
+    stories.clear()
+
+
+def define_tasks(app: mortarmq.App) -> Any:
+    """Return a function that publishes the job of a story."""
+    child = app.task("child")(lambda: None)
+
+    async def coroutine(round: int = 0) -> None:
+        job = mortarmq.current_job()
+        story = stories[job.key]
+        life = story.begin_run(job, round)
+        await Interpreter(life, child, round, story.is_async).run(story.program)
+
+    def plain(round: int = 0) -> None:
+        run_now(coroutine(round))
+
+    tasks = {True: app.task(coroutine), False: app.task(plain)}
+
+    def publish(story: Story) -> Any:
+        stories[str(story.seed)] = story
+        return tasks[story.is_async].options(key=str(story.seed)).publish()
+
+    return publish
+
+
+def test_with_the_fake(app: mortarmq.App) -> None:
+    publish, counts = define_tasks(app), Counter()
+    for seed in range(FIRST, FIRST + PROGRAMS):
+        story = Story(seed)
+        with app.testing() as test:
+            handle = publish(story)
+            for _ in range(1000):
+                test.drain(raise_errors=False)
+                if story.advance(handle):
+                    break
+            story.judge(handle)
+        del stories[str(seed)]
+        has_deploy = 0 < story.deploy_at <= story.runs
+        counts.update(runs=story.runs, deploys=has_deploy, held=story.was_held)
+    print(PROGRAMS, "programs:", dict(counts))
+    assert PROGRAMS < 100 or 0 < counts["held"] < counts["deploys"]
+
+
+def test_with_a_broker(mortarmq_broker: object, app: mortarmq.App) -> None:
+    """Goal: the fake agrees with the broker."""
+    publish = define_tasks(app)
+    living = {story: publish(story) for story in map(Story, range(FIRST, FIRST + REAL_PROGRAMS))}
+    with app.worker(concurrency=4):
+        while living:
+            for story, handle in list(living.items()):
+                if story.advance(handle):
+                    story.judge(living.pop(story))
+            time.sleep(0.02)

@@ -1,0 +1,221 @@
+"""Deploys under real workers, the command `check`, and what the conformance cases cannot say."""
+
+import asyncio
+import contextvars
+import itertools
+import json
+import sys
+import threading
+import time
+import urllib.request
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from types import SimpleNamespace
+from unittest.mock import patch
+
+import pytest
+import refunds
+from conftest import Command, output, until
+
+import mortarmq
+from mortarmq._queues.held import HeldJob
+from mortarmq.testing import Broker
+
+
+@pytest.fixture
+def app(mortarmq_broker: Broker) -> Iterator[mortarmq.App]:
+    app = mortarmq.App(strict=True, check_replay=True)
+    with app.client:
+        yield app
+
+
+@pytest.fixture
+def deploy(command: Command, monkeypatch: pytest.MonkeyPatch):
+    def run(code: str, line: str):
+        monkeypatch.setenv("CODE", code)
+        return command(line)
+
+    return run
+
+
+def put_to_sleep(*jobs: mortarmq.JobHandle) -> None:
+    with refunds.app.worker():
+        until(lambda: all(job.info().suspended for job in jobs))
+
+
+@pytest.mark.parametrize("cure", ["old", "patched"])
+def test_a_refused_refund_is_not_paid(deploy, cure: str) -> None:
+    """Goal: under the worker command the job is held, and a rollback or a patch heals it."""
+    job = refunds.refund.publish(120)
+    put_to_sleep(job)
+    worker = deploy("new", "worker refunds")
+    job.signal("approval", False)
+    until(lambda: job.info().held)
+    worker.terminate()
+    worker.wait()
+    for text in job.info().error, output():
+        assert "wants the step 'pay'" in text and "the wait 'approval'" in text
+        assert "version new" in text and "jobs proceed" in text
+    assert job.info().attempts == 1
+
+    deploy(cure, "worker refunds")
+    assert job.result(60) == "refused"
+    assert not Path("paid").exists()
+
+
+def test_check_finds_it_beforehand(deploy) -> None:
+    small, large = [refunds.refund.publish(120) for _ in range(4)], refunds.refund.publish(500)
+    jobs = [*small, large, refunds.review.publish()]
+    put_to_sleep(*jobs)
+    before = [job.info().raw for job in jobs]
+
+    assert deploy("old", "check refunds").wait() == 0
+    assert "0 of 6 workflows would not" in output()
+    assert deploy("new", "check refunds").wait() == 1
+    assert "task refund: 1 of 5 go on\n  4 would diverge: it wants the step 'pay'" in output()
+    assert "task review: 0 of 1 go on" in output()
+    assert sum(job.id in output() for job in small) == 3
+    assert deploy("new", "check refunds --sample 2").wait() == 1
+    assert " of 2 workflows" in output()
+    assert deploy("patched", "check refunds").wait() == 0
+    assert "patch 'higher-threshold' must stay: 5 on its old path" in output()
+    assert deploy("publishing", "check refunds").wait() == 1
+    assert "5 would raise RuntimeError: check refuses a publish" in output()
+
+    assert [job.info().raw for job in jobs] == before
+    assert refunds.app.get_queue("mail").info().ready == 0
+    assert not Path("paid").exists()
+
+
+def test_check_says_when_a_patch_can_be_retired(deploy) -> None:
+    job = refunds.refund.publish(500)
+    deploy("patched", "worker refunds")
+    until(lambda: job.info().suspended)
+    assert deploy("patched", "check refunds").wait() == 0
+    assert "patch 'higher-threshold' can be retired" in output()
+
+
+def test_a_broker_without_places_is_refused(caplog) -> None:
+    """Goal: the job neither dies nor runs unchecked, and a status still works."""
+    with Broker("--format-version", "7") as broker:
+        app = mortarmq.App(broker.url, strict=True, defaults={"attempts": 1})
+        checked = app.task("checked", check_replay=True)(lambda: pytest.fail("it has run"))
+
+        @app.task
+        def plain() -> None:
+            job = mortarmq.current_job()
+            job.set_status("stage", "asking")
+            job.wait_for_signal("go")
+            job.set_status("stage", "done")
+
+        with app.client, app.worker():
+            job, other = checked.publish(), plain.publish()
+            until(lambda: job.info().error and other.info().suspended)
+            other.signal("go")
+            other.result(60)
+            assert other.status("stage") == "done"
+            assert "format version 8" in job.info().error and not job.info().has_ended
+    assert "upgrade the broker" in caplog.text
+
+
+def test_bad_options_are_refused() -> None:
+    with pytest.raises(ValueError, match="needs strict"):
+        mortarmq.App(check_replay=True)
+    app = mortarmq.App(strict=True)
+    with pytest.raises(ValueError, match="needs strict"):
+        app.task(check_replay=True, strict=False)(lambda: None)
+    with pytest.raises(ValueError, match="needs check_replay"):
+        app.task(retired_patches=["a"])(lambda: None)
+    with pytest.raises(TypeError, match="a list of names"):
+        app.task(check_replay=True, retired_patches="a")(lambda: None)
+
+
+def test_steps_have_durations(app: mortarmq.App, mortarmq_broker: Broker) -> None:
+    @app.task
+    def slow() -> None:
+        mortarmq.current_job().step("nap", time.sleep, 0.02)
+
+    with app.worker():
+        job = slow.publish()
+        job.result(60)
+    url = f"{mortarmq_broker.url}/v1/topics/default/jobs/{job.id}/steps"
+    with urllib.request.urlopen(url) as answer:
+        assert json.load(answer)["items"][0]["duration_ms"] >= 20
+
+
+def test_a_hold_reaches_sentry(app: mortarmq.App, monkeypatch: pytest.MonkeyPatch) -> None:
+    reports, names = [], iter(["old", *["new"] * 100])
+    sentry = SimpleNamespace(capture_exception=lambda error, tags: reports.append(str(error)))
+    monkeypatch.setitem(sys.modules, "sentry_sdk", sentry)
+
+    @app.task
+    def changing() -> None:
+        mortarmq.current_job().wait(next(names), 0.01)
+
+    with app.worker():
+        job = changing.publish()
+        until(lambda: job.info().held)
+    assert "wants the wait 'new'" in reports[0]
+
+
+def test_a_timeout_while_it_waits_for_branches_holds_the_job(app: mortarmq.App) -> None:
+    names = iter(["old", *["new"] * 100])
+
+    @app.task(timeout=0.5, attempts=1)
+    async def changing() -> None:
+        job, name = mortarmq.current_async_job(), next(names)
+        await asyncio.gather(job.wait(name, 0.01), asyncio.sleep(60 if name == "new" else 0))
+
+    with app.worker():
+        job = changing.publish()
+        until(lambda: job.info().held or job.info().has_ended)
+        assert job.info().held
+
+
+def test_a_test_finds_code_that_is_not_deterministic(app: mortarmq.App) -> None:
+    rows = [["a", "b"], ["c"]]
+
+    @app.task
+    def bill() -> None:
+        for row in rows.pop(0):
+            mortarmq.current_job().step(row, int)
+
+    with app.testing() as test:
+        bill.publish()
+        with pytest.raises(Exception, match=r"wants the step 'c'.*not deterministic"):
+            test.drain()
+        assert test.jobs[0].held
+        rows += [["a", "b"]] * 2
+        test.drain()
+        assert (test.jobs[0].state, test.jobs[0].attempts) == ("done", 1)
+
+
+def test_a_thread_that_always_wins_a_semaphore_holds_no_job_for_good(app: mortarmq.App) -> None:
+    """Goal: the first run was lucky, and no replay has that luck again."""
+    runs = itertools.count()
+
+    @app.task
+    def pair() -> None:
+        job, run = mortarmq.current_job(), next(runs)
+        semaphore, is_taken = threading.Semaphore(), threading.Event()
+
+        def branch(name: str) -> None:
+            if (name == "a") == (run == 0):
+                is_taken.wait()
+            with semaphore:
+                is_taken.set()
+                job.wait_for_signal(name)
+
+        with ThreadPoolExecutor(2) as pool:
+            for future in [pool.submit(contextvars.copy_context().run, branch, n) for n in "ab"]:
+                future.result()
+
+    with app.testing() as test, patch.object(HeldJob, "patience", 0.05):
+        job = pair.publish()
+        test.drain()
+        job.signal("b")
+        job.signal("a")
+        for _ in range(3):
+            test.drain(raise_errors=False)
+        assert job.info().state == "done"
