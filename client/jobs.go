@@ -45,7 +45,8 @@ type JobSelection struct {
 
 	// Text is a part of their value, key, name, task or error, and Error a part
 	// of their error. A to Z match in either case. SearchJobs looks at all runs
-	// of a job, and the other calls at its last.
+	// of a job, and at the status and the failed steps of a workflow. The other
+	// calls look at its last run.
 	Text, Error string
 	// Name is their Message.Name. Worker and Version are those of a worker
 	// that ran them, and Parent is the id of the workflow that spawned them.
@@ -84,6 +85,20 @@ func (c *Client) CancelJob(ctx context.Context, queue, id string, opt JobOptions
 // current job.
 func (c *Client) RetryJob(ctx context.Context, queue, id string, opt JobOptions) (api.Job, error) {
 	return c.callJob(ctx, endpoint.RetryJob, queue, id, opt)
+}
+
+// ProceedJob lets a held workflow go on under the code that gets it next, and
+// returns its state. It gives up its open waits, and steps that were renamed
+// run again. A job that is not held refuses.
+func (c *Client) ProceedJob(ctx context.Context, queue, id string, opt JobOptions) (api.Job, error) {
+	return c.callJob(ctx, endpoint.ProceedJob, queue, id, opt)
+}
+
+// WakeJob has a sleeping or held workflow replayed now, and returns its state.
+// Its waits go on, unless a worker finds that its code has changed and holds
+// it. Any other job refuses.
+func (c *Client) WakeJob(ctx context.Context, queue, id string, opt JobOptions) (api.Job, error) {
+	return c.callJob(ctx, endpoint.WakeJob, queue, id, opt)
 }
 
 func (c *Client) callJob(ctx context.Context, e endpoint.Of[api.Job], queue, id string, opt JobOptions) (api.Job, error) {
@@ -140,6 +155,16 @@ func (c *Client) CancelJobs(ctx context.Context, queue string, s JobSelection) (
 // once, unless the queue has the setting retry_keeps_name.
 func (c *Client) RetryJobs(ctx context.Context, queue string, s JobSelection) (uint64, error) {
 	return c.changeJobs(ctx, endpoint.RetryJobs, queue, s)
+}
+
+// ProceedJobs is ProceedJob for the held jobs of a selection, as CancelJobs is.
+func (c *Client) ProceedJobs(ctx context.Context, queue string, s JobSelection) (uint64, error) {
+	return c.changeJobs(ctx, endpoint.ProceedJobs, queue, s)
+}
+
+// WakeJobs is WakeJob for the suspended jobs of a selection, as CancelJobs is.
+func (c *Client) WakeJobs(ctx context.Context, queue string, s JobSelection) (uint64, error) {
+	return c.changeJobs(ctx, endpoint.WakeJobs, queue, s)
 }
 
 func (c *Client) changeJobs(ctx context.Context, e endpoint.Of[api.JobsChanged], queue string, s JobSelection) (changed uint64, err error) {

@@ -18,9 +18,10 @@ const (
 	JobCancelled                 // by an operator, a purge, forced retention or its expiry
 	JobForgotten                 // it has ended, and it is no longer known how
 	JobSuspended                 // a workflow that waits for its children, a signal or a time
+	JobHeld                      // only in a selection: a workflow whose last run has diverged, in whatever state
 )
 
-var jobStateNames = [...]string{"", "delayed", "ready", "blocked", "running", "retrying", "done", "dead", "cancelled", "forgotten", "suspended"}
+var jobStateNames = [...]string{"", "delayed", "ready", "blocked", "running", "retrying", "done", "dead", "cancelled", "forgotten", "suspended", "held"}
 
 // String returns the name of a state, and "" for JobAny.
 func (s JobState) String() string {
@@ -37,9 +38,10 @@ func ParseJobState(name string) (JobState, bool) {
 }
 
 // Ended reports whether the state is an end.
-func (s JobState) Ended() bool { return s >= JobDone && s != JobSuspended }
+func (s JobState) Ended() bool { return s >= JobDone && s != JobSuspended && s != JobHeld }
 
-// Selects reports whether a selection by s has the jobs in a state.
+// Selects reports whether a selection by s has the jobs in a state. No state
+// tells whether JobHeld does.
 func (s JobState) Selects(state JobState) bool { return s == state || s == JobAny && !state.Ended() }
 
 // JobReason says why a job has an end other than JobDone.

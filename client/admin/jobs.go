@@ -32,6 +32,16 @@ func (c *Client) RetryJob(ctx context.Context, queue, id string, o client.JobOpt
 	return c.callJob(ctx, endpoint.RetryJob, queue, id, o)
 }
 
+// ProceedJob is [client.Client.ProceedJob].
+func (c *Client) ProceedJob(ctx context.Context, queue, id string, o client.JobOptions) (api.Job, error) {
+	return c.callJob(ctx, endpoint.ProceedJob, queue, id, o)
+}
+
+// WakeJob is [client.Client.WakeJob].
+func (c *Client) WakeJob(ctx context.Context, queue, id string, o client.JobOptions) (api.Job, error) {
+	return c.callJob(ctx, endpoint.WakeJob, queue, id, o)
+}
+
 // SignalJob is [client.Client.SignalJob].
 func (c *Client) SignalJob(ctx context.Context, queue, id string, s api.Signal, o client.JobOptions) (api.Signalled, error) {
 	args, err := endpoint.SignalArgs(queue, o.Group, id, o.Name, s)
@@ -61,6 +71,16 @@ func (c *Client) CancelJobs(ctx context.Context, queue string, s client.JobSelec
 func (c *Client) RetryJobs(ctx context.Context, queue string, s client.JobSelection, after string) (api.JobsChanged, error) {
 	args := endpoint.JobSelection(s).Args(endpoint.RetryJobs, queue, after, 0)
 	return call(ctx, c, endpoint.RetryJobs, args.With("skip_failed", endpoint.UnlessZero(s.SkipFailed)))
+}
+
+// ProceedJobs is one step of [client.Client.ProceedJobs], as CancelJobs is.
+func (c *Client) ProceedJobs(ctx context.Context, queue string, s client.JobSelection, after string) (api.JobsChanged, error) {
+	return call(ctx, c, endpoint.ProceedJobs, endpoint.JobSelection(s).Args(endpoint.ProceedJobs, queue, after, 0))
+}
+
+// WakeJobs is one step of [client.Client.WakeJobs], as CancelJobs is.
+func (c *Client) WakeJobs(ctx context.Context, queue string, s client.JobSelection, after string) (api.JobsChanged, error) {
+	return call(ctx, c, endpoint.WakeJobs, endpoint.JobSelection(s).Args(endpoint.WakeJobs, queue, after, 0))
 }
 
 // FinishedJobs lists the last 100 jobs of a queue that have run and ended under

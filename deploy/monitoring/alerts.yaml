@@ -176,6 +176,17 @@ groups:
           summary: "Hooks of {{ $labels.topic }} cannot start: {{ $value }}."
           runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/operate/runbooks.md#rb-15-jobs-hooks-or-schedules-are-stuck
 
+      # A rolling deploy holds jobs until a worker of their version takes them.
+      - alert: MortarMQJobsHeld
+        expr: |
+          max by (job, namespace, topic) (mortarmq_group_held_jobs{job=~".*mortarmq.*"}) > 0
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Workflows of {{ $labels.topic }} are held, because their code has changed: {{ $value }}."
+          runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/operate/runbooks.md#rb-17-workflows-are-held
+
       - alert: MortarMQScheduleLate
         expr: |
           max by (job, namespace, topic) (mortarmq_topic_schedule_overdue_seconds{job=~".*mortarmq.*"}) > 60

@@ -394,6 +394,7 @@ tests:
     interval: 1m
     input_series:
       - {series: 'mortarmq_group_hooks_waiting{job="mortarmq",topic="jobs"}', values: 1 0 2x15}
+      - {series: 'mortarmq_group_held_jobs{job="mortarmq",topic="jobs"}', values: 1 0 3x15}
       - {series: 'mortarmq_topic_schedule_overdue_seconds{job="mortarmq",topic="jobs"}', values: 0+60x15}
       - {series: 'mortarmq_results_dropped_total{job="mortarmq",instance="a"}', values: 0 0 1x20}
     alert_rule_test:
@@ -405,6 +406,14 @@ tests:
             exp_annotations:
               summary: "Hooks of jobs cannot start: 2."
               runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/operate/runbooks.md#rb-15-jobs-hooks-or-schedules-are-stuck
+      - {eval_time: 11m, alertname: MortarMQJobsHeld, exp_alerts: []}
+      - eval_time: 13m
+        alertname: MortarMQJobsHeld
+        exp_alerts:
+          - exp_labels: {severity: warning, job: mortarmq, topic: jobs}
+            exp_annotations:
+              summary: "Workflows of jobs are held, because their code has changed: 3."
+              runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/operate/runbooks.md#rb-17-workflows-are-held
       - {eval_time: 5m, alertname: MortarMQScheduleLate, exp_alerts: []}
       - eval_time: 8m
         alertname: MortarMQScheduleLate

@@ -196,6 +196,24 @@ var (
 		takes(api.Signal{}), onHTTP("signal_named", "POST /jobs/signal"))
 )
 
+// Held workflows. No change is repeatable: it could hit a later hold.
+var (
+	ProceedJob = row[api.Job]("POST /v1/queues/{name}/jobs/{job}/proceed", forOperators, "group",
+		"let a held job give up its open waits, and go on under the new code",
+		onHTTP("proceed_job", "POST /jobs/{job}/proceed"))
+	WakeJob = row[api.Job]("POST /v1/queues/{name}/jobs/{job}/wake", forOperators, "group",
+		"have a sleeping or held job replayed now",
+		onHTTP("wake_job", "POST /jobs/{job}/wake"))
+	ProceedJobs = row[api.JobsChanged]("POST /v1/queues/{name}/jobs/proceed", forOperators, jobChange+" after name",
+		"?state=held&task=T&error=E&after=NEXT: let many held jobs proceed; ?name=N: that of a name",
+		onHTTP("proceed_jobs", "POST /jobs/proceed"), httpParams(jobChange+" name"))
+	WakeJobs = row[api.JobsChanged]("POST /v1/queues/{name}/jobs/wake", forOperators, jobChange+" after name",
+		"?state=S&task=T&after=NEXT: wake many jobs; ?name=N: that of a name",
+		onHTTP("wake_jobs", "POST /jobs/wake"), httpParams(jobChange+" name"))
+	ProceedSelected = row[api.JobsChanged]("POST /v1/queues/{name}/jobs/proceed/selected", forOperators, "group state jobs",
+		"?jobs=JOB,JOB: let some held jobs proceed")
+)
+
 // Schedules.
 var (
 	Schedules = row[api.Schedules]("GET /v1/queues/{name}/schedules", forReaders, "after max",

@@ -104,6 +104,8 @@ var rightsCases = []struct{ request, who string }{
 	{"POST /v1/queues/a.b/jobs/jkpc6tewa7tnpe001hpjg/rerun", "mover"}, {"POST /v1/queues/a/jobs/jkpc6tewa7tnpe001hpjg/rerun", ""},
 	{"POST /v1/queues/a.b/jobs/retry?error=x&dry_run=true", "operate mover"}, {"DELETE /v1/queues/a/jobs?text=x&count=1", ""},
 	{"GET /v1/queues/a.b/workflows", "consume read operate mover"}, {"GET /v1/queues/a/workflows", ""},
+	{"POST /v1/queues/a.b/jobs/proceed?state=held", "operate mover"}, {"POST /v1/queues/a/jobs/proceed?state=held", ""},
+	{"POST /v1/queues/a.b/jobs/wake?task=t", "operate mover"}, {"POST /v1/queues/a/jobs/wake?task=t", ""},
 	{"GET /v1/backups/1", ""}, {"DELETE /v1/backups/1", ""}, {"POST /v1/backups/completed", ""},
 	{"POST /v1/leader/transfer", ""}, {"DELETE /v1/groups/theirs", ""},
 	{"DELETE /v1/groups/ours", "operate"}, // then it is gone

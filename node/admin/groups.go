@@ -225,6 +225,7 @@ func explanationBody(x *inspect.Explanation) Explanation {
 	b.Receives = x.Receives
 	b.Retrying = x.Counts.Retrying
 	b.Suspended = x.Counts.Suspended
+	b.HeldJobs = x.Counts.HeldJobs
 	b.BlockedBy = Uint64(x.BlockedBy)
 	b.BlockingJob = x.BlockingJob
 	if x.Priorities != nil {

@@ -26,10 +26,12 @@ import (
 // The states that each request about many jobs takes. JobAny is the default.
 var (
 	cancelStates = []wire.JobState{
-		wire.JobAny, wire.JobDelayed, wire.JobReady, wire.JobBlocked, wire.JobRunning, wire.JobRetrying, wire.JobSuspended, wire.JobDead,
+		wire.JobAny, wire.JobDelayed, wire.JobReady, wire.JobBlocked, wire.JobRunning, wire.JobRetrying, wire.JobSuspended, wire.JobHeld, wire.JobDead,
 	}
-	retryStates = []wire.JobState{wire.JobAny, wire.JobDelayed, wire.JobRetrying, wire.JobDead}
-	listStates  = append(slices.Clone(cancelStates), wire.JobCancelled)
+	retryStates   = []wire.JobState{wire.JobAny, wire.JobDelayed, wire.JobRetrying, wire.JobDead}
+	proceedStates = []wire.JobState{wire.JobAny, wire.JobHeld}
+	wakeStates    = []wire.JobState{wire.JobAny, wire.JobSuspended, wire.JobHeld}
+	listStates    = append(slices.Clone(cancelStates), wire.JobCancelled)
 )
 
 // jobQuery returns a query about the jobs of the queue in the path, and about
@@ -214,7 +216,7 @@ func skipsFailed(p *params) bool {
 	return text == "true"
 }
 
-// changeJob returns the handler that cancels or retries one job.
+// changeJob returns the handler that changes one job.
 func (h *handler) changeJob(kind inspect.QueryKind) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		p := readParams(r)
@@ -227,6 +229,10 @@ func (h *handler) changeJob(kind inspect.QueryKind) http.HandlerFunc {
 		if p.failure != nil {
 			p.failure.reply(w)
 			return
+		}
+		// Of two jobs with one name only the older has started.
+		if kind == inspect.QueryProceed || kind == inspect.QueryWake {
+			q.Jobs.IDs = q.Jobs.IDs[len(q.Jobs.IDs)-1:]
 		}
 		a, f := h.query(r.Context(), q, changeTimeout)
 		if f != nil {
@@ -262,6 +268,19 @@ func changedBody(a *inspect.Answer) api.JobsChanged {
 	return body
 }
 
+// changedState returns the state that a change of many jobs selects.
+func changedState(kind inspect.QueryKind, given wire.JobState) wire.JobState {
+	switch {
+	case given != wire.JobAny:
+		return given
+	case kind == inspect.QueryProceed:
+		return wire.JobHeld
+	case kind == inspect.QueryWake:
+		return wire.JobSuspended
+	}
+	return given
+}
+
 // selectedMax bounds the parameter jobs. So many ids fit into the URI of a
 // change, also beside the longest names.
 const selectedMax = 50
@@ -272,7 +291,7 @@ func (h *handler) changeSelected(kind inspect.QueryKind, states []wire.JobState)
 	return func(w http.ResponseWriter, r *http.Request) {
 		p := readParams(r)
 		q := selectJobs(r, p, states)
-		q.Kind = kind
+		q.Kind, q.Jobs.State = kind, changedState(kind, q.Jobs.State)
 		q.Jobs.IDs = p.jobIDs(strings.Split(p.required("jobs"), ","))
 		if len(q.Jobs.IDs) > selectedMax {
 			p.fail("jobs may have %d ids", selectedMax)

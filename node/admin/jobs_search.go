@@ -350,7 +350,7 @@ func (s *jobSearch) selects(j *pastJob) bool {
 	if s.filter.Parent.Sequence != 0 && (j.Parent == nil || j.Parent.Job != s.filter.Parent.String()) {
 		return false
 	}
-	return open == 0 && (s.state == wire.JobAny || s.state == j.Reported())
+	return open == 0 && j.IsIn(s.state)
 }
 
 func (s *jobSearch) add(j *pastJob) {
@@ -432,7 +432,7 @@ func (s *jobSearch) searchList(ctx context.Context, q *searchedQueue, list quest
 	slices.SortFunc(ids, func(a, b wire.JobID) int { return cmp.Compare(b.Sequence, a.Sequence) })
 	for _, id := range ids {
 		j, f := s.lookUpOnce(ctx, q, id, 0)
-		if j != nil && (s.state == wire.JobAny || s.state == j.Reported()) {
+		if j != nil && j.IsIn(s.state) {
 			s.add(j)
 		}
 		if f != nil || s.isFull() {

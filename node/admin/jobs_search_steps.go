@@ -70,7 +70,7 @@ func (s *jobSearch) searchStepsPage(ctx context.Context, q *searchedQueue) *fail
 // selectsBySteps reports whether a job is selected with the conditions that its
 // steps meet, and was not found without them.
 func (s *jobSearch) selectsBySteps(j *pastJob, bySteps jobfilter.Conditions) bool {
-	if s.state != wire.JobAny && s.state != j.Reported() {
+	if !j.IsIn(s.state) {
 		return false
 	}
 	if s.filter.Parent.Sequence != 0 && (j.Parent == nil || j.Parent.Job != s.filter.Parent.String()) {

@@ -174,7 +174,7 @@ func (h *handler) changeJobs(kind inspect.QueryKind, states []wire.JobState) htt
 
 func (c *jobsChange) read(p *params) {
 	c.list.Max, c.list.Jobs.Brief = inspect.JobsMax, true
-	c.states = []wire.JobState{c.list.Jobs.State}
+	c.states = []wire.JobState{changedState(c.kind, c.list.Jobs.State)}
 	c.dryRun, c.count = p.Get("dry_run") == "true", p.number("count", math.MaxUint64, 0, math.MaxInt64)
 	// A script with an unset variable must not change all jobs.
 	isEmpty := func(name string) bool { return p.Has(name) && p.Get(name) == "" }

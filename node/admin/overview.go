@@ -33,6 +33,7 @@ var sortKeys = map[string]func(*api.TopicOverview) float64{
 	"ready":     func(t *api.TopicOverview) float64 { return float64(t.Ready) },
 	"in_flight": func(t *api.TopicOverview) float64 { return float64(t.InFlight) },
 	"delayed":   func(t *api.TopicOverview) float64 { return float64(t.Delayed) },
+	"held_jobs": func(t *api.TopicOverview) float64 { return float64(t.HeldJobs) },
 	"suspended": func(t *api.TopicOverview) float64 { return float64(t.Suspended) },
 	"blocked":   func(t *api.TopicOverview) float64 { return float64(t.Blocked) },
 	"waiting": func(t *api.TopicOverview) float64 {

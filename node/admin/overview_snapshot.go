@@ -277,6 +277,7 @@ func (c *snapshot) addOutcomes(last *snapshot, item *api.GroupOverview, g *inspe
 		c.outcomes[g.Name] = o
 	}
 	item.Retrying, item.Suspended, item.Limited = g.Retrying, g.Suspended, g.Limited
+	item.HeldJobs = g.HeldJobs
 	item.DonePerSecond, item.FailedPerSecond = o.rates()
 	present := g.Workers - g.GoneWorkers
 	item.Workforce = api.Workforce{Workers: present, Gone: g.GoneWorkers, OnProbation: g.OnProbation, Failing: count(o.isFailing(g.Retrying))}
@@ -301,6 +302,7 @@ func addCounts(sum, c *api.Counts) {
 	sum.OutPerSecond += c.OutPerSecond
 	sum.Retrying += c.Retrying
 	sum.Suspended += c.Suspended
+	sum.HeldJobs += c.HeldJobs
 	sum.ReadyLetters += c.ReadyLetters
 	sum.BlockedLetters += c.BlockedLetters
 	sum.DonePerSecond += c.DonePerSecond

@@ -102,6 +102,12 @@ func (h *handler) handlers() map[*endpoint.Endpoint]http.HandlerFunc {
 		endpoint.Signal:      h.signal,
 		endpoint.SignalNamed: h.signal,
 
+		endpoint.ProceedJob:      h.changeJob(inspect.QueryProceed),
+		endpoint.WakeJob:         h.changeJob(inspect.QueryWake),
+		endpoint.ProceedJobs:     orNamed(h.changeJobs(inspect.QueryProceed, proceedStates), h.changeJob(inspect.QueryProceed)),
+		endpoint.WakeJobs:        orNamed(h.changeJobs(inspect.QueryWake, wakeStates), h.changeJob(inspect.QueryWake)),
+		endpoint.ProceedSelected: h.changeSelected(inspect.QueryProceed, proceedStates),
+
 		endpoint.Schedules:      h.schedules,
 		endpoint.Schedule:       h.schedule,
 		endpoint.SetSchedule:    h.scheduleSet,

@@ -290,6 +290,7 @@ func (i *Inspector) addPartition(gs *GroupStats, g *machine.GroupView, p op.Part
 	gs.Blocked += n.Blocked
 	gs.Retrying += n.Retrying
 	gs.Suspended += n.Suspended
+	gs.HeldJobs += n.HeldJobs
 	if g.Shared {
 		for level, jobs := range i.byPriority(g, p) {
 			gs.Priorities[level].Waiting += jobs.count

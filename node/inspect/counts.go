@@ -14,6 +14,7 @@ type Counts struct {
 	Dead      uint64 // waiting for their dead letter
 	Retrying  uint64 // of Delayed, those that wait for a backoff
 	Suspended uint64 // of Delayed, the workflows in a wait
+	HeldJobs  uint64 // held workflows, which also count as suspended, ready or in flight
 }
 
 func (c *Counts) add(other Counts) {
@@ -24,6 +25,7 @@ func (c *Counts) add(other Counts) {
 	c.Dead += other.Dead
 	c.Retrying += other.Retrying
 	c.Suspended += other.Suspended
+	c.HeldJobs += other.HeldJobs
 }
 
 // counts returns the counts of one partition of a group, whose cursor is c.
@@ -33,7 +35,10 @@ func (i *Inspector) counts(g *machine.GroupView, p op.PartitionID, c *machine.Cu
 	}
 	if g.Shared {
 		n := i.view.Counts(g.ID, p, i.source.LogTime())
-		return Counts{Ready: n.Ready, InFlight: n.InFlight, Delayed: n.Delayed, Blocked: n.Blocked, Dead: n.Dead, Retrying: n.Retrying, Suspended: n.Suspended}
+		return Counts{
+			Ready: n.Ready, InFlight: n.InFlight, Delayed: n.Delayed, Blocked: n.Blocked, Dead: n.Dead, Retrying: n.Retrying, Suspended: n.Suspended,
+			HeldJobs: uint64(i.view.HeldIn(g.ID, p)),
+		}
 	}
 	n := Counts{InFlight: uint64(i.sessions.Explain(g.ID, p).Out), Delayed: i.backlog(g, p, c).Delayed, Dead: uint64(c.Dead)}
 	// The sessions still count a message that a Drop took from its consumer.

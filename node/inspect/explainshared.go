@@ -20,6 +20,7 @@ const (
 	HoldGroupsFull  Hold = "groups_full"  // groups_max_bytes is used up
 	HoldProbation   Hold = "probation"    // messages are ready, and only failing workers ask for them
 	HoldSuspended   Hold = "suspended"    // workflows wait for children, signals or times
+	HoldHeldJobs    Hold = "held_jobs"    // the code of workflows no longer fits their steps
 
 	HoldNoDeadLetterTopic Hold = "no_dead_letter_topic" // the topic that is named for dead letters does not exist
 )
@@ -53,7 +54,7 @@ func (i *Inspector) reasonShared(t machine.TopicView, g machine.GroupView, x *Ex
 	if jobs, ok := i.sessions.(jobSessions); ok && x.BlockedBy != 0 {
 		x.BlockingJob = i.view.JobID(jobs.JobTag(t.ID), t.ID, op.PartitionID(x.Partition), op.Sequence(x.BlockedBy)).String()
 	}
-	return hold, why + s.burstNote() + s.indexNote()
+	return hold, why + s.burstNote() + s.indexNote() + s.heldNote(hold)
 }
 
 func (s *sharedStall) reason(t machine.TopicView) (Hold, string) {
@@ -173,6 +174,8 @@ func (s *sharedStall) behind(part op.PartitionID, seq op.Sequence) string {
 		return text + "is in flight (attempt " + utoa(uint64(d.Attempts)) + ")"
 	case d.State == machine.DeliveryDead:
 		return text + "waits for its dead letter"
+	case s.view.NextHeld(s.group.ID, part, seq) == seq:
+		return text + "is a held workflow"
 	case d.Suspended:
 		return text + "is a suspended workflow"
 	default:
@@ -217,6 +220,11 @@ func (s *sharedStall) dead(t machine.TopicView) (Hold, string) {
 
 // notDue explains a partition whose messages all wait for a backoff or a delay.
 func (s *sharedStall) notDue() (Hold, string) {
+	if s.x.Counts.HeldJobs > 0 {
+		return HoldHeldJobs, "nothing is ready, with " + counted(s.x.Counts.HeldJobs, "held workflow") + " such as " +
+			s.message(s.view.NextHeld(s.group.ID, s.part, 1)) + ", whose code no longer fits its steps: " +
+			"roll the deploy back or add a patch; mortarmq jobs list --state held has the errors"
+	}
 	delayed := s.x.Backlog.Next
 	if retry, ok := s.queue.NextRetry(machine.Delayed{}); ok {
 		d, _ := s.queue.Delivery(retry.Sequence)
@@ -229,6 +237,14 @@ func (s *sharedStall) notDue() (Hold, string) {
 	}
 	return s.reasonIdle(HoldDelayed, "everything is settled but "+counted(s.counts.Delayed, "message")+" with a delay: "+
 		s.message(delayed.Sequence)+" is due in "+seconds(s.until(delayed.Due)))
+}
+
+// heldNote mentions held workflows beside another reason.
+func (s *sharedStall) heldNote(hold Hold) string {
+	if s.x.Counts.HeldJobs == 0 || hold == HoldHeldJobs {
+		return ""
+	}
+	return "; the partition also has " + counted(s.x.Counts.HeldJobs, "held workflow") + " (mortarmq jobs list --state held)"
 }
 
 // hasDeadline reports false for the due time of a workflow that may wait for

@@ -358,6 +358,12 @@ func (i *Inspector) readStepNames(g *JobGroup, j *JobInfo) bool {
 	return !isReading
 }
 
+// IsIn reports whether a job is in a state, or for wire.JobHeld is held. Every
+// job is in wire.JobAny.
+func (j *JobInfo) IsIn(state wire.JobState) bool {
+	return state == wire.JobAny || state == j.Reported() || state == wire.JobHeld && j.Held != nil
+}
+
 // Replacement returns the job that has replaced this one. Its Sequence is 0 for
 // none.
 func (j *JobInfo) Replacement() wire.JobID {
@@ -627,7 +633,8 @@ func (i *Inspector) listJob(q *Query, g *JobGroup, w *Wait, a *Answer) (goesOn, 
 		return false, false
 	}
 	isPast := view.State == wire.JobDead && view.HasEndTime && !view.LetterLive // its dead letter is redriven or purged
-	if !want.State.Selects(view.Reported()) || isPast {
+	job := op.Origin{Group: g.ID, Partition: at.Partition, Sequence: at.Sequence}
+	if !i.view.IsSelected(job, view.Reported(), want.State) || isPast {
 		return true, false
 	}
 

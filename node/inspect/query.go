@@ -71,6 +71,9 @@ const (
 	QueryTyped // Topic, Group, Typed -> Typed
 
 	QuerySignal // a change: Topic, Jobs, Login -> Changed, 0 for a repeat; Jobs
+
+	QueryProceed // as QueryCancel
+	QueryWake    // likewise
 )
 
 // IsChange reports whether queries of the kind put ops into the log or hand
@@ -80,7 +83,7 @@ func (k QueryKind) IsChange() bool {
 	case QueryGroupReset, QueryGroupDelete, QueryGroupPurge, QueryRedrive, QueryMove, QueryPurge,
 		QueryPublish, QuerySet, QueryConfigure, QueryBarrier, QueryTransfer, QueryCancel, QueryRetry:
 		return true
-	case QueryScheduleChange, QuerySignal:
+	case QueryScheduleChange, QuerySignal, QueryProceed, QueryWake:
 		return true
 	default:
 		return false

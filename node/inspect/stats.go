@@ -161,5 +161,7 @@ type GroupStats struct {
 	OldestDueMillis uint64
 	HasOldestDue    bool
 
+	HeldJobs uint64 // as in Counts
+
 	Tasks []activity.Task // only where Query names no topic and no group
 }

@@ -37,7 +37,7 @@ func (m *Machine) changeJobs(o *op.Op, res *Result) {
 			if !m.cancelDeadWorkflow(g, o.Partition, seq) {
 				continue
 			}
-		case !ok || !o.OnlyState().Selects(j.State) || j.Cancelling:
+		case !ok || !m.View().IsSelected(op.Origin{Group: g.id, Partition: o.Partition, Sequence: seq}, j.State, o.OnlyState()) || j.Cancelling:
 			continue
 		case o.Kind == op.KindCancel:
 			m.cancel(g, o.Partition, seq, causeOf(wire.JobReasonCancelled))

@@ -111,6 +111,15 @@ func (m *Machine) endedJob(g *group, p op.PartitionID, seq op.Sequence, now dela
 	return j
 }
 
+// IsSelected reports whether a selection has a job that is in a state.
+func (v View) IsSelected(job op.Origin, state, selection wire.JobState) bool {
+	if selection == wire.JobHeld {
+		_, isHeld := v.Hold(job)
+		return isHeld
+	}
+	return selection.Selects(state)
+}
+
 // JobPosition is a place in a list of jobs. Running jobs are in the order of
 // their receives, and all others in that of their sequences, with Receive 0.
 type JobPosition struct {
@@ -130,6 +139,8 @@ func (v View) NextJob(id op.GroupID, p op.PartitionID, state wire.JobState, from
 		kind = endDead
 	case wire.JobRunning:
 		return v.m.nextRunning(g, p, from)
+	case wire.JobHeld:
+		return JobPosition{Sequence: v.NextHeld(id, p, seq)}
 	default:
 		return JobPosition{Sequence: v.m.nextUnsettled(g, p, state, seq, now)}
 	}

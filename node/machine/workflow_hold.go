@@ -206,6 +206,15 @@ func (v View) HeldJobs(id op.GroupID) (held int) {
 	return held
 }
 
+// HeldIn counts the held jobs of a partition.
+func (v View) HeldIn(id op.GroupID, p op.PartitionID) int {
+	t := workflowsOf(v.m)
+	if t.holds.Len() == 0 {
+		return 0
+	}
+	return t.heldIn[v.jobRef(op.Origin{Group: id, Partition: p}).lane]
+}
+
 // NextHeld returns the first held job of a partition from a sequence on, or 0.
 func (v View) NextHeld(id op.GroupID, p op.PartitionID, from op.Sequence) op.Sequence {
 	return workflowsOf(v.m).holds.nextJob(v.jobRef(op.Origin{Group: id, Partition: p, Sequence: from}))

@@ -48,6 +48,8 @@ type Explanation struct {
 	BlockingJob string `json:"blocking_job,omitempty"`
 	// Priorities is a pointer so that explanations can be compared.
 	Priorities *[]PriorityCount `json:"priorities,omitempty"`
+	// HeldJobs is as in Backlog.
+	HeldJobs uint64 `json:"held_jobs,omitempty"`
 }
 
 // Group is an item of /v1/groups. The body of /v1/groups/{name} is one with

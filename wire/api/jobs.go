@@ -36,6 +36,10 @@ const (
 // is never the State of a Job: see Job.Suspended.
 const JobSuspended = "suspended"
 
+// JobHeld selects the workflows whose code no longer fits their steps. It is
+// never the State of a Job either: see Job.Held.
+const JobHeld = "held"
+
 // Job is a job of a queue, or of another shared group. What does not apply to
 // its state, or is no longer stored, is left out.
 type Job struct {

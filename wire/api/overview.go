@@ -27,6 +27,8 @@ type Counts struct {
 	// minute.
 	DonePerSecond   float32 `json:"done_per_second"`
 	FailedPerSecond float32 `json:"failed_per_second"`
+	// HeldJobs is as in Backlog.
+	HeldJobs uint64 `json:"held_jobs,omitempty"`
 }
 
 // Workforce sums up the workers of shared groups, and how they fare.

@@ -78,6 +78,9 @@ type Backlog struct {
 	Retrying uint64 `json:"retrying"`
 	// Suspended is the part of Delayed that is workflows in a wait.
 	Suspended uint64 `json:"suspended,omitempty"`
+	// HeldJobs counts the workflows whose code no longer fits their steps. Each
+	// also counts as suspended, or while it is offered as ready or in flight.
+	HeldJobs uint64 `json:"held_jobs,omitempty"`
 }
 
 // Queue is the body of /v1/queues/{name}: a topic with its default group. A

@@ -49,6 +49,11 @@ var handlers = map[*endpoint.Endpoint]handler{
 	endpoint.RetryJobs:  {serve: orNamed(request.changeJobs, changeJob(endpoint.RetryJob))},
 	endpoint.Purge:      {serve: request.purgeDead},
 
+	endpoint.ProceedJob:  {serve: changeJob(endpoint.ProceedJob)},
+	endpoint.WakeJob:     {serve: changeJob(endpoint.WakeJob)},
+	endpoint.ProceedJobs: {serve: orNamed(request.changeJobs, changeJob(endpoint.ProceedJob))},
+	endpoint.WakeJobs:    {serve: orNamed(request.changeJobs, changeJob(endpoint.WakeJob))},
+
 	endpoint.SearchJobs:  {serve: request.forwardPage},
 	endpoint.JobHistory:  {serve: request.forwardPage},
 	endpoint.TaskHistory: {serve: request.forwardPage},

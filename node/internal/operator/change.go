@@ -78,7 +78,7 @@ func (c *change) advance(q *waitingQuery) bool {
 		c.continueMove(q)
 	case q.Kind == inspect.QueryGroupPurge:
 		c.continueGroupPurge(q)
-	case q.Kind == inspect.QueryCancel, q.Kind == inspect.QueryRetry:
+	case q.Kind == inspect.QueryCancel, q.Kind == inspect.QueryRetry, q.Kind == inspect.QueryProceed, q.Kind == inspect.QueryWake:
 		c.continueJobs(q)
 	default:
 		c.continueReset(q)
@@ -155,7 +155,8 @@ func (c *change) begin(q *waitingQuery) {
 		c.proposeSchedule(&q.Query)
 	case inspect.QueryMove:
 		c.beginMove(q)
-	case inspect.QueryCancel, inspect.QueryRetry: // continueJobs checks them in each turn
+	case inspect.QueryCancel, inspect.QueryRetry, inspect.QueryProceed, inspect.QueryWake:
+		c.checkHolds(&q.Query) // continueJobs checks the rest in each turn
 	case inspect.QueryBarrier:
 		c.proposeOrEnd(host.Barrier())
 		c.ended = true

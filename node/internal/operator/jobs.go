@@ -88,6 +88,8 @@ func (c *change) changeNext(q *waitingQuery) bool {
 	c.work.Visit(1)
 	isDead := q.Jobs.State == wire.JobDead || q.Jobs.State == wire.JobAny && j.State == wire.JobDead
 	switch {
+	case q.Kind == inspect.QueryProceed, q.Kind == inspect.QueryWake:
+		return c.proceedOrWake(q, *root, &j)
 	case q.Jobs.FromStep != "" && !c.forgetSteps(q, &j):
 		return false
 	case !isDead:
@@ -318,10 +320,10 @@ func (c *change) reportJobs(q *inspect.Query, a *inspect.Answer) {
 	if !ok {
 		return
 	}
-	// Callers look for the state after a cancel, and the successor after a
-	// retry.
+	// Callers look for the successor after a retry, and otherwise for the state
+	// of the current job.
 	id := q.Jobs.IDs[0]
-	if q.Kind == inspect.QueryCancel {
+	if q.Kind != inspect.QueryRetry && q.Kind != inspect.QuerySignal {
 		c.jobs.group = g // it may have been replaced since the last op
 		id = g.JobID(c.target(q.Jobs, id))
 	} else if c.jobs.retried.Sequence != 0 {

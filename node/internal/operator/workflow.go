@@ -63,14 +63,16 @@ func (c *change) proposeWorkflow(x *op.WorkflowChange) bool {
 
 // onWorkflowApplied records the result of proposeWorkflow.
 func (c *change) onWorkflowApplied(o *op.Op, res *machine.Result) {
-	switch {
+	switch x := o.WorkflowChange(); {
 	case res.Code == wire.CodeUnknownDelivery: // an operator has no receipt
 		c.end(wire.CodeUnknownJob, res.Message)
+	case x.Action == op.WorkflowProceed, x.Action == op.WorkflowWake:
+		c.onHoldApplied(x.Job, res)
 	case res.Code != wire.CodeOK:
 		c.end(res.Code, res.Message)
-	case o.WorkflowChange().Action == op.WorkflowSignal && !res.Deduplicated:
+	case x.Action == op.WorkflowSignal && !res.Deduplicated:
 		c.jobs.changed++
-	case o.WorkflowChange().Action == op.WorkflowForget:
+	case x.Action == op.WorkflowForget:
 		c.jobs.forgot = true
 	}
 }

@@ -97,7 +97,7 @@ func commands() []command {
 			columns: workerColumns, details: workersHelp},
 		{name: "jobs show", args: "QUEUE [JOB]", summary: "show the state of a job, and its last error", run: withAdmin(jobsShow), flags: withNameFlag(jobFlags),
 			columns: jobFactColumns,
-			details: "state is delayed, ready, blocked, running, retrying, suspended, done, dead, cancelled or forgotten.\n" +
+			details: "state is delayed, ready, blocked, running, retrying, suspended, held, done, dead, cancelled or forgotten.\n" +
 				"Each line of the error has a row, and so has each step of a workflow.\n" +
 				"With the setting history_ms each run has a row too, followed by its log and its error."},
 		{name: "jobs wait", args: "QUEUE [JOB]", summary: "wait until a job has ended, and show it", run: jobsWait, flags: jobsWaitFlags,
@@ -121,7 +121,7 @@ func commands() []command {
 		{name: "jobs rerun", args: "QUEUE JOB", summary: "publish a finished job's arguments as a new job", run: withAdmin(jobsRerun),
 			columns: columnList("job")},
 		{name: "jobs cancel", args: "QUEUE [JOB]", summary: "cancel a job, or all that filters select",
-			run: withAdmin(jobsCancel), flags: jobsChangeFlags("delayed, ready, blocked, running, retrying, suspended, or dead for workflows"),
+			run: withAdmin(jobsCancel), flags: jobsChangeFlags("delayed, ready, blocked, running, retrying, suspended, held, or dead for workflows"),
 			destructive: true, columns: changedJobColumns,
 			details: "With filters: changed.\nThe worker of a running job is told to stop it.\n" +
 				"Each job starts its on_cancel hook, if it has one. A purge starts none."},
@@ -129,6 +129,13 @@ func commands() []command {
 			run: withAdmin(jobsRetry), flags: jobsRetryFlags, columns: changedJobColumns,
 			details: "With filters: changed.\nWithout --state, a retry by error, text, worker or version selects retrying and dead jobs.\n" +
 				"A dead job is published again, and successor is its new id."},
+		{name: "jobs proceed", args: "QUEUE [JOB]", summary: "let a held workflow go on under the new code, or all that filters select",
+			run: withAdmin(jobsProceed), flags: jobsChangeFlags("held"), destructive: true, columns: changedJobColumns,
+			details: "With filters: changed.\nEach job gives up its open waits, and a step that was renamed runs again.\n" +
+				"A rollback or a patch heals held jobs without that."},
+		{name: "jobs wake", args: "QUEUE [JOB]", summary: "have a sleeping or held workflow replayed now, or all that filters select",
+			run: withAdmin(jobsWake), flags: jobsChangeFlags("suspended or held"), columns: changedJobColumns,
+			details: "With filters: changed.\nIts waits go on. If its code no longer fits its steps, it is held, and can then proceed."},
 		{name: "jobs signal", args: "QUEUE [JOB] SIGNAL [VALUE]", summary: "send a signal to a workflow", run: withAdmin(jobsSignal), flags: jobsSignalFlags,
 			columns: columnList("job deduplicated"),
 			details: "VALUE is JSON. The signal is kept until the job waits for it."},

@@ -208,11 +208,15 @@ func (c *call) addCompletion(cmd *cobra.Command, row *command) {
 	case "groups reset":
 		flags["to"] = flags["from"]
 	case "jobs list":
-		flags["state"] = words("delayed", "ready", "blocked", "running", "retrying", "suspended", "dead", "cancelled")
+		flags["state"] = words("delayed", "ready", "blocked", "running", "retrying", "suspended", "held", "dead", "cancelled")
 	case "jobs search":
-		flags["state"] = words("delayed", "ready", "blocked", "running", "retrying", "suspended", "done", "dead", "cancelled")
+		flags["state"] = words("delayed", "ready", "blocked", "running", "retrying", "suspended", "held", "done", "dead", "cancelled")
 	case "jobs cancel":
-		flags["state"] = words("delayed", "ready", "blocked", "running", "retrying", "suspended")
+		flags["state"] = words("delayed", "ready", "blocked", "running", "retrying", "suspended", "held")
+	case "jobs proceed":
+		flags["state"] = words("held")
+	case "jobs wake":
+		flags["state"] = words("suspended", "held")
 	case "jobs retry":
 		flags["state"] = words("delayed", "retrying", "dead")
 	}

@@ -76,6 +76,9 @@ func explain(ctx context.Context, c *call, a *admin.Client) error {
 		if x.Suspended > 0 {
 			t.row("suspended", x.Suspended)
 		}
+		if x.HeldJobs > 0 {
+			t.row("held_jobs", x.HeldJobs)
+		}
 		if x.BlockingJob != "" {
 			t.row("blocking_job", x.BlockingJob)
 		}

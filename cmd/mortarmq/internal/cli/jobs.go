@@ -67,7 +67,7 @@ func jobsChangeFlags(states string) func(*pflag.FlagSet, *call) {
 }
 
 func jobsListFlags(f *pflag.FlagSet, c *call) {
-	jobsFlags("delayed, ready, blocked, running, retrying, suspended, dead or cancelled; by default all that have not ended")(f, c)
+	jobsFlags("delayed, ready, blocked, running, retrying, suspended, held, dead or cancelled; by default all that have not ended")(f, c)
 	f.Func("limit", "at most this `number`", setPositive(&c.values.(*jobsOptions).limit))
 }
 
@@ -90,7 +90,11 @@ func jobsShow(ctx context.Context, c *call, a *admin.Client) error {
 			return err
 		}
 	}
-	return c.printJob(&shown)
+	if err := c.printJob(&shown); err != nil {
+		return err
+	}
+	c.noteWorkflow(&shown.Job)
+	return nil
 }
 
 func (c *call) printJob(j *shownJob) error {
@@ -321,7 +325,9 @@ func jobsRetry(ctx context.Context, c *call, a *admin.Client) error {
 		return err
 	}
 	c.relayWarning(j.Warning)
-	if j.Suspended {
+	if j.Held != nil {
+		c.notef("a retry does not end the hold of a workflow: mortarmq jobs show names the cures")
+	} else if j.Suspended {
 		c.notef("a retry does not end the wait of a workflow: mortarmq jobs show says what it waits for")
 	}
 	if err := c.printChanged(&j); err != nil || !j.HasEnded() && !j.Dying || j.Successor != "" || j.Current != "" {

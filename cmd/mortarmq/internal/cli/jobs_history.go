@@ -36,7 +36,7 @@ func (c *call) showProgress(text string) {
 }
 
 func jobsSearchFlags(f *pflag.FlagSet, c *call) {
-	jobsFlags("delayed, ready, blocked, running, retrying, suspended, done, dead or cancelled")(f, c)
+	jobsFlags("delayed, ready, blocked, running, retrying, suspended, held, done, dead or cancelled")(f, c)
 	o := c.values.(*jobsOptions)
 	o.limit = 100
 	f.Func("name", "the jobs that have or had this `name`", setJobName(&o.Name))

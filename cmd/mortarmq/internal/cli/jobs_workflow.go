@@ -27,6 +27,8 @@ type shownJob struct {
 	Signals  []api.PendingSignal `json:"signals,omitempty"`
 	Failures []api.Step          `json:"failures,omitempty"`
 	Status   []api.StatusEntry   `json:"status,omitempty"`
+	Place    *api.ReplayPlace    `json:"place,omitempty"`
+	Patches  []api.Patch         `json:"patches,omitempty"`
 }
 
 type shownStep struct {
@@ -36,6 +38,9 @@ type shownStep struct {
 
 // shownState returns the word by which --state selects the job.
 func shownState(j *api.Job) string {
+	if j.Held != nil && j.State != api.JobRunning {
+		return api.JobHeld
+	}
 	if j.Suspended {
 		return api.JobSuspended
 	}
@@ -62,6 +67,10 @@ func (j *shownJob) readSteps(ctx context.Context, c *call, a *admin.Client) erro
 		j.Signals = append(j.Signals, page.Signals...)
 		j.Failures = append(j.Failures, page.Failures...)
 		j.Status = append(j.Status, page.Status...)
+		j.Patches = append(j.Patches, page.Patches...)
+		if j.Held != nil { // nobody else needs to know it
+			j.Place = cmp.Or(j.Place, page.Place)
+		}
 		after = page.Next
 	}
 	return nil
@@ -102,8 +111,24 @@ func (j *shownJob) addWorkflowRows(add func(name, text string)) {
 	if j.WaitsFor != nil {
 		add("waits_for", j.WaitsFor.Name)
 	}
-	if j.NeedsNewerWorker {
+	if j.Checked {
+		add("needs_worker", "newer than 0.6.0")
+	} else if j.NeedsNewerWorker {
 		add("needs_worker", "newer than 0.5.0")
+	}
+	if h := j.Held; h != nil {
+		add("held", "since="+h.Since+facts("version", h.Version, "count", fmt.Sprint(h.Count)))
+	}
+	if j.Place != nil {
+		for _, at := range j.Place.Calls {
+			add("place", at.Name+facts("call", at.Call))
+		}
+	}
+	for _, p := range j.Patches {
+		add("patch", p.Name+facts("value", fmt.Sprint(p.Value)))
+	}
+	if j.StepsGone {
+		add("steps_gone", "true")
 	}
 	for _, s := range j.Steps {
 		add(s.Kind, describeStep(&s.Step))
@@ -124,6 +149,7 @@ func (j *shownJob) addWorkflowRows(add func(name, text string)) {
 
 func describeStep(s *api.Step) string {
 	text := s.Name + facts("state", s.State, "time", s.Time, "until", s.Until, "signal", s.Signal, "queue", s.Queue)
+	text += facts("duration_ms", endpoint.UnlessZero(s.DurationMs))
 	if n := s.Children; n != nil {
 		text += fmt.Sprintf(" spawned=%d done=%d failed=%d", n.Spawned, n.Done, n.Failed)
 	}

@@ -205,6 +205,9 @@ func waitText(b *api.Backlog, held string) string {
 	if b.Suspended > 0 {
 		text += fmt.Sprintf(" suspended=%d", b.Suspended)
 	}
+	if b.HeldJobs > 0 {
+		text += fmt.Sprintf(" held_jobs=%d", b.HeldJobs)
+	}
 	return text
 }
 

@@ -75,6 +75,7 @@ var (
 		"topic", "group")
 
 	suspended     = gauge("group_suspended", "The part of a queue's delayed jobs that is workflows in a wait.", "topic", "group")
+	heldJobs      = gauge("group_held_jobs", "Workflows that are held, because their code no longer fits their steps.", "topic", "group")
 	hooksWaiting  = gauge("group_hooks_waiting", "Hooks of ended jobs that wait for their queue, for room or for children.", "topic", "group")
 	retrying      = gauge("group_retrying", "The part of a shared group's delayed jobs that waits for a retry.", "topic", "group")
 	held          = gauge("group_held", "1 while a pause or a limit keeps all jobs of a shared group from starting. Absent otherwise.", "topic", "group", "reason")

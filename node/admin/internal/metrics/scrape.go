@@ -267,6 +267,7 @@ func groupMetrics(e seriesSink, g *inspect.GroupStats) {
 		put(runnable, float64(g.Runnable))
 		put(retrying, float64(g.Retrying))
 		put(suspended, float64(g.Suspended))
+		put(heldJobs, float64(g.HeldJobs))
 		put(hooksWaiting, float64(g.HooksWaiting))
 		put(cancelled, float64(g.Cancelled))
 		put(tooLate, float64(g.TooLate))

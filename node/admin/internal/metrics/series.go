@@ -81,6 +81,7 @@ func limitGroupSeries(all []inspect.GroupStats) []inspect.GroupStats {
 		other.Blocked += g.Blocked
 		other.Retrying += g.Retrying
 		other.Suspended += g.Suspended
+		other.HeldJobs += g.HeldJobs
 		other.HooksWaiting += g.HooksWaiting
 		other.Priorities.Add(&g.Priorities)
 		other.Receives += g.Receives

@@ -1,0 +1,82 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"strings"
+
+	"github.com/mortarmq/mortarmq/client/admin"
+	"github.com/mortarmq/mortarmq/internal/shellword"
+	"github.com/mortarmq/mortarmq/wire/api"
+)
+
+// proceedWarning is what an operator must know before jobs proceed.
+const proceedWarning = "A job that proceeds gives up its open waits, such as one for an approval, and takes whatever path the new code takes: " +
+	"a step that was renamed runs again."
+
+func jobsProceed(ctx context.Context, c *call, a *admin.Client) error {
+	o := c.values.(*jobsOptions)
+	if c.selectsMany() {
+		if o.State == "" {
+			o.State = api.JobHeld
+		}
+		if !o.DryRun {
+			c.notef("%s", proceedWarning)
+		}
+		if o.Text == "" && !o.DryRun { // a change by text asks with its count
+			if err := c.confirm(ctx, "Let %s of queue %q at %s proceed?", o.describe(), c.args[0], c.admin); err != nil {
+				return err
+			}
+		}
+		return c.changeJobs(ctx, "Proceed with", a.ProceedJobs)
+	}
+	id, opt, err := c.oneJob()
+	if err != nil {
+		return errOneOrMany
+	}
+	c.notef("%s", proceedWarning)
+	if err := c.confirm(ctx, "Let job %q of queue %q at %s proceed?", id+opt.Name, c.args[0], c.admin); err != nil {
+		return err
+	}
+	j, err := a.ProceedJob(ctx, c.args[0], id, opt)
+	if err != nil {
+		return err
+	}
+	if j.Held != nil {
+		c.notef("a worker is replaying the job: it proceeds if that run diverges too")
+	}
+	return c.printChanged(&j)
+}
+
+func jobsWake(ctx context.Context, c *call, a *admin.Client) error {
+	if c.selectsMany() {
+		return c.changeJobs(ctx, "Wake", a.WakeJobs)
+	}
+	id, opt, err := c.oneJob()
+	if err != nil {
+		return errOneOrMany
+	}
+	j, err := a.WakeJob(ctx, c.args[0], id, opt)
+	if err != nil {
+		return err
+	}
+	return c.printChanged(&j)
+}
+
+// noteWorkflow says what the rows of a workflow cannot: how to cure a hold, and
+// why steps are missing.
+func (c *call) noteWorkflow(j *api.Job) {
+	queue := shellword.Quote(c.args[0])
+	if j.Held != nil {
+		c.notef("%s", strings.Join([]string{
+			"the job is held, because the code no longer fits its steps. Any of these ends the hold:",
+			"  roll the deploy back, or deploy code that keeps the old path with patched()",
+			fmt.Sprintf("  mortarmq jobs proceed %s %s   (it gives up its open waits, and goes on under the new code)", queue, j.ID),
+			fmt.Sprintf("  mortarmq jobs cancel %s %s", queue, j.ID),
+		}, "\n"))
+	}
+	if j.StepsGone {
+		c.notef("the steps, signals and result of this workflow are gone: they stay for keep_finished_ms, "+
+			"or within the history's time and budget if the queue has history_steps (mortarmq topics set %s history_steps=true)", queue)
+	}
+}
