@@ -3,9 +3,16 @@ package version
 
 import "runtime/debug"
 
-// String returns the module's version or, for a build from a checkout, its
-// revision.
+// packaged is the version of the wheel or the npm package that has the program.
+// deploy/server/compile sets it, because Go knows none without git's metadata.
+var packaged string
+
+// String returns the version of the program's package or module or, for a build
+// from a checkout, its revision.
 func String() string {
+	if packaged != "" {
+		return packaged
+	}
 	info, ok := debug.ReadBuildInfo()
 	if !ok {
 		return "unknown"
