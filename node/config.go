@@ -35,7 +35,8 @@ type Config struct {
 	Peers  []Peer
 	Secret []byte
 	// LeaderPriority has the ids of peers in the order in which they should
-	// lead. The first one campaigns soonest when the leader falls silent.
+	// lead. The first one campaigns soonest when the leader falls silent, and
+	// those that it leaves out come last.
 	LeaderPriority []uint16
 	Random         [32]byte
 	Timeouts       Timeouts

@@ -2,7 +2,6 @@ package node
 
 import (
 	"encoding/binary"
-	"slices"
 
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/node/internal/host"
@@ -36,7 +35,7 @@ func newReplica(n *Node) *replica.Replica {
 	return replica.New(replica.Config{
 		Self: max(0, c.peerIndex()), Nodes: max(1, len(c.Peers)), Seed: binary.BigEndian.Uint64(c.Random[:]),
 		Lease: c.Timeouts.lease(), ElectionTimeout: c.Timeouts.Election, DiskTimeout: c.Timeouts.Disk, RestartWait: c.Timeouts.Restart,
-		Patience:   c.Timeouts.patienceStep() * clock.Duration(max(0, slices.Index(c.LeaderPriority, c.Store.NodeID))),
+		Patience:   c.Timeouts.patienceStep() * clock.Duration(c.leaderRank()),
 		EpochStart: n.cluster.EpochStart(), Coverage: c.Coverage,
 	}, journal{n})
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"encoding/binary"
 	"errors"
+	"slices"
 
 	"github.com/mortarmq/mortarmq/node/internal/cluster"
 	"github.com/mortarmq/mortarmq/node/internal/repair"
@@ -55,6 +56,21 @@ func (c *Config) peerIndex() int {
 		}
 	}
 	return index
+}
+
+// leaderRank returns how many nodes should lead rather than this one. Those
+// that LeaderPriority leaves out follow the others, in the order of Peers.
+func (c *Config) leaderRank() int {
+	if len(c.LeaderPriority) == 0 {
+		return 0
+	}
+	order := slices.Clone(c.LeaderPriority)
+	for _, p := range c.Peers {
+		if !slices.Contains(order, p.ID) {
+			order = append(order, p.ID)
+		}
+	}
+	return max(0, slices.Index(order, c.Store.NodeID))
 }
 
 // cluster returns what package cluster needs of c.
