@@ -70,3 +70,11 @@ func (c *Client) JobHistory(ctx context.Context, queue, id string) (api.Job, err
 func (c *Client) RerunJob(ctx context.Context, queue, id string) (api.Job, error) {
 	return c.callJob(ctx, endpoint.RerunJob, queue, id, JobOptions{})
 }
+
+// RerunJobs is RerunJob for all jobs that a search for the selection finds, by
+// default those that are done. It needs the Count that DryRun returns. It
+// returns how many jobs it has published, also after an error, and the same
+// call would publish those once more.
+func (c *Client) RerunJobs(ctx context.Context, queue string, s JobSelection) (uint64, error) {
+	return c.changeJobs(ctx, endpoint.RerunJobs, queue, s)
+}

@@ -89,6 +89,11 @@ func TestSearchJobs(t *testing.T) {
 	c.runNext("v2", "ack", "")
 	figures().has("items.0.done", "2", "items.0.failed", "2")
 
+	c.do("POST", "/v1/topics/q/jobs/rerun?task=charge", "").refused(400, "MALFORMED_PAYLOAD", "needs count")
+	c.post("q/jobs/rerun?task=charge&dry_run=true", "").has("selected", "2")
+	c.post("q/jobs/rerun?with_name=first&count=1", "").has("changed", "1")
+	c.runNext("v2", "ack", "")
+
 	c.setHistory("0")
 	c.finds("", running, early, dead)
 	figures().has("items.#", "0", "covered.since", "")

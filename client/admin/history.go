@@ -40,3 +40,8 @@ type TaskHistoryOptions struct {
 func (c *Client) TaskHistory(ctx context.Context, queue string, o TaskHistoryOptions) (api.TaskHistory, error) {
 	return call(ctx, c, endpoint.TaskHistory, endpoint.At(queue).With("task", o.Task, "since", endpoint.TimeParam(o.Since), "step", o.Step))
 }
+
+// RerunJobs is one step of [client.Client.RerunJobs], as CancelJobs is.
+func (c *Client) RerunJobs(ctx context.Context, queue string, s client.JobSelection, after string) (api.JobsChanged, error) {
+	return call(ctx, c, endpoint.RerunJobs, endpoint.JobSelection(s).Args(endpoint.RerunJobs, queue, after, 0))
+}

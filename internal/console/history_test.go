@@ -147,6 +147,11 @@ func TestHistory(t *testing.T) {
 	p.click(".bar button", "Run again")
 	p.click("dialog button", "Run again")
 	p.wait(`/on web-[34]/.test(document.body.innerText)`)
+
+	p.open("queue?topic=orders&state=done&task=print_label")
+	p.click(".buttons button", "Rerun all that match")
+	p.click("dialog button", "Rerun")
+	p.see("Published again:")
 }
 
 // Goal: the console offers the history where it is missed.

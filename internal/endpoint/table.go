@@ -156,6 +156,9 @@ var (
 	RerunJob = row[api.Job]("POST /v1/queues/{name}/jobs/{job}/rerun", forOperators, "",
 		"publish a finished job's arguments as a new job",
 		onHTTP("rerun_job", "POST /jobs/{job}/rerun"))
+	RerunJobs = row[api.JobsChanged]("POST /v1/queues/{name}/jobs/rerun", forOperators, jobFilters+" with_name count dry_run after",
+		"?task=T&since=2d&count=N&after=NEXT: rerun many finished jobs; ?dry_run=true counts them",
+		onHTTP("rerun_jobs", "POST /jobs/rerun"), httpParams(jobFilters+" with_name count dry_run"))
 	CancelJob = row[api.Job]("DELETE /v1/queues/{name}/jobs/{job}", forOperators, "group",
 		"cancel a job",
 		repeatable, onHTTP("cancel_job", "DELETE /jobs/{job}"))

@@ -101,6 +101,7 @@ var rightsCases = []struct{ request, who string }{
 	{"GET /v1/queues/a.b/jobs/search?group=theirs", ""},
 	{"GET /v1/queues/a.b/tasks/history", "consume read operate mover"}, {"GET /v1/queues/a/tasks/history", ""},
 	{"GET /v1/queues/a.b/jobs/jkpc6tewa7tnpe001hpjg/history", "consume read operate mover"}, {"GET /v1/queues/a/jobs/jkpc6tewa7tnpe001hpjg/history", ""},
+	{"POST /v1/queues/a.b/jobs/rerun?task=x&count=1", "mover"}, {"POST /v1/queues/a/jobs/rerun?task=x&count=1", ""},
 	{"POST /v1/queues/a.b/jobs/jkpc6tewa7tnpe001hpjg/rerun", "mover"}, {"POST /v1/queues/a/jobs/jkpc6tewa7tnpe001hpjg/rerun", ""},
 	{"POST /v1/queues/a.b/jobs/retry?error=x&dry_run=true", "operate mover"}, {"DELETE /v1/queues/a/jobs?text=x&count=1", ""},
 	{"GET /v1/queues/a.b/workflows", "consume read operate mover"}, {"GET /v1/queues/a/workflows", ""},

@@ -9,7 +9,6 @@ import (
 
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/internal/errorline"
-	"github.com/mortarmq/mortarmq/internal/joboption"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/node/internal/history"
@@ -330,56 +329,4 @@ func (h *handler) jobHistory(w http.ResponseWriter, r *http.Request) {
 	body.Runs, body.ValueCut, body.Covered = j.runsBody(), j.isCut, new(past.coverage())
 	body.StepsGone = j.hasLostSteps()
 	replyJob(w, &body, &j.JobInfo)
-}
-
-func (h *handler) rerunJob(w http.ResponseWriter, r *http.Request) {
-	job, f := h.rerun(r)
-	if f != nil {
-		f.reply(w)
-		return
-	}
-	reply(w, http.StatusOK, job)
-}
-
-// rerun publishes what a finished job was published with, except for its name.
-func (h *handler) rerun(r *http.Request) (*api.Job, *failure) {
-	p := readParams(r)
-	q := jobQuery(r, p, inspect.QueryJob)
-	if f := cmp.Or(checkPublisher(r), p.failure); f != nil {
-		return nil, f
-	}
-	j, f := h.lookUp(r.Context(), q)
-	switch {
-	case f != nil:
-		return nil, f
-	case !j.HasFinalEnd():
-		return nil, badRequest("the job has not ended: wait for it, or retry it")
-	case !j.HasRecord:
-		return nil, badRequest("the job's arguments are no longer stored: the setting history_ms says how long a queue keeps them")
-	case j.isCut:
-		return nil, badRequest("the history has only the first %d bytes of the job's arguments or headers: publish it again from its source", history.ContentMax)
-	}
-	m := &inspect.Publish{Key: j.Record.Key, Value: j.Record.Value, Headers: withoutIfRunning(j.Record.Headers), Priority: j.Record.Priority}
-	a, f := h.query(r.Context(), inspect.Query{Kind: inspect.QueryPublish, Topic: q.Topic, Publish: m, Login: h.login(r)}, changeTimeout)
-	if f != nil {
-		return nil, f
-	}
-	id, f := askGroup(r.Context(), h, q.Topic, "", question.ID{Partition: op.PartitionID(a.Partitions[0]), Sequence: op.Sequence(a.Sequences[0])})
-	if f != nil { // its code must not invite the caller to repeat the request
-		return nil, newFailure(wire.CodeInternal, "the job was published, but its id is not known: "+f.Message)
-	}
-	return &api.Job{ID: id.String(), State: api.JobReady, Queue: q.Topic, Partition: id.Partition, Sequence: Uint64(id.Sequence)}, nil
-}
-
-// withoutIfRunning drops the one option that only a job with a name may have.
-func withoutIfRunning(h wire.Headers) (rest wire.Headers) {
-	for name, value := range h.All {
-		rest = wire.AppendHeader(rest, string(name), value)
-	}
-	for tag, value := range h.Options {
-		if tag != joboption.IfRunning.Tag {
-			rest = wire.AppendHeader(rest, string(rune(tag)), value)
-		}
-	}
-	return rest
 }

@@ -122,11 +122,11 @@ func (p *params) cursor(into any) {
 // in the audit log.
 const jobPagesPerStep = 16
 
-// jobsChange is one request of the cancel or retry of a selection. With a count
-// it walks through the selection twice, and the first time only counts.
+// jobsChange is one request of the cancel, retry or rerun of a selection. With
+// a count it walks through the selection twice, and the first time only counts.
 type jobsChange struct {
 	*handler
-	kind   inspect.QueryKind
+	kind   inspect.QueryKind // QueryPublish for a rerun
 	list   inspect.Query
 	states []wire.JobState // one walk lists each
 	dryRun bool
@@ -143,15 +143,20 @@ type changeCursor struct {
 	Until      uint64 // of the filter, so that later jobs stay as they are
 	IsCounting bool
 	Selected   uint64 // in this walk
+
+	Search *searchCursor `json:",omitempty"` // a rerun has it in place of Page
 }
 
-// changeJobs returns the handler that cancels or retries the next pages of a
-// selection.
+// changeJobs returns the handler that cancels, retries or reruns the next pages
+// of a selection.
 func (h *handler) changeJobs(kind inspect.QueryKind, states []wire.JobState) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		p := readParams(r)
 		c := jobsChange{handler: h, kind: kind, list: selectJobs(r, p, states)}
 		c.read(p)
+		if c.isRerun() {
+			c.readRerun(r, p)
+		}
 		f, began := p.failure, time.Now()
 		for pages := 0; f == nil && int(c.at.State) < len(c.states); pages++ {
 			if pages == jobPagesPerStep || pages > 0 && time.Since(began) > time.Second {
@@ -166,7 +171,7 @@ func (h *handler) changeJobs(kind inspect.QueryKind, states []wire.JobState) htt
 		}
 		if c.body.Changed > 0 {
 			f.Partial = true
-			f.Message += "; some jobs were changed before that: repeat the request for the rest"
+			f.Message += c.textPartial()
 		}
 		f.reply(w)
 	}
@@ -205,6 +210,16 @@ func (c *jobsChange) read(p *params) {
 	}
 }
 
+func (c *jobsChange) isRerun() bool { return c.kind == inspect.QueryPublish }
+
+// textPartial ends the message of a failure that has come after some changes.
+func (c *jobsChange) textPartial() string {
+	if c.isRerun() {
+		return "; some jobs were published before that, and the same request would publish them once more"
+	}
+	return "; some jobs were changed before that: repeat the request for the rest"
+}
+
 // isPlain reports whether the selection has only a state, a key and a task. Its
 // cursor is then one that an older leader can go on with.
 func (c *jobsChange) isPlain() bool {
@@ -218,12 +233,19 @@ func (c *jobsChange) next() string {
 	return cursorText(c.at)
 }
 
-// takePage counts or changes the jobs of the next page.
-func (c *jobsChange) takePage(r *http.Request) *failure {
+func (c *jobsChange) nextPage(ctx context.Context) (inspect.Answer, *failure) {
+	if c.isRerun() {
+		return c.searchPage(ctx)
+	}
 	list := c.list
 	list.Jobs = new(*list.Jobs) // the node may still hold a query that has timed out
 	list.Jobs.State, list.Jobs.From = c.states[c.at.State], c.at.Page
-	page, f := c.listJobs(r.Context(), list)
+	return c.listJobs(ctx, list)
+}
+
+// takePage counts or changes the jobs of the next page.
+func (c *jobsChange) takePage(r *http.Request) *failure {
+	page, f := c.nextPage(r.Context())
 	if f != nil {
 		return f
 	}
@@ -235,7 +257,12 @@ func (c *jobsChange) takePage(r *http.Request) *failure {
 		return badRequest("more than %d jobs are selected, so none was changed: narrow the selection, or count it again", c.count)
 	case c.at.Selected > c.count:
 		return badRequest("the selection has grown beyond %d jobs during the change: count the rest again", c.count)
-	case !c.at.IsCounting:
+	case c.at.IsCounting:
+	case c.isRerun():
+		f = c.rerunPage(r, page.Jobs)
+	default:
+		list := c.list
+		list.Jobs = &inspect.JobQuery{State: c.states[c.at.State], SkipFailed: c.list.Jobs.SkipFailed}
 		f = c.changePage(r, c.kind, &list, page.Jobs, &c.body)
 	}
 

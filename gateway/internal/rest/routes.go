@@ -47,6 +47,7 @@ var handlers = map[*endpoint.Endpoint]handler{
 	endpoint.RetryJob:   {serve: changeJob(endpoint.RetryJob)},
 	endpoint.CancelJobs: {serve: orNamed(request.changeJobs, changeJob(endpoint.CancelJob))},
 	endpoint.RetryJobs:  {serve: orNamed(request.changeJobs, changeJob(endpoint.RetryJob))},
+	endpoint.RerunJobs:  {serve: request.changeJobs},
 	endpoint.Purge:      {serve: request.purgeDead},
 
 	endpoint.ProceedJob:  {serve: changeJob(endpoint.ProceedJob)},

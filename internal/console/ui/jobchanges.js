@@ -1,4 +1,4 @@
-// Cancels and retries. Each asks first and names the number, except for the
+// Cancels, retries and reruns. Each asks first and names the number, except for the
 // retry of one job.
 
 import { get, post, queuePath, remove } from "./api.js";
@@ -28,6 +28,12 @@ export const retry = {
     dead: "Each comes back as a new job with fresh attempts. Those of one name or schedule can run at once, unless the queue has retry_keeps_name.",
     failed: "A dead job comes back as a new one with fresh attempts. A job in its backoff is due now.",
   })[state] ?? "Each is due now, and keeps its attempts.",
+};
+
+/** @type {JobChange} */
+export const rerun = {
+  verb: "Rerun", past: "Published again", kind: "risky", states: ["done", "cancelled"],
+  consequence: () => "For each, a new job gets the same task and arguments, and repeats all its effects. This cannot be undone.",
 };
 
 /**
@@ -150,7 +156,7 @@ async function* bySelection(what, topic, params) {
   let after;
   do {
     /** @type {Step} */
-    const step = await (what === cancel ? remove(path, { ...params, after }) : post(`${path}/retry`, { ...params, after }));
+    const step = await (what === cancel ? remove(path, { ...params, after }) : post(`${path}/${what.verb.toLowerCase()}`, { ...params, after }));
     yield step;
     after = step.next;
   } while (after);

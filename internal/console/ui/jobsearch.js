@@ -6,7 +6,7 @@ import { h, update } from "./dom.js";
 import { counted, number, runTime, sentence, time } from "./format.js";
 import { coverage } from "./history.js";
 import { errorLink, jobCell } from "./jobcells.js";
-import { cancel, changeMatching, retry } from "./jobchanges.js";
+import { cancel, changeMatching, rerun, retry } from "./jobchanges.js";
 import { action, card, figure, filterInput, link, moment, note, stateBadge, table } from "./widgets.js";
 
 const pageSize = 50;
@@ -93,7 +93,8 @@ class JobSearch {
     const { state, text, error, name } = this.filter;
     // A change by name is another request, which the job's own page offers.
     if (!topic || name || !me.may.includes("operate")) return undefined;
-    const offered = [retry, cancel].filter((c) => rows.some((j) => c.states.includes(stateOf(j))) && (state || (c === retry && (text || error))));
+    const changes = this.filter.group ? [retry, cancel] : [retry, cancel, rerun];
+    const offered = changes.filter((c) => rows.some((j) => c.states.includes(stateOf(j))) && (state || (c === retry && (text || error))));
     return offered.length > 0 && h("div", { class: "buttons" }, offered.map((c) => h("button", {
       class: c.kind, onclick: action(async () => await changeMatching(c, topic, this.filter) && this.reload()),
     }, `${c.verb} all that match…`)));

@@ -118,8 +118,10 @@ func commands() []command {
 		{name: "jobs trend", args: "QUEUE", summary: "show the figures of each task by version or by time", run: withAdmin(jobsTrend), flags: jobsTrendFlags,
 			columns: columnList("task version since done failed wait_mean_ms run_mean_ms run_p95_ms run_max_ms"),
 			details: "It needs the setting history_ms. With --step, version names those that first appeared in the row's time."},
-		{name: "jobs rerun", args: "QUEUE JOB", summary: "publish a finished job's arguments as a new job", run: withAdmin(jobsRerun),
-			columns: columnList("job")},
+		{name: "jobs rerun", args: "QUEUE [JOB]", summary: "publish a finished job's arguments as a new job, or those of all that filters select",
+			run: withAdmin(jobsRerun), flags: jobsRerunFlags, columns: columnList("job"),
+			details: "With filters: changed.\nFilters select as in a search. You confirm the number of jobs, which a script passes as --count.\n" +
+				"A workflow that has restarted begins with the arguments of its publish."},
 		{name: "jobs cancel", args: "QUEUE [JOB]", summary: "cancel a job, or all that filters select",
 			run: withAdmin(jobsCancel), flags: jobsChangeFlags("delayed, ready, blocked, running, retrying, suspended, held, or dead for workflows"),
 			destructive: true, columns: changedJobColumns,

@@ -60,10 +60,13 @@ func jobsFlags(states string) func(*pflag.FlagSet, *call) {
 func jobsChangeFlags(states string) func(*pflag.FlagSet, *call) {
 	return func(f *pflag.FlagSet, c *call) {
 		withNameFlag(jobsFlags(states))(f, c)
-		o := c.values.(*jobsOptions)
-		f.Func("count", "change nothing if more than this `number` of jobs are selected", setPositive(&o.Count))
-		f.BoolVar(&o.DryRun, "dry-run", false, "only count the selected jobs")
+		c.values.(*jobsOptions).addCountFlags(f)
 	}
+}
+
+func (o *jobsOptions) addCountFlags(f *pflag.FlagSet) {
+	f.Func("count", "change nothing if more than this `number` of jobs are selected", setPositive(&o.Count))
+	f.BoolVar(&o.DryRun, "dry-run", false, "only count the selected jobs")
 }
 
 func jobsListFlags(f *pflag.FlagSet, c *call) {
@@ -376,13 +379,18 @@ func (o *jobsOptions) describe() string {
 	return text
 }
 
-// changeStep is one step of a cancel or a retry of many jobs.
+// verbRerun names the one change that must not be repeated for the same jobs.
+const verbRerun = "Rerun"
+
+// changeStep is one step of a change to many jobs.
 type changeStep func(ctx context.Context, queue string, s client.JobSelection, after string) (api.JobsChanged, error)
 
-func (c *call) takeSteps(ctx context.Context, step changeStep, s client.JobSelection) (sum api.JobsChanged, err error) {
+func (c *call) takeSteps(ctx context.Context, verb string, step changeStep, s client.JobSelection) (sum api.JobsChanged, err error) {
 	for {
 		done, err := step(ctx, c.args[0], s, sum.Next)
-		if err != nil && sum.Changed > 0 {
+		if err != nil && sum.Changed > 0 && verb == verbRerun {
+			c.notef("the newest %s ran again, and would once more with the same command: leave them out with --until", plural(sum.Changed, "job"))
+		} else if err != nil && sum.Changed > 0 {
 			c.notef("%s were changed; the same command does the rest", plural(sum.Changed, "job"))
 		}
 		sum.Add(done)
@@ -392,39 +400,43 @@ func (c *call) takeSteps(ctx context.Context, step changeStep, s client.JobSelec
 	}
 }
 
-// confirmCount counts the jobs of a selection by text, and has the user confirm
-// their number. It limits the selection to these jobs.
+// confirmCount counts the jobs of a selection, and has the user confirm their
+// number. It limits the selection to these jobs.
 func (c *call) confirmCount(ctx context.Context, verb string, step changeStep, s *client.JobSelection) error {
 	dryRun := *s
 	dryRun.DryRun = true
-	found, err := c.takeSteps(ctx, step, dryRun)
+	found, err := c.takeSteps(ctx, verb, step, dryRun)
 	if err != nil || found.Selected == 0 {
 		return err
 	}
 	jobs := plural(found.Selected, "job")
+	selector := "--text"
+	if s.Text == "" {
+		selector = "this"
+	}
 	if !c.asksFirst() {
-		return usagef("--text selects %s: look at them with mortarmq jobs search, and confirm with --count %d", jobs, found.Selected)
+		return usagef("%s selects %s: look at them with mortarmq jobs search, and confirm with --count %d", selector, jobs, found.Selected)
 	}
 	s.Count = found.Selected
 	if s.Until, err = time.Parse(time.RFC3339, found.Until); err != nil {
 		return err
 	}
-	question := "%s %s with the text %q of queue %q at %s?"
-	if verb == "Cancel" {
-		question += " That starts their on_cancel hooks."
+	if s.Text != "" {
+		jobs += fmt.Sprintf(" with the text %q", s.Text)
 	}
-	return c.confirm(ctx, question, verb, jobs, s.Text, c.args[0], c.admin)
+	consequence := map[string]string{"Cancel": " That starts their on_cancel hooks.", verbRerun: " That repeats all their effects."}[verb]
+	return c.confirm(ctx, "%s %s of queue %q at %s?%s", verb, jobs, c.args[0], c.admin, consequence)
 }
 
 // changeJobs takes all steps of a change to many jobs.
 func (c *call) changeJobs(ctx context.Context, verb string, step changeStep) (err error) {
 	s, sum := c.values.(*jobsOptions).JobSelection, api.JobsChanged{}
-	needsCount := s.Text != "" && !s.DryRun
+	needsCount := (s.Text != "" || verb == verbRerun) && !s.DryRun
 	if needsCount && s.Count == 0 {
 		err = c.confirmCount(ctx, verb, step, &s)
 	}
 	if selectsNone := needsCount && s.Count == 0; err == nil && !selectsNone {
-		sum, err = c.takeSteps(ctx, step, s)
+		sum, err = c.takeSteps(ctx, verb, step, s)
 	}
 	if err != nil {
 		return err

@@ -174,7 +174,22 @@ func (j *shownJob) addRunRows(t *table) {
 	}
 }
 
+func jobsRerunFlags(f *pflag.FlagSet, c *call) {
+	jobsFlags("done, dead or cancelled; by default done")(f, c)
+	o := c.values.(*jobsOptions)
+	f.Func("name", "the jobs that had this `name`", setJobName(&o.Name))
+	o.addCountFlags(f)
+}
+
 func jobsRerun(ctx context.Context, c *call, a *admin.Client) error {
+	switch o := c.values.(*jobsOptions); {
+	case o.Group != "":
+		return usagef("a rerun is a publish, which every group gets: leave out --group")
+	case c.selectsMany():
+		return c.changeJobs(ctx, verbRerun, a.RerunJobs)
+	case len(c.args) != 2 || o.selects():
+		return usagef("name one job by its id, or select many with --task, --since or another filter")
+	}
 	j, err := a.RerunJob(ctx, c.args[0], c.args[1])
 	if err != nil {
 		return err

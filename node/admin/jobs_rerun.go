@@ -1,0 +1,131 @@
+package admin
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"net/http"
+
+	"github.com/mortarmq/mortarmq/internal/joboption"
+	"github.com/mortarmq/mortarmq/node/inspect"
+	"github.com/mortarmq/mortarmq/node/internal/history"
+	"github.com/mortarmq/mortarmq/node/internal/question"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/wire"
+	"github.com/mortarmq/mortarmq/wire/api"
+)
+
+// rerunStates are those that a rerun of many jobs may select.
+var rerunStates = []wire.JobState{wire.JobAny, wire.JobDone, wire.JobDead, wire.JobCancelled}
+
+// rerunPageMax is small, because each job of a page waits for its own commit.
+const rerunPageMax = 50
+
+func (h *handler) rerunJob(w http.ResponseWriter, r *http.Request) {
+	p := readParams(r)
+	q := jobQuery(r, p, inspect.QueryJob)
+	var job *api.Job
+	f := cmp.Or(checkPublisher(r), p.failure)
+	if f == nil {
+		job, f = h.rerun(r, q.Topic, q.Jobs.IDs[0])
+	}
+	if f != nil {
+		f.reply(w)
+		return
+	}
+	reply(w, http.StatusOK, job)
+}
+
+// rerun publishes what a finished job was published with, except for its name.
+// It refuses with MALFORMED_PAYLOAD if this job cannot run again.
+func (h *handler) rerun(r *http.Request, queue string, finished wire.JobID) (*api.Job, *failure) {
+	lookup := &inspect.JobQuery{IDs: []wire.JobID{finished}, AsPublished: true}
+	j, f := h.lookUp(r.Context(), inspect.Query{Kind: inspect.QueryJob, Topic: queue, Jobs: lookup})
+	switch {
+	case f != nil:
+		return nil, f
+	case !j.HasFinalEnd():
+		return nil, badRequest("the job has not ended: wait for it, or retry it")
+	case !j.HasRecord:
+		return nil, badRequest("the job's arguments are no longer stored: the setting history_ms says how long a queue keeps them")
+	case j.isCut:
+		return nil, badRequest("the history has only the first %d bytes of the job's arguments or headers: publish it again from its source", history.ContentMax)
+	}
+	m := &inspect.Publish{Key: j.Record.Key, Value: j.Record.Value, Headers: withoutIfRunning(j.Record.Headers), Priority: j.Record.Priority}
+	a, f := h.query(r.Context(), inspect.Query{Kind: inspect.QueryPublish, Topic: queue, Publish: m, Login: h.login(r)}, changeTimeout)
+	if f != nil {
+		return nil, f
+	}
+	id, f := askGroup(r.Context(), h, queue, "", question.ID{Partition: op.PartitionID(a.Partitions[0]), Sequence: op.Sequence(a.Sequences[0])})
+	if f != nil { // its code must not invite the caller to repeat the request
+		return nil, newFailure(wire.CodeInternal, "the job was published, but its id is not known: "+f.Message)
+	}
+	return &api.Job{ID: id.String(), State: api.JobReady, Queue: queue, Partition: id.Partition, Sequence: Uint64(id.Sequence)}, nil
+}
+
+// withoutIfRunning drops the one option that only a job with a name may have.
+func withoutIfRunning(h wire.Headers) (rest wire.Headers) {
+	for name, value := range h.All {
+		rest = wire.AppendHeader(rest, string(name), value)
+	}
+	for tag, value := range h.Options {
+		if tag != joboption.IfRunning.Tag {
+			rest = wire.AppendHeader(rest, string(rune(tag)), value)
+		}
+	}
+	return rest
+}
+
+// readRerun adds to read what only a rerun asks of its request. Nothing tells
+// a job that has run again from one that has not, so a selection that was too
+// wide cannot be mended afterwards. Hence it always needs a count.
+func (c *jobsChange) readRerun(r *http.Request, p *params) {
+	if !p.Has("count") && !c.dryRun {
+		p.fail("a rerun of many jobs repeats their effects, so it needs count, the number of jobs that you expect: dry_run=true counts them")
+	}
+	p.failure = cmp.Or(checkPublisher(r), p.failure)
+	c.states = []wire.JobState{cmp.Or(c.list.Jobs.State, wire.JobDone)}
+}
+
+// searchPage is listJobs for finished jobs, which only a search finds. It goes
+// back in time from the cursor's Until, so it meets none of the new jobs.
+func (c *jobsChange) searchPage(ctx context.Context) (page inspect.Answer, f *failure) {
+	s := jobSearch{handler: c.handler, filter: *c.list.Jobs.Filter, state: c.states[0], most: rerunPageMax, seen: map[wire.JobID]bool{}}
+	s.filter.Key, s.filter.Task = string(c.list.Jobs.Key), c.list.Jobs.Task
+	if c.at.Search != nil {
+		s.at = *c.at.Search
+	}
+	s.chooseLead()
+	if f := s.run(ctx, c.list.Topic, ""); f != nil {
+		return page, f
+	}
+	if s.state == wire.JobDone && !s.queues[0].IsOn {
+		return page, badRequest("only a history has the jobs that are done, and this queue keeps none: set history_ms")
+	}
+	for _, found := range s.body.Items {
+		// Its work goes on in the retry, which is selected on its own.
+		if found.Successor != "" {
+			continue
+		}
+		id, _ := wire.ParseJobID(found.ID) // the search has made the text
+		page.Jobs = append(page.Jobs, inspect.JobInfo{ID: id})
+	}
+	c.at.Search, page.Done = &s.at, s.body.Next == ""
+	return page, nil
+}
+
+// rerunPage runs jobs again, and counts those that cannot as refused.
+func (c *jobsChange) rerunPage(r *http.Request, jobs []inspect.JobInfo) *failure {
+	for i := range jobs {
+		switch _, f := c.rerun(r, c.list.Topic, jobs[i].ID); {
+		case f == nil:
+			c.body.Changed++
+		case f.code == wire.CodeMalformedPayload:
+			c.body.Add(api.JobsChanged{Refused: 1, Refusal: fmt.Sprintf("job %v: %s", jobs[i].ID, f.Message)})
+		default:
+			f.Message += fmt.Sprintf("; the rerun goes from the newest job to the oldest, and has stopped at job %v", jobs[i].ID)
+			return f
+		}
+	}
+	return nil
+}
