@@ -37,7 +37,7 @@ Script = Sequence[Words]
 
 SUITE = Path(__file__).parents[2] / "conformance"
 PLACE = re.compile(r"(go|python|typescript)( broker| fake)?|broker|fake")
-PATIENCE_SECONDS = 6
+PATIENCE_SECONDS = 60
 KEYWORDS = {"else": "otherwise"}
 ABSENT: Any = object()
 

@@ -151,10 +151,12 @@ def test_a_hold_reaches_sentry(app: mortarmq.App, monkeypatch: pytest.MonkeyPatc
 
     @app.task
     def changing() -> None:
-        mortarmq.current_job().wait(next(names), 0.01)
+        mortarmq.current_job().wait_for_signal(next(names))
 
     with app.worker():
         job = changing.publish()
+        until(lambda: job.info().suspended)
+        job.signal("old")
         until(lambda: job.info().held)
     assert "wants the wait 'new'" in reports[0]
 
@@ -165,10 +167,12 @@ def test_a_timeout_while_it_waits_for_branches_holds_the_job(app: mortarmq.App) 
     @app.task(timeout=0.5, attempts=1)
     async def changing() -> None:
         job, name = mortarmq.current_async_job(), next(names)
-        await asyncio.gather(job.wait(name, 0.01), asyncio.sleep(60 if name == "new" else 0))
+        await asyncio.gather(job.wait_for_signal(name), asyncio.sleep(60 if name == "new" else 0))
 
     with app.worker():
         job = changing.publish()
+        until(lambda: job.info().suspended)
+        job.signal("old")
         until(lambda: job.info().held or job.info().has_ended)
         assert job.info().held
 

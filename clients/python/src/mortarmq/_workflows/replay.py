@@ -159,8 +159,8 @@ class Replay:
             if is_awaited and turns.first() == branch:
                 for _ in range(_SETTLING_TURNS if run.branches.are_many else 1):
                     await asyncio.sleep(0)
-            elif not is_awaited and self.is_held_back and run.job.saved.holds % 2:
-                time.sleep(_LOOK_SECONDS * run.branches.are_many)  # as a request would take
+            elif not is_awaited and run.branches.are_many and self._lets_threads_pass():
+                await run.pause()
             is_first = turns.first() == branch
             if is_first and not run.end and may_go(branch):
                 return
@@ -168,6 +168,10 @@ class Replay:
                 await turns.sleep(
                     branch, is_awaited, _LOOK_SECONDS if is_first else _CANCEL_SECONDS
                 )
+
+    def _lets_threads_pass(self) -> bool:
+        """At every other offer a call takes time, as its request did, in which a lock may pass."""
+        return self.is_held_back and self._run.job.saved.holds % 2 == 1
 
     def _may_go(self, branch: object) -> bool:
         """Decide for the first branch in line."""
