@@ -29,8 +29,10 @@ export class App {
     refuseUnknown("App", options, {
       name: 1,
       strict: 1,
+      checkReplay: 1,
       logger: 1,
       history: 1,
+      historySteps: 1,
       version: 1,
       captureLogs: 1,
       defaults: 1,

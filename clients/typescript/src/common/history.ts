@@ -11,6 +11,7 @@ export interface JobRun {
     | "lease_expired"
     | "released"
     | "suspended"
+    | "held"
     | "cancelled";
   worker?: string;
   /** The `version` of the worker's app. */

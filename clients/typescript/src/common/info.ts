@@ -54,6 +54,8 @@ export interface JobInfo<T = unknown, R = unknown> {
   workflow?: string;
   /** It is a workflow that waits. Its state is `delayed`. */
   suspended?: boolean;
+  /** Its replay has diverged. Between its offers to workers, it is `suspended`. */
+  held?: { error: string; version?: string; since: Date; count: number };
   /** The step at which it is suspended. */
   waitsFor?: {
     name: string;
@@ -124,6 +126,7 @@ export interface WireJob
   untaken_signals?: number;
   workflow?: string;
   suspended?: boolean;
+  held?: { error?: string; version?: string; since: string; count: number };
   waits_for?: JobInfo["waitsFor"];
   parent?: JobInfo["parent"];
   cancelling?: boolean;
@@ -184,6 +187,7 @@ export function decodeJob<T, R>(job: WireJob): JobInfo<T, R> {
     current: job.current,
     workflow: job.workflow,
     suspended: job.suspended,
+    ...(job.held && { held: { error: "", ...job.held, since: new Date(job.held.since) } }),
     waitsFor: job.waits_for,
     parent: job.parent,
     children: job.children,

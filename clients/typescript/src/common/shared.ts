@@ -21,5 +21,6 @@ export const registries = shared("registries", new WeakMap<object, unknown>());
 
 /**
  * Whether `mortarmq-worker` has loaded the application. It then decides which queues are worked.
+ * Under its command `check`, nothing may be changed.
  */
-export const command = shared("command", { isRunning: false });
+export const command = shared("command", { isRunning: false, isChecking: false });

@@ -1,5 +1,6 @@
 import { inspect } from "node:util";
 import { Decline, Reject } from "../common/control.js";
+import type { Delivery } from "../common/delivery.js";
 import { millis, type Duration } from "../common/duration.js";
 import { invalid, InvalidError, withCallersStack } from "../common/errors.js";
 import { logLevels, type Log, type Logger, type LogLevel } from "../common/log.js";
@@ -13,8 +14,8 @@ import { Publisher, toItem } from "../queues/publisher.js";
 import { Queue } from "../queues/queue.js";
 import { encodeSchedule } from "../queues/schedules.js";
 import type { ClientOptions } from "../transport/nodes.js";
-import { queuePath, type Transport } from "../transport/transport.js";
-import { concluding, deliveryOf, hasBegun, type Job } from "../worker/job.js";
+import { queuePath, refuseUnderCheck, type Transport } from "../transport/transport.js";
+import { concluding, deliveryOf, hasBegun, isDryRun, type Job } from "../worker/job.js";
 import type { Program } from "../worker/run.js";
 import { Runner } from "../worker/runner.js";
 import {
@@ -22,6 +23,7 @@ import {
   checkName,
   encodeSignal,
   type NewChild,
+  type StepsPage,
   type Store,
 } from "../workflows/store.js";
 import { checkArguments, checkSent, type Checked } from "./arguments.js";
@@ -35,6 +37,7 @@ import {
   type Declarations,
   type Declared,
 } from "./declarations.js";
+import { dryRun, type Verdict } from "./dry-run.js";
 import { encodeHooks, isHookJob, readEnded, type Ended } from "./hooks.js";
 import { brokenRule } from "./limits.js";
 import { checkOutbox, insertJob, jobInOutbox } from "./outbox.js";
@@ -67,10 +70,17 @@ export interface AppOptions extends ClientOptions {
    * changes. Default false.
    */
   strict?: boolean;
+  /**
+   * A workflow of a strict task is held, and runs nothing, if a change of its code would send it
+   * down another path. It needs a broker with format version 8. Default false.
+   */
+  checkReplay?: boolean;
   /** Gets failed jobs, outages, the warnings of tasks, and `job.log`. Default: `console`. */
   logger?: Logger;
   /** How long the app's queues keep each job's arguments, runs and logs, such as `"7d"`. */
   history?: Duration;
+  /** The history also keeps a finished workflow's steps, signals, status and result. */
+  historySteps?: boolean;
   /** Of your code. Workers report it, and the history has it for each run. */
   version?: string;
   /** From this level on, what jobs write to `console` goes into the history too. Default: none. */
@@ -95,6 +105,8 @@ const taskOptions = {
   onDead: 1,
   onCancel: 1,
   restartForSignals: 1,
+  checkReplay: 1,
+  retiredPatches: 1,
   timeoutPerStep: 1,
 } as const;
 const unbornChild = new TaskHandle(
@@ -117,6 +129,7 @@ export class Registry {
   readonly #queues = new Map<string, Declared>();
   readonly #timedPerStep = new Set<string>();
   readonly #strictness: Strictness;
+  readonly #checksReplay: boolean;
   readonly #version: string | undefined;
   readonly #captureLogs: LogLevel | undefined;
   /** What each queue of this program declares, unless it has a setting of its own. */
@@ -133,8 +146,10 @@ export class Registry {
   constructor({
     name,
     strict,
+    checkReplay = false,
     logger,
     history,
+    historySteps,
     version,
     captureLogs,
     defaults = {},
@@ -152,6 +167,14 @@ export class Registry {
     this.#captureLogs = captureLogs;
     this.#settings =
       history === undefined ? {} : { history_ms: millis("history", history, 0, "400d") };
+    if (historySteps !== undefined) {
+      checkFlag("historySteps", historySteps);
+      if (historySteps && history === undefined) throw invalid("historySteps needs history");
+      this.#settings.history_steps = historySteps;
+    }
+    checkFlag("checkReplay", checkReplay);
+    if (checkReplay && !strict) throw invalid("checkReplay needs strict: true");
+    this.#checksReplay = checkReplay;
     this.name = name;
     this.logger = logger;
     this.#strictness = new Strictness("app", strict, () => this.logger);
@@ -220,10 +243,8 @@ export class Registry {
   #define(name: string, options: TaskOptions & { schema?: Schema }): Definition {
     const { queue = "default", schema, strict, timeout, cron, tz, every, ...others } = options;
     const { restartForSignals: restartsForSignals = false, rejectOn, ...rest } = others;
-    const { timeoutPerStep = false, ...ofJobs } = rest;
-    if (typeof timeoutPerStep !== "boolean") {
-      throw invalid(`timeoutPerStep must be true or false, not ${inspect(timeoutPerStep)}`);
-    }
+    const { timeoutPerStep = false, checkReplay, retiredPatches = [], ...ofJobs } = rest;
+    checkFlag("timeoutPerStep", timeoutPerStep);
     const rejects = compileRejectOn(rejectOn);
     const isStrict = strict ?? this.#strictness.isStrict;
     const strictness = new Strictness(`task ${name}`, isStrict, () => this.logger);
@@ -235,6 +256,11 @@ export class Registry {
     if (tz !== undefined && cron === undefined && (every !== undefined || !("cron" in options))) {
       throw invalid("tz needs cron");
     }
+    const isChecked = checkReplay ?? (this.#checksReplay && isStrict);
+    checkFlag("checkReplay", isChecked);
+    if (isChecked && !isStrict) throw invalid("checkReplay needs strict: true");
+    if (!Array.isArray(retiredPatches)) throw invalid("retiredPatches takes an array of names");
+    for (const patch of retiredPatches) checkName("a patch", patch);
     checkPriority(ofJobs.priority);
     encodeMessage("", ofJobs); // checks the others
     const hooks = encodeHooks(ofJobs);
@@ -270,6 +296,13 @@ export class Registry {
       schema,
       strictness,
       restartsForSignals,
+      replay: {
+        isChecked,
+        retiredPatches: [...retiredPatches],
+        timeoutMillis: this.timeouts.get(name),
+        version: this.#version,
+        stalls: new Map(),
+      },
       rejects,
       defaults: { queue, ...ofJobs },
     };
@@ -319,6 +352,7 @@ export class Registry {
     call: TaskCall,
     takeChild?: (child: NewChild) => void,
   ): Promise<TaskHandle> {
+    refuseUnderCheck();
     const { name, strictness } = definition;
     const { queue, unique, headers, priority, outbox } = call.options;
     checkPriority(priority);
@@ -377,7 +411,10 @@ export class Registry {
         this.standIn.publish(call, json);
       } else {
         // A broker without history would refuse the row. A worker adds that setting later.
-        const newQueue = queueSpec(this.#queues.get(queue), { history_ms: undefined });
+        const newQueue = queueSpec(this.#queues.get(queue), {
+          history_ms: undefined,
+          history_steps: undefined,
+        });
         await insertJob(outbox, strictness, queue, item, newQueue);
       }
       return new TaskHandle(jobInOutbox);
@@ -429,10 +466,17 @@ export class Registry {
       timeouts: this.timeouts,
       hasTimeoutPerStep: (task) => this.#timedPerStep.has(task),
       captureLogs: this.#captureLogs,
+      replayOptions: (task) => this.tasks.get(task)?.replay,
       restartsForSignals: (task) => this.tasks.get(task)!.restartsForSignals,
       rejects: (task, error) => this.tasks.get(task)?.rejects(error) ?? false,
       encodeArguments: async (task, args) => encodeArguments(this.tasks.get(task)!, args),
     };
+  }
+
+  /** Replays a workflow up to its place. Of its steps, only the first page is given. */
+  dryRun(queue: string, delivery: Delivery, steps: StepsPage): Promise<Verdict> {
+    const store = this.standIn?.store(delivery.job) ?? new BrokerStore(this.transport, queue);
+    return dryRun(this.program, { queue, delivery, steps, store });
   }
 
   /** The handler of all the app's queues. */
@@ -495,7 +539,9 @@ export class Registry {
   #wrap(job: Job, handler: () => unknown): unknown {
     if (!this.#handlers.has(job.queue)) this.#handlers.set(job.queue, new Handlers(job.queue));
     const run = () => this.#handlers.get(job.queue)!.call(handler);
-    const middleware = withTelemetry(this.middleware, this.strictnessOf(job.task).isStrict);
+    const middleware = isDryRun(job)
+      ? this.middleware
+      : withTelemetry(this.middleware, this.strictnessOf(job.task).isStrict);
     if (middleware.length === 0) return run();
     // Middleware sees how a workflow's run really ends, so a suspension is no error.
     let next = () => concluding(job, run);
@@ -550,6 +596,12 @@ function checkIfRunning({ ifRunning, unique, replace, signal }: TaskCall["option
     throw invalid(`ifRunning must be "join" or "cancel", not ${inspect(ifRunning)}`);
   }
   if (!unique || replace) throw invalid("ifRunning needs unique, and does not go with replace");
+}
+
+function checkFlag(option: string, value: unknown): void {
+  if (typeof value !== "boolean") {
+    throw invalid(`${option} must be true or false, not ${inspect(value)}`);
+  }
 }
 
 function checkPriority(priority: string | undefined): void {

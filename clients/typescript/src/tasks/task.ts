@@ -25,6 +25,7 @@ import {
 } from "../queues/handle.js";
 import type { PublishOptions } from "../queues/publisher.js";
 import { concluding, Job } from "../worker/job.js";
+import type { ReplayOptions } from "../workflows/patience.js";
 import type { NewChild } from "../workflows/store.js";
 import { preparers, Workflow } from "../workflows/workflow.js";
 import { checkSent } from "./arguments.js";
@@ -60,6 +61,10 @@ export interface TaskOptions extends JobOptions, HookOptions {
   every?: Duration;
   /** A job that has taken a signal, and would end with untaken ones, restarts instead. */
   restartForSignals?: boolean;
+  /** In place of the app's `checkReplay`. It needs a strict task. */
+  checkReplay?: boolean;
+  /** The names of the calls of `job.patched` that the code no longer has. */
+  retiredPatches?: readonly string[];
 }
 
 export interface TaskPublishOptions
@@ -118,6 +123,7 @@ export interface Definition {
   schema: Schema | undefined;
   strictness: Strictness;
   restartsForSignals: boolean;
+  replay: ReplayOptions;
   rejects(error: unknown): boolean;
   defaults: JobOptions & HookOptions & { queue: string; priority?: Priority };
   /** Another task names it as `onDead` or `onCancel`. */
@@ -254,7 +260,7 @@ export class Task<Input, Result, Args = Input> {
       lease_ms: 0,
       time: new Date().toISOString(),
     };
-    const workflow = new Workflow(delivery, strictness);
+    const workflow = new Workflow(delivery, strictness, this.#definition.replay);
     const log = new Log(this.#backend.logger ?? console, this.name);
     const job = new Job(delivery, {
       queue: this.queue,

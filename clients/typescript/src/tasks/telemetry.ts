@@ -5,7 +5,8 @@ import { isError } from "../common/log.js";
 import { findSentry, type Sentry } from "../common/sentry.js";
 import { findTracer, flushSpans } from "../common/tracing.js";
 import { isRejected, type Job } from "../worker/job.js";
-import { GivenBack } from "../workflows/session.js";
+import { withoutNumbers } from "../workflows/patience.js";
+import { Diverged, GivenBack } from "../workflows/session.js";
 import type { Middleware } from "./task.js";
 
 const kindsMax = 1024;
@@ -90,6 +91,8 @@ function isReported(job: Job, error: unknown, isStrict: boolean): boolean {
   const decisive = decisiveOf(error);
   const isStopped = job.signal.aborted && job.signal.reason.code !== "TIMEOUT";
   if (isStopped || decisive instanceof Decline || error instanceof GivenBack) return false;
+  if (error instanceof Diverged)
+    return failureKinds.admits(job.task, withoutNumbers(error.problem));
   if (job.isLastAttempt || decisive instanceof Reject || isRejected(job, error)) return true;
   // A retry that the handler has asked for is no bug.
   if (!isStrict || decisive instanceof RetryLater) return false;

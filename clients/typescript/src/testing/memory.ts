@@ -4,12 +4,15 @@ import { parseJSON, toJSON } from "../common/payload.js";
 import {
   isFinal,
   type Answer,
+  type Call,
   type Change,
   type Failure,
   type StepsPage,
   requestItemsMax,
   stepsMax,
+  type Notes,
   type Page,
+  type Patch,
   type Spawn,
   type Step,
   type Store,
@@ -47,6 +50,8 @@ interface Kept extends Omit<Step, "value" | "children"> {
   signals?: string[];
   sets?: string[];
   taken?: Signal;
+  /** The worker checks its signals, so an arrival does not end it. */
+  check?: boolean;
   until?: number;
   jobs?: string[];
   /** What the handler was told, which a later retry of a child does not change. */
@@ -57,6 +62,7 @@ const bytesMax = 8 << 20;
 const signalsMax = 1024;
 const signalBytesMax = 4 << 20;
 const statusesMax = 256;
+const patchesMax = 256;
 const depthMax = 16;
 
 const beyondLimit = (what: string): Error =>
@@ -69,6 +75,11 @@ const beyondLimit = (what: string): Error =>
 export const refusal = (message: string, reason?: string): Error =>
   fromWire({ name: "GROUP_EXISTS_MISMATCH", reason, message });
 
+const ownCall = ({ name, kind }: Kept): Call => ({
+  name,
+  call: kind === "step" ? "step" : kind === "set" ? "result" : "wait",
+});
+
 const bytesOf = (all: { json?: string }[]): number =>
   all.reduce((sum, { json = "" }) => sum + Buffer.byteLength(json), 0);
 
@@ -77,6 +88,8 @@ export class MemoryStore implements Store {
   /** The steps for which the job has last suspended. After a restart there are none. */
   awaited: Kept[] = [];
   restarts = 0;
+  /** How often in a row a run has diverged. */
+  holds = 0;
   /** The arguments of the last restart that gave any. */
   value: string | undefined;
   /** The steps whose failures in this run count in place of the job's. */
@@ -84,6 +97,9 @@ export class MemoryStore implements Store {
   readonly #test: Surroundings;
   readonly #steps = new Map<string, Kept>();
   readonly #statuses = new Map<string, { version: number; json: string }>();
+  readonly #patches = new Map<string, Patch>();
+  #place: Call[] = [];
+  #lastOrder = 0;
   readonly #signalIds = new Set<string>();
   /** Those that are untaken, oldest first. */
   #signals: Signal[] = [];
@@ -96,7 +112,7 @@ export class MemoryStore implements Store {
   }
 
   get hasBegun(): boolean {
-    return this.#steps.size + this.#statuses.size + this.restarts > 0;
+    return this.#steps.size + this.#statuses.size + this.#patches.size + this.restarts > 0;
   }
 
   get untakenSignals(): number {
@@ -156,6 +172,11 @@ export class MemoryStore implements Store {
     this.#signals.push(...forgotten.slice(1).flatMap(({ taken }) => taken ?? []));
     this.#signals.sort((a, b) => a.sentAt - b.sentAt);
     for (const status of this.#statuses.values()) status.version = 0;
+    for (const patch of this.#patches.values()) patch.waived = true;
+    const newest = [...this.#steps.values()].at(-1);
+    this.#place = newest
+      ? [newest.jobs ? { name: newest.name, call: "start" } : ownCall(newest)]
+      : [];
     this.#givenUp = undefined;
   }
 
@@ -168,6 +189,15 @@ export class MemoryStore implements Store {
     }
     if (id) this.#signalIds.add(id);
     this.#signals = signals;
+    // Such a wait gets its order when a run finds that it has ended.
+    const open = [...this.#steps.values()].find(
+      (step) =>
+        step.signal === name && step.state === "waiting" && !step.check && !this.#isDue(step),
+    );
+    if (open) {
+      this.#decideRace(open, {});
+      open.ended = new Date().toISOString();
+    }
     return true;
   }
 
@@ -196,6 +226,9 @@ export class MemoryStore implements Store {
       signals: this.#signals,
       restarts: this.restarts,
       arguments: this.value,
+      place: { calls: this.#place },
+      holds: this.holds,
+      patches: [...this.#patches.values()],
     };
   }
 
@@ -213,15 +246,16 @@ export class MemoryStore implements Store {
     return this.#test.depth() > 0;
   }
 
-  async save(_receipt: string, name: string, json: string): Promise<undefined> {
+  async save(_receipt: string, name: string, json: string, notes: Notes): Promise<Answer> {
     if (bytesOf([...this.#steps.values(), { json }]) > bytesMax) {
       throw beyondLimit(`${bytesMax} bytes of values`);
     }
     const step = { name, kind: "step", state: "done", json } as const;
-    Object.assign(this.#keep(step), step);
+    const kept = Object.assign(this.#keep(step), step, { duration_ms: notes.duration_ms });
+    return { order: this.#end(kept) };
   }
 
-  async spawn(_receipt: string, { name, children, mark, seal }: Spawn): Promise<void> {
+  async spawn(_receipt: string, { name, children, mark, seal }: Spawn): Promise<Answer> {
     if (this.#test.depth() === depthMax) throw beyondLimit(`${depthMax} levels of children`);
     const set = this.#keep({ name, kind: "set", state: "spawning", jobs: [] });
     const jobs = set.jobs!;
@@ -234,6 +268,9 @@ export class MemoryStore implements Store {
       jobs.push(child);
     }
     Object.assign(set, { mark, marked: jobs.length, state: seal ? "waiting" : "spawning" });
+    this.#moveTo({ name, call: "start" });
+    if (seal) set.start_order = ++this.#lastOrder;
+    return { order: set.start_order };
   }
 
   async change(_receipt: string, change: Change): Promise<Answer> {
@@ -250,9 +287,9 @@ export class MemoryStore implements Store {
         this.#givenUp = change.name;
         return {};
       case "cancel":
-        this.#test.cancel(this.#steps.get(change.name)!.jobs![0]!);
-        this.#steps.get(change.name)!.cancelled = true;
-        return {};
+        return this.#cancel(this.#steps.get(change.name)!);
+      case "patch":
+        return { patch: this.#patch(change.name, change.value) };
       case "status":
         this.#setStatus(change.name, change.version, toJSON(change.value));
         return {};
@@ -263,20 +300,51 @@ export class MemoryStore implements Store {
     }
   }
 
+  #moveTo(...calls: Call[]): void {
+    this.#place = calls;
+    this.holds = 0;
+  }
+
+  /** Makes a step's own call the place, and returns its new order. */
+  #end(step: Kept): number {
+    this.#moveTo(ownCall(step));
+    step.order = ++this.#lastOrder;
+    step.ended = new Date().toISOString();
+    return step.order;
+  }
+
+  #cancel(set: Kept): Answer {
+    this.#test.cancel(set.jobs![0]!);
+    this.#moveTo({ name: set.name, call: "cancel" });
+    Object.assign(set, { cancelled: true, cancel_order: ++this.#lastOrder });
+    return { order: set.cancel_order };
+  }
+
+  #patch(name: string, value: boolean): Patch {
+    if (!this.#patches.has(name)) {
+      if (this.#patches.size === patchesMax) throw beyondLimit(`${patchesMax} patches`);
+      this.#patches.set(name, { name, value });
+    }
+    return this.#patches.get(name)!;
+  }
+
   #fail({ name, error, last, attempts = this.#test.maxAttempts() }: Failure): Step {
     const step = this.#keep({ name, kind: "step", state: "retrying" });
     step.error = error;
     step.failures = (step.failures ?? 0) + 1;
     if (last || (attempts > 0 && step.failures >= attempts)) step.state = "failed";
     this.counted.add(name);
+    this.#end(step);
     return this.#show(step);
   }
 
   #catch(step: Kept): Step {
     // The handler itself may have retried a child.
     if (step.jobs) this.#decideSet(step, false);
-    if (step.state === "failed")
+    if (step.state === "failed") {
       Object.assign(step, { state: "caught", told: this.#outcomes(step) });
+      this.#end(step);
+    }
     this.counted.delete(step.name);
     return this.#show(step);
   }
@@ -296,6 +364,8 @@ export class MemoryStore implements Store {
     this.restarts++;
     this.awaited = [];
     this.#steps.clear();
+    this.#patches.clear();
+    this.#moveTo();
     this.#restartsForSignals = false;
     for (const status of this.#statuses.values()) status.version = 0;
     return { suspended: true };
@@ -304,35 +374,46 @@ export class MemoryStore implements Store {
   #wait(wait: Wait): Answer {
     const { name, kind, signal, signals = signal ? [signal] : [], sets, timeout } = wait;
     const until = timeout ? this.#test.now() + Number.parseInt(timeout) : wait.until?.getTime();
+    if (!this.#steps.has(name)) this.#moveTo({ name, call: "wait" });
     const step = this.#keep({ name, kind, signal, signals, sets, state: "waiting", until });
+    if (isFinal(step)) {
+      step.order ??= ++this.#lastOrder;
+      return { step: this.#show(step), order: step.order };
+    }
+    step.check = wait.check;
     if (kind === "set") {
       this.#decideSet(step, wait.allow_failures ?? false);
     } else {
       const offer = this.#decideRace(step, wait);
       if (offer) return { step: offer };
     }
-    if (step.state !== "waiting" || wait.hold) return { step: this.#show(step) };
+    const order = isFinal(step) ? this.#end(step) : undefined;
+    if (step.state !== "waiting" || wait.hold) return { step: this.#show(step), order };
     this.awaited = [step];
+    this.#moveTo(ownCall(step));
     return { suspended: true };
   }
 
   #suspend(names: string[]): Answer {
     this.awaited = names.map((name) => this.#steps.get(name)!);
     const ready = this.awaited.filter((step) => this.#isReady(step)).map(({ name }) => name);
-    return ready.length > 0 ? { ready } : { suspended: true };
+    if (ready.length > 0) return { ready };
+    this.#moveTo(...this.awaited.map(ownCall));
+    return { suspended: true };
   }
 
   /** The first write of a name wins. */
   #keep(step: Kept): Kept {
     if (!this.#steps.has(step.name)) {
       if (this.#steps.size === stepsMax) throw beyondLimit(`${stepsMax} steps, sets and waits`);
-      this.#steps.set(step.name, step);
+      this.#steps.set(step.name, { ...step, time: new Date().toISOString() });
     }
     return this.#steps.get(step.name)!;
   }
 
   #isReady(step: Kept): boolean {
     if (step.jobs) return this.#endOf(step) < Infinity;
+    if (isFinal(step)) return true;
     const hasSignal = this.#signalsFor(step).some(({ isSetAside }) => !isSetAside);
     return hasSignal || this.#firstEnded(step) !== undefined || this.#isDue(step);
   }
@@ -346,7 +427,10 @@ export class MemoryStore implements Store {
   }
 
   /** Ends a wait with its earliest signal, child or deadline. Returns a signal's offer instead. */
-  #decideRace(step: Kept, { check, offer = 0, set_aside: setsAside }: Wait): Step | undefined {
+  #decideRace(
+    step: Kept,
+    { check, offer = 0, set_aside: setsAside }: Partial<Wait>,
+  ): Step | undefined {
     const signals = this.#signalsFor(step).filter(({ sentAt }) => sentAt >= offer);
     if (setsAside && signals[0]?.sentAt === offer) signals.shift()!.isSetAside = true;
     const [signal] = signals;

@@ -1,3 +1,4 @@
+import type { Delivery } from "../common/delivery.js";
 import { fromWire, invalid, NotFoundError } from "../common/errors.js";
 import type { JobRun } from "../common/history.js";
 import { decodeJob, hasEnded, type JobInfo, type JobState } from "../common/info.js";
@@ -14,6 +15,8 @@ import type { Outcome } from "../worker/leases.js";
 import type { Owner } from "../worker/run.js";
 import { Runner } from "../worker/runner.js";
 import { describeUntaken } from "../worker/untaken.js";
+import { scheduleCount } from "../workflows/patience.js";
+import { Diverged } from "../workflows/session.js";
 import { encodeSignal, encodeValue } from "../workflows/store.js";
 import { MemoryStore, refusal } from "./memory.js";
 
@@ -24,7 +27,8 @@ export interface RecordedJob {
   /** As JSON has them, so a Date is a string. */
   args: Record<string, unknown>;
   options: TaskCall["options"];
-  state: JobState | "suspended";
+  /** A `held` job has diverged. The next `drain` offers it again. */
+  state: JobState | "suspended" | "held";
   attempts: number;
   /** The last one. */
   progress?: unknown;
@@ -52,6 +56,9 @@ interface Entry {
   /** The levels of parents above it. */
   depth: number;
   workflow?: MemoryStore;
+  heldSince?: string;
+  /** Its last run has ended well, but the replay after it has diverged. */
+  failsAtEnd?: boolean;
   /** Why it is dead or cancelled. */
   reason?: string;
   /** The tick of its last end. */
@@ -74,7 +81,7 @@ const isWaiting = ({ state }: RecordedJob): boolean =>
   state === "ready" || state === "delayed" || state === "retrying";
 
 const reportedState = ({ state }: RecordedJob): JobState =>
-  state === "suspended" ? "delayed" : state;
+  state === "suspended" || state === "held" ? "delayed" : state;
 
 const isLiving = (job: RecordedJob): boolean => !hasEnded({ state: reportedState(job) });
 
@@ -83,6 +90,7 @@ const workflowId = ({ job, workflow, continues }: Entry): string | undefined =>
 
 function runOutcome({ nack, suspended }: Outcome): JobRun["outcome"] {
   if (!nack) return suspended ? "suspended" : "done";
+  if (nack.diverged) return "held";
   if (nack.release || nack.decline) return "released";
   return nack.reject ? "rejected" : "failed";
 }
@@ -123,11 +131,12 @@ export class Recorder {
 
   /**
    * Runs the jobs one by one, also those that they publish, and retries without a delay. It leaves
-   * those whose task has no handler. It throws the error of a job that dies, unless `throws` is
-   * false.
+   * those whose task has no handler. It throws the error of a job that dies or is held, unless
+   * `throws` is false.
    *
    * A workflow suspends and replays as with a worker. When nothing else can run, the wait with the
-   * earliest deadline ends, unless `skipWaits` is false.
+   * earliest deadline ends, unless `skipWaits` is false. With `checkReplay`, a workflow is replayed
+   * once more at its end, which finds code outside steps that differs between runs.
    *
    * @param options - Both `throws` and `skipWaits` are true by default.
    */
@@ -136,6 +145,7 @@ export class Recorder {
     const mayRun = ({ job }: Entry) =>
       isWaiting(job) && this.#registry.tasks.get(job.task)?.handler && !this.#isBlocked(job);
     const hasWork = () => this.#wake() || [...this.#entries.values()].some(mayRun);
+    for (const job of this.jobs) if (job.state === "held") job.state = "ready";
     let runs = -this.#entries.size;
     do {
       for (const entry of this.#entries.values()) {
@@ -151,7 +161,8 @@ export class Recorder {
           }
           await this.#run(entry);
           // The death of a child is for its parent to judge.
-          if (job.state === "dead" && !job.parent && options.throws !== false) throw job.error;
+          const hasFailed = job.state === "held" || (job.state === "dead" && !job.parent);
+          if (hasFailed && options.throws !== false) throw job.error;
         }
       }
     } while (hasWork() || (options.skipWaits !== false && this.#skipWait()));
@@ -250,7 +261,7 @@ export class Recorder {
   async #run(entry: Entry): Promise<void> {
     const { job, content, published, failures } = entry;
     job.state = "running";
-    if (!entry.outcome?.suspended) job.attempts++;
+    if (!entry.outcome?.suspended && !entry.outcome?.nack?.diverged) job.attempts++;
     entry.workflow?.counted.clear();
     const delivery = {
       ...content,
@@ -263,6 +274,7 @@ export class Recorder {
       failures,
       workflow: workflowId(entry),
       history: true,
+      keeps_place: true,
       ...encodeHooks(job.options),
     };
     const handler = async (running: Job) => {
@@ -291,6 +303,7 @@ export class Recorder {
       };
       runner.start([{ delivery, aborted: false, owner }]);
     });
+    await this.#replayAtEnd(entry, delivery);
     run.outcome = runOutcome(entry.outcome);
     run.error = entry.outcome.nack?.text;
     run.ended = new Date();
@@ -299,9 +312,37 @@ export class Recorder {
     this.#settle(entry, entry.outcome, log);
   }
 
+  /** Holds a job that would be done, if a crash just before its end would have held it. */
+  async #replayAtEnd(entry: Entry, delivery: Delivery): Promise<void> {
+    const { job, outcome, workflow } = entry;
+    const { isChecked } = this.#registry.tasks.get(job.task)!.replay;
+    if (!isChecked || !workflow || outcome!.nack || outcome!.suspended) return;
+    const again = { ...delivery, workflow: workflowId(entry) };
+    const { hasDiverged, error } = await this.#registry.dryRun(
+      job.queue,
+      again,
+      await workflow.steps(),
+    );
+    if (!hasDiverged) return;
+    job.error = error;
+    entry.outcome = { receipt: job.id, nack: { diverged: true, text: (error as Error).message } };
+    entry.failsAtEnd = true;
+  }
+
+  #hold(entry: Entry): void {
+    const { job, workflow, failsAtEnd } = entry;
+    entry.failsAtEnd = false;
+    entry.heldSince = workflow!.holds++ === 0 ? new Date().toISOString() : entry.heldSince;
+    // With branches, unchanged code may need the schedule of a later offer.
+    const mayPass = job.error instanceof Diverged && job.error.hasBranches && !failsAtEnd;
+    job.state = mayPass && workflow!.holds < scheduleCount - 1 ? "ready" : "held";
+  }
+
   #settle(entry: Entry, { nack, result, suspended }: Outcome, log: TestLog): void {
     const { job, workflow } = entry;
     entry.stepBegan ||= nack?.step_began;
+    if (nack?.diverged) return this.#hold(entry);
+    if (workflow) workflow.holds = 0;
     if (log.fatal) job.error = log.fatal.error;
     if (log.fatal || nack?.decline) {
       this.#end(entry, "dead", nack?.reject ? "rejected" : "failed");
@@ -415,7 +456,7 @@ export class Recorder {
   #cancel(entry: Entry): void {
     const { job, workflow, stepBegan } = entry;
     const isDeadWorkflow = job.state === "dead" && (stepBegan || workflow?.hasBegun);
-    if (isWaiting(job) || job.state === "suspended" || isDeadWorkflow)
+    if (isWaiting(job) || job.state === "suspended" || job.state === "held" || isDeadWorkflow)
       this.#cancelTree(entry, true);
   }
 
@@ -502,9 +543,13 @@ export class Recorder {
         outcome,
       } = entry;
       const state = reportedState(entry.job);
+      const isHeld = entry.job.state === "held";
       const ofWorkflow = {
         workflow: workflowId(entry),
-        suspended: waitsFor && true,
+        suspended: (waitsFor && true) ?? (isHeld || undefined),
+        held: isHeld
+          ? { error: outcome!.nack!.text, since: entry.heldSince!, count: entry.workflow!.holds }
+          : undefined,
         waits_for: waitsFor,
         children: waitsFor && entry.workflow!.awaitedChildren,
         restarts: entry.workflow?.restarts || undefined,
@@ -537,11 +582,11 @@ export class Recorder {
       }),
       // Nobody else would run the job.
       wait: ({ followRetries } = {}) =>
-        after(
-          ({ job }) =>
-            (isWaiting(job) || job.state === "suspended") && this.drain({ throws: false }),
-          followRetries,
-        ),
+        after(async ({ job }) => {
+          if (isLiving(job) && job.state !== "running") await this.drain({ throws: false });
+          // A broker would let the caller wait until somebody has mended the code.
+          if (job.state === "held") throw job.error;
+        }, followRetries),
       cancel: () => after((entry) => this.#cancel(entry), true),
       retry: (options = {}) => after((entry) => this.#retry(entry, options), true),
       status: async <V>(key: string, options = {}) =>

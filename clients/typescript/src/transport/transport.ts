@@ -16,7 +16,7 @@ import {
 } from "../common/errors.js";
 import { printable } from "../common/log.js";
 import { parseJSON } from "../common/payload.js";
-import { redirects } from "../common/shared.js";
+import { command, redirects } from "../common/shared.js";
 import { Strictness } from "../common/strictness.js";
 import { Nodes, type ClientOptions, type Node } from "./nodes.js";
 import type { Request } from "./pool.js";
@@ -58,6 +58,14 @@ export const tryMillisMin = 50;
 // A node holds a request for up to 15 s during an election.
 const answerMillis = 20_000;
 
+export function refuseUnderCheck(): void {
+  if (!command.isChecking) return;
+  throw invalid(
+    "check changes nothing, so it refuses a publish or another change: " +
+      "put that into a step, because each replay would repeat it",
+  );
+}
+
 /** Sends requests to one node, and moves on to the next when that fails. */
 export class Transport {
   readonly timeoutMillis: number;
@@ -95,6 +103,7 @@ export class Transport {
 
   /** Retries on all nodes until one serves the call, or the timeout ends. */
   async call<T>(method: string, path: string, call: Call): Promise<T> {
+    if (method !== "GET") refuseUnderCheck();
     const body = typeof call.body === "object" ? JSON.stringify(call.body) : (call.body ?? "");
     const timeout = call.timeoutMillis ?? this.timeoutMillis;
     const waitUntil = performance.now() + (call.waitMillis ?? 0);
@@ -183,11 +192,21 @@ export class Transport {
     try {
       return await this.call(method, path, call);
     } catch (error) {
-      const { history_ms: history, ...settings } =
-        (call.body as { settings?: Record<string, unknown> } | undefined)?.settings ?? {};
-      const lacksHistory =
-        needsNewerBroker(error) || String(error).includes(`"history_ms" is no setting`);
-      if (history === undefined || !lacksHistory) throw error;
+      const all = (call.body as { settings?: Record<string, unknown> } | undefined)?.settings ?? {};
+      const lacks = (name: string) =>
+        all[name] !== undefined &&
+        (needsNewerBroker(error) || String(error).includes(`"${name}" is no setting`));
+      if (all.history_steps !== undefined && (lacks("history_steps") || lacks("history_ms"))) {
+        this.strictness.warn({
+          place: "historySteps",
+          problem: "this broker keeps no steps in its history",
+          cure: "it needs format version 8",
+        });
+        const body = { ...(call.body as object), settings: { ...all, history_steps: undefined } };
+        return this.declare(method, path, { ...call, body });
+      }
+      if (!lacks("history_ms")) throw error;
+      const settings = { ...all, history_ms: undefined };
       this.strictness.warn({
         place: "history",
         problem: "this broker keeps no history",

@@ -40,6 +40,7 @@ export interface JobLink {
   readonly workflow: Calls | undefined;
   useWorkflow(): Calls;
   rejects?(error: unknown): boolean;
+  readonly isDry?: boolean;
   /** Stops waiting for the handler. */
   cutOff?: () => void;
 }
@@ -70,6 +71,11 @@ export async function concluding(job: Job, handler: () => unknown): Promise<unkn
 /** Reports whether an earlier run of the job has saved a step, started a child or waited. */
 export function hasBegun(job: Job): Promise<boolean> {
   return linkOf(job).useWorkflow().hasBegun();
+}
+
+/** Reports whether the run only replays its job, for a check or a test. */
+export function isDryRun(job: Job): boolean {
+  return linkOf(job).isDry ?? false;
 }
 
 /** Reports whether the `rejectOn` of the job's task matches an error. */
@@ -327,6 +333,17 @@ export class Job<T = unknown, Args = T> extends Payload<T> {
    */
   setStatus(key: string, value: unknown): Promise<void> {
     return this.#link.useWorkflow().setStatus(key, value);
+  }
+
+  /**
+   * Tells new runs from those that had passed this point before the code changed. It is false if
+   * the run is replaying when it first gets here, and the answer stays until a restart. It needs
+   * `checkReplay`.
+   *
+   * @param name - Identifies the change. When you remove the call, add it to `retiredPatches`.
+   */
+  patched(name: string): boolean {
+    return this.#link.useWorkflow().patched(name);
   }
 
   /**

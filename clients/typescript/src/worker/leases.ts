@@ -60,6 +60,8 @@ export interface Outcome {
     reject?: true;
     release?: true;
     decline?: true;
+    /** The run cannot come back to its place, so the job is held. */
+    diverged?: true;
     /** The job is a workflow, even if it has saved no step. */
     step_began?: true;
   };
@@ -144,10 +146,10 @@ export class Leases implements Neighbour {
   readonly #held = new Map<string, Lease>();
   readonly #turn: Turn;
   readonly #untaken: UntakenSignals;
-  /** What the worker says of itself when it asks for jobs. */
   /** Under a supervisor it changes with the processes. */
   readonly #version: () => string | undefined;
-  readonly #headers: Record<string, string> = { "mortarmq-workflows": "2" };
+  /** What the worker says of itself when it asks for jobs. */
+  readonly #headers: Record<string, string> = { "mortarmq-workflows": "3" };
   readonly #ending = new AbortController();
   #stopping = false;
   /** Aborts the open receive, at a stop or a pause. */

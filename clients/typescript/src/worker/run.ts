@@ -5,6 +5,7 @@ import { MortarMQError } from "../common/errors.js";
 import type { Log, LogLevel } from "../common/log.js";
 import { encode, type Encoded } from "../common/payload.js";
 import type { Strictness } from "../common/strictness.js";
+import type { ReplayOptions } from "../workflows/patience.js";
 import type { Host } from "../workflows/session.js";
 import type { RetriedStep, Store } from "../workflows/store.js";
 import { Workflow } from "../workflows/workflow.js";
@@ -60,11 +61,13 @@ export interface Program {
   captureLogs?: LogLevel;
   rejects?(task: string, error: unknown): boolean;
   hasTimeoutPerStep?(task: string): boolean;
+  replayOptions?(task: string): ReplayOptions | undefined;
   restartsForSignals?(task: string): boolean;
   /** Checks the arguments of a restart, and returns their JSON. */
   encodeArguments?(task: string, args: unknown): Promise<string>;
 }
 
+const unchecked: ReplayOptions = { isChecked: false, retiredPatches: [], stalls: new Map() };
 const progressMillis = 100;
 
 // All jobs share these getters. V8 would keep a job's own ones, and with them the whole run, until
@@ -89,6 +92,7 @@ export class Run implements JobLink, Host, LogContext {
   workflow: Workflow | undefined;
   timeout: Timeout | undefined;
   isDone = false;
+  isDry = false;
   /** Those that a timeout would fail. */
   runningSteps: RetriedStep[] | undefined;
   readonly #attempt: Attempt;
@@ -110,6 +114,10 @@ export class Run implements JobLink, Host, LogContext {
     return this.#program.strictness(this.job.task);
   }
 
+  get replayOptions(): ReplayOptions {
+    return this.#program.replayOptions?.(this.job.task) ?? unchecked;
+  }
+
   get captureLogs(): LogLevel | undefined {
     return this.#program.captureLogs;
   }
@@ -117,7 +125,13 @@ export class Run implements JobLink, Host, LogContext {
   useWorkflow(): Workflow {
     if (!this.workflow) {
       const store = this.#program.store(this.queue);
-      this.workflow = new Workflow(this.#attempt.delivery, this.strictness, store, this);
+      this.workflow = new Workflow(
+        this.#attempt.delivery,
+        this.strictness,
+        this.replayOptions,
+        store,
+        this,
+      );
       this.#followAttempts(this.workflow);
     }
     return this.workflow;
@@ -160,6 +174,12 @@ export class Run implements JobLink, Host, LogContext {
   }
 
   log(level: LogLevel, text: string): void {
+    const isMinor = level === "debug" || level === "info";
+    if (isMinor && this.workflow?.withholds(() => this.#write(level, text))) return;
+    this.#write(level, text);
+  }
+
+  #write(level: LogLevel, text: string): void {
     this.record(level, text);
     uncaptured(() => this.#log.write(level, `${labelOf(this.#attempt.delivery)}: ${text}`));
   }

@@ -7,7 +7,8 @@ import { describe, isError, shorten, type Log } from "../common/log.js";
 import { tellOfLoss } from "../common/losses.js";
 import { encode, toJSON, type Encoded } from "../common/payload.js";
 import { timeoutError } from "../workflows/failures.js";
-import { GivenBack, NoRoom } from "../workflows/session.js";
+import { withoutNumbers } from "../workflows/patience.js";
+import { Diverged, GivenBack, NoPlace, NoRoom } from "../workflows/session.js";
 import {
   largeValueBytesMax,
   valueBytesMax,
@@ -32,6 +33,7 @@ export interface Executor {
 }
 
 const blockedMillis = 1000;
+const causesMax = 1024;
 const noRoomDelay = "10s";
 
 export const timedOut = (timeoutMillis: number): string =>
@@ -55,6 +57,7 @@ export class Runner implements Executor {
   #watch: NodeJS.Timeout | undefined;
   #warnOfBlockAt = 0;
   #warnOfDeclineAt = 0;
+  readonly #quietUntil = new Map<string, number>();
 
   constructor(program: Program, log: Log) {
     this.#program = program;
@@ -122,7 +125,9 @@ export class Runner implements Executor {
     const logEnd = this.#log.isDebugging ? this.#logStart(delivery) : undefined;
     let outcome: Outcome;
     try {
-      if (delivery.workflow) await run.loadValue();
+      const { isChecked } = run.replayOptions;
+      if (isChecked && !delivery.keeps_place) throw new NoPlace();
+      if (delivery.workflow || (isChecked && delivery.isRepeated)) await run.loadValue();
       const call = () => inLogContext(run, () => handler(run.job));
       const value = await concluding(run.job, () =>
         run.timeout && owner.callTimed ? owner.callTimed(receipt, call) : call(),
@@ -142,7 +147,12 @@ export class Runner implements Executor {
     } catch (error) {
       outcome = { receipt, nack: this.#onFailure(delivery, run, error) };
     }
-    if (run.workflow?.stepBegan && outcome.nack && !outcome.nack.release) {
+    if (
+      run.workflow?.stepBegan &&
+      outcome.nack &&
+      !outcome.nack.release &&
+      !outcome.nack.diverged
+    ) {
       outcome.nack.step_began = true;
     }
     run.isDone = !outcome.nack && !outcome.suspended;
@@ -194,6 +204,14 @@ export class Runner implements Executor {
       this.#log.warn(`${labelOf(delivery)} waits for room: ${error.message}`);
       return { release: true, delay: noRoomDelay };
     }
+    if (error instanceof NoPlace) {
+      this.#logRarely(`${labelOf(delivery)} cannot run`, error);
+      return { release: true, delay: noRoomDelay };
+    }
+    if (error instanceof Diverged) {
+      this.#logRarely(`${labelOf(delivery)} is held`, error);
+      return { diverged: true, text: error.message };
+    }
     if (error instanceof GivenBack) return { release: true };
     const isFatal = workflow?.hasFailed || isRejected(job, error);
     const decisive = isFatal ? new Reject() : decisiveOf(error);
@@ -207,6 +225,15 @@ export class Runner implements Executor {
     if (decisive instanceof RetryLater) return { text: full, delay: `${decisive.delayMillis}ms` };
     if (!isLast) this.#log.warn(`${failed}: ${text}`);
     return { text: full, reject: decisive instanceof Reject || undefined };
+  }
+
+  /** A deploy may hold ten thousand jobs, so each cause is logged once in a while. */
+  #logRarely(message: string, error: Error): void {
+    const cause = withoutNumbers(error.message);
+    if (performance.now() < (this.#quietUntil.get(cause) ?? 0)) return;
+    if (this.#quietUntil.size === causesMax) this.#quietUntil.clear();
+    this.#quietUntil.set(cause, performance.now() + 10_000);
+    this.#log.error(message, error);
   }
 
   #decline(delivery: Delivery, text: string): Outcome["nack"] {
@@ -270,5 +297,6 @@ const sizeOf = ({ value, value_encoding }: Encoded): number =>
 
 function describeEnd({ suspended, nack }: Outcome): string {
   if (!nack) return suspended ? "is suspended" : "is done";
+  if (nack.diverged) return "is held";
   return nack.release || nack.decline ? "is given back" : "has failed";
 }

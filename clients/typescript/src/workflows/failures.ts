@@ -7,9 +7,10 @@ import {
   StepFailed,
 } from "../common/control.js";
 import { causesOf, chainOf, describe, isError, shorten } from "../common/log.js";
+import type { Patches } from "./patches.js";
 import { retryAdvice } from "./results.js";
 import { GivenBack, Interrupted, type Session } from "./session.js";
-import type { RetriedStep, Step, StepError } from "./store.js";
+import type { Notes, RetriedStep, Step, StepError } from "./store.js";
 import { allowUnhandled } from "./unawaited.js";
 
 const messageCharsMax = 4096;
@@ -27,6 +28,7 @@ export class Failures {
   /** A failure has left the handler, so the job is dead. */
   isFatal = false;
   readonly #session: Session;
+  readonly #patches: Patches;
   readonly #told = new Map<StepFailed, Step>();
   readonly #unsaved = new Set<StepFailed>();
   /** What the steps have thrown whose failures the broker has counted in this run, by name. */
@@ -36,7 +38,8 @@ export class Failures {
   #saves = 0;
   #saving = Promise.resolve();
 
-  constructor(session: Session) {
+  constructor(session: Session, patches: Patches) {
+    this.#patches = patches;
     this.#session = session;
   }
 
@@ -53,8 +56,15 @@ export class Failures {
     return this.#told.has(error as StepFailed);
   }
 
+  /** Returns the failures that an error is, or that have caused it. */
+  findTold(error: unknown): StepFailed[] {
+    return chainOf(error, causesOf, linksMax).filter((link): link is StepFailed =>
+      this.isTold(link),
+    );
+  }
+
   /** Counts what a step has thrown. Returns the step if it was its last failure, or ends the run. */
-  async count(retried: RetriedStep, thrown: unknown, hasOptions: boolean): Promise<Step> {
+  async count(retried: RetriedStep & Notes, thrown: unknown, hasOptions: boolean): Promise<Step> {
     const session = this.#session;
     const { name } = retried;
     const reason = session.host?.reason;
@@ -75,6 +85,7 @@ export class Failures {
     let step: Step | undefined;
     try {
       const last = decisive instanceof Reject || session.host?.rejects(thrown) === true;
+      await this.savePatches();
       step = session.store
         ? (await session.change({ action: "fail", ...retried, error, last })).step
         : { name, kind: "step", state: "failed", error };
@@ -93,7 +104,9 @@ export class Failures {
 
   /** Throws a last failure, once the steps beside it are saved. */
   async tell(step: Step, failure = new StepFailed(step.name, step.error!)): Promise<never> {
-    await this.#session.afterWork();
+    // A replay has waited for the turn at which the failure was caught.
+    const hasHadTurn = step.state === "caught" && step.order && this.#session.isChecked;
+    if (!hasHadTurn) await this.#session.afterWork();
     this.#session.throwIfEnded();
     this.#told.set(failure, step);
     if (step.state !== "caught") this.#unsaved.add(failure);
@@ -122,7 +135,7 @@ export class Failures {
     this.#unguarded.add(name);
   }
 
-  /** Saves what the handler was told, because it goes on with the call `next`. */
+  /** Saves the failures and patches that the handler was told, because it goes on with the call `next`. */
   save(next?: string): Promise<void> {
     this.#unguarded.delete(next ?? "");
     for (const name of this.#unguarded) {
@@ -138,7 +151,13 @@ export class Failures {
       this.#saving = this.#saving.then(() => this.#saveOne(failure));
     }
     this.#unsaved.clear();
-    return this.#saving;
+    // A patch may lie behind a failure, which a replay could not get past unless it is saved.
+    return this.#patches.isSaved ? this.#saving : this.#saving.then(() => this.#patches.save());
+  }
+
+  /** For a step that was running when another branch asked for a patch. */
+  savePatches(): Promise<void> | undefined {
+    return this.#patches.isSaved ? undefined : this.save();
   }
 
   async #saveOne(failure: StepFailed): Promise<void> {
@@ -158,9 +177,7 @@ export class Failures {
 
   /** Returns the error of a run whose handler has thrown. */
   async onThrow(error: unknown): Promise<unknown> {
-    const left = chainOf(error, causesOf, linksMax).filter((link): link is StepFailed =>
-      this.isTold(link),
-    );
+    const left = this.findTold(error);
     if (!left[0] || this.isFatal) return error;
     if (left.every((failure) => this.#told.get(failure)!.state === "caught")) {
       await this.#session.change({ action: "give_up", name: left[0].step });

@@ -6,7 +6,15 @@ import { invalid, MortarMQError, needsNewerBroker, UnavailableError } from "../c
 import type { Encoded } from "../common/payload.js";
 import type { Strictness } from "../common/strictness.js";
 import { isForeign } from "../transport/transport.js";
-import { tryMillis, type Answer, type Change, type RetriedStep, type Store } from "./store.js";
+import {
+  tryMillis,
+  type Answer,
+  type Change,
+  type Notes,
+  type RetriedStep,
+  type Store,
+} from "./store.js";
+import { Turns } from "./turns.js";
 import { allowUnhandled } from "./unawaited.js";
 
 /** What a workflow needs of the attempt that runs it. */
@@ -28,6 +36,10 @@ export interface Host {
   encodeArguments(args: unknown): Promise<Encoded>;
   /** Reports whether the task's `rejectOn` matches an error. */
   rejects(error: unknown): boolean;
+  /** Its signal aborts with the `reason`. */
+  readonly controller: AbortController;
+  /** The run ends at its place, and changes nothing. */
+  readonly isDry: boolean;
   /** Stops waiting for the handler. */
   cutOff?: () => void;
 }
@@ -39,6 +51,47 @@ export class GivenBack extends Suspended {}
 export class NoRoom extends GivenBack {
   override name = "NoRoom";
 }
+
+/** The task has `checkReplay`, and the broker cannot keep a place. */
+export class NoPlace extends GivenBack {
+  override name = "NoPlace";
+
+  constructor() {
+    super(
+      "checkReplay needs a broker with format version 8: upgrade the broker and raise " +
+        "its format version, or remove the option",
+    );
+    this.stack = `${this.name}: ${this.message}`;
+  }
+}
+
+/** Ends a checked run that cannot come back to its place. Its job is held. */
+export class Diverged extends Suspended {
+  override name = "Diverged";
+  /** What the run wanted, and where it should have got. */
+  readonly problem: string;
+  /** With another schedule the same code may get there. */
+  readonly hasBranches: boolean;
+
+  constructor(problem: string, version: string | undefined, hasBranches: boolean) {
+    const worker = version ? `the version "${version}"` : "no version";
+    super(
+      `the replay has diverged: ${problem}. This worker has ${worker}.\n` +
+        "  If a deploy has changed the workflow, roll it back, or put the change behind " +
+        "job.patched().\n" +
+        '  To let the job go on under the new code, run "mortarmq jobs proceed".\n' +
+        "  If the code is unchanged, something outside its steps differs between runs, such as " +
+        "a query or the time: put that into a step.",
+    );
+    this.problem = problem;
+    this.hasBranches = hasBranches;
+    // The stack would show only the library.
+    this.stack = `${this.name}: ${this.message}`;
+  }
+}
+
+/** Ends a dry run that has come back to its place. */
+export class PlaceReached extends Suspended {}
 
 /**
  * Ends a run with the failure in its `cause`. The handler must not act on that, because the next
@@ -69,6 +122,9 @@ export class Session {
   /** A task that is called in place has neither. */
   readonly store: Store | undefined;
   readonly host: Host | undefined;
+  readonly turns = new Turns();
+  /** Goes with each request that records something. */
+  notes: Notes = {};
   end: Error | undefined;
   /** The handler has ended, so calls that it has left behind go no further. */
   isOver = false;
@@ -90,16 +146,25 @@ export class Session {
   }
 
   get isSuspended(): boolean {
-    return this.end?.constructor === Suspended;
+    return this.end?.constructor === Suspended || this.end instanceof PlaceReached;
+  }
+
+  get isChecked(): boolean {
+    return this.turns.isOn;
+  }
+
+  get isDry(): boolean {
+    return this.host?.isDry ?? false;
+  }
+
+  setChecked(isChecked: boolean): void {
+    this.turns.isOn = isChecked;
+    this.notes = isChecked && this.delivery.keeps_place ? { checked: true } : {};
   }
 
   /** Some branch of the handler can still go on in this run. */
   get isBusy(): boolean {
     return this.#working.size > 0 || this.#pausing.size > 0 || this.pendingWait !== undefined;
-  }
-
-  get workCount(): number {
-    return this.#working.size;
   }
 
   /** Runs something that needs the receipt. It may throw at once. */
@@ -168,7 +233,7 @@ export class Session {
     return this.request(async (store) => {
       if (log !== undefined && hasFailed) await store.hasParent(job);
       try {
-        return await store.change(receipt, change, log);
+        return await store.change(receipt, { ...change, ...this.notes }, log);
       } catch (error) {
         const isRefused = error instanceof MortarMQError && isForeign(error) && error.status < 500;
         hasFailed = error instanceof UnavailableError;
@@ -179,7 +244,21 @@ export class Session {
   }
 
   change(change: Change): Promise<Answer> {
-    return this.request((store) => store.change(this.delivery.receipt, change));
+    return this.request((store) =>
+      store.change(this.delivery.receipt, { ...change, ...this.notes }),
+    );
+  }
+
+  /** Resolves to the answer of a request that may end a call, when it is that call's turn. */
+  inOrder(request: Promise<Answer>): Promise<Answer> {
+    return this.turns.inOrder(request, ({ step, order }) =>
+      step?.state === "failed" ? undefined : order,
+    );
+  }
+
+  /** Does work that a replay repeats, before any other branch goes on or the job suspends. */
+  next<T>(work: Promise<T>): Promise<T> {
+    return this.track(this.turns.next(work));
   }
 
   /** Repeats a request through an outage, in which leases stand still. */

@@ -10,7 +10,7 @@ import {
   isForeign,
   queuePath,
   segment,
-  type Call,
+  type Call as Request,
   type Outcomes,
   type Transport,
 } from "../transport/transport.js";
@@ -24,6 +24,11 @@ export interface Step {
   value?: unknown;
   time?: string;
   ended?: string;
+  /** It grows with each call of the workflow that ends. Of a set, it is that of its result. */
+  order?: number;
+  start_order?: number;
+  cancel_order?: number;
+  duration_ms?: number;
   error?: StepError;
   failures?: number;
   /** It changes when a failed child of the set is retried. */
@@ -39,6 +44,25 @@ export interface Step {
   children?: { spawned: number; done: number; failed: number };
 }
 
+/** One call of a handler. A set has three. */
+export interface Call {
+  name: string;
+  call: "step" | "start" | "result" | "cancel" | "wait";
+}
+
+export interface Patch {
+  name: string;
+  value: boolean;
+  /** An operator has let the job go on since, so a run need not ask for it. */
+  waived?: boolean;
+}
+
+/** What a request may say to a broker that keeps places. */
+export interface Notes {
+  checked?: true;
+  duration_ms?: number;
+}
+
 export interface StepError {
   type: string;
   message: string;
@@ -47,7 +71,7 @@ export interface StepError {
 /** A step whose failures the broker counts. */
 export type RetriedStep = WireRetries & { name: string };
 
-export type Failure = RetriedStep & { error: StepError; last?: boolean };
+export type Failure = RetriedStep & { error: StepError; last?: boolean } & Notes;
 
 export interface WireChild {
   index: number;
@@ -73,7 +97,7 @@ export interface NewChild {
   onParent?(parent: { transport: Transport; queue: string; job: string }): void;
 }
 
-export interface Spawn {
+export interface Spawn extends Notes {
   /** The id of the parent's job. */
   parent: string;
   name: string;
@@ -102,12 +126,6 @@ export interface Wait {
   set_aside?: boolean;
 }
 
-export interface StoredStatus extends Status {
-  time?: string;
-  /** The start of the JSON of a long value, in its place. */
-  preview?: string;
-}
-
 export interface Status {
   version: number;
   /** A page of steps has only short ones. */
@@ -120,10 +138,15 @@ export type Change =
   | ({ action: "status"; name: string } & Status)
   | ({ action: "restart"; for_signals?: true } & Partial<Encoded>)
   | { action: "catch" | "give_up" | "cancel"; name: string; revision?: number }
+  | { action: "patch"; name: string; value: boolean }
   | { action: "suspend"; steps: string[] };
 
 export interface Answer {
   step?: Step;
+  /** Of the call that the request has ended. */
+  order?: number;
+  /** The answer that stays. */
+  patch?: Patch;
   suspended?: true;
   /** The steps that keep a job from suspending, because their wait is over. */
   ready?: string[];
@@ -136,22 +159,33 @@ export interface Page<T> {
 
 export interface StepsPage extends Page<Step> {
   failures?: Step[];
-  status?: (StoredStatus & { key: string })[];
+  status?: (Status & { key: string })[];
   signals?: unknown[];
   restarts?: number;
   arguments?: string;
   arguments_encoding?: "base64";
+  place?: { calls: Call[] };
+  proceed?: boolean;
+  holds?: number;
+  patches?: Patch[];
 }
 
 /** What earlier runs have left. */
 export interface Saved {
   steps: Map<string, Step>;
-  statuses: Map<string, StoredStatus>;
+  statuses: Map<string, Status>;
   /** Some are untaken. */
   hasSignals: boolean;
   restarts: number;
   /** The job's value, if a restart has replaced it. */
   value?: Encoded;
+  /** Where the last run stopped. A broker before format version 8 does not know. */
+  place?: Call[];
+  /** An operator lets the job go on under new code. */
+  proceeds: boolean;
+  /** How often in a row a run has diverged. */
+  holds: number;
+  patches: Patch[];
 }
 
 /** Keeps the state of workflows: a queue of a broker, or a test. Every call is safe to repeat. */
@@ -162,16 +196,16 @@ export interface Store {
     query: { set: string; after?: string; state?: "failed"; max?: number },
   ): Promise<Page<WireChild>>;
   hasParent(job: string): Promise<boolean>;
-  /** Returns the step if the name had a value already. */
-  save(receipt: string, name: string, json: string): Promise<Step | undefined>;
-  spawn(receipt: string, spawn: Spawn): Promise<void>;
+  /** The answer has the step if the name had a value already. */
+  save(receipt: string, name: string, json: string, notes: Notes): Promise<Answer>;
+  spawn(receipt: string, spawn: Spawn): Promise<Answer>;
   /** `log` is that of the run, for a change that may end it. */
-  change(receipt: string, change: Change, log?: string): Promise<Answer>;
+  change(receipt: string, change: Change & Notes, log?: string): Promise<Answer>;
 }
 
 interface Save {
   item: string;
-  resolve(step: Step | undefined): void;
+  resolve(answer: Answer): void;
   reject(error: unknown): void;
 }
 
@@ -192,7 +226,15 @@ export const isFinal = ({ state }: Pick<Step, "state">): boolean =>
   state === "done" || state === "timed_out" || state === "caught";
 
 export async function readSaved(read: (after?: string) => Promise<StepsPage>): Promise<Saved> {
-  const saved: Saved = { steps: new Map(), statuses: new Map(), hasSignals: false, restarts: 0 };
+  const saved: Saved = {
+    steps: new Map(),
+    statuses: new Map(),
+    hasSignals: false,
+    restarts: 0,
+    proceeds: false,
+    holds: 0,
+    patches: [],
+  };
   let after: string | undefined;
   do {
     const page = await read(after);
@@ -203,6 +245,12 @@ export async function readSaved(read: (after?: string) => Promise<StepsPage>): P
     saved.restarts ||= restarts;
     if (page.arguments !== undefined) {
       saved.value = { value: page.arguments, value_encoding: page.arguments_encoding };
+    }
+    if (page.place) {
+      saved.place = page.place.calls ?? [];
+      saved.proceeds = page.proceed ?? false;
+      saved.holds = page.holds ?? 0;
+      saved.patches = page.patches ?? [];
     }
     after = page.next;
   } while (after);
@@ -274,7 +322,7 @@ export class BrokerStore implements Store {
     return this.#read(job, "/steps", { expect: "items", query: { after } });
   }
 
-  children(job: string, query: Call["query"]): Promise<Page<WireChild>> {
+  children(job: string, query: Request["query"]): Promise<Page<WireChild>> {
     return this.#read(job, "/children", { expect: "items", query });
   }
 
@@ -288,21 +336,22 @@ export class BrokerStore implements Store {
     }
   }
 
-  save(receipt: string, name: string, json: string): Promise<Step | undefined> {
+  save(receipt: string, name: string, json: string, notes: Notes): Promise<Answer> {
     return new Promise((resolve, reject) => {
-      this.#saves.push({ item: withField({ receipt, name }, "value", json), resolve, reject });
+      const item = withField({ receipt, name, ...notes }, "value", json);
+      this.#saves.push({ item, resolve, reject });
       if (!this.#isSaving) void this.#saveAll();
     });
   }
 
-  async spawn(receipt: string, { children, parent: job, ...fields }: Spawn): Promise<void> {
+  spawn(receipt: string, { children, parent: job, ...fields }: Spawn): Promise<Answer> {
     children[0]?.onParent?.({ transport: this.#transport, queue: this.#queue, job });
     const body = withField(
       { receipt, ...fields },
       "items",
       `[${children.map(({ item }) => item).join()}]`,
     );
-    await this.#transport.withQueue(queuePath(fields.queue), () =>
+    return this.#transport.withQueue(queuePath(fields.queue), () =>
       this.#call("POST", "/spawn", { expect: "step", body }),
     );
   }
@@ -314,7 +363,7 @@ export class BrokerStore implements Store {
     const hasOwnRoute = isPlainWait || action === "restart";
     const hasEmptyAnswer = action === "status" || action === "give_up" || "for_signals" in change;
     return this.#call("POST", hasOwnRoute ? `/${action}` : "/step", {
-      expect: hasEmptyAnswer ? [] : ["step", "suspended", "ready"],
+      expect: hasEmptyAnswer ? [] : ["step", "suspended", "ready", "patch"],
       body: toJSON({ receipt, ...(hasOwnRoute ? fields : change), log }),
     });
   }
@@ -336,13 +385,13 @@ export class BrokerStore implements Store {
   async #saveBatch(batch: Save[]): Promise<void> {
     try {
       const body = `{"items":[${batch.map(({ item }) => item).join()}]}`;
-      const { items } = await this.#call<Outcomes<{ step?: Step }>>("POST", "/save", {
+      const { items } = await this.#call<Outcomes<Answer>>("POST", "/save", {
         expect: batch.length,
         body,
       });
-      for (const [i, { error, step }] of items.entries()) {
-        if (error) batch[i]!.reject(fromWire(error));
-        else batch[i]!.resolve(step);
+      for (const [i, answer] of items.entries()) {
+        if (answer.error) batch[i]!.reject(fromWire(answer.error));
+        else batch[i]!.resolve(answer);
       }
     } catch (error) {
       if (error instanceof InvalidError && batch.length > 1) {
@@ -358,11 +407,11 @@ export class BrokerStore implements Store {
     }
   }
 
-  #read<T>(job: string, tail: string, call: Call): Promise<T> {
+  #read<T>(job: string, tail: string, call: Request): Promise<T> {
     return this.#call("GET", `/jobs/${segment("the id of a job", job)}${tail}`, call);
   }
 
-  #call<T>(method: string, tail: string, call: Call): Promise<T> {
+  #call<T>(method: string, tail: string, call: Request): Promise<T> {
     return this.#transport.call(method, this.#path + tail, {
       timeoutMillis: tryMillis,
       hasValues: true,

@@ -104,6 +104,7 @@ export interface Calls {
   start(name: string, task: ChildTask, args: unknown, options: ChildOptions): Promise<Child>;
   first(name: string, among: readonly Contender[], options: FirstOptions): Promise<unknown>;
   setStatus(key: string, value: unknown): Promise<void>;
+  patched(name: string): boolean;
   restart(args: unknown): Promise<unknown>;
   hasBegun(): Promise<boolean>;
   conclude(handler: PromiseSettledResult<unknown>): Promise<unknown>;

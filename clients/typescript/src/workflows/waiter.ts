@@ -4,8 +4,9 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { failuresOf } from "../common/delivery.js";
 import { findTracer } from "../common/tracing.js";
 import type { Failures } from "./failures.js";
+import type { Replay } from "./replay.js";
 import { Interrupted, type Session } from "./session.js";
-import { isFinal, type Saved, type Step, type Wait } from "./store.js";
+import { isFinal, type Answer, type Saved, type Step, type Wait } from "./store.js";
 
 /** Returns what is wrong with the signal that a step offers, if anything is. */
 export type Check = (offered: Step) => Promise<string | undefined>;
@@ -22,14 +23,18 @@ const lingerMillis = 2000;
 export class Waiter {
   readonly #session: Session;
   readonly #failures: Failures;
+  readonly #replay: Replay;
   /** What lets each parked wait go on, by name. */
   readonly #parked = new Map<string, () => void>();
   readonly #setAside = new Set<number>();
   /** By name: how many failures the handler had been told when the wait began. */
   readonly #open = new Map<string, number>();
   #isSuspending = false;
+  /** The latest request for the order of a wait. */
+  #ordering: Promise<Answer> | undefined;
 
-  constructor(session: Session, failures: Failures) {
+  constructor(session: Session, failures: Failures, replay: Replay) {
+    this.#replay = replay;
     this.#session = session;
     this.#failures = failures;
   }
@@ -41,18 +46,42 @@ export class Waiter {
   /** Returns the step when its wait is over, or ends the run. */
   async wait(saved: Saved, wait: Wait, check?: Check): Promise<Step> {
     const before = saved.steps.get(wait.name);
+    const turn = this.#replay.ask({
+      name: wait.name,
+      call: wait.kind === "set" ? "result" : "wait",
+    });
     if (before && isFinal(before)) {
+      if (turn) await turn;
+      if (this.#lacksOrder(before)) await this.#takeOrder(wait);
       if (findTracer() && this.#wasWokenBy(before, saved)) this.#trace(before);
       return before;
     }
     this.#open.set(wait.name, this.#failures.told);
     try {
+      if (turn) await turn;
       const step = await this.#untilOver(saved, wait, check);
       if (before?.state !== "failed") this.#trace({ time: before?.time, ...step });
       return step;
     } finally {
       this.#open.delete(wait.name);
     }
+  }
+
+  /** Later replays must know which of the branches has gone on first. */
+  #lacksOrder({ order }: Step): boolean {
+    const { isChecked, turns } = this.#session;
+    return !order && isChecked && turns.hasBranches && !this.#replay.isGated;
+  }
+
+  /** Asks one at a time, so that the waits keep the order of their ends. */
+  #takeOrder(wait: Wait): Promise<unknown> {
+    const session = this.#session;
+    const send = async () => {
+      await this.#ordering;
+      await this.#failures.save();
+      return session.change({ action: "wait", ...wait, hold: true });
+    };
+    return session.work(() => session.inOrder((this.#ordering = send())));
   }
 
   async #untilOver(saved: Saved, wait: Wait, check: Check | undefined): Promise<Step> {
@@ -85,7 +114,7 @@ export class Waiter {
     const change = { action: "wait", ...wait } as const;
     const saveFailures = () => this.#failures.save();
     const { step } = await (wait.hold
-      ? session.work(() => saveFailures().then(() => session.change(change)))
+      ? session.work(() => session.inOrder(saveFailures().then(() => session.change(change))))
       : session.suspend(change, `the job waits for "${wait.name}"`, saveFailures));
     if (isNew) session.onNewStep();
     return step!;
@@ -170,7 +199,7 @@ export class Waiter {
 
   #trace({ name, time }: Step): void {
     const { task } = this.#session.delivery;
-    if (!task) return;
+    if (!task || this.#session.isDry) return;
     const attributes = { "mortarmq.task": task, "mortarmq.step": name };
     // The broker's clock may be ahead.
     const startTime = time ? new Date(Math.min(Date.parse(time), Date.now())) : undefined;

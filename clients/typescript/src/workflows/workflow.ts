@@ -3,10 +3,11 @@ import { randomUUID } from "node:crypto";
 import { performance } from "node:perf_hooks";
 import { setImmediate } from "node:timers";
 import { inspect } from "node:util";
-import { Reject } from "../common/control.js";
+import { decisiveOf, Reject } from "../common/control.js";
 import { attemptsOf, type Attempts, type Delivery } from "../common/delivery.js";
 import { millis, type Duration } from "../common/duration.js";
 import { invalid, MortarMQError, needsNewerBroker } from "../common/errors.js";
+import { shorten } from "../common/log.js";
 import { tellOfLoss } from "../common/losses.js";
 import { refuseUnknown } from "../common/options.js";
 import { encodeRetries, jobOptions, parseJSON, type Encoded } from "../common/payload.js";
@@ -14,6 +15,8 @@ import type { Schema } from "../common/schema.js";
 import type { Strictness } from "../common/strictness.js";
 import { findTracer } from "../common/tracing.js";
 import { Failures } from "./failures.js";
+import type { ReplayOptions } from "./patience.js";
+import { Replay } from "./replay.js";
 import { describeFailures, PagedResults, retryAdvice } from "./results.js";
 import { Interrupted, Session, type Host } from "./session.js";
 import { convertSignal, findMisfit } from "./signals.js";
@@ -26,6 +29,7 @@ import {
   readSaved,
   stepsMax,
   type NewChild,
+  type Notes,
   type RetriedStep,
   type Saved,
   type Spawn,
@@ -77,6 +81,7 @@ export class Workflow implements Calls {
   /** Signals have come, or the handler expects some. */
   mayHaveSignals = false;
   readonly #session: Session;
+  readonly #replay: Replay;
   readonly #failures: Failures;
   readonly #waiter: Waiter;
   readonly #statuses: Statuses;
@@ -87,17 +92,32 @@ export class Workflow implements Calls {
   readonly #running = new Set<RetriedStep>();
   readonly #children = new Map<string, Child>();
   #saved: Promise<Saved> | undefined;
+  #loaded: Saved | undefined;
+  readonly #hasCheck: boolean;
   #callsAfterEnd = 0;
   /** A suspension has passed the `catch` blocks of all branches. */
   #hasUnwound = false;
   /** Two calls in place must not share their idempotency keys. */
   #idInPlace: string | undefined;
 
-  constructor(delivery: Delivery, strictness: Strictness, store?: Store, host?: Host) {
+  constructor(
+    delivery: Delivery,
+    strictness: Strictness,
+    options: ReplayOptions,
+    store?: Store,
+    host?: Host,
+  ) {
     this.#session = new Session(delivery, strictness, store, host);
-    this.#failures = new Failures(this.#session);
-    this.#statuses = new Statuses(this.#session, this.#failures);
-    this.#waiter = new Waiter(this.#session, this.#failures);
+    this.#hasCheck = options.isChecked;
+    this.#replay = new Replay(this.#session, options);
+    this.#failures = new Failures(this.#session, this.#replay.patches);
+    this.#statuses = new Statuses(this.#session, this.#failures, this.#replay);
+    this.#waiter = new Waiter(this.#session, this.#failures, this.#replay);
+  }
+
+  /** The answers of `patched`, also those that earlier runs have saved. */
+  get patches(): Map<string, boolean> {
+    return this.#replay.patches.answers;
   }
 
   get isSuspended(): boolean {
@@ -132,8 +152,8 @@ export class Workflow implements Calls {
       }
       let step = saved.steps.get(name);
       // Each await costs two promises, and AsyncLocalStorage makes those slow.
-      const catchingUp = this.#statuses.catchUp(saved, step);
-      if (catchingUp) await catchingUp;
+      const turn = this.#replay.ask({ name, call: "step" });
+      if (turn) await turn;
       if (!step || step.state === "retrying" || (step.state === "failed" && !isGuarded)) {
         step = await this.#work(name, () =>
           isGuarded
@@ -159,15 +179,22 @@ export class Workflow implements Calls {
       refuseUnknown("start", options, childOptions);
       await this.#startChild(name, saved, task, args, options);
       let result: Promise<unknown> | undefined;
+      let cancelled: Promise<void> | undefined;
+      const session = this.#session;
       const join = async () => (await this.#join(name, saved, false)).at(0);
       const cancel = async () => {
+        await this.#replay.ask({ name, call: "cancel" });
         if (saved.steps.get(name)?.cancelled) return;
-        await this.#work(name, () => this.#session.change({ action: "cancel", name }));
+        await this.#work(name, () => session.inOrder(session.change({ action: "cancel", name })));
+      };
+      const forget = (error: unknown) => {
+        cancelled = undefined; // the handler may try it again
+        throw error;
       };
       const child = {
         name,
         result: () => this.#enter(name, "set", () => (result ??= join())),
-        cancel: () => this.#enter(name, "set", cancel),
+        cancel: () => this.#enter(name, "set", () => (cancelled ??= cancel().catch(forget))),
       };
       this.#children.set(name, child);
       return child;
@@ -235,7 +262,7 @@ export class Workflow implements Calls {
   }
 
   first(name: string, among: readonly Contender[], options: FirstOptions): Promise<unknown> {
-    return this.#perform(name, "first", async (saved) => {
+    const race = this.#perform(name, "first", async (saved) => {
       refuseUnknown("first", options, { timeout: 1 });
       const { timeout } = options;
       const { sets, schemas } = this.#sortContenders(name, among);
@@ -255,8 +282,12 @@ export class Workflow implements Calls {
       }
       const child = this.#children.get(winner);
       if (!child) throw invalid(`"${winner}" has won "${name}", but this run has not started it`);
-      return { name: winner, value: await child.result() };
+      return { name: winner, child };
     });
+    // The child's result is a call of its own.
+    return race.then(async (won) =>
+      won?.child ? { name: won.name, value: await won.child.result() } : won,
+    );
   }
 
   setStatus(key: string, value: unknown): Promise<void> {
@@ -266,8 +297,28 @@ export class Workflow implements Calls {
       const json = encodeValue(value);
       tellOfLoss(session.strictness, `status "${key}"`, value);
       if (!session.store) return;
-      await this.#statuses.set(key, json, this.#outerStep() !== undefined, () => this.#read());
+      const isInStep = this.#outerStep() !== undefined;
+      if (!isInStep) session.turns.enter();
+      try {
+        const { statuses } = this.#loaded ?? (await session.track(this.#read()));
+        await this.#statuses.set(key, json, isInStep, statuses.get(key));
+      } finally {
+        if (!isInStep) session.turns.leave();
+      }
     });
+  }
+
+  patched(name: string): boolean {
+    checkName("a patch", name);
+    if (!this.#hasCheck) {
+      throw invalid(`job.patched("${name}") needs a strict task with checkReplay: true`);
+    }
+    return this.#replay.patched(name);
+  }
+
+  /** Keeps back a line that a replay repeats, and reports whether it has. */
+  withholds(write: () => void): boolean {
+    return this.#replay.withholds(write);
   }
 
   restart(args: unknown): Promise<unknown> {
@@ -275,6 +326,8 @@ export class Workflow implements Calls {
     return this.#enter("restart", "restart", async () => {
       const value =
         args === undefined ? {} : await session.track(session.host!.encodeArguments(args));
+      await this.#read();
+      await this.#replay.askToEnd("to restart");
       await session.afterWork();
       return session.suspend({ action: "restart", ...value }, "the job restarts", () =>
         this.#failures.save(),
@@ -317,8 +370,15 @@ export class Workflow implements Calls {
    */
   async conclude(handler: PromiseSettledResult<unknown>): Promise<unknown> {
     const session = this.#session;
-    const unawaited = !session.isOver && this.#findUnawaited();
+    const isFirst = !session.isOver;
+    const ending = isFirst && !session.end ? this.#describeEnd(handler) : undefined;
+    // If the replay fails, that has ended the session.
+    const turn = ending && this.#replay.askToEnd(ending)?.catch(() => {});
+    if (turn) await turn;
+    const unawaited = isFirst && this.#findUnawaited();
     session.isOver = true;
+    if (isFirst && (ending || this.isSuspended)) this.#replay.warnOfNewPath(!session.end);
+    this.#replay.end();
     // Promise.all rejects at the first failure. The other steps have their effects, so they must
     // still be saved.
     await session.settled();
@@ -332,6 +392,17 @@ export class Workflow implements Calls {
       throw session.stop(invalid(`the handler has returned without awaiting "${unawaited}"`));
     }
     return handler.value;
+  }
+
+  /** Says what the handler wants, if its end would be the job's. */
+  #describeEnd(handler: PromiseSettledResult<unknown>): string | undefined {
+    if (handler.status === "fulfilled") return "to return";
+    const { reason } = handler;
+    const isFatal =
+      decisiveOf(reason) instanceof Reject ||
+      this.#session.host?.rejects(reason) ||
+      this.#failures.findTold(reason).length > 0;
+    return isFatal ? `to end with ${shorten(String(reason), 200).split("\n")[0]}` : undefined;
   }
 
   #findUnawaited(): string | undefined {
@@ -362,8 +433,13 @@ export class Workflow implements Calls {
       if (!this.stepBegan) this.#session.host?.onSteps([]);
       this.stepBegan = true;
       this.#names.add(name);
-      const saved = await this.#read();
+      const saved = this.#loaded ?? (await this.#read());
       const savedKind = saved.steps.get(name)?.kind ?? kind;
+      if (savedKind !== kind && this.#replay.isChecking) {
+        throw this.#replay.diverge(
+          `the run wants a ${kind} "${name}", which was saved as a ${savedKind}`,
+        );
+      }
       if (savedKind !== kind) {
         throw invalid(`"${name}" was saved as a ${savedKind}: give this ${kind} a new name`);
       }
@@ -387,10 +463,12 @@ export class Workflow implements Calls {
         throw invalid(`"${name}" needs a job: publish the task, or use app.testing()`);
       }
       this.#unfinished.set(name, kind);
+      this.#session.turns.enter();
       try {
         return await operation();
       } finally {
         this.#unfinished.delete(name);
+        this.#session.turns.leave();
         this.#session.lastCallEnded = performance.now();
       }
     };
@@ -455,7 +533,10 @@ export class Workflow implements Calls {
       workflow || isRepeated
         ? this.#session.request((store) => store.steps(job, after))
         : { items: [] },
-    );
+    ).then((saved) => {
+      this.#replay.begin(saved);
+      return (this.#loaded = saved);
+    });
     return this.#saved;
   }
 
@@ -466,6 +547,7 @@ export class Workflow implements Calls {
 
   /** Runs a step whose error goes to the handler, and counts against the job. */
   async #runPlain(name: string, run: StepFunction<unknown>, saved: Saved): Promise<Step> {
+    const began = performance.now();
     let value: unknown;
     try {
       value = await this.#callFunction(name, run, saved);
@@ -474,7 +556,7 @@ export class Workflow implements Calls {
       this.#failures.noteUnguarded(name);
       throw error;
     }
-    return this.#save(name, value);
+    return this.#save(name, value, began);
   }
 
   /** Runs a step whose failures the broker counts. */
@@ -494,16 +576,18 @@ export class Workflow implements Calls {
     });
     this.#running.add(retried);
     host?.onSteps([...this.#running]);
+    const began = performance.now();
     let value: unknown;
     try {
       value = await this.#callFunction(name, run, saved, attempts);
     } catch (error) {
-      return await this.#failures.count(retried, error, options !== undefined);
+      const timed = { ...retried, ...this.#notesOf(began) };
+      return await this.#failures.count(timed, error, options !== undefined);
     } finally {
       this.#running.delete(retried);
       host?.onSteps([...this.#running]);
     }
-    return this.#save(name, value);
+    return this.#save(name, value, began);
   }
 
   #callFunction(
@@ -524,8 +608,15 @@ export class Workflow implements Calls {
     return tracer({ kind: "step", subject: name, attributes }, call);
   }
 
-  async #save(name: string, value: unknown): Promise<Step> {
+  #notesOf(began: number): Notes {
+    const { delivery, notes } = this.#session;
+    if (!delivery.keeps_place) return notes;
+    return { ...notes, duration_ms: Math.max(Math.ceil(performance.now() - began), 1) };
+  }
+
+  async #save(name: string, value: unknown, began: number): Promise<Step> {
     const session = this.#session;
+    const notes = this.#notesOf(began);
     let json = "";
     try {
       json = encodeValue(value, largeValueBytesMax);
@@ -536,12 +627,13 @@ export class Workflow implements Calls {
       throw session.stop(new Reject(json ? message : `step "${name}": ${message}`));
     }
     try {
-      const earlier =
-        session.store &&
-        (await session.request((store) => store.save(session.delivery.receipt, name, json)));
+      const saving = this.#failures.savePatches();
+      if (saving) await saving;
+      const save = (store: Store) => store.save(session.delivery.receipt, name, json, notes);
+      const answer = session.store && (await session.inOrder(session.request(save)));
       session.onNewStep();
       // The first run gets the value as a replay will.
-      return earlier ?? { name, kind: "step", state: "done", value: parseJSON(json) };
+      return answer?.step ?? { name, kind: "step", state: "done", value: parseJSON(json) };
     } catch (error) {
       // A proxy would refuse it at each retry, after the step's effect.
       const isTooLarge = error instanceof MortarMQError && error.status === 413;
@@ -565,22 +657,29 @@ export class Workflow implements Calls {
   /** Starts the children of a set, unless an earlier run has started all. */
   async #fill(name: string, saved: Saved, spawn: () => Promise<void>): Promise<void> {
     const set = saved.steps.get(name);
-    if (!set) await this.#statuses.catchUp(saved, set);
+    const turn = this.#replay.ask({ name, call: "start" });
+    if (turn) await turn;
     if (!set || set.state === "spawning") await this.#work(name, spawn);
     if (!set) this.#session.onNewStep();
   }
 
-  #spawn(spawn: Omit<Spawn, "parent">): Promise<void> {
+  async #spawn(spawn: Omit<Spawn, "parent">): Promise<void> {
     const session = this.#session;
     session.throwIfEnded();
     const { receipt, job: parent } = session.delivery;
-    return session.request((store) => store.spawn(receipt, { ...spawn, parent }));
+    const send = (store: Store) => store.spawn(receipt, { ...spawn, parent, ...session.notes });
+    await session.inOrder(session.request(send));
   }
 
   async #wait(saved: Saved, wait: Wait, check?: Check): Promise<Step> {
-    const step = await this.#waiter.wait(saved, wait, check);
-    await this.#statuses.catchUp(saved, saved.steps.get(wait.name));
-    return step;
+    const before = saved.steps.get(wait.name);
+    const hasSignal = before?.state === "done" && (before.winner?.kind ?? before.kind) === "signal";
+    if (hasSignal && check && this.#replay.isChecking) {
+      const misfit = await this.#session.next(check(before));
+      if (misfit)
+        throw this.#replay.diverge(`the saved value of "${wait.name}" does not fit (${misfit})`);
+    }
+    return this.#waiter.wait(saved, wait, check);
   }
 
   async #join(name: string, saved: Saved, allowFailures: boolean): Promise<Results<unknown>> {
@@ -593,7 +692,7 @@ export class Workflow implements Calls {
     });
     // Another branch must not suspend the job while this one reads.
     const read = (query: object) =>
-      session.track(
+      session.next(
         session.request((store) => store.children(delivery.job, { set: name, ...query })),
       );
     if (set.state !== "failed" && set.state !== "caught") {
@@ -608,7 +707,7 @@ export class Workflow implements Calls {
   }
 
   #takeSignal(signal: string, schema: Schema | undefined, step: Step): Promise<unknown> {
-    return this.#session.track(convertSignal(signal, schema, step, this.#session.strictness));
+    return this.#session.next(convertSignal(signal, schema, step, this.#session.strictness));
   }
 
   /** Returns the names of the children of a `first`, and the schema of each of its signals. */

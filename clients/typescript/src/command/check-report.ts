@@ -1,0 +1,91 @@
+import type { Verdict } from "../tasks/dry-run.js";
+import { withoutNumbers } from "../workflows/patience.js";
+
+/** The jobs that have one problem. */
+interface Group {
+  text: string;
+  count: number;
+  jobs: string[];
+}
+
+interface OfTask {
+  admitted: number;
+  /** The sample has left some out. */
+  isPartial: boolean;
+  groups: Map<string, Group>;
+  /** By name: how many jobs have, or would get, the answer false. */
+  patches: Map<string, number>;
+}
+
+const jobsNamed = 3;
+const groupsMax = 100;
+
+/** What `check` has found, by task and cause. */
+export class CheckReport {
+  readonly #sample: number;
+  readonly #tasks = new Map<string, OfTask>();
+
+  constructor(sample: number) {
+    this.#sample = sample;
+  }
+
+  get hasProblems(): boolean {
+    return [...this.#tasks.values()].some(({ groups }) => groups.size > 0);
+  }
+
+  /** Reports whether the sample has room for one more workflow of a task. */
+  admits(task: string): boolean {
+    if (!this.#tasks.has(task)) {
+      this.#tasks.set(task, {
+        admitted: 0,
+        isPartial: false,
+        groups: new Map(),
+        patches: new Map(),
+      });
+    }
+    const found = this.#tasks.get(task)!;
+    found.isPartial = found.admitted === this.#sample;
+    if (!found.isPartial) found.admitted++;
+    return !found.isPartial;
+  }
+
+  add(task: string, job: string, isChecked: boolean, verdict: Verdict): void {
+    const { groups, patches } = this.#tasks.get(task)!;
+    for (const [name, value] of verdict.patches) {
+      patches.set(name, (patches.get(name) ?? 0) + (value ? 0 : 1));
+    }
+    if (verdict.problem === undefined) return;
+    const fate = isChecked ? "would be held" : "would take another path, for lack of checkReplay";
+    let text = `${verdict.hasDiverged ? fate : "would fail in the replay"}: ${verdict.problem}`;
+    // A message may have an id in it.
+    if (groups.size >= groupsMax && !groups.has(withoutNumbers(text))) text = "have other problems";
+    const group = groups.get(withoutNumbers(text)) ?? { text, count: 0, jobs: [] };
+    groups.set(withoutNumbers(text), group);
+    if (++group.count <= jobsNamed) group.jobs.push(job);
+  }
+
+  toString(): string {
+    if (this.#tasks.size === 0) return "there are no workflows to replay";
+    const names = [...this.#tasks.keys()].toSorted();
+    return names.flatMap((task) => describeTask(task, this.#tasks.get(task)!)).join("\n");
+  }
+}
+
+function describeTask(task: string, { admitted, isPartial, groups, patches }: OfTask): string[] {
+  const problems = [...groups.values()].toSorted((a, b) => b.count - a.count);
+  const fine = problems.reduce((left, { count }) => left - count, admitted);
+  const lines = [
+    `${task}: ${fine} of ${admitted}${isPartial ? " sampled" : ""} workflows would go on`,
+  ];
+  for (const { text, count, jobs } of problems) {
+    lines.push(`  ${count} ${text}`, `    for example ${jobs.join(", ")}`);
+  }
+  for (const [name, old] of patches) {
+    let advice = "can be retired";
+    if (old > 0) advice = `is still needed by ${old}`;
+    else if (isPartial || problems.length > 0)
+      advice = "may still be needed: not all were replayed";
+    lines.push(`  the patch "${name}" ${advice}`);
+  }
+  return lines;
+}

@@ -1,0 +1,162 @@
+// The command `mortarmq-worker check`, which replays a broker's workflows under the code at hand.
+import { performance } from "node:perf_hooks";
+import { isDeepStrictEqual } from "node:util";
+import type { Delivery } from "../common/delivery.js";
+import { invalid, MortarMQError } from "../common/errors.js";
+import type { WireJob } from "../common/info.js";
+import { printable } from "../common/log.js";
+import { command } from "../common/shared.js";
+import type { Verdict } from "../tasks/dry-run.js";
+import type { Registry } from "../tasks/registry.js";
+import { queuePath, segment } from "../transport/transport.js";
+import type { StepsPage } from "../workflows/store.js";
+import { CheckReport } from "./check-report.js";
+import { load } from "./load.js";
+import { stderr } from "./stderr.js";
+
+export interface CheckFlags {
+  kind: "check";
+  file: string;
+  /** By default, all that have handlers. */
+  queues: string[];
+  /** How many workflows of each task are replayed. */
+  sample: number;
+}
+
+interface Listed {
+  job: WireJob;
+  steps: StepsPage;
+}
+
+interface Listing {
+  items: Listed[];
+  next?: string;
+  total: number;
+}
+
+const replaysAtOnce = 32;
+const progressMillis = 2000;
+const needsFormat8 = "check needs a broker with format version 8, which keeps the place of a run";
+
+/** Returns the exit status. */
+export async function check({ file, queues, sample }: CheckFlags): Promise<number> {
+  command.isChecking = true;
+  stderr.warn(
+    "mortarmq: no step runs and nothing is changed, but start hooks and the code outside steps do run",
+  );
+  const { registry, setup } = await load(file);
+  const resources = await setup?.();
+  const worked = registry.workedQueues();
+  if (worked.length === 0) {
+    throw invalid(`no task of ${file} has a handler: import the modules that define them`);
+  }
+  const unknown = queues.find((queue) => !worked.includes(queue));
+  if (unknown)
+    throw invalid(`no task of ${unknown} has a handler: the app has ${worked.join(", ")}`);
+  await registry.hooks.start();
+  const report = new CheckReport(sample);
+  try {
+    for (const queue of queues.length > 0 ? queues : worked) {
+      await new QueueCheck(registry, queue, report).run();
+    }
+  } finally {
+    await registry.hooks.stop(registry.logger);
+    await resources?.close?.();
+  }
+  await new Promise((resolve) => process.stdout.write(printable(`${report}\n`), resolve));
+  return report.hasProblems ? 1 : 0;
+}
+
+class QueueCheck {
+  readonly #registry: Registry;
+  readonly #queue: string;
+  readonly #report: CheckReport;
+  #seen = 0;
+  #progressAt = performance.now() + progressMillis;
+
+  constructor(registry: Registry, queue: string, report: CheckReport) {
+    this.#registry = registry;
+    this.#queue = queue;
+    this.#report = report;
+  }
+
+  async run(): Promise<void> {
+    let after: string | undefined;
+    do {
+      const page = await this.#list(after);
+      const items = page.items.values();
+      const work = async () => {
+        for (const item of items) {
+          await this.#check(item);
+          this.#showProgress(page.total);
+        }
+      };
+      await Promise.all(Array.from({ length: replaysAtOnce }, work));
+      after = page.next;
+    } while (after);
+  }
+
+  async #list(after: string | undefined): Promise<Listing> {
+    try {
+      return await this.#get<Listing>("/workflows", after);
+    } catch (error) {
+      // The app has its own copy of our classes.
+      const { code, status, message } = error as MortarMQError;
+      if (code === "UNKNOWN_TOPIC") {
+        stderr.warn(printable(`mortarmq: the broker has no queue ${this.#queue} yet`));
+        return { items: [], total: 0 };
+      }
+      const isOld = status === 404 || status === 405 || /unknown path|format version/.test(message);
+      throw isOld ? invalid(`${needsFormat8} (${message})`) : error;
+    }
+  }
+
+  async #check({ job, steps }: Listed): Promise<void> {
+    const { task = "" } = job;
+    const definition = this.#registry.tasks.get(task);
+    if (!steps.place) throw invalid(needsFormat8);
+    // Another program works a task that this app only declares, and one that has no name.
+    if (task === "" || (definition && !definition.handler)) return;
+    if (!this.#report.admits(task)) return;
+    let verdict = await this.#replay(job, steps);
+    if (verdict.problem && (steps.next || job.state === "running" || hasChildren(steps))) {
+      // The job may have gone on since its first page was read.
+      const path = `/jobs/${segment("the id of a job", job.job)}/steps`;
+      const again = await this.#get<StepsPage>(path, undefined);
+      if (!isDeepStrictEqual(again, steps)) verdict = await this.#replay(job, again);
+    }
+    this.#report.add(task, job.job, definition?.replay.isChecked ?? false, verdict);
+  }
+
+  #replay(job: WireJob, steps: StepsPage): Promise<Verdict> {
+    const delivery: Delivery = {
+      key: "",
+      value: "",
+      ...job,
+      receipt: "",
+      attempt: Math.max(job.attempts, 1),
+      failures: 0,
+      max_attempts: job.max_attempts ?? 0,
+      time: job.published ?? "",
+      lease_ms: 0,
+      workflow: job.workflow ?? job.job,
+      keeps_place: true,
+    };
+    return this.#registry.dryRun(this.#queue, delivery, steps);
+  }
+
+  #get<T>(tail: string, after: string | undefined): Promise<T> {
+    const call = { expect: "items", query: { after }, hasValues: true };
+    return this.#registry.transport.call("GET", queuePath(this.#queue) + tail, call);
+  }
+
+  #showProgress(total: number): void {
+    this.#seen++;
+    if (performance.now() < this.#progressAt) return;
+    this.#progressAt = performance.now() + progressMillis;
+    const of = Math.max(total, this.#seen);
+    stderr.warn(printable(`mortarmq: ${this.#queue}: ${this.#seen} of about ${of} workflows`));
+  }
+}
+
+const hasChildren = ({ items }: StepsPage): boolean => items.some(({ kind }) => kind === "set");

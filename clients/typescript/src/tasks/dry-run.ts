@@ -1,0 +1,88 @@
+// Replays a workflow up to its place, and changes nothing.
+import { clearTimeout, setTimeout } from "node:timers";
+import { decisiveOf } from "../common/control.js";
+import type { Delivery } from "../common/delivery.js";
+import { Log } from "../common/log.js";
+import { concluding } from "../worker/job.js";
+import { Run, type Owner, type Program } from "../worker/run.js";
+import { scheduleCount } from "../workflows/patience.js";
+import { Diverged } from "../workflows/session.js";
+import type { StepsPage, Store } from "../workflows/store.js";
+
+/** What would become of a workflow's next run. Without a `problem` it gets to its place. */
+export interface Verdict {
+  /** Says in one line why the run diverges, or what it throws. */
+  problem?: string;
+  error?: unknown;
+  hasDiverged?: boolean;
+  /** The answers that the job has, or would get. */
+  patches: Map<string, boolean>;
+}
+
+export interface DryRun {
+  queue: string;
+  delivery: Delivery;
+  /** The first page. */
+  steps: StepsPage;
+  store: Store;
+}
+
+const millisWithoutTimeout = 120_000;
+const silent = new Log({ warn() {}, error() {}, info() {}, debug() {} }, "");
+
+/** Code with branches gets each schedule, as the offers of a held job would give it. */
+export async function dryRun(program: Omit<Program, "store">, job: DryRun): Promise<Verdict> {
+  for (let holds = 0; ; holds++) {
+    const verdict = await replayOnce(program, job, holds);
+    const mayPass = verdict.error instanceof Diverged && verdict.error.hasBranches;
+    if (!mayPass || holds === scheduleCount - 2) return verdict;
+  }
+}
+
+async function replayOnce(
+  program: Omit<Program, "store">,
+  { queue, delivery, steps, store }: DryRun,
+  holds: number,
+): Promise<Verdict> {
+  const patches = new Map(steps.patches?.map(({ name, value }) => [name, value]));
+  const hasPlace = Boolean(steps.place?.calls.length);
+  const needsPatch = steps.patches?.some(({ value, waived }) => value && !waived);
+  if (steps.proceed || (!hasPlace && !needsPatch)) return { patches };
+
+  const owner: Owner = { queue, mayStart: () => true, report() {}, log() {}, finish() {} };
+  const reader = readOnly(store, { ...steps, holds });
+  const run = new Run(
+    { delivery, owner, aborted: false },
+    { ...program, store: () => reader },
+    silent,
+  );
+  run.isDry = true;
+  const millis = program.timeouts?.get(delivery.task ?? "") ?? millisWithoutTimeout;
+  let timer: NodeJS.Timeout | undefined;
+  await run.loadValue();
+  try {
+    await new Promise((resolve, reject) => {
+      timer = setTimeout(() => reject(new Error(`its code takes more than ${millis} ms`)), millis);
+      concluding(run.job, () => program.handler(run.job)).then(resolve, reject);
+    });
+    return { patches: run.workflow!.patches };
+  } catch (error) {
+    const hasDiverged = error instanceof Diverged;
+    const problem = hasDiverged ? error.problem : String(decisiveOf(error)).split("\n")[0]!;
+    return { problem, error, hasDiverged, patches: run.workflow!.patches };
+  } finally {
+    clearTimeout(timer);
+  }
+}
+
+function readOnly(store: Store, first: StepsPage): Store {
+  const refuse = () => Promise.reject(new Error("a dry run changes nothing"));
+  return {
+    steps: async (job, after) => (after === undefined ? first : store.steps(job, after)),
+    children: (job, query) => store.children(job, query),
+    hasParent: (job) => store.hasParent(job),
+    save: refuse,
+    spawn: refuse,
+    change: refuse,
+  };
+}

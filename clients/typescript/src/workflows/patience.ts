@@ -1,0 +1,101 @@
+import { performance } from "node:perf_hooks";
+import { clearTimeout, setTimeout } from "node:timers";
+import { setTimeout as sleep } from "node:timers/promises";
+
+/** What a task says about the replays of its jobs. */
+export interface ReplayOptions {
+  isChecked: boolean;
+  retiredPatches: readonly string[];
+  timeoutMillis?: number;
+  /** Of the app. */
+  version?: string;
+  /** By its description: how long a run has waited at a stall in vain, and until when that holds. */
+  stalls: Map<string, { millis: number; until: number }>;
+}
+
+/**
+ * Slow code beside a semaphore can defeat any one way to replay, so each offer of a held job takes
+ * the next. They return a saved call at once, after the time that it took at first, after a rest,
+ * or at once even if earlier calls are still missing.
+ */
+const schedules = ["eager", "recorded", "resting", "hasty"] as const;
+
+const firstMillis = 1000;
+const millisWithoutTimeout = 64_000;
+const stallsMax = 1024;
+/** So many times its length, a wait in vain spares others theirs. */
+const sparedFactor = 10;
+
+export const scheduleCount = schedules.length;
+
+/**
+ * How long one run waits for its branches. One that is in slow code looks like one that a deploy
+ * has removed.
+ */
+export class Patience {
+  readonly schedule: (typeof schedules)[number];
+  readonly #stalls: ReplayOptions["stalls"];
+  readonly #millis: number;
+  /** The run must not lose an attempt by timing out. */
+  readonly #deadline: number;
+  #interrupt: (() => void) | undefined;
+
+  constructor({ timeoutMillis, stalls }: ReplayOptions, holds: number) {
+    this.schedule = schedules[holds % schedules.length]!;
+    this.#stalls = stalls;
+    this.#millis = Math.min(firstMillis * 2 ** holds, timeoutMillis ?? millisWithoutTimeout);
+    this.#deadline = performance.now() + 0.9 * (timeoutMillis ?? Infinity);
+  }
+
+  /**
+   * Reports whether a branch has moved in time. Ten thousand jobs may stall in the same way, and
+   * must not each keep a slot for that. A run that goes on in any case keeps time for its steps.
+   */
+  async wait(stall: string, goesOn: boolean, signal: AbortSignal | undefined): Promise<boolean> {
+    if (this.#isKnown(stall)) return false;
+    const left = (this.#deadline - performance.now()) / (goesOn ? 2 : 1);
+    const hasMoved = await new Promise<boolean>((resolve) => {
+      const end = (isInterrupted: boolean) => {
+        clearTimeout(timer);
+        signal?.removeEventListener("abort", interrupt);
+        this.#interrupt = undefined;
+        resolve(isInterrupted);
+      };
+      const interrupt = () => end(true);
+      const timer = setTimeout(end, Math.max(Math.min(this.#millis, left), 0), false);
+      signal?.addEventListener("abort", interrupt);
+      this.#interrupt = interrupt;
+    });
+    if (!hasMoved) this.remember(stall);
+    return hasMoved;
+  }
+
+  /** A branch has made a call. */
+  onMove(): void {
+    this.#interrupt?.();
+  }
+
+  /** Takes the schedule's pause before one of `calls` returns, unless runs diverge at `place`. */
+  pause(place: string, calls: number, recordedMillis: number): Promise<void> | undefined {
+    if (this.schedule !== "recorded" && this.schedule !== "resting") return undefined;
+    if (this.#isKnown(place)) return undefined;
+    const share = Math.min(this.#millis, (this.#deadline - performance.now()) / 2) / calls;
+    const millis = this.schedule === "resting" ? share : Math.min(recordedMillis, share);
+    return millis >= 1 ? sleep(millis) : undefined;
+  }
+
+  remember(stall: string): void {
+    if (this.#stalls.size === stallsMax) this.#stalls.clear();
+    const until = performance.now() + sparedFactor * this.#millis;
+    if (!this.#isKnown(stall))
+      this.#stalls.set(withoutNumbers(stall), { millis: this.#millis, until });
+  }
+
+  #isKnown(stall: string): boolean {
+    const known = this.#stalls.get(withoutNumbers(stall));
+    return known !== undefined && known.millis >= this.#millis && performance.now() < known.until;
+  }
+}
+
+/** The numbered calls of a loop are one call in the code. */
+export const withoutNumbers = (text: string): string => text.replace(/\d+/g, "#");

@@ -1,0 +1,79 @@
+import { setImmediate as nextTurn } from "node:timers/promises";
+
+interface Ready {
+  order: number;
+  /** Decides between equal orders. */
+  ticket: number;
+  resolve(): void;
+}
+
+/**
+ * Hands answers to the branches of a handler in the broker's order, one in each turn of the event
+ * loop. A replay does the same, so races and semaphores come out equal in both.
+ */
+export class Turns {
+  /** Two calls of this run have overlapped. Until then no answer has to wait. */
+  hasBranches = false;
+  /** Only a checked run orders the answers to its requests. */
+  isOn = false;
+  readonly #unanswered = new Set<Promise<unknown>>();
+  readonly #ready: Ready[] = [];
+  #calls = 0;
+  #tickets = 0;
+
+  /** Counts a call of the handler until `leave`. */
+  enter(): void {
+    if (++this.#calls > 1) this.hasBranches = true;
+  }
+
+  leave(): void {
+    this.#calls--;
+  }
+
+  /** Resolves to the answer when its turn has come, or at once if it has no order. */
+  inOrder<T>(request: Promise<T>, orderOf: (answer: T) => number | undefined): Promise<T> {
+    return this.isOn ? this.#inOrder(request, orderOf) : request;
+  }
+
+  /**
+   * For work that has no order, and takes another time in a replay. Its branch goes on before any
+   * other gets an answer.
+   */
+  next<T>(work: Promise<T>): Promise<T> {
+    return this.inOrder(work, () => 0);
+  }
+
+  /** Resolves when all lower orders have had their turn. */
+  at(order: number, ticket = ++this.#tickets): Promise<void> {
+    return new Promise((resolve) => {
+      if (this.#ready.push({ order, ticket, resolve }) === 1) void this.#handOver();
+    });
+  }
+
+  async #inOrder<T>(request: Promise<T>, orderOf: (answer: T) => number | undefined): Promise<T> {
+    const ticket = ++this.#tickets;
+    this.#unanswered.add(request);
+    let answer: T;
+    try {
+      answer = await request;
+    } finally {
+      this.#unanswered.delete(request);
+    }
+    const order = this.hasBranches ? orderOf(answer) : undefined;
+    if (order !== undefined) await this.at(order, ticket);
+    return answer;
+  }
+
+  async #handOver(): Promise<void> {
+    while (this.#ready.length > 0) {
+      await nextTurn();
+      if (this.#unanswered.size > 0) {
+        // One of them may get a lower order.
+        await Promise.allSettled(this.#unanswered);
+        continue;
+      }
+      this.#ready.sort((a, b) => b.order - a.order || b.ticket - a.ticket);
+      this.#ready.pop()!.resolve();
+    }
+  }
+}
