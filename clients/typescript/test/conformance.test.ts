@@ -30,7 +30,7 @@ const schema = z.object({
 
 const camelCase = (name: string) =>
   name.replaceAll(/_(.)/g, (_, letter: string) => letter.toUpperCase());
-const stateOf = (info: JobInfo) => (info.suspended ? "suspended" : info.state);
+const stateOf = (info: JobInfo) => (info.held ? "held" : info.suspended ? "suspended" : info.state);
 
 function assertFields(all: Words, wanted: Words): void {
   assert.deepEqual(
@@ -105,7 +105,13 @@ class World implements Surroundings {
         return this.#main.schedules.set(e.subject, { every: "300d", task: e.task, value: {} });
       case "deploy":
         await this.close();
-        return this.#deploy(e.subject);
+        return this.#deploy(e.subject, e.version);
+      case "proceed":
+      case "wake": {
+        const path = `/v1/topics/${this.#main.name}/jobs/${this.#jobs.get(e.subject)!.id}/${e.verb}`;
+        const answer = await fetch(broker.url + path, { method: "POST" });
+        return assert.ok(answer.ok, await answer.text());
+      }
       case "pause":
       case "resume":
         return this.#app.getQueue(this.#main.name)[e.verb]();
@@ -192,11 +198,18 @@ class World implements Surroundings {
     await this.#worker?.close({ grace: 0 });
   }
 
-  #deploy(tasks: Case["tasks"]): void {
-    const { app, strict, queues, middleware } = this.#case;
+  #deploy(tasks: Case["tasks"], version?: string): void {
+    const { app, strict, check_replay: checkReplay, queues, middleware } = this.#case;
     const { process_hooks: hasHooks, result_middleware: seesResults, ...options } = app;
     const logger = { warn: (line: string) => this.#log.push(line), info() {} };
-    this.#app = new App({ url: broker.url, strict, logger, ...this.options(options) });
+    this.#app = new App({
+      url: broker.url,
+      strict,
+      checkReplay,
+      logger,
+      ...this.options(options),
+      ...(version && { version }),
+    });
     this.#worker = undefined;
     const main = { delivery_max_attempts: 1, retry_backoff_base_ms: 0 };
     for (const [name, settings] of Object.entries({ main, ...queues })) {
@@ -300,7 +313,8 @@ class World implements Surroundings {
 
   async #expect(e: Event & { verb: "expect" }): Promise<void> {
     const isExpected = (info: JobInfo) =>
-      stateOf(info) === e.subject && info.waitsFor?.name === e.waits_for;
+      stateOf(info) === e.subject &&
+      (info.held ? new RegExp(e.error).test(info.held.error) : info.waitsFor?.name === e.waits_for);
     const isDecided = (info?: JobInfo) =>
       info && (isExpected(info) || ["done", "dead", "cancelled"].includes(info.state));
     let info: JobInfo | undefined;
@@ -308,7 +322,7 @@ class World implements Surroundings {
       info = await this.#jobs.get(e.job)?.info();
       assert.ok(
         isDecided(info),
-        `the job is ${info?.state}: ${info?.waitsFor?.name ?? info?.error}`,
+        `the job is ${info?.state}: ${info?.held?.error ?? info?.waitsFor?.name ?? info?.error}`,
       );
     });
     assert.ok(info, "the job has never run");
@@ -316,7 +330,7 @@ class World implements Surroundings {
       isExpected(info),
       `the job is ${stateOf(info)}: ${info.waitsFor?.name ?? info.error}`,
     );
-    assert.match(info.error ?? "", new RegExp(e.error));
+    assert.match(info.held?.error ?? info.error ?? "", new RegExp(e.error));
     if (e.result !== undefined) assert.deepEqual(info.result?.json() ?? null, expand(e.result));
   }
 

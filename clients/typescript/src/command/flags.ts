@@ -1,11 +1,13 @@
 import { parseArgs } from "node:util";
 import { workerLimits, type WorkerOptions } from "../worker/worker.js";
+import type { CheckFlags } from "./check.js";
 import type { Address } from "./probes.js";
 import type { Plan } from "./supervisor.js";
 
 export const usage = `usage: mortarmq-worker FILE [flags]         runs the tasks of the App that FILE exports
        mortarmq-worker dev FILE [flags]     the same with a broker of its own, sync and --reload
        mortarmq-worker sync FILE [--prune]  overwrites its declared settings and schedules
+       mortarmq-worker check FILE [flags]   says which workflows this code would hold
 
   --queues A,B=N     default: all that have handlers. N replaces --concurrency for B
   --processes N      that run jobs (default 1)
@@ -19,6 +21,10 @@ export const usage = `usage: mortarmq-worker FILE [flags]         runs the tasks
   --reload           restart when a script below this directory changes
   --until-end        exit when the queues have no job left
   --prune            also remove the schedules that the app no longer declares
+
+of check:
+  --queues A,B       default: all that have handlers
+  --sample N         replay only N workflows of each task
 
 of dev:
   --port N           of HTTP (default 7180). The console is at N+10, and 0 takes free ports
@@ -37,7 +43,8 @@ export interface WorkFlags extends Plan {
   dev: string[] | undefined;
 }
 
-export type Flags = WorkFlags | { kind: "sync"; file: string; prune: boolean } | { kind: "help" };
+export type Flags =
+  WorkFlags | CheckFlags | { kind: "sync"; file: string; prune: boolean } | { kind: "help" };
 
 const text = { type: "string" } as const;
 const toggle = { type: "boolean", default: false } as const;
@@ -53,6 +60,7 @@ export function parseFlags(args: string[]): Flags {
     });
     return { kind: "sync", file: oneFile(positionals), prune: values.prune };
   }
+  if (args[0] === "check") return parseCheck(args.slice(1));
   const isDev = args[0] === "dev";
   const { values, positionals } = parseArgs({
     args: args.slice(isDev ? 1 : 0),
@@ -100,6 +108,22 @@ export function parseFlags(args: string[]): Flags {
     reload: reload || isDev,
     untilEnd,
     dev: isDev ? ofDev.map(([flag, value]) => `--${flag}=${value}`) : undefined,
+  };
+}
+
+function parseCheck(args: string[]): CheckFlags {
+  const { values, positionals } = parseArgs({
+    args,
+    allowPositionals: true,
+    options: { queues: { ...text, multiple: true }, sample: text },
+  });
+  return {
+    kind: "check",
+    file: oneFile(positionals),
+    queues: [
+      ...new Set(values.queues?.flatMap((list) => list.split(",").map((name) => name.trim()))),
+    ],
+    sample: count("--sample", values.sample) ?? Infinity,
   };
 }
 

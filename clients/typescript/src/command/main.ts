@@ -8,6 +8,7 @@ import { AppWorker } from "../tasks/app-worker.js";
 import { createAsDeclared, findQueue, syncApp } from "../tasks/declarations.js";
 import { Transport } from "../transport/transport.js";
 import { healthOf, type Health } from "../worker/health.js";
+import { check } from "./check.js";
 import { DevSupervisor, loaderFlags, runWithBroker } from "./dev.js";
 import { parseFlags, usage, type Flags, type WorkFlags } from "./flags.js";
 import { leaveInspectorToChildren } from "./inspector.js";
@@ -185,6 +186,7 @@ async function main(): Promise<number> {
     if (flags.dev) process.execArgv.push(...loaderFlags(flags.file)); // for the children
     return new Work(flags).run();
   }
+  if (flags.kind === "check") return check(flags);
   if (flags.kind === "sync") {
     const { app } = await load(flags.file);
     console.log(

@@ -55,8 +55,8 @@ export interface JobFilter extends Selection {
   count?: number;
 }
 
-/** Selects the workflows that wait, which the state `delayed` leaves out. */
-type SuspendedFilter = Omit<JobFilter, "state"> & { state: "suspended" };
+/** Selects the workflows that wait or are held, which the state `delayed` leaves out. */
+type SuspendedFilter = Omit<JobFilter, "state"> & { state: "suspended" | "held" };
 
 interface WireQueue extends Pick<
   QueueInfo,

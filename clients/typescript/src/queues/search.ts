@@ -20,7 +20,7 @@ export interface Selection {
 }
 
 export interface SearchFilter extends Selection {
-  state?: Exclude<JobState, "forgotten"> | "suspended";
+  state?: Exclude<JobState, "forgotten"> | "suspended" | "held";
   task?: string;
   key?: string;
   name?: string;

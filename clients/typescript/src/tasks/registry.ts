@@ -15,7 +15,14 @@ import { Queue } from "../queues/queue.js";
 import { encodeSchedule } from "../queues/schedules.js";
 import type { ClientOptions } from "../transport/nodes.js";
 import { queuePath, refuseUnderCheck, type Transport } from "../transport/transport.js";
-import { concluding, deliveryOf, hasBegun, isDryRun, type Job } from "../worker/job.js";
+import {
+  concluding,
+  deliveryOf,
+  hasBegun,
+  holdIfReplaying,
+  isDryRun,
+  type Job,
+} from "../worker/job.js";
 import type { Program } from "../worker/run.js";
 import { Runner } from "../worker/runner.js";
 import {
@@ -492,14 +499,19 @@ export class Registry {
     }
     if (isHook) throw new Reject(`${job.task} is a hook, so only the end of a job can start it`);
     const proceed = ({ args, problem, isUnknown, findings }: Checked): unknown => {
-      if (isUnknown) throw new Decline(`${job.task}: ${problem}`);
+      const hold = () => holdIfReplaying(job, `the arguments no longer fit (${problem})`);
+      if (isUnknown) {
+        hold();
+        throw new Decline(`${job.task}: ${problem}`);
+      }
       if (findings?.[0]) {
         return this.#onDroppedField(job, findings[0]).then(() => proceed({ args }));
       }
       // Middleware sees a failure, but no job that is declined.
       return this.#wrap(job, () => {
-        if (problem !== undefined) throw invalid(`${job.task} refuses its arguments: ${problem}`);
-        return handler(args, job);
+        if (problem === undefined) return handler(args, job);
+        hold();
+        throw invalid(`${job.task} refuses its arguments: ${problem}`);
       });
     };
     let checked: Checked | Promise<Checked>;

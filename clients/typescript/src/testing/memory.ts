@@ -96,10 +96,11 @@ export class MemoryStore implements Store {
   readonly counted = new Set<string>();
   readonly #test: Surroundings;
   readonly #steps = new Map<string, Kept>();
-  readonly #statuses = new Map<string, { version: number; json: string }>();
+  readonly #statuses = new Map<string, { version: number; json: string; time: string }>();
   readonly #patches = new Map<string, Patch>();
   #place: Call[] = [];
   #lastOrder = 0;
+  #lastStamp = 0;
   readonly #signalIds = new Set<string>();
   /** Those that are untaken, oldest first. */
   #signals: Signal[] = [];
@@ -196,7 +197,7 @@ export class MemoryStore implements Store {
     );
     if (open) {
       this.#decideRace(open, {});
-      open.ended = new Date().toISOString();
+      open.ended = this.#stamp();
     }
     return true;
   }
@@ -218,8 +219,9 @@ export class MemoryStore implements Store {
   async steps(): Promise<StepsPage> {
     return {
       items: [...this.#steps.values()].map((step) => this.#show(step)),
-      status: [...this.#statuses].map(([key, { version, json }]) => ({
+      status: [...this.#statuses].map(([key, { version, json, time }]) => ({
         key,
+        time,
         version,
         value: parseJSON(json),
       })),
@@ -300,6 +302,12 @@ export class MemoryStore implements Store {
     }
   }
 
+  /** Returns the time. As with a broker's disk, no two writes share one. */
+  #stamp(): string {
+    this.#lastStamp = Math.max(this.#lastStamp + 1, Date.now());
+    return new Date(this.#lastStamp).toISOString();
+  }
+
   #moveTo(...calls: Call[]): void {
     this.#place = calls;
     this.holds = 0;
@@ -309,7 +317,7 @@ export class MemoryStore implements Store {
   #end(step: Kept): number {
     this.#moveTo(ownCall(step));
     step.order = ++this.#lastOrder;
-    step.ended = new Date().toISOString();
+    step.ended = this.#stamp();
     return step.order;
   }
 
@@ -356,7 +364,7 @@ export class MemoryStore implements Store {
       if (!stale) throw beyondLimit(`${statusesMax} keys of status`);
       this.#statuses.delete(stale[0]);
     }
-    this.#statuses.set(key, { version, json });
+    this.#statuses.set(key, { version, json, time: this.#stamp() });
   }
 
   #restart(value: string | undefined): Answer {
@@ -406,7 +414,7 @@ export class MemoryStore implements Store {
   #keep(step: Kept): Kept {
     if (!this.#steps.has(step.name)) {
       if (this.#steps.size === stepsMax) throw beyondLimit(`${stepsMax} steps, sets and waits`);
-      this.#steps.set(step.name, { ...step, time: new Date().toISOString() });
+      this.#steps.set(step.name, { ...step, time: this.#stamp() });
     }
     return this.#steps.get(step.name)!;
   }

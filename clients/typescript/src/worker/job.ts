@@ -73,6 +73,11 @@ export function hasBegun(job: Job): Promise<boolean> {
   return linkOf(job).useWorkflow().hasBegun();
 }
 
+/** Ends a run that is checking its replay, and holds its job. Any other goes on. */
+export function holdIfReplaying(job: Job, problem: string): void {
+  linkOf(job).workflow?.holdIfReplaying(problem);
+}
+
 /** Reports whether the run only replays its job, for a check or a test. */
 export function isDryRun(job: Job): boolean {
   return linkOf(job).isDry ?? false;

@@ -71,6 +71,16 @@ export class Replay {
     return this.isGated && this.#patience !== undefined;
   }
 
+  /** When the saved call ended that has returned last. */
+  get time(): string {
+    return this.#returned?.time ?? "";
+  }
+
+  /** The run has not asked for all calls of its place. */
+  get hasMissedPlace(): boolean {
+    return this.#place.some((call) => this.#unasked.has(call));
+  }
+
   /** Takes what earlier runs have left, before the handler's first call goes on. */
   begin(saved: Saved): void {
     const session = this.#session;
@@ -261,9 +271,14 @@ export class Replay {
     const fresh = gates.filter(({ recorded }) => !recorded);
     const unasked = [...this.#unasked];
     const isOpenWait = ({ call, isEnded }: Recorded) => call === "wait" && !isEnded;
-    if (unasked.some(({ isPlace }) => isPlace)) {
+    // The handler is about to get a failure, after which it need not care for the other branches.
+    const hasFailure = gates.some(({ recorded }) => recorded?.step.state === "failed");
+    const missed = unasked.find((call) => call.isPlace && (isWait(call) || !hasFailure));
+    if (missed) {
       const wanted = fresh[0] ?? gates.find(({ recorded }) => !recorded?.isPlace);
-      return wanted ? `the run wants ${wanted.wanted}` : "the run has left out a wait";
+      return wanted
+        ? `the run wants ${wanted.wanted}`
+        : `the run has left out ${describeCall(missed)}`;
     }
     const dropped = unasked.find(isOpenWait);
     if (dropped) return `the run has left out ${describeCall(dropped)}, which is still open`;

@@ -45,8 +45,13 @@ export class Statuses {
 
     session.throwIfEnded();
     const isRepeat = this.#replay.isReplaying && stored !== undefined;
-    // Another branch may have moved the place before the last run got to this call.
-    const isMissing = () => turns.hasBranches && count > stored!.version;
+    const isNewer = (stored?.time ?? "") <= this.#replay.time;
+    // Another branch may have moved the place before the last run got to this call. And if a
+    // deploy has dropped the place, this call may be the first one of the new path.
+    const isMissing = () =>
+      this.#replay.hasMissedPlace
+        ? count >= stored!.version
+        : (turns.hasBranches || isNewer) && count > stored!.version;
     this.#waiting.set(key, () => (!isRepeat || isMissing() ? store() : undefined));
     return session.track(turns.at(0));
   }

@@ -128,6 +128,8 @@ export interface Wait {
 
 export interface Status {
   version: number;
+  /** When it was stored. */
+  time?: string;
   /** A page of steps has only short ones. */
   value?: unknown;
 }

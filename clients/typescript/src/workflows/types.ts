@@ -105,6 +105,8 @@ export interface Calls {
   first(name: string, among: readonly Contender[], options: FirstOptions): Promise<unknown>;
   setStatus(key: string, value: unknown): Promise<void>;
   patched(name: string): boolean;
+  /** Throws if the problem keeps a checked run from its place. */
+  holdIfReplaying(problem: string): void;
   restart(args: unknown): Promise<unknown>;
   hasBegun(): Promise<boolean>;
   conclude(handler: PromiseSettledResult<unknown>): Promise<unknown>;

@@ -313,7 +313,14 @@ export class Workflow implements Calls {
     if (!this.#hasCheck) {
       throw invalid(`job.patched("${name}") needs a strict task with checkReplay: true`);
     }
+    const outer = this.#outerStep();
+    if (outer)
+      throw invalid(`the patch "${name}" is inside "${outer.name}", which a replay would skip`);
     return this.#replay.patched(name);
+  }
+
+  holdIfReplaying(problem: string): void {
+    if (this.#replay.isChecking) throw this.#replay.diverge(problem);
   }
 
   /** Keeps back a line that a replay repeats, and reports whether it has. */
@@ -435,12 +442,10 @@ export class Workflow implements Calls {
       this.#names.add(name);
       const saved = this.#loaded ?? (await this.#read());
       const savedKind = saved.steps.get(name)?.kind ?? kind;
-      if (savedKind !== kind && this.#replay.isChecking) {
-        throw this.#replay.diverge(
+      if (savedKind !== kind) {
+        this.holdIfReplaying(
           `the run wants a ${kind} "${name}", which was saved as a ${savedKind}`,
         );
-      }
-      if (savedKind !== kind) {
         throw invalid(`"${name}" was saved as a ${savedKind}: give this ${kind} a new name`);
       }
       return operation(saved);

@@ -34,7 +34,8 @@ const ofJob = { args: words.default({}), options: words.default({}) };
 
 const statement = z.discriminatedUnion("verb", [
   line("list", script, guard),
-  line("together", script, guard),
+  line("together", script, { ...guard, limit: z.number().default(Infinity) }),
+  line("patched", text, { ...guard, do: script.optional(), else: body }),
   line("repeat", z.number(), { ...guard, do: body }),
   line("catch", script, {
     ...guard,
@@ -109,7 +110,9 @@ const event = z.discriminatedUnion("verb", [
   line("call_in_place", text, common),
   line("create", settings, common),
   line("schedule", text, { ...common, task: text }),
-  line("deploy", tasks, common),
+  line("deploy", tasks, { ...common, version: text.optional() }),
+  line("proceed", text, common),
+  line("wake", text, common),
   line("pause", z.null(), common),
   line("resume", z.null(), common),
   line("queue_info", words, common),
@@ -157,6 +160,7 @@ const oneCase = z.strictObject({
   large: flag,
   middleware: flag,
   strict: z.boolean().optional(),
+  check_replay: z.boolean().optional(),
   tasks,
   events: z.array(z.preprocess(splitVerb, event)),
 });

@@ -11,6 +11,7 @@ import {
 } from "mortarmq";
 import { z } from "zod";
 import { until } from "../helpers.js";
+import { limiter } from "../limiter.js";
 import { expand, type Script, type Statement, type Words } from "./cases.js";
 
 export const orderSchema = z.object({ id: z.number() });
@@ -83,8 +84,14 @@ export class Run {
     switch (s.verb) {
       case "list":
         return this.#list(s.subject);
-      case "together":
-        return Promise.all(s.subject.map((each) => this.script([each])));
+      case "together": {
+        const limited = limiter(s.limit);
+        return Promise.all(s.subject.map((each) => limited(() => this.script([each]))));
+      }
+      case "patched": {
+        const answer = job.patched(s.subject);
+        return s.do ? this.script(answer ? s.do : s.else) : answer;
+      }
       case "repeat":
         for (let i = 0; i < s.subject; i++) {
           this.#variables.i = i;
