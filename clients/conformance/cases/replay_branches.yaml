@@ -48,7 +48,7 @@ a new call waits for a slow branch that has the place:
             - {step: new, do: [effect: new], if: {run: 2}}
   events:
     - publish: order
-    - expect: done
+    - reach: new
     - effects: [back, new]
 
 a renamed step is held although another branch has the place:
@@ -91,7 +91,7 @@ a suspension's place is all of its waits:
   needs: [deploys, replay check, parallel waits]
   strict: true
   check_replay: true
-  tasks: {order: {do: [together: [wait_for_signal: legal, wait_for_signal: finance], &pay {step: pay, do: [effect: pay]}]}}
+  tasks: {order: {do: [together: [{wait_for_signal: legal, timeout: 1h}, wait_for_signal: finance], &pay {step: pay, do: [effect: pay]}]}}
   events:
     - publish: order
     - {expect: suspended, waits_for: legal}
