@@ -34,7 +34,7 @@ func (f *flow) sleep(signal string) {
 }
 
 func (f *flow) diverge(text string) {
-	f.post("q/nack", fmt.Sprintf(`{"receipts": [%q], "diverged": true, "text": %q}`, f.receipt, text)).has("failed", "0")
+	f.post("q/nack", fmt.Sprintf(`{"receipts": [%q], "diverged": true, "text": %q, "logs": {%[1]q: "replayed"}}`, f.receipt, text)).has("failed", "0")
 }
 
 // Goal: each call that records something moves the place, and gets an order
@@ -136,7 +136,7 @@ func TestHold(t *testing.T) {
 	f.job(f.id).has("state", "delayed", "suspended", "true", "attempts", "1", "error", "it wanted pay",
 		"held.error", "it wanted pay", "held.version", "v2", "held.count", "1")
 	f.do("GET", "/v1/topics/q/jobs?state=suspended", "").has("items.0.held.error", "it wanted pay")
-	f.about("GET", "/history").has("runs.1.outcome", "held", "runs.1.error", "it wanted pay", "runs.1.version", "v2")
+	f.about("GET", "/history").has("runs.1.outcome", "held", "runs.1.error", "it wanted pay", "runs.1.version", "v2", "runs.1.log", "replayed")
 
 	f.run().has("items.0.attempt", "1", "items.0.failures", "0")
 	f.isAt("wait approval").has("holds", "1", "signals.#", "1")

@@ -7,7 +7,6 @@ import (
 	"cmp"
 	"fmt"
 	"io"
-	"maps"
 
 	"github.com/mortarmq/mortarmq/internal/container"
 	"github.com/mortarmq/mortarmq/node/op"
@@ -326,7 +325,11 @@ func (m *Machine) checkWorkflows() error {
 	for key := range t.holds.From(keyValue{}) {
 		memory.heldIn[refOf(key).lane]++
 	}
-	if memory.checked != t.checked || !maps.Equal(memory.heldIn, t.heldIn) {
+	countsFit := memory.checked == t.checked && len(memory.heldIn) == len(t.heldIn)
+	for id, held := range memory.heldIn { // order-free: all must fit
+		countsFit = countsFit && t.heldIn[id] == held
+	}
+	if !countsFit {
 		return fmt.Errorf("machine: M33: %d workflows are checked and %v held, the counts say %d and %v", memory.checked, memory.heldIn, t.checked, t.heldIn)
 	}
 	if stored != c.found || memory.bytes != t.bytes || memory.bytesInHistory != t.bytesInHistory || len(t.open)+t.closed.Len() != t.lanes.Len() {

@@ -17,8 +17,8 @@ const goldenOps = "testdata/ops.txt"
 
 var sampleChange = WorkflowChange{WorkflowSave, WorkflowNoRoom, Origin{3, 2, 4}, 5, 6, 7, 8, 9, 10, 11, []byte("n"), []byte("s"), []byte("v"), false, 0}
 
-// Goal: only a change with a field of version 8 has the long layout, whose bytes
-// never change.
+// Goal: only a change with a field of version 8 has the long layout, whose
+// bytes never change.
 func TestLongWorkflowChange(t *testing.T) {
 	long := sampleChange
 	long.Action, long.Checked, long.DurationMillis = WorkflowPatch, true, 0x0a0b0c0d

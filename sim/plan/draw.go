@@ -28,7 +28,8 @@ func drawSingle(seed uint64) *Plan {
 // complete adds the parts of a plan that have randomness of their own. A new
 // part comes late, so that it changes the earlier ones of no seed.
 func complete(p *Plan) *Plan {
-	for _, add := range []func(*Plan) *Plan{addQueues, addSchedules, addWorkflows, pinToSixth, addHistory, addRestores, addHealing, addErasure, addDeploys, pinToSeventh} {
+	parts := []func(*Plan) *Plan{addQueues, addSchedules, addWorkflows, pinToSixth, addHistory, addRestores, addHealing, addErasure, addDeploys, pinToSeventh}
+	for _, add := range parts {
 		p = add(p)
 	}
 	return p

@@ -59,9 +59,9 @@ type Step struct {
 	// and Winner are then that signal's.
 	Offer uint32 `json:"offer,omitempty"`
 
-	// Order grows within a workflow. A call gets it when a run ends the call, or
-	// first finds it ended. Each failed attempt and a catch give a new one. For a
-	// set it is that of the wait, and its start and its cancel have their own.
+	// Order grows within a workflow. A call gets it when a run ends the call,
+	// or first finds it ended. Each failed attempt and a catch give a new one.
+	// For a set it is that of the wait. Its start and cancel have their own.
 	Order       uint32 `json:"order,omitempty"`
 	StartOrder  uint32 `json:"start_order,omitempty"`
 	CancelOrder uint32 `json:"cancel_order,omitempty"`

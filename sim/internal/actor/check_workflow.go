@@ -341,7 +341,8 @@ func (m *workflowWatch) request(v machine.View, j *workflowJob, c *op.WorkflowCh
 	m.followPlace(v, j, before, c, res)
 }
 
-// followStep follows a save, a spawn, a mark or a wait. s is nil for a new step.
+// followStep follows a save, a spawn, a mark or a wait. For a new step, s is
+// nil.
 func (m *workflowWatch) followStep(v machine.View, j *workflowJob, s *workflowStep, c *op.WorkflowChange, res *machine.Result, child *workflowJob) {
 	if s == nil || child != nil {
 		d, _ := v.Delivery(j.at.Group, j.at.Partition, j.at.Sequence)

@@ -30,18 +30,19 @@ const (
 // Diverged returns the version of the worker whose run has diverged, and how
 // long its job is held.
 func (gs *Groups) Diverged(job op.Origin, delivery op.DeliveryID) (version string, delay clock.Duration) {
-	took, workers := replayCost, 1
+	took, workers, mayHeal := replayCost, 1, false
 	if j := gs.held.running.find(delivery); j != nil && j.worker.roster != nil {
 		ro := j.worker.roster
 		version = j.worker.version
 		took, workers = max(took, gs.host.Now().Sub(j.began)), max(1, len(ro.byName)-ro.absent)
+		mayHeal = len(ro.present) > 1 || version == "" && workers > 1
 	}
 	before, _ := gs.view.Hold(job)
 	delay = holdDelay << min(before.Count, holdDoublings)
 	// However many jobs are held, and however long their replays take, they
-	// get about half a slot of each worker. The first delay is always short,
-	// because a worker with the old code may be about to stop.
-	if before.Count > 0 {
+	// get about half a slot of each worker. But the first delay is short if
+	// another worker may have the old code, because that one is about to stop.
+	if before.Count > 0 || !mayHeal {
 		share := min(2*took.Millis()*int64(gs.view.HeldJobs(job.Group))/int64(workers), int64(machine.DelayMillisMax))
 		delay = max(delay, clock.Duration(share)*clock.Millisecond)
 	}
