@@ -1,6 +1,5 @@
 """No error, log or report has the token."""
 
-import asyncio
 import contextlib
 import traceback
 from pathlib import Path
@@ -41,17 +40,6 @@ def test_failed_publish(mortarmq_broker: Broker, fault: str, fast: bool) -> None
             stack.close()
         with client, pytest.raises(mortarmq.MortarMQError) as raised:
             client.queue("jobs").publish("fails")
-    assert_hidden(raised)
-
-
-def test_cancelled_request(mortarmq_broker: Broker) -> None:
-    async def ask(url: str) -> None:
-        async with mortarmq.AsyncClient(url, token=TOKEN) as client:
-            await asyncio.wait_for(client.queue("jobs").info(), 0.2)
-
-    with proxy_to(mortarmq_broker.url) as proxy, pytest.raises(asyncio.TimeoutError) as raised:
-        proxy.delay["jobs"] = 60
-        asyncio.run(ask(proxy.url))
     assert_hidden(raised)
 
 

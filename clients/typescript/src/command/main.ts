@@ -46,14 +46,15 @@ class Work {
 
   /** Returns the exit status. */
   async run(): Promise<number> {
-    const { reload, untilEnd, health } = this.#flags;
+    const { dev, reload, untilEnd, health } = this.#flags;
     if (health) log.warn(`health probes at ${await serveProbes(health, () => this.#health())}`);
     for (let round = 1; !this.#isSignalled; round++) {
       const sources = reload ? await Sources.watch() : undefined;
+      if (sources) sources.watchesAll = !dev;
       const interrupted = Promise.race([this.#signalled, ...(sources ? [changeOf(sources)] : [])]);
       const loadError = await this.#supervise(interrupted, sources);
       if (loadError) {
-        if (sources) sources.isBroken = true;
+        if (sources) sources.watchesAll = true; // the cure may be in a new file
         // The cause may pass, such as a database that restarts. Meanwhile other workers get the
         // jobs.
         const triesAgain = reload || (this.#latest && !untilEnd);

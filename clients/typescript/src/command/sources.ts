@@ -6,8 +6,8 @@ const pollMillis = 500;
 
 /** The files whose change reloads the app. It polls, as fs.watch would watch node_modules too. */
 export class Sources {
-  /** While the app does not load, the cure may be in any script, even a new one. */
-  isBroken = false;
+  /** Besides the loaded files, each script below the current directory counts. */
+  watchesAll = false;
   /** The time that each file had when a process first loaded it. */
   readonly #loaded = new Map<string, number>();
   readonly #scripts: string;
@@ -32,8 +32,8 @@ export class Sources {
   async #hasChanged(): Promise<boolean> {
     const areStale = [...this.#loaded].map(async ([file, time]) => (await timeOf(file)) !== time);
     if ((await Promise.all(areStale)).includes(true)) return true;
-    const watchesAll = this.isBroken || this.#loaded.size === 0;
-    return watchesAll && (await scriptTimes(".")) !== this.#scripts;
+    const mustScan = this.watchesAll || this.#loaded.size === 0;
+    return mustScan && (await scriptTimes(".")) !== this.#scripts;
   }
 }
 

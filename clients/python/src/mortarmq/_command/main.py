@@ -109,11 +109,12 @@ def add_dev_arguments(parser: argparse.ArgumentParser, database: str = "the PG* 
         help=f"of the outbox (default: MORTARMQ_DATABASE, or else {database})",
     )
     _add_shared_arguments(parser, grace=2)
-    parser.set_defaults(reload=True, until_end=False)
+    parser.set_defaults(reload=True, only_loaded=True, until_end=False)
 
 
 def add_worker_arguments(parser: argparse.ArgumentParser) -> None:
     _add_shared_arguments(parser, grace=30)
+    parser.set_defaults(only_loaded=False)
     add = parser.add_mutually_exclusive_group().add_argument
     add("--reload", action="store_true", help="restart when the source changes, for development")
     add("--until-end", action="store_true", help="exit when the queues have no job left")

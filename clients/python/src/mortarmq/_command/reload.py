@@ -135,9 +135,10 @@ async def _files_of_import(target: str) -> set[str] | None:
         await family.close()
 
 
-async def wait_for_change(target: str, of_children: Mapping[str, int]) -> None:
-    """Return when a file that the application loads has changed, and it can be imported.
+async def wait_for_change(target: str, of_children: Mapping[str, int], only_loaded: bool) -> None:
+    """Return when the source has changed, and can be imported.
 
+    With `only_loaded`, a file that the application does not import is no part of the source.
     `of_children` grows meanwhile. It has the time that each file had when a child loaded it.
     """
     folders = _Folders()
@@ -156,7 +157,7 @@ async def wait_for_change(target: str, of_children: Mapping[str, int]) -> None:
         files = await on_io_loop(_files_of_import(target))
         if files is None:
             log.warning("the old code runs on until the new one can be imported")
-        elif changed & _real(files.union(_loaded_files(), seen)):
+        elif not only_loaded or changed & _real(files.union(_loaded_files(), seen)):
             log.warning(_RELOADING)
             return
         else:

@@ -88,7 +88,7 @@ class _SupervisedWorker(Worker):
         super().stop(now=now)
 
     async def _wait_for_change(self) -> None:
-        await wait_for_change(self._plan.target, self._supervisor.loaded)
+        await wait_for_change(self._plan.target, self._supervisor.loaded, self._args.only_loaded)
 
     async def _wait_for_end(self) -> None:
         # A job may publish to a queue that was just found empty. So it takes two
