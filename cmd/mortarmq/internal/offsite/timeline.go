@@ -31,6 +31,8 @@ func isDamage(err error) bool {
 type Timeline struct {
 	Name  string
 	store Store
+	// listed is the number of its newest manifest when Timelines found it.
+	listed uint64
 }
 
 var timelineName = regexp.MustCompile(`^[0-9a-f]{8}-[0-9a-f]{8}-[0-9]+/$`)
@@ -53,11 +55,11 @@ func Timelines(ctx context.Context, store Store) ([]Timeline, error) {
 			continue
 		}
 		tl := Timeline{Name: strings.TrimSuffix(o.Name, "/"), store: store}
-		newest, err := tl.newestBelow(ctx, numberMax)
+		tl.listed, err = tl.newestBelow(ctx, numberMax)
 		if err != nil {
 			return nil, err
 		}
-		if newest > 0 {
+		if tl.listed > 0 {
 			all = append(all, tl)
 		}
 	}

@@ -212,14 +212,10 @@ func (w *Writer) examine(ctx context.Context, tl Timeline, next *manifest) (c ca
 	if why := w.left[tl.Name]; why != nil {
 		return c, why
 	}
-	number, err := tl.newestBelow(ctx, numberMax)
-	if err != nil {
-		return c, err
-	}
 	c.timeline = tl
-	c.newest, err = tl.manifest(ctx, number)
+	c.newest, err = tl.manifest(ctx, tl.listed)
 	if isDamage(err) {
-		return c, explainDamage(ctx, tl, number, err)
+		return c, explainDamage(ctx, tl, tl.listed, err)
 	} else if err != nil {
 		return c, err
 	}
