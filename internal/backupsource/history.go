@@ -95,7 +95,8 @@ func (s *Source) readMetadata(ctx context.Context, path string, countMax uint64)
 	return entries, nil
 }
 
-// Relate compares the histories of two checkpoints of one cluster, in any order.
+// Relate compares the histories of two checkpoints of one cluster, in any
+// order.
 func Relate(ctx context.Context, earlier, later *History) (Relation, error) {
 	if earlier.checkpoint.number > later.checkpoint.number {
 		earlier, later = later, earlier

@@ -139,7 +139,7 @@ func (s *Source) lookFor(ctx context.Context, want sample, tails Tails) (_ Relat
 		}
 		records, _, err = s.Read(ctx, path, max(want.after.Offset, format.SegmentHeaderSize), s.buf)
 		if err != nil {
-			// It need not exist. If it must, the backup fails when it gets there.
+			// It need not exist. If it must, the backup will fail.
 			return Undecided, ctx.Err()
 		}
 	case shared >= 0:

@@ -36,8 +36,8 @@ type RestoreOptions struct {
 
 // Restore makes dataDir, which is empty or missing, the directory of a single
 // node with the backup in dir. If the backup's files are damaged, it leaves
-// dataDir empty. After any other failure, or a crash, the next call goes on with
-// what is there. No broker starts on it meanwhile.
+// dataDir empty. After any other failure, or a crash, the next call goes on
+// with what is there. No broker starts on it meanwhile.
 //
 // If root calls it, the files go to the owner of dataDir, or to the owner of
 // the directory above it if dataDir is missing.

@@ -107,7 +107,7 @@ func (t *tree) finish(sb format.Superblock) error {
 
 // superblockFile returns the superblock of a tree, in both slots.
 func superblockFile(sb format.Superblock) []byte {
-	// Recovery fills the empty journal file, as if its preparation was interrupted.
+	// Recovery fills the empty journal file, as after a crash.
 	sb.JournalFirst, sb.JournalCurrent = 1, 0
 	slots := make([]byte, format.SuperblockSize)
 	sb.Put(slots, 0)

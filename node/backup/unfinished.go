@@ -12,11 +12,13 @@ import (
 	"github.com/mortarmq/mortarmq/node/format"
 )
 
-// originName is the file that names the backup of a restore with the option Once.
+// originName is the file that names the backup of a restore with the option
+// Once.
 const originName = "restored-from"
 
 // isRestorable reports whether a directory with these names is empty, or has an
-// unfinished restore. That of a broker which has lost its superblock is neither.
+// unfinished restore. That of a broker which has lost its superblock is
+// neither.
 func isRestorable(dataDir string, list []string) bool {
 	if len(list) == 0 || restoremark.IsSet(dataDir) {
 		return true

@@ -56,7 +56,8 @@ func (c *call) noteOfBackup(format string, args ...any) {
 
 func (c *call) warnOfBackup(format string, args ...any) { c.noteOfBackup("warning: "+format, args...) }
 
-// takenBy returns a clause that says where a backup comes from, if that is known.
+// takenBy returns a clause that says where a backup comes from, if that is
+// known.
 func takenBy(b offsite.Backup) string {
 	if b.Source == "" {
 		return ""

@@ -260,8 +260,8 @@ func TestOtherTimelines(t *testing.T) {
 }
 
 // Goal: a broker on a copied directory displaces nothing, though it has passed
-// the last backup and no segment differs. Each broker keeps to its own timeline,
-// also after a restart. A directory refuses the copy.
+// the last backup and no segment differs. Each broker keeps to its own
+// timeline, also after a restart. A directory refuses the copy.
 func TestCopiedBroker(t *testing.T) {
 	for name, publish := range map[string]func(*site){"Metadata": func(s *site) { s.publish(1) }, "Records": (*site).post} {
 		t.Run(name, func(t *testing.T) { testCopiedBroker(t, publish) })

@@ -30,8 +30,8 @@ func (w watchedReads) Read(ctx context.Context, path string, offset int64, into 
 	return w.Broker.Read(ctx, path, offset, into)
 }
 
-// Goal: a restore that is killed at any read, or fails, goes on with what it has.
-// No broker starts on the directory meanwhile.
+// Goal: a restore that is killed at any read, or fails, goes on with what it
+// has. No broker starts on the directory meanwhile.
 func TestRestoreGoesOn(t *testing.T) {
 	s := newSite(t, "")
 	s.publish(2500)

@@ -22,7 +22,8 @@ var encryptions = []types.ServerSideEncryption{
 	types.ServerSideEncryptionAes256, types.ServerSideEncryptionAwsKms, types.ServerSideEncryptionAwsKmsDsse,
 }
 
-// parseLocation leaves the URL out of its errors, because that may have a secret.
+// parseLocation leaves the URL out of its errors, because that may have a
+// secret.
 func parseLocation(url string) (l location, err error) {
 	_, rest, _ := strings.Cut(url, "://")
 	rest, options, _ := strings.Cut(rest, "?")

@@ -258,7 +258,7 @@ func (s *Store) expiresVersions(rule types.LifecycleRule) bool {
 		}
 		prefix = cmp.Or(f.Prefix, prefix)
 	}
-	// Each of our objects has one version, so a rule that spares some spares all.
+	// Our objects have one version, so a rule that spares some spares all.
 	expiry := rule.NoncurrentVersionExpiration
 	expires := expiry != nil && aws.ToInt32(expiry.NewerNoncurrentVersions) == 0
 	return expires && rule.Status == types.ExpirationStatusEnabled && strings.HasPrefix(s.prefix, aws.ToString(prefix))
